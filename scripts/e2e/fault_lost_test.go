@@ -105,6 +105,31 @@ func TestFaultRecordsSetBack(t *testing.T) {
 	r.verify("after the restore")
 }
 
+// TestFaultEpochTwice sets etcd back by one move of a host. Then the host moves to a third gateway. By the records that gateway
+// gets the epoch of the second one. Under that epoch a chunkserver would take its first write for a repetition, and drop it.
+func TestFaultEpochTwice(t *testing.T) {
+	cl := startCluster(t, cluster.Options{Gateways: 3})
+	awaitHealthy(t, cl, 30*time.Second)
+	files, old := filepath.Join(cl.Dir(), "etcd-1"), filepath.Join(t.TempDir(), "etcd-1")
+	copyEtcd := func(to, from string) {
+		must(t, cl.Kill("metaserver-1"))
+		must(t, cl.Kill("etcd-1"))
+		must(t, os.RemoveAll(to))
+		must(t, os.CopyFS(to, os.DirFS(from)))
+		must(t, cl.StartRole(t.Context(), "etcd-1"))
+		must(t, cl.StartRole(t.Context(), "metaserver-1"))
+		awaitHealthy(t, cl, time.Minute)
+	}
+	s := staleHost{t, cl, "iqn.2026-11.dev.ashlar.test:twice"}
+	s.write(s.login(0, 1), 0, 0xA1)
+	copyEtcd(old, files)
+	s.write(s.login(1, 2), 0, 0xB2)
+	copyEtcd(files, old)
+	h := s.login(2, 3)
+	s.write(h, 0, 0xC3)
+	s.read("after an answered write", h, 0, 0xC3)
+}
+
 // copyOf waits until a chunkserver has a copy of the records that was made after a time.
 func copyOf(t *testing.T, cl *cluster.Cluster, role string, after time.Time) string {
 	t.Helper()
@@ -177,7 +202,10 @@ func (m *movers) move() {
 			return
 		}
 		if time.Now().After(deadline) {
-			m.t.Fatalf("a host is stuck after a move: %v operations, %v before", now, seen)
+			m.h.mu.Lock()
+			failed := slices.Clone(m.h.errors)
+			m.h.mu.Unlock()
+			m.t.Fatalf("a host is stuck after a move: %v operations, %v before; I/O errors: %q", now, seen, failed)
 		}
 	}
 }
