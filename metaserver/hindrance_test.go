@@ -40,7 +40,7 @@ func TestEmptyEtcd(t *testing.T) {
 	d = start(t, cfg, Options{Raiser: w})
 	eventually(t, "the metaserver says why it is not active", func() bool {
 		_, text := statusOf(t, d.address)
-		return strings.Contains(text, "etcd has no records of cluster "+was.GetClusterId()) && strings.Contains(text, "restore etcd")
+		return d.Active() || strings.Contains(text, "etcd has no records of cluster "+was.GetClusterId()) && strings.Contains(text, "restore etcd")
 	})
 	if d.Active() {
 		t.Error("it is active")
@@ -84,8 +84,11 @@ func TestOtherSealKey(t *testing.T) {
 	first.stop2(t)
 	eventually(t, "the other one says why it is not active", func() bool {
 		_, text := statusOf(t, other.address)
-		return strings.Contains(text, "sealed with another key") && strings.Contains(text, "accept-lost-secrets")
+		return other.Active() || strings.Contains(text, "sealed with another key") && strings.Contains(text, "accept-lost-secrets")
 	})
+	if other.Active() {
+		t.Fatal("the metaserver with the other key is active")
+	}
 	cfg.SealKeyFile = key("1")
 	third := start(t, cfg, Options{Raiser: w})
 	eventually(t, "one with the right key is active", third.Active)
