@@ -54,8 +54,20 @@ func daemonsOf(dir string) []string {
 	return files
 }
 
-// launch starts the instance's process and writes the pid file.
+// launch starts the instance's process and writes the pid file, unless the instance runs. Starts take turns: a second
+// process would take the pid file of the first one, which no command would stop then.
 func (i *instance) launch(cmd *exec.Cmd, dir string) error {
+	turn, err := os.Open(filepath.Dir(i.pidFile(dir)))
+	if err != nil {
+		return err
+	}
+	defer turn.Close() //nolint:errcheck // it gives the lock back
+	if err := syscall.Flock(int(turn.Fd()), syscall.LOCK_EX); err != nil {
+		return fmt.Errorf("start %s: %w", i.name(), err)
+	}
+	if pid, alive := i.running(dir); alive {
+		return fmt.Errorf("%s runs already, as process %d", i.name(), pid)
+	}
 	if err := cmd.Start(); err != nil {
 		return fmt.Errorf("start %s: %w", i.name(), err)
 	}
@@ -63,6 +75,12 @@ func (i *instance) launch(cmd *exec.Cmd, dir string) error {
 		_ = cmd.Process.Kill() // without a pid file no later command finds it
 		_ = cmd.Wait()
 		return err
+	}
+	// The kernel shows the arguments of a process a moment after its start.
+	for until := time.Now().Add(time.Second); time.Now().Before(until); time.Sleep(time.Millisecond) {
+		if _, alive := i.running(dir); alive {
+			break
+		}
 	}
 	return nil
 }
