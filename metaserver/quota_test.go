@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
@@ -73,4 +74,31 @@ func TestEtcdFillsUp(t *testing.T) {
 		admin := onlyTo(t, d.address)
 		eventually(t, "the status warns of the quota", func() bool { return tells(t, admin, "of a quota of 48 MiB") })
 	})
+}
+
+// TestFailoverWhenFull: old versions have filled etcd, and no metaserver is active. The next one makes room and takes over.
+func TestFailoverWhenFull(t *testing.T) {
+	t.Parallel()
+	own := etcdtest.Config(t.TempDir(), must(freeport.Find(1))(t))
+	own.QuotaBackendBytes = 8 << 20
+	e := must(embed.StartEtcd(own))(t)
+	t.Cleanup(e.Close)
+	cfg := testConfig("full")
+	cfg.Etcd = []string{e.Clients[0].Addr().String()}
+	c := must(clientv3.New(clientv3.Config{Endpoints: cfg.Etcd, Logger: zap.NewNop()}))(t)
+	defer c.Close()
+	var err error
+	for i := 0; i < 100 && err == nil; i++ {
+		_, err = c.Put(t.Context(), "filler", strings.Repeat("f", 256<<10))
+		e.Server.Backend().ForceCommit()
+	}
+	if !errors.Is(err, rpctypes.ErrNoSpace) {
+		t.Fatalf("etcd is not full: %v", err)
+	}
+	d := start(t, cfg, Options{})
+	for until := time.Now().Add(time.Minute); !d.Active(); time.Sleep(100 * time.Millisecond) {
+		if time.Now().After(until) {
+			t.Fatal("no metaserver becomes active")
+		}
+	}
 }
