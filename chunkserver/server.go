@@ -163,7 +163,7 @@ func (s *Server) identify(ctx context.Context, p *parts) (err error) {
 	if st := s.opts.Static; st != nil {
 		return p.id.Claim(st.Cluster, st.ID)
 	}
-	if p.meta, err = metaclient.Dial(s.cfg.Metaservers, metaclient.Options{Log: s.log}); err != nil {
+	if p.meta, err = metaclient.Dial(s.cfg.Metaservers, metaclient.Options{Log: s.log, Identity: s.opts.Identity}); err != nil {
 		return err
 	}
 	capacity := s.cfg.Capacity
@@ -179,6 +179,7 @@ func (s *Server) beatConfig(p *parts) heartbeat.Config {
 		Version: s.opts.Version, Logger: s.log,
 		Disk:      func() heartbeat.Disk { return p.disk.report(p.host.Err()) },
 		Slow:      func(slow bool) { p.disk.slow.Store(slow) },
+		Unguarded: func() bool { return s.opts.Identity.Reload() == nil && s.opts.Identity.Machine().ID == "" },
 		Taken:     func() { p.host.Trust() },
 		Addresses: func(a map[layout.ChunkserverID]string) { p.net.SetAddresses(a) },
 		Digest: func(id layout.CopysetID) *digest.Result {
@@ -205,7 +206,7 @@ func (s *Server) open(p *parts, lis net.Listener) (err error) {
 	if p.store, err = blockstore.Open(data, s.cfg.Dir+"/store", blockstore.Identity{Cluster: cluster, Chunkserver: id}, bopts); err != nil {
 		return err
 	}
-	p.net = peernet.New(peernet.Config{Cluster: cluster, Self: id, Pace: newImagePace(p, &s.cfg), Logger: s.log})
+	p.net = peernet.New(peernet.Config{Cluster: cluster, Self: id, Identity: s.opts.Identity, Pace: newImagePace(p, &s.cfg), Logger: s.log})
 	mcfg := multiraft.Default()
 	mcfg.Self, mcfg.Log, mcfg.Store, mcfg.Transport, mcfg.Logger = id, p.log, p.store, p.net, s.log
 	mcfg.Exact, mcfg.Clock = p.net.Exact, clock.New().Now
@@ -228,14 +229,14 @@ func (s *Server) open(p *parts, lis net.Listener) (err error) {
 	p.rpc = chunkrpc.New(p.host, s.cfg.Readers)
 	services := p.net.Streams()
 	services[stream.Chunk] = p.rpc.Service()
-	p.streams = stream.NewServer(lis, stream.Config{Cluster: cluster, Self: id, Services: services, Logger: s.log})
-	p.grpc = grpc.NewServer(
+	p.streams = stream.NewServer(lis, stream.Config{Cluster: cluster, Self: id, Services: services, Identity: s.opts.Identity, Logger: s.log})
+	p.grpc = grpc.NewServer(append(s.opts.Identity.Interceptors(), s.opts.Identity.ServerOption(),
 		grpc.MaxRecvMsgSize(peernet.MessageMax), grpc.MaxSendMsgSize(peernet.MessageMax),
 		grpc.InitialWindowSize(window), grpc.InitialConnWindowSize(window),
 		grpc.WriteBufferSize(bufferSize), grpc.ReadBufferSize(bufferSize),
 		grpc.KeepaliveParams(keepalive.ServerParameters{Time: 2 * time.Second, Timeout: 4 * time.Second}),
 		grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{MinTime: time.Second, PermitWithoutStream: true}),
-	)
+	)...)
 	raftv1.RegisterRaftServer(p.grpc, p.net.Service())
 	chunkv1.RegisterScrubServer(p.grpc, &scrubService{
 		self: id, scrub: p.scrub, digests: p.digests, ready: s.Ready, compare: p.compare,

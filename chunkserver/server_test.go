@@ -370,7 +370,7 @@ func TestStreamRefused(t *testing.T) {
 		t.Errorf("a newer version: %v %v", rs, err)
 	}
 	for _, h := range []stream.Hello{{Purpose: stream.Chunk}, {Purpose: stream.Chunk, Cluster: testCluster, To: 2}, {Purpose: 77, Cluster: testCluster}} {
-		_, err := stream.Dial(t.Context(), b.addr[1], h, 0)
+		_, err := stream.Dial(t.Context(), nil, b.addr[1], h, 0)
 		if !errors.As(err, new(*stream.RefusedError)) {
 			t.Errorf("%+v: %v", h, err)
 		}

@@ -116,7 +116,7 @@ func (g *Gateway) Ready() error {
 
 // Run serves until ctx ends.
 func (g *Gateway) Run(ctx context.Context) error {
-	meta, err := metaclient.Dial(g.cfg.Metaservers, metaclient.Options{Log: g.log})
+	meta, err := metaclient.Dial(g.cfg.Metaservers, metaclient.Options{Log: g.log, Identity: g.opts.Identity})
 	if err != nil {
 		return err
 	}
@@ -129,7 +129,7 @@ func (g *Gateway) Run(ctx context.Context) error {
 		return err
 	}
 	g.id.Store(reg.GetId())
-	router := chunkclient.NewRouter(chunkclient.Options{Cluster: reg.GetClusterId()})
+	router := chunkclient.NewRouter(chunkclient.Options{Cluster: reg.GetClusterId(), Identity: g.opts.Identity})
 	g.volumes = volumes.New(volumes.Config{
 		Log: g.log, Store: router, Meta: meta.Node(), Gateway: reg.GetId(), Port: uint16(reg.GetRelativePort()), InFlight: g.cfg.InFlight,
 		Unit: func(id layout.VolumeID) *lu.Unit { return g.registry.Unit(uint64(id)) },

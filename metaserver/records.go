@@ -174,7 +174,7 @@ func (s *Server) fetchCopy(ctx context.Context, active string) error {
 	if err != nil || dir == nil {
 		return err
 	}
-	c, err := metaclient.Dial([]string{active}, metaclient.Options{})
+	c, err := metaclient.Dial([]string{active}, metaclient.Options{Identity: s.o.Identity})
 	if err != nil {
 		return err
 	}

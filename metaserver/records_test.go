@@ -7,6 +7,7 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"testing"
 	"time"
@@ -80,7 +81,8 @@ func TestCopies(t *testing.T) {
 	before, _ := save(t, client.Admin())
 	attach(t, d, 1, restoreHost)
 	after, _ := save(t, client.Admin())
-	if a, b := recordsIn(t, before), recordsIn(t, after); a != b {
+	own := regexp.MustCompile(`(?m)^(audit/.*"call":"Backup"|ids/audit ).*\n`) // each backup is on record
+	if a, b := own.ReplaceAllString(recordsIn(t, before), ""), own.ReplaceAllString(recordsIn(t, after), ""); a != b {
 		t.Errorf("before:\n%s\nafter:\n%s", a, b)
 	}
 

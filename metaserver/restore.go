@@ -210,6 +210,8 @@ func (re *restorer) fill(ctx context.Context, store *metastore.Store, file io.Re
 	if _, err := file.Seek(0, io.SeekStart); err != nil {
 		return err
 	}
+	call := ctx
+	ctx = metastore.WithEntry(ctx, nil) // the entry belongs behind the audit log of the file
 	err = backup.Begin(ctx, store, x.Header)
 	if used := new(backup.UsedError); errors.As(err, &used) {
 		return refuse.As(refuse.State, "%v", used)
@@ -225,6 +227,12 @@ func (re *restorer) fill(ctx context.Context, store *metastore.Store, file io.Re
 		return fmt.Errorf("the restore is not complete, begin it again: %w", err)
 	}
 	re.s.log.Info("the records are restored")
+	if err = store.Audit.Load(ctx); err == nil {
+		err = store.Audit.Note(call)
+	}
+	if err != nil {
+		re.s.log.Warn("the restore is missing in the audit log", zap.Error(err))
+	}
 	return nil
 }
 

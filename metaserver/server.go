@@ -21,6 +21,7 @@ import (
 	"github.com/ashlar-storage/ashlar/metaserver/internal/members"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metarpc"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/reach"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/revoke"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/schedule"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/termfile"
@@ -108,7 +109,7 @@ func New(cfg Config, o Options) (*Server, error) {
 	s.rpc = metarpc.New(metarpc.Options{
 		Log: s.log, Version: o.Version, Address: cfg.advertised(), Candidates: s.election.Candidates, StartGrace: cfg.DownAfter,
 		Why: s.why, Hindered: s.others, Etcd: s.upkeep.Members,
-		Restore: s.restorer.restore, Copy: s.copies.last,
+		Restore: s.restorer.restore, Copy: s.copies.last, Identity: o.Identity, ClearEtcd: func() []string { return etcd.On("") },
 	})
 	if o.Registry != nil {
 		if err := o.Registry.Register(&collector{s: s}); err != nil {
@@ -167,7 +168,6 @@ func (s *Server) Run(ctx context.Context) error {
 	g, ctx := errgroup.WithContext(ctx)
 	g.Go(func() error { s.learnCluster(ctx); return nil })
 	g.Go(func() error { s.followCopies(ctx); return nil })
-	g.Go(func() error { s.o.Identity.Run(ctx, s.renew); return nil })
 	g.Go(func() error { s.upkeep.Run(ctx); return nil })
 	g.Go(func() error { return s.serve(ctx, server, listener) })
 	g.Go(func() error { return s.election.Run(ctx, memory, s.lead) })
@@ -239,14 +239,14 @@ func (s *Server) lead(ctx context.Context, e *election.Term) error {
 	if s.restorer.run(ctx, store) {
 		return nil
 	}
-	t := &term{s: s, kick: make(chan struct{}, 1)}
+	t := &term{s: s, reach: reach.Watch{Identity: s.o.Identity}, kick: make(chan struct{}, 1)}
 	defer t.close() // settling may have connected to chunkservers before it failed
 	if err := s.opened(ctx, t.open(ctx, store)); err != nil {
 		return fmt.Errorf("loading the records: %w", err)
 	}
 	pub := &metarpc.Term{
 		Topology: t.topology, Namespace: t.namespace, Credentials: t.credentials, History: t.history, Exports: t.exports, Valid: e.Valid, End: e.End,
-		Did: store.Did, Level: store.Level(), Raise: store.Raise, Trouble: store.Trouble, Unreached: t.reach.Unreached, Began: time.Now(),
+		Audit: &store.Audit, Did: store.Did, Level: store.Level(), Raise: store.Raise, Trouble: store.Trouble, Unreached: t.reach.Unreached, Began: time.Now(),
 		Save: func(ctx context.Context, w io.Writer) (backup.Header, *backup.Writer, error) {
 			return backup.Save(ctx, store, t.header(), w)
 		},
@@ -262,6 +262,8 @@ func (s *Server) lead(ctx context.Context, e *election.Term) error {
 	g.Go(func() error { return t.namespace.Run(gctx) })
 	g.Go(func() error { return t.namespace.Trash.Run(gctx) })
 	g.Go(func() error { return t.exports.Run(gctx, t.topology, t.namespace) })
+	g.Go(func() error { return t.credentials.Run(gctx) })
+	g.Go(func() error { return t.expireAudit(gctx, &store.Audit) })
 	g.Go(func() error { return t.direct(gctx) })
 	g.Go(func() error { return t.copy(gctx, store) })
 	if t.router != nil {

@@ -76,14 +76,13 @@ func (t *term) open(ctx context.Context, store *metastore.Store) error {
 	if err != nil {
 		return &hindrance{text: err.Error()}
 	}
-	t.credentials, err = credentials.Open(ctx, credentials.Options{Store: store, Log: t.s.log, Sealer: sealer, Cluster: t.topology.Cluster(), Changed: t.trusted})
-	if err != nil {
+	if err := t.openCredentials(ctx, store, sealer); err != nil {
 		return err
 	}
 	raiser := t.s.o.Raiser
 	if raiser == nil {
 		cluster := t.topology.Cluster()
-		t.router = chunkclient.NewRouter(chunkclient.Options{Cluster: cluster[:]})
+		t.router = chunkclient.NewRouter(chunkclient.Options{Cluster: cluster[:], Identity: t.s.o.Identity})
 		raiser = routed{t.router}
 	}
 	t.namespace, err = namespace.Open(ctx, namespace.Options{

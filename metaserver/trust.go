@@ -1,44 +1,116 @@
 package metaserver
 
 import (
+	"bytes"
+	"cmp"
 	"context"
+	"fmt"
+	"net"
 	"os"
+	"time"
 
 	"go.uber.org/zap"
 
-	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/credentials"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/picture"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/seal"
-	"github.com/ashlar-storage/ashlar/storage/metaclient"
+	"github.com/ashlar-storage/ashlar/storage/trust"
 )
 
 // sealer returns the Sealer for secrets in etcd, nil without a key. A metaserver without seal-key-file uses the key that its machine got when it joined.
 func (s *Server) sealer() (*seal.Sealer, error) {
-	cfg, file := s.cfg, s.o.Identity.SealKeyFile()
-	if _, err := os.Stat(file); err == nil && cfg.SealKeyFile == "" {
+	cfg, file := s.cfg, trust.SealKeyFile(s.o.Identity.Dir())
+	if _, err := os.Stat(file); err == nil && cfg.SealKeyFile == "" && s.o.Identity != nil {
 		cfg.SealKeyFile = file
 	}
 	return cfg.sealer()
 }
 
-// renew asks the active metaserver, which may be this one, for the next certificate of this machine.
-func (s *Server) renew(ctx context.Context, r *metav1.CertificateRequest) (*metav1.JoinReply, error) {
-	addresses := []string{s.cfg.advertised()}
-	if c, ok := s.election.Active(); ok {
-		addresses = []string{c.Address}
-	}
-	c, err := metaclient.Dial(addresses, metaclient.Options{Identity: s.o.Identity, Log: s.log})
+// openCredentials loads the records of machines and users, and brings them and this machine to the same state.
+func (t *term) openCredentials(ctx context.Context, store *metastore.Store, sealer *seal.Sealer) (err error) {
+	id, cluster := t.s.o.Identity, t.topology.Cluster()
+	t.credentials, err = credentials.Open(ctx, credentials.Options{
+		Store: store, Log: t.s.log, Sealer: sealer, Cluster: cluster, Changed: t.trusted,
+		HasEtcd: func(machine string) bool { return len(t.s.etcd.On(machine)) > 0 },
+	})
 	if err != nil {
-		return nil, err
+		return err
 	}
-	defer c.Close() //nolint:errcheck // nothing is lost
-	return c.Renew(ctx, r)
+	kept := id.State()
+	ours := bytes.Equal(kept.GetClusterId(), cluster[:])
+	if ours {
+		if err := t.credentials.CatchUp(ctx, picture.TrustState(kept)); err != nil {
+			return err
+		}
+	}
+	s := t.credentials.State()
+	t.trusted(s)
+	switch {
+	case s.HasRemoved(id.Machine().ID):
+		return &hindrance{text: trust.ErrRemoved.Error()}
+	case s.Access != credentials.AccessClosed && !ours, ours && id.Certified():
+		return nil
+	case id.Dir() == "":
+		return &hindrance{text: "the cluster is closed, and identity-dir is empty: name a directory for the certificate of this machine"}
+	case !ours && len(kept.GetClusterId()) > 0:
+		return &hindrance{text: id.Dir() + " has the certificate of another cluster: name another identity-dir, and start the metaserver again"}
+	}
+	if err = t.certify(ctx); err != nil && !metastore.Final(err) {
+		return &hindrance{text: fmt.Sprintf("this machine has no certificate, and can not sign one (%v). Join it (ashlar machine join). "+
+			"If no metaserver has the seal key or a certificate, set accept-lost-secrets: true; then all other machines have to join again", err)}
+	}
+	return err
+}
+
+// certify signs a certificate for this machine. A metaserver with etcd and the seal key has the authority anyway. So
+// root gets in here when all certificates are lost.
+func (t *term) certify(ctx context.Context) error {
+	id := t.s.o.Identity
+	r, err := trust.NewRequest("metaserver-" + trust.NewID()[:6])
+	if err = cmp.Or(err, trust.Writable(id.Dir())); err != nil {
+		return err
+	}
+	if t.s.cfg.AcceptLostSecrets {
+		if err := t.credentials.Rotation.Restart(ctx); err != nil {
+			return err
+		}
+	}
+	from, _, _ := net.SplitHostPort(t.s.cfg.advertised())
+	ctx = metastore.WithEntry(ctx, &metastore.Entry{TimeUnixMs: r.GetTimeUnixMs(), Caller: "machine " + r.GetName(), Address: from, Call: "Init", Request: "{}"})
+	q := &credentials.Request{Name: r.GetName(), CSR: r.GetRequest(), Time: time.Now(), From: from}
+	signed, err := t.credentials.Found(ctx, q, trust.Roles, credentials.AccessClosed)
+	if err != nil {
+		return err
+	}
+	return cmp.Or(r.Save(id.Dir(), picture.Joined(t.topology.Cluster(), t.credentials.State(), signed)), id.Reload())
+}
+
+// expireEvery is the time between two looks for old entries of the audit log.
+const expireEvery = time.Hour
+
+// expireAudit deletes old entries of the audit log until ctx ends. A clock that is in doubt deletes none.
+func (t *term) expireAudit(ctx context.Context, audit *metastore.Audit) error {
+	tick := time.NewTicker(expireEvery)
+	defer tick.Stop()
+	for {
+		select {
+		case <-ctx.Done():
+			return ctx.Err()
+		case <-tick.C:
+		}
+		if !t.credentials.Roll.ClockConfirmed() {
+			continue
+		}
+		if err := audit.Expire(ctx, time.Now()); err != nil && ctx.Err() == nil {
+			t.s.log.Warn("old entries of the audit log are not deleted", zap.Error(err))
+		}
+	}
 }
 
 // trusted takes over a State that was stored.
 func (t *term) trusted(s *credentials.State) {
 	if err := t.s.o.Identity.Learn(picture.Trust(t.topology.Cluster(), s)); err != nil {
-		t.s.log.Warn("the callers that may use the cluster are not kept on this machine", zap.Error(err))
+		t.s.log.Warn("the cluster's trust is not kept on disk", zap.Error(err))
 	}
 }

@@ -1,16 +1,24 @@
 package metaserver
 
 import (
+	"bytes"
+	"context"
 	"encoding/hex"
+	"errors"
+	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
 
 	"google.golang.org/grpc/codes"
+	"google.golang.org/protobuf/proto"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/scripts/freeport"
+	"github.com/ashlar-storage/ashlar/storage/level"
 	"github.com/ashlar-storage/ashlar/storage/metaclient"
 	"github.com/ashlar-storage/ashlar/storage/trust"
 )
@@ -22,7 +30,7 @@ var sealKey = strings.Repeat("a1", 32)
 func identity(t *testing.T) (*trust.Identity, string) {
 	t.Helper()
 	dir := t.TempDir()
-	return must(trust.Open(dir, nil))(t), dir
+	return must(trust.Open(dir, trust.Metaserver, nil))(t), dir
 }
 
 // trusting starts a metaserver with a seal key on a machine without a certificate.
@@ -44,20 +52,20 @@ func dialAs(t *testing.T, id *trust.Identity, addresses ...string) *metaclient.C
 	return c
 }
 
-func proof(r *trust.Request) []byte {
+// initRequest asks for a first certificate with the seal key.
+func initRequest(r *trust.Request, roles ...string) *metav1.InitRequest {
 	key, _ := hex.DecodeString(sealKey)
-	return trust.Proof(key, r.GetRequest())
+	q := &metav1.InitRequest{Machine: r.CertificateRequest, Roles: roles, Mixed: true}
+	q.Proof = trust.RequestProof(key, q)
+	return q
 }
 
-// found makes the authority of a cluster, and gives the machine of its metaserver a certificate.
-func found(t *testing.T, d *daemon, dir string) *metav1.Machine {
+// found makes the authority of a cluster, gives the machine of its metaserver a certificate, and returns root's client.
+func found(t *testing.T, d *daemon, dir string) metav1.TrustClient {
 	t.Helper()
 	r := must(trust.NewRequest("first"))(t)
-	reply := must(dial(t, d.address).Trust().Init(t.Context(), &metav1.InitRequest{
-		Machine: r.CertificateRequest, Roles: []string{"metaserver"}, Proof: proof(r),
-	}))(t)
-	keep(t, d, dir, r, reply)
-	return reply.GetMachine()
+	keep(t, d, dir, r, must(dial(t, d.address).Trust().Init(t.Context(), initRequest(r)))(t))
+	return dialAs(t, d.o.Identity, d.address).Trust()
 }
 
 // keep has a metaserver use an answer to its machine.
@@ -91,7 +99,7 @@ func machineOf(t *testing.T, trusted metav1.TrustClient, name string, roles ...s
 	if err := r.Save(dir, must(join(t, invite(t, trusted, 0, roles...), r))(t)); err != nil {
 		t.Fatal(err)
 	}
-	return must(trust.Open(dir, nil))(t), dir
+	return must(trust.Open(dir, trust.Role(roles[0]), nil))(t), dir
 }
 
 // TestInit: the authority is made once, by a caller with the seal key, and a machine whose command was killed repeats it.
@@ -99,7 +107,7 @@ func TestInit(t *testing.T) {
 	t.Parallel()
 	bare := dial(t, start(t, testConfig("keyless"), Options{}).address).Trust()
 	r := must(trust.NewRequest("first"))(t)
-	q := &metav1.InitRequest{Machine: r.CertificateRequest, Roles: []string{"metaserver", "gateway"}, Proof: proof(r)}
+	q := initRequest(r, "metaserver", "gateway")
 	_, err := bare.Init(t.Context(), q)
 	wantCode(t, err, codes.FailedPrecondition, "openssl rand -hex 32")
 
@@ -109,13 +117,13 @@ func TestInit(t *testing.T) {
 	wantCode(t, err, codes.FailedPrecondition, "ashlar cluster init")
 	_, err = c.CreateUser(t.Context(), &metav1.CreateUserRequest{Name: "u", Role: "admin"})
 	wantCode(t, err, codes.FailedPrecondition, "ashlar cluster init")
-	q.Proof = make([]byte, 32)
+	q.Machine.Name = "changed"
 	_, err = c.Init(t.Context(), q)
 	wantCode(t, err, codes.PermissionDenied, "run ashlar cluster init as root")
 	if s := must(c.ShowTrust(t.Context(), &metav1.ShowTrustRequest{}))(t).GetTrust(); s.GetAccess() != metav1.Access_ACCESS_OPEN || len(s.GetAuthorities()) > 0 {
 		t.Errorf("a refused call made %v", s)
 	}
-	q.Proof = proof(r)
+	q.Machine.Name = "first"
 	one := must(c.Init(t.Context(), q))(t)
 	if s := one.GetTrust(); s.GetAccess() != metav1.Access_ACCESS_MIXED || len(s.GetAuthorities()) != 1 || len(one.GetMachine().GetRoles()) != 2 ||
 		len(one.GetSealKey()) > 0 || one.GetMetaservers()[0] != d.address {
@@ -123,13 +131,14 @@ func TestInit(t *testing.T) {
 	}
 
 	again := must(trust.NewRequest("first"))(t) // the first private key was lost
-	two := must(c.Init(t.Context(), &metav1.InitRequest{Machine: again.CertificateRequest, Roles: []string{"metaserver"}, Proof: proof(again)}))(t)
+	two := must(c.Init(t.Context(), initRequest(again)))(t)
 	if two.GetMachine().GetId() != one.GetMachine().GetId() || string(two.GetTrust().GetAuthorities()[0]) != string(one.GetTrust().GetAuthorities()[0]) {
 		t.Errorf("repeated: %v, then %v", one.GetMachine(), two.GetMachine())
 	}
-	other := must(trust.NewRequest("other"))(t)
-	_, err = c.Init(t.Context(), &metav1.InitRequest{Machine: other.CertificateRequest, Roles: []string{"metaserver"}, Proof: proof(other)})
-	wantCode(t, err, codes.AlreadyExists, "ashlar machine token")
+	other := must(c.Init(t.Context(), initRequest(must(trust.NewRequest("other"))(t))))(t)
+	if other.GetMachine().GetId() == one.GetMachine().GetId() || !proto.Equal(other.GetTrust(), one.GetTrust()) {
+		t.Errorf("the machine of another metaserver got %v", other)
+	}
 	for name, record := range tableOf(t, "init", "trust") {
 		if !strings.Contains(record, `"key":"A`) { // the version of a sealed secret; a key in the clear begins with M
 			t.Errorf("%s: %s", name, record)
@@ -141,8 +150,7 @@ func TestInit(t *testing.T) {
 func TestJoin(t *testing.T) {
 	t.Parallel()
 	d, dir := trusting(t, "join")
-	c := dial(t, d.address).Trust()
-	found(t, d, dir)
+	c := found(t, d, dir)
 	r := must(trust.NewRequest("second"))(t)
 	v := invite(t, c, 0, "metaserver", "chunkserver")
 	reply := must(join(t, v, r))(t)
@@ -158,7 +166,7 @@ func TestJoin(t *testing.T) {
 	late := invite(t, c, 1, "gateway")
 	time.Sleep(1100 * time.Millisecond)
 	_, err = join(t, late, must(trust.NewRequest("late"))(t))
-	wantCode(t, err, codes.PermissionDenied, "the invitation ended on")
+	wantCode(t, err, codes.PermissionDenied, "the token ended on")
 
 	off := must(trust.NewRequest("off"))(t)
 	off.TimeUnixMs -= (2 * time.Hour).Milliseconds()
@@ -166,11 +174,10 @@ func TestJoin(t *testing.T) {
 	wantCode(t, err, codes.FailedPrecondition, time.UnixMilli(off.GetTimeUnixMs()).UTC().Format(time.DateTime))
 
 	_, err = dial(t, d.address).Trust().Join(t.Context(), &metav1.JoinRequest{Machine: r.CertificateRequest, Secret: v.Secret})
-	wantCode(t, err, codes.FailedPrecondition, "has no certificate yet") // it would be in the clear
+	wantCode(t, err, codes.PermissionDenied, "joins over TLS") // it would be in the clear
 
 	o, odir := trusting(t, "join-other")
-	found(t, o, odir)
-	foreign := invite(t, dial(t, o.address).Trust(), 0, "gateway")
+	foreign := invite(t, found(t, o, odir), 0, "gateway")
 	foreign.Authority = v.Authority // a caller that does not check the authority
 	foreign.Metaservers = v.Metaservers
 	_, err = join(t, foreign, must(trust.NewRequest("foreign"))(t))
@@ -190,21 +197,114 @@ func TestJoin(t *testing.T) {
 func TestRenew(t *testing.T) {
 	t.Parallel()
 	d, dir := trusting(t, "renew")
-	c := dial(t, d.address).Trust()
-	found(t, d, dir)
+	c := found(t, d, dir)
 	id, _ := machineOf(t, c, "second", "gateway")
 	r := must(trust.NewRequest("first"))(t)
-	reply := must(dialAs(t, id, d.address).Renew(t.Context(), r.CertificateRequest))(t)
-	if m := reply.GetMachine(); m.GetId() != id.Machine().ID || m.GetName() != "second" || len(m.GetRoles()) != 1 {
+	q, second := &metav1.RenewRequest{Machine: r.CertificateRequest}, dialAs(t, id, d.address).Trust()
+	eventually(t, "all daemons had the time to report", d.term().Credentials.Roll.Complete)
+	if m := must(second.Renew(t.Context(), q))(t).GetMachine(); m.GetId() != id.Machine().ID || m.GetName() != "second" || len(m.GetRoles()) != 1 {
 		t.Errorf("renewed as %v", m)
 	}
-	_, err := dial(t, d.address).Renew(t.Context(), r.CertificateRequest)
-	wantCode(t, err, codes.PermissionDenied, "without a certificate")
+	_, err := dial(t, d.address).Trust().Renew(t.Context(), q)
+	wantCode(t, err, codes.Unauthenticated, "no certificate")
+	_, err = c.RemoveMachine(t.Context(), &metav1.RemoveMachineRequest{Name: "first"})
+	wantCode(t, err, codes.FailedPrecondition, "the active metaserver runs on first")
 	must(c.RemoveMachine(t.Context(), &metav1.RemoveMachineRequest{Name: "second"}))(t)
-	if s := must(c.ShowTrust(t.Context(), &metav1.ShowTrustRequest{}))(t).GetTrust(); s.GetRemoved()[0] != id.Machine().ID || s.GetRevision() != 2 {
-		t.Errorf("after a removal: %v", s)
+	_, err = second.Renew(t.Context(), q)
+	wantCode(t, err, codes.Unauthenticated, "was removed")
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	if err := id.Follow(ctx, second, "gateway late"); !errors.Is(err, trust.ErrRemoved) {
+		t.Errorf("a daemon that starts on a removed machine: %v", err)
 	}
-	if _, err = dialAs(t, id, d.address).Renew(t.Context(), r.CertificateRequest); err == nil {
-		t.Error("a removed machine got a certificate")
+}
+
+// TestCloseRaisesLevel: a metaserver of the first release does not open the records of a closed cluster.
+func TestCloseRaisesLevel(t *testing.T) {
+	t.Parallel()
+	atLevel(t, "closing", "1")
+	d, dir := trusting(t, "closing")
+	c := found(t, d, dir)
+	if got := formatOf(t, "closing"); got != "1" {
+		t.Errorf("a mixed cluster has the format %s", got)
 	}
+	eventually(t, "the cluster is closed", func() bool {
+		r, _ := c.SetTrust(t.Context(), &metav1.SetTrustRequest{Access: metav1.Access_ACCESS_CLOSED.Enum(), Force: true})
+		return r.GetTrust().GetAccess() == metav1.Access_ACCESS_CLOSED
+	})
+	if got := formatOf(t, "closing"); got != fmt.Sprint(level.Newest) {
+		t.Errorf("a closed cluster has the format %s", got)
+	}
+}
+
+// TestOwnChunkserver: a machine speaks for a chunkserver only after it has registered with its directory.
+func TestOwnChunkserver(t *testing.T) {
+	t.Parallel()
+	d, dir := trusting(t, "own")
+	c := found(t, d, dir)
+	must(c.SetTrust(t.Context(), &metav1.SetTrustRequest{Access: metav1.Access_ACCESS_CLOSED.Enum(), Force: true}))(t)
+	var nodes []metav1.NodeClient
+	for _, name := range []string{"a", "b"} {
+		id, _ := machineOf(t, c, name, "chunkserver")
+		nodes = append(nodes, dialAs(t, id, d.address).Node())
+	}
+	q := &metav1.RegisterChunkserverRequest{Uuid: bytes.Repeat([]byte{1}, 16), Address: freeport.Address(t), Level: known}
+	for n := range nodes { // the disk moves
+		q.Id = must(nodes[n].RegisterChunkserver(t.Context(), q))(t).GetId()
+		beat := &metav1.ChunkserverHeartbeatRequest{Id: q.GetId(), Address: q.GetAddress(), Level: known}
+		must(nodes[n].ChunkserverHeartbeat(t.Context(), beat))(t)
+		_, err := nodes[1-n].ChunkserverHeartbeat(t.Context(), beat)
+		wantCode(t, err, codes.NotFound, "on record for another machine")
+	}
+}
+
+// TestAudit: each change has one entry without secrets. Reads and refused calls have none.
+func TestAudit(t *testing.T) {
+	t.Parallel()
+	const iqn = "iqn.2026-11.com.example:audit"
+	d, dir := trusting(t, "audit")
+	c := found(t, d, dir)
+	token := must(c.CreateUser(t.Context(), &metav1.CreateUserRequest{Name: "anna", Role: "operator"}))(t).GetInvitation()
+	anna := dialAs(t, trust.User(must(trust.ParseInvitation(token))(t)), d.address).Admin()
+	must(dial(t, d.address).Admin().CreateTarget(t.Context(), &metav1.CreateTargetRequest{Iqn: iqn}))(t)
+	must(anna.AllowInitiator(t.Context(), &metav1.AllowInitiatorRequest{
+		Iqn: iqn, Initiator: &metav1.Initiator{Name: "*", ChapUser: "host", ChapSecret: "swordfish-123"},
+	}))(t)
+	must(anna.ListTargets(t.Context(), &metav1.ListTargetsRequest{}))(t)
+	_, err := anna.CreateTarget(t.Context(), &metav1.CreateTargetRequest{Iqn: iqn})
+	wantCode(t, err, codes.AlreadyExists, "")
+	var got []string
+	entries := must(c.ListAudit(t.Context(), &metav1.ListAuditRequest{}))(t).GetEntries()
+	for _, e := range entries {
+		got = append(got, e.GetCaller()+": "+e.GetCall())
+	}
+	if want := []string{"user anna: AllowInitiator", "anonymous: CreateTarget", "machine first: CreateUser", "anonymous: Init"}; !slices.Equal(got, want) {
+		t.Fatalf("%q, want %q", got, want)
+	}
+	if e := entries[0]; strings.Contains(e.GetRequest(), "swordfish") || !strings.Contains(e.GetRequest(), `"chap_user":"host"`) || e.GetAddress() != "127.0.0.1" {
+		t.Error(e)
+	}
+}
+
+// TestAllKeysLost: root gets into a closed cluster that has lost its seal key and its metaserver's certificate.
+func TestAllKeysLost(t *testing.T) {
+	t.Parallel()
+	d, dir := trusting(t, "keys-lost")
+	must(found(t, d, dir).SetTrust(t.Context(), &metav1.SetTrustRequest{Access: metav1.Access_ACCESS_CLOSED.Enum(), Force: true}))(t)
+	d.stop(t)
+	cfg := testConfig("keys-lost")
+	cfg.SealKeyFile = d.cfg.SealKeyFile
+	if err := os.WriteFile(cfg.SealKeyFile, []byte(strings.Repeat("b2", 32)), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	id, _ := identity(t)
+	d = start(t, cfg, Options{Identity: id})
+	eventually(t, "it names the way out", func() bool { return strings.Contains(d.why(), "accept-lost-secrets") })
+	d.stop(t)
+	cfg.AcceptLostSecrets = true
+	d = start(t, cfg, Options{Identity: id})
+	eventually(t, "it is active", d.Active)
+	machineOf(t, dialAs(t, id, d.address).Trust(), "second", "gateway")
+	_, err := dial(t, d.address).Admin().ListVolumes(t.Context(), &metav1.ListVolumesRequest{})
+	wantCode(t, err, codes.Unauthenticated, "needs a certificate")
 }

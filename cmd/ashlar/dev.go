@@ -33,6 +33,7 @@ type devOptions struct {
 	etcd         []string
 	separate     bool
 	restart      bool
+	closed       bool
 	logLevel     string
 
 	// derived by complete
@@ -87,6 +88,7 @@ terminal is closed.`,
 	f.StringSliceVar(&o.etcd, "etcd", nil, "use this etcd instead of an embedded one, HOST:PORT[,…]")
 	f.BoolVar(&o.separate, "separate", false, "run every daemon as a process of its own, with DIR/run/ROLE-N.pid and DIR/log/ROLE-N.log")
 	f.BoolVar(&o.restart, "restart", false, "with --separate: start a daemon again when it dies")
+	f.BoolVar(&o.closed, "closed", false, "close the cluster: commands need its certificate or a token")
 	f.StringVar(&o.logLevel, "log-level", "info", "debug, info, warn or error")
 	cmd.PersistentFlags().StringVar(&o.dir, "dir", "./ashlar-data", "directory of all data, logs and pids")
 	cmd.AddCommand(newDevStart(&o.dir))

@@ -53,7 +53,7 @@ func (i *instance) addresses() []string {
 	out := []string{i.cfg.Base().AdminListen}
 	switch c := i.cfg.(type) {
 	case *daemon.EtcdConfig:
-		out = append(out, c.Listen, c.PeerListen)
+		out = append(out, c.Listen)
 	case *daemon.MetaserverConfig:
 		out = append(out, c.Listen)
 	case *daemon.ChunkserverConfig:
@@ -84,14 +84,14 @@ func (o *devOptions) etcdAddresses() []string {
 // plan chooses the daemons of the cluster and writes their configuration files. It returns the daemons in the order
 // of their start.
 func plan(o *devOptions) ([]*instance, error) {
-	seal := filepath.Join(o.dir, "seal.key")
+	seal := o.sealKeyFile()
 	if err := makeSealKey(seal); err != nil {
 		return nil, err
 	}
 	var all []*instance
 	add := func(r daemon.Role, n int, cfg daemon.Config, adminPort int) {
 		cfg.Base().AdminListen = mustAddPort(o.meta, adminPort)
-		cfg.Base().LogLevel = o.logLevel
+		cfg.Base().LogLevel, cfg.Base().IdentityDir = o.logLevel, o.identityDir()
 		all = append(all, &instance{role: r, number: n, cfg: cfg})
 	}
 	if len(o.etcd) == 0 {

@@ -8,7 +8,6 @@ import (
 	"sync"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
-	"github.com/ashlar-storage/ashlar/storage/metaclient"
 )
 
 // retiring starts retire in the background. It returns a function that ends retire and waits for it.
@@ -31,7 +30,7 @@ func retiring(ctx context.Context, o *devOptions, stderr io.Writer) (end func())
 func retire(ctx context.Context, o *devOptions) error {
 	ctx, cancel := context.WithTimeout(ctx, devReady)
 	defer cancel()
-	client, err := metaclient.Dial(o.metaAddresses(), metaclient.Options{})
+	client, err := o.dial()
 	if err != nil {
 		return err
 	}

@@ -130,10 +130,14 @@ func startCluster(ctx context.Context, o *devOptions, r runner, instances []*ins
 	defer cancel()
 	tell := newTeller(stderr)
 	for _, kind := range []string{"etcd", "metaserver", "chunkserver", "gateway"} {
-		if kind == "gateway" {
-			if lun, err = setUp(ctx, o, tell); err != nil {
-				return 0, err
-			}
+		switch kind {
+		case "chunkserver":
+			err = certify(ctx, o, stderr)
+		case "gateway":
+			lun, err = setUp(ctx, o, tell)
+		}
+		if err != nil {
+			return 0, err
 		}
 		var started []*instance
 		for _, inst := range instances {

@@ -14,7 +14,6 @@ import (
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/daemon"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/size"
-	"github.com/ashlar-storage/ashlar/storage/metaclient"
 )
 
 // devTarget returns the name of the target that exports a dev cluster's volume. Names of targets have no capitals.
@@ -31,7 +30,7 @@ const (
 // setUp waits until the store serves, and creates and exports the volume unless that was done before. It returns the
 // volume's LUN for the ready line.
 func setUp(ctx context.Context, o *devOptions, tell *teller) (lun uint32, err error) {
-	client, err := metaclient.Dial(o.metaAddresses(), metaclient.Options{})
+	client, err := o.dial()
 	if err != nil {
 		return 0, err
 	}
@@ -51,6 +50,7 @@ func setUp(ctx context.Context, o *devOptions, tell *teller) (lun uint32, err er
 	}
 	for _, step := range []func(context.Context) error{
 		func(ctx context.Context) error { return o.allStarted(copysetsServe(ctx, e.admin, o.chunkservers)) }, e.volume, e.target, e.lun, e.access,
+		func(ctx context.Context) error { return closeCluster(ctx, client.Trust(), o, tell.to) },
 	} {
 		if err := untilDone(ctx, waits, func(ctx context.Context) error { return inWords(step(ctx)) }); err != nil {
 			return 0, fmt.Errorf("set the volume %s up: %w", o.volumeName, err)

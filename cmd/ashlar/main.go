@@ -4,6 +4,7 @@
 //	ashlar dev                                   a whole cluster on this machine
 //	ashlar metaserver|chunkserver|gateway|etcd   one daemon each, --config FILE
 //	ashlar volume|target|cluster|chunkserver|gateway|copyset …   administration
+//	ashlar machine|user|context …                certificates and tokens
 //	ashlar selftest windows|esxi|linux URL       checks a target as such a host does
 //	ashlar fsck DIR                              checks the disk of a stopped chunkserver
 //
@@ -12,6 +13,7 @@
 //	internal/daemon    a daemon as a process: configuration, log, metrics and health
 //	internal/cli       volumes, targets and sessions
 //	internal/nodes     the cluster, chunkservers, gateways and copysets
+//	internal/access    machines, users, contexts, and the verbs that close a cluster
 //	internal/selftest  the checks of a target
 //	internal/verb      the flags and the output that all administrative commands share
 package main

@@ -84,6 +84,7 @@ func TestFaultRecordsSetBack(t *testing.T) {
 	m.move()
 	files, old := filepath.Join(cl.Dir(), "etcd-1"), filepath.Join(t.TempDir(), "etcd-1")
 	must(t, cl.Kill("etcd-1"))
+	must(t, os.RemoveAll(filepath.Join(files, "run"))) // CopyFS takes no socket
 	must(t, os.CopyFS(old, os.DirFS(files)))
 	must(t, cl.StartRole(t.Context(), "etcd-1"))
 	awaitHealthy(t, cl, 30*time.Second)
@@ -115,6 +116,7 @@ func TestFaultEpochTwice(t *testing.T) {
 		must(t, cl.Kill("metaserver-1"))
 		must(t, cl.Kill("etcd-1"))
 		must(t, os.RemoveAll(to))
+		must(t, os.RemoveAll(filepath.Join(from, "run"))) // CopyFS takes no socket
 		must(t, os.CopyFS(to, os.DirFS(from)))
 		must(t, cl.StartRole(t.Context(), "etcd-1"))
 		must(t, cl.StartRole(t.Context(), "metaserver-1"))

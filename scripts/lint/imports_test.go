@@ -31,7 +31,7 @@ var table = []rule{
 	{from: "storage/iscsiname", inside: none, only: "std", ban: noIO, why: "a name is a string"},
 	{from: "storage/protofield", inside: none, ban: noIO, why: "a codec"},
 	{from: "storage/chunkwire", inside: []string{"storage/layout", "storage/protofield", "storage/stream"}, ban: noIO, why: "a codec"},
-	{from: "storage/stream", inside: []string{"storage/clock", "storage/layout", "storage/socket", "storage/vfs"}, ban: []string{"google.golang.org/grpc"}, why: "streams know no batch"},
+	{from: "storage/stream", inside: []string{"storage/clock", "storage/layout", "storage/socket", "storage/trust", "storage/vfs"}, ban: []string{"google.golang.org/grpc"}, why: "streams know no batch"},
 	{from: "storage/linearizability", inside: none, ban: noIO, why: "answers are judged by their text"},
 	{from: "storage/...", inside: []string{"storage/...", "api/..."}, why: "the library never knows a daemon"},
 
@@ -210,6 +210,7 @@ var apiImporters = []string{
 	"metaserver/internal/metarpc",
 	"metaserver/internal/metastore",
 	"metaserver/internal/picture",
+	"metaserver/internal/relay",
 	"metaserver/internal/trustrpc",
 	"cmd/ashlar/...",
 }

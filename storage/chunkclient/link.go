@@ -10,6 +10,7 @@ import (
 
 	"github.com/ashlar-storage/ashlar/storage/chunkwire"
 	"github.com/ashlar-storage/ashlar/storage/stream"
+	"github.com/ashlar-storage/ashlar/storage/trust"
 )
 
 // ErrClosed is the error of calls on a link that was closed.
@@ -35,6 +36,7 @@ const (
 // way. Otherwise the stream's goroutine writes all requests that have been started by then. Run's goroutine receives.
 // When the stream breaks, all calls in flight end with the error and the stream is made anew.
 type streamLink struct {
+	id      *trust.Identity
 	address string
 	hello   stream.Hello
 	cancel  context.CancelFunc
@@ -69,13 +71,13 @@ type batch struct {
 func (r *Router) dial(address string) (Link, error) {
 	h := stream.Hello{Purpose: stream.Chunk}
 	copy(h.Cluster[:], r.opts.Cluster)
-	return newLink(address, h), nil
+	return newLink(r.opts.Identity, address, h), nil
 }
 
 // newLink starts a link.
-func newLink(address string, h stream.Hello) *streamLink {
+func newLink(id *trust.Identity, address string, h stream.Hello) *streamLink {
 	ctx, cancel := context.WithCancel(context.Background())
-	l := &streamLink{address: address, hello: h, cancel: cancel, stopped: make(chan struct{})}
+	l := &streamLink{id: id, address: address, hello: h, cancel: cancel, stopped: make(chan struct{})}
 	l.mu.flight = map[uint64]*Call{}
 	go l.run(ctx)
 	return l
@@ -181,7 +183,7 @@ func (l *streamLink) run(ctx context.Context) {
 
 // session runs one stream until it breaks.
 func (l *streamLink) session(ctx context.Context) error {
-	conn, err := stream.Dial(ctx, l.address, l.hello, payloadMax)
+	conn, err := stream.Dial(ctx, l.id, l.address, l.hello, payloadMax)
 	if err != nil {
 		return err
 	}

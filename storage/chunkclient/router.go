@@ -11,6 +11,7 @@ import (
 
 	"github.com/ashlar-storage/ashlar/storage/chunkwire"
 	"github.com/ashlar-storage/ashlar/storage/layout"
+	"github.com/ashlar-storage/ashlar/storage/trust"
 )
 
 const (
@@ -26,6 +27,8 @@ type Options struct {
 	Attempt time.Duration
 	// Cluster is the cluster's id; chunkservers of another cluster refuse us.
 	Cluster []byte
+	// Identity shows this machine to the chunkservers; nil: streams are in the clear.
+	Identity *trust.Identity
 	// Dial makes the link to a chunkserver's address; default is one over a stream. Tests replace it.
 	Dial func(address string) (Link, error)
 	// Below draws a duration below d, at which a pause varies; default is math/rand. Tests replace it.

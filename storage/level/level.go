@@ -2,7 +2,7 @@
 // cluster is at one level; its daemons may know newer ones.
 //
 //	1  the first release
-//	2  an access entry is a record of its own
+//	2  an access entry is a record of its own; the cluster can be closed
 //
 // Rules for a new level:
 //
@@ -20,6 +20,8 @@ const (
 	First Level = 1
 	// Grants is the level at which an access entry is a record of its own.
 	Grants Level = 2
+	// Closed is the level at which all daemons can refuse callers without a certificate.
+	Closed Level = 2
 	// Newest is the newest level that this release knows. A new cluster begins there.
 	Newest = Grants
 )

@@ -16,6 +16,7 @@ import (
 	"google.golang.org/grpc/keepalive"
 	"google.golang.org/grpc/status"
 
+	chunkv1 "github.com/ashlar-storage/ashlar/api/chunk/v1"
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/storage/exports"
 	"github.com/ashlar-storage/ashlar/storage/trust"
@@ -69,11 +70,12 @@ type Options struct {
 
 // Client sends calls to the active metaserver. It is safe for use by several goroutines.
 type Client struct {
-	log     *zap.Logger
-	attempt time.Duration
-	dial    []grpc.DialOption
-	waits   chan struct{} // has a token for each call that waits for copysets
-	seeking chan struct{} // has a token while a call looks for the active metaserver
+	log      *zap.Logger
+	attempt  time.Duration
+	dial     []grpc.DialOption
+	distrust distrust
+	waits    chan struct{} // has a token for each call that waits for copysets
+	seeking  chan struct{} // has a token while a call looks for the active metaserver
 
 	mu struct {
 		sync.Mutex
@@ -104,6 +106,7 @@ func Dial(addresses []string, o Options) (*Client, error) {
 		c.attempt = 4 * time.Second
 	}
 	c.dial = slices.Concat(o.Identity.DialOptions(trust.Metaserver), []grpc.DialOption{
+		grpc.WithContextDialer(c.distrust.dialer(o.Identity)),
 		grpc.WithConnectParams(grpc.ConnectParams{
 			Backoff:           backoff.Config{BaseDelay: pauseMin, Multiplier: 1.6, Jitter: 0.2, MaxDelay: pauseMax},
 			MinConnectTimeout: 2 * time.Second,
@@ -150,14 +153,15 @@ func (c *Client) Admin() metav1.AdminClient {
 	return metav1.NewAdminClient(&follower{c: c, timeout: AdminTimeout, settle: true})
 }
 
-// Trust returns the service that decides who may use the cluster. Its calls follow the active metaserver as those of Admin do.
+// Trust returns the service that has machines, users and the audit log. Its calls follow the active metaserver, see Admin.
 func (c *Client) Trust() metav1.TrustClient {
 	return metav1.NewTrustClient(&follower{c: c, timeout: AdminTimeout, settle: true})
 }
 
-// Renew is a trust.Renew.
-func (c *Client) Renew(ctx context.Context, r *metav1.CertificateRequest) (*metav1.JoinReply, error) {
-	return c.Trust().Renew(ctx, &metav1.RenewRequest{Machine: r})
+// Scrub returns the service of the chunkservers, as the active metaserver passes it on. A chunkserver that does not
+// answer gives codes.Aborted.
+func (c *Client) Scrub() chunkv1.ScrubClient {
+	return chunkv1.NewScrubClient(&follower{c: c, timeout: AdminTimeout})
 }
 
 // Node returns the service of chunkservers and gateways. A call follows the active metaserver until it is answered or

@@ -45,6 +45,9 @@ func (f *follower) Invoke(ctx context.Context, method string, args, reply any, o
 	var from string
 	for {
 		addr, err := f.attempt(ctx, method, args, reply, opts)
+		if f.timeout > 0 { // a daemon goes on as without metaservers
+			err = f.c.distrust.explain(err, addr, f.c.Addresses)
+		}
 		a.answered(addr, err)
 		code := status.Code(err)
 		switch {
@@ -52,6 +55,9 @@ func (f *follower) Invoke(ctx context.Context, method string, args, reply any, o
 			return nil
 		case f.settle && doubt && code == codes.NotFound:
 			return f.settled(bare, args, reply, err)
+		case code == codes.Unauthenticated: // a standby may judge by an old state, so the next call asks another one
+			f.c.next(addr)
+			return err
 		case !repeatable(ctx, err):
 			return err
 		case ctx.Err() != nil && last != nil:

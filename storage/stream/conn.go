@@ -14,6 +14,7 @@ import (
 
 	"github.com/ashlar-storage/ashlar/storage/layout"
 	"github.com/ashlar-storage/ashlar/storage/socket"
+	"github.com/ashlar-storage/ashlar/storage/trust"
 	"github.com/ashlar-storage/ashlar/storage/vfs"
 )
 
@@ -46,11 +47,15 @@ type Conn struct {
 	From layout.ChunkserverID
 	// Version is that of the protocol, on the side that dialled.
 	Version uint8
+	// Gate checks the operations of a stream with the purpose Chunk, on the server's side.
+	Gate trust.Gate
 
-	nc   *net.TCPConn
-	raw  syscall.RawConn
-	max  int           // payload that is accepted, in bytes
-	late time.Duration // the longest that a batch may have waited; 0: no limit
+	closer io.Closer // closes nc
+	cipher *cipher   // nil: frames are in the clear
+	nc     *net.TCPConn
+	raw    syscall.RawConn
+	max    int           // payload that is accepted, in bytes
+	late   time.Duration // the longest that a batch may have waited; 0: no limit
 
 	// in is owned by recv.
 	in struct {
@@ -79,7 +84,7 @@ func newConn(nc *net.TCPConn, limit int) (*Conn, error) {
 	if err != nil {
 		return nil, fmt.Errorf("stream: %w", err)
 	}
-	c := &Conn{nc: nc, raw: raw, max: limit}
+	c := &Conn{closer: nc, nc: nc, raw: raw, max: limit}
 	c.in.read = ticks.Now()
 	c.in.step = c.readStep
 	c.sender.init(c)
@@ -96,7 +101,7 @@ func (c *Conn) fail(err error) {
 		if errors.Is(err, errSilent) {
 			_ = c.nc.SetLinger(0) // of no effect on a socket that is broken
 		}
-		_ = c.nc.Close() // nothing is lost with it
+		_ = c.closer.Close() // nothing is lost with it
 	}
 }
 
@@ -295,7 +300,18 @@ func (c *Conn) nextLong(n int) ([]byte, error) {
 	return b, nil
 }
 
+// read reads the next bytes of frames.
 func (c *Conn) read(b []byte) (int, error) {
+	if c.cipher == nil {
+		return c.readSocket(b)
+	}
+	if c.cipher.in.Buffered() > 0 { // these bytes came with the last read of the socket
+		c.in.wait = max(c.in.wait, c.in.gap)
+	}
+	return c.cipher.tls.Read(b)
+}
+
+func (c *Conn) readSocket(b []byte) (int, error) {
 	in := &c.in
 	in.into, in.n, in.err = b, 0, nil
 	c.reads.Add(1)
@@ -309,7 +325,7 @@ func (c *Conn) read(b []byte) (int, error) {
 	if err == nil {
 		err = in.err
 	}
-	return in.n, err
+	return max(in.n, 0), err
 }
 
 // readStep reads the bytes that are there. It returns false when there are none, and is called again when some have

@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"net"
 	"time"
+
+	"github.com/ashlar-storage/ashlar/storage/trust"
 )
 
 const (
@@ -13,16 +15,17 @@ const (
 	answerMax = 2 * time.Second
 )
 
-// Dial begins a stream with the server at address, HOST:PORT, and accepts payloads of at most limit bytes. The error is
-// a *RefusedError when the server refuses the stream.
-func Dial(ctx context.Context, address string, h Hello, limit int) (*Conn, error) {
-	h.lowest, h.highest = VersionMin, VersionMax
-	d := net.Dialer{Timeout: dialMax}
-	nc, err := d.DialContext(ctx, "tcp", address)
+// Dial begins a stream with the chunkserver at address, HOST:PORT, and accepts payloads of at most limit bytes. id may
+// be nil. The error is a *RefusedError when the server refuses the stream.
+func Dial(ctx context.Context, id *trust.Identity, address string, h Hello, limit int) (*Conn, error) {
+	begin, cancel := context.WithTimeout(ctx, dialMax+answerMax)
+	defer cancel()
+	nc, err := id.Dial(begin, &net.Dialer{Timeout: dialMax}, address, trust.Chunkserver)
 	if err != nil {
 		return nil, fmt.Errorf("stream: %w", err)
 	}
-	c, err := greet(ctx, nc.(*net.TCPConn), &h, limit)
+	h.lowest, h.highest, h.flags = VersionMin, VersionMax, h.flags|wantedFlags(id, nc)
+	c, err := greet(ctx, nc, &h, limit)
 	if err != nil {
 		_ = nc.Close() // nothing is lost with it
 	}
@@ -30,7 +33,7 @@ func Dial(ctx context.Context, address string, h Hello, limit int) (*Conn, error
 }
 
 // greet sends the hello and waits for the answer.
-func greet(ctx context.Context, nc *net.TCPConn, h *Hello, limit int) (*Conn, error) {
+func greet(ctx context.Context, nc *trust.Conn, h *Hello, limit int) (*Conn, error) {
 	defer context.AfterFunc(ctx, func() { _ = nc.SetDeadline(time.Unix(1, 0)) })()
 	_ = nc.SetDeadline(time.Now().Add(answerMax)) // an error here comes again below
 	if ctx.Err() != nil {
@@ -47,11 +50,10 @@ func greet(ctx context.Context, nc *net.TCPConn, h *Hello, limit int) (*Conn, er
 	if err := a.parse(b); err != nil {
 		return nil, err
 	}
-	if err := a.err(); err != nil {
+	if err := a.err(knownFlags(nc)); err != nil {
 		return nil, err
 	}
-	_ = nc.SetDeadline(time.Time{})
-	c, err := newConn(nc, limit)
+	c, err := afterHello(nc, a.flags, limit)
 	if err == nil {
 		c.Version = a.version
 	}

@@ -26,6 +26,7 @@
 // receiver can keep instead of copying it (Conn.Keep). The spans come before the payload, so that the receiver can
 // align the first blocks for direct I/O.
 //
-// Streams are neither encrypted nor authenticated, like the gRPC connections between daemons. The network between the
-// daemons must be a trusted one.
+// Between machines with certificates a stream begins with TLS 1.3 (storage/trust), and hello and answer go through it.
+// The frames follow on the bare socket, unless the answer has flag 1. Then they go through TLS too. The hello asks for
+// that with the same flag.
 package stream

@@ -47,7 +47,12 @@ const (
 	BadChunkserver
 	// NotReady: a later hello may be accepted.
 	NotReady
+	// Forbidden: the caller has no right to the stream.
+	Forbidden
 )
+
+// flagEncrypt in a hello asks for encrypted frames. In an answer it says that they are.
+const flagEncrypt = 1
 
 // RefusedError is the answer of a server that does not take the stream.
 type RefusedError struct {
@@ -133,13 +138,13 @@ func checkSealed(b []byte, size int) error {
 
 var errHello = fmt.Errorf("stream: no hello of a stream")
 
-// negotiate returns the version to speak.
-func (h *Hello) negotiate() (uint8, error) {
+// negotiate returns the version to speak. known are the flags that the hello may have.
+func (h *Hello) negotiate(known uint32) (uint8, error) {
 	version := min(h.highest, VersionMax)
 	switch {
 	case h.lowest > h.highest || version < max(h.lowest, VersionMin):
 		return 0, Refuse(BadVersion, "versions %d to %d, here are %d to %d", h.lowest, h.highest, VersionMin, VersionMax)
-	case h.flags != 0:
+	case h.flags&^known != 0:
 		return 0, Refuse(BadFlags, "flags %#x are not known here", h.flags)
 	}
 	return version, nil
@@ -170,12 +175,12 @@ func (a *answer) parse(b []byte) error {
 	return nil
 }
 
-// err returns the error of a refused or invalid answer.
-func (a *answer) err() error {
+// err returns the error of a refused or invalid answer. known are the flags that the answer may have.
+func (a *answer) err(known uint32) error {
 	switch {
 	case a.code != Accepted:
 		return &RefusedError{a.code, a.text}
-	case a.version < VersionMin || a.version > VersionMax || a.flags != 0:
+	case a.version < VersionMin || a.version > VersionMax || a.flags&^known != 0:
 		return fmt.Errorf("%w: an answer of version %d with flags %#x", errHello, a.version, a.flags)
 	}
 	return nil

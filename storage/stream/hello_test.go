@@ -69,7 +69,7 @@ func TestNegotiate(t *testing.T) {
 		"the other way": {Hello{lowest: 2, highest: 1}, 0, BadVersion},
 		"flags":         {Hello{lowest: 1, highest: 9, flags: 0x40}, 0, BadFlags},
 	} {
-		got, err := c.h.negotiate()
+		got, err := c.h.negotiate(0)
 		var refused *RefusedError
 		if c.code == Accepted && (err != nil || got != c.want) || c.code != Accepted && (!errors.As(err, &refused) || refused.Code != c.code) {
 			t.Errorf("%s: %d, %v", name, got, err)
@@ -96,12 +96,12 @@ func TestAnswer(t *testing.T) {
 			}
 		}
 		var got answer
-		if err := got.parse(b); err != nil || (got.err() == nil) != c.ok || got.code != c.a.code || len(b) > helloMax {
-			t.Errorf("%+v: %v, %+v: %v", c.a, err, got, got.err())
+		if err := got.parse(b); err != nil || (got.err(0) == nil) != c.ok || got.code != c.a.code || len(b) > helloMax {
+			t.Errorf("%+v: %v, %+v: %v", c.a, err, got, got.err(0))
 		}
 		var refused *RefusedError
-		if errors.As(got.err(), &refused) != (c.a.code != Accepted) {
-			t.Errorf("%+v: %v", c.a, got.err())
+		if errors.As(got.err(0), &refused) != (c.a.code != Accepted) {
+			t.Errorf("%+v: %v", c.a, got.err(0))
 		}
 	}
 }
@@ -124,10 +124,10 @@ func FuzzHello(f *testing.F) {
 		if h.parse(read) == nil && (again.parse(h.append(nil)) != nil || again != h) {
 			t.Errorf("%+v became %+v", h, again)
 		}
-		_, _ = h.negotiate()
+		_, _ = h.negotiate(0)
 		var a answer
 		if a.parse(read) == nil {
-			_ = a.err()
+			_ = a.err(0)
 		}
 	})
 }

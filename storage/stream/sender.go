@@ -184,9 +184,12 @@ func (s *sender) write(fd uintptr) bool {
 	for len(s.rest) > 0 {
 		var n int
 		var err error
-		if len(s.rest) == 1 {
+		switch {
+		case s.c.cipher != nil:
+			n, err = s.c.cipher.write(fd, s.rest)
+		case len(s.rest) == 1:
 			n, err = socket.Write(fd, s.rest[0])
-		} else {
+		default:
 			n, err = unix.Writev(int(fd), s.rest[:min(len(s.rest), iovMax)])
 		}
 		switch {

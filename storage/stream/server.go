@@ -12,6 +12,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/ashlar-storage/ashlar/storage/layout"
+	"github.com/ashlar-storage/ashlar/storage/trust"
 )
 
 const (
@@ -44,6 +45,8 @@ type Config struct {
 	Self    layout.ChunkserverID
 	// Services has a service for each purpose that is served.
 	Services map[Purpose]Service
+	// Identity judges the callers; nil: all are taken, in the clear.
+	Identity *trust.Identity
 	// Logger may be nil.
 	Logger *zap.Logger
 }
@@ -104,8 +107,16 @@ func (s *Server) Run(ctx context.Context) error {
 
 // meet reads a connection's hello and serves its stream.
 func (s *Server) meet(ctx context.Context, nc net.Conn) {
+	_ = nc.SetDeadline(time.Now().Add(helloWait)) // an error here comes again below
 	stop := context.AfterFunc(ctx, func() { _ = nc.SetDeadline(time.Unix(1, 0)) })
-	c, serve, err := s.hello(ctx, nc)
+	var c *Conn
+	var serve func(context.Context, *Conn)
+	known, err := s.cfg.Identity.Accept(nc)
+	if err == nil {
+		if c, serve, err = s.hello(ctx, known); err != nil {
+			_ = known.Close()
+		}
+	}
 	stop()
 	<-s.strangers
 	switch {
@@ -120,8 +131,7 @@ func (s *Server) meet(ctx context.Context, nc net.Conn) {
 
 // hello reads the first bytes. It returns a stream and the function that serves it, or neither when the connection went
 // to Others.
-func (s *Server) hello(ctx context.Context, nc net.Conn) (*Conn, func(context.Context, *Conn), error) {
-	_ = nc.SetDeadline(time.Now().Add(helloWait)) // an error here comes again below
+func (s *Server) hello(ctx context.Context, nc *trust.Conn) (*Conn, func(context.Context, *Conn), error) {
 	first := make([]byte, prefixSize)
 	n := 0
 	for n < len(magic) && string(first[:n]) == magic[:n] {
@@ -130,13 +140,13 @@ func (s *Server) hello(ctx context.Context, nc net.Conn) (*Conn, func(context.Co
 			return nil, nil, fmt.Errorf("stream: %w", err)
 		}
 	}
-	tcp, ok := nc.(*net.TCPConn)
-	if string(first[:min(n, len(magic))]) != magic || !ok {
+	if string(first[:min(n, len(magic))]) != magic {
 		_ = nc.SetDeadline(time.Time{})
-		s.others.give(ctx, &begun{nc, first[:n]})
+		nc.Unread(first[:n])
+		s.others.give(ctx, nc)
 		return nil, nil, nil
 	}
-	b, err := readSealed(tcp, first[:n])
+	b, err := readSealed(nc, first[:n])
 	if err != nil {
 		return nil, nil, err
 	}
@@ -144,31 +154,48 @@ func (s *Server) hello(ctx context.Context, nc net.Conn) (*Conn, func(context.Co
 	if err := h.parse(b); err != nil {
 		return nil, nil, err
 	}
-	a := answer{}
-	service, err := s.check(&h, &a)
+	var a answer
+	var service Service
+	gate, err := s.admit(&nc.Caller, &h) // first: the other refusals tell of the cluster
+	if err == nil {
+		service, err = s.check(nc, &h, &a)
+	}
 	if err != nil {
 		a.code, a.text = NotReady, err.Error()
 		if r := (*RefusedError)(nil); errors.As(err, &r) {
 			a.code, a.text = r.Code, r.Reason
 		}
 	}
-	if _, werr := tcp.Write(a.append(nil)); err != nil || werr != nil {
+	if _, werr := nc.Write(a.append(nil)); err != nil || werr != nil {
 		return nil, nil, errors.Join(err, werr)
 	}
-	_ = tcp.SetDeadline(time.Time{})
-	c, err := newConn(tcp, service.Max)
+	c, err := afterHello(nc, a.flags, service.Max)
 	if err != nil {
 		return nil, nil, err
 	}
-	c.From, c.late = h.From, service.LateMax
+	c.From, c.Gate, c.late = h.From, gate, service.LateMax
 	return c, service.Serve, nil
 }
 
+// admit refuses a caller without the right to a stream.
+func (s *Server) admit(c *trust.Caller, h *Hello) (gate trust.Gate, err error) {
+	if h.Purpose == Chunk {
+		gate, err = s.cfg.Identity.Gate(c)
+	} else {
+		err = s.cfg.Identity.CheckChunkserver(c, uint64(h.From))
+	}
+	if err != nil {
+		return gate, Refuse(Forbidden, "%v", err)
+	}
+	return gate, nil
+}
+
 // check refuses a hello that is not meant for this server.
-func (s *Server) check(h *Hello, a *answer) (service Service, err error) {
-	if a.version, err = h.negotiate(); err != nil {
+func (s *Server) check(nc *trust.Conn, h *Hello, a *answer) (service Service, err error) {
+	if a.version, err = h.negotiate(knownFlags(nc)); err != nil {
 		return service, err
 	}
+	a.flags = h.flags | wantedFlags(s.cfg.Identity, nc)
 	service, ok := s.cfg.Services[h.Purpose]
 	switch {
 	case !ok:
@@ -220,18 +247,3 @@ func (o *others) Close() error {
 
 // Addr returns the address of the server.
 func (o *others) Addr() net.Addr { return o.address }
-
-// begun is a connection whose first bytes were read.
-type begun struct {
-	net.Conn
-	first []byte
-}
-
-func (b *begun) Read(p []byte) (int, error) {
-	if len(b.first) > 0 {
-		n := copy(p, b.first)
-		b.first = b.first[n:]
-		return n, nil
-	}
-	return b.Conn.Read(p)
-}

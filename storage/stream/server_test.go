@@ -67,7 +67,7 @@ var good = Hello{Purpose: Chunk, Cluster: testCluster, To: 3}
 
 func TestEcho(t *testing.T) {
 	s := serve(t, 10)
-	c, err := Dial(t.Context(), s.address, good, 1<<20)
+	c, err := Dial(t.Context(), nil, s.address, good, 1<<20)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -105,7 +105,7 @@ func TestRefusals(t *testing.T) {
 	} {
 		h := good
 		c.change(&h)
-		conn, err := Dial(t.Context(), s.address, h, 0)
+		conn, err := Dial(t.Context(), nil, s.address, h, 0)
 		if err == nil {
 			conn.Close()
 		}
@@ -206,7 +206,7 @@ func TestStrangers(t *testing.T) {
 // TestStalledNeighbour: a client that sends and never reads holds up its own stream only.
 func TestStalledNeighbour(t *testing.T) {
 	s := serve(t, 10)
-	stalled, err := Dial(t.Context(), s.address, good, 1<<20)
+	stalled, err := Dial(t.Context(), nil, s.address, good, 1<<20)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -219,7 +219,7 @@ func TestStalledNeighbour(t *testing.T) {
 	go func() { defer close(sent); stalled.send(ctx, l) }()
 	defer func() { cancel(); <-sent }()
 	time.Sleep(100 * time.Millisecond)
-	c, err := Dial(t.Context(), s.address, good, 1<<20)
+	c, err := Dial(t.Context(), nil, s.address, good, 1<<20)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -264,16 +264,16 @@ func TestDialGivesUp(t *testing.T) {
 	}()
 	defer func() { _ = lis.Close(); <-ended }()
 	began := time.Now()
-	if _, err := Dial(t.Context(), lis.Addr().String(), good, 0); err == nil || time.Since(began) > answerMax+time.Second {
+	if _, err := Dial(t.Context(), nil, lis.Addr().String(), good, 0); err == nil || time.Since(began) > answerMax+time.Second {
 		t.Errorf("silence: %v after %v", err, time.Since(began))
 	}
-	if _, err := Dial(t.Context(), lis.Addr().String(), good, 0); !errors.Is(err, errHello) {
+	if _, err := Dial(t.Context(), nil, lis.Addr().String(), good, 0); !errors.Is(err, errHello) {
 		t.Errorf("something else: %v", err)
 	}
 	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Millisecond)
 	defer cancel()
 	began = time.Now()
-	if _, err := Dial(ctx, lis.Addr().String(), good, 0); err == nil || time.Since(began) > answerMax/2 {
+	if _, err := Dial(ctx, nil, lis.Addr().String(), good, 0); err == nil || time.Since(began) > answerMax/2 {
 		t.Errorf("cancelled: %v after %v", err, time.Since(began))
 	}
 }

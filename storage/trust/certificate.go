@@ -1,6 +1,7 @@
 package trust
 
 import (
+	"cmp"
 	"crypto"
 	"crypto/ecdsa"
 	"crypto/elliptic"
@@ -18,8 +19,9 @@ import (
 )
 
 const (
-	// Life is how long the certificate of a machine counts, and RenewAfter its age at which the machine gets the next one.
-	Life       = 365 * 24 * time.Hour
+	// Life is how long the certificate of a machine counts.
+	Life = 365 * 24 * time.Hour
+	// RenewAfter is its age at which the machine gets the next one.
 	RenewAfter = 30 * 24 * time.Hour
 	// authorityLife is how long an authority counts.
 	authorityLife = 20 * Life
@@ -37,18 +39,19 @@ type Authority struct {
 	key         crypto.Signer
 }
 
-// NewAuthority makes the authority of a cluster.
-func NewAuthority(cluster [16]byte, now time.Time) (*Authority, error) {
+// NewAuthority makes an authority of a cluster. Its predecessor signs its certificate; nil: the authority itself does.
+func NewAuthority(cluster [16]byte, predecessor *Authority, now time.Time) (*Authority, error) {
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
 		return nil, fmt.Errorf("trust: %w", err)
 	}
 	t := &x509.Certificate{
-		SerialNumber: serial(), Subject: pkix.Name{CommonName: "ashlar " + hex.EncodeToString(cluster[:])},
+		SerialNumber: serial(), Subject: pkix.Name{CommonName: "ashlar " + hex.EncodeToString(cluster[:]), SerialNumber: NewID()},
 		NotBefore: now.Add(-earlier), NotAfter: now.Add(authorityLife),
-		KeyUsage: x509.KeyUsageCertSign, IsCA: true, BasicConstraintsValid: true, MaxPathLenZero: true,
+		KeyUsage: x509.KeyUsageCertSign, IsCA: true, BasicConstraintsValid: true,
 	}
-	der, err := x509.CreateCertificate(rand.Reader, t, t, key.Public(), key)
+	signer := cmp.Or(predecessor, &Authority{t, key})
+	der, err := x509.CreateCertificate(rand.Reader, t, signer.Certificate, key.Public(), signer.key)
 	if err != nil {
 		return nil, fmt.Errorf("trust: %w", err)
 	}
@@ -155,11 +158,13 @@ func random(n int) []byte {
 var (
 	errForeign = errors.New("its certificate is from another cluster, or from an authority that was replaced: " +
 		"give the machine a new certificate with ashlar machine join")
-	errRemoved = errors.New("the machine was removed from the cluster: to take it back, give it a new certificate with ashlar machine join")
+	errUnpinned = errors.New("it does not belong to the cluster of this token: correct the address, or get a new token from that cluster")
+	// ErrRemoved is the error of a removed machine.
+	ErrRemoved = errors.New("the machine was removed from the cluster: to take it back, give it a new certificate with ashlar machine join")
 )
 
 // expiredError tells of a certificate that has ended, or of a wrong clock.
 func expiredError(c *x509.Certificate, now time.Time) error {
-	return fmt.Errorf("its certificate ended on %s, and the clock here shows %s: set the clock if it is wrong, "+
+	return fmt.Errorf("its certificate ended on %s, and the clock that judges it shows %s (UTC): set the clock if it is wrong, "+
 		"else give the machine a new certificate with ashlar machine join", c.NotAfter.UTC().Format(time.DateTime), now.UTC().Format(time.DateTime))
 }

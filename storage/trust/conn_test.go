@@ -5,6 +5,7 @@ import (
 	"errors"
 	"io"
 	"net"
+	"os"
 	"strings"
 	"testing"
 	"time"
@@ -52,7 +53,7 @@ func meet(t *testing.T, from, to *trust.Identity, role trust.Role) meeting {
 	t.Cleanup(func() { _ = l.Close(); <-done })
 	ctx, cancel := context.WithTimeout(t.Context(), patience)
 	defer cancel()
-	c, err := from.Dial(ctx, l.Addr().String(), role)
+	c, err := from.Dial(ctx, &net.Dialer{}, l.Addr().String(), role)
 	if err != nil {
 		return meeting{err: err}
 	}
@@ -83,7 +84,7 @@ func TestCallers(t *testing.T) {
 	c, other := trusttest.New(t, metav1.Access_ACCESS_MIXED), trusttest.New(t, metav1.Access_ACCESS_MIXED)
 	server := c.Machine(t, trust.Chunkserver)
 	open := func(dir string) *trust.Identity {
-		i, err := trust.Open(dir, nil)
+		i, err := trust.Open(dir, trust.Gateway, nil)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -134,7 +135,7 @@ func TestForeignCaller(t *testing.T) {
 func TestLearn(t *testing.T) {
 	c := trusttest.New(t, metav1.Access_ACCESS_MIXED)
 	dir := c.Dir(t, time.Now(), trust.Chunkserver)
-	server, err := trust.Open(dir, nil)
+	server, err := trust.Open(dir, trust.Chunkserver, nil)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -159,13 +160,13 @@ func TestLearn(t *testing.T) {
 	if err := server.Learn(last); err != nil {
 		t.Fatal(err)
 	}
-	if err := server.Learn(next); err != nil || server.Revision() != 3 {
-		t.Errorf("an older state: revision %d, %v", server.Revision(), err)
+	if err := server.Learn(next); err != nil || server.State().GetRevision() != 3 {
+		t.Errorf("an older state: revision %d, %v", server.State().GetRevision(), err)
 	}
-	if ended(a) || !ended(clear) {
-		t.Error("after the cluster was closed the wrong connections ended")
+	if !ended(a) || !ended(clear) {
+		t.Error("a connection keeps the rights that it had before the cluster was closed")
 	}
-	again, err := trust.Open(dir, nil)
+	again, err := trust.Open(dir, trust.Chunkserver, nil)
 	if err != nil || !proto.Equal(again.State(), last) {
 		t.Errorf("after a restart: %v, %v", again.State(), err)
 	}
@@ -235,5 +236,34 @@ func TestInvitation(t *testing.T) {
 	}
 	if m := meet(t, trust.Invited(got), nil, trust.Metaserver); m.err == nil {
 		t.Error("a metaserver without TLS was taken")
+	}
+}
+
+// TestLineage: a user's context follows the successors of its authority, and no authority that only claims to be one.
+func TestLineage(t *testing.T) {
+	c := trusttest.New(t, metav1.Access_ACCESS_CLOSED)
+	user := trust.User(&trust.Invitation{Authority: trust.Sum(c.Authority.Certificate.Raw)})
+	for _, signed := range []bool{true, true, false} {
+		next, err := trust.NewAuthority(c.ID, map[bool]*trust.Authority{true: c.Authority}[signed], time.Now())
+		if err != nil {
+			t.Fatal(err)
+		}
+		c.Authority, c.Former = next, append([][]byte{c.Authority.Certificate.Raw}, c.Former...)
+		m := meet(t, user, c.Machine(t, trust.Metaserver), trust.Metaserver)
+		if (m.err == nil) != signed || (*user.Met() == trust.Sum(next.Certificate.Raw)) != signed {
+			t.Errorf("signed by its predecessor: %v: %v", signed, m.err)
+		}
+	}
+}
+
+// TestLostCertificate: a machine without its certificate still knows that the cluster is closed.
+func TestLostCertificate(t *testing.T) {
+	dir := trusttest.New(t, metav1.Access_ACCESS_CLOSED).Dir(t, time.Now(), trust.Chunkserver)
+	if err := os.Remove(dir + "/machine.pem"); err != nil {
+		t.Fatal(err)
+	}
+	id, err := trust.Open(dir, trust.Chunkserver, nil)
+	if _, refusal := id.Gate(&trust.Caller{}); err != nil || refusal == nil {
+		t.Errorf("%v, %v", err, refusal)
 	}
 }

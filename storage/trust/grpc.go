@@ -4,25 +4,26 @@ import (
 	"context"
 	"errors"
 	"net"
+	"path"
 	"strings"
 	"time"
 
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/peer"
-	"google.golang.org/grpc/status"
 )
 
 // DialOptions have gRPC connect to machines with a role by Dial.
 func (i *Identity) DialOptions(role Role) []grpc.DialOption {
 	o := []grpc.DialOption{
-		grpc.WithContextDialer(func(ctx context.Context, address string) (net.Conn, error) { return i.Dial(ctx, address, role) }),
+		grpc.WithContextDialer(func(ctx context.Context, address string) (net.Conn, error) {
+			return i.Dial(ctx, &net.Dialer{}, address, role)
+		}),
 		grpc.WithTransportCredentials(handshaker{i}),
 	}
-	if token := i.Token(); token != "" {
-		o = append(o, grpc.WithPerRPCCredentials(bearer(token)))
+	if i != nil && i.token != "" {
+		o = append(o, grpc.WithPerRPCCredentials(bearer(i.token)))
 	}
 	return o
 }
@@ -109,45 +110,20 @@ func CallerOf(ctx context.Context) Caller {
 	return Caller{}
 }
 
-// Check refuses a call of a method unless its caller has the right. rank is the rank of the user whose token came with the call.
-func (i *Identity) Check(ctx context.Context, method string, rank Rank) error {
-	r, ok := Method(method)
-	if !ok {
-		return status.Errorf(codes.PermissionDenied, "%s is for nobody", method)
-	}
-	return i.allow(CallerOf(ctx), &r, rank, method)
-}
-
-// Fit tells whether a caller has the right by a certificate or token. Until the cluster is closed, Check also allows callers that do not.
-func Fit(c *Caller, r *Right, rank Rank) bool { return c.Refused == nil && r.Allows(&c.Machine, rank) }
-
-func (i *Identity) allow(c Caller, r *Right, rank Rank, what string) error {
-	switch {
-	case c.Refused != nil && !r.Anybody:
-		return status.Errorf(codes.Unauthenticated, "the machine %q is refused: %v", c.Name, c.Refused)
-	case r.Allows(&c.Machine, rank) || !i.now().closed() && rank == Nobody:
-		return nil
-	case c.ID == "" && rank == Nobody:
-		return status.Errorf(codes.Unauthenticated, "this cluster is closed, and the call came without a certificate or token: "+
-			"run ashlar as root on a machine with a metaserver, or get a token with ashlar user create and keep it with ashlar context add")
-	case rank != Nobody:
-		return status.Errorf(codes.PermissionDenied, "%s is for %v, and this token has the role %v", what, r, rank)
-	default:
-		return status.Errorf(codes.PermissionDenied, "%s is for %v, and the machine %q has %v", what, r, c.Name, c.Roles)
-	}
-}
-
 // Interceptors refuse calls whose callers do not have the right. They are for servers to which no users come.
 func (i *Identity) Interceptors() []grpc.ServerOption {
+	check := func(ctx context.Context, method string) error {
+		return i.Check(&Claim{Caller: CallerOf(ctx), Subject: path.Base(method), Right: Method(method, nil)})
+	}
 	return []grpc.ServerOption{
 		grpc.ChainUnaryInterceptor(func(ctx context.Context, q any, info *grpc.UnaryServerInfo, next grpc.UnaryHandler) (any, error) {
-			if err := i.Check(ctx, info.FullMethod, Nobody); err != nil {
+			if err := check(ctx, info.FullMethod); err != nil {
 				return nil, err
 			}
 			return next(ctx, q)
 		}),
 		grpc.ChainStreamInterceptor(func(srv any, s grpc.ServerStream, info *grpc.StreamServerInfo, next grpc.StreamHandler) error {
-			if err := i.Check(s.Context(), info.FullMethod, Nobody); err != nil {
+			if err := check(s.Context(), info.FullMethod); err != nil {
 				return err
 			}
 			return next(srv, s)

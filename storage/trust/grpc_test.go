@@ -50,8 +50,8 @@ func TestCalls(t *testing.T) {
 	}{
 		{"a gateway", toClosed, closed.Machine(t, trust.Gateway).DialOptions(trust.Metaserver), codes.Unimplemented, ""},
 		{"a chunkserver", toClosed, closed.Machine(t, trust.Chunkserver).DialOptions(trust.Metaserver), codes.PermissionDenied, "gateway"},
-		{"a program in the clear", toClosed, clear, codes.Unauthenticated, "ashlar context add"},
-		{"a program with TLS and no certificate", toClosed, standard, codes.Unauthenticated, "ashlar context add"},
+		{"a program in the clear", toClosed, clear, codes.Unauthenticated, "ashlar machine join"},
+		{"a program with TLS and no certificate", toClosed, standard, codes.Unauthenticated, "ashlar machine join"},
 		{"a program in the clear, mixed", toMixed, clear, codes.Unimplemented, ""},
 		{"a chunkserver, mixed", toMixed, mixed.Machine(t, trust.Chunkserver).DialOptions(trust.Metaserver), codes.Unimplemented, ""},
 		{"a machine with a certificate, open", toOpen, mixed.Machine(t, trust.Gateway).DialOptions(trust.Metaserver), codes.Unimplemented, ""},

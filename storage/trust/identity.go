@@ -1,12 +1,9 @@
 package trust
 
 import (
-	"context"
+	"bytes"
+	"cmp"
 	"crypto/sha256"
-	"crypto/tls"
-	"crypto/x509"
-	"errors"
-	"fmt"
 	"maps"
 	"slices"
 	"sync"
@@ -18,33 +15,59 @@ import (
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 )
 
-// Identity is the certificate of this machine, or the token of a user, together with the trust in others. A nil Identity has none: all its
-// connections are in the clear. It is safe for use by several goroutines.
+// clock is the wall clock of this machine.
+var clock = time.Now
+
+// Identity is the certificate of this machine, or the token of a user, together with the trust in others. A nil
+// Identity has none: all its connections are in the clear. It is safe for use by several goroutines.
 type Identity struct {
 	dir   string
+	role  Role
 	log   *zap.Logger
 	token string
-	clock func() time.Time
 	known atomic.Pointer[known]
+	// met is the SHA-256 of the authority of the last server that an invited caller has trusted.
+	met      atomic.Pointer[[sha256.Size]byte]
+	turns    turns
+	conns    conns
+	refusals refusals
 
-	mu    sync.Mutex // changes of known and of the files
-	conns struct {
-		sync.Mutex
-		open map[*Conn]struct{}
+	mu   sync.Mutex // changes of known and of the files
+	seen stamps     // of the files that known is from
+}
+
+func newIdentity(k *known, log *zap.Logger) *Identity {
+	i := &Identity{log: cmp.Or(log, zap.NewNop()), turns: make(turns, 1)}
+	i.known.Store(k)
+	return i
+}
+
+// Open returns the Identity of a daemon with a role. Without the files there is no certificate, until Reload finds
+// them. A certificate without the role is not used. With an empty dir there never is a certificate.
+func Open(dir string, role Role, log *zap.Logger) (*Identity, error) {
+	if dir == "" {
+		return nil, nil //nolint:nilnil // a nil Identity is usable
 	}
-	seen stamps // of the files that known is from
+	i := newIdentity(nothing, log)
+	i.dir, i.role = dir, role
+	return i, i.Reload()
 }
 
-// known is all that a machine knows at one moment. Nothing changes it.
-type known struct {
-	state       *metav1.TrustState
-	certificate *tls.Certificate // nil: none
-	authorities *x509.CertPool
-	// pin is the SHA-256 of the authority to expect, for a machine or user that has nothing but an invitation.
-	pin *[sha256.Size]byte
+// Invited returns the Identity of a machine that has nothing but an invitation. It connects only to the cluster of the
+// invitation.
+func Invited(v *Invitation) *Identity {
+	return newIdentity(&known{state: &metav1.TrustState{Access: metav1.Access_ACCESS_CLOSED}, pin: &v.Authority}, nil)
 }
 
-var nothing = &known{state: &metav1.TrustState{}}
+// User is Invited for a user. Each call carries the secret of the invitation as its token.
+func User(v *Invitation) *Identity {
+	i := Invited(v)
+	i.token = v.Secret
+	return i
+}
+
+// Met returns the SHA-256 of the cluster's present authority, nil before a user's first connection.
+func (i *Identity) Met() *[sha256.Size]byte { return i.met.Load() }
 
 func (i *Identity) now() *known {
 	if i == nil {
@@ -53,234 +76,142 @@ func (i *Identity) now() *known {
 	return i.known.Load()
 }
 
-func newIdentity(k *known, log *zap.Logger) *Identity {
-	if log == nil {
-		log = zap.NewNop()
-	}
-	i := &Identity{log: log, clock: time.Now}
-	i.conns.open = map[*Conn]struct{}{}
-	i.known.Store(k)
-	return i
-}
-
-// Guest returns the Identity of a user with a token. It connects only to metaservers with a certificate of the authorities (DER).
-func Guest(authorities [][]byte, token string) (*Identity, error) {
-	k := &known{state: &metav1.TrustState{Access: metav1.Access_ACCESS_CLOSED, Authorities: authorities}}
-	if err := k.prepare(); err != nil {
-		return nil, err
-	}
-	i := newIdentity(k, nil)
-	i.token = token
-	return i, nil
-}
-
-// Invited returns the Identity of a machine or user that has nothing but an invitation.
-func Invited(v *Invitation) *Identity {
-	return newIdentity(&known{state: &metav1.TrustState{Access: metav1.Access_ACCESS_CLOSED}, pin: &v.Authority}, nil)
-}
-
-// Token returns the token of the user, empty for a machine.
-func (i *Identity) Token() string {
+// Dir returns the directory with the files, empty without one.
+func (i *Identity) Dir() string {
 	if i == nil {
 		return ""
 	}
-	return i.token
+	return i.dir
 }
 
 // State returns the trust of the cluster as this machine knows it. Do not change it.
 func (i *Identity) State() *metav1.TrustState { return i.now().state }
 
 // Machine returns this machine, the zero value without a certificate.
-func (i *Identity) Machine() Machine {
+func (i *Identity) Machine() Machine { return i.now().machine() }
+
+// Expires returns the end of this machine's certificate, the zero time without one.
+func (i *Identity) Expires() time.Time {
 	if c := i.now().certificate; c != nil {
-		return machineOf(c.Leaf)
+		return c.Leaf.NotAfter
 	}
-	return Machine{}
+	return time.Time{}
 }
 
-// Revision returns the revision of State that this machine serves by, 0 without a certificate.
-func (i *Identity) Revision() uint64 {
-	if k := i.now(); k.certificate != nil {
-		return k.state.GetRevision()
-	}
-	return 0
+// Certified tells whether this machine has a certificate that the present state has not revoked.
+func (i *Identity) Certified() bool {
+	k := i.now()
+	return k.certificate != nil && !k.revoked(k.certificate.Leaf)
 }
 
-// Learn takes over a later state, keeps it on disk, and ends the connections that it forbids. A machine without a certificate can not tell
-// whether a state is from its cluster, and ignores it.
-func (i *Identity) Learn(s *metav1.TrustState) error {
-	if i == nil || s == nil {
+// Reload takes over the files if they have changed.
+func (i *Identity) Reload() error {
+	if i.Dir() == "" {
 		return nil
 	}
 	i.mu.Lock()
 	defer i.mu.Unlock()
+	return i.reloadLocked()
+}
+
+// refresh is Reload before a connection begins: another program of this machine may have changed the files a moment
+// ago. It does not wait for a goroutine that uses the disk. Follow logs errors.
+func (i *Identity) refresh() {
+	if i.Dir() != "" && i.mu.TryLock() {
+		defer i.mu.Unlock()
+		_ = i.reloadLocked()
+	}
+}
+
+func (i *Identity) reloadLocked() error {
+	seen, err := stamp(i.dir)
+	if err != nil || seen == i.seen || seen == (stamps{}) {
+		return err
+	}
+	k, err := read(i.dir)
+	if err != nil {
+		return err
+	}
+	i.seen = seen
 	old := i.now()
-	if old.certificate == nil || s.GetRevision() <= old.state.GetRevision() {
-		return nil
+	switch m := k.machine(); {
+	case k.certificate == nil:
+		i.log.Warn("this machine has lost " + machineFile + ": " + anew)
+	case !m.Has(i.role):
+		i.log.Warn("the certificate of this machine lacks the role of this daemon, and is not used: join the machine again, with a token that has the role",
+			zap.Any("role", i.role), zap.Any("roles", m.Roles))
+		k.certificate = nil
 	}
-	k := &known{state: s, certificate: old.certificate}
-	if err := k.prepare(); err != nil {
-		return err
-	}
-	if err := i.keep(s); err != nil {
-		return err
+	k.certificate = cmp.Or(k.certificate, old.certificate)
+	if later(old.state, k.state) { // the file could not be written
+		k.state, k.authorities = old.state, old.authorities
 	}
 	i.take(k)
 	return nil
 }
 
-// take makes k the present state; the caller holds mu.
+// later tells whether a is a later state of the cluster of b.
+func later(a, b *metav1.TrustState) bool {
+	return a.GetRevision() > b.GetRevision() && bytes.Equal(a.GetClusterId(), b.GetClusterId())
+}
+
+// Learn takes over a later state of this machine's cluster, and keeps it on disk. The state counts even if the disk
+// fails.
+func (i *Identity) Learn(s *metav1.TrustState) error {
+	if i == nil {
+		return nil
+	}
+	i.mu.Lock()
+	defer i.mu.Unlock()
+	old := i.now()
+	if !old.trusts() || !later(s, old.state) {
+		return nil
+	}
+	k, err := newKnown(s, old.certificate)
+	if err != nil {
+		return err
+	}
+	i.take(k)
+	return locked(i.dir, func() error { return saveState(i.dir, s) })
+}
+
+// take makes k the present state, and ends the connections that k judges otherwise. The caller holds mu.
 func (i *Identity) take(k *known) {
-	i.known.Store(k)
-	i.log.Info("who may use the cluster has changed", zap.Uint64("revision", k.state.GetRevision()), zap.Stringer("access", k.state.GetAccess()),
-		zap.Int("authorities", len(k.state.GetAuthorities())), zap.Strings("removed machines", k.state.GetRemoved()))
-	for _, c := range i.opened() {
-		if k.forbids(&c.Caller) {
+	if old := i.known.Swap(k); old.state.GetRevision() != k.state.GetRevision() {
+		i.log.Info("the cluster's trust has changed", zap.Uint64("revision", k.state.GetRevision()), zap.Stringer("access", k.state.GetAccess()),
+			zap.Int("authorities", len(k.authorities)), zap.Int("removed machines", len(k.state.GetRemoved())))
+	}
+	now := clock()
+	for _, c := range i.conns.all() {
+		if k.ends(c, now) {
 			_ = c.Close() // nothing is lost with it
 		}
 	}
 }
 
-// forbids tells whether a connection has to end.
-func (k *known) forbids(c *Caller) bool {
-	return k.closed() && !c.Secure || c.ID != "" && slices.Contains(k.state.GetRemoved(), c.ID)
+// conns are the open connections of an Identity.
+type conns struct {
+	mu   sync.Mutex
+	open map[*Conn]struct{}
 }
 
-func (i *Identity) opened() []*Conn {
-	i.conns.Lock()
-	defer i.conns.Unlock()
-	return slices.Collect(maps.Keys(i.conns.open))
+func (s *conns) all() []*Conn {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return slices.Collect(maps.Keys(s.open))
 }
 
-func (i *Identity) add(c *Conn) {
-	if i == nil {
-		return
+func (s *conns) add(c *Conn) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.open == nil {
+		s.open = map[*Conn]struct{}{}
 	}
-	i.conns.Lock()
-	i.conns.open[c] = struct{}{}
-	i.conns.Unlock()
-	if c.Caller.Secure && c.Caller.Refused == nil && i.now().forbids(&c.Caller) { // the state has changed since the handshake
-		_ = c.Close()
-	}
+	s.open[c] = struct{}{}
 }
 
-func (i *Identity) drop(c *Conn) {
-	if i == nil {
-		return
-	}
-	i.conns.Lock()
-	defer i.conns.Unlock()
-	delete(i.conns.open, c)
-}
-
-// prepare parses the authorities of the state.
-func (k *known) prepare() error {
-	k.authorities = x509.NewCertPool()
-	for _, der := range k.state.GetAuthorities() {
-		c, err := x509.ParseCertificate(der)
-		if err != nil {
-			return fmt.Errorf("trust: the certificate of an authority: %w", err)
-		}
-		k.authorities.AddCert(c)
-	}
-	return nil
-}
-
-// trusts tells whether there is an authority by which others can show themselves.
-func (k *known) trusts() bool { return len(k.state.GetAuthorities()) > 0 || k.pin != nil }
-
-func (k *known) closed() bool { return k.state.GetAccess() == metav1.Access_ACCESS_CLOSED }
-
-// judge returns the machine that a certificate names, and the reason why it does not count, nil if it does.
-//
-// A certificate that is not in force yet counts: only a clock can be the cause. One that has ended does not count, unless the certificate of
-// this machine looks old too. Machines renew them each month, so then the clock here is wrong, or this machine was away for months.
-func (k *known) judge(c *x509.Certificate, now time.Time) (Machine, error) {
-	m := machineOf(c)
-	at := now
-	if own := k.certificate; now.Before(c.NotBefore) || own != nil && now.Sub(own.Leaf.NotBefore) > Life/2 {
-		at = c.NotBefore
-	}
-	if at.After(c.NotAfter) {
-		return m, expiredError(c, now)
-	}
-	_, err := c.Verify(x509.VerifyOptions{Roots: k.authorities, CurrentTime: at, KeyUsages: []x509.ExtKeyUsage{x509.ExtKeyUsageAny}})
-	switch {
-	case err != nil:
-		return m, errForeign
-	case slices.Contains(k.state.GetRemoved(), m.ID):
-		return m, errRemoved
-	}
-	return m, nil
-}
-
-// judgeServer judges the certificates of the other end of a connection that was made to reach a role.
-func (k *known) judgeServer(certificates []*x509.Certificate, now time.Time, role Role) (Machine, error) {
-	if len(certificates) == 0 {
-		return Machine{}, errForeign
-	}
-	if k.pin != nil {
-		last := certificates[len(certificates)-1]
-		if Sum(last.Raw) != *k.pin {
-			return machineOf(certificates[0]), errors.New("it is not the cluster of the invitation, or the authority has changed since: get a new invitation")
-		}
-		k = &known{state: &metav1.TrustState{Authorities: [][]byte{last.Raw}}}
-		if err := k.prepare(); err != nil {
-			return Machine{}, err
-		}
-	}
-	m, err := k.judge(certificates[0], now)
-	if err == nil && !m.Has(role) {
-		err = fmt.Errorf("it is no %s, its roles are %v", role, m.Roles)
-	}
-	return m, err
-}
-
-// Renew asks a metaserver for the next certificate of this machine.
-type Renew func(context.Context, *metav1.CertificateRequest) (*metav1.JoinReply, error)
-
-// lookEvery is how often Run looks at the files.
-const lookEvery = 5 * time.Second
-
-// Run takes over changes of the files and renews the certificate in time, until ctx ends.
-func (i *Identity) Run(ctx context.Context, renew Renew) {
-	if i == nil || i.dir == "" {
-		return
-	}
-	tick := time.NewTicker(lookEvery)
-	defer tick.Stop()
-	for {
-		if err := i.Reload(); err != nil {
-			i.log.Warn("the certificate of this machine can not be read: the daemon goes on with the one that it has", zap.Error(err))
-		}
-		if k := i.now(); renew != nil && k.stale(i.clock()) {
-			if err := i.renew(ctx, renew); err != nil && ctx.Err() == nil {
-				i.log.Warn("the certificate of this machine can not be renewed yet", zap.Time("ends", k.certificate.Leaf.NotAfter), zap.Error(err))
-				pause(ctx, time.Minute)
-			}
-		}
-		select {
-		case <-tick.C:
-		case <-ctx.Done():
-			return
-		}
-	}
-}
-
-func pause(ctx context.Context, d time.Duration) {
-	t := time.NewTimer(d)
-	defer t.Stop()
-	select {
-	case <-t.C:
-	case <-ctx.Done():
-	}
-}
-
-// stale tells whether the machine needs its next certificate: the present one is a month old, or an earlier authority signed it.
-func (k *known) stale(now time.Time) bool {
-	if k.certificate == nil || len(k.state.GetAuthorities()) == 0 {
-		return false
-	}
-	newest, err := x509.ParseCertificate(k.state.GetAuthorities()[0])
-	return err == nil && (now.Sub(k.certificate.Leaf.NotBefore) > RenewAfter || k.certificate.Leaf.CheckSignatureFrom(newest) != nil)
+func (s *conns) drop(c *Conn) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	delete(s.open, c)
 }

@@ -10,6 +10,7 @@ import (
 )
 
 // Invitation is a string for a machine or a user to join: the addresses of the metaservers, the authority to expect there, and a secret.
+// The command line calls it a token.
 type Invitation struct {
 	Metaservers []string
 	// Authority is the SHA-256 of the authority's certificate.
@@ -32,24 +33,26 @@ func ParseInvitation(s string) (*Invitation, error) {
 	s = strings.Join(strings.Fields(s), "")
 	rest, ok := strings.CutPrefix(s, invitationPrefix)
 	if !ok {
-		return nil, fmt.Errorf("an invitation begins with %q", invitationPrefix)
+		return nil, fmt.Errorf("a token begins with %q", invitationPrefix)
 	}
 	b, err := base64.RawURLEncoding.DecodeString(rest)
 	if err != nil || len(b) < 4 {
-		return nil, errors.New("the invitation is not whole: copy all of it")
+		return nil, errors.New("the token is not whole: copy all of it")
 	}
 	text, sum := b[:len(b)-4], sha256.Sum256(b[:len(b)-4])
 	if string(sum[:4]) != string(b[len(b)-4:]) {
-		return nil, errors.New("the invitation is not whole: copy all of it")
+		return nil, errors.New("the token is not whole: copy all of it")
 	}
 	f := strings.Fields(string(text))
 	if len(f) < 3 {
-		return nil, errors.New("the invitation names no metaserver")
+		return nil, errors.New("the token names no metaserver")
 	}
 	v := &Invitation{Secret: f[1], Metaservers: f[2:]}
-	if n, err := hex.Decode(v.Authority[:], []byte(f[0])); err != nil || n != len(v.Authority) {
-		return nil, errors.New("the invitation names no authority")
+	authority, err := hex.DecodeString(f[0])
+	if err != nil || len(authority) != len(v.Authority) {
+		return nil, errors.New("the token names no authority")
 	}
+	copy(v.Authority[:], authority)
 	return v, nil
 }
 

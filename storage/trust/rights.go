@@ -47,41 +47,44 @@ type Rank uint8
 
 // The ranks.
 const (
-	// Nobody is the rank of a caller without a token.
-	Nobody Rank = iota
+	// NoRank is the rank of a caller without a token.
+	NoRank Rank = iota
 	Viewer
 	Operator
 	Admin
 )
 
-var ranks = []string{"nobody", "viewer", "operator", "admin"}
+var ranks = []string{"none", "viewer", "operator", "admin"}
 
 func (r Rank) String() string { return ranks[min(int(r), len(ranks)-1)] }
 
 // ParseRank reads the name of a rank.
 func ParseRank(name string) (Rank, error) {
-	if i := slices.Index(ranks, name); i > int(Nobody) {
+	if i := slices.Index(ranks, name); i > int(NoRank) {
 		return Rank(i), nil
 	}
-	return Nobody, fmt.Errorf("%q is no role of a user: there are viewer, operator and admin", name)
+	return NoRank, fmt.Errorf("%q is no role of a user: there are viewer, operator and admin", name)
 }
 
 // Right names the callers of a method.
 type Right struct {
 	// Machines are the roles that may. A machine with the role metaserver may do everything, as its root has etcd.
 	Machines []Role
-	// Least is the lowest rank of users that may; Nobody: users may not.
+	// Least is the lowest rank of users that may; NoRank: users may not.
 	Least Rank
-	// Anybody: the method itself looks for a secret in the request.
-	Anybody bool
+	// BySecret: the method itself looks for a secret in the request.
+	BySecret bool
+	// Always: the right counts in a mixed cluster too. Else a stranger could make a token there, and stay in.
+	Always bool
 }
 
 var (
 	view, operate, admin = Right{Least: Viewer}, Right{Least: Operator}, Right{Least: Admin}
-	anybody              = Right{Anybody: true}
+	bySecret             = Right{BySecret: true}
 	chunkservers         = Right{Machines: []Role{Chunkserver}}
 	gateways             = Right{Machines: []Role{Gateway}}
-	machines             = Right{Machines: []Role{Chunkserver, Gateway}}
+	machines             = Right{Machines: []Role{Chunkserver, Gateway}, Always: true}
+	keys                 = Right{Least: Admin, Always: true}
 	metaservers          = Right{Machines: []Role{Metaserver}}
 )
 
@@ -137,26 +140,27 @@ var methods = map[string]Right{
 	metav1.Node_AwaitReset_FullMethodName:           gateways,
 	metav1.Node_ResetAwaited_FullMethodName:         gateways,
 
-	metav1.Trust_Init_FullMethodName:            anybody, // it needs a proof of the seal key
-	metav1.Trust_Join_FullMethodName:            anybody, // it needs the secret of an invitation
+	metav1.Trust_Init_FullMethodName:            bySecret, // it needs a proof of the seal key
+	metav1.Trust_Join_FullMethodName:            bySecret, // it needs the secret of an invitation
 	metav1.Trust_Renew_FullMethodName:           machines,
+	metav1.Trust_Follow_FullMethodName:          machines,
 	metav1.Trust_ShowTrust_FullMethodName:       view,
 	metav1.Trust_ListMachines_FullMethodName:    view,
-	metav1.Trust_SetTrust_FullMethodName:        admin,
-	metav1.Trust_RotateAuthority_FullMethodName: admin,
-	metav1.Trust_InviteMachine_FullMethodName:   admin,
-	metav1.Trust_RemoveMachine_FullMethodName:   admin,
-	metav1.Trust_CreateUser_FullMethodName:      admin,
-	metav1.Trust_ListUsers_FullMethodName:       admin,
-	metav1.Trust_RemoveUser_FullMethodName:      admin,
+	metav1.Trust_SetTrust_FullMethodName:        keys,
+	metav1.Trust_RotateAuthority_FullMethodName: keys,
+	metav1.Trust_InviteMachine_FullMethodName:   keys,
+	metav1.Trust_RemoveMachine_FullMethodName:   keys,
+	metav1.Trust_CreateUser_FullMethodName:      keys,
+	metav1.Trust_ListUsers_FullMethodName:       keys,
+	metav1.Trust_RemoveUser_FullMethodName:      keys,
 	metav1.Trust_ListAudit_FullMethodName:       admin,
 
 	raftv1.Raft_Install_FullMethodName:    chunkservers,
 	raftv1.Raft_ReadBlocks_FullMethodName: chunkservers,
 
-	// Metaservers pass these calls on to chunkservers.
-	chunkv1.Scrub_Scrub_FullMethodName:  operate,
-	chunkv1.Scrub_Digest_FullMethodName: operate,
+	// Metaservers pass these calls on to chunkservers. A request that starts work is for operators: see Method.
+	chunkv1.Scrub_Scrub_FullMethodName:  view,
+	chunkv1.Scrub_Digest_FullMethodName: view,
 }
 
 // operations has the right for each operation of a chunk stream.
@@ -172,26 +176,40 @@ var operations = map[chunkv1.Op]Right{
 	chunkv1.Op_OP_DELETE_VOLUME:     metaservers,
 }
 
-// Method returns the right for a method of gRPC; ok is false for an unknown one, which is for nobody.
-func Method(name string) (r Right, ok bool) {
-	r, ok = methods[name]
-	return r, ok
+// Method returns the right for a request to a method of gRPC, nil for an unknown method. request may be nil.
+func Method(name string, request any) *Right {
+	r, ok := methods[name]
+	if !ok {
+		return nil
+	}
+	if q, ok := request.(interface{ GetStart() bool }); ok && q.GetStart() && r.Least == Viewer {
+		r = operate
+	}
+	if q, ok := request.(*metav1.ShowReservationsRequest); ok && q.GetVolume() == 0 { // it only finds the active metaserver
+		r = Right{Machines: Roles, Least: Viewer}
+	}
+	return &r
 }
 
-// Operation returns the right for an operation of a chunk stream; ok is false for an unknown one, which is for nobody.
-func Operation(op chunkv1.Op) (r Right, ok bool) {
-	r, ok = operations[op]
-	return r, ok
+// Operation returns the right for an operation of a chunk stream, nil for an unknown one.
+func Operation(op chunkv1.Op) *Right {
+	if r, ok := operations[op]; ok {
+		return &r
+	}
+	return nil
 }
+
+// Etcd returns the right for a connection to the embedded etcd.
+func Etcd() *Right { return new(metaservers) }
 
 // Allows tells whether a machine or a user has the right.
 func (r *Right) Allows(m *Machine, rank Rank) bool {
-	return r.Anybody || m.Has(Metaserver) || slices.ContainsFunc(r.Machines, m.Has) || r.Least > Nobody && rank >= r.Least
+	return r.BySecret || m.Has(Metaserver) || slices.ContainsFunc(r.Machines, m.Has) || r.Least > NoRank && rank >= r.Least
 }
 
 // String names the callers that have the right.
 func (r *Right) String() string {
-	if r.Least > Nobody {
+	if r.Least > NoRank {
 		return "users with the role " + strings.Join(ranks[r.Least:], " or ") + ", and root on a machine with a metaserver"
 	}
 	names := []string{"metaserver"}

@@ -27,7 +27,7 @@ func TestEveryMethodHasARight(t *testing.T) {
 		t.Fatalf("only %d methods were found", len(known))
 	}
 	for name := range known {
-		if _, ok := Method(name); !ok {
+		if Method(name, nil) == nil {
 			t.Errorf("%s has no right: add a line to methods", name)
 		}
 	}
@@ -43,7 +43,7 @@ func TestEveryOperationHasARight(t *testing.T) {
 	values := chunkv1.Op_OP_UNSPECIFIED.Descriptor().Values()
 	for i := range values.Len() {
 		op := chunkv1.Op(values.Get(i).Number())
-		if _, ok := Operation(op); ok != (op != chunkv1.Op_OP_UNSPECIFIED) {
+		if ok := Operation(op) != nil; ok != (op != chunkv1.Op_OP_UNSPECIFIED) {
 			t.Errorf("%v: a right: %v", op, ok)
 		}
 	}
@@ -58,20 +58,19 @@ func TestRights(t *testing.T) {
 		rank    Rank
 		want    bool
 	}{
-		{"/ashlar.meta.v1.Admin/DeleteVolume", m(), Nobody, false},
+		{"/ashlar.meta.v1.Admin/DeleteVolume", m(), NoRank, false},
 		{"/ashlar.meta.v1.Admin/DeleteVolume", m(), Viewer, false},
 		{"/ashlar.meta.v1.Admin/DeleteVolume", m(), Operator, true},
-		{"/ashlar.meta.v1.Admin/DeleteVolume", m(Gateway, Chunkserver), Nobody, false},
-		{"/ashlar.meta.v1.Admin/DeleteVolume", m(Metaserver), Nobody, true},
-		{"/ashlar.meta.v1.Node/Attach", m(Gateway), Nobody, true},
+		{"/ashlar.meta.v1.Admin/DeleteVolume", m(Gateway, Chunkserver), NoRank, false},
+		{"/ashlar.meta.v1.Admin/DeleteVolume", m(Metaserver), NoRank, true},
+		{"/ashlar.meta.v1.Node/Attach", m(Gateway), NoRank, true},
 		{"/ashlar.meta.v1.Node/Attach", m(Chunkserver), Admin, false},
-		{"/ashlar.meta.v1.Trust/Join", m(), Nobody, true},
+		{"/ashlar.meta.v1.Trust/Join", m(), NoRank, true},
 		{"/ashlar.meta.v1.Trust/CreateUser", m(), Operator, false},
 		{"/ashlar.raft.v1.Raft/ReadBlocks", m(Gateway), Admin, false},
 	} {
-		r, ok := Method(c.name)
-		if !ok || r.Allows(c.machine, c.rank) != c.want {
-			t.Errorf("%s by %v and %v: %v, %v", c.name, c.machine.Roles, c.rank, !c.want, ok)
+		if r := Method(c.name, nil); r == nil || r.Allows(c.machine, c.rank) != c.want {
+			t.Errorf("%s by %v and %v: %v", c.name, c.machine.Roles, c.rank, !c.want)
 		}
 	}
 }

@@ -7,6 +7,8 @@ import (
 	"encoding/hex"
 	"errors"
 	"fmt"
+
+	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 )
 
 // SealKeySize is the size of the key for secrets in etcd, in bytes.
@@ -29,9 +31,20 @@ func ParseSealKey(file []byte) ([]byte, error) {
 	return key, nil
 }
 
-// Proof shows that a request for the first certificate of a cluster (PKCS #10, DER) comes from a holder of the key for secrets in etcd.
-func Proof(sealKey, request []byte) []byte {
-	h := hmac.New(sha256.New, sealKey)
-	_, _ = h.Write(request) // it never fails
+// RequestProof shows that a request for the first certificate of a cluster comes from a holder of the seal key.
+func RequestProof(sealKey []byte, r *metav1.InitRequest) []byte {
+	m := r.GetMachine()
+	return proof(sealKey, fmt.Appendf(nil, "request %q %x %d %q %t", m.GetName(), m.GetRequest(), m.GetTimeUnixMs(), r.GetRoles(), r.GetMixed()))
+}
+
+// ReplyProof shows the same of the answer.
+func ReplyProof(sealKey []byte, r *metav1.JoinReply) []byte {
+	s := r.GetTrust()
+	return proof(sealKey, fmt.Appendf(nil, "reply %x %x %d %d %q", r.GetCertificate(), s.GetAuthorities(), s.GetRevision(), s.GetAccess(), s.GetRemoved()))
+}
+
+func proof(key, text []byte) []byte {
+	h := hmac.New(sha256.New, key)
+	_, _ = h.Write(text) // it never fails
 	return h.Sum(nil)
 }

@@ -23,7 +23,7 @@ func TestSealKey(t *testing.T) {
 		}
 	}
 	// RFC 4231, test case 2.
-	if got := hex.EncodeToString(Proof([]byte("Jefe"), []byte("what do ya want for nothing?"))); got != "5bdcc146bf60754e6a042426089575c75a003f089d2739839dec58b964ec3843" {
+	if got := hex.EncodeToString(proof([]byte("Jefe"), []byte("what do ya want for nothing?"))); got != "5bdcc146bf60754e6a042426089575c75a003f089d2739839dec58b964ec3843" {
 		t.Error(got)
 	}
 }

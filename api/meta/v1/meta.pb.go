@@ -4124,7 +4124,9 @@ type ClusterStatusReply struct {
 	DeletedVolumes uint32 `protobuf:"varint,40,opt,name=deleted_volumes,json=deletedVolumes,proto3" json:"deleted_volumes,omitempty"`
 	DeletedBytes   uint64 `protobuf:"varint,41,opt,name=deleted_bytes,json=deletedBytes,proto3" json:"deleted_bytes,omitempty"`
 	// level is the one that the cluster is at.
-	Level         uint32 `protobuf:"varint,50,opt,name=level,proto3" json:"level,omitempty"`
+	Level uint32 `protobuf:"varint,50,opt,name=level,proto3" json:"level,omitempty"`
+	// access is open, mixed or closed: see Access in trust.proto.
+	Access        string `protobuf:"bytes,60,opt,name=access,proto3" json:"access,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4290,6 +4292,13 @@ func (x *ClusterStatusReply) GetLevel() uint32 {
 		return x.Level
 	}
 	return 0
+}
+
+func (x *ClusterStatusReply) GetAccess() string {
+	if x != nil {
+		return x.Access
+	}
+	return ""
 }
 
 // EtcdMember is a member of the etcd that has the records.
@@ -5078,9 +5087,7 @@ type ChunkserverHeartbeatRequest struct {
 	Level       uint32 `protobuf:"varint,50,opt,name=level,proto3" json:"level,omitempty"`    // as in RegisterChunkserverRequest
 	History     []byte `protobuf:"bytes,30,opt,name=history,proto3" json:"history,omitempty"` // as in RegisterChunkserverRequest
 	// keeps_records: the chunkserver knows ChunkserverHeartbeatReply.records.
-	KeepsRecords bool `protobuf:"varint,40,opt,name=keeps_records,json=keepsRecords,proto3" json:"keeps_records,omitempty"`
-	// trust_revision is that of the TrustState by which the chunkserver serves, 0 without one.
-	TrustRevision uint64 `protobuf:"varint,60,opt,name=trust_revision,json=trustRevision,proto3" json:"trust_revision,omitempty"`
+	KeepsRecords  bool `protobuf:"varint,40,opt,name=keeps_records,json=keepsRecords,proto3" json:"keeps_records,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5253,13 +5260,6 @@ func (x *ChunkserverHeartbeatRequest) GetKeepsRecords() bool {
 		return x.KeepsRecords
 	}
 	return false
-}
-
-func (x *ChunkserverHeartbeatRequest) GetTrustRevision() uint64 {
-	if x != nil {
-		return x.TrustRevision
-	}
-	return 0
 }
 
 type CopysetReport struct {
@@ -5572,9 +5572,7 @@ type ChunkserverHeartbeatReply struct {
 	// How far the records have come; the chunkserver brings it back. Empty: not told.
 	History []byte `protobuf:"bytes,30,opt,name=history,proto3" json:"history,omitempty"`
 	// records is the content of the newest file with the records of the cluster, if the chunkserver is to have a copy: see FetchRecords.
-	Records []byte `protobuf:"bytes,40,opt,name=records,proto3" json:"records,omitempty"`
-	// trust is set when the chunkserver does not have the latest state.
-	Trust         *TrustState `protobuf:"bytes,60,opt,name=trust,proto3" json:"trust,omitempty"`
+	Records       []byte `protobuf:"bytes,40,opt,name=records,proto3" json:"records,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5672,19 +5670,10 @@ func (x *ChunkserverHeartbeatReply) GetRecords() []byte {
 	return nil
 }
 
-func (x *ChunkserverHeartbeatReply) GetTrust() *TrustState {
-	if x != nil {
-		return x.Trust
-	}
-	return nil
-}
-
 type ChunkserverAddress struct {
-	state   protoimpl.MessageState `protogen:"open.v1"`
-	Id      uint64                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
-	Address string                 `protobuf:"bytes,2,opt,name=address,proto3" json:"address,omitempty"`
-	// machine is the id of the machine whose certificate the chunkserver has, empty without one.
-	Machine       string `protobuf:"bytes,3,opt,name=machine,proto3" json:"machine,omitempty"`
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Id            uint64                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
+	Address       string                 `protobuf:"bytes,2,opt,name=address,proto3" json:"address,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5729,13 +5718,6 @@ func (x *ChunkserverAddress) GetId() uint64 {
 func (x *ChunkserverAddress) GetAddress() string {
 	if x != nil {
 		return x.Address
-	}
-	return ""
-}
-
-func (x *ChunkserverAddress) GetMachine() string {
-	if x != nil {
-		return x.Machine
 	}
 	return ""
 }
@@ -6361,7 +6343,6 @@ type GatewayHeartbeatRequest struct {
 	History  []byte `protobuf:"bytes,30,opt,name=history,proto3" json:"history,omitempty"` // as in RegisterChunkserverRequest
 	// Access generations by which copysets have refused requests, above those of the exports.
 	Refused       []*Refused `protobuf:"bytes,31,rep,name=refused,proto3" json:"refused,omitempty"`
-	TrustRevision uint64     `protobuf:"varint,60,opt,name=trust_revision,json=trustRevision,proto3" json:"trust_revision,omitempty"` // as in ChunkserverHeartbeatRequest
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -6473,13 +6454,6 @@ func (x *GatewayHeartbeatRequest) GetRefused() []*Refused {
 	return nil
 }
 
-func (x *GatewayHeartbeatRequest) GetTrustRevision() uint64 {
-	if x != nil {
-		return x.TrustRevision
-	}
-	return 0
-}
-
 type Refused struct {
 	state            protoimpl.MessageState `protogen:"open.v1"`
 	Volume           uint64                 `protobuf:"varint,1,opt,name=volume,proto3" json:"volume,omitempty"`
@@ -6538,7 +6512,6 @@ type GatewayHeartbeatReply struct {
 	// space is that of all volumes if the gateway asked, and if the metaserver has heard of the disks.
 	Space         []*VolumeSpace `protobuf:"bytes,2,rep,name=space,proto3" json:"space,omitempty"`
 	History       []byte         `protobuf:"bytes,30,opt,name=history,proto3" json:"history,omitempty"` // as in ChunkserverHeartbeatReply
-	Trust         *TrustState    `protobuf:"bytes,60,opt,name=trust,proto3" json:"trust,omitempty"`     // as in ChunkserverHeartbeatReply
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -6590,13 +6563,6 @@ func (x *GatewayHeartbeatReply) GetSpace() []*VolumeSpace {
 func (x *GatewayHeartbeatReply) GetHistory() []byte {
 	if x != nil {
 		return x.History
-	}
-	return nil
-}
-
-func (x *GatewayHeartbeatReply) GetTrust() *TrustState {
-	if x != nil {
-		return x.Trust
 	}
 	return nil
 }
@@ -7683,7 +7649,7 @@ var File_api_meta_v1_meta_proto protoreflect.FileDescriptor
 
 const file_api_meta_v1_meta_proto_rawDesc = "" +
 	"\n" +
-	"\x16api/meta/v1/meta.proto\x12\x0eashlar.meta.v1\x1a\x1dapi/meta/v1/reservation.proto\x1a\x17api/meta/v1/trust.proto\"5\n" +
+	"\x16api/meta/v1/meta.proto\x12\x0eashlar.meta.v1\x1a\x1dapi/meta/v1/reservation.proto\"5\n" +
 	"\tNotActive\x12\x16\n" +
 	"\x06active\x18\x01 \x01(\tR\x06active\x12\x10\n" +
 	"\x03why\x18\x02 \x01(\tR\x03why\"\xe9\x05\n" +
@@ -7986,7 +7952,7 @@ const file_api_meta_v1_meta_proto_rawDesc = "" +
 	"\rheader_digest\x18\x04 \x01(\tR\fheaderDigest\x12\x1f\n" +
 	"\vdata_digest\x18\x05 \x01(\tR\n" +
 	"dataDigest\"\x16\n" +
-	"\x14ClusterStatusRequest\"\xce\x05\n" +
+	"\x14ClusterStatusRequest\"\xe6\x05\n" +
 	"\x12ClusterStatusReply\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12\x18\n" +
@@ -8008,7 +7974,8 @@ const file_api_meta_v1_meta_proto_rawDesc = "" +
 	"\x04etcd\x18\x10 \x03(\v2\x1a.ashlar.meta.v1.EtcdMemberR\x04etcd\x12'\n" +
 	"\x0fdeleted_volumes\x18( \x01(\rR\x0edeletedVolumes\x12#\n" +
 	"\rdeleted_bytes\x18) \x01(\x04R\fdeletedBytes\x12\x14\n" +
-	"\x05level\x182 \x01(\rR\x05level\"\x83\x01\n" +
+	"\x05level\x182 \x01(\rR\x05level\x12\x16\n" +
+	"\x06access\x18< \x01(\tR\x06access\"\x83\x01\n" +
 	"\n" +
 	"EtcdMember\x12\x1a\n" +
 	"\bendpoint\x18\x01 \x01(\tR\bendpoint\x12\x18\n" +
@@ -8078,7 +8045,7 @@ const file_api_meta_v1_meta_proto_rawDesc = "" +
 	"\x18RegisterChunkserverReply\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x1d\n" +
 	"\n" +
-	"cluster_id\x18\x02 \x01(\fR\tclusterId\"\xcf\x05\n" +
+	"cluster_id\x18\x02 \x01(\fR\tclusterId\"\xa8\x05\n" +
 	"\x1bChunkserverHeartbeatRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x1d\n" +
 	"\n" +
@@ -8106,8 +8073,7 @@ const file_api_meta_v1_meta_proto_rawDesc = "" +
 	"\flog_position\x18\x11 \x01(\x04R\vlogPosition\x12\x14\n" +
 	"\x05level\x182 \x01(\rR\x05level\x12\x18\n" +
 	"\ahistory\x18\x1e \x01(\fR\ahistory\x12#\n" +
-	"\rkeeps_records\x18( \x01(\bR\fkeepsRecords\x12%\n" +
-	"\x0etrust_revision\x18< \x01(\x04R\rtrustRevision\"\xb8\x04\n" +
+	"\rkeeps_records\x18( \x01(\bR\fkeepsRecords\"\xb8\x04\n" +
 	"\rCopysetReport\x12\x18\n" +
 	"\acopyset\x18\x01 \x01(\x04R\acopyset\x12\x12\n" +
 	"\x04peer\x18\x02 \x01(\x04R\x04peer\x12\x16\n" +
@@ -8135,7 +8101,7 @@ const file_api_meta_v1_meta_proto_rawDesc = "" +
 	"\x03sum\x18\x03 \x01(\fR\x03sum\"C\n" +
 	"\vVolumeUsage\x12\x16\n" +
 	"\x06volume\x18\x01 \x01(\x04R\x06volume\x12\x1c\n" +
-	"\tallocated\x18\x02 \x01(\x04R\tallocated\"\x96\x03\n" +
+	"\tallocated\x18\x02 \x01(\x04R\tallocated\"\xe4\x02\n" +
 	"\x19ChunkserverHeartbeatReply\x12+\n" +
 	"\x11election_revision\x18\x01 \x01(\x03R\x10electionRevision\x12-\n" +
 	"\x06orders\x18\x02 \x03(\v2\x15.ashlar.meta.v1.OrderR\x06orders\x12@\n" +
@@ -8147,12 +8113,10 @@ const file_api_meta_v1_meta_proto_rawDesc = "" +
 	"keepsUsage\x12\x16\n" +
 	"\x06copied\x18\a \x01(\bR\x06copied\x12\x18\n" +
 	"\ahistory\x18\x1e \x01(\fR\ahistory\x12\x18\n" +
-	"\arecords\x18( \x01(\fR\arecords\x120\n" +
-	"\x05trust\x18< \x01(\v2\x1a.ashlar.meta.v1.TrustStateR\x05trust\"X\n" +
+	"\arecords\x18( \x01(\fR\arecords\">\n" +
 	"\x12ChunkserverAddress\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x18\n" +
-	"\aaddress\x18\x02 \x01(\tR\aaddress\x12\x18\n" +
-	"\amachine\x18\x03 \x01(\tR\amachine\"\xcc\x02\n" +
+	"\aaddress\x18\x02 \x01(\tR\aaddress\"\xcc\x02\n" +
 	"\x05Order\x12\x18\n" +
 	"\acopyset\x18\x01 \x01(\x04R\acopyset\x124\n" +
 	"\x06create\x18\x02 \x01(\v2\x1a.ashlar.meta.v1.CreatePeerH\x00R\x06create\x127\n" +
@@ -8196,7 +8160,7 @@ const file_api_meta_v1_meta_proto_rawDesc = "" +
 	"\x04tpgt\x18\x02 \x01(\rR\x04tpgt\x12#\n" +
 	"\rrelative_port\x18\x03 \x01(\rR\frelativePort\x12\x1d\n" +
 	"\n" +
-	"cluster_id\x18\x04 \x01(\fR\tclusterId\"\x82\x03\n" +
+	"cluster_id\x18\x04 \x01(\fR\tclusterId\"\xdb\x02\n" +
 	"\x17GatewayHeartbeatRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12 \n" +
 	"\ftime_unix_ms\x18\x02 \x01(\x03R\n" +
@@ -8209,17 +8173,15 @@ const file_api_meta_v1_meta_proto_rawDesc = "" +
 	"\brefusing\x18\b \x01(\tR\brefusing\x12\x14\n" +
 	"\x05level\x182 \x01(\rR\x05level\x12\x18\n" +
 	"\ahistory\x18\x1e \x01(\fR\ahistory\x121\n" +
-	"\arefused\x18\x1f \x03(\v2\x17.ashlar.meta.v1.RefusedR\arefused\x12%\n" +
-	"\x0etrust_revision\x18< \x01(\x04R\rtrustRevision\"N\n" +
+	"\arefused\x18\x1f \x03(\v2\x17.ashlar.meta.v1.RefusedR\arefused\"N\n" +
 	"\aRefused\x12\x16\n" +
 	"\x06volume\x18\x01 \x01(\x04R\x06volume\x12+\n" +
-	"\x11access_generation\x18\x02 \x01(\x04R\x10accessGeneration\"\xb7\x01\n" +
+	"\x11access_generation\x18\x02 \x01(\x04R\x10accessGeneration\"\x85\x01\n" +
 	"\x15GatewayHeartbeatReply\x12\x1f\n" +
 	"\vinterval_ms\x18\x01 \x01(\rR\n" +
 	"intervalMs\x121\n" +
 	"\x05space\x18\x02 \x03(\v2\x1b.ashlar.meta.v1.VolumeSpaceR\x05space\x12\x18\n" +
-	"\ahistory\x18\x1e \x01(\fR\ahistory\x120\n" +
-	"\x05trust\x18< \x01(\v2\x1a.ashlar.meta.v1.TrustStateR\x05trust\"i\n" +
+	"\ahistory\x18\x1e \x01(\fR\ahistory\"i\n" +
 	"\vVolumeSpace\x12\x16\n" +
 	"\x06volume\x18\x01 \x01(\x04R\x06volume\x12\x12\n" +
 	"\x04used\x18\x02 \x01(\x04R\x04used\x12\x1c\n" +
@@ -8490,15 +8452,14 @@ var file_api_meta_v1_meta_proto_goTypes = []any{
 	(*FetchRecordsReply)(nil),           // 106: ashlar.meta.v1.FetchRecordsReply
 	nil,                                 // 107: ashlar.meta.v1.Session.KeysEntry
 	(*Sanitize)(nil),                    // 108: ashlar.meta.v1.Sanitize
-	(*TrustState)(nil),                  // 109: ashlar.meta.v1.TrustState
-	(*VolumeReservations)(nil),          // 110: ashlar.meta.v1.VolumeReservations
-	(*ReserveRequest)(nil),              // 111: ashlar.meta.v1.ReserveRequest
-	(*ShowReservationsRequest)(nil),     // 112: ashlar.meta.v1.ShowReservationsRequest
-	(*AwaitResetRequest)(nil),           // 113: ashlar.meta.v1.AwaitResetRequest
-	(*ResetAwaitedRequest)(nil),         // 114: ashlar.meta.v1.ResetAwaitedRequest
-	(*ReserveReply)(nil),                // 115: ashlar.meta.v1.ReserveReply
-	(*AwaitResetReply)(nil),             // 116: ashlar.meta.v1.AwaitResetReply
-	(*ResetAwaitedReply)(nil),           // 117: ashlar.meta.v1.ResetAwaitedReply
+	(*VolumeReservations)(nil),          // 109: ashlar.meta.v1.VolumeReservations
+	(*ReserveRequest)(nil),              // 110: ashlar.meta.v1.ReserveRequest
+	(*ShowReservationsRequest)(nil),     // 111: ashlar.meta.v1.ShowReservationsRequest
+	(*AwaitResetRequest)(nil),           // 112: ashlar.meta.v1.AwaitResetRequest
+	(*ResetAwaitedRequest)(nil),         // 113: ashlar.meta.v1.ResetAwaitedRequest
+	(*ReserveReply)(nil),                // 114: ashlar.meta.v1.ReserveReply
+	(*AwaitResetReply)(nil),             // 115: ashlar.meta.v1.AwaitResetReply
+	(*ResetAwaitedReply)(nil),           // 116: ashlar.meta.v1.ResetAwaitedReply
 }
 var file_api_meta_v1_meta_proto_depIdxs = []int32{
 	6,   // 0: ashlar.meta.v1.Volume.ranges:type_name -> ashlar.meta.v1.Range
@@ -8540,127 +8501,125 @@ var file_api_meta_v1_meta_proto_depIdxs = []int32{
 	74,  // 36: ashlar.meta.v1.CopysetReport.digest:type_name -> ashlar.meta.v1.ReplicaDigest
 	78,  // 37: ashlar.meta.v1.ChunkserverHeartbeatReply.orders:type_name -> ashlar.meta.v1.Order
 	77,  // 38: ashlar.meta.v1.ChunkserverHeartbeatReply.addresses:type_name -> ashlar.meta.v1.ChunkserverAddress
-	109, // 39: ashlar.meta.v1.ChunkserverHeartbeatReply.trust:type_name -> ashlar.meta.v1.TrustState
-	79,  // 40: ashlar.meta.v1.Order.create:type_name -> ashlar.meta.v1.CreatePeer
-	80,  // 41: ashlar.meta.v1.Order.change:type_name -> ashlar.meta.v1.ChangeMembers
-	82,  // 42: ashlar.meta.v1.Order.remove:type_name -> ashlar.meta.v1.RemoveReplica
-	83,  // 43: ashlar.meta.v1.Order.transfer:type_name -> ashlar.meta.v1.TransferLeader
-	84,  // 44: ashlar.meta.v1.Order.distrust:type_name -> ashlar.meta.v1.DistrustReplica
-	36,  // 45: ashlar.meta.v1.CreatePeer.peers:type_name -> ashlar.meta.v1.Peer
-	81,  // 46: ashlar.meta.v1.ChangeMembers.changes:type_name -> ashlar.meta.v1.MemberChange
-	3,   // 47: ashlar.meta.v1.MemberChange.kind:type_name -> ashlar.meta.v1.MemberChange.Kind
-	74,  // 48: ashlar.meta.v1.DistrustReplica.digest:type_name -> ashlar.meta.v1.ReplicaDigest
-	88,  // 49: ashlar.meta.v1.GatewayHeartbeatRequest.refused:type_name -> ashlar.meta.v1.Refused
-	90,  // 50: ashlar.meta.v1.GatewayHeartbeatReply.space:type_name -> ashlar.meta.v1.VolumeSpace
-	109, // 51: ashlar.meta.v1.GatewayHeartbeatReply.trust:type_name -> ashlar.meta.v1.TrustState
-	59,  // 52: ashlar.meta.v1.ReportSessionsRequest.sessions:type_name -> ashlar.meta.v1.Session
-	18,  // 53: ashlar.meta.v1.Exports.targets:type_name -> ashlar.meta.v1.Target
-	5,   // 54: ashlar.meta.v1.Exports.volumes:type_name -> ashlar.meta.v1.Volume
-	37,  // 55: ashlar.meta.v1.Exports.copysets:type_name -> ashlar.meta.v1.Copyset
-	77,  // 56: ashlar.meta.v1.Exports.chunkservers:type_name -> ashlar.meta.v1.ChunkserverAddress
-	65,  // 57: ashlar.meta.v1.Exports.gateways:type_name -> ashlar.meta.v1.Gateway
-	110, // 58: ashlar.meta.v1.Exports.reservations:type_name -> ashlar.meta.v1.VolumeReservations
-	95,  // 59: ashlar.meta.v1.Exports.gone:type_name -> ashlar.meta.v1.ExportsGone
-	100, // 60: ashlar.meta.v1.BackupReply.file:type_name -> ashlar.meta.v1.BackupFile
-	100, // 61: ashlar.meta.v1.RestoreReply.file:type_name -> ashlar.meta.v1.BackupFile
-	100, // 62: ashlar.meta.v1.FetchRecordsReply.file:type_name -> ashlar.meta.v1.BackupFile
-	8,   // 63: ashlar.meta.v1.Admin.CreateVolume:input_type -> ashlar.meta.v1.CreateVolumeRequest
-	9,   // 64: ashlar.meta.v1.Admin.ListVolumes:input_type -> ashlar.meta.v1.ListVolumesRequest
-	11,  // 65: ashlar.meta.v1.Admin.ShowVolume:input_type -> ashlar.meta.v1.ShowVolumeRequest
-	12,  // 66: ashlar.meta.v1.Admin.ResizeVolume:input_type -> ashlar.meta.v1.ResizeVolumeRequest
-	15,  // 67: ashlar.meta.v1.Admin.DeleteVolume:input_type -> ashlar.meta.v1.DeleteVolumeRequest
-	17,  // 68: ashlar.meta.v1.Admin.UndeleteVolume:input_type -> ashlar.meta.v1.UndeleteVolumeRequest
-	14,  // 69: ashlar.meta.v1.Admin.RenameVolume:input_type -> ashlar.meta.v1.RenameVolumeRequest
-	13,  // 70: ashlar.meta.v1.Admin.AcceptVolume:input_type -> ashlar.meta.v1.AcceptVolumeRequest
-	22,  // 71: ashlar.meta.v1.Admin.CreateTarget:input_type -> ashlar.meta.v1.CreateTargetRequest
-	23,  // 72: ashlar.meta.v1.Admin.ListTargets:input_type -> ashlar.meta.v1.ListTargetsRequest
-	25,  // 73: ashlar.meta.v1.Admin.ShowTarget:input_type -> ashlar.meta.v1.ShowTargetRequest
-	26,  // 74: ashlar.meta.v1.Admin.DeleteTarget:input_type -> ashlar.meta.v1.DeleteTargetRequest
-	28,  // 75: ashlar.meta.v1.Admin.MapLUN:input_type -> ashlar.meta.v1.MapLUNRequest
-	29,  // 76: ashlar.meta.v1.Admin.UnmapLUN:input_type -> ashlar.meta.v1.UnmapLUNRequest
-	30,  // 77: ashlar.meta.v1.Admin.AllowInitiator:input_type -> ashlar.meta.v1.AllowInitiatorRequest
-	31,  // 78: ashlar.meta.v1.Admin.DenyInitiator:input_type -> ashlar.meta.v1.DenyInitiatorRequest
-	32,  // 79: ashlar.meta.v1.Admin.RedirectTarget:input_type -> ashlar.meta.v1.RedirectTargetRequest
-	57,  // 80: ashlar.meta.v1.Admin.ListSessions:input_type -> ashlar.meta.v1.ListSessionsRequest
-	61,  // 81: ashlar.meta.v1.Admin.ClusterStatus:input_type -> ashlar.meta.v1.ClusterStatusRequest
-	40,  // 82: ashlar.meta.v1.Admin.ListChunkservers:input_type -> ashlar.meta.v1.ListChunkserversRequest
-	42,  // 83: ashlar.meta.v1.Admin.ShowChunkserver:input_type -> ashlar.meta.v1.ShowChunkserverRequest
-	44,  // 84: ashlar.meta.v1.Admin.DrainChunkserver:input_type -> ashlar.meta.v1.DrainChunkserverRequest
-	45,  // 85: ashlar.meta.v1.Admin.RemoveChunkserver:input_type -> ashlar.meta.v1.RemoveChunkserverRequest
-	47,  // 86: ashlar.meta.v1.Admin.ListGateways:input_type -> ashlar.meta.v1.ListGatewaysRequest
-	49,  // 87: ashlar.meta.v1.Admin.RemoveGateway:input_type -> ashlar.meta.v1.RemoveGatewayRequest
-	53,  // 88: ashlar.meta.v1.Admin.ListCopysets:input_type -> ashlar.meta.v1.ListCopysetsRequest
-	55,  // 89: ashlar.meta.v1.Admin.ShowCopyset:input_type -> ashlar.meta.v1.ShowCopysetRequest
-	56,  // 90: ashlar.meta.v1.Admin.ReplacePeer:input_type -> ashlar.meta.v1.ReplacePeerRequest
-	51,  // 91: ashlar.meta.v1.Admin.ShowAwaited:input_type -> ashlar.meta.v1.ShowAwaitedRequest
-	66,  // 92: ashlar.meta.v1.Admin.UpgradeStatus:input_type -> ashlar.meta.v1.UpgradeStatusRequest
-	67,  // 93: ashlar.meta.v1.Admin.FinishUpgrade:input_type -> ashlar.meta.v1.FinishUpgradeRequest
-	101, // 94: ashlar.meta.v1.Admin.Backup:input_type -> ashlar.meta.v1.BackupRequest
-	103, // 95: ashlar.meta.v1.Admin.Restore:input_type -> ashlar.meta.v1.RestoreRequest
-	70,  // 96: ashlar.meta.v1.Node.RegisterChunkserver:input_type -> ashlar.meta.v1.RegisterChunkserverRequest
-	72,  // 97: ashlar.meta.v1.Node.ChunkserverHeartbeat:input_type -> ashlar.meta.v1.ChunkserverHeartbeatRequest
-	85,  // 98: ashlar.meta.v1.Node.RegisterGateway:input_type -> ashlar.meta.v1.RegisterGatewayRequest
-	87,  // 99: ashlar.meta.v1.Node.GatewayHeartbeat:input_type -> ashlar.meta.v1.GatewayHeartbeatRequest
-	91,  // 100: ashlar.meta.v1.Node.ReportSessions:input_type -> ashlar.meta.v1.ReportSessionsRequest
-	93,  // 101: ashlar.meta.v1.Node.WatchExports:input_type -> ashlar.meta.v1.WatchExportsRequest
-	96,  // 102: ashlar.meta.v1.Node.Attach:input_type -> ashlar.meta.v1.AttachRequest
-	98,  // 103: ashlar.meta.v1.Node.Number:input_type -> ashlar.meta.v1.NumberRequest
-	111, // 104: ashlar.meta.v1.Node.Reserve:input_type -> ashlar.meta.v1.ReserveRequest
-	112, // 105: ashlar.meta.v1.Node.ShowReservations:input_type -> ashlar.meta.v1.ShowReservationsRequest
-	113, // 106: ashlar.meta.v1.Node.AwaitReset:input_type -> ashlar.meta.v1.AwaitResetRequest
-	114, // 107: ashlar.meta.v1.Node.ResetAwaited:input_type -> ashlar.meta.v1.ResetAwaitedRequest
-	105, // 108: ashlar.meta.v1.Node.FetchRecords:input_type -> ashlar.meta.v1.FetchRecordsRequest
-	5,   // 109: ashlar.meta.v1.Admin.CreateVolume:output_type -> ashlar.meta.v1.Volume
-	10,  // 110: ashlar.meta.v1.Admin.ListVolumes:output_type -> ashlar.meta.v1.ListVolumesReply
-	5,   // 111: ashlar.meta.v1.Admin.ShowVolume:output_type -> ashlar.meta.v1.Volume
-	5,   // 112: ashlar.meta.v1.Admin.ResizeVolume:output_type -> ashlar.meta.v1.Volume
-	16,  // 113: ashlar.meta.v1.Admin.DeleteVolume:output_type -> ashlar.meta.v1.DeleteVolumeReply
-	5,   // 114: ashlar.meta.v1.Admin.UndeleteVolume:output_type -> ashlar.meta.v1.Volume
-	5,   // 115: ashlar.meta.v1.Admin.RenameVolume:output_type -> ashlar.meta.v1.Volume
-	5,   // 116: ashlar.meta.v1.Admin.AcceptVolume:output_type -> ashlar.meta.v1.Volume
-	18,  // 117: ashlar.meta.v1.Admin.CreateTarget:output_type -> ashlar.meta.v1.Target
-	24,  // 118: ashlar.meta.v1.Admin.ListTargets:output_type -> ashlar.meta.v1.ListTargetsReply
-	18,  // 119: ashlar.meta.v1.Admin.ShowTarget:output_type -> ashlar.meta.v1.Target
-	27,  // 120: ashlar.meta.v1.Admin.DeleteTarget:output_type -> ashlar.meta.v1.DeleteTargetReply
-	18,  // 121: ashlar.meta.v1.Admin.MapLUN:output_type -> ashlar.meta.v1.Target
-	18,  // 122: ashlar.meta.v1.Admin.UnmapLUN:output_type -> ashlar.meta.v1.Target
-	18,  // 123: ashlar.meta.v1.Admin.AllowInitiator:output_type -> ashlar.meta.v1.Target
-	18,  // 124: ashlar.meta.v1.Admin.DenyInitiator:output_type -> ashlar.meta.v1.Target
-	18,  // 125: ashlar.meta.v1.Admin.RedirectTarget:output_type -> ashlar.meta.v1.Target
-	58,  // 126: ashlar.meta.v1.Admin.ListSessions:output_type -> ashlar.meta.v1.ListSessionsReply
-	62,  // 127: ashlar.meta.v1.Admin.ClusterStatus:output_type -> ashlar.meta.v1.ClusterStatusReply
-	41,  // 128: ashlar.meta.v1.Admin.ListChunkservers:output_type -> ashlar.meta.v1.ListChunkserversReply
-	43,  // 129: ashlar.meta.v1.Admin.ShowChunkserver:output_type -> ashlar.meta.v1.ShowChunkserverReply
-	33,  // 130: ashlar.meta.v1.Admin.DrainChunkserver:output_type -> ashlar.meta.v1.Chunkserver
-	46,  // 131: ashlar.meta.v1.Admin.RemoveChunkserver:output_type -> ashlar.meta.v1.RemoveChunkserverReply
-	48,  // 132: ashlar.meta.v1.Admin.ListGateways:output_type -> ashlar.meta.v1.ListGatewaysReply
-	50,  // 133: ashlar.meta.v1.Admin.RemoveGateway:output_type -> ashlar.meta.v1.RemoveGatewayReply
-	54,  // 134: ashlar.meta.v1.Admin.ListCopysets:output_type -> ashlar.meta.v1.ListCopysetsReply
-	37,  // 135: ashlar.meta.v1.Admin.ShowCopyset:output_type -> ashlar.meta.v1.Copyset
-	37,  // 136: ashlar.meta.v1.Admin.ReplacePeer:output_type -> ashlar.meta.v1.Copyset
-	52,  // 137: ashlar.meta.v1.Admin.ShowAwaited:output_type -> ashlar.meta.v1.ShowAwaitedReply
-	68,  // 138: ashlar.meta.v1.Admin.UpgradeStatus:output_type -> ashlar.meta.v1.UpgradeStatusReply
-	68,  // 139: ashlar.meta.v1.Admin.FinishUpgrade:output_type -> ashlar.meta.v1.UpgradeStatusReply
-	102, // 140: ashlar.meta.v1.Admin.Backup:output_type -> ashlar.meta.v1.BackupReply
-	104, // 141: ashlar.meta.v1.Admin.Restore:output_type -> ashlar.meta.v1.RestoreReply
-	71,  // 142: ashlar.meta.v1.Node.RegisterChunkserver:output_type -> ashlar.meta.v1.RegisterChunkserverReply
-	76,  // 143: ashlar.meta.v1.Node.ChunkserverHeartbeat:output_type -> ashlar.meta.v1.ChunkserverHeartbeatReply
-	86,  // 144: ashlar.meta.v1.Node.RegisterGateway:output_type -> ashlar.meta.v1.RegisterGatewayReply
-	89,  // 145: ashlar.meta.v1.Node.GatewayHeartbeat:output_type -> ashlar.meta.v1.GatewayHeartbeatReply
-	92,  // 146: ashlar.meta.v1.Node.ReportSessions:output_type -> ashlar.meta.v1.ReportSessionsReply
-	94,  // 147: ashlar.meta.v1.Node.WatchExports:output_type -> ashlar.meta.v1.Exports
-	97,  // 148: ashlar.meta.v1.Node.Attach:output_type -> ashlar.meta.v1.AttachReply
-	99,  // 149: ashlar.meta.v1.Node.Number:output_type -> ashlar.meta.v1.NumberReply
-	115, // 150: ashlar.meta.v1.Node.Reserve:output_type -> ashlar.meta.v1.ReserveReply
-	110, // 151: ashlar.meta.v1.Node.ShowReservations:output_type -> ashlar.meta.v1.VolumeReservations
-	116, // 152: ashlar.meta.v1.Node.AwaitReset:output_type -> ashlar.meta.v1.AwaitResetReply
-	117, // 153: ashlar.meta.v1.Node.ResetAwaited:output_type -> ashlar.meta.v1.ResetAwaitedReply
-	106, // 154: ashlar.meta.v1.Node.FetchRecords:output_type -> ashlar.meta.v1.FetchRecordsReply
-	109, // [109:155] is the sub-list for method output_type
-	63,  // [63:109] is the sub-list for method input_type
-	63,  // [63:63] is the sub-list for extension type_name
-	63,  // [63:63] is the sub-list for extension extendee
-	0,   // [0:63] is the sub-list for field type_name
+	79,  // 39: ashlar.meta.v1.Order.create:type_name -> ashlar.meta.v1.CreatePeer
+	80,  // 40: ashlar.meta.v1.Order.change:type_name -> ashlar.meta.v1.ChangeMembers
+	82,  // 41: ashlar.meta.v1.Order.remove:type_name -> ashlar.meta.v1.RemoveReplica
+	83,  // 42: ashlar.meta.v1.Order.transfer:type_name -> ashlar.meta.v1.TransferLeader
+	84,  // 43: ashlar.meta.v1.Order.distrust:type_name -> ashlar.meta.v1.DistrustReplica
+	36,  // 44: ashlar.meta.v1.CreatePeer.peers:type_name -> ashlar.meta.v1.Peer
+	81,  // 45: ashlar.meta.v1.ChangeMembers.changes:type_name -> ashlar.meta.v1.MemberChange
+	3,   // 46: ashlar.meta.v1.MemberChange.kind:type_name -> ashlar.meta.v1.MemberChange.Kind
+	74,  // 47: ashlar.meta.v1.DistrustReplica.digest:type_name -> ashlar.meta.v1.ReplicaDigest
+	88,  // 48: ashlar.meta.v1.GatewayHeartbeatRequest.refused:type_name -> ashlar.meta.v1.Refused
+	90,  // 49: ashlar.meta.v1.GatewayHeartbeatReply.space:type_name -> ashlar.meta.v1.VolumeSpace
+	59,  // 50: ashlar.meta.v1.ReportSessionsRequest.sessions:type_name -> ashlar.meta.v1.Session
+	18,  // 51: ashlar.meta.v1.Exports.targets:type_name -> ashlar.meta.v1.Target
+	5,   // 52: ashlar.meta.v1.Exports.volumes:type_name -> ashlar.meta.v1.Volume
+	37,  // 53: ashlar.meta.v1.Exports.copysets:type_name -> ashlar.meta.v1.Copyset
+	77,  // 54: ashlar.meta.v1.Exports.chunkservers:type_name -> ashlar.meta.v1.ChunkserverAddress
+	65,  // 55: ashlar.meta.v1.Exports.gateways:type_name -> ashlar.meta.v1.Gateway
+	109, // 56: ashlar.meta.v1.Exports.reservations:type_name -> ashlar.meta.v1.VolumeReservations
+	95,  // 57: ashlar.meta.v1.Exports.gone:type_name -> ashlar.meta.v1.ExportsGone
+	100, // 58: ashlar.meta.v1.BackupReply.file:type_name -> ashlar.meta.v1.BackupFile
+	100, // 59: ashlar.meta.v1.RestoreReply.file:type_name -> ashlar.meta.v1.BackupFile
+	100, // 60: ashlar.meta.v1.FetchRecordsReply.file:type_name -> ashlar.meta.v1.BackupFile
+	8,   // 61: ashlar.meta.v1.Admin.CreateVolume:input_type -> ashlar.meta.v1.CreateVolumeRequest
+	9,   // 62: ashlar.meta.v1.Admin.ListVolumes:input_type -> ashlar.meta.v1.ListVolumesRequest
+	11,  // 63: ashlar.meta.v1.Admin.ShowVolume:input_type -> ashlar.meta.v1.ShowVolumeRequest
+	12,  // 64: ashlar.meta.v1.Admin.ResizeVolume:input_type -> ashlar.meta.v1.ResizeVolumeRequest
+	15,  // 65: ashlar.meta.v1.Admin.DeleteVolume:input_type -> ashlar.meta.v1.DeleteVolumeRequest
+	17,  // 66: ashlar.meta.v1.Admin.UndeleteVolume:input_type -> ashlar.meta.v1.UndeleteVolumeRequest
+	14,  // 67: ashlar.meta.v1.Admin.RenameVolume:input_type -> ashlar.meta.v1.RenameVolumeRequest
+	13,  // 68: ashlar.meta.v1.Admin.AcceptVolume:input_type -> ashlar.meta.v1.AcceptVolumeRequest
+	22,  // 69: ashlar.meta.v1.Admin.CreateTarget:input_type -> ashlar.meta.v1.CreateTargetRequest
+	23,  // 70: ashlar.meta.v1.Admin.ListTargets:input_type -> ashlar.meta.v1.ListTargetsRequest
+	25,  // 71: ashlar.meta.v1.Admin.ShowTarget:input_type -> ashlar.meta.v1.ShowTargetRequest
+	26,  // 72: ashlar.meta.v1.Admin.DeleteTarget:input_type -> ashlar.meta.v1.DeleteTargetRequest
+	28,  // 73: ashlar.meta.v1.Admin.MapLUN:input_type -> ashlar.meta.v1.MapLUNRequest
+	29,  // 74: ashlar.meta.v1.Admin.UnmapLUN:input_type -> ashlar.meta.v1.UnmapLUNRequest
+	30,  // 75: ashlar.meta.v1.Admin.AllowInitiator:input_type -> ashlar.meta.v1.AllowInitiatorRequest
+	31,  // 76: ashlar.meta.v1.Admin.DenyInitiator:input_type -> ashlar.meta.v1.DenyInitiatorRequest
+	32,  // 77: ashlar.meta.v1.Admin.RedirectTarget:input_type -> ashlar.meta.v1.RedirectTargetRequest
+	57,  // 78: ashlar.meta.v1.Admin.ListSessions:input_type -> ashlar.meta.v1.ListSessionsRequest
+	61,  // 79: ashlar.meta.v1.Admin.ClusterStatus:input_type -> ashlar.meta.v1.ClusterStatusRequest
+	40,  // 80: ashlar.meta.v1.Admin.ListChunkservers:input_type -> ashlar.meta.v1.ListChunkserversRequest
+	42,  // 81: ashlar.meta.v1.Admin.ShowChunkserver:input_type -> ashlar.meta.v1.ShowChunkserverRequest
+	44,  // 82: ashlar.meta.v1.Admin.DrainChunkserver:input_type -> ashlar.meta.v1.DrainChunkserverRequest
+	45,  // 83: ashlar.meta.v1.Admin.RemoveChunkserver:input_type -> ashlar.meta.v1.RemoveChunkserverRequest
+	47,  // 84: ashlar.meta.v1.Admin.ListGateways:input_type -> ashlar.meta.v1.ListGatewaysRequest
+	49,  // 85: ashlar.meta.v1.Admin.RemoveGateway:input_type -> ashlar.meta.v1.RemoveGatewayRequest
+	53,  // 86: ashlar.meta.v1.Admin.ListCopysets:input_type -> ashlar.meta.v1.ListCopysetsRequest
+	55,  // 87: ashlar.meta.v1.Admin.ShowCopyset:input_type -> ashlar.meta.v1.ShowCopysetRequest
+	56,  // 88: ashlar.meta.v1.Admin.ReplacePeer:input_type -> ashlar.meta.v1.ReplacePeerRequest
+	51,  // 89: ashlar.meta.v1.Admin.ShowAwaited:input_type -> ashlar.meta.v1.ShowAwaitedRequest
+	66,  // 90: ashlar.meta.v1.Admin.UpgradeStatus:input_type -> ashlar.meta.v1.UpgradeStatusRequest
+	67,  // 91: ashlar.meta.v1.Admin.FinishUpgrade:input_type -> ashlar.meta.v1.FinishUpgradeRequest
+	101, // 92: ashlar.meta.v1.Admin.Backup:input_type -> ashlar.meta.v1.BackupRequest
+	103, // 93: ashlar.meta.v1.Admin.Restore:input_type -> ashlar.meta.v1.RestoreRequest
+	70,  // 94: ashlar.meta.v1.Node.RegisterChunkserver:input_type -> ashlar.meta.v1.RegisterChunkserverRequest
+	72,  // 95: ashlar.meta.v1.Node.ChunkserverHeartbeat:input_type -> ashlar.meta.v1.ChunkserverHeartbeatRequest
+	85,  // 96: ashlar.meta.v1.Node.RegisterGateway:input_type -> ashlar.meta.v1.RegisterGatewayRequest
+	87,  // 97: ashlar.meta.v1.Node.GatewayHeartbeat:input_type -> ashlar.meta.v1.GatewayHeartbeatRequest
+	91,  // 98: ashlar.meta.v1.Node.ReportSessions:input_type -> ashlar.meta.v1.ReportSessionsRequest
+	93,  // 99: ashlar.meta.v1.Node.WatchExports:input_type -> ashlar.meta.v1.WatchExportsRequest
+	96,  // 100: ashlar.meta.v1.Node.Attach:input_type -> ashlar.meta.v1.AttachRequest
+	98,  // 101: ashlar.meta.v1.Node.Number:input_type -> ashlar.meta.v1.NumberRequest
+	110, // 102: ashlar.meta.v1.Node.Reserve:input_type -> ashlar.meta.v1.ReserveRequest
+	111, // 103: ashlar.meta.v1.Node.ShowReservations:input_type -> ashlar.meta.v1.ShowReservationsRequest
+	112, // 104: ashlar.meta.v1.Node.AwaitReset:input_type -> ashlar.meta.v1.AwaitResetRequest
+	113, // 105: ashlar.meta.v1.Node.ResetAwaited:input_type -> ashlar.meta.v1.ResetAwaitedRequest
+	105, // 106: ashlar.meta.v1.Node.FetchRecords:input_type -> ashlar.meta.v1.FetchRecordsRequest
+	5,   // 107: ashlar.meta.v1.Admin.CreateVolume:output_type -> ashlar.meta.v1.Volume
+	10,  // 108: ashlar.meta.v1.Admin.ListVolumes:output_type -> ashlar.meta.v1.ListVolumesReply
+	5,   // 109: ashlar.meta.v1.Admin.ShowVolume:output_type -> ashlar.meta.v1.Volume
+	5,   // 110: ashlar.meta.v1.Admin.ResizeVolume:output_type -> ashlar.meta.v1.Volume
+	16,  // 111: ashlar.meta.v1.Admin.DeleteVolume:output_type -> ashlar.meta.v1.DeleteVolumeReply
+	5,   // 112: ashlar.meta.v1.Admin.UndeleteVolume:output_type -> ashlar.meta.v1.Volume
+	5,   // 113: ashlar.meta.v1.Admin.RenameVolume:output_type -> ashlar.meta.v1.Volume
+	5,   // 114: ashlar.meta.v1.Admin.AcceptVolume:output_type -> ashlar.meta.v1.Volume
+	18,  // 115: ashlar.meta.v1.Admin.CreateTarget:output_type -> ashlar.meta.v1.Target
+	24,  // 116: ashlar.meta.v1.Admin.ListTargets:output_type -> ashlar.meta.v1.ListTargetsReply
+	18,  // 117: ashlar.meta.v1.Admin.ShowTarget:output_type -> ashlar.meta.v1.Target
+	27,  // 118: ashlar.meta.v1.Admin.DeleteTarget:output_type -> ashlar.meta.v1.DeleteTargetReply
+	18,  // 119: ashlar.meta.v1.Admin.MapLUN:output_type -> ashlar.meta.v1.Target
+	18,  // 120: ashlar.meta.v1.Admin.UnmapLUN:output_type -> ashlar.meta.v1.Target
+	18,  // 121: ashlar.meta.v1.Admin.AllowInitiator:output_type -> ashlar.meta.v1.Target
+	18,  // 122: ashlar.meta.v1.Admin.DenyInitiator:output_type -> ashlar.meta.v1.Target
+	18,  // 123: ashlar.meta.v1.Admin.RedirectTarget:output_type -> ashlar.meta.v1.Target
+	58,  // 124: ashlar.meta.v1.Admin.ListSessions:output_type -> ashlar.meta.v1.ListSessionsReply
+	62,  // 125: ashlar.meta.v1.Admin.ClusterStatus:output_type -> ashlar.meta.v1.ClusterStatusReply
+	41,  // 126: ashlar.meta.v1.Admin.ListChunkservers:output_type -> ashlar.meta.v1.ListChunkserversReply
+	43,  // 127: ashlar.meta.v1.Admin.ShowChunkserver:output_type -> ashlar.meta.v1.ShowChunkserverReply
+	33,  // 128: ashlar.meta.v1.Admin.DrainChunkserver:output_type -> ashlar.meta.v1.Chunkserver
+	46,  // 129: ashlar.meta.v1.Admin.RemoveChunkserver:output_type -> ashlar.meta.v1.RemoveChunkserverReply
+	48,  // 130: ashlar.meta.v1.Admin.ListGateways:output_type -> ashlar.meta.v1.ListGatewaysReply
+	50,  // 131: ashlar.meta.v1.Admin.RemoveGateway:output_type -> ashlar.meta.v1.RemoveGatewayReply
+	54,  // 132: ashlar.meta.v1.Admin.ListCopysets:output_type -> ashlar.meta.v1.ListCopysetsReply
+	37,  // 133: ashlar.meta.v1.Admin.ShowCopyset:output_type -> ashlar.meta.v1.Copyset
+	37,  // 134: ashlar.meta.v1.Admin.ReplacePeer:output_type -> ashlar.meta.v1.Copyset
+	52,  // 135: ashlar.meta.v1.Admin.ShowAwaited:output_type -> ashlar.meta.v1.ShowAwaitedReply
+	68,  // 136: ashlar.meta.v1.Admin.UpgradeStatus:output_type -> ashlar.meta.v1.UpgradeStatusReply
+	68,  // 137: ashlar.meta.v1.Admin.FinishUpgrade:output_type -> ashlar.meta.v1.UpgradeStatusReply
+	102, // 138: ashlar.meta.v1.Admin.Backup:output_type -> ashlar.meta.v1.BackupReply
+	104, // 139: ashlar.meta.v1.Admin.Restore:output_type -> ashlar.meta.v1.RestoreReply
+	71,  // 140: ashlar.meta.v1.Node.RegisterChunkserver:output_type -> ashlar.meta.v1.RegisterChunkserverReply
+	76,  // 141: ashlar.meta.v1.Node.ChunkserverHeartbeat:output_type -> ashlar.meta.v1.ChunkserverHeartbeatReply
+	86,  // 142: ashlar.meta.v1.Node.RegisterGateway:output_type -> ashlar.meta.v1.RegisterGatewayReply
+	89,  // 143: ashlar.meta.v1.Node.GatewayHeartbeat:output_type -> ashlar.meta.v1.GatewayHeartbeatReply
+	92,  // 144: ashlar.meta.v1.Node.ReportSessions:output_type -> ashlar.meta.v1.ReportSessionsReply
+	94,  // 145: ashlar.meta.v1.Node.WatchExports:output_type -> ashlar.meta.v1.Exports
+	97,  // 146: ashlar.meta.v1.Node.Attach:output_type -> ashlar.meta.v1.AttachReply
+	99,  // 147: ashlar.meta.v1.Node.Number:output_type -> ashlar.meta.v1.NumberReply
+	114, // 148: ashlar.meta.v1.Node.Reserve:output_type -> ashlar.meta.v1.ReserveReply
+	109, // 149: ashlar.meta.v1.Node.ShowReservations:output_type -> ashlar.meta.v1.VolumeReservations
+	115, // 150: ashlar.meta.v1.Node.AwaitReset:output_type -> ashlar.meta.v1.AwaitResetReply
+	116, // 151: ashlar.meta.v1.Node.ResetAwaited:output_type -> ashlar.meta.v1.ResetAwaitedReply
+	106, // 152: ashlar.meta.v1.Node.FetchRecords:output_type -> ashlar.meta.v1.FetchRecordsReply
+	107, // [107:153] is the sub-list for method output_type
+	61,  // [61:107] is the sub-list for method input_type
+	61,  // [61:61] is the sub-list for extension type_name
+	61,  // [61:61] is the sub-list for extension extendee
+	0,   // [0:61] is the sub-list for field type_name
 }
 
 func init() { file_api_meta_v1_meta_proto_init() }
@@ -8669,7 +8628,6 @@ func file_api_meta_v1_meta_proto_init() {
 		return
 	}
 	file_api_meta_v1_reservation_proto_init()
-	file_api_meta_v1_trust_proto_init()
 	file_api_meta_v1_meta_proto_msgTypes[74].OneofWrappers = []any{
 		(*Order_Create)(nil),
 		(*Order_Change)(nil),

@@ -12,6 +12,7 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/chunkwire"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 	"github.com/ashlar-storage/ashlar/storage/stream"
+	"github.com/ashlar-storage/ashlar/storage/trust"
 )
 
 // Limits.
@@ -131,7 +132,7 @@ func (s *Server) serve(ctx context.Context, conn *stream.Conn) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel() // of the reads that are under way
 	se := newSession(s, conn)
-	se.ctx = ctx
+	se.ctx, se.gate = ctx, conn.Gate
 	_ = conn.Run(ctx, se, se.receive, se.settle) // the client knows the error, or is gone
 	se.close()
 }
@@ -152,6 +153,7 @@ type session struct {
 	}
 	room chan struct{}
 	// Owned by receive.
+	gate    trust.Gate
 	batch   chunkwire.Requests
 	command copyset.Command // of the request that begins
 	// Owned by the caller of Next.
@@ -181,6 +183,11 @@ func (se *session) receive(b []byte) error {
 	}()
 	if err := t.Parse(b); err != nil {
 		return fmt.Errorf("chunkrpc: %w", err)
+	}
+	for i := range t.List {
+		if err := se.gate.Check(uint32(t.List[i].Op)); err != nil {
+			return fmt.Errorf("chunkrpc: %w", err)
+		}
 	}
 	return se.take(t)
 }

@@ -66,6 +66,8 @@ type Config struct {
 	// Records gets the content of the newest file with the records of the cluster, if this chunkserver is to have a
 	// copy. It must not block. nil: the chunkserver keeps no copy.
 	Records func(recordcopy.Content)
+	// Unguarded tells whether the chunkserver has no certificate, and so takes all callers. It may be nil.
+	Unguarded func() bool
 	// Addresses gets the addresses of the chunkservers.
 	Addresses func(map[layout.ChunkserverID]string)
 	// Digest returns the last digest of a copyset's replica, or nil.
@@ -139,7 +141,8 @@ type RefusedError struct{ Text string }
 func (e *RefusedError) Error() string { return "the metaserver refuses it: " + e.Text }
 
 // confirm asks whether a metaserver takes the directory, for confirmTimeout at most. A metaserver that can not tell
-// yet whether the chunkserver runs elsewhere is asked again for as long as it says so.
+// yet whether the chunkserver runs elsewhere is asked again for as long as it says so. So is a closed cluster that
+// this machine has not joined: without a certificate the chunkserver would serve all callers.
 func confirm(ctx context.Context, meta Meta, i *Identity, c Config, capacity int64) error {
 	told := false
 	for {
@@ -151,12 +154,12 @@ func confirm(ctx context.Context, meta Meta, i *Identity, c Config, capacity int
 			return &RefusedError{Text: status.Convert(err).Message()}
 		case errors.As(err, new(*ForeignError)):
 			return err
-		case status.Code(err) != codes.FailedPrecondition:
+		case status.Code(err) != codes.FailedPrecondition && status.Code(err) != codes.Unauthenticated:
 			c.Logger.Info("starting without a metaserver", zap.Error(err))
 			return nil
 		}
 		if !told {
-			c.Logger.Warn("waiting: the chunkserver may run elsewhere", zap.Error(err))
+			c.Logger.Warn("waiting: the metaserver does not take the chunkserver yet", zap.Error(err))
 			told = true
 		}
 		select {
@@ -281,6 +284,10 @@ func (b *Beat) once(ctx context.Context) (time.Duration, error) {
 			return interval, &RefusedError{Text: status.Convert(again).Message()}
 		}
 		return interval, errors.Join(err, again)
+	case codes.Unauthenticated: // the cluster is closed, and this machine would never hear of that
+		if b.cfg.Unguarded != nil && b.cfg.Unguarded() {
+			return interval, &RefusedError{Text: status.Convert(err).Message()}
+		}
 	case codes.PermissionDenied:
 		return interval, &RefusedError{Text: status.Convert(err).Message()}
 	}

@@ -166,7 +166,7 @@ func (l *link) run(ctx context.Context) {
 func (l *link) session(ctx context.Context) error {
 	cfg := &l.net.cfg
 	h := stream.Hello{Purpose: l.purpose, Cluster: cfg.Cluster, From: cfg.Self, To: l.to}
-	conn, err := stream.Dial(ctx, l.address, h, 0)
+	conn, err := stream.Dial(ctx, cfg.Identity, l.address, h, 0)
 	if err != nil {
 		return err
 	}

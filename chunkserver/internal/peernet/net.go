@@ -14,7 +14,6 @@ import (
 	"go.uber.org/zap"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/backoff"
-	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/keepalive"
 	"google.golang.org/protobuf/proto"
 
@@ -25,6 +24,7 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/blockstore"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 	"github.com/ashlar-storage/ashlar/storage/stream"
+	"github.com/ashlar-storage/ashlar/storage/trust"
 )
 
 // Version is the version of api/raft/v1 that is spoken.
@@ -75,6 +75,8 @@ type Config struct {
 	// Cluster and Self name this chunkserver to others. Required.
 	Cluster [16]byte
 	Self    layout.ChunkserverID
+	// Identity shows this machine to the others; nil: connections are in the clear.
+	Identity *trust.Identity
 	// Pace may be nil: then images do not yield to requests.
 	Pace Pace
 	// Logger may be nil.
@@ -162,8 +164,7 @@ func (n *Net) Close() {
 }
 
 func (n *Net) dial(id layout.ChunkserverID, address string) (*peer, error) {
-	bulk, err := grpc.NewClient("passthrough:///"+address,
-		grpc.WithTransportCredentials(insecure.NewCredentials()), grpc.WithNoProxy(),
+	bulk, err := grpc.NewClient("passthrough:///"+address, append(n.cfg.Identity.DialOptions(trust.Chunkserver),
 		grpc.WithInitialWindowSize(window), grpc.WithInitialConnWindowSize(window),
 		grpc.WithWriteBufferSize(bufferSize), grpc.WithReadBufferSize(bufferSize),
 		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(MessageMax), grpc.MaxCallSendMsgSize(MessageMax)),
@@ -172,7 +173,7 @@ func (n *Net) dial(id layout.ChunkserverID, address string) (*peer, error) {
 			MinConnectTimeout: time.Second,
 		}),
 		grpc.WithKeepaliveParams(keepalive.ClientParameters{Time: 10 * time.Second, Timeout: 4 * time.Second, PermitWithoutStream: true}),
-	)
+	)...)
 	if err != nil {
 		return nil, err
 	}

@@ -300,7 +300,7 @@ func TestRefused(t *testing.T) {
 	} {
 		h := good
 		c.change(&h)
-		_, err := stream.Dial(t.Context(), a.addr, h, 0)
+		_, err := stream.Dial(t.Context(), nil, a.addr, h, 0)
 		a.Bind(a.sink)
 		var refused *stream.RefusedError
 		if !errors.As(err, &refused) || refused.Code != c.want {

@@ -1,8 +1,10 @@
 package credentials
 
 import (
+	"bytes"
 	"cmp"
 	"context"
+	"errors"
 	"slices"
 	"sync"
 	"time"
@@ -21,6 +23,7 @@ const (
 	machineTable    = "machine"
 	invitationTable = "invitation"
 	userTable       = "user"
+	strangerTable   = "stranger"
 )
 
 // Options configure Credentials.
@@ -33,13 +36,19 @@ type Options struct {
 	Cluster [16]byte
 	// Changed is called after each change of the State. It must not block for long.
 	Changed func(*State)
+	// HasEtcd tells whether the embedded etcd runs on a machine. No metaserver works without its certificate.
+	HasEtcd func(machine string) bool
 	// Now is the clock; nil: time.Now.
 	Now func() time.Time
 }
 
 // Credentials are the records during one term of the active metaserver. They are safe for use by several goroutines.
 type Credentials struct {
-	Users *Users
+	Users     *Users
+	Roll      *Roll
+	Rotation  *Rotation
+	Removals  *Removals
+	Strangers *Strangers
 
 	o Options
 	w *metastore.Writer
@@ -57,11 +66,17 @@ func Open(ctx context.Context, o Options) (*Credentials, error) {
 	if o.Now == nil {
 		o.Now = time.Now
 	}
+	if o.HasEtcd == nil {
+		o.HasEtcd = func(string) bool { return false }
+	}
 	if o.Changed == nil {
 		o.Changed = func(*State) {}
 	}
 	c := &Credentials{o: o, w: metastore.NewWriter(o.Store, func() {})}
-	c.Users = &Users{c: c}
+	c.Users, c.Rotation = &Users{c: c}, &Rotation{c: c}
+	c.Roll = &Roll{c: c, began: o.Now(), machines: map[string]map[string]report{}}
+	c.Removals = &Removals{c: c, since: map[string]time.Time{}}
+	c.Strangers = &Strangers{c: c, last: map[string]int64{}, news: map[string]int64{}}
 	c.mu.RWMutex, c.Users.mu.RWMutex = &c.w.RWMutex, &c.w.RWMutex
 	c.mu.state, c.mu.machines, c.mu.invitations = &State{}, map[string]*Machine{}, map[string]*invitation{}
 	c.Users.mu.users = map[string]*User{}
@@ -84,8 +99,36 @@ func Open(ctx context.Context, o Options) (*Credentials, error) {
 			c.Users.mu.users[v.Name] = v
 			return nil
 		}),
+		metastore.LoadAll(ctx, o.Store, strangerTable, func(address string, unixMs *int64) error {
+			c.Strangers.last[address] = *unixMs
+			return nil
+		}),
 	)
 	return c, err
+}
+
+// stepEvery is the time between two steps of rotations and removals.
+const stepEvery = 500 * time.Millisecond
+
+// Run takes rotations and removals to their end, and puts strangers on record, until ctx ends or the term does.
+func (c *Credentials) Run(ctx context.Context) error {
+	tick := time.NewTicker(stepEvery)
+	defer tick.Stop()
+	for failing := false; ; {
+		select {
+		case <-ctx.Done():
+			return ctx.Err()
+		case <-tick.C:
+		}
+		err := errors.Join(c.Removals.step(ctx), c.Rotation.step(ctx), c.Strangers.step(ctx))
+		if metastore.Final(err) {
+			return err
+		}
+		if err != nil && !failing && ctx.Err() == nil {
+			c.o.Log.Warn("a change of the cluster's trust is not stored yet", zap.Error(err))
+		}
+		failing = err != nil
+	}
 }
 
 // SealKey returns the key for secrets in etcd, for another metaserver; nil without one.
@@ -137,12 +180,12 @@ type Settings struct {
 	EncryptData *bool
 }
 
-// Set changes settings. It returns whether there was anything to change.
+// Set changes settings.
 func (c *Credentials) Set(ctx context.Context, want Settings) error {
 	return c.update(ctx, func(x *metastore.Tx) error {
 		s := c.State().next(c.o.Now())
 		if s.Access == AccessOpen {
-			return errOpen
+			return ErrOpen
 		}
 		before := *s
 		if want.Access != nil {
@@ -158,15 +201,46 @@ func (c *Credentials) Set(ctx context.Context, want Settings) error {
 	})
 }
 
-// Outrun raises the revision above one that a daemon of this cluster has, as after a restore of older records. Else the daemon would ignore the state.
-func (c *Credentials) Outrun(ctx context.Context, revision uint64) error {
+// Bind records the machine on which a chunkserver runs; empty: one without a certificate.
+func (c *Credentials) Bind(ctx context.Context, chunkserver uint64, machine string) error {
+	if s := c.State(); s.Chunkservers[chunkserver] == machine || s.Access == AccessOpen {
+		return nil
+	}
 	return c.update(ctx, func(x *metastore.Tx) error {
-		if s := c.State().next(c.o.Now()); s.Access != AccessOpen && s.Revision <= revision {
-			s.Revision = revision + 1
-			c.put(x, s)
+		s := c.State().next(c.o.Now())
+		if s.Chunkservers[chunkserver] = machine; machine == "" || s.HasRemoved(machine) {
+			delete(s.Chunkservers, chunkserver)
 		}
+		c.put(x, s)
 		return nil
 	})
 }
 
-var errOpen = refuse.As(refuse.State, "the cluster has no certificate authority yet: make it with ashlar cluster init, as root on the machine of a metaserver")
+// CatchUp takes over the state on the disk of this machine if the records are older, as after a restore. So a closed
+// cluster stays closed, and removed machines stay out. If the key of an authority was lost, a rotation begins.
+func (c *Credentials) CatchUp(ctx context.Context, kept *State) error {
+	return c.update(ctx, func(x *metastore.Tx) error {
+		old := c.State()
+		if kept.Revision <= old.Revision {
+			return nil
+		}
+		s, lost := kept.next(c.o.Now()), false
+		for n, a := range s.Authorities {
+			at := slices.IndexFunc(old.Authorities, func(o Authority) bool { return bytes.Equal(o.Certificate, a.Certificate) })
+			if lost = lost || at < 0; at >= 0 {
+				s.Authorities[n] = old.Authorities[at]
+			}
+		}
+		if lost && c.o.Sealer != nil {
+			if err := c.addAuthority(s, old); err != nil {
+				return err
+			}
+		}
+		c.o.Log.Warn("the records are older than the trust on this machine, which is taken over", zap.Bool("new authority", lost))
+		c.put(x, s)
+		return nil
+	})
+}
+
+// ErrOpen refuses a call that needs an authority.
+var ErrOpen = refuse.As(refuse.State, "the cluster has no certificate authority yet: make it with ashlar cluster init, as root on the machine of a metaserver")

@@ -1,15 +1,20 @@
-// Package credentials keeps the records by which a cluster takes callers: its certificate authority, its machines, the invitations of machines, and
-// the users with their tokens.
+// Package credentials keeps the records by which a cluster takes callers: its certificate authority, its machines, the
+// invitations of machines, and the users with their tokens.
 //
 //	trust/state          State: revision, access, authorities with their sealed keys, removed machines
 //	machine/ID           Machine
 //	invitation/SHA-256   invitation of a machine, until its end
 //	user/NAME            User, with the SHA-256 of the token
+//	stranger/ADDRESS     the last call of an administrator without a certificate or token, in a mixed cluster
 //
 // Rules:
 //
 //  1. Secrets are not on record. Their SHA-256 is, and the keys of authorities are sealed (package seal).
-//  2. Each change of the State raises its revision, over all terms and restores.
+//  2. Each change of the State raises its revision, over all terms and restores (State.next, CatchUp).
 //  3. An invitation gives one machine its certificate. A repeated request gets a certificate for the same key again.
-//  4. The id of a machine is never given to another one.
+//  4. The id of a machine is never given to another one. A machine that joins anew gets another id.
+//  5. An authority signs only when all machines trust it, and ends only when no machine uses it (Rotation).
+//  6. A removal stays in the State as long as an authority that may have signed for the machine. No clock ends it.
+//  7. A metaserver signs nothing while most machines disagree with its clock (Roll.ClockInDoubt). It renews nothing
+//     before they confirm the clock: with a fresh certificate from the future it would take all others for ended.
 package credentials

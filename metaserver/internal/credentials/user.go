@@ -37,18 +37,19 @@ type Users struct {
 	}
 }
 
-// Create adds a user, and returns the token. life is the time until its end; 0: without an end.
-func (us *Users) Create(ctx context.Context, name string, rank trust.Rank, life time.Duration) (token string, u *User, err error) {
+// Create adds a user, and returns the token. life is the time until its end; 0: without an end. replace
+// lets the user take the place of one with the name.
+func (us *Users) Create(ctx context.Context, name string, rank trust.Rank, life time.Duration, replace bool) (token string, u *User, err error) {
 	if err := trust.CheckName(name); err != nil {
 		return "", nil, refuse.As(refuse.Invalid, "%v", err)
 	}
 	return us.put(ctx, name, func(old *User, n int) (*User, error) {
 		switch {
 		case len(us.c.State().Authorities) == 0:
-			return nil, errOpen
-		case old != nil:
-			return nil, refuse.As(refuse.Exists, "there is a user %q: for another token, remove the user first (ashlar user remove %s)", name, name)
-		case n >= usersMax:
+			return nil, ErrOpen
+		case old != nil && !replace:
+			return nil, refuse.As(refuse.Exists, "there is a user %q: if the token is lost or has ended, add --replace, and the old token counts no more", name)
+		case old == nil && n >= usersMax:
 			return nil, refuse.As(refuse.Exhausted, "there are %d users, which is the limit: remove some (ashlar user remove)", n)
 		}
 		u := &User{Name: name, Rank: rank.String(), CreatedUnixMs: us.c.o.Now().UnixMilli()}
@@ -73,7 +74,7 @@ func (us *Users) Again(ctx context.Context, name string) (token string, u *User,
 // put stores the user that f returns with a new token. f gets the user on record, and the number of users.
 func (us *Users) put(ctx context.Context, name string, f func(*User, int) (*User, error)) (token string, u *User, err error) {
 	token = trust.NewSecret()
-	return token, u, us.c.update(ctx, func(x *metastore.Tx) error {
+	err = us.c.update(ctx, func(x *metastore.Tx) error {
 		us.mu.RLock()
 		old, n := us.mu.users[name], len(us.mu.users)
 		us.mu.RUnlock()
@@ -82,10 +83,39 @@ func (us *Users) put(ctx context.Context, name string, f func(*User, int) (*User
 			return err
 		}
 		u.Token = trust.SecretSum(token)
+		us.ends(x, old)
 		x.Put(userTable, name, u)
 		x.Apply(func() { us.mu.users[name] = u })
 		return nil
 	})
+	return token, u, err
+}
+
+// ends lets the invitations end with the token of an admin. u may be nil.
+func (us *Users) ends(x *metastore.Tx, u *User) {
+	if u != nil && u.Rank == trust.Admin.String() {
+		us.c.uninvite(x)
+	}
+}
+
+// Of returns the name and the rank of the user with a token, or the refusal of the token.
+func (us *Users) Of(token string) (string, trust.Rank, error) {
+	const remedy = "root on the machine of a metaserver makes a new one with ashlar user create"
+	sum, now := trust.SecretSum(token), us.c.o.Now().UnixMilli()
+	us.mu.RLock()
+	defer us.mu.RUnlock()
+	for _, u := range us.mu.users {
+		switch {
+		case u.Token != sum:
+		case u.ExpiresUnixMs != 0 && u.ExpiresUnixMs < now:
+			return "", trust.NoRank, trust.Unknown("the token of %s ended on %s, and the clock of the metaserver shows %s (UTC): %s %s --role %s --replace",
+				u.Name, date(u.ExpiresUnixMs), date(now), remedy, u.Name, u.Rank)
+		default:
+			rank, err := trust.ParseRank(u.Rank)
+			return u.Name, rank, err
+		}
+	}
+	return "", trust.NoRank, trust.Unknown("the token is not known: its user was removed or has another token, or it is for a machine; %s", remedy)
 }
 
 // Remove removes a user. The token counts no more.
@@ -96,6 +126,7 @@ func (us *Users) Remove(ctx context.Context, name string) error {
 		if us.mu.users[name] == nil {
 			return refuse.As(refuse.NotFound, "there is no user %q: see ashlar user list", name)
 		}
+		us.ends(x, us.mu.users[name])
 		x.Delete(userTable, name)
 		x.Apply(func() { delete(us.mu.users, name) })
 		return nil

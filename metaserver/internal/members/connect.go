@@ -7,8 +7,14 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"net/url"
+	"os"
+	"path/filepath"
+	"slices"
+	"sync"
 	"time"
 
+	"go.uber.org/zap"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials"
 
@@ -18,8 +24,9 @@ import (
 // connection has gRPC connect to members: by TLS with the certificates of the files, or as machines of a cluster do. A proxy of the environment
 // is not for etcd.
 type connection struct {
-	o       *Options
-	trouble *trouble
+	o        *Options
+	trouble  *trouble
+	machines *sync.Map // that of the Members
 }
 
 func (c *connection) options(endpoint string) []grpc.DialOption {
@@ -36,13 +43,17 @@ func dialTCP(ctx context.Context, address string) (net.Conn, error) {
 	return (&net.Dialer{}).DialContext(ctx, "tcp", address)
 }
 
-// dial begins with TLS if this machine has a certificate. An etcd that is not part of ashlar goes on in the clear, also in a closed cluster.
+// dial begins with TLS if this machine has a certificate. An etcd that is not part of ashlar goes on in the clear, also
+// in a closed cluster. An etcd that has shown a certificate once has to do so again: an empty file marks it.
 func (c *connection) dial(ctx context.Context, address string) (net.Conn, error) {
-	if c.o.Identity == nil {
-		return dialTCP(ctx, address)
-	}
-	nc, err := c.o.Identity.Dial(ctx, address, trust.Metaserver)
+	nc, err := c.o.Identity.Dial(ctx, &net.Dialer{}, address, trust.Metaserver)
+	mark := filepath.Join(c.o.Identity.Dir(), "etcd-"+url.PathEscape(address))
 	if errors.Is(err, trust.ErrNoTLS) {
+		if _, unmarked := os.Stat(mark); unmarked == nil {
+			return nil, c.trouble.tell(fmt.Errorf("etcd %s has ended a connection without its certificate: see whether it runs. "+
+				"If an etcd without TLS has taken its place, remove %s", address, mark))
+		}
+		c.machines.Store(address, "")
 		return dialTCP(ctx, address)
 	}
 	if refusal := new(trust.CertificateError); errors.As(err, &refusal) {
@@ -51,7 +62,24 @@ func (c *connection) dial(ctx context.Context, address string) (net.Conn, error)
 	if err != nil {
 		return nil, err
 	}
+	if before, _ := c.machines.Swap(address, nc.Caller.ID); before != nc.Caller.ID && nc.Caller.Secure {
+		if err := os.WriteFile(mark, nil, 0o600); err != nil {
+			c.o.Log.Warn("it is not kept that etcd speaks TLS", zap.Error(err))
+		}
+	}
 	return nc, nil
+}
+
+// On returns the members that have shown the certificate of a machine, in order. With an empty id it returns the
+// members that are reached without TLS.
+func (m *Members) On(machine string) (addresses []string) {
+	for address, id := range m.machines.Range {
+		if id == machine {
+			addresses = append(addresses, address.(string))
+		}
+	}
+	slices.Sort(addresses)
+	return addresses
 }
 
 // handshaker is TLS whose errors say the remedy.

@@ -38,6 +38,8 @@ type Members struct {
 	// turn, modulo the number of clients, is the member to ask.
 	turn    atomic.Uint64
 	trouble trouble
+	// machines has, by address, the id of the machine that a member has shown; empty: it speaks no TLS.
+	machines sync.Map
 }
 
 // New makes a client for each endpoint. A client connects at its first call.
@@ -62,7 +64,7 @@ func (m *Members) connect(o *Options, endpoints ...string) (*clientv3.Client, er
 		Backoff:           backoff.Config{BaseDelay: attemptPause, Multiplier: 1.6, Jitter: 0.2, MaxDelay: connectPause},
 		MinConnectTimeout: 2 * time.Second,
 	})}
-	c := &connection{o: o, trouble: &m.trouble}
+	c := &connection{o: o, trouble: &m.trouble, machines: &m.machines}
 	dial = append(dial, c.options(endpoints[0])...)
 	dial = append(dial, newLogin(o, &m.trouble).options()...)
 	return clientv3.New(clientv3.Config{

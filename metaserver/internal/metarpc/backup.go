@@ -51,6 +51,9 @@ func (f pieces) Write(p []byte) (int, error) {
 
 func (a *clusterCalls) Backup(_ *metav1.BackupRequest, stream grpc.ServerStreamingServer[metav1.BackupReply]) error {
 	ctx := stream.Context()
+	if err := termOf(ctx).Audit.Note(ctx); err != nil {
+		return err
+	}
 	w := bufio.NewWriterSize(pieces(func(p []byte) error { return stream.Send(&metav1.BackupReply{Data: p}) }), pieceBytes)
 	h, b, err := termOf(ctx).Save(ctx, w)
 	if errors.Is(err, metastore.ErrCompacted) {

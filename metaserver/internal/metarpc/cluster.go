@@ -26,7 +26,9 @@ func (a *clusterCalls) ClusterStatus(ctx context.Context, _ *metav1.ClusterStatu
 	if t.Unreached != nil {
 		m.Unreached = t.Unreached()
 	}
-	return a.s.picture(ctx).Status(t.Topology.Cluster(), t.Namespace, m), nil
+	out := a.s.picture(ctx).Status(t.Topology.Cluster(), t.Namespace, m)
+	picture.AddTrust(out, t.Credentials, a.s.o.ClearEtcd())
+	return out, nil
 }
 
 func (a *clusterCalls) UpgradeStatus(ctx context.Context, _ *metav1.UpgradeStatusRequest) (*metav1.UpgradeStatusReply, error) {

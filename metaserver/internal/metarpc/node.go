@@ -1,12 +1,12 @@
 package metarpc
 
 import (
+	"cmp"
 	"context"
 	"net"
 	"time"
 
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/peer"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/directory"
@@ -50,7 +50,7 @@ func (n *node) RegisterChunkserver(ctx context.Context, r *metav1.RegisterChunks
 	reg := topology.Registration{
 		ID: layout.ChunkserverID(r.GetId()), Cluster: cluster, Address: r.GetAddress(), AdminAddress: r.GetAdminAddress(),
 		Pool: r.GetPool(), Zone: r.GetZone(), Server: r.GetServer(), Version: r.GetVersion(), Capacity: r.GetCapacity(),
-		Level: level.Told(r.GetLevel()), Elsewhere: elsewhere(ctx), Newest: r.GetNewest(),
+		Level: level.Told(r.GetLevel()), Elsewhere: trustrpc.Elsewhere(ctx), Newest: r.GetNewest(),
 		Trace: directory.Trace{Run: r.GetRun(), Origin: r.GetLogOrigin(), Position: r.GetLogOrigin(), Generation: r.GetGeneration(), From: machine(ctx)},
 	}
 	if len(r.GetUuid()) != len(reg.UUID) {
@@ -67,20 +67,9 @@ func (n *node) RegisterChunkserver(ctx context.Context, r *metav1.RegisterChunks
 	if err != nil {
 		return nil, err
 	}
+	n.bind(ctx, id)
 	own := t.Topology.Cluster()
 	return &metav1.RegisterChunkserverReply{Id: uint64(id), ClusterId: own[:]}, nil
-}
-
-// elsewhere tells whether a call comes from another machine. Both ends of a connection within one machine have the
-// same address.
-func elsewhere(ctx context.Context) bool {
-	p, ok := peer.FromContext(ctx)
-	if !ok {
-		return false
-	}
-	from, _ := p.Addr.(*net.TCPAddr)
-	own, _ := p.LocalAddr.(*net.TCPAddr)
-	return from != nil && own != nil && !from.IP.IsLoopback() && !from.IP.Equal(own.IP)
 }
 
 // machine returns the address of the caller, empty for a loopback address.
@@ -94,7 +83,7 @@ func machine(ctx context.Context) string {
 
 func (n *node) ChunkserverHeartbeat(ctx context.Context, r *metav1.ChunkserverHeartbeatRequest) (*metav1.ChunkserverHeartbeatReply, error) {
 	cluster, err := clusterID(r.GetClusterId())
-	if err != nil {
+	if err = cmp.Or(err, n.ownChunkserver(ctx, r.GetId())); err != nil {
 		return nil, err
 	}
 	b := &topology.Beat{
@@ -123,6 +112,7 @@ func (n *node) ChunkserverHeartbeat(ctx context.Context, r *metav1.ChunkserverHe
 	if err != nil {
 		return nil, err
 	}
+	n.bind(ctx, b.ID)
 	out := &metav1.ChunkserverHeartbeatReply{
 		ElectionRevision: t.Topology.Revision(), IntervalMs: uint32(a.Interval.Milliseconds()), DiskSlow: a.Slow,
 		KeepsUsage: true, Copied: a.Copied, History: t.History.Mark(),

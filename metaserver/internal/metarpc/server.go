@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"io"
-	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -17,6 +16,7 @@ import (
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 
+	chunkv1 "github.com/ashlar-storage/ashlar/api/chunk/v1"
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/backup"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/credentials"
@@ -26,12 +26,14 @@ import (
 	"github.com/ashlar-storage/ashlar/metaserver/internal/namespace"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/picture"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/refuse"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/relay"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/topology"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/trustrpc"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/upkeep"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 	"github.com/ashlar-storage/ashlar/storage/level"
 	"github.com/ashlar-storage/ashlar/storage/recordcopy"
+	"github.com/ashlar-storage/ashlar/storage/trust"
 )
 
 // The keys of a call's metadata; storage/metaclient sends them.
@@ -50,6 +52,7 @@ type Term struct {
 	Namespace *namespace.Namespace
 	// Credentials are the records of machines and users.
 	Credentials *credentials.Credentials
+	Audit       *metastore.Audit
 	History     *history.History
 	Exports     *Exports
 	// Valid tells whether the term surely has not ended.
@@ -74,6 +77,8 @@ type Term struct {
 // Options configure a Server.
 type Options struct {
 	Log *zap.Logger
+	// Identity judges the callers; it may be nil.
+	Identity *trust.Identity
 	// Version is the release of the metaserver.
 	Version string
 	// Address is the address at which others reach the metaserver.
@@ -86,6 +91,8 @@ type Options struct {
 	Hindered func(context.Context) []picture.Hindered
 	// Etcd returns the members of etcd, and whether etcd is full. It may be nil.
 	Etcd func() (members []upkeep.Member, full bool)
+	// ClearEtcd returns the members of etcd that are reached without TLS. It may be nil.
+	ClearEtcd func() []string
 	// Restore serves Admin.Restore.
 	Restore Restore
 	// Copy returns the newest backup file and its path; ok is false without one. nil: there is no file.
@@ -133,6 +140,9 @@ func New(o Options) *Server {
 	if o.Etcd == nil {
 		o.Etcd = func() ([]upkeep.Member, bool) { return nil, false }
 	}
+	if o.ClearEtcd == nil {
+		o.ClearEtcd = func() []string { return nil }
+	}
 	if o.Hindered == nil {
 		o.Hindered = func(context.Context) []picture.Hindered { return nil }
 	}
@@ -143,7 +153,8 @@ func New(o Options) *Server {
 func (s *Server) Register(g *grpc.Server) {
 	metav1.RegisterAdminServer(g, newAdmin(s))
 	metav1.RegisterNodeServer(g, &node{s: s})
-	metav1.RegisterTrustServer(g, trustrpc.New(trustrpc.Options{Term: trustTerm, Metaservers: s.addresses}))
+	metav1.RegisterTrustServer(g, newTrust(s))
+	chunkv1.RegisterScrubServer(g, &relay.Server{Identity: s.o.Identity, Term: relayTerm})
 }
 
 // Begin starts a term: calls are answered from now on.
@@ -191,9 +202,13 @@ func (s *Server) Unary(ctx context.Context, req any, info *grpc.UnaryServerInfo,
 	}
 	t := s.enter()
 	if t == nil {
-		return nil, s.notActive()
+		return nil, s.standBy(ctx, info.FullMethod, req)
 	}
 	defer t.calls.Done()
+	ctx, err := trustrpc.Admit(ctx, s.o.Identity, t.Credentials, info.FullMethod, req)
+	if err != nil {
+		return nil, err
+	}
 	ctx, cancel := context.WithCancel(context.WithValue(ctx, termKey{}, t))
 	defer cancel()
 	defer context.AfterFunc(t.ctx, cancel)()
@@ -221,18 +236,23 @@ func (s *Server) Stream(srv any, stream grpc.ServerStream, info *grpc.StreamServ
 		return err
 	}
 	if info.FullMethod == metav1.Admin_Restore_FullMethodName {
-		return next(srv, stream)
+		return s.outsideTerm(srv, stream, info.FullMethod, next)
 	}
 	t := s.enter()
 	if t == nil {
-		return s.notActive()
+		return s.standBy(stream.Context(), info.FullMethod, nil)
 	}
-	ctx, cancel := context.WithCancel(context.WithValue(stream.Context(), termKey{}, t))
+	ctx, err := trustrpc.Admit(stream.Context(), s.o.Identity, t.Credentials, info.FullMethod, nil)
+	if err != nil {
+		t.calls.Done()
+		return err
+	}
+	ctx, cancel := context.WithCancel(context.WithValue(ctx, termKey{}, t))
 	defer cancel()
 	defer context.AfterFunc(t.ctx, cancel)()
 	in := &termStream{ServerStream: stream, ctx: ctx, s: s, t: t}
 	defer in.leave()
-	err := next(srv, in)
+	err = next(srv, in)
 	if t.ctx.Err() != nil {
 		return s.notActive()
 	}
@@ -288,25 +308,6 @@ func (x *termStream) comeBack() error {
 // termOf returns the term of a call; the interceptors put it into the context.
 func termOf(ctx context.Context) *running { return ctx.Value(termKey{}).(*running) }
 
-// trustTerm returns the term of a call of the service Trust.
-func trustTerm(ctx context.Context) trustrpc.Term {
-	t := termOf(ctx)
-	return trustrpc.Term{
-		Credentials: t.Credentials, Cluster: t.Topology.Cluster(), Repeated: func(err error) bool { return repeated(ctx, err) },
-	}
-}
-
-// addresses returns the addresses of the metaservers, this one first.
-func (s *Server) addresses() []string {
-	out := []string{s.o.Address}
-	for _, c := range s.o.Candidates() {
-		if !slices.Contains(out, c.Address) {
-			out = append(out, c.Address)
-		}
-	}
-	return out
-}
-
 // checkProtocol refuses callers with another version of the protocol.
 func checkProtocol(ctx context.Context) error {
 	v := metadata.ValueFromIncomingContext(ctx, protocolKey)
@@ -331,13 +332,15 @@ func requestOf(ctx context.Context) string {
 // NotActive returns the error with which a standby answers.
 func (s *Server) NotActive() error { return s.notActive() }
 
-func (s *Server) notActive() error {
+func (s *Server) notActive() error { return s.notActiveFor(s.o.Why()) }
+
+// notActiveFor is the answer of a standby, with the reason why it can not be active.
+func (s *Server) notActiveFor(why string) error {
 	active := ""
 	if c := s.o.Candidates(); len(c) > 0 && c[0].Address != s.o.Address {
 		active = c[0].Address
 	}
 	text := "this metaserver is not active, and none is known to be"
-	why := s.o.Why()
 	if why != "" {
 		text = "this metaserver can not be active: " + why
 	}

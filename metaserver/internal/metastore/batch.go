@@ -94,14 +94,16 @@ func (s *Store) write(ctx context.Context, b *Batch) error {
 	if named && s.Did(a.name) {
 		return ErrRepeated
 	}
+	with, stored := s.Audit.join(ctx, b)
 	var err error
 	if ctx = context.WithoutCancel(ctx); named {
-		err = s.commitFirst(ctx, b, a)
+		err = s.commitFirst(ctx, with, a)
 	} else {
-		err = s.commit(ctx, b)
+		err = s.commit(ctx, with)
 	}
 	if err == nil {
-		s.count(b)
+		stored()
+		s.count(b) // an entry alone makes no copy of the records, which would be newer than the backup that it tells of
 	}
 	if Final(err) {
 		s.dead = err

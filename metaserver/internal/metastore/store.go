@@ -1,6 +1,7 @@
 package metastore
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -83,6 +84,8 @@ type Options struct {
 // Store writes the records during one term of the active metaserver. Commits run one at a time. A Store is safe for
 // use by several goroutines.
 type Store struct {
+	Audit Audit
+
 	o Options
 	// turn holds one token. Its holder has the transaction under way, and writes txn and dead.
 	turn chan struct{}
@@ -103,6 +106,7 @@ func Open(ctx context.Context, o Options) (*Store, error) {
 		o.Timeout = 10 * time.Second
 	}
 	s := &Store{o: o, turn: make(chan struct{}, 1)}
+	s.Audit.s = s
 	s.turn <- struct{}{}
 	// The read has the same fence as a write. It writes nothing, because an etcd without space refuses even writes
 	// without a change.
@@ -132,7 +136,7 @@ func Open(ctx context.Context, o Options) (*Store, error) {
 		return nil, fmt.Errorf("metastore: the transaction number %q is damaged: %w", value(r, 1), err)
 	}
 	s.txn.Store(last)
-	return s, s.loadRequests(ctx)
+	return s, cmp.Or(s.loadRequests(ctx), s.Audit.Load(ctx))
 }
 
 // do sends a transaction that may take effect twice.

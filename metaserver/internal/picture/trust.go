@@ -1,6 +1,9 @@
 package picture
 
 import (
+	"fmt"
+	"strings"
+
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/credentials"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/refuse"
@@ -28,6 +31,7 @@ func Access(a metav1.Access) (credentials.Access, error) {
 // Trust returns the message with the state that each daemon of a cluster has to know.
 func Trust(cluster [16]byte, s *credentials.State) *metav1.TrustState {
 	out := &metav1.TrustState{Revision: s.Revision, ClusterId: cluster[:], Access: accesses[s.Access], EncryptData: s.EncryptData}
+	out.Chunkservers = s.Chunkservers
 	for _, a := range s.Authorities {
 		out.Authorities = append(out.Authorities, a.Certificate)
 	}
@@ -37,10 +41,50 @@ func Trust(cluster [16]byte, s *credentials.State) *metav1.TrustState {
 	return out
 }
 
+// TrustState is the reverse of Trust, without the keys of the authorities.
+func TrustState(m *metav1.TrustState) *credentials.State {
+	s := &credentials.State{Revision: m.GetRevision(), Access: credentials.AccessMixed, EncryptData: m.GetEncryptData(), Chunkservers: m.GetChunkservers()}
+	if m.GetAccess() == metav1.Access_ACCESS_CLOSED {
+		s.Access = credentials.AccessClosed
+	}
+	for _, der := range m.GetAuthorities() {
+		s.Authorities = append(s.Authorities, credentials.Authority{Certificate: der})
+	}
+	for _, id := range m.GetRemoved() {
+		s.Removed = append(s.Removed, credentials.Removal{ID: id, Revision: m.GetRevision()})
+	}
+	return s
+}
+
+// AccessOf returns the message of an Access.
+func AccessOf(a credentials.Access) metav1.Access { return accesses[a] }
+
+// Joined returns the answer to a machine with a new certificate.
+func Joined(cluster [16]byte, s *credentials.State, m *credentials.Signed) *metav1.JoinReply {
+	return &metav1.JoinReply{Certificate: m.Certificate, Lineage: m.Lineage, Trust: Trust(cluster, s), Machine: Machine(m.Machine)}
+}
+
+// AddTrust adds the access of the cluster to its status, with problems and notes. clearEtcd are the members of etcd
+// that are reached without TLS.
+func AddTrust(out *metav1.ClusterStatusReply, c *credentials.Credentials, clearEtcd []string) {
+	access := c.State().Access
+	out.Access = access.String()
+	out.Problems = append(out.Problems, c.Roll.Problems()...)
+	out.Healthy = len(out.Problems) == 0
+	if p := c.Rotation.Progress(); p != "" {
+		out.Notes = append(out.Notes, "The certificate authority is being replaced: "+p+". See ashlar cluster rotate-ca --help.")
+	}
+	if access == credentials.AccessClosed && len(clearEtcd) > 0 {
+		out.Notes = append(out.Notes, fmt.Sprintf("The cluster is closed, but etcd (%s) speaks no TLS. A caller of etcd can change all records: "+
+			"see docs/security.md.", strings.Join(clearEtcd, ", ")))
+	}
+}
+
 // Machine returns the message of a machine.
 func Machine(m *credentials.Machine) *metav1.Machine {
 	return &metav1.Machine{
 		Id: m.ID, Name: m.Name, Roles: roles(m.Roles), JoinedUnixMs: m.JoinedUnixMs, ExpiresUnixMs: m.ExpiresUnixMs, Authority: m.Authority,
+		Address: m.From, Leaving: m.Leaving,
 	}
 }
 

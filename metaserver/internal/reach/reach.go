@@ -15,6 +15,7 @@ import (
 
 	"github.com/ashlar-storage/ashlar/storage/layout"
 	"github.com/ashlar-storage/ashlar/storage/stream"
+	"github.com/ashlar-storage/ashlar/storage/trust"
 )
 
 const (
@@ -29,6 +30,9 @@ const (
 
 // Watch records the chunkservers that were not reached. The zero value is empty.
 type Watch struct {
+	// Identity shows this machine to the chunkservers; it may be nil.
+	Identity *trust.Identity
+
 	mu     sync.Mutex
 	failed map[layout.ChunkserverID]failure
 }
@@ -59,7 +63,7 @@ func (w *Watch) round(ctx context.Context, cluster [16]byte, up map[layout.Chunk
 	g.SetLimit(atOnce)
 	for id, address := range up {
 		g.Go(func() error {
-			if cause := ask(ctx, cluster, id, address); cause != "" {
+			if cause := w.ask(ctx, cluster, id, address); cause != "" {
 				mu.Lock()
 				defer mu.Unlock()
 				now[id] = failure{address: address, cause: cause}
@@ -84,10 +88,10 @@ func (w *Watch) round(ctx context.Context, cluster [16]byte, up map[layout.Chunk
 }
 
 // ask returns the reason why a chunkserver is not reached, empty if it is.
-func ask(ctx context.Context, cluster [16]byte, id layout.ChunkserverID, address string) string {
+func (w *Watch) ask(ctx context.Context, cluster [16]byte, id layout.ChunkserverID, address string) string {
 	ctx, cancel := context.WithTimeout(ctx, patience)
 	defer cancel()
-	c, err := stream.Dial(ctx, address, stream.Hello{Purpose: stream.Chunk, Cluster: cluster, To: id}, 0)
+	c, err := stream.Dial(ctx, w.Identity, address, stream.Hello{Purpose: stream.Chunk, Cluster: cluster, To: id}, 0)
 	if err == nil {
 		c.Close()
 		return ""
@@ -95,6 +99,8 @@ func ask(ctx context.Context, cluster [16]byte, id layout.ChunkserverID, address
 	var refused *stream.RefusedError
 	var op *net.OpError
 	switch {
+	case errors.As(err, &refused) && refused.Code == stream.Forbidden:
+		return refused.Reason
 	case errors.As(err, &refused) && refused.Code != stream.BadCluster && refused.Code != stream.BadChunkserver:
 		return ""
 	case errors.As(err, &refused):

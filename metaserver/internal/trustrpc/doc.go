@@ -1,2 +1,3 @@
-// Package trustrpc serves the service Trust of api/meta/v1: the certificate authority, the machines and the users of a cluster.
+// Package trustrpc admits the calls to a metaserver (admit.go), and serves the service Trust: machines, users, settings
+// and the audit log. Package credentials has the records, and storage/trust the table of rights.
 package trustrpc

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/ashlar-storage/ashlar/storage/stream"
+	"github.com/ashlar-storage/ashlar/storage/trust"
 )
 
 // wait bounds each wait of a test.
@@ -63,7 +64,13 @@ type Peer struct {
 // Dial begins a stream, which ends with the test.
 func Dial(tb testing.TB, address string, h stream.Hello) *Peer {
 	tb.Helper()
-	conn, err := stream.Dial(context.Background(), address, h, payloadMax)
+	return DialAs(tb, nil, address, h)
+}
+
+// DialAs is Dial for a machine with a certificate.
+func DialAs(tb testing.TB, id *trust.Identity, address string, h stream.Hello) *Peer {
+	tb.Helper()
+	conn, err := stream.Dial(context.Background(), id, address, h, payloadMax)
 	if err != nil {
 		tb.Fatal(err)
 	}

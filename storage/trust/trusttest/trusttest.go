@@ -16,7 +16,9 @@ type Cluster struct {
 	ID        [16]byte
 	Authority *trust.Authority
 	State     *metav1.TrustState
-	machines  int
+	// Former are the predecessors of Authority, the newest first.
+	Former   [][]byte
+	machines int
 }
 
 // New makes a cluster with the given access.
@@ -25,12 +27,15 @@ func New(t testing.TB, access metav1.Access) *Cluster {
 	c := &Cluster{}
 	_, _ = rand.Read(c.ID[:]) // it never fails
 	var err error
-	if c.Authority, err = trust.NewAuthority(c.ID, time.Now()); err != nil {
+	if c.Authority, err = trust.NewAuthority(c.ID, nil, time.Now()); err != nil {
 		t.Fatal(err)
 	}
 	c.State = &metav1.TrustState{Revision: 1, ClusterId: c.ID[:], Access: access, Authorities: [][]byte{c.Authority.Certificate.Raw}}
 	return c
 }
+
+// Closed makes a closed cluster.
+func Closed(t testing.TB) *Cluster { return New(t, metav1.Access_ACCESS_CLOSED) }
 
 // Dir makes a machine whose certificate was signed at a time, and returns the directory of its Identity.
 func (c *Cluster) Dir(t testing.TB, at time.Time, roles ...trust.Role) string {
@@ -46,7 +51,7 @@ func (c *Cluster) Dir(t testing.TB, at time.Time, roles ...trust.Role) string {
 		t.Fatal(err)
 	}
 	dir := t.TempDir()
-	if err := r.Save(dir, &metav1.JoinReply{Certificate: der, Trust: c.State}); err != nil {
+	if err := r.Save(dir, &metav1.JoinReply{Certificate: der, Trust: c.State, Lineage: append([][]byte{c.Authority.Certificate.Raw}, c.Former...)}); err != nil {
 		t.Fatal(err)
 	}
 	return dir
@@ -55,7 +60,7 @@ func (c *Cluster) Dir(t testing.TB, at time.Time, roles ...trust.Role) string {
 // Machine makes a machine and opens its Identity.
 func (c *Cluster) Machine(t testing.TB, roles ...trust.Role) *trust.Identity {
 	t.Helper()
-	i, err := trust.Open(c.Dir(t, time.Now(), roles...), nil)
+	i, err := trust.Open(c.Dir(t, time.Now(), roles...), roles[0], nil)
 	if err != nil {
 		t.Fatal(err)
 	}

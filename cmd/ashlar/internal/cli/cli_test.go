@@ -392,6 +392,9 @@ func TestLeaves(t *testing.T) {
 	t.Setenv(verb.MetaEnv, "m:1,m:2")
 	for _, c := range Commands() {
 		for _, leaf := range leaves(c) {
+			if c.Name() == "context" || leaf.CommandPath() == "machine join" { // they need no cluster, or their token names it
+				continue
+			}
 			for _, flag := range []string{"meta", "output", "timeout"} {
 				if leaf.Flags().Lookup(flag) == nil {
 					t.Errorf("%s has no --%s of its own", leaf.CommandPath(), flag)

@@ -2,17 +2,19 @@ package cli
 
 import (
 	"context"
+	"slices"
 
 	"github.com/spf13/cobra"
 
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/access"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/nodes"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/verb"
 )
 
-// Commands returns the commands volume, target, session, cluster, chunkserver, gateway and copyset. Each subcommand
-// has its own flags, so it can be put below another command.
+// Commands returns all groups of administrative commands. Each subcommand has its own flags, so it can be put below
+// another command.
 func Commands() []*cobra.Command {
-	return append([]*cobra.Command{volumeCommand(), targetCommand(), sessionCommand()}, nodes.Commands()...)
+	return slices.Concat([]*cobra.Command{volumeCommand(), targetCommand(), sessionCommand()}, nodes.Commands(), access.Commands())
 }
 
 // session is one running command.

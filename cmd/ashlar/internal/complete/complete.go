@@ -5,6 +5,7 @@ package complete
 import (
 	"context"
 	"fmt"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -13,37 +14,66 @@ import (
 	"github.com/spf13/pflag"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/contexts"
 	"github.com/ashlar-storage/ashlar/storage/metaclient"
 )
 
 // completeTimeout bounds the wait for names after the tabulator key.
 const completeTimeout = 2 * time.Second
 
+// services are the services that know names.
+type services struct {
+	metav1.AdminClient
+	metav1.TrustClient
+}
+
 // lister returns the possible values of an argument after args. A value may have a description behind a tabulator.
-type lister func(ctx context.Context, a metav1.AdminClient, args []string) ([]string, error)
+type lister func(ctx context.Context, a services, args []string) ([]string, error)
 
 // known are the first arguments with values from the cluster, by the word in the usage line.
 var known = map[string]lister{
 	"NAME": volumeNames, "IQN": targetNames, "GATEWAY": gatewayNames, "ID": chunkserverIDs, "COPYSET": copysetIDs,
-	"NAME|ID": deletedVolumes,
+	"NAME|ID": deletedVolumes, "MACHINE": machineNames, "USER": userNames, "CONTEXT": contextNames,
+	"SETTING": fixed("access", "encrypt-data"),
 }
 
 // knownFlags are the flags with such values, by command and name, or by name alone.
 var knownFlags = map[string]lister{
 	"volume": volumeNames, "target": targetNames, "gateway": gatewayNames,
 	"deny initiator": initiatorNames, "unmap lun": luns, "unbind from": boundTo, "replace-peer peer": peerIDs, "replace-peer to": chunkserverIDs,
-	"output": func(context.Context, metav1.AdminClient, []string) ([]string, error) {
-		return []string{"table", "json"}, nil
-	},
+	"output": fixed("table", "json"), "context": contextNames,
+	"role": fixed("viewer", "operator", "admin"), "roles": fixed("metaserver", "chunkserver", "gateway"),
 }
 
-func volumeNames(ctx context.Context, a metav1.AdminClient, _ []string) ([]string, error) {
+func fixed(values ...string) lister {
+	return func(context.Context, services, []string) ([]string, error) { return slices.Clone(values), nil }
+}
+
+func machineNames(ctx context.Context, a services, _ []string) ([]string, error) {
+	r, err := a.ListMachines(ctx, &metav1.ListMachinesRequest{})
+	return collect(r.GetMachines(), (*metav1.Machine).GetName), err
+}
+
+func userNames(ctx context.Context, a services, _ []string) ([]string, error) {
+	r, err := a.ListUsers(ctx, &metav1.ListUsersRequest{})
+	return collect(r.GetUsers(), (*metav1.User).GetName), err
+}
+
+func contextNames(context.Context, services, []string) ([]string, error) {
+	f, err := contexts.Load()
+	if err != nil {
+		return nil, err
+	}
+	return f.Names(), nil
+}
+
+func volumeNames(ctx context.Context, a services, _ []string) ([]string, error) {
 	r, err := a.ListVolumes(ctx, &metav1.ListVolumesRequest{})
 	return collect(r.GetVolumes(), (*metav1.Volume).GetName), err
 }
 
 // deletedVolumes returns the names of deleted volumes. Volumes with equal names are listed by id.
-func deletedVolumes(ctx context.Context, a metav1.AdminClient, _ []string) ([]string, error) {
+func deletedVolumes(ctx context.Context, a services, _ []string) ([]string, error) {
 	r, err := a.ListVolumes(ctx, &metav1.ListVolumesRequest{Deleted: true})
 	same := map[string]int{}
 	for _, v := range r.GetVolumes() {
@@ -57,37 +87,37 @@ func deletedVolumes(ctx context.Context, a metav1.AdminClient, _ []string) ([]st
 	}), err
 }
 
-func targetNames(ctx context.Context, a metav1.AdminClient, _ []string) ([]string, error) {
+func targetNames(ctx context.Context, a services, _ []string) ([]string, error) {
 	r, err := a.ListTargets(ctx, &metav1.ListTargetsRequest{})
 	return collect(r.GetTargets(), (*metav1.Target).GetIqn), err
 }
 
-func gatewayNames(ctx context.Context, a metav1.AdminClient, _ []string) ([]string, error) {
+func gatewayNames(ctx context.Context, a services, _ []string) ([]string, error) {
 	r, err := a.ListGateways(ctx, &metav1.ListGatewaysRequest{})
 	return collect(r.GetGateways(), (*metav1.Gateway).GetName), err
 }
 
-func chunkserverIDs(ctx context.Context, a metav1.AdminClient, _ []string) ([]string, error) {
+func chunkserverIDs(ctx context.Context, a services, _ []string) ([]string, error) {
 	r, err := a.ListChunkservers(ctx, &metav1.ListChunkserversRequest{})
 	return collect(r.GetChunkservers(), func(c *metav1.Chunkserver) string { return fmt.Sprintf("%d\t%s", c.GetId(), c.GetAddress()) }), err
 }
 
-func copysetIDs(ctx context.Context, a metav1.AdminClient, _ []string) ([]string, error) {
+func copysetIDs(ctx context.Context, a services, _ []string) ([]string, error) {
 	r, err := a.ListCopysets(ctx, &metav1.ListCopysetsRequest{})
 	return collect(r.GetCopysets(), func(c *metav1.Copyset) string { return strconv.FormatUint(c.GetId(), 10) }), err
 }
 
-func initiatorNames(ctx context.Context, a metav1.AdminClient, args []string) ([]string, error) {
+func initiatorNames(ctx context.Context, a services, args []string) ([]string, error) {
 	t, err := a.ShowTarget(ctx, &metav1.ShowTargetRequest{Iqn: first(args)})
 	return collect(t.GetInitiators(), (*metav1.Initiator).GetName), err
 }
 
-func luns(ctx context.Context, a metav1.AdminClient, args []string) ([]string, error) {
+func luns(ctx context.Context, a services, args []string) ([]string, error) {
 	t, err := a.ShowTarget(ctx, &metav1.ShowTargetRequest{Iqn: first(args)})
 	return collect(t.GetLuns(), func(l *metav1.LUN) string { return fmt.Sprintf("%d\t%s", l.GetLun(), l.GetVolume()) }), err
 }
 
-func boundTo(ctx context.Context, a metav1.AdminClient, args []string) ([]string, error) {
+func boundTo(ctx context.Context, a services, args []string) ([]string, error) {
 	v, err := a.ShowVolume(ctx, &metav1.ShowVolumeRequest{Name: first(args)})
 	var out []string
 	for _, m := range v.GetMappedTo() {
@@ -101,7 +131,7 @@ func boundTo(ctx context.Context, a metav1.AdminClient, args []string) ([]string
 	return out, err
 }
 
-func peerIDs(ctx context.Context, a metav1.AdminClient, args []string) ([]string, error) {
+func peerIDs(ctx context.Context, a services, args []string) ([]string, error) {
 	id, err := strconv.ParseUint(first(args), 10, 64)
 	if err != nil {
 		return nil, err
@@ -139,7 +169,7 @@ func Verb(c *cobra.Command, dial Dial) {
 	if len(words) > 1 && words[1] == "FILE" {
 		c.ValidArgsFunction = nil
 	}
-	if len(words) > 1 && words[0] != "create" {
+	if len(words) > 1 && words[0] != "create" && words[0] != "add" {
 		l := known[words[1]]
 		if l == nil {
 			l = known[strings.SplitN(words[1], "|", 2)[0]]
@@ -160,7 +190,7 @@ func Verb(c *cobra.Command, dial Dial) {
 		}
 		values := cobra.NoFileCompletions
 		switch {
-		case strings.HasSuffix(f.Name, "-file"):
+		case strings.HasSuffix(f.Name, "-file"), f.Name == "identity-dir", f.Name == "config":
 			return
 		case l != nil:
 			values = func(c *cobra.Command, args []string, begun string) ([]string, cobra.ShellCompDirective) {
@@ -183,7 +213,7 @@ func (dial Dial) propose(c *cobra.Command, l lister, args []string, begun string
 	}
 	ctx, cancel := context.WithTimeout(parent, completeTimeout)
 	defer cancel()
-	all, err := l(ctx, client.Admin(), args)
+	all, err := l(ctx, services{client.Admin(), client.Trust()}, args)
 	if err != nil {
 		return nil, cobra.ShellCompDirectiveError
 	}

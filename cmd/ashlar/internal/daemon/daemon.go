@@ -50,6 +50,8 @@ type Config interface {
 	Validate() error
 	// build makes the daemon.
 	build(env) (daemon, error)
+	// member returns the daemon's place in the cluster's trust.
+	member() member
 }
 
 // Common are the keys that every role has.
@@ -61,9 +63,6 @@ type Common struct {
 	// IdentityDir has the certificate of this machine, which "ashlar machine join" puts there; empty: the daemon never uses one.
 	IdentityDir string `yaml:"identity-dir"`
 }
-
-// identityDir is the default of IdentityDir. All daemons of a machine share it.
-const identityDir = "/var/lib/ashlar/identity"
 
 // validate returns an error for the first invalid value.
 func (c *Common) validate() error {
@@ -138,11 +137,12 @@ func Run(ctx context.Context, name string, cfg Config, log *zap.Logger) error {
 	if err := tuning.RelaxMonitor(); err != nil {
 		log.Info("the runtime's monitor thread is left as it is, which costs processor time: allow CAP_SYS_NICE", zap.Error(err))
 	}
-	identity, err := trust.Open(cfg.Base().IdentityDir, log)
+	identity, err := trust.Open(cfg.Base().IdentityDir, cfg.member().role, log)
 	if err != nil {
 		return fmt.Errorf("%s: %w", name, err)
 	}
 	e := env{log: log, registry: newRegistry(), identity: identity}
+	registerTrust(e)
 	d, err := cfg.build(e)
 	if err != nil {
 		return fmt.Errorf("%s: %w", name, err)
@@ -155,6 +155,7 @@ func Run(ctx context.Context, name string, cfg Config, log *zap.Logger) error {
 		}
 		group.Go(func() error { return admin.Run(ctx) })
 	}
+	group.Go(func() error { return cfg.member().follow(ctx, identity) })
 	group.Go(func() error {
 		if err := d.Run(ctx); err != nil && !errors.Is(err, context.Canceled) {
 			return fmt.Errorf("%s: %w", name, err)

@@ -14,6 +14,7 @@ import (
 	"go.uber.org/zap/zapcore"
 
 	"github.com/ashlar-storage/ashlar/configs"
+	"github.com/ashlar-storage/ashlar/storage/trust"
 )
 
 // EtcdConfig is the configuration of an embedded etcd with one member, for one machine. A cluster of several machines
@@ -24,8 +25,10 @@ type EtcdConfig struct {
 	Dir string `yaml:"dir"`
 	// Listen is the HOST:PORT for clients.
 	Listen string `yaml:"listen"`
-	// PeerListen is the HOST:PORT for other members, of which there are none.
+	// PeerListen is the HOST:PORT that names the member in its data. There are no other members, so the port stays closed.
 	PeerListen string `yaml:"peer-listen"`
+	// Metaservers tell the cluster's trust, if no other daemon shares IdentityDir.
+	Metaservers []string `yaml:"metaservers"`
 }
 
 // Etcd is an embedded etcd with one member.
@@ -34,8 +37,8 @@ var Etcd = Role{
 	Short: "Run an embedded etcd with one member, for trying ashlar out on one machine",
 	Config: func() Config {
 		return &EtcdConfig{
-			Common: Common{LogLevel: "warn", IdentityDir: identityDir},
-			Dir:    "/var/lib/ashlar/etcd", Listen: "127.0.0.1:2379", PeerListen: "127.0.0.1:2380",
+			Common: Common{LogLevel: "warn", IdentityDir: trust.DefaultDir},
+			Dir:    "/var/lib/ashlar/etcd", Listen: "127.0.0.1:2379", PeerListen: "127.0.0.1:2380", Metaservers: []string{},
 		}
 	},
 }
@@ -48,15 +51,23 @@ func (c *EtcdConfig) Validate() error {
 	if err := configs.Listen("listen", c.Listen); err != nil {
 		return err
 	}
+	for _, address := range c.Metaservers {
+		if err := configs.Address("metaservers", address); err != nil {
+			return err
+		}
+	}
 	return configs.Listen("peer-listen", c.PeerListen)
 }
 
 // build implements Config.
-func (c *EtcdConfig) build(e env) (daemon, error) { return &etcdDaemon{cfg: c, log: e.log}, nil }
+func (c *EtcdConfig) build(e env) (daemon, error) {
+	return &etcdDaemon{cfg: c, log: e.log, id: e.identity}, nil
+}
 
 type etcdDaemon struct {
 	cfg   *EtcdConfig
 	log   *zap.Logger
+	id    *trust.Identity
 	ready atomic.Bool
 }
 
@@ -73,6 +84,11 @@ const etcdStart = 30 * time.Second
 
 // Run implements daemon. When etcd gives up, Run returns the reason. Parts of etcd then run until the process ends.
 func (d *etcdDaemon) Run(ctx context.Context) error {
+	door, err := openEtcdDoor(d.cfg.Listen, d.cfg.Dir, d.id)
+	if err != nil {
+		return fmt.Errorf("start on %s in %s: %w", d.cfg.Listen, d.cfg.Dir, err)
+	}
+	defer door.close()
 	gaveUp := make(lastWords, 1)
 	type result struct {
 		etcd *embed.Etcd
@@ -80,7 +96,7 @@ func (d *etcdDaemon) Run(ctx context.Context) error {
 	}
 	started := make(chan result, 1)
 	go func() { // etcd ends the goroutine in which it gives up
-		e, err := embed.StartEtcd(d.embedConfig(gaveUp))
+		e, err := embed.StartEtcd(d.embedConfig(door.socket, gaveUp))
 		started <- result{e, err}
 	}()
 	var e *embed.Etcd
@@ -93,20 +109,22 @@ func (d *etcdDaemon) Run(ctx context.Context) error {
 		}
 		e = r.etcd
 	}
-	err := d.serve(ctx, e, gaveUp)
+	stop := door.serve()
+	err = d.serve(ctx, e, gaveUp)
+	stop()
 	if !errors.Is(err, errGaveUp) {
 		e.Close()
 	}
 	return err
 }
 
-func (d *etcdDaemon) embedConfig(gaveUp lastWords) *embed.Config {
+func (d *etcdDaemon) embedConfig(socket string, gaveUp lastWords) *embed.Config {
 	cfg := embed.NewConfig()
 	cfg.Name = "ashlar"
 	cfg.Dir = d.cfg.Dir
 	client, peer := url.URL{Scheme: "http", Host: d.cfg.Listen}, url.URL{Scheme: "http", Host: d.cfg.PeerListen}
-	cfg.ListenClientUrls, cfg.AdvertiseClientUrls = []url.URL{client}, []url.URL{client}
-	cfg.ListenPeerUrls, cfg.AdvertisePeerUrls = []url.URL{peer}, []url.URL{peer}
+	cfg.ListenClientUrls, cfg.AdvertiseClientUrls = []url.URL{{Scheme: "unix", Path: socket}}, []url.URL{client}
+	cfg.ListenPeerUrls, cfg.AdvertisePeerUrls = nil, []url.URL{peer}
 	cfg.InitialCluster = cfg.InitialClusterFromName(cfg.Name)
 	// No part of ashlar reads old versions, and hosts that attach make many of them.
 	cfg.AutoCompactionMode, cfg.AutoCompactionRetention = "periodic", "5m"

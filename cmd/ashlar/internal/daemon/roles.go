@@ -5,6 +5,7 @@ import (
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/tuning"
 	"github.com/ashlar-storage/ashlar/gateway"
 	"github.com/ashlar-storage/ashlar/metaserver"
+	"github.com/ashlar-storage/ashlar/storage/trust"
 )
 
 // Roles are the kinds of daemons.
@@ -21,7 +22,7 @@ var Metaserver = Role{
 	Name:  "metaserver",
 	Short: "Run a metaserver (cluster metadata; one active, the others standby)",
 	Config: func() Config {
-		return &MetaserverConfig{Common{AdminListen: "127.0.0.1:7440", LogLevel: "info", IdentityDir: identityDir}, metaserver.Default()}
+		return &MetaserverConfig{Common{AdminListen: "127.0.0.1:7440", LogLevel: "info", IdentityDir: trust.DefaultDir}, metaserver.Default()}
 	},
 }
 
@@ -41,7 +42,7 @@ var Chunkserver = Role{
 	Name:  "chunkserver",
 	Short: "Run a chunkserver: one process for the data of one disk",
 	Config: func() Config {
-		return &ChunkserverConfig{Common{AdminListen: "127.0.0.1:7450", LogLevel: "info", IdentityDir: identityDir}, chunkserver.Default()}
+		return &ChunkserverConfig{Common{AdminListen: "127.0.0.1:7450", LogLevel: "info", IdentityDir: trust.DefaultDir}, chunkserver.Default()}
 	},
 }
 
@@ -64,7 +65,7 @@ var Gateway = Role{
 	Name:  "gateway",
 	Short: "Run a gateway: the iSCSI target that hosts attach to",
 	Config: func() Config {
-		return &GatewayConfig{Common{AdminListen: "127.0.0.1:7480", LogLevel: "info", IdentityDir: identityDir}, gateway.Default()}
+		return &GatewayConfig{Common{AdminListen: "127.0.0.1:7480", LogLevel: "info", IdentityDir: trust.DefaultDir}, gateway.Default()}
 	},
 }
 

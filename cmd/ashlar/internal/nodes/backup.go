@@ -48,15 +48,8 @@ func clusterBackup() *cobra.Command {
 	c := leaf("backup FILE", "Write all records of the cluster to a file: volumes, targets, access lists (- for stdout)", cobra.ExactArgs(1),
 		func(ctx context.Context, s *session, args []string) error { return s.backup(ctx, args[0], force) })
 	c.Flags().BoolVar(&force, "force", false, "replace the file if there is one")
-	bound(c)
+	verb.DefaultTimeout(c, backupWait)
 	return c
-}
-
-// bound gives a command the --timeout backupWait by default.
-func bound(c *cobra.Command) {
-	f := c.Flags().Lookup("timeout")
-	f.DefValue = backupWait.String()
-	_ = f.Value.Set(f.DefValue) // a valid duration
 }
 
 // backup writes the file under a temporary name first, so a file with the final name is complete.

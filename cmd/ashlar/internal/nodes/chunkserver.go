@@ -187,7 +187,7 @@ func chunkserverShow() *cobra.Command {
 			return err
 		}
 		o := chunkserverShowOut{newChunkserverOut(r.GetChunkserver()), []copysetOut{}, nil}
-		o.Scrub = askScrubs(ctx, []*metav1.Chunkserver{r.GetChunkserver()})[o.ID]
+		o.Scrub = s.askScrubs(ctx, []*metav1.Chunkserver{r.GetChunkserver()})[o.ID]
 		for _, c := range r.GetCopysets() {
 			o.CopysetList = append(o.CopysetList, newCopysetOut(c))
 		}

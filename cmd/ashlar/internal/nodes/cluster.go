@@ -1,6 +1,7 @@
 package nodes
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"io"
@@ -8,7 +9,7 @@ import (
 	"github.com/spf13/cobra"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
-
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/access"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/size"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/verb"
 )
@@ -18,6 +19,7 @@ type statusOut struct {
 	ClusterID             string           `json:"cluster_id"`
 	Version               string           `json:"version"`
 	Level                 uint32           `json:"level"`
+	Access                string           `json:"access"`
 	Healthy               bool             `json:"healthy"`
 	Problems              []string         `json:"problems"`
 	Notes                 []string         `json:"notes"`
@@ -56,7 +58,7 @@ func newStatusOut(r *metav1.ClusterStatusReply) statusOut {
 		Notes: verb.OrEmpty(r.GetNotes()), Volumes: r.GetVolumes(), ProvisionedBytes: r.GetProvisioned(), CapacityBytes: r.GetCapacity(),
 		UsedBytes: r.GetUsed(), Copysets: r.GetCopysets(), CopysetsWithoutQuorum: r.GetCopysetsWithoutQuorum(),
 		CopysetsDegraded: r.GetCopysetsDegraded(), Metaservers: []metaserverOut{}, Chunkservers: []chunkserverOut{}, Gateways: []gatewayOut{},
-		Etcd: []etcdOut{},
+		Etcd: []etcdOut{}, Access: cmp.Or(r.GetAccess(), "open"),
 	}
 	for _, m := range r.GetEtcd() {
 		out.Etcd = append(out.Etcd, etcdOut{m.GetEndpoint(), m.GetAnswers(), m.GetSize(), m.GetInUse(), m.GetQuota()})
@@ -74,8 +76,8 @@ func newStatusOut(r *metav1.ClusterStatusReply) statusOut {
 }
 
 func clusterCommand() *cobra.Command {
-	return verb.Group("cluster", "Show the state of the cluster, back its records up, finish an upgrade", clusterStatus(), clusterBackup(), clusterRestore(),
-		clusterUpgrade())
+	verbs := append(access.ClusterVerbs(), clusterStatus(), clusterBackup(), clusterRestore(), clusterUpgrade())
+	return verb.Group("cluster", "Show the state of the cluster, close it, back its records up, finish an upgrade", verbs...)
 }
 
 func clusterStatus() *cobra.Command {
@@ -86,7 +88,7 @@ func clusterStatus() *cobra.Command {
 				return err
 			}
 			o := newStatusOut(r)
-			o.damage(askScrubs(ctx, r.GetChunkservers()))
+			o.damage(s.askScrubs(ctx, r.GetChunkservers()))
 			return s.Print(o, func(w io.Writer) { o.table(w) })
 		})
 }
@@ -118,6 +120,7 @@ func (o *statusOut) table(w io.Writer) {
 	verb.Field(w, "Cluster", o.ClusterID)
 	verb.Field(w, "State", health)
 	verb.Field(w, "Version", o.Version)
+	verb.Field(w, "Access", access.Explain(o.Access))
 	verb.Field(w, "Volumes", fmt.Sprintf("%d, %s provisioned", o.Volumes, size.Text(o.ProvisionedBytes)))
 	verb.Field(w, "Space", fmt.Sprintf("%s of %s in use, all copies counted", size.Text(o.UsedBytes), size.Text(o.CapacityBytes)))
 	verb.Field(w, "Copysets", fmt.Sprintf("%d, %d degraded, %d without quorum", o.Copysets, o.CopysetsDegraded, o.CopysetsWithoutQuorum))

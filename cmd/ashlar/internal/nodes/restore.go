@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"io/fs"
 	"os"
 	"time"
 
@@ -31,13 +32,16 @@ func clusterRestore() *cobra.Command {
 	c := leaf("restore FILE", "Restore the records of the cluster from a backup, when etcd has lost them", cobra.ExactArgs(1),
 		func(ctx context.Context, s *session, args []string) error { return s.restore(ctx, args[0], older) })
 	c.Flags().BoolVar(&older, "older", false, "restore the file although the metaserver has a newer copy")
-	bound(c)
+	verb.DefaultTimeout(c, backupWait)
 	return c
 }
 
 // restore looks for a metaserver that stands back, and sends it the file.
 func (s *session) restore(ctx context.Context, name string, older bool) error {
 	f, err := os.Open(name)
+	if errors.Is(err, fs.ErrNotExist) {
+		return &verb.Error{Text: "there is no file " + name + ": name a file of ashlar cluster backup, or a copy in DIR/records of a chunkserver", Cause: err}
+	}
 	if err != nil {
 		return err
 	}
@@ -101,7 +105,7 @@ func (s *session) restoreAt(ctx context.Context, addr string, f *os.File, older 
 	if _, err := f.Seek(0, io.SeekStart); err != nil {
 		return nil, err
 	}
-	client, err := metaclient.Dial([]string{addr}, metaclient.Options{})
+	client, err := metaclient.Dial([]string{addr}, metaclient.Options{Identity: s.Identity})
 	if err != nil {
 		return nil, err
 	}

@@ -154,17 +154,31 @@ func (o *scrubOut) table(w io.Writer) {
 	show("FINDINGS", o.Findings)
 }
 
-// askScrub sends a request for the scrub to the chunkserver itself.
-func askScrub(ctx context.Context, id uint64, address string, start bool) (*scrubOut, error) {
-	conn, err := grpc.NewClient("passthrough:///"+address, grpc.WithTransportCredentials(insecure.NewCredentials()))
+// scrubService returns the service of the chunkserver at address, and a function that ends its use. A caller with a
+// certificate or token goes through the metaserver. Other callers connect, as a cluster of the first release needs it.
+func (s *session) scrubService(address string) (chunkv1.ScrubClient, func(), error) {
+	if s.Identity != nil {
+		return s.Client.Scrub(), func() {}, nil
+	}
+	conn, err := grpc.NewClient("passthrough:///"+address, grpc.WithTransportCredentials(insecure.NewCredentials()),
+		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(digestBytesMax)))
+	if err != nil {
+		return nil, nil, err
+	}
+	return chunkv1.NewScrubClient(conn), func() { _ = conn.Close() }, nil
+}
+
+// askScrub sends a request for the scrub to a chunkserver.
+func (s *session) askScrub(ctx context.Context, id uint64, address string, start bool) (*scrubOut, error) {
+	service, end, err := s.scrubService(address)
 	if err != nil {
 		return nil, err
 	}
-	defer conn.Close() //nolint:errcheck // nothing is lost
+	defer end()
 	ctx, cancel := context.WithTimeout(ctx, scrubAsk)
 	defer cancel()
 	defer awaited.On(ctx, awaited.Named(fmt.Sprintf("chunkserver %d at %s to answer", id, address)))()
-	r, err := chunkv1.NewScrubClient(conn).Scrub(ctx, &chunkv1.ScrubRequest{Chunkserver: id, Start: start})
+	r, err := service.Scrub(ctx, &chunkv1.ScrubRequest{Chunkserver: id, Start: start})
 	if err != nil {
 		return nil, chunkserverError(id, address, "scrubs", err)
 	}
@@ -180,6 +194,8 @@ func chunkserverError(id uint64, address, things string, err error) error {
 		text += " does not know " + things + ": it runs an older version, upgrade it"
 	case codes.DeadlineExceeded, codes.Unavailable:
 		text += " " + metaclient.Unanswered(err)
+	case codes.Aborted: // the metaserver has passed the request on
+		text += " " + status.Convert(err).Message()
 	default:
 		text += ": " + status.Convert(err).Message()
 	}
@@ -187,7 +203,7 @@ func chunkserverError(id uint64, address, things string, err error) error {
 }
 
 // askScrubs asks all chunkservers that are up, at the same time, and returns the answers by id.
-func askScrubs(ctx context.Context, all []*metav1.Chunkserver) map[uint64]*scrubOut {
+func (s *session) askScrubs(ctx context.Context, all []*metav1.Chunkserver) map[uint64]*scrubOut {
 	ctx, cancel := context.WithTimeout(ctx, scrubGlance)
 	defer cancel()
 	var wg sync.WaitGroup
@@ -198,7 +214,7 @@ func askScrubs(ctx context.Context, all []*metav1.Chunkserver) map[uint64]*scrub
 			continue
 		}
 		wg.Go(func() {
-			if o, err := askScrub(ctx, c.GetId(), c.GetAddress(), false); err == nil {
+			if o, err := s.askScrub(ctx, c.GetId(), c.GetAddress(), false); err == nil {
 				mu.Lock()
 				out[c.GetId()] = o
 				mu.Unlock()
@@ -229,7 +245,7 @@ func chunkserverScrub() *cobra.Command {
 			var errs []error
 			out := []*scrubOut{}
 			for _, t := range targets {
-				o, err := askScrub(ctx, t.GetId(), t.GetAddress(), true)
+				o, err := s.askScrub(ctx, t.GetId(), t.GetAddress(), true)
 				if err != nil {
 					errs = append(errs, err)
 					continue
@@ -313,7 +329,7 @@ func (s *session) follow(ctx context.Context, o *scrubOut, address string) (*scr
 		case <-tick.C:
 		}
 		again := idle > 1
-		now, err := askScrub(ctx, o.Chunkserver, address, again)
+		now, err := s.askScrub(ctx, o.Chunkserver, address, again)
 		var text string
 		switch code := status.Code(err); {
 		case err == nil:

@@ -13,14 +13,11 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
-	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/status"
 
 	chunkv1 "github.com/ashlar-storage/ashlar/api/chunk/v1"
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
-
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/size"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/verb"
 	"github.com/ashlar-storage/ashlar/storage/awaited"
@@ -245,7 +242,7 @@ func (s *session) verify(ctx context.Context, id uint64, last bool) (*verifyOut,
 	}
 	all := map[uint64]*chunkv1.DigestReply{}
 	for _, cs := range slices.Sorted(maps.Keys(address)) {
-		d, err := awaitDigest(ctx, cs, address[cs], id, index)
+		d, err := s.awaitDigest(ctx, cs, address[cs], id, index)
 		switch {
 		case err == nil:
 			all[cs] = d
@@ -272,11 +269,11 @@ func (s *session) startDigest(ctx context.Context, id uint64, address map[uint64
 		err = fmt.Errorf("copyset %d has no leader, which has to ask its replicas: see ashlar cluster status", id)
 		if lead := c.GetLeader(); address[lead] != "" {
 			var d *chunkv1.DigestReply
-			if d, err = askDigest(ctx, lead, address[lead], id, true); err == nil {
+			if d, err = s.askDigest(ctx, lead, address[lead], id, true); err == nil {
 				return d.GetAsked(), nil
 			}
 			switch status.Code(err) {
-			case codes.FailedPrecondition, codes.Unavailable: // a change of the leader is under way
+			case codes.FailedPrecondition, codes.Unavailable, codes.Aborted: // a change of the leader is under way
 			default:
 				return 0, err
 			}
@@ -290,12 +287,12 @@ func (s *session) startDigest(ctx context.Context, id uint64, address map[uint64
 }
 
 // awaitDigest asks a chunkserver until it has the digest of an index, or a later one; 0: the last one.
-func awaitDigest(ctx context.Context, cs uint64, address string, copyset, index uint64) (*chunkv1.DigestReply, error) {
+func (s *session) awaitDigest(ctx context.Context, cs uint64, address string, copyset, index uint64) (*chunkv1.DigestReply, error) {
 	ctx, cancel := context.WithTimeout(ctx, scrubAsk)
 	defer cancel()
 	defer awaited.On(ctx, awaited.Named(fmt.Sprintf("chunkserver %d to compute the digest of copyset %d", cs, copyset)))()
 	for {
-		d, err := askDigest(ctx, cs, address, copyset, false)
+		d, err := s.askDigest(ctx, cs, address, copyset, false)
 		if err == nil && d.GetIndex() >= max(index, 1) {
 			return d, nil
 		}
@@ -310,16 +307,15 @@ func awaitDigest(ctx context.Context, cs uint64, address string, copyset, index 
 	}
 }
 
-// askDigest sends a request for a digest to the chunkserver itself.
-func askDigest(ctx context.Context, cs uint64, address string, copyset uint64, start bool) (*chunkv1.DigestReply, error) {
-	conn, err := grpc.NewClient("passthrough:///"+address, grpc.WithTransportCredentials(insecure.NewCredentials()),
-		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(digestBytesMax)))
+// askDigest sends a request for a digest to a chunkserver.
+func (s *session) askDigest(ctx context.Context, cs uint64, address string, copyset uint64, start bool) (*chunkv1.DigestReply, error) {
+	service, end, err := s.scrubService(address)
 	if err != nil {
 		return nil, err
 	}
-	defer conn.Close() //nolint:errcheck // nothing is lost
+	defer end()
 	defer awaited.On(ctx, awaited.Named(fmt.Sprintf("chunkserver %d at %s to answer", cs, address)))()
-	r, err := chunkv1.NewScrubClient(conn).Digest(ctx, &chunkv1.DigestRequest{Chunkserver: cs, Copyset: copyset, Start: start})
+	r, err := service.Digest(ctx, &chunkv1.DigestRequest{Chunkserver: cs, Copyset: copyset, Start: start})
 	if err != nil {
 		return nil, chunkserverError(cs, address, "digests", err)
 	}

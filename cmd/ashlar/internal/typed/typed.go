@@ -15,7 +15,7 @@ import (
 // Line returns the one line of a file, without its end. It accepts the byte-order mark and the UTF-16 of Notepad and
 // PowerShell.
 func Line(file []byte) (string, error) {
-	text, err := decode(file)
+	text, err := Text(file)
 	if err != nil {
 		return "", err
 	}
@@ -36,7 +36,8 @@ var (
 	errEncoding = errors.New("is neither UTF-8 nor UTF-16: save it as UTF-8")
 )
 
-func decode(b []byte) (string, error) {
+// Text returns the content of a file in UTF-8 or UTF-16, without a byte-order mark.
+func Text(b []byte) (string, error) {
 	var order binary.ByteOrder
 	switch {
 	case bytes.HasPrefix(b, markLittle):

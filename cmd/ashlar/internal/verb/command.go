@@ -16,9 +16,11 @@ import (
 	"google.golang.org/grpc/status"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/contexts"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/typed"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/waiting"
 	"github.com/ashlar-storage/ashlar/storage/metaclient"
+	"github.com/ashlar-storage/ashlar/storage/trust"
 )
 
 // MetaEnv names the environment variable with the addresses of the metaservers.
@@ -32,7 +34,6 @@ const Timeout = metaclient.AdminTimeout
 
 // options are the flags of every command.
 type options struct {
-	meta    string
 	output  string
 	timeout time.Duration
 }
@@ -40,6 +41,10 @@ type options struct {
 // Session is one running command.
 type Session struct {
 	Admin metav1.AdminClient
+	Trust metav1.TrustClient
+	// Client has the connections. Identity is nil for a caller without a certificate or token.
+	Client   *metaclient.Client
+	Identity *trust.Identity
 	// Meta are the addresses of the metaservers.
 	Meta []string
 	Out  io.Writer
@@ -60,16 +65,38 @@ func Group(use, short string, leaves ...*cobra.Command) *cobra.Command {
 
 // New makes a command that runs f with a connection.
 func New(use, short string, args cobra.PositionalArgs, f func(context.Context, *Session, []string) error) *cobra.Command {
+	var c *cobra.Command
+	c = Local(use, short, args, func(ctx context.Context, s *Session, args []string) error {
+		w, err := callerOf(c)
+		if err != nil {
+			return err
+		}
+		if err := s.connect(w.meta, w.id); err != nil {
+			return err
+		}
+		err = f(ctx, s, args)
+		if kept := w.keepAuthority(); kept != nil {
+			s.Err.Note("The cluster has a new certificate authority, and the context does not keep it: %v", kept)
+		}
+		if w.token != nil && status.Code(err) == codes.Unauthenticated {
+			return &Error{fmt.Sprintf("%s\nThe token is that of the context %q. With --identity-dir DIR the certificate of this machine counts instead.",
+				status.Convert(err).Message(), w.context), err}
+		}
+		return err
+	})
+	MetaFlag(c)
+	IdentityFlag(c)
+	c.Flags().String("context", os.Getenv(contexts.Env), "`NAME` of the cluster and token to use (or "+contexts.Env+")")
+	return c
+}
+
+// Local makes a command that runs f without a connection. f may make one with Connect.
+func Local(use, short string, args cobra.PositionalArgs, f func(context.Context, *Session, []string) error) *cobra.Command {
 	o := &options{}
 	c := &cobra.Command{
 		Use: use, Short: short, Args: args, Aliases: aliases[strings.Fields(use)[0]],
 		RunE: func(c *cobra.Command, args []string) error { return o.run(c, args, f) },
 	}
-	meta := os.Getenv(MetaEnv)
-	if meta == "" {
-		meta = metaDefault
-	}
-	c.Flags().StringVar(&o.meta, "meta", meta, "addresses of the metaservers, `HOST:PORT[,...]` (or "+MetaEnv+")")
 	c.Flags().StringVarP(&o.output, "output", "o", "table", "`FORMAT`: table or json")
 	c.Flags().DurationVar(&o.timeout, "timeout", Timeout, "longest `TIME` to try, such as 15s or 2m")
 	return c
@@ -85,23 +112,40 @@ func (o *options) run(c *cobra.Command, args []string, f func(context.Context, *
 	if err := check(c, args); err != nil {
 		return err
 	}
-	client, err := dial(c)
-	if err != nil {
-		return err
-	}
-	defer client.Close() //nolint:errcheck // nothing is lost
 	ctx, cancel := context.WithTimeout(c.Context(), o.timeout)
 	defer cancel()
 	ctx, tell := waiting.Begin(ctx, c.OutOrStdout(), c.ErrOrStderr(), o.output == "json")
 	defer tell.End()
-	s := &Session{Admin: client.Admin(), Meta: splitList(o.meta), Out: c.OutOrStdout(), Err: tell, JSON: o.output == "json"}
-	return explain(f(ctx, s, args), o.meta)
+	s := &Session{Out: c.OutOrStdout(), Err: tell, JSON: o.output == "json"}
+	defer s.close()
+	err := f(ctx, s, args)
+	return explain(err, strings.Join(s.Meta, ","))
 }
 
-// dial makes a client for the metaservers in the command's flag --meta.
-func dial(c *cobra.Command) (*metaclient.Client, error) {
-	meta := c.Flag("meta").Value.String()
-	client, err := metaclient.Dial(splitList(meta), metaclient.Options{})
+// Connect replaces the connection of the session. id may be nil.
+func (s *Session) Connect(addresses []string, id *trust.Identity) error {
+	return s.connect(strings.Join(addresses, ","), id)
+}
+
+func (s *Session) connect(meta string, id *trust.Identity) error {
+	client, err := connect(meta, id)
+	if err != nil {
+		return err
+	}
+	s.close()
+	s.Client, s.Admin, s.Trust, s.Identity, s.Meta = client, client.Admin(), client.Trust(), id, splitList(meta)
+	return nil
+}
+
+func (s *Session) close() {
+	if s.Client != nil {
+		_ = s.Client.Close() // nothing is lost
+	}
+}
+
+// connect makes a client for metaservers in the form of --meta.
+func connect(meta string, id *trust.Identity) (*metaclient.Client, error) {
+	client, err := metaclient.Dial(splitList(meta), metaclient.Options{Identity: id})
 	if err == nil {
 		return client, nil
 	}
@@ -117,7 +161,7 @@ func dial(c *cobra.Command) (*metaclient.Client, error) {
 // empty value comes from an unset shell variable, so it is refused.
 var telling = map[string]bool{
 	"unbind from": true, "redirect gateway": true, "chap-user": true, "chap-secret-file": true, "chap-old-secret-file": true,
-	"mutual-user": true, "mutual-secret-file": true,
+	"context": true, "mutual-user": true, "mutual-secret-file": true,
 }
 
 // check refuses empty arguments and flags, and values with characters that are a mistake (typed.Check).
@@ -189,6 +233,13 @@ func explain(err error, meta string) error {
 		return &Error{"the metaserver and this program do not understand each other: see whether both have the same version. It said: " + st.Message(), err}
 	}
 	return &Error{st.Message(), err}
+}
+
+// DefaultTimeout sets the default of a command's --timeout.
+func DefaultTimeout(c *cobra.Command, d time.Duration) {
+	f := c.Flags().Lookup("timeout")
+	f.DefValue = d.String()
+	_ = f.Value.Set(f.DefValue) // a valid duration
 }
 
 // MustFlag marks a flag as required.

@@ -29,6 +29,7 @@ var meant = map[string][]string{
 	"finish": {"finalize", "complete", "end"},
 
 	"undelete": {"restore", "recover", "undo", "unremove"},
+	"token":    {"add", "invite", "create"},
 	"purge":    {"wipe", "empty", "trim"},
 }
 
@@ -59,6 +60,19 @@ var examples = map[string]string{
 	"volume undelete":      "  ashlar volume undelete vm-1\n  ashlar volume undelete 17 --as vm-1-old",
 	"volume purge":         "  ashlar volume purge vm-1",
 	"copyset replace-peer": "  ashlar copyset replace-peer 7 --peer 21",
+
+	"cluster init":      "  ashlar cluster init --config /etc/ashlar/metaserver.yaml",
+	"cluster set":       "  ashlar cluster set access closed\n  ashlar cluster set encrypt-data on",
+	"cluster rotate-ca": "  ashlar cluster rotate-ca",
+	"cluster audit":     "  ashlar cluster audit --since 7d --by anna",
+	"machine token":     "  ashlar machine token --roles chunkserver,gateway",
+	"machine join":      "  ashlar machine join ashlar1.ZDM0…\n  ashlar machine token --roles gateway | ssh root@machine-31 ashlar machine join -",
+	"machine remove":    "  ashlar machine remove machine-21",
+	"user create":       "  ashlar user create anna --role operator --expires 30d",
+	"user remove":       "  ashlar user remove anna",
+	"context add":       "  ashlar context add production ashlar1.ZDM0…\n  ashlar context add production - < token.txt",
+	"context use":       "  ashlar context use production",
+	"context remove":    "  ashlar context remove production",
 }
 
 // ease adds examples to the subcommands of a group, and lets the shell complete their arguments.

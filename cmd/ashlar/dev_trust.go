@@ -1,0 +1,61 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"path/filepath"
+
+	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/access"
+	"github.com/ashlar-storage/ashlar/storage/metaclient"
+	"github.com/ashlar-storage/ashlar/storage/trust"
+)
+
+// identityDir is the directory with the certificate that all daemons of a dev cluster share.
+func (o *devOptions) identityDir() string { return filepath.Join(o.dir, "identity") }
+
+func (o *devOptions) sealKeyFile() string { return filepath.Join(o.dir, "seal.key") }
+
+// dial makes a client that shows the certificate of the cluster's machine, if there is one.
+func (o *devOptions) dial() (*metaclient.Client, error) {
+	id, err := trust.Open(o.identityDir(), trust.Metaserver, nil)
+	if err != nil {
+		return nil, err
+	}
+	return metaclient.Dial(o.metaAddresses(), metaclient.Options{Identity: id})
+}
+
+// certify gives the cluster an authority and its daemons a certificate, unless an earlier run did. Without --closed
+// the cluster also runs without them.
+func certify(ctx context.Context, o *devOptions, stderr io.Writer) error {
+	if id, err := trust.Open(o.identityDir(), trust.Metaserver, nil); err != nil || id.Certified() {
+		return err
+	}
+	client, err := metaclient.Dial(o.metaAddresses(), metaclient.Options{})
+	if err != nil {
+		return err
+	}
+	defer client.Close() //nolint:errcheck // nothing is lost
+	j := access.Joiner{Name: "dev", Dir: o.identityDir()}
+	switch _, err = j.Init(ctx, client.Trust(), o.sealKeyFile(), !o.closed); {
+	case err == nil:
+	case o.closed || ctx.Err() != nil:
+		return fmt.Errorf("make the certificate authority: %w", inWords(err))
+	default:
+		fmt.Fprintf(stderr, "ashlar dev: the daemons run without TLS: %v\n", inWords(err))
+	}
+	return nil
+}
+
+// closeCluster closes the cluster for --closed. It tells the way into a closed one.
+func closeCluster(ctx context.Context, cluster metav1.TrustClient, o *devOptions, stderr io.Writer) error {
+	r, err := cluster.ShowTrust(ctx, &metav1.ShowTrustRequest{})
+	if err == nil && o.closed {
+		r, err = cluster.SetTrust(ctx, &metav1.SetTrustRequest{Access: metav1.Access_ACCESS_CLOSED.Enum(), Force: true})
+	}
+	if r.GetTrust().GetAccess() == metav1.Access_ACCESS_CLOSED {
+		fmt.Fprintf(stderr, "ashlar dev: the cluster is closed; commands get in after: export ASHLAR_IDENTITY_DIR=%q\n", o.identityDir())
+	}
+	return err
+}

@@ -1,0 +1,114 @@
+// Package access has the commands for the callers of a cluster: machines, users and contexts. It also has the verbs
+// of "ashlar cluster" that close a cluster, replace its authority and read its audit log.
+package access
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/typed"
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/verb"
+	"github.com/ashlar-storage/ashlar/storage/awaited"
+	"github.com/ashlar-storage/ashlar/storage/trust"
+)
+
+// Commands returns the commands machine, user and context.
+func Commands() []*cobra.Command {
+	return []*cobra.Command{
+		verb.Group("machine", "Give machines their certificates, list and remove them", machineToken(), machineJoin(), machineList(), machineRemove()),
+		verb.Group("user", "Give administrators their tokens, list and remove them", userCreate(), userList(), userRemove()),
+		verb.Group("context", "Keep your tokens for clusters, and choose a cluster", contextAdd(), contextList(), contextUse(), contextRemove()),
+	}
+}
+
+// ClusterVerbs returns verbs of the command cluster.
+func ClusterVerbs() []*cobra.Command {
+	return []*cobra.Command{clusterInit(), clusterSettings(), clusterSet(), clusterRotate(), clusterAudit()}
+}
+
+const day = 24 * time.Hour
+
+// parseSpan reads the value of a flag with a length of time. It knows days, which time.ParseDuration does not.
+func parseSpan(flag, text string) (time.Duration, error) {
+	d, err := time.ParseDuration(text)
+	if days, ok := strings.CutSuffix(text, "d"); ok {
+		var n uint64
+		n, err = strconv.ParseUint(days, 10, 15)
+		d = time.Duration(n) * day
+	}
+	if err != nil || d < time.Second {
+		return 0, fmt.Errorf("--%s %q: give a time with its unit, such as 30m, 12h or 90d", flag, text)
+	}
+	return d, nil
+}
+
+// date formats milliseconds since 1970.
+func date(unixMs int64) string {
+	if unixMs == 0 {
+		return "never"
+	}
+	return time.UnixMilli(unixMs).UTC().Format(time.DateTime) + " UTC"
+}
+
+// tokenMax bounds a token on standard input, in bytes.
+const tokenMax = 64 << 10
+
+// readToken reads the token in an argument, or for "-" on standard input.
+func readToken(ctx context.Context, arg string, stdin io.Reader) (*trust.Invitation, error) {
+	if arg == "-" {
+		defer awaited.On(ctx, awaited.Named("the token on standard input"))()
+		text, err := io.ReadAll(io.LimitReader(stdin, tokenMax))
+		if err != nil {
+			return nil, err
+		}
+		if arg, err = typed.Text(text); err != nil {
+			return nil, fmt.Errorf("standard input %w", err)
+		}
+	}
+	return trust.ParseInvitation(arg)
+}
+
+// tokenOut is a new token in JSON.
+type tokenOut struct {
+	Token string `json:"token"`
+	// ExpiresUnixMs is 0 for a token without an end.
+	ExpiresUnixMs int64 `json:"expires_unix_ms"`
+}
+
+// printToken prints a token alone on stdout, so that a pipe can take it. The advice goes to stderr.
+func printToken(s *verb.Session, r *metav1.InviteReply, advice string) error {
+	defer s.Err.Note("%s The token is shown only now, and ends: %s.", advice, date(r.GetExpiresUnixMs()))
+	return s.Print(tokenOut{r.GetInvitation(), r.GetExpiresUnixMs()}, func(w io.Writer) { verb.Row(w, r.GetInvitation()) })
+}
+
+// removedOut is the answer to a removal in JSON.
+type removedOut struct {
+	Removed string `json:"removed"`
+}
+
+func printRemoved(s *verb.Session, kind, name string) error {
+	return s.Print(removedOut{name}, func(w io.Writer) { verb.Row(w, fmt.Sprintf("%s %s is removed.", kind, name)) })
+}
+
+// pollEvery is the time between two questions of a command that waits.
+const pollEvery = 200 * time.Millisecond
+
+// poll calls done until it returns true or an error. done has to fail once ctx has ended.
+func poll(ctx context.Context, done func() (bool, error)) error {
+	for {
+		if ok, err := done(); ok || err != nil {
+			return err
+		}
+		select {
+		case <-ctx.Done():
+		case <-time.After(pollEvery):
+		}
+	}
+}

@@ -1,0 +1,106 @@
+package access
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"io"
+	"slices"
+
+	"github.com/spf13/cobra"
+
+	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/contexts"
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/verb"
+	"github.com/ashlar-storage/ashlar/storage/trust"
+)
+
+// contextOut is a context in JSON, without its token.
+type contextOut struct {
+	Name        string   `json:"name"`
+	Current     bool     `json:"current"`
+	Metaservers []string `json:"metaservers"`
+}
+
+func contextAdd() *cobra.Command {
+	var c *cobra.Command
+	c = verb.Local("add CONTEXT TOKEN", "Check a user's token (-: read it from standard input), and keep it under a name", cobra.ExactArgs(2),
+		func(ctx context.Context, s *verb.Session, args []string) error {
+			v, err := readToken(ctx, args[1], c.InOrStdin())
+			if err = cmp.Or(err, trust.CheckName(args[0])); err != nil {
+				return err
+			}
+			if c.Flag("meta").Changed {
+				v.Metaservers, _ = verb.Meta(c)
+			}
+			if err := s.Connect(v.Metaservers, trust.User(v)); err != nil {
+				return err
+			}
+			if _, err := s.Trust.ShowTrust(ctx, &metav1.ShowTrustRequest{}); err != nil {
+				return err
+			}
+			return changeContexts(s, func(f *contexts.File) error {
+				if old, ok := f.Contexts[args[0]]; ok && !slices.ContainsFunc(old.Metaservers, func(a string) bool { return slices.Contains(v.Metaservers, a) }) {
+					return fmt.Errorf("the context %q is for the cluster at %s: choose another name, or remove it first", args[0], verb.List(old.Metaservers))
+				}
+				f.Set(args[0], v)
+				f.Current = cmp.Or(f.Current, args[0])
+				return nil
+			})
+		})
+	verb.MetaFlag(c)
+	metaOfToken(c)
+	return c
+}
+
+func contextList() *cobra.Command {
+	return verb.Local("list", "List your contexts", cobra.NoArgs, func(_ context.Context, s *verb.Session, _ []string) error { return printContexts(s) })
+}
+
+func contextUse() *cobra.Command {
+	return verb.Local("use CONTEXT", "Choose the context of commands without --context and --meta", cobra.ExactArgs(1),
+		func(_ context.Context, s *verb.Session, args []string) error {
+			return changeContexts(s, func(f *contexts.File) error {
+				f.Current = args[0]
+				return f.Has(args[0])
+			})
+		})
+}
+
+func contextRemove() *cobra.Command {
+	return verb.Local("remove CONTEXT", "Forget a context; its token stays good until ashlar user remove", cobra.ExactArgs(1),
+		func(_ context.Context, s *verb.Session, args []string) error {
+			return changeContexts(s, func(f *contexts.File) error {
+				err := f.Has(args[0])
+				if delete(f.Contexts, args[0]); f.Current == args[0] {
+					f.Current = ""
+				}
+				return err
+			})
+		})
+}
+
+// changeContexts changes the file, and prints the contexts.
+func changeContexts(s *verb.Session, change func(*contexts.File) error) error {
+	if err := contexts.Update(change); err != nil {
+		return err
+	}
+	return printContexts(s)
+}
+
+func printContexts(s *verb.Session) error {
+	f, err := contexts.Load()
+	if err != nil {
+		return err
+	}
+	out := []contextOut{}
+	for _, name := range f.Names() {
+		out = append(out, contextOut{name, name == f.Current, f.Contexts[name].Metaservers})
+	}
+	return s.Print(out, func(w io.Writer) {
+		verb.Row(w, "NAME", "CURRENT", "METASERVERS")
+		for _, c := range out {
+			verb.Row(w, c.Name, verb.Yes(c.Current), verb.List(c.Metaservers))
+		}
+	})
+}

@@ -1,0 +1,72 @@
+package access
+
+import (
+	"context"
+	"fmt"
+	"io"
+
+	"github.com/spf13/cobra"
+
+	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/verb"
+)
+
+// userOut is a user in JSON.
+type userOut struct {
+	Name          string `json:"name"`
+	Role          string `json:"role"`
+	CreatedUnixMs int64  `json:"created_unix_ms"`
+	// ExpiresUnixMs is 0 for a token without an end.
+	ExpiresUnixMs int64 `json:"expires_unix_ms"`
+}
+
+func userCreate() *cobra.Command {
+	q, expires := &metav1.CreateUserRequest{}, ""
+	c := verb.New("create USER", "Create a user, and print the token", cobra.ExactArgs(1), func(ctx context.Context, s *verb.Session, args []string) error {
+		if q.Name = args[0]; expires != "never" {
+			life, err := parseSpan("expires", expires)
+			if err != nil {
+				return fmt.Errorf("%w, or never", err)
+			}
+			q.ValidSeconds = uint64(life.Seconds())
+		}
+		r, err := s.Trust.CreateUser(ctx, q)
+		if err != nil {
+			return err
+		}
+		return printToken(s, r, "The user keeps it with: ashlar context add NAME TOKEN.")
+	})
+	c.Flags().StringVar(&q.Role, "role", "", "`ROLE`: viewer (lists and status), operator (also volumes, targets, drains) or admin (everything)")
+	c.Flags().StringVar(&expires, "expires", "90d", "`TIME` for which the token is good, or never")
+	c.Flags().BoolVar(&q.Replace, "replace", false, "give an existing user a new token; the old one counts no more")
+	verb.MustFlag(c, "role")
+	return c
+}
+
+func userList() *cobra.Command {
+	return verb.New("list", "List the users with their roles", cobra.NoArgs, func(ctx context.Context, s *verb.Session, _ []string) error {
+		r, err := s.Trust.ListUsers(ctx, &metav1.ListUsersRequest{})
+		if err != nil {
+			return err
+		}
+		out := []userOut{}
+		for _, u := range r.GetUsers() {
+			out = append(out, userOut{u.GetName(), u.GetRole(), u.GetCreatedUnixMs(), u.GetExpiresUnixMs()})
+		}
+		return s.Print(out, func(w io.Writer) {
+			verb.Row(w, "NAME", "ROLE", "CREATED", "TOKEN ENDS")
+			for _, u := range out {
+				verb.Row(w, u.Name, u.Role, date(u.CreatedUnixMs), date(u.ExpiresUnixMs))
+			}
+		})
+	})
+}
+
+func userRemove() *cobra.Command {
+	return verb.New("remove USER", "Remove a user; the token ends at once", cobra.ExactArgs(1), func(ctx context.Context, s *verb.Session, args []string) error {
+		if _, err := s.Trust.RemoveUser(ctx, &metav1.RemoveUserRequest{Name: args[0]}); err != nil {
+			return err
+		}
+		return printRemoved(s, "User", args[0])
+	})
+}

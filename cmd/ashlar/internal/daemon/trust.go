@@ -1,0 +1,63 @@
+package daemon
+
+import (
+	"cmp"
+	"context"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/ashlar-storage/ashlar/storage/metaclient"
+	"github.com/ashlar-storage/ashlar/storage/trust"
+)
+
+// member is the place of a daemon in the cluster's trust.
+type member struct {
+	// role is the role that the daemon needs in the certificate of its machine.
+	role trust.Role
+	// name names the daemon to the metaservers (metav1.FollowRequest).
+	name string
+	// metaservers are asked for the state; none: only the files count.
+	metaservers []string
+}
+
+func (c *EtcdConfig) member() member {
+	return member{trust.Metaserver, "etcd " + c.Listen, c.Metaservers}
+}
+
+// member has the metaserver ask itself. A standby names the active one.
+func (c *MetaserverConfig) member() member {
+	return member{trust.Metaserver, "metaserver " + cmp.Or(c.Advertise, c.Listen), []string{c.Listen}}
+}
+
+func (c *ChunkserverConfig) member() member {
+	return member{trust.Chunkserver, "chunkserver " + cmp.Or(c.Advertise, c.Listen), c.Metaservers}
+}
+
+func (c *GatewayConfig) member() member {
+	return member{trust.Gateway, "gateway " + c.Name, c.Metaservers}
+}
+
+// follow keeps the Identity up to date until ctx ends. Its error stops the daemon.
+func (m member) follow(ctx context.Context, id *trust.Identity) error {
+	if len(m.metaservers) == 0 {
+		return id.Follow(ctx, nil, m.name)
+	}
+	client, err := metaclient.Dial(m.metaservers, metaclient.Options{Identity: id})
+	if err != nil {
+		return err
+	}
+	defer client.Close() //nolint:errcheck // nothing is lost
+	return id.Follow(ctx, client.Trust(), m.name)
+}
+
+// registerTrust adds the metrics of the Identity.
+func registerTrust(e env) {
+	e.registry.MustRegister(
+		prometheus.NewCounterFunc(prometheus.CounterOpts{
+			Name: "ashlar_trust_refusals_total", Help: "Calls and connections that were refused for their certificate, token or role.",
+		}, func() float64 { return float64(e.identity.Refusals()) }),
+		prometheus.NewGaugeFunc(prometheus.GaugeOpts{
+			Name: "ashlar_trust_certificate_end_timestamp_seconds", Help: "End of the certificate of this machine; 0 without one.",
+		}, func() float64 { return float64(max(e.identity.Expires().Unix(), 0)) }),
+	)
+}

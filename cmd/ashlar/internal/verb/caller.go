@@ -1,0 +1,128 @@
+package verb
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"os"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/contexts"
+	"github.com/ashlar-storage/ashlar/storage/metaclient"
+	"github.com/ashlar-storage/ashlar/storage/trust"
+)
+
+// identityEnv names the environment variable with the directory of the machine's certificate. Daemons read it too.
+const identityEnv = "ASHLAR_IDENTITY_DIR"
+
+// caller is the way of a command to its cluster.
+type caller struct {
+	// meta are the addresses of the metaservers, with commas.
+	meta string
+	// id is nil without a certificate or token.
+	id *trust.Identity
+	// context and token are set for a user.
+	context string
+	token   *trust.Invitation
+}
+
+// MetaFlag adds --meta to a command.
+func MetaFlag(c *cobra.Command) {
+	c.Flags().String("meta", cmp.Or(os.Getenv(MetaEnv), metaDefault), "addresses of the metaservers, `HOST:PORT[,...]` (or "+MetaEnv+")")
+}
+
+// Meta returns the addresses of --meta, and whether the user has given them.
+func Meta(c *cobra.Command) (addresses []string, given bool) {
+	return splitList(c.Flag("meta").Value.String()), c.Flag("meta").Changed || os.Getenv(MetaEnv) != ""
+}
+
+// IdentityFlag adds --identity-dir to a command.
+func IdentityFlag(c *cobra.Command) {
+	dir, set := os.LookupEnv(identityEnv)
+	if !set {
+		dir = trust.DefaultDir
+	}
+	c.Flags().String("identity-dir", dir, "`DIR` with the certificate of this machine (or "+identityEnv+")")
+}
+
+// callerOf chooses the first of these that applies:
+//
+//  1. the certificate in the flag --identity-dir
+//  2. the context of --context or ASHLAR_CONTEXT
+//  3. a context with an address of --meta or ASHLAR_META, and without these the current context
+//  4. the certificate of this machine, if the user can read it and it has the role metaserver
+func callerOf(c *cobra.Command) (*caller, error) {
+	w := &caller{meta: c.Flag("meta").Value.String(), context: c.Flag("context").Value.String()}
+	dir := c.Flag("identity-dir")
+	if dir.Changed && c.Flag("context").Changed {
+		return nil, errors.New("--identity-dir and --context both name the caller: give one of them")
+	}
+	if !dir.Changed {
+		if err := w.asUser(c); err != nil || w.id != nil {
+			return w, err
+		}
+	}
+	id, err := trust.Open(dir.Value.String(), trust.Metaserver, nil)
+	switch {
+	case err == nil && id.Machine().ID != "":
+		w.id = id
+	case dir.Changed && dir.Value.String() != "":
+		return nil, cmp.Or(err, fmt.Errorf("--identity-dir: %s has no certificate with the role metaserver", dir.Value))
+	}
+	return w, nil
+}
+
+// asUser takes the token of a context, if one applies.
+func (w *caller) asUser(c *cobra.Command) error {
+	file, err := contexts.Load()
+	if err != nil {
+		return err
+	}
+	addresses, given := Meta(c)
+	switch {
+	case w.context != "":
+		given = c.Flag("meta").Changed // ASHLAR_META may be that of another cluster
+	case given:
+		w.context = file.At(addresses)
+	default:
+		w.context = file.Current
+	}
+	if w.context == "" {
+		return nil
+	}
+	if w.token, err = file.Get(w.context); err != nil {
+		return err
+	}
+	if w.id = trust.User(w.token); !given {
+		w.meta = strings.Join(w.token.Metaservers, ",")
+	}
+	return nil
+}
+
+// keepAuthority stores the cluster's new authority in the context, after a rotation. The old one counts no more then.
+func (w *caller) keepAuthority() error {
+	if w.token == nil || w.id.Met() == nil || *w.id.Met() == w.token.Authority {
+		return nil
+	}
+	w.token.Authority = *w.id.Met()
+	return contexts.Update(func(f *contexts.File) error {
+		if f.Contexts[w.context].Token == w.token.Secret {
+			f.Set(w.context, w.token)
+		}
+		return nil
+	})
+}
+
+// dial makes a client for the cluster in the flags of a command.
+func dial(c *cobra.Command) (*metaclient.Client, error) {
+	if c.Flag("context") == nil { // the command has no cluster, and the client is not asked
+		return connect(metaDefault, nil)
+	}
+	w, err := callerOf(c)
+	if err != nil {
+		return nil, err
+	}
+	return connect(w.meta, w.id)
+}

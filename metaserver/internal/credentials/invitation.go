@@ -1,0 +1,127 @@
+package credentials
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"crypto/sha256"
+	"slices"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/refuse"
+	"github.com/ashlar-storage/ashlar/storage/trust"
+)
+
+// invitation is the record of an invitation. A used one stays until its end, for repeated calls and for the reason of a refusal.
+type invitation struct {
+	Roles         []trust.Role `json:"roles"`
+	ExpiresUnixMs int64        `json:"expires_unix_ms"`
+	// Machine is the id of the machine that joined by it, and Request the SHA-256 of the request; empty: none.
+	Machine string `json:"machine,omitempty"`
+	Request []byte `json:"request,omitempty"`
+}
+
+// Invite returns the secret for a machine to join with roles, and the time of its end.
+func (c *Credentials) Invite(ctx context.Context, roles []trust.Role, life time.Duration) (secret string, ends time.Time, err error) {
+	if life == 0 {
+		life = invitationLife
+	}
+	if life < 0 || life > invitationLifeMax {
+		return "", ends, refuse.As(refuse.Invalid, "the token of a machine is good for at most %d days", invitationLifeMax/(24*time.Hour))
+	}
+	secret, ends = trust.NewSecret(), c.o.Now().Add(life)
+	key := trust.SecretSum(secret)
+	return secret, ends, c.update(ctx, func(x *metastore.Tx) error {
+		if _, err := c.signer(c.State()); err != nil { // the machine would not be able to join
+			return err
+		}
+		if open := c.forget(x); open >= invitationsMax {
+			return refuse.As(refuse.Exhausted, "there are %d tokens of machines that have not ended, which is the limit: wait for their end", open)
+		}
+		v := &invitation{Roles: roles, ExpiresUnixMs: ends.UnixMilli()}
+		x.Put(invitationTable, key, v)
+		x.Apply(func() { c.mu.invitations[key] = v })
+		return nil
+	})
+}
+
+// forget removes invitations that have ended, and returns the number of the others.
+func (c *Credentials) forget(x *metastore.Tx) (left int) {
+	c.mu.RLock()
+	defer c.mu.RUnlock()
+	now := c.o.Now().UnixMilli()
+	for key, v := range c.mu.invitations {
+		if v.ExpiresUnixMs > now || x.Len() > metastore.BatchMax/2 {
+			left++
+			continue
+		}
+		x.Delete(invitationTable, key)
+		x.Apply(func() { delete(c.mu.invitations, key) })
+	}
+	return left
+}
+
+// uninvite ends all invitations. The thief of a token or key may have made one.
+func (c *Credentials) uninvite(x *metastore.Tx) {
+	x.DeleteAll(invitationTable, "")
+	x.Apply(func() { clear(c.mu.invitations) })
+}
+
+// invited returns the invitation with a key, if it is good for a request with a sum. The caller holds the turn.
+func (c *Credentials) invited(key string, request []byte) (*invitation, error) {
+	switch v := c.mu.invitations[key]; {
+	case v == nil:
+		return nil, refuse.As(refuse.Foreign, "the token is not known here: it has ended, or it is for a user or for another cluster. "+
+			"Get a new one with ashlar machine token")
+	case v.Machine != "" && (!bytes.Equal(v.Request, request) || c.mu.machines[v.Machine] == nil):
+		return nil, refuse.As(refuse.Foreign, "the token was used, and it is good for one machine: get a new one with ashlar machine token")
+	case v.ExpiresUnixMs < c.o.Now().UnixMilli():
+		return nil, refuse.As(refuse.Foreign, "the token ended on %s (UTC): get a new one with ashlar machine token", date(v.ExpiresUnixMs))
+	default:
+		return v, nil
+	}
+}
+
+func date(unixMs int64) string { return time.UnixMilli(unixMs).UTC().Format(time.DateTime) }
+
+// Join gives a machine its first certificate for the secret of an invitation. The machine takes the place of one with
+// the same name and address, whose certificate counts no more.
+func (c *Credentials) Join(ctx context.Context, r *Request, secret string) (out *Signed, err error) {
+	key, sum := trust.SecretSum(secret), sha256.Sum256(r.CSR)
+	err = c.update(ctx, func(x *metastore.Tx) error {
+		v, err := c.invited(key, sum[:])
+		if err = cmp.Or(err, c.check(r)); err != nil {
+			return err
+		}
+		m, old := Machine{ID: trust.NewID(), Name: r.Name, Roles: v.Roles, From: r.From}, c.Find(r.Name)
+		switch {
+		case v.Machine != "":
+			m = *c.mu.machines[v.Machine]
+		case old != nil && old.From != r.From:
+			return taken(old)
+		case old != nil && slices.Contains(old.Roles, trust.Metaserver): // it may be the one that answers
+			return taken(old)
+		case old != nil:
+			if err := c.Removals.revoke(x, old.ID); err != nil {
+				return err
+			}
+		case len(c.mu.machines) >= machinesMax:
+			return refuse.As(refuse.Exhausted, "the cluster has %d machines, which is the limit: remove retired ones (ashlar machine remove)", machinesMax)
+		}
+		if out, err = c.sign(x, c.State(), m, r.CSR); err != nil {
+			return err
+		}
+		used := *v
+		used.Machine, used.Request = m.ID, sum[:]
+		x.Put(invitationTable, key, &used)
+		x.Apply(func() { c.mu.invitations[key] = &used })
+		return nil
+	})
+	if out, err = c.given(out, err); err == nil {
+		c.o.Log.Info("a machine has joined", zap.String("machine", r.Name), zap.String("id", out.Machine.ID), zap.Any("roles", out.Machine.Roles))
+	}
+	return out, err
+}

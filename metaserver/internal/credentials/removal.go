@@ -1,0 +1,88 @@
+package credentials
+
+import (
+	"context"
+	"maps"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/refuse"
+)
+
+const (
+	// removedMax bounds the removals in the State.
+	removedMax = 10_000
+	// leaveTime is the time in which the daemons of a machine hear of its removal, and hand leaders and hosts over.
+	leaveTime = 3 * time.Second
+)
+
+// Removals removes machines in two steps. First their daemons are told to stop, so that hosts notice no pause. After
+// leaveTime the certificate counts no more, whether the daemons have stopped or not.
+type Removals struct {
+	c *Credentials
+	// since has the time at which this term first saw a machine leave. Run owns it.
+	since map[string]time.Time
+}
+
+// Begin begins the removal of a machine by its name or id. check may refuse the machine.
+func (rs *Removals) Begin(ctx context.Context, name string, check func(*Machine) error) error {
+	c := rs.c
+	return c.update(ctx, func(x *metastore.Tx) error {
+		m := c.Find(name)
+		if m == nil {
+			return refuse.As(refuse.NotFound, "there is no machine %q: see ashlar machine list", name)
+		}
+		if c.o.HasEtcd(m.ID) {
+			return refuse.As(refuse.State, "ashlar etcd runs on %s, and no metaserver works without it: move the records to another etcd first", m.Name)
+		}
+		if err := check(m); err != nil {
+			return err
+		}
+		if c.Roll.Complete() && len(c.Roll.Daemons(m.ID)) == 0 {
+			return rs.revoke(x, m.ID)
+		}
+		leaving := *m
+		leaving.Leaving = true
+		c.putMachine(x, &leaving)
+		return nil
+	})
+}
+
+// revoke ends the certificates of a machine, and deletes its record.
+func (rs *Removals) revoke(x *metastore.Tx, id string) error {
+	s := rs.c.State().next(rs.c.o.Now())
+	if len(s.Removed) >= removedMax {
+		return refuse.As(refuse.Exhausted, "%d machines were removed under this certificate authority, which is the limit: "+
+			"make a new one (ashlar cluster rotate-ca)", removedMax)
+	}
+	if !s.HasRemoved(id) {
+		s.Removed = append(s.Removed, Removal{id, s.Revision})
+	}
+	maps.DeleteFunc(s.Chunkservers, func(_ uint64, machine string) bool { return machine == id })
+	rs.c.put(x, s)
+	x.Delete(machineTable, id)
+	x.Apply(func() { delete(rs.c.mu.machines, id) })
+	return nil
+}
+
+// step ends the removals whose time has come. It also deletes the records of removed machines that a restore has
+// brought back.
+func (rs *Removals) step(ctx context.Context) error {
+	c, now := rs.c, rs.c.o.Now()
+	for _, m := range c.Machines() {
+		if m.Leaving && rs.since[m.ID].IsZero() {
+			rs.since[m.ID] = now
+		}
+		if due := m.Leaving && now.Sub(rs.since[m.ID]) >= leaveTime; !due && !c.State().HasRemoved(m.ID) {
+			continue
+		}
+		if err := c.update(ctx, func(x *metastore.Tx) error { return rs.revoke(x, m.ID) }); err != nil {
+			return err
+		}
+		delete(rs.since, m.ID)
+		c.o.Log.Info("a machine was removed", zap.String("machine", m.Name), zap.String("id", m.ID))
+	}
+	return nil
+}

@@ -1,0 +1,195 @@
+package credentials
+
+import (
+	"context"
+	"crypto/sha256"
+	"fmt"
+	"maps"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/refuse"
+	"github.com/ashlar-storage/ashlar/storage/trust"
+)
+
+const (
+	// silentAfter is the time without a report after which a daemon counts as silent.
+	silentAfter = 10 * trust.FollowEvery
+	// completeAfter is the age of a term at which all running daemons have reported.
+	completeAfter = 3 * trust.FollowEvery
+	// daemonsMax bounds the daemons of one machine, and daemonMax the name of one, in bytes.
+	daemonsMax, daemonMax = 1000, 300
+	// endsSoon is the rest of a certificate's life at which the missing renewal is a problem.
+	endsSoon = 60 * 24 * time.Hour
+)
+
+// Report is a daemon's report of its trust; metav1.FollowRequest explains the fields.
+type Report struct {
+	Daemon        string
+	Revision      uint64
+	Authority     []byte
+	ExpiresUnixMs int64
+	Time          time.Time
+}
+
+// report is a Report with the time of its arrival.
+type report struct {
+	Report
+	at time.Time
+}
+
+// Roll has the last reports of the daemons in this term.
+type Roll struct {
+	c     *Credentials
+	began time.Time
+	// outrun: the revision was raised for a daemon that had a later one.
+	outrun atomic.Bool
+
+	mu       sync.Mutex
+	machines map[string]map[string]report // by the id of the machine and the name of the daemon
+}
+
+// Hear takes the report of a daemon with a certificate, and returns whether its machine is being removed. After a
+// restore it puts a missing machine on record, and raises the revision for a daemon that would ignore the State.
+func (r *Roll) Hear(ctx context.Context, from *trust.Caller, p *Report) (leave bool, err error) {
+	c := r.c
+	if c.State().Access == AccessOpen {
+		return false, ErrOpen
+	}
+	if len(p.Daemon) > daemonMax || len(p.Authority) > sha256.Size || !r.note(from.ID, p) {
+		return false, refuse.As(refuse.Exhausted, "a machine has at most %d daemons, each with a name of at most %d bytes", daemonsMax, daemonMax)
+	}
+	m, ahead := c.Find(from.ID), p.Revision > c.State().Revision && !r.outrun.Load()
+	if m != nil && !ahead {
+		return m.Leaving, nil
+	}
+	return false, c.update(ctx, func(x *metastore.Tx) error {
+		if ahead {
+			c.put(x, c.State().next(c.o.Now()))
+			c.o.Log.Warn("a daemon has a later trust than the records: repeat the removals and settings since the backup", zap.String("machine", from.Name))
+			x.Apply(func() { r.outrun.Store(true) })
+		}
+		if c.mu.machines[from.ID] == nil && !c.State().HasRemoved(from.ID) {
+			c.putMachine(x, &Machine{
+				ID: from.ID, Name: from.Name, Roles: from.Roles, From: from.Address,
+				JoinedUnixMs: c.o.Now().UnixMilli(), ExpiresUnixMs: p.ExpiresUnixMs, Authority: p.Authority,
+			})
+		}
+		return nil
+	})
+}
+
+// note keeps a report, and forgets the silent daemons of its machine. It returns false at the limit.
+func (r *Roll) note(machine string, p *Report) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.machines[machine] == nil {
+		r.machines[machine] = map[string]report{}
+	}
+	daemons, now := r.machines[machine], r.c.o.Now()
+	maps.DeleteFunc(daemons, func(name string, d report) bool { return name == p.Daemon || now.Sub(d.at) > silentAfter })
+	if len(daemons) >= daemonsMax {
+		return false
+	}
+	daemons[p.Daemon] = report{*p, now}
+	return true
+}
+
+// Complete tells whether all running daemons had the time to report.
+func (r *Roll) Complete() bool { return r.c.o.Now().Sub(r.began) >= completeAfter }
+
+// running returns the reports of a machine's daemons that are not silent.
+func (r *Roll) running(machine string) []report {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	now := r.c.o.Now()
+	return slices.DeleteFunc(slices.Collect(maps.Values(r.machines[machine])), func(d report) bool { return now.Sub(d.at) > silentAfter })
+}
+
+// Daemons returns the names of the daemons that run on a machine, in order.
+func (r *Roll) Daemons(machine string) (names []string) {
+	for _, d := range r.running(machine) {
+		names = append(names, d.Daemon)
+	}
+	slices.Sort(names)
+	return names
+}
+
+// behind returns the names of the machines with a daemon that is not done. silent adds the machines without a running
+// daemon. In a young term all of these may still report. The machine of etcd is never left out.
+func (r *Roll) behind(silent bool, done func(*Report) bool) (names []string) {
+	silent = silent || r.c.o.Now().Sub(r.began) < silentAfter
+	for _, m := range r.c.Machines() {
+		all := r.running(m.ID)
+		if (silent || r.c.o.HasEtcd(m.ID)) && len(all) == 0 || slices.ContainsFunc(all, func(d report) bool { return !done(&d.Report) }) {
+			names = append(names, m.Name)
+		}
+	}
+	return names
+}
+
+// Unconfirmed returns the names of the machines that are not known to serve by the present State.
+func (r *Roll) Unconfirmed() []string {
+	revision := r.c.State().Revision
+	return r.behind(true, func(p *Report) bool { return p.Revision >= revision })
+}
+
+// clocks returns the machines whose clocks are far from that of this metaserver, and the number of the other ones.
+func (r *Roll) clocks() (off []string, agree int) {
+	for _, m := range r.c.Machines() {
+		switch all := r.running(m.ID); {
+		case len(all) == 0:
+		case all[0].at.Sub(all[0].Time).Abs() > clockMax:
+			off = append(off, m.Name)
+		default:
+			agree++
+		}
+	}
+	return off, agree
+}
+
+// ClockInDoubt tells whether most machines disagree with the clock of this metaserver.
+func (r *Roll) ClockInDoubt() bool {
+	off, agree := r.clocks()
+	return len(off) > agree
+}
+
+// ClockConfirmed tells whether more machines speak for the clock of this metaserver than against it. A silent machine
+// whose certificate looks ended speaks against it: after a power cut this metaserver may be up first.
+func (r *Roll) ClockConfirmed() bool {
+	off, agree := r.clocks()
+	against := len(off)
+	for _, m := range r.c.Machines() {
+		if m.ExpiresUnixMs < r.c.o.Now().UnixMilli() && len(r.running(m.ID)) == 0 {
+			against++
+		}
+	}
+	return r.Complete() && (against == 0 || against < agree)
+}
+
+// Problems returns a sentence for each machine that loses its certificate, or has lost it.
+func (r *Roll) Problems() (out []string) {
+	now, s := r.c.o.Now(), r.c.State()
+	off, agree := r.clocks()
+	if len(off) > agree {
+		return []string{fmt.Sprintf("The clock of the active metaserver shows %s (UTC), and most machines disagree. "+
+			"No certificate is renewed: set the clock.", date(now.UnixMilli()))}
+	}
+	for _, m := range r.c.Machines() {
+		switch left := time.UnixMilli(m.ExpiresUnixMs).Sub(now); {
+		case slices.Contains(off, m.Name):
+			out = append(out, fmt.Sprintf("The clock of machine %s is more than an hour off, so its certificate is not renewed: set the clock.", m.Name))
+		case left < 0 || !slices.ContainsFunc(s.Authorities, func(a Authority) bool { return a.is(m.Authority) }):
+			out = append(out, fmt.Sprintf("The certificate of machine %s counts no more: join the machine again (ashlar machine token), "+
+				"or remove it (ashlar machine remove %s).", m.Name, m.Name))
+		case left < endsSoon:
+			out = append(out, fmt.Sprintf("The certificate of machine %s ends on %s (UTC): start a daemon there, which renews it.", m.Name, date(m.ExpiresUnixMs)))
+		}
+	}
+	return out
+}

@@ -1,0 +1,73 @@
+package metastore
+
+import (
+	"errors"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+)
+
+func entries(t *testing.T, s *Store, below uint64) (out []uint64) {
+	t.Helper()
+	if err := s.Audit.Each(t.Context(), below, func(e *Entry) bool { out = append(out, e.Number); return true }); err != nil {
+		t.Fatal(err)
+	}
+	return out
+}
+
+// TestAuditWithChange: a call's first change and its entry are one transaction, and the next term counts on.
+func TestAuditWithChange(t *testing.T) {
+	c := connect(t)
+	s, ctx := elect(t, c, "/audited", "a"), WithEntry(t.Context(), &Entry{})
+	commit := func(key string, v any) error {
+		var b Batch
+		b.Put("things", key, v)
+		return s.Commit(ctx, &b)
+	}
+	if err := commit("large", strings.Repeat("x", RequestMax)); err == nil || len(entries(t, s, 0)) > 0 {
+		t.Fatalf("a change that etcd refuses: %v, entries %v", err, entries(t, s, 0))
+	}
+	if err := errors.Join(commit("first", 1), commit("second", 2)); err != nil {
+		t.Fatal(err)
+	}
+	revision := func(key string) int64 {
+		r, err := c.Get(t.Context(), s.key(key))
+		if err != nil || len(r.Kvs) != 1 {
+			t.Fatal(key, err)
+		}
+		return r.Kvs[0].ModRevision
+	}
+	if revision("things/first") != revision("audit/"+entryKey(1)) {
+		t.Error("the change and its entry are two transactions")
+	}
+	next := elect(t, c, "/audited", "b")
+	if err := next.Audit.Note(WithEntry(t.Context(), &Entry{})); err != nil || !slices.Equal(entries(t, next, 0), []uint64{2, 1}) {
+		t.Errorf("%v, %v", entries(t, next, 0), err)
+	}
+}
+
+// TestAuditBounds: entries go by their age and by their number, and pages leave none out.
+func TestAuditBounds(t *testing.T) {
+	const old, all = BatchMax + 10, pageRecords + 20
+	s, now := elect(t, connect(t), "/bounded", "a"), time.Now()
+	note := func(age time.Duration) {
+		if err := s.Audit.Note(WithEntry(t.Context(), &Entry{TimeUnixMs: now.Add(-age).UnixMilli()})); err != nil {
+			t.Fatal(err)
+		}
+	}
+	for n := range all {
+		note(AuditLife + time.Duration(old-n)*time.Minute - time.Second)
+	}
+	if got := entries(t, s, all); len(got) != all-1 || got[0] != all-1 || got[all-2] != 1 {
+		t.Errorf("below the last one: %v", got)
+	}
+	if err := s.Audit.Expire(t.Context(), now); err != nil || len(entries(t, s, 0)) != all-old {
+		t.Errorf("after 90 days: %v, %v", entries(t, s, 0), err)
+	}
+	s.Audit.last.Store(AuditMax + old)
+	note(0)
+	if got := entries(t, s, all+1); slices.Min(got) != old+2 {
+		t.Errorf("at the limit the oldest entry is %d", slices.Min(got))
+	}
+}

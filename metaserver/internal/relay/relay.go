@@ -1,0 +1,76 @@
+// Package relay passes the service Scrub on to chunkservers, which know no tokens.
+package relay
+
+import (
+	"context"
+	"time"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	chunkv1 "github.com/ashlar-storage/ashlar/api/chunk/v1"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/refuse"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/topology"
+	"github.com/ashlar-storage/ashlar/storage/layout"
+	"github.com/ashlar-storage/ashlar/storage/metaclient"
+	"github.com/ashlar-storage/ashlar/storage/trust"
+)
+
+const (
+	// callMax bounds a call to a chunkserver. Callers give an attempt up after 4 s.
+	callMax = 3500 * time.Millisecond
+	// answerMax bounds its answer: the digests of all chunks of a replica.
+	answerMax = 64 << 20
+)
+
+// Server serves the service Scrub at a metaserver.
+type Server struct {
+	chunkv1.UnimplementedScrubServer
+	// Identity shows this machine to the chunkservers; it may be nil.
+	Identity *trust.Identity
+	// Term returns the chunkservers and the audit log of a call's term.
+	Term func(context.Context) (*topology.Chunkservers, *metastore.Audit)
+}
+
+// Scrub implements chunkv1.ScrubServer.
+func (r *Server) Scrub(ctx context.Context, q *chunkv1.ScrubRequest) (*chunkv1.ScrubReply, error) {
+	out := &chunkv1.ScrubReply{}
+	return out, r.pass(ctx, chunkv1.Scrub_Scrub_FullMethodName, q, out)
+}
+
+// Digest implements chunkv1.ScrubServer.
+func (r *Server) Digest(ctx context.Context, q *chunkv1.DigestRequest) (*chunkv1.DigestReply, error) {
+	out := &chunkv1.DigestReply{}
+	return out, r.pass(ctx, chunkv1.Scrub_Digest_FullMethodName, q, out)
+}
+
+// relayed is a request for a chunkserver.
+type relayed interface {
+	GetChunkserver() uint64
+	GetStart() bool
+}
+
+func (r *Server) pass(ctx context.Context, method string, q relayed, out any) error {
+	chunkservers, audit := r.Term(ctx)
+	address := chunkservers.Addresses()[layout.ChunkserverID(q.GetChunkserver())]
+	if address == "" {
+		return refuse.As(refuse.NotFound, "there is no chunkserver %d: see ashlar chunkserver list", q.GetChunkserver())
+	}
+	conn, err := grpc.NewClient("passthrough:///"+address, r.Identity.DialOptions(trust.Chunkserver)...)
+	if err != nil {
+		return err
+	}
+	defer conn.Close() //nolint:errcheck // nothing is lost
+	call, cancel := context.WithTimeout(ctx, callMax)
+	defer cancel()
+	err = conn.Invoke(call, method, q, out, grpc.MaxCallRecvMsgSize(answerMax))
+	if code := status.Code(err); code == codes.Unavailable || code == codes.DeadlineExceeded { // the caller would take it for this metaserver's
+		return status.Error(codes.Aborted, metaclient.Unanswered(err))
+	}
+	if err == nil && q.GetStart() {
+		return audit.Note(ctx)
+	}
+	return err
+}

@@ -1,0 +1,191 @@
+package trustrpc
+
+import (
+	"context"
+	"crypto/hmac"
+	"slices"
+	"time"
+
+	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/credentials"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/picture"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/refuse"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/schedule"
+	"github.com/ashlar-storage/ashlar/storage/layout"
+	"github.com/ashlar-storage/ashlar/storage/level"
+	"github.com/ashlar-storage/ashlar/storage/trust"
+)
+
+// certificateRequest reads the request for a certificate.
+func certificateRequest(ctx context.Context, r *metav1.CertificateRequest) *credentials.Request {
+	return &credentials.Request{Name: r.GetName(), CSR: r.GetRequest(), Time: time.UnixMilli(r.GetTimeUnixMs()), From: Address(ctx)}
+}
+
+func rolesOf(names []string) ([]trust.Role, error) {
+	roles, err := trust.ParseRoles(names)
+	if err != nil {
+		return nil, refuse.As(refuse.Invalid, "%v", err)
+	}
+	return roles, nil
+}
+
+// joined is the answer to a call that asks for a certificate. A wrong secret is logged and counted.
+func (s *Server) joined(ctx context.Context, m *credentials.Signed, err error) (*metav1.JoinReply, error) {
+	if refuse.Is(err, refuse.Foreign) {
+		return nil, s.o.Identity.Refuse(new(trust.CallerOf(ctx)), "a request for a certificate", err)
+	}
+	if err != nil {
+		return nil, err
+	}
+	t := s.o.Term(ctx)
+	out := picture.Joined(t.Topology.Cluster(), t.Credentials.State(), m)
+	out.Metaservers = s.o.Metaservers()
+	return out, nil
+}
+
+// Init implements metav1.TrustServer.
+func (s *Server) Init(ctx context.Context, r *metav1.InitRequest) (*metav1.JoinReply, error) {
+	t := s.o.Term(ctx)
+	m, err := t.found(ctx, r)
+	out, err := s.joined(ctx, m, err) // without the seal key: the caller has it, and the connection is in the clear
+	if err == nil {
+		out.Proof = trust.ReplyProof(t.Credentials.SealKey(), out)
+	}
+	return out, err
+}
+
+// found gives a certificate for a proof of the seal key.
+func (t *Term) found(ctx context.Context, r *metav1.InitRequest) (*credentials.Signed, error) {
+	switch key := t.Credentials.SealKey(); {
+	case key == nil:
+		return nil, credentials.ErrNoSealKey
+	case !hmac.Equal(r.GetProof(), trust.RequestProof(key, r)):
+		return nil, refuse.As(refuse.Foreign, "the caller does not have the key in the seal-key-file of the active metaserver: "+
+			"run ashlar cluster init as root on the machine of a metaserver, with its configuration")
+	case Elsewhere(ctx) && t.Credentials.State().Access == credentials.AccessClosed: // a removed metaserver has the key too
+		return nil, refuse.As(refuse.Foreign, "the cluster is closed: run ashlar machine token on the machine of the active metaserver, "+
+			"and ashlar machine join here")
+	}
+	roles, err := rolesOf(append(r.GetRoles(), string(trust.Metaserver)))
+	if err != nil {
+		return nil, err
+	}
+	access := credentials.AccessMixed
+	if v := t.Topology.View(); len(v.Chunkservers)+len(v.Gateways) == 0 && !r.GetMixed() && !Elsewhere(ctx) && t.Level >= level.Closed {
+		access = credentials.AccessClosed
+	}
+	return t.Credentials.Found(ctx, certificateRequest(ctx, r.GetMachine()), roles, access)
+}
+
+// Join implements metav1.TrustServer.
+func (s *Server) Join(ctx context.Context, r *metav1.JoinRequest) (*metav1.JoinReply, error) {
+	if !trust.CallerOf(ctx).Secure {
+		return s.joined(ctx, nil, refuse.As(refuse.Foreign, "a machine joins over TLS: use ashlar machine join"))
+	}
+	t := s.o.Term(ctx)
+	m, err := t.Credentials.Join(ctx, certificateRequest(ctx, r.GetMachine()), r.GetSecret())
+	out, err := s.joined(ctx, m, err)
+	if err == nil && slices.Contains(m.Machine.Roles, trust.Metaserver) {
+		out.SealKey = t.Credentials.SealKey()
+	}
+	return out, err
+}
+
+// Renew implements metav1.TrustServer.
+func (s *Server) Renew(ctx context.Context, r *metav1.RenewRequest) (*metav1.JoinReply, error) {
+	m, err := s.o.Term(ctx).Credentials.Renew(ctx, certificateRequest(ctx, r.GetMachine()), new(trust.CallerOf(ctx).Machine))
+	return s.joined(ctx, m, err)
+}
+
+// Follow implements metav1.TrustServer.
+func (s *Server) Follow(ctx context.Context, r *metav1.FollowRequest) (*metav1.FollowReply, error) {
+	t := s.o.Term(ctx)
+	leave, err := t.Credentials.Roll.Hear(ctx, new(trust.CallerOf(ctx)), &credentials.Report{
+		Daemon: r.GetDaemon(), Revision: r.GetRevision(), Authority: r.GetAuthority(), ExpiresUnixMs: r.GetExpiresUnixMs(),
+		Time: time.UnixMilli(r.GetTimeUnixMs()),
+	})
+	if err != nil {
+		return nil, err
+	}
+	out := &metav1.FollowReply{Leave: leave}
+	if r.GetRevision() < t.Credentials.State().Revision {
+		out.Trust = t.state()
+	}
+	return out, nil
+}
+
+// InviteMachine implements metav1.TrustServer.
+func (s *Server) InviteMachine(ctx context.Context, r *metav1.InviteMachineRequest) (*metav1.InviteReply, error) {
+	roles, err := rolesOf(r.GetRoles())
+	if err != nil {
+		return nil, err
+	}
+	life := time.Duration(min(r.GetValidSeconds(), validMax)) * time.Second
+	t := s.o.Term(ctx)
+	secret, ends, err := t.Credentials.Invite(ctx, roles, life)
+	if t.Repeated(err) { // the secret of the first attempt is lost
+		secret, ends, err = t.Credentials.Invite(metastore.WithRequest(ctx, ""), roles, life)
+	}
+	if err != nil {
+		return nil, err
+	}
+	return &metav1.InviteReply{Invitation: s.invitation(&t, secret), ExpiresUnixMs: ends.UnixMilli()}, nil
+}
+
+// ListMachines implements metav1.TrustServer.
+func (s *Server) ListMachines(ctx context.Context, _ *metav1.ListMachinesRequest) (*metav1.ListMachinesReply, error) {
+	out, c := &metav1.ListMachinesReply{}, s.o.Term(ctx).Credentials
+	for _, rec := range c.Machines() {
+		m := picture.Machine(rec)
+		m.Daemons = c.Roll.Daemons(rec.ID)
+		out.Machines = append(out.Machines, m)
+	}
+	return out, nil
+}
+
+// RemoveMachine implements metav1.TrustServer.
+func (s *Server) RemoveMachine(ctx context.Context, r *metav1.RemoveMachineRequest) (*metav1.RemoveMachineReply, error) {
+	t := s.o.Term(ctx)
+	err := t.Credentials.Removals.Begin(ctx, r.GetName(), func(m *credentials.Machine) error {
+		if m.ID == s.o.Identity.Machine().ID {
+			return refuse.As(refuse.State, "the active metaserver runs on %s: stop that metaserver, so that one on another machine takes over, "+
+				"and repeat the command there", m.Name)
+		}
+		if n := t.needing(m.ID); n > 0 && !r.GetForce() {
+			return refuse.As(refuse.State, "%d copysets have no quorum without the chunkservers of %s, so I/O would wait: "+
+				"drain these first (ashlar chunkserver drain), or add --force", n, m.Name)
+		}
+		return nil
+	})
+	if err != nil && !t.Repeated(err) {
+		return nil, err
+	}
+	return &metav1.RemoveMachineReply{}, nil
+}
+
+// needing returns the number of copysets with a voter on a machine and no quorum elsewhere.
+func (t *Term) needing(machine string) (n int) {
+	v, s := t.Topology.View(), t.Credentials.State()
+	stays := map[layout.ChunkserverID]bool{}
+	for _, c := range v.Chunkservers {
+		m := t.Credentials.Find(s.Chunkservers[uint64(c.ID)])
+		stays[c.ID] = c.Up && c.DiskError == "" && (m == nil && s.Access != credentials.AccessClosed || m != nil && !m.Leaving)
+	}
+	for _, c := range v.Copysets {
+		here, elsewhere := 0, 0
+		for _, p := range c.Record.Peers {
+			switch {
+			case p.Role != schedule.Voter:
+			case s.Chunkservers[uint64(p.Chunkserver)] == machine:
+				here++
+			case stays[p.Chunkserver]:
+				elsewhere++
+			}
+		}
+		if here > 0 && elsewhere <= c.Voters/2 {
+			n++
+		}
+	}
+	return n
+}

@@ -1,0 +1,119 @@
+package trustrpc
+
+import (
+	"context"
+	"fmt"
+	"strings"
+	"time"
+
+	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/credentials"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/picture"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/refuse"
+	"github.com/ashlar-storage/ashlar/storage/awaited"
+	"github.com/ashlar-storage/ashlar/storage/level"
+)
+
+const (
+	// strangersWait is the time that daemons have to show a new certificate before a refusal names them. Callers give
+	// an attempt up after 4 s.
+	strangersWait = 3 * time.Second
+	// lookEvery is the time between two looks meanwhile.
+	lookEvery = 100 * time.Millisecond
+)
+
+// ShowTrust implements metav1.TrustServer.
+func (s *Server) ShowTrust(ctx context.Context, _ *metav1.ShowTrustRequest) (*metav1.TrustReply, error) {
+	t := s.o.Term(ctx)
+	return &metav1.TrustReply{
+		Trust: t.state(), Strangers: s.strangers(&t), Rotation: t.Credentials.Rotation.Progress(), Unconfirmed: t.Credentials.Roll.Unconfirmed(),
+	}, nil
+}
+
+// strangers names the daemons and administrators of a mixed cluster that have shown no certificate or token.
+func (s *Server) strangers(t *Term) (out []string) {
+	state := t.Credentials.State()
+	if state.Access != credentials.AccessMixed {
+		return nil
+	}
+	shown := map[string]bool{}
+	for _, m := range t.Credentials.Machines() {
+		for _, d := range t.Credentials.Roll.Daemons(m.ID) {
+			shown[d] = true
+		}
+	}
+	for _, address := range s.o.Metaservers() {
+		if name := "metaserver " + address; !shown[name] {
+			out = append(out, name)
+		}
+	}
+	v := t.Topology.View()
+	for _, c := range v.Chunkservers {
+		if state.Chunkservers[uint64(c.ID)] == "" && (c.Up || c.Copysets > 0) {
+			out = append(out, fmt.Sprintf("chunkserver %d (%s)", c.ID, c.Address))
+		}
+	}
+	for _, g := range v.Gateways {
+		switch name := "gateway " + g.Name; {
+		case shown[name]:
+		case g.Up:
+			out = append(out, name)
+		default:
+			out = append(out, name+" (down)")
+		}
+	}
+	return append(out, t.Credentials.Strangers.List()...)
+}
+
+// SetTrust implements metav1.TrustServer.
+func (s *Server) SetTrust(ctx context.Context, r *metav1.SetTrustRequest) (*metav1.TrustReply, error) {
+	t, want := s.o.Term(ctx), credentials.Settings{EncryptData: r.EncryptData}
+	if r.Access != nil {
+		a, err := picture.Access(r.GetAccess())
+		if err == nil && a == credentials.AccessClosed && t.Credentials.State().Access == credentials.AccessMixed {
+			err = s.mayClose(ctx, &t, r.GetForce())
+		}
+		if err != nil {
+			return nil, err
+		}
+		want.Access = &a
+	}
+	if err := t.Credentials.Set(ctx, want); err != nil && !t.Repeated(err) {
+		return nil, err
+	}
+	return s.ShowTrust(ctx, nil)
+}
+
+// mayClose refuses to lock strangers out, and raises the level: a metaserver of the first release would let all in.
+func (s *Server) mayClose(ctx context.Context, t *Term, force bool) error {
+	defer awaited.On(ctx, awaited.Named("daemons with certificates"))()
+	for until := time.Now().Add(strangersWait); !force; {
+		all := s.strangers(t)
+		if len(all) == 0 {
+			break
+		}
+		if time.Now().After(until) {
+			return refuse.As(refuse.State, "a closed cluster would lock out these callers, which have shown no certificate or token:\n  %s\n"+
+				"Join their machines (ashlar machine token), and give administrators tokens (ashlar user create). Or add --force", strings.Join(all, "\n  "))
+		}
+		select {
+		case <-ctx.Done():
+			return ctx.Err()
+		case <-time.After(lookEvery):
+		}
+	}
+	if t.Level < level.Closed {
+		return s.o.Upgrade(metastore.WithRequest(ctx, "")) // the call has not made its change with that
+	}
+	return nil
+}
+
+// RotateAuthority implements metav1.TrustServer.
+func (s *Server) RotateAuthority(ctx context.Context, r *metav1.RotateAuthorityRequest) (*metav1.TrustReply, error) {
+	t := s.o.Term(ctx)
+	if err := t.Credentials.Rotation.Begin(ctx, r.GetForce()); err != nil && !t.Repeated(err) {
+		return nil, err
+	}
+	return s.ShowTrust(ctx, nil)
+}

@@ -1,0 +1,47 @@
+package trustrpc
+
+import (
+	"context"
+	"time"
+
+	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/picture"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/refuse"
+	"github.com/ashlar-storage/ashlar/storage/trust"
+)
+
+// CreateUser implements metav1.TrustServer.
+func (s *Server) CreateUser(ctx context.Context, r *metav1.CreateUserRequest) (*metav1.InviteReply, error) {
+	rank, err := trust.ParseRank(r.GetRole())
+	if err != nil {
+		return nil, refuse.As(refuse.Invalid, "%v", err)
+	}
+	t := s.o.Term(ctx)
+	token, u, err := t.Credentials.Users.Create(ctx, r.GetName(), rank, time.Duration(min(r.GetValidSeconds(), validMax))*time.Second, r.GetReplace())
+	if t.Repeated(err) { // the token of the first attempt is lost
+		token, u, err = t.Credentials.Users.Again(metastore.WithRequest(ctx, ""), r.GetName())
+	}
+	if err != nil {
+		return nil, err
+	}
+	return &metav1.InviteReply{Invitation: s.invitation(&t, token), ExpiresUnixMs: u.ExpiresUnixMs}, nil
+}
+
+// ListUsers implements metav1.TrustServer.
+func (s *Server) ListUsers(ctx context.Context, _ *metav1.ListUsersRequest) (*metav1.ListUsersReply, error) {
+	out := &metav1.ListUsersReply{}
+	for _, u := range s.o.Term(ctx).Credentials.Users.List() {
+		out.Users = append(out.Users, picture.User(u))
+	}
+	return out, nil
+}
+
+// RemoveUser implements metav1.TrustServer.
+func (s *Server) RemoveUser(ctx context.Context, r *metav1.RemoveUserRequest) (*metav1.RemoveUserReply, error) {
+	t := s.o.Term(ctx)
+	if err := t.Credentials.Users.Remove(ctx, r.GetName()); err != nil && !t.Repeated(err) {
+		return nil, err
+	}
+	return &metav1.RemoveUserReply{}, nil
+}

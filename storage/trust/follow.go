@@ -1,0 +1,147 @@
+package trust
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	"go.uber.org/zap"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/peer"
+	"google.golang.org/grpc/status"
+
+	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+)
+
+const (
+	// FollowEvery is how often a daemon looks at its files, and asks the active metaserver for the state.
+	FollowEvery = time.Second
+	// followMax bounds one call.
+	followMax = 3 * time.Second
+	// renewPause is the time between two attempts to renew the certificate.
+	renewPause = 5 * time.Second
+	// refusedMax is the number of refusals after which the daemon of a removed machine stops. A machine that joins again
+	// loses its old id some time before it has the new files.
+	refusedMax = 10
+	// warnEvery is the time between two warnings of a trouble that lasts.
+	warnEvery = 10 * time.Minute
+)
+
+// Follow takes over changes of the files and of the cluster's state, and renews the certificate in time. daemon names
+// the caller (FollowRequest). Without a cluster only the files count. Follow returns nil when ctx ends, and ErrRemoved
+// when the daemon has to stop.
+func (i *Identity) Follow(ctx context.Context, cluster metav1.TrustClient, daemon string) error {
+	if i.Dir() == "" {
+		return nil
+	}
+	f := &follower{id: i, cluster: cluster, daemon: daemon, warned: map[string]time.Time{}}
+	tick := time.NewTicker(FollowEvery)
+	defer tick.Stop()
+	for {
+		f.warn("the certificate of this machine can not be read: the daemon goes on as before", i.Reload())
+		if cluster != nil && i.now().certificate != nil && f.turn(ctx) {
+			return ErrRemoved
+		}
+		select {
+		case <-tick.C:
+		case <-ctx.Done():
+			return nil
+		}
+	}
+}
+
+// follower is the state of Follow.
+type follower struct {
+	id      *Identity
+	cluster metav1.TrustClient
+	daemon  string
+	// refused counts the refusals of this machine as a removed one, since the last answer.
+	refused int
+	// tried is the time of the last attempt to renew.
+	tried  time.Time
+	warned map[string]time.Time
+}
+
+// turn asks for the state, and renews a stale certificate. It returns whether the machine was removed.
+func (f *follower) turn(ctx context.Context) (removed bool) {
+	r, err := f.ask(ctx)
+	switch {
+	case isRemoval(err):
+		f.refused++
+		return f.refused >= refusedMax
+	case err == nil:
+		f.refused = 0
+	}
+	if r.GetLeave() || ctx.Err() != nil {
+		return r.GetLeave()
+	}
+	if status.Code(err) != codes.Unimplemented { // a metaserver of the first release
+		f.warn("no metaserver tells the cluster's trust: the daemon goes on as before", err)
+	}
+	f.warn("the cluster's trust is not kept on disk", f.id.Learn(r.GetTrust()))
+	if err == nil && f.id.now().stale(clock()) && time.Since(f.tried) > renewPause {
+		f.tried = time.Now()
+		f.warn("the certificate of this machine can not be renewed yet", f.renew(ctx))
+	}
+	return false
+}
+
+func (f *follower) ask(ctx context.Context) (*metav1.FollowReply, error) {
+	k := f.id.now()
+	q := &metav1.FollowRequest{
+		Daemon: f.daemon, Revision: k.state.GetRevision(), ExpiresUnixMs: k.certificate.Leaf.NotAfter.UnixMilli(), TimeUnixMs: clock().UnixMilli(),
+	}
+	if a := k.issuer(k.certificate.Leaf); a != nil {
+		sum := Sum(a.Raw)
+		q.Authority = sum[:]
+	}
+	return securely(ctx, f.cluster.Follow, q)
+}
+
+// renew gets the next certificate, unless another daemon of the machine has done so.
+func (f *follower) renew(ctx context.Context) error {
+	if err := f.id.Reload(); err != nil || !f.id.now().stale(clock()) {
+		return err
+	}
+	r, err := NewRequest(f.id.Machine().Name)
+	if err != nil {
+		return err
+	}
+	reply, err := securely(ctx, f.cluster.Renew, &metav1.RenewRequest{Machine: r.CertificateRequest})
+	if err != nil {
+		return err
+	}
+	if err := r.Save(f.id.dir, reply); err != nil {
+		return err
+	}
+	f.id.log.Info("the certificate of this machine was renewed")
+	return f.id.Reload()
+}
+
+// securely makes a call, and drops an answer that came in the clear.
+func securely[Q, R any](ctx context.Context, call func(context.Context, *Q, ...grpc.CallOption) (*R, error), q *Q) (*R, error) {
+	ctx, cancel := context.WithTimeout(ctx, followMax)
+	defer cancel()
+	var p peer.Peer
+	r, err := call(ctx, q, grpc.Peer(&p))
+	if (err == nil || isRemoval(err)) && !CallerOf(peer.NewContext(ctx, &p)).Secure {
+		return nil, errors.New("trust: the active metaserver has no certificate: run ashlar cluster init on its machine")
+	}
+	return r, err
+}
+
+// isRemoval tells whether err is the refusal of a removed machine.
+func isRemoval(err error) bool {
+	return slices.ContainsFunc(status.Convert(err).Details(), func(d any) bool { _, ok := d.(*metav1.Removed); return ok })
+}
+
+// warn logs a trouble when it begins, and then every warnEvery.
+func (f *follower) warn(text string, err error) {
+	key := text + status.Code(err).String()
+	if err != nil && time.Since(f.warned[key]) > warnEvery {
+		f.warned[key] = time.Now()
+		f.id.log.Warn(text, zap.String("why", status.Convert(err).Message()))
+	}
+}

@@ -1,0 +1,142 @@
+package trust
+
+import (
+	"bytes"
+	"crypto/sha256"
+	"crypto/tls"
+	"crypto/x509"
+	"fmt"
+	"slices"
+	"time"
+
+	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+)
+
+// known is all that a machine or user knows at one moment. Nothing changes it.
+type known struct {
+	state       *metav1.TrustState
+	certificate *tls.Certificate // nil: none
+	authorities []*x509.Certificate
+	// pin is the SHA-256 of the authority to expect, for a machine or user that has nothing but an invitation.
+	pin *[sha256.Size]byte
+}
+
+var nothing = &known{state: &metav1.TrustState{}}
+
+// newKnown parses the authorities of a state.
+func newKnown(s *metav1.TrustState, certificate *tls.Certificate) (*known, error) {
+	k := &known{state: s, certificate: certificate}
+	for _, der := range s.GetAuthorities() {
+		c, err := x509.ParseCertificate(der)
+		if err != nil {
+			return nil, fmt.Errorf("trust: the certificate of an authority: %w", err)
+		}
+		k.authorities = append(k.authorities, c)
+	}
+	return k, nil
+}
+
+// trusts tells whether there is an authority by which others can show themselves.
+func (k *known) trusts() bool { return len(k.authorities) > 0 || k.pin != nil }
+
+func (k *known) closed() bool { return k.state.GetAccess() == metav1.Access_ACCESS_CLOSED }
+
+// machine returns this machine, the zero value without a certificate.
+func (k *known) machine() Machine {
+	if k.certificate == nil {
+		return Machine{}
+	}
+	return machineOf(k.certificate.Leaf)
+}
+
+// issuer returns the authority that a certificate names, nil if that authority does not count. It checks no signature.
+func (k *known) issuer(c *x509.Certificate) *x509.Certificate {
+	for _, a := range k.authorities {
+		if bytes.Equal(a.RawSubject, c.RawIssuer) {
+			return a
+		}
+	}
+	return nil
+}
+
+// revoked tells whether the machine of a certificate was removed, or its authority replaced.
+func (k *known) revoked(c *x509.Certificate) bool {
+	return k.issuer(c) == nil || slices.Contains(k.state.GetRemoved(), c.Subject.SerialNumber)
+}
+
+// judge returns the machine that a certificate names, and the reason why it does not count, nil if it does.
+//
+// A certificate that is not in force yet counts: only a clock can be the cause. An ended one does not count, unless
+// the certificate of this machine looks old too. Machines renew them each month. So then the clock here is wrong, or
+// the metaservers were away for months.
+func (k *known) judge(c *x509.Certificate, now time.Time) (Machine, error) {
+	m, a := machineOf(c), k.issuer(c)
+	sure := k.certificate == nil || now.Sub(k.certificate.Leaf.NotBefore) < Life/2
+	switch {
+	case a == nil || c.IsCA || c.CheckSignatureFrom(a) != nil:
+		return m, errForeign
+	case k.revoked(c):
+		return m, ErrRemoved
+	case sure && now.After(c.NotAfter):
+		return m, expiredError(c, now)
+	}
+	return m, nil
+}
+
+// judgeServer judges the certificates of the other end of a connection that was made to reach a role.
+func (k *known) judgeServer(chain []*x509.Certificate, now time.Time, role Role) (Machine, error) {
+	if len(chain) == 0 {
+		return Machine{}, errForeign
+	}
+	if k.pin != nil {
+		if !descends(chain[1:], *k.pin) {
+			return machineOf(chain[0]), errUnpinned
+		}
+		k = &known{authorities: chain[1:2]}
+	}
+	m, err := k.judge(chain[0], now)
+	if err == nil && !m.Has(role) {
+		err = fmt.Errorf("it is no %s, its roles are %v: correct the address, or join that machine again with the role", role, m.Roles)
+	}
+	return m, err
+}
+
+// descends tells whether the first authority of a lineage is the pinned one, or a successor of it.
+func descends(lineage []*x509.Certificate, pin [sha256.Size]byte) bool {
+	for n, a := range lineage {
+		if n > 0 && lineage[n-1].CheckSignatureFrom(a) != nil {
+			return false
+		}
+		if Sum(a.Raw) == pin {
+			return true
+		}
+	}
+	return false
+}
+
+// ends tells whether a connection from an earlier state has to end. Its users connect anew, and are judged by k.
+func (k *known) ends(c *Conn, now time.Time) bool {
+	old := c.under
+	was, is := old.machine(), k.machine()
+	switch {
+	case old == k:
+		return false
+	case old.closed() != k.closed(), old.state.GetEncryptData() != k.state.GetEncryptData(), c.Caller.Refused != nil:
+		return true
+	case was.ID != is.ID || !slices.Equal(was.Roles, is.Roles):
+		return true
+	case was.ID != "" && now.After(old.certificate.Leaf.NotAfter) && !now.After(k.certificate.Leaf.NotAfter):
+		return true // the other end may have refused the old certificate
+	}
+	return c.peer != nil && k.revoked(c.peer)
+}
+
+// stale tells whether the machine needs its next certificate. The present one is a month old, or from the future, or
+// from an authority that signs no more.
+func (k *known) stale(now time.Time) bool {
+	if k.certificate == nil || len(k.authorities) == 0 {
+		return false
+	}
+	own := k.certificate.Leaf
+	return now.Sub(own.NotBefore).Abs() > RenewAfter || k.issuer(own) != k.authorities[0]
+}
