@@ -7,6 +7,7 @@
 //	vm_multipath_test.go dm-multipath over two gateways, in the VM
 //	fault_*_test.go     processes killed, stopped and restarted, and disks filled, damaged and taken away, under verified load
 //	fault_history_test.go linearizability of shared blocks over two gateways
+//	fault_trust_test.go, strangers_test.go   a cluster is closed, and keeps strangers out; fleet_test.go has its machines
 //	reset_test.go, modes_test.go, sanitize_test.go   LOGICAL UNIT RESET, mode pages and SANITIZE over two gateways
 //	paths_test.go       the paths over two gateways, as hosts see them (ALUA)
 //	checks_test.go      the protocol, rightly and wrongly, by an initiator of our own (initiator/checks, hostile)
