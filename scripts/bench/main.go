@@ -5,6 +5,8 @@
 // Targets, one running at a time:
 //
 //	ashlar     "ashlar dev --separate": three replicas, each synced before a write is answered
+//	clear      the same without certificates
+//	encrypted  the same with encrypt-data on
 //	tgt-sync   tgtd on a local file, write cache off: fdatasync after each write, one copy
 //	tgt-wb     tgtd on a local file, tgt's default: a write is done when it is in the page cache
 //	ram        the gateway's engine alone, over memory (-ramtarget, see gateway/ramtarget)

@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"net/url"
 	"path/filepath"
@@ -30,8 +31,8 @@ func startTarget(ctx context.Context, opt options, name string) (target, error) 
 		return target{}, err
 	}
 	switch name {
-	case "ashlar":
-		return startAshlar(ctx, opt, dir)
+	case "ashlar", "clear", "encrypted":
+		return startAshlar(ctx, opt, name, dir)
 	case "tgt-sync", "tgt-wb":
 		t, err := cluster.StartTGT(ctx, cluster.TGTOptions{Dir: dir, Size: opt.size, WriteThrough: name == "tgt-sync"})
 		if err != nil {
@@ -51,20 +52,27 @@ func startTarget(ctx context.Context, opt options, name string) (target, error) 
 		unit, err := parseURL(opt.url)
 		return target{unit: unit, pids: map[string][]int{"target": opt.pids}, stop: func() error { return nil }}, err
 	}
-	return target{}, fmt.Errorf("unknown target %q: use ashlar, tgt-sync, tgt-wb, ram, tgt-ram or gotgt", name)
+	return target{}, fmt.Errorf("unknown target %q: use ashlar, clear, encrypted, tgt-sync, tgt-wb, ram, tgt-ram or gotgt", name)
 }
 
 // startAshlar starts a cluster of separate processes.
-func startAshlar(ctx context.Context, opt options, dir string) (target, error) {
+func startAshlar(ctx context.Context, opt options, name, dir string) (target, error) {
 	bin, err := filepath.Abs(opt.binary)
 	if err != nil {
 		return target{}, err
 	}
-	c, err := cluster.Start(ctx, cluster.Options{
-		Binary: bin, Dir: dir, Volume: fmt.Sprintf("demo=%dMiB", opt.size>>20),
-	})
+	o := cluster.Options{Binary: bin, Dir: dir, Volume: fmt.Sprintf("demo=%dMiB", opt.size>>20)}
+	if name == "clear" {
+		o.Env = []string{"ASHLAR_IDENTITY_DIR="}
+	}
+	c, err := cluster.Start(ctx, o)
 	if err != nil {
 		return target{}, err
+	}
+	if name == "encrypted" {
+		if _, err := c.Admin(ctx, "cluster", "set", "encrypt-data", "on", "--identity-dir", filepath.Join(dir, "identity")); err != nil {
+			return target{}, errors.Join(err, c.Stop())
+		}
 	}
 	pids := map[string][]int{}
 	for _, role := range c.Roles("") {
