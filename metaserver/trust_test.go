@@ -291,7 +291,7 @@ func TestAllKeysLost(t *testing.T) {
 	t.Parallel()
 	d, dir := trusting(t, "keys-lost")
 	must(found(t, d, dir).SetTrust(t.Context(), &metav1.SetTrustRequest{Access: metav1.Access_ACCESS_CLOSED.Enum(), Force: true}))(t)
-	d.stop(t)
+	d.stop2(t)
 	cfg := testConfig("keys-lost")
 	cfg.SealKeyFile = d.cfg.SealKeyFile
 	if err := os.WriteFile(cfg.SealKeyFile, []byte(strings.Repeat("b2", 32)), 0o600); err != nil {
@@ -300,7 +300,7 @@ func TestAllKeysLost(t *testing.T) {
 	id, _ := identity(t)
 	d = start(t, cfg, Options{Identity: id})
 	eventually(t, "it names the way out", func() bool { return strings.Contains(d.why(), "accept-lost-secrets") })
-	d.stop(t)
+	d.stop2(t)
 	cfg.AcceptLostSecrets = true
 	d = start(t, cfg, Options{Identity: id})
 	eventually(t, "it is active", d.Active)

@@ -11,6 +11,7 @@ import (
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 
+	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/election"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/refuse"
 )
@@ -47,7 +48,7 @@ func TestEndDoesNotWaitForCallers(t *testing.T) {
 			h := &hanging{entered: make(chan struct{}), resumed: make(chan struct{})}
 			answer := make(chan error, 1)
 			go func() {
-				answer <- s.Stream(nil, h, &grpc.StreamServerInfo{}, func(_ any, stream grpc.ServerStream) error {
+				answer <- s.Stream(nil, h, &grpc.StreamServerInfo{FullMethod: metav1.Node_WatchExports_FullMethodName}, func(_ any, stream grpc.ServerStream) error {
 					err := wait(stream)
 					if err == nil {
 						t.Error("the stream uses a term that has ended")
@@ -88,7 +89,7 @@ func TestRefusalOfAnOldTerm(t *testing.T) {
 	for _, valid = range []bool{true, false} {
 		still := valid
 		valid = true
-		_, err := s.Unary(ctx, nil, &grpc.UnaryServerInfo{}, func(context.Context, any) (any, error) {
+		_, err := s.Unary(ctx, nil, &grpc.UnaryServerInfo{FullMethod: metav1.Node_Attach_FullMethodName}, func(context.Context, any) (any, error) {
 			valid = still
 			return nil, refuse.As(refuse.NotFound, "there is no such volume")
 		})

@@ -63,6 +63,7 @@ var examples = map[string]string{
 
 	"cluster init":      "  ashlar cluster init --config /etc/ashlar/metaserver.yaml",
 	"cluster set":       "  ashlar cluster set access closed\n  ashlar cluster set encrypt-data on",
+	"cluster settings":  "  ashlar cluster settings",
 	"cluster rotate-ca": "  ashlar cluster rotate-ca",
 	"cluster audit":     "  ashlar cluster audit --since 7d --by anna",
 	"machine token":     "  ashlar machine token --roles chunkserver,gateway",
