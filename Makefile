@@ -4,9 +4,9 @@
 # overruns is killed and counts as failed. The last line says what ran: "N passed, N failed, N skipped".
 # The budgets are limits for two cores and cold caches; a usual run takes a part of each.
 STATIC_BUDGET ?= 6m
-UNIT_BUDGET   ?= 18m
+UNIT_BUDGET   ?= 24m
 SIM_BUDGET    ?= 8m
-FAULT_BUDGET  ?= 14m
+FAULT_BUDGET  ?= 20m
 E2E_BUDGET    ?= 20m
 
 SHELL   := /bin/bash
