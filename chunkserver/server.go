@@ -179,7 +179,7 @@ func (s *Server) beatConfig(p *parts) heartbeat.Config {
 		Version: s.opts.Version, Logger: s.log,
 		Disk:      func() heartbeat.Disk { return p.disk.report(p.host.Err()) },
 		Slow:      func(slow bool) { p.disk.slow.Store(slow) },
-		Unguarded: func() bool { return s.opts.Identity.Reload() == nil && s.opts.Identity.Machine().ID == "" },
+		Unguarded: s.unguarded,
 		Taken:     func() { p.host.Trust() },
 		Addresses: func(a map[layout.ChunkserverID]string) { p.net.SetAddresses(a) },
 		Digest: func(id layout.CopysetID) *digest.Result {
@@ -191,6 +191,12 @@ func (s *Server) beatConfig(p *parts) heartbeat.Config {
 		c.Records = p.records.tell
 	}
 	return c
+}
+
+// unguarded tells whether the chunkserver has no certificate. Files that can not be read give it none.
+func (s *Server) unguarded() bool {
+	_ = s.opts.Identity.Reload() // the machine may have joined a moment ago; Identity.Follow logs errors
+	return s.opts.Identity.Machine().ID == ""
 }
 
 // open opens the disk and builds the parts that serve it.
