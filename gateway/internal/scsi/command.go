@@ -72,6 +72,7 @@ func (c *Command) Reset() {
 	alloc := c.Alloc
 	c.LUN, c.CDB, c.DataOut, c.MaxDataIn, c.unit = 0, nil, nil, 0, nil
 	c.clearResult()
+	c.running.Forget()
 	c.Alloc = alloc
 }
 

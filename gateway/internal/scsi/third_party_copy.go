@@ -15,8 +15,8 @@ import (
 // Shared code of EXTENDED COPY, POPULATE TOKEN and WRITE USING TOKEN. Package thirdparty does the work.
 
 // FenceElsewhere fences the command's writes to other logical units than its own, such as those of EXTENDED COPY.
-// It calls done as a Fencer does. Call it after the context of Execute was ended, from any goroutine, even while
-// Execute still runs.
+// It calls done as a Fencer does. Call it after the context of Execute was ended, from any goroutine, while
+// Execute runs or after it.
 func (c *Command) FenceElsewhere(done func()) { c.running.Fence(done) }
 
 // copyBackend adapts the Backend of an attachment to package thirdparty. Each access is judged like a command of its

@@ -308,35 +308,44 @@ func (r *copyRig) start(ctx context.Context, list []byte) (c *Command, end chan 
 	return c, end
 }
 
+// TestExtendedCopyAborted: the abort fences the destination, also if the command has ended before the fence is asked for.
 func TestExtendedCopyAborted(t *testing.T) {
-	r := newCopyRig(t, 512, 512)
-	begun := r.stall()
-	ctx, cancel := context.WithCancel(t.Context())
-	c, end := r.start(ctx, r.list(3, blocksSegment(0, 1, 8, 0, 0)))
-	<-begun
-	wantBytes(t, r.good("84 00 03 00000000000000 0000FFFF 00 00"), "00000008 00 0000 00 00000000")
-	wantSense(t, r.copied(r.list(3, blocksSegment(0, 1, 8, 0, 0))), sense.OperationInProgress)
-	cancel()
-	r.otherMem.waits = make(chan func(), 1)
-	done := false
-	c.FenceElsewhere(func() { done = true })
-	if n := r.otherMem.fences.Load(); n != 1 || done {
-		t.Errorf("%d fences of the destination, done %v", n, done)
-	}
-	if (<-r.otherMem.waits)(); !done {
-		t.Error("not done when the destination was fenced")
-	}
-	if err := <-end; !errors.Is(err, context.Canceled) {
-		t.Errorf("ended with %v", err)
-	}
-	done = false
-	c.FenceElsewhere(func() { done = true })
-	if n := r.otherMem.fences.Load(); n != 1 || !done {
-		t.Errorf("%d fences after the end, done %v", n, done)
-	}
-	wantBytes(t, r.good("84 00 03 00000000000000 0000FFFF 00 00"), "00000008 02 0000 00 00000000")
-	if len(r.otherMem.calls) != 0 {
-		t.Error("something was written")
+	for name, late := range map[string]bool{"at once": false, "after the end": true} {
+		t.Run(name, func(t *testing.T) {
+			r := newCopyRig(t, 512, 512)
+			begun := r.stall()
+			ctx, cancel := context.WithCancel(t.Context())
+			c, end := r.start(ctx, r.list(3, blocksSegment(0, 1, 8, 0, 0)))
+			<-begun
+			wantBytes(t, r.good("84 00 03 00000000000000 0000FFFF 00 00"), "00000008 00 0000 00 00000000")
+			wantSense(t, r.copied(r.list(3, blocksSegment(0, 1, 8, 0, 0))), sense.OperationInProgress)
+			r.otherMem.waits = make(chan func(), 1)
+			cancel()
+			if late {
+				end <- <-end
+			}
+			done := false
+			c.FenceElsewhere(func() { done = true })
+			if n := r.otherMem.fences.Load(); n != 1 || done {
+				t.Fatalf("%d fences of the destination, done %v", n, done)
+			}
+			if (<-r.otherMem.waits)(); !done {
+				t.Error("not done when the destination was fenced")
+			}
+			if err := <-end; !errors.Is(err, context.Canceled) {
+				t.Errorf("ended with %v", err)
+			}
+			done = false
+			c.Reset()
+			c.FenceElsewhere(func() { done = true })
+			if n := r.otherMem.fences.Load(); n != 1 || !done {
+				t.Errorf("%d fences for the next command, done %v", n, done)
+			}
+			wantBytes(t, r.good("84 00 03 00000000000000 0000FFFF 00 00"), "00000008 02 0000 00 00000000")
+			if len(r.otherMem.calls) != 0 {
+				t.Error("something was written")
+			}
+		})
 	}
 }
 
