@@ -6,6 +6,7 @@ import (
 	"crypto/x509"
 	"errors"
 	"fmt"
+	"io"
 	"net"
 	"net/url"
 	"os"
@@ -116,6 +117,20 @@ func (j *judged) Read(b []byte) (int, error) {
 	n, err := j.Conn.Read(b)
 	if alert(err) {
 		err = j.trouble.tell(j.explain(err, j.name))
+	}
+	return n, err
+}
+
+// alertMax bounds the search for the reason of a failed write.
+const alertMax = 200 * time.Millisecond
+
+// Write implements net.Conn. A write may meet the end of the connection before a read has met the reason, and gRPC reads no more then.
+func (j *judged) Write(b []byte) (int, error) {
+	n, err := j.Conn.Write(b)
+	if err != nil && j.SetReadDeadline(time.Now().Add(alertMax)) == nil {
+		if _, reason := io.Copy(io.Discard, j); alert(reason) {
+			return n, reason
+		}
 	}
 	return n, err
 }
