@@ -24,6 +24,10 @@ const (
 	Raise
 	RaiseAccess
 	DeleteVolume
+	_
+	Hold
+	Keep
+	Drop
 )
 
 // Request is one operation within one chunk.

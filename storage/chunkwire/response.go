@@ -30,6 +30,7 @@ const (
 	NotReady
 	BadVersion
 	IO
+	StaleCut
 )
 
 // Result is the part of a response that outlives the received bytes.
@@ -43,6 +44,8 @@ type Result struct {
 	// Message is valid UTF-8.
 	Message string
 	Runs    []layout.Run
+	// Cut is the highest number of a cut that was used.
+	Cut uint64
 }
 
 // Response is the answer to a Request.
@@ -67,6 +70,7 @@ const (
 	responseOffset           = 8
 	responseMessage          = 9
 	responseRuns             = 10
+	responseCut              = 11
 )
 
 // LendMin is the size, in bytes, from which on a response's data is sent without copying it; less is cheaper to copy.
@@ -75,7 +79,7 @@ const LendMin = 16 << 10
 // Size returns the length of the response's content, in bytes.
 func (p *Response) Size() int {
 	n := protofield.SizeVarint(p.ID) + protofield.SizeVarint(uint64(p.Status)) + protofield.SizeVarint(uint64(p.Leader)) +
-		protofield.SizeVarint(uint64(p.AccessGeneration)) + protofield.SizeVarint(uint64(p.Offset))
+		protofield.SizeVarint(uint64(p.AccessGeneration)) + protofield.SizeVarint(uint64(p.Offset)) + protofield.SizeVarint(p.Cut)
 	if len(p.Data) > 0 {
 		n += protofield.SizeBytes(len(p.Data))
 	}
@@ -124,7 +128,7 @@ func (p *Response) AppendTo(f *stream.Frame) {
 	for i := range p.Runs {
 		b = appendRun(b, &p.Runs[i])
 	}
-	f.Buf = b
+	f.Buf = protofield.AppendVarint(b, responseCut, p.Cut)
 }
 
 // parse parses a response, and keeps only the space of its checksums.
@@ -173,6 +177,8 @@ func (p *Response) number(num protowire.Number, v uint64) {
 		p.AccessGeneration = layout.AccessGeneration(v)
 	case responseOffset:
 		p.Offset = uint32(v)
+	case responseCut:
+		p.Cut = v
 	}
 }
 

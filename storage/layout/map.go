@@ -3,6 +3,7 @@ package layout
 import (
 	"errors"
 	"fmt"
+	"slices"
 )
 
 // Range is a run of consecutive chunks that share one list of copysets.
@@ -93,6 +94,23 @@ func (m *Map) Copyset(index uint32) (CopysetID, bool) {
 		}
 	}
 	return 0, false
+}
+
+// Copysets returns the copysets in which the volume may have chunks, each once, by id.
+func (m *Map) Copysets() []CopysetID {
+	var out []CopysetID
+	for _, r := range m.Ranges {
+		out = append(out, r.Copysets...)
+	}
+	slices.Sort(out)
+	return slices.Compact(out)
+}
+
+// Offset returns where a byte of a chunk lies in the volume. It is the inverse of Locate.
+func (m *Map) Offset(index, offset uint32) int64 {
+	unit, count := int64(m.StripeUnit), int64(m.StripeCount)
+	unitNo := int64(offset)/unit*count + int64(index)%count
+	return int64(index)/count*count*int64(m.ChunkSize) + unitNo*unit + int64(offset)%unit
 }
 
 // Locate returns the extent that starts at off, cut at the first border of a chunk or stripe unit and at length.

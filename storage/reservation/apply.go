@@ -77,6 +77,7 @@ const (
 	InvalidRelease                  // 05/26/04
 	NoResources                     // 05/55/04
 	Sanitizing                      // 02/04/1B
+	HasSnapshots                    // 05/2C/00: a SANITIZE would leave old data in them
 )
 
 // Result is the outcome of a request.

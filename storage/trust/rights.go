@@ -103,6 +103,10 @@ var methods = map[string]Right{
 	metav1.Admin_ShowCopyset_FullMethodName:      view,
 	metav1.Admin_ShowAwaited_FullMethodName:      view,
 	metav1.Admin_UpgradeStatus_FullMethodName:    view,
+	metav1.Admin_ListSnapshots_FullMethodName:    view,
+	metav1.Admin_ShowSnapshot_FullMethodName:     view,
+	metav1.Admin_ListSchedules_FullMethodName:    view,
+	metav1.Admin_DiffSnapshots_FullMethodName:    view,
 
 	metav1.Admin_CreateVolume_FullMethodName:     operate,
 	metav1.Admin_ResizeVolume_FullMethodName:     operate,
@@ -119,6 +123,10 @@ var methods = map[string]Right{
 	metav1.Admin_RedirectTarget_FullMethodName:   operate,
 	metav1.Admin_DrainChunkserver_FullMethodName: operate,
 	metav1.Admin_ReplacePeer_FullMethodName:      operate,
+	metav1.Admin_CreateSnapshot_FullMethodName:   operate,
+	metav1.Admin_DeleteSnapshot_FullMethodName:   operate,
+	metav1.Admin_SetSchedule_FullMethodName:      operate,
+	metav1.Admin_ReadSnapshot_FullMethodName:     operate, // an operator can give a volume to any host too
 
 	metav1.Admin_RemoveChunkserver_FullMethodName: admin,
 	metav1.Admin_RemoveGateway_FullMethodName:     admin,
@@ -158,6 +166,10 @@ var methods = map[string]Right{
 	raftv1.Raft_Install_FullMethodName:    chunkservers,
 	raftv1.Raft_ReadBlocks_FullMethodName: chunkservers,
 
+	chunkv1.Versions_ReadVersion_FullMethodName:   metaservers,
+	chunkv1.Versions_DiffVersions_FullMethodName:  metaservers,
+	chunkv1.Versions_CountVersions_FullMethodName: metaservers,
+
 	// Metaservers pass these calls on to chunkservers. A request that starts work is for operators: see Method.
 	chunkv1.Scrub_Scrub_FullMethodName:  view,
 	chunkv1.Scrub_Digest_FullMethodName: view,
@@ -174,6 +186,9 @@ var operations = map[chunkv1.Op]Right{
 	chunkv1.Op_OP_RAISE:             gateways,
 	chunkv1.Op_OP_RAISE_ACCESS:      metaservers,
 	chunkv1.Op_OP_DELETE_VOLUME:     metaservers,
+	chunkv1.Op_OP_HOLD:              metaservers,
+	chunkv1.Op_OP_KEEP:              metaservers,
+	chunkv1.Op_OP_DROP:              metaservers,
 }
 
 // Method returns the right for a request to a method of gRPC, nil for an unknown method. request may be nil.

@@ -50,21 +50,32 @@ const (
 	Op_OP_RAISE_ACCESS Op = 8
 	// OP_DELETE_VOLUME raises the access generation to the highest value and gives all blocks of the volume back.
 	Op_OP_DELETE_VOLUME Op = 9
+	// The steps of a cut, on behalf of the metaserver (package storage/cut). seq is the number of the cut. data has its volumes in
+	// this copyset, ascending, 8 bytes each, little endian.
+	// OP_HOLD takes a version of the volumes. Their mutations are answered STATUS_BUSY from then on.
+	Op_OP_HOLD Op = 11
+	// OP_KEEP lets mutations go on, and keeps the version.
+	Op_OP_KEEP Op = 12
+	// OP_DROP lets mutations go on, and deletes the version.
+	Op_OP_DROP Op = 13
 )
 
 // Enum value maps for Op.
 var (
 	Op_name = map[int32]string{
-		0: "OP_UNSPECIFIED",
-		1: "OP_READ",
-		2: "OP_WRITE",
-		3: "OP_DISCARD",
-		4: "OP_WRITE_ZEROES",
-		5: "OP_COMPARE_AND_WRITE",
-		6: "OP_ALLOCATION",
-		7: "OP_RAISE",
-		8: "OP_RAISE_ACCESS",
-		9: "OP_DELETE_VOLUME",
+		0:  "OP_UNSPECIFIED",
+		1:  "OP_READ",
+		2:  "OP_WRITE",
+		3:  "OP_DISCARD",
+		4:  "OP_WRITE_ZEROES",
+		5:  "OP_COMPARE_AND_WRITE",
+		6:  "OP_ALLOCATION",
+		7:  "OP_RAISE",
+		8:  "OP_RAISE_ACCESS",
+		9:  "OP_DELETE_VOLUME",
+		11: "OP_HOLD",
+		12: "OP_KEEP",
+		13: "OP_DROP",
 	}
 	Op_value = map[string]int32{
 		"OP_UNSPECIFIED":       0,
@@ -77,6 +88,9 @@ var (
 		"OP_RAISE":             7,
 		"OP_RAISE_ACCESS":      8,
 		"OP_DELETE_VOLUME":     9,
+		"OP_HOLD":              11,
+		"OP_KEEP":              12,
+		"OP_DROP":              13,
 	}
 )
 
@@ -139,6 +153,8 @@ const (
 	Status_STATUS_VERSION Status = 13
 	// STATUS_IO: the disk failed; another peer may serve.
 	Status_STATUS_IO Status = 14
+	// STATUS_STALE_CUT: the number of an OP_HOLD was used before, or the hold had ended before an OP_KEEP.
+	Status_STATUS_STALE_CUT Status = 15
 )
 
 // Enum value maps for Status.
@@ -159,6 +175,7 @@ var (
 		12: "STATUS_NOT_READY",
 		13: "STATUS_VERSION",
 		14: "STATUS_IO",
+		15: "STATUS_STALE_CUT",
 	}
 	Status_value = map[string]int32{
 		"STATUS_UNSPECIFIED":     0,
@@ -176,6 +193,7 @@ var (
 		"STATUS_NOT_READY":       12,
 		"STATUS_VERSION":         13,
 		"STATUS_IO":              14,
+		"STATUS_STALE_CUT":       15,
 	}
 )
 
@@ -533,7 +551,9 @@ type Response struct {
 	Offset  uint32 `protobuf:"varint,8,opt,name=offset,proto3" json:"offset,omitempty"`
 	Message string `protobuf:"bytes,9,opt,name=message,proto3" json:"message,omitempty"`
 	// runs: OP_ALLOCATION.
-	Runs          []*Run `protobuf:"bytes,10,rep,name=runs,proto3" json:"runs,omitempty"`
+	Runs []*Run `protobuf:"bytes,10,rep,name=runs,proto3" json:"runs,omitempty"`
+	// cut: STATUS_STALE_CUT for an OP_HOLD: the highest number that was used.
+	Cut           uint64 `protobuf:"varint,11,opt,name=cut,proto3" json:"cut,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -638,6 +658,13 @@ func (x *Response) GetRuns() []*Run {
 	return nil
 }
 
+func (x *Response) GetCut() uint64 {
+	if x != nil {
+		return x.Cut
+	}
+	return 0
+}
+
 // Run is a run of blocks in the same state.
 type Run struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -730,7 +757,7 @@ const file_api_chunk_v1_chunk_proto_rawDesc = "" +
 	"\x03seq\x18\v \x01(\x04R\x03seq\x12\x1b\n" +
 	"\tlow_water\x18\f \x01(\x04R\blowWater\x12\x12\n" +
 	"\x04data\x18\r \x01(\fR\x04data\x12\x12\n" +
-	"\x04crcs\x18\x0e \x03(\aR\x04crcs\"\xc2\x02\n" +
+	"\x04crcs\x18\x0e \x03(\aR\x04crcs\"\xd4\x02\n" +
 	"\bResponse\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12/\n" +
 	"\x06status\x18\x02 \x01(\x0e2\x17.ashlar.chunk.v1.StatusR\x06status\x12\x12\n" +
@@ -742,11 +769,12 @@ const file_api_chunk_v1_chunk_proto_rawDesc = "" +
 	"\x06offset\x18\b \x01(\rR\x06offset\x12\x18\n" +
 	"\amessage\x18\t \x01(\tR\amessage\x12(\n" +
 	"\x04runs\x18\n" +
-	" \x03(\v2\x14.ashlar.chunk.v1.RunR\x04runs\"S\n" +
+	" \x03(\v2\x14.ashlar.chunk.v1.RunR\x04runs\x12\x10\n" +
+	"\x03cut\x18\v \x01(\x04R\x03cut\"S\n" +
 	"\x03Run\x12\x16\n" +
 	"\x06offset\x18\x01 \x01(\rR\x06offset\x12\x16\n" +
 	"\x06length\x18\x02 \x01(\rR\x06length\x12\x1c\n" +
-	"\tallocated\x18\x03 \x01(\bR\tallocated*\xbe\x01\n" +
+	"\tallocated\x18\x03 \x01(\bR\tallocated*\xeb\x01\n" +
 	"\x02Op\x12\x12\n" +
 	"\x0eOP_UNSPECIFIED\x10\x00\x12\v\n" +
 	"\aOP_READ\x10\x01\x12\f\n" +
@@ -758,7 +786,12 @@ const file_api_chunk_v1_chunk_proto_rawDesc = "" +
 	"\rOP_ALLOCATION\x10\x06\x12\f\n" +
 	"\bOP_RAISE\x10\a\x12\x13\n" +
 	"\x0fOP_RAISE_ACCESS\x10\b\x12\x14\n" +
-	"\x10OP_DELETE_VOLUME\x10\t*\xc8\x02\n" +
+	"\x10OP_DELETE_VOLUME\x10\t\x12\v\n" +
+	"\aOP_HOLD\x10\v\x12\v\n" +
+	"\aOP_KEEP\x10\f\x12\v\n" +
+	"\aOP_DROP\x10\r\"\x04\b\n" +
+	"\x10\n" +
+	"*\xde\x02\n" +
 	"\x06Status\x12\x16\n" +
 	"\x12STATUS_UNSPECIFIED\x10\x00\x12\r\n" +
 	"\tSTATUS_OK\x10\x01\x12\x15\n" +
@@ -775,7 +808,8 @@ const file_api_chunk_v1_chunk_proto_rawDesc = "" +
 	"\x0eSTATUS_INVALID\x10\v\x12\x14\n" +
 	"\x10STATUS_NOT_READY\x10\f\x12\x12\n" +
 	"\x0eSTATUS_VERSION\x10\r\x12\r\n" +
-	"\tSTATUS_IO\x10\x0eB7Z5github.com/ashlar-storage/ashlar/api/chunk/v1;chunkv1b\x06proto3"
+	"\tSTATUS_IO\x10\x0e\x12\x14\n" +
+	"\x10STATUS_STALE_CUT\x10\x0fB7Z5github.com/ashlar-storage/ashlar/api/chunk/v1;chunkv1b\x06proto3"
 
 var (
 	file_api_chunk_v1_chunk_proto_rawDescOnce sync.Once

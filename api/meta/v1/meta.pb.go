@@ -322,6 +322,9 @@ type Volume struct {
 	PendingGateways []string `protobuf:"bytes,18,rep,name=pending_gateways,json=pendingGateways,proto3" json:"pending_gateways,omitempty"`
 	// sanitize is the SANITIZE that is under way or has failed.
 	Sanitize *Sanitize `protobuf:"bytes,19,opt,name=sanitize,proto3" json:"sanitize,omitempty"`
+	// snapshots is their number. snapshot_bytes is the space that only they hold (one copy), besides allocated.
+	Snapshots     uint32 `protobuf:"varint,20,opt,name=snapshots,proto3" json:"snapshots,omitempty"`
+	SnapshotBytes uint64 `protobuf:"varint,21,opt,name=snapshot_bytes,json=snapshotBytes,proto3" json:"snapshot_bytes,omitempty"`
 	// deleted_unix_ms is set for a volume that was deleted and can come back, until_unix_ms is when it goes for good.
 	DeletedUnixMs int64 `protobuf:"varint,40,opt,name=deleted_unix_ms,json=deletedUnixMs,proto3" json:"deleted_unix_ms,omitempty"`
 	UntilUnixMs   int64 `protobuf:"varint,41,opt,name=until_unix_ms,json=untilUnixMs,proto3" json:"until_unix_ms,omitempty"`
@@ -490,6 +493,20 @@ func (x *Volume) GetSanitize() *Sanitize {
 		return x.Sanitize
 	}
 	return nil
+}
+
+func (x *Volume) GetSnapshots() uint32 {
+	if x != nil {
+		return x.Snapshots
+	}
+	return 0
+}
+
+func (x *Volume) GetSnapshotBytes() uint64 {
+	if x != nil {
+		return x.SnapshotBytes
+	}
+	return 0
 }
 
 func (x *Volume) GetDeletedUnixMs() int64 {
@@ -1032,7 +1049,9 @@ type DeleteVolumeRequest struct {
 	// now gives the space back at once: the volume can not come back.
 	Now bool `protobuf:"varint,10,opt,name=now,proto3" json:"now,omitempty"`
 	// deleted is the name or id of a volume that was deleted before and goes for good. name is empty then.
-	Deleted       string `protobuf:"bytes,11,opt,name=deleted,proto3" json:"deleted,omitempty"`
+	Deleted string `protobuf:"bytes,11,opt,name=deleted,proto3" json:"deleted,omitempty"`
+	// with_snapshots: the volume may have snapshots. They go with it, and come back with it.
+	WithSnapshots bool `protobuf:"varint,12,opt,name=with_snapshots,json=withSnapshots,proto3" json:"with_snapshots,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1086,6 +1105,13 @@ func (x *DeleteVolumeRequest) GetDeleted() string {
 		return x.Deleted
 	}
 	return ""
+}
+
+func (x *DeleteVolumeRequest) GetWithSnapshots() bool {
+	if x != nil {
+		return x.WithSnapshots
+	}
+	return false
 }
 
 type DeleteVolumeReply struct {
@@ -5504,9 +5530,12 @@ func (x *ReplicaDigest) GetSum() []byte {
 }
 
 type VolumeUsage struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Volume        uint64                 `protobuf:"varint,1,opt,name=volume,proto3" json:"volume,omitempty"`
-	Allocated     uint64                 `protobuf:"varint,2,opt,name=allocated,proto3" json:"allocated,omitempty"`
+	state     protoimpl.MessageState `protogen:"open.v1"`
+	Volume    uint64                 `protobuf:"varint,1,opt,name=volume,proto3" json:"volume,omitempty"`
+	Allocated uint64                 `protobuf:"varint,2,opt,name=allocated,proto3" json:"allocated,omitempty"`
+	// kept is the space that only versions of the volume have, versions their number.
+	Kept          uint64 `protobuf:"varint,3,opt,name=kept,proto3" json:"kept,omitempty"`
+	Versions      uint32 `protobuf:"varint,4,opt,name=versions,proto3" json:"versions,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5551,6 +5580,20 @@ func (x *VolumeUsage) GetVolume() uint64 {
 func (x *VolumeUsage) GetAllocated() uint64 {
 	if x != nil {
 		return x.Allocated
+	}
+	return 0
+}
+
+func (x *VolumeUsage) GetKept() uint64 {
+	if x != nil {
+		return x.Kept
+	}
+	return 0
+}
+
+func (x *VolumeUsage) GetVersions() uint32 {
+	if x != nil {
+		return x.Versions
 	}
 	return 0
 }
@@ -7649,10 +7692,10 @@ var File_api_meta_v1_meta_proto protoreflect.FileDescriptor
 
 const file_api_meta_v1_meta_proto_rawDesc = "" +
 	"\n" +
-	"\x16api/meta/v1/meta.proto\x12\x0eashlar.meta.v1\x1a\x1dapi/meta/v1/reservation.proto\"5\n" +
+	"\x16api/meta/v1/meta.proto\x12\x0eashlar.meta.v1\x1a\x1dapi/meta/v1/reservation.proto\x1a\x1aapi/meta/v1/snapshot.proto\"5\n" +
 	"\tNotActive\x12\x16\n" +
 	"\x06active\x18\x01 \x01(\tR\x06active\x12\x10\n" +
-	"\x03why\x18\x02 \x01(\tR\x03why\"\xe9\x05\n" +
+	"\x03why\x18\x02 \x01(\tR\x03why\"\xae\x06\n" +
 	"\x06Volume\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x12\n" +
@@ -7675,7 +7718,9 @@ const file_api_meta_v1_meta_proto_rawDesc = "" +
 	"\astalled\x18\x10 \x01(\tR\astalled\x12<\n" +
 	"\vattachments\x18\x11 \x03(\v2\x1a.ashlar.meta.v1.AttachmentR\vattachments\x12)\n" +
 	"\x10pending_gateways\x18\x12 \x03(\tR\x0fpendingGateways\x124\n" +
-	"\bsanitize\x18\x13 \x01(\v2\x18.ashlar.meta.v1.SanitizeR\bsanitize\x12&\n" +
+	"\bsanitize\x18\x13 \x01(\v2\x18.ashlar.meta.v1.SanitizeR\bsanitize\x12\x1c\n" +
+	"\tsnapshots\x18\x14 \x01(\rR\tsnapshots\x12%\n" +
+	"\x0esnapshot_bytes\x18\x15 \x01(\x04R\rsnapshotBytes\x12&\n" +
 	"\x0fdeleted_unix_ms\x18( \x01(\x03R\rdeletedUnixMs\x12\"\n" +
 	"\runtil_unix_ms\x18) \x01(\x03R\vuntilUnixMs\"Q\n" +
 	"\x05Range\x12\x14\n" +
@@ -7714,12 +7759,13 @@ const file_api_meta_v1_meta_proto_rawDesc = "" +
 	"\x04name\x18\x01 \x01(\tR\x04name\"D\n" +
 	"\x13RenameVolumeRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x19\n" +
-	"\bnew_name\x18\x02 \x01(\tR\anewName\"U\n" +
+	"\bnew_name\x18\x02 \x01(\tR\anewName\"|\n" +
 	"\x13DeleteVolumeRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x10\n" +
 	"\x03now\x18\n" +
 	" \x01(\bR\x03now\x12\x18\n" +
-	"\adeleted\x18\v \x01(\tR\adeleted\"r\n" +
+	"\adeleted\x18\v \x01(\tR\adeleted\x12%\n" +
+	"\x0ewith_snapshots\x18\f \x01(\bR\rwithSnapshots\"r\n" +
 	"\x11DeleteVolumeReply\x12)\n" +
 	"\x10pending_copysets\x18\x01 \x03(\x04R\x0fpendingCopysets\x12\x0e\n" +
 	"\x02id\x18\n" +
@@ -8098,10 +8144,12 @@ const file_api_meta_v1_meta_proto_rawDesc = "" +
 	"\rReplicaDigest\x12\x14\n" +
 	"\x05index\x18\x01 \x01(\x04R\x05index\x12\x16\n" +
 	"\x06format\x18\x02 \x01(\rR\x06format\x12\x10\n" +
-	"\x03sum\x18\x03 \x01(\fR\x03sum\"C\n" +
+	"\x03sum\x18\x03 \x01(\fR\x03sum\"s\n" +
 	"\vVolumeUsage\x12\x16\n" +
 	"\x06volume\x18\x01 \x01(\x04R\x06volume\x12\x1c\n" +
-	"\tallocated\x18\x02 \x01(\x04R\tallocated\"\xe4\x02\n" +
+	"\tallocated\x18\x02 \x01(\x04R\tallocated\x12\x12\n" +
+	"\x04kept\x18\x03 \x01(\x04R\x04kept\x12\x1a\n" +
+	"\bversions\x18\x04 \x01(\rR\bversions\"\xe4\x02\n" +
 	"\x19ChunkserverHeartbeatReply\x12+\n" +
 	"\x11election_revision\x18\x01 \x01(\x03R\x10electionRevision\x12-\n" +
 	"\x06orders\x18\x02 \x03(\v2\x15.ashlar.meta.v1.OrderR\x06orders\x12@\n" +
@@ -8275,7 +8323,7 @@ const file_api_meta_v1_meta_proto_rawDesc = "" +
 	"\bPeerRole\x12\x19\n" +
 	"\x15PEER_ROLE_UNSPECIFIED\x10\x00\x12\x13\n" +
 	"\x0fPEER_ROLE_VOTER\x10\x01\x12\x15\n" +
-	"\x11PEER_ROLE_LEARNER\x10\x022\xb8\x15\n" +
+	"\x11PEER_ROLE_LEARNER\x10\x022\x83\x1b\n" +
 	"\x05Admin\x12K\n" +
 	"\fCreateVolume\x12#.ashlar.meta.v1.CreateVolumeRequest\x1a\x16.ashlar.meta.v1.Volume\x12S\n" +
 	"\vListVolumes\x12\".ashlar.meta.v1.ListVolumesRequest\x1a .ashlar.meta.v1.ListVolumesReply\x12G\n" +
@@ -8285,7 +8333,15 @@ const file_api_meta_v1_meta_proto_rawDesc = "" +
 	"\fDeleteVolume\x12#.ashlar.meta.v1.DeleteVolumeRequest\x1a!.ashlar.meta.v1.DeleteVolumeReply\x12O\n" +
 	"\x0eUndeleteVolume\x12%.ashlar.meta.v1.UndeleteVolumeRequest\x1a\x16.ashlar.meta.v1.Volume\x12K\n" +
 	"\fRenameVolume\x12#.ashlar.meta.v1.RenameVolumeRequest\x1a\x16.ashlar.meta.v1.Volume\x12K\n" +
-	"\fAcceptVolume\x12#.ashlar.meta.v1.AcceptVolumeRequest\x1a\x16.ashlar.meta.v1.Volume\x12K\n" +
+	"\fAcceptVolume\x12#.ashlar.meta.v1.AcceptVolumeRequest\x1a\x16.ashlar.meta.v1.Volume\x12\\\n" +
+	"\x0eCreateSnapshot\x12%.ashlar.meta.v1.CreateSnapshotRequest\x1a#.ashlar.meta.v1.CreateSnapshotReply\x12Y\n" +
+	"\rListSnapshots\x12$.ashlar.meta.v1.ListSnapshotsRequest\x1a\".ashlar.meta.v1.ListSnapshotsReply\x12M\n" +
+	"\fShowSnapshot\x12#.ashlar.meta.v1.ShowSnapshotRequest\x1a\x18.ashlar.meta.v1.Snapshot\x12\\\n" +
+	"\x0eDeleteSnapshot\x12%.ashlar.meta.v1.DeleteSnapshotRequest\x1a#.ashlar.meta.v1.DeleteSnapshotReply\x12U\n" +
+	"\vSetSchedule\x12\".ashlar.meta.v1.SetScheduleRequest\x1a\".ashlar.meta.v1.ListSchedulesReply\x12Y\n" +
+	"\rListSchedules\x12$.ashlar.meta.v1.ListSchedulesRequest\x1a\".ashlar.meta.v1.ListSchedulesReply\x12Y\n" +
+	"\rDiffSnapshots\x12$.ashlar.meta.v1.DiffSnapshotsRequest\x1a\".ashlar.meta.v1.DiffSnapshotsReply\x12V\n" +
+	"\fReadSnapshot\x12#.ashlar.meta.v1.ReadSnapshotRequest\x1a!.ashlar.meta.v1.ReadSnapshotReply\x12K\n" +
 	"\fCreateTarget\x12#.ashlar.meta.v1.CreateTargetRequest\x1a\x16.ashlar.meta.v1.Target\x12S\n" +
 	"\vListTargets\x12\".ashlar.meta.v1.ListTargetsRequest\x1a .ashlar.meta.v1.ListTargetsReply\x12G\n" +
 	"\n" +
@@ -8453,13 +8509,28 @@ var file_api_meta_v1_meta_proto_goTypes = []any{
 	nil,                                 // 107: ashlar.meta.v1.Session.KeysEntry
 	(*Sanitize)(nil),                    // 108: ashlar.meta.v1.Sanitize
 	(*VolumeReservations)(nil),          // 109: ashlar.meta.v1.VolumeReservations
-	(*ReserveRequest)(nil),              // 110: ashlar.meta.v1.ReserveRequest
-	(*ShowReservationsRequest)(nil),     // 111: ashlar.meta.v1.ShowReservationsRequest
-	(*AwaitResetRequest)(nil),           // 112: ashlar.meta.v1.AwaitResetRequest
-	(*ResetAwaitedRequest)(nil),         // 113: ashlar.meta.v1.ResetAwaitedRequest
-	(*ReserveReply)(nil),                // 114: ashlar.meta.v1.ReserveReply
-	(*AwaitResetReply)(nil),             // 115: ashlar.meta.v1.AwaitResetReply
-	(*ResetAwaitedReply)(nil),           // 116: ashlar.meta.v1.ResetAwaitedReply
+	(*CreateSnapshotRequest)(nil),       // 110: ashlar.meta.v1.CreateSnapshotRequest
+	(*ListSnapshotsRequest)(nil),        // 111: ashlar.meta.v1.ListSnapshotsRequest
+	(*ShowSnapshotRequest)(nil),         // 112: ashlar.meta.v1.ShowSnapshotRequest
+	(*DeleteSnapshotRequest)(nil),       // 113: ashlar.meta.v1.DeleteSnapshotRequest
+	(*SetScheduleRequest)(nil),          // 114: ashlar.meta.v1.SetScheduleRequest
+	(*ListSchedulesRequest)(nil),        // 115: ashlar.meta.v1.ListSchedulesRequest
+	(*DiffSnapshotsRequest)(nil),        // 116: ashlar.meta.v1.DiffSnapshotsRequest
+	(*ReadSnapshotRequest)(nil),         // 117: ashlar.meta.v1.ReadSnapshotRequest
+	(*ReserveRequest)(nil),              // 118: ashlar.meta.v1.ReserveRequest
+	(*ShowReservationsRequest)(nil),     // 119: ashlar.meta.v1.ShowReservationsRequest
+	(*AwaitResetRequest)(nil),           // 120: ashlar.meta.v1.AwaitResetRequest
+	(*ResetAwaitedRequest)(nil),         // 121: ashlar.meta.v1.ResetAwaitedRequest
+	(*CreateSnapshotReply)(nil),         // 122: ashlar.meta.v1.CreateSnapshotReply
+	(*ListSnapshotsReply)(nil),          // 123: ashlar.meta.v1.ListSnapshotsReply
+	(*Snapshot)(nil),                    // 124: ashlar.meta.v1.Snapshot
+	(*DeleteSnapshotReply)(nil),         // 125: ashlar.meta.v1.DeleteSnapshotReply
+	(*ListSchedulesReply)(nil),          // 126: ashlar.meta.v1.ListSchedulesReply
+	(*DiffSnapshotsReply)(nil),          // 127: ashlar.meta.v1.DiffSnapshotsReply
+	(*ReadSnapshotReply)(nil),           // 128: ashlar.meta.v1.ReadSnapshotReply
+	(*ReserveReply)(nil),                // 129: ashlar.meta.v1.ReserveReply
+	(*AwaitResetReply)(nil),             // 130: ashlar.meta.v1.AwaitResetReply
+	(*ResetAwaitedReply)(nil),           // 131: ashlar.meta.v1.ResetAwaitedReply
 }
 var file_api_meta_v1_meta_proto_depIdxs = []int32{
 	6,   // 0: ashlar.meta.v1.Volume.ranges:type_name -> ashlar.meta.v1.Range
@@ -8531,92 +8602,108 @@ var file_api_meta_v1_meta_proto_depIdxs = []int32{
 	17,  // 66: ashlar.meta.v1.Admin.UndeleteVolume:input_type -> ashlar.meta.v1.UndeleteVolumeRequest
 	14,  // 67: ashlar.meta.v1.Admin.RenameVolume:input_type -> ashlar.meta.v1.RenameVolumeRequest
 	13,  // 68: ashlar.meta.v1.Admin.AcceptVolume:input_type -> ashlar.meta.v1.AcceptVolumeRequest
-	22,  // 69: ashlar.meta.v1.Admin.CreateTarget:input_type -> ashlar.meta.v1.CreateTargetRequest
-	23,  // 70: ashlar.meta.v1.Admin.ListTargets:input_type -> ashlar.meta.v1.ListTargetsRequest
-	25,  // 71: ashlar.meta.v1.Admin.ShowTarget:input_type -> ashlar.meta.v1.ShowTargetRequest
-	26,  // 72: ashlar.meta.v1.Admin.DeleteTarget:input_type -> ashlar.meta.v1.DeleteTargetRequest
-	28,  // 73: ashlar.meta.v1.Admin.MapLUN:input_type -> ashlar.meta.v1.MapLUNRequest
-	29,  // 74: ashlar.meta.v1.Admin.UnmapLUN:input_type -> ashlar.meta.v1.UnmapLUNRequest
-	30,  // 75: ashlar.meta.v1.Admin.AllowInitiator:input_type -> ashlar.meta.v1.AllowInitiatorRequest
-	31,  // 76: ashlar.meta.v1.Admin.DenyInitiator:input_type -> ashlar.meta.v1.DenyInitiatorRequest
-	32,  // 77: ashlar.meta.v1.Admin.RedirectTarget:input_type -> ashlar.meta.v1.RedirectTargetRequest
-	57,  // 78: ashlar.meta.v1.Admin.ListSessions:input_type -> ashlar.meta.v1.ListSessionsRequest
-	61,  // 79: ashlar.meta.v1.Admin.ClusterStatus:input_type -> ashlar.meta.v1.ClusterStatusRequest
-	40,  // 80: ashlar.meta.v1.Admin.ListChunkservers:input_type -> ashlar.meta.v1.ListChunkserversRequest
-	42,  // 81: ashlar.meta.v1.Admin.ShowChunkserver:input_type -> ashlar.meta.v1.ShowChunkserverRequest
-	44,  // 82: ashlar.meta.v1.Admin.DrainChunkserver:input_type -> ashlar.meta.v1.DrainChunkserverRequest
-	45,  // 83: ashlar.meta.v1.Admin.RemoveChunkserver:input_type -> ashlar.meta.v1.RemoveChunkserverRequest
-	47,  // 84: ashlar.meta.v1.Admin.ListGateways:input_type -> ashlar.meta.v1.ListGatewaysRequest
-	49,  // 85: ashlar.meta.v1.Admin.RemoveGateway:input_type -> ashlar.meta.v1.RemoveGatewayRequest
-	53,  // 86: ashlar.meta.v1.Admin.ListCopysets:input_type -> ashlar.meta.v1.ListCopysetsRequest
-	55,  // 87: ashlar.meta.v1.Admin.ShowCopyset:input_type -> ashlar.meta.v1.ShowCopysetRequest
-	56,  // 88: ashlar.meta.v1.Admin.ReplacePeer:input_type -> ashlar.meta.v1.ReplacePeerRequest
-	51,  // 89: ashlar.meta.v1.Admin.ShowAwaited:input_type -> ashlar.meta.v1.ShowAwaitedRequest
-	66,  // 90: ashlar.meta.v1.Admin.UpgradeStatus:input_type -> ashlar.meta.v1.UpgradeStatusRequest
-	67,  // 91: ashlar.meta.v1.Admin.FinishUpgrade:input_type -> ashlar.meta.v1.FinishUpgradeRequest
-	101, // 92: ashlar.meta.v1.Admin.Backup:input_type -> ashlar.meta.v1.BackupRequest
-	103, // 93: ashlar.meta.v1.Admin.Restore:input_type -> ashlar.meta.v1.RestoreRequest
-	70,  // 94: ashlar.meta.v1.Node.RegisterChunkserver:input_type -> ashlar.meta.v1.RegisterChunkserverRequest
-	72,  // 95: ashlar.meta.v1.Node.ChunkserverHeartbeat:input_type -> ashlar.meta.v1.ChunkserverHeartbeatRequest
-	85,  // 96: ashlar.meta.v1.Node.RegisterGateway:input_type -> ashlar.meta.v1.RegisterGatewayRequest
-	87,  // 97: ashlar.meta.v1.Node.GatewayHeartbeat:input_type -> ashlar.meta.v1.GatewayHeartbeatRequest
-	91,  // 98: ashlar.meta.v1.Node.ReportSessions:input_type -> ashlar.meta.v1.ReportSessionsRequest
-	93,  // 99: ashlar.meta.v1.Node.WatchExports:input_type -> ashlar.meta.v1.WatchExportsRequest
-	96,  // 100: ashlar.meta.v1.Node.Attach:input_type -> ashlar.meta.v1.AttachRequest
-	98,  // 101: ashlar.meta.v1.Node.Number:input_type -> ashlar.meta.v1.NumberRequest
-	110, // 102: ashlar.meta.v1.Node.Reserve:input_type -> ashlar.meta.v1.ReserveRequest
-	111, // 103: ashlar.meta.v1.Node.ShowReservations:input_type -> ashlar.meta.v1.ShowReservationsRequest
-	112, // 104: ashlar.meta.v1.Node.AwaitReset:input_type -> ashlar.meta.v1.AwaitResetRequest
-	113, // 105: ashlar.meta.v1.Node.ResetAwaited:input_type -> ashlar.meta.v1.ResetAwaitedRequest
-	105, // 106: ashlar.meta.v1.Node.FetchRecords:input_type -> ashlar.meta.v1.FetchRecordsRequest
-	5,   // 107: ashlar.meta.v1.Admin.CreateVolume:output_type -> ashlar.meta.v1.Volume
-	10,  // 108: ashlar.meta.v1.Admin.ListVolumes:output_type -> ashlar.meta.v1.ListVolumesReply
-	5,   // 109: ashlar.meta.v1.Admin.ShowVolume:output_type -> ashlar.meta.v1.Volume
-	5,   // 110: ashlar.meta.v1.Admin.ResizeVolume:output_type -> ashlar.meta.v1.Volume
-	16,  // 111: ashlar.meta.v1.Admin.DeleteVolume:output_type -> ashlar.meta.v1.DeleteVolumeReply
-	5,   // 112: ashlar.meta.v1.Admin.UndeleteVolume:output_type -> ashlar.meta.v1.Volume
-	5,   // 113: ashlar.meta.v1.Admin.RenameVolume:output_type -> ashlar.meta.v1.Volume
-	5,   // 114: ashlar.meta.v1.Admin.AcceptVolume:output_type -> ashlar.meta.v1.Volume
-	18,  // 115: ashlar.meta.v1.Admin.CreateTarget:output_type -> ashlar.meta.v1.Target
-	24,  // 116: ashlar.meta.v1.Admin.ListTargets:output_type -> ashlar.meta.v1.ListTargetsReply
-	18,  // 117: ashlar.meta.v1.Admin.ShowTarget:output_type -> ashlar.meta.v1.Target
-	27,  // 118: ashlar.meta.v1.Admin.DeleteTarget:output_type -> ashlar.meta.v1.DeleteTargetReply
-	18,  // 119: ashlar.meta.v1.Admin.MapLUN:output_type -> ashlar.meta.v1.Target
-	18,  // 120: ashlar.meta.v1.Admin.UnmapLUN:output_type -> ashlar.meta.v1.Target
-	18,  // 121: ashlar.meta.v1.Admin.AllowInitiator:output_type -> ashlar.meta.v1.Target
-	18,  // 122: ashlar.meta.v1.Admin.DenyInitiator:output_type -> ashlar.meta.v1.Target
-	18,  // 123: ashlar.meta.v1.Admin.RedirectTarget:output_type -> ashlar.meta.v1.Target
-	58,  // 124: ashlar.meta.v1.Admin.ListSessions:output_type -> ashlar.meta.v1.ListSessionsReply
-	62,  // 125: ashlar.meta.v1.Admin.ClusterStatus:output_type -> ashlar.meta.v1.ClusterStatusReply
-	41,  // 126: ashlar.meta.v1.Admin.ListChunkservers:output_type -> ashlar.meta.v1.ListChunkserversReply
-	43,  // 127: ashlar.meta.v1.Admin.ShowChunkserver:output_type -> ashlar.meta.v1.ShowChunkserverReply
-	33,  // 128: ashlar.meta.v1.Admin.DrainChunkserver:output_type -> ashlar.meta.v1.Chunkserver
-	46,  // 129: ashlar.meta.v1.Admin.RemoveChunkserver:output_type -> ashlar.meta.v1.RemoveChunkserverReply
-	48,  // 130: ashlar.meta.v1.Admin.ListGateways:output_type -> ashlar.meta.v1.ListGatewaysReply
-	50,  // 131: ashlar.meta.v1.Admin.RemoveGateway:output_type -> ashlar.meta.v1.RemoveGatewayReply
-	54,  // 132: ashlar.meta.v1.Admin.ListCopysets:output_type -> ashlar.meta.v1.ListCopysetsReply
-	37,  // 133: ashlar.meta.v1.Admin.ShowCopyset:output_type -> ashlar.meta.v1.Copyset
-	37,  // 134: ashlar.meta.v1.Admin.ReplacePeer:output_type -> ashlar.meta.v1.Copyset
-	52,  // 135: ashlar.meta.v1.Admin.ShowAwaited:output_type -> ashlar.meta.v1.ShowAwaitedReply
-	68,  // 136: ashlar.meta.v1.Admin.UpgradeStatus:output_type -> ashlar.meta.v1.UpgradeStatusReply
-	68,  // 137: ashlar.meta.v1.Admin.FinishUpgrade:output_type -> ashlar.meta.v1.UpgradeStatusReply
-	102, // 138: ashlar.meta.v1.Admin.Backup:output_type -> ashlar.meta.v1.BackupReply
-	104, // 139: ashlar.meta.v1.Admin.Restore:output_type -> ashlar.meta.v1.RestoreReply
-	71,  // 140: ashlar.meta.v1.Node.RegisterChunkserver:output_type -> ashlar.meta.v1.RegisterChunkserverReply
-	76,  // 141: ashlar.meta.v1.Node.ChunkserverHeartbeat:output_type -> ashlar.meta.v1.ChunkserverHeartbeatReply
-	86,  // 142: ashlar.meta.v1.Node.RegisterGateway:output_type -> ashlar.meta.v1.RegisterGatewayReply
-	89,  // 143: ashlar.meta.v1.Node.GatewayHeartbeat:output_type -> ashlar.meta.v1.GatewayHeartbeatReply
-	92,  // 144: ashlar.meta.v1.Node.ReportSessions:output_type -> ashlar.meta.v1.ReportSessionsReply
-	94,  // 145: ashlar.meta.v1.Node.WatchExports:output_type -> ashlar.meta.v1.Exports
-	97,  // 146: ashlar.meta.v1.Node.Attach:output_type -> ashlar.meta.v1.AttachReply
-	99,  // 147: ashlar.meta.v1.Node.Number:output_type -> ashlar.meta.v1.NumberReply
-	114, // 148: ashlar.meta.v1.Node.Reserve:output_type -> ashlar.meta.v1.ReserveReply
-	109, // 149: ashlar.meta.v1.Node.ShowReservations:output_type -> ashlar.meta.v1.VolumeReservations
-	115, // 150: ashlar.meta.v1.Node.AwaitReset:output_type -> ashlar.meta.v1.AwaitResetReply
-	116, // 151: ashlar.meta.v1.Node.ResetAwaited:output_type -> ashlar.meta.v1.ResetAwaitedReply
-	106, // 152: ashlar.meta.v1.Node.FetchRecords:output_type -> ashlar.meta.v1.FetchRecordsReply
-	107, // [107:153] is the sub-list for method output_type
-	61,  // [61:107] is the sub-list for method input_type
+	110, // 69: ashlar.meta.v1.Admin.CreateSnapshot:input_type -> ashlar.meta.v1.CreateSnapshotRequest
+	111, // 70: ashlar.meta.v1.Admin.ListSnapshots:input_type -> ashlar.meta.v1.ListSnapshotsRequest
+	112, // 71: ashlar.meta.v1.Admin.ShowSnapshot:input_type -> ashlar.meta.v1.ShowSnapshotRequest
+	113, // 72: ashlar.meta.v1.Admin.DeleteSnapshot:input_type -> ashlar.meta.v1.DeleteSnapshotRequest
+	114, // 73: ashlar.meta.v1.Admin.SetSchedule:input_type -> ashlar.meta.v1.SetScheduleRequest
+	115, // 74: ashlar.meta.v1.Admin.ListSchedules:input_type -> ashlar.meta.v1.ListSchedulesRequest
+	116, // 75: ashlar.meta.v1.Admin.DiffSnapshots:input_type -> ashlar.meta.v1.DiffSnapshotsRequest
+	117, // 76: ashlar.meta.v1.Admin.ReadSnapshot:input_type -> ashlar.meta.v1.ReadSnapshotRequest
+	22,  // 77: ashlar.meta.v1.Admin.CreateTarget:input_type -> ashlar.meta.v1.CreateTargetRequest
+	23,  // 78: ashlar.meta.v1.Admin.ListTargets:input_type -> ashlar.meta.v1.ListTargetsRequest
+	25,  // 79: ashlar.meta.v1.Admin.ShowTarget:input_type -> ashlar.meta.v1.ShowTargetRequest
+	26,  // 80: ashlar.meta.v1.Admin.DeleteTarget:input_type -> ashlar.meta.v1.DeleteTargetRequest
+	28,  // 81: ashlar.meta.v1.Admin.MapLUN:input_type -> ashlar.meta.v1.MapLUNRequest
+	29,  // 82: ashlar.meta.v1.Admin.UnmapLUN:input_type -> ashlar.meta.v1.UnmapLUNRequest
+	30,  // 83: ashlar.meta.v1.Admin.AllowInitiator:input_type -> ashlar.meta.v1.AllowInitiatorRequest
+	31,  // 84: ashlar.meta.v1.Admin.DenyInitiator:input_type -> ashlar.meta.v1.DenyInitiatorRequest
+	32,  // 85: ashlar.meta.v1.Admin.RedirectTarget:input_type -> ashlar.meta.v1.RedirectTargetRequest
+	57,  // 86: ashlar.meta.v1.Admin.ListSessions:input_type -> ashlar.meta.v1.ListSessionsRequest
+	61,  // 87: ashlar.meta.v1.Admin.ClusterStatus:input_type -> ashlar.meta.v1.ClusterStatusRequest
+	40,  // 88: ashlar.meta.v1.Admin.ListChunkservers:input_type -> ashlar.meta.v1.ListChunkserversRequest
+	42,  // 89: ashlar.meta.v1.Admin.ShowChunkserver:input_type -> ashlar.meta.v1.ShowChunkserverRequest
+	44,  // 90: ashlar.meta.v1.Admin.DrainChunkserver:input_type -> ashlar.meta.v1.DrainChunkserverRequest
+	45,  // 91: ashlar.meta.v1.Admin.RemoveChunkserver:input_type -> ashlar.meta.v1.RemoveChunkserverRequest
+	47,  // 92: ashlar.meta.v1.Admin.ListGateways:input_type -> ashlar.meta.v1.ListGatewaysRequest
+	49,  // 93: ashlar.meta.v1.Admin.RemoveGateway:input_type -> ashlar.meta.v1.RemoveGatewayRequest
+	53,  // 94: ashlar.meta.v1.Admin.ListCopysets:input_type -> ashlar.meta.v1.ListCopysetsRequest
+	55,  // 95: ashlar.meta.v1.Admin.ShowCopyset:input_type -> ashlar.meta.v1.ShowCopysetRequest
+	56,  // 96: ashlar.meta.v1.Admin.ReplacePeer:input_type -> ashlar.meta.v1.ReplacePeerRequest
+	51,  // 97: ashlar.meta.v1.Admin.ShowAwaited:input_type -> ashlar.meta.v1.ShowAwaitedRequest
+	66,  // 98: ashlar.meta.v1.Admin.UpgradeStatus:input_type -> ashlar.meta.v1.UpgradeStatusRequest
+	67,  // 99: ashlar.meta.v1.Admin.FinishUpgrade:input_type -> ashlar.meta.v1.FinishUpgradeRequest
+	101, // 100: ashlar.meta.v1.Admin.Backup:input_type -> ashlar.meta.v1.BackupRequest
+	103, // 101: ashlar.meta.v1.Admin.Restore:input_type -> ashlar.meta.v1.RestoreRequest
+	70,  // 102: ashlar.meta.v1.Node.RegisterChunkserver:input_type -> ashlar.meta.v1.RegisterChunkserverRequest
+	72,  // 103: ashlar.meta.v1.Node.ChunkserverHeartbeat:input_type -> ashlar.meta.v1.ChunkserverHeartbeatRequest
+	85,  // 104: ashlar.meta.v1.Node.RegisterGateway:input_type -> ashlar.meta.v1.RegisterGatewayRequest
+	87,  // 105: ashlar.meta.v1.Node.GatewayHeartbeat:input_type -> ashlar.meta.v1.GatewayHeartbeatRequest
+	91,  // 106: ashlar.meta.v1.Node.ReportSessions:input_type -> ashlar.meta.v1.ReportSessionsRequest
+	93,  // 107: ashlar.meta.v1.Node.WatchExports:input_type -> ashlar.meta.v1.WatchExportsRequest
+	96,  // 108: ashlar.meta.v1.Node.Attach:input_type -> ashlar.meta.v1.AttachRequest
+	98,  // 109: ashlar.meta.v1.Node.Number:input_type -> ashlar.meta.v1.NumberRequest
+	118, // 110: ashlar.meta.v1.Node.Reserve:input_type -> ashlar.meta.v1.ReserveRequest
+	119, // 111: ashlar.meta.v1.Node.ShowReservations:input_type -> ashlar.meta.v1.ShowReservationsRequest
+	120, // 112: ashlar.meta.v1.Node.AwaitReset:input_type -> ashlar.meta.v1.AwaitResetRequest
+	121, // 113: ashlar.meta.v1.Node.ResetAwaited:input_type -> ashlar.meta.v1.ResetAwaitedRequest
+	105, // 114: ashlar.meta.v1.Node.FetchRecords:input_type -> ashlar.meta.v1.FetchRecordsRequest
+	5,   // 115: ashlar.meta.v1.Admin.CreateVolume:output_type -> ashlar.meta.v1.Volume
+	10,  // 116: ashlar.meta.v1.Admin.ListVolumes:output_type -> ashlar.meta.v1.ListVolumesReply
+	5,   // 117: ashlar.meta.v1.Admin.ShowVolume:output_type -> ashlar.meta.v1.Volume
+	5,   // 118: ashlar.meta.v1.Admin.ResizeVolume:output_type -> ashlar.meta.v1.Volume
+	16,  // 119: ashlar.meta.v1.Admin.DeleteVolume:output_type -> ashlar.meta.v1.DeleteVolumeReply
+	5,   // 120: ashlar.meta.v1.Admin.UndeleteVolume:output_type -> ashlar.meta.v1.Volume
+	5,   // 121: ashlar.meta.v1.Admin.RenameVolume:output_type -> ashlar.meta.v1.Volume
+	5,   // 122: ashlar.meta.v1.Admin.AcceptVolume:output_type -> ashlar.meta.v1.Volume
+	122, // 123: ashlar.meta.v1.Admin.CreateSnapshot:output_type -> ashlar.meta.v1.CreateSnapshotReply
+	123, // 124: ashlar.meta.v1.Admin.ListSnapshots:output_type -> ashlar.meta.v1.ListSnapshotsReply
+	124, // 125: ashlar.meta.v1.Admin.ShowSnapshot:output_type -> ashlar.meta.v1.Snapshot
+	125, // 126: ashlar.meta.v1.Admin.DeleteSnapshot:output_type -> ashlar.meta.v1.DeleteSnapshotReply
+	126, // 127: ashlar.meta.v1.Admin.SetSchedule:output_type -> ashlar.meta.v1.ListSchedulesReply
+	126, // 128: ashlar.meta.v1.Admin.ListSchedules:output_type -> ashlar.meta.v1.ListSchedulesReply
+	127, // 129: ashlar.meta.v1.Admin.DiffSnapshots:output_type -> ashlar.meta.v1.DiffSnapshotsReply
+	128, // 130: ashlar.meta.v1.Admin.ReadSnapshot:output_type -> ashlar.meta.v1.ReadSnapshotReply
+	18,  // 131: ashlar.meta.v1.Admin.CreateTarget:output_type -> ashlar.meta.v1.Target
+	24,  // 132: ashlar.meta.v1.Admin.ListTargets:output_type -> ashlar.meta.v1.ListTargetsReply
+	18,  // 133: ashlar.meta.v1.Admin.ShowTarget:output_type -> ashlar.meta.v1.Target
+	27,  // 134: ashlar.meta.v1.Admin.DeleteTarget:output_type -> ashlar.meta.v1.DeleteTargetReply
+	18,  // 135: ashlar.meta.v1.Admin.MapLUN:output_type -> ashlar.meta.v1.Target
+	18,  // 136: ashlar.meta.v1.Admin.UnmapLUN:output_type -> ashlar.meta.v1.Target
+	18,  // 137: ashlar.meta.v1.Admin.AllowInitiator:output_type -> ashlar.meta.v1.Target
+	18,  // 138: ashlar.meta.v1.Admin.DenyInitiator:output_type -> ashlar.meta.v1.Target
+	18,  // 139: ashlar.meta.v1.Admin.RedirectTarget:output_type -> ashlar.meta.v1.Target
+	58,  // 140: ashlar.meta.v1.Admin.ListSessions:output_type -> ashlar.meta.v1.ListSessionsReply
+	62,  // 141: ashlar.meta.v1.Admin.ClusterStatus:output_type -> ashlar.meta.v1.ClusterStatusReply
+	41,  // 142: ashlar.meta.v1.Admin.ListChunkservers:output_type -> ashlar.meta.v1.ListChunkserversReply
+	43,  // 143: ashlar.meta.v1.Admin.ShowChunkserver:output_type -> ashlar.meta.v1.ShowChunkserverReply
+	33,  // 144: ashlar.meta.v1.Admin.DrainChunkserver:output_type -> ashlar.meta.v1.Chunkserver
+	46,  // 145: ashlar.meta.v1.Admin.RemoveChunkserver:output_type -> ashlar.meta.v1.RemoveChunkserverReply
+	48,  // 146: ashlar.meta.v1.Admin.ListGateways:output_type -> ashlar.meta.v1.ListGatewaysReply
+	50,  // 147: ashlar.meta.v1.Admin.RemoveGateway:output_type -> ashlar.meta.v1.RemoveGatewayReply
+	54,  // 148: ashlar.meta.v1.Admin.ListCopysets:output_type -> ashlar.meta.v1.ListCopysetsReply
+	37,  // 149: ashlar.meta.v1.Admin.ShowCopyset:output_type -> ashlar.meta.v1.Copyset
+	37,  // 150: ashlar.meta.v1.Admin.ReplacePeer:output_type -> ashlar.meta.v1.Copyset
+	52,  // 151: ashlar.meta.v1.Admin.ShowAwaited:output_type -> ashlar.meta.v1.ShowAwaitedReply
+	68,  // 152: ashlar.meta.v1.Admin.UpgradeStatus:output_type -> ashlar.meta.v1.UpgradeStatusReply
+	68,  // 153: ashlar.meta.v1.Admin.FinishUpgrade:output_type -> ashlar.meta.v1.UpgradeStatusReply
+	102, // 154: ashlar.meta.v1.Admin.Backup:output_type -> ashlar.meta.v1.BackupReply
+	104, // 155: ashlar.meta.v1.Admin.Restore:output_type -> ashlar.meta.v1.RestoreReply
+	71,  // 156: ashlar.meta.v1.Node.RegisterChunkserver:output_type -> ashlar.meta.v1.RegisterChunkserverReply
+	76,  // 157: ashlar.meta.v1.Node.ChunkserverHeartbeat:output_type -> ashlar.meta.v1.ChunkserverHeartbeatReply
+	86,  // 158: ashlar.meta.v1.Node.RegisterGateway:output_type -> ashlar.meta.v1.RegisterGatewayReply
+	89,  // 159: ashlar.meta.v1.Node.GatewayHeartbeat:output_type -> ashlar.meta.v1.GatewayHeartbeatReply
+	92,  // 160: ashlar.meta.v1.Node.ReportSessions:output_type -> ashlar.meta.v1.ReportSessionsReply
+	94,  // 161: ashlar.meta.v1.Node.WatchExports:output_type -> ashlar.meta.v1.Exports
+	97,  // 162: ashlar.meta.v1.Node.Attach:output_type -> ashlar.meta.v1.AttachReply
+	99,  // 163: ashlar.meta.v1.Node.Number:output_type -> ashlar.meta.v1.NumberReply
+	129, // 164: ashlar.meta.v1.Node.Reserve:output_type -> ashlar.meta.v1.ReserveReply
+	109, // 165: ashlar.meta.v1.Node.ShowReservations:output_type -> ashlar.meta.v1.VolumeReservations
+	130, // 166: ashlar.meta.v1.Node.AwaitReset:output_type -> ashlar.meta.v1.AwaitResetReply
+	131, // 167: ashlar.meta.v1.Node.ResetAwaited:output_type -> ashlar.meta.v1.ResetAwaitedReply
+	106, // 168: ashlar.meta.v1.Node.FetchRecords:output_type -> ashlar.meta.v1.FetchRecordsReply
+	115, // [115:169] is the sub-list for method output_type
+	61,  // [61:115] is the sub-list for method input_type
 	61,  // [61:61] is the sub-list for extension type_name
 	61,  // [61:61] is the sub-list for extension extendee
 	0,   // [0:61] is the sub-list for field type_name
@@ -8628,6 +8715,7 @@ func file_api_meta_v1_meta_proto_init() {
 		return
 	}
 	file_api_meta_v1_reservation_proto_init()
+	file_api_meta_v1_snapshot_proto_init()
 	file_api_meta_v1_meta_proto_msgTypes[74].OneofWrappers = []any{
 		(*Order_Create)(nil),
 		(*Order_Change)(nil),

@@ -748,7 +748,7 @@ func (x *ReserveRequest) GetSanitize() *Sanitize {
 type ReserveReply struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// status is 0 GOOD, 1 RESERVATION CONFLICT, 2 invalid field in the CDB, 3 invalid field in the parameter list,
-	// 4 invalid release, 5 no resources, 6 a SANITIZE is under way.
+	// 4 invalid release, 5 no resources, 6 a SANITIZE is under way, 7 the volume has snapshots and can not be sanitized.
 	Status        uint32              `protobuf:"varint,1,opt,name=status,proto3" json:"status,omitempty"`
 	Reservations  *VolumeReservations `protobuf:"bytes,2,opt,name=reservations,proto3" json:"reservations,omitempty"`
 	unknownFields protoimpl.UnknownFields
