@@ -3,15 +3,12 @@ package chunkserver
 import (
 	"context"
 	"fmt"
-	"maps"
-	"slices"
 	"time"
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
 	chunkv1 "github.com/ashlar-storage/ashlar/api/chunk/v1"
-	"github.com/ashlar-storage/ashlar/chunkserver/internal/copyset"
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/digest"
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/scrub"
 	"github.com/ashlar-storage/ashlar/storage/blockstore"
@@ -45,34 +42,7 @@ func (d scrubbed) Repair(ctx context.Context, e *blockstore.ChecksumError) error
 	if g == nil {
 		return fmt.Errorf("chunkserver: copyset %d has no peer here", e.Copyset)
 	}
-	if e.Version == 0 {
-		return d.p.host.Repair(ctx, g, e)
-	}
-	return d.repairVersion(ctx, g.Members(), e)
-}
-
-// repairVersion repairs a block of a version, and asks the other peers for it one after the other. No entry can change
-// the block, so the repair need not wait for the applier.
-func (d scrubbed) repairVersion(ctx context.Context, m *copyset.Members, e *blockstore.ChecksumError) error {
-	c, err := d.p.store.Copyset(e.Copyset)
-	if err != nil {
-		return err
-	}
-	err = fmt.Errorf("chunkserver: copyset %d has no other peer: %w", e.Copyset, e)
-	for _, peer := range slices.Sorted(maps.Keys(m.Chunkservers)) {
-		cs := m.Chunkservers[peer]
-		if cs == d.p.id.Chunkserver() {
-			continue
-		}
-		data, failed := d.p.net.ReadVersion(ctx, cs, e.Copyset, e.Version, e.Chunk, e.Block*layout.BlockSize, layout.BlockSize)
-		if failed == nil {
-			failed = c.RepairVersion(e.Version, e.Chunk, e.Block*layout.BlockSize, data)
-		}
-		if err = failed; err == nil {
-			return nil
-		}
-	}
-	return err
+	return d.p.host.Repair(ctx, g, e)
 }
 
 // Requests counts the requests of gateways, and the log's syncs for the copysets that this chunkserver follows.

@@ -180,7 +180,7 @@ func TestScrubVersions(t *testing.T) {
 		if id == without {
 			continue
 		}
-		if err := r.s.mu.host.Group(1).Own(t.Context(), func(cs *blockstore.Copyset) error { return cs.TakeVersion(9, 7) }); err != nil {
+		if err := r.s.mu.host.Group(1).Own(t.Context(), func(cs *blockstore.Copyset) error { return cs.History().Take(9, 7) }); err != nil {
 			t.Fatal(err)
 		}
 	}

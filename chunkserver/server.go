@@ -244,6 +244,7 @@ func (s *Server) open(p *parts, lis net.Listener) (err error) {
 		grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{MinTime: time.Second, PermitWithoutStream: true}),
 	)...)
 	raftv1.RegisterRaftServer(p.grpc, p.net.Service())
+	chunkv1.RegisterVersionsServer(p.grpc, newVersionService(p))
 	chunkv1.RegisterScrubServer(p.grpc, &scrubService{
 		self: id, scrub: p.scrub, digests: p.digests, ready: s.Ready, compare: p.compare,
 	})
@@ -265,7 +266,7 @@ func refusedLog(dir string, err error) error {
 //  1. heartbeat: no more orders, and no copies of records are asked for
 //  2. disk: it hands leadership over too
 //  3. leadership is handed over, so that others serve at once
-//  4. scrub and compaction: they repair and move blocks through multiraft
+//  4. scrub, compaction and sweep: they repair, move and free blocks through multiraft
 //  5. the servers of streams and of gRPC: no more requests, messages or images come in; answers that wait are sent
 //  6. chunkrpc's readers: no request waits for them any more
 //  7. multiraft: worker, log writer, appliers, checkpointer
@@ -279,7 +280,7 @@ func (s *Server) serve(ctx context.Context, p *parts) error {
 	}
 	p.net.SetAddresses(addresses)
 	beat, disk, scrubber, rpc, host, listener := newPart(), newPart(), newPart(), newPart(), newPart(), newPart()
-	digests, compactor, copies := newPart(), newPart(), newPart()
+	digests, compactor, copies, sweeper := newPart(), newPart(), newPart(), newPart()
 	digests.run(func(ctx context.Context) error { p.digests.Run(ctx); return nil })
 	host.run(p.host.Run)
 	disk.run(func(ctx context.Context) error { p.disk.Run(ctx); return nil })
@@ -299,6 +300,7 @@ func (s *Server) serve(ctx context.Context, p *parts) error {
 		}
 		scrubber.run(func(ctx context.Context) error { p.scrub.Run(ctx); return nil })
 		compactor.run(func(ctx context.Context) error { p.compact.Run(ctx); return nil })
+		sweeper.run(func(ctx context.Context) error { s.sweep(ctx, p); return nil })
 		s.setHost(p)
 		close(s.started)
 		s.log.Info("chunkserver serves", zap.String("address", s.address))
@@ -315,6 +317,7 @@ func (s *Server) serve(ctx context.Context, p *parts) error {
 	handOver(p.host)
 	_ = scrubber.stop()
 	_ = compactor.stop()
+	_ = sweeper.stop()
 	err = errors.Join(err, listener.stop())
 	_ = rpc.stop()
 	err = errors.Join(err, host.stop())

@@ -27,6 +27,7 @@ var noIO = []string{"net", "os", "syscall", "golang.org/x/sys"}
 var table = []rule{
 	{from: "storage/layout", inside: none, only: "std", ban: noIO, why: "layout is arithmetic"},
 	{from: "storage/reservation", inside: none, only: "std", ban: noIO, why: "reservation is a pure function"},
+	{from: "storage/cut", inside: []string{"storage/layout"}, only: "std", ban: noIO, why: "the order of steps, which others send"},
 	{from: "storage/clock", inside: none, ban: []string{"net", "os"}, why: "a clock asks the kernel for the time, and nothing else"},
 	{from: "storage/iscsiname", inside: none, only: "std", ban: noIO, why: "a name is a string"},
 	{from: "storage/protofield", inside: none, ban: noIO, why: "a codec"},
@@ -53,7 +54,7 @@ var table = []rule{
 		only: "std", ban: noIO, why: "a queue of sense codes",
 	},
 	{
-		from: "gateway/internal/scsi/backend", inside: []string{"gateway/internal/scsi/sanitize", "storage/reservation"},
+		from: "gateway/internal/scsi/backend", inside: []string{"gateway/internal/scsi/sanitize", "gateway/internal/scsi/sense", "storage/reservation"},
 		only: "std", ban: noIO, why: "a Backend knows no command",
 	},
 	{
@@ -133,7 +134,7 @@ var table = []rule{
 		ban: noIO, why: "a replica reaches raft through its Node",
 	},
 	{
-		from: "chunkserver/internal/digest", inside: []string{"storage/blockstore", "storage/layout"}, ban: noIO,
+		from: "chunkserver/internal/digest", inside: []string{"chunkserver/internal/copyset", "storage/blockstore", "storage/layout"}, ban: noIO,
 		why: "a digest is computed of what it is given",
 	},
 	{from: "chunkserver/internal/sim/loop", inside: none, only: "std", ban: noIO, why: "a loop knows nothing of what it runs"},
@@ -153,6 +154,7 @@ var table = []rule{
 		why: "daemons meet through api/",
 	},
 
+	{from: "metaserver/internal/retention", inside: []string{"metaserver/internal/refuse"}, only: "std", ban: noIO, why: "a decision"},
 	{from: "metaserver/internal/schedule", ban: noIO, why: "schedule is pure"},
 	{
 		from: "metaserver/internal/trash", inside: []string{"metaserver/internal/schedule", "storage/layout"}, only: "std", ban: noIO,
@@ -211,7 +213,9 @@ var apiImporters = []string{
 	"metaserver/internal/metastore",
 	"metaserver/internal/picture",
 	"metaserver/internal/relay",
+	"metaserver/internal/snapshotrpc",
 	"metaserver/internal/trustrpc",
+	"metaserver/internal/versions",
 	"cmd/ashlar/...",
 }
 

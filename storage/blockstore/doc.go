@@ -58,16 +58,17 @@
 //
 //  1. A block is exchanged only for a copy of itself: it was pinned since it was copied, so its address still means the same bytes.
 //  2. The old place is freed by the checkpoint that makes the new one durable, like that of any overwritten block.
-//  3. Blocks that the raft log or a version has too stay: to move them would be to have them twice.
+//  3. A block moves for all versions that share it. Blocks that the raft log has too stay: they would be there twice.
 //  4. It takes no space that writes may have: the reserve stays, and a store that is full gathers nothing.
 //
 // # Versions
 //
-// A volume has versions in each copyset: its content of earlier moments (Copyset.TakeVersion). A version and the
+// A volume has versions in each copyset: its content of earlier moments (History.Take). A version and the
 // content share all blocks that did not change since. Taking a version only notes its number. The first change of a
 // leaf that a version has sets the leaf aside for the version, and the content goes on with a copy of the map. The
 // neighbouring leaves of the same place show which blocks a version alone has. So there is no reference count that a
-// crash could make wrong (internal/extentmap; internal/version reads a version).
+// crash could make wrong (internal/extentmap; internal/version reads a version). A dropped version is swept in short
+// steps. Versions are compared and counted by their maps (compare.go).
 //
 // # Deletion
 //
@@ -85,6 +86,7 @@
 // # Parts
 //
 //	Copyset                      reads, writes, verifies and gathers the blocks of a copyset
+//	History                      takes, reads, compares and drops the versions of a copyset
 //	Store                        opens the directory, makes checkpoints, and keeps blocks for the raft log
 //	internal/content             the extent maps of a copyset, with its readers, checkpoints and versions
 //	internal/extentmap, version  the maps themselves; the maps of one version

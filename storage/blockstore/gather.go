@@ -1,7 +1,6 @@
 package blockstore
 
 import (
-	"errors"
 	"fmt"
 	"sync/atomic"
 
@@ -19,8 +18,8 @@ import (
 //	to new blocks               that was copied? move it       only now are the old blocks free
 //
 // A crash before the checkpoint leaves the index, and the blocks that it points to, as they were. The copies have the
-// same bytes and checksums, so replicas still compare as equal. A block stays where it is if a version or the raft log
-// has it too, or if it changed since the last checkpoint.
+// same bytes and checksums, so replicas still compare as equal. A block moves for all versions that share it. It stays
+// where it is if the raft log has it too, or if it changed since the last checkpoint.
 
 const (
 	// stretchLeaves is how much of a chunk is gathered at a time: 1 MiB, as much as an area of the data file.
@@ -61,8 +60,6 @@ type Gathered struct {
 	c     *Copyset
 	chunk layout.ChunkID
 	ended atomic.Bool
-	// newest is the newest version of the volume when the blocks were copied.
-	newest uint64
 	// from are the blocks that were copied, in the order of the chunk, to where the copies are, in the same order.
 	from []disk.Placed
 	to   Blocks
@@ -97,8 +94,7 @@ func (c *Copyset) Gather(id layout.ChunkID, first uint32) (g *Gathered, next uin
 // look pins the stretch and returns its blocks; g.from gets those of them that can be moved.
 func (g *Gathered) look(first uint32) (all []disk.Placed, next uint32, err error) {
 	c := g.c
-	newest, durable := c.content.Newest(g.chunk.Volume)
-	g.newest = newest
+	durable := c.content.Durable()
 	end := uint32(0) // of the stretch, once its first leaf was found
 	for leaf := first / extent.LeafBlocks; ; leaf++ {
 		l, at, slot, err := c.content.Peek(g.chunk, leaf)
@@ -113,14 +109,13 @@ func (g *Gathered) look(first uint32) (all []disk.Placed, next uint32, err error
 		if leaf >= end {
 			return all, leaf / stretchLeaves * stretchBlocks, nil
 		}
-		movable := l.Seq <= durable && l.Born >= g.newest
 		for i, a := range l.Addr {
 			if a == 0 {
 				continue
 			}
 			b := disk.Placed{Block: leaf*extent.LeafBlocks + uint32(i), Entry: extent.Entry{Addr: a, CRC: l.CRC[i]}}
 			all = append(all, b)
-			if movable && l.Own()&(1<<i) != 0 && !c.s.file.Logged(a) {
+			if l.Seq <= durable && !c.s.file.Logged(a) {
 				g.from = append(g.from, b)
 			}
 		}
@@ -175,7 +170,7 @@ func (g *Gathered) Drop() {
 }
 
 // Exchange puts the copies in the place of the gathered blocks, as far as the chunk still has these, and returns how
-// many were exchanged. After an error the blocks that were exchanged stay so. For the owner.
+// many were exchanged. For the owner.
 func (c *Copyset) Exchange(g *Gathered) (blocks int, err error) {
 	if g.c != c {
 		return 0, fmt.Errorf("%w: gathered in another copyset", ErrRange)
@@ -186,50 +181,18 @@ func (c *Copyset) Exchange(g *Gathered) (blocks int, err error) {
 	defer g.unpin()
 	from, to := g.from, g.to.Start
 	c.s.incoming.Add(-int64(len(from)))
-	same, err := c.stillThere(g.chunk, g.newest, from)
+	moved := make([]bool, len(from))
+	if err = c.s.ready(); err == nil {
+		moved, err = c.content.History().Relocate(g.chunk, from, to)
+	}
 	var back []Blocks
-	for i := 0; i < len(from); {
-		n := i
-		var ents []extent.Entry
-		for n < len(from) && err == nil && same[n] && (n == i || from[n].Block == from[n-1].Block+1) {
-			ents = append(ents, extent.Entry{Addr: to + Addr(n), CRC: from[n].CRC})
-			n++
+	for i := range from {
+		if moved[i] {
+			blocks++
+		} else {
+			back = extent.AppendRun(back, to+Addr(i), 1)
 		}
-		if n > i {
-			err = c.content.Remap(g.chunk, from[i].Block, uint32(n-i), ents, false)
-		}
-		if n > i && err == nil {
-			blocks += n - i
-			i = n
-			continue
-		}
-		back = extent.AppendRun(back, to+Addr(i), 1)
-		i++
 	}
 	c.s.file.TakeBack(back)
 	return blocks, err
-}
-
-// stillThere returns which of the blocks are where they were. It returns none of them when another version was taken
-// meanwhile, which has them too. Only the owner can change that. For the owner.
-func (c *Copyset) stillThere(id layout.ChunkID, newest uint64, from []disk.Placed) ([]bool, error) {
-	same := make([]bool, len(from))
-	now, _ := c.content.Newest(id.Volume)
-	if err := c.s.ready(); err != nil || now != newest {
-		return same, err
-	}
-	first := from[0].Block
-	ents := make([]extent.Entry, from[len(from)-1].Block-first+1)
-	slot, err := c.content.Lookup(id, first, ents)
-	if err != nil {
-		if errors.Is(err, ErrRemoved) {
-			err = nil
-		}
-		return same, err
-	}
-	c.content.Unpin(slot)
-	for i, b := range from {
-		same[i] = ents[b.Block-first] == b.Entry
-	}
-	return same, nil
 }

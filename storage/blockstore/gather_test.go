@@ -6,6 +6,7 @@ import (
 	"math/rand/v2"
 	"os"
 	"path"
+	"slices"
 	"testing"
 	"time"
 
@@ -203,33 +204,50 @@ func TestGatheredHolds(t *testing.T) {
 	}
 }
 
+// TestGatherVersions: a block moves for all versions that share it, also for one that was taken meanwhile. So no block is
+// there twice, and no version differs from the next one by that.
+func TestGatherVersions(t *testing.T) {
+	d := newDisk(t)
+	s := d.open(t)
+	c := create(t, s, 1)
+	first := scatterInto(t, c, chunk0, stretchBlocks, 1)
+	if err := c.History().Take(1, 1); err != nil {
+		t.Fatal(err)
+	}
+	second := slices.Concat(pattern(9, layout.BlockSize), first[layout.BlockSize:])
+	mustWrite(t, c, chunk0, 0, second[:layout.BlockSize])
+	before := settled(t, s, c).Volumes[1]
+	g := mustGather(t, c, chunk0)
+	if err := c.History().Take(1, 2); err != nil {
+		t.Fatal(err)
+	}
+	if moved, err := c.Exchange(g); moved != stretchBlocks || err != nil {
+		t.Fatalf("%d blocks moved, %v", moved, err)
+	}
+	if after := settled(t, s, c); after.Volumes[1] != before || after.Reclaimable != 0 || scatterOf(t, c, chunk0).Pieces != 1 {
+		t.Errorf("%+v, before %+v", after, before)
+	}
+	if err := s.Close(); err != nil {
+		t.Fatal(err)
+	}
+	c, err := d.open(t).Copyset(1)
+	if err != nil {
+		t.Fatal(err)
+	}
+	mustReadVersion(t, c, 1, chunk0, first)
+	mustReadVersion(t, c, 2, chunk0, second)
+	if changed, err := diffBlocks(c, 1, 1, 2); len(changed) != 1 || err != nil {
+		t.Errorf("%v differ, %v", changed, err)
+	}
+}
+
 // TestGatherLeaves: what others have too, what waits for a checkpoint, and what is damaged stays where it is.
 func TestGatherLeaves(t *testing.T) {
 	d := newDisk(t)
 	s := d.open(t)
 	c := create(t, s, 1)
 	want := scatterInto(t, c, chunk0, stretchBlocks, 1)
-	nothing := func(why string) {
-		t.Helper()
-		if moved := gatherAll(t, c, chunk0); moved != 0 {
-			t.Errorf("%s: %d blocks moved", why, moved)
-		}
-	}
-	g := mustGather(t, c, chunk0)
-	if err := c.TakeVersion(chunk0.Volume, 1); err != nil {
-		t.Fatal(err)
-	}
-	if moved, err := c.Exchange(g); moved != 0 || err != nil {
-		t.Errorf("a version was taken meanwhile, %d blocks moved, %v", moved, err)
-	}
-	mustCommit(t, s, c.Freeze(nil))
-	nothing("a version has the blocks")
 	mustWrite(t, c, chunk0, 0, want[:layout.BlockSize])
-	mustCommit(t, s, c.Freeze(nil))
-	nothing("a version shares the blocks")
-	if err := c.DeleteVersion(chunk0.Volume, 1); err != nil {
-		t.Fatal(err)
-	}
 	if x := scatterOf(t, c, chunk0); x.Pieces < 200 {
 		t.Errorf("%+v", x)
 	}
@@ -362,6 +380,8 @@ func uncache(b *testing.B, name string) {
 
 var gatherGiB = flag.Float64("gather-gib", 0.125, "size of the volume of BenchmarkGather, in GiB")
 
+var gatherVersions = flag.Int64("gather-versions", 0, "versions that BenchmarkGather takes between its random overwrites")
+
 // BenchmarkGather measures what random overwrites of 4 KiB do to sequential reads, and what gathering gives back.
 func BenchmarkGather(b *testing.B) {
 	dir := *amplifyDir
@@ -418,6 +438,11 @@ func BenchmarkGather(b *testing.B) {
 			mustWrite(b, c, ch, off, p[:layout.BlockSize])
 			if i%4096 == 4095 {
 				mustCommit(b, s, c.Freeze(nil))
+			}
+			if n := *gatherVersions; n > 0 && (i+1)%(size/layout.BlockSize/n) == 0 {
+				if err := c.History().Take(1, uint64(i)); err != nil {
+					b.Fatal(err)
+				}
 			}
 		}
 		mustCommit(b, s, c.Freeze(nil))

@@ -15,6 +15,9 @@ import (
 // BlockRun is a run of consecutive blocks of a chunk in an image. Its slices are valid until the next call.
 type BlockRun = frame.Run
 
+// Difference is a block in which a version of an image differs from the next newer one.
+type Difference = image.Difference
+
 // FrameMax is the most that one frame of an image stream can be long, in bytes.
 const FrameMax = frame.Max
 

@@ -19,7 +19,7 @@ func TestReadBesideTheSwitch(t *testing.T) {
 	source := create(t, newDisk(t).open(t), 1)
 	newer := pattern(2, 100*layout.BlockSize)
 	mustWrite(t, source, chunk0, 0, newer)
-	if err := source.TakeVersion(1, 7); err != nil {
+	if err := source.History().Take(1, 7); err != nil {
 		t.Fatal(err)
 	}
 	stream := imageOf(t, source, nil)
@@ -30,7 +30,7 @@ func TestReadBesideTheSwitch(t *testing.T) {
 			s := d.open(t)
 			c := create(t, s, 1)
 			mustWrite(t, c, chunk0, 0, older)
-			if err := c.TakeVersion(1, 7); err != nil {
+			if err := c.History().Take(1, 7); err != nil {
 				t.Fatal(err)
 			}
 			mustCommit(t, s, c.Freeze(nil))
@@ -78,7 +78,7 @@ func TestReadBesideTheSwitch(t *testing.T) {
 			if _, err := c.Read(chunk0, 0, got, nil); err != nil || !bytes.Equal(got, older) {
 				t.Errorf("meanwhile: %v, zeroes: %v", err, bytes.Equal(got, make([]byte, len(got))))
 			}
-			if _, err := c.ReadVersion(7, chunk0, 0, got, nil); err != nil || !bytes.Equal(got, older) {
+			if _, err := c.History().Read(7, chunk0, 0, got, nil); err != nil || !bytes.Equal(got, older) {
 				t.Errorf("version meanwhile: %v, zeroes: %v", err, bytes.Equal(got, make([]byte, len(got))))
 			}
 			aborted := make(chan struct{})

@@ -167,30 +167,38 @@ func (m modelContent) of(ch layout.ChunkID) *modelChunkData {
 	return &modelChunkData{data: make([]byte, modelChunk)}
 }
 
+// checkContents compares the versions of a volume with the model.
+func (m *model) checkContents(c *Copyset, v layout.VolumeID) error {
+	var want []uint64
+	for x, content := range m.versions {
+		if x.volume != v {
+			continue
+		}
+		want = append(want, x.n)
+		for i := range uint32(modelChunks) {
+			ch := layout.ChunkID{Volume: v, Index: i}
+			got := make([]byte, modelChunk)
+			crcs, err := c.History().Read(x.n, ch, 0, got, nil)
+			if err != nil {
+				return err
+			}
+			if !bytes.Equal(got, content.of(ch).data) || !slices.Equal(crcs, blockCRCs(got)) {
+				return fmt.Errorf("copyset %d chunk %v: wrong bytes in version %d", c.ID(), ch, x.n)
+			}
+		}
+	}
+	slices.Sort(want)
+	if got := c.History().Of(v); !slices.Equal(got, want) {
+		return fmt.Errorf("copyset %d volume %d: versions %v, want %v", c.ID(), v, got, want)
+	}
+	return nil
+}
+
 // checkVersions compares the versions of a copyset with the model, and the space that only they take.
 func (m *model) checkVersions(c *Copyset) error {
 	for v := range layout.VolumeID(modelVolumes) {
-		var want []uint64
-		for x, content := range m.versions {
-			if x.volume != v {
-				continue
-			}
-			want = append(want, x.n)
-			for i := range uint32(modelChunks) {
-				ch := layout.ChunkID{Volume: v, Index: i}
-				got := make([]byte, modelChunk)
-				crcs, err := c.ReadVersion(x.n, ch, 0, got, nil)
-				if err != nil {
-					return err
-				}
-				if !bytes.Equal(got, content.of(ch).data) || !slices.Equal(crcs, blockCRCs(got)) {
-					return fmt.Errorf("copyset %d chunk %v: wrong bytes in version %d", c.ID(), ch, x.n)
-				}
-			}
-		}
-		slices.Sort(want)
-		if got := c.Versions(v); !slices.Equal(got, want) {
-			return fmt.Errorf("copyset %d volume %d: versions %v, want %v", c.ID(), v, got, want)
+		if err := errors.Join(m.checkContents(c, v), m.checkCompared(c, v)); err != nil {
+			return err
 		}
 	}
 	space := map[layout.VolumeID]VolumeSpace{}
@@ -484,19 +492,19 @@ func (h *harness) mutate(id layout.CopysetID, m *model) {
 
 // version takes a version of the volume, or deletes one.
 func (h *harness) version(c *Copyset, v layout.VolumeID, m *model) {
-	if have := c.Versions(v); len(have) > 0 && h.rng.IntN(5) < len(have) {
+	if have := c.History().Of(v); len(have) > 0 && h.rng.IntN(5) < len(have) {
 		n := have[h.rng.IntN(len(have))]
-		h.fail(c.DeleteVersion(v, n))
+		h.fail(deleteVersion(c, v, n))
 		delete(m.versions, modelVersion{v, n})
-		if err := c.DeleteVersion(v, n); !errors.Is(err, ErrNoVersion) {
+		if err := deleteVersion(c, v, n); !errors.Is(err, ErrNoVersion) {
 			h.t.Fatalf("a version was deleted twice: %v", err)
 		}
 		return
 	}
 	n := m.last[v] + 1 + h.rng.Uint64N(3)
-	h.fail(c.TakeVersion(v, n))
+	h.fail(c.History().Take(v, n))
 	m.versions[modelVersion{v, n}], m.last[v] = maps.Clone(m.chunks), n
-	if err := c.TakeVersion(v, n); !errors.Is(err, ErrRange) {
+	if err := c.History().Take(v, n); !errors.Is(err, ErrRange) {
 		h.t.Fatalf("a version was taken twice: %v", err)
 	}
 }

@@ -79,22 +79,3 @@ func (c *Copyset) Allocated(ch layout.ChunkID, off, length uint32, runs []layout
 	}
 	return runs, nil
 }
-
-// ReadVersion is Read of a version of the chunk's volume; ErrNoVersion when it is not there, or was deleted meanwhile.
-func (c *Copyset) ReadVersion(n uint64, ch layout.ChunkID, off uint32, dst []byte, crcs []uint32) ([]uint32, error) {
-	sp, err := extent.NewSpan(off, len(dst))
-	if err != nil {
-		return crcs, err
-	}
-	ents := make([]extent.Entry, sp.N)
-	slot, err := c.content.LookupVersion(n, ch, sp.First, ents)
-	if err != nil {
-		return crcs, err
-	}
-	defer c.content.Unpin(slot)
-	if err := c.s.file.ReadSpan(c.ID(), ch, sp, ents, dst); err != nil {
-		return crcs, err
-	}
-	from, whole := sp.WholeBlocks()
-	return appendCRCs(crcs, ents[from:from+whole]), nil
-}

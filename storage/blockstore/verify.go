@@ -2,7 +2,6 @@ package blockstore
 
 import (
 	"errors"
-	"fmt"
 	"io"
 	"math/bits"
 
@@ -69,10 +68,10 @@ func VersionLeafOf(e *ChecksumError) VersionLeaf {
 }
 
 // VerifyVersions is Verify of the blocks that only versions have, of all volumes, from a leaf on. next is the leaf to
-// go on with, the zero one when nothing is left; Verified.Next has no meaning. Changes after the last checkpoint are
-// left to the next time.
+// go on with, the zero one when nothing is left; Verified.Next has no meaning. Changes after the last checkpoint, and
+// the leaves of dropped versions, are left to the next time.
 func (c *Copyset) VerifyVersions(from VersionLeaf) (v Verified, next VersionLeaf, err error) {
-	volumes, inc, slot, err := c.content.PinVersions(from.Chunk.Volume)
+	volumes, inc, slot, err := c.content.History().Pin(from.Chunk.Volume)
 	if err != nil {
 		return v, next, err
 	}
@@ -81,6 +80,7 @@ func (c *Copyset) VerifyVersions(from VersionLeaf) (v Verified, next VersionLeaf
 	var leaves []VersionLeaf // those whose blocks were found
 	looked := 0
 	for _, id := range volumes {
+		live, _ := c.content.History().Of(id)
 		begin, end := extent.VolumeRange(inc, id)
 		if id == from.Chunk.Volume {
 			begin = extent.AppendLeafKey(nil, inc, from)
@@ -90,7 +90,7 @@ func (c *Copyset) VerifyVersions(from VersionLeaf) (v Verified, next VersionLeaf
 				next = id
 				return io.EOF
 			}
-			if id.Version == 0 || l.Own() == 0 {
+			if !live.Has(id.Version) || l.Own() == 0 {
 				return nil
 			}
 			if len(found)+bits.OnesCount64(l.Own()) > disk.ScanMax {
@@ -124,29 +124,4 @@ func (c *Copyset) VerifyVersions(from VersionLeaf) (v Verified, next VersionLeaf
 		k = n
 	}
 	return v, next, nil
-}
-
-// RepairVersion is Repair of a block as version n has it. It writes the right bytes in place, for all owners of the
-// block. ErrNoVersion when the version is gone. Any goroutine may call it.
-func (c *Copyset) RepairVersion(n uint64, ch layout.ChunkID, off uint32, data []byte) error {
-	if off%layout.BlockSize != 0 || len(data) != layout.BlockSize {
-		return fmt.Errorf("%w: %d bytes at %d", ErrRange, len(data), off)
-	}
-	if err := c.s.ready(); err != nil {
-		return err
-	}
-	block := off / layout.BlockSize
-	var ent [1]extent.Entry
-	slot, err := c.content.LookupVersion(n, ch, block, ent[:])
-	if err != nil {
-		return err
-	}
-	defer c.content.Unpin(slot)
-	if ent[0].Addr == 0 {
-		return nil
-	}
-	if extent.Checksum(data) != ent[0].CRC {
-		return &ChecksumError{Copyset: c.ID(), Chunk: ch, Block: block, Version: n}
-	}
-	return c.s.file.Write(ent[0].Addr, data)
 }

@@ -232,7 +232,7 @@ func TestVerifyVersions(t *testing.T) {
 		t.Fatalf("without versions: %d, %v", n, bad)
 	}
 	for _, v := range []layout.VolumeID{chunk0.Volume, gone.Volume} {
-		if err := errors.Join(c.TakeVersion(v, 1), c.TakeVersion(v, 2)); err != nil {
+		if err := errors.Join(c.History().Take(v, 1), c.History().Take(v, 2)); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -246,7 +246,7 @@ func TestVerifyVersions(t *testing.T) {
 	}
 	at := func(ch layout.ChunkID, block uint32) Addr {
 		var e [1]extent.Entry
-		slot, err := c.content.LookupVersion(1, ch, block, e[:])
+		slot, err := c.content.History().Lookup(1, ch, block, e[:])
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -268,18 +268,18 @@ func TestVerifyVersions(t *testing.T) {
 		t.Fatalf("found %v", bad)
 	}
 	var damaged *ChecksumError
-	if err := c.RepairVersion(2, chunk0, 3*layout.BlockSize, first[:layout.BlockSize]); !errors.As(err, &damaged) || damaged.Version != 2 {
+	if err := c.History().Repair(2, chunk0, 3*layout.BlockSize, first[:layout.BlockSize]); !errors.As(err, &damaged) || damaged.Version != 2 {
 		t.Errorf("by another block: %v", err)
 	}
-	if err := c.RepairVersion(3, chunk0, 0, first[:layout.BlockSize]); !errors.Is(err, ErrNoVersion) {
+	if err := c.History().Repair(3, chunk0, 0, first[:layout.BlockSize]); !errors.Is(err, ErrNoVersion) {
 		t.Errorf("of a version that is not there: %v", err)
 	}
-	if err := c.RepairVersion(2, chunk0, 512, first[:layout.BlockSize]); !errors.Is(err, ErrRange) {
+	if err := c.History().Repair(2, chunk0, 512, first[:layout.BlockSize]); !errors.Is(err, ErrRange) {
 		t.Errorf("of a part of a block: %v", err)
 	}
 	for _, e := range want {
 		p := first[e.Block*layout.BlockSize:][:layout.BlockSize]
-		if err := c.RepairVersion(e.Version, e.Chunk, e.Block*layout.BlockSize, p); err != nil {
+		if err := c.History().Repair(e.Version, e.Chunk, e.Block*layout.BlockSize, p); err != nil {
 			t.Errorf("%v: %v", &e, err)
 		}
 	}
@@ -290,10 +290,10 @@ func TestVerifyVersions(t *testing.T) {
 		t.Errorf("of the content: %v", bad)
 	}
 	got := make([]byte, len(first))
-	if _, err := c.ReadVersion(1, chunk0, 0, got, nil); err != nil || !bytes.Equal(got, first) {
+	if _, err := c.History().Read(1, chunk0, 0, got, nil); err != nil || !bytes.Equal(got, first) {
 		t.Errorf("version 1: %v", err)
 	}
-	if err := c.DeleteVersion(chunk0.Volume, 2); err != nil {
+	if err := deleteVersion(c, chunk0.Volume, 2); err != nil {
 		t.Fatal(err)
 	}
 	mustCommit(t, s, c.Freeze(nil))
@@ -314,7 +314,7 @@ func TestVerifyVersionsLooks(t *testing.T) {
 	c := create(t, s, 1)
 	last := layout.ChunkID{Volume: chunk0.Volume, Index: 7}
 	mustWrite(t, c, last, 0, pattern(1, layout.BlockSize))
-	if err := c.TakeVersion(chunk0.Volume, 1); err != nil {
+	if err := c.History().Take(chunk0.Volume, 1); err != nil {
 		t.Fatal(err)
 	}
 	mustWrite(t, c, last, 0, pattern(2, layout.BlockSize))

@@ -1,33 +1,119 @@
 package blockstore
 
 import (
+	"cmp"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/content"
 	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/extent"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
-// VersionsMax is the most versions that a volume may have in a copyset.
-const VersionsMax = extent.VersionsMax
+const (
+	// VersionsMax is the most versions that a volume may have in a copyset.
+	VersionsMax = extent.VersionsMax
+	// SweepLeaves is the number of leaves for one step of History.Sweep that keeps the owner for a few milliseconds.
+	SweepLeaves = 1024
+)
 
-// TakeVersion makes the volume's present content in this copyset its version n. n is above all earlier versions,
-// deleted ones too (ErrRange). The cost does not depend on the volume's size: the version shares the blocks of the
-// content, and later writes go elsewhere anyway. The version is durable with the next checkpoint. For the owner.
-func (c *Copyset) TakeVersion(v layout.VolumeID, n uint64) error {
-	if err := c.s.ready(); err != nil {
-		return err
-	}
-	return c.content.TakeVersion(v, n)
+// History has the versions of a copyset's volumes.
+type History struct {
+	c *Copyset
+	h content.History
 }
 
-// Versions returns the versions of the volume, ascending.
-func (c *Copyset) Versions(v layout.VolumeID) []uint64 { return c.content.Versions(v) }
+// History returns the versions of the copyset.
+func (c *Copyset) History() History { return History{c, c.content.History()} }
 
-// DeleteVersion forgets a version of the volume, and gives back the blocks that neither the content nor another version
-// has. ErrNoVersion when it is not there. It reads the volume's part of the index. It has in memory the leaves that
-// were set aside for the version and the next younger of each, 2 KiB for 256 KiB. It changes them while readers wait.
-// For the owner.
-func (c *Copyset) DeleteVersion(v layout.VolumeID, n uint64) error {
-	if err := c.s.ready(); err != nil {
+// Take makes the volume's present content in this copyset its version n. n is above all earlier versions, dropped ones
+// too (ErrRange). The cost does not depend on the volume's size: the version shares the blocks of the content, and later
+// writes go elsewhere anyway. The version is durable with the next checkpoint. For the owner.
+func (h History) Take(v layout.VolumeID, n uint64) error {
+	for { // dropped versions make room
+		if live, dropped := h.h.Of(v); dropped == 0 || len(live.Numbers)+dropped < VersionsMax {
+			break
+		}
+		if err := h.Sweep(v, SweepLeaves); err != nil {
+			return err
+		}
+	}
+	if err := h.c.s.ready(); err != nil {
 		return err
 	}
-	return c.content.DeleteVersion(v, n)
+	return h.h.Take(v, n)
+}
+
+// Of returns the versions of the volume that are not dropped, ascending.
+func (h History) Of(v layout.VolumeID) []uint64 {
+	live, _ := h.h.Of(v)
+	return slices.Clone(live.Numbers)
+}
+
+// Kept describes the versions of a volume.
+type Kept = content.Kept
+
+// Kept returns the volumes that have versions; nil if there is none.
+func (h History) Kept() map[layout.VolumeID]Kept { return h.h.Kept() }
+
+// Drop ends a version of the volume at once, and leaves its blocks to Sweep. ErrNoVersion when it is not there. The
+// store does not keep that a version is dropped. After Open or an image a version that was not swept is there again,
+// with any content, and the owner has to drop it again. For the owner.
+func (h History) Drop(v layout.VolumeID, n uint64) error { return h.h.Drop(v, n) }
+
+// Unswept returns the volumes that have dropped versions, ascending.
+func (h History) Unswept() []layout.VolumeID { return h.h.Unswept() }
+
+// Sweep does one step of the deletion of a volume's dropped versions, in which it looks at about so many leaves. It
+// frees the blocks that neither the content nor another version has. For the owner.
+func (h History) Sweep(v layout.VolumeID, leaves int) error {
+	if err := h.c.s.ready(); err != nil {
+		return err
+	}
+	return h.h.Sweep(v, leaves)
+}
+
+// Read is Copyset.Read of a version of the chunk's volume; ErrNoVersion when it is not there, or was dropped meanwhile.
+func (h History) Read(n uint64, ch layout.ChunkID, off uint32, dst []byte, crcs []uint32) ([]uint32, error) {
+	sp, err := extent.NewSpan(off, len(dst))
+	if err != nil {
+		return crcs, err
+	}
+	ents := make([]extent.Entry, sp.N)
+	slot, err := h.h.Lookup(n, ch, sp.First, ents)
+	if err != nil {
+		return crcs, err
+	}
+	defer h.c.content.Unpin(slot)
+	if err := h.c.s.file.ReadSpan(h.c.ID(), ch, sp, ents, dst); err != nil {
+		if damaged := new(ChecksumError); errors.As(err, &damaged) {
+			damaged.Version = n
+		}
+		return crcs, err
+	}
+	from, whole := sp.WholeBlocks()
+	return appendCRCs(crcs, ents[from:from+whole]), nil
+}
+
+// Repair is Copyset.Repair of a block as version n has it. It writes the right bytes in place, for all owners of the
+// block. ErrNoVersion when the version is gone. Any goroutine may call it.
+func (h History) Repair(n uint64, ch layout.ChunkID, off uint32, data []byte) error {
+	if off%layout.BlockSize != 0 || len(data) != layout.BlockSize {
+		return fmt.Errorf("%w: %d bytes at %d", ErrRange, len(data), off)
+	}
+	block := off / layout.BlockSize
+	var ent [1]extent.Entry
+	slot, err := h.h.Lookup(n, ch, block, ent[:])
+	if err != nil {
+		return cmp.Or(h.c.s.ready(), err)
+	}
+	defer h.c.content.Unpin(slot)
+	if err := h.c.s.ready(); err != nil || ent[0].Addr == 0 {
+		return err
+	}
+	if extent.Checksum(data) != ent[0].CRC {
+		return &ChecksumError{Copyset: h.c.ID(), Chunk: ch, Block: block, Version: n}
+	}
+	return h.c.s.file.Write(ent[0].Addr, data)
 }

@@ -25,7 +25,7 @@ func TestVersionSpace(t *testing.T) {
 		}
 	}
 	mustWrite(t, c, chunk0, 0, base)
-	if err := c.TakeVersion(1, 5); err != nil {
+	if err := c.History().Take(1, 5); err != nil {
 		t.Fatal(err)
 	}
 	expect("taken", all, 0)
@@ -33,7 +33,7 @@ func TestVersionSpace(t *testing.T) {
 	expect("overwritten", all, n)
 	mustWrite(t, c, chunk0, 0, first)
 	expect("overwritten again", all, n)
-	if err := c.TakeVersion(1, 6); err != nil {
+	if err := c.History().Take(1, 6); err != nil {
 		t.Fatal(err)
 	}
 	mustWrite(t, c, chunk0, n/2*layout.BlockSize, second)
@@ -44,37 +44,37 @@ func TestVersionSpace(t *testing.T) {
 	expect("discarded", all/2, n+n+all/2)
 	mustReadVersion(t, c, 5, chunk0, base)
 	mustReadVersion(t, c, 6, chunk0, append(bytes.Clone(first), base[n*layout.BlockSize:]...))
-	if err := c.DeleteVersion(1, 5); err != nil {
+	if err := deleteVersion(c, 1, 5); err != nil {
 		t.Fatal(err)
 	}
 	expect("the older is deleted", all/2, n+all/2)
-	if _, err := c.ReadVersion(5, chunk0, 0, make([]byte, layout.BlockSize), nil); !errors.Is(err, ErrNoVersion) {
+	if _, err := c.History().Read(5, chunk0, 0, make([]byte, layout.BlockSize), nil); !errors.Is(err, ErrNoVersion) {
 		t.Error(err)
 	}
-	if err := c.DeleteVersion(1, 6); err != nil {
+	if err := deleteVersion(c, 1, 6); err != nil {
 		t.Fatal(err)
 	}
 	expect("both are deleted", all/2, 0)
-	if err := errors.Join(c.TakeVersion(1, 7), c.DeleteVolume(1)); err != nil {
+	if err := errors.Join(c.History().Take(1, 7), c.DeleteVolume(1)); err != nil {
 		t.Fatal(err)
 	}
 	expect("the volume is deleted", 0, 0)
-	if u := s.Usage(); u.Used != layout.BlockSize || len(c.Versions(1)) != 0 {
-		t.Errorf("%+v, versions %v", u, c.Versions(1))
+	if u := s.Usage(); u.Used != layout.BlockSize || len(c.History().Of(1)) != 0 {
+		t.Errorf("%+v, versions %v", u, c.History().Of(1))
 	}
 }
 
 func mustReadVersion(t *testing.T, c *Copyset, n uint64, ch layout.ChunkID, want []byte) {
 	t.Helper()
 	got := make([]byte, len(want))
-	if _, err := c.ReadVersion(n, ch, 0, got, nil); err != nil {
+	if _, err := c.History().Read(n, ch, 0, got, nil); err != nil {
 		t.Fatal(err)
 	}
 	if !bytes.Equal(got, want) {
 		t.Errorf("wrong bytes in version %d", n)
 	}
 	// A part of a block in the middle, which is read through another path.
-	if _, err := c.ReadVersion(n, ch, 3*layout.BlockSize+512, got[:1024], nil); err != nil || !bytes.Equal(got[:1024], want[3*layout.BlockSize+512:][:1024]) {
+	if _, err := c.History().Read(n, ch, 3*layout.BlockSize+512, got[:1024], nil); err != nil || !bytes.Equal(got[:1024], want[3*layout.BlockSize+512:][:1024]) {
 		t.Errorf("wrong bytes in a part of version %d: %v", n, err)
 	}
 }
@@ -89,7 +89,7 @@ func TestVersionReaders(t *testing.T) {
 	const blocks, rounds = 200, 150
 	for _, n := range []uint64{1, 2, 3} {
 		mustWrite(t, c, chunk0, 0, pattern(n, blocks*layout.BlockSize))
-		if err := c.TakeVersion(1, n); err != nil {
+		if err := c.History().Take(1, n); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -105,7 +105,7 @@ func TestVersionReaders(t *testing.T) {
 					return
 				default:
 				}
-				if _, err := c.ReadVersion(2, chunk0, 0, got, nil); err != nil || !bytes.Equal(got, want) {
+				if _, err := c.History().Read(2, chunk0, 0, got, nil); err != nil || !bytes.Equal(got, want) {
 					t.Errorf("version 2: %v", err)
 					return
 				}
@@ -117,13 +117,13 @@ func TestVersionReaders(t *testing.T) {
 		mustWrite(t, c, chunk0, rng.Uint32N(blocks)*layout.BlockSize, pattern(i, layout.BlockSize))
 		switch rng.IntN(5) {
 		case 0:
-			if err := c.TakeVersion(1, 10+i); err != nil {
+			if err := c.History().Take(1, 10+i); err != nil {
 				t.Error(err)
 			}
 		case 1:
-			have := c.Versions(1)
+			have := c.History().Of(1)
 			if n := have[rng.IntN(len(have))]; n != 2 {
-				if err := c.DeleteVersion(1, n); err != nil {
+				if err := deleteVersion(c, 1, n); err != nil {
 					t.Error(err)
 				}
 			}
@@ -140,19 +140,19 @@ func TestVersionsAreBounded(t *testing.T) {
 	s := newDisk(t).open(t)
 	c := create(t, s, 1)
 	for n := range uint64(VersionsMax) {
-		if err := c.TakeVersion(1, n+1); err != nil {
+		if err := c.History().Take(1, n+1); err != nil {
 			t.Fatal(err)
 		}
 	}
 	for _, n := range []uint64{0, 7, VersionsMax, VersionsMax + 1} {
-		if err := c.TakeVersion(1, n); !errors.Is(err, ErrRange) {
+		if err := c.History().Take(1, n); !errors.Is(err, ErrRange) {
 			t.Errorf("version %d: %v", n, err)
 		}
 	}
-	if err := errors.Join(c.DeleteVersion(1, 7), c.TakeVersion(1, VersionsMax+1)); err != nil {
+	if err := errors.Join(deleteVersion(c, 1, 7), c.History().Take(1, VersionsMax+1)); err != nil {
 		t.Error(err)
 	}
-	if err := c.TakeVersion(2, 3); err != nil {
+	if err := c.History().Take(2, 3); err != nil {
 		t.Error(err)
 	}
 }
@@ -164,7 +164,7 @@ func TestReadVersionWhileOthersGo(t *testing.T) {
 	const others = 2000
 	want := pattern(1, 16<<20)
 	mustWrite(t, c, chunk0, 0, want)
-	if err := errors.Join(c.TakeVersion(1, 1), c.TakeVersion(1, 2)); err != nil {
+	if err := errors.Join(c.History().Take(1, 1), c.History().Take(1, 2)); err != nil {
 		t.Fatal(err)
 	}
 	mustWrite(t, c, chunk0, 0, pattern(2, len(want))) // so that the leaves are set aside, and looked for
@@ -174,7 +174,7 @@ func TestReadVersionWhileOthersGo(t *testing.T) {
 	reader.Go(func() {
 		got := make([]byte, len(want))
 		for {
-			if _, err := c.ReadVersion(1, chunk0, 0, got, nil); err != nil || !bytes.Equal(got, want) {
+			if _, err := c.History().Read(1, chunk0, 0, got, nil); err != nil || !bytes.Equal(got, want) {
 				t.Errorf("version 1: %v", err)
 				return
 			}
@@ -186,7 +186,7 @@ func TestReadVersionWhileOthersGo(t *testing.T) {
 		}
 	})
 	for n := uint64(2); n < others; n++ {
-		if err := errors.Join(c.TakeVersion(1, n+1), c.DeleteVersion(1, n)); err != nil {
+		if err := errors.Join(c.History().Take(1, n+1), deleteVersion(c, 1, n)); err != nil {
 			t.Error(err)
 		}
 	}
@@ -202,7 +202,7 @@ func TestViewOfAnotherContent(t *testing.T) {
 	source := create(t, newDisk(t).open(t), 1)
 	for i, c := range []*Copyset{c, source} {
 		mustWrite(t, c, chunk0, 0, pattern(uint64(i), 16*layout.BlockSize))
-		if err := c.TakeVersion(1, 5); err != nil {
+		if err := c.History().Take(1, 5); err != nil {
 			t.Fatal(err)
 		}
 	}

@@ -227,9 +227,7 @@ func (a *Applier) entry(c *Content, e *raftpb.Entry) error {
 	if res.Digest {
 		a.digest(c)
 	}
-	if v := c.state.View(); v != c.view.Load() {
-		c.view.Store(v)
-	}
+	publish(c)
 	c.size.Store(int64(c.state.Size()))
 	c.applied.Store(e.GetIndex())
 	if res.Proposer == c.peer {

@@ -55,7 +55,8 @@ type Content struct {
 	applied atomic.Uint64
 	floor   atomic.Uint64 // no reads below this applied index: a repaired block already contains later entries
 	view    atomic.Pointer[copyset.View]
-	size    atomic.Int64 // of the state that view belongs to
+	holds   atomic.Pointer[map[layout.VolumeID]hold] // nil when there is none
+	size    atomic.Int64                             // of the state that view belongs to
 	members atomic.Pointer[copyset.Members]
 	changed atomic.Uint64
 	blocked atomic.Pointer[error]
@@ -96,7 +97,8 @@ func (c *Content) Use(cs *blockstore.Copyset, err error) error {
 	c.state, c.data = st, dataOf(cs)
 	c.store.Store(cs)
 	c.members.Store(st.Members())
-	c.view.Store(st.View())
+	dropAgain(st, cs.History())
+	publish(c)
 	c.size.Store(int64(st.Size()))
 	c.applied.Store(index)
 	return nil
@@ -199,7 +201,7 @@ func (c *Content) Image() (*blockstore.Image, error) {
 func (c *Content) Copy(ctx context.Context, ch layout.ChunkID, off, length uint32, from uint64) (Copy, error) {
 	got := new(Copy) // may be written when this has returned an error
 	err := c.Own(ctx, func(*blockstore.Copyset) (err error) {
-		*got, err = c.data.Copy(ch, off, length, from)
+		*got, err = c.data.Copy(ch, off, length, from, c.state.VersionBehind(ch.Volume, from))
 		return err
 	})
 	if err != nil {

@@ -19,11 +19,16 @@ var ErrNoPeer = errors.New("apply: there is no other peer")
 // repairQueueMax bounds the damaged blocks that wait. One that finds no place is met again by the next try.
 const repairQueueMax = 64
 
+// stretchBlocks is the number of blocks that are repaired together in versions.
+const stretchBlocks = 64
+
 // Peers reads the replicas of other chunkservers.
 type Peers interface {
 	// ReadBlocks reads whole blocks of a replica. The data fits its checksums. from: the blocks as they are between two
 	// entries, once that entry is applied; 0: as they are now, possibly in the middle of an entry.
 	ReadBlocks(ctx context.Context, to layout.ChunkserverID, id layout.CopysetID, ch layout.ChunkID, off, length uint32, from uint64) (Copy, error)
+	// ReadVersion reads whole blocks of a version of a volume.
+	ReadVersion(ctx context.Context, to layout.ChunkserverID, id layout.CopysetID, version uint64, ch layout.ChunkID, off, length uint32) ([]byte, error)
 }
 
 // Repairer replaces damaged blocks by undamaged copies of other replicas.
@@ -92,12 +97,62 @@ func (r *Repairer) Waiting() int { return len(r.jobs) }
 // Repair replaces a damaged block by a good copy of another peer. The store takes only bytes that fit the checksum which
 // it has for the block, so a copy that is older or newer changes nothing. The error is that of the last peer asked.
 func (r *Repairer) Repair(ctx context.Context, c *Content, e *blockstore.ChecksumError) error {
+	if e.Version != 0 {
+		return r.fetchVersion(ctx, c, e)
+	}
 	return r.fetch(ctx, c, e, false)
+}
+
+// fetchVersion repairs a block of a version in place, and asks the other peers one after the other. No entry can change
+// the block, so the repair does not wait for the applier.
+func (r *Repairer) fetchVersion(ctx context.Context, c *Content, e *blockstore.ChecksumError) error {
+	err, off := ErrNoPeer, e.Block*layout.BlockSize
+	for _, cs := range r.others(c) {
+		var data []byte
+		if data, err = r.peers.ReadVersion(ctx, cs, c.id, e.Version, e.Chunk, off, layout.BlockSize); err != nil {
+			continue
+		}
+		if err = c.Store().History().Repair(e.Version, e.Chunk, off, data); err == nil {
+			r.repaired.Add(1)
+			return nil
+		}
+	}
+	return fmt.Errorf("apply: copyset %d: %w", c.id, err)
+}
+
+// repairVersions repairs the stretch that begins with a damaged block, in each version of the volume. The version in e
+// may have been dropped, and others may share its blocks.
+func (r *Repairer) repairVersions(ctx context.Context, c *Content, e *blockstore.ChecksumError) error {
+	h := c.Store().History()
+	stretch := make([]byte, (stretchBlocks-e.Block%stretchBlocks)*layout.BlockSize)
+	for _, n := range h.Of(e.Chunk.Volume) {
+		for range stretchBlocks {
+			var damaged *blockstore.ChecksumError
+			if _, err := h.Read(n, e.Chunk, e.Block*layout.BlockSize, stretch, nil); !errors.As(err, &damaged) {
+				break // the next image meets any other error
+			}
+			if err := r.fetchVersion(ctx, c, damaged); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// others returns the chunkservers of the other peers.
+func (r *Repairer) others(c *Content) []layout.ChunkserverID {
+	where := slices.Compact(slices.Sorted(maps.Values(c.Members().Chunkservers)))
+	return slices.DeleteFunc(where, func(cs layout.ChunkserverID) bool { return cs == r.self })
 }
 
 // RepairBehind repairs a damaged block, and all damaged blocks behind it in the same chunk, which the next read would
 // meet.
 func (r *Repairer) RepairBehind(ctx context.Context, c *Content, e *blockstore.ChecksumError) error {
+	if e.Version != 0 {
+		if err := r.repairVersions(ctx, c, e); err != nil {
+			return err
+		}
+	}
 	for at := e.Block; ; {
 		v, err := c.Store().Verify(e.Chunk, at)
 		if err != nil {
@@ -117,8 +172,6 @@ func (r *Repairer) RepairBehind(ctx context.Context, c *Content, e *blockstore.C
 // fetch asks the other peers for a block and replaces it by the first copy that fits. entry: an entry can not be
 // applied without the block. Then an undamaged copy fits too if its peer has applied as much as this one.
 func (r *Repairer) fetch(ctx context.Context, c *Content, e *blockstore.ChecksumError, entry bool) error {
-	where := slices.Compact(slices.Sorted(maps.Values(c.Members().Chunkservers)))
-	where = slices.DeleteFunc(where, func(cs layout.ChunkserverID) bool { return cs == r.self })
 	off := e.Block * layout.BlockSize
 	read := func(ctx context.Context, a copyRequest) (Copy, error) {
 		return r.peers.ReadBlocks(ctx, a.of, c.id, e.Chunk, off, layout.BlockSize, a.from)
@@ -129,7 +182,7 @@ func (r *Repairer) fetch(ctx context.Context, c *Content, e *blockstore.Checksum
 		}
 		return c.Own(ctx, func(cs *blockstore.Copyset) error { return cs.Repair(e.Chunk, off, good.Data) })
 	}
-	if err := firstCopy(ctx, r.clock, r.stopped, copyRequests(where, c.Applied()), read, put); err != nil {
+	if err := firstCopy(ctx, r.clock, r.stopped, copyRequests(r.others(c), c.Applied()), read, put); err != nil {
 		return fmt.Errorf("apply: copyset %d: %w", c.id, err)
 	}
 	r.repaired.Add(1)

@@ -98,12 +98,19 @@ func (d *replicaData) reach(index uint64) {
 	}
 }
 
-// Copy returns blocks for another peer that has applied the entries up to from, which are applied here too.
-func (d *replicaData) Copy(ch layout.ChunkID, off, length uint32, from uint64) (Copy, error) {
+// Copy returns blocks for another peer that has applied the entries up to from, which are applied here too. version is
+// the first version behind from, 0 for none. The blocks are those of that version: the peer will take the version too,
+// and a block with later entries would get into it.
+func (d *replicaData) Copy(ch layout.ChunkID, off, length uint32, from, version uint64) (Copy, error) {
 	at, _ := d.cs.Applied()
 	c := Copy{Data: make([]byte, length), From: from, Through: max(at, d.floor)}
 	var err error
-	if c.CRCs, err = d.cs.Read(ch, off, c.Data, nil); err != nil {
+	if version != 0 {
+		c.CRCs, err = d.cs.History().Read(version, ch, off, c.Data, nil)
+	} else {
+		c.CRCs, err = d.cs.Read(ch, off, c.Data, nil)
+	}
+	if err != nil {
 		return Copy{}, err
 	}
 	for _, f := range d.found {
@@ -213,6 +220,9 @@ func (d *replicaData) WriteZeroes(ch layout.ChunkID, off, n uint32) error {
 
 // DeleteVolume implements copyset.Data.
 func (d *replicaData) DeleteVolume(v layout.VolumeID) error { return d.cs.DeleteVolume(v) }
+
+// Versions implements copyset.Data.
+func (d *replicaData) Versions() copyset.Versions { return versions{d.cs.History()} }
 
 // Probe reads the first and the last block of the range if a mutation changes only a part of them; both: in any case.
 // So damage is found, and repaired, before the mutation is proposed: at apply it would hold up the whole copyset.

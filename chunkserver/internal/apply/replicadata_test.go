@@ -118,11 +118,11 @@ func TestFound(t *testing.T) {
 		t.Fatal(err)
 	}
 	there.End(11, 1)
-	c, err := there.Copy(second, 0, layout.BlockSize, 10)
+	c, err := there.Copy(second, 0, layout.BlockSize, 10, 0)
 	if want := []Found{{11, copyset.Comparison{Differs: -1}}}; err != nil || c.From != 10 || c.Through != 11 || !slices.Equal(c.Found, want) {
 		t.Fatalf("%+v, %v", c, err)
 	}
-	if c, err := there.Copy(second, 0, layout.BlockSize, 11); err != nil || c.Through != 11 || c.Found != nil {
+	if c, err := there.Copy(second, 0, layout.BlockSize, 11, 0); err != nil || c.Through != 11 || c.Found != nil {
 		t.Errorf("for one that has done it too: %+v, %v", c, err)
 	}
 	here, _ := newData(t)

@@ -115,6 +115,12 @@ func op(o chunkwire.Op) (copyset.Op, bool) {
 		return copyset.OpRaiseAccess, true
 	case chunkwire.DeleteVolume:
 		return copyset.OpDeleteVolume, true
+	case chunkwire.Hold:
+		return copyset.OpHold, true
+	case chunkwire.Keep:
+		return copyset.OpKeep, true
+	case chunkwire.Drop:
+		return copyset.OpDrop, true
 	}
 	return 0, false
 }
@@ -256,6 +262,10 @@ func outcome(p *chunkwire.Response, o *copyset.Outcome) {
 		p.Status = chunkwire.Miscompare
 	case copyset.Forgotten:
 		p.Status = chunkwire.Forgotten
+	case copyset.Held:
+		p.Status, p.Message = chunkwire.Busy, "a snapshot of the volume is being taken"
+	case copyset.StaleCut:
+		p.Status, p.Cut = chunkwire.StaleCut, o.Cut
 	default:
 		p.Status = chunkwire.Invalid
 	}

@@ -13,10 +13,11 @@ import (
 )
 
 // blobVersion is that of a state without exchanges, which earlier releases read too; blobExchanges is that of a state
-// with exchanges.
+// with exchanges, and blobCuts that of a state with a volume that was in a cut.
 const (
 	blobVersion   = 1
 	blobExchanges = 2
+	blobCuts      = 3
 )
 
 // errBlob means that a state does not parse. The checkpoint's own checksum was good, so it was written wrongly.
@@ -25,7 +26,7 @@ var errBlob = errors.New("copyset: state does not parse")
 // Marshal returns the state as checkpoints and images carry it: the same bytes for the same state. v is an unsigned
 // varint; lists are preceded by their length and sorted by their first field.
 //
-//	version:1 (1, or 2)
+//	version:1 (1 to 3)
 //	index:v term:v
 //	configuration version:v  voters[v] learners[v] outgoing[v] learners next[v]  auto leave:1
 //	peers[ peer:v chunkserver:v ]
@@ -33,7 +34,8 @@ var errBlob = errors.New("copyset: state does not parse")
 //	         initiators[ initiator:v epoch:v generation:v low water:v
 //	                     outcomes[ distance to the seq before:v code:1 (unless OK: epoch:v generation:v access:v offset:v) ]
 //	                     swaps[ seq:v volume:v chunk:v offset:v digest:16 ] ]
-//	         version 2: exchanges[ initiator:v epoch:v seq:v chunk:v offset:v length:v digest:16 ], not sorted ]
+//	         from version 2 on: exchanges[ initiator:v epoch:v seq:v chunk:v offset:v length:v digest:16 ], not sorted
+//	         version 3: last cut:v versions[ number:v index:v ] the newest is held:1 ]
 //	CRC32C:4, little endian, of all bytes before it
 func (s *State) Marshal() []byte {
 	b := encoder{}
@@ -51,8 +53,11 @@ func (s *State) Marshal() []byte {
 			b.u(uint64(ini))
 			v.initiators[ini].marshal(&b)
 		}
-		if version == blobExchanges {
+		if version >= blobExchanges {
 			b.exchanges(v.exchanges)
+		}
+		if version >= blobCuts {
+			b.cuts(&v.cuts, s.holds[id] != 0)
 		}
 	}
 	return binary.LittleEndian.AppendUint32(b.b, layout.CRC(b.b))
@@ -60,12 +65,16 @@ func (s *State) Marshal() []byte {
 
 // blobVersion returns the lowest version that the state fits in.
 func (s *State) blobVersion() byte {
+	version := byte(blobVersion)
 	for _, v := range s.volumes {
+		if v.cuts.last != 0 {
+			return blobCuts
+		}
 		if len(v.exchanges) > 0 {
-			return blobExchanges
+			version = blobExchanges
 		}
 	}
-	return blobVersion
+	return version
 }
 
 func (e *encoder) exchanges(list []exchange) {
@@ -122,7 +131,7 @@ func (ini *initiator) marshal(b *encoder) {
 
 // Unmarshal parses the bytes of Marshal; it keeps nothing of b. ErrVersion when a newer release wrote them.
 func Unmarshal(b []byte) (*State, error) {
-	if len(b) > 0 && b[0] != blobVersion && b[0] != blobExchanges {
+	if len(b) > 0 && (b[0] < blobVersion || b[0] > blobCuts) {
 		return nil, fmt.Errorf("%w: state %d", ErrVersion, b[0])
 	}
 	if len(b) < 5 || layout.CRC(b[:len(b)-4]) != binary.LittleEndian.Uint32(b[len(b)-4:]) {
@@ -141,8 +150,14 @@ func Unmarshal(b []byte) (*State, error) {
 			v.initiators[ini] = d.initiator()
 			s.pairs++
 		}
-		if b[0] == blobExchanges {
+		if b[0] >= blobExchanges {
 			v.exchanges = d.exchanges()
+		}
+		if b[0] >= blobCuts {
+			if held := d.cuts(&v.cuts); held != 0 {
+				s.holds[id] = held
+			}
+			s.bytes += len(v.cuts.versions) * versionBytes
 		}
 		for _, ini := range v.initiators {
 			s.count(v, ini)

@@ -8,7 +8,7 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
-// Op is the operation of a command. The numbers up to OpDeleteVolume are those of the data protocol.
+// Op is the operation of a command. Ops that the data protocol has too have its numbers.
 type Op uint8
 
 // The ops that go through the log.
@@ -24,7 +24,15 @@ const (
 	// is encoded as an OpRaise of no volume, which changes nothing in releases that have no digests; its number was in
 	// entries once.
 	OpDigest Op = 10
+	// The steps of a cut (cut.go). OpAbandon is the leaders' own.
+	OpHold    Op = 11
+	OpKeep    Op = 12
+	OpDrop    Op = 13
+	OpAbandon Op = 14
 )
+
+// Mutates tells whether the op changes data for an initiator.
+func (o Op) Mutates() bool { return o >= OpWrite && o <= OpCompareAndWrite }
 
 // Limits of a command.
 const (
@@ -90,6 +98,9 @@ func CheckRange(offset, length uint32) error {
 
 // Validate returns an error if the command breaks a rule.
 func (c *Command) Validate() error {
+	if c.Op.Cuts() {
+		return c.validateCut()
+	}
 	if c.Chunk.Volume == 0 && c.Op != OpDigest {
 		return errors.New("no volume")
 	}
@@ -231,6 +242,7 @@ func (c *Command) Decode(data []byte, crcs []uint32) error {
 	}
 	switch c.Op {
 	case OpWrite, OpDiscard, OpWriteZeroes, OpCompareAndWrite, OpRaise, OpRaiseAccess, OpDeleteVolume, OpDigest:
+	case OpHold, OpKeep, OpDrop, OpAbandon:
 	default:
 		return fmt.Errorf("%w: op %d", ErrVersion, data[1])
 	}

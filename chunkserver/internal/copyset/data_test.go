@@ -14,12 +14,15 @@ var errDisk = errors.New("disk failed")
 
 // mem is a replica's data in memory.
 type mem struct {
-	chunks map[layout.ChunkID][]byte
-	fail   bool
-	writes int
+	chunks   map[layout.ChunkID][]byte
+	fail     bool
+	writes   int
+	versions map[layout.VolumeID][]uint64
 }
 
-func newMem() *mem { return &mem{chunks: map[layout.ChunkID][]byte{}} }
+func newMem() *mem {
+	return &mem{chunks: map[layout.ChunkID][]byte{}, versions: map[layout.VolumeID][]uint64{}}
+}
 
 func (m *mem) chunk(ch layout.ChunkID) []byte {
 	if m.chunks[ch] == nil {
@@ -65,7 +68,22 @@ func (m *mem) DeleteVolume(v layout.VolumeID) error {
 			delete(m.chunks, ch)
 		}
 	}
+	delete(m.versions, v)
 	return nil
+}
+
+func (m *mem) Versions() Versions { return m }
+
+func (m *mem) Take(v layout.VolumeID, n uint64) error {
+	if m.fail {
+		return errDisk
+	}
+	m.versions[v] = append(m.versions[v], n)
+	return nil
+}
+
+func (m *mem) Drop(v layout.VolumeID, n uint64) {
+	m.versions[v] = slices.DeleteFunc(m.versions[v], func(have uint64) bool { return have == n })
 }
 
 // equal tells whether two media hold the same.

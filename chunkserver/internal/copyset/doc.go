@@ -16,7 +16,7 @@
 //	24  8  epoch         of (volume, initiator)
 //	32  8  generation    below the epoch
 //	40  8  access generation of the volume
-//	48  8  seq           of (volume, initiator, epoch), 0 when the op has none
+//	48  8  seq           of (volume, initiator, epoch), 0 when the op has none; the number of a cut
 //	56  8  low water     the client never asks again about a seq below it
 //	64  4  offset        bytes within the chunk, a multiple of 512
 //	68  4  length        bytes, a multiple of 512
@@ -25,7 +25,8 @@
 //	88  4  n, the number of checksums: of the whole blocks that are written
 //	92  4  p, the bytes of payload
 //	96 4n  CRC32C of each whole block, in order
-//	 …  p  payload: the data of a write; the expected data, then the new data, of a compare and write
+//	 …  p  payload: the data of a write; the expected data, then the new data, of a compare and write;
+//	       the volumes of a cut, 8 bytes each
 //
 // # Effects of an entry
 //
@@ -39,15 +40,18 @@
 //  4. the generation is older: STALE_FENCE; the access generation is older: STALE_ACCESS
 //  5. a newer fence or access generation is raised; a newer epoch forgets all outcomes
 //  6. the low-water mark rises; a seq below it: FORGOTTEN; one beyond the window: INVALID
-//  7. the operation runs, and its outcome is stored under the seq
+//  7. a cut holds the volume: HELD
+//  8. the operation runs, and its outcome is stored under the seq
 //
-// An outcome of 1 to 4 is not stored, because the operation did not happen. The client may try it again with the fence
+// An outcome of 1 to 7 is not stored, because the operation did not happen. The client may try it again with the fence
 // and the access generation of the answer.
 //
 // A digest (op 7, of volume 0; op 10 in logs that have it) changes nothing but the applied index. At that place in the
 // log all replicas must have the same state and the same checksums of all blocks. The state's encoding has one form
 // only. Releases without digests apply a raise of volume 0 as an INVALID command, which every replica may meet. So they
 // go on beside newer releases; at an unknown op they would stop.
+//
+// The steps of a cut (ops 11 to 14) name all its volumes in this copyset, and have no fences: see cut.go.
 //
 // # Failures of the disk
 //

@@ -24,6 +24,10 @@ const (
 	Forgotten Code = 5
 	// Invalid: the command breaks the protocol: it does not parse, or is beyond the window or another limit.
 	Invalid Code = 6
+	// Held: the cut Outcome.Cut holds the volume. The mutation did not happen, and may come again.
+	Held Code = 7
+	// StaleCut: a HOLD came for a number up to Outcome.Cut, which are used. Or a KEEP found that the hold had not lasted.
+	StaleCut Code = 8
 )
 
 // String names the code as the data protocol does.
@@ -41,6 +45,10 @@ func (c Code) String() string {
 		return "FORGOTTEN"
 	case Invalid:
 		return "INVALID"
+	case Held:
+		return "HELD"
+	case StaleCut:
+		return "STALE_CUT"
 	}
 	return fmt.Sprintf("code %d", uint8(c))
 }
@@ -51,6 +59,7 @@ type Outcome struct {
 	Fence  layout.Fence
 	Access layout.AccessGeneration
 	Offset uint32
+	Cut    uint64
 }
 
 // Result is the result of an applied entry for its proposer.

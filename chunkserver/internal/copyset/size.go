@@ -8,10 +8,11 @@ package copyset
 // The most that each part of a state takes in its encoding (see Marshal), in bytes. An outcome that is not OK counts
 // with its size in memory, which is more.
 const (
-	volumeBytes   = 26
+	volumeBytes   = 39
+	versionBytes  = 20
 	pairBytes     = 43
 	doneBytes     = 3
-	otherBytes    = 80
+	otherBytes    = 88
 	swapBytes     = 46
 	exchangeBytes = 61
 )
@@ -27,12 +28,12 @@ func (s *State) count(v *volume, ini *initiator) {
 	v.bytes, ini.bytes = exchanges, pair
 }
 
-// uncount takes the initiators and exchanges of a volume out of Size.
+// uncount takes the initiators, exchanges and versions of a volume out of Size.
 func (s *State) uncount(v *volume) {
 	for _, ini := range v.initiators {
 		s.bytes -= ini.bytes
 	}
-	s.bytes -= v.bytes
+	s.bytes -= v.bytes + len(v.cuts.versions)*versionBytes
 	v.bytes = 0
 }
 
@@ -40,6 +41,9 @@ func (s *State) uncount(v *volume) {
 // forgets as much as it adds. That is so for a write with the lowest number that is not settled, and each client has
 // one of them. One outcome for each initiator comes on top.
 func (v *View) Grows(c *Command) bool {
+	if c.Op.Cuts() {
+		return c.Op == OpHold
+	}
 	vol := v.volumes[c.Chunk.Volume]
 	if vol == nil {
 		return c.Op != OpDigest

@@ -14,6 +14,21 @@ const InitiatorsMax = 1 << 20
 
 // Data is the replica's data. Every method does all of its work or, with an error, nothing.
 type Data interface {
+	Blocks
+	DeleteVolume(v layout.VolumeID) error
+	Versions() Versions
+}
+
+// Versions are the versions of the replica's volumes.
+type Versions interface {
+	// Take makes the present content of a volume its version n. It does nothing if that version is there.
+	Take(v layout.VolumeID, n uint64) error
+	// Drop ends a version. The replica frees its blocks later.
+	Drop(v layout.VolumeID, n uint64)
+}
+
+// Blocks are the blocks of the replica's chunks.
+type Blocks interface {
 	// Write writes data at off of the chunk; crcs are those of the whole blocks, nil: to be computed.
 	Write(ch layout.ChunkID, off uint32, data []byte, crcs []uint32) error
 	// Compare compares the data at off of the chunk with both halves of a compare and write, as the function Compare
@@ -21,7 +36,6 @@ type Data interface {
 	Compare(ch layout.ChunkID, off uint32, expect, update []byte) (Comparison, error)
 	Discard(ch layout.ChunkID, off, length uint32) error
 	WriteZeroes(ch layout.ChunkID, off, length uint32) error
-	DeleteVolume(v layout.VolumeID) error
 }
 
 // State is the replicated state of one copyset. It is owned by one goroutine.
@@ -29,6 +43,7 @@ type State struct {
 	index, term uint64
 	members     *Members
 	volumes     map[layout.VolumeID]*volume
+	holds       map[layout.VolumeID]uint64 // the volumes that a cut holds, with its number
 	pairs       int
 	bytes       int // see Size
 
@@ -43,6 +58,7 @@ type volume struct {
 	initiators map[layout.InitiatorID]*initiator
 	exchanges  []exchange // in the order in which they took effect
 	bytes      int        // of exchanges in Size
+	cuts       cuts
 }
 
 type initiator struct {
@@ -60,7 +76,7 @@ func New(members *Members, index, term uint64) *State {
 	}
 	return &State{
 		index: index, term: term, members: members,
-		volumes: map[layout.VolumeID]*volume{}, stale: map[layout.VolumeID]struct{}{},
+		volumes: map[layout.VolumeID]*volume{}, holds: map[layout.VolumeID]uint64{}, stale: map[layout.VolumeID]struct{}{},
 	}
 }
 
@@ -87,7 +103,7 @@ func (s *State) Apply(index, term uint64, data []byte, d Data) (Result, error) {
 		case c.Op == OpDigest:
 			res.Outcome, res.Digest = Outcome{Code: OK}, true
 		default:
-			out, err := s.run(&c, d)
+			out, err := s.run(&c, index, d)
 			if err != nil {
 				return Result{}, err
 			}
@@ -141,7 +157,10 @@ func (s *State) change(cc *raftpb.ConfChangeV2) (bool, error) {
 }
 
 // run executes a command in the steps of the package comment, "Effects of an entry".
-func (s *State) run(c *Command, d Data) (Outcome, error) {
+func (s *State) run(c *Command, index uint64, d Data) (Outcome, error) {
+	if c.Op.Cuts() {
+		return s.cut(c, index, d)
+	}
 	id := c.Chunk.Volume
 	vol := s.volumes[id]
 	switch {
@@ -188,7 +207,7 @@ func (s *State) run(c *Command, d Data) (Outcome, error) {
 		return Outcome{Code: OK, Fence: ini.fence, Access: vol.access}, nil
 	}
 	defer s.count(vol, ini)
-	return vol.mutate(ini, c, d)
+	return vol.mutate(ini, c, s.holds[id], d)
 }
 
 // known answers a command that the fence refuses or whose outcome is stored.
@@ -250,13 +269,15 @@ func (s *State) deleteVolume(id layout.VolumeID, d Data) (Outcome, error) {
 	v := s.volume(id)
 	s.pairs -= len(v.initiators)
 	s.uncount(v)
+	delete(s.holds, id)
+	v.cuts = cuts{}
 	v.deleted, v.access, v.initiators, v.exchanges = true, layout.DeletedAccess, nil, nil
 	s.stale[id] = struct{}{}
 	return Outcome{Code: OK, Access: layout.DeletedAccess}, nil
 }
 
-// mutate runs a command whose fence is the current one.
-func (v *volume) mutate(ini *initiator, c *Command, d Data) (Outcome, error) {
+// mutate runs a command whose fence is the current one. held is the cut that holds the volume, 0 for none.
+func (v *volume) mutate(ini *initiator, c *Command, held uint64, d Data) (Outcome, error) {
 	if c.LowWater > ini.win.low {
 		ini.win.raise(c.LowWater)
 		v.acknowledged(c.Initiator, c.Fence.Epoch, c.LowWater)
@@ -267,6 +288,8 @@ func (v *volume) mutate(ini *initiator, c *Command, d Data) (Outcome, error) {
 		return Outcome{Code: Forgotten}, nil
 	case !ini.win.inside(c.Seq):
 		return Outcome{Code: Invalid}, nil
+	case held != 0:
+		return Outcome{Code: Held, Cut: held}, nil
 	}
 	out, err := Outcome{Code: OK}, error(nil)
 	switch c.Op {

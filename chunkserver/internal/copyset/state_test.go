@@ -4,8 +4,10 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
+	"maps"
 	"math/rand/v2"
 	"os"
+	"slices"
 	"strconv"
 	"strings"
 	"testing"
@@ -13,6 +15,7 @@ import (
 	"github.com/cockroachdb/datadriven"
 	"go.etcd.io/raft/v3/raftpb"
 
+	"github.com/ashlar-storage/ashlar/storage/cut"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
@@ -38,11 +41,11 @@ func (x *machine) apply(c *Command) (Outcome, error) {
 var opNames = map[string]Op{
 	"write": OpWrite, "discard": OpDiscard, "zero": OpWriteZeroes, "cas": OpCompareAndWrite, "exact": OpCompareAndWrite, "raise": OpRaise,
 	"known":        OpRaise,
-	"raise-access": OpRaiseAccess, "delete": OpDeleteVolume,
+	"raise-access": OpRaiseAccess, "delete": OpDeleteVolume, "hold": OpHold, "keep": OpKeep, "drop": OpDrop, "abandon": OpAbandon,
 }
 
 // line runs "OP [at=SECTOR] [data=TEXT] [was=TEXT] [ini=N] [epoch=N] [gen=N] [access=N] [seq=N] [low=N]". A text fills
-// one sector.
+// one sector. A cut is of the volumes 1 and 2.
 func (x *machine) line(t *testing.T, line string) string {
 	fields := strings.Fields(line)
 	c := &Command{
@@ -84,6 +87,10 @@ func (x *machine) line(t *testing.T, line string) string {
 		c.Payload = sector(data)
 	case OpCompareAndWrite:
 		c.Payload = append(sector(was), sector(data)...)
+	case OpHold, OpKeep, OpDrop:
+		c.Chunk.Volume, c.Payload = 0, cut.Volumes([]layout.VolumeID{1, 2})
+	case OpAbandon:
+		c.Chunk.Volume = 0
 	}
 	if c.Op == OpDeleteVolume || c.Op == OpRaiseAccess || c.Op == OpRaise {
 		c.Length = 0
@@ -100,6 +107,8 @@ func (x *machine) line(t *testing.T, line string) string {
 		s += fmt.Sprintf(" %d", out.Access)
 	case Miscompare:
 		s += fmt.Sprintf(" at %d", out.Offset)
+	case Held, StaleCut:
+		s += fmt.Sprintf(" %d", out.Cut)
 	}
 	return s
 }
@@ -137,8 +146,21 @@ func TestScenarios(t *testing.T) {
 				if !bytes.Equal(s.Marshal(), blob) {
 					t.Fatal("the state changed on its way")
 				}
+				if s.Size() != x.s.Size() {
+					t.Fatalf("the size was %d and is %d", x.s.Size(), s.Size())
+				}
 				x.s = s
 				return ""
+			case "versions":
+				state, err := VersionsOf(x.s.Marshal())
+				if err != nil || !maps.EqualFunc(state, x.m.versions, slices.Equal) {
+					t.Fatalf("the state has %v, the data %v: %v", state, x.m.versions, err)
+				}
+				var out []string
+				for _, v := range slices.Sorted(maps.Keys(state)) {
+					out = append(out, fmt.Sprintf("%d: %v", v, state[v]))
+				}
+				return strings.Join(out, ", ")
 			case "fail", "heal":
 				x.m.fail = d.Cmd == "fail"
 				return ""

@@ -1,6 +1,7 @@
 package copyset
 
 import (
+	"iter"
 	"maps"
 
 	"github.com/ashlar-storage/ashlar/storage/layout"
@@ -20,10 +21,14 @@ const (
 	RefuseAccess
 )
 
-// View is the fences of a copyset at one applied index. It is never changed, so any goroutine may read it.
+// View is the fences and holds of a copyset at one applied index. It is never changed, so any goroutine may read it.
 type View struct {
 	volumes map[layout.VolumeID]*volumeView
+	holds   map[layout.VolumeID]uint64
 }
+
+// Holds returns the volumes that a cut holds, with its number.
+func (v *View) Holds() iter.Seq2[layout.VolumeID, uint64] { return maps.All(v.holds) }
 
 type volumeView struct {
 	access  layout.AccessGeneration
@@ -69,7 +74,7 @@ func (s *State) View() *View {
 	if len(s.stale) == 0 && s.view != nil {
 		return s.view
 	}
-	v := &View{}
+	v := &View{holds: maps.Clone(s.holds)}
 	if s.view == nil {
 		v.volumes = make(map[layout.VolumeID]*volumeView, len(s.volumes))
 		for id, vol := range s.volumes {

@@ -1,14 +1,17 @@
 package digest
 
 import (
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"encoding/binary"
 	"errors"
 	"hash"
 	"io"
+	"slices"
 	"time"
 
+	"github.com/ashlar-storage/ashlar/chunkserver/internal/copyset"
 	"github.com/ashlar-storage/ashlar/storage/blockstore"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
@@ -33,6 +36,8 @@ type Content interface {
 	State() []byte
 	// NextSums returns the next blocks without their data, in order; io.EOF after the last.
 	NextSums() (blockstore.BlockRun, error)
+	// Differences gives the blocks in which versions differ from the next newer ones to fn, chunk by chunk.
+	Differences(versions map[layout.VolumeID][]uint64, fn func(blockstore.Difference) bool) error
 	Close()
 }
 
@@ -64,8 +69,51 @@ func Compute(ctx context.Context, id layout.CopysetID, peer layout.PeerID, c Con
 	if err := r.chunks(ctx, c); err != nil {
 		return nil, err
 	}
+	if err := r.versions(ctx, c); err != nil {
+		return nil, err
+	}
 	r.seal()
 	return r, nil
+}
+
+// versions adds the versions that the state names to the digests of their chunks.
+func (r *Result) versions(ctx context.Context, c Content) error {
+	versions, err := copyset.VersionsOf(c.State())
+	if versions == nil {
+		return err
+	}
+	h, le, present := sha256.New(), binary.LittleEndian, len(r.Chunks)
+	var cur *Chunk
+	var b []byte
+	err = c.Differences(versions, func(d blockstore.Difference) bool {
+		if cur == nil || cur.ID != d.Chunk {
+			if cur != nil {
+				cur.end(h)
+			}
+			i, found := slices.BinarySearchFunc(r.Chunks[:present], Chunk{ID: d.Chunk}, byID)
+			if !found {
+				i, r.Chunks = len(r.Chunks), append(r.Chunks, Chunk{ID: d.Chunk})
+			}
+			cur = &r.Chunks[i]
+			_, _ = h.Write(cur.Sum[:]) // never fails
+		}
+		if b = le.AppendUint32(le.AppendUint64(b[:0], d.Version), d.Block); d.Allocated {
+			b = le.AppendUint32(append(b, 1), d.CRC)
+		} else {
+			b = append(b, 0)
+		}
+		_, _ = h.Write(b)
+		return ctx.Err() == nil
+	})
+	if cur != nil {
+		cur.end(h)
+	}
+	slices.SortFunc(r.Chunks, byID)
+	return cmp.Or(err, ctx.Err())
+}
+
+func byID(a, b Chunk) int {
+	return cmp.Or(cmp.Compare(a.ID.Volume, b.ID.Volume), cmp.Compare(a.ID.Index, b.ID.Index))
 }
 
 // chunks computes the digests of the chunks.

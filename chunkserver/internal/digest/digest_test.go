@@ -180,6 +180,10 @@ func (f *fake) Close() {
 	}
 }
 
+func (f *fake) Differences(map[layout.VolumeID][]uint64, func(blockstore.Difference) bool) error {
+	return nil
+}
+
 func (f *fake) NextSums() (blockstore.BlockRun, error) {
 	if f.begun != nil {
 		close(f.begun)

@@ -9,12 +9,16 @@
 //
 // # Digest
 // All numbers are little endian, SHA is SHA-256. Only allocated blocks count, ordered by number, and chunks with such
-// blocks, ordered by volume and number.
-// volume and number.
+// blocks or with differences, ordered by volume and number.
 //
 //	state = first 16 bytes of SHA(state)                      the encoded replicated state (package copyset)
 //	chunk = first 8 bytes of SHA( block:4 CRC32C:4 … )
 //	sum   = first 16 bytes of SHA( format:4 copyset:8 index:8 state:16 { volume:8 chunk:4 blocks:4 chunk:8 }… )
+//
+// The state names the versions of volumes. A block in which a version differs from the next newer one, or from the
+// present content, is a difference. The digest of a chunk with differences is made anew:
+//
+//	chunk = first 8 bytes of SHA( chunk:8 { version:8 block:4 allocated:1 [CRC32C:4] }… )
 //
 // format is Version × 256 + the version of the encoded state. Sums of different formats are not compared: releases that
 // encode the state differently have different sums of equal replicas.

@@ -71,7 +71,7 @@ func (b *Beat) copyset(g *multiraft.Report) (awake *metav1.CopysetReport, quiet 
 	}
 	c := copysetReport(g)
 	if c.UsageKept = g.Leading && !usage; usage {
-		c.Usage = volumeUsage(g.Usage)
+		c.Usage = volumeUsage(g)
 	}
 	if d != nil {
 		c.Digest = &metav1.ReplicaDigest{Index: d.Index, Format: d.Format, Sum: d.Sum[:]}

@@ -1,12 +1,12 @@
 package heartbeat
 
 import (
-	"cmp"
 	"maps"
 	"slices"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/multiraft"
+	"github.com/ashlar-storage/ashlar/storage/blockstore"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
@@ -31,6 +31,7 @@ type told struct {
 	term  uint64
 	still uint64
 	usage map[layout.VolumeID]int64
+	kept  map[layout.VolumeID]blockstore.Kept
 }
 
 // begin is called before the reports of a heartbeat.
@@ -50,9 +51,10 @@ func (u *usages) due(g *multiraft.Report) bool {
 	if u.forgets {
 		return true
 	}
-	now := told{g.Peer, g.Term, g.Still, g.Usage}
+	now := told{g.Peer, g.Term, g.Still, g.Usage, g.Versions}
 	t, ok := u.told[g.Copyset]
-	if ok && t.peer == now.peer && t.term == now.term && (t.still != 0 && t.still == now.still || maps.Equal(t.usage, now.usage)) {
+	if ok && t.peer == now.peer && t.term == now.term &&
+		(t.still != 0 && t.still == now.still || maps.Equal(t.usage, now.usage) && maps.Equal(t.kept, now.kept)) {
 		return false
 	}
 	if u.room <= 0 {
@@ -74,10 +76,14 @@ func (u *usages) answered(r *metav1.ChunkserverHeartbeatReply) {
 	}
 }
 
-func volumeUsage(of map[layout.VolumeID]int64) []*metav1.VolumeUsage {
-	out := make([]*metav1.VolumeUsage, 0, len(of))
-	for _, v := range slices.SortedFunc(maps.Keys(of), cmp.Compare[layout.VolumeID]) {
-		out = append(out, &metav1.VolumeUsage{Volume: uint64(v), Allocated: uint64(of[v])})
+// volumeUsage returns the usage of the volumes with data or versions, by id.
+func volumeUsage(g *multiraft.Report) []*metav1.VolumeUsage {
+	ids := slices.AppendSeq(slices.Collect(maps.Keys(g.Usage)), maps.Keys(g.Versions))
+	slices.Sort(ids)
+	out := make([]*metav1.VolumeUsage, 0, len(g.Usage))
+	for _, v := range slices.Compact(ids) {
+		k := g.Versions[v]
+		out = append(out, &metav1.VolumeUsage{Volume: uint64(v), Allocated: uint64(g.Usage[v]), Kept: uint64(k.Bytes), Versions: uint32(k.Versions)})
 	}
 	return out
 }

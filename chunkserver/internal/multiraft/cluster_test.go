@@ -171,6 +171,18 @@ func (p *port) ReadBlocks(ctx context.Context, to layout.ChunkserverID, id layou
 	return g.ReadBlocks(ctx, ch, off, length, from)
 }
 
+func (p *port) ReadVersion(_ context.Context, to layout.ChunkserverID, id layout.CopysetID, n uint64, ch layout.ChunkID, off, length uint32) ([]byte, error) {
+	h := p.n.to(p.self, to)
+	if h == nil || h.Group(id) == nil {
+		return nil, ErrNoGroup
+	}
+	data := make([]byte, length)
+	return data, h.Group(id).History(func(h blockstore.History) error {
+		_, err := h.Read(n, ch, off, data, nil)
+		return err
+	})
+}
+
 // server is one chunkserver of a test.
 type server struct {
 	id    layout.ChunkserverID

@@ -30,7 +30,9 @@ type Group struct {
 	images  *images.Outgoing
 
 	logBytes atomic.Int64 // bytes of entries appended since the last checkpoint
-	tail     checkpoint.LogTail
+	// abandoned is when the group last proposed to abandon a cut, on the host's clock.
+	abandoned atomic.Int64
+	tail      checkpoint.LogTail
 	// cuts orders the truncations of the log before its removal: they name the copyset, which may have another peer
 	// here afterwards.
 	cuts struct {
@@ -80,6 +82,8 @@ func (g *Group) admit(c *copyset.Command) (Reply, bool) {
 		return r, false
 	}
 	switch {
+	case held(g, c):
+		return Reply{Status: Busy, Err: errHeld}, false
 	case g.content.StateSize() >= int64(g.host.cfg.StateBytesMax) && g.content.View().Grows(c):
 		return Reply{Status: Busy, Err: errStateFull}, false
 	case c.Op == copyset.OpWrite || c.Op == copyset.OpCompareAndWrite || c.Op == copyset.OpWriteZeroes:
@@ -178,14 +182,23 @@ func (g *Group) ReadBlocks(ctx context.Context, ch layout.ChunkID, off, length u
 	return g.content.Copy(ctx, ch, off, length, from)
 }
 
-// ReadVersion reads whole blocks of a version of a volume from this replica, also on a follower.
-func (g *Group) ReadVersion(n uint64, ch layout.ChunkID, off, length uint32) (data []byte, crcs []uint32, err error) {
+// errBarred means that a repaired block is newer than the applied index.
+var errBarred = errors.New("multiraft: the replica catches up after a repair")
+
+// History calls f with the versions of this replica, also on a follower. f only reads. Its result counts if History
+// returns nil.
+func (g *Group) History(f func(blockstore.History) error) error {
 	if err := g.node.Err(); err != nil {
-		return nil, nil, err
+		return err
 	}
-	data = make([]byte, length)
-	crcs, err = g.content.Store().ReadVersion(n, ch, off, data, nil)
-	return data, crcs, err
+	barred := g.content.Barred() // a version that other replicas have dropped may have such a block
+	if err := f(g.content.Store().History()); err != nil {
+		return err
+	}
+	if barred || g.content.Barred() {
+		return errBarred
+	}
+	return nil
 }
 
 // Probe looks for damage that a mutation of the range would meet at apply; see apply.Probe.

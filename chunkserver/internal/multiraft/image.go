@@ -36,6 +36,9 @@ func (g imaged) Size() (n int64) {
 	for _, bytes := range g.content.Store().Usage() {
 		n += bytes
 	}
+	for _, k := range g.content.Store().History().Kept() {
+		n += k.Bytes
+	}
 	return n
 }
 

@@ -3,6 +3,7 @@ package multiraft
 import (
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/copyset"
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/images"
+	"github.com/ashlar-storage/ashlar/storage/blockstore"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
@@ -22,6 +23,8 @@ type Report struct {
 	Match map[layout.PeerID]uint64
 	// Usage is the allocated bytes of each volume; from a leader.
 	Usage map[layout.VolumeID]int64
+	// Versions has the volumes with versions; from a leader.
+	Versions map[layout.VolumeID]blockstore.Kept
 	// Still, if not 0, numbers the time for which the group is quiet: as long as it is the same, so is the whole report.
 	Still uint64
 	// Sending is the image that is being sent, or nil.
@@ -43,7 +46,7 @@ func (g *Group) Report() Report {
 		durable, _ := g.content.Store().Durable()
 		r.Kept = max(durable, g.log.HardState().GetCommit()) >= changed
 	}
-	if period%2 == 1 && r.Kept {
+	if period%2 == 1 && r.Kept && len(g.content.Store().History().Unswept()) == 0 {
 		r.Still = period
 	}
 	r.Err = g.content.Blocked()
@@ -53,7 +56,7 @@ func (g *Group) Report() Report {
 		r.Err, r.Leading = err, false
 	}
 	if r.Leading {
-		r.Usage = g.content.Store().Usage()
+		r.Usage, r.Versions = g.content.Store().Usage(), g.content.Store().History().Kept()
 	}
 	return r
 }

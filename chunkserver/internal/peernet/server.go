@@ -154,7 +154,11 @@ func (n *Net) readBlocks(ctx context.Context, r *raftv1.ReadBlocksRequest) (*raf
 	ch := layout.ChunkID{Volume: layout.VolumeID(r.GetVolume()), Index: r.GetChunk()}
 	var c apply.Copy
 	if n := r.GetContentVersion(); n != 0 {
-		c.Data, c.CRCs, err = g.ReadVersion(n, ch, r.GetOffset(), r.GetLength())
+		c.Data = make([]byte, r.GetLength())
+		err = g.History(func(h blockstore.History) (err error) {
+			c.CRCs, err = h.Read(n, ch, r.GetOffset(), c.Data, nil)
+			return err
+		})
 	} else {
 		c, err = g.ReadBlocks(ctx, ch, r.GetOffset(), r.GetLength(), r.GetMinApplied())
 	}

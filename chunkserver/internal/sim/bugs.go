@@ -81,6 +81,16 @@ const (
 	PromiseForgotten
 	// OlderServes: a chunkserver whose directory is an older copy takes part until a metaserver refuses it.
 	OlderServes
+	// KeepEarly: a copyset gets the KEEP of a cut before the others have answered its HOLD.
+	KeepEarly
+	// HoldLost: a new leader does not know the hold of a cut.
+	HoldLost
+	// AbandonUnnoticed: a cut takes the refusal of its KEEP for an agreement.
+	AbandonUnnoticed
+	// HoldFirst: the hold is looked at before the stored outcomes.
+	HoldFirst
+	// NewerInVersion: a replica that lags gets the newest block for a damaged one, and takes it into a version.
+	NewerInVersion
 	bugs
 )
 
@@ -89,7 +99,7 @@ var bugNames = [bugs]string{
 	"VoteForgotten", "EpochUnchecked", "RetryTwice", "WriteSplit", "CompareApart", "FollowerReads", "LeaseUnchecked",
 	"WritesLost", "ListNotSynced", "BlocksReusedEarly", "WrongByte", "ReplicaChanged", "LeaseTooLong", "ClockDrifts", "NoQuarantine",
 	"TicksMadeUp", "LeaseInTransfer", "CommitForgotten", "PromiseForgotten",
-	"OlderServes",
+	"OlderServes", "KeepEarly", "HoldLost", "AbandonUnnoticed", "HoldFirst", "NewerInVersion",
 }
 
 func (b Bug) String() string { return bugNames[b] }
@@ -99,6 +109,8 @@ type bugHooks struct {
 	Bug
 	fresh layout.Seq // the last made-up sequence number
 	given map[given]uint64
+	// holders are the chunkservers that led each copyset at its last HOLD.
+	holders map[layout.CopysetID]*cluster.Process
 }
 
 // given names the log of a copyset in a process. Its value is the last entry whose blocks were given
@@ -281,6 +293,9 @@ func (b *bugHooks) propose(p *cluster.Process, g *multiraft.Group, cmd *copyset.
 		if cs, err := p.Store.Copyset(g.ID()); err == nil && p.Node.Rand.IntN(16) == 0 {
 			_ = cs.Write(cmd.Chunk, 0, make([]byte, layout.BlockSize), nil) // on a store that works
 		}
+	}
+	if b.cuts() {
+		return b.answered(p, g, cmd, r)
 	}
 	return r
 }

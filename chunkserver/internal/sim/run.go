@@ -19,6 +19,8 @@ type Options struct {
 	Seed uint64
 	// Bug is the deliberate bug to build in; NoBug for none.
 	Bug Bug
+	// Cuts: snapshots are taken beside the faults. A bug of cuts sets it.
+	Cuts bool
 	// CrashAt, if not 0, has the first chunkserver crash at that change of its disk, counted from its first start.
 	// The run has no other faults. CrashLate: the crash comes after the change.
 	CrashAt   int
@@ -57,6 +59,15 @@ func (o *Options) choose() *cluster.Plan {
 		p.Cure()
 		p.Copies = o.Bug == OlderServes
 	}
+	if o.Cuts || o.Bug.cuts() {
+		p.WithCuts()
+	}
+	if o.Bug.cuts() {
+		p.Cure()
+	}
+	if o.Bug == NewerInVersion {
+		p.Ill, p.Sick = cluster.Flips, 1
+	}
 	if o.Bug == CommitForgotten { // the bug shows only when members change
 		p.Nodes = max(p.Nodes, 4)
 	}
@@ -75,6 +86,7 @@ type simulation struct {
 // newSimulation joins the parts of a run.
 func newSimulation(o Options) *simulation {
 	h, b := cluster.NewHooks(), &bugHooks{Bug: o.Bug, fresh: freshSeq, given: map[given]uint64{}}
+	b.holders = map[layout.CopysetID]*cluster.Process{}
 	h.Added = b.added
 	cl := cluster.New(cluster.Options{Seed: o.Seed, Plan: o.choose(), CrashAt: o.CrashAt, CrashLate: o.CrashLate, Log: o.Log, Hooks: h})
 	s := &simulation{Cluster: cl, opts: o, disks: nemesis.NewDisks(cl), checker: checker.New(cl)}
@@ -96,6 +108,7 @@ func newSimulation(o Options) *simulation {
 		}
 		b.crashed(n)
 	}
+	h.Snapshot, h.Copy = s.checker.Snapshot, b.copyBlocks
 	h.Left = s.nemesis.Relapse
 	h.Sent, h.Received, h.Read, h.Propose = b.sent, b.received, b.read, b.propose
 	return s
@@ -132,6 +145,9 @@ func (s *simulation) live() {
 	s.Spawn(nil, "compactor", s.Compact)
 	if s.Plan.Versions {
 		s.Spawn(nil, "versions", s.checker.Versions)
+	}
+	if s.Plan.Cuts {
+		s.StartCuts()
 	}
 	if s.Plan.Copies {
 		s.Spawn(nil, "copies", s.disks.Copies)

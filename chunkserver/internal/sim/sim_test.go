@@ -21,6 +21,7 @@ const (
 	// seedsShort is how many seeds a test runs that nobody told a seed, seedsLong one that was told.
 	seedsShort = 20
 	seedsLong  = 500
+	seedsCuts  = 100
 	// heapMax is at how much memory garbage is collected, in bytes, and not before: a simulation makes much of it and holds
 	// little. It is not a share of what is in use, because the pools of stores that have ended keep these alive through two
 	// collections: the share of much is more each time.
@@ -59,8 +60,14 @@ func run(t *testing.T, o Options) Result {
 }
 
 // TestSim simulates clusters under faults of all kinds.
-func TestSim(t *testing.T) {
-	first, n := number(t, "SIM_SEED", 1), number(t, "SIM_SEEDS", seedsLong)
+func TestSim(t *testing.T) { simulate(t, Options{}, seedsLong) }
+
+// TestSimCuts takes snapshots beside these faults.
+func TestSimCuts(t *testing.T) { simulate(t, Options{Cuts: true}, seedsCuts) }
+
+// simulate runs the seeds that the environment asks for, and so many if it names only the first.
+func simulate(t *testing.T, o Options, seeds uint64) {
+	first, n := number(t, "SIM_SEED", 1), number(t, "SIM_SEEDS", seeds)
 	switch {
 	case raced:
 		n = 1
@@ -70,14 +77,15 @@ func TestSim(t *testing.T) {
 	var sum Stats
 	begin := time.Now()
 	for seed := first; seed < first+n; seed++ {
-		r := run(t, Options{Seed: seed})
+		o.Seed = seed
+		r := run(t, o)
 		sum.Add(&r.Stats)
 		if r.Err != nil {
-			t.Errorf("seed %d: %v (SIM_SEED=%d SIM_SEEDS=1 SIM_LOG=1 go test -tags invariants -run 'TestSim$' -v ./chunkserver/internal/sim)", seed, r.Err, seed)
+			t.Errorf("seed %d: %v (SIM_SEED=%d SIM_SEEDS=1 SIM_LOG=1 go test -tags invariants -run '%s$' -v ./chunkserver/internal/sim)", seed, r.Err, seed, t.Name())
 		}
 	}
-	if n >= seedsShort && sum.Gathered == 0 {
-		t.Error("nothing was gathered")
+	if n >= seedsShort && (sum.Gathered == 0 || o.Cuts && (sum.Cuts == 0 || sum.CutsFailed == 0)) {
+		t.Error("nothing was gathered, or cuts have not both held and failed")
 	}
 	t.Logf("%d seeds from %d, %.0f per minute: %v", n, first, float64(n)/time.Since(begin).Minutes(), &sum)
 }
@@ -99,7 +107,8 @@ func TestSimRepeats(t *testing.T) {
 		last = 1
 	}
 	for seed := uint64(1); seed <= last; seed++ {
-		a, b := run(t, Options{Seed: seed}), run(t, Options{Seed: seed})
+		o := Options{Seed: seed, Cuts: seed%4 == 0}
+		a, b := run(t, o), run(t, o)
 		if a.Trace != b.Trace || a.Stats != b.Stats {
 			t.Errorf("seed %d: %x and %x\n%v\n%v", seed, a.Trace, b.Trace, &a.Stats, &b.Stats)
 		}
@@ -145,7 +154,8 @@ var seeds = [bugs]uint64{
 	LogNotSynced: 3, BlocksNotSynced: 3, NamesNotSynced: 3, AckBeforeQuorum: 1, AckBeforeSync: 1, AckBeforeCommit: 1,
 	VoteForgotten: 8, EpochUnchecked: 3, RetryTwice: 5, WriteSplit: 1, CompareApart: 9, FollowerReads: 1, LeaseUnchecked: 2,
 	WritesLost: 1, ListNotSynced: 4, BlocksReusedEarly: 1, WrongByte: 1, ReplicaChanged: 1, LeaseTooLong: 362, ClockDrifts: 83,
-	NoQuarantine: 5102, TicksMadeUp: 11, LeaseInTransfer: 9, CommitForgotten: 44, PromiseForgotten: 16, OlderServes: 11,
+	NoQuarantine: 5102, TicksMadeUp: 11, LeaseInTransfer: 9, CommitForgotten: 44, PromiseForgotten: 16, OlderServes: 71,
+	KeepEarly: 6, HoldLost: 11, AbandonUnnoticed: 1, HoldFirst: 10, NewerInVersion: 71,
 }
 
 // TestSimBugs: the simulation finds what is wrong.
@@ -159,15 +169,14 @@ func TestSimBugs(t *testing.T) {
 			t.Logf("%v: only a build with the tag invariants can have it", bug)
 			continue
 		}
-		var found error
-		seed := seeds[bug]
-		for ; found == nil && seed < seeds[bug]+tries; seed++ {
-			found = run(t, Options{Seed: seed, Bug: bug}).Err
-		}
-		if found == nil {
-			t.Errorf("%v is not found by %d seeds from %d on", bug, tries, seeds[bug])
-			continue
-		}
-		t.Logf("%v: seed %d: %v", bug, seed-1, found)
+		t.Run(bug.String(), func(t *testing.T) {
+			for seed := seeds[bug]; seed < seeds[bug]+tries; seed++ {
+				if found := run(t, Options{Seed: seed, Bug: bug}).Err; found != nil {
+					t.Logf("seed %d: %v", seed, found)
+					return
+				}
+			}
+			t.Errorf("it is not found by %d seeds from %d on", tries, seeds[bug])
+		})
 	}
 }

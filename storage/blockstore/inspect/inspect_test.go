@@ -400,7 +400,7 @@ func TestVersions(t *testing.T) {
 		t.Fatal(err)
 	}
 	p := bytes.Repeat([]byte("8 bytes "), 20*layout.BlockSize/8)
-	err = errors.Join(c.Write(chunk, 0, p, nil), c.TakeVersion(chunk.Volume, 4), c.Write(chunk, 0, p[:5*layout.BlockSize], nil))
+	err = errors.Join(c.Write(chunk, 0, p, nil), c.History().Take(chunk.Volume, 4), c.Write(chunk, 0, p[:5*layout.BlockSize], nil))
 	if err = errors.Join(err, st.Commit([]*blockstore.Frozen{c.Freeze(nil)}), st.Close()); err != nil {
 		t.Fatal(err)
 	}

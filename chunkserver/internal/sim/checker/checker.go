@@ -9,6 +9,7 @@
 //   - The digests that replicas compute at one index are equal (digests.go).
 //   - A version holds the volume's content at the moment when it was taken, on every replica. It survives a crash if
 //     it was in a checkpoint (versions.go). Single replicas take and delete versions for this check.
+//   - A snapshot is the content of all its volumes at one instant of its cut, on every replica (snapshots.go).
 //
 // After the last fault (Check):
 //
@@ -58,7 +59,7 @@ func New(cl *cluster.Cluster) *Checker {
 // Crashing notes the versions that the disk of a chunkserver keeps.
 func (k *Checker) Crashing(p *cluster.Process) {
 	delete(k.durable, p.Node.ID)
-	if p.Store != nil && p.Taking == 0 { // else an image may be in place on the disk only
+	if p.Store != nil && p.Taking == 0 && !k.Plan.Cuts { // an image may be in place on the disk only; a dropped version is until its sweep
 		k.durable[p.Node.ID] = durableVersions(p.Store, cluster.Volume)
 	}
 }
@@ -105,7 +106,7 @@ func (k *Checker) Check() {
 // missing waits until the cluster has recovered from the faults. It returns the part that has not, or "".
 func (k *Checker) missing() string {
 	switch {
-	case k.Plan.Hopeless || !k.Until(k.Now+progressMax, func() bool { return k.Done() && k.Meta.Moved() }):
+	case k.Plan.Hopeless || !k.Until(k.Now+progressMax, func() bool { return k.Done() && k.Meta.Moved() && k.cutsDone() }):
 		return "progress"
 	case !k.last(k.Clients[0]):
 		return "read"
@@ -114,6 +115,8 @@ func (k *Checker) missing() string {
 	}
 	return ""
 }
+
+func (k *Checker) cutsDone() bool { return !k.Plan.Cuts || k.Ring.Done && k.Cutter.Done }
 
 // last reads everything once more, and tells whether all reads were answered.
 func (k *Checker) last(c *cluster.Client) bool {
@@ -164,6 +167,9 @@ func (k *Checker) rest() {
 	for _, s := range k.Sets {
 		k.compare(s)
 		k.compared(s)
+	}
+	if k.Plan.Cuts {
+		k.snapshots()
 	}
 	for _, n := range k.Nodes {
 		k.account(n)

@@ -35,14 +35,14 @@ func (b *book) Take(cs *blockstore.Copyset, ch layout.ChunkID) error {
 		return err
 	}
 	b.crcs = append(b.crcs, layout.CRC(now))
-	return cs.TakeVersion(ch.Volume, uint64(len(b.crcs)))
+	return cs.History().Take(ch.Volume, uint64(len(b.crcs)))
 }
 
 // Check reads the versions. An error that is not of the blockstore means that a version has wrong content.
 func (b *book) Check(cs *blockstore.Copyset, ch layout.ChunkID) error {
 	got := make([]byte, b.length)
-	for _, n := range cs.Versions(ch.Volume) {
-		_, err := cs.ReadVersion(n, ch, 0, got, nil)
+	for _, n := range cs.History().Of(ch.Volume) {
+		_, err := cs.History().Read(n, ch, 0, got, nil)
 		switch {
 		case errors.Is(err, blockstore.ErrNoVersion), errors.Is(err, blockstore.ErrRemoved): // meanwhile
 		case err != nil:
@@ -64,7 +64,7 @@ func durableVersions(s *blockstore.Store, v layout.VolumeID) kept {
 	d := kept{}
 	for _, id := range s.Copysets() {
 		if cs, err := s.Copyset(id); err == nil && !cs.Changed() {
-			d[id] = cs.Versions(v)
+			d[id] = cs.History().Of(v)
 		}
 	}
 	return d
@@ -74,8 +74,8 @@ func durableVersions(s *blockstore.Store, v layout.VolumeID) kept {
 func (d kept) Check(s *blockstore.Store, v layout.VolumeID) error {
 	for _, id := range s.Copysets() {
 		cs, err := s.Copyset(id)
-		if want, ok := d[id]; ok && err == nil && !slices.Equal(cs.Versions(v), want) {
-			return fmt.Errorf("copyset %d has versions %v, and had %v on its disk", id, cs.Versions(v), want)
+		if want, ok := d[id]; ok && err == nil && !slices.Equal(cs.History().Of(v), want) {
+			return fmt.Errorf("copyset %d has versions %v, and had %v on its disk", id, cs.History().Of(v), want)
 		}
 	}
 	return nil
@@ -94,9 +94,9 @@ func (k *Checker) Versions() { k.Background(versionEvery, "version", k.version) 
 // version takes or deletes a version of the volume, and checks all versions of the replica.
 func (k *Checker) version(p *cluster.Process, g *multiraft.Group, s *cluster.Copyset) error {
 	err := g.Own(k.Ctx, func(cs *blockstore.Copyset) error {
-		have := cs.Versions(cluster.Volume)
+		have := cs.History().Of(cluster.Volume)
 		if i := k.Dice.IntN(versionsMax); i < len(have) {
-			return cs.DeleteVersion(cluster.Volume, have[i])
+			return deleteVersion(cs, cluster.Volume, have[i])
 		}
 		k.Stats.Versions++
 		return k.book.Take(cs, s.Chunk)
@@ -119,8 +119,8 @@ func (k *Checker) forget() {
 			k.Spawn(p, "forget", func() {
 				p.Check("forget", s, p.Host.Group(s.ID).Own(k.Ctx, func(cs *blockstore.Copyset) error {
 					err := k.book.Check(cs, s.Chunk)
-					for _, n := range cs.Versions(cluster.Volume) {
-						err = errors.Join(err, cs.DeleteVersion(cluster.Volume, n))
+					for _, n := range cs.History().Of(cluster.Volume) {
+						err = errors.Join(err, deleteVersion(cs, cluster.Volume, n))
 					}
 					return err
 				}))
@@ -130,4 +130,13 @@ func (k *Checker) forget() {
 		}
 	}
 	k.idle()
+}
+
+// deleteVersion drops a version and sweeps it. Only the owner of the copyset may call it.
+func deleteVersion(cs *blockstore.Copyset, v layout.VolumeID, n uint64) error {
+	err := cs.History().Drop(v, n)
+	for err == nil && len(cs.History().Unswept()) > 0 {
+		err = cs.History().Sweep(v, blockstore.SweepLeaves)
+	}
+	return err
 }

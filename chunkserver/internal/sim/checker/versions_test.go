@@ -39,9 +39,9 @@ func TestBook(t *testing.T) {
 	if d := durableVersions(s, 1); len(d) > 0 {
 		t.Errorf("%v are on the disk without a checkpoint", d)
 	}
-	must(errors.Join(c.DeleteVersion(1, 2), s.Commit([]*blockstore.Frozen{c.Freeze(nil)})))
+	must(errors.Join(deleteVersion(c, 1, 2), s.Commit([]*blockstore.Frozen{c.Freeze(nil)})))
 	d := durableVersions(s, 1)
-	must(c.DeleteVersion(1, 1))
+	must(deleteVersion(c, 1, 1))
 	if d.Check(s, 1) == nil {
 		t.Error("a version that is not there is not missed")
 	}

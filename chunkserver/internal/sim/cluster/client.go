@@ -45,6 +45,10 @@ type Client struct {
 	leader map[*Copyset]layout.ChunkserverID
 }
 
+func newClient(cl *Cluster, id int) *Client {
+	return &Client{cl: cl, id: id, rng: cl.rand(clientStream, uint64(id)), epoch: 1, leader: map[*Copyset]layout.ChunkserverID{}}
+}
+
 func (c *Client) fence() layout.Fence { return layout.Fence{Epoch: c.epoch} }
 
 // run does n operations.
@@ -126,6 +130,9 @@ func (c *Client) repeat(s *Copyset, o *Operation) bool {
 		case r.Status == multiraft.Done && r.Outcome.Code == copyset.OK, r.Status == multiraft.Done && r.Outcome.Code == copyset.Miscompare:
 			o.Out = r.Outcome
 			return true
+		case r.Status == multiraft.Done && r.Outcome.Code == copyset.Held:
+			o.HeldBy = append(o.HeldBy, r.Outcome.Cut)
+			c.cl.Sleep(1 + time.Duration(c.rng.Int64N(int64(callMin))))
 		case r.Status == multiraft.Done && r.Outcome.Code == copyset.StaleAccess, r.Status == multiraft.Invalid, r.Status == multiraft.Done:
 			c.cl.Find("client %d: %v is answered %v %v: %v", c.id, o, r.Status, r.Outcome.Code, r.Err)
 			return true
@@ -279,7 +286,7 @@ func (p *Process) ProposeOnce(g *multiraft.Group, cmd *copyset.Command) multiraf
 // Raise makes the client's epoch known to the copyset.
 func (c *Client) Raise(s *Copyset) {
 	cmd := copyset.Command{
-		Op: copyset.OpRaise, Chunk: layout.ChunkID{Volume: Volume}, Initiator: layout.InitiatorID(c.id), Fence: c.fence(), Access: access,
+		Op: copyset.OpRaise, Chunk: layout.ChunkID{Volume: s.Chunk.Volume}, Initiator: layout.InitiatorID(c.id), Fence: c.fence(), Access: access,
 	}
 	for {
 		r, answered := c.propose(s, c.where(s), &cmd)

@@ -60,6 +60,8 @@ type Cluster struct {
 	over    bool          // crashed chunkservers stay down
 	Sets    []*Copyset
 	Meta    *Metaserver
+	Ring    *Ring // nil without cuts, as Cutter is
+	Cutter  *Cutter
 	Ctx     context.Context //nolint:containedctx // never ends
 	values  uint32
 	Epochs  map[layout.InitiatorID]layout.Epoch // the newest of each client
@@ -231,7 +233,7 @@ func (cl *Cluster) addNode() *Node {
 
 // addClient adds a client that has done nothing yet.
 func (cl *Cluster) addClient(id int) *Client {
-	c := &Client{cl: cl, id: id, rng: cl.rand(clientStream, uint64(id)), epoch: 1, leader: map[*Copyset]layout.ChunkserverID{}}
+	c := newClient(cl, id)
 	cl.Clients = append(cl.Clients, c)
 	return c
 }

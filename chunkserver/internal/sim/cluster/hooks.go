@@ -1,6 +1,9 @@
 package cluster
 
 import (
+	"context"
+
+	"github.com/ashlar-storage/ashlar/chunkserver/internal/apply"
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/copyset"
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/multiraft"
 	"github.com/ashlar-storage/ashlar/storage/layout"
@@ -32,6 +35,10 @@ type Hooks struct {
 	// Read serves a read, Propose a mutation.
 	Read    func(p *Process, s *Copyset, o *Operation, a *multiraft.Access, dst []byte, g *multiraft.Group) multiraft.Reply
 	Propose func(p *Process, g *multiraft.Group, cmd *copyset.Command) multiraft.Reply
+	// Copy serves blocks to a peer that repairs its own.
+	Copy func(ctx context.Context, g *multiraft.Group, ch layout.ChunkID, off, length uint32, from uint64) (apply.Copy, error)
+	// Snapshot: a snapshot is there to be read.
+	Snapshot func(*Snapshot)
 }
 
 // NewHooks returns hooks that change nothing.
@@ -52,5 +59,9 @@ func NewHooks() *Hooks {
 			return r
 		},
 		Propose: (*Process).ProposeOnce,
+		Copy: func(ctx context.Context, g *multiraft.Group, ch layout.ChunkID, off, length uint32, from uint64) (apply.Copy, error) {
+			return g.ReadBlocks(ctx, ch, off, length, from)
+		},
+		Snapshot: func(*Snapshot) {},
 	}
 }

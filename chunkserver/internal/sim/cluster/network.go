@@ -217,10 +217,27 @@ func (p *Process) take(m multiraft.Message, frames [][]byte) error {
 	return err
 }
 
+// ReadVersion implements multiraft.Transport.
+func (t *port) ReadVersion(_ context.Context, to layout.ChunkserverID, id layout.CopysetID, n uint64, ch layout.ChunkID, off, length uint32) ([]byte, error) {
+	data, err := make([]byte, length), errNoAnswer
+	t.cl.call(int(t.process.Node.ID), int(to), "readversion", readTimeout, true, func(p *Process) {
+		if g := p.Host.Group(id); g != nil {
+			err = g.History(func(h blockstore.History) error {
+				_, err := h.Read(n, ch, off, data, nil)
+				return err
+			})
+		}
+	})
+	return data, err
+}
+
 // ReadBlocks implements multiraft.Transport.
 func (t *port) ReadBlocks(ctx context.Context, to layout.ChunkserverID, id layout.CopysetID, ch layout.ChunkID, off, length uint32, from uint64) (c apply.Copy, err error) {
 	if ctx.Err() != nil {
 		return c, ctx.Err()
+	}
+	if t.cl.Plan.Cuts && !t.cl.Quiet { // the peer takes versions meanwhile
+		t.cl.Sleep(t.cl.Within(readTimeout))
 	}
 	err = errNoAnswer
 	t.cl.call(int(t.process.Node.ID), int(to), "readblocks", readTimeout, true, func(p *Process) {
@@ -231,7 +248,7 @@ func (t *port) ReadBlocks(ctx context.Context, to layout.ChunkserverID, id layou
 		}
 		ctx, cancel := context.WithCancel(context.Background())
 		t.cl.After(readTimeout, cancel)
-		c, err = g.ReadBlocks(ctx, ch, off, length, from)
+		c, err = t.cl.hooks.Copy(ctx, g, ch, off, length, from)
 	})
 	return c, err
 }

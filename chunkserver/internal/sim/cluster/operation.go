@@ -58,6 +58,8 @@ type Operation struct {
 	// The answer.
 	Seen []uint32 // of a read
 	Out  copyset.Outcome
+	// HeldBy are the cuts that have refused the mutation before.
+	HeldBy []uint64
 }
 
 // Offset is the place of the operation in its chunk, in bytes.

@@ -60,6 +60,8 @@ type Plan struct {
 	Moves, Versions bool
 	// Copies: the disk of a chunkserver is copied, and put back later. Chunkservers start without a metaserver, too.
 	Copies bool
+	// Cuts: snapshots are taken and dropped, beside a ring of writes.
+	Cuts bool
 }
 
 // NewPlan returns the plan of a seed.
@@ -101,6 +103,14 @@ func (p *Plan) Damages() bool { return p.Ill != Healthy }
 
 // Cure leaves all disks healthy and with room.
 func (p *Plan) Cure() { p.Ill, p.Sick, p.Hopeless, p.Tight, p.Copies = Healthy, 0, false, false, false }
+
+// WithCuts adds snapshots to the plan. They need several copysets, and a good copy of each block.
+func (p *Plan) WithCuts() {
+	p.Cuts, p.Versions, p.Copysets, p.Sick, p.Hopeless = true, false, p.Copysets+1, min(p.Sick, 1), false
+	if p.Ill == Healthy && !p.Copies && p.Operations%4 == 0 { // repairs meet versions often
+		p.Ill, p.Sick = Flips, 1
+	}
+}
 
 // Calm leaves a short run in which nothing happens by itself.
 func (p *Plan) Calm() {

@@ -21,11 +21,7 @@ const (
 )
 
 // Prober makes the n-th prober, which writes.
-func (cl *Cluster) Prober(n int) *Client {
-	return &Client{
-		cl: cl, id: probers + n, rng: cl.rand(clientStream, uint64(probers+n)), epoch: 1, leader: map[*Copyset]layout.ChunkserverID{},
-	}
-}
+func (cl *Cluster) Prober(n int) *Client { return newClient(cl, probers+n) }
 
 // Reader returns a client that reads for the same initiator.
 func (c *Client) Reader() *Client { return &Client{cl: c.cl, id: c.id, rng: c.rng, epoch: c.epoch} }

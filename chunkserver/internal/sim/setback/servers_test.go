@@ -43,6 +43,7 @@ func (b blocks) Compare(layout.ChunkID, uint32, []byte, []byte) (copyset.Compari
 }
 func (b blocks) Discard(layout.ChunkID, uint32, uint32) error     { return fmt.Errorf("not used") }
 func (b blocks) WriteZeroes(layout.ChunkID, uint32, uint32) error { return fmt.Errorf("not used") }
+func (b blocks) Versions() copyset.Versions                       { return nil }
 func (b blocks) DeleteVolume(layout.VolumeID) error               { return nil }
 
 // apply has a copyset apply a command.

@@ -51,6 +51,13 @@ func (c *Content) Seq() uint64 {
 	return c.mu.Seq
 }
 
+// Durable returns the number of the last durable checkpoint.
+func (c *Content) Durable() uint64 {
+	c.mu.RLock()
+	defer c.mu.RUnlock()
+	return c.mu.durable
+}
+
 // DeleteVolume removes the volume with its versions. It finds no blocks: they become trash. For the owner.
 func (c *Content) DeleteVolume(v layout.VolumeID) error {
 	c.mu.RLock()

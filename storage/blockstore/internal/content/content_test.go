@@ -113,31 +113,28 @@ func TestLookupSlow(t *testing.T) {
 	expect(t, c, c.lookupSlow, want)
 }
 
-// TestOldView: what a view of a version has found does not count for the content that an image brought.
+// TestOldView: the entries that a view of a version has found do not count after leaves of versions have got other names.
 func TestOldView(t *testing.T) {
 	c := open(t)
 	change(t, c, 16)
-	if err := c.TakeVersion(1, 5); err != nil {
-		t.Fatal(err)
+	outdates := func(event string, f func() error) {
+		t.Helper()
+		before := c.mu.Reshaped
+		if err := f(); err != nil || c.mu.Reshaped == before {
+			t.Errorf("%s leaves views as they are: %v", event, err)
+		}
 	}
-	settle(t, c)
-	w, err := viewOf(c, 5, chunk0, 0, 16)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer c.Unpin(w.slot)
-	if !w.still(1) {
-		t.Error("nothing has changed")
-	}
+	outdates("a version", func() error { return c.History().Take(1, 5) })
+	outdates("a drop", func() error { return c.History().Drop(1, 5) })
+	outdates("a sweep", func() error { return c.History().Sweep(1, 1) })
 	old, err := c.Trash(nil)
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer old.Close()
-	m := c.Cache.NewMap()
-	m.Versions[1] = extent.Versions{}.Take(5)
-	c.Replace(extent.Record{Incarnation: 2}, &m, old)
-	if w.still(1) {
-		t.Error("a view of the old content is taken for one of the new")
-	}
+	outdates("an image", func() error {
+		m := c.Cache.NewMap()
+		c.Replace(extent.Record{Incarnation: 2}, &m, old)
+		return nil
+	})
 }

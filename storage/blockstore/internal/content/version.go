@@ -2,161 +2,227 @@ package content
 
 import (
 	"fmt"
+	"maps"
 	"slices"
 
+	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/disk"
 	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/extent"
-	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/extentmap"
 	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/version"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
-// TakeVersion makes the volume's present content in this copyset its version n. n is above all earlier versions,
-// deleted ones too (extent.ErrRange). The cost does not depend on the volume's size: the version shares the blocks of the
-// content, and later writes go elsewhere anyway. The version is durable with the next checkpoint. For the owner.
-func (c *Content) TakeVersion(v layout.VolumeID, n uint64) error {
+// History has the versions of a content's volumes.
+type History struct{ c *Content }
+
+// History returns the versions of the content.
+func (c *Content) History() History { return History{c} }
+
+// Take makes the volume's present content its version n. n is above all earlier versions, dropped ones too
+// (extent.ErrRange). For the owner.
+func (h History) Take(v layout.VolumeID, n uint64) error {
+	c := h.c
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.mu.removed {
 		return ErrRemoved
 	}
-	if have := c.mu.Versions[v]; n <= have.Last || n == ^uint64(0) || len(have.Numbers) >= extent.VersionsMax {
+	if have := c.mu.Versions[v]; n <= have.Last || n == extent.Now || len(have.Numbers) >= extent.VersionsMax {
 		return fmt.Errorf("%w: version %d of volume %d, which has %d up to %d", extent.ErrRange, n, v, len(have.Numbers), have.Last)
 	}
 	c.mu.TakeVersion(v, n)
 	return nil
 }
 
-// Versions returns the versions of the volume, ascending.
-func (c *Content) Versions(v layout.VolumeID) []uint64 {
-	c.mu.RLock()
-	defer c.mu.RUnlock()
-	return slices.Clone(c.mu.Versions[v].Numbers)
+// Of returns the live versions of the volume, and the number of dropped ones that are not swept yet.
+func (h History) Of(v layout.VolumeID) (live extent.Versions, dropped int) {
+	h.c.mu.RLock()
+	defer h.c.mu.RUnlock()
+	live = h.c.mu.Live(v)
+	return live, len(h.c.mu.Versions[v].Numbers) - len(live.Numbers)
 }
 
-// DeleteVersion forgets a version of the volume, and gives back the blocks that neither the content nor another version
-// has. ErrNoVersion when it is not there. It reads the volume's part of the index. It has in memory the leaves that
-// were set aside for the version and the next younger of each, 2 KiB for 256 KiB. It changes them while readers wait.
-// For the owner.
-func (c *Content) DeleteVersion(v layout.VolumeID, n uint64) error {
-	c.mu.RLock()
-	has, inc := c.mu.Versions[v].Has(n), c.mu.record.Incarnation
-	c.mu.RUnlock()
-	if !has {
-		return fmt.Errorf("%w: %d of volume %d", ErrNoVersion, n, v)
+// Kept describes the versions of a volume.
+type Kept struct {
+	// Versions is the number of live versions. Bytes is the space that only versions have, dropped ones too.
+	Versions int
+	Bytes    int64
+}
+
+// Kept returns the volumes that have versions; nil if there is none.
+func (h History) Kept() (all map[layout.VolumeID]Kept) {
+	h.c.mu.RLock()
+	defer h.c.mu.RUnlock()
+	for v, n := range h.c.mu.Versions {
+		if len(n.Numbers) == 0 {
+			continue
+		}
+		if all == nil {
+			all = map[layout.VolumeID]Kept{}
+		}
+		all[v] = Kept{Versions: len(h.c.mu.Live(v).Numbers), Bytes: h.c.mu.Kept[v] * layout.BlockSize}
 	}
-	ids, err := oldLeaves(c, inc, v, n)
+	return all
+}
+
+// Drop marks a version for Sweep. ErrNoVersion when it is not live. For the owner.
+func (h History) Drop(v layout.VolumeID, n uint64) error {
+	c := h.c
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if !c.mu.Live(v).Has(n) {
+		return noVersion(v, n)
+	}
+	c.mu.DropVersion(v, n)
+	return nil
+}
+
+func noVersion(v layout.VolumeID, n uint64) error {
+	return fmt.Errorf("%w: %d of volume %d", ErrNoVersion, n, v)
+}
+
+// Unswept returns the volumes that have dropped versions, ascending.
+func (h History) Unswept() []layout.VolumeID {
+	h.c.mu.RLock()
+	defer h.c.mu.RUnlock()
+	return slices.Sorted(maps.Keys(h.c.mu.Dropping))
+}
+
+// Sweep does one step of the deletion of a volume's dropped versions, in which it looks at about so many leaves. For
+// the owner.
+func (h History) Sweep(v layout.VolumeID, leaves int) error {
+	c := h.c
+	c.mu.RLock()
+	d := c.mu.Dropping[v]
+	c.mu.RUnlock()
+	if d == nil {
+		return nil
+	}
+	var chains []extent.Chain
+	var next *extent.LeafID
+	err := h.walk(d.Next).Each(func(k extent.Chain) bool {
+		if leaves <= 0 {
+			next = new(k.Place())
+			return false
+		}
+		leaves -= len(k)
+		if slices.ContainsFunc(k, func(k extent.Link) bool { return k.ID.Version == d.Version }) {
+			chains = append(chains, k)
+		}
+		return true
+	})
 	if err != nil {
 		return err
-	}
-	leaves := make([]extentmap.Old, len(ids))
-	for i, id := range ids {
-		w, err := viewOf(c, n, id.Chunk, id.Index*extent.LeafBlocks, 1)
-		if err != nil {
-			return err
-		}
-		c.Unpin(w.slot)
-		o := extentmap.Old{ID: id}
-		if _, o.Leaf, err = w.Leaf(id); err != nil {
-			return err
-		}
-		id.Version++
-		if o.NextID, o.Next, err = w.Leaf(id); err != nil {
-			return err
-		}
-		leaves[i] = o
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.mu.removed {
 		return ErrRemoved
 	}
-	c.File.Retire(c.mu.DropVersion(v, n, leaves))
+	c.File.Retire(c.mu.SweepVersion(v, chains, next))
 	return nil
 }
 
-// oldLeaves returns the leaves that were set aside for version n of the volume. For the owner.
-func oldLeaves(c *Content, inc uint64, v layout.VolumeID, n uint64) ([]extent.LeafID, error) {
-	there := make(map[extent.LeafID]bool)
-	c.mu.RLock()
-	layers, void := c.overlaysLocked().Of(v)
-	for _, o := range layers {
-		for id, l := range o.Leaves {
-			if id.Version == n && id.Chunk.Volume == v {
-				there[id] = l.Allocated != 0
+// walk returns a walk from a place on. For the owner.
+func (h History) walk(from extent.LeafID) *version.Walk {
+	h.c.mu.RLock()
+	defer h.c.mu.RUnlock()
+	return version.NewWalk(sourceLocked(h.c, from.Chunk.Volume), from)
+}
+
+// Read calls read with the live versions of a volume and a walk from a place on, both of one moment. If a checkpoint has
+// come between, the result of read does not count, and Read calls it again.
+func (h History) Read(from extent.LeafID, read func(extent.Versions, *version.Walk) error) error {
+	c := h.c
+	for attempt := 0; ; attempt++ {
+		c.mu.RLock()
+		if c.mu.removed {
+			c.mu.RUnlock()
+			return ErrRemoved
+		}
+		seq, live, w := c.mu.Seq, c.mu.Live(from.Chunk.Volume), version.NewWalk(sourceLocked(c, from.Chunk.Volume), from)
+		if attempt == loadAttemptsMax {
+			defer c.mu.RUnlock() // so that nothing changes
+			return read(live, w)
+		}
+		c.mu.RUnlock()
+		if err := read(live, w); err != nil || c.Seq() == seq {
+			return err
+		}
+	}
+}
+
+// Relocate moves blocks of a chunk to copies of them, for the present content and all versions that share them. from
+// has the blocks in their order, and the copies lie in that order from to on. A block stays if the present content
+// has it no more. Relocate returns which blocks were moved. For the owner.
+func (h History) Relocate(ch layout.ChunkID, from []disk.Placed, to extent.Addr) (moved []bool, err error) {
+	moved = make([]bool, len(from))
+	var chains []extent.Chain
+	err = h.walk(extent.LeafID{Chunk: ch, Index: from[0].Block / extent.LeafBlocks}).Each(func(k extent.Chain) bool {
+		inside := k.Place().Chunk == ch && k.Place().Index <= from[len(from)-1].Block/extent.LeafBlocks
+		if inside {
+			chains = append(chains, k)
+		}
+		return inside
+	})
+	h.c.mu.Lock()
+	defer h.c.mu.Unlock()
+	if err != nil || h.c.mu.removed {
+		return moved, err
+	}
+	var n uint64
+	for _, k := range chains {
+		var copies [extent.LeafBlocks]extent.Addr
+		head := k.At(extent.Now)
+		for j, b := range from {
+			if i := b.Block % extent.LeafBlocks; b.Block/extent.LeafBlocks == k.Place().Index && head.Addr[i] == b.Addr {
+				copies[i], moved[j] = to+extent.Addr(j), true
+				n++
 			}
 		}
+		h.c.mu.Relocate(k, &copies)
 	}
-	c.mu.RUnlock()
-	from, to := extent.VolumeRange(inc, v)
-	err := c.Index.EachLeaf(from, to, func(_ uint64, id extent.LeafID, _ *extent.Leaf) error {
-		if _, known := there[id]; id.Version == n && !known && !void {
-			there[id] = true
-		}
-		return nil
-	})
-	if err != nil {
-		return nil, err
-	}
-	var ids []extent.LeafID
-	for id, is := range there {
-		if is {
-			ids = append(ids, id)
-		}
-	}
-	return ids, nil
+	h.c.File.Retire(n)
+	return moved, nil
 }
 
-// LookupVersion is Lookup in a version.
-func (c *Content) LookupVersion(n uint64, ch layout.ChunkID, first uint32, ents []extent.Entry) (slot int, err error) {
-	for range loadAttemptsMax {
-		w, err := viewOf(c, n, ch, first, uint32(len(ents)))
-		if err != nil {
+// Lookup is Content.Lookup in a version.
+func (h History) Lookup(n uint64, ch layout.ChunkID, first uint32, ents []extent.Entry) (slot int, err error) {
+	c := h.c
+	for attempt := 0; ; attempt++ {
+		c.mu.RLock()
+		if err := readableLocked(c, ch.Volume, n); err != nil {
+			c.mu.RUnlock()
 			return 0, err
 		}
-		if err = w.Fill(first, ents); err == nil && w.still(ch.Volume) {
-			return w.slot, nil
+		shape, view, slot := c.mu.Reshaped, version.New(sourceLocked(c, ch.Volume), n, ch, first, uint32(len(ents))), c.pin()
+		locked := attempt == loadAttemptsMax // so that nothing changes
+		if !locked {
+			c.mu.RUnlock()
 		}
-		c.Unpin(w.slot)
-		if err != nil {
+		err := view.Fill(first, ents)
+		if !locked {
+			c.mu.RLock()
+		}
+		same := c.mu.Reshaped == shape
+		c.mu.RUnlock()
+		if err == nil && same {
+			return slot, nil
+		}
+		if c.Unpin(slot); err != nil {
 			return 0, err
 		}
 	}
-	c.mu.RLock() // so that nothing changes
-	defer c.mu.RUnlock()
-	w, err := viewLocked(c, n, ch, first, uint32(len(ents)))
-	if err != nil {
-		return 0, err
-	}
-	if err := w.Fill(first, ents); err != nil {
-		c.Unpin(w.slot)
-		return 0, err
-	}
-	return w.slot, nil
 }
 
-// view is a part of a chunk in a version, whose blocks are pinned in a slot.
-type view struct {
-	*version.View
-	c    *Content
-	slot int
-}
-
-// viewOf returns a view of blocks of version n; ErrNoVersion when there is no such version. The caller must give the slot
-// to Unpin.
-func viewOf(c *Content, n uint64, ch layout.ChunkID, first, blocks uint32) (view, error) {
-	c.mu.RLock()
-	defer c.mu.RUnlock()
-	return viewLocked(c, n, ch, first, blocks)
-}
-
-func viewLocked(c *Content, n uint64, ch layout.ChunkID, first, blocks uint32) (view, error) {
-	if c.mu.removed {
-		return view{}, ErrRemoved
+// readableLocked returns the reason why a version can not be read, or nil.
+func readableLocked(c *Content, v layout.VolumeID, n uint64) error {
+	switch {
+	case c.mu.removed:
+		return ErrRemoved
+	case !c.mu.Live(v).Has(n):
+		return noVersion(v, n)
 	}
-	if !c.mu.Versions[ch.Volume].Has(n) {
-		return view{}, fmt.Errorf("%w: %d of volume %d", ErrNoVersion, n, ch.Volume)
-	}
-	return view{version.New(sourceLocked(c, ch.Volume), n, ch, first, blocks), c, c.pin()}, nil
+	return nil
 }
 
 // sourceLocked returns the content as package version wants it.
@@ -166,23 +232,10 @@ func sourceLocked(c *Content, v layout.VolumeID) *version.Source {
 	return src
 }
 
-// still tells whether the entries that the view has found are right.
-func (w view) still(v layout.VolumeID) bool {
-	w.c.mu.RLock()
-	defer w.c.mu.RUnlock()
-	return w.Still(sourceLocked(w.c, v))
-}
-
-// Newest returns the newest version of the volume, and the last durable checkpoint.
-func (c *Content) Newest(v layout.VolumeID) (version, durable uint64) {
-	c.mu.RLock()
-	defer c.mu.RUnlock()
-	return c.mu.Versions[v].Newest(), c.mu.durable
-}
-
-// PinVersions returns the volumes from first on with blocks that only versions have, and the incarnation under which the
+// Pin returns the volumes from first on with blocks that only versions have, and the incarnation under which the
 // index has them. It pins these blocks; the caller must give the slot to Unpin. Deleted volumes are left out.
-func (c *Content) PinVersions(first layout.VolumeID) (volumes []layout.VolumeID, incarnation uint64, slot int, err error) {
+func (h History) Pin(first layout.VolumeID) (volumes []layout.VolumeID, incarnation uint64, slot int, err error) {
+	c := h.c
 	c.mu.RLock()
 	defer c.mu.RUnlock()
 	if c.mu.removed {

@@ -22,7 +22,7 @@ func eachPart(first, n uint32, fn func(i, from, to, k uint32) bool) {
 // leaf and false. The caller reads it from the index, gives it to Load, and calls Prepare again.
 func (m *Map) Prepare(id layout.ChunkID, first, n uint32, ents []extent.Entry) (missing uint32, ok bool) {
 	ok = true
-	versions := m.Versions[id.Volume]
+	versions := m.Live(id.Volume)
 	newest := versions.Newest()
 	eachPart(first, n, func(i, from, to, k uint32) bool {
 		ch := m.Chunks[id]
@@ -173,6 +173,8 @@ func (m *Map) DropVolume(v layout.VolumeID) {
 	o.Void[v] = struct{}{}
 	if m.Versions[v].Last != 0 {
 		delete(m.Versions, v)
+		delete(m.Dropping, v)
+		m.Reshaped++
 		o.Versions[v] = extent.Versions{}
 	}
 	delete(m.Usage, v)

@@ -24,6 +24,10 @@ type Map struct {
 	Usage, Kept map[layout.VolumeID]int64
 	// Versions has the versions of each volume that has or had any.
 	Versions map[layout.VolumeID]extent.Versions
+	// Dropping has the volumes with dropped versions. Reshaped counts the changes that give leaves of versions other
+	// names.
+	Dropping map[layout.VolumeID]*Dropping
+	Reshaped uint64
 	// Gen counts the times at which all leaves became immutable. Seq counts the checkpoints: checkpoint Seq will make
 	// Active durable.
 	Gen, Seq uint64
@@ -60,8 +64,8 @@ func New(c *Counters) Map {
 	return Map{
 		Chunks: make(map[layout.ChunkID]*Chunk),
 		Usage:  make(map[layout.VolumeID]int64), Kept: make(map[layout.VolumeID]int64),
-		Versions: make(map[layout.VolumeID]extent.Versions),
-		Gen:      1, Seq: 1, Active: newOverlay(), counters: c,
+		Versions: make(map[layout.VolumeID]extent.Versions), Dropping: make(map[layout.VolumeID]*Dropping),
+		Gen: 1, Seq: 1, Active: newOverlay(), counters: c,
 	}
 }
 
@@ -89,6 +93,8 @@ func (m *Map) Replace(n *Map) {
 	}
 	m.Cached = nil
 	_ = m.Freeze()
+	clear(m.Dropping)
+	m.Reshaped++
 	m.Chunks, m.Usage, m.Kept, m.Versions = nil, nil, nil, nil
 	if n != nil {
 		m.Chunks, m.Usage, m.Kept, m.Versions = n.Chunks, n.Usage, n.Kept, n.Versions

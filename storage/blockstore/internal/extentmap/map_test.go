@@ -33,6 +33,12 @@ func expectRuns(t *testing.T, what string, got []extent.Run, want ...extent.Run)
 	}
 }
 
+// drop deletes a version that has leaves at one place, and returns how many blocks that freed.
+func drop(m *Map, n uint64, c extent.Chain) uint64 {
+	m.DropVersion(1, n)
+	return m.SweepVersion(1, []extent.Chain{c}, nil)
+}
+
 // TestVersionsFree follows the blocks of one leaf through two versions.
 func TestVersionsFree(t *testing.T) {
 	var c Counters
@@ -59,7 +65,7 @@ func TestVersionsFree(t *testing.T) {
 		t.Fatalf("%+v, %+v", old, young)
 	}
 	// Version 3 alone has 201 and 102; 200 it shares with version 7, the rest with all.
-	if n := m.DropVersion(1, 3, []Old{{ID: three, Leaf: old, NextID: seven, Next: young}}); n != 2 {
+	if n := drop(&m, 3, extent.Chain{{ID: three, Leaf: old}, {ID: seven, Leaf: young}}); n != 2 {
 		t.Errorf("%d blocks were freed", n)
 	}
 	expectRuns(t, "version 3", m.Active.Discarded, extent.Run{Start: 102, N: 1}, extent.Run{Start: 201, N: 1})
@@ -69,7 +75,7 @@ func TestVersionsFree(t *testing.T) {
 		t.Errorf("%b is not all its own, %d are kept", young.Own(), m.Kept[1])
 	}
 	head := m.Chunks[at].Leaf(0)
-	m.DropVersion(1, 7, []Old{{ID: seven, Leaf: young, NextID: id, Next: head}})
+	drop(&m, 7, extent.Chain{{ID: seven, Leaf: young}, {ID: id, Leaf: head}})
 	expectRuns(t, "version 7", m.Active.Discarded, extent.Run{Start: 200, N: 1}, extent.Run{Start: 301, N: 1}, extent.Run{Start: 400, N: 1})
 	if head = m.Chunks[at].Leaf(0); head.Shared != 0 || len(m.Kept) != 0 || m.Versions[1].Last != 7 {
 		t.Errorf("%+v, kept %v, versions %+v", head, m.Kept, m.Versions[1])
@@ -85,7 +91,7 @@ func TestRename(t *testing.T) {
 	m.TakeVersion(1, 2)
 	write(t, &m, 0, 4, 200)
 	two := extent.LeafID{Chunk: at, Version: 2}
-	if n := m.DropVersion(1, 2, []Old{{ID: two, Leaf: m.Active.Leaves[two], NextID: two.Head(), Next: m.Chunks[at].Leaf(0)}}); n != 0 {
+	if n := drop(&m, 2, extent.Chain{{ID: two, Leaf: m.Active.Leaves[two]}, {ID: two.Head(), Leaf: m.Chunks[at].Leaf(0)}}); n != 0 {
 		t.Errorf("%d blocks were freed", n)
 	}
 	one := two

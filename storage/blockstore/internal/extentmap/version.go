@@ -2,6 +2,7 @@ package extentmap
 
 import (
 	"math/bits"
+	"slices"
 
 	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/extent"
 	"github.com/ashlar-storage/ashlar/storage/layout"
@@ -18,64 +19,118 @@ import (
 // version. When a version is deleted, a leaf under its number goes if no older version has it. Otherwise the leaf moves
 // to the version before. So no references are counted: two neighbours show which leaf owns a block, and whether a
 // change frees it.
+//
+// A deletion has steps. Drop marks the version in memory, and no leaf is set aside for it from then on. Sweep takes its
+// leaves away, some places at a time, and forgets the number last. The chains are valid after each step, and only the
+// content of the dropped version is not. After a crash or an image the owner drops the version again.
+
+// Dropping is the state of a volume with dropped versions whose leaves are still there.
+type Dropping struct {
+	// Live are the other versions.
+	Live extent.Versions
+	// Version is the one that is being swept. The places before Next have no leaf of it.
+	Version uint64
+	Next    extent.LeafID
+}
+
+// Live returns the versions of a volume that are not dropped.
+func (m *Map) Live(v layout.VolumeID) extent.Versions {
+	if d := m.Dropping[v]; d != nil {
+		return d.Live
+	}
+	return m.Versions[v]
+}
 
 // TakeVersion makes the volume's present content version n, which is above all earlier ones.
-func (m *Map) TakeVersion(v layout.VolumeID, n uint64) { m.setVersions(v, m.Versions[v].Take(n)) }
-
-func (m *Map) setVersions(v layout.VolumeID, to extent.Versions) {
-	m.Versions[v] = to
-	m.Active.Versions[v] = to
+func (m *Map) TakeVersion(v layout.VolumeID, n uint64) {
+	m.Versions[v] = m.Versions[v].Take(n)
+	m.Active.Versions[v] = m.Versions[v]
+	if d := m.Dropping[v]; d != nil {
+		d.Live = d.Live.Take(n)
+	}
+	m.Reshaped++
 }
 
-// Old is a leaf that was set aside, with the next newer one of the same place; Next is nil when there is none.
-type Old struct {
-	ID     extent.LeafID
-	Leaf   *extent.Leaf
-	NextID extent.LeafID
-	Next   *extent.Leaf
+// DropVersion marks a live version as dropped.
+func (m *Map) DropVersion(v layout.VolumeID, n uint64) {
+	if m.Dropping[v] == nil {
+		m.Dropping[v] = &Dropping{Live: m.Versions[v], Version: n, Next: extent.LeafID{Chunk: layout.ChunkID{Volume: v}}}
+	}
+	m.Dropping[v].Live = m.Dropping[v].Live.Drop(n)
+	m.Reshaped++
 }
 
-// DropVersion deletes version n of the volume, whose leaves are given. It returns how many blocks that freed.
-func (m *Map) DropVersion(v layout.VolumeID, n uint64, leaves []Old) (freed uint64) {
-	versions := m.Versions[v]
-	before := versions.Before(n)
-	gone := new(extent.Leaf)
-	for _, o := range leaves {
-		m.addDirty(o.ID, gone)
-		if o.Leaf.Born < before { // older versions have it too
-			id := o.ID
+// SweepVersion takes the leaves of the version that is being swept out of chains. These are its next places. next is
+// the place behind them, nil if there is none. It returns how many blocks that freed.
+func (m *Map) SweepVersion(v layout.VolumeID, chains []extent.Chain, next *extent.LeafID) (freed uint64) {
+	d := m.Dropping[v]
+	before, gone := m.Versions[v].Before(d.Version), new(extent.Leaf)
+	for _, c := range chains {
+		i := slices.IndexFunc(c, func(k extent.Link) bool { return k.ID.Version == d.Version })
+		id, l := c[i].ID, c[i].Leaf
+		m.addDirty(id, gone)
+		if l.Born < before { // older versions have it too
 			id.Version = before
-			m.addDirty(id, o.Leaf)
+			m.addDirty(id, l)
 			continue
 		}
-		mask := o.Leaf.Own()
-		if o.Next != nil {
-			mask &^= o.Next.Shared
-			m.disinherit(&o)
+		mask := l.Own()
+		if i+1 < len(c) {
+			newer := c[i+1]
+			mask &^= newer.Leaf.Shared
+			if newer.Leaf.Shared&^l.Shared != 0 { // it owns these blocks now
+				m.rewrite(newer).Shared &= l.Shared
+			}
 		}
-		m.Active.Discarded = o.Leaf.AppendRuns(m.Active.Discarded, mask)
+		m.Active.Discarded = l.AppendRuns(m.Active.Discarded, mask)
 		freed += uint64(bits.OnesCount64(mask))
 	}
-	m.setVersions(v, versions.Drop(n))
 	count(m.Kept, v, -int64(freed))
+	m.Reshaped++
+	if next != nil {
+		d.Next = *next
+		return freed
+	}
+	left := m.Versions[v].Drop(d.Version)
+	m.Versions[v], m.Active.Versions[v] = left, left
+	if i := slices.IndexFunc(left.Numbers, func(n uint64) bool { return !d.Live.Has(n) }); i >= 0 {
+		d.Version, d.Next = left.Numbers[i], extent.LeafID{Chunk: layout.ChunkID{Volume: v}}
+	} else {
+		delete(m.Dropping, v)
+	}
 	return freed
 }
 
-// disinherit prepares the next newer leaf for the removal of o.Leaf. It then shares only the blocks that the leaf
-// before o.Leaf has too.
-func (m *Map) disinherit(o *Old) {
-	shared := o.Next.Shared & o.Leaf.Shared
-	if shared == o.Next.Shared {
-		return
+// rewrite puts a copy in the place of a leaf, and returns the copy to be changed.
+func (m *Map) rewrite(k extent.Link) *extent.Leaf {
+	l := k.Leaf.Clone(m.Gen, m.Seq)
+	if k.ID.Version != 0 {
+		m.addDirty(k.ID, l)
+	} else {
+		m.setDirty(m.Chunks[k.ID.Chunk], k.ID.Index, l)
 	}
-	l := o.Next
-	if l.Gen != m.Gen || o.NextID.Version != 0 {
-		l = l.Clone(m.Gen, m.Seq)
+	return l
+}
+
+// Relocate moves blocks of the present content to copies, in each leaf of a chain that has them. to has the address of
+// each copy, and 0 for the blocks that stay. The old places are freed.
+func (m *Map) Relocate(c extent.Chain, to *[extent.LeafBlocks]extent.Addr) {
+	head := c.At(extent.Now)
+	var mask uint64
+	for i, a := range to {
+		if a != 0 {
+			mask |= 1 << i
+		}
 	}
-	l.Shared = shared
-	if o.NextID.Version != 0 {
-		m.addDirty(o.NextID, l)
-		return
+	for _, k := range c {
+		same := mask &^ extent.Moved(k.Leaf, head)
+		if same == 0 {
+			continue
+		}
+		for l := m.rewrite(k); same != 0; same &= same - 1 {
+			i := bits.TrailingZeros64(same)
+			l.Addr[i] = to[i]
+		}
 	}
-	m.setDirty(m.Chunks[o.NextID.Chunk], o.NextID.Index, l)
+	m.Active.Overwritten = head.AppendRuns(m.Active.Overwritten, mask)
 }

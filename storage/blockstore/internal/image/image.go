@@ -48,8 +48,8 @@ type Source struct {
 // Reader reads an image. It is used by one goroutine at a time; Close may be called by any.
 type Reader struct {
 	src Source
-	// changed are those of src, in order.
-	changed []changedLeaf
+	// all are the changed leaves of src, in order, and changed the rest of them that is still to be read.
+	all, changed []changedLeaf
 
 	// mu is held while the image is read and while it is closed.
 	mu     sync.Mutex
@@ -97,6 +97,7 @@ func New(src Source) (*Reader, error) {
 	}
 	r.src.Changed = nil
 	slices.SortFunc(r.changed, func(a, b changedLeaf) int { return a.id.Compare(b.id) })
+	r.all = r.changed
 	return r, nil
 }
 
@@ -200,6 +201,7 @@ func (r *Reader) readRunLocked(run frame.Run, i, n int) (good int, err error) {
 		if err := r.src.File.ReadVerified(r.src.Copyset, run.Chunk, run.First+uint32(j), ents[j:j+k], p); err != nil {
 			var bad *extent.ChecksumError
 			if errors.As(err, &bad) {
+				bad.Version = r.curID.Version
 				return int(bad.Block - run.First), err
 			}
 			return 0, err

@@ -17,7 +17,7 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
-// Source is a copyset's content. The copyset's lock guards all that its fields point to; callers of New and Still hold
+// Source is a copyset's content. The copyset's lock guards all that its fields point to; callers of New and NewWalk hold
 // that lock.
 type Source struct {
 	Maps        *disk.Index
@@ -31,7 +31,8 @@ type Source struct {
 }
 
 // View is a part of a chunk in one version of its volume. It keeps the changes that were not durable when it was made,
-// and reads the rest from the index. A checkpoint that moves changes to the index meanwhile does not alter the view.
+// and reads the rest from the index. A checkpoint that moves changes to the index meanwhile does not alter the view. Its
+// entries do not count if a version was taken or swept meanwhile, or an image installed (extentmap.Map.Reshaped).
 type View struct {
 	maps        *disk.Index
 	incarnation uint64
@@ -63,13 +64,6 @@ func New(src *Source, version uint64, chunk layout.ChunkID, first, n uint32) *Vi
 		}
 	}
 	return v
-}
-
-// Still tells whether entries that the view has found are right. Deleting a version renames leaves of others, and an
-// image replaces all of them.
-func (v *View) Still(src *Source) bool {
-	now := src.Versions.From(v.versions[0])
-	return src.Incarnation == v.incarnation && slices.Equal(v.versions, now[:min(len(v.versions), len(now))])
 }
 
 // Fill sets ents to the entries of the version from block first on.

@@ -120,26 +120,3 @@ func TestView(t *testing.T) {
 		}
 	}
 }
-
-// TestStill: what was found is right as long as no version from the view's on goes and the content is the same.
-func TestStill(t *testing.T) {
-	have := extent.Versions{Last: 8, Numbers: []uint64{3, 5, 8}}
-	v := New(&Source{Incarnation: incarnation, Versions: have}, 5, place.Chunk, 0, 1)
-	for what, c := range map[string]struct {
-		now         extent.Versions
-		incarnation uint64
-		still       bool
-	}{
-		"nothing":         {have, incarnation, true},
-		"one more":        {have.Take(9), incarnation, true},
-		"an older goes":   {have.Drop(3), incarnation, true},
-		"a younger goes":  {have.Drop(8), incarnation, false},
-		"it goes":         {have.Drop(5), incarnation, false},
-		"all go":          {extent.Versions{}, incarnation, false},
-		"another content": {have, incarnation + 1, false},
-	} {
-		if got := v.Still(&Source{Incarnation: c.incarnation, Versions: c.now}); got != c.still {
-			t.Errorf("%s: %v", what, got)
-		}
-	}
-}

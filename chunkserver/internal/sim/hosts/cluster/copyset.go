@@ -214,6 +214,9 @@ func (g *Copyset) WriteZeroes(ch layout.ChunkID, off, length uint32) error {
 // DeleteVolume implements copyset.Data.
 func (g *Copyset) DeleteVolume(layout.VolumeID) error { return nil }
 
+// Versions implements copyset.Data. No cut comes here.
+func (g *Copyset) Versions() copyset.Versions { return nil }
+
 // clone returns a request that shares no data with r.
 func clone(r *chunkwire.Request) *chunkwire.Request {
 	c := *r

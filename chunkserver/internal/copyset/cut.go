@@ -1,0 +1,225 @@
+package copyset
+
+import (
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"iter"
+	"maps"
+	"slices"
+
+	"github.com/ashlar-storage/ashlar/storage/layout"
+)
+
+// Limits of cuts.
+const (
+	// CutVolumesMax is the most volumes that one command of a cut names.
+	CutVolumesMax = 64
+	// VersionsMax is the most versions that a volume has in the state.
+	VersionsMax = 512
+)
+
+// version is a version of a volume: the content at the index of the entry that took it.
+type version struct{ number, index uint64 }
+
+// cuts is the state of a volume's cuts. Package storage/cut has the protocol and its proof.
+type cuts struct {
+	// last is the highest number that was taken or dropped. No number up to last is taken again.
+	last uint64
+	// versions ascend. The newest one may be held (State.holds).
+	versions []version
+}
+
+func (c *cuts) find(n uint64) int {
+	return slices.IndexFunc(c.versions, func(v version) bool { return v.number == n })
+}
+
+// Cuts tells whether the op is a step of a cut. Its command has the number of the cut in Seq, and the volumes in
+// Payload.
+func (o Op) Cuts() bool { return o >= OpHold && o <= OpAbandon }
+
+// validateCut is Validate for a step of a cut.
+func (c *Command) validateCut() error {
+	n := len(c.Payload) / 8
+	switch {
+	case c.Seq == 0 || uint64(c.Seq) == ^uint64(0) || c.Chunk.Volume != 0 || len(c.CRCs) != 0:
+		return errors.New("cut without a number, or of a chunk")
+	case len(c.Payload)%8 != 0 || n > CutVolumesMax || (n == 0) != (c.Op == OpAbandon):
+		return fmt.Errorf("cut with %d bytes of volumes", len(c.Payload))
+	}
+	before := layout.VolumeID(0)
+	for _, id := range c.volumes() {
+		if id <= before {
+			return fmt.Errorf("cut with volume %d behind %d", id, before)
+		}
+		before = id
+	}
+	return nil
+}
+
+// volumes returns the volumes of a cut's step.
+func (c *Command) volumes() (ids []layout.VolumeID) {
+	for p := c.Payload; len(p) >= 8; p = p[8:] {
+		ids = append(ids, layout.VolumeID(binary.LittleEndian.Uint64(p)))
+	}
+	return ids
+}
+
+// cut runs a step of a cut, for all its volumes or for none. index is that of the entry.
+func (s *State) cut(c *Command, index uint64, d Data) (Outcome, error) {
+	n, ids := uint64(c.Seq), c.volumes()
+	switch c.Op {
+	case OpHold:
+		return s.hold(n, ids, index, d)
+	case OpKeep:
+		return s.keep(n, ids), nil
+	case OpAbandon:
+		for _, id := range slices.Sorted(maps.Keys(s.holds)) {
+			if s.holds[id] == n {
+				ids = append(ids, id)
+			}
+		}
+	}
+	for _, id := range ids {
+		s.drop(id, n, d)
+	}
+	return Outcome{Code: OK}, nil
+}
+
+// hold takes version n of the volumes and holds them. The hold of an earlier cut ends, and so that cut fails.
+func (s *State) hold(n uint64, ids []layout.VolumeID, index uint64, d Data) (Outcome, error) {
+	if !slices.ContainsFunc(ids, func(id layout.VolumeID) bool { return s.holds[id] != n }) {
+		return Outcome{Code: OK}, nil // a repetition
+	}
+	var last uint64
+	for _, id := range ids {
+		switch v := s.volumes[id]; {
+		case v == nil:
+		case v.deleted:
+			return Outcome{Code: StaleAccess, Access: layout.DeletedAccess}, nil
+		case len(v.cuts.versions) >= VersionsMax:
+			return Outcome{Code: Invalid}, nil
+		default:
+			last = max(last, v.cuts.last)
+		}
+	}
+	if n <= last {
+		return Outcome{Code: StaleCut, Cut: last}, nil
+	}
+	for _, id := range ids {
+		if err := d.Versions().Take(id, n); err != nil {
+			return Outcome{}, err
+		}
+	}
+	for _, id := range ids {
+		if earlier := s.holds[id]; earlier != 0 {
+			s.drop(id, earlier, d)
+		}
+		v := s.volume(id)
+		v.cuts.last, v.cuts.versions = n, append(v.cuts.versions, version{n, index})
+		s.bytes += versionBytes
+		s.holds[id], s.stale[id] = n, struct{}{}
+	}
+	return Outcome{Code: OK}, nil
+}
+
+// keep lifts the holds of cut n. A hold ends otherwise only with its version. So a version that is there shows that the
+// hold has lasted until the first KEEP.
+func (s *State) keep(n uint64, ids []layout.VolumeID) Outcome {
+	for _, id := range ids {
+		if v := s.volumes[id]; v == nil || v.cuts.find(n) < 0 {
+			return Outcome{Code: StaleCut}
+		}
+	}
+	for _, id := range ids {
+		s.lift(id, n)
+	}
+	return Outcome{Code: OK}
+}
+
+func (s *State) lift(id layout.VolumeID, n uint64) {
+	if s.holds[id] == n {
+		delete(s.holds, id)
+		s.stale[id] = struct{}{}
+	}
+}
+
+// drop ends version n of a volume with its hold. It marks n as used, also if the version was never taken.
+func (s *State) drop(id layout.VolumeID, n uint64, d Data) {
+	v := s.volume(id)
+	if v.deleted {
+		return
+	}
+	v.cuts.last = max(v.cuts.last, n)
+	s.lift(id, n)
+	if i := v.cuts.find(n); i >= 0 {
+		v.cuts.versions = slices.Delete(v.cuts.versions, i, i+1)
+		s.bytes -= versionBytes
+		d.Versions().Drop(id, n)
+	}
+}
+
+// Versions returns each volume that was ever in a cut, with the numbers of its versions, ascending.
+func (s *State) Versions() iter.Seq2[layout.VolumeID, []uint64] {
+	return func(yield func(layout.VolumeID, []uint64) bool) {
+		for id, v := range s.volumes {
+			if v.cuts.last == 0 {
+				continue
+			}
+			numbers := make([]uint64, len(v.cuts.versions))
+			for i, x := range v.cuts.versions {
+				numbers[i] = x.number
+			}
+			if !yield(id, numbers) {
+				return
+			}
+		}
+	}
+}
+
+// VersionBehind returns the first version of a volume that was taken behind an index, 0 if there is none.
+func (s *State) VersionBehind(id layout.VolumeID, index uint64) uint64 {
+	if v := s.volumes[id]; v != nil {
+		for _, x := range v.cuts.versions {
+			if x.index > index {
+				return x.number
+			}
+		}
+	}
+	return 0
+}
+
+// VersionsOf returns the Versions of an encoded state; nil for a state that has had no cut.
+func VersionsOf(blob []byte) (map[layout.VolumeID][]uint64, error) {
+	if len(blob) == 0 || blob[0] != blobCuts {
+		return nil, nil
+	}
+	s, err := Unmarshal(blob)
+	if err != nil {
+		return nil, err
+	}
+	return maps.Collect(s.Versions()), nil
+}
+
+func (e *encoder) cuts(c *cuts, held bool) {
+	e.u(c.last, uint64(len(c.versions)))
+	for _, v := range c.versions {
+		e.u(v.number, v.index)
+	}
+	e.bool(held)
+}
+
+// cuts parses the cuts of a volume, and returns the number of the held version or 0.
+func (d *decoder) cuts(c *cuts) (held uint64) {
+	c.last = d.u()
+	for range d.count(2) {
+		v := version{d.u(), d.u()}
+		d.bad = d.bad || v.number <= held || v.number > c.last
+		c.versions, held = append(c.versions, v), v.number
+	}
+	if !d.bool() {
+		return 0
+	}
+	d.bad = d.bad || held == 0
+	return held
+}

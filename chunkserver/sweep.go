@@ -1,0 +1,46 @@
+package chunkserver
+
+import (
+	"context"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/ashlar-storage/ashlar/chunkserver/internal/throttle"
+	"github.com/ashlar-storage/ashlar/storage/blockstore"
+)
+
+const (
+	// sweepEvery is the time between two looks for dropped versions.
+	sweepEvery = time.Second
+	// sweepRest is how many times as long as a step the sweep rests while hosts send requests.
+	sweepRest = 9
+)
+
+// sweep frees the blocks of dropped versions until ctx ends. The applier of a copyset does each step, between two entries.
+func (s *Server) sweep(ctx context.Context, p *parts) {
+	yield := throttle.New(sweepRest)
+	for wait := sweepEvery; pause(ctx, wait); {
+		wait = sweepEvery
+		for id, g := range p.host.Groups() {
+			c, err := p.store.Copyset(id)
+			if err != nil {
+				continue // it was removed
+			}
+			for _, v := range c.History().Unswept() {
+				took := make(chan time.Duration, 1)
+				err := g.Own(ctx, func(c *blockstore.Copyset) error {
+					defer func(began time.Time) { took <- time.Since(began) }(time.Now())
+					return c.History().Sweep(v, blockstore.SweepLeaves)
+				})
+				if err != nil { // the copyset reports its own failure
+					s.log.Debug("a dropped version is not swept", zap.Uint64("copyset", uint64(id)), zap.Error(err))
+					break
+				}
+				if wait = 0; !pause(ctx, yield.Rest(time.Now(), <-took, sweepEvery, scrubbed{p}.Requests())) {
+					return
+				}
+			}
+		}
+	}
+}

@@ -1,0 +1,126 @@
+package chunkserver
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	chunkv1 "github.com/ashlar-storage/ashlar/api/chunk/v1"
+	"github.com/ashlar-storage/ashlar/chunkserver/internal/throttle"
+	"github.com/ashlar-storage/ashlar/storage/blockstore"
+	"github.com/ashlar-storage/ashlar/storage/layout"
+)
+
+const (
+	// versionReadMax is the most that one call reads of a version, in bytes.
+	versionReadMax = 4 << 20
+	// versionCalls is the number of calls that work at a time.
+	versionCalls = 2
+	// versionRest is how many times as long as its work a call rests while hosts send requests, versionRestMax the
+	// longest rest.
+	versionRest    = 9
+	versionRestMax = 500 * time.Millisecond
+	// versionRepairs bounds the damaged blocks that one call repairs.
+	versionRepairs = 16
+)
+
+// versionService serves the Versions service of api/chunk/v1.
+type versionService struct {
+	chunkv1.UnimplementedVersionsServer
+	p     *parts
+	turns chan struct{}
+	yield *throttle.Throttle
+}
+
+func newVersionService(p *parts) *versionService {
+	return &versionService{p: p, turns: make(chan struct{}, versionCalls), yield: throttle.New(versionRest)}
+}
+
+// ReadVersion implements chunkv1.VersionsServer.
+func (v *versionService) ReadVersion(ctx context.Context, q *chunkv1.ReadVersionRequest) (*chunkv1.ReadVersionReply, error) {
+	if n := q.GetLength(); n == 0 || n > versionReadMax || (n|q.GetOffset())%layout.BlockSize != 0 {
+		return nil, status.Errorf(codes.InvalidArgument, "%d bytes at %d", n, q.GetOffset())
+	}
+	out, ch := &chunkv1.ReadVersionReply{}, layout.ChunkID{Volume: layout.VolumeID(q.GetVolume()), Index: q.GetChunk()}
+	err := v.work(ctx, q.GetCopyset(), func(h blockstore.History) (err error) {
+		out.Data = make([]byte, q.GetLength())
+		out.Crcs, err = h.Read(q.GetVersion(), ch, q.GetOffset(), out.Data, nil)
+		return err
+	})
+	return out, err
+}
+
+// DiffVersions implements chunkv1.VersionsServer.
+func (v *versionService) DiffVersions(ctx context.Context, q *chunkv1.DiffVersionsRequest) (*chunkv1.DiffVersionsReply, error) {
+	out, first := &chunkv1.DiffVersionsReply{}, layout.ChunkID{Volume: layout.VolumeID(q.GetVolume()), Index: q.GetFirst()}
+	err := v.work(ctx, q.GetCopyset(), func(h blockstore.History) error {
+		changes, next, err := h.Diff(q.GetFrom(), q.GetTo(), first, q.GetLeast())
+		for _, c := range changes {
+			out.Changes = append(out.Changes, &chunkv1.ChangedBlocks{Chunk: c.Chunk, Offset: c.Offset, Length: c.Length, Allocated: c.Allocated})
+		}
+		out.Next = next
+		return err
+	})
+	return out, err
+}
+
+// CountVersions implements chunkv1.VersionsServer.
+func (v *versionService) CountVersions(ctx context.Context, q *chunkv1.CountVersionsRequest) (*chunkv1.CountVersionsReply, error) {
+	out := &chunkv1.CountVersionsReply{}
+	err := v.work(ctx, q.GetCopyset(), func(h blockstore.History) error {
+		counts, next, err := h.Count(layout.ChunkID{Volume: layout.VolumeID(q.GetVolume()), Index: q.GetFirst()})
+		for _, c := range counts {
+			out.Counts = append(out.Counts, &chunkv1.VersionCount{
+				Version: c.Version, Used: uint64(c.Used) * layout.BlockSize, Unique: uint64(c.Unique) * layout.BlockSize,
+			})
+		}
+		out.Next = next
+		return err
+	})
+	return out, err
+}
+
+// work calls f with the versions of a replica, and again after it has repaired a damaged block. Then it rests.
+func (v *versionService) work(ctx context.Context, copyset uint64, f func(blockstore.History) error) error {
+	g := v.p.host.Group(layout.CopysetID(copyset))
+	if g == nil {
+		return status.Errorf(codes.Unavailable, "copyset %d has no peer here", copyset)
+	}
+	select {
+	case v.turns <- struct{}{}:
+	case <-ctx.Done():
+		return status.FromContextError(ctx.Err()).Err()
+	}
+	began := time.Now()
+	err := g.History(f)
+	took := time.Since(began)
+	<-v.turns
+	var damaged *blockstore.ChecksumError
+	for try := 0; try < versionRepairs && errors.As(err, &damaged) && v.p.host.Repair(ctx, g, damaged) == nil; try++ {
+		err = g.History(f)
+	}
+	switch {
+	case errors.Is(err, blockstore.ErrNoVersion):
+		return status.Error(codes.NotFound, err.Error())
+	case errors.As(err, &damaged):
+		return status.Error(codes.DataLoss, err.Error())
+	case err != nil:
+		return status.Error(codes.Unavailable, err.Error())
+	}
+	pause(ctx, v.yield.Rest(time.Now(), took, versionRestMax, scrubbed{v.p}.Requests()))
+	return nil
+}
+
+// pause waits that long. It returns false when ctx has ended.
+func pause(ctx context.Context, d time.Duration) bool {
+	t := time.NewTimer(d)
+	defer t.Stop()
+	select {
+	case <-t.C:
+	case <-ctx.Done():
+	}
+	return ctx.Err() == nil
+}

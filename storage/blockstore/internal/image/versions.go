@@ -1,0 +1,80 @@
+package image
+
+import (
+	"errors"
+	"io"
+	"math/bits"
+	"slices"
+
+	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/extent"
+	"github.com/ashlar-storage/ashlar/storage/layout"
+)
+
+// Difference is a block in which a version differs from the next newer one, or from the present content.
+type Difference struct {
+	Chunk   layout.ChunkID
+	Block   uint32
+	Version uint64
+	// Allocated tells whether the version has the block, and CRC is its checksum then.
+	Allocated bool
+	CRC       uint32
+}
+
+// Differences reads the extent maps from their begin, and calls fn for each difference of the given versions, which
+// ascend for each volume. It ends when fn returns false. The order is: chunk, 256 KiB of it, newest version first,
+// block. Other versions do not count, so replicas that have not swept equally far have the same differences. The Reader
+// is of no use afterwards.
+func (r *Reader) Differences(versions map[layout.VolumeID][]uint64, fn func(Difference) bool) error {
+	r.mu.Lock()
+	if !r.closed {
+		r.it.First()
+		r.changed = r.all
+	}
+	r.mu.Unlock()
+	chains := extent.Chains{Take: func(c extent.Chain) bool { return differences(c, versions[c.Place().Chunk.Volume], fn) }}
+	for !chains.Stopped() {
+		k, err := r.nextLink()
+		if errors.Is(err, io.EOF) {
+			chains.End()
+			break
+		}
+		if err != nil {
+			return err
+		}
+		chains.Add(k)
+	}
+	return nil
+}
+
+// nextLink returns a copy of the next leaf.
+func (r *Reader) nextLink() (extent.Link, error) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.closed {
+		return extent.Link{}, ErrClosed
+	}
+	if err := r.nextLeafLocked(); err != nil {
+		return extent.Link{}, err
+	}
+	return extent.Link{ID: r.curID, Leaf: r.cur.Clone(0, 0)}, nil
+}
+
+// differences passes the differences at one place to fn.
+func differences(c extent.Chain, versions []uint64, fn func(Difference) bool) bool {
+	newer, place := c.At(extent.Now), c.Place()
+	for _, n := range slices.Backward(versions) {
+		l := c.At(n)
+		for m := extent.Differing(l, newer); m != 0; m &= m - 1 {
+			i := uint32(bits.TrailingZeros64(m))
+			d := Difference{Chunk: place.Chunk, Block: place.Index*extent.LeafBlocks + i, Version: n, Allocated: l.Addr[i] != 0}
+			if d.Allocated {
+				d.CRC = l.CRC[i]
+			}
+			if !fn(d) {
+				return false
+			}
+		}
+		newer = l
+	}
+	return true
+}

@@ -1,0 +1,70 @@
+package version
+
+import (
+	"errors"
+	"io"
+	"slices"
+
+	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/disk"
+	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/extent"
+)
+
+// Walk goes through the places of a volume, with the leaves of all versions. Like a View it keeps the changes that were
+// not durable when it was made. Its chains are those of that moment unless a later change has reached the index.
+type Walk struct {
+	maps        *disk.Index
+	incarnation uint64
+	void        bool
+	from        extent.LeafID
+	// changed are the leaves that are newer than the index, in order.
+	changed []extent.Link
+}
+
+// NewWalk returns a walk from a place on, to the end of its volume.
+func NewWalk(src *Source, place extent.LeafID) *Walk {
+	w := &Walk{maps: src.Maps, incarnation: src.Incarnation, void: src.Void, from: place}
+	w.from.Version = 1
+	for id, l := range src.Overlays.Changes(&place.Chunk.Volume).Leaves {
+		if id.Compare(w.from) < 0 {
+			continue
+		}
+		if id.Version == 0 {
+			l = l.Clone(l.Gen, l.Seq) // the owner goes on changing it
+		}
+		w.changed = append(w.changed, extent.Link{ID: id, Leaf: l})
+	}
+	return w
+}
+
+// Each calls fn for each place that has blocks, in order, until fn returns false. fn may keep the chain, and must not
+// change its leaves. A Walk is used once.
+func (w *Walk) Each(fn func(extent.Chain) bool) error {
+	slices.SortFunc(w.changed, func(a, b extent.Link) int { return a.ID.Compare(b.ID) })
+	chains := extent.Chains{Take: fn}
+	var err error
+	if !w.void {
+		_, end := extent.VolumeRange(w.incarnation, w.from.Chunk.Volume)
+		err = w.maps.EachLeaf(extent.AppendLeafKey(nil, w.incarnation, w.from), end, func(_ uint64, id extent.LeafID, l *extent.Leaf) error {
+			replaced := false
+			for ; len(w.changed) > 0 && w.changed[0].ID.Compare(id) <= 0; w.changed = w.changed[1:] {
+				replaced = w.changed[0].ID == id
+				chains.Add(w.changed[0])
+			}
+			if !replaced {
+				chains.Add(extent.Link{ID: id, Leaf: l.Clone(0, 0)})
+			}
+			if chains.Stopped() {
+				return io.EOF
+			}
+			return nil
+		})
+	}
+	if err != nil && !errors.Is(err, io.EOF) {
+		return err
+	}
+	for _, k := range w.changed {
+		chains.Add(k)
+	}
+	chains.End()
+	return nil
+}
