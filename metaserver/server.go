@@ -27,6 +27,7 @@ import (
 	"github.com/ashlar-storage/ashlar/metaserver/internal/termfile"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/topology"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/upkeep"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/versions"
 	"github.com/ashlar-storage/ashlar/storage/level"
 	"github.com/ashlar-storage/ashlar/storage/trust"
 )
@@ -244,7 +245,10 @@ func (s *Server) lead(ctx context.Context, e *election.Term) error {
 	if err := s.opened(ctx, t.open(ctx, store)); err != nil {
 		return fmt.Errorf("loading the records: %w", err)
 	}
+	replicas := versions.New(s.o.Identity, t.topology.Readers)
+	defer replicas.Close()
 	pub := &metarpc.Term{
+		Replicas: replicas, Counter: versions.NewCounter(replicas),
 		Topology: t.topology, Namespace: t.namespace, Credentials: t.credentials, History: t.history, Exports: t.exports, Valid: e.Valid, End: e.End,
 		Audit: &store.Audit, Did: store.Did, Level: store.Level(), Raise: store.Raise, Trouble: store.Trouble, Unreached: t.reach.Unreached, Began: time.Now(),
 		Save: func(ctx context.Context, w io.Writer) (backup.Header, *backup.Writer, error) {
@@ -261,6 +265,8 @@ func (s *Server) lead(ctx context.Context, e *election.Term) error {
 	g.Go(func() error { return t.topology.Run(gctx) })
 	g.Go(func() error { return t.namespace.Run(gctx) })
 	g.Go(func() error { return t.namespace.Trash.Run(gctx) })
+	g.Go(func() error { return t.namespace.Snapshots.Run(gctx) })
+	g.Go(func() error { return pub.Counter.Run(gctx) })
 	g.Go(func() error { return t.exports.Run(gctx, t.topology, t.namespace) })
 	g.Go(func() error { return t.credentials.Run(gctx) })
 	g.Go(func() error { return t.expireAudit(gctx, &store.Audit) })

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"time"
 
 	"go.uber.org/zap"
@@ -19,7 +18,6 @@ import (
 	"github.com/ashlar-storage/ashlar/metaserver/internal/schedule"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/topology"
 	"github.com/ashlar-storage/ashlar/storage/chunkclient"
-	"github.com/ashlar-storage/ashlar/storage/chunkwire"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
@@ -87,7 +85,7 @@ func (t *term) open(ctx context.Context, store *metastore.Store) error {
 	}
 	t.namespace, err = namespace.Open(ctx, namespace.Options{
 		Store: store, Log: t.s.log, Space: t.topology, Raiser: raiser, Sealer: sealer, Changed: t.changed, LeastEpoch: t.history.Least(),
-		TrashKeep: t.s.cfg.TrashKeep,
+		TrashKeep: t.s.cfg.TrashKeep, Cutter: routed{t.router},
 	})
 	if err == nil && !t.s.cfg.AcceptLostSecrets && t.namespace.Targets.SecretsLost() {
 		return &hindrance{text: "the CHAP secrets on record were sealed with another key: give this metaserver the seal-key-file of the others. " +
@@ -152,31 +150,4 @@ func (t *term) directory() chunkclient.Directory {
 		}
 	}
 	return d
-}
-
-// routed is a Raiser that sends requests to the leaders of copysets.
-type routed struct{ r *chunkclient.Router }
-
-func (r routed) RaiseAccess(
-	ctx context.Context, c layout.CopysetID, v layout.VolumeID, gen layout.AccessGeneration,
-) (layout.AccessGeneration, error) {
-	q := &chunkwire.Request{Op: chunkwire.RaiseAccess, Copyset: c, Chunk: layout.ChunkID{Volume: v}, AccessGeneration: gen}
-	resp, err := r.r.Do(ctx, q, nil)
-	if err == nil && resp.Status == chunkwire.StaleAccess { // the volume is deleted there
-		return resp.AccessGeneration, nil
-	}
-	return max(gen, resp.AccessGeneration), outcome(q, &resp, err)
-}
-
-func (r routed) DeleteVolume(ctx context.Context, c layout.CopysetID, v layout.VolumeID) error {
-	q := &chunkwire.Request{Op: chunkwire.DeleteVolume, Copyset: c, Chunk: layout.ChunkID{Volume: v}, AccessGeneration: layout.DeletedAccess}
-	resp, err := r.r.Do(ctx, q, nil)
-	return outcome(q, &resp, err)
-}
-
-func outcome(q *chunkwire.Request, resp *chunkwire.Result, err error) error {
-	if err != nil || resp.Status == chunkwire.OK {
-		return err
-	}
-	return fmt.Errorf("copyset %d answered with status %d %s", q.Copyset, resp.Status, resp.Message)
 }

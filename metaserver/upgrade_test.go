@@ -91,11 +91,11 @@ func TestUpgrade(t *testing.T) {
 			t.Errorf("%v", s)
 		}
 	}
-	if f := formatOf(t, "upgrade"); f != "2" {
+	if f := formatOf(t, "upgrade"); f != "3" {
 		t.Errorf("format %s", f)
 	}
 
-	const sentence = "The cluster is at level 2, and that is final. Install the release that the metaservers have, and start it again"
+	const sentence = "The cluster is at level 3, and that is final. Install the release that the metaservers have, and start it again"
 	_, err = node.RegisterChunkserver(ctx, &metav1.RegisterChunkserverRequest{Uuid: append(make([]byte, 15), 9), Address: "127.0.0.1:9", Version: "0.0.9"})
 	wantCode(t, err, codes.InvalidArgument, "the chunkserver at 127.0.0.1:9 has a release that is too old (version 0.0.9, level 1). "+sentence)
 	_, err = node.ChunkserverHeartbeat(ctx, &metav1.ChunkserverHeartbeatRequest{Id: 1})
@@ -104,6 +104,42 @@ func TestUpgrade(t *testing.T) {
 	wantCode(t, err, codes.InvalidArgument, "gateway old has a release that is too old")
 	_, err = node.GatewayHeartbeat(ctx, &metav1.GatewayHeartbeatRequest{Id: gateway})
 	wantCode(t, err, codes.NotFound, "gateway g has a release that is too old")
+}
+
+// TestSnapshotRaises: the first snapshot raises the level, unless a daemon is older or the snapshot is refused anyway.
+func TestSnapshotRaises(t *testing.T) {
+	t.Parallel()
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	atLevel(t, "snapped", "2")
+	client := dial(t, start(t, testConfig("snapped"), Options{}).address)
+	admin, w := client.Admin(), newWorld(t, client)
+	w.level.Store(2)
+	for i, zone := range []string{"a", "b", "c"} {
+		w.add(byte(i+1), zone)
+	}
+	eventually(t, "a volume is made", func() bool {
+		_, err := admin.CreateVolume(ctx, &metav1.CreateVolumeRequest{Name: "v", Size: 1 << 20})
+		return err == nil
+	})
+	_, err := admin.CreateSnapshot(ctx, &metav1.CreateSnapshotRequest{Volumes: []string{"v"}, Name: "s"})
+	wantCode(t, err, codes.FailedPrecondition, "Chunkserver 1 (127.0.0.1:1) has an older release")
+	w.level.Store(known)
+	eventually(t, "nothing is in the way", func() bool {
+		return len(must(admin.UpgradeStatus(ctx, &metav1.UpgradeStatusRequest{}))(t).GetObstacles()) == 0
+	})
+	_, err = admin.CreateSnapshot(ctx, &metav1.CreateSnapshotRequest{Volumes: []string{"other"}, Name: "s"})
+	wantCode(t, err, codes.NotFound, "there is no volume")
+	if f := formatOf(t, "snapped"); f != "2" {
+		t.Errorf("format %s after refusals", f)
+	}
+	r := must(admin.SetSchedule(ctx, &metav1.SetScheduleRequest{Volumes: []string{"v"}, EverySeconds: 3600, Keep: "24h"}))(t)
+	if f := formatOf(t, "snapped"); f != "3" || len(r.GetSchedules()) != 1 {
+		t.Errorf("format %s, %v", f, r)
+	}
+	eventually(t, "the status names the schedule, whose copysets are not there", func() bool {
+		return strings.Contains(strings.Join(must(admin.ClusterStatus(ctx, &metav1.ClusterStatusRequest{}))(t).GetProblems(), " "), "The schedule of v takes no")
+	})
 }
 
 // TestUpgradeDown: a chunkserver that is down counts while it has replicas, unless its level was heard.
@@ -151,7 +187,7 @@ func TestNewClusterLevel(t *testing.T) {
 	t.Parallel()
 	d := start(t, testConfig("newlevel"), Options{})
 	s := must(dial(t, d.address).Admin().ClusterStatus(t.Context(), &metav1.ClusterStatusRequest{}))(t)
-	if s.GetLevel() != known || formatOf(t, "newlevel") != "2" {
+	if s.GetLevel() != known || formatOf(t, "newlevel") != fmt.Sprint(known) {
 		t.Errorf("level %d, format %s", s.GetLevel(), formatOf(t, "newlevel"))
 	}
 }
@@ -286,7 +322,7 @@ func TestFinishWhileTheActiveEnds(t *testing.T) {
 		if err := <-done; err != nil {
 			t.Fatalf("ended after %v: %v", after, err)
 		}
-		if got := entriesOf(t, admin, iqn); !slices.Equal(got, names) || formatOf(t, cluster) != "2" || len(tableOf(t, cluster, "grant")) != len(names) {
+		if got := entriesOf(t, admin, iqn); !slices.Equal(got, names) || formatOf(t, cluster) != fmt.Sprint(known) || len(tableOf(t, cluster, "grant")) != len(names) {
 			t.Errorf("ended after %v: %d entries, %d records, format %s", after, len(got), len(tableOf(t, cluster, "grant")), formatOf(t, cluster))
 		}
 	}

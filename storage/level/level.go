@@ -3,6 +3,7 @@
 //
 //	1  the first release
 //	2  an access entry is a record of its own; the cluster can be closed
+//	3  snapshots: their records, the steps of cuts in logs, versions in the state of copysets
 //
 // Rules for a new level:
 //
@@ -22,8 +23,10 @@ const (
 	Grants Level = 2
 	// Closed is the level at which all daemons can refuse callers without a certificate.
 	Closed Level = 2
+	// Snapshots is the level at which volumes can have snapshots.
+	Snapshots Level = 3
 	// Newest is the newest level that this release knows. A new cluster begins there.
-	Newest = Grants
+	Newest = Snapshots
 )
 
 // Told returns the level of a daemon from its message. Daemons of the first level tell none.

@@ -37,18 +37,10 @@ func (c *Command) failBackend(ctx context.Context, err error, writing bool) {
 		c.again = true
 	case errors.Is(err, backend.ErrReservationConflict):
 		c.Status = sam.StatusReservationConflict
-	case errors.Is(err, backend.ErrSanitizing):
-		c.fail(sense.Data{Code: sense.SanitizeInProgress})
 	case errors.As(err, &protected):
 		c.fail(sense.Data{Code: protected.code})
-	case errors.Is(err, backend.ErrStaleEpoch):
-		c.fail(sense.Data{Code: sense.CommandsClearedByServer})
-	case errors.Is(err, backend.ErrNoSpace):
-		c.fail(sense.Data{Code: sense.SpaceAllocationFailed})
-	case errors.Is(err, backend.ErrAccessRevoked):
-		c.fail(sense.Data{Code: sense.AccessDenied})
-	case errors.Is(err, backend.ErrGone):
-		c.fail(sense.Data{Code: sense.LogicalUnitNotSupported})
+	case backend.SenseOf(err) != sense.NoSense:
+		c.fail(sense.Data{Code: backend.SenseOf(err)})
 	case errors.Is(err, backend.ErrMedium):
 		d := sense.Data{Code: sense.UnrecoveredReadError}
 		if writing {

@@ -233,6 +233,8 @@ func (s *erasures) ask(ctx context.Context, id layout.VolumeID, q *reservation.R
 		return nil, err
 	case st == reservation.Sanitizing:
 		return nil, backend.ErrSanitizing
+	case st == reservation.HasSnapshots:
+		return nil, backend.ErrSnapshots
 	case st != reservation.Good && q.Action != reservation.SanitizeReport:
 		return nil, backend.ErrReservationConflict
 	case !mine(q, now.State.Sanitize):

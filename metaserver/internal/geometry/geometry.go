@@ -9,7 +9,6 @@ import (
 	"slices"
 
 	"github.com/ashlar-storage/ashlar/metaserver/internal/refuse"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/topology"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
@@ -75,9 +74,18 @@ func CheckSize(size uint64, block, chunk, stripes uint32) error {
 	return nil
 }
 
+// Room is a copyset that can take data of new volumes.
+type Room struct {
+	ID layout.CopysetID
+	// Free is the free space on the fullest chunkserver with a peer, in bytes.
+	Free uint64
+	// Live: a majority of its replicas works.
+	Live bool
+}
+
 // Place chooses copysets of a pool for a range of chunks, each once. It takes copysets with a quorum and room by
 // chance, in proportion to their room. Copysets without a quorum are chosen only if all lack one.
-func Place(pool string, rooms []topology.Room, known bool, chunks uint32) ([]layout.CopysetID, error) {
+func Place(pool string, rooms []Room, known bool, chunks uint32) ([]layout.CopysetID, error) {
 	switch {
 	case !known:
 		return nil, refuse.As(refuse.NotFound, "there is no pool %q: a pool comes into being with its first chunkserver (see ashlar "+

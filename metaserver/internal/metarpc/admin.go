@@ -9,12 +9,13 @@ import (
 	"github.com/ashlar-storage/ashlar/metaserver/internal/namespace"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/picture"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/refuse"
-	"github.com/ashlar-storage/ashlar/storage/layout"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/snapshotrpc"
 )
 
 // admin serves the command line. Each part has the calls about one kind of thing.
 type admin struct {
 	volumeCalls
+	*snapshotrpc.Server
 	targetCalls
 	topologyCalls
 	clusterCalls
@@ -22,7 +23,10 @@ type admin struct {
 }
 
 func newAdmin(s *Server) *admin {
-	return &admin{volumeCalls: volumeCalls{s}, targetCalls: targetCalls{s}, topologyCalls: topologyCalls{s}, clusterCalls: clusterCalls{s}}
+	return &admin{
+		volumeCalls: volumeCalls{s}, targetCalls: targetCalls{s}, topologyCalls: topologyCalls{s}, clusterCalls: clusterCalls{s},
+		Server: &snapshotrpc.Server{Term: s.snapshotTerm},
+	}
 }
 
 // unknownCalls refuses the calls of a later release.
@@ -34,15 +38,6 @@ type unknownCalls struct {
 func (s *Server) picture(ctx context.Context) *picture.Picture {
 	t := termOf(ctx)
 	return picture.New(t.Topology.View(), t.Namespace.View(), s.o.StartGrace)
-}
-
-// copysetIDs converts a list of copysets for a message.
-func copysetIDs(list []layout.CopysetID) []uint64 {
-	var out []uint64
-	for _, id := range list {
-		out = append(out, uint64(id))
-	}
-	return out
 }
 
 // confirmed changes exports by f. It waits until all gateways use the change, and returns the gateways that do not. A

@@ -46,10 +46,16 @@ func (a *clusterCalls) FinishUpgrade(ctx context.Context, _ *metav1.FinishUpgrad
 	case len(r.GetObstacles()) > 0:
 		return nil, refuse.As(refuse.State, "the upgrade can not be finished yet. %s\n%s", strings.Join(r.GetObstacles(), " "), r.GetNext())
 	}
+	return nil, a.s.raise(ctx)
+}
+
+// raise stores the newest level and ends the term. It returns the error by which the caller repeats its call.
+func (s *Server) raise(ctx context.Context) error {
+	t := termOf(ctx)
 	if err := t.Raise(ctx, level.Newest); err != nil && !repeated(ctx, err) {
-		return nil, err
+		return err
 	}
-	a.s.o.Log.Info("the cluster has a new level", zap.Uint32("level", uint32(level.Newest)))
+	s.o.Log.Info("the cluster has a new level", zap.Uint32("level", uint32(level.Newest)))
 	t.End()
-	return nil, metastore.ErrFenced
+	return metastore.ErrFenced
 }

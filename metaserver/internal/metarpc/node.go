@@ -165,8 +165,12 @@ func report(c *metav1.CopysetReport) (topology.CopysetReport, error) {
 	}
 	if c.GetLeader() && !c.GetUsageKept() {
 		out.Usage = make(map[layout.VolumeID]uint64, len(c.GetUsage()))
+		out.Kept = map[layout.VolumeID]schedule.Kept{}
 		for _, u := range c.GetUsage() {
-			out.Usage[layout.VolumeID(u.GetVolume())] = u.GetAllocated()
+			id := layout.VolumeID(u.GetVolume())
+			if out.Usage[id] = u.GetAllocated(); u.GetKept() > 0 || u.GetVersions() > 0 {
+				out.Kept[id] = schedule.Kept{Bytes: u.GetKept(), Versions: int(u.GetVersions())}
+			}
 		}
 	}
 	return out, nil

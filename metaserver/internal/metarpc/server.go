@@ -30,6 +30,7 @@ import (
 	"github.com/ashlar-storage/ashlar/metaserver/internal/topology"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/trustrpc"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/upkeep"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/versions"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 	"github.com/ashlar-storage/ashlar/storage/level"
 	"github.com/ashlar-storage/ashlar/storage/recordcopy"
@@ -55,6 +56,9 @@ type Term struct {
 	Audit       *metastore.Audit
 	History     *history.History
 	Exports     *Exports
+	// Replicas reads snapshots from chunkservers, and Counter counts their space.
+	Replicas *versions.Replicas
+	Counter  *versions.Counter
 	// Valid tells whether the term surely has not ended.
 	Valid func() bool
 	// End ends the term.

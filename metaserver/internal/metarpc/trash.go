@@ -16,13 +16,13 @@ func (a *volumeCalls) DeleteVolume(ctx context.Context, r *metav1.DeleteVolumeRe
 	if r.GetDeleted() != "" {
 		d.Untold, err = n.Trash.Purge(ctx, r.GetDeleted())
 	} else {
-		d, err = n.Trash.Delete(ctx, r.GetName(), r.GetNow(), requestOf(ctx))
+		d, err = n.Trash.Delete(ctx, namespace.Deletion{Name: r.GetName(), Now: r.GetNow(), WithSnapshots: r.GetWithSnapshots(), Request: requestOf(ctx)})
 	}
 	if repeated(ctx, err) {
 		d.Volume = deletedBy(n, requestOf(ctx))
 		d.Untold, err = stillUntold(ctx)
 	}
-	out := &metav1.DeleteVolumeReply{PendingCopysets: copysetIDs(d.Untold)}
+	out := &metav1.DeleteVolumeReply{PendingCopysets: picture.CopysetIDs(d.Untold)}
 	if d.Volume != nil {
 		out.Id, out.UntilUnixMs = uint64(d.Volume.ID), picture.Until(n, d.Volume)
 	}

@@ -40,6 +40,14 @@ func WithEntry(ctx context.Context, e *Entry) context.Context {
 	return context.WithValue(ctx, auditKey{}, e)
 }
 
+// CallerOf returns the caller in the entry of a context, empty without an entry.
+func CallerOf(ctx context.Context) string {
+	if e, _ := ctx.Value(auditKey{}).(*Entry); e != nil {
+		return e.Caller
+	}
+	return ""
+}
+
 // auditEnd is the record with the number of the last entry.
 type auditEnd struct {
 	Last uint64 `json:"last_entry"`

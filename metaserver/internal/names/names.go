@@ -1,4 +1,4 @@
-// Package names checks the names of volumes, targets and initiators. It is pure: a name in, the folded name or a refusal out.
+// Package names checks the names of volumes, snapshots, targets, initiators and hosts. It is pure: a name in, the folded name or a refusal out.
 package names
 
 import (
@@ -22,15 +22,21 @@ var (
 var volumeForm = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._\-]*$`)
 
 // Volume checks the name of a volume.
-func Volume(name string) error {
+func Volume(name string) error { return plain("volume", name) }
+
+// Snapshot checks the name of a snapshot.
+func Snapshot(name string) error { return plain("snapshot", name) }
+
+// plain checks the name of a kind of thing.
+func plain(kind, name string) error {
 	switch {
 	case name == "":
-		return refuse.As(refuse.Invalid, "the name of the volume is missing")
+		return refuse.As(refuse.Invalid, "the name of the %s is missing", kind)
 	case len(name) > volumeMax:
-		return refuse.As(refuse.Invalid, "the name of a volume has at most %d bytes, this one has %d", volumeMax, len(name))
+		return refuse.As(refuse.Invalid, "the name of a %s has at most %d bytes, this one has %d", kind, volumeMax, len(name))
 	case !volumeForm.MatchString(name):
-		return refuse.As(refuse.Invalid, "%q can not be the name of a volume: it begins with a letter or digit, then come letters, "+
-			"digits, '.', '_' and '-'", name)
+		return refuse.As(refuse.Invalid, "%q can not be the name of a %s: it begins with a letter or digit, then come letters, "+
+			"digits, '.', '_' and '-'", name, kind)
 	}
 	return nil
 }

@@ -9,6 +9,7 @@
 //	Reservations   table "reservation"  key ID      the reservations of a volume, as long as there is the volume
 //	Access         no table             who may use a volume, and loss of access
 //	Paths          package attachments  which gateway owns the path of an initiator to a volume
+//	Snapshots      package snapshots    snapshots and their schedules
 //
 // The table "ids" has the next free ids under the key "namespace". Ids are 16 hexadecimal digits.
 //

@@ -8,11 +8,12 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/ashlar-storage/ashlar/metaserver/internal/attachments"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/geometry"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/revoke"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/schedule"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/seal"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/topology"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/snapshots"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/trash"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
@@ -29,7 +30,7 @@ const (
 // Space knows the copysets and their disks.
 type Space interface {
 	// Rooms returns the copysets of a pool and whether there is such a pool.
-	Rooms(pool string) ([]topology.Room, bool)
+	Rooms(pool string) ([]geometry.Room, bool)
 	// LastVolume returns the highest volume id of which a copyset has data.
 	LastVolume() layout.VolumeID
 	// Crowded returns the disks that are too full.
@@ -47,6 +48,8 @@ type Options struct {
 	Space Space
 	// Raiser may be nil: then no copyset is told.
 	Raiser revoke.Raiser
+	// Cutter sends the steps of cuts.
+	Cutter snapshots.Copysets
 	// Sealer seals CHAP secrets; nil: secrets are refused.
 	Sealer *seal.Sealer
 	// LeastEpoch is the lowest number that an epoch may have (layout.Epoch.AtLeast).
@@ -78,6 +81,7 @@ type Namespace struct {
 	Reservations *Reservations
 	Access       *Access
 	Paths        *attachments.Paths
+	Snapshots    *snapshots.Snapshots
 
 	o Options
 	// w makes the changes of all parts: a change of one part excludes changes of the others.
@@ -113,6 +117,12 @@ func Open(ctx context.Context, o Options) (*Namespace, error) {
 		if err := load(ctx); err != nil {
 			return nil, err
 		}
+	}
+	n.Snapshots, err = snapshots.Open(ctx, snapshots.Options{
+		Store: o.Store, Writer: n.w, Volumes: snapshotted{n}, Copysets: o.Cutter, Log: o.Log, Now: o.Now,
+	})
+	if err != nil {
+		return nil, err
 	}
 	n.Paths, err = attachments.Open(ctx, attachments.Options{
 		Store: o.Store, Writer: n.w, Rights: n.Access, NewID: n.newInitiator, LeastEpoch: o.LeastEpoch, Now: o.Now,

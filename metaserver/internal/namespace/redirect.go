@@ -3,19 +3,12 @@ package namespace
 import (
 	"cmp"
 	"context"
-	"net"
-	"net/netip"
-	"regexp"
 	"slices"
-	"strconv"
-	"strings"
 
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/names"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/refuse"
 )
-
-// hostMax bounds a host's name in a redirect, in bytes.
-const hostMax = 128
 
 // redirectsMax bounds the redirects of a target.
 const redirectsMax = 64
@@ -33,7 +26,7 @@ type Redirect struct {
 // Redirect replaces the redirect of a gateway; an empty Address removes it. Existing sessions stay.
 func (ts *Targets) Redirect(ctx context.Context, iqn string, r Redirect) (*TargetRecord, error) {
 	if r.Address != "" {
-		if err := checkRedirectAddress(r.Address); err != nil {
+		if err := names.Address(r.Address); err != nil {
 			return nil, err
 		}
 	}
@@ -56,28 +49,4 @@ func (ts *Targets) Redirect(ctx context.Context, iqn string, r Redirect) (*Targe
 		}
 		return true, nil
 	})
-}
-
-// hostForm is a DNS name as TargetAddress may have it.
-var hostForm = regexp.MustCompile(`^[A-Za-z0-9]([A-Za-z0-9.\-]*[A-Za-z0-9])?$`)
-
-// checkRedirectAddress checks the HOST:PORT of a redirect.
-func checkRedirectAddress(address string) error {
-	host, port, err := net.SplitHostPort(address)
-	if err != nil {
-		return refuse.As(refuse.Invalid, "%q is not HOST:PORT (an IPv6 address is in brackets)", address)
-	}
-	if p, err := strconv.ParseUint(port, 10, 16); err != nil || p == 0 {
-		return refuse.As(refuse.Invalid, "%q has no port from 1 to 65535", address)
-	}
-	if ip, err := netip.ParseAddr(host); err == nil {
-		if ip.IsUnspecified() || ip.IsMulticast() || ip.Zone() != "" {
-			return refuse.As(refuse.Invalid, "%q is not an address that another host can connect to", address)
-		}
-		return nil
-	}
-	if len(host) > hostMax || strings.Contains(host, "..") || !hostForm.MatchString(host) {
-		return refuse.As(refuse.Invalid, "%q is neither an IP address nor a host name", host)
-	}
-	return nil
 }

@@ -136,6 +136,10 @@ func (rs *Reservations) Reserve(
 		if status = res.Status; !res.Changed {
 			return nil
 		}
+		if s := rs.n.Snapshots.Summary(volume); r.Action == reservation.SanitizeBegin && s.Ready+s.Cutting > 0 {
+			status = reservation.HasSnapshots
+			return nil
+		}
 		next := old.with(volume, res.State)
 		if r.Action != reservation.SanitizeReport {
 			next.remember(r.Nexus, request)

@@ -18,6 +18,7 @@ func (n *Namespace) Settle(ctx context.Context, above uint64) error {
 		ids.Volume = max(ids.Volume, layout.VolumeID(above))
 		ids.Initiator = max(ids.Initiator, layout.InitiatorID(above))
 		n.Paths.Settle(x)
+		n.Snapshots.Settle(x, above)
 		return nil
 	})
 	if err != nil {

@@ -117,10 +117,20 @@ type Deleted struct {
 	Untold []layout.CopysetID
 }
 
-// Delete deletes a volume without mappings. Its name is free at once. Unless now is set the volume can come
-// back for Options.TrashKeep. request names the call.
-func (t *Trash) Delete(ctx context.Context, name string, now bool, request string) (Deleted, error) {
+// Deletion asks for the deletion of a volume.
+type Deletion struct {
+	Name string
+	// Now: the volume can not come back. WithSnapshots: it may have snapshots, which share its fate.
+	Now, WithSnapshots bool
+	// Request names the call.
+	Request string
+}
+
+// Delete deletes a volume without mappings. Its name is free at once. Unless Now is set the volume can come back for
+// Options.TrashKeep.
+func (t *Trash) Delete(ctx context.Context, q Deletion) (Deleted, error) {
 	var next *VolumeRecord
+	name := q.Name
 	err := t.n.w.Update(ctx, func(x *metastore.Tx) error {
 		old, err := t.n.Volumes.named(name)
 		if err != nil {
@@ -130,10 +140,17 @@ func (t *Trash) Delete(ctx context.Context, name string, now bool, request strin
 			iqn, lun, _ := strings.Cut(m[0], "/")
 			return refuse.As(refuse.State, "volume %q is mapped as %s: unmap it first (ashlar target unmap %s --lun %s)", name, m[0], iqn, lun)
 		}
-		if now || t.n.o.TrashKeep == 0 || old.Doubt == DoubtDeleted {
+		if n := t.n.Snapshots.Summary(old.ID).Ready; n > 0 && !q.WithSnapshots {
+			return refuse.As(refuse.State, "volume %q has snapshots (%d): delete them first (ashlar volume snapshot list %s), or with the volume (--with-snapshots)",
+				name, n, name)
+		}
+		if err := t.n.uncut(old); err != nil {
+			return err
+		}
+		if q.Now || t.n.o.TrashKeep == 0 || old.Doubt == DoubtDeleted {
 			next = t.gone(old)
 		} else {
-			next = t.discard(x, old, request)
+			next = t.discard(x, old, q.Request)
 		}
 		t.n.Volumes.put(x, next)
 		return nil

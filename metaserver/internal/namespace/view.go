@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strconv"
 
+	"github.com/ashlar-storage/ashlar/metaserver/internal/snapshots"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 	"github.com/ashlar-storage/ashlar/storage/reservation"
 )
@@ -18,6 +19,7 @@ type View struct {
 	Mapped  map[layout.VolumeID][]string
 	// Sanitizing holds the SANITIZEs that are under way or have failed.
 	Sanitizing map[layout.VolumeID]*reservation.Sanitize
+	Snapshots  map[layout.VolumeID]snapshots.Summary
 }
 
 // View returns the present state.
@@ -25,6 +27,7 @@ func (n *Namespace) View() *View {
 	n.w.RLock()
 	defer n.w.RUnlock()
 	v := &View{Trash: n.Trash.oldest(), Mapped: map[layout.VolumeID][]string{}, Sanitizing: map[layout.VolumeID]*reservation.Sanitize{}}
+	v.Snapshots = n.Snapshots.Summaries()
 	for id, r := range n.Reservations.mu.records {
 		if r.State.Sanitize != nil {
 			v.Sanitizing[id] = r.State.Sanitize

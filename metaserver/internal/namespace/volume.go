@@ -61,14 +61,7 @@ type VolumeRecord struct {
 }
 
 // Copysets returns the copysets in which the volume may have chunks, each once, by id.
-func (v *VolumeRecord) Copysets() []layout.CopysetID {
-	var out []layout.CopysetID
-	for _, r := range v.Ranges {
-		out = append(out, r.Copysets...)
-	}
-	slices.Sort(out)
-	return slices.Compact(out)
-}
+func (v *VolumeRecord) Copysets() []layout.CopysetID { return v.layoutMap().Copysets() }
 
 // layoutMap returns the placement of the volume's chunks.
 func (v *VolumeRecord) layoutMap() *layout.Map {
@@ -340,7 +333,7 @@ func (vs *Volumes) Resize(ctx context.Context, name string, size uint64) (*Volum
 		}
 		next := *old
 		next.Size = int64(size)
-		if err := vs.extend(&next); err != nil {
+		if err := cmp.Or(vs.n.uncut(old), vs.extend(&next)); err != nil {
 			return err
 		}
 		if err := next.layoutMap().Validate(); err != nil {

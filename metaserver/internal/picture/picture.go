@@ -81,6 +81,7 @@ func Exported(v *namespace.VolumeRecord) *metav1.Volume {
 func (p *Picture) Volume(v *namespace.VolumeRecord, paths []*attachments.Attachment) *metav1.Volume {
 	out := Exported(v)
 	out.Allocated = p.Cluster.Usage[v.ID]
+	out.Snapshots, out.SnapshotBytes = uint32(p.Names.Snapshots[v.ID].Ready), p.Cluster.Kept[v.ID].Bytes
 	out.MappedTo = p.Names.Mapped[v.ID]
 	out.Stalled = p.stalled(v)
 	out.Sanitize = Sanitize(p.Names.Sanitizing[v.ID])

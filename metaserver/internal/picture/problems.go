@@ -170,7 +170,7 @@ func (p *problems) diskProblems() {
 		}
 		switch used := c.Used * 100 / c.Capacity; {
 		case used >= 100:
-			p.add("The disk of chunkserver %d (%s) is full: writes to the copysets on it are refused (07/27/07) until data is deleted or unmapped there, "+
+			p.add("The disk of chunkserver %d (%s) is full: writes to the copysets on it are refused (07/27/07) until snapshots or data are deleted or unmapped there, "+
 				"or copysets have moved to other chunkservers.", c.ID, c.Address)
 		case used >= fullUrgent:
 			p.add("The disk of chunkserver %d (%s) is %d %% full and will soon refuse writes: add chunkservers or delete data now.", c.ID, c.Address, used)

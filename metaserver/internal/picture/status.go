@@ -78,6 +78,7 @@ func (p *Picture) Status(cluster topology.ClusterID, n *namespace.Namespace, m M
 	for _, h := range m.Hindered {
 		out.Problems = append(out.Problems, fmt.Sprintf("Metaserver %s can not take over: %s.", h.Name, h.Why))
 	}
+	p.snapshots(out, n)
 	out.Healthy = len(out.Problems) == 0
 	for _, c := range p.Cluster.Chunkservers {
 		if retired(c) && !p.young {

@@ -32,7 +32,7 @@ func (p *Picture) Deleted(n *namespace.Namespace) []*metav1.Volume {
 func (p *Picture) trash(out *metav1.ClusterStatusReply, n *namespace.Namespace) {
 	var left time.Duration
 	for _, v := range p.Names.Trash {
-		out.DeletedBytes += p.Cluster.Usage[v.ID]
+		out.DeletedBytes += p.Cluster.Usage[v.ID] + p.Cluster.Kept[v.ID].Bytes
 		left = max(left, n.Trash.Left(v))
 	}
 	out.DeletedVolumes = uint32(len(p.Names.Trash))
@@ -51,8 +51,8 @@ func (p *Picture) unrecorded(out *metav1.ClusterStatusReply) {
 	var ids []string
 	var bytes uint64
 	for _, id := range slices.Sorted(maps.Keys(p.Cluster.Usage)) {
-		if p.volumes[id] == nil && !known[id] && p.Cluster.Usage[id] > 0 {
-			bytes += p.Cluster.Usage[id]
+		if held := p.Cluster.Usage[id] + p.Cluster.Kept[id].Bytes; p.volumes[id] == nil && !known[id] && held > 0 {
+			bytes += held
 			ids = append(ids, id.String())
 		}
 	}

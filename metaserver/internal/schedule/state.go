@@ -360,3 +360,10 @@ func (o *Operation) Moves(id layout.ChunkserverID) bool {
 	}
 	return false
 }
+
+// Kept describes the versions of a volume.
+type Kept struct {
+	// Bytes is the space that only versions have, in one copy. Versions is their number in the copyset that has most.
+	Bytes    uint64
+	Versions int
+}

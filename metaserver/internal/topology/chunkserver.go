@@ -14,6 +14,7 @@ import (
 	"github.com/ashlar-storage/ashlar/metaserver/internal/refuse"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/replicas"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/schedule"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/skew"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 	"github.com/ashlar-storage/ashlar/storage/level"
 )
@@ -68,7 +69,7 @@ type server struct {
 	// dir is the data directory, kept the state of it that is stored.
 	dir      directory.Directory
 	kept     directory.Known
-	skew     skew
+	skew     skew.Skew
 	revision int64
 	strays   int
 	// missing has the time since when a chunkserver has not reported a copyset that it should have.
@@ -351,6 +352,8 @@ type CopysetReport struct {
 	schedule.Report
 	// Usage is the number of bytes that each volume has in the copyset. Only leaders send it.
 	Usage map[layout.VolumeID]uint64
+	// Kept has the volumes with versions. It comes with Usage.
+	Kept map[layout.VolumeID]schedule.Kept
 	// Digest is the last one of the replica; its Index is 0 when there is none.
 	Digest replicas.Digest
 }
@@ -478,7 +481,7 @@ func (ss *Chunkservers) take(s *server, b *Beat) bool {
 		s.diskError = b.DiskError[:min(len(b.DiskError), errorMax)]
 		ss.t.planner.hurryLocked()
 	}
-	s.skew.add(b.Time, now)
+	s.skew.Add(b.Time, now)
 	reported := make(map[layout.CopysetID]struct{}, len(b.Copysets))
 	s.strays = 0
 	for i := range b.Copysets {

@@ -21,6 +21,7 @@ type copyset struct {
 	reports map[layout.ChunkserverID]*schedule.Report
 	// usage is the usage that the last leader reported.
 	usage map[layout.VolumeID]uint64
+	kept  map[layout.VolumeID]schedule.Kept
 	// failing has the time since when a chunkserver has been reporting an error.
 	failing map[layout.ChunkserverID]time.Time
 	// leader is the chunkserver that leads, 0 for none; leaderless is the time since when there is none.
@@ -139,7 +140,7 @@ func (cs *Copysets) report(s *server, r *CopysetReport) bool {
 	}
 	c.reports[s.rec.ID] = &rep
 	if rep.Leader && r.Usage != nil {
-		c.usage = r.Usage
+		c.usage, c.kept = r.Usage, r.Kept
 	}
 	cs.look(r.Copyset)
 	if c.digests.Add(r.Digest) {

@@ -12,6 +12,7 @@ import (
 
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/refuse"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/skew"
 	"github.com/ashlar-storage/ashlar/storage/level"
 )
 
@@ -42,7 +43,7 @@ type gateway struct {
 	up         bool
 	left       time.Time   // when the gateway announced its stop, zero once it has registered since
 	said       GatewayBeat // last
-	skew       skew
+	skew       skew.Skew
 }
 
 // Gateways has the gateways: their records, and the reports of their heartbeats.
@@ -198,7 +199,7 @@ func (gs *Gateways) Beat(id uint64, at time.Time, said GatewayBeat) (time.Durati
 	up := g.left.IsZero() || now.Sub(g.left) > gs.t.o.DownAfter
 	changed := up != g.up
 	g.beat, g.wall, g.up, g.said = now, now, up, said
-	g.skew.add(at, now)
+	g.skew.Add(at, now)
 	gs.mu.Unlock()
 	if changed {
 		gs.t.o.Changed()

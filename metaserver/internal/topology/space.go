@@ -3,6 +3,7 @@ package topology
 import (
 	"slices"
 
+	"github.com/ashlar-storage/ashlar/metaserver/internal/geometry"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/schedule"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/trash"
 	"github.com/ashlar-storage/ashlar/storage/layout"
@@ -27,13 +28,37 @@ func (t *Topology) Crowded() map[layout.ChunkserverID]schedule.Crowd {
 	return out
 }
 
+// held returns the bytes of a volume and of its versions.
+func (c *copyset) held(volume layout.VolumeID) uint64 { return c.usage[volume] + c.kept[volume].Bytes }
+
+// Readers returns the addresses of a copyset's voters that are up. The leader comes last, because hosts read there.
+func (t *Topology) Readers(id layout.CopysetID) []string {
+	t.w.RLock()
+	defer t.w.RUnlock()
+	c := t.Copysets.mu.copysets[id]
+	if c == nil {
+		return nil
+	}
+	var followers, leader []string
+	for _, p := range c.rec.Peers {
+		switch s := t.Chunkservers.mu.servers[p.Chunkserver]; {
+		case s == nil || p.Role != schedule.Voter || !s.up && t.o.Now().Sub(t.began) > t.o.DownAfter:
+		case p.Chunkserver == c.leader:
+			leader = append(leader, s.rec.Address)
+		default:
+			followers = append(followers, s.rec.Address)
+		}
+	}
+	return append(followers, leader...)
+}
+
 // Holding returns the copysets that have data of a volume.
 func (t *Topology) Holding(volume layout.VolumeID) []layout.CopysetID {
 	t.w.RLock()
 	defer t.w.RUnlock()
 	var out []layout.CopysetID
 	for id, c := range t.Copysets.mu.copysets {
-		if c.usage[volume] > 0 {
+		if c.held(volume) > 0 {
 			out = append(out, id)
 		}
 	}
@@ -48,27 +73,18 @@ func (t *Topology) Held(volume layout.VolumeID, in []layout.CopysetID) trash.Spa
 	out := trash.Space{}
 	for _, id := range in {
 		c := t.Copysets.mu.copysets[id]
-		if c == nil || c.usage[volume] == 0 {
+		if c == nil || c.held(volume) == 0 {
 			continue
 		}
 		for _, p := range c.rec.Peers {
-			out[p.Chunkserver] += c.usage[volume]
+			out[p.Chunkserver] += c.held(volume)
 		}
 	}
 	return out
 }
 
-// Room is a copyset that can take data of new volumes.
-type Room struct {
-	ID layout.CopysetID
-	// Free is the free space on the fullest chunkserver with a peer, in bytes.
-	Free uint64
-	// Live: a majority of its replicas works.
-	Live bool
-}
-
 // Rooms returns the copysets of a pool, by id, and whether the pool has any chunkserver.
-func (t *Topology) Rooms(pool string) (rooms []Room, known bool) {
+func (t *Topology) Rooms(pool string) (rooms []geometry.Room, known bool) {
 	t.w.RLock()
 	defer t.w.RUnlock()
 	cl := t.state()
@@ -79,7 +95,7 @@ func (t *Topology) Rooms(pool string) (rooms []Room, known bool) {
 		if st.Record.Pool != pool {
 			continue
 		}
-		r := Room{ID: st.Record.ID, Free: 1<<64 - 1, Live: st.Quorum(cl)}
+		r := geometry.Room{ID: st.Record.ID, Free: 1<<64 - 1, Live: st.Quorum(cl)}
 		for _, p := range st.Record.Peers {
 			if s := cl.Servers[p.Chunkserver]; s != nil && s.Capacity > 0 {
 				r.Free = min(r.Free, s.Capacity-min(s.Used, s.Capacity))

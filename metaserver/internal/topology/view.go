@@ -82,6 +82,8 @@ type View struct {
 	Copysets     []Copyset     // by id
 	// Usage is the number of bytes of each volume, in one copy.
 	Usage map[layout.VolumeID]uint64
+	// Kept has the volumes with versions.
+	Kept map[layout.VolumeID]schedule.Kept
 }
 
 // View returns the present state.
@@ -90,7 +92,7 @@ func (t *Topology) View() *View {
 	defer t.w.RUnlock()
 	cl := t.state()
 	now := t.o.Now()
-	v := &View{Age: now.Sub(t.began), Usage: map[layout.VolumeID]uint64{}}
+	v := &View{Age: now.Sub(t.began), Usage: map[layout.VolumeID]uint64{}, Kept: map[layout.VolumeID]schedule.Kept{}}
 	if f := t.foreign.Load(); f != nil {
 		v.Foreign = *f
 	}
@@ -105,6 +107,9 @@ func (t *Topology) View() *View {
 			v.Usage[vol] += n
 			c.Allocated += n
 		}
+		for vol, k := range mem.kept {
+			v.Kept[vol] = schedule.Kept{Bytes: v.Kept[vol].Bytes + k.Bytes, Versions: max(v.Kept[vol].Versions, k.Versions)}
+		}
 		if st.Leader == nil {
 			c.Leaderless = now.Sub(mem.leaderless)
 		}
@@ -117,14 +122,14 @@ func (t *Topology) View() *View {
 	for id, s := range t.Chunkservers.mu.servers {
 		v.Chunkservers = append(v.Chunkservers, Chunkserver{
 			ChunkserverRecord: *s.rec, Up: s.up, Heard: !s.beat.IsZero(), Last: s.wall, Version: s.version, Level: s.level,
-			Capacity: s.capacity, Used: s.used, DiskError: s.diskError, Slow: s.slow.Why, Disk: s.disk, Space: s.space, Skew: s.skew.value(),
+			Capacity: s.capacity, Used: s.used, DiskError: s.diskError, Slow: s.slow.Why, Disk: s.disk, Space: s.space, Skew: s.skew.Value(),
 			Copysets: members[id], Leaders: leaders[id], Strays: s.strays, Successor: cl.Servers[id].Successor,
 		})
 	}
 	slices.SortFunc(v.Chunkservers, func(a, b Chunkserver) int { return cmp.Compare(a.ID, b.ID) })
 	for _, g := range t.Gateways.mu.gateways {
 		v.Gateways = append(v.Gateways, Gateway{
-			GatewayRecord: *g.rec, Up: g.up, MayServe: t.Gateways.mayServe(g, now), Last: g.wall, GatewayBeat: g.said, Skew: g.skew.value(),
+			GatewayRecord: *g.rec, Up: g.up, MayServe: t.Gateways.mayServe(g, now), Last: g.wall, GatewayBeat: g.said, Skew: g.skew.Value(),
 		})
 	}
 	slices.SortFunc(v.Gateways, func(a, b Gateway) int { return cmp.Compare(a.ID, b.ID) })

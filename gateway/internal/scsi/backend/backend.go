@@ -72,6 +72,9 @@ var (
 	// ErrSanitizing: the volume is being sanitized. NOT READY, SANITIZE IN PROGRESS (02/04/1B).
 	ErrSanitizing = errors.New("scsi: volume is being sanitized")
 
+	// ErrSnapshots: a SANITIZE would leave old data in snapshots. ILLEGAL REQUEST, COMMAND SEQUENCE ERROR (05/2C/00).
+	ErrSnapshots = errors.New("scsi: volume has snapshots")
+
 	// ErrAccessChanged: the operation was judged by possibly outdated reservations. The operation had no effect; the
 	// command is judged again and begins anew.
 	ErrAccessChanged = errors.New("scsi: reservations may have changed")

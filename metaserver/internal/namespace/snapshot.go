@@ -1,0 +1,56 @@
+package namespace
+
+import (
+	"maps"
+	"slices"
+
+	"github.com/ashlar-storage/ashlar/metaserver/internal/refuse"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/schedule"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/snapshots"
+	"github.com/ashlar-storage/ashlar/storage/layout"
+)
+
+// snapshotted implements snapshots.Volumes.
+type snapshotted struct{ n *Namespace }
+
+func (s snapshotted) Named(name string) (*snapshots.Volume, error) {
+	v, err := s.n.Volumes.named(name)
+	if err != nil {
+		return nil, err
+	}
+	return s.Get(v.ID), nil
+}
+
+func (s snapshotted) Get(id layout.VolumeID) *snapshots.Volume {
+	v := s.n.Volumes.any(id)
+	if v == nil || v.Deleting {
+		return nil
+	}
+	return &snapshots.Volume{Name: v.Name, Serial: v.Serial, Map: v.layoutMap(), InTrash: v.Trash != nil}
+}
+
+func (s snapshotted) Hindrance(id layout.VolumeID) error {
+	v := s.n.Volumes.any(id)
+	if r := s.n.Reservations.mu.records[id]; r != nil && r.State.Sanitize != nil {
+		return refuse.As(refuse.State, "a host has begun a SANITIZE of volume %q, and a snapshot would keep old data: see ashlar volume show %s", v.Name, v.Name)
+	}
+	if v.Doubt == DoubtDeleted {
+		return refuse.As(refuse.State, "volume %q went for good after the records were saved, and its data are gone", v.Name)
+	}
+	crowded := s.n.o.Space.Crowded()
+	for _, disk := range slices.Sorted(maps.Keys(s.n.o.Space.Held(id, v.Copysets()))) {
+		if _, full := crowded[disk]; full {
+			return refuse.As(refuse.Exhausted, "volume %q has data on chunkserver %d, whose disk is more than %d %% full. With another snapshot each write "+
+				"would need new space: delete snapshots or volumes, or add a disk (ashlar chunkserver list)", v.Name, disk, schedule.FullShare)
+		}
+	}
+	return nil
+}
+
+// uncut refuses a change of a volume during a cut. The caller holds the turn.
+func (n *Namespace) uncut(v *VolumeRecord) error {
+	if n.Snapshots.Summary(v.ID).Cutting > 0 {
+		return refuse.As(refuse.State, "a snapshot of volume %q is being taken: try again in a moment", v.Name)
+	}
+	return nil
+}

@@ -1,0 +1,81 @@
+package picture
+
+import (
+	"fmt"
+	"strings"
+	"time"
+
+	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/namespace"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/snapshots"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/versions"
+)
+
+var snapshotStates = map[snapshots.State]metav1.SnapshotState{
+	snapshots.Cutting:  metav1.SnapshotState_SNAPSHOT_STATE_CUTTING,
+	snapshots.Ready:    metav1.SnapshotState_SNAPSHOT_STATE_READY,
+	snapshots.Deleting: metav1.SnapshotState_SNAPSHOT_STATE_DELETING,
+}
+
+// Snapshot returns the message of a snapshot. counted may be nil.
+func Snapshot(v *snapshots.Volume, r *snapshots.Record, counted *versions.Counted) *metav1.Snapshot {
+	out := &metav1.Snapshot{
+		Volume: v.Name, VolumeId: uint64(r.Volume), Serial: v.Serial, Name: r.Name, Cut: r.Cut, State: snapshotStates[r.State],
+		Size: uint64(r.Size), CreatedUnixMs: r.CreatedUnixMs, Scheduled: r.Scheduled,
+	}
+	if counted != nil && r.State == snapshots.Ready {
+		if s, ok := counted.Space[r.Cut]; ok {
+			out.Space = &metav1.SnapshotSpace{Used: s.Used, Unique: s.Unique, CountedUnixMs: counted.At.UnixMilli()}
+		}
+	}
+	return out
+}
+
+// Schedules returns the message of schedules.
+func Schedules(all []snapshots.Planned) *metav1.ListSchedulesReply {
+	out := &metav1.ListSchedulesReply{}
+	for _, c := range all {
+		out.Schedules = append(out.Schedules, &metav1.Schedule{
+			Volumes: c.Names, EverySeconds: uint64(c.Every / time.Second), Keep: c.Keep.String(),
+			LastUnixMs: c.LastUnixMs, NextUnixMs: c.Next(time.Now()).UnixMilli(), Error: c.Failure,
+		})
+	}
+	return out
+}
+
+// reportsLate is the time after a change of a volume's snapshots for which its copysets may report the versions of before.
+const reportsLate = 15 * time.Second
+
+// snapshots adds failing schedules and versions without a record to a cluster's status.
+func (p *Picture) snapshots(out *metav1.ClusterStatusReply, n *namespace.Namespace) {
+	failing := 0
+	for _, c := range n.Snapshots.Schedules.List() {
+		if c.Failure == "" {
+			continue
+		}
+		if failing++; failing <= listMax {
+			out.Problems = append(out.Problems, fmt.Sprintf("The schedule of %s takes no snapshots: %s.", few(c.Names), c.Failure))
+		}
+	}
+	if failing > listMax {
+		out.Problems = append(out.Problems, fmt.Sprintf("%d more schedules take no snapshots: see ashlar volume snapshot schedule.", failing-listMax))
+	}
+	var unrecorded []string
+	for _, v := range p.Names.Volumes {
+		if s := p.Names.Snapshots[v.ID]; !v.Deleting && p.Cluster.Kept[v.ID].Versions > s.Records && time.Since(s.Changed) > reportsLate {
+			unrecorded = append(unrecorded, v.Name)
+		}
+	}
+	if len(unrecorded) > 0 {
+		out.Notes = append(out.Notes, fmt.Sprintf("Copysets have snapshots without a record, of %s. They were taken after the records were saved from which "+
+			"they were restored, and can not be read. Give their space back: ashlar volume snapshot delete VOLUME --unrecorded", few(unrecorded)))
+	}
+}
+
+// few joins the first names.
+func few(names []string) string {
+	if len(names) > listMax {
+		return fmt.Sprintf("%s and %d more", strings.Join(names[:listMax], ", "), len(names)-listMax)
+	}
+	return strings.Join(names, ", ")
+}

@@ -1,0 +1,80 @@
+// Package retention decides which snapshots of a schedule stay. It is pure.
+//
+// A rule counts periods that have a snapshot, and does not look at the present time. So a clock that jumps, or weeks
+// without a snapshot, delete nothing by themselves.
+package retention
+
+import (
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/ashlar-storage/ashlar/metaserver/internal/refuse"
+)
+
+// KeptMax bounds the sum of all rules. It leaves room for snapshots that are taken by hand.
+const KeptMax = 200
+
+// units are the letters of the rules, in their order: snapshots, hours, days, weeks, months.
+var units = [...]string{"", "h", "d", "w", "mo"}
+
+// Keep has, for each unit, the number of the latest periods whose newest snapshot stays.
+type Keep [len(units)]int
+
+// Parse reads rules such as "10,24h,7d,4w,12mo".
+func Parse(text string) (Keep, error) {
+	var k Keep
+	sum := 0
+	for rule := range strings.SplitSeq(text, ",") {
+		rule = strings.ToLower(strings.TrimSpace(rule))
+		unit := strings.TrimLeft(rule, "0123456789")
+		n, err := strconv.ParseUint(strings.TrimSuffix(rule, unit), 10, 31)
+		i := slices.Index(units[:], unit)
+		switch {
+		case err != nil || n == 0 || i < 0:
+			return k, refuse.As(refuse.Invalid, "%q is no rule for the snapshots to keep: give a number of snapshots (10), hours (24h), days (7d), "+
+				"weeks (4w) or months (12mo), or several with commas", rule)
+		case k[i] != 0:
+			return k, refuse.As(refuse.Invalid, "%q has two rules of one unit: give one of them", text)
+		}
+		k[i], sum = int(n), sum+int(n)
+	}
+	if sum > KeptMax {
+		return k, refuse.As(refuse.Exhausted, "%q keeps up to %d snapshots, and the limit of a schedule is %d: keep days or weeks instead", text, sum, KeptMax)
+	}
+	return k, nil
+}
+
+// String returns the rules as Parse reads them.
+func (k Keep) String() string {
+	var rules []string
+	for i, n := range k {
+		if n > 0 {
+			rules = append(rules, strconv.Itoa(n)+units[i])
+		}
+	}
+	return strings.Join(rules, ",")
+}
+
+// Stay tells which snapshots stay. taken has their times, in the order in which they were taken. The last one always
+// stays. Periods are those of UTC, and a week begins on Monday.
+func (k Keep) Stay(taken []time.Time) []bool {
+	stay := make([]bool, len(taken))
+	var seen [len(units)]map[int64]bool
+	for i, t := range slices.Backward(taken) {
+		t = t.UTC()
+		day := t.Unix() / (24 * 3600)
+		periods := [len(units)]int64{int64(i), t.Unix() / 3600, day, (day + 3) / 7, int64(t.Year())*12 + int64(t.Month())}
+		for u, p := range periods {
+			if seen[u] == nil {
+				seen[u] = map[int64]bool{}
+			}
+			if len(seen[u]) < k[u] && !seen[u][p] {
+				seen[u][p], stay[i] = true, true
+			}
+		}
+		stay[i] = stay[i] || i == len(taken)-1
+	}
+	return stay
+}

@@ -1,0 +1,33 @@
+// Package skew estimates how far the clock of a daemon is off. It is pure.
+package skew
+
+import "time"
+
+// Skew is the difference between a node's clock and the own one, over the last heartbeats. A heartbeat is delayed,
+// and carries an old time, when its sender had to look for the active metaserver. So the least difference counts.
+type Skew struct {
+	last [3]time.Duration
+	next int
+}
+
+// Add records a heartbeat that carried the time at and came at now; a zero at counts as no difference.
+func (s *Skew) Add(at, now time.Time) {
+	d := time.Duration(0)
+	if !at.IsZero() {
+		// The wall clocks are compared, not the monotonic ones.
+		d = at.Round(0).Sub(now.Round(0))
+	}
+	s.last[s.next%len(s.last)] = d
+	s.next++
+}
+
+// Value returns the least difference, 0 until enough heartbeats came.
+func (s *Skew) Value() time.Duration {
+	least := s.last[0]
+	for _, d := range s.last[1:] {
+		if d.Abs() < least.Abs() {
+			least = d
+		}
+	}
+	return least
+}

@@ -1,0 +1,102 @@
+package snapshotrpc
+
+import (
+	"context"
+	"maps"
+	"sync"
+	"time"
+
+	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/versions"
+	"github.com/ashlar-storage/ashlar/storage/layout"
+)
+
+// versionOf returns the version of a snapshot.
+func (a *Server) versionOf(ctx context.Context, volume, cut uint64) (versions.Version, error) {
+	m, err := a.Term(ctx).Snapshots.Placed(layout.VolumeID(volume), cut)
+	return versions.Version{Cut: cut, Map: m}, err
+}
+
+// DiffSnapshots implements metav1.AdminServer.
+func (a *Server) DiffSnapshots(ctx context.Context, r *metav1.DiffSnapshotsRequest) (*metav1.DiffSnapshotsReply, error) {
+	var from versions.Version
+	to, err := a.versionOf(ctx, r.GetVolumeId(), r.GetTo())
+	if err == nil && r.GetFrom() != 0 {
+		from, err = a.versionOf(ctx, r.GetVolumeId(), r.GetFrom())
+	}
+	if err != nil {
+		return nil, err
+	}
+	changes, next, err := a.Term(ctx).Replicas.Diff(ctx, from, to, int64(r.GetOffset()))
+	out := &metav1.DiffSnapshotsReply{Next: uint64(next)}
+	for _, c := range changes {
+		out.Changes = append(out.Changes, &metav1.Change{Offset: uint64(c.Offset), Length: uint64(c.Length), Data: c.Data})
+	}
+	return out, err
+}
+
+// ReadSnapshot implements metav1.AdminServer.
+func (a *Server) ReadSnapshot(ctx context.Context, r *metav1.ReadSnapshotRequest) (*metav1.ReadSnapshotReply, error) {
+	t := a.Term(ctx)
+	v, err := a.versionOf(ctx, r.GetVolumeId(), r.GetCut())
+	if err == nil {
+		err = a.readers.note(reader{metastore.CallerOf(ctx), r.GetVolumeId(), r.GetCut()}, func() error { return t.Audit.Note(ctx) })
+	}
+	if err != nil {
+		return nil, err
+	}
+	var ranges []versions.Change
+	for _, c := range r.GetRanges() {
+		ranges = append(ranges, versions.Change{Offset: int64(c.GetOffset()), Length: int64(c.GetLength())})
+	}
+	data, crcs, err := t.Replicas.Read(ctx, v.Map, v.Cut, ranges)
+	return &metav1.ReadSnapshotReply{Data: data, Crcs: crcs}, err
+}
+
+// readerLife is for how long one entry of the audit log stands for the reads of a caller.
+const readerLife = time.Hour
+
+// reader is a caller that reads a snapshot.
+type reader struct {
+	caller      string
+	volume, cut uint64
+}
+
+// readers has the readers that are in the audit log. An export has thousands of calls, and gets one entry.
+type readers struct {
+	// storing is held while an entry is stored, because an export begins with several calls at once. Known readers do not wait for it.
+	storing sync.Mutex
+	mu      sync.Mutex
+	noted   map[reader]time.Time
+}
+
+// note calls store for the entry of a read, unless its reader has one.
+func (rs *readers) note(r reader, store func() error) error {
+	if rs.known(r) {
+		return nil
+	}
+	rs.storing.Lock()
+	defer rs.storing.Unlock()
+	if rs.known(r) {
+		return nil
+	}
+	if err := store(); err != nil {
+		return err
+	}
+	rs.mu.Lock()
+	defer rs.mu.Unlock()
+	if rs.noted == nil {
+		rs.noted = map[reader]time.Time{}
+	}
+	rs.noted[r] = time.Now()
+	return nil
+}
+
+func (rs *readers) known(r reader) bool {
+	rs.mu.Lock()
+	defer rs.mu.Unlock()
+	maps.DeleteFunc(rs.noted, func(_ reader, at time.Time) bool { return time.Since(at) > readerLife })
+	_, ok := rs.noted[r]
+	return ok
+}

@@ -1,0 +1,180 @@
+// Package snapshotrpc serves the calls of the service Admin that take, list, read and delete snapshots.
+package snapshotrpc
+
+import (
+	"context"
+	"maps"
+	"math"
+	"slices"
+	"time"
+
+	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/picture"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/refuse"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/snapshots"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/versions"
+)
+
+// Term has the parts of the active metaserver that a call needs.
+type Term struct {
+	Snapshots *snapshots.Snapshots
+	Replicas  *versions.Replicas
+	Counter   *versions.Counter
+	Audit     *metastore.Audit
+	// Request names the call. Repeated tells whether an error only shows that an earlier attempt has made the change.
+	Request  string
+	Repeated func(error) bool
+	// Leveled returns nil at a level with snapshots. Below that level it raises it unless check refuses the call, and
+	// returns an error in any case.
+	Leveled func(check func() error) error
+}
+
+// Server serves the calls. It outlives terms.
+type Server struct {
+	// Term returns the term of a call.
+	Term    func(context.Context) Term
+	readers readers
+}
+
+// countWait bounds how long a call waits for the space of snapshots.
+const countWait = 3 * time.Second
+
+// CreateSnapshot implements metav1.AdminServer.
+func (a *Server) CreateSnapshot(ctx context.Context, r *metav1.CreateSnapshotRequest) (*metav1.CreateSnapshotReply, error) {
+	s, q := a.Term(ctx).Snapshots, &snapshots.Request{Volumes: r.GetVolumes(), Name: r.GetName(), Call: a.Term(ctx).Request}
+	if err := a.Term(ctx).Leveled(func() error { return s.Check(q) }); err != nil {
+		return nil, err
+	}
+	taken, err := s.Create(ctx, q)
+	if err != nil {
+		return nil, err
+	}
+	out := &metav1.CreateSnapshotReply{}
+	for _, v := range taken {
+		m := picture.Snapshot(v.Volume, v.Records[0], nil)
+		m.Together = slices.DeleteFunc(slices.Sorted(slices.Values(r.GetVolumes())), func(name string) bool { return name == v.Name })
+		out.Snapshots = append(out.Snapshots, m)
+	}
+	return out, nil
+}
+
+// readyVersions returns the versions of a volume's ready snapshots.
+func readyVersions(v snapshots.Listed) (out []versions.Version) {
+	for _, r := range v.Records {
+		if r.State == snapshots.Ready {
+			out = append(out, versions.Version{Cut: r.Cut, Map: r.Map(v.Volume)})
+		}
+	}
+	return out
+}
+
+// count returns the space of a volume's snapshots, or the reason why it is absent or old.
+func count(ctx context.Context, counter *versions.Counter, v snapshots.Listed) (_ *versions.Counted, uncounted string) {
+	known := readyVersions(v)
+	if len(known) == 0 {
+		return nil, ""
+	}
+	ctx, cancel := context.WithTimeout(ctx, countWait)
+	defer cancel()
+	switch c, good := counter.Count(ctx, v.Map, known); {
+	case good && c.Err != nil:
+		return nil, c.Err.Error()
+	case good:
+		return &c, ""
+	case c.Err != nil:
+		return nil, "the count goes on: ask again later"
+	default:
+		return &c, "the count goes on: ask again later"
+	}
+}
+
+// ListSnapshots implements metav1.AdminServer.
+func (a *Server) ListSnapshots(ctx context.Context, r *metav1.ListSnapshotsRequest) (*metav1.ListSnapshotsReply, error) {
+	all, err := a.Term(ctx).Snapshots.List(r.GetVolume())
+	out := &metav1.ListSnapshotsReply{}
+	for _, v := range all {
+		var counted *versions.Counted
+		if r.GetVolume() != "" {
+			counted, out.Uncounted = count(ctx, a.Term(ctx).Counter, v)
+		}
+		for _, rec := range v.Records {
+			out.Snapshots = append(out.Snapshots, picture.Snapshot(v.Volume, rec, counted))
+		}
+	}
+	return out, err
+}
+
+// ShowSnapshot implements metav1.AdminServer.
+func (a *Server) ShowSnapshot(ctx context.Context, r *metav1.ShowSnapshotRequest) (*metav1.Snapshot, error) {
+	v, rec, together, err := a.Term(ctx).Snapshots.Show(r.GetVolume(), r.GetName())
+	if err != nil {
+		return nil, err
+	}
+	var counted *versions.Counted
+	if !r.GetNoSpace() {
+		counted, _ = count(ctx, a.Term(ctx).Counter, v)
+	}
+	out := picture.Snapshot(v.Volume, rec, counted)
+	out.Together = together
+	return out, nil
+}
+
+// DeleteSnapshot implements metav1.AdminServer.
+func (a *Server) DeleteSnapshot(ctx context.Context, r *metav1.DeleteSnapshotRequest) (*metav1.DeleteSnapshotReply, error) {
+	if r.GetUnrecorded() {
+		return a.deleteUnrecorded(ctx, r)
+	}
+	untold, err := a.Term(ctx).Snapshots.Delete(ctx, r.GetVolumes(), r.GetName())
+	if a.Term(ctx).Repeated(err) {
+		err = nil
+	}
+	return &metav1.DeleteSnapshotReply{PendingCopysets: picture.CopysetIDs(untold)}, err
+}
+
+func (a *Server) deleteUnrecorded(ctx context.Context, r *metav1.DeleteSnapshotRequest) (*metav1.DeleteSnapshotReply, error) {
+	if len(r.GetVolumes()) != 1 || r.GetVolumes()[0] == "" || r.GetName() != "" {
+		return nil, refuse.As(refuse.Invalid, "versions without a record have no name, and are deleted for one volume at a time")
+	}
+	t := a.Term(ctx)
+	all, err := t.Snapshots.List(r.GetVolumes()[0])
+	if err == nil {
+		err = a.Term(ctx).Leveled(func() error { return nil })
+	}
+	if err != nil {
+		return nil, err
+	}
+	counted, good := t.Counter.Count(ctx, all[0].Map, nil) // a repetition of the call waits for the same count
+	switch {
+	case !good:
+		return nil, ctx.Err()
+	case counted.Err != nil:
+		return nil, counted.Err
+	}
+	untold, err := t.Snapshots.DeleteUnrecorded(ctx, all[0].Map.Volume, slices.Sorted(maps.Keys(counted.Space)))
+	if a.Term(ctx).Repeated(err) {
+		err = nil
+	}
+	return &metav1.DeleteSnapshotReply{PendingCopysets: picture.CopysetIDs(untold)}, err
+}
+
+// SetSchedule implements metav1.AdminServer.
+func (a *Server) SetSchedule(ctx context.Context, r *metav1.SetScheduleRequest) (*metav1.ListSchedulesReply, error) {
+	s := a.Term(ctx).Snapshots.Schedules
+	every := time.Duration(min(r.GetEverySeconds(), math.MaxInt32)) * time.Second
+	if every != 0 {
+		if err := a.Term(ctx).Leveled(func() error { return s.Check(r.GetVolumes(), every, r.GetKeep()) }); err != nil {
+			return nil, err
+		}
+	}
+	if err := s.Set(ctx, r.GetVolumes(), every, r.GetKeep()); err != nil && !a.Term(ctx).Repeated(err) {
+		return nil, err
+	}
+	others := func(p snapshots.Planned) bool { return !slices.Contains(p.Names, r.GetVolumes()[0]) }
+	return picture.Schedules(slices.DeleteFunc(s.List(), others)), nil
+}
+
+// ListSchedules implements metav1.AdminServer.
+func (a *Server) ListSchedules(ctx context.Context, _ *metav1.ListSchedulesRequest) (*metav1.ListSchedulesReply, error) {
+	return picture.Schedules(a.Term(ctx).Snapshots.Schedules.List()), nil
+}

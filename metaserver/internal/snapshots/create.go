@@ -1,0 +1,285 @@
+package snapshots
+
+import (
+	"context"
+	"errors"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/names"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/refuse"
+	"github.com/ashlar-storage/ashlar/storage/awaited"
+	"github.com/ashlar-storage/ashlar/storage/cut"
+)
+
+const (
+	// cutsMax is the number of cuts that one snapshot may need.
+	cutsMax = 5
+	// busyPause is the time after which a snapshot looks again whether another cut of its volumes has ended.
+	busyPause = 10 * time.Millisecond
+	// jobLife is for how long the repetition of a call finds the result of its job.
+	jobLife = time.Minute
+)
+
+// Request asks for a snapshot.
+type Request struct {
+	Volumes []string
+	Name    string
+	// Call names the call; it may be empty.
+	Call      string
+	scheduled bool
+}
+
+// cutter takes snapshots. A cut belongs to the term and not to its call: a caller that goes away must not leave hosts
+// waiting.
+type cutter struct {
+	s     *Snapshots
+	start chan func(context.Context)
+	mu    struct {
+		sync.Mutex
+		jobs map[string]*job // by the name of the call
+	}
+}
+
+// job is one snapshot that is being taken. The other fields are set when done is closed.
+type job struct {
+	done  chan struct{}
+	taken []Listed
+	err   error
+	ended time.Time
+}
+
+func newCutter(s *Snapshots) *cutter {
+	c := &cutter{s: s, start: make(chan func(context.Context))}
+	c.mu.jobs = map[string]*job{}
+	return c
+}
+
+func (c *cutter) run(ctx context.Context) error {
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	for {
+		select {
+		case f := <-c.start:
+			wg.Go(func() { f(ctx) })
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+	}
+}
+
+// Check returns the refusal that Create would give at once, or nil.
+func (s *Snapshots) Check(q *Request) error {
+	s.mu.RLock()
+	defer s.mu.RUnlock()
+	_, err := s.cutter.admit(q)
+	return err
+}
+
+// Create takes a snapshot of all volumes at one instant, and returns each volume with its new record. If ctx ends
+// first, the snapshot may still be taken, and a repetition of the call waits for the same one.
+func (s *Snapshots) Create(ctx context.Context, q *Request) ([]Listed, error) {
+	c := s.cutter
+	j, isNew := c.join(q.Call)
+	if isNew {
+		call := context.WithoutCancel(ctx) // it has the call's name, and its entry for the audit log
+		select {
+		case c.start <- func(term context.Context) { c.end(j, func() ([]Listed, error) { return c.take(term, call, q) }) }:
+		case <-ctx.Done():
+			c.mu.Lock()
+			delete(c.mu.jobs, q.Call)
+			c.mu.Unlock()
+			c.end(j, func() ([]Listed, error) { return nil, ctx.Err() })
+		}
+	}
+	defer awaited.On(ctx, awaited.Named("the copysets of the snapshot"))()
+	select {
+	case <-j.done:
+		return j.taken, j.err
+	case <-ctx.Done():
+		return nil, ctx.Err()
+	}
+}
+
+// join returns the job of a call.
+func (c *cutter) join(call string) (j *job, isNew bool) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	maps.DeleteFunc(c.mu.jobs, func(_ string, j *job) bool { return !j.ended.IsZero() && time.Since(j.ended) > jobLife })
+	if j = c.mu.jobs[call]; j != nil {
+		return j, false
+	}
+	if j = (&job{done: make(chan struct{})}); call != "" {
+		c.mu.jobs[call] = j
+	}
+	return j, true
+}
+
+// end ends a job with the result of f.
+func (c *cutter) end(j *job, f func() ([]Listed, error)) {
+	j.taken, j.err = f()
+	c.mu.Lock()
+	j.ended = time.Now()
+	c.mu.Unlock()
+	close(j.done)
+}
+
+// errBusy means that another cut has one of the volumes.
+var errBusy = errors.New("snapshots: another cut is under way")
+
+// take makes cuts until one holds. Only the transaction that makes the records ready belongs to the call.
+func (c *cutter) take(term, call context.Context, q *Request) ([]Listed, error) {
+	var least uint64
+	for cuts := 1; ; {
+		all, err := c.begin(term, q, least)
+		switch {
+		case errors.Is(err, errBusy):
+			time.Sleep(busyPause) // the next begin sees the end of the term
+			continue
+		case err != nil || all[0].Records[0].State == Ready:
+			return all, err
+		}
+		n, where := all[0].Records[0].Cut, spread{}
+		for _, v := range all {
+			where.add(v.Map)
+		}
+		var failed *cut.Error
+		if !errors.As(cut.Take(term, where.sender(c.s.o.Copysets, n)), &failed) {
+			return all, c.finish(term, call, all)
+		}
+		c.s.o.Log.Warn("the cut of a snapshot has failed", zap.String("name", q.Name), zap.Uint64("cut", n), zap.Error(failed))
+		if err := c.discard(term, all, failed.Step != cut.Wake); err != nil {
+			return nil, err
+		}
+		if used := new(UsedError); errors.As(failed, &used) {
+			least = used.Last + 1
+		}
+		if cuts++; failed.Step == cut.Wake || cuts > cutsMax {
+			return nil, refusal(failed)
+		}
+	}
+}
+
+// refusal explains a snapshot that has failed.
+func refusal(e *cut.Error) error {
+	at := new(copysetError)
+	_ = errors.As(e, &at) // each error of a sender is one
+	if e.Step == cut.Wake {
+		return refuse.As(refuse.State, "no snapshot was taken: copyset %d has no quorum, or can not be reached. See ashlar copyset show %d. It said: %v",
+			at.copyset, at.copyset, at.err)
+	}
+	return refuse.As(refuse.State, "no snapshot was taken: %d cuts have failed, the last one at copyset %d. Hosts must not wait for a slow copyset: "+
+		"see ashlar cluster status. It said: %v", cutsMax, at.copyset, at.err)
+}
+
+// admit returns the volumes of a snapshot that may be taken. The caller holds the turn or the lock.
+func (c *cutter) admit(q *Request) ([]*Volume, error) {
+	if err := names.Snapshot(q.Name); err != nil {
+		return nil, err
+	}
+	volumes, err := c.s.named(q.Volumes)
+	if err != nil {
+		return nil, err
+	}
+	if n := c.s.mu.records; n+len(volumes) > clusterMax {
+		return nil, refuse.As(refuse.Exhausted, "the cluster has %d snapshots, and the limit is %d: delete some (ashlar volume snapshot list)", n, clusterMax)
+	}
+	for _, v := range volumes {
+		id := v.Map.Volume
+		if r := c.s.find(id, q.Name); r != nil && r.State == Ready {
+			return nil, refuse.As(refuse.Exists, "there is a snapshot %s@%s already: choose another name", v.Name, q.Name)
+		}
+		if n := c.s.Summary(id).Ready; n >= perVolumeMax {
+			return nil, refuse.As(refuse.Exhausted, "volume %q has %d snapshots, which is the limit: delete one (ashlar volume snapshot list %s)", v.Name, n, v.Name)
+		}
+		if err := c.s.o.Volumes.Hindrance(id); err != nil {
+			return nil, err
+		}
+	}
+	return volumes, nil
+}
+
+// begin stores the records of a new cut, whose number is least or above. If an earlier attempt of the call has taken
+// the snapshot, it returns these records instead.
+func (c *cutter) begin(ctx context.Context, q *Request, least uint64) (all []Listed, err error) {
+	err = c.s.update(ctx, func(x *metastore.Tx) error {
+		if all = c.takenBy(q); all != nil {
+			return nil
+		}
+		volumes, err := c.admit(q)
+		if err != nil {
+			return err
+		}
+		if slices.ContainsFunc(volumes, func(v *Volume) bool { return c.s.Summary(v.Map.Volume).Cutting > 0 }) {
+			return errBusy
+		}
+		ids := c.s.ids.In(x)
+		n := max(ids.Cut, least)
+		ids.Cut = n + 1
+		for _, v := range volumes {
+			r := &Record{
+				Volume: v.Map.Volume, Cut: n, Name: q.Name, State: Cutting, Size: v.Map.Size, Ranges: len(v.Map.Ranges),
+				CreatedUnixMs: c.s.o.Now().UnixMilli(), Scheduled: q.scheduled, Request: q.Call,
+			}
+			c.s.put(x, r)
+			all = append(all, Listed{v, []*Record{r}})
+		}
+		return nil
+	})
+	return all, err
+}
+
+// takenBy returns the snapshots that an earlier attempt of a call has taken, or nil. The caller holds the turn.
+func (c *cutter) takenBy(q *Request) (all []Listed) {
+	volumes, _ := c.s.named(q.Volumes) // admit has the refusal
+	for _, v := range volumes {
+		if r := c.s.find(v.Map.Volume, q.Name); r != nil && r.State == Ready && q.Call != "" && r.Request == q.Call {
+			all = append(all, Listed{v, []*Record{r}})
+		}
+	}
+	return all
+}
+
+// finish makes the records of a cut ready, in all too.
+func (c *cutter) finish(term, call context.Context, all []Listed) error {
+	ctx, cancel := context.WithCancel(call)
+	defer cancel()
+	defer context.AfterFunc(term, cancel)()
+	err := c.s.update(ctx, func(x *metastore.Tx) error {
+		for _, v := range all {
+			v.Records[0] = v.Records[0].in(Ready)
+			c.s.put(x, v.Records[0])
+		}
+		return nil
+	})
+	if err == nil || metastore.Final(err) || term.Err() != nil {
+		return err // after such an error the records may be ready, and the next term knows
+	}
+	return errors.Join(err, c.discard(term, all, true))
+}
+
+// discard ends the records of a cut that has failed. sent: copysets may have heard of it.
+func (c *cutter) discard(ctx context.Context, all []Listed, sent bool) error {
+	if !sent {
+		err := c.s.update(ctx, func(x *metastore.Tx) error {
+			for _, v := range all {
+				c.s.forget(x, v.Records[0])
+			}
+			return nil
+		})
+		if err == nil {
+			return nil
+		}
+	}
+	return c.s.update(ctx, func(x *metastore.Tx) error { // in memory only, so a full etcd does not hinder it
+		for _, v := range all {
+			x.Apply(func() { c.s.setLocked(v.Records[0].in(Deleting), true) })
+		}
+		return nil
+	})
+}

@@ -1,0 +1,269 @@
+package snapshots
+
+import (
+	"cmp"
+	"context"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
+	"github.com/ashlar-storage/ashlar/storage/cut"
+	"github.com/ashlar-storage/ashlar/storage/layout"
+)
+
+const (
+	// deleteWait bounds how long a call waits for the copysets, and deletePoll is how often it looks.
+	deleteWait = 2 * time.Second
+	deletePoll = 5 * time.Millisecond
+	// dropEvery is the pause before copysets that did not answer are asked again, dropMax the time for an answer.
+	dropEvery = time.Second
+	dropMax   = 3 * time.Second
+	// roundsMax is the number of cuts that are dropped at a time.
+	roundsMax = 8
+)
+
+// Delete deletes the snapshot with a name of each volume, or of none. It returns the copysets that have not been told
+// after a short while.
+func (s *Snapshots) Delete(ctx context.Context, volumes []string, name string) ([]layout.CopysetID, error) {
+	var gone []*Record
+	err := s.update(ctx, func(x *metastore.Tx) error {
+		all, err := s.named(volumes)
+		for _, v := range all {
+			r, err := s.ready(v, name)
+			if err != nil {
+				return err
+			}
+			gone = append(gone, r.in(Deleting))
+			s.put(x, gone[len(gone)-1])
+		}
+		return err
+	})
+	if err != nil {
+		return nil, err
+	}
+	return s.dropper.await(ctx, gone), nil
+}
+
+// DeleteUnrecorded deletes the versions among cuts that are not on record for a volume. Copysets have such versions
+// after the records were restored from older ones. It returns as Delete does.
+func (s *Snapshots) DeleteUnrecorded(ctx context.Context, id layout.VolumeID, cuts []uint64) ([]layout.CopysetID, error) {
+	var gone []*Record
+	for part := range slices.Chunk(cuts, VolumesMax) {
+		err := s.update(ctx, func(x *metastore.Tx) error {
+			v := s.o.Volumes.Get(id)
+			for _, n := range part {
+				if v == nil || slices.ContainsFunc(s.of(id), func(r *Record) bool { return r.Cut == n }) {
+					continue
+				}
+				s.Settle(x, n+1)
+				gone = append(gone, &Record{Volume: id, Cut: n, State: Deleting, Size: v.Map.Size, Ranges: len(v.Map.Ranges)})
+				s.put(x, gone[len(gone)-1])
+			}
+			return nil
+		})
+		if err != nil {
+			return nil, err
+		}
+	}
+	return s.dropper.await(ctx, gone), nil
+}
+
+// dropper tells copysets about deleted snapshots until all of them know. The next term tells all of them again.
+type dropper struct {
+	s    *Snapshots
+	kick chan struct{}
+	// mu is taken after the Writer's lock.
+	mu struct {
+		sync.Mutex
+		cuts map[uint64]*dropping
+	}
+}
+
+// dropping has the records of one cut that are being deleted.
+type dropping struct {
+	// told has the copysets that have answered, for each volume.
+	told    map[layout.VolumeID]map[layout.CopysetID]bool
+	records map[layout.VolumeID]*Record
+	// running: a round asks the copysets. last is when one ended without all answers.
+	running bool
+	last    time.Time
+}
+
+func newDropper(s *Snapshots) *dropper {
+	d := &dropper{s: s, kick: make(chan struct{}, 1)}
+	d.mu.cuts = map[uint64]*dropping{}
+	return d
+}
+
+func (d *dropper) wake() {
+	select {
+	case d.kick <- struct{}{}:
+	default:
+	}
+}
+
+// setLocked follows a change of a record. The caller holds the Writer's lock.
+func (d *dropper) setLocked(r *Record, there bool) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	c := d.mu.cuts[r.Cut]
+	switch {
+	case there && r.State == Deleting:
+		if c == nil {
+			c = &dropping{told: map[layout.VolumeID]map[layout.CopysetID]bool{}, records: map[layout.VolumeID]*Record{}}
+			d.mu.cuts[r.Cut] = c
+		}
+		c.records[r.Volume], c.told[r.Volume], c.last = r, map[layout.CopysetID]bool{}, time.Time{}
+		d.wake()
+	case !there && c != nil:
+		if delete(c.records, r.Volume); len(c.records) == 0 {
+			delete(d.mu.cuts, r.Cut)
+		}
+	}
+}
+
+// untold returns the volumes for each copyset that has to be told of a cut, and the records that wait for no copyset.
+func (d *dropper) untold(n uint64) (where spread, done []*Record) {
+	d.s.mu.RLock()
+	defer d.s.mu.RUnlock()
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	where = spread{}
+	c := d.mu.cuts[n]
+	if c == nil {
+		return where, nil
+	}
+	for _, id := range slices.Sorted(maps.Keys(c.records)) {
+		var left []layout.CopysetID
+		if v := d.s.o.Volumes.Get(id); v != nil { // else its deletion frees the versions
+			left = slices.DeleteFunc(c.records[id].Map(v).Copysets(), func(cs layout.CopysetID) bool { return c.told[id][cs] })
+		}
+		for _, cs := range left {
+			where[cs] = append(where[cs], id)
+		}
+		if len(left) == 0 {
+			done = append(done, c.records[id])
+		}
+	}
+	return where, done
+}
+
+// await waits a short while until records are gone, and returns the copysets that are still to be told.
+func (d *dropper) await(ctx context.Context, records []*Record) (left []layout.CopysetID) {
+	ctx, cancel := context.WithTimeout(ctx, deleteWait)
+	defer cancel()
+	there := func(r *Record) bool {
+		d.mu.Lock()
+		defer d.mu.Unlock()
+		return d.mu.cuts[r.Cut] != nil && d.mu.cuts[r.Cut].records[r.Volume] != nil
+	}
+	for ctx.Err() == nil && slices.ContainsFunc(records, there) {
+		time.Sleep(deletePoll)
+	}
+	for _, r := range slices.CompactFunc(records, func(a, b *Record) bool { return a.Cut == b.Cut }) {
+		where, _ := d.untold(r.Cut)
+		left = slices.AppendSeq(left, maps.Keys(where))
+	}
+	slices.Sort(left)
+	return slices.Compact(left)
+}
+
+func (d *dropper) run(ctx context.Context) error {
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	tick := time.NewTicker(dropEvery)
+	defer tick.Stop()
+	slots := make(chan struct{}, roundsMax)
+	for {
+		for n, c := range d.due(roundsMax - len(slots)) {
+			slots <- struct{}{}
+			wg.Go(func() {
+				d.round(ctx, n, c)
+				<-slots
+				d.wake()
+			})
+		}
+		select {
+		case <-ctx.Done():
+			return ctx.Err()
+		case <-d.kick:
+		case <-tick.C:
+			d.orphans(ctx)
+		}
+	}
+}
+
+// due marks some cuts as running and returns them. New deletions come first, then the longest waiting ones.
+func (d *dropper) due(most int) map[uint64]*dropping {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	out, cuts := map[uint64]*dropping{}, d.mu.cuts
+	for _, n := range slices.SortedFunc(maps.Keys(cuts), func(a, b uint64) int { return cmp.Or(cuts[a].last.Compare(cuts[b].last), cmp.Compare(a, b)) }) {
+		if c := cuts[n]; len(out) < most && !c.running && time.Since(c.last) >= dropEvery {
+			c.running, out[n] = true, c
+		}
+	}
+	return out
+}
+
+// round asks each copyset once that has to be told of a cut, and removes the records that are done.
+func (d *dropper) round(ctx context.Context, n uint64, c *dropping) {
+	attempt, cancel := context.WithTimeout(ctx, dropMax)
+	defer cancel()
+	where, _ := d.untold(n)
+	var wg sync.WaitGroup
+	failed := false
+	for cs, volumes := range where {
+		wg.Go(func() {
+			err := d.s.o.Copysets.Step(attempt, cs, cut.Drop, n, volumes)
+			d.mu.Lock()
+			defer d.mu.Unlock()
+			failed = failed || err != nil
+			for _, id := range volumes {
+				c.told[id][cs] = err == nil
+			}
+		})
+	}
+	wg.Wait()
+	_, done := d.untold(n)
+	failed = !d.forget(ctx, done) || failed
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if c.running = false; failed {
+		c.last = time.Now()
+	}
+}
+
+// forget removes records, and tells whether that went well.
+func (d *dropper) forget(ctx context.Context, records []*Record) bool {
+	for part := range slices.Chunk(records, VolumesMax) {
+		err := d.s.update(ctx, func(x *metastore.Tx) error {
+			for _, r := range part {
+				d.s.forget(x, r)
+			}
+			return nil
+		})
+		if err != nil { // the store reports its own trouble
+			d.s.o.Log.Debug("the records of deleted snapshots stay", zap.Error(err))
+			return false
+		}
+	}
+	return true
+}
+
+// orphans removes the records of volumes that are gone for good.
+func (d *dropper) orphans(ctx context.Context) {
+	var records []*Record
+	d.s.mu.RLock()
+	for id, l := range d.s.mu.volumes {
+		if len(l.records) > 0 && d.s.o.Volumes.Get(id) == nil {
+			records = append(records, l.records...)
+		}
+	}
+	d.s.mu.RUnlock()
+	d.forget(ctx, records)
+}

@@ -1,0 +1,23 @@
+// Package snapshots keeps the snapshots of volumes, and their schedules. Package storage/cut has the cut and its proof.
+//
+//	Snapshots   table "snapshot"   key VOLUME/CUT   Record
+//	Schedules   table "schedule"   key ID           Schedule
+//
+// The table "ids" has the next free numbers under the key "snapshots". All changes go through the Writer of the
+// namespace. So a volume is not resized, deleted or sanitized between the check of a snapshot and its record.
+//
+// # States
+//
+//	              the cut holds                 delete, or the schedule            all copysets were told
+//	cutting ─────────────────────► ready ──────────────────────────► deleting ─────────────────────► no record
+//	   └──────────────────────────────────────────────────────────────┘
+//	              the cut fails, or its metaserver is gone
+//
+// Invariants:
+//
+//  1. A number is on record before a copyset hears of it, and is given once.
+//  2. A record becomes ready only after each copyset has answered KEEP, and only in the term that began the cut.
+//  3. DROP is sent only for a record that can not become ready any more. So a record that is cutting at the begin of a
+//     term counts as deleting, and a failed cut needs no transaction before its DROP.
+//  4. A record stays until each of its copysets has answered DROP, or until its volume is gone for good.
+package snapshots

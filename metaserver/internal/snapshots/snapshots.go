@@ -1,0 +1,352 @@
+package snapshots
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"go.uber.org/zap"
+	"golang.org/x/sync/errgroup"
+
+	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/refuse"
+	"github.com/ashlar-storage/ashlar/storage/layout"
+)
+
+// Tables of the store.
+const (
+	snapshotTable = "snapshot"
+	scheduleTable = "schedule"
+)
+
+// Limits.
+const (
+	// VolumesMax is the most volumes of one cut.
+	VolumesMax = 64
+	// perVolumeMax and clusterMax bound the snapshots of a volume and of all volumes.
+	perVolumeMax = 256
+	clusterMax   = 100_000
+)
+
+// State is the state of a record; the package comment draws them.
+type State string
+
+// The states.
+const (
+	Cutting  State = "cutting"
+	Ready    State = "ready"
+	Deleting State = "deleting"
+)
+
+// Record is the snapshot of one volume. It is replaced, and never changed.
+type Record struct {
+	Volume layout.VolumeID `json:"volume"`
+	Cut    uint64          `json:"cut"`
+	Name   string          `json:"name"`
+	State  State           `json:"state"`
+	// Size and Ranges are the volume's size and number of ranges at the cut. A resize only appends ranges.
+	Size   int64 `json:"size"`
+	Ranges int   `json:"ranges"`
+	// CreatedUnixMs is for display, and for the rules of a schedule.
+	CreatedUnixMs int64 `json:"created_unix_ms"`
+	// Scheduled: a schedule has taken it, and may delete it.
+	Scheduled bool `json:"scheduled,omitempty"`
+	// Request names the call that took it, so that a repetition gets the same answer.
+	Request string `json:"request,omitempty"`
+}
+
+func (r *Record) key() string { return fmt.Sprintf("%016x/%016x", uint64(r.Volume), r.Cut) }
+
+// in returns the record in another state.
+func (r *Record) in(s State) *Record {
+	next := *r
+	next.State = s
+	return &next
+}
+
+// Map returns the placement of the snapshot.
+func (r *Record) Map(v *Volume) *layout.Map {
+	m := *v.Map
+	m.Size, m.Ranges = r.Size, m.Ranges[:min(r.Ranges, len(m.Ranges))]
+	return &m
+}
+
+// Volume is a volume that is not deleted for good.
+type Volume struct {
+	Name, Serial string
+	Map          *layout.Map
+	// InTrash: the volume is deleted, and can come back.
+	InTrash bool
+}
+
+// Volumes knows the volumes. The caller of each method holds the turn or the lock.
+type Volumes interface {
+	// Named returns a volume outside the trash, or the refusal.
+	Named(name string) (*Volume, error)
+	// Get returns a volume, or nil.
+	Get(id layout.VolumeID) *Volume
+	// Hindrance returns the refusal of a new snapshot of a volume, or nil.
+	Hindrance(id layout.VolumeID) error
+}
+
+// Options configure Snapshots.
+type Options struct {
+	Store    *metastore.Store
+	Writer   *metastore.Writer
+	Volumes  Volumes
+	Copysets Copysets
+	Log      *zap.Logger
+	Now      func() time.Time
+}
+
+// ids are the next free numbers.
+type ids struct {
+	Cut      uint64 `json:"cut"`
+	Schedule uint64 `json:"schedule"`
+}
+
+// Snapshots has the snapshots of all volumes. It is safe for use by several goroutines.
+type Snapshots struct {
+	Schedules *Schedules
+
+	o       Options
+	ids     *metastore.IDs[ids]
+	cutter  *cutter
+	dropper *dropper
+
+	mu struct {
+		*sync.RWMutex // the Writer's
+		volumes       map[layout.VolumeID]*list
+		records       int
+	}
+}
+
+// list has the records of one volume.
+type list struct {
+	records []*Record // by cut; replaced, and never changed
+	Summary
+}
+
+// Summary counts the records of a volume.
+type Summary struct {
+	// Records counts all, Ready and Cutting those in these states.
+	Records, Ready, Cutting int
+	// Changed is the time of the last change, or of the begin of the term.
+	Changed time.Time
+}
+
+// Open loads the records.
+func Open(ctx context.Context, o Options) (*Snapshots, error) {
+	s := &Snapshots{o: o}
+	s.mu.RWMutex, s.mu.volumes = &o.Writer.RWMutex, map[layout.VolumeID]*list{}
+	s.cutter, s.dropper, s.Schedules = newCutter(s), newDropper(s), newSchedules(s)
+	var err error
+	if s.ids, err = metastore.LoadIDs(ctx, o.Store, "snapshots", ids{Cut: 1, Schedule: 1}); err != nil {
+		return nil, err
+	}
+	err = metastore.LoadAll(ctx, o.Store, snapshotTable, func(_ string, r *Record) error {
+		if r.State == Cutting {
+			r.State = Deleting
+		}
+		s.setLocked(r, true)
+		return nil
+	})
+	return s, cmp.Or(err, s.Schedules.load(ctx))
+}
+
+// Run takes and deletes snapshots until ctx ends. It returns when all its goroutines have ended.
+func (s *Snapshots) Run(ctx context.Context) error {
+	g, ctx := errgroup.WithContext(ctx)
+	for _, run := range []func(context.Context) error{s.cutter.run, s.dropper.run, s.Schedules.run} {
+		g.Go(func() error { return run(ctx) })
+	}
+	return g.Wait()
+}
+
+// Settle raises the next number of a cut to above, because the records are older than the cluster.
+func (s *Snapshots) Settle(x *metastore.Tx, above uint64) {
+	ids := s.ids.In(x)
+	ids.Cut = max(ids.Cut, above)
+}
+
+// update makes a change that gateways need not hear of.
+func (s *Snapshots) update(ctx context.Context, f func(*metastore.Tx) error) error {
+	return s.o.Writer.Update(ctx, func(x *metastore.Tx) error {
+		x.Quiet = true
+		return f(x)
+	})
+}
+
+// put adds a record to x.
+func (s *Snapshots) put(x *metastore.Tx, r *Record) {
+	x.Put(snapshotTable, r.key(), r)
+	x.Apply(func() { s.setLocked(r, true) })
+}
+
+// forget adds the removal of a record to x.
+func (s *Snapshots) forget(x *metastore.Tx, r *Record) {
+	x.Delete(snapshotTable, r.key())
+	x.Apply(func() { s.setLocked(r, false) })
+}
+
+// setLocked puts a record into memory, or takes it out.
+func (s *Snapshots) setLocked(r *Record, there bool) {
+	old := s.of(r.Volume)
+	l := &list{records: slices.DeleteFunc(slices.Clone(old), func(o *Record) bool { return o.Cut == r.Cut })}
+	if there {
+		i, _ := slices.BinarySearchFunc(l.records, r.Cut, func(o *Record, cut uint64) int { return cmp.Compare(o.Cut, cut) })
+		l.records = slices.Insert(l.records, i, r)
+	}
+	l.Records, l.Changed = len(l.records), s.o.Now()
+	for _, o := range l.records {
+		switch o.State {
+		case Ready:
+			l.Ready++
+		case Cutting:
+			l.Cutting++
+		case Deleting:
+		}
+	}
+	s.mu.volumes[r.Volume], s.mu.records = l, s.mu.records+len(l.records)-len(old)
+	s.dropper.setLocked(r, there)
+}
+
+// The functions below read records. Their caller holds the turn or the lock.
+
+// of returns the records of a volume, by cut.
+func (s *Snapshots) of(id layout.VolumeID) []*Record {
+	if l := s.mu.volumes[id]; l != nil {
+		return l.records
+	}
+	return nil
+}
+
+// find returns the snapshot of a volume with a name, or nil.
+func (s *Snapshots) find(id layout.VolumeID, name string) *Record {
+	for _, r := range s.of(id) {
+		if r.Name == name && r.State != Deleting {
+			return r
+		}
+	}
+	return nil
+}
+
+// Summary counts the records of a volume.
+func (s *Snapshots) Summary(id layout.VolumeID) Summary {
+	if l := s.mu.volumes[id]; l != nil {
+		return l.Summary
+	}
+	return Summary{}
+}
+
+// Summaries counts the records of each volume that has or had any.
+func (s *Snapshots) Summaries() map[layout.VolumeID]Summary {
+	out := make(map[layout.VolumeID]Summary, len(s.mu.volumes))
+	for id, l := range s.mu.volumes {
+		out[id] = l.Summary
+	}
+	return out
+}
+
+// named returns 1 to VolumesMax volumes, by id.
+func (s *Snapshots) named(names []string) ([]*Volume, error) {
+	switch {
+	case len(names) == 0:
+		return nil, refuse.As(refuse.Invalid, "the name of the volume is missing")
+	case len(names) > VolumesMax:
+		return nil, refuse.As(refuse.Exhausted, "%d volumes are named, and the limit of one snapshot is %d: make several groups", len(names), VolumesMax)
+	}
+	var out []*Volume
+	for i, name := range names {
+		if slices.Contains(names[:i], name) {
+			return nil, refuse.As(refuse.Invalid, "volume %q is named twice", name)
+		}
+		v, err := s.o.Volumes.Named(name)
+		if err != nil {
+			return nil, err
+		}
+		out = append(out, v)
+	}
+	slices.SortFunc(out, func(a, b *Volume) int { return cmp.Compare(a.Map.Volume, b.Map.Volume) })
+	return out, nil
+}
+
+// ready returns the snapshot of a volume with a name, or the refusal.
+func (s *Snapshots) ready(v *Volume, name string) (*Record, error) {
+	switch r := s.find(v.Map.Volume, name); {
+	case r == nil:
+		return nil, refuse.As(refuse.NotFound, "there is no snapshot %s@%s: see ashlar volume snapshot list %s", v.Name, name, v.Name)
+	case r.State != Ready:
+		return nil, refuse.As(refuse.State, "snapshot %s@%s is being taken: try again in a moment", v.Name, name)
+	default:
+		return r, nil
+	}
+}
+
+// Listed is a volume with some of its records.
+type Listed struct {
+	*Volume
+	Records []*Record
+}
+
+// List returns the snapshots of a volume. Without a name it returns all volumes that have any, by name.
+func (s *Snapshots) List(name string) ([]Listed, error) {
+	s.mu.RLock()
+	defer s.mu.RUnlock()
+	if name != "" {
+		v, err := s.o.Volumes.Named(name)
+		if err != nil {
+			return nil, err
+		}
+		return []Listed{{v, s.of(v.Map.Volume)}}, nil
+	}
+	var out []Listed
+	for id, l := range s.mu.volumes {
+		if v := s.o.Volumes.Get(id); v != nil && !v.InTrash && len(l.records) > 0 {
+			out = append(out, Listed{v, l.records})
+		}
+	}
+	slices.SortFunc(out, func(a, b Listed) int { return cmp.Compare(a.Name, b.Name) })
+	return out, nil
+}
+
+// Show returns a volume with all its records, and its snapshot with a name. together names the other volumes with a
+// snapshot of that cut.
+func (s *Snapshots) Show(volume, name string) (v Listed, r *Record, together []string, err error) {
+	s.mu.RLock()
+	defer s.mu.RUnlock()
+	if v.Volume, err = s.o.Volumes.Named(volume); err != nil {
+		return v, nil, nil, err
+	}
+	if r, err = s.ready(v.Volume, name); err != nil {
+		return v, nil, nil, err
+	}
+	v.Records = s.of(r.Volume)
+	for id := range maps.Keys(s.mu.volumes) {
+		if o := s.find(id, name); id != r.Volume && o != nil && o.Cut == r.Cut {
+			if other := s.o.Volumes.Get(id); other != nil && !other.InTrash {
+				together = append(together, other.Name)
+			}
+		}
+	}
+	slices.Sort(together)
+	return v, r, together, nil
+}
+
+// Placed returns the placement of the snapshot of a volume and a cut.
+func (s *Snapshots) Placed(id layout.VolumeID, cut uint64) (*layout.Map, error) {
+	s.mu.RLock()
+	defer s.mu.RUnlock()
+	if v := s.o.Volumes.Get(id); v != nil && !v.InTrash {
+		for _, r := range s.of(id) {
+			if r.Cut == cut && r.State == Ready {
+				return r.Map(v), nil
+			}
+		}
+	}
+	return nil, refuse.As(refuse.NotFound, "volume %d has no snapshot of cut %d any more: it was deleted", id, cut)
+}

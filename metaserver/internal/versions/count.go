@@ -1,0 +1,165 @@
+package versions
+
+import (
+	"context"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	chunkv1 "github.com/ashlar-storage/ashlar/api/chunk/v1"
+	"github.com/ashlar-storage/ashlar/storage/layout"
+)
+
+const (
+	// A count stays good for goodShare times as long as it took, and for goodMax at most.
+	goodShare = 20
+	goodMax   = 10 * time.Minute
+	// countsAtOnce is the number of volumes that are counted at a time.
+	countsAtOnce = 4
+)
+
+// Space is the space of a version, in bytes of one copy.
+type Space struct{ Used, Unique uint64 }
+
+// Count returns the space of each version that the copysets of a volume have. m is the placement of the volume. A replica
+// that lacks one of the known versions lags, and another one is asked.
+func (r *Replicas) Count(ctx context.Context, m *layout.Map, known []Version) (map[uint64]Space, error) {
+	copysets, due := m.Copysets(), map[layout.CopysetID]uint64{}
+	for _, v := range known {
+		for _, c := range v.Map.Copysets() {
+			due[c] = max(due[c], v.Cut)
+		}
+	}
+	var mu sync.Mutex
+	sum := map[uint64]Space{}
+	return sum, each(ctx, len(copysets), func(ctx context.Context, i int) error {
+		for first := uint32(0); first != noChunk; {
+			err := r.ask(ctx, copysets[i], func(ctx context.Context, c chunkv1.VersionsClient) error {
+				a, err := c.CountVersions(ctx, &chunkv1.CountVersionsRequest{Copyset: uint64(copysets[i]), Volume: uint64(m.Volume), First: first})
+				n := due[copysets[i]]
+				switch {
+				case err != nil:
+					return err
+				case a.GetNext() <= first:
+					return errAnswer("it ends at chunk %d", a.GetNext())
+				case n != 0 && !slices.ContainsFunc(a.GetCounts(), func(c *chunkv1.VersionCount) bool { return c.GetVersion() == n }):
+					return status.Errorf(codes.NotFound, "there is no version %d", n)
+				}
+				mu.Lock()
+				defer mu.Unlock()
+				for _, c := range a.GetCounts() {
+					s := sum[c.GetVersion()]
+					sum[c.GetVersion()] = Space{s.Used + c.GetUsed(), s.Unique + c.GetUnique()}
+				}
+				first = a.GetNext()
+				return nil
+			})
+			if err != nil {
+				return err
+			}
+		}
+		return nil
+	})
+}
+
+// Counted is the result of a count.
+type Counted struct {
+	Space map[uint64]Space
+	Err   error
+	// At is when the count ended, zero if none has.
+	At   time.Time
+	took time.Duration
+	cuts []uint64
+}
+
+// Counter counts in the background and remembers the results, because a large volume takes longer than a call.
+type Counter struct {
+	replicas *Replicas
+	start    chan func(context.Context)
+	mu       struct {
+		sync.Mutex
+		last    map[layout.VolumeID]Counted
+		running map[layout.VolumeID]chan struct{}
+	}
+}
+
+// NewCounter returns a Counter that counts while Run runs.
+func NewCounter(r *Replicas) *Counter {
+	c := &Counter{replicas: r, start: make(chan func(context.Context))}
+	c.mu.last, c.mu.running = map[layout.VolumeID]Counted{}, map[layout.VolumeID]chan struct{}{}
+	return c
+}
+
+// Run counts until ctx ends.
+func (c *Counter) Run(ctx context.Context) error {
+	var wg sync.WaitGroup
+	for range countsAtOnce {
+		wg.Go(func() {
+			for {
+				select {
+				case f := <-c.start:
+					f(ctx)
+				case <-ctx.Done():
+					return
+				}
+			}
+		})
+	}
+	wg.Wait()
+	return ctx.Err()
+}
+
+// Count returns the space of a volume's versions; see Replicas.Count. It counts anew unless the last count is good: of
+// the same versions, and not too old. When ctx ends first it returns the last count, and good is false.
+func (c *Counter) Count(ctx context.Context, m *layout.Map, known []Version) (last Counted, good bool) {
+	var cuts []uint64
+	for _, v := range known {
+		cuts = append(cuts, v.Cut)
+	}
+	for asked := time.Now(); ; {
+		c.mu.Lock()
+		last, done := c.mu.last[m.Volume], c.mu.running[m.Volume]
+		good = slices.Equal(last.cuts, cuts) && (last.At.After(asked) || last.Err == nil && time.Since(last.At) < min(goodShare*last.took, goodMax))
+		var start chan func(context.Context)
+		if !good && done == nil {
+			start = c.start
+		}
+		c.mu.Unlock()
+		if good {
+			return last, true
+		}
+		begun := make(chan struct{})
+		select {
+		case start <- func(ctx context.Context) { c.count(ctx, m, known, cuts, begun) }:
+			<-begun
+		case <-done:
+		case <-ctx.Done():
+			return last, false
+		}
+	}
+}
+
+// count counts a volume, unless another count of it runs. It closes begun when one runs.
+func (c *Counter) count(ctx context.Context, m *layout.Map, known []Version, cuts []uint64, begun chan struct{}) {
+	c.mu.Lock()
+	other, done := c.mu.running[m.Volume] != nil, make(chan struct{})
+	if !other {
+		c.mu.running[m.Volume] = done
+	}
+	c.mu.Unlock()
+	if close(begun); other {
+		return
+	}
+	began := time.Now()
+	space, err := c.replicas.Count(ctx, m, known)
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	maps.DeleteFunc(c.mu.last, func(_ layout.VolumeID, old Counted) bool { return time.Since(old.At) > 2*goodMax })
+	c.mu.last[m.Volume] = Counted{Space: space, Err: err, At: time.Now(), took: time.Since(began), cuts: cuts}
+	delete(c.mu.running, m.Volume)
+	close(done)
+}

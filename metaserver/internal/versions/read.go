@@ -1,0 +1,74 @@
+package versions
+
+import (
+	"context"
+
+	chunkv1 "github.com/ashlar-storage/ashlar/api/chunk/v1"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/refuse"
+	"github.com/ashlar-storage/ashlar/storage/layout"
+)
+
+// Limits of Read.
+const (
+	rangesMax = 256
+	bytesMax  = 4 << 20
+	// readsMax is the number of reads that work at a time, which bounds their memory.
+	readsMax = 16
+)
+
+// Change is a range of a volume, in bytes. Data tells whether a version has blocks there.
+type Change struct {
+	Offset, Length int64
+	Data           bool
+}
+
+func wholeBlocks(n int64) int64 {
+	return (n + layout.BlockSize - 1) / layout.BlockSize * layout.BlockSize
+}
+
+// Read returns ranges of version n one after the other, each filled up to whole blocks. crcs has the checksum that the
+// store keeps for each block. m is the placement of the version.
+func (r *Replicas) Read(ctx context.Context, m *layout.Map, n uint64, ranges []Change) (data []byte, crcs []uint32, err error) {
+	whole := *m
+	whole.Size = wholeBlocks(m.Size)
+	var extents []layout.Extent
+	var total int64
+	for i, c := range ranges {
+		ok := i < rangesMax && c.Offset%layout.BlockSize == 0 && c.Length > 0 && c.Length <= bytesMax-total
+		if ok {
+			extents, ok = whole.Split(extents, c.Offset, wholeBlocks(c.Length))
+		}
+		if total += wholeBlocks(c.Length); !ok {
+			return nil, nil, refuse.As(refuse.Invalid, "%d bytes at %d can not be read: give up to %d ranges within the snapshot, at multiples of %d, with %s in all",
+				c.Length, c.Offset, rangesMax, layout.BlockSize, refuse.Bytes(bytesMax))
+		}
+	}
+	select {
+	case r.reads <- struct{}{}:
+		defer func() { <-r.reads }()
+	case <-ctx.Done():
+		return nil, nil, ctx.Err()
+	}
+	data, crcs = make([]byte, total), make([]uint32, total/layout.BlockSize)
+	at := make([]int, len(extents)+1)
+	for i, e := range extents {
+		at[i+1] = at[i] + int(e.Length)
+	}
+	return data, crcs, each(ctx, len(extents), func(ctx context.Context, i int) error {
+		e := extents[i]
+		return r.ask(ctx, e.Copyset, func(ctx context.Context, c chunkv1.VersionsClient) error {
+			a, err := c.ReadVersion(ctx, &chunkv1.ReadVersionRequest{
+				Copyset: uint64(e.Copyset), Volume: uint64(m.Volume), Version: n, Chunk: e.Chunk.Index, Offset: e.Offset, Length: e.Length,
+			})
+			if err != nil {
+				return err
+			}
+			if got := a.GetData(); len(got) != int(e.Length) || len(a.GetCrcs())*layout.BlockSize != len(got) || layout.VerifyBlocks(got, a.GetCrcs()) >= 0 {
+				return errAnswer("%d bytes for %d, or they do not fit their checksums", len(got), e.Length)
+			}
+			copy(data[at[i]:], a.GetData())
+			copy(crcs[at[i]/layout.BlockSize:], a.GetCrcs())
+			return nil
+		})
+	})
+}

@@ -1,0 +1,62 @@
+package metaserver
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/ashlar-storage/ashlar/metaserver/internal/snapshots"
+	"github.com/ashlar-storage/ashlar/storage/chunkclient"
+	"github.com/ashlar-storage/ashlar/storage/chunkwire"
+	"github.com/ashlar-storage/ashlar/storage/cut"
+	"github.com/ashlar-storage/ashlar/storage/layout"
+)
+
+// routed is a Raiser that sends requests to the leaders of copysets.
+type routed struct{ r *chunkclient.Router }
+
+func (r routed) RaiseAccess(
+	ctx context.Context, c layout.CopysetID, v layout.VolumeID, gen layout.AccessGeneration,
+) (layout.AccessGeneration, error) {
+	q := &chunkwire.Request{Op: chunkwire.RaiseAccess, Copyset: c, Chunk: layout.ChunkID{Volume: v}, AccessGeneration: gen}
+	resp, err := r.r.Do(ctx, q, nil)
+	if err == nil && resp.Status == chunkwire.StaleAccess { // the volume is deleted there
+		return resp.AccessGeneration, nil
+	}
+	return max(gen, resp.AccessGeneration), outcome(q, &resp, err)
+}
+
+func (r routed) DeleteVolume(ctx context.Context, c layout.CopysetID, v layout.VolumeID) error {
+	q := &chunkwire.Request{Op: chunkwire.DeleteVolume, Copyset: c, Chunk: layout.ChunkID{Volume: v}, AccessGeneration: layout.DeletedAccess}
+	resp, err := r.r.Do(ctx, q, nil)
+	return outcome(q, &resp, err)
+}
+
+func outcome(q *chunkwire.Request, resp *chunkwire.Result, err error) error {
+	if err != nil || resp.Status == chunkwire.OK {
+		return err
+	}
+	return fmt.Errorf("copyset %d answered with status %d %s", q.Copyset, resp.Status, resp.Message)
+}
+
+// cutOps are the requests for the steps of a cut.
+var cutOps = map[cut.Step]chunkwire.Op{cut.Hold: chunkwire.Hold, cut.Keep: chunkwire.Keep, cut.Drop: chunkwire.Drop}
+
+// Step implements snapshots.Copysets.
+func (r routed) Step(ctx context.Context, c layout.CopysetID, step cut.Step, n uint64, volumes []layout.VolumeID) error {
+	if r.r == nil {
+		return errors.New("this metaserver reaches no copysets")
+	}
+	if step == cut.Wake {
+		_, err := r.RaiseAccess(ctx, c, volumes[0], 0)
+		return err
+	}
+	q := &chunkwire.Request{Op: cutOps[step], Copyset: c, Seq: layout.Seq(n), Data: cut.Volumes(volumes)}
+	switch resp, err := r.r.Do(ctx, q, nil); {
+	case err != nil || resp.Status != chunkwire.StaleCut:
+		return outcome(q, &resp, err)
+	case step == cut.Hold:
+		return &snapshots.UsedError{Last: resp.Cut}
+	}
+	return errors.New("the cut took too long, and the copyset has let its writes go on")
+}
