@@ -94,8 +94,22 @@ func keptRun(t *testing.T, dir, want string) {
 		s, err := c.Admin.UpgradeStatus(ctx, &metav1.UpgradeStatusRequest{})
 		return err == nil && len(s.GetObstacles()) == 0
 	})
-	if _, err := c.Admin.FinishUpgrade(ctx, &metav1.FinishUpgradeRequest{}); err != nil {
+	volumes, err := c.Admin.ListVolumes(ctx, &metav1.ListVolumesRequest{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	first := &metav1.CreateSnapshotRequest{Name: "first"} // it finishes the upgrade
+	for _, v := range volumes.GetVolumes() {
+		first.Volumes = append(first.Volumes, v.GetName())
+	}
+	if _, err := c.Admin.CreateSnapshot(ctx, first); err != nil {
 		t.Fatal(err)
 	}
 	look("after that", level.Newest)
+	for _, v := range volumes.GetVolumes() {
+		s, err := c.Admin.ShowSnapshot(ctx, &metav1.ShowSnapshotRequest{Volume: v.GetName(), Name: first.GetName()})
+		if err != nil || v.GetAllocated() > 0 && s.GetSpace() != nil && s.GetSpace().GetUsed() == 0 {
+			t.Errorf("%v, %v", s, err)
+		}
+	}
 }

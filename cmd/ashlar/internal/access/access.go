@@ -6,8 +6,6 @@ import (
 	"context"
 	"fmt"
 	"io"
-	"strconv"
-	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -31,22 +29,6 @@ func Commands() []*cobra.Command {
 // ClusterVerbs returns verbs of the command cluster.
 func ClusterVerbs() []*cobra.Command {
 	return []*cobra.Command{clusterInit(), clusterSettings(), clusterSet(), clusterRotate(), clusterAudit()}
-}
-
-const day = 24 * time.Hour
-
-// parseSpan reads the value of a flag with a length of time. It knows days, which time.ParseDuration does not.
-func parseSpan(flag, text string) (time.Duration, error) {
-	d, err := time.ParseDuration(text)
-	if days, ok := strings.CutSuffix(text, "d"); ok {
-		var n uint64
-		n, err = strconv.ParseUint(days, 10, 15)
-		d = time.Duration(n) * day
-	}
-	if err != nil || d < time.Second {
-		return 0, fmt.Errorf("--%s %q: give a time with its unit, such as 30m, 12h or 90d", flag, text)
-	}
-	return d, nil
 }
 
 // date formats milliseconds since 1970.

@@ -30,7 +30,7 @@ func clusterAudit() *cobra.Command {
 	c := verb.New("audit", "List the latest changes with their callers, the newest last", cobra.NoArgs,
 		func(ctx context.Context, s *verb.Session, _ []string) error {
 			if since != "" {
-				d, err := parseSpan("since", since)
+				d, err := verb.Span("since", since)
 				if err != nil {
 					return err
 				}

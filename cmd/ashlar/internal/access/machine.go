@@ -36,7 +36,7 @@ func machineToken() *cobra.Command {
 	var roles []string
 	var expires string
 	c := verb.New("token", "Make the token with which one machine joins", cobra.NoArgs, func(ctx context.Context, s *verb.Session, _ []string) error {
-		life, err := parseSpan("expires", expires)
+		life, err := verb.Span("expires", expires)
 		if err != nil {
 			return err
 		}

@@ -24,7 +24,7 @@ func userCreate() *cobra.Command {
 	q, expires := &metav1.CreateUserRequest{}, ""
 	c := verb.New("create USER", "Create a user, and print the token", cobra.ExactArgs(1), func(ctx context.Context, s *verb.Session, args []string) error {
 		if q.Name = args[0]; expires != "never" {
-			life, err := parseSpan("expires", expires)
+			life, err := verb.Span("expires", expires)
 			if err != nil {
 				return fmt.Errorf("%w, or never", err)
 			}

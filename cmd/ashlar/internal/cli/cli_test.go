@@ -54,6 +54,8 @@ func TestVolumeCommands(t *testing.T) {
   "state": "active",
   "size_bytes": 4294967296,
   "allocated_bytes": 8192,
+  "snapshots": 0,
+  "snapshot_bytes": 0,
   "logical_block_bytes": 512,
   "chunk_size_bytes": 16777216,
   "stripe_unit_bytes": 16777216,

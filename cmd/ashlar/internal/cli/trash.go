@@ -25,10 +25,10 @@ type deletedVolumeOut struct {
 }
 
 func volumeDelete() *cobra.Command {
-	now := false
+	now, snapshots := false, false
 	c := leaf("delete NAME", "Delete a volume without mappings; a deleted volume can come back for a while", cobra.ExactArgs(1),
 		func(ctx context.Context, s *session, args []string) error {
-			r, err := s.Admin.DeleteVolume(ctx, &metav1.DeleteVolumeRequest{Name: args[0], Now: now})
+			r, err := s.Admin.DeleteVolume(ctx, &metav1.DeleteVolumeRequest{Name: args[0], Now: now, WithSnapshots: snapshots})
 			if status.Code(err) == codes.FailedPrecondition && s.bound(ctx, args[0]) {
 				return &verb.Error{Text: fmt.Sprintf("volume %s is bound to a host: end that first (ashlar volume unbind %s)", args[0], args[0]), Cause: err}
 			}
@@ -38,6 +38,7 @@ func volumeDelete() *cobra.Command {
 			return s.deletedVolume(args[0], r)
 		})
 	c.Flags().BoolVar(&now, "now", false, "give the space back at once; the volume can not come back")
+	c.Flags().BoolVar(&snapshots, "with-snapshots", false, "delete its snapshots too; they come back with the volume")
 	return c
 }
 

@@ -12,6 +12,7 @@ import (
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/size"
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/snapshot"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/verb"
 )
 
@@ -22,6 +23,8 @@ type volumeOut struct {
 	State            string          `json:"state"`
 	SizeBytes        uint64          `json:"size_bytes"`
 	AllocatedBytes   uint64          `json:"allocated_bytes"`
+	Snapshots        uint32          `json:"snapshots"`
+	SnapshotBytes    uint64          `json:"snapshot_bytes"`
 	LogicalBlock     uint32          `json:"logical_block_bytes"`
 	ChunkSizeBytes   uint32          `json:"chunk_size_bytes"`
 	StripeUnitBytes  uint32          `json:"stripe_unit_bytes"`
@@ -64,6 +67,7 @@ func newVolumeOut(v *metav1.Volume) volumeOut {
 		StripeCount: v.GetStripeCount(), NAA: hex.EncodeToString(v.GetNaa()), Serial: v.GetSerial(),
 		AccessGeneration: v.GetAccessGeneration(), CreatedUnixMs: v.GetCreatedUnixMs(), MappedTo: verb.OrEmpty(v.GetMappedTo()),
 		Stalled: v.GetStalled(), Sanitize: sanitizeText(v.GetSanitize()), Ranges: []rangeOut{}, Attachments: []attachmentOut{},
+		Snapshots: v.GetSnapshots(), SnapshotBytes: v.GetSnapshotBytes(),
 		PendingGateways: v.GetPendingGateways(), DeletedUnixMs: v.GetDeletedUnixMs(), UntilUnixMs: v.GetUntilUnixMs(),
 	}
 	switch v.GetState() {
@@ -103,9 +107,9 @@ func sanitizeText(z *metav1.Sanitize) string {
 }
 
 func volumeCommand() *cobra.Command {
-	return verb.Group("volume", "Create, show, resize, rename and delete volumes, and bring deleted ones back",
+	return verb.Group("volume", "Create, show, resize, rename and delete volumes, and take and export their snapshots", append(snapshot.Commands(),
 		volumeCreate(), volumeList(), volumeShow(), volumeResize(), volumeRename(), volumeAccept(), volumeDelete(), volumeUndelete(), volumePurge(),
-		volumeBind(), volumeUnbind())
+		volumeBind(), volumeUnbind())...)
 }
 
 // sizeNoted is the size below which a new volume is probably a mistake: no file system is that small.
@@ -151,6 +155,9 @@ func (s *session) volume(v *metav1.Volume) error {
 		verb.Field(w, "State", o.State)
 		verb.Field(w, "Size", size.Text(o.SizeBytes))
 		verb.Field(w, "Allocated", size.Text(o.AllocatedBytes))
+		if o.Snapshots > 0 || o.SnapshotBytes > 0 {
+			verb.Field(w, "Snapshots", fmt.Sprintf("%d, with %s besides", o.Snapshots, size.Text(o.SnapshotBytes)))
+		}
 		verb.Field(w, "Logical block", o.LogicalBlock)
 		verb.Field(w, "Chunk size", size.Text(uint64(o.ChunkSizeBytes)))
 		if o.StripeCount > 1 {

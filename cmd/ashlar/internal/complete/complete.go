@@ -34,6 +34,8 @@ type lister func(ctx context.Context, a services, args []string) ([]string, erro
 var known = map[string]lister{
 	"NAME": volumeNames, "IQN": targetNames, "GATEWAY": gatewayNames, "ID": chunkserverIDs, "COPYSET": copysetIDs,
 	"NAME|ID": deletedVolumes, "MACHINE": machineNames, "USER": userNames, "CONTEXT": contextNames,
+	"VOLUME": volumeNames, "[VOLUME]": volumeNames, "VOLUME[,VOLUME...]": volumeNames, "[VOLUME[,VOLUME...]]": volumeNames,
+	"VOLUME@NAME": snapshotNames, "VOLUME[,VOLUME...]@NAME": snapshotNames,
 	"SETTING": fixed("access", "encrypt-data"),
 }
 
@@ -41,6 +43,7 @@ var known = map[string]lister{
 var knownFlags = map[string]lister{
 	"volume": volumeNames, "target": targetNames, "gateway": gatewayNames,
 	"deny initiator": initiatorNames, "unmap lun": luns, "unbind from": boundTo, "replace-peer peer": peerIDs, "replace-peer to": chunkserverIDs,
+	"diff from": snapshotsOf, "diff to": snapshotsOf,
 	"output": fixed("table", "json"), "context": contextNames,
 	"role": fixed("viewer", "operator", "admin"), "roles": fixed("metaserver", "chunkserver", "gateway"),
 }
@@ -70,6 +73,22 @@ func contextNames(context.Context, services, []string) ([]string, error) {
 func volumeNames(ctx context.Context, a services, _ []string) ([]string, error) {
 	r, err := a.ListVolumes(ctx, &metav1.ListVolumesRequest{})
 	return collect(r.GetVolumes(), (*metav1.Volume).GetName), err
+}
+
+func snapshotNames(ctx context.Context, a services, _ []string) ([]string, error) {
+	r, err := a.ListSnapshots(ctx, &metav1.ListSnapshotsRequest{})
+	return collect(r.GetSnapshots(), func(s *metav1.Snapshot) string { return s.GetVolume() + "@" + s.GetName() }), err
+}
+
+// snapshotsOf returns the names of a volume's snapshots. A list of one volume would wait for their space.
+func snapshotsOf(ctx context.Context, a services, args []string) (names []string, err error) {
+	all, err := snapshotNames(ctx, a, nil)
+	for _, s := range all {
+		if name, ok := strings.CutPrefix(s, first(args)+"@"); ok {
+			names = append(names, name)
+		}
+	}
+	return names, err
 }
 
 // deletedVolumes returns the names of deleted volumes. Volumes with equal names are listed by id.
@@ -169,13 +188,16 @@ func Verb(c *cobra.Command, dial Dial) {
 	if len(words) > 1 && words[1] == "FILE" {
 		c.ValidArgsFunction = nil
 	}
-	if len(words) > 1 && words[0] != "create" && words[0] != "add" {
+	if len(words) > 1 && (words[0] != "create" || strings.HasPrefix(words[1], "VOLUME")) && words[0] != "add" {
 		l := known[words[1]]
 		if l == nil {
 			l = known[strings.SplitN(words[1], "|", 2)[0]]
 		}
 		if l != nil {
 			c.ValidArgsFunction = func(c *cobra.Command, args []string, begun string) ([]string, cobra.ShellCompDirective) {
+				if len(args) == 1 && len(words) > 2 && words[2] == "FILE" {
+					return nil, cobra.ShellCompDirectiveDefault
+				}
 				if len(args) > 0 {
 					return nil, cobra.ShellCompDirectiveNoFileComp
 				}

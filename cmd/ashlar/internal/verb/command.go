@@ -7,6 +7,7 @@ import (
 	"io"
 	"net"
 	"os"
+	"strconv"
 	"strings"
 	"time"
 
@@ -50,6 +51,8 @@ type Session struct {
 	Out  io.Writer
 	Err  *waiting.Teller
 	JSON bool
+	// Timeout is the value of --timeout. A Lasting command bounds each of its calls by it.
+	Timeout time.Duration
 }
 
 // Group makes a command that only has subcommands.
@@ -114,9 +117,12 @@ func (o *options) run(c *cobra.Command, args []string, f func(context.Context, *
 	}
 	ctx, cancel := context.WithTimeout(c.Context(), o.timeout)
 	defer cancel()
+	if c.Annotations[lasting] != "" {
+		ctx = c.Context()
+	}
 	ctx, tell := waiting.Begin(ctx, c.OutOrStdout(), c.ErrOrStderr(), o.output == "json")
 	defer tell.End()
-	s := &Session{Out: c.OutOrStdout(), Err: tell, JSON: o.output == "json"}
+	s := &Session{Out: c.OutOrStdout(), Err: tell, JSON: o.output == "json", Timeout: o.timeout}
 	defer s.close()
 	err := f(ctx, s, args)
 	return explain(err, strings.Join(s.Meta, ","))
@@ -160,7 +166,7 @@ func connect(meta string, id *trust.Identity) (*metaclient.Client, error) {
 // telling are the flags whose absence means more than any value: all hosts, every gateway, no authentication. An
 // empty value comes from an unset shell variable, so it is refused.
 var telling = map[string]bool{
-	"unbind from": true, "redirect gateway": true, "chap-user": true, "chap-secret-file": true, "chap-old-secret-file": true,
+	"unbind from": true, "diff from": true, "redirect gateway": true, "chap-user": true, "chap-secret-file": true, "chap-old-secret-file": true,
 	"context": true, "mutual-user": true, "mutual-secret-file": true,
 }
 
@@ -240,6 +246,30 @@ func DefaultTimeout(c *cobra.Command, d time.Duration) {
 	f := c.Flags().Lookup("timeout")
 	f.DefValue = d.String()
 	_ = f.Value.Set(f.DefValue) // a valid duration
+}
+
+// lasting is the annotation of Lasting.
+const lasting = "lasting"
+
+// Lasting marks a command that takes as long as its work does. Its context has no deadline.
+func Lasting(c *cobra.Command) {
+	c.Annotations = map[string]string{lasting: "yes"}
+	DefaultTimeout(c, time.Minute)
+	c.Flags().Lookup("timeout").Usage = "longest `TIME` to try each step, such as 15s or 2m"
+}
+
+// Span reads the time in a flag, which may be in days.
+func Span(flag, text string) (time.Duration, error) {
+	d, err := time.ParseDuration(text)
+	if days, ok := strings.CutSuffix(text, "d"); ok {
+		var n uint64
+		n, err = strconv.ParseUint(days, 10, 15)
+		d = time.Duration(n) * 24 * time.Hour
+	}
+	if err != nil || d < time.Second {
+		return 0, fmt.Errorf("--%s %q: give a time with its unit, such as 30m, 12h or 90d", flag, text)
+	}
+	return d, nil
 }
 
 // MustFlag marks a flag as required.

@@ -18,7 +18,7 @@ var meant = map[string][]string{
 	"show":   {"get", "describe", "status", "stat"},
 	"status": {"health", "info", "show", "list", "get"},
 	"resize": {"extend", "expand", "grow", "reduce", "shrink"},
-	"bind":   {"attach", "connect", "map", "export", "allow"},
+	"bind":   {"attach", "connect", "map", "allow"},
 	"unbind": {"detach", "disconnect", "unmap", "unexport", "deny"},
 	"map":    {"attach", "add", "export"},
 	"unmap":  {"detach", "unexport"},
@@ -60,6 +60,13 @@ var examples = map[string]string{
 	"volume undelete":      "  ashlar volume undelete vm-1\n  ashlar volume undelete 17 --as vm-1-old",
 	"volume purge":         "  ashlar volume purge vm-1",
 	"copyset replace-peer": "  ashlar copyset replace-peer 7 --peer 21",
+
+	"snapshot create": "  ashlar volume snapshot create vm-1 --name before-upgrade\n  ashlar volume snapshot create db,db-log --name monday",
+	"snapshot delete": "  ashlar volume snapshot delete vm-1@before-upgrade\n  ashlar volume snapshot delete db,db-log@monday",
+	"snapshot schedule": "  ashlar volume snapshot schedule db,db-log --every 1h --keep 24h,7d,4w\n  ashlar volume snapshot schedule db,db-log --off\n" +
+		"  ashlar volume snapshot schedule",
+	"volume diff":   "  ashlar volume diff vm-1 --from monday --to tuesday",
+	"volume export": "  ashlar volume export vm-1@monday vm-1.raw\n  ashlar volume export vm-1@monday - | zstd > vm-1.raw.zst",
 
 	"cluster init":      "  ashlar cluster init --config /etc/ashlar/metaserver.yaml",
 	"cluster set":       "  ashlar cluster set access closed\n  ashlar cluster set encrypt-data on",
