@@ -36,7 +36,8 @@ UNIT_PKGS = ./storage/blockstore $(shell $(GO) list ./... | grep -vE '/(scripts/
 #   chunkserver/internal/copyset    replicas that apply the same log, one of which restarts
 #   chunkserver/internal/multiraft  power cuts; lost messages, partitions and moved leaders, checked for linearizability
 #   chunkserver/internal/sim        whole clusters of chunkservers, repeatable: crashes, partitions, stops, slow disks; every crash
-#                                   point of a short run; deliberate bugs, each of which has to be found (500 seeds from SIM_SEED on)
+#                                   point of a short run; deliberate bugs, each of which has to be found (500 seeds from SIM_SEED on);
+#                                   snapshots beside these faults (100 seeds)
 #   chunkserver/internal/sim/hosts  hosts that share a volume through two gateways, and deliberate bugs (500 seeds from SIM_SEED on)
 #   gateway/internal/session        random PDUs
 # SIM_SEED is added to the seeds of storage/volume and of copyset, and is the first of sim. The other seeds are fixed in the tests, except that
@@ -159,6 +160,10 @@ bench-engine: ## measure the iSCSI engine alone, over memory, beside tgt and got
 .PHONY: bench-scale
 bench-scale: build ## measure a cluster with thousands of volumes and sessions (ARGS: see scripts/bench/scale)
 	$(GO) run ./scripts/bench/scale $(ARGS)
+
+.PHONY: bench-snapshots
+bench-snapshots: build ## measure the pause of a cut and the cost of snapshots (ARGS: see scripts/bench/snapshots)
+	$(GO) run ./scripts/bench/snapshots $(ARGS)
 
 # ---- quality -----------------------------------------------------------------------------------------
 
