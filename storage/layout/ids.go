@@ -157,3 +157,12 @@ func (v VolumeID) String() string      { return strconv.FormatUint(uint64(v), 10
 func (c CopysetID) String() string     { return strconv.FormatUint(uint64(c), 10) }
 func (c ChunkserverID) String() string { return strconv.FormatUint(uint64(c), 10) }
 func (p PeerID) String() string        { return strconv.FormatUint(uint64(p), 10) }
+
+// Numbers returns ids as plain numbers, for messages and logs.
+func Numbers[ID ~uint64](ids []ID) []uint64 {
+	out := make([]uint64, len(ids))
+	for i, id := range ids {
+		out[i] = uint64(id)
+	}
+	return out
+}

@@ -36,3 +36,10 @@ func Address(address string) error {
 	}
 	return nil
 }
+
+// Loopback tells whether a HOST:PORT is one of the local machine only.
+func Loopback(address string) bool {
+	host, _, _ := net.SplitHostPort(address)
+	ip := net.ParseIP(host)
+	return host == "localhost" || ip != nil && ip.IsLoopback()
+}

@@ -35,6 +35,8 @@ type Space interface {
 	LastVolume() layout.VolumeID
 	// Crowded returns the disks that are too full.
 	Crowded() map[layout.ChunkserverID]schedule.Crowd
+	// FullDisk returns a disk of the copysets that is too full, 0 if there is none.
+	FullDisk(in []layout.CopysetID) layout.ChunkserverID
 	// Holding returns the copysets that have data of a volume.
 	Holding(volume layout.VolumeID) []layout.CopysetID
 	// Held returns the number of bytes of a volume on each disk, in the given copysets.

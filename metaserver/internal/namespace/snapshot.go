@@ -1,9 +1,6 @@
 package namespace
 
 import (
-	"maps"
-	"slices"
-
 	"github.com/ashlar-storage/ashlar/metaserver/internal/refuse"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/schedule"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/snapshots"
@@ -37,12 +34,9 @@ func (s snapshotted) Hindrance(id layout.VolumeID) error {
 	if v.Doubt == DoubtDeleted {
 		return refuse.As(refuse.State, "volume %q went for good after the records were saved, and its data are gone", v.Name)
 	}
-	crowded := s.n.o.Space.Crowded()
-	for _, disk := range slices.Sorted(maps.Keys(s.n.o.Space.Held(id, v.Copysets()))) {
-		if _, full := crowded[disk]; full {
-			return refuse.As(refuse.Exhausted, "volume %q has data on chunkserver %d, whose disk is more than %d %% full. With another snapshot each write "+
-				"would need new space: delete snapshots or volumes, or add a disk (ashlar chunkserver list)", v.Name, disk, schedule.FullShare)
-		}
+	if disk := s.n.o.Space.FullDisk(v.Copysets()); disk != 0 {
+		return refuse.As(refuse.Exhausted, "volume %q lies on chunkserver %d, whose disk is more than %d %% full. With another snapshot each write "+
+			"would need new space: delete snapshots or volumes, or add a disk (ashlar chunkserver list)", v.Name, disk, schedule.FullShare)
 	}
 	return nil
 }

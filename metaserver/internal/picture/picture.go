@@ -244,7 +244,7 @@ func (p *Picture) Copyset(c topology.Copyset) *metav1.Copyset {
 		out.Peers = append(out.Peers, q)
 	}
 	if v := c.Verdict; v.Index != 0 {
-		out.Comparison = &metav1.Comparison{Index: v.Index, Peers: peerNumbers(v.Compared), Differ: v.Differ, Odd: peerNumbers(v.Odd)}
+		out.Comparison = &metav1.Comparison{Index: v.Index, Peers: layout.Numbers(v.Compared), Differ: v.Differ, Odd: layout.Numbers(v.Odd)}
 	}
 	if c.Record.Op != nil {
 		op := c.Record.Op.Last() // its first step is to take back the new peer of the replacement before

@@ -273,14 +273,6 @@ func (p *Picture) members(c topology.Copyset, ids []layout.PeerID) string {
 	return strings.Join(all, ", ")
 }
 
-func peerNumbers(ids []layout.PeerID) []uint64 {
-	out := make([]uint64, 0, len(ids))
-	for _, id := range ids {
-		out = append(out, uint64(id))
-	}
-	return out
-}
-
 // copysetList formats copysets as "Copyset 3 is" or "3 copysets (1, 2, 3) are".
 func copysetList(ids []layout.CopysetID) string {
 	if len(ids) == 1 {

@@ -184,6 +184,8 @@ type Server struct {
 	Pool   string
 	Zone   string
 	Server string
+	// Address is where it listens.
+	Address string
 	// Up: heartbeats arrive.
 	Up bool
 	// Down is the time without heartbeats, 0 while Up.
@@ -219,6 +221,14 @@ type Crowd struct {
 	Over uint64
 	// At is the time of the measurement.
 	At time.Time
+}
+
+// Over returns the bytes that a disk holds beyond FullShare of its capacity; 0 if the capacity is not known.
+func Over(held, capacity uint64) uint64 {
+	if capacity == 0 {
+		return 0
+	}
+	return held - min(held, capacity/100*FullShare)
 }
 
 func (s *Server) nearlyFull() bool {

@@ -11,6 +11,7 @@ import (
 
 	"github.com/ashlar-storage/ashlar/metaserver/internal/directory"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/names"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/refuse"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/replicas"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/schedule"
@@ -297,7 +298,7 @@ func (ss *Chunkservers) register(x *metastore.Tx, r *Registration) (layout.Chunk
 	if err != nil {
 		return 0, err
 	}
-	if r.Elsewhere && loopback(r.Address) && (old == nil || old.rec.Address != r.Address) {
+	if r.Elsewhere && names.Loopback(r.Address) && (old == nil || old.rec.Address != r.Address) {
 		return 0, refuse.As(refuse.Invalid, "advertise: needed because %s leads nowhere from other machines, and the metaserver is on one: say at "+
 			"which HOST:PORT others reach this chunkserver, and listen there", r.Address)
 	}
@@ -318,13 +319,6 @@ func (ss *Chunkservers) register(x *metastore.Tx, r *Registration) (layout.Chunk
 		ss.t.planner.hurryLocked()
 	})
 	return id, nil
-}
-
-// loopback tells whether an address is one of the local machine only.
-func loopback(address string) bool {
-	host, _, _ := net.SplitHostPort(address)
-	ip := net.ParseIP(host)
-	return host == "localhost" || ip != nil && ip.IsLoopback()
 }
 
 // Beat is a heartbeat of a chunkserver.
@@ -509,7 +503,7 @@ func (ss *Chunkservers) take(s *server, b *Beat) bool {
 
 func (ss *Chunkservers) state(s *server) *schedule.Server {
 	out := &schedule.Server{
-		ID: s.rec.ID, Pool: s.rec.Pool, Zone: s.rec.Zone, Server: s.rec.Server, Up: s.up,
+		ID: s.rec.ID, Pool: s.rec.Pool, Zone: s.rec.Zone, Server: s.rec.Server, Address: s.rec.Address, Up: s.up,
 		Draining: s.rec.Draining, DiskError: s.diskError, Slow: s.slow.Slow(), Disk: s.disk, Capacity: s.capacity, Used: s.used,
 	}
 	if !s.up {

@@ -26,15 +26,7 @@ func (cs *Copysets) compare(c *copyset) {
 	}
 	v := c.digests.Verdict
 	cs.t.o.Log.Error("replicas of a copyset differ", zap.Uint64("copyset", uint64(c.rec.ID)), zap.Uint64("index", v.Index),
-		zap.Uint64s("compared", numbers(v.Compared)), zap.Uint64s("odd", numbers(v.Odd)))
-}
-
-func numbers(ids []layout.PeerID) []uint64 {
-	out := make([]uint64, len(ids))
-	for i, id := range ids {
-		out[i] = uint64(id)
-	}
-	return out
+		zap.Uint64s("compared", layout.Numbers(v.Compared)), zap.Uint64s("odd", layout.Numbers(v.Odd)))
 }
 
 // distrust adds the order to stop a replica that a majority disproves. The replica must still run, and the copyset

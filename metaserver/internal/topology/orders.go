@@ -8,27 +8,10 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
-// place is where a chunkserver runs. A silent chunkserver has lost its directory when another one is up in its place:
-// an administrator starts a new directory there only when the old one is gone. If the old one does come back, at
-// whichever place, its chunkserver is up and goes on.
-type place struct{ address, zone, server string }
-
-func (s *server) place() place { return place{s.rec.Address, s.rec.Zone, s.rec.Server} }
-
 // state returns the scheduler's view of the cluster.
 func (t *Topology) state() *schedule.Cluster {
 	c := &schedule.Cluster{Servers: t.Chunkservers.states()}
-	at := make(map[place]layout.ChunkserverID, len(t.Chunkservers.mu.servers))
-	for id, s := range t.Chunkservers.mu.servers {
-		if s.up {
-			at[s.place()] = id
-		}
-	}
-	for id, s := range t.Chunkservers.mu.servers {
-		if srv := c.Servers[id]; srv.Down > t.o.DownAfter {
-			srv.Successor = at[s.place()]
-		}
-	}
+	schedule.SetSuccessors(c.Servers, t.o.DownAfter)
 	c.Copysets = make([]*schedule.State, 0, len(t.Copysets.mu.copysets))
 	for _, cs := range t.Copysets.mu.copysets {
 		c.Copysets = append(c.Copysets, t.Copysets.state(cs))

@@ -9,9 +9,35 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
-// Crowded returns the disks that hold more than schedule.FullShare of their capacity. Freed space that waits for a
-// checkpoint does not count, because the next checkpoint returns it. A young term returns none, because not all
-// leaders have told the usage of volumes.
+// over returns the bytes that a disk holds beyond schedule.FullShare of its capacity. Freed space that waits for a
+// checkpoint does not count, because the next checkpoint returns it.
+func (s *server) over() uint64 {
+	if !s.up {
+		return 0
+	}
+	return schedule.Over(s.used-min(s.space.Reclaimable, s.used), s.capacity)
+}
+
+// FullDisk returns a disk of the copysets that holds more than schedule.FullShare of its capacity, 0 if there is none.
+func (t *Topology) FullDisk(in []layout.CopysetID) layout.ChunkserverID {
+	t.w.RLock()
+	defer t.w.RUnlock()
+	for _, id := range in {
+		c := t.Copysets.mu.copysets[id]
+		if c == nil {
+			continue
+		}
+		for _, p := range c.rec.Peers {
+			if s := t.Chunkservers.mu.servers[p.Chunkserver]; s != nil && s.over() > 0 {
+				return p.Chunkserver
+			}
+		}
+	}
+	return 0
+}
+
+// Crowded returns the disks that hold more than schedule.FullShare of their capacity. A young term returns none, because
+// not all leaders have told the usage of volumes.
 func (t *Topology) Crowded() map[layout.ChunkserverID]schedule.Crowd {
 	t.w.RLock()
 	defer t.w.RUnlock()
@@ -20,9 +46,8 @@ func (t *Topology) Crowded() map[layout.ChunkserverID]schedule.Crowd {
 	}
 	out := map[layout.ChunkserverID]schedule.Crowd{}
 	for id, s := range t.Chunkservers.mu.servers {
-		held, most := s.used-min(s.space.Reclaimable, s.used), s.capacity/100*schedule.FullShare
-		if s.up && s.capacity > 0 && held > most {
-			out[id] = schedule.Crowd{Over: held - most, At: s.beat.Add(-s.disk.UsageAge)}
+		if over := s.over(); over > 0 {
+			out[id] = schedule.Crowd{Over: over, At: s.beat.Add(-s.disk.UsageAge)}
 		}
 	}
 	return out
