@@ -5,7 +5,7 @@
 # The budgets are limits for two cores and cold caches; a usual run takes a part of each.
 STATIC_BUDGET ?= 6m
 UNIT_BUDGET   ?= 24m
-SIM_BUDGET    ?= 8m
+SIM_BUDGET    ?= 14m
 FAULT_BUDGET  ?= 20m
 E2E_BUDGET    ?= 20m
 
