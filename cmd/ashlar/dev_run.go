@@ -162,7 +162,7 @@ func startCluster(ctx context.Context, o *devOptions, r runner, instances []*ins
 			}
 		}
 	}
-	return lun, nil
+	return lun, awaitPaths(ctx, o)
 }
 
 // awaitReady waits until an instance answers on /readyz. It tells the user the reason of a long wait.

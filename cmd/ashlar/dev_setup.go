@@ -59,6 +59,22 @@ func setUp(ctx context.Context, o *devOptions, tell *teller) (lun uint32, err er
 	return e.at, nil
 }
 
+// awaitPaths waits until each gateway knows the others. Before that, a host would be told only a part of its paths.
+func awaitPaths(ctx context.Context, o *devOptions) error {
+	if o.gateways == 1 {
+		return nil
+	}
+	client, err := o.dial()
+	if err != nil {
+		return err
+	}
+	defer client.Close() //nolint:errcheck // nothing is lost
+	if _, err := client.Admin().ListGateways(ctx, &metav1.ListGatewaysRequest{Settled: true}); err != nil {
+		return fmt.Errorf("wait for the gateways: %w", inWords(err))
+	}
+	return nil
+}
+
 // isOwnGateway tells whether a problem is about a gateway of this cluster that is down: gateways start last.
 func (o *devOptions) isOwnGateway(problem string) bool {
 	for n := range o.gateways {

@@ -3283,7 +3283,9 @@ func (*RemoveChunkserverReply) Descriptor() ([]byte, []int) {
 }
 
 type ListGatewaysRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// settled: the answer waits, for 3 s at most, until each gateway that is up uses the present records. These have the other gateways.
+	Settled       bool `protobuf:"varint,1,opt,name=settled,proto3" json:"settled,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3316,6 +3318,13 @@ func (x *ListGatewaysRequest) ProtoReflect() protoreflect.Message {
 // Deprecated: Use ListGatewaysRequest.ProtoReflect.Descriptor instead.
 func (*ListGatewaysRequest) Descriptor() ([]byte, []int) {
 	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{43}
+}
+
+func (x *ListGatewaysRequest) GetSettled() bool {
+	if x != nil {
+		return x.Settled
+	}
+	return false
 }
 
 type ListGatewaysReply struct {
@@ -7939,8 +7948,9 @@ const file_api_meta_v1_meta_proto_rawDesc = "" +
 	"\x06cancel\x18\x02 \x01(\bR\x06cancel\"*\n" +
 	"\x18RemoveChunkserverRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\"\x18\n" +
-	"\x16RemoveChunkserverReply\"\x15\n" +
-	"\x13ListGatewaysRequest\"H\n" +
+	"\x16RemoveChunkserverReply\"/\n" +
+	"\x13ListGatewaysRequest\x12\x18\n" +
+	"\asettled\x18\x01 \x01(\bR\asettled\"H\n" +
 	"\x11ListGatewaysReply\x123\n" +
 	"\bgateways\x18\x01 \x03(\v2\x17.ashlar.meta.v1.GatewayR\bgateways\"*\n" +
 	"\x14RemoveGatewayRequest\x12\x12\n" +

@@ -2,6 +2,7 @@ package metarpc
 
 import (
 	"context"
+	"time"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/picture"
@@ -50,7 +51,12 @@ func (a *topologyCalls) RemoveChunkserver(ctx context.Context, r *metav1.RemoveC
 	return &metav1.RemoveChunkserverReply{}, nil
 }
 
-func (a *topologyCalls) ListGateways(ctx context.Context, _ *metav1.ListGatewaysRequest) (*metav1.ListGatewaysReply, error) {
+func (a *topologyCalls) ListGateways(ctx context.Context, r *metav1.ListGatewaysRequest) (*metav1.ListGatewaysReply, error) {
+	if t := termOf(ctx); r.GetSettled() {
+		if _, err := t.Exports.Await(ctx, t.Topology, time.Now().Add(confirmMax)); err != nil {
+			return nil, err
+		}
+	}
 	out := &metav1.ListGatewaysReply{}
 	for _, g := range termOf(ctx).Topology.View().Gateways {
 		out.Gateways = append(out.Gateways, picture.Gateway(g))
