@@ -1,0 +1,48 @@
+package picture
+
+import (
+	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/schedule"
+)
+
+// Order returns the message of an order for a chunkserver.
+func Order(o schedule.Order) *metav1.Order {
+	out := &metav1.Order{Copyset: uint64(o.Copyset)}
+	switch o.Action {
+	case schedule.Found, schedule.Join:
+		c := &metav1.CreatePeer{Peer: uint64(o.Peer), Join: o.Action == schedule.Join}
+		for _, p := range o.Peers {
+			c.Peers = append(c.Peers, &metav1.Peer{Id: uint64(p.ID), Chunkserver: uint64(p.Chunkserver), Role: Role(p.Role)})
+		}
+		out.Do = &metav1.Order_Create{Create: c}
+	case schedule.Change:
+		c := &metav1.ChangeMembers{Replaces: o.Replaces}
+		for _, m := range o.Changes {
+			c.Changes = append(c.Changes, &metav1.MemberChange{
+				Peer: uint64(m.Peer), Chunkserver: uint64(m.Chunkserver), Kind: changeKind(m.Action),
+			})
+		}
+		out.Do = &metav1.Order_Change{Change: c}
+	case schedule.Remove:
+		out.Do = &metav1.Order_Remove{Remove: &metav1.RemoveReplica{Peer: uint64(o.Peer)}}
+	case schedule.Transfer:
+		out.Do = &metav1.Order_Transfer{Transfer: &metav1.TransferLeader{Peer: uint64(o.Peer)}}
+	case schedule.Distrust:
+		out.Do = &metav1.Order_Distrust{Distrust: &metav1.DistrustReplica{
+			Peer: uint64(o.Peer), Digest: &metav1.ReplicaDigest{Index: o.Index, Format: o.Format, Sum: o.Sum[:]},
+		}}
+	}
+	return out
+}
+
+func changeKind(a schedule.MemberAction) metav1.MemberChange_Kind {
+	switch a {
+	case schedule.AddLearner:
+		return metav1.MemberChange_KIND_ADD_LEARNER
+	case schedule.Promote:
+		return metav1.MemberChange_KIND_PROMOTE
+	case schedule.RemoveMember:
+		return metav1.MemberChange_KIND_REMOVE
+	}
+	return metav1.MemberChange_KIND_UNSPECIFIED
+}
