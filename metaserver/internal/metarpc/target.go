@@ -7,7 +7,6 @@ import (
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/names"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/namespace"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/picture"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/refuse"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/topology"
 	"github.com/ashlar-storage/ashlar/storage/layout"
@@ -51,7 +50,7 @@ func (a *targetCalls) withdraw(
 	if err != nil {
 		return nil, err
 	}
-	out.PendingCopysets = picture.CopysetIDs(untold)
+	out.PendingCopysets = layout.Numbers(untold)
 	return out, nil
 }
 

@@ -7,6 +7,7 @@ import (
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/namespace"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/picture"
+	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
 func (a *volumeCalls) DeleteVolume(ctx context.Context, r *metav1.DeleteVolumeRequest) (*metav1.DeleteVolumeReply, error) {
@@ -22,7 +23,7 @@ func (a *volumeCalls) DeleteVolume(ctx context.Context, r *metav1.DeleteVolumeRe
 		d.Volume = deletedBy(n, requestOf(ctx))
 		d.Untold, err = stillUntold(ctx)
 	}
-	out := &metav1.DeleteVolumeReply{PendingCopysets: picture.CopysetIDs(d.Untold)}
+	out := &metav1.DeleteVolumeReply{PendingCopysets: layout.Numbers(d.Untold)}
 	if d.Volume != nil {
 		out.Id, out.UntilUnixMs = uint64(d.Volume.ID), picture.Until(n, d.Volume)
 	}

@@ -6,7 +6,6 @@ import (
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/schedule"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/topology"
-	"github.com/ashlar-storage/ashlar/storage/layout"
 	"github.com/ashlar-storage/ashlar/storage/reservation"
 )
 
@@ -73,13 +72,4 @@ func Sanitize(z *reservation.Sanitize) *metav1.Sanitize {
 		Id: z.ID, Passes: uint32(z.Passes), Pattern: z.Pattern, Invert: z.Invert, Exit: z.Exit, Size: uint64(z.Size),
 		Done: uint64(z.Done), Failed: z.Failed, Claim: z.Claim, Port: uint32(z.Port), Beat: z.Beat,
 	}
-}
-
-// CopysetIDs converts a list of copysets for a message.
-func CopysetIDs(list []layout.CopysetID) []uint64 {
-	var out []uint64
-	for _, id := range list {
-		out = append(out, uint64(id))
-	}
-	return out
 }

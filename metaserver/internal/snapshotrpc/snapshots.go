@@ -14,6 +14,7 @@ import (
 	"github.com/ashlar-storage/ashlar/metaserver/internal/refuse"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/snapshots"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/versions"
+	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
 // Term has the parts of the active metaserver that a call needs.
@@ -129,7 +130,7 @@ func (a *Server) DeleteSnapshot(ctx context.Context, r *metav1.DeleteSnapshotReq
 	if a.Term(ctx).Repeated(err) {
 		err = nil
 	}
-	return &metav1.DeleteSnapshotReply{PendingCopysets: picture.CopysetIDs(untold)}, err
+	return &metav1.DeleteSnapshotReply{PendingCopysets: layout.Numbers(untold)}, err
 }
 
 func (a *Server) deleteUnrecorded(ctx context.Context, r *metav1.DeleteSnapshotRequest) (*metav1.DeleteSnapshotReply, error) {
@@ -155,7 +156,7 @@ func (a *Server) deleteUnrecorded(ctx context.Context, r *metav1.DeleteSnapshotR
 	if a.Term(ctx).Repeated(err) {
 		err = nil
 	}
-	return &metav1.DeleteSnapshotReply{PendingCopysets: picture.CopysetIDs(untold)}, err
+	return &metav1.DeleteSnapshotReply{PendingCopysets: layout.Numbers(untold)}, err
 }
 
 // SetSchedule implements metav1.AdminServer.
