@@ -156,3 +156,37 @@ func TestFaultStaleAfterReturn(t *testing.T) {
 		})
 	}
 }
+
+// TestFaultStaleRegistration: a gateway hangs with a REGISTER in its socket, which the host gives up. When the gateway goes on, the
+// key must not be registered: the host may have been preempted meanwhile, and would get its access back.
+func TestFaultStaleRegistration(t *testing.T) {
+	cl := startCluster(t, cluster.Options{Gateways: 2})
+	register := func(key uint64) (cdb, out []byte) {
+		const ignoringKey = 6
+		return []byte{0x5F, ignoringKey, 0, 0, 0, 0, 0, 0, 24, 0}, append(binary.BigEndian.AppendUint64(make([]byte, 8), key), make([]byte, 8)...)
+	}
+	for name, closes := range map[string]bool{"closed": true, "silent": false} {
+		t.Run(name, func(t *testing.T) {
+			s := staleHost{t, cl, "iqn.2026-11.dev.ashlar.test:register-" + name}
+			first, second := s.login(0, 1), s.login(1, 1)
+			for _, key := range []uint64{0xA1, 0} {
+				cdb, out := register(key)
+				s.do(first, cdb, 0, out)
+			}
+			hang(t, cl)
+			cdb, out := register(0xA2)
+			_, err := first.Start(cdb, 0, out)
+			must(t, err)
+			time.Sleep(1500 * time.Millisecond)
+			if closes {
+				first.Close()
+			}
+			must(t, cl.Signal("gateway-1", syscall.SIGCONT))
+			for until := time.Now().Add(2 * time.Second); time.Now().Before(until); time.Sleep(50 * time.Millisecond) {
+				if keys := s.do(second, []byte{0x5E, 0, 0, 0, 0, 0, 0, 0, 64, 0}, 64, nil).Data[8:]; len(keys) > 0 {
+					t.Fatalf("keys %x are registered", keys)
+				}
+			}
+		})
+	}
+}

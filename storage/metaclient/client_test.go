@@ -432,3 +432,20 @@ func TestDial(t *testing.T) {
 		t.Errorf("after closing: %v", err)
 	}
 }
+
+// TestGate: a gate is passed before each attempt, and its error ends the call.
+func TestGate(t *testing.T) {
+	a := serve(t)
+	a.set("-")
+	closed, passed := errors.New("closed"), 0
+	_, err := client(t, Options{}, a).Admin().ListVolumes(t.Context(), &metav1.ListVolumesRequest{}, Gate(func(context.Context) error {
+		if passed == 2 {
+			return closed
+		}
+		passed++
+		return nil
+	}))
+	if !errors.Is(err, closed) || a.count() != 2 {
+		t.Errorf("%v after %d attempts, want the error of the gate after 2", err, a.count())
+	}
+}

@@ -44,6 +44,9 @@ func (f *follower) Invoke(ctx context.Context, method string, args, reply any, o
 	var last error // of an attempt that the end of ctx did not cut short, and which tells more
 	var from string
 	for {
+		if err := passGates(ctx, opts); err != nil {
+			return err
+		}
 		addr, err := f.attempt(ctx, method, args, reply, opts)
 		if f.timeout > 0 { // a daemon goes on as without metaservers
 			err = f.c.distrust.explain(err, addr, f.c.Addresses)

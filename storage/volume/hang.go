@@ -43,6 +43,9 @@ func (g *hangs) look(now int64) {
 	g.beat.Store(now)
 }
 
+// Hangs returns how often the process hung until now.
+func (c *Client) Hangs() uint64 { return c.hangs.count() }
+
 // Watch has the client's handles notice that the process hung, until ctx ends: an operation that is not on its way by then has to
 // be proven anew. It returns the error of ctx.
 func (c *Client) Watch(ctx context.Context) error {

@@ -19,7 +19,11 @@ import (
 // moment.
 //
 // The zero value is a moment that has not come yet. All sessions whose commands use a Proof share the same Marks.
-type Proof struct{ mark atomic.Uint64 }
+type Proof struct {
+	mark atomic.Uint64
+	// Arrival puts the moment before all connections, for a gateway that has never hung. Then only a late command needs a ping.
+	Arrival bool
+}
 
 // Mark is a moment in the order of Marks; 0 is before all others.
 type Mark uint64
@@ -49,7 +53,10 @@ func (p *Proof) Await(ctx context.Context) error {
 	if t == nil || t.stage != stageRunning {
 		return ErrNoCommand
 	}
-	mark := p.since(t.s.cfg.Marks)
+	if !p.Arrival && p.mark.Load() == 0 {
+		p.mark.CompareAndSwap(0, uint64(t.s.cfg.Marks.next()))
+	}
+	mark := Mark(p.mark.Load())
 	if t.s.ticks.Load()-t.wanted.Load() >= lateTicks {
 		mark = t.s.cfg.Marks.next()
 	}
@@ -67,14 +74,6 @@ func (p *Proof) Await(ctx context.Context) error {
 	}
 	t.wanted.Store(t.s.ticks.Load())
 	return nil
-}
-
-// since returns the moment of p, and sets it at the first call.
-func (p *Proof) since(m *Marks) Mark {
-	if p.mark.Load() == 0 {
-		p.mark.CompareAndSwap(0, uint64(m.next()))
-	}
-	return Mark(p.mark.Load())
 }
 
 // taskKey is the key of the *Task in the context of its command.

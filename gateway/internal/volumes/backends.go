@@ -38,6 +38,8 @@ type backends struct {
 	moves moves
 	// newProof makes the proof of a tenancy.
 	newProof func() volume.Proof
+	// awake is the proof of commands that need no epoch.
+	awake awakeProof
 	// erasures carries out the SANITIZE commands.
 	erasures *erasures
 	fences   fences
@@ -67,7 +69,7 @@ type State struct {
 // newBackends makes a table without exports. inFlight bounds the bytes of data on their way, at least 1.
 func newBackends(doer volume.Doer, attacher volume.Attacher, inFlight int64) *backends {
 	bs := &backends{unusedMax: unusedMax, erasures: newErasures(), newProof: func() volume.Proof { return new(session.Proof) }}
-	bs.moves.log = zap.NewNop()
+	bs.moves.log, bs.awake.proof = zap.NewNop(), &session.Proof{Arrival: true}
 	bs.client = volume.New(doer, attacher, inFlight, bs.moves.note)
 	bs.erasures.open = bs.openForAll
 	bs.mu.volumes = map[layout.VolumeID]State{}

@@ -12,8 +12,10 @@ import (
 	"github.com/ashlar-storage/ashlar/gateway/internal/scsi/backend"
 	"github.com/ashlar-storage/ashlar/gateway/internal/scsi/lu"
 	"github.com/ashlar-storage/ashlar/storage/layout"
+	"github.com/ashlar-storage/ashlar/storage/metaclient"
 	"github.com/ashlar-storage/ashlar/storage/reservation"
 	"go.uber.org/zap"
+	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 )
@@ -211,6 +213,11 @@ func (r *reserver) flush(ctx context.Context, id layout.VolumeID) error {
 
 // change requests a change, after the queued ends, and returns the resulting reservations.
 func (r *reserver) change(ctx context.Context, id layout.VolumeID, q *reservation.Request) (reservation.Status, *backend.Reservations, error) {
+	return r.changeWith(ctx, id, q)
+}
+
+// changeWith is change with options for the call to the metaserver.
+func (r *reserver) changeWith(ctx context.Context, id layout.VolumeID, q *reservation.Request, opts ...grpc.CallOption) (reservation.Status, *backend.Reservations, error) {
 	if err := r.flush(ctx, id); err != nil {
 		return 0, nil, err
 	}
@@ -219,7 +226,7 @@ func (r *reserver) change(ctx context.Context, id layout.VolumeID, q *reservatio
 		return 0, nil, err
 	}
 	m := r.message(id, q)
-	st, now, err := r.send(ctx, m)
+	st, now, err := r.send(ctx, m, opts...)
 	if err != nil && ctx.Err() != nil { // the request may be on its way
 		r.withdraw(m, func() { r.inflight.End(w) })
 	} else {
@@ -247,10 +254,10 @@ func (r *reserver) message(id layout.VolumeID, q *reservation.Request) *metav1.R
 }
 
 // send requests a change until there is an answer or ctx ends. All attempts carry one name, so that the change is made once.
-func (r *reserver) send(ctx context.Context, m *metav1.ReserveRequest) (reservation.Status, *backend.Reservations, error) {
+func (r *reserver) send(ctx context.Context, m *metav1.ReserveRequest, opts ...grpc.CallOption) (reservation.Status, *backend.Reservations, error) {
 	var reply *metav1.ReserveReply
 	err := r.ask(ctx, func(ctx context.Context) (err error) {
-		reply, err = r.node.Reserve(ctx, m)
+		reply, err = r.node.Reserve(ctx, m, opts...)
 		return err
 	})
 	if err != nil {
@@ -355,9 +362,9 @@ func (r *reserver) ask(ctx context.Context, call func(context.Context) error) er
 	}
 }
 
-// Reserve implements backend.Reserver.
+// Reserve implements backend.Reserver. The change is sent, and repeated, only while its initiator is proven to want it.
 func (b *volumeBackend) Reserve(ctx context.Context, q *reservation.Request) (reservation.Status, error) {
-	st, now, err := b.owner.reserver.change(ctx, b.volume, q)
+	st, now, err := b.owner.reserver.changeWith(ctx, b.volume, q, metaclient.Gate(b.owner.prove))
 	if err != nil {
 		return 0, err
 	}

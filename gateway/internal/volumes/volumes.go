@@ -8,6 +8,7 @@
 //	volumes.go backends.go            all volumes; their backends, one for each initiator
 //	backend.go attach.go moves.go     reads and writes; epochs; paths that came back from another gateway
 //	reservation.go reset.go fences.go reservations and resets of logical units, through the metaserver
+//	awake.go                          the proof of a change of reservations
 //	sanitize.go eraser.go space.go    SANITIZE; space
 package volumes
 

@@ -1,0 +1,32 @@
+package metaclient
+
+import (
+	"context"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/status"
+)
+
+// Gate returns a call option that calls pass before each attempt. An error of pass ends the call.
+func Gate(pass func(context.Context) error) grpc.CallOption { return gate{pass: pass} }
+
+type gate struct {
+	grpc.EmptyCallOption
+	pass func(context.Context) error
+}
+
+// passGates calls the gates among opts. If ctx ends at a gate, the error has the status code of that end.
+func passGates(ctx context.Context, opts []grpc.CallOption) error {
+	for _, o := range opts {
+		g, ok := o.(gate)
+		if !ok {
+			continue
+		}
+		if err := g.pass(ctx); ctx.Err() != nil {
+			return status.FromContextError(ctx.Err()).Err()
+		} else if err != nil {
+			return err
+		}
+	}
+	return nil
+}
