@@ -37,7 +37,7 @@ UNIT_PKGS = ./storage/blockstore $(shell $(GO) list ./... | grep -vE '/(scripts/
 #   chunkserver/internal/multiraft  power cuts; lost messages, partitions and moved leaders, checked for linearizability
 #   chunkserver/internal/sim        whole clusters of chunkservers, repeatable: crashes, partitions, stops, slow disks; every crash
 #                                   point of a short run; deliberate bugs, each of which has to be found (500 seeds from SIM_SEED on);
-#                                   snapshots beside these faults (100 seeds)
+#                                   snapshots (100 seeds) and clones (60 seeds) beside these faults
 #   chunkserver/internal/sim/hosts  hosts that share a volume through two gateways, and deliberate bugs (500 seeds from SIM_SEED on)
 #   gateway/internal/session        random PDUs
 # SIM_SEED is added to the seeds of storage/volume and of copyset, and is the first of sim. The other seeds are fixed in the tests, except that
@@ -164,6 +164,10 @@ bench-scale: build ## measure a cluster with thousands of volumes and sessions (
 .PHONY: bench-snapshots
 bench-snapshots: build ## measure the pause of a cut and the cost of snapshots (ARGS: see scripts/bench/snapshots)
 	$(GO) run ./scripts/bench/snapshots $(ARGS)
+
+.PHONY: bench-clones
+bench-clones: build ## measure 100 clones of one image beside a volume of its own (ARGS: see scripts/bench/clones)
+	$(GO) run ./scripts/bench/clones $(ARGS)
 
 # ---- quality -----------------------------------------------------------------------------------------
 

@@ -46,7 +46,7 @@ func newExports(m *metav1.Exports, self uint64) (*exports, error) {
 		reservations[r.GetVolume()] = r
 	}
 	for _, v := range m.GetVolumes() {
-		if v.GetState() != metav1.VolumeState_VOLUME_STATE_ACTIVE {
+		if s := v.GetState(); s != metav1.VolumeState_VOLUME_STATE_ACTIVE && s != metav1.VolumeState_VOLUME_STATE_ROLLING_BACK {
 			continue
 		}
 		placement := newMap(v)
@@ -142,6 +142,7 @@ func newUnit(v *metav1.Volume) lu.Config {
 			Product: fmt.Sprintf("%08X VOL", uint32(v.GetId())),
 		},
 		Capacity: int64(v.GetSize()), BlockLength: int(v.GetLogicalBlock()), Limits: lu.DefaultLimits(),
+		Content: lu.Content{Rollbacks: v.GetRollbacks(), Changing: v.GetState() == metav1.VolumeState_VOLUME_STATE_ROLLING_BACK},
 	}
 	copy(u.Identity.NAA[:], v.GetNaa())
 	// An atomic write stays within one stripe unit, and so within one chunk.

@@ -13,7 +13,7 @@ import (
 	"github.com/ashlar-storage/ashlar/gateway/internal/portal"
 )
 
-// Sessions are reported to the metaserver every second, or less often if there are more than sessionsFew.
+// Sessions are reported to the metaserver every second. More than sessionsFew are reported less often, unless their number has changed.
 const (
 	sessionsFew    = 64
 	reportEvery    = time.Second
@@ -22,13 +22,11 @@ const (
 
 // reportSessions reports the sessions to the metaserver, for administrators, until ctx ends.
 func (g *Gateway) reportSessions(ctx context.Context, node metav1.NodeClient) error {
-	for {
-		pause := reportEvery
-		if p := g.portal.Load(); p != nil {
+	var last time.Time
+	for count := 0; ; {
+		if p, n := g.portal.Load(), len(g.registry.Sessions()); p != nil && (n <= sessionsFew || n != count || time.Since(last) >= reportEveryFew) {
 			list := newSessions(p.Sessions())
-			if len(list) > sessionsFew {
-				pause = reportEveryFew
-			}
+			last, count = time.Now(), n
 			attempt, cancel := context.WithTimeout(ctx, registerTimeout)
 			_, err := node.ReportSessions(attempt, &metav1.ReportSessionsRequest{Gateway: g.id.Load(), Sessions: list})
 			cancel()
@@ -37,7 +35,7 @@ func (g *Gateway) reportSessions(ctx context.Context, node metav1.NodeClient) er
 			}
 		}
 		select {
-		case <-time.After(pause):
+		case <-time.After(reportEvery):
 		case <-ctx.Done():
 			return ctx.Err()
 		}

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/ashlar-storage/ashlar/metaserver/internal/clones"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/snapshots"
 	"github.com/ashlar-storage/ashlar/storage/chunkclient"
 	"github.com/ashlar-storage/ashlar/storage/chunkwire"
@@ -39,13 +40,15 @@ func outcome(q *chunkwire.Request, resp *chunkwire.Result, err error) error {
 	return fmt.Errorf("copyset %d answered with status %d %s", q.Copyset, resp.Status, resp.Message)
 }
 
+var errNoCopysets = errors.New("this metaserver reaches no copysets")
+
 // cutOps are the requests for the steps of a cut.
 var cutOps = map[cut.Step]chunkwire.Op{cut.Hold: chunkwire.Hold, cut.Keep: chunkwire.Keep, cut.Drop: chunkwire.Drop}
 
 // Step implements snapshots.Copysets.
 func (r routed) Step(ctx context.Context, c layout.CopysetID, step cut.Step, n uint64, volumes []layout.VolumeID) error {
 	if r.r == nil {
-		return errors.New("this metaserver reaches no copysets")
+		return errNoCopysets
 	}
 	if step == cut.Wake {
 		_, err := r.RaiseAccess(ctx, c, volumes[0], 0)
@@ -58,5 +61,48 @@ func (r routed) Step(ctx context.Context, c layout.CopysetID, step cut.Step, n u
 	case step == cut.Hold:
 		return &snapshots.UsedError{Last: resp.Cut}
 	}
-	return errors.New("the cut took too long, and the copyset has let its writes go on")
+	return snapshots.ErrNoVersion
+}
+
+// send sends a request of a clone, a rollback or an import.
+func (r routed) send(ctx context.Context, q *chunkwire.Request) error {
+	if r.r == nil {
+		return errNoCopysets
+	}
+	resp, err := r.r.Do(ctx, q, nil)
+	switch {
+	case err != nil:
+	case resp.Status == chunkwire.StaleCut:
+		return snapshots.ErrNoVersion
+	case resp.Status == chunkwire.Forgotten:
+		return clones.ErrForgotten
+	case resp.Status == chunkwire.NoSpace:
+		return errors.New("its disks are full")
+	case resp.Status == chunkwire.Checksum:
+		return fmt.Errorf("a block is damaged on all replicas, see ashlar chunkserver scrub: %s", resp.Message)
+	}
+	return outcome(q, &resp, err)
+}
+
+// Rebase implements clones.Copysets.
+func (r routed) Rebase(ctx context.Context, c layout.CopysetID, v layout.VolumeID, n uint64, base layout.Base) error {
+	return r.send(ctx, &chunkwire.Request{Op: chunkwire.Rebase, Copyset: c, Chunk: layout.ChunkID{Volume: v}, Seq: layout.Seq(n), Data: cut.Base(base)})
+}
+
+// Detach implements clones.Copysets.
+func (r routed) Detach(ctx context.Context, c layout.CopysetID, v layout.VolumeID, n uint64) error {
+	return r.send(ctx, &chunkwire.Request{Op: chunkwire.Detach, Copyset: c, Chunk: layout.ChunkID{Volume: v}, Seq: layout.Seq(n)})
+}
+
+// Fill implements clones.Copysets.
+func (r routed) Fill(ctx context.Context, e layout.Extent) error {
+	return r.send(ctx, &chunkwire.Request{Op: chunkwire.Fill, Copyset: e.Copyset, Chunk: e.Chunk, Offset: e.Offset, Length: e.Length})
+}
+
+// Write implements clones.Copysets.
+func (r routed) Write(ctx context.Context, w *clones.Write) error {
+	return r.send(ctx, &chunkwire.Request{
+		Op: chunkwire.Write, Copyset: w.Copyset, Chunk: w.Chunk, Offset: w.Offset, Length: w.Length, Data: w.Data, CRCs: w.CRCs,
+		Initiator: w.Initiator, Fence: layout.Fence{Epoch: w.Epoch}, AccessGeneration: w.Access, Seq: w.Seq, LowWater: w.LowWater,
+	})
 }

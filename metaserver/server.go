@@ -266,6 +266,7 @@ func (s *Server) lead(ctx context.Context, e *election.Term) error {
 	g.Go(func() error { return t.namespace.Run(gctx) })
 	g.Go(func() error { return t.namespace.Trash.Run(gctx) })
 	g.Go(func() error { return t.namespace.Snapshots.Run(gctx) })
+	g.Go(func() error { return t.namespace.Clones.Run(gctx, replicas) })
 	g.Go(func() error { return pub.Counter.Run(gctx) })
 	g.Go(func() error { return t.exports.Run(gctx, t.topology, t.namespace) })
 	g.Go(func() error { return t.credentials.Run(gctx) })

@@ -85,7 +85,7 @@ func (t *term) open(ctx context.Context, store *metastore.Store) error {
 	}
 	t.namespace, err = namespace.Open(ctx, namespace.Options{
 		Store: store, Log: t.s.log, Space: t.topology, Raiser: raiser, Sealer: sealer, Changed: t.changed, LeastEpoch: t.history.Least(),
-		TrashKeep: t.s.cfg.TrashKeep, Cutter: routed{t.router},
+		TrashKeep: t.s.cfg.TrashKeep, Copysets: routed{t.router}, Revision: t.history.Revision(),
 	})
 	if err == nil && !t.s.cfg.AcceptLostSecrets && t.namespace.Targets.SecretsLost() {
 		return &hindrance{text: "the CHAP secrets on record were sealed with another key: give this metaserver the seal-key-file of the others. " +

@@ -42,6 +42,9 @@ type devOptions struct {
 	binary     string
 }
 
+// devMeta is the default address of the first metaserver.
+const devMeta = "127.0.0.1:7400"
+
 // devPortSpan is the number of ports that a dev cluster uses, from the meta port on: see ports in dev_plan.go.
 const devPortSpan = 100
 
@@ -79,7 +82,7 @@ terminal is closed.`,
 	}
 	f := cmd.Flags()
 	f.StringVar(&o.portal, "portal", "127.0.0.1:3260", "address of the first gateway's iSCSI portal")
-	f.StringVar(&o.meta, "meta", "127.0.0.1:7400", "address of the first metaserver")
+	f.StringVar(&o.meta, "meta", devMeta, "address of the first metaserver")
 	f.IntVar(&o.metaservers, "metaservers", 1, "number of metaservers")
 	f.IntVar(&o.chunkservers, "chunkservers", 3, "number of chunkservers, at least 3")
 	f.IntVar(&o.zones, "zones", 0, "number of zones that the chunkservers are in by turns, at least 3 (default: each in its own)")

@@ -81,6 +81,7 @@ func runDev(ctx context.Context, hurry <-chan struct{}, o *devOptions, stdout, s
 		}
 		return err
 	}
+	suggest(o, stderr)
 	fmt.Fprintf(stdout, "ready iscsi://%s/%s/%d\n", fromHere(o.portal), devTarget(o.volumeName), lun)
 	defer retiring(ctx, o, stderr)()
 	for {

@@ -14,6 +14,7 @@ import (
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/daemon"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/size"
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/verb"
 )
 
 // devTarget returns the name of the target that exports a dev cluster's volume. Names of targets have no capitals.
@@ -264,4 +265,18 @@ func unlessExists(err error) error {
 		return nil
 	}
 	return err
+}
+
+// suggest names commands to try with the volume.
+func suggest(o *devOptions, stderr io.Writer) {
+	where := ""
+	if o.meta != devMeta {
+		where = fmt.Sprintf(", after export %s=%s", verb.MetaEnv, strings.Join(o.metaAddresses(), ","))
+	}
+	fmt.Fprintf(stderr, `ashlar dev: to try snapshots and clones in another terminal%s:
+  ashlar volume snapshot create %[2]s --name first
+  ashlar volume clone %[2]s@first copy
+  ashlar volume rollback %[2]s --to first
+  ashlar selftest clones
+`, where, o.volumeName)
 }

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -12,8 +13,10 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/clonetest"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/selftest"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/selftest/probe"
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/verb"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/waiting"
 	"github.com/ashlar-storage/ashlar/storage/awaited"
 )
@@ -64,15 +67,10 @@ func newSelftest() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			if err := printReport(c.OutOrStdout(), r, output == "json"); err != nil {
-				return err
-			}
-			if r.Failed > 0 {
-				return fmt.Errorf("%d of %d %w", r.Failed, len(r.Results), errSelftest)
-			}
-			return nil
+			return conclude(c.OutOrStdout(), r, output == "json")
 		},
 	}
+	c.AddCommand(newCloneSelftest())
 	c.ValidArgsFunction = func(_ *cobra.Command, args []string, _ string) ([]string, cobra.ShellCompDirective) {
 		if len(args) > 0 {
 			return nil, cobra.ShellCompDirectiveNoFileComp
@@ -86,6 +84,30 @@ func newSelftest() *cobra.Command {
 	f.DurationVar(&o.Timeout, "timeout", 10*time.Second, "longest `TIME` to wait for an answer, such as 10s")
 	f.StringVarP(&output, "output", "o", "table", "`FORMAT`: table or json")
 	return c
+}
+
+// newCloneSelftest returns the command that tries snapshots, clones and rollbacks in a cluster.
+func newCloneSelftest() *cobra.Command {
+	c := verb.New("clones", "Try a snapshot, a clone, a rollback and a flatten in this cluster, as a host sees them", cobra.NoArgs,
+		func(ctx context.Context, s *verb.Session, _ []string) error {
+			r, err := clonetest.Run(ctx, s.Admin)
+			if r == nil {
+				return err
+			}
+			return errors.Join(conclude(s.Out, r, s.JSON), err)
+		})
+	c.Long = c.Short + ".\n\nIt makes two small volumes and a target of its own, logs in through a gateway, and removes them at its end.\n" +
+		"As the first clone of a cluster it finishes an upgrade. The exit status is 1 when a check failed."
+	verb.DefaultTimeout(c, time.Minute)
+	return c
+}
+
+// conclude prints a report, and returns an error if a check has failed.
+func conclude(w io.Writer, r *selftest.Report, asJSON bool) error {
+	if err := printReport(w, r, asJSON); err != nil || r.Failed == 0 {
+		return err
+	}
+	return fmt.Errorf("%d of %d %w", r.Failed, len(r.Results), errSelftest)
 }
 
 // printReport prints a report as JSON, or as a list in which each failure has its remedy.

@@ -44,7 +44,7 @@ var table = []rule{
 	{
 		from: "gateway/internal/scsi/...", except: []string{
 			"gateway/internal/scsi", "gateway/internal/scsi/attention", "gateway/internal/scsi/backend",
-			"gateway/internal/scsi/lu", "gateway/internal/scsi/thirdparty",
+			"gateway/internal/scsi/lu", "gateway/internal/scsi/thirdparty", "gateway/internal/scsi/unmaplist",
 		},
 		inside: []string{"storage/reservation", "gateway/internal/scsi/vpd"},
 		only:   "std", ban: noIO, why: "a part of scsi stands alone",
@@ -53,6 +53,7 @@ var table = []rule{
 		from: "gateway/internal/scsi/attention", inside: []string{"gateway/internal/scsi/sense"},
 		only: "std", ban: noIO, why: "a queue of sense codes",
 	},
+	{from: "gateway/internal/scsi/unmaplist", inside: []string{"gateway/internal/scsi/sense"}, only: "std", ban: noIO, why: "a codec"},
 	{
 		from: "gateway/internal/scsi/backend", inside: []string{"gateway/internal/scsi/sanitize", "gateway/internal/scsi/sense", "storage/reservation"},
 		only: "std", ban: noIO, why: "a Backend knows no command",
@@ -213,6 +214,7 @@ var apiImporters = []string{
 	"metaserver/internal/metastore",
 	"metaserver/internal/picture",
 	"metaserver/internal/relay",
+	"metaserver/internal/sessions",
 	"metaserver/internal/snapshotrpc",
 	"metaserver/internal/trustrpc",
 	"metaserver/internal/versions",

@@ -1,9 +1,12 @@
 package blockstore
 
 import (
-	"fmt"
+	"cmp"
+	"maps"
 	"math/bits"
+	"slices"
 
+	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/content"
 	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/extent"
 	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/version"
 	"github.com/ashlar-storage/ashlar/storage/layout"
@@ -26,25 +29,76 @@ type Change struct {
 	layout.Run
 }
 
-// Diff returns the blocks that differ between the versions from and to, in order. Version 0 has no blocks. A block that
-// was written again with the same bytes differs too. The step begins with the chunk first, and does not end before the
-// chunk least. next is the chunk to go on with.
+// Diff returns the blocks that differ between the versions from and to, in order, inherited ones too. Version 0 has no
+// blocks. A block that was written again with the same bytes differs too. The step begins with the chunk first, and does not
+// end before the chunk least. next is the chunk to go on with.
 func (h History) Diff(from, to uint64, first layout.ChunkID, least uint32) (changes []Change, next uint32, err error) {
-	err = h.h.Read(extent.LeafID{Chunk: first}, func(live extent.Versions, w *version.Walk) error {
-		for _, n := range []uint64{from, to} {
-			if n != 0 && !live.Has(n) {
-				return fmt.Errorf("%w: %d of volume %d", ErrNoVersion, n, first.Volume)
+	err = h.h.Read(func(m content.Moment) func() error {
+		a, errFrom := m.Bases(layout.Base{Volume: first.Volume, Version: from})
+		b, errTo := m.Bases(layout.Base{Volume: first.Volume, Version: to})
+		if err := cmp.Or(errFrom, errTo); err != nil {
+			return func() error { return err }
+		}
+		if len(a) > 1 || len(b) > 1 {
+			older, newer := layersOf(m, a, first.Index), layersOf(m, b, first.Index)
+			return func() (err error) {
+				changes, next, err = diffLayers(older, newer, least)
+				return err
 			}
 		}
-		changes = nil
-		next, err = step(w, least, func(c extent.Chain) bool {
-			l := c.At(to)
-			changes = appendChanges(changes, c.Place(), extent.Moved(c.At(from), l), l.Allocated)
-			return len(changes) < stepRuns
-		})
-		return err
+		w := m.Walk(first)
+		return func() (err error) {
+			changes = nil
+			next, err = step(w, least, func(c extent.Chain) bool {
+				l := c.At(to)
+				changes = appendChanges(changes, c.Place(), extent.Moved(c.At(from), l), l.Allocated)
+				return len(changes) < stepRuns
+			})
+			return err
+		}
 	})
 	return changes, next, err
+}
+
+// layer is a version, or one of its bases.
+type layer struct {
+	walk    *version.Walk
+	version uint64
+}
+
+// layersOf returns the layers of a version from a chunk on.
+func layersOf(m content.Moment, bases []layout.Base, first uint32) (all []layer) {
+	for _, b := range bases {
+		all = append(all, layer{m.Walk(layout.ChunkID{Volume: b.Volume, Index: first}), b.Version})
+	}
+	return all
+}
+
+// diffLayers is a step of Diff for versions with bases. It ends where the first layer ends.
+func diffLayers(from, to []layer, least uint32) (changes []Change, next uint32, err error) {
+	next = NoChunk
+	places := map[extent.LeafID]*[2]extent.Leaf{}
+	for side, layers := range [][]layer{from, to} {
+		for _, y := range layers {
+			end, err := step(y.walk, least, func(c extent.Chain) bool {
+				at := c.Place()
+				if at.Chunk.Volume = 0; places[at] == nil {
+					places[at] = new([2]extent.Leaf)
+				}
+				places[at][side].Inherit(c.At(y.version))
+				return at.Chunk.Index < next
+			})
+			if next = min(next, end); err != nil {
+				return nil, 0, err
+			}
+		}
+	}
+	for _, at := range slices.SortedFunc(maps.Keys(places), extent.LeafID.Compare) {
+		if l := places[at]; at.Chunk.Index < next {
+			changes = appendChanges(changes, at, extent.Moved(&l[0], &l[1]), l[1].Allocated)
+		}
+	}
+	return changes, next, nil
 }
 
 // appendChanges appends the changed blocks of a place, and joins neighbours.
@@ -64,19 +118,22 @@ func appendChanges(to []Change, place extent.LeafID, changed, allocated uint64) 
 // Count counts the blocks of a version.
 type Count = extent.Count
 
-// Count counts the blocks of each version of a volume, in one step from the chunk first on. next is the chunk to go on
-// with.
+// Count counts the blocks of each version of a volume, without inherited ones, in one step from the chunk first on. next is
+// the chunk to go on with.
 func (h History) Count(first layout.ChunkID) (counts []Count, next uint32, err error) {
-	err = h.h.Read(extent.LeafID{Chunk: first}, func(live extent.Versions, w *version.Walk) error {
-		counts = make([]Count, len(live.Numbers))
-		for i, n := range live.Numbers {
-			counts[i].Version = n
+	err = h.h.Read(func(m content.Moment) func() error {
+		live, w := m.Live(first.Volume), m.Walk(first)
+		return func() (err error) {
+			counts = make([]Count, len(live.Numbers))
+			for i, n := range live.Numbers {
+				counts[i].Version = n
+			}
+			next, err = step(w, 0, func(c extent.Chain) bool {
+				c.Count(counts)
+				return true
+			})
+			return err
 		}
-		next, err = step(w, 0, func(c extent.Chain) bool {
-			c.Count(counts)
-			return true
-		})
-		return err
 	})
 	return counts, next, err
 }

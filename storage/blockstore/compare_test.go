@@ -31,7 +31,7 @@ func sweepAll(c *Copyset, v layout.VolumeID) error {
 // numbers returns the versions of a volume, ascending, with their contents and the present one behind them.
 func (m *model) numbers(v layout.VolumeID) (numbers []uint64, contents []modelContent) {
 	for x := range m.versions {
-		if x.volume == v {
+		if x.volume == v && !m.ended[x] {
 			numbers = append(numbers, x.n)
 		}
 	}
@@ -64,11 +64,11 @@ func (m *model) checkCompared(c *Copyset, v layout.VolumeID) error {
 				if wrote != was.wrote[b] {
 					changed[[2]uint32{i, uint32(b)}] = wrote != 0
 				}
-				if wrote == 0 {
+				if all[k].own(b) == 0 {
 					continue
 				}
 				want[k].Used++
-				if !slices.ContainsFunc(slices.Delete(slices.Clone(all), k, k+1), func(o *modelChunkData) bool { return o.wrote[b] == wrote }) {
+				if !slices.ContainsFunc(slices.Delete(slices.Clone(all), k, k+1), func(o *modelChunkData) bool { return o.own(b) == wrote }) {
 					want[k].Unique++
 				}
 			}

@@ -70,6 +70,13 @@
 // crash could make wrong (internal/extentmap; internal/version reads a version). A dropped version is swept in short
 // steps. Versions are compared and counted by their maps (compare.go).
 //
+// # Bases
+//
+// A volume may inherit the blocks that it has not changed from a base: a version of any volume in the copyset
+// (History.Rebase, base.go). A missing leaf inherits all its blocks. A discard marks the inherited blocks as zeroed in the leaf.
+// So only a leaf with neither allocated nor zeroed blocks counts as missing (extent.Leaf.Empty). Leaves of bases have a
+// place in the cache, with the blocks that they inherit themselves.
+//
 // # Deletion
 //
 // Deleting a volume (Copyset.DeleteVolume) costs the same for any size. The volume is void at once, and the next
@@ -86,7 +93,7 @@
 // # Parts
 //
 //	Copyset                      reads, writes, verifies and gathers the blocks of a copyset
-//	History                      takes, reads, compares and drops the versions of a copyset
+//	History                      takes, reads, compares and drops the versions of a copyset, and sets bases
 //	Store                        opens the directory, makes checkpoints, and keeps blocks for the raft log
 //	internal/content             the extent maps of a copyset, with its readers, checkpoints and versions
 //	internal/extentmap, version  the maps themselves; the maps of one version

@@ -33,6 +33,16 @@ const (
 type modelChunkData struct {
 	data  []byte
 	wrote [modelBlocks]uint64
+	// inherited are the blocks that a base has.
+	inherited [modelBlocks]bool
+}
+
+// own returns wrote of a block that is not inherited, else 0.
+func (c *modelChunkData) own(b int) uint64 {
+	if c.inherited[b] {
+		return 0
+	}
+	return c.wrote[b]
 }
 
 // modelWrites numbers the writes of blocks.
@@ -49,6 +59,9 @@ type model struct {
 	// versions are those of the volumes; last is the last number that was given to one.
 	versions map[modelVersion]modelContent
 	last     map[layout.VolumeID]uint64
+	// bases are those of the versions, and under number 0 of the contents. ended are the versions that a rebase has left to the sweep.
+	bases map[modelVersion]modelVersion
+	ended map[modelVersion]bool
 }
 
 type modelVersion struct {
@@ -57,12 +70,16 @@ type modelVersion struct {
 }
 
 func newModel() *model {
-	return &model{chunks: modelContent{}, versions: map[modelVersion]modelContent{}, last: map[layout.VolumeID]uint64{}}
+	return &model{
+		chunks: modelContent{}, versions: map[modelVersion]modelContent{}, last: map[layout.VolumeID]uint64{},
+		bases: map[modelVersion]modelVersion{}, ended: map[modelVersion]bool{},
+	}
 }
 
 func (m *model) clone() *model {
 	c := *m
 	c.chunks, c.versions, c.last = maps.Clone(m.chunks), maps.Clone(m.versions), maps.Clone(m.last)
+	c.bases, c.ended = maps.Clone(m.bases), maps.Clone(m.ended)
 	return &c
 }
 
@@ -71,7 +88,7 @@ func (m *model) change(ch layout.ChunkID, fn func(c *modelChunkData)) {
 	c := &modelChunkData{data: make([]byte, modelChunk)}
 	if old := m.chunks[ch]; old != nil {
 		copy(c.data, old.data)
-		c.wrote = old.wrote
+		c.wrote, c.inherited = old.wrote, old.inherited
 	}
 	fn(c)
 	m.chunks[ch] = c
@@ -81,7 +98,7 @@ func (m *model) write(ch layout.ChunkID, off int, p []byte) {
 	m.change(ch, func(c *modelChunkData) {
 		copy(c.data[off:], p)
 		for b := off / layout.BlockSize; b*layout.BlockSize < off+len(p); b++ {
-			c.wrote[b] = modelWrites.Add(1)
+			c.wrote[b], c.inherited[b] = modelWrites.Add(1), false
 		}
 	})
 }
@@ -91,13 +108,13 @@ func (m *model) unmap(ch layout.ChunkID, off, n int, zero bool) {
 	m.change(ch, func(c *modelChunkData) {
 		for b := (off + layout.BlockSize - 1) / layout.BlockSize; (b+1)*layout.BlockSize <= off+n; b++ {
 			clear(c.data[b*layout.BlockSize : (b+1)*layout.BlockSize])
-			c.wrote[b] = 0
+			c.wrote[b], c.inherited[b] = 0, false
 		}
 		if zero {
 			clear(c.data[off : off+n])
 			for _, b := range []int{off / layout.BlockSize, (off + n - 1) / layout.BlockSize} {
 				if c.wrote[b] != 0 && (b*layout.BlockSize < off || (b+1)*layout.BlockSize > off+n) {
-					c.wrote[b] = modelWrites.Add(1)
+					c.wrote[b], c.inherited[b] = modelWrites.Add(1), false
 				}
 			}
 		}
@@ -147,7 +164,7 @@ func (m modelContent) check(c *Copyset, ch layout.ChunkID) (allocated int64, err
 			if want.wrote[b] != 0 != r.Allocated {
 				return 0, fmt.Errorf("chunk %v block %d: allocated %v", ch, b, r.Allocated)
 			}
-			if r.Allocated {
+			if want.own(b) != 0 {
 				allocated += layout.BlockSize
 			}
 			b++
@@ -170,8 +187,9 @@ func (m modelContent) of(ch layout.ChunkID) *modelChunkData {
 // checkContents compares the versions of a volume with the model.
 func (m *model) checkContents(c *Copyset, v layout.VolumeID) error {
 	var want []uint64
+	m.dropAgain(c)
 	for x, content := range m.versions {
-		if x.volume != v {
+		if x.volume != v || m.ended[x] {
 			continue
 		}
 		want = append(want, x.n)
@@ -225,8 +243,8 @@ func (m *model) versionUsage() map[layout.VolumeID]int64 {
 	seen := map[block]bool{}
 	mark := func(content modelContent, kept map[layout.VolumeID]int64) {
 		for ch, c := range content {
-			for b, n := range c.wrote {
-				if k := (block{ch, b, n}); n != 0 && !seen[k] {
+			for b := range c.wrote {
+				if k := (block{ch, b, c.own(b)}); k.n != 0 && !seen[k] {
 					seen[k] = true
 					kept[ch.Volume] += layout.BlockSize
 				}
@@ -459,7 +477,9 @@ func (h *harness) operate() {
 func (h *harness) mutate(id layout.CopysetID, m *model) {
 	c, ch := h.copyset(id), h.randChunk()
 	off, n := h.randRange()
-	switch k := h.rng.IntN(50); {
+	switch k := h.rng.IntN(56); {
+	case k >= 50:
+		h.fail(m.inherit(c, ch, h.rng))
 	case k >= 44:
 		h.version(c, ch.Volume, m)
 	case k >= 40:
@@ -479,8 +499,10 @@ func (h *harness) mutate(id layout.CopysetID, m *model) {
 	case k < 39:
 		h.fail(c.WriteZeroes(ch, uint32(off), uint32(n)))
 		m.unmap(ch, off, n, true)
-	default:
+	case !m.lends(ch.Volume):
 		h.fail(c.DeleteVolume(ch.Volume))
+		maps.DeleteFunc(m.bases, func(x, _ modelVersion) bool { return x.volume == ch.Volume })
+		maps.DeleteFunc(m.ended, func(x modelVersion, _ bool) bool { return x.volume == ch.Volume })
 		maps.DeleteFunc(m.chunks, func(x layout.ChunkID, _ *modelChunkData) bool { return x.Volume == ch.Volume })
 		maps.DeleteFunc(m.versions, func(x modelVersion, _ modelContent) bool { return x.volume == ch.Volume })
 		delete(m.last, ch.Volume)
@@ -492,10 +514,12 @@ func (h *harness) mutate(id layout.CopysetID, m *model) {
 
 // version takes a version of the volume, or deletes one.
 func (h *harness) version(c *Copyset, v layout.VolumeID, m *model) {
-	if have := c.History().Of(v); len(have) > 0 && h.rng.IntN(5) < len(have) {
+	m.dropAgain(c)
+	if have := m.free(v); len(have) > 0 && h.rng.IntN(5) < len(have) {
 		n := have[h.rng.IntN(len(have))]
 		h.fail(deleteVersion(c, v, n))
-		delete(m.versions, modelVersion{v, n})
+		m.drop(v, n)
+		m.swept(v)
 		if err := deleteVersion(c, v, n); !errors.Is(err, ErrNoVersion) {
 			h.t.Fatalf("a version was deleted twice: %v", err)
 		}
@@ -503,7 +527,7 @@ func (h *harness) version(c *Copyset, v layout.VolumeID, m *model) {
 	}
 	n := m.last[v] + 1 + h.rng.Uint64N(3)
 	h.fail(c.History().Take(v, n))
-	m.versions[modelVersion{v, n}], m.last[v] = maps.Clone(m.chunks), n
+	m.take(v, n)
 	if err := c.History().Take(v, n); !errors.Is(err, ErrRange) {
 		h.t.Fatalf("a version was taken twice: %v", err)
 	}
@@ -691,12 +715,12 @@ func (h *harness) compare(x heldImage) {
 	for ch, want := range x.want.chunks {
 		have := got.chunks.of(ch)
 		for b := range want.wrote {
-			if (have.wrote[b] != 0) != (want.wrote[b] != 0) {
+			if (have.wrote[b] != 0) != (want.own(b) != 0) {
 				h.t.Fatalf("an image has chunk %v block %d, or not", ch, b)
 			}
-		}
-		if !bytes.Equal(have.data, want.data) {
-			h.t.Fatalf("an image has wrong bytes in chunk %v", ch)
+			if at := b * layout.BlockSize; !want.inherited[b] && !bytes.Equal(have.data[at:at+layout.BlockSize], want.data[at:at+layout.BlockSize]) {
+				h.t.Fatalf("an image has wrong bytes in chunk %v", ch)
+			}
 		}
 	}
 	if i, t := x.im.Applied(); i != x.want.index || t != x.want.term || string(x.im.State()) != string(x.want.state) {

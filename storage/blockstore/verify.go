@@ -67,6 +67,15 @@ func VersionLeafOf(e *ChecksumError) VersionLeaf {
 	return VersionLeaf{Chunk: e.Chunk, Index: e.Block / extent.LeafBlocks, Version: e.Version}
 }
 
+// holder returns the name under which a live version has a leaf. ok is false for a leaf of the present content, one that
+// only dropped versions have, and one without blocks of its own.
+func holder(live extent.Versions, k extent.Link) (id VersionLeaf, ok bool) {
+	if id = k.ID; id.Version != 0 && !live.Has(id.Version) {
+		id.Version = live.Before(id.Version)
+	}
+	return id, id.Version > k.Leaf.Born && k.Leaf.Own() != 0
+}
+
 // VerifyVersions is Verify of the blocks that only versions have, of all volumes, from a leaf on. next is the leaf to
 // go on with, the zero one when nothing is left; Verified.Next has no meaning. Changes after the last checkpoint, and
 // the leaves of dropped versions, are left to the next time.
@@ -80,7 +89,7 @@ func (c *Copyset) VerifyVersions(from VersionLeaf) (v Verified, next VersionLeaf
 	var leaves []VersionLeaf // those whose blocks were found
 	looked := 0
 	for _, id := range volumes {
-		live, _ := c.content.History().Of(id)
+		live, all := c.content.History().Of(id)
 		begin, end := extent.VolumeRange(inc, id)
 		if id == from.Chunk.Volume {
 			begin = extent.AppendLeafKey(nil, inc, from)
@@ -90,7 +99,8 @@ func (c *Copyset) VerifyVersions(from VersionLeaf) (v Verified, next VersionLeaf
 				next = id
 				return io.EOF
 			}
-			if !live.Has(id.Version) || l.Own() == 0 {
+			of, ok := holder(live, all.Link(id, l))
+			if !ok {
 				return nil
 			}
 			if len(found)+bits.OnesCount64(l.Own()) > disk.ScanMax {
@@ -100,7 +110,7 @@ func (c *Copyset) VerifyVersions(from VersionLeaf) (v Verified, next VersionLeaf
 			for m := l.Own(); m != 0; m &= m - 1 {
 				i := bits.TrailingZeros64(m)
 				found = append(found, disk.Placed{Block: uint32(i), Entry: extent.Entry{Addr: l.Addr[i], CRC: l.CRC[i]}})
-				leaves = append(leaves, id)
+				leaves = append(leaves, of)
 			}
 			return nil
 		})

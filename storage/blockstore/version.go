@@ -31,18 +31,22 @@ func (c *Copyset) History() History { return History{c, c.content.History()} }
 // too (ErrRange). The cost does not depend on the volume's size: the version shares the blocks of the content, and later
 // writes go elsewhere anyway. The version is durable with the next checkpoint. For the owner.
 func (h History) Take(v layout.VolumeID, n uint64) error {
-	for { // dropped versions make room
-		if live, dropped := h.h.Of(v); dropped == 0 || len(live.Numbers)+dropped < VersionsMax {
-			break
+	if err := h.makeRoom(v); err != nil {
+		return err
+	}
+	return h.h.Take(v, n)
+}
+
+// makeRoom sweeps dropped versions until the volume can have another one, or has no dropped ones.
+func (h History) makeRoom(v layout.VolumeID) error {
+	for {
+		if live, all := h.h.Of(v); len(live.Numbers) == len(all.Numbers) || len(all.Numbers) < VersionsMax {
+			return h.c.s.ready()
 		}
 		if err := h.Sweep(v, SweepLeaves); err != nil {
 			return err
 		}
 	}
-	if err := h.c.s.ready(); err != nil {
-		return err
-	}
-	return h.h.Take(v, n)
 }
 
 // Of returns the versions of the volume that are not dropped, ascending.
@@ -54,12 +58,12 @@ func (h History) Of(v layout.VolumeID) []uint64 {
 // Kept describes the versions of a volume.
 type Kept = content.Kept
 
-// Kept returns the volumes that have versions; nil if there is none.
+// Kept returns the volumes that have versions or a base; nil if there is none.
 func (h History) Kept() map[layout.VolumeID]Kept { return h.h.Kept() }
 
 // Drop ends a version of the volume at once, and leaves its blocks to Sweep. ErrNoVersion when it is not there. The
 // store does not keep that a version is dropped. After Open or an image a version that was not swept is there again,
-// with any content, and the owner has to drop it again. For the owner.
+// with any content, and the owner has to drop it again. The owner drops no version that is a base. For the owner.
 func (h History) Drop(v layout.VolumeID, n uint64) error { return h.h.Drop(v, n) }
 
 // Unswept returns the volumes that have dropped versions, ascending.

@@ -166,6 +166,12 @@ func (c *Copyset) Repair(ch layout.ChunkID, off uint32, data []byte) error {
 	if crc != ent[0].CRC {
 		return &ChecksumError{Copyset: c.ID(), Chunk: ch, Block: block}
 	}
+	switch inherited, err := c.History().inherited(ch, block, 1); {
+	case err != nil:
+		return err
+	case inherited != 0: // a copy of its own would make this replica differ from the others
+		return c.s.file.Write(ent[0].Addr, data)
+	}
 	// The raft log or an image may have the damaged block too, so it gets the right bytes. If the disk refuses, they go
 	// without.
 	_ = c.s.file.Write(ent[0].Addr, data)

@@ -28,6 +28,10 @@ const (
 	Hold
 	Keep
 	Drop
+	_
+	Rebase
+	Detach
+	Fill
 )
 
 // Request is one operation within one chunk.

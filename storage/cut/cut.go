@@ -93,3 +93,8 @@ func Volumes(ids []layout.VolumeID) (b []byte) {
 	}
 	return b
 }
+
+// Base encodes the base of a clone or rollback: volume and version, 8 bytes each, little endian.
+func Base(b layout.Base) []byte {
+	return binary.LittleEndian.AppendUint64(binary.LittleEndian.AppendUint64(nil, uint64(b.Volume)), b.Version)
+}

@@ -166,3 +166,13 @@ func Numbers[ID ~uint64](ids []ID) []uint64 {
 	}
 	return out
 }
+
+// Base is a version of a volume. A clone, or a volume after a rollback, reads there the blocks that it has not changed.
+// The zero Base is none.
+type Base struct {
+	Volume  VolumeID `json:"volume"`
+	Version uint64   `json:"version"`
+}
+
+// Is tells whether there is a base.
+func (b Base) Is() bool { return b.Version != 0 }

@@ -4,6 +4,7 @@
 //	1  the first release
 //	2  an access entry is a record of its own; the cluster can be closed
 //	3  snapshots: their records, the steps of cuts in logs, versions in the state of copysets
+//	4  clones, rollbacks and imports: bases in records, logs, states and extent maps; volumes that are not ready
 //
 // Rules for a new level:
 //
@@ -25,8 +26,10 @@ const (
 	Closed Level = 2
 	// Snapshots is the level at which volumes can have snapshots.
 	Snapshots Level = 3
+	// Clones is the level at which volumes can be cloned, rolled back and imported.
+	Clones Level = 4
 	// Newest is the newest level that this release knows. A new cluster begins there.
-	Newest = Snapshots
+	Newest = Clones
 )
 
 // Told returns the level of a daemon from its message. Daemons of the first level tell none.

@@ -126,6 +126,12 @@ var methods = map[string]Right{
 	metav1.Admin_CreateSnapshot_FullMethodName:   operate,
 	metav1.Admin_DeleteSnapshot_FullMethodName:   operate,
 	metav1.Admin_SetSchedule_FullMethodName:      operate,
+	metav1.Admin_CloneVolume_FullMethodName:      operate,
+	metav1.Admin_FlattenVolume_FullMethodName:    operate,
+	metav1.Admin_RollbackVolume_FullMethodName:   operate,
+	metav1.Admin_BeginImport_FullMethodName:      operate,
+	metav1.Admin_WriteImport_FullMethodName:      operate,
+	metav1.Admin_FinishImport_FullMethodName:     operate,
 	metav1.Admin_ReadSnapshot_FullMethodName:     operate, // an operator can give a volume to any host too
 
 	metav1.Admin_RemoveChunkserver_FullMethodName: admin,
@@ -189,6 +195,9 @@ var operations = map[chunkv1.Op]Right{
 	chunkv1.Op_OP_HOLD:              metaservers,
 	chunkv1.Op_OP_KEEP:              metaservers,
 	chunkv1.Op_OP_DROP:              metaservers,
+	chunkv1.Op_OP_REBASE:            metaservers,
+	chunkv1.Op_OP_DETACH:            metaservers,
+	chunkv1.Op_OP_FILL:              metaservers,
 }
 
 // Method returns the right for a request to a method of gRPC, nil for an unknown method. request may be nil.

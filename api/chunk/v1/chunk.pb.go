@@ -58,6 +58,14 @@ const (
 	Op_OP_KEEP Op = 12
 	// OP_DROP lets mutations go on, and deletes the version.
 	Op_OP_DROP Op = 13
+	// Clones and rollbacks, on behalf of the metaserver. A version that is a base stays until its last user is gone.
+	// OP_REBASE replaces the content of the volume by that of a base. data has its volume and version, 8 bytes each, little endian;
+	// version 0 has no blocks. The request does nothing unless seq is above that of the volume's last OP_REBASE.
+	Op_OP_REBASE Op = 15
+	// OP_DETACH ends the base that the OP_REBASE with this seq has set. Blocks that are still inherited become zeroes.
+	Op_OP_DETACH Op = 16
+	// OP_FILL copies the inherited blocks of the range into the volume: whole blocks, 1 MiB at most.
+	Op_OP_FILL Op = 17
 )
 
 // Enum value maps for Op.
@@ -76,6 +84,9 @@ var (
 		11: "OP_HOLD",
 		12: "OP_KEEP",
 		13: "OP_DROP",
+		15: "OP_REBASE",
+		16: "OP_DETACH",
+		17: "OP_FILL",
 	}
 	Op_value = map[string]int32{
 		"OP_UNSPECIFIED":       0,
@@ -91,6 +102,9 @@ var (
 		"OP_HOLD":              11,
 		"OP_KEEP":              12,
 		"OP_DROP":              13,
+		"OP_REBASE":            15,
+		"OP_DETACH":            16,
+		"OP_FILL":              17,
 	}
 )
 
@@ -153,7 +167,8 @@ const (
 	Status_STATUS_VERSION Status = 13
 	// STATUS_IO: the disk failed; another peer may serve.
 	Status_STATUS_IO Status = 14
-	// STATUS_STALE_CUT: the number of an OP_HOLD was used before, or the hold had ended before an OP_KEEP.
+	// STATUS_STALE_CUT: the number of an OP_HOLD was used before, or the hold had ended before an OP_KEEP. Or the base of an
+	// OP_REBASE is not there, or the volume of an OP_DETACH has a later base.
 	Status_STATUS_STALE_CUT Status = 15
 )
 
@@ -774,7 +789,7 @@ const file_api_chunk_v1_chunk_proto_rawDesc = "" +
 	"\x03Run\x12\x16\n" +
 	"\x06offset\x18\x01 \x01(\rR\x06offset\x12\x16\n" +
 	"\x06length\x18\x02 \x01(\rR\x06length\x12\x1c\n" +
-	"\tallocated\x18\x03 \x01(\bR\tallocated*\xeb\x01\n" +
+	"\tallocated\x18\x03 \x01(\bR\tallocated*\x9c\x02\n" +
 	"\x02Op\x12\x12\n" +
 	"\x0eOP_UNSPECIFIED\x10\x00\x12\v\n" +
 	"\aOP_READ\x10\x01\x12\f\n" +
@@ -789,9 +804,12 @@ const file_api_chunk_v1_chunk_proto_rawDesc = "" +
 	"\x10OP_DELETE_VOLUME\x10\t\x12\v\n" +
 	"\aOP_HOLD\x10\v\x12\v\n" +
 	"\aOP_KEEP\x10\f\x12\v\n" +
-	"\aOP_DROP\x10\r\"\x04\b\n" +
+	"\aOP_DROP\x10\r\x12\r\n" +
+	"\tOP_REBASE\x10\x0f\x12\r\n" +
+	"\tOP_DETACH\x10\x10\x12\v\n" +
+	"\aOP_FILL\x10\x11\"\x04\b\n" +
 	"\x10\n" +
-	"*\xde\x02\n" +
+	"\"\x04\b\x0e\x10\x0e*\xde\x02\n" +
 	"\x06Status\x12\x16\n" +
 	"\x12STATUS_UNSPECIFIED\x10\x00\x12\r\n" +
 	"\tSTATUS_OK\x10\x01\x12\x15\n" +

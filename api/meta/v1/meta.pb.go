@@ -38,6 +38,10 @@ const (
 	VolumeState_VOLUME_STATE_DOUBTED VolumeState = 3
 	// VOLUME_STATE_DELETED: nobody has access, and the volume can come back.
 	VolumeState_VOLUME_STATE_DELETED VolumeState = 4
+	// VOLUME_STATE_PREPARING: a clone or an import is not whole yet, and can not be mapped.
+	VolumeState_VOLUME_STATE_PREPARING VolumeState = 5
+	// VOLUME_STATE_ROLLING_BACK: hosts are told that the logical unit is not ready.
+	VolumeState_VOLUME_STATE_ROLLING_BACK VolumeState = 6
 )
 
 // Enum value maps for VolumeState.
@@ -48,13 +52,17 @@ var (
 		2: "VOLUME_STATE_DELETING",
 		3: "VOLUME_STATE_DOUBTED",
 		4: "VOLUME_STATE_DELETED",
+		5: "VOLUME_STATE_PREPARING",
+		6: "VOLUME_STATE_ROLLING_BACK",
 	}
 	VolumeState_value = map[string]int32{
-		"VOLUME_STATE_UNSPECIFIED": 0,
-		"VOLUME_STATE_ACTIVE":      1,
-		"VOLUME_STATE_DELETING":    2,
-		"VOLUME_STATE_DOUBTED":     3,
-		"VOLUME_STATE_DELETED":     4,
+		"VOLUME_STATE_UNSPECIFIED":  0,
+		"VOLUME_STATE_ACTIVE":       1,
+		"VOLUME_STATE_DELETING":     2,
+		"VOLUME_STATE_DOUBTED":      3,
+		"VOLUME_STATE_DELETED":      4,
+		"VOLUME_STATE_PREPARING":    5,
+		"VOLUME_STATE_ROLLING_BACK": 6,
 	}
 )
 
@@ -325,6 +333,13 @@ type Volume struct {
 	// snapshots is their number. snapshot_bytes is the space that only they hold (one copy), besides allocated.
 	Snapshots     uint32 `protobuf:"varint,20,opt,name=snapshots,proto3" json:"snapshots,omitempty"`
 	SnapshotBytes uint64 `protobuf:"varint,21,opt,name=snapshot_bytes,json=snapshotBytes,proto3" json:"snapshot_bytes,omitempty"`
+	// base is set for a clone, and after a rollback, until the volume is flattened. allocated does not count inherited data.
+	Base *Base `protobuf:"bytes,22,opt,name=base,proto3" json:"base,omitempty"`
+	// work is the clone, rollback, flatten or import that is under way.
+	Work *Work `protobuf:"bytes,23,opt,name=work,proto3" json:"work,omitempty"`
+	// rollbacks counts them. before_rollback names the snapshot that the last one has taken.
+	Rollbacks      uint64 `protobuf:"varint,24,opt,name=rollbacks,proto3" json:"rollbacks,omitempty"`
+	BeforeRollback string `protobuf:"bytes,25,opt,name=before_rollback,json=beforeRollback,proto3" json:"before_rollback,omitempty"`
 	// deleted_unix_ms is set for a volume that was deleted and can come back, until_unix_ms is when it goes for good.
 	DeletedUnixMs int64 `protobuf:"varint,40,opt,name=deleted_unix_ms,json=deletedUnixMs,proto3" json:"deleted_unix_ms,omitempty"`
 	UntilUnixMs   int64 `protobuf:"varint,41,opt,name=until_unix_ms,json=untilUnixMs,proto3" json:"until_unix_ms,omitempty"`
@@ -507,6 +522,34 @@ func (x *Volume) GetSnapshotBytes() uint64 {
 		return x.SnapshotBytes
 	}
 	return 0
+}
+
+func (x *Volume) GetBase() *Base {
+	if x != nil {
+		return x.Base
+	}
+	return nil
+}
+
+func (x *Volume) GetWork() *Work {
+	if x != nil {
+		return x.Work
+	}
+	return nil
+}
+
+func (x *Volume) GetRollbacks() uint64 {
+	if x != nil {
+		return x.Rollbacks
+	}
+	return 0
+}
+
+func (x *Volume) GetBeforeRollback() string {
+	if x != nil {
+		return x.BeforeRollback
+	}
+	return ""
 }
 
 func (x *Volume) GetDeletedUnixMs() int64 {
@@ -5543,8 +5586,10 @@ type VolumeUsage struct {
 	Volume    uint64                 `protobuf:"varint,1,opt,name=volume,proto3" json:"volume,omitempty"`
 	Allocated uint64                 `protobuf:"varint,2,opt,name=allocated,proto3" json:"allocated,omitempty"`
 	// kept is the space that only versions of the volume have, versions their number.
-	Kept          uint64 `protobuf:"varint,3,opt,name=kept,proto3" json:"kept,omitempty"`
-	Versions      uint32 `protobuf:"varint,4,opt,name=versions,proto3" json:"versions,omitempty"`
+	Kept     uint64 `protobuf:"varint,3,opt,name=kept,proto3" json:"kept,omitempty"`
+	Versions uint32 `protobuf:"varint,4,opt,name=versions,proto3" json:"versions,omitempty"`
+	// based: the volume has a base.
+	Based         bool `protobuf:"varint,5,opt,name=based,proto3" json:"based,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5605,6 +5650,13 @@ func (x *VolumeUsage) GetVersions() uint32 {
 		return x.Versions
 	}
 	return 0
+}
+
+func (x *VolumeUsage) GetBased() bool {
+	if x != nil {
+		return x.Based
+	}
+	return false
 }
 
 type ChunkserverHeartbeatReply struct {
@@ -7701,10 +7753,10 @@ var File_api_meta_v1_meta_proto protoreflect.FileDescriptor
 
 const file_api_meta_v1_meta_proto_rawDesc = "" +
 	"\n" +
-	"\x16api/meta/v1/meta.proto\x12\x0eashlar.meta.v1\x1a\x1dapi/meta/v1/reservation.proto\x1a\x1aapi/meta/v1/snapshot.proto\"5\n" +
+	"\x16api/meta/v1/meta.proto\x12\x0eashlar.meta.v1\x1a\x17api/meta/v1/clone.proto\x1a\x1dapi/meta/v1/reservation.proto\x1a\x1aapi/meta/v1/snapshot.proto\"5\n" +
 	"\tNotActive\x12\x16\n" +
 	"\x06active\x18\x01 \x01(\tR\x06active\x12\x10\n" +
-	"\x03why\x18\x02 \x01(\tR\x03why\"\xae\x06\n" +
+	"\x03why\x18\x02 \x01(\tR\x03why\"\xc9\a\n" +
 	"\x06Volume\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x12\n" +
@@ -7729,7 +7781,11 @@ const file_api_meta_v1_meta_proto_rawDesc = "" +
 	"\x10pending_gateways\x18\x12 \x03(\tR\x0fpendingGateways\x124\n" +
 	"\bsanitize\x18\x13 \x01(\v2\x18.ashlar.meta.v1.SanitizeR\bsanitize\x12\x1c\n" +
 	"\tsnapshots\x18\x14 \x01(\rR\tsnapshots\x12%\n" +
-	"\x0esnapshot_bytes\x18\x15 \x01(\x04R\rsnapshotBytes\x12&\n" +
+	"\x0esnapshot_bytes\x18\x15 \x01(\x04R\rsnapshotBytes\x12(\n" +
+	"\x04base\x18\x16 \x01(\v2\x14.ashlar.meta.v1.BaseR\x04base\x12(\n" +
+	"\x04work\x18\x17 \x01(\v2\x14.ashlar.meta.v1.WorkR\x04work\x12\x1c\n" +
+	"\trollbacks\x18\x18 \x01(\x04R\trollbacks\x12'\n" +
+	"\x0fbefore_rollback\x18\x19 \x01(\tR\x0ebeforeRollback\x12&\n" +
 	"\x0fdeleted_unix_ms\x18( \x01(\x03R\rdeletedUnixMs\x12\"\n" +
 	"\runtil_unix_ms\x18) \x01(\x03R\vuntilUnixMs\"Q\n" +
 	"\x05Range\x12\x14\n" +
@@ -8154,12 +8210,13 @@ const file_api_meta_v1_meta_proto_rawDesc = "" +
 	"\rReplicaDigest\x12\x14\n" +
 	"\x05index\x18\x01 \x01(\x04R\x05index\x12\x16\n" +
 	"\x06format\x18\x02 \x01(\rR\x06format\x12\x10\n" +
-	"\x03sum\x18\x03 \x01(\fR\x03sum\"s\n" +
+	"\x03sum\x18\x03 \x01(\fR\x03sum\"\x89\x01\n" +
 	"\vVolumeUsage\x12\x16\n" +
 	"\x06volume\x18\x01 \x01(\x04R\x06volume\x12\x1c\n" +
 	"\tallocated\x18\x02 \x01(\x04R\tallocated\x12\x12\n" +
 	"\x04kept\x18\x03 \x01(\x04R\x04kept\x12\x1a\n" +
-	"\bversions\x18\x04 \x01(\rR\bversions\"\xe4\x02\n" +
+	"\bversions\x18\x04 \x01(\rR\bversions\x12\x14\n" +
+	"\x05based\x18\x05 \x01(\bR\x05based\"\xe4\x02\n" +
 	"\x19ChunkserverHeartbeatReply\x12+\n" +
 	"\x11election_revision\x18\x01 \x01(\x03R\x10electionRevision\x12-\n" +
 	"\x06orders\x18\x02 \x03(\v2\x15.ashlar.meta.v1.OrderR\x06orders\x12@\n" +
@@ -8318,13 +8375,15 @@ const file_api_meta_v1_meta_proto_rawDesc = "" +
 	"\acontent\x18\x01 \x01(\fR\acontent\"W\n" +
 	"\x11FetchRecordsReply\x12.\n" +
 	"\x04file\x18\x01 \x01(\v2\x1a.ashlar.meta.v1.BackupFileR\x04file\x12\x12\n" +
-	"\x04data\x18\x02 \x01(\fR\x04data*\x93\x01\n" +
+	"\x04data\x18\x02 \x01(\fR\x04data*\xce\x01\n" +
 	"\vVolumeState\x12\x1c\n" +
 	"\x18VOLUME_STATE_UNSPECIFIED\x10\x00\x12\x17\n" +
 	"\x13VOLUME_STATE_ACTIVE\x10\x01\x12\x19\n" +
 	"\x15VOLUME_STATE_DELETING\x10\x02\x12\x18\n" +
 	"\x14VOLUME_STATE_DOUBTED\x10\x03\x12\x18\n" +
-	"\x14VOLUME_STATE_DELETED\x10\x04*\x8b\x01\n" +
+	"\x14VOLUME_STATE_DELETED\x10\x04\x12\x1a\n" +
+	"\x16VOLUME_STATE_PREPARING\x10\x05\x12\x1d\n" +
+	"\x19VOLUME_STATE_ROLLING_BACK\x10\x06*\x8b\x01\n" +
 	"\x10ChunkserverState\x12!\n" +
 	"\x1dCHUNKSERVER_STATE_UNSPECIFIED\x10\x00\x12\x18\n" +
 	"\x14CHUNKSERVER_STATE_UP\x10\x01\x12\x1a\n" +
@@ -8333,7 +8392,7 @@ const file_api_meta_v1_meta_proto_rawDesc = "" +
 	"\bPeerRole\x12\x19\n" +
 	"\x15PEER_ROLE_UNSPECIFIED\x10\x00\x12\x13\n" +
 	"\x0fPEER_ROLE_VOTER\x10\x01\x12\x15\n" +
-	"\x11PEER_ROLE_LEARNER\x10\x022\x83\x1b\n" +
+	"\x11PEER_ROLE_LEARNER\x10\x022\xdc\x1e\n" +
 	"\x05Admin\x12K\n" +
 	"\fCreateVolume\x12#.ashlar.meta.v1.CreateVolumeRequest\x1a\x16.ashlar.meta.v1.Volume\x12S\n" +
 	"\vListVolumes\x12\".ashlar.meta.v1.ListVolumesRequest\x1a .ashlar.meta.v1.ListVolumesReply\x12G\n" +
@@ -8351,7 +8410,13 @@ const file_api_meta_v1_meta_proto_rawDesc = "" +
 	"\vSetSchedule\x12\".ashlar.meta.v1.SetScheduleRequest\x1a\".ashlar.meta.v1.ListSchedulesReply\x12Y\n" +
 	"\rListSchedules\x12$.ashlar.meta.v1.ListSchedulesRequest\x1a\".ashlar.meta.v1.ListSchedulesReply\x12Y\n" +
 	"\rDiffSnapshots\x12$.ashlar.meta.v1.DiffSnapshotsRequest\x1a\".ashlar.meta.v1.DiffSnapshotsReply\x12V\n" +
-	"\fReadSnapshot\x12#.ashlar.meta.v1.ReadSnapshotRequest\x1a!.ashlar.meta.v1.ReadSnapshotReply\x12K\n" +
+	"\fReadSnapshot\x12#.ashlar.meta.v1.ReadSnapshotRequest\x1a!.ashlar.meta.v1.ReadSnapshotReply\x12I\n" +
+	"\vCloneVolume\x12\".ashlar.meta.v1.CloneVolumeRequest\x1a\x16.ashlar.meta.v1.Volume\x12M\n" +
+	"\rFlattenVolume\x12$.ashlar.meta.v1.FlattenVolumeRequest\x1a\x16.ashlar.meta.v1.Volume\x12O\n" +
+	"\x0eRollbackVolume\x12%.ashlar.meta.v1.RollbackVolumeRequest\x1a\x16.ashlar.meta.v1.Volume\x12J\n" +
+	"\vBeginImport\x12#.ashlar.meta.v1.CreateVolumeRequest\x1a\x16.ashlar.meta.v1.Volume\x12S\n" +
+	"\vWriteImport\x12\".ashlar.meta.v1.WriteImportRequest\x1a .ashlar.meta.v1.WriteImportReply\x12K\n" +
+	"\fFinishImport\x12#.ashlar.meta.v1.FinishImportRequest\x1a\x16.ashlar.meta.v1.Volume\x12K\n" +
 	"\fCreateTarget\x12#.ashlar.meta.v1.CreateTargetRequest\x1a\x16.ashlar.meta.v1.Target\x12S\n" +
 	"\vListTargets\x12\".ashlar.meta.v1.ListTargetsRequest\x1a .ashlar.meta.v1.ListTargetsReply\x12G\n" +
 	"\n" +
@@ -8518,205 +8583,227 @@ var file_api_meta_v1_meta_proto_goTypes = []any{
 	(*FetchRecordsReply)(nil),           // 106: ashlar.meta.v1.FetchRecordsReply
 	nil,                                 // 107: ashlar.meta.v1.Session.KeysEntry
 	(*Sanitize)(nil),                    // 108: ashlar.meta.v1.Sanitize
-	(*VolumeReservations)(nil),          // 109: ashlar.meta.v1.VolumeReservations
-	(*CreateSnapshotRequest)(nil),       // 110: ashlar.meta.v1.CreateSnapshotRequest
-	(*ListSnapshotsRequest)(nil),        // 111: ashlar.meta.v1.ListSnapshotsRequest
-	(*ShowSnapshotRequest)(nil),         // 112: ashlar.meta.v1.ShowSnapshotRequest
-	(*DeleteSnapshotRequest)(nil),       // 113: ashlar.meta.v1.DeleteSnapshotRequest
-	(*SetScheduleRequest)(nil),          // 114: ashlar.meta.v1.SetScheduleRequest
-	(*ListSchedulesRequest)(nil),        // 115: ashlar.meta.v1.ListSchedulesRequest
-	(*DiffSnapshotsRequest)(nil),        // 116: ashlar.meta.v1.DiffSnapshotsRequest
-	(*ReadSnapshotRequest)(nil),         // 117: ashlar.meta.v1.ReadSnapshotRequest
-	(*ReserveRequest)(nil),              // 118: ashlar.meta.v1.ReserveRequest
-	(*ShowReservationsRequest)(nil),     // 119: ashlar.meta.v1.ShowReservationsRequest
-	(*AwaitResetRequest)(nil),           // 120: ashlar.meta.v1.AwaitResetRequest
-	(*ResetAwaitedRequest)(nil),         // 121: ashlar.meta.v1.ResetAwaitedRequest
-	(*CreateSnapshotReply)(nil),         // 122: ashlar.meta.v1.CreateSnapshotReply
-	(*ListSnapshotsReply)(nil),          // 123: ashlar.meta.v1.ListSnapshotsReply
-	(*Snapshot)(nil),                    // 124: ashlar.meta.v1.Snapshot
-	(*DeleteSnapshotReply)(nil),         // 125: ashlar.meta.v1.DeleteSnapshotReply
-	(*ListSchedulesReply)(nil),          // 126: ashlar.meta.v1.ListSchedulesReply
-	(*DiffSnapshotsReply)(nil),          // 127: ashlar.meta.v1.DiffSnapshotsReply
-	(*ReadSnapshotReply)(nil),           // 128: ashlar.meta.v1.ReadSnapshotReply
-	(*ReserveReply)(nil),                // 129: ashlar.meta.v1.ReserveReply
-	(*AwaitResetReply)(nil),             // 130: ashlar.meta.v1.AwaitResetReply
-	(*ResetAwaitedReply)(nil),           // 131: ashlar.meta.v1.ResetAwaitedReply
+	(*Base)(nil),                        // 109: ashlar.meta.v1.Base
+	(*Work)(nil),                        // 110: ashlar.meta.v1.Work
+	(*VolumeReservations)(nil),          // 111: ashlar.meta.v1.VolumeReservations
+	(*CreateSnapshotRequest)(nil),       // 112: ashlar.meta.v1.CreateSnapshotRequest
+	(*ListSnapshotsRequest)(nil),        // 113: ashlar.meta.v1.ListSnapshotsRequest
+	(*ShowSnapshotRequest)(nil),         // 114: ashlar.meta.v1.ShowSnapshotRequest
+	(*DeleteSnapshotRequest)(nil),       // 115: ashlar.meta.v1.DeleteSnapshotRequest
+	(*SetScheduleRequest)(nil),          // 116: ashlar.meta.v1.SetScheduleRequest
+	(*ListSchedulesRequest)(nil),        // 117: ashlar.meta.v1.ListSchedulesRequest
+	(*DiffSnapshotsRequest)(nil),        // 118: ashlar.meta.v1.DiffSnapshotsRequest
+	(*ReadSnapshotRequest)(nil),         // 119: ashlar.meta.v1.ReadSnapshotRequest
+	(*CloneVolumeRequest)(nil),          // 120: ashlar.meta.v1.CloneVolumeRequest
+	(*FlattenVolumeRequest)(nil),        // 121: ashlar.meta.v1.FlattenVolumeRequest
+	(*RollbackVolumeRequest)(nil),       // 122: ashlar.meta.v1.RollbackVolumeRequest
+	(*WriteImportRequest)(nil),          // 123: ashlar.meta.v1.WriteImportRequest
+	(*FinishImportRequest)(nil),         // 124: ashlar.meta.v1.FinishImportRequest
+	(*ReserveRequest)(nil),              // 125: ashlar.meta.v1.ReserveRequest
+	(*ShowReservationsRequest)(nil),     // 126: ashlar.meta.v1.ShowReservationsRequest
+	(*AwaitResetRequest)(nil),           // 127: ashlar.meta.v1.AwaitResetRequest
+	(*ResetAwaitedRequest)(nil),         // 128: ashlar.meta.v1.ResetAwaitedRequest
+	(*CreateSnapshotReply)(nil),         // 129: ashlar.meta.v1.CreateSnapshotReply
+	(*ListSnapshotsReply)(nil),          // 130: ashlar.meta.v1.ListSnapshotsReply
+	(*Snapshot)(nil),                    // 131: ashlar.meta.v1.Snapshot
+	(*DeleteSnapshotReply)(nil),         // 132: ashlar.meta.v1.DeleteSnapshotReply
+	(*ListSchedulesReply)(nil),          // 133: ashlar.meta.v1.ListSchedulesReply
+	(*DiffSnapshotsReply)(nil),          // 134: ashlar.meta.v1.DiffSnapshotsReply
+	(*ReadSnapshotReply)(nil),           // 135: ashlar.meta.v1.ReadSnapshotReply
+	(*WriteImportReply)(nil),            // 136: ashlar.meta.v1.WriteImportReply
+	(*ReserveReply)(nil),                // 137: ashlar.meta.v1.ReserveReply
+	(*AwaitResetReply)(nil),             // 138: ashlar.meta.v1.AwaitResetReply
+	(*ResetAwaitedReply)(nil),           // 139: ashlar.meta.v1.ResetAwaitedReply
 }
 var file_api_meta_v1_meta_proto_depIdxs = []int32{
 	6,   // 0: ashlar.meta.v1.Volume.ranges:type_name -> ashlar.meta.v1.Range
 	0,   // 1: ashlar.meta.v1.Volume.state:type_name -> ashlar.meta.v1.VolumeState
 	7,   // 2: ashlar.meta.v1.Volume.attachments:type_name -> ashlar.meta.v1.Attachment
 	108, // 3: ashlar.meta.v1.Volume.sanitize:type_name -> ashlar.meta.v1.Sanitize
-	5,   // 4: ashlar.meta.v1.ListVolumesReply.volumes:type_name -> ashlar.meta.v1.Volume
-	20,  // 5: ashlar.meta.v1.Target.luns:type_name -> ashlar.meta.v1.LUN
-	21,  // 6: ashlar.meta.v1.Target.initiators:type_name -> ashlar.meta.v1.Initiator
-	19,  // 7: ashlar.meta.v1.Target.redirects:type_name -> ashlar.meta.v1.Redirect
-	18,  // 8: ashlar.meta.v1.ListTargetsReply.targets:type_name -> ashlar.meta.v1.Target
-	21,  // 9: ashlar.meta.v1.AllowInitiatorRequest.initiator:type_name -> ashlar.meta.v1.Initiator
-	19,  // 10: ashlar.meta.v1.RedirectTargetRequest.redirect:type_name -> ashlar.meta.v1.Redirect
-	1,   // 11: ashlar.meta.v1.Chunkserver.state:type_name -> ashlar.meta.v1.ChunkserverState
-	34,  // 12: ashlar.meta.v1.Chunkserver.disk:type_name -> ashlar.meta.v1.DiskHealth
-	35,  // 13: ashlar.meta.v1.Chunkserver.space:type_name -> ashlar.meta.v1.DiskSpace
-	2,   // 14: ashlar.meta.v1.Peer.role:type_name -> ashlar.meta.v1.PeerRole
-	36,  // 15: ashlar.meta.v1.Copyset.peers:type_name -> ashlar.meta.v1.Peer
-	39,  // 16: ashlar.meta.v1.Copyset.operation:type_name -> ashlar.meta.v1.Operation
-	38,  // 17: ashlar.meta.v1.Copyset.comparison:type_name -> ashlar.meta.v1.Comparison
-	33,  // 18: ashlar.meta.v1.ListChunkserversReply.chunkservers:type_name -> ashlar.meta.v1.Chunkserver
-	33,  // 19: ashlar.meta.v1.ShowChunkserverReply.chunkserver:type_name -> ashlar.meta.v1.Chunkserver
-	37,  // 20: ashlar.meta.v1.ShowChunkserverReply.copysets:type_name -> ashlar.meta.v1.Copyset
-	65,  // 21: ashlar.meta.v1.ListGatewaysReply.gateways:type_name -> ashlar.meta.v1.Gateway
-	37,  // 22: ashlar.meta.v1.ListCopysetsReply.copysets:type_name -> ashlar.meta.v1.Copyset
-	59,  // 23: ashlar.meta.v1.ListSessionsReply.sessions:type_name -> ashlar.meta.v1.Session
-	60,  // 24: ashlar.meta.v1.Session.connections:type_name -> ashlar.meta.v1.Connection
-	107, // 25: ashlar.meta.v1.Session.keys:type_name -> ashlar.meta.v1.Session.KeysEntry
-	64,  // 26: ashlar.meta.v1.ClusterStatusReply.metaservers:type_name -> ashlar.meta.v1.Metaserver
-	33,  // 27: ashlar.meta.v1.ClusterStatusReply.chunkservers:type_name -> ashlar.meta.v1.Chunkserver
-	65,  // 28: ashlar.meta.v1.ClusterStatusReply.gateways:type_name -> ashlar.meta.v1.Gateway
-	63,  // 29: ashlar.meta.v1.ClusterStatusReply.etcd:type_name -> ashlar.meta.v1.EtcdMember
-	69,  // 30: ashlar.meta.v1.UpgradeStatusReply.daemons:type_name -> ashlar.meta.v1.UpgradeDaemon
-	73,  // 31: ashlar.meta.v1.ChunkserverHeartbeatRequest.copysets:type_name -> ashlar.meta.v1.CopysetReport
-	34,  // 32: ashlar.meta.v1.ChunkserverHeartbeatRequest.disk:type_name -> ashlar.meta.v1.DiskHealth
-	35,  // 33: ashlar.meta.v1.ChunkserverHeartbeatRequest.space:type_name -> ashlar.meta.v1.DiskSpace
-	36,  // 34: ashlar.meta.v1.CopysetReport.peers:type_name -> ashlar.meta.v1.Peer
-	75,  // 35: ashlar.meta.v1.CopysetReport.usage:type_name -> ashlar.meta.v1.VolumeUsage
-	74,  // 36: ashlar.meta.v1.CopysetReport.digest:type_name -> ashlar.meta.v1.ReplicaDigest
-	78,  // 37: ashlar.meta.v1.ChunkserverHeartbeatReply.orders:type_name -> ashlar.meta.v1.Order
-	77,  // 38: ashlar.meta.v1.ChunkserverHeartbeatReply.addresses:type_name -> ashlar.meta.v1.ChunkserverAddress
-	79,  // 39: ashlar.meta.v1.Order.create:type_name -> ashlar.meta.v1.CreatePeer
-	80,  // 40: ashlar.meta.v1.Order.change:type_name -> ashlar.meta.v1.ChangeMembers
-	82,  // 41: ashlar.meta.v1.Order.remove:type_name -> ashlar.meta.v1.RemoveReplica
-	83,  // 42: ashlar.meta.v1.Order.transfer:type_name -> ashlar.meta.v1.TransferLeader
-	84,  // 43: ashlar.meta.v1.Order.distrust:type_name -> ashlar.meta.v1.DistrustReplica
-	36,  // 44: ashlar.meta.v1.CreatePeer.peers:type_name -> ashlar.meta.v1.Peer
-	81,  // 45: ashlar.meta.v1.ChangeMembers.changes:type_name -> ashlar.meta.v1.MemberChange
-	3,   // 46: ashlar.meta.v1.MemberChange.kind:type_name -> ashlar.meta.v1.MemberChange.Kind
-	74,  // 47: ashlar.meta.v1.DistrustReplica.digest:type_name -> ashlar.meta.v1.ReplicaDigest
-	88,  // 48: ashlar.meta.v1.GatewayHeartbeatRequest.refused:type_name -> ashlar.meta.v1.Refused
-	90,  // 49: ashlar.meta.v1.GatewayHeartbeatReply.space:type_name -> ashlar.meta.v1.VolumeSpace
-	59,  // 50: ashlar.meta.v1.ReportSessionsRequest.sessions:type_name -> ashlar.meta.v1.Session
-	18,  // 51: ashlar.meta.v1.Exports.targets:type_name -> ashlar.meta.v1.Target
-	5,   // 52: ashlar.meta.v1.Exports.volumes:type_name -> ashlar.meta.v1.Volume
-	37,  // 53: ashlar.meta.v1.Exports.copysets:type_name -> ashlar.meta.v1.Copyset
-	77,  // 54: ashlar.meta.v1.Exports.chunkservers:type_name -> ashlar.meta.v1.ChunkserverAddress
-	65,  // 55: ashlar.meta.v1.Exports.gateways:type_name -> ashlar.meta.v1.Gateway
-	109, // 56: ashlar.meta.v1.Exports.reservations:type_name -> ashlar.meta.v1.VolumeReservations
-	95,  // 57: ashlar.meta.v1.Exports.gone:type_name -> ashlar.meta.v1.ExportsGone
-	100, // 58: ashlar.meta.v1.BackupReply.file:type_name -> ashlar.meta.v1.BackupFile
-	100, // 59: ashlar.meta.v1.RestoreReply.file:type_name -> ashlar.meta.v1.BackupFile
-	100, // 60: ashlar.meta.v1.FetchRecordsReply.file:type_name -> ashlar.meta.v1.BackupFile
-	8,   // 61: ashlar.meta.v1.Admin.CreateVolume:input_type -> ashlar.meta.v1.CreateVolumeRequest
-	9,   // 62: ashlar.meta.v1.Admin.ListVolumes:input_type -> ashlar.meta.v1.ListVolumesRequest
-	11,  // 63: ashlar.meta.v1.Admin.ShowVolume:input_type -> ashlar.meta.v1.ShowVolumeRequest
-	12,  // 64: ashlar.meta.v1.Admin.ResizeVolume:input_type -> ashlar.meta.v1.ResizeVolumeRequest
-	15,  // 65: ashlar.meta.v1.Admin.DeleteVolume:input_type -> ashlar.meta.v1.DeleteVolumeRequest
-	17,  // 66: ashlar.meta.v1.Admin.UndeleteVolume:input_type -> ashlar.meta.v1.UndeleteVolumeRequest
-	14,  // 67: ashlar.meta.v1.Admin.RenameVolume:input_type -> ashlar.meta.v1.RenameVolumeRequest
-	13,  // 68: ashlar.meta.v1.Admin.AcceptVolume:input_type -> ashlar.meta.v1.AcceptVolumeRequest
-	110, // 69: ashlar.meta.v1.Admin.CreateSnapshot:input_type -> ashlar.meta.v1.CreateSnapshotRequest
-	111, // 70: ashlar.meta.v1.Admin.ListSnapshots:input_type -> ashlar.meta.v1.ListSnapshotsRequest
-	112, // 71: ashlar.meta.v1.Admin.ShowSnapshot:input_type -> ashlar.meta.v1.ShowSnapshotRequest
-	113, // 72: ashlar.meta.v1.Admin.DeleteSnapshot:input_type -> ashlar.meta.v1.DeleteSnapshotRequest
-	114, // 73: ashlar.meta.v1.Admin.SetSchedule:input_type -> ashlar.meta.v1.SetScheduleRequest
-	115, // 74: ashlar.meta.v1.Admin.ListSchedules:input_type -> ashlar.meta.v1.ListSchedulesRequest
-	116, // 75: ashlar.meta.v1.Admin.DiffSnapshots:input_type -> ashlar.meta.v1.DiffSnapshotsRequest
-	117, // 76: ashlar.meta.v1.Admin.ReadSnapshot:input_type -> ashlar.meta.v1.ReadSnapshotRequest
-	22,  // 77: ashlar.meta.v1.Admin.CreateTarget:input_type -> ashlar.meta.v1.CreateTargetRequest
-	23,  // 78: ashlar.meta.v1.Admin.ListTargets:input_type -> ashlar.meta.v1.ListTargetsRequest
-	25,  // 79: ashlar.meta.v1.Admin.ShowTarget:input_type -> ashlar.meta.v1.ShowTargetRequest
-	26,  // 80: ashlar.meta.v1.Admin.DeleteTarget:input_type -> ashlar.meta.v1.DeleteTargetRequest
-	28,  // 81: ashlar.meta.v1.Admin.MapLUN:input_type -> ashlar.meta.v1.MapLUNRequest
-	29,  // 82: ashlar.meta.v1.Admin.UnmapLUN:input_type -> ashlar.meta.v1.UnmapLUNRequest
-	30,  // 83: ashlar.meta.v1.Admin.AllowInitiator:input_type -> ashlar.meta.v1.AllowInitiatorRequest
-	31,  // 84: ashlar.meta.v1.Admin.DenyInitiator:input_type -> ashlar.meta.v1.DenyInitiatorRequest
-	32,  // 85: ashlar.meta.v1.Admin.RedirectTarget:input_type -> ashlar.meta.v1.RedirectTargetRequest
-	57,  // 86: ashlar.meta.v1.Admin.ListSessions:input_type -> ashlar.meta.v1.ListSessionsRequest
-	61,  // 87: ashlar.meta.v1.Admin.ClusterStatus:input_type -> ashlar.meta.v1.ClusterStatusRequest
-	40,  // 88: ashlar.meta.v1.Admin.ListChunkservers:input_type -> ashlar.meta.v1.ListChunkserversRequest
-	42,  // 89: ashlar.meta.v1.Admin.ShowChunkserver:input_type -> ashlar.meta.v1.ShowChunkserverRequest
-	44,  // 90: ashlar.meta.v1.Admin.DrainChunkserver:input_type -> ashlar.meta.v1.DrainChunkserverRequest
-	45,  // 91: ashlar.meta.v1.Admin.RemoveChunkserver:input_type -> ashlar.meta.v1.RemoveChunkserverRequest
-	47,  // 92: ashlar.meta.v1.Admin.ListGateways:input_type -> ashlar.meta.v1.ListGatewaysRequest
-	49,  // 93: ashlar.meta.v1.Admin.RemoveGateway:input_type -> ashlar.meta.v1.RemoveGatewayRequest
-	53,  // 94: ashlar.meta.v1.Admin.ListCopysets:input_type -> ashlar.meta.v1.ListCopysetsRequest
-	55,  // 95: ashlar.meta.v1.Admin.ShowCopyset:input_type -> ashlar.meta.v1.ShowCopysetRequest
-	56,  // 96: ashlar.meta.v1.Admin.ReplacePeer:input_type -> ashlar.meta.v1.ReplacePeerRequest
-	51,  // 97: ashlar.meta.v1.Admin.ShowAwaited:input_type -> ashlar.meta.v1.ShowAwaitedRequest
-	66,  // 98: ashlar.meta.v1.Admin.UpgradeStatus:input_type -> ashlar.meta.v1.UpgradeStatusRequest
-	67,  // 99: ashlar.meta.v1.Admin.FinishUpgrade:input_type -> ashlar.meta.v1.FinishUpgradeRequest
-	101, // 100: ashlar.meta.v1.Admin.Backup:input_type -> ashlar.meta.v1.BackupRequest
-	103, // 101: ashlar.meta.v1.Admin.Restore:input_type -> ashlar.meta.v1.RestoreRequest
-	70,  // 102: ashlar.meta.v1.Node.RegisterChunkserver:input_type -> ashlar.meta.v1.RegisterChunkserverRequest
-	72,  // 103: ashlar.meta.v1.Node.ChunkserverHeartbeat:input_type -> ashlar.meta.v1.ChunkserverHeartbeatRequest
-	85,  // 104: ashlar.meta.v1.Node.RegisterGateway:input_type -> ashlar.meta.v1.RegisterGatewayRequest
-	87,  // 105: ashlar.meta.v1.Node.GatewayHeartbeat:input_type -> ashlar.meta.v1.GatewayHeartbeatRequest
-	91,  // 106: ashlar.meta.v1.Node.ReportSessions:input_type -> ashlar.meta.v1.ReportSessionsRequest
-	93,  // 107: ashlar.meta.v1.Node.WatchExports:input_type -> ashlar.meta.v1.WatchExportsRequest
-	96,  // 108: ashlar.meta.v1.Node.Attach:input_type -> ashlar.meta.v1.AttachRequest
-	98,  // 109: ashlar.meta.v1.Node.Number:input_type -> ashlar.meta.v1.NumberRequest
-	118, // 110: ashlar.meta.v1.Node.Reserve:input_type -> ashlar.meta.v1.ReserveRequest
-	119, // 111: ashlar.meta.v1.Node.ShowReservations:input_type -> ashlar.meta.v1.ShowReservationsRequest
-	120, // 112: ashlar.meta.v1.Node.AwaitReset:input_type -> ashlar.meta.v1.AwaitResetRequest
-	121, // 113: ashlar.meta.v1.Node.ResetAwaited:input_type -> ashlar.meta.v1.ResetAwaitedRequest
-	105, // 114: ashlar.meta.v1.Node.FetchRecords:input_type -> ashlar.meta.v1.FetchRecordsRequest
-	5,   // 115: ashlar.meta.v1.Admin.CreateVolume:output_type -> ashlar.meta.v1.Volume
-	10,  // 116: ashlar.meta.v1.Admin.ListVolumes:output_type -> ashlar.meta.v1.ListVolumesReply
-	5,   // 117: ashlar.meta.v1.Admin.ShowVolume:output_type -> ashlar.meta.v1.Volume
-	5,   // 118: ashlar.meta.v1.Admin.ResizeVolume:output_type -> ashlar.meta.v1.Volume
-	16,  // 119: ashlar.meta.v1.Admin.DeleteVolume:output_type -> ashlar.meta.v1.DeleteVolumeReply
-	5,   // 120: ashlar.meta.v1.Admin.UndeleteVolume:output_type -> ashlar.meta.v1.Volume
-	5,   // 121: ashlar.meta.v1.Admin.RenameVolume:output_type -> ashlar.meta.v1.Volume
-	5,   // 122: ashlar.meta.v1.Admin.AcceptVolume:output_type -> ashlar.meta.v1.Volume
-	122, // 123: ashlar.meta.v1.Admin.CreateSnapshot:output_type -> ashlar.meta.v1.CreateSnapshotReply
-	123, // 124: ashlar.meta.v1.Admin.ListSnapshots:output_type -> ashlar.meta.v1.ListSnapshotsReply
-	124, // 125: ashlar.meta.v1.Admin.ShowSnapshot:output_type -> ashlar.meta.v1.Snapshot
-	125, // 126: ashlar.meta.v1.Admin.DeleteSnapshot:output_type -> ashlar.meta.v1.DeleteSnapshotReply
-	126, // 127: ashlar.meta.v1.Admin.SetSchedule:output_type -> ashlar.meta.v1.ListSchedulesReply
-	126, // 128: ashlar.meta.v1.Admin.ListSchedules:output_type -> ashlar.meta.v1.ListSchedulesReply
-	127, // 129: ashlar.meta.v1.Admin.DiffSnapshots:output_type -> ashlar.meta.v1.DiffSnapshotsReply
-	128, // 130: ashlar.meta.v1.Admin.ReadSnapshot:output_type -> ashlar.meta.v1.ReadSnapshotReply
-	18,  // 131: ashlar.meta.v1.Admin.CreateTarget:output_type -> ashlar.meta.v1.Target
-	24,  // 132: ashlar.meta.v1.Admin.ListTargets:output_type -> ashlar.meta.v1.ListTargetsReply
-	18,  // 133: ashlar.meta.v1.Admin.ShowTarget:output_type -> ashlar.meta.v1.Target
-	27,  // 134: ashlar.meta.v1.Admin.DeleteTarget:output_type -> ashlar.meta.v1.DeleteTargetReply
-	18,  // 135: ashlar.meta.v1.Admin.MapLUN:output_type -> ashlar.meta.v1.Target
-	18,  // 136: ashlar.meta.v1.Admin.UnmapLUN:output_type -> ashlar.meta.v1.Target
-	18,  // 137: ashlar.meta.v1.Admin.AllowInitiator:output_type -> ashlar.meta.v1.Target
-	18,  // 138: ashlar.meta.v1.Admin.DenyInitiator:output_type -> ashlar.meta.v1.Target
-	18,  // 139: ashlar.meta.v1.Admin.RedirectTarget:output_type -> ashlar.meta.v1.Target
-	58,  // 140: ashlar.meta.v1.Admin.ListSessions:output_type -> ashlar.meta.v1.ListSessionsReply
-	62,  // 141: ashlar.meta.v1.Admin.ClusterStatus:output_type -> ashlar.meta.v1.ClusterStatusReply
-	41,  // 142: ashlar.meta.v1.Admin.ListChunkservers:output_type -> ashlar.meta.v1.ListChunkserversReply
-	43,  // 143: ashlar.meta.v1.Admin.ShowChunkserver:output_type -> ashlar.meta.v1.ShowChunkserverReply
-	33,  // 144: ashlar.meta.v1.Admin.DrainChunkserver:output_type -> ashlar.meta.v1.Chunkserver
-	46,  // 145: ashlar.meta.v1.Admin.RemoveChunkserver:output_type -> ashlar.meta.v1.RemoveChunkserverReply
-	48,  // 146: ashlar.meta.v1.Admin.ListGateways:output_type -> ashlar.meta.v1.ListGatewaysReply
-	50,  // 147: ashlar.meta.v1.Admin.RemoveGateway:output_type -> ashlar.meta.v1.RemoveGatewayReply
-	54,  // 148: ashlar.meta.v1.Admin.ListCopysets:output_type -> ashlar.meta.v1.ListCopysetsReply
-	37,  // 149: ashlar.meta.v1.Admin.ShowCopyset:output_type -> ashlar.meta.v1.Copyset
-	37,  // 150: ashlar.meta.v1.Admin.ReplacePeer:output_type -> ashlar.meta.v1.Copyset
-	52,  // 151: ashlar.meta.v1.Admin.ShowAwaited:output_type -> ashlar.meta.v1.ShowAwaitedReply
-	68,  // 152: ashlar.meta.v1.Admin.UpgradeStatus:output_type -> ashlar.meta.v1.UpgradeStatusReply
-	68,  // 153: ashlar.meta.v1.Admin.FinishUpgrade:output_type -> ashlar.meta.v1.UpgradeStatusReply
-	102, // 154: ashlar.meta.v1.Admin.Backup:output_type -> ashlar.meta.v1.BackupReply
-	104, // 155: ashlar.meta.v1.Admin.Restore:output_type -> ashlar.meta.v1.RestoreReply
-	71,  // 156: ashlar.meta.v1.Node.RegisterChunkserver:output_type -> ashlar.meta.v1.RegisterChunkserverReply
-	76,  // 157: ashlar.meta.v1.Node.ChunkserverHeartbeat:output_type -> ashlar.meta.v1.ChunkserverHeartbeatReply
-	86,  // 158: ashlar.meta.v1.Node.RegisterGateway:output_type -> ashlar.meta.v1.RegisterGatewayReply
-	89,  // 159: ashlar.meta.v1.Node.GatewayHeartbeat:output_type -> ashlar.meta.v1.GatewayHeartbeatReply
-	92,  // 160: ashlar.meta.v1.Node.ReportSessions:output_type -> ashlar.meta.v1.ReportSessionsReply
-	94,  // 161: ashlar.meta.v1.Node.WatchExports:output_type -> ashlar.meta.v1.Exports
-	97,  // 162: ashlar.meta.v1.Node.Attach:output_type -> ashlar.meta.v1.AttachReply
-	99,  // 163: ashlar.meta.v1.Node.Number:output_type -> ashlar.meta.v1.NumberReply
-	129, // 164: ashlar.meta.v1.Node.Reserve:output_type -> ashlar.meta.v1.ReserveReply
-	109, // 165: ashlar.meta.v1.Node.ShowReservations:output_type -> ashlar.meta.v1.VolumeReservations
-	130, // 166: ashlar.meta.v1.Node.AwaitReset:output_type -> ashlar.meta.v1.AwaitResetReply
-	131, // 167: ashlar.meta.v1.Node.ResetAwaited:output_type -> ashlar.meta.v1.ResetAwaitedReply
-	106, // 168: ashlar.meta.v1.Node.FetchRecords:output_type -> ashlar.meta.v1.FetchRecordsReply
-	115, // [115:169] is the sub-list for method output_type
-	61,  // [61:115] is the sub-list for method input_type
-	61,  // [61:61] is the sub-list for extension type_name
-	61,  // [61:61] is the sub-list for extension extendee
-	0,   // [0:61] is the sub-list for field type_name
+	109, // 4: ashlar.meta.v1.Volume.base:type_name -> ashlar.meta.v1.Base
+	110, // 5: ashlar.meta.v1.Volume.work:type_name -> ashlar.meta.v1.Work
+	5,   // 6: ashlar.meta.v1.ListVolumesReply.volumes:type_name -> ashlar.meta.v1.Volume
+	20,  // 7: ashlar.meta.v1.Target.luns:type_name -> ashlar.meta.v1.LUN
+	21,  // 8: ashlar.meta.v1.Target.initiators:type_name -> ashlar.meta.v1.Initiator
+	19,  // 9: ashlar.meta.v1.Target.redirects:type_name -> ashlar.meta.v1.Redirect
+	18,  // 10: ashlar.meta.v1.ListTargetsReply.targets:type_name -> ashlar.meta.v1.Target
+	21,  // 11: ashlar.meta.v1.AllowInitiatorRequest.initiator:type_name -> ashlar.meta.v1.Initiator
+	19,  // 12: ashlar.meta.v1.RedirectTargetRequest.redirect:type_name -> ashlar.meta.v1.Redirect
+	1,   // 13: ashlar.meta.v1.Chunkserver.state:type_name -> ashlar.meta.v1.ChunkserverState
+	34,  // 14: ashlar.meta.v1.Chunkserver.disk:type_name -> ashlar.meta.v1.DiskHealth
+	35,  // 15: ashlar.meta.v1.Chunkserver.space:type_name -> ashlar.meta.v1.DiskSpace
+	2,   // 16: ashlar.meta.v1.Peer.role:type_name -> ashlar.meta.v1.PeerRole
+	36,  // 17: ashlar.meta.v1.Copyset.peers:type_name -> ashlar.meta.v1.Peer
+	39,  // 18: ashlar.meta.v1.Copyset.operation:type_name -> ashlar.meta.v1.Operation
+	38,  // 19: ashlar.meta.v1.Copyset.comparison:type_name -> ashlar.meta.v1.Comparison
+	33,  // 20: ashlar.meta.v1.ListChunkserversReply.chunkservers:type_name -> ashlar.meta.v1.Chunkserver
+	33,  // 21: ashlar.meta.v1.ShowChunkserverReply.chunkserver:type_name -> ashlar.meta.v1.Chunkserver
+	37,  // 22: ashlar.meta.v1.ShowChunkserverReply.copysets:type_name -> ashlar.meta.v1.Copyset
+	65,  // 23: ashlar.meta.v1.ListGatewaysReply.gateways:type_name -> ashlar.meta.v1.Gateway
+	37,  // 24: ashlar.meta.v1.ListCopysetsReply.copysets:type_name -> ashlar.meta.v1.Copyset
+	59,  // 25: ashlar.meta.v1.ListSessionsReply.sessions:type_name -> ashlar.meta.v1.Session
+	60,  // 26: ashlar.meta.v1.Session.connections:type_name -> ashlar.meta.v1.Connection
+	107, // 27: ashlar.meta.v1.Session.keys:type_name -> ashlar.meta.v1.Session.KeysEntry
+	64,  // 28: ashlar.meta.v1.ClusterStatusReply.metaservers:type_name -> ashlar.meta.v1.Metaserver
+	33,  // 29: ashlar.meta.v1.ClusterStatusReply.chunkservers:type_name -> ashlar.meta.v1.Chunkserver
+	65,  // 30: ashlar.meta.v1.ClusterStatusReply.gateways:type_name -> ashlar.meta.v1.Gateway
+	63,  // 31: ashlar.meta.v1.ClusterStatusReply.etcd:type_name -> ashlar.meta.v1.EtcdMember
+	69,  // 32: ashlar.meta.v1.UpgradeStatusReply.daemons:type_name -> ashlar.meta.v1.UpgradeDaemon
+	73,  // 33: ashlar.meta.v1.ChunkserverHeartbeatRequest.copysets:type_name -> ashlar.meta.v1.CopysetReport
+	34,  // 34: ashlar.meta.v1.ChunkserverHeartbeatRequest.disk:type_name -> ashlar.meta.v1.DiskHealth
+	35,  // 35: ashlar.meta.v1.ChunkserverHeartbeatRequest.space:type_name -> ashlar.meta.v1.DiskSpace
+	36,  // 36: ashlar.meta.v1.CopysetReport.peers:type_name -> ashlar.meta.v1.Peer
+	75,  // 37: ashlar.meta.v1.CopysetReport.usage:type_name -> ashlar.meta.v1.VolumeUsage
+	74,  // 38: ashlar.meta.v1.CopysetReport.digest:type_name -> ashlar.meta.v1.ReplicaDigest
+	78,  // 39: ashlar.meta.v1.ChunkserverHeartbeatReply.orders:type_name -> ashlar.meta.v1.Order
+	77,  // 40: ashlar.meta.v1.ChunkserverHeartbeatReply.addresses:type_name -> ashlar.meta.v1.ChunkserverAddress
+	79,  // 41: ashlar.meta.v1.Order.create:type_name -> ashlar.meta.v1.CreatePeer
+	80,  // 42: ashlar.meta.v1.Order.change:type_name -> ashlar.meta.v1.ChangeMembers
+	82,  // 43: ashlar.meta.v1.Order.remove:type_name -> ashlar.meta.v1.RemoveReplica
+	83,  // 44: ashlar.meta.v1.Order.transfer:type_name -> ashlar.meta.v1.TransferLeader
+	84,  // 45: ashlar.meta.v1.Order.distrust:type_name -> ashlar.meta.v1.DistrustReplica
+	36,  // 46: ashlar.meta.v1.CreatePeer.peers:type_name -> ashlar.meta.v1.Peer
+	81,  // 47: ashlar.meta.v1.ChangeMembers.changes:type_name -> ashlar.meta.v1.MemberChange
+	3,   // 48: ashlar.meta.v1.MemberChange.kind:type_name -> ashlar.meta.v1.MemberChange.Kind
+	74,  // 49: ashlar.meta.v1.DistrustReplica.digest:type_name -> ashlar.meta.v1.ReplicaDigest
+	88,  // 50: ashlar.meta.v1.GatewayHeartbeatRequest.refused:type_name -> ashlar.meta.v1.Refused
+	90,  // 51: ashlar.meta.v1.GatewayHeartbeatReply.space:type_name -> ashlar.meta.v1.VolumeSpace
+	59,  // 52: ashlar.meta.v1.ReportSessionsRequest.sessions:type_name -> ashlar.meta.v1.Session
+	18,  // 53: ashlar.meta.v1.Exports.targets:type_name -> ashlar.meta.v1.Target
+	5,   // 54: ashlar.meta.v1.Exports.volumes:type_name -> ashlar.meta.v1.Volume
+	37,  // 55: ashlar.meta.v1.Exports.copysets:type_name -> ashlar.meta.v1.Copyset
+	77,  // 56: ashlar.meta.v1.Exports.chunkservers:type_name -> ashlar.meta.v1.ChunkserverAddress
+	65,  // 57: ashlar.meta.v1.Exports.gateways:type_name -> ashlar.meta.v1.Gateway
+	111, // 58: ashlar.meta.v1.Exports.reservations:type_name -> ashlar.meta.v1.VolumeReservations
+	95,  // 59: ashlar.meta.v1.Exports.gone:type_name -> ashlar.meta.v1.ExportsGone
+	100, // 60: ashlar.meta.v1.BackupReply.file:type_name -> ashlar.meta.v1.BackupFile
+	100, // 61: ashlar.meta.v1.RestoreReply.file:type_name -> ashlar.meta.v1.BackupFile
+	100, // 62: ashlar.meta.v1.FetchRecordsReply.file:type_name -> ashlar.meta.v1.BackupFile
+	8,   // 63: ashlar.meta.v1.Admin.CreateVolume:input_type -> ashlar.meta.v1.CreateVolumeRequest
+	9,   // 64: ashlar.meta.v1.Admin.ListVolumes:input_type -> ashlar.meta.v1.ListVolumesRequest
+	11,  // 65: ashlar.meta.v1.Admin.ShowVolume:input_type -> ashlar.meta.v1.ShowVolumeRequest
+	12,  // 66: ashlar.meta.v1.Admin.ResizeVolume:input_type -> ashlar.meta.v1.ResizeVolumeRequest
+	15,  // 67: ashlar.meta.v1.Admin.DeleteVolume:input_type -> ashlar.meta.v1.DeleteVolumeRequest
+	17,  // 68: ashlar.meta.v1.Admin.UndeleteVolume:input_type -> ashlar.meta.v1.UndeleteVolumeRequest
+	14,  // 69: ashlar.meta.v1.Admin.RenameVolume:input_type -> ashlar.meta.v1.RenameVolumeRequest
+	13,  // 70: ashlar.meta.v1.Admin.AcceptVolume:input_type -> ashlar.meta.v1.AcceptVolumeRequest
+	112, // 71: ashlar.meta.v1.Admin.CreateSnapshot:input_type -> ashlar.meta.v1.CreateSnapshotRequest
+	113, // 72: ashlar.meta.v1.Admin.ListSnapshots:input_type -> ashlar.meta.v1.ListSnapshotsRequest
+	114, // 73: ashlar.meta.v1.Admin.ShowSnapshot:input_type -> ashlar.meta.v1.ShowSnapshotRequest
+	115, // 74: ashlar.meta.v1.Admin.DeleteSnapshot:input_type -> ashlar.meta.v1.DeleteSnapshotRequest
+	116, // 75: ashlar.meta.v1.Admin.SetSchedule:input_type -> ashlar.meta.v1.SetScheduleRequest
+	117, // 76: ashlar.meta.v1.Admin.ListSchedules:input_type -> ashlar.meta.v1.ListSchedulesRequest
+	118, // 77: ashlar.meta.v1.Admin.DiffSnapshots:input_type -> ashlar.meta.v1.DiffSnapshotsRequest
+	119, // 78: ashlar.meta.v1.Admin.ReadSnapshot:input_type -> ashlar.meta.v1.ReadSnapshotRequest
+	120, // 79: ashlar.meta.v1.Admin.CloneVolume:input_type -> ashlar.meta.v1.CloneVolumeRequest
+	121, // 80: ashlar.meta.v1.Admin.FlattenVolume:input_type -> ashlar.meta.v1.FlattenVolumeRequest
+	122, // 81: ashlar.meta.v1.Admin.RollbackVolume:input_type -> ashlar.meta.v1.RollbackVolumeRequest
+	8,   // 82: ashlar.meta.v1.Admin.BeginImport:input_type -> ashlar.meta.v1.CreateVolumeRequest
+	123, // 83: ashlar.meta.v1.Admin.WriteImport:input_type -> ashlar.meta.v1.WriteImportRequest
+	124, // 84: ashlar.meta.v1.Admin.FinishImport:input_type -> ashlar.meta.v1.FinishImportRequest
+	22,  // 85: ashlar.meta.v1.Admin.CreateTarget:input_type -> ashlar.meta.v1.CreateTargetRequest
+	23,  // 86: ashlar.meta.v1.Admin.ListTargets:input_type -> ashlar.meta.v1.ListTargetsRequest
+	25,  // 87: ashlar.meta.v1.Admin.ShowTarget:input_type -> ashlar.meta.v1.ShowTargetRequest
+	26,  // 88: ashlar.meta.v1.Admin.DeleteTarget:input_type -> ashlar.meta.v1.DeleteTargetRequest
+	28,  // 89: ashlar.meta.v1.Admin.MapLUN:input_type -> ashlar.meta.v1.MapLUNRequest
+	29,  // 90: ashlar.meta.v1.Admin.UnmapLUN:input_type -> ashlar.meta.v1.UnmapLUNRequest
+	30,  // 91: ashlar.meta.v1.Admin.AllowInitiator:input_type -> ashlar.meta.v1.AllowInitiatorRequest
+	31,  // 92: ashlar.meta.v1.Admin.DenyInitiator:input_type -> ashlar.meta.v1.DenyInitiatorRequest
+	32,  // 93: ashlar.meta.v1.Admin.RedirectTarget:input_type -> ashlar.meta.v1.RedirectTargetRequest
+	57,  // 94: ashlar.meta.v1.Admin.ListSessions:input_type -> ashlar.meta.v1.ListSessionsRequest
+	61,  // 95: ashlar.meta.v1.Admin.ClusterStatus:input_type -> ashlar.meta.v1.ClusterStatusRequest
+	40,  // 96: ashlar.meta.v1.Admin.ListChunkservers:input_type -> ashlar.meta.v1.ListChunkserversRequest
+	42,  // 97: ashlar.meta.v1.Admin.ShowChunkserver:input_type -> ashlar.meta.v1.ShowChunkserverRequest
+	44,  // 98: ashlar.meta.v1.Admin.DrainChunkserver:input_type -> ashlar.meta.v1.DrainChunkserverRequest
+	45,  // 99: ashlar.meta.v1.Admin.RemoveChunkserver:input_type -> ashlar.meta.v1.RemoveChunkserverRequest
+	47,  // 100: ashlar.meta.v1.Admin.ListGateways:input_type -> ashlar.meta.v1.ListGatewaysRequest
+	49,  // 101: ashlar.meta.v1.Admin.RemoveGateway:input_type -> ashlar.meta.v1.RemoveGatewayRequest
+	53,  // 102: ashlar.meta.v1.Admin.ListCopysets:input_type -> ashlar.meta.v1.ListCopysetsRequest
+	55,  // 103: ashlar.meta.v1.Admin.ShowCopyset:input_type -> ashlar.meta.v1.ShowCopysetRequest
+	56,  // 104: ashlar.meta.v1.Admin.ReplacePeer:input_type -> ashlar.meta.v1.ReplacePeerRequest
+	51,  // 105: ashlar.meta.v1.Admin.ShowAwaited:input_type -> ashlar.meta.v1.ShowAwaitedRequest
+	66,  // 106: ashlar.meta.v1.Admin.UpgradeStatus:input_type -> ashlar.meta.v1.UpgradeStatusRequest
+	67,  // 107: ashlar.meta.v1.Admin.FinishUpgrade:input_type -> ashlar.meta.v1.FinishUpgradeRequest
+	101, // 108: ashlar.meta.v1.Admin.Backup:input_type -> ashlar.meta.v1.BackupRequest
+	103, // 109: ashlar.meta.v1.Admin.Restore:input_type -> ashlar.meta.v1.RestoreRequest
+	70,  // 110: ashlar.meta.v1.Node.RegisterChunkserver:input_type -> ashlar.meta.v1.RegisterChunkserverRequest
+	72,  // 111: ashlar.meta.v1.Node.ChunkserverHeartbeat:input_type -> ashlar.meta.v1.ChunkserverHeartbeatRequest
+	85,  // 112: ashlar.meta.v1.Node.RegisterGateway:input_type -> ashlar.meta.v1.RegisterGatewayRequest
+	87,  // 113: ashlar.meta.v1.Node.GatewayHeartbeat:input_type -> ashlar.meta.v1.GatewayHeartbeatRequest
+	91,  // 114: ashlar.meta.v1.Node.ReportSessions:input_type -> ashlar.meta.v1.ReportSessionsRequest
+	93,  // 115: ashlar.meta.v1.Node.WatchExports:input_type -> ashlar.meta.v1.WatchExportsRequest
+	96,  // 116: ashlar.meta.v1.Node.Attach:input_type -> ashlar.meta.v1.AttachRequest
+	98,  // 117: ashlar.meta.v1.Node.Number:input_type -> ashlar.meta.v1.NumberRequest
+	125, // 118: ashlar.meta.v1.Node.Reserve:input_type -> ashlar.meta.v1.ReserveRequest
+	126, // 119: ashlar.meta.v1.Node.ShowReservations:input_type -> ashlar.meta.v1.ShowReservationsRequest
+	127, // 120: ashlar.meta.v1.Node.AwaitReset:input_type -> ashlar.meta.v1.AwaitResetRequest
+	128, // 121: ashlar.meta.v1.Node.ResetAwaited:input_type -> ashlar.meta.v1.ResetAwaitedRequest
+	105, // 122: ashlar.meta.v1.Node.FetchRecords:input_type -> ashlar.meta.v1.FetchRecordsRequest
+	5,   // 123: ashlar.meta.v1.Admin.CreateVolume:output_type -> ashlar.meta.v1.Volume
+	10,  // 124: ashlar.meta.v1.Admin.ListVolumes:output_type -> ashlar.meta.v1.ListVolumesReply
+	5,   // 125: ashlar.meta.v1.Admin.ShowVolume:output_type -> ashlar.meta.v1.Volume
+	5,   // 126: ashlar.meta.v1.Admin.ResizeVolume:output_type -> ashlar.meta.v1.Volume
+	16,  // 127: ashlar.meta.v1.Admin.DeleteVolume:output_type -> ashlar.meta.v1.DeleteVolumeReply
+	5,   // 128: ashlar.meta.v1.Admin.UndeleteVolume:output_type -> ashlar.meta.v1.Volume
+	5,   // 129: ashlar.meta.v1.Admin.RenameVolume:output_type -> ashlar.meta.v1.Volume
+	5,   // 130: ashlar.meta.v1.Admin.AcceptVolume:output_type -> ashlar.meta.v1.Volume
+	129, // 131: ashlar.meta.v1.Admin.CreateSnapshot:output_type -> ashlar.meta.v1.CreateSnapshotReply
+	130, // 132: ashlar.meta.v1.Admin.ListSnapshots:output_type -> ashlar.meta.v1.ListSnapshotsReply
+	131, // 133: ashlar.meta.v1.Admin.ShowSnapshot:output_type -> ashlar.meta.v1.Snapshot
+	132, // 134: ashlar.meta.v1.Admin.DeleteSnapshot:output_type -> ashlar.meta.v1.DeleteSnapshotReply
+	133, // 135: ashlar.meta.v1.Admin.SetSchedule:output_type -> ashlar.meta.v1.ListSchedulesReply
+	133, // 136: ashlar.meta.v1.Admin.ListSchedules:output_type -> ashlar.meta.v1.ListSchedulesReply
+	134, // 137: ashlar.meta.v1.Admin.DiffSnapshots:output_type -> ashlar.meta.v1.DiffSnapshotsReply
+	135, // 138: ashlar.meta.v1.Admin.ReadSnapshot:output_type -> ashlar.meta.v1.ReadSnapshotReply
+	5,   // 139: ashlar.meta.v1.Admin.CloneVolume:output_type -> ashlar.meta.v1.Volume
+	5,   // 140: ashlar.meta.v1.Admin.FlattenVolume:output_type -> ashlar.meta.v1.Volume
+	5,   // 141: ashlar.meta.v1.Admin.RollbackVolume:output_type -> ashlar.meta.v1.Volume
+	5,   // 142: ashlar.meta.v1.Admin.BeginImport:output_type -> ashlar.meta.v1.Volume
+	136, // 143: ashlar.meta.v1.Admin.WriteImport:output_type -> ashlar.meta.v1.WriteImportReply
+	5,   // 144: ashlar.meta.v1.Admin.FinishImport:output_type -> ashlar.meta.v1.Volume
+	18,  // 145: ashlar.meta.v1.Admin.CreateTarget:output_type -> ashlar.meta.v1.Target
+	24,  // 146: ashlar.meta.v1.Admin.ListTargets:output_type -> ashlar.meta.v1.ListTargetsReply
+	18,  // 147: ashlar.meta.v1.Admin.ShowTarget:output_type -> ashlar.meta.v1.Target
+	27,  // 148: ashlar.meta.v1.Admin.DeleteTarget:output_type -> ashlar.meta.v1.DeleteTargetReply
+	18,  // 149: ashlar.meta.v1.Admin.MapLUN:output_type -> ashlar.meta.v1.Target
+	18,  // 150: ashlar.meta.v1.Admin.UnmapLUN:output_type -> ashlar.meta.v1.Target
+	18,  // 151: ashlar.meta.v1.Admin.AllowInitiator:output_type -> ashlar.meta.v1.Target
+	18,  // 152: ashlar.meta.v1.Admin.DenyInitiator:output_type -> ashlar.meta.v1.Target
+	18,  // 153: ashlar.meta.v1.Admin.RedirectTarget:output_type -> ashlar.meta.v1.Target
+	58,  // 154: ashlar.meta.v1.Admin.ListSessions:output_type -> ashlar.meta.v1.ListSessionsReply
+	62,  // 155: ashlar.meta.v1.Admin.ClusterStatus:output_type -> ashlar.meta.v1.ClusterStatusReply
+	41,  // 156: ashlar.meta.v1.Admin.ListChunkservers:output_type -> ashlar.meta.v1.ListChunkserversReply
+	43,  // 157: ashlar.meta.v1.Admin.ShowChunkserver:output_type -> ashlar.meta.v1.ShowChunkserverReply
+	33,  // 158: ashlar.meta.v1.Admin.DrainChunkserver:output_type -> ashlar.meta.v1.Chunkserver
+	46,  // 159: ashlar.meta.v1.Admin.RemoveChunkserver:output_type -> ashlar.meta.v1.RemoveChunkserverReply
+	48,  // 160: ashlar.meta.v1.Admin.ListGateways:output_type -> ashlar.meta.v1.ListGatewaysReply
+	50,  // 161: ashlar.meta.v1.Admin.RemoveGateway:output_type -> ashlar.meta.v1.RemoveGatewayReply
+	54,  // 162: ashlar.meta.v1.Admin.ListCopysets:output_type -> ashlar.meta.v1.ListCopysetsReply
+	37,  // 163: ashlar.meta.v1.Admin.ShowCopyset:output_type -> ashlar.meta.v1.Copyset
+	37,  // 164: ashlar.meta.v1.Admin.ReplacePeer:output_type -> ashlar.meta.v1.Copyset
+	52,  // 165: ashlar.meta.v1.Admin.ShowAwaited:output_type -> ashlar.meta.v1.ShowAwaitedReply
+	68,  // 166: ashlar.meta.v1.Admin.UpgradeStatus:output_type -> ashlar.meta.v1.UpgradeStatusReply
+	68,  // 167: ashlar.meta.v1.Admin.FinishUpgrade:output_type -> ashlar.meta.v1.UpgradeStatusReply
+	102, // 168: ashlar.meta.v1.Admin.Backup:output_type -> ashlar.meta.v1.BackupReply
+	104, // 169: ashlar.meta.v1.Admin.Restore:output_type -> ashlar.meta.v1.RestoreReply
+	71,  // 170: ashlar.meta.v1.Node.RegisterChunkserver:output_type -> ashlar.meta.v1.RegisterChunkserverReply
+	76,  // 171: ashlar.meta.v1.Node.ChunkserverHeartbeat:output_type -> ashlar.meta.v1.ChunkserverHeartbeatReply
+	86,  // 172: ashlar.meta.v1.Node.RegisterGateway:output_type -> ashlar.meta.v1.RegisterGatewayReply
+	89,  // 173: ashlar.meta.v1.Node.GatewayHeartbeat:output_type -> ashlar.meta.v1.GatewayHeartbeatReply
+	92,  // 174: ashlar.meta.v1.Node.ReportSessions:output_type -> ashlar.meta.v1.ReportSessionsReply
+	94,  // 175: ashlar.meta.v1.Node.WatchExports:output_type -> ashlar.meta.v1.Exports
+	97,  // 176: ashlar.meta.v1.Node.Attach:output_type -> ashlar.meta.v1.AttachReply
+	99,  // 177: ashlar.meta.v1.Node.Number:output_type -> ashlar.meta.v1.NumberReply
+	137, // 178: ashlar.meta.v1.Node.Reserve:output_type -> ashlar.meta.v1.ReserveReply
+	111, // 179: ashlar.meta.v1.Node.ShowReservations:output_type -> ashlar.meta.v1.VolumeReservations
+	138, // 180: ashlar.meta.v1.Node.AwaitReset:output_type -> ashlar.meta.v1.AwaitResetReply
+	139, // 181: ashlar.meta.v1.Node.ResetAwaited:output_type -> ashlar.meta.v1.ResetAwaitedReply
+	106, // 182: ashlar.meta.v1.Node.FetchRecords:output_type -> ashlar.meta.v1.FetchRecordsReply
+	123, // [123:183] is the sub-list for method output_type
+	63,  // [63:123] is the sub-list for method input_type
+	63,  // [63:63] is the sub-list for extension type_name
+	63,  // [63:63] is the sub-list for extension extendee
+	0,   // [0:63] is the sub-list for field type_name
 }
 
 func init() { file_api_meta_v1_meta_proto_init() }
@@ -8724,6 +8811,7 @@ func file_api_meta_v1_meta_proto_init() {
 	if File_api_meta_v1_meta_proto != nil {
 		return
 	}
+	file_api_meta_v1_clone_proto_init()
 	file_api_meta_v1_reservation_proto_init()
 	file_api_meta_v1_snapshot_proto_init()
 	file_api_meta_v1_meta_proto_msgTypes[74].OneofWrappers = []any{

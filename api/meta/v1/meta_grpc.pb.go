@@ -41,6 +41,12 @@ const (
 	Admin_ListSchedules_FullMethodName     = "/ashlar.meta.v1.Admin/ListSchedules"
 	Admin_DiffSnapshots_FullMethodName     = "/ashlar.meta.v1.Admin/DiffSnapshots"
 	Admin_ReadSnapshot_FullMethodName      = "/ashlar.meta.v1.Admin/ReadSnapshot"
+	Admin_CloneVolume_FullMethodName       = "/ashlar.meta.v1.Admin/CloneVolume"
+	Admin_FlattenVolume_FullMethodName     = "/ashlar.meta.v1.Admin/FlattenVolume"
+	Admin_RollbackVolume_FullMethodName    = "/ashlar.meta.v1.Admin/RollbackVolume"
+	Admin_BeginImport_FullMethodName       = "/ashlar.meta.v1.Admin/BeginImport"
+	Admin_WriteImport_FullMethodName       = "/ashlar.meta.v1.Admin/WriteImport"
+	Admin_FinishImport_FullMethodName      = "/ashlar.meta.v1.Admin/FinishImport"
 	Admin_CreateTarget_FullMethodName      = "/ashlar.meta.v1.Admin/CreateTarget"
 	Admin_ListTargets_FullMethodName       = "/ashlar.meta.v1.Admin/ListTargets"
 	Admin_ShowTarget_FullMethodName        = "/ashlar.meta.v1.Admin/ShowTarget"
@@ -97,6 +103,16 @@ type AdminClient interface {
 	// DiffSnapshots and ReadSnapshot ask chunkservers, a piece with each call.
 	DiffSnapshots(ctx context.Context, in *DiffSnapshotsRequest, opts ...grpc.CallOption) (*DiffSnapshotsReply, error)
 	ReadSnapshot(ctx context.Context, in *ReadSnapshotRequest, opts ...grpc.CallOption) (*ReadSnapshotReply, error)
+	// CloneVolume makes a volume with the content of a snapshot, and copies no data. The first call of this group raises the cluster's level.
+	CloneVolume(ctx context.Context, in *CloneVolumeRequest, opts ...grpc.CallOption) (*Volume, error)
+	// FlattenVolume begins to copy the inherited data into a volume, and returns at once. ShowVolume tells how far that is.
+	FlattenVolume(ctx context.Context, in *FlattenVolumeRequest, opts ...grpc.CallOption) (*Volume, error)
+	// RollbackVolume takes a snapshot of a volume, and then gives it the content and the size of an earlier one.
+	RollbackVolume(ctx context.Context, in *RollbackVolumeRequest, opts ...grpc.CallOption) (*Volume, error)
+	// BeginImport makes a volume that takes WriteImport, and that no host can get before FinishImport.
+	BeginImport(ctx context.Context, in *CreateVolumeRequest, opts ...grpc.CallOption) (*Volume, error)
+	WriteImport(ctx context.Context, in *WriteImportRequest, opts ...grpc.CallOption) (*WriteImportReply, error)
+	FinishImport(ctx context.Context, in *FinishImportRequest, opts ...grpc.CallOption) (*Volume, error)
 	CreateTarget(ctx context.Context, in *CreateTargetRequest, opts ...grpc.CallOption) (*Target, error)
 	ListTargets(ctx context.Context, in *ListTargetsRequest, opts ...grpc.CallOption) (*ListTargetsReply, error)
 	ShowTarget(ctx context.Context, in *ShowTargetRequest, opts ...grpc.CallOption) (*Target, error)
@@ -296,6 +312,66 @@ func (c *adminClient) ReadSnapshot(ctx context.Context, in *ReadSnapshotRequest,
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(ReadSnapshotReply)
 	err := c.cc.Invoke(ctx, Admin_ReadSnapshot_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *adminClient) CloneVolume(ctx context.Context, in *CloneVolumeRequest, opts ...grpc.CallOption) (*Volume, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(Volume)
+	err := c.cc.Invoke(ctx, Admin_CloneVolume_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *adminClient) FlattenVolume(ctx context.Context, in *FlattenVolumeRequest, opts ...grpc.CallOption) (*Volume, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(Volume)
+	err := c.cc.Invoke(ctx, Admin_FlattenVolume_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *adminClient) RollbackVolume(ctx context.Context, in *RollbackVolumeRequest, opts ...grpc.CallOption) (*Volume, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(Volume)
+	err := c.cc.Invoke(ctx, Admin_RollbackVolume_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *adminClient) BeginImport(ctx context.Context, in *CreateVolumeRequest, opts ...grpc.CallOption) (*Volume, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(Volume)
+	err := c.cc.Invoke(ctx, Admin_BeginImport_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *adminClient) WriteImport(ctx context.Context, in *WriteImportRequest, opts ...grpc.CallOption) (*WriteImportReply, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(WriteImportReply)
+	err := c.cc.Invoke(ctx, Admin_WriteImport_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *adminClient) FinishImport(ctx context.Context, in *FinishImportRequest, opts ...grpc.CallOption) (*Volume, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(Volume)
+	err := c.cc.Invoke(ctx, Admin_FinishImport_FullMethodName, in, out, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -593,6 +669,16 @@ type AdminServer interface {
 	// DiffSnapshots and ReadSnapshot ask chunkservers, a piece with each call.
 	DiffSnapshots(context.Context, *DiffSnapshotsRequest) (*DiffSnapshotsReply, error)
 	ReadSnapshot(context.Context, *ReadSnapshotRequest) (*ReadSnapshotReply, error)
+	// CloneVolume makes a volume with the content of a snapshot, and copies no data. The first call of this group raises the cluster's level.
+	CloneVolume(context.Context, *CloneVolumeRequest) (*Volume, error)
+	// FlattenVolume begins to copy the inherited data into a volume, and returns at once. ShowVolume tells how far that is.
+	FlattenVolume(context.Context, *FlattenVolumeRequest) (*Volume, error)
+	// RollbackVolume takes a snapshot of a volume, and then gives it the content and the size of an earlier one.
+	RollbackVolume(context.Context, *RollbackVolumeRequest) (*Volume, error)
+	// BeginImport makes a volume that takes WriteImport, and that no host can get before FinishImport.
+	BeginImport(context.Context, *CreateVolumeRequest) (*Volume, error)
+	WriteImport(context.Context, *WriteImportRequest) (*WriteImportReply, error)
+	FinishImport(context.Context, *FinishImportRequest) (*Volume, error)
 	CreateTarget(context.Context, *CreateTargetRequest) (*Target, error)
 	ListTargets(context.Context, *ListTargetsRequest) (*ListTargetsReply, error)
 	ShowTarget(context.Context, *ShowTargetRequest) (*Target, error)
@@ -685,6 +771,24 @@ func (UnimplementedAdminServer) DiffSnapshots(context.Context, *DiffSnapshotsReq
 }
 func (UnimplementedAdminServer) ReadSnapshot(context.Context, *ReadSnapshotRequest) (*ReadSnapshotReply, error) {
 	return nil, status.Error(codes.Unimplemented, "method ReadSnapshot not implemented")
+}
+func (UnimplementedAdminServer) CloneVolume(context.Context, *CloneVolumeRequest) (*Volume, error) {
+	return nil, status.Error(codes.Unimplemented, "method CloneVolume not implemented")
+}
+func (UnimplementedAdminServer) FlattenVolume(context.Context, *FlattenVolumeRequest) (*Volume, error) {
+	return nil, status.Error(codes.Unimplemented, "method FlattenVolume not implemented")
+}
+func (UnimplementedAdminServer) RollbackVolume(context.Context, *RollbackVolumeRequest) (*Volume, error) {
+	return nil, status.Error(codes.Unimplemented, "method RollbackVolume not implemented")
+}
+func (UnimplementedAdminServer) BeginImport(context.Context, *CreateVolumeRequest) (*Volume, error) {
+	return nil, status.Error(codes.Unimplemented, "method BeginImport not implemented")
+}
+func (UnimplementedAdminServer) WriteImport(context.Context, *WriteImportRequest) (*WriteImportReply, error) {
+	return nil, status.Error(codes.Unimplemented, "method WriteImport not implemented")
+}
+func (UnimplementedAdminServer) FinishImport(context.Context, *FinishImportRequest) (*Volume, error) {
+	return nil, status.Error(codes.Unimplemented, "method FinishImport not implemented")
 }
 func (UnimplementedAdminServer) CreateTarget(context.Context, *CreateTargetRequest) (*Target, error) {
 	return nil, status.Error(codes.Unimplemented, "method CreateTarget not implemented")
@@ -1066,6 +1170,114 @@ func _Admin_ReadSnapshot_Handler(srv interface{}, ctx context.Context, dec func(
 	}
 	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
 		return srv.(AdminServer).ReadSnapshot(ctx, req.(*ReadSnapshotRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Admin_CloneVolume_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(CloneVolumeRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(AdminServer).CloneVolume(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Admin_CloneVolume_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(AdminServer).CloneVolume(ctx, req.(*CloneVolumeRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Admin_FlattenVolume_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(FlattenVolumeRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(AdminServer).FlattenVolume(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Admin_FlattenVolume_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(AdminServer).FlattenVolume(ctx, req.(*FlattenVolumeRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Admin_RollbackVolume_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(RollbackVolumeRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(AdminServer).RollbackVolume(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Admin_RollbackVolume_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(AdminServer).RollbackVolume(ctx, req.(*RollbackVolumeRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Admin_BeginImport_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(CreateVolumeRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(AdminServer).BeginImport(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Admin_BeginImport_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(AdminServer).BeginImport(ctx, req.(*CreateVolumeRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Admin_WriteImport_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(WriteImportRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(AdminServer).WriteImport(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Admin_WriteImport_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(AdminServer).WriteImport(ctx, req.(*WriteImportRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Admin_FinishImport_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(FinishImportRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(AdminServer).FinishImport(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Admin_FinishImport_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(AdminServer).FinishImport(ctx, req.(*FinishImportRequest))
 	}
 	return interceptor(ctx, in, info, handler)
 }
@@ -1572,6 +1784,30 @@ var Admin_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "ReadSnapshot",
 			Handler:    _Admin_ReadSnapshot_Handler,
+		},
+		{
+			MethodName: "CloneVolume",
+			Handler:    _Admin_CloneVolume_Handler,
+		},
+		{
+			MethodName: "FlattenVolume",
+			Handler:    _Admin_FlattenVolume_Handler,
+		},
+		{
+			MethodName: "RollbackVolume",
+			Handler:    _Admin_RollbackVolume_Handler,
+		},
+		{
+			MethodName: "BeginImport",
+			Handler:    _Admin_BeginImport_Handler,
+		},
+		{
+			MethodName: "WriteImport",
+			Handler:    _Admin_WriteImport_Handler,
+		},
+		{
+			MethodName: "FinishImport",
+			Handler:    _Admin_FinishImport_Handler,
 		},
 		{
 			MethodName: "CreateTarget",

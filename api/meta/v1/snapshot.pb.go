@@ -96,7 +96,9 @@ type Snapshot struct {
 	// together names the other volumes that have a snapshot of the same cut. Only ShowSnapshot and CreateSnapshot set it.
 	Together []string `protobuf:"bytes,10,rep,name=together,proto3" json:"together,omitempty"`
 	// serial is that of the volume.
-	Serial        string `protobuf:"bytes,11,opt,name=serial,proto3" json:"serial,omitempty"`
+	Serial string `protobuf:"bytes,11,opt,name=serial,proto3" json:"serial,omitempty"`
+	// clones names the volumes whose base is this snapshot; its own volume is one after a rollback. Only ShowSnapshot sets it.
+	Clones        []string `protobuf:"bytes,12,rep,name=clones,proto3" json:"clones,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -206,6 +208,13 @@ func (x *Snapshot) GetSerial() string {
 		return x.Serial
 	}
 	return ""
+}
+
+func (x *Snapshot) GetClones() []string {
+	if x != nil {
+		return x.Clones
+	}
+	return nil
 }
 
 // SnapshotSpace is in bytes of one copy.
@@ -1168,7 +1177,7 @@ var File_api_meta_v1_snapshot_proto protoreflect.FileDescriptor
 
 const file_api_meta_v1_snapshot_proto_rawDesc = "" +
 	"\n" +
-	"\x1aapi/meta/v1/snapshot.proto\x12\x0eashlar.meta.v1\"\xdd\x02\n" +
+	"\x1aapi/meta/v1/snapshot.proto\x12\x0eashlar.meta.v1\"\xf5\x02\n" +
 	"\bSnapshot\x12\x16\n" +
 	"\x06volume\x18\x01 \x01(\tR\x06volume\x12\x1b\n" +
 	"\tvolume_id\x18\x02 \x01(\x04R\bvolumeId\x12\x12\n" +
@@ -1181,7 +1190,8 @@ const file_api_meta_v1_snapshot_proto_rawDesc = "" +
 	"\x05space\x18\t \x01(\v2\x1d.ashlar.meta.v1.SnapshotSpaceR\x05space\x12\x1a\n" +
 	"\btogether\x18\n" +
 	" \x03(\tR\btogether\x12\x16\n" +
-	"\x06serial\x18\v \x01(\tR\x06serial\"c\n" +
+	"\x06serial\x18\v \x01(\tR\x06serial\x12\x16\n" +
+	"\x06clones\x18\f \x03(\tR\x06clones\"c\n" +
 	"\rSnapshotSpace\x12\x12\n" +
 	"\x04used\x18\x01 \x01(\x04R\x04used\x12\x16\n" +
 	"\x06unique\x18\x02 \x01(\x04R\x06unique\x12&\n" +

@@ -224,24 +224,28 @@ func (d *replicaData) DeleteVolume(v layout.VolumeID) error { return d.cs.Delete
 // Versions implements copyset.Data.
 func (d *replicaData) Versions() copyset.Versions { return versions{d.cs.History()} }
 
-// Probe reads the first and the last block of the range if a mutation changes only a part of them; both: in any case.
+// Probe reads the first and the last block of the range if a mutation changes only a part of them; all: every block.
 // So damage is found, and repaired, before the mutation is proposed: at apply it would hold up the whole copyset.
 // *blockstore.ChecksumError names the block. cs is nil for a peer that could not be opened: Probe finds nothing, and
 // the proposal fails with the reason.
-func Probe(cs *blockstore.Copyset, ch layout.ChunkID, off, length uint32, both bool) error {
+func Probe(cs *blockstore.Copyset, ch layout.ChunkID, off, length uint32, all bool) error {
 	if cs == nil {
 		return nil
+	}
+	if all {
+		_, err := cs.Read(ch, off, make([]byte, length), nil)
+		return err
 	}
 	var buf [layout.BlockSize]byte
 	end := off + length
 	first, last := off/layout.BlockSize, (end-1)/layout.BlockSize
 	cut := end%layout.BlockSize != 0
-	if off%layout.BlockSize != 0 || both || first == last && cut {
+	if off%layout.BlockSize != 0 || first == last && cut {
 		if _, err := cs.Read(ch, first*layout.BlockSize, buf[:], nil); err != nil {
 			return err
 		}
 	}
-	if last != first && (cut || both) {
+	if last != first && cut {
 		if _, err := cs.Read(ch, last*layout.BlockSize, buf[:], nil); err != nil {
 			return err
 		}

@@ -10,19 +10,19 @@ import (
 )
 
 // versions implements copyset.Versions.
-type versions struct{ h blockstore.History }
+type versions struct{ blockstore.History }
 
 // Take implements copyset.Versions.
 func (v versions) Take(id layout.VolumeID, n uint64) error {
-	if slices.Contains(v.h.Of(id), n) {
+	if slices.Contains(v.Of(id), n) {
 		return nil
 	}
-	return v.h.Take(id, n)
+	return v.History.Take(id, n)
 }
 
 // Drop implements copyset.Versions.
 func (v versions) Drop(id layout.VolumeID, n uint64) {
-	_ = v.h.Drop(id, n) // it fails only for a version that is gone
+	_ = v.History.Drop(id, n) // it fails only for a version that is gone
 }
 
 // dropAgain drops the versions that the store has and the state has not. They were dropped and not swept before a

@@ -54,7 +54,7 @@ func partial(c *copyset.Command) bool {
 	case copyset.OpWrite, copyset.OpWriteZeroes, copyset.OpCompareAndWrite:
 		return c.Op == copyset.OpCompareAndWrite || c.Offset%layout.BlockSize != 0 || c.Length%layout.BlockSize != 0
 	}
-	return false
+	return c.Op == copyset.OpFill
 }
 
 // probe is a mutation that depends on the content of a block. The block is read before the mutation is proposed, and
@@ -68,7 +68,7 @@ type probe struct {
 
 func (p *probe) run(ctx context.Context) {
 	for try := 0; p.g.Leading(); try++ {
-		err := p.g.Probe(p.c.Chunk, p.c.Offset, p.c.Length, p.c.Op == copyset.OpCompareAndWrite)
+		err := p.g.Probe(p.c.Chunk, p.c.Offset, p.c.Length, p.c.Op == copyset.OpCompareAndWrite || p.c.Op == copyset.OpFill)
 		var damaged *blockstore.ChecksumError
 		if !errors.As(err, &damaged) {
 			break // good, or an error that Propose and apply will meet too
@@ -121,6 +121,12 @@ func op(o chunkwire.Op) (copyset.Op, bool) {
 		return copyset.OpKeep, true
 	case chunkwire.Drop:
 		return copyset.OpDrop, true
+	case chunkwire.Rebase:
+		return copyset.OpRebase, true
+	case chunkwire.Detach:
+		return copyset.OpDetach, true
+	case chunkwire.Fill:
+		return copyset.OpFill, true
 	}
 	return 0, false
 }

@@ -13,11 +13,12 @@ import (
 )
 
 // blobVersion is that of a state without exchanges, which earlier releases read too; blobExchanges is that of a state
-// with exchanges, and blobCuts that of a state with a volume that was in a cut.
+// with exchanges, blobCuts that of a state with a volume that was in a cut, and blobBases that of one with a volume that got a base.
 const (
 	blobVersion   = 1
 	blobExchanges = 2
 	blobCuts      = 3
+	blobBases     = 4
 )
 
 // errBlob means that a state does not parse. The checkpoint's own checksum was good, so it was written wrongly.
@@ -26,7 +27,7 @@ var errBlob = errors.New("copyset: state does not parse")
 // Marshal returns the state as checkpoints and images carry it: the same bytes for the same state. v is an unsigned
 // varint; lists are preceded by their length and sorted by their first field.
 //
-//	version:1 (1 to 3)
+//	version:1 (1 to 4)
 //	index:v term:v
 //	configuration version:v  voters[v] learners[v] outgoing[v] learners next[v]  auto leave:1
 //	peers[ peer:v chunkserver:v ]
@@ -35,11 +36,13 @@ var errBlob = errors.New("copyset: state does not parse")
 //	                     outcomes[ distance to the seq before:v code:1 (unless OK: epoch:v generation:v access:v offset:v) ]
 //	                     swaps[ seq:v volume:v chunk:v offset:v digest:16 ] ]
 //	         from version 2 on: exchanges[ initiator:v epoch:v seq:v chunk:v offset:v length:v digest:16 ], not sorted
-//	         version 3: last cut:v versions[ number:v index:v ] the newest is held:1 ]
+//	         from version 3 on: last cut:v versions[ number:v index:v (version 4: base dropped:1) ] the newest is held:1
+//	         version 4: base  number of the last rebase:v ]
+//	base: volume:v version:v
 //	CRC32C:4, little endian, of all bytes before it
 func (s *State) Marshal() []byte {
 	b := encoder{}
-	version := s.blobVersion()
+	version := versionFor(s.volumes)
 	b.byte(version)
 	b.u(s.index, s.term)
 	s.members.marshal(&b)
@@ -57,21 +60,23 @@ func (s *State) Marshal() []byte {
 			b.exchanges(v.exchanges)
 		}
 		if version >= blobCuts {
-			b.cuts(&v.cuts, s.holds[id] != 0)
+			b.cuts(&v.cuts, s.holds[id] != 0, version >= blobBases)
 		}
 	}
 	return binary.LittleEndian.AppendUint32(b.b, layout.CRC(b.b))
 }
 
-// blobVersion returns the lowest version that the state fits in.
-func (s *State) blobVersion() byte {
+// versionFor returns the lowest version of the encoding that the volumes fit in.
+func versionFor(volumes map[layout.VolumeID]*volume) byte {
 	version := byte(blobVersion)
-	for _, v := range s.volumes {
-		if v.cuts.last != 0 {
-			return blobCuts
-		}
-		if len(v.exchanges) > 0 {
-			version = blobExchanges
+	for _, v := range volumes {
+		switch {
+		case v.cuts.rebased != 0:
+			return blobBases
+		case v.cuts.last != 0:
+			version = blobCuts
+		case len(v.exchanges) > 0:
+			version = max(version, blobExchanges)
 		}
 	}
 	return version
@@ -131,7 +136,7 @@ func (ini *initiator) marshal(b *encoder) {
 
 // Unmarshal parses the bytes of Marshal; it keeps nothing of b. ErrVersion when a newer release wrote them.
 func Unmarshal(b []byte) (*State, error) {
-	if len(b) > 0 && (b[0] < blobVersion || b[0] > blobCuts) {
+	if len(b) > 0 && (b[0] < blobVersion || b[0] > blobBases) {
 		return nil, fmt.Errorf("%w: state %d", ErrVersion, b[0])
 	}
 	if len(b) < 5 || layout.CRC(b[:len(b)-4]) != binary.LittleEndian.Uint32(b[len(b)-4:]) {
@@ -154,7 +159,7 @@ func Unmarshal(b []byte) (*State, error) {
 			v.exchanges = d.exchanges()
 		}
 		if b[0] >= blobCuts {
-			if held := d.cuts(&v.cuts); held != 0 {
+			if held := d.cuts(&v.cuts, b[0] >= blobBases); held != 0 {
 				s.holds[id] = held
 			}
 			s.bytes += len(v.cuts.versions) * versionBytes
@@ -163,7 +168,7 @@ func Unmarshal(b []byte) (*State, error) {
 			s.count(v, ini)
 		}
 	}
-	if d.bad || len(d.b) != 0 {
+	if d.bad || len(d.b) != 0 || !s.users.addAll(s.volumes) {
 		return nil, errBlob
 	}
 	return s, nil

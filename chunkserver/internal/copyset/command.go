@@ -29,6 +29,10 @@ const (
 	OpKeep    Op = 12
 	OpDrop    Op = 13
 	OpAbandon Op = 14
+	// The ops of clones and rollbacks (base.go).
+	OpRebase Op = 15
+	OpDetach Op = 16
+	OpFill   Op = 17
 )
 
 // Mutates tells whether the op changes data for an initiator.
@@ -100,6 +104,9 @@ func CheckRange(offset, length uint32) error {
 func (c *Command) Validate() error {
 	if c.Op.Cuts() {
 		return c.validateCut()
+	}
+	if c.Op.Bases() {
+		return c.validateBase()
 	}
 	if c.Chunk.Volume == 0 && c.Op != OpDigest {
 		return errors.New("no volume")
@@ -242,7 +249,7 @@ func (c *Command) Decode(data []byte, crcs []uint32) error {
 	}
 	switch c.Op {
 	case OpWrite, OpDiscard, OpWriteZeroes, OpCompareAndWrite, OpRaise, OpRaiseAccess, OpDeleteVolume, OpDigest:
-	case OpHold, OpKeep, OpDrop, OpAbandon:
+	case OpHold, OpKeep, OpDrop, OpAbandon, OpRebase, OpDetach, OpFill:
 	default:
 		return fmt.Errorf("%w: op %d", ErrVersion, data[1])
 	}

@@ -20,7 +20,13 @@ const (
 )
 
 // version is a version of a volume: the content at the index of the entry that took it.
-type version struct{ number, index uint64 }
+type version struct {
+	number, index uint64
+	// base is that of the content at that time.
+	base layout.Base
+	// dropped: the version stays only while it is a base.
+	dropped bool
+}
 
 // cuts is the state of a volume's cuts. Package storage/cut has the protocol and its proof.
 type cuts struct {
@@ -28,6 +34,9 @@ type cuts struct {
 	last uint64
 	// versions ascend. The newest one may be held (State.holds).
 	versions []version
+	// base is that of the present content, and rebased the number of the last OpRebase.
+	base    layout.Base
+	rebased uint64
 }
 
 func (c *cuts) find(n uint64) int {
@@ -116,7 +125,8 @@ func (s *State) hold(n uint64, ids []layout.VolumeID, index uint64, d Data) (Out
 			s.drop(id, earlier, d)
 		}
 		v := s.volume(id)
-		v.cuts.last, v.cuts.versions = n, append(v.cuts.versions, version{n, index})
+		v.cuts.last, v.cuts.versions = n, append(v.cuts.versions, version{number: n, index: index, base: v.cuts.base})
+		s.users.add(v.cuts.base)
 		s.bytes += versionBytes
 		s.holds[id], s.stale[id] = n, struct{}{}
 	}
@@ -153,9 +163,8 @@ func (s *State) drop(id layout.VolumeID, n uint64, d Data) {
 	v.cuts.last = max(v.cuts.last, n)
 	s.lift(id, n)
 	if i := v.cuts.find(n); i >= 0 {
-		v.cuts.versions = slices.Delete(v.cuts.versions, i, i+1)
-		s.bytes -= versionBytes
-		d.Versions().Drop(id, n)
+		v.cuts.versions[i].dropped = true
+		s.collect(layout.Base{Volume: id, Version: n}, d)
 	}
 }
 
@@ -191,7 +200,7 @@ func (s *State) VersionBehind(id layout.VolumeID, index uint64) uint64 {
 
 // VersionsOf returns the Versions of an encoded state; nil for a state that has had no cut.
 func VersionsOf(blob []byte) (map[layout.VolumeID][]uint64, error) {
-	if len(blob) == 0 || blob[0] != blobCuts {
+	if len(blob) == 0 || blob[0] < blobCuts {
 		return nil, nil
 	}
 	s, err := Unmarshal(blob)
@@ -201,25 +210,41 @@ func VersionsOf(blob []byte) (map[layout.VolumeID][]uint64, error) {
 	return maps.Collect(s.Versions()), nil
 }
 
-func (e *encoder) cuts(c *cuts, held bool) {
+func (e *encoder) cuts(c *cuts, held, bases bool) {
 	e.u(c.last, uint64(len(c.versions)))
 	for _, v := range c.versions {
-		e.u(v.number, v.index)
+		if e.u(v.number, v.index); bases {
+			e.u(uint64(v.base.Volume), v.base.Version)
+			e.bool(v.dropped)
+		}
 	}
-	e.bool(held)
+	if e.bool(held); bases {
+		e.u(uint64(c.base.Volume), c.base.Version, c.rebased)
+	}
 }
 
 // cuts parses the cuts of a volume, and returns the number of the held version or 0.
-func (d *decoder) cuts(c *cuts) (held uint64) {
+func (d *decoder) cuts(c *cuts, bases bool) (held uint64) {
 	c.last = d.u()
 	for range d.count(2) {
-		v := version{d.u(), d.u()}
-		d.bad = d.bad || v.number <= held || v.number > c.last
+		v := version{number: d.u(), index: d.u()}
+		if bases {
+			v.base, v.dropped = d.base(), d.bool()
+		}
+		d.bad = d.bad || v.number <= held || v.number > c.last || v.base.Version >= v.number
 		c.versions, held = append(c.versions, v), v.number
 	}
-	if !d.bool() {
+	holds := d.bool()
+	if bases {
+		c.base, c.rebased = d.base(), d.u()
+	}
+	if !holds {
 		return 0
 	}
 	d.bad = d.bad || held == 0
 	return held
+}
+
+func (d *decoder) base() layout.Base {
+	return layout.Base{Volume: layout.VolumeID(d.u()), Version: d.u()}
 }

@@ -3,6 +3,7 @@ package copyset
 import (
 	"bytes"
 	"errors"
+	"fmt"
 	"slices"
 
 	"github.com/ashlar-storage/ashlar/storage/layout"
@@ -18,6 +19,7 @@ type mem struct {
 	fail     bool
 	writes   int
 	versions map[layout.VolumeID][]uint64
+	calls    []string
 }
 
 func newMem() *mem {
@@ -115,4 +117,23 @@ func sample() Command {
 func clone(c Command) Command {
 	c.CRCs, c.Payload = slices.Clone(c.CRCs), slices.Clone(c.Payload)
 	return c
+}
+
+// Rebase, Fill and Detach note the calls. The tests of package blockstore have their effect on the data.
+func (m *mem) Rebase(v layout.VolumeID, n uint64, base layout.Base) error {
+	return m.note(fmt.Sprintf("rebase %d as %d to %d@%d", v, n, base.Volume, base.Version))
+}
+
+func (m *mem) Fill(ch layout.ChunkID, _, _ uint32) error {
+	return m.note(fmt.Sprint("fill ", ch.Volume))
+}
+
+func (m *mem) Detach(v layout.VolumeID) { m.calls = append(m.calls, fmt.Sprint("detach ", v)) }
+
+func (m *mem) note(call string) error {
+	if m.fail {
+		return errDisk
+	}
+	m.calls = append(m.calls, call)
+	return nil
 }

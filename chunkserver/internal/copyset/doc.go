@@ -16,7 +16,7 @@
 //	24  8  epoch         of (volume, initiator)
 //	32  8  generation    below the epoch
 //	40  8  access generation of the volume
-//	48  8  seq           of (volume, initiator, epoch), 0 when the op has none; the number of a cut
+//	48  8  seq           of (volume, initiator, epoch), 0 when the op has none; the number of a cut or rebase
 //	56  8  low water     the client never asks again about a seq below it
 //	64  4  offset        bytes within the chunk, a multiple of 512
 //	68  4  length        bytes, a multiple of 512
@@ -26,7 +26,7 @@
 //	92  4  p, the bytes of payload
 //	96 4n  CRC32C of each whole block, in order
 //	 …  p  payload: the data of a write; the expected data, then the new data, of a compare and write;
-//	       the volumes of a cut, 8 bytes each
+//	       the volumes of a cut, 8 bytes each; volume:8 version:8 of the base of a rebase
 //
 // # Effects of an entry
 //
@@ -51,7 +51,8 @@
 // only. Releases without digests apply a raise of volume 0 as an INVALID command, which every replica may meet. So they
 // go on beside newer releases; at an unknown op they would stop.
 //
-// The steps of a cut (ops 11 to 14) name all its volumes in this copyset, and have no fences: see cut.go.
+// The steps of a cut (ops 11 to 14) name all its volumes in this copyset, and have no fences: see cut.go. The ops of
+// clones and rollbacks (15 to 17) have none either: see base.go.
 //
 // # Failures of the disk
 //

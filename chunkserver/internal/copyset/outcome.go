@@ -27,6 +27,7 @@ const (
 	// Held: the cut Outcome.Cut holds the volume. The mutation did not happen, and may come again.
 	Held Code = 7
 	// StaleCut: a HOLD came for a number up to Outcome.Cut, which are used. Or a KEEP found that the hold had not lasted.
+	// Or the base of an OpRebase is not there, or an OpDetach is not for the last OpRebase, Outcome.Cut.
 	StaleCut Code = 8
 )
 

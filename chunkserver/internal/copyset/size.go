@@ -8,8 +8,8 @@ package copyset
 // The most that each part of a state takes in its encoding (see Marshal), in bytes. An outcome that is not OK counts
 // with its size in memory, which is more.
 const (
-	volumeBytes   = 39
-	versionBytes  = 20
+	volumeBytes   = 69
+	versionBytes  = 41
 	pairBytes     = 43
 	doneBytes     = 3
 	otherBytes    = 88
@@ -28,21 +28,21 @@ func (s *State) count(v *volume, ini *initiator) {
 	v.bytes, ini.bytes = exchanges, pair
 }
 
-// uncount takes the initiators, exchanges and versions of a volume out of Size.
-func (s *State) uncount(v *volume) {
+// counted returns the part of Size that the initiators and exchanges of a volume have.
+func (v *volume) counted() int {
+	n := v.bytes
 	for _, ini := range v.initiators {
-		s.bytes -= ini.bytes
+		n += ini.bytes
 	}
-	s.bytes -= v.bytes + len(v.cuts.versions)*versionBytes
-	v.bytes = 0
+	return n
 }
 
 // Grows tells whether a command may make the state larger. A command does not if it only raises existing records, or
 // forgets as much as it adds. That is so for a write with the lowest number that is not settled, and each client has
 // one of them. One outcome for each initiator comes on top.
 func (v *View) Grows(c *Command) bool {
-	if c.Op.Cuts() {
-		return c.Op == OpHold
+	if c.Op.Cuts() || c.Op.Bases() {
+		return c.Op == OpHold || c.Op == OpRebase
 	}
 	vol := v.volumes[c.Chunk.Volume]
 	if vol == nil {

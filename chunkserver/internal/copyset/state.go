@@ -25,6 +25,12 @@ type Versions interface {
 	Take(v layout.VolumeID, n uint64) error
 	// Drop ends a version. The replica frees its blocks later.
 	Drop(v layout.VolumeID, n uint64)
+	// Rebase replaces the content of a volume by that of a base, or by none. The old content becomes the dropped version n.
+	Rebase(v layout.VolumeID, n uint64, base layout.Base) error
+	// Fill copies the inherited blocks of a range into the volume. After an error some may be copied.
+	Fill(ch layout.ChunkID, off, length uint32) error
+	// Detach ends the base of a volume's content.
+	Detach(v layout.VolumeID)
 }
 
 // Blocks are the blocks of the replica's chunks.
@@ -44,6 +50,7 @@ type State struct {
 	members     *Members
 	volumes     map[layout.VolumeID]*volume
 	holds       map[layout.VolumeID]uint64 // the volumes that a cut holds, with its number
+	users       users
 	pairs       int
 	bytes       int // see Size
 
@@ -77,6 +84,7 @@ func New(members *Members, index, term uint64) *State {
 	return &State{
 		index: index, term: term, members: members,
 		volumes: map[layout.VolumeID]*volume{}, holds: map[layout.VolumeID]uint64{}, stale: map[layout.VolumeID]struct{}{},
+		users: users{},
 	}
 }
 
@@ -171,6 +179,8 @@ func (s *State) run(c *Command, index uint64, d Data) (Outcome, error) {
 		return Outcome{Code: StaleAccess, Access: layout.DeletedAccess}, nil
 	case c.Op == OpDeleteVolume:
 		return s.deleteVolume(id, d)
+	case c.Op.Bases():
+		return s.runBase(c, d)
 	case c.Op == OpRaiseAccess:
 		v := s.volume(id)
 		if c.Access > v.access {
@@ -263,14 +273,13 @@ func (s *State) volume(id layout.VolumeID) *volume {
 }
 
 func (s *State) deleteVolume(id layout.VolumeID, d Data) (Outcome, error) {
-	if err := d.DeleteVolume(id); err != nil {
+	if err := s.deleteData(id, d); err != nil {
 		return Outcome{}, err
 	}
 	v := s.volume(id)
 	s.pairs -= len(v.initiators)
-	s.uncount(v)
+	s.bytes, v.bytes = s.bytes-v.counted(), 0
 	delete(s.holds, id)
-	v.cuts = cuts{}
 	v.deleted, v.access, v.initiators, v.exchanges = true, layout.DeletedAccess, nil, nil
 	s.stale[id] = struct{}{}
 	return Outcome{Code: OK, Access: layout.DeletedAccess}, nil

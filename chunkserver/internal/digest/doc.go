@@ -20,6 +20,9 @@
 //
 //	chunk = first 8 bytes of SHA( chunk:8 { version:8 block:4 allocated:1 [CRC32C:4] }… )
 //
+// Inherited blocks count for their base. A block that is zeroed in the place of an inherited one has 2 for allocated, and in the
+// present content it is a difference of version 0.
+//
 // format is Version × 256 + the version of the encoded state. Sums of different formats are not compared: releases that
 // encode the state differently have different sums of equal replicas.
 //

@@ -83,7 +83,9 @@ func volumeUsage(g *multiraft.Report) []*metav1.VolumeUsage {
 	out := make([]*metav1.VolumeUsage, 0, len(g.Usage))
 	for _, v := range slices.Compact(ids) {
 		k := g.Versions[v]
-		out = append(out, &metav1.VolumeUsage{Volume: uint64(v), Allocated: uint64(g.Usage[v]), Kept: uint64(k.Bytes), Versions: uint32(k.Versions)})
+		out = append(out, &metav1.VolumeUsage{
+			Volume: uint64(v), Allocated: uint64(g.Usage[v]), Kept: uint64(k.Bytes), Versions: uint32(k.Versions), Based: k.Based,
+		})
 	}
 	return out
 }

@@ -86,7 +86,7 @@ func (g *Group) admit(c *copyset.Command) (Reply, bool) {
 		return Reply{Status: Busy, Err: errHeld}, false
 	case g.content.StateSize() >= int64(g.host.cfg.StateBytesMax) && g.content.View().Grows(c):
 		return Reply{Status: Busy, Err: errStateFull}, false
-	case c.Op == copyset.OpWrite || c.Op == copyset.OpCompareAndWrite || c.Op == copyset.OpWriteZeroes:
+	case c.Op == copyset.OpWrite || c.Op == copyset.OpCompareAndWrite || c.Op == copyset.OpWriteZeroes || c.Op == copyset.OpFill:
 		switch g.host.space.Verdict() {
 		case checkpoint.DiskLow:
 			return Reply{Status: Busy}, false
@@ -202,8 +202,8 @@ func (g *Group) History(f func(blockstore.History) error) error {
 }
 
 // Probe looks for damage that a mutation of the range would meet at apply; see apply.Probe.
-func (g *Group) Probe(ch layout.ChunkID, off, length uint32, both bool) error {
-	return apply.Probe(g.content.Store(), ch, off, length, both)
+func (g *Group) Probe(ch layout.ChunkID, off, length uint32, all bool) error {
+	return apply.Probe(g.content.Store(), ch, off, length, all)
 }
 
 // ChangeMembers proposes the change and does not wait until it is made. It returns ErrNotLeader, or the reason why the

@@ -6,6 +6,7 @@ import (
 
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/multiraft"
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/sim/checker"
+	"github.com/ashlar-storage/ashlar/chunkserver/internal/sim/cloner"
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/sim/cluster"
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/sim/nemesis"
 	"github.com/ashlar-storage/ashlar/storage/blockstore"
@@ -21,6 +22,8 @@ type Options struct {
 	Bug Bug
 	// Cuts: snapshots are taken beside the faults. A bug of cuts sets it.
 	Cuts bool
+	// Clones: the snapshots are cloned too, and the clones rolled back and flattened. It sets Cuts.
+	Clones bool
 	// CrashAt, if not 0, has the first chunkserver crash at that change of its disk, counted from its first start.
 	// The run has no other faults. CrashLate: the crash comes after the change.
 	CrashAt   int
@@ -59,7 +62,7 @@ func (o *Options) choose() *cluster.Plan {
 		p.Cure()
 		p.Copies = o.Bug == OlderServes
 	}
-	if o.Cuts || o.Bug.cuts() {
+	if p.Clones = o.Clones; o.Cuts || o.Clones || o.Bug.cuts() {
 		p.WithCuts()
 	}
 	if o.Bug.cuts() {
@@ -148,6 +151,9 @@ func (s *simulation) live() {
 	}
 	if s.Plan.Cuts {
 		s.StartCuts()
+	}
+	if s.Plan.Clones {
+		s.checker.Cloner = cloner.Start(s.Cluster)
 	}
 	if s.Plan.Copies {
 		s.Spawn(nil, "copies", s.disks.Copies)

@@ -19,9 +19,10 @@ import (
 // tells what happens.
 const (
 	// seedsShort is how many seeds a test runs that nobody told a seed, seedsLong one that was told.
-	seedsShort = 20
-	seedsLong  = 500
-	seedsCuts  = 100
+	seedsShort  = 20
+	seedsLong   = 500
+	seedsCuts   = 100
+	seedsClones = 60
 	// heapMax is at how much memory garbage is collected, in bytes, and not before: a simulation makes much of it and holds
 	// little. It is not a share of what is in use, because the pools of stores that have ended keep these alive through two
 	// collections: the share of much is more each time.
@@ -65,6 +66,9 @@ func TestSim(t *testing.T) { simulate(t, Options{}, seedsLong) }
 // TestSimCuts takes snapshots beside these faults.
 func TestSimCuts(t *testing.T) { simulate(t, Options{Cuts: true}, seedsCuts) }
 
+// TestSimClones clones these snapshots, and rolls the clones back and flattens them.
+func TestSimClones(t *testing.T) { simulate(t, Options{Cuts: true, Clones: true}, seedsClones) }
+
 // simulate runs the seeds that the environment asks for, and so many if it names only the first.
 func simulate(t *testing.T, o Options, seeds uint64) {
 	first, n := number(t, "SIM_SEED", 1), number(t, "SIM_SEEDS", seeds)
@@ -86,6 +90,9 @@ func simulate(t *testing.T, o Options, seeds uint64) {
 	}
 	if n >= seedsShort && (sum.Gathered == 0 || o.Cuts && (sum.Cuts == 0 || sum.CutsFailed == 0)) {
 		t.Error("nothing was gathered, or cuts have not both held and failed")
+	}
+	if n >= seedsShort && o.Clones && min(sum.Clones, sum.Rollbacks, sum.Flattens) == 0 {
+		t.Error("nothing was cloned, rolled back, or flattened")
 	}
 	t.Logf("%d seeds from %d, %.0f per minute: %v", n, first, float64(n)/time.Since(begin).Minutes(), &sum)
 }

@@ -51,7 +51,8 @@ type Command struct {
 	// the command failed after its CDB was accepted.
 	Transfer uint64
 
-	unit     *lu.Unit // the logical unit of LUN, from Execute on
+	unit     *lu.Unit   // the logical unit of LUN, from Execute on
+	content  lu.Content // of unit, when the command began
 	senseLen int
 	sense    [sense.Max]byte
 	aborted  error

@@ -39,7 +39,7 @@ const (
 	dataIn                         // may send data to the initiator
 	dataOut                        // may take data from the initiator
 	copies                         // may change other logical units, and checks their protection by itself
-	whileErased                    // runs while the volume is sanitized (SBC-4 4.11)
+	whileErased                    // runs while the volume is sanitized (SBC-4 4.11) or rolled back
 	reserves                       // may change the reservations or data stored with them
 	ignoreUA                       // runs with a unit attention pending, which it neither reports nor clears (SAM-5 5.14)
 )
@@ -144,13 +144,13 @@ func (a *attachment) admit(c *Command) *operation {
 		c.refuse(sense.InvalidOperationCode, sense.InCDB(0, 7))
 		return nil
 	}
-	if op.traits&ignoreUA == 0 {
+	if c.content = a.unit.Content(); op.traits&ignoreUA == 0 {
 		if code, ok := a.Attentions.Take(); ok {
 			c.fail(sense.Data{Code: code})
 			return nil
 		}
 	}
-	if !a.sanitized(c, op) {
+	if !a.ready(c, op) {
 		return nil
 	}
 	if len(c.CDB) < len(op.usage) {
@@ -170,6 +170,19 @@ func (a *attachment) admit(c *Command) *operation {
 		return nil
 	}
 	return op
+}
+
+// ready judges a command by rollbacks and by the state of a SANITIZE, and ends c if the command can not run.
+func (a *attachment) ready(c *Command, op *operation) bool {
+	if op.traits&(whileErased|ignoreUA) != 0 {
+		return true
+	}
+	if code := a.unit.Refusal(c.content); code != sense.NoSense {
+		a.Attentions.Drop(code) // it is told now
+		c.fail(sense.Data{Code: code})
+		return false
+	}
+	return a.sanitized(c, op)
 }
 
 // writable reports whether the volume may be written, and ends c if not.

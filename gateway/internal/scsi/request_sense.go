@@ -8,7 +8,7 @@ import (
 )
 
 // requestSense is REQUEST SENSE (SPC-4 6.39). Each CHECK CONDITION carries its own sense data. So this command
-// reports the oldest unit attention and clears it, or else the progress of a SANITIZE, or else NO SENSE. DESC
+// reports the oldest unit attention and clears it, or else the progress of a SANITIZE, or else NOT READY during a rollback, or else NO SENSE. DESC
 // selects the descriptor format.
 func requestSense(_ context.Context, a *attachment, c *Command) {
 	if code, ok := a.Attentions.Take(); ok {
@@ -21,7 +21,7 @@ func requestSense(_ context.Context, a *attachment, c *Command) {
 			return
 		}
 	}
-	c.replySense(sense.Data{Code: sense.NoSense})
+	c.replySense(sense.Data{Code: a.unit.Refusal(a.unit.Content())})
 }
 
 // replySense sends d as data-in, in the format that the CDB's DESC bit selects.

@@ -69,7 +69,7 @@ func (a *attachment) perform(ctx context.Context, op *operation, c *Command) {
 			c.Status = sam.StatusReservationConflict
 			return
 		}
-		if !a.sanitized(c, op) || op.traits&writes != 0 && !a.writable(c) { // as in the seen state, or later
+		if !a.ready(c, op) || op.traits&writes != 0 && !a.writable(c) { // as in the seen state, or later
 			return
 		}
 		bound := ctx

@@ -77,15 +77,14 @@ func sanitizeExitFailure(ctx context.Context, a *attachment, c *Command) {
 }
 
 // sanitized judges a command by the state of the volume's last SANITIZE, and ends c if the command can not run.
-// During a SANITIZE only commands with the traits whileErased and ignoreUA run. After a failure another SANITIZE
-// may run too.
+// After a failure another SANITIZE may run.
 func (a *attachment) sanitized(c *Command, op *operation) bool {
 	if a.sanitizer == nil {
 		return true
 	}
 	s := a.sanitizer.Sanitizing()
 	switch {
-	case s.State == sanitize.Idle || op.traits&(whileErased|ignoreUA) != 0:
+	case s.State == sanitize.Idle:
 		return true
 	case s.State == sanitize.Failed && op.opcode() == opSanitize:
 		return true

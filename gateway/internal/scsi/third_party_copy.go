@@ -6,6 +6,7 @@ import (
 	"math/bits"
 
 	"github.com/ashlar-storage/ashlar/gateway/internal/scsi/backend"
+	"github.com/ashlar-storage/ashlar/gateway/internal/scsi/lu"
 	"github.com/ashlar-storage/ashlar/gateway/internal/scsi/sanitize"
 	"github.com/ashlar-storage/ashlar/gateway/internal/scsi/sense"
 	"github.com/ashlar-storage/ashlar/gateway/internal/scsi/thirdparty"
@@ -22,7 +23,11 @@ func (c *Command) FenceElsewhere(done func()) { c.running.Fence(done) }
 // copyBackend adapts the Backend of an attachment to package thirdparty. Each access is judged like a command of its
 // own. The reservations and the SANITIZE state of this logical unit count, not those of the one that received the
 // command.
-type copyBackend struct{ a *attachment }
+type copyBackend struct {
+	a *attachment
+	// content is that of the logical unit when the copy began.
+	content lu.Content
+}
 
 func (m copyBackend) Read(ctx context.Context, p []byte, off int64) error {
 	return m.judged(ctx, reservation.Read, func(ctx context.Context) error { return m.a.backend.Read(ctx, p, off) })
@@ -60,6 +65,9 @@ func (m copyBackend) judged(ctx context.Context, class reservation.Class, access
 		if s := m.a.sanitizer; s != nil && s.Sanitizing().State != sanitize.Idle {
 			return backend.ErrSanitizing
 		}
+		if m.a.unit.Refusal(m.content) != sense.NoSense {
+			return backend.ErrRollback
+		}
 		now := m.a.current()
 		if now == nil || now.backend != m.a.backend { // writes through another backend are not fenced with the copy
 			return backend.ErrGone
@@ -96,7 +104,7 @@ func (a *attachment) copyUnit() *thirdparty.Unit {
 	u := &thirdparty.Unit{
 		ID: a.unit, NAA: a.unit.Config().Identity.NAA, Shift: a.unit.Shift(), Blocks: a.unit.Blocks(),
 		Physical:  byte(bits.TrailingZeros(backend.Block) - int(a.unit.Shift())),
-		Backend:   copyBackend{a},
+		Backend:   copyBackend{a, a.unit.Content()},
 		Protected: a.protection() != sense.NoSense,
 		Copies:    &a.unit.Copies,
 		Fence:     func(done func()) { done() },

@@ -100,7 +100,7 @@ var (
 // Apply replaces the exports with c. Logins see c from now on, and live sessions learn of the changes:
 //
 //   - New and lost LUNs cause the unit attention 3F/0E, and tasks on lost LUNs end.
-//   - Grown volumes cause 2A/09, and gateways that went or came 2A/06.
+//   - Grown volumes cause 2A/09, rollbacks 28/00, and gateways that went or came 2A/06.
 //   - Sessions are closed if c does not have their target or does not allow their initiator.
 //
 // After an error nothing has changed, with one exception. An ErrShrink says that only the new size of a volume was
@@ -142,7 +142,7 @@ func (r *Registry) updateUnitsLocked(old, next *view) error {
 	made := map[uint64]*lu.Unit{}
 	for id, c := range next.volumes {
 		was, known := old.volumes[id]
-		was.Capacity = c.Capacity
+		was.Capacity, was.Content = c.Capacity, c.Content
 		if known && was == c {
 			continue
 		}
@@ -166,10 +166,13 @@ func (r *Registry) updateUnitsLocked(old, next *view) error {
 	return nil
 }
 
-// resizeLocked applies new capacities to the logical units.
+// resizeLocked applies new contents and capacities to the logical units.
 func (r *Registry) resizeLocked(old, next *view) error {
 	var errs []error
 	for id, c := range next.volumes {
+		if old.volumes[id].Content != c.Content {
+			r.mu.units[id].SetContent(c.Content, c.Capacity)
+		}
 		if old.volumes[id].Capacity == c.Capacity {
 			continue
 		}

@@ -168,8 +168,8 @@ func report(c *metav1.CopysetReport) (topology.CopysetReport, error) {
 		out.Kept = map[layout.VolumeID]schedule.Kept{}
 		for _, u := range c.GetUsage() {
 			id := layout.VolumeID(u.GetVolume())
-			if out.Usage[id] = u.GetAllocated(); u.GetKept() > 0 || u.GetVersions() > 0 {
-				out.Kept[id] = schedule.Kept{Bytes: u.GetKept(), Versions: int(u.GetVersions())}
+			if out.Usage[id] = u.GetAllocated(); u.GetKept() > 0 || u.GetVersions() > 0 || u.GetBased() {
+				out.Kept[id] = schedule.Kept{Bytes: u.GetKept(), Versions: int(u.GetVersions()), Based: u.GetBased()}
 			}
 		}
 	}

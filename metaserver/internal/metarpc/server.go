@@ -27,6 +27,7 @@ import (
 	"github.com/ashlar-storage/ashlar/metaserver/internal/picture"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/refuse"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/relay"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/sessions"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/topology"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/trustrpc"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/upkeep"
@@ -124,7 +125,7 @@ type running struct {
 	// see termStream.
 	calls sync.WaitGroup
 
-	sessions sessions
+	sessions sessions.Table
 	resets   *resets
 	waiting  waiting
 	keepers  keepers

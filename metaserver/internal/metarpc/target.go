@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/grant"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/names"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/namespace"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/refuse"
@@ -103,7 +104,7 @@ func (a *targetCalls) UnmapLUN(ctx context.Context, r *metav1.UnmapLUNRequest) (
 func (a *targetCalls) AllowInitiator(ctx context.Context, r *metav1.AllowInitiatorRequest) (*metav1.Target, error) {
 	i := r.GetInitiator()
 	return a.change(ctx, r.GetIqn(), func(n *namespace.Namespace) (*namespace.TargetRecord, error) {
-		return n.Targets.Allow(ctx, r.GetIqn(), namespace.NewGrant{
+		return n.Targets.Allow(ctx, r.GetIqn(), grant.Clear{
 			Name: i.GetName(), ChapUser: i.GetChapUser(), ChapSecret: i.GetChapSecret(),
 			MutualUser: i.GetMutualUser(), MutualSecret: i.GetMutualSecret(),
 			ChapOldSecret: i.GetChapOldSecret(), LongSecrets: r.GetLongSecrets(), Alone: r.GetAlone(),

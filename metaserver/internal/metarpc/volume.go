@@ -4,9 +4,9 @@ import (
 	"context"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/geometry"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/namespace"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/refuse"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/snapshotrpc"
 )
 
 // volumeCalls has the administrator's calls about volumes.
@@ -21,11 +21,7 @@ func (a *volumeCalls) volume(ctx context.Context, v *namespace.VolumeRecord) *me
 }
 
 func (a *volumeCalls) CreateVolume(ctx context.Context, r *metav1.CreateVolumeRequest) (*metav1.Volume, error) {
-	v, err := termOf(ctx).Namespace.Volumes.Create(ctx, namespace.NewVolume{
-		Name: r.GetName(), Pool: r.GetPool(), Request: requestOf(ctx), Form: geometry.Form{
-			Size: r.GetSize(), ChunkSize: r.GetChunkSize(), StripeUnit: r.GetStripeUnit(), StripeCount: r.GetStripeCount(), LogicalBlock: r.GetLogicalBlock(),
-		},
-	})
+	v, err := termOf(ctx).Namespace.Volumes.Create(ctx, snapshotrpc.NewVolume(r, requestOf(ctx)))
 	if err != nil {
 		return nil, err
 	}

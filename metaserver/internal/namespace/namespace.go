@@ -8,6 +8,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/ashlar-storage/ashlar/metaserver/internal/attachments"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/clones"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/geometry"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/revoke"
@@ -50,8 +51,9 @@ type Options struct {
 	Space Space
 	// Raiser may be nil: then no copyset is told.
 	Raiser revoke.Raiser
-	// Cutter sends the steps of cuts.
-	Cutter snapshots.Copysets
+	// Copysets sends the steps of cuts, clones and rollbacks. Revision is above that of each earlier term.
+	Copysets clones.Copysets
+	Revision int64
 	// Sealer seals CHAP secrets; nil: secrets are refused.
 	Sealer *seal.Sealer
 	// LeastEpoch is the lowest number that an epoch may have (layout.Epoch.AtLeast).
@@ -84,12 +86,15 @@ type Namespace struct {
 	Access       *Access
 	Paths        *attachments.Paths
 	Snapshots    *snapshots.Snapshots
+	Clones       *clones.Clones
 
 	o Options
 	// w makes the changes of all parts: a change of one part excludes changes of the others.
 	w       *metastore.Writer
 	ids     *metastore.IDs[ids]
 	revoker *revoke.Revoker
+	// awaited has the snapshots from which a clone or a rollback is under way.
+	awaited snapshots.Uses
 }
 
 // Open loads the namespace.
@@ -106,7 +111,7 @@ func Open(ctx context.Context, o Options) (*Namespace, error) {
 	if o.RaiseRetry <= 0 {
 		o.RaiseRetry = time.Second
 	}
-	n := &Namespace{o: o, w: metastore.NewWriter(o.Store, o.Changed)}
+	n := &Namespace{o: o, w: metastore.NewWriter(o.Store, o.Changed), awaited: snapshots.Uses{}}
 	n.Volumes, n.Trash, n.Targets, n.Reservations, n.Access = newVolumes(n), newTrash(n), newTargets(n), newReservations(n), newAccess(n)
 	n.revoker = revoke.New(revoke.Options{
 		Log: o.Log, Raiser: o.Raiser, Retry: o.RaiseRetry, Now: o.Now, Next: n.Access.raiseTargets, Told: n.Access.told,
@@ -115,16 +120,19 @@ func Open(ctx context.Context, o Options) (*Namespace, error) {
 	if n.ids, err = metastore.LoadIDs(ctx, o.Store, "namespace", ids{Volume: 1, Initiator: 1}); err != nil {
 		return nil, err
 	}
+	n.Snapshots, err = snapshots.Open(ctx, snapshots.Options{
+		Store: o.Store, Writer: n.w, Volumes: snapshotted{n}, Copysets: o.Copysets, Log: o.Log, Now: o.Now,
+	})
+	if err != nil {
+		return nil, err
+	}
+	n.Clones = clones.New(clones.Options{
+		Writer: n.w, Volumes: cloned{o.Space, n}, Snapshots: n.Snapshots, Copysets: o.Copysets, Epoch: layout.Epoch(o.Revision), Log: o.Log, Now: o.Now,
+	})
 	for _, load := range []func(context.Context) error{n.Volumes.load, n.Trash.load, n.Reservations.load, n.Targets.load} {
 		if err := load(ctx); err != nil {
 			return nil, err
 		}
-	}
-	n.Snapshots, err = snapshots.Open(ctx, snapshots.Options{
-		Store: o.Store, Writer: n.w, Volumes: snapshotted{n}, Copysets: o.Cutter, Log: o.Log, Now: o.Now,
-	})
-	if err != nil {
-		return nil, err
 	}
 	n.Paths, err = attachments.Open(ctx, attachments.Options{
 		Store: o.Store, Writer: n.w, Rights: n.Access, NewID: n.newInitiator, LeastEpoch: o.LeastEpoch, Now: o.Now,

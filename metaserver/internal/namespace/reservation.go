@@ -9,6 +9,7 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/ashlar-storage/ashlar/metaserver/internal/answered"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/refuse"
 	"github.com/ashlar-storage/ashlar/storage/layout"
@@ -22,12 +23,16 @@ const reservationInitiatorsMax = 64
 type reservationRecord struct {
 	Volume layout.VolumeID   `json:"volume"`
 	State  reservation.State `json:"state"`
-	// Answered are the requests that changed something, all answered GOOD, and the withdrawn ones, oldest first.
-	// Requests with SanitizeReport are left out: there may be thousands, and their repetition changes nothing.
-	Answered []string `json:"answered,omitempty"`
-	// Last has the last request of each nexus, the oldest first: many other nexuses may ask before a repetition
-	// comes.
-	Last []lastRequest `json:"last,omitempty"`
+	answered.Requests
+}
+
+// with returns a record with a new state and the same requests. r may be nil.
+func (r *reservationRecord) with(volume layout.VolumeID, s *reservation.State) *reservationRecord {
+	next := &reservationRecord{Volume: volume, State: *s}
+	if r != nil {
+		next.Requests = r.Requests
+	}
+	return next
 }
 
 // Reserved has the reservations of one volume, with its access generation at that time. The caller must not
@@ -129,20 +134,20 @@ func (rs *Reservations) Reserve(
 		}
 		out = rs.of(v)
 		old := rs.mu.records[volume]
-		if old.answers(request) {
+		if old != nil && old.Has(request) {
 			return nil
 		}
 		res := out.State.Apply(r)
 		if status = res.Status; !res.Changed {
 			return nil
 		}
-		if s := rs.n.Snapshots.Summary(volume); r.Action == reservation.SanitizeBegin && s.Ready+s.Cutting > 0 {
+		if s := rs.n.Snapshots.Summary(volume); r.Action == reservation.SanitizeBegin && s.Ready+s.Cutting+s.Bases+len(v.Clone.Bases()) > 0 {
 			status = reservation.HasSnapshots
 			return nil
 		}
 		next := old.with(volume, res.State)
 		if r.Action != reservation.SanitizeReport {
-			next.remember(r.Nexus, request)
+			next.Add(r.Nexus, request)
 		}
 		rs.put(x, next)
 		out.State = &next.State
@@ -191,11 +196,11 @@ func (rs *Reservations) Withdraw(ctx context.Context, volume layout.VolumeID, by
 		}
 		out = rs.of(v)
 		old := rs.mu.records[volume]
-		if old.answers(request) {
+		if old != nil && old.Has(request) {
 			return nil
 		}
 		next := old.with(volume, out.State)
-		next.remember(by, request)
+		next.Add(by, request)
 		rs.put(x, next)
 		return nil
 	})

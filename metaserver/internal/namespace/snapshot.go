@@ -1,6 +1,7 @@
 package namespace
 
 import (
+	"github.com/ashlar-storage/ashlar/metaserver/internal/clones"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/refuse"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/schedule"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/snapshots"
@@ -23,11 +24,16 @@ func (s snapshotted) Get(id layout.VolumeID) *snapshots.Volume {
 	if v == nil || v.Deleting {
 		return nil
 	}
-	return &snapshots.Volume{Name: v.Name, Serial: v.Serial, Map: v.layoutMap(), InTrash: v.Trash != nil}
+	return &snapshots.Volume{Name: v.Name, Serial: v.Serial, Map: v.layoutMap(), InTrash: v.Trash != nil, Bases: v.Clone.Origin.Bases}
 }
 
-func (s snapshotted) Hindrance(id layout.VolumeID) error {
+func (s snapshotted) Awaited(b layout.Base) bool { return s.n.awaited.Has(b) }
+
+func (s snapshotted) Hindrance(id layout.VolumeID, rollback bool) error {
 	v := s.n.Volumes.any(id)
+	if err := clones.Unsettled(v.Name, &v.Clone); err != nil && !rollback {
+		return err
+	}
 	if r := s.n.Reservations.mu.records[id]; r != nil && r.State.Sanitize != nil {
 		return refuse.As(refuse.State, "a host has begun a SANITIZE of volume %q, and a snapshot would keep old data: see ashlar volume show %s", v.Name, v.Name)
 	}

@@ -7,6 +7,8 @@ import (
 	"slices"
 	"sync"
 
+	"github.com/ashlar-storage/ashlar/metaserver/internal/clones"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/grant"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/names"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/refuse"
@@ -23,8 +25,6 @@ const (
 	// targetBytesMax bounds the record. The rest of a request is for the list of volumes, when an initiator is
 	// denied.
 	targetBytesMax = metastore.RequestMax - 64<<10
-	// chapNameMax bounds a CHAP user's name, in bytes.
-	chapNameMax = 255
 )
 
 // LUN is a volume in a target.
@@ -39,10 +39,10 @@ type TargetRecord struct {
 	IQN  string `json:"iqn"`
 	LUNs []LUN  `json:"luns,omitempty"` // by LUN
 	// Grants are the access entries, by name. A list that is shared is never changed.
-	Grants []Grant `json:"-"`
+	Grants []grant.Sealed `json:"-"`
 	// Listed are the same entries below level.Grants. From that level on each entry has a record of its own, and
 	// Listed is empty.
-	Listed []Grant `json:"grants,omitempty"`
+	Listed []grant.Sealed `json:"grants,omitempty"`
 	// Redirects are the redirects of the target, by the gateway's name.
 	Redirects     []Redirect `json:"redirects,omitempty"`
 	CreatedUnixMs int64      `json:"created_unix_ms"`
@@ -64,7 +64,7 @@ func (t *TargetRecord) clone() *TargetRecord {
 type Targets struct {
 	n       *Namespace
 	lists   accessLists
-	secrets secrets
+	secrets grant.Secrets
 
 	mu struct {
 		*sync.RWMutex // the Writer's
@@ -73,7 +73,7 @@ type Targets struct {
 }
 
 func newTargets(n *Namespace) *Targets {
-	ts := &Targets{n: n, lists: accessLists{store: n.o.Store, log: n.o.Log}, secrets: secrets{n.o.Sealer}}
+	ts := &Targets{n: n, lists: accessLists{store: n.o.Store, log: n.o.Log}, secrets: grant.Secrets{Sealer: n.o.Sealer}}
 	ts.mu.RWMutex = &n.w.RWMutex
 	ts.mu.targets = map[string]*TargetRecord{}
 	return ts
@@ -221,6 +221,9 @@ func (ts *Targets) Map(ctx context.Context, iqn string, lun uint32, volume strin
 		v, err := ts.n.Volumes.named(volume)
 		if err != nil {
 			return false, err
+		}
+		if v.Clone.Preparing() {
+			return false, clones.Unsettled(v.Name, &v.Clone)
 		}
 		want := LUN{LUN: lun, Volume: v.ID, ReadOnly: readOnly}
 		for _, l := range t.LUNs {

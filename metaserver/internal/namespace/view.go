@@ -20,6 +20,9 @@ type View struct {
 	// Sanitizing holds the SANITIZEs that are under way or have failed.
 	Sanitizing map[layout.VolumeID]*reservation.Sanitize
 	Snapshots  map[layout.VolumeID]snapshots.Summary
+	// BaseNames has VOLUME@NAME of the bases of volumes, empty for a deleted one. WorkErrors is clones.Clones.Errors.
+	BaseNames  map[layout.Base]string
+	WorkErrors map[layout.VolumeID]string
 }
 
 // View returns the present state.
@@ -27,7 +30,12 @@ func (n *Namespace) View() *View {
 	n.w.RLock()
 	defer n.w.RUnlock()
 	v := &View{Trash: n.Trash.oldest(), Mapped: map[layout.VolumeID][]string{}, Sanitizing: map[layout.VolumeID]*reservation.Sanitize{}}
-	v.Snapshots = n.Snapshots.Summaries()
+	v.Snapshots, v.WorkErrors, v.BaseNames = n.Snapshots.Summaries(), n.Clones.Errors(), map[layout.Base]string{}
+	for r := range n.Volumes.all() {
+		if b := r.Clone.Origin.Base(); b.Is() && v.BaseNames[b] == "" {
+			v.BaseNames[b] = n.Snapshots.NameOf(b)
+		}
+	}
 	for id, r := range n.Reservations.mu.records {
 		if r.State.Sanitize != nil {
 			v.Sanitizing[id] = r.State.Sanitize

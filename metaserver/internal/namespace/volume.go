@@ -10,6 +10,7 @@ import (
 	"slices"
 	"sync"
 
+	"github.com/ashlar-storage/ashlar/metaserver/internal/clones"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/geometry"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/names"
@@ -57,7 +58,8 @@ type VolumeRecord struct {
 	// Pending are the copysets that do not know Access (or the deletion) yet.
 	Pending []layout.CopysetID `json:"pending,omitempty"`
 	// Request names the call that made or restored the volume, so that a repetition gets the same answer.
-	Request string `json:"request,omitempty"`
+	Request string       `json:"request,omitempty"`
+	Clone   clones.State `json:"clone,omitzero"`
 }
 
 // Copysets returns the copysets in which the volume may have chunks, each once, by id.
@@ -127,6 +129,7 @@ func (vs *Volumes) put(x *metastore.Tx, v *VolumeRecord) {
 
 // setLocked replaces the record of a volume in memory.
 func (vs *Volumes) setLocked(v *VolumeRecord) {
+	vs.n.followLocked(vs.any(v.ID), v)
 	if old := vs.mu.records[v.ID]; old != nil && vs.mu.names[old.Name] == v.ID {
 		delete(vs.mu.names, old.Name)
 	}
@@ -209,27 +212,24 @@ type NewVolume struct {
 	Name string
 	geometry.Form
 	Pool string
-	// Request names the call.
+	// Request names the call. Import: hosts can not get the volume before its import has ended.
 	Request string
+	Import  bool
+}
+
+// Check sets the defaults, and checks name and form.
+func (q *NewVolume) Check() error {
+	q.Pool = cmp.Or(q.Pool, topology.DefaultPool)
+	return cmp.Or(names.Volume(q.Name), q.Fill())
 }
 
 // Create makes a volume. The volume uses no space until it is written.
-func (vs *Volumes) Create(ctx context.Context, q NewVolume) (*VolumeRecord, error) {
-	if err := cmp.Or(names.Volume(q.Name), q.Fill()); err != nil {
+func (vs *Volumes) Create(ctx context.Context, q NewVolume) (rec *VolumeRecord, err error) {
+	if err := q.Check(); err != nil {
 		return nil, err
 	}
-	q.Pool = cmp.Or(q.Pool, topology.DefaultPool)
-	var rec *VolumeRecord
-	err := vs.n.w.Update(ctx, func(x *metastore.Tx) error {
-		if id, ok := vs.mu.names[q.Name]; ok {
-			old := vs.mu.records[id]
-			if q.Request == "" || old.Request != q.Request {
-				return refuse.As(refuse.Exists, "there is a volume %q already: choose another name", q.Name)
-			}
-			rec = old
-			return nil
-		}
-		if err := vs.room(); err != nil {
+	err = vs.n.w.Update(ctx, func(x *metastore.Tx) (err error) {
+		if rec, err = vs.vacant(q.Name, q.Request); rec != nil || err != nil {
 			return err
 		}
 		chunks := uint32(layout.ChunksFor(int64(q.Size), q.ChunkSize, q.StripeCount))
@@ -237,26 +237,44 @@ func (vs *Volumes) Create(ctx context.Context, q NewVolume) (*VolumeRecord, erro
 		if err != nil {
 			return err
 		}
-		ids := vs.n.ids.In(x)
-		ids.Volume = max(ids.Volume, vs.n.o.Space.LastVolume()+1)
 		rec = &VolumeRecord{
-			ID: ids.Volume, Name: q.Name, Pool: q.Pool, Size: int64(q.Size), ChunkSize: q.ChunkSize,
-			StripeUnit: q.StripeUnit, StripeCount: q.StripeCount, LogicalBlock: q.LogicalBlock, Access: firstAccess, Rights: firstAccess,
-			Ranges:        []layout.Range{{First: 0, Chunks: chunks, Copysets: list}},
-			CreatedUnixMs: vs.n.o.Now().UnixMilli(), Request: q.Request,
+			Name: q.Name, Pool: q.Pool, Size: int64(q.Size), ChunkSize: q.ChunkSize, StripeUnit: q.StripeUnit, StripeCount: q.StripeCount,
+			LogicalBlock: q.LogicalBlock, Ranges: []layout.Range{{First: 0, Chunks: chunks, Copysets: list}}, Request: q.Request,
 		}
-		rec.NAA, rec.Serial = vs.identity()
-		if err := rec.layoutMap().Validate(); err != nil {
-			return err
+		if q.Import {
+			rec.Clone.Work = clones.Work{Kind: clones.Import, StartedUnixMs: vs.n.o.Now().UnixMilli()}
 		}
-		ids.Volume++
-		vs.put(x, rec)
-		return nil
+		return vs.add(x, rec)
 	})
 	if err != nil {
 		return nil, err
 	}
 	return rec, nil
+}
+
+// vacant refuses a new volume of a name. It returns the volume that an earlier attempt of the call has made, or nil.
+func (vs *Volumes) vacant(name, request string) (*VolumeRecord, error) {
+	switch old := vs.mu.records[vs.mu.names[name]]; {
+	case old == nil:
+		return nil, vs.room()
+	case request != "" && old.Request == request:
+		return old, nil
+	case old.Clone.Preparing():
+		return nil, refuse.As(refuse.Exists, "there is a volume %q already, whose %s has not ended: delete it (ashlar volume delete %s), or choose another name",
+			name, old.Clone.Work.Kind, name)
+	}
+	return nil, refuse.As(refuse.Exists, "there is a volume %q already: choose another name", name)
+}
+
+// add gives a new volume its id and its identity, and adds it to x.
+func (vs *Volumes) add(x *metastore.Tx, rec *VolumeRecord) error {
+	ids := vs.n.ids.In(x)
+	rec.ID = max(ids.Volume, vs.n.o.Space.LastVolume()+1)
+	rec.Access, rec.Rights, rec.CreatedUnixMs = firstAccess, firstAccess, vs.n.o.Now().UnixMilli()
+	rec.NAA, rec.Serial = vs.identity()
+	ids.Volume = rec.ID + 1
+	vs.put(x, rec)
+	return rec.layoutMap().Validate()
 }
 
 // identity makes an unused designator and serial number.
@@ -301,6 +319,9 @@ func (vs *Volumes) Rename(ctx context.Context, name, to string) (*VolumeRecord, 
 		if _, taken := vs.mu.names[to]; taken {
 			return refuse.As(refuse.Exists, "there is a volume %q already: choose another name", to)
 		}
+		if err := clones.Unsettled(name, &old.Clone); err != nil {
+			return err
+		}
 		next := *old
 		next.Name = to
 		rec = &next
@@ -333,7 +354,7 @@ func (vs *Volumes) Resize(ctx context.Context, name string, size uint64) (*Volum
 		}
 		next := *old
 		next.Size = int64(size)
-		if err := cmp.Or(vs.n.uncut(old), vs.extend(&next)); err != nil {
+		if err := cmp.Or(vs.n.uncut(old), clones.Unsettled(name, &old.Clone), vs.extend(&next)); err != nil {
 			return err
 		}
 		if err := next.layoutMap().Validate(); err != nil {

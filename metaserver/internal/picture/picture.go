@@ -8,6 +8,7 @@ import (
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/attachments"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/clones"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/namespace"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/topology"
 	"github.com/ashlar-storage/ashlar/storage/layout"
@@ -58,6 +59,7 @@ func Exported(v *namespace.VolumeRecord) *metav1.Volume {
 		Id: uint64(v.ID), Name: v.Name, Size: uint64(v.Size), ChunkSize: v.ChunkSize, StripeUnit: v.StripeUnit,
 		StripeCount: v.StripeCount, LogicalBlock: v.LogicalBlock, Naa: v.NAA[:], Serial: v.Serial,
 		AccessGeneration: uint64(v.Access), CreatedUnixMs: v.CreatedUnixMs, State: metav1.VolumeState_VOLUME_STATE_ACTIVE,
+		Rollbacks: v.Clone.Rollbacks,
 	}
 	switch {
 	case v.Deleting:
@@ -66,6 +68,10 @@ func Exported(v *namespace.VolumeRecord) *metav1.Volume {
 		out.State = metav1.VolumeState_VOLUME_STATE_DELETED
 	case v.Doubt != "":
 		out.State = metav1.VolumeState_VOLUME_STATE_DOUBTED
+	case v.Clone.Preparing():
+		out.State = metav1.VolumeState_VOLUME_STATE_PREPARING
+	case v.Clone.Work.Kind == clones.Rollback:
+		out.State = metav1.VolumeState_VOLUME_STATE_ROLLING_BACK
 	}
 	for _, r := range v.Ranges {
 		m := &metav1.Range{First: r.First, Chunks: r.Chunks}
@@ -82,6 +88,7 @@ func (p *Picture) Volume(v *namespace.VolumeRecord, paths []*attachments.Attachm
 	out := Exported(v)
 	out.Allocated = p.Cluster.Usage[v.ID]
 	out.Snapshots, out.SnapshotBytes = uint32(p.Names.Snapshots[v.ID].Ready), p.Cluster.Kept[v.ID].Bytes
+	p.addClone(out, v)
 	out.MappedTo = p.Names.Mapped[v.ID]
 	out.Stalled = p.stalled(v)
 	out.Sanitize = Sanitize(p.Names.Sanitizing[v.ID])

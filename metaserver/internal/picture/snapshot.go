@@ -62,7 +62,7 @@ func (p *Picture) snapshots(out *metav1.ClusterStatusReply, n *namespace.Namespa
 	}
 	var unrecorded []string
 	for _, v := range p.Names.Volumes {
-		if s := p.Names.Snapshots[v.ID]; !v.Deleting && p.Cluster.Kept[v.ID].Versions > s.Records && time.Since(s.Changed) > reportsLate {
+		if s := p.Names.Snapshots[v.ID]; !v.Deleting && p.Cluster.Kept[v.ID].Versions > s.Records+s.Retained && time.Since(s.Changed) > reportsLate {
 			unrecorded = append(unrecorded, v.Name)
 		}
 	}

@@ -79,6 +79,7 @@ func (p *Picture) Status(cluster topology.ClusterID, n *namespace.Namespace, m M
 		out.Problems = append(out.Problems, fmt.Sprintf("Metaserver %s can not take over: %s.", h.Name, h.Why))
 	}
 	p.snapshots(out, n)
+	p.clones(out)
 	out.Healthy = len(out.Problems) == 0
 	for _, c := range p.Cluster.Chunkservers {
 		if retired(c) && !p.young {

@@ -51,8 +51,9 @@ func (p *Picture) unrecorded(out *metav1.ClusterStatusReply) {
 	var ids []string
 	var bytes uint64
 	for _, id := range slices.Sorted(maps.Keys(p.Cluster.Usage)) {
-		if held := p.Cluster.Usage[id] + p.Cluster.Kept[id].Bytes; p.volumes[id] == nil && !known[id] && held > 0 {
-			bytes += held
+		k := p.Cluster.Kept[id]
+		if p.volumes[id] == nil && !known[id] && (p.Cluster.Usage[id] > 0 || k.Based || k.Versions > p.Names.Snapshots[id].Bases) {
+			bytes += p.Cluster.Usage[id] + k.Bytes
 			ids = append(ids, id.String())
 		}
 	}

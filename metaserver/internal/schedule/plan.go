@@ -270,8 +270,7 @@ func (p *planner) load(s *Server) float64 {
 	return float64(p.count[s.ID]) / float64(max(s.Capacity, 1))
 }
 
-// balance adds at most one move, from the chunkserver of a pool with the most copysets for its capacity to the one with
-// the fewest.
+// balance adds at most one move: the first that it finds between two chunkservers of a pool whose loads are uneven.
 func (p *planner) balance() {
 	servers := sorted(p.c)
 	for _, to := range servers {

@@ -373,6 +373,8 @@ func (o *Operation) Moves(id layout.ChunkserverID) bool {
 
 // Kept describes the versions of a volume.
 type Kept struct {
+	// Based: the volume has a base.
+	Based bool
 	// Bytes is the space that only versions have, in one copy. Versions is their number in the copyset that has most.
 	Bytes    uint64
 	Versions int

@@ -14,7 +14,7 @@ import (
 
 // versionOf returns the version of a snapshot.
 func (a *Server) versionOf(ctx context.Context, volume, cut uint64) (versions.Version, error) {
-	m, err := a.Term(ctx).Snapshots.Placed(layout.VolumeID(volume), cut)
+	m, err := a.Term(ctx).Namespace.Snapshots.Placed(layout.VolumeID(volume), cut)
 	return versions.Version{Cut: cut, Map: m}, err
 }
 

@@ -1,4 +1,5 @@
-// Package snapshotrpc serves the calls of the service Admin that take, list, read and delete snapshots.
+// Package snapshotrpc serves the calls of the service Admin that take, list, read and delete snapshots, and those about clones,
+// rollbacks and imports.
 package snapshotrpc
 
 import (
@@ -10,25 +11,32 @@ import (
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/namespace"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/picture"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/refuse"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/sessions"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/snapshots"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/versions"
 	"github.com/ashlar-storage/ashlar/storage/layout"
+	"github.com/ashlar-storage/ashlar/storage/level"
 )
 
 // Term has the parts of the active metaserver that a call needs.
 type Term struct {
-	Snapshots *snapshots.Snapshots
+	Namespace *namespace.Namespace
+	Sessions  *sessions.Table
 	Replicas  *versions.Replicas
 	Counter   *versions.Counter
 	Audit     *metastore.Audit
 	// Request names the call. Repeated tells whether an error only shows that an earlier attempt has made the change.
 	Request  string
 	Repeated func(error) bool
-	// Leveled returns nil at a level with snapshots. Below that level it raises it unless check refuses the call, and
+	// Picture returns the present state. Confirmed waits for the gateways to use it, and returns those without a confirmation.
+	Picture   func() *picture.Picture
+	Confirmed func() ([]string, error)
+	// Leveled returns nil at the level that a feature needs. Below that level it raises it unless check refuses the call, and
 	// returns an error in any case.
-	Leveled func(check func() error) error
+	Leveled func(l level.Level, feature string, check func() error) error
 }
 
 // Server serves the calls. It outlives terms.
@@ -43,8 +51,8 @@ const countWait = 3 * time.Second
 
 // CreateSnapshot implements metav1.AdminServer.
 func (a *Server) CreateSnapshot(ctx context.Context, r *metav1.CreateSnapshotRequest) (*metav1.CreateSnapshotReply, error) {
-	s, q := a.Term(ctx).Snapshots, &snapshots.Request{Volumes: r.GetVolumes(), Name: r.GetName(), Call: a.Term(ctx).Request}
-	if err := a.Term(ctx).Leveled(func() error { return s.Check(q) }); err != nil {
+	s, q := a.Term(ctx).Namespace.Snapshots, &snapshots.Request{Volumes: r.GetVolumes(), Name: r.GetName(), Call: a.Term(ctx).Request}
+	if err := a.Term(ctx).Leveled(level.Snapshots, "snapshots", func() error { return s.Check(q) }); err != nil {
 		return nil, err
 	}
 	taken, err := s.Create(ctx, q)
@@ -92,7 +100,7 @@ func count(ctx context.Context, counter *versions.Counter, v snapshots.Listed) (
 
 // ListSnapshots implements metav1.AdminServer.
 func (a *Server) ListSnapshots(ctx context.Context, r *metav1.ListSnapshotsRequest) (*metav1.ListSnapshotsReply, error) {
-	all, err := a.Term(ctx).Snapshots.List(r.GetVolume())
+	all, err := a.Term(ctx).Namespace.Snapshots.List(r.GetVolume())
 	out := &metav1.ListSnapshotsReply{}
 	for _, v := range all {
 		var counted *versions.Counted
@@ -108,7 +116,7 @@ func (a *Server) ListSnapshots(ctx context.Context, r *metav1.ListSnapshotsReque
 
 // ShowSnapshot implements metav1.AdminServer.
 func (a *Server) ShowSnapshot(ctx context.Context, r *metav1.ShowSnapshotRequest) (*metav1.Snapshot, error) {
-	v, rec, together, err := a.Term(ctx).Snapshots.Show(r.GetVolume(), r.GetName())
+	v, rec, together, err := a.Term(ctx).Namespace.Snapshots.Show(r.GetVolume(), r.GetName())
 	if err != nil {
 		return nil, err
 	}
@@ -117,7 +125,7 @@ func (a *Server) ShowSnapshot(ctx context.Context, r *metav1.ShowSnapshotRequest
 		counted, _ = count(ctx, a.Term(ctx).Counter, v)
 	}
 	out := picture.Snapshot(v.Volume, rec, counted)
-	out.Together = together
+	out.Together, out.Clones = together, picture.Clones(a.Term(ctx).Namespace.View(), rec.Version())
 	return out, nil
 }
 
@@ -126,7 +134,7 @@ func (a *Server) DeleteSnapshot(ctx context.Context, r *metav1.DeleteSnapshotReq
 	if r.GetUnrecorded() {
 		return a.deleteUnrecorded(ctx, r)
 	}
-	untold, err := a.Term(ctx).Snapshots.Delete(ctx, r.GetVolumes(), r.GetName())
+	untold, err := a.Term(ctx).Namespace.Snapshots.Delete(ctx, r.GetVolumes(), r.GetName())
 	if a.Term(ctx).Repeated(err) {
 		err = nil
 	}
@@ -138,9 +146,9 @@ func (a *Server) deleteUnrecorded(ctx context.Context, r *metav1.DeleteSnapshotR
 		return nil, refuse.As(refuse.Invalid, "versions without a record have no name, and are deleted for one volume at a time")
 	}
 	t := a.Term(ctx)
-	all, err := t.Snapshots.List(r.GetVolumes()[0])
+	all, err := t.Namespace.Snapshots.List(r.GetVolumes()[0])
 	if err == nil {
-		err = a.Term(ctx).Leveled(func() error { return nil })
+		err = a.Term(ctx).Leveled(level.Snapshots, "snapshots", func() error { return nil })
 	}
 	if err != nil {
 		return nil, err
@@ -152,7 +160,7 @@ func (a *Server) deleteUnrecorded(ctx context.Context, r *metav1.DeleteSnapshotR
 	case counted.Err != nil:
 		return nil, counted.Err
 	}
-	untold, err := t.Snapshots.DeleteUnrecorded(ctx, all[0].Map.Volume, slices.Sorted(maps.Keys(counted.Space)))
+	untold, err := t.Namespace.Snapshots.DeleteUnrecorded(ctx, all[0].Map.Volume, slices.Sorted(maps.Keys(counted.Space)))
 	if a.Term(ctx).Repeated(err) {
 		err = nil
 	}
@@ -161,10 +169,10 @@ func (a *Server) deleteUnrecorded(ctx context.Context, r *metav1.DeleteSnapshotR
 
 // SetSchedule implements metav1.AdminServer.
 func (a *Server) SetSchedule(ctx context.Context, r *metav1.SetScheduleRequest) (*metav1.ListSchedulesReply, error) {
-	s := a.Term(ctx).Snapshots.Schedules
+	s := a.Term(ctx).Namespace.Snapshots.Schedules
 	every := time.Duration(min(r.GetEverySeconds(), math.MaxInt32)) * time.Second
 	if every != 0 {
-		if err := a.Term(ctx).Leveled(func() error { return s.Check(r.GetVolumes(), every, r.GetKeep()) }); err != nil {
+		if err := a.Term(ctx).Leveled(level.Snapshots, "snapshots", func() error { return s.Check(r.GetVolumes(), every, r.GetKeep()) }); err != nil {
 			return nil, err
 		}
 	}
@@ -177,5 +185,5 @@ func (a *Server) SetSchedule(ctx context.Context, r *metav1.SetScheduleRequest) 
 
 // ListSchedules implements metav1.AdminServer.
 func (a *Server) ListSchedules(ctx context.Context, _ *metav1.ListSchedulesRequest) (*metav1.ListSchedulesReply, error) {
-	return picture.Schedules(a.Term(ctx).Snapshots.Schedules.List()), nil
+	return picture.Schedules(a.Term(ctx).Namespace.Snapshots.Schedules.List()), nil
 }

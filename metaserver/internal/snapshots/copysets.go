@@ -2,6 +2,7 @@ package snapshots
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"time"
 
@@ -17,6 +18,9 @@ type Copysets interface {
 	// refuses. It repeats the step until ctx ends. The volumes ascend.
 	Step(ctx context.Context, c layout.CopysetID, step cut.Step, n uint64, volumes []layout.VolumeID) error
 }
+
+// ErrNoVersion is the refusal of a KEEP, or of a change of a base, by a copyset that does not have the version.
+var ErrNoVersion = errors.New("the cut took too long, and the copyset has let its writes go on")
 
 // UsedError is the refusal of a HOLD whose number a copyset has seen before.
 type UsedError struct{ Last uint64 }

@@ -31,7 +31,9 @@ type Request struct {
 	Volumes []string
 	Name    string
 	// Call names the call; it may be empty.
-	Call      string
+	Call string
+	// Rollback: the snapshot is that of the volume's rollback.
+	Rollback  bool
 	scheduled bool
 }
 
@@ -77,6 +79,11 @@ func (c *cutter) run(ctx context.Context) error {
 func (s *Snapshots) Check(q *Request) error {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
+	return s.Admit(q)
+}
+
+// Admit is Check for a caller that holds the turn or the lock.
+func (s *Snapshots) Admit(q *Request) error {
 	_, err := s.cutter.admit(q)
 	return err
 }
@@ -194,10 +201,14 @@ func (c *cutter) admit(q *Request) ([]*Volume, error) {
 		if r := c.s.find(id, q.Name); r != nil && r.State == Ready {
 			return nil, refuse.As(refuse.Exists, "there is a snapshot %s@%s already: choose another name", v.Name, q.Name)
 		}
-		if n := c.s.Summary(id).Ready; n >= perVolumeMax {
-			return nil, refuse.As(refuse.Exhausted, "volume %q has %d snapshots, which is the limit: delete one (ashlar volume snapshot list %s)", v.Name, n, v.Name)
+		switch n := c.s.Summary(id); {
+		case n.Ready >= perVolumeMax:
+			return nil, refuse.As(refuse.Exhausted, "volume %q has %d snapshots, which is the limit: delete one (ashlar volume snapshot list %s)", v.Name, n.Ready, v.Name)
+		case n.Ready+n.Retained >= perVolumeMax:
+			return nil, refuse.As(refuse.Exhausted, "volume %q has %d snapshots, and clones keep %d deleted ones. The limit is %d in all: delete a snapshot "+
+				"without clones, or flatten or delete clones", v.Name, n.Ready, n.Retained, perVolumeMax)
 		}
-		if err := c.s.o.Volumes.Hindrance(id); err != nil {
+		if err := c.s.o.Volumes.Hindrance(id, q.Rollback); err != nil {
 			return nil, err
 		}
 	}
@@ -223,7 +234,7 @@ func (c *cutter) begin(ctx context.Context, q *Request, least uint64) (all []Lis
 		ids.Cut = n + 1
 		for _, v := range volumes {
 			r := &Record{
-				Volume: v.Map.Volume, Cut: n, Name: q.Name, State: Cutting, Size: v.Map.Size, Ranges: len(v.Map.Ranges),
+				Volume: v.Map.Volume, Cut: n, Name: q.Name, State: Cutting, Size: v.Map.Size, Ranges: len(v.Map.Ranges), Bases: v.Bases,
 				CreatedUnixMs: c.s.o.Now().UnixMilli(), Scheduled: q.scheduled, Request: q.Call,
 			}
 			c.s.put(x, r)

@@ -11,6 +11,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/refuse"
 	"github.com/ashlar-storage/ashlar/storage/cut"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
@@ -33,9 +34,12 @@ func (s *Snapshots) Delete(ctx context.Context, volumes []string, name string) (
 	err := s.update(ctx, func(x *metastore.Tx) error {
 		all, err := s.named(volumes)
 		for _, v := range all {
-			r, err := s.ready(v, name)
+			r, err := s.Ready(v, name)
 			if err != nil {
 				return err
+			}
+			if s.o.Volumes.Awaited(r.Version()) {
+				return refuse.As(refuse.State, "a clone or a rollback from %s@%s is under way: try again in a moment", v.Name, name)
 			}
 			gone = append(gone, r.in(Deleting))
 			s.put(x, gone[len(gone)-1])

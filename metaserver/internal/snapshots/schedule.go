@@ -282,7 +282,7 @@ func (cs *Schedules) expired(c *Schedule) (out []*Record) {
 			times[i] = time.UnixMilli(r.CreatedUnixMs)
 		}
 		for i, stays := range c.Keep.Stay(times) {
-			if !stays {
+			if !stays && !cs.s.o.Volumes.Awaited(own[i].Version()) {
 				out = append(out, own[i])
 			}
 		}

@@ -51,6 +51,8 @@ type Record struct {
 	// Size and Ranges are the volume's size and number of ranges at the cut. A resize only appends ranges.
 	Size   int64 `json:"size"`
 	Ranges int   `json:"ranges"`
+	// Bases are those of the volume at the cut, the nearest first.
+	Bases []layout.Base `json:"bases,omitempty"`
 	// CreatedUnixMs is for display, and for the rules of a schedule.
 	CreatedUnixMs int64 `json:"created_unix_ms"`
 	// Scheduled: a schedule has taken it, and may delete it.
@@ -60,6 +62,9 @@ type Record struct {
 }
 
 func (r *Record) key() string { return fmt.Sprintf("%016x/%016x", uint64(r.Volume), r.Cut) }
+
+// Version returns the snapshot as a base of others.
+func (r *Record) Version() layout.Base { return layout.Base{Volume: r.Volume, Version: r.Cut} }
 
 // in returns the record in another state.
 func (r *Record) in(s State) *Record {
@@ -81,6 +86,8 @@ type Volume struct {
 	Map          *layout.Map
 	// InTrash: the volume is deleted, and can come back.
 	InTrash bool
+	// Bases are as in Record.
+	Bases []layout.Base
 }
 
 // Volumes knows the volumes. The caller of each method holds the turn or the lock.
@@ -89,8 +96,10 @@ type Volumes interface {
 	Named(name string) (*Volume, error)
 	// Get returns a volume, or nil.
 	Get(id layout.VolumeID) *Volume
-	// Hindrance returns the refusal of a new snapshot of a volume, or nil.
-	Hindrance(id layout.VolumeID) error
+	// Hindrance returns the refusal of a new snapshot of a volume, or nil. rollback: the snapshot is that of its rollback.
+	Hindrance(id layout.VolumeID, rollback bool) error
+	// Awaited tells whether a clone or a rollback from a snapshot is under way.
+	Awaited(b layout.Base) bool
 }
 
 // Options configure Snapshots.
@@ -122,6 +131,8 @@ type Snapshots struct {
 		*sync.RWMutex // the Writer's
 		volumes       map[layout.VolumeID]*list
 		records       int
+		// uses counts the volumes and snapshots that have each version among their bases.
+		uses Uses
 	}
 }
 
@@ -137,12 +148,16 @@ type Summary struct {
 	Records, Ready, Cutting int
 	// Changed is the time of the last change, or of the begin of the term.
 	Changed time.Time
+	// Bases counts the versions that others inherit from, and Retained those of them whose snapshot is deleted. Gone: their
+	// volume is deleted for good.
+	Bases, Retained int
+	Gone            bool
 }
 
 // Open loads the records.
 func Open(ctx context.Context, o Options) (*Snapshots, error) {
 	s := &Snapshots{o: o}
-	s.mu.RWMutex, s.mu.volumes = &o.Writer.RWMutex, map[layout.VolumeID]*list{}
+	s.mu.RWMutex, s.mu.volumes, s.mu.uses = &o.Writer.RWMutex, map[layout.VolumeID]*list{}, Uses{}
 	s.cutter, s.dropper, s.Schedules = newCutter(s), newDropper(s), newSchedules(s)
 	var err error
 	if s.ids, err = metastore.LoadIDs(ctx, o.Store, "snapshots", ids{Cut: 1, Schedule: 1}); err != nil {
@@ -173,6 +188,23 @@ func (s *Snapshots) Settle(x *metastore.Tx, above uint64) {
 	ids.Cut = max(ids.Cut, above)
 }
 
+// Number takes the next free number, for a cut or for a change of a base.
+func (s *Snapshots) Number(x *metastore.Tx) uint64 {
+	ids := s.ids.In(x)
+	ids.Cut++
+	return ids.Cut - 1
+}
+
+// Use follows a record that had the bases was, and has the bases now. The caller holds the Writer's lock.
+func (s *Snapshots) Use(was, now []layout.Base) {
+	s.mu.uses.Change(was, now)
+	for _, b := range was {
+		if l := s.mu.volumes[b.Volume]; l != nil && !s.mu.uses.Has(b) {
+			l.Changed = s.o.Now()
+		}
+	}
+}
+
 // update makes a change that gateways need not hear of.
 func (s *Snapshots) update(ctx context.Context, f func(*metastore.Tx) error) error {
 	return s.o.Writer.Update(ctx, func(x *metastore.Tx) error {
@@ -197,7 +229,11 @@ func (s *Snapshots) forget(x *metastore.Tx, r *Record) {
 func (s *Snapshots) setLocked(r *Record, there bool) {
 	old := s.of(r.Volume)
 	l := &list{records: slices.DeleteFunc(slices.Clone(old), func(o *Record) bool { return o.Cut == r.Cut })}
+	if i := slices.IndexFunc(old, func(o *Record) bool { return o.Cut == r.Cut }); i >= 0 {
+		defer s.Use(old[i].Bases, nil)
+	}
 	if there {
+		s.Use(nil, r.Bases)
 		i, _ := slices.BinarySearchFunc(l.records, r.Cut, func(o *Record, cut uint64) int { return cmp.Compare(o.Cut, cut) })
 		l.records = slices.Insert(l.records, i, r)
 	}
@@ -236,20 +272,51 @@ func (s *Snapshots) find(id layout.VolumeID, name string) *Record {
 }
 
 // Summary counts the records of a volume.
-func (s *Snapshots) Summary(id layout.VolumeID) Summary {
+func (s *Snapshots) Summary(id layout.VolumeID) (out Summary) {
 	if l := s.mu.volumes[id]; l != nil {
-		return l.Summary
+		out = l.Summary
 	}
-	return Summary{}
-}
-
-// Summaries counts the records of each volume that has or had any.
-func (s *Snapshots) Summaries() map[layout.VolumeID]Summary {
-	out := make(map[layout.VolumeID]Summary, len(s.mu.volumes))
-	for id, l := range s.mu.volumes {
-		out[id] = l.Summary
+	if out.Bases = len(s.mu.uses[id]); out.Bases == 0 {
+		return out
+	}
+	out.Retained, out.Gone = out.Bases, s.o.Volumes.Get(id) == nil
+	for _, r := range s.of(id) {
+		if r.State == Ready && s.mu.uses.Has(r.Version()) {
+			out.Retained--
+		}
 	}
 	return out
+}
+
+// Summaries counts the records of each volume that has or had any, or has a version that is a base.
+func (s *Snapshots) Summaries() map[layout.VolumeID]Summary {
+	out := make(map[layout.VolumeID]Summary, len(s.mu.volumes))
+	for _, id := range slices.AppendSeq(slices.Collect(maps.Keys(s.mu.volumes)), maps.Keys(s.mu.uses)) {
+		out[id] = s.Summary(id)
+	}
+	return out
+}
+
+// NameOf returns VOLUME@NAME of a version, empty if its snapshot or volume is deleted.
+func (s *Snapshots) NameOf(b layout.Base) string {
+	for _, r := range s.of(b.Volume) {
+		if r.Cut != b.Version || r.State != Ready {
+			continue
+		}
+		if v := s.o.Volumes.Get(b.Volume); v != nil && !v.InTrash {
+			return v.Name + "@" + r.Name
+		}
+	}
+	return ""
+}
+
+// FreeName returns the wanted name for a snapshot of a volume, with a number if it is taken.
+func (s *Snapshots) FreeName(id layout.VolumeID, wanted string) string {
+	name := wanted
+	for n := 2; s.find(id, name) != nil; n++ {
+		name = fmt.Sprintf("%s-%d", wanted, n)
+	}
+	return name
 }
 
 // named returns 1 to VolumesMax volumes, by id.
@@ -275,8 +342,8 @@ func (s *Snapshots) named(names []string) ([]*Volume, error) {
 	return out, nil
 }
 
-// ready returns the snapshot of a volume with a name, or the refusal.
-func (s *Snapshots) ready(v *Volume, name string) (*Record, error) {
+// Ready returns the snapshot of a volume with a name, or the refusal.
+func (s *Snapshots) Ready(v *Volume, name string) (*Record, error) {
 	switch r := s.find(v.Map.Volume, name); {
 	case r == nil:
 		return nil, refuse.As(refuse.NotFound, "there is no snapshot %s@%s: see ashlar volume snapshot list %s", v.Name, name, v.Name)
@@ -322,7 +389,7 @@ func (s *Snapshots) Show(volume, name string) (v Listed, r *Record, together []s
 	if v.Volume, err = s.o.Volumes.Named(volume); err != nil {
 		return v, nil, nil, err
 	}
-	if r, err = s.ready(v.Volume, name); err != nil {
+	if r, err = s.Ready(v.Volume, name); err != nil {
 		return v, nil, nil, err
 	}
 	v.Records = s.of(r.Volume)

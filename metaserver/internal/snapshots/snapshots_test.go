@@ -97,7 +97,9 @@ func (r *rig) Get(id layout.VolumeID) *Volume {
 	return &Volume{Name: " ab"[id : id+1], Map: &layout.Map{Volume: id, Size: 1 << 30, Ranges: []layout.Range{{Chunks: 64, Copysets: []layout.CopysetID{1, 2}}}}}
 }
 
-func (r *rig) Hindrance(layout.VolumeID) error { return nil }
+func (r *rig) Hindrance(layout.VolumeID, bool) error { return nil }
+
+func (r *rig) Awaited(layout.Base) bool { return false }
 
 func (r *rig) Step(ctx context.Context, c layout.CopysetID, step cut.Step, n uint64, volumes []layout.VolumeID) error {
 	r.mu.Lock()

@@ -108,7 +108,7 @@ func (t *Topology) View() *View {
 			c.Allocated += n
 		}
 		for vol, k := range mem.kept {
-			v.Kept[vol] = schedule.Kept{Bytes: v.Kept[vol].Bytes + k.Bytes, Versions: max(v.Kept[vol].Versions, k.Versions)}
+			v.Kept[vol] = schedule.Kept{Bytes: v.Kept[vol].Bytes + k.Bytes, Versions: max(v.Kept[vol].Versions, k.Versions), Based: v.Kept[vol].Based || k.Based}
 		}
 		if st.Leader == nil {
 			c.Leaderless = now.Sub(mem.leaderless)

@@ -216,6 +216,13 @@ func (s *Store) records(found func(Finding)) error {
 		}
 		return nil
 	})
+	for _, c := range s.live {
+		for v, n := range c.volumes {
+			if b := n.Base; b.Is() && !c.volumes[b.Volume].Has(b.Version) {
+				found(Finding{Copyset: c.ID, Text: fmt.Sprintf("index: volume %d has lost its base, version %d of volume %d", v, b.Version, b.Volume)})
+			}
+		}
+	}
 	return tell(err, Finding{}, found)
 }
 

@@ -10,6 +10,8 @@
 //   - A version holds the volume's content at the moment when it was taken, on every replica. It survives a crash if
 //     it was in a checkpoint (versions.go). Single replicas take and delete versions for this check.
 //   - A snapshot is the content of all its volumes at one instant of its cut, on every replica (snapshots.go).
+//   - A clone has the content of its snapshot with its own changes, whichever bases are deleted, and after a rollback that of its own
+//     snapshot (package cloner).
 //
 // After the last fault (Check):
 //
@@ -31,6 +33,7 @@ import (
 
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/apply"
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/digest"
+	"github.com/ashlar-storage/ashlar/chunkserver/internal/sim/cloner"
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/sim/cluster"
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/sim/loop"
 	"github.com/ashlar-storage/ashlar/storage/blockstore"
@@ -41,6 +44,8 @@ import (
 // Checker checks the promises of a cluster.
 type Checker struct {
 	*cluster.Cluster
+	// Cloner is nil in a run without clones.
+	Cloner *cloner.Cloner
 	// digests are those of each replica at each index that was compared.
 	digests map[moment]map[layout.PeerID]*digest.Result
 	book    *book
@@ -116,7 +121,9 @@ func (k *Checker) missing() string {
 	return ""
 }
 
-func (k *Checker) cutsDone() bool { return !k.Plan.Cuts || k.Ring.Done && k.Cutter.Done }
+func (k *Checker) cutsDone() bool {
+	return !k.Plan.Cuts || k.Ring.Done && k.Cutter.Done && k.Cloner.Done()
+}
 
 // last reads everything once more, and tells whether all reads were answered.
 func (k *Checker) last(c *cluster.Client) bool {

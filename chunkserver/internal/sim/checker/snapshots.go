@@ -98,6 +98,7 @@ func (k *Checker) snapshots() {
 		for n := range k.Cutter.Last() {
 			k.Cutter.Drop(n + 1)
 		}
+		k.Cloner.End()
 		dropped = true
 	})
 	if !k.Until(k.Now+progressMax, func() bool { return dropped && k.same() }) {

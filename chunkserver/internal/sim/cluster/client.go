@@ -49,6 +49,12 @@ func newClient(cl *Cluster, id int) *Client {
 	return &Client{cl: cl, id: id, rng: cl.rand(clientStream, uint64(id)), epoch: 1, leader: map[*Copyset]layout.ChunkserverID{}}
 }
 
+// SpareClient returns the client that the cluster does not run itself.
+func (cl *Cluster) SpareClient() *Client { return newClient(cl, ringFirst+ringClients+1) }
+
+// Draw returns a random operation.
+func (c *Client) Draw() *Operation { return drawOperation(c.rng) }
+
 func (c *Client) fence() layout.Fence { return layout.Fence{Epoch: c.epoch} }
 
 // run does n operations.

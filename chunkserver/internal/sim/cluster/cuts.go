@@ -185,6 +185,21 @@ func (x *cutting) ask(s *Copyset, cmd *copyset.Command, over *bool) (out copyset
 	}
 }
 
+// Send repeats a command until it is answered. With late, it is sometimes sent once more, much later.
+func (c *Cutter) Send(s *Copyset, cmd copyset.Command, late bool) copyset.Code {
+	never, over := false, true
+	x := &cutting{Cutter: c}
+	out, _ := x.ask(s, &cmd, &never)
+	if late && !c.cl.Quiet && c.cl.Dice.IntN(2) == 0 {
+		c.cl.After(c.cl.Within(zombieMax), func() {
+			if !c.cl.Quiet {
+				c.cl.Spawn(nil, "late", func() { x.ask(s, &cmd, &over) })
+			}
+		})
+	}
+	return out.Code
+}
+
 // yield has the leader of a copyset hand over.
 func yield(cl *Cluster, s *Copyset) {
 	if lead, _, _, _ := cl.Trio(s); lead != nil {

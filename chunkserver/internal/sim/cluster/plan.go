@@ -62,6 +62,8 @@ type Plan struct {
 	Copies bool
 	// Cuts: snapshots are taken and dropped, beside a ring of writes.
 	Cuts bool
+	// Clones: the snapshots are cloned.
+	Clones bool
 }
 
 // NewPlan returns the plan of a seed.

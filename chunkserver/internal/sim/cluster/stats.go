@@ -23,6 +23,8 @@ type Stats struct {
 	Gathered, Versions int
 	// Cuts that have held, and CutsFailed.
 	Cuts, CutsFailed int
+	// Clones, and their Rollbacks and Flattens.
+	Clones, Rollbacks, Flattens int
 	// Damages by ill disks, disks that were Full for a while, Refusals of writes by full disks.
 	Damages, Full, Refusals int
 	// PutBack: older copies of disks that replaced the newest ones.
@@ -40,7 +42,7 @@ func (s *Stats) counts() []*int {
 	return []*int{
 		&s.Operations, &s.Moves, &s.Crashes, &s.PowerCuts, &s.Refused, &s.Partitions, &s.Pauses, &s.Skips, &s.Transfers, &s.Faults,
 		&s.Packets, &s.Lost, &s.Doubled, &s.DiskChanges, &s.Images, &s.Installed, &s.Repaired, &s.Replaced, &s.Digests,
-		&s.Gathered, &s.Versions, &s.Cuts, &s.CutsFailed, &s.Damages, &s.Full, &s.Refusals, &s.PutBack, &s.Hopeless, &s.Unchecked,
+		&s.Gathered, &s.Versions, &s.Cuts, &s.CutsFailed, &s.Clones, &s.Rollbacks, &s.Flattens, &s.Damages, &s.Full, &s.Refusals, &s.PutBack, &s.Hopeless, &s.Unchecked,
 	}
 }
 
@@ -57,10 +59,11 @@ func (s *Stats) Add(t *Stats) {
 func (s *Stats) String() string {
 	return fmt.Sprintf("%d operations (%d abandoned), %d faults: %d crashes, %d power cuts, %d partitions, %d stops, %d clock jumps, "+
 		"%d transfers; %d packets (%d lost, %d doubled), %d changes of disks, %d images (%d installed), %d peers replaced, %d digests, "+
-		"%d blocks gathered, %d versions, %d cuts (%d more failed), %d damages of disks (%d runs beyond repair), %d repairs, %d full disks (%d refusals), "+
+		"%d blocks gathered, %d versions, %d cuts (%d more failed), %d clones (%d rollbacks, %d flattens), "+
+		"%d damages of disks (%d runs beyond repair), %d repairs, %d full disks (%d refusals), "+
 		"%d older copies, %d not checked; %v simulated",
 		s.Operations, s.Moves, s.Faults, s.Crashes, s.PowerCuts, s.Partitions, s.Pauses, s.Skips,
 		s.Transfers, s.Packets, s.Lost, s.Doubled, s.DiskChanges, s.Images, s.Installed, s.Replaced, s.Digests,
-		s.Gathered, s.Versions, s.Cuts, s.CutsFailed, s.Damages, s.Hopeless, s.Repaired, s.Full, s.Refusals,
+		s.Gathered, s.Versions, s.Cuts, s.CutsFailed, s.Clones, s.Rollbacks, s.Flattens, s.Damages, s.Hopeless, s.Repaired, s.Full, s.Refusals,
 		s.PutBack, s.Unchecked, s.Time.Round(time.Second))
 }

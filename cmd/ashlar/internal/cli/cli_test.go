@@ -87,7 +87,9 @@ func TestVolumeCommands(t *testing.T) {
       "since_unix_ms": 6,
       "moves": 1
     }
-  ]
+  ],
+  "base": null,
+  "work": null
 }
 `
 	if out != want {

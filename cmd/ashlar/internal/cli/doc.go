@@ -1,3 +1,3 @@
-// Package cli has the administrator's commands. The commands for volumes, targets and sessions are here; package
-// nodes has the ones for the cluster itself. Package verb is the frame of all of them.
+// Package cli has the administrator's commands for volumes, targets and sessions. Its siblings have the others: snapshot for
+// snapshots, nodes for the cluster itself, access for users and machines. Package verb is the frame of all.
 package cli

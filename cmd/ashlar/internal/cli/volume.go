@@ -11,6 +11,7 @@ import (
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/imagefile"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/size"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/snapshot"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/verb"
@@ -38,6 +39,10 @@ type volumeOut struct {
 	Sanitize         string          `json:"sanitize,omitempty"`
 	Ranges           []rangeOut      `json:"ranges"`
 	Attachments      []attachmentOut `json:"attachments"`
+	// Base and Work are null without one. BeforeRollback names the snapshot that the last rollback has taken.
+	Base           *baseOut `json:"base"`
+	Work           *workOut `json:"work"`
+	BeforeRollback string   `json:"before_rollback,omitempty"`
 	// PendingGateways is set only in the answer to a change that some gateways have not confirmed.
 	PendingGateways []string `json:"pending_gateways,omitempty"`
 	// DeletedUnixMs and UntilUnixMs are set for a deleted volume that can come back.
@@ -68,6 +73,7 @@ func newVolumeOut(v *metav1.Volume) volumeOut {
 		AccessGeneration: v.GetAccessGeneration(), CreatedUnixMs: v.GetCreatedUnixMs(), MappedTo: verb.OrEmpty(v.GetMappedTo()),
 		Stalled: v.GetStalled(), Sanitize: sanitizeText(v.GetSanitize()), Ranges: []rangeOut{}, Attachments: []attachmentOut{},
 		Snapshots: v.GetSnapshots(), SnapshotBytes: v.GetSnapshotBytes(),
+		Base: newBaseOut(v.GetBase()), Work: newWorkOut(v.GetWork()), BeforeRollback: v.GetBeforeRollback(),
 		PendingGateways: v.GetPendingGateways(), DeletedUnixMs: v.GetDeletedUnixMs(), UntilUnixMs: v.GetUntilUnixMs(),
 	}
 	switch v.GetState() {
@@ -77,6 +83,10 @@ func newVolumeOut(v *metav1.Volume) volumeOut {
 		out.State = "to be accepted"
 	case metav1.VolumeState_VOLUME_STATE_DELETED:
 		out.State = "deleted"
+	case metav1.VolumeState_VOLUME_STATE_PREPARING:
+		out.State = "preparing"
+	case metav1.VolumeState_VOLUME_STATE_ROLLING_BACK:
+		out.State = "rolling back"
 	}
 	for _, r := range v.GetRanges() {
 		out.Ranges = append(out.Ranges, rangeOut{r.GetFirst(), r.GetChunks(), verb.OrEmpty(r.GetCopysets())})
@@ -107,9 +117,9 @@ func sanitizeText(z *metav1.Sanitize) string {
 }
 
 func volumeCommand() *cobra.Command {
-	return verb.Group("volume", "Create, show, resize, rename and delete volumes, and take and export their snapshots", append(snapshot.Commands(),
+	return verb.Group("volume", "Create, show, resize, clone, roll back and delete volumes, and take and export their snapshots", append(snapshot.Commands(),
 		volumeCreate(), volumeList(), volumeShow(), volumeResize(), volumeRename(), volumeAccept(), volumeDelete(), volumeUndelete(), volumePurge(),
-		volumeBind(), volumeUnbind())...)
+		volumeBind(), volumeUnbind(), volumeClone(), volumeRollback(), volumeFlatten())...)
 }
 
 // sizeNoted is the size below which a new volume is probably a mistake: no file system is that small.
@@ -119,18 +129,28 @@ func volumeCreate() *cobra.Command {
 	var bytes, chunk, stripe bytesFlag
 	block := bytesFlag(512)
 	q := &metav1.CreateVolumeRequest{}
-	c := leaf("create NAME --size SIZE", "Create a volume, which uses no space until hosts write", cobra.ExactArgs(1),
-		func(ctx context.Context, s *session, args []string) error {
+	var image imagefile.Options
+	var c *cobra.Command
+	c = leaf("create NAME --size SIZE", "Create a volume, empty or from an image; it uses space only for its data", cobra.ExactArgs(1),
+		func(ctx context.Context, s *session, args []string) (err error) {
 			const most = 1<<32 - 1
 			if chunk > most || stripe > most || block > most {
 				return errors.New("--chunk-size and --stripe-unit: at most 256MiB; --block-size: 512 or 4096")
 			}
 			q.Name, q.Size, q.ChunkSize, q.StripeUnit, q.LogicalBlock = args[0], uint64(bytes), uint32(chunk), uint32(stripe), uint32(block)
-			v, err := s.Admin.CreateVolume(ctx, q)
+			var v *metav1.Volume
+			switch image.Stdin = c.InOrStdin(); {
+			case image.From != "":
+				v, err = s.importVolume(ctx, q, image, !c.Flag("timeout").Changed)
+			case image.Format != "":
+				err = errors.New("--format is that of an image: give --from too")
+			default:
+				v, err = call(ctx, s, s.Admin.CreateVolume, q)
+			}
 			if err != nil {
 				return err
 			}
-			if q.GetSize() < sizeNoted {
+			if q.GetSize() < sizeNoted && image.From == "" {
 				s.Err.Note("the volume has %d bytes: a size without a unit, such as G, is in bytes", q.GetSize())
 			}
 			return s.volume(v)
@@ -142,6 +162,17 @@ func volumeCreate() *cobra.Command {
 	c.Flags().Uint32Var(&q.StripeCount, "stripe-count", 1, "`NUMBER` of chunks in a stripe")
 	c.Flags().StringVar(&q.Pool, "pool", "", "pool `NAME` of chunkservers (default \"default\")")
 	verb.MustFlag(c, "size")
+	name := c.Args
+	c.Args = func(c *cobra.Command, args []string) error {
+		if c.Flag("from").Changed { // an image has a size of its own
+			delete(c.Flag("size").Annotations, cobra.BashCompOneRequiredFlag)
+		}
+		return name(c, args)
+	}
+	c.Flags().StringVar(&image.From, "from", "", "fill the volume from an image: `FILE|URL`, or - for standard input; the size is then that of the image")
+	c.Flags().StringVar(&image.Format, "format", "", "`FORMAT` of the image, raw or qcow2 (default: by its first bytes); qcow2 needs qemu-img")
+	verb.Lasting(c)
+	verb.DefaultTimeout(c, verb.Timeout)
 	return c
 }
 
@@ -157,6 +188,12 @@ func (s *session) volume(v *metav1.Volume) error {
 		verb.Field(w, "Allocated", size.Text(o.AllocatedBytes))
 		if o.Snapshots > 0 || o.SnapshotBytes > 0 {
 			verb.Field(w, "Snapshots", fmt.Sprintf("%d, with %s besides", o.Snapshots, size.Text(o.SnapshotBytes)))
+		}
+		if o.Base != nil {
+			verb.Field(w, "Inherits from", o.Base)
+		}
+		if o.Work != nil {
+			verb.Field(w, "Under way", o.Work)
 		}
 		verb.Field(w, "Logical block", o.LogicalBlock)
 		verb.Field(w, "Chunk size", size.Text(uint64(o.ChunkSizeBytes)))
@@ -197,8 +234,11 @@ func volumeList() *cobra.Command {
 			verb.Row(w, "NAME", "SIZE", "ALLOCATED", "STATE", "MAPPED TO")
 			for _, v := range out {
 				state := v.State
-				if v.Stalled != "" {
+				switch {
+				case v.Stalled != "":
 					state = "stalled"
+				case v.Work != nil && v.Work.TotalBytes > 0:
+					state = fmt.Sprintf("flattening, %d %%", v.Work.percent())
 				}
 				verb.Row(w, v.Name, size.Text(v.SizeBytes), size.Text(v.AllocatedBytes), state, verb.List(v.MappedTo))
 			}

@@ -88,13 +88,14 @@ func Run(ctx context.Context, o Options) (*Report, error) {
 			return r, ctx.Err()
 		}
 		end := o.began(c.Area + ", " + c.Title)
-		r.add(judge(p, c))
+		r.Add(judge(p, c))
 		end()
 	}
 	return r, nil
 }
 
-func (r *Report) add(x Result) {
+// Add adds a result, and counts it.
+func (r *Report) Add(x Result) {
 	switch x.Verdict {
 	case Pass:
 		r.Passed++

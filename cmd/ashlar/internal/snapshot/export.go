@@ -59,7 +59,7 @@ func export() *cobra.Command {
 	force := false
 	c := verb.New("export VOLUME@NAME FILE", "Copy a snapshot to a raw image file, or with - to standard output", cobra.ExactArgs(2),
 		func(ctx context.Context, s *verb.Session, args []string) error {
-			volume, name, err := nameOf(args[0])
+			volume, name, err := NameOf(args[0])
 			if err != nil {
 				return err
 			}

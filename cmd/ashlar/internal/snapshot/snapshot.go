@@ -39,13 +39,15 @@ type snapshotOut struct {
 	CountedUnixMs *int64  `json:"counted_unix_ms"`
 	// Together is left out of lists.
 	Together []string `json:"together,omitempty"`
+	// Clones are the volumes that inherit from it; they are left out of lists too.
+	Clones []string `json:"clones,omitempty"`
 }
 
 func newOut(m *metav1.Snapshot) snapshotOut {
 	o := snapshotOut{
 		Volume: m.GetVolume(), VolumeID: m.GetVolumeId(), Name: m.GetName(), Cut: m.GetCut(), SizeBytes: m.GetSize(),
 		State:         strings.ToLower(strings.TrimPrefix(m.GetState().String(), "SNAPSHOT_STATE_")),
-		CreatedUnixMs: m.GetCreatedUnixMs(), Scheduled: m.GetScheduled(), Together: m.GetTogether(),
+		CreatedUnixMs: m.GetCreatedUnixMs(), Scheduled: m.GetScheduled(), Together: m.GetTogether(), Clones: m.GetClones(),
 	}
 	if s := m.GetSpace(); s != nil {
 		o.UsedBytes, o.UniqueBytes, o.CountedUnixMs = &s.Used, &s.Unique, &s.CountedUnixMs
@@ -81,8 +83,8 @@ func volumesOf(arg string) ([]string, error) {
 	return names, nil
 }
 
-// nameOf reads VOLUME@NAME.
-func nameOf(arg string) (volume, name string, err error) {
+// NameOf reads VOLUME@NAME.
+func NameOf(arg string) (volume, name string, err error) {
 	volume, name, _ = strings.Cut(arg, "@")
 	if volume == "" || name == "" || strings.Contains(name, "@") {
 		return "", "", fmt.Errorf("%q names no snapshot: give VOLUME@NAME, as ashlar volume snapshot list shows it", arg)
@@ -144,7 +146,7 @@ func outs(all []*metav1.Snapshot) []snapshotOut {
 }
 
 const spaceHelp = "USED is the data in a snapshot. UNIQUE is the data that no other snapshot and not the volume has: a deletion frees it.\n" +
-	"Both count one copy."
+	"Both count one copy, and no data that the snapshot inherits. A snapshot that is a base frees its data with its last clone."
 
 func list() *cobra.Command {
 	c := verb.New("list [VOLUME]", "List the snapshots of a volume with their space, or those of all volumes", cobra.MaximumNArgs(1),
@@ -172,7 +174,7 @@ func list() *cobra.Command {
 
 func show() *cobra.Command {
 	c := verb.New("show VOLUME@NAME", "Show a snapshot with its space", cobra.ExactArgs(1), func(ctx context.Context, s *verb.Session, args []string) error {
-		volume, name, err := nameOf(args[0])
+		volume, name, err := NameOf(args[0])
 		if err != nil {
 			return err
 		}
@@ -189,6 +191,7 @@ func show() *cobra.Command {
 			verb.Field(w, "State", o.State)
 			verb.Field(w, "Taken", clock(o.CreatedUnixMs)+", "+verb.Age(o.CreatedUnixMs))
 			verb.Field(w, "Together with", verb.List(o.Together))
+			verb.Field(w, "Base of", verb.List(o.Clones))
 			verb.Field(w, "Scheduled", verb.Yes(o.Scheduled))
 			verb.Field(w, "Size", size.Text(o.SizeBytes))
 			verb.Field(w, "Used", bytesText(o.UsedBytes))
@@ -211,7 +214,7 @@ func remove() *cobra.Command {
 		func(ctx context.Context, s *verb.Session, args []string) (err error) {
 			volumes, text := args[0], "snapshots of "+args[0]+" without a record"
 			if !q.GetUnrecorded() {
-				if volumes, q.Name, err = nameOf(args[0]); err != nil {
+				if volumes, q.Name, err = NameOf(args[0]); err != nil {
 					return err
 				}
 				text = "snapshot " + args[0]

@@ -166,7 +166,7 @@ func connect(meta string, id *trust.Identity) (*metaclient.Client, error) {
 // telling are the flags whose absence means more than any value: all hosts, every gateway, no authentication. An
 // empty value comes from an unset shell variable, so it is refused.
 var telling = map[string]bool{
-	"unbind from": true, "diff from": true, "redirect gateway": true, "chap-user": true, "chap-secret-file": true, "chap-old-secret-file": true,
+	"unbind from": true, "diff from": true, "create from": true, "redirect gateway": true, "chap-user": true, "chap-secret-file": true, "chap-old-secret-file": true,
 	"context": true, "mutual-user": true, "mutual-secret-file": true,
 }
 
@@ -188,7 +188,7 @@ func check(c *cobra.Command, args []string) error {
 		case err != nil:
 		case text == "" && (telling[f.Name] || telling[c.Name()+" "+f.Name]):
 			err = fmt.Errorf("--%s is empty: give a value, or leave it out", f.Name)
-		case why != nil && !strings.HasSuffix(f.Name, "-file"):
+		case why != nil && !strings.HasSuffix(f.Name, "-file") && c.Name()+" "+f.Name != "create from":
 			err = fmt.Errorf("--%s: %q %w", f.Name, text, why)
 		}
 	})

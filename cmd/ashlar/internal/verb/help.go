@@ -11,7 +11,7 @@ var aliases = map[string][]string{"list": {"ls"}, "rename": {"mv"}, "delete": {"
 
 // meant has the words of other tools for each command. The help proposes the command for them.
 var meant = map[string][]string{
-	"create": {"add", "new", "make"},
+	"create": {"add", "new", "make", "import"},
 	"delete": {"destroy", "del", "erase"},
 	"remove": {"destroy", "del", "forget"},
 	"list":   {"get", "all", "show", "info", "describe"},
@@ -28,6 +28,8 @@ var meant = map[string][]string{
 	"verify": {"compare", "check"},
 	"finish": {"finalize", "complete", "end"},
 
+	"clone":    {"copy", "cp", "duplicate"},
+	"rollback": {"revert", "restore", "undo"},
 	"undelete": {"restore", "recover", "undo", "unremove"},
 	"token":    {"add", "invite", "create"},
 	"purge":    {"wipe", "empty", "trim"},
@@ -35,17 +37,20 @@ var meant = map[string][]string{
 
 // examples are shown by --help of the commands that change something.
 var examples = map[string]string{
-	"volume create": "  ashlar volume create vm-1 --size 100G",
-	"volume resize": "  ashlar volume resize vm-1 --size 1.5T",
-	"volume rename": "  ashlar volume rename vm-1 web-1",
-	"volume accept": "  ashlar volume accept shared-1",
-	"volume delete": "  ashlar volume delete vm-1\n  ashlar volume delete vm-1 --now",
-	"volume bind":   "  ashlar volume bind vm-1 --to iqn.1991-05.com.microsoft:host-1",
-	"volume unbind": "  ashlar volume unbind vm-1",
-	"target create": "  ashlar target create iqn.2026-12.com.example:vm-1",
-	"target delete": "  ashlar target delete iqn.2026-12.com.example:vm-1",
-	"target map":    "  ashlar target map iqn.2026-12.com.example:vm-1 --lun 0 --volume vm-1",
-	"target unmap":  "  ashlar target unmap iqn.2026-12.com.example:vm-1 --lun 0",
+	"volume create":   "  ashlar volume create vm-1 --size 100G\n  ashlar volume create golden --from debian.qcow2",
+	"volume clone":    "  ashlar volume clone golden@v1 vm-1",
+	"volume rollback": "  ashlar volume rollback vm-1 --to before-upgrade",
+	"volume flatten":  "  ashlar volume flatten vm-1 --wait",
+	"volume resize":   "  ashlar volume resize vm-1 --size 1.5T",
+	"volume rename":   "  ashlar volume rename vm-1 web-1",
+	"volume accept":   "  ashlar volume accept shared-1",
+	"volume delete":   "  ashlar volume delete vm-1\n  ashlar volume delete vm-1 --now",
+	"volume bind":     "  ashlar volume bind vm-1 --to iqn.1991-05.com.microsoft:host-1",
+	"volume unbind":   "  ashlar volume unbind vm-1",
+	"target create":   "  ashlar target create iqn.2026-12.com.example:vm-1",
+	"target delete":   "  ashlar target delete iqn.2026-12.com.example:vm-1",
+	"target map":      "  ashlar target map iqn.2026-12.com.example:vm-1 --lun 0 --volume vm-1",
+	"target unmap":    "  ashlar target unmap iqn.2026-12.com.example:vm-1 --lun 0",
 	"target allow": "  ashlar target allow iqn.2026-12.com.example:vm-1 --initiator iqn.1991-05.com.microsoft:host-1\n" +
 		"  ashlar target allow iqn.2026-12.com.example:vm-1 --initiator '*' --chap-user vm-1 --chap-secret-file secret.txt",
 	"target deny":          "  ashlar target deny iqn.2026-12.com.example:vm-1 --initiator iqn.1991-05.com.microsoft:host-1",

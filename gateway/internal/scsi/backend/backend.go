@@ -75,6 +75,9 @@ var (
 	// ErrSnapshots: a SANITIZE would leave old data in snapshots. ILLEGAL REQUEST, COMMAND SEQUENCE ERROR (05/2C/00).
 	ErrSnapshots = errors.New("scsi: volume has snapshots")
 
+	// ErrRollback: the volume is being rolled back, or was since a copy began. NOT READY, BECOMING READY (02/04/01).
+	ErrRollback = errors.New("scsi: volume is rolled back")
+
 	// ErrAccessChanged: the operation was judged by possibly outdated reservations. The operation had no effect; the
 	// command is judged again and begins anew.
 	ErrAccessChanged = errors.New("scsi: reservations may have changed")

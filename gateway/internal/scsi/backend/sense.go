@@ -12,6 +12,7 @@ var codes = []struct {
 	code sense.Code
 }{
 	{ErrSanitizing, sense.SanitizeInProgress},
+	{ErrRollback, sense.BecomingReady},
 	{ErrSnapshots, sense.CommandSequenceError},
 	{ErrStaleEpoch, sense.CommandsClearedByServer},
 	{ErrNoSpace, sense.SpaceAllocationFailed},

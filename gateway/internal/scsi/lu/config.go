@@ -3,6 +3,7 @@
 //
 //	config.go       identity, size, limits of one command
 //	unit.go         capacity
+//	content.go      rollbacks
 //	listener.go     the nexuses that see it, their notifications, reset
 //	modes.go        the settings of MODE SELECT
 //	reservation.go  the reservations that this gateway knows
@@ -46,6 +47,8 @@ type Config struct {
 
 	// Capacity of the volume in bytes, a multiple of BlockLength, at least one block.
 	Capacity int64
+
+	Content Content
 
 	// BlockLength is the logical block length in bytes, 512 or 4096. The physical block is backend.Block.
 	BlockLength int

@@ -28,6 +28,7 @@ type Unit struct {
 	blocks       atomic.Uint64 // capacity in logical blocks
 	settings     atomic.Uint32 // reservation.Settings; changed under mu
 	reservations atomic.Pointer[backend.Reservations]
+	content      atomic.Pointer[Content] // changed under mu
 
 	mu struct {
 		sync.Mutex
@@ -43,11 +44,12 @@ func New(config Config) (*Unit, error) {
 	u := &Unit{config: config, shift: uint(bits.TrailingZeros(uint(config.BlockLength)))}
 	u.blocks.Store(uint64(config.Capacity) >> u.shift)
 	u.settings.Store(uint32(u.defaultModes()))
+	u.content.Store(&config.Content)
 	u.mu.listeners = make(map[*Listener]struct{})
 	return u, nil
 }
 
-// Config returns the initial configuration of the logical unit; its capacity may have grown since.
+// Config returns the initial configuration of the logical unit; its capacity and content may have changed since.
 func (u *Unit) Config() *Config { return &u.config }
 
 // Identity returns the identity that the logical unit reports.

@@ -17,6 +17,8 @@ const (
 	SavingNotSupported              Code = 0x053900
 	InvalidFieldInCommandIU         Code = 0x050E03
 	WriteProtected                  Code = 0x072700
+	BecomingReady                   Code = 0x020401
+	AttentionMediumChanged          Code = 0x062800 // not ready to ready change, medium may have changed
 	SanitizeInProgress              Code = 0x02041B
 	SanitizeFailed                  Code = 0x033103
 	SoftwareWriteProtected          Code = 0x072702 // SWP of the Control mode page

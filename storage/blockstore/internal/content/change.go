@@ -1,6 +1,8 @@
 package content
 
 import (
+	"slices"
+
 	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/extent"
 	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/extentmap"
 	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/trash"
@@ -10,13 +12,21 @@ import (
 // Remap moves n blocks of a chunk, from first on, to the entries in ents, all at once; nil: to nowhere. The blocks where
 // they were are freed. late says that the content of the new blocks is deferred. On an error nothing is changed.
 func (c *Content) Remap(id layout.ChunkID, first, n uint32, ents []extent.Entry, late bool) error {
+	change := extentmap.Change{Chunk: id, First: first, N: n, Entries: ents, Late: late}
+	if ents == nil || slices.ContainsFunc(ents, func(e extent.Entry) bool { return e.Addr == 0 }) {
+		inherited, err := baseMasks(c, id, first, n)
+		if err != nil {
+			return err
+		}
+		change.Inherited = inherited
+	}
 	c.mu.Lock()
 	for {
 		if c.mu.removed {
 			c.mu.Unlock()
 			return ErrRemoved
 		}
-		missing, ok := c.mu.Prepare(id, first, n, ents)
+		missing, ok := c.mu.Prepare(&change)
 		if ok {
 			break
 		}
@@ -32,11 +42,10 @@ func (c *Content) Remap(id layout.ChunkID, first, n uint32, ents []extent.Entry,
 		c.mu.Lock()
 		c.mu.Load(id, missing, l)
 	}
-	change := extentmap.Change{Chunk: id, First: first, N: n, Entries: ents, Late: late}
 	if seq := c.mu.Seq; c.mu.imaged != seq { // no image has the changes of this checkpoint
 		change.Superseded = func(a extent.Addr) { c.File.Supersede(a, seq) }
 	}
-	freed := c.mu.Switch(change)
+	freed := c.mu.Switch(&change)
 	c.mu.Unlock()
 	if freed > 0 {
 		c.File.Retire(freed)

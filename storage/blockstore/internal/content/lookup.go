@@ -1,6 +1,8 @@
 package content
 
 import (
+	"math/bits"
+
 	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/extent"
 	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/extentmap"
 	"github.com/ashlar-storage/ashlar/storage/layout"
@@ -9,28 +11,38 @@ import (
 // loadAttemptsMax is how often a reader tries to have all its leaves in memory before it loads them under the lock.
 const loadAttemptsMax = 8
 
-// Lookup fills ents with the entries of consecutive blocks of a chunk, all of one moment, and pins the blocks: the caller
-// must give the slot that is returned to Unpin when it has read them.
+// absent names a leaf that a reader needs, and that is not in memory: one of the chunk itself, or one of its base.
+type absent struct {
+	leaf uint32
+	base layout.Base
+}
+
+// Lookup fills ents with the entries of consecutive blocks of a chunk, inherited ones too, all of one moment, and pins the
+// blocks: the caller must give the slot that is returned to Unpin when it has read them.
 func (c *Content) Lookup(id layout.ChunkID, first uint32, ents []extent.Entry) (slot int, err error) {
-	for range loadAttemptsMax + len(ents)/extent.LeafBlocks {
+	for range loadAttemptsMax + 2*(len(ents)/extent.LeafBlocks) {
 		c.mu.RLock()
 		slot, missing, err := c.fillLocked(id, first, ents)
-		var ch *extentmap.Chunk
-		var changes uint64
-		inc := c.mu.record.Incarnation
-		if slot < 0 && err == nil {
-			ch = c.mu.Chunks[id]
-			changes = ch.Changes
-		}
-		c.mu.RUnlock()
-		if ch == nil {
+		if slot >= 0 || err != nil {
+			c.mu.RUnlock()
 			return slot, err
 		}
-		l, err := c.Index.Leaf(inc, extent.LeafID{Chunk: id, Index: missing})
+		if missing.base.Is() {
+			load := loadBaseLocked(c, missing.base, id.Index, missing.leaf)
+			c.mu.RUnlock()
+			if err := load(); err != nil {
+				return -1, err
+			}
+			continue
+		}
+		ch, inc := c.mu.Chunks[id], c.mu.record.Incarnation
+		changes := ch.Changes
+		c.mu.RUnlock()
+		l, err := c.Index.Leaf(inc, extent.LeafID{Chunk: id, Index: missing.leaf})
 		if err != nil {
 			return -1, err
 		}
-		c.insert(ch, changes, missing, l)
+		c.insert(ch, changes, missing.leaf, l)
 		c.Cache.Trim()
 	}
 	return c.lookupSlow(id, first, ents)
@@ -46,11 +58,19 @@ func (c *Content) lookupSlow(id layout.ChunkID, first uint32, ents []extent.Entr
 		if slot >= 0 || err != nil {
 			return slot, err
 		}
-		l, err := c.Index.Leaf(c.mu.record.Incarnation, extent.LeafID{Chunk: id, Index: missing})
+		if missing.base.Is() {
+			l, err := readBaseLocked(c, missing.base, id.Index, missing.leaf)()
+			if err != nil {
+				return -1, err
+			}
+			c.mu.SetBaseLeaf(missing.base, id.Index, missing.leaf, l)
+			continue
+		}
+		l, err := c.Index.Leaf(c.mu.record.Incarnation, extent.LeafID{Chunk: id, Index: missing.leaf})
 		if err != nil {
 			return -1, err
 		}
-		c.insertLocked(c.mu.Chunks[id], missing, l)
+		c.insertLocked(c.mu.Chunks[id], missing.leaf, l)
 	}
 }
 
@@ -74,37 +94,53 @@ func (c *Content) insertLocked(ch *extentmap.Chunk, i uint32, l *extent.Leaf) {
 }
 
 // fillLocked fills ents, pins the blocks and returns the slot. When a leaf is not in memory it returns -1 and the leaf.
-func (c *Content) fillLocked(id layout.ChunkID, first uint32, ents []extent.Entry) (slot int, missing uint32, err error) {
+func (c *Content) fillLocked(id layout.ChunkID, first uint32, ents []extent.Entry) (slot int, missing absent, err error) {
 	if c.mu.removed {
-		return -1, 0, ErrRemoved
+		return -1, missing, ErrRemoved
 	}
-	ch := c.mu.Chunks[id]
-	for k := 0; k < len(ents); {
-		i, b := (first+uint32(k))/extent.LeafBlocks, (first+uint32(k))%extent.LeafBlocks
-		n := min(extent.LeafBlocks-int(b), len(ents)-k)
-		if !ch.Has(i) {
-			clear(ents[k : k+n])
-			k += n
+	ch, versions := c.mu.Chunks[id], c.mu.Versions[id.Volume]
+	for len(ents) > 0 {
+		i, b := first/extent.LeafBlocks, first%extent.LeafBlocks
+		part := ents[:min(extent.LeafBlocks-int(b), len(ents))]
+		first, ents = first+uint32(len(part)), ents[len(part):]
+		inherited := ^uint64(0) >> (extent.LeafBlocks - len(part))
+		switch l := ch.Leaf(i); {
+		case l == nil && ch.Has(i):
+			return -1, absent{leaf: i}, nil
+		case l == nil || versions.End(use(l)) != 0:
+			clear(part)
+		default:
+			for k := range part {
+				part[k] = extent.Entry{Addr: l.Addr[int(b)+k], CRC: l.CRC[int(b)+k]}
+			}
+			inherited &= l.Inherited() >> b
+		}
+		if inherited == 0 || !versions.Base.Is() {
 			continue
 		}
-		l := ch.Leaf(i)
+		l := c.mu.Bases.Leaf(versions.Base, id.Index, i)
 		if l == nil {
-			return -1, i, nil
+			return -1, absent{i, versions.Base}, nil
 		}
-		if !l.Used.Load() {
-			l.Used.Store(true)
-		}
-		for ; n > 0; n-- {
-			ents[k] = extent.Entry{Addr: l.Addr[b], CRC: l.CRC[b]}
-			k++
-			b++
+		for use(l); inherited != 0; inherited &= inherited - 1 {
+			k := bits.TrailingZeros64(inherited)
+			part[k] = extent.Entry{Addr: l.Addr[int(b)+k], CRC: l.CRC[int(b)+k]}
 		}
 	}
-	return c.pin(), 0, nil
+	return c.pin(), missing, nil
 }
 
-// Peek returns a copy of the first leaf from leaf from on that has blocks, and its number, and pins the blocks in the
-// slot; nil when there is none. Unlike Lookup it puts no leaf into memory: a scan would push out the leaves in use.
+// use keeps a leaf in the cache for another round.
+func use(l *extent.Leaf) *extent.Leaf {
+	if !l.Used.Load() {
+		l.Used.Store(true)
+	}
+	return l
+}
+
+// Peek returns a copy of the first leaf from leaf from on, and its number, and pins the blocks in the slot; nil when there
+// is none. The leaf has only the volume's own blocks, and may be empty. Unlike Lookup, Peek puts no leaf into memory: a scan
+// would push out the leaves in use.
 func (c *Content) Peek(id layout.ChunkID, from uint32) (l *extent.Leaf, at uint32, slot int, err error) {
 	var read *extent.Leaf // leaf at of chunk was, read from the index when it had seen changes
 	var was *extentmap.Chunk
@@ -131,7 +167,9 @@ func (c *Content) Peek(id layout.ChunkID, from uint32) (l *extent.Leaf, at uint3
 			}
 		}
 		if found != nil {
-			l = found.Clone(found.Gen, found.Seq)
+			if l = found.Clone(found.Gen, found.Seq); c.mu.Versions[id.Volume].End(l) != 0 {
+				l = new(extent.Leaf)
+			}
 			slot = c.pin()
 		}
 		was, changes, at = ch, ch.Changes, i

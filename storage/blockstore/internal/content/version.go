@@ -1,6 +1,7 @@
 package content
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"slices"
@@ -23,22 +24,29 @@ func (h History) Take(v layout.VolumeID, n uint64) error {
 	c := h.c
 	c.mu.Lock()
 	defer c.mu.Unlock()
+	err := takesLocked(c, v, n)
+	if err == nil {
+		c.mu.TakeVersion(v, n)
+	}
+	return err
+}
+
+// takesLocked returns the reason why a volume can not get a version n, or nil.
+func takesLocked(c *Content, v layout.VolumeID, n uint64) error {
 	if c.mu.removed {
 		return ErrRemoved
 	}
 	if have := c.mu.Versions[v]; n <= have.Last || n == extent.Now || len(have.Numbers) >= extent.VersionsMax {
 		return fmt.Errorf("%w: version %d of volume %d, which has %d up to %d", extent.ErrRange, n, v, len(have.Numbers), have.Last)
 	}
-	c.mu.TakeVersion(v, n)
 	return nil
 }
 
-// Of returns the live versions of the volume, and the number of dropped ones that are not swept yet.
-func (h History) Of(v layout.VolumeID) (live extent.Versions, dropped int) {
+// Of returns the live versions of the volume, and all of them, with the dropped ones that are not swept yet.
+func (h History) Of(v layout.VolumeID) (live, all extent.Versions) {
 	h.c.mu.RLock()
 	defer h.c.mu.RUnlock()
-	live = h.c.mu.Live(v)
-	return live, len(h.c.mu.Versions[v].Numbers) - len(live.Numbers)
+	return h.c.mu.Live(v), h.c.mu.Versions[v]
 }
 
 // Kept describes the versions of a volume.
@@ -46,20 +54,22 @@ type Kept struct {
 	// Versions is the number of live versions. Bytes is the space that only versions have, dropped ones too.
 	Versions int
 	Bytes    int64
+	// Based: the present content has a base.
+	Based bool
 }
 
-// Kept returns the volumes that have versions; nil if there is none.
+// Kept returns the volumes that have versions or a base; nil if there is none.
 func (h History) Kept() (all map[layout.VolumeID]Kept) {
 	h.c.mu.RLock()
 	defer h.c.mu.RUnlock()
 	for v, n := range h.c.mu.Versions {
-		if len(n.Numbers) == 0 {
+		if len(n.Numbers) == 0 && !n.Base.Is() {
 			continue
 		}
 		if all == nil {
 			all = map[layout.VolumeID]Kept{}
 		}
-		all[v] = Kept{Versions: len(h.c.mu.Live(v).Numbers), Bytes: h.c.mu.Kept[v] * layout.BlockSize}
+		all[v] = Kept{Versions: len(h.c.mu.Live(v).Numbers), Bytes: h.c.mu.Kept[v] * layout.BlockSize, Based: n.Base.Is()}
 	}
 	return all
 }
@@ -129,9 +139,23 @@ func (h History) walk(from extent.LeafID) *version.Walk {
 	return version.NewWalk(sourceLocked(h.c, from.Chunk.Volume), from)
 }
 
-// Read calls read with the live versions of a volume and a walk from a place on, both of one moment. If a checkpoint has
-// come between, the result of read does not count, and Read calls it again.
-func (h History) Read(from extent.LeafID, read func(extent.Versions, *version.Walk) error) error {
+// Moment gives the maps of one moment. It is valid only in the function that gets it.
+type Moment struct{ c *Content }
+
+// Live returns the live versions of a volume.
+func (m Moment) Live(v layout.VolumeID) extent.Versions { return m.c.mu.Live(v) }
+
+// Bases returns a version and its bases, the nearest first; ErrNoVersion when it is not there.
+func (m Moment) Bases(b layout.Base) ([]layout.Base, error) { return basesLocked(m.c, b) }
+
+// Walk returns a walk from a chunk on.
+func (m Moment) Walk(first layout.ChunkID) *version.Walk {
+	return version.NewWalk(sourceLocked(m.c, first.Volume), extent.LeafID{Chunk: first})
+}
+
+// Read calls plan, which makes walks, and then the function that plan returns, which uses them. If a checkpoint has come
+// between, the result does not count, and Read calls both again.
+func (h History) Read(plan func(Moment) (read func() error)) error {
 	c := h.c
 	for attempt := 0; ; attempt++ {
 		c.mu.RLock()
@@ -139,13 +163,13 @@ func (h History) Read(from extent.LeafID, read func(extent.Versions, *version.Wa
 			c.mu.RUnlock()
 			return ErrRemoved
 		}
-		seq, live, w := c.mu.Seq, c.mu.Live(from.Chunk.Volume), version.NewWalk(sourceLocked(c, from.Chunk.Volume), from)
+		seq, read := c.mu.Seq, plan(Moment{c})
 		if attempt == loadAttemptsMax {
 			defer c.mu.RUnlock() // so that nothing changes
-			return read(live, w)
+			return read()
 		}
 		c.mu.RUnlock()
-		if err := read(live, w); err != nil || c.Seq() == seq {
+		if err := read(); err != nil || c.Seq() == seq {
 			return err
 		}
 	}
@@ -190,16 +214,17 @@ func (h History) Lookup(n uint64, ch layout.ChunkID, first uint32, ents []extent
 	c := h.c
 	for attempt := 0; ; attempt++ {
 		c.mu.RLock()
-		if err := readableLocked(c, ch.Volume, n); err != nil {
+		stack, err := stackLocked(c, layout.Base{Volume: ch.Volume, Version: n}, ch.Index, first, uint32(len(ents)))
+		if len(stack) == 0 {
 			c.mu.RUnlock()
-			return 0, err
+			return 0, cmp.Or(err, noVersion(ch.Volume, n))
 		}
-		shape, view, slot := c.mu.Reshaped, version.New(sourceLocked(c, ch.Volume), n, ch, first, uint32(len(ents))), c.pin()
+		shape, slot := c.mu.Reshaped, c.pin()
 		locked := attempt == loadAttemptsMax // so that nothing changes
 		if !locked {
 			c.mu.RUnlock()
 		}
-		err := view.Fill(first, ents)
+		err = stack.Fill(first, ents)
 		if !locked {
 			c.mu.RLock()
 		}
@@ -212,17 +237,6 @@ func (h History) Lookup(n uint64, ch layout.ChunkID, first uint32, ents []extent
 			return 0, err
 		}
 	}
-}
-
-// readableLocked returns the reason why a version can not be read, or nil.
-func readableLocked(c *Content, v layout.VolumeID, n uint64) error {
-	switch {
-	case c.mu.removed:
-		return ErrRemoved
-	case !c.mu.Live(v).Has(n):
-		return noVersion(v, n)
-	}
-	return nil
 }
 
 // sourceLocked returns the content as package version wants it.

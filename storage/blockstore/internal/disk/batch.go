@@ -18,7 +18,7 @@ func AddOverlay(b *pebble.Batch, incarnation uint64, o *extentmap.Overlay) error
 	var key, value []byte
 	for id, l := range o.Leaves {
 		key = extent.AppendLeafKey(key[:0], incarnation, id)
-		if l.Allocated == 0 {
+		if l.Empty() {
 			if err := b.Delete(key, nil); err != nil {
 				return err
 			}

@@ -9,9 +9,11 @@ const Now = ^uint64(0)
 type Link struct {
 	ID   LeafID
 	Leaf *Leaf
+	// Ended: the leaf is still stored as the head's, and belongs to the end in ID (Versions.Ends).
+	Ended bool
 }
 
-// Chain has the leaves of one place that have blocks, the oldest first and the head's last. A Chain is not empty.
+// Chain has the leaves of one place that are not empty, the oldest first and the head's last. A Chain is not empty.
 type Chain []Link
 
 // Place returns the name of the head's leaf, which need not exist.
@@ -43,10 +45,10 @@ func Moved(a, b *Leaf) (mask uint64) {
 	return mask
 }
 
-// Differing returns the blocks that have another checksum in the two leaves, or exist in only one. Unlike Moved it is
-// the same on all replicas.
+// Differing returns the blocks that have another checksum in the two leaves, or are allocated or zeroed in only one.
+// Unlike Moved it is the same on all replicas.
 func Differing(a, b *Leaf) uint64 {
-	mask := a.Allocated ^ b.Allocated
+	mask := a.Allocated ^ b.Allocated | (a.Zeroed ^ b.Zeroed)
 	for m := a.Allocated & b.Allocated; m != 0 && a != b; m &= m - 1 {
 		if i := bits.TrailingZeros64(m); a.CRC[i] != b.CRC[i] {
 			mask |= 1 << i
@@ -91,9 +93,9 @@ type Chains struct {
 	stopped bool
 }
 
-// Add takes the next leaf, and keeps it. A leaf without blocks is left out.
+// Add takes the next leaf, and keeps it. An empty leaf is left out.
 func (c *Chains) Add(k Link) {
-	if k.Leaf.Allocated == 0 || c.stopped {
+	if k.Leaf.Empty() || c.stopped {
 		return
 	}
 	if len(c.chain) > 0 && c.chain.Place() != k.ID.Head() {

@@ -17,11 +17,13 @@
 //
 //	copyset record  version:1 (1)  flags:1 (0)  incarnation:8  index:8  term:8  state
 //	versions        version:1 (1)  flags:1 (0)  last that was ever taken:8  number:8 of each that there is, ascending
-//	leaf            version:1 (2)  flags:1  allocated:8 (bit i: block i)  [born:8  shared:8]  runs…  crc:4 × allocated blocks
+//	  or with bases version:1 (2)  flags:1 (0)  last:8  base  { number:8  base  end:1 } of each that there is, ascending
+//	base            volume:8  version:8 (0: none)
+//	leaf            version:1 (2)  flags:1  allocated:8 (bit i: block i)  [zeroed:8]  [born:8  shared:8]  runs…  crc:4 × allocated blocks
 //	run             flags uvarint (0)  address uvarint  blocks uvarint; the runs cover the allocated blocks in order
 //
 // Flag 1 of a leaf says that born and shared are there, else they are 0. Born is the last version that had been taken when the
 // leaf was made: the versions above it, up to that of the key, have the leaf. Bit i of shared says that the leaf before it, at the
-// same place, has block i too, at the same address; the oldest of the leaves that have a block owns it. A flag that is not known
-// makes the reader refuse the value.
+// same place, has block i too, at the same address; the oldest of the leaves that have a block owns it. Flag 2 says that zeroed is
+// there: the blocks that the leaf does not inherit from the base of its volume. A flag that is not known makes the reader refuse the value.
 package extent

@@ -23,6 +23,9 @@ const (
 	leafHistory = 16
 	// flagHistory says that born and shared follow.
 	flagHistory = 1
+	// flagZeroed says that zeroed follows, with leafZeroed bytes.
+	flagZeroed = 2
+	leafZeroed = 8
 	// LeafMemory is the memory of a leaf, in bytes, with its entry in the cache's ring or in the overlay's map,
 	// rounded.
 	LeafMemory = int64(unsafe.Sizeof(Leaf{})) + 96
@@ -92,6 +95,9 @@ type Leaf struct {
 	// Allocated has bit i set when Addr[i] is not 0, Shared when the next older leaf of the same place has the block too. So of
 	// all leaves that have a block the oldest owns it.
 	Allocated, Shared uint64
+	// Zeroed has the blocks that read as zeroes although the base of the volume has them. A block that is neither allocated nor
+	// zeroed is inherited from the base. So a missing leaf inherits all blocks, and a leaf with only zeroed blocks is kept.
+	Zeroed uint64
 	// Born is the last version of the volume that had been taken when the leaf was made: that and older ones do not have it.
 	Born uint64
 	// Gen is the copyset's generation in which the leaf was made; 0 for one that was read from the index.
@@ -107,12 +113,30 @@ func (l *Leaf) Set(i uint32, e Entry) (old Addr, shared bool) {
 	old, shared = l.Addr[i], l.Shared&(1<<i) != 0
 	l.Addr[i], l.CRC[i] = e.Addr, e.CRC
 	l.Shared &^= 1 << i
+	l.Zeroed &^= 1 << i
 	if e.Addr == 0 {
 		l.Allocated &^= 1 << i
 	} else {
 		l.Allocated |= 1 << i
 	}
 	return old, shared
+}
+
+// Empty tells whether the leaf says no more than a missing one.
+func (l *Leaf) Empty() bool { return l.Allocated|l.Zeroed == 0 }
+
+// Inherited returns the blocks that a reader takes from the base.
+func (l *Leaf) Inherited() uint64 { return ^(l.Allocated | l.Zeroed) }
+
+// Inherit takes the inherited blocks from the leaf of the base. The result is for readers, and never goes to the index.
+func (l *Leaf) Inherit(base *Leaf) {
+	open := l.Inherited()
+	for m := open & base.Allocated; m != 0; m &= m - 1 {
+		i := bits.TrailingZeros64(m)
+		l.Addr[i], l.CRC[i] = base.Addr[i], base.CRC[i]
+	}
+	l.Allocated |= open & base.Allocated
+	l.Zeroed |= open & base.Zeroed
 }
 
 // Own returns the blocks that the leaf owns: no older leaf has them.
@@ -128,7 +152,7 @@ func NewLeaf(gen, seq uint64) *Leaf {
 // Clone returns a copy that the owner may change in generation gen, and that checkpoint seq makes durable.
 func (l *Leaf) Clone(gen, seq uint64) *Leaf {
 	c := NewLeaf(gen, seq)
-	c.Addr, c.CRC, c.Allocated, c.Shared, c.Born = l.Addr, l.CRC, l.Allocated, l.Shared, l.Born
+	c.Addr, c.CRC, c.Allocated, c.Shared, c.Zeroed, c.Born = l.Addr, l.CRC, l.Allocated, l.Shared, l.Zeroed, l.Born
 	return c
 }
 
@@ -146,9 +170,15 @@ func (l *Leaf) AppendTo(b []byte) []byte {
 	if l.Born != 0 || l.Shared != 0 {
 		flags = flagHistory
 	}
+	if l.Zeroed != 0 {
+		flags |= flagZeroed
+	}
 	b = append(b, leafVersion, flags)
 	b = binary.LittleEndian.AppendUint64(b, l.Allocated)
-	if flags != 0 {
+	if flags&flagZeroed != 0 {
+		b = binary.LittleEndian.AppendUint64(b, l.Zeroed)
+	}
+	if flags&flagHistory != 0 {
 		b = binary.LittleEndian.AppendUint64(b, l.Born)
 		b = binary.LittleEndian.AppendUint64(b, l.Shared)
 	}
@@ -194,16 +224,24 @@ func (l *Leaf) Parse(b []byte) error {
 
 // parseHeader decodes the part before the runs, and returns the rest.
 func (l *Leaf) parseHeader(b []byte) ([]byte, error) {
-	l.Allocated, l.Shared, l.Born = 0, 0, 0
+	l.Allocated, l.Shared, l.Zeroed, l.Born = 0, 0, 0, 0
 	if len(b) < leafHeader {
 		return nil, &CorruptError{What: "leaf: the value is too short"}
 	}
-	if b[0] != leafVersion || b[1]&^flagHistory != 0 {
+	if b[0] != leafVersion || b[1]&^(flagHistory|flagZeroed) != 0 {
 		return nil, &VersionError{What: "leaf", Have: uint32(b[0]) | uint32(b[1])<<8, Knows: leafVersion}
 	}
 	flags := b[1]
 	l.Allocated = binary.LittleEndian.Uint64(b[2:])
-	if b = b[leafHeader:]; flags&flagHistory == 0 {
+	if b = b[leafHeader:]; flags&flagZeroed != 0 {
+		if len(b) < leafZeroed {
+			return nil, &CorruptError{What: "leaf: the value is too short"}
+		}
+		if l.Zeroed, b = binary.LittleEndian.Uint64(b), b[leafZeroed:]; l.Zeroed == 0 || l.Zeroed&l.Allocated != 0 {
+			return nil, &CorruptError{What: "leaf: its zeroed blocks are none, or allocated"}
+		}
+	}
+	if flags&flagHistory == 0 {
 		return b, nil
 	}
 	if len(b) < leafHistory {

@@ -3,16 +3,23 @@ package extent
 import (
 	"encoding/binary"
 	"fmt"
+	"maps"
 	"math/bits"
 	"slices"
+
+	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
 const (
 	// VersionsMax is the most versions that a volume may have in a copyset.
 	VersionsMax = 1024
-	// versionsVersion is the version of the encoding of Versions.
-	versionsVersion = 1
-	versionsHeader  = 2 + 8
+	// versionsPlain is the version of the encoding of Versions without bases and ends, versionsBased that of all others.
+	versionsPlain  = 1
+	versionsBased  = 2
+	versionsHeader = 2 + 8
+	// baseLen is the length of a base in the encoding, and basedLen that of a version with its base, in bytes.
+	baseLen  = 16
+	basedLen = 8 + baseLen + 1
 )
 
 // Versions are those of a volume in a copyset. The zero Versions has none. A Versions is never changed.
@@ -21,6 +28,39 @@ type Versions struct {
 	// version's number is above those of all before it.
 	Last    uint64
 	Numbers []uint64
+	// Base is that of the present content, Bases has those of the versions that have one.
+	Base  layout.Base
+	Bases map[uint64]layout.Base
+	// Ends are the versions at which a rollback has ended the content, ascending. A leaf of the head that was born before an end
+	// belongs to that end, and not to the present content. So a rollback changes no leaf.
+	Ends []uint64
+}
+
+// BaseOf returns the base of version n, or of Now.
+func (v Versions) BaseOf(n uint64) layout.Base {
+	if n == Now {
+		return v.Base
+	}
+	return v.Bases[n]
+}
+
+// End returns the end that has a leaf of the head, 0 if the present content has the leaf.
+func (v Versions) End(l *Leaf) uint64 {
+	for _, n := range v.Ends {
+		if l.Born < n {
+			return n
+		}
+	}
+	return 0
+}
+
+// Link returns a leaf of the index, or of an overlay, under the name of the newest version that has it.
+func (v Versions) Link(id LeafID, l *Leaf) Link {
+	if id.Version != 0 {
+		return Link{ID: id, Leaf: l}
+	}
+	id.Version = v.End(l)
+	return Link{ID: id, Leaf: l, Ended: id.Version != 0}
 }
 
 // Newest returns the newest version that there is, 0 for none.
@@ -53,7 +93,20 @@ func (v Versions) From(n uint64) []uint64 {
 
 // Take returns v with version n, the newest.
 func (v Versions) Take(n uint64) Versions {
-	return Versions{Last: n, Numbers: append(slices.Clone(v.Numbers), n)}
+	v.Last, v.Numbers = n, append(slices.Clone(v.Numbers), n)
+	if v.Base.Is() {
+		bases := map[uint64]layout.Base{n: v.Base}
+		maps.Copy(bases, v.Bases)
+		v.Bases = bases
+	}
+	return v
+}
+
+// Rebase returns v with its content ended as version n, and a new content that inherits all blocks from base.
+func (v Versions) Rebase(n uint64, base layout.Base) Versions {
+	v = v.Take(n)
+	v.Base, v.Ends = base, append(slices.Clone(v.Ends), n)
+	return v
 }
 
 // Drop returns v without version n.
@@ -62,36 +115,79 @@ func (v Versions) Drop(n uint64) Versions {
 	if !ok {
 		return v
 	}
-	return Versions{Last: v.Last, Numbers: slices.Delete(slices.Clone(v.Numbers), i, i+1)}
+	v.Numbers, v.Bases = slices.Delete(slices.Clone(v.Numbers), i, i+1), maps.Clone(v.Bases)
+	v.Ends = slices.DeleteFunc(slices.Clone(v.Ends), func(end uint64) bool { return end == n })
+	delete(v.Bases, n)
+	return v
 }
+
+// Plain tells whether releases without clones read the encoding.
+func (v Versions) Plain() bool { return !v.Base.Is() && len(v.Bases)+len(v.Ends) == 0 }
 
 // AppendTo appends the encoding to b; the package comment draws it.
 func (v Versions) AppendTo(b []byte) []byte {
-	b = append(b, versionsVersion, 0)
-	b = binary.LittleEndian.AppendUint64(b, v.Last)
+	le := binary.LittleEndian
+	if v.Plain() {
+		b = le.AppendUint64(append(b, versionsPlain, 0), v.Last)
+		for _, n := range v.Numbers {
+			b = le.AppendUint64(b, n)
+		}
+		return b
+	}
+	b = appendBase(le.AppendUint64(append(b, versionsBased, 0), v.Last), v.Base)
 	for _, n := range v.Numbers {
-		b = binary.LittleEndian.AppendUint64(b, n)
+		end := byte(0)
+		if slices.Contains(v.Ends, n) {
+			end = 1
+		}
+		b = append(appendBase(le.AppendUint64(b, n), v.Bases[n]), end)
 	}
 	return b
 }
 
+func appendBase(b []byte, base layout.Base) []byte {
+	return binary.LittleEndian.AppendUint64(binary.LittleEndian.AppendUint64(b, uint64(base.Volume)), base.Version)
+}
+
+func parseBase(b []byte) layout.Base {
+	return layout.Base{Volume: layout.VolumeID(binary.LittleEndian.Uint64(b)), Version: binary.LittleEndian.Uint64(b[8:])}
+}
+
 // ParseVersions decodes a Versions.
 func ParseVersions(b []byte) (Versions, error) {
-	if len(b) < versionsHeader || (len(b)-versionsHeader)%8 != 0 {
+	header, each := versionsHeader, 8
+	if len(b) >= 2 && (b[0] < versionsPlain || b[0] > versionsBased || b[1] != 0) {
+		return Versions{}, &VersionError{What: "versions", Have: uint32(b[0]) | uint32(b[1])<<8, Knows: versionsBased}
+	}
+	based := len(b) > 0 && b[0] == versionsBased
+	if based {
+		header, each = versionsHeader+baseLen, basedLen
+	}
+	if len(b) < header || (len(b)-header)%each != 0 {
 		return Versions{}, &CorruptError{What: fmt.Sprintf("versions: a value has %d bytes", len(b))}
 	}
-	if b[0] != versionsVersion || b[1] != 0 {
-		return Versions{}, &VersionError{What: "versions", Have: uint32(b[0]) | uint32(b[1])<<8, Knows: versionsVersion}
-	}
 	v := Versions{Last: binary.LittleEndian.Uint64(b[2:])}
+	if based {
+		v.Base, v.Bases = parseBase(b[versionsHeader:]), map[uint64]layout.Base{}
+	}
 	before := uint64(0)
-	for b = b[versionsHeader:]; len(b) > 0; b = b[8:] {
+	for b = b[header:]; len(b) > 0; b = b[each:] {
 		n := binary.LittleEndian.Uint64(b)
 		if n <= before || n > v.Last || len(v.Numbers) == VersionsMax {
 			return Versions{}, &CorruptError{What: fmt.Sprintf("versions: version %d follows version %d", n, before)}
 		}
-		v.Numbers = append(v.Numbers, n)
-		before = n
+		if v.Numbers, before = append(v.Numbers, n), n; !based {
+			continue
+		}
+		switch base := parseBase(b[8:]); {
+		case base.Version >= n: // so that no chain of bases has a loop
+			return Versions{}, &CorruptError{What: fmt.Sprintf("versions: version %d has the base %d", n, base.Version)}
+		case base.Is():
+			v.Bases[n] = base
+		}
+		if b[each-1] != 0 {
+			v.Ends = append(v.Ends, n)
+		}
 	}
 	return v, nil
 }

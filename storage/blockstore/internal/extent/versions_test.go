@@ -40,7 +40,7 @@ func TestVersions(t *testing.T) {
 		}
 	}
 	var newer *VersionError
-	if b[0]++; true {
+	if b[0] = versionsBased + 1; true {
 		if _, err := ParseVersions(b); !errors.As(err, &newer) {
 			t.Error(err)
 		}

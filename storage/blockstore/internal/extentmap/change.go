@@ -20,29 +20,30 @@ func eachPart(first, n uint32, fn func(i, from, to, k uint32) bool) {
 
 // Prepare puts all leaves that Switch will change into the overlay. If a leaf is not in memory, Prepare returns that
 // leaf and false. The caller reads it from the index, gives it to Load, and calls Prepare again.
-func (m *Map) Prepare(id layout.ChunkID, first, n uint32, ents []extent.Entry) (missing uint32, ok bool) {
+func (m *Map) Prepare(c *Change) (missing uint32, ok bool) {
 	ok = true
-	versions := m.Live(id.Volume)
+	id, versions := c.Chunk, m.Live(c.Chunk.Volume)
 	newest := versions.Newest()
-	eachPart(first, n, func(i, from, to, k uint32) bool {
+	eachPart(c.First, c.N, func(i, from, to, k uint32) bool {
 		ch := m.Chunks[id]
-		if !ch.Has(i) {
-			if ents == nil || allNowhere(ents[k:k+to-from]) {
+		l := ch.Leaf(i)
+		if l == nil && ch.Has(i) {
+			missing, ok = i, false
+			return false
+		}
+		if l != nil && versions.Last != 0 && m.settle(m.Versions[id.Volume].Link(extent.LeafID{Chunk: id, Index: i}, l)) {
+			l = nil
+		}
+		switch {
+		case l == nil:
+			if c.inherited(i)>>from<<(extent.LeafBlocks-(to-from)) == 0 && (c.Entries == nil || allNowhere(c.Entries[k:k+to-from])) {
 				return true
 			}
 			ch = m.chunk(id)
 			ch.setPresent(i)
-			l := extent.NewLeaf(m.Gen, m.Seq)
+			l = extent.NewLeaf(m.Gen, m.Seq)
 			l.Born = versions.Last
 			m.setDirty(ch, i, l)
-			return true
-		}
-		l := ch.Leaf(i)
-		if l == nil {
-			missing, ok = i, false
-			return false
-		}
-		switch {
 		case l.Born < newest:
 			// The versions since Born share the leaf: it is set aside for them, and the head goes on with a copy.
 			m.addDirty(extent.LeafID{Chunk: id, Index: i, Version: newest}, l)
@@ -84,14 +85,25 @@ type Change struct {
 	First, N uint32
 	// Entries are the new places of the blocks; nil: none.
 	Entries []extent.Entry
+	// Inherited has the blocks of the volume's base, for each leaf from that of First on. It may be nil if the volume has no base, or
+	// all blocks get a place.
+	Inherited []uint64
 	// Late says that the content of the new blocks is deferred.
 	Late bool
 	// Superseded, if set, is called for each block that is freed.
 	Superseded func(extent.Addr)
 }
 
+// inherited returns the blocks that the base has in leaf i.
+func (c *Change) inherited(i uint32) uint64 {
+	if c.Inherited == nil {
+		return 0
+	}
+	return c.Inherited[i-c.First/extent.LeafBlocks]
+}
+
 // Switch makes a change that Prepare has prepared, and returns how many blocks it freed.
-func (m *Map) Switch(c Change) (freed uint64) {
+func (m *Map) Switch(c *Change) (freed uint64) {
 	var grown, kept int64
 	o := &m.Active
 	eachPart(c.First, c.N, func(i, from, to, k uint32) bool {
@@ -99,7 +111,7 @@ func (m *Map) Switch(c Change) (freed uint64) {
 		if !ch.Has(i) {
 			return true
 		}
-		l := ch.Leaf(i)
+		l, inherited := ch.Leaf(i), c.inherited(i)
 		for b := from; b < to; b++ {
 			var e extent.Entry
 			if c.Entries != nil {
@@ -111,6 +123,8 @@ func (m *Map) Switch(c Change) (freed uint64) {
 				if c.Late {
 					o.Late = extent.AppendRun(o.Late, e.Addr, 1)
 				}
+			} else {
+				l.Zeroed |= inherited & (1 << b)
 			}
 			if old == 0 {
 				continue
@@ -130,7 +144,7 @@ func (m *Map) Switch(c Change) (freed uint64) {
 			}
 			freed++
 		}
-		if l.Allocated == 0 {
+		if l.Empty() {
 			m.drop(ch, i)
 		}
 		return true
@@ -172,6 +186,7 @@ func (m *Map) DropVolume(v layout.VolumeID) {
 	m.counters.Resident.Add(-old)
 	o.Void[v] = struct{}{}
 	if m.Versions[v].Last != 0 {
+		m.forgetBases(func(k baseChunk) bool { return k.base.Volume == v })
 		delete(m.Versions, v)
 		delete(m.Dropping, v)
 		m.Reshaped++

@@ -10,7 +10,9 @@ import (
 // Chunk is the state of a chunk's leaves. A nil Chunk has none.
 type Chunk struct {
 	id layout.ChunkID
-	// present has a bit for each leaf that has blocks.
+	// version is not 0 for a chunk of Bases.
+	version uint64
+	// present has a bit for each leaf that is not empty.
 	present []uint64
 	// leaves holds those leaves that are in memory; it is nil when none is.
 	leaves []*extent.Leaf
@@ -23,7 +25,7 @@ type Chunk struct {
 // ID returns the chunk's identifier.
 func (ch *Chunk) ID() layout.ChunkID { return ch.id }
 
-// Has reports whether leaf i has blocks.
+// Has reports whether leaf i is not empty.
 func (ch *Chunk) Has(i uint32) bool {
 	return ch != nil && int(i/64) < len(ch.present) && ch.present[i/64]&(1<<(i%64)) != 0
 }
@@ -39,7 +41,7 @@ func (ch *Chunk) Leaf(i uint32) *extent.Leaf {
 // Leaves returns the leaves by number, nil for a leaf that is not in memory. The slice is the chunk's.
 func (ch *Chunk) Leaves() []*extent.Leaf { return ch.leaves }
 
-// Next returns the first leaf from leaf i on that has blocks.
+// Next returns the first leaf from leaf i on that is not empty.
 func (ch *Chunk) Next(i uint32) (uint32, bool) {
 	if ch == nil {
 		return 0, false

@@ -16,28 +16,27 @@ type Counters struct {
 
 // Map is the extent map of a copyset.
 type Map struct {
-	// Chunks holds the chunks that have a block; Cached lists the chunks that have a leaf in memory.
+	Cache
+	// Chunks holds the chunks that have a block.
 	Chunks map[layout.ChunkID]*Chunk
-	Cached []*Chunk
 	// Usage is the number of allocated blocks of each volume that has any. Kept is the number of blocks that only
 	// versions of the volume have.
 	Usage, Kept map[layout.VolumeID]int64
 	// Versions has the versions of each volume that has or had any.
 	Versions map[layout.VolumeID]extent.Versions
 	// Dropping has the volumes with dropped versions. Reshaped counts the changes that give leaves of versions other
-	// names.
+	// names or addresses.
 	Dropping map[layout.VolumeID]*Dropping
 	Reshaped uint64
 	// Gen counts the times at which all leaves became immutable. Seq counts the checkpoints: checkpoint Seq will make
 	// Active durable.
 	Gen, Seq uint64
 	Active   Overlay
-	counters *Counters
 }
 
 // Overlay has the changes since the last Freeze.
 type Overlay struct {
-	// Leaves holds every changed leaf; a leaf without blocks is to be deleted. old counts the leaves of versions, which
+	// Leaves holds every changed leaf; an empty leaf is to be deleted. old counts the leaves of versions, which
 	// are not the head's.
 	Leaves map[extent.LeafID]*extent.Leaf
 	old    int64
@@ -65,7 +64,7 @@ func New(c *Counters) Map {
 		Chunks: make(map[layout.ChunkID]*Chunk),
 		Usage:  make(map[layout.VolumeID]int64), Kept: make(map[layout.VolumeID]int64),
 		Versions: make(map[layout.VolumeID]extent.Versions), Dropping: make(map[layout.VolumeID]*Dropping),
-		Gen: 1, Seq: 1, Active: newOverlay(), counters: c,
+		Gen: 1, Seq: 1, Active: newOverlay(), Cache: Cache{counters: c},
 	}
 }
 
@@ -91,7 +90,7 @@ func (m *Map) Replace(n *Map) {
 		m.counters.Resident.Add(-int64(ch.resident))
 		ch.Changes++
 	}
-	m.Cached = nil
+	m.Cached, m.Bases = nil, nil
 	_ = m.Freeze()
 	clear(m.Dropping)
 	m.Reshaped++
@@ -101,14 +100,16 @@ func (m *Map) Replace(n *Map) {
 	}
 }
 
-// Note adds a leaf of the index to the map's knowledge.
+// Note adds a leaf of the index to the map's knowledge, after the versions of its volume.
 func (m *Map) Note(id extent.LeafID, l *extent.Leaf) {
 	v := id.Chunk.Volume
-	if id.Version != 0 {
+	if id.Version == 0 {
+		m.chunk(id.Chunk).setPresent(id.Index)
+	}
+	if m.Versions[v].Link(id, l).ID.Version != 0 {
 		count(m.Kept, v, int64(bits.OnesCount64(l.Own())))
 		return
 	}
-	m.chunk(id.Chunk).setPresent(id.Index)
 	count(m.Usage, v, int64(bits.OnesCount64(l.Allocated)))
 	count(m.Kept, v, -int64(bits.OnesCount64(l.Shared)))
 }
@@ -163,63 +164,6 @@ func (m *Map) chunk(id layout.ChunkID) *Chunk {
 	return ch
 }
 
-// SetLeaf puts leaf i of ch, as it is in the index, into memory, or out of it (nil).
-func (m *Map) SetLeaf(ch *Chunk, i uint32, l *extent.Leaf) {
-	old := ch.Leaf(i)
-	switch {
-	case old == nil && l != nil:
-		if ch.resident == 0 {
-			ch.slot = len(m.Cached)
-			m.Cached = append(m.Cached, ch)
-		}
-		if n := int(i) + 1; n > len(ch.leaves) {
-			ch.leaves = append(ch.leaves, make([]*extent.Leaf, max(n, 64*len(ch.present))-len(ch.leaves))...)
-		}
-		ch.resident++
-		m.counters.Resident.Add(1)
-	case old != nil && l == nil:
-		ch.resident--
-		m.counters.Resident.Add(-1)
-	case old == nil:
-		return
-	}
-	ch.leaves[i] = l
-	if ch.resident == 0 {
-		m.uncache(ch)
-	}
-}
-
-// uncache takes a chunk out of Cached.
-func (m *Map) uncache(ch *Chunk) {
-	k := len(m.Cached) - 1
-	last := m.Cached[k]
-	m.Cached[ch.slot], last.slot = last, ch.slot
-	m.Cached[k] = nil
-	m.Cached = m.Cached[:k]
-	ch.leaves = nil
-}
-
-// Sweep drops clean leaves of at most n chunks from memory, from Cached[at] on. A leaf is dropped if the last durable
-// checkpoint has it and it was not used since the last sweep. Sweep returns where to go on, or -1 at the end.
-func (m *Map) Sweep(at, n int, durable uint64) int {
-	for ; n > 0; n-- {
-		if at >= len(m.Cached) {
-			return -1
-		}
-		ch := m.Cached[at]
-		for i, l := range ch.leaves {
-			if l == nil || l.Seq > durable || l.Used.Swap(false) {
-				continue
-			}
-			m.SetLeaf(ch, uint32(i), nil)
-		}
-		if ch.resident > 0 {
-			at++
-		}
-	}
-	return at
-}
-
 // setDirty puts a changed leaf into memory and into the overlay.
 func (m *Map) setDirty(ch *Chunk, i uint32, l *extent.Leaf) {
 	m.SetLeaf(ch, i, l)
@@ -239,7 +183,7 @@ func (m *Map) addDirty(id extent.LeafID, l *extent.Leaf) {
 	}
 }
 
-// drop makes leaf i of ch one without blocks; a chunk without leaves goes.
+// drop makes leaf i of ch an empty one; a chunk without leaves goes.
 func (m *Map) drop(ch *Chunk, i uint32) {
 	m.SetLeaf(ch, i, nil)
 	ch.Changes++

@@ -18,11 +18,11 @@ func write(t *testing.T, m *Map, first, n uint32, addr extent.Addr) (freed []ext
 	for i := range ents {
 		ents[i] = extent.Entry{Addr: addr + extent.Addr(i), CRC: uint32(addr) + uint32(i)}
 	}
-	if missing, ok := m.Prepare(at, first, n, ents); !ok {
+	if missing, ok := m.Prepare(&Change{Chunk: at, First: first, N: n, Entries: ents}); !ok {
 		t.Fatalf("leaf %d is not in memory", missing)
 	}
 	before := len(m.Active.Overwritten)
-	m.Switch(Change{Chunk: at, First: first, N: n, Entries: ents})
+	m.Switch(&Change{Chunk: at, First: first, N: n, Entries: ents})
 	return slices.Clone(m.Active.Overwritten[before:])
 }
 
@@ -121,7 +121,7 @@ func TestCounters(t *testing.T) {
 	if c.Resident.Load() != 0 || c.Overlay.Load() != 0 || !m.Chunks[at].Has(0) || len(m.Cached) != 0 {
 		t.Errorf("%d in memory, %d in overlays", c.Resident.Load(), c.Overlay.Load())
 	}
-	if _, ok := m.Prepare(at, 0, 1, nil); ok {
+	if _, ok := m.Prepare(&Change{Chunk: at, N: 1}); ok {
 		t.Error("a leaf that is not in memory can be changed")
 	}
 }

@@ -10,7 +10,7 @@ type Overlays []*Overlay
 
 // Changes has the changes that an index does not have yet.
 type Changes struct {
-	// Leaves are newer than those in the index; one without blocks is not there.
+	// Leaves are newer than those in the index; an empty one is not there.
 	Leaves map[extent.LeafID]*extent.Leaf
 	// Void are the deleted volumes, whose leaves in the index do not count.
 	Void map[layout.VolumeID]struct{}

@@ -43,10 +43,15 @@ func (m *Map) Live(v layout.VolumeID) extent.Versions {
 
 // TakeVersion makes the volume's present content version n, which is above all earlier ones.
 func (m *Map) TakeVersion(v layout.VolumeID, n uint64) {
-	m.Versions[v] = m.Versions[v].Take(n)
+	m.reshape(v, func(now extent.Versions) extent.Versions { return now.Take(n) })
+}
+
+// reshape changes the versions of a volume, and the live ones among them.
+func (m *Map) reshape(v layout.VolumeID, change func(extent.Versions) extent.Versions) {
+	m.Versions[v] = change(m.Versions[v])
 	m.Active.Versions[v] = m.Versions[v]
 	if d := m.Dropping[v]; d != nil {
-		d.Live = d.Live.Take(n)
+		d.Live = change(d.Live)
 	}
 	m.Reshaped++
 }
@@ -57,6 +62,7 @@ func (m *Map) DropVersion(v layout.VolumeID, n uint64) {
 		m.Dropping[v] = &Dropping{Live: m.Versions[v], Version: n, Next: extent.LeafID{Chunk: layout.ChunkID{Volume: v}}}
 	}
 	m.Dropping[v].Live = m.Dropping[v].Live.Drop(n)
+	m.forgetBases(func(k baseChunk) bool { return k.base == layout.Base{Volume: v, Version: n} })
 	m.Reshaped++
 }
 
@@ -66,6 +72,7 @@ func (m *Map) SweepVersion(v layout.VolumeID, chains []extent.Chain, next *exten
 	d := m.Dropping[v]
 	before, gone := m.Versions[v].Before(d.Version), new(extent.Leaf)
 	for _, c := range chains {
+		m.settle(c[len(c)-1])
 		i := slices.IndexFunc(c, func(k extent.Link) bool { return k.ID.Version == d.Version })
 		id, l := c[i].ID, c[i].Leaf
 		m.addDirty(id, gone)
@@ -122,6 +129,11 @@ func (m *Map) Relocate(c extent.Chain, to *[extent.LeafBlocks]extent.Addr) {
 			mask |= 1 << i
 		}
 	}
+	if mask == 0 {
+		return
+	}
+	m.forgetBases(func(k baseChunk) bool { return k.chunk == c.Place().Chunk.Index })
+	m.Reshaped++
 	for _, k := range c {
 		same := mask &^ extent.Moved(k.Leaf, head)
 		if same == 0 {

@@ -33,9 +33,9 @@ type Source struct {
 	// Index and Term are those of the last applied entry, State the opaque state of that moment.
 	Index, Term uint64
 	State       []byte
-	// Versions are those of each volume that has or had any. The reader owns the map.
+	// Versions are those of each volume that has or had any. The map is never changed.
 	Versions map[layout.VolumeID]extent.Versions
-	// Changed holds the leaves that are not in the index as the content has them; those without blocks are not in the content.
+	// Changed holds the leaves that are not in the index as the content has them; empty ones are not in the content.
 	Changed map[extent.LeafID]*extent.Leaf
 	// Void are the volumes of which nothing in the index counts: they were deleted.
 	Void map[layout.VolumeID]struct{}
@@ -64,7 +64,9 @@ type Reader struct {
 	fromIndex extent.Leaf
 	data      []byte
 	crcs      [extent.LeafBlocks]uint32
-	// stage is where the stream is, stated how much of the state is in it, blocks how many blocks are.
+	// stage is where the stream is, stated how much of the state is in it, blocks how many blocks are. untold are the
+	// volumes whose versions are not.
+	untold []layout.VolumeID
 	stage  stage
 	stated int
 	blocks uint64
@@ -122,7 +124,7 @@ func (r *Reader) Close() {
 	_ = r.snap.Close()
 }
 
-// NextRun returns the next blocks of the image's content, without that of versions, verified, at most 64 of one chunk, in the
+// NextRun returns the next blocks of the image's content, without that of versions and bases, verified, at most 64 of one chunk, in the
 // order of volume, chunk and block; io.EOF after the last. On *extent.ChecksumError the bad block is skipped: the next call
 // goes on behind it.
 func (r *Reader) NextRun() (frame.Run, error) {
@@ -159,12 +161,15 @@ func (r *Reader) nextOfHeadLocked() error {
 		if err := r.nextLeafLocked(); err != nil {
 			return err
 		}
-		if r.curID.Version == 0 {
+		if r.link().ID.Version == 0 {
 			r.todo = r.cur.Allocated
 		}
 	}
 	return nil
 }
+
+// link returns the current leaf. The caller holds the lock.
+func (r *Reader) link() extent.Link { return r.src.Versions[r.curID.Chunk.Volume].Link(r.curID, r.cur) }
 
 // readNextLocked reads the next of the blocks of the current leaf that are left.
 func (r *Reader) readNextLocked() (frame.Run, error) {
@@ -201,7 +206,7 @@ func (r *Reader) readRunLocked(run frame.Run, i, n int) (good int, err error) {
 		if err := r.src.File.ReadVerified(r.src.Copyset, run.Chunk, run.First+uint32(j), ents[j:j+k], p); err != nil {
 			var bad *extent.ChecksumError
 			if errors.As(err, &bad) {
-				bad.Version = r.curID.Version
+				bad.Version = r.link().ID.Version
 				return int(bad.Block - run.First), err
 			}
 			return 0, err
@@ -211,7 +216,7 @@ func (r *Reader) readRunLocked(run frame.Run, i, n int) (good int, err error) {
 	return n, nil
 }
 
-// nextLeafLocked goes to the next leaf that has blocks.
+// nextLeafLocked goes to the next leaf that is not empty.
 func (r *Reader) nextLeafLocked() error {
 	for {
 		var id extent.LeafID
@@ -250,7 +255,7 @@ func (r *Reader) nextLeafLocked() error {
 		if order <= 0 {
 			r.it.Next()
 		}
-		if r.cur.Allocated != 0 {
+		if !r.cur.Empty() {
 			return nil
 		}
 	}

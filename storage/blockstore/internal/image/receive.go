@@ -193,7 +193,7 @@ func (in *Receiver) put(r frame.Run) error {
 		in.leaf, in.leafID = extent.NewLeaf(0, 0), id
 	}
 	at := r.First % extent.LeafBlocks
-	if in.leaf.Own()>>at != 0 || in.leaf.Shared>>at&(^uint64(0)>>(extent.LeafBlocks-len(r.CRCs))) != 0 {
+	if in.leaf.Own()>>at != 0 || (in.leaf.Shared|in.leaf.Zeroed)>>at&(^uint64(0)>>(extent.LeafBlocks-len(r.CRCs))) != 0 {
 		return &frame.Error{What: fmt.Sprintf("chunk %v block %d is out of order", r.Chunk, r.First)}
 	}
 	var few [4]extent.Run
@@ -227,7 +227,7 @@ func (in *Receiver) endLeaf(flush bool) error {
 		if err := in.batch.Set(in.key, in.value, nil); err != nil {
 			return &disk.IOError{Op: "index", Err: err}
 		}
-		if in.leaf.Allocated == 0 {
+		if in.leaf.Empty() {
 			return &frame.Error{What: fmt.Sprintf("chunk %v leaf %d has no blocks", in.leafID.Chunk, in.leafID.Index)}
 		}
 		in.Map.Note(in.leafID, in.leaf)

@@ -4,6 +4,8 @@ import (
 	"encoding/binary"
 	"errors"
 	"io"
+	"maps"
+	"slices"
 
 	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/image/frame"
 )
@@ -28,7 +30,7 @@ func (r *Reader) Next(buf []byte) ([]byte, error) {
 	buf = buf[:0]
 	switch r.stage {
 	case stageHeader:
-		r.stage = stageState
+		r.stage, r.untold = stageState, slices.Sorted(maps.Keys(r.src.Versions))
 		return frame.AppendHeader(buf, r.src.Copyset, r.src.Index, r.src.Term, len(r.src.State), len(r.src.Versions) == 0), nil
 	case stageState:
 		if rest := r.src.State[r.stated:]; len(rest) > 0 {
@@ -39,9 +41,10 @@ func (r *Reader) Next(buf []byte) ([]byte, error) {
 		r.stage = stageVersions
 		fallthrough
 	case stageVersions:
-		for v, n := range r.src.Versions {
-			delete(r.src.Versions, v)
-			return frame.AppendVersions(buf, v, n), nil
+		if len(r.untold) > 0 {
+			v := r.untold[0]
+			r.untold = r.untold[1:]
+			return frame.AppendVersions(buf, v, r.src.Versions[v]), nil
 		}
 		r.stage = stageBlocks
 		fallthrough
@@ -70,7 +73,7 @@ func (r *Reader) nextBlocksLocked(buf []byte) ([]byte, error) {
 			return nil, err
 		}
 		r.todo = r.cur.Own()
-		if r.curID.Version != 0 || r.cur.Born != 0 || r.cur.Shared != 0 {
+		if r.curID.Version != 0 || r.cur.Born != 0 || r.cur.Shared|r.cur.Zeroed != 0 {
 			return frame.AppendLeaf(buf, r.curID, r.cur), nil
 		}
 	}

@@ -18,6 +18,8 @@ type Difference struct {
 	// Allocated tells whether the version has the block, and CRC is its checksum then.
 	Allocated bool
 	CRC       uint32
+	// Zeroed: the version does not inherit the block. Each such block of the present content is a difference of version 0.
+	Zeroed bool
 }
 
 // Differences reads the extent maps from their begin, and calls fn for each difference of the given versions, which
@@ -56,18 +58,25 @@ func (r *Reader) nextLink() (extent.Link, error) {
 	if err := r.nextLeafLocked(); err != nil {
 		return extent.Link{}, err
 	}
-	return extent.Link{ID: r.curID, Leaf: r.cur.Clone(0, 0)}, nil
+	k := r.link()
+	k.Leaf = k.Leaf.Clone(0, 0)
+	return k, nil
 }
 
 // differences passes the differences at one place to fn.
 func differences(c extent.Chain, versions []uint64, fn func(Difference) bool) bool {
 	newer, place := c.At(extent.Now), c.Place()
+	for m := newer.Zeroed; m != 0; m &= m - 1 {
+		if !fn(Difference{Chunk: place.Chunk, Block: place.Index*extent.LeafBlocks + uint32(bits.TrailingZeros64(m)), Zeroed: true}) {
+			return false
+		}
+	}
 	for _, n := range slices.Backward(versions) {
 		l := c.At(n)
 		for m := extent.Differing(l, newer); m != 0; m &= m - 1 {
 			i := uint32(bits.TrailingZeros64(m))
 			d := Difference{Chunk: place.Chunk, Block: place.Index*extent.LeafBlocks + i, Version: n, Allocated: l.Addr[i] != 0}
-			if d.Allocated {
+			if d.Zeroed = l.Zeroed>>i&1 != 0; d.Allocated {
 				d.CRC = l.CRC[i]
 			}
 			if !fn(d) {

@@ -1,7 +1,7 @@
 // Package version finds the blocks of one version of a volume: its content at an earlier moment.
 //
 //	leaves that changed, newest checkpoint last ──┐ of one place, from the version on:
-//	                                              ├────────────────────────────────────► the first that has blocks ─► entries
+//	                                              ├────────────────────────────────────► the first that is not empty ─► entries
 //	leaves in the index                         ──┘ the changed first
 //
 // The leaves of a place lie side by side in the index, oldest first and the head's last (package extentmap draws them).
@@ -38,7 +38,8 @@ type View struct {
 	incarnation uint64
 	void        bool
 	chunk       layout.ChunkID
-	// versions are those of the volume from the view's on.
+	// all are the versions of the volume, and versions their numbers from the view's on.
+	all      extent.Versions
 	versions []uint64
 	// changed are the leaves of these versions and of the head that are newer than the index.
 	changed map[extent.LeafID]*extent.Leaf
@@ -47,8 +48,8 @@ type View struct {
 // New returns a view of n blocks of a chunk, from block first on, in a version that exists.
 func New(src *Source, version uint64, chunk layout.ChunkID, first, n uint32) *View {
 	v := &View{
-		maps: src.Maps, incarnation: src.Incarnation, void: src.Void, chunk: chunk, versions: src.Versions.From(version),
-		changed: make(map[extent.LeafID]*extent.Leaf),
+		maps: src.Maps, incarnation: src.Incarnation, void: src.Void, chunk: chunk,
+		all: src.Versions, versions: src.Versions.From(version), changed: make(map[extent.LeafID]*extent.Leaf),
 	}
 	for _, o := range src.Overlays {
 		for i := first / extent.LeafBlocks; i <= (first+n-1)/extent.LeafBlocks; i++ {
@@ -66,26 +67,44 @@ func New(src *Source, version uint64, chunk layout.ChunkID, first, n uint32) *Vi
 	return v
 }
 
+// Stack has the views of a version and of its bases, the nearest first.
+type Stack []*View
+
+// Leaf returns leaf i of the version, with the blocks that it inherits.
+func (s Stack) Leaf(i uint32) (*extent.Leaf, error) {
+	out := extent.NewLeaf(0, 0)
+	for _, v := range s {
+		version := v.versions[0]
+		id, l, err := v.Leaf(extent.LeafID{Chunk: v.chunk, Index: i, Version: version})
+		if err != nil {
+			return nil, err
+		}
+		if l != nil {
+			out.Inherit(extent.Chain{v.all.Link(id, l)}.At(version))
+		}
+		if out.Inherited() == 0 {
+			break
+		}
+	}
+	return out, nil
+}
+
 // Fill sets ents to the entries of the version from block first on.
-func (v *View) Fill(first uint32, ents []extent.Entry) error {
-	clear(ents)
-	version := v.versions[0]
+func (s Stack) Fill(first uint32, ents []extent.Entry) error {
 	for k := 0; k < len(ents); {
 		i, b := (first+uint32(k))/extent.LeafBlocks, (first+uint32(k))%extent.LeafBlocks
-		_, l, err := v.Leaf(extent.LeafID{Chunk: v.chunk, Index: i, Version: version})
+		l, err := s.Leaf(i)
 		if err != nil {
 			return err
 		}
 		for ; b < extent.LeafBlocks && k < len(ents); b, k = b+1, k+1 {
-			if l != nil && l.Born < version {
-				ents[k] = extent.Entry{Addr: l.Addr[b], CRC: l.CRC[b]}
-			}
+			ents[k] = extent.Entry{Addr: l.Addr[b], CRC: l.CRC[b]}
 		}
 	}
 	return nil
 }
 
-// Leaf returns the first leaf from id on of the same place that has blocks; nil when there is none. The head's is the last.
+// Leaf returns the first leaf from id on of the same place that is not empty; nil when there is none. The head's is the last.
 func (v *View) Leaf(id extent.LeafID) (extent.LeafID, *extent.Leaf, error) {
 	at, l, err := v.maps.FirstLeaf(v.incarnation, id, func(at extent.LeafID) bool { return v.void || v.changed[at] != nil || v.gone(at) })
 	if err != nil {
@@ -93,7 +112,7 @@ func (v *View) Leaf(id extent.LeafID) (extent.LeafID, *extent.Leaf, error) {
 	}
 	better := func(is extent.LeafID) bool {
 		changed := v.changed[is]
-		return changed != nil && changed.Allocated != 0 && is.Compare(id) >= 0 && (l == nil || is.Compare(at) < 0)
+		return changed != nil && !changed.Empty() && is.Compare(id) >= 0 && (l == nil || is.Compare(at) < 0)
 	}
 	is := id
 	for _, is.Version = range v.versions {

@@ -109,7 +109,7 @@ func TestView(t *testing.T) {
 			first := place.Index*extent.LeafBlocks - before
 			ents := make([]extent.Entry, before+extent.LeafBlocks)
 			v := New(src, n, place.Chunk, first, uint32(len(ents)))
-			if err := v.Fill(first, ents); err != nil {
+			if err := (Stack{v}).Fill(first, ents); err != nil {
 				t.Fatal(err)
 			}
 			for j, e := range ents {

@@ -15,6 +15,7 @@ type Walk struct {
 	maps        *disk.Index
 	incarnation uint64
 	void        bool
+	versions    extent.Versions
 	from        extent.LeafID
 	// changed are the leaves that are newer than the index, in order.
 	changed []extent.Link
@@ -22,7 +23,7 @@ type Walk struct {
 
 // NewWalk returns a walk from a place on, to the end of its volume.
 func NewWalk(src *Source, place extent.LeafID) *Walk {
-	w := &Walk{maps: src.Maps, incarnation: src.Incarnation, void: src.Void, from: place}
+	w := &Walk{maps: src.Maps, incarnation: src.Incarnation, void: src.Void, versions: src.Versions, from: place}
 	w.from.Version = 1
 	for id, l := range src.Overlays.Changes(&place.Chunk.Volume).Leaves {
 		if id.Compare(w.from) < 0 {
@@ -36,7 +37,7 @@ func NewWalk(src *Source, place extent.LeafID) *Walk {
 	return w
 }
 
-// Each calls fn for each place that has blocks, in order, until fn returns false. fn may keep the chain, and must not
+// Each calls fn for each place that has leaves, in order, until fn returns false. fn may keep the chain, and must not
 // change its leaves. A Walk is used once.
 func (w *Walk) Each(fn func(extent.Chain) bool) error {
 	slices.SortFunc(w.changed, func(a, b extent.Link) int { return a.ID.Compare(b.ID) })
@@ -48,10 +49,10 @@ func (w *Walk) Each(fn func(extent.Chain) bool) error {
 			replaced := false
 			for ; len(w.changed) > 0 && w.changed[0].ID.Compare(id) <= 0; w.changed = w.changed[1:] {
 				replaced = w.changed[0].ID == id
-				chains.Add(w.changed[0])
+				chains.Add(w.versions.Link(w.changed[0].ID, w.changed[0].Leaf))
 			}
 			if !replaced {
-				chains.Add(extent.Link{ID: id, Leaf: l.Clone(0, 0)})
+				chains.Add(w.versions.Link(id, l.Clone(0, 0)))
 			}
 			if chains.Stopped() {
 				return io.EOF
@@ -63,7 +64,7 @@ func (w *Walk) Each(fn func(extent.Chain) bool) error {
 		return err
 	}
 	for _, k := range w.changed {
-		chains.Add(k)
+		chains.Add(w.versions.Link(k.ID, k.Leaf))
 	}
 	chains.End()
 	return nil

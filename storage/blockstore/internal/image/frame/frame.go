@@ -11,8 +11,8 @@
 //	kind 1, header, the first:  magic "ashlarim"  version:2 (2; 1: no frame is of kind 5 or 6)  zero:6  copyset:8  index:8  term:8  length of state:8
 //	kind 2, state, as often as needed for the whole state: its next bytes
 //	kind 5, versions, of each volume that has or had any: volume:8  and their value in the index
-//	kind 6, leaf, before the blocks of a leaf that is not the head's, or that shares blocks with the leaf before it:
-//	        volume:8  chunk:4  leaf:4  version:8 (0: the head's)  born:8  shared:8
+//	kind 6, leaf, before the blocks of a leaf that is not the head's, has zeroed blocks, or shares blocks with the leaf before it:
+//	        volume:8  chunk:4  leaf:4  version:8 (0: the head's)  born:8  shared:8  [zeroed:8, unless it is 0]
 //	kind 3, blocks, in the order of volume, chunk, leaf, version, block; shared ones are left out:
 //	        volume:8  chunk:4  first block:4  count:4  zero:4  crc:4 × count  4096 bytes × count
 //	kind 4, end, the last: number of blocks in the stream:8
@@ -162,12 +162,15 @@ func AppendLeaf(b []byte, id extent.LeafID, l *extent.Leaf) []byte {
 	b = binary.LittleEndian.AppendUint32(b, id.Index)
 	b = binary.LittleEndian.AppendUint64(b, id.Version)
 	b = binary.LittleEndian.AppendUint64(b, l.Born)
-	return End(binary.LittleEndian.AppendUint64(b, l.Shared), 0)
+	if b = binary.LittleEndian.AppendUint64(b, l.Shared); l.Zeroed != 0 {
+		b = binary.LittleEndian.AppendUint64(b, l.Zeroed)
+	}
+	return End(b, 0)
 }
 
 // ParseLeaf decodes the payload of a frame that begins a leaf. shared are the blocks that it has of older, the leaf of before.
 func ParseLeaf(p []byte, before extent.LeafID, older *extent.Leaf) (id extent.LeafID, l *extent.Leaf, err error) {
-	if len(p) != leafPayload {
+	if len(p) != leafPayload && len(p) != leafPayload+8 {
 		return id, nil, &Error{What: "the frame of a leaf has the wrong length"}
 	}
 	id.Chunk = layout.ChunkID{Volume: layout.VolumeID(binary.LittleEndian.Uint64(p)), Index: binary.LittleEndian.Uint32(p[8:])}
@@ -182,7 +185,12 @@ func ParseLeaf(p []byte, before extent.LeafID, older *extent.Leaf) (id extent.Le
 		i := uint32(bits.TrailingZeros64(m))
 		l.Set(i, extent.Entry{Addr: older.Addr[i], CRC: older.CRC[i]})
 	}
-	l.Shared = shared
+	if l.Shared = shared; len(p) > leafPayload {
+		l.Zeroed = binary.LittleEndian.Uint64(p[leafPayload:])
+	}
+	if l.Zeroed&shared != 0 {
+		return id, nil, &Error{What: fmt.Sprintf("chunk %v leaf %d shares blocks that are zeroed", id.Chunk, id.Index)}
+	}
 	return id, l, nil
 }
 

@@ -1,0 +1,194 @@
+package copyset
+
+import (
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/ashlar-storage/ashlar/storage/layout"
+)
+
+// A volume may have a base: a version, from which it inherits the blocks that it has not changed.
+//
+//	OpRebase   replaces the content by that of a base: a new volume becomes a clone, an old one is rolled back
+//	OpFill     copies inherited blocks into the volume; the content stays the same
+//	OpDetach   ends the base of the content, after all inherited blocks were filled
+//
+// Invariants:
+//
+//  1. A version stays while a content or a version has it as its base. That holds also after its DROP, and after the deletion
+//     of its volume. It goes with its last user. So no order of deletions can take data from a clone.
+//  2. An OpRebase has a number, and does nothing unless that is above the number of the last one. So a late or repeated one
+//     undoes no write.
+//  3. An OpDetach names the number of its OpRebase. So a late one does not end a later base.
+
+// FillMax is the most that one OpFill covers, in bytes.
+const FillMax = 1 << 20
+
+// Bases tells whether the op is one of clones and rollbacks. Its command has no fences.
+func (o Op) Bases() bool { return o >= OpRebase && o <= OpFill }
+
+// validateBase is Validate for these ops.
+func (c *Command) validateBase() error {
+	payload := 0
+	if c.Op == OpRebase {
+		payload = 16
+	}
+	switch {
+	case c.Chunk.Volume == 0 || len(c.Payload) != payload || len(c.CRCs) != 0:
+		return fmt.Errorf("op %d without a volume, or with %d bytes", c.Op, len(c.Payload))
+	case c.Op == OpFill && (c.Length > FillMax || (c.Offset|c.Length)%layout.BlockSize != 0):
+		return fmt.Errorf("fill of %d bytes at %d", c.Length, c.Offset)
+	case c.Op == OpFill:
+		return CheckRange(c.Offset, c.Length)
+	case c.Seq == 0 || uint64(c.Seq) == ^uint64(0) || c.Op == OpRebase && c.base().Version >= uint64(c.Seq):
+		return errors.New("change of a base without a number above that of the base")
+	}
+	return nil
+}
+
+// base returns the base of an OpRebase.
+func (c *Command) base() layout.Base {
+	b := layout.Base{Volume: layout.VolumeID(binary.LittleEndian.Uint64(c.Payload)), Version: binary.LittleEndian.Uint64(c.Payload[8:])}
+	if !b.Is() {
+		return layout.Base{}
+	}
+	return b
+}
+
+// runBase runs one of these ops on a volume that is not deleted.
+func (s *State) runBase(c *Command, d Data) (Outcome, error) {
+	id, n := c.Chunk.Volume, uint64(c.Seq)
+	var now cuts
+	if v := s.volumes[id]; v != nil {
+		now = v.cuts
+	}
+	switch {
+	case c.Op == OpRebase && n > now.rebased:
+		base := c.base()
+		if b := s.volumes[base.Volume]; base.Is() && (b == nil || b.cuts.find(base.Version) < 0) {
+			return Outcome{Code: StaleCut}, nil
+		}
+		if now.last >= ^uint64(0)-1 {
+			return Outcome{Code: Invalid}, nil
+		}
+		return Outcome{Code: OK}, s.rebase(id, n, base, d)
+	case c.Op == OpRebase || !now.base.Is():
+	case c.Op == OpFill:
+		return Outcome{Code: OK}, d.Versions().Fill(c.Chunk, c.Offset, c.Length)
+	case n != now.rebased:
+		return Outcome{Code: StaleCut, Cut: now.rebased}, nil
+	default:
+		d.Versions().Detach(id)
+		s.volumes[id].cuts.base = layout.Base{}
+		s.release(now.base, d)
+	}
+	return Outcome{Code: OK}, nil
+}
+
+// rebase replaces the content of a volume. The store needs a free number of a version for the old content.
+func (s *State) rebase(id layout.VolumeID, n uint64, base layout.Base, d Data) error {
+	free := n
+	if v := s.volumes[id]; v != nil {
+		free = max(n, v.cuts.last+1)
+	}
+	if err := d.Versions().Rebase(id, free, base); err != nil {
+		return err
+	}
+	v := s.volume(id)
+	old := v.cuts.base
+	v.cuts.last, v.cuts.rebased, v.cuts.base = free, n, base
+	s.bytes -= v.bytes
+	v.exchanges, v.bytes = nil, 0 // their blocks have changed
+	s.users.add(base)
+	s.release(old, d)
+	return nil
+}
+
+// release ends a use of a base.
+func (s *State) release(b layout.Base, d Data) {
+	if !b.Is() {
+		return
+	}
+	if s.users[b]--; s.users[b] == 0 {
+		delete(s.users, b)
+		s.collect(b, d)
+	}
+}
+
+// collect removes a version if it was dropped and has no user.
+func (s *State) collect(b layout.Base, d Data) {
+	c := &s.volumes[b.Volume].cuts
+	i := c.find(b.Version)
+	if i < 0 || !c.versions[i].dropped || s.users[b] > 0 {
+		return
+	}
+	base := c.versions[i].base
+	c.versions = slices.Delete(c.versions, i, i+1)
+	s.bytes -= versionBytes
+	d.Versions().Drop(b.Volume, b.Version)
+	s.release(base, d)
+}
+
+// deleteData deletes the content and the versions of a volume, except the versions that other volumes need.
+func (s *State) deleteData(id layout.VolumeID, d Data) error {
+	v := s.volumes[id]
+	if v == nil {
+		return d.DeleteVolume(id)
+	}
+	all, bases := slices.Clone(v.cuts.versions), []layout.Base{v.cuts.base}
+	foreign := 0 // the users of its versions, without its own
+	for _, x := range all {
+		bases, foreign = append(bases, x.base), foreign+s.users[layout.Base{Volume: id, Version: x.number}]
+	}
+	for _, b := range bases {
+		if b.Volume == id {
+			foreign--
+		}
+	}
+	if foreign > 0 {
+		if err := s.rebase(id, v.cuts.last+1, layout.Base{}, d); err != nil {
+			return err
+		}
+		for _, x := range all {
+			s.drop(id, x.number, d)
+		}
+		return nil
+	}
+	if err := d.DeleteVolume(id); err != nil {
+		return err
+	}
+	v.cuts = cuts{}
+	s.bytes -= len(all) * versionBytes
+	for _, b := range bases {
+		s.release(b, d)
+	}
+	return nil
+}
+
+// users counts the contents and versions that have each base.
+type users map[layout.Base]int
+
+// add counts a user of a base.
+func (u users) add(b layout.Base) {
+	if b.Is() {
+		u[b]++
+	}
+}
+
+// addAll counts the users in all volumes, after Unmarshal. It tells whether all bases are there.
+func (u users) addAll(volumes map[layout.VolumeID]*volume) bool {
+	for _, v := range volumes {
+		u.add(v.cuts.base)
+		for _, x := range v.cuts.versions {
+			u.add(x.base)
+		}
+	}
+	for b := range u {
+		if v := volumes[b.Volume]; v == nil || v.cuts.find(b.Version) < 0 {
+			return false
+		}
+	}
+	return true
+}

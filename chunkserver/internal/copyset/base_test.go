@@ -1,0 +1,95 @@
+package copyset
+
+import (
+	"bytes"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/ashlar-storage/ashlar/storage/cut"
+	"github.com/ashlar-storage/ashlar/storage/layout"
+)
+
+// baseCommand parses "OP VOLUME [NUMBER [BASE-VOLUME BASE-VERSION]]".
+func baseCommand(line string) *Command {
+	var op string
+	var id layout.VolumeID
+	var n layout.Seq
+	var base layout.Base
+	_, _ = fmt.Sscan(line, &op, &id, &n, &base.Volume, &base.Version) // the rest stays 0
+	c := &Command{Chunk: layout.ChunkID{Volume: id}, Seq: n}
+	switch op {
+	case "hold", "drop":
+		c.Op, c.Chunk.Volume, c.Payload = opNames[op], 0, cut.Volumes([]layout.VolumeID{id})
+	case "rebase":
+		c.Op, c.Payload = OpRebase, cut.Base(base)
+	case "detach":
+		c.Op = OpDetach
+	case "fill":
+		c.Op, c.Length = OpFill, layout.BlockSize
+	case "delete":
+		c.Op, c.Access = OpDeleteVolume, layout.DeletedAccess
+	}
+	return c
+}
+
+// TestBases: each step is a command, its outcome, the calls to the data, and the versions that the data has then. Each command meets a
+// failing disk first, and the state goes through its encoding after it.
+func TestBases(t *testing.T) {
+	for name, steps := range map[string][]string{
+		"a base stays until its last clone is gone": {
+			"hold 1 5: OK; ; 1@5", "rebase 2 6 1 5: OK; rebase 2 as 6 to 1@5; 1@5", "rebase 3 7 1 5: OK; rebase 3 as 7 to 1@5; 1@5",
+			"drop 1 5: OK; ; 1@5", "delete 2: OK; ; 1@5", "fill 3: OK; fill 3; 1@5", "detach 3 7: OK; detach 3; ", "fill 3: OK; ; ",
+		},
+		"a snapshot of a clone keeps the base": {
+			"hold 1 5: OK; ; 1@5", "rebase 2 6 1 5: OK; rebase 2 as 6 to 1@5; 1@5", "hold 2 7: OK; ; 1@5 2@7", "drop 1 5: OK; ; 1@5 2@7",
+			"detach 2 6: OK; detach 2; 1@5 2@7", "drop 2 7: OK; ; ",
+		},
+		"deleted volumes keep only bases": {
+			"hold 1 5: OK; ; 1@5", "drop 1 4: OK; ; 1@5", "rebase 2 6 1 5: OK; rebase 2 as 6 to 1@5; 1@5", "hold 2 7: OK; ; 1@5 2@7",
+			"rebase 3 8 2 7: OK; rebase 3 as 8 to 2@7; 1@5 2@7", "delete 1: OK; rebase 1 as 6 to 0@0; 1@5 2@7",
+			"delete 2: OK; rebase 2 as 8 to 0@0; 1@5 2@7", "rebase 2 9 1 5: STALE_ACCESS; ; 1@5 2@7", "delete 3: OK; ; ",
+		},
+		"a rollback is no reason to keep a deleted volume": {
+			"hold 1 5: OK; ; 1@5", "rebase 1 6 1 5: OK; rebase 1 as 6 to 1@5; 1@5", "delete 1: OK; ; ",
+		},
+		"late commands undo nothing": {
+			"hold 1 5: OK; ; 1@5", "rebase 1 6 1 5: OK; rebase 1 as 6 to 1@5; 1@5", "rebase 1 6 1 5: OK; ; 1@5",
+			"rebase 1 8 1 5: OK; rebase 1 as 8 to 1@5; 1@5", "rebase 1 6 1 5: OK; ; 1@5", "detach 1 6: STALE_CUT; ; 1@5",
+		},
+		"the old content gets a free number": {
+			"hold 1 9: OK; ; 1@9", "rebase 1 7: OK; rebase 1 as 10 to 0@0; 1@9", "detach 1 7: OK; ; 1@9",
+		},
+		"refusals": {"rebase 2 6 1 5: STALE_CUT; ; ", "rebase 2 5 1 5: INVALID; ; ", "rebase 2: INVALID; ; ", "rebase 0 6: INVALID; ; "},
+	} {
+		x := &machine{New(founding(), 1, 1), newMem()}
+		for _, want := range steps {
+			line, _, _ := strings.Cut(want, ":")
+			before := x.s.Marshal()
+			x.m.fail, x.m.calls = true, nil
+			out, err := x.apply(baseCommand(line))
+			if x.m.fail = false; err != nil {
+				if !bytes.Equal(before, x.s.Marshal()) {
+					t.Fatalf("%s: %s has failed, and changed the state", name, line)
+				}
+				out, err = x.apply(baseCommand(line))
+			}
+			var versions []string
+			for _, id := range slices.Sorted(maps.Keys(x.m.versions)) {
+				for _, n := range x.m.versions[id] {
+					versions = append(versions, fmt.Sprintf("%d@%d", id, n))
+				}
+			}
+			if got := fmt.Sprintf("%s: %v; %s; %s", line, out.Code, strings.Join(x.m.calls, ", "), strings.Join(versions, " ")); err != nil || got != want {
+				t.Fatalf("%s: %q, want %q: %v", name, got, want, err)
+			}
+			s, err := Unmarshal(x.s.Marshal())
+			if err != nil || s.Size() != x.s.Size() || !maps.Equal(s.users, x.s.users) || !bytes.Equal(s.Marshal(), x.s.Marshal()) {
+				t.Fatalf("%s: after %s the state changes on its way: %v", name, line, err)
+			}
+			x.s = s
+		}
+	}
+}

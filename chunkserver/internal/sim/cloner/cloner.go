@@ -1,0 +1,195 @@
+// Package cloner is a client of the simulated cluster that works with clones.
+package cloner
+
+import (
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/ashlar-storage/ashlar/chunkserver/internal/copyset"
+	"github.com/ashlar-storage/ashlar/chunkserver/internal/sim/cluster"
+	"github.com/ashlar-storage/ashlar/storage/cut"
+	"github.com/ashlar-storage/ashlar/storage/layout"
+)
+
+const (
+	// cloneFirst is the id of the first clone, and cloneNumbers the first number of their snapshots and rebases.
+	cloneFirst   = 100
+	cloneNumbers = 1000
+	// clonesMax is the most clones at a time.
+	clonesMax = 3
+	// cloneThink is the longest pause between two steps.
+	cloneThink = 30 * time.Millisecond
+)
+
+// Cloner clones snapshots, those of clones too. It changes the clones, rolls them back, flattens and deletes them. A clone lies in one
+// copyset, and has one client. So its content is known at each moment, and each read is compared with it.
+type Cloner struct {
+	cl     *cluster.Cluster
+	client *cluster.Client
+	clones []*cloned
+	// made counts the clones, numbers the snapshots and rebases.
+	made, numbers uint64
+	done          bool
+}
+
+// Start starts a cloner in a cluster that makes cuts. It ends with the faults.
+func Start(cl *cluster.Cluster) *Cloner {
+	c := &Cloner{cl: cl, client: cl.SpareClient()}
+	cl.Spawn(nil, "cloner", c.run)
+	return c
+}
+
+// Done tells whether the cloner has ended. A nil Cloner has.
+func (c *Cloner) Done() bool { return c == nil || c.done }
+
+// cloned is a clone with the values of its sectors. Its Copyset stands for the real one, with the chunk of the clone.
+type cloned struct {
+	*cluster.Copyset
+	values    []uint32
+	snapshots map[uint64][]uint32
+	// rebased is the number of its last rebase.
+	rebased uint64
+}
+
+func (c *Cloner) run() {
+	for cl := c.cl; !cl.Quiet && cl.Finding == nil; cl.Sleep(cl.Within(cloneThink)) {
+		if len(c.clones) == 0 || len(c.clones) < clonesMax && cl.Dice.IntN(10) == 0 {
+			c.cloneSnapshot()
+			continue
+		}
+		c.step(c.clones[cl.Dice.IntN(len(c.clones))])
+	}
+	c.done = true
+}
+
+// cloneSnapshot clones a snapshot of the cutter, which may drop it at any time.
+func (c *Cloner) cloneSnapshot() {
+	all, s := c.cl.Cutter.Snapshots, c.cl.Sets[c.cl.Dice.IntN(len(c.cl.Sets))]
+	if len(all) == 0 {
+		return
+	}
+	if snap := all[c.cl.Dice.IntN(len(all))]; snap.Seen[s.Chunk] != nil {
+		c.clone(s, snap.Cut, snap.Seen[s.Chunk], func() bool { return snap.Dropped })
+	}
+}
+
+// clone makes a clone of version n. dropped tells whether the version may be gone.
+func (c *Cloner) clone(of *cluster.Copyset, n uint64, values []uint32, dropped func() bool) {
+	slot := *of // it shares the maps of peers
+	slot.Chunk.Volume, slot.History = layout.VolumeID(cloneFirst+c.made), nil
+	c.made++
+	k := &cloned{Copyset: &slot}
+	switch code := c.rebase(k, layout.Base{Volume: of.Chunk.Volume, Version: n}, values); {
+	case code == copyset.OK:
+		k.snapshots, c.clones = map[uint64][]uint32{}, append(c.clones, k)
+		c.cl.Stats.Clones++
+	case !dropped():
+		c.cl.Find("the clone of version %d of chunk %v is answered %v", n, of.Chunk, code)
+	default: // a late attempt finds no version either
+	}
+}
+
+func (c *Cloner) number() uint64 {
+	c.numbers++
+	return cloneNumbers + c.numbers
+}
+
+func (c *Cloner) rebase(k *cloned, base layout.Base, values []uint32) copyset.Code {
+	k.rebased, k.values = c.number(), slices.Clone(values)
+	return c.send(k, copyset.Command{Op: copyset.OpRebase, Chunk: k.Chunk, Seq: layout.Seq(k.rebased), Payload: cut.Base(base)})
+}
+
+// send repeats a command until it is answered. A change of a base is sometimes sent once more, much later.
+func (c *Cloner) send(k *cloned, cmd copyset.Command) copyset.Code {
+	return c.cl.Cutter.Send(k.Copyset, cmd, cmd.Op.Bases())
+}
+
+// must sends commands that the copyset has to take.
+func (c *Cloner) must(k *cloned, cmds ...copyset.Command) {
+	for _, cmd := range cmds {
+		if code := c.send(k, cmd); code != copyset.OK {
+			c.cl.Find("op %d of chunk %v is answered %v", cmd.Op, k.Chunk, code)
+		}
+	}
+}
+
+// step does one thing with a clone.
+func (c *Cloner) step(k *cloned) {
+	cl, id := c.cl, k.Chunk.Volume
+	stepOf := func(op copyset.Op, n uint64) copyset.Command {
+		return copyset.Command{Op: op, Seq: layout.Seq(n), Payload: cut.Volumes([]layout.VolumeID{id})}
+	}
+	fill := func(first, n int) copyset.Command {
+		return copyset.Command{Op: copyset.OpFill, Chunk: k.Chunk, Offset: uint32(first) * layout.BlockSize, Length: uint32(n) * layout.BlockSize}
+	}
+	var some uint64
+	if len(k.snapshots) > 0 {
+		some = slices.Sorted(maps.Keys(k.snapshots))[cl.Dice.IntN(len(k.snapshots))]
+	}
+	switch roll := cl.Dice.IntN(40); {
+	case roll < 22:
+		c.change(k, c.client.Draw())
+		return
+	case roll < 28 && len(k.snapshots) < 3:
+		n := c.number()
+		c.must(k, stepOf(copyset.OpHold, n), stepOf(copyset.OpKeep, n))
+		k.snapshots[n] = slices.Clone(k.values)
+	case roll < 30 && some != 0:
+		c.must(k, stepOf(copyset.OpDrop, some))
+		delete(k.snapshots, some)
+	case roll < 34 && some != 0:
+		if code := c.rebase(k, layout.Base{Volume: id, Version: some}, k.snapshots[some]); code != copyset.OK {
+			cl.Find("the rollback of chunk %v to %d is answered %v", k.Chunk, some, code)
+		}
+		cl.Stats.Rollbacks++
+	case roll < 36 && some != 0 && len(c.clones) < clonesMax:
+		c.clone(k.Copyset, some, k.snapshots[some], func() bool { return false })
+	case roll < 37:
+		c.must(k, fill(cl.Dice.IntN(cluster.AreaBlocks/2), cluster.AreaBlocks/2))
+	case roll < 39:
+		c.must(k, fill(0, cluster.AreaBlocks), copyset.Command{Op: copyset.OpDetach, Chunk: k.Chunk, Seq: layout.Seq(k.rebased)})
+		cl.Stats.Flattens++
+	default:
+		c.delete(k)
+		return
+	}
+	c.change(k, &cluster.Operation{N: cluster.Area})
+}
+
+func (c *Cloner) delete(k *cloned) {
+	c.must(k, copyset.Command{Op: copyset.OpDeleteVolume, Chunk: k.Chunk, Access: layout.DeletedAccess})
+	c.clones = slices.DeleteFunc(c.clones, func(o *cloned) bool { return o == k })
+}
+
+// change does an operation of the clone's client, and follows it in the values.
+func (c *Cloner) change(k *cloned, o *cluster.Operation) {
+	c.client.One(k.Copyset, o)
+	first, end := o.First, o.First+o.N
+	switch o.Kind {
+	case 0:
+		if o.Seen != nil && !slices.Equal(o.Seen, k.values[first:end]) {
+			c.cl.Find("clone %v: %v, want %v", k.Chunk, o, k.values[first:end])
+		}
+		return
+	case copyset.OpDiscard:
+		first, end, o.Value = (first+cluster.BlockSectors-1)/cluster.BlockSectors*cluster.BlockSectors, end/cluster.BlockSectors*cluster.BlockSectors, 0
+	case copyset.OpWriteZeroes:
+		o.Value = 0
+	case copyset.OpCompareAndWrite:
+		if o.Out.Code != copyset.OK || !slices.Equal(o.Expect, k.values[first:end]) {
+			c.cl.Find("clone %v: %v, and it has %v", k.Chunk, o, k.values[first:end])
+		}
+	}
+	for i := first; i < end; i++ {
+		k.values[i] = o.Value
+	}
+}
+
+// End reads each clone once more, and deletes it. So the last ones have lost all their bases.
+func (c *Cloner) End() {
+	for c != nil && len(c.clones) > 0 {
+		c.change(c.clones[0], &cluster.Operation{N: cluster.Area})
+		c.delete(c.clones[0])
+	}
+}

@@ -1,0 +1,138 @@
+package clones
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/names"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/refuse"
+	"github.com/ashlar-storage/ashlar/storage/cut"
+	"github.com/ashlar-storage/ashlar/storage/layout"
+)
+
+const (
+	// DepthMax is the most bases that a clone has.
+	DepthMax = 8
+	// rollbackDepthMax is the same for a rollback. That may be urgent, and its snapshot can not be flattened.
+	rollbackDepthMax = 32
+	// reachMax bounds the look at the copysets before a work begins. Callers give an attempt up after 4 s.
+	reachMax = 3 * time.Second
+)
+
+// CloneRequest asks for the clone Name of Volume@Snapshot. Call names the call.
+type CloneRequest struct{ Volume, Snapshot, Name, Call string }
+
+// origin returns a volume, and the origin that its snapshot is for others. The caller holds the turn or the lock.
+func (c *Clones) origin(volume, snapshot string, depthMax int) (*Volume, Origin, error) {
+	v, err := c.o.Volumes.Named(volume)
+	if err != nil {
+		return nil, Origin{}, err
+	}
+	r, err := c.o.Snapshots.Ready(v.Volume, snapshot)
+	if err != nil {
+		return nil, Origin{}, err
+	}
+	o := Origin{Bases: slices.Concat([]layout.Base{r.Version()}, r.Bases), Name: v.Name + "@" + r.Name, Size: r.Size, Ranges: r.Ranges}
+	if len(o.Bases) > depthMax {
+		return nil, o, refuse.As(refuse.Exhausted, "%s inherits through %d snapshots, which is the limit: flatten the volume (ashlar volume flatten %s), "+
+			"and take a new snapshot", o.Name, len(r.Bases), v.Name)
+	}
+	return v, o, nil
+}
+
+// reach looks whether all copysets of m answer, and have the snapshot. Without that a work would begin and not end.
+func (c *Clones) reach(ctx context.Context, m *layout.Map, o *Origin) error {
+	base, have := o.Base(), o.placed(m).Copysets()
+	err := all(ctx, m.Copysets(), reachMax, func(ctx context.Context, id layout.CopysetID) error {
+		step := cut.Wake
+		if slices.Contains(have, id) {
+			step = cut.Keep // it changes nothing, long after the cut
+		}
+		return c.o.Copysets.Step(ctx, id, step, base.Version, []layout.VolumeID{base.Volume})
+	})
+	if err != nil && ctx.Err() == nil {
+		return refuse.As(refuse.State, "nothing was changed: %v", err)
+	}
+	return err
+}
+
+// CheckClone returns the refusal that Clone would give at once, or nil.
+func (c *Clones) CheckClone(q *CloneRequest) error {
+	_, _, err := c.source(q)
+	return err
+}
+
+// source returns the snapshot of a clone.
+func (c *Clones) source(q *CloneRequest) (*Volume, Origin, error) {
+	if err := names.Volume(q.Name); err != nil {
+		return nil, Origin{}, err
+	}
+	c.o.Writer.RLock()
+	defer c.o.Writer.RUnlock()
+	return c.origin(q.Volume, q.Snapshot, DepthMax)
+}
+
+// begun returns the volume in which an earlier attempt of a call has begun its work, 0 if there is none.
+func (c *Clones) begun(name, call string) layout.VolumeID {
+	c.o.Writer.RLock()
+	defer c.o.Writer.RUnlock()
+	if v, err := c.o.Volumes.Named(name); err == nil && call != "" && v.Request == call {
+		return v.Map.Volume
+	}
+	return 0
+}
+
+// Clone makes a volume with the content of a snapshot, and returns when hosts can get it. If ctx ends first, the work
+// goes on, and a repetition of the call waits for it.
+func (c *Clones) Clone(ctx context.Context, q *CloneRequest) (layout.VolumeID, error) {
+	if id := c.begun(q.Name, q.Call); id != 0 {
+		return id, c.await(ctx, id, q.Call)
+	}
+	v, o, err := c.source(q)
+	if err == nil {
+		err = c.reach(ctx, o.placed(v.Map), &o)
+	}
+	if err != nil {
+		return 0, err
+	}
+	var id layout.VolumeID
+	err = c.o.Writer.Update(ctx, func(x *metastore.Tx) error {
+		v, o, err := c.origin(q.Volume, q.Snapshot, DepthMax)
+		if err != nil {
+			return err
+		}
+		x.Quiet, o.Number = true, c.o.Snapshots.Number(x)
+		id, err = c.o.Volumes.Add(x, q.Name, o.placed(v.Map), State{Request: q.Call, Work: Work{Kind: Clone, StartedUnixMs: c.o.Now().UnixMilli(), To: o}})
+		return err
+	})
+	if err != nil {
+		return 0, err
+	}
+	return id, c.await(ctx, id, q.Call)
+}
+
+// rebase gives all copysets of a volume its new base, and ends the work. A copyset that the snapshot does not lie in gets
+// an empty content.
+func (c *Clones) rebase(ctx context.Context, v *Volume) error {
+	to := v.Work.To
+	have := to.placed(v.Map).Copysets()
+	err := all(ctx, v.Map.Copysets(), stepMax, func(ctx context.Context, id layout.CopysetID) error {
+		var base layout.Base
+		if slices.Contains(have, id) {
+			base = to.Base()
+		}
+		return c.o.Copysets.Rebase(ctx, id, v.Map.Volume, to.Number, base)
+	})
+	if err != nil {
+		return err
+	}
+	return c.advance(ctx, v, func(x *metastore.Tx, next *Change) {
+		s := &next.State
+		if x.Quiet = s.Work.Kind == Clone; !x.Quiet {
+			s.Rollbacks, s.Before, next.Size = s.Rollbacks+1, s.Work.KeepAs, to.Size
+		}
+		s.Origin, s.Work = to, Work{}
+	})
+}

@@ -1,0 +1,295 @@
+package clones
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"time"
+
+	"go.uber.org/zap"
+	"golang.org/x/sync/errgroup"
+
+	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/refuse"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/snapshots"
+	"github.com/ashlar-storage/ashlar/storage/awaited"
+	"github.com/ashlar-storage/ashlar/storage/layout"
+)
+
+const (
+	// retryPause is the pause after a step that has failed, and stepMax the time in which copysets have to answer.
+	retryPause = time.Second
+	stepMax    = 5 * time.Second
+	// flattensMax is the number of volumes that are flattened at a time.
+	flattensMax = 2
+)
+
+// Volume is a volume that is not deleted for good.
+type Volume struct {
+	*snapshots.Volume
+	Access layout.AccessGeneration
+	State
+}
+
+// Change is a change of a volume's record.
+type Change struct {
+	State State
+	// Size is the new size, 0 for the present one. Fence raises the access generation.
+	Size  int64
+	Fence bool
+}
+
+// Volumes has the records of volumes. The caller holds the turn, or for reading the lock, unless a method says otherwise.
+type Volumes interface {
+	// Named returns a volume outside the trash that hosts can get, or the refusal.
+	Named(name string) (*Volume, error)
+	// Get returns a volume, or nil.
+	Get(id layout.VolumeID) *Volume
+	// Add adds a volume with the form and the placement of m, which is that of a snapshot. If an earlier attempt of s.Request has
+	// made the volume, it returns that one.
+	Add(x *metastore.Tx, name string, m *layout.Map, s State) (layout.VolumeID, error)
+	Put(x *metastore.Tx, id layout.VolumeID, c Change)
+	// Fenced waits a short while, and tells whether all copysets know the access generation. The caller holds nothing.
+	Fenced(ctx context.Context, id layout.VolumeID) (bool, error)
+	// FullDisk returns a disk of the copysets that is too full, 0 if there is none. The caller holds nothing.
+	FullDisk(in []layout.CopysetID) layout.ChunkserverID
+}
+
+// Copysets sends requests to the leaders of copysets. Each method returns nil when a quorum has stored the request, and repeats
+// it until ctx ends. chunk.proto has the meanings.
+type Copysets interface {
+	snapshots.Copysets
+	Rebase(ctx context.Context, c layout.CopysetID, v layout.VolumeID, n uint64, base layout.Base) error
+	Detach(ctx context.Context, c layout.CopysetID, v layout.VolumeID, n uint64) error
+	Fill(ctx context.Context, e layout.Extent) error
+	Write(ctx context.Context, w *Write) error
+}
+
+// Options configure Clones.
+type Options struct {
+	Writer    *metastore.Writer
+	Volumes   Volumes
+	Snapshots *snapshots.Snapshots
+	Copysets  Copysets
+	// Epoch is above that of each earlier term.
+	Epoch layout.Epoch
+	Log   *zap.Logger
+	Now   func() time.Time
+}
+
+// Clones does the work of all volumes. It is safe for use by several goroutines.
+type Clones struct {
+	Imports  Imports
+	o        Options
+	flattens chan struct{}
+	kick     chan struct{}
+	// mu is taken after the Writer's lock.
+	mu struct {
+		sync.Mutex
+		jobs map[layout.VolumeID]*job
+		// news is closed and replaced when a record with a work has changed.
+		news chan struct{}
+	}
+}
+
+// job is the work of one volume in this term.
+type job struct {
+	state State
+	// cancel is set once the job runs.
+	cancel context.CancelFunc
+	// err is the error of its last step.
+	err error
+}
+
+// New returns Clones. Follow has to get each record.
+func New(o Options) *Clones {
+	c := &Clones{o: o, flattens: make(chan struct{}, flattensMax), kick: make(chan struct{}, 1)}
+	c.Imports.o = &c.o
+	c.mu.jobs, c.mu.news = map[layout.VolumeID]*job{}, make(chan struct{})
+	return c
+}
+
+// Follow takes the new state of a volume; a deleted volume has the zero State. The caller holds the Writer's lock.
+func (c *Clones) Follow(id layout.VolumeID, s State) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	j := c.mu.jobs[id]
+	if j == nil && s.Work.Kind == "" || j != nil && j.state.same(&s) {
+		return
+	}
+	if delete(c.mu.jobs, id); j != nil && j.cancel != nil {
+		j.cancel()
+	}
+	if s.Work.Kind != "" && s.Work.Kind != Import {
+		c.mu.jobs[id] = &job{state: s}
+	}
+	close(c.mu.news)
+	c.mu.news = make(chan struct{})
+	select {
+	case c.kick <- struct{}{}:
+	default:
+	}
+}
+
+// Run does the work until ctx ends. It returns when all its goroutines have ended.
+func (c *Clones) Run(ctx context.Context, maps Maps) error {
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	for {
+		c.mu.Lock()
+		for id, j := range c.mu.jobs {
+			if j.cancel == nil {
+				var own context.Context
+				own, j.cancel = context.WithCancel(ctx)
+				wg.Go(func() { c.work(own, id, j, maps) })
+			}
+		}
+		c.mu.Unlock()
+		select {
+		case <-c.kick:
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+	}
+}
+
+// work does the steps of a job. The end of the work ends ctx.
+func (c *Clones) work(ctx context.Context, id layout.VolumeID, j *job, maps Maps) {
+	for began := time.Now(); ctx.Err() == nil; {
+		v := c.get(id)
+		if v == nil || !v.same(&j.state) {
+			return
+		}
+		var err error
+		switch {
+		case v.Work.Kind == Flatten:
+			err = c.flatten(ctx, v, maps, func() { c.note(v, j, nil) })
+		case v.Work.Kind == Rollback && !v.Work.Decided:
+			err = c.decide(ctx, v, time.Since(began))
+		default:
+			err = c.rebase(ctx, v)
+		}
+		if ctx.Err() == nil {
+			c.note(v, j, err)
+		}
+		if err != nil {
+			pause(ctx, retryPause)
+		}
+	}
+}
+
+// note keeps the error of a step. The log has the first of a row.
+func (c *Clones) note(v *Volume, j *job, err error) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if err != nil && j.err == nil {
+		c.o.Log.Warn("work on a volume can not go on, trying again", zap.String("volume", v.Name), zap.String("work", string(v.Work.Kind)), zap.Error(err))
+	}
+	j.err = err
+}
+
+// Errors returns the volumes whose work does not go on, each with the reason.
+func (c *Clones) Errors() map[layout.VolumeID]string {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	out := map[layout.VolumeID]string{}
+	for id, j := range c.mu.jobs {
+		if j.err != nil {
+			out[id] = j.err.Error()
+		}
+	}
+	return out
+}
+
+func (c *Clones) get(id layout.VolumeID) *Volume {
+	c.o.Writer.RLock()
+	defer c.o.Writer.RUnlock()
+	return c.o.Volumes.Get(id)
+}
+
+// advance changes the record of a volume, if that still has the work of v.
+func (c *Clones) advance(ctx context.Context, v *Volume, change func(*metastore.Tx, *Change)) error {
+	return c.o.Writer.Update(ctx, func(x *metastore.Tx) error {
+		if now := c.o.Volumes.Get(v.Map.Volume); now != nil && now.same(&v.State) {
+			next := Change{State: now.State}
+			change(x, &next)
+			c.o.Volumes.Put(x, v.Map.Volume, next)
+		}
+		return nil
+	})
+}
+
+// await waits until the work that a call has begun is over.
+func (c *Clones) await(ctx context.Context, id layout.VolumeID, request string) error {
+	defer awaited.On(ctx, func(context.Context) string {
+		if why := c.Errors()[id]; why != "" {
+			return "the copysets of the volume (" + why + ")"
+		}
+		return "the copysets of the volume"
+	})()
+	for {
+		c.mu.Lock()
+		news := c.mu.news
+		c.mu.Unlock()
+		switch v := c.get(id); {
+		case v == nil:
+			return refuse.As(refuse.NotFound, "the volume was deleted meanwhile")
+		case v.Request == request && v.Failure != "":
+			return refuse.As(refuse.State, "%s", v.Failure)
+		case v.Request != request || v.Work.Kind == "":
+			return nil
+		}
+		select {
+		case <-news:
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+	}
+}
+
+// Unsettled returns the refusal of a change of a volume that is not whole, or is being rolled back; else nil.
+func Unsettled(name string, s *State) error {
+	switch s.Work.Kind {
+	case Import:
+		return refuse.As(refuse.State, "the import of volume %q has not ended: wait for it, or delete the volume if its command has died", name)
+	case Clone, Rollback:
+		return refuse.As(refuse.State, "the %s of volume %q is under way: see ashlar volume show %s", s.Work.Kind, name, name)
+	case Flatten:
+	}
+	return nil
+}
+
+// all asks copysets at once, within a time. It returns at the first error.
+func all(ctx context.Context, copysets []layout.CopysetID, most time.Duration, ask func(context.Context, layout.CopysetID) error) error {
+	ctx, cancel := context.WithTimeout(ctx, most)
+	defer cancel()
+	g, ctx := errgroup.WithContext(ctx)
+	for _, id := range copysets {
+		g.Go(func() error { return explain(id, ask(ctx, id)) })
+	}
+	return g.Wait()
+}
+
+// explain names the copyset of an error.
+func explain(id layout.CopysetID, err error) error {
+	switch {
+	case err == nil:
+		return nil
+	case errors.Is(err, context.DeadlineExceeded):
+		return fmt.Errorf("copyset %d does not answer, see ashlar copyset show %d", id, id)
+	case errors.Is(err, snapshots.ErrNoVersion):
+		return fmt.Errorf("copyset %d has other snapshots than the records, which were restored from older ones", id)
+	}
+	return fmt.Errorf("copyset %d: %w", id, err)
+}
+
+// pause waits for d, or until ctx ends.
+func pause(ctx context.Context, d time.Duration) {
+	t := time.NewTimer(d)
+	defer t.Stop()
+	select {
+	case <-t.C:
+	case <-ctx.Done():
+	}
+}

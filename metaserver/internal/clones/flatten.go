@@ -1,0 +1,158 @@
+package clones
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/refuse"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/schedule"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/versions"
+	"github.com/ashlar-storage/ashlar/storage/layout"
+)
+
+const (
+	// fillMax is the most that one FILL covers, in bytes. fillsAtOnce of them are on their way.
+	fillMax     = 1 << 20
+	fillsAtOnce = 4
+	// fillRate bounds the inherited data that one flatten goes through, in bytes a second: hosts use the same disks.
+	fillRate = 64 << 20
+	// recordEvery is the time between two records of the progress.
+	recordEvery = time.Second
+)
+
+// Maps compares versions; *versions.Replicas is one.
+type Maps interface {
+	Diff(ctx context.Context, from, to versions.Version, offset int64) ([]versions.Change, int64, error)
+}
+
+// Flatten begins to copy the inherited data into a volume, or ends that. A volume without a base stays as it is.
+func (c *Clones) Flatten(ctx context.Context, name string, cancel bool) (id layout.VolumeID, err error) {
+	err = c.o.Writer.Update(ctx, func(x *metastore.Tx) error {
+		v, err := c.o.Volumes.Named(name)
+		if err != nil {
+			return err
+		}
+		id, x.Quiet = v.Map.Volume, true
+		switch err := Unsettled(name, &v.State); {
+		case err != nil:
+			return err
+		case cancel && v.Work.Kind != Flatten:
+			return refuse.As(refuse.State, "volume %q is not being flattened", name)
+		case cancel && v.Work.Done >= v.Origin.Size:
+			return refuse.As(refuse.State, "all data of volume %q are copied, and the flatten ends as soon as its copysets answer", name)
+		case cancel:
+			v.Work = Work{}
+		case v.Work.Kind == Flatten || !v.Origin.Base().Is():
+			return nil
+		default:
+			v.Work = Work{Kind: Flatten, StartedUnixMs: c.o.Now().UnixMilli()}
+		}
+		c.o.Volumes.Put(x, id, Change{State: v.State})
+		return nil
+	})
+	return id, err
+}
+
+// flatten does the next step of a flatten. It calls going when data were copied.
+func (c *Clones) flatten(ctx context.Context, v *Volume, maps Maps, going func()) error {
+	if v.Work.Done >= v.Origin.Size {
+		return c.detach(ctx, v)
+	}
+	select {
+	case c.flattens <- struct{}{}:
+		defer func() { <-c.flattens }()
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+	base := v.Origin.placed(v.Map)
+	stripe := int64(base.ChunkSize) * int64(base.StripeCount)
+	data, next, err := maps.Diff(ctx, versions.Version{}, versions.Version{Cut: v.Origin.Base().Version, Map: base}, v.Work.Done/stripe*stripe)
+	if err != nil {
+		return err
+	}
+	for todo := windows(data, v.Work.Done); len(todo) > 0; going() {
+		if disk := c.o.Volumes.FullDisk(base.Copysets()); disk != 0 {
+			return fmt.Errorf("the disk of chunkserver %d is more than %d %% full", disk, schedule.FullShare)
+		}
+		if todo, err = c.fill(ctx, v.Map, todo); err == nil && len(todo) > 0 {
+			err = c.filled(ctx, v, todo[0].offset)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return c.filled(ctx, v, next)
+}
+
+// window is a range of a volume for one FILL in each of its chunks. data is the inherited part of it. All are bytes.
+type window struct{ offset, length, data int64 }
+
+// windows covers the ranges with data from an offset on.
+func windows(data []versions.Change, from int64) (out []window) {
+	for _, c := range data {
+		end := (c.Offset + c.Length + layout.BlockSize - 1) / layout.BlockSize * layout.BlockSize
+		for at := max(c.Offset, from); at < end; {
+			n := min(end-at, fillMax-at%fillMax)
+			if k := len(out) - 1; k >= 0 && out[k].offset/fillMax == at/fillMax {
+				out[k].length, out[k].data = at+n-out[k].offset, out[k].data+n
+			} else {
+				out = append(out, window{at, n, n})
+			}
+			at += n
+		}
+	}
+	return out
+}
+
+// fill fills windows for recordEvery, and returns the rest.
+func (c *Clones) fill(ctx context.Context, m *layout.Map, todo []window) ([]window, error) {
+	g, ctx := errgroup.WithContext(ctx)
+	g.SetLimit(fillsAtOnce)
+	began, data := time.Now(), int64(0)
+	for ; len(todo) > 0 && ctx.Err() == nil && time.Since(began) < recordEvery; todo = todo[1:] {
+		extents, ok := wholeBlocks(m).Split(nil, todo[0].offset, todo[0].length)
+		if !ok {
+			return nil, errors.Join(g.Wait(), fmt.Errorf("the base has data at %d, beyond the volume", todo[0].offset))
+		}
+		for _, e := range extents {
+			g.Go(func() error {
+				ctx, cancel := context.WithTimeout(ctx, stepMax)
+				defer cancel()
+				return explain(e.Copyset, c.o.Copysets.Fill(ctx, e))
+			})
+		}
+		data += todo[0].data
+		pause(ctx, time.Duration(data)*time.Second/fillRate-time.Since(began))
+	}
+	return todo, g.Wait()
+}
+
+// wholeBlocks returns a placement whose size ends with a block.
+func wholeBlocks(m *layout.Map) *layout.Map {
+	whole := *m
+	whole.Size = (m.Size + layout.BlockSize - 1) / layout.BlockSize * layout.BlockSize
+	return &whole
+}
+
+// filled records the progress.
+func (c *Clones) filled(ctx context.Context, v *Volume, offset int64) error {
+	return c.advance(ctx, v, func(x *metastore.Tx, next *Change) { x.Quiet, next.State.Work.Done = true, offset })
+}
+
+// detach ends the base in all copysets, and then the work.
+func (c *Clones) detach(ctx context.Context, v *Volume) error {
+	err := all(ctx, v.Map.Copysets(), stepMax, func(ctx context.Context, id layout.CopysetID) error {
+		return c.o.Copysets.Detach(ctx, id, v.Map.Volume, v.Origin.Number)
+	})
+	if err != nil {
+		return err
+	}
+	return c.advance(ctx, v, func(x *metastore.Tx, next *Change) {
+		x.Quiet, next.State.Origin, next.State.Work = true, Origin{}, Work{}
+	})
+}

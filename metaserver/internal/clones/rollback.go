@@ -1,0 +1,127 @@
+package clones
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/refuse"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/snapshots"
+	"github.com/ashlar-storage/ashlar/storage/layout"
+)
+
+// undecidedMax is for how long a rollback keeps hosts waiting for a copyset, before it is given up.
+const undecidedMax = 20 * time.Second
+
+// RollbackRequest asks for the rollback of Volume to its Snapshot. KeepAs may be empty, and Call names the call.
+type RollbackRequest struct {
+	Volume, Snapshot, KeepAs, Call string
+	// Unused returns the refusal for a volume that hosts use, or nil.
+	Unused func(context.Context, layout.VolumeID) error
+}
+
+// CheckRollback returns the refusal that Rollback would give at once, or nil.
+func (c *Clones) CheckRollback(q *RollbackRequest) error {
+	_, _, err := c.planned(q)
+	return err
+}
+
+func (c *Clones) planned(q *RollbackRequest) (*Volume, Work, error) {
+	c.o.Writer.RLock()
+	defer c.o.Writer.RUnlock()
+	return c.plan(q)
+}
+
+// plan returns the work of a rollback that may begin. The caller holds the turn or the lock.
+func (c *Clones) plan(q *RollbackRequest) (*Volume, Work, error) {
+	v, o, err := c.origin(q.Volume, q.Snapshot, rollbackDepthMax)
+	if err != nil {
+		return nil, Work{}, err
+	}
+	now := c.o.Now()
+	w := Work{Kind: Rollback, StartedUnixMs: now.UnixMilli(), To: o, KeepAs: q.KeepAs}
+	if w.KeepAs == "" {
+		w.KeepAs = c.o.Snapshots.FreeName(v.Map.Volume, "before-rollback-"+now.UTC().Format("20060102-150405"))
+	}
+	if err := Unsettled(v.Name, &v.State); err != nil {
+		return nil, w, err
+	}
+	if err := c.o.Snapshots.Admit(&snapshots.Request{Volumes: []string{v.Name}, Name: w.KeepAs}); err != nil {
+		return nil, w, keeps(err)
+	}
+	return v, w, nil
+}
+
+// keeps explains why the refusal of a snapshot is that of a rollback.
+func keeps(err error) error {
+	if r := new(refuse.Error); errors.As(err, &r) {
+		return refuse.As(r.Kind, "a rollback keeps the present content as a snapshot, and that is refused: %s", r.Text)
+	}
+	return err
+}
+
+// Rollback takes a snapshot of a volume, and gives the volume the content and the size of an earlier one. It ends a
+// flatten. If ctx ends first, the work goes on, and a repetition of the call waits for it.
+func (c *Clones) Rollback(ctx context.Context, q *RollbackRequest) (layout.VolumeID, error) {
+	if id := c.begun(q.Volume, q.Call); id != 0 {
+		return id, c.await(ctx, id, q.Call)
+	}
+	v, w, err := c.planned(q)
+	if err != nil {
+		return 0, err
+	}
+	id := v.Map.Volume
+	if err := q.Unused(ctx, id); err != nil {
+		return 0, err
+	}
+	if err := c.reach(ctx, v.Map, &w.To); err != nil {
+		return 0, err
+	}
+	err = c.o.Writer.Update(ctx, func(x *metastore.Tx) error {
+		v, w, err := c.plan(q)
+		switch {
+		case err != nil:
+			return err
+		case v.Map.Volume != id:
+			return refuse.As(refuse.State, "another volume has got the name %q meanwhile: nothing was changed", q.Volume)
+		}
+		w.To.Number = c.o.Snapshots.Number(x)
+		v.Work, v.Request, v.Failure = w, q.Call, ""
+		c.o.Volumes.Put(x, id, Change{State: v.State, Fence: true})
+		return nil
+	})
+	if err != nil {
+		return 0, err
+	}
+	return id, c.await(ctx, id, q.Call)
+}
+
+// decide takes the snapshot of a rollback, once no host can write. If that fails, it gives the volume back to its hosts.
+func (c *Clones) decide(ctx context.Context, v *Volume, age time.Duration) error {
+	fenced, err := c.o.Volumes.Fenced(ctx, v.Map.Volume)
+	switch {
+	case err != nil:
+		return err
+	case fenced:
+		call := fmt.Sprintf("rollback %d", v.Work.To.Number)
+		_, err = c.o.Snapshots.Create(ctx, &snapshots.Request{Volumes: []string{v.Name}, Name: v.Work.KeepAs, Call: call, Rollback: true})
+	default:
+		if err = errors.New("a copyset does not answer, see ashlar cluster status"); age < undecidedMax {
+			return err
+		}
+	}
+	if metastore.Final(err) || ctx.Err() != nil {
+		return cmp.Or(err, ctx.Err())
+	}
+	return c.advance(ctx, v, func(x *metastore.Tx, next *Change) {
+		if err != nil {
+			next.State.Work, next.State.Failure = Work{}, "the rollback was given up, and the volume is as it was: "+err.Error()
+			return
+		}
+		x.Quiet, next.State.Work.Decided = true, true
+		c.o.Snapshots.Number(x) // a copyset takes the number after the snapshot's for the old content
+	})
+}

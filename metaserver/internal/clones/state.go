@@ -1,0 +1,85 @@
+package clones
+
+import (
+	"slices"
+
+	"github.com/ashlar-storage/ashlar/storage/layout"
+)
+
+// Kind is the kind of a work.
+type Kind string
+
+// The kinds.
+const (
+	Clone    Kind = "clone"
+	Rollback Kind = "rollback"
+	Flatten  Kind = "flatten"
+	Import   Kind = "import"
+)
+
+// State is the part of a volume's record that this package changes.
+type State struct {
+	Origin Origin `json:"origin,omitzero"`
+	Work   Work   `json:"work,omitzero"`
+	// Rollbacks counts them. Before names the snapshot that the last one has taken.
+	Rollbacks uint64 `json:"rollbacks,omitempty"`
+	Before    string `json:"before,omitempty"`
+	// Request names the call that began the last work. Failure is the reason why that work was given up.
+	Request string `json:"request,omitempty"`
+	Failure string `json:"failure,omitempty"`
+}
+
+// Origin is the snapshot from which a volume inherits. The zero Origin is none.
+type Origin struct {
+	// Bases are the snapshot and its own bases, the nearest first.
+	Bases []layout.Base `json:"bases,omitempty"`
+	// Name is VOLUME@NAME at that time. Size and Ranges are as in snapshots.Record.
+	Name   string `json:"name,omitempty"`
+	Size   int64  `json:"size,omitempty"`
+	Ranges int    `json:"ranges,omitempty"`
+	// Number is that of the REBASE.
+	Number uint64 `json:"number,omitempty"`
+}
+
+// Base returns the nearest base.
+func (o *Origin) Base() layout.Base {
+	if len(o.Bases) == 0 {
+		return layout.Base{}
+	}
+	return o.Bases[0]
+}
+
+// placed returns the placement of the snapshot. m is that of the volume.
+func (o *Origin) placed(m *layout.Map) *layout.Map {
+	base := *m
+	base.Volume, base.Size, base.Ranges = o.Base().Volume, o.Size, m.Ranges[:o.Ranges]
+	return &base
+}
+
+// Work is under way if it has a Kind.
+type Work struct {
+	Kind          Kind  `json:"kind,omitempty"`
+	StartedUnixMs int64 `json:"started_unix_ms,omitempty"`
+	// To is the origin that a clone or a rollback gives the volume.
+	To Origin `json:"to,omitzero"`
+	// KeepAs names the snapshot that a rollback takes. Decided: it is taken, and the rollback can not be given up.
+	KeepAs  string `json:"keep_as,omitempty"`
+	Decided bool   `json:"decided,omitempty"`
+	// Done is the offset up to which a flatten has filled the volume, in bytes.
+	Done int64 `json:"done,omitempty"`
+}
+
+// Preparing tells whether the volume is not whole yet.
+func (s *State) Preparing() bool { return s.Work.Kind == Clone || s.Work.Kind == Import }
+
+// Bases returns all versions that the volume needs, or is about to.
+func (s *State) Bases() []layout.Base { return slices.Concat(s.Origin.Bases, s.Work.To.Bases) }
+
+// Awaited returns the snapshot that some copysets may not know as the volume's base yet.
+func (s *State) Awaited() []layout.Base { return s.Work.To.Bases[:min(len(s.Work.To.Bases), 1)] }
+
+// same tells whether both states have one work.
+func (s *State) same(o *State) bool {
+	return s.Work.Kind == o.Work.Kind && s.Work.StartedUnixMs == o.Work.StartedUnixMs && s.Work.To.Number == o.Work.To.Number &&
+		s.Origin.Number == o.Origin.Number
+}

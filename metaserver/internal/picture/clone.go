@@ -1,0 +1,66 @@
+package picture
+
+import (
+	"cmp"
+	"fmt"
+
+	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/clones"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/namespace"
+	"github.com/ashlar-storage/ashlar/storage/layout"
+)
+
+// addClone adds the base and the work of a volume to its message.
+func (p *Picture) addClone(out *metav1.Volume, v *namespace.VolumeRecord) {
+	s := &v.Clone
+	if out.BeforeRollback = s.Before; v.Deleting {
+		return
+	}
+	if b := s.Origin.Base(); b.Is() {
+		name := p.Names.BaseNames[b]
+		out.Base = &metav1.Base{
+			VolumeId: uint64(b.Volume), Cut: b.Version, Name: cmp.Or(name, s.Origin.Name), Deleted: name == "", Depth: uint32(len(s.Origin.Bases)),
+		}
+	}
+	if s.Work.Kind != "" {
+		out.Work = &metav1.Work{Kind: string(s.Work.Kind), StartedUnixMs: s.Work.StartedUnixMs, Error: p.Names.WorkErrors[v.ID]}
+	}
+	if s.Work.Kind == clones.Flatten {
+		out.Work.Done, out.Work.Total = uint64(s.Work.Done), uint64(s.Origin.Size)
+	}
+}
+
+// Clones names the volumes whose base is a version.
+func Clones(names *namespace.View, b layout.Base) (out []string) {
+	for _, v := range names.Volumes {
+		if !v.Deleting && v.Clone.Origin.Base() == b {
+			out = append(out, v.Name)
+		}
+	}
+	return out
+}
+
+// clones adds work that does not go on to a cluster's status, and the space of deleted volumes that clones need.
+func (p *Picture) clones(out *metav1.ClusterStatusReply) {
+	stuck := 0
+	for _, v := range p.Names.Volumes {
+		if why := p.Names.WorkErrors[v.ID]; why != "" {
+			if stuck++; stuck <= listMax {
+				out.Problems = append(out.Problems, fmt.Sprintf("The %s of volume %s does not go on: %s.", v.Clone.Work.Kind, v.Name, why))
+			}
+		}
+	}
+	if stuck > listMax {
+		out.Problems = append(out.Problems, fmt.Sprintf("The work on %d more volumes does not go on: see ashlar volume list.", stuck-listMax))
+	}
+	var held uint64
+	for id, s := range p.Names.Snapshots {
+		if s.Gone {
+			held += p.Cluster.Kept[id].Bytes
+		}
+	}
+	if held > 0 {
+		out.Notes = append(out.Notes, fmt.Sprintf("Clones need %s in each copy of volumes that are deleted. The space comes back when the last of these "+
+			"clones is deleted, or flattened and without older snapshots (ashlar volume flatten).", about(held)))
+	}
+}

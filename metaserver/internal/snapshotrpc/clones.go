@@ -1,0 +1,108 @@
+package snapshotrpc
+
+import (
+	"context"
+	"slices"
+
+	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/clones"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/geometry"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/namespace"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/refuse"
+	"github.com/ashlar-storage/ashlar/storage/layout"
+	"github.com/ashlar-storage/ashlar/storage/level"
+)
+
+// volume answers a call with the volume that it has changed. After an earlier attempt has made the change, that is the volume
+// with the name.
+func (t Term) volume(id layout.VolumeID, name string, err error) (*metav1.Volume, error) {
+	if err != nil && (id != 0 || !t.Repeated(err)) {
+		return nil, err
+	}
+	p := t.Picture()
+	i := slices.IndexFunc(p.Names.Volumes, func(v *namespace.VolumeRecord) bool { return !v.Deleting && (v.ID == id || id == 0 && v.Name == name) })
+	if i < 0 {
+		return nil, refuse.As(refuse.NotFound, "the change was made, and the volume was deleted or renamed since")
+	}
+	return p.Volume(p.Names.Volumes[i], t.Namespace.Paths.Of(p.Names.Volumes[i].ID)), nil
+}
+
+// CloneVolume implements metav1.AdminServer.
+func (a *Server) CloneVolume(ctx context.Context, r *metav1.CloneVolumeRequest) (*metav1.Volume, error) {
+	t := a.Term(ctx)
+	q := &clones.CloneRequest{Volume: r.GetVolume(), Snapshot: r.GetSnapshot(), Name: r.GetName(), Call: t.Request}
+	if err := t.Leveled(level.Clones, "clones", func() error { return t.Namespace.Clones.CheckClone(q) }); err != nil {
+		return nil, err
+	}
+	id, err := t.Namespace.Clones.Clone(ctx, q)
+	return t.volume(id, q.Name, err)
+}
+
+// FlattenVolume implements metav1.AdminServer.
+func (a *Server) FlattenVolume(ctx context.Context, r *metav1.FlattenVolumeRequest) (*metav1.Volume, error) {
+	t := a.Term(ctx)
+	_, err := t.Namespace.Clones.Flatten(ctx, r.GetName(), r.GetCancel())
+	return t.volume(0, r.GetName(), err)
+}
+
+// RollbackVolume implements metav1.AdminServer.
+func (a *Server) RollbackVolume(ctx context.Context, r *metav1.RollbackVolumeRequest) (*metav1.Volume, error) {
+	t := a.Term(ctx)
+	q := &clones.RollbackRequest{Volume: r.GetName(), Snapshot: r.GetSnapshot(), KeepAs: r.GetKeepAs(), Call: t.Request}
+	q.Unused = func(ctx context.Context, id layout.VolumeID) error {
+		if r.GetAttached() {
+			return nil
+		}
+		p := t.Picture()
+		return t.Sessions.Unused(ctx, p.Cluster.Gateways, q.Volume, p.Names.Mapped[id])
+	}
+	if err := t.Leveled(level.Clones, "rollbacks", func() error { return t.Namespace.Clones.CheckRollback(q) }); err != nil {
+		return nil, err
+	}
+	id, err := t.Namespace.Clones.Rollback(ctx, q)
+	out, err := t.volume(id, q.Volume, err)
+	if err != nil {
+		return nil, err
+	}
+	out.PendingGateways, err = t.Confirmed()
+	return out, err
+}
+
+// NewVolume returns the volume that a request asks for.
+func NewVolume(r *metav1.CreateVolumeRequest, request string) namespace.NewVolume {
+	return namespace.NewVolume{
+		Name: r.GetName(), Pool: r.GetPool(), Request: request, Form: geometry.Form{
+			Size: r.GetSize(), ChunkSize: r.GetChunkSize(), StripeUnit: r.GetStripeUnit(), StripeCount: r.GetStripeCount(), LogicalBlock: r.GetLogicalBlock(),
+		},
+	}
+}
+
+// BeginImport implements metav1.AdminServer.
+func (a *Server) BeginImport(ctx context.Context, r *metav1.CreateVolumeRequest) (*metav1.Volume, error) {
+	t := a.Term(ctx)
+	q := NewVolume(r, t.Request)
+	if err := t.Leveled(level.Clones, "imports", q.Check); err != nil {
+		return nil, err
+	}
+	q.Import = true
+	_, err := t.Namespace.Volumes.Create(ctx, q)
+	if err != nil {
+		return nil, err
+	}
+	return t.volume(0, q.Name, nil)
+}
+
+// WriteImport implements metav1.AdminServer.
+func (a *Server) WriteImport(ctx context.Context, r *metav1.WriteImportRequest) (*metav1.WriteImportReply, error) {
+	var pieces []clones.Piece
+	for _, p := range r.GetPieces() {
+		pieces = append(pieces, clones.Piece{Offset: int64(p.GetOffset()), Data: p.GetData(), CRCs: p.GetCrcs()})
+	}
+	return &metav1.WriteImportReply{}, a.Term(ctx).Namespace.Clones.Imports.Write(ctx, layout.VolumeID(r.GetVolumeId()), pieces)
+}
+
+// FinishImport implements metav1.AdminServer.
+func (a *Server) FinishImport(ctx context.Context, r *metav1.FinishImportRequest) (*metav1.Volume, error) {
+	t, id := a.Term(ctx), layout.VolumeID(r.GetVolumeId())
+	return t.volume(id, "", t.Namespace.Clones.Imports.Finish(ctx, id))
+}

@@ -1,0 +1,78 @@
+package blockstore
+
+import (
+	"fmt"
+	"math/bits"
+
+	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/extent"
+	"github.com/ashlar-storage/ashlar/storage/layout"
+)
+
+// Rebase replaces the content of a volume by that of a base, or by none. That makes a clone of a new volume, and rolls back
+// an old one. The cost does not depend on the size of either. The versions of the volume stay. The old content becomes
+// the dropped version n, which is a number as for Take, and above that of the base. ErrNoVersion when the base is not
+// there. The owner keeps the base while a content or a version has it. For the owner.
+func (h History) Rebase(v layout.VolumeID, n uint64, base layout.Base) error {
+	if err := h.makeRoom(v); err != nil {
+		return err
+	}
+	return h.h.Rebase(v, n, base)
+}
+
+// Detach ends the base of a volume's content. Blocks that are still inherited become zeroes. Earlier versions keep their
+// bases. For the owner.
+func (h History) Detach(v layout.VolumeID) { h.h.Detach(v) }
+
+// Fill copies the inherited blocks of a range, so that the volume has them itself. The content stays the same, also after an
+// error, when only some may be copied. off and length are multiples of the block size. For the owner.
+func (h History) Fill(ch layout.ChunkID, off, length uint32) error {
+	if length == 0 || (off|length)%layout.BlockSize != 0 || uint64(off)+uint64(length) > extent.ChunkMax {
+		return fmt.Errorf("%w: %d bytes at %d", ErrRange, length, off)
+	}
+	var buf []byte
+	var crcs []uint32
+	for first, end := off/layout.BlockSize, off/layout.BlockSize+length/layout.BlockSize; first < end; {
+		n := min(end-first, extent.LeafBlocks-first%extent.LeafBlocks)
+		mask, err := h.inherited(ch, first, n)
+		for err == nil && mask != 0 {
+			if buf == nil {
+				buf = make([]byte, extent.LeafBlocks*layout.BlockSize)
+			}
+			i := bits.TrailingZeros64(mask)
+			k := bits.TrailingZeros64(^(mask >> i))
+			mask &^= ^uint64(0) >> (extent.LeafBlocks - k) << i
+			at, p := (first+uint32(i))*layout.BlockSize, buf[:k*layout.BlockSize]
+			if crcs, err = h.c.Read(ch, at, p, crcs[:0]); err == nil {
+				err = h.c.Write(ch, at, p, crcs)
+			}
+		}
+		if first += n; err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// inherited returns the blocks with data that a volume reads from its base, among n blocks of one leaf. Bit 0 is block
+// first. For the owner.
+func (h History) inherited(ch layout.ChunkID, first, n uint32) (mask uint64, err error) {
+	var ents [extent.LeafBlocks]extent.Entry
+	slot, err := h.c.content.Lookup(ch, first, ents[:n])
+	if err != nil {
+		return 0, err
+	}
+	h.c.content.Unpin(slot)
+	for i, e := range ents[:n] {
+		if e.Addr != 0 {
+			mask |= 1 << i
+		}
+	}
+	own, at, slot, err := h.c.content.Peek(ch, first/extent.LeafBlocks)
+	if own == nil {
+		return mask, err
+	}
+	if h.c.content.Unpin(slot); at == first/extent.LeafBlocks {
+		mask &^= own.Allocated >> (first % extent.LeafBlocks)
+	}
+	return mask, nil
+}
