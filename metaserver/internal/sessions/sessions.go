@@ -13,6 +13,7 @@ import (
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/refuse"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/topology"
+	"github.com/ashlar-storage/ashlar/storage/awaited"
 )
 
 const (
@@ -88,6 +89,7 @@ func (t *Table) List(gateways []topology.Gateway, r *metav1.ListSessionsRequest)
 // Unused refuses the rollback of a volume while a host is logged in to a target with one of its LUNs ("IQN/LUN"). It waits
 // a short while for new reports. So a host that has just logged in or out counts as such.
 func (t *Table) Unused(ctx context.Context, gateways []topology.Gateway, volume string, luns []string) error {
+	defer awaited.On(ctx, func(context.Context) string { return "the gateways of the volume's hosts" })()
 	var hosts []string
 	began := time.Now()
 	for _, g := range gateways {

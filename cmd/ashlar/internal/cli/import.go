@@ -61,11 +61,16 @@ func (s *session) importVolume(ctx context.Context, q *metav1.CreateVolumeReques
 	if patient {
 		s.Timeout = importPatience
 	}
-	if err = s.fill(ctx, v, im); err == nil {
-		return call(ctx, s, s.Admin.FinishImport, &metav1.FinishImportRequest{VolumeId: v.GetId()})
+	written, err := s.fill(ctx, v, im)
+	if err != nil {
+		s.discard(ctx, v)
+		return nil, err
 	}
-	s.discard(ctx, v)
-	return nil, err
+	if v, err = call(ctx, s, s.Admin.FinishImport, &metav1.FinishImportRequest{VolumeId: v.GetId()}); err != nil {
+		return nil, err
+	}
+	v.Allocated = uint64(written) // the metaserver learns it with the next heartbeats
+	return v, nil
 }
 
 // discard deletes the volume of an import that has failed, unless another one has its name by now.
@@ -84,8 +89,8 @@ func (s *session) discard(ctx context.Context, v *metav1.Volume) {
 // discardMax bounds that deletion.
 const discardMax = 5 * time.Second
 
-// fill writes the data of an image, several pieces at a time, and tells the progress.
-func (s *session) fill(ctx context.Context, v *metav1.Volume, im *imagefile.Image) error {
+// fill writes the data of an image, several pieces at a time, and tells the progress. It returns the bytes that it has written.
+func (s *session) fill(ctx context.Context, v *metav1.Volume, im *imagefile.Image) (int, error) {
 	g, inner := errgroup.WithContext(ctx)
 	g.SetLimit(importsAhead)
 	began, written := time.Now(), 0
@@ -93,13 +98,13 @@ func (s *session) fill(ctx context.Context, v *metav1.Volume, im *imagefile.Imag
 		pieces, err := im.Next(importBytes)
 		switch {
 		case errors.Is(err, io.EOF):
-			return g.Wait()
+			return written, g.Wait()
 		case err == nil && uint64(im.At()) > v.GetSize():
 			err = fmt.Errorf("%s has more than %s: give a larger --size", im.Name, size.Text(v.GetSize()))
 		}
 		if err != nil {
 			_ = g.Wait() // the image's error is the cause
-			return err
+			return 0, err
 		}
 		for part := range slices.Chunk(pieces, importPieces) {
 			q := &metav1.WriteImportRequest{VolumeId: v.GetId()}
@@ -121,5 +126,5 @@ func (s *session) fill(ctx context.Context, v *metav1.Volume, im *imagefile.Imag
 			told = now
 		}
 	}
-	return cmp.Or(g.Wait(), ctx.Err())
+	return written, cmp.Or(g.Wait(), ctx.Err())
 }
