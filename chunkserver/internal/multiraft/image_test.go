@@ -226,6 +226,17 @@ func (c *cluster) cut(id layout.ChunkserverID, set layout.CopysetID) bool {
 	return false
 }
 
+// mustCut is cut with the patience that a busy machine needs.
+func (c *cluster) mustCut(id layout.ChunkserverID, set layout.CopysetID) {
+	c.t.Helper()
+	for range 20 {
+		if c.cut(id, set) {
+			return
+		}
+	}
+	c.t.Errorf("the log of copyset %d is kept", set)
+}
+
 // TestImageIsMadeWhenItCanBeSent: a chunkserver comes back and needs images of two copysets, of which one is sent at a time. What is
 // written to the other meanwhile does not make its image useless.
 func TestImageIsMadeWhenItCanBeSent(t *testing.T) {
@@ -249,7 +260,7 @@ func TestImageIsMadeWhenItCanBeSent(t *testing.T) {
 	c.net.isolate(away, true)
 	for _, set := range []layout.CopysetID{testCopyset, other} {
 		c.write(lead, set, 30)
-		c.cut(lead, set)
+		c.mustCut(lead, set)
 	}
 	c.net.isolate(away, false)
 	c.until("an image on its way, and another copyset that waits", func() bool {
@@ -260,9 +271,7 @@ func TestImageIsMadeWhenItCanBeSent(t *testing.T) {
 		waits = other
 	}
 	c.write(lead, waits, 30)
-	if !c.cut(lead, waits) {
-		t.Error("the log is kept although there is no image")
-	}
+	c.mustCut(lead, waits) // there is no image that keeps the log
 	close(sent.gate)
 	c.until("it has all", func() bool { return c.servers[away].host.Group(waits).Applied() == h.Group(waits).Applied() })
 	if n := sent.of(waits); n != 1 {
@@ -278,7 +287,7 @@ func TestLogStaysBehindAnImage(t *testing.T) {
 	away := lead%3 + 1
 	c.net.isolate(away, true)
 	c.write(lead, testCopyset, 30)
-	c.cut(lead, testCopyset)
+	c.mustCut(lead, testCopyset)
 	c.net.isolate(away, false)
 	c.until("an image", func() bool { return sent.of(testCopyset) == 1 })
 	before := c.group(away).Applied()
@@ -296,9 +305,8 @@ func TestLogStaysBehindAnImage(t *testing.T) {
 	if n := sent.of(testCopyset); n != 1 {
 		t.Errorf("%d images were sent", n)
 	}
-	if c.until("a report", func() bool { return c.group(lead).Report().Match[layout.PeerID(away*10)] == c.group(lead).Applied() }); !c.cut(lead, testCopyset) {
-		t.Error("the log is kept for nobody")
-	}
+	c.until("a report", func() bool { return c.group(lead).Report().Match[layout.PeerID(away*10)] == c.group(lead).Applied() })
+	c.mustCut(lead, testCopyset)
 }
 
 // cutPort ends the first images early, as if they were whole.
