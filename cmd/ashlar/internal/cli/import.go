@@ -66,11 +66,13 @@ func (s *session) importVolume(ctx context.Context, q *metav1.CreateVolumeReques
 		s.discard(ctx, v)
 		return nil, err
 	}
-	if v, err = call(ctx, s, s.Admin.FinishImport, &metav1.FinishImportRequest{VolumeId: v.GetId()}); err != nil {
+	whole, err := call(ctx, s, s.Admin.FinishImport, &metav1.FinishImportRequest{VolumeId: v.GetId()})
+	if err != nil { // the volume may be whole, and in use
+		s.Err.Note("All data are written. If ashlar volume show %s says preparing, delete the volume and import it again", v.GetName())
 		return nil, err
 	}
-	v.Allocated = uint64(written) // the metaserver learns it with the next heartbeats
-	return v, nil
+	whole.Allocated = uint64(written) // the metaserver learns it with the next heartbeats
+	return whole, nil
 }
 
 // discard deletes the volume of an import that has failed, unless another one has its name by now.
