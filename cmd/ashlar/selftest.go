@@ -96,7 +96,7 @@ func newCloneSelftest() *cobra.Command {
 			}
 			return errors.Join(conclude(s.Out, r, s.JSON), err)
 		})
-	c.Long = c.Short + ".\n\nIt makes two small volumes and a target of its own, logs in through a gateway, and removes them at its end.\n" +
+	c.Long = c.Short + ".\n\nIt makes two small volumes with a target each, logs in through a gateway, and removes them at its end.\n" +
 		"As the first clone of a cluster it finishes an upgrade. The exit status is 1 when a check failed."
 	verb.DefaultTimeout(c, time.Minute)
 	return c

@@ -2,7 +2,7 @@ package lu
 
 import "github.com/ashlar-storage/ashlar/gateway/internal/scsi/sense"
 
-// Content tells the contents of a logical unit apart: a rollback replaces one by the next. Content.Refusal and the access
+// Content tells the contents of a logical unit apart: a rollback replaces one by the next. Unit.Refusal and the access
 // generation together keep a command that began before a rollback from changing the next content:
 //
 //  1. A rollback begins with a new access generation, and the copysets refuse older ones before it changes anything.
