@@ -55,8 +55,9 @@ var table = []rule{
 	},
 	{from: "gateway/internal/scsi/unmaplist", inside: []string{"gateway/internal/scsi/sense"}, only: "std", ban: noIO, why: "a codec"},
 	{
-		from: "gateway/internal/scsi/backend", inside: []string{"gateway/internal/scsi/sanitize", "gateway/internal/scsi/sense", "storage/reservation"},
-		only: "std", ban: noIO, why: "a Backend knows no command",
+		from:   "gateway/internal/scsi/backend",
+		inside: []string{"gateway/internal/scsi/sam", "gateway/internal/scsi/sanitize", "gateway/internal/scsi/sense", "storage/reservation"},
+		only:   "std", ban: noIO, why: "a Backend knows no command",
 	},
 	{
 		from: "gateway/internal/scsi/lu",

@@ -35,8 +35,8 @@ func (c *Command) failBackend(ctx context.Context, err error, writing bool) {
 	switch {
 	case errors.Is(err, backend.ErrAccessChanged):
 		c.again = true
-	case errors.Is(err, backend.ErrReservationConflict):
-		c.Status = sam.StatusReservationConflict
+	case backend.StatusOf(err) != sam.StatusGood:
+		c.Status = backend.StatusOf(err)
 	case errors.As(err, &protected):
 		c.fail(sense.Data{Code: protected.code})
 	case backend.SenseOf(err) != sense.NoSense:

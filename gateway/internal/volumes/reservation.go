@@ -24,6 +24,9 @@ const (
 	// refreshTimeout bounds how long a command waits for a refresh of the reservations. After that the command is
 	// judged by the known ones.
 	refreshTimeout = time.Second
+	// readPatience bounds the wait of a PERSISTENT RESERVE IN. A host aborts a command that takes too long. If the abort
+	// fails it resets the logical unit, and that ends the reads and writes of all hosts.
+	readPatience = 10 * time.Second
 	// endsMax bounds the ends of SPC-2 reservations that wait for the metaserver. Further ends are dropped, and a
 	// reset has to end those reservations.
 	endsMax = 4096
@@ -374,7 +377,9 @@ func (b *volumeBackend) Reserve(ctx context.Context, q *reservation.Request) (re
 
 // Reservations implements backend.Reserver.
 func (b *volumeBackend) Reservations(ctx context.Context) (*backend.Reservations, error) {
-	return b.read(ctx, true)
+	ask, cancel := context.WithTimeoutCause(ctx, readPatience, backend.ErrBusy)
+	defer cancel()
+	return b.read(ask, true)
 }
 
 // read reads the reservations; see reserver.read.

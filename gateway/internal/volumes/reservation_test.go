@@ -7,11 +7,13 @@ import (
 	"slices"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/gateway/internal/scsi/backend"
 	"github.com/ashlar-storage/ashlar/gateway/internal/scsi/lu"
+	"github.com/ashlar-storage/ashlar/gateway/internal/scsi/sam"
 	"github.com/ashlar-storage/ashlar/gateway/internal/scsi/vpd"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 	"github.com/ashlar-storage/ashlar/storage/reservation"
@@ -207,6 +209,22 @@ func TestRefresh(t *testing.T) {
 	if _, err := m.Reservations(t.Context()); !errors.Is(err, backend.ErrAccessRevoked) {
 		t.Fatal(err)
 	}
+}
+
+// TestReadEndsBusy: without a metaserver a PERSISTENT RESERVE IN ends before the host aborts it, and the next one is answered.
+func TestReadEndsBusy(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f, r := newFakeMeta(3)
+		m, _ := reservedBackend(t, r, 2)
+		f.lose = 1 << 30
+		began := time.Now()
+		if _, err := m.Reservations(t.Context()); backend.StatusOf(err) != sam.StatusBusy || time.Since(began) != readPatience {
+			t.Fatal(err, time.Since(began))
+		}
+		f.lose = 3
+		_, err := m.Reservations(t.Context())
+		must(t, err)
+	})
 }
 
 // TestMappingsComeFirst: an access generation that rose because of a mapping judges no command before the exports have come with

@@ -62,6 +62,9 @@ var (
 	// ErrReservationConflict: a reservation forbids the operation. Status RESERVATION CONFLICT, no sense data.
 	ErrReservationConflict = errors.New("scsi: reservation conflict")
 
+	// ErrBusy: the operation had no effect, and may succeed later. Status BUSY, no sense data.
+	ErrBusy = errors.New("scsi: busy")
+
 	// ErrAccessRevoked: the initiator's right to the volume was taken away.
 	// ILLEGAL REQUEST, ACCESS DENIED - NO ACCESS RIGHTS (05/20/02).
 	ErrAccessRevoked = errors.New("scsi: access to the volume was revoked")

@@ -51,7 +51,8 @@ type Reserver interface {
 	// change took away. Ports of the request need not be set. The error is ErrAccessRevoked, or that of ctx.
 	Reserve(ctx context.Context, r *reservation.Request) (reservation.Status, error)
 
-	// Reservations returns the reservations that were in force at some time during the call.
+	// Reservations returns the reservations that were in force at some time during the call. The error is
+	// ErrAccessRevoked, ErrBusy, or that of ctx.
 	Reservations(ctx context.Context) (*Reservations, error)
 
 	// Refresh reads the reservations and their mappings anew, unless newer ones than seen are already known. It

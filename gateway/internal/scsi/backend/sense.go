@@ -3,6 +3,7 @@ package backend
 import (
 	"errors"
 
+	"github.com/ashlar-storage/ashlar/gateway/internal/scsi/sam"
 	"github.com/ashlar-storage/ashlar/gateway/internal/scsi/sense"
 )
 
@@ -29,4 +30,15 @@ func SenseOf(err error) sense.Code {
 		}
 	}
 	return sense.NoSense
+}
+
+// StatusOf returns the status for an error without sense data, and GOOD for all other errors.
+func StatusOf(err error) sam.Status {
+	switch {
+	case errors.Is(err, ErrReservationConflict):
+		return sam.StatusReservationConflict
+	case errors.Is(err, ErrBusy):
+		return sam.StatusBusy
+	}
+	return sam.StatusGood
 }
