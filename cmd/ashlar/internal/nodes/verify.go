@@ -213,32 +213,41 @@ func copysetVerify() *cobra.Command {
 	return c
 }
 
-// verify compares the replicas of a copyset now, or shows the last comparison.
-func (s *session) verify(ctx context.Context, id uint64, last bool) (*verifyOut, error) {
-	c, err := s.Admin.ShowCopyset(ctx, &metav1.ShowCopysetRequest{Id: id})
-	if err != nil {
-		return nil, err
+// holders returns a copyset, the addresses of its chunkservers that are up, and a sentence for each of the others. With
+// former it returns the addresses of all chunkservers that are up.
+func (s *session) holders(ctx context.Context, id uint64, former bool) (c *metav1.Copyset, address map[uint64]string, missing []string, err error) {
+	if c, err = s.Admin.ShowCopyset(ctx, &metav1.ShowCopysetRequest{Id: id}); err != nil {
+		return nil, nil, nil, err
 	}
 	r, err := s.Admin.ListChunkservers(ctx, &metav1.ListChunkserversRequest{})
 	if err != nil {
-		return nil, err
+		return nil, nil, nil, err
 	}
-	address := map[uint64]string{}
-	var missing []string
+	address = map[uint64]string{}
 	for _, cs := range r.GetChunkservers() {
 		member := slices.ContainsFunc(c.GetPeers(), func(p *metav1.Peer) bool { return p.GetChunkserver() == cs.GetId() })
 		switch down := cs.GetState() == metav1.ChunkserverState_CHUNKSERVER_STATE_DOWN; {
-		case !down && (member || last):
+		case !down && (member || former):
 			address[cs.GetId()] = cs.GetAddress()
 		case down && member:
 			missing = append(missing, fmt.Sprintf("chunkserver %d: it is down", cs.GetId()))
 		}
 	}
+	return c, address, missing, nil
+}
+
+// verify compares the replicas of a copyset now, or shows the last comparison.
+func (s *session) verify(ctx context.Context, id uint64, last bool) (*verifyOut, error) {
 	var index uint64
+	var err error
 	if !last {
-		if index, err = s.startDigest(ctx, id, address); err != nil {
+		if index, err = s.startDigest(ctx, id); err != nil {
 			return nil, err
 		}
+	}
+	_, address, missing, err := s.holders(ctx, id, last)
+	if err != nil {
+		return nil, err
 	}
 	all := map[uint64]*chunkv1.DigestReply{}
 	for _, cs := range slices.Sorted(maps.Keys(address)) {
@@ -257,12 +266,12 @@ func (s *session) verify(ctx context.Context, id uint64, last bool) (*verifyOut,
 
 // startDigest asks the leader of a copyset for a comparison, and returns the index at which the replicas are
 // compared. During a change of the leader it waits a little for the next one.
-func (s *session) startDigest(ctx context.Context, id uint64, address map[uint64]string) (uint64, error) {
+func (s *session) startDigest(ctx context.Context, id uint64) (uint64, error) {
 	wait, cancel := context.WithTimeout(ctx, scrubAsk)
 	defer cancel()
 	defer awaited.On(ctx, awaited.Named(fmt.Sprintf("a leader of copyset %d", id)))()
 	for {
-		c, err := s.Admin.ShowCopyset(ctx, &metav1.ShowCopysetRequest{Id: id})
+		c, address, _, err := s.holders(ctx, id, false) // anew: a metaserver that has just become active knows of no chunkserver that is up
 		if err != nil {
 			return 0, err
 		}

@@ -30,6 +30,8 @@ type verifyFake struct {
 	leads []uint64
 	// busy is how many questions the leader refuses first, because it is handing over.
 	busy int
+	// young is the number of lists in which all chunkservers are down, as at a metaserver that has just become active.
+	young int
 }
 
 func (f *verifyFake) ShowCopyset(context.Context, *metav1.ShowCopysetRequest) (*metav1.Copyset, error) {
@@ -45,9 +47,10 @@ func (f *verifyFake) ShowCopyset(context.Context, *metav1.ShowCopysetRequest) (*
 
 func (f *verifyFake) ListChunkservers(context.Context, *metav1.ListChunkserversRequest) (*metav1.ListChunkserversReply, error) {
 	r := &metav1.ListChunkserversReply{}
+	f.young--
 	for id := uint64(1); id <= 4; id++ {
 		st := metav1.ChunkserverState_CHUNKSERVER_STATE_UP
-		if id == f.down {
+		if id == f.down || f.young >= 0 {
 			st = metav1.ChunkserverState_CHUNKSERVER_STATE_DOWN
 		}
 		r.Chunkservers = append(r.Chunkservers, &metav1.Chunkserver{Id: id, Address: f.address, State: st})
@@ -96,7 +99,7 @@ func TestVerifyCommand(t *testing.T) {
 	t.Parallel()
 	f := &verifyFake{}
 	f.address = metatest.Serve(t, f)
-	f.leads, f.busy = []uint64{0, 1}, 1 // nobody leads yet, then it is another one than was told, and that hands over
+	f.leads, f.busy, f.young = []uint64{0, 1}, 1, 1 // nobody leads yet, then it is another one than was told, and that hands over
 	out, _, err := run(t, f.address, "copyset", "verify", "7")
 	if err != nil || f.started != 1 || !strings.Contains(out, "the replicas hold the same") || !strings.Contains(out, "index 50") || strings.Count(out, "Peer 7") != 3 {
 		t.Fatalf("%v\n%s", err, out)
