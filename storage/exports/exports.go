@@ -79,7 +79,7 @@ func diff[K cmp.Ordered, T proto.Message](
 	for _, e := range now {
 		before, ok := was[key(e)]
 		delete(was, key(e))
-		if ok && proto.Equal(before, e) {
+		if ok && (any(before) == any(e) || proto.Equal(before, e)) {
 			continue
 		}
 		l := list(p.room(proto.Size(e) + elementOverhead))

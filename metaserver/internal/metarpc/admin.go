@@ -9,6 +9,7 @@ import (
 	"github.com/ashlar-storage/ashlar/metaserver/internal/namespace"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/picture"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/refuse"
+	"github.com/ashlar-storage/ashlar/storage/layout"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/snapshotrpc"
 )
 
@@ -38,6 +39,12 @@ type unknownCalls struct {
 func (s *Server) picture(ctx context.Context) *picture.Picture {
 	t := termOf(ctx)
 	return picture.New(t.Topology.View(), t.Namespace.View(), s.o.StartGrace)
+}
+
+// pictureOf is picture for an answer about a few volumes. Its cost hardly grows with the number of the others.
+func (s *Server) pictureOf(ctx context.Context, ids ...layout.VolumeID) *picture.Picture {
+	t := termOf(ctx)
+	return picture.New(t.Topology.View(), t.Namespace.ViewOf(ids...), s.o.StartGrace)
 }
 
 // confirmed changes exports by f. It waits until all gateways use the change, and returns the gateways that do not. A

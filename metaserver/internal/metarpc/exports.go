@@ -31,6 +31,8 @@ type Exports struct {
 	kick chan struct{}
 	// sealed has the grants that could not be opened, so that each is logged once. Only Run uses it.
 	sealed map[string]bool
+	// volumes has the messages of the last set. A record never changes, so its message serves again. Only Run uses it.
+	volumes map[*namespace.VolumeRecord]*metav1.Volume
 
 	mu struct {
 		sync.Mutex
@@ -136,11 +138,16 @@ func (e *Exports) build(t *topology.Topology, n *namespace.Namespace) *metav1.Ex
 	for _, tg := range p.Names.Targets {
 		x.Targets = append(x.Targets, e.target(p, n, tg))
 	}
+	before := e.volumes
+	e.volumes = make(map[*namespace.VolumeRecord]*metav1.Volume, len(before))
 	for _, v := range p.Names.Volumes {
 		if len(p.Names.Mapped[v.ID]) == 0 {
 			continue
 		}
-		x.Volumes = append(x.Volumes, picture.Exported(v))
+		if e.volumes[v] = before[v]; before[v] == nil {
+			e.volumes[v] = picture.Exported(v)
+		}
+		x.Volumes = append(x.Volumes, e.volumes[v])
 		for _, r := range v.Ranges {
 			for _, c := range r.Copysets {
 				used[c] = true

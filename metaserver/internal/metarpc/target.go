@@ -28,7 +28,11 @@ func (a *targetCalls) change(ctx context.Context, iqn string, f func(*namespace.
 	}
 	var out *metav1.Target
 	if t != nil {
-		out = a.s.picture(ctx).Target(t)
+		var ids []layout.VolumeID
+		for _, l := range t.LUNs {
+			ids = append(ids, l.Volume)
+		}
+		out = a.s.pictureOf(ctx, ids...).Target(t)
 	} else if out, err = a.ShowTarget(ctx, &metav1.ShowTargetRequest{Iqn: iqn}); err != nil {
 		return nil, err // an earlier attempt made the change
 	}
@@ -121,7 +125,7 @@ func (a *targetCalls) DenyInitiator(ctx context.Context, r *metav1.DenyInitiator
 func (a *targetCalls) RedirectTarget(ctx context.Context, r *metav1.RedirectTargetRequest) (*metav1.Target, error) {
 	d := r.GetRedirect()
 	known := func(g topology.Gateway) bool { return g.Name == d.GetGateway() }
-	if d.GetGateway() != "" && d.GetAddress() != "" && !slices.ContainsFunc(a.s.picture(ctx).Cluster.Gateways, known) {
+	if d.GetGateway() != "" && d.GetAddress() != "" && !slices.ContainsFunc(a.s.pictureOf(ctx).Cluster.Gateways, known) {
 		return nil, refuse.As(refuse.NotFound, "there is no gateway %q: see ashlar gateway list", d.GetGateway())
 	}
 	return a.change(ctx, r.GetIqn(), func(n *namespace.Namespace) (*namespace.TargetRecord, error) {

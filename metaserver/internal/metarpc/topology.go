@@ -22,7 +22,7 @@ func (a *topologyCalls) ListChunkservers(ctx context.Context, _ *metav1.ListChun
 }
 
 func (a *topologyCalls) ShowChunkserver(ctx context.Context, r *metav1.ShowChunkserverRequest) (*metav1.ShowChunkserverReply, error) {
-	p := a.s.picture(ctx)
+	p := a.s.pictureOf(ctx)
 	c, ok := p.Servers[layout.ChunkserverID(r.GetId())]
 	if !ok {
 		return nil, refuse.As(refuse.NotFound, "there is no chunkserver %d: see ashlar chunkserver list", r.GetId())
@@ -41,7 +41,7 @@ func (a *topologyCalls) DrainChunkserver(ctx context.Context, r *metav1.DrainChu
 	if err := termOf(ctx).Topology.Chunkservers.Drain(ctx, id, r.GetCancel()); err != nil && !repeated(ctx, err) {
 		return nil, err
 	}
-	return picture.Chunkserver(a.s.picture(ctx).Servers[id]), nil
+	return picture.Chunkserver(a.s.pictureOf(ctx).Servers[id]), nil
 }
 
 func (a *topologyCalls) RemoveChunkserver(ctx context.Context, r *metav1.RemoveChunkserverRequest) (*metav1.RemoveChunkserverReply, error) {
@@ -72,7 +72,7 @@ func (a *topologyCalls) RemoveGateway(ctx context.Context, r *metav1.RemoveGatew
 }
 
 func (a *topologyCalls) ListCopysets(ctx context.Context, _ *metav1.ListCopysetsRequest) (*metav1.ListCopysetsReply, error) {
-	p := a.s.picture(ctx)
+	p := a.s.pictureOf(ctx)
 	out := &metav1.ListCopysetsReply{}
 	for _, c := range p.Cluster.Copysets {
 		out.Copysets = append(out.Copysets, p.Copyset(c))
@@ -81,7 +81,7 @@ func (a *topologyCalls) ListCopysets(ctx context.Context, _ *metav1.ListCopysets
 }
 
 func (a *topologyCalls) ShowCopyset(ctx context.Context, r *metav1.ShowCopysetRequest) (*metav1.Copyset, error) {
-	p := a.s.picture(ctx)
+	p := a.s.pictureOf(ctx)
 	for _, c := range p.Cluster.Copysets {
 		if uint64(c.Record.ID) == r.GetId() {
 			return p.Copyset(c), nil

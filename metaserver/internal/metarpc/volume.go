@@ -17,7 +17,7 @@ const attachmentsListed = 64
 
 // volume returns the message of a volume.
 func (a *volumeCalls) volume(ctx context.Context, v *namespace.VolumeRecord) *metav1.Volume {
-	return a.s.picture(ctx).Volume(v, termOf(ctx).Namespace.Paths.Of(v.ID))
+	return a.s.pictureOf(ctx, v.ID).Volume(v, termOf(ctx).Namespace.Paths.Of(v.ID))
 }
 
 func (a *volumeCalls) CreateVolume(ctx context.Context, r *metav1.CreateVolumeRequest) (*metav1.Volume, error) {

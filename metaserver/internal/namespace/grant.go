@@ -21,7 +21,7 @@ func (ts *Targets) Allow(ctx context.Context, iqn string, g grant.Clear) (*Targe
 		return nil, refuse.As(refuse.State, "the metaserver has no key to seal CHAP secrets with: set seal-key-file in its configuration")
 	}
 	return ts.change(ctx, iqn, func(x *metastore.Tx, t *TargetRecord) (bool, error) {
-		if err := ts.secretsDiffer(&g); err != nil {
+		if err := ts.secrets.Differ(&g, ts.grants); err != nil {
 			return false, err
 		}
 		for _, o := range t.Grants {

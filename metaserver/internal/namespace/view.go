@@ -29,19 +29,44 @@ type View struct {
 func (n *Namespace) View() *View {
 	n.w.RLock()
 	defer n.w.RUnlock()
-	v := &View{Trash: n.Trash.oldest(), Mapped: map[layout.VolumeID][]string{}, Sanitizing: map[layout.VolumeID]*reservation.Sanitize{}}
-	v.Snapshots, v.WorkErrors, v.BaseNames = n.Snapshots.Summaries(), n.Clones.Errors(), map[layout.Base]string{}
-	for r := range n.Volumes.all() {
+	v := n.view(slices.Collect(maps.Values(n.Volumes.mu.records)), n.Trash.oldest(), slices.Collect(maps.Values(n.Targets.mu.targets)))
+	v.Snapshots = n.Snapshots.Summaries()
+	return v
+}
+
+// ViewOf returns the present state of a few volumes, and the targets that map them. It has no trash.
+func (n *Namespace) ViewOf(ids ...layout.VolumeID) *View {
+	n.w.RLock()
+	defer n.w.RUnlock()
+	var volumes []*VolumeRecord
+	summaries := map[layout.VolumeID]snapshots.Summary{}
+	for _, id := range ids {
+		if r := n.Volumes.mu.records[id]; r != nil {
+			volumes, summaries[id] = append(volumes, r), n.Snapshots.Summary(id)
+		}
+	}
+	v := n.view(volumes, nil, slices.DeleteFunc(slices.Collect(maps.Values(n.Targets.mu.targets)), func(t *TargetRecord) bool {
+		return !slices.ContainsFunc(t.LUNs, func(l LUN) bool { return slices.Contains(ids, l.Volume) })
+	}))
+	v.Snapshots = summaries
+	return v
+}
+
+// view makes a View without Snapshots, and takes over the lists. The caller holds the lock.
+func (n *Namespace) view(volumes, trash []*VolumeRecord, targets []*TargetRecord) *View {
+	v := &View{
+		Volumes: volumes, Trash: trash, Targets: targets, Mapped: map[layout.VolumeID][]string{}, WorkErrors: n.Clones.Errors(),
+		Sanitizing: map[layout.VolumeID]*reservation.Sanitize{}, BaseNames: map[layout.Base]string{},
+	}
+	for _, r := range slices.Concat(volumes, trash) {
 		if b := r.Clone.Origin.Base(); b.Is() && v.BaseNames[b] == "" {
 			v.BaseNames[b] = n.Snapshots.NameOf(b)
 		}
-	}
-	for id, r := range n.Reservations.mu.records {
-		if r.State.Sanitize != nil {
-			v.Sanitizing[id] = r.State.Sanitize
+		if res := n.Reservations.mu.records[r.ID]; res != nil && res.State.Sanitize != nil {
+			v.Sanitizing[r.ID] = res.State.Sanitize
 		}
 	}
-	v.Volumes = slices.SortedFunc(maps.Values(n.Volumes.mu.records), func(a, b *VolumeRecord) int {
+	slices.SortFunc(volumes, func(a, b *VolumeRecord) int {
 		switch {
 		case a.Deleting != b.Deleting && b.Deleting:
 			return -1
@@ -50,8 +75,8 @@ func (n *Namespace) View() *View {
 		}
 		return cmp.Or(cmp.Compare(a.Name, b.Name), cmp.Compare(a.ID, b.ID))
 	})
-	v.Targets = slices.SortedFunc(maps.Values(n.Targets.mu.targets), func(a, b *TargetRecord) int { return cmp.Compare(a.IQN, b.IQN) })
-	for _, t := range v.Targets {
+	slices.SortFunc(targets, func(a, b *TargetRecord) int { return cmp.Compare(a.IQN, b.IQN) })
+	for _, t := range targets {
 		for _, l := range t.LUNs {
 			v.Mapped[l.Volume] = append(v.Mapped[l.Volume], t.IQN+"/"+strconv.FormatUint(uint64(l.LUN), 10))
 		}
