@@ -46,20 +46,8 @@ func (s *Server) register(p *parts) (func(), error) {
 		gauge("log_bytes", "Disk space of the raft log.", func() float64 { return float64(p.log.Bytes()) }),
 		counter("log_syncs_total", "Syncs of the raft log; writes that wait at the same time share one.", func() float64 { return float64(p.log.Syncs()) }),
 		counter("log_entries_total", "Entries that the raft log took.", func() float64 { return float64(p.log.Usage().Written) }),
-		gauge("disk_failed", "1 when the disk failed, or has not answered for long, and no copyset of it serves.", func() float64 {
-			return truth(p.host.Err() != nil || p.disk.Err() != nil)
-		}),
-		gauge("disk_slow", "1 while the metaserver finds the disk much slower than those of others; nothing is led here then.",
-			func() float64 { return truth(p.disk.slow.Load()) }),
-		gauge("disk_stalled_seconds", "For how long the oldest operation that the disk has not answered in time has been under way.",
-			func() float64 { return p.disk.report(nil).Stalled.Seconds() }),
-		gauge("disk_log_sync_p50_seconds", "Median time of the raft log's syncs in the last 2 s, with the writing before them; 0: there were none.",
-			func() float64 { return p.watch.Health().Syncs.P50.Seconds() }),
-		gauge("disk_log_sync_p99_seconds", "99th percentile of the same.", func() float64 { return p.watch.Health().Syncs.P99.Seconds() }),
-		gauge("disk_log_sync_usual_seconds", "Median time of the raft log's syncs in the last hours.", func() float64 { return p.watch.Health().UsualSync.Seconds() }),
-		gauge("disk_read_p50_seconds", "Median time of reads of data in the last 2 s; 0: there were none.", func() float64 { return p.watch.Health().Reads.P50.Seconds() }),
-		gauge("disk_read_p99_seconds", "99th percentile of the same.", func() float64 { return p.watch.Health().Reads.P99.Seconds() }),
 	}
+	all = append(all, diskMetrics(p, counter, gauge)...)
 	all = append(all, s.spaceMetrics(p)...)
 	all = append(all, digestMetrics(p.digests.Counters(), counter)...)
 	var done []prometheus.Collector
@@ -76,6 +64,30 @@ func (s *Server) register(p *parts) (func(), error) {
 		done = append(done, c)
 	}
 	return undo, nil
+}
+
+// diskMetrics returns the metrics of the disk's health and traffic.
+func diskMetrics(p *parts, counter, gauge func(name, help string, f func() float64) prometheus.Collector) []prometheus.Collector {
+	return []prometheus.Collector{
+		gauge("disk_failed", "1 when the disk failed, or has not answered for long, and no copyset of it serves.", func() float64 {
+			return truth(p.host.Err() != nil || p.disk.Err() != nil)
+		}),
+		gauge("disk_slow", "1 while the metaserver finds the disk much slower than those of others; nothing is led here then.",
+			func() float64 { return truth(p.disk.slow.Load()) }),
+		gauge("disk_stalled_seconds", "For how long the oldest operation that the disk has not answered in time has been under way.",
+			func() float64 { return p.disk.report(nil).Stalled.Seconds() }),
+		gauge("disk_log_sync_p50_seconds", "Median time of the raft log's syncs in the last 2 s, with the writing before them; 0: there were none.",
+			func() float64 { return p.watch.Health().Syncs.P50.Seconds() }),
+		gauge("disk_log_sync_p99_seconds", "99th percentile of the same.", func() float64 { return p.watch.Health().Syncs.P99.Seconds() }),
+		gauge("disk_log_sync_usual_seconds", "Median time of the raft log's syncs in the last hours.", func() float64 { return p.watch.Health().UsualSync.Seconds() }),
+		counter("disk_reads_total", "Reads of all files.", func() float64 { n, _ := p.watch.Operations(); return float64(n) }),
+		counter("disk_writes_total", "Writes to all files.", func() float64 { _, n := p.watch.Operations(); return float64(n) }),
+		counter("disk_read_bytes_total", "Bytes of those reads.", func() float64 { n, _ := p.watch.Moved(); return float64(n) }),
+		counter("disk_written_bytes_total", "Bytes of those writes.", func() float64 { _, n := p.watch.Moved(); return float64(n) }),
+		gauge("disk_waiting_operations", "Operations of the disk that are under way.", func() float64 { return float64(p.watch.Health().Waiting) }),
+		gauge("disk_read_p50_seconds", "Median time of reads of data in the last 2 s; 0: there were none.", func() float64 { return p.watch.Health().Reads.P50.Seconds() }),
+		gauge("disk_read_p99_seconds", "99th percentile of the same.", func() float64 { return p.watch.Health().Reads.P99.Seconds() }),
+	}
 }
 
 func truth(b bool) float64 {

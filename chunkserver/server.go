@@ -179,7 +179,9 @@ func (s *Server) beatConfig(p *parts) heartbeat.Config {
 		Version: s.opts.Version, Logger: s.log,
 		Disk:      func() heartbeat.Disk { return p.disk.report(p.host.Err()) },
 		Slow:      func(slow bool) { p.disk.slow.Store(slow) },
-		Unguarded: s.unguarded,
+		Unguarded: s.unguarded, Metaservers: s.cfg.Metaservers,
+		Links:     func() map[layout.ChunkserverID]*stream.Break { return p.net.Links() },
+		Scrub:     func() scrub.State { return p.scrub.State() },
 		Taken:     func() { p.host.Trust() },
 		Addresses: func(a map[layout.ChunkserverID]string) { p.net.SetAddresses(a) },
 		Digest: func(id layout.CopysetID) *digest.Result {
@@ -245,6 +247,7 @@ func (s *Server) open(p *parts, lis net.Listener) (err error) {
 	)...)
 	raftv1.RegisterRaftServer(p.grpc, p.net.Service())
 	chunkv1.RegisterVersionsServer(p.grpc, newVersionService(p))
+	chunkv1.RegisterPresenceServer(p.grpc, &presenceService{cluster: cluster, self: id, metaservers: s.cfg.Metaservers})
 	chunkv1.RegisterScrubServer(p.grpc, &scrubService{
 		self: id, scrub: p.scrub, digests: p.digests, ready: s.Ready, compare: p.compare,
 	})

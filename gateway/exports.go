@@ -22,6 +22,7 @@ type exports struct {
 	cluster   []byte
 	directory chunkclient.Directory
 	volumes   map[layout.VolumeID]volumes.State
+	names     map[layout.VolumeID]string
 	targets   target.Config
 	// allowed holds the initiators that may use each volume; target.AnyInitiator stands for all.
 	allowed map[layout.VolumeID]map[string]bool
@@ -37,7 +38,7 @@ func newExports(m *metav1.Exports, self uint64) (*exports, error) {
 	e := &exports{
 		revision: m.GetRevision(), cluster: m.GetClusterId(),
 		volumes: map[layout.VolumeID]volumes.State{}, allowed: map[layout.VolumeID]map[string]bool{},
-		directory: newDirectory(m),
+		directory: newDirectory(m), names: map[layout.VolumeID]string{},
 	}
 	e.targets.Volumes = map[uint64]lu.Config{}
 	e.targets.Reservations = map[uint64]*backend.Reservations{}
@@ -59,7 +60,7 @@ func newExports(m *metav1.Exports, self uint64) (*exports, error) {
 		}
 		e.targets.Reservations[v.GetId()] = now
 		e.volumes[placement.Volume] = volumes.State{Placement: placement, Reservations: now}
-		e.targets.Volumes[v.GetId()] = newUnit(v)
+		e.targets.Volumes[v.GetId()], e.names[placement.Volume] = newUnit(v), v.GetName()
 	}
 	var here *metav1.Gateway
 	var down []target.Portal // listed last, because hosts try the portals in order
@@ -76,7 +77,7 @@ func newExports(m *metav1.Exports, self uint64) (*exports, error) {
 		}
 		e.targets.Gateways = append(e.targets.Gateways, target.Gateway{
 			ID: g.GetId(), Port: target.Port{Group: uint16(g.GetTpgt()), RelativeID: uint16(g.GetRelativePort())},
-			Up: g.GetUp() || g.GetId() == self, // an initiator that gets this list has reached this gateway
+			Up: g.GetUp() || g.GetId() == self && !g.GetCutOff(), // an initiator that gets this list has reached this gateway
 		})
 	}
 	e.targets.Portals = append(e.targets.Portals, down...)

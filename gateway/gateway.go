@@ -10,7 +10,8 @@
 //
 //	gateway.go               start, exports, heartbeats, stop
 //	exports.go redirect.go   the metaserver's exports in the types of the parts
-//	sessions.go metrics.go   reports on sessions, metrics
+//	sessions.go reports.go   reports on sessions, links and traffic
+//	metrics.go               metrics
 //	isns.go                  registration of the targets with an iSNS server
 package gateway
 
@@ -65,6 +66,8 @@ type Gateway struct {
 	// applied is the revision of the exports in use; taken holds a token when it rose.
 	applied atomic.Int64
 	taken   chan struct{}
+	// names has the names of the exported volumes, for the metrics.
+	names atomic.Pointer[map[layout.VolumeID]string]
 	// moved holds the redirect addresses of targets, by name. Only watch uses it.
 	moved map[string]string
 	// isns registers the exports with an iSNS server; nil: registration is off.
@@ -147,7 +150,7 @@ func (g *Gateway) Run(ctx context.Context) error {
 	group.Go(func() error { return g.volumes.Run(gctx) })
 	first := make(chan struct{})
 	group.Go(func() error { return g.watch(gctx, meta, router, reg.GetClusterId(), first) })
-	group.Go(func() error { return g.heartbeat(gctx, meta.Node()) })
+	group.Go(func() error { return g.heartbeat(gctx, meta.Node(), router) })
 	group.Go(func() error { return g.reportSessions(gctx, meta.Node()) })
 	group.Go(func() error {
 		select {
@@ -205,6 +208,7 @@ func (g *Gateway) watch(ctx context.Context, meta *metaclient.Client, router *ch
 			return nil
 		}
 		router.SetDirectory(e.directory)
+		g.names.Store(&e.names)
 		g.volumes.Update(e.volumes, e.allows)
 		switch err := g.registry.Apply(e.targets); {
 		case errors.Is(err, target.ErrShrink):
@@ -235,7 +239,8 @@ func (g *Gateway) watch(ctx context.Context, meta *metaclient.Client, router *ch
 
 // heartbeat tells the metaserver that the gateway lives. It reports newly applied exports at once, because
 // administrators wait for that.
-func (g *Gateway) heartbeat(ctx context.Context, node metav1.NodeClient) error {
+func (g *Gateway) heartbeat(ctx context.Context, node metav1.NodeClient, router *chunkclient.Router) error {
+	reports := reports{router: router, meters: &g.volumes.Meters, metaservers: g.cfg.Metaservers, counted: time.Now()}
 	tick := time.NewTicker(beat)
 	defer tick.Stop()
 	var asked time.Time
@@ -249,7 +254,7 @@ func (g *Gateway) heartbeat(ctx context.Context, node metav1.NodeClient) error {
 		reply, err := node.GatewayHeartbeat(attempt, &metav1.GatewayHeartbeatRequest{
 			Id: g.id.Load(), TimeUnixMs: time.Now().UnixMilli(), Sessions: uint32(g.stats().Sessions), Version: g.opts.Version, Level: uint32(level.Newest),
 			ExportsRevision: applied, Space: askSpace, Refusing: g.refusing(), History: history,
-			Refused: g.volumes.Refused(),
+			Refused: g.volumes.Refused(), Links: reports.links(), Traffic: reports.traffic(),
 		})
 		cancel()
 		gone := status.Code(err) == codes.NotFound

@@ -1,6 +1,11 @@
 package gateway
 
-import "github.com/prometheus/client_golang/prometheus"
+import (
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/ashlar-storage/ashlar/gateway/internal/meter"
+	"github.com/ashlar-storage/ashlar/storage/latency"
+)
 
 // collector exports the portal's counters as metrics.
 type collector struct{ g *Gateway }
@@ -22,8 +27,52 @@ var (
 	descAborted  = prometheus.NewDesc("ashlar_gateway_aborted_commands_total", "Commands that were aborted.", nil, nil)
 )
 
+// The metrics of each volume that has had an operation at this gateway.
+var (
+	descOperations = prometheus.NewDesc("ashlar_gateway_volume_operations_total", "Reads and writes of a volume.", []string{"volume", "direction"}, nil)
+	descMoved      = prometheus.NewDesc("ashlar_gateway_volume_bytes_total", "Bytes of those.", []string{"volume", "direction"}, nil)
+	descLatency    = prometheus.NewDesc("ashlar_gateway_volume_latency_seconds", "Time that the store took for those.", []string{"volume"}, nil)
+	descWaiting    = prometheus.NewDesc("ashlar_gateway_volume_waiting_operations", "Reads and writes under way.", []string{"volume"}, nil)
+	descHeld       = prometheus.NewDesc("ashlar_gateway_volume_held_seconds_total", "Time for which the bound on bytes in flight held operations back.", []string{"volume"}, nil)
+)
+
+// The buckets of descLatency end at each second doubling, from 64 µs to 17 s.
+const (
+	bucketFirst, bucketLast = 6*latency.Steps - 1, 24*latency.Steps - 1
+	bucketEvery             = 2 * latency.Steps
+)
+
 // Describe implements prometheus.Collector.
-func (c *collector) Describe(ch chan<- *prometheus.Desc) { prometheus.DescribeByCollect(c, ch) }
+func (c *collector) Describe(ch chan<- *prometheus.Desc) {
+	prometheus.DescribeByCollect(c, ch)
+	for _, d := range []*prometheus.Desc{descMoves, descOperations, descMoved, descLatency, descWaiting, descHeld} {
+		ch <- d
+	}
+}
+
+// volumes sends the metrics of the volumes.
+func (c *collector) volumes(ch chan<- prometheus.Metric) {
+	names := *c.g.names.Load()
+	for id, n := range c.g.volumes.Meters.Counts() {
+		name := names[id]
+		if name == "" {
+			continue
+		}
+		for d, direction := range [...]string{meter.Read: "read", meter.Write: "write"} {
+			ch <- prometheus.MustNewConstMetric(descOperations, prometheus.CounterValue, float64(n.Operations[d]), name, direction)
+			ch <- prometheus.MustNewConstMetric(descMoved, prometheus.CounterValue, float64(n.Bytes[d]), name, direction)
+		}
+		buckets, below := map[float64]uint64{}, uint64(0)
+		for i, count := range n.Latencies {
+			if below += count; i >= bucketFirst && i <= bucketLast && (i-bucketFirst)%bucketEvery == 0 {
+				buckets[latency.Upper(i).Seconds()] = below
+			}
+		}
+		ch <- prometheus.MustNewConstHistogram(descLatency, below, n.Took.Seconds(), buckets, name)
+		ch <- prometheus.MustNewConstMetric(descWaiting, prometheus.GaugeValue, float64(n.Waiting), name)
+		ch <- prometheus.MustNewConstMetric(descHeld, prometheus.CounterValue, n.Held.Seconds(), name)
+	}
+}
 
 // Collect implements prometheus.Collector.
 func (c *collector) Collect(ch chan<- prometheus.Metric) {
@@ -47,6 +96,7 @@ func (c *collector) Collect(ch chan<- prometheus.Metric) {
 	count(descPanics, s.Panics)
 	if c.g.portal.Load() != nil { // there are volumes
 		count(descMoves, c.g.volumes.Moves())
+		c.volumes(ch)
 	}
 	count(descAborted, s.Session.Aborted)
 	count(descFailed, s.Session.Failed)

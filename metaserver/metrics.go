@@ -1,7 +1,12 @@
 package metaserver
 
 import (
+	"context"
+
 	"github.com/prometheus/client_golang/prometheus"
+
+	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/storage/alarm"
 )
 
 // collector returns the metrics of a metaserver, from its state at the moment of the request.
@@ -10,10 +15,11 @@ type collector struct{ s *Server }
 // The metrics. Only the active metaserver has them, except active and those of etcd, which all have.
 var (
 	activeDesc       = desc("active", "1 on the active metaserver, 0 on a standby.")
+	alarmsDesc       = desc("alarms", "Raised alarms of one id: see docs/alarms.md.", "id", "severity")
 	revisionDesc     = desc("election_revision", "The revision of the election that made this metaserver active.")
 	chunkserversDesc = desc("chunkservers", "Chunkservers on record, by state.", "state")
 	gatewaysDesc     = desc("gateways", "Gateways on record, by state.", "state")
-	copysetsDesc     = desc("copysets", "Copysets: serving, degraded (serving with fewer replicas) or without a quorum.", "state")
+	copysetsDesc     = desc("copysets", "Copysets: serving, degraded (a replica is missing or behind) or without a quorum.", "state")
 	operationsDesc   = desc("copyset_operations", "Membership changes under way.")
 	volumesDesc      = desc("volumes", "Volumes.")
 	deletedDesc      = desc("deleted_volumes", "Deleted volumes that can come back.")
@@ -38,7 +44,7 @@ func desc(name, help string, labels ...string) *prometheus.Desc {
 // Describe sends the descriptions.
 func (c *collector) Describe(ch chan<- *prometheus.Desc) {
 	for _, d := range []*prometheus.Desc{
-		activeDesc, revisionDesc, chunkserversDesc, gatewaysDesc, copysetsDesc, operationsDesc, volumesDesc, deletedDesc, pendingDesc,
+		activeDesc, alarmsDesc, revisionDesc, chunkserversDesc, gatewaysDesc, copysetsDesc, operationsDesc, volumesDesc, deletedDesc, pendingDesc,
 		attachmentsDesc, initiatorsDesc, capacityDesc, usedDesc, differDesc, differencesDesc,
 		etcdSizeDesc, etcdInUseDesc, etcdQuotaDesc, etcdAnswersDesc, etcdFullDesc,
 	} {
@@ -69,14 +75,16 @@ func (c *collector) Collect(ch chan<- prometheus.Metric) {
 	c.s.mu.Lock()
 	t := c.s.mu.term
 	c.s.mu.Unlock()
-	if t == nil || !t.Valid() {
+	status := c.s.rpc.Status(context.Background())
+	if t == nil || status == nil {
 		gauge(activeDesc, 0)
 		return
 	}
 	gauge(activeDesc, 1)
+	judged(status, gauge)
 	gauge(revisionDesc, float64(t.Topology.Revision()))
 	v := t.Topology.View()
-	servers, gateways, copysets := map[bool]int{}, map[bool]int{}, map[string]int{}
+	servers, gateways := map[bool]int{}, map[bool]int{}
 	var capacity, used uint64
 	operations, differing := 0, 0
 	for _, s := range v.Chunkservers {
@@ -88,14 +96,6 @@ func (c *collector) Collect(ch chan<- prometheus.Metric) {
 		gateways[g.Up]++
 	}
 	for _, s := range v.Copysets {
-		switch {
-		case !s.Quorum:
-			copysets["no_quorum"]++
-		case s.Live < s.Voters:
-			copysets["degraded"]++
-		default:
-			copysets["serving"]++
-		}
 		if s.Record.Op != nil {
 			operations++
 		}
@@ -106,9 +106,6 @@ func (c *collector) Collect(ch chan<- prometheus.Metric) {
 	for state, up := range map[string]bool{"up": true, "down": false} {
 		gauge(chunkserversDesc, float64(servers[up]), state)
 		gauge(gatewaysDesc, float64(gateways[up]), state)
-	}
-	for _, state := range []string{"serving", "degraded", "no_quorum"} {
-		gauge(copysetsDesc, float64(copysets[state]), state)
 	}
 	gauge(operationsDesc, float64(operations))
 	names := t.Namespace.View()
@@ -122,4 +119,20 @@ func (c *collector) Collect(ch chan<- prometheus.Metric) {
 	gauge(usedDesc, float64(used))
 	gauge(differDesc, float64(differing))
 	ch <- prometheus.MustNewConstMetric(differencesDesc, prometheus.CounterValue, float64(t.Topology.Copysets.Differences()))
+}
+
+// judged sends the metrics that come from the status of the cluster.
+func judged(s *metav1.ClusterStatusReply, gauge func(*prometheus.Desc, float64, ...string)) {
+	gauge(copysetsDesc, float64(s.GetCopysets()-s.GetCopysetsDegraded()-s.GetCopysetsWithoutQuorum()), "serving")
+	gauge(copysetsDesc, float64(s.GetCopysetsDegraded()), "degraded")
+	gauge(copysetsDesc, float64(s.GetCopysetsWithoutQuorum()), "no_quorum")
+	raised := map[string]float64{}
+	for _, a := range s.GetAlarms() {
+		raised[a.GetId()]++
+	}
+	for _, k := range alarm.All {
+		if k.Metric == "" {
+			gauge(alarmsDesc, raised[k.ID], k.ID, string(k.Severity))
+		}
+	}
 }

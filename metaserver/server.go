@@ -275,6 +275,7 @@ func (s *Server) lead(ctx context.Context, e *election.Term) error {
 	g.Go(func() error { return t.copy(gctx, store) })
 	if t.router != nil {
 		g.Go(func() error { return t.reach.Run(gctx, t.topology.Cluster(), t.topology.Chunkservers.Up) })
+		g.Go(func() error { return t.presence().Run(gctx) })
 	}
 	var job restoration
 	select {

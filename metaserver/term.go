@@ -14,6 +14,7 @@ import (
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metarpc"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/namespace"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/picture"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/reach"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/schedule"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/topology"
@@ -119,6 +120,14 @@ func (t *term) settle(ctx context.Context) error {
 func (t *term) close() {
 	if t.router != nil {
 		t.router.Close()
+	}
+}
+
+// presence returns the part that asks chunkservers without heartbeats.
+func (t *term) presence() *reach.Presence {
+	return &reach.Presence{
+		Identity: t.s.o.Identity, Cluster: t.topology.Cluster(), Unheard: t.topology.Chunkservers.Unheard,
+		Answered: func(id layout.ChunkserverID, list []string) { t.topology.Answered(id, picture.Metaservers(list)) },
 	}
 }
 

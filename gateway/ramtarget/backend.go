@@ -5,6 +5,7 @@ import (
 	"context"
 	"time"
 
+	"github.com/ashlar-storage/ashlar/gateway/internal/meter"
 	"github.com/ashlar-storage/ashlar/gateway/internal/scsi/backend"
 	"github.com/ashlar-storage/ashlar/storage/ram"
 )
@@ -51,14 +52,17 @@ func (ramBackend) Allocated(_ context.Context, _, length int64) (bool, int64, er
 	return true, length, nil
 }
 
-// slow is a backend whose reads and writes take a while, and which never has an answer at hand.
+// slow is a backend whose reads and writes take a while, and which never has an answer at hand. It counts them as
+// the gateway does.
 type slow struct {
 	backend.Backend
 	latency time.Duration
+	meter   meter.Meter
 }
 
 // Read implements backend.Backend.
 func (s *slow) Read(ctx context.Context, p []byte, off int64) error {
+	defer s.meter.End(s.meter.Begin(), meter.Read, len(p))
 	if err := s.wait(ctx); err != nil {
 		return err
 	}
@@ -67,6 +71,7 @@ func (s *slow) Read(ctx context.Context, p []byte, off int64) error {
 
 // Write implements backend.Backend.
 func (s *slow) Write(ctx context.Context, p []byte, off int64) error {
+	defer s.meter.End(s.meter.Begin(), meter.Write, len(p))
 	if err := s.wait(ctx); err != nil {
 		return err
 	}

@@ -42,7 +42,8 @@ type streamLink struct {
 	cancel  context.CancelFunc
 	stopped chan struct{}
 	// conn is the stream, nil while there is none.
-	conn atomic.Pointer[stream.Conn]
+	conn    atomic.Pointer[stream.Conn]
+	contact stream.Contact
 
 	mu struct {
 		sync.Mutex
@@ -165,6 +166,7 @@ func (l *streamLink) run(ctx context.Context) {
 	for ctx.Err() == nil {
 		began := time.Now()
 		err := l.session(ctx)
+		l.contact.Lost(err)
 		l.fail(fmt.Errorf("chunkclient: %w", err))
 		if time.Since(began) > redialMax {
 			pause = redialMin
@@ -191,6 +193,7 @@ func (l *streamLink) session(ctx context.Context) error {
 	l.mu.down = nil
 	l.mu.Unlock()
 	l.conn.Store(conn)
+	l.contact.Made(conn)
 	in := chunkwire.Responses{Take: l.answered}
 	err = conn.Run(ctx, l, in.Parse, nil)
 	l.conn.Store(nil)

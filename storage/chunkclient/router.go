@@ -129,23 +129,29 @@ func (r *Router) route(id layout.CopysetID, past layout.ChunkserverID) (*link, l
 	case address == "":
 		return nil, cs, fmt.Errorf("chunkclient: no address of chunkserver %d is known", cs)
 	}
+	l, err := r.connect(cs, address)
+	return l, cs, err
+}
+
+// connect makes the link to a chunkserver, or returns the link that another caller has made meanwhile.
+func (r *Router) connect(cs layout.ChunkserverID, address string) (*link, error) {
 	made, err := r.opts.Dial(address)
 	if err != nil {
-		return nil, cs, err
+		return nil, err
 	}
 	r.mu.Lock()
 	if other := r.mu.links[cs]; other != nil || r.mu.closed {
 		r.mu.Unlock()
 		made.Close()
 		if other == nil {
-			return nil, 0, ErrClosed
+			return nil, ErrClosed
 		}
-		return other, cs, nil
+		return other, nil
 	}
-	l = &link{Link: made, address: address}
+	l := &link{Link: made, address: address}
 	r.mu.links[cs] = l
 	r.mu.Unlock()
-	return l, cs, nil
+	return l, nil
 }
 
 // setLeader remembers cs as the leader of id; 0 forgets a leader that was wrong.

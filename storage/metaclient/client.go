@@ -150,12 +150,17 @@ func (c *Client) Close() error {
 // ends; without a deadline it ends after AdminTimeout. A gRPC status error says which metaserver was asked last and why
 // it did not answer.
 func (c *Client) Admin() metav1.AdminClient {
-	return metav1.NewAdminClient(&follower{c: c, timeout: AdminTimeout, settle: true})
+	return metav1.NewAdminClient(c.Conn())
+}
+
+// Conn returns the connection below Admin, for a caller that passes the calls of others on.
+func (c *Client) Conn() grpc.ClientConnInterface {
+	return &follower{c: c, timeout: AdminTimeout, settle: true}
 }
 
 // Trust returns the service that has machines, users and the audit log. Its calls follow the active metaserver, see Admin.
 func (c *Client) Trust() metav1.TrustClient {
-	return metav1.NewTrustClient(&follower{c: c, timeout: AdminTimeout, settle: true})
+	return metav1.NewTrustClient(c.Conn())
 }
 
 // Scrub returns the service of the chunkservers, as the active metaserver passes it on. A chunkserver that does not

@@ -74,7 +74,9 @@ type Conn struct {
 		read, gap, wait time.Duration
 	}
 	// reads is odd while recv waits for the other end.
-	reads  atomic.Uint64
+	reads atomic.Uint64
+	// silent is the number of ticks for which the other end has been silent.
+	silent atomic.Int32
 	ended  atomic.Pointer[error]
 	sender sender
 }

@@ -246,7 +246,8 @@ func (c *Conn) send(ctx context.Context, source Source) {
 				s.due.Store(true)
 				c.Flush()
 			}
-			if !heard.tick(c.reads.Load()) {
+			alive := heard.tick(c.reads.Load())
+			if c.silent.Store(int32(heard.silent)); !alive {
 				c.fail(errSilent)
 			}
 		}

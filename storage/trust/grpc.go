@@ -41,6 +41,12 @@ func (b bearer) GetRequestMetadata(context.Context, ...string) (map[string]strin
 }
 func (bearer) RequireTransportSecurity() bool { return true }
 
+// WithToken returns a context whose calls carry the secret of a user's token. Use it with an Identity of Invited only: others
+// may connect in the clear.
+func WithToken(ctx context.Context, secret string) context.Context {
+	return metadata.AppendToOutgoingContext(ctx, tokenKey, tokenPrefix+secret)
+}
+
 // TokenOf returns the token that came with a call, empty without one.
 func TokenOf(ctx context.Context) string {
 	v := metadata.ValueFromIncomingContext(ctx, tokenKey)

@@ -85,6 +85,7 @@ var (
 	gateways             = Right{Machines: []Role{Gateway}}
 	machines             = Right{Machines: []Role{Chunkserver, Gateway}, Always: true}
 	keys                 = Right{Least: Admin, Always: true}
+	users                = Right{Least: Viewer, Always: true}
 	metaservers          = Right{Machines: []Role{Metaserver}}
 )
 
@@ -96,6 +97,8 @@ var methods = map[string]Right{
 	metav1.Admin_ShowTarget_FullMethodName:       view,
 	metav1.Admin_ListSessions_FullMethodName:     view,
 	metav1.Admin_ClusterStatus_FullMethodName:    view,
+	metav1.Admin_ShowFigures_FullMethodName:      view,
+	metav1.Admin_ListTasks_FullMethodName:        view,
 	metav1.Admin_ListChunkservers_FullMethodName: view,
 	metav1.Admin_ShowChunkserver_FullMethodName:  view,
 	metav1.Admin_ListGateways_FullMethodName:     view,
@@ -167,11 +170,16 @@ var methods = map[string]Right{
 	metav1.Trust_CreateUser_FullMethodName:      keys,
 	metav1.Trust_ListUsers_FullMethodName:       keys,
 	metav1.Trust_RemoveUser_FullMethodName:      keys,
+	metav1.Trust_SetPassword_FullMethodName:     users,    // of another user: only admins
+	metav1.Trust_SignIn_FullMethodName:          bySecret, // it needs a password or a token
+	metav1.Trust_SignOut_FullMethodName:         users,
+	metav1.Trust_ShowCaller_FullMethodName:      view,
 	metav1.Trust_ListAudit_FullMethodName:       admin,
 
 	raftv1.Raft_Install_FullMethodName:    chunkservers,
 	raftv1.Raft_ReadBlocks_FullMethodName: chunkservers,
 
+	chunkv1.Presence_ShowPresence_FullMethodName:  metaservers,
 	chunkv1.Versions_ReadVersion_FullMethodName:   metaservers,
 	chunkv1.Versions_DiffVersions_FullMethodName:  metaservers,
 	chunkv1.Versions_CountVersions_FullMethodName: metaservers,

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"sync"
+	"time"
 
 	"github.com/ashlar-storage/ashlar/storage/chunkclient"
 	"github.com/ashlar-storage/ashlar/storage/chunkwire"
@@ -136,8 +137,8 @@ func (o *operation) do(ctx context.Context, op chunkwire.Op, data []byte, off, l
 		return nil, err
 	}
 	charge := min(int64(len(data)), h.client.most)
-	if err := h.client.bytes.Acquire(ctx, charge); err != nil {
-		return nil, context.Cause(ctx)
+	if err := h.client.take(ctx, h, charge); err != nil {
+		return nil, err
 	}
 	o.charge = charge
 	defer h.client.free(o)
@@ -160,6 +161,25 @@ func (o *operation) do(ctx context.Context, op chunkwire.Op, data []byte, off, l
 
 // piecesAtOnce bounds how many pieces of one operation are on their way; a large discard has many.
 const piecesAtOnce = 32
+
+// take waits until an operation of a handle may put more bytes on their way.
+func (c *Client) take(ctx context.Context, h *Handle, bytes int64) error {
+	if ctx.Err() == nil && c.bytes.TryAcquire(bytes) {
+		return nil
+	}
+	began := time.Now()
+	err := c.bytes.Acquire(ctx, bytes)
+	if c.Held != nil {
+		h.mu.Lock()
+		id := h.mu.placement.Volume
+		h.mu.Unlock()
+		c.Held(id, time.Since(began))
+	}
+	if err != nil {
+		return context.Cause(ctx)
+	}
+	return nil
+}
 
 // free gives back the operation's share of the bytes on their way. An operation that waits for a leader, its initiator
 // or a number keeps no share. Otherwise the operations of one copyset without a quorum would hold up all volumes.

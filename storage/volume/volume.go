@@ -47,6 +47,7 @@ import (
 	"errors"
 	"fmt"
 	"sync"
+	"time"
 
 	"golang.org/x/sync/semaphore"
 
@@ -93,6 +94,9 @@ const sectorSize = 512
 
 // Client opens handles. All of them share the bound on bytes in flight.
 type Client struct {
+	// Held gets the time for which the bound has held an operation back. It may be nil. Set it before the first Open.
+	Held func(layout.VolumeID, time.Duration)
+
 	doer     Doer
 	attacher Attacher
 	moved    func(Move)

@@ -2172,6 +2172,8 @@ type Chunkserver struct {
 	DiskSlow string `protobuf:"bytes,17,opt,name=disk_slow,json=diskSlow,proto3" json:"disk_slow,omitempty"`
 	// space is absent when the chunkserver has not told it.
 	Space *DiskSpace `protobuf:"bytes,18,opt,name=space,proto3" json:"space,omitempty"`
+	// silent: no heartbeats come, so the state is DOWN, but the chunkserver serves.
+	Silent bool `protobuf:"varint,19,opt,name=silent,proto3" json:"silent,omitempty"`
 	// level is the newest one that the daemon knows (package storage/level), 0 while it has not told.
 	Level         uint32 `protobuf:"varint,50,opt,name=level,proto3" json:"level,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -2332,6 +2334,13 @@ func (x *Chunkserver) GetSpace() *DiskSpace {
 		return x.Space
 	}
 	return nil
+}
+
+func (x *Chunkserver) GetSilent() bool {
+	if x != nil {
+		return x.Silent
+	}
+	return false
 }
 
 func (x *Chunkserver) GetLevel() uint32 {
@@ -4198,6 +4207,8 @@ type ClusterStatusReply struct {
 	// notes are sentences about what is not wrong but good to know, for example that there is no standby.
 	Notes []string      `protobuf:"bytes,15,rep,name=notes,proto3" json:"notes,omitempty"`
 	Etcd  []*EtcdMember `protobuf:"bytes,16,rep,name=etcd,proto3" json:"etcd,omitempty"`
+	// alarms are the problems, in the same order.
+	Alarms []*Alarm `protobuf:"bytes,17,rep,name=alarms,proto3" json:"alarms,omitempty"`
 	// deleted_volumes can come back, deleted_bytes is their space (one copy).
 	DeletedVolumes uint32 `protobuf:"varint,40,opt,name=deleted_volumes,json=deletedVolumes,proto3" json:"deleted_volumes,omitempty"`
 	DeletedBytes   uint64 `protobuf:"varint,41,opt,name=deleted_bytes,json=deletedBytes,proto3" json:"deleted_bytes,omitempty"`
@@ -4347,6 +4358,13 @@ func (x *ClusterStatusReply) GetNotes() []string {
 func (x *ClusterStatusReply) GetEtcd() []*EtcdMember {
 	if x != nil {
 		return x.Etcd
+	}
+	return nil
+}
+
+func (x *ClusterStatusReply) GetAlarms() []*Alarm {
+	if x != nil {
+		return x.Alarms
 	}
 	return nil
 }
@@ -4556,9 +4574,11 @@ type Gateway struct {
 	Sessions            uint32 `protobuf:"varint,9,opt,name=sessions,proto3" json:"sessions,omitempty"`
 	ClockSkewMs         int64  `protobuf:"varint,10,opt,name=clock_skew_ms,json=clockSkewMs,proto3" json:"clock_skew_ms,omitempty"`
 	AdminAddress        string `protobuf:"bytes,11,opt,name=admin_address,json=adminAddress,proto3" json:"admin_address,omitempty"`
-	Level               uint32 `protobuf:"varint,50,opt,name=level,proto3" json:"level,omitempty"` // as in Chunkserver
-	unknownFields       protoimpl.UnknownFields
-	sizeCache           protoimpl.SizeCache
+	// cut_off: the gateway does not reach some copysets, and hosts are told to use other gateways.
+	CutOff        bool   `protobuf:"varint,12,opt,name=cut_off,json=cutOff,proto3" json:"cut_off,omitempty"`
+	Level         uint32 `protobuf:"varint,50,opt,name=level,proto3" json:"level,omitempty"` // as in Chunkserver
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Gateway) Reset() {
@@ -4666,6 +4686,13 @@ func (x *Gateway) GetAdminAddress() string {
 		return x.AdminAddress
 	}
 	return ""
+}
+
+func (x *Gateway) GetCutOff() bool {
+	if x != nil {
+		return x.CutOff
+	}
+	return false
 }
 
 func (x *Gateway) GetLevel() uint32 {
@@ -5162,8 +5189,12 @@ type ChunkserverHeartbeatRequest struct {
 	LogOrigin uint64 `protobuf:"varint,16,opt,name=log_origin,json=logOrigin,proto3" json:"log_origin,omitempty"`
 	// log_position is how far the raft log has come: each answered entry and vote raises it.
 	LogPosition uint64 `protobuf:"varint,17,opt,name=log_position,json=logPosition,proto3" json:"log_position,omitempty"`
-	Level       uint32 `protobuf:"varint,50,opt,name=level,proto3" json:"level,omitempty"`    // as in RegisterChunkserverRequest
-	History     []byte `protobuf:"bytes,30,opt,name=history,proto3" json:"history,omitempty"` // as in RegisterChunkserverRequest
+	// The release 8d75519 sends none of these three.
+	Links   *Links     `protobuf:"bytes,18,opt,name=links,proto3" json:"links,omitempty"`
+	Figures *Figures   `protobuf:"bytes,19,opt,name=figures,proto3" json:"figures,omitempty"`
+	Scrub   *Scrubbing `protobuf:"bytes,20,opt,name=scrub,proto3" json:"scrub,omitempty"`
+	Level   uint32     `protobuf:"varint,50,opt,name=level,proto3" json:"level,omitempty"`    // as in RegisterChunkserverRequest
+	History []byte     `protobuf:"bytes,30,opt,name=history,proto3" json:"history,omitempty"` // as in RegisterChunkserverRequest
 	// keeps_records: the chunkserver knows ChunkserverHeartbeatReply.records.
 	KeepsRecords  bool `protobuf:"varint,40,opt,name=keeps_records,json=keepsRecords,proto3" json:"keeps_records,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -5317,6 +5348,27 @@ func (x *ChunkserverHeartbeatRequest) GetLogPosition() uint64 {
 		return x.LogPosition
 	}
 	return 0
+}
+
+func (x *ChunkserverHeartbeatRequest) GetLinks() *Links {
+	if x != nil {
+		return x.Links
+	}
+	return nil
+}
+
+func (x *ChunkserverHeartbeatRequest) GetFigures() *Figures {
+	if x != nil {
+		return x.Figures
+	}
+	return nil
+}
+
+func (x *ChunkserverHeartbeatRequest) GetScrub() *Scrubbing {
+	if x != nil {
+		return x.Scrub
+	}
+	return nil
 }
 
 func (x *ChunkserverHeartbeatRequest) GetLevel() uint32 {
@@ -6443,8 +6495,11 @@ type GatewayHeartbeatRequest struct {
 	Leaving bool `protobuf:"varint,7,opt,name=leaving,proto3" json:"leaving,omitempty"`
 	// refusing is the limit at which the gateway has refused a host within the last minute, for people; empty if it has not.
 	Refusing string `protobuf:"bytes,8,opt,name=refusing,proto3" json:"refusing,omitempty"`
-	Level    uint32 `protobuf:"varint,50,opt,name=level,proto3" json:"level,omitempty"`    // as in RegisterChunkserverRequest
-	History  []byte `protobuf:"bytes,30,opt,name=history,proto3" json:"history,omitempty"` // as in RegisterChunkserverRequest
+	// links and traffic are not in each heartbeat.
+	Links   *Links   `protobuf:"bytes,9,opt,name=links,proto3" json:"links,omitempty"`
+	Traffic *Traffic `protobuf:"bytes,10,opt,name=traffic,proto3" json:"traffic,omitempty"`
+	Level   uint32   `protobuf:"varint,50,opt,name=level,proto3" json:"level,omitempty"`    // as in RegisterChunkserverRequest
+	History []byte   `protobuf:"bytes,30,opt,name=history,proto3" json:"history,omitempty"` // as in RegisterChunkserverRequest
 	// Access generations by which copysets have refused requests, above those of the exports.
 	Refused       []*Refused `protobuf:"bytes,31,rep,name=refused,proto3" json:"refused,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -6535,6 +6590,20 @@ func (x *GatewayHeartbeatRequest) GetRefusing() string {
 		return x.Refusing
 	}
 	return ""
+}
+
+func (x *GatewayHeartbeatRequest) GetLinks() *Links {
+	if x != nil {
+		return x.Links
+	}
+	return nil
+}
+
+func (x *GatewayHeartbeatRequest) GetTraffic() *Traffic {
+	if x != nil {
+		return x.Traffic
+	}
+	return nil
 }
 
 func (x *GatewayHeartbeatRequest) GetLevel() uint32 {
@@ -7753,7 +7822,7 @@ var File_api_meta_v1_meta_proto protoreflect.FileDescriptor
 
 const file_api_meta_v1_meta_proto_rawDesc = "" +
 	"\n" +
-	"\x16api/meta/v1/meta.proto\x12\x0eashlar.meta.v1\x1a\x17api/meta/v1/clone.proto\x1a\x1dapi/meta/v1/reservation.proto\x1a\x1aapi/meta/v1/snapshot.proto\"5\n" +
+	"\x16api/meta/v1/meta.proto\x12\x0eashlar.meta.v1\x1a\x17api/meta/v1/clone.proto\x1a\x1dapi/meta/v1/reservation.proto\x1a\x1aapi/meta/v1/snapshot.proto\x1a\x17api/meta/v1/watch.proto\"5\n" +
 	"\tNotActive\x12\x16\n" +
 	"\x06active\x18\x01 \x01(\tR\x06active\x12\x10\n" +
 	"\x03why\x18\x02 \x01(\tR\x03why\"\xc9\a\n" +
@@ -7897,7 +7966,7 @@ const file_api_meta_v1_meta_proto_rawDesc = "" +
 	"\tinitiator\x18\x02 \x01(\tR\tinitiator\"_\n" +
 	"\x15RedirectTargetRequest\x12\x10\n" +
 	"\x03iqn\x18\x01 \x01(\tR\x03iqn\x124\n" +
-	"\bredirect\x18\x02 \x01(\v2\x18.ashlar.meta.v1.RedirectR\bredirect\"\xe0\x04\n" +
+	"\bredirect\x18\x02 \x01(\v2\x18.ashlar.meta.v1.RedirectR\bredirect\"\xf8\x04\n" +
 	"\vChunkserver\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x18\n" +
 	"\aaddress\x18\x02 \x01(\tR\aaddress\x12\x12\n" +
@@ -7918,7 +7987,8 @@ const file_api_meta_v1_meta_proto_rawDesc = "" +
 	"\radmin_address\x18\x0f \x01(\tR\fadminAddress\x12.\n" +
 	"\x04disk\x18\x10 \x01(\v2\x1a.ashlar.meta.v1.DiskHealthR\x04disk\x12\x1b\n" +
 	"\tdisk_slow\x18\x11 \x01(\tR\bdiskSlow\x12/\n" +
-	"\x05space\x18\x12 \x01(\v2\x19.ashlar.meta.v1.DiskSpaceR\x05space\x12\x14\n" +
+	"\x05space\x18\x12 \x01(\v2\x19.ashlar.meta.v1.DiskSpaceR\x05space\x12\x16\n" +
+	"\x06silent\x18\x13 \x01(\bR\x06silent\x12\x14\n" +
 	"\x05level\x182 \x01(\rR\x05level\"\xb9\x02\n" +
 	"\n" +
 	"DiskHealth\x12\x1b\n" +
@@ -8064,7 +8134,7 @@ const file_api_meta_v1_meta_proto_rawDesc = "" +
 	"\rheader_digest\x18\x04 \x01(\tR\fheaderDigest\x12\x1f\n" +
 	"\vdata_digest\x18\x05 \x01(\tR\n" +
 	"dataDigest\"\x16\n" +
-	"\x14ClusterStatusRequest\"\xe6\x05\n" +
+	"\x14ClusterStatusRequest\"\x95\x06\n" +
 	"\x12ClusterStatusReply\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12\x18\n" +
@@ -8083,7 +8153,8 @@ const file_api_meta_v1_meta_proto_rawDesc = "" +
 	"\vprovisioned\x18\r \x01(\x04R\vprovisioned\x12\x18\n" +
 	"\aversion\x18\x0e \x01(\tR\aversion\x12\x14\n" +
 	"\x05notes\x18\x0f \x03(\tR\x05notes\x12.\n" +
-	"\x04etcd\x18\x10 \x03(\v2\x1a.ashlar.meta.v1.EtcdMemberR\x04etcd\x12'\n" +
+	"\x04etcd\x18\x10 \x03(\v2\x1a.ashlar.meta.v1.EtcdMemberR\x04etcd\x12-\n" +
+	"\x06alarms\x18\x11 \x03(\v2\x15.ashlar.meta.v1.AlarmR\x06alarms\x12'\n" +
 	"\x0fdeleted_volumes\x18( \x01(\rR\x0edeletedVolumes\x12#\n" +
 	"\rdeleted_bytes\x18) \x01(\x04R\fdeletedBytes\x12\x14\n" +
 	"\x05level\x182 \x01(\rR\x05level\x12\x16\n" +
@@ -8102,7 +8173,7 @@ const file_api_meta_v1_meta_proto_rawDesc = "" +
 	"\x06active\x18\x03 \x01(\bR\x06active\x12\x18\n" +
 	"\aversion\x18\x04 \x01(\tR\aversion\x12\"\n" +
 	"\rsince_unix_ms\x18\x05 \x01(\x03R\vsinceUnixMs\x12\x14\n" +
-	"\x05level\x182 \x01(\rR\x05level\"\xda\x02\n" +
+	"\x05level\x182 \x01(\rR\x05level\"\xf3\x02\n" +
 	"\aGateway\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x18\n" +
@@ -8115,7 +8186,8 @@ const file_api_meta_v1_meta_proto_rawDesc = "" +
 	"\bsessions\x18\t \x01(\rR\bsessions\x12\"\n" +
 	"\rclock_skew_ms\x18\n" +
 	" \x01(\x03R\vclockSkewMs\x12#\n" +
-	"\radmin_address\x18\v \x01(\tR\fadminAddress\x12\x14\n" +
+	"\radmin_address\x18\v \x01(\tR\fadminAddress\x12\x17\n" +
+	"\acut_off\x18\f \x01(\bR\x06cutOff\x12\x14\n" +
 	"\x05level\x182 \x01(\rR\x05level\"\x16\n" +
 	"\x14UpgradeStatusRequest\"\x16\n" +
 	"\x14FinishUpgradeRequest\"\xad\x01\n" +
@@ -8157,7 +8229,7 @@ const file_api_meta_v1_meta_proto_rawDesc = "" +
 	"\x18RegisterChunkserverReply\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x1d\n" +
 	"\n" +
-	"cluster_id\x18\x02 \x01(\fR\tclusterId\"\xa8\x05\n" +
+	"cluster_id\x18\x02 \x01(\fR\tclusterId\"\xb9\x06\n" +
 	"\x1bChunkserverHeartbeatRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x1d\n" +
 	"\n" +
@@ -8182,7 +8254,10 @@ const file_api_meta_v1_meta_proto_rawDesc = "" +
 	"\x03run\x18\x0f \x01(\x04R\x03run\x12\x1d\n" +
 	"\n" +
 	"log_origin\x18\x10 \x01(\x04R\tlogOrigin\x12!\n" +
-	"\flog_position\x18\x11 \x01(\x04R\vlogPosition\x12\x14\n" +
+	"\flog_position\x18\x11 \x01(\x04R\vlogPosition\x12+\n" +
+	"\x05links\x18\x12 \x01(\v2\x15.ashlar.meta.v1.LinksR\x05links\x121\n" +
+	"\afigures\x18\x13 \x01(\v2\x17.ashlar.meta.v1.FiguresR\afigures\x12/\n" +
+	"\x05scrub\x18\x14 \x01(\v2\x19.ashlar.meta.v1.ScrubbingR\x05scrub\x12\x14\n" +
 	"\x05level\x182 \x01(\rR\x05level\x12\x18\n" +
 	"\ahistory\x18\x1e \x01(\fR\ahistory\x12#\n" +
 	"\rkeeps_records\x18( \x01(\bR\fkeepsRecords\"\xb8\x04\n" +
@@ -8275,7 +8350,7 @@ const file_api_meta_v1_meta_proto_rawDesc = "" +
 	"\x04tpgt\x18\x02 \x01(\rR\x04tpgt\x12#\n" +
 	"\rrelative_port\x18\x03 \x01(\rR\frelativePort\x12\x1d\n" +
 	"\n" +
-	"cluster_id\x18\x04 \x01(\fR\tclusterId\"\xdb\x02\n" +
+	"cluster_id\x18\x04 \x01(\fR\tclusterId\"\xbb\x03\n" +
 	"\x17GatewayHeartbeatRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12 \n" +
 	"\ftime_unix_ms\x18\x02 \x01(\x03R\n" +
@@ -8285,7 +8360,10 @@ const file_api_meta_v1_meta_proto_rawDesc = "" +
 	"\x10exports_revision\x18\x05 \x01(\x03R\x0fexportsRevision\x12\x14\n" +
 	"\x05space\x18\x06 \x01(\bR\x05space\x12\x18\n" +
 	"\aleaving\x18\a \x01(\bR\aleaving\x12\x1a\n" +
-	"\brefusing\x18\b \x01(\tR\brefusing\x12\x14\n" +
+	"\brefusing\x18\b \x01(\tR\brefusing\x12+\n" +
+	"\x05links\x18\t \x01(\v2\x15.ashlar.meta.v1.LinksR\x05links\x121\n" +
+	"\atraffic\x18\n" +
+	" \x01(\v2\x17.ashlar.meta.v1.TrafficR\atraffic\x12\x14\n" +
 	"\x05level\x182 \x01(\rR\x05level\x12\x18\n" +
 	"\ahistory\x18\x1e \x01(\fR\ahistory\x121\n" +
 	"\arefused\x18\x1f \x03(\v2\x17.ashlar.meta.v1.RefusedR\arefused\"N\n" +
@@ -8392,7 +8470,7 @@ const file_api_meta_v1_meta_proto_rawDesc = "" +
 	"\bPeerRole\x12\x19\n" +
 	"\x15PEER_ROLE_UNSPECIFIED\x10\x00\x12\x13\n" +
 	"\x0fPEER_ROLE_VOTER\x10\x01\x12\x15\n" +
-	"\x11PEER_ROLE_LEARNER\x10\x022\xdc\x1e\n" +
+	"\x11PEER_ROLE_LEARNER\x10\x022\x80 \n" +
 	"\x05Admin\x12K\n" +
 	"\fCreateVolume\x12#.ashlar.meta.v1.CreateVolumeRequest\x1a\x16.ashlar.meta.v1.Volume\x12S\n" +
 	"\vListVolumes\x12\".ashlar.meta.v1.ListVolumesRequest\x1a .ashlar.meta.v1.ListVolumesReply\x12G\n" +
@@ -8428,7 +8506,9 @@ const file_api_meta_v1_meta_proto_rawDesc = "" +
 	"\rDenyInitiator\x12$.ashlar.meta.v1.DenyInitiatorRequest\x1a\x16.ashlar.meta.v1.Target\x12O\n" +
 	"\x0eRedirectTarget\x12%.ashlar.meta.v1.RedirectTargetRequest\x1a\x16.ashlar.meta.v1.Target\x12V\n" +
 	"\fListSessions\x12#.ashlar.meta.v1.ListSessionsRequest\x1a!.ashlar.meta.v1.ListSessionsReply\x12Y\n" +
-	"\rClusterStatus\x12$.ashlar.meta.v1.ClusterStatusRequest\x1a\".ashlar.meta.v1.ClusterStatusReply\x12b\n" +
+	"\rClusterStatus\x12$.ashlar.meta.v1.ClusterStatusRequest\x1a\".ashlar.meta.v1.ClusterStatusReply\x12S\n" +
+	"\vShowFigures\x12\".ashlar.meta.v1.ShowFiguresRequest\x1a .ashlar.meta.v1.ShowFiguresReply\x12M\n" +
+	"\tListTasks\x12 .ashlar.meta.v1.ListTasksRequest\x1a\x1e.ashlar.meta.v1.ListTasksReply\x12b\n" +
 	"\x10ListChunkservers\x12'.ashlar.meta.v1.ListChunkserversRequest\x1a%.ashlar.meta.v1.ListChunkserversReply\x12_\n" +
 	"\x0fShowChunkserver\x12&.ashlar.meta.v1.ShowChunkserverRequest\x1a$.ashlar.meta.v1.ShowChunkserverReply\x12X\n" +
 	"\x10DrainChunkserver\x12'.ashlar.meta.v1.DrainChunkserverRequest\x1a\x1b.ashlar.meta.v1.Chunkserver\x12e\n" +
@@ -8585,35 +8665,44 @@ var file_api_meta_v1_meta_proto_goTypes = []any{
 	(*Sanitize)(nil),                    // 108: ashlar.meta.v1.Sanitize
 	(*Base)(nil),                        // 109: ashlar.meta.v1.Base
 	(*Work)(nil),                        // 110: ashlar.meta.v1.Work
-	(*VolumeReservations)(nil),          // 111: ashlar.meta.v1.VolumeReservations
-	(*CreateSnapshotRequest)(nil),       // 112: ashlar.meta.v1.CreateSnapshotRequest
-	(*ListSnapshotsRequest)(nil),        // 113: ashlar.meta.v1.ListSnapshotsRequest
-	(*ShowSnapshotRequest)(nil),         // 114: ashlar.meta.v1.ShowSnapshotRequest
-	(*DeleteSnapshotRequest)(nil),       // 115: ashlar.meta.v1.DeleteSnapshotRequest
-	(*SetScheduleRequest)(nil),          // 116: ashlar.meta.v1.SetScheduleRequest
-	(*ListSchedulesRequest)(nil),        // 117: ashlar.meta.v1.ListSchedulesRequest
-	(*DiffSnapshotsRequest)(nil),        // 118: ashlar.meta.v1.DiffSnapshotsRequest
-	(*ReadSnapshotRequest)(nil),         // 119: ashlar.meta.v1.ReadSnapshotRequest
-	(*CloneVolumeRequest)(nil),          // 120: ashlar.meta.v1.CloneVolumeRequest
-	(*FlattenVolumeRequest)(nil),        // 121: ashlar.meta.v1.FlattenVolumeRequest
-	(*RollbackVolumeRequest)(nil),       // 122: ashlar.meta.v1.RollbackVolumeRequest
-	(*WriteImportRequest)(nil),          // 123: ashlar.meta.v1.WriteImportRequest
-	(*FinishImportRequest)(nil),         // 124: ashlar.meta.v1.FinishImportRequest
-	(*ReserveRequest)(nil),              // 125: ashlar.meta.v1.ReserveRequest
-	(*ShowReservationsRequest)(nil),     // 126: ashlar.meta.v1.ShowReservationsRequest
-	(*AwaitResetRequest)(nil),           // 127: ashlar.meta.v1.AwaitResetRequest
-	(*ResetAwaitedRequest)(nil),         // 128: ashlar.meta.v1.ResetAwaitedRequest
-	(*CreateSnapshotReply)(nil),         // 129: ashlar.meta.v1.CreateSnapshotReply
-	(*ListSnapshotsReply)(nil),          // 130: ashlar.meta.v1.ListSnapshotsReply
-	(*Snapshot)(nil),                    // 131: ashlar.meta.v1.Snapshot
-	(*DeleteSnapshotReply)(nil),         // 132: ashlar.meta.v1.DeleteSnapshotReply
-	(*ListSchedulesReply)(nil),          // 133: ashlar.meta.v1.ListSchedulesReply
-	(*DiffSnapshotsReply)(nil),          // 134: ashlar.meta.v1.DiffSnapshotsReply
-	(*ReadSnapshotReply)(nil),           // 135: ashlar.meta.v1.ReadSnapshotReply
-	(*WriteImportReply)(nil),            // 136: ashlar.meta.v1.WriteImportReply
-	(*ReserveReply)(nil),                // 137: ashlar.meta.v1.ReserveReply
-	(*AwaitResetReply)(nil),             // 138: ashlar.meta.v1.AwaitResetReply
-	(*ResetAwaitedReply)(nil),           // 139: ashlar.meta.v1.ResetAwaitedReply
+	(*Alarm)(nil),                       // 111: ashlar.meta.v1.Alarm
+	(*Links)(nil),                       // 112: ashlar.meta.v1.Links
+	(*Figures)(nil),                     // 113: ashlar.meta.v1.Figures
+	(*Scrubbing)(nil),                   // 114: ashlar.meta.v1.Scrubbing
+	(*Traffic)(nil),                     // 115: ashlar.meta.v1.Traffic
+	(*VolumeReservations)(nil),          // 116: ashlar.meta.v1.VolumeReservations
+	(*CreateSnapshotRequest)(nil),       // 117: ashlar.meta.v1.CreateSnapshotRequest
+	(*ListSnapshotsRequest)(nil),        // 118: ashlar.meta.v1.ListSnapshotsRequest
+	(*ShowSnapshotRequest)(nil),         // 119: ashlar.meta.v1.ShowSnapshotRequest
+	(*DeleteSnapshotRequest)(nil),       // 120: ashlar.meta.v1.DeleteSnapshotRequest
+	(*SetScheduleRequest)(nil),          // 121: ashlar.meta.v1.SetScheduleRequest
+	(*ListSchedulesRequest)(nil),        // 122: ashlar.meta.v1.ListSchedulesRequest
+	(*DiffSnapshotsRequest)(nil),        // 123: ashlar.meta.v1.DiffSnapshotsRequest
+	(*ReadSnapshotRequest)(nil),         // 124: ashlar.meta.v1.ReadSnapshotRequest
+	(*CloneVolumeRequest)(nil),          // 125: ashlar.meta.v1.CloneVolumeRequest
+	(*FlattenVolumeRequest)(nil),        // 126: ashlar.meta.v1.FlattenVolumeRequest
+	(*RollbackVolumeRequest)(nil),       // 127: ashlar.meta.v1.RollbackVolumeRequest
+	(*WriteImportRequest)(nil),          // 128: ashlar.meta.v1.WriteImportRequest
+	(*FinishImportRequest)(nil),         // 129: ashlar.meta.v1.FinishImportRequest
+	(*ShowFiguresRequest)(nil),          // 130: ashlar.meta.v1.ShowFiguresRequest
+	(*ListTasksRequest)(nil),            // 131: ashlar.meta.v1.ListTasksRequest
+	(*ReserveRequest)(nil),              // 132: ashlar.meta.v1.ReserveRequest
+	(*ShowReservationsRequest)(nil),     // 133: ashlar.meta.v1.ShowReservationsRequest
+	(*AwaitResetRequest)(nil),           // 134: ashlar.meta.v1.AwaitResetRequest
+	(*ResetAwaitedRequest)(nil),         // 135: ashlar.meta.v1.ResetAwaitedRequest
+	(*CreateSnapshotReply)(nil),         // 136: ashlar.meta.v1.CreateSnapshotReply
+	(*ListSnapshotsReply)(nil),          // 137: ashlar.meta.v1.ListSnapshotsReply
+	(*Snapshot)(nil),                    // 138: ashlar.meta.v1.Snapshot
+	(*DeleteSnapshotReply)(nil),         // 139: ashlar.meta.v1.DeleteSnapshotReply
+	(*ListSchedulesReply)(nil),          // 140: ashlar.meta.v1.ListSchedulesReply
+	(*DiffSnapshotsReply)(nil),          // 141: ashlar.meta.v1.DiffSnapshotsReply
+	(*ReadSnapshotReply)(nil),           // 142: ashlar.meta.v1.ReadSnapshotReply
+	(*WriteImportReply)(nil),            // 143: ashlar.meta.v1.WriteImportReply
+	(*ShowFiguresReply)(nil),            // 144: ashlar.meta.v1.ShowFiguresReply
+	(*ListTasksReply)(nil),              // 145: ashlar.meta.v1.ListTasksReply
+	(*ReserveReply)(nil),                // 146: ashlar.meta.v1.ReserveReply
+	(*AwaitResetReply)(nil),             // 147: ashlar.meta.v1.AwaitResetReply
+	(*ResetAwaitedReply)(nil),           // 148: ashlar.meta.v1.ResetAwaitedReply
 }
 var file_api_meta_v1_meta_proto_depIdxs = []int32{
 	6,   // 0: ashlar.meta.v1.Volume.ranges:type_name -> ashlar.meta.v1.Range
@@ -8648,162 +8737,172 @@ var file_api_meta_v1_meta_proto_depIdxs = []int32{
 	33,  // 29: ashlar.meta.v1.ClusterStatusReply.chunkservers:type_name -> ashlar.meta.v1.Chunkserver
 	65,  // 30: ashlar.meta.v1.ClusterStatusReply.gateways:type_name -> ashlar.meta.v1.Gateway
 	63,  // 31: ashlar.meta.v1.ClusterStatusReply.etcd:type_name -> ashlar.meta.v1.EtcdMember
-	69,  // 32: ashlar.meta.v1.UpgradeStatusReply.daemons:type_name -> ashlar.meta.v1.UpgradeDaemon
-	73,  // 33: ashlar.meta.v1.ChunkserverHeartbeatRequest.copysets:type_name -> ashlar.meta.v1.CopysetReport
-	34,  // 34: ashlar.meta.v1.ChunkserverHeartbeatRequest.disk:type_name -> ashlar.meta.v1.DiskHealth
-	35,  // 35: ashlar.meta.v1.ChunkserverHeartbeatRequest.space:type_name -> ashlar.meta.v1.DiskSpace
-	36,  // 36: ashlar.meta.v1.CopysetReport.peers:type_name -> ashlar.meta.v1.Peer
-	75,  // 37: ashlar.meta.v1.CopysetReport.usage:type_name -> ashlar.meta.v1.VolumeUsage
-	74,  // 38: ashlar.meta.v1.CopysetReport.digest:type_name -> ashlar.meta.v1.ReplicaDigest
-	78,  // 39: ashlar.meta.v1.ChunkserverHeartbeatReply.orders:type_name -> ashlar.meta.v1.Order
-	77,  // 40: ashlar.meta.v1.ChunkserverHeartbeatReply.addresses:type_name -> ashlar.meta.v1.ChunkserverAddress
-	79,  // 41: ashlar.meta.v1.Order.create:type_name -> ashlar.meta.v1.CreatePeer
-	80,  // 42: ashlar.meta.v1.Order.change:type_name -> ashlar.meta.v1.ChangeMembers
-	82,  // 43: ashlar.meta.v1.Order.remove:type_name -> ashlar.meta.v1.RemoveReplica
-	83,  // 44: ashlar.meta.v1.Order.transfer:type_name -> ashlar.meta.v1.TransferLeader
-	84,  // 45: ashlar.meta.v1.Order.distrust:type_name -> ashlar.meta.v1.DistrustReplica
-	36,  // 46: ashlar.meta.v1.CreatePeer.peers:type_name -> ashlar.meta.v1.Peer
-	81,  // 47: ashlar.meta.v1.ChangeMembers.changes:type_name -> ashlar.meta.v1.MemberChange
-	3,   // 48: ashlar.meta.v1.MemberChange.kind:type_name -> ashlar.meta.v1.MemberChange.Kind
-	74,  // 49: ashlar.meta.v1.DistrustReplica.digest:type_name -> ashlar.meta.v1.ReplicaDigest
-	88,  // 50: ashlar.meta.v1.GatewayHeartbeatRequest.refused:type_name -> ashlar.meta.v1.Refused
-	90,  // 51: ashlar.meta.v1.GatewayHeartbeatReply.space:type_name -> ashlar.meta.v1.VolumeSpace
-	59,  // 52: ashlar.meta.v1.ReportSessionsRequest.sessions:type_name -> ashlar.meta.v1.Session
-	18,  // 53: ashlar.meta.v1.Exports.targets:type_name -> ashlar.meta.v1.Target
-	5,   // 54: ashlar.meta.v1.Exports.volumes:type_name -> ashlar.meta.v1.Volume
-	37,  // 55: ashlar.meta.v1.Exports.copysets:type_name -> ashlar.meta.v1.Copyset
-	77,  // 56: ashlar.meta.v1.Exports.chunkservers:type_name -> ashlar.meta.v1.ChunkserverAddress
-	65,  // 57: ashlar.meta.v1.Exports.gateways:type_name -> ashlar.meta.v1.Gateway
-	111, // 58: ashlar.meta.v1.Exports.reservations:type_name -> ashlar.meta.v1.VolumeReservations
-	95,  // 59: ashlar.meta.v1.Exports.gone:type_name -> ashlar.meta.v1.ExportsGone
-	100, // 60: ashlar.meta.v1.BackupReply.file:type_name -> ashlar.meta.v1.BackupFile
-	100, // 61: ashlar.meta.v1.RestoreReply.file:type_name -> ashlar.meta.v1.BackupFile
-	100, // 62: ashlar.meta.v1.FetchRecordsReply.file:type_name -> ashlar.meta.v1.BackupFile
-	8,   // 63: ashlar.meta.v1.Admin.CreateVolume:input_type -> ashlar.meta.v1.CreateVolumeRequest
-	9,   // 64: ashlar.meta.v1.Admin.ListVolumes:input_type -> ashlar.meta.v1.ListVolumesRequest
-	11,  // 65: ashlar.meta.v1.Admin.ShowVolume:input_type -> ashlar.meta.v1.ShowVolumeRequest
-	12,  // 66: ashlar.meta.v1.Admin.ResizeVolume:input_type -> ashlar.meta.v1.ResizeVolumeRequest
-	15,  // 67: ashlar.meta.v1.Admin.DeleteVolume:input_type -> ashlar.meta.v1.DeleteVolumeRequest
-	17,  // 68: ashlar.meta.v1.Admin.UndeleteVolume:input_type -> ashlar.meta.v1.UndeleteVolumeRequest
-	14,  // 69: ashlar.meta.v1.Admin.RenameVolume:input_type -> ashlar.meta.v1.RenameVolumeRequest
-	13,  // 70: ashlar.meta.v1.Admin.AcceptVolume:input_type -> ashlar.meta.v1.AcceptVolumeRequest
-	112, // 71: ashlar.meta.v1.Admin.CreateSnapshot:input_type -> ashlar.meta.v1.CreateSnapshotRequest
-	113, // 72: ashlar.meta.v1.Admin.ListSnapshots:input_type -> ashlar.meta.v1.ListSnapshotsRequest
-	114, // 73: ashlar.meta.v1.Admin.ShowSnapshot:input_type -> ashlar.meta.v1.ShowSnapshotRequest
-	115, // 74: ashlar.meta.v1.Admin.DeleteSnapshot:input_type -> ashlar.meta.v1.DeleteSnapshotRequest
-	116, // 75: ashlar.meta.v1.Admin.SetSchedule:input_type -> ashlar.meta.v1.SetScheduleRequest
-	117, // 76: ashlar.meta.v1.Admin.ListSchedules:input_type -> ashlar.meta.v1.ListSchedulesRequest
-	118, // 77: ashlar.meta.v1.Admin.DiffSnapshots:input_type -> ashlar.meta.v1.DiffSnapshotsRequest
-	119, // 78: ashlar.meta.v1.Admin.ReadSnapshot:input_type -> ashlar.meta.v1.ReadSnapshotRequest
-	120, // 79: ashlar.meta.v1.Admin.CloneVolume:input_type -> ashlar.meta.v1.CloneVolumeRequest
-	121, // 80: ashlar.meta.v1.Admin.FlattenVolume:input_type -> ashlar.meta.v1.FlattenVolumeRequest
-	122, // 81: ashlar.meta.v1.Admin.RollbackVolume:input_type -> ashlar.meta.v1.RollbackVolumeRequest
-	8,   // 82: ashlar.meta.v1.Admin.BeginImport:input_type -> ashlar.meta.v1.CreateVolumeRequest
-	123, // 83: ashlar.meta.v1.Admin.WriteImport:input_type -> ashlar.meta.v1.WriteImportRequest
-	124, // 84: ashlar.meta.v1.Admin.FinishImport:input_type -> ashlar.meta.v1.FinishImportRequest
-	22,  // 85: ashlar.meta.v1.Admin.CreateTarget:input_type -> ashlar.meta.v1.CreateTargetRequest
-	23,  // 86: ashlar.meta.v1.Admin.ListTargets:input_type -> ashlar.meta.v1.ListTargetsRequest
-	25,  // 87: ashlar.meta.v1.Admin.ShowTarget:input_type -> ashlar.meta.v1.ShowTargetRequest
-	26,  // 88: ashlar.meta.v1.Admin.DeleteTarget:input_type -> ashlar.meta.v1.DeleteTargetRequest
-	28,  // 89: ashlar.meta.v1.Admin.MapLUN:input_type -> ashlar.meta.v1.MapLUNRequest
-	29,  // 90: ashlar.meta.v1.Admin.UnmapLUN:input_type -> ashlar.meta.v1.UnmapLUNRequest
-	30,  // 91: ashlar.meta.v1.Admin.AllowInitiator:input_type -> ashlar.meta.v1.AllowInitiatorRequest
-	31,  // 92: ashlar.meta.v1.Admin.DenyInitiator:input_type -> ashlar.meta.v1.DenyInitiatorRequest
-	32,  // 93: ashlar.meta.v1.Admin.RedirectTarget:input_type -> ashlar.meta.v1.RedirectTargetRequest
-	57,  // 94: ashlar.meta.v1.Admin.ListSessions:input_type -> ashlar.meta.v1.ListSessionsRequest
-	61,  // 95: ashlar.meta.v1.Admin.ClusterStatus:input_type -> ashlar.meta.v1.ClusterStatusRequest
-	40,  // 96: ashlar.meta.v1.Admin.ListChunkservers:input_type -> ashlar.meta.v1.ListChunkserversRequest
-	42,  // 97: ashlar.meta.v1.Admin.ShowChunkserver:input_type -> ashlar.meta.v1.ShowChunkserverRequest
-	44,  // 98: ashlar.meta.v1.Admin.DrainChunkserver:input_type -> ashlar.meta.v1.DrainChunkserverRequest
-	45,  // 99: ashlar.meta.v1.Admin.RemoveChunkserver:input_type -> ashlar.meta.v1.RemoveChunkserverRequest
-	47,  // 100: ashlar.meta.v1.Admin.ListGateways:input_type -> ashlar.meta.v1.ListGatewaysRequest
-	49,  // 101: ashlar.meta.v1.Admin.RemoveGateway:input_type -> ashlar.meta.v1.RemoveGatewayRequest
-	53,  // 102: ashlar.meta.v1.Admin.ListCopysets:input_type -> ashlar.meta.v1.ListCopysetsRequest
-	55,  // 103: ashlar.meta.v1.Admin.ShowCopyset:input_type -> ashlar.meta.v1.ShowCopysetRequest
-	56,  // 104: ashlar.meta.v1.Admin.ReplacePeer:input_type -> ashlar.meta.v1.ReplacePeerRequest
-	51,  // 105: ashlar.meta.v1.Admin.ShowAwaited:input_type -> ashlar.meta.v1.ShowAwaitedRequest
-	66,  // 106: ashlar.meta.v1.Admin.UpgradeStatus:input_type -> ashlar.meta.v1.UpgradeStatusRequest
-	67,  // 107: ashlar.meta.v1.Admin.FinishUpgrade:input_type -> ashlar.meta.v1.FinishUpgradeRequest
-	101, // 108: ashlar.meta.v1.Admin.Backup:input_type -> ashlar.meta.v1.BackupRequest
-	103, // 109: ashlar.meta.v1.Admin.Restore:input_type -> ashlar.meta.v1.RestoreRequest
-	70,  // 110: ashlar.meta.v1.Node.RegisterChunkserver:input_type -> ashlar.meta.v1.RegisterChunkserverRequest
-	72,  // 111: ashlar.meta.v1.Node.ChunkserverHeartbeat:input_type -> ashlar.meta.v1.ChunkserverHeartbeatRequest
-	85,  // 112: ashlar.meta.v1.Node.RegisterGateway:input_type -> ashlar.meta.v1.RegisterGatewayRequest
-	87,  // 113: ashlar.meta.v1.Node.GatewayHeartbeat:input_type -> ashlar.meta.v1.GatewayHeartbeatRequest
-	91,  // 114: ashlar.meta.v1.Node.ReportSessions:input_type -> ashlar.meta.v1.ReportSessionsRequest
-	93,  // 115: ashlar.meta.v1.Node.WatchExports:input_type -> ashlar.meta.v1.WatchExportsRequest
-	96,  // 116: ashlar.meta.v1.Node.Attach:input_type -> ashlar.meta.v1.AttachRequest
-	98,  // 117: ashlar.meta.v1.Node.Number:input_type -> ashlar.meta.v1.NumberRequest
-	125, // 118: ashlar.meta.v1.Node.Reserve:input_type -> ashlar.meta.v1.ReserveRequest
-	126, // 119: ashlar.meta.v1.Node.ShowReservations:input_type -> ashlar.meta.v1.ShowReservationsRequest
-	127, // 120: ashlar.meta.v1.Node.AwaitReset:input_type -> ashlar.meta.v1.AwaitResetRequest
-	128, // 121: ashlar.meta.v1.Node.ResetAwaited:input_type -> ashlar.meta.v1.ResetAwaitedRequest
-	105, // 122: ashlar.meta.v1.Node.FetchRecords:input_type -> ashlar.meta.v1.FetchRecordsRequest
-	5,   // 123: ashlar.meta.v1.Admin.CreateVolume:output_type -> ashlar.meta.v1.Volume
-	10,  // 124: ashlar.meta.v1.Admin.ListVolumes:output_type -> ashlar.meta.v1.ListVolumesReply
-	5,   // 125: ashlar.meta.v1.Admin.ShowVolume:output_type -> ashlar.meta.v1.Volume
-	5,   // 126: ashlar.meta.v1.Admin.ResizeVolume:output_type -> ashlar.meta.v1.Volume
-	16,  // 127: ashlar.meta.v1.Admin.DeleteVolume:output_type -> ashlar.meta.v1.DeleteVolumeReply
-	5,   // 128: ashlar.meta.v1.Admin.UndeleteVolume:output_type -> ashlar.meta.v1.Volume
-	5,   // 129: ashlar.meta.v1.Admin.RenameVolume:output_type -> ashlar.meta.v1.Volume
-	5,   // 130: ashlar.meta.v1.Admin.AcceptVolume:output_type -> ashlar.meta.v1.Volume
-	129, // 131: ashlar.meta.v1.Admin.CreateSnapshot:output_type -> ashlar.meta.v1.CreateSnapshotReply
-	130, // 132: ashlar.meta.v1.Admin.ListSnapshots:output_type -> ashlar.meta.v1.ListSnapshotsReply
-	131, // 133: ashlar.meta.v1.Admin.ShowSnapshot:output_type -> ashlar.meta.v1.Snapshot
-	132, // 134: ashlar.meta.v1.Admin.DeleteSnapshot:output_type -> ashlar.meta.v1.DeleteSnapshotReply
-	133, // 135: ashlar.meta.v1.Admin.SetSchedule:output_type -> ashlar.meta.v1.ListSchedulesReply
-	133, // 136: ashlar.meta.v1.Admin.ListSchedules:output_type -> ashlar.meta.v1.ListSchedulesReply
-	134, // 137: ashlar.meta.v1.Admin.DiffSnapshots:output_type -> ashlar.meta.v1.DiffSnapshotsReply
-	135, // 138: ashlar.meta.v1.Admin.ReadSnapshot:output_type -> ashlar.meta.v1.ReadSnapshotReply
-	5,   // 139: ashlar.meta.v1.Admin.CloneVolume:output_type -> ashlar.meta.v1.Volume
-	5,   // 140: ashlar.meta.v1.Admin.FlattenVolume:output_type -> ashlar.meta.v1.Volume
-	5,   // 141: ashlar.meta.v1.Admin.RollbackVolume:output_type -> ashlar.meta.v1.Volume
-	5,   // 142: ashlar.meta.v1.Admin.BeginImport:output_type -> ashlar.meta.v1.Volume
-	136, // 143: ashlar.meta.v1.Admin.WriteImport:output_type -> ashlar.meta.v1.WriteImportReply
-	5,   // 144: ashlar.meta.v1.Admin.FinishImport:output_type -> ashlar.meta.v1.Volume
-	18,  // 145: ashlar.meta.v1.Admin.CreateTarget:output_type -> ashlar.meta.v1.Target
-	24,  // 146: ashlar.meta.v1.Admin.ListTargets:output_type -> ashlar.meta.v1.ListTargetsReply
-	18,  // 147: ashlar.meta.v1.Admin.ShowTarget:output_type -> ashlar.meta.v1.Target
-	27,  // 148: ashlar.meta.v1.Admin.DeleteTarget:output_type -> ashlar.meta.v1.DeleteTargetReply
-	18,  // 149: ashlar.meta.v1.Admin.MapLUN:output_type -> ashlar.meta.v1.Target
-	18,  // 150: ashlar.meta.v1.Admin.UnmapLUN:output_type -> ashlar.meta.v1.Target
-	18,  // 151: ashlar.meta.v1.Admin.AllowInitiator:output_type -> ashlar.meta.v1.Target
-	18,  // 152: ashlar.meta.v1.Admin.DenyInitiator:output_type -> ashlar.meta.v1.Target
-	18,  // 153: ashlar.meta.v1.Admin.RedirectTarget:output_type -> ashlar.meta.v1.Target
-	58,  // 154: ashlar.meta.v1.Admin.ListSessions:output_type -> ashlar.meta.v1.ListSessionsReply
-	62,  // 155: ashlar.meta.v1.Admin.ClusterStatus:output_type -> ashlar.meta.v1.ClusterStatusReply
-	41,  // 156: ashlar.meta.v1.Admin.ListChunkservers:output_type -> ashlar.meta.v1.ListChunkserversReply
-	43,  // 157: ashlar.meta.v1.Admin.ShowChunkserver:output_type -> ashlar.meta.v1.ShowChunkserverReply
-	33,  // 158: ashlar.meta.v1.Admin.DrainChunkserver:output_type -> ashlar.meta.v1.Chunkserver
-	46,  // 159: ashlar.meta.v1.Admin.RemoveChunkserver:output_type -> ashlar.meta.v1.RemoveChunkserverReply
-	48,  // 160: ashlar.meta.v1.Admin.ListGateways:output_type -> ashlar.meta.v1.ListGatewaysReply
-	50,  // 161: ashlar.meta.v1.Admin.RemoveGateway:output_type -> ashlar.meta.v1.RemoveGatewayReply
-	54,  // 162: ashlar.meta.v1.Admin.ListCopysets:output_type -> ashlar.meta.v1.ListCopysetsReply
-	37,  // 163: ashlar.meta.v1.Admin.ShowCopyset:output_type -> ashlar.meta.v1.Copyset
-	37,  // 164: ashlar.meta.v1.Admin.ReplacePeer:output_type -> ashlar.meta.v1.Copyset
-	52,  // 165: ashlar.meta.v1.Admin.ShowAwaited:output_type -> ashlar.meta.v1.ShowAwaitedReply
-	68,  // 166: ashlar.meta.v1.Admin.UpgradeStatus:output_type -> ashlar.meta.v1.UpgradeStatusReply
-	68,  // 167: ashlar.meta.v1.Admin.FinishUpgrade:output_type -> ashlar.meta.v1.UpgradeStatusReply
-	102, // 168: ashlar.meta.v1.Admin.Backup:output_type -> ashlar.meta.v1.BackupReply
-	104, // 169: ashlar.meta.v1.Admin.Restore:output_type -> ashlar.meta.v1.RestoreReply
-	71,  // 170: ashlar.meta.v1.Node.RegisterChunkserver:output_type -> ashlar.meta.v1.RegisterChunkserverReply
-	76,  // 171: ashlar.meta.v1.Node.ChunkserverHeartbeat:output_type -> ashlar.meta.v1.ChunkserverHeartbeatReply
-	86,  // 172: ashlar.meta.v1.Node.RegisterGateway:output_type -> ashlar.meta.v1.RegisterGatewayReply
-	89,  // 173: ashlar.meta.v1.Node.GatewayHeartbeat:output_type -> ashlar.meta.v1.GatewayHeartbeatReply
-	92,  // 174: ashlar.meta.v1.Node.ReportSessions:output_type -> ashlar.meta.v1.ReportSessionsReply
-	94,  // 175: ashlar.meta.v1.Node.WatchExports:output_type -> ashlar.meta.v1.Exports
-	97,  // 176: ashlar.meta.v1.Node.Attach:output_type -> ashlar.meta.v1.AttachReply
-	99,  // 177: ashlar.meta.v1.Node.Number:output_type -> ashlar.meta.v1.NumberReply
-	137, // 178: ashlar.meta.v1.Node.Reserve:output_type -> ashlar.meta.v1.ReserveReply
-	111, // 179: ashlar.meta.v1.Node.ShowReservations:output_type -> ashlar.meta.v1.VolumeReservations
-	138, // 180: ashlar.meta.v1.Node.AwaitReset:output_type -> ashlar.meta.v1.AwaitResetReply
-	139, // 181: ashlar.meta.v1.Node.ResetAwaited:output_type -> ashlar.meta.v1.ResetAwaitedReply
-	106, // 182: ashlar.meta.v1.Node.FetchRecords:output_type -> ashlar.meta.v1.FetchRecordsReply
-	123, // [123:183] is the sub-list for method output_type
-	63,  // [63:123] is the sub-list for method input_type
-	63,  // [63:63] is the sub-list for extension type_name
-	63,  // [63:63] is the sub-list for extension extendee
-	0,   // [0:63] is the sub-list for field type_name
+	111, // 32: ashlar.meta.v1.ClusterStatusReply.alarms:type_name -> ashlar.meta.v1.Alarm
+	69,  // 33: ashlar.meta.v1.UpgradeStatusReply.daemons:type_name -> ashlar.meta.v1.UpgradeDaemon
+	73,  // 34: ashlar.meta.v1.ChunkserverHeartbeatRequest.copysets:type_name -> ashlar.meta.v1.CopysetReport
+	34,  // 35: ashlar.meta.v1.ChunkserverHeartbeatRequest.disk:type_name -> ashlar.meta.v1.DiskHealth
+	35,  // 36: ashlar.meta.v1.ChunkserverHeartbeatRequest.space:type_name -> ashlar.meta.v1.DiskSpace
+	112, // 37: ashlar.meta.v1.ChunkserverHeartbeatRequest.links:type_name -> ashlar.meta.v1.Links
+	113, // 38: ashlar.meta.v1.ChunkserverHeartbeatRequest.figures:type_name -> ashlar.meta.v1.Figures
+	114, // 39: ashlar.meta.v1.ChunkserverHeartbeatRequest.scrub:type_name -> ashlar.meta.v1.Scrubbing
+	36,  // 40: ashlar.meta.v1.CopysetReport.peers:type_name -> ashlar.meta.v1.Peer
+	75,  // 41: ashlar.meta.v1.CopysetReport.usage:type_name -> ashlar.meta.v1.VolumeUsage
+	74,  // 42: ashlar.meta.v1.CopysetReport.digest:type_name -> ashlar.meta.v1.ReplicaDigest
+	78,  // 43: ashlar.meta.v1.ChunkserverHeartbeatReply.orders:type_name -> ashlar.meta.v1.Order
+	77,  // 44: ashlar.meta.v1.ChunkserverHeartbeatReply.addresses:type_name -> ashlar.meta.v1.ChunkserverAddress
+	79,  // 45: ashlar.meta.v1.Order.create:type_name -> ashlar.meta.v1.CreatePeer
+	80,  // 46: ashlar.meta.v1.Order.change:type_name -> ashlar.meta.v1.ChangeMembers
+	82,  // 47: ashlar.meta.v1.Order.remove:type_name -> ashlar.meta.v1.RemoveReplica
+	83,  // 48: ashlar.meta.v1.Order.transfer:type_name -> ashlar.meta.v1.TransferLeader
+	84,  // 49: ashlar.meta.v1.Order.distrust:type_name -> ashlar.meta.v1.DistrustReplica
+	36,  // 50: ashlar.meta.v1.CreatePeer.peers:type_name -> ashlar.meta.v1.Peer
+	81,  // 51: ashlar.meta.v1.ChangeMembers.changes:type_name -> ashlar.meta.v1.MemberChange
+	3,   // 52: ashlar.meta.v1.MemberChange.kind:type_name -> ashlar.meta.v1.MemberChange.Kind
+	74,  // 53: ashlar.meta.v1.DistrustReplica.digest:type_name -> ashlar.meta.v1.ReplicaDigest
+	112, // 54: ashlar.meta.v1.GatewayHeartbeatRequest.links:type_name -> ashlar.meta.v1.Links
+	115, // 55: ashlar.meta.v1.GatewayHeartbeatRequest.traffic:type_name -> ashlar.meta.v1.Traffic
+	88,  // 56: ashlar.meta.v1.GatewayHeartbeatRequest.refused:type_name -> ashlar.meta.v1.Refused
+	90,  // 57: ashlar.meta.v1.GatewayHeartbeatReply.space:type_name -> ashlar.meta.v1.VolumeSpace
+	59,  // 58: ashlar.meta.v1.ReportSessionsRequest.sessions:type_name -> ashlar.meta.v1.Session
+	18,  // 59: ashlar.meta.v1.Exports.targets:type_name -> ashlar.meta.v1.Target
+	5,   // 60: ashlar.meta.v1.Exports.volumes:type_name -> ashlar.meta.v1.Volume
+	37,  // 61: ashlar.meta.v1.Exports.copysets:type_name -> ashlar.meta.v1.Copyset
+	77,  // 62: ashlar.meta.v1.Exports.chunkservers:type_name -> ashlar.meta.v1.ChunkserverAddress
+	65,  // 63: ashlar.meta.v1.Exports.gateways:type_name -> ashlar.meta.v1.Gateway
+	116, // 64: ashlar.meta.v1.Exports.reservations:type_name -> ashlar.meta.v1.VolumeReservations
+	95,  // 65: ashlar.meta.v1.Exports.gone:type_name -> ashlar.meta.v1.ExportsGone
+	100, // 66: ashlar.meta.v1.BackupReply.file:type_name -> ashlar.meta.v1.BackupFile
+	100, // 67: ashlar.meta.v1.RestoreReply.file:type_name -> ashlar.meta.v1.BackupFile
+	100, // 68: ashlar.meta.v1.FetchRecordsReply.file:type_name -> ashlar.meta.v1.BackupFile
+	8,   // 69: ashlar.meta.v1.Admin.CreateVolume:input_type -> ashlar.meta.v1.CreateVolumeRequest
+	9,   // 70: ashlar.meta.v1.Admin.ListVolumes:input_type -> ashlar.meta.v1.ListVolumesRequest
+	11,  // 71: ashlar.meta.v1.Admin.ShowVolume:input_type -> ashlar.meta.v1.ShowVolumeRequest
+	12,  // 72: ashlar.meta.v1.Admin.ResizeVolume:input_type -> ashlar.meta.v1.ResizeVolumeRequest
+	15,  // 73: ashlar.meta.v1.Admin.DeleteVolume:input_type -> ashlar.meta.v1.DeleteVolumeRequest
+	17,  // 74: ashlar.meta.v1.Admin.UndeleteVolume:input_type -> ashlar.meta.v1.UndeleteVolumeRequest
+	14,  // 75: ashlar.meta.v1.Admin.RenameVolume:input_type -> ashlar.meta.v1.RenameVolumeRequest
+	13,  // 76: ashlar.meta.v1.Admin.AcceptVolume:input_type -> ashlar.meta.v1.AcceptVolumeRequest
+	117, // 77: ashlar.meta.v1.Admin.CreateSnapshot:input_type -> ashlar.meta.v1.CreateSnapshotRequest
+	118, // 78: ashlar.meta.v1.Admin.ListSnapshots:input_type -> ashlar.meta.v1.ListSnapshotsRequest
+	119, // 79: ashlar.meta.v1.Admin.ShowSnapshot:input_type -> ashlar.meta.v1.ShowSnapshotRequest
+	120, // 80: ashlar.meta.v1.Admin.DeleteSnapshot:input_type -> ashlar.meta.v1.DeleteSnapshotRequest
+	121, // 81: ashlar.meta.v1.Admin.SetSchedule:input_type -> ashlar.meta.v1.SetScheduleRequest
+	122, // 82: ashlar.meta.v1.Admin.ListSchedules:input_type -> ashlar.meta.v1.ListSchedulesRequest
+	123, // 83: ashlar.meta.v1.Admin.DiffSnapshots:input_type -> ashlar.meta.v1.DiffSnapshotsRequest
+	124, // 84: ashlar.meta.v1.Admin.ReadSnapshot:input_type -> ashlar.meta.v1.ReadSnapshotRequest
+	125, // 85: ashlar.meta.v1.Admin.CloneVolume:input_type -> ashlar.meta.v1.CloneVolumeRequest
+	126, // 86: ashlar.meta.v1.Admin.FlattenVolume:input_type -> ashlar.meta.v1.FlattenVolumeRequest
+	127, // 87: ashlar.meta.v1.Admin.RollbackVolume:input_type -> ashlar.meta.v1.RollbackVolumeRequest
+	8,   // 88: ashlar.meta.v1.Admin.BeginImport:input_type -> ashlar.meta.v1.CreateVolumeRequest
+	128, // 89: ashlar.meta.v1.Admin.WriteImport:input_type -> ashlar.meta.v1.WriteImportRequest
+	129, // 90: ashlar.meta.v1.Admin.FinishImport:input_type -> ashlar.meta.v1.FinishImportRequest
+	22,  // 91: ashlar.meta.v1.Admin.CreateTarget:input_type -> ashlar.meta.v1.CreateTargetRequest
+	23,  // 92: ashlar.meta.v1.Admin.ListTargets:input_type -> ashlar.meta.v1.ListTargetsRequest
+	25,  // 93: ashlar.meta.v1.Admin.ShowTarget:input_type -> ashlar.meta.v1.ShowTargetRequest
+	26,  // 94: ashlar.meta.v1.Admin.DeleteTarget:input_type -> ashlar.meta.v1.DeleteTargetRequest
+	28,  // 95: ashlar.meta.v1.Admin.MapLUN:input_type -> ashlar.meta.v1.MapLUNRequest
+	29,  // 96: ashlar.meta.v1.Admin.UnmapLUN:input_type -> ashlar.meta.v1.UnmapLUNRequest
+	30,  // 97: ashlar.meta.v1.Admin.AllowInitiator:input_type -> ashlar.meta.v1.AllowInitiatorRequest
+	31,  // 98: ashlar.meta.v1.Admin.DenyInitiator:input_type -> ashlar.meta.v1.DenyInitiatorRequest
+	32,  // 99: ashlar.meta.v1.Admin.RedirectTarget:input_type -> ashlar.meta.v1.RedirectTargetRequest
+	57,  // 100: ashlar.meta.v1.Admin.ListSessions:input_type -> ashlar.meta.v1.ListSessionsRequest
+	61,  // 101: ashlar.meta.v1.Admin.ClusterStatus:input_type -> ashlar.meta.v1.ClusterStatusRequest
+	130, // 102: ashlar.meta.v1.Admin.ShowFigures:input_type -> ashlar.meta.v1.ShowFiguresRequest
+	131, // 103: ashlar.meta.v1.Admin.ListTasks:input_type -> ashlar.meta.v1.ListTasksRequest
+	40,  // 104: ashlar.meta.v1.Admin.ListChunkservers:input_type -> ashlar.meta.v1.ListChunkserversRequest
+	42,  // 105: ashlar.meta.v1.Admin.ShowChunkserver:input_type -> ashlar.meta.v1.ShowChunkserverRequest
+	44,  // 106: ashlar.meta.v1.Admin.DrainChunkserver:input_type -> ashlar.meta.v1.DrainChunkserverRequest
+	45,  // 107: ashlar.meta.v1.Admin.RemoveChunkserver:input_type -> ashlar.meta.v1.RemoveChunkserverRequest
+	47,  // 108: ashlar.meta.v1.Admin.ListGateways:input_type -> ashlar.meta.v1.ListGatewaysRequest
+	49,  // 109: ashlar.meta.v1.Admin.RemoveGateway:input_type -> ashlar.meta.v1.RemoveGatewayRequest
+	53,  // 110: ashlar.meta.v1.Admin.ListCopysets:input_type -> ashlar.meta.v1.ListCopysetsRequest
+	55,  // 111: ashlar.meta.v1.Admin.ShowCopyset:input_type -> ashlar.meta.v1.ShowCopysetRequest
+	56,  // 112: ashlar.meta.v1.Admin.ReplacePeer:input_type -> ashlar.meta.v1.ReplacePeerRequest
+	51,  // 113: ashlar.meta.v1.Admin.ShowAwaited:input_type -> ashlar.meta.v1.ShowAwaitedRequest
+	66,  // 114: ashlar.meta.v1.Admin.UpgradeStatus:input_type -> ashlar.meta.v1.UpgradeStatusRequest
+	67,  // 115: ashlar.meta.v1.Admin.FinishUpgrade:input_type -> ashlar.meta.v1.FinishUpgradeRequest
+	101, // 116: ashlar.meta.v1.Admin.Backup:input_type -> ashlar.meta.v1.BackupRequest
+	103, // 117: ashlar.meta.v1.Admin.Restore:input_type -> ashlar.meta.v1.RestoreRequest
+	70,  // 118: ashlar.meta.v1.Node.RegisterChunkserver:input_type -> ashlar.meta.v1.RegisterChunkserverRequest
+	72,  // 119: ashlar.meta.v1.Node.ChunkserverHeartbeat:input_type -> ashlar.meta.v1.ChunkserverHeartbeatRequest
+	85,  // 120: ashlar.meta.v1.Node.RegisterGateway:input_type -> ashlar.meta.v1.RegisterGatewayRequest
+	87,  // 121: ashlar.meta.v1.Node.GatewayHeartbeat:input_type -> ashlar.meta.v1.GatewayHeartbeatRequest
+	91,  // 122: ashlar.meta.v1.Node.ReportSessions:input_type -> ashlar.meta.v1.ReportSessionsRequest
+	93,  // 123: ashlar.meta.v1.Node.WatchExports:input_type -> ashlar.meta.v1.WatchExportsRequest
+	96,  // 124: ashlar.meta.v1.Node.Attach:input_type -> ashlar.meta.v1.AttachRequest
+	98,  // 125: ashlar.meta.v1.Node.Number:input_type -> ashlar.meta.v1.NumberRequest
+	132, // 126: ashlar.meta.v1.Node.Reserve:input_type -> ashlar.meta.v1.ReserveRequest
+	133, // 127: ashlar.meta.v1.Node.ShowReservations:input_type -> ashlar.meta.v1.ShowReservationsRequest
+	134, // 128: ashlar.meta.v1.Node.AwaitReset:input_type -> ashlar.meta.v1.AwaitResetRequest
+	135, // 129: ashlar.meta.v1.Node.ResetAwaited:input_type -> ashlar.meta.v1.ResetAwaitedRequest
+	105, // 130: ashlar.meta.v1.Node.FetchRecords:input_type -> ashlar.meta.v1.FetchRecordsRequest
+	5,   // 131: ashlar.meta.v1.Admin.CreateVolume:output_type -> ashlar.meta.v1.Volume
+	10,  // 132: ashlar.meta.v1.Admin.ListVolumes:output_type -> ashlar.meta.v1.ListVolumesReply
+	5,   // 133: ashlar.meta.v1.Admin.ShowVolume:output_type -> ashlar.meta.v1.Volume
+	5,   // 134: ashlar.meta.v1.Admin.ResizeVolume:output_type -> ashlar.meta.v1.Volume
+	16,  // 135: ashlar.meta.v1.Admin.DeleteVolume:output_type -> ashlar.meta.v1.DeleteVolumeReply
+	5,   // 136: ashlar.meta.v1.Admin.UndeleteVolume:output_type -> ashlar.meta.v1.Volume
+	5,   // 137: ashlar.meta.v1.Admin.RenameVolume:output_type -> ashlar.meta.v1.Volume
+	5,   // 138: ashlar.meta.v1.Admin.AcceptVolume:output_type -> ashlar.meta.v1.Volume
+	136, // 139: ashlar.meta.v1.Admin.CreateSnapshot:output_type -> ashlar.meta.v1.CreateSnapshotReply
+	137, // 140: ashlar.meta.v1.Admin.ListSnapshots:output_type -> ashlar.meta.v1.ListSnapshotsReply
+	138, // 141: ashlar.meta.v1.Admin.ShowSnapshot:output_type -> ashlar.meta.v1.Snapshot
+	139, // 142: ashlar.meta.v1.Admin.DeleteSnapshot:output_type -> ashlar.meta.v1.DeleteSnapshotReply
+	140, // 143: ashlar.meta.v1.Admin.SetSchedule:output_type -> ashlar.meta.v1.ListSchedulesReply
+	140, // 144: ashlar.meta.v1.Admin.ListSchedules:output_type -> ashlar.meta.v1.ListSchedulesReply
+	141, // 145: ashlar.meta.v1.Admin.DiffSnapshots:output_type -> ashlar.meta.v1.DiffSnapshotsReply
+	142, // 146: ashlar.meta.v1.Admin.ReadSnapshot:output_type -> ashlar.meta.v1.ReadSnapshotReply
+	5,   // 147: ashlar.meta.v1.Admin.CloneVolume:output_type -> ashlar.meta.v1.Volume
+	5,   // 148: ashlar.meta.v1.Admin.FlattenVolume:output_type -> ashlar.meta.v1.Volume
+	5,   // 149: ashlar.meta.v1.Admin.RollbackVolume:output_type -> ashlar.meta.v1.Volume
+	5,   // 150: ashlar.meta.v1.Admin.BeginImport:output_type -> ashlar.meta.v1.Volume
+	143, // 151: ashlar.meta.v1.Admin.WriteImport:output_type -> ashlar.meta.v1.WriteImportReply
+	5,   // 152: ashlar.meta.v1.Admin.FinishImport:output_type -> ashlar.meta.v1.Volume
+	18,  // 153: ashlar.meta.v1.Admin.CreateTarget:output_type -> ashlar.meta.v1.Target
+	24,  // 154: ashlar.meta.v1.Admin.ListTargets:output_type -> ashlar.meta.v1.ListTargetsReply
+	18,  // 155: ashlar.meta.v1.Admin.ShowTarget:output_type -> ashlar.meta.v1.Target
+	27,  // 156: ashlar.meta.v1.Admin.DeleteTarget:output_type -> ashlar.meta.v1.DeleteTargetReply
+	18,  // 157: ashlar.meta.v1.Admin.MapLUN:output_type -> ashlar.meta.v1.Target
+	18,  // 158: ashlar.meta.v1.Admin.UnmapLUN:output_type -> ashlar.meta.v1.Target
+	18,  // 159: ashlar.meta.v1.Admin.AllowInitiator:output_type -> ashlar.meta.v1.Target
+	18,  // 160: ashlar.meta.v1.Admin.DenyInitiator:output_type -> ashlar.meta.v1.Target
+	18,  // 161: ashlar.meta.v1.Admin.RedirectTarget:output_type -> ashlar.meta.v1.Target
+	58,  // 162: ashlar.meta.v1.Admin.ListSessions:output_type -> ashlar.meta.v1.ListSessionsReply
+	62,  // 163: ashlar.meta.v1.Admin.ClusterStatus:output_type -> ashlar.meta.v1.ClusterStatusReply
+	144, // 164: ashlar.meta.v1.Admin.ShowFigures:output_type -> ashlar.meta.v1.ShowFiguresReply
+	145, // 165: ashlar.meta.v1.Admin.ListTasks:output_type -> ashlar.meta.v1.ListTasksReply
+	41,  // 166: ashlar.meta.v1.Admin.ListChunkservers:output_type -> ashlar.meta.v1.ListChunkserversReply
+	43,  // 167: ashlar.meta.v1.Admin.ShowChunkserver:output_type -> ashlar.meta.v1.ShowChunkserverReply
+	33,  // 168: ashlar.meta.v1.Admin.DrainChunkserver:output_type -> ashlar.meta.v1.Chunkserver
+	46,  // 169: ashlar.meta.v1.Admin.RemoveChunkserver:output_type -> ashlar.meta.v1.RemoveChunkserverReply
+	48,  // 170: ashlar.meta.v1.Admin.ListGateways:output_type -> ashlar.meta.v1.ListGatewaysReply
+	50,  // 171: ashlar.meta.v1.Admin.RemoveGateway:output_type -> ashlar.meta.v1.RemoveGatewayReply
+	54,  // 172: ashlar.meta.v1.Admin.ListCopysets:output_type -> ashlar.meta.v1.ListCopysetsReply
+	37,  // 173: ashlar.meta.v1.Admin.ShowCopyset:output_type -> ashlar.meta.v1.Copyset
+	37,  // 174: ashlar.meta.v1.Admin.ReplacePeer:output_type -> ashlar.meta.v1.Copyset
+	52,  // 175: ashlar.meta.v1.Admin.ShowAwaited:output_type -> ashlar.meta.v1.ShowAwaitedReply
+	68,  // 176: ashlar.meta.v1.Admin.UpgradeStatus:output_type -> ashlar.meta.v1.UpgradeStatusReply
+	68,  // 177: ashlar.meta.v1.Admin.FinishUpgrade:output_type -> ashlar.meta.v1.UpgradeStatusReply
+	102, // 178: ashlar.meta.v1.Admin.Backup:output_type -> ashlar.meta.v1.BackupReply
+	104, // 179: ashlar.meta.v1.Admin.Restore:output_type -> ashlar.meta.v1.RestoreReply
+	71,  // 180: ashlar.meta.v1.Node.RegisterChunkserver:output_type -> ashlar.meta.v1.RegisterChunkserverReply
+	76,  // 181: ashlar.meta.v1.Node.ChunkserverHeartbeat:output_type -> ashlar.meta.v1.ChunkserverHeartbeatReply
+	86,  // 182: ashlar.meta.v1.Node.RegisterGateway:output_type -> ashlar.meta.v1.RegisterGatewayReply
+	89,  // 183: ashlar.meta.v1.Node.GatewayHeartbeat:output_type -> ashlar.meta.v1.GatewayHeartbeatReply
+	92,  // 184: ashlar.meta.v1.Node.ReportSessions:output_type -> ashlar.meta.v1.ReportSessionsReply
+	94,  // 185: ashlar.meta.v1.Node.WatchExports:output_type -> ashlar.meta.v1.Exports
+	97,  // 186: ashlar.meta.v1.Node.Attach:output_type -> ashlar.meta.v1.AttachReply
+	99,  // 187: ashlar.meta.v1.Node.Number:output_type -> ashlar.meta.v1.NumberReply
+	146, // 188: ashlar.meta.v1.Node.Reserve:output_type -> ashlar.meta.v1.ReserveReply
+	116, // 189: ashlar.meta.v1.Node.ShowReservations:output_type -> ashlar.meta.v1.VolumeReservations
+	147, // 190: ashlar.meta.v1.Node.AwaitReset:output_type -> ashlar.meta.v1.AwaitResetReply
+	148, // 191: ashlar.meta.v1.Node.ResetAwaited:output_type -> ashlar.meta.v1.ResetAwaitedReply
+	106, // 192: ashlar.meta.v1.Node.FetchRecords:output_type -> ashlar.meta.v1.FetchRecordsReply
+	131, // [131:193] is the sub-list for method output_type
+	69,  // [69:131] is the sub-list for method input_type
+	69,  // [69:69] is the sub-list for extension type_name
+	69,  // [69:69] is the sub-list for extension extendee
+	0,   // [0:69] is the sub-list for field type_name
 }
 
 func init() { file_api_meta_v1_meta_proto_init() }
@@ -8814,6 +8913,7 @@ func file_api_meta_v1_meta_proto_init() {
 	file_api_meta_v1_clone_proto_init()
 	file_api_meta_v1_reservation_proto_init()
 	file_api_meta_v1_snapshot_proto_init()
+	file_api_meta_v1_watch_proto_init()
 	file_api_meta_v1_meta_proto_msgTypes[74].OneofWrappers = []any{
 		(*Order_Create)(nil),
 		(*Order_Change)(nil),

@@ -58,6 +58,8 @@ const (
 	Admin_RedirectTarget_FullMethodName    = "/ashlar.meta.v1.Admin/RedirectTarget"
 	Admin_ListSessions_FullMethodName      = "/ashlar.meta.v1.Admin/ListSessions"
 	Admin_ClusterStatus_FullMethodName     = "/ashlar.meta.v1.Admin/ClusterStatus"
+	Admin_ShowFigures_FullMethodName       = "/ashlar.meta.v1.Admin/ShowFigures"
+	Admin_ListTasks_FullMethodName         = "/ashlar.meta.v1.Admin/ListTasks"
 	Admin_ListChunkservers_FullMethodName  = "/ashlar.meta.v1.Admin/ListChunkservers"
 	Admin_ShowChunkserver_FullMethodName   = "/ashlar.meta.v1.Admin/ShowChunkserver"
 	Admin_DrainChunkserver_FullMethodName  = "/ashlar.meta.v1.Admin/DrainChunkserver"
@@ -126,6 +128,10 @@ type AdminClient interface {
 	// ListSessions lists the iSCSI sessions of all gateways, as they reported them a few seconds ago.
 	ListSessions(ctx context.Context, in *ListSessionsRequest, opts ...grpc.CallOption) (*ListSessionsReply, error)
 	ClusterStatus(ctx context.Context, in *ClusterStatusRequest, opts ...grpc.CallOption) (*ClusterStatusReply, error)
+	// ShowFigures tells the operations of volumes, gateways and disks in the last 2 s.
+	ShowFigures(ctx context.Context, in *ShowFiguresRequest, opts ...grpc.CallOption) (*ShowFiguresReply, error)
+	// ListTasks lists the long work that is under way.
+	ListTasks(ctx context.Context, in *ListTasksRequest, opts ...grpc.CallOption) (*ListTasksReply, error)
 	ListChunkservers(ctx context.Context, in *ListChunkserversRequest, opts ...grpc.CallOption) (*ListChunkserversReply, error)
 	ShowChunkserver(ctx context.Context, in *ShowChunkserverRequest, opts ...grpc.CallOption) (*ShowChunkserverReply, error)
 	DrainChunkserver(ctx context.Context, in *DrainChunkserverRequest, opts ...grpc.CallOption) (*Chunkserver, error)
@@ -488,6 +494,26 @@ func (c *adminClient) ClusterStatus(ctx context.Context, in *ClusterStatusReques
 	return out, nil
 }
 
+func (c *adminClient) ShowFigures(ctx context.Context, in *ShowFiguresRequest, opts ...grpc.CallOption) (*ShowFiguresReply, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ShowFiguresReply)
+	err := c.cc.Invoke(ctx, Admin_ShowFigures_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *adminClient) ListTasks(ctx context.Context, in *ListTasksRequest, opts ...grpc.CallOption) (*ListTasksReply, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ListTasksReply)
+	err := c.cc.Invoke(ctx, Admin_ListTasks_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 func (c *adminClient) ListChunkservers(ctx context.Context, in *ListChunkserversRequest, opts ...grpc.CallOption) (*ListChunkserversReply, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(ListChunkserversReply)
@@ -692,6 +718,10 @@ type AdminServer interface {
 	// ListSessions lists the iSCSI sessions of all gateways, as they reported them a few seconds ago.
 	ListSessions(context.Context, *ListSessionsRequest) (*ListSessionsReply, error)
 	ClusterStatus(context.Context, *ClusterStatusRequest) (*ClusterStatusReply, error)
+	// ShowFigures tells the operations of volumes, gateways and disks in the last 2 s.
+	ShowFigures(context.Context, *ShowFiguresRequest) (*ShowFiguresReply, error)
+	// ListTasks lists the long work that is under way.
+	ListTasks(context.Context, *ListTasksRequest) (*ListTasksReply, error)
 	ListChunkservers(context.Context, *ListChunkserversRequest) (*ListChunkserversReply, error)
 	ShowChunkserver(context.Context, *ShowChunkserverRequest) (*ShowChunkserverReply, error)
 	DrainChunkserver(context.Context, *DrainChunkserverRequest) (*Chunkserver, error)
@@ -822,6 +852,12 @@ func (UnimplementedAdminServer) ListSessions(context.Context, *ListSessionsReque
 }
 func (UnimplementedAdminServer) ClusterStatus(context.Context, *ClusterStatusRequest) (*ClusterStatusReply, error) {
 	return nil, status.Error(codes.Unimplemented, "method ClusterStatus not implemented")
+}
+func (UnimplementedAdminServer) ShowFigures(context.Context, *ShowFiguresRequest) (*ShowFiguresReply, error) {
+	return nil, status.Error(codes.Unimplemented, "method ShowFigures not implemented")
+}
+func (UnimplementedAdminServer) ListTasks(context.Context, *ListTasksRequest) (*ListTasksReply, error) {
+	return nil, status.Error(codes.Unimplemented, "method ListTasks not implemented")
 }
 func (UnimplementedAdminServer) ListChunkservers(context.Context, *ListChunkserversRequest) (*ListChunkserversReply, error) {
 	return nil, status.Error(codes.Unimplemented, "method ListChunkservers not implemented")
@@ -1480,6 +1516,42 @@ func _Admin_ClusterStatus_Handler(srv interface{}, ctx context.Context, dec func
 	return interceptor(ctx, in, info, handler)
 }
 
+func _Admin_ShowFigures_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ShowFiguresRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(AdminServer).ShowFigures(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Admin_ShowFigures_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(AdminServer).ShowFigures(ctx, req.(*ShowFiguresRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Admin_ListTasks_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ListTasksRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(AdminServer).ListTasks(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Admin_ListTasks_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(AdminServer).ListTasks(ctx, req.(*ListTasksRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 func _Admin_ListChunkservers_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(ListChunkserversRequest)
 	if err := dec(in); err != nil {
@@ -1852,6 +1924,14 @@ var Admin_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "ClusterStatus",
 			Handler:    _Admin_ClusterStatus_Handler,
+		},
+		{
+			MethodName: "ShowFigures",
+			Handler:    _Admin_ShowFigures_Handler,
+		},
+		{
+			MethodName: "ListTasks",
+			Handler:    _Admin_ListTasks_Handler,
 		},
 		{
 			MethodName: "ListChunkservers",

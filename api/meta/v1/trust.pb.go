@@ -1277,6 +1277,7 @@ type User struct {
 	Role          string                 `protobuf:"bytes,2,opt,name=role,proto3" json:"role,omitempty"` // viewer, operator or admin
 	CreatedUnixMs int64                  `protobuf:"varint,3,opt,name=created_unix_ms,json=createdUnixMs,proto3" json:"created_unix_ms,omitempty"`
 	ExpiresUnixMs int64                  `protobuf:"varint,4,opt,name=expires_unix_ms,json=expiresUnixMs,proto3" json:"expires_unix_ms,omitempty"` // 0: never
+	HasPassword   bool                   `protobuf:"varint,5,opt,name=has_password,json=hasPassword,proto3" json:"has_password,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1337,6 +1338,13 @@ func (x *User) GetExpiresUnixMs() int64 {
 		return x.ExpiresUnixMs
 	}
 	return 0
+}
+
+func (x *User) GetHasPassword() bool {
+	if x != nil {
+		return x.HasPassword
+	}
+	return false
 }
 
 type CreateUserRequest struct {
@@ -1568,6 +1576,316 @@ func (*RemoveUserReply) Descriptor() ([]byte, []int) {
 	return file_api_meta_v1_trust_proto_rawDescGZIP(), []int{25}
 }
 
+type SetPasswordRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Name  string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	// secret is the password, of 12 characters or more.
+	Secret        string `protobuf:"bytes,2,opt,name=secret,proto3" json:"secret,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SetPasswordRequest) Reset() {
+	*x = SetPasswordRequest{}
+	mi := &file_api_meta_v1_trust_proto_msgTypes[26]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SetPasswordRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SetPasswordRequest) ProtoMessage() {}
+
+func (x *SetPasswordRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_api_meta_v1_trust_proto_msgTypes[26]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SetPasswordRequest.ProtoReflect.Descriptor instead.
+func (*SetPasswordRequest) Descriptor() ([]byte, []int) {
+	return file_api_meta_v1_trust_proto_rawDescGZIP(), []int{26}
+}
+
+func (x *SetPasswordRequest) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *SetPasswordRequest) GetSecret() string {
+	if x != nil {
+		return x.Secret
+	}
+	return ""
+}
+
+type SetPasswordReply struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SetPasswordReply) Reset() {
+	*x = SetPasswordReply{}
+	mi := &file_api_meta_v1_trust_proto_msgTypes[27]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SetPasswordReply) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SetPasswordReply) ProtoMessage() {}
+
+func (x *SetPasswordReply) ProtoReflect() protoreflect.Message {
+	mi := &file_api_meta_v1_trust_proto_msgTypes[27]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SetPasswordReply.ProtoReflect.Descriptor instead.
+func (*SetPasswordReply) Descriptor() ([]byte, []int) {
+	return file_api_meta_v1_trust_proto_rawDescGZIP(), []int{27}
+}
+
+type SignInRequest struct {
+	state  protoimpl.MessageState `protogen:"open.v1"`
+	Name   string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	Secret string                 `protobuf:"bytes,2,opt,name=secret,proto3" json:"secret,omitempty"` // the password
+	// by_token: the caller's token is the proof, in the place of name and password.
+	ByToken       bool `protobuf:"varint,3,opt,name=by_token,json=byToken,proto3" json:"by_token,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SignInRequest) Reset() {
+	*x = SignInRequest{}
+	mi := &file_api_meta_v1_trust_proto_msgTypes[28]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SignInRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SignInRequest) ProtoMessage() {}
+
+func (x *SignInRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_api_meta_v1_trust_proto_msgTypes[28]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SignInRequest.ProtoReflect.Descriptor instead.
+func (*SignInRequest) Descriptor() ([]byte, []int) {
+	return file_api_meta_v1_trust_proto_rawDescGZIP(), []int{28}
+}
+
+func (x *SignInRequest) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *SignInRequest) GetSecret() string {
+	if x != nil {
+		return x.Secret
+	}
+	return ""
+}
+
+func (x *SignInRequest) GetByToken() bool {
+	if x != nil {
+		return x.ByToken
+	}
+	return false
+}
+
+type SignInReply struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Secret        string                 `protobuf:"bytes,1,opt,name=secret,proto3" json:"secret,omitempty"` // the token
+	ExpiresUnixMs int64                  `protobuf:"varint,2,opt,name=expires_unix_ms,json=expiresUnixMs,proto3" json:"expires_unix_ms,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SignInReply) Reset() {
+	*x = SignInReply{}
+	mi := &file_api_meta_v1_trust_proto_msgTypes[29]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SignInReply) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SignInReply) ProtoMessage() {}
+
+func (x *SignInReply) ProtoReflect() protoreflect.Message {
+	mi := &file_api_meta_v1_trust_proto_msgTypes[29]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SignInReply.ProtoReflect.Descriptor instead.
+func (*SignInReply) Descriptor() ([]byte, []int) {
+	return file_api_meta_v1_trust_proto_rawDescGZIP(), []int{29}
+}
+
+func (x *SignInReply) GetSecret() string {
+	if x != nil {
+		return x.Secret
+	}
+	return ""
+}
+
+func (x *SignInReply) GetExpiresUnixMs() int64 {
+	if x != nil {
+		return x.ExpiresUnixMs
+	}
+	return 0
+}
+
+type SignOutRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SignOutRequest) Reset() {
+	*x = SignOutRequest{}
+	mi := &file_api_meta_v1_trust_proto_msgTypes[30]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SignOutRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SignOutRequest) ProtoMessage() {}
+
+func (x *SignOutRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_api_meta_v1_trust_proto_msgTypes[30]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SignOutRequest.ProtoReflect.Descriptor instead.
+func (*SignOutRequest) Descriptor() ([]byte, []int) {
+	return file_api_meta_v1_trust_proto_rawDescGZIP(), []int{30}
+}
+
+type SignOutReply struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SignOutReply) Reset() {
+	*x = SignOutReply{}
+	mi := &file_api_meta_v1_trust_proto_msgTypes[31]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SignOutReply) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SignOutReply) ProtoMessage() {}
+
+func (x *SignOutReply) ProtoReflect() protoreflect.Message {
+	mi := &file_api_meta_v1_trust_proto_msgTypes[31]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SignOutReply.ProtoReflect.Descriptor instead.
+func (*SignOutReply) Descriptor() ([]byte, []int) {
+	return file_api_meta_v1_trust_proto_rawDescGZIP(), []int{31}
+}
+
+type ShowCallerRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ShowCallerRequest) Reset() {
+	*x = ShowCallerRequest{}
+	mi := &file_api_meta_v1_trust_proto_msgTypes[32]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ShowCallerRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ShowCallerRequest) ProtoMessage() {}
+
+func (x *ShowCallerRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_api_meta_v1_trust_proto_msgTypes[32]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ShowCallerRequest.ProtoReflect.Descriptor instead.
+func (*ShowCallerRequest) Descriptor() ([]byte, []int) {
+	return file_api_meta_v1_trust_proto_rawDescGZIP(), []int{32}
+}
+
 type ListAuditRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// limit bounds the number of entries; 0: 100. A reply has 1,000 at most.
@@ -1583,7 +1901,7 @@ type ListAuditRequest struct {
 
 func (x *ListAuditRequest) Reset() {
 	*x = ListAuditRequest{}
-	mi := &file_api_meta_v1_trust_proto_msgTypes[26]
+	mi := &file_api_meta_v1_trust_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1595,7 +1913,7 @@ func (x *ListAuditRequest) String() string {
 func (*ListAuditRequest) ProtoMessage() {}
 
 func (x *ListAuditRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_trust_proto_msgTypes[26]
+	mi := &file_api_meta_v1_trust_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1608,7 +1926,7 @@ func (x *ListAuditRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListAuditRequest.ProtoReflect.Descriptor instead.
 func (*ListAuditRequest) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_trust_proto_rawDescGZIP(), []int{26}
+	return file_api_meta_v1_trust_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *ListAuditRequest) GetLimit() uint32 {
@@ -1650,7 +1968,7 @@ type ListAuditReply struct {
 
 func (x *ListAuditReply) Reset() {
 	*x = ListAuditReply{}
-	mi := &file_api_meta_v1_trust_proto_msgTypes[27]
+	mi := &file_api_meta_v1_trust_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1662,7 +1980,7 @@ func (x *ListAuditReply) String() string {
 func (*ListAuditReply) ProtoMessage() {}
 
 func (x *ListAuditReply) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_trust_proto_msgTypes[27]
+	mi := &file_api_meta_v1_trust_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1675,7 +1993,7 @@ func (x *ListAuditReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListAuditReply.ProtoReflect.Descriptor instead.
 func (*ListAuditReply) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_trust_proto_rawDescGZIP(), []int{27}
+	return file_api_meta_v1_trust_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *ListAuditReply) GetEntries() []*AuditEntry {
@@ -1707,7 +2025,7 @@ type AuditEntry struct {
 
 func (x *AuditEntry) Reset() {
 	*x = AuditEntry{}
-	mi := &file_api_meta_v1_trust_proto_msgTypes[28]
+	mi := &file_api_meta_v1_trust_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1719,7 +2037,7 @@ func (x *AuditEntry) String() string {
 func (*AuditEntry) ProtoMessage() {}
 
 func (x *AuditEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_trust_proto_msgTypes[28]
+	mi := &file_api_meta_v1_trust_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1732,7 +2050,7 @@ func (x *AuditEntry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditEntry.ProtoReflect.Descriptor instead.
 func (*AuditEntry) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_trust_proto_rawDescGZIP(), []int{28}
+	return file_api_meta_v1_trust_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *AuditEntry) GetNumber() uint64 {
@@ -1868,12 +2186,13 @@ const file_api_meta_v1_trust_proto_rawDesc = "" +
 	"\x14RemoveMachineRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x14\n" +
 	"\x05force\x18\x02 \x01(\bR\x05force\"\x14\n" +
-	"\x12RemoveMachineReply\"~\n" +
+	"\x12RemoveMachineReply\"\xa1\x01\n" +
 	"\x04User\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
 	"\x04role\x18\x02 \x01(\tR\x04role\x12&\n" +
 	"\x0fcreated_unix_ms\x18\x03 \x01(\x03R\rcreatedUnixMs\x12&\n" +
-	"\x0fexpires_unix_ms\x18\x04 \x01(\x03R\rexpiresUnixMs\"z\n" +
+	"\x0fexpires_unix_ms\x18\x04 \x01(\x03R\rexpiresUnixMs\x12!\n" +
+	"\fhas_password\x18\x05 \x01(\bR\vhasPassword\"z\n" +
 	"\x11CreateUserRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
 	"\x04role\x18\x02 \x01(\tR\x04role\x12#\n" +
@@ -1884,7 +2203,21 @@ const file_api_meta_v1_trust_proto_rawDesc = "" +
 	"\x05users\x18\x01 \x03(\v2\x14.ashlar.meta.v1.UserR\x05users\"'\n" +
 	"\x11RemoveUserRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\"\x11\n" +
-	"\x0fRemoveUserReply\"|\n" +
+	"\x0fRemoveUserReply\"@\n" +
+	"\x12SetPasswordRequest\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x16\n" +
+	"\x06secret\x18\x02 \x01(\tR\x06secret\"\x12\n" +
+	"\x10SetPasswordReply\"V\n" +
+	"\rSignInRequest\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x16\n" +
+	"\x06secret\x18\x02 \x01(\tR\x06secret\x12\x19\n" +
+	"\bby_token\x18\x03 \x01(\bR\abyToken\"M\n" +
+	"\vSignInReply\x12\x16\n" +
+	"\x06secret\x18\x01 \x01(\tR\x06secret\x12&\n" +
+	"\x0fexpires_unix_ms\x18\x02 \x01(\x03R\rexpiresUnixMs\"\x10\n" +
+	"\x0eSignOutRequest\"\x0e\n" +
+	"\fSignOutReply\"\x13\n" +
+	"\x11ShowCallerRequest\"|\n" +
 	"\x10ListAuditRequest\x12\x14\n" +
 	"\x05limit\x18\x01 \x01(\rR\x05limit\x12\"\n" +
 	"\rsince_unix_ms\x18\x02 \x01(\x03R\vsinceUnixMs\x12\x16\n" +
@@ -1905,7 +2238,8 @@ const file_api_meta_v1_trust_proto_rawDesc = "" +
 	"\x06Access\x12\x0f\n" +
 	"\vACCESS_OPEN\x10\x00\x12\x10\n" +
 	"\fACCESS_MIXED\x10\x01\x12\x11\n" +
-	"\rACCESS_CLOSED\x10\x022\xbf\b\n" +
+	"\rACCESS_CLOSED\x10\x022\xea\n" +
+	"\n" +
 	"\x05Trust\x12>\n" +
 	"\x04Init\x12\x1b.ashlar.meta.v1.InitRequest\x1a\x19.ashlar.meta.v1.JoinReply\x12>\n" +
 	"\x04Join\x12\x1b.ashlar.meta.v1.JoinRequest\x1a\x19.ashlar.meta.v1.JoinReply\x12@\n" +
@@ -1921,7 +2255,12 @@ const file_api_meta_v1_trust_proto_rawDesc = "" +
 	"CreateUser\x12!.ashlar.meta.v1.CreateUserRequest\x1a\x1b.ashlar.meta.v1.InviteReply\x12M\n" +
 	"\tListUsers\x12 .ashlar.meta.v1.ListUsersRequest\x1a\x1e.ashlar.meta.v1.ListUsersReply\x12P\n" +
 	"\n" +
-	"RemoveUser\x12!.ashlar.meta.v1.RemoveUserRequest\x1a\x1f.ashlar.meta.v1.RemoveUserReply\x12M\n" +
+	"RemoveUser\x12!.ashlar.meta.v1.RemoveUserRequest\x1a\x1f.ashlar.meta.v1.RemoveUserReply\x12S\n" +
+	"\vSetPassword\x12\".ashlar.meta.v1.SetPasswordRequest\x1a .ashlar.meta.v1.SetPasswordReply\x12D\n" +
+	"\x06SignIn\x12\x1d.ashlar.meta.v1.SignInRequest\x1a\x1b.ashlar.meta.v1.SignInReply\x12G\n" +
+	"\aSignOut\x12\x1e.ashlar.meta.v1.SignOutRequest\x1a\x1c.ashlar.meta.v1.SignOutReply\x12E\n" +
+	"\n" +
+	"ShowCaller\x12!.ashlar.meta.v1.ShowCallerRequest\x1a\x14.ashlar.meta.v1.User\x12M\n" +
 	"\tListAudit\x12 .ashlar.meta.v1.ListAuditRequest\x1a\x1e.ashlar.meta.v1.ListAuditReplyB5Z3github.com/ashlar-storage/ashlar/api/meta/v1;metav1b\x06proto3"
 
 var (
@@ -1937,7 +2276,7 @@ func file_api_meta_v1_trust_proto_rawDescGZIP() []byte {
 }
 
 var file_api_meta_v1_trust_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_api_meta_v1_trust_proto_msgTypes = make([]protoimpl.MessageInfo, 30)
+var file_api_meta_v1_trust_proto_msgTypes = make([]protoimpl.MessageInfo, 37)
 var file_api_meta_v1_trust_proto_goTypes = []any{
 	(Access)(0),                    // 0: ashlar.meta.v1.Access
 	(*TrustState)(nil),             // 1: ashlar.meta.v1.TrustState
@@ -1966,14 +2305,21 @@ var file_api_meta_v1_trust_proto_goTypes = []any{
 	(*ListUsersReply)(nil),         // 24: ashlar.meta.v1.ListUsersReply
 	(*RemoveUserRequest)(nil),      // 25: ashlar.meta.v1.RemoveUserRequest
 	(*RemoveUserReply)(nil),        // 26: ashlar.meta.v1.RemoveUserReply
-	(*ListAuditRequest)(nil),       // 27: ashlar.meta.v1.ListAuditRequest
-	(*ListAuditReply)(nil),         // 28: ashlar.meta.v1.ListAuditReply
-	(*AuditEntry)(nil),             // 29: ashlar.meta.v1.AuditEntry
-	nil,                            // 30: ashlar.meta.v1.TrustState.ChunkserversEntry
+	(*SetPasswordRequest)(nil),     // 27: ashlar.meta.v1.SetPasswordRequest
+	(*SetPasswordReply)(nil),       // 28: ashlar.meta.v1.SetPasswordReply
+	(*SignInRequest)(nil),          // 29: ashlar.meta.v1.SignInRequest
+	(*SignInReply)(nil),            // 30: ashlar.meta.v1.SignInReply
+	(*SignOutRequest)(nil),         // 31: ashlar.meta.v1.SignOutRequest
+	(*SignOutReply)(nil),           // 32: ashlar.meta.v1.SignOutReply
+	(*ShowCallerRequest)(nil),      // 33: ashlar.meta.v1.ShowCallerRequest
+	(*ListAuditRequest)(nil),       // 34: ashlar.meta.v1.ListAuditRequest
+	(*ListAuditReply)(nil),         // 35: ashlar.meta.v1.ListAuditReply
+	(*AuditEntry)(nil),             // 36: ashlar.meta.v1.AuditEntry
+	nil,                            // 37: ashlar.meta.v1.TrustState.ChunkserversEntry
 }
 var file_api_meta_v1_trust_proto_depIdxs = []int32{
 	0,  // 0: ashlar.meta.v1.TrustState.access:type_name -> ashlar.meta.v1.Access
-	30, // 1: ashlar.meta.v1.TrustState.chunkservers:type_name -> ashlar.meta.v1.TrustState.ChunkserversEntry
+	37, // 1: ashlar.meta.v1.TrustState.chunkservers:type_name -> ashlar.meta.v1.TrustState.ChunkserversEntry
 	1,  // 2: ashlar.meta.v1.FollowReply.trust:type_name -> ashlar.meta.v1.TrustState
 	6,  // 3: ashlar.meta.v1.InitRequest.machine:type_name -> ashlar.meta.v1.CertificateRequest
 	6,  // 4: ashlar.meta.v1.JoinRequest.machine:type_name -> ashlar.meta.v1.CertificateRequest
@@ -1984,7 +2330,7 @@ var file_api_meta_v1_trust_proto_depIdxs = []int32{
 	1,  // 9: ashlar.meta.v1.TrustReply.trust:type_name -> ashlar.meta.v1.TrustState
 	10, // 10: ashlar.meta.v1.ListMachinesReply.machines:type_name -> ashlar.meta.v1.Machine
 	21, // 11: ashlar.meta.v1.ListUsersReply.users:type_name -> ashlar.meta.v1.User
-	29, // 12: ashlar.meta.v1.ListAuditReply.entries:type_name -> ashlar.meta.v1.AuditEntry
+	36, // 12: ashlar.meta.v1.ListAuditReply.entries:type_name -> ashlar.meta.v1.AuditEntry
 	5,  // 13: ashlar.meta.v1.Trust.Init:input_type -> ashlar.meta.v1.InitRequest
 	7,  // 14: ashlar.meta.v1.Trust.Join:input_type -> ashlar.meta.v1.JoinRequest
 	8,  // 15: ashlar.meta.v1.Trust.Renew:input_type -> ashlar.meta.v1.RenewRequest
@@ -1998,23 +2344,31 @@ var file_api_meta_v1_trust_proto_depIdxs = []int32{
 	22, // 23: ashlar.meta.v1.Trust.CreateUser:input_type -> ashlar.meta.v1.CreateUserRequest
 	23, // 24: ashlar.meta.v1.Trust.ListUsers:input_type -> ashlar.meta.v1.ListUsersRequest
 	25, // 25: ashlar.meta.v1.Trust.RemoveUser:input_type -> ashlar.meta.v1.RemoveUserRequest
-	27, // 26: ashlar.meta.v1.Trust.ListAudit:input_type -> ashlar.meta.v1.ListAuditRequest
-	9,  // 27: ashlar.meta.v1.Trust.Init:output_type -> ashlar.meta.v1.JoinReply
-	9,  // 28: ashlar.meta.v1.Trust.Join:output_type -> ashlar.meta.v1.JoinReply
-	9,  // 29: ashlar.meta.v1.Trust.Renew:output_type -> ashlar.meta.v1.JoinReply
-	3,  // 30: ashlar.meta.v1.Trust.Follow:output_type -> ashlar.meta.v1.FollowReply
-	13, // 31: ashlar.meta.v1.Trust.ShowTrust:output_type -> ashlar.meta.v1.TrustReply
-	13, // 32: ashlar.meta.v1.Trust.SetTrust:output_type -> ashlar.meta.v1.TrustReply
-	13, // 33: ashlar.meta.v1.Trust.RotateAuthority:output_type -> ashlar.meta.v1.TrustReply
-	16, // 34: ashlar.meta.v1.Trust.InviteMachine:output_type -> ashlar.meta.v1.InviteReply
-	18, // 35: ashlar.meta.v1.Trust.ListMachines:output_type -> ashlar.meta.v1.ListMachinesReply
-	20, // 36: ashlar.meta.v1.Trust.RemoveMachine:output_type -> ashlar.meta.v1.RemoveMachineReply
-	16, // 37: ashlar.meta.v1.Trust.CreateUser:output_type -> ashlar.meta.v1.InviteReply
-	24, // 38: ashlar.meta.v1.Trust.ListUsers:output_type -> ashlar.meta.v1.ListUsersReply
-	26, // 39: ashlar.meta.v1.Trust.RemoveUser:output_type -> ashlar.meta.v1.RemoveUserReply
-	28, // 40: ashlar.meta.v1.Trust.ListAudit:output_type -> ashlar.meta.v1.ListAuditReply
-	27, // [27:41] is the sub-list for method output_type
-	13, // [13:27] is the sub-list for method input_type
+	27, // 26: ashlar.meta.v1.Trust.SetPassword:input_type -> ashlar.meta.v1.SetPasswordRequest
+	29, // 27: ashlar.meta.v1.Trust.SignIn:input_type -> ashlar.meta.v1.SignInRequest
+	31, // 28: ashlar.meta.v1.Trust.SignOut:input_type -> ashlar.meta.v1.SignOutRequest
+	33, // 29: ashlar.meta.v1.Trust.ShowCaller:input_type -> ashlar.meta.v1.ShowCallerRequest
+	34, // 30: ashlar.meta.v1.Trust.ListAudit:input_type -> ashlar.meta.v1.ListAuditRequest
+	9,  // 31: ashlar.meta.v1.Trust.Init:output_type -> ashlar.meta.v1.JoinReply
+	9,  // 32: ashlar.meta.v1.Trust.Join:output_type -> ashlar.meta.v1.JoinReply
+	9,  // 33: ashlar.meta.v1.Trust.Renew:output_type -> ashlar.meta.v1.JoinReply
+	3,  // 34: ashlar.meta.v1.Trust.Follow:output_type -> ashlar.meta.v1.FollowReply
+	13, // 35: ashlar.meta.v1.Trust.ShowTrust:output_type -> ashlar.meta.v1.TrustReply
+	13, // 36: ashlar.meta.v1.Trust.SetTrust:output_type -> ashlar.meta.v1.TrustReply
+	13, // 37: ashlar.meta.v1.Trust.RotateAuthority:output_type -> ashlar.meta.v1.TrustReply
+	16, // 38: ashlar.meta.v1.Trust.InviteMachine:output_type -> ashlar.meta.v1.InviteReply
+	18, // 39: ashlar.meta.v1.Trust.ListMachines:output_type -> ashlar.meta.v1.ListMachinesReply
+	20, // 40: ashlar.meta.v1.Trust.RemoveMachine:output_type -> ashlar.meta.v1.RemoveMachineReply
+	16, // 41: ashlar.meta.v1.Trust.CreateUser:output_type -> ashlar.meta.v1.InviteReply
+	24, // 42: ashlar.meta.v1.Trust.ListUsers:output_type -> ashlar.meta.v1.ListUsersReply
+	26, // 43: ashlar.meta.v1.Trust.RemoveUser:output_type -> ashlar.meta.v1.RemoveUserReply
+	28, // 44: ashlar.meta.v1.Trust.SetPassword:output_type -> ashlar.meta.v1.SetPasswordReply
+	30, // 45: ashlar.meta.v1.Trust.SignIn:output_type -> ashlar.meta.v1.SignInReply
+	32, // 46: ashlar.meta.v1.Trust.SignOut:output_type -> ashlar.meta.v1.SignOutReply
+	21, // 47: ashlar.meta.v1.Trust.ShowCaller:output_type -> ashlar.meta.v1.User
+	35, // 48: ashlar.meta.v1.Trust.ListAudit:output_type -> ashlar.meta.v1.ListAuditReply
+	31, // [31:49] is the sub-list for method output_type
+	13, // [13:31] is the sub-list for method input_type
 	13, // [13:13] is the sub-list for extension type_name
 	13, // [13:13] is the sub-list for extension extendee
 	0,  // [0:13] is the sub-list for field type_name
@@ -2032,7 +2386,7 @@ func file_api_meta_v1_trust_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_api_meta_v1_trust_proto_rawDesc), len(file_api_meta_v1_trust_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   30,
+			NumMessages:   37,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

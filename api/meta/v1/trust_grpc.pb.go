@@ -34,6 +34,10 @@ const (
 	Trust_CreateUser_FullMethodName      = "/ashlar.meta.v1.Trust/CreateUser"
 	Trust_ListUsers_FullMethodName       = "/ashlar.meta.v1.Trust/ListUsers"
 	Trust_RemoveUser_FullMethodName      = "/ashlar.meta.v1.Trust/RemoveUser"
+	Trust_SetPassword_FullMethodName     = "/ashlar.meta.v1.Trust/SetPassword"
+	Trust_SignIn_FullMethodName          = "/ashlar.meta.v1.Trust/SignIn"
+	Trust_SignOut_FullMethodName         = "/ashlar.meta.v1.Trust/SignOut"
+	Trust_ShowCaller_FullMethodName      = "/ashlar.meta.v1.Trust/ShowCaller"
 	Trust_ListAudit_FullMethodName       = "/ashlar.meta.v1.Trust/ListAudit"
 )
 
@@ -63,6 +67,14 @@ type TrustClient interface {
 	CreateUser(ctx context.Context, in *CreateUserRequest, opts ...grpc.CallOption) (*InviteReply, error)
 	ListUsers(ctx context.Context, in *ListUsersRequest, opts ...grpc.CallOption) (*ListUsersReply, error)
 	RemoveUser(ctx context.Context, in *RemoveUserRequest, opts ...grpc.CallOption) (*RemoveUserReply, error)
+	// SetPassword gives a user a password for the console, and ends the user's sign-ins. Only admins may name another user.
+	SetPassword(ctx context.Context, in *SetPasswordRequest, opts ...grpc.CallOption) (*SetPasswordReply, error)
+	// SignIn makes a token for a browser, which lasts 12 hours. It takes a name and a password, or the user's own token.
+	SignIn(ctx context.Context, in *SignInRequest, opts ...grpc.CallOption) (*SignInReply, error)
+	// SignOut ends the caller's token, if SignIn has made it.
+	SignOut(ctx context.Context, in *SignOutRequest, opts ...grpc.CallOption) (*SignOutReply, error)
+	// ShowCaller returns the user with the caller's token. The name is empty for a caller without one.
+	ShowCaller(ctx context.Context, in *ShowCallerRequest, opts ...grpc.CallOption) (*User, error)
 	// ListAudit lists the latest changes of the cluster, the newest first.
 	ListAudit(ctx context.Context, in *ListAuditRequest, opts ...grpc.CallOption) (*ListAuditReply, error)
 }
@@ -205,6 +217,46 @@ func (c *trustClient) RemoveUser(ctx context.Context, in *RemoveUserRequest, opt
 	return out, nil
 }
 
+func (c *trustClient) SetPassword(ctx context.Context, in *SetPasswordRequest, opts ...grpc.CallOption) (*SetPasswordReply, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(SetPasswordReply)
+	err := c.cc.Invoke(ctx, Trust_SetPassword_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *trustClient) SignIn(ctx context.Context, in *SignInRequest, opts ...grpc.CallOption) (*SignInReply, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(SignInReply)
+	err := c.cc.Invoke(ctx, Trust_SignIn_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *trustClient) SignOut(ctx context.Context, in *SignOutRequest, opts ...grpc.CallOption) (*SignOutReply, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(SignOutReply)
+	err := c.cc.Invoke(ctx, Trust_SignOut_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *trustClient) ShowCaller(ctx context.Context, in *ShowCallerRequest, opts ...grpc.CallOption) (*User, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(User)
+	err := c.cc.Invoke(ctx, Trust_ShowCaller_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 func (c *trustClient) ListAudit(ctx context.Context, in *ListAuditRequest, opts ...grpc.CallOption) (*ListAuditReply, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(ListAuditReply)
@@ -241,6 +293,14 @@ type TrustServer interface {
 	CreateUser(context.Context, *CreateUserRequest) (*InviteReply, error)
 	ListUsers(context.Context, *ListUsersRequest) (*ListUsersReply, error)
 	RemoveUser(context.Context, *RemoveUserRequest) (*RemoveUserReply, error)
+	// SetPassword gives a user a password for the console, and ends the user's sign-ins. Only admins may name another user.
+	SetPassword(context.Context, *SetPasswordRequest) (*SetPasswordReply, error)
+	// SignIn makes a token for a browser, which lasts 12 hours. It takes a name and a password, or the user's own token.
+	SignIn(context.Context, *SignInRequest) (*SignInReply, error)
+	// SignOut ends the caller's token, if SignIn has made it.
+	SignOut(context.Context, *SignOutRequest) (*SignOutReply, error)
+	// ShowCaller returns the user with the caller's token. The name is empty for a caller without one.
+	ShowCaller(context.Context, *ShowCallerRequest) (*User, error)
 	// ListAudit lists the latest changes of the cluster, the newest first.
 	ListAudit(context.Context, *ListAuditRequest) (*ListAuditReply, error)
 	mustEmbedUnimplementedTrustServer()
@@ -291,6 +351,18 @@ func (UnimplementedTrustServer) ListUsers(context.Context, *ListUsersRequest) (*
 }
 func (UnimplementedTrustServer) RemoveUser(context.Context, *RemoveUserRequest) (*RemoveUserReply, error) {
 	return nil, status.Error(codes.Unimplemented, "method RemoveUser not implemented")
+}
+func (UnimplementedTrustServer) SetPassword(context.Context, *SetPasswordRequest) (*SetPasswordReply, error) {
+	return nil, status.Error(codes.Unimplemented, "method SetPassword not implemented")
+}
+func (UnimplementedTrustServer) SignIn(context.Context, *SignInRequest) (*SignInReply, error) {
+	return nil, status.Error(codes.Unimplemented, "method SignIn not implemented")
+}
+func (UnimplementedTrustServer) SignOut(context.Context, *SignOutRequest) (*SignOutReply, error) {
+	return nil, status.Error(codes.Unimplemented, "method SignOut not implemented")
+}
+func (UnimplementedTrustServer) ShowCaller(context.Context, *ShowCallerRequest) (*User, error) {
+	return nil, status.Error(codes.Unimplemented, "method ShowCaller not implemented")
 }
 func (UnimplementedTrustServer) ListAudit(context.Context, *ListAuditRequest) (*ListAuditReply, error) {
 	return nil, status.Error(codes.Unimplemented, "method ListAudit not implemented")
@@ -550,6 +622,78 @@ func _Trust_RemoveUser_Handler(srv interface{}, ctx context.Context, dec func(in
 	return interceptor(ctx, in, info, handler)
 }
 
+func _Trust_SetPassword_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(SetPasswordRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(TrustServer).SetPassword(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Trust_SetPassword_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(TrustServer).SetPassword(ctx, req.(*SetPasswordRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Trust_SignIn_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(SignInRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(TrustServer).SignIn(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Trust_SignIn_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(TrustServer).SignIn(ctx, req.(*SignInRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Trust_SignOut_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(SignOutRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(TrustServer).SignOut(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Trust_SignOut_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(TrustServer).SignOut(ctx, req.(*SignOutRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Trust_ShowCaller_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ShowCallerRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(TrustServer).ShowCaller(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Trust_ShowCaller_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(TrustServer).ShowCaller(ctx, req.(*ShowCallerRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 func _Trust_ListAudit_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(ListAuditRequest)
 	if err := dec(in); err != nil {
@@ -626,6 +770,22 @@ var Trust_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "RemoveUser",
 			Handler:    _Trust_RemoveUser_Handler,
+		},
+		{
+			MethodName: "SetPassword",
+			Handler:    _Trust_SetPassword_Handler,
+		},
+		{
+			MethodName: "SignIn",
+			Handler:    _Trust_SignIn_Handler,
+		},
+		{
+			MethodName: "SignOut",
+			Handler:    _Trust_SignOut_Handler,
+		},
+		{
+			MethodName: "ShowCaller",
+			Handler:    _Trust_ShowCaller_Handler,
 		},
 		{
 			MethodName: "ListAudit",

@@ -89,12 +89,14 @@ func (f *watchedFile) ReadAt(p []byte, off int64) (int, error) {
 		h = &f.w.reads
 	}
 	defer f.w.leave(op, h)
+	f.w.in.add(len(p))
 	return f.File.ReadAt(p, off)
 }
 
 func (f *watchedFile) WriteAt(p []byte, off int64) (int, error) {
 	op := f.w.enter(f.write)
 	defer f.w.leave(op, nil)
+	f.w.out.add(len(p))
 	return f.File.WriteAt(p, off)
 }
 
@@ -113,6 +115,7 @@ func (f *watchedFile) sync(do func() error) error {
 
 // WriteSync implements vfs.SyncWriter. It counts as a Sync that has more to do.
 func (f *watchedFile) WriteSync(p []byte, off int64) error {
+	f.w.out.add(len(p))
 	return f.sync(func() error { return vfs.WriteSync(f.File, p, off) })
 }
 

@@ -18,9 +18,10 @@ package diskwatch
 
 import (
 	"context"
-	"slices"
 	"sync/atomic"
 	"time"
+
+	"github.com/ashlar-storage/ashlar/storage/latency"
 )
 
 // Class says which request waits for an operation.
@@ -61,6 +62,11 @@ type Health struct {
 	Syncs, Reads Latency
 	// UsualSync is the median of the log's syncs in the last hours, 0 when there was none.
 	UsualSync time.Duration
+	// Both has Syncs and Reads together: the operations that hosts wait for.
+	Both Latency
+	// In and Out are the reads and writes of all files, and Waiting is the number of operations under way.
+	In, Out Rate
+	Waiting int
 }
 
 // Latency is how long operations took.
@@ -72,18 +78,19 @@ type Latency struct {
 
 // Watch watches one disk. Run it.
 type Watch struct {
-	start  time.Time
-	beat   atomic.Pointer[beat]
-	slots  [slotsMax]atomic.Uint64 // begin in µs × classes + class; 0: free
-	turn   atomic.Uint32
-	syncs  histogram
-	reads  histogram
-	health atomic.Pointer[Health]
+	start   time.Time
+	beat    atomic.Pointer[beat]
+	slots   [slotsMax]atomic.Uint64 // begin in µs × classes + class; 0: free
+	turn    atomic.Uint32
+	syncs   histogram
+	reads   histogram
+	in, out flow
+	health  atomic.Pointer[Health]
 
 	// Owned by Run.
 	last, lastReads [spans]counts
 	at              int
-	usual           [buckets]float64
+	usual           [latency.Buckets]float64
 }
 
 // beat is the last Tick: its time after start, and for how long the process had not run until then.
@@ -172,9 +179,15 @@ func (w *Watch) tick() {
 	for i, n := range w.last[w.at] {
 		w.usual[i] = w.usual[i]*usualDecay + float64(n)
 	}
+	h := &Health{
+		Syncs: summary(w.last), Reads: summary(w.lastReads), Both: summary(w.last, w.lastReads), UsualSync: latency.Quantile(w.usual[:], 0.5),
+		In: w.in.rate(w.at, at), Out: w.out.rate(w.at, at),
+	}
+	for i := range w.slots {
+		if w.slots[i].Load() != 0 {
+			h.Waiting++
+		}
+	}
 	w.at = (w.at + 1) % spans
-	w.health.Store(&Health{
-		Syncs: latency(slices.Values(w.last[:])), Reads: latency(slices.Values(w.lastReads[:])),
-		UsualSync: quantile(w.usual[:], 0.5),
-	})
+	w.health.Store(h)
 }

@@ -205,16 +205,3 @@ func TestHealth(t *testing.T) {
 		t.Errorf("idle: %+v", h)
 	}
 }
-
-// TestBuckets: each time is in the bucket that ends behind it.
-func TestBuckets(t *testing.T) {
-	for us := time.Duration(1); us < 1<<31; us += us/7 + 1 {
-		i := bucket(us * time.Microsecond)
-		if end := upper(i); end <= us*time.Microsecond-time.Microsecond || i > 0 && upper(i-1) > us*time.Microsecond {
-			t.Fatalf("%d µs is in bucket %d, from %v to %v", us, i, upper(i-1), end)
-		}
-	}
-	if bucket(0) != 0 || bucket(1<<62) != buckets-1 {
-		t.Error("what is out of range has no bucket")
-	}
-}

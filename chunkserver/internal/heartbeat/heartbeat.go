@@ -18,9 +18,11 @@ import (
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/digest"
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/diskwatch"
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/multiraft"
+	"github.com/ashlar-storage/ashlar/chunkserver/internal/scrub"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 	"github.com/ashlar-storage/ashlar/storage/level"
 	"github.com/ashlar-storage/ashlar/storage/recordcopy"
+	"github.com/ashlar-storage/ashlar/storage/stream"
 )
 
 const (
@@ -72,7 +74,12 @@ type Config struct {
 	Addresses func(map[layout.ChunkserverID]string)
 	// Digest returns the last digest of a copyset's replica, or nil.
 	Digest func(layout.CopysetID) *digest.Result
-	Logger *zap.Logger
+	// Links returns the state of the streams to other chunkservers, and Scrub that of the scrub. Both may be nil.
+	Links func() map[layout.ChunkserverID]*stream.Break
+	Scrub func() scrub.State
+	// Metaservers is the list in the configuration.
+	Metaservers []string
+	Logger      *zap.Logger
 }
 
 // Disk is the state of a disk.

@@ -24,6 +24,7 @@ func (b *Beat) report() *metav1.ChunkserverHeartbeatRequest {
 		Version: b.cfg.Version, Level: uint32(level.Newest), TimeUnixMs: time.Now().UnixMilli(), ElectionRevision: b.id.Revision(),
 		Capacity: uint64(max(d.Capacity, 0)), Used: uint64(max(d.Used, 0)), Disk: health(&d), Generation: b.id.Generation(),
 		Space: space(&d.Space), History: b.id.history.told(), KeepsRecords: b.cfg.Records != nil,
+		Links: b.cfg.links(), Figures: figures(&d), Scrub: b.cfg.scrubbing(),
 	}
 	r.Run, r.LogOrigin, r.LogPosition = b.id.origin.told()
 	if d.Err != nil {
@@ -95,6 +96,40 @@ func health(d *Disk) *metav1.DiskHealth {
 		Reads: uint64(d.Reads.Count), ReadP50Us: us(d.Reads.P50), ReadP99Us: us(d.Reads.P99),
 		StalledMs: uint64(d.Stalled.Milliseconds()), UsageAgeMs: uint64(d.Age.Milliseconds()),
 	}
+}
+
+func figures(d *Disk) *metav1.Figures {
+	return &metav1.Figures{
+		ReadsPerSecond: d.In.Operations, ReadBytesPerSecond: d.In.Bytes, WritesPerSecond: d.Out.Operations, WrittenBytesPerSecond: d.Out.Bytes,
+		P50Us: uint64(d.Both.P50.Microseconds()), P99Us: uint64(d.Both.P99.Microseconds()), Waiting: uint64(d.Waiting),
+	}
+}
+
+func (c *Config) links() *metav1.Links {
+	if c.Links == nil {
+		return nil
+	}
+	out := &metav1.Links{Metaservers: c.Metaservers}
+	for id, b := range c.Links() {
+		if b == nil {
+			out.Reached = append(out.Reached, uint64(id))
+		} else {
+			out.Broken = append(out.Broken, &metav1.BrokenLink{Chunkserver: uint64(id), ForMs: uint64(b.For.Milliseconds()), Cause: b.Cause})
+		}
+	}
+	return out
+}
+
+func (c *Config) scrubbing() *metav1.Scrubbing {
+	if c.Scrub == nil {
+		return nil
+	}
+	s := c.Scrub()
+	out := &metav1.Scrubbing{Unrepairable: uint64(len(s.Bad)), Unreadable: uint64(s.Last.Skipped)}
+	if s.Running {
+		out.BeganUnixMs, out.DoneBytes = s.Began.UnixMilli(), uint64(s.Tally.Verified)*layout.BlockSize
+	}
+	return out
 }
 
 func space(s *Space) *metav1.DiskSpace {

@@ -22,7 +22,8 @@ type link struct {
 	purpose stream.Purpose
 	cancel  context.CancelFunc
 	// conn is the stream, nil while there is none.
-	conn atomic.Pointer[stream.Conn]
+	conn    atomic.Pointer[stream.Conn]
+	contact stream.Contact
 	// version is that of the last stream, 0 before the first.
 	version atomic.Uint32
 	mu      struct {
@@ -145,6 +146,7 @@ func (l *link) run(ctx context.Context) {
 	for ctx.Err() == nil {
 		began := time.Now()
 		err := l.session(ctx)
+		l.contact.Lost(err)
 		if time.Since(began) > redialMax {
 			pause, told = redialMin, false
 		}
@@ -172,6 +174,7 @@ func (l *link) session(ctx context.Context) error {
 	}
 	l.version.Store(uint32(conn.Version))
 	l.conn.Store(conn)
+	l.contact.Made(conn)
 	err = conn.Run(ctx, l, func([]byte) error { return errAnswered }, nil)
 	l.conn.Store(nil)
 	return err

@@ -211,6 +211,16 @@ func (n *Net) Send(to layout.ChunkserverID, msgs []multiraft.Message) {
 	}
 }
 
+// Links returns the state of the streams to each other chunkserver: nil if it is reached. The stream for entries may be
+// busy for long, so the stream for the other messages counts.
+func (n *Net) Links() map[layout.ChunkserverID]*stream.Break {
+	out := map[layout.ChunkserverID]*stream.Break{}
+	for id, p := range *n.peers.Load() {
+		out[id] = p.control.contact.Broken()
+	}
+	return out
+}
+
 // Exact tells whether a chunkserver knows exact compare and writes; see multiraft.Config.
 func (n *Net) Exact(cs layout.ChunkserverID) bool {
 	p := (*n.peers.Load())[cs]

@@ -178,7 +178,8 @@ func (s *Scrubber) change(f func(st *State)) {
 	f(&s.mu.st)
 }
 
-func (s *Scrubber) state() State {
+// State returns a copy of the state. It does not wait for the disk.
+func (s *Scrubber) State() State {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.mu.st.clone()
@@ -251,7 +252,7 @@ func (s *Scrubber) begin() bool {
 // pass goes on with the present pass until it ends, another one is asked for, or ctx ends.
 func (s *Scrubber) pass(ctx context.Context) {
 	for _, id := range s.disk.Copysets() {
-		at := s.state().At
+		at := s.State().At
 		if id < at.Copyset {
 			continue
 		}
@@ -280,7 +281,7 @@ func (s *Scrubber) pass(ctx context.Context) {
 	}
 	s.change(func(st *State) { st.end(time.Now()) })
 	s.save()
-	st := s.state()
+	st := s.State()
 	s.log.Info("scrub ended", zap.Uint64("pass", st.Pass), zap.Duration("took", st.Ended.Sub(st.Began)),
 		zap.Int64("blocks", st.Last.Verified), zap.Int64("damaged", st.Last.Damaged), zap.Int64("repaired", st.Last.Repaired),
 		zap.Int64("unrepairable", st.Last.Unrepairable), zap.Int64("skipped_chunks", st.Last.Skipped))
@@ -399,7 +400,7 @@ func (s *Scrubber) keep(ctx context.Context) {
 // save writes the state. Only the first of several failures in a row is logged, and the scrub goes on without.
 func (s *Scrubber) save() {
 	s.saved = time.Now()
-	st := s.state()
+	st := s.State()
 	err := s.file.Replace(st.encode())
 	if err != nil && s.unsaved == nil {
 		s.log.Warn("state of the scrub not saved", zap.Error(err))
@@ -485,7 +486,7 @@ func (s *Scrubber) retry(ctx context.Context) {
 	}
 	began := time.Now()
 	defer func() { s.retried = time.Now() }()
-	for _, f := range s.state().Bad {
+	for _, f := range s.State().Bad {
 		if s.interrupted(ctx) || time.Since(began) > retryMax {
 			break
 		}

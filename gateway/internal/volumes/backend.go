@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"sync"
 
+	"github.com/ashlar-storage/ashlar/gateway/internal/meter"
 	"github.com/ashlar-storage/ashlar/gateway/internal/scsi/backend"
 	"github.com/ashlar-storage/ashlar/gateway/internal/scsi/countdown"
 	"github.com/ashlar-storage/ashlar/gateway/internal/session"
@@ -23,8 +24,9 @@ import (
 type volumeBackend struct {
 	owner *backends
 	backendKey
-	// erasure belongs to the volume; all backends of the volume share it.
+	// erasure and meter belong to the volume; all backends of the volume share them.
 	erasure *erasure
+	meter   *meter.Meter
 
 	// uses counts the users of the backend. At 0, place is its element of backends.unused, if it is kept. Both are
 	// guarded by owner.mu.
@@ -65,6 +67,7 @@ func (b *volumeBackend) Read(ctx context.Context, p []byte, off int64) error {
 	if err != nil {
 		return err
 	}
+	defer b.meter.End(b.meter.Begin(), meter.Read, len(p))
 	whole := len(p) &^ (sector - 1)
 	if err := h.ReadAt(ctx, p[:whole], off); err != nil || whole == len(p) {
 		return outcome(err, off)
@@ -88,6 +91,7 @@ func (b *volumeBackend) Write(ctx context.Context, p []byte, off int64) error {
 	if err != nil {
 		return err
 	}
+	defer b.meter.End(b.meter.Begin(), meter.Write, len(p))
 	return outcome(h.WriteAt(ctx, p, off), off)
 }
 
@@ -97,6 +101,7 @@ func (b *volumeBackend) Unmap(ctx context.Context, off, length int64) error {
 	if err != nil {
 		return err
 	}
+	defer b.meter.End(b.meter.Begin(), meter.Write, 0)
 	return outcome(h.Discard(ctx, off, length), off)
 }
 
@@ -106,6 +111,7 @@ func (b *volumeBackend) CompareAndWrite(ctx context.Context, off int64, compare,
 	if err != nil {
 		return 0, err
 	}
+	defer b.meter.End(b.meter.Begin(), meter.Write, len(write))
 	received, err := h.CompareAndWrite(ctx, compare, write, off)
 	if err == nil {
 		session.OnReceipt(ctx, received)

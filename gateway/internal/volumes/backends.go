@@ -4,8 +4,10 @@ import (
 	"container/list"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/gateway/internal/meter"
 	"github.com/ashlar-storage/ashlar/gateway/internal/scsi/backend"
 	"github.com/ashlar-storage/ashlar/gateway/internal/session"
 	"github.com/ashlar-storage/ashlar/storage/layout"
@@ -43,6 +45,8 @@ type backends struct {
 	// erasures carries out the SANITIZE commands.
 	erasures *erasures
 	fences   fences
+	// Meters count the operations of hosts.
+	Meters meter.Meters
 	// space is the metaserver's last report on the volumes; nil before the first.
 	space atomic.Pointer[map[layout.VolumeID]volumeSpace]
 
@@ -71,6 +75,7 @@ func newBackends(doer volume.Doer, attacher volume.Attacher, inFlight int64) *ba
 	bs := &backends{unusedMax: unusedMax, erasures: newErasures(), newProof: func() volume.Proof { return new(session.Proof) }}
 	bs.moves.log, bs.awake.proof = zap.NewNop(), &session.Proof{Arrival: true}
 	bs.client = volume.New(doer, attacher, inFlight, bs.moves.note)
+	bs.client.Held = func(id layout.VolumeID, d time.Duration) { bs.Meters.Of(id).Held(d) }
 	bs.erasures.open = bs.openForAll
 	bs.mu.volumes = map[layout.VolumeID]State{}
 	bs.mu.open = map[backendKey]*volumeBackend{}
@@ -94,7 +99,7 @@ func (bs *backends) open(id layout.VolumeID, initiator string) *volumeBackend {
 		if !ok {
 			return nil
 		}
-		m = &volumeBackend{owner: bs, backendKey: key, erasure: bs.erasures.of(id), refreshing: make(chan struct{}, 1)}
+		m = &volumeBackend{owner: bs, backendKey: key, erasure: bs.erasures.of(id), meter: bs.Meters.Of(id), refreshing: make(chan struct{}, 1)}
 		m.mu.access = layout.AccessGeneration(v.Reservations.Access)
 		m.mu.handle = bs.client.Open(v.Placement, initiator, m.mu.access, bs.newProof)
 		m.mu.handle.Prepare()
@@ -198,7 +203,9 @@ func (bs *backends) Update(volumes map[layout.VolumeID]State, allowed func(layou
 	bs.mu.Lock()
 	defer bs.mu.Unlock()
 	bs.mu.volumes = volumes
-	bs.erasures.keep(func(id layout.VolumeID) bool { _, ok := volumes[id]; return ok })
+	exported := func(id layout.VolumeID) bool { _, ok := volumes[id]; return ok }
+	bs.erasures.keep(exported)
+	bs.Meters.Keep(exported)
 	for key, m := range bs.mu.open {
 		v, ok := volumes[key.volume]
 		if !ok || !allowed(key.volume, key.initiator) {

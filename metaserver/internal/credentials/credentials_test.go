@@ -147,7 +147,7 @@ func TestRotationWithoutKey(t *testing.T) {
 	b.must(errors.Join(b.renew("a"), b.renew("b")))
 	b.report(0, "a", "b")
 	b.progress("^$")
-	if got := b.Roll.Problems(); len(got) != 1 || !strings.Contains(got[0], "machine c counts no more") {
+	if got := b.Roll.Problems(); len(got) != 1 || !strings.Contains(got[0].String(), "machine c counts no more") {
 		t.Error(got)
 	}
 }
@@ -165,7 +165,7 @@ func TestOwnClock(t *testing.T) {
 	if err := b.renew("a"); err == nil || !strings.Contains(err.Error(), "most machines disagree") {
 		t.Error(err)
 	}
-	if got := b.Roll.Problems(); len(got) != 1 || !strings.Contains(got[0], "clock of the active metaserver") {
+	if got := b.Roll.Problems(); len(got) != 1 || !strings.Contains(got[0].String(), "clock of the active metaserver") {
 		t.Error(got)
 	}
 }

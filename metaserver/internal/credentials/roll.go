@@ -3,7 +3,6 @@ package credentials
 import (
 	"context"
 	"crypto/sha256"
-	"fmt"
 	"maps"
 	"slices"
 	"sync"
@@ -14,6 +13,7 @@ import (
 
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/refuse"
+	"github.com/ashlar-storage/ashlar/storage/alarm"
 	"github.com/ashlar-storage/ashlar/storage/trust"
 )
 
@@ -172,23 +172,21 @@ func (r *Roll) ClockConfirmed() bool {
 	return r.Complete() && (against == 0 || against < agree)
 }
 
-// Problems returns a sentence for each machine that loses its certificate, or has lost it.
-func (r *Roll) Problems() (out []string) {
+// Problems returns an alarm for each machine that loses its certificate, or has lost it.
+func (r *Roll) Problems() (out []alarm.Alarm) {
 	now, s := r.c.o.Now(), r.c.State()
 	off, agree := r.clocks()
 	if len(off) > agree {
-		return []string{fmt.Sprintf("The clock of the active metaserver shows %s (UTC), and most machines disagree. "+
-			"No certificate is renewed: set the clock.", date(now.UnixMilli()))}
+		return []alarm.Alarm{alarm.MetaserverClock.Raise(alarm.With{"time": date(now.UnixMilli())})}
 	}
 	for _, m := range r.c.Machines() {
 		switch left := time.UnixMilli(m.ExpiresUnixMs).Sub(now); {
 		case slices.Contains(off, m.Name):
-			out = append(out, fmt.Sprintf("The clock of machine %s is more than an hour off, so its certificate is not renewed: set the clock.", m.Name))
+			out = append(out, alarm.MachineClock.Raise(alarm.With{"machine": m.Name}))
 		case left < 0 || !slices.ContainsFunc(s.Authorities, func(a Authority) bool { return a.is(m.Authority) }):
-			out = append(out, fmt.Sprintf("The certificate of machine %s counts no more: join the machine again (ashlar machine token), "+
-				"or remove it (ashlar machine remove %s).", m.Name, m.Name))
+			out = append(out, alarm.CertificateEnded.Raise(alarm.With{"machine": m.Name}))
 		case left < endsSoon:
-			out = append(out, fmt.Sprintf("The certificate of machine %s ends on %s (UTC): start a daemon there, which renews it.", m.Name, date(m.ExpiresUnixMs)))
+			out = append(out, alarm.CertificateEnds.Raise(alarm.With{"machine": m.Name, "time": date(m.ExpiresUnixMs)}))
 		}
 	}
 	return out

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/password"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/refuse"
 	"github.com/ashlar-storage/ashlar/storage/trust"
 )
@@ -25,11 +26,15 @@ type User struct {
 	CreatedUnixMs int64  `json:"created_unix_ms"`
 	// ExpiresUnixMs is the end of the token; 0: none.
 	ExpiresUnixMs int64 `json:"expires_unix_ms,omitempty"`
+	// Password is nil for a user without one. A new token ends the password and the sign-ins.
+	Password *password.Hash `json:"password,omitempty"`
+	SignIns  []SignIn       `json:"sign_ins,omitempty"`
 }
 
 // Users has the users.
 type Users struct {
-	c *Credentials
+	c     *Credentials
+	guard password.Guard
 
 	mu struct {
 		*sync.RWMutex // the Writer's
@@ -106,7 +111,7 @@ func (us *Users) Of(token string) (string, trust.Rank, error) {
 	defer us.mu.RUnlock()
 	for _, u := range us.mu.users {
 		switch {
-		case u.Token != sum:
+		case !u.has(sum, now):
 		case u.ExpiresUnixMs != 0 && u.ExpiresUnixMs < now:
 			return "", trust.NoRank, trust.Unknown("the token of %s ended on %s, and the clock of the metaserver shows %s (UTC): %s %s --role %s --replace",
 				u.Name, date(u.ExpiresUnixMs), date(now), remedy, u.Name, u.Rank)

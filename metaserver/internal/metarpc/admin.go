@@ -9,8 +9,8 @@ import (
 	"github.com/ashlar-storage/ashlar/metaserver/internal/namespace"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/picture"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/refuse"
-	"github.com/ashlar-storage/ashlar/storage/layout"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/snapshotrpc"
+	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
 // admin serves the command line. Each part has the calls about one kind of thing.

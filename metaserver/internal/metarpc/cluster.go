@@ -20,7 +20,7 @@ func (a *clusterCalls) ClusterStatus(ctx context.Context, _ *metav1.ClusterStatu
 	t := termOf(ctx)
 	m := picture.Metaserver{
 		Version: a.s.o.Version, Level: t.Level, Candidates: a.s.o.Candidates(), Hindered: a.s.o.Hindered(ctx), Trouble: t.Trouble(),
-		Restored: t.History.Restored(),
+		Restored: t.History.Restored(), Address: a.s.o.Address, Lacks: a.s.names.Lacks, Scrubs: t.figures.Scrubs(),
 	}
 	m.Etcd, m.EtcdFull = a.s.o.Etcd()
 	if t.Unreached != nil {
@@ -29,6 +29,26 @@ func (a *clusterCalls) ClusterStatus(ctx context.Context, _ *metav1.ClusterStatu
 	out := a.s.picture(ctx).Status(t.Topology.Cluster(), t.Namespace, m)
 	picture.AddTrust(out, t.Credentials, a.s.o.ClearEtcd())
 	return out, nil
+}
+
+// Status returns the status of the cluster for the metrics, nil outside of a term.
+func (s *Server) Status(ctx context.Context) *metav1.ClusterStatusReply {
+	t := s.enter()
+	if t == nil {
+		return nil
+	}
+	defer t.calls.Done()
+	out, _ := (&clusterCalls{s}).ClusterStatus(context.WithValue(ctx, termKey{}, t), nil) // it has no error
+	return out
+}
+
+func (a *clusterCalls) ShowFigures(ctx context.Context, r *metav1.ShowFiguresRequest) (*metav1.ShowFiguresReply, error) {
+	t := termOf(ctx)
+	return t.figures.Show(t.Topology.View(), t.Namespace.View().Volumes, r.GetVolume())
+}
+
+func (a *clusterCalls) ListTasks(ctx context.Context, _ *metav1.ListTasksRequest) (*metav1.ListTasksReply, error) {
+	return picture.Tasks(a.s.picture(ctx), termOf(ctx).figures.Scrubs()), nil
 }
 
 func (a *clusterCalls) UpgradeStatus(ctx context.Context, _ *metav1.UpgradeStatusRequest) (*metav1.UpgradeStatusReply, error) {

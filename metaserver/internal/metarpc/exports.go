@@ -170,7 +170,7 @@ func (e *Exports) build(t *topology.Topology, n *namespace.Namespace) *metav1.Ex
 	for _, g := range p.Cluster.Gateways {
 		m := picture.Gateway(g)
 		m.LastHeartbeatUnixMs, m.Sessions, m.ClockSkewMs = 0, 0, 0
-		m.Up = g.MayServe // hosts are not told that gateways are down just because a metaserver has become active
+		m.Up = g.MayServe && !g.CutOff // hosts are not told that gateways are down just because a metaserver has become active
 		if !g.MayServe && min(time.Since(g.Last), p.Cluster.Age) > goneAfter {
 			m.Portals = nil
 		}

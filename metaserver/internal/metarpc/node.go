@@ -10,20 +10,13 @@ import (
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/directory"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/links"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/picture"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/refuse"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/replicas"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/schedule"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/topology"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/trustrpc"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 	"github.com/ashlar-storage/ashlar/storage/level"
-)
-
-// Limits of one message.
-const (
-	peersMax = 32
-	usageMax = 100_000
 )
 
 // node serves chunkservers and gateways.
@@ -96,7 +89,7 @@ func (n *node) ChunkserverHeartbeat(ctx context.Context, r *metav1.ChunkserverHe
 	}
 	b.Copysets = make([]topology.CopysetReport, 0, len(r.GetCopysets()))
 	for _, c := range r.GetCopysets() {
-		rep, err := report(c)
+		rep, err := picture.Report(c)
 		if err != nil {
 			return nil, err
 		}
@@ -112,12 +105,14 @@ func (n *node) ChunkserverHeartbeat(ctx context.Context, r *metav1.ChunkserverHe
 	if err != nil {
 		return nil, err
 	}
+	t.Topology.Hear(links.Daemon{Chunkserver: b.ID}, picture.Links(r.GetLinks(), r.GetRun()))
+	t.figures.Chunkserver(b.ID, r.GetFigures(), r.GetScrub())
 	n.bind(ctx, b.ID)
 	out := &metav1.ChunkserverHeartbeatReply{
 		ElectionRevision: t.Topology.Revision(), IntervalMs: uint32(a.Interval.Milliseconds()), DiskSlow: a.Slow,
 		KeepsUsage: true, Copied: a.Copied, History: t.History.Mark(),
 	}
-	if r.GetKeepsRecords() && r.GetDiskError() == "" && t.keepers.chosen(b.ID, t.Topology.Chunkservers.Zone(b.ID), time.Now()) {
+	if r.GetKeepsRecords() && r.GetDiskError() == "" && t.keepers.Chosen(b.ID, t.Topology.Chunkservers.Zone(b.ID), time.Now()) {
 		if f, _, ok := n.s.o.Copy(); ok {
 			out.Records = f.Content[:]
 		}
@@ -137,43 +132,6 @@ func wall(ms int64) time.Time {
 		return time.Time{}
 	}
 	return time.UnixMilli(ms)
-}
-
-// report reads the report about one copyset from a message.
-func report(c *metav1.CopysetReport) (topology.CopysetReport, error) {
-	if len(c.GetPeers()) > peersMax || len(c.GetUsage()) > usageMax {
-		return topology.CopysetReport{}, refuse.As(refuse.Exhausted, "copyset %d: a report with %d peers and %d volumes, the limits are %d and %d",
-			c.GetCopyset(), len(c.GetPeers()), len(c.GetUsage()), peersMax, usageMax)
-	}
-	out := topology.CopysetReport{
-		Copyset: layout.CopysetID(c.GetCopyset()),
-		Report: schedule.Report{
-			Peer: layout.PeerID(c.GetPeer()), Leader: c.GetLeader(), LeaderPeer: layout.PeerID(c.GetLeaderPeer()), Term: c.GetTerm(),
-			Applied: c.GetApplied(), Commit: c.GetCommit(), ConfVersion: c.GetConfVersion(), ConfKept: c.GetConfKept(), Error: c.GetError(),
-			ImagePeer: layout.PeerID(c.GetSnapshotPeer()), ImageDone: c.GetSnapshotDone(), ImageTotal: c.GetSnapshotTotal(),
-		},
-	}
-	if d := c.GetDigest(); len(d.GetSum()) == len(out.Digest.Sum) {
-		out.Digest = replicas.Digest{Peer: out.Peer, Index: d.GetIndex(), Format: d.GetFormat(), Sum: [16]byte(d.GetSum())}
-	}
-	for _, p := range c.GetPeers() {
-		m := schedule.Member{ID: layout.PeerID(p.GetId()), Chunkserver: layout.ChunkserverID(p.GetChunkserver()), Match: p.GetMatch()}
-		if p.GetRole() == metav1.PeerRole_PEER_ROLE_LEARNER {
-			m.Role = schedule.Learner
-		}
-		out.Members = append(out.Members, m)
-	}
-	if c.GetLeader() && !c.GetUsageKept() {
-		out.Usage = make(map[layout.VolumeID]uint64, len(c.GetUsage()))
-		out.Kept = map[layout.VolumeID]schedule.Kept{}
-		for _, u := range c.GetUsage() {
-			id := layout.VolumeID(u.GetVolume())
-			if out.Usage[id] = u.GetAllocated(); u.GetKept() > 0 || u.GetVersions() > 0 || u.GetBased() {
-				out.Kept[id] = schedule.Kept{Bytes: u.GetKept(), Versions: int(u.GetVersions()), Based: u.GetBased()}
-			}
-		}
-	}
-	return out, nil
 }
 
 func (n *node) RegisterGateway(ctx context.Context, r *metav1.RegisterGatewayRequest) (*metav1.RegisterGatewayReply, error) {
@@ -213,6 +171,10 @@ func (n *node) GatewayHeartbeat(ctx context.Context, r *metav1.GatewayHeartbeatR
 	if err != nil {
 		return nil, err
 	}
+	if r.GetLinks() != nil {
+		t.Topology.Hear(links.Daemon{Gateway: r.GetId()}, picture.Links(r.GetLinks(), 0))
+	}
+	t.figures.Gateway(r.GetId(), r.GetTraffic())
 	t.Exports.Confirmed(r.GetId(), r.GetExportsRevision())
 	reply := &metav1.GatewayHeartbeatReply{IntervalMs: uint32(interval.Milliseconds()), History: t.History.Mark()}
 	if r.GetSpace() {

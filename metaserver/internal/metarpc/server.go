@@ -21,10 +21,13 @@ import (
 	"github.com/ashlar-storage/ashlar/metaserver/internal/backup"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/credentials"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/election"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/figures"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/history"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/keepers"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/namespace"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/picture"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/reach"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/refuse"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/relay"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/sessions"
@@ -108,7 +111,8 @@ type Options struct {
 
 // Server serves the Admin and Node services.
 type Server struct {
-	o Options
+	o     Options
+	names reach.Names
 
 	mu struct {
 		sync.Mutex
@@ -126,9 +130,10 @@ type running struct {
 	calls sync.WaitGroup
 
 	sessions sessions.Table
+	figures  figures.Table
 	resets   *resets
 	waiting  waiting
-	keepers  keepers
+	keepers  keepers.Keepers
 }
 
 // termKey is the context key of a call's term.

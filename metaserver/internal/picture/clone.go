@@ -40,19 +40,8 @@ func Clones(names *namespace.View, b layout.Base) (out []string) {
 	return out
 }
 
-// clones adds work that does not go on to a cluster's status, and the space of deleted volumes that clones need.
+// clones adds the space of deleted volumes that clones need to a cluster's status.
 func (p *Picture) clones(out *metav1.ClusterStatusReply) {
-	stuck := 0
-	for _, v := range p.Names.Volumes {
-		if why := p.Names.WorkErrors[v.ID]; why != "" {
-			if stuck++; stuck <= listMax {
-				out.Problems = append(out.Problems, fmt.Sprintf("The %s of volume %s does not go on: %s.", v.Clone.Work.Kind, v.Name, why))
-			}
-		}
-	}
-	if stuck > listMax {
-		out.Problems = append(out.Problems, fmt.Sprintf("The work on %d more volumes does not go on: see ashlar volume list.", stuck-listMax))
-	}
 	var held uint64
 	for id, s := range p.Names.Snapshots {
 		if s.Gone {

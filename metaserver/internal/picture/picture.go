@@ -113,37 +113,25 @@ func (p *Picture) stalled(v *namespace.VolumeRecord) string {
 	if p.young || v.Deleting || v.Trash != nil {
 		return ""
 	}
-	var out []string
-	n := 0
-	seen := map[layout.CopysetID]bool{}
+	var waiting []layout.CopysetID
 	for _, r := range v.Ranges {
 		for _, id := range r.Copysets {
-			c, ok := p.copysets[id]
-			if seen[id] || ok && !p.noQuorum(c) {
-				continue
-			}
-			seen[id] = true
-			n++
-			if len(out) < listMax {
-				out = append(out, p.whyStalled(id, c, ok))
+			if c, ok := p.copysets[id]; !ok || p.health(c) == stopped {
+				waiting = append(waiting, id)
 			}
 		}
 	}
-	if n > len(out) {
-		out = append(out, fmt.Sprintf("and %d more copysets", n-len(out)))
+	slices.Sort(waiting)
+	waiting = slices.Compact(waiting)
+	var out []string
+	for _, id := range first(waiting, listMax) {
+		c, ok := p.copysets[id]
+		out = append(out, p.whyStalled(id, c, ok))
+	}
+	if n := len(waiting) - len(out); n > 0 {
+		out = append(out, fmt.Sprintf("and %d more %s", n, one(n, "copyset", "copysets")))
 	}
 	return strings.Join(out, "; ")
-}
-
-// electing is the time without a leader after which a copyset is reported.
-const electing = 5 * time.Second
-
-// noQuorum tells whether a copyset does not serve, other than for the moment of an election.
-func (p *Picture) noQuorum(c topology.Copyset) bool {
-	if c.Quorum {
-		return false
-	}
-	return c.Live <= c.Voters/2 || c.Leaderless > electing
 }
 
 func (p *Picture) whyStalled(id layout.CopysetID, c topology.Copyset, known bool) string {
@@ -164,6 +152,7 @@ func (p *Picture) dead(c topology.Copyset) string {
 		switch s, ok := p.Servers[m.Chunkserver]; {
 		case !ok:
 			out = append(out, fmt.Sprintf("chunkserver %d is not on record", m.Chunkserver))
+		case s.Silent:
 		case !s.Up:
 			out = append(out, fmt.Sprintf("chunkserver %d is down", m.Chunkserver))
 		case rep == nil || rep.Peer != m.ID:
@@ -218,7 +207,7 @@ func Chunkserver(c topology.Chunkserver) *metav1.Chunkserver {
 		Id: uint64(c.ID), Address: c.Address, AdminAddress: c.AdminAddress, Pool: c.Pool, Zone: c.Zone, Server: c.Server,
 		Version: c.Version, State: metav1.ChunkserverState_CHUNKSERVER_STATE_UP, Capacity: c.Capacity, Used: c.Used,
 		Copysets: uint32(c.Copysets), Leaders: uint32(c.Leaders), DiskError: c.DiskError, ClockSkewMs: c.Skew.Milliseconds(),
-		Disk: diskMessage(c.Disk), DiskSlow: c.Slow, Space: spaceMessage(c.Space), Level: uint32(c.Level),
+		Disk: diskMessage(c.Disk), DiskSlow: c.Slow, Space: spaceMessage(c.Space), Level: uint32(c.Level), Silent: c.Silent,
 	}
 	switch {
 	case !c.Up:
@@ -271,7 +260,7 @@ func Gateway(g topology.Gateway) *metav1.Gateway {
 	out := &metav1.Gateway{
 		Id: g.ID, Name: g.Name, Portals: slices.Clone(g.Portals), Tpgt: uint32(g.TPGT), RelativePort: uint32(g.RelativePort),
 		Version: g.Version, Up: g.Up, Sessions: g.Sessions, ClockSkewMs: g.Skew.Milliseconds(), AdminAddress: g.AdminAddress,
-		Level: uint32(g.Level),
+		Level: uint32(g.Level), CutOff: g.CutOff,
 	}
 	if !g.Last.IsZero() {
 		out.LastHeartbeatUnixMs = g.Last.UnixMilli()

@@ -6,7 +6,6 @@ import (
 	"time"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/namespace"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/snapshots"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/versions"
 )
@@ -46,20 +45,8 @@ func Schedules(all []snapshots.Planned) *metav1.ListSchedulesReply {
 // reportsLate is the time after a change of a volume's snapshots for which its copysets may report the versions of before.
 const reportsLate = 15 * time.Second
 
-// snapshots adds failing schedules and versions without a record to a cluster's status.
-func (p *Picture) snapshots(out *metav1.ClusterStatusReply, n *namespace.Namespace) {
-	failing := 0
-	for _, c := range n.Snapshots.Schedules.List() {
-		if c.Failure == "" {
-			continue
-		}
-		if failing++; failing <= listMax {
-			out.Problems = append(out.Problems, fmt.Sprintf("The schedule of %s takes no snapshots: %s.", few(c.Names), c.Failure))
-		}
-	}
-	if failing > listMax {
-		out.Problems = append(out.Problems, fmt.Sprintf("%d more schedules take no snapshots: see ashlar volume snapshot schedule.", failing-listMax))
-	}
+// snapshots adds versions without a record to a cluster's status.
+func (p *Picture) snapshots(out *metav1.ClusterStatusReply) {
 	var unrecorded []string
 	for _, v := range p.Names.Volumes {
 		if s := p.Names.Snapshots[v.ID]; !v.Deleting && p.Cluster.Kept[v.ID].Versions > s.Records+s.Retained && time.Since(s.Changed) > reportsLate {

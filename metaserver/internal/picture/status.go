@@ -32,6 +32,11 @@ type Metaserver struct {
 	EtcdFull bool
 	// Unreached are the chunkservers that are up and can not be reached, each with the reason.
 	Unreached map[layout.ChunkserverID]string
+	// Address is that of this metaserver. Lacks tells whether no entry of a list leads to an address.
+	Address string
+	Lacks   func(list []string, address string) bool
+	// Scrubs are the chunkservers' reports about their scrubs.
+	Scrubs map[layout.ChunkserverID]*metav1.Scrubbing
 	// Trouble is the reason why etcd takes no changes, empty if none is known.
 	Trouble string
 }
@@ -62,25 +67,21 @@ func (p *Picture) Status(cluster topology.ClusterID, n *namespace.Namespace, m M
 		}
 	}
 	for _, c := range p.Cluster.Copysets {
-		switch {
-		case p.noQuorum(c):
+		switch p.health(c) {
+		case stopped:
 			out.CopysetsWithoutQuorum++
-		case degraded(c):
+		case lacking, lagging:
 			out.CopysetsDegraded++
 		}
 	}
-	out.Problems = append(p.problems(n, m), etcdProblems(m)...)
+	addAlarms(out, p.problems(n, &m))
 	for _, e := range m.Etcd {
 		out.Etcd = append(out.Etcd, &metav1.EtcdMember{
 			Endpoint: e.Endpoint, Size: uint64(e.Size), InUse: uint64(e.InUse), Quota: uint64(e.Quota), Answers: !e.Silent,
 		})
 	}
-	for _, h := range m.Hindered {
-		out.Problems = append(out.Problems, fmt.Sprintf("Metaserver %s can not take over: %s.", h.Name, h.Why))
-	}
-	p.snapshots(out, n)
+	p.snapshots(out)
 	p.clones(out)
-	out.Healthy = len(out.Problems) == 0
 	for _, c := range p.Cluster.Chunkservers {
 		if retired(c) && !p.young {
 			out.Notes = append(out.Notes, fmt.Sprintf("Chunkserver %d (%s) is down, and nothing is left on it: if it does not come back, remove it "+
@@ -98,6 +99,3 @@ func (p *Picture) Status(cluster topology.ClusterID, n *namespace.Namespace, m M
 	}
 	return out
 }
-
-// degraded tells whether a copyset serves with fewer replicas than it should.
-func degraded(c topology.Copyset) bool { return c.Live < c.Voters || c.Record.Lacks() }

@@ -69,8 +69,7 @@ func Joined(cluster [16]byte, s *credentials.State, m *credentials.Signed) *meta
 func AddTrust(out *metav1.ClusterStatusReply, c *credentials.Credentials, clearEtcd []string) {
 	access := c.State().Access
 	out.Access = access.String()
-	out.Problems = append(out.Problems, c.Roll.Problems()...)
-	out.Healthy = len(out.Problems) == 0
+	addAlarms(out, c.Roll.Problems())
 	if p := c.Rotation.Progress(); p != "" {
 		out.Notes = append(out.Notes, "The certificate authority is being replaced: "+p+". See ashlar cluster rotate-ca --help.")
 	}
@@ -98,5 +97,5 @@ func roles(all []trust.Role) []string {
 
 // User returns the message of a user.
 func User(u *credentials.User) *metav1.User {
-	return &metav1.User{Name: u.Name, Role: u.Rank, CreatedUnixMs: u.CreatedUnixMs, ExpiresUnixMs: u.ExpiresUnixMs}
+	return &metav1.User{Name: u.Name, Role: u.Rank, CreatedUnixMs: u.CreatedUnixMs, ExpiresUnixMs: u.ExpiresUnixMs, HasPassword: u.Password != nil}
 }

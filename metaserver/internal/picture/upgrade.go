@@ -8,6 +8,7 @@ import (
 	"time"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/topology"
 	"github.com/ashlar-storage/ashlar/storage/level"
 )
 
@@ -70,7 +71,7 @@ func (p *Picture) Upgrade(m Metaserver) *metav1.UpgradeStatusReply {
 	switch {
 	case len(all) == 0:
 		out.Next = "All daemons have the new release. Finish the upgrade (ashlar cluster upgrade finish). After that no daemon can go back to the release before."
-	case slices.ContainsFunc(p.Cluster.Copysets, degraded):
+	case slices.ContainsFunc(p.Cluster.Copysets, func(c topology.Copyset) bool { return p.health(c) != whole }):
 		out.Next = "Wait until all copysets have all their replicas (ashlar cluster status). " + all[0].remedy
 	default:
 		out.Next = all[0].remedy

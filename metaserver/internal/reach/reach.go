@@ -1,4 +1,5 @@
-// Package reach finds chunkservers that are up and can not be reached at the address that they registered.
+// Package reach asks chunkservers at the addresses that they registered. It finds the ones that are up and can not be
+// reached (Watch), and the ones that run and send no heartbeats (Presence).
 //
 // A heartbeat comes from the chunkserver, so it says nothing about the other direction. The address may be mistyped,
 // belong to another chunkserver, or be behind a firewall. Gateways and other chunkservers use the same address.
@@ -7,7 +8,7 @@ package reach
 import (
 	"context"
 	"errors"
-	"net"
+	"slices"
 	"sync"
 	"time"
 
@@ -97,20 +98,10 @@ func (w *Watch) ask(ctx context.Context, cluster [16]byte, id layout.Chunkserver
 		return ""
 	}
 	var refused *stream.RefusedError
-	var op *net.OpError
-	switch {
-	case errors.As(err, &refused) && refused.Code == stream.Forbidden:
-		return refused.Reason
-	case errors.As(err, &refused) && refused.Code != stream.BadCluster && refused.Code != stream.BadChunkserver:
+	if errors.As(err, &refused) && !slices.Contains([]stream.Code{stream.Forbidden, stream.BadCluster, stream.BadChunkserver}, refused.Code) {
 		return ""
-	case errors.As(err, &refused):
-		return "another chunkserver answers there"
-	case errors.As(err, &op) && op.Timeout() || ctx.Err() != nil:
-		return "no answer"
-	case errors.As(err, &op):
-		return op.Err.Error()
 	}
-	return err.Error()
+	return stream.Cause(err)
 }
 
 // Unreached returns the chunkservers that are not reached, each with the reason.

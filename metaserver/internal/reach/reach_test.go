@@ -51,7 +51,7 @@ func TestUnreached(t *testing.T) {
 		t.Errorf("told after one round: %v", got)
 	}
 	w.round(t.Context(), cluster, up)
-	want := map[layout.ChunkserverID]string{3: "connect: connection refused", 4: "another chunkserver answers there"}
+	want := map[layout.ChunkserverID]string{3: "connection refused", 4: "another chunkserver answers there"}
 	if got := w.Unreached(); !maps.Equal(got, want) {
 		t.Errorf("%v, want %v", got, want)
 	}

@@ -120,10 +120,10 @@ func slotsOf(c *Cluster, pool string, a Arrangement) []*slot {
 	var in []*Server
 	var sum, members float64
 	for _, s := range sorted(c) {
-		if s.Pool != pool || s.Draining {
+		if s.Pool != pool || s.Draining || s.Capacity == 0 && !s.Up {
 			continue
 		}
-		// The average is that of all, so that it does not change when one is down for a while.
+		// The average is that of all known capacities, so that it does not change when one is down for a while.
 		members++
 		sum += float64(max(s.Capacity, 1))
 		if s.usable() {

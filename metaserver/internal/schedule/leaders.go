@@ -13,8 +13,8 @@ type Move struct {
 }
 
 // Leaders returns one leader to move, or none. The moves make the numbers of leaders in a pool differ by one at most
-// between chunkservers. A draining chunkserver should lead nothing. Evacuate handles the leaders on slow disks, and a
-// failed disk has none. avoid tells which copysets moved lately.
+// between chunkservers. A draining chunkserver should lead nothing. Evacuate handles slow and shunned chunkservers, and a
+// failed disk has no leader. avoid tells which copysets moved lately.
 func Leaders(c *Cluster, avoid func(layout.CopysetID) bool) (Move, bool) {
 	leads := map[layout.ChunkserverID]int{}
 	for _, s := range c.Copysets {
@@ -25,7 +25,7 @@ func Leaders(c *Cluster, avoid func(layout.CopysetID) bool) (Move, bool) {
 	best, gain := Move{}, 1
 	for _, s := range c.Copysets {
 		from := c.Servers[s.LeaderOn]
-		if s.Leader == nil || s.Record.Op != nil || from == nil || from.Slow || avoid(s.Record.ID) {
+		if s.Leader == nil || s.Record.Op != nil || from == nil || from.Slow || from.Shunned || avoid(s.Record.ID) {
 			continue
 		}
 		for _, m := range s.Leader.Members {

@@ -113,8 +113,9 @@ func Normal(c *Cluster) map[layout.ChunkserverID]time.Duration {
 	return out
 }
 
-// Evacuate returns new leaders for the copysets that are led on slow disks. Of the voters that can take over at once each copyset gets
-// one on the chunkserver with the fewest leaders. Without a better voter the leader stays.
+// Evacuate returns new leaders for the copysets that are led on slow disks or on shunned chunkservers. Of the voters that can take
+// over at once each copyset gets one on the chunkserver with the fewest leaders. A slow or draining chunkserver is better than a
+// shunned one. Without a better voter the leader stays.
 func Evacuate(c *Cluster) map[layout.CopysetID]layout.PeerID {
 	leads := map[layout.ChunkserverID]int{}
 	for _, s := range c.Copysets {
@@ -124,16 +125,17 @@ func Evacuate(c *Cluster) map[layout.CopysetID]layout.PeerID {
 	}
 	out := map[layout.CopysetID]layout.PeerID{}
 	for _, s := range c.Copysets {
-		if from := c.Servers[s.LeaderOn]; s.Leader == nil || from == nil || !from.Slow {
+		from := c.Servers[s.LeaderOn]
+		if s.Leader == nil || from == nil || !from.Slow && !from.Shunned {
 			continue
 		}
 		var best Member
 		for _, m := range s.Leader.Members {
 			to := c.Servers[m.Chunkserver]
-			if to == nil || !to.leads() || !ready(c, s, m) {
+			if to == nil || !ready(c, s, m) || !to.leads() && (!from.Shunned || to.Shunned || to.DiskError != "") {
 				continue
 			}
-			if best.ID == 0 || leads[m.Chunkserver] < leads[best.Chunkserver] {
+			if was := c.Servers[best.Chunkserver]; was == nil || to.leads() && !was.leads() || to.leads() == was.leads() && leads[to.ID] < leads[was.ID] {
 				best = m
 			}
 		}

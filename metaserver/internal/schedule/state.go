@@ -197,20 +197,22 @@ type Server struct {
 	// DiskError is empty while the disk works.
 	DiskError string
 	// Slow: the disk is much slower than the others of its pool.
-	Slow           bool
+	Slow bool
+	// Shunned: a gateway does not reach the chunkserver.
+	Shunned        bool
 	Disk           Disk
 	Capacity, Used uint64
 }
 
 // usable tells whether new replicas may go to s.
 func (s *Server) usable() bool {
-	return s.leads() && !s.nearlyFull()
+	return s.well() && !s.nearlyFull()
 }
 
 // leads tells whether leaders may move to s.
-func (s *Server) leads() bool {
-	return s.Up && !s.Draining && s.DiskError == "" && !s.Slow
-}
+func (s *Server) leads() bool { return s.well() && !s.Shunned }
+
+func (s *Server) well() bool { return s.Up && !s.Draining && s.DiskError == "" && !s.Slow }
 
 // FullShare is the share of a disk, in percent, beyond which it takes no new replicas.
 const FullShare = 85

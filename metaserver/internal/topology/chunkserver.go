@@ -313,7 +313,10 @@ func (ss *Chunkservers) register(x *metastore.Tx, r *Registration) (layout.Chunk
 			ss.mu.registered = ss.t.o.Now()
 			ss.t.Copysets.involve(s)
 		}
-		s.rec, s.version, s.level, s.capacity = rec, r.Version, r.Level, r.Capacity
+		s.rec, s.version, s.level = rec, r.Version, r.Level
+		if s.beat.IsZero() { // heartbeats leave the reserve out, and so tell less
+			s.capacity = r.Capacity
+		}
 		s.dir.Registered(&r.Trace, ss.t.o.Now())
 		ss.mu.uuids[r.UUID] = id
 		ss.t.planner.hurryLocked()
@@ -505,6 +508,7 @@ func (ss *Chunkservers) state(s *server) *schedule.Server {
 	out := &schedule.Server{
 		ID: s.rec.ID, Pool: s.rec.Pool, Zone: s.rec.Zone, Server: s.rec.Server, Address: s.rec.Address, Up: s.up,
 		Draining: s.rec.Draining, DiskError: s.diskError, Slow: s.slow.Slow(), Disk: s.disk, Capacity: s.capacity, Used: s.used,
+		Shunned: ss.t.links.Shunned(s.rec.ID),
 	}
 	if !s.up {
 		last := s.beat
@@ -543,11 +547,27 @@ func (ss *Chunkservers) Drain(ctx context.Context, id layout.ChunkserverID, canc
 
 // Addresses returns the addresses of all chunkservers on record.
 func (ss *Chunkservers) Addresses() map[layout.ChunkserverID]string {
+	return addresses(ss, func(*server) bool { return true })
+}
+
+// Up returns the addresses of the chunkservers that are up.
+func (ss *Chunkservers) Up() map[layout.ChunkserverID]string {
+	return addresses(ss, func(s *server) bool { return s.up })
+}
+
+// Unheard returns the addresses of the chunkservers whose heartbeat is late, also before they count as down.
+func (ss *Chunkservers) Unheard() map[layout.ChunkserverID]string {
+	return addresses(ss, func(s *server) bool { return ss.t.o.Now().Sub(s.beat) > beatCalm*3/2 })
+}
+
+func addresses(ss *Chunkservers, wanted func(*server) bool) map[layout.ChunkserverID]string {
 	ss.mu.RLock()
 	defer ss.mu.RUnlock()
-	out := make(map[layout.ChunkserverID]string, len(ss.mu.servers))
+	out := map[layout.ChunkserverID]string{}
 	for id, s := range ss.mu.servers {
-		out[id] = s.rec.Address
+		if wanted(s) {
+			out[id] = s.rec.Address
+		}
 	}
 	return out
 }
@@ -560,17 +580,4 @@ func (ss *Chunkservers) Zone(id layout.ChunkserverID) string {
 		return s.rec.Zone
 	}
 	return ""
-}
-
-// Up returns the addresses of the chunkservers that are up.
-func (ss *Chunkservers) Up() map[layout.ChunkserverID]string {
-	ss.mu.RLock()
-	defer ss.mu.RUnlock()
-	out := make(map[layout.ChunkserverID]string, len(ss.mu.servers))
-	for id, s := range ss.mu.servers {
-		if s.up {
-			out[id] = s.rec.Address
-		}
-	}
-	return out
 }

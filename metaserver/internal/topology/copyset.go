@@ -27,6 +27,7 @@ type copyset struct {
 	// leader is the chunkserver that leads, 0 for none; leaderless is the time since when there is none.
 	leader     layout.ChunkserverID
 	leaderless time.Time
+	made       time.Time // zero if the record was founded when this term came to know it
 	digests    replicas.Comparison
 }
 
@@ -93,7 +94,9 @@ func (cs *Copysets) set(rec *schedule.Record) {
 		c = &copyset{
 			reports: map[layout.ChunkserverID]*schedule.Report{}, failing: map[layout.ChunkserverID]time.Time{}, leaderless: cs.t.o.Now(),
 		}
-		cs.mu.copysets[rec.ID] = c
+		if cs.mu.copysets[rec.ID] = c; !rec.Founded {
+			c.made = cs.t.o.Now()
+		}
 	} else {
 		for _, id := range c.rec.Involved() {
 			if s := cs.t.Chunkservers.get(id); s != nil {

@@ -33,7 +33,7 @@ type planner struct {
 		hurry   bool
 		planned time.Time
 		move    leaderMove
-		// looked is when the disks were last compared; away has the new leaders of the copysets that slow disks lead.
+		// looked is when the disks were last compared; away has the new leaders of the copysets that have to move.
 		looked time.Time
 		away   map[layout.CopysetID]layout.PeerID
 	}
@@ -83,7 +83,7 @@ func (p *planner) transfer(id layout.CopysetID) layout.PeerID {
 	return p.mu.move.to
 }
 
-// look searches for slow disks, each planEvery, and chooses new leaders for the copysets that they lead.
+// look searches for slow disks and broken links, each planEvery, and chooses new leaders for the copysets that they hinder.
 func (p *planner) look() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -92,8 +92,10 @@ func (p *planner) look() {
 		return
 	}
 	p.mu.looked = now
-	c := &schedule.Cluster{Servers: p.t.Chunkservers.states()}
-	slow := false
+	c := p.t.state()
+	if p.t.links.Look(c, now) {
+		p.t.o.Changed()
+	}
 	for id, normal := range schedule.Normal(c) {
 		s := p.t.Chunkservers.get(id)
 		before := s.slow.Slow()
@@ -104,12 +106,9 @@ func (p *planner) look() {
 		case before && !after:
 			p.t.o.Log.Info("the disk is well again", zap.Uint64("chunkserver", uint64(id)))
 		}
-		slow = slow || s.slow.Slow()
 	}
-	p.mu.away = nil
-	if slow {
-		p.mu.away = schedule.Evacuate(p.t.state())
-	}
+	c.Servers = p.t.Chunkservers.states()
+	p.mu.away = schedule.Evacuate(c)
 }
 
 // arrange makes new copysets.

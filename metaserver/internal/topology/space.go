@@ -112,23 +112,7 @@ func (t *Topology) Held(volume layout.VolumeID, in []layout.CopysetID) trash.Spa
 func (t *Topology) Rooms(pool string) (rooms []geometry.Room, known bool) {
 	t.w.RLock()
 	defer t.w.RUnlock()
-	cl := t.state()
-	for _, s := range cl.Servers {
-		known = known || s.Pool == pool
-	}
-	for _, st := range cl.Copysets {
-		if st.Record.Pool != pool {
-			continue
-		}
-		r := geometry.Room{ID: st.Record.ID, Free: 1<<64 - 1, Live: st.Quorum(cl)}
-		for _, p := range st.Record.Peers {
-			if s := cl.Servers[p.Chunkserver]; s != nil && s.Capacity > 0 {
-				r.Free = min(r.Free, s.Capacity-min(s.Used, s.Capacity))
-			}
-		}
-		rooms = append(rooms, r)
-	}
-	return rooms, known
+	return geometry.Rooms(t.state(), pool)
 }
 
 // LastVolume returns the highest volume id of which a chunkserver has data.

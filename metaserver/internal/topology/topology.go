@@ -11,6 +11,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
 
+	"github.com/ashlar-storage/ashlar/metaserver/internal/links"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/refuse"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/schedule"
@@ -98,6 +99,7 @@ type Topology struct {
 	Copysets     *Copysets
 	Gateways     *Gateways
 	planner      *planner
+	links        links.Table
 
 	o       Options
 	cluster ClusterID
@@ -169,6 +171,14 @@ func (t *Topology) Cluster() ClusterID { return t.cluster }
 
 // Revision returns the election revision that orders carry.
 func (t *Topology) Revision() int64 { return t.o.Revision }
+
+// Hear takes the report of a daemon about its links.
+func (t *Topology) Hear(d links.Daemon, r links.Report) { t.links.Hear(d, r, t.o.Now()) }
+
+// Answered notes that a chunkserver without heartbeats runs, with its list of metaservers.
+func (t *Topology) Answered(id layout.ChunkserverID, list []string) {
+	t.links.Answered(id, list, t.o.Now())
+}
 
 // young tells whether the term is so young that a serving gateway may not have been heard of yet.
 func (t *Topology) young(now time.Time) bool { return now.Sub(t.began) <= t.o.DownAfter }

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/ashlar-storage/ashlar/metaserver/internal/links"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/replicas"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/schedule"
 	"github.com/ashlar-storage/ashlar/storage/layout"
@@ -15,6 +16,8 @@ import (
 type Chunkserver struct {
 	ChunkserverRecord
 	Up bool
+	// Silent: the chunkserver is not up, but serves.
+	Silent bool
 	// Heard: a heartbeat came in this metaserver's term.
 	Heard bool
 	// Last is the time of the last heartbeat by the wall clock; zero: none.
@@ -50,6 +53,7 @@ type Gateway struct {
 	GatewayRecord
 	Up       bool
 	MayServe bool // up, or not heard of yet in a term so young that it may be up
+	CutOff   bool // hosts are told to use other gateways: see package links
 	Last     time.Time
 	GatewayBeat
 	Skew time.Duration
@@ -63,6 +67,8 @@ type Copyset struct {
 	Voters, Live int
 	// Leaderless is the time since the copyset lost its leader, 0 while it has one.
 	Leaderless time.Duration
+	// Age is the time since the copyset was made. It is very long for a copyset of an earlier term.
+	Age time.Duration
 	// Step is the present step of the operation, empty without an operation.
 	Step string
 	// Allocated is the usage of all volumes, in bytes of one copy.
@@ -80,6 +86,7 @@ type View struct {
 	Chunkservers []Chunkserver // by id
 	Gateways     []Gateway     // by id
 	Copysets     []Copyset     // by id
+	Links        links.Verdict
 	// Usage is the number of bytes of each volume, in one copy.
 	Usage map[layout.VolumeID]uint64
 	// Kept has the volumes with versions.
@@ -92,7 +99,7 @@ func (t *Topology) View() *View {
 	defer t.w.RUnlock()
 	cl := t.state()
 	now := t.o.Now()
-	v := &View{Age: now.Sub(t.began), Usage: map[layout.VolumeID]uint64{}, Kept: map[layout.VolumeID]schedule.Kept{}}
+	v := &View{Age: now.Sub(t.began), Links: t.links.Judge(cl, now), Usage: map[layout.VolumeID]uint64{}, Kept: map[layout.VolumeID]schedule.Kept{}}
 	if f := t.foreign.Load(); f != nil {
 		v.Foreign = *f
 	}
@@ -102,7 +109,7 @@ func (t *Topology) View() *View {
 		c.Voters, c.Live = st.Voters(cl)
 		c.Step, _, _ = schedule.Step(st)
 		mem := t.Copysets.mu.copysets[st.Record.ID]
-		c.Verdict = mem.digests.Verdict
+		c.Verdict, c.Age = mem.digests.Verdict, now.Sub(mem.made)
 		for vol, n := range mem.usage {
 			v.Usage[vol] += n
 			c.Allocated += n
@@ -123,13 +130,14 @@ func (t *Topology) View() *View {
 		v.Chunkservers = append(v.Chunkservers, Chunkserver{
 			ChunkserverRecord: *s.rec, Up: s.up, Heard: !s.beat.IsZero(), Last: s.wall, Version: s.version, Level: s.level,
 			Capacity: s.capacity, Used: s.used, DiskError: s.diskError, Slow: s.slow.Why, Disk: s.disk, Space: s.space, Skew: s.skew.Value(),
-			Copysets: members[id], Leaders: leaders[id], Strays: s.strays, Successor: cl.Servers[id].Successor,
+			Copysets: members[id], Leaders: leaders[id], Strays: s.strays, Successor: cl.Servers[id].Successor, Silent: v.Links.Silent[id],
 		})
 	}
 	slices.SortFunc(v.Chunkservers, func(a, b Chunkserver) int { return cmp.Compare(a.ID, b.ID) })
 	for _, g := range t.Gateways.mu.gateways {
 		v.Gateways = append(v.Gateways, Gateway{
 			GatewayRecord: *g.rec, Up: g.up, MayServe: t.Gateways.mayServe(g, now), Last: g.wall, GatewayBeat: g.said, Skew: g.skew.Value(),
+			CutOff: v.Links.CutOff[g.rec.ID],
 		})
 	}
 	slices.SortFunc(v.Gateways, func(a, b Gateway) int { return cmp.Compare(a.ID, b.ID) })

@@ -40,7 +40,7 @@ func Admit(ctx context.Context, id *trust.Identity, c *credentials.Credentials, 
 	if claim.Access == metav1.Access_ACCESS_MIXED && r.Least > trust.NoRank && len(r.Machines) == 0 {
 		c.Strangers.Saw(claim.Caller.Address, !r.Allows(&claim.Caller.Machine, claim.Rank))
 	}
-	if r.Least > trust.Viewer || r.BySecret {
+	if r.Least > trust.Viewer || r.BySecret || r.Least == trust.Viewer && r.Always { // the last: a user's own password and sign-ins
 		ctx = metastore.WithEntry(ctx, &metastore.Entry{
 			TimeUnixMs: time.Now().UnixMilli(), Caller: caller, Address: claim.Caller.Address, Call: claim.Subject, Request: requestText(request),
 		})

@@ -1,4 +1,5 @@
-package metarpc
+// Package keepers chooses the chunkservers that keep copies of the records.
+package keepers
 
 import (
 	"sync"
@@ -14,9 +15,9 @@ const (
 	keeperSilent = 30 * time.Second
 )
 
-// keepers are the chunkservers that keep copies of the records: the one with the lowest id in each of the first zones
+// Keepers are the chunkservers that keep copies of the records: the one with the lowest id in each of the first zones
 // by name. So a change of the active metaserver rarely changes them.
-type keepers struct {
+type Keepers struct {
 	mu    sync.Mutex
 	zones map[string]keeper
 }
@@ -26,8 +27,8 @@ type keeper struct {
 	last time.Time
 }
 
-// chosen tells whether a chunkserver, from which a heartbeat has just come, keeps copies.
-func (k *keepers) chosen(id layout.ChunkserverID, zone string, now time.Time) bool {
+// Chosen tells whether a chunkserver, from which a heartbeat has just come, keeps copies.
+func (k *Keepers) Chosen(id layout.ChunkserverID, zone string, now time.Time) bool {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	if k.zones == nil {

@@ -1,4 +1,4 @@
-package metarpc
+package keepers
 
 import (
 	"fmt"
@@ -10,12 +10,12 @@ import (
 
 // TestKeepers: one chunkserver in each of five zones has copies, and another one when it is gone.
 func TestKeepers(t *testing.T) {
-	var k keepers
+	var k Keepers
 	now := time.Now()
 	round := func(gone layout.ChunkserverID) (out string) {
 		now = now.Add(time.Second)
 		for id := layout.ChunkserverID(21); id > 0; id-- {
-			if id != gone && k.chosen(id, string('a'+rune(id%7)), now) {
+			if id != gone && k.Chosen(id, string('a'+rune(id%7)), now) {
 				out += fmt.Sprint(id, " ")
 			}
 		}

@@ -1,0 +1,72 @@
+package gateway
+
+import (
+	"slices"
+	"time"
+
+	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/gateway/internal/meter"
+	"github.com/ashlar-storage/ashlar/storage/chunkclient"
+	"github.com/ashlar-storage/ashlar/storage/layout"
+)
+
+// trafficEvery is the least time between two reports of the traffic. It is a little less than two heartbeats.
+const trafficEvery = 2*beat - beat/10
+
+// linksEvery is the least time between two looks at the links. Heartbeats may follow each other closely.
+const linksEvery = beat / 4
+
+// reports makes the parts of a heartbeat about links and traffic. Only the goroutine of the heartbeats uses it.
+type reports struct {
+	router      *chunkclient.Router
+	meters      *meter.Meters
+	metaservers []string
+
+	looked, counted time.Time
+	counts          map[layout.VolumeID]*meter.Counts
+}
+
+// links returns the chunkservers that the gateway does not reach, nil if a look is not due.
+func (r *reports) links() *metav1.Links {
+	if time.Since(r.looked) < linksEvery {
+		return nil
+	}
+	r.looked = time.Now()
+	out := &metav1.Links{Metaservers: r.metaservers}
+	for id, b := range r.router.Broken() {
+		out.Broken = append(out.Broken, &metav1.BrokenLink{Chunkserver: uint64(id), ForMs: uint64(b.For.Milliseconds()), Cause: b.Cause})
+	}
+	return out
+}
+
+// traffic returns the operations since the last report, nil if no report is due.
+func (r *reports) traffic() *metav1.Traffic {
+	span := time.Since(r.counted)
+	if span < trafficEvery {
+		return nil
+	}
+	before := r.counts
+	r.counted, r.counts = time.Now(), r.meters.Counts()
+	out := &metav1.Traffic{SpanMs: uint64(span.Milliseconds())}
+	for id, now := range r.counts {
+		if c := now.Since(before[id]); c.Operations != [2]uint64{} || c.Waiting > 0 {
+			out.Volumes = append(out.Volumes, volumeTraffic(id, &c))
+		}
+	}
+	return out
+}
+
+func volumeTraffic(id layout.VolumeID, c *meter.Counts) *metav1.VolumeTraffic {
+	first, end := 0, len(c.Latencies)
+	for first < end && c.Latencies[first] == 0 {
+		first++
+	}
+	for end > first && c.Latencies[end-1] == 0 {
+		end--
+	}
+	return &metav1.VolumeTraffic{
+		Volume: uint64(id), Reads: c.Operations[meter.Read], Writes: c.Operations[meter.Write],
+		ReadBytes: c.Bytes[meter.Read], WrittenBytes: c.Bytes[meter.Write], Waiting: c.Waiting, HeldUs: uint64(c.Held.Microseconds()),
+		FirstBucket: uint32(first), Latencies: slices.Clone(c.Latencies[first:end]),
+	}
+}

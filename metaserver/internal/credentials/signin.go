@@ -1,0 +1,124 @@
+package credentials
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/password"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/refuse"
+	"github.com/ashlar-storage/ashlar/storage/trust"
+)
+
+const (
+	// signInLife is the time for which the token of a sign-in lasts.
+	signInLife = 12 * time.Hour
+	// signInsMax bounds the sign-ins of a user. One more ends the oldest.
+	signInsMax = 16
+)
+
+// SignIn is a token that a browser has got for a user. It ends with the user's own token at the latest.
+type SignIn struct {
+	// Token is the SHA-256 of the token (trust.SecretSum).
+	Token         string `json:"token"`
+	ExpiresUnixMs int64  `json:"expires_unix_ms"`
+}
+
+// has tells whether a token with this sum is the user's own, or that of a sign-in that has not ended.
+func (u *User) has(sum string, now int64) bool {
+	return u.Token == sum || slices.ContainsFunc(u.SignIns, func(s SignIn) bool { return s.Token == sum && s.ExpiresUnixMs >= now })
+}
+
+// Named returns a user, nil if there is none. Do not change it.
+func (us *Users) Named(name string) *User {
+	us.mu.RLock()
+	defer us.mu.RUnlock()
+	return us.mu.users[name]
+}
+
+// change stores the user as f leaves a copy.
+func (us *Users) change(ctx context.Context, name string, f func(*User) error) error {
+	return us.c.update(ctx, func(x *metastore.Tx) error {
+		old := us.Named(name)
+		if old == nil {
+			return refuse.As(refuse.NotFound, "there is no user %q: see ashlar user list", name)
+		}
+		u := *old
+		u.SignIns = slices.Clone(u.SignIns)
+		if err := f(&u); err != nil {
+			return err
+		}
+		x.Put(userTable, name, &u)
+		x.Apply(func() { us.mu.users[name] = &u })
+		return nil
+	})
+}
+
+// SetPassword gives a user a password. It ends the user's sign-ins, but for that with the token keep.
+func (us *Users) SetPassword(ctx context.Context, name, text, keep string) error {
+	hash, err := us.guard.Make(ctx, text)
+	if err != nil {
+		return err
+	}
+	return us.change(ctx, name, func(u *User) error {
+		u.Password, u.SignIns = hash, slices.DeleteFunc(u.SignIns, func(s SignIn) bool { return s.Token != trust.SecretSum(keep) })
+		return nil
+	})
+}
+
+// errWrong does not tell whether the name or the password is wrong.
+var errWrong = trust.Unknown("the name or the password is wrong")
+
+// ByPassword signs a user in by name and password.
+func (us *Users) ByPassword(ctx context.Context, name, text string) (string, SignIn, error) {
+	if name == "" {
+		return "", SignIn{}, errWrong
+	}
+	var hash *password.Hash
+	if u := us.Named(name); u != nil {
+		hash = u.Password
+	}
+	switch right, err := us.guard.Check(ctx, name, text, hash, us.c.o.Now()); {
+	case err != nil:
+		return "", SignIn{}, err
+	case !right:
+		return "", SignIn{}, errWrong
+	}
+	return us.signIn(ctx, name, func(u *User) bool { return u.Password == hash })
+}
+
+// ByToken signs a user in by the user's own token. The token of a sign-in makes no further one, or it would never end.
+func (us *Users) ByToken(ctx context.Context, token string) (string, SignIn, error) {
+	name, _, err := us.Of(token)
+	if err != nil {
+		return "", SignIn{}, err
+	}
+	return us.signIn(ctx, name, func(u *User) bool { return u.Token == trust.SecretSum(token) })
+}
+
+// signIn makes a token for a user. proven tells whether the proof holds for the user on record.
+func (us *Users) signIn(ctx context.Context, name string, proven func(*User) bool) (string, SignIn, error) {
+	token, now := trust.NewSecret(), us.c.o.Now()
+	s := SignIn{Token: trust.SecretSum(token), ExpiresUnixMs: now.Add(signInLife).UnixMilli()}
+	err := us.change(ctx, name, func(u *User) error {
+		switch {
+		case !proven(u):
+			return errWrong
+		case u.ExpiresUnixMs != 0 && u.ExpiresUnixMs < now.UnixMilli():
+			return trust.Unknown("the account of %s ended on %s: an admin renews it with ashlar user create %s --role %s --replace", name, date(u.ExpiresUnixMs), name, u.Rank)
+		}
+		u.SignIns = append(slices.DeleteFunc(u.SignIns, func(s SignIn) bool { return s.ExpiresUnixMs < now.UnixMilli() }), s)
+		u.SignIns = u.SignIns[max(len(u.SignIns)-signInsMax, 0):]
+		return nil
+	})
+	return token, s, err
+}
+
+// SignOut ends the sign-in with a token. The user's own token stays.
+func (us *Users) SignOut(ctx context.Context, name, token string) error {
+	return us.change(ctx, name, func(u *User) error {
+		u.SignIns = slices.DeleteFunc(u.SignIns, func(s SignIn) bool { return s.Token == trust.SecretSum(token) })
+		return nil
+	})
+}

@@ -1,0 +1,152 @@
+// Package figures keeps the daemons' last reports about their operations and scrubs, in the memory of one term. They are
+// for people: no decision depends on them.
+package figures
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/namespace"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/refuse"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/topology"
+	"github.com/ashlar-storage/ashlar/storage/latency"
+	"github.com/ashlar-storage/ashlar/storage/layout"
+)
+
+// reportLife is the time for which a report counts.
+const reportLife = 5 * time.Second
+
+// Table has the last report of each daemon. The zero value has none. It is safe for use by several goroutines.
+type Table struct {
+	mu       sync.Mutex
+	gateways map[uint64]report[*metav1.Traffic]
+	disks    map[layout.ChunkserverID]report[*metav1.Figures]
+	scrubs   map[layout.ChunkserverID]*metav1.Scrubbing
+}
+
+type report[T any] struct {
+	said T
+	at   time.Time
+}
+
+// fresh returns the report, or the zero value if it is old.
+func (r report[T]) fresh() (said T) {
+	if time.Since(r.at) > reportLife {
+		return said
+	}
+	return r.said
+}
+
+// Gateway keeps the report of a gateway, which may be nil.
+func (t *Table) Gateway(id uint64, traffic *metav1.Traffic) {
+	if traffic.GetSpanMs() == 0 {
+		return
+	}
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.gateways == nil {
+		t.gateways = map[uint64]report[*metav1.Traffic]{}
+	}
+	t.gateways[id] = report[*metav1.Traffic]{traffic, time.Now()}
+}
+
+// Chunkserver keeps the reports of a chunkserver, which may be nil.
+func (t *Table) Chunkserver(id layout.ChunkserverID, disk *metav1.Figures, scrub *metav1.Scrubbing) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.disks == nil {
+		t.disks, t.scrubs = map[layout.ChunkserverID]report[*metav1.Figures]{}, map[layout.ChunkserverID]*metav1.Scrubbing{}
+	}
+	t.disks[id], t.scrubs[id] = report[*metav1.Figures]{disk, time.Now()}, scrub
+}
+
+// Scrubs returns the last reports about scrubs. The caller must not change them.
+func (t *Table) Scrubs() map[layout.ChunkserverID]*metav1.Scrubbing {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return maps.Clone(t.scrubs)
+}
+
+// Show answers ShowFigures. volume is a name, or empty.
+func (t *Table) Show(cluster *topology.View, volumes []*namespace.VolumeRecord, volume string) (*metav1.ShowFiguresReply, error) {
+	names, sums := map[uint64]string{}, map[uint64]*sum{}
+	for _, v := range volumes {
+		if !v.Deleting && (volume == "" || v.Name == volume) {
+			names[uint64(v.ID)] = v.Name
+		}
+		if !v.Deleting && v.Name == volume {
+			sums[uint64(v.ID)] = &sum{} // it is listed without operations too
+		}
+	}
+	if volume != "" && len(names) == 0 {
+		return nil, refuse.As(refuse.NotFound, "there is no volume %q: see ashlar volume list", volume)
+	}
+	t.mu.Lock()
+	gateways, disks := maps.Clone(t.gateways), maps.Clone(t.disks)
+	t.mu.Unlock()
+	out, total := &metav1.ShowFiguresReply{}, &sum{}
+	for _, g := range cluster.Gateways {
+		row, own, traffic := &metav1.NamedFigures{Id: g.ID, Name: g.Name}, &sum{}, gateways[g.ID].fresh()
+		for _, v := range traffic.GetVolumes() {
+			if id := v.GetVolume(); names[id] != "" {
+				if sums[id] == nil {
+					sums[id] = &sum{}
+				}
+				for _, s := range []*sum{sums[id], own, total} {
+					s.add(v, traffic.GetSpanMs())
+				}
+			}
+		}
+		if traffic != nil {
+			row.Figures = own.figures()
+		}
+		out.Gateways = append(out.Gateways, row)
+	}
+	for id, s := range sums {
+		out.Volumes = append(out.Volumes, &metav1.NamedFigures{Id: id, Name: names[id], Figures: s.figures()})
+	}
+	slices.SortFunc(out.Volumes, busiestFirst)
+	for _, c := range cluster.Chunkservers {
+		if volume == "" {
+			out.Disks = append(out.Disks, &metav1.NamedFigures{Id: uint64(c.ID), Name: c.Address, Figures: disks[c.ID].fresh(), Used: c.Used, Capacity: c.Capacity})
+		}
+	}
+	out.Total = total.figures()
+	return out, nil
+}
+
+func busiestFirst(a, b *metav1.NamedFigures) int {
+	busy := func(f *metav1.Figures) float64 {
+		return f.GetReadsPerSecond() + f.GetWritesPerSecond() + float64(f.GetWaiting())
+	}
+	return cmp.Or(cmp.Compare(busy(b.GetFigures()), busy(a.GetFigures())), cmp.Compare(a.GetName(), b.GetName()))
+}
+
+// sum adds up reports that cover different times, as rates in a second.
+type sum struct {
+	reads, writes, read, written, heldUs float64
+	waiting                              uint64
+	latencies                            [latency.Buckets]float64
+}
+
+func (s *sum) add(v *metav1.VolumeTraffic, spanMs uint64) {
+	rate := func(n uint64) float64 { return float64(n) * 1000 / float64(spanMs) }
+	s.reads, s.writes = s.reads+rate(v.GetReads()), s.writes+rate(v.GetWrites())
+	s.read, s.written = s.read+rate(v.GetReadBytes()), s.written+rate(v.GetWrittenBytes())
+	s.heldUs, s.waiting = s.heldUs+rate(v.GetHeldUs()), s.waiting+v.GetWaiting()
+	for i, n := range v.GetLatencies() {
+		s.latencies[min(uint64(v.GetFirstBucket())+uint64(i), latency.Buckets-1)] += float64(n)
+	}
+}
+
+func (s *sum) figures() *metav1.Figures {
+	us := func(q float64) uint64 { return uint64(latency.Quantile(s.latencies[:], q).Microseconds()) }
+	return &metav1.Figures{
+		ReadsPerSecond: s.reads, WritesPerSecond: s.writes, ReadBytesPerSecond: s.read, WrittenBytesPerSecond: s.written,
+		P50Us: us(0.5), P99Us: us(0.99), Waiting: s.waiting, HeldMsPerSecond: s.heldUs / 1000,
+	}
+}

@@ -1,0 +1,23 @@
+package geometry
+
+import "github.com/ashlar-storage/ashlar/metaserver/internal/schedule"
+
+// Rooms returns the copysets of a pool, by id, and whether the pool has any chunkserver.
+func Rooms(cl *schedule.Cluster, pool string) (rooms []Room, known bool) {
+	for _, s := range cl.Servers {
+		known = known || s.Pool == pool
+	}
+	for _, st := range cl.Copysets {
+		if st.Record.Pool != pool {
+			continue
+		}
+		r := Room{ID: st.Record.ID, Free: 1<<64 - 1, Live: st.Quorum(cl)}
+		for _, p := range st.Record.Peers {
+			if s := cl.Servers[p.Chunkserver]; s != nil && s.Capacity > 0 {
+				r.Free = min(r.Free, s.Capacity-min(s.Used, s.Capacity))
+			}
+		}
+		rooms = append(rooms, r)
+	}
+	return rooms, known
+}

@@ -1,0 +1,84 @@
+package links
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/ashlar-storage/ashlar/metaserver/internal/schedule"
+	"github.com/ashlar-storage/ashlar/storage/layout"
+)
+
+// servers is a set of chunkservers.
+type servers = map[layout.ChunkserverID]bool
+
+// plan is the result of rule 4. Its maps are replaced whole.
+type plan struct {
+	shunned servers
+	cutOff  map[uint64]bool
+}
+
+// Look is called about once a second. It returns whether hosts have to hear of other states of gateways.
+func (t *Table) Look(c *schedule.Cluster, now time.Time) (changed bool) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.forget(now)
+	t.sample(c)
+	misses := map[uint64]servers{} // by gateway
+	for name, d := range t.daemons {
+		if name.Gateway != 0 && now.Sub(d.beats.to) <= reportLife {
+			misses[name.Gateway] = servers{}
+		}
+	}
+	for _, p := range t.pairs(c, now) {
+		if p.From.Gateway != 0 {
+			misses[p.From.Gateway][p.To] = true
+		}
+	}
+	before := t.plan.cutOff
+	t.plan = decide(c, misses)
+	return !maps.Equal(before, t.plan.cutOff)
+}
+
+// Shunned tells whether no copyset should be led on a chunkserver.
+func (t *Table) Shunned(id layout.ChunkserverID) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.plan.shunned[id]
+}
+
+// decide applies rule 4. Gateways that miss fewer chunkservers come first. If all gateways are cut off, hosts keep their
+// paths, because each path serves a part of the data.
+func decide(c *schedule.Cluster, misses map[uint64]servers) plan {
+	p := plan{shunned: servers{}, cutOff: map[uint64]bool{}}
+	order := func(a, b uint64) int { return cmp.Or(cmp.Compare(len(misses[a]), len(misses[b])), cmp.Compare(a, b)) }
+	served := false
+	for _, g := range slices.SortedFunc(maps.Keys(misses), order) {
+		both := maps.Clone(p.shunned)
+		maps.Copy(both, misses[g])
+		if len(both) == len(p.shunned) || !slices.ContainsFunc(c.Copysets, func(s *schedule.State) bool { return leaderless(s, both) }) {
+			p.shunned, served = both, true
+		} else {
+			p.cutOff[g] = false
+		}
+	}
+	for g := range p.cutOff {
+		p.cutOff[g] = served
+	}
+	return p
+}
+
+// leaderless tells whether a copyset has working voters, and all of them are on shunned chunkservers.
+func leaderless(s *schedule.State, shunned servers) bool {
+	works := false
+	for _, p := range s.Record.Peers {
+		if r := s.Reports[p.Chunkserver]; p.Role == schedule.Voter && r != nil && r.Error == "" {
+			if !shunned[p.Chunkserver] {
+				return false
+			}
+			works = true
+		}
+	}
+	return works
+}

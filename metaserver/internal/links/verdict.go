@@ -1,0 +1,141 @@
+package links
+
+import (
+	"cmp"
+	"slices"
+	"time"
+
+	"github.com/ashlar-storage/ashlar/metaserver/internal/schedule"
+	"github.com/ashlar-storage/ashlar/storage/layout"
+)
+
+// Pair is a daemon that does not reach a chunkserver, although both run.
+type Pair struct {
+	From  Daemon
+	To    layout.ChunkserverID
+	Cause string
+}
+
+// Lag is a replica that is behind its leader.
+type Lag struct {
+	Chunkserver layout.ChunkserverID
+	// Entries is the number of committed entries that it lacks. It is 0 in an idle copyset.
+	Entries uint64
+}
+
+// Verdict is the state of the network at one moment. The caller must not change it.
+type Verdict struct {
+	// Pairs are ordered by To; chunkservers come before gateways.
+	Pairs  []Pair
+	Silent map[layout.ChunkserverID]bool
+	Behind map[layout.CopysetID][]Lag
+	// CutOff has the gateways that do not reach some copysets. The value tells whether hosts are told to use others.
+	CutOff map[uint64]bool
+	// Lists has the metaservers in the configuration of each daemon that runs.
+	Lists map[Daemon][]string
+}
+
+// Judge returns the state of the network.
+func (t *Table) Judge(c *schedule.Cluster, now time.Time) Verdict {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	v := Verdict{
+		Pairs: t.pairs(c, now), Silent: map[layout.ChunkserverID]bool{}, Behind: map[layout.CopysetID][]Lag{},
+		CutOff: t.plan.cutOff, Lists: map[Daemon][]string{},
+	}
+	for name, d := range t.daemons {
+		s := c.Servers[name.Chunkserver]
+		if s != nil && !s.Up && now.Sub(d.signs.to) <= gapMax && common(d.signs) >= signsFor && d.signs.to.Sub(d.beats.to) > signsAfter {
+			v.Silent[s.ID] = true
+		}
+		if len(d.list) > 0 && (v.Silent[name.Chunkserver] || now.Sub(d.beats.to) <= reportLife) {
+			v.Lists[name] = d.list
+		}
+	}
+	broken := map[[2]layout.ChunkserverID]bool{}
+	for _, p := range v.Pairs {
+		broken[[2]layout.ChunkserverID{p.From.Chunkserver, p.To}], broken[[2]layout.ChunkserverID{p.To, p.From.Chunkserver}] = true, true
+	}
+	for _, s := range c.Copysets {
+		if lags := t.behind(s, broken); lags != nil {
+			v.Behind[s.Record.ID] = lags
+		}
+	}
+	return v
+}
+
+// pairs applies rule 1.
+func (t *Table) pairs(c *schedule.Cluster, now time.Time) (out []Pair) {
+	for name, d := range t.daemons {
+		if now.Sub(d.beats.to) > reportLife {
+			continue
+		}
+		for _, b := range d.broken {
+			dead := span{d.beats.to.Add(-b.For), d.beats.to}
+			if s := c.Servers[b.To]; s != nil && s.Up && common(dead, d.beats, t.beats(b.To)) >= brokenFor {
+				out = append(out, Pair{name, b.To, b.Cause})
+			}
+		}
+	}
+	slices.SortFunc(out, func(a, b Pair) int {
+		return cmp.Or(cmp.Compare(a.To, b.To), cmp.Compare(a.From.Gateway, b.From.Gateway), cmp.Compare(a.From.Chunkserver, b.From.Chunkserver))
+	})
+	return out
+}
+
+// commits are the indexes that one leader has reported in one term, the oldest first.
+type commits struct {
+	term    uint64
+	samples []sample
+}
+
+type sample struct {
+	index uint64
+	at    time.Time
+}
+
+// sample notes the committed index of each copyset. Of the samples that are older than behindFor only the last one stays.
+func (t *Table) sample(c *schedule.Cluster) {
+	before := t.commits
+	t.commits = make(map[layout.CopysetID]*commits, len(before))
+	for _, s := range c.Copysets {
+		if s.Leader == nil {
+			continue
+		}
+		at, h := t.beats(s.LeaderOn).to, before[s.Record.ID]
+		if h == nil || h.term != s.Leader.Term {
+			h = &commits{term: s.Leader.Term}
+		}
+		if n := len(h.samples); n == 0 || at.After(h.samples[n-1].at) {
+			h.samples = append(h.samples, sample{s.Leader.Commit, at})
+		}
+		for len(h.samples) > 1 && at.Sub(h.samples[1].at) >= behindFor {
+			h.samples = slices.Delete(h.samples, 0, 1)
+		}
+		t.commits[s.Record.ID] = h
+	}
+}
+
+// behind applies rule 3 to the voters whose chunkservers report them.
+func (t *Table) behind(s *schedule.State, broken map[[2]layout.ChunkserverID]bool) (out []Lag) {
+	if s.Leader == nil {
+		return nil
+	}
+	var due uint64
+	if h, beats := t.commits[s.Record.ID], t.beats(s.LeaderOn); h != nil && h.term == s.Leader.Term {
+		if old := h.samples[0]; !old.at.Before(beats.from) && beats.to.Sub(old.at) >= behindFor {
+			due = old.index
+		}
+	}
+	for _, m := range s.Leader.Members {
+		if m.Role != schedule.Voter || m.Chunkserver == s.LeaderOn || s.Reports[m.Chunkserver] == nil {
+			continue
+		}
+		// A follower that has died still counts as up for some seconds. It is called down then.
+		steady := common(t.beats(m.Chunkserver)) > 0 && t.beats(s.LeaderOn).to.Sub(t.beats(m.Chunkserver).to) <= gapMax
+		if m.Match < due && steady || broken[[2]layout.ChunkserverID{s.LeaderOn, m.Chunkserver}] {
+			out = append(out, Lag{m.Chunkserver, s.Leader.Commit - min(max(m.Match, s.Reports[m.Chunkserver].Commit), s.Leader.Commit)})
+		}
+	}
+	return out
+}

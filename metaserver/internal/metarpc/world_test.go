@@ -1,0 +1,314 @@
+package metarpc
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"math/rand/v2"
+	"os"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
+	"go.uber.org/zap"
+
+	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/credentials"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/election"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/etcdtest"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/geometry"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/history"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/members"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/namespace"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/schedule"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/topology"
+	"github.com/ashlar-storage/ashlar/storage/layout"
+	"github.com/ashlar-storage/ashlar/storage/level"
+)
+
+func TestMain(m *testing.M) { os.Exit(etcdtest.Main(m)) }
+
+// world is a metaserver on a clock of its own, with a model of the other daemons and of the network. Daemons have the names
+// c1 to c3, g1 and g2; m is the active metaserver.
+type world struct {
+	t       *testing.T
+	etcd    *clientv3.Client
+	now     time.Time
+	s       *Server
+	ctx     context.Context // of a call in the present term
+	servers []election.Candidate
+
+	daemons  map[string]*model
+	dropped  map[[2]string]bool      // from, to
+	broken   map[[2]string]time.Time // since
+	copysets map[uint64]*group
+	idle     bool
+}
+
+// model is a chunkserver or a gateway.
+type model struct {
+	id, run, size uint64
+	stopped, hung bool
+	// slow: its replicas take no entries.
+	slow bool
+	list []string
+}
+
+// group is a copyset.
+type group struct {
+	peers        []*metav1.Peer
+	leader       uint64 // a chunkserver
+	term, commit uint64
+}
+
+var metaservers = map[string]string{"m1": "192.0.2.1:7400", "m2": "192.0.2.2:7400"}
+
+func (w *world) must(err error) {
+	if w.t.Helper(); err != nil {
+		w.t.Fatal(err)
+	}
+}
+
+func newWorld(t *testing.T) *world {
+	w := &world{
+		t: t, now: time.Date(2026, 12, 1, 12, 0, 0, 0, time.UTC),
+		daemons: map[string]*model{}, dropped: map[[2]string]bool{}, broken: map[[2]string]time.Time{}, copysets: map[uint64]*group{},
+	}
+	var err error
+	w.etcd, err = clientv3.New(clientv3.Config{Endpoints: []string{etcdtest.Endpoint()}, Logger: zap.NewNop()})
+	w.must(err)
+	t.Cleanup(func() { _ = w.etcd.Close() })
+	w.elect("m1", "m2")
+	for _, name := range []string{"c1", "c2", "c3", "g1", "g2"} {
+		d := &model{run: 1, size: 1 << 40, list: []string{metaservers["m1"], metaservers["m2"]}}
+		if w.daemons[name] = d; name[0] == 'g' {
+			r, err := (&node{s: w.s}).RegisterGateway(w.ctx, &metav1.RegisterGatewayRequest{
+				Name: name, Portals: []string{fmt.Sprintf("198.51.100.%c:3260", name[1])}, Level: uint32(level.Newest),
+			})
+			w.must(err)
+			d.id = r.GetId()
+			continue
+		}
+		w.register(name, d.size)
+	}
+	for range 10 {
+		w.second()
+	}
+	n := termOf(w.ctx).Namespace
+	_, err = n.Volumes.Create(w.ctx, namespace.NewVolume{Name: "db", Form: geometry.Form{Size: 1 << 30}})
+	w.must(err)
+	_, err = n.Targets.Create(w.ctx, "iqn.2026-12.com.example:db", "")
+	w.must(err)
+	_, err = n.Targets.Map(w.ctx, "iqn.2026-12.com.example:db", 0, "db", false)
+	w.must(err)
+	return w
+}
+
+// register registers a chunkserver.
+func (w *world) register(name string, capacity uint64) {
+	r, err := (&node{s: w.s}).RegisterChunkserver(w.ctx, &metav1.RegisterChunkserverRequest{
+		Uuid: append(make([]byte, 15), name[1]), Address: fmt.Sprintf("192.0.2.1%c:7500", name[1]), Zone: name, Level: uint32(level.Newest), Capacity: capacity,
+	})
+	w.must(err)
+	w.daemons[name].id = r.GetId()
+}
+
+// elect begins a term of the first metaserver.
+func (w *world) elect(names ...string) {
+	w.servers = nil
+	for _, name := range names {
+		w.servers = append(w.servers, election.Candidate{Name: name, Address: metaservers[name]})
+	}
+	ctx, log, valid := w.t.Context(), zap.NewNop(), func() bool { return true }
+	key := fmt.Sprint("/", w.t.Name(), "/election/", w.now.Unix())
+	put, err := w.etcd.Put(ctx, key, "")
+	w.must(err)
+	store, err := metastore.Open(ctx, metastore.Options{Etcd: members.Of(w.etcd), Prefix: "/" + w.t.Name(), ElectionKey: key, Revision: put.Header.Revision, Valid: valid})
+	w.must(err)
+	t := &Term{Valid: valid, Exports: NewExports(log), Trouble: store.Trouble}
+	t.History, err = history.Open(ctx, store, time.Now)
+	w.must(err)
+	t.Topology, err = topology.Open(ctx, topology.Options{
+		Store: store, Log: log, Level: store.Level(), Arrange: schedule.Arrangement{Replicas: 3, PerServer: 6}, DownAfter: 5 * time.Second,
+		Limits: schedule.Limits{Operations: 1, PerServer: 1}, Now: func() time.Time { return w.now }, Rand: rand.New(rand.NewPCG(1, 2)),
+	})
+	w.must(err)
+	t.Namespace, err = namespace.Open(ctx, namespace.Options{Store: store, Log: log, Space: t.Topology})
+	w.must(err)
+	t.Credentials, err = credentials.Open(ctx, credentials.Options{Store: store, Log: log, Changed: func(*credentials.State) {}})
+	w.must(err)
+	w.s = New(Options{Log: log, Address: w.servers[0].Address, Candidates: func() []election.Candidate { return w.servers }, StartGrace: 5 * time.Second})
+	w.s.Begin(t)
+	w.ctx = context.WithValue(ctx, termKey{}, w.s.mu.term)
+}
+
+func (w *world) runs(name string) bool {
+	return name == "m" || !w.daemons[name].stopped && !w.daemons[name].hung
+}
+
+// reaches tells whether a daemon can connect to another one.
+func (w *world) reaches(from, to string) bool {
+	return w.runs(from) && w.runs(to) && !w.dropped[[2]string{from, to}]
+}
+
+// heard tells whether the heartbeats of a daemon arrive. A standby would send it on to the active metaserver.
+func (w *world) heard(name string) bool {
+	return w.reaches(name, "m") && slices.ContainsFunc(w.servers, func(c election.Candidate) bool { return slices.Contains(w.daemons[name].list, c.Address) })
+}
+
+func (w *world) talk(a, b uint64) bool {
+	x, y := fmt.Sprint("c", a), fmt.Sprint("c", b)
+	return w.reaches(x, y) && w.reaches(y, x)
+}
+
+// second lets a second pass: copysets elect and commit, daemons send heartbeats, the metaserver asks the chunkservers that are late.
+func (w *world) second() {
+	w.now = w.now.Add(time.Second)
+	for id, g := range w.copysets {
+		w.advance(id, g)
+	}
+	t := termOf(w.ctx).Topology
+	for _, name := range slices.Sorted(maps.Keys(w.daemons)) {
+		d := w.daemons[name]
+		switch links := w.links(name); {
+		case !w.heard(name):
+		case name[0] == 'g':
+			_, err := (&node{s: w.s}).GatewayHeartbeat(w.ctx, &metav1.GatewayHeartbeatRequest{Id: d.id, Level: uint32(level.Newest), Links: links})
+			w.must(err)
+		default:
+			w.beat(d, links)
+		}
+	}
+	w.must(t.Tick(w.ctx))
+	for id := range t.Chunkservers.Unheard() {
+		if name := fmt.Sprint("c", uint64(id)); w.reaches("m", name) {
+			t.Answered(id, w.daemons[name].list)
+		}
+	}
+}
+
+func (w *world) advance(id uint64, g *group) {
+	leads := func(c uint64) bool {
+		return len(slices.DeleteFunc(slices.Clone(g.peers), func(p *metav1.Peer) bool { return !w.talk(c, p.Chunkserver) })) > len(g.peers)/2
+	}
+	if g.leader == 0 || !leads(g.leader) {
+		g.leader, g.term = 0, g.term+1
+		for i := range uint64(3) {
+			if c := (id+i)%3 + 1; g.leader == 0 && leads(c) {
+				g.leader = c
+			}
+		}
+	}
+	if g.leader != 0 && !w.idle {
+		g.commit += 100
+	}
+	for _, p := range g.peers {
+		if g.leader != 0 && w.talk(g.leader, p.Chunkserver) && (p.Chunkserver == g.leader || !w.daemons[fmt.Sprint("c", p.Chunkserver)].slow) {
+			p.Match = g.commit
+		}
+	}
+}
+
+// links returns the report of a daemon. A stream that was closed is noticed at once, and silence after 2 s.
+func (w *world) links(from string) *metav1.Links {
+	out := &metav1.Links{Metaservers: w.daemons[from].list}
+	for _, to := range []string{"c1", "c2", "c3"} {
+		pair, d := [2]string{from, to}, w.daemons[to]
+		if w.reaches(from, to) || !w.runs(from) {
+			delete(w.broken, pair)
+		} else if w.broken[pair].IsZero() {
+			w.broken[pair] = w.now.Add(-time.Second)
+		}
+		switch since := w.broken[pair]; {
+		case from == to:
+		case !since.IsZero() && d.stopped:
+			out.Broken = append(out.Broken, &metav1.BrokenLink{Chunkserver: d.id, ForMs: uint64(w.now.Sub(since).Milliseconds()), Cause: "connection refused"})
+		case !since.IsZero() && w.now.Sub(since) > 2*time.Second:
+			out.Broken = append(out.Broken, &metav1.BrokenLink{Chunkserver: d.id, ForMs: uint64(w.now.Sub(since).Milliseconds()), Cause: "no answer"})
+		case from[0] == 'c':
+			out.Reached = append(out.Reached, d.id)
+		}
+	}
+	return out
+}
+
+// beat sends the heartbeat of a chunkserver, and obeys the orders.
+func (w *world) beat(d *model, links *metav1.Links) {
+	q := &metav1.ChunkserverHeartbeatRequest{Id: d.id, Level: uint32(level.Newest), Run: d.run, Links: links, Capacity: d.size}
+	for id, g := range w.copysets {
+		if g.term == 0 { // it is being made
+			continue
+		}
+		own := g.peers[slices.IndexFunc(g.peers, func(p *metav1.Peer) bool { return p.Chunkserver == d.id })]
+		q.Copysets = append(q.Copysets, &metav1.CopysetReport{
+			Copyset: id, Peer: own.Id, Leader: g.leader == d.id, Term: g.term, Commit: own.Match, ConfVersion: 1, ConfKept: true, Peers: g.peers,
+		})
+	}
+	r, err := (&node{s: w.s}).ChunkserverHeartbeat(w.ctx, q)
+	w.must(err)
+	for _, o := range r.GetOrders() {
+		switch g := w.copysets[o.GetCopyset()]; {
+		case g == nil:
+			w.copysets[o.GetCopyset()] = &group{peers: o.GetCreate().GetPeers()}
+		case o.GetTransfer() != nil:
+			g.leader, g.term = g.peers[slices.IndexFunc(g.peers, func(p *metav1.Peer) bool { return p.Id == o.GetTransfer().GetPeer() })].Chunkserver, g.term+1
+		}
+	}
+}
+
+// change applies one line of a scenario.
+func (w *world) change(line string) {
+	verb, rest, _ := strings.Cut(line, " ")
+	subjects, objects, _ := strings.Cut(rest, " to ")
+	switch verb {
+	case "idle":
+		w.idle = true
+		return
+	case "open":
+		clear(w.dropped)
+		return
+	case "elect":
+		w.elect(strings.Fields(rest)...)
+		return
+	}
+	for name := range strings.FieldsSeq(subjects) {
+		switch d := w.daemons[name]; verb {
+		case "drop":
+			for to := range strings.FieldsSeq(objects) {
+				w.dropped[[2]string{name, to}] = true
+			}
+		case "list":
+			d.list = nil
+			for m := range strings.FieldsSeq(objects) {
+				d.list = append(d.list, metaservers[m])
+			}
+		case "grow":
+			d.size += d.size / 4
+		case "stop":
+			d.stopped = true
+		case "start":
+			if d.stopped, d.run = false, d.run+1; name[0] == 'c' {
+				w.register(name, d.size+d.size/4) // the whole file system, with the reserve
+			}
+		case "hang", "wake":
+			d.hung = verb == "hang"
+		case "slow", "quick":
+			d.slow = verb == "slow"
+		default:
+			w.t.Fatalf("unknown change %q", line)
+		}
+	}
+}
+
+// leaders returns the number of leaders of c1 to c3.
+func (w *world) leaders() (out [3]int) {
+	for _, g := range w.copysets {
+		if g.leader != 0 {
+			out[layout.ChunkserverID(g.leader)-1]++
+		}
+	}
+	return out
+}

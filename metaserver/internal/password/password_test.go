@@ -1,0 +1,40 @@
+package password
+
+import (
+	"bytes"
+	"testing"
+	"time"
+
+	"github.com/ashlar-storage/ashlar/metaserver/internal/refuse"
+)
+
+func TestGuard(t *testing.T) {
+	const right = "twelve words"
+	var g Guard
+	if _, err := g.Make(t.Context(), "äöüäöüäöüäö"); !refuse.Is(err, refuse.Invalid) {
+		t.Fatal("eleven characters:", err)
+	}
+	h, err := g.Make(t.Context(), right)
+	other, _ := g.Make(t.Context(), right)
+	if err != nil || bytes.Equal(h.Sum, other.Sum) {
+		t.Fatal("no salt", err)
+	}
+	now := time.Unix(1e9, 0)
+	for name, h := range map[string]*Hash{"anna": h, "no user": nil} {
+		g.failures = nil
+		for range free {
+			if ok, err := g.Check(t.Context(), name, "", h, now); ok || err != nil {
+				t.Fatal(name, ok, err)
+			}
+		}
+		if ok, err := g.Check(t.Context(), name, right, h, now); ok || !refuse.Is(err, refuse.Exhausted) {
+			t.Fatal(name, "is not slowed", ok, err)
+		}
+		if ok, err := g.Check(t.Context(), name, right, h, now.Add(time.Second)); ok != (h != nil) || err != nil {
+			t.Fatal(name, "after the wait", ok, err)
+		}
+	}
+	if wait := (failures{1 << 20, now}).wait(now); wait != waitMax {
+		t.Error(wait)
+	}
+}

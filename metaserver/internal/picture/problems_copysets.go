@@ -1,0 +1,126 @@
+package picture
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/ashlar-storage/ashlar/metaserver/internal/links"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/schedule"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/topology"
+	"github.com/ashlar-storage/ashlar/storage/alarm"
+	"github.com/ashlar-storage/ashlar/storage/layout"
+)
+
+// health is the state of a copyset.
+type health int
+
+const (
+	whole health = iota
+	// lagging: all replicas work, and one is behind.
+	lagging
+	// lacking: the copyset serves with fewer replicas than it should have.
+	lacking
+	// stopped: the copyset does not serve, other than for the moment of an election.
+	stopped
+)
+
+// electing is the time without a leader after which a copyset is reported.
+const electing = 5 * time.Second
+
+// health judges a copyset. Replicas on silent chunkservers count as working, and one of them may lead.
+func (p *Picture) health(c topology.Copyset) health {
+	live := c.Live
+	for _, m := range c.Record.Peers {
+		if m.Role == schedule.Voter && p.Servers[m.Chunkserver].Silent {
+			live++
+		}
+	}
+	switch {
+	case c.Age <= electing && len(p.volumes) > 0: // it starts beside the others; the first copysets of a cluster are waited for
+		return whole
+	case !c.Quorum && (live <= c.Voters/2 || live == c.Live && c.Leaderless > electing):
+		return stopped
+	case live < c.Voters || c.Record.Lacks():
+		return lacking
+	case len(p.Cluster.Links.Behind[c.Record.ID]) > 0:
+		return lagging
+	}
+	return whole
+}
+
+// copysetProblems raises the alarms about copysets.
+func (p *problems) copysetProblems() {
+	ids, examples := map[health][]layout.CopysetID{}, map[health]topology.Copyset{}
+	var behind []links.Daemon
+	for _, c := range p.Cluster.Copysets {
+		h := p.health(c)
+		ids[h] = append(ids[h], c.Record.ID)
+		if h != lagging || len(ids[h]) == 1 || p.lag(c).Entries > p.lag(examples[h]).Entries {
+			examples[h] = c
+		}
+		for _, l := range p.Cluster.Links.Behind[c.Record.ID] {
+			if d := (links.Daemon{Chunkserver: l.Chunkserver}); h == lagging && !slices.Contains(behind, d) {
+				behind = append(behind, d)
+			}
+		}
+	}
+	if c, ok := examples[stopped]; ok {
+		p.raise(alarm.NoQuorum, alarm.With{"copysets": copysetList(ids[stopped]), "example": p.whyStalled(c.Record.ID, c, true)})
+	}
+	if c, ok := examples[lacking]; ok {
+		p.raise(alarm.Degraded, alarm.With{"copysets": copysetsHave(ids[lacking]), "copyset": c.Record.ID, "example": p.dead(c)})
+	}
+	if c, ok := examples[lagging]; ok {
+		l := p.lag(c)
+		example := fmt.Sprintf("chunkserver %d is %d entries behind the leader on chunkserver %d", l.Chunkserver, l.Entries, c.LeaderOn)
+		if l.Entries == 0 {
+			example = fmt.Sprintf("chunkserver %d is not in touch with the leader on chunkserver %d", l.Chunkserver, c.LeaderOn)
+		}
+		p.raise(alarm.Lagging, alarm.With{"copysets": copysetsHave(ids[lagging]), "copyset": c.Record.ID, "example": example, "chunkservers": p.named(behind)})
+	}
+	p.moveProblems()
+	p.digestProblems()
+}
+
+// lag returns a replica of a lagging copyset that is behind.
+func (p *problems) lag(c topology.Copyset) links.Lag { return p.Cluster.Links.Behind[c.Record.ID][0] }
+
+// moveProblems raises the alarms about replacements that wait for a chunkserver which is down.
+func (p *problems) moveProblems() {
+	waiting := map[layout.ChunkserverID][]layout.CopysetID{}
+	for _, c := range p.Cluster.Copysets {
+		if op := c.Record.Op; op != nil && !op.Abort {
+			waiting[op.NewChunkserver] = append(waiting[op.NewChunkserver], c.Record.ID)
+		}
+	}
+	for _, s := range p.Cluster.Chunkservers {
+		if sets := waiting[s.ID]; len(sets) > 0 && !s.Up {
+			p.raise(alarm.MoveWaits, alarm.With{"copysets": copysetList(sets), "chunkserver": s.ID})
+		}
+	}
+}
+
+// digestProblems raises the alarms about copysets whose replicas differ.
+func (p *problems) digestProblems() {
+	for _, c := range p.Cluster.Copysets {
+		switch v := c.Verdict; {
+		case !v.Differ:
+		case len(v.Odd) > 0:
+			p.raise(alarm.ReplicaOdd, alarm.With{"copyset": c.Record.ID, "index": v.Index, "peers": members(c, v.Odd)})
+		default:
+			p.raise(alarm.ReplicasDiffer, alarm.With{"copyset": c.Record.ID, "index": v.Index, "peers": members(c, v.Compared)})
+		}
+	}
+}
+
+// members formats peers as "peer 12 on chunkserver 3, peer 14 on chunkserver 5".
+func members(c topology.Copyset, ids []layout.PeerID) string {
+	var all []string
+	for _, id := range ids {
+		m, _ := c.Record.Peer(id)
+		all = append(all, fmt.Sprintf("peer %d on chunkserver %d", id, m.Chunkserver))
+	}
+	return strings.Join(all, ", ")
+}

@@ -1,0 +1,141 @@
+package picture
+
+import (
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/ashlar-storage/ashlar/metaserver/internal/schedule"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/topology"
+	"github.com/ashlar-storage/ashlar/storage/alarm"
+)
+
+const (
+	// skewMax bounds the difference between clocks. A greater one makes logs hard to read and certificates fail.
+	// Nothing else depends on it.
+	skewMax = 500 * time.Millisecond
+	// fullPercent: a disk beyond this gets no new copysets. fullUrgent: it will soon refuse writes.
+	fullPercent, fullUrgent = schedule.FullShare, 95
+)
+
+// chunkserverProblems raises the alarms about chunkservers that are down, drains, and clocks.
+func (p *problems) chunkserverProblems() {
+	switch f := p.Cluster.Foreign; {
+	case len(p.Cluster.Chunkservers) == 0 && f != (topology.ClusterID{}):
+		p.raise(alarm.RecordsLost, alarm.With{"cluster": f})
+	case len(p.Cluster.Chunkservers) == 0:
+		p.raise(alarm.NoChunkservers, alarm.With{})
+	case len(p.Cluster.Copysets) == 0:
+		p.raise(alarm.NoCopysets, alarm.With{})
+	}
+	for _, c := range p.Cluster.Chunkservers {
+		switch {
+		case c.Up:
+			p.upProblems(c)
+		case retired(c) || c.Silent:
+		case c.Successor == 0:
+			p.raise(alarm.ChunkserverDown, alarm.With{"chunkserver": c.ID, "address": c.Address, "since": lastHeard(c.Last)})
+		default:
+			p.raise(alarm.ChunkserverReplaced, alarm.With{"chunkserver": c.ID, "address": c.Address, "successor": c.Successor, "count": c.Copysets})
+		}
+	}
+}
+
+// upProblems raises the alarms about a chunkserver that is up.
+func (p *problems) upProblems(c topology.Chunkserver) {
+	if c.Skew.Abs() > skewMax {
+		p.raise(alarm.ChunkserverClock, alarm.With{"chunkserver": c.ID, "address": c.Address, "time": c.Skew.Round(time.Millisecond)})
+	}
+	if c.Draining && c.Copysets > 0 && p.leaving(c) == nil {
+		p.raise(alarm.DrainStuck, alarm.With{"chunkserver": c.ID, "count": c.Copysets, "pool": c.Pool})
+	}
+	if c.Strays > 0 {
+		p.raise(alarm.Strays, alarm.With{"chunkserver": c.ID, "address": c.Address, "count": c.Strays})
+	}
+}
+
+// leaving returns the operations that move replicas off a chunkserver.
+func (p *Picture) leaving(c topology.Chunkserver) (out []*schedule.Operation) {
+	for _, cs := range p.Cluster.Copysets {
+		if op := cs.Record.Op; op != nil && op.OldChunkserver == c.ID {
+			out = append(out, op)
+		}
+	}
+	return out
+}
+
+// retired tells whether a chunkserver is down on purpose. It was drained, or another one runs in its place, and no
+// copyset has a peer on it.
+func retired(c topology.Chunkserver) bool {
+	return !c.Up && c.Copysets == 0 && (c.Draining || c.Successor != 0)
+}
+
+func lastHeard(last time.Time) string {
+	if last.IsZero() {
+		return "not heard of since this metaserver became active"
+	}
+	return "last heard of " + last.UTC().Format(time.RFC3339)
+}
+
+// gatewayProblems raises the alarms about gateways. unknown: a gateway that was never heard of may not know this metaserver.
+func (p *problems) gatewayProblems(unknown bool) {
+	down := 0
+	for _, g := range p.Cluster.Gateways {
+		switch {
+		case !g.Up && unknown && g.Last.IsZero():
+		case !g.Up:
+			down++
+			p.raise(alarm.GatewayDown, alarm.With{"gateway": g.Name, "portals": strings.Join(g.Portals, ", "), "since": lastHeard(g.Last)})
+		case g.Skew.Abs() > skewMax:
+			p.raise(alarm.GatewayClock, alarm.With{"gateway": g.Name, "time": g.Skew.Round(time.Millisecond)})
+		}
+		if g.Up && g.Refusing != "" {
+			p.raise(alarm.GatewayRefuses, alarm.With{"gateway": g.Name, "limit": g.Refusing})
+		}
+	}
+	if down > 0 && down == len(p.Cluster.Gateways) && len(p.Names.Mapped) > 0 {
+		p.raise(alarm.NoGateway, alarm.With{})
+	}
+}
+
+// diskProblems raises the alarms about bad and full disks.
+func (p *problems) diskProblems() {
+	for _, c := range p.Cluster.Chunkservers {
+		switch {
+		case c.DiskError != "" && c.Up:
+			p.raise(alarm.DiskFailed, alarm.With{"chunkserver": c.ID, "address": c.Address, "cause": c.DiskError, "progress": p.moving(c)})
+		case c.Slow != "" && c.Up:
+			p.raise(alarm.DiskSlow, alarm.With{"chunkserver": c.ID, "address": c.Address, "cause": c.Slow})
+		}
+		if n := p.m.Scrubs[c.ID].GetUnrepairable(); n > 0 && c.Up {
+			p.raise(alarm.BlocksDamaged, alarm.With{"chunkserver": c.ID, "count": n})
+		}
+		if n := p.m.Scrubs[c.ID].GetUnreadable(); n > 0 && c.Up {
+			p.raise(alarm.IndexDamaged, alarm.With{"chunkserver": c.ID, "count": n})
+		}
+		if c.Capacity == 0 || retired(c) {
+			continue
+		}
+		switch used := c.Used * 100 / c.Capacity; {
+		case used >= 100:
+			p.raise(alarm.DiskFull, alarm.With{"chunkserver": c.ID, "address": c.Address})
+		case used >= fullUrgent:
+			p.raise(alarm.DiskNearlyFull, alarm.With{"chunkserver": c.ID, "address": c.Address, "percent": used})
+		case used >= fullPercent:
+			p.raise(alarm.DiskFilling, alarm.With{"chunkserver": c.ID, "address": c.Address, "percent": used})
+		}
+	}
+}
+
+// moving describes how far the copysets of a failed disk have moved to other disks.
+func (p *Picture) moving(c topology.Chunkserver) string {
+	if c.Copysets == 0 {
+		return "All its copysets have been moved to others"
+	}
+	for _, op := range p.leaving(c) {
+		if !op.Same() {
+			return fmt.Sprintf("Its copysets are being moved to others, %d remain", c.Copysets)
+		}
+	}
+	return fmt.Sprintf("%d copysets lack a replica, and no other chunkserver in a free zone of pool %q can take them", c.Copysets, c.Pool)
+}

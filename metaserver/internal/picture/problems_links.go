@@ -1,0 +1,128 @@
+package picture
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/ashlar-storage/ashlar/metaserver/internal/election"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/links"
+	"github.com/ashlar-storage/ashlar/storage/alarm"
+	"github.com/ashlar-storage/ashlar/storage/layout"
+)
+
+// named names daemons, such as "chunkservers 1, 2 and gateway g". more are further names for the end.
+func (p *Picture) named(all []links.Daemon, more ...string) string {
+	var chunkservers, gateways, parts []string
+	order := func(a, b links.Daemon) int {
+		return cmp.Or(cmp.Compare(a.Chunkserver, b.Chunkserver), cmp.Compare(a.Gateway, b.Gateway))
+	}
+	for _, d := range slices.SortedFunc(slices.Values(all), order) {
+		if d.Gateway == 0 {
+			chunkservers = append(chunkservers, fmt.Sprintf("%d", d.Chunkserver))
+		} else {
+			gateways = append(gateways, cmp.Or(p.gateways[d.Gateway], fmt.Sprint(d.Gateway)))
+		}
+	}
+	if n := len(chunkservers); n > 0 {
+		parts = append(parts, one(n, "chunkserver ", "chunkservers ")+few(chunkservers))
+	}
+	if n := len(gateways); n > 0 {
+		parts = append(parts, one(n, "gateway ", "gateways ")+few(gateways))
+	}
+	return strings.Join(append(parts, more...), " and ")
+}
+
+// linkProblems raises the alarms about chunkservers that are up and are not reached.
+func (p *problems) linkProblems() {
+	from, missed := map[layout.ChunkserverID][]links.Daemon{}, map[uint64][]links.Daemon{}
+	causes := map[layout.ChunkserverID]string{}
+	for _, pair := range p.Cluster.Links.Pairs {
+		if _, cut := p.Cluster.Links.CutOff[pair.From.Gateway]; cut {
+			missed[pair.From.Gateway] = append(missed[pair.From.Gateway], links.Daemon{Chunkserver: pair.To})
+		} else {
+			from[pair.To], causes[pair.To] = append(from[pair.To], pair.From), cmp.Or(causes[pair.To], pair.Cause)
+		}
+	}
+	for _, c := range p.Cluster.Chunkservers {
+		var own []string
+		if p.m.Unreached[c.ID] != "" && c.Up {
+			own = []string{"this metaserver"}
+		}
+		if n := len(from[c.ID]) + len(own); n > 0 {
+			p.raise(alarm.Unreached, alarm.With{
+				"chunkserver": c.ID, "address": c.Address, "daemons": p.named(from[c.ID], own...) + one(n, " does", " do"),
+				"cause": cmp.Or(causes[c.ID], p.m.Unreached[c.ID]),
+			})
+		}
+	}
+	for _, g := range p.Cluster.Gateways {
+		effect := "I/O through this gateway waits for the copysets there"
+		if g.CutOff {
+			effect = "Hosts are told to use the other gateways (ALUA), and a host without another path waits"
+		}
+		if len(missed[g.ID]) > 0 {
+			p.raise(alarm.GatewayCutOff, alarm.With{"gateway": g.Name, "chunkservers": p.named(missed[g.ID]), "effect": effect})
+		}
+	}
+}
+
+// silenceProblems raises the alarms about daemons that do not reach a metaserver, or do not know one. It returns whether
+// silent chunkservers do not know the active one.
+func (p *problems) silenceProblems() (unknown bool) {
+	lists, named := map[string][]links.Daemon{}, map[links.Daemon]bool{}
+	for d, list := range p.Cluster.Links.Lists {
+		text := strings.Join(list, ", ")
+		lists[text] = append(lists[text], d)
+	}
+	for _, text := range slices.Sorted(maps.Keys(lists)) {
+		for i, c := range p.m.Candidates {
+			if !p.m.Lacks(p.Cluster.Links.Lists[lists[text][0]], c.Address) {
+				continue
+			}
+			var heard, silent []links.Daemon
+			for _, d := range lists[text] {
+				if i == 0 && p.Servers[d.Chunkserver].Silent {
+					silent, named[d], unknown = append(silent, d), true, true
+				} else {
+					heard = append(heard, d)
+				}
+			}
+			p.listProblems(text, c, heard, silent)
+		}
+	}
+	var others []links.Daemon
+	for _, c := range p.Cluster.Chunkservers {
+		if d := (links.Daemon{Chunkserver: c.ID}); c.Silent && !named[d] {
+			others = append(others, d)
+		}
+	}
+	if n := len(others); n > 0 {
+		p.raise(alarm.Silent, alarm.With{"chunkservers": capital(p.named(others)) + one(n, " is running", " are running"), "address": p.m.Address})
+	}
+	return unknown
+}
+
+// listProblems raises the alarms about one list that lacks one metaserver.
+func (p *problems) listProblems(list string, c election.Candidate, heard, silent []links.Daemon) {
+	have := func(all []links.Daemon) string { return capital(p.named(all)) + one(len(all), " has", " have") }
+	if len(heard) > 0 {
+		p.raise(alarm.ListLacks, alarm.With{"daemons": have(heard), "list": list, "name": c.Name, "address": c.Address})
+	}
+	if len(silent) == 0 {
+		return
+	}
+	var unheard []links.Daemon
+	for _, g := range p.Cluster.Gateways {
+		if g.Last.IsZero() {
+			unheard = append(unheard, links.Daemon{Gateway: g.ID})
+		}
+	}
+	gateways := ""
+	if len(unheard) > 0 {
+		gateways = " None comes from " + p.named(unheard) + " either, perhaps for the same reason."
+	}
+	p.raise(alarm.ListLacksActive, alarm.With{"daemons": have(silent), "list": list, "name": c.Name, "address": c.Address, "gateways": gateways})
+}

@@ -1,0 +1,101 @@
+package picture
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/ashlar-storage/ashlar/metaserver/internal/attachments"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/namespace"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/revoke"
+	"github.com/ashlar-storage/ashlar/storage/alarm"
+	"github.com/ashlar-storage/ashlar/storage/layout"
+)
+
+// movesMany bounds the moves of a path in ten minutes. More moves point at two hosts with one name, or at a flapping link.
+const movesMany = 10
+
+// volumeProblems raises the alarms about volumes that hosts do not get.
+func (p *problems) volumeProblems() {
+	waiting := 0
+	for _, v := range p.Names.Volumes {
+		switch v.Doubt {
+		case namespace.DoubtReserved:
+			p.raise(alarm.VolumeDoubted, alarm.With{"volume": v.Name})
+		case namespace.DoubtDeleted:
+			p.raise(alarm.VolumeGone, alarm.With{"volume": v.Name})
+		}
+		if why := p.stalled(v); why != "" {
+			if waiting++; waiting <= listMax {
+				p.raise(alarm.VolumeWaits, alarm.With{"volume": v.Name, "cause": why})
+			}
+		}
+	}
+	if waiting > listMax {
+		p.raise(alarm.VolumesWait, alarm.With{"count": waiting - listMax})
+	}
+}
+
+// pendingProblems raises the alarms about volumes with copysets that do not know of lost access yet.
+func (p *problems) pendingProblems(pending []revoke.Volume) {
+	for _, v := range pending {
+		waiting := slices.DeleteFunc(slices.Clone(v.Copysets), func(id layout.CopysetID) bool {
+			c, ok := p.copysets[id]
+			return ok && p.health(c) != stopped
+		})
+		switch n := len(v.Copysets); {
+		case len(waiting) > 0 && v.Deleting:
+			p.raise(alarm.DeletionWaits, alarm.With{"volume": v.Name, "copysets": copysetList(waiting)})
+		case len(waiting) > 0:
+			p.raise(alarm.AccessWaits, alarm.With{"volume": v.Name, "copysets": copysetList(waiting)})
+		case v.Late != "":
+			p.raise(alarm.AccessLate, alarm.With{"volume": v.Name, "copysets": one(n, "a copyset has", fmt.Sprintf("%d copysets have", n)), "cause": v.Late})
+		}
+	}
+}
+
+// accessProblems raises the alarms about denials that are not told, paths that move too often, and volumes that were
+// used under too many names.
+func (p *problems) accessProblems(n *namespace.Namespace) {
+	unraised := n.Access.Unraised()
+	for _, iqn := range slices.Sorted(maps.Keys(unraised)) {
+		p.raise(alarm.TargetUntold, alarm.With{"target": iqn, "cause": unraised[iqn]})
+	}
+	now := time.Now()
+	moving := slices.DeleteFunc(n.Paths.Moving(movesMany), func(a *attachments.Attachment) bool { return p.volumes[a.Volume] == nil })
+	slices.SortFunc(moving, func(a, b *attachments.Attachment) int { return cmp.Compare(b.Moves(now), a.Moves(now)) })
+	for _, a := range moving[:min(len(moving), listMax)] {
+		p.raise(alarm.PathMoves, alarm.With{"initiator": a.Initiator, "volume": p.volumes[a.Volume].Name, "count": a.Moves(now)})
+	}
+	crowded := slices.DeleteFunc(n.Paths.Crowded(), func(id layout.VolumeID) bool { return p.volumes[id] == nil || p.volumes[id].Deleting })
+	for _, id := range crowded[:min(len(crowded), listMax)] {
+		p.raise(alarm.VolumeCrowded, alarm.With{"volume": p.volumes[id].Name})
+	}
+}
+
+// workProblems raises the alarms about schedules and about work on volumes that does not go on.
+func (p *problems) workProblems(n *namespace.Namespace) {
+	failing, stuck := 0, 0
+	for _, c := range n.Snapshots.Schedules.List() {
+		if c.Failure != "" {
+			if failing++; failing <= listMax {
+				p.raise(alarm.ScheduleFails, alarm.With{"volumes": few(c.Names), "cause": c.Failure})
+			}
+		}
+	}
+	if failing > listMax {
+		p.raise(alarm.SchedulesFail, alarm.With{"count": failing - listMax})
+	}
+	for _, v := range p.Names.Volumes {
+		if why := p.Names.WorkErrors[v.ID]; why != "" {
+			if stuck++; stuck <= listMax {
+				p.raise(alarm.WorkStuck, alarm.With{"work": v.Clone.Work.Kind, "volume": v.Name, "cause": why})
+			}
+		}
+	}
+	if stuck > listMax {
+		p.raise(alarm.MoreWorkStuck, alarm.With{"count": stuck - listMax})
+	}
+}

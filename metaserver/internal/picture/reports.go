@@ -1,0 +1,85 @@
+package picture
+
+import (
+	"time"
+
+	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/links"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/refuse"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/replicas"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/schedule"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/topology"
+	"github.com/ashlar-storage/ashlar/storage/layout"
+)
+
+// Limits of one message.
+const (
+	peersMax = 32
+	usageMax = 100_000
+	// linksMax bounds the links of a daemon, and metaserversMax its list. textMax bounds an address or a cause, in characters.
+	linksMax, metaserversMax, textMax = 10_000, 16, 255
+)
+
+// Report reads the report about one copyset from a message.
+func Report(c *metav1.CopysetReport) (topology.CopysetReport, error) {
+	if len(c.GetPeers()) > peersMax || len(c.GetUsage()) > usageMax {
+		return topology.CopysetReport{}, refuse.As(refuse.Exhausted, "copyset %d: a report with %d peers and %d volumes, the limits are %d and %d",
+			c.GetCopyset(), len(c.GetPeers()), len(c.GetUsage()), peersMax, usageMax)
+	}
+	out := topology.CopysetReport{
+		Copyset: layout.CopysetID(c.GetCopyset()),
+		Report: schedule.Report{
+			Peer: layout.PeerID(c.GetPeer()), Leader: c.GetLeader(), LeaderPeer: layout.PeerID(c.GetLeaderPeer()), Term: c.GetTerm(),
+			Applied: c.GetApplied(), Commit: c.GetCommit(), ConfVersion: c.GetConfVersion(), ConfKept: c.GetConfKept(), Error: c.GetError(),
+			ImagePeer: layout.PeerID(c.GetSnapshotPeer()), ImageDone: c.GetSnapshotDone(), ImageTotal: c.GetSnapshotTotal(),
+		},
+	}
+	if d := c.GetDigest(); len(d.GetSum()) == len(out.Digest.Sum) {
+		out.Digest = replicas.Digest{Peer: out.Peer, Index: d.GetIndex(), Format: d.GetFormat(), Sum: [16]byte(d.GetSum())}
+	}
+	for _, p := range c.GetPeers() {
+		m := schedule.Member{ID: layout.PeerID(p.GetId()), Chunkserver: layout.ChunkserverID(p.GetChunkserver()), Match: p.GetMatch()}
+		if p.GetRole() == metav1.PeerRole_PEER_ROLE_LEARNER {
+			m.Role = schedule.Learner
+		}
+		out.Members = append(out.Members, m)
+	}
+	if c.GetLeader() && !c.GetUsageKept() {
+		out.Usage = make(map[layout.VolumeID]uint64, len(c.GetUsage()))
+		out.Kept = map[layout.VolumeID]schedule.Kept{}
+		for _, u := range c.GetUsage() {
+			id := layout.VolumeID(u.GetVolume())
+			if out.Usage[id] = u.GetAllocated(); u.GetKept() > 0 || u.GetVersions() > 0 || u.GetBased() {
+				out.Kept[id] = schedule.Kept{Bytes: u.GetKept(), Versions: int(u.GetVersions()), Based: u.GetBased()}
+			}
+		}
+	}
+	return out, nil
+}
+
+// Links reads a daemon's report about its links from a message, which may be nil.
+func Links(m *metav1.Links, run uint64) links.Report {
+	out := links.Report{Run: run, Metaservers: Metaservers(m.GetMetaservers())}
+	for _, id := range first(m.GetReached(), linksMax) {
+		out.Reached = append(out.Reached, layout.ChunkserverID(id))
+	}
+	for _, b := range first(m.GetBroken(), linksMax) {
+		out.Broken = append(out.Broken, links.Broken{
+			To: layout.ChunkserverID(b.GetChunkserver()), Cause: short(b.GetCause()),
+			For: time.Duration(min(b.GetForMs(), uint64(time.Hour.Milliseconds()))) * time.Millisecond,
+		})
+	}
+	return out
+}
+
+// Metaservers reads a daemon's list of metaservers.
+func Metaservers(list []string) (out []string) {
+	for _, address := range first(list, metaserversMax) {
+		out = append(out, short(address))
+	}
+	return out
+}
+
+func first[T any](list []T, most int) []T { return list[:min(len(list), most)] }
+
+func short(text string) string { return string(first([]rune(text), textMax)) }

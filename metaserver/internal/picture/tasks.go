@@ -1,0 +1,53 @@
+package picture
+
+import (
+	"fmt"
+
+	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/storage/layout"
+)
+
+// Tasks answers ListTasks.
+func Tasks(p *Picture, scrubs map[layout.ChunkserverID]*metav1.Scrubbing) *metav1.ListTasksReply {
+	var out []*metav1.Task
+	for _, c := range p.Cluster.Chunkservers {
+		subject := fmt.Sprintf("chunkserver %d", c.ID)
+		if c.Draining && c.Copysets > 0 {
+			t := &metav1.Task{Kind: "drain", Subject: subject, Total: uint64(c.Copysets)}
+			if p.leaving(c) == nil {
+				t.Error = "nothing moves"
+			}
+			out = append(out, t)
+		}
+		if s := scrubs[c.ID]; c.Up && s.GetBeganUnixMs() != 0 {
+			out = append(out, &metav1.Task{
+				Kind: "scrub", Subject: subject, Done: s.GetDoneBytes(), Total: max(c.Space.Content+c.Space.Versions, s.GetDoneBytes()), StartedUnixMs: s.GetBeganUnixMs(),
+			})
+		}
+	}
+	for _, c := range p.Cluster.Copysets {
+		if op := p.Copyset(c).GetOperation(); op != nil {
+			out = append(out, &metav1.Task{
+				Kind: "move", Subject: fmt.Sprintf("copyset %d", c.Record.ID), Done: op.GetDoneBytes(), Total: op.GetTotalBytes(), Error: op.GetError(),
+				StartedUnixMs: op.GetStartedUnixMs(), FromChunkserver: uint64(c.Record.Op.Last().OldChunkserver), ToChunkserver: op.GetNewChunkserver(),
+			})
+		}
+	}
+	for _, v := range p.Names.Volumes {
+		var m metav1.Volume
+		p.addClone(&m, v)
+		if w := m.GetWork(); w != nil {
+			out = append(out, &metav1.Task{
+				Kind: w.GetKind(), Subject: "volume " + v.Name, Done: w.GetDone(), Total: w.GetTotal(), StartedUnixMs: w.GetStartedUnixMs(), Error: w.GetError(),
+			})
+		}
+		if z := p.Names.Sanitizing[v.ID]; z != nil {
+			t := &metav1.Task{Kind: "sanitize", Subject: "volume " + v.Name, Done: uint64(z.Done), Total: uint64(z.Total())}
+			if z.Failed {
+				t.Error = "it has failed, and waits for a host"
+			}
+			out = append(out, t)
+		}
+	}
+	return &metav1.ListTasksReply{Tasks: out}
+}

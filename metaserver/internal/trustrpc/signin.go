@@ -1,0 +1,82 @@
+package trustrpc
+
+import (
+	"context"
+
+	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/credentials"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/picture"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/refuse"
+	"github.com/ashlar-storage/ashlar/storage/trust"
+)
+
+// user returns the user with the token of a call. The name is empty without one.
+func (t *Term) user(ctx context.Context) (name string, rank trust.Rank, err error) {
+	if token := tokenOf(ctx); token != "" {
+		return t.Credentials.Users.Of(token)
+	}
+	return "", trust.NoRank, nil
+}
+
+// errClear refuses a password that others may have read.
+var errClear = trust.Unknown("a password is taken over TLS only: use a context, or the certificate of a metaserver's machine")
+
+// SetPassword implements metav1.TrustServer.
+func (s *Server) SetPassword(ctx context.Context, r *metav1.SetPasswordRequest) (*metav1.SetPasswordReply, error) {
+	t, caller := s.o.Term(ctx), trust.CallerOf(ctx)
+	name, rank, err := t.user(ctx)
+	switch {
+	case err != nil:
+		return nil, err
+	case !caller.Secure:
+		return nil, errClear
+	case name != r.GetName() && rank != trust.Admin && !caller.Has(trust.Metaserver):
+		return nil, s.o.Identity.Refuse(&caller, "SetPassword", refuse.As(refuse.Foreign, "only an admin sets the password of another user"))
+	}
+	if err := t.Credentials.Users.SetPassword(ctx, r.GetName(), r.GetSecret(), tokenOf(ctx)); err != nil && !t.Repeated(err) {
+		return nil, err
+	}
+	return &metav1.SetPasswordReply{}, nil
+}
+
+// SignIn implements metav1.TrustServer. A repetition makes another token, because the first one is lost with its answer.
+func (s *Server) SignIn(ctx context.Context, r *metav1.SignInRequest) (*metav1.SignInReply, error) {
+	users, caller := s.o.Term(ctx).Credentials.Users, trust.CallerOf(ctx)
+	ctx = metastore.WithRequest(ctx, "")
+	var token string
+	var in credentials.SignIn
+	var err error
+	switch {
+	case !caller.Secure:
+		err = errClear
+	case r.GetByToken():
+		token, in, err = users.ByToken(ctx, tokenOf(ctx))
+	default:
+		token, in, err = users.ByPassword(ctx, r.GetName(), r.GetSecret())
+	}
+	if err != nil {
+		return nil, s.o.Identity.Refuse(&caller, "SignIn", err)
+	}
+	return &metav1.SignInReply{Secret: token, ExpiresUnixMs: in.ExpiresUnixMs}, nil
+}
+
+// SignOut implements metav1.TrustServer.
+func (s *Server) SignOut(ctx context.Context, _ *metav1.SignOutRequest) (*metav1.SignOutReply, error) {
+	t := s.o.Term(ctx)
+	name, _, err := t.user(ctx)
+	if err == nil && name != "" {
+		err = t.Credentials.Users.SignOut(ctx, name, tokenOf(ctx))
+	}
+	return &metav1.SignOutReply{}, err
+}
+
+// ShowCaller implements metav1.TrustServer.
+func (s *Server) ShowCaller(ctx context.Context, _ *metav1.ShowCallerRequest) (*metav1.User, error) {
+	t := s.o.Term(ctx)
+	name, _, err := t.user(ctx)
+	if u := t.Credentials.Users.Named(name); u != nil {
+		return picture.User(u), nil
+	}
+	return &metav1.User{}, err
+}

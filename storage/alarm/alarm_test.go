@@ -1,0 +1,62 @@
+package alarm
+
+import (
+	"maps"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+)
+
+func TestSentence(t *testing.T) {
+	a := GatewayRefuses.Raise(With{"gateway": "{limit}", "limit": 4096})
+	if want := "Gateway {limit} refuses hosts, for it has reached a limit: 4096. Add a gateway"; !strings.HasPrefix(a.String(), want) {
+		t.Error(a)
+	}
+}
+
+// TestRaised: ids are unique, each row without a metric of its own is raised somewhere, and always with the values that its texts name.
+func TestRaised(t *testing.T) {
+	table, err := os.ReadFile("table.go")
+	if err != nil {
+		t.Fatal(err)
+	}
+	kinds, ids := map[string]*Kind{}, map[string]bool{}
+	for i, m := range regexp.MustCompile(`(\w+) += row\(`).FindAllSubmatch(table, -1) {
+		kinds[string(m[1])], ids[All[i].ID] = All[i], true
+	}
+	if len(ids) != len(All) {
+		t.Errorf("%d ids for %d rows", len(ids), len(All))
+	}
+	files, _ := filepath.Glob("../../metaserver/internal/*/*.go")
+	raise, key := regexp.MustCompile(`(?s)alarm\.(\w+)(?:, |\.Raise\()alarm\.With\{(.*?)\}\)`), regexp.MustCompile(`"(\w+)": `)
+	raised := map[*Kind]bool{}
+	for _, file := range files {
+		text, err := os.ReadFile(file)
+		if err != nil {
+			t.Fatal(err)
+		}
+		for _, m := range raise.FindAllStringSubmatch(string(text), -1) {
+			k := kinds[m[1]]
+			if have, want := names(key, m[2]), names(name, k.Text+k.Remedy); !slices.Equal(have, want) {
+				t.Errorf("%s raises %s with %v, and its texts name %v", file, k.ID, have, want)
+			}
+			raised[k] = true
+		}
+	}
+	for _, k := range All {
+		if raised[k] == (k.Metric != "") {
+			t.Errorf("%s: raised by the metaserver: %v, metric %q", k.ID, raised[k], k.Metric)
+		}
+	}
+}
+
+func names(form *regexp.Regexp, text string) []string {
+	found := map[string]bool{}
+	for _, m := range form.FindAllStringSubmatch(text, -1) {
+		found[m[1]] = true
+	}
+	return slices.Sorted(maps.Keys(found))
+}

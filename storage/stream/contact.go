@@ -1,0 +1,91 @@
+package stream
+
+import (
+	"context"
+	"errors"
+	"io"
+	"net"
+	"os"
+	"sync"
+	"time"
+)
+
+// doubtTicks is the number of silent ticks from which a stream that stands counts as broken.
+const doubtTicks = 3
+
+// noAnswer is the cause for an end that is silent.
+const noAnswer = "no answer"
+
+// Break describes a chunkserver that is not reached.
+type Break struct {
+	// For is the time without a sign of life.
+	For time.Duration
+	// Cause is for people.
+	Cause string
+}
+
+// Contact follows the streams that a daemon dials to one chunkserver, one after the other. The zero value has had none.
+// It is safe for use by several goroutines.
+type Contact struct {
+	mu    sync.Mutex
+	conn  *Conn     // nil while there is none
+	since time.Time // the last sign of life, or the first question
+	cause string
+}
+
+// Made notes that a stream stands.
+func (c *Contact) Made(conn *Conn) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.conn = conn
+}
+
+// Lost notes that the stream has ended, or that none could be made.
+func (c *Contact) Lost(err error) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.conn != nil {
+		c.since = time.Now().Add(-time.Duration(c.conn.silent.Load()) * tick)
+	} else if c.since.IsZero() {
+		c.since = time.Now()
+	}
+	c.conn, c.cause = nil, Cause(err)
+}
+
+// Broken returns nil while the chunkserver shows signs of life.
+func (c *Contact) Broken() *Break {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	switch {
+	case c.conn != nil:
+		if n := c.conn.silent.Load(); n >= doubtTicks {
+			return &Break{For: time.Duration(n) * tick, Cause: noAnswer}
+		}
+		return nil
+	case c.since.IsZero():
+		return &Break{Cause: noAnswer}
+	}
+	return &Break{For: time.Since(c.since), Cause: c.cause}
+}
+
+// Cause returns the error of a stream or of Dial in a few words.
+func Cause(err error) string {
+	var refused *RefusedError
+	var op *net.OpError
+	var call *os.SyscallError
+	switch {
+	case err == nil, errors.Is(err, io.EOF), errors.Is(err, io.ErrUnexpectedEOF):
+		return "the connection was closed"
+	case errors.As(err, &refused) && (refused.Code == BadCluster || refused.Code == BadChunkserver):
+		return "another chunkserver answers there"
+	case errors.As(err, &refused):
+		return refused.Reason
+	case errors.Is(err, errSilent), errors.Is(err, context.DeadlineExceeded), errors.As(err, &op) && op.Timeout():
+		return noAnswer
+	case errors.As(err, &call):
+		return call.Err.Error()
+	case errors.As(err, &op):
+		return op.Err.Error()
+	}
+	return err.Error()
+}
