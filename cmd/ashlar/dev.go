@@ -61,6 +61,8 @@ any initiator and prints one line on stdout when it serves:
 
   ready iscsi://127.0.0.1:3260/iqn.2026-11.dev.ashlar:demo/0
 
+The address of its console, for a browser on this machine, is printed on stderr before that.
+
 Gateway n listens on the portal's port + n-1 and metaserver n on the meta port + n-1; the other daemons take ports up
 to the meta port + 99. With the same --dir the cluster comes back with all its data.
 

@@ -26,6 +26,7 @@ const (
 	portMetaserverAdmin  = 40
 	portChunkserverAdmin = 50
 	portGatewayAdmin     = 80
+	portConsole          = 90
 )
 
 // devCopysets is the number of copysets of a chunkserver in a dev cluster. With fewer copysets each sync serves more

@@ -82,6 +82,7 @@ func runDev(ctx context.Context, hurry <-chan struct{}, o *devOptions, stdout, s
 		return err
 	}
 	suggest(o, stderr)
+	defer showing(ctx, o, stderr)()
 	fmt.Fprintf(stdout, "ready iscsi://%s/%s/%d\n", fromHere(o.portal), devTarget(o.volumeName), lun)
 	defer retiring(ctx, o, stderr)()
 	for {

@@ -12,6 +12,7 @@ import (
 
 	"github.com/ashlar-storage/ashlar/chunkserver"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/usage"
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/verb"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/waiting"
 	"github.com/ashlar-storage/ashlar/storage/awaited"
 )
@@ -23,15 +24,6 @@ const (
 	// progressEvery is the time between two lines of progress.
 	progressEvery = 5 * time.Second
 )
-
-// exitError is an error with an exit status of its own.
-type exitError struct {
-	status int
-	err    error
-}
-
-func (e *exitError) Error() string { return e.err.Error() }
-func (e *exitError) Unwrap() error { return e.err }
 
 // newFsck returns the command that checks the data directory of a chunkserver.
 func newFsck() *cobra.Command {
@@ -48,12 +40,12 @@ func newFsck() *cobra.Command {
 			"(ashlar copyset replace-peer).",
 		Args: func(c *cobra.Command, args []string) error {
 			if err := cobra.ExactArgs(1)(c, args); err != nil {
-				return &exitError{exitUnchecked, err}
+				return &verb.Exit{Status: exitUnchecked, Err: err}
 			}
 			return nil
 		},
 		RunE: func(c *cobra.Command, args []string) error {
-			unchecked := func(err error) error { return &exitError{exitUnchecked, err} }
+			unchecked := func(err error) error { return &verb.Exit{Status: exitUnchecked, Err: err} }
 			if output != "table" && output != "json" {
 				return unchecked(fmt.Errorf("-o %q: choose table or json", output))
 			}
@@ -68,12 +60,14 @@ func newFsck() *cobra.Command {
 				return unchecked(err)
 			}
 			if r.Total > 0 {
-				return &exitError{exitFindings, errors.New("the check found damage")}
+				return &verb.Exit{Status: exitFindings, Err: errors.New("the check found damage")}
 			}
 			return nil
 		},
 	}
-	c.SetFlagErrorFunc(func(c *cobra.Command, err error) error { return &exitError{exitUnchecked, usage.Flag(c, err)} })
+	c.SetFlagErrorFunc(func(c *cobra.Command, err error) error {
+		return &verb.Exit{Status: exitUnchecked, Err: usage.Flag(c, err)}
+	})
 	c.ValidArgsFunction = func(*cobra.Command, []string, string) ([]string, cobra.ShellCompDirective) {
 		return nil, cobra.ShellCompDirectiveFilterDirs
 	}

@@ -10,6 +10,8 @@ import (
 
 	"github.com/ashlar-storage/ashlar/chunkserver"
 	"github.com/ashlar-storage/ashlar/storage/layout"
+
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/verb"
 )
 
 // fsck runs "ashlar fsck ARGS" and returns what it printed and the exit status.
@@ -21,10 +23,10 @@ func fsck(t *testing.T, args ...string) (out string, status int) {
 	root.SetErr(&stderr)
 	root.SetArgs(append([]string{"fsck"}, args...))
 	err := root.ExecuteContext(t.Context())
-	var exit *exitError
+	var exit *verb.Exit
 	switch {
 	case errors.As(err, &exit):
-		status = exit.status
+		status = exit.Status
 	case err != nil:
 		t.Fatalf("%v: an error without a status: %v", args, err)
 	}

@@ -5,6 +5,7 @@
 //	ashlar metaserver|chunkserver|gateway|etcd   one daemon each, --config FILE
 //	ashlar volume|target|cluster|chunkserver|gateway|copyset …   administration
 //	ashlar machine|user|context …                certificates and tokens
+//	ashlar top, ashlar console                   the cluster in a terminal, and in a browser
 //	ashlar selftest windows|esxi|linux URL       checks a target as such a host does
 //	ashlar fsck DIR                              checks the disk of a stopped chunkserver
 //
@@ -14,6 +15,8 @@
 //	internal/cli       volumes, targets and sessions
 //	internal/nodes     the cluster, chunkservers, gateways and copysets
 //	internal/access    machines, users, contexts, and the verbs that close a cluster
+//	internal/top       figures and long work
+//	internal/console   the pages for browsers; internal/door has the calls over HTTP
 //	internal/selftest  the checks of a target
 //	internal/verb      the flags and the output that all administrative commands share
 package main
@@ -30,8 +33,10 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/cli"
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/console"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/daemon"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/usage"
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/verb"
 )
 
 func main() {
@@ -49,12 +54,11 @@ func run(args []string) int {
 	root := newRoot()
 	root.SetArgs(args)
 	if err := root.ExecuteContext(ctx); err != nil {
-		fmt.Fprintf(os.Stderr, "ashlar: %v\n", err)
-		var exit *exitError
-		if errors.As(err, &exit) {
-			return exit.status
+		exit := &verb.Exit{Status: 1, Err: err}
+		if errors.As(err, &exit); exit.Err != nil {
+			fmt.Fprintf(os.Stderr, "ashlar: %v\n", err)
 		}
-		return 1
+		return exit.Status
 	}
 	return 0
 }
@@ -90,7 +94,7 @@ func newRoot() *cobra.Command {
 		Use: "version", Short: "Print the version", Args: cobra.NoArgs,
 		Run: func(c *cobra.Command, _ []string) { fmt.Fprintln(c.OutOrStdout(), "ashlar version "+daemon.Version) },
 	})
-	root.AddCommand(newDev(), newSelftest(), newFsck())
+	root.AddCommand(newDev(), newSelftest(), newFsck(), console.Command())
 	daemons := map[string]*cobra.Command{}
 	for _, r := range daemon.Roles {
 		daemons[r.Name] = daemon.Command(r)

@@ -30,6 +30,8 @@ var table = []rule{
 	{from: "storage/cut", inside: []string{"storage/layout"}, only: "std", ban: noIO, why: "the order of steps, which others send"},
 	{from: "storage/clock", inside: none, ban: []string{"net", "os"}, why: "a clock asks the kernel for the time, and nothing else"},
 	{from: "storage/iscsiname", inside: none, only: "std", ban: noIO, why: "a name is a string"},
+	{from: "storage/alarm", inside: none, only: "std", ban: noIO, why: "a table"},
+	{from: "storage/latency", inside: none, only: "std", ban: noIO, why: "buckets are arithmetic"},
 	{from: "storage/protofield", inside: none, ban: noIO, why: "a codec"},
 	{from: "storage/chunkwire", inside: []string{"storage/layout", "storage/protofield", "storage/stream"}, ban: noIO, why: "a codec"},
 	{from: "storage/stream", inside: []string{"storage/clock", "storage/layout", "storage/socket", "storage/trust", "storage/vfs"}, ban: []string{"google.golang.org/grpc"}, why: "streams know no batch"},
@@ -157,6 +159,7 @@ var table = []rule{
 	},
 
 	{from: "metaserver/internal/retention", inside: []string{"metaserver/internal/refuse"}, only: "std", ban: noIO, why: "a decision"},
+	{from: "metaserver/internal/links", inside: []string{"metaserver/internal/schedule", "storage/layout"}, only: "std", ban: noIO, why: "a judgement"},
 	{from: "metaserver/internal/schedule", ban: noIO, why: "schedule is pure"},
 	{
 		from: "metaserver/internal/trash", inside: []string{"metaserver/internal/schedule", "storage/layout"}, only: "std", ban: noIO,
@@ -211,9 +214,11 @@ var apiImporters = []string{
 	"chunkserver/internal/peernet",
 	"chunkserver/internal/heartbeat",
 	"metaserver",
+	"metaserver/internal/figures",
 	"metaserver/internal/metarpc",
 	"metaserver/internal/metastore",
 	"metaserver/internal/picture",
+	"metaserver/internal/reach",
 	"metaserver/internal/relay",
 	"metaserver/internal/sessions",
 	"metaserver/internal/snapshotrpc",

@@ -12,6 +12,7 @@ var pure = []string{
 	"gateway/internal/session",
 	"gateway/internal/login",
 	"chunkserver/internal/copyset",
+	"metaserver/internal/links",
 	"metaserver/internal/schedule",
 	"storage/layout",
 }

@@ -21,7 +21,7 @@ import (
 func Commands() []*cobra.Command {
 	return []*cobra.Command{
 		verb.Group("machine", "Give machines their certificates, list and remove them", machineToken(), machineJoin(), machineList(), machineRemove()),
-		verb.Group("user", "Give administrators their tokens, list and remove them", userCreate(), userList(), userRemove()),
+		verb.Group("user", "Give administrators their tokens, list and remove them", userCreate(), userList(), userPassword(), userRemove()),
 		verb.Group("context", "Keep your tokens for clusters, and choose a cluster", contextAdd(), contextList(), contextUse(), contextRemove()),
 	}
 }

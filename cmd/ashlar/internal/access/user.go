@@ -8,6 +8,7 @@ import (
 	"github.com/spf13/cobra"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/typed"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/verb"
 )
 
@@ -18,6 +19,7 @@ type userOut struct {
 	CreatedUnixMs int64  `json:"created_unix_ms"`
 	// ExpiresUnixMs is 0 for a token without an end.
 	ExpiresUnixMs int64 `json:"expires_unix_ms"`
+	HasPassword   bool  `json:"has_password"`
 }
 
 func userCreate() *cobra.Command {
@@ -51,7 +53,7 @@ func userList() *cobra.Command {
 		}
 		out := []userOut{}
 		for _, u := range r.GetUsers() {
-			out = append(out, userOut{u.GetName(), u.GetRole(), u.GetCreatedUnixMs(), u.GetExpiresUnixMs()})
+			out = append(out, userOut{u.GetName(), u.GetRole(), u.GetCreatedUnixMs(), u.GetExpiresUnixMs(), u.GetHasPassword()})
 		}
 		return s.Print(out, func(w io.Writer) {
 			verb.Row(w, "NAME", "ROLE", "CREATED", "TOKEN ENDS")
@@ -60,6 +62,24 @@ func userList() *cobra.Command {
 			}
 		})
 	})
+}
+
+func userPassword() *cobra.Command {
+	var file string
+	c := verb.New("password USER --password-file FILE", "Give a user a password for the console", cobra.ExactArgs(1),
+		func(ctx context.Context, s *verb.Session, args []string) error {
+			secret, err := typed.Secret(ctx, "--password-file", file)
+			if err != nil {
+				return err
+			}
+			if _, err := s.Trust.SetPassword(ctx, &metav1.SetPasswordRequest{Name: args[0], Secret: secret}); err != nil {
+				return err
+			}
+			return s.Print(map[string]string{"name": args[0]}, func(w io.Writer) { verb.Row(w, "User "+args[0]+" has a new password") })
+		})
+	c.Flags().StringVar(&file, "password-file", "", "`FILE` with the password, 12 characters or more; - for stdin")
+	verb.MustFlag(c, "password-file")
+	return c
 }
 
 func userRemove() *cobra.Command {

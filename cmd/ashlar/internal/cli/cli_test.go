@@ -17,6 +17,7 @@ import (
 	"github.com/spf13/cobra"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/binding"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/usage"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/verb"
 	"github.com/ashlar-storage/ashlar/storage/metaclient/metatest"
@@ -266,34 +267,6 @@ func TestEmptyValues(t *testing.T) {
 	}
 }
 
-// TestWildcardPortal: an address that stands for all of a gateway's is in no command for the host.
-func TestWildcardPortal(t *testing.T) {
-	for _, p := range []string{"0.0.0.0:3260", "[::]:3260", ":3260"} {
-		o := bindingOut{Target: "iqn.2026-11.com.example:t", Initiator: "iqn.2026-11.com.example:h", Portals: []string{p}}
-		text := strings.Join(o.hostCommands(), "\n")
-		if strings.Contains(text, " "+p) || strings.Contains(text, "/"+p) || strings.Count(text, "GATEWAY") < 5 {
-			t.Errorf("%s: %s", p, text)
-		}
-	}
-}
-
-// TestQuoted: the commands for the host can be pasted whatever the user is called.
-func TestQuoted(t *testing.T) {
-	o := bindingOut{Target: "iqn.x", Portals: []string{"10.0.0.1:3260"}, ChapUser: "o'neil x"}
-	text := strings.Join(o.hostCommands(), "\n")
-	for _, want := range []string{`username -v 'o'\''neil x'`, `-ChapUsername 'o''neil x' -`} {
-		if !strings.Contains(text, want) {
-			t.Errorf("%s is not in\n%s", want, text)
-		}
-	}
-	o.ChapUser = "host-1"
-	for _, want := range []string{"username -v host-1\n", "file=iscsi://host-1%SECRET@10.0.0.1:3260/iqn.x/0,"} { // as libiscsi reads it
-		if text := strings.Join(o.hostCommands(), "\n"); !strings.Contains(text, want) {
-			t.Errorf("%s is not in\n%s", want, text)
-		}
-	}
-}
-
 func TestErrors(t *testing.T) {
 	f, meta := metatest.ServeCluster(t)
 	f.Err = status.Error(codes.FailedPrecondition, `volume "v" is mapped as iqn.x/0: unmap it first`)
@@ -322,7 +295,7 @@ func TestErrors(t *testing.T) {
 // TestBinding: a volume that is bound says so when it is deleted, and when other targets have it too.
 func TestBinding(t *testing.T) {
 	f, meta := metatest.ServeCluster(t)
-	own := bindTarget(metatest.Volume)
+	own := binding.Target(metatest.Volume)
 	f.Volume = &metav1.Volume{Name: "v", Naa: metatest.Volume.GetNaa(), MappedTo: []string{own + "/0", "iqn.x/0"}}
 	f.Target = &metav1.Target{Iqn: own, Luns: []*metav1.LUN{{}}, Initiators: []*metav1.Initiator{{Name: "iqn.h"}}}
 	if _, _, err := run(t, meta, "volume", "delete", "v"); err == nil || err.Error() != "volume v is bound to a host: end that first (ashlar volume unbind v)" {

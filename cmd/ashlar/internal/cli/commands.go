@@ -8,13 +8,14 @@ import (
 
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/access"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/nodes"
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/top"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/verb"
 )
 
 // Commands returns all groups of administrative commands. Each subcommand has its own flags, so it can be put below
 // another command.
 func Commands() []*cobra.Command {
-	return slices.Concat([]*cobra.Command{volumeCommand(), targetCommand(), sessionCommand()}, nodes.Commands(), access.Commands())
+	return slices.Concat([]*cobra.Command{volumeCommand(), targetCommand(), sessionCommand(), top.Command()}, nodes.Commands(), access.Commands())
 }
 
 // session is one running command.

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"os"
 	"slices"
 	"strings"
 
@@ -18,11 +17,7 @@ import (
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/size"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/typed"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/verb"
-	"github.com/ashlar-storage/ashlar/storage/awaited"
 )
-
-// secretFileMax bounds a file with a CHAP secret, in bytes.
-const secretFileMax = 4096
 
 // targetOut is a target in JSON.
 type targetOut struct {
@@ -244,13 +239,13 @@ func targetAllow() *cobra.Command {
 					"and for mutual CHAP --mutual-user and --mutual-secret-file too")
 			}
 			var err error
-			if i.ChapSecret, err = readSecret(ctx, "--chap-secret-file", secretFile); err != nil {
+			if i.ChapSecret, err = typed.Secret(ctx, "--chap-secret-file", secretFile); err != nil {
 				return err
 			}
-			if i.ChapOldSecret, err = readSecret(ctx, "--chap-old-secret-file", oldFile); err != nil {
+			if i.ChapOldSecret, err = typed.Secret(ctx, "--chap-old-secret-file", oldFile); err != nil {
 				return err
 			}
-			if i.MutualSecret, err = readSecret(ctx, "--mutual-secret-file", mutualFile); err != nil {
+			if i.MutualSecret, err = typed.Secret(ctx, "--mutual-secret-file", mutualFile); err != nil {
 				return err
 			}
 			open := i.GetChapUser() == "" && s.asksForCHAP(ctx, args[0], i.GetName())
@@ -282,35 +277,6 @@ func (s *session) asksForCHAP(ctx context.Context, iqn, initiator string) bool {
 // lets tells whether a target allows a host.
 func lets(t *metav1.Target, host string) bool {
 	return slices.ContainsFunc(t.GetInitiators(), func(i *metav1.Initiator) bool { return i.GetName() == "*" || strings.EqualFold(i.GetName(), host) })
-}
-
-// readSecret reads a secret from a file, "-" for stdin, without the line end; empty for no file. Secrets are not
-// taken as arguments, because other users of the machine can see arguments.
-func readSecret(ctx context.Context, flag, name string) (string, error) {
-	var from io.Reader
-	switch name {
-	case "":
-		return "", nil
-	case "-":
-		from = os.Stdin
-		defer awaited.On(ctx, awaited.Named("a secret on stdin ("+flag+" -)"))()
-	default:
-		f, err := os.Open(name)
-		if err != nil {
-			return "", fmt.Errorf("%s: %w", flag, err)
-		}
-		defer f.Close() //nolint:errcheck // only read
-		from = f
-	}
-	b, err := io.ReadAll(io.LimitReader(from, secretFileMax))
-	if err != nil {
-		return "", fmt.Errorf("%s: %w", flag, err)
-	}
-	secret, err := typed.Line(b)
-	if err != nil {
-		return "", fmt.Errorf("%s: %s %w", flag, name, err)
-	}
-	return secret, nil
 }
 
 func targetDeny() *cobra.Command {

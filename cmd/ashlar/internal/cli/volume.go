@@ -14,6 +14,7 @@ import (
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/imagefile"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/size"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/snapshot"
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/top"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/verb"
 )
 
@@ -118,7 +119,7 @@ func sanitizeText(z *metav1.Sanitize) string {
 
 func volumeCommand() *cobra.Command {
 	return verb.Group("volume", "Create, show, resize, clone, roll back and delete volumes, and take and export their snapshots", append(snapshot.Commands(),
-		volumeCreate(), volumeList(), volumeShow(), volumeResize(), volumeRename(), volumeAccept(), volumeDelete(), volumeUndelete(), volumePurge(),
+		volumeCreate(), volumeList(), volumeShow(), top.VolumeStats(), volumeResize(), volumeRename(), volumeAccept(), volumeDelete(), volumeUndelete(), volumePurge(),
 		volumeBind(), volumeUnbind(), volumeClone(), volumeRollback(), volumeFlatten())...)
 }
 

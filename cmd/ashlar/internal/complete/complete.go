@@ -44,7 +44,7 @@ var knownFlags = map[string]lister{
 	"volume": volumeNames, "target": targetNames, "gateway": gatewayNames,
 	"deny initiator": initiatorNames, "unmap lun": luns, "unbind from": boundTo, "replace-peer peer": peerIDs, "replace-peer to": chunkserverIDs,
 	"diff from": snapshotsOf, "diff to": snapshotsOf, "rollback to": snapshotsOf, "create format": fixed("raw", "qcow2"),
-	"output": fixed("table", "json"), "context": contextNames,
+	"commands": fixed("linux", "windows", "esxi", "qemu"), "output": fixed("table", "json"), "context": contextNames,
 	"role": fixed("viewer", "operator", "admin"), "roles": fixed("metaserver", "chunkserver", "gateway"),
 }
 

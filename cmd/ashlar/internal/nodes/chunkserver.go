@@ -18,9 +18,11 @@ import (
 
 // chunkserverOut is a chunkserver in JSON.
 type chunkserverOut struct {
-	ID            uint64 `json:"id"`
-	Address       string `json:"address"`
-	State         string `json:"state"`
+	ID      uint64 `json:"id"`
+	Address string `json:"address"`
+	State   string `json:"state"`
+	// Silent: the state is down, because no heartbeats come, but the chunkserver serves.
+	Silent        bool   `json:"silent"`
 	Pool          string `json:"pool"`
 	Zone          string `json:"zone"`
 	Server        string `json:"server"`
@@ -77,6 +79,14 @@ func (d diskOut) text() string {
 	return out
 }
 
+// state describes the chunkserver in a word.
+func (c chunkserverOut) state() string {
+	if c.Silent {
+		return "silent"
+	}
+	return c.State
+}
+
 // diskState describes the disk in a word.
 func (c chunkserverOut) diskState() string {
 	switch {
@@ -94,7 +104,7 @@ func newChunkserverOut(c *metav1.Chunkserver) chunkserverOut {
 		Version: c.GetVersion(), CapacityBytes: c.GetCapacity(), UsedBytes: c.GetUsed(), Copysets: c.GetCopysets(),
 		Leaders: c.GetLeaders(), DiskError: c.GetDiskError(), ClockSkewMs: c.GetClockSkewMs(),
 		LastHeartbeatUnixMs: c.GetLastHeartbeatUnixMs(), AdminAddress: c.GetAdminAddress(),
-		DiskSlow: c.GetDiskSlow(), Disk: newDiskOut(c.GetDisk()), Space: newDiskSpaceOut(c.GetSpace()),
+		DiskSlow: c.GetDiskSlow(), Disk: newDiskOut(c.GetDisk()), Space: newDiskSpaceOut(c.GetSpace()), Silent: c.GetSilent(),
 	}
 	switch c.GetState() {
 	case metav1.ChunkserverState_CHUNKSERVER_STATE_UP:
@@ -125,7 +135,7 @@ func chunkserverList() *cobra.Command {
 		return s.Print(out, func(w io.Writer) {
 			verb.Row(w, "ID", "ADDRESS", "STATE", "POOL", "ZONE", "USED", "CAPACITY", "COPYSETS", "LEADERS", "DISK", "HEARTBEAT")
 			for _, c := range out {
-				verb.Row(w, c.ID, c.Address, c.State, c.Pool, c.Zone, size.Text(c.UsedBytes), size.Text(c.CapacityBytes), c.Copysets, c.Leaders,
+				verb.Row(w, c.ID, c.Address, c.state(), c.Pool, c.Zone, size.Text(c.UsedBytes), size.Text(c.CapacityBytes), c.Copysets, c.Leaders,
 					c.diskState(), verb.Age(c.LastHeartbeatUnixMs))
 			}
 		})
@@ -145,7 +155,7 @@ func parseID(what, s string) (uint64, error) {
 func (c chunkserverOut) table(w io.Writer) {
 	verb.Field(w, "Id", c.ID)
 	verb.Field(w, "Address", c.Address)
-	verb.Field(w, "State", c.State)
+	verb.Field(w, "State", c.state())
 	verb.Field(w, "Pool", c.Pool)
 	verb.Field(w, "Zone", c.Zone)
 	verb.Field(w, "Server", c.Server)

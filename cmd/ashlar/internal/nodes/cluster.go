@@ -3,6 +3,7 @@ package nodes
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"io"
 
@@ -11,6 +12,7 @@ import (
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/access"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/size"
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/top"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/verb"
 )
 
@@ -22,6 +24,7 @@ type statusOut struct {
 	Access                string           `json:"access"`
 	Healthy               bool             `json:"healthy"`
 	Problems              []string         `json:"problems"`
+	Alarms                []alarmOut       `json:"alarms"`
 	Notes                 []string         `json:"notes"`
 	Volumes               uint32           `json:"volumes"`
 	ProvisionedBytes      uint64           `json:"provisioned_bytes"`
@@ -58,7 +61,7 @@ func newStatusOut(r *metav1.ClusterStatusReply) statusOut {
 		Notes: verb.OrEmpty(r.GetNotes()), Volumes: r.GetVolumes(), ProvisionedBytes: r.GetProvisioned(), CapacityBytes: r.GetCapacity(),
 		UsedBytes: r.GetUsed(), Copysets: r.GetCopysets(), CopysetsWithoutQuorum: r.GetCopysetsWithoutQuorum(),
 		CopysetsDegraded: r.GetCopysetsDegraded(), Metaservers: []metaserverOut{}, Chunkservers: []chunkserverOut{}, Gateways: []gatewayOut{},
-		Etcd: []etcdOut{}, Access: cmp.Or(r.GetAccess(), "open"),
+		Alarms: newAlarmsOut(r.GetAlarms()), Etcd: []etcdOut{}, Access: cmp.Or(r.GetAccess(), "open"),
 	}
 	for _, m := range r.GetEtcd() {
 		out.Etcd = append(out.Etcd, etcdOut{m.GetEndpoint(), m.GetAnswers(), m.GetSize(), m.GetInUse(), m.GetQuota()})
@@ -76,40 +79,37 @@ func newStatusOut(r *metav1.ClusterStatusReply) statusOut {
 }
 
 func clusterCommand() *cobra.Command {
-	verbs := append(access.ClusterVerbs(), clusterStatus(), clusterBackup(), clusterRestore(), clusterUpgrade())
+	verbs := append(access.ClusterVerbs(), clusterStatus(), top.ClusterTasks(), clusterBackup(), clusterRestore(), clusterUpgrade())
 	return verb.Group("cluster", "Show the state of the cluster, close it, back its records up, finish an upgrade", verbs...)
 }
 
 func clusterStatus() *cobra.Command {
-	return leaf("status", "Show whether the cluster is well, with a remedy for each problem", cobra.NoArgs,
+	var check bool
+	c := leaf("status", "Show whether the cluster is well, with a remedy for each problem", cobra.NoArgs,
 		func(ctx context.Context, s *session, _ []string) error {
 			r, err := s.Admin.ClusterStatus(ctx, &metav1.ClusterStatusRequest{})
 			if err != nil {
 				return err
 			}
 			o := newStatusOut(r)
-			o.damage(s.askScrubs(ctx, r.GetChunkservers()))
+			if o.damage(s.askScrubs(ctx, r.GetChunkservers())); check {
+				return o.check(s)
+			}
 			return s.Print(o, func(w io.Writer) { o.table(w) })
 		})
-}
-
-// damage adds damaged blocks and unreadable chunks to the problems. Only the chunkservers themselves know them.
-func (o *statusOut) damage(scrubs map[uint64]*scrubOut) {
-	for _, c := range o.Chunkservers {
-		s := scrubs[c.ID]
-		if s == nil {
-			continue
+	c.Flags().BoolVar(&check, "check", false, "for monitoring: end with 0 (healthy), 1 (warning), 2 (critical) or 3 (no answer)")
+	run := c.RunE
+	c.RunE = func(c *cobra.Command, args []string) error {
+		err := run(c, args)
+		if !check || err == nil || errors.As(err, new(*verb.Exit)) {
+			return err
 		}
-		if n := len(s.Unrepairable); n > 0 {
-			o.Problems = append(o.Problems, fmt.Sprintf(
-				"Chunkserver %d has damaged blocks that no replica could repair: %d. See ashlar chunkserver show %d.", c.ID, n, c.ID))
+		if c.Flag("output").Value.String() != "json" {
+			fmt.Fprintln(c.OutOrStdout(), "UNKNOWN: the cluster has not told its status")
 		}
-		if n := s.Last.SkippedChunks; n > 0 {
-			o.Problems = append(o.Problems, fmt.Sprintf(
-				"The index of chunkserver %d is damaged: %d chunks can not be read. Replace it with ashlar chunkserver drain %d.", c.ID, n, c.ID))
-		}
+		return &verb.Exit{Status: checkUnknown, Err: err}
 	}
-	o.Healthy = o.Healthy && len(o.Problems) == 0
+	return c
 }
 
 func (o *statusOut) table(w io.Writer) {
@@ -139,7 +139,7 @@ func (o *statusOut) table(w io.Writer) {
 		verb.Field(w, "Etcd "+m.Endpoint, state)
 	}
 	for _, c := range o.Chunkservers {
-		verb.Field(w, fmt.Sprintf("Chunkserver %d", c.ID), fmt.Sprintf("%s, %s, zone %s, %s of %s in use", c.Address, c.State, c.Zone,
+		verb.Field(w, fmt.Sprintf("Chunkserver %d", c.ID), fmt.Sprintf("%s, %s, zone %s, %s of %s in use", c.Address, c.state(), c.Zone,
 			size.Text(c.UsedBytes), size.Text(c.CapacityBytes)))
 	}
 	for _, g := range o.Gateways {

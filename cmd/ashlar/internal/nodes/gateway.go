@@ -23,18 +23,22 @@ type gatewayOut struct {
 	LastHeartbeatUnixMs int64    `json:"last_heartbeat_unix_ms"`
 	ClockSkewMs         int64    `json:"clock_skew_ms"`
 	AdminAddress        string   `json:"admin_address"`
+	CutOff              bool     `json:"cut_off"`
 }
 
 func newGatewayOut(g *metav1.Gateway) gatewayOut {
 	return gatewayOut{
 		g.GetId(), g.GetName(), g.GetUp(), verb.OrEmpty(g.GetPortals()), g.GetTpgt(), g.GetRelativePort(), g.GetVersion(), g.GetSessions(),
-		g.GetLastHeartbeatUnixMs(), g.GetClockSkewMs(), g.GetAdminAddress(),
+		g.GetLastHeartbeatUnixMs(), g.GetClockSkewMs(), g.GetAdminAddress(), g.GetCutOff(),
 	}
 }
 
-// state returns "up" or "down".
+// state describes the gateway in a word or two.
 func (g *gatewayOut) state() string {
-	if g.Up {
+	switch {
+	case g.Up && g.CutOff:
+		return "cut off"
+	case g.Up:
 		return "up"
 	}
 	return "down"

@@ -14,6 +14,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/door"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/verb"
 	"github.com/ashlar-storage/ashlar/storage/metaclient"
 )
@@ -62,6 +63,9 @@ func (s *session) restore(ctx context.Context, name string, older bool) error {
 // hand tries the metaservers by turns until one accepts the file. The refusal of an active one explains best why
 // there is nothing to restore.
 func (s *session) hand(ctx context.Context, f *os.File, older bool) (*metav1.RestoreReply, error) {
+	if s.Console {
+		return nil, door.ErrStream
+	}
 	addr, begun := s.Meta[0], time.Now()
 	var refusal *verb.Error // the last one before the timeout
 	for i := 1; ; i++ {

@@ -157,7 +157,7 @@ func (o *scrubOut) table(w io.Writer) {
 // scrubService returns the service of the chunkserver at address, and a function that ends its use. A caller with a
 // certificate or token goes through the metaserver. Other callers connect, as a cluster of the first release needs it.
 func (s *session) scrubService(address string) (chunkv1.ScrubClient, func(), error) {
-	if s.Identity != nil {
+	if s.Identity != nil || s.Console {
 		return s.Client.Scrub(), func() {}, nil
 	}
 	conn, err := grpc.NewClient("passthrough:///"+address, grpc.WithTransportCredentials(insecure.NewCredentials()),

@@ -120,6 +120,9 @@ func dial(c *cobra.Command) (*metaclient.Client, error) {
 	if c.Flag("context") == nil { // the command has no cluster, and the client is not asked
 		return connect(metaDefault, nil)
 	}
+	if client, err := dialAPI(c); err != nil || client != nil {
+		return client, err
+	}
 	w, err := callerOf(c)
 	if err != nil {
 		return nil, err

@@ -48,9 +48,11 @@ type Session struct {
 	Identity *trust.Identity
 	// Meta are the addresses of the metaservers.
 	Meta []string
-	Out  io.Writer
-	Err  *waiting.Teller
-	JSON bool
+	// Console: the calls go through a console (--api), and Meta has its address.
+	Console bool
+	Out     io.Writer
+	Err     *waiting.Teller
+	JSON    bool
 	// Timeout is the value of --timeout. A Lasting command bounds each of its calls by it.
 	Timeout time.Duration
 }
@@ -70,6 +72,13 @@ func Group(use, short string, leaves ...*cobra.Command) *cobra.Command {
 func New(use, short string, args cobra.PositionalArgs, f func(context.Context, *Session, []string) error) *cobra.Command {
 	var c *cobra.Command
 	c = Local(use, short, args, func(ctx context.Context, s *Session, args []string) error {
+		if client, err := dialAPI(c); err != nil {
+			return err
+		} else if client != nil {
+			s.use(client, client.Addresses(), nil)
+			s.Console = true
+			return f(ctx, s, args)
+		}
 		w, err := callerOf(c)
 		if err != nil {
 			return err
@@ -89,6 +98,7 @@ func New(use, short string, args cobra.PositionalArgs, f func(context.Context, *
 	})
 	MetaFlag(c)
 	IdentityFlag(c)
+	apiFlags(c)
 	c.Flags().String("context", os.Getenv(contexts.Env), "`NAME` of the cluster and token to use (or "+contexts.Env+")")
 	return c
 }
@@ -125,6 +135,9 @@ func (o *options) run(c *cobra.Command, args []string, f func(context.Context, *
 	s := &Session{Out: c.OutOrStdout(), Err: tell, JSON: o.output == "json", Timeout: o.timeout}
 	defer s.close()
 	err := f(ctx, s, args)
+	if code := status.Code(err); s.Console && (code == codes.DeadlineExceeded || code == codes.Unavailable) {
+		return &Error{fmt.Sprintf("%s\nDo the console at %s and its metaservers run? See --api.", status.Convert(err).Message(), s.Meta[0]), err}
+	}
 	return explain(err, strings.Join(s.Meta, ","))
 }
 
@@ -138,9 +151,13 @@ func (s *Session) connect(meta string, id *trust.Identity) error {
 	if err != nil {
 		return err
 	}
-	s.close()
-	s.Client, s.Admin, s.Trust, s.Identity, s.Meta = client, client.Admin(), client.Trust(), id, splitList(meta)
+	s.use(client, splitList(meta), id)
 	return nil
+}
+
+func (s *Session) use(client *metaclient.Client, meta []string, id *trust.Identity) {
+	s.close()
+	s.Client, s.Admin, s.Trust, s.Identity, s.Meta = client, client.Admin(), client.Trust(), id, meta
 }
 
 func (s *Session) close() {
@@ -214,6 +231,21 @@ type Error struct {
 
 func (e *Error) Error() string { return e.Text }
 func (e *Error) Unwrap() error { return e.Cause }
+
+// Exit is an error with an exit status of its own. Without Err nothing more is printed.
+type Exit struct {
+	Status int
+	Err    error
+}
+
+func (e *Exit) Error() string {
+	if e.Err == nil {
+		return fmt.Sprintf("exit status %d", e.Status)
+	}
+	return e.Err.Error()
+}
+
+func (e *Exit) Unwrap() error { return e.Err }
 
 // explain turns the error of a call into a text for the administrator.
 func explain(err error, meta string) error {

@@ -1,0 +1,133 @@
+// Package binding lets a host use a volume, for the command line and the console.
+//
+// A binding has a target of its own, in which the volume is LUN 0, and an access entry for the host. The target is named
+// after the volume's NAA, which stays when the volume is renamed.
+package binding
+
+import (
+	"context"
+	"encoding/hex"
+	"fmt"
+	"slices"
+	"strings"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+)
+
+// Binding is the way of a host to a volume. The command line prints it as JSON.
+type Binding struct {
+	Volume    string   `json:"volume"`
+	Target    string   `json:"target"`
+	LUN       uint32   `json:"lun"`
+	Initiator string   `json:"initiator"`
+	ChapUser  string   `json:"chap_user"`
+	Portals   []string `json:"portals"`
+	// PendingGateways is set only when some gateways have not confirmed the binding.
+	PendingGateways []string `json:"pending_gateways,omitempty"`
+}
+
+// Target returns the name of the target of a volume's bindings.
+func Target(v *metav1.Volume) string {
+	return "iqn.2026-11.dev.ashlar:v." + hex.EncodeToString(v.GetNaa())
+}
+
+// Of describes the binding with an access entry.
+func Of(v *metav1.Volume, i *metav1.Initiator, gateways []*metav1.Gateway) *Binding {
+	b := &Binding{Volume: v.GetName(), Target: Target(v), Initiator: i.GetName(), ChapUser: i.GetChapUser(), Portals: []string{}}
+	for _, g := range gateways {
+		if g.GetUp() {
+			b.Portals = append(b.Portals, g.GetPortals()...)
+		}
+	}
+	return b
+}
+
+// TakenError refuses a second host for a volume that is not shared.
+type TakenError struct{ Volume, Host string }
+
+func (e *TakenError) Error() string {
+	return fmt.Sprintf("volume %s is bound to %s: end that first (ashlar volume unbind %[1]s), or give --shared if the hosts' file system is made for it",
+		e.Volume, e.Host)
+}
+
+// Bind makes the missing parts of a binding. So a repetition gives the same answer.
+func Bind(ctx context.Context, admin metav1.AdminClient, v *metav1.Volume, i *metav1.Initiator, shared bool) (*Binding, error) {
+	iqn := Target(v)
+	if _, err := admin.CreateTarget(ctx, &metav1.CreateTargetRequest{Iqn: iqn}); err != nil && status.Code(err) != codes.AlreadyExists {
+		return nil, err
+	}
+	t, err := admin.ShowTarget(ctx, &metav1.ShowTargetRequest{Iqn: iqn})
+	if err != nil {
+		return nil, err
+	}
+	for _, has := range t.GetInitiators() {
+		if !shared && !strings.EqualFold(has.GetName(), i.GetName()) {
+			return nil, &TakenError{v.GetName(), has.GetName()}
+		}
+	}
+	if len(t.GetLuns()) == 0 {
+		if _, err := admin.MapLUN(ctx, &metav1.MapLUNRequest{Iqn: iqn, Volume: v.GetName()}); err != nil {
+			return nil, err
+		}
+	}
+	// Another administrator may bind the volume at the same time: the metaserver accepts only one of the two.
+	if t, err = admin.AllowInitiator(ctx, &metav1.AllowInitiatorRequest{Iqn: iqn, Initiator: i, Alone: !shared}); err != nil {
+		return nil, err
+	}
+	st, err := admin.ClusterStatus(ctx, &metav1.ClusterStatusRequest{})
+	if err != nil {
+		return nil, err
+	}
+	b := Of(v, i, st.GetGateways())
+	b.PendingGateways = t.GetPendingGateways()
+	return b, nil
+}
+
+// unlessGone returns err, or nil if the thing to remove is gone: another administrator may have been quicker.
+func unlessGone(err error) error {
+	if status.Code(err) == codes.NotFound {
+		return nil
+	}
+	return err
+}
+
+// Unbind ends the binding to one host, or to all if from is empty. It returns the hosts that still have the binding.
+// denied gets the answer to each denial.
+func Unbind(ctx context.Context, admin metav1.AdminClient, v *metav1.Volume, from string, denied func(*metav1.Target)) (left []string, err error) {
+	iqn := Target(v)
+	t, err := admin.ShowTarget(ctx, &metav1.ShowTargetRequest{Iqn: iqn})
+	if status.Code(err) == codes.NotFound {
+		return nil, fmt.Errorf("volume %s is bound to no host", v.GetName())
+	}
+	if err != nil {
+		return nil, err
+	}
+	meant := func(i *metav1.Initiator) bool { return from == "" || strings.EqualFold(from, i.GetName()) }
+	if from != "" && !slices.ContainsFunc(t.GetInitiators(), meant) {
+		return nil, fmt.Errorf("volume %s is not bound to %s", v.GetName(), from)
+	}
+	for _, i := range t.GetInitiators() {
+		if !meant(i) {
+			left = append(left, i.GetName())
+			continue
+		}
+		changed, err := admin.DenyInitiator(ctx, &metav1.DenyInitiatorRequest{Iqn: iqn, Initiator: i.GetName()})
+		if unlessGone(err) != nil {
+			return nil, err
+		}
+		denied(changed)
+	}
+	if len(left) > 0 {
+		return left, nil
+	}
+	for _, l := range t.GetLuns() {
+		if _, err := admin.UnmapLUN(ctx, &metav1.UnmapLUNRequest{Iqn: iqn, Lun: l.GetLun()}); unlessGone(err) != nil {
+			return nil, err
+		}
+	}
+	_, err = admin.DeleteTarget(ctx, &metav1.DeleteTargetRequest{Iqn: iqn})
+	return nil, unlessGone(err)
+}

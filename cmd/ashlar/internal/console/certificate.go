@@ -1,0 +1,82 @@
+package console
+
+import (
+	"cmp"
+	"crypto/ecdsa"
+	"crypto/elliptic"
+	"crypto/rand"
+	"crypto/tls"
+	"crypto/x509"
+	"crypto/x509/pkix"
+	"encoding/pem"
+	"errors"
+	"fmt"
+	"net"
+	"os"
+	"path/filepath"
+	"slices"
+	"time"
+)
+
+// certificateLife is that of the console's own certificate. Callers trust it by its fingerprint, so it should stay.
+const certificateLife = 10 * 365 * 24 * time.Hour
+
+// certificate returns the certificate of the options. Without one it returns the console's own, and makes that at the
+// first start. host is the one that the console listens on.
+func (o *Options) certificate(host string) (tls.Certificate, error) {
+	if (o.CertFile == "") != (o.KeyFile == "") {
+		return tls.Certificate{}, errors.New("a certificate and its key go together: give --tls-cert and --tls-key")
+	}
+	own := filepath.Join(o.Dir, "console.pem")
+	if _, err := os.Stat(own); o.CertFile == "" && errors.Is(err, os.ErrNotExist) {
+		if err := makeCertificate(own, host); err != nil {
+			return tls.Certificate{}, fmt.Errorf("the certificate can not be made: %w: choose another --dir", err)
+		}
+	}
+	file, key := cmp.Or(o.CertFile, own), cmp.Or(o.KeyFile, own)
+	c, err := tls.LoadX509KeyPair(file, key)
+	if err != nil {
+		return c, fmt.Errorf("%s and %s are no certificate and key in PEM form: %w", file, key, err)
+	}
+	return c, nil
+}
+
+// makeCertificate writes a self-signed certificate and its key to one file.
+func makeCertificate(path, host string) error {
+	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
+	if err != nil {
+		return err
+	}
+	form := &x509.Certificate{
+		Subject: pkix.Name{CommonName: "ashlar console"}, NotBefore: time.Now().Add(-time.Hour), NotAfter: time.Now().Add(certificateLife),
+		KeyUsage: x509.KeyUsageDigitalSignature, ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth},
+	}
+	machine, _ := os.Hostname() // the certificate serves without it
+	for _, name := range []string{host, machine, "localhost", "127.0.0.1"} {
+		if ip := net.ParseIP(name); ip != nil && !ip.IsUnspecified() {
+			form.IPAddresses = append(form.IPAddresses, ip)
+		} else if ip == nil && name != "" {
+			form.DNSNames = append(form.DNSNames, name)
+		}
+	}
+	certificate, err := x509.CreateCertificate(rand.Reader, form, form, key.Public(), key)
+	if err != nil {
+		return err
+	}
+	private, err := x509.MarshalPKCS8PrivateKey(key)
+	if err != nil {
+		return err
+	}
+	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
+		return err
+	}
+	f, err := os.CreateTemp(filepath.Dir(path), "console.*")
+	if err != nil {
+		return err
+	}
+	_, err = f.Write(slices.Concat(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: certificate}), pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: private})))
+	if err = errors.Join(err, f.Sync(), f.Close()); err != nil {
+		return errors.Join(err, os.Remove(f.Name()))
+	}
+	return os.Rename(f.Name(), path)
+}

@@ -1,0 +1,156 @@
+package console
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strconv"
+	"time"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/console/drawing"
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/console/history"
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/top"
+)
+
+// disk is a chunkserver in a table.
+type disk struct {
+	*metav1.Chunkserver
+	Badge   badge
+	Figures *metav1.Figures
+	// Forecast tells when the disk will be full.
+	Forecast string
+}
+
+func (d disk) share() float64 { return float64(d.GetUsed()) / float64(max(d.GetCapacity(), 1)) }
+
+// Draining tells whether the replicas are to leave the chunkserver.
+func (d disk) Draining() bool {
+	return d.GetState() == metav1.ChunkserverState_CHUNKSERVER_STATE_DRAINING
+}
+
+func byID(all []*metav1.NamedFigures) map[uint64]*metav1.Figures {
+	out := map[uint64]*metav1.Figures{}
+	for _, n := range all {
+		out[n.GetId()] = n.GetFigures()
+	}
+	return out
+}
+
+func (v *visit) disks(s *metav1.ClusterStatusReply, f *metav1.ShowFiguresReply) (out []disk) {
+	figures := byID(f.GetDisks())
+	for _, c := range s.GetChunkservers() {
+		d := disk{Chunkserver: c, Figures: figures[c.GetId()], Forecast: "no trend yet"}
+		d.Badge.Word, d.Badge.Severity = drawing.State(c, s.GetAlarms())
+		switch left, known := v.c.history.Full(c.GetId(), time.Now()); {
+		case d.share() >= 1:
+			d.Forecast = "now"
+		case left > 0:
+			d.Forecast = "in " + top.Span(left)
+		case known:
+			d.Forecast = "not within a year"
+		}
+		out = append(out, d)
+	}
+	return out
+}
+
+// gateway is a gateway in a table.
+type gateway struct {
+	*metav1.Gateway
+	Badge   badge
+	Figures *metav1.Figures
+}
+
+func cluster(ctx context.Context, v *visit) (data, error) {
+	s, err := v.admin.ClusterStatus(ctx, &metav1.ClusterStatusRequest{})
+	if err != nil {
+		return nil, err
+	}
+	f, err := v.admin.ShowFigures(ctx, &metav1.ShowFiguresRequest{})
+	if err != nil {
+		return nil, err
+	}
+	hosts, err := v.hosts(ctx, &metav1.ListSessionsRequest{})
+	if err != nil {
+		return nil, err
+	}
+	tasks, err := v.tasks(ctx)
+	if err != nil {
+		return nil, err
+	}
+	tasks = slices.DeleteFunc(tasks, func(p top.Progress) bool { return p.GetKind() != "move" })
+	var moves []*metav1.Task
+	for _, p := range tasks {
+		moves = append(moves, p.Task)
+	}
+	paths := map[string][]string{}
+	for _, h := range hosts {
+		paths[h.Name] = h.Gateways
+	}
+	var gateways []gateway
+	figures := byID(f.GetGateways())
+	for _, g := range s.GetGateways() {
+		b := badge{Word: "up"}
+		if !g.GetUp() {
+			b = badge{"down", "critical"}
+		} else if g.GetCutOff() {
+			b = badge{"cut off", "critical"}
+		}
+		gateways = append(gateways, gateway{g, b, figures[g.GetId()]})
+	}
+	return data{"Status": s, "Picture": drawing.NewPicture(s, paths, moves), "Moves": tasks, "Disks": paged(v, v.disks(s, f)), "Gateways": gateways}, nil
+}
+
+func drain(ctx context.Context, v *visit) (string, error) {
+	id, _ := strconv.ParseUint(v.Field("id"), 10, 64) // the metaserver refuses 0
+	cancel := v.Field("cancel") != ""
+	_, err := v.admin.DrainChunkserver(ctx, &metav1.DrainChunkserverRequest{Id: id, Cancel: cancel})
+	if cancel {
+		return "/cluster?done=undrain", err
+	}
+	return "/cluster?done=drain", err
+}
+
+// charts are the charts of one series.
+type charts struct {
+	Charts []drawing.Chart
+	// Day: the charts cover a day. Other is the address of the other range.
+	Day   bool
+	Other string
+	// Blind is the reason why no figures come.
+	Blind any
+}
+
+// charts returns the charts of a series. The caller has made a call that needs the rights of a viewer.
+func (v *visit) charts(kind string, id uint64) charts {
+	r, other := history.Minutes, "day"
+	if v.Field("range") == "day" {
+		r, other = history.Day, "minutes"
+	}
+	points := v.c.history.Series(history.Key{Kind: kind, ID: id}, r, time.Now())
+	return charts{drawing.Charts(points, r.Step()), r == history.Day, v.With("range", other), v.c.blind.Load()}
+}
+
+// chartsPage shows one gateway or disk.
+func chartsPage(ctx context.Context, v *visit) (data, error) {
+	f, err := v.admin.ShowFigures(ctx, &metav1.ShowFiguresRequest{})
+	if err != nil {
+		return nil, err
+	}
+	kind := v.Field("kind")
+	for _, n := range map[string][]*metav1.NamedFigures{"gateway": f.GetGateways(), "disk": f.GetDisks()}[kind] {
+		if text(n.GetId()) != v.Field("id") {
+			continue
+		}
+		title := "Gateway " + n.GetName()
+		if kind == "disk" {
+			title = fmt.Sprintf("Disk of chunkserver %d", n.GetId())
+		}
+		return data{"Title": title, "Disk": kind == "disk", "Figures": n.GetFigures(), "Charts": v.charts(kind, n.GetId())}, nil
+	}
+	return nil, status.Error(codes.NotFound, "there is no such gateway or disk")
+}

@@ -1,0 +1,51 @@
+package console
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"path/filepath"
+
+	"github.com/spf13/cobra"
+
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/contexts"
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/verb"
+)
+
+// Command returns the command "console".
+func Command() *cobra.Command {
+	var o Options
+	c := verb.New("console", "Serve the web console, and the calls of administrators over HTTP", cobra.NoArgs,
+		func(ctx context.Context, s *verb.Session, _ []string) error {
+			if s.Console {
+				return errors.New("a console calls the metaservers: give --meta or --context")
+			}
+			s.Err.End() // the pages tell of a metaserver that does not answer
+			o.Metaservers, o.Identity = s.Meta, s.Identity
+			console, err := Listen(o)
+			if err != nil {
+				return err
+			}
+			fmt.Fprintf(s.Out, "ready %s\n", console.URL())
+			if console.fingerprint != "" {
+				fmt.Fprintf(s.Out, "fingerprint %s\n", console.fingerprint)
+			}
+			return console.Run(ctx)
+		})
+	verb.Lasting(c)
+	c.Long = c.Short + `.
+
+On a loopback address it speaks HTTP. On any other it speaks HTTPS, and visitors have to sign in. Each visitor has the rights of
+their own user. In a closed cluster give the console the context of a viewer, which it uses for the charts.`
+	c.Example = "  ashlar console\n  ashlar console --listen :7490 --context charts --tls-cert console.pem --tls-key console.key"
+	f := c.Flags()
+	f.StringVar(&o.Listen, "listen", "127.0.0.1:7490", "`HOST:PORT` for browsers and programs")
+	f.StringVar(&o.CertFile, "tls-cert", "", "`FILE` with the certificate for HTTPS (default: one that the console makes)")
+	f.StringVar(&o.KeyFile, "tls-key", "", "`FILE` with its private key")
+	f.StringVar(&o.Dir, "dir", filepath.Join(filepath.Dir(contexts.Path()), "console"), "`DIR` for the certificate that the console makes")
+	f.BoolVar(&o.Anonymous, "anonymous", false, "off loopback too, let visitors in without a sign-in while the cluster is not closed")
+	for _, name := range []string{"output", "timeout", "api", "api-fingerprint", "token-file"} {
+		_ = f.MarkHidden(name) // they have no effect here
+	}
+	return c
+}

@@ -1,0 +1,89 @@
+package console
+
+import (
+	"context"
+	"fmt"
+	"slices"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/binding"
+)
+
+// losses are the changes that take data or a disk away, by the field "loss". Each asks for the name of the volume.
+var losses = changes{"delete": deleteVolume, "purge": purge, "rollback": rollback, "delete-snapshot": deleteSnapshot, "unbind": unbind}
+
+// loser returns the volume that a loss is about. A deleted volume goes by its id, because its name may not be unique.
+func (v *visit) loser(ctx context.Context) (*metav1.Volume, error) {
+	if losses[v.Field("loss")] == nil {
+		return nil, status.Error(codes.NotFound, "there is no such page")
+	}
+	if v.Field("loss") != "purge" {
+		return v.volume(ctx)
+	}
+	r, err := v.admin.ListVolumes(ctx, &metav1.ListVolumesRequest{Deleted: true})
+	if err != nil {
+		return nil, err
+	}
+	if at := slices.IndexFunc(r.GetVolumes(), func(m *metav1.Volume) bool { return text(m.GetId()) == v.Field("id") }); at >= 0 {
+		return r.GetVolumes()[at], nil
+	}
+	return nil, status.Error(codes.NotFound, "this volume is not in the trash")
+}
+
+func confirmation(ctx context.Context, v *visit) (data, error) {
+	m, err := v.loser(ctx)
+	return data{"Volume": m}, err
+}
+
+func confirm(ctx context.Context, v *visit) (string, error) {
+	m, err := v.loser(ctx)
+	if err != nil {
+		return "", err
+	}
+	if v.r.PostForm.Get("typed") != m.GetName() {
+		return "", fmt.Errorf("nothing was changed: type the name of the volume, %s", m.GetName())
+	}
+	return losses[v.Field("loss")](ctx, v)
+}
+
+func deleteVolume(ctx context.Context, v *visit) (string, error) {
+	r, err := v.admin.DeleteVolume(ctx, &metav1.DeleteVolumeRequest{Name: v.Field("name"), WithSnapshots: true})
+	if r.GetUntilUnixMs() != 0 {
+		return "/trash?done=delete", err
+	}
+	return "/volumes?done=purge", err
+}
+
+func purge(ctx context.Context, v *visit) (string, error) {
+	_, err := v.admin.DeleteVolume(ctx, &metav1.DeleteVolumeRequest{Deleted: v.Field("id"), Now: true})
+	return "/trash?done=purge", err
+}
+
+func rollback(ctx context.Context, v *visit) (string, error) {
+	_, err := v.admin.RollbackVolume(ctx, &metav1.RollbackVolumeRequest{
+		Name: v.Field("name"), Snapshot: v.Field("snapshot"), Attached: v.r.PostForm.Get("attached") != "",
+	})
+	return v.back("rollback"), err
+}
+
+func deleteSnapshot(ctx context.Context, v *visit) (string, error) {
+	_, err := v.admin.DeleteSnapshot(ctx, &metav1.DeleteSnapshotRequest{Volumes: []string{v.Field("name")}, Name: v.Field("snapshot")})
+	return v.back("delete-snapshot"), err
+}
+
+func unbind(ctx context.Context, v *visit) (string, error) {
+	m, err := v.volume(ctx)
+	if err != nil {
+		return "", err
+	}
+	outcome := "unbind"
+	_, err = binding.Unbind(ctx, v.admin, m, v.Field("host"), func(t *metav1.Target) {
+		if len(t.GetPendingCopysets()) > 0 {
+			outcome = "unbind-pending"
+		}
+	})
+	return v.back(outcome), err
+}

@@ -1,0 +1,259 @@
+package console
+
+import (
+	"context"
+	"crypto/tls"
+	"embed"
+	"errors"
+	"fmt"
+	"html/template"
+	"net"
+	"net/http"
+	"net/url"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"go.uber.org/zap"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/console/history"
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/door"
+	"github.com/ashlar-storage/ashlar/configs"
+	"github.com/ashlar-storage/ashlar/storage/metaclient"
+	"github.com/ashlar-storage/ashlar/storage/trust"
+)
+
+//go:embed pages static
+var files embed.FS
+
+// requestsMax bounds the requests that the console works on. So browsers can not use up a metaserver.
+const requestsMax = 32
+
+// policy allows no script and no style but the console's files, and no text that a script turns into markup.
+const policy = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; form-action 'self'; " +
+	"base-uri 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'; trusted-types 'none'"
+
+// Options configure a Console.
+type Options struct {
+	// Listen is HOST:PORT.
+	Listen      string
+	Metaservers []string
+	// Identity fetches the figures for the charts, and the cluster's authority. It may be nil unless the cluster is closed.
+	Identity *trust.Identity
+	// CertFile and KeyFile are for HTTPS. Without them a console off loopback keeps a certificate of its own in Dir.
+	CertFile, KeyFile, Dir string
+	// Anonymous passes on visitors without a token off loopback too.
+	Anonymous bool
+}
+
+// Console is a web console.
+type Console struct {
+	o        Options
+	listener net.Listener
+	// fingerprint is that of the certificate, empty with HTTP.
+	fingerprint string
+	pages       map[string]*template.Template
+	history     history.History
+	turns       chan struct{}
+	// own has the console's credentials, and open has none. signed carries the tokens of visitors, and is nil until the
+	// cluster's authority is known.
+	own, open *metaclient.Client
+	signed    atomic.Pointer[metaclient.Client]
+	// blind is the reason why the charts get no figures, empty while they do.
+	blind atomic.Value
+}
+
+// Listen makes a console that has its port. Run must follow.
+func Listen(o Options) (*Console, error) {
+	if err := configs.Listen("--listen", o.Listen); err != nil {
+		return nil, err
+	}
+	host, _, _ := net.SplitHostPort(o.Listen)
+	o.Anonymous = o.Anonymous || door.Loopback(host) && o.CertFile == ""
+	c := &Console{o: o, pages: parsePages(), turns: make(chan struct{}, requestsMax)}
+	c.blind.Store("")
+	var secure *tls.Config
+	if !door.Loopback(host) || o.CertFile != "" || o.KeyFile != "" {
+		certificate, err := o.certificate(host)
+		if err != nil {
+			return nil, err
+		}
+		secure, c.fingerprint = &tls.Config{Certificates: []tls.Certificate{certificate}}, door.Fingerprint(certificate.Certificate[0])
+	}
+	var err error
+	if c.own, err = metaclient.Dial(o.Metaservers, metaclient.Options{Identity: o.Identity}); err != nil {
+		return nil, err
+	}
+	if c.open, err = metaclient.Dial(o.Metaservers, metaclient.Options{}); err != nil {
+		return nil, err
+	}
+	if c.listener, err = net.Listen("tcp", o.Listen); err != nil {
+		return nil, err
+	}
+	if secure != nil {
+		c.listener = tls.NewListener(c.listener, secure)
+	}
+	return c, nil
+}
+
+// URL returns the address for a browser.
+func (c *Console) URL() string {
+	u := url.URL{Scheme: "http", Host: c.listener.Addr().String(), Path: "/"}
+	if _, port, _ := net.SplitHostPort(u.Host); configs.Wildcard(u.Host) {
+		u.Host = net.JoinHostPort("localhost", port)
+	}
+	if c.fingerprint != "" {
+		u.Scheme = "https"
+	}
+	return u.String()
+}
+
+// Run serves until ctx ends.
+func (c *Console) Run(ctx context.Context) error {
+	ctx, cancel := context.WithCancel(ctx)
+	server := &http.Server{
+		Handler: c.guard(http.NewCrossOriginProtection().Handler(c.routes())), BaseContext: func(net.Listener) context.Context { return ctx },
+		ReadHeaderTimeout: 10 * time.Second, ReadTimeout: 30 * time.Second, WriteTimeout: 2 * changePatience, IdleTimeout: time.Minute,
+		MaxHeaderBytes: 32 << 10,
+		ErrorLog:       zap.NewStdLog(zap.NewNop()), // each browser that doubts the certificate would make a line
+	}
+	var wg sync.WaitGroup
+	wg.Go(func() { c.sample(ctx) })
+	wg.Go(func() {
+		<-ctx.Done()
+		_ = server.Close() // nothing is lost
+	})
+	err := server.Serve(c.listener)
+	cancel()
+	wg.Wait()
+	for _, client := range []*metaclient.Client{c.own, c.open, c.signed.Load()} {
+		if client != nil {
+			_ = client.Close() // nothing is lost
+		}
+	}
+	if errors.Is(err, http.ErrServerClosed) {
+		return nil
+	}
+	return err
+}
+
+// sample feeds the history until ctx ends.
+func (c *Console) sample(ctx context.Context) {
+	tick := time.NewTicker(history.Every)
+	defer tick.Stop()
+	for now := time.Now(); ; {
+		ask, cancel := context.WithTimeout(ctx, history.Every)
+		r, err := c.own.Admin().ShowFigures(ask, &metav1.ShowFiguresRequest{})
+		switch status.Code(err) {
+		case codes.OK:
+			c.history.Add(r, now)
+			c.blind.Store("")
+		case codes.Unauthenticated, codes.PermissionDenied:
+			c.blind.Store("The console has no valid token of its own, so the charts stand still. Start it with the context of a viewer (--context).")
+		}
+		cancel()
+		select {
+		case <-ctx.Done():
+			return
+		case now = <-tick.C:
+		}
+	}
+}
+
+// trusted returns the client for the tokens and passwords of visitors.
+func (c *Console) trusted(ctx context.Context) (*metaclient.Client, error) {
+	if client := c.signed.Load(); client != nil {
+		return client, nil
+	}
+	r, err := c.own.Trust().ShowTrust(ctx, &metav1.ShowTrustRequest{})
+	switch {
+	case status.Code(err) == codes.Unauthenticated:
+		return nil, status.Error(codes.FailedPrecondition, "the console does not know the cluster's certificate authority: start it with the context of a viewer (--context)")
+	case err != nil:
+		return nil, err
+	case len(r.GetTrust().GetAuthorities()) == 0:
+		return nil, status.Error(codes.Unauthenticated, "this cluster is open and has no users: close it with ashlar cluster init, or start the console with --anonymous")
+	}
+	id := trust.Invited(&trust.Invitation{Authority: trust.Sum(r.GetTrust().GetAuthorities()[0])})
+	client, err := metaclient.Dial(c.o.Metaservers, metaclient.Options{Identity: id})
+	if err == nil && !c.signed.CompareAndSwap(nil, client) {
+		err = client.Close()
+	}
+	return c.signed.Load(), err
+}
+
+// connect is door.Connect.
+func (c *Console) connect(ctx context.Context, secret string) (context.Context, grpc.ClientConnInterface, error) {
+	if secret == "" && c.o.Anonymous {
+		return ctx, c.open.Conn(), nil
+	}
+	if secret == "" {
+		return nil, nil, status.Error(codes.Unauthenticated, "this console takes users only: send the token of ashlar user create")
+	}
+	client, err := c.trusted(ctx)
+	if err != nil {
+		return nil, nil, err
+	}
+	return trust.WithToken(ctx, secret), client.Conn(), nil
+}
+
+// guard adds the headers of all answers, and bounds the requests. Over HTTP it refuses names of other hosts: a page of
+// another site may have pointed its own name at this machine.
+func (c *Console) guard(next http.Handler) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		for name, value := range map[string]string{
+			"Content-Security-Policy": policy, "X-Content-Type-Options": "nosniff", "Referrer-Policy": "same-origin", "Cache-Control": "no-store",
+		} {
+			w.Header().Set(name, value)
+		}
+		if c.fingerprint == "" && !door.Loopback((&url.URL{Host: r.Host}).Hostname()) {
+			http.Error(w, "This console answers at "+c.URL()+" only. For other machines start it with --listen.", http.StatusMisdirectedRequest)
+			return
+		}
+		select {
+		case c.turns <- struct{}{}:
+			defer func() { <-c.turns }()
+			next.ServeHTTP(w, r)
+		case <-time.After(lookPatience):
+			http.Error(w, fmt.Sprintf("The console is working on %d requests: try again.", requestsMax), http.StatusServiceUnavailable)
+		case <-r.Context().Done():
+		}
+	})
+}
+
+func (c *Console) routes() http.Handler {
+	mux := http.NewServeMux()
+	for path, p := range map[string]page{
+		"/{$}":     {name: "overview", show: overview},
+		"/volumes": {name: "volumes", show: volumes, changes: changes{"create": createVolume}},
+		"/volume":  {name: "volume", show: volume, changes: changes{"resize": resize, "snapshot": snapshot, "clone": clone, "flatten": flatten}},
+		"/export":  {name: "export", show: export, changes: changes{"bind": bind}},
+		"/connect": {name: "connect", show: connection},
+		"/confirm": {name: "confirm", show: confirmation, changes: changes{"confirm": confirm}},
+		"/trash":   {name: "trash", show: trash, changes: changes{"undelete": undelete}},
+		"/hosts":   {name: "hosts", show: hostsPage},
+		"/cluster": {name: "cluster", show: cluster, changes: changes{"drain": drain}},
+		"/charts":  {name: "charts", show: chartsPage},
+		"/work":    {name: "work", show: work},
+		"/users":   {name: "users", show: users, changes: changes{"create": createUser, "remove": removeUser}},
+		"/audit":   {name: "audit", show: audit},
+		"/account": {name: "account", show: account, changes: changes{"password": setPassword, "sign-out": signOut}},
+		"/sign-in": {name: "sign-in", show: signInPage, changes: changes{"password": signIn, "token": signIn}, public: true},
+	} {
+		mux.HandleFunc("GET "+path, c.serve(p))
+		if p.changes != nil {
+			mux.HandleFunc("POST "+path, c.serve(p))
+		}
+	}
+	mux.HandleFunc("GET /", c.serve(page{name: "trouble", show: missing, public: true}))
+	mux.Handle("GET /static/{file}", http.FileServerFS(files))
+	mux.HandleFunc("GET /healthz", func(w http.ResponseWriter, _ *http.Request) { fmt.Fprintln(w, "ok") })
+	for _, service := range door.Services {
+		mux.Handle("POST /"+service+"/", door.Serve(c.connect))
+	}
+	return mux
+}

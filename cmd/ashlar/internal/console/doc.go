@@ -1,0 +1,23 @@
+// Package console serves the pages of a cluster to browsers, and the calls of package door to programs.
+//
+//	browser ── cookie ──► pages ─┐                        the visitor's token
+//	program ── token ───► door ──┴──────────────────────────────────────────► active metaserver, which judges
+//	                     history ◄── every 2 s: figures ── the console's own token or certificate
+//
+// Rules:
+//
+//  1. A page or a call uses the visitor's rights only. The console's own credentials fetch figures and the authority.
+//  2. The console keeps no sessions. The cookie has a token that a metaserver has made, so any console takes it.
+//  3. Tokens and passwords go to metaservers over TLS only, and only to those with the cluster's authority.
+//  4. Off loopback the console speaks HTTPS, and takes no visitor without a token unless it is told to.
+//  5. Every page works without its script. The script fetches the page again and takes over the parts with data-live.
+//
+// The files:
+//
+//	command.go console.go certificate.go   the command; listener, routes and guards; HTTPS
+//	visit.go text.go                       one request, from the cookie to the template; the functions of templates
+//	overview.go cluster.go hosts.go        the pages that show the cluster
+//	volumes.go export.go confirm.go        volumes, their way to a host, and the changes that destroy data
+//	users.go                               sign-in, users, the audit log
+//	pages/ static/                         templates; the style sheet and the script
+package console

@@ -1,0 +1,93 @@
+// Package drawing computes the geometry of the console's charts and of its picture of the cluster. Templates turn it into SVG.
+package drawing
+
+import (
+	"fmt"
+	"math"
+	"strings"
+	"time"
+
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/console/history"
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/top"
+)
+
+// The size of a chart in the units of its SVG, and the least number of steps that it shows.
+const (
+	chartWidth, chartHeight = 600, 100
+	stepsMin                = 30
+)
+
+// Chart has two lines over time.
+type Chart struct {
+	Title string
+	// Top is the value at the upper edge, and Span the time from the left edge to the right one.
+	Top, Span string
+	Lines     [2]Line
+}
+
+// Line is one series of a chart.
+type Line struct {
+	Name, Now string
+	// Path and Area are paths of SVG.
+	Path, Area string
+}
+
+// Charts returns the charts for operations, bytes and latencies.
+func Charts(points []*history.Point, step time.Duration) []Chart {
+	bytes := func(n float64) string { return top.Megabytes(n) + " MB/s" }
+	return []Chart{
+		chart("IOPS", points, step, top.Count, 10, history.Reads, "read", "write"),
+		chart("Throughput", points, step, bytes, 1e6, history.ReadBytes, "read", "write"),
+		chart("Latency", points, step, top.Latency, 1e3, history.P50, "p50", "p99"),
+	}
+}
+
+// chart draws the values first and first+1 of the points. The upper edge is at least at floor.
+func chart(title string, points []*history.Point, step time.Duration, format func(float64) string, floor float64, first int, names ...string) Chart {
+	highest := floor
+	for _, p := range points {
+		if p != nil {
+			highest = max(highest, float64(p[first]), float64(p[first+1]))
+		}
+	}
+	highest = round(highest)
+	steps := max(len(points)-1, stepsMin)
+	c := Chart{Title: title, Top: format(highest), Span: top.Span(time.Duration(steps) * step)}
+	for i := range c.Lines {
+		l := Line{Name: names[i], Now: "-"}
+		if n := len(points); n > 0 && points[n-1] != nil {
+			l.Now = format(float64(points[n-1][first+i]))
+		}
+		var path, area, run strings.Builder
+		from := 0.0
+		for k, p := range points {
+			if p == nil {
+				continue
+			}
+			x, y := chartWidth*(1-float64(len(points)-1-k)/float64(steps)), chartHeight*(1-float64(p[first+i])/highest)
+			if run.Len() == 0 {
+				from = x
+			}
+			fmt.Fprintf(&run, "%.1f,%.1f ", x, y)
+			if k == len(points)-1 || points[k+1] == nil {
+				fmt.Fprintf(&path, "M%sh0", run.String())
+				fmt.Fprintf(&area, "M%.1f,%d %sV%[2]dZ", from, chartHeight, run.String())
+				run.Reset()
+			}
+		}
+		l.Path, l.Area = path.String(), area.String()
+		c.Lines[i] = l
+	}
+	return c
+}
+
+// round returns the least round number that is not below v.
+func round(v float64) float64 {
+	power := math.Pow(10, math.Floor(math.Log10(v)))
+	for _, f := range []float64{1, 1.5, 2, 3, 4, 6, 8} {
+		if v <= f*power {
+			return f * power
+		}
+	}
+	return 10 * power
+}

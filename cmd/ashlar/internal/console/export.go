@@ -1,0 +1,83 @@
+package console
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/binding"
+)
+
+func (v *visit) system() *binding.System {
+	return cmp.Or(binding.Find(v.Field("system")), &binding.Systems[0])
+}
+
+func export(ctx context.Context, v *visit) (data, error) {
+	m, err := v.volume(ctx)
+	return data{"Volume": m, "Systems": binding.Systems, "System": v.system()}, err
+}
+
+func bind(ctx context.Context, v *visit) (string, error) {
+	m, err := v.volume(ctx)
+	if err != nil {
+		return "", err
+	}
+	// People paste the whole line of /etc/iscsi/initiatorname.iscsi.
+	i := &metav1.Initiator{Name: strings.TrimPrefix(v.Field("host"), "InitiatorName="), ChapUser: v.Field("chap-user"), ChapSecret: v.r.PostForm.Get("chap-secret")}
+	shared, own := v.Field("shared") != "", binding.Target(m)+"/0"
+	if at := slices.IndexFunc(m.GetMappedTo(), func(lun string) bool { return lun != own }); at >= 0 && !shared {
+		return "", fmt.Errorf("hosts reach the volume as %s already. Two hosts destroy each other's data, unless their file system is made for it: "+
+			"then choose “Share the volume”", m.GetMappedTo()[at])
+	}
+	_, err = binding.Bind(ctx, v.admin, m, i, shared)
+	var taken *binding.TakenError
+	switch {
+	case errors.As(err, &taken):
+		return "", fmt.Errorf("the volume is exported to %s. Disconnect that host first, or choose “Share the volume” if the file system is made for it", taken.Host)
+	case status.Code(err) == codes.InvalidArgument && len(m.GetMappedTo()) == 0:
+		v.unexport(ctx, m)
+	}
+	return address("/connect", "name", m.GetName(), "host", i.GetName(), "system", v.system().Key), err
+}
+
+// unexport takes back the target of a binding whose host was refused, unless another host has got in meanwhile.
+func (v *visit) unexport(ctx context.Context, m *metav1.Volume) {
+	if t, err := v.admin.ShowTarget(ctx, &metav1.ShowTargetRequest{Iqn: binding.Target(m)}); err == nil && len(t.GetInitiators()) == 0 {
+		_, _ = binding.Unbind(ctx, v.admin, m, "", func(*metav1.Target) {}) // the next export uses a target that stays
+	}
+}
+
+// connection shows the commands for a host, and waits for its login. The commands are made from the records, never from the address.
+func connection(ctx context.Context, v *visit) (data, error) {
+	m, err := v.volume(ctx)
+	if err != nil {
+		return nil, err
+	}
+	accesses, err := v.accesses(ctx, m)
+	if err != nil {
+		return nil, err
+	}
+	at := slices.IndexFunc(accesses, func(a access) bool { return a.Bound && strings.EqualFold(a.GetName(), v.Field("host")) })
+	if at < 0 {
+		return nil, status.Errorf(codes.NotFound, "volume %s is not exported to this host", m.GetName())
+	}
+	r, err := v.admin.ListGateways(ctx, &metav1.ListGatewaysRequest{})
+	b := binding.Of(m, accesses[at].Initiator, r.GetGateways())
+	var through []string
+	for _, h := range accesses[at].Hosts {
+		for _, g := range h.Gateways {
+			addOnce(&through, g)
+		}
+	}
+	return data{
+		"Binding": b, "Systems": binding.Systems, "System": v.system(), "Commands": strings.Join(b.Commands(v.system()), "\n"),
+		"Through": through, "Gateways": len(r.GetGateways()),
+	}, err
+}

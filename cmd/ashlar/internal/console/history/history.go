@@ -1,0 +1,230 @@
+// Package history keeps the figures of a cluster in the console's memory: 10 minutes by 2 s, and a day by 2 minutes.
+//
+// It has all gateways and disks, and the 2,000 busiest volumes. A series takes 24 KiB. It has no clock.
+package history
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+)
+
+// Every is the time between two samples.
+const Every = 2 * time.Second
+
+// Range is the time that a chart covers.
+type Range int
+
+// The ranges.
+const (
+	Minutes Range = iota
+	Day
+)
+
+// ranges has the length of a step and the number of steps for each Range.
+var ranges = [...]struct {
+	step  time.Duration
+	steps int
+}{Minutes: {Every, 300}, Day: {2 * time.Minute, 720}}
+
+// Step returns the time between two points.
+func (r Range) Step() time.Duration { return ranges[r].step }
+
+const (
+	// volumesMax bounds the volumes with a history.
+	volumesMax = 2000
+	// fading is the weight of a sample in the mean by which volumes compete for a history: about 10 minutes count.
+	fading = 1.0 / 300
+	// A forecast needs trendMin of samples, and uses trendMax at most. It names no time beyond horizon.
+	trendMin, trendMax, horizon = 10 * time.Minute, 6 * time.Hour, 365 * 24 * time.Hour
+)
+
+// Key names a series. Kind is "cluster", "volume", "gateway" or "disk".
+type Key struct {
+	Kind string
+	ID   uint64
+}
+
+// The values of a Point. Rates are in a second, and the mean of a step. Latencies are in µs, and the highest of a step.
+const (
+	Reads = iota
+	Writes
+	ReadBytes
+	WrittenBytes
+	P50
+	P99
+	values
+)
+
+// Point is one step of a series.
+type Point [values]float32
+
+// ring has the last steps of a series. Steps that were passed over are zero.
+type ring[T any] struct {
+	slots []T
+	last  int
+}
+
+// at returns the slot of a step, which is not before the last one.
+func (r *ring[T]) at(step, steps int) *T {
+	if r.slots == nil {
+		r.slots = make([]T, steps)
+	}
+	for s := max(r.last+1, step-steps+1); s <= step; s++ {
+		r.slots[s%steps] = *new(T)
+	}
+	r.last = step
+	return &r.slots[step%steps]
+}
+
+func (r *ring[T]) get(step int) (v T) {
+	if step < 0 || step > r.last || step <= r.last-len(r.slots) {
+		return v
+	}
+	return r.slots[step%len(r.slots)]
+}
+
+type series struct {
+	points [len(ranges)]ring[Point]
+	// busy is the mean of the operations in a second.
+	busy float64
+	// free has the free bytes of a disk, plus 1, at the end of each step of Day.
+	free ring[float64]
+	seen time.Time
+}
+
+// History is safe for use by several goroutines. The zero value is empty.
+type History struct {
+	mu     sync.Mutex
+	began  time.Time
+	series map[Key]*series
+	// samples counts the samples of each step. Without any the step is a gap.
+	samples [len(ranges)]ring[int]
+}
+
+// step returns the step of a moment. Samples come at the middle of steps of Minutes, so a small delay leaves no gap.
+func (h *History) step(r Range, now time.Time) int {
+	return int((now.Sub(h.began) + Every/2) / ranges[r].step)
+}
+
+// Add takes a sample.
+func (h *History) Add(f *metav1.ShowFiguresReply, now time.Time) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if h.series == nil {
+		h.began, h.series = now, map[Key]*series{}
+	}
+	for r := range ranges {
+		*h.samples[r].at(h.step(Range(r), now), ranges[r].steps)++
+	}
+	h.add(Key{Kind: "cluster"}, f.GetTotal(), now)
+	for _, g := range f.GetGateways() {
+		h.add(Key{"gateway", g.GetId()}, g.GetFigures(), now)
+	}
+	for _, d := range f.GetDisks() {
+		if s := h.add(Key{"disk", d.GetId()}, d.GetFigures(), now); d.GetFigures() != nil {
+			*s.free.at(h.step(Day, now), ranges[Day].steps) = float64(d.GetCapacity()-min(d.GetUsed(), d.GetCapacity())) + 1
+		}
+	}
+	h.addVolumes(f.GetVolumes(), now)
+	maps.DeleteFunc(h.series, func(_ Key, s *series) bool { return now.Sub(s.seen) > 24*time.Hour })
+}
+
+// addVolumes takes the volumes, the busiest first. When the history is full, a volume takes the place of a quieter one.
+func (h *History) addVolumes(all []*metav1.NamedFigures, now time.Time) {
+	var kept []Key
+	for k, s := range h.series {
+		if k.Kind == "volume" {
+			kept, s.busy = append(kept, k), s.busy*(1-fading)
+		}
+	}
+	slices.SortFunc(kept, func(a, b Key) int { return cmp.Compare(h.series[a].busy, h.series[b].busy) })
+	room := volumesMax - len(kept)
+	for _, v := range all {
+		k, busy := Key{"volume", v.GetId()}, v.GetFigures().GetReadsPerSecond()+v.GetFigures().GetWritesPerSecond()
+		switch {
+		case h.series[k] != nil:
+			h.add(k, v.GetFigures(), now).busy += busy * fading
+			continue
+		case room > 0:
+			room--
+		case len(kept) > 0 && busy > 2*h.series[kept[0]].busy:
+			delete(h.series, kept[0])
+			kept = kept[1:]
+		default:
+			continue
+		}
+		h.add(k, v.GetFigures(), now).busy = busy
+	}
+}
+
+func (h *History) add(k Key, f *metav1.Figures, now time.Time) *series {
+	s := h.series[k]
+	if s == nil {
+		s = &series{}
+		h.series[k] = s
+	}
+	s.seen = now
+	for r := range ranges {
+		p := s.points[r].at(h.step(Range(r), now), ranges[r].steps)
+		p[Reads], p[Writes] = p[Reads]+float32(f.GetReadsPerSecond()), p[Writes]+float32(f.GetWritesPerSecond())
+		p[ReadBytes], p[WrittenBytes] = p[ReadBytes]+float32(f.GetReadBytesPerSecond()), p[WrittenBytes]+float32(f.GetWrittenBytesPerSecond())
+		p[P50], p[P99] = max(p[P50], float32(f.GetP50Us())), max(p[P99], float32(f.GetP99Us()))
+	}
+	return s
+}
+
+// Series returns the points since the first sample, or those of the whole range, the oldest first. A gap is nil.
+func (h *History) Series(k Key, r Range, now time.Time) (out []*Point) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if h.series == nil {
+		return nil
+	}
+	s, last := cmp.Or(h.series[k], &series{}), h.step(r, now)
+	if h.samples[r].get(last) == 0 { // its sample is still to come
+		last--
+	}
+	for step := max(last-ranges[r].steps+1, 0); step <= last; step++ {
+		n, p := h.samples[r].get(step), s.points[r].get(step)
+		if n == 0 {
+			out = append(out, nil)
+			continue
+		}
+		for v := Reads; v < P50; v++ {
+			p[v] /= float32(n)
+		}
+		out = append(out, &p)
+	}
+	return out
+}
+
+// Full returns the time until a disk is full at the trend of the last hours. It is 0 for a disk that does not fill within
+// a year. known is false while there are too few samples.
+func (h *History) Full(disk uint64, now time.Time) (left time.Duration, known bool) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	s := h.series[Key{"disk", disk}]
+	if s == nil {
+		return 0, false
+	}
+	var n, sx, sy, sxx, sxy, free float64 // a line by least squares
+	last := h.step(Day, now)
+	for x := -int(trendMax / Day.Step()); x <= 0; x++ {
+		if y := s.free.get(last + x); y > 0 {
+			n, sx, sy, sxx, sxy, free = n+1, sx+float64(x), sy+y, sxx+float64(x*x), sxy+float64(x)*y, y
+		}
+	}
+	if n <= float64(trendMin/Day.Step()) {
+		return 0, false
+	}
+	loss := (sx*sy - n*sxy) / (n*sxx - sx*sx) // bytes in a step
+	if steps := free / loss; loss >= 1 && steps < float64(horizon/Day.Step()) {
+		return max(time.Duration(steps*float64(Day.Step())), time.Second), true
+	}
+	return 0, true
+}

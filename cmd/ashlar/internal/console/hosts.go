@@ -1,0 +1,77 @@
+package console
+
+import (
+	"context"
+	"maps"
+	"net"
+	"slices"
+	"strings"
+
+	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+)
+
+// host is an initiator with its sessions.
+type host struct {
+	Name, Alias                           string
+	Gateways, Addresses, Targets, Volumes []string
+	SinceUnixMs                           int64
+	ReadBytes, WrittenBytes               uint64
+}
+
+// addOnce adds a text to a sorted list without doubles.
+func addOnce(list *[]string, s string) {
+	if i, found := slices.BinarySearch(*list, s); !found {
+		*list = slices.Insert(*list, i, s)
+	}
+}
+
+// hosts returns the hosts that are logged in to a target, by name.
+func (v *visit) hosts(ctx context.Context, q *metav1.ListSessionsRequest) ([]*host, error) {
+	r, err := v.admin.ListSessions(ctx, q)
+	all := map[string]*host{}
+	for _, s := range r.GetSessions() {
+		if s.GetTarget() == "" {
+			continue
+		}
+		h := all[s.GetInitiator()]
+		if h == nil {
+			h = &host{Name: s.GetInitiator(), Alias: s.GetAlias(), SinceUnixMs: s.GetSinceUnixMs()}
+			all[h.Name] = h
+		}
+		addOnce(&h.Gateways, s.GetGateway())
+		addOnce(&h.Targets, s.GetTarget())
+		for _, c := range s.GetConnections() {
+			from, _, _ := net.SplitHostPort(c.GetInitiator())
+			addOnce(&h.Addresses, from)
+		}
+		h.SinceUnixMs, h.ReadBytes, h.WrittenBytes = min(h.SinceUnixMs, s.GetSinceUnixMs()), h.ReadBytes+s.GetReadBytes(), h.WrittenBytes+s.GetWriteBytes()
+	}
+	return slices.SortedFunc(maps.Values(all), func(a, b *host) int { return strings.Compare(a.Name, b.Name) }), err
+}
+
+func hostsPage(ctx context.Context, v *visit) (data, error) {
+	hosts, err := v.hosts(ctx, &metav1.ListSessionsRequest{})
+	if err != nil {
+		return nil, err
+	}
+	targets, err := v.admin.ListTargets(ctx, &metav1.ListTargetsRequest{})
+	if err != nil {
+		return nil, err
+	}
+	gateways, err := v.admin.ListGateways(ctx, &metav1.ListGatewaysRequest{})
+	if err != nil {
+		return nil, err
+	}
+	luns := map[string][]*metav1.LUN{}
+	for _, t := range targets.GetTargets() {
+		luns[t.GetIqn()] = t.GetLuns()
+	}
+	for _, h := range hosts {
+		for _, t := range h.Targets {
+			for _, l := range luns[t] {
+				addOnce(&h.Volumes, l.GetVolume())
+			}
+		}
+	}
+	return data{"Hosts": paged(v, hosts), "Gateways": len(gateways.GetGateways())}, nil
+}

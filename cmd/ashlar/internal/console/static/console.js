@@ -1,0 +1,103 @@
+// The pages work without this script. It keeps the parts with data-live up to date, and makes the buttons that copy.
+
+const every = 2000; // ms between two fetches at least
+const pause = document.getElementById("pause");
+const stale = document.getElementById("stale");
+const live = [...document.querySelectorAll("[data-live]")];
+const retry = document.querySelector("[data-retry]");
+let fresh = new Date();
+
+// fetchPage resolves with the request when it has ended. The browser parses the answer, so no text becomes markup here.
+function fetchPage() {
+  return new Promise((resolve) => {
+    const request = new XMLHttpRequest();
+    request.open("GET", location.href);
+    request.responseType = "document";
+    request.timeout = 15000;
+    request.onloadend = () => resolve(request);
+    request.send();
+  });
+}
+
+// label gives each cell the heading of its column, for the narrow layout.
+function label(page) {
+  for (const cell of page.querySelectorAll("td")) {
+    const heading = cell.closest("table").tHead.rows[0].cells[cell.cellIndex];
+    cell.dataset.label = heading.querySelector(".unseen") ? "" : heading.textContent;
+  }
+}
+
+// update makes a node equal to another one. Nodes that stay keep their focus, selection and scroll position.
+function update(node, next) {
+  if (node.nodeName !== next.nodeName) {
+    node.replaceWith(document.importNode(next, true));
+    return;
+  }
+  if (node.nodeType !== Node.ELEMENT_NODE) {
+    if (node.nodeValue !== next.nodeValue) node.nodeValue = next.nodeValue;
+    return;
+  }
+  for (const name of node.getAttributeNames()) {
+    if (!next.hasAttribute(name)) node.removeAttribute(name);
+  }
+  for (const { name, value } of next.attributes) {
+    if (node.getAttribute(name) !== value) node.setAttribute(name, value);
+  }
+  const have = [...node.childNodes];
+  next.childNodes.forEach((child, i) => (i < have.length ? update(have[i], child) : node.append(document.importNode(child, true))));
+  have.slice(next.childNodes.length).forEach((child) => child.remove());
+}
+
+async function refresh() {
+  const request = await fetchPage();
+  const page = request.response;
+  const signedOut = page && new URL(request.responseURL).pathname !== location.pathname;
+  if (signedOut || (retry && request.status === 200)) {
+    location.replace(signedOut ? request.responseURL : location.href.split("#")[0]);
+    return;
+  }
+  if (retry) return;
+  const ok = request.status === 200;
+  if (ok) {
+    fresh = new Date();
+    label(page);
+    for (const part of live) {
+      const next = page.getElementById(part.id);
+      if (next) update(part, next);
+    }
+  } else if (stale.hidden) {
+    const why = page?.querySelector("#trouble .note")?.textContent ?? "The console does not answer.";
+    stale.textContent = `This page is as of ${fresh.toLocaleTimeString()}. ${why}`;
+  }
+  stale.hidden = ok;
+  document.body.classList.toggle("stale", !ok);
+}
+
+// A page that takes long to make is fetched less often, to spare the metaserver.
+async function poll() {
+  const began = performance.now();
+  if (!document.hidden && pause.getAttribute("aria-pressed") !== "true") await refresh();
+  setTimeout(poll, stale.hidden && !retry ? Math.min(Math.max(every, 5 * (performance.now() - began)), 5 * every) : every);
+}
+
+label(document);
+if (live.length > 0 || retry) {
+  pause.hidden = false;
+  pause.addEventListener("click", () => pause.setAttribute("aria-pressed", pause.getAttribute("aria-pressed") !== "true"));
+  setTimeout(poll, every);
+}
+
+for (const button of document.querySelectorAll("[data-copy]")) {
+  const source = document.getElementById(button.dataset.copy);
+  button.hidden = false;
+  button.setAttribute("aria-live", "polite");
+  button.addEventListener("click", async () => {
+    try {
+      await navigator.clipboard.writeText(source.textContent + "\n");
+      button.textContent = "Copied";
+    } catch {
+      getSelection().selectAllChildren(source);
+      button.textContent = "Selected: copy it with the keyboard";
+    }
+  });
+}

@@ -1,0 +1,97 @@
+package console
+
+import (
+	"fmt"
+	"html/template"
+	"io/fs"
+	"path"
+	"strings"
+	"time"
+	"unicode"
+	"unicode/utf8"
+
+	"google.golang.org/grpc/status"
+
+	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/size"
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/top"
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/verb"
+)
+
+// functions are for the templates.
+var functions = template.FuncMap{
+	"address": address,
+	"capital": capital,
+	"join":    strings.Join,
+	"list":    func(all ...any) []any { return all },
+	"size":    sizeText,
+	"ago":     verb.Age,
+	"date":    func(ms int64) string { return time.UnixMilli(ms).UTC().Format("2006-01-02 15:04 UTC") },
+	"moment":  func(ms int64) string { return time.UnixMilli(ms).UTC().Format(time.DateTime + " UTC") },
+	"section": func(page string) string { return sections[page] },
+	"percent": func(part, whole uint64) int { return int(float64(min(part, whole)) * 100 / float64(max(whole, 1))) },
+	"count":   top.Count,
+	"iops":    func(f *metav1.Figures) string { return top.Count(top.IOPS(f)) },
+	"bytes":   func(f *metav1.Figures) string { return top.Megabytes(top.Bytes(f)) },
+	"latency": func(us uint64) string { return top.Latency(float64(us)) },
+	"state":   volumeState,
+}
+
+// sections has the entry in the menu for the pages without one of their own.
+var sections = map[string]string{"volume": "volumes", "export": "volumes", "connect": "volumes", "confirm": "volumes", "charts": "cluster"}
+
+// parsePages returns a template for each file in pages, with the layout and the shared parts.
+func parsePages() map[string]*template.Template {
+	frame := template.Must(template.New("").Funcs(functions).ParseFS(files, "pages/layout.html", "pages/parts.html"))
+	names, _ := fs.Glob(files, "pages/*.html") // the pattern is right
+	out := map[string]*template.Template{}
+	for _, name := range names {
+		out[strings.TrimSuffix(path.Base(name), ".html")] = template.Must(template.Must(frame.Clone()).ParseFS(files, name))
+	}
+	return out
+}
+
+func text(v any) string { return fmt.Sprint(v) }
+
+func capital(s string) string {
+	first, n := utf8.DecodeRuneInString(s)
+	if n == 0 {
+		return s
+	}
+	return string(unicode.ToUpper(first)) + s[n:]
+}
+
+// sentence returns an error as a sentence.
+func sentence(err error) string {
+	return capital(strings.TrimSuffix(status.Convert(err).Message(), ".")) + "."
+}
+
+// sizeText is size.Text with a blank before the unit.
+func sizeText(n uint64) string {
+	s := size.Text(n)
+	if number := strings.TrimRightFunc(s, unicode.IsLetter); number != s {
+		return number + "\u00a0" + s[len(number):]
+	}
+	return s + "\u00a0B"
+}
+
+// badge is a state in a word or two. Severity is "", "idle", "warning" or "critical".
+type badge struct{ Word, Severity string }
+
+func volumeState(v *metav1.Volume) badge {
+	switch {
+	case v.GetStalled() != "":
+		return badge{"I/O waits", "critical"}
+	case v.GetState() == metav1.VolumeState_VOLUME_STATE_DOUBTED:
+		return badge{"to be accepted", "critical"}
+	case v.GetState() == metav1.VolumeState_VOLUME_STATE_DELETING:
+		return badge{"being deleted", "idle"}
+	case v.GetWork() != nil:
+		return badge{v.GetWork().GetKind(), "warning"}
+	case v.GetSanitize() != nil:
+		return badge{"sanitize", "warning"}
+	case len(v.GetMappedTo()) == 0:
+		return badge{"not exported", "idle"}
+	}
+	return badge{"exported", ""}
+}

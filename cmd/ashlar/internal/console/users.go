@@ -1,0 +1,85 @@
+package console
+
+import (
+	"context"
+	"errors"
+	"net/http"
+	"strconv"
+	"time"
+
+	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/storage/trust"
+)
+
+func signInPage(_ context.Context, v *visit) (data, error) {
+	return data{"Anonymous": v.c.o.Anonymous}, nil
+}
+
+// signIn exchanges a password or a user's token for a token that the cookie keeps.
+func signIn(ctx context.Context, v *visit) (string, error) {
+	ctx, cancel := context.WithTimeout(ctx, 2*lookPatience)
+	defer cancel()
+	client, err := v.c.trusted(ctx)
+	if err != nil {
+		return "", err
+	}
+	q := &metav1.SignInRequest{Name: v.Field("user"), Secret: v.r.PostForm.Get("password"), ByToken: v.Field("do") == "token"}
+	if q.ByToken {
+		token, err := trust.ParseInvitation(v.r.PostForm.Get("token"))
+		if err != nil {
+			return "", err
+		}
+		ctx = trust.WithToken(ctx, token.Secret)
+	}
+	r, err := client.Trust().SignIn(ctx, q)
+	if err != nil {
+		return "", err
+	}
+	http.SetCookie(v.w, v.c.cookie(r.GetSecret(), signInLife))
+	return "/", nil
+}
+
+// signInLife is the life of the cookie. The metaserver ends its token after the same time.
+const signInLife = 12 * time.Hour
+
+func account(context.Context, *visit) (data, error) { return data{}, nil }
+
+func signOut(ctx context.Context, v *visit) (string, error) {
+	if _, err := v.trust.SignOut(ctx, &metav1.SignOutRequest{}); err != nil {
+		return "", err
+	}
+	http.SetCookie(v.w, v.c.cookie("", -time.Second))
+	return "/sign-in", nil
+}
+
+func setPassword(ctx context.Context, v *visit) (string, error) {
+	if v.r.PostForm.Get("password") != v.r.PostForm.Get("again") {
+		return "", errors.New("the two passwords differ")
+	}
+	_, err := v.trust.SetPassword(ctx, &metav1.SetPasswordRequest{Name: v.User.GetName(), Secret: v.r.PostForm.Get("password")})
+	return "/account?done=password", err
+}
+
+func users(ctx context.Context, v *visit) (data, error) {
+	r, err := v.trust.ListUsers(ctx, &metav1.ListUsersRequest{})
+	return data{"Users": r.GetUsers()}, err
+}
+
+// createUser shows the new token at once: it is in no address, and is not told again.
+func createUser(ctx context.Context, v *visit) (string, error) {
+	days, _ := strconv.ParseUint(v.Field("days"), 10, 16) // 0: without an end
+	r, err := v.trust.CreateUser(ctx, &metav1.CreateUserRequest{Name: v.Field("user"), Role: v.Field("role"), ValidSeconds: days * 24 * 3600})
+	v.Token = r.GetInvitation()
+	return "", err
+}
+
+func removeUser(ctx context.Context, v *visit) (string, error) {
+	_, err := v.trust.RemoveUser(ctx, &metav1.RemoveUserRequest{Name: v.Field("removed")})
+	return "/users?done=removed", err
+}
+
+func audit(ctx context.Context, v *visit) (data, error) {
+	before, _ := strconv.ParseUint(v.Field("before"), 10, 64) // 0: from the newest on
+	r, err := v.trust.ListAudit(ctx, &metav1.ListAuditRequest{Limit: rowsMax, Before: before, Caller: v.Field("by")})
+	return data{"Audit": r}, err
+}

@@ -1,0 +1,235 @@
+package console
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"net/http"
+	"net/url"
+	"regexp"
+	"strconv"
+	"strings"
+	"time"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/door"
+)
+
+const (
+	// lookPatience bounds the calls for a page, and changePatience those for a change.
+	lookPatience, changePatience = 6 * time.Second, time.Minute
+	// formMax bounds a form, in bytes.
+	formMax = 64 << 10
+	// rowsMax bounds the rows of a table. Further rows are on further pages.
+	rowsMax = 100
+)
+
+// page is an address of the console.
+type page struct {
+	// name is that of the template.
+	name string
+	// show fetches the data for the template.
+	show    func(context.Context, *visit) (data, error)
+	changes changes
+	// public: the page needs neither a user nor a metaserver.
+	public bool
+}
+
+// data are the values of a template.
+type data map[string]any
+
+// changes are the changes that the forms of a page ask for, by the field "do". A change returns the address to go on
+// to. Without one the page is shown at once.
+type changes map[string]func(context.Context, *visit) (string, error)
+
+// visit is one request for a page. Templates see the exported fields and methods.
+type visit struct {
+	c     *Console
+	w     http.ResponseWriter
+	r     *http.Request
+	admin metav1.AdminClient
+	trust metav1.TrustClient
+
+	Page string
+	// User has no name for a visitor without a sign-in.
+	User *metav1.User
+	Data data
+	// Error is the reason why a change was refused, or why the page can not be shown.
+	Error string
+	// Token is the token of a new user.
+	Token string
+}
+
+// Field returns a value of the form or of the address. So a form that was refused keeps its content.
+func (v *visit) Field(name string) string { return strings.TrimSpace(v.r.Form.Get(name)) }
+
+// Done returns the sentence for the change before this page.
+func (v *visit) Done() string { return done[v.r.URL.Query().Get("done")] }
+
+// Changes tells whether the visitor's role may change volumes. The metaserver judges each change all the same.
+func (v *visit) Changes() bool { return v.User.GetRole() != "viewer" }
+
+// With returns the address of this page with other values.
+func (v *visit) With(name string, value any) string {
+	q := v.r.URL.Query()
+	q.Del("done")
+	q.Set(name, text(value))
+	return v.r.URL.Path + "?" + q.Encode()
+}
+
+// done has the sentences after changes. The address only names one, so a link can not put words into the page.
+var done = map[string]string{
+	"created": "The volume is ready. Now let a host use it.", "resized": "The volume has its new size. Let its hosts rescan their disks.",
+	"snapshot": "The snapshot is taken.", "cloned": "The clone is ready.", "flatten": "The flatten has begun.",
+	"rollback": "The volume is rolled back. Its former content is in a new snapshot.", "delete-snapshot": "The snapshot is deleted.",
+	"unbind": "The host has lost its access.", "delete": "The volume is deleted.", "purge": "The volume is gone for good.",
+	"unbind-pending": "The host is refused from now on. Some copysets have no quorum, and writes that were under way may still land there.",
+	"undeleted":      "The volume is back.", "drain": "The replicas are moving to other chunkservers.", "undrain": "The drain has ended.",
+	"removed": "The user is removed.", "password": "The password is set.",
+}
+
+// address returns a path with values, which come in pairs.
+func address(path string, pairs ...any) string {
+	q := url.Values{}
+	for i := 0; i+1 < len(pairs); i += 2 {
+		q.Set(text(pairs[i]), text(pairs[i+1]))
+	}
+	return path + "?" + q.Encode()
+}
+
+// cookie returns the cookie for a token. Browsers take the prefix __Host- over HTTPS only.
+func (c *Console) cookie(secret string, life time.Duration) *http.Cookie {
+	k := &http.Cookie{Name: "ashlar", Value: secret, Path: "/", MaxAge: int(life.Seconds()), HttpOnly: true, SameSite: http.SameSiteStrictMode}
+	if c.fingerprint != "" {
+		k.Name, k.Secure = "__Host-ashlar", true
+	}
+	return k
+}
+
+var secretForm = regexp.MustCompile(`^[0-9a-f]{1,128}$`)
+
+// identify connects the visit to the metaservers, and finds its user.
+func (v *visit) identify(ctx context.Context) (context.Context, error) {
+	secret := ""
+	if k, err := v.r.Cookie(v.c.cookie("", 0).Name); err == nil && secretForm.MatchString(k.Value) {
+		secret = k.Value
+	}
+	ask, cancel := context.WithTimeout(ctx, lookPatience)
+	defer cancel()
+	ask, conn, err := v.c.connect(ask, secret)
+	if err != nil {
+		return ctx, err
+	}
+	v.admin, v.trust = metav1.NewAdminClient(conn), metav1.NewTrustClient(conn)
+	if v.User, err = v.trust.ShowCaller(ask, &metav1.ShowCallerRequest{}); err != nil {
+		return ctx, err
+	}
+	ctx, _, err = v.c.connect(ctx, secret)
+	return ctx, err
+}
+
+// serve returns the handler of a page.
+func (c *Console) serve(p page) http.HandlerFunc {
+	return func(w http.ResponseWriter, r *http.Request) {
+		v, ctx := &visit{c: c, w: w, r: r, Page: p.name}, r.Context()
+		r.Body = http.MaxBytesReader(w, r.Body, formMax)
+		if err := r.ParseForm(); err != nil {
+			v.trouble(status.Error(codes.InvalidArgument, "the form or the address is not whole"))
+			return
+		}
+		if !p.public {
+			var err error
+			if ctx, err = v.identify(ctx); status.Code(err) == codes.Unauthenticated {
+				http.SetCookie(w, c.cookie("", -time.Second))
+				http.Redirect(w, r, "/sign-in", http.StatusSeeOther)
+				return
+			} else if err != nil {
+				v.trouble(err)
+				return
+			}
+		}
+		code := http.StatusOK
+		if r.Method == http.MethodPost {
+			next, err := v.change(ctx, p.changes[v.r.PostForm.Get("do")])
+			if err != nil {
+				v.Error, code = sentence(err), statusOf(err)
+			} else if next != "" {
+				http.Redirect(w, r, next, http.StatusSeeOther)
+				return
+			}
+		}
+		ctx, cancel := context.WithTimeout(ctx, lookPatience)
+		defer cancel()
+		var err error
+		if v.Data, err = p.show(ctx, v); err != nil {
+			v.trouble(err)
+			return
+		}
+		v.render(code)
+	}
+}
+
+func (v *visit) change(ctx context.Context, f func(context.Context, *visit) (string, error)) (string, error) {
+	if f == nil {
+		return "", status.Error(codes.InvalidArgument, "this page has no such form")
+	}
+	ctx, cancel := context.WithTimeout(ctx, changePatience)
+	defer cancel()
+	return f(ctx, v)
+}
+
+// statusOf returns the status of HTTP for an error. An error of the console itself is about the visitor's input.
+func statusOf(err error) int {
+	if _, ok := status.FromError(err); !ok {
+		return http.StatusBadRequest
+	}
+	return door.Status(err)
+}
+
+// trouble shows the reason why there is no page. The refusal of a change comes first.
+func (v *visit) trouble(err error) {
+	code := status.Code(err)
+	v.Page, v.Error = "trouble", cmp.Or(v.Error, sentence(err))
+	v.Data = data{"Away": code == codes.Unavailable || code == codes.DeadlineExceeded, "Denied": code == codes.Unauthenticated || code == codes.PermissionDenied}
+	v.render(statusOf(err))
+}
+
+func missing(context.Context, *visit) (data, error) {
+	return nil, status.Error(codes.NotFound, "there is no such page")
+}
+
+func (v *visit) render(code int) {
+	var out bytes.Buffer
+	if err := v.c.pages[v.Page].ExecuteTemplate(&out, "layout", v); err != nil {
+		http.Error(v.w, "The page has a defect: "+err.Error(), http.StatusInternalServerError)
+		return
+	}
+	v.w.Header().Set("Content-Type", "text/html; charset=utf-8")
+	v.w.WriteHeader(code)
+	_, _ = v.w.Write(out.Bytes()) // the browser is gone then
+}
+
+// rows is one page of a table.
+type rows[T any] struct {
+	Rows []T
+	// Total counts the rows of all pages. Before and After are the addresses of the neighbouring pages, or empty.
+	Total         int
+	Before, After string
+}
+
+// paged returns the page of a table that the field "from" names.
+func paged[T any](v *visit, all []T) rows[T] {
+	from, _ := strconv.Atoi(v.Field("from")) // 0 without a number
+	from = min(max(from, 0), len(all))
+	out := rows[T]{Rows: all[from:min(from+rowsMax, len(all))], Total: len(all)}
+	if from > 0 {
+		out.Before = v.With("from", max(from-rowsMax, 0))
+	}
+	if from+rowsMax < len(all) {
+		out.After = v.With("from", from+rowsMax)
+	}
+	return out
+}

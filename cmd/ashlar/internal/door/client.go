@@ -1,0 +1,127 @@
+package door
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"crypto/sha256"
+	"crypto/tls"
+	"encoding/hex"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"net/netip"
+	"net/url"
+	"strings"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/metadata"
+	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/ashlar-storage/ashlar/storage/metaclient"
+)
+
+// Fingerprint returns the SHA-256 of a certificate (DER) in hexadecimal digits.
+func Fingerprint(certificate []byte) string {
+	sum := sha256.Sum256(certificate)
+	return hex.EncodeToString(sum[:])
+}
+
+// Loopback tells whether a host, without a port, is this machine for certain.
+func Loopback(host string) bool {
+	a, err := netip.ParseAddr(host)
+	return strings.EqualFold(host, "localhost") || err == nil && a.Unmap().IsLoopback()
+}
+
+// errOther ends a connection to a server with another certificate.
+var errOther = errors.New("the certificate of the console has another fingerprint")
+
+// Dial returns a client whose calls go to the console at address. token may be empty. With a fingerprint the console has
+// to show that certificate, else one that this machine trusts.
+func Dial(address, token, fingerprint string) (*metaclient.Client, error) {
+	u, err := url.Parse(address)
+	switch {
+	case err != nil || u.Host == "" || u.Scheme != "https" && u.Scheme != "http":
+		return nil, fmt.Errorf("%q is not the address of a console, such as https://console.example.com:7490", address)
+	case u.Scheme == "http" && !Loopback(u.Hostname()):
+		return nil, fmt.Errorf("%s is on another machine: use https", address)
+	}
+	secure := &tls.Config{MinVersion: tls.VersionTLS12}
+	if fingerprint != "" {
+		secure.InsecureSkipVerify = true // VerifyConnection does it
+		secure.VerifyConnection = func(s tls.ConnectionState) error {
+			if !strings.EqualFold(Fingerprint(s.PeerCertificates[0].Raw), strings.ReplaceAll(fingerprint, ":", "")) {
+				return errOther
+			}
+			return nil
+		}
+	}
+	c := &client{base: strings.TrimSuffix(u.String(), "/"), token: token, http: &http.Client{
+		Transport:     &http.Transport{TLSClientConfig: secure, Proxy: http.ProxyFromEnvironment, DisableKeepAlives: true},
+		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
+	}}
+	port := cmp.Or(u.Port(), map[string]string{"http": "80", "https": "443"}[u.Scheme])
+	return metaclient.Dial([]string{net.JoinHostPort(u.Hostname(), port)}, metaclient.Options{
+		AttemptTimeout: metaclient.AdminTimeout, // the console tries the metaservers in turn
+		DialOptions:    []grpc.DialOption{grpc.WithUnaryInterceptor(c.invoke), grpc.WithStreamInterceptor(noStream)},
+	})
+}
+
+// ErrStream refuses a command that needs the port of a metaserver.
+var ErrStream = status.Error(codes.FailedPrecondition, "this command does not pass a console: run it with --meta or a context")
+
+func noStream(context.Context, *grpc.StreamDesc, *grpc.ClientConn, string, grpc.Streamer, ...grpc.CallOption) (grpc.ClientStream, error) {
+	return nil, ErrStream
+}
+
+type client struct {
+	base, token string
+	http        *http.Client
+}
+
+// invoke sends a call over HTTP in the place of gRPC.
+func (c *client) invoke(ctx context.Context, method string, request, answer any, _ *grpc.ClientConn, _ grpc.UnaryInvoker, _ ...grpc.CallOption) error {
+	body, err := proto.Marshal(request.(proto.Message))
+	if err != nil {
+		return err
+	}
+	r, err := http.NewRequestWithContext(ctx, http.MethodPost, c.base+method, bytes.NewReader(body))
+	if err != nil {
+		return err
+	}
+	r.Header.Set("Content-Type", asProto)
+	if c.token != "" {
+		r.Header.Set("Authorization", "Bearer "+c.token)
+	}
+	if md, _ := metadata.FromOutgoingContext(ctx); len(md[metaclient.RequestKey]) > 0 {
+		r.Header.Set(metaclient.RequestKey, md[metaclient.RequestKey][0])
+	}
+	resp, err := c.http.Do(r)
+	if err == nil {
+		defer resp.Body.Close() //nolint:errcheck // it was read
+		body, err = io.ReadAll(io.LimitReader(resp.Body, answerMax))
+	}
+	switch {
+	case errors.Is(err, errOther), errors.As(err, new(*tls.CertificateVerificationError)):
+		return status.Errorf(codes.PermissionDenied, "%v: the console prints its fingerprint when it starts, and --api-fingerprint takes it", errors.Unwrap(err))
+	case ctx.Err() != nil:
+		return status.FromContextError(ctx.Err()).Err()
+	case err != nil:
+		return status.Error(codes.Unavailable, err.Error())
+	case resp.StatusCode == http.StatusOK && resp.Header.Get("Content-Type") == asProto:
+		return proto.Unmarshal(body, answer.(proto.Message))
+	}
+	var f failure
+	_ = json.Unmarshal(body, &f) // without a known code it is no console
+	for code, known := range failures {
+		if known.name == f.Code {
+			return status.Error(code, f.Message)
+		}
+	}
+	return status.Errorf(codes.Unknown, "%s answers %s: see whether it is a console of ashlar", c.base, resp.Status)
+}

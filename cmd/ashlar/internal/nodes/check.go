@@ -1,0 +1,97 @@
+package nodes
+
+import (
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+
+	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/verb"
+	"github.com/ashlar-storage/ashlar/storage/alarm"
+)
+
+// The exit statuses of "cluster status --check", as monitoring systems expect them.
+const (
+	checkWarning  = 1
+	checkCritical = 2
+	checkUnknown  = 3
+)
+
+// alarmOut is a problem in JSON.
+type alarmOut struct {
+	ID       string `json:"id"`
+	Severity string `json:"severity"`
+	Title    string `json:"title"`
+	Text     string `json:"text"`
+	Remedy   string `json:"remedy"`
+	// Chunkserver is 0 unless the alarm is about one.
+	Chunkserver uint64 `json:"chunkserver"`
+}
+
+func newAlarmsOut(all []*metav1.Alarm) []alarmOut {
+	out := []alarmOut{}
+	for _, a := range all {
+		out = append(out, alarmOut{a.GetId(), a.GetSeverity(), a.GetTitle(), a.GetText(), a.GetRemedy(), a.GetChunkserver()})
+	}
+	return out
+}
+
+// damage takes the damage on disks from the chunkservers themselves. Their heartbeats may be a second old, and those of the
+// first release do not tell it.
+func (o *statusOut) damage(scrubs map[uint64]*scrubOut) {
+	o.Alarms = slices.DeleteFunc(o.Alarms, func(a alarmOut) bool {
+		old := scrubs[a.Chunkserver] != nil && (a.ID == alarm.BlocksDamaged.ID || a.ID == alarm.IndexDamaged.ID)
+		if old {
+			o.Problems = slices.DeleteFunc(o.Problems, func(p string) bool { return p == a.Text+" "+a.Remedy })
+		}
+		return old
+	})
+	for _, c := range o.Chunkservers {
+		add := func(a alarm.Alarm) {
+			o.Problems = append(o.Problems, a.String())
+			o.Alarms = append(o.Alarms, alarmOut{a.Kind.ID, string(a.Kind.Severity), a.Kind.Title, a.Text(), a.Remedy(), c.ID})
+		}
+		if s := scrubs[c.ID]; s != nil && len(s.Unrepairable) > 0 {
+			add(alarm.BlocksDamaged.Raise(alarm.With{"chunkserver": c.ID, "count": len(s.Unrepairable)}))
+		}
+		if s := scrubs[c.ID]; s != nil && s.Last.SkippedChunks > 0 {
+			add(alarm.IndexDamaged.Raise(alarm.With{"chunkserver": c.ID, "count": s.Last.SkippedChunks}))
+		}
+	}
+	o.Healthy = len(o.Problems) == 0
+}
+
+// check prints the status for a monitoring system: a summary in the first line, then the problems.
+func (o *statusOut) check(s *session) error {
+	word, exit := "OK", 0
+	switch {
+	case o.CopysetsWithoutQuorum > 0 && len(o.Alarms) == 0, // a metaserver of the first release tells no alarms
+		slices.ContainsFunc(o.Alarms, func(a alarmOut) bool { return a.Severity == string(alarm.Critical) }):
+		word, exit = "CRITICAL", checkCritical
+	case !o.Healthy:
+		word, exit = "WARNING", checkWarning
+	}
+	var ids []string
+	for _, a := range o.Alarms {
+		if !slices.Contains(ids, a.ID) {
+			ids = append(ids, a.ID)
+		}
+	}
+	summary := strings.Join(ids, ", ")
+	switch {
+	case o.Healthy:
+		summary = "the cluster is healthy"
+	case summary == "":
+		summary = fmt.Sprintf("problems: %d", len(o.Problems))
+	}
+	err := s.Print(o, func(w io.Writer) {
+		for _, line := range append([]string{word + ": " + summary}, o.Problems...) {
+			verb.Row(w, line)
+		}
+	})
+	if err != nil || exit == 0 {
+		return err
+	}
+	return &verb.Exit{Status: exit}
+}

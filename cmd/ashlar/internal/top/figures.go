@@ -1,0 +1,133 @@
+// Package top has the commands that show the present work of a cluster: "ashlar top", "volume stats" and "cluster
+// tasks". The console uses its texts too.
+package top
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/verb"
+)
+
+// figuresOut has the last 2 s of a volume, a gateway or a disk in JSON.
+type figuresOut struct {
+	ID   uint64 `json:"id"`
+	Name string `json:"name"`
+	// Reported is false for a daemon that has sent no figures lately.
+	Reported              bool    `json:"reported"`
+	ReadsPerSecond        float64 `json:"reads_per_second"`
+	WritesPerSecond       float64 `json:"writes_per_second"`
+	ReadBytesPerSecond    float64 `json:"read_bytes_per_second"`
+	WrittenBytesPerSecond float64 `json:"written_bytes_per_second"`
+	P50Us                 uint64  `json:"p50_us"`
+	P99Us                 uint64  `json:"p99_us"`
+	Waiting               uint64  `json:"waiting"`
+	HeldMsPerSecond       float64 `json:"held_ms_per_second"`
+}
+
+func newFiguresOut(all []*metav1.NamedFigures) []figuresOut {
+	out := []figuresOut{}
+	for _, n := range all {
+		f := n.GetFigures()
+		out = append(out, figuresOut{
+			n.GetId(), n.GetName(), f != nil, f.GetReadsPerSecond(), f.GetWritesPerSecond(), f.GetReadBytesPerSecond(), f.GetWrittenBytesPerSecond(),
+			f.GetP50Us(), f.GetP99Us(), f.GetWaiting(), f.GetHeldMsPerSecond(),
+		})
+	}
+	return out
+}
+
+// rows writes a table with at most most rows. kind heads the first column.
+func rows(w io.Writer, kind string, all []figuresOut, most int) {
+	verb.Row(w, kind, "READS/s", "WRITES/s", "READ MB/s", "WRITE MB/s", "P50", "P99", "WAITING", "HELD ms/s")
+	for _, f := range all[:min(len(all), most)] {
+		name, held := f.Name, Count(f.HeldMsPerSecond)
+		if kind == "DISK" {
+			name, held = fmt.Sprintf("%d %s", f.ID, f.Name), "-"
+		}
+		if !f.Reported {
+			verb.Row(w, name, "-", "-", "-", "-", "-", "-", "-", "-")
+			continue
+		}
+		verb.Row(w, name, Count(f.ReadsPerSecond), Count(f.WritesPerSecond), Megabytes(f.ReadBytesPerSecond), Megabytes(f.WrittenBytesPerSecond),
+			Latency(float64(f.P50Us)), Latency(float64(f.P99Us)), f.Waiting, held)
+	}
+	if len(all) > most {
+		verb.Row(w, fmt.Sprintf("and %d more", len(all)-most), "", "", "", "", "", "", "", "")
+	}
+}
+
+// gap writes an empty line that keeps the columns of two tables in line.
+func gap(w io.Writer) { verb.Row(w, "", "", "", "", "", "", "", "", "") }
+
+// statsOut is one volume in JSON, with each gateway's share.
+type statsOut struct {
+	figuresOut
+	Gateways []figuresOut `json:"gateways"`
+}
+
+// VolumeStats returns the command "volume stats".
+func VolumeStats() *cobra.Command {
+	return verb.New("stats [VOLUME]", "Show IOPS, MB/s and latencies of the last 2 s, of one volume or of all that are in use", cobra.MaximumNArgs(1),
+		func(ctx context.Context, s *verb.Session, args []string) error {
+			q := &metav1.ShowFiguresRequest{}
+			if len(args) > 0 {
+				q.Volume = args[0]
+			}
+			r, err := s.Admin.ShowFigures(ctx, q)
+			if err != nil {
+				return err
+			}
+			volumes := newFiguresOut(r.GetVolumes())
+			if len(args) == 0 || len(volumes) != 1 {
+				return s.Print(volumes, func(w io.Writer) { rows(w, "VOLUME", volumes, len(volumes)) })
+			}
+			o := statsOut{volumes[0], newFiguresOut(r.GetGateways())}
+			return s.Print(o, func(w io.Writer) {
+				rows(w, "VOLUME", volumes, 1)
+				gap(w)
+				rows(w, "THROUGH", o.Gateways, len(o.Gateways))
+			})
+		})
+}
+
+// taskOut is long work in JSON.
+type taskOut struct {
+	Kind            string `json:"kind"`
+	Subject         string `json:"subject"`
+	Done            uint64 `json:"done"`
+	Total           uint64 `json:"total"`
+	StartedUnixMs   int64  `json:"started_unix_ms"`
+	Error           string `json:"error"`
+	FromChunkserver uint64 `json:"from_chunkserver"`
+	ToChunkserver   uint64 `json:"to_chunkserver"`
+}
+
+// ClusterTasks returns the command "cluster tasks".
+func ClusterTasks() *cobra.Command {
+	return verb.New("tasks", "List long work with its progress: drains, moves, scrubs, flattens, imports", cobra.NoArgs,
+		func(ctx context.Context, s *verb.Session, _ []string) error {
+			r, err := s.Admin.ListTasks(ctx, &metav1.ListTasksRequest{})
+			if err != nil {
+				return err
+			}
+			out := []taskOut{}
+			for _, t := range r.GetTasks() {
+				out = append(out, taskOut{
+					t.GetKind(), t.GetSubject(), t.GetDone(), t.GetTotal(), t.GetStartedUnixMs(), t.GetError(), t.GetFromChunkserver(), t.GetToChunkserver(),
+				})
+			}
+			return s.Print(out, func(w io.Writer) {
+				verb.Row(w, "KIND", "SUBJECT", "DONE", "RATE", "TIME LEFT", "ERROR")
+				for _, t := range r.GetTasks() {
+					p := NewProgress(t, time.Now())
+					verb.Row(w, t.GetKind(), p.Title, p.Amount, p.Rate, p.Left, verb.Dash(t.GetError()))
+				}
+			})
+		})
+}
