@@ -24,6 +24,10 @@ PROTOC_GEN_GO_VERSION      := v1.36.11
 PROTOC_GEN_GO_GRPC_VERSION := v1.6.2
 GOLANGCI_LINT_VERSION      := v2.15.0
 BENCHSTAT_VERSION          := v0.0.0-20260929162123-406019bb8b68
+# axe-core checks the pages of the console for accessibility.
+AXE_VERSION := 4.14.1
+AXE_SHA256  := 29348999450cdf2849a8e70b7912fc2da85a849da39c0d0d5394f51d4a9ed95c
+AXE         := $(TOOLS)/axe.min.js
 
 # The packages of the unit layer, the one that takes longest first.
 UNIT_PKGS = ./storage/blockstore $(shell $(GO) list ./... | grep -vE '/(scripts/(lint|e2e)|storage/blockstore)$$')
@@ -48,7 +52,7 @@ SIM_RUN   = ^Test(Crash.*|Model|AllocatorModel|AgainstModel|CompareAndWriteTakes
 SIM_COUNT ?= 20
 
 # The packages with tests of real processes.
-E2E_PKGS = ./scripts/e2e ./scripts/e2e/disks
+E2E_PKGS = ./scripts/e2e ./scripts/e2e/disks ./scripts/e2e/browser
 
 .DEFAULT_GOAL := help
 .PHONY: help
@@ -68,6 +72,14 @@ run: build ## build and run a whole cluster on this machine in the foreground (a
 .PHONY: gen
 gen: $(TOOLS)/protoc-gen-go $(TOOLS)/protoc-gen-go-grpc ## make the Go code of api/**/*.proto (needs protoc)
 	bash scripts/gen.sh
+
+.PHONY: alarms
+alarms: ## make docs/alarms.md and packaging/ashlar.rules.yml from the table in storage/alarm
+	$(GO) test -count=1 ./storage/alarm -rewrite
+
+.PHONY: picture
+picture: build $(AXE) ## make docs/console.png, the picture in the README (needs Chromium)
+	E2E_PICTURE=$(CURDIR)/docs/console.png $(GO) test -count=1 -tags e2e -run '^TestPicture$$' ./scripts/e2e/browser
 
 .PHONY: fmt
 fmt: $(TOOLS)/golangci-lint ## format the Go code as gofumpt does, which make lint asks for
@@ -109,10 +121,10 @@ test-fault: $(LAYER) ## fault layer: kill, stop and restart real processes, and 
 	  $(GO) test -json -count=1 -p 1 -tags e2e -run '^TestFault' -timeout $(FAULT_BUDGET) $(E2E_PKGS)
 
 .PHONY: test-e2e
-test-e2e: $(LAYER) ## end to end: libiscsi and QEMU on this host, open-iscsi in a Linux VM
-	@$(MAKE) --no-print-directory build || true
+test-e2e: $(LAYER) ## end to end: libiscsi and QEMU on this host, open-iscsi in a Linux VM, the console in Chromium
+	@$(MAKE) --no-print-directory -k build $(AXE) || true
 	@$(LAYER) -name e2e -budget $(E2E_BUDGET) -results $(RESULTS) -- \
-	  env E2E_CONFORMANCE=1 $(GO) test -json -count=1 -tags e2e -skip '^TestFault' -timeout $(E2E_BUDGET) ./scripts/e2e
+	  env E2E_CONFORMANCE=1 $(GO) test -json -count=1 -tags e2e -skip '^TestFault' -timeout $(E2E_BUDGET) ./scripts/e2e ./scripts/e2e/browser
 
 # $(call find-test,tags,packages) fails if RUN matches no test. The part of RUN before a slash is the test, the rest its subtests.
 find-test = $(if $(RUN),@$(GO) test -vet=off -tags $(1) -list '$(firstword $(subst /, ,$(RUN)))' $(2) | grep -q ^Test \
@@ -120,9 +132,13 @@ find-test = $(if $(RUN),@$(GO) test -vet=off -tags $(1) -list '$(firstword $(sub
 
 # With -p 1 the output of several packages appears while they run.
 .PHONY: e2e
-e2e: build ## the end-to-end and fault tests with their output (RUN=regexp selects)
+e2e: build $(AXE) ## the end-to-end and fault tests with their output (RUN=regexp selects)
 	$(call find-test,e2e,$(E2E_PKGS))
 	$(GO) test -v -count=1 -p 1 -tags e2e -timeout 30m -run '$(or $(RUN),.)' $(E2E_PKGS)
+
+.PHONY: soak-status
+soak-status: build ## an hour of load with restarts, in which the status must raise no false alarm (E2E_SEED selects the restarts)
+	E2E_SECONDS=$(or $(E2E_SECONDS),3600) $(GO) test -v -count=1 -tags e2e -timeout 0 -run '^TestFaultNoFalseAlarm$$' ./scripts/e2e
 
 .PHONY: sim
 sim: ## the simulations, SIM_COUNT times (20), each with another seed from SIM_SEED on (the clock); RUN=regexp selects
@@ -196,6 +212,12 @@ clean: ## remove what was built (bin/); the VM stays in scripts/e2e/cache
 .PHONY: $(LAYER)
 $(LAYER):
 	@$(GO) build -o $@ ./scripts/layer
+
+$(AXE):
+	mkdir -p $(TOOLS) && cd $(TOOLS) && npm pack --silent axe-core@$(AXE_VERSION)
+	tar -xzOf $(TOOLS)/axe-core-$(AXE_VERSION).tgz package/axe.min.js >$@.new
+	echo '$(AXE_SHA256)  $@.new' | sha256sum --check --quiet
+	mv $@.new $@
 
 $(TOOLS)/protoc-gen-go:
 	GOBIN=$(TOOLS) $(GO) install google.golang.org/protobuf/cmd/protoc-gen-go@$(PROTOC_GEN_GO_VERSION)

@@ -211,6 +211,17 @@ func (c *Cluster) tail() string {
 // Dir is the data directory.
 func (c *Cluster) Dir() string { return c.opt.Dir }
 
+// Console is the address of the console, as "ashlar dev" has printed it last.
+func (c *Cluster) Console() (url string) {
+	out, _ := os.ReadFile(filepath.Join(c.opt.Dir, "dev.out")) // without it there is no address
+	for line := range strings.Lines(string(out)) {
+		if rest, ok := strings.CutPrefix(line, "ashlar dev: console "); ok {
+			url = strings.TrimSuffix(strings.TrimSpace(rest), "/")
+		}
+	}
+	return url
+}
+
 // URL is the demo logical unit at gateway n (from 0).
 func (c *Cluster) URL(n int) string {
 	return fmt.Sprintf("iscsi://%s/%s/%d", c.Portals[n], c.Target, c.LUN)

@@ -1,0 +1,299 @@
+//go:build e2e
+
+package browser
+
+import (
+	"context"
+	"fmt"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"regexp"
+	"sync"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/chromedp/chromedp"
+	"github.com/chromedp/chromedp/kb"
+
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/initiator/wire"
+	"github.com/ashlar-storage/ashlar/scripts/e2e/cluster"
+	"github.com/ashlar-storage/ashlar/scripts/e2e/initiator"
+	"github.com/ashlar-storage/ashlar/scripts/e2e/load"
+)
+
+const (
+	hostName = "iqn.2026-12.com.example:host-1"
+	// hostile is markup that sets window.hit if it runs.
+	hostile = `"'><img src=x onerror=window.hit=1><script>window.hit=1</script>`
+)
+
+var targetName = regexp.MustCompile(`iqn\.2026-11\.dev\.ashlar:v\.[0-9a-f]+`)
+
+// work runs a load through a portal until the test ends, or until stop.
+func (b *tab) work(portal, target, name string, cfg load.Config) (stop func()) {
+	client := load.NewClient(initiator.Config{Target: target, Name: name}, portal)
+	ctx, cancel := context.WithCancel(b.t.Context())
+	var wg sync.WaitGroup
+	wg.Go(func() { load.New(client, cfg).Run(ctx) })
+	stop = sync.OnceFunc(func() { cancel(); wg.Wait(); client.Close() })
+	b.t.Cleanup(stop)
+	return stop
+}
+
+var light = load.Config{Blocks: 4096, Depth: 2, MaxBlocks: 32, ReadPct: 40, Pause: 10 * time.Millisecond}
+
+// TestConsole does each flow of the console, one after the other on one cluster.
+func TestConsole(t *testing.T) {
+	b := newTab(t, cluster.Options{Chunkservers: 4, Gateways: 2, Env: []string{
+		"ASHLAR_TRASH_KEEP=1h", "ASHLAR_LOG_BYTES=268435456", "ASHLAR_OPERATIONS=1",
+	}})
+	for _, flow := range []struct {
+		name string
+		run  func(*tab)
+	}{
+		{"export", export},
+		{"snapshots", snapshots},
+		{"trash", trash},
+		{"hostile names", hostileNames},
+		{"another site", anotherSite},
+		{"users", users},
+		{"cluster", clusterFlow},
+		{"no metaserver", noMetaserver},
+	} {
+		if !t.Run(flow.name, func(t *testing.T) { flow.run(&tab{t, b.ctx, b.cl, b.axe}) }) {
+			return
+		}
+	}
+}
+
+// export goes from the first page to a host that is connected.
+func export(b *tab) {
+	b.open("/", "No host is logged in")
+	b.press("New volume", "demo")
+	b.fill("Name", "db")
+	b.fill("Size", "64")
+	b.press("Create", "Write the size with a unit")
+	b.check("volumes-refused")
+	b.fill("Size", "64M")
+	b.press("Create", "The volume is ready", "cat /etc/iscsi/initiatorname.iscsi")
+	b.check("export")
+	b.fill("Linux", kb.ArrowRight)
+	b.see("Get-InitiatorPort")
+	b.fill("Initiator name", "InitiatorName="+hostName)
+	b.press("Export", "Connect-IscsiTarget", "Waiting for the host to log in")
+	b.check("connect")
+	b.press("Linux", "iscsiadm")
+	commands := b.eval(`document.getElementById("commands").textContent`)
+	if want := b.admin("volume", "bind", "db", "--to", hostName, "--commands", "linux"); commands != want {
+		b.t.Errorf("the page has\n%s\nand the command line\n%s", commands, want)
+	}
+	b.toggle("Copy")
+	b.await(`document.activeElement.textContent !== "Copy"`)
+	target := targetName.FindString(commands)
+	b.work(b.cl.Portals[0], target, hostName, light)
+	b.see("Connected through 1 of 2 gateways")
+	second, err := wire.Open(b.t.Context(), b.cl.Portals[1], wire.Login{Initiator: hostName, Target: target})
+	must(b.t, err)
+	defer second.Close()
+	b.see("Connected through 2 of 2 gateways")
+	b.await(`document.activeElement.matches("[data-copy]")`) // the refresh has left the focus alone
+	b.check("connected")
+	b.press("Go to the volume", "connected")
+	b.await(`parseFloat(document.querySelector(".key.line1 strong").textContent) > 0 && document.querySelector("path.line").getAttribute("d")`)
+	b.fill("New size", "128M")
+	b.press("Resize", "new size", "128 MiB")
+	b.press("Show a day", "The last day")
+	b.press("Hosts", hostName, "db")
+	b.check("hosts")
+	b.press("Overview", hostName)
+	b.await(`document.getElementById("slow-volumes").innerText.includes("db")`)
+	b.check("overview")
+	b.press("disk", "Disk of chunkserver", "Latency")
+	b.check("charts")
+}
+
+func snapshots(b *tab) {
+	b.open("/volumes")
+	b.fill("Part of a name", "DB")
+	b.press("Find")
+	b.await(`document.querySelectorAll("tbody tr").length === 1`)
+	b.press("db", "There is no snapshot")
+	b.fill("New snapshot", "monday")
+	b.press("Take snapshot", "The snapshot is taken")
+	b.check("volume")
+	b.fill("Name of the clone", "copy")
+	b.press("Clone", "The clone is ready", "Based on db@monday")
+	b.press("Flatten", "The flatten has begun")
+	b.open("/volume?name=db", "not connected")
+	b.press("Roll back to monday", "Its present content is kept")
+	b.fill("Type the name", "copy")
+	b.press("Roll back", "Nothing was changed")
+	b.check("confirm")
+	b.fill("Type the name", "db")
+	b.press("Roll back", "The volume is rolled back", "before-rollback")
+	b.press("Delete before-rollback", "goes for good")
+	b.fill("Type the name", "db")
+	b.press("Delete", "The snapshot is deleted")
+	b.await(`!document.body.innerText.includes("before-rollback")`)
+}
+
+func trash(b *tab) {
+	remove := func() {
+		b.press("Delete volume", "Snapshots that go with it: 1")
+		b.fill("Type the name", "db")
+		b.press("Delete", "The volume is deleted", "Kept until")
+	}
+	b.open("/volume?name=db", "Disconnect its hosts first")
+	b.press("Disconnect", "loses this disk at once")
+	b.fill("Type the name", "db")
+	b.press("Disconnect", "The host has lost its access", "No host may use this volume")
+	remove()
+	b.check("trash")
+	b.press("Bring back db", "The volume is back", "monday")
+	remove()
+	b.press("Delete for good db", "goes for good")
+	b.fill("Type the name", "db")
+	b.press("Delete", "The volume is gone for good", "The trash is empty")
+}
+
+// hostileNames puts markup wherever a host or a visitor chooses a text.
+func hostileNames(b *tab) {
+	const name = `iqn.2026-12.com.example:"'><script>alert(1)</script>$(id)`
+	h, err := wire.Open(b.t.Context(), b.cl.Portals[0], wire.Login{Initiator: name, Target: b.cl.Target, Keys: wire.WithKeys("InitiatorAlias=" + hostile)})
+	must(b.t, err)
+	defer h.Close()
+	b.open("/hosts", name, hostile)
+	b.check("hostile-hosts")
+	b.open("/", name)
+	b.check("hostile-overview")
+	b.open("/cluster", "$(id)")
+	b.check("hostile-cluster")
+	b.open("/volumes")
+	b.fill("Name", hostile)
+	b.fill("Size", "1G")
+	b.press("Create", "can not be the name of a volume")
+	b.check("hostile-volumes")
+	b.open("/export?name=demo")
+	b.fill("Linux", kb.ArrowLeft)
+	b.fill("Initiator name", name)
+	b.press("Export", "destroy each other's data")
+	b.fill("CHAP user", hostile)
+	b.fill("CHAP secret", "twelve bytes")
+	b.toggle("Share the volume")
+	b.press("Export", `initiator-name='iqn.2026-12.com.example:"'\''><script>alert(1)</script>$(id)' `, "SECRET stands for")
+	b.check("hostile-connect")
+	b.open("/connect?name=demo&host=iqn.2026-12.com.example:other", "is not exported to this host")
+	b.open("/nowhere", "no such page")
+	b.check("missing")
+}
+
+// anotherSite has a page of another site post a form, and asks under the name of another site.
+func anotherSite(b *tab) {
+	site := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		fmt.Fprintf(w, `<!doctype html><form method=post action="%s/volumes"><input name=name value=forged><input name=size value=1G><button name=do value=create>Win</button></form>`,
+			b.cl.Console())
+	}))
+	defer site.Close()
+	must(b.t, chromedp.Do(b.ctx, chromedp.Navigate(site.URL)))
+	b.press("Win", "cross-origin request detected")
+	b.open("/volume?name=forged", "There is no volume")
+	r, err := http.NewRequestWithContext(b.t.Context(), http.MethodGet, b.cl.Console(), http.NoBody)
+	must(b.t, err)
+	r.Host = "example.com"
+	resp, err := http.DefaultClient.Do(r)
+	must(b.t, err)
+	if resp.Body.Close(); resp.StatusCode != http.StatusMisdirectedRequest {
+		b.t.Error(resp.Status)
+	}
+}
+
+func users(b *tab) {
+	b.open("/users", "This page is for admins")
+	b.press("Sign in", "No password yet?")
+	b.check("sign-in")
+	b.fill("Token", b.admin("user", "create", "anna", "--role", "admin"))
+	b.press("Sign in with the token", "anna (admin)")
+	b.press("Users", "New user")
+	b.fill("Name", "ben")
+	b.press("Create", "The token of ben")
+	b.check("users")
+	token := b.eval(`document.getElementById("token").textContent`)
+	b.press("anna", "Password of anna")
+	b.check("account")
+	b.fill("New password", "a long password")
+	b.fill("The same again", "a long password")
+	b.press("Set password", "The password is set")
+	b.press("Sign out", "No password yet?")
+	b.fill("Token", token)
+	b.press("Sign in with the token", "ben (viewer)")
+	b.await(`!document.body.innerText.includes("New volume")`)
+	b.open("/sign-in")
+	b.fill("User", "anna")
+	b.fill("Password", "a long password")
+	b.press("Sign in", "anna (admin)")
+	b.press("Users")
+	b.toggle("Remove ben")
+	b.press("Yes, remove ben", "The user is removed")
+	b.press("Audit", "RemoveUser", "SetPassword", "user anna", "onerror")
+	b.await(`!document.body.innerText.includes("a long password")`)
+	b.check("audit")
+}
+
+// clusterFlow drains a chunkserver while the others hang for a moment, so that a move lasts.
+func clusterFlow(b *tab) {
+	b.open("/cluster", "chunkserver 4", "gateway-2")
+	b.work(b.cl.Portals[0], b.cl.Target, hostName, light)
+	b.press("Drain 4", "The replicas are moving")
+	b.see("Replicas on their way")
+	must(b.t, b.cl.Signal("chunkserver-1", syscall.SIGSTOP))
+	must(b.t, b.cl.Signal("chunkserver-2", syscall.SIGSTOP))
+	b.await(`document.querySelector(".move text")?.textContent.includes("→") && document.querySelectorAll(".box.critical").length === 2`)
+	b.check("cluster")
+	b.press("Work", "drain", "chunkserver 4", "copysets left", "move")
+	b.check("work")
+	b.press("Overview", "problems", "A chunkserver is down", "start it again", "Copysets have no quorum")
+	b.check("overview-problems")
+	b.toggle("Pause")
+	must(b.t, b.cl.Signal("chunkserver-1", syscall.SIGCONT))
+	must(b.t, b.cl.Signal("chunkserver-2", syscall.SIGCONT))
+	time.Sleep(5 * time.Second)
+	b.see("A chunkserver is down")
+	b.toggle("Pause")
+	b.await(`!document.body.innerText.includes("A chunkserver is down")`)
+	b.press("Cluster")
+	b.press("End drain 4", "The drain has ended")
+}
+
+// noMetaserver: an open page says that it is old, a new one says why there is none, and both come back by themselves.
+func noMetaserver(b *tab) {
+	b.open("/volumes", "demo")
+	must(b.t, b.cl.Kill("metaserver-1"))
+	b.see("This page is as of", "No metaserver answered")
+	b.open("/volumes", "Hosts go on reading and writing")
+	b.check("no-metaserver")
+	must(b.t, b.cl.StartRole(b.t.Context(), "metaserver-1"))
+	b.see("demo", "anna (admin)")
+}
+
+// TestPicture makes the picture of the README: the first page of a small cluster after a minute of load.
+func TestPicture(t *testing.T) {
+	file := os.Getenv("E2E_PICTURE")
+	if file == "" {
+		t.Skip("make picture runs it")
+	}
+	b := newTab(t, cluster.Options{Metaservers: 2, Gateways: 2, Env: []string{"ASHLAR_LOG_BYTES=268435456"}})
+	for i, name := range []string{"db", "mail", "web"} {
+		host := fmt.Sprintf("iqn.2026-12.com.example:%s-1", name)
+		b.admin("volume", "create", name, "--size", "100G")
+		target := targetName.FindString(b.admin("volume", "bind", name, "--to", host))
+		second, err := initiator.Dial(t.Context(), initiator.Config{Portal: b.cl.Portals[1], Name: host, Target: target})
+		must(t, err)
+		defer second.Close()
+		b.work(b.cl.Portals[0], target, host, load.Config{Blocks: 1 << 15, Depth: 4 - i, MaxBlocks: 8 << i, ReadPct: 70, Pause: 2 * time.Millisecond << i})
+		time.Sleep(20 * time.Second)
+	}
+	b.open("/", "All is well")
+	b.picture(file)
+}

@@ -1,0 +1,165 @@
+//go:build e2e
+
+package e2e
+
+import (
+	"encoding/json"
+	"fmt"
+	"net"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/ashlar-storage/ashlar/scripts/e2e/cluster"
+	"github.com/ashlar-storage/ashlar/storage/alarm"
+)
+
+// TestMonitoring holds the figures against a known load, and the files of packaging/ against the metrics of real daemons.
+func TestMonitoring(t *testing.T) {
+	cl := startCluster(t, cluster.Options{})
+	r := startLoad(t, cl, mixed)
+	t.Run("figures", func(t *testing.T) { figures(t, cl) })
+	r.stop()
+	report := r.check("load", 0)
+	_, port, _ := net.SplitHostPort(cl.Meta[0])
+	base, _ := strconv.Atoi(port)
+	var series []string
+	for _, admin := range []int{40, 50, 80} {
+		series = append(series, strings.Split(httpText(fmt.Sprint("127.0.0.1:", base+admin), "/metrics"), "\n")...)
+	}
+	for direction, n := range map[string]int64{"read": report.Reads, "write": report.Writes + report.Unmaps} {
+		at := slices.IndexFunc(series, func(s string) bool {
+			return strings.HasPrefix(s, `ashlar_gateway_volume_operations_total{direction="`+direction+`",volume="demo"}`)
+		})
+		if at < 0 || !strings.HasSuffix(series[at], fmt.Sprint(" ", n)) {
+			t.Errorf("the host has counted %d of %s: %q", n, direction, series[max(at, 0)])
+		}
+	}
+	expressions := dashboard(t)
+	for _, k := range alarm.All {
+		expressions = append(expressions, k.Expression())
+	}
+	for _, e := range expressions {
+		for _, lack := range lacking(e, series) {
+			t.Errorf("%s: no daemon has %s", e, lack)
+		}
+	}
+	for _, wrong := range []string{`ashlar_gone`, `ashlar_metaserver_alarms{id="gone"}`, `sum by (gone) (ashlar_gateway_sessions)`} {
+		if len(lacking(wrong, series)) == 0 {
+			t.Errorf("%s passes", wrong)
+		}
+	}
+	t.Run("promtool", func(t *testing.T) { promtool(t, dashboard(t)) })
+}
+
+func figures(t *testing.T, cl *cluster.Cluster) {
+	type row struct {
+		Name     string
+		Reported bool
+		Writes   float64 `json:"writes_per_second"`
+		Bytes    float64 `json:"written_bytes_per_second"`
+		P50      int     `json:"p50_us"`
+		P99      int     `json:"p99_us"`
+	}
+	var top struct{ Volumes, Gateways, Disks []row }
+	busy := func(r row) bool {
+		return r.Reported && r.Writes > 0 && r.Bytes > r.Writes*512 && r.P50 > 0 && r.P99 >= r.P50
+	}
+	for end := time.Now().Add(20 * time.Second); ; time.Sleep(500 * time.Millisecond) {
+		must(t, json.Unmarshal([]byte(admin(t, cl, "top", "-o", "json")), &top))
+		if all := slices.Concat(top.Volumes, top.Gateways, top.Disks); len(all) == 5 && !slices.ContainsFunc(all, func(r row) bool { return !busy(r) }) {
+			break
+		}
+		if time.Now().After(end) {
+			t.Fatalf("%+v", top)
+		}
+	}
+	says(t, admin(t, cl, "top"), "IOPS", "VOLUME", "demo", "gateway-1", "DISK")
+	says(t, admin(t, cl, "volume", "stats", "demo"), "P99", "demo", "THROUGH", "gateway-1")
+	says(t, admin(t, cl, "cluster", "tasks"), "KIND")
+	// script gives the command a terminal.
+	out, _ := try(t, 20*time.Second, "script", "-qec", "timeout --foreground -s INT 3.5 "+underTest(t)+" top --meta "+cl.Meta[0], os.DevNull)
+	if strings.Count(out, "\x1b[H") < 2 || !strings.Contains(out, "demo") || !strings.HasSuffix(strings.TrimSpace(out), "\x1b[?1049l") {
+		t.Errorf("at a terminal: %q", out)
+	}
+}
+
+// dashboard returns the expressions of the dashboard, each with the labels of its legend behind a #.
+func dashboard(t *testing.T) (out []string) {
+	var d struct {
+		Panels []struct {
+			Targets []struct{ Expr, LegendFormat string }
+		}
+	}
+	text, err := os.ReadFile("../../packaging/ashlar.dashboard.json")
+	must(t, err)
+	must(t, json.Unmarshal(text, &d))
+	for _, p := range d.Panels {
+		for _, q := range p.Targets {
+			out = append(out, strings.ReplaceAll(q.Expr, "$__rate_interval", "1m")+" # "+q.LegendFormat)
+		}
+	}
+	if len(out) == 0 {
+		t.Fatal("the dashboard has no expression")
+	}
+	return out
+}
+
+var (
+	selector = regexp.MustCompile(`(ashlar_\w+)(?:\{([^}]*)\})?`)
+	grouping = regexp.MustCompile(`by \(([^)]*)\)|\{\{(\w+)\}\}`)
+)
+
+// lacking returns the metrics and labels of an expression that no series has.
+func lacking(expression string, series []string) (out []string) {
+	for _, m := range selector.FindAllStringSubmatch(expression, -1) {
+		parts := strings.Split(m[2], ",")
+		for _, g := range grouping.FindAllStringSubmatch(expression, -1) {
+			for label := range strings.SplitSeq(g[1]+g[2], ", ") {
+				if label != "instance" { // Prometheus adds it
+					parts = append(parts, label+`="`)
+				}
+			}
+		}
+		if !slices.ContainsFunc(series, func(s string) bool {
+			return (strings.HasPrefix(s, m[1]+" ") || strings.HasPrefix(s, m[1]+"{")) && !slices.ContainsFunc(parts, func(p string) bool { return !strings.Contains(s, p) })
+		}) {
+			out = append(out, fmt.Sprint(m[1], parts))
+		}
+	}
+	return out
+}
+
+// promtool has Prometheus parse the expressions, and run the rules: all are quiet for a healthy cluster, and each one fires.
+func promtool(t *testing.T, expressions []string) {
+	rules, err := filepath.Abs("../../packaging/ashlar.rules.yml")
+	must(t, err)
+	input := func(series, values string) string {
+		return fmt.Sprintf("      - {series: %q, values: %q}\n", series, values)
+	}
+	text := fmt.Sprintf("rule_files: [%q]\ntests:\n  - interval: 1m\n    input_series:\n", rules) +
+		input("ashlar_metaserver_active", "1x5 0x5") + input("ashlar_chunkserver_scrub_last_pass_timestamp_seconds", "0x10")
+	for _, k := range alarm.All {
+		if k.Metric == "" {
+			text += input(fmt.Sprintf("ashlar_metaserver_alarms{id=%q,severity=%q}", k.ID, k.Severity), "0x5 1x5")
+		}
+	}
+	text += fmt.Sprintf(`    promql_expr_test:
+      - {expr: ALERTS, eval_time: 5m, exp_samples: []}
+      - {expr: 'count(ALERTS{alertstate="firing"})', eval_time: 10m, exp_samples: [{labels: "{}", value: %d}]}
+`, len(alarm.All)-1) // a scrub is overdue after two weeks
+	records := "groups:\n  - name: dashboard\n    rules:\n"
+	for i, e := range expressions {
+		records += fmt.Sprintf("      - {record: panel%d, expr: %q}\n", i, e)
+	}
+	dir := t.TempDir()
+	must(t, os.WriteFile(dir+"/test.yml", []byte(text), 0o600))
+	must(t, os.WriteFile(dir+"/dashboard.yml", []byte(records), 0o600))
+	tool(t, time.Minute, "promtool", "check", "rules", rules, dir+"/dashboard.yml")
+	tool(t, time.Minute, "promtool", "test", "rules", dir+"/test.yml")
+}
