@@ -854,7 +854,7 @@ type Task struct {
 	Kind string `protobuf:"bytes,1,opt,name=kind,proto3" json:"kind,omitempty"`
 	// subject is such as "chunkserver 3", "copyset 7" or "volume db".
 	Subject string `protobuf:"bytes,2,opt,name=subject,proto3" json:"subject,omitempty"`
-	// done and total are in bytes; total is 0 while it is not known. For a drain, total counts the copysets that remain.
+	// done and total are in bytes; total is 0 while it is not known. For a drain they count copysets.
 	Done          uint64 `protobuf:"varint,3,opt,name=done,proto3" json:"done,omitempty"`
 	Total         uint64 `protobuf:"varint,4,opt,name=total,proto3" json:"total,omitempty"`
 	StartedUnixMs int64  `protobuf:"varint,5,opt,name=started_unix_ms,json=startedUnixMs,proto3" json:"started_unix_ms,omitempty"` // 0: not known

@@ -13,7 +13,8 @@ func Tasks(p *Picture, scrubs map[layout.ChunkserverID]*metav1.Scrubbing) *metav
 	for _, c := range p.Cluster.Chunkservers {
 		subject := fmt.Sprintf("chunkserver %d", c.ID)
 		if c.Draining && c.Copysets > 0 {
-			t := &metav1.Task{Kind: "drain", Subject: subject, Total: uint64(c.Copysets)}
+			total := max(c.DrainCopysets, c.Copysets)
+			t := &metav1.Task{Kind: "drain", Subject: subject, Done: uint64(total - c.Copysets), Total: uint64(total), StartedUnixMs: c.DrainUnixMs}
 			if p.leaving(c) == nil {
 				t.Error = "nothing moves"
 			}

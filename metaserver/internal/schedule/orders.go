@@ -1,6 +1,9 @@
 package schedule
 
-import "github.com/ashlar-storage/ashlar/storage/layout"
+import (
+	"github.com/ashlar-storage/ashlar/metaserver/internal/replicas"
+	"github.com/ashlar-storage/ashlar/storage/layout"
+)
 
 // Action is the kind of an Order.
 type Action uint8
@@ -198,4 +201,17 @@ func Orders(dst []Order, s *State, cs layout.ChunkserverID, transfer layout.Peer
 		dst = append(dst, Order{Copyset: r.ID, Action: Transfer, Peer: transfer})
 	}
 	return dst
+}
+
+// StopDisproved adds the order to stop a replica that a majority disproves. The replica must still run, and the copyset
+// must keep a quorum without it. Otherwise the alarm stays until other replicas are back: the correct replica may be
+// the one that is down, and an administrator can still choose.
+func StopDisproved(out []Order, st *State, on layout.ChunkserverID, digests *replicas.Comparison) []Order {
+	m, ok := st.Record.On(on)
+	rep := st.Reports[on]
+	d := digests.Disproved(m.ID)
+	if !ok || d.Index == 0 || rep == nil || rep.Peer != m.ID || rep.Error != "" || !st.Spare(m.ID) {
+		return out
+	}
+	return append(out, Order{Copyset: st.Record.ID, Action: Distrust, Peer: m.ID, Index: d.Index, Format: d.Format, Sum: d.Sum})
 }

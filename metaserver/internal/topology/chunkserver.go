@@ -43,6 +43,9 @@ type ChunkserverRecord struct {
 	Server       string               `json:"server"`
 	Capacity     uint64               `json:"capacity"`
 	Draining     bool                 `json:"draining,omitempty"`
+	// DrainCopysets and DrainUnixMs are the copysets and the time at the begin of the drain; 0: not known.
+	DrainCopysets int   `json:"drain_copysets,omitempty"`
+	DrainUnixMs   int64 `json:"drain_unix_ms,omitempty"`
 	// Generation is the least generation that the data directory has reached; see directory.Trace.
 	Generation uint64 `json:"generation,omitempty"`
 }
@@ -292,6 +295,7 @@ func (ss *Chunkservers) register(x *metastore.Tx, r *Registration) (layout.Chunk
 	var err error
 	if old != nil {
 		rec.Draining, rec.Generation = old.rec.Draining, max(r.Generation, old.dir.Generation)
+		rec.DrainCopysets, rec.DrainUnixMs = old.rec.DrainCopysets, old.rec.DrainUnixMs
 		err = ss.claim(old, &r.Trace, r.Address)
 	}
 	ss.mu.Unlock()
@@ -524,8 +528,8 @@ func (ss *Chunkservers) state(s *server) *schedule.Server {
 func (ss *Chunkservers) Drain(ctx context.Context, id layout.ChunkserverID, cancel bool) error {
 	err := ss.t.w.Update(ctx, func(x *metastore.Tx) error {
 		ss.mu.RLock()
+		defer ss.mu.RUnlock()
 		s := ss.mu.servers[id]
-		ss.mu.RUnlock()
 		if s == nil {
 			return refuse.As(refuse.NotFound, "there is no chunkserver %d: see ashlar chunkserver list", id)
 		}
@@ -533,7 +537,9 @@ func (ss *Chunkservers) Drain(ctx context.Context, id layout.ChunkserverID, canc
 		if rec.Draining == !cancel {
 			return nil
 		}
-		rec.Draining = !cancel
+		if rec.Draining, rec.DrainCopysets, rec.DrainUnixMs = !cancel, 0, 0; !cancel {
+			rec.DrainCopysets, rec.DrainUnixMs = len(s.copysets), ss.t.o.Now().UnixMilli()
+		}
 		x.Put(chunkserverTable, key(uint64(id)), &rec)
 		x.Apply(func() {
 			s.rec = &rec

@@ -29,19 +29,6 @@ func (cs *Copysets) compare(c *copyset) {
 		zap.Uint64s("compared", layout.Numbers(v.Compared)), zap.Uint64s("odd", layout.Numbers(v.Odd)))
 }
 
-// distrust adds the order to stop a replica that a majority disproves. The replica must still run, and the copyset
-// must keep a quorum without it. Otherwise the alarm stays until other replicas are back: the correct replica may be
-// the one that is down, and an administrator can still choose.
-func distrust(out []schedule.Order, c *copyset, st *schedule.State, on layout.ChunkserverID) []schedule.Order {
-	m, ok := c.rec.On(on)
-	rep := st.Reports[on]
-	d := c.digests.Disproved(m.ID)
-	if !ok || d.Index == 0 || rep == nil || rep.Peer != m.ID || rep.Error != "" || !st.Spare(m.ID) {
-		return out
-	}
-	return append(out, schedule.Order{Copyset: c.rec.ID, Action: schedule.Distrust, Peer: m.ID, Index: d.Index, Format: d.Format, Sum: d.Sum})
-}
-
 // Differences returns the number of differences between replicas that were found in this term.
 func (cs *Copysets) Differences() uint64 {
 	cs.mu.RLock()

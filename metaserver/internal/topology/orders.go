@@ -33,7 +33,7 @@ func (cs *Copysets) orders(s *server) []schedule.Order {
 		transfer := cs.t.planner.transfer(id)
 		c := cs.mu.copysets[id]
 		st := cs.state(c)
-		out = schedule.Orders(distrust(out, c, st, s.rec.ID), st, s.rec.ID, transfer)
+		out = schedule.Orders(schedule.StopDisproved(out, st, s.rec.ID, &c.digests), st, s.rec.ID, transfer)
 		if s.diskError != "" {
 			out = slices.DeleteFunc(out, func(o schedule.Order) bool { return o.Action != schedule.Transfer && o.Action != schedule.Change })
 		}

@@ -251,7 +251,7 @@ func clusterFlow(b *tab) {
 	must(b.t, b.cl.Signal("chunkserver-2", syscall.SIGSTOP))
 	b.await(`document.querySelector(".move text")?.textContent.includes("→") && document.querySelectorAll(".box.critical").length === 2`)
 	b.check("cluster")
-	b.press("Work", "drain", "chunkserver 4", "copysets left", "move")
+	b.press("Work", "drain", "chunkserver 4", "of 12 copysets", "move")
 	b.check("work")
 	b.press("Overview", "problems", "A chunkserver is down", "start it again", "Copysets have no quorum")
 	b.check("overview-problems")

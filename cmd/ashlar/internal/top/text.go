@@ -79,14 +79,18 @@ func NewProgress(t *metav1.Task, now time.Time) Progress {
 		p.Title += fmt.Sprintf(", from chunkserver %d to %d", t.GetFromChunkserver(), t.GetToChunkserver())
 	}
 	done, total := min(t.GetDone(), t.GetTotal()), t.GetTotal()
-	switch {
-	case t.GetKind() == "drain":
-		p.Amount = fmt.Sprintf("copysets left: %d", total)
-	case total > 0:
-		p.Amount, p.Percent = size.Text(done)+" of "+size.Text(total), int(float64(done)*100/float64(total))
-		if age := now.Sub(time.UnixMilli(t.GetStartedUnixMs())); t.GetStartedUnixMs() != 0 && done > 0 && age >= time.Second {
-			rate := float64(done) / age.Seconds()
-			p.Rate, p.Left = Megabytes(rate)+" MB/s", Span(time.Duration(min(float64(total-done)/rate, 1e9)*float64(time.Second)))
+	if total == 0 {
+		return p
+	}
+	drain := t.GetKind() == "drain"
+	p.Amount, p.Percent = size.Text(done)+" of "+size.Text(total), int(float64(done)*100/float64(total))
+	if drain {
+		p.Amount = fmt.Sprintf("%d of %d copysets", done, total)
+	}
+	if age := now.Sub(time.UnixMilli(t.GetStartedUnixMs())); t.GetStartedUnixMs() != 0 && done > 0 && age >= time.Second {
+		rate := float64(done) / age.Seconds()
+		if p.Left = Span(time.Duration(min(float64(total-done)/rate, 1e9) * float64(time.Second))); !drain {
+			p.Rate = Megabytes(rate) + " MB/s"
 		}
 	}
 	return p
