@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"path/filepath"
+	"syscall"
 
 	"github.com/spf13/cobra"
 
@@ -23,7 +24,9 @@ func Command() *cobra.Command {
 			s.Err.End() // the pages tell of a metaserver that does not answer
 			o.Metaservers, o.Identity = s.Meta, s.Identity
 			console, err := Listen(o)
-			if err != nil {
+			if errors.Is(err, syscall.EADDRINUSE) {
+				return fmt.Errorf("%s is in use, perhaps by the console of ashlar dev: choose another address with --listen", o.Listen)
+			} else if err != nil {
 				return err
 			}
 			fmt.Fprintf(s.Out, "ready %s\n", console.URL())

@@ -44,7 +44,7 @@ func newFiguresOut(all []*metav1.NamedFigures) []figuresOut {
 
 // rows writes a table with at most most rows. kind heads the first column.
 func rows(w io.Writer, kind string, all []figuresOut, most int) {
-	verb.Row(w, kind, "READS/s", "WRITES/s", "READ MB/s", "WRITE MB/s", "P50", "P99", "WAITING", "HELD ms/s")
+	verb.Row(w, kind, "R/s", "W/s", "R MB/s", "W MB/s", "P50", "P99", "WAITING", "HELD ms/s")
 	for _, f := range all[:min(len(all), most)] {
 		name, held := f.Name, Count(f.HeldMsPerSecond)
 		if kind == "DISK" {
