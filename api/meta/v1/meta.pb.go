@@ -851,8 +851,10 @@ func (x *ListVolumesRequest) GetDeleted() bool {
 }
 
 type ListVolumesReply struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Volumes       []*Volume              `protobuf:"bytes,1,rep,name=volumes,proto3" json:"volumes,omitempty"`
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	Volumes []*Volume              `protobuf:"bytes,1,rep,name=volumes,proto3" json:"volumes,omitempty"`
+	// trash_keep_ms is the time for which a deleted volume can come back; 0: it can not. It comes with deleted only.
+	TrashKeepMs   uint64 `protobuf:"varint,2,opt,name=trash_keep_ms,json=trashKeepMs,proto3" json:"trash_keep_ms,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -892,6 +894,13 @@ func (x *ListVolumesReply) GetVolumes() []*Volume {
 		return x.Volumes
 	}
 	return nil
+}
+
+func (x *ListVolumesReply) GetTrashKeepMs() uint64 {
+	if x != nil {
+		return x.TrashKeepMs
+	}
+	return 0
 }
 
 type ShowVolumeRequest struct {
@@ -7881,9 +7890,10 @@ const file_api_meta_v1_meta_proto_rawDesc = "" +
 	"\x04pool\x18\a \x01(\tR\x04pool\".\n" +
 	"\x12ListVolumesRequest\x12\x18\n" +
 	"\adeleted\x18\n" +
-	" \x01(\bR\adeleted\"D\n" +
+	" \x01(\bR\adeleted\"h\n" +
 	"\x10ListVolumesReply\x120\n" +
-	"\avolumes\x18\x01 \x03(\v2\x16.ashlar.meta.v1.VolumeR\avolumes\"'\n" +
+	"\avolumes\x18\x01 \x03(\v2\x16.ashlar.meta.v1.VolumeR\avolumes\x12\"\n" +
+	"\rtrash_keep_ms\x18\x02 \x01(\x04R\vtrashKeepMs\"'\n" +
 	"\x11ShowVolumeRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\"=\n" +
 	"\x13ResizeVolumeRequest\x12\x12\n" +

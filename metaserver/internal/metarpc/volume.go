@@ -30,7 +30,8 @@ func (a *volumeCalls) CreateVolume(ctx context.Context, r *metav1.CreateVolumeRe
 
 func (a *volumeCalls) ListVolumes(ctx context.Context, r *metav1.ListVolumesRequest) (*metav1.ListVolumesReply, error) {
 	if r.GetDeleted() {
-		return &metav1.ListVolumesReply{Volumes: a.s.picture(ctx).Deleted(termOf(ctx).Namespace)}, nil
+		n := termOf(ctx).Namespace
+		return &metav1.ListVolumesReply{Volumes: a.s.picture(ctx).Deleted(n), TrashKeepMs: uint64(n.Trash.Keep().Milliseconds())}, nil
 	}
 	p, n := a.s.picture(ctx), termOf(ctx).Namespace
 	out := &metav1.ListVolumesReply{}

@@ -76,6 +76,9 @@ func newTrash(n *Namespace) *Trash {
 // Left returns the time for which a volume in the trash can still come back.
 func (t *Trash) Left(v *VolumeRecord) time.Duration { return max(v.Trash.Until-t.clock(), 0) }
 
+// Keep returns Options.TrashKeep.
+func (t *Trash) Keep() time.Duration { return t.n.o.TrashKeep }
+
 // load reads the records of deleted volumes, and the clock.
 func (t *Trash) load(ctx context.Context) error {
 	return metastore.LoadAll(ctx, t.n.o.Store, trashTable, func(key string, r *trashRecord) error {

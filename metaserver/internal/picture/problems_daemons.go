@@ -3,6 +3,7 @@ package picture
 import (
 	"fmt"
 	"strings"
+	"slices"
 	"time"
 
 	"github.com/ashlar-storage/ashlar/metaserver/internal/schedule"
@@ -46,12 +47,17 @@ func (p *problems) upProblems(c topology.Chunkserver) {
 	if c.Skew.Abs() > skewMax {
 		p.raise(alarm.ChunkserverClock, alarm.With{"chunkserver": c.ID, "address": c.Address, "time": c.Skew.Round(time.Millisecond)})
 	}
-	if c.Draining && c.Copysets > 0 && p.leaving(c) == nil {
+	if p.stuck(c) {
 		p.raise(alarm.DrainStuck, alarm.With{"chunkserver": c.ID, "count": c.Copysets, "pool": c.Pool})
 	}
 	if c.Strays > 0 {
 		p.raise(alarm.Strays, alarm.With{"chunkserver": c.ID, "address": c.Address, "count": c.Strays})
 	}
+}
+
+// stuck tells whether a drain has no way to go on. While other copysets change, it may only wait for its turn.
+func (p *Picture) stuck(c topology.Chunkserver) bool {
+	return c.Draining && c.Copysets > 0 && !slices.ContainsFunc(p.Cluster.Copysets, func(s topology.Copyset) bool { return s.Record.Op != nil })
 }
 
 // leaving returns the operations that move replicas off a chunkserver.

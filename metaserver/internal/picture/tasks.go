@@ -15,8 +15,8 @@ func Tasks(p *Picture, scrubs map[layout.ChunkserverID]*metav1.Scrubbing) *metav
 		if c.Draining && c.Copysets > 0 {
 			total := max(c.DrainCopysets, c.Copysets)
 			t := &metav1.Task{Kind: "drain", Subject: subject, Done: uint64(total - c.Copysets), Total: uint64(total), StartedUnixMs: c.DrainUnixMs}
-			if p.leaving(c) == nil {
-				t.Error = "nothing moves"
+			if p.stuck(c) {
+				t.Error = "no other chunkserver in a free zone can take its replicas: add one, or end the drain"
 			}
 			out = append(out, t)
 		}
