@@ -138,7 +138,7 @@ func CheckName(name string) error {
 		return !(r >= 'a' && r <= 'z' || r >= 'A' && r <= 'Z' || r >= '0' && r <= '9' || strings.ContainsRune("._-@", r))
 	}
 	if name == "" || len(name) > nameMax || strings.ContainsFunc(name, bad) || strings.HasPrefix(name, "-") {
-		return fmt.Errorf("%q is no name of letters, digits, '.', '_', '-' and '@', at most %d", name, nameMax)
+		return fmt.Errorf("%q can not be a name: use at most %d letters, digits, '.', '_', '-' and '@'", name, nameMax)
 	}
 	return nil
 }

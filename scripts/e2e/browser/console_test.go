@@ -103,7 +103,14 @@ func export(b *tab) {
 	b.press("Go to the volume", "connected")
 	b.await(`parseFloat(document.querySelector(".key.line1 strong").textContent) > 0 && document.querySelector("path.line").getAttribute("d")`)
 	b.fill("New size", "128M")
-	b.press("Resize", "new size", "128 MiB")
+	b.press("Resize", "The size is set", "128 MiB")
+	b.fill("New snapshot", "early")
+	b.press("Take snapshot")
+	b.press("Roll back to early")
+	b.fill("Type the name", "db")
+	b.press("Roll back", hostName, "choose “Hosts may stay logged in”")
+	b.admin("volume", "snapshot", "delete", "db@early")
+	b.press("Cancel")
 	b.press("Show a day", "The last day")
 	b.press("Hosts", hostName, "db")
 	b.check("hosts")
@@ -141,10 +148,11 @@ func snapshots(b *tab) {
 
 func trash(b *tab) {
 	remove := func() {
-		b.press("Delete volume", "Snapshots that go with it: 1")
+		b.press("Delete volume", "Snapshots that go with it: 1", "from the trash for up to 60 min")
 		b.fill("Type the name", "db")
 		b.press("Delete", "The volume is deleted", "Kept until")
 	}
+	b.open("/volume?name=demo", "ashlar target unmap "+b.cl.Target+" --lun 0")
 	b.open("/volume?name=db", "Disconnect its hosts first")
 	b.press("Disconnect", "loses this disk at once")
 	b.fill("Type the name", "db")
@@ -216,6 +224,8 @@ func users(b *tab) {
 	b.fill("Token", b.admin("user", "create", "anna", "--role", "admin"))
 	b.press("Sign in with the token", "anna (admin)")
 	b.press("Users", "New user")
+	b.fill("Name", "anna")
+	b.press("Create", "remove the user and create it again")
 	b.fill("Name", "ben")
 	b.press("Create", "The token of ben")
 	b.check("users")
@@ -245,7 +255,7 @@ func users(b *tab) {
 func clusterFlow(b *tab) {
 	b.open("/cluster", "chunkserver 4", "gateway-2")
 	b.work(b.cl.Portals[0], b.cl.Target, hostName, light)
-	b.press("Drain 4", "The replicas are moving")
+	b.press("Drain 4", "The drain is ordered")
 	b.see("Replicas on their way")
 	must(b.t, b.cl.Signal("chunkserver-1", syscall.SIGSTOP))
 	must(b.t, b.cl.Signal("chunkserver-2", syscall.SIGSTOP))

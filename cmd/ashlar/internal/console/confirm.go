@@ -35,7 +35,11 @@ func (v *visit) loser(ctx context.Context) (*metav1.Volume, error) {
 
 func confirmation(ctx context.Context, v *visit) (data, error) {
 	m, err := v.loser(ctx)
-	return data{"Volume": m}, err
+	if err != nil {
+		return nil, err
+	}
+	r, err := v.admin.ListVolumes(ctx, &metav1.ListVolumesRequest{Deleted: true})
+	return data{"Volume": m, "Keep": keep(r)}, err
 }
 
 func confirm(ctx context.Context, v *visit) (string, error) {

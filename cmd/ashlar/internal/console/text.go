@@ -61,9 +61,16 @@ func capital(s string) string {
 	return string(unicode.ToUpper(first)) + s[n:]
 }
 
+// inForms puts the means of the pages for the flags that refusals of the metaserver name.
+var inForms = strings.NewReplacer(
+	"give --attached", "choose “Hosts may stay logged in”",
+	"add --replace, and the old token counts no more", "remove the user and create it again",
+	"--long-secrets permits", "ashlar target allow --long-secrets permits",
+)
+
 // sentence returns an error as a sentence.
 func sentence(err error) string {
-	return capital(strings.TrimSuffix(status.Convert(err).Message(), ".")) + "."
+	return capital(strings.TrimSuffix(inForms.Replace(status.Convert(err).Message()), ".")) + "."
 }
 
 // sizeText is size.Text with a blank before the unit.

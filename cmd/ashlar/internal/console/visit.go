@@ -82,12 +82,12 @@ func (v *visit) With(name string, value any) string {
 
 // done has the sentences after changes. The address only names one, so a link can not put words into the page.
 var done = map[string]string{
-	"created": "The volume is ready. Now let a host use it.", "resized": "The volume has its new size. Let its hosts rescan their disks.",
+	"created": "The volume is ready. Now let a host use it.", "resized": "The size is set. Hosts see a new size after a rescan of their disks.",
 	"snapshot": "The snapshot is taken.", "cloned": "The clone is ready.", "flatten": "The flatten has begun.",
 	"rollback": "The volume is rolled back. Its former content is in a new snapshot.", "delete-snapshot": "The snapshot is deleted.",
 	"unbind": "The host has lost its access.", "delete": "The volume is deleted.", "purge": "The volume is gone for good.",
 	"unbind-pending": "The host is refused from now on. Some copysets have no quorum, and writes that were under way may still land there.",
-	"undeleted":      "The volume is back.", "drain": "The replicas are moving to other chunkservers.", "undrain": "The drain has ended.",
+	"undeleted":      "The volume is back.", "drain": "The drain is ordered. The page Work shows its progress.", "undrain": "The drain has ended.",
 	"removed": "The user is removed.", "password": "The password is set.",
 }
 

@@ -5,10 +5,12 @@ import (
 	"errors"
 	"slices"
 	"strings"
+	"time"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/binding"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/size"
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/top"
 )
 
 func volumes(ctx context.Context, v *visit) (data, error) {
@@ -23,9 +25,9 @@ func volumes(ctx context.Context, v *visit) (data, error) {
 	return data{"Volumes": paged(v, found), "Figures": byID(f.GetVolumes())}, err
 }
 
-// size returns the size in the form. A bare number would be bytes, which no visitor means.
+// size returns the size in the form. A bare number is bytes, and no visitor means so with a short one.
 func (v *visit) size() (uint64, error) {
-	if strings.Trim(v.Field("size"), "0123456789.") == "" {
+	if text := v.Field("size"); strings.Trim(text, "0123456789.") == "" && len(text) < len("1048576") {
 		return 0, errors.New("write the size with a unit, such as 100G or 1.5T")
 	}
 	n, err := size.Parse(v.Field("size"))
@@ -102,7 +104,19 @@ func volume(ctx context.Context, v *visit) (data, error) {
 	r, err := v.admin.ListSnapshots(ctx, &metav1.ListSnapshotsRequest{Volume: m.GetName()})
 	ready := slices.DeleteFunc(r.GetSnapshots(), func(s *metav1.Snapshot) bool { return s.GetState() != metav1.SnapshotState_SNAPSHOT_STATE_READY })
 	slices.Reverse(ready)
-	return data{"Volume": m, "Accesses": paged(v, accesses), "Figures": f.GetTotal(), "Snapshots": ready, "Charts": v.charts("volume", m.GetId())}, err
+	return data{
+		"Volume": m, "Accesses": paged(v, accesses), "Figures": f.GetTotal(), "Snapshots": ready, "Charts": v.charts("volume", m.GetId()), "Unmaps": unmaps(m),
+	}, err
+}
+
+// unmaps returns the commands that take a volume out of the targets other than that of its binding.
+func unmaps(m *metav1.Volume) (out []string) {
+	for _, lun := range m.GetMappedTo() {
+		if at := strings.LastIndex(lun, "/"); lun[:at] != binding.Target(m) {
+			out = append(out, "ashlar target unmap "+lun[:at]+" --lun "+lun[at+1:])
+		}
+	}
+	return out
 }
 
 func resize(ctx context.Context, v *visit) (string, error) {
@@ -130,7 +144,15 @@ func flatten(ctx context.Context, v *visit) (string, error) {
 
 func trash(ctx context.Context, v *visit) (data, error) {
 	r, err := v.admin.ListVolumes(ctx, &metav1.ListVolumesRequest{Deleted: true})
-	return data{"Volumes": paged(v, r.GetVolumes())}, err
+	return data{"Volumes": paged(v, r.GetVolumes()), "Keep": keep(r)}, err
+}
+
+// keep returns the time for which the trash keeps a volume, empty if it keeps none.
+func keep(r *metav1.ListVolumesReply) string {
+	if r.GetTrashKeepMs() == 0 {
+		return ""
+	}
+	return top.Span(time.Duration(r.GetTrashKeepMs()) * time.Millisecond)
 }
 
 func undelete(ctx context.Context, v *visit) (string, error) {

@@ -85,7 +85,11 @@ func VolumeStats() *cobra.Command {
 			}
 			volumes := newFiguresOut(r.GetVolumes())
 			if len(args) == 0 || len(volumes) != 1 {
-				return s.Print(volumes, func(w io.Writer) { rows(w, "VOLUME", volumes, len(volumes)) })
+				return s.Print(volumes, func(w io.Writer) {
+					if rows(w, "VOLUME", volumes, len(volumes)); len(volumes) == 0 {
+						fmt.Fprintln(w, "no volume had an operation in the last 2 s")
+					}
+				})
 			}
 			o := statsOut{volumes[0], newFiguresOut(r.GetGateways())}
 			return s.Print(o, func(w io.Writer) {
