@@ -22,7 +22,6 @@ type exports struct {
 	cluster   []byte
 	directory chunkclient.Directory
 	volumes   map[layout.VolumeID]volumes.State
-	names     map[layout.VolumeID]string
 	targets   target.Config
 	// allowed holds the initiators that may use each volume; target.AnyInitiator stands for all.
 	allowed map[layout.VolumeID]map[string]bool
@@ -38,7 +37,7 @@ func newExports(m *metav1.Exports, self uint64) (*exports, error) {
 	e := &exports{
 		revision: m.GetRevision(), cluster: m.GetClusterId(),
 		volumes: map[layout.VolumeID]volumes.State{}, allowed: map[layout.VolumeID]map[string]bool{},
-		directory: newDirectory(m), names: map[layout.VolumeID]string{},
+		directory: newDirectory(m),
 	}
 	e.targets.Volumes = map[uint64]lu.Config{}
 	e.targets.Reservations = map[uint64]*backend.Reservations{}
@@ -60,7 +59,7 @@ func newExports(m *metav1.Exports, self uint64) (*exports, error) {
 		}
 		e.targets.Reservations[v.GetId()] = now
 		e.volumes[placement.Volume] = volumes.State{Placement: placement, Reservations: now}
-		e.targets.Volumes[v.GetId()], e.names[placement.Volume] = newUnit(v), v.GetName()
+		e.targets.Volumes[v.GetId()] = newUnit(v)
 	}
 	var here *metav1.Gateway
 	var down []target.Portal // listed last, because hosts try the portals in order

@@ -66,8 +66,6 @@ type Gateway struct {
 	// applied is the revision of the exports in use; taken holds a token when it rose.
 	applied atomic.Int64
 	taken   chan struct{}
-	// names has the names of the exported volumes, for the metrics.
-	names atomic.Pointer[map[layout.VolumeID]string]
 	// moved holds the redirect addresses of targets, by name. Only watch uses it.
 	moved map[string]string
 	// isns registers the exports with an iSNS server; nil: registration is off.
@@ -208,7 +206,6 @@ func (g *Gateway) watch(ctx context.Context, meta *metaclient.Client, router *ch
 			return nil
 		}
 		router.SetDirectory(e.directory)
-		g.names.Store(&e.names)
 		g.volumes.Update(e.volumes, e.allows)
 		switch err := g.registry.Apply(e.targets); {
 		case errors.Is(err, target.ErrShrink):

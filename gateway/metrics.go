@@ -1,6 +1,8 @@
 package gateway
 
 import (
+	"strconv"
+
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/ashlar-storage/ashlar/gateway/internal/meter"
@@ -27,7 +29,8 @@ var (
 	descAborted  = prometheus.NewDesc("ashlar_gateway_aborted_commands_total", "Commands that were aborted.", nil, nil)
 )
 
-// The metrics of each volume that has had an operation at this gateway.
+// The metrics of each volume that has had an operation at this gateway. The label is the id of the volume: everybody
+// may read the metrics, and a name may tell secrets.
 var (
 	descOperations = prometheus.NewDesc("ashlar_gateway_volume_operations_total", "Reads and writes of a volume.", []string{"volume", "direction"}, nil)
 	descMoved      = prometheus.NewDesc("ashlar_gateway_volume_bytes_total", "Bytes of those.", []string{"volume", "direction"}, nil)
@@ -52,12 +55,8 @@ func (c *collector) Describe(ch chan<- *prometheus.Desc) {
 
 // volumes sends the metrics of the volumes.
 func (c *collector) volumes(ch chan<- prometheus.Metric) {
-	names := *c.g.names.Load()
 	for id, n := range c.g.volumes.Meters.Counts() {
-		name := names[id]
-		if name == "" {
-			continue
-		}
+		name := strconv.FormatUint(uint64(id), 10)
 		for d, direction := range [...]string{meter.Read: "read", meter.Write: "write"} {
 			ch <- prometheus.MustNewConstMetric(descOperations, prometheus.CounterValue, float64(n.Operations[d]), name, direction)
 			ch <- prometheus.MustNewConstMetric(descMoved, prometheus.CounterValue, float64(n.Bytes[d]), name, direction)

@@ -34,7 +34,7 @@ func TestMonitoring(t *testing.T) {
 	}
 	for direction, n := range map[string]int64{"read": report.Reads, "write": report.Writes + report.Unmaps} {
 		at := slices.IndexFunc(series, func(s string) bool {
-			return strings.HasPrefix(s, `ashlar_gateway_volume_operations_total{direction="`+direction+`",volume="demo"}`)
+			return strings.HasPrefix(s, `ashlar_gateway_volume_operations_total{direction="`+direction+`",volume="1"}`)
 		})
 		if at < 0 || !strings.HasSuffix(series[at], fmt.Sprint(" ", n)) {
 			t.Errorf("the host has counted %d of %s: %q", n, direction, series[max(at, 0)])
