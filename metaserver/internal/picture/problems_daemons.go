@@ -2,8 +2,8 @@ package picture
 
 import (
 	"fmt"
-	"strings"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/ashlar-storage/ashlar/metaserver/internal/schedule"
