@@ -256,7 +256,8 @@ func (ss *Chunkservers) Register(ctx context.Context, r Registration) (layout.Ch
 // DefaultPool is the pool of chunkservers and volumes that name none.
 const DefaultPool = "default"
 
-func (ss *Chunkservers) register(x *metastore.Tx, r *Registration) (layout.ChunkserverID, error) {
+// identify returns the id for a registration, a new one for a new disk.
+func (r *Registration) identify(x *metastore.Tx, ss *Chunkservers) (layout.ChunkserverID, error) {
 	ss.mu.RLock()
 	id, known := ss.mu.uuids[r.UUID]
 	byID := ss.mu.servers[r.ID]
@@ -286,13 +287,20 @@ func (ss *Chunkservers) register(x *metastore.Tx, r *Registration) (layout.Chunk
 		id = ids.Chunkserver
 		ids.Chunkserver++
 	}
+	return id, nil
+}
+
+func (ss *Chunkservers) register(x *metastore.Tx, r *Registration) (layout.ChunkserverID, error) {
+	id, err := r.identify(x, ss)
+	if err != nil {
+		return 0, err
+	}
 	rec := &ChunkserverRecord{
 		ID: id, UUID: r.UUID, Address: r.Address, AdminAddress: r.AdminAddress,
 		Pool: r.Pool, Zone: r.Zone, Server: r.Server, Capacity: r.Capacity, Generation: r.Generation,
 	}
 	ss.mu.Lock()
 	old := ss.mu.servers[id]
-	var err error
 	if old != nil {
 		rec.Draining, rec.Generation = old.rec.Draining, max(r.Generation, old.dir.Generation)
 		rec.DrainCopysets, rec.DrainUnixMs = old.rec.DrainCopysets, old.rec.DrainUnixMs
