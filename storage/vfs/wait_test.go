@@ -111,8 +111,8 @@ func TestWaitingCallsDoNotAllocate(t *testing.T) {
 	}
 	must(t, f.Sync())
 	for what, call := range calls {
-		// The race detector makes sync.Pool forget now and then, which is less than one allocation a call.
-		if n := testing.AllocsPerRun(50, func() { must(t, call()) }); n != 0 {
+		// The race detector makes sync.Pool forget now and then, which is less than one allocation a call in the mean of many.
+		if n := testing.AllocsPerRun(1000, func() { must(t, call()) }); n != 0 {
 			t.Errorf("%s: %v allocations", what, n)
 		}
 	}
