@@ -20,6 +20,10 @@ type slowMeta struct {
 	answer chan struct{}
 }
 
+func (*slowMeta) ShowReservations(_ context.Context, q *metav1.ShowReservationsRequest) (*metav1.VolumeReservations, error) {
+	return &metav1.VolumeReservations{Volume: q.GetVolume(), AccessGeneration: 1, RightsGeneration: 1}, nil
+}
+
 func (m *slowMeta) Reserve(ctx context.Context, q *metav1.ReserveRequest) (*metav1.ReserveReply, error) {
 	m.asked <- q
 	select {

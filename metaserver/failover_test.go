@@ -163,6 +163,29 @@ func TestEtcdOutage(t *testing.T) {
 	eventually(t, "it is active again", a.Active)
 }
 
+// TestQuestionBeforeAChange: a term outlives etcd for a while. Its metaserver then encourages no gateway to send a change.
+func TestQuestionBeforeAChange(t *testing.T) {
+	t.Parallel()
+	p := newProxy(t)
+	cfg := testConfig("before-change")
+	cfg.Etcd, cfg.Lease = []string{p.l.Addr().String()}, time.Minute
+	a := start(t, cfg, Options{})
+	eventually(t, "it is active", a.Active)
+	node := dial(t, a.address).Node()
+	asks := func(ctx context.Context, before bool, want codes.Code) {
+		t.Helper()
+		if _, err := node.ShowReservations(ctx, &metav1.ShowReservationsRequest{Volume: 9, BeforeChange: before}); status.Code(err) != want {
+			t.Errorf("before a change: %v: %v", before, err)
+		}
+	}
+	asks(t.Context(), true, codes.NotFound)
+	p.set(true)
+	asks(t.Context(), false, codes.NotFound)
+	asks(short(t), true, codes.DeadlineExceeded)
+	p.set(false)
+	asks(t.Context(), true, codes.NotFound)
+}
+
 // TestOwnLeaseAfterAnOutage takes etcd away and ends the term, so that the metaserver can not give its lease back. It does so when
 // etcd answers, and does not wait for the lease's end.
 func TestOwnLeaseAfterAnOutage(t *testing.T) {

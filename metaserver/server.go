@@ -250,7 +250,8 @@ func (s *Server) lead(ctx context.Context, e *election.Term) error {
 	pub := &metarpc.Term{
 		Replicas: replicas, Counter: versions.NewCounter(replicas),
 		Topology: t.topology, Namespace: t.namespace, Credentials: t.credentials, History: t.history, Exports: t.exports, Valid: e.Valid, End: e.End,
-		Audit: &store.Audit, Did: store.Did, Level: store.Level(), Raise: store.Raise, Trouble: store.Trouble, Unreached: t.reach.Unreached, Began: time.Now(),
+		Audit: &store.Audit, Did: store.Did, Ping: store.Ping, Level: store.Level(), Raise: store.Raise,
+		Trouble: store.Trouble, Unreached: t.reach.Unreached, Began: time.Now(),
 		Save: func(ctx context.Context, w io.Writer) (backup.Header, *backup.Writer, error) {
 			return backup.Save(ctx, store, t.header(), w)
 		},

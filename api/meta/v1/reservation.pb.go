@@ -805,7 +805,9 @@ type ShowReservationsRequest struct {
 	// initiator is who asks; one that may not use the volume is refused.
 	Initiator string `protobuf:"bytes,2,opt,name=initiator,proto3" json:"initiator,omitempty"`
 	// in_force: the answer waits until the volume's copysets refuse what the reservations took away.
-	InForce       bool `protobuf:"varint,3,opt,name=in_force,json=inForce,proto3" json:"in_force,omitempty"`
+	InForce bool `protobuf:"varint,3,opt,name=in_force,json=inForce,proto3" json:"in_force,omitempty"`
+	// before_change: the answer waits until etcd has answered too. A gateway asks so before it requests a change.
+	BeforeChange  bool `protobuf:"varint,4,opt,name=before_change,json=beforeChange,proto3" json:"before_change,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -857,6 +859,13 @@ func (x *ShowReservationsRequest) GetInitiator() string {
 func (x *ShowReservationsRequest) GetInForce() bool {
 	if x != nil {
 		return x.InForce
+	}
+	return false
+}
+
+func (x *ShowReservationsRequest) GetBeforeChange() bool {
+	if x != nil {
+		return x.BeforeChange
 	}
 	return false
 }
@@ -1168,11 +1177,12 @@ const file_api_meta_v1_reservation_proto_rawDesc = "" +
 	"\bsanitize\x18\x13 \x01(\v2\x18.ashlar.meta.v1.SanitizeR\bsanitize\"n\n" +
 	"\fReserveReply\x12\x16\n" +
 	"\x06status\x18\x01 \x01(\rR\x06status\x12F\n" +
-	"\freservations\x18\x02 \x01(\v2\".ashlar.meta.v1.VolumeReservationsR\freservations\"j\n" +
+	"\freservations\x18\x02 \x01(\v2\".ashlar.meta.v1.VolumeReservationsR\freservations\"\x8f\x01\n" +
 	"\x17ShowReservationsRequest\x12\x16\n" +
 	"\x06volume\x18\x01 \x01(\x04R\x06volume\x12\x1c\n" +
 	"\tinitiator\x18\x02 \x01(\tR\tinitiator\x12\x19\n" +
-	"\bin_force\x18\x03 \x01(\bR\ainForce\"_\n" +
+	"\bin_force\x18\x03 \x01(\bR\ainForce\x12#\n" +
+	"\rbefore_change\x18\x04 \x01(\bR\fbeforeChange\"_\n" +
 	"\x11AwaitResetRequest\x12\x18\n" +
 	"\agateway\x18\x01 \x01(\x04R\agateway\x12\x16\n" +
 	"\x06volume\x18\x02 \x01(\x04R\x06volume\x12\x18\n" +

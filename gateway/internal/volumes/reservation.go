@@ -24,8 +24,8 @@ const (
 	// refreshTimeout bounds how long a command waits for a refresh of the reservations. After that the command is
 	// judged by the known ones.
 	refreshTimeout = time.Second
-	// readPatience bounds the wait of a PERSISTENT RESERVE IN. A host aborts a command that takes too long. If the abort
-	// fails it resets the logical unit, and that ends the reads and writes of all hosts.
+	// readPatience bounds the wait of a PERSISTENT RESERVE IN, and that of a change before it is sent. A host aborts a command
+	// that takes too long. If the abort fails it resets the logical unit, and that ends the reads and writes of all hosts.
 	readPatience = 10 * time.Second
 	// endsMax bounds the ends of SPC-2 reservations that wait for the metaserver. Further ends are dropped, and a
 	// reset has to end those reservations.
@@ -274,15 +274,15 @@ func (r *reserver) send(ctx context.Context, m *metav1.ReserveRequest, opts ...g
 	return reservation.Status(reply.GetStatus()), now, nil
 }
 
-// read returns the current reservations of a volume for an initiator that may use it. With inForce it waits until
-// the store enforces them: by then it refuses every access that they took away.
-func (r *reserver) read(ctx context.Context, id layout.VolumeID, initiator string, inForce bool) (*backend.Reservations, error) {
+// read returns the current reservations of a volume for an initiator that may use it.
+func (r *reserver) read(ctx context.Context, q *metav1.ShowReservationsRequest) (*backend.Reservations, error) {
+	id := layout.VolumeID(q.GetVolume())
 	if err := r.flush(ctx, id); err != nil {
 		return nil, err
 	}
 	var reply *metav1.VolumeReservations
 	err := r.ask(ctx, func(ctx context.Context) (err error) {
-		reply, err = r.node.ShowReservations(ctx, &metav1.ShowReservationsRequest{Volume: uint64(id), Initiator: initiator, InForce: inForce})
+		reply, err = r.node.ShowReservations(ctx, q)
 		return err
 	})
 	if err != nil {
@@ -366,7 +366,13 @@ func (r *reserver) ask(ctx context.Context, call func(context.Context) error) er
 }
 
 // Reserve implements backend.Reserver. The change is sent, and repeated, only while its initiator is proven to want it.
+//
+// A change that was sent may be stored at any later time, so its command can not end without an answer. Reserve therefore
+// sends the change only after the metaserver and etcd have answered a question. Until then the command can end with BUSY.
 func (b *volumeBackend) Reserve(ctx context.Context, q *reservation.Request) (reservation.Status, error) {
+	if _, err := b.readOrBusy(ctx, &metav1.ShowReservationsRequest{BeforeChange: true}); err != nil {
+		return 0, err
+	}
 	st, now, err := b.owner.reserver.changeWith(ctx, b.volume, q, metaclient.Gate(b.owner.prove))
 	if err != nil {
 		return 0, err
@@ -377,14 +383,20 @@ func (b *volumeBackend) Reserve(ctx context.Context, q *reservation.Request) (re
 
 // Reservations implements backend.Reserver.
 func (b *volumeBackend) Reservations(ctx context.Context) (*backend.Reservations, error) {
-	ask, cancel := context.WithTimeoutCause(ctx, readPatience, backend.ErrBusy)
-	defer cancel()
-	return b.read(ask, true)
+	return b.readOrBusy(ctx, &metav1.ShowReservationsRequest{InForce: true})
 }
 
-// read reads the reservations; see reserver.read.
-func (b *volumeBackend) read(ctx context.Context, inForce bool) (*backend.Reservations, error) {
-	now, err := b.owner.reserver.read(ctx, b.volume, b.initiator, inForce)
+// readOrBusy is read, and ends with backend.ErrBusy after readPatience.
+func (b *volumeBackend) readOrBusy(ctx context.Context, q *metav1.ShowReservationsRequest) (*backend.Reservations, error) {
+	ask, cancel := context.WithTimeoutCause(ctx, readPatience, backend.ErrBusy)
+	defer cancel()
+	return b.read(ask, q)
+}
+
+// read reads the reservations. It sets the volume and the initiator of q.
+func (b *volumeBackend) read(ctx context.Context, q *metav1.ShowReservationsRequest) (*backend.Reservations, error) {
+	q.Volume, q.Initiator = uint64(b.volume), b.initiator
+	now, err := b.owner.reserver.read(ctx, q)
 	if err != nil {
 		return nil, err
 	}
@@ -416,7 +428,7 @@ func (b *volumeBackend) Refresh(ctx context.Context, seen *backend.Reservations)
 	}
 	ask, cancel := context.WithTimeout(ctx, refreshTimeout)
 	defer cancel()
-	now, err := b.read(ask, false)
+	now, err := b.read(ask, &metav1.ShowReservationsRequest{})
 	switch {
 	case errors.Is(err, backend.ErrAccessRevoked):
 		return backend.ErrAccessRevoked

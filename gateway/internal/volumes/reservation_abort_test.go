@@ -26,7 +26,7 @@ func TestAbortsWaitForChanges(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			f, r := newFakeMeta(3)
-			f.lose = 1 << 30
+			f.lose, f.late = 1<<30, true
 			bs := testBackends(t, newFakeStore())
 			bs.reserver, bs.erasures.change = r, r.change
 			m := bs.open(testVolume, sanitizer.Initiator)

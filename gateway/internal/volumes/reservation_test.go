@@ -34,6 +34,7 @@ type fakeMeta struct {
 	metav1.NodeClient
 	mu    sync.Mutex
 	lose  int
+	late  bool // the loss spares the question before a change
 	deny  bool
 	wrong string // the initiator whose requests are wrong
 	got   []*metav1.ReserveRequest
@@ -70,10 +71,13 @@ func (f *fakeMeta) Reserve(_ context.Context, m *metav1.ReserveRequest, _ ...grp
 }
 
 func (f *fakeMeta) ShowReservations(
-	context.Context, *metav1.ShowReservationsRequest, ...grpc.CallOption,
+	_ context.Context, q *metav1.ShowReservationsRequest, _ ...grpc.CallOption,
 ) (*metav1.VolumeReservations, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
+	if f.late && q.GetBeforeChange() {
+		return f.reply, nil
+	}
 	return f.answer()
 }
 
@@ -224,6 +228,23 @@ func TestReadEndsBusy(t *testing.T) {
 		f.lose = 3
 		_, err := m.Reservations(t.Context())
 		must(t, err)
+	})
+}
+
+// TestChangeEndsBusy: without a metaserver a change ends before the host aborts it, and it was never sent.
+func TestChangeEndsBusy(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f, r := newFakeMeta(3)
+		m, _ := reservedBackend(t, r, 2)
+		f.lose = 1 << 30
+		began, q := time.Now(), &reservation.Request{Action: reservation.Register}
+		if _, err := m.Reserve(t.Context(), q); backend.StatusOf(err) != sam.StatusBusy || time.Since(began) != readPatience || len(f.got) > 0 {
+			t.Fatal(err, time.Since(began), f.got)
+		}
+		f.lose = 3
+		if _, err := m.Reserve(t.Context(), q); err != nil || len(f.got) != 1 {
+			t.Fatal(err, f.got)
+		}
 	})
 }
 

@@ -72,7 +72,13 @@ func (n *node) Reserve(ctx context.Context, m *metav1.ReserveRequest) (*metav1.R
 
 // ShowReservations implements metav1.NodeServer.
 func (*node) ShowReservations(ctx context.Context, m *metav1.ShowReservationsRequest) (*metav1.VolumeReservations, error) {
-	n, id := termOf(ctx).Namespace, layout.VolumeID(m.GetVolume())
+	t := termOf(ctx)
+	if m.GetBeforeChange() {
+		if err := t.Ping(ctx); err != nil {
+			return nil, err
+		}
+	}
+	n, id := t.Namespace, layout.VolumeID(m.GetVolume())
 	now, err := n.Reservations.Of(id, m.GetInitiator())
 	if err == nil && m.GetInForce() {
 		err = n.Reservations.Await(ctx, id)

@@ -69,6 +69,8 @@ type Term struct {
 	End func()
 	// Did tells whether a call with this name has made its change, in this term or before.
 	Did func(request string) bool
+	// Ping waits until etcd has answered.
+	Ping func(context.Context) error
 	// Level is the level of the cluster. Raise stores a higher one, and the term has to end then.
 	Level level.Level
 	Raise func(context.Context, level.Level) error

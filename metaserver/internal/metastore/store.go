@@ -148,6 +148,15 @@ func (s *Store) do(ctx context.Context, when []clientv3.Cmp, then ...clientv3.Op
 	return r, err
 }
 
+// Ping waits until a quorum of etcd has answered, or ctx ends.
+func (s *Store) Ping(ctx context.Context) error {
+	_, err := s.do(ctx, nil, clientv3.OpGet(s.o.ElectionKey, clientv3.WithCountOnly()))
+	if ctx.Err() != nil {
+		return ctx.Err()
+	}
+	return err
+}
+
 // Revision returns the fence: the CreateRevision of the own election key. It rises with each election.
 func (s *Store) Revision() int64 { return s.o.Revision }
 

@@ -48,7 +48,7 @@ type Sanitizer interface {
 // reservations to lu.Unit.SetReservations before they return.
 type Reserver interface {
 	// Reserve requests a change, which is in force when Reserve returns: the Backend then refuses access that the
-	// change took away. Ports of the request need not be set. The error is ErrAccessRevoked, or that of ctx.
+	// change took away. Ports of the request need not be set. The error is ErrAccessRevoked, ErrBusy, or that of ctx.
 	Reserve(ctx context.Context, r *reservation.Request) (reservation.Status, error)
 
 	// Reservations returns the reservations that were in force at some time during the call. The error is
