@@ -71,19 +71,23 @@ func (b *Binding) All() (out []string) {
 	return out
 }
 
-// shellQuote replaces a quotation mark inside a text of a POSIX shell.
-const shellQuote = `'\''`
+// shellQuote replaces the quotation marks inside a text of a POSIX shell. powerShellQuote does so for PowerShell, which
+// ends a text at typographic marks too.
+var (
+	shellQuote      = strings.NewReplacer("'", `'\''`)
+	powerShellQuote = strings.NewReplacer("'", "''", "‘", "‘‘", "’", "’’", "‚", "‚‚", "‛", "‛‛")
+)
 
 // quoted puts a text in quotation marks if a shell would interpret some of its characters. quote replaces such a mark
 // inside.
-func quoted(text, quote string) string {
+func quoted(text string, quote *strings.Replacer) string {
 	own := func(r rune) bool {
 		return !unicode.IsLetter(r) && !unicode.IsDigit(r) && !strings.ContainsRune("-_.:@/", r)
 	}
 	if !strings.ContainsFunc(text, own) {
 		return text
 	}
-	return "'" + strings.ReplaceAll(text, "'", quote) + "'"
+	return "'" + quote.Replace(text) + "'"
 }
 
 func linux(b *Binding, host, port string) []string {
@@ -98,7 +102,7 @@ func linux(b *Binding, host, port string) []string {
 func windows(b *Binding, host, port string) []string {
 	chap := ""
 	if b.ChapUser != "" {
-		chap = " -AuthenticationType ONEWAYCHAP -ChapUsername " + quoted(b.ChapUser, "''") + " -ChapSecret SECRET"
+		chap = " -AuthenticationType ONEWAYCHAP -ChapUsername " + quoted(b.ChapUser, powerShellQuote) + " -ChapSecret SECRET"
 	}
 	return []string{
 		"New-IscsiTargetPortal -TargetPortalAddress " + host + " -TargetPortalPortNumber " + port,

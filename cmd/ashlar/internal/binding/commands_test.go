@@ -25,6 +25,10 @@ func TestQuoted(t *testing.T) {
 			t.Errorf("%s is not in\n%s", want, text)
 		}
 	}
+	o.ChapUser = "o’neil"
+	if text := strings.Join(o.Commands(Find("windows")), "\n"); !strings.Contains(text, "-ChapUsername 'o’’neil' -") {
+		t.Errorf("PowerShell ends the name early:\n%s", text)
+	}
 	o.ChapUser = "host-1"
 	for _, want := range []string{"username -v host-1\n", "file=iscsi://host-1%SECRET@10.0.0.1:3260/iqn.x/0,"} { // as libiscsi reads it
 		if text := strings.Join(o.All(), "\n"); !strings.Contains(text, want) {

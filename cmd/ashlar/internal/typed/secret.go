@@ -9,7 +9,7 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/awaited"
 )
 
-// secretFileMax bounds a file with a CHAP secret, in bytes.
+// secretFileMax bounds a file with a secret, in bytes.
 const secretFileMax = 4096
 
 // Secret reads a secret from a file, "-" for stdin, without the line end; empty for no file. Secrets are not
