@@ -19,6 +19,7 @@ import (
 //	list A… to M…        the metaservers in its configuration
 //	elect M…             a new term of the first one; the others stand by
 //	grow A…              its disk becomes larger by a quarter, so copysets are made
+//	drain, undrain A…    a drain is ordered, and ended
 //	idle                 hosts stop writing
 //
 // The output has each change of the alarms with its second, and the status at the end.

@@ -285,6 +285,8 @@ func (w *world) change(line string) {
 			for m := range strings.FieldsSeq(objects) {
 				d.list = append(d.list, metaservers[m])
 			}
+		case "drain", "undrain":
+			w.must(termOf(w.ctx).Topology.Chunkservers.Drain(w.ctx, layout.ChunkserverID(d.id), verb == "undrain"))
 		case "grow":
 			d.size += d.size / 4
 		case "stop":
