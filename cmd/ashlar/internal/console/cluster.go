@@ -66,7 +66,7 @@ type gateway struct {
 }
 
 func cluster(ctx context.Context, v *visit) (data, error) {
-	s, err := v.admin.ClusterStatus(ctx, &metav1.ClusterStatusRequest{})
+	s, err := v.status(ctx)
 	if err != nil {
 		return nil, err
 	}

@@ -17,7 +17,8 @@
 //	command.go console.go certificate.go   the command; listener, routes and guards; HTTPS
 //	visit.go text.go                       one request, from the cookie to the template; the functions of templates
 //	overview.go cluster.go hosts.go        the pages that show the cluster
-//	volumes.go export.go confirm.go        volumes, their way to a host, and the changes that destroy data
+//	volumes.go volume.go                   all volumes and the trash; one volume
+//	export.go confirm.go                   the way of a volume to a host; the changes that destroy data
 //	users.go                               sign-in, users, the audit log
 //	pages/ static/                         templates; the style sheet and the script
 package console

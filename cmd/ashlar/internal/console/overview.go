@@ -3,6 +3,7 @@ package console
 import (
 	"cmp"
 	"context"
+	"math"
 	"slices"
 	"time"
 
@@ -18,7 +19,7 @@ func first[T any](all []T) []T { return all[:min(len(all), few)] }
 
 // overview shows in this order: health, full disks, slow volumes and disks, attached hosts.
 func overview(ctx context.Context, v *visit) (data, error) {
-	s, err := v.admin.ClusterStatus(ctx, &metav1.ClusterStatusRequest{})
+	s, err := v.status(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -34,27 +35,70 @@ func overview(ctx context.Context, v *visit) (data, error) {
 	if err != nil {
 		return nil, err
 	}
-	critical := func(a *metav1.Alarm) bool { return a.GetSeverity() == string(alarm.Critical) }
 	alarms := slices.Concat(slices.DeleteFunc(slices.Clone(s.GetAlarms()), func(a *metav1.Alarm) bool { return !critical(a) }),
 		slices.DeleteFunc(slices.Clone(s.GetAlarms()), critical))
 	disks := v.disks(s, f)
 	slices.SortStableFunc(disks, func(a, b disk) int { return cmp.Compare(b.share(), a.share()) })
 	slices.SortStableFunc(hosts, func(a, b *host) int { return cmp.Compare(len(a.Gateways), len(b.Gateways)) })
 	return data{
+		"ChunkserversUp": countIf(s.GetChunkservers(), serves), "GatewaysUp": countIf(s.GetGateways(), (*metav1.Gateway).GetUp),
 		"Status": s, "Alarms": alarms, "Charts": v.charts("cluster", 0), "Fullest": first(disks), "Tasks": first(tasks),
 		"Volumes": slowest(f.GetVolumes()), "Disks": slowest(f.GetDisks()), "Hosts": first(hosts), "HostCount": len(hosts),
 	}, nil
 }
 
-// slowest returns the rows with the highest p99. Rows whose operations all wait come first.
-func slowest(all []*metav1.NamedFigures) []*metav1.NamedFigures {
-	took := func(n *metav1.NamedFigures) uint64 {
-		if f := n.GetFigures(); f.GetWaiting() > 0 && top.IOPS(f) == 0 {
-			return 1 << 63
-		}
-		return n.GetFigures().GetP99Us()
+// status returns the status of the cluster. A visit asks for it once.
+func (v *visit) status(ctx context.Context) (s *metav1.ClusterStatusReply, err error) {
+	if v.health == nil {
+		v.health, err = v.admin.ClusterStatus(ctx, &metav1.ClusterStatusRequest{})
 	}
-	return first(slices.SortedStableFunc(slices.Values(all), func(a, b *metav1.NamedFigures) int { return cmp.Compare(took(b), took(a)) }))
+	return v.health, err
+}
+
+// Verdict returns the health of the cluster in a few words, nil if the visit does not know it.
+func (v *visit) Verdict() *badge {
+	if v.health == nil {
+		return nil
+	}
+	b := &badge{Word: "All is well"}
+	if n := len(v.health.GetProblems()); n == 1 {
+		b = &badge{"One problem", string(alarm.Warning)}
+	} else if n > 1 {
+		b = &badge{text(n) + " problems", string(alarm.Warning)}
+	}
+	if slices.ContainsFunc(v.health.GetAlarms(), critical) {
+		b.Severity = string(alarm.Critical)
+	}
+	return b
+}
+
+func critical(a *metav1.Alarm) bool { return a.GetSeverity() == string(alarm.Critical) }
+
+func serves(c *metav1.Chunkserver) bool {
+	return c.GetState() != metav1.ChunkserverState_CHUNKSERVER_STATE_DOWN || c.GetSilent()
+}
+
+func countIf[T any](all []T, f func(T) bool) (n int) {
+	for _, e := range all {
+		if f(e) {
+			n++
+		}
+	}
+	return n
+}
+
+// slowness is the p99. It is infinite if all operations wait.
+func slowness(f *metav1.Figures) float64 {
+	if f.GetWaiting() > 0 && top.IOPS(f) == 0 {
+		return math.Inf(1)
+	}
+	return float64(f.GetP99Us())
+}
+
+func slowest(all []*metav1.NamedFigures) []*metav1.NamedFigures {
+	return first(slices.SortedStableFunc(slices.Values(all), func(a, b *metav1.NamedFigures) int {
+		return cmp.Compare(slowness(b.GetFigures()), slowness(a.GetFigures()))
+	}))
 }
 
 func (v *visit) tasks(ctx context.Context) (out []top.Progress, err error) {

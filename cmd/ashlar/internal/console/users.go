@@ -67,7 +67,10 @@ func users(ctx context.Context, v *visit) (data, error) {
 
 // createUser shows the new token at once: it is in no address, and is not told again.
 func createUser(ctx context.Context, v *visit) (string, error) {
-	days, _ := strconv.ParseUint(v.Field("days"), 10, 16) // 0: without an end
+	days, err := strconv.ParseUint(v.Field("days"), 10, 16) // 0: without an end
+	if err != nil {
+		return "", errors.New("choose the time after which the user ends")
+	}
 	r, err := v.trust.CreateUser(ctx, &metav1.CreateUserRequest{Name: v.Field("user"), Role: v.Field("role"), ValidSeconds: days * 24 * 3600})
 	v.Token = r.GetInvitation()
 	return "", err

@@ -52,6 +52,8 @@ type visit struct {
 	r     *http.Request
 	admin metav1.AdminClient
 	trust metav1.TrustClient
+	// health is nil before status.
+	health *metav1.ClusterStatusReply
 
 	Page string
 	// User has no name for a visitor without a sign-in.
@@ -167,6 +169,9 @@ func (c *Console) serve(p page) http.HandlerFunc {
 		if v.Data, err = p.show(ctx, v); err != nil {
 			v.trouble(err)
 			return
+		}
+		if !p.public {
+			_, _ = v.status(ctx) // the page is of use without the verdict too
 		}
 		v.render(code)
 	}

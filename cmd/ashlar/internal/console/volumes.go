@@ -1,6 +1,7 @@
 package console
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -8,10 +9,31 @@ import (
 	"time"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
-	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/binding"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/size"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/top"
 )
+
+// listed is a volume in the table of all volumes.
+type listed struct {
+	*metav1.Volume
+	Figures *metav1.Figures
+	// Hosts are the names of the hosts that are logged in to its targets.
+	Hosts []string
+}
+
+// order is a choice for the order of the volumes. The highest value comes first, and names decide between equal ones.
+type order struct {
+	Key, Name string
+	value     func(listed) float64
+}
+
+var orders = []order{
+	{"name", "By name", func(listed) float64 { return 0 }},
+	{"size", "Largest first", func(l listed) float64 { return float64(l.GetSize()) }},
+	{"written", "Most written first", func(l listed) float64 { return float64(l.GetAllocated()) }},
+	{"iops", "Busiest first", func(l listed) float64 { return top.IOPS(l.Figures) }},
+	{"p99", "Slowest first", func(l listed) float64 { return slowness(l.Figures) }},
+}
 
 func volumes(ctx context.Context, v *visit) (data, error) {
 	r, err := v.admin.ListVolumes(ctx, &metav1.ListVolumesRequest{})
@@ -19,10 +41,48 @@ func volumes(ctx context.Context, v *visit) (data, error) {
 		return nil, err
 	}
 	f, err := v.admin.ShowFigures(ctx, &metav1.ShowFiguresRequest{})
-	found := slices.DeleteFunc(r.GetVolumes(), func(m *metav1.Volume) bool {
-		return !strings.Contains(strings.ToLower(m.GetName()), strings.ToLower(v.Field("find")))
-	})
-	return data{"Volumes": paged(v, found), "Figures": byID(f.GetVolumes())}, err
+	if err != nil {
+		return nil, err
+	}
+	hosts, err := v.hosts(ctx, &metav1.ListSessionsRequest{})
+	if err != nil {
+		return nil, err
+	}
+	var found []listed
+	figures, part := byID(f.GetVolumes()), strings.ToLower(v.Field("find"))
+	for _, m := range r.GetVolumes() {
+		if strings.Contains(strings.ToLower(m.GetName()), part) {
+			found = append(found, listed{Volume: m, Figures: figures[m.GetId()]})
+		}
+	}
+	by := orders[max(slices.IndexFunc(orders, func(o order) bool { return o.Key == v.Field("order") }), 0)]
+	slices.SortStableFunc(found, func(a, b listed) int { return cmp.Compare(by.value(b), by.value(a)) })
+	page := paged(v, found)
+	addHosts(page.Rows, hosts)
+	return data{"Volumes": page, "Orders": orders}, nil
+}
+
+func addHosts(rows []listed, hosts []*host) {
+	at := map[string][]string{} // by target
+	for _, h := range hosts {
+		for _, t := range h.Targets {
+			at[t] = append(at[t], h.Name)
+		}
+	}
+	for i := range rows {
+		for _, mapping := range rows[i].GetMappedTo() {
+			iqn, _ := cutMapping(mapping)
+			for _, name := range at[iqn] {
+				addOnce(&rows[i].Hosts, name)
+			}
+		}
+	}
+}
+
+// cutMapping returns the parts of an entry of Volume.MappedTo.
+func cutMapping(mapping string) (iqn, lun string) {
+	at := strings.LastIndex(mapping, "/")
+	return mapping[:max(at, 0)], mapping[at+1:]
 }
 
 // size returns the size in the form. A bare number is bytes, and no visitor means so with a short one.
@@ -40,106 +100,6 @@ func createVolume(ctx context.Context, v *visit) (string, error) {
 		_, err = v.admin.CreateVolume(ctx, &metav1.CreateVolumeRequest{Name: v.Field("name"), Size: n})
 	}
 	return address("/export", "name", v.Field("name"), "done", "created"), err
-}
-
-func (v *visit) volume(ctx context.Context) (*metav1.Volume, error) {
-	return v.admin.ShowVolume(ctx, &metav1.ShowVolumeRequest{Name: v.Field("name")})
-}
-
-// back returns the address of the visit's volume after a change.
-func (v *visit) back(done string) string {
-	return address("/volume", "name", v.Field("name"), "done", done)
-}
-
-// access is an entry that lets hosts use a volume.
-type access struct {
-	*metav1.Initiator
-	Target string
-	// Bound: the entry is that of a binding.
-	Bound bool
-	// Hosts are logged in by it.
-	Hosts []*host
-}
-
-// accesses returns the entries of all targets that map a volume.
-func (v *visit) accesses(ctx context.Context, m *metav1.Volume) (out []access, err error) {
-	for _, lun := range m.GetMappedTo() {
-		iqn := lun[:strings.LastIndex(lun, "/")]
-		t, err := v.admin.ShowTarget(ctx, &metav1.ShowTargetRequest{Iqn: iqn})
-		if err != nil {
-			return nil, err
-		}
-		hosts, err := v.hosts(ctx, &metav1.ListSessionsRequest{Target: iqn})
-		if err != nil {
-			return nil, err
-		}
-		by := map[string][]*host{}
-		for _, h := range hosts {
-			entry := "*"
-			if slices.ContainsFunc(t.GetInitiators(), func(i *metav1.Initiator) bool { return i.GetName() == h.Name }) {
-				entry = h.Name
-			}
-			by[entry] = append(by[entry], h)
-		}
-		for _, i := range t.GetInitiators() {
-			out = append(out, access{i, iqn, iqn == binding.Target(m), by[i.GetName()]})
-		}
-	}
-	return out, nil
-}
-
-func volume(ctx context.Context, v *visit) (data, error) {
-	m, err := v.volume(ctx)
-	if err != nil {
-		return nil, err
-	}
-	accesses, err := v.accesses(ctx, m)
-	if err != nil {
-		return nil, err
-	}
-	f, err := v.admin.ShowFigures(ctx, &metav1.ShowFiguresRequest{Volume: m.GetName()})
-	if err != nil {
-		return nil, err
-	}
-	r, err := v.admin.ListSnapshots(ctx, &metav1.ListSnapshotsRequest{Volume: m.GetName()})
-	ready := slices.DeleteFunc(r.GetSnapshots(), func(s *metav1.Snapshot) bool { return s.GetState() != metav1.SnapshotState_SNAPSHOT_STATE_READY })
-	slices.Reverse(ready)
-	return data{
-		"Volume": m, "Accesses": paged(v, accesses), "Figures": f.GetTotal(), "Snapshots": ready, "Charts": v.charts("volume", m.GetId()), "Unmaps": unmaps(m),
-	}, err
-}
-
-// unmaps returns the commands that take a volume out of the targets other than that of its binding.
-func unmaps(m *metav1.Volume) (out []string) {
-	for _, lun := range m.GetMappedTo() {
-		if at := strings.LastIndex(lun, "/"); lun[:at] != binding.Target(m) {
-			out = append(out, "ashlar target unmap "+lun[:at]+" --lun "+lun[at+1:])
-		}
-	}
-	return out
-}
-
-func resize(ctx context.Context, v *visit) (string, error) {
-	n, err := v.size()
-	if err == nil {
-		_, err = v.admin.ResizeVolume(ctx, &metav1.ResizeVolumeRequest{Name: v.Field("name"), Size: n})
-	}
-	return v.back("resized"), err
-}
-
-func snapshot(ctx context.Context, v *visit) (string, error) {
-	_, err := v.admin.CreateSnapshot(ctx, &metav1.CreateSnapshotRequest{Volumes: []string{v.Field("name")}, Name: v.Field("snapshot")})
-	return v.back("snapshot"), err
-}
-
-func clone(ctx context.Context, v *visit) (string, error) {
-	_, err := v.admin.CloneVolume(ctx, &metav1.CloneVolumeRequest{Volume: v.Field("name"), Snapshot: v.Field("base"), Name: v.Field("clone")})
-	return address("/volume", "name", v.Field("clone"), "done", "cloned"), err
-}
-
-func flatten(ctx context.Context, v *visit) (string, error) {
-	_, err := v.admin.FlattenVolume(ctx, &metav1.FlattenVolumeRequest{Name: v.Field("name")})
-	return v.back("flatten"), err
 }
 
 func trash(ctx context.Context, v *visit) (data, error) {

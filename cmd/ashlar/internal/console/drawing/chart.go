@@ -20,14 +20,14 @@ const (
 // Chart has two lines over time.
 type Chart struct {
 	Title string
-	// Top is the value at the upper edge, and Span the time from the left edge to the right one.
-	Top, Span string
-	Lines     [2]Line
+	// Top is the value at the upper edge, and Span the time from the left edge to the right one. Half is half of that time.
+	Top, Span, Half string
+	Lines           [2]Line
 }
 
 // Line is one series of a chart.
 type Line struct {
-	Name, Now string
+	Name, Now, Peak string
 	// Path and Area are paths of SVG.
 	Path, Area string
 }
@@ -44,17 +44,17 @@ func Charts(points []*history.Point, step time.Duration) []Chart {
 
 // chart draws the values first and first+1 of the points. The upper edge is at least at floor.
 func chart(title string, points []*history.Point, step time.Duration, format func(float64) string, floor float64, first int, names ...string) Chart {
-	highest := floor
+	var peaks [2]float64
 	for _, p := range points {
 		if p != nil {
-			highest = max(highest, float64(p[first]), float64(p[first+1]))
+			peaks = [2]float64{max(peaks[0], float64(p[first])), max(peaks[1], float64(p[first+1]))}
 		}
 	}
-	highest = round(highest)
+	highest := round(max(floor, peaks[0], peaks[1]))
 	steps := max(len(points)-1, stepsMin)
-	c := Chart{Title: title, Top: format(highest), Span: top.Span(time.Duration(steps) * step)}
+	c := Chart{Title: title, Top: format(highest), Span: top.Span(time.Duration(steps) * step), Half: top.Span(time.Duration(steps) * step / 2)}
 	for i := range c.Lines {
-		l := Line{Name: names[i], Now: "-"}
+		l := Line{Name: names[i], Now: "-", Peak: format(peaks[i])}
 		if n := len(points); n > 0 && points[n-1] != nil {
 			l.Now = format(float64(points[n-1][first+i]))
 		}

@@ -81,7 +81,7 @@ async function poll() {
 }
 
 label(document);
-if (live.length > 0 || retry) {
+if (document.querySelector("main [data-live]") || retry) {
   pause.hidden = false;
   pause.addEventListener("click", () => pause.setAttribute("aria-pressed", pause.getAttribute("aria-pressed") !== "true"));
   setTimeout(poll, every);
