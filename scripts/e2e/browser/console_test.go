@@ -134,10 +134,8 @@ func snapshots(b *tab) {
 	b.press("Find")
 	b.await(`document.querySelectorAll("tbody tr").length === 1`)
 	b.press("db", "There is no snapshot")
-	b.admin("volume", "snapshot", "schedule", "db", "--every", "7d", "--keep", "4w")
 	b.fill("New snapshot", "monday")
-	b.press("Take snapshot", "The snapshot is taken", "A schedule takes a snapshot every 7 days, and keeps 4w")
-	b.admin("volume", "snapshot", "schedule", "db", "--off")
+	b.press("Take snapshot", "The snapshot is taken")
 	b.check("volume")
 	b.fill("Name of the clone", "copy")
 	b.press("Clone", "The clone is ready", "Based on db@monday")
@@ -153,6 +151,8 @@ func snapshots(b *tab) {
 	b.fill("Type the name", "db")
 	b.press("Delete", "The snapshot is deleted")
 	b.await(`!document.body.innerText.includes("before-rollback")`)
+	b.admin("volume", "snapshot", "schedule", "aaa", "--every", "7d", "--keep", "4w") // not db: later flows count its snapshots
+	b.open("/volume?name=aaa", "A schedule takes a snapshot every 7 days, and keeps 4w")
 }
 
 func trash(b *tab) {
