@@ -226,10 +226,10 @@ func toolsSanitize() []toolStep {
 			`LBA: 0x0000000000000000  blocks: +131072  deallocated$`,
 		}},
 		{
-			name: "sg_sanitize, overwrite", command: `head -c 512 /dev/urandom >pattern; sg_sanitize --overwrite --pattern=pattern --early --quick $b; sg_turs -vv $b`,
+			name: "sg_sanitize, overwrite", command: `head -c 512 /dev/urandom >pattern; sg_sanitize --overwrite --count=5 --pattern=pattern --early --quick $b; sg_turs -vv $b`,
 			status: exitNotReady, want: []string{`sanitize in progress$`, `Progress indication: \d`, ` 04 1b `},
 		},
-		{name: "sg_requests, progress", command: `for _ in $(seq 200); do
+		{name: "sg_requests, progress", command: `for _ in $(seq 600); do
 				said=$(sg_requests -p $b)
 				[[ $said = *Progress* ]] || break
 				echo "$said"
