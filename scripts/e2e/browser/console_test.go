@@ -151,8 +151,8 @@ func snapshots(b *tab) {
 	b.fill("Type the name", "db")
 	b.press("Delete", "The snapshot is deleted")
 	b.await(`!document.body.innerText.includes("before-rollback")`)
-	b.admin("volume", "snapshot", "schedule", "aaa", "--every", "7d", "--keep", "4w") // not db: later flows count its snapshots
-	b.open("/volume?name=aaa", "A schedule takes a snapshot every 7 days, and keeps 4w")
+	b.admin("volume", "snapshot", "schedule", "aaa", "--every", "60h", "--keep", "4w") // not db: later flows count its snapshots
+	b.open("/volume?name=aaa", "A schedule takes a snapshot every 60h, and keeps 4w")
 }
 
 func trash(b *tab) {

@@ -104,20 +104,7 @@ func printSchedules(s *verb.Session, all []*metav1.Schedule) error {
 	return s.Print(out, func(w io.Writer) {
 		verb.Row(w, "VOLUMES", "EVERY", "KEEP", "LAST", "NEXT", "ERROR")
 		for _, c := range out {
-			verb.Row(w, strings.Join(c.Volumes, ","), spanText(c.EverySeconds), c.Keep, clock(c.LastUnixMs), clock(c.NextUnixMs), verb.Dash(c.Error))
+			verb.Row(w, strings.Join(c.Volumes, ","), verb.SpanText(c.EverySeconds), c.Keep, clock(c.LastUnixMs), clock(c.NextUnixMs), verb.Dash(c.Error))
 		}
 	})
-}
-
-// spanText formats seconds in the largest unit of which they are a whole number.
-func spanText(seconds uint64) string {
-	for _, u := range []struct {
-		name    string
-		seconds uint64
-	}{{"d", 24 * 3600}, {"h", 3600}, {"m", 60}} {
-		if seconds%u.seconds == 0 {
-			return fmt.Sprint(seconds/u.seconds, u.name)
-		}
-	}
-	return fmt.Sprint(seconds, "s")
 }

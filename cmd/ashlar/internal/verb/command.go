@@ -304,6 +304,19 @@ func Span(flag, text string) (time.Duration, error) {
 	return d, nil
 }
 
+// SpanText formats seconds in the largest unit of which they are a whole number.
+func SpanText(seconds uint64) string {
+	for _, u := range []struct {
+		name    string
+		seconds uint64
+	}{{"d", 24 * 3600}, {"h", 3600}, {"m", 60}} {
+		if seconds%u.seconds == 0 {
+			return fmt.Sprint(seconds/u.seconds, u.name)
+		}
+	}
+	return fmt.Sprint(seconds, "s")
+}
+
 // MustFlag marks a flag as required.
 func MustFlag(c *cobra.Command, name string) {
 	if err := c.MarkFlagRequired(name); err != nil {
