@@ -3,7 +3,7 @@
 //
 //	imports_test.go    who may import whom: one table, and the bans that it implies
 //	purity_test.go     calls that the pure packages never make (clock, sleep, timers)
-//	shape_test.go      package comments, names, init functions, sizes, leftovers, paths of a machine
+//	shape_test.go      package comments, names, init functions, length of functions, leftovers, paths of a machine
 //	commands_test.go   gofmt, go vet, go mod tidy -diff, generated code against its .proto files
 //	docs_test.go       tests that docs/bugs.md names, links between pages
 //

@@ -11,7 +11,7 @@ import (
 	"testing"
 )
 
-// funcLinesMax bounds a function. Generated code and tests are not counted. TestRatchet has the limits of packages and types.
+// funcLinesMax bounds a function. Generated code and tests are not counted.
 const funcLinesMax = 70
 
 // checkPackageComments finds packages in which no file has a package comment.
