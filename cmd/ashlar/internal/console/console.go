@@ -242,6 +242,7 @@ func (c *Console) routes() http.Handler {
 		"/users":   {name: "users", show: users, changes: changes{"create": createUser, "remove": removeUser}},
 		"/audit":   {name: "audit", show: audit},
 		"/account": {name: "account", show: account, changes: changes{"password": setPassword, "sign-out": signOut}},
+		"/link":    {name: "link", show: link, public: true},
 		"/sign-in": {name: "sign-in", show: signInPage, changes: changes{"password": signIn, "token": signIn}, public: true},
 	} {
 		mux.HandleFunc("GET "+path, c.serve(p))

@@ -11,11 +11,14 @@
 //  3. Tokens and passwords go to metaservers over TLS only, and only to those with the cluster's authority.
 //  4. Off loopback the console speaks HTTPS, and takes no visitor without a token unless it is told to.
 //  5. Every page works without its script. The script fetches the page again and takes over the parts with data-live.
+//  6. A request body is read only after its caller is authenticated. The exception is the sign-in form, which is small.
+//  7. Templates and changes write addresses from the root (href="/volumes"). They are made relative on the way out.
 //
 // The files:
 //
 //	command.go console.go certificate.go   the command; listener, routes and guards; HTTPS
 //	visit.go text.go                       one request, from the cookie to the template; the functions of templates
+//	address.go cookie.go                   addresses below a path prefix; the cookie, and links from other sites
 //	overview.go cluster.go hosts.go        the pages that show the cluster
 //	volumes.go volume.go                   all volumes and the trash; one volume
 //	export.go confirm.go                   the way of a volume to a host; the changes that destroy data

@@ -35,7 +35,7 @@ func signIn(ctx context.Context, v *visit) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	http.SetCookie(v.w, v.c.cookie(r.GetSecret(), signInLife))
+	http.SetCookie(v.w, v.cookie(r.GetSecret(), signInLife))
 	return "/", nil
 }
 
@@ -48,7 +48,7 @@ func signOut(ctx context.Context, v *visit) (string, error) {
 	if _, err := v.trust.SignOut(ctx, &metav1.SignOutRequest{}); err != nil {
 		return "", err
 	}
-	http.SetCookie(v.w, v.c.cookie("", -time.Second))
+	http.SetCookie(v.w, v.cookie("", -time.Second))
 	return "/sign-in", nil
 }
 

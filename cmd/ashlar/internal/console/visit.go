@@ -1,12 +1,10 @@
 package console
 
 import (
-	"bytes"
 	"cmp"
 	"context"
+	"io"
 	"net/http"
-	"net/url"
-	"regexp"
 	"strconv"
 	"strings"
 	"time"
@@ -21,8 +19,8 @@ import (
 const (
 	// lookPatience bounds the calls for a page, and changePatience those for a change.
 	lookPatience, changePatience = 6 * time.Second, time.Minute
-	// formMax bounds a form, in bytes.
-	formMax = 64 << 10
+	// formMax bounds a form, in bytes, and publicFormMax one that is read without authentication.
+	formMax, publicFormMax = 64 << 10, 8 << 10
 	// rowsMax bounds the rows of a table. Further rows are on further pages.
 	rowsMax = 100
 )
@@ -93,32 +91,9 @@ var done = map[string]string{
 	"removed": "The user is removed.", "password": "The password is set.",
 }
 
-// address returns a path with values, which come in pairs.
-func address(path string, pairs ...any) string {
-	q := url.Values{}
-	for i := 0; i+1 < len(pairs); i += 2 {
-		q.Set(text(pairs[i]), text(pairs[i+1]))
-	}
-	return path + "?" + q.Encode()
-}
-
-// cookie returns the cookie for a token. Browsers take the prefix __Host- over HTTPS only.
-func (c *Console) cookie(secret string, life time.Duration) *http.Cookie {
-	k := &http.Cookie{Name: "ashlar", Value: secret, Path: "/", MaxAge: int(life.Seconds()), HttpOnly: true, SameSite: http.SameSiteStrictMode}
-	if c.fingerprint != "" {
-		k.Name, k.Secure = "__Host-ashlar", true
-	}
-	return k
-}
-
-var secretForm = regexp.MustCompile(`^[0-9a-f]{1,128}$`)
-
 // identify connects the visit to the metaservers, and finds its user.
 func (v *visit) identify(ctx context.Context) (context.Context, error) {
-	secret := ""
-	if k, err := v.r.Cookie(v.c.cookie("", 0).Name); err == nil && secretForm.MatchString(k.Value) {
-		secret = k.Value
-	}
+	secret := v.secret()
 	ask, cancel := context.WithTimeout(ctx, lookPatience)
 	defer cancel()
 	ask, conn, err := v.c.connect(ask, secret)
@@ -133,25 +108,39 @@ func (v *visit) identify(ctx context.Context) (context.Context, error) {
 	return ctx, err
 }
 
+// admit authenticates the visitor, and then reads the form. If it returns false, it has sent the response.
+func (v *visit) admit(p page) (context.Context, bool) {
+	ctx, limit := v.r.Context(), int64(publicFormMax)
+	if !p.public {
+		if v.linked() {
+			v.redirect(address("/link", "to", v.r.URL.RequestURI()))
+			return ctx, false
+		}
+		var err error
+		if ctx, err = v.identify(ctx); status.Code(err) == codes.Unauthenticated {
+			v.toSignIn()
+			return ctx, false
+		} else if err != nil {
+			v.trouble(err)
+			return ctx, false
+		}
+		limit = formMax
+	}
+	v.r.Body = http.MaxBytesReader(v.w, v.r.Body, limit)
+	if err := v.r.ParseForm(); err != nil {
+		v.trouble(status.Error(codes.InvalidArgument, "the form or the address is malformed or too long"))
+		return ctx, false
+	}
+	return ctx, true
+}
+
 // serve returns the handler of a page.
 func (c *Console) serve(p page) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
-		v, ctx := &visit{c: c, w: w, r: r, Page: p.name}, r.Context()
-		r.Body = http.MaxBytesReader(w, r.Body, formMax)
-		if err := r.ParseForm(); err != nil {
-			v.trouble(status.Error(codes.InvalidArgument, "the form or the address is not whole"))
+		v := &visit{c: c, w: w, r: r, Page: p.name}
+		ctx, ok := v.admit(p)
+		if !ok {
 			return
-		}
-		if !p.public {
-			var err error
-			if ctx, err = v.identify(ctx); status.Code(err) == codes.Unauthenticated {
-				http.SetCookie(w, c.cookie("", -time.Second))
-				http.Redirect(w, r, "/sign-in", http.StatusSeeOther)
-				return
-			} else if err != nil {
-				v.trouble(err)
-				return
-			}
 		}
 		code := http.StatusOK
 		if r.Method == http.MethodPost {
@@ -159,7 +148,7 @@ func (c *Console) serve(p page) http.HandlerFunc {
 			if err != nil {
 				v.Error, code = sentence(err), statusOf(err)
 			} else if next != "" {
-				http.Redirect(w, r, next, http.StatusSeeOther)
+				v.redirect(next)
 				return
 			}
 		}
@@ -207,14 +196,14 @@ func missing(context.Context, *visit) (data, error) {
 }
 
 func (v *visit) render(code int) {
-	var out bytes.Buffer
+	var out strings.Builder
 	if err := v.c.pages[v.Page].ExecuteTemplate(&out, "layout", v); err != nil {
 		http.Error(v.w, "The page has a defect: "+err.Error(), http.StatusInternalServerError)
 		return
 	}
 	v.w.Header().Set("Content-Type", "text/html; charset=utf-8")
 	v.w.WriteHeader(code)
-	_, _ = v.w.Write(out.Bytes()) // the browser is gone then
+	_, _ = io.WriteString(v.w, v.relative(out.String())) // the browser is gone then
 }
 
 // rows is one page of a table.
