@@ -116,7 +116,8 @@ func (c *Console) URL() string {
 func (c *Console) Run(ctx context.Context) error {
 	ctx, cancel := context.WithCancel(ctx)
 	server := &http.Server{
-		Handler: c.guard(http.NewCrossOriginProtection().Handler(c.routes())), BaseContext: func(net.Listener) context.Context { return ctx },
+		Handler:           door.WithTimeout(c.guard(http.NewCrossOriginProtection().Handler(c.routes()))),
+		BaseContext:       func(net.Listener) context.Context { return ctx },
 		ReadHeaderTimeout: 10 * time.Second, ReadTimeout: 30 * time.Second, WriteTimeout: 2 * changePatience, IdleTimeout: time.Minute,
 		MaxHeaderBytes: 32 << 10,
 		ErrorLog:       zap.NewStdLog(zap.NewNop()), // each browser that doubts the certificate would make a line
@@ -219,10 +220,20 @@ func (c *Console) guard(next http.Handler) http.Handler {
 			defer func() { <-c.turns }()
 			next.ServeHTTP(w, r)
 		case <-time.After(lookPatience):
-			http.Error(w, fmt.Sprintf("The console is working on %d requests: try again.", requestsMax), http.StatusServiceUnavailable)
+			turnAway(w, r, status.Errorf(codes.Unavailable, "the console is working on %d requests: try again", requestsMax))
 		case <-r.Context().Done():
+			turnAway(w, r, status.FromContextError(r.Context().Err()).Err())
 		}
 	})
+}
+
+// turnAway refuses a request that got no turn, in the form that its caller expects.
+func turnAway(w http.ResponseWriter, r *http.Request, err error) {
+	if door.IsCall(r) {
+		door.Refuse(w, err)
+		return
+	}
+	http.Error(w, sentence(err), door.Status(err))
 }
 
 func (c *Console) routes() http.Handler {
@@ -253,8 +264,9 @@ func (c *Console) routes() http.Handler {
 	mux.HandleFunc("GET /", c.serve(page{name: "trouble", show: missing, public: true}))
 	mux.Handle("GET /static/{file}", http.FileServerFS(files))
 	mux.HandleFunc("GET /healthz", func(w http.ResponseWriter, _ *http.Request) { fmt.Fprintln(w, "ok") })
+	calls := door.Serve(c.connect)
 	for _, service := range door.Services {
-		mux.Handle("POST /"+service+"/", door.Serve(c.connect))
+		mux.Handle("POST /"+service+"/", calls)
 	}
 	return mux
 }

@@ -16,6 +16,7 @@ import (
 	"net/netip"
 	"net/url"
 	"strings"
+	"sync/atomic"
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
@@ -23,6 +24,7 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
+	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/storage/metaclient"
 )
 
@@ -82,10 +84,24 @@ func noStream(context.Context, *grpc.StreamDesc, *grpc.ClientConn, string, grpc.
 type client struct {
 	base, token string
 	http        *http.Client
+	// refusedBlocks is the size of a WriteImport that a proxy has refused as too large, or 0.
+	refusedBlocks atomic.Int64
 }
 
 // invoke sends a call over HTTP in the place of gRPC.
 func (c *client) invoke(ctx context.Context, method string, request, answer any, _ *grpc.ClientConn, _ grpc.UnaryInvoker, _ ...grpc.CallOption) error {
+	name := ""
+	if md, _ := metadata.FromOutgoingContext(ctx); len(md[metaclient.RequestKey]) > 0 {
+		name = md[metaclient.RequestKey][0]
+	}
+	if q, ok := request.(*metav1.WriteImportRequest); ok {
+		return c.writeImport(ctx, name, q, answer)
+	}
+	return c.post(ctx, method, name, request, answer)
+}
+
+// post sends one HTTP request. name is the request name, and may be empty.
+func (c *client) post(ctx context.Context, method, name string, request, answer any) error {
 	body, err := proto.Marshal(request.(proto.Message))
 	if err != nil {
 		return err
@@ -98,8 +114,8 @@ func (c *client) invoke(ctx context.Context, method string, request, answer any,
 	if c.token != "" {
 		r.Header.Set("Authorization", "Bearer "+c.token)
 	}
-	if md, _ := metadata.FromOutgoingContext(ctx); len(md[metaclient.RequestKey]) > 0 {
-		r.Header.Set(metaclient.RequestKey, md[metaclient.RequestKey][0])
+	if name != "" {
+		r.Header.Set(metaclient.RequestKey, name)
 	}
 	resp, err := c.http.Do(r)
 	if err == nil {
@@ -116,12 +132,27 @@ func (c *client) invoke(ctx context.Context, method string, request, answer any,
 	case resp.StatusCode == http.StatusOK && resp.Header.Get("Content-Type") == asProto:
 		return proto.Unmarshal(body, answer.(proto.Message))
 	}
+	return c.refusal(resp, body)
+}
+
+// refusal returns the error for a response without a result. One without a Connect body usually comes from a proxy.
+func (c *client) refusal(resp *http.Response, body []byte) error {
 	var f failure
 	_ = json.Unmarshal(body, &f) // without a known code it is no console
 	for code, known := range failures {
 		if known.name == f.Code {
 			return status.Error(code, f.Message)
 		}
+	}
+	switch resp.StatusCode {
+	case http.StatusTooManyRequests, http.StatusBadGateway, http.StatusServiceUnavailable, http.StatusGatewayTimeout:
+		return status.Errorf(codes.Unavailable, "HTTP status %s", resp.Status)
+	case http.StatusRequestEntityTooLarge:
+		return errTooLarge
+	case http.StatusUnauthorized:
+		return status.Errorf(codes.Unauthenticated, "%s answers %s: a proxy in front of the console must pass the header Authorization on", c.base, resp.Status)
+	case http.StatusForbidden:
+		return status.Errorf(codes.PermissionDenied, "%s answers %s: check the access rules of the proxy in front of the console", c.base, resp.Status)
 	}
 	return status.Errorf(codes.Unknown, "%s answers %s: see whether it is a console of ashlar", c.base, resp.Status)
 }

@@ -10,13 +10,14 @@ package door
 import (
 	"context"
 	"encoding/json"
-	"errors"
-	"fmt"
-	"io"
 	"mime"
 	"net/http"
+	"path"
+	"slices"
+	"strconv"
 	"strings"
 
+	"golang.org/x/sync/semaphore"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/metadata"
@@ -27,15 +28,26 @@ import (
 	"google.golang.org/protobuf/reflect/protoregistry"
 	"google.golang.org/protobuf/types/dynamicpb"
 
+	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/storage/metaclient"
 	"github.com/ashlar-storage/ashlar/storage/trust"
 )
 
-const (
-	// requestMax bounds a request, and answerMax an answer, in bytes.
-	requestMax, answerMax = 8 << 20, 64 << 20
-	asJSON, asProto       = "application/json", "application/proto"
-)
+const asJSON, asProto = "application/json", "application/proto"
+
+// codec is an encoding of requests and responses.
+type codec struct {
+	decode func([]byte, proto.Message) error
+	encode func(proto.Message) ([]byte, error)
+	values func([]byte, protoreflect.MessageDescriptor) int
+}
+
+// codecs has the codec for each content type. JSON with an unknown field is refused: if a misspelled chapSecret were
+// ignored, the call would succeed and do something else.
+var codecs = map[string]codec{
+	asJSON:  {protojson.Unmarshal, protojson.Marshal, jsonValues},
+	asProto: {proto.Unmarshal, proto.Marshal, protoValues},
+}
 
 // Services are the services that pass the door.
 var Services = []string{"ashlar.meta.v1.Admin", "ashlar.meta.v1.Trust", "ashlar.chunk.v1.Scrub"}
@@ -70,21 +82,59 @@ func Status(err error) int {
 // Connect returns the way to the metaservers for a caller. The secret of the token is empty without one.
 type Connect func(ctx context.Context, secret string) (context.Context, grpc.ClientConnInterface, error)
 
+// Refuse sends the error of a call.
+func Refuse(w http.ResponseWriter, err error) { refuseWith(w, Status(err), err) }
+
+func refuseWith(w http.ResponseWriter, httpStatus int, err error) {
+	st := status.Convert(err)
+	w.Header().Set("Content-Type", asJSON)
+	w.WriteHeader(httpStatus)
+	_ = json.NewEncoder(w).Encode(failure{failures[st.Code()].name, st.Message()}) // the caller is gone then
+}
+
+// IsCall reports whether a request is for one of the Services.
+func IsCall(r *http.Request) bool {
+	service, _, _ := strings.Cut(strings.TrimPrefix(r.URL.Path, "/"), "/")
+	return slices.Contains(Services, service)
+}
+
+type server struct {
+	connect Connect
+	// budget has dataMax bytes.
+	budget *semaphore.Weighted
+}
+
 // Serve returns the handler for the paths below the Services.
-func Serve(connect Connect) http.HandlerFunc {
-	return func(w http.ResponseWriter, r *http.Request) {
-		form, _, _ := mime.ParseMediaType(r.Header.Get("Content-Type"))
-		answer, err := pass(w, r, form, connect)
-		if err != nil {
-			st := status.Convert(err)
-			w.Header().Set("Content-Type", asJSON)
-			w.WriteHeader(Status(err))
-			_ = json.NewEncoder(w).Encode(failure{failures[st.Code()].name, st.Message()}) // the caller is gone then
-			return
-		}
-		w.Header().Set("Content-Type", form)
-		_, _ = w.Write(answer)
+func Serve(connect Connect) http.Handler {
+	return &server{connect: connect, budget: semaphore.NewWeighted(dataMax)}
+}
+
+func (s *server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	m, err := methodOf(r.URL.Path)
+	if err != nil {
+		Refuse(w, err)
+		return
 	}
+	form, _, _ := mime.ParseMediaType(r.Header.Get("Content-Type"))
+	c, known := codecs[form]
+	if !known {
+		w.Header().Set("Accept-Post", asJSON+", "+asProto)
+		refuseWith(w, http.StatusUnsupportedMediaType, status.Errorf(codes.InvalidArgument, "send the header Content-Type: %s or %s", asJSON, asProto))
+		return
+	}
+	if encoding := r.Header.Get("Content-Encoding"); encoding != "" && !strings.EqualFold(encoding, "identity") {
+		w.Header().Set("Accept-Encoding", "identity")
+		Refuse(w, status.Errorf(codes.Unimplemented, "Content-Encoding %.30q is not supported, only identity: send the request uncompressed", encoding))
+		return
+	}
+	answer, err := s.pass(w, r, m, c)
+	if err != nil {
+		Refuse(w, err)
+		return
+	}
+	w.Header().Set("Content-Type", form)
+	w.Header().Set("Content-Length", strconv.Itoa(len(answer))) // or a proxy with HTTP/1.0 takes a truncated response for complete
+	_, _ = w.Write(answer)
 }
 
 // methodOf returns the method at a path, if users may call it.
@@ -111,43 +161,64 @@ func secretOf(r *http.Request) (string, error) {
 	return token.Secret, nil
 }
 
-func pass(w http.ResponseWriter, r *http.Request, form string, connect Connect) ([]byte, error) {
-	m, err := methodOf(r.URL.Path)
-	if err != nil {
-		return nil, err
-	}
-	decode, encode := proto.Unmarshal, proto.Marshal
-	switch form {
-	case asJSON:
-		decode, encode = protojson.Unmarshal, protojson.Marshal
-	case asProto:
-	default:
-		return nil, status.Errorf(codes.InvalidArgument, "send the header Content-Type: %s or %s", asJSON, asProto)
-	}
+// admit has a metaserver authenticate the caller, and returns the connection for the call. It does not read the body.
+func (s *server) admit(r *http.Request) (context.Context, grpc.ClientConnInterface, error) {
 	secret, err := secretOf(r)
 	if err != nil {
-		return nil, err
+		return nil, nil, err
 	}
-	ctx, conn, err := connect(r.Context(), secret)
+	ctx, conn, err := s.connect(r.Context(), secret)
+	if err != nil {
+		return nil, nil, err
+	}
+	method := path.Base(r.URL.Path)
+	user, err := metav1.NewTrustClient(conn).ShowCaller(ctx, &metav1.ShowCallerRequest{})
+	if st := status.Convert(err); err != nil && st.Code() != codes.Unimplemented { // an older metaserver judges only the call itself
+		return nil, nil, status.Error(st.Code(), strings.Replace(st.Message(), "ShowCaller", method, 1))
+	}
+	// The metaserver checks the role for each call. This check only keeps a caller without the right out of the budget.
+	right := trust.Method(r.URL.Path, nil)
+	if rank, err := trust.ParseRank(user.GetRole()); err == nil && rank < right.Least && dataOf(r) > 0 {
+		return nil, nil, status.Errorf(codes.PermissionDenied, "%s is for %v, and this token has the role %v", method, right, rank)
+	}
+	return ctx, conn, nil
+}
+
+// pass sends a call on to the metaservers, and returns the encoded response.
+func (s *server) pass(w http.ResponseWriter, r *http.Request, m protoreflect.MethodDescriptor, c codec) ([]byte, error) {
+	ctx, conn, err := s.admit(r)
 	if err != nil {
 		return nil, err
 	}
-	body, err := io.ReadAll(http.MaxBytesReader(w, r.Body, requestMax))
-	if errors.As(err, new(*http.MaxBytesError)) {
-		return nil, status.Errorf(codes.ResourceExhausted, "a request has at most %d MiB", requestMax>>20)
+	if n := dataOf(r); n > 0 {
+		if err := reserve(ctx, s.budget, n); err != nil {
+			return nil, err
+		}
+		defer s.budget.Release(n)
 	}
-	request, answer := dynamicpb.NewMessage(m.Input()), dynamicpb.NewMessage(m.Output())
-	if err == nil && len(body) > 0 {
-		err = decode(body, request)
-	}
+	body, err := readBody(w, r)
 	if err != nil {
-		return nil, status.Error(codes.InvalidArgument, fmt.Sprintf("the request is no %s: %v", m.Input().Name(), err))
+		return nil, err
+	}
+	if c.values(body, m.Input()) > valuesMax {
+		return nil, status.Error(codes.ResourceExhausted, "the request has too many fields and list entries: api/meta/v1 has the limits")
+	}
+	request := dynamicpb.NewMessage(m.Input())
+	if len(body) > 0 {
+		if err := c.decode(body, request); err != nil {
+			return nil, status.Errorf(codes.InvalidArgument, "the request is no %s: %.300s", m.Input().Name(), err)
+		}
 	}
 	if name := r.Header.Get(metaclient.RequestKey); name != "" { // a repetition takes effect once
 		ctx = metadata.AppendToOutgoingContext(ctx, metaclient.RequestKey, name)
 	}
+	output, err := protoregistry.GlobalTypes.FindMessageByName(m.Output().FullName()) // generated types take less memory
+	if err != nil {
+		return nil, err
+	}
+	answer := output.New().Interface()
 	if err := conn.Invoke(ctx, r.URL.Path, request, answer); err != nil {
 		return nil, err
 	}
-	return encode(answer)
+	return c.encode(answer)
 }
