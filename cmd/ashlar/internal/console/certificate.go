@@ -5,7 +5,6 @@ import (
 	"crypto/ecdsa"
 	"crypto/elliptic"
 	"crypto/rand"
-	"crypto/tls"
 	"crypto/x509"
 	"crypto/x509/pkix"
 	"encoding/pem"
@@ -23,22 +22,19 @@ const certificateLife = 10 * 365 * 24 * time.Hour
 
 // certificate returns the certificate of the options. Without one it returns the console's own, and makes that at the
 // first start. host is the one that the console listens on.
-func (o *Options) certificate(host string) (tls.Certificate, error) {
+func (o *Options) certificate(host string) (*keyPair, error) {
 	if (o.CertFile == "") != (o.KeyFile == "") {
-		return tls.Certificate{}, errors.New("a certificate and its key go together: give --tls-cert and --tls-key")
+		return nil, errors.New("a certificate and its key go together: give --tls-cert and --tls-key")
 	}
 	own := filepath.Join(o.Dir, "console.pem")
 	if _, err := os.Stat(own); o.CertFile == "" && errors.Is(err, os.ErrNotExist) {
 		if err := makeCertificate(own, host); err != nil {
-			return tls.Certificate{}, fmt.Errorf("the certificate can not be made: %w: choose another --dir", err)
+			return nil, fmt.Errorf("the certificate can not be made: %w: choose another --dir", err)
 		}
 	}
-	file, key := cmp.Or(o.CertFile, own), cmp.Or(o.KeyFile, own)
-	c, err := tls.LoadX509KeyPair(file, key)
-	if err != nil {
-		return c, fmt.Errorf("%s and %s are no certificate and key in PEM form: %w", file, key, err)
-	}
-	return c, nil
+	p := &keyPair{certFile: cmp.Or(o.CertFile, own), keyFile: cmp.Or(o.KeyFile, own)}
+	_, err := p.load()
+	return p, err
 }
 
 // makeCertificate writes a self-signed certificate and its key to one file.

@@ -4,7 +4,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
+	"os/signal"
 	"path/filepath"
+	"sync"
 	"syscall"
 
 	"github.com/spf13/cobra"
@@ -29,17 +32,14 @@ func Command() *cobra.Command {
 			} else if err != nil {
 				return err
 			}
-			fmt.Fprintf(s.Out, "ready %s\n", console.URL())
-			if console.fingerprint != "" {
-				fmt.Fprintf(s.Out, "fingerprint %s\n", console.fingerprint)
-			}
-			return console.Run(ctx)
+			return serve(ctx, s, console)
 		})
 	verb.Lasting(c)
 	c.Long = c.Short + `.
 
 On a loopback address it speaks HTTP. On any other it speaks HTTPS, and visitors have to sign in. Each visitor has the rights of
-their own user. In a closed cluster give the console the context of a viewer, which it uses for the charts.`
+their own user. In a closed cluster give the console the context of a viewer, which it uses for the charts.
+Renewed certificate files are loaded within 5 seconds, or immediately after SIGHUP.`
 	c.Example = "  ashlar console\n  ashlar console --listen :7490 --context charts --tls-cert console.pem --tls-key console.key"
 	f := c.Flags()
 	f.StringVar(&o.Listen, "listen", "127.0.0.1:7490", "`HOST:PORT` for browsers and programs")
@@ -51,4 +51,21 @@ their own user. In a closed cluster give the console the context of a viewer, wh
 		_ = f.MarkHidden(name) // they have no effect here
 	}
 	return c
+}
+
+// serve prints the address of a console, and runs it. SIGHUP reloads its certificate.
+func serve(ctx context.Context, s *verb.Session, c *Console) error {
+	hangup := make(chan os.Signal, 1)
+	signal.Notify(hangup, syscall.SIGHUP)
+	defer signal.Stop(hangup)
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	fmt.Fprintf(s.Out, "ready %s\n", c.URL())
+	if c.keys != nil {
+		fmt.Fprintf(s.Out, "fingerprint %s\n", c.keys.fingerprint())
+		wg.Go(func() { c.keys.follow(ctx, hangup, s.Err.Note) })
+	}
+	return c.Run(ctx)
 }

@@ -54,11 +54,11 @@ type Options struct {
 type Console struct {
 	o        Options
 	listener net.Listener
-	// fingerprint is that of the certificate, empty with HTTP.
-	fingerprint string
-	pages       map[string]*template.Template
-	history     history.History
-	turns       chan struct{}
+	// keys is nil with HTTP.
+	keys    *keyPair
+	pages   map[string]*template.Template
+	history history.History
+	turns   chan struct{}
 	// own has the console's credentials, and open has none. signed carries the tokens of visitors, and is nil until the
 	// cluster's authority is known.
 	own, open *metaclient.Client
@@ -76,15 +76,12 @@ func Listen(o Options) (*Console, error) {
 	o.Anonymous = o.Anonymous || door.Loopback(host) && o.CertFile == ""
 	c := &Console{o: o, pages: parsePages(), turns: make(chan struct{}, requestsMax)}
 	c.blind.Store("")
-	var secure *tls.Config
+	var err error
 	if !door.Loopback(host) || o.CertFile != "" || o.KeyFile != "" {
-		certificate, err := o.certificate(host)
-		if err != nil {
+		if c.keys, err = o.certificate(host); err != nil {
 			return nil, err
 		}
-		secure, c.fingerprint = &tls.Config{Certificates: []tls.Certificate{certificate}}, door.Fingerprint(certificate.Certificate[0])
 	}
-	var err error
 	if c.own, err = metaclient.Dial(o.Metaservers, metaclient.Options{Identity: o.Identity}); err != nil {
 		return nil, err
 	}
@@ -94,8 +91,8 @@ func Listen(o Options) (*Console, error) {
 	if c.listener, err = net.Listen("tcp", o.Listen); err != nil {
 		return nil, err
 	}
-	if secure != nil {
-		c.listener = tls.NewListener(c.listener, secure)
+	if c.keys != nil {
+		c.listener = tls.NewListener(c.listener, &tls.Config{GetCertificate: c.keys.get})
 	}
 	return c, nil
 }
@@ -106,7 +103,7 @@ func (c *Console) URL() string {
 	if _, port, _ := net.SplitHostPort(u.Host); configs.Wildcard(u.Host) {
 		u.Host = net.JoinHostPort("localhost", port)
 	}
-	if c.fingerprint != "" {
+	if c.keys != nil {
 		u.Scheme = "https"
 	}
 	return u.String()
@@ -211,7 +208,7 @@ func (c *Console) guard(next http.Handler) http.Handler {
 		} {
 			w.Header().Set(name, value)
 		}
-		if c.fingerprint == "" && !door.Loopback((&url.URL{Host: r.Host}).Hostname()) {
+		if c.keys == nil && !door.Loopback((&url.URL{Host: r.Host}).Hostname()) {
 			http.Error(w, "This console answers at "+c.URL()+" only. For other machines start it with --listen.", http.StatusMisdirectedRequest)
 			return
 		}

@@ -17,6 +17,7 @@
 // The files:
 //
 //	command.go console.go certificate.go   the command; listener, routes and guards; HTTPS
+//	renew.go                               reloading of the certificate
 //	visit.go text.go                       one request, from the cookie to the template; the functions of templates
 //	address.go cookie.go                   addresses below a path prefix; the cookie, and links from other sites
 //	overview.go cluster.go hosts.go        the pages that show the cluster
