@@ -2,6 +2,7 @@ package gateway
 
 import (
 	"slices"
+	"strings"
 	"time"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
@@ -34,7 +35,9 @@ func (r *reports) links() *metav1.Links {
 	r.looked = time.Now()
 	out := &metav1.Links{Metaservers: r.metaservers}
 	for id, b := range r.router.Broken() {
-		out.Broken = append(out.Broken, &metav1.BrokenLink{Chunkserver: uint64(id), ForMs: uint64(b.For.Milliseconds()), Cause: b.Cause})
+		out.Broken = append(out.Broken, &metav1.BrokenLink{
+			Chunkserver: uint64(id), ForMs: uint64(b.For.Milliseconds()), Cause: strings.ToValidUTF8(b.Cause, "\uFFFD"),
+		})
 	}
 	return out
 }

@@ -20,9 +20,33 @@ const (
 	reportEveryFew = 5 * time.Second
 )
 
-// reportSessions reports the sessions to the metaserver, for administrators, until ctx ends.
+// reportFailuresMax is the number of consecutive failed reports at which the gateway logs a warning. Fewer fail during a
+// failover of the metaservers.
+const reportFailuresMax = 10
+
+// reportFailures counts consecutive failed reports of the sessions.
+type reportFailures int
+
+// note logs the result of a report.
+func (n *reportFailures) note(log *zap.Logger, err error) {
+	if err == nil {
+		if *n >= reportFailuresMax {
+			log.Info("sessions are reported again")
+		}
+		*n = 0
+		return
+	}
+	if *n++; *n == reportFailuresMax {
+		log.Warn("cannot report the sessions: session lists are outdated, and rollbacks are refused", zap.Error(err))
+		return
+	}
+	log.Debug("report of the sessions", zap.Error(err))
+}
+
+// reportSessions reports the sessions to the metaserver until ctx ends.
 func (g *Gateway) reportSessions(ctx context.Context, node metav1.NodeClient) error {
 	var last time.Time
+	var failures reportFailures
 	for count := 0; ; {
 		if p, n := g.portal.Load(), len(g.registry.Sessions()); p != nil && (n <= sessionsFew || n != count || time.Since(last) >= reportEveryFew) {
 			list := newSessions(p.Sessions())
@@ -30,9 +54,7 @@ func (g *Gateway) reportSessions(ctx context.Context, node metav1.NodeClient) er
 			attempt, cancel := context.WithTimeout(ctx, registerTimeout)
 			_, err := node.ReportSessions(attempt, &metav1.ReportSessionsRequest{Gateway: g.id.Load(), Sessions: list})
 			cancel()
-			if err != nil {
-				g.log.Debug("report of the sessions", zap.Error(err))
-			}
+			failures.note(g.log, err)
 		}
 		select {
 		case <-time.After(reportEvery):

@@ -100,7 +100,7 @@ func (n *negotiation) answer(p Pair) (string, error) {
 func (n *negotiation) declared(p Pair) string {
 	switch p.Key {
 	case keyInitiatorAlias:
-		n.alias = p.Value
+		n.alias = validAlias(p.Value)
 	case keyMaxRecvDataSegmentLength:
 		v, ok := parseNumber(p.Value, lengthMin, lengthMax)
 		if !ok {

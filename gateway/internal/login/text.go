@@ -126,10 +126,18 @@ func keyByte(c byte) bool {
 	return strings.IndexByte(".-+@_#/", c) >= 0
 }
 
+// validAlias returns an alias as valid UTF-8 of at most MaxValueLen bytes. Hosts send their names in any encoding, and
+// checkPair lets a value with commas be as long as the whole text.
+func validAlias(value string) string {
+	value = strings.ToValidUTF8(value, "\uFFFD")
+	return strings.ToValidUTF8(value[:min(len(value), MaxValueLen)], "") // the limit may split the last character
+}
+
+// appendPair appends one pair. A NUL in the value would start another pair, so it is replaced.
 func appendPair(dst []byte, key, value string) []byte {
 	dst = append(dst, key...)
 	dst = append(dst, '=')
-	dst = append(dst, value...)
+	dst = append(dst, strings.ReplaceAll(value, "\x00", "\uFFFD")...)
 	return append(dst, 0)
 }
 

@@ -5,6 +5,8 @@ import (
 	"encoding/binary"
 	"encoding/hex"
 	"strings"
+	"unicode"
+	"unicode/utf8"
 
 	"github.com/ashlar-storage/ashlar/storage/reservation"
 )
@@ -76,7 +78,7 @@ func parseTransportID(p []byte) (n reservation.Nexus, length int, ok bool) {
 		return n, 0, false
 	}
 	n.Initiator = strings.ToLower(name)
-	return n, length, properName(n.Initiator)
+	return n, length, utf8.ValidString(name) && properName(n.Initiator)
 }
 
 // properName reports whether name can be an iSCSI name.
@@ -84,10 +86,8 @@ func properName(name string) bool {
 	if len(name) > nameMax {
 		return false
 	}
-	for i := range len(name) {
-		if name[i] <= ' ' || name[i] == ',' || name[i] == 0x7F {
-			return false
-		}
+	if strings.ContainsFunc(name, func(r rune) bool { return unicode.IsControl(r) || unicode.IsSpace(r) || r == ',' }) {
+		return false
 	}
 	return strings.HasPrefix(name, "iqn.") || strings.HasPrefix(name, "eui.") || strings.HasPrefix(name, "naa.")
 }
