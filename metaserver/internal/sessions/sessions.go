@@ -4,28 +4,17 @@ package sessions
 
 import (
 	"cmp"
-	"context"
 	"slices"
-	"strings"
 	"sync"
 	"time"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/refuse"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/topology"
-	"github.com/ashlar-storage/ashlar/storage/awaited"
 )
 
-const (
-	// reportMax bounds the sessions in the report of one gateway.
-	reportMax = 4096
-	// freshMax bounds the wait for new reports. Gateways send one within a second after a login or logout.
-	freshMax = 1500 * time.Millisecond
-	// freshPoll is how often that wait looks.
-	freshPoll = 10 * time.Millisecond
-	// namedMax bounds the hosts that a refusal names.
-	namedMax = 3
-)
+// reportMax bounds the sessions in the report of one gateway.
+const reportMax = 4096
 
 // Table has the last report of each gateway. Its zero value has none.
 type Table struct {
@@ -84,38 +73,4 @@ func (t *Table) List(gateways []topology.Gateway, r *metav1.ListSessionsRequest)
 		}
 	}
 	return out, nil
-}
-
-// Unused refuses the rollback of a volume while a host is logged in to a target with one of its LUNs ("IQN/LUN"). It waits
-// a short while for new reports. So a host that has just logged in or out counts as such.
-func (t *Table) Unused(ctx context.Context, gateways []topology.Gateway, volume string, luns []string) error {
-	defer awaited.On(ctx, func(context.Context) string { return "the gateways of the volume's hosts" })()
-	var hosts []string
-	began := time.Now()
-	for _, g := range gateways {
-		if !g.MayServe || len(luns) == 0 {
-			continue
-		}
-		for ctx.Err() == nil && !t.of(g.ID).at.After(began) && time.Since(began) < freshMax {
-			time.Sleep(freshPoll)
-		}
-		r := t.of(g.ID)
-		if r.at.IsZero() {
-			return refuse.As(refuse.State, "gateway %s has not told yet which hosts are logged in: try again in a moment", g.Name)
-		}
-		for _, s := range r.list {
-			if slices.ContainsFunc(luns, func(l string) bool { return strings.HasPrefix(l, s.GetTarget()+"/") }) {
-				hosts = append(hosts, s.GetInitiator())
-			}
-		}
-	}
-	slices.Sort(hosts)
-	if hosts = slices.Compact(hosts); len(hosts) == 0 {
-		return ctx.Err()
-	}
-	if len(hosts) > namedMax {
-		hosts = append(hosts[:namedMax], "more")
-	}
-	return refuse.As(refuse.State, "hosts are logged in to volume %q: %s. Their caches would damage the old content. Log them out, or unmount "+
-		"the volume on each of them and give --attached", volume, strings.Join(hosts, ", "))
 }

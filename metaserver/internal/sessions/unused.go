@@ -1,0 +1,84 @@
+package sessions
+
+import (
+	"context"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/ashlar-storage/ashlar/metaserver/internal/names"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/refuse"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/topology"
+	"github.com/ashlar-storage/ashlar/storage/awaited"
+)
+
+const (
+	// freshMax bounds the wait for new reports. Gateways send one every second, or every 5 to 6 s if they have many sessions.
+	freshMax = 8 * time.Second
+	// freshPoll is how often that wait looks.
+	freshPoll = 10 * time.Millisecond
+	// namedMax bounds the hosts that a refusal names.
+	namedMax = 3
+)
+
+// Unused refuses the rollback of a volume unless every gateway reports, after the call began, that no host is logged in to a
+// target with one of the volume's LUNs ("IQN/LUN").
+//
+// A gateway that is down counts too. It may only have lost the metaservers and still serve, and otherwise its hosts keep
+// their caches while they wait for it.
+func (t *Table) Unused(ctx context.Context, gateways []topology.Gateway, volume string, luns []string) error {
+	if len(luns) == 0 {
+		return ctx.Err()
+	}
+	defer awaited.On(ctx, func(context.Context) string { return "the gateways of the volume's hosts" })()
+	var hosts []string
+	var unknown error
+	began := time.Now()
+	for i := range gateways {
+		g := &gateways[i]
+		r, fresh := t.await(ctx, g, began)
+		if !fresh {
+			unknown = unreported(g, volume)
+			continue
+		}
+		for _, s := range r.list {
+			if slices.ContainsFunc(luns, func(l string) bool { return strings.HasPrefix(l, s.GetTarget()+"/") }) {
+				hosts = append(hosts, s.GetInitiator())
+			}
+		}
+	}
+	if err := ctx.Err(); err != nil {
+		return err
+	}
+	slices.Sort(hosts)
+	if hosts = slices.Compact(hosts); len(hosts) == 0 {
+		return unknown
+	}
+	if len(hosts) > namedMax {
+		hosts = append(hosts[:namedMax], "more")
+	}
+	return refuse.As(refuse.State, "hosts are logged in to volume %q: %s. Their caches would damage the old content. Log them out, or unmount "+
+		"the volume on each of them and give --attached", volume, strings.Join(hosts, ", "))
+}
+
+// await waits for a report that arrives after began, and reports whether one did. It does not wait for a gateway that is down.
+func (t *Table) await(ctx context.Context, g *topology.Gateway, began time.Time) (report, bool) {
+	for {
+		r := t.of(g.ID)
+		if fresh := r.at.After(began); fresh || !g.MayServe || ctx.Err() != nil || time.Since(began) >= freshMax {
+			return r, fresh
+		}
+		time.Sleep(freshPoll)
+	}
+}
+
+// unreported returns the refusal for a gateway without a fresh report.
+func unreported(g *topology.Gateway, volume string) error {
+	name, attached := names.Shell(g.Name), "Or unmount the volume on every host and give --attached"
+	if g.Up {
+		return refuse.As(refuse.State, "gateway %s does not report its sessions, so hosts may be using volume %q through it. "+
+			"Retry, and restart the gateway if this persists. %s", name, volume, attached)
+	}
+	return refuse.As(refuse.State, "gateway %s is down or cannot reach the metaservers, so hosts may still have volume %q mounted through it. "+
+		"Start it, or remove it if it is gone for good (ashlar gateway remove %[1]s). %[3]s", name, volume, attached)
+}
