@@ -35,6 +35,7 @@ import (
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/cli"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/console"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/daemon"
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/nodes"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/usage"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/verb"
 )
@@ -51,9 +52,7 @@ func run(args []string) int {
 		<-ctx.Done()
 		stop()
 	}()
-	root := newRoot()
-	root.SetArgs(args)
-	if err := root.ExecuteContext(ctx); err != nil {
+	if err := execute(ctx, newRoot(), args); err != nil {
 		exit := &verb.Exit{Status: 1, Err: err}
 		if errors.As(err, &exit); exit.Err != nil {
 			fmt.Fprintf(os.Stderr, "ashlar: %v\n", err)
@@ -61,6 +60,13 @@ func run(args []string) int {
 		return exit.Status
 	}
 	return 0
+}
+
+// execute runs a command line.
+func execute(ctx context.Context, root *cobra.Command, args []string) error {
+	root.SetArgs(args)
+	c, err := root.ExecuteContextC(ctx)
+	return nodes.CheckFailure(c, args, err)
 }
 
 // isTerminal tells whether f is a terminal.

@@ -251,7 +251,7 @@ func TestFaultNetwork(t *testing.T) {
 	}
 	flows("lists")
 	r.kill("m2")
-	if out, exit := r.ashlar("cluster status --check --timeout 1s"); exit != 3 || !strings.HasPrefix(out, "UNKNOWN") {
+	if out, exit := r.ashlar("cluster status --check --timeout 1s"); exit != 2 || !strings.HasPrefix(out, "CRITICAL: no metaserver answered") {
 		t.Errorf("without metaservers: exit status %d: %s", exit, out)
 	}
 	io.stop()

@@ -3,7 +3,6 @@ package nodes
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"io"
 
@@ -97,18 +96,7 @@ func clusterStatus() *cobra.Command {
 			}
 			return s.Print(o, func(w io.Writer) { o.table(w) })
 		})
-	c.Flags().BoolVar(&check, "check", false, "for monitoring: end with 0 (healthy), 1 (warning), 2 (critical) or 3 (no answer)")
-	run := c.RunE
-	c.RunE = func(c *cobra.Command, args []string) error {
-		err := run(c, args)
-		if !check || err == nil || errors.As(err, new(*verb.Exit)) {
-			return err
-		}
-		if c.Flag("output").Value.String() != "json" {
-			fmt.Fprintln(c.OutOrStdout(), "UNKNOWN: the cluster has not told its status")
-		}
-		return &verb.Exit{Status: checkUnknown, Err: err}
-	}
+	c.Flags().BoolVar(&check, "check", false, "for monitoring: exit with 0 (healthy), 1 (warning), 2 (critical or no response) or 3 (check failed)")
 	return c
 }
 
