@@ -32,9 +32,10 @@ type Kind struct {
 	Metric string
 }
 
-// Expression returns the expression of Prometheus that holds while the alarm is raised.
+// Expression returns the expression of Prometheus that holds while the alarm is raised. It drops the label
+// instance, so that an alert stays the same one when another metaserver takes over.
 func (k *Kind) Expression() string {
-	return cmp.Or(k.Metric, fmt.Sprintf(`ashlar_metaserver_alarms{id=%q} > 0`, k.ID))
+	return cmp.Or(k.Metric, fmt.Sprintf(`max without (instance) (ashlar_metaserver_alarms{id=%q}) > 0`, k.ID))
 }
 
 // With has the values for the names in a Kind's texts. The name "chunkserver" is for the id of one.

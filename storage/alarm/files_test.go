@@ -49,21 +49,21 @@ func manual() string {
 	return out
 }
 
-// rules returns the rules. A warning waits for longer than a restart takes.
+// rules returns the rules. A warning waits for longer than a restart takes. keep_firing_for bridges a failover:
+// for a while no metaserver is active, and then the new one waits for heartbeats before it raises alarms.
 func rules() string {
-	out := "# Rules for Prometheus. \"make alarms\" makes this file from storage/alarm/table.go.\ngroups:\n  - name: ashlar\n    rules:\n"
+	out := "# Rules for Prometheus 2.42 or later. \"make alarms\" makes this file from storage/alarm/table.go.\ngroups:\n  - name: ashlar\n    rules:\n"
 	for _, k := range All {
 		title := "Ashlar"
 		for word := range strings.SplitSeq(k.ID, "-") {
 			title += plain(word)
 		}
-		out += fmt.Sprintf("      - alert: %s\n        expr: %q\n        for: %s\n        labels: {id: %s, severity: %s}\n", title, k.Expression(),
-			map[Severity]string{Warning: "2m", Critical: "30s"}[k.Severity], k.ID, k.Severity)
-		advice := plain(k.Remedy)
+		out += fmt.Sprintf("      - alert: %s\n        expr: %q\n        for: %s\n", title, k.Expression(), map[Severity]string{Warning: "2m", Critical: "30s"}[k.Severity])
 		if k.Metric == "" {
-			advice += " (ashlar cluster status has the details.)"
+			out += "        keep_firing_for: 2m\n"
 		}
-		out += fmt.Sprintf("        annotations:\n          summary: %q\n          description: %q\n", k.Title, advice)
+		out += fmt.Sprintf("        labels: {id: %s, severity: %s}\n", k.ID, k.Severity)
+		out += fmt.Sprintf("        annotations:\n          summary: %q\n          description: %q\n", k.Title, description(k))
 	}
 	return out
 }
