@@ -3,8 +3,10 @@ package main
 import (
 	"bufio"
 	"context"
+	"errors"
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"syscall"
@@ -14,44 +16,47 @@ import (
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/scripts/kept"
 	"github.com/ashlar-storage/ashlar/storage/level"
-	"github.com/ashlar-storage/ashlar/storage/metaclient"
+	"github.com/ashlar-storage/ashlar/storage/trust"
 )
 
 // TestKeptClusters: this release opens the clusters that earlier ones wrote, finds everything in them again, finishes the upgrade, and finds it
-// once more. scripts/kept.sh has written them.
+// once more. scripts/kept.sh has written them: level-1 with 8d75519, level-4 with 95d1281.
 func TestKeptClusters(t *testing.T) {
-	files, err := filepath.Glob("testdata/level-*.tar.gz")
-	if err != nil || len(files) == 0 {
-		t.Fatal("there are none: ", err)
-	}
-	for _, file := range files {
-		t.Run(strings.TrimSuffix(filepath.Base(file), ".tar.gz"), func(t *testing.T) {
-			dir := t.TempDir()
-			if err := kept.Unpack(file, dir); err != nil {
-				t.Fatal(err)
-			}
-			want, err := os.ReadFile(filepath.Join(dir, "kept.json"))
-			if err != nil {
-				t.Fatal(err)
-			}
-			for i := range 3 {
-				out, err := program(t.Context(), "fsck", filepath.Join(dir, "chunkserver-"+string(rune('1'+i)))).CombinedOutput()
-				if err != nil {
-					t.Errorf("%v: %s", err, out)
-				}
-			}
-			keptRun(t, dir, string(want))
+	for name, run := range map[string]func(*testing.T){"level-1": keptFirst, "level-4": keptClosed, "level-4-backup": keptBackup} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			run(t)
 		})
 	}
 }
 
-// keptRun runs the cluster in dir, looks at it before and after the end of the upgrade.
-func keptRun(t *testing.T, dir, want string) {
-	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
-	defer cancel()
+// unpackKept unpacks a cluster and runs fsck on it. It returns the directory and the stored description.
+func unpackKept(t *testing.T, name string) (dir, want string) {
+	t.Helper()
+	dir = t.TempDir()
+	if err := kept.Unpack(filepath.Join("testdata", name+".tar.gz"), dir); err != nil {
+		t.Fatal(err)
+	}
+	text, err := os.ReadFile(filepath.Join(dir, "kept.json"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	for i := range 3 {
+		out, err := program(t.Context(), "fsck", filepath.Join(dir, "chunkserver-"+string(rune('1'+i)))).CombinedOutput()
+		if err != nil {
+			t.Errorf("%v: %s", err, out)
+		}
+	}
+	return dir, string(text)
+}
+
+// startKept runs the cluster in dir until the test ends. It calls starting, which may be nil, before it waits for the cluster to serve.
+func startKept(ctx context.Context, t *testing.T, dir string, starting func(kept.Closed)) kept.Closed {
+	t.Helper()
 	args := devAt(t, dir)
-	meta, portal := args[slices.Index(args, "--meta")+1], args[slices.Index(args, "--portal")+1]
-	dev := program(ctx, args...)
+	c := kept.Closed{Dir: dir, Meta: args[slices.Index(args, "--meta")+1], Command: program}
+	c.Portal = args[slices.Index(args, "--portal")+1]
+	dev := program(context.WithoutCancel(ctx), args...)
 	stdout, err := dev.StdoutPipe()
 	if err != nil {
 		t.Fatal(err)
@@ -60,21 +65,91 @@ func keptRun(t *testing.T, dir, want string) {
 	if err := dev.Start(); err != nil {
 		t.Fatal(err)
 	}
-	defer func() {
-		_ = dev.Process.Signal(syscall.SIGTERM)
+	context.AfterFunc(ctx, func() { _ = dev.Process.Signal(syscall.SIGTERM) })
+	t.Cleanup(func() {
+		stuck := time.AfterFunc(time.Minute, func() { _ = dev.Process.Kill() })
+		defer stuck.Stop()
 		if err := dev.Wait(); err != nil {
 			t.Error(err)
 		}
-	}()
+	})
+	if starting != nil {
+		starting(c)
+	}
 	if line, err := bufio.NewReader(stdout).ReadString('\n'); err != nil || !strings.HasPrefix(line, "ready ") {
 		t.Fatalf("%q, %v", line, err)
 	}
-	client, err := metaclient.Dial([]string{meta}, metaclient.Options{})
+	await(t, "an old certificate is renewed", func() bool {
+		id, err := trust.Open(filepath.Join(dir, "identity"), trust.Metaserver, nil)
+		return err == nil && (!id.Certified() || time.Until(id.Expires()) > trust.Life/2)
+	})
+	client, err := kept.Dial(dir, c.Meta)
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer client.Close()
-	c := kept.Cluster{Admin: client.Admin(), Portal: portal}
+	t.Cleanup(func() { _ = client.Close() })
+	c.Admin, c.Trust = client.Admin(), client.Trust()
+	return c
+}
+
+// keptTimeout bounds the test of one cluster.
+const keptTimeout = 3 * time.Minute
+
+// attachments matches the attachments of a volume in a description. They expire with a restore, and hosts get new ones.
+var attachments = regexp.MustCompile(`"initiators": (null|\[[^]]*has id[^]]*\])`)
+
+// checkClosed compares the metadata, the data and the credentials of a closed cluster.
+func checkClosed(ctx context.Context, t *testing.T, c kept.Closed, want string, restored bool) {
+	t.Helper()
+	got, err := c.Describe(ctx)
+	if restored {
+		got, want = attachments.ReplaceAllString(got, ""), attachments.ReplaceAllString(want, "")
+	}
+	if err != nil || got+"\n" != want {
+		t.Errorf("%v\n%s\nwant\n%s", err, got, want)
+	}
+	if err := errors.Join(c.Check(ctx), c.CheckTrash(ctx)); err != nil {
+		t.Error(err)
+	}
+}
+
+// keptClosed opens the closed cluster. Its schedule continues.
+func keptClosed(t *testing.T) {
+	ctx, cancel := context.WithTimeout(t.Context(), keptTimeout)
+	defer cancel()
+	dir, want := unpackKept(t, "level-4")
+	c := startKept(ctx, t, dir, nil)
+	if err := c.AwaitSchedule(ctx); err != nil {
+		t.Error(err)
+	}
+	checkClosed(ctx, t, c, want, false)
+}
+
+// keptBackup opens the closed cluster without its etcd, and restores its metadata backup.
+func keptBackup(t *testing.T) {
+	ctx, cancel := context.WithTimeout(t.Context(), keptTimeout)
+	defer cancel()
+	dir, want := unpackKept(t, "level-4")
+	if err := os.RemoveAll(filepath.Join(dir, "etcd-1")); err != nil {
+		t.Fatal(err)
+	}
+	c := startKept(ctx, t, dir, func(c kept.Closed) {
+		if _, err := c.Run(ctx, "cluster", "restore", filepath.Join(dir, kept.BackupFile), "--older"); err != nil {
+			t.Fatal(err)
+		}
+	})
+	if _, err := c.Run(ctx, "volume", "accept", "ledger"); err != nil { // it has a reservation
+		t.Error(err)
+	}
+	checkClosed(ctx, t, c, want, true)
+}
+
+// keptFirst checks the cluster of the first release before and after the end of the upgrade.
+func keptFirst(t *testing.T) {
+	ctx, cancel := context.WithTimeout(t.Context(), keptTimeout)
+	defer cancel()
+	dir, want := unpackKept(t, "level-1")
+	c := startKept(ctx, t, dir, nil).Cluster
 	look := func(when string, at level.Level) {
 		t.Helper()
 		s, err := c.Admin.UpgradeStatus(ctx, &metav1.UpgradeStatusRequest{})

@@ -120,12 +120,7 @@ func (c Cluster) use(ctx context.Context) error {
 			}
 		}
 	}
-	list := make([]byte, 24)
-	binary.BigEndian.PutUint16(list, 22)
-	binary.BigEndian.PutUint16(list[2:], 16)
-	binary.BigEndian.PutUint64(list[8:], uint64(hole.from/blockLen))
-	binary.BigEndian.PutUint32(list[16:], uint32((hole.to-hole.from)/blockLen))
-	if _, err := do(h, []byte{unmap, 0, 0, 0, 0, 0, 0, 0, 24, 0}, 0, list); err != nil {
+	if err := discard(h, hole.from, hole.to); err != nil {
 		return fmt.Errorf("unmapping: %w", err)
 	}
 	if err := errors.Join(prOut(h, register, 0, 0, aliceKey), prOut(h, reserve, writeExclusiveRegistrants, aliceKey, 0)); err != nil {
