@@ -36,6 +36,8 @@ import (
 const (
 	// messageMax bounds a received message in bytes: a heartbeat of a chunkserver with many copysets.
 	messageMax = 32 << 20
+	// headersMax bounds the headers of a call in bytes. They are decoded before the caller is known.
+	headersMax = 64 << 10
 	// streamsMax bounds the calls and streams of one connection.
 	streamsMax = 1000
 	// stopMax bounds the time that calls have to end when the server stops.
@@ -155,7 +157,7 @@ func (s *Server) Run(ctx context.Context) error {
 	server := grpc.NewServer(
 		s.o.Identity.ServerOption(),
 		grpc.UnaryInterceptor(s.rpc.Unary), grpc.StreamInterceptor(s.rpc.Stream),
-		grpc.MaxRecvMsgSize(messageMax), grpc.MaxConcurrentStreams(streamsMax),
+		grpc.MaxRecvMsgSize(messageMax), grpc.MaxHeaderListSize(headersMax), grpc.MaxConcurrentStreams(streamsMax),
 		grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{MinTime: 2 * time.Second, PermitWithoutStream: true}),
 		grpc.KeepaliveParams(keepalive.ServerParameters{Time: 10 * time.Second, Timeout: 5 * time.Second}),
 	)

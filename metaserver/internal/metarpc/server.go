@@ -162,7 +162,8 @@ func New(o Options) *Server {
 }
 
 // Register adds the services to a gRPC server with the interceptors Unary and Stream.
-func (s *Server) Register(g *grpc.Server) {
+func (s *Server) Register(server *grpc.Server) {
+	g := guarded{s, server}
 	metav1.RegisterAdminServer(g, newAdmin(s))
 	metav1.RegisterNodeServer(g, &node{s: s})
 	metav1.RegisterTrustServer(g, newTrust(s))
@@ -262,7 +263,7 @@ func (s *Server) Stream(srv any, stream grpc.ServerStream, info *grpc.StreamServ
 	ctx, cancel := context.WithCancel(context.WithValue(ctx, termKey{}, t))
 	defer cancel()
 	defer context.AfterFunc(t.ctx, cancel)()
-	in := &termStream{ServerStream: stream, ctx: ctx, s: s, t: t}
+	in := &termStream{ServerStream: s.reauthorizing(stream, t.Credentials, info.FullMethod), ctx: ctx, s: s, t: t}
 	defer in.leave()
 	err = next(srv, in)
 	if t.ctx.Err() != nil {

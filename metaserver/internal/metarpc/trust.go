@@ -74,7 +74,7 @@ func (s *Server) outsideTerm(srv any, stream grpc.ServerStream, method string, n
 	if err != nil {
 		return err
 	}
-	return next(srv, &admitted{stream, ctx})
+	return next(srv, &admitted{s.reauthorizing(stream, c, method), ctx})
 }
 
 // admitted is a stream with the context of its admission.

@@ -12,11 +12,15 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/trust"
 )
 
-// Admit refuses a call unless its caller has the right. c is nil outside of a term: no token counts then. The context
-// that Admit returns has the call's entry for the audit log.
-func Admit(ctx context.Context, id *trust.Identity, c *credentials.Credentials, method string, request any) (context.Context, error) {
-	claim := claimOf(ctx, method, request)
-	caller := "anonymous"
+// Authorize refuses a call unless its caller has the right. c is nil outside of a term: no token counts then.
+func Authorize(ctx context.Context, id *trust.Identity, c *credentials.Credentials, method string, request any) error {
+	_, err := authorize(ctx, id, c, claimOf(ctx, method, request))
+	return err
+}
+
+// authorize completes and checks a claim. It returns the caller as the audit log names it.
+func authorize(ctx context.Context, id *trust.Identity, c *credentials.Credentials, claim *trust.Claim) (caller string, err error) {
+	caller = "anonymous"
 	if claim.Caller.Certified() {
 		caller = "machine " + claim.Caller.Name
 	}
@@ -25,15 +29,23 @@ func Admit(ctx context.Context, id *trust.Identity, c *credentials.Credentials, 
 	}
 	if token := tokenOf(ctx); token != "" {
 		if c == nil {
-			return nil, id.Refuse(&claim.Caller, claim.Subject, trust.Unknown("a metaserver without records can not check a token: run ashlar as root on its machine"))
+			return "", id.Refuse(&claim.Caller, claim.Subject, trust.Unknown("a metaserver without records can not check a token: run ashlar as root on its machine"))
 		}
 		name, rank, err := c.Users.Of(token)
 		if err != nil {
-			return nil, id.Refuse(&claim.Caller, claim.Subject, err)
+			return "", id.Refuse(&claim.Caller, claim.Subject, err)
 		}
 		caller, claim.Rank = "user "+name, rank
 	}
-	if err := id.Check(claim); err != nil {
+	return caller, id.Check(claim)
+}
+
+// Admit is Authorize for a call that is about to be served. The context that it returns has the call's entry for the
+// audit log.
+func Admit(ctx context.Context, id *trust.Identity, c *credentials.Credentials, method string, request any) (context.Context, error) {
+	claim := claimOf(ctx, method, request)
+	caller, err := authorize(ctx, id, c, claim)
+	if err != nil {
 		return nil, err
 	}
 	r := claim.Right

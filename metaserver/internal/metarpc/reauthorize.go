@@ -1,0 +1,39 @@
+package metarpc
+
+import (
+	"google.golang.org/grpc"
+
+	"github.com/ashlar-storage/ashlar/metaserver/internal/credentials"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/trustrpc"
+)
+
+// reauthorizing returns a stream that checks an administrator's right again for each message. So a backup or restore
+// ends when its user is removed, or its token is revoked or expires. Daemons lose their connections instead.
+func (s *Server) reauthorizing(stream grpc.ServerStream, c *credentials.Credentials, method string) grpc.ServerStream {
+	if !forPeople(method) {
+		return stream
+	}
+	return &checkedStream{stream, func() error { return trustrpc.Authorize(stream.Context(), s.o.Identity, c, method, nil) }}
+}
+
+// checkedStream passes a message on only if check succeeds.
+type checkedStream struct {
+	grpc.ServerStream
+	check func() error
+}
+
+func (c *checkedStream) SendMsg(m any) error {
+	if err := c.check(); err != nil {
+		return err
+	}
+	return c.ServerStream.SendMsg(m)
+}
+
+// RecvMsg checks afterwards, because the caller decides how long the read takes.
+func (c *checkedStream) RecvMsg(m any) error {
+	err := c.ServerStream.RecvMsg(m)
+	if refusal := c.check(); refusal != nil {
+		return refusal
+	}
+	return err
+}
