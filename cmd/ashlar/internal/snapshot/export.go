@@ -77,6 +77,7 @@ func export() *cobra.Command {
 			if err != nil {
 				return err
 			}
+			x.noteImport(ctx)
 			return s.Print(x.out, func(w io.Writer) {
 				verb.Row(w, fmt.Sprintf("snapshot %s exported: %s, of which %s were read", args[0], size.Text(m.GetSize()), size.Text(uint64(x.out.ReadBytes))))
 			})
@@ -114,7 +115,7 @@ func (x *exporter) toFile(ctx context.Context, force bool) error {
 	}
 	switch err = x.copy(ctx, f); {
 	case err == nil:
-	case f.mark.Done == 0:
+	case f.mark.Done == 0, errors.Is(err, errDisorder): // the part may lack data, so it must not be resumed
 		f.discard()
 	case f.save() == nil:
 		x.s.Err.Note("%s has the first %s: the same command goes on from there", f.name, size.Text(uint64(f.mark.Done)))
@@ -156,16 +157,28 @@ func (x *exporter) copy(ctx context.Context, to target) error {
 	return to.end()
 }
 
-// pieces cuts the ranges with data behind an offset into reads.
+// errDisorder ends an export whose list of ranges cannot be right.
+var errDisorder = errors.New("the cluster lists ranges of the snapshot that overlap or are out of order, so the export would have wrong data. " +
+	"Upgrade the metaservers and export again, or clone the snapshot and copy the clone on a host")
+
+func disorder(offset, end int64) error {
+	return fmt.Errorf("%w (offset %d follows a range that ends at %d)", errDisorder, offset, end)
+}
+
+// pieces cuts the ranges with data behind an offset into reads. It refuses ranges that overlap or do not ascend.
 func pieces(all iter.Seq2[change, error], from int64) iter.Seq2[[]change, error] {
 	return func(yield func([]change, error) bool) {
 		var ranges []change
-		room := int64(readBytes)
+		room, end := int64(readBytes), int64(0)
 		for c, err := range all {
+			if err == nil && (c.offset < end || c.end() < c.offset) {
+				err = disorder(c.offset, end)
+			}
 			if err != nil {
 				yield(nil, err)
 				return
 			}
+			end = c.end()
 			for at := max(c.offset, from); at < c.end(); {
 				k := len(ranges) - 1
 				if k >= 0 && at-ranges[k].end() <= gapMax && at-ranges[k].end() < room {
@@ -244,6 +257,9 @@ type stream struct {
 var zeroes = make([]byte, 1<<20)
 
 func (s *stream) put(offset int64, data []byte) error {
+	if offset < s.at {
+		return disorder(offset, s.at)
+	}
 	for s.at < offset {
 		n, err := s.w.Write(zeroes[:min(offset-s.at, int64(len(zeroes)))])
 		if s.at += int64(n); err != nil {

@@ -64,9 +64,12 @@ func openPart(ctx context.Context, file string, m *metav1.Snapshot, force bool) 
 	case !force:
 		return nil, fmt.Errorf("%s exists already: choose another name, or replace it with --force", file)
 	}
+	file, err := followLink(file)
+	if err != nil {
+		return nil, err
+	}
 	p := &part{name: file + ".part", final: file, size: int64(m.GetSize())}
 	p.mark = mark{Serial: m.GetSerial(), Cut: m.GetCut(), Created: m.GetCreatedUnixMs()}
-	var err error
 	if p.f, err = os.OpenFile(p.name, os.O_RDWR|os.O_CREATE|syscall.O_NOFOLLOW, 0o600); err != nil {
 		return nil, fmt.Errorf("the file can not be made: %w", err)
 	}
@@ -75,6 +78,18 @@ func openPart(ctx context.Context, file string, m *metav1.Snapshot, force bool) 
 		return nil, err
 	}
 	return p, nil
+}
+
+// followLink returns the file that a symbolic link points to, and any other name unchanged. A rename would replace the link itself.
+func followLink(file string) (string, error) {
+	if info, _ := os.Lstat(file); info == nil || info.Mode()&fs.ModeSymlink == 0 {
+		return file, nil
+	}
+	target, err := filepath.EvalSymlinks(file)
+	if err != nil {
+		return "", fmt.Errorf("%s is a symbolic link that leads to no file (%w): give the name of the file itself", file, err)
+	}
+	return target, nil
 }
 
 // begin takes the file, and leaves only the bytes in it that are known to be right.
@@ -135,6 +150,9 @@ func (p *part) resume(ctx context.Context) error {
 
 // put writes the blocks that are not zeroes.
 func (p *part) put(offset int64, data []byte) error {
+	if offset < p.mark.Done {
+		return disorder(offset, p.mark.Done)
+	}
 	next, from := p.mark, 0
 	for i := 0; i < len(data); i += layout.BlockSize {
 		end := min(i+layout.BlockSize, len(data))
