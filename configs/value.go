@@ -5,7 +5,9 @@ package configs
 import (
 	"fmt"
 	"net"
+	"net/netip"
 	"net/url"
+	"regexp"
 	"strconv"
 	"strings"
 )
@@ -53,10 +55,21 @@ func split(key, value string, least uint64) (host string, err error) {
 	if n, err := strconv.ParseUint(port, 10, 16); err != nil || n < least {
 		return "", Errorf(key, "the port of %q is not a number from 1 to 65535", value)
 	}
-	if strings.ContainsAny(host, " \t/") {
+	if host != "" && !validHost(host) {
 		return "", Errorf(key, "%q is no host: write HOST:PORT", host)
 	}
 	return host, nil
+}
+
+// nameForm matches a DNS name, or the name of a network interface. Resolvers accept '_'.
+var nameForm = regexp.MustCompile(`^[A-Za-z0-9_][A-Za-z0-9_.\-]*$`)
+
+// validHost reports whether host is an IP address or a DNS name. Addresses end up in the commands that people run on hosts.
+func validHost(host string) bool {
+	if ip, err := netip.ParseAddr(host); err == nil {
+		return ip.Zone() == "" || nameForm.MatchString(ip.Zone())
+	}
+	return nameForm.MatchString(host)
 }
 
 // hint returns the probable mistake in a value that is no HOST:PORT.

@@ -2,6 +2,7 @@
 package grant
 
 import (
+	"cmp"
 	"strings"
 
 	"github.com/ashlar-storage/ashlar/metaserver/internal/names"
@@ -72,7 +73,7 @@ func (g *Clear) Check() error {
 			return err
 		}
 	}
-	return nil
+	return cmp.Or(names.Printable("the CHAP user", g.ChapUser), names.Printable("the mutual CHAP user", g.MutualUser))
 }
 
 // Secrets seals and opens the CHAP secrets of access entries.

@@ -7,6 +7,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/ashlar-storage/ashlar/configs"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/refuse"
 )
 
@@ -33,6 +34,15 @@ func Address(address string) error {
 	}
 	if len(host) > hostMax || strings.Contains(host, "..") || !hostForm.MatchString(host) {
 		return refuse.As(refuse.Invalid, "%q is neither an IP address nor a host name", host)
+	}
+	return nil
+}
+
+// Portal checks a HOST:PORT that a gateway announces. It may stand for all addresses of the gateway's machine.
+func Portal(address string) error {
+	if configs.Listen("portals", address) != nil {
+		return refuse.As(refuse.Invalid, "the portal %.80q is not an IP address or a DNS name with a port: "+
+			"correct portals or advertise in the configuration of the gateway", address)
 	}
 	return nil
 }

@@ -11,6 +11,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/names"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/refuse"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/skew"
 	"github.com/ashlar-storage/ashlar/storage/level"
@@ -106,13 +107,26 @@ func (g *gateway) taken(r *GatewayRegistration) error {
 	return refuse.As(refuse.Exists, "a gateway named %s is up at %s: give this one a name of its own", r.Name, strings.Join(g.rec.Portals, ", "))
 }
 
-// Register returns the record of a gateway with its ids: new ones, or the ones on record for its name.
-func (gs *Gateways) Register(ctx context.Context, r GatewayRegistration) (GatewayRecord, error) {
+// check refuses a registration that cannot be stored.
+func (r *GatewayRegistration) check() error {
 	switch {
 	case r.Name == "" || len(r.Name) > nameMax:
-		return GatewayRecord{}, refuse.As(refuse.Invalid, "a gateway registers with a name of 1 to %d bytes", nameMax)
+		return refuse.As(refuse.Invalid, "a gateway registers with a name of 1 to %d bytes", nameMax)
 	case len(r.Portals) > portalsMax:
-		return GatewayRecord{}, refuse.As(refuse.Invalid, "gateway %s has %d portals, the limit is %d: listen on fewer addresses", r.Name, len(r.Portals), portalsMax)
+		return refuse.As(refuse.Invalid, "gateway %s has %d portals, the limit is %d: listen on fewer addresses", r.Name, len(r.Portals), portalsMax)
+	}
+	for _, p := range r.Portals {
+		if err := names.Portal(p); err != nil {
+			return err
+		}
+	}
+	return cmp.Or(names.Printable("the admin address of the gateway", r.AdminAddress), names.Printable("the version of the gateway", r.Version))
+}
+
+// Register returns the record of a gateway with its ids: new ones, or the ones on record for its name.
+func (gs *Gateways) Register(ctx context.Context, r GatewayRegistration) (GatewayRecord, error) {
+	if err := r.check(); err != nil {
+		return GatewayRecord{}, err
 	}
 	if err := gs.t.outdated(refuse.Invalid, "gateway "+r.Name, r.Version, r.Level); err != nil {
 		return GatewayRecord{}, err
@@ -124,6 +138,10 @@ func (gs *Gateways) Register(ctx context.Context, r GatewayRegistration) (Gatewa
 			return err
 		}
 		if old == nil {
+			// A name on record stays valid: with another one the gateway would lose its port, and hosts their reservations.
+			if err := names.Printable("the name of the gateway", r.Name); err != nil {
+				return err
+			}
 			ids := gs.t.ids.In(x)
 			if ids.Gateway > gatewaysMax {
 				return refuse.As(refuse.Exhausted, "the cluster has had %d gateways, which is the limit: give this one the name of a former gateway", gatewaysMax)
