@@ -2,7 +2,6 @@ package main
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -16,6 +15,7 @@ import (
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/clonetest"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/selftest"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/selftest/probe"
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/typed"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/verb"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/waiting"
 	"github.com/ashlar-storage/ashlar/storage/awaited"
@@ -113,21 +113,18 @@ func conclude(w io.Writer, r *selftest.Report, asJSON bool) error {
 // printReport prints a report as JSON, or as a list in which each failure has its remedy.
 func printReport(w io.Writer, r *selftest.Report, asJSON bool) error {
 	if asJSON {
-		enc := json.NewEncoder(w)
-		enc.SetEscapeHTML(false)
-		enc.SetIndent("", "  ")
-		return enc.Encode(r)
+		return verb.PrintJSON(w, r)
 	}
 	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
 	for _, x := range r.Results {
-		fmt.Fprintf(t, "%s\t%s\t%s\t%s\n", strings.ToUpper(string(x.Verdict)), x.Area, x.Check, x.Found)
+		verb.Row(t, strings.ToUpper(string(x.Verdict)), x.Area, x.Check, x.Found)
 	}
 	if err := t.Flush(); err != nil {
 		return err
 	}
 	for _, x := range r.Results {
 		if x.Verdict == selftest.Fail {
-			fmt.Fprintf(w, "\n%s, %s\n  expected: %s\n  found:    %s\n  %s\n", x.Area, x.Check, x.Expected, x.Found, x.Advice)
+			fmt.Fprintf(w, "\n%s, %s\n  expected: %s\n  found:    %s\n  %s\n", x.Area, x.Check, typed.Escape(x.Expected), typed.Escape(x.Found), x.Advice)
 		}
 	}
 	_, err := fmt.Fprintf(w, "\n%s: %d passed, %d failed, %d skipped\n", r.Profile, r.Passed, r.Failed, r.Skipped)

@@ -5,6 +5,7 @@ package complete
 import (
 	"context"
 	"fmt"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -15,6 +16,7 @@ import (
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/contexts"
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/typed"
 	"github.com/ashlar-storage/ashlar/storage/metaclient"
 )
 
@@ -223,6 +225,10 @@ func Verb(c *cobra.Command, dial Dial) {
 	})
 }
 
+// plainWord matches the names that are proposed. Hosts and daemons choose their own names, and the completion script of a shell
+// may expand what it gets.
+var plainWord = regexp.MustCompile(`^[\pL\pN_.:@/+\-]+$`)
+
 func (dial Dial) propose(c *cobra.Command, l lister, args []string, begun string) ([]string, cobra.ShellCompDirective) {
 	client, err := dial(c)
 	if err != nil {
@@ -241,8 +247,12 @@ func (dial Dial) propose(c *cobra.Command, l lister, args []string, begun string
 	}
 	out := all[:0]
 	for _, n := range all {
-		if strings.HasPrefix(n, begun) {
-			out = append(out, n)
+		name, description, described := strings.Cut(n, "\t")
+		if strings.HasPrefix(name, begun) && plainWord.MatchString(name) {
+			if described {
+				name += "\t" + typed.Escape(description)
+			}
+			out = append(out, name)
 		}
 	}
 	return out, cobra.ShellCompDirectiveNoFileComp

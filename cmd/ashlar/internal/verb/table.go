@@ -7,28 +7,40 @@ import (
 	"strings"
 	"text/tabwriter"
 	"time"
+
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/typed"
 )
 
 // Print prints v as JSON, or runs table.
 func (s *Session) Print(v any, table func(io.Writer)) error {
 	if s.JSON {
-		enc := json.NewEncoder(s.Out)
-		enc.SetEscapeHTML(false)
-		enc.SetIndent("", "  ")
-		return enc.Encode(v)
+		return PrintJSON(s.Out, v)
 	}
 	w := tabwriter.NewWriter(s.Out, 0, 0, 2, ' ', 0)
 	table(w)
 	return w.Flush()
 }
 
-// Row writes one line of a table.
+// PrintJSON prints v as JSON without control characters.
+func PrintJSON(w io.Writer, v any) error {
+	var text strings.Builder
+	enc := json.NewEncoder(&text)
+	enc.SetEscapeHTML(false)
+	enc.SetIndent("", "  ")
+	if err := enc.Encode(v); err != nil {
+		return err
+	}
+	_, err := io.WriteString(w, typed.EscapeJSON(text.String()))
+	return err
+}
+
+// Row writes one line of a table. It escapes control characters, so a cell cannot add lines or columns.
 func Row(w io.Writer, cells ...any) {
 	for i, c := range cells {
 		if i > 0 {
 			_, _ = io.WriteString(w, "\t")
 		}
-		_, _ = fmt.Fprint(w, c)
+		_, _ = io.WriteString(w, typed.Escape(fmt.Sprint(c)))
 	}
 	_, _ = io.WriteString(w, "\n")
 }

@@ -17,6 +17,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/typed"
 	"github.com/ashlar-storage/ashlar/storage/awaited"
 )
 
@@ -66,12 +67,15 @@ func (t *Teller) End() {
 	<-t.done
 }
 
-// Write writes to stderr.
+// Write writes to stderr, with control characters escaped.
 func (t *Teller) Write(p []byte) (int, error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.spoke = time.Now()
-	return t.out.Write(p)
+	if _, err := io.WriteString(t.out, typed.EscapeLines(string(p))); err != nil {
+		return 0, err
+	}
+	return len(p), nil
 }
 
 // Note writes a line of advice for a person. The line is left out when a program reads stdout and stderr as one.
@@ -114,7 +118,7 @@ func (t *Teller) tell(text string) {
 		return
 	}
 	t.said, t.spoke = text, time.Now()
-	_, _ = fmt.Fprintf(t.out, "waiting for %s\n", text)
+	_, _ = fmt.Fprintf(t.out, "waiting for %s\n", typed.Escape(text))
 }
 
 // merged tells whether a program reads stdout and stderr as one, as with "2>&1 | jq".
