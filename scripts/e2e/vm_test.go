@@ -11,6 +11,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -36,13 +37,19 @@ func guest(t *testing.T, script string, args ...string) string {
 // guestWith is guest that hands over each line of the console as it comes.
 func guestWith(t *testing.T, line func(string), script string, args ...string) string {
 	t.Helper()
+	return boot(t, nil, line, script, args...)
+}
+
+// boot is guestWith with further options of vm/run.sh.
+func boot(t *testing.T, options []string, line func(string), script string, args ...string) string {
+	t.Helper()
 	if out, err := try(t, vmBuildMax, "vm/build.sh"); err != nil {
 		t.Fatalf("the VM can not be built: %v\n%s", err, out)
 	}
 	ctx, cancel := context.WithTimeout(t.Context(), vmMax+10*time.Second)
 	defer cancel()
 	limit := strconv.Itoa(int(vmMax.Seconds()))
-	cmd := exec.CommandContext(ctx, "vm/run.sh", append([]string{"--timeout", limit, filepath.Join("vm", "guest", script)}, args...)...)
+	cmd := exec.CommandContext(ctx, "vm/run.sh", slices.Concat(options, []string{"--timeout", limit, filepath.Join("vm", "guest", script)}, args)...)
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true, Pdeathsig: syscall.SIGKILL}
 	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) }
 	cmd.WaitDelay = 2 * time.Second

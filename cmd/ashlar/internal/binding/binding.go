@@ -27,6 +27,9 @@ type Binding struct {
 	Portals   []string `json:"portals"`
 	// PendingGateways is set only when some gateways have not confirmed the binding.
 	PendingGateways []string `json:"pending_gateways,omitempty"`
+
+	// gateways has the name of the gateway of each portal, and down the names of the gateways whose portals are missing.
+	gateways, down []string
 }
 
 // Target returns the name of the target of a volume's bindings.
@@ -38,8 +41,12 @@ func Target(v *metav1.Volume) string {
 func Of(v *metav1.Volume, i *metav1.Initiator, gateways []*metav1.Gateway) *Binding {
 	b := &Binding{Volume: v.GetName(), Target: Target(v), Initiator: i.GetName(), ChapUser: i.GetChapUser(), Portals: []string{}}
 	for _, g := range gateways {
-		if g.GetUp() {
-			b.Portals = append(b.Portals, g.GetPortals()...)
+		if !g.GetUp() {
+			b.down = append(b.down, g.GetName())
+			continue
+		}
+		for _, p := range g.GetPortals() {
+			b.Portals, b.gateways = append(b.Portals, p), append(b.gateways, g.GetName())
 		}
 	}
 	return b

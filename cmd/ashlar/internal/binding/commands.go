@@ -1,11 +1,10 @@
 package binding
 
 import (
-	"net"
+	"slices"
 	"strings"
-	"unicode"
 
-	"github.com/ashlar-storage/ashlar/configs"
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/typed"
 )
 
 // System is a kind of host.
@@ -13,16 +12,37 @@ type System struct {
 	// Key is its name in flags and addresses.
 	Key, Name string
 	// Find is the command that shows the host's initiator name. It is empty if the name can be chosen freely.
-	Find     string
-	commands func(b *Binding, host, port string) []string
+	Find string
+	// run says where to enter the commands, and multipath what to know about more than one portal.
+	run, multipath string
+	commands       func(b *Binding, portals []portal) []string
 }
+
+// esxiAdapter expands to the name of the software iSCSI adapter of an ESXi host.
+const esxiAdapter = "$(esxcli iscsi adapter list | awk '/iscsi_vmk/ {print $1}')"
 
 // Systems are the kinds of hosts that commands are known for.
 var Systems = []System{
-	{"linux", "Linux", "cat /etc/iscsi/initiatorname.iscsi", linux},
-	{"windows", "Windows", "(Get-InitiatorPort).NodeAddress", windows},
-	{"esxi", "ESXi", "esxcli iscsi adapter list", esxi},
-	{"qemu", "QEMU", "", qemu},
+	{
+		Key: "linux", Name: "Linux", Find: "cat /etc/iscsi/initiatorname.iscsi", commands: linux,
+		run:       "Run the commands as root. In /etc/fstab, give the volume the option _netdev.",
+		multipath: "The host gets one disk for each portal: install multipath-tools, and use the device in /dev/mapper.",
+	},
+	{
+		Key: "windows", Name: "Windows", Find: "Start-Service MSiSCSI; (Get-InitiatorPort).NodeAddress", commands: windows,
+		run: "Run the commands in PowerShell as Administrator.",
+		multipath: "If Install-WindowsFeature asks for a restart, restart before you run the rest. " +
+			"Only Windows Server has MPIO: on other editions, skip the first two commands and connect to one portal.",
+	},
+	{
+		Key: "esxi", Name: "ESXi", Find: "esxcli iscsi adapter get --adapter=" + esxiAdapter, commands: esxi,
+		run: "Run the commands in the ESXi Shell.",
+	},
+	{
+		Key: "qemu", Name: "QEMU", commands: qemu,
+		run:       "Add the options to those of your VM.",
+		multipath: "QEMU has no multipath, so the VM uses the first portal only.",
+	},
 }
 
 // Find returns the system with a key, nil if there is none. KVM is QEMU.
@@ -35,27 +55,50 @@ func Find(key string) *System {
 	return nil
 }
 
-// Remark returns a sentence that the reader of the commands needs, or an empty text.
+// printable reports whether the names in the commands have only visible characters. Quotation marks do not stop a control
+// character, because the terminal acts on it before the shell does. Earlier releases have stored such names.
+func (b *Binding) printable() bool {
+	return typed.Escape(b.ChapUser) == b.ChapUser && typed.Escape(b.Initiator) == b.Initiator
+}
+
+// Remark returns the sentences that the reader of the commands needs on every system, or an empty text.
 func (b *Binding) Remark() string {
+	if !b.printable() {
+		return "There are no commands, because the name of the host or of its CHAP user has invisible characters: bind the volume with another name."
+	}
+	portals, out := b.usable()
 	switch {
 	case len(b.Portals) == 0:
 		return "No gateway is up: the host can attach the volume when one is."
-	case configs.Wildcard(b.Portals[0]):
-		return "GATEWAY stands for an address at which the host reaches the gateway."
+	case len(portals) > 0 && len(b.down) > 0:
+		out = append(out, "Gateways that are down are missing from the commands: "+typed.Escape(strings.Join(b.down, ", "))+
+			". When they are up, get the commands again to add their paths.")
 	}
-	return ""
+	return strings.Join(out, " ")
 }
 
-// Commands returns the commands with which a system attaches the volume, none while no gateway is up.
+// Advice returns the sentences on how to run the commands of a system, or an empty text if there are no commands.
+func (b *Binding) Advice(s *System) string {
+	if b.Commands(s) == nil {
+		return ""
+	}
+	out := []string{s.run}
+	if b.ChapUser != "" {
+		out = append(out, "SECRET stands for the CHAP secret, in single quotes.")
+	}
+	if portals, _ := b.usable(); len(portals) > 1 && s.multipath != "" {
+		out = append(out, s.multipath)
+	}
+	return strings.Join(out, " ")
+}
+
+// Commands returns the commands with which a system attaches the volume. If there are none, Remark has the reason.
 func (b *Binding) Commands(s *System) []string {
-	if len(b.Portals) == 0 {
+	portals, _ := b.usable()
+	if len(portals) == 0 || !b.printable() {
 		return nil
 	}
-	host, port, _ := net.SplitHostPort(b.Portals[0])
-	if configs.Wildcard(b.Portals[0]) {
-		host = "GATEWAY"
-	}
-	return s.commands(b, host, port)
+	return s.commands(b, portals)
 }
 
 // All returns the remark and the commands of all systems, as lines for people.
@@ -64,66 +107,83 @@ func (b *Binding) All() (out []string) {
 		out = []string{"", r}
 	}
 	for i := range Systems {
-		if lines := b.Commands(&Systems[i]); lines != nil {
-			out = append(append(out, "", Systems[i].Name+":"), lines...)
+		if s := &Systems[i]; b.Commands(s) != nil {
+			out = slices.Concat(out, []string{"", s.Name + ":", "# " + b.Advice(s)}, b.Commands(s))
 		}
 	}
 	return out
 }
 
-// shellQuote replaces the quotation marks inside a text of a POSIX shell. powerShellQuote does so for PowerShell, which
-// ends a text at typographic marks too.
-var (
-	shellQuote      = strings.NewReplacer("'", `'\''`)
-	powerShellQuote = strings.NewReplacer("'", "''", "‘", "‘‘", "’", "’’", "‚", "‚‚", "‛", "‛‛")
-)
-
-// quoted puts a text in quotation marks if a shell would interpret some of its characters. quote replaces such a mark
-// inside.
-func quoted(text string, quote *strings.Replacer) string {
-	own := func(r rune) bool {
-		return !unicode.IsLetter(r) && !unicode.IsDigit(r) && !strings.ContainsRune("-_.:@/", r)
+// linux creates the node records itself. A discovery would need CHAP settings of its own, and would reset the records of the
+// host's other volumes.
+func linux(b *Binding, portals []portal) (out []string) {
+	node := "iscsiadm -m node -T " + shell(b.Target)
+	for _, p := range portals {
+		out = append(out, node+" -p "+shell(p.String())+" -o new")
 	}
-	if !strings.ContainsFunc(text, own) {
-		return text
-	}
-	return "'" + quote.Replace(text) + "'"
-}
-
-func linux(b *Binding, host, port string) []string {
-	out := []string{"iscsiadm -m discovery -t sendtargets -p " + net.JoinHostPort(host, port)}
+	set := node + " -o update -n node."
+	out = append(out, set+"startup -v automatic")
 	if b.ChapUser != "" {
-		set := "iscsiadm -m node -T " + b.Target + " -o update -n node.session.auth."
-		out = append(out, set+"authmethod -v CHAP", set+"username -v "+quoted(b.ChapUser, shellQuote), set+"password -v SECRET")
+		set += "session.auth."
+		out = append(out, set+"authmethod -v CHAP", set+"username -v "+shell(b.ChapUser), set+"password -v SECRET")
 	}
-	return append(out, "iscsiadm -m node -T "+b.Target+" --login")
+	return append(out, node+" --login")
 }
 
-func windows(b *Binding, host, port string) []string {
-	chap := ""
+// windows gives CHAP to the discovery too: Windows connects only to a target that it has discovered.
+func windows(b *Binding, portals []portal) (out []string) {
+	chap, multipath := "", ""
+	if len(portals) > 1 {
+		out, multipath = []string{"Install-WindowsFeature Multipath-IO", "Enable-MSDSMAutomaticClaim -BusType iSCSI"}, " -IsMultipathEnabled $true"
+	}
+	out = append(out, "Set-Service MSiSCSI -StartupType Automatic", "Start-Service MSiSCSI")
 	if b.ChapUser != "" {
-		chap = " -AuthenticationType ONEWAYCHAP -ChapUsername " + quoted(b.ChapUser, powerShellQuote) + " -ChapSecret SECRET"
+		out = append(out, "$secret = SECRET")
+		chap = " -AuthenticationType ONEWAYCHAP -ChapUsername " + powerShell(b.ChapUser) + " -ChapSecret $secret"
 	}
-	return []string{
-		"New-IscsiTargetPortal -TargetPortalAddress " + host + " -TargetPortalPortNumber " + port,
-		"Connect-IscsiTarget -NodeAddress " + b.Target + " -IsPersistent $true" + chap,
+	for _, p := range portals {
+		at := " -TargetPortalAddress " + powerShell(p.host) + " -TargetPortalPortNumber " + p.port
+		out = append(out, "New-IscsiTargetPortal"+at+chap,
+			"Connect-IscsiTarget -NodeAddress "+powerShell(b.Target)+at+" -IsPersistent $true"+multipath+chap)
 	}
+	return out
 }
 
-func esxi(_ *Binding, host, port string) []string {
-	return []string{
-		"esxcli iscsi adapter discovery sendtarget add --adapter vmhbaN --address " + net.JoinHostPort(host, port),
-		"esxcli storage core adapter rescan --adapter vmhbaN",
-	}
-}
-
-func qemu(b *Binding, host, port string) []string {
-	chap := ""
+// esxi adds static targets, each of which has CHAP settings of its own.
+func esxi(b *Binding, portals []portal) []string {
+	out := []string{"esxcli iscsi software set --enabled=true", "adapter=" + esxiAdapter}
 	if b.ChapUser != "" {
-		chap = quoted(b.ChapUser, shellQuote) + "%SECRET@"
+		out = append(out, "secret=SECRET")
 	}
+	for _, p := range portals {
+		at := " --adapter=$adapter --address=" + shell(p.String()) + " --name=" + shell(b.Target)
+		out = append(out, "esxcli iscsi adapter discovery statictarget add"+at)
+		if b.ChapUser != "" {
+			out = append(out, "esxcli iscsi adapter target portal auth chap set"+at+
+				" --direction=uni --level=required --authname="+shell(b.ChapUser)+` --secret="$secret"`)
+		}
+	}
+	return append(out, "esxcli storage core adapter rescan --adapter=$adapter")
+}
+
+// qemu gives each value as an option of its own, since a URL cannot hold every name. The secret is in a file, so that it is not
+// in the process list. QEMU takes the whole file as the secret, so it must not end with a newline.
+func qemu(b *Binding, portals []portal) []string {
+	line := "qemu-system-x86_64 -drive if=virtio,format=raw,discard=unmap,file.driver=iscsi,file.transport=tcp" +
+		",file.portal=" + qemuValue(portals[0].String()) + ",file.target=" + qemuValue(b.Target) + ",file.lun=0"
+	initiator := ",file.initiator-name=" + qemuValue(b.Initiator)
+	if b.Initiator == "*" { // any name will do, and QEMU has one
+		initiator = ""
+	}
+	if b.ChapUser == "" {
+		return []string{line + initiator}
+	}
+	// The NAA at the end of the target's name keeps the secrets of several volumes apart.
+	id := "chap-" + b.Target[strings.LastIndexByte(b.Target, '.')+1:]
 	return []string{
-		"qemu-system-x86_64 -iscsi initiator-name=" + quoted(b.Initiator, shellQuote) + " -drive file=iscsi://" + chap + net.JoinHostPort(host, port) +
-			"/" + b.Target + "/0,format=raw,if=virtio",
+		"install -m 600 /dev/null " + shell(id),
+		"printf %s SECRET >" + shell(id),
+		line + ",file.user=" + qemuValue(b.ChapUser) + ",file.password-secret=" + qemuValue(id) + initiator +
+			" -object secret,id=" + qemuValue(id) + ",file=" + qemuValue(id),
 	}
 }

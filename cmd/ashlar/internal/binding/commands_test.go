@@ -20,7 +20,7 @@ func TestWildcardPortal(t *testing.T) {
 func TestQuoted(t *testing.T) {
 	o := Binding{Target: "iqn.x", Portals: []string{"10.0.0.1:3260"}, ChapUser: "o'neil x", Initiator: "iqn.a;b"}
 	text := strings.Join(o.All(), "\n")
-	for _, want := range []string{`username -v 'o'\''neil x'`, `-ChapUsername 'o''neil x' -`, `name='iqn.a;b' `, `//'o'\''neil x'%`} {
+	for _, want := range []string{`username -v 'o'\''neil x'`, `-ChapUsername 'o''neil x' -`, `name='iqn.a;b' `, `user='o'\''neil x',`} {
 		if !strings.Contains(text, want) {
 			t.Errorf("%s is not in\n%s", want, text)
 		}
@@ -30,7 +30,7 @@ func TestQuoted(t *testing.T) {
 		t.Errorf("PowerShell ends the name early:\n%s", text)
 	}
 	o.ChapUser = "host-1"
-	for _, want := range []string{"username -v host-1\n", "file=iscsi://host-1%SECRET@10.0.0.1:3260/iqn.x/0,"} { // as libiscsi reads it
+	for _, want := range []string{"username -v host-1\n", "file.user=host-1,"} {
 		if text := strings.Join(o.All(), "\n"); !strings.Contains(text, want) {
 			t.Errorf("%s is not in\n%s", want, text)
 		}

@@ -77,6 +77,9 @@ func (s *session) bind(ctx context.Context, volume string, i *metav1.Initiator, 
 	if system != nil && b.Remark() != "" {
 		s.Err.Note("%s", b.Remark())
 	}
+	if system != nil && b.Advice(system) != "" {
+		s.Err.Note("%s", b.Advice(system))
+	}
 	return s.Print(b, func(w io.Writer) {
 		lines := b.All()
 		if system != nil {
