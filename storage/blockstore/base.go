@@ -1,6 +1,7 @@
 package blockstore
 
 import (
+	"cmp"
 	"fmt"
 	"math/bits"
 
@@ -51,6 +52,22 @@ func (h History) Fill(ch layout.ChunkID, off, length uint32) error {
 		}
 	}
 	return nil
+}
+
+// Bases returns the bases of version n of a volume, or of its content if n is 0, the nearest first. For the owner.
+func (h History) Bases(v layout.VolumeID, n uint64) (all []layout.Base) {
+	for b := (layout.Base{Volume: v, Version: cmp.Or(n, extent.Now)}); ; all = append(all, b) {
+		live, _ := h.h.Of(b.Volume)
+		if b = live.BaseOf(b.Version); !b.Is() {
+			return all
+		}
+	}
+}
+
+// Inherits reports whether a volume reads the data of a block from its base. For the owner.
+func (h History) Inherits(ch layout.ChunkID, block uint32) (bool, error) {
+	mask, err := h.inherited(ch, block, 1)
+	return mask != 0, err
 }
 
 // inherited returns the blocks with data that a volume reads from its base, among n blocks of one leaf. Bit 0 is block

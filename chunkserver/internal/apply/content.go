@@ -97,7 +97,7 @@ func (c *Content) Use(cs *blockstore.Copyset, err error) error {
 	c.state, c.data = st, dataOf(cs)
 	c.store.Store(cs)
 	c.members.Store(st.Members())
-	dropAgain(st, cs.History())
+	dropAgain(st, c.data)
 	publish(c)
 	c.size.Store(int64(st.Size()))
 	c.applied.Store(index)

@@ -49,7 +49,7 @@ type Copy struct {
 // gives the same content, sector by sector, because each entry sets the sectors that it writes. So the block is right
 // again when the last of these entries is applied. Until then the replica is Ahead: it serves no reads and makes no
 // checkpoint and no image. A compare and write can not be repeated on such a block. The other peer remembers the
-// results of its own, and sends them with the copy.
+// results of its own, and sends them with the copy. inherited.go keeps entries from reading such a block through a base.
 type replicaData struct {
 	cs    *blockstore.Copyset
 	crcs  []uint32
@@ -63,6 +63,9 @@ type replicaData struct {
 	// ahead are the repaired blocks, each with the last entry that it may contain. nil when there is none.
 	ahead map[place]uint64
 	floor uint64 // the highest of those indexes
+	// captured are the blocks that were ahead when a version was taken, with the same indexes. nil when there is none.
+	captured map[capture]uint64
+	needed   need
 }
 
 // place names a block.
@@ -94,7 +97,7 @@ func (d *replicaData) End(index, term uint64) {
 // reach clears ahead when all entries that the repaired blocks may contain are applied.
 func (d *replicaData) reach(index uint64) {
 	if index >= d.floor {
-		d.ahead = nil
+		d.ahead, d.captured = nil, nil
 	}
 }
 
@@ -102,6 +105,9 @@ func (d *replicaData) reach(index uint64) {
 // the first version behind from, 0 for none. The blocks are those of that version: the peer will take the version too,
 // and a block with later entries would get into it.
 func (d *replicaData) Copy(ch layout.ChunkID, off, length uint32, from, version uint64) (Copy, error) {
+	if err := d.guardCopy(ch, off, length, version); err != nil {
+		return Copy{}, err
+	}
 	at, _ := d.cs.Applied()
 	c := Copy{Data: make([]byte, length), From: from, Through: max(at, d.floor)}
 	var err error
@@ -127,12 +133,19 @@ func (d *replicaData) Copy(ch layout.ChunkID, off, length uint32, from, version 
 func (d *replicaData) Mend(ch layout.ChunkID, off uint32, c *Copy, bar func()) error {
 	at, _ := d.cs.Applied()
 	p := place{ch, off / layout.BlockSize}
-	if d.ahead[p] == 0 {
+	_, told := find(c.Found, at+1)
+	switch inherited := d.needed.index == at+1 && d.needed.place == p; {
+	case inherited && !d.needed.compare: // the checksum is that of the captured block, and proves nothing
+	case inherited && told:
+		d.remember(c.Found...)
+		d.needed = need{}
+		return nil
+	case inherited, d.ahead[p] != 0 && !told && d.readable(ch, off):
+		return fmt.Errorf("%w: the other peer does not remember", ErrAhead)
+	case d.ahead[p] == 0:
 		if err := d.cs.Repair(ch, off, c.Data); c.From == 0 || !errors.As(err, new(*blockstore.ChecksumError)) {
 			return err
 		}
-	} else if _, told := find(c.Found, at+1); !told && d.readable(ch, off) {
-		return fmt.Errorf("%w: the other peer does not remember", ErrAhead)
 	}
 	if at > c.From {
 		return ErrOldCopy
@@ -145,7 +158,7 @@ func (d *replicaData) Mend(ch layout.ChunkID, off uint32, c *Copy, bar func()) e
 	if d.ahead == nil {
 		d.ahead = map[place]uint64{}
 	}
-	d.ahead[p] = c.Through
+	d.ahead[p], d.needed = c.Through, need{}
 	d.remember(c.Found...)
 	d.reach(at) // the other peer had applied no more
 	return nil
@@ -182,6 +195,9 @@ func (d *replicaData) remember(found ...Found) {
 
 // Write implements copyset.Data.
 func (d *replicaData) Write(ch layout.ChunkID, off uint32, data []byte, crcs []uint32) error {
+	if err := d.guardEdges(ch, off, uint32(len(data))); err != nil {
+		return err
+	}
 	if d.blocks != nil && len(data) >= sideload.Min {
 		return d.cs.Adopt(ch, off, data, crcs, d.blocks)
 	}
@@ -191,13 +207,21 @@ func (d *replicaData) Write(ch layout.ChunkID, off uint32, data []byte, crcs []u
 // Compare implements copyset.Data.
 func (d *replicaData) Compare(ch layout.ChunkID, off uint32, expect, update []byte) (copyset.Comparison, error) {
 	for b := off / layout.BlockSize; d.ahead != nil && b*layout.BlockSize < off+uint32(len(expect)); b++ {
-		if d.index > d.ahead[place{ch, b}] {
+		p := place{ch, b}
+		inherited, err := d.inheritsCaptured(p)
+		if err != nil {
+			return copyset.Comparison{}, err
+		}
+		if !inherited && d.index > d.ahead[p] {
 			continue
 		}
 		if found, ok := find(d.found, d.index); ok {
 			return found, nil
 		}
-		return copyset.Comparison{}, fmt.Errorf("%w: %w", ErrAhead, &blockstore.ChecksumError{Copyset: d.cs.ID(), Chunk: ch, Block: b})
+		if inherited {
+			d.needed = need{index: d.index, place: p, compare: true}
+		}
+		return copyset.Comparison{}, fmt.Errorf("%w: %w", ErrAhead, d.damaged(p))
 	}
 	have, err := d.read(ch, off, len(expect))
 	if err != nil {
@@ -215,6 +239,9 @@ func (d *replicaData) Discard(ch layout.ChunkID, off, n uint32) error {
 
 // WriteZeroes implements copyset.Data.
 func (d *replicaData) WriteZeroes(ch layout.ChunkID, off, n uint32) error {
+	if err := d.guardEdges(ch, off, n); err != nil {
+		return err
+	}
 	return d.cs.WriteZeroes(ch, off, n)
 }
 
@@ -222,7 +249,7 @@ func (d *replicaData) WriteZeroes(ch layout.ChunkID, off, n uint32) error {
 func (d *replicaData) DeleteVolume(v layout.VolumeID) error { return d.cs.DeleteVolume(v) }
 
 // Versions implements copyset.Data.
-func (d *replicaData) Versions() copyset.Versions { return versions{d.cs.History()} }
+func (d *replicaData) Versions() copyset.Versions { return versions{d} }
 
 // Probe reads the first and the last block of the range if a mutation changes only a part of them; all: every block.
 // So damage is found, and repaired, before the mutation is proposed: at apply it would hold up the whole copyset.

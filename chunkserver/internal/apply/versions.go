@@ -5,33 +5,57 @@ import (
 	"time"
 
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/copyset"
-	"github.com/ashlar-storage/ashlar/storage/blockstore"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
 // versions implements copyset.Versions.
-type versions struct{ blockstore.History }
+type versions struct{ d *replicaData }
 
 // Take implements copyset.Versions.
 func (v versions) Take(id layout.VolumeID, n uint64) error {
-	if slices.Contains(v.Of(id), n) {
+	h := v.d.cs.History()
+	if slices.Contains(h.Of(id), n) {
 		return nil
 	}
-	return v.History.Take(id, n)
+	if err := h.Take(id, n); err != nil {
+		return err
+	}
+	v.d.capture(layout.Base{Volume: id, Version: n})
+	return nil
 }
+
+// Rebase implements copyset.Versions.
+func (v versions) Rebase(id layout.VolumeID, n uint64, base layout.Base) error {
+	if err := v.d.cs.History().Rebase(id, n, base); err != nil {
+		return err
+	}
+	v.d.rebased(id)
+	return nil
+}
+
+// Fill implements copyset.Versions.
+func (v versions) Fill(ch layout.ChunkID, off, length uint32) error {
+	if err := v.d.guardAll(ch, off, length); err != nil {
+		return err
+	}
+	return v.d.cs.History().Fill(ch, off, length)
+}
+
+// Detach implements copyset.Versions.
+func (v versions) Detach(id layout.VolumeID) { v.d.cs.History().Detach(id) }
 
 // Drop implements copyset.Versions.
 func (v versions) Drop(id layout.VolumeID, n uint64) {
-	_ = v.History.Drop(id, n) // it fails only for a version that is gone
+	_ = v.d.cs.History().Drop(id, n) // it fails only for a version that is gone
 }
 
 // dropAgain drops the versions that the store has and the state has not. They were dropped and not swept before a
 // restart, or before their image was made.
-func dropAgain(st *copyset.State, h blockstore.History) {
+func dropAgain(st *copyset.State, d *replicaData) {
 	for id, live := range st.Versions() {
-		for _, n := range h.Of(id) {
+		for _, n := range d.cs.History().Of(id) {
 			if !slices.Contains(live, n) {
-				versions{h}.Drop(id, n)
+				versions{d}.Drop(id, n)
 			}
 		}
 	}

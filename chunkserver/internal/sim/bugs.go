@@ -7,6 +7,7 @@ import (
 
 	"go.etcd.io/raft/v3/raftpb"
 
+	"github.com/ashlar-storage/ashlar/chunkserver/internal/apply"
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/copyset"
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/lease"
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/multiraft"
@@ -21,8 +22,8 @@ import (
 )
 
 // Bug is a deliberate bug, which the simulation must find. Most bugs sit where the chunkserver meets its disk, the
-// network and its clients. Some are mistakes of the lease, which only a build
-// with the tag invariants can make (lease.Mistake).
+// network and its clients. Some are mistakes of the lease or the applier, which only a build
+// with the tag invariants can make (lease.Mistake, apply.InheritAhead).
 type Bug uint8
 
 // The bugs.
@@ -91,6 +92,8 @@ const (
 	HoldFirst
 	// NewerInVersion: a replica that lags gets the newest block for a damaged one, and takes it into a version.
 	NewerInVersion
+	// AheadInherited: a flatten or a partial write takes a repaired block with later entries from a base.
+	AheadInherited
 	bugs
 )
 
@@ -99,7 +102,7 @@ var bugNames = [bugs]string{
 	"VoteForgotten", "EpochUnchecked", "RetryTwice", "WriteSplit", "CompareApart", "FollowerReads", "LeaseUnchecked",
 	"WritesLost", "ListNotSynced", "BlocksReusedEarly", "WrongByte", "ReplicaChanged", "LeaseTooLong", "ClockDrifts", "NoQuarantine",
 	"TicksMadeUp", "LeaseInTransfer", "CommitForgotten", "PromiseForgotten",
-	"OlderServes", "KeepEarly", "HoldLost", "AbandonUnnoticed", "HoldFirst", "NewerInVersion",
+	"OlderServes", "KeepEarly", "HoldLost", "AbandonUnnoticed", "HoldFirst", "NewerInVersion", "AheadInherited",
 }
 
 func (b Bug) String() string { return bugNames[b] }
@@ -164,6 +167,7 @@ func (b *bugHooks) added(n *cluster.Node) {
 // configure builds the bug into a chunkserver that starts.
 func (b *bugHooks) configure(p *cluster.Process, cfg *multiraft.Config) {
 	lease.Make(mistakes[b.Bug])
+	apply.InheritAhead(b.Bug == AheadInherited)
 	switch {
 	case b.Bug == LeaseTooLong && p.Node.ID%2 == 1:
 		cfg.ElectionTicks += cfg.ElectionTicks / 2

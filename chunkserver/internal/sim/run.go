@@ -24,6 +24,8 @@ type Options struct {
 	Cuts bool
 	// Clones: the snapshots are cloned too, and the clones rolled back and flattened. It sets Cuts.
 	Clones bool
+	// Lags: a replica with damaged blocks lags while clones are flattened and their bases deleted. It sets Clones.
+	Lags bool
 	// CrashAt, if not 0, has the first chunkserver crash at that change of its disk, counted from its first start.
 	// The run has no other faults. CrashLate: the crash comes after the change.
 	CrashAt   int
@@ -54,7 +56,7 @@ const (
 
 // choose draws the plan of the run from the seed.
 func (o *Options) choose() *cluster.Plan {
-	p := cluster.NewPlan(o.Seed)
+	p, lags := cluster.NewPlan(o.Seed), o.Lags || o.Bug == AheadInherited
 	switch {
 	case o.CrashAt > 0:
 		p.Calm()
@@ -62,7 +64,7 @@ func (o *Options) choose() *cluster.Plan {
 		p.Cure()
 		p.Copies = o.Bug == OlderServes
 	}
-	if p.Clones = o.Clones; o.Cuts || o.Clones || o.Bug.cuts() {
+	if p.Clones = o.Clones || lags; o.Cuts || p.Clones || o.Bug.cuts() {
 		p.WithCuts()
 	}
 	if o.Bug.cuts() {
@@ -70,6 +72,9 @@ func (o *Options) choose() *cluster.Plan {
 	}
 	if o.Bug == NewerInVersion {
 		p.Ill, p.Sick = cluster.Flips, 1
+	}
+	if lags {
+		p.WithLags()
 	}
 	if o.Bug == CommitForgotten { // the bug shows only when members change
 		p.Nodes = max(p.Nodes, 4)
@@ -154,6 +159,9 @@ func (s *simulation) live() {
 	}
 	if s.Plan.Clones {
 		s.checker.Cloner = cloner.Start(s.Cluster)
+	}
+	if s.Plan.Lags {
+		s.Spawn(nil, "rot", s.nemesis.Rot)
 	}
 	if s.Plan.Copies {
 		s.Spawn(nil, "copies", s.disks.Copies)

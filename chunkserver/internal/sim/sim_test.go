@@ -23,6 +23,8 @@ const (
 	seedsLong   = 500
 	seedsCuts   = 100
 	seedsClones = 60
+	// seedsLags takes the place of seedsShort in TestSimLags, whose runs are longer.
+	seedsLags = 6
 	// heapMax is at how much memory garbage is collected, in bytes, and not before: a simulation makes much of it and holds
 	// little. It is not a share of what is in use, because the pools of stores that have ended keep these alive through two
 	// collections: the share of much is more each time.
@@ -69,12 +71,19 @@ func TestSimCuts(t *testing.T) { simulate(t, Options{Cuts: true}, seedsCuts) }
 // TestSimClones clones these snapshots, and rolls the clones back and flattens them.
 func TestSimClones(t *testing.T) { simulate(t, Options{Cuts: true, Clones: true}, seedsClones) }
 
+// TestSimLags has replicas repair blocks and catch up while clones are flattened and their bases deleted.
+func TestSimLags(t *testing.T) {
+	simulate(t, Options{Cuts: true, Clones: true, Lags: true}, seedsClones)
+}
+
 // simulate runs the seeds that the environment asks for, and so many if it names only the first.
 func simulate(t *testing.T, o Options, seeds uint64) {
 	first, n := number(t, "SIM_SEED", 1), number(t, "SIM_SEEDS", seeds)
 	switch {
 	case raced:
 		n = 1
+	case os.Getenv("SIM_SEED") == "" && o.Lags:
+		n = seedsLags
 	case os.Getenv("SIM_SEED") == "":
 		n = seedsShort
 	}
@@ -103,6 +112,9 @@ func TestSimFound(t *testing.T) {
 		if r := run(t, Options{Seed: seed}); r.Err != nil {
 			t.Errorf("seed %d: %v", seed, r.Err)
 		}
+	}
+	if r := run(t, Options{Seed: seeds[AheadInherited], Lags: true}); r.Err != nil {
+		t.Errorf("the seed that finds %v: %v", AheadInherited, r.Err)
 	}
 }
 
@@ -162,7 +174,7 @@ var seeds = [bugs]uint64{
 	VoteForgotten: 8, EpochUnchecked: 3, RetryTwice: 5, WriteSplit: 1, CompareApart: 9, FollowerReads: 1, LeaseUnchecked: 2,
 	WritesLost: 1, ListNotSynced: 4, BlocksReusedEarly: 1, WrongByte: 1, ReplicaChanged: 1, LeaseTooLong: 362, ClockDrifts: 83,
 	NoQuarantine: 5102, TicksMadeUp: 11, LeaseInTransfer: 9, CommitForgotten: 44, PromiseForgotten: 16, OlderServes: 71,
-	KeepEarly: 6, HoldLost: 11, AbandonUnnoticed: 1, HoldFirst: 10, NewerInVersion: 71,
+	KeepEarly: 6, HoldLost: 11, AbandonUnnoticed: 1, HoldFirst: 10, NewerInVersion: 71, AheadInherited: 22,
 }
 
 // TestSimBugs: the simulation finds what is wrong.
@@ -172,7 +184,7 @@ func TestSimBugs(t *testing.T) {
 		if raced && bug > LogNotSynced {
 			break
 		}
-		if mistakes[bug] != 0 && !lease.Mistakes {
+		if (mistakes[bug] != 0 || bug == AheadInherited) && !lease.Mistakes {
 			t.Logf("%v: only a build with the tag invariants can have it", bug)
 			continue
 		}

@@ -20,6 +20,8 @@ const (
 	clonesMax = 3
 	// cloneThink is the longest pause between two steps.
 	cloneThink = 30 * time.Millisecond
+	// keptMax is the most clones that are kept unchanged until the end.
+	keptMax = 24
 )
 
 // Cloner clones snapshots, those of clones too. It changes the clones, rolls them back, flattens and deletes them. A clone lies in one
@@ -28,6 +30,8 @@ type Cloner struct {
 	cl     *cluster.Cluster
 	client *cluster.Client
 	clones []*cloned
+	// kept are flattened clones that get no more changes. A wrong block in one replica stays until the replicas are compared.
+	kept []*cloned
 	// made counts the clones, numbers the snapshots and rebases.
 	made, numbers uint64
 	done          bool
@@ -69,13 +73,17 @@ func (c *Cloner) cloneSnapshot() {
 	if len(all) == 0 {
 		return
 	}
-	if snap := all[c.cl.Dice.IntN(len(all))]; snap.Seen[s.Chunk] != nil {
-		c.clone(s, snap.Cut, snap.Seen[s.Chunk], func() bool { return snap.Dropped })
+	snap := all[c.cl.Dice.IntN(len(all))]
+	if snap.Seen[s.Chunk] == nil {
+		return
+	}
+	if k := c.clone(s, snap.Cut, snap.Seen[s.Chunk], func() bool { return snap.Dropped }); k != nil && c.cl.Plan.Lags {
+		c.change(k, &cluster.Operation{Kind: copyset.OpWrite, N: cluster.Area}) // only allocated blocks can be damaged
 	}
 }
 
-// clone makes a clone of version n. dropped tells whether the version may be gone.
-func (c *Cloner) clone(of *cluster.Copyset, n uint64, values []uint32, dropped func() bool) {
+// clone makes a clone of version n, and returns nil if it cannot. dropped reports whether the version may be gone.
+func (c *Cloner) clone(of *cluster.Copyset, n uint64, values []uint32, dropped func() bool) *cloned {
 	slot := *of // it shares the maps of peers
 	slot.Chunk.Volume, slot.History = layout.VolumeID(cloneFirst+c.made), nil
 	c.made++
@@ -84,10 +92,12 @@ func (c *Cloner) clone(of *cluster.Copyset, n uint64, values []uint32, dropped f
 	case code == copyset.OK:
 		k.snapshots, c.clones = map[uint64][]uint32{}, append(c.clones, k)
 		c.cl.Stats.Clones++
+		return k
 	case !dropped():
 		c.cl.Find("the clone of version %d of chunk %v is answered %v", n, of.Chunk, code)
 	default: // a late attempt finds no version either
 	}
+	return nil
 }
 
 func (c *Cloner) number() uint64 {
@@ -117,27 +127,24 @@ func (c *Cloner) must(k *cloned, cmds ...copyset.Command) {
 // step does one thing with a clone.
 func (c *Cloner) step(k *cloned) {
 	cl, id := c.cl, k.Chunk.Volume
-	stepOf := func(op copyset.Op, n uint64) copyset.Command {
-		return copyset.Command{Op: op, Seq: layout.Seq(n), Payload: cut.Volumes([]layout.VolumeID{id})}
-	}
-	fill := func(first, n int) copyset.Command {
-		return copyset.Command{Op: copyset.OpFill, Chunk: k.Chunk, Offset: uint32(first) * layout.BlockSize, Length: uint32(n) * layout.BlockSize}
-	}
 	var some uint64
 	if len(k.snapshots) > 0 {
 		some = slices.Sorted(maps.Keys(k.snapshots))[cl.Dice.IntN(len(k.snapshots))]
 	}
-	switch roll := cl.Dice.IntN(40); {
+	rolls := 40
+	if cl.Plan.Lags {
+		rolls = 46
+	}
+	switch roll := cl.Dice.IntN(rolls); {
 	case roll < 22:
 		c.change(k, c.client.Draw())
 		return
 	case roll < 28 && len(k.snapshots) < 3:
 		n := c.number()
-		c.must(k, stepOf(copyset.OpHold, n), stepOf(copyset.OpKeep, n))
+		c.must(k, k.cutStep(copyset.OpHold, n), k.cutStep(copyset.OpKeep, n))
 		k.snapshots[n] = slices.Clone(k.values)
 	case roll < 30 && some != 0:
-		c.must(k, stepOf(copyset.OpDrop, some))
-		delete(k.snapshots, some)
+		c.drop(k, some)
 	case roll < 34 && some != 0:
 		if code := c.rebase(k, layout.Base{Volume: id, Version: some}, k.snapshots[some]); code != copyset.OK {
 			cl.Find("the rollback of chunk %v to %d is answered %v", k.Chunk, some, code)
@@ -146,15 +153,49 @@ func (c *Cloner) step(k *cloned) {
 	case roll < 36 && some != 0 && len(c.clones) < clonesMax:
 		c.clone(k.Copyset, some, k.snapshots[some], func() bool { return false })
 	case roll < 37:
-		c.must(k, fill(cl.Dice.IntN(cluster.AreaBlocks/2), cluster.AreaBlocks/2))
+		c.must(k, k.fill(cl.Dice.IntN(cluster.AreaBlocks/2), cluster.AreaBlocks/2))
 	case roll < 39:
-		c.must(k, fill(0, cluster.AreaBlocks), copyset.Command{Op: copyset.OpDetach, Chunk: k.Chunk, Seq: layout.Seq(k.rebased)})
-		cl.Stats.Flattens++
-	default:
+		c.flatten(k)
+	case roll < 40:
 		c.delete(k)
 		return
+	case some != 0 && len(c.kept) < keptMax:
+		c.keep(k.Copyset, some, k.snapshots[some])
+		c.drop(k, some)
 	}
 	c.change(k, &cluster.Operation{N: cluster.Area})
+}
+
+// cutStep returns a step of a cut of the clone alone.
+func (k *cloned) cutStep(op copyset.Op, n uint64) copyset.Command {
+	return copyset.Command{Op: op, Seq: layout.Seq(n), Payload: cut.Volumes([]layout.VolumeID{k.Chunk.Volume})}
+}
+
+func (k *cloned) fill(first, n int) copyset.Command {
+	return copyset.Command{Op: copyset.OpFill, Chunk: k.Chunk, Offset: uint32(first) * layout.BlockSize, Length: uint32(n) * layout.BlockSize}
+}
+
+func (c *Cloner) drop(k *cloned, n uint64) {
+	c.must(k, k.cutStep(copyset.OpDrop, n))
+	delete(k.snapshots, n)
+}
+
+func (c *Cloner) flatten(k *cloned) {
+	c.must(k, k.fill(0, cluster.AreaBlocks), copyset.Command{Op: copyset.OpDetach, Chunk: k.Chunk, Seq: layout.Seq(k.rebased)})
+	c.cl.Stats.Flattens++
+}
+
+// keep clones version n, changes the clone a few times, flattens it, and leaves it alone from then on.
+func (c *Cloner) keep(of *cluster.Copyset, n uint64, values []uint32) {
+	k := c.clone(of, n, values, func() bool { return false })
+	if k == nil {
+		return
+	}
+	for range c.cl.Dice.IntN(4) {
+		c.change(k, c.client.Draw())
+	}
+	c.flatten(k)
+	c.clones, c.kept = c.clones[:len(c.clones)-1], append(c.kept, k)
 }
 
 func (c *Cloner) delete(k *cloned) {
@@ -188,7 +229,11 @@ func (c *Cloner) change(k *cloned, o *cluster.Operation) {
 
 // End reads each clone once more, and deletes it. So the last ones have lost all their bases.
 func (c *Cloner) End() {
-	for c != nil && len(c.clones) > 0 {
+	if c == nil {
+		return
+	}
+	c.clones, c.kept = append(c.clones, c.kept...), nil
+	for len(c.clones) > 0 {
 		c.change(c.clones[0], &cluster.Operation{N: cluster.Area})
 		c.delete(c.clones[0])
 	}

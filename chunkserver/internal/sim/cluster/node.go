@@ -307,6 +307,7 @@ func (p *Process) delay(op vfs.Op) {
 		p.syncing++
 		cl.Sleep(1 + time.Duration(p.Node.Rand.Int64N(int64(slowSync))))
 		p.syncing--
+	case cl.Plan.Lags: // the cloner reads after each step, and has to outrun a replica that lags
 	case op.Kind == vfs.OpReadAt && (t.Name() == taskRead && p.Node.Rand.IntN(4) == 0 || t.Name() == taskGather && p.Node.Rand.IntN(64) == 0):
 		cl.Sleep(1 + time.Duration(p.Node.Rand.Int64N(int64(slowRead))))
 	}

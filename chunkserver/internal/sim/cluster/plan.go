@@ -64,6 +64,8 @@ type Plan struct {
 	Cuts bool
 	// Clones: the snapshots are cloned.
 	Clones bool
+	// Lags: a replica with damaged blocks lags while clones are flattened and their bases deleted.
+	Lags bool
 }
 
 // NewPlan returns the plan of a seed.
@@ -112,6 +114,16 @@ func (p *Plan) WithCuts() {
 	if p.Ill == Healthy && !p.Copies && p.Operations%4 == 0 { // repairs meet versions often
 		p.Ill, p.Sick = Flips, 1
 	}
+}
+
+// WithLags gives a run with clones a disk that damages blocks. Its replicas lag while they wait for repairs, and catch up from
+// the log, because an image would replace what they have computed.
+func (p *Plan) WithLags() {
+	p.Cure()
+	p.Lags, p.Ill, p.Sick, p.TailEntries, p.Nodes = true, Flips, 1, 256, 3
+	// Each write reaches the disk, and the cloner has time for many steps between two faults.
+	p.DeferBelow, p.Slow, p.NemesisMax = -1, 0, 3*p.NemesisMax
+	p.Copysets, p.Clients, p.Operations, p.Moves = 2, 1, 4*p.Operations, false
 }
 
 // Calm leaves a short run in which nothing happens by itself.

@@ -11,6 +11,7 @@
 //   - A gateway hangs, and delivers a command when another gateway has begun a new epoch.
 //   - In some runs disks are ill (disk.go). Those of one, two or all chunkservers invert bits, lose or misplace
 //     writes, or fail reads. Or one disk fails a write or a sync, or inverts bits of its log or its index.
+//   - In some runs many blocks of a follower are damaged at rest, so that it lags while it repairs them (rot.go).
 //   - A peer with a failed disk is replaced by a peer on another chunkserver. Just then a remaining peer may restart,
 //     in contact with the replaced one only (Relapse).
 //   - In a duel a leader is cut off, stopped, or hands over, while others elect (duel.go). Clients read from that
