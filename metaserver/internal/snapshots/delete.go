@@ -130,14 +130,13 @@ func (d *dropper) setLocked(r *Record, there bool) {
 	}
 }
 
-// untold returns the volumes for each copyset that has to be told of a cut, and the records that wait for no copyset.
-func (d *dropper) untold(n uint64) (where spread, done []*Record) {
+// untold returns the volumes for each copyset that has to be told of a cut, and the records that wait for no copyset. c may be nil.
+func (d *dropper) untold(c *dropping) (where spread, done []*Record) {
 	d.s.mu.RLock()
 	defer d.s.mu.RUnlock()
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	where = spread{}
-	c := d.mu.cuts[n]
 	if c == nil {
 		return where, nil
 	}
@@ -169,7 +168,10 @@ func (d *dropper) await(ctx context.Context, records []*Record) (left []layout.C
 		time.Sleep(deletePoll)
 	}
 	for _, r := range slices.CompactFunc(records, func(a, b *Record) bool { return a.Cut == b.Cut }) {
-		where, _ := d.untold(r.Cut)
+		d.mu.Lock()
+		c := d.mu.cuts[r.Cut]
+		d.mu.Unlock()
+		where, _ := d.untold(c)
 		left = slices.AppendSeq(left, maps.Keys(where))
 	}
 	slices.Sort(left)
@@ -214,11 +216,12 @@ func (d *dropper) due(most int) map[uint64]*dropping {
 	return out
 }
 
-// round asks each copyset once that has to be told of a cut, and removes the records that are done.
+// round asks each copyset once that has to be told of a cut, and removes the records that are done. It works only
+// on c: meanwhile a later deletion may have created another entry for the same cut.
 func (d *dropper) round(ctx context.Context, n uint64, c *dropping) {
 	attempt, cancel := context.WithTimeout(ctx, dropMax)
 	defer cancel()
-	where, _ := d.untold(n)
+	where, _ := d.untold(c)
 	var wg sync.WaitGroup
 	failed := false
 	for cs, volumes := range where {
@@ -233,7 +236,7 @@ func (d *dropper) round(ctx context.Context, n uint64, c *dropping) {
 		})
 	}
 	wg.Wait()
-	_, done := d.untold(n)
+	_, done := d.untold(c)
 	failed = !d.forget(ctx, done) || failed
 	d.mu.Lock()
 	defer d.mu.Unlock()
