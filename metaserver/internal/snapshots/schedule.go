@@ -4,13 +4,11 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"maps"
 	"slices"
 	"sync"
 	"time"
 
 	"go.uber.org/zap"
-	"golang.org/x/sync/errgroup"
 
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/refuse"
@@ -21,11 +19,6 @@ import (
 const (
 	// everyMin and everyMax bound the time between two snapshots of a schedule.
 	everyMin, everyMax = time.Minute, 366 * 24 * time.Hour
-	// scheduleEvery is the time between two looks at the schedules, scheduleRetry the pause after a failure.
-	scheduleEvery = time.Second
-	scheduleRetry = 20 * time.Second
-	// schedulesAtOnce is the number of schedules that work at a time.
-	schedulesAtOnce = 4
 )
 
 // Schedule takes snapshots of volumes together. It is replaced, and never changed.
@@ -49,11 +42,14 @@ func (c *Schedule) Next(now time.Time) time.Time {
 
 // Schedules has the schedules. A volume is in one schedule at most.
 type Schedules struct {
-	s  *Snapshots
-	mu struct {
+	s *Snapshots
+	// slots has a token for each schedule that has just started.
+	slots chan struct{}
+	mu    struct {
 		*sync.RWMutex // the Writer's
 		all           map[uint64]*Schedule
 		failed        map[uint64]failure
+		running       map[uint64]bool
 	}
 }
 
@@ -64,8 +60,9 @@ type failure struct {
 }
 
 func newSchedules(s *Snapshots) *Schedules {
-	cs := &Schedules{s: s}
+	cs := &Schedules{s: s, slots: make(chan struct{}, schedulesAtOnce)}
 	cs.mu.RWMutex, cs.mu.all, cs.mu.failed = s.mu.RWMutex, map[uint64]*Schedule{}, map[uint64]failure{}
+	cs.mu.running = map[uint64]bool{}
 	return cs
 }
 
@@ -177,41 +174,6 @@ func (cs *Schedules) names(c *Schedule) (names []string) {
 	}
 	slices.Sort(names)
 	return names
-}
-
-func (cs *Schedules) run(ctx context.Context) error {
-	tick := time.NewTicker(scheduleEvery)
-	defer tick.Stop()
-	for {
-		select {
-		case <-ctx.Done():
-			return ctx.Err()
-		case <-tick.C:
-			cs.work(ctx)
-		}
-	}
-}
-
-// work serves the schedules that are due.
-func (cs *Schedules) work(ctx context.Context) {
-	now := cs.s.o.Now()
-	cs.mu.RLock()
-	due := slices.DeleteFunc(slices.Collect(maps.Values(cs.mu.all)), func(c *Schedule) bool {
-		f, failed := cs.mu.failed[c.ID]
-		return c.Next(now).After(now) || failed && now.Sub(f.at).Abs() < scheduleRetry
-	})
-	cs.mu.RUnlock()
-	var g errgroup.Group
-	g.SetLimit(schedulesAtOnce)
-	for _, c := range due {
-		g.Go(func() error {
-			if err := cs.serve(ctx, c); err != nil && ctx.Err() == nil {
-				cs.fail(c, err)
-			}
-			return nil
-		})
-	}
-	_ = g.Wait() // each schedule has its own failure
 }
 
 // fail notes the failure of a schedule. The log has each reason once.

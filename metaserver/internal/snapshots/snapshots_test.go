@@ -83,14 +83,22 @@ func (r *rig) term() {
 	r.stop = func() { cancel(); wg.Wait(); _ = c.Close() }
 }
 
+// farFirst is the id of the first of the volumes far10, far11 and so on. They lie in copyset 3.
+const farFirst = 10
+
 func (r *rig) Named(name string) (*Volume, error) {
-	if v := r.Get(layout.VolumeID(strings.Index(" ab", name))); v != nil {
+	id := strings.Index(" ab", name)
+	_, _ = fmt.Sscanf(name, "far%d", &id) // another name leaves the id
+	if v := r.Get(layout.VolumeID(max(id, 0))); v != nil {
 		return v, nil
 	}
 	return nil, refuse.As(refuse.NotFound, "there is no volume %q", name)
 }
 
 func (r *rig) Get(id layout.VolumeID) *Volume {
+	if id >= farFirst {
+		return &Volume{Name: fmt.Sprintf("far%d", id), Map: &layout.Map{Volume: id, Size: 1 << 30, Ranges: []layout.Range{{Chunks: 64, Copysets: []layout.CopysetID{3}}}}}
+	}
 	if id != 1 && (id != 2 || r.gone.Load()) {
 		return nil
 	}

@@ -1,0 +1,99 @@
+package snapshots
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"sync"
+	"time"
+)
+
+const (
+	// scheduleEvery is the time between two looks at the schedules, scheduleRetry the pause after a failure.
+	scheduleEvery = time.Second
+	scheduleRetry = 20 * time.Second
+	// schedulesAtOnce is the number of slots. A schedule gives its slot up after slotMax, because it may then wait for seconds for a
+	// copyset without a quorum. runningMax bounds the running schedules, with or without a slot.
+	schedulesAtOnce = 4
+	slotMax         = 200 * time.Millisecond
+	runningMax      = 256
+)
+
+func (cs *Schedules) run(ctx context.Context) error {
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	tick := time.NewTicker(scheduleEvery)
+	defer tick.Stop()
+	for {
+		select {
+		case <-ctx.Done():
+			return ctx.Err()
+		case <-tick.C:
+			wg.Go(func() { cs.work(ctx) })
+		}
+	}
+}
+
+// work starts due schedules until the next call of work takes over, and waits for those that it has started.
+func (cs *Schedules) work(ctx context.Context) {
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	starting, cancel := context.WithTimeout(ctx, scheduleEvery)
+	defer cancel()
+	for _, c := range cs.due() {
+		select {
+		case cs.slots <- struct{}{}:
+		case <-starting.Done():
+			return
+		}
+		free := sync.OnceFunc(func() { <-cs.slots })
+		if !cs.claim(c) {
+			free()
+			continue
+		}
+		wg.Go(func() {
+			defer time.AfterFunc(slotMax, free).Stop()
+			defer free()
+			if err := cs.serve(ctx, c); err != nil && ctx.Err() == nil {
+				cs.fail(c, err)
+			}
+			cs.mu.Lock()
+			defer cs.mu.Unlock()
+			delete(cs.mu.running, c.ID)
+		})
+	}
+}
+
+// due returns the schedules to start: healthy ones before retries, and among them the most frequent first.
+func (cs *Schedules) due() (out []*Schedule) {
+	cs.mu.RLock()
+	defer cs.mu.RUnlock()
+	for _, c := range cs.mu.all {
+		if cs.dueLocked(c) {
+			out = append(out, c)
+		}
+	}
+	slices.SortFunc(out, func(a, b *Schedule) int {
+		return cmp.Or(cs.mu.failed[a.ID].at.Compare(cs.mu.failed[b.ID].at), cmp.Compare(a.Every, b.Every), cmp.Compare(a.LastUnixMs, b.LastUnixMs))
+	})
+	return out
+}
+
+func (cs *Schedules) dueLocked(c *Schedule) bool {
+	now := cs.s.o.Now()
+	if f, failed := cs.mu.failed[c.ID]; failed && now.Sub(f.at).Abs() < scheduleRetry {
+		return false
+	}
+	return !cs.mu.running[c.ID] && !c.Next(now).After(now)
+}
+
+// claim marks a schedule as running. It returns false if the schedule has changed or run since due returned it, or if too many run.
+func (cs *Schedules) claim(c *Schedule) bool {
+	cs.mu.Lock()
+	defer cs.mu.Unlock()
+	if cs.mu.all[c.ID] != c || !cs.dueLocked(c) || len(cs.mu.running) >= runningMax {
+		return false
+	}
+	cs.mu.running[c.ID] = true
+	return true
+}
