@@ -3,12 +3,17 @@ package cli
 import (
 	"cmp"
 	"context"
+	"crypto/sha256"
+	"encoding/hex"
 	"errors"
 	"fmt"
 	"io"
 	"slices"
+	"strings"
 	"time"
 
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
 	"golang.org/x/sync/errgroup"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
@@ -37,15 +42,53 @@ func call[Q, A, O any](ctx context.Context, s *session, method func(context.Cont
 	return method(ctx, q)
 }
 
-// importVolume makes a volume with the content of an image. After a failure it deletes the volume. With patient, each
+// sha256Flag is a flag whose value is a SHA-256 checksum.
+type sha256Flag []byte
+
+// Set, String and Type implement pflag.Value.
+func (f *sha256Flag) Set(text string) error {
+	sum, err := hex.DecodeString(strings.TrimPrefix(strings.ToLower(strings.TrimSpace(text)), "sha256:"))
+	if err != nil || len(sum) != sha256.Size {
+		return errors.New("give the 64 hexadecimal digits that sha256sum prints, without the file name")
+	}
+	*f = sum
+	return nil
+}
+
+func (f *sha256Flag) String() string { return hex.EncodeToString(*f) }
+
+// Type names the value in the help text.
+func (f *sha256Flag) Type() string { return "HEX" }
+
+// importFlags adds the flags that describe an image.
+func importFlags(c *cobra.Command, o *imagefile.Options) {
+	c.Flags().StringVar(&o.From, "from", "", "fill the volume from an image: `FILE|URL`, or - for standard input; it may be compressed, or in a tar or OVA file")
+	c.Flags().StringVar(&o.Format, "format", "", "`FORMAT` of the image: raw, or with qemu-img qcow2, vmdk, vhd, vhdx or vdi (default: detected)")
+	c.Flags().Var((*sha256Flag)(&o.SHA256), "sha256", "expected SHA-256 of the image as downloaded, before it is unpacked")
+}
+
+// chooseBlockSize makes the logical block size that of the image's GPT, unless it was given.
+func (s *session) chooseBlockSize(q *metav1.CreateVolumeRequest, im *imagefile.Image, given bool) {
+	switch block := uint32(im.BlockSize()); {
+	case block == 0 || block == q.GetLogicalBlock():
+	case given:
+		s.Err.Note("The partition table of %s is for --block-size %d: hosts will not find it with blocks of %d bytes", im.Name, block, q.GetLogicalBlock())
+	default:
+		q.LogicalBlock = block
+		s.Err.Note("The partition table of %s is for blocks of %d bytes: using --block-size %d", im.Name, block, block)
+	}
+}
+
+// importVolume makes a volume with the content of an image. After a failure it deletes the volume. Without --timeout, each
 // step after the first has importPatience.
-func (s *session) importVolume(ctx context.Context, q *metav1.CreateVolumeRequest, o imagefile.Options, patient bool) (*metav1.Volume, error) {
-	o.Idle, o.Note = s.Timeout, s.Err.Note
+func (s *session) importVolume(ctx context.Context, q *metav1.CreateVolumeRequest, o imagefile.Options, flags *pflag.FlagSet) (*metav1.Volume, error) {
+	o.Idle, o.Note, o.ProgressEvery, o.Sized = s.Timeout, s.Err.Note, progressEvery, q.GetSize() > 0
 	im, err := imagefile.Open(ctx, o)
 	if err != nil {
 		return nil, err
 	}
 	defer im.Close()
+	s.chooseBlockSize(q, im, flags.Changed("block-size"))
 	switch block := int64(max(q.GetLogicalBlock(), 1)); {
 	case q.GetSize() == 0 && im.Size < 0:
 		return nil, fmt.Errorf("%s does not tell its size: give --size", im.Name)
@@ -58,13 +101,16 @@ func (s *session) importVolume(ctx context.Context, q *metav1.CreateVolumeReques
 	if err != nil {
 		return nil, err
 	}
-	if patient {
+	if !flags.Changed("timeout") {
 		s.Timeout = importPatience
 	}
 	written, err := s.fill(ctx, v, im)
 	if err != nil {
 		s.discard(ctx, v)
 		return nil, err
+	}
+	if im.Size < 0 && uint64(im.At()) < v.GetSize() {
+		s.Err.Note("%s ended after %d bytes (%s): the rest of the volume reads as zeroes", im.Name, im.At(), size.Text(uint64(im.At())))
 	}
 	whole, err := call(ctx, s, s.Admin.FinishImport, &metav1.FinishImportRequest{VolumeId: v.GetId()})
 	if err != nil { // the volume may be whole, and in use

@@ -142,9 +142,11 @@ func volumeCreate() *cobra.Command {
 			var v *metav1.Volume
 			switch image.Stdin = c.InOrStdin(); {
 			case image.From != "":
-				v, err = s.importVolume(ctx, q, image, !c.Flag("timeout").Changed)
-			case image.Format != "":
-				err = errors.New("--format is that of an image: give --from too")
+				v, err = s.importVolume(ctx, q, image, c.Flags())
+			case c.Flag("from").Changed:
+				err = errors.New("--from is empty: give a file, a URL, or - for standard input")
+			case image.Format != "" || image.SHA256 != nil:
+				err = errors.New("--format and --sha256 describe an image: give --from too")
 			default:
 				v, err = call(ctx, s, s.Admin.CreateVolume, q)
 			}
@@ -170,8 +172,7 @@ func volumeCreate() *cobra.Command {
 		}
 		return name(c, args)
 	}
-	c.Flags().StringVar(&image.From, "from", "", "fill the volume from an image: `FILE|URL`, or - for standard input; the size is then that of the image")
-	c.Flags().StringVar(&image.Format, "format", "", "`FORMAT` of the image, raw or qcow2 (default: by its first bytes); qcow2 needs qemu-img")
+	importFlags(c, &image)
 	verb.Lasting(c)
 	verb.DefaultTimeout(c, verb.Timeout)
 	return c

@@ -1,17 +1,25 @@
-// Package imagefile reads the disk image for a new volume: a file, a device, standard input or a URL; raw, or qcow2 through
-// qemu-img. It gives the blocks that are not zeroes, in order.
+// Package imagefile reads the disk image for a new volume, and returns the blocks that are not zeroes, in order.
+//
+//	file, device, stdin, URL ── SHA-256 ──► gzip, xz, zstd, bzip2, tar (nested) ──┬── raw ───────────────────────────┬──► Next
+//	                                                                              └── qcow2, VMDK, VHD, VHDX, VDI ───┘
+//	                                                                                  inspected, then converted by qemu-img
+//
+// Invariants:
+//  1. Next returns io.EOF only after every layer was read to its end, so that all checksums were compared.
+//  2. qemu-img reads zeroes past the end of a file. It only gets an image whose tables point to nothing beyond that end.
+//  3. qemu-img never probes a format, and never gets an image that refers to another file.
 package imagefile
 
 import (
 	"bufio"
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io"
-	"io/fs"
-	"net/url"
 	"os"
+	"slices"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -19,138 +27,121 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
-// The formats.
-const (
-	Raw   = "raw"
-	Qcow2 = "qcow2"
-)
-
 // Options describe an image.
 type Options struct {
 	// From is a path, - for Stdin, or a URL with http or https.
 	From  string
 	Stdin io.Reader
-	// Format is empty for the one that the first bytes show.
+	// Format is the format of the disk, or empty to detect it. With Raw the content decides nothing: a layer is only unpacked
+	// if the file name announces it.
 	Format string
+	// SHA256 is the expected checksum of the source before any unpacking, or nil.
+	SHA256 []byte
+	// Sized reports whether the caller knows the size of the volume. If not, a compressed raw disk is unpacked into a temporary
+	// file to learn its size.
+	Sized bool
 	// Idle bounds the wait for a server.
 	Idle time.Duration
-	// Note tells of a step that takes long.
-	Note func(format string, args ...any)
+	// Note prints a line of progress or advice. ProgressEvery is the time between two lines of progress.
+	Note          func(format string, args ...any)
+	ProgressEvery time.Duration
 }
 
 // Image is an open image.
 type Image struct {
-	// Name is Options.From without a password. Size is in bytes, -1 for a stream that does not tell.
+	// Name is Options.From without a password. Size is in bytes, -1 for a stream of unknown length.
 	Name string
 	Size int64
-	// file is nil for a stream.
+
+	o Options
+	// One of file and stream has the innermost layer so far. head has its first bytes, and at is the position of Next.
 	file   *os.File
 	stream *bufio.Reader
+	head   []byte
 	at     int64
-	closer io.Closer
+	// inner is the file name of that layer in lower case: disk.raw for disk.raw.xz. It may be empty.
+	inner string
+	// packed: a layer was unpacked. unnamed: the file name did not announce one of them.
+	packed, unnamed bool
+	// textType: the server has declared the content as a document.
+	textType bool
+	// partitionsEnd is the least size that the partition table of a raw disk requires, or 0.
+	partitionsEnd int64
+	// source counts the bytes of the outermost stream. It is nil if a file is read directly.
+	source *source
+	// verifiers read the rest of each layer, and closers release it. Both have the outermost layer first.
+	verifiers []func() error
+	closers   []func() error
+	reported  time.Time
 }
 
-// Open opens an image. A qcow2 image is converted into a temporary file first.
+// Open opens an image. A format other than raw is converted into a temporary file first.
 func Open(ctx context.Context, o Options) (*Image, error) {
-	if o.Format != "" && o.Format != Raw && o.Format != Qcow2 {
-		return nil, fmt.Errorf("--format %q: choose raw or qcow2", o.Format)
+	if o.Format != "" && o.Format != Raw && formatNamed(o.Format) == nil {
+		return nil, fmt.Errorf("--format %q: choose raw, qcow2, vmdk, vhd, vhdx or vdi, or leave it out. Compression and tar are always detected", o.Format)
 	}
-	im, err := open(ctx, o)
-	if err != nil {
+	im := &Image{o: o, Size: -1, reported: time.Now()}
+	if err := im.prepare(ctx); err != nil {
+		im.Close()
 		return nil, err
 	}
-	format, err := im.format(o.Format)
-	if err == nil && format == Raw {
-		return im, nil
-	}
-	defer im.Close()
-	if err != nil {
-		return nil, err
-	}
-	return im.convert(ctx, o)
+	return im, nil
 }
 
-func open(ctx context.Context, o Options) (*Image, error) {
-	if u, err := url.Parse(o.From); err == nil && u.Host != "" {
-		return download(ctx, u, o.Idle)
+// prepare opens the source, and makes the raw disk the innermost layer.
+func (im *Image) prepare(ctx context.Context) error {
+	if err := im.open(ctx); err != nil {
+		return err
 	}
-	if o.From == "-" {
-		return &Image{Name: "standard input", Size: -1, stream: bufio.NewReader(o.Stdin), closer: io.NopCloser(nil)}, nil
+	if err := im.unpack(ctx); err != nil {
+		return err
 	}
-	f, err := os.Open(o.From)
-	if bad := new(fs.PathError); errors.As(err, &bad) {
-		return nil, fmt.Errorf("--from %s: %w", o.From, bad.Err)
+	f, err := im.identify()
+	switch {
+	case err != nil:
+		return err
+	case f != nil:
+		return im.convert(ctx, f)
 	}
-	if info, err := f.Stat(); err == nil && info.IsDir() {
-		return nil, errors.Join(fmt.Errorf("--from %s is a directory: give a disk image", o.From), f.Close())
+	if im.o.Format == "" {
+		im.partitionsEnd = partitionsEnd(im.head)
 	}
-	return ofFile(o.From, f), nil
+	if im.file == nil && !im.verbatim() {
+		im.stream = bufio.NewReader(&withoutFooter{r: im.stream})
+	}
+	if im.Size < 0 && im.packed && !im.o.Sized {
+		if err := im.spool(); err != nil {
+			return err
+		}
+	}
+	return im.checkPartitions(im.Size)
 }
 
-// ofFile returns the image in a file. A pipe is a stream.
-func ofFile(name string, f *os.File) *Image {
-	im := &Image{Name: name, Size: -1, closer: f}
-	if size, err := f.Seek(0, io.SeekEnd); err == nil {
-		im.file, im.Size = f, size
-	} else {
-		im.stream = bufio.NewReader(f)
+// verify reads each layer to its end, from the inside out.
+func (im *Image) verify() error {
+	for _, v := range slices.Backward(im.verifiers) {
+		if err := v(); err != nil {
+			return fmt.Errorf("%s: %w", im.Name, err)
+		}
 	}
-	return im
+	im.verifiers = nil
+	return nil
 }
 
 // Close closes the image.
-func (im *Image) Close() { _ = im.closer.Close() } // it was only read
-
-// foreign are the beginnings of files that are no raw images, each with the remedy.
-var foreign = []struct{ magic, kind, remedy string }{
-	{"\x1f\x8b\x08", "compressed with gzip", unpack("zcat")},
-	{"\xfd7zXZ\x00", "compressed with xz", unpack("xzcat")},
-	{"\x28\xb5\x2f\xfd", "compressed with zstd", unpack("zstdcat")},
-	{"BZh", "compressed with bzip2", unpack("bzcat")},
-	{"PK\x03\x04", "a zip archive", "unpack it first"},
-	{"KDMV", "a VMDK image", toRaw},
-	{"# Disk DescriptorFile", "a VMDK image", toRaw},
-	{"vhdxfile", "a VHDX image", toRaw},
-	{"conectix", "a VHD image", toRaw},
-	{"<<< ", "a VDI image", toRaw},
-	{"<!DOCTYPE", "a web page", "give the address of the image itself"},
-	{"<!doctype", "a web page", "give the address of the image itself"},
-	{"<html", "a web page", "give the address of the image itself"},
+func (im *Image) Close() {
+	for _, c := range slices.Backward(im.closers) {
+		_ = c() // nothing that was written is needed any more
+	}
+	im.closers = nil
 }
 
-const toRaw = "convert it first (qemu-img convert -O raw IMAGE image.raw)"
-
-func unpack(tool string) string {
-	return "unpack it first, or pipe it in (" + tool + " IMAGE | ashlar volume create NAME --size SIZE --from -)"
-}
-
-// format returns the given format, or else the one that the first bytes show.
-func (im *Image) format(given string) (string, error) {
-	head := make([]byte, 32)
-	var n int
-	var err error
-	if im.file != nil {
-		n, err = im.file.ReadAt(head, 0)
-	} else {
-		head, err = im.stream.Peek(len(head))
-		n = len(head)
+// progress prints a line, unless the last one is recent.
+func (im *Image) progress(format string, args ...any) {
+	if time.Since(im.reported) >= im.o.ProgressEvery {
+		im.o.Note(format, args...)
+		im.reported = time.Now()
 	}
-	switch {
-	case err != nil && !errors.Is(err, io.EOF):
-		return "", fmt.Errorf("%s: %w", im.Name, err)
-	case n == 0:
-		return "", fmt.Errorf("%s is empty", im.Name)
-	case given != "":
-		return given, nil
-	case bytes.HasPrefix(head, []byte("QFI\xfb")):
-		return Qcow2, nil
-	}
-	for _, f := range foreign {
-		if bytes.HasPrefix(head, []byte(f.magic)) {
-			return "", fmt.Errorf("%s is %s: %s. If it is a raw image nevertheless, give --format raw", im.Name, f.kind, f.remedy)
-		}
-	}
-	return Raw, nil
 }
 
 // Piece is blocks of the image that are not zeroes.
@@ -160,7 +151,7 @@ type Piece struct {
 }
 
 // Next reads up to most bytes, a multiple of the block size, and returns their pieces. These may be none. The last block is filled
-// up with zeroes. After the end it returns io.EOF.
+// up with zeroes. After the end it returns io.EOF. Only then is the image known to be complete and to match its checksums.
 func (im *Image) Next(most int) ([]Piece, error) {
 	im.skipHole()
 	buf := make([]byte, most)
@@ -169,8 +160,14 @@ func (im *Image) Next(most int) ([]Piece, error) {
 		return nil, fmt.Errorf("%s, at byte %d: %w", im.Name, im.at+int64(n), err)
 	}
 	if n == 0 {
-		return nil, io.EOF
+		return nil, cmp.Or(im.verify(), im.checkPartitions(im.at), io.EOF)
 	}
+	im.at += int64(n)
+	return nonZero(buf, n, im.at-int64(n)), nil
+}
+
+// nonZero returns the pieces of buf[:n], which is at an offset of the image. buf has zeroes from n to the end of that block.
+func nonZero(buf []byte, n int, offset int64) []Piece {
 	var out []Piece
 	var zeroes [layout.BlockSize]byte
 	for i, first := 0, 0; i < n; i += layout.BlockSize {
@@ -178,13 +175,12 @@ func (im *Image) Next(most int) ([]Piece, error) {
 		case bytes.Equal(buf[i:end], zeroes[:]):
 			first = end
 		case first == i:
-			out = append(out, Piece{im.at + int64(i), buf[i:end]})
+			out = append(out, Piece{offset + int64(i), buf[i:end]})
 		default:
 			out[len(out)-1].Data = buf[first:end]
 		}
 	}
-	im.at += int64(n)
-	return out, nil
+	return out
 }
 
 // At returns the number of bytes that Next has passed.
@@ -197,9 +193,11 @@ func (im *Image) skipHole() {
 	}
 	switch at, err := im.file.Seek(im.at, unix.SEEK_DATA); {
 	case err == nil:
-		im.at = max(im.at, at/layout.BlockSize*layout.BlockSize)
+		im.at = max(im.at, min(at/layout.BlockSize*layout.BlockSize, im.Size))
 	case errors.Is(err, unix.ENXIO):
-		im.at = im.Size
+		if end, err := im.file.Seek(0, io.SeekEnd); err == nil && end >= im.Size { // else read reports that the file has shrunk
+			im.at = im.Size
+		}
 	}
 }
 

@@ -2,74 +2,94 @@ package imagefile
 
 import (
 	"bytes"
-	"context"
-	"encoding/binary"
+	"compress/flate"
 	"errors"
-	"fmt"
 	"io"
-	"os"
-	"os/exec"
+	"math/bits"
+
+	"github.com/klauspost/compress/zstd"
 )
 
-// Fields of a qcow2 header (big endian), and the feature that puts the data into another file.
+// The qcow2 format is described in docs/interop/qcow2.txt of QEMU. Numbers are big endian.
 const (
-	versionAt, backingAt, featuresAt = 4, 8, 72
-	headerLen                        = 80
-	featureDataFile                  = 1 << 2
+	qcowMagic, qcowVersion1 = "QFI\xfb", "\x00\x00\x00\x01"
+
+	// Incompatible features.
+	qcowDirty, qcowDataFile, qcowZstd, qcowExtendedL2 = 1 << 0, 1 << 2, 1 << 3, 1 << 4
+
+	// Parts of an L1 or L2 entry.
+	qcowOffset, qcowCompressed, qcowZero = 0x00ff_ffff_ffff_fe00, 1 << 62, 1
 )
 
-// convert has qemu-img write a qcow2 image to a sparse temporary file, and returns that.
-func (im *Image) convert(ctx context.Context, o Options) (*Image, error) {
-	tool, err := exec.LookPath("qemu-img")
-	if err != nil {
-		return nil, fmt.Errorf("%s is a qcow2 image, and qemu-img is not installed: install it (qemu-utils), or give a raw image", im.Name)
+func isQcow2(head []byte) bool { return has(head, 0, qcowMagic) && !has(head, 4, qcowVersion1) }
+
+// inspectQcow2 follows the tables itself, because qemu-img check accepts a file whose last cluster is incomplete.
+func inspectQcow2(in *inspector) {
+	h := in.read(0, 80)
+	version, backing, clusterBits, disk, encryption := be.Uint32(h[4:]), be.Uint64(h[8:]), be.Uint32(h[20:]), be.Uint64(h[24:]), be.Uint32(h[32:])
+	l1Entries, l1At := uint64(be.Uint32(h[36:])), be.Uint64(h[40:])
+	var features uint64
+	if version >= 3 {
+		features = be.Uint64(h[72:])
 	}
-	in := im.file
-	if in == nil {
-		o.Note("%s is a qcow2 image: saving it in %s", im.Name, os.TempDir())
-		if in, err = temporary(); err != nil {
-			return nil, err
+	switch {
+	case backing != 0 || features&qcowDataFile != 0:
+		in.fail(errOtherFile)
+	case encryption != 0:
+		in.fail(errors.New("is encrypted: decrypt it first (qemu-img convert --object secret,id=key,file=PASSWORD-FILE " +
+			"--image-opts file.filename=FILE,driver=qcow2,encrypt.key-secret=key -O raw disk.raw)"))
+	case clusterBits < 9 || clusterBits > 21:
+		in.damaged("invalid cluster size")
+	}
+	if in.err != nil {
+		return
+	}
+	in.checkable = features&qcowDirty == 0 // the reference counts of a dirty image are stale, and not needed to read it
+	cluster, entryBytes := uint64(1)<<clusterBits, uint64(8)
+	if features&qcowExtendedL2 != 0 {
+		entryBytes = 16
+	}
+	l2Entries := cluster / entryBytes
+	for i, l1 := range in.table(l1At, l1Entries, 8) {
+		l2At := be.Uint64(l1) & qcowOffset
+		if l2At == 0 {
+			continue
 		}
-		defer in.Close() //nolint:errcheck // it has no name
-		if _, err := io.Copy(in, im.stream); err != nil {
-			return nil, fmt.Errorf("%s: %w", im.Name, err)
+		for j, l2 := range in.table(l2At, l2Entries, entryBytes) {
+			entry, length := be.Uint64(l2), part(i*l2Entries+j, cluster, disk)
+			if entryBytes == 16 { // only up to the last allocated subcluster
+				length = min(length, uint64(bits.Len32(be.Uint32(l2[12:])))*cluster/32)
+			}
+			switch {
+			case entry&qcowCompressed != 0:
+				needCompressed(in, entry, clusterBits, features&qcowZstd != 0)
+			case entry&qcowOffset != 0 && entry&qcowZero == 0 && length > 0:
+				in.need(entry&qcowOffset, length)
+			}
 		}
 	}
-	if err := alone(in); err != nil {
-		return nil, fmt.Errorf("%s %w", im.Name, err)
-	}
-	out, err := temporary()
-	if err != nil {
-		return nil, err
-	}
-	o.Note("%s is a qcow2 image: converting it in %s (TMPDIR)", im.Name, os.TempDir())
-	c := exec.CommandContext(ctx, tool, "convert", "-f", Qcow2, "-O", Raw, "/dev/fd/3", "/dev/fd/4")
-	c.ExtraFiles = []*os.File{in, out}
-	if said, err := c.CombinedOutput(); err != nil {
-		said = bytes.ReplaceAll(bytes.TrimSpace(said), []byte("/dev/fd/3"), []byte(im.Name))
-		return nil, errors.Join(fmt.Errorf("qemu-img can not convert %s (%w): %s", im.Name, err, said), out.Close())
-	}
-	return ofFile(im.Name, out), nil
 }
 
-// alone refuses an image that names other files. A stranger's image could have any file of this machine copied into the volume.
-func alone(f *os.File) error {
-	var h [headerLen]byte
-	if _, err := f.ReadAt(h[:], 0); err != nil {
-		return errors.New("is too short for a qcow2 image")
+// needCompressed requires a compressed cluster to be in the file. Its entry has the length only in sectors, and the file may end within
+// the last one. Then the cluster has to decompress from the bytes that are there.
+func needCompressed(in *inspector, entry uint64, clusterBits uint32, withZstd bool) {
+	offsetBits := 62 - (clusterBits - 8)
+	at, sectors := entry&(1<<offsetBits-1), entry>>offsetBits&(1<<(clusterBits-8)-1)+1
+	length := sectors*sector - at%sector
+	if in.inside(at, length) {
+		return
 	}
-	be := binary.BigEndian
-	if be.Uint64(h[backingAt:]) != 0 || be.Uint32(h[versionAt:]) >= 3 && be.Uint64(h[featuresAt:])&featureDataFile != 0 {
-		return errors.New("needs another file, a backing file or a data file. If you trust the image, " + toRaw)
+	var err error
+	var r io.Reader = bytes.NewReader(in.read(at, uint64(in.size)-min(at, uint64(in.size))))
+	if withZstd {
+		r, err = zstd.NewReader(r, zstd.WithDecoderConcurrency(1))
+	} else {
+		r = flate.NewReader(r)
 	}
-	return nil
-}
-
-// temporary returns a file without a name, so that nothing is left if the process is killed.
-func temporary() (*os.File, error) {
-	f, err := os.CreateTemp("", "ashlar-import-")
+	if err == nil {
+		_, err = io.CopyN(io.Discard, r, 1<<clusterBits)
+	}
 	if err != nil {
-		return nil, fmt.Errorf("a qcow2 image needs a temporary file, see TMPDIR: %w", err)
+		in.need(at, length)
 	}
-	return f, os.Remove(f.Name())
 }

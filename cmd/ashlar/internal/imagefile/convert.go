@@ -1,0 +1,124 @@
+package imagefile
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"os/exec"
+	"regexp"
+	"strings"
+)
+
+// convert inspects an image, has qemu-img write it to a sparse temporary file, and makes that the innermost layer.
+func (im *Image) convert(ctx context.Context, f *format) error {
+	fixedVHD := f.name == "vhd" && !f.is(im.head) // it needs no conversion
+	if !fixedVHD && !f.is(im.head) {
+		return fmt.Errorf("%s is not a %s image: leave out --format", im.subject(), f.title)
+	}
+	if _, err := exec.LookPath("qemu-img"); err != nil && !fixedVHD {
+		return fmt.Errorf("%s is a %s image, and qemu-img is not installed: install it (qemu-utils), or give a raw image", im.subject(), f.title)
+	}
+	if im.file == nil {
+		if err := im.spool(); err != nil {
+			return err
+		}
+	}
+	if f.name == "vhd" && im.isFixedVHD() {
+		im.Size -= sector
+		return im.peek()
+	}
+	if fixedVHD {
+		return fmt.Errorf("%s has no VHD footer, so it is truncated: %s. If it is a raw image, %s", im.subject(), again, im.asRaw())
+	}
+	in := &inspector{f: im.file, size: im.Size, canceled: ctx.Err}
+	if f.inspect(in); in.err != nil {
+		return fmt.Errorf("%s, a %s image, %w", im.subject(), f.title, in.err)
+	}
+	// A null backing file is the second guard against reading other files.
+	input := `json:{` + f.driver + `,"backing":null,"file":{"filename":"/dev/fd/3"}}`
+	if in.checkable {
+		if err := im.check(ctx, input); err != nil {
+			return err
+		}
+	}
+	return im.writeRaw(ctx, f, input)
+}
+
+// writeRaw runs qemu-img convert.
+func (im *Image) writeRaw(ctx context.Context, f *format, input string) error {
+	out, err := im.temporary()
+	if err != nil {
+		return err
+	}
+	im.o.Note("%s is a %s image: converting it in %s (TMPDIR)", im.subject(), f.title, os.TempDir())
+	said, err := im.qemuImg(ctx, percentWriter{im}, []*os.File{im.file, out}, "convert", "-p", "-O", Raw, input, "/dev/fd/4")
+	switch {
+	case ctx.Err() != nil:
+		return ctx.Err()
+	case err != nil && outOfSpace.MatchString(said+err.Error()):
+		return noSpace(fmt.Errorf("%q, %w", said, err))
+	case err != nil:
+		return fmt.Errorf("qemu-img cannot convert %s (%w): %q", im.subject(), err, said)
+	}
+	_ = im.file.Close() // frees the space of a spooled image early
+	if err := im.readFile(out); err != nil {
+		return err
+	}
+	return im.peek()
+}
+
+// outOfSpace matches ENOSPC, EDQUOT and EFBIG in the output of qemu-img, which is not localized, and SIGXFSZ.
+var outOfSpace = regexp.MustCompile(`(?i)no space left|quota exceeded|file too large|file size limit`)
+
+// check runs qemu-img check. Leaked clusters do no harm.
+func (im *Image) check(ctx context.Context, input string) error {
+	const corrupt, leaked = 2, 3
+	said, err := im.qemuImg(ctx, io.Discard, []*os.File{im.file}, "check", input)
+	var exit *exec.ExitError
+	switch {
+	case ctx.Err() != nil:
+		return ctx.Err()
+	case err == nil, errors.As(err, &exit) && exit.ExitCode() == leaked:
+		return nil
+	case exit != nil && exit.ExitCode() == corrupt:
+		first, _, _ := strings.Cut(said, "\n")
+		return fmt.Errorf("%s is damaged (qemu-img check: %q): %s, or repair a copy with qemu-img check -r all FILE", im.subject(), first, again)
+	}
+	return fmt.Errorf("qemu-img cannot convert %s (%w): %q", im.subject(), err, said)
+}
+
+// inputName matches the ways in which qemu-img names its input.
+var inputName = regexp.MustCompile(`json:\{.*\}|/dev/fd/3`)
+
+// qemuImg runs qemu-img with files as the descriptors from 3 on, and returns the start of its error output.
+func (im *Image) qemuImg(ctx context.Context, stdout io.Writer, files []*os.File, args ...string) (string, error) {
+	var said firstBytes
+	c := exec.CommandContext(ctx, "qemu-img", args...)
+	c.ExtraFiles, c.Stdout, c.Stderr = files, stdout, &said
+	err := c.Run()
+	return inputName.ReplaceAllLiteralString(string(bytes.TrimSpace(said)), "FILE"), err
+}
+
+// firstBytes keeps the start of what is written to it. qemu-img check prints a line for each damaged cluster.
+type firstBytes []byte
+
+func (b *firstBytes) Write(p []byte) (int, error) {
+	const keep = 1 << 10
+	*b = append(*b, p[:min(len(p), keep-len(*b))]...)
+	return len(p), nil
+}
+
+// percentWriter turns the output of qemu-img convert -p into lines of progress.
+type percentWriter struct{ im *Image }
+
+var percent = regexp.MustCompile(`\((\d+)\.\d+/100%\)`)
+
+func (w percentWriter) Write(p []byte) (int, error) {
+	if all := percent.FindAllSubmatch(p, -1); all != nil {
+		w.im.progress("converting %s: %s %%", w.im.Name, all[len(all)-1][1])
+	}
+	return len(p), nil
+}

@@ -1,0 +1,193 @@
+package imagefile
+
+import (
+	"bytes"
+	"fmt"
+	"net/http"
+	"path"
+	"strings"
+)
+
+// Raw is the format of a disk that is stored as it is.
+const Raw = "raw"
+
+// sector is the unit of most image formats, in bytes.
+const sector = 512
+
+// format is a disk format that qemu-img converts.
+type format struct {
+	// name is the value of --format, and title the name in messages.
+	name, title string
+	// driver selects and configures the driver of qemu-img, as members of a JSON object.
+	driver string
+	is     func(head []byte) bool
+	// inspect refuses an image that is truncated or refers to another file.
+	inspect func(*inspector)
+}
+
+var formats = []format{
+	{"qcow2", "qcow2", `"driver":"qcow2"`, isQcow2, inspectQcow2},
+	{"vmdk", "VMDK", `"driver":"vmdk"`, magic(0, vmdkMagic), inspectVMDK},
+	// By default qemu-img takes the size of many VHD images from their geometry, which drops the last sectors.
+	{"vhd", "VHD", `"driver":"vpc","force_size_calc":"current_size"`, magic(0, vhdMagic), inspectVHD},
+	{"vhdx", "VHDX", `"driver":"vhdx"`, magic(0, "vhdxfile"), inspectVHDX},
+	{"vdi", "VDI", `"driver":"vdi"`, magic(0x40, "\x7f\x10\xda\xbe"), inspectVDI},
+}
+
+func formatNamed(name string) *format {
+	for i := range formats {
+		if formats[i].name == name {
+			return &formats[i]
+		}
+	}
+	return nil
+}
+
+// formatOf returns the format that the first bytes show, or nil.
+func formatOf(head []byte) *format {
+	for i := range formats {
+		if formats[i].is(head) {
+			return &formats[i]
+		}
+	}
+	return nil
+}
+
+const (
+	toRaw       = "convert it first (qemu-img convert -O raw FILE disk.raw)"
+	trustedOnly = "if you trust it, " + toRaw
+	wrongLink   = "give the address of the image itself"
+)
+
+// foreign are the known formats that cannot be imported, each with its remedy.
+var foreign = []struct {
+	is           func(head []byte) bool
+	kind, remedy string
+}{
+	{magic(0, "PK\x03\x04"), "a zip archive", "unpack it first (unzip FILE)"},
+	{magic(0, "7z\xbc\xaf\x27\x1c"), "a 7z archive", "unpack it first (7z x FILE)"},
+	{magic(0, "Rar!\x1a\x07"), "a RAR archive", "unpack it first (unrar x FILE)"},
+	{magic(0, "\x04\x22\x4d\x18", "\x02\x21\x4c\x18"), "compressed with lz4", "unpack it first (lz4 -dc FILE >disk.img)"},
+	{isLZMA, "compressed with lzma", "unpack it first (xz -dc FILE >disk.img)"},
+	{magic(0, "LZIP\x01"), "compressed with lzip", "unpack it first (lzip -dc FILE >disk.img)"},
+	{magic(0, "\x89LZO\x00"), "compressed with lzop", "unpack it first (lzop -dc FILE >disk.img)"},
+	{magic(0, "\x1f\x9d\x90"), "compressed with compress", "unpack it first (gzip -dc FILE >disk.img)"},
+	{magic(0, qcowMagic+qcowVersion1), "a qcow image of version 1", trustedOnly},
+	{magic(0, "QED\x00"), "a QED image", trustedOnly},
+	{magic(0, "WithoutFreeSpace", "WithouFreSpacExt"), "a Parallels image", trustedOnly},
+	{magic(0, "Bochs Virtual HD Image"), "a Bochs image", trustedOnly},
+	{isVMDKDescriptor, "a VMDK descriptor, whose data is in other files", trustedOnly},
+	{magic(0, "COWD", "\xbe\xba\xfe\xca\x00\x00\x00\x00"), "a part of an ESXi snapshot", "convert its descriptor first (qemu-img convert -O raw DESCRIPTOR.vmdk disk.raw)"},
+	{magic(0, "\x3a\xff\x26\xed"), "an Android sparse image", "convert it first (simg2img FILE disk.raw)"},
+	{magic(0, "VMA\x00"), "a Proxmox backup", "unpack it first (vma extract FILE DIRECTORY)"},
+	{magic(0, "MSWIM\x00"), "a WIM archive of files", "give a disk image"},
+	{magic(0, "version https://git-lfs"), "a Git LFS pointer", "fetch the image first (git lfs pull)"},
+	{isMarkup, "a web page or an XML document", wrongLink},
+}
+
+func has(b []byte, at int, text string) bool {
+	return len(b) >= at && bytes.HasPrefix(b[at:], []byte(text))
+}
+
+// magic returns a test for one of several byte strings at an offset.
+func magic(at int, texts ...string) func([]byte) bool {
+	return func(head []byte) bool {
+		for _, text := range texts {
+			if has(head, at, text) {
+				return true
+			}
+		}
+		return false
+	}
+}
+
+// isLZMA recognizes the usual properties, a dictionary of a multiple of 64 KiB, and a length that is unknown or plausible.
+func isLZMA(head []byte) bool {
+	return has(head, 0, "\x5d\x00\x00") && !has(head, 3, "\x00\x00") && magic(11, "\xff\xff\x00", "\x00\x00\x00")(head)
+}
+
+// isText reports whether the first sector has no binary data.
+func isText(head []byte) bool {
+	return !bytes.ContainsFunc(head[:min(len(head), sector)], func(r rune) bool { return r < ' ' && !strings.ContainsRune("\t\n\f\r", r) })
+}
+
+func isMarkup(head []byte) bool {
+	kind := http.DetectContentType(bytes.TrimPrefix(head, []byte("\ufeff")))
+	return isText(head) && (strings.HasPrefix(kind, "text/html") || strings.HasPrefix(kind, "text/xml"))
+}
+
+// verbatim reports whether the option or the file name says that the innermost layer is a raw disk. A guest can write anything to
+// its disk, so the content must not overrule that.
+func (im *Image) verbatim() bool {
+	return im.o.Format == Raw || im.o.Format == "" && path.Ext(im.inner) == ".raw"
+}
+
+// asRaw says how to import the innermost layer as it is.
+func (im *Image) asRaw() string {
+	if im.unnamed {
+		return "unpack it, and give --format raw"
+	}
+	return "give --format raw"
+}
+
+// subject names the innermost layer.
+func (im *Image) subject() string {
+	if im.packed {
+		return "the content of " + im.Name
+	}
+	return im.Name
+}
+
+// describe returns the kind of file that the first bytes show, or "" for none. Only a foreign format has a remedy.
+func describe(head []byte) (kind, remedy string) {
+	if f := formatOf(head); f != nil {
+		return "a " + f.title + " image", ""
+	}
+	if c := compressionOf(head); c != nil {
+		return "compressed with " + c.name, ""
+	}
+	if isTar(head) {
+		return "a tar archive", ""
+	}
+	for _, f := range foreign {
+		if f.is(head) {
+			return f.kind, f.remedy
+		}
+	}
+	return "", ""
+}
+
+// identify returns the format of the innermost layer, nil for raw.
+func (im *Image) identify() (*format, error) {
+	kind, remedy := describe(im.head)
+	given, found := formatNamed(im.o.Format), formatOf(im.head)
+	if found == nil && remedy == "" && path.Ext(im.inner) == ".vhd" || im.isFixedVHD() { // a fixed VHD has only a footer
+		found = formatNamed("vhd")
+	}
+	switch {
+	case im.textType && isText(im.head):
+		return nil, fmt.Errorf("%s is a web page or another document: %s", im.Name, wrongLink)
+	case im.o.Format == Raw:
+		if kind != "" {
+			im.o.Note("%s seems to be %s, but --format raw copies it as it is", im.subject(), kind)
+		}
+		return nil, nil
+	case given != nil && kind == "", given != nil && given == found:
+		return given, nil
+	case given != nil && remedy == "":
+		return nil, fmt.Errorf("%s is %s, not a %s image: leave out --format", im.subject(), kind, given.title)
+	case remedy != "" && !im.isFixedVHD():
+		if im.packed {
+			remedy = "extract it from there, then " + remedy
+		}
+		return nil, fmt.Errorf("%s is %s: %s. If it is a raw image nevertheless, %s", im.subject(), kind, remedy, im.asRaw())
+	case im.verbatim() && kind != "":
+		other := "rename the file so that its name does not end in .raw"
+		if found != nil {
+			other = "give --format " + found.name
+		}
+		return nil, fmt.Errorf("%s is named like a raw disk, but seems to be %s. To copy it as it is, as for an export, %s. To import the disk inside it, %s",
+			im.subject(), kind, im.asRaw(), other)
+	}
+	return found, nil
+}

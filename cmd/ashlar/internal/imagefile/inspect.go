@@ -1,0 +1,89 @@
+package imagefile
+
+import (
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"iter"
+	"os"
+)
+
+var be, le = binary.BigEndian, binary.LittleEndian
+
+// tableMax bounds a table of an image, in bytes. qemu-img has limits of the same order.
+const tableMax = 512 << 20
+
+// errOtherFile refuses an image that names other files. A stranger's image could have any file of this machine copied into the volume.
+var errOtherFile = errors.New("needs another file, such as a backing file, a parent or an extent: " + trustedOnly)
+
+// inspector follows the tables of an image. After the first error, which stays in err, it reads only zeroes.
+type inspector struct {
+	f        *os.File
+	size     int64
+	canceled func() error
+	err      error
+	// checkable: qemu-img check has to accept the image too.
+	checkable bool
+}
+
+func (in *inspector) fail(err error) {
+	if in.err == nil {
+		in.err = err
+	}
+}
+
+func (in *inspector) damaged(what string) { in.fail(fmt.Errorf("is damaged (%s): %s", what, again)) }
+
+func (in *inspector) truncated(what string) {
+	in.fail(fmt.Errorf("is truncated: it ends after %d bytes, without %s: %s", in.size, what, again))
+}
+
+// inside reports whether a range is in the file.
+func (in *inspector) inside(at, length uint64) bool {
+	return at <= uint64(in.size) && length <= uint64(in.size)-at
+}
+
+// need requires a range to be in the file.
+func (in *inspector) need(at, length uint64) {
+	if in.err == nil && !in.inside(at, length) {
+		in.truncated(fmt.Sprintf("the %d bytes at offset %d", length, at))
+	}
+}
+
+// read returns a range of the file. The caller bounds its length.
+func (in *inspector) read(at, length uint64) []byte {
+	b := make([]byte, length)
+	in.fail(in.canceled())
+	if in.need(at, length); in.err == nil {
+		if _, err := in.f.ReadAt(b, int64(at)); err != nil {
+			in.fail(fmt.Errorf("cannot be read: %w", err))
+			clear(b)
+		}
+	}
+	return b
+}
+
+// table yields the index and the bytes of each entry of a table, until the first error.
+func (in *inspector) table(at, entries, entryBytes uint64) iter.Seq2[uint64, []byte] {
+	const batch = 8192
+	if entries > tableMax/entryBytes {
+		in.damaged("a table is too large")
+	}
+	return func(yield func(uint64, []byte) bool) {
+		var b []byte
+		for i := range entries {
+			if len(b) == 0 {
+				b = in.read(at+i*entryBytes, min(batch, entries-i)*entryBytes)
+			}
+			if in.err != nil || !yield(i, b[:entryBytes]) {
+				return
+			}
+			b = b[entryBytes:]
+		}
+	}
+}
+
+// part returns how many bytes of a unit (a cluster, grain or block) are within a disk. The rest of the last one may be missing in the file.
+func part(index, unit, disk uint64) uint64 { return min(unit, disk-min(disk, index*unit)) }
+
+func ceilDiv(a, b uint64) uint64 { return a/b + min(a%b, 1) }

@@ -1,0 +1,67 @@
+package imagefile
+
+import (
+	"fmt"
+	"slices"
+)
+
+// BlockSize returns the logical block size for which the GPT of the disk was made, or 0 if the disk has no GPT.
+func (im *Image) BlockSize() int { return gptBlock(im.head) }
+
+// gptBlock finds the GPT header, which is in block 1.
+func gptBlock(head []byte) int {
+	for _, block := range []int{sector, 4096} {
+		if has(head, block, "EFI PART") {
+			return block
+		}
+	}
+	return 0
+}
+
+// checkPartitions refuses a raw disk that ends before its last partition does. Nothing else shows that a raw file is truncated.
+// A negative length is unknown.
+func (im *Image) checkPartitions(length int64) error {
+	if length < 0 || length >= im.partitionsEnd {
+		return nil
+	}
+	return fmt.Errorf("%s is truncated: it has %d bytes, but its last partition ends at byte %d: %s. To import it nevertheless, %s",
+		im.subject(), length, im.partitionsEnd, again, im.asRaw())
+}
+
+// partitionsEnd returns the offset at which the last partition of a disk ends, or 0 without a valid partition table.
+func partitionsEnd(head []byte) int64 {
+	const mbrTableAt, mbrEntryBytes, mbrProtective = 446, 16, 0xee
+	if !has(head, sector-2, "\x55\xaa") {
+		return 0
+	}
+	var end int64
+	for e := range slices.Chunk(head[mbrTableAt:sector-2], mbrEntryBytes) {
+		switch status, kind := e[0], e[4]; {
+		case status&0x7f != 0: // the boot sector of a file system has the same signature
+			return 0
+		case kind == mbrProtective:
+			return gptEnd(head)
+		case kind != 0:
+			end = max(end, (int64(le.Uint32(e[8:]))+int64(le.Uint32(e[12:])))*sector)
+		}
+	}
+	return end
+}
+
+// gptEnd is partitionsEnd for the entries of a GPT that are in head.
+func gptEnd(head []byte) int64 {
+	const headerBytes, entryMin, lbaMax = 92, 128, 1 << 48
+	block := uint64(gptBlock(head))
+	if block == 0 || uint64(len(head)) < block+headerBytes {
+		return 0
+	}
+	h := head[block:]
+	at, entries, entryBytes := min(le.Uint64(h[72:]), lbaMax)*block, le.Uint32(h[80:]), uint64(le.Uint32(h[84:]))
+	var end uint64
+	for ; entries > 0 && entryBytes >= entryMin && at+entryBytes <= uint64(len(head)); entries, at = entries-1, at+entryBytes {
+		if used := le.Uint64(head[at:]) != 0; used {
+			end = max(end, (min(le.Uint64(head[at+40:]), lbaMax)+1)*block)
+		}
+	}
+	return int64(end)
+}

@@ -1,0 +1,202 @@
+package imagefile
+
+import (
+	"bufio"
+	"compress/bzip2"
+	"compress/gzip"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"path"
+	"strings"
+
+	"github.com/klauspost/compress/zstd"
+	"github.com/mikelolasagasti/xz"
+)
+
+const (
+	// headBytes is how much of a layer is looked at. It includes the entries of a GPT with blocks of 4 KiB.
+	headBytes = 32 << 10
+	// layersMax bounds the nesting of compression and tar.
+	layersMax = 6
+	// windowMax bounds the memory of a decompressor. It is what zstd --long=31 needs.
+	windowMax = 2 << 30
+)
+
+// compression is a compressed format.
+type compression struct {
+	name string
+	is   func(head []byte) bool
+	// suffixes maps each file name extension to that of the content.
+	suffixes map[string]string
+	open     func(*bufio.Reader) (io.Reader, error)
+}
+
+var compressions = []compression{
+	{"gzip", magic(0, "\x1f\x8b\x08"), map[string]string{".gz": "", ".gzip": "", ".tgz": ".tar"}, openGzip},
+	{"xz", magic(0, "\xfd7zXZ\x00"), map[string]string{".xz": "", ".txz": ".tar"}, func(r *bufio.Reader) (io.Reader, error) {
+		return xz.NewReader(r, windowMax)
+	}},
+	{"zstd", isZstd, map[string]string{".zst": "", ".zstd": "", ".tzst": ".tar"}, func(r *bufio.Reader) (io.Reader, error) {
+		// With a concurrency of 1 the decoder starts no goroutine, and needs no Close.
+		return zstd.NewReader(r, zstd.WithDecoderConcurrency(1), zstd.WithDecoderMaxWindow(windowMax))
+	}},
+	{"bzip2", isBzip2, map[string]string{".bz2": "", ".tbz2": ".tar", ".tbz": ".tar"}, func(r *bufio.Reader) (io.Reader, error) {
+		return bzip2.NewReader(r), nil
+	}},
+}
+
+// isZstd also accepts a skippable frame (RFC 8878, 3.1.2), with which the output of pzstd begins.
+func isZstd(head []byte) bool {
+	return has(head, 0, "\x28\xb5\x2f\xfd") || has(head, 1, "\x2a\x4d\x18") && head[0]&0xf0 == 0x50
+}
+
+func isBzip2(head []byte) bool {
+	return has(head, 0, "BZh") && len(head) > 3 && head[3] >= '1' && head[3] <= '9'
+}
+
+// compressionOf returns the compression that the first bytes show, or nil.
+func compressionOf(head []byte) *compression {
+	for i := range compressions {
+		if compressions[i].is(head) {
+			return &compressions[i]
+		}
+	}
+	return nil
+}
+
+// strip returns the file name of the content, and reports whether the name announces this compression.
+func (c *compression) strip(name string) (string, bool) {
+	ext := path.Ext(name)
+	if inner, ok := c.suffixes[ext]; ok {
+		return strings.TrimSuffix(name, ext) + inner, true
+	}
+	return name, false
+}
+
+// unpack removes compression and tar until the innermost layer is neither, and leaves its first bytes in im.head.
+func (im *Image) unpack(ctx context.Context) error {
+	for range layersMax {
+		if err := im.peek(); err != nil {
+			return err
+		}
+		c := compressionOf(im.head)
+		inner, named := im.inner, tarNames[path.Ext(im.inner)]
+		if c != nil {
+			inner, named = c.strip(im.inner)
+		}
+		if c == nil && !isTar(im.head) || !named && im.verbatim() || im.isFixedVHD() {
+			return nil
+		}
+		if im.file != nil {
+			im.readSource(ctx, io.NewSectionReader(im.file, 0, im.Size), im.Size)
+		}
+		im.inner, im.unnamed = inner, im.unnamed || !named
+		var err error
+		if c != nil {
+			err = im.decompress(c)
+		} else {
+			err = im.untar()
+		}
+		if err != nil {
+			return fmt.Errorf("%s: %w", im.Name, err)
+		}
+	}
+	return fmt.Errorf("%s has %d or more layers of compression and tar: unpack it first", im.Name, layersMax)
+}
+
+// peek reads the first bytes of the innermost layer into im.head.
+func (im *Image) peek() (err error) {
+	n := 0
+	if im.head = make([]byte, headBytes); im.file != nil {
+		n, err = im.file.ReadAt(im.head, 0)
+	} else {
+		var head []byte
+		head, err = im.stream.Peek(headBytes)
+		n = copy(im.head, head)
+	}
+	switch im.head = im.head[:n]; {
+	case err != nil && !errors.Is(err, io.EOF):
+		return fmt.Errorf("%s: %w", im.Name, err)
+	case n == 0:
+		return fmt.Errorf("%s is empty", im.Name)
+	}
+	return nil
+}
+
+// decompress adds a layer that decompresses the innermost one.
+func (im *Image) decompress(c *compression) error {
+	r, err := c.open(im.stream)
+	if err != nil {
+		return explain(c.name, err)
+	}
+	im.packed = true
+	im.push(&layer{kind: c.name, r: r}, -1)
+	return nil
+}
+
+// layer explains the errors of a decoder, and repeats the last one.
+type layer struct {
+	kind string
+	r    io.Reader
+	err  error
+}
+
+func (l *layer) Read(p []byte) (n int, err error) {
+	if l.err == nil {
+		if n, l.err = l.r.Read(p); l.err != nil && !errors.Is(l.err, io.EOF) {
+			l.err = explain(l.kind, l.err)
+		}
+	}
+	return n, l.err
+}
+
+// layerError is the error of the layer that has caused it. The layers inside pass it on unchanged.
+type layerError struct{ error }
+
+func (e layerError) Unwrap() error { return e.error }
+
+// explain turns the error of a decoder into advice.
+func explain(kind string, err error) error {
+	var outer layerError
+	switch {
+	case errors.As(err, &outer):
+		return outer
+	case errors.Is(err, io.ErrUnexpectedEOF), errors.Is(err, io.EOF), errors.Is(err, xz.ErrBuf):
+		return layerError{fmt.Errorf("the %s data is truncated: %s", kind, again)}
+	}
+	return layerError{fmt.Errorf("the %s data is damaged (%w): %s", kind, err, again)}
+}
+
+// again is the remedy for a truncated or damaged file.
+const again = "download or copy the file again"
+
+// gzipMembers reads concatenated gzip members. Like gzip(1), it ignores zeroes that pad the file.
+type gzipMembers struct {
+	in *bufio.Reader
+	z  *gzip.Reader
+}
+
+func openGzip(in *bufio.Reader) (io.Reader, error) {
+	z, err := gzip.NewReader(in)
+	return &gzipMembers{in, z}, err
+}
+
+func (g *gzipMembers) Read(p []byte) (int, error) {
+	for {
+		g.z.Multistream(false)
+		n, err := g.z.Read(p)
+		if !errors.Is(err, io.EOF) {
+			return n, err
+		}
+		for b := byte(0); b == 0; {
+			if b, err = g.in.ReadByte(); err != nil {
+				return n, err
+			}
+		}
+		if err := errors.Join(g.in.UnreadByte(), g.z.Reset(g.in)); err != nil || n > 0 {
+			return n, err
+		}
+	}
+}
