@@ -7,7 +7,6 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
-	"syscall"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -57,12 +56,12 @@ func stamp(dir string) (seen stamps, err error) {
 
 // read reads the files. A machine that has lost its certificate still knows that the cluster is closed.
 func read(dir string) (*known, error) {
-	s, err := readState(dir)
+	s, err := readState(workingDir, filepath.Join(dir, stateFile))
 	if err != nil {
 		return nil, err
 	}
 	path := filepath.Join(dir, machineFile)
-	text, err := os.ReadFile(path)
+	text, err := ReadFile(path)
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
 		return newKnown(s, nil)
@@ -76,9 +75,8 @@ func read(dir string) (*known, error) {
 	return newKnown(s, &c)
 }
 
-func readState(dir string) (*metav1.TrustState, error) {
-	path := filepath.Join(dir, stateFile)
-	text, err := os.ReadFile(path)
+func readState(from *node, path string) (*metav1.TrustState, error) {
+	text, err := from.read(path)
 	if err != nil {
 		return nil, fmt.Errorf("trust: %w", err)
 	}
@@ -102,90 +100,24 @@ func SealKeyFile(dir string) string { return filepath.Join(dir, sealFile) }
 
 // saveState writes a state, unless another daemon of the machine has written that one or a later one. The caller holds
 // the lock of the directory.
-func saveState(dir string, s *metav1.TrustState) error {
-	if kept, err := readState(dir); err == nil && (later(kept, s) || proto.Equal(kept, s)) {
+func saveState(dir *node, s *metav1.TrustState) error {
+	if kept, err := readState(dir, stateFile); err == nil && (later(kept, s) || proto.Equal(kept, s)) {
 		return nil
 	}
 	text, err := protojson.MarshalOptions{Multiline: true}.Marshal(s)
 	if err != nil {
 		return fmt.Errorf("trust: %w", err)
 	}
-	return write(dir, stateFile, append(text, '\n'), 0o644)
+	return dir.write(stateFile, append(text, '\n'), 0o644)
 }
 
 // Writable makes the directory of an Identity if it is missing, and returns an error if its files can not be written.
-func Writable(dir string) error { return locked(dir, func() error { return nil }) }
+func Writable(dir string) error { return locked(dir, func(*node) error { return nil }) }
 
-// makeDir makes a directory, and those above, unless they are there.
-func makeDir(dir string) error {
-	if info, err := os.Stat(dir); err == nil && info.IsDir() {
-		return nil
-	}
-	if above := filepath.Dir(dir); above != dir {
-		if err := makeDir(above); err != nil {
-			return err
-		}
-	}
-	if err := os.Mkdir(dir, 0o755); err != nil && !errors.Is(err, fs.ErrExist) { //nolint:gosec // the files have secrets, not the directory
-		return err
-	}
-	f, err := os.Open(dir)
-	if err != nil {
-		return err
-	}
-	return errors.Join(own(f, filepath.Dir(dir)), f.Close())
-}
+// ReadFile reads a file in the directory of an Identity. It is safe for root even if another user owns that directory.
+func ReadFile(path string) ([]byte, error) { return workingDir.read(path) }
 
-// own gives a file that root has made the owner of a directory.
-func own(f *os.File, dir string) error {
-	if os.Geteuid() != 0 {
-		return nil
-	}
-	info, err := os.Stat(dir)
-	if err != nil {
-		return err
-	}
-	s, ok := info.Sys().(*syscall.Stat_t)
-	if !ok {
-		return fmt.Errorf("%s has no owner", dir)
-	}
-	return f.Chown(int(s.Uid), int(s.Gid))
-}
-
-// locked makes a directory if it is missing, and runs change under its lock.
-func locked(dir string, change func() error) error {
-	if err := makeDir(filepath.Clean(dir)); err != nil {
-		return fmt.Errorf("trust: %w", err)
-	}
-	f, err := os.OpenFile(filepath.Join(dir, lockFile), os.O_CREATE|os.O_RDWR, 0o600)
-	if err != nil {
-		return fmt.Errorf("trust: %w", err)
-	}
-	defer f.Close() //nolint:errcheck // it gives the lock back
-	if err := errors.Join(own(f, dir), unix.Flock(int(f.Fd()), unix.LOCK_EX)); err != nil {
-		return fmt.Errorf("trust: %s: %w", f.Name(), err)
-	}
-	return change()
-}
-
-// write replaces a file, so that a reader sees the old or the new content.
-func write(dir, name string, content []byte, mode fs.FileMode) error {
-	path := filepath.Join(dir, name)
-	f, err := os.CreateTemp(dir, name+".*")
-	if err != nil {
-		return fmt.Errorf("trust: %w", err)
-	}
-	_, err = f.Write(content)
-	err = errors.Join(err, f.Chmod(mode), own(f, dir), f.Sync(), f.Close())
-	if err == nil {
-		err = os.Rename(f.Name(), path)
-	}
-	if err != nil {
-		return errors.Join(fmt.Errorf("trust: %w", err), os.Remove(f.Name()))
-	}
-	d, err := os.Open(dir)
-	if err != nil {
-		return fmt.Errorf("trust: %w", err)
-	}
-	return errors.Join(d.Sync(), d.Close())
+// Mark creates an empty file in the directory of an Identity, as safely as ReadFile reads one.
+func Mark(path string) error {
+	return locked(filepath.Dir(path), func(dir *node) error { return dir.write(filepath.Base(path), nil, 0o600) })
 }

@@ -172,7 +172,7 @@ func (i *Identity) Learn(s *metav1.TrustState) error {
 		return err
 	}
 	i.take(k)
-	return locked(i.dir, func() error { return saveState(i.dir, s) })
+	return locked(i.dir, func(dir *node) error { return saveState(dir, s) })
 }
 
 // take makes k the present state, and ends the connections that k judges otherwise. The caller holds mu.

@@ -9,8 +9,6 @@ import (
 	"encoding/json"
 	"encoding/pem"
 	"fmt"
-	"os"
-	"path/filepath"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 )
@@ -53,9 +51,9 @@ func RequestFor(v *Invitation, dir, name string) (*Request, error) {
 	if err != nil {
 		return nil, err
 	}
-	return r, locked(dir, func() error {
+	return r, locked(dir, func(dir *node) error {
 		var kept keptRequest
-		text, err := os.ReadFile(filepath.Join(dir, requestFile))
+		text, err := dir.read(requestFile)
 		if err == nil && json.Unmarshal(text, &kept) == nil && kept.Invitation == SecretSum(v.Secret) {
 			r.Request, r.key = kept.Request, kept.Key
 			return nil
@@ -63,7 +61,7 @@ func RequestFor(v *Invitation, dir, name string) (*Request, error) {
 		if text, err = json.Marshal(keptRequest{SecretSum(v.Secret), r.GetRequest(), r.key}); err != nil {
 			return fmt.Errorf("trust: %w", err)
 		}
-		return write(dir, requestFile, text, 0o600)
+		return dir.write(requestFile, text, 0o600)
 	})
 }
 
@@ -77,13 +75,13 @@ func (r *Request) Save(dir string, reply *metav1.JoinReply) error {
 		text = append(text, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der})...)
 	}
 	text = append(text, pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: r.key})...)
-	return locked(dir, func() error {
+	return locked(dir, func(dir *node) error {
 		if k := reply.GetSealKey(); len(k) > 0 {
-			if err := write(dir, sealFile, []byte(hex.EncodeToString(k)+"\n"), 0o600); err != nil {
+			if err := dir.write(sealFile, []byte(hex.EncodeToString(k)+"\n"), 0o600); err != nil {
 				return err
 			}
 		}
-		if err := write(dir, machineFile, text, 0o600); err != nil {
+		if err := dir.write(machineFile, text, 0o600); err != nil {
 			return err
 		}
 		return saveState(dir, reply.GetTrust()) // the last file: without it the others do not count

@@ -111,7 +111,7 @@ func (osFS) Stat(name string) (Info, error) {
 }
 
 func (osFS) Lock(name string) (io.Closer, error) {
-	f, err := os.OpenFile(name, os.O_RDWR|os.O_CREATE|unix.O_CLOEXEC, filePerm)
+	f, err := os.OpenFile(name, os.O_RDWR|os.O_CREATE|unix.O_CLOEXEC|unix.O_NOFOLLOW, filePerm) // root checks the disks of other users
 	if err != nil {
 		return nil, err
 	}

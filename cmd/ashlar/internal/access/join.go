@@ -68,7 +68,11 @@ func (j *Joiner) save(r *trust.Request, reply *metav1.JoinReply) error {
 // Init makes the authority of a cluster unless it has one, and gives the machine a certificate with all roles. cluster
 // is a connection in the clear. mixed leaves a new cluster mixed.
 func (j *Joiner) Init(ctx context.Context, cluster metav1.TrustClient, sealKeyFile string, mixed bool) (*metav1.JoinReply, error) {
-	text, err := os.ReadFile(sealKeyFile)
+	read := os.ReadFile
+	if sealKeyFile == trust.SealKeyFile(j.Dir) {
+		read = trust.ReadFile
+	}
+	text, err := read(sealKeyFile)
 	if err != nil {
 		return nil, fmt.Errorf("the seal key can not be read (%w): run the command as root on the machine of a metaserver", err)
 	}
