@@ -89,7 +89,11 @@ type TrustState struct {
 	// removed are the ids of removed machines that may have a certificate of these authorities.
 	Removed []string `protobuf:"bytes,6,rep,name=removed,proto3" json:"removed,omitempty"`
 	// chunkservers has the id of the machine of each chunkserver that has shown a certificate.
-	Chunkservers  map[uint64]string `protobuf:"bytes,7,rep,name=chunkservers,proto3" json:"chunkservers,omitempty" protobuf_key:"varint,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	Chunkservers map[uint64]string `protobuf:"bytes,7,rep,name=chunkservers,proto3" json:"chunkservers,omitempty" protobuf_key:"varint,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	// user_credentials is unset if the metaserver that wrote this revision does not track them.
+	UserCredentials *UserCredentials `protobuf:"bytes,8,opt,name=user_credentials,json=userCredentials,proto3" json:"user_credentials,omitempty"`
+	// grace is set after the whole cluster was off for months, or its clocks jumped ahead.
+	Grace         *ExpiryGrace `protobuf:"bytes,9,opt,name=grace,proto3" json:"grace,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -173,6 +177,127 @@ func (x *TrustState) GetChunkservers() map[uint64]string {
 	return nil
 }
 
+func (x *TrustState) GetUserCredentials() *UserCredentials {
+	if x != nil {
+		return x.UserCredentials
+	}
+	return nil
+}
+
+func (x *TrustState) GetGrace() *ExpiryGrace {
+	if x != nil {
+		return x.Grace
+	}
+	return nil
+}
+
+// UserCredentials lets a metaserver find the revoked tokens and passwords in restored metadata.
+type UserCredentials struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// ids has one number for each valid token and password. No secret can be derived from them or tested against them.
+	Ids           []uint64 `protobuf:"fixed64,1,rep,packed,name=ids,proto3" json:"ids,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *UserCredentials) Reset() {
+	*x = UserCredentials{}
+	mi := &file_api_meta_v1_trust_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *UserCredentials) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*UserCredentials) ProtoMessage() {}
+
+func (x *UserCredentials) ProtoReflect() protoreflect.Message {
+	mi := &file_api_meta_v1_trust_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use UserCredentials.ProtoReflect.Descriptor instead.
+func (*UserCredentials) Descriptor() ([]byte, []int) {
+	return file_api_meta_v1_trust_proto_rawDescGZIP(), []int{1}
+}
+
+func (x *UserCredentials) GetIds() []uint64 {
+	if x != nil {
+		return x.Ids
+	}
+	return nil
+}
+
+// ExpiryGrace is a period in which certificates that expired after expired_after_unix_ms are still accepted.
+type ExpiryGrace struct {
+	state              protoimpl.MessageState `protogen:"open.v1"`
+	ExpiredAfterUnixMs int64                  `protobuf:"varint,1,opt,name=expired_after_unix_ms,json=expiredAfterUnixMs,proto3" json:"expired_after_unix_ms,omitempty"`
+	FromUnixMs         int64                  `protobuf:"varint,2,opt,name=from_unix_ms,json=fromUnixMs,proto3" json:"from_unix_ms,omitempty"`
+	UntilUnixMs        int64                  `protobuf:"varint,3,opt,name=until_unix_ms,json=untilUnixMs,proto3" json:"until_unix_ms,omitempty"`
+	unknownFields      protoimpl.UnknownFields
+	sizeCache          protoimpl.SizeCache
+}
+
+func (x *ExpiryGrace) Reset() {
+	*x = ExpiryGrace{}
+	mi := &file_api_meta_v1_trust_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ExpiryGrace) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ExpiryGrace) ProtoMessage() {}
+
+func (x *ExpiryGrace) ProtoReflect() protoreflect.Message {
+	mi := &file_api_meta_v1_trust_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ExpiryGrace.ProtoReflect.Descriptor instead.
+func (*ExpiryGrace) Descriptor() ([]byte, []int) {
+	return file_api_meta_v1_trust_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *ExpiryGrace) GetExpiredAfterUnixMs() int64 {
+	if x != nil {
+		return x.ExpiredAfterUnixMs
+	}
+	return 0
+}
+
+func (x *ExpiryGrace) GetFromUnixMs() int64 {
+	if x != nil {
+		return x.FromUnixMs
+	}
+	return 0
+}
+
+func (x *ExpiryGrace) GetUntilUnixMs() int64 {
+	if x != nil {
+		return x.UntilUnixMs
+	}
+	return 0
+}
+
 type FollowRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// daemon tells the daemons of a machine apart: the kind, a blank, and the name of a gateway or else the address.
@@ -190,7 +315,7 @@ type FollowRequest struct {
 
 func (x *FollowRequest) Reset() {
 	*x = FollowRequest{}
-	mi := &file_api_meta_v1_trust_proto_msgTypes[1]
+	mi := &file_api_meta_v1_trust_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -202,7 +327,7 @@ func (x *FollowRequest) String() string {
 func (*FollowRequest) ProtoMessage() {}
 
 func (x *FollowRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_trust_proto_msgTypes[1]
+	mi := &file_api_meta_v1_trust_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -215,7 +340,7 @@ func (x *FollowRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FollowRequest.ProtoReflect.Descriptor instead.
 func (*FollowRequest) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_trust_proto_rawDescGZIP(), []int{1}
+	return file_api_meta_v1_trust_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *FollowRequest) GetDaemon() string {
@@ -265,7 +390,7 @@ type FollowReply struct {
 
 func (x *FollowReply) Reset() {
 	*x = FollowReply{}
-	mi := &file_api_meta_v1_trust_proto_msgTypes[2]
+	mi := &file_api_meta_v1_trust_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -277,7 +402,7 @@ func (x *FollowReply) String() string {
 func (*FollowReply) ProtoMessage() {}
 
 func (x *FollowReply) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_trust_proto_msgTypes[2]
+	mi := &file_api_meta_v1_trust_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -290,7 +415,7 @@ func (x *FollowReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FollowReply.ProtoReflect.Descriptor instead.
 func (*FollowReply) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_trust_proto_rawDescGZIP(), []int{2}
+	return file_api_meta_v1_trust_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *FollowReply) GetTrust() *TrustState {
@@ -316,7 +441,7 @@ type Removed struct {
 
 func (x *Removed) Reset() {
 	*x = Removed{}
-	mi := &file_api_meta_v1_trust_proto_msgTypes[3]
+	mi := &file_api_meta_v1_trust_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -328,7 +453,7 @@ func (x *Removed) String() string {
 func (*Removed) ProtoMessage() {}
 
 func (x *Removed) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_trust_proto_msgTypes[3]
+	mi := &file_api_meta_v1_trust_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -341,7 +466,7 @@ func (x *Removed) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Removed.ProtoReflect.Descriptor instead.
 func (*Removed) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_trust_proto_rawDescGZIP(), []int{3}
+	return file_api_meta_v1_trust_proto_rawDescGZIP(), []int{5}
 }
 
 type InitRequest struct {
@@ -358,7 +483,7 @@ type InitRequest struct {
 
 func (x *InitRequest) Reset() {
 	*x = InitRequest{}
-	mi := &file_api_meta_v1_trust_proto_msgTypes[4]
+	mi := &file_api_meta_v1_trust_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -370,7 +495,7 @@ func (x *InitRequest) String() string {
 func (*InitRequest) ProtoMessage() {}
 
 func (x *InitRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_trust_proto_msgTypes[4]
+	mi := &file_api_meta_v1_trust_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -383,7 +508,7 @@ func (x *InitRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InitRequest.ProtoReflect.Descriptor instead.
 func (*InitRequest) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_trust_proto_rawDescGZIP(), []int{4}
+	return file_api_meta_v1_trust_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *InitRequest) GetMachine() *CertificateRequest {
@@ -429,7 +554,7 @@ type CertificateRequest struct {
 
 func (x *CertificateRequest) Reset() {
 	*x = CertificateRequest{}
-	mi := &file_api_meta_v1_trust_proto_msgTypes[5]
+	mi := &file_api_meta_v1_trust_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -441,7 +566,7 @@ func (x *CertificateRequest) String() string {
 func (*CertificateRequest) ProtoMessage() {}
 
 func (x *CertificateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_trust_proto_msgTypes[5]
+	mi := &file_api_meta_v1_trust_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -454,7 +579,7 @@ func (x *CertificateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CertificateRequest.ProtoReflect.Descriptor instead.
 func (*CertificateRequest) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_trust_proto_rawDescGZIP(), []int{5}
+	return file_api_meta_v1_trust_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *CertificateRequest) GetName() string {
@@ -488,7 +613,7 @@ type JoinRequest struct {
 
 func (x *JoinRequest) Reset() {
 	*x = JoinRequest{}
-	mi := &file_api_meta_v1_trust_proto_msgTypes[6]
+	mi := &file_api_meta_v1_trust_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -500,7 +625,7 @@ func (x *JoinRequest) String() string {
 func (*JoinRequest) ProtoMessage() {}
 
 func (x *JoinRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_trust_proto_msgTypes[6]
+	mi := &file_api_meta_v1_trust_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -513,7 +638,7 @@ func (x *JoinRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JoinRequest.ProtoReflect.Descriptor instead.
 func (*JoinRequest) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_trust_proto_rawDescGZIP(), []int{6}
+	return file_api_meta_v1_trust_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *JoinRequest) GetMachine() *CertificateRequest {
@@ -539,7 +664,7 @@ type RenewRequest struct {
 
 func (x *RenewRequest) Reset() {
 	*x = RenewRequest{}
-	mi := &file_api_meta_v1_trust_proto_msgTypes[7]
+	mi := &file_api_meta_v1_trust_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -551,7 +676,7 @@ func (x *RenewRequest) String() string {
 func (*RenewRequest) ProtoMessage() {}
 
 func (x *RenewRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_trust_proto_msgTypes[7]
+	mi := &file_api_meta_v1_trust_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -564,7 +689,7 @@ func (x *RenewRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RenewRequest.ProtoReflect.Descriptor instead.
 func (*RenewRequest) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_trust_proto_rawDescGZIP(), []int{7}
+	return file_api_meta_v1_trust_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *RenewRequest) GetMachine() *CertificateRequest {
@@ -593,7 +718,7 @@ type JoinReply struct {
 
 func (x *JoinReply) Reset() {
 	*x = JoinReply{}
-	mi := &file_api_meta_v1_trust_proto_msgTypes[8]
+	mi := &file_api_meta_v1_trust_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -605,7 +730,7 @@ func (x *JoinReply) String() string {
 func (*JoinReply) ProtoMessage() {}
 
 func (x *JoinReply) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_trust_proto_msgTypes[8]
+	mi := &file_api_meta_v1_trust_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -618,7 +743,7 @@ func (x *JoinReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JoinReply.ProtoReflect.Descriptor instead.
 func (*JoinReply) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_trust_proto_rawDescGZIP(), []int{8}
+	return file_api_meta_v1_trust_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *JoinReply) GetCertificate() []byte {
@@ -692,7 +817,7 @@ type Machine struct {
 
 func (x *Machine) Reset() {
 	*x = Machine{}
-	mi := &file_api_meta_v1_trust_proto_msgTypes[9]
+	mi := &file_api_meta_v1_trust_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -704,7 +829,7 @@ func (x *Machine) String() string {
 func (*Machine) ProtoMessage() {}
 
 func (x *Machine) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_trust_proto_msgTypes[9]
+	mi := &file_api_meta_v1_trust_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -717,7 +842,7 @@ func (x *Machine) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Machine.ProtoReflect.Descriptor instead.
 func (*Machine) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_trust_proto_rawDescGZIP(), []int{9}
+	return file_api_meta_v1_trust_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *Machine) GetId() string {
@@ -791,7 +916,7 @@ type ShowTrustRequest struct {
 
 func (x *ShowTrustRequest) Reset() {
 	*x = ShowTrustRequest{}
-	mi := &file_api_meta_v1_trust_proto_msgTypes[10]
+	mi := &file_api_meta_v1_trust_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -803,7 +928,7 @@ func (x *ShowTrustRequest) String() string {
 func (*ShowTrustRequest) ProtoMessage() {}
 
 func (x *ShowTrustRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_trust_proto_msgTypes[10]
+	mi := &file_api_meta_v1_trust_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -816,7 +941,7 @@ func (x *ShowTrustRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShowTrustRequest.ProtoReflect.Descriptor instead.
 func (*ShowTrustRequest) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_trust_proto_rawDescGZIP(), []int{10}
+	return file_api_meta_v1_trust_proto_rawDescGZIP(), []int{12}
 }
 
 type SetTrustRequest struct {
@@ -831,7 +956,7 @@ type SetTrustRequest struct {
 
 func (x *SetTrustRequest) Reset() {
 	*x = SetTrustRequest{}
-	mi := &file_api_meta_v1_trust_proto_msgTypes[11]
+	mi := &file_api_meta_v1_trust_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -843,7 +968,7 @@ func (x *SetTrustRequest) String() string {
 func (*SetTrustRequest) ProtoMessage() {}
 
 func (x *SetTrustRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_trust_proto_msgTypes[11]
+	mi := &file_api_meta_v1_trust_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -856,7 +981,7 @@ func (x *SetTrustRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetTrustRequest.ProtoReflect.Descriptor instead.
 func (*SetTrustRequest) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_trust_proto_rawDescGZIP(), []int{11}
+	return file_api_meta_v1_trust_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *SetTrustRequest) GetAccess() Access {
@@ -895,7 +1020,7 @@ type TrustReply struct {
 
 func (x *TrustReply) Reset() {
 	*x = TrustReply{}
-	mi := &file_api_meta_v1_trust_proto_msgTypes[12]
+	mi := &file_api_meta_v1_trust_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -907,7 +1032,7 @@ func (x *TrustReply) String() string {
 func (*TrustReply) ProtoMessage() {}
 
 func (x *TrustReply) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_trust_proto_msgTypes[12]
+	mi := &file_api_meta_v1_trust_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -920,7 +1045,7 @@ func (x *TrustReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TrustReply.ProtoReflect.Descriptor instead.
 func (*TrustReply) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_trust_proto_rawDescGZIP(), []int{12}
+	return file_api_meta_v1_trust_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *TrustReply) GetTrust() *TrustState {
@@ -961,7 +1086,7 @@ type RotateAuthorityRequest struct {
 
 func (x *RotateAuthorityRequest) Reset() {
 	*x = RotateAuthorityRequest{}
-	mi := &file_api_meta_v1_trust_proto_msgTypes[13]
+	mi := &file_api_meta_v1_trust_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -973,7 +1098,7 @@ func (x *RotateAuthorityRequest) String() string {
 func (*RotateAuthorityRequest) ProtoMessage() {}
 
 func (x *RotateAuthorityRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_trust_proto_msgTypes[13]
+	mi := &file_api_meta_v1_trust_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -986,7 +1111,7 @@ func (x *RotateAuthorityRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RotateAuthorityRequest.ProtoReflect.Descriptor instead.
 func (*RotateAuthorityRequest) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_trust_proto_rawDescGZIP(), []int{13}
+	return file_api_meta_v1_trust_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *RotateAuthorityRequest) GetForce() bool {
@@ -1007,7 +1132,7 @@ type InviteMachineRequest struct {
 
 func (x *InviteMachineRequest) Reset() {
 	*x = InviteMachineRequest{}
-	mi := &file_api_meta_v1_trust_proto_msgTypes[14]
+	mi := &file_api_meta_v1_trust_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1019,7 +1144,7 @@ func (x *InviteMachineRequest) String() string {
 func (*InviteMachineRequest) ProtoMessage() {}
 
 func (x *InviteMachineRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_trust_proto_msgTypes[14]
+	mi := &file_api_meta_v1_trust_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1032,7 +1157,7 @@ func (x *InviteMachineRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InviteMachineRequest.ProtoReflect.Descriptor instead.
 func (*InviteMachineRequest) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_trust_proto_rawDescGZIP(), []int{14}
+	return file_api_meta_v1_trust_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *InviteMachineRequest) GetRoles() []string {
@@ -1060,7 +1185,7 @@ type InviteReply struct {
 
 func (x *InviteReply) Reset() {
 	*x = InviteReply{}
-	mi := &file_api_meta_v1_trust_proto_msgTypes[15]
+	mi := &file_api_meta_v1_trust_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1072,7 +1197,7 @@ func (x *InviteReply) String() string {
 func (*InviteReply) ProtoMessage() {}
 
 func (x *InviteReply) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_trust_proto_msgTypes[15]
+	mi := &file_api_meta_v1_trust_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1085,7 +1210,7 @@ func (x *InviteReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InviteReply.ProtoReflect.Descriptor instead.
 func (*InviteReply) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_trust_proto_rawDescGZIP(), []int{15}
+	return file_api_meta_v1_trust_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *InviteReply) GetInvitation() string {
@@ -1110,7 +1235,7 @@ type ListMachinesRequest struct {
 
 func (x *ListMachinesRequest) Reset() {
 	*x = ListMachinesRequest{}
-	mi := &file_api_meta_v1_trust_proto_msgTypes[16]
+	mi := &file_api_meta_v1_trust_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1122,7 +1247,7 @@ func (x *ListMachinesRequest) String() string {
 func (*ListMachinesRequest) ProtoMessage() {}
 
 func (x *ListMachinesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_trust_proto_msgTypes[16]
+	mi := &file_api_meta_v1_trust_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1135,7 +1260,7 @@ func (x *ListMachinesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListMachinesRequest.ProtoReflect.Descriptor instead.
 func (*ListMachinesRequest) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_trust_proto_rawDescGZIP(), []int{16}
+	return file_api_meta_v1_trust_proto_rawDescGZIP(), []int{18}
 }
 
 type ListMachinesReply struct {
@@ -1147,7 +1272,7 @@ type ListMachinesReply struct {
 
 func (x *ListMachinesReply) Reset() {
 	*x = ListMachinesReply{}
-	mi := &file_api_meta_v1_trust_proto_msgTypes[17]
+	mi := &file_api_meta_v1_trust_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1159,7 +1284,7 @@ func (x *ListMachinesReply) String() string {
 func (*ListMachinesReply) ProtoMessage() {}
 
 func (x *ListMachinesReply) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_trust_proto_msgTypes[17]
+	mi := &file_api_meta_v1_trust_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1172,7 +1297,7 @@ func (x *ListMachinesReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListMachinesReply.ProtoReflect.Descriptor instead.
 func (*ListMachinesReply) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_trust_proto_rawDescGZIP(), []int{17}
+	return file_api_meta_v1_trust_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *ListMachinesReply) GetMachines() []*Machine {
@@ -1193,7 +1318,7 @@ type RemoveMachineRequest struct {
 
 func (x *RemoveMachineRequest) Reset() {
 	*x = RemoveMachineRequest{}
-	mi := &file_api_meta_v1_trust_proto_msgTypes[18]
+	mi := &file_api_meta_v1_trust_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1205,7 +1330,7 @@ func (x *RemoveMachineRequest) String() string {
 func (*RemoveMachineRequest) ProtoMessage() {}
 
 func (x *RemoveMachineRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_trust_proto_msgTypes[18]
+	mi := &file_api_meta_v1_trust_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1218,7 +1343,7 @@ func (x *RemoveMachineRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveMachineRequest.ProtoReflect.Descriptor instead.
 func (*RemoveMachineRequest) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_trust_proto_rawDescGZIP(), []int{18}
+	return file_api_meta_v1_trust_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *RemoveMachineRequest) GetName() string {
@@ -1243,7 +1368,7 @@ type RemoveMachineReply struct {
 
 func (x *RemoveMachineReply) Reset() {
 	*x = RemoveMachineReply{}
-	mi := &file_api_meta_v1_trust_proto_msgTypes[19]
+	mi := &file_api_meta_v1_trust_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1255,7 +1380,7 @@ func (x *RemoveMachineReply) String() string {
 func (*RemoveMachineReply) ProtoMessage() {}
 
 func (x *RemoveMachineReply) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_trust_proto_msgTypes[19]
+	mi := &file_api_meta_v1_trust_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1268,7 +1393,7 @@ func (x *RemoveMachineReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveMachineReply.ProtoReflect.Descriptor instead.
 func (*RemoveMachineReply) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_trust_proto_rawDescGZIP(), []int{19}
+	return file_api_meta_v1_trust_proto_rawDescGZIP(), []int{21}
 }
 
 type User struct {
@@ -1278,13 +1403,15 @@ type User struct {
 	CreatedUnixMs int64                  `protobuf:"varint,3,opt,name=created_unix_ms,json=createdUnixMs,proto3" json:"created_unix_ms,omitempty"`
 	ExpiresUnixMs int64                  `protobuf:"varint,4,opt,name=expires_unix_ms,json=expiresUnixMs,proto3" json:"expires_unix_ms,omitempty"` // 0: never
 	HasPassword   bool                   `protobuf:"varint,5,opt,name=has_password,json=hasPassword,proto3" json:"has_password,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	// password_exposed: an earlier release stored the hash unsealed, so old backups and copies on chunkservers may have it.
+	PasswordExposed bool `protobuf:"varint,6,opt,name=password_exposed,json=passwordExposed,proto3" json:"password_exposed,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *User) Reset() {
 	*x = User{}
-	mi := &file_api_meta_v1_trust_proto_msgTypes[20]
+	mi := &file_api_meta_v1_trust_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1296,7 +1423,7 @@ func (x *User) String() string {
 func (*User) ProtoMessage() {}
 
 func (x *User) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_trust_proto_msgTypes[20]
+	mi := &file_api_meta_v1_trust_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1309,7 +1436,7 @@ func (x *User) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use User.ProtoReflect.Descriptor instead.
 func (*User) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_trust_proto_rawDescGZIP(), []int{20}
+	return file_api_meta_v1_trust_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *User) GetName() string {
@@ -1347,6 +1474,13 @@ func (x *User) GetHasPassword() bool {
 	return false
 }
 
+func (x *User) GetPasswordExposed() bool {
+	if x != nil {
+		return x.PasswordExposed
+	}
+	return false
+}
+
 type CreateUserRequest struct {
 	state        protoimpl.MessageState `protogen:"open.v1"`
 	Name         string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
@@ -1360,7 +1494,7 @@ type CreateUserRequest struct {
 
 func (x *CreateUserRequest) Reset() {
 	*x = CreateUserRequest{}
-	mi := &file_api_meta_v1_trust_proto_msgTypes[21]
+	mi := &file_api_meta_v1_trust_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1372,7 +1506,7 @@ func (x *CreateUserRequest) String() string {
 func (*CreateUserRequest) ProtoMessage() {}
 
 func (x *CreateUserRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_trust_proto_msgTypes[21]
+	mi := &file_api_meta_v1_trust_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1385,7 +1519,7 @@ func (x *CreateUserRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateUserRequest.ProtoReflect.Descriptor instead.
 func (*CreateUserRequest) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_trust_proto_rawDescGZIP(), []int{21}
+	return file_api_meta_v1_trust_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *CreateUserRequest) GetName() string {
@@ -1424,7 +1558,7 @@ type ListUsersRequest struct {
 
 func (x *ListUsersRequest) Reset() {
 	*x = ListUsersRequest{}
-	mi := &file_api_meta_v1_trust_proto_msgTypes[22]
+	mi := &file_api_meta_v1_trust_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1436,7 +1570,7 @@ func (x *ListUsersRequest) String() string {
 func (*ListUsersRequest) ProtoMessage() {}
 
 func (x *ListUsersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_trust_proto_msgTypes[22]
+	mi := &file_api_meta_v1_trust_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1449,19 +1583,21 @@ func (x *ListUsersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListUsersRequest.ProtoReflect.Descriptor instead.
 func (*ListUsersRequest) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_trust_proto_rawDescGZIP(), []int{22}
+	return file_api_meta_v1_trust_proto_rawDescGZIP(), []int{24}
 }
 
 type ListUsersReply struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Users         []*User                `protobuf:"bytes,1,rep,name=users,proto3" json:"users,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Users []*User                `protobuf:"bytes,1,rep,name=users,proto3" json:"users,omitempty"`
+	// restored is set for a week after a restore of the metadata.
+	Restored      *RestoredUsers `protobuf:"bytes,2,opt,name=restored,proto3" json:"restored,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ListUsersReply) Reset() {
 	*x = ListUsersReply{}
-	mi := &file_api_meta_v1_trust_proto_msgTypes[23]
+	mi := &file_api_meta_v1_trust_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1473,7 +1609,7 @@ func (x *ListUsersReply) String() string {
 func (*ListUsersReply) ProtoMessage() {}
 
 func (x *ListUsersReply) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_trust_proto_msgTypes[23]
+	mi := &file_api_meta_v1_trust_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1486,12 +1622,83 @@ func (x *ListUsersReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListUsersReply.ProtoReflect.Descriptor instead.
 func (*ListUsersReply) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_trust_proto_rawDescGZIP(), []int{23}
+	return file_api_meta_v1_trust_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *ListUsersReply) GetUsers() []*User {
 	if x != nil {
 		return x.Users
+	}
+	return nil
+}
+
+func (x *ListUsersReply) GetRestored() *RestoredUsers {
+	if x != nil {
+		return x.Restored
+	}
+	return nil
+}
+
+// RestoredUsers says what a restore did with the users in the backup.
+type RestoredUsers struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// kept have their tokens as in the backup.
+	Kept []string `protobuf:"bytes,1,rep,name=kept,proto3" json:"kept,omitempty"`
+	// removed were removed again: after the backup they had been removed, or given a new token.
+	Removed []string `protobuf:"bytes,2,rep,name=removed,proto3" json:"removed,omitempty"`
+	// passwords_removed have no password now: it had been changed after the backup.
+	PasswordsRemoved []string `protobuf:"bytes,3,rep,name=passwords_removed,json=passwordsRemoved,proto3" json:"passwords_removed,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
+}
+
+func (x *RestoredUsers) Reset() {
+	*x = RestoredUsers{}
+	mi := &file_api_meta_v1_trust_proto_msgTypes[26]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RestoredUsers) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RestoredUsers) ProtoMessage() {}
+
+func (x *RestoredUsers) ProtoReflect() protoreflect.Message {
+	mi := &file_api_meta_v1_trust_proto_msgTypes[26]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RestoredUsers.ProtoReflect.Descriptor instead.
+func (*RestoredUsers) Descriptor() ([]byte, []int) {
+	return file_api_meta_v1_trust_proto_rawDescGZIP(), []int{26}
+}
+
+func (x *RestoredUsers) GetKept() []string {
+	if x != nil {
+		return x.Kept
+	}
+	return nil
+}
+
+func (x *RestoredUsers) GetRemoved() []string {
+	if x != nil {
+		return x.Removed
+	}
+	return nil
+}
+
+func (x *RestoredUsers) GetPasswordsRemoved() []string {
+	if x != nil {
+		return x.PasswordsRemoved
 	}
 	return nil
 }
@@ -1505,7 +1712,7 @@ type RemoveUserRequest struct {
 
 func (x *RemoveUserRequest) Reset() {
 	*x = RemoveUserRequest{}
-	mi := &file_api_meta_v1_trust_proto_msgTypes[24]
+	mi := &file_api_meta_v1_trust_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1517,7 +1724,7 @@ func (x *RemoveUserRequest) String() string {
 func (*RemoveUserRequest) ProtoMessage() {}
 
 func (x *RemoveUserRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_trust_proto_msgTypes[24]
+	mi := &file_api_meta_v1_trust_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1530,7 +1737,7 @@ func (x *RemoveUserRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveUserRequest.ProtoReflect.Descriptor instead.
 func (*RemoveUserRequest) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_trust_proto_rawDescGZIP(), []int{24}
+	return file_api_meta_v1_trust_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *RemoveUserRequest) GetName() string {
@@ -1548,7 +1755,7 @@ type RemoveUserReply struct {
 
 func (x *RemoveUserReply) Reset() {
 	*x = RemoveUserReply{}
-	mi := &file_api_meta_v1_trust_proto_msgTypes[25]
+	mi := &file_api_meta_v1_trust_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1560,7 +1767,7 @@ func (x *RemoveUserReply) String() string {
 func (*RemoveUserReply) ProtoMessage() {}
 
 func (x *RemoveUserReply) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_trust_proto_msgTypes[25]
+	mi := &file_api_meta_v1_trust_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1573,21 +1780,24 @@ func (x *RemoveUserReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveUserReply.ProtoReflect.Descriptor instead.
 func (*RemoveUserReply) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_trust_proto_rawDescGZIP(), []int{25}
+	return file_api_meta_v1_trust_proto_rawDescGZIP(), []int{28}
 }
 
 type SetPasswordRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Name  string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
 	// secret is the password, of 12 characters or more.
-	Secret        string `protobuf:"bytes,2,opt,name=secret,proto3" json:"secret,omitempty"`
+	Secret string `protobuf:"bytes,2,opt,name=secret,proto3" json:"secret,omitempty"`
+	// current_secret is the caller's own password or token. A caller with the token of a sign-in needs it, except in the first
+	// 10 minutes of a sign-in by token.
+	CurrentSecret string `protobuf:"bytes,3,opt,name=current_secret,json=currentSecret,proto3" json:"current_secret,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *SetPasswordRequest) Reset() {
 	*x = SetPasswordRequest{}
-	mi := &file_api_meta_v1_trust_proto_msgTypes[26]
+	mi := &file_api_meta_v1_trust_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1599,7 +1809,7 @@ func (x *SetPasswordRequest) String() string {
 func (*SetPasswordRequest) ProtoMessage() {}
 
 func (x *SetPasswordRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_trust_proto_msgTypes[26]
+	mi := &file_api_meta_v1_trust_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1612,7 +1822,7 @@ func (x *SetPasswordRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetPasswordRequest.ProtoReflect.Descriptor instead.
 func (*SetPasswordRequest) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_trust_proto_rawDescGZIP(), []int{26}
+	return file_api_meta_v1_trust_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *SetPasswordRequest) GetName() string {
@@ -1629,6 +1839,13 @@ func (x *SetPasswordRequest) GetSecret() string {
 	return ""
 }
 
+func (x *SetPasswordRequest) GetCurrentSecret() string {
+	if x != nil {
+		return x.CurrentSecret
+	}
+	return ""
+}
+
 type SetPasswordReply struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	unknownFields protoimpl.UnknownFields
@@ -1637,7 +1854,7 @@ type SetPasswordReply struct {
 
 func (x *SetPasswordReply) Reset() {
 	*x = SetPasswordReply{}
-	mi := &file_api_meta_v1_trust_proto_msgTypes[27]
+	mi := &file_api_meta_v1_trust_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1649,7 +1866,7 @@ func (x *SetPasswordReply) String() string {
 func (*SetPasswordReply) ProtoMessage() {}
 
 func (x *SetPasswordReply) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_trust_proto_msgTypes[27]
+	mi := &file_api_meta_v1_trust_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1662,7 +1879,7 @@ func (x *SetPasswordReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetPasswordReply.ProtoReflect.Descriptor instead.
 func (*SetPasswordReply) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_trust_proto_rawDescGZIP(), []int{27}
+	return file_api_meta_v1_trust_proto_rawDescGZIP(), []int{30}
 }
 
 type SignInRequest struct {
@@ -1677,7 +1894,7 @@ type SignInRequest struct {
 
 func (x *SignInRequest) Reset() {
 	*x = SignInRequest{}
-	mi := &file_api_meta_v1_trust_proto_msgTypes[28]
+	mi := &file_api_meta_v1_trust_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1689,7 +1906,7 @@ func (x *SignInRequest) String() string {
 func (*SignInRequest) ProtoMessage() {}
 
 func (x *SignInRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_trust_proto_msgTypes[28]
+	mi := &file_api_meta_v1_trust_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1702,7 +1919,7 @@ func (x *SignInRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SignInRequest.ProtoReflect.Descriptor instead.
 func (*SignInRequest) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_trust_proto_rawDescGZIP(), []int{28}
+	return file_api_meta_v1_trust_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *SignInRequest) GetName() string {
@@ -1736,7 +1953,7 @@ type SignInReply struct {
 
 func (x *SignInReply) Reset() {
 	*x = SignInReply{}
-	mi := &file_api_meta_v1_trust_proto_msgTypes[29]
+	mi := &file_api_meta_v1_trust_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1748,7 +1965,7 @@ func (x *SignInReply) String() string {
 func (*SignInReply) ProtoMessage() {}
 
 func (x *SignInReply) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_trust_proto_msgTypes[29]
+	mi := &file_api_meta_v1_trust_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1761,7 +1978,7 @@ func (x *SignInReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SignInReply.ProtoReflect.Descriptor instead.
 func (*SignInReply) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_trust_proto_rawDescGZIP(), []int{29}
+	return file_api_meta_v1_trust_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *SignInReply) GetSecret() string {
@@ -1786,7 +2003,7 @@ type SignOutRequest struct {
 
 func (x *SignOutRequest) Reset() {
 	*x = SignOutRequest{}
-	mi := &file_api_meta_v1_trust_proto_msgTypes[30]
+	mi := &file_api_meta_v1_trust_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1798,7 +2015,7 @@ func (x *SignOutRequest) String() string {
 func (*SignOutRequest) ProtoMessage() {}
 
 func (x *SignOutRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_trust_proto_msgTypes[30]
+	mi := &file_api_meta_v1_trust_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1811,7 +2028,7 @@ func (x *SignOutRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SignOutRequest.ProtoReflect.Descriptor instead.
 func (*SignOutRequest) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_trust_proto_rawDescGZIP(), []int{30}
+	return file_api_meta_v1_trust_proto_rawDescGZIP(), []int{33}
 }
 
 type SignOutReply struct {
@@ -1822,7 +2039,7 @@ type SignOutReply struct {
 
 func (x *SignOutReply) Reset() {
 	*x = SignOutReply{}
-	mi := &file_api_meta_v1_trust_proto_msgTypes[31]
+	mi := &file_api_meta_v1_trust_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1834,7 +2051,7 @@ func (x *SignOutReply) String() string {
 func (*SignOutReply) ProtoMessage() {}
 
 func (x *SignOutReply) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_trust_proto_msgTypes[31]
+	mi := &file_api_meta_v1_trust_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1847,7 +2064,7 @@ func (x *SignOutReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SignOutReply.ProtoReflect.Descriptor instead.
 func (*SignOutReply) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_trust_proto_rawDescGZIP(), []int{31}
+	return file_api_meta_v1_trust_proto_rawDescGZIP(), []int{34}
 }
 
 type ShowCallerRequest struct {
@@ -1858,7 +2075,7 @@ type ShowCallerRequest struct {
 
 func (x *ShowCallerRequest) Reset() {
 	*x = ShowCallerRequest{}
-	mi := &file_api_meta_v1_trust_proto_msgTypes[32]
+	mi := &file_api_meta_v1_trust_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1870,7 +2087,7 @@ func (x *ShowCallerRequest) String() string {
 func (*ShowCallerRequest) ProtoMessage() {}
 
 func (x *ShowCallerRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_trust_proto_msgTypes[32]
+	mi := &file_api_meta_v1_trust_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1883,7 +2100,7 @@ func (x *ShowCallerRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShowCallerRequest.ProtoReflect.Descriptor instead.
 func (*ShowCallerRequest) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_trust_proto_rawDescGZIP(), []int{32}
+	return file_api_meta_v1_trust_proto_rawDescGZIP(), []int{35}
 }
 
 type ListAuditRequest struct {
@@ -1901,7 +2118,7 @@ type ListAuditRequest struct {
 
 func (x *ListAuditRequest) Reset() {
 	*x = ListAuditRequest{}
-	mi := &file_api_meta_v1_trust_proto_msgTypes[33]
+	mi := &file_api_meta_v1_trust_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1913,7 +2130,7 @@ func (x *ListAuditRequest) String() string {
 func (*ListAuditRequest) ProtoMessage() {}
 
 func (x *ListAuditRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_trust_proto_msgTypes[33]
+	mi := &file_api_meta_v1_trust_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1926,7 +2143,7 @@ func (x *ListAuditRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListAuditRequest.ProtoReflect.Descriptor instead.
 func (*ListAuditRequest) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_trust_proto_rawDescGZIP(), []int{33}
+	return file_api_meta_v1_trust_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *ListAuditRequest) GetLimit() uint32 {
@@ -1968,7 +2185,7 @@ type ListAuditReply struct {
 
 func (x *ListAuditReply) Reset() {
 	*x = ListAuditReply{}
-	mi := &file_api_meta_v1_trust_proto_msgTypes[34]
+	mi := &file_api_meta_v1_trust_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1980,7 +2197,7 @@ func (x *ListAuditReply) String() string {
 func (*ListAuditReply) ProtoMessage() {}
 
 func (x *ListAuditReply) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_trust_proto_msgTypes[34]
+	mi := &file_api_meta_v1_trust_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1993,7 +2210,7 @@ func (x *ListAuditReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListAuditReply.ProtoReflect.Descriptor instead.
 func (*ListAuditReply) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_trust_proto_rawDescGZIP(), []int{34}
+	return file_api_meta_v1_trust_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *ListAuditReply) GetEntries() []*AuditEntry {
@@ -2025,7 +2242,7 @@ type AuditEntry struct {
 
 func (x *AuditEntry) Reset() {
 	*x = AuditEntry{}
-	mi := &file_api_meta_v1_trust_proto_msgTypes[35]
+	mi := &file_api_meta_v1_trust_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2037,7 +2254,7 @@ func (x *AuditEntry) String() string {
 func (*AuditEntry) ProtoMessage() {}
 
 func (x *AuditEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_trust_proto_msgTypes[35]
+	mi := &file_api_meta_v1_trust_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2050,7 +2267,7 @@ func (x *AuditEntry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditEntry.ProtoReflect.Descriptor instead.
 func (*AuditEntry) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_trust_proto_rawDescGZIP(), []int{35}
+	return file_api_meta_v1_trust_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *AuditEntry) GetNumber() uint64 {
@@ -2099,7 +2316,7 @@ var File_api_meta_v1_trust_proto protoreflect.FileDescriptor
 
 const file_api_meta_v1_trust_proto_rawDesc = "" +
 	"\n" +
-	"\x17api/meta/v1/trust.proto\x12\x0eashlar.meta.v1\"\xe9\x02\n" +
+	"\x17api/meta/v1/trust.proto\x12\x0eashlar.meta.v1\"\xe8\x03\n" +
 	"\n" +
 	"TrustState\x12\x1a\n" +
 	"\brevision\x18\x01 \x01(\x04R\brevision\x12\x1d\n" +
@@ -2109,10 +2326,19 @@ const file_api_meta_v1_trust_proto_rawDesc = "" +
 	"\fencrypt_data\x18\x04 \x01(\bR\vencryptData\x12 \n" +
 	"\vauthorities\x18\x05 \x03(\fR\vauthorities\x12\x18\n" +
 	"\aremoved\x18\x06 \x03(\tR\aremoved\x12P\n" +
-	"\fchunkservers\x18\a \x03(\v2,.ashlar.meta.v1.TrustState.ChunkserversEntryR\fchunkservers\x1a?\n" +
+	"\fchunkservers\x18\a \x03(\v2,.ashlar.meta.v1.TrustState.ChunkserversEntryR\fchunkservers\x12J\n" +
+	"\x10user_credentials\x18\b \x01(\v2\x1f.ashlar.meta.v1.UserCredentialsR\x0fuserCredentials\x121\n" +
+	"\x05grace\x18\t \x01(\v2\x1b.ashlar.meta.v1.ExpiryGraceR\x05grace\x1a?\n" +
 	"\x11ChunkserversEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\x04R\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xab\x01\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"#\n" +
+	"\x0fUserCredentials\x12\x10\n" +
+	"\x03ids\x18\x01 \x03(\x06R\x03ids\"\x86\x01\n" +
+	"\vExpiryGrace\x121\n" +
+	"\x15expired_after_unix_ms\x18\x01 \x01(\x03R\x12expiredAfterUnixMs\x12 \n" +
+	"\ffrom_unix_ms\x18\x02 \x01(\x03R\n" +
+	"fromUnixMs\x12\"\n" +
+	"\runtil_unix_ms\x18\x03 \x01(\x03R\vuntilUnixMs\"\xab\x01\n" +
 	"\rFollowRequest\x12\x16\n" +
 	"\x06daemon\x18\x01 \x01(\tR\x06daemon\x12\x1a\n" +
 	"\brevision\x18\x02 \x01(\x04R\brevision\x12\x1c\n" +
@@ -2186,27 +2412,34 @@ const file_api_meta_v1_trust_proto_rawDesc = "" +
 	"\x14RemoveMachineRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x14\n" +
 	"\x05force\x18\x02 \x01(\bR\x05force\"\x14\n" +
-	"\x12RemoveMachineReply\"\xa1\x01\n" +
+	"\x12RemoveMachineReply\"\xcc\x01\n" +
 	"\x04User\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
 	"\x04role\x18\x02 \x01(\tR\x04role\x12&\n" +
 	"\x0fcreated_unix_ms\x18\x03 \x01(\x03R\rcreatedUnixMs\x12&\n" +
 	"\x0fexpires_unix_ms\x18\x04 \x01(\x03R\rexpiresUnixMs\x12!\n" +
-	"\fhas_password\x18\x05 \x01(\bR\vhasPassword\"z\n" +
+	"\fhas_password\x18\x05 \x01(\bR\vhasPassword\x12)\n" +
+	"\x10password_exposed\x18\x06 \x01(\bR\x0fpasswordExposed\"z\n" +
 	"\x11CreateUserRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
 	"\x04role\x18\x02 \x01(\tR\x04role\x12#\n" +
 	"\rvalid_seconds\x18\x03 \x01(\x04R\fvalidSeconds\x12\x18\n" +
 	"\areplace\x18\x04 \x01(\bR\areplace\"\x12\n" +
-	"\x10ListUsersRequest\"<\n" +
+	"\x10ListUsersRequest\"w\n" +
 	"\x0eListUsersReply\x12*\n" +
-	"\x05users\x18\x01 \x03(\v2\x14.ashlar.meta.v1.UserR\x05users\"'\n" +
+	"\x05users\x18\x01 \x03(\v2\x14.ashlar.meta.v1.UserR\x05users\x129\n" +
+	"\brestored\x18\x02 \x01(\v2\x1d.ashlar.meta.v1.RestoredUsersR\brestored\"j\n" +
+	"\rRestoredUsers\x12\x12\n" +
+	"\x04kept\x18\x01 \x03(\tR\x04kept\x12\x18\n" +
+	"\aremoved\x18\x02 \x03(\tR\aremoved\x12+\n" +
+	"\x11passwords_removed\x18\x03 \x03(\tR\x10passwordsRemoved\"'\n" +
 	"\x11RemoveUserRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\"\x11\n" +
-	"\x0fRemoveUserReply\"@\n" +
+	"\x0fRemoveUserReply\"g\n" +
 	"\x12SetPasswordRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x16\n" +
-	"\x06secret\x18\x02 \x01(\tR\x06secret\"\x12\n" +
+	"\x06secret\x18\x02 \x01(\tR\x06secret\x12%\n" +
+	"\x0ecurrent_secret\x18\x03 \x01(\tR\rcurrentSecret\"\x12\n" +
 	"\x10SetPasswordReply\"V\n" +
 	"\rSignInRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x16\n" +
@@ -2276,102 +2509,108 @@ func file_api_meta_v1_trust_proto_rawDescGZIP() []byte {
 }
 
 var file_api_meta_v1_trust_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_api_meta_v1_trust_proto_msgTypes = make([]protoimpl.MessageInfo, 37)
+var file_api_meta_v1_trust_proto_msgTypes = make([]protoimpl.MessageInfo, 40)
 var file_api_meta_v1_trust_proto_goTypes = []any{
 	(Access)(0),                    // 0: ashlar.meta.v1.Access
 	(*TrustState)(nil),             // 1: ashlar.meta.v1.TrustState
-	(*FollowRequest)(nil),          // 2: ashlar.meta.v1.FollowRequest
-	(*FollowReply)(nil),            // 3: ashlar.meta.v1.FollowReply
-	(*Removed)(nil),                // 4: ashlar.meta.v1.Removed
-	(*InitRequest)(nil),            // 5: ashlar.meta.v1.InitRequest
-	(*CertificateRequest)(nil),     // 6: ashlar.meta.v1.CertificateRequest
-	(*JoinRequest)(nil),            // 7: ashlar.meta.v1.JoinRequest
-	(*RenewRequest)(nil),           // 8: ashlar.meta.v1.RenewRequest
-	(*JoinReply)(nil),              // 9: ashlar.meta.v1.JoinReply
-	(*Machine)(nil),                // 10: ashlar.meta.v1.Machine
-	(*ShowTrustRequest)(nil),       // 11: ashlar.meta.v1.ShowTrustRequest
-	(*SetTrustRequest)(nil),        // 12: ashlar.meta.v1.SetTrustRequest
-	(*TrustReply)(nil),             // 13: ashlar.meta.v1.TrustReply
-	(*RotateAuthorityRequest)(nil), // 14: ashlar.meta.v1.RotateAuthorityRequest
-	(*InviteMachineRequest)(nil),   // 15: ashlar.meta.v1.InviteMachineRequest
-	(*InviteReply)(nil),            // 16: ashlar.meta.v1.InviteReply
-	(*ListMachinesRequest)(nil),    // 17: ashlar.meta.v1.ListMachinesRequest
-	(*ListMachinesReply)(nil),      // 18: ashlar.meta.v1.ListMachinesReply
-	(*RemoveMachineRequest)(nil),   // 19: ashlar.meta.v1.RemoveMachineRequest
-	(*RemoveMachineReply)(nil),     // 20: ashlar.meta.v1.RemoveMachineReply
-	(*User)(nil),                   // 21: ashlar.meta.v1.User
-	(*CreateUserRequest)(nil),      // 22: ashlar.meta.v1.CreateUserRequest
-	(*ListUsersRequest)(nil),       // 23: ashlar.meta.v1.ListUsersRequest
-	(*ListUsersReply)(nil),         // 24: ashlar.meta.v1.ListUsersReply
-	(*RemoveUserRequest)(nil),      // 25: ashlar.meta.v1.RemoveUserRequest
-	(*RemoveUserReply)(nil),        // 26: ashlar.meta.v1.RemoveUserReply
-	(*SetPasswordRequest)(nil),     // 27: ashlar.meta.v1.SetPasswordRequest
-	(*SetPasswordReply)(nil),       // 28: ashlar.meta.v1.SetPasswordReply
-	(*SignInRequest)(nil),          // 29: ashlar.meta.v1.SignInRequest
-	(*SignInReply)(nil),            // 30: ashlar.meta.v1.SignInReply
-	(*SignOutRequest)(nil),         // 31: ashlar.meta.v1.SignOutRequest
-	(*SignOutReply)(nil),           // 32: ashlar.meta.v1.SignOutReply
-	(*ShowCallerRequest)(nil),      // 33: ashlar.meta.v1.ShowCallerRequest
-	(*ListAuditRequest)(nil),       // 34: ashlar.meta.v1.ListAuditRequest
-	(*ListAuditReply)(nil),         // 35: ashlar.meta.v1.ListAuditReply
-	(*AuditEntry)(nil),             // 36: ashlar.meta.v1.AuditEntry
-	nil,                            // 37: ashlar.meta.v1.TrustState.ChunkserversEntry
+	(*UserCredentials)(nil),        // 2: ashlar.meta.v1.UserCredentials
+	(*ExpiryGrace)(nil),            // 3: ashlar.meta.v1.ExpiryGrace
+	(*FollowRequest)(nil),          // 4: ashlar.meta.v1.FollowRequest
+	(*FollowReply)(nil),            // 5: ashlar.meta.v1.FollowReply
+	(*Removed)(nil),                // 6: ashlar.meta.v1.Removed
+	(*InitRequest)(nil),            // 7: ashlar.meta.v1.InitRequest
+	(*CertificateRequest)(nil),     // 8: ashlar.meta.v1.CertificateRequest
+	(*JoinRequest)(nil),            // 9: ashlar.meta.v1.JoinRequest
+	(*RenewRequest)(nil),           // 10: ashlar.meta.v1.RenewRequest
+	(*JoinReply)(nil),              // 11: ashlar.meta.v1.JoinReply
+	(*Machine)(nil),                // 12: ashlar.meta.v1.Machine
+	(*ShowTrustRequest)(nil),       // 13: ashlar.meta.v1.ShowTrustRequest
+	(*SetTrustRequest)(nil),        // 14: ashlar.meta.v1.SetTrustRequest
+	(*TrustReply)(nil),             // 15: ashlar.meta.v1.TrustReply
+	(*RotateAuthorityRequest)(nil), // 16: ashlar.meta.v1.RotateAuthorityRequest
+	(*InviteMachineRequest)(nil),   // 17: ashlar.meta.v1.InviteMachineRequest
+	(*InviteReply)(nil),            // 18: ashlar.meta.v1.InviteReply
+	(*ListMachinesRequest)(nil),    // 19: ashlar.meta.v1.ListMachinesRequest
+	(*ListMachinesReply)(nil),      // 20: ashlar.meta.v1.ListMachinesReply
+	(*RemoveMachineRequest)(nil),   // 21: ashlar.meta.v1.RemoveMachineRequest
+	(*RemoveMachineReply)(nil),     // 22: ashlar.meta.v1.RemoveMachineReply
+	(*User)(nil),                   // 23: ashlar.meta.v1.User
+	(*CreateUserRequest)(nil),      // 24: ashlar.meta.v1.CreateUserRequest
+	(*ListUsersRequest)(nil),       // 25: ashlar.meta.v1.ListUsersRequest
+	(*ListUsersReply)(nil),         // 26: ashlar.meta.v1.ListUsersReply
+	(*RestoredUsers)(nil),          // 27: ashlar.meta.v1.RestoredUsers
+	(*RemoveUserRequest)(nil),      // 28: ashlar.meta.v1.RemoveUserRequest
+	(*RemoveUserReply)(nil),        // 29: ashlar.meta.v1.RemoveUserReply
+	(*SetPasswordRequest)(nil),     // 30: ashlar.meta.v1.SetPasswordRequest
+	(*SetPasswordReply)(nil),       // 31: ashlar.meta.v1.SetPasswordReply
+	(*SignInRequest)(nil),          // 32: ashlar.meta.v1.SignInRequest
+	(*SignInReply)(nil),            // 33: ashlar.meta.v1.SignInReply
+	(*SignOutRequest)(nil),         // 34: ashlar.meta.v1.SignOutRequest
+	(*SignOutReply)(nil),           // 35: ashlar.meta.v1.SignOutReply
+	(*ShowCallerRequest)(nil),      // 36: ashlar.meta.v1.ShowCallerRequest
+	(*ListAuditRequest)(nil),       // 37: ashlar.meta.v1.ListAuditRequest
+	(*ListAuditReply)(nil),         // 38: ashlar.meta.v1.ListAuditReply
+	(*AuditEntry)(nil),             // 39: ashlar.meta.v1.AuditEntry
+	nil,                            // 40: ashlar.meta.v1.TrustState.ChunkserversEntry
 }
 var file_api_meta_v1_trust_proto_depIdxs = []int32{
 	0,  // 0: ashlar.meta.v1.TrustState.access:type_name -> ashlar.meta.v1.Access
-	37, // 1: ashlar.meta.v1.TrustState.chunkservers:type_name -> ashlar.meta.v1.TrustState.ChunkserversEntry
-	1,  // 2: ashlar.meta.v1.FollowReply.trust:type_name -> ashlar.meta.v1.TrustState
-	6,  // 3: ashlar.meta.v1.InitRequest.machine:type_name -> ashlar.meta.v1.CertificateRequest
-	6,  // 4: ashlar.meta.v1.JoinRequest.machine:type_name -> ashlar.meta.v1.CertificateRequest
-	6,  // 5: ashlar.meta.v1.RenewRequest.machine:type_name -> ashlar.meta.v1.CertificateRequest
-	1,  // 6: ashlar.meta.v1.JoinReply.trust:type_name -> ashlar.meta.v1.TrustState
-	10, // 7: ashlar.meta.v1.JoinReply.machine:type_name -> ashlar.meta.v1.Machine
-	0,  // 8: ashlar.meta.v1.SetTrustRequest.access:type_name -> ashlar.meta.v1.Access
-	1,  // 9: ashlar.meta.v1.TrustReply.trust:type_name -> ashlar.meta.v1.TrustState
-	10, // 10: ashlar.meta.v1.ListMachinesReply.machines:type_name -> ashlar.meta.v1.Machine
-	21, // 11: ashlar.meta.v1.ListUsersReply.users:type_name -> ashlar.meta.v1.User
-	36, // 12: ashlar.meta.v1.ListAuditReply.entries:type_name -> ashlar.meta.v1.AuditEntry
-	5,  // 13: ashlar.meta.v1.Trust.Init:input_type -> ashlar.meta.v1.InitRequest
-	7,  // 14: ashlar.meta.v1.Trust.Join:input_type -> ashlar.meta.v1.JoinRequest
-	8,  // 15: ashlar.meta.v1.Trust.Renew:input_type -> ashlar.meta.v1.RenewRequest
-	2,  // 16: ashlar.meta.v1.Trust.Follow:input_type -> ashlar.meta.v1.FollowRequest
-	11, // 17: ashlar.meta.v1.Trust.ShowTrust:input_type -> ashlar.meta.v1.ShowTrustRequest
-	12, // 18: ashlar.meta.v1.Trust.SetTrust:input_type -> ashlar.meta.v1.SetTrustRequest
-	14, // 19: ashlar.meta.v1.Trust.RotateAuthority:input_type -> ashlar.meta.v1.RotateAuthorityRequest
-	15, // 20: ashlar.meta.v1.Trust.InviteMachine:input_type -> ashlar.meta.v1.InviteMachineRequest
-	17, // 21: ashlar.meta.v1.Trust.ListMachines:input_type -> ashlar.meta.v1.ListMachinesRequest
-	19, // 22: ashlar.meta.v1.Trust.RemoveMachine:input_type -> ashlar.meta.v1.RemoveMachineRequest
-	22, // 23: ashlar.meta.v1.Trust.CreateUser:input_type -> ashlar.meta.v1.CreateUserRequest
-	23, // 24: ashlar.meta.v1.Trust.ListUsers:input_type -> ashlar.meta.v1.ListUsersRequest
-	25, // 25: ashlar.meta.v1.Trust.RemoveUser:input_type -> ashlar.meta.v1.RemoveUserRequest
-	27, // 26: ashlar.meta.v1.Trust.SetPassword:input_type -> ashlar.meta.v1.SetPasswordRequest
-	29, // 27: ashlar.meta.v1.Trust.SignIn:input_type -> ashlar.meta.v1.SignInRequest
-	31, // 28: ashlar.meta.v1.Trust.SignOut:input_type -> ashlar.meta.v1.SignOutRequest
-	33, // 29: ashlar.meta.v1.Trust.ShowCaller:input_type -> ashlar.meta.v1.ShowCallerRequest
-	34, // 30: ashlar.meta.v1.Trust.ListAudit:input_type -> ashlar.meta.v1.ListAuditRequest
-	9,  // 31: ashlar.meta.v1.Trust.Init:output_type -> ashlar.meta.v1.JoinReply
-	9,  // 32: ashlar.meta.v1.Trust.Join:output_type -> ashlar.meta.v1.JoinReply
-	9,  // 33: ashlar.meta.v1.Trust.Renew:output_type -> ashlar.meta.v1.JoinReply
-	3,  // 34: ashlar.meta.v1.Trust.Follow:output_type -> ashlar.meta.v1.FollowReply
-	13, // 35: ashlar.meta.v1.Trust.ShowTrust:output_type -> ashlar.meta.v1.TrustReply
-	13, // 36: ashlar.meta.v1.Trust.SetTrust:output_type -> ashlar.meta.v1.TrustReply
-	13, // 37: ashlar.meta.v1.Trust.RotateAuthority:output_type -> ashlar.meta.v1.TrustReply
-	16, // 38: ashlar.meta.v1.Trust.InviteMachine:output_type -> ashlar.meta.v1.InviteReply
-	18, // 39: ashlar.meta.v1.Trust.ListMachines:output_type -> ashlar.meta.v1.ListMachinesReply
-	20, // 40: ashlar.meta.v1.Trust.RemoveMachine:output_type -> ashlar.meta.v1.RemoveMachineReply
-	16, // 41: ashlar.meta.v1.Trust.CreateUser:output_type -> ashlar.meta.v1.InviteReply
-	24, // 42: ashlar.meta.v1.Trust.ListUsers:output_type -> ashlar.meta.v1.ListUsersReply
-	26, // 43: ashlar.meta.v1.Trust.RemoveUser:output_type -> ashlar.meta.v1.RemoveUserReply
-	28, // 44: ashlar.meta.v1.Trust.SetPassword:output_type -> ashlar.meta.v1.SetPasswordReply
-	30, // 45: ashlar.meta.v1.Trust.SignIn:output_type -> ashlar.meta.v1.SignInReply
-	32, // 46: ashlar.meta.v1.Trust.SignOut:output_type -> ashlar.meta.v1.SignOutReply
-	21, // 47: ashlar.meta.v1.Trust.ShowCaller:output_type -> ashlar.meta.v1.User
-	35, // 48: ashlar.meta.v1.Trust.ListAudit:output_type -> ashlar.meta.v1.ListAuditReply
-	31, // [31:49] is the sub-list for method output_type
-	13, // [13:31] is the sub-list for method input_type
-	13, // [13:13] is the sub-list for extension type_name
-	13, // [13:13] is the sub-list for extension extendee
-	0,  // [0:13] is the sub-list for field type_name
+	40, // 1: ashlar.meta.v1.TrustState.chunkservers:type_name -> ashlar.meta.v1.TrustState.ChunkserversEntry
+	2,  // 2: ashlar.meta.v1.TrustState.user_credentials:type_name -> ashlar.meta.v1.UserCredentials
+	3,  // 3: ashlar.meta.v1.TrustState.grace:type_name -> ashlar.meta.v1.ExpiryGrace
+	1,  // 4: ashlar.meta.v1.FollowReply.trust:type_name -> ashlar.meta.v1.TrustState
+	8,  // 5: ashlar.meta.v1.InitRequest.machine:type_name -> ashlar.meta.v1.CertificateRequest
+	8,  // 6: ashlar.meta.v1.JoinRequest.machine:type_name -> ashlar.meta.v1.CertificateRequest
+	8,  // 7: ashlar.meta.v1.RenewRequest.machine:type_name -> ashlar.meta.v1.CertificateRequest
+	1,  // 8: ashlar.meta.v1.JoinReply.trust:type_name -> ashlar.meta.v1.TrustState
+	12, // 9: ashlar.meta.v1.JoinReply.machine:type_name -> ashlar.meta.v1.Machine
+	0,  // 10: ashlar.meta.v1.SetTrustRequest.access:type_name -> ashlar.meta.v1.Access
+	1,  // 11: ashlar.meta.v1.TrustReply.trust:type_name -> ashlar.meta.v1.TrustState
+	12, // 12: ashlar.meta.v1.ListMachinesReply.machines:type_name -> ashlar.meta.v1.Machine
+	23, // 13: ashlar.meta.v1.ListUsersReply.users:type_name -> ashlar.meta.v1.User
+	27, // 14: ashlar.meta.v1.ListUsersReply.restored:type_name -> ashlar.meta.v1.RestoredUsers
+	39, // 15: ashlar.meta.v1.ListAuditReply.entries:type_name -> ashlar.meta.v1.AuditEntry
+	7,  // 16: ashlar.meta.v1.Trust.Init:input_type -> ashlar.meta.v1.InitRequest
+	9,  // 17: ashlar.meta.v1.Trust.Join:input_type -> ashlar.meta.v1.JoinRequest
+	10, // 18: ashlar.meta.v1.Trust.Renew:input_type -> ashlar.meta.v1.RenewRequest
+	4,  // 19: ashlar.meta.v1.Trust.Follow:input_type -> ashlar.meta.v1.FollowRequest
+	13, // 20: ashlar.meta.v1.Trust.ShowTrust:input_type -> ashlar.meta.v1.ShowTrustRequest
+	14, // 21: ashlar.meta.v1.Trust.SetTrust:input_type -> ashlar.meta.v1.SetTrustRequest
+	16, // 22: ashlar.meta.v1.Trust.RotateAuthority:input_type -> ashlar.meta.v1.RotateAuthorityRequest
+	17, // 23: ashlar.meta.v1.Trust.InviteMachine:input_type -> ashlar.meta.v1.InviteMachineRequest
+	19, // 24: ashlar.meta.v1.Trust.ListMachines:input_type -> ashlar.meta.v1.ListMachinesRequest
+	21, // 25: ashlar.meta.v1.Trust.RemoveMachine:input_type -> ashlar.meta.v1.RemoveMachineRequest
+	24, // 26: ashlar.meta.v1.Trust.CreateUser:input_type -> ashlar.meta.v1.CreateUserRequest
+	25, // 27: ashlar.meta.v1.Trust.ListUsers:input_type -> ashlar.meta.v1.ListUsersRequest
+	28, // 28: ashlar.meta.v1.Trust.RemoveUser:input_type -> ashlar.meta.v1.RemoveUserRequest
+	30, // 29: ashlar.meta.v1.Trust.SetPassword:input_type -> ashlar.meta.v1.SetPasswordRequest
+	32, // 30: ashlar.meta.v1.Trust.SignIn:input_type -> ashlar.meta.v1.SignInRequest
+	34, // 31: ashlar.meta.v1.Trust.SignOut:input_type -> ashlar.meta.v1.SignOutRequest
+	36, // 32: ashlar.meta.v1.Trust.ShowCaller:input_type -> ashlar.meta.v1.ShowCallerRequest
+	37, // 33: ashlar.meta.v1.Trust.ListAudit:input_type -> ashlar.meta.v1.ListAuditRequest
+	11, // 34: ashlar.meta.v1.Trust.Init:output_type -> ashlar.meta.v1.JoinReply
+	11, // 35: ashlar.meta.v1.Trust.Join:output_type -> ashlar.meta.v1.JoinReply
+	11, // 36: ashlar.meta.v1.Trust.Renew:output_type -> ashlar.meta.v1.JoinReply
+	5,  // 37: ashlar.meta.v1.Trust.Follow:output_type -> ashlar.meta.v1.FollowReply
+	15, // 38: ashlar.meta.v1.Trust.ShowTrust:output_type -> ashlar.meta.v1.TrustReply
+	15, // 39: ashlar.meta.v1.Trust.SetTrust:output_type -> ashlar.meta.v1.TrustReply
+	15, // 40: ashlar.meta.v1.Trust.RotateAuthority:output_type -> ashlar.meta.v1.TrustReply
+	18, // 41: ashlar.meta.v1.Trust.InviteMachine:output_type -> ashlar.meta.v1.InviteReply
+	20, // 42: ashlar.meta.v1.Trust.ListMachines:output_type -> ashlar.meta.v1.ListMachinesReply
+	22, // 43: ashlar.meta.v1.Trust.RemoveMachine:output_type -> ashlar.meta.v1.RemoveMachineReply
+	18, // 44: ashlar.meta.v1.Trust.CreateUser:output_type -> ashlar.meta.v1.InviteReply
+	26, // 45: ashlar.meta.v1.Trust.ListUsers:output_type -> ashlar.meta.v1.ListUsersReply
+	29, // 46: ashlar.meta.v1.Trust.RemoveUser:output_type -> ashlar.meta.v1.RemoveUserReply
+	31, // 47: ashlar.meta.v1.Trust.SetPassword:output_type -> ashlar.meta.v1.SetPasswordReply
+	33, // 48: ashlar.meta.v1.Trust.SignIn:output_type -> ashlar.meta.v1.SignInReply
+	35, // 49: ashlar.meta.v1.Trust.SignOut:output_type -> ashlar.meta.v1.SignOutReply
+	23, // 50: ashlar.meta.v1.Trust.ShowCaller:output_type -> ashlar.meta.v1.User
+	38, // 51: ashlar.meta.v1.Trust.ListAudit:output_type -> ashlar.meta.v1.ListAuditReply
+	34, // [34:52] is the sub-list for method output_type
+	16, // [16:34] is the sub-list for method input_type
+	16, // [16:16] is the sub-list for extension type_name
+	16, // [16:16] is the sub-list for extension extendee
+	0,  // [0:16] is the sub-list for field type_name
 }
 
 func init() { file_api_meta_v1_trust_proto_init() }
@@ -2379,14 +2618,14 @@ func file_api_meta_v1_trust_proto_init() {
 	if File_api_meta_v1_trust_proto != nil {
 		return
 	}
-	file_api_meta_v1_trust_proto_msgTypes[11].OneofWrappers = []any{}
+	file_api_meta_v1_trust_proto_msgTypes[13].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_api_meta_v1_trust_proto_rawDesc), len(file_api_meta_v1_trust_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   37,
+			NumMessages:   40,
 			NumExtensions: 0,
 			NumServices:   1,
 		},
