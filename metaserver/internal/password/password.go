@@ -9,11 +9,13 @@ import (
 	"crypto/rand"
 	"crypto/subtle"
 	"hash/maphash"
+	"slices"
 	"sync"
 	"time"
 	"unicode/utf8"
 
 	"golang.org/x/crypto/argon2"
+	"golang.org/x/text/unicode/norm"
 
 	"github.com/ashlar-storage/ashlar/metaserver/internal/refuse"
 )
@@ -21,6 +23,8 @@ import (
 const (
 	// lengthMin is in characters, lengthMax in bytes.
 	lengthMin, lengthMax = 12, 1024
+	// typedMax bounds the bytes that are normalized. No form of a valid password is that long.
+	typedMax = 4 * lengthMax
 	// passes and memory (KiB) are the costs of a new hash.
 	passes, memory      = 2, 19 << 10
 	saltBytes, sumBytes = 16, 32
@@ -94,9 +98,20 @@ func (h *Hash) of(text string) []byte {
 	return argon2.IDKey([]byte(text), h.Salt, h.Passes, h.Memory, 1, sumBytes)
 }
 
-// Make returns the hash of a new password.
+// matches reports whether text is the password in any Unicode normalization form. Earlier releases hashed passwords as
+// they were typed. The time depends on text only.
+func (h *Hash) matches(text string) bool {
+	text = text[:min(len(text), typedMax)]
+	equal := 0
+	for _, form := range slices.Compact(slices.Sorted(slices.Values([]string{text, norm.NFC.String(text), norm.NFD.String(text)}))) {
+		equal |= subtle.ConstantTimeCompare(h.of(form), h.Sum)
+	}
+	return equal == 1
+}
+
+// Make returns the hash of a new password, in Unicode normalization form C.
 func (g *Guard) Make(ctx context.Context, text string) (*Hash, error) {
-	if utf8.RuneCountInString(text) < lengthMin || len(text) > lengthMax {
+	if text = norm.NFC.String(text[:min(len(text), typedMax)]); utf8.RuneCountInString(text) < lengthMin || len(text) > lengthMax {
 		return nil, refuse.As(refuse.Invalid, "a password has %d characters or more, and at most %d bytes", lengthMin, lengthMax)
 	}
 	leave, err := g.enter(ctx)
@@ -132,7 +147,7 @@ func (g *Guard) Check(ctx context.Context, name, text string, h *Hash, now time.
 	if h == nil {
 		h = &Hash{Passes: passes, Memory: memory, Salt: make([]byte, saltBytes)}
 	}
-	if subtle.ConstantTimeCompare(h.of(text[:min(len(text), lengthMax+1)]), h.Sum) != 1 {
+	if !h.matches(text) {
 		f.count, f.last = f.count+1, now
 		return false, nil
 	}
