@@ -23,6 +23,8 @@ const (
 	Life = 365 * 24 * time.Hour
 	// RenewAfter is its age at which the machine gets the next one.
 	RenewAfter = 30 * 24 * time.Hour
+	// OverdueAfter is its age from which the machine does not judge expiry: its clock is wrong, or it was off for months.
+	OverdueAfter = Life / 2
 	// authorityLife is how long an authority counts.
 	authorityLife = 20 * Life
 	// earlier is how long before its signature a certificate begins, for machines whose clocks are behind.

@@ -19,7 +19,7 @@
 //     the cluster is closed.
 //  3. A connection ends when a new state would judge it otherwise (known.ends). So a stream is judged once.
 //  4. A wrong clock does not stop I/O. A machine judges expiry only while its own certificate looks fresh
-//     (known.judge).
+//     (known.judge), and not within a grace period of the state.
 //  5. A daemon takes a state only from a metaserver that has shown its certificate.
 //  6. Each authority signs its successor. So a user's context finds the cluster after a rotation (known.judgeServer).
 package trust

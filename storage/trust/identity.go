@@ -90,6 +90,15 @@ func (i *Identity) State() *metav1.TrustState { return i.now().state }
 // Machine returns this machine, the zero value without a certificate.
 func (i *Identity) Machine() Machine { return i.now().machine() }
 
+// Holder returns the machine that the certificate on disk names, even if it lacks the role of this daemon.
+func (i *Identity) Holder() Machine {
+	k := i.now()
+	if k.unused.ID != "" {
+		return k.unused
+	}
+	return k.machine()
+}
+
 // Expires returns the end of this machine's certificate, the zero time without one.
 func (i *Identity) Expires() time.Time {
 	if c := i.now().certificate; c != nil {
@@ -140,7 +149,7 @@ func (i *Identity) reloadLocked() error {
 	case !m.Has(i.role):
 		i.log.Warn("the certificate of this machine lacks the role of this daemon, and is not used: join the machine again, with a token that has the role",
 			zap.Any("role", i.role), zap.Any("roles", m.Roles))
-		k.certificate = nil
+		k.certificate, k.unused = nil, m
 	}
 	k.certificate = cmp.Or(k.certificate, old.certificate)
 	if later(old.state, k.state) { // the file could not be written
@@ -171,6 +180,7 @@ func (i *Identity) Learn(s *metav1.TrustState) error {
 	if err != nil {
 		return err
 	}
+	k.unused = old.unused
 	i.take(k)
 	return locked(i.dir, func(dir *node) error { return saveState(dir, s) })
 }

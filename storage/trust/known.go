@@ -17,6 +17,8 @@ type known struct {
 	state       *metav1.TrustState
 	certificate *tls.Certificate // nil: none
 	authorities []*x509.Certificate
+	// unused is the machine of a certificate on disk that lacks the role of this daemon.
+	unused Machine
 	// pin is the SHA-256 of the authority to expect, for a machine or user that has nothing but an invitation.
 	pin *[sha256.Size]byte
 }
@@ -68,19 +70,25 @@ func (k *known) revoked(c *x509.Certificate) bool {
 //
 // A certificate that is not in force yet counts: only a clock can be the cause. An ended one does not count, unless
 // the certificate of this machine looks old too. Machines renew them each month. So then the clock here is wrong, or
-// the metaservers were away for months.
+// the metaservers were away for months. The state then gets a grace period, in which the others can still renew.
 func (k *known) judge(c *x509.Certificate, now time.Time) (Machine, error) {
 	m, a := machineOf(c), k.issuer(c)
-	sure := k.certificate == nil || now.Sub(k.certificate.Leaf.NotBefore) < Life/2
+	sure := k.certificate == nil || now.Sub(k.certificate.Leaf.NotBefore) < OverdueAfter
 	switch {
 	case a == nil || c.IsCA || c.CheckSignatureFrom(a) != nil:
 		return m, errForeign
 	case k.revoked(c):
 		return m, ErrRemoved
-	case sure && now.After(c.NotAfter):
+	case sure && now.After(c.NotAfter) && !k.inGrace(c, now):
 		return m, expiredError(c, now)
 	}
 	return m, nil
+}
+
+// inGrace reports whether an expired certificate is still accepted.
+func (k *known) inGrace(c *x509.Certificate, now time.Time) bool {
+	g, at := k.state.GetGrace(), now.UnixMilli()
+	return g != nil && c.NotAfter.UnixMilli() > g.GetExpiredAfterUnixMs() && g.GetFromUnixMs() <= at && at < g.GetUntilUnixMs()
 }
 
 // judgeServer judges the certificates of the other end of a connection that was made to reach a role.

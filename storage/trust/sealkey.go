@@ -7,6 +7,7 @@ import (
 	"encoding/hex"
 	"errors"
 	"fmt"
+	"os"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 )
@@ -29,6 +30,14 @@ func ParseSealKey(file []byte) ([]byte, error) {
 		return nil, errors.New("the sealing key has other characters than hexadecimal digits")
 	}
 	return key, nil
+}
+
+// CheckSealKeyMode returns an error if all users of the machine may read the file with a seal key.
+func CheckSealKeyMode(path string) error {
+	if info, err := os.Stat(path); err == nil && info.Mode().IsRegular() && info.Mode().Perm()&0o004 != 0 {
+		return fmt.Errorf("all users of this machine can read the seal key, which makes them administrators: run chmod o-rwx %s", path)
+	}
+	return nil
 }
 
 // RequestProof shows that a request for the first certificate of a cluster comes from a holder of the seal key.
