@@ -434,6 +434,22 @@ groups:
         annotations:
           summary: "A certificate counts no more"
           description: "Join the machine again (ashlar machine token), or remove it (ashlar machine remove MACHINE). Run ashlar cluster status for the details."
+      - alert: AshlarAuthorityExpires
+        expr: "max without (instance) (ashlar_metaserver_alarms{id=\"authority-expires\"}) > 0"
+        for: 2m
+        keep_firing_for: 2m
+        labels: {id: authority-expires, severity: warning}
+        annotations:
+          summary: "The certificate authority expires"
+          description: "Replace it (ashlar cluster rotate-ca). Run ashlar cluster status for the details."
+      - alert: AshlarStandbyUncertified
+        expr: "max without (instance) (ashlar_metaserver_alarms{id=\"standby-uncertified\"}) > 0"
+        for: 2m
+        keep_firing_for: 2m
+        labels: {id: standby-uncertified, severity: warning}
+        annotations:
+          summary: "A standby metaserver has no certificate"
+          description: "Join its machine with the roles of all its daemons (ashlar machine token --roles metaserver,chunkserver,gateway). If it has them, read the log of that metaserver. Run ashlar cluster status for the details."
       - alert: AshlarNoMetaserver
         expr: "absent(ashlar_metaserver_active == 1)"
         for: 30s

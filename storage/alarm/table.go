@@ -316,6 +316,17 @@ var (
 		Text:   "The certificate of machine {machine} counts no more:",
 		Remedy: "join the machine again (ashlar machine token), or remove it (ashlar machine remove {machine}).",
 	})
+	AuthorityExpires = row(Kind{
+		ID: "authority-expires", Severity: Warning, Title: "The certificate authority expires",
+		Text:   "The certificate authority is valid only until {time} (UTC):",
+		Remedy: "replace it (ashlar cluster rotate-ca).",
+	})
+	StandbyUncertified = row(Kind{
+		ID: "standby-uncertified", Severity: Warning, Title: "A standby metaserver has no certificate",
+		Text: "Standby metaserver {name} ({address}) has not shown a certificate with the role metaserver.",
+		Remedy: "Join its machine with the roles of all its daemons (ashlar machine token --roles metaserver,chunkserver,gateway). If it has " +
+			"them, read the log of that metaserver.",
+	})
 )
 
 // Alarms that only Prometheus raises.
