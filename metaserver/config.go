@@ -158,7 +158,7 @@ func (c *Config) sealer() (*seal.Sealer, error) {
 	}
 	key, err := os.ReadFile(c.SealKeyFile)
 	if err != nil {
-		return nil, configs.Errorf("seal-key-file", "%v: make one with \"openssl rand -hex 32\", the same for every metaserver", err)
+		return nil, configs.Errorf("seal-key-file", "%v: make one with \"(umask 077; openssl rand -hex 32 > FILE)\", the same for every metaserver", err)
 	}
 	s, err := seal.New(key)
 	if err != nil {

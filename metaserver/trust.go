@@ -27,11 +27,18 @@ func (s *Server) sealer() (*seal.Sealer, error) {
 	return cfg.sealer()
 }
 
+// warnOfSealKey logs a warning if all users of the machine can read the seal key.
+func (s *Server) warnOfSealKey() {
+	if err := trust.CheckSealKeyMode(s.cfg.SealKeyFile); err != nil {
+		s.log.Warn("seal-key-file is not private", zap.Error(err))
+	}
+}
+
 // openCredentials loads the records of machines and users, and brings them and this machine to the same state.
 func (t *term) openCredentials(ctx context.Context, store *metastore.Store, sealer *seal.Sealer) (err error) {
 	id, cluster := t.s.o.Identity, t.topology.Cluster()
 	t.credentials, err = credentials.Open(ctx, credentials.Options{
-		Store: store, Log: t.s.log, Sealer: sealer, Cluster: cluster, Changed: t.trusted,
+		Store: store, Log: t.s.log, Sealer: sealer, Cluster: cluster, Changed: t.trusted, CertificateEnd: id.Expires,
 		HasEtcd: func(machine string) bool { return len(t.s.etcd.On(machine)) > 0 },
 	})
 	if err != nil {
@@ -39,15 +46,17 @@ func (t *term) openCredentials(ctx context.Context, store *metastore.Store, seal
 	}
 	kept := id.State()
 	ours := bytes.Equal(kept.GetClusterId(), cluster[:])
+	onDisk := &credentials.State{}
 	if ours {
-		if err := t.credentials.CatchUp(ctx, picture.TrustState(kept)); err != nil {
-			return err
-		}
+		onDisk = picture.TrustState(kept)
+	}
+	if err := t.credentials.Start(ctx, onDisk, t.history.Unsettled() != ""); err != nil {
+		return err
 	}
 	s := t.credentials.State()
 	t.trusted(s)
 	switch {
-	case s.HasRemoved(id.Machine().ID):
+	case s.HasRemoved(id.Holder().ID):
 		return &hindrance{text: trust.ErrRemoved.Error()}
 	case s.Access != credentials.AccessClosed && !ours, ours && id.Certified():
 		return nil
@@ -67,7 +76,11 @@ func (t *term) openCredentials(ctx context.Context, store *metastore.Store, seal
 // root gets in here when all certificates are lost.
 func (t *term) certify(ctx context.Context) error {
 	id := t.s.o.Identity
-	r, err := trust.NewRequest("metaserver-" + trust.NewID()[:6])
+	name, held := "metaserver-"+trust.NewID()[:6], id.Holder()
+	if held.Name != "" && (t.credentials.Find(held.ID) != nil || t.credentials.Find(held.Name) == nil) {
+		name = held.Name
+	}
+	r, err := trust.NewRequest(name)
 	if err = cmp.Or(err, trust.Writable(id.Dir())); err != nil {
 		return err
 	}
@@ -79,10 +92,11 @@ func (t *term) certify(ctx context.Context) error {
 	from, _, _ := net.SplitHostPort(t.s.cfg.advertised())
 	ctx = metastore.WithEntry(ctx, &metastore.Entry{TimeUnixMs: r.GetTimeUnixMs(), Caller: "machine " + r.GetName(), Address: from, Call: "Init", Request: "{}"})
 	q := &credentials.Request{Name: r.GetName(), CSR: r.GetRequest(), Time: time.Now(), From: from}
-	signed, err := t.credentials.Found(ctx, q, trust.Roles, credentials.AccessClosed)
+	signed, err := t.credentials.Recertify(ctx, q, held.ID)
 	if err != nil {
 		return err
 	}
+	t.s.log.Warn("this machine had no valid certificate with the role metaserver, and has signed one", zap.String("machine", name))
 	return cmp.Or(r.Save(id.Dir(), picture.Joined(t.topology.Cluster(), t.credentials.State(), signed)), id.Reload())
 }
 

@@ -24,13 +24,16 @@ const (
 	invitationTable = "invitation"
 	userTable       = "user"
 	strangerTable   = "stranger"
+	passwordTable   = "password"
+	restoredTable   = "restored"
+	restoredKey     = "users"
 )
 
 // Options configure Credentials.
 type Options struct {
 	Store *metastore.Store
 	Log   *zap.Logger
-	// Sealer seals the keys of authorities; nil: no authority can be made.
+	// Sealer seals the keys of authorities and the hashes of passwords; nil: neither can be made.
 	Sealer *seal.Sealer
 	// Cluster is the cluster's id.
 	Cluster [16]byte
@@ -38,6 +41,8 @@ type Options struct {
 	Changed func(*State)
 	// HasEtcd tells whether the embedded etcd runs on a machine. No metaserver works without its certificate.
 	HasEtcd func(machine string) bool
+	// CertificateEnd returns the expiry of this machine's certificate, the zero time without one. It may be nil.
+	CertificateEnd func() time.Time
 	// Now is the clock; nil: time.Now.
 	Now func() time.Time
 }
@@ -69,6 +74,9 @@ func Open(ctx context.Context, o Options) (*Credentials, error) {
 	if o.HasEtcd == nil {
 		o.HasEtcd = func(string) bool { return false }
 	}
+	if o.CertificateEnd == nil {
+		o.CertificateEnd = func() time.Time { return time.Time{} }
+	}
 	if o.Changed == nil {
 		o.Changed = func(*State) {}
 	}
@@ -99,6 +107,11 @@ func Open(ctx context.Context, o Options) (*Credentials, error) {
 			c.Users.mu.users[v.Name] = v
 			return nil
 		}),
+		c.Users.loadPasswords(ctx),
+		metastore.LoadAll(ctx, o.Store, restoredTable, func(_ string, v *Restored) error {
+			c.Users.mu.restored = v
+			return nil
+		}),
 		metastore.LoadAll(ctx, o.Store, strangerTable, func(address string, unixMs *int64) error {
 			c.Strangers.last[address] = *unixMs
 			return nil
@@ -110,7 +123,7 @@ func Open(ctx context.Context, o Options) (*Credentials, error) {
 // stepEvery is the time between two steps of rotations and removals.
 const stepEvery = 500 * time.Millisecond
 
-// Run takes rotations and removals to their end, and puts strangers on record, until ctx ends or the term does.
+// Run takes rotations and removals to their end, and puts strangers and grace periods on record, until ctx ends or the term does.
 func (c *Credentials) Run(ctx context.Context) error {
 	tick := time.NewTicker(stepEvery)
 	defer tick.Stop()
@@ -120,7 +133,7 @@ func (c *Credentials) Run(ctx context.Context) error {
 			return ctx.Err()
 		case <-tick.C:
 		}
-		err := errors.Join(c.Removals.step(ctx), c.Rotation.step(ctx), c.Strangers.step(ctx))
+		err := errors.Join(c.grantGrace(ctx), c.Removals.step(ctx), c.Rotation.step(ctx), c.Strangers.step(ctx))
 		if metastore.Final(err) {
 			return err
 		}
@@ -189,12 +202,12 @@ func (c *Credentials) Set(ctx context.Context, want Settings) error {
 		}
 		before := *s
 		if want.Access != nil {
-			s.Access = *want.Access
+			s.Access, s.ClosePending = *want.Access, false
 		}
 		if want.EncryptData != nil {
 			s.EncryptData = *want.EncryptData
 		}
-		if s.Access != before.Access || s.EncryptData != before.EncryptData {
+		if s.Access != before.Access || s.EncryptData != before.EncryptData || s.ClosePending != before.ClosePending {
 			c.put(x, s)
 		}
 		return nil

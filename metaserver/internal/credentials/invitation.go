@@ -114,6 +114,9 @@ func (c *Credentials) Join(ctx context.Context, r *Request, secret string) (out 
 		if out, err = c.sign(x, c.State(), m, r.CSR); err != nil {
 			return err
 		}
+		if old == nil { // a later revision on the disks shows that restored metadata has this invitation as unused
+			c.put(x, c.State().next(c.o.Now()))
+		}
 		used := *v
 		used.Machine, used.Request = m.ID, sum[:]
 		x.Put(invitationTable, key, &used)

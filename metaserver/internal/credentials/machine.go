@@ -35,6 +35,8 @@ type Request struct {
 	// Time is the clock of the machine, From its address without port.
 	Time time.Time
 	From string
+	// Elsewhere: the machine is not that of the active metaserver.
+	Elsewhere bool
 }
 
 func (c *Credentials) check(r *Request) error {
@@ -121,6 +123,7 @@ func (c *Credentials) signer(s *State) (*trust.Authority, error) {
 
 // Found gives a certificate to a machine that has proved the seal key. In an open cluster it makes the authority first,
 // and sets access. The machine can repeat that, for a call may end before the machine has its certificate.
+// A cluster is closed only by a call from the machine of the active metaserver, which may come later.
 func (c *Credentials) Found(ctx context.Context, r *Request, roles []trust.Role, access Access) (out *Signed, err error) {
 	if err := c.check(r); err != nil {
 		return nil, err
@@ -135,10 +138,17 @@ func (c *Credentials) Found(ctx context.Context, r *Request, roles []trust.Role,
 		}
 		if s.Access == AccessOpen {
 			s = s.next(c.o.Now())
-			s.Access = access
+			s.Access, s.ClosePending = access, access == AccessClosed && r.Elsewhere
+			if s.ClosePending { // the active metaserver would have no certificate
+				s.Access = AccessMixed
+			}
 			if err := c.addAuthority(s, s); err != nil {
 				return err
 			}
+			c.put(x, s)
+		} else if s.ClosePending && !r.Elsewhere {
+			s = s.next(c.o.Now())
+			s.Access, s.ClosePending = access, false
 			c.put(x, s)
 		}
 		next := *m
@@ -150,6 +160,25 @@ func (c *Credentials) Found(ctx context.Context, r *Request, roles []trust.Role,
 		c.o.Log.Info("a machine has a certificate by the seal key", zap.String("machine", r.Name), zap.String("id", out.Machine.ID))
 	}
 	return out, err
+}
+
+// Recertify gives the machine of this metaserver a certificate with the role metaserver. A machine on record keeps its
+// id, name and other roles, so its other daemons continue as before.
+func (c *Credentials) Recertify(ctx context.Context, r *Request, id string) (out *Signed, err error) {
+	if c.Find(id) == nil {
+		return c.Found(ctx, r, trust.Roles, AccessMixed)
+	}
+	err = c.update(ctx, func(x *metastore.Tx) error {
+		old := c.Find(id)
+		if old == nil || old.Leaving {
+			return trust.ErrRemoved
+		}
+		m := *old
+		m.Roles = slices.DeleteFunc(slices.Clone(trust.Roles), func(r trust.Role) bool { return r != trust.Metaserver && !slices.Contains(old.Roles, r) })
+		out, err = c.sign(x, c.State(), m, r.CSR)
+		return err
+	})
+	return c.given(out, err)
 }
 
 // taken refuses the name of another machine.
@@ -181,6 +210,9 @@ func (c *Credentials) Renew(ctx context.Context, r *Request, m *trust.Machine) (
 	}
 	if !c.Roll.ClockConfirmed() {
 		return nil, refuse.As(refuse.State, "too few machines have confirmed the clock of this metaserver yet: see ashlar cluster status if that lasts")
+	}
+	if c.graceDue(c.State()) != nil {
+		return nil, refuse.As(refuse.State, "the grace period for expired certificates is not stored yet: see ashlar cluster status if that lasts")
 	}
 	err = c.update(ctx, func(x *metastore.Tx) error {
 		rec := c.mu.machines[m.ID]

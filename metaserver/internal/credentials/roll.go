@@ -172,7 +172,7 @@ func (r *Roll) ClockConfirmed() bool {
 	return r.Complete() && (against == 0 || against < agree)
 }
 
-// Problems returns an alarm for each machine that loses its certificate, or has lost it.
+// Problems returns an alarm for each machine that loses its certificate, or has lost it, and for an authority in its last year.
 func (r *Roll) Problems() (out []alarm.Alarm) {
 	now, s := r.c.o.Now(), r.c.State()
 	off, agree := r.clocks()
@@ -180,14 +180,28 @@ func (r *Roll) Problems() (out []alarm.Alarm) {
 		return []alarm.Alarm{alarm.MetaserverClock.Raise(alarm.With{"time": date(now.UnixMilli())})}
 	}
 	for _, m := range r.c.Machines() {
-		switch left := time.UnixMilli(m.ExpiresUnixMs).Sub(now); {
+		ends := s.Grace.extend(m.ExpiresUnixMs, now)
+		switch left := time.UnixMilli(ends).Sub(now); {
 		case slices.Contains(off, m.Name):
 			out = append(out, alarm.MachineClock.Raise(alarm.With{"machine": m.Name}))
 		case left < 0 || !slices.ContainsFunc(s.Authorities, func(a Authority) bool { return a.is(m.Authority) }):
 			out = append(out, alarm.CertificateEnded.Raise(alarm.With{"machine": m.Name}))
 		case left < endsSoon:
-			out = append(out, alarm.CertificateEnds.Raise(alarm.With{"machine": m.Name, "time": date(m.ExpiresUnixMs)}))
+			out = append(out, alarm.CertificateEnds.Raise(alarm.With{"machine": m.Name, "time": date(ends)}))
 		}
 	}
+	if ends := s.authorityEnd(); !ends.IsZero() && ends.Sub(now) < trust.Life {
+		out = append(out, alarm.AuthorityExpires.Raise(alarm.With{"time": date(ends.UnixMilli())}))
+	}
 	return out
+}
+
+// Uncertified reports whether a standby of a closed cluster has shown no certificate with the role metaserver, although
+// it had the time for that. A daemon reports only with a certificate that has its role.
+func (r *Roll) Uncertified(address string, started time.Time) bool {
+	now := r.c.o.Now()
+	if r.c.State().Access != AccessClosed || now.Sub(r.began) < silentAfter || now.Sub(started).Abs() < silentAfter {
+		return false
+	}
+	return !slices.ContainsFunc(r.c.Machines(), func(m *Machine) bool { return slices.Contains(r.Daemons(m.ID), "metaserver "+address) })
 }

@@ -37,7 +37,7 @@ func (c *Credentials) addAuthority(s, old *State) error {
 
 // ErrNoSealKey refuses a call that makes an authority.
 var ErrNoSealKey = refuse.As(refuse.State, "the metaservers have no seal-key-file, and the key of the certificate authority needs it: make the file with "+
-	"\"openssl rand -hex 32\", set seal-key-file to the same content for each metaserver, start them again, and repeat the command")
+	"\"(umask 077; openssl rand -hex 32 > FILE)\", set seal-key-file to the same content for each metaserver, start them again, and repeat the command")
 
 // Rotation replaces the authority. Each step is a State, so the next metaserver goes on from there.
 //

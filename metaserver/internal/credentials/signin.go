@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/password"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/refuse"
 	"github.com/ashlar-storage/ashlar/storage/trust"
 )
@@ -23,6 +22,8 @@ type SignIn struct {
 	// Token is the SHA-256 of the token (trust.SecretSum).
 	Token         string `json:"token"`
 	ExpiresUnixMs int64  `json:"expires_unix_ms"`
+	// ByToken: the user has proved the own token, not the password.
+	ByToken bool `json:"by_token,omitempty"`
 }
 
 // has tells whether a token with this sum is the user's own, or that of a sign-in that has not ended.
@@ -49,20 +50,7 @@ func (us *Users) change(ctx context.Context, name string, f func(*User) error) e
 		if err := f(&u); err != nil {
 			return err
 		}
-		x.Put(userTable, name, &u)
-		x.Apply(func() { us.mu.users[name] = &u })
-		return nil
-	})
-}
-
-// SetPassword gives a user a password. It ends the user's sign-ins, but for that with the token keep.
-func (us *Users) SetPassword(ctx context.Context, name, text, keep string) error {
-	hash, err := us.guard.Make(ctx, text)
-	if err != nil {
-		return err
-	}
-	return us.change(ctx, name, func(u *User) error {
-		u.Password, u.SignIns = hash, slices.DeleteFunc(u.SignIns, func(s SignIn) bool { return s.Token != trust.SecretSum(keep) })
+		us.replace(x, old, &u)
 		return nil
 	})
 }
@@ -75,17 +63,14 @@ func (us *Users) ByPassword(ctx context.Context, name, text string) (string, Sig
 	if name == "" {
 		return "", SignIn{}, errWrong
 	}
-	var hash *password.Hash
-	if u := us.Named(name); u != nil {
-		hash = u.Password
-	}
+	hash := us.Named(name).hash()
 	switch right, err := us.guard.Check(ctx, name, text, hash, us.c.o.Now()); {
 	case err != nil:
 		return "", SignIn{}, err
 	case !right:
 		return "", SignIn{}, errWrong
 	}
-	return us.signIn(ctx, name, func(u *User) bool { return u.Password == hash })
+	return us.signIn(ctx, name, false, func(u *User) bool { return u.hash() == hash })
 }
 
 // ByToken signs a user in by the user's own token. The token of a sign-in makes no further one, or it would never end.
@@ -94,13 +79,13 @@ func (us *Users) ByToken(ctx context.Context, token string) (string, SignIn, err
 	if err != nil {
 		return "", SignIn{}, err
 	}
-	return us.signIn(ctx, name, func(u *User) bool { return u.Token == trust.SecretSum(token) })
+	return us.signIn(ctx, name, true, func(u *User) bool { return u.Token == trust.SecretSum(token) })
 }
 
 // signIn makes a token for a user. proven tells whether the proof holds for the user on record.
-func (us *Users) signIn(ctx context.Context, name string, proven func(*User) bool) (string, SignIn, error) {
+func (us *Users) signIn(ctx context.Context, name string, byToken bool, proven func(*User) bool) (string, SignIn, error) {
 	token, now := trust.NewSecret(), us.c.o.Now()
-	s := SignIn{Token: trust.SecretSum(token), ExpiresUnixMs: now.Add(signInLife).UnixMilli()}
+	s := SignIn{Token: trust.SecretSum(token), ExpiresUnixMs: now.Add(signInLife).UnixMilli(), ByToken: byToken}
 	err := us.change(ctx, name, func(u *User) error {
 		switch {
 		case !proven(u):

@@ -3,6 +3,7 @@ package credentials
 import (
 	"bytes"
 	"crypto/sha256"
+	"crypto/x509"
 	"maps"
 	"slices"
 	"time"
@@ -38,6 +39,12 @@ type State struct {
 	Forced bool `json:"forced,omitempty"`
 	// Chunkservers has the id of the machine of each chunkserver that has shown a certificate.
 	Chunkservers map[uint64]string `json:"chunkservers,omitempty"`
+	// Valid identifies the valid tokens and passwords of users; nil: unknown, because an earlier release wrote the State.
+	Valid *ValidIDs `json:"valid,omitempty"`
+	// Grace is the last grace period for expired certificates, nil if there was none.
+	Grace *Grace `json:"grace,omitempty"`
+	// ClosePending: the cluster is mixed only because cluster init did not run on the machine of the active metaserver.
+	ClosePending bool `json:"close_pending,omitempty"`
 }
 
 // Authority is an authority of the cluster.
@@ -90,6 +97,18 @@ func (s *State) newest() (at int) {
 		}
 	}
 	return at
+}
+
+// authorityEnd returns the expiry of the newest authority, the zero time without one.
+func (s *State) authorityEnd() time.Time {
+	if len(s.Authorities) == 0 {
+		return time.Time{}
+	}
+	c, err := x509.ParseCertificate(s.Authorities[s.newest()].Certificate)
+	if err != nil {
+		return time.Time{}
+	}
+	return c.NotAfter
 }
 
 // is tells whether sum is the SHA-256 of the authority.

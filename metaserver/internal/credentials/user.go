@@ -26,9 +26,12 @@ type User struct {
 	CreatedUnixMs int64  `json:"created_unix_ms"`
 	// ExpiresUnixMs is the end of the token; 0: none.
 	ExpiresUnixMs int64 `json:"expires_unix_ms,omitempty"`
-	// Password is nil for a user without one. A new token ends the password and the sign-ins.
-	Password *password.Hash `json:"password,omitempty"`
+	// Unsealed is a password hash as earlier releases stored it. Start moves it to the password table.
+	Unsealed *password.Hash `json:"password,omitempty"`
 	SignIns  []SignIn       `json:"sign_ins,omitempty"`
+
+	// password is nil for a user without one. A new token ends the password and the sign-ins.
+	password *userPassword
 }
 
 // Users has the users.
@@ -39,6 +42,7 @@ type Users struct {
 	mu struct {
 		*sync.RWMutex // the Writer's
 		users         map[string]*User
+		restored      *Restored // nil: none
 	}
 }
 
@@ -72,6 +76,7 @@ func (us *Users) Again(ctx context.Context, name string) (token string, u *User,
 			return nil, refuse.As(refuse.NotFound, "there is no user %q: see ashlar user list", name)
 		}
 		u := *old
+		u.Unsealed, u.password = nil, nil
 		return &u, nil
 	})
 }
@@ -89,11 +94,39 @@ func (us *Users) put(ctx context.Context, name string, f func(*User, int) (*User
 		}
 		u.Token = trust.SecretSum(token)
 		us.ends(x, old)
-		x.Put(userTable, name, u)
-		x.Apply(func() { us.mu.users[name] = u })
+		us.replace(x, old, u)
 		return nil
 	})
 	return token, u, err
+}
+
+// store replaces the records of a user. old is nil for a new user, u for a removed one.
+func (us *Users) store(x *metastore.Tx, old, u *User) {
+	if u == nil {
+		x.Delete(userTable, old.Name)
+		x.Delete(passwordTable, old.Name)
+		x.Apply(func() { delete(us.mu.users, old.Name) })
+		return
+	}
+	x.Put(userTable, u.Name, u)
+	switch {
+	case old != nil && old.password == u.password:
+	case u.password == nil:
+		x.Delete(passwordTable, u.Name)
+	case u.password.Sealed != nil:
+		x.Put(passwordTable, u.Name, u.password)
+	}
+	x.Apply(func() { us.mu.users[u.Name] = u })
+}
+
+// replace is store, and records a changed token or password in the State.
+func (us *Users) replace(x *metastore.Tx, old, u *User) {
+	us.store(x, old, u)
+	if revoked, valid := old.ids(), u.ids(); !slices.Equal(revoked, valid) {
+		s := us.c.State().next(us.c.o.Now())
+		s.Valid = s.Valid.with(valid, revoked)
+		us.c.put(x, s)
+	}
 }
 
 // ends lets the invitations end with the token of an admin. u may be nil.
@@ -126,14 +159,12 @@ func (us *Users) Of(token string) (string, trust.Rank, error) {
 // Remove removes a user. The token counts no more.
 func (us *Users) Remove(ctx context.Context, name string) error {
 	return us.c.update(ctx, func(x *metastore.Tx) error {
-		us.mu.RLock()
-		defer us.mu.RUnlock()
-		if us.mu.users[name] == nil {
+		old := us.Named(name)
+		if old == nil {
 			return refuse.As(refuse.NotFound, "there is no user %q: see ashlar user list", name)
 		}
-		us.ends(x, us.mu.users[name])
-		x.Delete(userTable, name)
-		x.Apply(func() { delete(us.mu.users, name) })
+		us.ends(x, old)
+		us.replace(x, old, nil)
 		return nil
 	})
 }

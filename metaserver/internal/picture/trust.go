@@ -3,10 +3,12 @@ package picture
 import (
 	"fmt"
 	"strings"
+	"time"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/credentials"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/refuse"
+	"github.com/ashlar-storage/ashlar/storage/alarm"
 	"github.com/ashlar-storage/ashlar/storage/trust"
 )
 
@@ -32,6 +34,12 @@ func Access(a metav1.Access) (credentials.Access, error) {
 func Trust(cluster [16]byte, s *credentials.State) *metav1.TrustState {
 	out := &metav1.TrustState{Revision: s.Revision, ClusterId: cluster[:], Access: accesses[s.Access], EncryptData: s.EncryptData}
 	out.Chunkservers = s.Chunkservers
+	if s.Valid != nil {
+		out.UserCredentials = &metav1.UserCredentials{Ids: s.Valid.IDs}
+	}
+	if g := s.Grace; g != nil {
+		out.Grace = &metav1.ExpiryGrace{ExpiredAfterUnixMs: g.ExpiredAfterUnixMs, FromUnixMs: g.FromUnixMs, UntilUnixMs: g.UntilUnixMs}
+	}
 	for _, a := range s.Authorities {
 		out.Authorities = append(out.Authorities, a.Certificate)
 	}
@@ -46,6 +54,12 @@ func TrustState(m *metav1.TrustState) *credentials.State {
 	s := &credentials.State{Revision: m.GetRevision(), Access: credentials.AccessMixed, EncryptData: m.GetEncryptData(), Chunkservers: m.GetChunkservers()}
 	if m.GetAccess() == metav1.Access_ACCESS_CLOSED {
 		s.Access = credentials.AccessClosed
+	}
+	if v := m.GetUserCredentials(); v != nil {
+		s.Valid = &credentials.ValidIDs{IDs: v.GetIds()}
+	}
+	if g := m.GetGrace(); g != nil {
+		s.Grace = &credentials.Grace{ExpiredAfterUnixMs: g.GetExpiredAfterUnixMs(), FromUnixMs: g.GetFromUnixMs(), UntilUnixMs: g.GetUntilUnixMs()}
 	}
 	for _, der := range m.GetAuthorities() {
 		s.Authorities = append(s.Authorities, credentials.Authority{Certificate: der})
@@ -69,7 +83,14 @@ func Joined(cluster [16]byte, s *credentials.State, m *credentials.Signed) *meta
 func AddTrust(out *metav1.ClusterStatusReply, c *credentials.Credentials, clearEtcd []string) {
 	access := c.State().Access
 	out.Access = access.String()
-	addAlarms(out, c.Roll.Problems())
+	alarms := c.Roll.Problems()
+	for _, m := range out.GetMetaservers() {
+		if !m.GetActive() && c.Roll.Uncertified(m.GetAddress(), time.UnixMilli(m.GetSinceUnixMs())) {
+			alarms = append(alarms, alarm.StandbyUncertified.Raise(alarm.With{"name": m.GetName(), "address": m.GetAddress()}))
+		}
+	}
+	addAlarms(out, alarms)
+	out.Notes = append(out.Notes, c.Users.Notes()...)
 	if p := c.Rotation.Progress(); p != "" {
 		out.Notes = append(out.Notes, "The certificate authority is being replaced: "+p+". See ashlar cluster rotate-ca --help.")
 	}
@@ -97,5 +118,8 @@ func roles(all []trust.Role) []string {
 
 // User returns the message of a user.
 func User(u *credentials.User) *metav1.User {
-	return &metav1.User{Name: u.Name, Role: u.Rank, CreatedUnixMs: u.CreatedUnixMs, ExpiresUnixMs: u.ExpiresUnixMs, HasPassword: u.Password != nil}
+	return &metav1.User{
+		Name: u.Name, Role: u.Rank, CreatedUnixMs: u.CreatedUnixMs, ExpiresUnixMs: u.ExpiresUnixMs,
+		HasPassword: u.HasPassword(), PasswordExposed: u.PasswordExposed(),
+	}
 }

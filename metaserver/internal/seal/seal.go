@@ -1,5 +1,5 @@
-// Package seal encrypts secrets for etcd: the CHAP secrets of hosts, and the keys of certificate authorities. A secret is
-// sealed for one place, such as an entry of a target's access list, and opens nowhere else.
+// Package seal encrypts secrets for etcd: the CHAP secrets of hosts, the keys of certificate authorities, and password hashes.
+// A secret is sealed for one place, such as an entry of a target's access list, and opens nowhere else.
 package seal
 
 import (
@@ -99,6 +99,9 @@ func AuthorityPlace(certificate []byte) string {
 	sum := sha256.Sum256(certificate)
 	return "authority\x00" + hex.EncodeToString(sum[:])
 }
+
+// PasswordPlace returns the name of the place of a user's password hash.
+func PasswordPlace(user string) string { return "password\x00" + user }
 
 // Key returns the key, for another metaserver.
 func (s *Sealer) Key() []byte { return bytes.Clone(s.key) }

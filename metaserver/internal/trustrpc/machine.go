@@ -19,7 +19,9 @@ import (
 
 // certificateRequest reads the request for a certificate.
 func certificateRequest(ctx context.Context, r *metav1.CertificateRequest) *credentials.Request {
-	return &credentials.Request{Name: r.GetName(), CSR: r.GetRequest(), Time: time.UnixMilli(r.GetTimeUnixMs()), From: Address(ctx)}
+	return &credentials.Request{
+		Name: r.GetName(), CSR: r.GetRequest(), Time: time.UnixMilli(r.GetTimeUnixMs()), From: Address(ctx), Elsewhere: Elsewhere(ctx),
+	}
 }
 
 func rolesOf(names []string) ([]trust.Role, error) {
@@ -72,7 +74,7 @@ func (t *Term) found(ctx context.Context, r *metav1.InitRequest) (*credentials.S
 		return nil, err
 	}
 	access := credentials.AccessMixed
-	if v := t.Topology.View(); len(v.Chunkservers)+len(v.Gateways) == 0 && !r.GetMixed() && !Elsewhere(ctx) && t.Level >= level.Closed {
+	if v := t.Topology.View(); len(v.Chunkservers)+len(v.Gateways) == 0 && !r.GetMixed() && t.Level >= level.Closed {
 		access = credentials.AccessClosed
 	}
 	return t.Credentials.Found(ctx, certificateRequest(ctx, r.GetMachine()), roles, access)

@@ -34,6 +34,14 @@ func (s *Server) SetPassword(ctx context.Context, r *metav1.SetPasswordRequest) 
 	case name != r.GetName() && rank != trust.Admin && !caller.Has(trust.Metaserver):
 		return nil, s.o.Identity.Refuse(&caller, "SetPassword", refuse.As(refuse.Foreign, "only an admin sets the password of another user"))
 	}
+	if name != "" {
+		switch err := t.Credentials.Users.Reauthenticate(ctx, name, tokenOf(ctx), r.GetCurrentSecret()); {
+		case t.Repeated(err): // the first attempt has replaced the current password
+			return &metav1.SetPasswordReply{}, nil
+		case err != nil:
+			return nil, s.o.Identity.Refuse(&caller, "SetPassword", err)
+		}
+	}
 	if err := t.Credentials.Users.SetPassword(ctx, r.GetName(), r.GetSecret(), tokenOf(ctx)); err != nil && !t.Repeated(err) {
 		return nil, err
 	}

@@ -30,9 +30,12 @@ func (s *Server) CreateUser(ctx context.Context, r *metav1.CreateUserRequest) (*
 
 // ListUsers implements metav1.TrustServer.
 func (s *Server) ListUsers(ctx context.Context, _ *metav1.ListUsersRequest) (*metav1.ListUsersReply, error) {
-	out := &metav1.ListUsersReply{}
-	for _, u := range s.o.Term(ctx).Credentials.Users.List() {
+	out, users := &metav1.ListUsersReply{}, s.o.Term(ctx).Credentials.Users
+	for _, u := range users.List() {
 		out.Users = append(out.Users, picture.User(u))
+	}
+	if r := users.Restored(); r != nil {
+		out.Restored = &metav1.RestoredUsers{Kept: r.Kept, Removed: r.Removed, PasswordsRemoved: r.PasswordsRemoved}
 	}
 	return out, nil
 }

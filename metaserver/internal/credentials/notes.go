@@ -1,0 +1,51 @@
+package credentials
+
+import (
+	"fmt"
+	"slices"
+
+	"github.com/ashlar-storage/ashlar/storage/awaited"
+)
+
+// Notes returns the remarks on users for the cluster status.
+func (us *Users) Notes() (notes []string) {
+	if r := us.Restored(); r != nil {
+		notes = append(notes, us.restoreNote(r))
+	}
+	exposed, unreadable := 0, 0
+	for _, u := range us.List() {
+		switch {
+		case u.PasswordExposed():
+			exposed++
+		case u.password != nil && !u.HasPassword():
+			unreadable++
+		}
+	}
+	if exposed > 0 {
+		notes = append(notes, fmt.Sprintf("Passwords that an earlier release stored unsealed: %d. Old backups and copies on chunkservers have their "+
+			"hashes, so change them. ashlar user list names the users.", exposed))
+	}
+	if unreadable > 0 {
+		notes = append(notes, fmt.Sprintf("Passwords that the seal key of the active metaserver does not open: %d. Give it the right seal-key-file, "+
+			"or let the users sign in with their tokens and set new passwords.", unreadable))
+	}
+	return notes
+}
+
+func (us *Users) restoreNote(r *Restored) string {
+	list := func(names []string) string {
+		return awaited.List("user", names, func(name string) string { return name })
+	}
+	text := fmt.Sprintf("A restore of the metadata on %s (UTC) revoked all sign-ins and machine tokens.", date(r.TimeUnixMs))
+	back := slices.DeleteFunc(slices.Clone(r.Kept), func(name string) bool { return us.Named(name) == nil })
+	if len(back) > 0 {
+		text += " It brought back " + list(back) + ": check ashlar user list."
+	}
+	if len(r.Removed) > 0 {
+		text += " It removed " + list(r.Removed) + ", removed or given a new token after the backup."
+	}
+	if len(r.PasswordsRemoved) > 0 {
+		text += " It removed the outdated password of " + list(r.PasswordsRemoved) + "."
+	}
+	return text
+}

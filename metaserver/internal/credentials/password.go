@@ -1,0 +1,147 @@
+package credentials
+
+import (
+	"context"
+	"encoding/json"
+	"slices"
+	"time"
+
+	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/password"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/refuse"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/seal"
+	"github.com/ashlar-storage/ashlar/storage/trust"
+)
+
+// freshSignIn is the time for which a sign-in by token may set a password without further proof.
+const freshSignIn = 10 * time.Minute
+
+// userPassword is the password of a user. It has a record of its own: a metaserver of an earlier release drops unknown
+// fields when it rewrites the User, but leaves an unknown table alone. It is never changed in place.
+type userPassword struct {
+	// Token is User.Token. A record with another one is void: an earlier release has replaced or removed the user.
+	Token string `json:"token"`
+	// ID stands for the password in ValidIDs.
+	ID uint64 `json:"id,string"`
+	// Sealed is the sealed JSON of the hash, nil while the hash is in User.Unsealed.
+	Sealed []byte `json:"sealed"`
+	// Exposed: the hash was once stored unsealed.
+	Exposed bool `json:"exposed,omitempty"`
+
+	// hash is nil if the seal key does not open Sealed.
+	hash *password.Hash
+}
+
+// hash returns the hash of the password, nil without a usable one. u may be nil.
+func (u *User) hash() *password.Hash {
+	if u == nil || u.password == nil {
+		return nil
+	}
+	return u.password.hash
+}
+
+// HasPassword reports whether the user can sign in with a password.
+func (u *User) HasPassword() bool { return u.hash() != nil }
+
+// PasswordExposed reports whether old backups and copies may have the unsealed hash of the user's password.
+func (u *User) PasswordExposed() bool { return u.HasPassword() && u.password.Exposed }
+
+// loadPasswords gives the loaded users their passwords. An unsealed hash is the newer one: only a release that does
+// not know the password table writes it.
+func (us *Users) loadPasswords(ctx context.Context) error {
+	for _, u := range us.mu.users {
+		if h := u.Unsealed; h != nil {
+			u.password = &userPassword{Token: u.Token, ID: credentialID(h.Salt), Exposed: true, hash: h}
+		}
+	}
+	return metastore.LoadAll(ctx, us.c.o.Store, passwordTable, func(name string, p *userPassword) error {
+		u := us.mu.users[name]
+		if u == nil || u.Token != p.Token || u.password != nil {
+			return nil
+		}
+		u.password = p
+		if us.c.o.Sealer == nil {
+			return nil
+		}
+		if text, err := us.c.o.Sealer.Open(p.Sealed, seal.PasswordPlace(name)); err == nil { // Notes reports the others
+			return json.Unmarshal([]byte(text), &p.hash)
+		}
+		return nil
+	})
+}
+
+// setHash gives a copy of a user a sealed password.
+func (us *Users) setHash(u *User, h *password.Hash, exposed bool) error {
+	if us.c.o.Sealer == nil {
+		return refuse.As(refuse.State, "this metaserver has no seal key, and cannot store a password: give it the seal-key-file of the other metaservers")
+	}
+	text, err := json.Marshal(h)
+	if err != nil {
+		return err
+	}
+	u.Unsealed, u.password = nil, &userPassword{
+		Token: u.Token, ID: credentialID(h.Salt), Sealed: us.c.o.Sealer.Seal(string(text), seal.PasswordPlace(u.Name)), Exposed: exposed, hash: h,
+	}
+	return nil
+}
+
+// sealPasswords seals the hashes that an earlier release has stored.
+func (us *Users) sealPasswords(ctx context.Context) error {
+	if us.c.o.Sealer == nil {
+		return nil
+	}
+	unsealed := slices.DeleteFunc(us.List(), func(u *User) bool { return u.Unsealed == nil })
+	for batch := range slices.Chunk(unsealed, usersPerBatch) {
+		err := us.c.update(ctx, func(x *metastore.Tx) error {
+			for _, old := range batch {
+				u := *old
+				if err := us.setHash(&u, old.Unsealed, true); err != nil {
+					return err
+				}
+				us.store(x, old, &u)
+			}
+			return nil
+		})
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// SetPassword gives a user a password. It ends the user's sign-ins, but for that with the token keep.
+func (us *Users) SetPassword(ctx context.Context, name, text, keep string) error {
+	hash, err := us.guard.Make(ctx, text)
+	if err != nil {
+		return err
+	}
+	return us.change(ctx, name, func(u *User) error {
+		u.SignIns = slices.DeleteFunc(u.SignIns, func(s SignIn) bool { return s.Token != trust.SecretSum(keep) })
+		return us.setHash(u, hash, false)
+	})
+}
+
+// Reauthenticate refuses a user who has shown nothing but the token of a sign-in. With a password of their choice, the
+// holder of a cookie could sign in forever. current is the user's password or own token, and may be empty.
+func (us *Users) Reauthenticate(ctx context.Context, name, token, current string) error {
+	u, sum, now := us.Named(name), trust.SecretSum(token), us.c.o.Now()
+	if u == nil {
+		return errWrong
+	}
+	fresh := func(s SignIn) bool {
+		return s.Token == sum && s.ByToken && now.Sub(time.UnixMilli(s.ExpiresUnixMs).Add(-signInLife)).Abs() < freshSignIn
+	}
+	if u.Token == sum || slices.ContainsFunc(u.SignIns, fresh) {
+		return nil
+	}
+	if current == "" {
+		return refuse.As(refuse.Foreign, "enter your current password or your token to set a password, or sign in again with your token")
+	}
+	if v, err := trust.ParseInvitation(current); err == nil && trust.SecretSum(v.Secret) == u.Token {
+		return nil
+	}
+	if right, err := us.guard.Check(ctx, name, current, u.hash(), now); right || err != nil {
+		return err
+	}
+	return refuse.As(refuse.Foreign, "the current password is wrong: enter it again, or enter your token instead")
+}

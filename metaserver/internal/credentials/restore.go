@@ -1,0 +1,182 @@
+package credentials
+
+import (
+	"context"
+	"crypto/sha256"
+	"encoding/binary"
+	"slices"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
+)
+
+const (
+	// usersPerBatch is the number of users that one transaction changes. Each has two records.
+	usersPerBatch = metastore.BatchMax/2 - 2
+	// restoredShown is the time for which the outcome of a restore is reported.
+	restoredShown = 7 * 24 * time.Hour
+)
+
+// ValidIDs has a number for each valid token and password of a user. A list of the valid ones, unlike one of the revoked
+// ones, stays small and covers a backup of any age. The numbers of users that a restore has lost stay, because a newer
+// backup may be restored next. It is never changed in place.
+type ValidIDs struct {
+	IDs []uint64 `json:"ids"`
+}
+
+// credentialID derives the number of a token from its hash, or that of a password from its salt.
+func credentialID(b []byte) uint64 {
+	sum := sha256.Sum256(b)
+	return binary.BigEndian.Uint64(sum[:])
+}
+
+// ids returns the numbers of the user's token and password. u may be nil.
+func (u *User) ids() []uint64 {
+	switch {
+	case u == nil:
+		return nil
+	case u.password == nil:
+		return []uint64{credentialID([]byte(u.Token))}
+	}
+	return []uint64{credentialID([]byte(u.Token)), u.password.ID}
+}
+
+// with returns a changed copy. v may be nil.
+func (v *ValidIDs) with(valid, revoked []uint64) *ValidIDs {
+	var ids []uint64
+	if v != nil {
+		ids = slices.DeleteFunc(slices.Clone(v.IDs), func(id uint64) bool { return slices.Contains(revoked, id) })
+	}
+	ids = append(ids, valid...)
+	slices.Sort(ids)
+	return &ValidIDs{slices.Compact(ids)}
+}
+
+// revoked reports whether a token or password is known to be revoked. v may be nil.
+func (v *ValidIDs) revoked(id uint64) bool { return v != nil && !slices.Contains(v.IDs, id) }
+
+// Restored is what a restore did with the users in the backup; metav1.RestoredUsers explains the lists.
+type Restored struct {
+	TimeUnixMs       int64    `json:"time_unix_ms"`
+	Kept             []string `json:"kept,omitempty"`
+	Removed          []string `json:"removed,omitempty"`
+	PasswordsRemoved []string `json:"passwords_removed,omitempty"`
+}
+
+// Restored returns the outcome of a restore within the last week, or nil. Do not change it.
+func (us *Users) Restored() *Restored {
+	us.mu.RLock()
+	defer us.mu.RUnlock()
+	if r := us.mu.restored; r != nil && us.c.o.Now().Sub(time.UnixMilli(r.TimeUnixMs)).Abs() < restoredShown {
+		return r
+	}
+	return nil
+}
+
+// Start prepares the records for a term, before any call is served. kept is the State on the disk of this machine, the
+// zero value without one. restored is true if the metadata is known to be older than the cluster; a newer kept shows the same.
+//
+// The State is stored last. So the next term repeats an interrupted Start.
+func (c *Credentials) Start(ctx context.Context, kept *State, restored bool) error {
+	var valid *ValidIDs
+	if kept.Revision > c.State().Revision {
+		restored, valid = true, kept.Valid
+	}
+	if restored && c.State().Access != AccessOpen {
+		if err := c.Users.reconcile(ctx, valid); err != nil {
+			return err
+		}
+	}
+	for _, step := range []func(context.Context) error{
+		func(ctx context.Context) error { return c.CatchUp(ctx, kept) }, c.Users.sealPasswords, c.Users.track, c.grantGrace,
+	} {
+		if err := step(ctx); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// reconcile revokes all invitations and sign-ins of restored metadata, and the tokens and passwords that are not in valid.
+func (us *Users) reconcile(ctx context.Context, valid *ValidIDs) error {
+	r := us.outcome(valid)
+	err := us.c.update(ctx, func(x *metastore.Tx) error {
+		us.c.uninvite(x)
+		x.Put(restoredTable, restoredKey, r)
+		x.Apply(func() { us.mu.restored = r })
+		return nil
+	})
+	if err != nil {
+		return err
+	}
+	for batch := range slices.Chunk(us.List(), usersPerBatch) {
+		err := us.c.update(ctx, func(x *metastore.Tx) error {
+			for _, old := range batch {
+				us.store(x, old, old.reconciled(valid))
+			}
+			return nil
+		})
+		if err != nil {
+			return err
+		}
+	}
+	us.c.o.Log.Warn("the metadata was restored: all sign-ins and machine tokens are revoked", zap.Strings("users that are back", r.Kept),
+		zap.Strings("users removed again", r.Removed), zap.Strings("passwords removed", r.PasswordsRemoved))
+	return nil
+}
+
+// reconciled returns a restored user without sign-ins and without a revoked password, or nil if the token is revoked.
+func (u *User) reconciled(valid *ValidIDs) *User {
+	if valid.revoked(u.ids()[0]) {
+		return nil
+	}
+	next := *u
+	next.SignIns = nil
+	if u.password != nil && valid.revoked(u.password.ID) {
+		next.Unsealed, next.password = nil, nil
+	}
+	return &next
+}
+
+// outcome returns what reconcile will have done. One restore can be noticed in several terms, so the removals of a
+// recent outcome stay listed while they apply.
+func (us *Users) outcome(valid *ValidIDs) *Restored {
+	r := &Restored{TimeUnixMs: us.c.o.Now().UnixMilli()}
+	if last := us.Restored(); last != nil {
+		r.Removed = slices.DeleteFunc(slices.Clone(last.Removed), func(name string) bool { return us.Named(name) != nil })
+		r.PasswordsRemoved = slices.DeleteFunc(slices.Clone(last.PasswordsRemoved), func(name string) bool {
+			u := us.Named(name)
+			return u == nil || u.password != nil
+		})
+	}
+	for _, old := range us.List() {
+		u := old.reconciled(valid)
+		if u == nil {
+			r.Removed = append(r.Removed, old.Name)
+			continue
+		}
+		r.Kept = append(r.Kept, u.Name)
+		if u.password != old.password {
+			r.PasswordsRemoved = append(r.PasswordsRemoved, u.Name)
+		}
+	}
+	return r
+}
+
+// track adds the tokens and passwords that an earlier release has stored to the State.
+func (us *Users) track(ctx context.Context) error {
+	var ids []uint64
+	for _, u := range us.List() {
+		ids = append(ids, u.ids()...)
+	}
+	return us.c.update(ctx, func(x *metastore.Tx) error {
+		s := us.c.State().next(us.c.o.Now())
+		if s.Access != AccessOpen && (s.Valid == nil || slices.ContainsFunc(ids, s.Valid.revoked)) {
+			s.Valid = s.Valid.with(ids, nil)
+			us.c.put(x, s)
+		}
+		return nil
+	})
+}
