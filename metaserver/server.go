@@ -168,9 +168,11 @@ func (s *Server) Run(ctx context.Context) error {
 	}
 	defer closeMemory()
 	s.log.Info("metaserver serves", zap.Stringer("address", listener.Addr()), zap.Strings("etcd", s.cfg.Etcd))
+	s.warnOfSealKey()
 	g, ctx := errgroup.WithContext(ctx)
 	g.Go(func() error { s.learnCluster(ctx); return nil })
 	g.Go(func() error { s.followCopies(ctx); return nil })
+	g.Go(func() error { s.logStandby(ctx); return nil })
 	g.Go(func() error { s.upkeep.Run(ctx); return nil })
 	g.Go(func() error { return s.serve(ctx, server, listener) })
 	g.Go(func() error { return s.election.Run(ctx, memory, s.lead) })

@@ -64,7 +64,7 @@ func (c *connection) dial(ctx context.Context, address string) (net.Conn, error)
 		return nil, err
 	}
 	if before, _ := c.machines.Swap(address, nc.Caller.ID); before != nc.Caller.ID && nc.Caller.Secure {
-		if err := os.WriteFile(mark, nil, 0o600); err != nil {
+		if err := trust.Mark(mark); err != nil {
 			c.o.Log.Warn("it is not kept that etcd speaks TLS", zap.Error(err))
 		}
 	}

@@ -1,0 +1,28 @@
+package metaserver
+
+import (
+	"context"
+	"time"
+
+	"go.uber.org/zap"
+)
+
+// logStandby logs which metaserver is active whenever that changes while this one is a standby. It returns when ctx ends.
+func (s *Server) logStandby(ctx context.Context) {
+	tick := time.NewTicker(time.Second)
+	defer tick.Stop()
+	for last := ""; ; {
+		select {
+		case <-ctx.Done():
+			return
+		case <-tick.C:
+		}
+		c, ok := s.election.Active()
+		if !ok || c.Address == last {
+			continue
+		}
+		if last = c.Address; last != s.cfg.advertised() {
+			s.log.Info("this metaserver is a standby", zap.String("active", c.Name), zap.String("address", c.Address))
+		}
+	}
+}
