@@ -56,7 +56,9 @@ func setPassword(ctx context.Context, v *visit) (string, error) {
 	if v.r.PostForm.Get("password") != v.r.PostForm.Get("again") {
 		return "", errors.New("the two passwords differ")
 	}
-	_, err := v.trust.SetPassword(ctx, &metav1.SetPasswordRequest{Name: v.User.GetName(), Secret: v.r.PostForm.Get("password")})
+	_, err := v.trust.SetPassword(ctx, &metav1.SetPasswordRequest{
+		Name: v.User.GetName(), Secret: v.r.PostForm.Get("password"), CurrentSecret: v.r.PostForm.Get("current"),
+	})
 	return "/account?done=password", err
 }
 
