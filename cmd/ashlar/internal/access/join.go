@@ -147,8 +147,8 @@ func clusterInit() *cobra.Command {
 		})
 	c.Long = c.Short + `.
 
-Run it as root on the machine of the active metaserver. A cluster without chunkservers and gateways is closed at once.
-A running cluster becomes mixed, and I/O goes on. The command can be repeated.`
+Run it as root on the machine of the active metaserver, which ashlar cluster status names. A cluster without chunkservers
+and gateways is closed at once. A running cluster becomes mixed, and I/O goes on. The command can be repeated.`
 	j.flags(c)
 	c.Flags().StringVar(&config, "config", "", "configuration `FILE` of the metaserver, for its address, seal-key-file and identity-dir")
 	c.Flags().StringVar(&keyFile, "seal-key-file", os.Getenv("ASHLAR_SEAL_KEY_FILE"), "`FILE` with the seal key of the metaservers")
@@ -159,7 +159,10 @@ A running cluster becomes mixed, and I/O goes on. The command can be repeated.`
 func (j *Joiner) initCommand(ctx context.Context, s *verb.Session, addresses []string, keyFile string, mixed bool) error {
 	if _, err := os.Stat(trust.SealKeyFile(j.Dir)); err != nil && keyFile == "" {
 		return errors.New("the command proves its right with the seal key: give --config with a metaserver's configuration that has seal-key-file, " +
-			"or --seal-key-file. A new key is made with \"openssl rand -hex 32\", and all metaservers need it")
+			"or --seal-key-file. A new key is made with \"(umask 077; openssl rand -hex 32 > FILE)\", and all metaservers need it")
+	}
+	if err := trust.CheckSealKeyMode(keyFile); err != nil {
+		s.Err.Note("Warning: %v", err)
 	}
 	if err := s.Connect(addresses, nil); err != nil {
 		return err
@@ -173,6 +176,9 @@ func (j *Joiner) initCommand(ctx context.Context, s *verb.Session, addresses []s
 		return err
 	}
 	next := "For each other machine, run ashlar machine token here and ashlar machine join there."
+	if reply.GetTrust().GetAccess() != metav1.Access_ACCESS_CLOSED {
+		next += " Then close the cluster: ashlar cluster set access closed."
+	}
 	ctx, cancel := context.WithTimeout(ctx, confirmMax)
 	defer cancel()
 	if _, err := s.Trust.ListUsers(ctx, &metav1.ListUsersRequest{}); err != nil { // it needs TLS

@@ -47,7 +47,7 @@ func machineToken() *cobra.Command {
 		if err != nil {
 			return err
 		}
-		return printToken(s, r, "As root on the new machine, run: ashlar machine join TOKEN.")
+		return printToken(s, r, "As root on the new machine, run \"ashlar machine join -\", paste the token, and press Ctrl-D.")
 	})
 	c.Flags().StringSliceVar(&roles, "roles", nil, "`ROLES` of all daemons of the machine, with commas: metaserver, chunkserver, gateway")
 	c.Flags().StringVar(&expires, "expires", "1h", "`TIME` for which the token is good")

@@ -98,6 +98,10 @@ func clusterSet() *cobra.Command {
 			if _, err := s.Trust.SetTrust(ctx, q); err != nil {
 				return err
 			}
+			if q.GetAccess() == metav1.Access_ACCESS_CLOSED {
+				defer s.Err.Note("Until a cluster is closed, anyone who reaches the embedded etcd can add users and machines: " +
+					"check ashlar user list and ashlar machine list.")
+			}
 			r, err := confirmed(ctx, s)
 			return printSettings(s, r, err)
 		})

@@ -20,6 +20,8 @@ type userOut struct {
 	// ExpiresUnixMs is 0 for a token without an end.
 	ExpiresUnixMs int64 `json:"expires_unix_ms"`
 	HasPassword   bool  `json:"has_password"`
+	// PasswordExposed: old backups may have the unsealed hash of the password.
+	PasswordExposed bool `json:"password_exposed"`
 }
 
 func userCreate() *cobra.Command {
@@ -36,7 +38,7 @@ func userCreate() *cobra.Command {
 		if err != nil {
 			return err
 		}
-		return printToken(s, r, "The user keeps it with: ashlar context add NAME TOKEN.")
+		return printToken(s, r, "The user runs \"ashlar context add NAME -\", pastes the token, and presses Ctrl-D.")
 	})
 	c.Flags().StringVar(&q.Role, "role", "", "`ROLE`: viewer (lists and status), operator (also volumes, targets, drains) or admin (everything)")
 	c.Flags().StringVar(&expires, "expires", "90d", "`TIME` for which the token is good, or never")
@@ -52,8 +54,15 @@ func userList() *cobra.Command {
 			return err
 		}
 		out := []userOut{}
+		var exposed []string
 		for _, u := range r.GetUsers() {
-			out = append(out, userOut{u.GetName(), u.GetRole(), u.GetCreatedUnixMs(), u.GetExpiresUnixMs(), u.GetHasPassword()})
+			out = append(out, userOut{u.GetName(), u.GetRole(), u.GetCreatedUnixMs(), u.GetExpiresUnixMs(), u.GetHasPassword(), u.GetPasswordExposed()})
+			if u.GetPasswordExposed() {
+				exposed = append(exposed, u.GetName())
+			}
+		}
+		if len(exposed) > 0 {
+			defer s.Err.Note("These users should change their passwords, whose hashes old backups may have unsealed: %s.", verb.List(exposed))
 		}
 		return s.Print(out, func(w io.Writer) {
 			verb.Row(w, "NAME", "ROLE", "CREATED", "TOKEN ENDS")

@@ -37,6 +37,20 @@ func clusterRestore() *cobra.Command {
 	return c
 }
 
+// restoreOut describes a restore in JSON.
+type restoreOut struct {
+	*backupOut
+	// Users is nil if the cluster has no certificate authority, or no metaserver has answered yet.
+	Users *restoredUsersOut `json:"users,omitempty"`
+}
+
+func (o *restoreOut) table(w io.Writer) {
+	o.backupOut.table(w)
+	if o.Users != nil {
+		o.Users.table(w)
+	}
+}
+
 // restore looks for a metaserver that stands back, and sends it the file.
 func (s *session) restore(ctx context.Context, name string, older bool) error {
 	f, err := os.Open(name)
@@ -55,8 +69,10 @@ func (s *session) restore(ctx context.Context, name string, older bool) error {
 	if err != nil {
 		return err
 	}
-	o := newBackupOut(name, uint64(info.Size()), last.GetFile())
-	s.await(ctx)
+	o := &restoreOut{backupOut: newBackupOut(name, uint64(info.Size()), last.GetFile())}
+	if s.await(ctx) {
+		o.Users = s.restoredUsers(ctx)
+	}
 	return s.Print(o, o.table)
 }
 
@@ -159,11 +175,13 @@ func send(f func(*metav1.RestoreRequest) error, file io.Reader, older bool) erro
 	}
 }
 
-// await waits until a metaserver serves the restored records.
-func (s *session) await(ctx context.Context) {
+// await waits until a metaserver serves the restored records, and reports whether one does.
+func (s *session) await(ctx context.Context) bool {
 	ctx, cancel := context.WithTimeout(ctx, activeMax)
 	defer cancel()
 	if _, err := s.Admin.ListGateways(ctx, &metav1.ListGatewaysRequest{}); err != nil {
 		s.Err.Note("The records are restored, and no metaserver serves them yet: ashlar cluster status says why.")
+		return false
 	}
+	return true
 }
