@@ -254,7 +254,7 @@ func (s *Server) lead(ctx context.Context, e *election.Term) error {
 	pub := &metarpc.Term{
 		Replicas: replicas, Counter: versions.NewCounter(replicas),
 		Topology: t.topology, Namespace: t.namespace, Credentials: t.credentials, History: t.history, Exports: t.exports, Valid: e.Valid, End: e.End,
-		Audit: &store.Audit, Did: store.Did, Ping: store.Ping, Level: store.Level(), Raise: store.Raise,
+		Audit: &store.Audit, Attempt: store.Attempt, Did: store.Did, Ping: store.Ping, Level: store.Level(), Raise: store.Raise,
 		Trouble: store.Trouble, Unreached: t.reach.Unreached, Began: time.Now(),
 		Save: func(ctx context.Context, w io.Writer) (backup.Header, *backup.Writer, error) {
 			return backup.Save(ctx, store, t.header(), w)

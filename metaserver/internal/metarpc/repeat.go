@@ -4,8 +4,14 @@ import (
 	"context"
 	"slices"
 	"time"
+	"unicode/utf8"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/metadata"
+	"google.golang.org/grpc/status"
 
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/trustrpc"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
@@ -13,10 +19,47 @@ import (
 // because it waited for longer than the caller.
 const untoldMax = 500 * time.Millisecond
 
+// namedCall identifies a call that may change something and has a request name.
+type namedCall struct {
+	metastore.Request
+	// id stands for the call in the records that it writes.
+	id string
+}
+
+// namedCallKey is the context key of a namedCall.
+type namedCallKey struct{}
+
+// beginCall returns the context for an attempt of an administrator's call. Call end when the attempt is over.
+func (t *running) beginCall(ctx context.Context, method string, request any) (in context.Context, end func(), err error) {
+	names := metadata.ValueFromIncomingContext(ctx, requestKey)
+	if len(names) == 0 || names[0] == "" {
+		return ctx, func() {}, nil
+	}
+	name := names[0]
+	if len(name) > requestMax || !utf8.ValidString(name) { // JSON would store other bytes
+		return nil, nil, status.Errorf(codes.InvalidArgument, "the header %s must be text of at most %d bytes: send a random UUID", requestKey, requestMax)
+	}
+	ctx, endWaiting := t.waiting.begin(ctx, name)
+	caller := metastore.CallerOf(ctx)
+	if caller == "" { // a call without an audit entry changes nothing
+		return ctx, endWaiting, nil
+	}
+	q := metastore.Request{Name: name, Digest: trustrpc.Digest(name, caller, method, request, t.Credentials.SealKey())}
+	ctx, id, endAttempt := t.Attempt(ctx, q)
+	return context.WithValue(ctx, namedCallKey{}, namedCall{q, id}), func() { endAttempt(); endWaiting() }, nil
+}
+
+// requestOf returns the id under which records remember the call, empty for a call without a request name.
+func requestOf(ctx context.Context) string {
+	c, _ := ctx.Value(namedCallKey{}).(namedCall)
+	return c.id
+}
+
 // repeated tells whether err only shows that an earlier attempt of the call has made its change. The repetition is
 // then refused because of that change, or of later ones.
 func repeated(ctx context.Context, err error) bool {
-	return err != nil && !metastore.Final(err) && termOf(ctx).Did(requestOf(ctx))
+	c, _ := ctx.Value(namedCallKey{}).(namedCall)
+	return err != nil && !metastore.Final(err) && termOf(ctx).Did(c.Request)
 }
 
 // stillUntold returns the copysets that do not know of lost access, for a call whose earlier attempt took it away.

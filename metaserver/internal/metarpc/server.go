@@ -67,8 +67,9 @@ type Term struct {
 	Valid func() bool
 	// End ends the term.
 	End func()
-	// Did tells whether a call with this name has made its change, in this term or before.
-	Did func(request string) bool
+	// Attempt is metastore.Store.Attempt. Did reports whether a call has made its change, in this term or before.
+	Attempt func(context.Context, metastore.Request) (in context.Context, id string, end func())
+	Did     func(metastore.Request) bool
 	// Ping waits until etcd has answered.
 	Ping func(context.Context) error
 	// Level is the level of the cluster. Raise stores a higher one, and the term has to end then.
@@ -226,8 +227,10 @@ func (s *Server) Unary(ctx context.Context, req any, info *grpc.UnaryServerInfo,
 	defer cancel()
 	defer context.AfterFunc(t.ctx, cancel)()
 	if forPeople(info.FullMethod) {
-		name := requestOf(ctx)
-		in, end := t.waiting.begin(metastore.WithRequest(ctx, name), name)
+		in, end, err := t.beginCall(ctx, info.FullMethod, req)
+		if err != nil {
+			return nil, err
+		}
 		defer end()
 		ctx = in
 	}
@@ -331,15 +334,6 @@ func checkProtocol(ctx context.Context) error {
 		return status.Errorf(codes.FailedPrecondition, "the caller speaks protocol %.20q, this metaserver %q: run versions that fit", v[0], protocol)
 	}
 	return nil
-}
-
-// requestOf returns the name of the call, empty without one.
-func requestOf(ctx context.Context) string {
-	v := metadata.ValueFromIncomingContext(ctx, requestKey)
-	if len(v) == 0 || len(v[0]) > requestMax {
-		return ""
-	}
-	return v[0]
 }
 
 // NotActive returns the error with which a standby answers.

@@ -88,7 +88,7 @@ func (a *Audit) join(ctx context.Context, b *Batch) (_ *Batch, stored func()) {
 // Note stores the entry of a call that changes no record. A full etcd does not hinder such a call: a backup is
 // needed most then.
 func (a *Audit) Note(ctx context.Context) error {
-	if err := a.s.write(ctx, &Batch{}); !errors.Is(err, ErrRepeated) && !errors.As(err, new(*RefusedError)) {
+	if err := a.s.write(WithRequest(ctx, ""), &Batch{}); !errors.As(err, new(*RefusedError)) {
 		return err
 	}
 	return nil

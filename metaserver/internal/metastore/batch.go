@@ -90,8 +90,8 @@ func (s *Store) write(ctx context.Context, b *Batch) error {
 		return s.dead
 	}
 	a, _ := ctx.Value(requestKey{}).(*attempt)
-	named := a != nil && a.name != "" && !a.made
-	if named && s.Did(a.name) {
+	named := a != nil && a.Name != "" && !a.made
+	if named && s.Did(a.Request) {
 		return ErrRepeated
 	}
 	with, stored := s.Audit.join(ctx, b)
@@ -116,7 +116,7 @@ func (s *Store) write(ctx context.Context, b *Batch) error {
 
 // commitFirst is commit for the first change of a call. It writes the call's name with the change.
 func (s *Store) commitFirst(ctx context.Context, b *Batch, a *attempt) error {
-	place, rec := s.requests.next, requestRecord{Name: a.name, Txn: s.txn.Load() + 1}
+	place, rec := s.requests.next, requestRecord{Name: a.Name, Digest: a.Digest, Txn: s.txn.Load() + 1}
 	with := Batch{ops: slices.Clone(b.ops)}
 	with.Put(requestTable, requestPlace(place), rec)
 	if with.err != nil {

@@ -6,7 +6,7 @@
 //	PREFIX/election/TERM      the candidates of the election (package election)
 //	PREFIX/format             the version of all records, which is the cluster's level, decimal; a newer one than Format is refused
 //	PREFIX/txn                the number of the last transaction, decimal
-//	PREFIX/request/N          the name of one of the last 1000 calls that changed something, a record
+//	PREFIX/request/N          name and digest of one of the last 1000 calls that changed something, a record
 //	PREFIX/TABLE/KEY          a record
 //
 //	record   byte 0   version of the encoding, 1
@@ -27,8 +27,8 @@
 // an empty transaction takes the number n+2. After that none of the attempts can take effect. So numbers rise, by two
 // now and then.
 //
-// A caller that gets no answer may repeat its call. If the call has a name (WithRequest), the name is written with
-// its batch. No other batch of that name takes effect, under this metaserver or a later one.
+// A caller that gets no answer may retry its call. If the call has a name (Store.Attempt), the name and a digest of
+// the call are written with its batch. No other batch with both takes effect, under this metaserver or a later one.
 //
 // Packages with records in memory change them through a Writer, which stores a change and then applies it.
 package metastore

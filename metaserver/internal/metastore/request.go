@@ -4,7 +4,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"regexp"
+	"slices"
 	"sync"
+	"time"
 )
 
 // requestTable holds the names of the last calls that changed something.
@@ -13,68 +16,114 @@ const requestTable = "request"
 // requestsMax bounds the stored names. A call is repeated for some seconds only.
 const requestsMax = 1000
 
+// bareNameLife is the time from the start of a term in which a name without a digest stands for any call with that
+// name. Earlier releases stored such names, and the retry of a call may come after a failover from one of them.
+const bareNameLife = time.Hour
+
 // ErrRepeated is returned when an earlier attempt of the call has made its change: nothing was written.
 var ErrRepeated = errors.New("metastore: the call has made its change already")
 
 // requestKey is the context key of an attempt.
 type requestKey struct{}
 
+// Request identifies a call across its attempts.
+type Request struct {
+	// Name is chosen by the caller, so different calls can have the same one.
+	Name string
+	// Digest is a hash of the name, the caller, the method and the request.
+	Digest string
+}
+
 // attempt is one attempt of a call.
 type attempt struct {
-	name string
+	Request
 	// made: the attempt has made its change, and further commits follow from that. The holder of the Store's turn
 	// owns it.
 	made bool
 }
 
 // WithRequest returns a context for the commits of one attempt of a call. Of all attempts with the same name only one
-// changes something, under whichever metaserver. An empty name is no name.
+// changes something, under whichever metaserver. An empty name is no name. For a name that a caller chose, use
+// Store.Attempt.
 func WithRequest(ctx context.Context, name string) context.Context {
-	return context.WithValue(ctx, requestKey{}, &attempt{name: name})
+	return context.WithValue(ctx, requestKey{}, &attempt{Request: Request{Name: name, Digest: name}})
+}
+
+// randomName matches the names that storage/metaclient generates.
+var randomName = regexp.MustCompile(`^[0-9a-f]{32}$`)
+
+// Attempt is WithRequest for a call whose name may also be that of other calls. id stands for the call in the records
+// that it writes. Call end when the attempt is over.
+//
+// Earlier releases look for the name in those records. So id is the name if that is random and no other call is known
+// to have it, or if an earlier release served the first attempt. Otherwise id is the digest.
+func (s *Store) Attempt(ctx context.Context, q Request) (in context.Context, id string, end func()) {
+	a, r := &attempt{Request: q}, &s.requests
+	r.Lock()
+	defer r.Unlock()
+	bare, shared := false, false
+	for i := range r.places {
+		if rec := &r.places[i]; rec.Name == q.Name && rec.Digest != q.Digest {
+			bare, shared = bare || r.matches(rec, q), true
+		}
+	}
+	for other := range r.running {
+		shared = shared || other.Name == q.Name && other.Digest != q.Digest
+	}
+	r.running[a], id = true, q.Digest
+	if bare || !shared && randomName.MatchString(q.Name) {
+		id = q.Name
+	}
+	return context.WithValue(ctx, requestKey{}, a), id, func() {
+		r.Lock()
+		defer r.Unlock()
+		delete(r.running, a)
+	}
 }
 
 // requestRecord is one place in requestTable.
 type requestRecord struct {
-	Name string `json:"name"`
+	// Name is all that earlier releases write and compare.
+	Name   string `json:"name"`
+	Digest string `json:"digest,omitempty"`
 	// Txn is the number of the call's transaction.
 	Txn uint64 `json:"txn"`
 }
 
-// requests are the names of the last calls, in a ring of requestsMax places.
+// requests are the last calls, in a ring of requestsMax places.
 type requests struct {
 	sync.Mutex
-	places [requestsMax]requestRecord
-	known  map[string]bool
-	next   int // the next place; the holder of the Store's turn owns it
+	places  [requestsMax]requestRecord
+	running map[*attempt]bool
+	loaded  time.Time
+	next    int // the next place; the holder of the Store's turn owns it
 }
 
 // set stores a record in its place, and moves next behind it.
 func (r *requests) set(place int, rec requestRecord) {
 	r.Lock()
 	defer r.Unlock()
-	delete(r.known, r.places[place].Name)
-	r.places[place], r.known[rec.Name] = rec, true
+	r.places[place] = rec
 	r.next = (place + 1) % requestsMax
 }
 
-func (r *requests) has(name string) bool {
-	r.Lock()
-	defer r.Unlock()
-	return r.known[name]
+// matches reports whether a record is that of a call.
+func (r *requests) matches(rec *requestRecord, q Request) bool {
+	return rec.Name == q.Name && (rec.Digest == q.Digest || rec.Digest == "" && time.Since(r.loaded) < bareNameLife)
 }
 
 func requestPlace(n int) string { return fmt.Sprintf("%04d", n) }
 
 // loadRequests reads the names.
 func (s *Store) loadRequests(ctx context.Context) error {
-	s.requests.known = map[string]bool{}
+	s.requests.running, s.requests.loaded = map[*attempt]bool{}, time.Now()
 	last := -1
 	err := LoadAll(ctx, s, requestTable, func(key string, v *requestRecord) error {
 		var n int
 		if _, err := fmt.Sscanf(key, "%d", &n); err != nil || n < 0 || n >= requestsMax {
 			return nil //nolint:nilerr // a place that another release uses
 		}
-		s.requests.places[n], s.requests.known[v.Name] = *v, true
+		s.requests.places[n] = *v
 		if last < 0 || v.Txn > s.requests.places[last].Txn {
 			last = n
 		}
@@ -84,5 +133,9 @@ func (s *Store) loadRequests(ctx context.Context) error {
 	return err
 }
 
-// Did tells whether a call with this name has made its change.
-func (s *Store) Did(name string) bool { return name != "" && s.requests.has(name) }
+// Did reports whether a call has made its change.
+func (s *Store) Did(q Request) bool {
+	s.requests.Lock()
+	defer s.requests.Unlock()
+	return q.Name != "" && slices.ContainsFunc(s.requests.places[:], func(rec requestRecord) bool { return s.requests.matches(&rec, q) })
+}

@@ -394,7 +394,8 @@ func TestRequests(t *testing.T) {
 			t.Error(err)
 		}
 	}
-	if !s.Did("one") || !s.Did("three") || s.Did("") {
+	did := func(name string) bool { return s.Did(Request{Name: name, Digest: name}) }
+	if !did("one") || !did("three") || did("") {
 		t.Error("a name is not known, or none is")
 	}
 	if got := read(t, s); len(got) != 6 || got["b"]+got["f"] != 0 {
@@ -403,7 +404,7 @@ func TestRequests(t *testing.T) {
 	for i := range requestsMax - 2 {
 		s.requests.set(s.requests.next, requestRecord{Name: requestPlace(i)})
 	}
-	if s.Did("one") || !s.Did("two") || len(s.requests.known) != requestsMax {
-		t.Errorf("after %d names: %d are known", requestsMax+1, len(s.requests.known))
+	if did("one") || !did("two") || !did(requestPlace(0)) || !did(requestPlace(requestsMax-3)) {
+		t.Errorf("after %d names the first is known, or a later one is not", requestsMax+1)
 	}
 }

@@ -1,0 +1,135 @@
+package trustrpc
+
+import (
+	"bytes"
+	"crypto/hmac"
+	"crypto/sha256"
+	"encoding/hex"
+	"encoding/json"
+	"fmt"
+	"strings"
+
+	"google.golang.org/protobuf/encoding/protojson"
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/reflect/protoreflect"
+)
+
+// Limits for a request in the audit log. Each field is shortened by itself, so a long one cannot hide another.
+const (
+	// A longer string keeps textHead bytes of its start and textTail of its end. Every valid name fits.
+	textHead, textTail = 192, 64
+	// textsMax bounds the distinct strings of a list. No call acts on more.
+	textsMax = 64
+	// elementsMax bounds other lists: the ranges of an export, the pieces of an import.
+	elementsMax = 2
+)
+
+// Digest returns the hash that distinguishes a call from others with the same request name. It is stored in etcd, so
+// secrets enter it only through an HMAC with key. Without a key they are left out.
+func Digest(name, caller, method string, request any, key []byte) string {
+	sum := sha256.New()
+	_, _ = fmt.Fprintf(sum, "%q %q %q ", name, caller, method) // a hash returns no errors
+	if m, ok := request.(proto.Message); ok {
+		public, secret := withoutSecrets(m.ProtoReflect())
+		sum.Write(encode(public.Interface()))
+		if secret && key != nil {
+			mac := hmac.New(sha256.New, key)
+			_, _ = fmt.Fprintf(mac, "request digest %q ", name)
+			mac.Write(encode(m))
+			sum.Write(mac.Sum(nil))
+		}
+	}
+	return hex.EncodeToString(sum.Sum(nil)[:20])
+}
+
+func encode(m proto.Message) []byte {
+	b, _ := proto.MarshalOptions{Deterministic: true}.Marshal(m) // it was decoded, so it can be encoded
+	return b
+}
+
+// requestText returns a request as JSON for the audit log.
+func requestText(request any) string {
+	m, ok := request.(proto.Message)
+	if !ok {
+		return "{}"
+	}
+	public, _ := withoutSecrets(m.ProtoReflect())
+	shorten(public)
+	text, err := protojson.MarshalOptions{UseProtoNames: true}.Marshal(public.Interface())
+	var short bytes.Buffer
+	if err != nil || json.Compact(&short, text) != nil {
+		return "{}"
+	}
+	return short.String()
+}
+
+// withoutSecrets returns a copy of a message without its bytes fields and maps. It replaces each string whose field
+// has "secret" in its name, and reports whether there was one.
+func withoutSecrets(m protoreflect.Message) (public protoreflect.Message, found bool) {
+	public = m.New()
+	value := func(f protoreflect.FieldDescriptor, v protoreflect.Value) protoreflect.Value {
+		switch {
+		case f.Message() != nil:
+			inner, secret := withoutSecrets(v.Message())
+			found = found || secret
+			return protoreflect.ValueOfMessage(inner)
+		case f.Kind() == protoreflect.StringKind && strings.Contains(string(f.Name()), "secret"):
+			found = true
+			return protoreflect.ValueOfString("(hidden)")
+		}
+		return v
+	}
+	for f, v := range m.Range {
+		switch {
+		case f.Kind() == protoreflect.BytesKind, f.IsMap():
+		case f.IsList():
+			list := public.Mutable(f).List()
+			for n := range v.List().Len() {
+				list.Append(value(f, v.List().Get(n)))
+			}
+		default:
+			public.Set(f, value(f, v))
+		}
+	}
+	return public, found
+}
+
+// shorten applies the limits of the audit log to each field of a message without maps.
+func shorten(m protoreflect.Message) {
+	for f, v := range m.Range {
+		text := f.Kind() == protoreflect.StringKind
+		switch {
+		case text && f.IsList():
+			shortenTexts(v.List())
+		case text:
+			m.Set(f, protoreflect.ValueOfString(shortText(v.String())))
+		case f.IsList():
+			v.List().Truncate(min(v.List().Len(), elementsMax))
+			for n := 0; f.Message() != nil && n < v.List().Len(); n++ {
+				shorten(v.List().Get(n).Message())
+			}
+		case f.Message() != nil:
+			shorten(v.Message())
+		}
+	}
+}
+
+// shortenTexts drops duplicates before it truncates a list, because a call may ignore them.
+func shortenTexts(list protoreflect.List) {
+	seen := map[string]bool{}
+	for n := 0; n < list.Len() && len(seen) < textsMax; n++ {
+		if text := shortText(list.Get(n).String()); !seen[text] {
+			list.Set(len(seen), protoreflect.ValueOfString(text))
+			seen[text] = true
+		}
+	}
+	list.Truncate(len(seen))
+}
+
+// shortText keeps the end of a long string too, because a number can be padded with zeros.
+func shortText(s string) string {
+	if len(s) <= textHead+textTail {
+		return s
+	}
+	return strings.ToValidUTF8(s[:textHead]+"…"+s[len(s)-textTail:], "")
+}
