@@ -52,6 +52,9 @@ leader-moves: 2s
 # For how long a deleted volume can come back (ashlar volume undelete); 0s: its space is free at once. The oldest ones go earlier when a disk is 85 %
 # full.
 trash-keep: 24h0m0s
+# Capacity of the audit log in etcd, the same on every metaserver. Entries stay for 90 days. A caller whose entries take more than the free
+# space cannot make changes, except for root on a metaserver.
+audit-max-bytes: 268435456
 # HOST:PORT of metrics, health and profiles; empty: none.
 admin-listen: 127.0.0.1:7440
 # debug, info, warn or error.

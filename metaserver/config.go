@@ -9,6 +9,7 @@ import (
 
 	"github.com/ashlar-storage/ashlar/configs"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/members"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/seal"
 	"github.com/ashlar-storage/ashlar/storage/trust"
 )
@@ -67,6 +68,9 @@ type Config struct {
 	LeaderMoves time.Duration `yaml:"leader-moves"`
 	// TrashKeep is the time for which a deleted volume can come back; 0: it can not.
 	TrashKeep time.Duration `yaml:"trash-keep"`
+	// AuditMaxBytes is the capacity of the audit log; 0: the default. A caller whose entries take more than the free
+	// space cannot make changes, except for root on a metaserver.
+	AuditMaxBytes int64 `yaml:"audit-max-bytes"`
 }
 
 // Default returns the default configuration.
@@ -87,11 +91,15 @@ func Default() Config {
 		Balance:                  true,
 		LeaderMoves:              2 * time.Second,
 		TrashKeep:                24 * time.Hour,
+		AuditMaxBytes:            metastore.DefaultAuditMax,
 	}
 }
 
 // trashKeepMax is the longest TrashKeep, a year.
 const trashKeepMax = 365 * 24 * time.Hour
+
+// auditBytesMin is the smallest AuditMaxBytes.
+const auditBytesMin = 64 << 10
 
 var clusterForm = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._\-]{0,62}$`)
 
@@ -138,6 +146,8 @@ func (c *Config) Validate() error {
 		return configs.Errorf("leader-moves", "%v is negative", c.LeaderMoves)
 	case c.TrashKeep < 0 || c.TrashKeep > trashKeepMax:
 		return configs.Errorf("trash-keep", "%v is not from 0s to %v", c.TrashKeep, trashKeepMax)
+	case c.AuditMaxBytes != 0 && c.AuditMaxBytes < auditBytesMin:
+		return configs.Errorf("audit-max-bytes", "%d is less than %d", c.AuditMaxBytes, auditBytesMin)
 	}
 	_, err := c.sealer()
 	return err

@@ -78,6 +78,8 @@ type Server struct {
 	fatal    func(error)
 	restorer restorer
 	copies   copies
+	// auditBacklog has the audit entries that wait for space in etcd.
+	auditBacklog metastore.Backlog
 	// hindered is the reason why the last term could not begin, nil if it could.
 	hindered atomic.Pointer[hindrance]
 
@@ -225,10 +227,11 @@ func (s *Server) serve(ctx context.Context, server *grpc.Server, l net.Listener)
 	return ctx.Err()
 }
 
-// lead runs one term: it loads the records, answers calls, and stops everything at the end.
-func (s *Server) lead(ctx context.Context, e *election.Term) error {
+// openStore opens the metadata for a term. A format that is too new ends Run.
+func (s *Server) openStore(ctx context.Context, e *election.Term) (*metastore.Store, error) {
 	store, err := metastore.Open(ctx, metastore.Options{
 		Etcd: s.etcd, Prefix: s.prefix(), ElectionKey: e.Key(), Revision: e.Revision(), Valid: e.Valid, Counts: backup.Saved,
+		Log: s.log, AuditMax: s.cfg.AuditMaxBytes, Backlog: &s.auditBacklog,
 		Dead: func(err error) {
 			s.log.Warn("the term ends", zap.Error(err))
 			e.End()
@@ -238,6 +241,12 @@ func (s *Server) lead(ctx context.Context, e *election.Term) error {
 	if errors.As(err, &format) {
 		s.fatal(err)
 	}
+	return store, err
+}
+
+// lead runs one term: it loads the records, answers calls, and stops everything at the end.
+func (s *Server) lead(ctx context.Context, e *election.Term) error {
+	store, err := s.openStore(ctx, e)
 	if err != nil {
 		return err
 	}
@@ -267,6 +276,7 @@ func (s *Server) lead(ctx context.Context, e *election.Term) error {
 	defer stop()
 	g, gctx := errgroup.WithContext(work)
 	g.Go(func() error { return store.Run(gctx) })
+	g.Go(func() error { return store.Audit.Run(gctx) })
 	g.Go(func() error { return t.topology.Run(gctx) })
 	g.Go(func() error { return t.namespace.Run(gctx) })
 	g.Go(func() error { return t.namespace.Trash.Run(gctx) })

@@ -402,6 +402,14 @@ groups:
         annotations:
           summary: "Etcd is full"
           description: "If this stays for a minute, give etcd a larger quota. Run ashlar cluster status for the details."
+      - alert: AshlarAuditLogFilling
+        expr: "max without (instance) (ashlar_metaserver_alarms{id=\"audit-log-filling\"}) > 0"
+        for: 2m
+        keep_firing_for: 2m
+        labels: {id: audit-log-filling, severity: warning}
+        annotations:
+          summary: "The audit log is filling up"
+          description: "Check the calls with ashlar cluster audit. If they are legitimate, raise audit-max-bytes on each metaserver and restart them. Run ashlar cluster status for the details."
       - alert: AshlarMetaserverClock
         expr: "max without (instance) (ashlar_metaserver_alarms{id=\"metaserver-clock\"}) > 0"
         for: 2m

@@ -296,6 +296,12 @@ var (
 			"waits. I/O of the others goes on.",
 		Remedy: "If this stays for a minute, give etcd a larger quota.",
 	})
+	AuditFilling = row(Kind{
+		ID: "audit-log-filling", Severity: Warning, Title: "The audit log is filling up",
+		Text: "The audit log is {percent} % full, and the entries of {caller} take {share} % of its capacity. A caller whose entries take more than " +
+			"the free space cannot make changes, except for root on a metaserver.",
+		Remedy: "Check the calls with ashlar cluster audit. If they are legitimate, raise audit-max-bytes on each metaserver and restart them.",
+	})
 	MetaserverClock = row(Kind{
 		ID: "metaserver-clock", Severity: Warning, Title: "The clock of the metaserver is off",
 		Text:   "The clock of the active metaserver shows {time} (UTC), and most machines disagree. No certificate is renewed:",

@@ -2,6 +2,7 @@ package credentials
 
 import (
 	"context"
+	"errors"
 	"slices"
 	"time"
 
@@ -100,10 +101,21 @@ func (us *Users) signIn(ctx context.Context, name string, byToken bool, proven f
 	return token, s, err
 }
 
-// SignOut ends the sign-in with a token. The user's own token stays.
+// errNoSignIn ends a change that would leave the user as it is.
+var errNoSignIn = errors.New("the token is not that of a sign-in")
+
+// SignOut ends the sign-in with a token. For any other token it stores nothing, and so no audit entry.
 func (us *Users) SignOut(ctx context.Context, name, token string) error {
-	return us.change(ctx, name, func(u *User) error {
-		u.SignIns = slices.DeleteFunc(u.SignIns, func(s SignIn) bool { return s.Token == trust.SecretSum(token) })
+	err := us.change(ctx, name, func(u *User) error {
+		i := slices.IndexFunc(u.SignIns, func(s SignIn) bool { return s.Token == trust.SecretSum(token) })
+		if i < 0 {
+			return errNoSignIn
+		}
+		u.SignIns = slices.Delete(u.SignIns, i, i+1)
 		return nil
 	})
+	if errors.Is(err, errNoSignIn) {
+		return nil
+	}
+	return err
 }

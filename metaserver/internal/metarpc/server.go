@@ -227,6 +227,7 @@ func (s *Server) Unary(ctx context.Context, req any, info *grpc.UnaryServerInfo,
 	defer cancel()
 	defer context.AfterFunc(t.ctx, cancel)()
 	if forPeople(info.FullMethod) {
+		t.nameSubject(ctx, req)
 		in, end, err := t.beginCall(ctx, info.FullMethod, req)
 		if err != nil {
 			return nil, err

@@ -6,19 +6,18 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"sync"
 	"sync/atomic"
 	"time"
+
+	"go.uber.org/zap"
 )
 
 // The audit log has a record for each entry in auditTable, and its auditEnd under the same name in idsTable.
 const auditTable = "audit"
 
-const (
-	// AuditMax bounds the entries of the audit log.
-	AuditMax = 100_000
-	// AuditLife bounds their age.
-	AuditLife = 90 * 24 * time.Hour
-)
+// AuditLife is the age at which an entry of the audit log is deleted. Nothing deletes one earlier.
+const AuditLife = 90 * 24 * time.Hour
 
 // Entry is an entry of the audit log; metav1.AuditEntry explains the fields.
 type Entry struct {
@@ -28,6 +27,11 @@ type Entry struct {
 	Address    string `json:"address"`
 	Call       string `json:"call"`
 	Request    string `json:"request"`
+
+	// Limited: the call is refused if its caller has used up its share of the log. Throttled: the call also counts
+	// against throttledMax.
+	Limited   bool `json:"-"`
+	Throttled bool `json:"-"`
 }
 
 // auditKey is the context key of a call's entry. The holder of the Store's turn owns the entry. It has a number once
@@ -40,9 +44,15 @@ func WithEntry(ctx context.Context, e *Entry) context.Context {
 	return context.WithValue(ctx, auditKey{}, e)
 }
 
+// EntryOf returns the entry of a context, or nil. A call may change its entry before its first commit.
+func EntryOf(ctx context.Context) *Entry {
+	e, _ := ctx.Value(auditKey{}).(*Entry)
+	return e
+}
+
 // CallerOf returns the caller in the entry of a context, empty without an entry.
 func CallerOf(ctx context.Context) string {
-	if e, _ := ctx.Value(auditKey{}).(*Entry); e != nil {
+	if e := EntryOf(ctx); e != nil {
 		return e.Caller
 	}
 	return ""
@@ -59,38 +69,70 @@ func entryKey(number uint64) string { return fmt.Sprintf("%016x", number) }
 type Audit struct {
 	s *Store
 	// last is the number of the last entry. The holder of the Store's turn writes it.
-	last atomic.Uint64
+	last  atomic.Uint64
+	space auditSpace
+
+	// scan is held while old entries are counted. space lacks the entries up to the number uncounted.
+	scan      sync.Mutex
+	uncounted uint64
 }
 
 // Load finds the last entry, at the begin of a term and after a restore.
 func (a *Audit) Load(ctx context.Context) error {
 	end, err := LoadIDs(ctx, a.s, auditTable, auditEnd{})
+	a.scan.Lock()
+	defer a.scan.Unlock()
 	a.last.Store(end.next.Last)
+	a.uncounted = end.next.Last
+	a.space.reset(a.s.o.AuditMax)
 	return err
 }
 
-// join returns b with the entry of ctx, and a function to call when that is stored. The caller holds the turn.
-func (a *Audit) join(ctx context.Context, b *Batch) (_ *Batch, stored func()) {
-	e, _ := ctx.Value(auditKey{}).(*Entry)
+// join returns b with the entry of ctx, and a function to call with the result of the commit. It refuses a caller
+// that is over a limit. The caller holds the turn.
+func (a *Audit) join(ctx context.Context, b *Batch) (_ *Batch, done func(error), _ error) {
+	e := EntryOf(ctx)
 	if e == nil || e.Number != 0 {
-		return b, func() {}
+		return b, func(error) {}, nil
+	}
+	if err := a.space.admit(e, time.Now()); err != nil {
+		return nil, nil, err
 	}
 	with, entry := &Batch{ops: slices.Clone(b.ops)}, *e
 	entry.Number = a.last.Load() + 1
 	with.Put(auditTable, entryKey(entry.Number), entry)
-	if entry.Number > AuditMax {
-		with.Delete(auditTable, entryKey(entry.Number-AuditMax))
-	}
 	with.Put(idsTable, auditTable, auditEnd{entry.Number})
-	return with, func() { e.Number = a.last.Add(1) }
+	return with, func(err error) {
+		switch {
+		case err == nil:
+			e.Number = a.last.Add(1)
+			a.space.stored(e)
+			a.s.o.Log.Info("audit", e.fields()...)
+		case Final(err):
+			a.s.o.Log.Warn("audit: the term ended, and the change may or may not be stored", e.fields()...)
+		}
+	}, nil
 }
 
-// Note stores the entry of a call that changes no record. A full etcd does not hinder such a call: a backup is
-// needed most then.
+// fields returns an entry for the log of the daemon. The number is 0 unless the entry is stored.
+func (e *Entry) fields() []zap.Field {
+	return []zap.Field{
+		zap.Uint64("number", e.Number), zap.String("caller", e.Caller), zap.String("from", e.Address), zap.String("call", e.Call),
+		zap.String("request", e.Request),
+	}
+}
+
+// Note stores the entry of a call that changes no record. The call must not proceed after an error. If etcd refuses
+// changes, the entry waits in the Backlog and the call proceeds: a backup is needed most then.
 func (a *Audit) Note(ctx context.Context) error {
-	if err := a.s.write(WithRequest(ctx, ""), &Batch{}); !errors.As(err, new(*RefusedError)) {
+	err, e := a.s.write(WithRequest(ctx, ""), &Batch{}), EntryOf(ctx)
+	if e == nil || !errors.As(err, new(*RefusedError)) {
 		return err
 	}
+	if !a.s.o.Backlog.add(*e) && e.Limited {
+		return err
+	}
+	a.s.o.Log.Warn("audit: etcd refuses the entry for now", append(e.fields(), zap.Error(err))...)
 	return nil
 }
 
@@ -119,7 +161,10 @@ func (a *Audit) Each(ctx context.Context, below uint64, f func(*Entry) bool) err
 	for last > 0 {
 		rest := last - min(last, pageRecords)
 		page, err := a.read(ctx, rest+1, last)
-		if err != nil || len(page) == 0 {
+		if err == nil && len(page) == 0 {
+			rest, err = a.skipGap(ctx, rest)
+		}
+		if err != nil {
 			return err
 		}
 		for _, e := range slices.Backward(page) {
@@ -132,8 +177,41 @@ func (a *Audit) Each(ctx context.Context, below uint64, f func(*Entry) bool) err
 	return nil
 }
 
+// skipGap returns a number up to last above which there is no entry up to last, 0 if there is none at all. The
+// numbers have gaps because earlier releases deleted the entry 100,000 before each new one.
+func (a *Audit) skipGap(ctx context.Context, last uint64) (uint64, error) {
+	switch oldest, err := a.read(ctx, 0, last); {
+	case err != nil || len(oldest) == 0:
+		return 0, err
+	case len(oldest) < pageRecords:
+		return oldest[len(oldest)-1].Number, nil
+	}
+	return last, nil
+}
+
+// count adds the entries of earlier terms to the space in use. A term does not wait for that at its start.
+func (a *Audit) count(ctx context.Context) error {
+	a.scan.Lock()
+	defer a.scan.Unlock()
+	if a.uncounted == 0 {
+		return nil
+	}
+	err := a.Each(ctx, a.uncounted+1, func(e *Entry) bool {
+		a.space.add(e.Caller, e.size())
+		a.uncounted = e.Number - 1
+		return true
+	})
+	if err == nil {
+		a.uncounted = 0
+	}
+	return err
+}
+
 // Expire deletes the entries that are older than AuditLife, from the oldest on.
 func (a *Audit) Expire(ctx context.Context, now time.Time) error {
+	if err := a.count(ctx); err != nil {
+		return err
+	}
 	for {
 		page, err := a.read(ctx, 0, a.last.Load())
 		var b Batch
@@ -143,8 +221,31 @@ func (a *Audit) Expire(ctx context.Context, now time.Time) error {
 			}
 			b.Delete(auditTable, entryKey(e.Number))
 		}
-		if err = cmp.Or(err, a.s.Commit(ctx, &b)); err != nil || b.Len() < BatchMax {
+		if err = cmp.Or(err, a.s.Commit(ctx, &b)); err != nil {
 			return err
+		}
+		for _, e := range page[:b.Len()] {
+			a.space.add(e.Caller, -e.size())
+		}
+		if b.Len() < BatchMax {
+			return nil
+		}
+	}
+}
+
+// Run counts the entries of earlier terms and stores the Backlog, until ctx ends or the Store is of no more use.
+func (a *Audit) Run(ctx context.Context) error {
+	tick := time.NewTicker(troubleEvery)
+	defer tick.Stop()
+	for {
+		_ = a.count(ctx) // the next round continues
+		if err := a.s.o.Backlog.store(ctx, a.s); Final(err) {
+			return err
+		}
+		select {
+		case <-ctx.Done():
+			return ctx.Err()
+		case <-tick.C:
 		}
 	}
 }

@@ -47,7 +47,7 @@ func TestAuditWithChange(t *testing.T) {
 	}
 }
 
-// TestAuditBounds: entries go by their age and by their number, and pages leave none out.
+// TestAuditBounds: entries go by their age only, and pages leave none out.
 func TestAuditBounds(t *testing.T) {
 	const old, all = BatchMax + 10, pageRecords + 20
 	s, now := elect(t, connect(t), "/bounded", "a"), time.Now()
@@ -65,9 +65,9 @@ func TestAuditBounds(t *testing.T) {
 	if err := s.Audit.Expire(t.Context(), now); err != nil || len(entries(t, s, 0)) != all-old {
 		t.Errorf("after 90 days: %v, %v", entries(t, s, 0), err)
 	}
-	s.Audit.last.Store(AuditMax + old)
+	s.Audit.last.Store(100_000 + old)
 	note(0)
-	if got := entries(t, s, all+1); slices.Min(got) != old+2 {
-		t.Errorf("at the limit the oldest entry is %d", slices.Min(got))
+	if got := entries(t, s, 0); slices.Min(got) != old+1 || len(got) != all-old+1 {
+		t.Errorf("after 100,000 entries the oldest of %d is %d", len(got), slices.Min(got))
 	}
 }

@@ -65,7 +65,7 @@ func Final(err error) bool { return errors.Is(err, ErrFenced) || errors.Is(err, 
 // Commit writes a batch. Once the transaction is sent Commit waits for the outcome, even if ctx ends: an unknown
 // outcome is worse than a late one. After ErrFenced and ErrUnknown the Store is of no more use. After a *RefusedError
 // etcd has refused this change, and the Store works as before. If ctx names a call (WithRequest) that has made its
-// change, the error is ErrRepeated.
+// change, the error is ErrRepeated. A *refuse.Error means that the audit log takes no entry of this caller.
 func (s *Store) Commit(ctx context.Context, b *Batch) error {
 	switch {
 	case b.err != nil:
@@ -94,15 +94,16 @@ func (s *Store) write(ctx context.Context, b *Batch) error {
 	if named && s.Did(a.Request) {
 		return ErrRepeated
 	}
-	with, stored := s.Audit.join(ctx, b)
-	var err error
+	with, done, err := s.Audit.join(ctx, b)
+	if err != nil {
+		return err
+	}
 	if ctx = context.WithoutCancel(ctx); named {
 		err = s.commitFirst(ctx, with, a)
 	} else {
 		err = s.commit(ctx, with)
 	}
-	if err == nil {
-		stored()
+	if done(err); err == nil {
 		s.count(b) // an entry alone makes no copy of the records, which would be newer than the backup that it tells of
 	}
 	if Final(err) {

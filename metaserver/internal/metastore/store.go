@@ -12,6 +12,7 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.etcd.io/etcd/client/v3/clientv3util"
+	"go.uber.org/zap"
 
 	"github.com/ashlar-storage/ashlar/metaserver/internal/members"
 	"github.com/ashlar-storage/ashlar/storage/level"
@@ -79,6 +80,12 @@ type Options struct {
 	// Timeout is the time without an answer of etcd after which a transaction ends with ErrUnknown; 0: 10 s. A term
 	// that can not be prolonged ends earlier.
 	Timeout time.Duration
+	// Log gets each entry of the audit log; nil: nothing is logged.
+	Log *zap.Logger
+	// AuditMax is the capacity of the audit log in bytes; 0: DefaultAuditMax.
+	AuditMax int64
+	// Backlog keeps the audit entries that etcd has refused, from one term to the next; nil: for this term only.
+	Backlog *Backlog
 }
 
 // Store writes the records during one term of the active metaserver. Commits run one at a time. A Store is safe for
@@ -105,6 +112,7 @@ func Open(ctx context.Context, o Options) (*Store, error) {
 	if o.Timeout <= 0 {
 		o.Timeout = 10 * time.Second
 	}
+	o.Log, o.AuditMax, o.Backlog = cmp.Or(o.Log, zap.NewNop()), cmp.Or(o.AuditMax, DefaultAuditMax), cmp.Or(o.Backlog, &Backlog{})
 	s := &Store{o: o, turn: make(chan struct{}, 1)}
 	s.Audit.s = s
 	s.turn <- struct{}{}

@@ -58,6 +58,11 @@ func (r *Server) pass(ctx context.Context, method string, q relayed, out any) er
 	if address == "" {
 		return refuse.As(refuse.NotFound, "there is no chunkserver %d: see ashlar chunkserver list", q.GetChunkserver())
 	}
+	if q.GetStart() { // first, because the work may start although the call fails or is canceled
+		if err := audit.Note(ctx); err != nil {
+			return err
+		}
+	}
 	conn, err := grpc.NewClient("passthrough:///"+address, r.Identity.DialOptions(trust.Chunkserver)...)
 	if err != nil {
 		return err
@@ -68,9 +73,6 @@ func (r *Server) pass(ctx context.Context, method string, q relayed, out any) er
 	err = conn.Invoke(call, method, q, out, grpc.MaxCallRecvMsgSize(answerMax))
 	if code := status.Code(err); code == codes.Unavailable || code == codes.DeadlineExceeded { // the caller would take it for this metaserver's
 		return status.Error(codes.Aborted, metaclient.Unanswered(err))
-	}
-	if err == nil && q.GetStart() {
-		return audit.Note(ctx)
 	}
 	return err
 }

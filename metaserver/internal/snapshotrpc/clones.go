@@ -7,6 +7,7 @@ import (
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/clones"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/geometry"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/namespace"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/refuse"
 	"github.com/ashlar-storage/ashlar/storage/layout"
@@ -94,11 +95,24 @@ func (a *Server) BeginImport(ctx context.Context, r *metav1.CreateVolumeRequest)
 
 // WriteImport implements metav1.AdminServer.
 func (a *Server) WriteImport(ctx context.Context, r *metav1.WriteImportRequest) (*metav1.WriteImportReply, error) {
+	t, id := a.Term(ctx), layout.VolumeID(r.GetVolumeId())
+	if err := a.noteWriter(ctx, id); err != nil {
+		return nil, err
+	}
 	var pieces []clones.Piece
 	for _, p := range r.GetPieces() {
 		pieces = append(pieces, clones.Piece{Offset: int64(p.GetOffset()), Data: p.GetData(), CRCs: p.GetCrcs()})
 	}
-	return &metav1.WriteImportReply{}, a.Term(ctx).Namespace.Clones.Imports.Write(ctx, layout.VolumeID(r.GetVolumeId()), pieces)
+	return &metav1.WriteImportReply{}, t.Namespace.Clones.Imports.Write(ctx, id, pieces)
+}
+
+// noteWriter gives each caller that writes into an import an audit entry, once an hour as for an export.
+func (a *Server) noteWriter(ctx context.Context, id layout.VolumeID) error {
+	t := a.Term(ctx)
+	if err := t.Namespace.Clones.Imports.Write(ctx, id, nil); err != nil { // the volume is not being imported
+		return err
+	}
+	return a.readers.note(reader{caller: metastore.CallerOf(ctx), volume: uint64(id)}, func() error { return t.Audit.Note(ctx) })
 }
 
 // FinishImport implements metav1.AdminServer.

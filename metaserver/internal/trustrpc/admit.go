@@ -2,8 +2,11 @@ package trustrpc
 
 import (
 	"context"
+	"net/netip"
 	"path"
 	"time"
+
+	"google.golang.org/grpc/metadata"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/credentials"
@@ -53,11 +56,49 @@ func Admit(ctx context.Context, id *trust.Identity, c *credentials.Credentials, 
 		c.Strangers.Saw(claim.Caller.Address, !r.Allows(&claim.Caller.Machine, claim.Rank))
 	}
 	if r.Least > trust.Viewer || r.BySecret || r.Least == trust.Viewer && r.Always { // the last: a user's own password and sign-ins
-		ctx = metastore.WithEntry(ctx, &metastore.Entry{
-			TimeUnixMs: time.Now().UnixMilli(), Caller: caller, Address: claim.Caller.Address, Call: claim.Subject, Request: requestText(request),
-		})
+		ctx = metastore.WithEntry(ctx, entryOf(claim, caller, method, request))
 	}
 	return ctx, nil
+}
+
+// entryOf returns the audit entry of a call.
+func entryOf(claim *trust.Claim, caller, method string, request any) *metastore.Entry {
+	root := claim.Rank == trust.NoRank && claim.Caller.Certified() && claim.Caller.Has(trust.Metaserver)
+	e := &metastore.Entry{
+		TimeUnixMs: time.Now().UnixMilli(), Caller: caller, Address: claim.Caller.Address, Call: claim.Subject, Request: requestText(request),
+		Limited: !root,
+	}
+	switch method {
+	case metav1.Trust_SignIn_FullMethodName:
+		e.Limited, e.Throttled = true, true
+		if r, _ := request.(*metav1.SignInRequest); r.GetByToken() {
+			e.Request = requestText(&metav1.SignInRequest{ByToken: true}) // the call ignores the other fields
+		} else {
+			e.Caller = "user " + r.GetName() // the entry is stored only if the password is right
+		}
+	case metav1.Trust_SetPassword_FullMethodName:
+		e.Throttled = !root && claim.Rank < trust.Admin
+	case metav1.Trust_SignOut_FullMethodName: // must not fail, and there is at most one for each sign-in
+		e.Limited = false
+	case metav1.Trust_Init_FullMethodName: // the caller has the seal key
+		e.Limited = false
+	}
+	return e
+}
+
+// signInSubject describes a failed sign-in for the log of the daemon. It leaves out a name that is no user's, which
+// may be a mistyped password. The address of the browser is only what the console reports.
+func signInSubject(ctx context.Context, users *credentials.Users, r *metav1.SignInRequest) string {
+	subject := "SignIn"
+	if !r.GetByToken() && users.Named(r.GetName()) != nil {
+		subject += " as " + r.GetName()
+	}
+	if v := metadata.ValueFromIncomingContext(ctx, "x-forwarded-for"); len(v) > 0 {
+		if browser, err := netip.ParseAddrPort(v[0]); err == nil {
+			subject += " for a browser at " + browser.Addr().WithZone("").String()
+		}
+	}
+	return subject
 }
 
 // AdmitToStandby refuses a call to a standby of a closed cluster unless its caller may have the right. A standby can

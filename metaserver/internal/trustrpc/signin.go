@@ -64,7 +64,7 @@ func (s *Server) SignIn(ctx context.Context, r *metav1.SignInRequest) (*metav1.S
 		token, in, err = users.ByPassword(ctx, r.GetName(), r.GetSecret())
 	}
 	if err != nil {
-		return nil, s.o.Identity.Refuse(&caller, "SignIn", err)
+		return nil, s.o.Identity.Refuse(&caller, signInSubject(ctx, users, r), err)
 	}
 	return &metav1.SignInReply{Secret: token, ExpiresUnixMs: in.ExpiresUnixMs}, nil
 }

@@ -7,6 +7,8 @@ import (
 	"strconv"
 	"time"
 
+	"google.golang.org/grpc/metadata"
+
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/storage/trust"
 )
@@ -31,7 +33,7 @@ func signIn(ctx context.Context, v *visit) (string, error) {
 		}
 		ctx = trust.WithToken(ctx, token.Secret)
 	}
-	r, err := client.Trust().SignIn(ctx, q)
+	r, err := client.Trust().SignIn(metadata.AppendToOutgoingContext(ctx, "x-forwarded-for", v.r.RemoteAddr), q)
 	if err != nil {
 		return "", err
 	}

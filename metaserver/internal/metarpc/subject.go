@@ -1,0 +1,78 @@
+package metarpc
+
+import (
+	"context"
+	"encoding/json"
+	"strconv"
+	"strings"
+
+	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
+	"github.com/ashlar-storage/ashlar/storage/layout"
+)
+
+// nameSubject adds names to the audit entry of a request that has only ids. An id means nothing to a reader once
+// its volume is gone.
+func (t *running) nameSubject(ctx context.Context, request any) {
+	e := metastore.EntryOf(ctx)
+	switch r := request.(type) {
+	case *metav1.ReadSnapshotRequest:
+		volume := t.volumeName(r.GetVolumeId())
+		addField(e, "volume_name", volume)
+		addField(e, "snapshot_name", t.snapshotName(volume, r.GetCut()))
+	case interface{ GetVolumeId() uint64 }:
+		if e != nil {
+			addField(e, "volume_name", t.volumeName(r.GetVolumeId()))
+		}
+	case *metav1.DeleteVolumeRequest:
+		addField(e, "volume_name", t.deletedName(r.GetDeleted()))
+	case *metav1.UndeleteVolumeRequest:
+		addField(e, "volume_name", t.deletedName(r.GetVolume()))
+	}
+}
+
+// addField appends a field to the JSON object in an entry, unless the value is empty.
+func addField(e *metastore.Entry, name, value string) {
+	if value == "" {
+		return
+	}
+	text, _ := json.Marshal(value) // a string can always be encoded
+	if e.Request = strings.TrimSuffix(e.Request, "}"); e.Request != "{" {
+		e.Request += ","
+	}
+	e.Request += `"` + name + `":` + string(text) + "}"
+}
+
+func (t *running) volumeName(id uint64) string {
+	if found := t.Namespace.ViewOf(layout.VolumeID(id)).Volumes; len(found) > 0 {
+		return found[0].Name
+	}
+	return ""
+}
+
+func (t *running) snapshotName(volume string, cut uint64) string {
+	if volume == "" {
+		return ""
+	}
+	listed, _ := t.Namespace.Snapshots.List(volume) // the call reports a missing volume
+	for _, l := range listed {
+		for _, s := range l.Records {
+			if s.Cut == cut {
+				return s.Name
+			}
+		}
+	}
+	return ""
+}
+
+// deletedName returns the name of the volume in the trash whose id is given as text, if there is one.
+func (t *running) deletedName(text string) string {
+	if id, err := strconv.ParseUint(text, 10, 64); err == nil {
+		for _, v := range t.Namespace.View().Trash {
+			if uint64(v.ID) == id {
+				return v.Name
+			}
+		}
+	}
+	return ""
+}
