@@ -97,6 +97,8 @@ func (c Counts) Since(before *Counts) Counts {
 type Meters struct {
 	mu  sync.Mutex
 	all map[layout.VolumeID]*Meter
+	// forgotten has the latencies of the volumes that Keep has removed.
+	forgotten Counts
 }
 
 // Of returns the Meter of a volume.
@@ -116,8 +118,9 @@ func (ms *Meters) Of(id layout.VolumeID) *Meter {
 func (ms *Meters) Keep(exported func(layout.VolumeID) bool) {
 	ms.mu.Lock()
 	defer ms.mu.Unlock()
-	for id := range ms.all {
+	for id, m := range ms.all {
 		if !exported(id) {
+			ms.forgotten.addLatencies(m.counts())
 			delete(ms.all, id)
 		}
 	}
@@ -134,4 +137,26 @@ func (ms *Meters) Counts() map[layout.VolumeID]*Counts {
 		}
 	}
 	return out
+}
+
+// Total returns Took and Latencies of all volumes together. It includes forgotten volumes, so it never falls.
+func (ms *Meters) Total() *Counts {
+	ms.mu.Lock()
+	defer ms.mu.Unlock()
+	total := ms.forgotten
+	for _, m := range ms.all {
+		total.addLatencies(m.counts())
+	}
+	return &total
+}
+
+// addLatencies adds Took and Latencies of other, which may be nil.
+func (c *Counts) addLatencies(other *Counts) {
+	if other == nil {
+		return
+	}
+	c.Took += other.Took
+	for i, n := range other.Latencies {
+		c.Latencies[i] += n
+	}
 }
