@@ -39,35 +39,47 @@ var (
 	descHeld       = prometheus.NewDesc("ashlar_gateway_volume_held_seconds_total", "Time for which the bound on bytes in flight held operations back.", []string{"volume"}, nil)
 )
 
-// The buckets of descLatency end at each second doubling, from 64 µs to 17 s.
+var descAllLatency = prometheus.NewDesc("ashlar_gateway_latency_seconds", "Time that the store took for the reads and writes of all volumes.", nil, nil)
+
+// The latency histograms cover 64 µs to 17 s. That of the gateway has four buckets for each doubling. That of a volume has
+// one, because there may be thousands of volumes.
 const (
-	bucketFirst, bucketLast = 6*latency.Steps - 1, 24*latency.Steps - 1
-	bucketEvery             = 2 * latency.Steps
+	bucketFirst, bucketLast               = 6*latency.Steps - 1, 24*latency.Steps - 1
+	gatewayBucketEvery, volumeBucketEvery = 1, latency.Steps
 )
+
+// buckets returns the number of operations, and their cumulative counts by upper bound in seconds.
+func buckets(n *meter.Counts, every int) (uint64, map[float64]uint64) {
+	below, bounds := uint64(0), map[float64]uint64{}
+	for i, count := range n.Latencies {
+		if below += count; i >= bucketFirst && i <= bucketLast && (i-bucketFirst)%every == 0 {
+			bounds[latency.Upper(i).Seconds()] = below
+		}
+	}
+	return below, bounds
+}
 
 // Describe implements prometheus.Collector.
 func (c *collector) Describe(ch chan<- *prometheus.Desc) {
 	prometheus.DescribeByCollect(c, ch)
-	for _, d := range []*prometheus.Desc{descMoves, descOperations, descMoved, descLatency, descWaiting, descHeld} {
+	for _, d := range []*prometheus.Desc{descMoves, descOperations, descMoved, descLatency, descAllLatency, descWaiting, descHeld} {
 		ch <- d
 	}
 }
 
 // volumes sends the metrics of the volumes.
 func (c *collector) volumes(ch chan<- prometheus.Metric) {
+	total := c.g.volumes.Meters.Total()
+	count, bounds := buckets(total, gatewayBucketEvery)
+	ch <- prometheus.MustNewConstHistogram(descAllLatency, count, total.Took.Seconds(), bounds)
 	for id, n := range c.g.volumes.Meters.Counts() {
 		name := strconv.FormatUint(uint64(id), 10)
 		for d, direction := range [...]string{meter.Read: "read", meter.Write: "write"} {
 			ch <- prometheus.MustNewConstMetric(descOperations, prometheus.CounterValue, float64(n.Operations[d]), name, direction)
 			ch <- prometheus.MustNewConstMetric(descMoved, prometheus.CounterValue, float64(n.Bytes[d]), name, direction)
 		}
-		buckets, below := map[float64]uint64{}, uint64(0)
-		for i, count := range n.Latencies {
-			if below += count; i >= bucketFirst && i <= bucketLast && (i-bucketFirst)%bucketEvery == 0 {
-				buckets[latency.Upper(i).Seconds()] = below
-			}
-		}
-		ch <- prometheus.MustNewConstHistogram(descLatency, below, n.Took.Seconds(), buckets, name)
+		count, bounds := buckets(n, volumeBucketEvery)
+		ch <- prometheus.MustNewConstHistogram(descLatency, count, n.Took.Seconds(), bounds, name)
 		ch <- prometheus.MustNewConstMetric(descWaiting, prometheus.GaugeValue, float64(n.Waiting), name)
 		ch <- prometheus.MustNewConstMetric(descHeld, prometheus.CounterValue, n.Held.Seconds(), name)
 	}
