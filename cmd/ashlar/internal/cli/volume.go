@@ -143,8 +143,6 @@ func volumeCreate() *cobra.Command {
 			switch image.Stdin = c.InOrStdin(); {
 			case image.From != "":
 				v, err = s.importVolume(ctx, q, image, c.Flags())
-			case c.Flag("from").Changed:
-				err = errors.New("--from is empty: give a file, a URL, or - for standard input")
 			case image.Format != "" || image.SHA256 != nil:
 				err = errors.New("--format and --sha256 describe an image: give --from too")
 			default:
