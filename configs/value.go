@@ -10,6 +10,7 @@ import (
 	"regexp"
 	"strconv"
 	"strings"
+	"unicode"
 )
 
 // Error is a value that can not be used.
@@ -75,6 +76,8 @@ func validHost(host string) bool {
 // hint returns the probable mistake in a value that is no HOST:PORT.
 func hint(value string) string {
 	switch {
+	case several(value):
+		return severalHint
 	case strings.Contains(value, "://"):
 		return ": leave out what comes before the host"
 	case net.ParseIP(value) != nil && strings.Contains(value, ":"):
@@ -87,10 +90,21 @@ func hint(value string) string {
 	return ""
 }
 
+const severalHint = ": it has several addresses. Where a list is allowed, separate them with commas, or put each after a dash on a line of its own"
+
+// several reports whether a value has more than one address.
+func several(value string) bool {
+	parts := strings.FieldsFunc(value, func(r rune) bool { return unicode.IsSpace(r) || r == ';' || r == ',' })
+	return len(parts) > 1 && strings.Contains(parts[0], ":") && strings.Contains(parts[len(parts)-1], ":")
+}
+
 // Endpoint checks a HOST:PORT or a URL with a port.
 func Endpoint(key, value string) error {
 	if !strings.Contains(value, "://") {
 		return Address(key, value)
+	}
+	if several(value) {
+		return Errorf(key, "%q is not one URL%s", value, severalHint)
 	}
 	u, err := url.Parse(value)
 	if err != nil || u.Scheme != "http" && u.Scheme != "https" {

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"strings"
 
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/spf13/cobra"
@@ -80,12 +81,18 @@ func (c *Common) Base() *Common { return c }
 
 // Load reads the configuration from a file, the environment and the flags, and checks it.
 func (r Role) Load(file string, flags *pflag.FlagSet) (Config, error) {
-	cfg := r.Config()
-	places, err := settings.Load(cfg, file, flags)
+	cfg, _, err := r.check(file, flags)
+	return cfg, err
+}
+
+// check is Load, and also returns the probable mistakes with which the daemon can still run.
+func (r Role) check(file string, flags *pflag.FlagSet) (cfg Config, warnings []error, err error) {
+	cfg = r.Config()
+	places, warnings, err := settings.Check(cfg, file, flags)
 	if err != nil {
-		return nil, err
+		return nil, nil, err
 	}
-	return cfg, places.Explain(errors.Join(cfg.Base().validate(), cfg.Validate()))
+	return cfg, warnings, places.Explain(errors.Join(cfg.Base().validate(), cfg.Validate()))
 }
 
 // Command returns the command that runs a role.
@@ -101,9 +108,9 @@ Its configuration is a YAML file; environment variables (ASHLAR_ and the key in 
 the file, flags over both. --check-config prints the effective configuration and ends.`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			cfg, err := r.Load(file, cmd.Flags())
-			if err != nil {
-				return err
+			cfg, warnings, err := r.check(file, cmd.Flags())
+			if err != nil || check && len(warnings) > 0 {
+				return errors.Join(append(warnings, err)...)
 			}
 			if check {
 				text, err := settings.Marshal(cfg)
@@ -118,6 +125,9 @@ the file, flags over both. --check-config prints the effective configuration and
 				return err
 			}
 			defer log.Sync() //nolint:errcheck // stderr
+			for _, w := range warnings {
+				log.Warn("probable mistake in the configuration", zap.Error(w))
+			}
 			if err := tuning.KeepFreed(); err != nil {
 				log.Info("memory is given back at once, which costs processor time: set GODEBUG=madvdontneed=0", zap.Error(err))
 			}
@@ -145,7 +155,7 @@ func Run(ctx context.Context, name string, cfg Config, log *zap.Logger) error {
 	registerTrust(e)
 	d, err := cfg.build(e)
 	if err != nil {
-		return fmt.Errorf("%s: %w", name, err)
+		return withRole(name, err)
 	}
 	group, ctx := errgroup.WithContext(ctx)
 	if address := cfg.Base().AdminListen; address != "" {
@@ -158,7 +168,7 @@ func Run(ctx context.Context, name string, cfg Config, log *zap.Logger) error {
 	group.Go(func() error { return cfg.member().follow(ctx, identity) })
 	group.Go(func() error {
 		if err := d.Run(ctx); err != nil && !errors.Is(err, context.Canceled) {
-			return fmt.Errorf("%s: %w", name, err)
+			return withRole(name, err)
 		}
 		// The daemon has ended, so its endpoint ends too.
 		return errStopped
@@ -169,6 +179,14 @@ func Run(ctx context.Context, name string, cfg Config, log *zap.Logger) error {
 	}
 	log.Info("stopped", zap.String("role", name), zap.Error(err))
 	return err
+}
+
+// withRole puts the name of a role before an error, unless the daemon has done so.
+func withRole(name string, err error) error {
+	if strings.HasPrefix(err.Error(), name+": ") {
+		return err
+	}
+	return fmt.Errorf("%s: %w", name, err)
 }
 
 // Version is the release that --version prints and daemons report to the cluster.

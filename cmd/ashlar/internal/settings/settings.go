@@ -50,11 +50,25 @@ func (p Places) Explain(err error) error {
 // empty), then the environment, then the given flags; later ones win. An unknown key or an invalid value is an error
 // with its place.
 func Load(cfg any, path string, flags *pflag.FlagSet) (Places, error) {
+	places, _, err := Check(cfg, path, flags)
+	return places, err
+}
+
+// Check is Load, and also returns the probable mistakes in the file with which a daemon can still run.
+func Check(cfg any, path string, flags *pflag.FlagSet) (places Places, warnings []error, err error) {
+	f := &file{path: path, places: Places{}, values: map[string]any{}}
+	if err := f.load(cfg, flags); err != nil {
+		return nil, nil, err
+	}
+	return f.places, f.warnings, nil
+}
+
+func (f *file) load(cfg any, flags *pflag.FlagSet) error {
 	known, err := toMap(cfg)
 	if err != nil {
-		return nil, err
+		return err
 	}
-	leaves, places := flatten("", known), Places{}
+	leaves, places := flatten("", known), f.places
 	v := viper.New()
 	v.SetEnvPrefix(envPrefix)
 	v.SetEnvKeyReplacer(envNames)
@@ -63,13 +77,12 @@ func Load(cfg any, path string, flags *pflag.FlagSet) (Places, error) {
 	for key, value := range leaves {
 		v.SetDefault(key, value)
 	}
-	if path != "" {
-		f := file{path: path, places: places, values: map[string]any{}}
+	if f.path != "" {
 		if err := f.read(known); err != nil {
-			return nil, err
+			return err
 		}
 		if err := v.MergeConfigMap(f.values); err != nil {
-			return nil, fmt.Errorf("%s: %w", path, err)
+			return fmt.Errorf("%s: %w", f.path, err)
 		}
 	}
 	var errs []error
@@ -79,10 +92,10 @@ func Load(cfg any, path string, flags *pflag.FlagSet) (Places, error) {
 			places[key] = "environment variable " + name
 		}
 		if flags != nil {
-			if f := flags.Lookup(key); f != nil && f.Changed {
+			if flag := flags.Lookup(key); flag != nil && flag.Changed {
 				places[key] = "--" + key
-				if err := v.BindPFlag(key, f); err != nil {
-					return nil, err
+				if err := v.BindPFlag(key, flag); err != nil {
+					return err
 				}
 			}
 		}
@@ -90,7 +103,7 @@ func Load(cfg any, path string, flags *pflag.FlagSet) (Places, error) {
 		if !ok {
 			continue // a default, or from the file
 		}
-		value, err := parse(text, want)
+		value, err := parse(key, text, want)
 		if err != nil {
 			errs = append(errs, places.Explain(configs.Errorf(key, "%v", err)))
 			continue
@@ -98,52 +111,60 @@ func Load(cfg any, path string, flags *pflag.FlagSet) (Places, error) {
 		v.Set(key, value)
 	}
 	if err := errors.Join(errs...); err != nil {
-		return nil, err
+		return err
 	}
 	err = v.UnmarshalExact(cfg, func(c *mapstructure.DecoderConfig) {
 		c.TagName, c.ZeroFields, c.WeaklyTypedInput, c.DecodeHook = tag, true, false, nil
 	})
 	if err != nil {
-		return nil, fmt.Errorf("configuration: %w", err)
+		return fmt.Errorf("configuration: %w", err)
 	}
-	return places, nil
+	return nil
 }
 
 // file is a configuration file while it is read.
 type file struct {
-	path   string
-	places Places
-	values map[string]any // as viper wants them: by key, nested
+	path     string
+	places   Places
+	values   map[string]any // as viper wants them: by key, nested
+	warnings []error
 }
 
+// fileMax bounds a configuration file, in bytes.
+const fileMax = 1 << 20
+
 func (f *file) read(known map[string]any) error {
-	text, err := os.ReadFile(f.path)
+	in, err := os.Open(f.path)
 	if err != nil {
 		return fmt.Errorf("configuration: %w", err)
 	}
-	var doc, more yaml.Node
-	dec := yaml.NewDecoder(bytes.NewReader(text))
-	if err := dec.Decode(&doc); err != nil && !errors.Is(err, io.EOF) {
-		return syntax(f.path, err)
+	defer in.Close() //nolint:errcheck // it was only read
+	text, err := io.ReadAll(io.LimitReader(in, fileMax+1))
+	switch {
+	case err != nil:
+		return fmt.Errorf("configuration: %w", err)
+	case len(text) > fileMax:
+		return fmt.Errorf("%s has more than 1 MiB: give a configuration file in YAML", f.path)
+	case len(bytes.Trim(text, "\ufeff \t\r\n")) == 0 && f.path != os.DevNull:
+		f.warnings = append(f.warnings, fmt.Errorf("%s is empty: write the settings into it, or leave out --config to use the defaults", f.path))
 	}
-	if len(doc.Content) == 0 {
-		return nil
+	doc, err := Parse(f.path, text)
+	if err != nil || doc.Root == nil {
+		return err
 	}
-	if err := dec.Decode(&more); err == nil {
-		return fmt.Errorf("%s:%d: a second document begins here: a configuration is one", f.path, more.Line)
-	} else if !errors.Is(err, io.EOF) {
-		return syntax(f.path, err)
+	if err := f.mapping("", doc.Root, known, f.values); err != nil {
+		return errors.Join(doc.Invisible(), err)
 	}
-	if doc.Content[0].Tag == "!!null" {
-		return nil
+	if err := doc.Invisible(); err != nil { // it is a part of a value
+		f.warnings = append(f.warnings, err)
 	}
-	return f.mapping("", doc.Content[0], known, f.values)
+	return nil
 }
 
 // mapping reads the values of node, which is below the key prefix.
 func (f *file) mapping(prefix string, node *yaml.Node, known, into map[string]any) error {
 	if node.Kind != yaml.MappingNode {
-		return fmt.Errorf("%s:%d: %s must be a mapping of keys to values", f.path, node.Line, orTop(prefix))
+		return fmt.Errorf("%s:%d: %s must be a mapping of keys to values, each as KEY: VALUE with a space after the colon", f.path, node.Line, orTop(prefix))
 	}
 	var errs []error
 	lines := map[string]int{}
@@ -163,17 +184,21 @@ func (f *file) mapping(prefix string, node *yaml.Node, known, into map[string]an
 		if value.Kind == yaml.AliasNode {
 			value = value.Alias
 		}
-		if sub, ok := want.(map[string]any); ok {
+		if sub, ok := want.(map[string]any); ok && value.Tag != "!!null" {
 			below := map[string]any{}
 			into[key.Value] = below
 			errs = append(errs, f.mapping(name, value, sub, below))
 			continue
 		}
 		if value.Kind == yaml.ScalarNode && value.Tag == "!!null" {
+			if name == dirKey && value.Value == "~" {
+				f.warnings = append(f.warnings, fmt.Errorf("%s:%d: key %q: ~ is not a home directory in YAML, but selects the default, %v: write the full path",
+					f.path, value.Line, name, want))
+			}
 			continue // a key without a value keeps its default
 		}
 		f.places[name] = fmt.Sprintf("%s:%d", f.path, value.Line)
-		got, err := scalar(value, want)
+		got, err := scalar(name, value, want)
 		if err != nil {
 			errs = append(errs, f.places.Explain(configs.Errorf(name, "%v", err)))
 			continue
@@ -184,7 +209,7 @@ func (f *file) mapping(prefix string, node *yaml.Node, known, into map[string]an
 }
 
 // scalar returns the value of a node with the type of want.
-func scalar(node *yaml.Node, want any) (any, error) {
+func scalar(key string, node *yaml.Node, want any) (any, error) {
 	if _, ok := want.([]string); ok && node.Kind == yaml.SequenceNode {
 		list := []string{}
 		for _, n := range node.Content {
@@ -201,7 +226,7 @@ func scalar(node *yaml.Node, want any) (any, error) {
 		}
 		return nil, errors.New("must be one value")
 	}
-	return parse(node.Value, want)
+	return parse(key, node.Value, want)
 }
 
 func orTop(prefix string) string {

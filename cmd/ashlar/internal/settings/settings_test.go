@@ -121,8 +121,8 @@ func TestRefused(t *testing.T) {
 		{"isns: x\n", `c.yaml:1: key "isns" must be a mapping`},
 		{"- a\n", `c.yaml:1: the file must be a mapping`},
 		{"zone: a\n  b: c\n", "c.yaml:2: a value with a colon in it stands in quotes"},
-		{"zone: rack\xe4\n", "c.yaml: it is neither UTF-8 nor UTF-16"},
-		{"zone: @home\n", "c.yaml: a value that begins with"},
+		{"zone: rack\xe4\n", "c.yaml:1: the file is neither UTF-8 nor UTF-16"},
+		{"zone: @home\n", "c.yaml:1: a value that begins with"},
 		{"metaservers: [a\nzone: b\n", "c.yaml:1: something is not closed"},
 		{"zone: a\n---\nzone: b\n", "c.yaml:2: a second document begins here"},
 	} {

@@ -1,38 +1,145 @@
 package settings
 
 import (
+	"bytes"
+	"errors"
 	"fmt"
+	"io"
 	"regexp"
+	"slices"
+	"sort"
+	"strconv"
 	"strings"
+	"unicode"
+	"unicode/utf8"
+
+	"go.yaml.in/yaml/v3"
+
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/typed"
 )
 
-// located separates the line number from an error of the YAML parser.
-var located = regexp.MustCompile(`^yaml: (?:line (\d+): )?(.*)$`)
+var (
+	// located separates the line number from an error of the YAML parser.
+	located = regexp.MustCompile(`^yaml: (?:line (\d+): )?(.*)$`)
+	// notSyntax matches the parts of a line in which any character is allowed: quoted text, comments, and the joiners of emoji
+	// and of scripts such as Persian.
+	notSyntax = regexp.MustCompile(`"[^"]*"|'[^']*'|(^|\s)#.*|[^[:ascii:]\pZ\pC][\x{200c}\x{200d}]`)
+	tabIndent = regexp.MustCompile(`^ *\t\s*[^\s#]`)
+	// gluedValue matches a key whose colon is not followed by a space, or that has = instead.
+	gluedValue = regexp.MustCompile(`^\s*[a-z][a-z-]*(:[^\s]|\s*=)`)
+)
 
 // usual has messages of the parser, each with its usual cause.
 var usual = []struct{ says, means string }{
-	{"UTF-8 octet", "it is neither UTF-8 nor UTF-16: save it as UTF-8"},
 	{"control characters are not allowed", "it has invisible characters: write the line anew"},
 	{"mapping values are not allowed", "a value with a colon in it stands in quotes, and keys of one level begin in the same column"},
 	{"cannot start any token", "a value that begins with a tab or with one of @ ` % stands in quotes, and lines are indented with blanks"},
 	{"did not find expected", "something is not closed, or the line is indented otherwise than those beside it"},
+	{"unexpected end of stream", "a quotation mark is not closed"},
+	{"could not find expected ':'", "a line needs the form KEY: VALUE, with a space after the colon"},
+	{"anchor", "a value that begins with * or & needs quotes"},
 }
 
-// syntax explains an error of the YAML parser.
-func syntax(path string, err error) error {
-	m := located.FindStringSubmatch(err.Error())
-	if m == nil {
-		return fmt.Errorf("%s: %w", path, err)
+// Document is a parsed YAML file.
+type Document struct {
+	// Root is nil for a file without content.
+	Root  *yaml.Node
+	path  string
+	lines []string
+}
+
+// Parse parses a YAML file with one document, in UTF-8 or UTF-16. An error names the line and the cause. It never quotes the
+// file, which may contain secrets.
+func Parse(path string, content []byte) (*Document, error) {
+	text, err := typed.Text(content)
+	if err != nil {
+		line := slices.IndexFunc(bytes.Split(content, []byte("\n")), func(l []byte) bool { return !utf8.Valid(l) })
+		return nil, fmt.Errorf("%s:%d: the file %w", path, max(line, 0)+1, err)
 	}
-	at, text := path, m[2]
-	if m[1] != "" {
-		at += ":" + m[1]
+	d := &Document{path: path, lines: strings.SplitAfter(strings.NewReplacer("\r\n", "\n", "\r", "\n").Replace(text), "\n")}
+	docs, err := d.decode(len(d.lines))
+	switch {
+	case err != nil:
+		return nil, d.syntax(err)
+	case len(docs) > 1:
+		return nil, fmt.Errorf("%s:%d: a second document begins here: a configuration is one", path, docs[1].Line)
+	case len(docs) == 1 && len(docs[0].Content) > 0 && docs[0].Content[0].Tag != "!!null":
+		d.Root = docs[0].Content[0]
+	}
+	return d, nil
+}
+
+// decode parses the first lines. It leaves out empty documents after the first one.
+func (d *Document) decode(lines int) (docs []*yaml.Node, err error) {
+	for dec := yaml.NewDecoder(strings.NewReader(strings.Join(d.lines[:lines], ""))); ; {
+		doc := &yaml.Node{}
+		if err := dec.Decode(doc); errors.Is(err, io.EOF) {
+			return docs, nil
+		} else if err != nil {
+			return nil, err
+		}
+		if len(docs) == 0 || len(doc.Content) > 0 && doc.Content[0].Tag != "!!null" {
+			docs = append(docs, doc)
+		}
+	}
+}
+
+// splitError returns the line, 0 if there is none, and the message of an error of the parser.
+func splitError(err error) (line int, message string) {
+	m := located.FindStringSubmatch(fmt.Sprint(err))
+	if m == nil {
+		return 0, "it is not valid YAML"
+	}
+	line, _ = strconv.Atoi(m[1])
+	return line, m[2]
+}
+
+// syntax explains an error of the parser. The parser often names no line, or the start of the enclosing block, so syntax looks for
+// the first line from there on with which the error occurs.
+func (d *Document) syntax(err error) error {
+	line, message := splitError(err)
+	line = min(max(line, 1), len(d.lines))
+	line += sort.Search(len(d.lines)-line, func(i int) bool {
+		_, err := d.decode(line + i)
+		_, other := splitError(err)
+		return err != nil && other == message
+	})
+	if err := d.invisible(line); err != nil {
+		return err
+	}
+	for i, l := range d.lines[:line] {
+		switch {
+		case strings.HasPrefix(l, "```"):
+			return fmt.Errorf("%s:%d: ``` marks a code block in Markdown: remove these lines", d.path, i+1)
+		case tabIndent.MatchString(l):
+			return fmt.Errorf("%s:%d: the line is indented with a tab: use spaces", d.path, i+1)
+		case gluedValue.MatchString(l) && (strings.Contains(message, "mapping values") || strings.Contains(message, "':'")):
+			return fmt.Errorf("%s:%d: a line needs the form KEY: VALUE, with a space after the colon", d.path, i+1)
+		}
 	}
 	for _, u := range usual {
-		if strings.Contains(text, u.says) {
-			text = u.means
+		if strings.Contains(message, u.says) {
+			message = u.means
 			break
 		}
 	}
-	return fmt.Errorf("%s: %s", at, text)
+	return fmt.Errorf("%s:%d: %s", d.path, line, message)
+}
+
+// Invisible returns an error for the first character outside quotes and comments that looks like a space or like nothing, but is
+// text to YAML. Web pages and word processors add such characters.
+func (d *Document) Invisible() error { return d.invisible(len(d.lines)) }
+
+func (d *Document) invisible(lines int) error {
+	for i, l := range d.lines[:lines] {
+		for _, r := range notSyntax.ReplaceAllString(l, "") {
+			switch {
+			case r == '\u00a0':
+				return fmt.Errorf("%s:%d: the line has a no-break space (%U): replace it with a normal space", d.path, i+1, r)
+			case !unicode.IsPrint(r) && r != '\t' && r != '\n':
+				return fmt.Errorf("%s:%d: the line has an invisible character (%U): type the line again", d.path, i+1, r)
+			}
+		}
+	}
+	return nil
 }

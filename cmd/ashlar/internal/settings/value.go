@@ -12,17 +12,20 @@ import (
 	"time"
 
 	"github.com/go-viper/mapstructure/v2"
+
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/size"
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/typed"
 )
 
-// parse converts text to the type of want.
-func parse(text string, want any) (any, error) {
+// parse converts the text of a key to the type of want. Durations and sizes have the units of the command line.
+func parse(key, text string, want any) (any, error) {
 	switch want.(type) {
 	case string:
-		return text, nil
+		return text, checkPath(key, text)
 	case time.Duration:
-		d, err := time.ParseDuration(strings.TrimSpace(text))
+		d, err := typed.Duration(strings.TrimSpace(text))
 		if err != nil {
-			return nil, fmt.Errorf("%q is not a duration such as 500ms or 5s", text)
+			return nil, fmt.Errorf("%q is not a duration such as 500ms, 5s, 12h or 7d", text)
 		}
 		return d, nil
 	case []string:
@@ -49,6 +52,9 @@ func parse(text string, want any) (any, error) {
 		return f, nil
 	}
 	n, err := whole(strings.TrimSpace(text))
+	if err != nil && strings.HasSuffix(key, "-bytes") && !padded.MatchString(strings.TrimSpace(text)) {
+		n, err = size.Parse(text)
+	}
 	if err != nil {
 		return nil, err
 	}

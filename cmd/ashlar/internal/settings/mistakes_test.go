@@ -1,0 +1,74 @@
+package settings
+
+import (
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+)
+
+func TestUnits(t *testing.T) {
+	for text, want := range map[string]int64{"2T": 2 << 40, "10 GiB": 10 << 30, "1.5g": 3 << 29, "1e9": 1e9, "4096": 4096} {
+		c := defaults()
+		if _, err := Load(c, write(t, "tick: 7d\nlog-bytes: "+text), nil); err != nil || c.Bytes != want || c.Tick != 7*24*time.Hour {
+			t.Errorf("%s: %d, %v, %v", text, c.Bytes, c.Tick, err)
+		}
+	}
+	t.Setenv("ASHLAR_LOG_BYTES", "3M")
+	c := defaults()
+	if _, err := Load(c, "", nil); err != nil || c.Bytes != 3<<20 {
+		t.Errorf("from the environment: %d, %v", c.Bytes, err)
+	}
+}
+
+func TestCauseAndLine(t *testing.T) {
+	for text, want := range map[string]string{
+		"log-bytes: 2TB\n":                          `:1: key "log-bytes": "2TB" is ambiguous`,
+		"```yaml\nzone: a\n```\n":                   ":1: ``` marks a code block",
+		"log-bytes: 010\n":                          "begins with a zero",
+		"readers: 2K\n":                             "is not a whole number",
+		"# a\u00a0b\nzone:\u00a0a\ntick: 1s\n":      ":2: the line has a no-break space",
+		"tick: 1s\nzone:\u00a0a\n":                  ":2: the line has a no-break space",
+		"isns:\n\u00a0\u00a0server: a\n":            ":2: the line has a no-break space",
+		"tick: 1s\n\u200bzone: a\n":                 ":2: the line has an invisible character (U+200B)",
+		"tick: 1s\n\nzone: a\x01\n":                 ":3: the line has an invisible character (U+0001)",
+		"tick: 1s\r\nisns:\r\n\tserver: a\r\n":      ":3: the line is indented with a tab",
+		"zone:a\ntick: 1s\n":                        ":1: a line needs the form KEY: VALUE",
+		"tick: 1s\nzone = a\nreaders: 1\n":          ":2: a line needs the form KEY: VALUE",
+		"tick: 1s\nzone: \xe4\n":                    ":2: the file is neither UTF-8",
+		"tick: 1s\nzone: *a\n":                      ":2: a value that begins with *",
+		"tick: 1s\nisns:\n   server: a\n zone: b\n": ":4: something is not closed, or the line is indented",
+	} {
+		if _, err := Load(defaults(), write(t, text), nil); err == nil || !strings.Contains(strings.Split(err.Error(), "\n")[0], want) {
+			t.Errorf("%q: %v, want %s", text, err, want)
+		}
+	}
+	if _, err := Load(defaults(), "/dev/zero", nil); err == nil || !strings.Contains(err.Error(), "more than 1 MiB") {
+		t.Errorf("a device as the file: %v", err)
+	}
+}
+
+// TestNoFalseAlarm: a section whose keys are commented out keeps its defaults, and joiners belong to some scripts.
+func TestNoFalseAlarm(t *testing.T) {
+	for _, text := range []string{"isns:\n  # server: a\n", "zone: \u0645\u06cc\u200c\u0634\n", "zone: 'a\u00a0b' # c\u00a0d\n"} {
+		c := defaults()
+		if _, warnings, err := Check(c, write(t, text), nil); err != nil || len(warnings) > 0 || c.Nested.Server != "s" {
+			t.Errorf("%q: %v, %v", text, warnings, err)
+		}
+	}
+}
+
+// TestTildeWithData: an earlier release has created a directory named ~, and its data must still open.
+func TestTildeWithData(t *testing.T) {
+	t.Chdir(t.TempDir())
+	if checkPath(dirKey, "~/disk") == nil {
+		t.Error("~/disk was accepted")
+	}
+	if err := os.MkdirAll(filepath.Join("~", "disk"), 0o700); err != nil {
+		t.Fatal(err)
+	}
+	if err := checkPath(dirKey, "~/disk"); err != nil {
+		t.Error(err)
+	}
+}
