@@ -11,11 +11,13 @@ import (
 	"maps"
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
 
 	"go.yaml.in/yaml/v3"
 	"golang.org/x/sys/unix"
 
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/settings"
 	"github.com/ashlar-storage/ashlar/storage/trust"
 )
 
@@ -28,6 +30,8 @@ type Context struct {
 	// Authority is the SHA-256 of the cluster's certificate authority, in hexadecimal digits.
 	Authority string `yaml:"authority"`
 	Token     string `yaml:"token"`
+	// Unknown keeps other keys when the file is written again. One of them may be a mistyped "token".
+	Unknown map[string]any `yaml:",inline"`
 }
 
 // File is the content of the file.
@@ -35,6 +39,8 @@ type File struct {
 	// Current is the context of a command that names neither a context nor metaservers.
 	Current  string             `yaml:"current"`
 	Contexts map[string]Context `yaml:"contexts"`
+	// Unknown keeps other keys when the file is written again.
+	Unknown map[string]any `yaml:",inline"`
 }
 
 // Path returns the path of the file, empty for a user without a home.
@@ -54,14 +60,47 @@ func Load() (*File, error) {
 		if err != nil {
 			return nil, err
 		}
-		if yaml.Unmarshal(text, f) != nil { // the error may quote a token
-			return nil, fmt.Errorf("%s is no list of contexts: correct it, or remove it and use ashlar context add", Path())
+		if err := f.parse(text); err != nil {
+			return nil, fmt.Errorf("%w. Correct the file and do not delete it: it may have the only copy of a token", err)
 		}
 	}
 	if f.Contexts == nil {
 		f.Contexts = map[string]Context{}
 	}
 	return f, nil
+}
+
+// typeError matches an error of the YAML decoder, whose text may quote a token.
+var typeError = regexp.MustCompile(`line (\d+): (?:.* (already) defined|.* into (\[\]string|string)$)?`)
+
+// parse fills f. Its errors name the line, and never quote the file.
+func (f *File) parse(text []byte) error {
+	doc, err := settings.Parse(Path(), text)
+	if err != nil || doc.Root == nil {
+		return err
+	}
+	if err := doc.Invisible(); err != nil {
+		return err
+	}
+	if err = doc.Root.Decode(f); err == nil {
+		return nil
+	}
+	message := err.Error()
+	if all := new(yaml.TypeError); errors.As(err, &all) {
+		message = all.Errors[0]
+	}
+	switch m := typeError.FindStringSubmatch(message); {
+	case m == nil:
+		return fmt.Errorf("%s is not a list of contexts", Path())
+	case m[2] != "":
+		return fmt.Errorf("%s:%s: the key appears twice", Path(), m[1])
+	case m[3] == "string":
+		return fmt.Errorf("%s:%s: one value is expected here", Path(), m[1])
+	case m[3] != "":
+		return fmt.Errorf("%s:%s: metaservers is a list: write [HOST:PORT, HOST:PORT]", Path(), m[1])
+	default:
+		return fmt.Errorf("%s:%s: KEY: VALUE is expected here, indented more than the key that it belongs to", Path(), m[1])
+	}
 }
 
 // Update changes the file under a lock. Only its owner can read it.
@@ -123,8 +162,17 @@ func (f *File) Get(name string) (*trust.Invitation, error) {
 	}
 	c := f.Contexts[name]
 	sum, err := hex.DecodeString(c.Authority)
-	if err != nil || len(sum) != sha256.Size || c.Token == "" || len(c.Metaservers) == 0 {
-		return nil, fmt.Errorf("the context %q in %s is not whole: make it again with ashlar context add", name, Path())
+	missing := ""
+	switch {
+	case len(c.Metaservers) == 0:
+		missing = "metaservers"
+	case err != nil || len(sum) != sha256.Size:
+		missing = "authority of 64 hexadecimal digits"
+	case c.Token == "":
+		missing = "token"
+	}
+	if missing != "" {
+		return nil, fmt.Errorf("the context %q in %s has no %s: correct the file, or make the context again with ashlar context add", name, Path(), missing)
 	}
 	return &trust.Invitation{Metaservers: c.Metaservers, Authority: [sha256.Size]byte(sum), Secret: c.Token}, nil
 }

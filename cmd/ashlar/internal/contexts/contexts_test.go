@@ -1,0 +1,51 @@
+package contexts
+
+import (
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+)
+
+const sample = "current: a\ncontexts:\n  a:\n    metaservers: [127.0.0.1:7400]\n    authority: 00\n    token: secret\n"
+
+func write(t *testing.T, text string) {
+	t.Helper()
+	t.Setenv("XDG_CONFIG_HOME", t.TempDir())
+	if err := os.Mkdir(filepath.Dir(Path()), 0o700); err != nil {
+		t.Fatal(err)
+	}
+	if err := os.WriteFile(Path(), []byte(text), 0o600); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// TestErrorsNameTheLine: an error has the line and the cause, and never the token.
+func TestErrorsNameTheLine(t *testing.T) {
+	for _, c := range []struct{ old, now, want string }{
+		{"    token", "\ttoken", ":6: the line is indented with a tab"},
+		{"    token", "\u00a0\u00a0\u00a0\u00a0token", ":6: the line has a no-break space"},
+		{"token: ", "token:", ":6: a line needs the form KEY: VALUE"},
+		{"secret", "*secret", ":6: a value that begins with *"},
+		{"secret", "[secret]", ":6: one value is expected"},
+		{"    token", "  token", ":6: KEY: VALUE is expected"},
+		{"[127.0.0.1:7400]", "secret", ":4: metaservers is a list"},
+		{"authority", "token", ":6: the key appears twice"},
+		{"    token", "---\ntoken", ":6: a second document"},
+	} {
+		write(t, strings.Replace(sample, c.old, c.now, 1))
+		if _, err := Load(); err == nil || !strings.Contains(err.Error(), "contexts.yaml"+c.want) || strings.Contains(err.Error(), "secret") {
+			t.Errorf("%q: %v, want %s", c.now, err, c.want)
+		}
+	}
+}
+
+func TestUpdateKeepsMistypedKeys(t *testing.T) {
+	for _, key := range []string{"token", "contexts"} {
+		write(t, strings.Replace(sample, key, "typo", 1))
+		err := Update(func(*File) error { return nil })
+		if text, _ := os.ReadFile(Path()); err != nil || !strings.Contains(string(text), "secret") {
+			t.Errorf("%s is mistyped: %v\n%s", key, err, text)
+		}
+	}
+}
