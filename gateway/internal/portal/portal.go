@@ -29,6 +29,7 @@ type Portal struct {
 	backoff   *backoff.Table
 	failed    failedLog
 	refused   refused
+	takeovers takeovers
 	marks     session.Marks  // of all sessions
 	served    sync.WaitGroup // serve of each connection
 	stopped   chan struct{}  // closed by shut

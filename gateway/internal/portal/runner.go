@@ -27,6 +27,7 @@ type runner struct {
 	p     *Portal
 	place *target.Session
 	login *login.Result // of the first connection
+	host  string        // IP address of the first connection
 	since time.Time
 	log   *zap.Logger
 
@@ -68,6 +69,7 @@ func (c *conn) enterSession(env *target.Env, done *login.Result) (*runner, error
 // begin makes a session, after the one that it replaces has ended.
 func (c *conn) begin(place *target.Session, done *login.Result) (*runner, error) {
 	if old := place.Replaced(); old != nil {
+		c.noteTakeover(c.p.runnerOf(old), done)
 		old.Close(target.ErrReinstated)
 		select {
 		case <-old.Done():
@@ -76,7 +78,7 @@ func (c *conn) begin(place *target.Session, done *login.Result) (*runner, error)
 		}
 	}
 	r := &runner{
-		p: c.p, place: place, login: done, since: time.Now(), log: c.p.log.With(zap.Uint16("session", uint16(place.TSIH()))),
+		p: c.p, place: place, login: done, host: c.host, since: time.Now(), log: c.p.log.With(zap.Uint16("session", uint16(place.TSIH()))),
 	}
 	r.keeper = keeper{r: r, kick: make(chan struct{}, 1), over: make(chan struct{}), kept: make(chan struct{})}
 	r.workers.r, r.workers.work, r.workers.quit = r, make(chan *session.Task, idleMax), make(chan struct{})
