@@ -45,7 +45,7 @@ func call[Q, A, O any](ctx context.Context, s *session, method func(context.Cont
 // sha256Flag is a flag whose value is a SHA-256 checksum.
 type sha256Flag []byte
 
-// Set, String and Type implement pflag.Value.
+// Set and String implement pflag.Value.
 func (f *sha256Flag) Set(text string) error {
 	sum, err := hex.DecodeString(strings.TrimPrefix(strings.ToLower(strings.TrimSpace(text)), "sha256:"))
 	if err != nil || len(sum) != sha256.Size {
@@ -57,14 +57,14 @@ func (f *sha256Flag) Set(text string) error {
 
 func (f *sha256Flag) String() string { return hex.EncodeToString(*f) }
 
-// Type names the value in the help text.
-func (f *sha256Flag) Type() string { return "HEX" }
+// Type implements pflag.Value.
+func (f *sha256Flag) Type() string { return "sha256" }
 
 // importFlags adds the flags that describe an image.
 func importFlags(c *cobra.Command, o *imagefile.Options) {
 	c.Flags().StringVar(&o.From, "from", "", "fill the volume from an image: `FILE|URL`, or - for standard input; it may be compressed, or in a tar or OVA file")
 	c.Flags().StringVar(&o.Format, "format", "", "`FORMAT` of the image: raw, or with qemu-img qcow2, vmdk, vhd, vhdx or vdi (default: detected)")
-	c.Flags().Var((*sha256Flag)(&o.SHA256), "sha256", "expected SHA-256 of the image as downloaded, before it is unpacked")
+	c.Flags().Var((*sha256Flag)(&o.SHA256), "sha256", "expected SHA-256 `CHECKSUM` of the image as downloaded, before it is unpacked")
 }
 
 // chooseBlockSize makes the logical block size that of the image's GPT, unless it was given.
