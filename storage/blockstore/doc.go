@@ -13,7 +13,7 @@
 // # Model
 //
 // Blocks of layout.BlockSize bytes are never overwritten in place, except by the repair of a damaged block. A repair
-// writes the bytes that the block should hold, for all its owners. A write goes to freshly allocated blocks of one data
+// writes the bytes that the block should hold, for all its owners, and then moves the block (move.go). A write goes to freshly allocated blocks of one data
 // file, and then the chunk's extent map moves, in memory. The maps that changed since the last checkpoint are the
 // overlay.
 //

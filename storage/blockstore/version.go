@@ -101,7 +101,7 @@ func (h History) Read(n uint64, ch layout.ChunkID, off uint32, dst []byte, crcs 
 }
 
 // Repair is Copyset.Repair of a block as version n has it. It writes the right bytes in place, for all owners of the
-// block. ErrNoVersion when the version is gone. Any goroutine may call it.
+// block; Move then takes it off a sector that may stay bad. ErrNoVersion when the version is gone. Any goroutine may call it.
 func (h History) Repair(n uint64, ch layout.ChunkID, off uint32, data []byte) error {
 	if off%layout.BlockSize != 0 || len(data) != layout.BlockSize {
 		return fmt.Errorf("%w: %d bytes at %d", ErrRange, len(data), off)

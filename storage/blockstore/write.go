@@ -166,14 +166,19 @@ func (c *Copyset) Repair(ch layout.ChunkID, off uint32, data []byte) error {
 	if crc != ent[0].CRC {
 		return &ChecksumError{Copyset: c.ID(), Chunk: ch, Block: block}
 	}
-	switch inherited, err := c.History().inherited(ch, block, 1); {
-	case err != nil:
+	inherited, err := c.History().Inherits(ch, block)
+	if err != nil {
 		return err
-	case inherited != 0: // a copy of its own would make this replica differ from the others
-		return c.s.file.Write(ent[0].Addr, data)
 	}
 	// The raft log or an image may have the damaged block too, so it gets the right bytes. If the disk refuses, they go
 	// without.
-	_ = c.s.file.Write(ent[0].Addr, data)
-	return c.Write(ch, off, data, []uint32{crc})
+	inPlace := c.s.file.Write(ent[0].Addr, data)
+	if !inherited {
+		return c.Write(ch, off, data, []uint32{crc})
+	}
+	// A copy of its own would make this replica differ from the others. On a full disk the block stays where it is.
+	if err := c.History().move(0, ch, block, ent[0].Addr, data); err != nil && inPlace != nil {
+		return err
+	}
+	return nil
 }

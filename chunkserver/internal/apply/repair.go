@@ -103,8 +103,7 @@ func (r *Repairer) Repair(ctx context.Context, c *Content, e *blockstore.Checksu
 	return r.fetch(ctx, c, e, false)
 }
 
-// fetchVersion repairs a block of a version in place, and asks the other peers one after the other. No entry can change
-// the block, so the repair does not wait for the applier.
+// fetchVersion repairs a block of a version, and asks the other peers one after the other.
 func (r *Repairer) fetchVersion(ctx context.Context, c *Content, e *blockstore.ChecksumError) error {
 	err, off := ErrNoPeer, e.Block*layout.BlockSize
 	for _, cs := range r.others(c) {
@@ -112,12 +111,24 @@ func (r *Repairer) fetchVersion(ctx context.Context, c *Content, e *blockstore.C
 		if data, err = r.peers.ReadVersion(ctx, cs, c.id, e.Version, e.Chunk, off, layout.BlockSize); err != nil {
 			continue
 		}
-		if err = c.Store().History().Repair(e.Version, e.Chunk, off, data); err == nil {
+		if err = replaceInVersion(ctx, c, e, data); err == nil {
 			r.repaired.Add(1)
 			return nil
 		}
 	}
 	return fmt.Errorf("apply: copyset %d: %w", c.id, err)
+}
+
+// replaceInVersion writes a block of a version in place, for images and log entries that have it too. Then it moves the
+// block, because the sector may stay bad. One of the two is enough: the sector may refuse the write, or the disk be full.
+func replaceInVersion(ctx context.Context, c *Content, e *blockstore.ChecksumError, data []byte) error {
+	off := e.Block * layout.BlockSize
+	inPlace := c.Store().History().Repair(e.Version, e.Chunk, off, data)
+	err := c.Own(ctx, func(cs *blockstore.Copyset) error { return cs.History().Move(e.Version, e.Chunk, off, data) })
+	if inPlace == nil {
+		return nil
+	}
+	return err
 }
 
 // repairVersions repairs the stretch that begins with a damaged block, in each version of the volume. The version in e

@@ -203,7 +203,7 @@ func (h History) Relocate(ch layout.ChunkID, from []disk.Placed, to extent.Addr)
 				n++
 			}
 		}
-		h.c.mu.Relocate(k, &copies)
+		h.c.mu.Relocate(k, head, &copies)
 	}
 	h.c.File.Retire(n)
 	return moved, nil

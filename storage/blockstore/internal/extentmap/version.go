@@ -119,10 +119,9 @@ func (m *Map) rewrite(k extent.Link) *extent.Leaf {
 	return l
 }
 
-// Relocate moves blocks of the present content to copies, in each leaf of a chain that has them. to has the address of
+// Relocate moves blocks of from, a leaf of the chain, to copies, in each leaf of the chain that has them. to has the address of
 // each copy, and 0 for the blocks that stay. The old places are freed.
-func (m *Map) Relocate(c extent.Chain, to *[extent.LeafBlocks]extent.Addr) {
-	head := c.At(extent.Now)
+func (m *Map) Relocate(c extent.Chain, from *extent.Leaf, to *[extent.LeafBlocks]extent.Addr) {
 	var mask uint64
 	for i, a := range to {
 		if a != 0 {
@@ -134,8 +133,9 @@ func (m *Map) Relocate(c extent.Chain, to *[extent.LeafBlocks]extent.Addr) {
 	}
 	m.forgetBases(func(k baseChunk) bool { return k.chunk == c.Place().Chunk.Index })
 	m.Reshaped++
+	m.settle(c[len(c)-1])
 	for _, k := range c {
-		same := mask &^ extent.Moved(k.Leaf, head)
+		same := mask &^ extent.Moved(k.Leaf, from)
 		if same == 0 {
 			continue
 		}
@@ -144,5 +144,5 @@ func (m *Map) Relocate(c extent.Chain, to *[extent.LeafBlocks]extent.Addr) {
 			l.Addr[i] = to[i]
 		}
 	}
-	m.Active.Overwritten = head.AppendRuns(m.Active.Overwritten, mask)
+	m.Active.Overwritten = from.AppendRuns(m.Active.Overwritten, mask)
 }
