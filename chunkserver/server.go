@@ -11,7 +11,6 @@ import (
 
 	"go.uber.org/zap"
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/keepalive"
 
 	chunkv1 "github.com/ashlar-storage/ashlar/api/chunk/v1"
 	raftv1 "github.com/ashlar-storage/ashlar/api/raft/v1"
@@ -32,15 +31,8 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/vfs"
 )
 
-const (
-	// window is the flow-control window of gRPC streams and connections, in bytes; large and fixed, so that data never
-	// waits for an estimate.
-	window = 64 << 20
-	// bufferSize is that of each connection's read and write buffers, in bytes.
-	bufferSize = 128 << 10
-	// handoverMax bounds how long a stopping chunkserver waits for others to take over its leadership.
-	handoverMax = 500 * time.Millisecond
-)
+// handoverMax bounds how long a stopping chunkserver waits for others to take over its leadership.
+const handoverMax = 500 * time.Millisecond
 
 // Server is a chunkserver.
 type Server struct {
@@ -238,13 +230,7 @@ func (s *Server) open(p *parts, lis net.Listener) (err error) {
 	services := p.net.Streams()
 	services[stream.Chunk] = p.rpc.Service()
 	p.streams = stream.NewServer(lis, stream.Config{Cluster: cluster, Self: id, Services: services, Identity: s.opts.Identity, Logger: s.log})
-	p.grpc = grpc.NewServer(append(s.opts.Identity.Interceptors(), s.opts.Identity.ServerOption(),
-		grpc.MaxRecvMsgSize(peernet.MessageMax), grpc.MaxSendMsgSize(peernet.MessageMax),
-		grpc.InitialWindowSize(window), grpc.InitialConnWindowSize(window),
-		grpc.WriteBufferSize(bufferSize), grpc.ReadBufferSize(bufferSize),
-		grpc.KeepaliveParams(keepalive.ServerParameters{Time: 2 * time.Second, Timeout: 4 * time.Second}),
-		grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{MinTime: time.Second, PermitWithoutStream: true}),
-	)...)
+	p.grpc = newGRPCServer(s.opts.Identity)
 	raftv1.RegisterRaftServer(p.grpc, p.net.Service())
 	chunkv1.RegisterVersionsServer(p.grpc, newVersionService(p))
 	chunkv1.RegisterPresenceServer(p.grpc, &presenceService{cluster: cluster, self: id, metaservers: s.cfg.Metaservers})

@@ -34,7 +34,7 @@ func (n *Net) check(version uint32, cluster []byte) (Host, error) {
 	case version != Version:
 		return nil, status.Errorf(codes.FailedPrecondition, "peernet: version %d, this is %d", version, Version)
 	case !bytes.Equal(cluster, n.cfg.Cluster[:]):
-		return nil, status.Errorf(codes.FailedPrecondition, "peernet: cluster %x, this is %x", cluster, n.cfg.Cluster)
+		return nil, status.Errorf(codes.FailedPrecondition, "peernet: cluster %.16x, this is %x", cluster, n.cfg.Cluster)
 	case h == nil:
 		return nil, status.Error(codes.Unavailable, "peernet: not ready")
 	}

@@ -1,0 +1,103 @@
+package chunkserver
+
+import (
+	"context"
+	"testing"
+	"time"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/credentials/insecure"
+	"google.golang.org/grpc/status"
+
+	chunkv1 "github.com/ashlar-storage/ashlar/api/chunk/v1"
+	raftv1 "github.com/ashlar-storage/ashlar/api/raft/v1"
+	"github.com/ashlar-storage/ashlar/storage/trust"
+	"github.com/ashlar-storage/ashlar/storage/trust/trusttest"
+)
+
+// serveClosed runs a chunkserver of a closed cluster, and returns a function that connects to it.
+func serveClosed(t *testing.T) (*trusttest.Cluster, func(...grpc.DialOption) *grpc.ClientConn) {
+	t.Helper()
+	cluster, cfg := trusttest.Closed(t), Default()
+	cfg.Dir, cfg.Listen, cfg.Capacity, cfg.Reserve = t.TempDir(), "127.0.0.1:0", 4<<30, 64<<20
+	s, err := New(cfg, Options{Identity: cluster.Machine(t, trust.Chunkserver), Static: &Static{Cluster: cluster.ID, ID: 1}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	done := make(chan error, 1)
+	go func() { done <- s.Run(t.Context()) }()
+	select {
+	case <-s.Started():
+		t.Cleanup(func() { <-done })
+	case err := <-done:
+		t.Fatal(err)
+	}
+	return cluster, func(options ...grpc.DialOption) *grpc.ClientConn {
+		conn, err := grpc.NewClient("passthrough:///"+s.Address(), options...)
+		if err != nil {
+			t.Fatal(err)
+		}
+		t.Cleanup(func() { _ = conn.Close() })
+		return conn
+	}
+}
+
+// callWithoutBody sends only the headers of a call, and returns the status.
+func callWithoutBody(t *testing.T, conn *grpc.ClientConn, method string) codes.Code {
+	t.Helper()
+	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
+	defer cancel()
+	call, err := conn.NewStream(ctx, &grpc.StreamDesc{ClientStreams: true}, method)
+	if err == nil {
+		err = call.RecvMsg(&raftv1.InstallReply{})
+	}
+	return status.Code(err)
+}
+
+// TestRefusesBeforeTheBody: each method refuses a caller without the right by the headers alone.
+func TestRefusesBeforeTheBody(t *testing.T) {
+	cluster, dial := serveClosed(t)
+	stranger := dial(grpc.WithTransportCredentials(insecure.NewCredentials()))
+	gateway := dial(cluster.Machine(t, trust.Gateway).DialOptions(trust.Chunkserver)...)
+	methods := []string{raftv1.Raft_Install_FullMethodName}
+	for _, service := range []grpc.ServiceDesc{
+		raftv1.Raft_ServiceDesc, chunkv1.Versions_ServiceDesc, chunkv1.Presence_ServiceDesc, chunkv1.Scrub_ServiceDesc,
+	} {
+		for _, m := range service.Methods {
+			methods = append(methods, "/"+service.ServiceName+"/"+m.MethodName)
+		}
+	}
+	for _, method := range methods {
+		if code := callWithoutBody(t, stranger, method); code != codes.Unauthenticated {
+			t.Fatalf("%s without a certificate: %v", method, code)
+		}
+		if code := callWithoutBody(t, gateway, method); code != codes.PermissionDenied {
+			t.Fatalf("%s by a gateway: %v", method, code)
+		}
+	}
+	if code := callWithoutBody(t, gateway, "/ashlar.chunk.v1.Versions/OfALaterRelease"); code != codes.Unimplemented {
+		t.Errorf("an unknown method: %v", code)
+	}
+}
+
+// TestCallsAreBounded: a caller with the right cannot send large messages, or make any number of calls at a time.
+func TestCallsAreBounded(t *testing.T) {
+	cluster, dial := serveClosed(t)
+	peer := raftv1.NewRaftClient(dial(cluster.Machine(t, trust.Chunkserver).DialOptions(trust.Chunkserver)...))
+	for size, want := range map[int]codes.Code{512 << 10: codes.FailedPrecondition, 2 << 20: codes.ResourceExhausted} {
+		if _, err := peer.ReadBlocks(t.Context(), &raftv1.ReadBlocksRequest{Cluster: make([]byte, size)}); status.Code(err) != want {
+			t.Errorf("a request of %d bytes: %v, want %v", size, status.Code(err), want)
+		}
+	}
+	for range 128 {
+		if _, err := peer.Install(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+	}
+	ctx, cancel := context.WithTimeout(t.Context(), 200*time.Millisecond)
+	defer cancel()
+	if _, err := peer.Install(ctx); status.Code(err) != codes.DeadlineExceeded {
+		t.Errorf("a call above the limit does not wait: %v", err)
+	}
+}
