@@ -163,10 +163,11 @@ func TestNews(t *testing.T) {
 		t.Error("news")
 	}
 	all := map[layout.ChunkserverID]string{}
-	for id := range layout.ChunkserverID(addressesMax) {
+	for id := range layout.ChunkserverID(layout.ChunkserversMax) {
 		all[id+1] = "a:1"
 	}
-	if err := b.id.learn(all); err != nil || b.id.news(map[layout.ChunkserverID]string{addressesMax + 1: "a:1"}) {
+	more := map[layout.ChunkserverID]string{layout.ChunkserversMax + 1: "a:1"}
+	if err := errors.Join(b.id.learn(all), b.id.learn(more)); err != nil || b.id.news(more) || len(b.id.Addresses()) > layout.ChunkserversMax {
 		t.Errorf("one too many: %v", err)
 	}
 }

@@ -26,7 +26,6 @@ import (
 //	52     n × (chunkserver:8 length:2 address), the last addresses of the others, sorted by chunkserver
 const (
 	identityHeader = 52
-	addressesMax   = 4096
 	addressMax     = 512
 )
 
@@ -178,23 +177,27 @@ func (i *Identity) raise(revision int64) (bool, error) {
 func (i *Identity) news(addresses map[layout.ChunkserverID]string) bool {
 	have := i.Addresses()
 	for id, a := range addresses {
-		if old, ok := have[id]; old != a && len(a) <= addressMax && (ok || len(have) < addressesMax) {
+		if have[id] != a && len(a) <= addressMax {
 			return true
 		}
 	}
 	return false
 }
 
-// learn keeps new addresses.
+// learn keeps new addresses. Chunkservers that are not listed stay until the limit is exceeded, because restored metadata
+// may lack some that still serve.
 func (i *Identity) learn(addresses map[layout.ChunkserverID]string) error {
 	if !i.news(addresses) {
 		return nil
 	}
 	return i.update(func(r *record) {
 		for id, a := range addresses {
-			if _, ok := r.addresses[id]; len(a) <= addressMax && (ok || len(r.addresses) < addressesMax) {
+			if len(a) <= addressMax {
 				r.addresses[id] = a
 			}
+		}
+		if len(r.addresses) > layout.ChunkserversMax {
+			maps.DeleteFunc(r.addresses, func(id layout.ChunkserverID, _ string) bool { return addresses[id] == "" })
 		}
 	})
 }

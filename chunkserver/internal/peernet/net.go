@@ -49,8 +49,6 @@ const (
 	bufferSize = 128 << 10
 	// redialMin and redialMax bound the pause before a broken stream is made anew.
 	redialMin, redialMax = 10 * time.Millisecond, 250 * time.Millisecond
-	// chunkserversMax bounds the address list.
-	chunkserversMax = 4096
 )
 
 // Host receives the messages.
@@ -95,6 +93,8 @@ type Net struct {
 	wg     sync.WaitGroup
 	peers  atomic.Pointer[map[layout.ChunkserverID]*peer]
 	mu     sync.Mutex // changes of peers
+	// peersMax is the number of peers above which those that are no longer listed are forgotten.
+	peersMax int
 }
 
 // peer is the three connections to one chunkserver.
@@ -106,7 +106,7 @@ type peer struct {
 
 // New returns a Net that drops everything until Bind and SetAddresses. Close ends it.
 func New(cfg Config) *Net {
-	n := &Net{cfg: cfg, log: cfg.Logger}
+	n := &Net{cfg: cfg, log: cfg.Logger, peersMax: layout.ChunkserversMax}
 	if n.log == nil {
 		n.log = zap.NewNop()
 	}
@@ -119,7 +119,7 @@ func New(cfg Config) *Net {
 func (n *Net) Bind(h Host) { n.host.Store(&h) }
 
 // SetAddresses sets the addresses of chunkservers, HOST:PORT each. A chunkserver that is not in the map keeps its
-// address.
+// address, until there are more than a cluster can have.
 func (n *Net) SetAddresses(addresses map[layout.ChunkserverID]string) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -130,7 +130,7 @@ func (n *Net) SetAddresses(addresses map[layout.ChunkserverID]string) {
 	var next map[layout.ChunkserverID]*peer
 	for id, address := range addresses {
 		have := old[id]
-		if id == n.cfg.Self || address == "" || have != nil && have.address == address || have == nil && len(old) >= chunkserversMax {
+		if id == n.cfg.Self || address == "" || have != nil && have.address == address {
 			continue
 		}
 		p, err := n.dial(id, address)
@@ -145,6 +145,14 @@ func (n *Net) SetAddresses(addresses map[layout.ChunkserverID]string) {
 			have.close()
 		}
 		next[id] = p
+	}
+	if len(next) > n.peersMax {
+		for id, p := range next {
+			if addresses[id] == "" {
+				p.close()
+				delete(next, id)
+			}
+		}
 	}
 	if next != nil {
 		n.peers.Store(&next)

@@ -23,7 +23,7 @@ import (
 // Limits of the messages from nodes.
 const (
 	// chunkserversMax bounds the chunkservers of a cluster.
-	chunkserversMax = 10000
+	chunkserversMax = layout.ChunkserversMax
 	// nameMax bounds names of pools, zones and servers, versions and addresses, in bytes.
 	nameMax = 255
 	// reportsMax bounds the copysets of one heartbeat.
