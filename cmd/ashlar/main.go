@@ -36,6 +36,7 @@ import (
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/console"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/daemon"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/nodes"
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/typed"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/usage"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/verb"
 )
@@ -55,7 +56,7 @@ func run(args []string) int {
 	if err := execute(ctx, newRoot(), args); err != nil {
 		exit := &verb.Exit{Status: 1, Err: err}
 		if errors.As(err, &exit); exit.Err != nil {
-			fmt.Fprintf(os.Stderr, "ashlar: %v\n", err)
+			fmt.Fprintf(os.Stderr, "ashlar: %s\n", typed.EscapeLines(err.Error()))
 		}
 		return exit.Status
 	}
