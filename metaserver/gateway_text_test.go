@@ -42,3 +42,15 @@ func TestGatewayText(t *testing.T) {
 		t.Errorf("the name on record has id %d, had %d", again.ID, id)
 	}
 }
+
+// TestChunkserverText: a new chunkserver needs printable names, and one that has data is not locked out by its names.
+func TestChunkserverText(t *testing.T) {
+	t.Parallel()
+	l := newTimeline(t, "chunkserver-text")
+	r := topology.Registration{UUID: [16]byte{9}, Address: "127.0.0.1:9", Zone: "z\n"}
+	if _, err := l.Chunkservers.Register(t.Context(), r); !refuse.Is(err, refuse.Invalid) {
+		t.Errorf("a new chunkserver: %v", err)
+	}
+	r.ID = 9
+	must(l.Chunkservers.Register(t.Context(), r))(t)
+}

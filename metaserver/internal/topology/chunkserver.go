@@ -207,6 +207,10 @@ func (r *Registration) check(cluster ClusterID) error {
 		if len(f) > nameMax {
 			return refuse.As(refuse.Invalid, "%.40q… has more than %d bytes: shorten it in the configuration of the chunkserver", f, nameMax)
 		}
+		// A chunkserver that has data is let in with the names that an earlier release has accepted.
+		if err := names.Printable("the chunkserver's setting", f); err != nil && r.ID == 0 {
+			return err
+		}
 	}
 	return nil
 }
