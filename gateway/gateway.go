@@ -251,7 +251,7 @@ func (g *Gateway) heartbeat(ctx context.Context, node metav1.NodeClient, router 
 		reply, err := node.GatewayHeartbeat(attempt, &metav1.GatewayHeartbeatRequest{
 			Id: g.id.Load(), TimeUnixMs: time.Now().UnixMilli(), Sessions: uint32(g.stats().Sessions), Version: g.opts.Version, Level: uint32(level.Newest),
 			ExportsRevision: applied, Space: askSpace, Refusing: g.refusing(), History: history,
-			Refused: g.volumes.Refused(), Links: reports.links(), Traffic: reports.traffic(),
+			Refused: g.volumes.Refused(), Links: reports.links(), Traffic: reports.traffic(), NameConflicts: g.nameConflicts(),
 		})
 		cancel()
 		gone := status.Code(err) == codes.NotFound

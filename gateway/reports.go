@@ -73,3 +73,13 @@ func volumeTraffic(id layout.VolumeID, c *meter.Counts) *metav1.VolumeTraffic {
 		FirstBucket: uint32(first), Latencies: slices.Clone(c.Latencies[first:end]),
 	}
 }
+
+// nameConflicts returns the initiator names that two hosts compete for.
+func (g *Gateway) nameConflicts() (out []*metav1.NameConflict) {
+	if p := g.portal.Load(); p != nil {
+		for _, c := range p.Conflicts() {
+			out = append(out, &metav1.NameConflict{Initiator: c.Initiator, Addresses: c.Addresses[:]})
+		}
+	}
+	return out
+}

@@ -234,6 +234,14 @@ groups:
         annotations:
           summary: "A gateway refuses hosts"
           description: "Add a gateway, or log out hosts that do not need it (docs/operations.md, Limits). Run ashlar cluster status for the details."
+      - alert: AshlarInitiatorNameConflict
+        expr: "max without (instance) (ashlar_metaserver_alarms{id=\"initiator-name-conflict\"}) > 0"
+        for: 30s
+        keep_firing_for: 2m
+        labels: {id: initiator-name-conflict, severity: critical}
+        annotations:
+          summary: "Two hosts use the same initiator name"
+          description: "Shut down the host that is a copy of the other, and give it an initiator name of its own (docs/hosts.md, Two hosts with one name). Run ashlar cluster status for the details."
       - alert: AshlarPathMoves
         expr: "max without (instance) (ashlar_metaserver_alarms{id=\"path-moves\"}) > 0"
         for: 2m

@@ -3,6 +3,7 @@
 package e2e
 
 import (
+	"net"
 	"testing"
 	"time"
 
@@ -36,4 +37,17 @@ func TestRollbackNeedsSessionReports(t *testing.T) {
 	says(t, refusal(), "(ashlar gateway remove gateway-2)")
 	admin(t, cl, "gateway", "remove", "gateway-2")
 	admin(t, cl, rollback...)
+}
+
+// TestTwoHostsWithOneName: the status names the initiator and both addresses when two hosts keep replacing each other's session.
+func TestTwoHostsWithOneName(t *testing.T) {
+	const name = "iqn.2026-11.dev.ashlar.test:clone"
+	cl := startCluster(t, cluster.Options{})
+	for i := range byte(4) {
+		c, err := wire.DialFrom(t.Context(), net.IPv4(127, 0, 0, 2+i%2), cl.Portals[0])
+		must(t, err)
+		t.Cleanup(c.Close)
+		must(t, wire.NewHost(c, 1).Login(wire.Login{Initiator: name, Target: cl.Target, ISID: [6]byte{0, 2, 0x3d, 1}}))
+	}
+	awaitProblem(t, cl, time.Minute, "127.0.0.2 and 127.0.0.3 both log in as "+name)
 }

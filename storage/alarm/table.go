@@ -177,6 +177,12 @@ var (
 		Text:   "Gateway {gateway} refuses hosts, for it has reached a limit: {limit}.",
 		Remedy: "Add a gateway, or log out hosts that do not need it (docs/operations.md, Limits).",
 	})
+	NameConflict = row(Kind{
+		ID: "initiator-name-conflict", Severity: Critical, Title: "Two hosts use the same initiator name",
+		Text: "The hosts at {addresses} both log in as {initiator}. They keep ending each other's session, and both can write to the same volumes.",
+		Remedy: "Shut down the host that is a copy of the other, and give it an initiator name of its own " +
+			"(docs/hosts.md, Two hosts with one name).",
+	})
 	PathMoves = row(Kind{
 		ID: "path-moves", Severity: Warning, Title: "The path of a host moves often",
 		Text: "The path of initiator {initiator} to volume {volume} moved between gateways {count} times in ten minutes:",

@@ -13,6 +13,7 @@ import (
 	"github.com/ashlar-storage/ashlar/metaserver/internal/links"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/picture"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/refuse"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/sessions"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/topology"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/trustrpc"
 	"github.com/ashlar-storage/ashlar/storage/layout"
@@ -167,6 +168,7 @@ func (n *node) GatewayHeartbeat(ctx context.Context, r *metav1.GatewayHeartbeatR
 	}
 	interval, err := t.Topology.Gateways.Beat(r.GetId(), wall(r.GetTimeUnixMs()), topology.GatewayBeat{
 		Sessions: r.GetSessions(), Version: r.GetVersion(), Level: level.Told(r.GetLevel()), Refusing: r.GetRefusing(), From: trustrpc.Address(ctx),
+		Conflicts: sessions.Conflicts(r.GetNameConflicts()),
 	})
 	if err != nil {
 		return nil, err

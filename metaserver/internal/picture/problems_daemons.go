@@ -2,10 +2,12 @@ package picture
 
 import (
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"time"
 
+	"github.com/ashlar-storage/ashlar/metaserver/internal/names"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/schedule"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/topology"
 	"github.com/ashlar-storage/ashlar/storage/alarm"
@@ -91,7 +93,7 @@ func (p *problems) gatewayProblems(unknown bool) {
 		case !g.Up && unknown && g.Last.IsZero():
 		case !g.Up:
 			down++
-			p.raise(alarm.GatewayDown, alarm.With{"gateway": g.Name, "portals": strings.Join(g.Portals, ", "), "since": lastHeard(g.Last)})
+			p.raise(alarm.GatewayDown, alarm.With{"gateway": names.Shell(g.Name), "portals": strings.Join(g.Portals, ", "), "since": lastHeard(g.Last)})
 		case g.Skew.Abs() > skewMax:
 			p.raise(alarm.GatewayClock, alarm.With{"gateway": g.Name, "time": g.Skew.Round(time.Millisecond)})
 		}
@@ -101,6 +103,20 @@ func (p *problems) gatewayProblems(unknown bool) {
 	}
 	if down > 0 && down == len(p.Cluster.Gateways) && len(p.Names.Mapped) > 0 {
 		p.raise(alarm.NoGateway, alarm.With{})
+	}
+	p.nameConflicts()
+}
+
+// nameConflicts raises one alarm for each initiator name that two hosts use, however many gateways report it.
+func (p *problems) nameConflicts() {
+	all := map[string][]string{}
+	for _, g := range p.Cluster.Gateways {
+		if g.Up {
+			maps.Copy(all, g.Conflicts)
+		}
+	}
+	for _, name := range slices.Sorted(maps.Keys(all))[:min(len(all), listMax)] {
+		p.raise(alarm.NameConflict, alarm.With{"initiator": name, "addresses": strings.Join(all[name], " and ")})
 	}
 }
 

@@ -196,6 +196,8 @@ type GatewayBeat struct {
 	From string
 	// Refusing is the limit for which the gateway refused a host within the last minute, empty for none.
 	Refusing string
+	// Conflicts has the addresses of the hosts that compete for an initiator name, by that name. It is never modified.
+	Conflicts map[string][]string
 }
 
 // Beat applies a gateway's heartbeat and returns the time until its next one. at is the gateway's wall clock,
