@@ -7,6 +7,8 @@ import (
 	"net/url"
 	"os"
 	"os/exec"
+	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"syscall"
@@ -46,6 +48,7 @@ func etcdMember(env string) int {
 		return 1
 	}
 	cfg.Name, cfg.LogLevel, cfg.UnsafeNoFsync = fmt.Sprint("m", number), "fatal", true
+	cfg.BcryptCost = 4 // a quick login
 	client, peer := memberURL(port, number, false), memberURL(port, number, true)
 	cfg.ListenClientUrls, cfg.AdvertiseClientUrls = []url.URL{client}, []url.URL{client}
 	cfg.ListenPeerUrls, cfg.AdvertisePeerUrls = []url.URL{peer}, []url.URL{peer}
@@ -119,24 +122,48 @@ func (m *processes) leader() int {
 	return -1
 }
 
+// addUser turns on authentication, and has cfg log in with the role root.
+func (m *processes) addUser(cfg *Config) {
+	t, ctx := m.t, m.t.Context()
+	c := must(clientv3.New(clientv3.Config{Endpoints: m.endpoints, Logger: zap.NewNop()}))(t)
+	defer c.Close()
+	must(c.UserAdd(ctx, "root", "secret"))(t)
+	must(c.UserGrantRole(ctx, "root", "root"))(t)
+	must(c.AuthEnable(ctx))(t)
+	cfg.EtcdUser, cfg.EtcdPasswordFile = "root", filepath.Join(t.TempDir(), "password")
+	if err := os.WriteFile(cfg.EtcdPasswordFile, []byte("secret"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+}
+
 // TestMemberIsLost loses one member of an etcd of three, in three ways, while changes are made: all are made, in the same term.
+// With users, the lost member is the one that the metaserver asks first.
 func TestMemberIsLost(t *testing.T) {
 	for _, c := range []struct {
-		name   string
-		leader bool
-		signal syscall.Signal
-	}{{"a follower hangs", false, syscall.SIGSTOP}, {"the leader hangs", true, syscall.SIGSTOP}, {"the leader dies", true, syscall.SIGKILL}} {
+		name          string
+		leader, users bool
+		signal        syscall.Signal
+	}{
+		{"a follower hangs", false, false, syscall.SIGSTOP},
+		{"the leader hangs", true, false, syscall.SIGSTOP},
+		{"the leader dies", true, false, syscall.SIGKILL},
+		{"a follower hangs, with users", false, true, syscall.SIGSTOP},
+	} {
 		t.Run(c.name, func(t *testing.T) {
 			m := startMembers(t)
 			cfg := testConfig("member")
 			cfg.Etcd = m.endpoints
-			d := start(t, cfg, Options{})
-			eventually(t, "it is active", d.Active)
-			began := d.term().Began
 			lost := m.leader()
 			if !c.leader {
 				lost = (lost + 1) % etcdMembers
 			}
+			if c.users {
+				m.addUser(&cfg)
+				cfg.Etcd = slices.Concat(m.endpoints[lost:], m.endpoints[:lost])
+			}
+			d := start(t, cfg, Options{})
+			eventually(t, "it is active", d.Active)
+			began := d.term().Began
 			admin := onlyTo(t, d.address)
 			var longest time.Duration
 			for i := range 150 {

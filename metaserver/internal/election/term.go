@@ -178,7 +178,11 @@ func (t *Term) renew(ctx context.Context) error {
 		ask = t.etcd.All
 	}
 	err := ask(ctx, t.ttl/2, func(ctx context.Context, c *clientv3.Client) error {
-		if err := t.prolong(ctx, c); err != nil {
+		err := t.prolong(ctx, c)
+		if errors.Is(err, members.ErrTokenExpired) { // usual at a member that was not asked for some minutes
+			err = t.prolong(ctx, c)
+		}
+		if err != nil {
 			return err
 		}
 		return t.check(ctx, c)

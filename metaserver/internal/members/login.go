@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"sync/atomic"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -56,11 +57,44 @@ func (l *login) unary(ctx context.Context, method string, q, r any, cc *grpc.Cli
 	return err
 }
 
-// stream uses the token that the calls before have got. A watch that etcd refuses for its token begins anew after a call.
+// stream logs in before the first stream. A watch that etcd refuses for its token starts again after a call.
 func (l *login) stream(
 	ctx context.Context, d *grpc.StreamDesc, cc *grpc.ClientConn, method string, begin grpc.Streamer, o ...grpc.CallOption,
 ) (grpc.ClientStream, error) {
-	return begin(with(ctx, l.token.Load()), d, cc, method, o...)
+	if l.o.User == "" {
+		return begin(ctx, d, cc, method, o...)
+	}
+	token := l.token.Load()
+	var err error
+	if token == nil {
+		if token, err = l.renew(ctx, cc, token); err != nil {
+			return nil, err
+		}
+	}
+	s, err := begin(with(ctx, token), d, cc, method, o...)
+	if err != nil {
+		return nil, err
+	}
+	return &loggedIn{s, l, token}, nil
+}
+
+// ErrTokenExpired ends a stream that etcd has refused for its token. The next stream logs in again.
+var ErrTokenExpired = status.Error(codes.Unavailable, "the token for etcd has expired")
+
+// loggedIn is a stream that was opened with a token.
+type loggedIn struct {
+	grpc.ClientStream
+	l     *login
+	token *string
+}
+
+func (s *loggedIn) RecvMsg(m any) error {
+	err := s.ClientStream.RecvMsg(m)
+	if stale(err, s.token) {
+		s.l.token.CompareAndSwap(s.token, nil)
+		return ErrTokenExpired
+	}
+	return err
 }
 
 func with(ctx context.Context, token *string) context.Context {
@@ -78,12 +112,12 @@ func (l *login) renew(ctx context.Context, cc *grpc.ClientConn, old *string) (*s
 	case <-ctx.Done():
 		return nil, status.FromContextError(ctx.Err()).Err()
 	}
-	if t := l.token.Load(); t != old {
+	if t := l.token.Load(); t != old && t != nil {
 		return t, nil
 	}
 	password, err := l.o.password()
 	if err != nil {
-		return nil, l.trouble.tell(err)
+		return nil, status.Error(codes.Unauthenticated, l.trouble.tell(err).Error())
 	}
 	r, err := pb.NewAuthClient(cc).Authenticate(ctx, &pb.AuthenticateRequest{Name: l.o.User, Password: password})
 	if is(err, rpctypes.ErrAuthFailed) {
@@ -112,14 +146,17 @@ func stale(err error, token *string) bool {
 	return is(err, rpctypes.ErrUserEmpty, rpctypes.ErrInvalidAuthToken, rpctypes.ErrAuthOldRevision) || *token == "" && is(err, rpctypes.ErrPermissionDenied)
 }
 
+// rootMethods need the role root of etcd.
+var rootMethods = []string{pb.KV_Compact_FullMethodName, pb.Maintenance_Defragment_FullMethodName, pb.Maintenance_Alarm_FullMethodName}
+
 // explain notes the remedy for a call that etcd has refused.
 func (l *login) explain(err error, method string) {
 	code := status.Code(err)
 	switch {
 	case err == nil:
 		l.trouble.clear()
-	case is(err, rpctypes.ErrPermissionDenied) && (method == pb.Maintenance_Defragment_FullMethodName || method == pb.Maintenance_Alarm_FullMethodName):
-		// Only root may do that, and etcd takes changes without it.
+	case is(err, rpctypes.ErrPermissionDenied) && slices.Contains(rootMethods, method):
+		// etcd takes changes without these, and package upkeep reports the refusal.
 	case is(err, rpctypes.ErrUserEmpty, rpctypes.ErrPermissionDenied) && l.o.User == "":
 		_ = l.trouble.tell(errors.New("etcd has users: set etcd-user and etcd-password-file"))
 	case is(err, rpctypes.ErrPermissionDenied):

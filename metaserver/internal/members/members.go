@@ -1,6 +1,7 @@
 package members
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -135,8 +136,9 @@ func (m *Members) Once(ctx context.Context, most time.Duration, f func(context.C
 	return err
 }
 
-// All calls f with the client of each member at once, and returns the first answer. Without an answer it returns the
-// last error after most.
+// All calls f with the client of each member concurrently. It returns at the first success, or error of f itself. A
+// refusal may concern one member only, so it is returned only if no other member succeeds within most. Without any
+// response All returns the last error.
 func (m *Members) All(ctx context.Context, most time.Duration, f func(context.Context, *clientv3.Client) error) error {
 	ctx, cancel := context.WithTimeout(ctx, most)
 	var wg sync.WaitGroup
@@ -146,13 +148,16 @@ func (m *Members) All(ctx context.Context, most time.Duration, f func(context.Co
 	for _, c := range m.clients {
 		wg.Go(func() { answers <- f(ctx, c) })
 	}
-	var err error
+	var err, refusal error
 	for range m.clients {
-		if err = <-answers; !passing(err) {
+		switch err = <-answers; {
+		case Refused(err):
+			refusal = err
+		case !passing(err):
 			return err
 		}
 	}
-	return err
+	return cmp.Or(refusal, err)
 }
 
 // Do calls f like Once, and repeats that until it has an answer or ctx ends.
