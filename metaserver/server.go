@@ -104,7 +104,7 @@ func New(cfg Config, o Options) (*Server, error) {
 		return nil, err
 	}
 	s.etcd = etcd
-	s.upkeep = upkeep.New(etcd.Whole(), cfg.Etcd, s.log)
+	s.upkeep = upkeep.New(etcd.Whole(), cfg.Etcd, s.prefix()+"/format", s.log)
 	s.election = election.New(election.Options{
 		Etcd: etcd, Prefix: s.prefix() + "/election", TTL: cfg.Lease, Log: s.log,
 		Self: election.Candidate{

@@ -402,6 +402,14 @@ groups:
         annotations:
           summary: "The file of etcd is nearly full"
           description: "If this stays, give etcd a larger --quota-backend-bytes. Run ashlar cluster status for the details."
+      - alert: AshlarEtcdNotCompacted
+        expr: "max without (instance) (ashlar_metaserver_alarms{id=\"etcd-not-compacted\"}) > 0"
+        for: 2m
+        keep_firing_for: 2m
+        labels: {id: etcd-not-compacted, severity: warning}
+        annotations:
+          summary: "The metaservers may not compact etcd"
+          description: "Run etcdctl user grant-role USER root for the etcd-user of the metaservers. Unless etcd is full already, you can instead start each member with --auto-compaction-retention=5m. Run ashlar cluster status for the details."
       - alert: AshlarEtcdFull
         expr: "max without (instance) (ashlar_metaserver_alarms{id=\"etcd-full\"}) > 0"
         for: 30s

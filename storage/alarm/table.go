@@ -296,6 +296,12 @@ var (
 			" themselves if old versions of records take it.",
 		Remedy: "If this stays, give etcd a larger --quota-backend-bytes.",
 	})
+	EtcdDenied = row(Kind{
+		ID: "etcd-not-compacted", Severity: Warning, Title: "The metaservers may not compact etcd",
+		Text: "The etcd user of the metaservers lacks the role root, so they cannot compact or defragment etcd. It grows until it refuses every change.",
+		Remedy: "Run etcdctl user grant-role USER root for the etcd-user of the metaservers. Unless etcd is full already, you can instead start " +
+			"each member with --auto-compaction-retention=5m.",
+	})
 	EtcdFull = row(Kind{
 		ID: "etcd-full", Severity: Critical, Title: "Etcd is full",
 		Text: "Etcd is full and refuses every change: nothing can be created or changed, and a host that comes to a gateway for the first time " +

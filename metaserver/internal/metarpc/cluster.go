@@ -28,6 +28,7 @@ func (a *clusterCalls) ClusterStatus(ctx context.Context, _ *metav1.ClusterStatu
 	}
 	out := a.s.picture(ctx).Status(t.Topology.Cluster(), t.Namespace, m)
 	picture.AddTrust(out, t.Credentials, a.s.o.ClearEtcd())
+	picture.AddEtcd(out, m.Etcd)
 	picture.AddAudit(out, t.Audit.Usage())
 	return out, nil
 }

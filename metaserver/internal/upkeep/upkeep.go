@@ -9,6 +9,9 @@
 //	defragment    one member after the other, when the file is at 80 % of the quota and its content at half of it, or when etcd is full
 //	disarm        the alarm NOSPACE, when there is room again
 //
+// An etcd before 3.6 does not report its quota. When it is full, it is defragmented and the alarm is disarmed on
+// trial: etcd raises it again if there is no free space. An etcd with users needs the role root for all three steps.
+//
 // Nothing in ashlar reads old versions. Other users of the same etcd lose its history after 5 minutes too.
 package upkeep
 
@@ -52,6 +55,10 @@ type Member struct {
 	Size, InUse, Quota int64
 	// Silent: it does not answer.
 	Silent bool
+	// QuotaGuessed: the member does not report its quota. Quota is DefaultQuota then, or Size while etcd is full.
+	QuotaGuessed bool
+	// Denied: etcd does not let the metaserver free space, and does not do enough by itself. It is the same for all members.
+	Denied bool
 
 	missed int
 }
@@ -61,6 +68,7 @@ func (m *Member) Full() int64 { return m.Size * 100 / m.Quota }
 
 // etcd is the part of a client that upkeep uses.
 type etcd interface {
+	Get(ctx context.Context, key string, opts ...clientv3.OpOption) (*clientv3.GetResponse, error)
 	Compact(ctx context.Context, rev int64, opts ...clientv3.CompactOption) (*clientv3.CompactResponse, error)
 	clientv3.Maintenance
 }
@@ -68,6 +76,7 @@ type etcd interface {
 // Upkeep keeps one etcd small.
 type Upkeep struct {
 	c   etcd
+	key string
 	log *zap.Logger
 
 	// Owned by Run.
@@ -75,6 +84,7 @@ type Upkeep struct {
 	inUse        int64  // the least content since the last compaction
 	compacted    int64
 	defragmented time.Time
+	rights       rights
 
 	mu      sync.Mutex
 	members []Member
@@ -87,9 +97,9 @@ type mark struct {
 	revision int64
 }
 
-// New makes an Upkeep that does nothing until Run. The client is borrowed.
-func New(c etcd, endpoints []string, log *zap.Logger) *Upkeep {
-	u := &Upkeep{c: c, log: log}
+// New makes an Upkeep that does nothing until Run. The client is borrowed, and may read key.
+func New(c etcd, endpoints []string, key string, log *zap.Logger) *Upkeep {
+	u := &Upkeep{c: c, key: key, log: log}
 	for _, e := range endpoints {
 		u.members = append(u.members, Member{Endpoint: e, Quota: DefaultQuota})
 	}
@@ -111,6 +121,7 @@ func (u *Upkeep) Run(ctx context.Context) {
 		if revision := u.look(ctx); revision > 0 {
 			u.compact(ctx, time.Now(), revision)
 			u.makeRoom(ctx, time.Now())
+			u.reportDenied()
 		}
 		select {
 		case <-ctx.Done():
@@ -143,12 +154,17 @@ func (u *Upkeep) look(ctx context.Context) int64 {
 		}
 		m.missed, m.Silent = 0, false
 		m.Size, m.InUse = r.DbSize, r.DbSizeInUse
-		if r.DbSizeQuota > 0 {
+		if m.Quota, m.QuotaGuessed = DefaultQuota, r.DbSizeQuota == 0; r.DbSizeQuota > 0 {
 			m.Quota = r.DbSizeQuota
 		}
 		revision = max(revision, r.Header.GetRevision())
 	}
 	full := revision > 0 && u.alarm(ctx)
+	for i := range members {
+		if m := &members[i]; full && m.QuotaGuessed {
+			m.Quota = max(m.Size, 1)
+		}
+	}
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	u.members = members
@@ -231,6 +247,7 @@ func (u *Upkeep) compact(ctx context.Context, now time.Time, revision int64) {
 	ctx, cancel := context.WithTimeout(ctx, 10*attempt)
 	defer cancel()
 	_, err := u.c.Compact(ctx, upTo)
+	u.afterCompact(ctx, now, upTo, err)
 	if err != nil && !errors.Is(err, rpctypes.ErrCompacted) { // by another metaserver
 		u.log.Debug("etcd is not compacted", zap.Error(err))
 		return
@@ -244,9 +261,10 @@ func (u *Upkeep) makeRoom(ctx context.Context, now time.Time) {
 	u.mu.Lock()
 	full := !u.full.IsZero() && now.Sub(u.full) >= fullFor
 	u.mu.Unlock()
-	large, helps := false, true
+	large, helps, guessed := false, true, false
 	for _, m := range members {
 		large = large || m.Full() >= largePercent
+		guessed = guessed || m.QuotaGuessed
 		helps = helps && m.InUse <= m.Quota/2
 	}
 	pause := defragPause
@@ -262,14 +280,23 @@ func (u *Upkeep) makeRoom(ctx context.Context, now time.Time) {
 		u.log.Info("etcd has room again")
 	case large && (full || helps) && now.Sub(u.defragmented) >= pause: // a full member reports a wrong size of its content
 		u.defragmented = now
-		for _, m := range members {
-			if m.Silent || m.Full() < largePercent/2 {
-				continue
-			}
-			if err := u.defragment(ctx, m.Endpoint); err != nil {
-				u.log.Warn("a member of etcd is not defragmented", zap.String("member", m.Endpoint), zap.Error(err))
-				return
-			}
+		u.defragmentAll(ctx, members)
+		if full && guessed {
+			u.log.Info("disarming the alarm of etcd, which does not report its quota: the alarm returns if etcd is still full", zap.Error(u.disarm(ctx)))
+		}
+	}
+}
+
+// defragmentAll defragments the members with large files one at a time, up to the first failure.
+func (u *Upkeep) defragmentAll(ctx context.Context, members []Member) {
+	for _, m := range members {
+		if m.Silent || m.Full() < largePercent/2 {
+			continue
+		}
+		err := u.defragment(ctx, m.Endpoint)
+		if u.rights.defragmentDenied = denied(err); err != nil {
+			u.log.Warn("a member of etcd is not defragmented", zap.String("member", m.Endpoint), zap.Error(err))
+			return
 		}
 	}
 }

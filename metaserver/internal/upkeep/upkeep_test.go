@@ -35,7 +35,7 @@ func start(t *testing.T, quota int64) (*Upkeep, *clientv3.Client) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	u := New(c, []string{client.Host}, zap.NewNop())
+	u := New(c, []string{client.Host}, "record", zap.NewNop())
 	ctx, cancel := context.WithCancel(context.Background())
 	done := make(chan struct{})
 	go func() { defer close(done); u.Run(ctx) }()
@@ -111,7 +111,7 @@ func (c *compactions) Compact(_ context.Context, revision int64, _ ...clientv3.C
 // TestRestored: an etcd that was restored from a backup, with lower revisions, is compacted as before.
 func TestRestored(t *testing.T) {
 	c := &compactions{}
-	u, now := New(c, []string{"a"}, zap.NewNop()), time.Now()
+	u, now := New(c, []string{"a"}, "record", zap.NewNop()), time.Now()
 	for _, first := range []int64{1000, 10, 500} {
 		c.last = 0
 		for i := range int64(3) {

@@ -1,0 +1,28 @@
+package picture
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/upkeep"
+	"github.com/ashlar-storage/ashlar/storage/alarm"
+)
+
+// AddEtcd adds what keeps the metaservers from maintaining etcd to the status: missing rights, and an unknown quota.
+func AddEtcd(out *metav1.ClusterStatusReply, members []upkeep.Member) {
+	if slices.ContainsFunc(members, func(m upkeep.Member) bool { return m.Denied }) {
+		addAlarms(out, []alarm.Alarm{alarm.EtcdDenied.Raise(alarm.With{})})
+	}
+	var old []string
+	for _, m := range members {
+		if m.QuotaGuessed {
+			old = append(old, m.Endpoint)
+		}
+	}
+	if len(old) > 0 {
+		out.Notes = append(out.Notes, fmt.Sprintf("Etcd at %s is older than 3.6 and does not report its quota. The metaservers assume 2 GiB, "+
+			"so a smaller quota fills up without a warning: upgrade etcd.", strings.Join(old, ", ")))
+	}
+}
