@@ -125,6 +125,8 @@ func TestDoor(t *testing.T) {
 	d.ask("/account", "do=password&password=short&again=short", 400, "12 characters", "Cookie", viewer)
 	d.ask("/account", "do=password&password=a+long+password&again=a+long+password", 303, "", "Cookie", viewer)
 	second := d.signIn("do=password&user=viewer&password=a+long+password")
+	d.ask("/account", "do=password&password=another+password&again=another+password", 403, "your current password", "Cookie", second)
+	d.ask("/account", "do=password&current=a+long+password&password=short&again=short", 400, "12 characters", "Cookie", second)
 	d.ask("/account", "do=sign-out", 403, "", "Cookie", second, "Origin", "https://example.com")
 	d.ask("/account", "do=sign-out", 303, "", "Cookie", second)
 	d.ask("/volumes", "", 303, "/sign-in", "Cookie", second)
