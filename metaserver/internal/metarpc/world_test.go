@@ -128,7 +128,7 @@ func (w *world) elect(names ...string) {
 	w.must(err)
 	store, err := metastore.Open(ctx, metastore.Options{Etcd: members.Of(w.etcd), Prefix: "/" + w.t.Name(), ElectionKey: key, Revision: put.Header.Revision, Valid: valid})
 	w.must(err)
-	t := &Term{Valid: valid, Exports: NewExports(log), Trouble: store.Trouble}
+	t := &Term{Valid: valid, Exports: NewExports(log), Trouble: store.Trouble, Audit: &store.Audit}
 	t.History, err = history.Open(ctx, store, time.Now)
 	w.must(err)
 	t.Topology, err = topology.Open(ctx, topology.Options{
