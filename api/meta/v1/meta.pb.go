@@ -4970,6 +4970,8 @@ type RegisterChunkserverRequest struct {
 	LogOrigin  uint64 `protobuf:"varint,13,opt,name=log_origin,json=logOrigin,proto3" json:"log_origin,omitempty"`
 	// newest: an administrator says that there is no newer directory than this one, whatever the metaserver has heard of.
 	Newest bool `protobuf:"varint,14,opt,name=newest,proto3" json:"newest,omitempty"`
+	// log_position as in the heartbeat, for a process that registers again. Earlier releases send none.
+	LogPosition uint64 `protobuf:"varint,15,opt,name=log_position,json=logPosition,proto3" json:"log_position,omitempty"`
 	// level is the newest one that the daemon knows. Releases of the first level tell none.
 	Level uint32 `protobuf:"varint,50,opt,name=level,proto3" json:"level,omitempty"`
 	// The newest mark that a metaserver gave: how far its records had come.
@@ -5106,6 +5108,13 @@ func (x *RegisterChunkserverRequest) GetNewest() bool {
 	return false
 }
 
+func (x *RegisterChunkserverRequest) GetLogPosition() uint64 {
+	if x != nil {
+		return x.LogPosition
+	}
+	return 0
+}
+
 func (x *RegisterChunkserverRequest) GetLevel() uint32 {
 	if x != nil {
 		return x.Level
@@ -5202,8 +5211,10 @@ type ChunkserverHeartbeatRequest struct {
 	Links   *Links     `protobuf:"bytes,18,opt,name=links,proto3" json:"links,omitempty"`
 	Figures *Figures   `protobuf:"bytes,19,opt,name=figures,proto3" json:"figures,omitempty"`
 	Scrub   *Scrubbing `protobuf:"bytes,20,opt,name=scrub,proto3" json:"scrub,omitempty"`
-	Level   uint32     `protobuf:"varint,50,opt,name=level,proto3" json:"level,omitempty"`    // as in RegisterChunkserverRequest
-	History []byte     `protobuf:"bytes,30,opt,name=history,proto3" json:"history,omitempty"` // as in RegisterChunkserverRequest
+	// stopping: this is the last heartbeat of a process that stops in order. The chunkserver is down from now on.
+	Stopping bool   `protobuf:"varint,21,opt,name=stopping,proto3" json:"stopping,omitempty"`
+	Level    uint32 `protobuf:"varint,50,opt,name=level,proto3" json:"level,omitempty"`    // as in RegisterChunkserverRequest
+	History  []byte `protobuf:"bytes,30,opt,name=history,proto3" json:"history,omitempty"` // as in RegisterChunkserverRequest
 	// keeps_records: the chunkserver knows ChunkserverHeartbeatReply.records.
 	KeepsRecords  bool `protobuf:"varint,40,opt,name=keeps_records,json=keepsRecords,proto3" json:"keeps_records,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -5378,6 +5389,13 @@ func (x *ChunkserverHeartbeatRequest) GetScrub() *Scrubbing {
 		return x.Scrub
 	}
 	return nil
+}
+
+func (x *ChunkserverHeartbeatRequest) GetStopping() bool {
+	if x != nil {
+		return x.Stopping
+	}
+	return false
 }
 
 func (x *ChunkserverHeartbeatRequest) GetLevel() uint32 {
@@ -8276,7 +8294,7 @@ const file_api_meta_v1_meta_proto_rawDesc = "" +
 	"\aaddress\x18\x03 \x01(\tR\aaddress\x12\x18\n" +
 	"\aversion\x18\x04 \x01(\tR\aversion\x12\x14\n" +
 	"\x05level\x18\x05 \x01(\rR\x05level\x12\x0e\n" +
-	"\x02up\x18\x06 \x01(\bR\x02up\"\xad\x03\n" +
+	"\x02up\x18\x06 \x01(\bR\x02up\"\xd0\x03\n" +
 	"\x1aRegisterChunkserverRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x1d\n" +
 	"\n" +
@@ -8296,13 +8314,14 @@ const file_api_meta_v1_meta_proto_rawDesc = "" +
 	"\x03run\x18\f \x01(\x04R\x03run\x12\x1d\n" +
 	"\n" +
 	"log_origin\x18\r \x01(\x04R\tlogOrigin\x12\x16\n" +
-	"\x06newest\x18\x0e \x01(\bR\x06newest\x12\x14\n" +
+	"\x06newest\x18\x0e \x01(\bR\x06newest\x12!\n" +
+	"\flog_position\x18\x0f \x01(\x04R\vlogPosition\x12\x14\n" +
 	"\x05level\x182 \x01(\rR\x05level\x12\x18\n" +
 	"\ahistory\x18\x1e \x01(\fR\ahistory\"I\n" +
 	"\x18RegisterChunkserverReply\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x1d\n" +
 	"\n" +
-	"cluster_id\x18\x02 \x01(\fR\tclusterId\"\xb9\x06\n" +
+	"cluster_id\x18\x02 \x01(\fR\tclusterId\"\xd5\x06\n" +
 	"\x1bChunkserverHeartbeatRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x1d\n" +
 	"\n" +
@@ -8330,7 +8349,8 @@ const file_api_meta_v1_meta_proto_rawDesc = "" +
 	"\flog_position\x18\x11 \x01(\x04R\vlogPosition\x12+\n" +
 	"\x05links\x18\x12 \x01(\v2\x15.ashlar.meta.v1.LinksR\x05links\x121\n" +
 	"\afigures\x18\x13 \x01(\v2\x17.ashlar.meta.v1.FiguresR\afigures\x12/\n" +
-	"\x05scrub\x18\x14 \x01(\v2\x19.ashlar.meta.v1.ScrubbingR\x05scrub\x12\x14\n" +
+	"\x05scrub\x18\x14 \x01(\v2\x19.ashlar.meta.v1.ScrubbingR\x05scrub\x12\x1a\n" +
+	"\bstopping\x18\x15 \x01(\bR\bstopping\x12\x14\n" +
 	"\x05level\x182 \x01(\rR\x05level\x12\x18\n" +
 	"\ahistory\x18\x1e \x01(\fR\ahistory\x12#\n" +
 	"\rkeeps_records\x18( \x01(\bR\fkeepsRecords\"\xb8\x04\n" +
