@@ -192,7 +192,7 @@ func register(ctx context.Context, meta Meta, i *Identity, c Config, capacity in
 		Pool: c.Pool, Zone: c.Zone, Server: c.Server, Version: c.Version, Level: uint32(level.Newest), Capacity: uint64(max(capacity, 0)),
 		Generation: i.Generation(), History: i.history.told(),
 	}
-	req.Run, req.LogOrigin, _ = i.origin.told()
+	req.Run, req.LogOrigin, req.LogPosition = i.origin.told()
 	req.Newest = i.origin.newest != ""
 	if cluster != [16]byte{} {
 		req.ClusterId = cluster[:]
@@ -276,6 +276,11 @@ func (b *Beat) Run(ctx context.Context) error {
 	return nil
 }
 
+// restartFirst follows the refusal of a second registration. A metaserver that ignores the position in it takes a sound
+// directory for an older copy.
+const restartFirst = ". Before you change the directory, restart the chunkserver once: a metaserver of an earlier release may refuse " +
+	"a running chunkserver by mistake"
+
 // once sends one heartbeat and hands its answer on. It does not wait for the disk. It returns the time until the next
 // heartbeat.
 func (b *Beat) once(ctx context.Context) (time.Duration, error) {
@@ -284,11 +289,11 @@ func (b *Beat) once(ctx context.Context) (time.Duration, error) {
 	r, err := b.meta.ChunkserverHeartbeat(ctx, b.report())
 	switch status.Code(err) {
 	case codes.NotFound:
-		// The metaserver does not know this chunkserver: its store may have been rolled back. The copysets stay as
-		// they are.
+		// The metaserver does not know this chunkserver: its store may have been rolled back, or the machine has
+		// rejoined. The copysets stay as they are.
 		again := register(ctx, b.meta, b.id, b.cfg, b.cfg.Disk().Capacity)
 		if status.Code(again) == codes.PermissionDenied {
-			return interval, &RefusedError{Text: status.Convert(again).Message()}
+			return interval, &RefusedError{Text: status.Convert(again).Message() + restartFirst}
 		}
 		return interval, errors.Join(err, again)
 	case codes.Unauthenticated: // the cluster is closed, and this machine would never hear of that

@@ -24,6 +24,9 @@ type Trace struct {
 	// Origin is the position of the raft log at the start of the process, or at an earlier start if no metaserver has
 	// accepted the directory since. Position is the present one.
 	Origin, Position uint64
+	// OriginOnly: the present position is not reported, and Position is Origin. Earlier releases register so, also a
+	// process that has written since its start. Its next heartbeat has the position.
+	OriginOnly bool
 	// Generation rises with each start and each minute. 0: not told.
 	Generation uint64
 	// From is the machine of the process. It is empty when the machine is unknown: each metaserver sees another
@@ -41,8 +44,12 @@ type Known struct {
 	From       string               `json:"from,omitempty"`
 }
 
-// take applies the trace of the process that uses the directory.
+// take applies the trace of the process that uses the directory. A trace that was overtaken since it was judged is
+// ignored: it would put a process that has exited in the place of the running one, which would then count as a copy.
 func (k *Known) take(tr *Trace) {
+	if k.older(tr) != nil {
+		return
+	}
 	k.Run, k.Generation = tr.Run, max(k.Generation, tr.Generation)
 	k.Position = max(k.Position, tr.Position)
 	if tr.From != "" {
@@ -61,6 +68,8 @@ func (k *Known) older(tr *Trace) error {
 	switch {
 	case tr.Generation != 0 && tr.Generation < k.Generation:
 		what = "generation"
+	case tr.Run == k.Run && tr.OriginOnly:
+		return nil
 	case tr.Run != 0 && at < k.Position:
 		what = "raft log"
 	default:

@@ -45,7 +45,10 @@ func (n *node) RegisterChunkserver(ctx context.Context, r *metav1.RegisterChunks
 		ID: layout.ChunkserverID(r.GetId()), Cluster: cluster, Address: r.GetAddress(), AdminAddress: r.GetAdminAddress(),
 		Pool: r.GetPool(), Zone: r.GetZone(), Server: r.GetServer(), Version: r.GetVersion(), Capacity: r.GetCapacity(),
 		Level: level.Told(r.GetLevel()), Elsewhere: trustrpc.Elsewhere(ctx), Newest: r.GetNewest(),
-		Trace: directory.Trace{Run: r.GetRun(), Origin: r.GetLogOrigin(), Position: r.GetLogOrigin(), Generation: r.GetGeneration(), From: machine(ctx)},
+		Trace: directory.Trace{
+			Run: r.GetRun(), Origin: r.GetLogOrigin(), Position: max(r.GetLogOrigin(), r.GetLogPosition()), OriginOnly: r.GetLogPosition() == 0,
+			Generation: r.GetGeneration(), From: machine(ctx),
+		},
 	}
 	if len(r.GetUuid()) != len(reg.UUID) {
 		return nil, refuse.As(refuse.Invalid, "a chunkserver's uuid has %d bytes, not %d", len(reg.UUID), len(r.GetUuid()))

@@ -200,8 +200,9 @@ func (r *Registration) check(cluster ClusterID) error {
 	case r.Address == "":
 		return refuse.As(refuse.Invalid, "a chunkserver registers with the address at which others reach it")
 	case r.Cluster != ClusterID{} && r.Cluster != cluster:
-		return refuse.As(refuse.Foreign, "the disk belongs to cluster %s, this is cluster %s: connect the chunkserver to its own metaservers, "+
-			"or give it an empty directory", r.Cluster, cluster)
+		return refuse.As(refuse.Foreign, "the disk belongs to cluster %s, this is cluster %s: connect the chunkserver to its own metaservers. "+
+			"If they have lost their metadata, keep the disk as it is and restore the metadata (ashlar cluster restore). "+
+			"To add a chunkserver to this cluster, use another directory", r.Cluster, cluster)
 	}
 	for _, f := range []string{r.Address, r.AdminAddress, r.Pool, r.Zone, r.Server, r.Version} {
 		if len(f) > nameMax {

@@ -1,0 +1,54 @@
+package metaserver
+
+import (
+	"testing"
+	"time"
+
+	"google.golang.org/grpc/codes"
+
+	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/directory"
+	"github.com/ashlar-storage/ashlar/storage/level"
+)
+
+// TestSecondRegistration: a process whose log has grown registers again, with its position or, as earlier releases do,
+// without. Older copies are still refused.
+func TestSecondRegistration(t *testing.T) {
+	t.Parallel()
+	d := start(t, testConfig("second-registration"), Options{Raiser: &world{}})
+	eventually(t, "the metaserver is active", d.Active)
+	node := dial(t, d.address).Node()
+	register := func(run, origin, position uint64) error {
+		_, err := node.RegisterChunkserver(t.Context(), &metav1.RegisterChunkserverRequest{
+			Uuid: append(make([]byte, 15), 1), Address: "127.0.0.1:1", Level: uint32(level.Newest), Run: run, LogOrigin: origin, LogPosition: position,
+		})
+		return err
+	}
+	beat := func(position uint64) error {
+		_, err := node.ChunkserverHeartbeat(t.Context(), &metav1.ChunkserverHeartbeatRequest{
+			Id: 1, Level: uint32(level.Newest), Run: 11, LogOrigin: 100, LogPosition: position,
+		})
+		return err
+	}
+	for i, err := range []error{register(11, 100, 100), beat(150), register(11, 100, 0), beat(150), register(11, 100, 160)} {
+		if err != nil {
+			t.Fatalf("call %d: %v", i, err)
+		}
+	}
+	wantCode(t, register(11, 100, 155), codes.PermissionDenied, "older copy") // the machine was set back with the process
+	wantCode(t, beat(155), codes.PermissionDenied, "older copy")
+	wantCode(t, register(12, 100, 0), codes.PermissionDenied, "older copy")
+	wantCode(t, register(12, 100, 900), codes.PermissionDenied, "older copy")
+}
+
+// TestOvertakenHeartbeat: a heartbeat of the previous process, which is applied late, does not make the running process a copy.
+func TestOvertakenHeartbeat(t *testing.T) {
+	t.Parallel()
+	var d directory.Directory
+	running, now := &directory.Trace{Run: 12, Origin: 100, Position: 150}, time.Now()
+	d.Heard(running, now)
+	d.Heard(&directory.Trace{Run: 11, Origin: 50, Position: 100}, now)
+	if err := d.Judge(directory.Claim{Trace: running, Now: now}); err != nil {
+		t.Error(err)
+	}
+}
