@@ -254,7 +254,7 @@ func refusedLog(dir string, err error) error {
 //
 //  1. heartbeat: no more orders, and no copies of records are asked for
 //  2. disk: it hands leadership over too
-//  3. leadership is handed over, so that others serve at once
+//  3. leadership is handed over, so that others serve at once; then the stop is reported to the metaserver
 //  4. scrub, compaction and sweep: they repair, move and free blocks through multiraft
 //  5. the servers of streams and of gRPC: no more requests, messages or images come in; answers that wait are sent
 //  6. chunkrpc's readers: no request waits for them any more
@@ -275,6 +275,7 @@ func (s *Server) serve(ctx context.Context, p *parts) error {
 	disk.run(func(ctx context.Context) error { p.disk.Run(ctx); return nil })
 	rpc.run(func(ctx context.Context) error { p.rpc.Run(ctx); return nil })
 	listener.run(p.listen)
+	var beats *heartbeat.Beat
 	unregister, err := s.register(p)
 	if err == nil {
 		err = s.found(ctx, p)
@@ -284,8 +285,8 @@ func (s *Server) serve(ctx context.Context, p *parts) error {
 			if p.records = newRecords(s.opts.FS, s.cfg.Dir, s.log); p.records != nil {
 				copies.run(func(ctx context.Context) error { p.records.run(ctx, p.meta); return nil })
 			}
-			b := heartbeat.New(p.meta.Node(), p.host, p.id, s.beatConfig(p))
-			beat.run(b.Run)
+			beats = heartbeat.New(p.meta.Node(), p.host, p.id, s.beatConfig(p))
+			beat.run(beats.Run)
 		}
 		scrubber.run(func(ctx context.Context) error { p.scrub.Run(ctx); return nil })
 		compactor.run(func(ctx context.Context) error { p.compact.Run(ctx); return nil })
@@ -304,6 +305,9 @@ func (s *Server) serve(ctx context.Context, p *parts) error {
 	_ = copies.stop()
 	_ = disk.stop()
 	handOver(p.host)
+	if beats != nil && !errors.As(err, new(*heartbeat.RefusedError)) {
+		beats.ReportStop()
+	}
 	_ = scrubber.stop()
 	_ = compactor.stop()
 	_ = sweeper.stop()

@@ -87,6 +87,7 @@ func (n *node) ChunkserverHeartbeat(ctx context.Context, r *metav1.ChunkserverHe
 		ID: layout.ChunkserverID(r.GetId()), Cluster: cluster, Address: r.GetAddress(), AdminAddress: r.GetAdminAddress(),
 		Version: r.GetVersion(), Level: level.Told(r.GetLevel()), Time: wall(r.GetTimeUnixMs()), Capacity: r.GetCapacity(), Used: r.GetUsed(),
 		DiskError: r.GetDiskError(), Disk: picture.DiskHealth(r.GetDisk()), Space: picture.DiskSpace(r.GetSpace()), Revision: r.GetElectionRevision(),
+		Stopping: r.GetStopping(),
 		Trace: directory.Trace{
 			Run: r.GetRun(), Origin: r.GetLogOrigin(), Position: r.GetLogPosition(), Generation: r.GetGeneration(), From: machine(ctx),
 		},

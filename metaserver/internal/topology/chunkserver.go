@@ -76,6 +76,8 @@ type server struct {
 	skew     skew.Skew
 	revision int64
 	strays   int
+	// stopped is the last process that has reported its stop (directory.Trace.Run).
+	stopped uint64
 	// missing has the time since when a chunkserver has not reported a copyset that it should have.
 	missing map[layout.CopysetID]time.Time
 }
@@ -163,15 +165,21 @@ func (ss *Chunkservers) downs(now time.Time) (changed bool) {
 		if !s.up || now.Sub(s.beat) <= ss.t.o.DownAfter {
 			continue
 		}
-		s.up, changed = false, true
-		ss.t.planner.hurryLocked()
+		changed = true
 		ss.t.o.Log.Warn("chunkserver down", zap.Uint64("chunkserver", uint64(s.rec.ID)), zap.Duration("silent", now.Sub(s.beat)))
-		clear(s.missing)
-		for id := range s.copysets {
-			ss.t.Copysets.lead(ss.t.Copysets.get(id))
-		}
+		ss.down(s)
 	}
 	return changed
+}
+
+// down marks a chunkserver as down. The caller holds the lock.
+func (ss *Chunkservers) down(s *server) {
+	s.up = false
+	ss.t.planner.hurryLocked()
+	clear(s.missing)
+	for id := range s.copysets {
+		ss.t.Copysets.lead(ss.t.Copysets.get(id))
+	}
 }
 
 // Registration is the message of a chunkserver at its start.
@@ -358,6 +366,8 @@ type Beat struct {
 	// Revision is the highest election revision that the chunkserver has persisted.
 	Revision int64
 	Copysets []CopysetReport
+	// Stopping: this is the last heartbeat of a process that stops in order.
+	Stopping bool
 }
 
 // CopysetReport is the part of a heartbeat about one copyset.
@@ -403,7 +413,14 @@ func (ss *Chunkservers) Heartbeat(ctx context.Context, b *Beat) (Advice, error) 
 		ss.mu.Unlock()
 		return Advice{}, refuse.As(refuse.NotFound, "chunkserver %d is not registered: register first", b.ID)
 	}
-	changed := ss.take(s, b)
+	if ss.overtaken(s, b) {
+		ss.mu.Unlock()
+		return Advice{}, nil
+	}
+	changed := ss.take(s, b) || b.Stopping
+	if b.Stopping {
+		ss.stop(s, b.Run)
+	}
 	a := Advice{Orders: ss.t.Copysets.orders(s), Slow: s.slow.Slow(), Copied: s.dir.Copied(b.Generation)}
 	a.Interval = ss.interval(s, a.Orders)
 	ss.mu.Unlock()
