@@ -199,7 +199,7 @@ func TestScrubVersions(t *testing.T) {
 			f[0].GetBlock() != 20 || f[0].GetChunk() != 2 || f[0].GetVolume() != 9 || !f[0].GetRepaired() {
 			t.Fatalf("chunkserver %d: %v", id, r)
 		}
-		if n := b.copies(id, special, false); n != 1 {
+		if n := b.copies(id, special, false); n != 2 { // the old place is repaired too
 			t.Errorf("chunkserver %d has %d copies of the repaired block", id, n)
 		}
 	}
