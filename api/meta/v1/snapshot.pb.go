@@ -542,7 +542,9 @@ type DeleteSnapshotRequest struct {
 	Volumes []string `protobuf:"bytes,1,rep,name=volumes,proto3" json:"volumes,omitempty"`
 	Name    string   `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
 	// unrecorded deletes, in the place of a name, the versions that copysets have and the records have not.
-	Unrecorded    bool `protobuf:"varint,3,opt,name=unrecorded,proto3" json:"unrecorded,omitempty"`
+	Unrecorded bool `protobuf:"varint,3,opt,name=unrecorded,proto3" json:"unrecorded,omitempty"`
+	// force deletes a snapshot that an export holds. The export fails.
+	Force         bool `protobuf:"varint,4,opt,name=force,proto3" json:"force,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -594,6 +596,13 @@ func (x *DeleteSnapshotRequest) GetName() string {
 func (x *DeleteSnapshotRequest) GetUnrecorded() bool {
 	if x != nil {
 		return x.Unrecorded
+	}
+	return false
+}
+
+func (x *DeleteSnapshotRequest) GetForce() bool {
+	if x != nil {
+		return x.Force
 	}
 	return false
 }
@@ -653,7 +662,11 @@ type Schedule struct {
 	LastUnixMs int64  `protobuf:"varint,4,opt,name=last_unix_ms,json=lastUnixMs,proto3" json:"last_unix_ms,omitempty"`
 	NextUnixMs int64  `protobuf:"varint,5,opt,name=next_unix_ms,json=nextUnixMs,proto3" json:"next_unix_ms,omitempty"`
 	// error says why the last attempt has failed.
-	Error         string `protobuf:"bytes,6,opt,name=error,proto3" json:"error,omitempty"`
+	Error string `protobuf:"bytes,6,opt,name=error,proto3" json:"error,omitempty"`
+	// These are as in SetScheduleRequest. time_of_day and time_zone are empty for a schedule at multiples of every_seconds in UTC.
+	EveryMonths   uint32 `protobuf:"varint,7,opt,name=every_months,json=everyMonths,proto3" json:"every_months,omitempty"`
+	TimeOfDay     string `protobuf:"bytes,8,opt,name=time_of_day,json=timeOfDay,proto3" json:"time_of_day,omitempty"`
+	TimeZone      string `protobuf:"bytes,9,opt,name=time_zone,json=timeZone,proto3" json:"time_zone,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -730,14 +743,42 @@ func (x *Schedule) GetError() string {
 	return ""
 }
 
-// SetScheduleRequest takes volumes out of their schedules, and gives them a common one unless every_seconds is 0.
+func (x *Schedule) GetEveryMonths() uint32 {
+	if x != nil {
+		return x.EveryMonths
+	}
+	return 0
+}
+
+func (x *Schedule) GetTimeOfDay() string {
+	if x != nil {
+		return x.TimeOfDay
+	}
+	return ""
+}
+
+func (x *Schedule) GetTimeZone() string {
+	if x != nil {
+		return x.TimeZone
+	}
+	return ""
+}
+
+// SetScheduleRequest takes volumes out of their schedules, and gives them a common one unless every_seconds and every_months are 0.
 type SetScheduleRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Volumes       []string               `protobuf:"bytes,1,rep,name=volumes,proto3" json:"volumes,omitempty"`
-	EverySeconds  uint64                 `protobuf:"varint,2,opt,name=every_seconds,json=everySeconds,proto3" json:"every_seconds,omitempty"`
-	Keep          string                 `protobuf:"bytes,3,opt,name=keep,proto3" json:"keep,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	state        protoimpl.MessageState `protogen:"open.v1"`
+	Volumes      []string               `protobuf:"bytes,1,rep,name=volumes,proto3" json:"volumes,omitempty"`
+	EverySeconds uint64                 `protobuf:"varint,2,opt,name=every_seconds,json=everySeconds,proto3" json:"every_seconds,omitempty"`
+	Keep         string                 `protobuf:"bytes,3,opt,name=keep,proto3" json:"keep,omitempty"`
+	// every_months, 1 to 12, overrides every_seconds. Snapshots are taken on the first day of the month.
+	EveryMonths uint32 `protobuf:"varint,4,opt,name=every_months,json=everyMonths,proto3" json:"every_months,omitempty"`
+	// time_of_day is HH:MM (default 00:00), time_zone an IANA name (default UTC). They need an interval of whole days or months.
+	TimeOfDay string `protobuf:"bytes,5,opt,name=time_of_day,json=timeOfDay,proto3" json:"time_of_day,omitempty"`
+	TimeZone  string `protobuf:"bytes,6,opt,name=time_zone,json=timeZone,proto3" json:"time_zone,omitempty"`
+	// Without delete_snapshots the call is refused if the new schedule would delete snapshots that are kept now.
+	DeleteSnapshots bool `protobuf:"varint,7,opt,name=delete_snapshots,json=deleteSnapshots,proto3" json:"delete_snapshots,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *SetScheduleRequest) Reset() {
@@ -791,6 +832,34 @@ func (x *SetScheduleRequest) GetKeep() string {
 	return ""
 }
 
+func (x *SetScheduleRequest) GetEveryMonths() uint32 {
+	if x != nil {
+		return x.EveryMonths
+	}
+	return 0
+}
+
+func (x *SetScheduleRequest) GetTimeOfDay() string {
+	if x != nil {
+		return x.TimeOfDay
+	}
+	return ""
+}
+
+func (x *SetScheduleRequest) GetTimeZone() string {
+	if x != nil {
+		return x.TimeZone
+	}
+	return ""
+}
+
+func (x *SetScheduleRequest) GetDeleteSnapshots() bool {
+	if x != nil {
+		return x.DeleteSnapshots
+	}
+	return false
+}
+
 type ListSchedulesRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	unknownFields protoimpl.UnknownFields
@@ -828,8 +897,12 @@ func (*ListSchedulesRequest) Descriptor() ([]byte, []int) {
 }
 
 type ListSchedulesReply struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Schedules     []*Schedule            `protobuf:"bytes,1,rep,name=schedules,proto3" json:"schedules,omitempty"`
+	state     protoimpl.MessageState `protogen:"open.v1"`
+	Schedules []*Schedule            `protobuf:"bytes,1,rep,name=schedules,proto3" json:"schedules,omitempty"`
+	// expiring has VOLUME@NAME of the existing snapshots that the new schedule will delete. Only SetSchedule sets it.
+	Expiring []string `protobuf:"bytes,2,rep,name=expiring,proto3" json:"expiring,omitempty"`
+	// extended is false for an older metaserver, which ignores the fields of SetScheduleRequest from every_months on.
+	Extended      bool `protobuf:"varint,3,opt,name=extended,proto3" json:"extended,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -869,6 +942,20 @@ func (x *ListSchedulesReply) GetSchedules() []*Schedule {
 		return x.Schedules
 	}
 	return nil
+}
+
+func (x *ListSchedulesReply) GetExpiring() []string {
+	if x != nil {
+		return x.Expiring
+	}
+	return nil
+}
+
+func (x *ListSchedulesReply) GetExtended() bool {
+	if x != nil {
+		return x.Extended
+	}
+	return false
 }
 
 // DiffSnapshotsRequest names snapshots by their cuts, so that a name that is given again changes no answer.
@@ -1063,7 +1150,12 @@ type ReadSnapshotRequest struct {
 	VolumeId uint64                 `protobuf:"varint,1,opt,name=volume_id,json=volumeId,proto3" json:"volume_id,omitempty"`
 	Cut      uint64                 `protobuf:"varint,2,opt,name=cut,proto3" json:"cut,omitempty"`
 	// ranges are 256 at most, with 4 MiB in all. Each begins at a multiple of 4096. Change.data has no meaning.
-	Ranges        []*Change `protobuf:"bytes,3,rep,name=ranges,proto3" json:"ranges,omitempty"`
+	Ranges []*Change `protobuf:"bytes,3,rep,name=ranges,proto3" json:"ranges,omitempty"`
+	// hold is a random name of the export, up to 64 letters and digits. Each call holds the snapshot against deletion for the next 2 minutes;
+	// a call without ranges does only that. A call without a name holds it for 30 minutes, and only against schedules.
+	Hold string `protobuf:"bytes,4,opt,name=hold,proto3" json:"hold,omitempty"`
+	// release ends the named hold, and reads nothing.
+	Release       bool `protobuf:"varint,5,opt,name=release,proto3" json:"release,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1117,6 +1209,20 @@ func (x *ReadSnapshotRequest) GetRanges() []*Change {
 		return x.Ranges
 	}
 	return nil
+}
+
+func (x *ReadSnapshotRequest) GetHold() string {
+	if x != nil {
+		return x.Hold
+	}
+	return ""
+}
+
+func (x *ReadSnapshotRequest) GetRelease() bool {
+	if x != nil {
+		return x.Release
+	}
+	return false
 }
 
 type ReadSnapshotReply struct {
@@ -1209,15 +1315,16 @@ const file_api_meta_v1_snapshot_proto_rawDesc = "" +
 	"\x13ShowSnapshotRequest\x12\x16\n" +
 	"\x06volume\x18\x01 \x01(\tR\x06volume\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x19\n" +
-	"\bno_space\x18\x03 \x01(\bR\anoSpace\"e\n" +
+	"\bno_space\x18\x03 \x01(\bR\anoSpace\"{\n" +
 	"\x15DeleteSnapshotRequest\x12\x18\n" +
 	"\avolumes\x18\x01 \x03(\tR\avolumes\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x1e\n" +
 	"\n" +
 	"unrecorded\x18\x03 \x01(\bR\n" +
-	"unrecorded\"@\n" +
+	"unrecorded\x12\x14\n" +
+	"\x05force\x18\x04 \x01(\bR\x05force\"@\n" +
 	"\x13DeleteSnapshotReply\x12)\n" +
-	"\x10pending_copysets\x18\x01 \x03(\x04R\x0fpendingCopysets\"\xb7\x01\n" +
+	"\x10pending_copysets\x18\x01 \x03(\x04R\x0fpendingCopysets\"\x97\x02\n" +
 	"\bSchedule\x12\x18\n" +
 	"\avolumes\x18\x01 \x03(\tR\avolumes\x12#\n" +
 	"\revery_seconds\x18\x02 \x01(\x04R\feverySeconds\x12\x12\n" +
@@ -1226,14 +1333,23 @@ const file_api_meta_v1_snapshot_proto_rawDesc = "" +
 	"lastUnixMs\x12 \n" +
 	"\fnext_unix_ms\x18\x05 \x01(\x03R\n" +
 	"nextUnixMs\x12\x14\n" +
-	"\x05error\x18\x06 \x01(\tR\x05error\"g\n" +
+	"\x05error\x18\x06 \x01(\tR\x05error\x12!\n" +
+	"\fevery_months\x18\a \x01(\rR\veveryMonths\x12\x1e\n" +
+	"\vtime_of_day\x18\b \x01(\tR\ttimeOfDay\x12\x1b\n" +
+	"\ttime_zone\x18\t \x01(\tR\btimeZone\"\xf2\x01\n" +
 	"\x12SetScheduleRequest\x12\x18\n" +
 	"\avolumes\x18\x01 \x03(\tR\avolumes\x12#\n" +
 	"\revery_seconds\x18\x02 \x01(\x04R\feverySeconds\x12\x12\n" +
-	"\x04keep\x18\x03 \x01(\tR\x04keep\"\x16\n" +
-	"\x14ListSchedulesRequest\"L\n" +
+	"\x04keep\x18\x03 \x01(\tR\x04keep\x12!\n" +
+	"\fevery_months\x18\x04 \x01(\rR\veveryMonths\x12\x1e\n" +
+	"\vtime_of_day\x18\x05 \x01(\tR\ttimeOfDay\x12\x1b\n" +
+	"\ttime_zone\x18\x06 \x01(\tR\btimeZone\x12)\n" +
+	"\x10delete_snapshots\x18\a \x01(\bR\x0fdeleteSnapshots\"\x16\n" +
+	"\x14ListSchedulesRequest\"\x84\x01\n" +
 	"\x12ListSchedulesReply\x126\n" +
-	"\tschedules\x18\x01 \x03(\v2\x18.ashlar.meta.v1.ScheduleR\tschedules\"o\n" +
+	"\tschedules\x18\x01 \x03(\v2\x18.ashlar.meta.v1.ScheduleR\tschedules\x12\x1a\n" +
+	"\bexpiring\x18\x02 \x03(\tR\bexpiring\x12\x1a\n" +
+	"\bextended\x18\x03 \x01(\bR\bextended\"o\n" +
 	"\x14DiffSnapshotsRequest\x12\x1b\n" +
 	"\tvolume_id\x18\x01 \x01(\x04R\bvolumeId\x12\x12\n" +
 	"\x04from\x18\x02 \x01(\x04R\x04from\x12\x0e\n" +
@@ -1245,11 +1361,13 @@ const file_api_meta_v1_snapshot_proto_rawDesc = "" +
 	"\x06Change\x12\x16\n" +
 	"\x06offset\x18\x01 \x01(\x04R\x06offset\x12\x16\n" +
 	"\x06length\x18\x02 \x01(\x04R\x06length\x12\x12\n" +
-	"\x04data\x18\x03 \x01(\bR\x04data\"t\n" +
+	"\x04data\x18\x03 \x01(\bR\x04data\"\xa2\x01\n" +
 	"\x13ReadSnapshotRequest\x12\x1b\n" +
 	"\tvolume_id\x18\x01 \x01(\x04R\bvolumeId\x12\x10\n" +
 	"\x03cut\x18\x02 \x01(\x04R\x03cut\x12.\n" +
-	"\x06ranges\x18\x03 \x03(\v2\x16.ashlar.meta.v1.ChangeR\x06ranges\";\n" +
+	"\x06ranges\x18\x03 \x03(\v2\x16.ashlar.meta.v1.ChangeR\x06ranges\x12\x12\n" +
+	"\x04hold\x18\x04 \x01(\tR\x04hold\x12\x18\n" +
+	"\arelease\x18\x05 \x01(\bR\arelease\";\n" +
 	"\x11ReadSnapshotReply\x12\x12\n" +
 	"\x04data\x18\x01 \x01(\fR\x04data\x12\x12\n" +
 	"\x04crcs\x18\x02 \x03(\aR\x04crcs*\x82\x01\n" +
