@@ -38,13 +38,19 @@ func (a *Server) DiffSnapshots(ctx context.Context, r *metav1.DiffSnapshotsReque
 
 // ReadSnapshot implements metav1.AdminServer.
 func (a *Server) ReadSnapshot(ctx context.Context, r *metav1.ReadSnapshotRequest) (*metav1.ReadSnapshotReply, error) {
-	t := a.Term(ctx)
+	t, snapshot := a.Term(ctx), layout.Base{Volume: layout.VolumeID(r.GetVolumeId()), Version: r.GetCut()}
+	if r.GetRelease() {
+		return &metav1.ReadSnapshotReply{}, t.Namespace.Snapshots.Holds.Release(ctx, snapshot, r.GetHold())
+	}
 	v, err := a.versionOf(ctx, r.GetVolumeId(), r.GetCut())
 	if err == nil {
 		err = a.readers.note(reader{metastore.CallerOf(ctx), r.GetVolumeId(), r.GetCut()}, func() error { return t.Audit.Note(ctx) })
 	}
-	if err != nil {
-		return nil, err
+	if err == nil {
+		err = t.Namespace.Snapshots.Holds.Hold(ctx, snapshot, r.GetHold())
+	}
+	if err != nil || len(r.GetRanges()) == 0 {
+		return &metav1.ReadSnapshotReply{}, err
 	}
 	var ranges []versions.Change
 	for _, c := range r.GetRanges() {

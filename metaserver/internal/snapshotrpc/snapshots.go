@@ -134,7 +134,11 @@ func (a *Server) DeleteSnapshot(ctx context.Context, r *metav1.DeleteSnapshotReq
 	if r.GetUnrecorded() {
 		return a.deleteUnrecorded(ctx, r)
 	}
-	untold, err := a.Term(ctx).Namespace.Snapshots.Delete(ctx, r.GetVolumes(), r.GetName())
+	remove := a.Term(ctx).Namespace.Snapshots.Delete
+	if r.GetForce() {
+		remove = a.Term(ctx).Namespace.Snapshots.ForceDelete
+	}
+	untold, err := remove(ctx, r.GetVolumes(), r.GetName())
 	if a.Term(ctx).Repeated(err) {
 		err = nil
 	}

@@ -28,8 +28,17 @@ const (
 )
 
 // Delete deletes the snapshot with a name of each volume, or of none. It returns the copysets that have not been told
-// after a short while.
+// after a short while. It refuses a snapshot that an export holds.
 func (s *Snapshots) Delete(ctx context.Context, volumes []string, name string) ([]layout.CopysetID, error) {
+	return s.remove(ctx, volumes, name, false)
+}
+
+// ForceDelete is Delete without regard to exports.
+func (s *Snapshots) ForceDelete(ctx context.Context, volumes []string, name string) ([]layout.CopysetID, error) {
+	return s.remove(ctx, volumes, name, true)
+}
+
+func (s *Snapshots) remove(ctx context.Context, volumes []string, name string, force bool) ([]layout.CopysetID, error) {
 	var gone []*Record
 	err := s.update(ctx, func(x *metastore.Tx) error {
 		all, err := s.named(volumes)
@@ -40,6 +49,9 @@ func (s *Snapshots) Delete(ctx context.Context, volumes []string, name string) (
 			}
 			if s.o.Volumes.Awaited(r.Version()) {
 				return refuse.As(refuse.State, "a clone or a rollback from %s@%s is under way: try again in a moment", v.Name, name)
+			}
+			if err := s.Holds.refusal(v, r); err != nil && !force {
+				return err
 			}
 			gone = append(gone, r.in(Deleting))
 			s.put(x, gone[len(gone)-1])

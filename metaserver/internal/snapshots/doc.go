@@ -1,7 +1,8 @@
 // Package snapshots keeps the snapshots of volumes, and their schedules. Package storage/cut has the cut and its proof.
 //
-//	Snapshots   table "snapshot"   key VOLUME/CUT   Record
-//	Schedules   table "schedule"   key ID           Schedule
+//	Snapshots   table "snapshot"   key VOLUME/CUT        Record
+//	Schedules   table "schedule"   key ID                Schedule
+//	Holds       table "hold"       key VOLUME/CUT/NAME   hold
 //
 // The table "ids" has the next free numbers under the key "snapshots". All changes go through the Writer of the
 // namespace. So a volume is not resized, deleted or sanitized between the check of a snapshot and its record.
@@ -20,4 +21,5 @@
 //  3. DROP is sent only for a record that can not become ready any more. So a record that is cutting at the begin of a
 //     term counts as deleting, and a failed cut needs no transaction before its DROP.
 //  4. A record stays until each of its copysets has answered DROP, or until its volume is gone for good.
+//  5. A schedule deletes no snapshot that an export holds. A call does so only with force.
 package snapshots

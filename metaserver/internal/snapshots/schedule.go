@@ -232,7 +232,8 @@ func (cs *Schedules) prune(ctx context.Context, id uint64) (err error) {
 	return err
 }
 
-// expired returns the snapshots that the rules of a schedule do not keep; c may be nil. The caller holds the turn.
+// expired returns the snapshots that the rules of a schedule do not keep and that are not in use; c may be nil.
+// The caller holds the turn.
 func (cs *Schedules) expired(c *Schedule) (out []*Record) {
 	if c == nil {
 		return nil
@@ -244,7 +245,7 @@ func (cs *Schedules) expired(c *Schedule) (out []*Record) {
 			times[i] = time.UnixMilli(r.CreatedUnixMs)
 		}
 		for i, stays := range c.Keep.Stay(times) {
-			if !stays && !cs.s.o.Volumes.Awaited(own[i].Version()) {
+			if !stays && !cs.s.o.Volumes.Awaited(own[i].Version()) && cs.s.Holds.holder(own[i], true) == nil {
 				out = append(out, own[i])
 			}
 		}

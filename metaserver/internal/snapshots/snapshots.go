@@ -21,6 +21,7 @@ import (
 const (
 	snapshotTable = "snapshot"
 	scheduleTable = "schedule"
+	holdTable     = "hold"
 )
 
 // Limits.
@@ -121,6 +122,7 @@ type ids struct {
 // Snapshots has the snapshots of all volumes. It is safe for use by several goroutines.
 type Snapshots struct {
 	Schedules *Schedules
+	Holds     *Holds
 
 	o       Options
 	ids     *metastore.IDs[ids]
@@ -158,7 +160,7 @@ type Summary struct {
 func Open(ctx context.Context, o Options) (*Snapshots, error) {
 	s := &Snapshots{o: o}
 	s.mu.RWMutex, s.mu.volumes, s.mu.uses = &o.Writer.RWMutex, map[layout.VolumeID]*list{}, Uses{}
-	s.cutter, s.dropper, s.Schedules = newCutter(s), newDropper(s), newSchedules(s)
+	s.cutter, s.dropper, s.Schedules, s.Holds = newCutter(s), newDropper(s), newSchedules(s), newHolds(s)
 	var err error
 	if s.ids, err = metastore.LoadIDs(ctx, o.Store, "snapshots", ids{Cut: 1, Schedule: 1}); err != nil {
 		return nil, err
@@ -170,13 +172,13 @@ func Open(ctx context.Context, o Options) (*Snapshots, error) {
 		s.setLocked(r, true)
 		return nil
 	})
-	return s, cmp.Or(err, s.Schedules.load(ctx))
+	return s, cmp.Or(err, s.Schedules.load(ctx), s.Holds.load(ctx))
 }
 
 // Run takes and deletes snapshots until ctx ends. It returns when all its goroutines have ended.
 func (s *Snapshots) Run(ctx context.Context) error {
 	g, ctx := errgroup.WithContext(ctx)
-	for _, run := range []func(context.Context) error{s.cutter.run, s.dropper.run, s.Schedules.run} {
+	for _, run := range []func(context.Context) error{s.cutter.run, s.dropper.run, s.Schedules.run, s.Holds.run} {
 		g.Go(func() error { return run(ctx) })
 	}
 	return g.Wait()
