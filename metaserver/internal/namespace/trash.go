@@ -147,7 +147,7 @@ func (t *Trash) Delete(ctx context.Context, q Deletion) (Deleted, error) {
 			return refuse.As(refuse.State, "volume %q has snapshots (%d): delete them first (ashlar volume snapshot list %s), or with the volume (--with-snapshots)",
 				name, n, name)
 		}
-		if err := cmp.Or(t.n.uncut(old), t.n.unawaited(old, q.Now)); err != nil {
+		if err := cmp.Or(t.n.uncut(old), t.n.unawaited(old, q.Now), t.n.Snapshots.Holds.Unheld(old.ID)); err != nil {
 			return err
 		}
 		if q.Now || old.Clone.Preparing() || t.n.o.TrashKeep == 0 || old.Doubt == DoubtDeleted {

@@ -67,6 +67,11 @@ func export() *cobra.Command {
 			if err != nil {
 				return err
 			}
+			release, err := hold(ctx, s, m)
+			if err != nil {
+				return err
+			}
+			defer release()
 			x := &exporter{s: s, m: m, out: exportOut{Snapshot: args[0], File: args[1], SizeBytes: m.GetSize()}}
 			if args[1] == "-" {
 				err = x.toStream(ctx)
