@@ -32,12 +32,16 @@ func Snapshot(v *snapshots.Volume, r *snapshots.Record, counted *versions.Counte
 
 // Schedules returns the message of schedules.
 func Schedules(all []snapshots.Planned) *metav1.ListSchedulesReply {
-	out := &metav1.ListSchedulesReply{}
+	out := &metav1.ListSchedulesReply{Extended: true}
 	for _, c := range all {
-		out.Schedules = append(out.Schedules, &metav1.Schedule{
+		m := &metav1.Schedule{
 			Volumes: c.Names, EverySeconds: uint64(c.Every / time.Second), Keep: c.Keep.String(),
 			LastUnixMs: c.LastUnixMs, NextUnixMs: c.Next(time.Now()).UnixMilli(), Error: c.Failure,
-		})
+		}
+		if k := c.Calendar; k != nil {
+			m.EveryMonths, m.TimeOfDay, m.TimeZone = uint32(k.Months), k.At(), k.Zone
+		}
+		out.Schedules = append(out.Schedules, m)
 	}
 	return out
 }

@@ -57,14 +57,23 @@ func (k Keep) String() string {
 	return strings.Join(rules, ",")
 }
 
+// Reach returns about how far back the rules keep snapshots that are taken at an interval.
+func (k Keep) Reach(every time.Duration) (most time.Duration) {
+	const day = 24 * time.Hour
+	for u, length := range [len(units)]time.Duration{0, time.Hour, day, 7 * day, 31 * day} {
+		most = max(most, time.Duration(k[u])*max(length, every))
+	}
+	return most
+}
+
 // Stay tells which snapshots stay. taken has their times, in the order in which they were taken. The last one always
-// stays. Periods are those of UTC, and a week begins on Monday.
+// stays. Days, weeks and months are those of the times' location, and a week begins on Monday.
 func (k Keep) Stay(taken []time.Time) []bool {
 	stay := make([]bool, len(taken))
 	var seen [len(units)]map[int64]bool
 	for i, t := range slices.Backward(taken) {
-		t = t.UTC()
-		day := t.Unix() / (24 * 3600)
+		_, offset := t.Zone()
+		day := (t.Unix() + int64(offset)) / (24 * 3600)
 		periods := [len(units)]int64{int64(i), t.Unix() / 3600, day, (day + 3) / 7, int64(t.Year())*12 + int64(t.Month())}
 		for u, p := range periods {
 			if seen[u] == nil {

@@ -174,17 +174,23 @@ func (a *Server) deleteUnrecorded(ctx context.Context, r *metav1.DeleteSnapshotR
 // SetSchedule implements metav1.AdminServer.
 func (a *Server) SetSchedule(ctx context.Context, r *metav1.SetScheduleRequest) (*metav1.ListSchedulesReply, error) {
 	s := a.Term(ctx).Namespace.Snapshots.Schedules
-	every := time.Duration(min(r.GetEverySeconds(), math.MaxInt32)) * time.Second
-	if every != 0 {
-		if err := a.Term(ctx).Leveled(level.Snapshots, "snapshots", func() error { return s.Check(r.GetVolumes(), every, r.GetKeep()) }); err != nil {
+	p := &snapshots.Plan{
+		Volumes: r.GetVolumes(), Every: time.Duration(min(r.GetEverySeconds(), math.MaxInt32)) * time.Second, Months: int(r.GetEveryMonths()),
+		At: r.GetTimeOfDay(), Zone: r.GetTimeZone(), Keep: r.GetKeep(), Delete: r.GetDeleteSnapshots(),
+	}
+	if p.Every != 0 || p.Months != 0 {
+		if err := a.Term(ctx).Leveled(level.Snapshots, "snapshots", func() error { return s.Check(p) }); err != nil {
 			return nil, err
 		}
 	}
-	if err := s.Set(ctx, r.GetVolumes(), every, r.GetKeep()); err != nil && !a.Term(ctx).Repeated(err) {
+	expiring, err := s.Set(ctx, p)
+	if err != nil && !a.Term(ctx).Repeated(err) {
 		return nil, err
 	}
-	others := func(p snapshots.Planned) bool { return !slices.Contains(p.Names, r.GetVolumes()[0]) }
-	return picture.Schedules(slices.DeleteFunc(s.List(), others)), nil
+	others := func(c snapshots.Planned) bool { return len(p.Volumes) == 0 || !slices.Contains(c.Names, p.Volumes[0]) }
+	out := picture.Schedules(slices.DeleteFunc(s.List(), others))
+	out.Expiring = expiring
+	return out, nil
 }
 
 // ListSchedules implements metav1.AdminServer.

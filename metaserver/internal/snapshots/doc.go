@@ -2,6 +2,7 @@
 //
 //	Snapshots   table "snapshot"   key VOLUME/CUT        Record
 //	Schedules   table "schedule"   key ID                Schedule
+//	            table "calendar"   key ID                Calendar
 //	Holds       table "hold"       key VOLUME/CUT/NAME   hold
 //
 // The table "ids" has the next free numbers under the key "snapshots". All changes go through the Writer of the

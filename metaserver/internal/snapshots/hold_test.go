@@ -24,7 +24,7 @@ func TestScheduleSparesAHeldSnapshot(t *testing.T) {
 	for name, life := range map[string]time.Duration{"export": holdLife, "": unnamedLife} {
 		t.Run("hold-"+name, func(t *testing.T) {
 			r := newRig(t)
-			r.must(r.Schedules.Set(t.Context(), []string{"a"}, time.Minute, "1"))
+			r.must(r.schedule(time.Minute, "1", "a"))
 			r.runAt(0)
 			b := layout.Base{Volume: 1, Version: 1}
 			r.must(r.Holds.Hold(t.Context(), b, name))

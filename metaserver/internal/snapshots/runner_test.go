@@ -41,9 +41,9 @@ func TestStuckSchedulesDelayNoOthers(t *testing.T) {
 		return errSilent
 	})
 	for i := range stuck {
-		r.must(r.Schedules.Set(t.Context(), []string{fmt.Sprint("far", farFirst+i)}, time.Minute, "5"))
+		r.must(r.schedule(time.Minute, "5", fmt.Sprint("far", farFirst+i)))
 	}
-	r.must(r.Schedules.Set(t.Context(), []string{"a"}, time.Minute, "5"))
+	r.must(r.schedule(time.Minute, "5", "a"))
 	r.eventually("all schedules start", func() bool { return attempts.Load() >= stuck && r.has("a", "auto-20261201-000000") })
 	r.ahead.Store(int64(time.Minute))
 	r.eventually("the next snapshot", func() bool { return r.has("a", "auto-20261201-000100") })

@@ -29,20 +29,53 @@ type Schedule struct {
 	Keep    retention.Keep    `json:"keep"`
 	// LastUnixMs is when it took its last snapshot, 0 before the first.
 	LastUnixMs int64 `json:"last_unix_ms,omitempty"`
+	// Calendar is nil for a schedule at multiples of Every in UTC.
+	Calendar *Calendar `json:"-"`
 }
 
-// Next returns when the next snapshot is due. Time is cut into periods of Every, and each period gets one snapshot. So
-// missed periods are not made up for.
+// period returns the last scheduled time up to t, and the first one after t.
+func (c *Schedule) period(t time.Time) (start, end time.Time) {
+	if c.Calendar != nil {
+		return c.Calendar.period(t, c.Every)
+	}
+	return t.Truncate(c.Every), t.Truncate(c.Every).Add(c.Every)
+}
+
+// location returns the time zone of the days, weeks and months in the rules.
+func (c *Schedule) location() *time.Location {
+	if c.Calendar != nil {
+		return c.Calendar.location
+	}
+	return time.UTC
+}
+
+// Next returns when the next snapshot is due. Each period gets one snapshot, so missed periods are not made up for.
 func (c *Schedule) Next(now time.Time) time.Time {
-	if period := now.Truncate(c.Every); c.LastUnixMs != 0 && period.Equal(time.UnixMilli(c.LastUnixMs).Truncate(c.Every)) {
-		return period.Add(c.Every)
+	start, end := c.period(now)
+	if last := time.UnixMilli(c.LastUnixMs); c.LastUnixMs != 0 && !last.Before(start) && last.Before(end) {
+		return end
 	}
 	return now
+}
+
+// Plan asks for a schedule, or with neither Every nor Months for none.
+type Plan struct {
+	Volumes []string
+	// Months overrides Every.
+	Every  time.Duration
+	Months int
+	// At is a time of day, Zone an IANA name. Both may be empty.
+	At, Zone string
+	Keep     string
+	// Delete: the schedule may delete snapshots that are kept now.
+	Delete bool
 }
 
 // Schedules has the schedules. A volume is in one schedule at most.
 type Schedules struct {
 	s *Snapshots
+	// orphans are the keys of calendars without a schedule. The turn guards them.
+	orphans []string
 	// slots has a token for each schedule that has just started.
 	slots chan struct{}
 	mu    struct {
@@ -67,60 +100,94 @@ func newSchedules(s *Snapshots) *Schedules {
 }
 
 func (cs *Schedules) load(ctx context.Context) error {
-	return metastore.LoadAll(ctx, cs.s.o.Store, scheduleTable, func(_ string, c *Schedule) error {
-		cs.mu.all[c.ID] = c
+	byKey := map[string]*Schedule{}
+	err := metastore.LoadAll(ctx, cs.s.o.Store, scheduleTable, func(key string, c *Schedule) error {
+		cs.mu.all[c.ID], byKey[key] = c, c
+		return nil
+	})
+	if err != nil {
+		return err
+	}
+	return metastore.LoadAll(ctx, cs.s.o.Store, calendarTable, func(key string, k *Calendar) error {
+		if byKey[key] == nil { // an older metaserver has removed the schedule
+			cs.orphans = append(cs.orphans, key)
+			return nil
+		}
+		var err error
+		if k.location, err = time.LoadLocation(k.Zone); err != nil {
+			cs.s.o.Log.Error("the time zone of a schedule is unknown, so it runs in UTC: update the package tzdata", zap.String("zone", k.Zone))
+			k.location = time.UTC
+		}
+		byKey[key].Calendar = k
 		return nil
 	})
 }
 
+func (c *Schedule) key() string { return fmt.Sprintf("%016x", c.ID) }
+
 // put adds a schedule to x, or its removal if it has no volumes.
 func (cs *Schedules) put(x *metastore.Tx, c *Schedule) {
-	key := fmt.Sprintf("%016x", c.ID)
 	if len(c.Volumes) == 0 {
-		x.Delete(scheduleTable, key)
+		x.Delete(scheduleTable, c.key())
 	} else {
-		x.Put(scheduleTable, key, c)
+		x.Put(scheduleTable, c.key(), c)
 	}
 	x.Apply(func() {
 		delete(cs.mu.failed, c.ID)
 		if cs.mu.all[c.ID] = c; len(c.Volumes) == 0 {
 			delete(cs.mu.all, c.ID)
+			if c.Calendar != nil { // a transaction has no room for the calendars of VolumesMax schedules
+				cs.orphans = append(cs.orphans, c.key())
+			}
 		}
 	})
 }
 
-// Check returns the refusal that Set would give, or nil.
-func (cs *Schedules) Check(volumes []string, every time.Duration, keep string) error {
+// Check returns the refusal of a plan that is not valid, or nil.
+func (cs *Schedules) Check(p *Plan) error {
+	c, err := p.schedule()
+	if err != nil {
+		return err
+	}
 	cs.mu.RLock()
 	defer cs.mu.RUnlock()
-	_, err := cs.make(volumes, every, keep)
-	return err
+	return cs.resolve(c, p.Volumes)
 }
 
-// make returns a schedule without an id. The caller holds the turn or the lock.
-func (cs *Schedules) make(volumes []string, every time.Duration, keep string) (*Schedule, error) {
-	all, err := cs.s.named(volumes)
-	c := &Schedule{Every: every}
-	for _, v := range all {
-		c.Volumes = append(c.Volumes, v.Map.Volume)
-	}
-	switch {
-	case err != nil || every == 0:
-	case every < everyMin || every > everyMax:
-		err = refuse.As(refuse.Invalid, "a schedule can not take a snapshot every %v: give a time from a minute to a year", every)
+// schedule returns the schedule of a plan, without id and volumes.
+func (p *Plan) schedule() (c *Schedule, err error) {
+	c = &Schedule{Every: cmp.Or(time.Duration(p.Months)*month, p.Every)}
+	switch c.Calendar, err = newCalendar(p); {
+	case err != nil || c.Every == 0:
+	case c.Every < everyMin || c.Every > everyMax:
+		err = refuse.As(refuse.Invalid, "a schedule can not take a snapshot every %v: give a time from a minute to a year", c.Every)
 	default:
-		c.Keep, err = retention.Parse(keep)
+		c.Keep, err = retention.Parse(p.Keep)
 	}
 	return c, err
 }
 
-// Set takes volumes out of their schedules, and gives them a common one unless every is 0. Their snapshots stay.
-func (cs *Schedules) Set(ctx context.Context, volumes []string, every time.Duration, keep string) error {
-	return cs.s.update(ctx, func(x *metastore.Tx) error {
-		c, err := cs.make(volumes, every, keep)
-		if err != nil {
+// resolve gives a new schedule its volumes. The caller holds the turn or the lock.
+func (cs *Schedules) resolve(c *Schedule, volumes []string) error {
+	all, err := cs.s.named(volumes)
+	for _, v := range all {
+		c.Volumes = append(c.Volumes, v.Map.Volume)
+	}
+	return err
+}
+
+// Set takes volumes out of their schedules, and gives them a common one if the plan has an interval. It returns the names of the existing
+// snapshots that the new schedule will delete.
+func (cs *Schedules) Set(ctx context.Context, p *Plan) (expiring []string, err error) {
+	c, err := p.schedule()
+	if err != nil {
+		return nil, err
+	}
+	err = cs.s.update(ctx, func(x *metastore.Tx) error {
+		if err := cs.resolve(c, p.Volumes); err != nil {
 			return err
 		}
+		cs.sweep(x)
 		named := func(id layout.VolumeID) bool { return slices.Contains(c.Volumes, id) }
 		for _, old := range cs.mu.all {
 			if !slices.ContainsFunc(old.Volumes, named) {
@@ -133,14 +200,30 @@ func (cs *Schedules) Set(ctx context.Context, volumes []string, every time.Durat
 			rest.Volumes = slices.DeleteFunc(slices.Clone(old.Volumes), named)
 			cs.put(x, &rest)
 		}
-		if every != 0 {
-			ids := cs.s.ids.In(x)
-			c.ID = ids.Schedule
-			ids.Schedule++
-			cs.put(x, c)
+		if c.Every == 0 {
+			return nil
+		}
+		var lost []string
+		if expiring, lost = cs.expiring(c); len(lost) > 0 && !p.Delete {
+			return lossRefusal(lost)
+		}
+		ids := cs.s.ids.In(x)
+		c.ID = ids.Schedule
+		ids.Schedule++
+		if cs.put(x, c); c.Calendar != nil {
+			x.Put(calendarTable, c.key(), c.Calendar)
 		}
 		return nil
 	})
+	return expiring, err
+}
+
+// sweep adds the removal of one calendar without a schedule to x.
+func (cs *Schedules) sweep(x *metastore.Tx) {
+	if len(cs.orphans) > 0 {
+		x.Delete(calendarTable, cs.orphans[0])
+		x.Apply(func() { cs.orphans = cs.orphans[1:] })
+	}
 }
 
 // Planned is a schedule with the names of its volumes outside the trash.
@@ -194,7 +277,8 @@ func (cs *Schedules) serve(ctx context.Context, c *Schedule) error {
 	now := cs.s.o.Now()
 	cs.mu.RLock()
 	q := &Request{Volumes: cs.names(c), Name: "auto-" + now.UTC().Format("20060102-150405"), scheduled: true}
-	q.Call = fmt.Sprintf("schedule %d at %d", c.ID, now.Truncate(c.Every).Unix())
+	start, _ := c.period(now)
+	q.Call = fmt.Sprintf("schedule %d at %d", c.ID, start.Unix())
 	taken := slices.ContainsFunc(c.Volumes, func(id layout.VolumeID) bool {
 		return slices.ContainsFunc(cs.s.of(id), func(r *Record) bool { return r.Request == q.Call && r.State == Ready })
 	})
@@ -230,25 +314,4 @@ func (cs *Schedules) prune(ctx context.Context, id uint64) (err error) {
 		})
 	}
 	return err
-}
-
-// expired returns the snapshots that the rules of a schedule do not keep and that are not in use; c may be nil.
-// The caller holds the turn.
-func (cs *Schedules) expired(c *Schedule) (out []*Record) {
-	if c == nil {
-		return nil
-	}
-	for _, id := range c.Volumes {
-		own := slices.DeleteFunc(slices.Clone(cs.s.of(id)), func(r *Record) bool { return !r.Scheduled || r.State != Ready })
-		times := make([]time.Time, len(own))
-		for i, r := range own {
-			times[i] = time.UnixMilli(r.CreatedUnixMs)
-		}
-		for i, stays := range c.Keep.Stay(times) {
-			if !stays && !cs.s.o.Volumes.Awaited(own[i].Version()) && cs.s.Holds.holder(own[i], true) == nil {
-				out = append(out, own[i])
-			}
-		}
-	}
-	return out
 }

@@ -21,6 +21,7 @@ import (
 const (
 	snapshotTable = "snapshot"
 	scheduleTable = "schedule"
+	calendarTable = "calendar"
 	holdTable     = "hold"
 )
 

@@ -141,6 +141,11 @@ func (r *rig) create(name, call string, volumes ...string) error {
 	return err
 }
 
+func (r *rig) schedule(every time.Duration, keep string, volumes ...string) error {
+	_, err := r.Schedules.Set(r.t.Context(), &Plan{Volumes: volumes, Every: every, Keep: keep})
+	return err
+}
+
 // settles waits until the records are as wanted, and the copysets have that many versions.
 func (r *rig) settles(want string, versions int) {
 	r.t.Helper()
@@ -272,7 +277,7 @@ func TestRefusals(t *testing.T) {
 	if _, _, _, err := r.Show("a", "s1"); err != nil {
 		t.Error(err)
 	}
-	r.refused(r.Schedules.Set(t.Context(), []string{"a"}, time.Second, "1"), "from a minute to a year")
+	r.refused(r.schedule(time.Second, "1", "a"), "from a minute to a year")
 }
 
 // TestUnrecorded: only versions without a record are deleted. The records of a volume that is gone go too.
@@ -295,12 +300,12 @@ func TestUnrecorded(t *testing.T) {
 func TestSchedule(t *testing.T) {
 	r := newRig(t)
 	r.must(r.create("mine", "", "a"))
-	r.must(r.Schedules.Set(t.Context(), []string{"a", "b"}, time.Hour, "2"))
+	r.must(r.schedule(time.Hour, "2", "a", "b"))
 	r.settles("a@mine 1 ready, a@auto-20261201-000000 2 ready, b@auto-20261201-000000 2 ready", 6)
 	r.term()
 	r.ahead.Store(int64(59 * time.Minute))
 	r.Schedules.work(t.Context())
-	r.must(r.Schedules.Set(t.Context(), []string{"b"}, 0, ""))
+	r.must(r.schedule(0, "", "b"))
 	r.ahead.Store(int64(5 * time.Hour))
 	const left = "a@mine 1 ready, a@auto-20261201-000000 2 ready, a@auto-20261201-050000 3 ready, b@auto-20261201-000000 2 ready"
 	r.settles(left, 8)

@@ -1,0 +1,116 @@
+package snapshots
+
+import (
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/retention"
+	"github.com/ashlar-storage/ashlar/storage/layout"
+)
+
+// TestCalendarTimes follows a schedule from its first snapshot on. Each day has one snapshot, also when its time is skipped or repeated.
+func TestCalendarTimes(t *testing.T) {
+	const la, berlin = "America/Los_Angeles", "Europe/Berlin"
+	for _, tc := range []struct {
+		plan        Plan
+		first, want string
+	}{
+		{Plan{Every: day, At: "02:30", Zone: la}, "2027-03-13 01:00", "Mar 13 02:30 -0800, Mar 14 03:00 -0700, Mar 15 02:30 -0700"},
+		{Plan{Every: day, At: "2:30", Zone: berlin}, "2027-03-27 12:00", "Mar 28 03:00 +0200, Mar 29 02:30 +0200, Mar 30 02:30 +0200"},
+		{Plan{Every: day, At: "01:30", Zone: la}, "2027-11-06 12:00", "Nov 7 01:30 -0700, Nov 8 01:30 -0800, Nov 9 01:30 -0800"},
+		{Plan{Every: day, Zone: "America/Havana"}, "2027-03-13 12:00", "Mar 14 01:00 -0400, Mar 15 00:00 -0400, Mar 16 00:00 -0400"},
+		{Plan{Every: 7 * day}, "2027-01-01 12:00", "Jan 4 00:00 +0000, Jan 11 00:00 +0000, Jan 18 00:00 +0000"},
+		{Plan{Every: 7 * day, At: "23:00", Zone: la}, "2027-03-08 22:00", "Mar 8 23:00 -0800, Mar 15 23:00 -0700, Mar 22 23:00 -0700"},
+		{Plan{Months: 1}, "2027-12-31 12:00", "Jan 1 00:00 +0000, Feb 1 00:00 +0000, Mar 1 00:00 +0000"},
+		{Plan{Months: 3, At: "03:00", Zone: "Asia/Kolkata"}, "2027-01-01 02:00", "Jan 1 03:00 +0530, Apr 1 03:00 +0530, Jul 1 03:00 +0530"},
+	} {
+		tc.plan.Keep = "1"
+		c, err := tc.plan.schedule()
+		if err != nil {
+			t.Fatal(err)
+		}
+		now, err := time.ParseInLocation("2006-01-02 15:04", tc.first, c.location())
+		if err != nil {
+			t.Fatal(err)
+		}
+		var got []string
+		for range 3 {
+			c.LastUnixMs = now.UnixMilli()
+			next := c.Next(now)
+			if before := next.Add(-time.Second); !c.Next(before).Equal(next) || !c.Next(next).Equal(next) {
+				t.Errorf("%+v: the schedule is not due exactly at %v", tc.plan, next)
+			}
+			now, got = next, append(got, next.In(c.location()).Format("Jan 2 15:04 -0700"))
+		}
+		if strings.Join(got, ", ") != tc.want {
+			t.Errorf("%+v: %q, want %s", tc.plan, got, tc.want)
+		}
+	}
+}
+
+func TestCalendarRefusals(t *testing.T) {
+	for _, tc := range []struct {
+		plan Plan
+		want string
+	}{
+		{Plan{Months: 13}, "give 1 to 12"},
+		{Plan{Every: time.Hour, At: "02:00"}, "whole days"},
+		{Plan{Zone: "UTC"}, "whole days"},
+		{Plan{Every: day, At: "24:00"}, "not a time of day"},
+		{Plan{Every: day, Zone: "Pacific Time"}, "not a time zone"},
+		{Plan{Every: day, Zone: "Local"}, "not a time zone"},
+		{Plan{Every: day, Zone: "localtime"}, "not a time zone"},
+	} {
+		if _, err := tc.plan.schedule(); err == nil || !strings.Contains(err.Error(), tc.want) {
+			t.Errorf("%+v: %v, want %s", tc.plan, err, tc.want)
+		}
+	}
+}
+
+// TestRulesUseTheLocalDay: at the start of daylight saving two local days at 16:30 fall on one day of UTC. Both snapshots stay.
+func TestRulesUseTheLocalDay(t *testing.T) {
+	c, err := (&Plan{Every: day, At: "16:30", Zone: "America/Los_Angeles", Keep: "7d"}).schedule()
+	if err != nil {
+		t.Fatal(err)
+	}
+	first := time.Date(2027, 3, 14, 0, 30, 0, 0, time.UTC)
+	if gone := c.unkept([]*Record{{Scheduled: true, CreatedUnixMs: first.UnixMilli()}}, first.Add(23*time.Hour)); len(gone) != 0 {
+		t.Error("the snapshot of the day before is deleted")
+	}
+}
+
+// TestCalendarOutlastsAnOlderMetaserver: one that knows no calendars finds an interval, and does not lose the calendar when it runs the schedule.
+func TestCalendarOutlastsAnOlderMetaserver(t *testing.T) {
+	type older struct {
+		ID         uint64            `json:"id"`
+		Volumes    []layout.VolumeID `json:"volumes"`
+		Every      time.Duration     `json:"every"`
+		Keep       retention.Keep    `json:"keep"`
+		LastUnixMs int64             `json:"last_unix_ms,omitempty"`
+	}
+	r := newRig(t)
+	_, err := r.Schedules.Set(t.Context(), &Plan{Volumes: []string{"a"}, Months: 1, At: "02:00", Zone: "Europe/Berlin", Keep: "12mo"})
+	r.must(err)
+	r.runAt(0)
+	rewrite := func(f func(x *metastore.Tx, key string, c *older)) {
+		r.must(metastore.LoadAll(t.Context(), r.o.Store, scheduleTable, func(key string, c *older) error {
+			if c.Every != 30*day {
+				t.Errorf("an older metaserver runs the schedule every %v", c.Every)
+			}
+			return r.update(t.Context(), func(x *metastore.Tx) error { f(x, key, c); return nil })
+		}))
+		r.term()
+	}
+	rewrite(func(x *metastore.Tx, key string, c *older) { x.Put(scheduleTable, key, c) })
+	if next := r.Schedules.List()[0].Next(r.o.Now()); !next.Equal(r.o.Now().Add(time.Hour)) {
+		t.Errorf("the next snapshot is due at %v", next)
+	}
+	rewrite(func(x *metastore.Tx, key string, _ *older) { x.Delete(scheduleTable, key) })
+	r.must(r.schedule(0, "", "a"))
+	r.must(metastore.LoadAll(t.Context(), r.o.Store, calendarTable, func(key string, _ *Calendar) error {
+		t.Errorf("the calendar %s outlasts its schedule", key)
+		return nil
+	}))
+}

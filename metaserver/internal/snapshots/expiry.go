@@ -1,0 +1,96 @@
+package snapshots
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/ashlar-storage/ashlar/metaserver/internal/refuse"
+	"github.com/ashlar-storage/ashlar/storage/layout"
+)
+
+// namedMax is the number of things that a refusal names.
+const namedMax = 20
+
+// unkept returns the scheduled snapshots among records that the rules do not keep, once snapshots at the later times have followed.
+func (c *Schedule) unkept(records []*Record, later ...time.Time) (out []*Record) {
+	own := slices.DeleteFunc(slices.Clone(records), func(r *Record) bool { return !r.Scheduled })
+	var times []time.Time
+	for _, r := range own {
+		times = append(times, time.UnixMilli(r.CreatedUnixMs).In(c.location()))
+	}
+	for _, t := range later {
+		times = append(times, t.In(c.location()))
+	}
+	for i, stays := range c.Keep.Stay(times)[:len(own)] {
+		if !stays {
+			out = append(out, own[i])
+		}
+	}
+	return out
+}
+
+// expired returns the snapshots that the rules of a schedule do not keep and that are not in use; c may be nil. The caller holds the turn.
+func (cs *Schedules) expired(c *Schedule) (out []*Record) {
+	if c == nil {
+		return nil
+	}
+	for _, id := range c.Volumes {
+		for _, r := range c.unkept(slices.DeleteFunc(slices.Clone(cs.s.of(id)), func(r *Record) bool { return r.State != Ready })) {
+			if !cs.s.o.Volumes.Awaited(r.Version()) && cs.s.Holds.holder(r, true) == nil {
+				out = append(out, r)
+			}
+		}
+	}
+	return out
+}
+
+// expiring returns the names of the snapshots that a new schedule will delete: with its next snapshot, or with the following ones because
+// its rules do not reach as far back as the present ones. lost are those among them that the present schedule of the volume does not
+// delete with its own next snapshot. The caller holds the turn.
+func (cs *Schedules) expiring(c *Schedule) (all, lost []string) {
+	now, reach := cs.s.o.Now(), c.Keep.Reach(c.Every)
+	for _, id := range c.Volumes {
+		records := slices.DeleteFunc(slices.Clone(cs.s.of(id)), func(r *Record) bool { return r.State != Ready && r.State != Cutting })
+		next, shorter := c.unkept(records, c.Next(now)), true
+		var anyway []*Record
+		if old := cs.of(id); old != nil {
+			anyway, shorter = old.unkept(records, old.Next(now)), reach < old.Keep.Reach(old.Every)
+		}
+		for _, r := range records {
+			if beyond := shorter && r.Scheduled && now.Sub(time.UnixMilli(r.CreatedUnixMs)) > reach; !beyond && !slices.Contains(next, r) {
+				continue
+			}
+			name := cs.s.o.Volumes.Get(id).Name + "@" + r.Name
+			if all = append(all, name); !slices.Contains(anyway, r) {
+				lost = append(lost, name)
+			}
+		}
+	}
+	return all, lost
+}
+
+// of returns the schedule of a volume, or nil. The caller holds the turn or the lock.
+func (cs *Schedules) of(id layout.VolumeID) *Schedule {
+	for _, c := range cs.mu.all {
+		if slices.Contains(c.Volumes, id) {
+			return c
+		}
+	}
+	return nil
+}
+
+// lossRefusal refuses a schedule that would delete snapshots.
+func lossRefusal(lost []string) error {
+	return refuse.As(refuse.State, "the new schedule would delete snapshots that are kept now (%d): %s. A volume has one schedule, whose rules apply "+
+		"to all its scheduled snapshots. Nothing was changed: give --keep rules that keep them, or add --delete-snapshots", len(lost), few(lost))
+}
+
+// few lists up to namedMax names, and counts the others.
+func few(names []string) string {
+	if len(names) > namedMax {
+		return fmt.Sprintf("%s and %d more", strings.Join(names[:namedMax], ", "), len(names)-namedMax)
+	}
+	return strings.Join(names, ", ")
+}
