@@ -1,6 +1,9 @@
 package namespace
 
 import (
+	"maps"
+	"slices"
+
 	"github.com/ashlar-storage/ashlar/metaserver/internal/clones"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/refuse"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/schedule"
@@ -25,6 +28,10 @@ func (s snapshotted) Get(id layout.VolumeID) *snapshots.Volume {
 		return nil
 	}
 	return &snapshots.Volume{Name: v.Name, Serial: v.Serial, Map: v.layoutMap(), InTrash: v.Trash != nil, Bases: v.Clone.Origin.Bases}
+}
+
+func (s snapshotted) Trashed() []layout.VolumeID {
+	return slices.Collect(maps.Keys(s.n.Trash.mu.volumes))
 }
 
 func (s snapshotted) Awaited(b layout.Base) bool { return s.n.awaited.Has(b) }

@@ -206,7 +206,7 @@ func (c *cutter) admit(q *Request) ([]*Volume, error) {
 			return nil, refuse.As(refuse.Exhausted, "volume %q has %d snapshots, which is the limit: delete one (ashlar volume snapshot list %s)", v.Name, n.Ready, v.Name)
 		case n.Ready+n.Retained >= perVolumeMax:
 			return nil, refuse.As(refuse.Exhausted, "volume %q has %d snapshots, and clones keep %d deleted ones. The limit is %d in all: delete a snapshot "+
-				"without clones, or flatten or delete clones", v.Name, n.Ready, n.Retained, perVolumeMax)
+				"without clones, or flatten or delete clones%s", v.Name, n.Ready, n.Retained, perVolumeMax, c.s.trashRemedy(id))
 		}
 		if err := c.s.o.Volumes.Hindrance(id, q.Rollback); err != nil {
 			return nil, err

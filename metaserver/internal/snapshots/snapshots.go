@@ -98,6 +98,8 @@ type Volumes interface {
 	Named(name string) (*Volume, error)
 	// Get returns a volume, or nil.
 	Get(id layout.VolumeID) *Volume
+	// Trashed returns the ids of the volumes in the trash.
+	Trashed() []layout.VolumeID
 	// Hindrance returns the refusal of a new snapshot of a volume, or nil. rollback: the snapshot is that of its rollback.
 	Hindrance(id layout.VolumeID, rollback bool) error
 	// Awaited tells whether a clone or a rollback from a snapshot is under way.

@@ -105,6 +105,8 @@ func (r *rig) Get(id layout.VolumeID) *Volume {
 	return &Volume{Name: " ab"[id : id+1], Map: &layout.Map{Volume: id, Size: 1 << 30, Ranges: []layout.Range{{Chunks: 64, Copysets: []layout.CopysetID{1, 2}}}}}
 }
 
+func (r *rig) Trashed() []layout.VolumeID { return []layout.VolumeID{farFirst + 1, farFirst} }
+
 func (r *rig) Hindrance(layout.VolumeID, bool) error { return nil }
 
 func (r *rig) Awaited(layout.Base) bool { return false }

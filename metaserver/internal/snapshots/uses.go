@@ -1,6 +1,12 @@
 package snapshots
 
-import "github.com/ashlar-storage/ashlar/storage/layout"
+import (
+	"fmt"
+	"slices"
+	"strconv"
+
+	"github.com/ashlar-storage/ashlar/storage/layout"
+)
 
 // Uses counts the records that need each version of each volume. The Writer's lock guards it.
 type Uses map[layout.VolumeID]map[uint64]int
@@ -25,3 +31,23 @@ func (u Uses) Change(was, now []layout.Base) {
 
 // Has tells whether a record needs a version.
 func (u Uses) Has(b layout.Base) bool { return u[b.Volume][b.Version] > 0 }
+
+// trashRemedy returns a sentence about the volumes in the trash that keep deleted snapshots of a volume, to be appended to a refusal.
+// The caller holds the turn or the lock.
+func (s *Snapshots) trashRemedy(id layout.VolumeID) string {
+	deleted := func(b layout.Base) bool {
+		return b.Volume == id && !slices.ContainsFunc(s.of(id), func(r *Record) bool { return r.Cut == b.Version && r.State == Ready })
+	}
+	var ids []string
+	for _, clone := range slices.Sorted(slices.Values(s.o.Volumes.Trashed())) {
+		if slices.ContainsFunc(s.o.Volumes.Get(clone).Bases, deleted) ||
+			slices.ContainsFunc(s.of(clone), func(r *Record) bool { return slices.ContainsFunc(r.Bases, deleted) }) {
+			ids = append(ids, strconv.FormatUint(uint64(clone), 10))
+		}
+	}
+	if len(ids) == 0 {
+		return " (with --now, because a clone in the trash counts too)"
+	}
+	return fmt.Sprintf(". Clones in the trash count too, and %d are there (ids %s): purge them (ashlar volume purge %s), and delete short-lived clones with --now",
+		len(ids), few(ids), ids[0])
+}
