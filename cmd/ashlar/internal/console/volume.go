@@ -7,7 +7,7 @@ import (
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/binding"
-	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/verb"
+	snapshotcli "github.com/ashlar-storage/ashlar/cmd/ashlar/internal/snapshot"
 )
 
 func (v *visit) volume(ctx context.Context) (*metav1.Volume, error) {
@@ -86,7 +86,7 @@ func volume(ctx context.Context, v *visit) (data, error) {
 func schedule(all []*metav1.Schedule, m *metav1.Volume) string {
 	for _, c := range all {
 		if slices.Contains(c.GetVolumes(), m.GetName()) {
-			return fmt.Sprintf("A schedule takes a snapshot every %s, and keeps %s.", verb.SpanText(c.GetEverySeconds()), c.GetKeep())
+			return fmt.Sprintf("A schedule takes a snapshot every %s, and keeps %s.", snapshotcli.Times(c), c.GetKeep())
 		}
 	}
 	return ""
