@@ -179,10 +179,12 @@ var methods = map[string]Right{
 	raftv1.Raft_Install_FullMethodName:    chunkservers,
 	raftv1.Raft_ReadBlocks_FullMethodName: chunkservers,
 
-	chunkv1.Presence_ShowPresence_FullMethodName:  metaservers,
-	chunkv1.Versions_ReadVersion_FullMethodName:   metaservers,
-	chunkv1.Versions_DiffVersions_FullMethodName:  metaservers,
-	chunkv1.Versions_CountVersions_FullMethodName: metaservers,
+	chunkv1.Presence_ShowPresence_FullMethodName:   metaservers,
+	chunkv1.Versions_ReadVersion_FullMethodName:    metaservers,
+	chunkv1.Versions_DiffVersions_FullMethodName:   metaservers,
+	chunkv1.Versions_CountVersions_FullMethodName:  metaservers,
+	chunkv1.Versions_InspectCopyset_FullMethodName: metaservers,
+	chunkv1.Versions_ListChunks_FullMethodName:     metaservers,
 
 	// Metaservers pass these calls on to chunkservers. A request that starts work is for operators: see Method.
 	chunkv1.Scrub_Scrub_FullMethodName:  view,

@@ -542,6 +542,442 @@ func (x *VersionCount) GetUnique() uint64 {
 	return 0
 }
 
+type InspectCopysetRequest struct {
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	Copyset uint64                 `protobuf:"varint,1,opt,name=copyset,proto3" json:"copyset,omitempty"`
+	// The reply begins with this volume, or the next higher one.
+	FirstVolume   uint64 `protobuf:"varint,2,opt,name=first_volume,json=firstVolume,proto3" json:"first_volume,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *InspectCopysetRequest) Reset() {
+	*x = InspectCopysetRequest{}
+	mi := &file_api_chunk_v1_versions_proto_msgTypes[8]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *InspectCopysetRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*InspectCopysetRequest) ProtoMessage() {}
+
+func (x *InspectCopysetRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_api_chunk_v1_versions_proto_msgTypes[8]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use InspectCopysetRequest.ProtoReflect.Descriptor instead.
+func (*InspectCopysetRequest) Descriptor() ([]byte, []int) {
+	return file_api_chunk_v1_versions_proto_rawDescGZIP(), []int{8}
+}
+
+func (x *InspectCopysetRequest) GetCopyset() uint64 {
+	if x != nil {
+		return x.Copyset
+	}
+	return 0
+}
+
+func (x *InspectCopysetRequest) GetFirstVolume() uint64 {
+	if x != nil {
+		return x.FirstVolume
+	}
+	return 0
+}
+
+type InspectCopysetReply struct {
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	Volumes []*VolumeInCopyset     `protobuf:"bytes,1,rep,name=volumes,proto3" json:"volumes,omitempty"`
+	// next_volume is the volume to continue with, 0 when none is left.
+	NextVolume    uint64 `protobuf:"varint,2,opt,name=next_volume,json=nextVolume,proto3" json:"next_volume,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *InspectCopysetReply) Reset() {
+	*x = InspectCopysetReply{}
+	mi := &file_api_chunk_v1_versions_proto_msgTypes[9]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *InspectCopysetReply) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*InspectCopysetReply) ProtoMessage() {}
+
+func (x *InspectCopysetReply) ProtoReflect() protoreflect.Message {
+	mi := &file_api_chunk_v1_versions_proto_msgTypes[9]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use InspectCopysetReply.ProtoReflect.Descriptor instead.
+func (*InspectCopysetReply) Descriptor() ([]byte, []int) {
+	return file_api_chunk_v1_versions_proto_rawDescGZIP(), []int{9}
+}
+
+func (x *InspectCopysetReply) GetVolumes() []*VolumeInCopyset {
+	if x != nil {
+		return x.Volumes
+	}
+	return nil
+}
+
+func (x *InspectCopysetReply) GetNextVolume() uint64 {
+	if x != nil {
+		return x.NextVolume
+	}
+	return 0
+}
+
+// VolumeInCopyset is the replicated state of one volume in one copyset.
+type VolumeInCopyset struct {
+	state  protoimpl.MessageState `protogen:"open.v1"`
+	Volume uint64                 `protobuf:"varint,1,opt,name=volume,proto3" json:"volume,omitempty"`
+	// access_generation is the highest value for a deleted volume.
+	AccessGeneration uint64 `protobuf:"varint,2,opt,name=access_generation,json=accessGeneration,proto3" json:"access_generation,omitempty"`
+	// last is the highest number of a version that was taken or dropped. rebased is the number of the last OP_REBASE.
+	Last    uint64 `protobuf:"varint,3,opt,name=last,proto3" json:"last,omitempty"`
+	Rebased uint64 `protobuf:"varint,4,opt,name=rebased,proto3" json:"rebased,omitempty"`
+	// The base of the present content; version 0 for none.
+	BaseVolume    uint64              `protobuf:"varint,5,opt,name=base_volume,json=baseVolume,proto3" json:"base_volume,omitempty"`
+	BaseVersion   uint64              `protobuf:"varint,6,opt,name=base_version,json=baseVersion,proto3" json:"base_version,omitempty"`
+	Versions      []*VersionInCopyset `protobuf:"bytes,7,rep,name=versions,proto3" json:"versions,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *VolumeInCopyset) Reset() {
+	*x = VolumeInCopyset{}
+	mi := &file_api_chunk_v1_versions_proto_msgTypes[10]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *VolumeInCopyset) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*VolumeInCopyset) ProtoMessage() {}
+
+func (x *VolumeInCopyset) ProtoReflect() protoreflect.Message {
+	mi := &file_api_chunk_v1_versions_proto_msgTypes[10]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use VolumeInCopyset.ProtoReflect.Descriptor instead.
+func (*VolumeInCopyset) Descriptor() ([]byte, []int) {
+	return file_api_chunk_v1_versions_proto_rawDescGZIP(), []int{10}
+}
+
+func (x *VolumeInCopyset) GetVolume() uint64 {
+	if x != nil {
+		return x.Volume
+	}
+	return 0
+}
+
+func (x *VolumeInCopyset) GetAccessGeneration() uint64 {
+	if x != nil {
+		return x.AccessGeneration
+	}
+	return 0
+}
+
+func (x *VolumeInCopyset) GetLast() uint64 {
+	if x != nil {
+		return x.Last
+	}
+	return 0
+}
+
+func (x *VolumeInCopyset) GetRebased() uint64 {
+	if x != nil {
+		return x.Rebased
+	}
+	return 0
+}
+
+func (x *VolumeInCopyset) GetBaseVolume() uint64 {
+	if x != nil {
+		return x.BaseVolume
+	}
+	return 0
+}
+
+func (x *VolumeInCopyset) GetBaseVersion() uint64 {
+	if x != nil {
+		return x.BaseVersion
+	}
+	return 0
+}
+
+func (x *VolumeInCopyset) GetVersions() []*VersionInCopyset {
+	if x != nil {
+		return x.Versions
+	}
+	return nil
+}
+
+type VersionInCopyset struct {
+	state       protoimpl.MessageState `protogen:"open.v1"`
+	Number      uint64                 `protobuf:"varint,1,opt,name=number,proto3" json:"number,omitempty"`
+	BaseVolume  uint64                 `protobuf:"varint,2,opt,name=base_volume,json=baseVolume,proto3" json:"base_volume,omitempty"`
+	BaseVersion uint64                 `protobuf:"varint,3,opt,name=base_version,json=baseVersion,proto3" json:"base_version,omitempty"`
+	// kept: the copyset has applied the OP_KEEP of the version, and no OP_DROP.
+	Kept          bool `protobuf:"varint,4,opt,name=kept,proto3" json:"kept,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *VersionInCopyset) Reset() {
+	*x = VersionInCopyset{}
+	mi := &file_api_chunk_v1_versions_proto_msgTypes[11]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *VersionInCopyset) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*VersionInCopyset) ProtoMessage() {}
+
+func (x *VersionInCopyset) ProtoReflect() protoreflect.Message {
+	mi := &file_api_chunk_v1_versions_proto_msgTypes[11]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use VersionInCopyset.ProtoReflect.Descriptor instead.
+func (*VersionInCopyset) Descriptor() ([]byte, []int) {
+	return file_api_chunk_v1_versions_proto_rawDescGZIP(), []int{11}
+}
+
+func (x *VersionInCopyset) GetNumber() uint64 {
+	if x != nil {
+		return x.Number
+	}
+	return 0
+}
+
+func (x *VersionInCopyset) GetBaseVolume() uint64 {
+	if x != nil {
+		return x.BaseVolume
+	}
+	return 0
+}
+
+func (x *VersionInCopyset) GetBaseVersion() uint64 {
+	if x != nil {
+		return x.BaseVersion
+	}
+	return 0
+}
+
+func (x *VersionInCopyset) GetKept() bool {
+	if x != nil {
+		return x.Kept
+	}
+	return false
+}
+
+type ListChunksRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Copyset       uint64                 `protobuf:"varint,1,opt,name=copyset,proto3" json:"copyset,omitempty"`
+	Volume        uint64                 `protobuf:"varint,2,opt,name=volume,proto3" json:"volume,omitempty"`
+	First         uint32                 `protobuf:"varint,3,opt,name=first,proto3" json:"first,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListChunksRequest) Reset() {
+	*x = ListChunksRequest{}
+	mi := &file_api_chunk_v1_versions_proto_msgTypes[12]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListChunksRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListChunksRequest) ProtoMessage() {}
+
+func (x *ListChunksRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_api_chunk_v1_versions_proto_msgTypes[12]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListChunksRequest.ProtoReflect.Descriptor instead.
+func (*ListChunksRequest) Descriptor() ([]byte, []int) {
+	return file_api_chunk_v1_versions_proto_rawDescGZIP(), []int{12}
+}
+
+func (x *ListChunksRequest) GetCopyset() uint64 {
+	if x != nil {
+		return x.Copyset
+	}
+	return 0
+}
+
+func (x *ListChunksRequest) GetVolume() uint64 {
+	if x != nil {
+		return x.Volume
+	}
+	return 0
+}
+
+func (x *ListChunksRequest) GetFirst() uint32 {
+	if x != nil {
+		return x.First
+	}
+	return 0
+}
+
+type ListChunksReply struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Chunks        []*StoredChunk         `protobuf:"bytes,1,rep,name=chunks,proto3" json:"chunks,omitempty"`
+	Next          uint32                 `protobuf:"varint,2,opt,name=next,proto3" json:"next,omitempty"` // as in DiffVersionsReply
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListChunksReply) Reset() {
+	*x = ListChunksReply{}
+	mi := &file_api_chunk_v1_versions_proto_msgTypes[13]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListChunksReply) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListChunksReply) ProtoMessage() {}
+
+func (x *ListChunksReply) ProtoReflect() protoreflect.Message {
+	mi := &file_api_chunk_v1_versions_proto_msgTypes[13]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListChunksReply.ProtoReflect.Descriptor instead.
+func (*ListChunksReply) Descriptor() ([]byte, []int) {
+	return file_api_chunk_v1_versions_proto_rawDescGZIP(), []int{13}
+}
+
+func (x *ListChunksReply) GetChunks() []*StoredChunk {
+	if x != nil {
+		return x.Chunks
+	}
+	return nil
+}
+
+func (x *ListChunksReply) GetNext() uint32 {
+	if x != nil {
+		return x.Next
+	}
+	return 0
+}
+
+type StoredChunk struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Chunk uint32                 `protobuf:"varint,1,opt,name=chunk,proto3" json:"chunk,omitempty"`
+	// end is the offset after the last block of the present content, in bytes; 0 if only versions have blocks.
+	End           uint32 `protobuf:"varint,2,opt,name=end,proto3" json:"end,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *StoredChunk) Reset() {
+	*x = StoredChunk{}
+	mi := &file_api_chunk_v1_versions_proto_msgTypes[14]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *StoredChunk) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*StoredChunk) ProtoMessage() {}
+
+func (x *StoredChunk) ProtoReflect() protoreflect.Message {
+	mi := &file_api_chunk_v1_versions_proto_msgTypes[14]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use StoredChunk.ProtoReflect.Descriptor instead.
+func (*StoredChunk) Descriptor() ([]byte, []int) {
+	return file_api_chunk_v1_versions_proto_rawDescGZIP(), []int{14}
+}
+
+func (x *StoredChunk) GetChunk() uint32 {
+	if x != nil {
+		return x.Chunk
+	}
+	return 0
+}
+
+func (x *StoredChunk) GetEnd() uint32 {
+	if x != nil {
+		return x.End
+	}
+	return 0
+}
+
 var File_api_chunk_v1_versions_proto protoreflect.FileDescriptor
 
 const file_api_chunk_v1_versions_proto_rawDesc = "" +
@@ -582,11 +1018,46 @@ const file_api_chunk_v1_versions_proto_rawDesc = "" +
 	"\fVersionCount\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\x04R\aversion\x12\x12\n" +
 	"\x04used\x18\x02 \x01(\x04R\x04used\x12\x16\n" +
-	"\x06unique\x18\x03 \x01(\x04R\x06unique2\x98\x02\n" +
+	"\x06unique\x18\x03 \x01(\x04R\x06unique\"T\n" +
+	"\x15InspectCopysetRequest\x12\x18\n" +
+	"\acopyset\x18\x01 \x01(\x04R\acopyset\x12!\n" +
+	"\ffirst_volume\x18\x02 \x01(\x04R\vfirstVolume\"r\n" +
+	"\x13InspectCopysetReply\x12:\n" +
+	"\avolumes\x18\x01 \x03(\v2 .ashlar.chunk.v1.VolumeInCopysetR\avolumes\x12\x1f\n" +
+	"\vnext_volume\x18\x02 \x01(\x04R\n" +
+	"nextVolume\"\x87\x02\n" +
+	"\x0fVolumeInCopyset\x12\x16\n" +
+	"\x06volume\x18\x01 \x01(\x04R\x06volume\x12+\n" +
+	"\x11access_generation\x18\x02 \x01(\x04R\x10accessGeneration\x12\x12\n" +
+	"\x04last\x18\x03 \x01(\x04R\x04last\x12\x18\n" +
+	"\arebased\x18\x04 \x01(\x04R\arebased\x12\x1f\n" +
+	"\vbase_volume\x18\x05 \x01(\x04R\n" +
+	"baseVolume\x12!\n" +
+	"\fbase_version\x18\x06 \x01(\x04R\vbaseVersion\x12=\n" +
+	"\bversions\x18\a \x03(\v2!.ashlar.chunk.v1.VersionInCopysetR\bversions\"\x82\x01\n" +
+	"\x10VersionInCopyset\x12\x16\n" +
+	"\x06number\x18\x01 \x01(\x04R\x06number\x12\x1f\n" +
+	"\vbase_volume\x18\x02 \x01(\x04R\n" +
+	"baseVolume\x12!\n" +
+	"\fbase_version\x18\x03 \x01(\x04R\vbaseVersion\x12\x12\n" +
+	"\x04kept\x18\x04 \x01(\bR\x04kept\"[\n" +
+	"\x11ListChunksRequest\x12\x18\n" +
+	"\acopyset\x18\x01 \x01(\x04R\acopyset\x12\x16\n" +
+	"\x06volume\x18\x02 \x01(\x04R\x06volume\x12\x14\n" +
+	"\x05first\x18\x03 \x01(\rR\x05first\"[\n" +
+	"\x0fListChunksReply\x124\n" +
+	"\x06chunks\x18\x01 \x03(\v2\x1c.ashlar.chunk.v1.StoredChunkR\x06chunks\x12\x12\n" +
+	"\x04next\x18\x02 \x01(\rR\x04next\"5\n" +
+	"\vStoredChunk\x12\x14\n" +
+	"\x05chunk\x18\x01 \x01(\rR\x05chunk\x12\x10\n" +
+	"\x03end\x18\x02 \x01(\rR\x03end2\xcc\x03\n" +
 	"\bVersions\x12U\n" +
 	"\vReadVersion\x12#.ashlar.chunk.v1.ReadVersionRequest\x1a!.ashlar.chunk.v1.ReadVersionReply\x12X\n" +
 	"\fDiffVersions\x12$.ashlar.chunk.v1.DiffVersionsRequest\x1a\".ashlar.chunk.v1.DiffVersionsReply\x12[\n" +
-	"\rCountVersions\x12%.ashlar.chunk.v1.CountVersionsRequest\x1a#.ashlar.chunk.v1.CountVersionsReplyB7Z5github.com/ashlar-storage/ashlar/api/chunk/v1;chunkv1b\x06proto3"
+	"\rCountVersions\x12%.ashlar.chunk.v1.CountVersionsRequest\x1a#.ashlar.chunk.v1.CountVersionsReply\x12^\n" +
+	"\x0eInspectCopyset\x12&.ashlar.chunk.v1.InspectCopysetRequest\x1a$.ashlar.chunk.v1.InspectCopysetReply\x12R\n" +
+	"\n" +
+	"ListChunks\x12\".ashlar.chunk.v1.ListChunksRequest\x1a .ashlar.chunk.v1.ListChunksReplyB7Z5github.com/ashlar-storage/ashlar/api/chunk/v1;chunkv1b\x06proto3"
 
 var (
 	file_api_chunk_v1_versions_proto_rawDescOnce sync.Once
@@ -600,31 +1071,45 @@ func file_api_chunk_v1_versions_proto_rawDescGZIP() []byte {
 	return file_api_chunk_v1_versions_proto_rawDescData
 }
 
-var file_api_chunk_v1_versions_proto_msgTypes = make([]protoimpl.MessageInfo, 8)
+var file_api_chunk_v1_versions_proto_msgTypes = make([]protoimpl.MessageInfo, 15)
 var file_api_chunk_v1_versions_proto_goTypes = []any{
-	(*ReadVersionRequest)(nil),   // 0: ashlar.chunk.v1.ReadVersionRequest
-	(*ReadVersionReply)(nil),     // 1: ashlar.chunk.v1.ReadVersionReply
-	(*DiffVersionsRequest)(nil),  // 2: ashlar.chunk.v1.DiffVersionsRequest
-	(*DiffVersionsReply)(nil),    // 3: ashlar.chunk.v1.DiffVersionsReply
-	(*ChangedBlocks)(nil),        // 4: ashlar.chunk.v1.ChangedBlocks
-	(*CountVersionsRequest)(nil), // 5: ashlar.chunk.v1.CountVersionsRequest
-	(*CountVersionsReply)(nil),   // 6: ashlar.chunk.v1.CountVersionsReply
-	(*VersionCount)(nil),         // 7: ashlar.chunk.v1.VersionCount
+	(*ReadVersionRequest)(nil),    // 0: ashlar.chunk.v1.ReadVersionRequest
+	(*ReadVersionReply)(nil),      // 1: ashlar.chunk.v1.ReadVersionReply
+	(*DiffVersionsRequest)(nil),   // 2: ashlar.chunk.v1.DiffVersionsRequest
+	(*DiffVersionsReply)(nil),     // 3: ashlar.chunk.v1.DiffVersionsReply
+	(*ChangedBlocks)(nil),         // 4: ashlar.chunk.v1.ChangedBlocks
+	(*CountVersionsRequest)(nil),  // 5: ashlar.chunk.v1.CountVersionsRequest
+	(*CountVersionsReply)(nil),    // 6: ashlar.chunk.v1.CountVersionsReply
+	(*VersionCount)(nil),          // 7: ashlar.chunk.v1.VersionCount
+	(*InspectCopysetRequest)(nil), // 8: ashlar.chunk.v1.InspectCopysetRequest
+	(*InspectCopysetReply)(nil),   // 9: ashlar.chunk.v1.InspectCopysetReply
+	(*VolumeInCopyset)(nil),       // 10: ashlar.chunk.v1.VolumeInCopyset
+	(*VersionInCopyset)(nil),      // 11: ashlar.chunk.v1.VersionInCopyset
+	(*ListChunksRequest)(nil),     // 12: ashlar.chunk.v1.ListChunksRequest
+	(*ListChunksReply)(nil),       // 13: ashlar.chunk.v1.ListChunksReply
+	(*StoredChunk)(nil),           // 14: ashlar.chunk.v1.StoredChunk
 }
 var file_api_chunk_v1_versions_proto_depIdxs = []int32{
-	4, // 0: ashlar.chunk.v1.DiffVersionsReply.changes:type_name -> ashlar.chunk.v1.ChangedBlocks
-	7, // 1: ashlar.chunk.v1.CountVersionsReply.counts:type_name -> ashlar.chunk.v1.VersionCount
-	0, // 2: ashlar.chunk.v1.Versions.ReadVersion:input_type -> ashlar.chunk.v1.ReadVersionRequest
-	2, // 3: ashlar.chunk.v1.Versions.DiffVersions:input_type -> ashlar.chunk.v1.DiffVersionsRequest
-	5, // 4: ashlar.chunk.v1.Versions.CountVersions:input_type -> ashlar.chunk.v1.CountVersionsRequest
-	1, // 5: ashlar.chunk.v1.Versions.ReadVersion:output_type -> ashlar.chunk.v1.ReadVersionReply
-	3, // 6: ashlar.chunk.v1.Versions.DiffVersions:output_type -> ashlar.chunk.v1.DiffVersionsReply
-	6, // 7: ashlar.chunk.v1.Versions.CountVersions:output_type -> ashlar.chunk.v1.CountVersionsReply
-	5, // [5:8] is the sub-list for method output_type
-	2, // [2:5] is the sub-list for method input_type
-	2, // [2:2] is the sub-list for extension type_name
-	2, // [2:2] is the sub-list for extension extendee
-	0, // [0:2] is the sub-list for field type_name
+	4,  // 0: ashlar.chunk.v1.DiffVersionsReply.changes:type_name -> ashlar.chunk.v1.ChangedBlocks
+	7,  // 1: ashlar.chunk.v1.CountVersionsReply.counts:type_name -> ashlar.chunk.v1.VersionCount
+	10, // 2: ashlar.chunk.v1.InspectCopysetReply.volumes:type_name -> ashlar.chunk.v1.VolumeInCopyset
+	11, // 3: ashlar.chunk.v1.VolumeInCopyset.versions:type_name -> ashlar.chunk.v1.VersionInCopyset
+	14, // 4: ashlar.chunk.v1.ListChunksReply.chunks:type_name -> ashlar.chunk.v1.StoredChunk
+	0,  // 5: ashlar.chunk.v1.Versions.ReadVersion:input_type -> ashlar.chunk.v1.ReadVersionRequest
+	2,  // 6: ashlar.chunk.v1.Versions.DiffVersions:input_type -> ashlar.chunk.v1.DiffVersionsRequest
+	5,  // 7: ashlar.chunk.v1.Versions.CountVersions:input_type -> ashlar.chunk.v1.CountVersionsRequest
+	8,  // 8: ashlar.chunk.v1.Versions.InspectCopyset:input_type -> ashlar.chunk.v1.InspectCopysetRequest
+	12, // 9: ashlar.chunk.v1.Versions.ListChunks:input_type -> ashlar.chunk.v1.ListChunksRequest
+	1,  // 10: ashlar.chunk.v1.Versions.ReadVersion:output_type -> ashlar.chunk.v1.ReadVersionReply
+	3,  // 11: ashlar.chunk.v1.Versions.DiffVersions:output_type -> ashlar.chunk.v1.DiffVersionsReply
+	6,  // 12: ashlar.chunk.v1.Versions.CountVersions:output_type -> ashlar.chunk.v1.CountVersionsReply
+	9,  // 13: ashlar.chunk.v1.Versions.InspectCopyset:output_type -> ashlar.chunk.v1.InspectCopysetReply
+	13, // 14: ashlar.chunk.v1.Versions.ListChunks:output_type -> ashlar.chunk.v1.ListChunksReply
+	10, // [10:15] is the sub-list for method output_type
+	5,  // [5:10] is the sub-list for method input_type
+	5,  // [5:5] is the sub-list for extension type_name
+	5,  // [5:5] is the sub-list for extension extendee
+	0,  // [0:5] is the sub-list for field type_name
 }
 
 func init() { file_api_chunk_v1_versions_proto_init() }
@@ -638,7 +1123,7 @@ func file_api_chunk_v1_versions_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_api_chunk_v1_versions_proto_rawDesc), len(file_api_chunk_v1_versions_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   8,
+			NumMessages:   15,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

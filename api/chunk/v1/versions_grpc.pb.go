@@ -21,9 +21,11 @@ import (
 const _ = grpc.SupportPackageIsVersion9
 
 const (
-	Versions_ReadVersion_FullMethodName   = "/ashlar.chunk.v1.Versions/ReadVersion"
-	Versions_DiffVersions_FullMethodName  = "/ashlar.chunk.v1.Versions/DiffVersions"
-	Versions_CountVersions_FullMethodName = "/ashlar.chunk.v1.Versions/CountVersions"
+	Versions_ReadVersion_FullMethodName    = "/ashlar.chunk.v1.Versions/ReadVersion"
+	Versions_DiffVersions_FullMethodName   = "/ashlar.chunk.v1.Versions/DiffVersions"
+	Versions_CountVersions_FullMethodName  = "/ashlar.chunk.v1.Versions/CountVersions"
+	Versions_InspectCopyset_FullMethodName = "/ashlar.chunk.v1.Versions/InspectCopyset"
+	Versions_ListChunks_FullMethodName     = "/ashlar.chunk.v1.Versions/ListChunks"
 )
 
 // VersionsClient is the client API for Versions service.
@@ -38,6 +40,10 @@ type VersionsClient interface {
 	DiffVersions(ctx context.Context, in *DiffVersionsRequest, opts ...grpc.CallOption) (*DiffVersionsReply, error)
 	// CountVersions counts the blocks of all versions, for some chunks.
 	CountVersions(ctx context.Context, in *CountVersionsRequest, opts ...grpc.CallOption) (*CountVersionsReply, error)
+	// InspectCopyset returns the state of the volumes in a copyset. Only the leader answers, so the reply is current.
+	InspectCopyset(ctx context.Context, in *InspectCopysetRequest, opts ...grpc.CallOption) (*InspectCopysetReply, error)
+	// ListChunks returns the chunks in which a volume or its versions have blocks of their own. Only the leader answers.
+	ListChunks(ctx context.Context, in *ListChunksRequest, opts ...grpc.CallOption) (*ListChunksReply, error)
 }
 
 type versionsClient struct {
@@ -78,6 +84,26 @@ func (c *versionsClient) CountVersions(ctx context.Context, in *CountVersionsReq
 	return out, nil
 }
 
+func (c *versionsClient) InspectCopyset(ctx context.Context, in *InspectCopysetRequest, opts ...grpc.CallOption) (*InspectCopysetReply, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(InspectCopysetReply)
+	err := c.cc.Invoke(ctx, Versions_InspectCopyset_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *versionsClient) ListChunks(ctx context.Context, in *ListChunksRequest, opts ...grpc.CallOption) (*ListChunksReply, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ListChunksReply)
+	err := c.cc.Invoke(ctx, Versions_ListChunks_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 // VersionsServer is the server API for Versions service.
 // All implementations must embed UnimplementedVersionsServer
 // for forward compatibility.
@@ -90,6 +116,10 @@ type VersionsServer interface {
 	DiffVersions(context.Context, *DiffVersionsRequest) (*DiffVersionsReply, error)
 	// CountVersions counts the blocks of all versions, for some chunks.
 	CountVersions(context.Context, *CountVersionsRequest) (*CountVersionsReply, error)
+	// InspectCopyset returns the state of the volumes in a copyset. Only the leader answers, so the reply is current.
+	InspectCopyset(context.Context, *InspectCopysetRequest) (*InspectCopysetReply, error)
+	// ListChunks returns the chunks in which a volume or its versions have blocks of their own. Only the leader answers.
+	ListChunks(context.Context, *ListChunksRequest) (*ListChunksReply, error)
 	mustEmbedUnimplementedVersionsServer()
 }
 
@@ -108,6 +138,12 @@ func (UnimplementedVersionsServer) DiffVersions(context.Context, *DiffVersionsRe
 }
 func (UnimplementedVersionsServer) CountVersions(context.Context, *CountVersionsRequest) (*CountVersionsReply, error) {
 	return nil, status.Error(codes.Unimplemented, "method CountVersions not implemented")
+}
+func (UnimplementedVersionsServer) InspectCopyset(context.Context, *InspectCopysetRequest) (*InspectCopysetReply, error) {
+	return nil, status.Error(codes.Unimplemented, "method InspectCopyset not implemented")
+}
+func (UnimplementedVersionsServer) ListChunks(context.Context, *ListChunksRequest) (*ListChunksReply, error) {
+	return nil, status.Error(codes.Unimplemented, "method ListChunks not implemented")
 }
 func (UnimplementedVersionsServer) mustEmbedUnimplementedVersionsServer() {}
 func (UnimplementedVersionsServer) testEmbeddedByValue()                  {}
@@ -184,6 +220,42 @@ func _Versions_CountVersions_Handler(srv interface{}, ctx context.Context, dec f
 	return interceptor(ctx, in, info, handler)
 }
 
+func _Versions_InspectCopyset_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(InspectCopysetRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(VersionsServer).InspectCopyset(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Versions_InspectCopyset_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(VersionsServer).InspectCopyset(ctx, req.(*InspectCopysetRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Versions_ListChunks_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ListChunksRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(VersionsServer).ListChunks(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Versions_ListChunks_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(VersionsServer).ListChunks(ctx, req.(*ListChunksRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 // Versions_ServiceDesc is the grpc.ServiceDesc for Versions service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -202,6 +274,14 @@ var Versions_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "CountVersions",
 			Handler:    _Versions_CountVersions_Handler,
+		},
+		{
+			MethodName: "InspectCopyset",
+			Handler:    _Versions_InspectCopyset_Handler,
+		},
+		{
+			MethodName: "ListChunks",
+			Handler:    _Versions_ListChunks_Handler,
 		},
 	},
 	Streams:  []grpc.StreamDesc{},

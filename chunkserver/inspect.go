@@ -1,0 +1,71 @@
+package chunkserver
+
+import (
+	"context"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	chunkv1 "github.com/ashlar-storage/ashlar/api/chunk/v1"
+	"github.com/ashlar-storage/ashlar/chunkserver/internal/multiraft"
+	"github.com/ashlar-storage/ashlar/storage/blockstore"
+	"github.com/ashlar-storage/ashlar/storage/layout"
+)
+
+// inspectMax is the number of volumes and versions after which a reply of InspectCopyset ends.
+const inspectMax = 16 << 10
+
+// leader returns the replica of a copyset if it leads and is current.
+func (v *versionService) leader(ctx context.Context, copyset uint64) (*multiraft.Group, error) {
+	g := v.p.host.Group(layout.CopysetID(copyset))
+	if g == nil {
+		return nil, status.Errorf(codes.Unavailable, "copyset %d has no peer here", copyset)
+	}
+	if err := g.AwaitLease(ctx); err != nil {
+		return nil, status.Error(codes.Unavailable, err.Error())
+	}
+	return g, nil
+}
+
+// InspectCopyset implements chunkv1.VersionsServer.
+func (v *versionService) InspectCopyset(ctx context.Context, q *chunkv1.InspectCopysetRequest) (*chunkv1.InspectCopysetReply, error) {
+	g, err := v.leader(ctx, q.GetCopyset())
+	if err != nil {
+		return nil, err
+	}
+	volumes, next, err := g.Inspect(ctx, layout.VolumeID(q.GetFirstVolume()), inspectMax)
+	if err != nil {
+		return nil, status.Error(codes.Unavailable, err.Error())
+	}
+	out := &chunkv1.InspectCopysetReply{NextVolume: uint64(next)}
+	for _, info := range volumes {
+		m := &chunkv1.VolumeInCopyset{
+			Volume: uint64(info.ID), AccessGeneration: uint64(info.Access), Last: info.Last, Rebased: info.Rebased,
+			BaseVolume: uint64(info.Base.Volume), BaseVersion: info.Base.Version,
+		}
+		for _, x := range info.Versions {
+			m.Versions = append(m.Versions, &chunkv1.VersionInCopyset{
+				Number: x.Number, BaseVolume: uint64(x.Base.Volume), BaseVersion: x.Base.Version, Kept: x.Kept,
+			})
+		}
+		out.Volumes = append(out.Volumes, m)
+	}
+	return out, nil
+}
+
+// ListChunks implements chunkv1.VersionsServer.
+func (v *versionService) ListChunks(ctx context.Context, q *chunkv1.ListChunksRequest) (*chunkv1.ListChunksReply, error) {
+	if _, err := v.leader(ctx, q.GetCopyset()); err != nil {
+		return nil, err
+	}
+	out := &chunkv1.ListChunksReply{}
+	err := v.work(ctx, q.GetCopyset(), func(h blockstore.History) error {
+		chunks, next, err := h.Chunks(layout.ChunkID{Volume: layout.VolumeID(q.GetVolume()), Index: q.GetFirst()})
+		out.Chunks, out.Next = nil, next
+		for _, c := range chunks {
+			out.Chunks = append(out.Chunks, &chunkv1.StoredChunk{Chunk: c.Index, End: c.End})
+		}
+		return err
+	})
+	return out, err
+}

@@ -1,0 +1,42 @@
+package blockstore
+
+import (
+	"math/bits"
+	"slices"
+
+	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/content"
+	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/extent"
+	"github.com/ashlar-storage/ashlar/storage/layout"
+)
+
+// StoredChunk is a chunk in which a volume or one of its versions has blocks. Inherited blocks do not count.
+type StoredChunk struct {
+	Index uint32
+	// End is the offset after the last block of the present content, in bytes; 0 if only versions have blocks.
+	End uint32
+}
+
+// Chunks lists the stored chunks of a volume, in one step from the chunk first on. next is the chunk to continue with, or NoChunk.
+func (h History) Chunks(first layout.ChunkID) (chunks []StoredChunk, next uint32, err error) {
+	err = h.h.Read(func(m content.Moment) func() error {
+		live, w := m.Live(first.Volume), m.Walk(first)
+		return func() (err error) {
+			chunks = nil
+			next, err = step(w, 0, func(c extent.Chain) bool {
+				at, now := c.Place(), c.At(extent.Now).Allocated
+				if now == 0 && !slices.ContainsFunc(live.Numbers, func(n uint64) bool { return c.At(n).Allocated != 0 }) {
+					return true
+				}
+				if len(chunks) == 0 || chunks[len(chunks)-1].Index != at.Chunk.Index {
+					chunks = append(chunks, StoredChunk{Index: at.Chunk.Index})
+				}
+				if now != 0 {
+					chunks[len(chunks)-1].End = (at.Index*extent.LeafBlocks + uint32(bits.Len64(now))) * layout.BlockSize
+				}
+				return true
+			})
+			return err
+		}
+	})
+	return chunks, next, err
+}
