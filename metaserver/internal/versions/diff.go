@@ -19,26 +19,61 @@ type Version struct {
 	Map *layout.Map
 }
 
-// Diff returns the changes from one version to another, from an offset on, in order. next is the offset to go on with,
-// and the size of to at the end. An answer has whole stripes of one range of the placement.
+// Diff returns the changes from one version to another, from an offset on, in order. next is the offset to continue with,
+// and the size of to at the end. A reply has whole stripes of one range of the placement.
+//
+// Blocks beyond the size of from do not belong to it, although copysets may store some after a metadata restore.
 func (r *Replicas) Diff(ctx context.Context, from, to Version, offset int64) (changes []Change, next int64, err error) {
 	m := to.Map
 	stripe := int64(m.ChunkSize) * int64(m.StripeCount)
 	if offset < 0 || offset >= m.Size || offset%stripe != 0 {
 		return nil, 0, refuse.As(refuse.Invalid, "%d is no offset from which a comparison goes on: give 0, or the one of the answer before", offset)
 	}
+	if from.Map == nil || offset >= from.Map.Size {
+		return r.compare(ctx, Version{}, to, offset)
+	}
+	changes, next, err = r.compare(ctx, from, to, offset)
+	end := wholeBlocks(from.Map.Size)
+	if err != nil || next <= end {
+		return changes, next, err
+	}
+	changes = within(changes, offset, end)
+	if end%stripe == 0 {
+		return changes, end, nil
+	}
+	added, next, err := r.compare(ctx, Version{}, to, end/stripe*stripe)
+	return append(changes, within(added, end, next)...), next, err
+}
+
+// within returns the parts of changes between two offsets.
+func within(changes []Change, from, to int64) (out []Change) {
+	for _, c := range changes {
+		if begin, end := max(c.Offset, from), min(c.Offset+c.Length, to); begin < end {
+			out = append(out, Change{begin, end - begin, c.Data})
+		}
+	}
+	return out
+}
+
+// compare is Diff for all blocks that the copysets store in the two versions.
+func (r *Replicas) compare(ctx context.Context, from, to Version, offset int64) (changes []Change, next int64, err error) {
+	m := to.Map
+	stripe := int64(m.ChunkSize) * int64(m.StripeCount)
 	first := uint32(offset/stripe) * m.StripeCount
 	at := slices.IndexFunc(m.Ranges, func(r layout.Range) bool { return first < r.First+r.Chunks })
-	if from.Map == nil || at >= len(from.Map.Ranges) { // the volume had not grown so far
-		from.Cut = 0
-	}
-	copysets := (&layout.Map{Ranges: m.Ranges[at : at+1]}).Copysets()
+	older, newer := from.copysets(at), to.copysets(at)
+	copysets := slices.Compact(slices.Sorted(slices.Values(slices.Concat(older, newer))))
 	answers := make([]*chunkv1.DiffVersionsReply, len(copysets))
 	err = each(ctx, len(copysets), func(ctx context.Context, i int) error {
+		q := &chunkv1.DiffVersionsRequest{Copyset: uint64(copysets[i]), Volume: uint64(m.Volume), First: first, Least: first + m.StripeCount}
+		if slices.Contains(older, copysets[i]) {
+			q.From = from.Cut
+		}
+		if slices.Contains(newer, copysets[i]) {
+			q.To = to.Cut
+		}
 		return r.ask(ctx, copysets[i], func(ctx context.Context, c chunkv1.VersionsClient) (err error) {
-			answers[i], err = c.DiffVersions(ctx, &chunkv1.DiffVersionsRequest{
-				Copyset: uint64(copysets[i]), Volume: uint64(m.Volume), From: from.Cut, To: to.Cut, First: first, Least: first + m.StripeCount,
-			})
+			answers[i], err = c.DiffVersions(ctx, q)
 			if err == nil && answers[i].GetNext() < first+m.StripeCount {
 				return errAnswer("it ends at chunk %d", answers[i].GetNext())
 			}
@@ -50,11 +85,46 @@ func (r *Replicas) Diff(ctx context.Context, from, to Version, offset int64) (ch
 	}
 	end := m.Ranges[at].First + m.Ranges[at].Chunks
 	var blocks []*chunkv1.ChangedBlocks
-	for _, a := range answers {
-		end, blocks = min(end, a.GetNext()), append(blocks, a.GetChanges()...)
+	for i, a := range answers {
+		end = min(end, a.GetNext())
+		for _, b := range a.GetChanges() {
+			// A copyset may store a chunk that the placement has elsewhere. Hosts never read it.
+			if to.places(b.GetChunk(), copysets[i]) || !b.GetAllocated() && from.places(b.GetChunk(), copysets[i]) {
+				blocks = append(blocks, b)
+			}
+		}
 	}
 	changes, stripes := place(m, blocks, end/m.StripeCount)
 	return changes, min(int64(stripes)*stripe, m.Size), nil
+}
+
+// copysets returns the copysets of one range of the placement; none if the version does not have that range.
+func (v Version) copysets(at int) []layout.CopysetID {
+	if v.Map == nil || at >= len(v.Map.Ranges) {
+		return nil
+	}
+	return v.Map.Ranges[at].Copysets
+}
+
+// places reports whether the version has a chunk in a copyset.
+func (v Version) places(chunk uint32, in layout.CopysetID) bool {
+	if v.Map == nil {
+		return false
+	}
+	c, ok := v.Map.Copyset(chunk)
+	return ok && c == in
+}
+
+// End returns the offset after the last block of a version, or 0 if it has none from the stripe of offset on.
+func (r *Replicas) End(ctx context.Context, v Version, offset int64) (end int64, err error) {
+	stripe := int64(v.Map.ChunkSize) * int64(v.Map.StripeCount)
+	for at := offset / stripe * stripe; at < v.Map.Size && err == nil; {
+		var data []Change
+		if data, at, err = r.compare(ctx, Version{}, v, at); len(data) > 0 {
+			end = data[len(data)-1].Offset + data[len(data)-1].Length
+		}
+	}
+	return end, err
 }
 
 // place makes changes of the volume of changed blocks, for the stripes below end. It returns the stripe before which it

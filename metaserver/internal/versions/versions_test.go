@@ -34,6 +34,8 @@ type replica struct {
 	// lags: it has no version yet. damages: its data do not fit their checksums.
 	lags, damages bool
 	counts        atomic.Int64
+	// stale: copyset 2 stores a block of chunk 0, which lies in copyset 1. same: no block differs from an older version.
+	stale, same bool
 }
 
 func (r *replica) ReadVersion(_ context.Context, q *chunkv1.ReadVersionRequest) (*chunkv1.ReadVersionReply, error) {
@@ -55,6 +57,12 @@ func (r *replica) DiffVersions(_ context.Context, q *chunkv1.DiffVersionsRequest
 		return nil, status.Error(codes.NotFound, "no version")
 	}
 	out := &chunkv1.DiffVersionsReply{Next: noChunk}
+	if r.stale && q.GetCopyset() == 2 && q.GetFirst() == 0 {
+		out.Changes = []*chunkv1.ChangedBlocks{{Offset: block, Length: block, Allocated: true}}
+	}
+	if r.same && q.GetFrom() != 0 {
+		return out, nil
+	}
 	for n, there := range r.allocated {
 		e, _ := striped.Locate(int64(n)*block, 512)
 		switch {
@@ -129,6 +137,17 @@ func TestDiff(t *testing.T) {
 		}
 		if !slices.Equal(got, want) {
 			t.Errorf("seed %d: %v, want %v", seed, got, want)
+		}
+	}
+}
+
+// TestDiffAfterRestore: a chunk that the placement has elsewhere does not count, nor do blocks beyond the size of the older version.
+func TestDiffAfterRestore(t *testing.T) {
+	r, smaller := serve(t, &replica{allocated: []bool{true, false, false, true}, stale: true, same: true}), *striped
+	smaller.Size = 2 * block
+	for from, want := range map[Version][]Change{{}: {{0, block, true}, {3 * block, block, true}}, {3, &smaller}: {{3 * block, block, true}}} {
+		if got, _, err := r.Diff(t.Context(), from, Version{7, striped}, 0); err != nil || !slices.Equal(got, want) {
+			t.Errorf("from version %d: %v, %v; want %v", from.Cut, got, err, want)
 		}
 	}
 }

@@ -1,0 +1,184 @@
+package versions
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"sync"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	chunkv1 "github.com/ashlar-storage/ashlar/api/chunk/v1"
+	"github.com/ashlar-storage/ashlar/storage/layout"
+)
+
+// ErrOldChunkserver means that the leader of a copyset runs a release that cannot be inspected.
+var ErrOldChunkserver = errors.New("its leader runs an older release, see ashlar cluster upgrade status")
+
+// State is the state of a volume in one copyset. chunkv1.VolumeInCopyset explains the fields.
+type State struct {
+	Access        layout.AccessGeneration
+	Last, Rebased uint64
+	Base          layout.Base
+	Versions      map[uint64]VersionState
+}
+
+// VersionState is the state of a version in one copyset. Kept is false during its cut, and after its deletion.
+type VersionState struct {
+	Base layout.Base
+	Kept bool
+}
+
+// States has the state of one volume in each copyset that knows it. Other copysets have the zero State.
+type States map[layout.CopysetID]State
+
+// Has reports whether a copyset stores a version, even a deleted one that is still a base.
+func (s States) Has(c layout.CopysetID, version uint64) bool {
+	_, ok := s[c].Versions[version]
+	return ok
+}
+
+// Numbers returns the versions that any copyset stores, ascending.
+func (s States) Numbers() []uint64 {
+	all := map[uint64]VersionState{}
+	for _, in := range s {
+		maps.Copy(all, in.Versions)
+	}
+	return slices.Sorted(maps.Keys(all))
+}
+
+// Inventory has the States of all volumes.
+type Inventory map[layout.VolumeID]States
+
+// Bases returns the bases of a version, the nearest first.
+func (inv Inventory) Bases(of layout.Base) (out []layout.Base) {
+	for {
+		var next layout.Base
+		for _, in := range inv[of.Volume] {
+			if b := in.Versions[of.Version].Base; b.Is() && b.Version < of.Version {
+				next = b
+			}
+		}
+		if !next.Is() {
+			return out
+		}
+		out, of = append(out, next), next
+	}
+}
+
+// Inspect adds the state of copysets to inv. It returns the copysets that have not answered, each with the reason.
+func (r *Replicas) Inspect(ctx context.Context, copysets []layout.CopysetID, inv Inventory) map[layout.CopysetID]error {
+	var mu sync.Mutex
+	failed := map[layout.CopysetID]error{}
+	_ = each(ctx, len(copysets), func(ctx context.Context, i int) error { // one failure must not end the other calls
+		volumes, err := r.inspect(ctx, copysets[i])
+		mu.Lock()
+		defer mu.Unlock()
+		if err != nil {
+			failed[copysets[i]] = err
+		}
+		for _, m := range volumes {
+			id := layout.VolumeID(m.GetVolume())
+			if inv[id] == nil {
+				inv[id] = States{}
+			}
+			inv[id][copysets[i]] = stateOf(m)
+		}
+		return nil
+	})
+	return failed
+}
+
+func (r *Replicas) inspect(ctx context.Context, c layout.CopysetID) (volumes []*chunkv1.VolumeInCopyset, err error) {
+	for first := uint64(1); first != 0; {
+		err := r.askLeader(ctx, c, func(ctx context.Context, client chunkv1.VersionsClient) error {
+			a, err := client.InspectCopyset(ctx, &chunkv1.InspectCopysetRequest{Copyset: uint64(c), FirstVolume: first})
+			switch {
+			case err != nil:
+				return err
+			case a.GetNextVolume() != 0 && a.GetNextVolume() <= first:
+				return errAnswer("it ends at volume %d", a.GetNextVolume())
+			}
+			volumes, first = append(volumes, a.GetVolumes()...), a.GetNextVolume()
+			return nil
+		})
+		if err != nil {
+			return nil, err
+		}
+	}
+	return volumes, nil
+}
+
+func stateOf(m *chunkv1.VolumeInCopyset) State {
+	s := State{
+		Access: layout.AccessGeneration(m.GetAccessGeneration()), Last: m.GetLast(), Rebased: m.GetRebased(),
+		Base: layout.Base{Volume: layout.VolumeID(m.GetBaseVolume()), Version: m.GetBaseVersion()},
+	}
+	for _, v := range m.GetVersions() {
+		if s.Versions == nil {
+			s.Versions = map[uint64]VersionState{}
+		}
+		s.Versions[v.GetNumber()] = VersionState{layout.Base{Volume: layout.VolumeID(v.GetBaseVolume()), Version: v.GetBaseVersion()}, v.GetKept()}
+	}
+	return s
+}
+
+// Chunk is a chunk in which a volume or one of its versions has blocks of its own.
+type Chunk struct {
+	Index   uint32
+	Copyset layout.CopysetID
+	// End is the offset after the last block of the present content, in bytes; 0 if only versions have blocks.
+	End uint32
+}
+
+// Chunks returns the chunks of a volume that copysets store, from the chunk first on, in no order.
+func (r *Replicas) Chunks(ctx context.Context, volume layout.VolumeID, copysets []layout.CopysetID, first uint32) ([]Chunk, error) {
+	found := make([][]Chunk, len(copysets))
+	err := each(ctx, len(copysets), func(ctx context.Context, i int) error {
+		for at := first; at != noChunk; {
+			err := r.askLeader(ctx, copysets[i], func(ctx context.Context, client chunkv1.VersionsClient) error {
+				a, err := client.ListChunks(ctx, &chunkv1.ListChunksRequest{Copyset: uint64(copysets[i]), Volume: uint64(volume), First: at})
+				switch {
+				case err != nil:
+					return err
+				case a.GetNext() <= at:
+					return errAnswer("it ends at chunk %d", a.GetNext())
+				}
+				for _, c := range a.GetChunks() {
+					found[i] = append(found[i], Chunk{c.GetChunk(), copysets[i], c.GetEnd()})
+				}
+				at = a.GetNext()
+				return nil
+			})
+			if err != nil {
+				return err
+			}
+		}
+		return nil
+	})
+	return slices.Concat(found...), err
+}
+
+// askLeader calls f with one replica of a copyset after the other, until the leader has answered.
+func (r *Replicas) askLeader(ctx context.Context, c layout.CopysetID, f func(context.Context, chunkv1.VersionsClient) error) error {
+	old := false
+	for _, address := range slices.Backward(r.where(c)) {
+		client, err := r.client(address)
+		if err == nil {
+			call, cancel := context.WithTimeout(ctx, callMax)
+			err = f(call, client)
+			cancel()
+		}
+		if err == nil {
+			return nil
+		}
+		old = old || status.Code(err) == codes.Unimplemented
+	}
+	if old {
+		return fmt.Errorf("copyset %d cannot be inspected: %w", c, ErrOldChunkserver)
+	}
+	return fmt.Errorf("copyset %d does not answer, see ashlar copyset show %d", c, c)
+}
