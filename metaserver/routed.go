@@ -101,8 +101,16 @@ func (r routed) Fill(ctx context.Context, e layout.Extent) error {
 
 // Write implements clones.Copysets.
 func (r routed) Write(ctx context.Context, w *clones.Write) error {
+	op := chunkwire.Write
+	switch {
+	case w.Data != nil:
+	case (w.Offset|w.Length)%layout.BlockSize == 0:
+		op = chunkwire.Discard // unlike WriteZeroes it works on a full disk
+	default:
+		op = chunkwire.WriteZeroes
+	}
 	return r.send(ctx, &chunkwire.Request{
-		Op: chunkwire.Write, Copyset: w.Copyset, Chunk: w.Chunk, Offset: w.Offset, Length: w.Length, Data: w.Data, CRCs: w.CRCs,
+		Op: op, Copyset: w.Copyset, Chunk: w.Chunk, Offset: w.Offset, Length: w.Length, Data: w.Data, CRCs: w.CRCs,
 		Initiator: w.Initiator, Fence: layout.Fence{Epoch: w.Epoch}, AccessGeneration: w.Access, Seq: w.Seq, LowWater: w.LowWater,
 	})
 }

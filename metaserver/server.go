@@ -258,10 +258,8 @@ func (s *Server) lead(ctx context.Context, e *election.Term) error {
 	if err := s.opened(ctx, t.open(ctx, store)); err != nil {
 		return fmt.Errorf("loading the records: %w", err)
 	}
-	replicas := versions.New(s.o.Identity, t.topology.Readers)
-	defer replicas.Close()
 	pub := &metarpc.Term{
-		Replicas: replicas, Counter: versions.NewCounter(replicas),
+		Replicas: t.replicas, Counter: versions.NewCounter(t.replicas),
 		Topology: t.topology, Namespace: t.namespace, Credentials: t.credentials, History: t.history, Exports: t.exports, Valid: e.Valid, End: e.End,
 		Audit: &store.Audit, Attempt: store.Attempt, Did: store.Did, Ping: store.Ping, Level: store.Level(), Raise: store.Raise,
 		Trouble: store.Trouble, Unreached: t.reach.Unreached, Began: time.Now(),
@@ -279,9 +277,7 @@ func (s *Server) lead(ctx context.Context, e *election.Term) error {
 	g.Go(func() error { return store.Audit.Run(gctx) })
 	g.Go(func() error { return t.topology.Run(gctx) })
 	g.Go(func() error { return t.namespace.Run(gctx) })
-	g.Go(func() error { return t.namespace.Trash.Run(gctx) })
-	g.Go(func() error { return t.namespace.Snapshots.Run(gctx) })
-	g.Go(func() error { return t.namespace.Clones.Run(gctx, replicas) })
+	g.Go(func() error { return t.volumeWork(gctx) })
 	g.Go(func() error { return pub.Counter.Run(gctx) })
 	g.Go(func() error { return t.exports.Run(gctx, t.topology, t.namespace) })
 	g.Go(func() error { return t.credentials.Run(gctx) })

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"go.uber.org/zap"
+	"golang.org/x/sync/errgroup"
 
 	"github.com/ashlar-storage/ashlar/metaserver/internal/backup"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/credentials"
@@ -18,12 +19,16 @@ import (
 	"github.com/ashlar-storage/ashlar/metaserver/internal/reach"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/schedule"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/topology"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/versions"
 	"github.com/ashlar-storage/ashlar/storage/chunkclient"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
 // directEvery is the longest time between two updates of the raiser's directory.
 const directEvery = time.Second
+
+// vouchEvery is how often a new term checks whether chunkservers have sent heartbeats.
+const vouchEvery = 20 * time.Millisecond
 
 // term holds the parts of one term of the active metaserver.
 type term struct {
@@ -35,9 +40,10 @@ type term struct {
 	credentials *credentials.Credentials
 	exports     *metarpc.Exports
 	// router is nil when the process passed its own Raiser.
-	router *chunkclient.Router
-	reach  reach.Watch
-	kick   chan struct{}
+	router   *chunkclient.Router
+	replicas *versions.Replicas
+	reach    reach.Watch
+	kick     chan struct{}
 }
 
 // changed wakes the parts that follow the records. It does not block.
@@ -78,15 +84,17 @@ func (t *term) open(ctx context.Context, store *metastore.Store) error {
 	if err := t.openCredentials(ctx, store, sealer); err != nil {
 		return err
 	}
+	t.replicas = versions.New(t.s.o.Identity, t.topology.Readers)
 	raiser := t.s.o.Raiser
+	var replicas namespace.Replicas
 	if raiser == nil {
 		cluster := t.topology.Cluster()
 		t.router = chunkclient.NewRouter(chunkclient.Options{Cluster: cluster[:], Identity: t.s.o.Identity})
-		raiser = routed{t.router}
+		raiser, replicas = routed{t.router}, t.replicas
 	}
 	t.namespace, err = namespace.Open(ctx, namespace.Options{
 		Store: store, Log: t.s.log, Space: t.topology, Raiser: raiser, Sealer: sealer, Changed: t.changed, LeastEpoch: t.history.Least(),
-		TrashKeep: t.s.cfg.TrashKeep, Copysets: routed{t.router}, Revision: t.history.Revision(),
+		TrashKeep: t.s.cfg.TrashKeep, Copysets: routed{t.router}, Revision: t.history.Revision(), Replicas: replicas,
 	})
 	if err == nil && !t.s.cfg.AcceptLostSecrets && t.namespace.Targets.SecretsLost() {
 		return &hindrance{text: "the CHAP secrets on record were sealed with another key: give this metaserver the seal-key-file of the others. " +
@@ -121,6 +129,29 @@ func (t *term) close() {
 	if t.router != nil {
 		t.router.Close()
 	}
+	if t.replicas != nil {
+		t.replicas.Close()
+	}
+}
+
+// volumeWork runs the workers that delete or replace data, until ctx ends. They start when chunkservers have had their say: an
+// etcd that was restored with its own tools is recognised only by their heartbeats.
+func (t *term) volumeWork(ctx context.Context) error {
+	tick := time.NewTicker(vouchEvery)
+	defer tick.Stop()
+	for !t.topology.Vouched() {
+		select {
+		case <-ctx.Done():
+			return ctx.Err()
+		case <-tick.C:
+		}
+	}
+	g, ctx := errgroup.WithContext(ctx)
+	g.Go(func() error { return t.namespace.Trash.Run(ctx) })
+	g.Go(func() error { return t.namespace.Snapshots.Run(ctx) })
+	g.Go(func() error { return t.namespace.Clones.Run(ctx, t.replicas) })
+	g.Go(func() error { return t.namespace.Restores.Run(ctx) })
+	return g.Wait()
 }
 
 // presence returns the part that asks chunkservers without heartbeats.

@@ -264,6 +264,34 @@ func daemonOf(t *testing.T, admin metav1.AdminClient) string {
 	return must(admin.ClusterStatus(t.Context(), &metav1.ClusterStatusRequest{}))(t).GetMetaservers()[0].GetAddress()
 }
 
+// follow sends the heartbeats of the chunkservers to another metaserver.
+func (s *store) follow(t *testing.T, d *daemon) {
+	for id := range s.servers {
+		s.down(id)
+	}
+	s.client = dial(t, d.address)
+	for _, server := range s.servers {
+		s.run(server)
+	}
+}
+
+// TestTrashWaitsForHeartbeats: etcd may have been restored with its own tools, which only chunkservers can show. So a new
+// metaserver purges nothing before it has heard from them.
+func TestTrashWaitsForHeartbeats(t *testing.T) {
+	cfg := testConfig("trash-waits")
+	d, s, admin := trashCluster(t, cfg)
+	v := must(admin.CreateVolume(t.Context(), &metav1.CreateVolumeRequest{Name: "v", Size: 1 << 30}))(t)
+	cfg.TrashKeep = time.Millisecond
+	next, admin := s.succeed(t, d, cfg)
+	must(admin.DeleteVolume(t.Context(), &metav1.DeleteVolumeRequest{Name: "v"}))(t)
+	time.Sleep(2500 * time.Millisecond) // the trash is checked every second
+	if l := deletedVolumes(t, admin); len(l) != 1 {
+		t.Errorf("without a heartbeat the trash has %v", l)
+	}
+	s.follow(t, next)
+	eventually(t, "the volume goes", func() bool { return s.lowest(v) == layout.DeletedAccess })
+}
+
 // TestTrashEnds: a deleted volume stays for its time, over a change of the active metaserver, and then all of it goes.
 func TestTrashEnds(t *testing.T) {
 	cfg := testConfig("trash-ends")
@@ -272,7 +300,8 @@ func TestTrashEnds(t *testing.T) {
 	v := must(admin.CreateVolume(t.Context(), &metav1.CreateVolumeRequest{Name: "v", Size: 1 << 30}))(t)
 	began := time.Now()
 	must(admin.DeleteVolume(t.Context(), &metav1.DeleteVolumeRequest{Name: "v"}))(t)
-	_, admin = s.succeed(t, d, cfg)
+	next, admin := s.succeed(t, d, cfg)
+	s.follow(t, next)
 	eventually(t, "the volume goes", func() bool { return s.lowest(v) == layout.DeletedAccess })
 	if took := time.Since(began); took < cfg.TrashKeep {
 		t.Errorf("the volume went after %v", took)

@@ -282,6 +282,30 @@ groups:
         annotations:
           summary: "A restored volume has no data"
           description: "Delete it again: ashlar volume delete VOLUME. Run ashlar cluster status for the details."
+      - alert: AshlarVolumeUnreconciled
+        expr: "max without (instance) (ashlar_metaserver_alarms{id=\"volume-unreconciled\"}) > 0"
+        for: 30s
+        keep_firing_for: 2m
+        labels: {id: volume-unreconciled, severity: critical}
+        annotations:
+          summary: "A restored volume cannot be compared with its copysets"
+          description: "Fix the cause. If that is impossible, use the volume as the backup describes it: ashlar volume accept VOLUME. Run ashlar cluster status for the details."
+      - alert: AshlarVolumeTruncated
+        expr: "max without (instance) (ashlar_metaserver_alarms{id=\"volume-truncated\"}) > 0"
+        for: 30s
+        keep_firing_for: 2m
+        labels: {id: volume-truncated, severity: critical}
+        annotations:
+          summary: "A restored volume has data beyond its size"
+          description: "Resize it to its former size, which was at least this: ashlar volume resize VOLUME --size SIZE. Run ashlar cluster status for the details."
+      - alert: AshlarImportUnknown
+        expr: "max without (instance) (ashlar_metaserver_alarms{id=\"import-unknown\"}) > 0"
+        for: 2m
+        keep_firing_for: 2m
+        labels: {id: import-unknown, severity: warning}
+        annotations:
+          summary: "A restored import may have finished"
+          description: "Delete it if that import failed. If it succeeded: ashlar volume accept VOLUME. Run ashlar cluster status for the details."
       - alert: AshlarVolumeCrowded
         expr: "max without (instance) (ashlar_metaserver_alarms{id=\"volume-crowded\"}) > 0"
         for: 2m

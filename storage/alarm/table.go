@@ -214,6 +214,22 @@ var (
 		Text:   "Volume {volume} was deleted after the records were saved from which they were restored, and its data are gone.",
 		Remedy: "Delete it again: ashlar volume delete {volume}",
 	})
+	VolumeUnreconciled = row(Kind{
+		ID: "volume-unreconciled", Severity: Critical, Title: "A restored volume cannot be compared with its copysets",
+		Text: "After the metadata restore, {volumes} cannot be compared with the copysets: {cause}. Snapshots, clones and resizes are refused, " +
+			"and hosts may wait.",
+		Remedy: "Fix the cause. If that is impossible, use the volume as the backup describes it: ashlar volume accept {volume}",
+	})
+	VolumeTruncated = row(Kind{
+		ID: "volume-truncated", Severity: Critical, Title: "A restored volume has data beyond its size",
+		Text:   "Volume {volume} was enlarged after the metadata backup, and hosts cannot reach its data beyond the old size.",
+		Remedy: "Resize it to its former size, which was at least this: ashlar volume resize {volume} --size {size}",
+	})
+	ImportUnknown = row(Kind{
+		ID: "import-unknown", Severity: Warning, Title: "A restored import may have finished",
+		Text:   "Volume {volume} was being imported at the time of the metadata backup.",
+		Remedy: "Delete it if that import failed. If it succeeded: ashlar volume accept {volume}",
+	})
 	VolumeCrowded = row(Kind{
 		ID: "volume-crowded", Severity: Warning, Title: "A volume has too many initiator names",
 		Text:   "Volume {volume} is open to any initiator and was used under so many names that further ones are refused:",

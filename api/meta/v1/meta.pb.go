@@ -42,6 +42,8 @@ const (
 	VolumeState_VOLUME_STATE_PREPARING VolumeState = 5
 	// VOLUME_STATE_ROLLING_BACK: hosts are told that the logical unit is not ready.
 	VolumeState_VOLUME_STATE_ROLLING_BACK VolumeState = 6
+	// VOLUME_STATE_RECONCILING: metadata was restored, and hosts wait until the volume has been compared with its copysets.
+	VolumeState_VOLUME_STATE_RECONCILING VolumeState = 7
 )
 
 // Enum value maps for VolumeState.
@@ -54,6 +56,7 @@ var (
 		4: "VOLUME_STATE_DELETED",
 		5: "VOLUME_STATE_PREPARING",
 		6: "VOLUME_STATE_ROLLING_BACK",
+		7: "VOLUME_STATE_RECONCILING",
 	}
 	VolumeState_value = map[string]int32{
 		"VOLUME_STATE_UNSPECIFIED":  0,
@@ -63,6 +66,7 @@ var (
 		"VOLUME_STATE_DELETED":      4,
 		"VOLUME_STATE_PREPARING":    5,
 		"VOLUME_STATE_ROLLING_BACK": 6,
+		"VOLUME_STATE_RECONCILING":  7,
 	}
 )
 
@@ -343,6 +347,10 @@ type Volume struct {
 	// deleted_unix_ms is set for a volume that was deleted and can come back, until_unix_ms is when it goes for good.
 	DeletedUnixMs int64 `protobuf:"varint,40,opt,name=deleted_unix_ms,json=deletedUnixMs,proto3" json:"deleted_unix_ms,omitempty"`
 	UntilUnixMs   int64 `protobuf:"varint,41,opt,name=until_unix_ms,json=untilUnixMs,proto3" json:"until_unix_ms,omitempty"`
+	// reconciling: metadata was restored, and the volume has not been compared with its copysets yet.
+	Reconciling bool `protobuf:"varint,42,opt,name=reconciling,proto3" json:"reconciling,omitempty"`
+	// data_end is set while the volume has data beyond its size, because it was enlarged after the restored backup. In bytes.
+	DataEnd       uint64 `protobuf:"varint,43,opt,name=data_end,json=dataEnd,proto3" json:"data_end,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -562,6 +570,20 @@ func (x *Volume) GetDeletedUnixMs() int64 {
 func (x *Volume) GetUntilUnixMs() int64 {
 	if x != nil {
 		return x.UntilUnixMs
+	}
+	return 0
+}
+
+func (x *Volume) GetReconciling() bool {
+	if x != nil {
+		return x.Reconciling
+	}
+	return false
+}
+
+func (x *Volume) GetDataEnd() uint64 {
+	if x != nil {
+		return x.DataEnd
 	}
 	return 0
 }
@@ -7915,7 +7937,7 @@ const file_api_meta_v1_meta_proto_rawDesc = "" +
 	"\x16api/meta/v1/meta.proto\x12\x0eashlar.meta.v1\x1a\x17api/meta/v1/clone.proto\x1a\x1dapi/meta/v1/reservation.proto\x1a\x1aapi/meta/v1/snapshot.proto\x1a\x17api/meta/v1/watch.proto\"5\n" +
 	"\tNotActive\x12\x16\n" +
 	"\x06active\x18\x01 \x01(\tR\x06active\x12\x10\n" +
-	"\x03why\x18\x02 \x01(\tR\x03why\"\xc9\a\n" +
+	"\x03why\x18\x02 \x01(\tR\x03why\"\x86\b\n" +
 	"\x06Volume\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x12\n" +
@@ -7946,7 +7968,9 @@ const file_api_meta_v1_meta_proto_rawDesc = "" +
 	"\trollbacks\x18\x18 \x01(\x04R\trollbacks\x12'\n" +
 	"\x0fbefore_rollback\x18\x19 \x01(\tR\x0ebeforeRollback\x12&\n" +
 	"\x0fdeleted_unix_ms\x18( \x01(\x03R\rdeletedUnixMs\x12\"\n" +
-	"\runtil_unix_ms\x18) \x01(\x03R\vuntilUnixMs\"Q\n" +
+	"\runtil_unix_ms\x18) \x01(\x03R\vuntilUnixMs\x12 \n" +
+	"\vreconciling\x18* \x01(\bR\vreconciling\x12\x19\n" +
+	"\bdata_end\x18+ \x01(\x04R\adataEnd\"Q\n" +
 	"\x05Range\x12\x14\n" +
 	"\x05first\x18\x01 \x01(\rR\x05first\x12\x16\n" +
 	"\x06chunks\x18\x02 \x01(\rR\x06chunks\x12\x1a\n" +
@@ -8550,7 +8574,7 @@ const file_api_meta_v1_meta_proto_rawDesc = "" +
 	"\acontent\x18\x01 \x01(\fR\acontent\"W\n" +
 	"\x11FetchRecordsReply\x12.\n" +
 	"\x04file\x18\x01 \x01(\v2\x1a.ashlar.meta.v1.BackupFileR\x04file\x12\x12\n" +
-	"\x04data\x18\x02 \x01(\fR\x04data*\xce\x01\n" +
+	"\x04data\x18\x02 \x01(\fR\x04data*\xec\x01\n" +
 	"\vVolumeState\x12\x1c\n" +
 	"\x18VOLUME_STATE_UNSPECIFIED\x10\x00\x12\x17\n" +
 	"\x13VOLUME_STATE_ACTIVE\x10\x01\x12\x19\n" +
@@ -8558,7 +8582,8 @@ const file_api_meta_v1_meta_proto_rawDesc = "" +
 	"\x14VOLUME_STATE_DOUBTED\x10\x03\x12\x18\n" +
 	"\x14VOLUME_STATE_DELETED\x10\x04\x12\x1a\n" +
 	"\x16VOLUME_STATE_PREPARING\x10\x05\x12\x1d\n" +
-	"\x19VOLUME_STATE_ROLLING_BACK\x10\x06*\x8b\x01\n" +
+	"\x19VOLUME_STATE_ROLLING_BACK\x10\x06\x12\x1c\n" +
+	"\x18VOLUME_STATE_RECONCILING\x10\a*\x8b\x01\n" +
 	"\x10ChunkserverState\x12!\n" +
 	"\x1dCHUNKSERVER_STATE_UNSPECIFIED\x10\x00\x12\x18\n" +
 	"\x14CHUNKSERVER_STATE_UP\x10\x01\x12\x1a\n" +

@@ -31,6 +31,8 @@ const (
 	SnapshotState_SNAPSHOT_STATE_READY       SnapshotState = 2
 	// SNAPSHOT_STATE_DELETING: the name is free, and some copysets have not been told yet.
 	SnapshotState_SNAPSHOT_STATE_DELETING SnapshotState = 3
+	// SNAPSHOT_STATE_INCOMPLETE: found after a metadata restore, and some of its data may be gone. It can only be deleted.
+	SnapshotState_SNAPSHOT_STATE_INCOMPLETE SnapshotState = 4
 )
 
 // Enum value maps for SnapshotState.
@@ -40,12 +42,14 @@ var (
 		1: "SNAPSHOT_STATE_CUTTING",
 		2: "SNAPSHOT_STATE_READY",
 		3: "SNAPSHOT_STATE_DELETING",
+		4: "SNAPSHOT_STATE_INCOMPLETE",
 	}
 	SnapshotState_value = map[string]int32{
 		"SNAPSHOT_STATE_UNSPECIFIED": 0,
 		"SNAPSHOT_STATE_CUTTING":     1,
 		"SNAPSHOT_STATE_READY":       2,
 		"SNAPSHOT_STATE_DELETING":    3,
+		"SNAPSHOT_STATE_INCOMPLETE":  4,
 	}
 )
 
@@ -1370,12 +1374,13 @@ const file_api_meta_v1_snapshot_proto_rawDesc = "" +
 	"\arelease\x18\x05 \x01(\bR\arelease\";\n" +
 	"\x11ReadSnapshotReply\x12\x12\n" +
 	"\x04data\x18\x01 \x01(\fR\x04data\x12\x12\n" +
-	"\x04crcs\x18\x02 \x03(\aR\x04crcs*\x82\x01\n" +
+	"\x04crcs\x18\x02 \x03(\aR\x04crcs*\xa1\x01\n" +
 	"\rSnapshotState\x12\x1e\n" +
 	"\x1aSNAPSHOT_STATE_UNSPECIFIED\x10\x00\x12\x1a\n" +
 	"\x16SNAPSHOT_STATE_CUTTING\x10\x01\x12\x18\n" +
 	"\x14SNAPSHOT_STATE_READY\x10\x02\x12\x1b\n" +
-	"\x17SNAPSHOT_STATE_DELETING\x10\x03B5Z3github.com/ashlar-storage/ashlar/api/meta/v1;metav1b\x06proto3"
+	"\x17SNAPSHOT_STATE_DELETING\x10\x03\x12\x1d\n" +
+	"\x19SNAPSHOT_STATE_INCOMPLETE\x10\x04B5Z3github.com/ashlar-storage/ashlar/api/meta/v1;metav1b\x06proto3"
 
 var (
 	file_api_meta_v1_snapshot_proto_rawDescOnce sync.Once

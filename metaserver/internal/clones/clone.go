@@ -3,6 +3,7 @@ package clones
 import (
 	"context"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
@@ -17,6 +18,8 @@ const (
 	DepthMax = 8
 	// rollbackDepthMax is the same for a rollback. That may be urgent, and its snapshot can not be flattened.
 	rollbackDepthMax = 32
+	// undoDepthMax is the same for the undo of a rollback, whose snapshot lies one level below the volume.
+	undoDepthMax = rollbackDepthMax + 1
 	// reachMax bounds the look at the copysets before a work begins. Callers give an attempt up after 4 s.
 	reachMax = 3 * time.Second
 )
@@ -25,7 +28,7 @@ const (
 type CloneRequest struct{ Volume, Snapshot, Name, Call string }
 
 // origin returns a volume, and the origin that its snapshot is for others. The caller holds the turn or the lock.
-func (c *Clones) origin(volume, snapshot string, depthMax int) (*Volume, Origin, error) {
+func (c *Clones) origin(volume, snapshot string, kind Kind) (*Volume, Origin, error) {
 	v, err := c.o.Volumes.Named(volume)
 	if err != nil {
 		return nil, Origin{}, err
@@ -34,7 +37,13 @@ func (c *Clones) origin(volume, snapshot string, depthMax int) (*Volume, Origin,
 	if err != nil {
 		return nil, Origin{}, err
 	}
-	o := Origin{Bases: slices.Concat([]layout.Base{r.Version()}, r.Bases), Name: v.Name + "@" + r.Name, Size: r.Size, Ranges: r.Ranges}
+	o, depthMax := OriginOf(v.Name, r), DepthMax
+	switch {
+	case kind == Rollback && (strings.HasPrefix(r.Request, rollbackCall) || r.Recovered):
+		depthMax = undoDepthMax
+	case kind == Rollback:
+		depthMax = rollbackDepthMax
+	}
 	if len(o.Bases) > depthMax {
 		return nil, o, refuse.As(refuse.Exhausted, "%s inherits through %d snapshots, which is the limit: flatten the volume (ashlar volume flatten %s), "+
 			"and take a new snapshot", o.Name, len(r.Bases), v.Name)
@@ -44,7 +53,7 @@ func (c *Clones) origin(volume, snapshot string, depthMax int) (*Volume, Origin,
 
 // reach looks whether all copysets of m answer, and have the snapshot. Without that a work would begin and not end.
 func (c *Clones) reach(ctx context.Context, m *layout.Map, o *Origin) error {
-	base, have := o.Base(), o.placed(m).Copysets()
+	base, have := o.Base(), o.Placed(m).Copysets()
 	err := all(ctx, m.Copysets(), reachMax, func(ctx context.Context, id layout.CopysetID) error {
 		step := cut.Wake
 		if slices.Contains(have, id) {
@@ -71,7 +80,7 @@ func (c *Clones) source(q *CloneRequest) (*Volume, Origin, error) {
 	}
 	c.o.Writer.RLock()
 	defer c.o.Writer.RUnlock()
-	return c.origin(q.Volume, q.Snapshot, DepthMax)
+	return c.origin(q.Volume, q.Snapshot, Clone)
 }
 
 // begun returns the volume in which an earlier attempt of a call has begun its work, 0 if there is none.
@@ -92,19 +101,19 @@ func (c *Clones) Clone(ctx context.Context, q *CloneRequest) (layout.VolumeID, e
 	}
 	v, o, err := c.source(q)
 	if err == nil {
-		err = c.reach(ctx, o.placed(v.Map), &o)
+		err = c.reach(ctx, o.Placed(v.Map), &o)
 	}
 	if err != nil {
 		return 0, err
 	}
 	var id layout.VolumeID
 	err = c.o.Writer.Update(ctx, func(x *metastore.Tx) error {
-		v, o, err := c.origin(q.Volume, q.Snapshot, DepthMax)
+		v, o, err := c.origin(q.Volume, q.Snapshot, Clone)
 		if err != nil {
 			return err
 		}
 		x.Quiet, o.Number = true, c.o.Snapshots.Number(x)
-		id, err = c.o.Volumes.Add(x, q.Name, o.placed(v.Map), State{Request: q.Call, Work: Work{Kind: Clone, StartedUnixMs: c.o.Now().UnixMilli(), To: o}})
+		id, err = c.o.Volumes.Add(x, q.Name, o.Placed(v.Map), State{Request: q.Call, Work: Work{Kind: Clone, StartedUnixMs: c.o.Now().UnixMilli(), To: o}})
 		return err
 	})
 	if err != nil {
@@ -117,7 +126,7 @@ func (c *Clones) Clone(ctx context.Context, q *CloneRequest) (layout.VolumeID, e
 // an empty content.
 func (c *Clones) rebase(ctx context.Context, v *Volume) error {
 	to := v.Work.To
-	have := to.placed(v.Map).Copysets()
+	have := to.Placed(v.Map).Copysets()
 	err := all(ctx, v.Map.Copysets(), stepMax, func(ctx context.Context, id layout.CopysetID) error {
 		var base layout.Base
 		if slices.Contains(have, id) {
@@ -125,6 +134,10 @@ func (c *Clones) rebase(ctx context.Context, v *Volume) error {
 		}
 		return c.o.Copysets.Rebase(ctx, id, v.Map.Volume, to.Number, base)
 	})
+	trimmed := to.DataEnd > to.Size
+	if err == nil && trimmed {
+		err = c.trim(ctx, v, &to)
+	}
 	if err != nil {
 		return err
 	}
@@ -133,6 +146,6 @@ func (c *Clones) rebase(ctx context.Context, v *Volume) error {
 		if x.Quiet = s.Work.Kind == Clone; !x.Quiet {
 			s.Rollbacks, s.Before, next.Size = s.Rollbacks+1, s.Work.KeepAs, to.Size
 		}
-		s.Origin, s.Work = to, Work{}
+		s.Origin, s.Work, next.Fence = to, Work{}, trimmed // so that no late request of trim lands on a host's data
 	})
 }

@@ -54,6 +54,8 @@ type Volumes interface {
 	Fenced(ctx context.Context, id layout.VolumeID) (bool, error)
 	// FullDisk returns a disk of the copysets that is too full, 0 if there is none. The caller holds nothing.
 	FullDisk(in []layout.CopysetID) layout.ChunkserverID
+	// Reconcile has a volume compared with its copysets, which contradict its record. The caller holds nothing.
+	Reconcile(ctx context.Context, id layout.VolumeID)
 }
 
 // Copysets sends requests to the leaders of copysets. Each method returns nil when a quorum has stored the request, and repeats
@@ -173,6 +175,9 @@ func (c *Clones) work(ctx context.Context, id layout.VolumeID, j *job, maps Maps
 		if ctx.Err() == nil {
 			c.note(v, j, err)
 		}
+		if errors.Is(err, snapshots.ErrNoVersion) || refuse.Is(err, refuse.NotFound) {
+			c.o.Volumes.Reconcile(ctx, id)
+		}
 		if err != nil {
 			pause(ctx, retryPause)
 		}
@@ -279,10 +284,19 @@ func explain(id layout.CopysetID, err error) error {
 	case errors.Is(err, context.DeadlineExceeded):
 		return fmt.Errorf("copyset %d does not answer, see ashlar copyset show %d", id, id)
 	case errors.Is(err, snapshots.ErrNoVersion):
-		return fmt.Errorf("copyset %d has other snapshots than the records, which were restored from older ones", id)
+		return mismatchError(id)
 	}
 	return fmt.Errorf("copyset %d: %w", id, err)
 }
+
+// mismatchError is a snapshots.ErrNoVersion of a copyset, long after the cut.
+type mismatchError layout.CopysetID
+
+func (e mismatchError) Error() string {
+	return fmt.Sprintf("copyset %d has other snapshots than the metadata, which was restored from an older backup", uint64(e))
+}
+
+func (mismatchError) Unwrap() error { return snapshots.ErrNoVersion }
 
 // pause waits for d, or until ctx ends.
 func pause(ctx context.Context, d time.Duration) {

@@ -15,6 +15,9 @@
 //  3. A rollback changes nothing before the content is in a snapshot, and that is taken when no write can land any more. So each
 //     answered write is in that snapshot. A rollback that is not decided can be given up.
 //  4. DETACH is sent only after all inherited data were filled. It names its REBASE, so a late one ends no later base.
+//  5. The REBASE of a rollback has a number above that of its snapshot, which stays until the rollback ends. So the copysets
+//     alone show a rollback that is half done, which a metadata restore relies on.
+//  6. A volume inherits nothing from beyond the size of its snapshot (trim).
 //
 // A rollback keeps the id of the volume. So its LUNs, reservations, attachments, snapshots and schedule stay as they are.
 package clones

@@ -43,7 +43,7 @@ func (c *Clones) Flatten(ctx context.Context, name string, cancel bool) (id layo
 			return err
 		case cancel && v.Work.Kind != Flatten:
 			return refuse.As(refuse.State, "volume %q is not being flattened", name)
-		case cancel && v.Work.Done >= v.Origin.Size:
+		case cancel && v.Work.Done >= v.Origin.Size && c.Errors()[id] == "":
 			return refuse.As(refuse.State, "all data of volume %q are copied, and the flatten ends as soon as its copysets answer", name)
 		case cancel:
 			v.Work = Work{}
@@ -69,17 +69,23 @@ func (c *Clones) flatten(ctx context.Context, v *Volume, maps Maps, going func()
 	case <-ctx.Done():
 		return ctx.Err()
 	}
-	base := v.Origin.placed(v.Map)
+	base := v.Origin.Placed(v.Map)
 	stripe := int64(base.ChunkSize) * int64(base.StripeCount)
 	data, next, err := maps.Diff(ctx, versions.Version{}, versions.Version{Cut: v.Origin.Base().Version, Map: base}, v.Work.Done/stripe*stripe)
 	if err != nil {
 		return err
 	}
-	for todo := windows(data, v.Work.Done); len(todo) > 0; going() {
+	todo, err := windows(data, v.Work.Done)
+	if err != nil {
+		return err
+	}
+	own := *v.Map
+	own.Size = max(own.Size, base.Size) // after a metadata restore the volume may inherit data beyond its size
+	for ; len(todo) > 0; going() {
 		if disk := c.o.Volumes.FullDisk(base.Copysets()); disk != 0 {
 			return fmt.Errorf("the disk of chunkserver %d is more than %d %% full", disk, schedule.FullShare)
 		}
-		if todo, err = c.fill(ctx, v.Map, todo); err == nil && len(todo) > 0 {
+		if todo, err = c.fill(ctx, &own, todo); err == nil && len(todo) > 0 {
 			err = c.filled(ctx, v, todo[0].offset)
 		}
 		if err != nil {
@@ -92,9 +98,13 @@ func (c *Clones) flatten(ctx context.Context, v *Volume, maps Maps, going func()
 // window is a range of a volume for one FILL in each of its chunks. data is the inherited part of it. All are bytes.
 type window struct{ offset, length, data int64 }
 
-// windows covers the ranges with data from an offset on.
-func windows(data []versions.Change, from int64) (out []window) {
-	for _, c := range data {
+// windows covers the ranges with data from an offset on. It refuses ranges that do not ascend, because it would skip some
+// of their data, and DETACH would then lose it.
+func windows(data []versions.Change, from int64) (out []window, err error) {
+	for i, c := range data {
+		if c.Length <= 0 || i > 0 && c.Offset < data[i-1].Offset+data[i-1].Length {
+			return nil, fmt.Errorf("the copysets report overlapping data of the base at offset %d", c.Offset)
+		}
 		end := (c.Offset + c.Length + layout.BlockSize - 1) / layout.BlockSize * layout.BlockSize
 		for at := max(c.Offset, from); at < end; {
 			n := min(end-at, fillMax-at%fillMax)
@@ -106,7 +116,7 @@ func windows(data []versions.Change, from int64) (out []window) {
 			at += n
 		}
 	}
-	return out
+	return out, nil
 }
 
 // fill fills windows for recordEvery, and returns the rest.

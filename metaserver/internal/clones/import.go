@@ -35,7 +35,7 @@ type Piece struct {
 	CRCs   []uint32
 }
 
-// Write is a write of an import within one chunk.
+// Write is a write within one chunk. Without Data it writes zeroes.
 type Write struct {
 	layout.Extent
 	Data          []byte

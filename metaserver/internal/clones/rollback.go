@@ -16,6 +16,9 @@ import (
 // undecidedMax is for how long a rollback keeps hosts waiting for a copyset, before it is given up.
 const undecidedMax = 20 * time.Second
 
+// rollbackCall begins the name of the call that takes the snapshot of a rollback.
+const rollbackCall = "rollback "
+
 // RollbackRequest asks for the rollback of Volume to its Snapshot. KeepAs may be empty, and Call names the call.
 type RollbackRequest struct {
 	Volume, Snapshot, KeepAs, Call string
@@ -37,17 +40,28 @@ func (c *Clones) planned(q *RollbackRequest) (*Volume, Work, error) {
 
 // plan returns the work of a rollback that may begin. The caller holds the turn or the lock.
 func (c *Clones) plan(q *RollbackRequest) (*Volume, Work, error) {
-	v, o, err := c.origin(q.Volume, q.Snapshot, rollbackDepthMax)
+	v, o, err := c.origin(q.Volume, q.Snapshot, Rollback)
 	if err != nil {
 		return nil, Work{}, err
 	}
 	now := c.o.Now()
 	w := Work{Kind: Rollback, StartedUnixMs: now.UnixMilli(), To: o, KeepAs: q.KeepAs}
+	if v.Work.Kind == Flatten {
+		w.Flattening, w.Done = true, v.Work.Done
+	}
 	if w.KeepAs == "" {
 		w.KeepAs = c.o.Snapshots.FreeName(v.Map.Volume, "before-rollback-"+now.UTC().Format("20060102-150405"))
 	}
 	if err := Unsettled(v.Name, &v.State); err != nil {
 		return nil, w, err
+	}
+	switch {
+	case len(v.Origin.Bases) >= undoDepthMax:
+		return nil, w, refuse.As(refuse.Exhausted, "volume %q inherits through %d snapshots, so this rollback could not be undone: "+
+			"flatten the volume first (ashlar volume flatten %[1]s --wait)", v.Name, len(v.Origin.Bases))
+	case Truncated(v.Map.Size, v.DataEnd):
+		return nil, w, refuse.As(refuse.State, "volume %q has data beyond its size, which this rollback would lose: "+
+			"enlarge the volume first (ashlar volume resize %[1]s --size %dKiB)", v.Name, v.DataEnd>>10)
 	}
 	if err := c.o.Snapshots.Admit(&snapshots.Request{Volumes: []string{v.Name}, Name: w.KeepAs}); err != nil {
 		return nil, w, keeps(err)
@@ -102,12 +116,13 @@ func (c *Clones) Rollback(ctx context.Context, q *RollbackRequest) (layout.Volum
 // decide takes the snapshot of a rollback, once no host can write. If that fails, it gives the volume back to its hosts.
 func (c *Clones) decide(ctx context.Context, v *Volume, age time.Duration) error {
 	fenced, err := c.o.Volumes.Fenced(ctx, v.Map.Volume)
+	var taken []snapshots.Listed
 	switch {
 	case err != nil:
 		return err
 	case fenced:
-		call := fmt.Sprintf("rollback %d", v.Work.To.Number)
-		_, err = c.o.Snapshots.Create(ctx, &snapshots.Request{Volumes: []string{v.Name}, Name: v.Work.KeepAs, Call: call, Rollback: true})
+		call := fmt.Sprint(rollbackCall, v.Work.To.Number)
+		taken, err = c.o.Snapshots.Create(ctx, &snapshots.Request{Volumes: []string{v.Name}, Name: v.Work.KeepAs, Call: call, Rollback: true})
 	default:
 		if err = errors.New("a copyset does not answer, see ashlar cluster status"); age < undecidedMax {
 			return err
@@ -118,10 +133,12 @@ func (c *Clones) decide(ctx context.Context, v *Volume, age time.Duration) error
 	}
 	return c.advance(ctx, v, func(x *metastore.Tx, next *Change) {
 		if err != nil {
-			next.State.Work, next.State.Failure = Work{}, "the rollback was given up, and the volume is as it was: "+err.Error()
+			next.State.GiveUp(err.Error())
 			return
 		}
-		x.Quiet, next.State.Work.Decided = true, true
-		c.o.Snapshots.Number(x) // a copyset takes the number after the snapshot's for the old content
+		// Every copyset has accepted the number of the snapshot as new. So a later number is above that of each earlier
+		// REBASE, even one of which the metadata knows nothing.
+		w := &next.State.Work
+		x.Quiet, w.Decided, w.Kept, w.To.Number = true, true, taken[0].Records[0].Cut, c.o.Snapshots.Number(x)
 	})
 }

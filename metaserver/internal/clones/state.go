@@ -3,6 +3,7 @@ package clones
 import (
 	"slices"
 
+	"github.com/ashlar-storage/ashlar/metaserver/internal/snapshots"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
@@ -33,10 +34,12 @@ type State struct {
 type Origin struct {
 	// Bases are the snapshot and its own bases, the nearest first.
 	Bases []layout.Base `json:"bases,omitempty"`
-	// Name is VOLUME@NAME at that time. Size and Ranges are as in snapshots.Record.
-	Name   string `json:"name,omitempty"`
-	Size   int64  `json:"size,omitempty"`
-	Ranges int    `json:"ranges,omitempty"`
+	// Name is VOLUME@NAME at that time. Size, DataEnd, Ranges and Absent are as in snapshots.Record.
+	Name    string             `json:"name,omitempty"`
+	Size    int64              `json:"size,omitempty"`
+	DataEnd int64              `json:"data_end,omitempty"`
+	Ranges  int                `json:"ranges,omitempty"`
+	Absent  []layout.CopysetID `json:"absent,omitempty"`
 	// Number is that of the REBASE.
 	Number uint64 `json:"number,omitempty"`
 }
@@ -49,11 +52,19 @@ func (o *Origin) Base() layout.Base {
 	return o.Bases[0]
 }
 
-// placed returns the placement of the snapshot. m is that of the volume.
-func (o *Origin) placed(m *layout.Map) *layout.Map {
+// OriginOf returns the origin that a snapshot of the named volume is for others.
+func OriginOf(volume string, r *snapshots.Record) Origin {
+	return Origin{
+		Bases: slices.Concat([]layout.Base{r.Version()}, r.Bases), Name: volume + "@" + r.Name, Size: r.Size, DataEnd: r.DataEnd,
+		Ranges: r.Ranges, Absent: r.Absent,
+	}
+}
+
+// Placed returns the placement of the snapshot. m is that of the volume.
+func (o *Origin) Placed(m *layout.Map) *layout.Map {
 	base := *m
 	base.Volume, base.Size, base.Ranges = o.Base().Volume, o.Size, m.Ranges[:o.Ranges]
-	return &base
+	return snapshots.Without(&base, o.Absent)
 }
 
 // Work is under way if it has a Kind.
@@ -65,8 +76,12 @@ type Work struct {
 	// KeepAs names the snapshot that a rollback takes. Decided: it is taken, and the rollback can not be given up.
 	KeepAs  string `json:"keep_as,omitempty"`
 	Decided bool   `json:"decided,omitempty"`
+	// Kept is the cut of that snapshot, once it is taken.
+	Kept uint64 `json:"kept,omitempty"`
 	// Done is the offset up to which a flatten has filled the volume, in bytes.
 	Done int64 `json:"done,omitempty"`
+	// Flattening: the rollback has interrupted a flatten, which resumes at Done if the rollback is given up.
+	Flattening bool `json:"flattening,omitempty"`
 }
 
 // Preparing tells whether the volume is not whole yet.
@@ -75,8 +90,26 @@ func (s *State) Preparing() bool { return s.Work.Kind == Clone || s.Work.Kind ==
 // Bases returns all versions that the volume needs, or is about to.
 func (s *State) Bases() []layout.Base { return slices.Concat(s.Origin.Bases, s.Work.To.Bases) }
 
-// Awaited returns the snapshot that some copysets may not know as the volume's base yet.
-func (s *State) Awaited() []layout.Base { return s.Work.To.Bases[:min(len(s.Work.To.Bases), 1)] }
+// Awaited returns the snapshots that must stay until the work ends: the one that some copysets may not know as the volume's
+// base yet, and the one with the content from before a rollback.
+func (s *State) Awaited() []layout.Base {
+	to := s.Work.To.Base()
+	switch {
+	case !to.Is():
+		return nil
+	case s.Work.Kept == 0:
+		return []layout.Base{to}
+	}
+	return []layout.Base{to, {Volume: to.Volume, Version: s.Work.Kept}}
+}
+
+// GiveUp ends a rollback that no copyset has carried out.
+func (s *State) GiveUp(why string) {
+	w := s.Work
+	if s.Work, s.Failure = (Work{}), "the rollback was given up, and the volume is as it was: "+why; w.Flattening {
+		s.Work = Work{Kind: Flatten, StartedUnixMs: w.StartedUnixMs, Done: w.Done}
+	}
+}
 
 // same tells whether both states have one work.
 func (s *State) same(o *State) bool {

@@ -23,7 +23,8 @@ func (c cloned) Named(name string) (*clones.Volume, error) {
 	case v.Doubt == DoubtDeleted:
 		return nil, refuse.As(refuse.State, "volume %q went for good after the records were saved, and its data are gone", v.Name)
 	}
-	return c.Get(v.ID), nil
+	out := c.Get(v.ID)
+	return out, out.Reconciled()
 }
 
 func (c cloned) Get(id layout.VolumeID) *clones.Volume {
@@ -58,7 +59,7 @@ func (c cloned) Put(x *metastore.Tx, id layout.VolumeID, change clones.Change) {
 		x.Apply(c.n.revoker.Wake)
 	}
 	if next.Clone = change.State; change.Size != 0 {
-		next.Size = change.Size
+		next.Size, next.DataEnd = change.Size, 0
 	}
 	c.n.Volumes.put(x, next)
 }
@@ -66,6 +67,8 @@ func (c cloned) Put(x *metastore.Tx, id layout.VolumeID, change clones.Change) {
 func (c cloned) Fenced(ctx context.Context, id layout.VolumeID) (bool, error) {
 	return c.n.Access.AwaitRaised(ctx, id)
 }
+
+func (c cloned) Reconcile(ctx context.Context, id layout.VolumeID) { c.n.Restores.request(ctx, id) }
 
 // followLocked tells the parts that follow the bases and the work of volumes of a new record. old may be nil.
 func (n *Namespace) followLocked(old, v *VolumeRecord) {
@@ -78,8 +81,8 @@ func (n *Namespace) followLocked(old, v *VolumeRecord) {
 	}
 	n.Snapshots.Use(was.Bases(), now.Bases())
 	n.awaited.Change(was.Awaited(), now.Awaited())
-	if v.Trash != nil {
-		now = clones.State{} // a flatten goes on when the volume comes back
+	if v.Trash != nil || v.reconciling() {
+		now = clones.State{} // the work resumes afterwards
 	}
 	n.Clones.Follow(v.ID, now)
 }
@@ -92,7 +95,7 @@ func (n *Namespace) unawaited(v *VolumeRecord, forGood bool) error {
 		users += count
 	}
 	if forGood && v.Clone.Work.Kind == clones.Rollback {
-		users--
+		users -= len(v.Clone.Awaited())
 	}
 	if users > 0 {
 		return refuse.As(refuse.State, "a clone or a rollback from a snapshot of volume %q is under way: try again in a moment", v.Name)

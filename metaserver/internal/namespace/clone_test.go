@@ -1,6 +1,7 @@
 package namespace
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -38,6 +39,10 @@ type rig struct {
 	// failing is the beginning of the requests that fail. done are the others.
 	failing string
 	done    []string
+	// copysets is the number of copysets for new volumes beyond the first. restore makes the next term settle.
+	copysets int
+	restore  bool
+	held     heldData
 }
 
 func newRig(t *testing.T) *rig {
@@ -64,28 +69,39 @@ func (r *rig) term() {
 		Etcd: members.Of(c), Prefix: "/" + r.t.Name(), ElectionKey: key, Revision: put.Header.Revision, Valid: func() bool { return true },
 	})
 	r.must(err)
-	n, err := Open(ctx, Options{Store: store, Log: zap.NewNop(), Space: r, Raiser: r, Copysets: r, Revision: put.Header.Revision, TrashKeep: time.Hour})
+	n, err := Open(ctx, Options{Store: store, Log: zap.NewNop(), Space: r, Raiser: r, Copysets: r, Revision: put.Header.Revision, TrashKeep: time.Hour, Replicas: r})
 	r.must(err)
+	if r.restore {
+		r.restore = false
+		r.must(n.Settle(ctx, uint64(put.Header.Revision)<<layout.EraShift))
+	}
 	var wg sync.WaitGroup
 	wg.Go(func() { _ = n.Run(ctx) })
 	wg.Go(func() { _ = n.Snapshots.Run(ctx) })
 	wg.Go(func() { _ = n.Clones.Run(ctx, r) })
+	wg.Go(func() { _ = n.Restores.Run(ctx) })
 	r.Namespace, r.stop = n, func() { cancel(); wg.Wait(); _ = c.Close() }
 }
 
-func (r *rig) Rooms(string) ([]geometry.Room, bool) {
-	return []geometry.Room{{ID: 1, Free: 1, Live: true}}, true
+func (r *rig) Rooms(string) (rooms []geometry.Room, known bool) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for id := range 1 + r.copysets {
+		rooms = append(rooms, geometry.Room{ID: layout.CopysetID(1 + id), Free: 1, Live: true})
+	}
+	return rooms, true
 }
+func (r *rig) Holding(layout.VolumeID) []layout.CopysetID           { return nil }
 func (r *rig) LastVolume() layout.VolumeID                          { return 0 }
 func (r *rig) FullDisk([]layout.CopysetID) layout.ChunkserverID     { return 0 }
-func (r *rig) Held(layout.VolumeID, []layout.CopysetID) trash.Space { return nil }
+func (r *rig) Held(layout.VolumeID, []layout.CopysetID) trash.Space { return trash.Space{1: 1} }
 
 func (r *rig) ask(format string, args ...any) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	text := fmt.Sprintf(format, args...)
 	if r.failing != "" && strings.HasPrefix(text, r.failing) {
-		return errors.New("it fails")
+		return cmp.Or(r.held.refusal, errors.New("it fails"))
 	}
 	r.done = append(r.done, text)
 	return nil
@@ -116,6 +132,9 @@ func (r *rig) Fill(_ context.Context, e layout.Extent) error {
 }
 
 func (r *rig) Write(_ context.Context, w *clones.Write) error {
+	if w.Data == nil {
+		return r.ask("zero %d+%d", w.Offset, w.Length)
+	}
 	return r.ask("write %d under %d", w.Offset, w.Access)
 }
 
@@ -246,7 +265,7 @@ func TestRollbackOrder(t *testing.T) {
 	r.term()
 	r.fail("")
 	r.must(errors.Join(r.rollback(ctx, "one"), r.rollback(ctx, "one")))
-	r.asked("raise 1 to 2", "wake 1@3", "hold 1@3", "keep 1@3", "rebase 1 as 2 to 1@1")
+	r.asked("raise 1 to 2", "wake 1@3", "hold 1@3", "keep 1@3", "rebase 1 as 4 to 1@1")
 	if v := r.volume("a"); v.Size != 4<<20 || v.Clone.Rollbacks != 1 || v.Rights != 2 || !strings.HasPrefix(v.Clone.Before, "before-rollback-") {
 		t.Errorf("%+v", v)
 	}

@@ -11,6 +11,7 @@
 //	Paths          package attachments  which gateway owns the path of an initiator to a volume
 //	Snapshots      package snapshots    snapshots and their schedules
 //	Clones         package clones       clones, rollbacks, flattens and imports; their state is in VolumeRecord
+//	Restores       no table             reconciles volumes with their copysets after a metadata restore
 //
 // The table "ids" has the next free ids under the key "namespace". Ids are 16 hexadecimal digits.
 //

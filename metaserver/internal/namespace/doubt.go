@@ -8,6 +8,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/ashlar-storage/ashlar/metaserver/internal/clones"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/refuse"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/revoke"
@@ -100,7 +101,8 @@ func (vs *Volumes) Access(id layout.VolumeID) layout.AccessGeneration {
 	return layout.DeletedAccess
 }
 
-// Accept ends a volume's DoubtReserved, so that hosts can use it. A volume without a doubt stays as it is.
+// Accept gives a restored volume to its hosts. It ends one obstacle at a time, because each needs its own decision: a
+// DoubtReserved, then a reconciliation that cannot finish, then an import. Any other volume stays as it is.
 func (vs *Volumes) Accept(ctx context.Context, name string) (*VolumeRecord, error) {
 	var rec *VolumeRecord
 	err := vs.n.w.Update(ctx, func(x *metastore.Tx) error {
@@ -108,15 +110,24 @@ func (vs *Volumes) Accept(ctx context.Context, name string) (*VolumeRecord, erro
 		if err != nil {
 			return err
 		}
-		switch rec = old; old.Doubt {
-		case "":
-			return nil
-		case DoubtDeleted:
+		next := *old
+		switch rec = old; {
+		case old.Doubt == DoubtDeleted:
 			return refuse.As(refuse.State, "volume %q was deleted after the records were saved, and its data are gone: delete it (ashlar volume delete %s --now)",
 				name, name)
+		case old.Doubt != "":
+			next.Doubt = ""
+		case old.reconciling():
+			if err := vs.n.Restores.skip(&next); err != nil {
+				return err
+			}
+		case old.ImportUnknown():
+			next = *vs.n.Access.nextRights(old.ID)
+			next.Clone.Work = clones.Work{}
+			x.Apply(vs.n.revoker.Wake)
+		default:
+			return nil
 		}
-		next := *old
-		next.Doubt = ""
 		rec = &next
 		vs.put(x, rec)
 		return nil

@@ -38,8 +38,12 @@ type Space interface {
 	Crowded() map[layout.ChunkserverID]schedule.Crowd
 	// FullDisk returns a disk of the copysets that is too full, 0 if there is none.
 	FullDisk(in []layout.CopysetID) layout.ChunkserverID
-	// Holding returns the copysets that have data of a volume.
+	// Holding returns the copysets that report data, versions or a base of a volume.
 	Holding(volume layout.VolumeID) []layout.CopysetID
+	// Versioned reports whether a copyset reports versions or a base of a volume.
+	Versioned(volume layout.VolumeID) bool
+	// Complete reports whether chunkservers have had the time to report the copysets that restored metadata lacks.
+	Complete() bool
 	// Held returns the number of bytes of a volume on each disk, in the given copysets.
 	Held(volume layout.VolumeID, in []layout.CopysetID) trash.Space
 }
@@ -54,6 +58,8 @@ type Options struct {
 	// Copysets sends the steps of cuts, clones and rollbacks. Revision is above that of each earlier term.
 	Copysets clones.Copysets
 	Revision int64
+	// Replicas reads what copysets hold after a metadata restore; nil: volumes are not reconciled.
+	Replicas Replicas
 	// Sealer seals CHAP secrets; nil: secrets are refused.
 	Sealer *seal.Sealer
 	// LeastEpoch is the lowest number that an epoch may have (layout.Epoch.AtLeast).
@@ -87,6 +93,7 @@ type Namespace struct {
 	Paths        *attachments.Paths
 	Snapshots    *snapshots.Snapshots
 	Clones       *clones.Clones
+	Restores     *Restores
 
 	o Options
 	// w makes the changes of all parts: a change of one part excludes changes of the others.
@@ -113,6 +120,7 @@ func Open(ctx context.Context, o Options) (*Namespace, error) {
 	}
 	n := &Namespace{o: o, w: metastore.NewWriter(o.Store, o.Changed), awaited: snapshots.Uses{}}
 	n.Volumes, n.Trash, n.Targets, n.Reservations, n.Access = newVolumes(n), newTrash(n), newTargets(n), newReservations(n), newAccess(n)
+	n.Restores = newRestores(n)
 	n.revoker = revoke.New(revoke.Options{
 		Log: o.Log, Raiser: o.Raiser, Retry: o.RaiseRetry, Now: o.Now, Next: n.Access.raiseTargets, Told: n.Access.told,
 	})

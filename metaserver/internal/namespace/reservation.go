@@ -141,7 +141,7 @@ func (rs *Reservations) Reserve(
 		if status = res.Status; !res.Changed {
 			return nil
 		}
-		if s := rs.n.Snapshots.Summary(volume); r.Action == reservation.SanitizeBegin && s.Ready+s.Cutting+s.Bases+len(v.Clone.Bases()) > 0 {
+		if r.Action == reservation.SanitizeBegin && rs.n.outlivesSanitize(v) {
 			status = reservation.HasSnapshots
 			return nil
 		}

@@ -11,7 +11,8 @@ import (
 
 // Settle raises the next free ids above all ids that nodes may have seen, because the records are older than the
 // cluster. above is such a bound. It also raises all access generations. So copysets refuse delayed requests, and
-// gateways ask for new epochs (layout.AccessGeneration.Era). Settle runs before n is shared, and may be repeated.
+// gateways ask for new epochs (layout.AccessGeneration.Era). Each volume is marked for its reconciliation (Restores).
+// Settle runs before n is shared, and may be repeated.
 func (n *Namespace) Settle(ctx context.Context, above uint64) error {
 	err := n.w.Update(ctx, func(x *metastore.Tx) error {
 		ids := n.ids.In(x)
@@ -25,11 +26,12 @@ func (n *Namespace) Settle(ctx context.Context, above uint64) error {
 		return err
 	}
 	doubts := n.Volumes.doubts(ctx)
+	safe := n.Restores.safe(ctx)
 	all := slices.SortedFunc(n.Volumes.all(), func(a, b *VolumeRecord) int { return cmp.Compare(a.ID, b.ID) })
 	for len(all) > 0 {
 		err := n.w.Update(ctx, func(x *metastore.Tx) error {
-			for ; len(all) > 0 && x.Len()+2 <= raiseBatch && x.Bytes() < metastore.BytesMax/2; all = all[1:] {
-				n.settleVolume(x, all[0], above, doubts[all[0].ID])
+			for ; len(all) > 0 && x.Len()+3 <= raiseBatch && x.Bytes() < metastore.BytesMax/2; all = all[1:] {
+				n.settleVolume(x, n.Restores.begin(all[0], above, safe[all[0].ID]), above, doubts[all[0].ID])
 			}
 			return nil
 		})

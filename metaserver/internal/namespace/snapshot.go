@@ -27,7 +27,14 @@ func (s snapshotted) Get(id layout.VolumeID) *snapshots.Volume {
 	if v == nil || v.Deleting {
 		return nil
 	}
-	return &snapshots.Volume{Name: v.Name, Serial: v.Serial, Map: v.layoutMap(), InTrash: v.Trash != nil, Bases: v.Clone.Origin.Bases}
+	out := &snapshots.Volume{
+		Name: v.Name, Serial: v.Serial, Map: v.layoutMap(), InTrash: v.Trash != nil, Bases: v.Clone.Origin.Bases,
+		DataEnd: v.DataEnd, Reconciling: v.reconciling(),
+	}
+	if v.Restore.Recent(s.n.o.Now()) {
+		out.KeepBelow = v.Restore.Above
+	}
+	return out
 }
 
 func (s snapshotted) Trashed() []layout.VolumeID {
@@ -38,6 +45,9 @@ func (s snapshotted) Awaited(b layout.Base) bool { return s.n.awaited.Has(b) }
 
 func (s snapshotted) Hindrance(id layout.VolumeID, rollback bool) error {
 	v := s.n.Volumes.any(id)
+	if err := s.Get(id).Reconciled(); err != nil {
+		return err
+	}
 	if err := clones.Unsettled(v.Name, &v.Clone); err != nil && !rollback {
 		return err
 	}
@@ -52,6 +62,16 @@ func (s snapshotted) Hindrance(id layout.VolumeID, rollback bool) error {
 			"would need new space: delete snapshots or volumes, or add a disk (ashlar chunkserver list)", v.Name, disk, schedule.FullShare)
 	}
 	return nil
+}
+
+// outlivesSanitize reports whether data of a volume would survive a SANITIZE. The caller holds the turn.
+func (n *Namespace) outlivesSanitize(v *VolumeRecord) bool {
+	s := n.Snapshots.Summary(v.ID)
+	if s.Ready+s.Cutting+s.Incomplete+s.Bases+len(v.Clone.Bases()) > 0 || v.reconciling() || clones.Truncated(v.Size, v.DataEnd) {
+		return true
+	}
+	// After a restore, a clone that has no record may keep a deleted snapshot.
+	return v.Access.Era() > 0 && n.o.Space.Versioned(v.ID)
 }
 
 // uncut refuses a change of a volume during a cut. The caller holds the turn.

@@ -39,6 +39,8 @@ type Discarded struct {
 	Until time.Duration `json:"until,omitempty"`
 	// Request names the call that deleted the volume.
 	Request string `json:"request,omitempty"`
+	// Restored: the deletion is that of restored metadata, and the volume may have come back since. It stays for its whole time.
+	Restored bool `json:"restored,omitempty"`
 }
 
 // trashRecord is a volume in the trash, or the trash's clock.
@@ -150,7 +152,7 @@ func (t *Trash) Delete(ctx context.Context, q Deletion) (Deleted, error) {
 		if err := cmp.Or(t.n.uncut(old), t.n.unawaited(old, q.Now), t.n.Snapshots.Holds.Unheld(old.ID)); err != nil {
 			return err
 		}
-		if q.Now || old.Clone.Preparing() || t.n.o.TrashKeep == 0 || old.Doubt == DoubtDeleted {
+		if q.Now || old.Clone.Preparing() && !old.ImportUnknown() && !old.reconciling() || t.n.o.TrashKeep == 0 || old.Doubt == DoubtDeleted {
 			next = t.gone(old)
 		} else {
 			next = t.discard(x, old, q.Request)
@@ -180,7 +182,8 @@ func (t *Trash) discard(x *metastore.Tx, v *VolumeRecord, request string) *Volum
 // gone returns the record of a volume that is deleted for good.
 func (t *Trash) gone(v *VolumeRecord) *VolumeRecord {
 	next := *v
-	next.Trash, next.Deleting, next.Access, next.Pending = nil, true, layout.DeletedAccess, v.Copysets()
+	next.Trash, next.Deleting, next.Access = nil, true, layout.DeletedAccess
+	next.Pending = slices.Compact(slices.Sorted(slices.Values(append(v.Copysets(), t.n.o.Space.Holding(v.ID)...))))
 	t.leaving.Add(v.ID, t.n.o.Space.Held(v.ID, next.Pending), t.n.o.Now())
 	return &next
 }
@@ -356,7 +359,9 @@ func (t *Trash) due() []*VolumeRecord {
 	over := t.leaving.Needed(t.n.o.Space.Crowded(), t.n.o.Now(), func(id layout.VolumeID) bool { return t.n.Volumes.get(id) == nil })
 	var all []trash.Volume
 	for _, v := range t.oldest() {
-		all = append(all, trash.Volume{ID: v.ID, Left: v.Trash.Until - t.clock(), Attachments: t.n.Paths.Count(v.ID)})
+		if left := v.Trash.Until - t.clock(); !v.reconciling() && (left <= 0 || !v.Trash.Restored) {
+			all = append(all, trash.Volume{ID: v.ID, Left: left, Attachments: t.n.Paths.Count(v.ID)})
+		}
 	}
 	var out []*VolumeRecord
 	for _, id := range trash.Due(all, over, func(id layout.VolumeID) trash.Space { return t.n.o.Space.Held(id, t.mu.volumes[id].Copysets()) }) {

@@ -23,6 +23,8 @@ type View struct {
 	// BaseNames has VOLUME@NAME of the bases of volumes, empty for a deleted one. WorkErrors is clones.Clones.Errors.
 	BaseNames  map[layout.Base]string
 	WorkErrors map[layout.VolumeID]string
+	// ReconcileErrors has the volumes whose reconciliation cannot finish, each with the reason.
+	ReconcileErrors map[layout.VolumeID]string
 }
 
 // View returns the present state.
@@ -57,6 +59,7 @@ func (n *Namespace) view(volumes, trash []*VolumeRecord, targets []*TargetRecord
 	v := &View{
 		Volumes: volumes, Trash: trash, Targets: targets, Mapped: map[layout.VolumeID][]string{}, WorkErrors: n.Clones.Errors(),
 		Sanitizing: map[layout.VolumeID]*reservation.Sanitize{}, BaseNames: map[layout.Base]string{},
+		ReconcileErrors: n.Restores.mu.errors,
 	}
 	for _, r := range slices.Concat(volumes, trash) {
 		if b := r.Clone.Origin.Base(); b.Is() && v.BaseNames[b] == "" {

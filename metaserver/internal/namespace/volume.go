@@ -60,6 +60,9 @@ type VolumeRecord struct {
 	// Request names the call that made or restored the volume, so that a repetition gets the same answer.
 	Request string       `json:"request,omitempty"`
 	Clone   clones.State `json:"clone,omitzero"`
+	Restore Restore      `json:"restore,omitzero"`
+	// DataEnd is the end of the volume's data if a metadata restore has left some beyond Size, else 0. In bytes.
+	DataEnd int64 `json:"data_end,omitempty"`
 }
 
 // Copysets returns the copysets in which the volume may have chunks, each once, by id.
@@ -353,8 +356,10 @@ func (vs *Volumes) Resize(ctx context.Context, name string, size uint64) (*Volum
 			return refuse.As(refuse.Invalid, "volume %q has %s and can not become smaller, because hosts would lose data", name, refuse.Bytes(uint64(old.Size)))
 		}
 		next := *old
-		next.Size = int64(size)
-		if err := cmp.Or(vs.n.uncut(old), clones.Unsettled(name, &old.Clone), vs.extend(&next)); err != nil {
+		if next.Size = int64(size); next.Size >= next.DataEnd {
+			next.DataEnd = 0
+		}
+		if err := cmp.Or(snapshotted{vs.n}.Get(old.ID).Reconciled(), vs.n.uncut(old), clones.Unsettled(name, &old.Clone), vs.extend(&next)); err != nil {
 			return err
 		}
 		if err := next.layoutMap().Validate(); err != nil {

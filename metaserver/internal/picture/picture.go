@@ -70,7 +70,7 @@ func Exported(v *namespace.VolumeRecord) *metav1.Volume {
 		out.State = metav1.VolumeState_VOLUME_STATE_DOUBTED
 	case v.Clone.Preparing():
 		out.State = metav1.VolumeState_VOLUME_STATE_PREPARING
-	case v.Clone.Work.Kind == clones.Rollback:
+	case v.Clone.Work.Kind == clones.Rollback || v.Restore.Hold: // gateways of all releases make hosts wait in this state
 		out.State = metav1.VolumeState_VOLUME_STATE_ROLLING_BACK
 	}
 	for _, r := range v.Ranges {
@@ -89,6 +89,7 @@ func (p *Picture) Volume(v *namespace.VolumeRecord, paths []*attachments.Attachm
 	out.Allocated = p.Cluster.Usage[v.ID]
 	out.Snapshots, out.SnapshotBytes = uint32(p.Names.Snapshots[v.ID].Ready), p.Cluster.Kept[v.ID].Bytes
 	p.addClone(out, v)
+	addRestore(out, v)
 	out.MappedTo = p.Names.Mapped[v.ID]
 	out.Stalled = p.stalled(v)
 	out.Sanitize = Sanitize(p.Names.Sanitizing[v.ID])

@@ -19,6 +19,7 @@ const movesMany = 10
 
 // volumeProblems raises the alarms about volumes that hosts do not get.
 func (p *problems) volumeProblems() {
+	p.restoreProblems()
 	waiting := 0
 	for _, v := range p.Names.Volumes {
 		switch v.Doubt {

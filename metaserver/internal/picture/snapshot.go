@@ -11,9 +11,10 @@ import (
 )
 
 var snapshotStates = map[snapshots.State]metav1.SnapshotState{
-	snapshots.Cutting:  metav1.SnapshotState_SNAPSHOT_STATE_CUTTING,
-	snapshots.Ready:    metav1.SnapshotState_SNAPSHOT_STATE_READY,
-	snapshots.Deleting: metav1.SnapshotState_SNAPSHOT_STATE_DELETING,
+	snapshots.Cutting:    metav1.SnapshotState_SNAPSHOT_STATE_CUTTING,
+	snapshots.Ready:      metav1.SnapshotState_SNAPSHOT_STATE_READY,
+	snapshots.Deleting:   metav1.SnapshotState_SNAPSHOT_STATE_DELETING,
+	snapshots.Incomplete: metav1.SnapshotState_SNAPSHOT_STATE_INCOMPLETE,
 }
 
 // Snapshot returns the message of a snapshot. counted may be nil.

@@ -89,6 +89,7 @@ func (p *Picture) Status(cluster topology.ClusterID, n *namespace.Namespace, m M
 		}
 	}
 	p.trash(out, n)
+	p.restoreNotes(out)
 	if m.Restored {
 		p.unrecorded(out)
 	}

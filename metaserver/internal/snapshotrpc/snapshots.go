@@ -157,6 +157,10 @@ func (a *Server) deleteUnrecorded(ctx context.Context, r *metav1.DeleteSnapshotR
 	if err != nil {
 		return nil, err
 	}
+	recovered, err := t.Namespace.Snapshots.DeleteRecovered(ctx, all[0])
+	if err != nil {
+		return nil, err
+	}
 	counted, good := t.Counter.Count(ctx, all[0].Map, nil) // a repetition of the call waits for the same count
 	switch {
 	case !good:
@@ -165,6 +169,7 @@ func (a *Server) deleteUnrecorded(ctx context.Context, r *metav1.DeleteSnapshotR
 		return nil, counted.Err
 	}
 	untold, err := t.Namespace.Snapshots.DeleteUnrecorded(ctx, all[0].Map.Volume, slices.Sorted(maps.Keys(counted.Space)))
+	untold = slices.Compact(slices.Sorted(slices.Values(append(untold, recovered...))))
 	if a.Term(ctx).Repeated(err) {
 		err = nil
 	}

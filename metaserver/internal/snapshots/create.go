@@ -92,6 +92,7 @@ func (s *Snapshots) Admit(q *Request) error {
 // first, the snapshot may still be taken, and a repetition of the call waits for the same one.
 func (s *Snapshots) Create(ctx context.Context, q *Request) ([]Listed, error) {
 	c := s.cutter
+	defer awaited.On(ctx, awaited.Named("the copysets of the snapshot"))()
 	j, isNew := c.join(q.Call)
 	if isNew {
 		call := context.WithoutCancel(ctx) // it has the call's name, and its entry for the audit log
@@ -104,7 +105,6 @@ func (s *Snapshots) Create(ctx context.Context, q *Request) ([]Listed, error) {
 			c.end(j, func() ([]Listed, error) { return nil, ctx.Err() })
 		}
 	}
-	defer awaited.On(ctx, awaited.Named("the copysets of the snapshot"))()
 	select {
 	case <-j.done:
 		return j.taken, j.err
@@ -198,7 +198,7 @@ func (c *cutter) admit(q *Request) ([]*Volume, error) {
 	}
 	for _, v := range volumes {
 		id := v.Map.Volume
-		if r := c.s.find(id, q.Name); r != nil && r.State == Ready {
+		if r := c.s.find(id, q.Name); r != nil && r.State != Cutting {
 			return nil, refuse.As(refuse.Exists, "there is a snapshot %s@%s already: choose another name", v.Name, q.Name)
 		}
 		switch n := c.s.Summary(id); {
@@ -235,7 +235,7 @@ func (c *cutter) begin(ctx context.Context, q *Request, least uint64) (all []Lis
 		for _, v := range volumes {
 			r := &Record{
 				Volume: v.Map.Volume, Cut: n, Name: q.Name, State: Cutting, Size: v.Map.Size, Ranges: len(v.Map.Ranges), Bases: v.Bases,
-				CreatedUnixMs: c.s.o.Now().UnixMilli(), Scheduled: q.scheduled, Request: q.Call,
+				CreatedUnixMs: c.s.o.Now().UnixMilli(), Scheduled: q.scheduled, Request: q.Call, DataEnd: v.DataEnd,
 			}
 			c.s.put(x, r)
 			all = append(all, Listed{v, []*Record{r}})

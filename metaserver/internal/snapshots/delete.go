@@ -43,7 +43,7 @@ func (s *Snapshots) remove(ctx context.Context, volumes []string, name string, f
 	err := s.update(ctx, func(x *metastore.Tx) error {
 		all, err := s.named(volumes)
 		for _, v := range all {
-			r, err := s.Ready(v, name)
+			r, err := s.deletable(v, name)
 			if err != nil {
 				return err
 			}
@@ -135,7 +135,7 @@ func (d *dropper) setLocked(r *Record, there bool) {
 		}
 		c.records[r.Volume], c.told[r.Volume], c.last = r, map[layout.CopysetID]bool{}, time.Time{}
 		d.wake()
-	case !there && c != nil:
+	case c != nil:
 		if delete(c.records, r.Volume); len(c.records) == 0 {
 			delete(d.mu.cuts, r.Cut)
 		}
@@ -154,7 +154,12 @@ func (d *dropper) untold(c *dropping) (where spread, done []*Record) {
 	}
 	for _, id := range slices.Sorted(maps.Keys(c.records)) {
 		var left []layout.CopysetID
-		if v := d.s.o.Volumes.Get(id); v != nil { // else its deletion frees the versions
+		v := d.s.o.Volumes.Get(id)
+		if v != nil && v.Reconciling {
+			c.last = time.Now() // the next round waits
+			continue
+		}
+		if v != nil { // else its deletion frees the versions
 			left = slices.DeleteFunc(c.records[id].Map(v).Copysets(), func(cs layout.CopysetID) bool { return c.told[id][cs] })
 		}
 		for _, cs := range left {

@@ -23,4 +23,6 @@
 //     term counts as deleting, and a failed cut needs no transaction before its DROP.
 //  4. A record stays until each of its copysets has answered DROP, or until its volume is gone for good.
 //  5. A schedule deletes no snapshot that an export holds. A call does so only with force.
+//  6. After a metadata restore no DROP is sent until the volume has been compared with its copysets. That comparison may
+//     put a record into any state (Replace).
 package snapshots

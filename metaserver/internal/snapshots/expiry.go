@@ -31,14 +31,19 @@ func (c *Schedule) unkept(records []*Record, later ...time.Time) (out []*Record)
 	return out
 }
 
-// expired returns the snapshots that the rules of a schedule do not keep and that are not in use; c may be nil. The caller holds the turn.
+// expired returns the snapshots that the rules of a schedule do not keep and that are neither in use nor from before a recent
+// restore; c may be nil. The caller holds the turn.
 func (cs *Schedules) expired(c *Schedule) (out []*Record) {
 	if c == nil {
 		return nil
 	}
 	for _, id := range c.Volumes {
+		v := cs.s.o.Volumes.Get(id)
+		if v == nil || v.Reconciling {
+			continue
+		}
 		for _, r := range c.unkept(slices.DeleteFunc(slices.Clone(cs.s.of(id)), func(r *Record) bool { return r.State != Ready })) {
-			if !cs.s.o.Volumes.Awaited(r.Version()) && cs.s.Holds.holder(r, true) == nil {
+			if r.Cut >= v.KeepBelow && !cs.s.o.Volumes.Awaited(r.Version()) && cs.s.Holds.holder(r, true) == nil {
 				out = append(out, r)
 			}
 		}

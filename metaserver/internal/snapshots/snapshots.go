@@ -42,6 +42,8 @@ const (
 	Cutting  State = "cutting"
 	Ready    State = "ready"
 	Deleting State = "deleting"
+	// Incomplete: the version was found after a metadata restore, and a copyset may have dropped its part.
+	Incomplete State = "incomplete"
 )
 
 // Record is the snapshot of one volume. It is replaced, and never changed.
@@ -53,6 +55,12 @@ type Record struct {
 	// Size and Ranges are the volume's size and number of ranges at the cut. A resize only appends ranges.
 	Size   int64 `json:"size"`
 	Ranges int   `json:"ranges"`
+	// Absent are the copysets of these ranges that do not have the version, because a metadata restore has changed the placement.
+	Absent []layout.CopysetID `json:"absent,omitempty"`
+	// DataEnd is that of the volume at the cut.
+	DataEnd int64 `json:"data_end,omitempty"`
+	// Recovered: the version was found in the copysets after a metadata restore.
+	Recovered bool `json:"recovered,omitempty"`
 	// Bases are those of the volume at the cut, the nearest first.
 	Bases []layout.Base `json:"bases,omitempty"`
 	// CreatedUnixMs is for display, and for the rules of a schedule.
@@ -79,7 +87,7 @@ func (r *Record) in(s State) *Record {
 func (r *Record) Map(v *Volume) *layout.Map {
 	m := *v.Map
 	m.Size, m.Ranges = r.Size, m.Ranges[:min(r.Ranges, len(m.Ranges))]
-	return &m
+	return Without(&m, r.Absent)
 }
 
 // Volume is a volume that is not deleted for good.
@@ -90,6 +98,12 @@ type Volume struct {
 	InTrash bool
 	// Bases are as in Record.
 	Bases []layout.Base
+	// DataEnd is the end of the volume's data if a metadata restore has left some beyond its size, else 0.
+	DataEnd int64
+	// Reconciling: metadata was restored, and no snapshot may be deleted until the volume has been compared with its copysets.
+	Reconciling bool
+	// KeepBelow protects the snapshots from before a recent restore: no schedule deletes a cut below it.
+	KeepBelow uint64
 }
 
 // Volumes knows the volumes. The caller of each method holds the turn or the lock.
@@ -149,8 +163,10 @@ type list struct {
 
 // Summary counts the records of a volume.
 type Summary struct {
-	// Records counts all, Ready and Cutting those in these states.
-	Records, Ready, Cutting int
+	// Records counts all, the others those in these states.
+	Records, Ready, Cutting, Incomplete int
+	// Recovered counts the records with that flag that are not being deleted.
+	Recovered int
 	// Changed is the time of the last change, or of the begin of the term.
 	Changed time.Time
 	// Bases counts the versions that others inherit from, and Retained those of them whose snapshot is deleted. Gone: their
@@ -244,11 +260,16 @@ func (s *Snapshots) setLocked(r *Record, there bool) {
 	}
 	l.Records, l.Changed = len(l.records), s.o.Now()
 	for _, o := range l.records {
+		if o.Recovered && o.State != Deleting {
+			l.Recovered++
+		}
 		switch o.State {
 		case Ready:
 			l.Ready++
 		case Cutting:
 			l.Cutting++
+		case Incomplete:
+			l.Incomplete++
 		case Deleting:
 		}
 	}
@@ -352,6 +373,9 @@ func (s *Snapshots) Ready(v *Volume, name string) (*Record, error) {
 	switch r := s.find(v.Map.Volume, name); {
 	case r == nil:
 		return nil, refuse.As(refuse.NotFound, "there is no snapshot %s@%s: see ashlar volume snapshot list %s", v.Name, name, v.Name)
+	case r.State == Incomplete:
+		return nil, refuse.As(refuse.State, "snapshot %s@%s was found after a metadata restore, and some of its data may be gone: "+
+			"delete it (ashlar volume snapshot delete %[1]s@%[2]s)", v.Name, name)
 	case r.State != Ready:
 		return nil, refuse.As(refuse.State, "snapshot %s@%s is being taken: try again in a moment", v.Name, name)
 	default:

@@ -33,7 +33,9 @@ type rig struct {
 	// ahead is added to the clock. gone: b is deleted for good.
 	ahead atomic.Int64
 	gone  atomic.Bool
-	mu    sync.Mutex
+	// keepBelow is Volume.KeepBelow of a and b.
+	keepBelow atomic.Uint64
+	mu        sync.Mutex
 	// fault, if not nil, comes before each step and may refuse it.
 	fault func(ctx context.Context, c layout.CopysetID, step cut.Step, n uint64) error
 	// versions are those of the copysets, as "copyset volume cut".
@@ -102,7 +104,7 @@ func (r *rig) Get(id layout.VolumeID) *Volume {
 	if id != 1 && (id != 2 || r.gone.Load()) {
 		return nil
 	}
-	return &Volume{Name: " ab"[id : id+1], Map: &layout.Map{Volume: id, Size: 1 << 30, Ranges: []layout.Range{{Chunks: 64, Copysets: []layout.CopysetID{1, 2}}}}}
+	return &Volume{Name: " ab"[id : id+1], KeepBelow: r.keepBelow.Load(), Map: &layout.Map{Volume: id, Size: 1 << 30, Ranges: []layout.Range{{Chunks: 64, Copysets: []layout.CopysetID{1, 2}}}}}
 }
 
 func (r *rig) Trashed() []layout.VolumeID { return []layout.VolumeID{farFirst + 1, farFirst} }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"maps"
 	"slices"
+	"time"
 
 	"go.uber.org/zap"
 
@@ -67,6 +68,36 @@ func (cs *Copysets) settle(x *metastore.Tx, rec *schedule.Record) {
 		next.Peers[i].Seen = true
 	}
 	cs.t.Copysets.put(x, &next)
+}
+
+// straysMax is for how long a term waits for the leaders of replicas that are not on record.
+const straysMax = 30 * time.Second
+
+// Complete reports whether chunkservers have had the time to report the copysets that restored metadata lacks.
+func (t *Topology) Complete() bool {
+	t.w.RLock()
+	defer t.w.RUnlock()
+	age := t.o.Now().Sub(t.began)
+	for _, s := range t.Chunkservers.mu.servers {
+		if s.up && s.strays > 0 && age < straysMax {
+			return false
+		}
+	}
+	return age > t.o.DownAfter && len(t.Copysets.mu.found) == 0
+}
+
+// Vouched reports whether enough chunkservers have sent a heartbeat in this term to show metadata that is out of date: a
+// majority, or any one once the others count as down.
+func (t *Topology) Vouched() bool {
+	t.w.RLock()
+	defer t.w.RUnlock()
+	heard := 0
+	for _, s := range t.Chunkservers.mu.servers {
+		if !s.beat.IsZero() {
+			heard++
+		}
+	}
+	return heard > len(t.Chunkservers.mu.servers)/2 || heard > 0 && t.o.Now().Sub(t.began) > t.o.DownAfter
 }
 
 // finding is the report of a copyset's leader with a membership that is not on record.

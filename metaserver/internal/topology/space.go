@@ -77,13 +77,29 @@ func (t *Topology) Readers(id layout.CopysetID) []string {
 	return append(followers, leader...)
 }
 
-// Holding returns the copysets that have data of a volume.
+// Versioned reports whether a copyset reports versions or a base of a volume.
+func (t *Topology) Versioned(volume layout.VolumeID) bool {
+	t.w.RLock()
+	defer t.w.RUnlock()
+	for _, c := range t.Copysets.mu.copysets {
+		if c.versioned(volume) {
+			return true
+		}
+	}
+	return false
+}
+
+func (c *copyset) versioned(volume layout.VolumeID) bool {
+	return c.kept[volume].Versions > 0 || c.kept[volume].Based
+}
+
+// Holding returns the copysets that report data, versions or a base of a volume.
 func (t *Topology) Holding(volume layout.VolumeID) []layout.CopysetID {
 	t.w.RLock()
 	defer t.w.RUnlock()
 	var out []layout.CopysetID
 	for id, c := range t.Copysets.mu.copysets {
-		if c.held(volume) > 0 {
+		if c.held(volume) > 0 || c.versioned(volume) {
 			out = append(out, id)
 		}
 	}

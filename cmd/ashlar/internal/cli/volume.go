@@ -44,6 +44,9 @@ type volumeOut struct {
 	Base           *baseOut `json:"base"`
 	Work           *workOut `json:"work"`
 	BeforeRollback string   `json:"before_rollback,omitempty"`
+	// Reconciling and DataEndBytes are set only after a metadata restore.
+	Reconciling  bool   `json:"reconciling,omitempty"`
+	DataEndBytes uint64 `json:"data_end_bytes,omitempty"`
 	// PendingGateways is set only in the answer to a change that some gateways have not confirmed.
 	PendingGateways []string `json:"pending_gateways,omitempty"`
 	// DeletedUnixMs and UntilUnixMs are set for a deleted volume that can come back.
@@ -75,6 +78,7 @@ func newVolumeOut(v *metav1.Volume) volumeOut {
 		Stalled: v.GetStalled(), Sanitize: sanitizeText(v.GetSanitize()), Ranges: []rangeOut{}, Attachments: []attachmentOut{},
 		Snapshots: v.GetSnapshots(), SnapshotBytes: v.GetSnapshotBytes(),
 		Base: newBaseOut(v.GetBase()), Work: newWorkOut(v.GetWork()), BeforeRollback: v.GetBeforeRollback(),
+		Reconciling: v.GetReconciling(), DataEndBytes: v.GetDataEnd(),
 		PendingGateways: v.GetPendingGateways(), DeletedUnixMs: v.GetDeletedUnixMs(), UntilUnixMs: v.GetUntilUnixMs(),
 	}
 	switch v.GetState() {
@@ -88,6 +92,8 @@ func newVolumeOut(v *metav1.Volume) volumeOut {
 		out.State = "preparing"
 	case metav1.VolumeState_VOLUME_STATE_ROLLING_BACK:
 		out.State = "rolling back"
+	case metav1.VolumeState_VOLUME_STATE_RECONCILING:
+		out.State = "reconciling"
 	}
 	for _, r := range v.GetRanges() {
 		out.Ranges = append(out.Ranges, rangeOut{r.GetFirst(), r.GetChunks(), verb.OrEmpty(r.GetCopysets())})
@@ -185,6 +191,9 @@ func (s *session) volume(v *metav1.Volume) error {
 		verb.Field(w, "Id", o.ID)
 		verb.Field(w, "State", o.State)
 		verb.Field(w, "Size", size.Text(o.SizeBytes))
+		if o.DataEndBytes > 0 {
+			verb.Field(w, "Data up to", size.Text(o.DataEndBytes)+", beyond the size: see ashlar cluster status")
+		}
 		verb.Field(w, "Allocated", size.Text(o.AllocatedBytes))
 		if o.Snapshots > 0 || o.SnapshotBytes > 0 {
 			verb.Field(w, "Snapshots", fmt.Sprintf("%d, with %s besides", o.Snapshots, size.Text(o.SnapshotBytes)))
@@ -295,7 +304,9 @@ func volumeAccept() *cobra.Command {
 		})
 	c.Long = "Give a volume to its hosts after a restore of the cluster's records.\n\n" +
 		"Hosts of a cluster (Windows Failover Cluster, for example) fence each other off by reservations. If that happened after the records were\n" +
-		"saved, both may write now. So no host gets the volume before you have seen that only one side runs."
+		"saved, both may write now. So no host gets the volume before you have seen that only one side runs.\n\n" +
+		"The command also finishes an import that was under way at the time of the backup, and skips a comparison of the volume with its\n" +
+		"copysets that cannot finish. ashlar cluster status names the volumes that need it, and why."
 	return c
 }
 

@@ -93,6 +93,10 @@ func volumeState(v *metav1.Volume) badge {
 		return badge{"to be accepted", "critical"}
 	case v.GetState() == metav1.VolumeState_VOLUME_STATE_DELETING:
 		return badge{"being deleted", "idle"}
+	case v.GetDataEnd() != 0:
+		return badge{"needs a resize", "critical"}
+	case v.GetReconciling():
+		return badge{"reconciling", "warning"}
 	case v.GetWork() != nil:
 		return badge{v.GetWork().GetKind(), "warning"}
 	case v.GetSanitize() != nil:

@@ -42,12 +42,17 @@ type restoreOut struct {
 	*backupOut
 	// Users is nil if the cluster has no certificate authority, or no metaserver has answered yet.
 	Users *restoredUsersOut `json:"users,omitempty"`
+	// Todo has the volumes that need an administrator, each with its remedy.
+	Todo []string `json:"todo,omitempty"`
 }
 
 func (o *restoreOut) table(w io.Writer) {
 	o.backupOut.table(w)
 	if o.Users != nil {
 		o.Users.table(w)
+	}
+	for _, text := range o.Todo {
+		verb.Field(w, "To do", text)
 	}
 }
 
@@ -71,7 +76,7 @@ func (s *session) restore(ctx context.Context, name string, older bool) error {
 	}
 	o := &restoreOut{backupOut: newBackupOut(name, uint64(info.Size()), last.GetFile())}
 	if s.await(ctx) {
-		o.Users = s.restoredUsers(ctx)
+		o.Users, o.Todo = s.restoredUsers(ctx), s.reconciled(ctx)
 	}
 	return s.Print(o, o.table)
 }

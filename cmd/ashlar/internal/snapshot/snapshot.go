@@ -232,6 +232,6 @@ func remove() *cobra.Command {
 			return s.Print(deletedOut{args[0], verb.OrEmpty(r.GetPendingCopysets())}, func(w io.Writer) { verb.Row(w, text+" deleted") })
 		})
 	c.Flags().BoolVar(&q.Force, "force", false, "delete the snapshot although an export holds it; the export fails")
-	c.Flags().BoolVar(&q.Unrecorded, "unrecorded", false, "delete the snapshots of one VOLUME that a restore of the records has forgotten")
+	c.Flags().BoolVar(&q.Unrecorded, "unrecorded", false, "delete the snapshots of one VOLUME that were recovered after a metadata restore")
 	return c
 }

@@ -1,0 +1,57 @@
+package geometry
+
+import (
+	"math/rand/v2"
+	"slices"
+	"testing"
+
+	"github.com/ashlar-storage/ashlar/storage/layout"
+)
+
+// grown returns m with some more ranges, as resizes make them.
+func grown(rnd *rand.Rand, m layout.Map, resizes int) *layout.Map {
+	m.Ranges = slices.Clone(m.Ranges)
+	for range resizes {
+		r := layout.Range{Chunks: m.StripeCount * uint32(1+rnd.IntN(700))}
+		if n := len(m.Ranges); n > 0 {
+			r.First = m.Ranges[n-1].First + m.Ranges[n-1].Chunks
+		}
+		for _, c := range rnd.Perm(300)[:min(1+rnd.IntN(copysetsMax), int(r.Chunks))] {
+			r.Copysets = append(r.Copysets, layout.CopysetID(1+c))
+		}
+		m.Ranges = append(m.Ranges, r)
+	}
+	return &m
+}
+
+// TestRecover: the backup and the lost history have grown a volume in different ways. Each stored chunk is found, in few ranges.
+func TestRecover(t *testing.T) {
+	for seed := range uint64(200) {
+		rnd := rand.New(rand.NewPCG(seed, 0))
+		common := grown(rnd, layout.Map{Volume: 1, Size: 512, ChunkSize: 64 << 10, StripeUnit: 4096, StripeCount: uint32(1 + rnd.IntN(5))}, 1)
+		backup, lost := grown(rnd, *common, rnd.IntN(3)), grown(rnd, *common, rnd.IntN(4))
+		var stored []Stored
+		for chunk, share := uint32(0), 1+rnd.IntN(50); ; chunk++ {
+			c, ok := lost.Copyset(chunk)
+			if !ok {
+				break
+			}
+			if rnd.IntN(share) == 0 {
+				stored = append(stored, Stored{chunk, c})
+			}
+		}
+		got := *backup
+		got.Ranges = Recover(backup, stored, []layout.CopysetID{999}, []layout.CopysetID{1, 2, 3})
+		if err := got.Validate(); err != nil || !slices.Contains(got.Copysets(), 999) || len(got.Ranges) > len(backup.Ranges)+len(lost.Ranges)+1 {
+			t.Fatalf("seed %d: %d ranges of %d and %d: %v", seed, len(got.Ranges), len(backup.Ranges), len(lost.Ranges), err)
+		}
+		for _, s := range stored {
+			if c, _ := got.Copyset(s.Chunk); c != s.Copyset {
+				t.Fatalf("seed %d: chunk %d is in copyset %d, and placed in %d", seed, s.Chunk, s.Copyset, c)
+			}
+		}
+		if slices.ContainsFunc(got.Ranges, func(r layout.Range) bool { return r.Chunks%got.StripeCount != 0 }) {
+			t.Fatalf("seed %d: a range ends within a stripe", seed)
+		}
+	}
+}

@@ -1,0 +1,85 @@
+package picture
+
+import (
+	"fmt"
+	"time"
+
+	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/clones"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/namespace"
+	"github.com/ashlar-storage/ashlar/storage/alarm"
+)
+
+// addRestore adds the effects of a metadata restore to the message of a volume.
+func addRestore(out *metav1.Volume, v *namespace.VolumeRecord) {
+	if v.Deleting {
+		return
+	}
+	out.Reconciling = v.Restore.Pending != ""
+	if v.Restore.Hold && out.GetState() == metav1.VolumeState_VOLUME_STATE_ROLLING_BACK {
+		out.State = metav1.VolumeState_VOLUME_STATE_RECONCILING
+	}
+	if !out.Reconciling && clones.Truncated(v.Size, v.DataEnd) {
+		out.DataEnd = uint64(v.DataEnd)
+	}
+}
+
+// restoreProblems raises the alarms about volumes that need an administrator after a metadata restore.
+func (p *problems) restoreProblems() {
+	var stuck []string
+	var cause string
+	for _, v := range p.Names.Volumes {
+		switch why := p.Names.ReconcileErrors[v.ID]; {
+		case v.Deleting:
+		case v.Restore.Pending != "":
+			if why != "" && (cause == "" || why == cause) {
+				stuck, cause = append(stuck, v.Name), why
+			}
+		case clones.Truncated(v.Size, v.DataEnd):
+			p.raise(alarm.VolumeTruncated, alarm.With{"volume": v.Name, "size": fmt.Sprintf("%dKiB", v.DataEnd>>10)})
+		case v.ImportUnknown():
+			p.raise(alarm.ImportUnknown, alarm.With{"volume": v.Name})
+		}
+	}
+	if len(stuck) > 0 {
+		p.raise(alarm.VolumeUnreconciled, alarm.With{"volumes": one(len(stuck), "volume ", "volumes ") + few(stuck), "volume": stuck[0], "cause": cause})
+	}
+}
+
+// restoreNotes adds what a recent metadata restore has changed, and what it keeps from being deleted.
+func (p *Picture) restoreNotes(out *metav1.ClusterStatusReply) {
+	var reconciling, recovered, trashed []string
+	var until time.Time
+	for _, v := range p.Names.Volumes {
+		if v.Deleting {
+			continue
+		}
+		if v.Restore.Pending != "" {
+			reconciling = append(reconciling, v.Name)
+		}
+		if s := p.Names.Snapshots[v.ID]; v.Restore.Recent(time.Now()) && s.Ready+s.Incomplete > 0 {
+			if until = v.Restore.Until(); s.Recovered > 0 {
+				recovered = append(recovered, v.Name)
+			}
+		}
+	}
+	for _, v := range p.Names.Trash {
+		if v.Trash.Restored {
+			trashed = append(trashed, v.Name)
+		}
+	}
+	note := func(names []string, format string) {
+		if len(names) > 0 {
+			out.Notes = append(out.Notes, fmt.Sprintf(format, few(names)))
+		}
+	}
+	note(reconciling, "After the metadata restore, these volumes are still being compared with their copysets: %s.")
+	note(recovered, "Snapshots taken after the metadata backup were recovered under new names, for %s (ashlar volume snapshot list VOLUME). "+
+		"To delete them: ashlar volume snapshot delete VOLUME --unrecorded")
+	note(trashed, "The restored metadata has these volumes in the trash: %s. They may have been in use since the backup, so a full disk "+
+		"does not purge them. Bring each back (ashlar volume undelete NAME), or free its space (ashlar volume purge NAME).")
+	if !until.IsZero() {
+		out.Notes = append(out.Notes, fmt.Sprintf("For another %s, schedules delete no snapshot from before the metadata restore. "+
+			"Check that their rules are still the ones that you want.", hours(time.Until(until))))
+	}
+}

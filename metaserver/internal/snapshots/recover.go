@@ -1,0 +1,92 @@
+package snapshots
+
+import (
+	"context"
+	"slices"
+
+	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/refuse"
+	"github.com/ashlar-storage/ashlar/storage/layout"
+)
+
+// Without returns a placement in which the absent copysets are replaced by another one of m. A version has no blocks in a
+// copyset that lacks it, and no blocks of a chunk in any copyset but the chunk's own. So the content stays the same.
+func Without(m *layout.Map, absent []layout.CopysetID) *layout.Map {
+	if len(absent) == 0 {
+		return m
+	}
+	present := slices.DeleteFunc(m.Copysets(), func(c layout.CopysetID) bool { return slices.Contains(absent, c) })
+	if len(present) == 0 {
+		return m
+	}
+	out := *m
+	out.Ranges = slices.Clone(m.Ranges)
+	for i := range out.Ranges {
+		list := slices.Clone(out.Ranges[i].Copysets)
+		for k, c := range list {
+			if slices.Contains(absent, c) {
+				list[k] = present[0]
+			}
+		}
+		out.Ranges[i].Copysets = list
+	}
+	return &out
+}
+
+// Reconciled returns the refusal of a change while the volume has not been compared with its copysets, else nil.
+func (v *Volume) Reconciled() error {
+	if !v.Reconciling {
+		return nil
+	}
+	return refuse.As(refuse.State, "volume %q is being compared with its copysets after a metadata restore: try again in a moment, "+
+		"or see ashlar cluster status", v.Name)
+}
+
+// Records returns all records of a volume, by cut. The caller holds the turn or the lock, and must not change them.
+func (s *Snapshots) Records(id layout.VolumeID) []*Record { return s.of(id) }
+
+// Replace stores records that the reconciliation of a volume has corrected or found. A taken name gets a number.
+func (s *Snapshots) Replace(ctx context.Context, records []*Record) error {
+	for _, r := range records {
+		err := s.update(ctx, func(x *metastore.Tx) error {
+			next := *r
+			if other := s.find(r.Volume, r.Name); r.State != Deleting && other != nil && other.Cut != r.Cut {
+				next.Name = s.FreeName(r.Volume, r.Name)
+			}
+			s.Settle(x, r.Cut+1)
+			s.put(x, &next)
+			return nil
+		})
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// deletable returns the snapshot of a volume that a deletion names, or the refusal.
+func (s *Snapshots) deletable(v *Volume, name string) (*Record, error) {
+	if err := v.Reconciled(); err != nil {
+		return nil, err
+	}
+	if r := s.find(v.Map.Volume, name); r != nil && r.State == Incomplete {
+		return r, nil
+	}
+	return s.Ready(v, name)
+}
+
+// DeleteRecovered deletes the snapshots of a volume that were found in its copysets after a metadata restore. It returns as
+// Delete does.
+func (s *Snapshots) DeleteRecovered(ctx context.Context, v Listed) (untold []layout.CopysetID, err error) {
+	for _, r := range v.Records {
+		if !r.Recovered || r.State == Deleting {
+			continue
+		}
+		left, err := s.Delete(metastore.WithRequest(ctx, ""), []string{v.Name}, r.Name)
+		if err != nil && !refuse.Is(err, refuse.NotFound) {
+			return nil, err
+		}
+		untold = append(untold, left...)
+	}
+	return untold, v.Reconciled()
+}
