@@ -140,6 +140,10 @@ e2e: build $(AXE) ## the end-to-end and fault tests with their output (RUN=regex
 soak-status: build ## an hour of load with restarts, in which the status must raise no false alarm (E2E_SEED selects the restarts)
 	E2E_SECONDS=$(or $(E2E_SECONDS),3600) $(GO) test -v -count=1 -tags e2e -timeout 0 -run '^TestFaultNoFalseAlarm$$' ./scripts/e2e
 
+.PHONY: soak-restore
+soak-restore: build ## random operations and metadata restores against a model, on E2E_ROUNDS clusters (20) from E2E_SEED on
+	E2E_ROUNDS=$(or $(E2E_ROUNDS),20) $(GO) test -v -count=1 -tags e2e -timeout 0 -run '^TestFaultRestoreModel$$' ./scripts/e2e
+
 .PHONY: sim
 sim: ## the simulations, SIM_COUNT times (20), each with another seed from SIM_SEED on (the clock); RUN=regexp selects
 	$(call find-test,$(TAGS),$(SIM_PKGS))
