@@ -174,7 +174,7 @@ var seeds = [bugs]uint64{
 	VoteForgotten: 8, EpochUnchecked: 3, RetryTwice: 5, WriteSplit: 1, CompareApart: 9, FollowerReads: 1, LeaseUnchecked: 2,
 	WritesLost: 1, ListNotSynced: 4, BlocksReusedEarly: 1, WrongByte: 1, ReplicaChanged: 1, LeaseTooLong: 362, ClockDrifts: 83,
 	NoQuarantine: 5102, TicksMadeUp: 11, LeaseInTransfer: 9, CommitForgotten: 44, PromiseForgotten: 16, OlderServes: 71,
-	KeepEarly: 6, HoldLost: 11, AbandonUnnoticed: 1, HoldFirst: 10, NewerInVersion: 71, AheadInherited: 22,
+	KeepEarly: 6, HoldLost: 11, AbandonUnnoticed: 1, HoldFirst: 10, NewerInVersion: 71, AheadInherited: 36,
 }
 
 // TestSimBugs: the simulation finds what is wrong.
