@@ -285,8 +285,8 @@ func (r *Registration) identify(x *metastore.Tx, ss *Chunkservers) (layout.Chunk
 		return 0, refuse.As(refuse.Foreign, "the disk says that it is chunkserver %d, but its uuid is that of chunkserver %d: "+
 			"one disk was copied over another", r.ID, id)
 	case !known && byID != nil:
-		return 0, refuse.As(refuse.Foreign, "chunkserver %d is another disk: do not reuse the id of a chunkserver, start this one with "+
-			"an empty directory", r.ID)
+		return 0, refuse.As(refuse.Foreign, "chunkserver %d is another disk. A metadata restore may have given its id twice, so keep this "+
+			"directory: it may have the only copy of some data. Reuse the disk only once ashlar cluster status is healthy without it", r.ID)
 	case !known && n >= chunkserversMax:
 		return 0, refuse.As(refuse.Exhausted, "the cluster has %d chunkservers, which is the limit: remove those that are gone (ashlar chunkserver remove)", n)
 	case !known && r.ID != 0:
