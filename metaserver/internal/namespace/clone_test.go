@@ -116,6 +116,12 @@ func (r *rig) DeleteVolume(_ context.Context, _ layout.CopysetID, v layout.Volum
 }
 
 func (r *rig) Step(_ context.Context, _ layout.CopysetID, step cut.Step, n uint64, v []layout.VolumeID) error {
+	r.mu.Lock()
+	last := r.held.inv[v[0]][1].Last
+	r.mu.Unlock()
+	if step == cut.Hold && n <= last {
+		return &snapshots.UsedError{Last: last}
+	}
 	return r.ask("%s %d@%d", []string{"", "wake", "hold", "keep", "drop"}[step], v[0], n)
 }
 

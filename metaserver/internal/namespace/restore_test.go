@@ -268,6 +268,28 @@ func TestRestoreFindsFlatten(t *testing.T) {
 	}
 }
 
+// TestRestoreFindsSnapshot: a SANITIZE is refused while a snapshot from after the backup would keep old data.
+func TestRestoreFindsSnapshot(t *testing.T) {
+	r := newRig(t)
+	r.restored(heldData{inv: versions.Inventory{1: {1: kept(5)}}})
+	r.reconciled()
+	r.until(func() bool { return r.listed("a") == "recovered-5 ready, " })
+	if !r.outlivesSanitize(r.volume("a")) {
+		t.Error("a SANITIZE is allowed")
+	}
+}
+
+// TestRollbackAfterLostHistory: copysets ignore a REBASE whose number is not above their last one. So a rollback takes a higher
+// one, also if nothing has shown that the metadata is out of date.
+func TestRollbackAfterLostHistory(t *testing.T) {
+	r := newRig(t)
+	r.hold(heldData{inv: versions.Inventory{1: {1: rebased(kept(1), 9, first)}}})
+	r.must(r.rollback(t.Context(), "one"))
+	if got := r.requests(); !slices.Contains(got, "rebase 1 as 11 to 1@1") {
+		t.Errorf("requests %q", got)
+	}
+}
+
 // TestDataBeyondSize: a volume keeps the data that it got after it was enlarged, and a clone does not inherit that.
 func TestDataBeyondSize(t *testing.T) {
 	r, ctx := newRig(t), t.Context()
