@@ -4,6 +4,7 @@ package browser
 
 import (
 	"context"
+	"encoding/json"
 	"fmt"
 	"net/http"
 	"net/http/httptest"
@@ -264,13 +265,15 @@ func users(b *tab) {
 func clusterFlow(b *tab) {
 	b.open("/cluster", "chunkserver 4", "gateway-2")
 	b.work(b.cl.Portals[0], b.cl.Target, hostName, light)
+	var drained struct{ Copysets int } // 12, or one more if the chunkserver has registered late
+	must(b.t, json.Unmarshal([]byte(b.admin("chunkserver", "show", "4", "-o", "json")), &drained))
 	b.press("Drain 4", "The drain is ordered")
 	b.see("Replicas on their way")
 	must(b.t, b.cl.Signal("chunkserver-1", syscall.SIGSTOP))
 	must(b.t, b.cl.Signal("chunkserver-2", syscall.SIGSTOP))
 	b.await(`document.querySelector(".move text")?.textContent.includes("→") && document.querySelectorAll(".box.critical").length === 2`)
 	b.check("cluster")
-	b.press("Work", "drain", "chunkserver 4", "of 12 copysets", "move")
+	b.press("Work", "drain", "chunkserver 4", fmt.Sprintf("of %d copysets", drained.Copysets), "move")
 	b.await(`document.querySelector("#verdict .critical")?.innerText.includes("problems")`)
 	b.check("work")
 	b.press("Overview", "problems", "2 of 4 up", "A chunkserver is down", "start it again", "Copysets have no quorum")
