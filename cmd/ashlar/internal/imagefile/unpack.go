@@ -108,7 +108,7 @@ func (im *Image) unpack(ctx context.Context) error {
 
 // peek reads the first bytes of the innermost layer into im.head.
 func (im *Image) peek() (err error) {
-	n := 0
+	var n int
 	if im.head = make([]byte, headBytes); im.file != nil {
 		n, err = im.file.ReadAt(im.head, 0)
 	} else {
