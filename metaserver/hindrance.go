@@ -48,7 +48,7 @@ func (s *Server) opened(ctx context.Context, err error) error {
 	switch {
 	case errors.As(err, &foreign) && foreign.Found == (topology.ClusterID{}):
 		h = &hindrance{empty: true, text: foreign.Error() + ": restore etcd with ashlar cluster restore FILE. " + s.whereCopies(foreign.Want) +
-			" I/O goes on meanwhile (docs/operations.md). If a new cluster is to begin, remove " + s.cfg.clusterFile()}
+			" I/O goes on meanwhile (docs/disaster-recovery.md). If a new cluster is to begin, remove " + s.cfg.clusterFile()}
 	case errors.As(err, &foreign):
 		h = &hindrance{text: foreign.Error() + ": correct the etcd setting. If this metaserver is to serve the other cluster, remove " + s.cfg.clusterFile()}
 	case !errors.As(err, &h):

@@ -233,7 +233,7 @@ groups:
         labels: {id: gateway-refuses, severity: critical}
         annotations:
           summary: "A gateway refuses hosts"
-          description: "Add a gateway, or log out hosts that do not need it (docs/operations.md, Limits). Run ashlar cluster status for the details."
+          description: "Add a gateway, or log out hosts that do not need it (docs/limits.md). Run ashlar cluster status for the details."
       - alert: AshlarInitiatorNameConflict
         expr: "max without (instance) (ashlar_metaserver_alarms{id=\"initiator-name-conflict\"}) > 0"
         for: 30s

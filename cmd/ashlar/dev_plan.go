@@ -17,7 +17,7 @@ import (
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/settings"
 )
 
-// The ports of a dev cluster, from the meta port on; docs/operations.md has the table.
+// The ports of a dev cluster, from the meta port on; docs/install.md has the table.
 const (
 	portEtcd             = 10
 	portEtcdPeer         = 11

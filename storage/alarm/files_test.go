@@ -26,7 +26,7 @@ const manualHead = `# Alarms
 <!-- "make alarms" makes this page from storage/alarm/table.go. -->
 
 ` + "`ashlar cluster status`" + ` prints a sentence for each alarm, with the names and numbers of your cluster. Programs match the id.
-[operations.md](operations.md#watch) explains monitoring, and [When something fails](operations.md#when-something-fails) has more advice.
+[monitoring.md](monitoring.md) explains monitoring, and [troubleshooting.md](troubleshooting.md) has more advice.
 
 - **critical**: hosts wait or get errors, or will soon.
 - **warning**: hosts are served, and a person should look today.

@@ -175,7 +175,7 @@ var (
 	GatewayRefuses = row(Kind{
 		ID: "gateway-refuses", Severity: Critical, Title: "A gateway refuses hosts",
 		Text:   "Gateway {gateway} refuses hosts, for it has reached a limit: {limit}.",
-		Remedy: "Add a gateway, or log out hosts that do not need it (docs/operations.md, Limits).",
+		Remedy: "Add a gateway, or log out hosts that do not need it (docs/limits.md).",
 	})
 	NameConflict = row(Kind{
 		ID: "initiator-name-conflict", Severity: Critical, Title: "Two hosts use the same initiator name",
