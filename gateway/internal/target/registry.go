@@ -176,7 +176,12 @@ func (r *Registry) resizeLocked(old, next *view) error {
 		if old.volumes[id].Capacity == c.Capacity {
 			continue
 		}
-		if err := r.mu.units[id].SetCapacity(c.Capacity); err != nil {
+		set := r.mu.units[id].SetCapacity
+		if c.Capacity > old.volumes[id].Capacity {
+			// After a metadata restore the logical unit may still have a size that the metadata has lost. A resize replaces it.
+			set = r.mu.units[id].ForceCapacity
+		}
+		if err := set(c.Capacity); err != nil {
 			errs = append(errs, fmt.Errorf("%w: volume %d: %w", ErrShrink, id, err))
 		}
 	}

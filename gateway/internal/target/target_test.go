@@ -498,6 +498,11 @@ func TestApplyRefuses(t *testing.T) {
 	if err := r.Apply(c); !errors.Is(err, ErrShrink) {
 		t.Errorf("shrinking: %v", err)
 	}
+	c = config()
+	c.Volumes[1] = unit(1, 3<<18) // a resize after the restore, to less than the lost size
+	if err := r.Apply(c); err != nil || r.mu.units[1].Blocks()<<r.mu.units[1].Shift() != 3<<18 {
+		t.Errorf("resizing: %d blocks, %v", r.mu.units[1].Blocks(), err)
+	}
 }
 
 // TestFirstAndLastLUN: an initiator hears of the first LUN that it gets, and when it loses the last.

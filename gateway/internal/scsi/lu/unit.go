@@ -66,7 +66,12 @@ func (u *Unit) Blocks() uint64 { return u.blocks.Load() }
 
 // SetCapacity changes the capacity, in bytes, while the logical unit is in use. Every nexus gets the unit attention
 // 2A/09. The Backends must already reach that far. The capacity may only grow; an unchanged one has no effect.
-func (u *Unit) SetCapacity(bytes int64) error {
+func (u *Unit) SetCapacity(bytes int64) error { return u.setCapacity(bytes, false) }
+
+// ForceCapacity is SetCapacity for a capacity that may be smaller than the present one.
+func (u *Unit) ForceCapacity(bytes int64) error { return u.setCapacity(bytes, true) }
+
+func (u *Unit) setCapacity(bytes int64, mayShrink bool) error {
 	if bytes <= 0 || bytes&(1<<u.shift-1) != 0 {
 		return fmt.Errorf("scsi: capacity %d is not a positive multiple of %d", bytes, 1<<u.shift)
 	}
@@ -74,7 +79,7 @@ func (u *Unit) SetCapacity(bytes int64) error {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	switch now := u.blocks.Load(); {
-	case next < now:
+	case next < now && !mayShrink:
 		return fmt.Errorf("scsi: capacity can not shrink from %d to %d blocks", now, next)
 	case next == now:
 		return nil
