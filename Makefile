@@ -48,7 +48,7 @@ UNIT_PKGS = ./storage/blockstore $(shell $(GO) list ./... | grep -vE '/(scripts/
 # session draws another one each time and that in multiraft time and scheduling differ each time.
 SIM_PKGS  = $(addprefix ./,storage/raftlog storage/blockstore/... storage/volume chunkserver/internal/copyset \
             chunkserver/internal/multiraft chunkserver/internal/sim chunkserver/internal/sim/hosts gateway/internal/session)
-SIM_RUN   = ^Test(Crash.*|Model|AllocatorModel|AgainstModel|CompareAndWriteTakesEffectOnce|Replicas|PowerCut|Linearizable|Random|Sim.*|Hosts.*)$$
+SIM_RUN   = ^Test(Crash.*|Model|AllocatorModel|MoveKeepsContentAndSpace|AgainstModel|CompareAndWriteTakesEffectOnce|Replicas|PowerCut|Linearizable|Random|Sim.*|Hosts.*)$$
 SIM_COUNT ?= 20
 
 # The packages with tests of real processes.

@@ -40,8 +40,11 @@ func moveSome(c *Copyset, ch layout.ChunkID, rng *rand.Rand) (moved int, err err
 // TestMoveKeepsContentAndSpace: moves between clones, rollbacks, sweeps and restarts change no content and no digest, and
 // lose no space.
 func TestMoveKeepsContentAndSpace(t *testing.T) {
-	moved := 0
-	for seed := range uint64(4) {
+	moved, seeds := 0, 4
+	if raceEnabled { // make test-sim has them all
+		seeds = 1
+	}
+	for seed := range uint64(seeds) {
 		rng, d, m, twin := rand.New(rand.NewPCG(seed, 3)), newDisk(t), newModel(), newModel()
 		s := d.open(t)
 		c, unmoved := create(t, s, 1), create(t, newDisk(t).open(t), 1)
@@ -85,7 +88,7 @@ func TestMoveKeepsContentAndSpace(t *testing.T) {
 			t.Errorf("seed %d: %d bytes in use, want %d", seed, got, used)
 		}
 	}
-	if moved < 100 {
+	if moved < 25*seeds {
 		t.Errorf("only %d blocks were moved", moved)
 	}
 }
