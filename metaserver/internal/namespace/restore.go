@@ -15,6 +15,7 @@ import (
 	"github.com/ashlar-storage/ashlar/metaserver/internal/clones"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/refuse"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/snapshots"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/versions"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 	"github.com/ashlar-storage/ashlar/storage/level"
@@ -126,9 +127,24 @@ func (rs *Restores) safe(ctx context.Context) map[layout.VolumeID]bool {
 	inv, out := versions.Inventory{}, map[layout.VolumeID]bool{}
 	failed := rs.n.o.Replicas.Inspect(ctx, slices.Collect(maps.Keys(used)), inv)
 	for v := range rs.n.Volumes.all() {
-		out[v.ID] = !v.Restore.Unsafe && servable(v, inv[v.ID], failed)
+		out[v.ID] = !v.Restore.Unsafe && servable(v, inv[v.ID], failed) && !rs.mayRollBack(v, inv[v.ID])
 	}
 	return out
+}
+
+// mayRollBack reports whether copysets show the start of a rollback that is not on record: a fence, a new snapshot, and no
+// REBASE after it. Copysets that are silent or newer than the backup may have that REBASE. Reconciliation would then finish
+// the rollback, over all that hosts have written meanwhile.
+func (rs *Restores) mayRollBack(v *VolumeRecord, states versions.States) bool {
+	numbers := states.Numbers()
+	if len(numbers) == 0 {
+		return false
+	}
+	newest := numbers[len(numbers)-1]
+	last, _ := lastRebase(states)
+	return newest > last &&
+		!slices.ContainsFunc(rs.n.Snapshots.Records(v.ID), func(r *snapshots.Record) bool { return r.Cut == newest }) &&
+		slices.ContainsFunc(v.Copysets(), func(c layout.CopysetID) bool { return states[c].Access > v.Access })
 }
 
 // servable reports whether the copysets on record show that hosts get the right data with a restored record. They do not in

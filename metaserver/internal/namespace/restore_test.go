@@ -163,6 +163,24 @@ func TestRestoreFinishesRollback(t *testing.T) {
 	}
 }
 
+// TestRollbackOutOfSight: a rollback may have reached only copysets that the restored metadata does not know. Its fence and its
+// snapshot show that, so hosts wait. A snapshot alone, or a fence alone, does not stop them.
+func TestRollbackOutOfSight(t *testing.T) {
+	r := newRig(t)
+	for _, c := range []struct {
+		versions []uint64
+		access   layout.AccessGeneration
+		safe     bool
+	}{{[]uint64{1, 8}, 2, false}, {[]uint64{1, 8}, 1, true}, {[]uint64{1}, 2, true}} {
+		state := kept(c.versions...)
+		state.Access = c.access
+		r.hold(heldData{inv: versions.Inventory{1: {1: state}}})
+		if safe := r.Restores.safe(t.Context())[1]; safe != c.safe {
+			t.Errorf("versions %v, access generation %d: hosts are served: %v", c.versions, c.access, safe)
+		}
+	}
+}
+
 // TestRestoreWaitsForCopysets: nothing is deleted or changed while a copyset does not answer. Then a snapshot whose cut was
 // under way is ready, one that was deleted since goes, and later ones are listed.
 func TestRestoreWaitsForCopysets(t *testing.T) {
