@@ -119,6 +119,7 @@ func TestSummary(t *testing.T) {
 func TestFailureTells(t *testing.T) {
 	c, _ := layer(t, time.Minute, `cat <<'E'
 {"Action":"output","Package":"p","Test":"TestA","Output":"    a_test.go:12: 3 blocks are lost\n"}
+{"Action":"output","Package":"p","Test":"TestA","Output":"    a_test.go:80: --- c1/chunkserver\n"}
 {"Action":"output","Package":"p","Test":"TestA","Output":"        {\"level\":\"info\"}\n"}
 {"Action":"output","Package":"p","Test":"TestA","Output":"--- FAIL: TestA (1.00s)\n"}
 {"Action":"fail","Package":"p","Test":"TestA"}

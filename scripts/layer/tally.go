@@ -227,12 +227,12 @@ var remark = regexp.MustCompile(`^ {4,}[\w-]+_test\.go:\d+: `)
 // remarksMax is how many messages of a failed test the summary repeats.
 const remarksMax = 5
 
-// remarks returns the first lines of the last messages of a failed test, each on a line of its own. The whole output stands
-// further up, often below a daemon's log.
+// remarks returns the first line of each of the last messages of a failed test. It leaves out the headings of daemon logs
+// ("--- NAME"), which would displace the reason for the failure.
 func remarks(out []byte) string {
 	var all []string
 	for l := range strings.Lines(string(out)) {
-		if remark.MatchString(l) {
+		if m := remark.FindString(l); m != "" && !strings.HasPrefix(l[len(m):], "--- ") {
 			all = append(all, "\n      "+strings.TrimSpace(l))
 		}
 	}
