@@ -14,9 +14,9 @@ import (
 	"time"
 )
 
-// commandMax bounds one command; go vet on cold caches compiles every dependency. It is less than the layer has, so that what
-// takes too long is named.
-const commandMax = 5 * time.Minute
+// commandMax bounds one command. With cold caches, the linter compiles and analyzes every dependency. The limit is below
+// the budget of the static layer, so that the failure names the command.
+const commandMax = 12 * time.Minute
 
 // run executes a command in dir and returns what it printed on stdout and stderr together.
 func run(t *testing.T, dir, name string, args ...string) (string, error) {
@@ -29,7 +29,7 @@ func run(t *testing.T, dir, name string, args ...string) (string, error) {
 	cmd.Stdout, cmd.Stderr = &out, &out
 	err := cmd.Run()
 	if errors.Is(err, exec.ErrNotFound) {
-		t.Fatalf("%s is not installed", name)
+		t.Fatalf("%s is not in PATH: run make test-deps, then make test-static", name)
 	}
 	return out.String(), err
 }
@@ -63,20 +63,28 @@ func TestFormatCatches(t *testing.T) {
 	expect(t, checkFormat(t, dir, []string{"good.go", "bad.go"}), "bad.go")
 }
 
-// TestVet vets all packages with the tags of the tests, so that no file is left out by its build tag.
-func TestVet(t *testing.T) {
-	out, err := run(t, root(t), "go", "vet", "-tags", "invariants,e2e", "./...")
-	if err != nil {
-		t.Errorf("go vet: %v\n%s", err, out)
+// runLinter runs golangci-lint in dir with the repository's configuration, which includes go vet and gofumpt.
+func runLinter(t *testing.T, dir string) (string, error) {
+	t.Helper()
+	return run(t, dir, "golangci-lint", "run", "--allow-parallel-runners", "--config", filepath.Join(root(t), ".golangci.yml"), "./...")
+}
+
+func TestLint(t *testing.T) {
+	if out, err := runLinter(t, root(t)); err != nil {
+		t.Errorf("golangci-lint: %v\n%s", err, out)
 	}
 }
 
-func TestVetCatches(t *testing.T) {
+func TestLintCatches(t *testing.T) {
 	dir := t.TempDir()
 	write(t, filepath.Join(dir, "go.mod"), "module bad\n\ngo 1.26\n")
-	write(t, filepath.Join(dir, "a.go"), "package a\n\nimport \"fmt\"\n\nfunc f() { fmt.Printf(\"%d\", \"x\") }\n")
-	if out, err := run(t, dir, "go", "vet", "./..."); err == nil {
-		t.Errorf("go vet passed a wrong format verb:\n%s", out)
+	write(t, filepath.Join(dir, "a.go"), "package a\n\nimport \"os\"\n\nfunc f() {\n\n\tos.Remove(\"x\")\n}\n")
+	write(t, filepath.Join(dir, "a_test.go"), "//go:build e2e\n\npackage a\n\nimport \"fmt\"\n\nvar _ = fmt.Sprintf(\"%d\", \"x\")\n")
+	out, err := runLinter(t, dir)
+	for _, linter := range []string{"(errcheck)", "(gofumpt)", "(govet)", "(unused)"} {
+		if err == nil || !strings.Contains(out, linter) {
+			t.Errorf("no finding of %s: %v\n%s", linter, err, out)
+		}
 	}
 }
 
