@@ -1,13 +1,13 @@
-# ashlar: what a developer and CI run. "make" lists the targets.
+# Run "make" to list the targets.
 #
-# "make test" runs five layers, one after the other, each within its time budget (below). A layer that
-# overruns is killed and counts as failed. The last line says what ran: "N passed, N failed, N skipped".
-# The budgets are limits for two cores and cold caches; a usual run takes a part of each.
-STATIC_BUDGET ?= 6m
-UNIT_BUDGET   ?= 24m
-SIM_BUDGET    ?= 14m
-FAULT_BUDGET  ?= 20m
-E2E_BUDGET    ?= 20m
+# "make test" runs five layers in order, with go test -short. "make test-long" runs them at full size. A layer that
+# exceeds its time budget is killed and fails. The budgets allow for two slow cores and cold caches.
+SHORT         ?= -short
+STATIC_BUDGET ?= 15m
+UNIT_BUDGET   ?= $(if $(SHORT),18m,30m)
+SIM_BUDGET    ?= $(if $(SHORT),6m,15m)
+FAULT_BUDGET  ?= $(if $(SHORT),12m,30m)
+E2E_BUDGET    ?= $(if $(SHORT),12m,30m)
 
 SHELL   := /bin/bash
 GO      ?= go
@@ -15,8 +15,8 @@ TAGS    := invariants
 TOOLS   := $(CURDIR)/bin/tools
 RESULTS := $(CURDIR)/bin/test-results.jsonl
 LAYER   := $(TOOLS)/layer
-export PATH := $(TOOLS):$(PATH)
-# As what is shipped. All but the unit layer, whose race detector needs cgo, then share what the compiler made.
+export PATH := $(TOOLS):$(PATH):/usr/sbin:/sbin
+# The binary ships without cgo. All layers share its build cache, except the unit layer: the race detector needs cgo.
 export CGO_ENABLED := 0
 
 # Tools at pinned versions, built into bin/tools. Raise a version here and nowhere else.
@@ -88,43 +88,51 @@ fmt: $(TOOLS)/golangci-lint ## format the Go code as gofumpt does, which make li
 # ---- tests -------------------------------------------------------------------------------------------
 
 .PHONY: test
-test: ## everything that CI runs, with a summary as its last line
-	@rm -f $(RESULTS)
-	@rm -f bin/ashlar
+test: ## what CI runs: install the tests' packages, then run all layers; the last line is a summary
+	@$(MAKE) --no-print-directory -j2 test-deps tools
+	@rm -f $(RESULTS) bin/ashlar
 	@for l in static unit sim fault e2e; do $(MAKE) --no-print-directory test-$$l || true; done
 	@$(LAYER) -sum $(RESULTS)
 
-# One layer alone: prints its counts; "make test" sums them up.
+.PHONY: test-long
+test-long: ## make test with the long tests, and with all seeds and rounds
+	@$(MAKE) --no-print-directory test SHORT=
+
+.PHONY: test-deps
+test-deps: ## install the Debian packages that the tests need, and build the test VM (as root or with sudo)
+	@bash scripts/test-deps.sh
+
+# Each layer can run alone; SHORT= runs it at full size.
 .PHONY: test-static
-test-static: $(LAYER) $(TOOLS)/protoc-gen-go $(TOOLS)/protoc-gen-go-grpc ## static layer: format, vet, generated code, go.mod, import table, sizes
+test-static: tools ## static layer: golangci-lint, generated code, go.mod, Go API compatibility, repository rules
 	@$(LAYER) -name static -budget $(STATIC_BUDGET) -results $(RESULTS) -- \
 	  $(GO) test -json -count=1 -timeout $(STATIC_BUDGET) ./scripts/lint
 
-# The race detector waits for a second at the end of each package unless told otherwise; go vet has its place in the static layer.
+# By default, the race detector sleeps for a second at the end of each package. go vet runs in the static layer.
 .PHONY: test-unit
 test-unit: $(LAYER) ## unit layer: all packages with -race, -shuffle and the invariants tag
 	@$(LAYER) -name unit -budget $(UNIT_BUDGET) -results $(RESULTS) -- \
-	  env CGO_ENABLED=1 GORACE=atexit_sleep_ms=20 $(GO) test -json -race -vet=off -shuffle=on -tags $(TAGS) \
+	  env CGO_ENABLED=1 GORACE=atexit_sleep_ms=20 $(GO) test -json $(SHORT) -race -vet=off -shuffle=on -tags $(TAGS) \
 	  -timeout $(UNIT_BUDGET) $(UNIT_PKGS)
 
 .PHONY: test-sim
 test-sim: $(LAYER) ## simulation layer: the tests with seeded operations and faults, with other seeds than the unit layer
 	@$(LAYER) -name simulation -budget $(SIM_BUDGET) -results $(RESULTS) -- \
 	  env SIM_SEED=$(or $(SIM_SEED),1000) \
-	  $(GO) test -json -count=1 -tags $(TAGS) -timeout $(SIM_BUDGET) -run '$(SIM_RUN)' $(SIM_PKGS)
+	  $(GO) test -json $(SHORT) -vet=off -count=1 -tags $(TAGS) -timeout $(SIM_BUDGET) -run '$(SIM_RUN)' $(SIM_PKGS)
 
 # A binary that does not build fails every test of the next two layers, which is what the summary shows.
 .PHONY: test-fault
 test-fault: $(LAYER) ## fault layer: kill, stop and restart real processes, and break disks, under verified load
 	@$(MAKE) --no-print-directory build || true
 	@$(LAYER) -name faults -budget $(FAULT_BUDGET) -results $(RESULTS) -- \
-	  $(GO) test -json -count=1 -p 1 -tags e2e -run '^TestFault' -timeout $(FAULT_BUDGET) $(E2E_PKGS)
+	  $(GO) test -json $(SHORT) -vet=off -count=1 -p 1 -tags e2e -run '^TestFault' -timeout $(FAULT_BUDGET) $(E2E_PKGS)
 
 .PHONY: test-e2e
 test-e2e: $(LAYER) ## end to end: libiscsi and QEMU on this host, open-iscsi in a Linux VM, the console in Chromium
 	@$(MAKE) --no-print-directory -k build $(AXE) || true
 	@$(LAYER) -name e2e -budget $(E2E_BUDGET) -results $(RESULTS) -- \
-	  env E2E_CONFORMANCE=1 $(GO) test -json -count=1 -tags e2e -skip '^TestFault' -timeout $(E2E_BUDGET) ./scripts/e2e ./scripts/e2e/browser
+	  env E2E_CONFORMANCE=1 $(GO) test -json $(SHORT) -vet=off -count=1 -tags e2e -skip '^TestFault' -timeout $(E2E_BUDGET) ./scripts/e2e ./scripts/e2e/browser
 
 # $(call find-test,tags,packages) fails if RUN matches no test. The part of RUN before a slash is the test, the rest its subtests.
 find-test = $(if $(RUN),@$(GO) test -vet=off -tags $(1) -list '$(firstword $(subst /, ,$(RUN)))' $(2) | grep -q ^Test \
@@ -134,7 +142,7 @@ find-test = $(if $(RUN),@$(GO) test -vet=off -tags $(1) -list '$(firstword $(sub
 .PHONY: e2e
 e2e: build $(AXE) ## the end-to-end and fault tests with their output (RUN=regexp selects)
 	$(call find-test,e2e,$(E2E_PKGS))
-	$(GO) test -v -count=1 -p 1 -tags e2e -timeout 30m -run '$(or $(RUN),.)' $(E2E_PKGS)
+	$(GO) test -v -count=1 -p 1 -tags e2e -timeout 60m -run '$(or $(RUN),.)' $(E2E_PKGS)
 
 .PHONY: soak-status
 soak-status: build ## an hour of load with restarts, in which the status must raise no false alarm (E2E_SEED selects the restarts)
@@ -192,18 +200,17 @@ bench-clones: build ## measure 100 clones of one image beside a volume of its ow
 # ---- quality -----------------------------------------------------------------------------------------
 
 .PHONY: lint
-lint: $(TOOLS)/golangci-lint ## golangci-lint over everything, then the repository's own checks
-	$(TOOLS)/golangci-lint run ./...
-	$(GO) test ./scripts/lint
+lint: tools ## golangci-lint and the repository's own checks
+	$(GO) test -count=1 ./scripts/lint
 
 .PHONY: check
-check: $(TOOLS)/golangci-lint ## quick, before a commit: format, vet, lint and unit tests of what changed
+check: $(TOOLS)/golangci-lint ## before a commit: lint and short unit tests of the changed packages
 	bash scripts/check.sh
 
 # ---- tools -------------------------------------------------------------------------------------------
 
 .PHONY: tools
-tools: $(LAYER) $(TOOLS)/protoc-gen-go $(TOOLS)/protoc-gen-go-grpc ## build the pinned tools that the tests need into bin/tools
+tools: $(LAYER) $(TOOLS)/protoc-gen-go $(TOOLS)/protoc-gen-go-grpc $(TOOLS)/golangci-lint ## build the pinned tools that the tests need into bin/tools
 
 .PHONY: vm
 vm: ## build the end-to-end tests' Linux VM if it is not there (needs root; see scripts/e2e/vm)

@@ -220,7 +220,7 @@ func tool(t *testing.T, limit time.Duration, name string, args ...string) string
 func try(t *testing.T, limit time.Duration, name string, args ...string) (string, error) {
 	t.Helper()
 	if _, err := exec.LookPath(name); err != nil {
-		t.Fatalf("%s is missing: see the packages in .ci/run", name)
+		t.Fatalf("%s is missing: run make test-deps", name)
 	}
 	ctx, cancel := context.WithTimeout(t.Context(), limit)
 	defer cancel()

@@ -2,7 +2,7 @@
 # build.sh - make the test VM out of Debian packages; the last line of stdout is its folder:
 #   root.img   ext4, read-only in use        initrd   busybox and the modules that find the root
 #   vmlinux    the kernel as ELF, which QEMU starts without unpacking it inside the guest
-# Everything is kept in scripts/e2e/cache. Needs root.
+# Everything is kept in scripts/e2e/cache. Needs root. With --check, it only reports by its status whether the VM is built.
 set -euo pipefail
 cd "$(dirname "$0")"
 SUITE=${SUITE:-bookworm} KERNEL=${KERNEL:-linux-image-amd64}
@@ -12,18 +12,24 @@ modules="virtio_pci virtio_net virtio_blk virtio_rng qemu_fw_cfg scsi_mod sd_mod
   dm-mod dm-multipath dm-round-robin dm-service-time dm-queue-length scsi_dh_alua ext4 crc32c_generic"
 key=$({ echo "$SUITE $KERNEL $packages" "$modules"; cat build.sh init; } | sha256sum | cut -c1-12)
 cache=$(cd .. && pwd)/cache out=$(cd .. && pwd)/cache/vm-$key
-mkdir -p "$cache"
-exec 9>"$cache/lock"
-flock -w 600 9
+if [ "${1-}" = --check ]; then
+  exec test -e "$out/done"
+fi
+if [ ! -e "$out/done" ]; then
+  [ "$(id -u)" = 0 ] || { echo "build.sh: building the VM needs root: run make test-deps" >&2; exit 1; }
+  mkdir -p "$cache"
+  exec 9>"$cache/lock"
+  flock -w 600 9
+fi
 if [ -e "$out/done" ]; then
   echo "$out"
   exit 0
 fi
 exec 3>&1 1>&2
 start=$SECONDS
-[ "$(id -u)" = 0 ] || { echo "build.sh: needs root (it makes a root file system)"; exit 1; }
+umask 022 # other users run the VM
 for tool in mmdebstrap mkfs.ext4 xz zstd; do
-  command -v $tool >/dev/null || { echo "build.sh: $tool is missing, see the packages in .ci/run"; exit 1; }
+  command -v $tool >/dev/null || { echo "build.sh: $tool is missing: run make test-deps"; exit 1; }
 done
 image() { apt-cache depends "$KERNEL" 2>/dev/null | sed -n 's/.*Depends: \(linux-image-.*\)/\1/p' | head -1; }
 [ -n "$(image)" ] || apt-get -qq update
@@ -97,5 +103,6 @@ esac
 rm -rf "$out" "$cache"/vm-*
 touch "$work/out/done"
 mv "$work/out" "$out"
+chown -R --reference=. "$cache" # so that the owner of the clone can delete it
 echo "build.sh: kernel $version, $((SECONDS - start)) s"
 echo "$out" >&3

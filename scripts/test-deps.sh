@@ -1,0 +1,64 @@
+#!/usr/bin/env bash
+# test-deps.sh - install the Debian packages that the tests need, and build the test VM. It changes nothing if both
+# are there. It needs root or sudo, and says what it will do first.
+set -euo pipefail
+cd "$(dirname "$0")/.."
+PATH=$PATH:/usr/sbin:/sbin
+
+# package → a command, or a pattern for a file, that it installs
+declare -A packages=(
+  # the race detector, generated code and the repository's checks
+  [gcc]=gcc [libc6-dev]=/usr/include/stdlib.h [git]=git [protobuf-compiler]=protoc [prometheus]=promtool
+  # initiators and other peers
+  [libiscsi-bin]=iscsi-ls [tgt]=tgtd [sg3-utils]=sg_inq [open-isns-server]=isnsd
+  [qemu-utils]=qemu-img [qemu-block-extra]='/usr/lib/*/qemu/block-iscsi.so'
+  # the VM
+  [qemu-system-x86]=qemu-system-x86_64 [seabios]=/usr/share/seabios/bios-256k.bin
+  [ipxe-qemu]=/usr/lib/ipxe/qemu/efi-virtio.rom [mmdebstrap]=mmdebstrap [e2fsprogs]=mkfs.ext4
+  # disk images to import
+  [xz-utils]=xz [zstd]=zstd [bzip2]=bzip2 [lz4]=lz4 [zip]=zip [unzip]=unzip
+  # process and network faults
+  [procps]=ps [iproute2]=ip [nftables]=nft
+  # the console; npm downloads axe-core
+  [chromium]=chromium [npm]=npm
+)
+
+installed() {
+  case $1 in
+    /*) compgen -G "$1" ;;
+    *) command -v "$1" ;;
+  esac >/dev/null
+}
+
+# as_root COMMAND… runs a command as root.
+as_root() {
+  if [ "$(id -u)" = 0 ]; then
+    "$@"
+  elif command -v sudo >/dev/null; then
+    sudo "$@"
+  else
+    echo "test-deps: this needs root, and sudo is not installed. Run 'make test-deps' as root once." >&2
+    exit 1
+  fi
+}
+
+missing=()
+for p in $(printf '%s\n' "${!packages[@]}" | sort); do
+  installed "${packages[$p]}" || missing+=("$p")
+done
+if [ ${#missing[@]} -gt 0 ]; then
+  echo "test-deps: the tests need these Debian packages: ${missing[*]}"
+  if ! command -v apt-get >/dev/null; then
+    echo "test-deps: apt-get is missing, and 'make test' needs Debian 12 or later. 'make test-unit' runs anywhere." >&2
+    exit 1
+  fi
+  echo "test-deps: installing them with apt-get, as root"
+  as_root timeout --foreground 600 apt-get -qq update
+  as_root env DEBIAN_FRONTEND=noninteractive timeout --foreground 1800 \
+    apt-get -qq install -y --no-install-recommends "${missing[@]}" >/dev/null
+fi
+
+if ! bash scripts/e2e/vm/build.sh --check; then
+  echo "test-deps: building the test VM in scripts/e2e/cache, as root"
+  as_root timeout --foreground 1800 bash scripts/e2e/vm/build.sh >/dev/null
+fi
