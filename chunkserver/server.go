@@ -15,7 +15,7 @@ import (
 	chunkv1 "github.com/ashlar-storage/ashlar/api/chunk/v1"
 	raftv1 "github.com/ashlar-storage/ashlar/api/raft/v1"
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/chunkrpc"
-	"github.com/ashlar-storage/ashlar/chunkserver/internal/compact"
+	"github.com/ashlar-storage/ashlar/chunkserver/internal/defrag"
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/digest"
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/diskwatch"
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/heartbeat"
@@ -94,7 +94,7 @@ type parts struct {
 	host  *multiraft.Host
 	scrub *scrub.Scrubber
 	// compact gathers scattered blocks.
-	compact *compact.Compactor
+	compact *defrag.Compactor
 	// digests of the replicas, computed when their copysets are compared.
 	digests *digest.Runner
 	rpc     *chunkrpc.Server

@@ -116,7 +116,7 @@ var table = []rule{
 		why: "the lease is arithmetic",
 	},
 	{
-		from:   "chunkserver/internal/quiet",
+		from:   "chunkserver/internal/quiesce",
 		inside: []string{"chunkserver/internal/lease", "chunkserver/internal/sched", "storage/layout"},
 		only:   "std", ban: noIO, why: "who goes quiet is decided here, not done",
 	},
@@ -124,15 +124,15 @@ var table = []rule{
 	{
 		from: "chunkserver/internal/raftnode",
 		inside: []string{
-			"chunkserver/internal/copyset", "chunkserver/internal/groupcommit", "chunkserver/internal/images", "chunkserver/internal/lease",
-			"chunkserver/internal/quiet", "chunkserver/internal/sched", "chunkserver/internal/sideload", "storage/layout", "storage/raftlog",
+			"chunkserver/internal/copyset", "chunkserver/internal/groupcommit", "chunkserver/internal/raftsnap", "chunkserver/internal/lease",
+			"chunkserver/internal/quiesce", "chunkserver/internal/sched", "chunkserver/internal/sideload", "storage/layout", "storage/raftlog",
 		},
 		ban: noIO, why: "a raft node reaches the data through its Replica",
 	},
 	{
 		from: "chunkserver/internal/apply",
 		inside: []string{
-			"chunkserver/internal/copyset", "chunkserver/internal/images", "chunkserver/internal/sched", "chunkserver/internal/sideload",
+			"chunkserver/internal/copyset", "chunkserver/internal/raftsnap", "chunkserver/internal/sched", "chunkserver/internal/sideload",
 			"storage/blockstore", "storage/layout", "storage/raftlog",
 		},
 		ban: noIO, why: "a replica reaches raft through its Node",

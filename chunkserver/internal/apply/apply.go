@@ -27,7 +27,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/copyset"
-	"github.com/ashlar-storage/ashlar/chunkserver/internal/images"
+	"github.com/ashlar-storage/ashlar/chunkserver/internal/raftsnap"
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/sched"
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/sideload"
 	"github.com/ashlar-storage/ashlar/storage/blockstore"
@@ -69,7 +69,7 @@ type task struct {
 	kind   taskKind
 	msg    *raftpb.Message
 	from   int // of msg's entries: the first that is not applied
-	image  *images.Arrival
+	image  *raftsnap.Arrival
 	data   *blockstore.Copyset
 	err    error
 	frozen func(*blockstore.Frozen)

@@ -13,7 +13,7 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/copyset"
-	"github.com/ashlar-storage/ashlar/chunkserver/internal/images"
+	"github.com/ashlar-storage/ashlar/chunkserver/internal/raftsnap"
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/sched"
 	"github.com/ashlar-storage/ashlar/storage/blockstore"
 	"github.com/ashlar-storage/ashlar/storage/layout"
@@ -94,7 +94,7 @@ type bench struct {
 	store    *blockstore.Store
 	contents [2]*Content
 	heard    listener // of the second content
-	image    *images.Arrival
+	image    *raftsnap.Arrival
 	commit   chan error
 }
 
@@ -118,7 +118,7 @@ func newBench(t *testing.T, index uint64) *bench {
 	if _, err := inst.Write(imageOf(t, 2, index)); err != nil {
 		t.Fatal(err)
 	}
-	b.image = images.NewArrival(nil, inst)
+	b.image = raftsnap.NewArrival(nil, inst)
 	tasks := clock.NewTasks()
 	tasks.Run(a.Run)
 	t.Cleanup(func() {

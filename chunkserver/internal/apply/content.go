@@ -9,7 +9,7 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/copyset"
-	"github.com/ashlar-storage/ashlar/chunkserver/internal/images"
+	"github.com/ashlar-storage/ashlar/chunkserver/internal/raftsnap"
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/sched"
 	"github.com/ashlar-storage/ashlar/storage/blockstore"
 	"github.com/ashlar-storage/ashlar/storage/layout"
@@ -159,7 +159,7 @@ func (c *Content) Blocked() error {
 func (c *Content) Apply(m *raftpb.Message) { c.ap.post(task{c: c, kind: taskApply, msg: m}) }
 
 // Install puts an image in place of the content. It does not block.
-func (c *Content) Install(image *images.Arrival) {
+func (c *Content) Install(image *raftsnap.Arrival) {
 	c.ap.post(task{c: c, kind: taskInstall, image: image})
 }
 

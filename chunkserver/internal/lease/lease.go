@@ -15,7 +15,7 @@
 //   - A leader of a higher term is heard. The quorum that elected it includes a peer of each quorum that answered the old one, and the
 //     promise of that peer was over.
 //   - A vote of a transfer comes. The leader that hands over has given up its lease before.
-//   - raft is told to forget (package quiet, I4).
+//   - raft is told to forget (package quiesce, I4).
 //   - An answer of a higher term comes, which may be late: a refused vote from before the leader was heard again. It ends no promise.
 //     So a follower that has a leader must not be given answers. It needs none: a peer that is stuck in a higher term answers the
 //     leader itself, which steps down.

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/ashlar-storage/ashlar/chunkserver/internal/quiet"
+	"github.com/ashlar-storage/ashlar/chunkserver/internal/quiesce"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
@@ -15,7 +15,9 @@ import (
 
 // runPulse sends this process's beats, and notices when those of others are missing. It serves until ctx ends.
 func (h *Host) runPulse(ctx context.Context) {
-	send := func(cs layout.ChunkserverID, in quiet.Incarnation) { h.cfg.Transport.Send(cs, []Message{{Quiet: in}}) }
+	send := func(cs layout.ChunkserverID, in quiesce.Incarnation) {
+		h.cfg.Transport.Send(cs, []Message{{Quiet: in}})
+	}
 	h.nodes.Pulse().Run(ctx, h.clock, time.Duration(h.cfg.HeartbeatTicks)*h.cfg.Tick, h.neighbours, send, h.rouse)
 }
 
@@ -32,7 +34,7 @@ func (h *Host) neighbours() []layout.ChunkserverID {
 }
 
 // beaten takes a beat of another process.
-func (h *Host) beaten(from layout.ChunkserverID, in quiet.Incarnation) {
+func (h *Host) beaten(from layout.ChunkserverID, in quiesce.Incarnation) {
 	if h.nodes.Pulse().Heard(from, in) {
 		h.rouse(from)
 	}

@@ -11,8 +11,8 @@ import (
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/apply"
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/checkpoint"
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/copyset"
-	"github.com/ashlar-storage/ashlar/chunkserver/internal/images"
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/raftnode"
+	"github.com/ashlar-storage/ashlar/chunkserver/internal/raftsnap"
 	"github.com/ashlar-storage/ashlar/storage/blockstore"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 	"github.com/ashlar-storage/ashlar/storage/raftlog"
@@ -27,7 +27,7 @@ type Group struct {
 	log     *raftlog.Group
 	node    *raftnode.Node
 	content *apply.Content
-	images  *images.Outgoing
+	images  *raftsnap.Outgoing
 
 	logBytes atomic.Int64 // bytes of entries appended since the last checkpoint
 	// abandoned is when the group last proposed to abandon a cut, on the host's clock.

@@ -13,9 +13,9 @@ import (
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/apply"
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/checkpoint"
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/groupcommit"
-	"github.com/ashlar-storage/ashlar/chunkserver/internal/images"
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/peerlist"
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/raftnode"
+	"github.com/ashlar-storage/ashlar/chunkserver/internal/raftsnap"
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/sched"
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/sideload"
 	"github.com/ashlar-storage/ashlar/storage/blockstore"
@@ -34,7 +34,7 @@ type Host struct {
 	writer      *groupcommit.Writer
 	checkpoints *checkpoint.Checkpointer[*Group]
 	repairs     *apply.Repairer
-	images      *images.Sender
+	images      *raftsnap.Sender
 	stopped     chan struct{} // closed when Run has stopped everything
 
 	orders sync.Mutex // one creation or removal at a time; held across I/O

@@ -11,13 +11,13 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/ashlar-storage/ashlar/chunkserver/internal/images"
+	"github.com/ashlar-storage/ashlar/chunkserver/internal/raftsnap"
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/sched"
 	"github.com/ashlar-storage/ashlar/storage/blockstore"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
-// imaged implements images.Replica.
+// imaged implements raftsnap.Replica.
 type imaged struct{ *Group }
 
 func (g imaged) Image(ctx context.Context, offer func(*raftpb.SnapshotMetadata)) (im *blockstore.Image, err error) {
@@ -56,15 +56,15 @@ func (g imaged) Sent(ctx context.Context, to layout.PeerID, err error) {
 	g.node.Sent(to, err)
 }
 
-func (h *Host) newSender() *images.Sender {
+func (h *Host) newSender() *raftsnap.Sender {
 	patience := 2 * time.Duration(h.cfg.ElectionTicks) * h.cfg.Tick // raft asks whenever the follower answers
-	return images.NewSender(h.clock, h.now, patience)
+	return raftsnap.NewSender(h.clock, h.now, patience)
 }
 
 // Incoming takes an image from another chunkserver. It is used by one goroutine.
 type Incoming struct {
 	g  *Group
-	in *images.Arrival
+	in *raftsnap.Arrival
 }
 
 // ReceiveImage begins to take the image that belongs to m, a MsgSnap.
@@ -86,7 +86,7 @@ func (h *Host) ReceiveImage(m Message) (*Incoming, error) {
 		h.receiving.Add(-1)
 		return nil, err
 	}
-	return &Incoming{g, images.NewArrival(m.Raft, inst)}, nil
+	return &Incoming{g, raftsnap.NewArrival(m.Raft, inst)}, nil
 }
 
 // Write takes the next bytes of the image; they are not kept.

@@ -7,8 +7,8 @@ import (
 
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/apply"
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/groupcommit"
-	"github.com/ashlar-storage/ashlar/chunkserver/internal/images"
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/raftnode"
+	"github.com/ashlar-storage/ashlar/chunkserver/internal/raftsnap"
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/sideload"
 	"github.com/ashlar-storage/ashlar/storage/blockstore"
 	"github.com/ashlar-storage/ashlar/storage/layout"
@@ -33,7 +33,7 @@ func (g replica) Append(u raftlog.Update, done groupcommit.Completion) {
 
 func (g replica) Apply(m *raftpb.Message) { g.content.Apply(m) }
 
-func (g replica) Install(image *images.Arrival) { g.content.Install(image) }
+func (g replica) Install(image *raftsnap.Arrival) { g.content.Install(image) }
 
 func (g replica) Blocked() bool { return g.content.Blocked() != nil || g.content.Barred() }
 

@@ -2,7 +2,7 @@ package multiraft
 
 import (
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/copyset"
-	"github.com/ashlar-storage/ashlar/chunkserver/internal/images"
+	"github.com/ashlar-storage/ashlar/chunkserver/internal/raftsnap"
 	"github.com/ashlar-storage/ashlar/storage/blockstore"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
@@ -28,7 +28,7 @@ type Report struct {
 	// Still, if not 0, numbers the time for which the group is quiet: as long as it is the same, so is the whole report.
 	Still uint64
 	// Sending is the image that is being sent, or nil.
-	Sending *images.Transfer
+	Sending *raftsnap.Transfer
 	// Err is the reason why the group stopped or can not go on at the moment, or nil.
 	Err error
 }

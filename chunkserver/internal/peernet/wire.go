@@ -11,7 +11,7 @@ import (
 
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/copyset"
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/multiraft"
-	"github.com/ashlar-storage/ashlar/chunkserver/internal/quiet"
+	"github.com/ashlar-storage/ashlar/chunkserver/internal/quiesce"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 	"github.com/ashlar-storage/ashlar/storage/protofield"
 	"github.com/ashlar-storage/ashlar/storage/stream"
@@ -295,7 +295,7 @@ func (s *space) parseMessage(b []byte) (multiraft.Message, error) {
 		case f.Is(messageStamp, protowire.VarintType):
 			m.Stamp = f.Number
 		case f.Is(messageQuiet, protowire.VarintType):
-			m.Quiet = quiet.Incarnation(f.Number)
+			m.Quiet = quiesce.Incarnation(f.Number)
 		case f.Is(messageRaft, protowire.BytesType):
 			raw = f.Bytes
 		}

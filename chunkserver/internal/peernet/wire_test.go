@@ -13,7 +13,7 @@ import (
 
 	raftv1 "github.com/ashlar-storage/ashlar/api/raft/v1"
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/multiraft"
-	"github.com/ashlar-storage/ashlar/chunkserver/internal/quiet"
+	"github.com/ashlar-storage/ashlar/chunkserver/internal/quiesce"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 	"github.com/ashlar-storage/ashlar/storage/protofield"
 	"github.com/ashlar-storage/ashlar/storage/stream"
@@ -94,7 +94,7 @@ func newer(t *testing.T) []*raftpb.Message {
 func TestBatchEncoding(t *testing.T) {
 	var msgs []multiraft.Message
 	for i, m := range append(append(samples(), newer(t)...), entries(1, lendMin).Raft, entries(2, 300<<10).Raft, entries(3, lendMin-1).Raft) {
-		msgs = append(msgs, multiraft.Message{Copyset: layout.CopysetID(i * 100), Stamp: uint64(i) << 50, Quiet: quiet.Incarnation(i%2) << 63, Raft: m})
+		msgs = append(msgs, multiraft.Message{Copyset: layout.CopysetID(i * 100), Stamp: uint64(i) << 50, Quiet: quiesce.Incarnation(i%2) << 63, Raft: m})
 	}
 	msgs = append(msgs, multiraft.Message{Quiet: 7}) // a beat
 	out := &outgoing{}

@@ -17,7 +17,7 @@
 //	worker.go          the goroutine: inbox, ticks, rounds
 //	step.go            messages to raft, and the work that raft gives out
 //	lease.go           until when a leader may serve reads (package lease has the proof)
-//	quiet.go           idle nodes stop their clocks (package quiet has the rules)
+//	quiet.go           idle nodes stop their clocks (package quiesce has the rules)
 //	transfer.go        another peer is to lead
 //	commitindex.go     messages that bring only a commit index wait
 //	proposals.go       proposals wait for their outcome

@@ -4,9 +4,9 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/copyset"
-	"github.com/ashlar-storage/ashlar/chunkserver/internal/images"
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/lease"
-	"github.com/ashlar-storage/ashlar/chunkserver/internal/quiet"
+	"github.com/ashlar-storage/ashlar/chunkserver/internal/quiesce"
+	"github.com/ashlar-storage/ashlar/chunkserver/internal/raftsnap"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
@@ -40,14 +40,14 @@ type event struct {
 	kind    eventKind
 	msg     *raftpb.Message
 	stamp   lease.Stamp
-	quiet   quiet.Incarnation
+	quiet   quiesce.Incarnation
 	from    layout.ChunkserverID
 	peer    layout.PeerID
 	prop    *Proposal
 	conf    *raftpb.ConfChangeV2
 	members *copyset.Members
 	change  *copyset.Change
-	image   *images.Arrival
+	image   *raftsnap.Arrival
 	err     error
 	reply   chan error
 }

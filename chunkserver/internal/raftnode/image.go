@@ -5,12 +5,12 @@ import (
 
 	"go.etcd.io/raft/v3/raftpb"
 
-	"github.com/ashlar-storage/ashlar/chunkserver/internal/images"
+	"github.com/ashlar-storage/ashlar/chunkserver/internal/raftsnap"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
 // Receive offers raft an image that is here as a whole. The image's end tells the result.
-func (n *Node) Receive(image *images.Arrival) { n.w.post(event{n: n, kind: evImage, image: image}) }
+func (n *Node) Receive(image *raftsnap.Arrival) { n.w.post(event{n: n, kind: evImage, image: image}) }
 
 // Sent notes that the image for a peer is in place there, or why not.
 func (n *Node) Sent(to layout.PeerID, err error) {
@@ -27,7 +27,7 @@ func (w *worker) claimImage(n *Node, m *raftpb.Message) {
 // installation is an image that raft was told of. Its worker alone uses it.
 type installation struct {
 	n          *Node
-	image      *images.Arrival
+	image      *raftsnap.Arrival
 	installing bool             // raft accepted it
 	held       []*appendRequest // the appends that wait until it is in place
 }

@@ -4,7 +4,7 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/lease"
-	"github.com/ashlar-storage/ashlar/chunkserver/internal/quiet"
+	"github.com/ashlar-storage/ashlar/chunkserver/internal/quiesce"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
@@ -16,8 +16,8 @@ type Message struct {
 	// Stamp carries the read lease; 0 for none.
 	Stamp lease.Stamp
 	// Quiet, in a message of copyset 0 that has no Raft, is a beat. In a heartbeat it asks the follower to go quiet,
-	// and in the answer it says that the follower does; 0 for neither. See package quiet.
-	Quiet quiet.Incarnation
+	// and in the answer it says that the follower does; 0 for neither. See package quiesce.
+	Quiet quiesce.Incarnation
 }
 
 // Network carries messages to other chunkservers. It may lose, delay, repeat and reorder them.

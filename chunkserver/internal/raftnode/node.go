@@ -12,7 +12,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/copyset"
-	"github.com/ashlar-storage/ashlar/chunkserver/internal/images"
+	"github.com/ashlar-storage/ashlar/chunkserver/internal/raftsnap"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 	"github.com/ashlar-storage/ashlar/storage/raftlog"
 )
@@ -34,7 +34,7 @@ type Node struct {
 	w         *worker
 	log       *raftlog.Group
 	replica   Replica
-	images    *images.Outgoing
+	images    *raftsnap.Outgoing
 	proposals *proposals
 
 	published
@@ -74,8 +74,8 @@ type owned struct {
 	doubt                 *doubt                                 // whether the directory is the newest one, nil: it is
 	seen                  map[layout.PeerID]layout.ChunkserverID // the chunkservers of peers that are not members yet
 
-	commits lateCommits    // leader
-	retries images.Retries // leader
+	commits lateCommits      // leader
+	retries raftsnap.Retries // leader
 
 	readLease
 	succession

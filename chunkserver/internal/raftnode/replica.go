@@ -4,7 +4,7 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/groupcommit"
-	"github.com/ashlar-storage/ashlar/chunkserver/internal/images"
+	"github.com/ashlar-storage/ashlar/chunkserver/internal/raftsnap"
 	"github.com/ashlar-storage/ashlar/storage/raftlog"
 )
 
@@ -15,7 +15,7 @@ type Replica interface {
 	// Apply applies the entries of a MsgStorageApply, in their order. Node.Applied gets the answers.
 	Apply(m *raftpb.Message)
 	// Install puts a received image in the place of the data. Node.Installed is called at the end.
-	Install(image *images.Arrival)
+	Install(image *raftsnap.Arrival)
 	// Applied returns the index of the last applied entry.
 	Applied() uint64
 	// Blocked tells whether an entry can not be applied at the moment, or a repaired block is newer than the others.

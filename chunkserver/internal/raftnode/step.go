@@ -5,7 +5,7 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/lease"
-	"github.com/ashlar-storage/ashlar/chunkserver/internal/quiet"
+	"github.com/ashlar-storage/ashlar/chunkserver/internal/quiesce"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
@@ -16,7 +16,7 @@ func (w *worker) step(n *Node, ev *event) {
 	if m.GetTo() != uint64(n.peer) || from == 0 || raft.IsLocalMsgTarget(m.GetFrom()) || m.GetSnapshot().GetMetadata().GetIndex() > n.replica.Applied() {
 		return
 	}
-	n.ask = quiet.Ask{}
+	n.ask = quiesce.Ask{}
 	if w.doubts(n, m) {
 		return
 	}

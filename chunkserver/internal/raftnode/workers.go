@@ -10,8 +10,8 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 	"go.uber.org/zap"
 
-	"github.com/ashlar-storage/ashlar/chunkserver/internal/images"
-	"github.com/ashlar-storage/ashlar/chunkserver/internal/quiet"
+	"github.com/ashlar-storage/ashlar/chunkserver/internal/quiesce"
+	"github.com/ashlar-storage/ashlar/chunkserver/internal/raftsnap"
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/sched"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
@@ -24,7 +24,7 @@ type Workers struct {
 	stopped <-chan struct{}
 	net     Network
 	log     *zap.Logger
-	pulse   *quiet.Pulse
+	pulse   *quiesce.Pulse
 	workers []*worker
 
 	nextProposal atomic.Uint64
@@ -40,7 +40,7 @@ func New(cfg *Config, clock *sched.Clock, now func() time.Duration, stopped <-ch
 	_, _ = rand.Read(base[:]) // never fails
 	a.nextProposal.Store(binary.LittleEndian.Uint64(base[:]))
 	_, _ = rand.Read(base[:])
-	a.pulse = quiet.NewPulse(quiet.Incarnation(binary.LittleEndian.Uint64(base[:])), cfg.HeartbeatTicks, cfg.ElectionTicks)
+	a.pulse = quiesce.NewPulse(quiesce.Incarnation(binary.LittleEndian.Uint64(base[:])), cfg.HeartbeatTicks, cfg.ElectionTicks)
 	for range cfg.Workers {
 		a.workers = append(a.workers, newWorker(a))
 	}
@@ -48,7 +48,7 @@ func New(cfg *Config, clock *sched.Clock, now func() time.Duration, stopped <-ch
 }
 
 // Pulse has the signs of life of the processes, by which quiet nodes go.
-func (a *Workers) Pulse() *quiet.Pulse { return a.pulse }
+func (a *Workers) Pulse() *quiesce.Pulse { return a.pulse }
 
 // Proposed returns the bytes of all proposals that wait for their outcome.
 func (a *Workers) Proposed() int64 { return a.proposed.Bytes() }
@@ -69,7 +69,7 @@ func (a *Workers) Close() {
 
 // New returns the node of a peer, which takes part in nothing before Start and Attach. replica is called after these
 // only. images are those that the peer sends.
-func (a *Workers) New(id layout.CopysetID, peer layout.PeerID, replica Replica, out *images.Outgoing) *Node {
+func (a *Workers) New(id layout.CopysetID, peer layout.PeerID, replica Replica, out *raftsnap.Outgoing) *Node {
 	n := &Node{id: id, peer: peer, w: Owner(a.workers, id), replica: replica, images: out}
 	limits := proposalLimits{Count: int64(a.cfg.ProposalsMax), Bytes: a.cfg.ProposalBytesMax, TotalBytes: a.cfg.TotalBytesMax}
 	n.proposals = newProposals(limits, &a.proposed)

@@ -2,7 +2,6 @@
 // network and disks. A seed decides every choice, and repeats a run exactly.
 //
 //	cluster   the simulated cluster: chunkservers with the product's code, a metaserver, clients
-//	cloner    a client that makes clones, and knows their content
 //	nemesis   the faults, and checker: the promises
 //	sim       joins them to a run, with a deliberate bug if a test asks for one
 //	loop      runs goroutines one at a time on simulated time

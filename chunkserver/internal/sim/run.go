@@ -6,7 +6,6 @@ import (
 
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/multiraft"
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/sim/checker"
-	"github.com/ashlar-storage/ashlar/chunkserver/internal/sim/cloner"
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/sim/cluster"
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/sim/nemesis"
 	"github.com/ashlar-storage/ashlar/storage/blockstore"
@@ -158,7 +157,7 @@ func (s *simulation) live() {
 		s.StartCuts()
 	}
 	if s.Plan.Clones {
-		s.checker.Cloner = cloner.Start(s.Cluster)
+		s.checker.Cloner = cluster.StartCloner(s.Cluster)
 	}
 	if s.Plan.Lags {
 		s.Spawn(nil, "rot", s.nemesis.Rot)

@@ -11,7 +11,7 @@
 //     it was in a checkpoint (versions.go). Single replicas take and delete versions for this check.
 //   - A snapshot is the content of all its volumes at one instant of its cut, on every replica (snapshots.go).
 //   - A clone has the content of its snapshot with its own changes, whichever bases are deleted, and after a rollback that of its own
-//     snapshot (package cloner).
+//     snapshot (cluster.Cloner).
 //
 // After the last fault (Check):
 //
@@ -33,7 +33,6 @@ import (
 
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/apply"
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/digest"
-	"github.com/ashlar-storage/ashlar/chunkserver/internal/sim/cloner"
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/sim/cluster"
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/sim/loop"
 	"github.com/ashlar-storage/ashlar/storage/blockstore"
@@ -45,7 +44,7 @@ import (
 type Checker struct {
 	*cluster.Cluster
 	// Cloner is nil in a run without clones.
-	Cloner *cloner.Cloner
+	Cloner *cluster.Cloner
 	// digests are those of each replica at each index that was compared.
 	digests map[moment]map[layout.PeerID]*digest.Result
 	book    *book

@@ -9,22 +9,22 @@ import (
 	"go.etcd.io/raft/v3/tracker"
 
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/lease"
-	"github.com/ashlar-storage/ashlar/chunkserver/internal/quiet"
+	"github.com/ashlar-storage/ashlar/chunkserver/internal/quiesce"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
-// How groups go quiet and wake. Package quiet has the rules and invariants; here they meet raft.
+// How groups go quiet and wake. Package quiesce has the rules and invariants; here they meet raft.
 
 // idleness is the state of a node that is to go quiet, or is. Its worker alone uses it.
 type idleness struct {
 	n          *Node
 	quiet      bool
-	asking     quiet.Asking  // leader
-	ask        quiet.Ask     // follower: the question of this round
-	askTerm    uint64        // the newest term in which this peer may have asked others to go quiet, 0: none
-	woke       time.Duration // when it last woke, 0: never
-	calling    bool          // follower: it woke and has not heard its leader since
-	campaignIn int           // ticks
+	asking     quiesce.Asking // leader
+	ask        quiesce.Ask    // follower: the question of this round
+	askTerm    uint64         // the newest term in which this peer may have asked others to go quiet, 0: none
+	woke       time.Duration  // when it last woke, 0: never
+	calling    bool           // follower: it woke and has not heard its leader since
+	campaignIn int            // ticks
 }
 
 // Quiet tells whether the node's clock stands still.
@@ -40,15 +40,15 @@ func (n *Node) Rouse(cs layout.ChunkserverID) {
 	}
 }
 
-// standing returns the state of the group for package quiet.
-func (q *idleness) standing() *quiet.Standing {
+// standing returns the state of the group for package quiesce.
+func (q *idleness) standing() *quiesce.Standing {
 	n, w := q.n, q.n.w
 	last, err := n.log.LastIndex()
 	proposed, _ := n.proposals.Waiting()
 	busy := err != nil || n.dead || n.image != nil || n.installing || w.now < n.quarantine || n.transferTicks > 0 ||
 		n.members.Joint() || n.appending.Load() > 0 || proposed > 0 || n.images.Sending() != nil ||
 		n.replica.Blocked() || n.raw.HasReady()
-	return &quiet.Standing{Term: n.term, Leader: n.lead, Last: last, Commit: n.commit, Applied: n.replica.Applied(), Busy: busy}
+	return &quiesce.Standing{Term: n.term, Leader: n.lead, Last: last, Commit: n.commit, Applied: n.replica.Applied(), Busy: busy}
 }
 
 // idle counts the ticks in which a leader had nothing to do. After enough of them the leader asks its followers to go
@@ -78,7 +78,7 @@ func (q *idleness) idle() {
 }
 
 // askWith puts the leader's question, if there is one, into a heartbeat.
-func (q *idleness) askWith(m *raftpb.Message) quiet.Incarnation {
+func (q *idleness) askWith(m *raftpb.Message) quiesce.Incarnation {
 	w := q.n.w
 	index, ok := q.asking.Asks()
 	if !ok || m.GetType() != raftpb.MsgHeartbeat {
@@ -95,7 +95,7 @@ func (q *idleness) asked(ev *event) {
 	m := ev.msg
 	q.calling = q.calling && m.GetTerm() < n.term
 	if ev.quiet != 0 && m.GetType() == raftpb.MsgHeartbeat {
-		q.ask = quiet.Ask{From: layout.PeerID(m.GetFrom()), Incarnation: ev.quiet, Term: m.GetTerm(), Index: m.GetIndex()}
+		q.ask = quiesce.Ask{From: layout.PeerID(m.GetFrom()), Incarnation: ev.quiet, Term: m.GetTerm(), Index: m.GetIndex()}
 	}
 }
 
@@ -132,7 +132,7 @@ func (q *idleness) settle() {
 	if q.quiet && q.ask.Incarnation != 0 && !w.all.pulse.Trust(n.members.Chunkservers[n.lead], q.ask.Incarnation) {
 		q.wake() // the process was lost meanwhile, when Rouse did not see that this node is quiet
 	}
-	q.ask = quiet.Ask{}
+	q.ask = quiesce.Ask{}
 	if q.calling && q.woke == w.now {
 		q.call()
 	}
@@ -228,6 +228,6 @@ func (q *idleness) rouse(cs layout.ChunkserverID) {
 	left := slices.DeleteFunc(n.members.Others(n.lead), func(p layout.PeerID) bool { return !n.members.Voter(p) })
 	if at := slices.Index(left, n.peer); at >= 0 {
 		_ = n.raw.ForgetLeader() // a follower can
-		q.campaignIn = quiet.Delay(n.id, (at+int(uint64(n.id)%uint64(len(left))))%len(left), w.all.cfg.ElectionTicks)
+		q.campaignIn = quiesce.Delay(n.id, (at+int(uint64(n.id)%uint64(len(left))))%len(left), w.all.cfg.ElectionTicks)
 	}
 }

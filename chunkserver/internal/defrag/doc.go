@@ -1,4 +1,4 @@
-// Package compact moves the scattered blocks of a chunk together in the data file. So a volume that was overwritten at
+// Package defrag moves the scattered blocks of a chunk together in the data file. So a volume that was overwritten at
 // random can still be read in large pieces. It also gives spare disk space of the file back.
 //
 //	survey: how do the blocks of each chunk lie? ──► the worst chunks ──► settle ──► the chunks that did not change meanwhile:
@@ -15,4 +15,4 @@
 //
 // Moving blocks concerns one disk: no replica hears of it, and no entry of the raft log records it. storage/blockstore
 // has the invariants. A damaged block is left to the scrub.
-package compact
+package defrag

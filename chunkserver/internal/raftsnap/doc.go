@@ -1,4 +1,4 @@
-// Package images sends and receives images: copies of a replica's content at one index of the log, for a peer that lags
+// Package raftsnap sends and receives images: copies of a replica's content at one index of the log, for a peer that lags
 // or is new. Raft calls an image a snapshot.
 //
 //	raft wants one ──order──► a Sender is free and makes it ──add──► raft's Snapshot ──take──► raft's MsgSnap ──Claim──► sent ──end
@@ -10,4 +10,4 @@
 //
 // An image keeps its blocks and the log behind it from being freed. So no image is made before a Sender is free. The
 // goroutine that sends an image owns it, and alone releases it, because that waits for the disk.
-package images
+package raftsnap

@@ -1,4 +1,4 @@
-// Package quiet decides when an idle raft group stops its clock, and when it starts again.
+// Package quiesce decides when an idle raft group stops its clock, and when it starts again.
 //
 //	leader   idle for QuietTicks ──► asks with its heartbeats ──► all members agree ──► quiet: no tick, no message, no lease
 //	                                        │        ▲                                    │
@@ -29,4 +29,4 @@
 // A lost process wakes all groups that it led on the two others, and these do not campaign at once. Delay spreads them
 // over an election timeout: of n groups about n/ElectionTicks campaign in a tick. The peers of one group campaign one
 // after the other.
-package quiet
+package quiesce

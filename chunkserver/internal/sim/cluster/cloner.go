@@ -1,5 +1,4 @@
-// Package cloner is a client of the simulated cluster that works with clones.
-package cloner
+package cluster
 
 import (
 	"maps"
@@ -7,7 +6,6 @@ import (
 	"time"
 
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/copyset"
-	"github.com/ashlar-storage/ashlar/chunkserver/internal/sim/cluster"
 	"github.com/ashlar-storage/ashlar/storage/cut"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
@@ -27,8 +25,8 @@ const (
 // Cloner clones snapshots, those of clones too. It changes the clones, rolls them back, flattens and deletes them. A clone lies in one
 // copyset, and has one client. So its content is known at each moment, and each read is compared with it.
 type Cloner struct {
-	cl     *cluster.Cluster
-	client *cluster.Client
+	cl     *Cluster
+	client *Client
 	clones []*cloned
 	// kept are flattened clones that get no more changes. A wrong block in one replica stays until the replicas are compared.
 	kept []*cloned
@@ -37,8 +35,8 @@ type Cloner struct {
 	done          bool
 }
 
-// Start starts a cloner in a cluster that makes cuts. It ends with the faults.
-func Start(cl *cluster.Cluster) *Cloner {
+// StartCloner starts a cloner in a cluster that makes cuts. It ends with the faults.
+func StartCloner(cl *Cluster) *Cloner {
 	c := &Cloner{cl: cl, client: cl.SpareClient()}
 	cl.Spawn(nil, "cloner", c.run)
 	return c
@@ -49,7 +47,7 @@ func (c *Cloner) Done() bool { return c == nil || c.done }
 
 // cloned is a clone with the values of its sectors. Its Copyset stands for the real one, with the chunk of the clone.
 type cloned struct {
-	*cluster.Copyset
+	*Copyset
 	values    []uint32
 	snapshots map[uint64][]uint32
 	// rebased is the number of its last rebase.
@@ -78,12 +76,12 @@ func (c *Cloner) cloneSnapshot() {
 		return
 	}
 	if k := c.clone(s, snap.Cut, snap.Seen[s.Chunk], func() bool { return snap.Dropped }); k != nil && c.cl.Plan.Lags {
-		c.change(k, &cluster.Operation{Kind: copyset.OpWrite, N: cluster.Area}) // only allocated blocks can be damaged
+		c.change(k, &Operation{Kind: copyset.OpWrite, N: Area}) // only allocated blocks can be damaged
 	}
 }
 
 // clone makes a clone of version n, and returns nil if it cannot. dropped reports whether the version may be gone.
-func (c *Cloner) clone(of *cluster.Copyset, n uint64, values []uint32, dropped func() bool) *cloned {
+func (c *Cloner) clone(of *Copyset, n uint64, values []uint32, dropped func() bool) *cloned {
 	slot := *of // it shares the maps of peers
 	slot.Chunk.Volume, slot.History = layout.VolumeID(cloneFirst+c.made), nil
 	c.made++
@@ -153,7 +151,7 @@ func (c *Cloner) step(k *cloned) {
 	case roll < 36 && some != 0 && len(c.clones) < clonesMax:
 		c.clone(k.Copyset, some, k.snapshots[some], func() bool { return false })
 	case roll < 37:
-		c.must(k, k.fill(cl.Dice.IntN(cluster.AreaBlocks/2), cluster.AreaBlocks/2))
+		c.must(k, k.fill(cl.Dice.IntN(AreaBlocks/2), AreaBlocks/2))
 	case roll < 39:
 		c.flatten(k)
 	case roll < 40:
@@ -163,7 +161,7 @@ func (c *Cloner) step(k *cloned) {
 		c.keep(k.Copyset, some, k.snapshots[some])
 		c.drop(k, some)
 	}
-	c.change(k, &cluster.Operation{N: cluster.Area})
+	c.change(k, &Operation{N: Area})
 }
 
 // cutStep returns a step of a cut of the clone alone.
@@ -181,12 +179,12 @@ func (c *Cloner) drop(k *cloned, n uint64) {
 }
 
 func (c *Cloner) flatten(k *cloned) {
-	c.must(k, k.fill(0, cluster.AreaBlocks), copyset.Command{Op: copyset.OpDetach, Chunk: k.Chunk, Seq: layout.Seq(k.rebased)})
+	c.must(k, k.fill(0, AreaBlocks), copyset.Command{Op: copyset.OpDetach, Chunk: k.Chunk, Seq: layout.Seq(k.rebased)})
 	c.cl.Stats.Flattens++
 }
 
 // keep clones version n, changes the clone a few times, flattens it, and leaves it alone from then on.
-func (c *Cloner) keep(of *cluster.Copyset, n uint64, values []uint32) {
+func (c *Cloner) keep(of *Copyset, n uint64, values []uint32) {
 	k := c.clone(of, n, values, func() bool { return false })
 	if k == nil {
 		return
@@ -204,7 +202,7 @@ func (c *Cloner) delete(k *cloned) {
 }
 
 // change does an operation of the clone's client, and follows it in the values.
-func (c *Cloner) change(k *cloned, o *cluster.Operation) {
+func (c *Cloner) change(k *cloned, o *Operation) {
 	c.client.One(k.Copyset, o)
 	first, end := o.First, o.First+o.N
 	switch o.Kind {
@@ -214,7 +212,7 @@ func (c *Cloner) change(k *cloned, o *cluster.Operation) {
 		}
 		return
 	case copyset.OpDiscard:
-		first, end, o.Value = (first+cluster.BlockSectors-1)/cluster.BlockSectors*cluster.BlockSectors, end/cluster.BlockSectors*cluster.BlockSectors, 0
+		first, end, o.Value = (first+BlockSectors-1)/BlockSectors*BlockSectors, end/BlockSectors*BlockSectors, 0
 	case copyset.OpWriteZeroes:
 		o.Value = 0
 	case copyset.OpCompareAndWrite:
@@ -234,7 +232,7 @@ func (c *Cloner) End() {
 	}
 	c.clones, c.kept = append(c.clones, c.kept...), nil
 	for len(c.clones) > 0 {
-		c.change(c.clones[0], &cluster.Operation{N: cluster.Area})
+		c.change(c.clones[0], &Operation{N: Area})
 		c.delete(c.clones[0])
 	}
 }

@@ -1,4 +1,4 @@
-package quiet
+package quiesce
 
 import (
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/lease"

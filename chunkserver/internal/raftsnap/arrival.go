@@ -1,4 +1,4 @@
-package images
+package raftsnap
 
 import (
 	"go.etcd.io/raft/v3/raftpb"

@@ -4,20 +4,20 @@ import (
 	"context"
 	"fmt"
 
-	"github.com/ashlar-storage/ashlar/chunkserver/internal/compact"
+	"github.com/ashlar-storage/ashlar/chunkserver/internal/defrag"
 	"github.com/ashlar-storage/ashlar/storage/blockstore"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
 // newCompactor returns the compactor of the opened parts.
-func (s *Server) newCompactor(p *parts) *compact.Compactor {
-	return compact.New(compact.Config{RateMax: s.cfg.Compaction.RateMax, GiveBack: p.store.GiveBack, Logger: s.log}, compacted{scrubbed{p}})
+func (s *Server) newCompactor(p *parts) *defrag.Compactor {
+	return defrag.New(defrag.Config{RateMax: s.cfg.Compaction.RateMax, GiveBack: p.store.GiveBack, Logger: s.log}, compacted{scrubbed{p}})
 }
 
 // compacted is the compactor's view of a chunkserver.
 type compacted struct{ scrubbed }
 
-func (d compacted) Copyset(id layout.CopysetID) (compact.Content, error) {
+func (d compacted) Copyset(id layout.CopysetID) (defrag.Content, error) {
 	c, err := d.p.store.Copyset(id)
 	if err != nil {
 		return nil, err

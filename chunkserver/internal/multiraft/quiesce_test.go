@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/copyset"
-	"github.com/ashlar-storage/ashlar/chunkserver/internal/quiet"
+	"github.com/ashlar-storage/ashlar/chunkserver/internal/quiesce"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
@@ -320,7 +320,7 @@ func TestQuietAsProcessRenews(t *testing.T) {
 		for id, s := range c.servers {
 			for of := range c.servers {
 				if of != id {
-					s.host.nodes.Pulse().Heard(of, c.servers[of].host.nodes.Pulse().Own()+quiet.Incarnation(i%2))
+					s.host.nodes.Pulse().Heard(of, c.servers[of].host.nodes.Pulse().Own()+quiesce.Incarnation(i%2))
 				}
 			}
 		}

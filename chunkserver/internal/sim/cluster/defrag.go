@@ -48,7 +48,7 @@ func (p *Process) Check(what string, s *Copyset, err error) {
 	cl.Find("chunkserver %d: copyset %d: %s: %w", p.Node.ID, s.ID, what, err)
 }
 
-// gather does a step of the compaction (package compact): it copies blocks, and the owner of the copyset exchanges
+// gather does a step of the compaction (package defrag): it copies blocks, and the owner of the copyset exchanges
 // them.
 func (p *Process) gather(g *multiraft.Group, s *Copyset) error {
 	cl := p.Node.Cluster
