@@ -1,49 +1,62 @@
-# ashlar chunkserver: one process for the data of one disk. These are the defaults.
+# ashlar chunkserver stores the data of one disk. The values below are the defaults.
 
-# Data directory, on the disk that the chunkserver owns.
+# Data directory, on the disk that this chunkserver manages.
 dir: /var/lib/ashlar/chunkserver
-# HOST:PORT for gateways and other chunkservers.
+# HOST:PORT to listen on for gateways, metaservers and other chunkservers.
 listen: 127.0.0.1:7500
-# HOST:PORT at which others reach it; empty: listen. Needed when listen is a wildcard (0.0.0.0, [::], no host).
+# HOST:PORT at which other daemons reach this chunkserver. If empty, the value of listen is used. Required if listen is
+# a wildcard address (0.0.0.0, [::] or no host).
 advertise: ""
-# HOST:PORT of all metaservers.
+# HOST:PORT of every metaserver.
 metaservers:
   - 127.0.0.1:7400
-# Place in the topology. The replicas of a copyset lie in different zones of one pool.
+# Pool that this chunkserver belongs to. All replicas of a copyset are in one pool.
 pool: default
+# Zone (failure domain) of this chunkserver. The replicas of a copyset are in different zones.
 zone: zone-1
+# Name of the server that this chunkserver runs on, within its zone.
 server: server-1
-# Most space for data, in bytes; 0: what the file system has.
+# Maximum space for data, in bytes. 0 means the whole file system.
 capacity-bytes: 0
-# Free space that data leaves alone, in bytes: room for log and index.
+# Free space that is reserved for the raft log and the index and not used for data, in bytes.
 reserve-bytes: 1073741824
-# Raft's clock. A follower without a leader campaigns after election-ticks to twice as many. The same on all chunkservers.
+# Duration of one raft tick, from 1ms to 10s. Must be the same on all chunkservers.
 tick: 100ms
+# Raft election timeout, in ticks, from 3 to 1000. A follower without a leader starts an election after one to two times
+# this timeout. Must be the same on all chunkservers.
 election-ticks: 8
-# A copyset without reads and writes for so long goes quiet: it costs nothing, and its next read waits for one round trip. 0: never.
+# Duration without reads or writes after which a copyset is quiesced. A quiesced copyset stops its timers, and its next
+# read waits for one network round trip. 0s disables quiescing.
 quiet-after: 10s
-# What a restart may have to replay: at most this much time, and log, in bytes.
+# Maximum duration between checkpoints, which limits how much of the raft log a restart has to replay. At least 10ms.
 checkpoint-every: 30s
+# Maximum amount of raft log that a restart has to replay, in bytes. At least 256 MiB.
 log-bytes: 1073741824
-# Memory for the maps of where data lies, in bytes; a map that is not there is read from the index.
+# Size of the cache for extent maps, which locate data on the disk, in bytes. Maps that are not cached are read from the
+# index. At least 1 MiB.
 map-cache-bytes: 268435456
-# Reads served at a time.
+# Number of workers that serve reads concurrently, from 1 to 4096.
 readers: 16
-# Every block is read and verified within the interval (0: only when asked for), at most so many bytes per second.
+# Scrubbing reads and verifies every block in the background.
 scrub:
+  # Duration within which the scrub verifies every block, from 1m to 366 days. With 0s it runs only on request.
   interval: 168h0m0s
+  # Maximum read rate of the scrub, in bytes per second. At least 64 KiB.
   rate-max-bytes: 67108864
-# What lies scattered on the disk is gathered while the disk has little to do, with at most so many bytes read and written per
-# second; 0: never.
+# Defragmentation rewrites fragmented data while the disk is lightly loaded.
 compaction:
+  # Maximum rate at which defragmentation reads and writes, in bytes per second. At least 64 KiB, or 0 to disable it.
   rate-max-bytes: 16777216
-# Replicas that are copied to other chunkservers give way to requests, down to so many bytes per second for each; four times as many if
-# the copyset lacks a replica.
+# Raft snapshots copy replicas to other chunkservers, for a rebuild or a rebalance. They are throttled in favor of host
+# I/O.
 images:
+  # Rate below which the copying of a replica (rebuild or rebalance) is never throttled, in bytes per second for each
+  # replica. It is four times as high if the copyset is missing a replica. At least 64 KiB.
   rate-min-bytes: 8388608
-# HOST:PORT of metrics, health and profiles; empty: none.
+# HOST:PORT of the HTTP server for metrics, health checks and profiles. Empty disables it.
 admin-listen: 127.0.0.1:7450
-# debug, info, warn or error.
+# Minimum level of log messages: debug, info, warn or error.
 log-level: info
-# Directory with the certificate of this machine, which "ashlar machine join" puts there. All daemons of a machine share it; empty: none.
+# Directory with this machine's certificate, written by "ashlar machine join" and shared by all daemons on the machine.
+# If empty, the daemon has no certificate.
 identity-dir: /var/lib/ashlar/identity

@@ -1,29 +1,31 @@
-# ashlar gateway: the iSCSI target that hosts attach to. These are the defaults.
+# ashlar gateway is the iSCSI target that hosts connect to. The values below are the defaults.
 
-# Identifies the gateway for ever; its target portal group tag and relative port identifier are tied to it.
+# Permanent, unique name of the gateway. Its target portal group tag and relative port identifier are tied to the name.
 name: gateway-1
-# HOST:PORT that initiators connect to, and that SendTargets announces; IPv6 in brackets. One that is every address of the
-# machine (0.0.0.0, [::]) is announced as the address that the host came to, and only by this gateway.
+# HOST:PORT addresses that initiators connect to and that SendTargets announces. Put IPv6 addresses in brackets. A
+# wildcard address (0.0.0.0 or [::]) is announced as the address that the host connected to, and only by this gateway.
 portals:
   - 127.0.0.1:3260
-# HOST:PORT that hosts are told of in the place of portals, when they reach the gateway at others (NAT).
+# HOST:PORT addresses to announce instead of portals, if hosts reach the gateway at different addresses (NAT).
 advertise: []
-# HOST:PORT of all metaservers.
+# HOST:PORT of every metaserver.
 metaservers:
   - 127.0.0.1:7400
-# Bound of the data on its way to and from the store, of all volumes together, in bytes.
+# Limit on the data in flight to and from the chunkservers, for all volumes together, in bytes. At least 16 MiB.
 in-flight-bytes: 268435456
 # Registration of the targets with an iSNS server.
 isns:
-  # HOST:PORT of the server (port 3205 as a rule); empty: nothing is registered.
+  # HOST:PORT of the iSNS server, usually on port 3205. Empty disables iSNS.
   server: ""
-  # Entity Identifier of the cluster, the same on all gateways; empty: made of the cluster's id.
+  # iSNS Entity Identifier of the cluster. Must be the same on all gateways. If empty, it is derived from the cluster
+  # id.
   entity: ""
-  # Time between two registrations. The server forgets the cluster after three of them without one.
+  # Duration between iSNS registrations. The server drops the cluster after three intervals without one.
   interval: 5m0s
-# HOST:PORT of metrics, health and profiles; empty: none.
+# HOST:PORT of the HTTP server for metrics, health checks and profiles. Empty disables it.
 admin-listen: 127.0.0.1:7480
-# debug, info, warn or error.
+# Minimum level of log messages: debug, info, warn or error.
 log-level: info
-# Directory with the certificate of this machine, which "ashlar machine join" puts there. All daemons of a machine share it; empty: none.
+# Directory with this machine's certificate, written by "ashlar machine join" and shared by all daemons on the machine.
+# If empty, the daemon has no certificate.
 identity-dir: /var/lib/ashlar/identity

@@ -1,63 +1,72 @@
-# ashlar metaserver: keeps what there is in etcd; of several one is active. These are the defaults.
+# ashlar metaserver stores cluster metadata in etcd. One metaserver is active; the others are standbys. The values below
+# are the defaults.
 
-# Tells the metaserver from others, for people; empty: its advertised address.
+# Display name of this metaserver. If empty, its advertised address is used.
 name: ""
-# HOST:PORT of the gRPC services.
+# HOST:PORT to listen on for gRPC calls.
 listen: 127.0.0.1:7400
-# HOST:PORT at which others reach it; empty: listen. Needed when listen is a wildcard.
+# HOST:PORT at which other daemons and clients reach this metaserver. If empty, the value of listen is used. Required if
+# listen is a wildcard address.
 advertise: ""
-# Data directory, made if it is missing, one for each metaserver. It holds the term of the process, so that a metaserver that is started
-# again after a kill need not wait for the term's end, the id of the cluster, and the newest copy of its records. Empty: none, and no
-# copies of the records are made.
+# Data directory, created if missing. Each metaserver needs its own. It holds the cluster id, the latest metadata backup
+# and the current term, so that a metaserver that restarts after a crash does not have to wait for its lease to expire.
+# If empty, there is no directory and no automatic metadata backups are made.
 dir: /var/lib/ashlar/metaserver
-# HOST:PORT or URL of each of etcd's members.
+# HOST:PORT or URL of every etcd member. Use https://HOST:PORT for an etcd with its own TLS certificates.
 etcd:
   - 127.0.0.1:2379
-# For an etcd with TLS of its own, https://HOST:PORT above: file with the authorities that sign its certificates (PEM); empty: those of the system.
+# PEM file with the certificate authorities that sign the certificates of an etcd reached over https://. If empty, the
+# system's authorities are used.
 etcd-ca: ""
-# Files with the certificate that this metaserver shows to etcd, and its private key (PEM); empty: none.
+# PEM file with the client certificate that this metaserver presents to etcd. Requires etcd-key. Empty means none.
 etcd-cert: ""
+# PEM file with the private key for etcd-cert, without a passphrase.
 etcd-key: ""
-# For an etcd with users: the user of the metaservers, and a file with the password.
+# User name of the metaservers, for an etcd that has authentication enabled. Requires etcd-password-file.
 etcd-user: ""
+# File with the password of etcd-user, on one line.
 etcd-password-file: ""
-# The cluster's name in etcd: everything is below /ashlar/CLUSTER.
+# Name of the cluster in etcd. All its keys are under /ashlar/CLUSTER.
 cluster: main
-# How long the term of the active metaserver lives in etcd without being prolonged, whole seconds. A metaserver that is killed, and not started
-# again on its dir, is replaced after that time.
+# Duration of the active metaserver's etcd lease, in whole seconds from 2s to 60s. If it crashes and is not restarted
+# with the same dir, a standby takes over after this time.
 lease: 5s
-# File with the key that CHAP secrets are sealed with in etcd: 32 bytes or 64 hexadecimal digits, the same on every
-# metaserver. Empty: CHAP secrets are refused.
+# File with the key that encrypts CHAP secrets and the key of the certificate authority in etcd: 32 bytes or 64
+# hexadecimal digits. Must have the same content on every metaserver. Without a key, CHAP secrets are rejected.
 seal-key-file: ""
-# true: the metaserver may be active although the CHAP secrets in etcd were sealed with another key, which is lost. Their hosts are refused
-# until they have new secrets.
+# Whether the metaserver may become active although the CHAP secrets in etcd were encrypted with a different, lost seal
+# key. The affected hosts are refused until they get new secrets.
 accept-lost-secrets: false
-# Copies of everything, each in a zone of its own; odd.
+# Number of replicas of each copyset, each in a different zone. An odd number from 1 to 7.
 replicas: 3
-# Copysets of a chunkserver of average capacity.
+# Number of copysets on a chunkserver of average capacity, from 1 to 1000.
 copysets-per-chunkserver: 100
-# Copysets are made when no chunkserver has registered for this long.
+# Duration to wait after the last new chunkserver has registered before creating copysets, up to 1h.
 copyset-settle: 3s
-# A chunkserver or gateway that is silent for longer is down.
+# Duration without a heartbeat after which a chunkserver or gateway is considered down, from 1s to 1h.
 down-after: 5s
-# The peers of a chunkserver that is down for longer are replaced on others; 0s: never.
+# Duration for which a chunkserver has to be down before its replicas are rebuilt on other chunkservers. At least
+# down-after, or 0s for never.
 recover-after: 10m0s
-# Peers replaced at once in the cluster, and of them those that copy from or to one chunkserver.
+# Maximum number of replicas that are rebuilt or moved concurrently in the cluster, from 1 to 1000.
 operations: 8
+# Maximum number of replicas that are copied concurrently from or to one chunkserver, from 1 to 100.
 operations-per-chunkserver: 2
-# Move copysets to chunkservers that have fewer.
+# Whether to rebalance by moving replicas to chunkservers that have fewer copysets.
 balance: true
-# Least time between two moves of a leader for balance; 0s: leaders are not moved.
+# Minimum duration between two raft leadership transfers that balance leaders across chunkservers. 0s disables leader
+# balancing.
 leader-moves: 2s
-# For how long a deleted volume can come back (ashlar volume undelete); 0s: its space is free at once. The oldest ones go earlier when a disk is 85 %
-# full.
+# Duration for which a deleted volume stays in the trash and can be restored with "ashlar volume undelete", up to 365
+# days. The oldest volumes are purged earlier if a disk is 85 % full. 0s frees the space immediately.
 trash-keep: 24h0m0s
-# Capacity of the audit log in etcd, the same on every metaserver. Entries stay for 90 days. A caller whose entries take more than the free
-# space cannot make changes, except for root on a metaserver.
+# Capacity of the audit log in etcd, in bytes. Must be the same on every metaserver. Entries are kept for 90 days. A
+# caller whose entries take more than the remaining free space cannot make changes, except for root on a metaserver.
 audit-max-bytes: 268435456
-# HOST:PORT of metrics, health and profiles; empty: none.
+# HOST:PORT of the HTTP server for metrics, health checks and profiles. Empty disables it.
 admin-listen: 127.0.0.1:7440
-# debug, info, warn or error.
+# Minimum level of log messages: debug, info, warn or error.
 log-level: info
-# Directory with the certificate of this machine, which "ashlar machine join" puts there. All daemons of a machine share it; empty: none.
+# Directory with this machine's certificate, written by "ashlar machine join" and shared by all daemons on the machine.
+# If empty, the daemon has no certificate.
 identity-dir: /var/lib/ashlar/identity

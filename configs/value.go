@@ -1,5 +1,5 @@
-// Package configs checks the kinds of values that the daemons' configuration files share, such as addresses. The
-// files beside it have the defaults.
+// Package configs validates values that are common to the daemons' configuration files, such as addresses. The YAML
+// files in this directory document every key and its default.
 package configs
 
 import (
@@ -13,9 +13,9 @@ import (
 	"unicode"
 )
 
-// Error is a value that can not be used.
+// Error describes an invalid configuration value.
 type Error struct {
-	Key string // as in the file; "isns.server" is server below isns
+	Key string // as in the file; "isns.server" is the key server in the section isns
 	Why string
 }
 
@@ -33,14 +33,13 @@ func Address(key, value string) error {
 	return err
 }
 
-// Listen checks a HOST:PORT to listen on. Without a host that is every address of the machine; port 0 is any free
-// one.
+// Listen checks a HOST:PORT to listen on. An empty host means all local addresses, and port 0 any free port.
 func Listen(key, value string) error {
 	_, err := split(key, value, 0)
 	return err
 }
 
-// Wildcard tells whether a HOST:PORT stands for every address of a machine. Other hosts can not connect to such an
+// Wildcard reports whether a HOST:PORT stands for all local addresses. Other hosts cannot connect to such an
 // address.
 func Wildcard(value string) bool {
 	host, _, err := net.SplitHostPort(value)
@@ -57,7 +56,7 @@ func split(key, value string, least uint64) (host string, err error) {
 		return "", Errorf(key, "the port of %q is not a number from 1 to 65535", value)
 	}
 	if host != "" && !validHost(host) {
-		return "", Errorf(key, "%q is no host: write HOST:PORT", host)
+		return "", Errorf(key, "%q is not a valid host: write HOST:PORT", host)
 	}
 	return host, nil
 }
@@ -73,7 +72,7 @@ func validHost(host string) bool {
 	return nameForm.MatchString(host)
 }
 
-// hint returns the probable mistake in a value that is no HOST:PORT.
+// hint returns the probable mistake in a value that is not HOST:PORT.
 func hint(value string) string {
 	switch {
 	case several(value):
@@ -85,7 +84,7 @@ func hint(value string) string {
 	case !strings.Contains(value, ":"):
 		return ": the port is missing"
 	case strings.Count(value, ":") > 1:
-		return ": an IPv6 address stands in brackets"
+		return ": an IPv6 address must be in brackets"
 	}
 	return ""
 }
