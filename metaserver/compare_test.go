@@ -61,7 +61,7 @@ func TestReplicasDiffer(t *testing.T) {
 		t.Fatal("equal replicas differ")
 	}
 	report(20, "ABC")
-	eventually(t, "the alarm", func() bool { return compared().GetDiffer() && problem("no majority tells which is right") })
+	eventually(t, "the alarm", func() bool { return compared().GetDiffer() && problem("no majority shows which is correct") })
 	report(30, "AA-")
 	eventually(t, "the end of the alarm", func() bool { return !compared().GetDiffer() })
 	if got := ended(); len(got) != 0 {

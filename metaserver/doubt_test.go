@@ -74,7 +74,7 @@ func TestFencedBeforeRestore(t *testing.T) {
 	}
 	eventually(t, "the status tells what to do", func() bool {
 		problems := strings.Join(must(admin.ClusterStatus(ctx, &metav1.ClusterStatusRequest{}))(t).GetProblems(), "\n")
-		return strings.Contains(problems, "No host gets volume fenced") && strings.Contains(problems, "ashlar volume accept fenced") &&
+		return strings.Contains(problems, "Hosts cannot access volume fenced") && strings.Contains(problems, "ashlar volume accept fenced") &&
 			strings.Contains(problems, "Volume gone was deleted")
 	})
 	id := fmt.Sprint(later)

@@ -93,7 +93,7 @@ func TestOtherSealKey(t *testing.T) {
 	third := start(t, cfg, Options{Raiser: w})
 	eventually(t, "one with the right key is active", third.Active)
 	st, _ := statusOf(t, third.address)
-	if all := strings.Join(st.GetProblems(), "\n"); !strings.Contains(all, "Metaserver "+other.address+" can not take over: the CHAP secrets") {
+	if all := strings.Join(st.GetProblems(), "\n"); !strings.Contains(all, "Metaserver "+other.address+" cannot take over: the CHAP secrets") {
 		t.Errorf("problems: %s", all)
 	}
 	third.stop2(t)

@@ -263,7 +263,7 @@ func TestRefusing(t *testing.T) {
 	r := must(node.RegisterGateway(ctx, &metav1.RegisterGatewayRequest{Level: known, Name: "g", Portals: []string{"127.0.0.1:3260"}}))(t)
 	for _, why := range []string{"4096 sessions", ""} {
 		must(node.GatewayHeartbeat(ctx, &metav1.GatewayHeartbeatRequest{Level: known, Id: r.GetId(), Refusing: why}))(t)
-		if got := problem(t, admin, "Gateway g refuses hosts, for it has reached a limit: 4096 sessions."); got != (why != "") {
+		if got := problem(t, admin, "Gateway g refuses hosts because it has reached a limit: 4096 sessions."); got != (why != "") {
 			t.Errorf("with %q the status has the problem: %v", why, got)
 		}
 	}
@@ -283,7 +283,7 @@ func TestStatus(t *testing.T) {
 	all := strings.Join(st.GetProblems(), "\n")
 	for _, want := range []string{
 		"Chunkserver 1 (127.0.0.1:1) is down, last heard of", "drain it (ashlar chunkserver drain 2)",
-		"4 copysets (1, 2, 3, 4) are without quorum", "I/O of a part of volume wait waits: copyset",
+		"4 copysets (1, 2, 3, 4) are without quorum", "I/O to part of volume wait is stalled: copyset",
 	} {
 		if !strings.Contains(all, want) {
 			t.Errorf("no %q in\n%s", want, all)

@@ -138,7 +138,7 @@ func TestSnapshotRaises(t *testing.T) {
 		t.Errorf("format %s, %v", f, r)
 	}
 	eventually(t, "the status names the schedule, whose copysets are not there", func() bool {
-		return strings.Contains(strings.Join(must(admin.ClusterStatus(ctx, &metav1.ClusterStatusRequest{}))(t).GetProblems(), " "), "The schedule of v takes no")
+		return strings.Contains(strings.Join(must(admin.ClusterStatus(ctx, &metav1.ClusterStatusRequest{}))(t).GetProblems(), " "), "The snapshot schedule of v is failing")
 	})
 }
 

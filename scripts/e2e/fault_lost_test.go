@@ -54,7 +54,7 @@ func TestFaultRecordsLost(t *testing.T) {
 	out, err := cl.AdminUntil(ctx, "cluster", "restore", file)
 	must(t, err)
 	t.Logf("restored in %v:\n%s", time.Since(start).Round(100*time.Millisecond), out)
-	if now := strings.Join(problems(t, cl), "\n"); strings.Contains(now, "can not take over") {
+	if now := strings.Join(problems(t, cl), "\n"); strings.Contains(now, "cannot take over") {
 		t.Errorf("after the restore: %s", now)
 	}
 	if now := volumesOf(t, cl); !slices.Equal(now, volumes) {

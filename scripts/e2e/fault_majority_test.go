@@ -127,7 +127,7 @@ func TestFaultMajority(t *testing.T) {
 	o.check("zone-1 is back", chunkserverPause, all...)
 
 	o.kill(o.down...)
-	alarm := awaitProblem(t, o.cl, alarmMax, "I/O of a part of volume demo waits", "is down, chunkserver")
+	alarm := awaitProblem(t, o.cl, alarmMax, "I/O to part of volume demo is stalled", "is down, chunkserver")
 	done := o.loads["waits"].l.Done()
 	time.Sleep(seconds(t, 3))
 	if now := o.loads["waits"].l.Done(); now != done {

@@ -156,7 +156,7 @@ func TestFaultSnapshotFillsDisk(t *testing.T) {
 	if !f.write(1 << 30 / pieceLen) {
 		t.Fatal("1 GiB is written, and the disks are not full")
 	}
-	awaitProblem(t, cl, time.Minute, "is full: writes to the copysets on it are refused")
+	awaitProblem(t, cl, time.Minute, "is full: writes to its copysets are rejected")
 	v.refused("volume snapshot create demo --name new", "more than 85 % full")
 	v.exported("old", want)
 	v.run("volume snapshot delete VOL@old")

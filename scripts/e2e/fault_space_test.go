@@ -238,7 +238,7 @@ func TestFaultFullDisk(t *testing.T) {
 	if longest > refusalMax {
 		t.Errorf("a write was refused only after %v", longest)
 	}
-	awaitProblem(t, cl, 10*time.Second, "is full: writes to the copysets on it are refused")
+	awaitProblem(t, cl, 10*time.Second, "is full: writes to its copysets are rejected")
 	f.verify("full")
 	other.verify("full")
 	if now := daemons(t, cl); !maps.Equal(now, before) {

@@ -1,5 +1,5 @@
-// Package alarm has the table of all alarms. The sentences of "ashlar cluster status", docs/alarms.md and the rules for
-// Prometheus are made from it. "make alarms" writes the two files anew.
+// Package alarm defines all alarms (alerts) in one table. It supplies the messages of "ashlar cluster status", and
+// "make alarms" generates docs/alarms.md and the Prometheus rules from it.
 package alarm
 
 import (
@@ -8,37 +8,37 @@ import (
 	"strings"
 )
 
-// Severity tells how soon a person has to act.
+// Severity indicates how soon an administrator has to act.
 type Severity string
 
 // The severities.
 const (
-	// Warning: hosts are served, and a person should look today.
+	// Warning means that hosts are being served, but an administrator should investigate today.
 	Warning Severity = "warning"
-	// Critical: hosts wait or get errors, or will soon.
+	// Critical means that host I/O is stalled or failing, or soon will be.
 	Critical Severity = "critical"
 )
 
-// Kind is a row of the table.
+// Kind describes one kind of alarm.
 type Kind struct {
 	// ID never changes: programs match it.
 	ID       string
 	Severity Severity
-	// Title names the state in a few words.
+	// Title summarizes the condition in a few words.
 	Title string
-	// Text and Remedy have {names} in the place of values. With a blank between them they make whole sentences.
+	// Text and Remedy are complete sentences, with {name} placeholders for values.
 	Text, Remedy string
-	// Metric is the expression of Prometheus for an alarm that no metaserver can raise, else empty.
+	// Metric is the PromQL expression of an alarm that no metaserver can raise. It is empty for all others.
 	Metric string
 }
 
-// Expression returns the expression of Prometheus that holds while the alarm is raised. It drops the label
-// instance, so that an alert stays the same one when another metaserver takes over.
+// Expression returns the PromQL expression that matches while the alarm is raised. It drops the instance
+// label, so that an alert keeps its identity when another metaserver takes over.
 func (k *Kind) Expression() string {
 	return cmp.Or(k.Metric, fmt.Sprintf(`max without (instance) (ashlar_metaserver_alarms{id=%q}) > 0`, k.ID))
 }
 
-// With has the values for the names in a Kind's texts. The name "chunkserver" is for the id of one.
+// With holds the values for the placeholders in a Kind's texts. The key "chunkserver" is reserved for a chunkserver id.
 type With map[string]any
 
 // Alarm is a raised alarm.
@@ -47,13 +47,13 @@ type Alarm struct {
 	With With
 }
 
-// Raise returns an alarm of the kind.
+// Raise returns an alarm of kind k.
 func (k *Kind) Raise(values With) Alarm { return Alarm{k, values} }
 
-// Text returns the state and its cause.
+// Text returns the condition and its cause.
 func (a Alarm) Text() string { return a.fill(a.Kind.Text) }
 
-// Remedy returns the advice.
+// Remedy returns what to do about the alarm.
 func (a Alarm) Remedy() string { return a.fill(a.Kind.Remedy) }
 
 // String returns the text and the remedy.

@@ -12,7 +12,7 @@ import (
 
 func TestSentence(t *testing.T) {
 	a := GatewayRefuses.Raise(With{"gateway": "{limit}", "limit": 4096})
-	if want := "Gateway {limit} refuses hosts, for it has reached a limit: 4096. Add a gateway"; !strings.HasPrefix(a.String(), want) {
+	if want := "Gateway {limit} refuses hosts because it has reached a limit: 4096. Add a gateway"; !strings.HasPrefix(a.String(), want) {
 		t.Error(a)
 	}
 }

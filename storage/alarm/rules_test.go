@@ -6,11 +6,11 @@ import (
 	"testing"
 )
 
-// inWords replaces values that a rule does not know.
+// inWords replaces values that a rule or the manual does not know.
 var inWords = strings.NewReplacer(
 	" in {time}", " shortly",
 	"disk of {chunkservers}", "disk of the chunkservers that are behind",
-	"Add {address} to", "Add the missing address to",
+	"Add {address} to", "Add the missing metaserver's address to",
 	"metaserver at {address}", "metaserver",
 )
 

@@ -147,7 +147,7 @@ func TestRotationWithoutKey(t *testing.T) {
 	b.must(errors.Join(b.renew("a"), b.renew("b")))
 	b.report(0, "a", "b")
 	b.progress("^$")
-	if got := b.Roll.Problems(); len(got) != 1 || !strings.Contains(got[0].String(), "machine c counts no more") {
+	if got := b.Roll.Problems(); len(got) != 1 || !strings.Contains(got[0].String(), "machine c is no longer valid") {
 		t.Error(got)
 	}
 }

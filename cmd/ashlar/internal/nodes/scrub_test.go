@@ -131,7 +131,7 @@ func TestScrubWaitEnds(t *testing.T) {
 		t.Error(err)
 	}
 	out, _, err := run(t, f.address, "cluster", "status")
-	if err != nil || !strings.Contains(out, "3 chunks can not be read") || strings.Contains(out, "healthy") {
+	if err != nil || !strings.Contains(out, "3 chunks cannot be read") || strings.Contains(out, "healthy") {
 		t.Errorf("%v\n%s", err, out)
 	}
 	f.skipped, f.started, f.forgets = 0, 0, 1
