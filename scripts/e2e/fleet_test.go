@@ -262,6 +262,15 @@ func (f *fleet) healthy() {
 	})
 }
 
+// confirmed waits until every daemon has the current trust state. Daemons poll for it, and "user create" and
+// "machine join" change it without waiting for them.
+func (f *fleet) confirmed() {
+	f.t.Helper()
+	f.await("all machines have confirmed the trust state", func() bool {
+		return strings.Contains(f.on("m1", "cluster settings -o json"), `"unconfirmed": []`)
+	})
+}
+
 func (f *fleet) open(machine string, role trust.Role) *trust.Identity {
 	id, err := trust.Open(f.identity(machine), role, nil)
 	must(f.t, err)

@@ -50,6 +50,7 @@ type stranger struct {
 func TestStrangers(t *testing.T) {
 	f, r := closedFleet(t)
 	all := f.strangers()
+	f.confirmed() // a daemon that learns of a change closes the connections of refused callers, even during a call
 	before := f.records()
 	for name, p := range f.daemons {
 		for _, address := range listening(t, p.cmd.Process.Pid) {
