@@ -43,11 +43,11 @@ UNIT_PKGS = ./storage/blockstore $(shell $(GO) list ./... | grep -vE '/(scripts/
 #                                   point of a short run; deliberate bugs, each of which has to be found (500 seeds from SIM_SEED on);
 #                                   snapshots (100 seeds) and clones (60 seeds) beside these faults
 #   chunkserver/internal/sim/hosts  hosts that share a volume through two gateways, and deliberate bugs (500 seeds from SIM_SEED on)
-#   gateway/internal/session        random PDUs
+#   gateway/internal/iscsi/session        random PDUs
 # SIM_SEED is added to the seeds of storage/volume and of copyset, and is the first of sim. The other seeds are fixed in the tests, except that
 # session draws another one each time and that in multiraft time and scheduling differ each time.
 SIM_PKGS  = $(addprefix ./,storage/raftlog storage/blockstore/... storage/volume chunkserver/internal/copyset \
-            chunkserver/internal/multiraft chunkserver/internal/sim chunkserver/internal/sim/hosts gateway/internal/session)
+            chunkserver/internal/multiraft chunkserver/internal/sim chunkserver/internal/sim/hosts gateway/internal/iscsi/session)
 SIM_RUN   = ^Test(Crash.*|Model|AllocatorModel|MoveKeepsContentAndSpace|AgainstModel|CompareAndWriteTakesEffectOnce|Replicas|PowerCut|Linearizable|Random|Sim.*|Hosts.*)$$
 SIM_COUNT ?= 20
 

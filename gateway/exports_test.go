@@ -6,8 +6,8 @@ import (
 	"testing"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
-	"github.com/ashlar-storage/ashlar/gateway/internal/login"
-	"github.com/ashlar-storage/ashlar/gateway/internal/target"
+	"github.com/ashlar-storage/ashlar/gateway/internal/iscsi/login"
+	"github.com/ashlar-storage/ashlar/gateway/internal/iscsi/target"
 )
 
 // TestExportedSecrets looks at the proof that an entry of an access list asks for. One that is damaged must not let anybody

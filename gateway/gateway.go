@@ -25,10 +25,10 @@ import (
 	"time"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
-	"github.com/ashlar-storage/ashlar/gateway/internal/portal"
+	"github.com/ashlar-storage/ashlar/gateway/internal/iscsi/portal"
+	"github.com/ashlar-storage/ashlar/gateway/internal/iscsi/target"
 	"github.com/ashlar-storage/ashlar/gateway/internal/scsi/lu"
 	"github.com/ashlar-storage/ashlar/gateway/internal/scsi/sense"
-	"github.com/ashlar-storage/ashlar/gateway/internal/target"
 	"github.com/ashlar-storage/ashlar/gateway/internal/volumes"
 	"github.com/ashlar-storage/ashlar/storage/chunkclient"
 	"github.com/ashlar-storage/ashlar/storage/layout"

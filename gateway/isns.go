@@ -16,7 +16,7 @@ import (
 	"go.uber.org/zap"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
-	"github.com/ashlar-storage/ashlar/gateway/internal/isns"
+	"github.com/ashlar-storage/ashlar/gateway/internal/iscsi/isns"
 
 	"github.com/ashlar-storage/ashlar/configs"
 )

@@ -6,8 +6,8 @@ import (
 	"go.uber.org/zap"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
-	"github.com/ashlar-storage/ashlar/gateway/internal/login"
-	"github.com/ashlar-storage/ashlar/gateway/internal/target"
+	"github.com/ashlar-storage/ashlar/gateway/internal/iscsi/login"
+	"github.com/ashlar-storage/ashlar/gateway/internal/iscsi/target"
 )
 
 // newRedirect returns the address to which the gateway here sends the initiators of a target, nil for none. A redirect for this

@@ -9,8 +9,8 @@ import (
 	"go.uber.org/zap"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
-	"github.com/ashlar-storage/ashlar/gateway/internal/login"
-	"github.com/ashlar-storage/ashlar/gateway/internal/portal"
+	"github.com/ashlar-storage/ashlar/gateway/internal/iscsi/login"
+	"github.com/ashlar-storage/ashlar/gateway/internal/iscsi/portal"
 )
 
 // Sessions are reported to the metaserver every second. More than sessionsFew are reported less often, unless their number has changed.

@@ -4,10 +4,10 @@ import (
 	"testing"
 	"time"
 
-	"github.com/ashlar-storage/ashlar/gateway/internal/login"
-	"github.com/ashlar-storage/ashlar/gateway/internal/pdu"
-	"github.com/ashlar-storage/ashlar/gateway/internal/portal"
-	"github.com/ashlar-storage/ashlar/gateway/internal/session"
+	"github.com/ashlar-storage/ashlar/gateway/internal/iscsi/login"
+	"github.com/ashlar-storage/ashlar/gateway/internal/iscsi/pdu"
+	"github.com/ashlar-storage/ashlar/gateway/internal/iscsi/portal"
+	"github.com/ashlar-storage/ashlar/gateway/internal/iscsi/session"
 )
 
 // TestNewSessions translates a session with two connections.

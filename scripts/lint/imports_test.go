@@ -38,7 +38,7 @@ var table = []rule{
 	{from: "storage/linearizability", inside: none, ban: noIO, why: "answers are judged by their text"},
 	{from: "storage/...", inside: []string{"storage/...", "api/..."}, why: "the library never knows a daemon"},
 
-	{from: "gateway/internal/pdu", inside: none, only: "std", ban: noIO, why: "pdu is a codec"},
+	{from: "gateway/internal/iscsi/pdu", inside: none, only: "std", ban: noIO, why: "pdu is a codec"},
 	{
 		from: "gateway/internal/scsi", inside: []string{"gateway/internal/scsi/...", "storage/reservation"},
 		only: "std", ban: noIO, why: "scsi never knows iSCSI",
@@ -78,30 +78,20 @@ var table = []rule{
 		only: "std", ban: noIO, why: "the copy manager joins its codecs and knows no logical unit",
 	},
 	{
-		from: "gateway/internal/login", inside: []string{"gateway/internal/pdu", "storage/iscsiname"},
+		from: "gateway/internal/iscsi/login", inside: []string{"gateway/internal/iscsi/pdu", "storage/iscsiname"},
 		only: "std", ban: noIO, why: "login is a pure state machine",
 	},
-	{from: "gateway/internal/isns", inside: none, only: "std", ban: noIO, why: "isns is a codec"},
-	{
-		from: "gateway/internal/backoff", inside: none,
-		only: "std", ban: noIO, why: "backoff counts and has no clock",
-	},
+	{from: "gateway/internal/iscsi/isns", inside: none, only: "std", ban: noIO, why: "isns is a codec"},
 	{from: "gateway/internal/bufferpool", inside: none, only: "std", ban: noIO, why: "memory knows no session"},
 	{
-		from: "gateway/internal/session",
+		from: "gateway/internal/iscsi/session",
 		inside: []string{
-			"gateway/internal/bufferpool", "gateway/internal/pdu", "gateway/internal/login", "gateway/internal/scsi/...",
-			"gateway/internal/session/...",
+			"gateway/internal/bufferpool", "gateway/internal/iscsi/pdu", "gateway/internal/iscsi/login", "gateway/internal/scsi/...",
 		},
 		only: "std", ban: noIO, why: "session knows no socket, file or clock",
 	},
-	{from: "gateway/internal/session/pending", inside: none, only: "std", ban: noIO, why: "what waits is anything that ends"},
 	{
-		from: "gateway/internal/session/dataout", inside: []string{"gateway/internal/bufferpool", "gateway/internal/pdu"},
-		only: "std", ban: noIO, why: "the data of a command knows no session",
-	},
-	{
-		from: "gateway/internal/...", except: []string{"gateway/internal/portal"},
+		from: "gateway/internal/...", except: []string{"gateway/internal/iscsi/portal"},
 		ban: []string{"net"}, why: "portal owns the sockets",
 	},
 	{
@@ -357,12 +347,12 @@ func TestImportTableCatches(t *testing.T) {
 		{"layout uses x/sys", "storage/layout/x.go", []string{"golang.org/x/sys/unix"}, []string{"standard library only", "layout is arithmetic"}},
 		{"layout uses vfs", "storage/layout/x.go", []string{module + "/storage/vfs"}, []string{"layout is arithmetic"}},
 		{"storage knows a daemon", "storage/raftlog/x.go", []string{module + "/chunkserver/internal/copyset"}, []string{"never knows a daemon"}},
-		{"pdu uses zap", "gateway/internal/pdu/x.go", []string{"go.uber.org/zap"}, []string{"pdu is a codec"}},
-		{"scsi knows pdu", "gateway/internal/scsi/x.go", []string{module + "/gateway/internal/pdu"}, []string{"scsi never knows iSCSI"}},
-		{"session uses net", "gateway/internal/session/x.go", []string{"net/netip"}, []string{"no socket", "portal owns"}},
-		{"session knows target", "gateway/internal/session/x.go", []string{module + "/gateway/internal/target"}, []string{"no socket"}},
-		{"target uses net", "gateway/internal/target/x.go", []string{"net"}, []string{"portal owns"}},
-		{"portal joins the volume", "gateway/internal/portal/x.go", []string{"net", module + "/storage/volume"}, []string{"only package volumes"}},
+		{"pdu uses zap", "gateway/internal/iscsi/pdu/x.go", []string{"go.uber.org/zap"}, []string{"pdu is a codec"}},
+		{"scsi knows pdu", "gateway/internal/scsi/x.go", []string{module + "/gateway/internal/iscsi/pdu"}, []string{"scsi never knows iSCSI"}},
+		{"session uses net", "gateway/internal/iscsi/session/x.go", []string{"net/netip"}, []string{"no socket", "portal owns"}},
+		{"session knows target", "gateway/internal/iscsi/session/x.go", []string{module + "/gateway/internal/iscsi/target"}, []string{"no socket"}},
+		{"target uses net", "gateway/internal/iscsi/target/x.go", []string{"net"}, []string{"portal owns"}},
+		{"portal joins the volume", "gateway/internal/iscsi/portal/x.go", []string{"net", module + "/storage/volume"}, []string{"only package volumes"}},
 		{"gateway knows chunkserver", "gateway/x.go", []string{module + "/chunkserver"}, []string{"daemons meet through api/"}},
 		{"copyset uses net", "chunkserver/internal/copyset/x.go", []string{"net"}, []string{"copyset is pure"}},
 		{"schedule uses os", "metaserver/internal/schedule/x.go", []string{"os"}, []string{"schedule is pure"}},
@@ -370,23 +360,23 @@ func TestImportTableCatches(t *testing.T) {
 		{"a command runs a script", "cmd/ashlar/x.go", []string{module + "/scripts/e2e/cluster"}, []string{"knows no script"}},
 		{"a daemon runs a script", "metaserver/x.go", []string{module + "/scripts/e2e/cluster"}, []string{"daemons meet through api/"}},
 		{"the library runs a script", "storage/volume/x.go", []string{module + "/scripts/e2e/load"}, []string{"never knows a daemon"}},
-		{"initiator shares the codec", "cmd/ashlar/initiator/wire/x.go", []string{module + "/gateway/internal/pdu"}, []string{"shares no code"}},
+		{"initiator shares the codec", "cmd/ashlar/initiator/wire/x.go", []string{module + "/gateway/internal/iscsi/pdu"}, []string{"shares no code"}},
 		{"test initiator shares the codec", "scripts/e2e/initiator/x.go", []string{module + "/storage/layout"}, []string{"share no code"}},
 		{"selftest uses the tests", "cmd/ashlar/internal/selftest/x.go", []string{module + "/scripts/e2e/initiator/peer"}, []string{"knows no script", "knows no target"}},
 		{"selftest shares a package", "cmd/ashlar/internal/selftest/x.go", []string{module + "/storage/layout"}, []string{"knows no target"}},
 		{"metaserver imports cmd", "metaserver/x.go", []string{module + "/cmd/ashlar"}, []string{"daemons meet through api/"}},
-		{"fine", "gateway/x.go", []string{"net", module + "/storage/volume", module + "/api/meta/v1", module + "/gateway/internal/pdu"}, nil},
+		{"fine", "gateway/x.go", []string{"net", module + "/storage/volume", module + "/api/meta/v1", module + "/gateway/internal/iscsi/pdu"}, nil},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			expect(t, checkTable(sample(t, map[string]string{c.path: file("x", c.imports...)})), c.want...)
 		})
 	}
 	api := sample(t, map[string]string{
-		"gateway/internal/target/x.go":      file("x", module+"/api/meta/v1"),
-		"storage/volume/x.go":               file("x", module+"/api/chunk/v1"),
-		"gateway/internal/target/x_test.go": file("x", module+"/api/meta/v1"),
+		"gateway/internal/iscsi/target/x.go":      file("x", module+"/api/meta/v1"),
+		"storage/volume/x.go":                     file("x", module+"/api/chunk/v1"),
+		"gateway/internal/iscsi/target/x_test.go": file("x", module+"/api/meta/v1"),
 	})
-	expect(t, checkAPIImporters(api), "gateway/internal/target/x.go", "gateway/internal/target/x_test.go")
+	expect(t, checkAPIImporters(api), "gateway/internal/iscsi/target/x.go", "gateway/internal/iscsi/target/x_test.go")
 	both := sample(t, map[string]string{
 		"gateway/x_test.go":  file("x", module+"/metaserver"),
 		"chunkserver/y.go":   file("x", module+"/chunkserver/internal/copyset"),

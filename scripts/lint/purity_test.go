@@ -9,8 +9,8 @@ import (
 // pure are the packages that take time and chance as inputs: a state machine that gets inputs and returns
 // outputs, so that a test or a simulation drives every one of its steps.
 var pure = []string{
-	"gateway/internal/session",
-	"gateway/internal/login",
+	"gateway/internal/iscsi/session",
+	"gateway/internal/iscsi/login",
 	"chunkserver/internal/copyset",
 	"metaserver/internal/links",
 	"metaserver/internal/schedule",
@@ -65,9 +65,9 @@ func f(d time.Duration) {
 }
 `
 	expect(t, checkPurity(sample(t, map[string]string{
-		"gateway/internal/session/x.go":      bad,
-		"gateway/internal/session/x_test.go": bad,
-		"gateway/internal/portal/x.go":       bad,
+		"gateway/internal/iscsi/session/x.go":      bad,
+		"gateway/internal/iscsi/session/x_test.go": bad,
+		"gateway/internal/iscsi/portal/x.go":       bad,
 	})),
 		"session/x.go:6: time.Now", "session/x.go:7: time.Sleep", "session/x.go:8: time.After", "session/x.go:9: go statement")
 }

@@ -1,0 +1,391 @@
+package portal
+
+import (
+	"errors"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/ashlar-storage/ashlar/gateway/internal/iscsi/login"
+	"github.com/ashlar-storage/ashlar/gateway/internal/iscsi/pdu"
+	"github.com/ashlar-storage/ashlar/gateway/internal/iscsi/session"
+	"github.com/ashlar-storage/ashlar/gateway/internal/iscsi/target"
+	"github.com/ashlar-storage/ashlar/gateway/internal/scsi/countdown"
+	"github.com/ashlar-storage/ashlar/gateway/internal/scsi/sam"
+	"go.uber.org/zap"
+)
+
+// unitReset is a reset of a logical unit by another session, and its number.
+type unitReset struct {
+	lun   sam.LUN
+	reset uint32
+}
+
+// runner runs one session: its engine, its keeper and its workers.
+type runner struct {
+	p     *Portal
+	place *target.Session
+	login *login.Result // of the first connection
+	host  string        // IP address of the first connection
+	since time.Time
+	log   *zap.Logger
+
+	mu     sync.Mutex // the engine's mutex; guards the fields up to fences, and the engines of conns
+	engine *session.Session
+	broken bool    // the engine panicked and is not asked for more
+	conns  []*conn // connections with a goroutine that is not done
+	// fences are the fences of the ended session. Each is closed when it is done.
+	fences []<-chan struct{}
+
+	resets atomic.Uint32 // of logical units by other sessions
+
+	keeper  keeper
+	workers workers
+
+	posted struct {
+		sync.Mutex
+		workers map[*worker]struct{}
+
+		close  error
+		aborts []unitReset
+		gone   []sam.LUN
+		memory bool
+		news   *sam.LUN // the LUN inventory changed, and this one stays
+	}
+}
+
+var _ target.Control = (*runner)(nil)
+
+// enterSession makes the session that a login was admitted for, or adds the connection to the session that the
+// login named.
+func (c *conn) enterSession(env *target.Env, done *login.Result) (*runner, error) {
+	if place := env.Joined(); place != nil {
+		return c.join(place, done)
+	}
+	return c.begin(env.Admitted(), done)
+}
+
+// begin makes a session, after the one that it replaces has ended.
+func (c *conn) begin(place *target.Session, done *login.Result) (*runner, error) {
+	if old := place.Replaced(); old != nil {
+		c.noteTakeover(c.p.runnerOf(old), done)
+		old.Close(target.ErrReinstated)
+		select {
+		case <-old.Done():
+		case <-time.After(c.p.cfg.ReplaceTimeout):
+			return nil, errors.New("portal: the initiator's earlier session has not ended: log in again")
+		}
+	}
+	r := &runner{
+		p: c.p, place: place, login: done, host: c.host, since: time.Now(), log: c.p.log.With(zap.Uint16("session", uint16(place.TSIH()))),
+	}
+	r.keeper = keeper{r: r, kick: make(chan struct{}, 1), over: make(chan struct{}), kept: make(chan struct{})}
+	r.workers.r, r.workers.work, r.workers.quit = r, make(chan *session.Task, idleMax), make(chan struct{})
+	r.posted.workers = map[*worker]struct{}{}
+	if err := r.open(c, done); err != nil {
+		return nil, err
+	}
+	if !c.p.keep(r) {
+		r.locked("begin", r.engine.End)
+		return nil, errClosing
+	}
+	go r.keeper.run()
+	return r, nil
+}
+
+// open makes the engine. The table knows the session from Attach on, and waits for the mutex if it asks for something.
+func (r *runner) open(c *conn, done *login.Result) error {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	nexus, err := r.place.Attach(r)
+	if err != nil {
+		return err
+	}
+	engine, err := session.New(session.Config{
+		Login: done, Window: c.p.cfg.Window, Bytes: c.p.cfg.SessionMemoryMax, Pool: c.p.pool, Nexus: nexus,
+		Env: r.place, Targets: c.p.registry.At(c.localHost(), c.p.cfg.Port.Group), Wake: r.memory, Resets: &r.resets,
+		Marks: &c.p.marks, Prove: r.prove,
+	})
+	if err != nil {
+		return err
+	}
+	r.engine = engine
+	if err := c.attach(r, done); err != nil {
+		engine.End()
+		return err
+	}
+	return nil
+}
+
+// join adds the connection to the session at place, in which it may take the place of another.
+func (c *conn) join(place *target.Session, done *login.Result) (*runner, error) {
+	r := c.p.runnerOf(place)
+	if r == nil {
+		return nil, session.ErrEnded
+	}
+	err := session.ErrEnded
+	var fences []<-chan struct{}
+	r.locked("join", func() {
+		if len(r.conns) == 0 {
+			return
+		}
+		if err = c.attach(r, done); err == nil {
+			fences = c.engine.Fences()
+		}
+	})
+	if err != nil {
+		return nil, err
+	}
+	c.p.awaitFences(c.log, fences)
+	return r, nil
+}
+
+// attach adds the connection to the engine of r. The caller holds the mutex of r, or is the only user of r.
+func (c *conn) attach(r *runner, done *login.Result) error {
+	engine, err := r.engine.AddConn(done)
+	if err != nil {
+		return err
+	}
+	engine.Owner = c
+	c.engine, c.r, c.login = engine, r, done
+	c.log = r.log.With(zap.Stringer("peer", c.nc.RemoteAddr()))
+	r.conns = append(r.conns, c)
+	c.out = newOutput(c.nc, &c.p.counters)
+	c.out.headerDigest = done.Params.HeaderDigest == login.DigestCRC32C
+	c.out.dataDigest = done.Params.DataDigest == login.DigestCRC32C
+	c.in.limits.MaxData = int(done.Params.TargetMaxRecvDataSegmentLength)
+	c.in.limits.HeaderDigest, c.in.limits.DataDigest = c.out.headerDigest, c.out.dataDigest
+	return nil
+}
+
+// abandon takes out a connection that was lost before its login was answered.
+func (r *runner) abandon(c *conn) {
+	r.locked("lost", c.engine.Lost)
+	r.connLeft(c)
+}
+
+// Close implements target.Control.
+func (r *runner) Close(why error) {
+	r.post(func() {
+		if r.posted.close == nil {
+			r.posted.close = why
+		}
+	})
+}
+
+// AbortUnit implements target.Control. Running tasks are cancelled at once. The keeper tells the engine, because
+// the caller holds the mutex of another session.
+func (r *runner) AbortUnit(lun sam.LUN, done func()) {
+	u, one := unitReset{lun, r.resets.Add(1)}, done
+	r.post(func() {
+		r.posted.aborts = append(r.posted.aborts, u)
+		one = countdown.After(len(r.posted.workers)+1, done)
+		for w := range r.posted.workers {
+			w.interrupt(u, one)
+		}
+	})
+	one() // the last one is never called with a lock held
+}
+
+// RemoveUnit implements target.Control.
+func (r *runner) RemoveUnit(lun sam.LUN) {
+	r.post(func() { r.posted.gone = append(r.posted.gone, lun) })
+}
+
+// LUNsChanged implements target.Control.
+func (r *runner) LUNsChanged(lun sam.LUN) {
+	if r.p.cfg.AnnounceLUNs {
+		r.post(func() { r.posted.news = &lun })
+	}
+}
+
+// Numbers implements target.Control. It returns zeros for a session that did not begin.
+func (r *runner) Numbers() (exp, last pdu.CmdSN) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.engine == nil {
+		return 0, 0
+	}
+	return r.engine.Numbers()
+}
+
+// prove is session.Config.Prove. In a broken session the command is cancelled and waits for nothing else.
+func (r *runner) prove(e *session.Conn, m session.Mark) (answered <-chan struct{}) {
+	r.locked("proof", func() {
+		if c, _ := e.Owner.(*conn); c != nil && !e.Pinging() {
+			c.pinged = sinceEpoch()
+		}
+		answered = e.Prove(m)
+	})
+	return answered
+}
+
+// memory is session.Config.Wake.
+func (r *runner) memory() { r.post(func() { r.posted.memory = true }) }
+
+// post changes the posted requests with f, and has the keeper look.
+func (r *runner) post(f func()) {
+	r.posted.Lock()
+	f()
+	r.posted.Unlock()
+	select {
+	case r.keeper.kick <- struct{}{}:
+	default:
+	}
+}
+
+// reason returns why the connection ended: the reason of the session table or of the keeper, else err.
+func (c *conn) reason(err error) error {
+	c.r.posted.Lock()
+	defer c.r.posted.Unlock()
+	if c.r.posted.close != nil {
+		return c.r.posted.close
+	}
+	if why := c.why.Load(); why != nil {
+		return *why
+	}
+	return err
+}
+
+func (r *runner) requestLogout(seconds uint16) {
+	r.locked("logout", func() { r.engine.RequestLogout(seconds) })
+}
+
+// quiesce lets no further command in.
+func (r *runner) quiesce() { r.locked("quiesce", r.engine.Quiesce) }
+
+// busy reports whether commands are in flight.
+func (r *runner) busy() (is bool) {
+	r.locked("busy", func() { is = r.engine.Busy() > 0 })
+	return is
+}
+
+// present is true of each session that has not ended.
+func (*runner) present() bool { return true }
+
+// locked calls f with the engine's mutex held, unless the engine is broken, and carries out the engine's effects. A
+// panic ends the session; where is for the log.
+func (r *runner) locked(where string, f func()) {
+	r.mu.Lock()
+	defer func() {
+		if v := recover(); v != nil {
+			r.panicked(where, v)
+			r.breakLocked(true)
+			return
+		}
+		r.unlock()
+	}()
+	if !r.broken {
+		f()
+	}
+}
+
+// unlock releases the mutex and carries out the engine's effects.
+func (r *runner) unlock() {
+	var todo session.Effects
+	if !r.broken {
+		r.engine.Effects(&todo)
+	}
+	r.mu.Unlock()
+	r.do(&todo)
+}
+
+// do carries out the engine's effects and empties e. The mutex is not held.
+func (r *runner) do(e *session.Effects) {
+	for i, t := range e.Start {
+		e.Start[i] = nil
+		r.workers.start(t)
+	}
+	for i, c := range e.Write {
+		e.Write[i] = nil
+		c.Owner.(*conn).signal()
+	}
+	e.Start, e.Write = e.Start[:0], e.Write[:0]
+}
+
+// breakLocked ends a session whose engine panicked. The engine's state can not be trusted, so the engine is only
+// asked to end.
+func (r *runner) breakLocked(locked bool) {
+	if !locked {
+		r.mu.Lock()
+	}
+	r.broken = true
+	r.endLocked()
+	conns := slices.Clone(r.conns)
+	r.mu.Unlock()
+	r.Close(session.ErrBroken)
+	for _, c := range conns {
+		c.signal()
+		_ = c.nc.Close()
+	}
+}
+
+// endLocked ends the engine. If that panics, the engine's tasks are cancelled and fenced without it. The session
+// then ends as fast and as safely as any other.
+func (r *runner) endLocked() {
+	defer func() {
+		if v := recover(); v != nil {
+			r.broken = true
+			r.panicked("end", v)
+			r.engine.Cancel()
+			fenced := make(chan struct{})
+			r.fences = append(r.fences, fenced)
+			r.place.AbortAll(func() { close(fenced) })
+		}
+	}()
+	r.engine.End()
+	r.fences = append(r.fences, r.engine.Fences()...)
+}
+
+// awaitFences waits for the fences, FenceTimeout at most: one copyset that does not answer must not keep an
+// initiator from all others. A gateway that stops does not wait.
+func (p *Portal) awaitFences(log *zap.Logger, fences []<-chan struct{}) {
+	late := time.NewTimer(p.cfg.FenceTimeout)
+	defer late.Stop()
+	for _, f := range fences {
+		select {
+		case <-f:
+		case <-p.stopped:
+			return
+		case <-late.C:
+			log.Warn("writes that were aborted may still take effect: the store does not answer")
+			return
+		}
+	}
+}
+
+// connLeft removes a connection that is gone. With the last one the session ends. Its place in the table is freed
+// first, because a new login may wait for it; the workers may take long and come last.
+func (r *runner) connLeft(c *conn) {
+	r.mu.Lock()
+	r.conns = slices.DeleteFunc(r.conns, func(o *conn) bool { return o == c })
+	last := len(r.conns) == 0
+	if last && !r.broken {
+		r.endLocked()
+	}
+	fences := r.fences
+	r.unlock()
+	if !last {
+		return
+	}
+	r.p.awaitFences(r.log, fences)
+	r.place.End()
+	close(r.keeper.over)
+	<-r.keeper.kept
+	r.settle()
+	r.p.counters.end(r.engine.Stats())
+	r.p.drop(r)
+}
+
+// abortUnits tells the engine of the posted resets. The caller holds the mutex from before they are taken, so the
+// engine knows of a reset before a task that it ended completes.
+func (r *runner) abortUnits() {
+	r.posted.Lock()
+	aborts := r.posted.aborts
+	r.posted.aborts = nil
+	r.posted.Unlock()
+	for _, a := range aborts {
+		r.engine.AbortUnit(a.lun, a.reset)
+	}
+}

@@ -1,0 +1,128 @@
+package session
+
+import (
+	"encoding/binary"
+
+	"github.com/ashlar-storage/ashlar/gateway/internal/bufferpool"
+	"github.com/ashlar-storage/ashlar/gateway/internal/iscsi/pdu"
+	"github.com/ashlar-storage/ashlar/gateway/internal/scsi"
+	"github.com/ashlar-storage/ashlar/gateway/internal/scsi/sam"
+)
+
+// claimCommand checks the immediate data of a SCSI Command and borrows a buffer. The buffer holds all of the
+// command's data if it is the command's turn and memory is free. Otherwise it holds the unsolicited data, and comes
+// from the session's reservation.
+func (c *Conn) claimCommand(h *pdu.Header) (Place, error) {
+	s := c.s
+	n := h.DataSegmentLen()
+	first := int(s.params.FirstBurstLength)
+	edtl := binary.BigEndian.Uint32(h[20:])
+	unsolicited := h[1]&flagWrite != 0 && !h.Final()
+	switch {
+	case s.discovery:
+		return Place{discard: true, n: n}, nil
+	case n > 0 && !s.params.ImmediateData:
+		return Place{}, protocolError("immediate data of %d bytes, which was not negotiated", n)
+	case n > first:
+		return Place{}, protocolError("immediate data of %d bytes, FirstBurstLength is %d", n, first)
+	case n > int(min(edtl, 1<<24)):
+		return Place{}, protocolError("immediate data of %d bytes, the command transfers %d", n, edtl)
+	case unsolicited && s.params.InitialR2T:
+		return Place{}, protocolError("unsolicited data announced, but InitialR2T is Yes")
+	case unsolicited && n >= int(min(edtl, uint32(first))):
+		return Place{}, protocolError("unsolicited data announced beyond the %d bytes allowed", n)
+	case !h.Immediate() && !s.window.admits(h.CmdSN()):
+		return Place{discard: true, n: n}, nil
+	case h.Immediate() && s.tasks.immediate >= immediateMax:
+		return Place{discard: true, n: n, refuse: pdu.RejectTooManyImmediate}, nil
+	case s.tasks.byTag[h.ITT()] != nil:
+		return Place{discard: true, n: n, refuse: pdu.RejectTaskInProgress}, nil
+	case n == 0 && !unsolicited:
+		return Place{}, nil
+	}
+	pl := Place{n: n}
+	if h.Immediate() || h.CmdSN() == s.window.exp {
+		pl.buf = s.memory.borrow(nil, int(min(edtl, bufferpool.SizeMax)))
+	}
+	if pl.buf == nil {
+		pl.buf = s.cfg.Pool.LendReserved(int(min(edtl, uint32(first))))
+	}
+	return pl, nil
+}
+
+// flagWrite is the W bit of a SCSI Command, byte 1.
+const flagWrite = 0x20
+
+// receiveCommand makes a task of a completely received SCSI Command. The task gets the buffer of pl.
+func (c *Conn) receiveCommand(h *pdu.Header, ahs []byte, pl Place) (*Task, error) {
+	p, err := pdu.ParseSCSICommand(h, ahs, pl.Bytes())
+	if err != nil {
+		pl.Release()
+		return nil, err
+	}
+	s := c.s
+	t := s.tasks.add(c)
+	t.itt, t.cmdSN, t.lun = p.ITT, p.CmdSN, p.LUN
+	t.resets = s.cfg.Resets.Load()
+	t.attr, t.immediate = p.Attr, p.Immediate
+	t.read, t.write, t.bidi, t.bidiLen = p.Read, p.Write, p.Bidirectional, p.BidiReadLength
+	t.edtl = p.ExpectedDataTransferLength
+	if p.Immediate {
+		s.tasks.immediate++
+	}
+	copy(t.cdb[:], p.CDB[:])
+	copy(t.cdb[len(p.CDB):], p.ExtendedCDB)
+	t.cmd.LUN = sam.LUN(binary.BigEndian.Uint64(p.LUN[:]))
+	t.cmd.CDB = t.cdb[:p.CDBLen()]
+	t.class = scsi.Classify(t.cmd.CDB)
+	t.out.begin(pl.buf, pl.n, p.Write && !p.Final)
+	if pl.buf != nil {
+		s.memory.charge(t, pl.buf.Charged())
+	}
+	s.stats.WriteBytes += uint64(pl.n)
+	s.tasks.byTag[t.itt] = t
+	return t, nil
+}
+
+// claimDataOut checks a Data-Out against the state of its task and returns the place for the data. Data of an
+// unknown task is discarded: the task was aborted while the data was on its way.
+func (c *Conn) claimDataOut(h *pdu.Header) (Place, error) {
+	s, n := c.s, h.DataSegmentLen()
+	if h.ITT().IsReserved() {
+		return Place{}, protocolError("Data-Out with the reserved tag")
+	}
+	t := s.tasks.byTag[h.ITT()]
+	if s.tags.late(h.TTT(), h.Final()) || t == nil {
+		s.stats.Dropped++
+		return Place{discard: true, n: n}, nil
+	}
+	bare := *h // its data are not here yet
+	bare[5], bare[6], bare[7] = 0, 0, 0
+	p, err := pdu.ParseDataOut(&bare, nil, nil)
+	if err != nil {
+		return Place{}, err
+	}
+	if t.conn != c {
+		return Place{}, protocolError("Data-Out on another connection than its command")
+	}
+	spoiled := t.out.isSpoiled()
+	buf, err := t.out.claim(&p, n, min(t.edtl, s.params.FirstBurstLength))
+	if err != nil {
+		return Place{}, err
+	}
+	if t.out.isSpoiled() && !spoiled {
+		s.stats.Spoiled++
+	}
+	return Place{task: t, life: t.life, n: n, at: int(p.BufferOffset), buf: buf, discard: t.out.isSpoiled()}, nil
+}
+
+// receiveDataOut counts the data that was read into the place from claimDataOut.
+func receiveDataOut(h *pdu.Header, pl Place) {
+	pl.Release()
+	t := pl.task
+	if t == nil || t.life != pl.life || t.aborted { // aborted, perhaps meanwhile
+		return
+	}
+	t.s.stats.WriteBytes += uint64(t.out.receive(h.TTT(), h.Final(), pl.n))
+	t.advance()
+}

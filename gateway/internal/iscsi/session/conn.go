@@ -1,0 +1,345 @@
+package session
+
+import (
+	"errors"
+	"fmt"
+
+	"github.com/ashlar-storage/ashlar/gateway/internal/bufferpool"
+	"github.com/ashlar-storage/ashlar/gateway/internal/iscsi/login"
+	"github.com/ashlar-storage/ashlar/gateway/internal/iscsi/pdu"
+)
+
+// Conn is one connection of a Session. Its methods are called with the session's mutex held.
+type Conn struct {
+	// Owner belongs to the owner of the socket, which sets it once, before anything is received.
+	Owner any
+
+	s *Session
+	sendQueue
+	pinger
+	cid     pdu.CID
+	closing bool              // accepts no more PDUs; to be closed when out is empty
+	leaving bool              // the answer to its logout waits
+	fences  []<-chan struct{} // of the session as it began
+	text    *login.Exchange
+}
+
+// Place is the destination of a PDU's data segment. It holds a reference to the memory until it is given to
+// Receive, or released.
+type Place struct {
+	buf     *bufferpool.Buffer
+	at, n   int
+	discard bool             // the data segment is thrown away
+	refuse  pdu.RejectReason // the request is answered with this Reject, in its turn
+	task    *Task            // of a Data-Out
+	life    uint32           // ... at this use
+}
+
+// Discard reports that the data segment is to be read and thrown away.
+func (p *Place) Discard() bool { return p.discard }
+
+// Bytes returns the memory for the data segment, as long as the segment without padding; nil if Discard.
+func (p *Place) Bytes() []byte {
+	if p.buf == nil {
+		return nil
+	}
+	return p.buf.Bytes()[p.at : p.at+p.n : p.at+p.n]
+}
+
+// Release gives the memory back.
+func (p *Place) Release() {
+	p.buf.Release()
+	p.buf = nil
+}
+
+func protocolError(format string, args ...any) error {
+	return &pdu.FormatError{Reason: pdu.RejectProtocolError, Detail: fmt.Sprintf(format, args...)}
+}
+
+// Claim returns the place for the data segment of the PDU with header h, before the segment is read. pdu.Layout has
+// checked the lengths in h against the negotiated limits. Pass an error to Refuse; the connection can not go on.
+func (c *Conn) Claim(h *pdu.Header) (Place, error) {
+	n := h.DataSegmentLen()
+	switch op := h.Opcode(); {
+	case c.closing:
+		return Place{discard: true, n: n}, nil
+	case op == pdu.OpDataOut && !c.s.discovery:
+		return c.claimDataOut(h)
+	case op == pdu.OpSCSICommand:
+		return c.claimCommand(h)
+	case n == 0:
+		return Place{}, nil
+	case op == pdu.OpTextRequest && n > textMax:
+		return Place{}, protocolError("Text Request of %d bytes", n)
+	case op != pdu.OpNOPOut && op != pdu.OpTextRequest:
+		return Place{discard: true, n: n}, nil
+	}
+	if b := c.s.cfg.Pool.Lend(n); b != nil { // not from the session's share, which its commands may have used up
+		return Place{buf: b, n: n}, nil
+	}
+	return Place{discard: true, n: n, refuse: pdu.RejectLongOperation}, nil
+}
+
+// Receive handles one PDU whose data, if any, is in pl. It takes ownership of pl; h and ahs are borrowed. On an
+// error the connection was refused, and Refuse has already answered the PDU.
+func (c *Conn) Receive(h *pdu.Header, ahs []byte, pl Place) error {
+	if c.closing {
+		pl.Release()
+		return nil
+	}
+	if err := c.receive(h, ahs, pl); err != nil {
+		c.Refuse(h, err)
+		return err
+	}
+	return nil
+}
+
+func (c *Conn) receive(h *pdu.Header, ahs []byte, pl Place) error {
+	op := h.Opcode()
+	if !op.FromInitiator() || op == pdu.OpLoginRequest {
+		pl.Release()
+		return protocolError("%v in full feature phase", op)
+	}
+	c.acknowledge(h.ExpStatSN())
+	switch op {
+	case pdu.OpDataOut:
+		if c.s.discovery {
+			return protocolError("Data-Out in a discovery session")
+		}
+		receiveDataOut(h, pl)
+		return nil
+	case pdu.OpSNACK:
+		c.reject(h, pdu.RejectSNACK)
+		return nil
+	}
+	return c.receiveRequest(h, ahs, pl)
+}
+
+// receiveRequest handles a PDU that has a CmdSN. It performs the request in its turn, keeps it until then, or drops
+// it.
+func (c *Conn) receiveRequest(h *pdu.Header, ahs []byte, pl Place) error {
+	s := c.s
+	sn := h.CmdSN()
+	if !h.Immediate() && !s.window.admits(sn) {
+		s.stats.Dropped++
+		pl.Release()
+		return nil
+	}
+	r := held{conn: c, head: *h, place: pl}
+	switch {
+	case h.Opcode() != pdu.OpSCSICommand, s.discovery, pl.refuse != 0, pl.discard:
+	case s.quiet:
+		pl.Release()
+		r.place, r.skip = Place{}, true
+	default:
+		t, err := c.receiveCommand(h, ahs, pl)
+		if err != nil {
+			return err
+		}
+		r.task, r.place = t, Place{}
+	}
+	if h.Immediate() {
+		return c.immediate(r)
+	}
+	if sn != s.window.exp {
+		s.window.held[sn] = r
+		return nil
+	}
+	s.window.next()
+	if err := c.perform(r); err != nil {
+		return err
+	}
+	return s.catchUp()
+}
+
+// immediate performs a request for immediate delivery. A task management function for the tasks of a logical unit
+// waits until all commands before it have arrived. For a function that ends all tasks, those commands count as
+// received (RFC 7143 section 4.2.3.3).
+func (c *Conn) immediate(r held) error {
+	s := c.s
+	sn, about := r.head.CmdSN(), scopeTask
+	if r.head.Opcode() == pdu.OpTMFRequest && s.window.exp.Less(sn) && !s.discovery {
+		about = scopeOf(&r.head)
+	}
+	switch {
+	case about == scopeTask:
+		return c.perform(r)
+	case !sn.InWindow(s.window.exp, s.window.max.Next()), about == scopeUnit && len(s.window.deferred) >= deferredMax:
+		c.respondTMF(pdu.TMFResponse{ITT: r.head.ITT(), Result: pdu.TMFRejected}, false)
+		return nil
+	case about == scopeUnit:
+		s.window.deferred = append(s.window.deferred, r)
+		return nil
+	}
+	s.window.plug(sn)
+	err := c.perform(r)
+	s.manager.skip()
+	return err
+}
+
+// catchUp performs the requests that waited for the request just performed.
+func (s *Session) catchUp() error {
+	for !s.ended {
+		if s.window.due() {
+			r := s.window.popDeferred()
+			if err := r.conn.perform(r); err != nil {
+				return err
+			}
+			continue
+		}
+		r, ok := s.window.pop()
+		if !ok {
+			break
+		}
+		if r.skip {
+			continue
+		}
+		if err := r.conn.perform(r); err != nil {
+			r.conn.Refuse(&r.head, err)
+			if r.conn.closing {
+				continue
+			}
+		}
+	}
+	s.window.advance()
+	return nil
+}
+
+// perform executes a request in its turn.
+func (c *Conn) perform(r held) error {
+	op := r.head.Opcode()
+	switch {
+	case r.skip:
+		return nil
+	case c.lost || c.closing:
+		r.place.Release()
+		return nil
+	case r.place.refuse != 0:
+		c.reject(&r.head, r.place.refuse)
+		return nil
+	case c.s.discovery && (op == pdu.OpSCSICommand || op == pdu.OpTMFRequest):
+		r.place.Release()
+		c.reject(&r.head, pdu.RejectCommandNotSupported)
+		return nil
+	}
+	switch op {
+	case pdu.OpSCSICommand:
+		r.task.enter()
+		return nil
+	case pdu.OpTMFRequest:
+		return c.s.manager.receive(c, &r.head)
+	case pdu.OpNOPOut:
+		return c.receiveNOP(&r.head, r.place)
+	case pdu.OpTextRequest:
+		return c.receiveText(&r.head, r.place)
+	default: // OpLogoutRequest; receive lets no other through
+		return c.receiveLogout(&r.head)
+	}
+}
+
+// Refuse answers the PDU with header h with a Reject for err, and has the connection closed after it. err is of
+// package pdu. A header digest error gets no answer, because the header can not be trusted (RFC 7143 section 7.8).
+func (c *Conn) Refuse(h *pdu.Header, err error) {
+	if c.closing {
+		return
+	}
+	reason, answer := rejectReason(err)
+	if answer {
+		c.reject(h, reason)
+	}
+	c.close()
+}
+
+// rejectReason returns the reason to give for err, and whether a Reject may be sent at all.
+func rejectReason(err error) (reason pdu.RejectReason, answer bool) {
+	if digest, ok := errors.AsType[*pdu.DigestError](err); ok {
+		return pdu.RejectDataDigestError, !digest.Header
+	}
+	if format, ok := errors.AsType[*pdu.FormatError](err); ok {
+		return format.Reason, true
+	}
+	return pdu.RejectProtocolError, true
+}
+
+// close stops accepting PDUs, and has the connection closed when its send queue is empty.
+func (c *Conn) close() {
+	c.closing = true
+	c.forgo()
+	c.flag()
+	c.s.fences.stir(c.s.conns)
+}
+
+// forgo drops the connection's requests that wait for their turn. They leave gaps in the CmdSNs, which the
+// initiator fills on another connection (RFC 7143 section 4.2.2.1).
+func (c *Conn) forgo() {
+	s := c.s
+	s.window.forget(c)
+	s.manager.abortWhere(func(t *Task) bool { return t.conn == c && t.stage == stageOrder })
+}
+
+// drop has the connection closed at once. Its tasks were aborted.
+func (c *Conn) drop() {
+	if c.lost {
+		return
+	}
+	c.closing, c.lost = true, true
+	out := c.out
+	c.out = nil
+	for _, i := range out {
+		c.discard(i)
+	}
+	for _, r := range c.receipts {
+		r.known.tell(false)
+	}
+	c.receipts = nil
+	c.flag()
+}
+
+// Lost removes a connection that is gone. Its tasks are aborted and fenced; the session ends with its last connection
+// (RFC 7143 section 7.4: there is no recovery at ErrorRecoveryLevel 0).
+func (c *Conn) Lost() {
+	if !c.lost {
+		c.remove()
+	}
+}
+
+// remove takes the connection out of the session, which ends with its last one.
+func (c *Conn) remove() {
+	c.detach()
+	if s := c.s; len(s.conns) == 0 && !s.ended {
+		s.finish()
+	}
+}
+
+// detach aborts the connection's tasks and takes it out of the session.
+func (c *Conn) detach() {
+	s := c.s
+	c.forgo()
+	s.manager.abortWhere(func(t *Task) bool { return t.conn == c })
+	c.drop()
+	kept := s.conns[:0]
+	for _, o := range s.conns {
+		if o != c {
+			kept = append(kept, o)
+		}
+	}
+	clear(s.conns[len(kept):])
+	s.conns = kept
+	s.fences.stir(s.conns)
+}
+
+// Closed reports that everything was taken and the connection is to be closed.
+func (c *Conn) Closed() bool { return c.closing && !c.leaving && len(c.out) == 0 }
+
+// Fences returns the fences that the login of this connection waits for. Each channel is closed when aborted writes
+// of the replaced connection, or of one lost earlier, can no longer take effect.
+func (c *Conn) Fences() []<-chan struct{} { return c.fences }
+
+// Closing reports that the connection accepts no more PDUs.
+func (c *Conn) Closing() bool { return c.closing }
+
+// Dropped reports that the connection is not part of the session any more and is to be closed at once.
+func (c *Conn) Dropped() bool { return c.lost }
+
+// CID returns the connection's number.
+func (c *Conn) CID() pdu.CID { return c.cid }

@@ -1,0 +1,33 @@
+package session
+
+import (
+	"runtime"
+	"testing"
+	"weak"
+)
+
+// TestPendingDetach: what goes on when nobody is there any more wakes nobody, and keeps nothing of the session: a copyset without a quorum
+// keeps fences and resets open for as long as it has none.
+func TestPendingDetach(t *testing.T) {
+	for what, begin := range map[string]func(*pendingSet, func(func())){
+		"reset": func(s *pendingSet, f func(func())) { s.begin(f) },
+		"fence": func(s *pendingSet, f func(func())) { s.fence(1, f) },
+	} {
+		t.Run(what, func(t *testing.T) {
+			woken := 0
+			s := &pendingSet{wake: func() { woken++ }}
+			var one, other func()
+			begin(s, func(done func()) { one = done })
+			begin(s, func(done func()) { other = done })
+			one()
+			s.detach()
+			left := weak.Make(s)
+			if runtime.GC(); left.Value() != nil {
+				t.Error("what has not ended keeps the session")
+			}
+			if other(); woken != 1 {
+				t.Errorf("woken %d times, want once: by what ended before", woken)
+			}
+		})
+	}
+}

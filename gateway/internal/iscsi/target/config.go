@@ -1,0 +1,159 @@
+package target
+
+import (
+	"fmt"
+	"maps"
+
+	"github.com/ashlar-storage/ashlar/gateway/internal/iscsi/login"
+	"github.com/ashlar-storage/ashlar/gateway/internal/scsi/backend"
+	"github.com/ashlar-storage/ashlar/gateway/internal/scsi/lu"
+	"github.com/ashlar-storage/ashlar/gateway/internal/scsi/sam"
+	"github.com/ashlar-storage/ashlar/storage/iscsiname"
+)
+
+// AnyInitiator is the Initiator of an Access for all initiators without an entry of their own.
+const AnyInitiator = "*"
+
+// Config is the complete export configuration of a gateway. Apply replaces the previous one with it. It is not
+// changed afterwards.
+type Config struct {
+	// Portals are the portals of all gateways, for SendTargets.
+	Portals []Portal
+	// Gateways are all gateways, by target port group tag. They are reported to initiators as paths. If there are
+	// none, an initiator only learns of the port that it used.
+	Gateways []Gateway
+	// Volumes are the logical units by volume ID.
+	Volumes map[uint64]lu.Config
+	// Reservations are the reservations of the volumes; a volume may have none here.
+	Reservations map[uint64]*backend.Reservations
+	Targets      []Target
+}
+
+// Portal is one address that initiators can connect to.
+type Portal struct {
+	Address string // "host:port", IPv6 in brackets, as the initiator reaches it
+	Group   uint16 // target portal group tag
+}
+
+// Target is one iSCSI target.
+type Target struct {
+	Name  string // iSCSI name
+	Alias string // up to 255 bytes, empty for none
+	LUNs  []LUN
+	// Access lists the initiators that may log in. An entry with the initiator's own name takes precedence over
+	// AnyInitiator.
+	Access []Access
+	// Redirect is the address for initiators that log in; nil: this gateway serves the target.
+	Redirect *login.Redirect
+	// Elsewhere are the IDs of the gateways that redirect initiators to another portal.
+	Elsewhere []uint64
+}
+
+// LUN puts a volume at a logical unit number.
+type LUN struct {
+	Number   uint16 // 0..sam.LUNMax
+	Volume   uint64 // a key of Config.Volumes
+	ReadOnly bool
+}
+
+// Access is the right of one initiator, or of any, to use a target.
+type Access struct {
+	Initiator string // iSCSI name, or AnyInitiator
+	// Auth is the required authentication of initiator and target. Its zero value requires none.
+	Auth login.Auth
+}
+
+// target is a Target prepared for lookups.
+type target struct {
+	name   string
+	alias  string
+	luns   []LUN
+	access map[string]login.Auth
+	moved  *login.Redirect
+	// elsewhere are the IDs of the gateways that redirect initiators to another portal.
+	elsewhere []uint64
+}
+
+// find returns the entry for an initiator.
+func (t *target) find(initiator string) (login.Auth, bool) {
+	if a, ok := t.access[initiator]; ok {
+		return a, true
+	}
+	a, ok := t.access[AnyInitiator]
+	return a, ok
+}
+
+// view is a Config prepared for lookups, immutable.
+type view struct {
+	portals  []Portal
+	gateways []Gateway
+	targets  map[string]*target
+	sorted   []*target // by name
+	volumes  map[uint64]lu.Config
+	// reservations are the first reservations of new logical units.
+	reservations map[uint64]*backend.Reservations
+}
+
+// newView checks c.
+func newView(c Config) (*view, error) {
+	s := &view{
+		portals:  append([]Portal(nil), c.Portals...),
+		gateways: append([]Gateway(nil), c.Gateways...),
+		targets:  make(map[string]*target, len(c.Targets)),
+		volumes:  maps.Clone(c.Volumes), reservations: c.Reservations,
+	}
+	for id, v := range c.Volumes {
+		if err := v.Validate(); err != nil {
+			return nil, fmt.Errorf("target: volume %d: %w", id, err)
+		}
+	}
+	for i := range c.Targets {
+		t, err := s.newTarget(&c.Targets[i])
+		if err != nil {
+			return nil, err
+		}
+		if s.targets[t.name] != nil {
+			return nil, fmt.Errorf("target: %s is listed twice", t.name)
+		}
+		s.targets[t.name] = t
+	}
+	s.sort()
+	return s, nil
+}
+
+func (v *view) newTarget(c *Target) (*target, error) {
+	name, ok := iscsiname.Fold(c.Name)
+	if !ok {
+		return nil, fmt.Errorf("target: %q is not an iSCSI name", c.Name)
+	}
+	if len(c.Alias) > login.MaxValueLen {
+		return nil, fmt.Errorf("target: the alias of %s has %d bytes, more than %d", name, len(c.Alias), login.MaxValueLen)
+	}
+	t := &target{
+		name: name, alias: c.Alias, moved: c.Redirect, elsewhere: c.Elsewhere, access: make(map[string]login.Auth, len(c.Access)),
+	}
+	seen := map[uint16]bool{}
+	for _, l := range c.LUNs {
+		if _, ok := v.volumes[l.Volume]; !ok {
+			return nil, fmt.Errorf("target: LUN %d of %s leads to volume %d, which is not exported", l.Number, name, l.Volume)
+		}
+		if l.Number > sam.LUNMax || seen[l.Number] {
+			return nil, fmt.Errorf("target: LUN %d of %s is mapped twice, or is more than %d", l.Number, name, sam.LUNMax)
+		}
+		seen[l.Number] = true
+		t.luns = append(t.luns, l)
+	}
+	for _, a := range c.Access {
+		initiator := a.Initiator
+		if initiator != AnyInitiator {
+			if initiator, ok = iscsiname.Fold(initiator); !ok {
+				return nil, fmt.Errorf("target: initiator %q of %s is not an iSCSI name", a.Initiator, name)
+			}
+		}
+		if _, dup := t.access[initiator]; dup {
+			return nil, fmt.Errorf("target: initiator %s is listed twice for %s", initiator, name)
+		}
+		t.access[initiator] = a.Auth
+	}
+	return t, nil
+}

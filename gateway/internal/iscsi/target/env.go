@@ -1,0 +1,163 @@
+package target
+
+import (
+	"bytes"
+	"fmt"
+	"slices"
+
+	"github.com/ashlar-storage/ashlar/gateway/internal/iscsi/login"
+	"github.com/ashlar-storage/ashlar/gateway/internal/iscsi/pdu"
+)
+
+// Port is the port at which a connection arrived.
+type Port struct {
+	Group      uint16 // target portal group tag
+	RelativeID uint16 // relative target port identifier, 1..65535
+}
+
+// Env is the environment of one login. It implements the part of login.Env about the exports and the session table.
+// The portal implements the part about failed authentications.
+type Env struct {
+	r        *Registry
+	port     Port
+	admitted *Session
+	joined   *Session
+}
+
+// NewEnv returns the environment of a login on a connection that arrived at port.
+func (r *Registry) NewEnv(port Port) *Env { return &Env{r: r, port: port} }
+
+// Admitted returns the session that the login made, or nil. It belongs to the caller, which ends it.
+func (e *Env) Admitted() *Session { return e.admitted }
+
+// Joined returns the existing session to which the login adds a connection, or nil. It belongs to its own owner.
+func (e *Env) Joined() *Session { return e.joined }
+
+// LookupTarget implements login.Env.
+func (e *Env) LookupTarget(initiator, name string) login.TargetInfo {
+	t := e.r.now.Load().targets[name]
+	if t == nil {
+		return login.TargetInfo{}
+	}
+	auth, ok := t.find(initiator)
+	if !ok {
+		return login.TargetInfo{Exists: true}
+	}
+	return login.TargetInfo{
+		Exists: true, Allowed: true, Redirect: t.moved, PortalGroupTag: e.port.Group, Alias: t.alias, Auth: auth,
+	}
+}
+
+// LookupDiscovery implements login.Env. An initiator may discover if it may use a target, and may give the proof of
+// any such target. The session will list the targets that accept this proof.
+func (e *Env) LookupDiscovery(initiator string) login.DiscoveryInfo {
+	var info login.DiscoveryInfo
+	for _, t := range e.r.now.Load().sorted {
+		auth, ok := t.find(initiator)
+		switch {
+		case !ok:
+			continue
+		case auth.Initiator == nil:
+			info.Open = true
+		case len(info.Auths) < login.MaxDiscoveryAuths && !slices.ContainsFunc(info.Auths, sameProof(auth)):
+			info.Auths = append(info.Auths, auth)
+		}
+		info.Allowed = true
+	}
+	return info
+}
+
+// sameProof compares the proofs that are required of the initiator.
+func sameProof(a login.Auth) func(login.Auth) bool {
+	return func(b login.Auth) bool {
+		return a.Initiator.User == b.Initiator.User && slices.EqualFunc(a.Initiator.Secrets, b.Initiator.Secrets,
+			func(x, y login.Secret) bool { return bytes.Equal(x, y) })
+	}
+}
+
+// Admit implements login.Env: it finds a place for the session in the table.
+func (e *Env) Admit(a login.Admission) (login.Grant, error) {
+	if a.TSIH != 0 {
+		return e.join(a)
+	}
+	s, err := e.r.add(a, e.port)
+	if err != nil {
+		return login.Grant{}, err
+	}
+	e.admitted = s
+	return login.Grant{TSIH: s.tsih}, nil
+}
+
+func refuse(status login.Status, format string, args ...any) error {
+	return &login.StatusError{Status: status, Detail: fmt.Sprintf(format, args...)}
+}
+
+// join finds the session to which a login adds a connection, or in which it reinstates one (RFC 7143 sections 6.3.3
+// and 6.3.4). The limit on connections is checked when the connection is added.
+func (e *Env) join(a login.Admission) (login.Grant, error) {
+	r := e.r
+	r.mu.Lock()
+	s := r.mu.sessions[a.TSIH]
+	r.mu.Unlock()
+	if s == nil || s.kind != a.Type || s.initiator != a.InitiatorName || s.target != a.TargetName || s.isid != a.ISID ||
+		s.port.Group != e.port.Group {
+		return login.Grant{}, refuse(login.StatusSessionDoesNotExist, "the initiator has no session with TSIH %d", a.TSIH)
+	}
+	control := s.control()
+	if control == nil {
+		return login.Grant{}, refuse(login.StatusSessionDoesNotExist, "the session with TSIH %d begins or ends: log in again", a.TSIH)
+	}
+	e.joined = s
+	g := login.Grant{TSIH: s.tsih}
+	g.ExpCmdSN, g.MaxCmdSN = control.Numbers()
+	return g, nil
+}
+
+// add makes a session. The new session replaces one of the same name in the table, and Replaced returns the old
+// one. Close the old session before the login is answered.
+func (r *Registry) add(a login.Admission, port Port) (*Session, error) {
+	s := &Session{
+		r: r, kind: a.Type, initiator: a.InitiatorName, target: a.TargetName, isid: a.ISID, port: port,
+		level: a.Params.ISCSIProtocolLevel, done: make(chan struct{}),
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if s.kind == login.SessionNormal {
+		if why := s.judge(r.now.Load()); why != nil { // the configuration changed since LookupTarget
+			return nil, refuse(login.StatusAuthorizationFailure, "%v", why)
+		}
+		s.replaced = r.mu.nexuses[s.nexusKey()]
+	}
+	room := 0
+	if s.replaced != nil {
+		room = 1
+	}
+	switch {
+	case len(r.mu.sessions) >= r.limits.Sessions+room:
+		return nil, refuse(login.StatusOutOfResources, "%d sessions", len(r.mu.sessions))
+	case r.mu.perInitiator[s.initiator] >= r.limits.SessionsPerInitiator+room:
+		return nil, refuse(login.StatusOutOfResources, "%d sessions of %s", r.mu.perInitiator[s.initiator], s.initiator)
+	}
+	tsih, ok := r.newTSIHLocked()
+	if !ok {
+		return nil, refuse(login.StatusOutOfResources, "no TSIH is free")
+	}
+	s.tsih = tsih
+	r.mu.sessions[tsih] = s
+	r.mu.perInitiator[s.initiator]++
+	if s.kind == login.SessionNormal {
+		r.mu.nexuses[s.nexusKey()] = s
+	}
+	return s, nil
+}
+
+// newTSIHLocked returns the next unused TSIH after the last one given.
+func (r *Registry) newTSIHLocked() (pdu.TSIH, bool) {
+	for range 1 << 16 {
+		r.mu.lastTSIH++
+		if _, used := r.mu.sessions[r.mu.lastTSIH]; r.mu.lastTSIH != 0 && !used {
+			return r.mu.lastTSIH, true
+		}
+	}
+	return 0, false
+}

@@ -1,0 +1,56 @@
+package target
+
+import (
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/ashlar-storage/ashlar/gateway/internal/iscsi/login"
+)
+
+// Lister lists the targets for one connection. It implements login.TargetLister.
+type Lister struct {
+	r     *Registry
+	host  string
+	group uint16
+}
+
+// At returns the Lister for a connection that arrived at host and belongs to the portal group group. host is an IP
+// address, IPv6 in brackets. A portal that listens on all addresses of its machine has no address to announce. This
+// gateway's own such portals are listed under host, and those of other gateways are left out.
+func (r *Registry) At(host string, group uint16) *Lister { return &Lister{r, host, group} }
+
+// Targets implements login.TargetLister.
+func (l *Lister) Targets(initiator, name string) []login.TargetRecord {
+	out := l.r.Targets(initiator, name)
+	for i := range out {
+		addresses := out[i].Addresses[:0]
+		for _, a := range out[i].Addresses {
+			if a = l.reachable(a); a != "" && !slices.Contains(addresses, a) {
+				addresses = append(addresses, a)
+			}
+		}
+		out[i].Addresses = addresses
+	}
+	return out
+}
+
+// reachable returns the form of an address ("host:port,group") for this connection, empty if it is to be left out.
+func (l *Lister) reachable(address string) string {
+	if zone := strings.IndexByte(address, '%'); zone >= 0 { // the zone of a link-local address is a name of this machine only
+		if end := strings.IndexByte(address[zone:], ']'); end > 0 {
+			address = address[:zone] + address[zone+end:]
+		}
+	}
+	for _, every := range []string{"0.0.0.0:", "[::]:", ":"} {
+		port, ok := strings.CutPrefix(address, every)
+		if !ok {
+			continue
+		}
+		if strings.HasSuffix(port, ","+strconv.Itoa(int(l.group))) {
+			return l.host + ":" + port
+		}
+		return ""
+	}
+	return address
+}

@@ -1,0 +1,290 @@
+package target
+
+import (
+	"cmp"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/ashlar-storage/ashlar/gateway/internal/iscsi/login"
+	"github.com/ashlar-storage/ashlar/gateway/internal/iscsi/pdu"
+	"github.com/ashlar-storage/ashlar/gateway/internal/scsi"
+	"github.com/ashlar-storage/ashlar/gateway/internal/scsi/backend"
+	"github.com/ashlar-storage/ashlar/gateway/internal/scsi/lu"
+	"github.com/ashlar-storage/ashlar/gateway/internal/scsi/sam"
+	"github.com/ashlar-storage/ashlar/gateway/internal/scsi/thirdparty"
+)
+
+// Backends opens the backends of volumes. Its methods return at once and do not call into this package. They are called
+// with the lock of the registry or of a session held.
+type Backends interface {
+	// Open returns an initiator's backend of a volume and counts one more use of it. The value stays the same as
+	// long as the backend is in use.
+	Open(volume uint64, initiator string) backend.Backend
+
+	// Release ends one use of a backend from Open. After the last one the initiator's sessions no longer reach the
+	// volume, and all their commands were cancelled.
+	Release(b backend.Backend)
+
+	// Abort raises the generation of (volume, initiator). It calls done when the initiator's cancelled commands
+	// there can no longer take effect. done is called once, on any goroutine, perhaps before Abort returns.
+	Abort(volume uint64, initiator string, done func())
+}
+
+// Limits bound the session table.
+type Limits struct {
+	Sessions             int // all sessions, discovery included, 1..65535
+	SessionsPerInitiator int // of one initiator name, at least 1
+}
+
+// Registry holds the exports of one gateway and the sessions that use them. Its methods may be called from any
+// goroutine.
+type Registry struct {
+	backends Backends
+	limits   Limits
+	copies   *thirdparty.Manager
+	now      atomic.Pointer[view]
+
+	mu struct {
+		sync.Mutex
+		units        map[uint64]*lu.Unit
+		maps         map[mapKey]*sharedMap
+		sessions     map[pdu.TSIH]*Session
+		nexuses      map[nexusKey]*Session
+		perInitiator map[string]int
+		lastTSIH     pdu.TSIH
+	}
+}
+
+// mapKey names a LUN map.
+type mapKey struct{ target, initiator string }
+
+// sharedMap is a LUN map and the number of sessions that use it. It counts as one use of the backend of each
+// mapping.
+type sharedMap struct {
+	luns *scsi.LUNMap
+	uses int
+}
+
+// New returns a registry that exports nothing yet.
+func New(backends Backends, limits Limits) *Registry {
+	r := &Registry{backends: backends, limits: limits, copies: thirdparty.New(time.Now, rand.Reader, thirdparty.CopiesMax)}
+	r.now.Store(&view{})
+	r.mu.units = map[uint64]*lu.Unit{}
+	r.mu.maps = map[mapKey]*sharedMap{}
+	r.mu.sessions = map[pdu.TSIH]*Session{}
+	r.mu.nexuses = map[nexusKey]*Session{}
+	r.mu.perInitiator = map[string]int{}
+	return r
+}
+
+func (v *view) sort() {
+	for _, t := range v.targets {
+		v.sorted = append(v.sorted, t)
+	}
+	slices.SortFunc(v.sorted, func(a, b *target) int { return cmp.Compare(a.name, b.name) })
+}
+
+// Reasons for which the registry closes sessions.
+var (
+	ErrReinstated = errors.New("target: the initiator logged in again")
+	ErrDenied     = errors.New("target: the initiator may not use the target any more")
+	ErrRemoved    = errors.New("target: the target was removed")
+	ErrReset      = errors.New("target: the target was reset")
+)
+
+// Apply replaces the exports with c. Logins see c from now on, and live sessions learn of the changes:
+//
+//   - New and lost LUNs cause the unit attention 3F/0E, and tasks on lost LUNs end.
+//   - Grown volumes cause 2A/09, rollbacks 28/00, and gateways that went or came 2A/06.
+//   - Sessions are closed if c does not have their target or does not allow their initiator.
+//
+// After an error nothing has changed, with one exception. An ErrShrink says that only the new size of a volume was
+// not applied. It is returned once for each new size.
+func (r *Registry) Apply(c Config) error {
+	next, err := newView(c)
+	if err != nil {
+		return err
+	}
+	var todo []func()
+	r.mu.Lock()
+	old := r.now.Load()
+	if err := r.updateUnitsLocked(old, next); err != nil {
+		r.mu.Unlock()
+		return err
+	}
+	shrunk := r.resizeLocked(old, next)
+	r.now.Store(next)
+	for key, m := range r.mu.maps {
+		todo = append(todo, r.remapLocked(key, m, next)...)
+	}
+	for _, s := range r.mu.sessions {
+		if why := s.judge(next); why != nil {
+			todo = append(todo, func() { s.Close(why) })
+		}
+	}
+	r.mu.Unlock()
+	for _, f := range todo {
+		f()
+	}
+	return shrunk
+}
+
+// ErrShrink says that the new size of a volume is smaller than its size in use.
+var ErrShrink = errors.New("target: a volume can not shrink")
+
+// updateUnitsLocked makes the logical units that are new in next or have changed properties.
+func (r *Registry) updateUnitsLocked(old, next *view) error {
+	made := map[uint64]*lu.Unit{}
+	for id, c := range next.volumes {
+		was, known := old.volumes[id]
+		was.Capacity, was.Content = c.Capacity, c.Content
+		if known && was == c {
+			continue
+		}
+		u, err := lu.New(c)
+		if err != nil {
+			return fmt.Errorf("target: volume %d: %w", id, err)
+		}
+		if now := next.reservations[id]; now != nil {
+			u.SetReservations(now)
+		}
+		made[id] = u
+	}
+	for id, u := range made {
+		r.mu.units[id] = u
+	}
+	for id := range r.mu.units {
+		if _, ok := next.volumes[id]; !ok {
+			delete(r.mu.units, id)
+		}
+	}
+	return nil
+}
+
+// resizeLocked applies new contents and capacities to the logical units.
+func (r *Registry) resizeLocked(old, next *view) error {
+	var errs []error
+	for id, c := range next.volumes {
+		if old.volumes[id].Content != c.Content {
+			r.mu.units[id].SetContent(c.Content, c.Capacity)
+		}
+		if old.volumes[id].Capacity == c.Capacity {
+			continue
+		}
+		set := r.mu.units[id].SetCapacity
+		if c.Capacity > old.volumes[id].Capacity {
+			// After a metadata restore the logical unit may still have a size that the metadata has lost. A resize replaces it.
+			set = r.mu.units[id].ForceCapacity
+		}
+		if err := set(c.Capacity); err != nil {
+			errs = append(errs, fmt.Errorf("%w: volume %d: %w", ErrShrink, id, err))
+		}
+	}
+	return errors.Join(errs...)
+}
+
+// remapLocked updates a LUN map to next. It returns the notifications for the sessions that use it, about lost LUNs
+// and about the change as such.
+func (r *Registry) remapLocked(key mapKey, m *sharedMap, next *view) []func() {
+	before := m.luns.Mappings()
+	if err := m.luns.Update(r.mappingsLocked(key, next)...); err != nil {
+		panic(fmt.Sprintf("target: checked LUNs do not fit: %v", err))
+	}
+	after := m.luns.Mappings()
+	now := map[uint16]*lu.Unit{}
+	for _, l := range after {
+		now[l.LUN] = l.Unit
+	}
+	var lost, kept []sam.LUN
+	for _, was := range before {
+		r.backends.Release(was.Backend)
+		if now[was.LUN] == was.Unit {
+			kept = append(kept, sam.FlatLUN(was.LUN))
+		} else {
+			lost = append(lost, sam.FlatLUN(was.LUN))
+		}
+	}
+	told := slices.Concat(kept, lost) // the initiator knows the first of them; if none was kept, a new one is named
+	if len(kept) == 0 && len(after) > 0 {
+		told = []sam.LUN{sam.FlatLUN(after[0].LUN)}
+	}
+	changed := len(lost) > 0 || len(after) > len(kept)
+	var todo []func()
+	for _, s := range r.mu.sessions {
+		if s.key() != key {
+			continue
+		}
+		for _, lun := range lost {
+			todo = append(todo, func() { s.removeUnit(lun) })
+		}
+		if changed {
+			todo = append(todo, func() { s.lunsChanged(told[0]) })
+		}
+	}
+	return todo
+}
+
+// mappingsLocked returns the LUNs of a target for an initiator, none if the initiator has no access. It opens their
+// backends.
+func (r *Registry) mappingsLocked(key mapKey, s *view) []scsi.Mapping {
+	t := s.targets[key.target]
+	if t == nil {
+		return nil
+	}
+	if _, ok := t.find(key.initiator); !ok {
+		return nil
+	}
+	out, groups := make([]scsi.Mapping, 0, len(t.luns)), s.groups(t, key.initiator)
+	for _, l := range t.luns {
+		out = append(out, scsi.Mapping{
+			LUN: l.Number, Unit: r.mu.units[l.Volume], Backend: r.backends.Open(l.Volume, key.initiator), ReadOnly: l.ReadOnly,
+			Groups: groups,
+		})
+	}
+	return out
+}
+
+// Targets implements login.TargetLister. It returns the target of that name, or all if name is empty, if initiator
+// may use them. Each has the portals of all gateways.
+func (r *Registry) Targets(initiator, name string) []login.TargetRecord {
+	s := r.now.Load()
+	var out []login.TargetRecord
+	for _, t := range s.sorted {
+		if name != "" && t.name != name {
+			continue
+		}
+		auth, ok := t.find(initiator)
+		if !ok {
+			continue
+		}
+		rec := login.TargetRecord{Name: t.name, Auth: auth}
+		for _, p := range s.portals {
+			rec.Addresses = append(rec.Addresses, fmt.Sprintf("%s,%d", p.Address, p.Group))
+		}
+		out = append(out, rec)
+	}
+	return out
+}
+
+// Unit returns the logical unit of a volume, or nil.
+func (r *Registry) Unit(volume uint64) *lu.Unit {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.mu.units[volume]
+}
+
+// Sessions returns the current sessions, in no order.
+func (r *Registry) Sessions() []*Session {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	out := make([]*Session, 0, len(r.mu.sessions))
+	for _, s := range r.mu.sessions {
+		out = append(out, s)
+	}
+	return out
+}

@@ -1,0 +1,294 @@
+package target
+
+import (
+	"fmt"
+	"sync"
+
+	"github.com/ashlar-storage/ashlar/gateway/internal/iscsi/login"
+	"github.com/ashlar-storage/ashlar/gateway/internal/iscsi/pdu"
+	"github.com/ashlar-storage/ashlar/gateway/internal/scsi"
+	"github.com/ashlar-storage/ashlar/gateway/internal/scsi/countdown"
+	"github.com/ashlar-storage/ashlar/gateway/internal/scsi/sam"
+	"github.com/ashlar-storage/ashlar/gateway/internal/scsi/sense"
+	"github.com/ashlar-storage/ashlar/gateway/internal/scsi/vpd"
+)
+
+// Control gives the registry access to the connections and tasks of a session. Its methods return at once and do
+// not call into this package.
+type Control interface {
+	// Close ends the session soon: tasks are aborted and fenced, connections closed. why is for the log.
+	Close(why error)
+	// AbortUnit aborts the session's tasks on lun, because another session reset the logical unit. The tasks are
+	// cancelled when it returns, and end soon. done is called once, on any goroutine, when their writes to other
+	// logical units can no longer take effect.
+	AbortUnit(lun sam.LUN, done func())
+	// RemoveUnit ends the session's tasks on lun soon, because it is no longer mapped.
+	RemoveUnit(lun sam.LUN)
+	// LUNsChanged tells the session that its initiator's set of LUNs has changed; lun is one of the new or of the
+	// old set.
+	LUNsChanged(lun sam.LUN)
+	// Numbers returns the session's ExpCmdSN and MaxCmdSN, for the login of a further connection. It may wait for
+	// the session's mutex, but not for a backend or a peer.
+	Numbers() (exp, last pdu.CmdSN)
+}
+
+// Session is a place in the session table, from the admission of a login to End. It implements session.Env.
+type Session struct {
+	r         *Registry
+	kind      login.SessionType
+	initiator string
+	target    string
+	isid      pdu.ISID
+	level     uint8 // iSCSIProtocolLevel
+	tsih      pdu.TSIH
+	port      Port
+	replaced  *Session
+	nexus     *scsi.Nexus
+	done      chan struct{}
+
+	mu struct {
+		sync.Mutex
+		control Control
+		closed  error // the reason, if Close came before Attach
+		ended   bool
+	}
+}
+
+// nexusKey is the name of an I_T nexus: initiator port and target port, RFC 7143 section 4.4.3.
+type nexusKey struct {
+	initiator string
+	isid      pdu.ISID
+	target    string
+	group     uint16
+}
+
+func (s *Session) nexusKey() nexusKey { return nexusKey{s.initiator, s.isid, s.target, s.port.Group} }
+func (s *Session) key() mapKey        { return mapKey{s.target, s.initiator} }
+
+// TSIH returns the session's handle.
+func (s *Session) TSIH() pdu.TSIH { return s.tsih }
+
+// Initiator returns the initiator's name.
+func (s *Session) Initiator() string { return s.initiator }
+
+// Target returns the target's name, empty for a discovery session.
+func (s *Session) Target() string { return s.target }
+
+// Discovery reports that the session is a discovery session.
+func (s *Session) Discovery() bool { return s.kind == login.SessionDiscovery }
+
+// Replaced returns the session that this one replaces, or nil. The caller closes the old session and waits for its
+// Done before it answers the login. So no write of the old session takes effect after one of the new session.
+func (s *Session) Replaced() *Session { return s.replaced }
+
+// Done is closed when the session has ended and none of its writes can take effect any more.
+func (s *Session) Done() <-chan struct{} { return s.done }
+
+// Attach joins the session to its logical units and gives the registry the Control to close it. It fails if the
+// session was closed already. A discovery session has no nexus.
+func (s *Session) Attach(control Control) (*scsi.Nexus, error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.mu.closed != nil {
+		return nil, s.mu.closed
+	}
+	s.mu.control = control
+	if s.Discovery() {
+		return nil, nil
+	}
+	attention := sense.AttentionPowerOn
+	if s.replaced != nil {
+		attention = sense.AttentionNexusLoss
+	}
+	s.nexus = scsi.NewNexus(scsi.NexusConfig{
+		InitiatorPort: fmt.Sprintf("%s,i,0x%v", s.initiator, s.isid),
+		InitiatorName: s.initiator,
+		Reservation:   s.reservationNexus(),
+		TargetPort: vpd.Port{
+			Name:       fmt.Sprintf("%s,t,0x%04x", s.target, s.port.Group),
+			RelativeID: s.port.RelativeID,
+			Group:      s.port.Group,
+			Protocol:   protocolISCSI,
+		},
+		Attention:      attention,
+		TaskManagement: s.taskManagement(),
+		Copies:         s.r.copies,
+		Aborted:        s.wasReset,
+	}, s.r.useMap(s.key()))
+	return s.nexus, nil
+}
+
+// taskManagement returns the task management functions that the session supports. These are the functions of RFC
+// 7143, and from iSCSIProtocolLevel 2 on also those of RFC 7144.
+func (s *Session) taskManagement() sam.TaskManagement {
+	m := sam.TaskAbort | sam.TaskAbortSet | sam.TaskClearSet | sam.TaskUnitReset | sam.TaskTargetReset
+	if s.level >= 2 {
+		m |= sam.TaskQuery | sam.TaskQuerySet | sam.TaskQueryAsync | sam.TaskNexusReset
+	}
+	return m
+}
+
+// protocolISCSI is the protocol identifier of iSCSI (SPC-4 table 444).
+const protocolISCSI = 5
+
+// useMap returns the LUN map of a target and an initiator, and counts one more use of it.
+func (r *Registry) useMap(key mapKey) *scsi.LUNMap {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	m := r.mu.maps[key]
+	if m == nil {
+		luns, err := scsi.NewLUNMap(r.mappingsLocked(key, r.now.Load())...)
+		if err != nil {
+			panic(fmt.Sprintf("target: checked LUNs do not fit: %v", err))
+		}
+		m = &sharedMap{luns: luns}
+		r.mu.maps[key] = m
+	}
+	m.uses++
+	return m.luns
+}
+
+// Close requests the end of the session for the reason why. It returns at once; see Done.
+func (s *Session) Close(why error) {
+	s.mu.Lock()
+	control := s.mu.control
+	if s.mu.closed == nil {
+		s.mu.closed = why
+	}
+	s.mu.Unlock()
+	if control != nil {
+		control.Close(why)
+	}
+}
+
+// End removes the session from the table. Call it once all tasks are aborted and their fences are done or given up,
+// or if the login failed. Further calls have no effect.
+func (s *Session) End() {
+	s.mu.Lock()
+	if s.mu.ended {
+		s.mu.Unlock()
+		return
+	}
+	s.mu.ended = true
+	s.mu.control = nil
+	nexus := s.nexus
+	s.mu.Unlock()
+	if nexus != nil {
+		nexus.Close()
+	}
+	r := s.r
+	r.mu.Lock()
+	delete(r.mu.sessions, s.tsih)
+	if r.mu.nexuses[s.nexusKey()] == s {
+		delete(r.mu.nexuses, s.nexusKey())
+	}
+	if r.mu.perInitiator[s.initiator]--; r.mu.perInitiator[s.initiator] == 0 {
+		delete(r.mu.perInitiator, s.initiator)
+	}
+	if m := r.mu.maps[s.key()]; nexus != nil && m != nil {
+		if m.uses--; m.uses == 0 {
+			delete(r.mu.maps, s.key())
+			for _, l := range m.luns.Mappings() {
+				r.backends.Release(l.Backend)
+			}
+		}
+	}
+	r.mu.Unlock()
+	close(s.done)
+}
+
+// judge returns the reason why the configuration c does not allow the session, or nil.
+func (s *Session) judge(c *view) error {
+	if s.Discovery() {
+		return nil
+	}
+	t := c.targets[s.target]
+	if t == nil {
+		return ErrRemoved
+	}
+	if _, ok := t.find(s.initiator); !ok {
+		return ErrDenied
+	}
+	return nil
+}
+
+// control returns the session's Control, or nil if it has none.
+func (s *Session) control() Control {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.mu.control
+}
+
+// removeUnit ends the tasks on lun.
+func (s *Session) removeUnit(lun sam.LUN) {
+	if c := s.control(); c != nil {
+		c.RemoveUnit(lun)
+	}
+}
+
+// lunsChanged reports a change of the LUN inventory to the session.
+func (s *Session) lunsChanged(lun sam.LUN) {
+	if c := s.control(); c != nil {
+		c.LUNsChanged(lun)
+	}
+}
+
+// wasReset is scsi.NexusConfig.Aborted: another nexus reset the logical unit. This session's commands in flight are
+// cancelled and then fenced, so that none takes effect after the reset was answered. The initiator repeats the
+// commands that it still wants, under the new generation.
+func (s *Session) wasReset(lun sam.LUN, done func()) {
+	one := countdown.After(2, done)
+	if c := s.control(); c != nil {
+		c.AbortUnit(lun, one)
+	} else {
+		one()
+	}
+	s.Abort(lun, one)
+}
+
+// volume returns the volume that is mapped at lun.
+func (s *Session) volume(lun sam.LUN) (uint64, bool) {
+	n, ok := lun.Number()
+	t := s.r.now.Load().targets[s.target]
+	if !ok || t == nil {
+		return 0, false
+	}
+	for _, l := range t.luns {
+		if l.Number == n {
+			return l.Volume, true
+		}
+	}
+	return 0, false
+}
+
+// Abort raises the fencing generation of the session's initiator on the volume at lun; done is as for Backends. An
+// unmapped LUN needs no fence: its removal has raised the volume's access generation.
+func (s *Session) Abort(lun sam.LUN, done func()) {
+	if v, ok := s.volume(lun); ok {
+		s.r.backends.Abort(v, s.initiator, done)
+	} else {
+		done()
+	}
+}
+
+// AbortAll is Abort for all logical units of the target.
+func (s *Session) AbortAll(done func()) {
+	var luns []LUN
+	if t := s.r.now.Load().targets[s.target]; t != nil {
+		luns = t.luns
+	}
+	one := countdown.After(len(luns)+1, done)
+	for _, l := range luns {
+		s.r.backends.Abort(l.Volume, s.initiator, one)
+	}
+	one()
+}
+
+// ColdReset closes the other sessions of the target.
+func (s *Session) ColdReset() {
+	for _, o := range s.r.Sessions() {
+		if o != s && o.target == s.target {
+			o.Close(ErrReset)
+		}
+	}
+}
