@@ -40,12 +40,12 @@ var table = []rule{
 
 	{from: "gateway/internal/iscsi/pdu", inside: none, only: "std", ban: noIO, why: "pdu is a codec"},
 	{
-		from: "gateway/internal/scsi", inside: []string{"gateway/internal/scsi/...", "storage/reservation"},
+		from: "gateway/internal/scsi", inside: []string{"gateway/internal/backend", "gateway/internal/scsi/...", "storage/reservation"},
 		only: "std", ban: noIO, why: "scsi never knows iSCSI",
 	},
 	{
 		from: "gateway/internal/scsi/...", except: []string{
-			"gateway/internal/scsi", "gateway/internal/scsi/attention", "gateway/internal/scsi/backend",
+			"gateway/internal/scsi", "gateway/internal/scsi/attention",
 			"gateway/internal/scsi/lu", "gateway/internal/scsi/thirdparty", "gateway/internal/scsi/unmaplist",
 		},
 		inside: []string{"storage/reservation", "gateway/internal/scsi/vpd"},
@@ -57,14 +57,14 @@ var table = []rule{
 	},
 	{from: "gateway/internal/scsi/unmaplist", inside: []string{"gateway/internal/scsi/sense"}, only: "std", ban: noIO, why: "a codec"},
 	{
-		from:   "gateway/internal/scsi/backend",
+		from:   "gateway/internal/backend",
 		inside: []string{"gateway/internal/scsi/sam", "gateway/internal/scsi/sanitize", "gateway/internal/scsi/sense", "storage/reservation"},
 		only:   "std", ban: noIO, why: "a Backend knows no command",
 	},
 	{
 		from: "gateway/internal/scsi/lu",
 		inside: []string{
-			"gateway/internal/scsi/attention", "gateway/internal/scsi/countdown", "gateway/internal/scsi/backend", "gateway/internal/scsi/mode",
+			"gateway/internal/scsi/attention", "gateway/internal/backend", "gateway/internal/scsi/mode",
 			"gateway/internal/scsi/sam",
 			"gateway/internal/scsi/sense", "gateway/internal/scsi/thirdparty", "gateway/internal/scsi/vpd", "storage/reservation",
 		},
@@ -73,7 +73,7 @@ var table = []rule{
 	{
 		from: "gateway/internal/scsi/thirdparty",
 		inside: []string{
-			"gateway/internal/scsi/countdown", "gateway/internal/scsi/odx", "gateway/internal/scsi/sense", "gateway/internal/scsi/xcopy",
+			"gateway/internal/backend", "gateway/internal/scsi/odx", "gateway/internal/scsi/sense", "gateway/internal/scsi/xcopy",
 		},
 		only: "std", ban: noIO, why: "the copy manager joins its codecs and knows no logical unit",
 	},

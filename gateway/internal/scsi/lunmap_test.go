@@ -5,7 +5,7 @@ import (
 	"sync"
 	"testing"
 
-	backend0 "github.com/ashlar-storage/ashlar/gateway/internal/scsi/backend"
+	"github.com/ashlar-storage/ashlar/gateway/internal/backend"
 	"github.com/ashlar-storage/ashlar/gateway/internal/scsi/lu"
 	"github.com/ashlar-storage/ashlar/gateway/internal/scsi/sam"
 	"github.com/ashlar-storage/ashlar/gateway/internal/scsi/sense"
@@ -64,7 +64,7 @@ func TestReportLUNs(t *testing.T) {
 	r := disk512(t)
 	wantBytes(t, r.good(cdbReportLUNs), "00000008 00000000 0000000000000000")
 	m := Mapping{Unit: r.unit, Backend: r.mem}
-	if unit, backend, ok := r.nexus.Unit(0); unit != r.unit || backend != backend0.Backend(r.mem) || !ok {
+	if unit, b, ok := r.nexus.Unit(0); unit != r.unit || b != backend.Backend(r.mem) || !ok {
 		t.Error("LUN 0 leads elsewhere")
 	}
 	if _, _, ok := r.nexus.Unit(sam.FlatLUN(1)); ok {

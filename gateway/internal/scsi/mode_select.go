@@ -3,7 +3,7 @@ package scsi
 import (
 	"context"
 
-	"github.com/ashlar-storage/ashlar/gateway/internal/scsi/backend"
+	"github.com/ashlar-storage/ashlar/gateway/internal/backend"
 	"github.com/ashlar-storage/ashlar/gateway/internal/scsi/mode"
 	"github.com/ashlar-storage/ashlar/gateway/internal/scsi/sense"
 	"github.com/ashlar-storage/ashlar/storage/reservation"

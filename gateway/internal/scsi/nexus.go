@@ -5,10 +5,9 @@ import (
 	"slices"
 	"sync/atomic"
 
+	"github.com/ashlar-storage/ashlar/gateway/internal/backend"
 	"github.com/ashlar-storage/ashlar/gateway/internal/scsi/alua"
-	"github.com/ashlar-storage/ashlar/gateway/internal/scsi/backend"
 	"github.com/ashlar-storage/ashlar/gateway/internal/scsi/conflict"
-	"github.com/ashlar-storage/ashlar/gateway/internal/scsi/countdown"
 	"github.com/ashlar-storage/ashlar/gateway/internal/scsi/lu"
 	"github.com/ashlar-storage/ashlar/gateway/internal/scsi/sam"
 	"github.com/ashlar-storage/ashlar/gateway/internal/scsi/sense"
@@ -145,7 +144,7 @@ func (n *Nexus) ResetTarget(done func()) {
 }
 
 func (n *Nexus) reset(all []*attachment, code sense.Code, done func()) {
-	one := countdown.After(2*len(all)+1, done)
+	one := backend.After(2*len(all)+1, done)
 	for _, a := range all {
 		a.unit.Reset(&n.peer, code, one)
 		a.tellReset(one)

@@ -3,7 +3,7 @@ package scsi
 import (
 	"context"
 
-	"github.com/ashlar-storage/ashlar/gateway/internal/scsi/backend"
+	"github.com/ashlar-storage/ashlar/gateway/internal/backend"
 )
 
 // orwrite16 is ORWRITE(16) (SBC-3 5.7): it sets each set bit of the data-out on the volume. Concurrent writes

@@ -6,7 +6,7 @@ import (
 	"math"
 	"math/bits"
 
-	"github.com/ashlar-storage/ashlar/gateway/internal/scsi/backend"
+	"github.com/ashlar-storage/ashlar/gateway/internal/backend"
 )
 
 // readCapacity10 is READ CAPACITY(10) (SBC-3 5.15): the last LBA, or FFFFFFFFh when it needs more than 32 bits, and

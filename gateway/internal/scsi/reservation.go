@@ -4,7 +4,7 @@ import (
 	"context"
 	"errors"
 
-	"github.com/ashlar-storage/ashlar/gateway/internal/scsi/backend"
+	"github.com/ashlar-storage/ashlar/gateway/internal/backend"
 	"github.com/ashlar-storage/ashlar/gateway/internal/scsi/conflict"
 	"github.com/ashlar-storage/ashlar/gateway/internal/scsi/sam"
 	"github.com/ashlar-storage/ashlar/gateway/internal/scsi/sense"

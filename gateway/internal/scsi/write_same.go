@@ -4,7 +4,7 @@ import (
 	"bytes"
 	"context"
 
-	"github.com/ashlar-storage/ashlar/gateway/internal/scsi/backend"
+	"github.com/ashlar-storage/ashlar/gateway/internal/backend"
 	"github.com/ashlar-storage/ashlar/gateway/internal/scsi/sense"
 )
 

@@ -7,10 +7,9 @@ import (
 	"fmt"
 	"sync"
 
+	"github.com/ashlar-storage/ashlar/gateway/internal/backend"
 	"github.com/ashlar-storage/ashlar/gateway/internal/iscsi/session"
 	"github.com/ashlar-storage/ashlar/gateway/internal/meter"
-	"github.com/ashlar-storage/ashlar/gateway/internal/scsi/backend"
-	"github.com/ashlar-storage/ashlar/gateway/internal/scsi/countdown"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 	"github.com/ashlar-storage/ashlar/storage/volume"
 )
@@ -184,7 +183,7 @@ func (b *volumeBackend) Fence(done func()) {
 	b.mu.Lock()
 	h := b.mu.handle
 	b.mu.Unlock()
-	one := countdown.After(2, done)
+	one := backend.After(2, done)
 	b.owner.reserver.inflight.Fence(b.backendKey, one)
 	if h == nil {
 		one()

@@ -5,7 +5,7 @@ import (
 	"errors"
 	"time"
 
-	"github.com/ashlar-storage/ashlar/gateway/internal/scsi/backend"
+	"github.com/ashlar-storage/ashlar/gateway/internal/backend"
 	"github.com/ashlar-storage/ashlar/gateway/internal/scsi/sanitize"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 	"github.com/ashlar-storage/ashlar/storage/reservation"

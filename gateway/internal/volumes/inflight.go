@@ -4,7 +4,7 @@ import (
 	"context"
 	"sync"
 
-	"github.com/ashlar-storage/ashlar/gateway/internal/scsi/countdown"
+	"github.com/ashlar-storage/ashlar/gateway/internal/backend"
 )
 
 // inflightChange is a change of reservations that a host has requested, and that may still take effect.
@@ -67,7 +67,7 @@ func (s *inflightChanges) Fence(of backendKey, done func()) {
 			ended = append(ended, w)
 		}
 	}
-	one := countdown.After(len(ended)+1, done)
+	one := backend.After(len(ended)+1, done)
 	for _, w := range ended {
 		w.waits = append(w.waits, one)
 	}

@@ -7,11 +7,11 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/ashlar-storage/ashlar/gateway/internal/backend"
 	"github.com/ashlar-storage/ashlar/gateway/internal/iscsi/login"
 	"github.com/ashlar-storage/ashlar/gateway/internal/iscsi/pdu"
 	"github.com/ashlar-storage/ashlar/gateway/internal/iscsi/session"
 	"github.com/ashlar-storage/ashlar/gateway/internal/iscsi/target"
-	"github.com/ashlar-storage/ashlar/gateway/internal/scsi/countdown"
 	"github.com/ashlar-storage/ashlar/gateway/internal/scsi/sam"
 	"go.uber.org/zap"
 )
@@ -180,7 +180,7 @@ func (r *runner) AbortUnit(lun sam.LUN, done func()) {
 	u, one := unitReset{lun, r.resets.Add(1)}, done
 	r.post(func() {
 		r.posted.aborts = append(r.posted.aborts, u)
-		one = countdown.After(len(r.posted.workers)+1, done)
+		one = backend.After(len(r.posted.workers)+1, done)
 		for w := range r.posted.workers {
 			w.interrupt(u, one)
 		}

@@ -13,9 +13,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/ashlar-storage/ashlar/gateway/internal/backend"
 	"github.com/ashlar-storage/ashlar/gateway/internal/iscsi/pdu"
 	"github.com/ashlar-storage/ashlar/gateway/internal/iscsi/target"
-	"github.com/ashlar-storage/ashlar/gateway/internal/scsi/backend"
 )
 
 // batch is a run of commands that are sent and answered in one go, without allocating anything.

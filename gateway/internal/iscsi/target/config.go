@@ -4,8 +4,8 @@ import (
 	"fmt"
 	"maps"
 
+	"github.com/ashlar-storage/ashlar/gateway/internal/backend"
 	"github.com/ashlar-storage/ashlar/gateway/internal/iscsi/login"
-	"github.com/ashlar-storage/ashlar/gateway/internal/scsi/backend"
 	"github.com/ashlar-storage/ashlar/gateway/internal/scsi/lu"
 	"github.com/ashlar-storage/ashlar/gateway/internal/scsi/sam"
 	"github.com/ashlar-storage/ashlar/storage/iscsiname"

@@ -1,7 +1,7 @@
 package target
 
 import (
-	"github.com/ashlar-storage/ashlar/gateway/internal/scsi/backend"
+	"github.com/ashlar-storage/ashlar/gateway/internal/backend"
 	"github.com/ashlar-storage/ashlar/storage/reservation"
 )
 

@@ -4,10 +4,10 @@ import (
 	"fmt"
 	"sync"
 
+	"github.com/ashlar-storage/ashlar/gateway/internal/backend"
 	"github.com/ashlar-storage/ashlar/gateway/internal/iscsi/login"
 	"github.com/ashlar-storage/ashlar/gateway/internal/iscsi/pdu"
 	"github.com/ashlar-storage/ashlar/gateway/internal/scsi"
-	"github.com/ashlar-storage/ashlar/gateway/internal/scsi/countdown"
 	"github.com/ashlar-storage/ashlar/gateway/internal/scsi/sam"
 	"github.com/ashlar-storage/ashlar/gateway/internal/scsi/sense"
 	"github.com/ashlar-storage/ashlar/gateway/internal/scsi/vpd"
@@ -237,7 +237,7 @@ func (s *Session) lunsChanged(lun sam.LUN) {
 // cancelled and then fenced, so that none takes effect after the reset was answered. The initiator repeats the
 // commands that it still wants, under the new generation.
 func (s *Session) wasReset(lun sam.LUN, done func()) {
-	one := countdown.After(2, done)
+	one := backend.After(2, done)
 	if c := s.control(); c != nil {
 		c.AbortUnit(lun, one)
 	} else {
@@ -277,7 +277,7 @@ func (s *Session) AbortAll(done func()) {
 	if t := s.r.now.Load().targets[s.target]; t != nil {
 		luns = t.luns
 	}
-	one := countdown.After(len(luns)+1, done)
+	one := backend.After(len(luns)+1, done)
 	for _, l := range luns {
 		s.r.backends.Abort(l.Volume, s.initiator, one)
 	}

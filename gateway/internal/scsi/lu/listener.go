@@ -1,8 +1,8 @@
 package lu
 
 import (
+	"github.com/ashlar-storage/ashlar/gateway/internal/backend"
 	"github.com/ashlar-storage/ashlar/gateway/internal/scsi/attention"
-	"github.com/ashlar-storage/ashlar/gateway/internal/scsi/countdown"
 	"github.com/ashlar-storage/ashlar/gateway/internal/scsi/sam"
 	"github.com/ashlar-storage/ashlar/gateway/internal/scsi/sense"
 	"github.com/ashlar-storage/ashlar/storage/reservation"
@@ -82,7 +82,7 @@ func (u *Unit) Reset(by *Peer, code sense.Code, done func()) {
 		}
 	}
 	u.mu.Unlock()
-	one := countdown.After(len(others)+1, done)
+	one := backend.After(len(others)+1, done)
 	u.Copies.Reset(one)
 	for _, l := range others {
 		l.aborted(one)

@@ -1,5 +1,4 @@
-// Package countdown tells when the last of several things has ended.
-package countdown
+package backend
 
 import "sync/atomic"
 
