@@ -46,7 +46,7 @@ var table = []rule{
 	{
 		from: "gateway/internal/scsi/...", except: []string{
 			"gateway/internal/scsi", "gateway/internal/scsi/attention",
-			"gateway/internal/scsi/lu", "gateway/internal/scsi/thirdparty", "gateway/internal/scsi/unmaplist",
+			"gateway/internal/scsi/lu", "gateway/internal/scsi/thirdparty",
 		},
 		inside: []string{"storage/reservation", "gateway/internal/scsi/vpd"},
 		only:   "std", ban: noIO, why: "a part of scsi stands alone",
@@ -55,7 +55,6 @@ var table = []rule{
 		from: "gateway/internal/scsi/attention", inside: []string{"gateway/internal/scsi/sense"},
 		only: "std", ban: noIO, why: "a queue of sense codes",
 	},
-	{from: "gateway/internal/scsi/unmaplist", inside: []string{"gateway/internal/scsi/sense"}, only: "std", ban: noIO, why: "a codec"},
 	{
 		from:   "gateway/internal/backend",
 		inside: []string{"gateway/internal/scsi/sam", "gateway/internal/scsi/sanitize", "gateway/internal/scsi/sense", "storage/reservation"},

@@ -6,7 +6,7 @@ import "github.com/ashlar-storage/ashlar/gateway/internal/scsi/sense"
 // REPORT LUNS is answered at LUN 0. REQUEST SENSE returns LOGICAL UNIT NOT SUPPORTED as data. All other commands
 // end with that sense code.
 func (n *Nexus) executeAbsent(c *Command) {
-	op, _ := allOperations.Find(c.CDB)
+	op, _ := allOperations.find(c.CDB)
 	if op == nil || len(c.CDB) < len(op.usage) || op.traits&ignoreUA == 0 {
 		c.check(sense.Data{Code: sense.LogicalUnitNotSupported}, false)
 		return

@@ -6,7 +6,6 @@ import (
 	"sync"
 
 	"github.com/ashlar-storage/ashlar/gateway/internal/backend"
-	"github.com/ashlar-storage/ashlar/gateway/internal/scsi/alua"
 	"github.com/ashlar-storage/ashlar/gateway/internal/scsi/lu"
 	"github.com/ashlar-storage/ashlar/gateway/internal/scsi/sam"
 )
@@ -19,7 +18,7 @@ type Mapping struct {
 	ReadOnly bool            // writes answer 07/27/00
 	// Groups are the target port groups that lead to the logical unit, also through other gateways, with their
 	// states, by tag. If there are none, the nexus' own group is active/optimized. Not changed afterwards.
-	Groups []alua.Group
+	Groups []PortGroup
 }
 
 // LUNMap holds the logical units of one target as one initiator sees them. All nexuses between the two share it.

@@ -6,8 +6,6 @@ import (
 	"sync/atomic"
 
 	"github.com/ashlar-storage/ashlar/gateway/internal/backend"
-	"github.com/ashlar-storage/ashlar/gateway/internal/scsi/alua"
-	"github.com/ashlar-storage/ashlar/gateway/internal/scsi/conflict"
 	"github.com/ashlar-storage/ashlar/gateway/internal/scsi/lu"
 	"github.com/ashlar-storage/ashlar/gateway/internal/scsi/sam"
 	"github.com/ashlar-storage/ashlar/gateway/internal/scsi/sense"
@@ -63,7 +61,7 @@ type view struct {
 type listener struct {
 	lu.Listener
 	nexus   *Nexus
-	permit  atomic.Pointer[conflict.Permit] // the nexus' rights under the reservations, as last judged
+	permit  atomic.Pointer[permit] // the nexus' rights under the reservations, as last judged
 	results thirdparty.Results
 }
 
@@ -72,7 +70,7 @@ type attachment struct {
 	*listener
 	blockDevice
 	readOnly bool
-	groups   []alua.Group
+	groups   []PortGroup
 	// sanitizer is the Backend, nil if the Backend is no Sanitizer.
 	sanitizer backend.Sanitizer
 }
@@ -205,7 +203,7 @@ func (n *Nexus) build(mappings []Mapping, old *view) *view {
 		a.sanitizer, _ = m.Backend.(backend.Sanitizer)
 		if len(a.groups) == 0 {
 			port := n.config.TargetPort
-			a.groups = []alua.Group{{Tag: port.Group, Port: port.RelativeID, State: alua.Optimized}}
+			a.groups = []PortGroup{{Tag: port.Group, Port: port.RelativeID, State: ActiveOptimized}}
 		}
 		if was := old.byLUN[m.LUN]; was != nil && was.unit == m.Unit {
 			a.listener = was.listener

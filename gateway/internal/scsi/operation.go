@@ -3,7 +3,6 @@ package scsi
 import (
 	"context"
 
-	"github.com/ashlar-storage/ashlar/gateway/internal/scsi/opcodes"
 	"github.com/ashlar-storage/ashlar/gateway/internal/scsi/sense"
 	"github.com/ashlar-storage/ashlar/storage/reservation"
 )
@@ -60,26 +59,6 @@ const serviceActionMask = 0x1F
 // controlNACA is the NACA bit of the CONTROL byte (SAM-5 5.2).
 const controlNACA = 0x04
 
-// operationList is a table of operations with its index. It is immutable.
-type operationList = opcodes.Index[operation]
-
-// newOperationList indexes all.
-func newOperationList(all []operation) *operationList {
-	return opcodes.NewIndex(all, (*operation).reported)
-}
-
-// reported returns the operation in the form of REPORT SUPPORTED OPERATION CODES.
-func (o *operation) reported() opcodes.Command {
-	return opcodes.Command{Usage: o.usage, Action: o.action, Timeout: o.timeout}
-}
-
-// badBit returns the first set bit of cdb that o does not support; ok is false if there is none. cdb is at least as
-// long as the operation's CDB.
-func (o *operation) badBit(cdb []byte) (field sense.Field, ok bool) {
-	at, bit, bad := o.reported().BadBit(cdb, o.ignored)
-	return sense.InCDB(at, bit), bad
-}
-
 // Direction is the direction of a command's data.
 type Direction byte
 
@@ -108,7 +87,7 @@ func Classify(cdb []byte) Class {
 	if len(cdb) == 0 {
 		return Class{}
 	}
-	o, _ := allOperations.Find(cdb)
+	o, _ := allOperations.find(cdb)
 	if o == nil {
 		return Class{}
 	}
@@ -127,7 +106,7 @@ func Name(cdb []byte) string {
 	if len(cdb) == 0 {
 		return ""
 	}
-	if o, _ := allOperations.Find(cdb); o != nil {
+	if o, _ := allOperations.find(cdb); o != nil {
 		return o.name
 	}
 	return ""
@@ -135,7 +114,7 @@ func Name(cdb []byte) string {
 
 // admit makes the checks that all commands share. It returns nil if a check ended the command.
 func (a *attachment) admit(c *Command) *operation {
-	op, known := allOperations.Find(c.CDB)
+	op, known := allOperations.find(c.CDB)
 	switch {
 	case op == nil && known: // SPC-4 4.2.5.2: a service action that is not supported
 		c.refuse(sense.InvalidFieldInCDB, sense.InCDB(1, 4))

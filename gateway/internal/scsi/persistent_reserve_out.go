@@ -2,10 +2,10 @@ package scsi
 
 import (
 	"context"
+	"encoding/binary"
 	"errors"
 
 	"github.com/ashlar-storage/ashlar/gateway/internal/backend"
-	"github.com/ashlar-storage/ashlar/gateway/internal/scsi/prwire"
 	"github.com/ashlar-storage/ashlar/gateway/internal/scsi/sam"
 	"github.com/ashlar-storage/ashlar/gateway/internal/scsi/sense"
 	"github.com/ashlar-storage/ashlar/storage/reservation"
@@ -22,7 +22,7 @@ func persistentReserveOut(ctx context.Context, a *attachment, c *Command) {
 	length := c.u32(5)
 	c.Transfer = uint64(length)
 	switch {
-	case length < prwire.OutLength || uint64(length) > uint64(prwire.OutMax):
+	case length < prOutLength || uint64(length) > uint64(prOutMax):
 		c.fail(sense.Data{Code: sense.ParameterListLengthError})
 		return
 	case uint64(len(c.DataOut)) < uint64(length):
@@ -33,7 +33,7 @@ func persistentReserveOut(ctx context.Context, a *attachment, c *Command) {
 		Nexus: a.nexus.config.Reservation, Action: reservation.Action(c.CDB[1] & serviceActionMask),
 		Scope: c.CDB[2] >> 4, Type: reservation.Type(c.CDB[2] & 0x0F),
 	}
-	if err := prwire.ParseOut(c.DataOut[:length], r); err != nil {
+	if err := parsePROut(c.DataOut[:length], r); err != nil {
 		c.fail(sense.Data{Code: parameterError(err)})
 		return
 	}
@@ -43,9 +43,9 @@ func persistentReserveOut(ctx context.Context, a *attachment, c *Command) {
 // parameterError returns the sense code for an error of package prwire.
 func parameterError(err error) sense.Code {
 	switch {
-	case errors.Is(err, prwire.ErrLength):
+	case errors.Is(err, errPROutLength):
 		return sense.ParameterListLengthError
-	case errors.Is(err, prwire.ErrMany):
+	case errors.Is(err, errTooManyTransportIDs):
 		return sense.InsufficientRegistrations
 	}
 	return sense.InvalidFieldInParameters
@@ -73,4 +73,103 @@ func (a *attachment) reserve(ctx context.Context, c *Command, reserver backend.R
 	default:
 		c.fail(sense.Data{Code: sense.InternalTargetFailure})
 	}
+}
+
+// Package prwire is the wire format of PERSISTENT RESERVE IN and OUT (SPC-4 6.15, 6.16) and of the TransportIDs of iSCSI
+// (SPC-4 7.6.4.6). It is only a codec: package storage/reservation gives the fields their meaning.
+//
+// The parameter list of PERSISTENT RESERVE OUT, but for REGISTER AND MOVE:
+//
+//	0  RESERVATION KEY(8) | 8  SERVICE ACTION RESERVATION KEY(8) | 16 obsolete(4)
+//	20 SPEC_I_PT(3) ALL_TG_PT(2) APTPL(0) | 21 reserved | 22 obsolete(2)
+//	24 LENGTH(4) | 28 TransportIDs                         with SPEC_I_PT only
+//
+// and that of REGISTER AND MOVE:
+//
+//	0  RESERVATION KEY(8) | 8  SERVICE ACTION RESERVATION KEY(8) | 16 reserved
+//	17 UNREG(1) APTPL(0) | 18 RELATIVE TARGET PORT IDENTIFIER(2) | 20 LENGTH(4) | 24 TransportID
+//
+// A TransportID of iSCSI, padded with zeroes to a multiple of 4 and of at least 24 bytes:
+//
+//	0  FORMAT(7..6) PROTOCOL IDENTIFIER(3..0) = 5 | 1 reserved | 2 ADDITIONAL LENGTH(2) | 4 name 00 …
+//
+// where name is that of an initiator device (format 00b) or of a port: "NAME,i,0x" and 12 hexadecimal digits (format 01b).
+//
+// Data from an initiator is bounded before it is parsed: a name by nameMax, a list by TransportIDsMax, and each by
+// the received bytes.
+
+// Limits of a parameter list.
+const (
+	// prOutLength is the length of a parameter list without TransportIDs, in bytes.
+	prOutLength = 24
+	// transportIDsMax bounds the TransportIDs of one list.
+	transportIDsMax = 64
+	// prOutMax is the longest accepted parameter list, in bytes.
+	prOutMax = prOutLength + 4 + transportIDsMax*(transportHeader+additionalMax)
+)
+
+// Errors of a parameter list, with their sense codes.
+var (
+	errPROutLength         = errors.New("prwire: parameter list length")           // 05/1A/00
+	errPROutField          = errors.New("prwire: field of the parameter list")     // 05/26/00
+	errTooManyTransportIDs = errors.New("prwire: too many TransportIDs in a list") // 05/55/04
+)
+
+// parsePROut takes the parameter list of PERSISTENT RESERVE OUT into r, which has Nexus, Action, Scope and Type. p is exactly
+// as long as the CDB says, and borrowed.
+func parsePROut(p []byte, r *reservation.Request) error {
+	if len(p) < prOutLength || len(p) > prOutMax {
+		return errPROutLength
+	}
+	r.Key = reservation.Key(binary.BigEndian.Uint64(p))
+	r.ServiceKey = reservation.Key(binary.BigEndian.Uint64(p[8:]))
+	if r.Action == reservation.RegisterAndMove {
+		return parseRegisterAndMove(p, r)
+	}
+	r.SpecIPT, r.AllPorts, r.APTPL = p[20]&0x08 != 0, p[20]&0x04 != 0, p[20]&0x01 != 0
+	if r.SpecIPT && r.Action == reservation.Register {
+		return parseInitiators(p, r)
+	}
+	if len(p) != prOutLength {
+		return errPROutLength
+	}
+	return nil
+}
+
+// parseInitiators takes the TransportIDs of SPEC_I_PT.
+func parseInitiators(p []byte, r *reservation.Request) error {
+	if len(p) < prOutLength+4 || uint64(binary.BigEndian.Uint32(p[prOutLength:])) != uint64(len(p)-prOutLength-4) {
+		return errPROutLength
+	}
+	for rest := p[prOutLength+4:]; len(rest) > 0; {
+		n, length, ok := parseTransportID(rest)
+		switch {
+		case !ok:
+			return errPROutField
+		case len(r.Initiators) == transportIDsMax:
+			return errTooManyTransportIDs
+		}
+		n.Port = r.Nexus.Port
+		r.Initiators = append(r.Initiators, n)
+		rest = rest[length:]
+	}
+	return nil
+}
+
+// parseRegisterAndMove decodes the fields that only REGISTER AND MOVE has.
+func parseRegisterAndMove(p []byte, r *reservation.Request) error {
+	r.Unregister, r.APTPL = p[17]&0x02 != 0, p[17]&0x01 != 0
+	if uint64(binary.BigEndian.Uint32(p[20:])) != uint64(len(p)-prOutLength) {
+		return errPROutLength
+	}
+	n, length, ok := parseTransportID(p[prOutLength:])
+	if !ok || length != len(p)-prOutLength || n.AnyISID {
+		return errPROutField
+	}
+	n.Port = binary.BigEndian.Uint16(p[18:])
+	if n.Port == 0 {
+		return errPROutField
+	}
+	r.Destination = n
+	return nil
 }

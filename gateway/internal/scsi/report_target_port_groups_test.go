@@ -1,11 +1,13 @@
 package scsi
 
 import (
+	"bytes"
+	"encoding/hex"
 	"fmt"
+	"strings"
 	"testing"
 
 	"github.com/ashlar-storage/ashlar/gateway/internal/backend"
-	"github.com/ashlar-storage/ashlar/gateway/internal/scsi/alua"
 	"github.com/ashlar-storage/ashlar/gateway/internal/scsi/sam"
 	"github.com/ashlar-storage/ashlar/gateway/internal/scsi/sense"
 	"github.com/ashlar-storage/ashlar/storage/reservation"
@@ -37,7 +39,7 @@ func TestReportTargetPortGroups(t *testing.T) {
 	r.sense(sense.InvalidOperationCode, "A4 0A 00000000 00000000 00 00") // SET TARGET PORT GROUPS
 
 	many := newRig(t, testConfig(64, 512), func(m *Mapping) {
-		m.Groups = []alua.Group{{Tag: 1, Port: 1, State: alua.Unavailable}, {Tag: 0x0304, Port: 0x0102, State: alua.NonOptimized}, {Tag: 0x0305, Port: 0x0103}}
+		m.Groups = []PortGroup{{Tag: 1, Port: 1, State: Unavailable}, {Tag: 0x0304, Port: 0x0102, State: ActiveNonOptimized}, {Tag: 0x0305, Port: 0x0103}}
 	})
 	wantBytes(t, many.good(cdbPortGroups), `00000024
 		03 0B 0001 00 00 00 01 0000 0001
@@ -56,7 +58,7 @@ func TestReportManyTargetPortGroups(t *testing.T) {
 	const groups = 1000
 	r := newRig(t, testConfig(64, 512), func(m *Mapping) {
 		for i := range uint16(groups) {
-			m.Groups = append(m.Groups, alua.Group{Tag: i + 1, Port: i + 1, State: alua.NonOptimized})
+			m.Groups = append(m.Groups, PortGroup{Tag: i + 1, Port: i + 1, State: ActiveNonOptimized})
 		}
 	})
 	if p := r.good("A3 2A 00000000 0000FFFF 00 00"); len(p) != 8+12*groups {
@@ -88,18 +90,20 @@ func TestPortGroupsChange(t *testing.T) {
 	other := r.login(sense.NoSense)
 	defer other.Close()
 	m := Mapping{Unit: r.unit, Backend: r.mem}
-	own := alua.Group{Tag: testPort.Group, Port: testPort.RelativeID}
-	second := func(s alua.State) []alua.Group { return []alua.Group{own, {Tag: 0x0305, Port: 0x0103, State: s}} }
+	own := PortGroup{Tag: testPort.Group, Port: testPort.RelativeID}
+	second := func(s AccessState) []PortGroup {
+		return []PortGroup{own, {Tag: 0x0305, Port: 0x0103, State: s}}
+	}
 	for _, step := range []struct {
 		name   string
-		groups []alua.Group
+		groups []PortGroup
 		want   []sense.Code
 	}{
-		{"the same, said aloud", []alua.Group{own}, nil},
-		{"one more", second(alua.NonOptimized), []sense.Code{sense.AttentionAccessChanged, sense.AttentionInquiryChanged}},
-		{"nothing", second(alua.NonOptimized), nil},
-		{"down", second(alua.Unavailable), []sense.Code{sense.AttentionAccessChanged}},
-		{"up", second(alua.NonOptimized), []sense.Code{sense.AttentionAccessChanged}},
+		{"the same, said aloud", []PortGroup{own}, nil},
+		{"one more", second(ActiveNonOptimized), []sense.Code{sense.AttentionAccessChanged, sense.AttentionInquiryChanged}},
+		{"nothing", second(ActiveNonOptimized), nil},
+		{"down", second(Unavailable), []sense.Code{sense.AttentionAccessChanged}},
+		{"up", second(ActiveNonOptimized), []sense.Code{sense.AttentionAccessChanged}},
 		{"gone", nil, []sense.Code{sense.AttentionAccessChanged, sense.AttentionInquiryChanged}},
 	} {
 		m.Groups = step.groups
@@ -116,7 +120,7 @@ func TestPortGroupsChange(t *testing.T) {
 		}
 	}
 	// Changes that come together are told together.
-	for _, s := range []alua.State{alua.NonOptimized, alua.Unavailable, alua.NonOptimized, alua.Unavailable} {
+	for _, s := range []AccessState{ActiveNonOptimized, Unavailable, ActiveNonOptimized, Unavailable} {
 		m.Groups = second(s)
 		if err := r.luns.Update(m); err != nil {
 			t.Fatal(err)
@@ -125,4 +129,34 @@ func TestPortGroupsChange(t *testing.T) {
 	r.sense(sense.AttentionAccessChanged, cdbTestUnitReady)
 	r.sense(sense.AttentionInquiryChanged, cdbTestUnitReady)
 	r.good(cdbTestUnitReady)
+}
+
+func TestAppendPortGroups(t *testing.T) {
+	for _, test := range []struct {
+		name   string
+		groups []PortGroup
+		format byte
+		want   string
+	}{
+		{"none", nil, portGroupsLengthOnly, "00000000"},
+		{"one", []PortGroup{{Tag: 0x0102, Port: 0x0304}}, portGroupsLengthOnly, "0000000C 00 0B 0102 00 00 00 01 0000 0304"},
+		{"extended, one", []PortGroup{{Tag: 1, Port: 1, State: ActiveOptimized}}, portGroupsExtended, "00000010 10 0A 0000 00 0B 0001 00 00 00 01 0000 0001"},
+		{
+			"extended, all states",
+			[]PortGroup{{1, 1, ActiveNonOptimized}, {2, 2, ActiveOptimized}, {0xFFFF, 0xFFFE, Unavailable}},
+			portGroupsExtended,
+			`00000028 10 0A 0000
+			01 0B 0001 00 00 00 01 0000 0001
+			00 0B 0002 00 00 00 01 0000 0002
+			03 0B FFFF 00 00 00 01 0000 FFFE`,
+		},
+	} {
+		t.Run(test.name, func(t *testing.T) {
+			want, err := hex.DecodeString(strings.NewReplacer(" ", "", "\n", "", "\t", "").Replace(test.want))
+			got := appendPortGroups([]byte{9}, test.groups, test.format)
+			if err != nil || got[0] != 9 || !bytes.Equal(got[1:], want) {
+				t.Errorf("got  % X\nwant % X (%v)", got[1:], want, err)
+			}
+		})
+	}
 }

@@ -5,7 +5,6 @@ import (
 	"errors"
 
 	"github.com/ashlar-storage/ashlar/gateway/internal/backend"
-	"github.com/ashlar-storage/ashlar/gateway/internal/scsi/conflict"
 	"github.com/ashlar-storage/ashlar/gateway/internal/scsi/sam"
 	"github.com/ashlar-storage/ashlar/gateway/internal/scsi/sense"
 	"github.com/ashlar-storage/ashlar/storage/reservation"
@@ -16,7 +15,7 @@ var ErrReset = errors.New("scsi: the logical unit was reset through another proc
 
 // permits judges a command by the known reservations, and returns them as seen; nil before SetReservations.
 func (a *attachment) permits(op *operation, c *Command) (seen *backend.Reservations, ok bool) {
-	return a.allows(conflict.Class(c.CDB, op.traits&writes != 0))
+	return a.allows(reservationClass(c.CDB, op.traits&writes != 0))
 }
 
 // allows judges commands of a class.
@@ -26,11 +25,11 @@ func (a *attachment) allows(class reservation.Class) (seen *backend.Reservations
 		return seen, true
 	}
 	p := a.permit.Load()
-	if p == nil || p.Of != seen.State {
-		p = conflict.NewPermit(seen.State, a.nexus.config.Reservation)
+	if p == nil || p.state != seen.State {
+		p = newPermit(seen.State, a.nexus.config.Reservation)
 		a.permit.Store(p)
 	}
-	return seen, p.Allows(class)
+	return seen, p.allows(class)
 }
 
 // current returns the attachment with its current mapping, nil if its LUN is gone or has another logical unit.

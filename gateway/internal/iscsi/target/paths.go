@@ -4,7 +4,7 @@ import (
 	"hash/fnv"
 	"slices"
 
-	"github.com/ashlar-storage/ashlar/gateway/internal/scsi/alua"
+	"github.com/ashlar-storage/ashlar/gateway/internal/scsi"
 )
 
 // Gateway is one gateway of the cluster as a path of hosts.
@@ -25,25 +25,25 @@ type Gateway struct {
 // The gateway is chosen by rendezvous hashing of the initiator's name. So hosts spread over the gateways, and all
 // gateways give the same answer. When a gateway fails or returns, only its own hosts move. A gateway that redirects
 // the initiators of the target is chosen only if all gateways do.
-func (v *view) groups(t *target, initiator string) []alua.Group {
-	out := make([]alua.Group, len(v.gateways))
+func (v *view) groups(t *target, initiator string) []scsi.PortGroup {
+	out := make([]scsi.PortGroup, len(v.gateways))
 	host := fnv.New64a()
 	_, _ = host.Write([]byte(initiator)) // never fails
 	name := host.Sum64()
 	best, most, bestServes := -1, uint64(0), false
 	for i, g := range v.gateways {
-		out[i] = alua.Group{Tag: g.Port.Group, Port: g.Port.RelativeID, State: alua.Unavailable}
+		out[i] = scsi.PortGroup{Tag: g.Port.Group, Port: g.Port.RelativeID, State: scsi.Unavailable}
 		if !g.Up {
 			continue
 		}
-		out[i].State = alua.NonOptimized
+		out[i].State = scsi.ActiveNonOptimized
 		w, serves := weight(name, g.ID), !slices.Contains(t.elsewhere, g.ID)
 		if best < 0 || serves && !bestServes || serves == bestServes && w > most {
 			best, most, bestServes = i, w, serves
 		}
 	}
 	if best >= 0 {
-		out[best].State = alua.Optimized
+		out[best].State = scsi.ActiveOptimized
 	}
 	return out
 }

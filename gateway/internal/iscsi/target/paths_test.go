@@ -5,7 +5,6 @@ import (
 	"testing"
 
 	"github.com/ashlar-storage/ashlar/gateway/internal/scsi"
-	"github.com/ashlar-storage/ashlar/gateway/internal/scsi/alua"
 	"github.com/ashlar-storage/ashlar/gateway/internal/scsi/sam"
 	"github.com/ashlar-storage/ashlar/gateway/internal/scsi/sense"
 )
@@ -25,12 +24,12 @@ func optimized(t *testing.T, s *view, tg *target, initiator string) int {
 	found := -1
 	for i, g := range s.groups(tg, initiator) {
 		gw := s.gateways[i]
-		want := alua.NonOptimized
+		want := scsi.ActiveNonOptimized
 		switch {
 		case !gw.Up:
-			want = alua.Unavailable
-		case g.State == alua.Optimized && found < 0:
-			found, want = i, alua.Optimized
+			want = scsi.Unavailable
+		case g.State == scsi.ActiveOptimized && found < 0:
+			found, want = i, scsi.ActiveOptimized
 		}
 		if g.State != want || g.Tag != gw.Port.Group || g.Port != gw.Port.RelativeID {
 			t.Fatalf("gateway %d: %+v, want state %d", gw.ID, g, want)
@@ -118,21 +117,21 @@ func TestPathsOfSessions(t *testing.T) {
 		return cmd
 	}
 	ready := func() sense.Code { return do(0, 0, 0, 0, 0, 0).SenseCode() }
-	states := func() [2]alua.Group {
+	states := func() [2]scsi.PortGroup {
 		t.Helper()
 		d := do(0xA3, 0x0A, 0, 0, 0, 0, 0, 0, 0x10, 0, 0, 0).DataIn
 		if len(d) != 4+2*12 {
 			t.Fatalf("% X", d)
 		}
-		var out [2]alua.Group
+		var out [2]scsi.PortGroup
 		for i := range out {
 			g := d[4+12*i:]
-			out[i] = alua.Group{Tag: uint16(g[3]), Port: uint16(g[11])}
+			out[i] = scsi.PortGroup{Tag: uint16(g[3]), Port: uint16(g[11])}
 			switch g[0] {
 			case 1:
-				out[i].State = alua.NonOptimized
+				out[i].State = scsi.ActiveNonOptimized
 			case 3:
-				out[i].State = alua.Unavailable
+				out[i].State = scsi.Unavailable
 			}
 		}
 		return out
@@ -157,7 +156,7 @@ func TestPathsOfSessions(t *testing.T) {
 	if code := ready(); code != sense.AttentionAccessChanged {
 		t.Fatal(code)
 	}
-	if now := states(); now[0].State != alua.Optimized || now[1].State != alua.Unavailable {
+	if now := states(); now[0].State != scsi.ActiveOptimized || now[1].State != scsi.Unavailable {
 		t.Fatalf("%+v", now)
 	}
 	if err := r.Apply(c); err != nil || ready() != sense.AttentionAccessChanged || ready() != sense.NoSense {

@@ -1,4 +1,4 @@
-package conflict
+package scsi
 
 import (
 	"testing"
@@ -6,7 +6,7 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/reservation"
 )
 
-func TestClass(t *testing.T) {
+func TestReservationClass(t *testing.T) {
 	for _, c := range []struct {
 		name   string
 		cdb    []byte
@@ -31,7 +31,7 @@ func TestClass(t *testing.T) {
 		{"READ(10)", make10(0x28), false, reservation.Read},
 		{"WRITE(10)", make10(0x2A), true, reservation.Write},
 	} {
-		if got := Class(c.cdb, c.writes); got != c.want {
+		if got := reservationClass(c.cdb, c.writes); got != c.want {
 			t.Errorf("%s: class %d, want %d", c.name, got, c.want)
 		}
 	}
@@ -43,7 +43,7 @@ func TestPermit(t *testing.T) {
 	a, b := reservation.Nexus{Initiator: "iqn.a", Port: 1}, reservation.Nexus{Initiator: "iqn.b", Port: 1}
 	s := &reservation.State{Type: reservation.WriteExclusive, Holder: a, Registrations: []reservation.Registration{{Nexus: a, Key: 1}}}
 	for c := reservation.Read; c <= reservation.Free; c++ {
-		if !NewPermit(s, a).Allows(c) || NewPermit(s, b).Allows(c) != (c != reservation.Write) {
+		if !newPermit(s, a).allows(c) || newPermit(s, b).allows(c) != (c != reservation.Write) {
 			t.Errorf("class %d", c)
 		}
 	}

@@ -1,3 +1,7 @@
+package scsi
+
+import "github.com/ashlar-storage/ashlar/storage/reservation"
+
 // Package conflict classifies commands for reservations. It follows the tables of conflicts in SPC-4 (table 65) and
 // SBC-3 (table 13), by operation code and service action.
 //
@@ -7,13 +11,10 @@
 //	Query      +                    +                           +
 //	Read       +                    conflict                    +
 //	Write      conflict             conflict                    +
-package conflict
 
-import "github.com/ashlar-storage/ashlar/storage/reservation"
-
-// Class returns the class of a supported command with a complete CDB. A command outside the lists is Write if it
+// reservationClass returns the class of a supported command with a complete CDB. A command outside the lists is Write if it
 // writes to the volume, else Read.
-func Class(cdb []byte, writes bool) reservation.Class {
+func reservationClass(cdb []byte, writes bool) reservation.Class {
 	action := cdb[1] & 0x1F
 	switch cdb[0] {
 	case 0x03, 0x12, 0x25, 0x4D, 0xA0: // REQUEST SENSE, INQUIRY, READ CAPACITY(10), LOG SENSE, REPORT LUNS
@@ -53,20 +54,20 @@ func Class(cdb []byte, writes bool) reservation.Class {
 	return reservation.Read
 }
 
-// Permit holds the rights of one nexus under a reservation state. Immutable.
-type Permit struct {
-	Of      *reservation.State
+// permit holds the rights of one nexus under a reservation state. Immutable.
+type permit struct {
+	state   *reservation.State
 	allowed [reservation.Free + 1]bool
 }
 
-// NewPermit returns the rights of the nexus n under s.
-func NewPermit(s *reservation.State, n reservation.Nexus) *Permit {
-	p := &Permit{Of: s}
+// newPermit returns the rights of the nexus n under s.
+func newPermit(s *reservation.State, n reservation.Nexus) *permit {
+	p := &permit{state: s}
 	for c := range p.allowed {
 		p.allowed[c] = s.Allows(n, reservation.Class(c))
 	}
 	return p
 }
 
-// Allows reports whether the nexus may execute commands of a class.
-func (p *Permit) Allows(c reservation.Class) bool { return p.allowed[c] }
+// allows reports whether the nexus may execute commands of a class.
+func (p *permit) allows(c reservation.Class) bool { return p.allowed[c] }

@@ -1,4 +1,4 @@
-package prwire
+package scsi
 
 import (
 	"bytes"
@@ -18,16 +18,16 @@ const (
 	formatPort = 0x40
 	// transportHeader is the length of the fields before the name, additionalMin the least ADDITIONAL LENGTH.
 	transportHeader, additionalMin = 4, 20
-	// nameMax is the longest iSCSI name, in bytes (RFC 7143 section 4.2.7.2).
-	nameMax = 223
+	// iscsiNameMax is the longest iSCSI name, in bytes (RFC 7143 section 4.2.7.2).
+	iscsiNameMax = 223
 	// isidMark stands between the name and the ISID of a port.
 	isidMark = ",i,0x"
 	// additionalMax is the longest ADDITIONAL LENGTH: a port's name with its zero, padded.
-	additionalMax = (nameMax + len(isidMark) + 12 + 1 + 3) &^ 3
+	additionalMax = (iscsiNameMax + len(isidMark) + 12 + 1 + 3) &^ 3
 )
 
-// AppendTransportID appends the TransportID of n's initiator port, or of its initiator device if n is for any port of it.
-func AppendTransportID(p []byte, n reservation.Nexus) []byte {
+// appendTransportID appends the TransportID of n's initiator port, or of its initiator device if n is for any port of it.
+func appendTransportID(p []byte, n reservation.Nexus) []byte {
 	start := len(p)
 	format := byte(formatPort)
 	if n.AnyISID {
@@ -78,12 +78,12 @@ func parseTransportID(p []byte) (n reservation.Nexus, length int, ok bool) {
 		return n, 0, false
 	}
 	n.Initiator = strings.ToLower(name)
-	return n, length, utf8.ValidString(name) && properName(n.Initiator)
+	return n, length, utf8.ValidString(name) && validISCSIName(n.Initiator)
 }
 
-// properName reports whether name can be an iSCSI name.
-func properName(name string) bool {
-	if len(name) > nameMax {
+// validISCSIName reports whether name can be an iSCSI name.
+func validISCSIName(name string) bool {
+	if len(name) > iscsiNameMax {
 		return false
 	}
 	if strings.ContainsFunc(name, func(r rune) bool { return unicode.IsControl(r) || unicode.IsSpace(r) || r == ',' }) {
