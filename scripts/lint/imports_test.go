@@ -44,16 +44,10 @@ var table = []rule{
 		only: "std", ban: noIO, why: "scsi never knows iSCSI",
 	},
 	{
-		from: "gateway/internal/scsi/...", except: []string{
-			"gateway/internal/scsi", "gateway/internal/scsi/attention",
-			"gateway/internal/scsi/lu", "gateway/internal/scsi/thirdparty",
-		},
+		from:   "gateway/internal/scsi/...",
+		except: []string{"gateway/internal/scsi", "gateway/internal/scsi/lu", "gateway/internal/scsi/thirdparty"},
 		inside: []string{"storage/reservation", "gateway/internal/scsi/vpd"},
 		only:   "std", ban: noIO, why: "a part of scsi stands alone",
-	},
-	{
-		from: "gateway/internal/scsi/attention", inside: []string{"gateway/internal/scsi/sense"},
-		only: "std", ban: noIO, why: "a queue of sense codes",
 	},
 	{
 		from:   "gateway/internal/backend",
@@ -63,18 +57,14 @@ var table = []rule{
 	{
 		from: "gateway/internal/scsi/lu",
 		inside: []string{
-			"gateway/internal/scsi/attention", "gateway/internal/backend", "gateway/internal/scsi/mode",
-			"gateway/internal/scsi/sam",
+			"gateway/internal/backend", "gateway/internal/scsi/mode", "gateway/internal/scsi/sam",
 			"gateway/internal/scsi/sense", "gateway/internal/scsi/thirdparty", "gateway/internal/scsi/vpd", "storage/reservation",
 		},
 		only: "std", ban: noIO, why: "the logical unit knows no command",
 	},
 	{
-		from: "gateway/internal/scsi/thirdparty",
-		inside: []string{
-			"gateway/internal/backend", "gateway/internal/scsi/odx", "gateway/internal/scsi/sense", "gateway/internal/scsi/xcopy",
-		},
-		only: "std", ban: noIO, why: "the copy manager joins its codecs and knows no logical unit",
+		from: "gateway/internal/scsi/thirdparty", inside: []string{"gateway/internal/backend", "gateway/internal/scsi/sense"},
+		only: "std", ban: noIO, why: "the copy manager knows no logical unit",
 	},
 	{
 		from: "gateway/internal/iscsi/login", inside: []string{"gateway/internal/iscsi/pdu", "storage/iscsiname"},

@@ -13,11 +13,10 @@ import (
 
 	"github.com/ashlar-storage/ashlar/gateway/internal/backend"
 	"github.com/ashlar-storage/ashlar/gateway/internal/scsi/lu"
-	"github.com/ashlar-storage/ashlar/gateway/internal/scsi/odx"
 	"github.com/ashlar-storage/ashlar/gateway/internal/scsi/sam"
 	"github.com/ashlar-storage/ashlar/gateway/internal/scsi/sanitize"
 	"github.com/ashlar-storage/ashlar/gateway/internal/scsi/sense"
-	"github.com/ashlar-storage/ashlar/gateway/internal/scsi/xcopy"
+	"github.com/ashlar-storage/ashlar/gateway/internal/scsi/thirdparty"
 	"github.com/ashlar-storage/ashlar/storage/reservation"
 )
 
@@ -151,11 +150,11 @@ func TestExtendedCopy(t *testing.T) {
 	want := slices.Clone(r.mem.data)
 	wantGood(t, r.copied(nil))
 	list := r.list(7,
-		blocksSegment(0, 1, 4096, 16, 100),                // 2 MiB to the other one, more than one buffer
-		bytesSegment(0, xcopy.Self, 1024, 2, 16000, 0, 0), // within the one that got the command
-		bytesSegment(0, 1, 512, 0, 0, 512, 1024),          // with offsets
-		blocksSegment(0, 1, 0, 0, copyBlocks),             // nothing
-		bytesSegment(0, 1, 4<<20, 4096, 8192, 0, 0),       // 1 MiB of data, 3 MiB of nothing
+		blocksSegment(0, 1, 4096, 16, 100),                         // 2 MiB to the other one, more than one buffer
+		bytesSegment(0, thirdparty.SelfCSCD, 1024, 2, 16000, 0, 0), // within the one that got the command
+		bytesSegment(0, 1, 512, 0, 0, 512, 1024),                   // with offsets
+		blocksSegment(0, 1, 0, 0, copyBlocks),                      // nothing
+		bytesSegment(0, 1, 4<<20, 4096, 8192, 0, 0),                // 1 MiB of data, 3 MiB of nothing
 	)
 	wantGood(t, r.copied(list))
 	if !bytes.Equal(r.otherMem.data[100*512:][:2<<20], want[16*512:][:2<<20]) || !bytes.Equal(r.mem.data[16000*512:][:1024], want[1024:2048]) ||
@@ -236,7 +235,7 @@ func TestExtendedCopyRefuses(t *testing.T) {
 		"not whole blocks":          {r.list(1, blocksSegment(0, 1, 9, 0, 0)), 0x0A260A, 0},
 		"not whole sectors":         {r.list(1, bytesSegment(0, 1, 513, 0, 0, 0, 0)), 0x0A260A, 0},
 		"offset in a sector":        {r.list(1, bytesSegment(0, 1, 512, 0, 0, 1, 0)), 0x0A260A, 0},
-		"too long":                  {r.list(1, bytesSegment(0, 1, xcopy.SegmentBytesMax+512, 0, 0, 0, 0)), 0x052600, 8},
+		"too long":                  {r.list(1, bytesSegment(0, 1, thirdparty.SegmentBytesMax+512, 0, 0, 0, 0)), 0x052600, 8},
 	} {
 		calls := len(r.otherMem.calls)
 		command := r.copied(c.list)
@@ -402,20 +401,20 @@ func TestExtendedCopyUnmapped(t *testing.T) {
 func TestExtendedCopyBounds(t *testing.T) {
 	r := newCopyRig(t, 512, 512)
 	one := blocksSegment(0, 1, 8, 0, 0)
-	for id := range byte(xcopy.ConcurrentMax + 1) {
+	for id := range byte(thirdparty.ConcurrentMax + 1) {
 		wantGood(t, r.copied(r.list(id, one)))
 	}
 	r.sense(sense.InvalidFieldInCDB, "84 00 00 00000000000000 0000FFFF 00 00")
 	r.good("84 00 01 00000000000000 0000FFFF 00 00")
-	r.good(fmt.Sprintf("84 00 %02X 00000000000000 0000FFFF 00 00", xcopy.ConcurrentMax))
+	r.good(fmt.Sprintf("84 00 %02X 00000000000000 0000FFFF 00 00", thirdparty.ConcurrentMax))
 	ctx, cancel := context.WithCancel(t.Context())
 	r.stall()
 	var ends []chan error
-	for id := range byte(xcopy.ConcurrentMax) {
+	for id := range byte(thirdparty.ConcurrentMax) {
 		_, end := r.start(ctx, r.list(id, one))
 		ends = append(ends, end)
 	}
-	for tries := 0; r.other.Copies.Running() < xcopy.ConcurrentMax; tries++ {
+	for tries := 0; r.other.Copies.Running() < thirdparty.ConcurrentMax; tries++ {
 		if tries > 10000 {
 			t.Fatal("the copies do not begin")
 		}
@@ -430,7 +429,7 @@ func TestExtendedCopyBounds(t *testing.T) {
 }
 
 // populate makes a token of the first logical unit.
-func (r *copyRig) populate(list uint32, ranges ...odx.Range) *odx.Token {
+func (r *copyRig) populate(list uint32, ranges ...thirdparty.Range) *thirdparty.Token {
 	r.t.Helper()
 	p := make([]byte, 16)
 	p[2] = 1 // IMMED
@@ -440,10 +439,10 @@ func (r *copyRig) populate(list uint32, ranges ...odx.Range) *odx.Token {
 	if len(info) != 32+4+514 || info[4] != 0x10 || info[5] != 1 {
 		r.t.Fatalf("% X", info)
 	}
-	return (*odx.Token)(info[38:])
+	return (*thirdparty.Token)(info[38:])
 }
 
-func appendRanges(p []byte, lengthAt int, ranges []odx.Range) []byte {
+func appendRanges(p []byte, lengthAt int, ranges []thirdparty.Range) []byte {
 	n := len(p)
 	for _, g := range ranges {
 		p = binary.BigEndian.AppendUint64(p, g.LBA)
@@ -456,7 +455,7 @@ func appendRanges(p []byte, lengthAt int, ranges []odx.Range) []byte {
 }
 
 // use runs WRITE USING TOKEN at a LUN of a nexus.
-func use(t testing.TB, n *Nexus, lun uint16, flags byte, offset uint64, token *odx.Token, ranges ...odx.Range) *Command {
+func use(t testing.TB, n *Nexus, lun uint16, flags byte, offset uint64, token *thirdparty.Token, ranges ...thirdparty.Range) *Command {
 	t.Helper()
 	p := make([]byte, 16)
 	p[2] = flags
@@ -476,11 +475,11 @@ func TestToken(t *testing.T) {
 		for i := range 4 << 20 / backend.Block {
 			r.mem.allocated[i] = true
 		}
-		token := r.populate(0x01020304, odx.Range{LBA: 64, Blocks: 4096}, odx.Range{LBA: 8192, Blocks: 2048}, odx.Range{LBA: 0, Blocks: 8})
+		token := r.populate(0x01020304, thirdparty.Range{LBA: 64, Blocks: 4096}, thirdparty.Range{LBA: 8192, Blocks: 2048}, thirdparty.Range{LBA: 0, Blocks: 8})
 		data := slices.Concat(r.mem.data[64*512:][:2<<20], r.mem.data[4<<20:][:1<<20], r.mem.data[:4096])
 		per := uint64(otherBlock / 512)
 		blocks := func(n int) uint32 { return uint32(n / otherBlock) }
-		wantGood(t, use(t, r.nexus, 1, 0, 0, token, odx.Range{LBA: 80 / per, Blocks: blocks(1 << 20)}, odx.Range{LBA: 8192 / per, Blocks: blocks(2<<20 + 4096)}))
+		wantGood(t, use(t, r.nexus, 1, 0, 0, token, thirdparty.Range{LBA: 80 / per, Blocks: blocks(1 << 20)}, thirdparty.Range{LBA: 8192 / per, Blocks: blocks(2<<20 + 4096)}))
 		got := slices.Concat(r.otherMem.data[80*512:][:1<<20], r.otherMem.data[4<<20:][:2<<20+4096])
 		if !bytes.Equal(got, data) {
 			t.Error("the data are not those of the token")
@@ -495,14 +494,14 @@ func TestToken(t *testing.T) {
 		wantBytes(t, info.DataIn, fmt.Sprintf("00000020 11 01 0000 FFFFFFFF 00 00 00 F1 %016X 0000 000000000000 00000000", len(data)/otherBlock))
 		// From an offset, in the middle of a piece and across two, by another session of the initiator.
 		second := r.login(sense.NoSense)
-		wantGood(t, use(t, second, 1, 0, (1<<20-8192)/uint64(otherBlock), token, odx.Range{LBA: 0, Blocks: blocks(16384)}))
+		wantGood(t, use(t, second, 1, 0, (1<<20-8192)/uint64(otherBlock), token, thirdparty.Range{LBA: 0, Blocks: blocks(16384)}))
 		if !bytes.Equal(r.otherMem.data[:16384], data[1<<20-8192:][:16384]) {
 			t.Error("the data are not those of the token at the offset")
 		}
-		wantSense(t, use(t, second, 1, 0, uint64(blocks(len(data))), token, odx.Range{LBA: 0, Blocks: 1}), sense.InvalidFieldInParameters)
-		wantSense(t, use(t, second, 1, 0, 1<<63, token, odx.Range{LBA: 0, Blocks: 1}), sense.InvalidFieldInParameters)
-		wantGood(t, use(t, second, 1, 2, 0, token, odx.Range{LBA: 0, Blocks: 1})) // and delete it
-		wantSense(t, use(t, second, 1, 0, 0, token, odx.Range{LBA: 0, Blocks: 1}), 0x052304)
+		wantSense(t, use(t, second, 1, 0, uint64(blocks(len(data))), token, thirdparty.Range{LBA: 0, Blocks: 1}), sense.InvalidFieldInParameters)
+		wantSense(t, use(t, second, 1, 0, 1<<63, token, thirdparty.Range{LBA: 0, Blocks: 1}), sense.InvalidFieldInParameters)
+		wantGood(t, use(t, second, 1, 2, 0, token, thirdparty.Range{LBA: 0, Blocks: 1})) // and delete it
+		wantSense(t, use(t, second, 1, 0, 0, token, thirdparty.Range{LBA: 0, Blocks: 1}), 0x052304)
 	}
 }
 
@@ -513,10 +512,10 @@ func TestTokenRevoked(t *testing.T) {
 	for i := range r.mem.allocated {
 		r.mem.allocated[i] = true
 	}
-	token := r.populate(1, odx.Range{LBA: 0, Blocks: 8192})
+	token := r.populate(1, thirdparty.Range{LBA: 0, Blocks: 8192})
 	r.mem.data[2<<20+5] ^= 1 // as through another gateway
 	want := slices.Clone(r.mem.data[:2<<20])
-	c := use(t, r.nexus, 1, 0, 0, token, odx.Range{LBA: 0, Blocks: 8192})
+	c := use(t, r.nexus, 1, 0, 0, token, thirdparty.Range{LBA: 0, Blocks: 8192})
 	wantSense(t, c, 0x052306)
 	if !bytes.Equal(r.otherMem.data[:2<<20], want) || !bytes.Equal(r.otherMem.data[2<<20:], make([]byte, 6<<20)) {
 		t.Error("what was not in the token was written")
@@ -526,32 +525,32 @@ func TestTokenRevoked(t *testing.T) {
 		t.Fatal(err)
 	}
 	wantBytes(t, info.DataIn[:24], "00000032 11 02 0000 FFFFFFFF 02 12 12 F1 0000000000001000")
-	wantSense(t, use(t, r.nexus, 1, 0, 0, token, odx.Range{LBA: 0, Blocks: 1}), 0x052304)
+	wantSense(t, use(t, r.nexus, 1, 0, 0, token, thirdparty.Range{LBA: 0, Blocks: 1}), 0x052304)
 
-	token = r.populate(1, odx.Range{LBA: 0, Blocks: 8})
+	token = r.populate(1, thirdparty.Range{LBA: 0, Blocks: 8})
 	r.good("42 00 00000000 00 0018 00", unmapParameters(0, 8)...)
-	wantSense(t, use(t, r.nexus, 1, 0, 0, token, odx.Range{LBA: 0, Blocks: 1}), 0x052306)
-	token = r.populate(1, odx.Range{LBA: 0, Blocks: 8}) // of nothing
-	wantGood(t, use(t, r.nexus, 1, 0, 0, token, odx.Range{LBA: 0, Blocks: 1}))
+	wantSense(t, use(t, r.nexus, 1, 0, 0, token, thirdparty.Range{LBA: 0, Blocks: 1}), 0x052306)
+	token = r.populate(1, thirdparty.Range{LBA: 0, Blocks: 8}) // of nothing
+	wantGood(t, use(t, r.nexus, 1, 0, 0, token, thirdparty.Range{LBA: 0, Blocks: 1}))
 	r.good("2A 00 00000000 00 0001 00", fill(512, 1)...)
-	wantSense(t, use(t, r.nexus, 1, 0, 0, token, odx.Range{LBA: 0, Blocks: 1}), 0x052306)
+	wantSense(t, use(t, r.nexus, 1, 0, 0, token, thirdparty.Range{LBA: 0, Blocks: 1}), 0x052306)
 }
 
 // A token is worth nothing to who does not see its source, and says so as for one that nobody made.
 func TestTokenOfAnother(t *testing.T) {
 	r := newCopyRig(t, 512, 512)
 	copy(r.mem.data, pattern(4096, 1))
-	token := r.populate(1, odx.Range{LBA: 0, Blocks: 8})
+	token := r.populate(1, thirdparty.Range{LBA: 0, Blocks: 8})
 	thief := NewNexus(NexusConfig{InitiatorName: "iqn.x:thief", TargetPort: testPort, Copies: testCopies}, r.otherLUNs)
-	wantSense(t, use(t, thief, 1, 0, 0, token, odx.Range{LBA: 0, Blocks: 8}), 0x052304)
+	wantSense(t, use(t, thief, 1, 0, 0, token, thirdparty.Range{LBA: 0, Blocks: 8}), 0x052304)
 	made := *token
 	made[200]++
-	wantSense(t, use(t, r.nexus, 1, 0, 0, &made, odx.Range{LBA: 0, Blocks: 8}), 0x052304)
+	wantSense(t, use(t, r.nexus, 1, 0, 0, &made, thirdparty.Range{LBA: 0, Blocks: 8}), 0x052304)
 	if len(r.otherMem.calls) != 0 {
 		t.Error("something was written")
 	}
-	made = odx.Token{0x00, 0x01}
-	wantSense(t, use(t, r.nexus, 1, 0, 0, &made, odx.Range{LBA: 0, Blocks: 8}), 0x052301)
+	made = thirdparty.Token{0x00, 0x01}
+	wantSense(t, use(t, r.nexus, 1, 0, 0, &made, thirdparty.Range{LBA: 0, Blocks: 8}), 0x052301)
 	// The results are those of a nexus and a logical unit.
 	second := r.login(sense.NoSense)
 	for lun, n := range map[uint16]*Nexus{0: second, 1: r.nexus} {
@@ -569,8 +568,8 @@ func TestZeroToken(t *testing.T) {
 	for i := range r.otherMem.allocated {
 		r.otherMem.allocated[i] = true
 	}
-	zero := odx.Token{0xFF, 0xFF, 0, 1, 0, 0, 1, 0xF8}
-	wantGood(t, use(t, r.nexus, 1, 0, 1<<40, &zero, odx.Range{LBA: 16, Blocks: 100}, odx.Range{LBA: 3, Blocks: 2}))
+	zero := thirdparty.Token{0xFF, 0xFF, 0, 1, 0, 0, 1, 0xF8}
+	wantGood(t, use(t, r.nexus, 1, 0, 1<<40, &zero, thirdparty.Range{LBA: 16, Blocks: 100}, thirdparty.Range{LBA: 3, Blocks: 2}))
 	want := fill(1<<20, 0xEE)
 	clear(want[16*512 : 116*512])
 	clear(want[3*512 : 5*512])
@@ -581,18 +580,18 @@ func TestZeroToken(t *testing.T) {
 
 func TestTokenRefuses(t *testing.T) {
 	r := newCopyRig(t, 512, 512)
-	populate := func(ranges ...odx.Range) *Command {
+	populate := func(ranges ...thirdparty.Range) *Command {
 		p := appendRanges(make([]byte, 16), 14, ranges)
 		return r.run(cdbCopyOut(0x10, 1, len(p)), p...)
 	}
-	wantSense(t, populate(odx.Range{LBA: copyBlocks, Blocks: 1}), sense.LBAOutOfRange)
-	wantSense(t, populate(odx.Range{LBA: 0, Blocks: 2}, odx.Range{LBA: 1, Blocks: 1}), sense.InvalidFieldInParameters)
+	wantSense(t, populate(thirdparty.Range{LBA: copyBlocks, Blocks: 1}), sense.LBAOutOfRange)
+	wantSense(t, populate(thirdparty.Range{LBA: 0, Blocks: 2}, thirdparty.Range{LBA: 1, Blocks: 1}), sense.InvalidFieldInParameters)
 	r.good(cdbCopyOut(0x10, 1, 0))
 	r.good(cdbCopyOut(0x11, 1, 0))
 	r.sense(sense.ParameterListLengthError, cdbCopyOut(0x10, 1, 1), 0)
 	r.sense(sense.InvalidFieldInCommandIU, cdbCopyOut(0x10, 1, 32), make([]byte, 31)...)
 	r.mem.fail = backend.ErrMedium
-	wantSense(t, populate(odx.Range{LBA: 0, Blocks: 2}), sense.UnrecoveredReadError)
+	wantSense(t, populate(thirdparty.Range{LBA: 0, Blocks: 2}), sense.UnrecoveredReadError)
 	info := r.good("84 07 00000001 00000000 00000400 00 00")
 	if info[5] != 2 || info[12] != 2 || info[14] != 18 || len(info) != 32+18+4 {
 		t.Errorf("% X", info)
@@ -600,11 +599,11 @@ func TestTokenRefuses(t *testing.T) {
 	r.mem.fail = nil
 	r.remap(true, func(m *Mapping) { m.ReadOnly = true })
 	r.run("00 00 00 00 00 00")
-	zero := odx.Token{0xFF, 0xFF, 0, 1, 0, 0, 1, 0xF8}
-	use(t, r.nexus, 1, 0, 0, &zero, odx.Range{}) // the unit attention
-	wantSense(t, use(t, r.nexus, 1, 0, 0, &zero, odx.Range{LBA: 0, Blocks: 1}), sense.WriteProtected)
+	zero := thirdparty.Token{0xFF, 0xFF, 0, 1, 0, 0, 1, 0xF8}
+	use(t, r.nexus, 1, 0, 0, &zero, thirdparty.Range{}) // the unit attention
+	wantSense(t, use(t, r.nexus, 1, 0, 0, &zero, thirdparty.Range{LBA: 0, Blocks: 1}), sense.WriteProtected)
 	without := NewNexus(NexusConfig{InitiatorName: "iqn.x:host", TargetPort: testPort}, r.luns)
-	wantSense(t, use(t, without, 0, 0, 0, &zero, odx.Range{LBA: 0, Blocks: 1}), sense.InsufficientResources)
+	wantSense(t, use(t, without, 0, 0, 0, &zero, thirdparty.Range{LBA: 0, Blocks: 1}), sense.InsufficientResources)
 }
 
 // The Third-party Copy page is well formed, and names the commands that there are.
@@ -646,7 +645,7 @@ func TestThirdPartyPage(t *testing.T) {
 	if len(named) != 0 {
 		t.Errorf("named, but not there: %v", named)
 	}
-	if got := binary.BigEndian.Uint64(page[4+20:]); got != odx.TransferMax/4096 {
+	if got := binary.BigEndian.Uint64(page[4+20:]); got != thirdparty.TokenBytesMax/4096 {
 		t.Errorf("longest transfer %d", got)
 	}
 }
@@ -770,7 +769,7 @@ func TestThirdPartyCopyStops(t *testing.T) {
 			copy(r.mem.data, pattern(4096, 1))
 			r.mem.allocated[0] = true
 			r.run("00 00 00 00 00 00")
-			token := r.populate(1, odx.Range{LBA: 0, Blocks: 8})
+			token := r.populate(1, thirdparty.Range{LBA: 0, Blocks: 8})
 			if !c.sanitize {
 				next.Modes.Now = reservation.WriteProtect
 			}
@@ -783,7 +782,7 @@ func TestThirdPartyCopyStops(t *testing.T) {
 			var got *Command
 			if c.token {
 				e.asks += 2 // by the command, when it is admitted and when it begins
-				got = use(t, r.nexus, 1, 0, 0, token, odx.Range{LBA: 0, Blocks: 8})
+				got = use(t, r.nexus, 1, 0, 0, token, thirdparty.Range{LBA: 0, Blocks: 8})
 			} else {
 				got = r.copied(r.list(1, blocksSegment(0, 1, 8, 0, 0)))
 			}
@@ -834,13 +833,13 @@ func TestThirdPartyCopyIsJudgedByTheMapping(t *testing.T) {
 func FuzzThirdPartyCopy(f *testing.F) {
 	r := newCopyRig(f, 512, 512)
 	copy(r.mem.data, pattern(8192, 1))
-	token := r.populate(1, odx.Range{LBA: 0, Blocks: 16})
+	token := r.populate(1, thirdparty.Range{LBA: 0, Blocks: 16})
 	f.Add(byte(0x00), r.list(1, blocksSegment(0, 1, 8, 0, 0), bytesSegment(1, 0, 1024, 0, 64, 0, 512)))
 	f.Add(byte(0x00), copyList(1, [][]byte{cscd(r.hidden), cscd(r.other)}, blocksSegment(0, 1, 8, 0, 0)))
-	f.Add(byte(0x10), appendRanges(make([]byte, 16), 14, []odx.Range{{LBA: 1, Blocks: 8}, {LBA: 100, Blocks: 9}}))
-	f.Add(byte(0x11), appendRanges(append(append(make([]byte, 16), token[:]...), make([]byte, 8)...), 534, []odx.Range{{LBA: 9, Blocks: 16}}))
-	zero := odx.Token{0xFF, 0xFF, 0, 1, 0, 0, 1, 0xF8}
-	f.Add(byte(0x11), appendRanges(append(append(make([]byte, 16), zero[:]...), make([]byte, 8)...), 534, []odx.Range{{LBA: 9, Blocks: 16}}))
+	f.Add(byte(0x10), appendRanges(make([]byte, 16), 14, []thirdparty.Range{{LBA: 1, Blocks: 8}, {LBA: 100, Blocks: 9}}))
+	f.Add(byte(0x11), appendRanges(append(append(make([]byte, 16), token[:]...), make([]byte, 8)...), 534, []thirdparty.Range{{LBA: 9, Blocks: 16}}))
+	zero := thirdparty.Token{0xFF, 0xFF, 0, 1, 0, 0, 1, 0xF8}
+	f.Add(byte(0x11), appendRanges(append(append(make([]byte, 16), zero[:]...), make([]byte, 8)...), 534, []thirdparty.Range{{LBA: 9, Blocks: 16}}))
 	hidden := r.otherLUNs.Mappings()[0].Backend.(*memory)
 	run := func(t *testing.T, cdb string, list []byte) {
 		c := &Command{CDB: fromHex(t, cdb), DataOut: list, MaxDataIn: 1024}

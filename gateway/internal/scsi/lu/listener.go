@@ -2,7 +2,6 @@ package lu
 
 import (
 	"github.com/ashlar-storage/ashlar/gateway/internal/backend"
-	"github.com/ashlar-storage/ashlar/gateway/internal/scsi/attention"
 	"github.com/ashlar-storage/ashlar/gateway/internal/scsi/sam"
 	"github.com/ashlar-storage/ashlar/gateway/internal/scsi/sense"
 	"github.com/ashlar-storage/ashlar/storage/reservation"
@@ -23,7 +22,7 @@ type Peer struct {
 type Listener struct {
 	Peer       *Peer
 	LUN        uint16
-	Attentions attention.Queue
+	Attentions AttentionQueue
 }
 
 // aborted tells the nexus that its commands were aborted.

@@ -1,4 +1,4 @@
-package attention
+package lu
 
 import (
 	"slices"
@@ -14,8 +14,8 @@ const (
 	lunsChanged     sense.Code = 0x063F0E
 )
 
-func TestOrder(t *testing.T) {
-	var q Queue
+func TestAttentionOrder(t *testing.T) {
+	var q AttentionQueue
 	for _, code := range []sense.Code{powerOn, capacityChanged, powerOn, lunsChanged} {
 		q.Add(code)
 	}
@@ -28,7 +28,7 @@ func TestOrder(t *testing.T) {
 	if code, ok := q.Take(); ok {
 		t.Fatalf("%v is left", code)
 	}
-	for i := range queueMax {
+	for i := range attentionsMax {
 		q.Add(sense.New(6, 0x10, byte(i)))
 	}
 	q.Add(lunsChanged)
@@ -48,7 +48,7 @@ func TestOrder(t *testing.T) {
 	}
 }
 
-func TestRestored(t *testing.T) {
+func TestAttentionRestored(t *testing.T) {
 	overflow := []sense.Code{powerOn}
 	for name, c := range map[string]struct {
 		meanwhile []sense.Code // added after the condition was taken
@@ -61,7 +61,7 @@ func TestRestored(t *testing.T) {
 		"reset":    {reset: deviceReset, want: []sense.Code{deviceReset}},
 		"overflow": {meanwhile: []sense.Code{1, 2, 3, 4, 5, 6, 7, 8}, want: overflow},
 	} {
-		var q Queue
+		var q AttentionQueue
 		q.Add(modeChanged)
 		taken, _ := q.Take()
 		for _, code := range c.meanwhile {

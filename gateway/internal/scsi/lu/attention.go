@@ -1,9 +1,4 @@
-// Package attention is the queue of unit attention conditions of one I_T_L nexus (SAM-5 5.14).
-//
-//	Add ──► [ oldest … newest ] ──► Take ──► the outcome of a command
-//	            ▲                       │
-//	            └─────── Restore ───────┘   (the command was aborted before it reported the condition)
-package attention
+package lu
 
 import (
 	"sync"
@@ -12,24 +7,30 @@ import (
 	"github.com/ashlar-storage/ashlar/gateway/internal/scsi/sense"
 )
 
+// Package attention is the queue of unit attention conditions of one I_T_L nexus (SAM-5 5.14).
+//
+//	Add ──► [ oldest … newest ] ──► Take ──► the outcome of a command
+//	            ▲                       │
+//	            └─────── Restore ───────┘   (the command was aborted before it reported the condition)
+
 // powerOn makes an initiator examine everything again: POWER ON, RESET, OR BUS DEVICE RESET OCCURRED.
 const powerOn sense.Code = 0x062900
 
-// queueMax bounds the conditions that wait. Equal ones are kept once; one more than the bound replaces them all by powerOn.
-const queueMax = 8
+// attentionsMax bounds the conditions that wait. Equal ones are kept once; one more than the bound replaces them all by powerOn.
+const attentionsMax = 8
 
-// Queue holds the conditions that wait, oldest first. The zero value is empty. Its methods may be called from any goroutine.
-type Queue struct {
+// AttentionQueue holds the conditions that wait, oldest first. The zero value is empty. Its methods may be called from any goroutine.
+type AttentionQueue struct {
 	pending atomic.Bool // lets the data path look without the lock
 	mu      struct {
 		sync.Mutex
-		codes [queueMax]sense.Code
+		codes [attentionsMax]sense.Code
 		n     int
 	}
 }
 
 // Add appends code unless it waits already.
-func (q *Queue) Add(code sense.Code) {
+func (q *AttentionQueue) Add(code sense.Code) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	for _, have := range q.mu.codes[:q.mu.n] {
@@ -37,7 +38,7 @@ func (q *Queue) Add(code sense.Code) {
 			return
 		}
 	}
-	if q.mu.n == queueMax {
+	if q.mu.n == attentionsMax {
 		q.mu.codes[0], q.mu.n = powerOn, 1
 	} else {
 		q.mu.codes[q.mu.n] = code
@@ -47,7 +48,7 @@ func (q *Queue) Add(code sense.Code) {
 }
 
 // Reset replaces all pending conditions by code, because a reset implies them.
-func (q *Queue) Reset(code sense.Code) {
+func (q *AttentionQueue) Reset(code sense.Code) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	q.mu.codes[0], q.mu.n = code, 1
@@ -55,7 +56,7 @@ func (q *Queue) Reset(code sense.Code) {
 }
 
 // Take removes the oldest condition and returns it; ok is false when none waits.
-func (q *Queue) Take() (code sense.Code, ok bool) {
+func (q *AttentionQueue) Take() (code sense.Code, ok bool) {
 	if !q.pending.Load() {
 		return 0, false
 	}
@@ -73,7 +74,7 @@ func (q *Queue) Take() (code sense.Code, ok bool) {
 
 // Restore puts back a condition that was taken and not reported, as the oldest one. It does nothing if a later
 // reset is pending, because the reset implies the condition.
-func (q *Queue) Restore(code sense.Code) {
+func (q *AttentionQueue) Restore(code sense.Code) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	for _, have := range q.mu.codes[:q.mu.n] {
@@ -81,7 +82,7 @@ func (q *Queue) Restore(code sense.Code) {
 			return
 		}
 	}
-	if q.mu.n == queueMax {
+	if q.mu.n == attentionsMax {
 		q.mu.codes[0], q.mu.n = powerOn, 1
 	} else {
 		copy(q.mu.codes[1:], q.mu.codes[:q.mu.n])
@@ -95,7 +96,7 @@ func (q *Queue) Restore(code sense.Code) {
 const ascReset = 0x29
 
 // Drop removes code if it waits.
-func (q *Queue) Drop(code sense.Code) {
+func (q *AttentionQueue) Drop(code sense.Code) {
 	if !q.pending.Load() {
 		return
 	}
@@ -113,7 +114,7 @@ func (q *Queue) Drop(code sense.Code) {
 }
 
 // Peek returns the oldest condition, which stays, and how many wait.
-func (q *Queue) Peek() (code sense.Code, waiting int) {
+func (q *AttentionQueue) Peek() (code sense.Code, waiting int) {
 	if !q.pending.Load() {
 		return 0, 0
 	}
