@@ -5,7 +5,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/ashlar-storage/ashlar/gateway/internal/meter"
+	"github.com/ashlar-storage/ashlar/gateway/internal/qos"
 	"github.com/ashlar-storage/ashlar/storage/latency"
 )
 
@@ -49,7 +49,7 @@ const (
 )
 
 // buckets returns the number of operations, and their cumulative counts by upper bound in seconds.
-func buckets(n *meter.Counts, every int) (uint64, map[float64]uint64) {
+func buckets(n *qos.Counts, every int) (uint64, map[float64]uint64) {
 	below, bounds := uint64(0), map[float64]uint64{}
 	for i, count := range n.Latencies {
 		if below += count; i >= bucketFirst && i <= bucketLast && (i-bucketFirst)%every == 0 {
@@ -74,7 +74,7 @@ func (c *collector) volumes(ch chan<- prometheus.Metric) {
 	ch <- prometheus.MustNewConstHistogram(descAllLatency, count, total.Took.Seconds(), bounds)
 	for id, n := range c.g.volumes.Meters.Counts() {
 		name := strconv.FormatUint(uint64(id), 10)
-		for d, direction := range [...]string{meter.Read: "read", meter.Write: "write"} {
+		for d, direction := range [...]string{qos.Read: "read", qos.Write: "write"} {
 			ch <- prometheus.MustNewConstMetric(descOperations, prometheus.CounterValue, float64(n.Operations[d]), name, direction)
 			ch <- prometheus.MustNewConstMetric(descMoved, prometheus.CounterValue, float64(n.Bytes[d]), name, direction)
 		}

@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/ashlar-storage/ashlar/gateway/internal/meter"
+	"github.com/ashlar-storage/ashlar/gateway/internal/qos"
 	"github.com/ashlar-storage/ashlar/storage/latency"
 )
 
@@ -13,7 +13,7 @@ import (
 func TestLatencyBuckets(t *testing.T) {
 	for every, factor := range map[int]float64{gatewayBucketEvery: 1.25, volumeBucketEvery: 2} {
 		for took := 64 * time.Microsecond; took < 16*time.Second; took += took / 10 {
-			var n meter.Counts
+			var n qos.Counts
 			n.Latencies[latency.Bucket(took)] = 1
 			count, bounds := buckets(&n, every)
 			var holding []float64
@@ -27,7 +27,7 @@ func TestLatencyBuckets(t *testing.T) {
 			}
 		}
 	}
-	_, bounds := buckets(&meter.Counts{}, volumeBucketEvery)
+	_, bounds := buckets(&qos.Counts{}, volumeBucketEvery)
 	for bound := 64 * time.Microsecond; bound < 17*time.Second; bound *= 4 { // queries may name the bounds of earlier releases
 		if _, ok := bounds[bound.Seconds()]; !ok {
 			t.Errorf("no bucket ends at %v", bound)

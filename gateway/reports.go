@@ -6,7 +6,7 @@ import (
 	"time"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
-	"github.com/ashlar-storage/ashlar/gateway/internal/meter"
+	"github.com/ashlar-storage/ashlar/gateway/internal/qos"
 	"github.com/ashlar-storage/ashlar/storage/chunkclient"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
@@ -20,11 +20,11 @@ const linksEvery = beat / 4
 // reports makes the parts of a heartbeat about links and traffic. Only the goroutine of the heartbeats uses it.
 type reports struct {
 	router      *chunkclient.Router
-	meters      *meter.Meters
+	meters      *qos.Meters
 	metaservers []string
 
 	looked, counted time.Time
-	counts          map[layout.VolumeID]*meter.Counts
+	counts          map[layout.VolumeID]*qos.Counts
 }
 
 // links returns the chunkservers that the gateway does not reach, nil if a look is not due.
@@ -59,7 +59,7 @@ func (r *reports) traffic() *metav1.Traffic {
 	return out
 }
 
-func volumeTraffic(id layout.VolumeID, c *meter.Counts) *metav1.VolumeTraffic {
+func volumeTraffic(id layout.VolumeID, c *qos.Counts) *metav1.VolumeTraffic {
 	first, end := 0, len(c.Latencies)
 	for first < end && c.Latencies[first] == 0 {
 		first++
@@ -68,8 +68,8 @@ func volumeTraffic(id layout.VolumeID, c *meter.Counts) *metav1.VolumeTraffic {
 		end--
 	}
 	return &metav1.VolumeTraffic{
-		Volume: uint64(id), Reads: c.Operations[meter.Read], Writes: c.Operations[meter.Write],
-		ReadBytes: c.Bytes[meter.Read], WrittenBytes: c.Bytes[meter.Write], Waiting: c.Waiting, HeldUs: uint64(c.Held.Microseconds()),
+		Volume: uint64(id), Reads: c.Operations[qos.Read], Writes: c.Operations[qos.Write],
+		ReadBytes: c.Bytes[qos.Read], WrittenBytes: c.Bytes[qos.Write], Waiting: c.Waiting, HeldUs: uint64(c.Held.Microseconds()),
 		FirstBucket: uint32(first), Latencies: slices.Clone(c.Latencies[first:end]),
 	}
 }

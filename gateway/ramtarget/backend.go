@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/ashlar-storage/ashlar/gateway/internal/backend"
-	"github.com/ashlar-storage/ashlar/gateway/internal/meter"
+	"github.com/ashlar-storage/ashlar/gateway/internal/qos"
 	"github.com/ashlar-storage/ashlar/storage/ram"
 )
 
@@ -57,12 +57,12 @@ func (ramBackend) Allocated(_ context.Context, _, length int64) (bool, int64, er
 type slow struct {
 	backend.Backend
 	latency time.Duration
-	meter   meter.Meter
+	meter   qos.Meter
 }
 
 // Read implements backend.Backend.
 func (s *slow) Read(ctx context.Context, p []byte, off int64) error {
-	defer s.meter.End(s.meter.Begin(), meter.Read, len(p))
+	defer s.meter.End(s.meter.Begin(), qos.Read, len(p))
 	if err := s.wait(ctx); err != nil {
 		return err
 	}
@@ -71,7 +71,7 @@ func (s *slow) Read(ctx context.Context, p []byte, off int64) error {
 
 // Write implements backend.Backend.
 func (s *slow) Write(ctx context.Context, p []byte, off int64) error {
-	defer s.meter.End(s.meter.Begin(), meter.Write, len(p))
+	defer s.meter.End(s.meter.Begin(), qos.Write, len(p))
 	if err := s.wait(ctx); err != nil {
 		return err
 	}

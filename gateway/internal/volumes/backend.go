@@ -9,7 +9,7 @@ import (
 
 	"github.com/ashlar-storage/ashlar/gateway/internal/backend"
 	"github.com/ashlar-storage/ashlar/gateway/internal/iscsi/session"
-	"github.com/ashlar-storage/ashlar/gateway/internal/meter"
+	"github.com/ashlar-storage/ashlar/gateway/internal/qos"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 	"github.com/ashlar-storage/ashlar/storage/volume"
 )
@@ -25,7 +25,7 @@ type volumeBackend struct {
 	backendKey
 	// erasure and meter belong to the volume; all backends of the volume share them.
 	erasure *erasure
-	meter   *meter.Meter
+	meter   *qos.Meter
 
 	// uses counts the users of the backend. At 0, place is its element of backends.unused, if it is kept. Both are
 	// guarded by owner.mu.
@@ -66,7 +66,7 @@ func (b *volumeBackend) Read(ctx context.Context, p []byte, off int64) error {
 	if err != nil {
 		return err
 	}
-	defer b.meter.End(b.meter.Begin(), meter.Read, len(p))
+	defer b.meter.End(b.meter.Begin(), qos.Read, len(p))
 	whole := len(p) &^ (sector - 1)
 	if err := h.ReadAt(ctx, p[:whole], off); err != nil || whole == len(p) {
 		return outcome(err, off)
@@ -90,7 +90,7 @@ func (b *volumeBackend) Write(ctx context.Context, p []byte, off int64) error {
 	if err != nil {
 		return err
 	}
-	defer b.meter.End(b.meter.Begin(), meter.Write, len(p))
+	defer b.meter.End(b.meter.Begin(), qos.Write, len(p))
 	return outcome(h.WriteAt(ctx, p, off), off)
 }
 
@@ -100,7 +100,7 @@ func (b *volumeBackend) Unmap(ctx context.Context, off, length int64) error {
 	if err != nil {
 		return err
 	}
-	defer b.meter.End(b.meter.Begin(), meter.Write, 0)
+	defer b.meter.End(b.meter.Begin(), qos.Write, 0)
 	return outcome(h.Discard(ctx, off, length), off)
 }
 
@@ -110,7 +110,7 @@ func (b *volumeBackend) CompareAndWrite(ctx context.Context, off int64, compare,
 	if err != nil {
 		return 0, err
 	}
-	defer b.meter.End(b.meter.Begin(), meter.Write, len(write))
+	defer b.meter.End(b.meter.Begin(), qos.Write, len(write))
 	received, err := h.CompareAndWrite(ctx, compare, write, off)
 	if err == nil {
 		session.OnReceipt(ctx, received)

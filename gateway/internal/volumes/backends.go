@@ -9,7 +9,7 @@ import (
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/gateway/internal/backend"
 	"github.com/ashlar-storage/ashlar/gateway/internal/iscsi/session"
-	"github.com/ashlar-storage/ashlar/gateway/internal/meter"
+	"github.com/ashlar-storage/ashlar/gateway/internal/qos"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 	"github.com/ashlar-storage/ashlar/storage/reservation"
 	"github.com/ashlar-storage/ashlar/storage/volume"
@@ -46,7 +46,7 @@ type backends struct {
 	erasures *erasures
 	fences   fences
 	// Meters count the operations of hosts.
-	Meters meter.Meters
+	Meters qos.Meters
 	// space is the metaserver's last report on the volumes; nil before the first.
 	space atomic.Pointer[map[layout.VolumeID]volumeSpace]
 

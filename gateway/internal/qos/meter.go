@@ -1,8 +1,8 @@
-// Package meter counts the operations of volumes at a gateway.
+// Package qos counts the operations of volumes at a gateway.
 //
 // An operation reads the clock twice and adds to four counters, without a lock. The counters only rise, so each reader
 // takes differences of its own.
-package meter
+package qos
 
 import (
 	"sync"
