@@ -54,6 +54,8 @@ var table = []rule{
 		inside: []string{"gateway/internal/scsi/sam", "gateway/internal/scsi/sanitize", "gateway/internal/scsi/sense", "storage/reservation"},
 		only:   "std", ban: noIO, why: "a Backend knows no command",
 	},
+	{from: "gateway/internal/backend", ban: []string{module + "/gateway/internal/iscsi"}, why: "backend serves every front end"},
+	{from: "gateway/internal/volumes", ban: []string{module + "/gateway/internal/iscsi"}, why: "volumes serves every front end"},
 	{
 		from: "gateway/internal/scsi/lu",
 		inside: []string{
@@ -75,7 +77,7 @@ var table = []rule{
 	{
 		from: "gateway/internal/iscsi/session",
 		inside: []string{
-			"gateway/internal/bufferpool", "gateway/internal/iscsi/pdu", "gateway/internal/iscsi/login", "gateway/internal/scsi/...",
+			"gateway/internal/backend", "gateway/internal/bufferpool", "gateway/internal/iscsi/pdu", "gateway/internal/iscsi/login", "gateway/internal/scsi/...",
 		},
 		only: "std", ban: noIO, why: "session knows no socket, file or clock",
 	},
@@ -338,6 +340,8 @@ func TestImportTableCatches(t *testing.T) {
 		{"storage knows a daemon", "storage/raftlog/x.go", []string{module + "/chunkserver/internal/copyset"}, []string{"never knows a daemon"}},
 		{"pdu uses zap", "gateway/internal/iscsi/pdu/x.go", []string{"go.uber.org/zap"}, []string{"pdu is a codec"}},
 		{"scsi knows pdu", "gateway/internal/scsi/x.go", []string{module + "/gateway/internal/iscsi/pdu"}, []string{"scsi never knows iSCSI"}},
+		{"volumes knows iSCSI", "gateway/internal/volumes/x.go", []string{module + "/gateway/internal/iscsi/session"}, []string{"every front end"}},
+		{"backend knows iSCSI", "gateway/internal/backend/x.go", []string{module + "/gateway/internal/iscsi/pdu"}, []string{"knows no command", "every front end"}},
 		{"session uses net", "gateway/internal/iscsi/session/x.go", []string{"net/netip"}, []string{"no socket", "portal owns"}},
 		{"session knows target", "gateway/internal/iscsi/session/x.go", []string{module + "/gateway/internal/iscsi/target"}, []string{"no socket"}},
 		{"target uses net", "gateway/internal/iscsi/target/x.go", []string{"net"}, []string{"portal owns"}},

@@ -8,7 +8,6 @@ import (
 	"sync"
 
 	"github.com/ashlar-storage/ashlar/gateway/internal/backend"
-	"github.com/ashlar-storage/ashlar/gateway/internal/iscsi/session"
 	"github.com/ashlar-storage/ashlar/gateway/internal/qos"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 	"github.com/ashlar-storage/ashlar/storage/volume"
@@ -18,7 +17,7 @@ import (
 // Its volume.Handle manages the initiator's path through tenancies: see package volume.
 //
 // A command is served under an epoch only if its initiator has proven, while that epoch was there, that it still
-// wants the command (session.Proof). So a command that waited in a socket of a hung gateway, and was given up, does
+// wants the command (backend.Proof). So a command that waited in a socket of a hung gateway, and was given up, does
 // not take the path back.
 type volumeBackend struct {
 	owner *backends
@@ -113,7 +112,7 @@ func (b *volumeBackend) CompareAndWrite(ctx context.Context, off int64, compare,
 	defer b.meter.End(b.meter.Begin(), qos.Write, len(write))
 	received, err := h.CompareAndWrite(ctx, compare, write, off)
 	if err == nil {
-		session.OnReceipt(ctx, received)
+		backend.OnReceipt(ctx, received)
 	}
 	var mis *volume.MiscompareError
 	if errors.As(err, &mis) {

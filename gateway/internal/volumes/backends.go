@@ -8,7 +8,6 @@ import (
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/gateway/internal/backend"
-	"github.com/ashlar-storage/ashlar/gateway/internal/iscsi/session"
 	"github.com/ashlar-storage/ashlar/gateway/internal/qos"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 	"github.com/ashlar-storage/ashlar/storage/reservation"
@@ -72,8 +71,8 @@ type State struct {
 
 // newBackends makes a table without exports. inFlight bounds the bytes of data on their way, at least 1.
 func newBackends(doer volume.Doer, attacher volume.Attacher, inFlight int64) *backends {
-	bs := &backends{unusedMax: unusedMax, erasures: newErasures(), newProof: func() volume.Proof { return new(session.Proof) }}
-	bs.moves.log, bs.awake.proof = zap.NewNop(), &session.Proof{Arrival: true}
+	bs := &backends{unusedMax: unusedMax, erasures: newErasures(), newProof: func() volume.Proof { return new(backend.Proof) }}
+	bs.moves.log, bs.awake.proof = zap.NewNop(), &backend.Proof{Arrival: true}
 	bs.client = volume.New(doer, attacher, inFlight, bs.moves.note)
 	bs.client.Held = func(id layout.VolumeID, d time.Duration) { bs.Meters.Of(id).Held(d) }
 	bs.erasures.open = bs.openForAll

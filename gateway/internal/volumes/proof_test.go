@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/ashlar-storage/ashlar/gateway/internal/iscsi/session"
+	"github.com/ashlar-storage/ashlar/gateway/internal/backend"
 	"github.com/ashlar-storage/ashlar/gateway/internal/scsi/sanitize"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 	"github.com/ashlar-storage/ashlar/storage/reservation"
@@ -217,7 +217,7 @@ func TestNobodyToAsk(t *testing.T) {
 	f := newFakeStore()
 	bs := testBackends(t, f)
 	bs.newProof = newBackends(nil, nil, 1).newProof
-	if err := bs.open(testVolume, testHost).Write(t.Context(), make([]byte, 512), 0); !errors.Is(err, session.ErrNoCommand) {
+	if err := bs.open(testVolume, testHost).Write(t.Context(), make([]byte, 512), 0); !errors.Is(err, backend.ErrNoCommand) {
 		t.Errorf("%v", err)
 	}
 	if n := f.served(); n != 0 {

@@ -10,6 +10,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/ashlar-storage/ashlar/gateway/internal/backend"
 	"github.com/ashlar-storage/ashlar/gateway/internal/bufferpool"
 	"github.com/ashlar-storage/ashlar/gateway/internal/iscsi/login"
 	"github.com/ashlar-storage/ashlar/gateway/internal/iscsi/session"
@@ -29,7 +30,7 @@ type Portal struct {
 	failed    failedLog
 	refused   refused
 	takeovers takeovers
-	marks     session.Marks  // of all sessions
+	marks     backend.Marks  // of all sessions
 	served    sync.WaitGroup // serve of each connection
 	stopped   chan struct{}  // closed by shut
 

@@ -7,14 +7,13 @@ import (
 
 	"github.com/ashlar-storage/ashlar/gateway/internal/backend"
 	"github.com/ashlar-storage/ashlar/gateway/internal/iscsi/pdu"
-	"github.com/ashlar-storage/ashlar/gateway/internal/iscsi/session"
 	"github.com/ashlar-storage/ashlar/gateway/internal/iscsi/target"
 )
 
 // proving is a backend whose commands come to a proof before they are served.
 type proving struct {
 	backend.Backend
-	proof atomic.Pointer[session.Proof]
+	proof atomic.Pointer[backend.Proof]
 	came  atomic.Int64
 }
 
@@ -47,7 +46,7 @@ func provingServer(t *testing.T, change func(*Config)) (*Portal, *proving, *disk
 	t.Helper()
 	d := newDisk(testSize)
 	m := &proving{Backend: d}
-	m.proof.Store(new(session.Proof))
+	m.proof.Store(new(backend.Proof))
 	cfg := Default()
 	cfg.Addresses = []string{"127.0.0.1:0"}
 	if change != nil {
@@ -84,7 +83,7 @@ func TestProof(t *testing.T) {
 	b.pong()
 	b.readData()
 	a.cmdSN = b.cmdSN
-	m.proof.Store(new(session.Proof))
+	m.proof.Store(new(backend.Proof))
 	a.read1(a.cmdSN, 0)
 	a.pong()
 	a.readData()

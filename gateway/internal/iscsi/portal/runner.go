@@ -211,7 +211,7 @@ func (r *runner) Numbers() (exp, last pdu.CmdSN) {
 }
 
 // prove is session.Config.Prove. In a broken session the command is cancelled and waits for nothing else.
-func (r *runner) prove(e *session.Conn, m session.Mark) (answered <-chan struct{}) {
+func (r *runner) prove(e *session.Conn, m backend.Mark) (answered <-chan struct{}) {
 	r.locked("proof", func() {
 		if c, _ := e.Owner.(*conn); c != nil && !e.Pinging() {
 			c.pinged = sinceEpoch()

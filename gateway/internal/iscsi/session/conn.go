@@ -289,7 +289,7 @@ func (c *Conn) drop() {
 		c.discard(i)
 	}
 	for _, r := range c.receipts {
-		r.known.tell(false)
+		r.onReceipt.notify(false)
 	}
 	c.receipts = nil
 	c.flag()

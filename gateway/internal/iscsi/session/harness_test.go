@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/ashlar-storage/ashlar/gateway/internal/backend"
 	"github.com/ashlar-storage/ashlar/gateway/internal/bufferpool"
 	"github.com/ashlar-storage/ashlar/gateway/internal/iscsi/login"
 	"github.com/ashlar-storage/ashlar/gateway/internal/iscsi/pdu"
@@ -60,7 +61,7 @@ func (d *disk) CompareAndWrite(ctx context.Context, off int64, compare, write []
 		}
 	}
 	copy(d.data[off:], write)
-	OnReceipt(ctx, d.known)
+	backend.OnReceipt(ctx, d.known)
 	return -1, nil
 }
 
@@ -84,7 +85,7 @@ type peer struct {
 	woken   bool
 	wants   map[*Conn]bool // in Effects.Write since its last take
 	e       Effects
-	marks   Marks
+	marks   backend.Marks
 	asks    chan ask          // of the tasks that run; nil: none of them has to show anything
 	waits   []<-chan struct{} // of the transcript
 }
@@ -92,12 +93,12 @@ type peer struct {
 // ask is a call of Config.Prove.
 type ask struct {
 	c     *Conn
-	m     Mark
+	m     backend.Mark
 	reply chan (<-chan struct{})
 }
 
 // prove is Config.Prove: the goroutine that the session belongs to answers it.
-func (p *peer) prove(c *Conn, m Mark) <-chan struct{} {
+func (p *peer) prove(c *Conn, m backend.Mark) <-chan struct{} {
 	a := ask{c, m, make(chan (<-chan struct{}))}
 	p.asks <- a
 	return <-a.reply

@@ -4,15 +4,16 @@ import (
 	"slices"
 	"sync/atomic"
 
+	"github.com/ashlar-storage/ashlar/gateway/internal/backend"
 	"github.com/ashlar-storage/ashlar/gateway/internal/iscsi/pdu"
 )
 
 // pinger asks the initiator for signs of life on a connection: to keep the connection, to prove commands (see
-// Proof), and to learn that a status has arrived (see OnReceipt).
+// backend.Proof), and to learn that a status has arrived (see backend.OnReceipt).
 type pinger struct {
 	conn     *Conn
 	ping     pdu.TTT       // of the NOP-In that was not answered yet, or reserved
-	pinged   Mark          // when it was queued
+	pinged   backend.Mark  // when it was queued
 	asked    int           // a ping waits for pingQuiet: 1 and the ticks since; 0: none does
 	still    []*Task       // tasks whose R2Ts were held back for the ping; they may have ended
 	answered chan struct{} // closed when the ping is answered; nil: no command waits for that
@@ -33,7 +34,7 @@ func (p *pinger) Ping() {
 	if p.conn.closing || !p.ping.IsReserved() {
 		return
 	}
-	p.ping, p.pinged = p.conn.s.tags.next(), p.conn.s.cfg.Marks.now()
+	p.ping, p.pinged = p.conn.s.tags.next(), p.conn.s.cfg.Marks.Now()
 	p.conn.enqueueHeader(nopIn(p.ping), statNext)
 }
 
@@ -52,11 +53,11 @@ func (p *pinger) pong() {
 
 // provenAt returns the latest moment at or after which the initiator has answered on this connection. It may be
 // called without the mutex.
-func (p *pinger) provenAt() Mark { return Mark(p.proven.Load()) }
+func (p *pinger) provenAt() backend.Mark { return backend.Mark(p.proven.Load()) }
 
 // Prove pings the initiator until provenAt is at or after m. The channel is closed when this ping, or the one
 // before, is answered; the caller then calls Prove again. On a closing connection the channel is never closed.
-func (p *pinger) Prove(m Mark) <-chan struct{} {
+func (p *pinger) Prove(m backend.Mark) <-chan struct{} {
 	if p.provenAt() >= m {
 		done := make(chan struct{})
 		close(done)

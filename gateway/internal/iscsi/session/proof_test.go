@@ -14,7 +14,7 @@ import (
 // proving is a backend whose writes come to a Proof.
 type proving struct {
 	*disk
-	proof *Proof
+	proof *backend.Proof
 }
 
 func (m *proving) Write(ctx context.Context, p []byte, off int64) error {
@@ -29,7 +29,7 @@ func newProvingPeer(t *testing.T) (*peer, *proving) {
 	t.Helper()
 	p := newPeer(t, defaults())
 	p.asks, p.hold = make(chan ask), true
-	m := &proving{p.disk, new(Proof)}
+	m := &proving{p.disk, new(backend.Proof)}
 	maps := p.luns.Mappings()
 	maps[0].Backend = m
 	if err := p.luns.Update(maps...); err != nil {
@@ -132,7 +132,7 @@ func TestProof(t *testing.T) {
 	}
 	a.Ping() // before the next moment
 	before := a.ping
-	m.proof = new(Proof)
+	m.proof = new(backend.Proof)
 	one, ended = p.write(t, a, 5)
 	if ttt = p.pinged(t); ttt != before {
 		t.Fatalf("ping %v, want %v", ttt, before)
@@ -304,7 +304,7 @@ func TestPingIsSentAnyway(t *testing.T) {
 	p, m := newProvingPeer(t)
 	c := p.conns[0]
 	for n := byte(1); n <= 2; n++ {
-		m.proof = new(Proof)
+		m.proof = new(backend.Proof)
 		p.stream(t, c, pdu.ITT(100+n), blockSize, false) // its data do not come
 		one, ended := p.write(t, c, n)
 		a := <-p.asks
@@ -400,7 +400,7 @@ func TestNoCommand(t *testing.T) {
 	p, m := newProvingPeer(t)
 	inline := p.s.tasks.add(p.conns[0])
 	for _, ctx := range []context.Context{context.Background(), inline.ctx} {
-		if err := m.Write(ctx, make([]byte, blockSize), 0); !errors.Is(err, ErrNoCommand) {
+		if err := m.Write(ctx, make([]byte, blockSize), 0); !errors.Is(err, backend.ErrNoCommand) {
 			t.Errorf("%v", err)
 		}
 	}

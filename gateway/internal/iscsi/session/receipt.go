@@ -1,34 +1,21 @@
 package session
 
-import (
-	"context"
+import "github.com/ashlar-storage/ashlar/gateway/internal/iscsi/pdu"
 
-	"github.com/ashlar-storage/ashlar/gateway/internal/iscsi/pdu"
-)
+// OnReceipt implements backend.Command.
+func (t *Task) OnReceipt(notify func(received bool)) { t.onReceipt = append(t.onReceipt, notify) }
 
-// OnReceipt registers known for the status of the command of ctx. ctx is the context that the backend got, or one
-// derived from it. The argument is true when the initiator has acknowledged the status. It is false when the status
-// is dropped, or its connection ends before the acknowledgement.
-//
-// Only the goroutine that executes the command may call OnReceipt. known is called at most once, with the session's
-// mutex held. It must return at once and must not call into a Session.
-func OnReceipt(ctx context.Context, known func(received bool)) {
-	if t, _ := ctx.Value(taskKey{}).(*Task); t != nil {
-		t.known = append(t.known, known)
-	}
-}
-
-// receipt is a response that the initiator may not have seen yet.
+// receipt is a response that the initiator has not acknowledged yet.
 type receipt struct {
-	statSN pdu.StatSN
-	known  receivers
+	statSN    pdu.StatSN
+	onReceipt receiptFuncs
 }
 
-// receivers are the functions to call with the receipt of a status: see OnReceipt.
-type receivers []func(received bool)
+// receiptFuncs are the callbacks that Task.OnReceipt has registered for one status.
+type receiptFuncs []func(received bool)
 
-func (r receivers) tell(received bool) {
-	for _, known := range r {
-		known(received)
+func (r receiptFuncs) notify(received bool) {
+	for _, f := range r {
+		f(received)
 	}
 }

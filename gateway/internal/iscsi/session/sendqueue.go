@@ -92,7 +92,7 @@ func (q *sendQueue) acknowledge(sn pdu.StatSN) {
 	q.acked = sn
 	n := 0
 	for n < len(q.receipts) && q.receipts[n].statSN.Less(sn) {
-		q.receipts[n].known.tell(true)
+		q.receipts[n].onReceipt.notify(true)
 		n++
 	}
 	q.receipts = slices.Delete(q.receipts, 0, n)
@@ -126,7 +126,7 @@ func (q *sendQueue) enqueueStatus(t *Task) {
 	} else {
 		q.enqueue(item{task: t})
 	}
-	q.unheard = q.unheard || len(t.known) > 0
+	q.unheard = q.unheard || len(t.onReceipt) > 0
 }
 
 func (q *sendQueue) enqueueHeader(h pdu.Header, stat statMode) { q.enqueue(item{head: h, stat: stat}) }
@@ -274,10 +274,10 @@ func (q *sendQueue) takeResponse(t *Task, p *PDU) {
 
 // retireSent ends t with p as its last PDU, and gives p its serial numbers after the window was moved on.
 func (q *sendQueue) retireSent(t *Task, p *PDU) {
-	if len(t.known) > 0 && len(q.receipts) < receiptsMax { // else the receipt is not reported: no outcome is forgotten too early
-		q.receipts = append(q.receipts, receipt{q.statSN, t.known})
+	if len(t.onReceipt) > 0 && len(q.receipts) < receiptsMax { // else the receipt is not reported: no outcome is forgotten too early
+		q.receipts = append(q.receipts, receipt{q.statSN, t.onReceipt})
 	}
-	t.known = nil
+	t.onReceipt = nil
 	q.cut = cut{}
 	t.recycle()
 	q.stamp(p, statAdvance)

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"sync/atomic"
 
+	"github.com/ashlar-storage/ashlar/gateway/internal/backend"
 	"github.com/ashlar-storage/ashlar/gateway/internal/bufferpool"
 	"github.com/ashlar-storage/ashlar/gateway/internal/iscsi/login"
 	"github.com/ashlar-storage/ashlar/gateway/internal/iscsi/pdu"
@@ -66,11 +67,11 @@ type Config struct {
 
 	// Marks orders the proofs of the initiators of all sessions of the gateway; see Proof. Nil: the session has a
 	// Marks of its own.
-	Marks *Marks
+	Marks *backend.Marks
 	// Prove is called by Proof.Await, on the goroutine of a task. It calls Conn.Prove with the mutex held, carries
 	// out the Effects after that, and returns the channel of Conn.Prove. Nil: no command of the session uses a
 	// Proof.
-	Prove func(*Conn, Mark) <-chan struct{}
+	Prove func(*Conn, backend.Mark) <-chan struct{}
 
 	// Wake is called when memory was granted to the session, or a fence or reset has ended. The owner then calls
 	// Memory. Wake is called on any goroutine, must not block and must not call into the Session.
@@ -144,7 +145,7 @@ func New(cfg Config) (*Session, error) {
 		cfg.Resets = new(atomic.Uint32)
 	}
 	if cfg.Marks == nil {
-		cfg.Marks = new(Marks)
+		cfg.Marks = new(backend.Marks)
 	}
 	s := &Session{
 		cfg:       cfg,
@@ -224,7 +225,7 @@ func (s *Session) AddConn(r *login.Result) (*Conn, error) {
 		},
 	}
 	c.sendQueue.conn, c.pinger.conn, c.ping = c, c, pdu.ReservedTag
-	c.proven.Store(uint64(s.cfg.Marks.now())) // its PDUs will be sent after its login was answered
+	c.proven.Store(uint64(s.cfg.Marks.Now())) // its PDUs will be sent after its login was answered
 	s.conns = append(s.conns, c)
 	return c, nil
 }

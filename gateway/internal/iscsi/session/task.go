@@ -47,7 +47,7 @@ type Task struct {
 	lun       pdu.LUN
 	class     scsi.Class
 
-	wanted atomic.Uint32 // Session.ticks when the task had all its data, or at the last proof (see Proof)
+	wanted atomic.Uint32 // Session.ticks when the task had all its data, or at the last proof (see backend.Proof)
 
 	entered bool // is in set
 	waits   bool // ... and may not run yet
@@ -60,12 +60,12 @@ type Task struct {
 	need int                // bytes that the task waits for in the memory queue
 	loan int64              // bytes that the task has from the pool beyond its slot
 
-	cdb    [pdu.MaxCDBLen]byte
-	cmd    scsi.Command
-	ctx    context.Context // for Execute; used by many commands until one is aborted
-	cancel context.CancelFunc
-	err    error // of Execute
-	known  receivers
+	cdb       [pdu.MaxCDBLen]byte
+	cmd       scsi.Command
+	ctx       context.Context // for Execute; used by many commands until one is aborted
+	cancel    context.CancelFunc
+	err       error // of Execute
+	onReceipt receiptFuncs
 }
 
 // Run executes the command, and blocks as long as the backend does. Call it once for each time that the task is in
@@ -124,8 +124,8 @@ func (t *Task) recycle() {
 	t.conn, t.set = nil, nil
 	t.stage = stageGone
 	t.life++
-	t.known.tell(false)
-	t.itt, t.err, t.need, t.known, t.in = 0, nil, 0, nil, nil
+	t.onReceipt.notify(false)
+	t.itt, t.err, t.need, t.onReceipt, t.in = 0, nil, 0, nil, nil
 	t.immediate, t.read, t.write, t.bidi = false, false, false, false
 	t.entered, t.waits, t.aborted, t.removed, t.counted = false, false, false, false, false
 	t.next, s.tasks.free = s.tasks.free, t

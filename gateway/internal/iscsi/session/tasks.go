@@ -3,6 +3,7 @@ package session
 import (
 	"context"
 
+	"github.com/ashlar-storage/ashlar/gateway/internal/backend"
 	"github.com/ashlar-storage/ashlar/gateway/internal/iscsi/pdu"
 	"github.com/ashlar-storage/ashlar/gateway/internal/scsi/sam"
 )
@@ -28,7 +29,7 @@ func (a *tasks) add(c *Conn) *Task {
 	}
 	if t.ctx == nil {
 		ctx, cancel := context.WithCancel(c.s.ctx)
-		t.ctx, t.cancel = context.WithValue(ctx, taskKey{}, t), cancel
+		t.ctx, t.cancel = backend.WithCommand(ctx, t), cancel
 	}
 	t.conn, t.stage = c, stageOrder
 	return t

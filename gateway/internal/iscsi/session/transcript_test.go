@@ -170,9 +170,9 @@ func (p *peer) step(t *testing.T, d *datadriven.TestData, o options, keep *bool,
 	case "ping":
 		c.Ping()
 	case "moment":
-		fmt.Fprintf(b, "%d\n", p.marks.next())
+		fmt.Fprintf(b, "%d\n", p.marks.Next())
 	case "prove":
-		p.waits = append(p.waits, c.Prove(p.marks.now()))
+		p.waits = append(p.waits, c.Prove(p.marks.Now()))
 	case "proven":
 		fmt.Fprintf(b, "at %d\n", c.provenAt())
 	case "grow":
