@@ -9,7 +9,6 @@ import (
 
 	"github.com/ashlar-storage/ashlar/storage/layout"
 	"github.com/ashlar-storage/ashlar/storage/raftlog/internal/codec"
-	"github.com/ashlar-storage/ashlar/storage/raftlog/internal/pages"
 	"github.com/ashlar-storage/ashlar/storage/vfs"
 )
 
@@ -152,16 +151,16 @@ func TestBadSectors(t *testing.T) {
 				for _, unreadable := range []bool{false, true} {
 					to := from + sector
 					if unreadable {
-						if from%pages.Size != 0 {
+						if from%pageSize != 0 {
 							continue
 						}
-						to = from + pages.Size
+						to = from + pageSize
 					}
 					newest := name == names[len(names)-1]
 					l := w.damaged(t, name, from, to, unreadable)
 					if l == nil {
 						refusals++
-						if !newest || to <= w.last&^(pages.Size-1) || w.closed && !unreadable {
+						if !newest || to <= w.last&^(pageSize-1) || w.closed && !unreadable {
 							t.Fatalf("seed %d: refused for damage to %s [%d, %d), the last batch is at %d", seed, name, from, to, w.last)
 						}
 						continue

@@ -10,7 +10,6 @@ import (
 
 	"github.com/ashlar-storage/ashlar/storage/layout"
 	"github.com/ashlar-storage/ashlar/storage/raftlog/internal/codec"
-	"github.com/ashlar-storage/ashlar/storage/raftlog/internal/spare"
 	"github.com/ashlar-storage/ashlar/storage/vfs"
 )
 
@@ -37,7 +36,7 @@ func BenchmarkSync(b *testing.B) {
 			case "fallocated":
 				err = f.Preallocate(0, segment, false)
 			case "written-before":
-				err = spare.FillZero(vfs.OS(), name, segment)
+				err = fillZero(vfs.OS(), name, segment)
 			}
 			if err != nil {
 				b.Fatal(err)

@@ -10,8 +10,6 @@ import (
 
 	"github.com/ashlar-storage/ashlar/storage/layout"
 	"github.com/ashlar-storage/ashlar/storage/raftlog/internal/codec"
-	"github.com/ashlar-storage/ashlar/storage/raftlog/internal/pages"
-	"github.com/ashlar-storage/ashlar/storage/raftlog/internal/spare"
 	"github.com/ashlar-storage/ashlar/storage/vfs"
 )
 
@@ -431,7 +429,7 @@ func TestFailures(t *testing.T) {
 			fs := vfs.NewFault(mem, func(op vfs.Op) vfs.Fault {
 				if fail && op.Kind == c.kind && op.Base() != distrustedName {
 					if hits++; hits == 1 {
-						return vfs.Fault{Err: c.err, Short: pages.Size}
+						return vfs.Fault{Err: c.err, Short: pageSize}
 					}
 				}
 				return vfs.Fault{}
@@ -476,7 +474,7 @@ func TestRotationFailures(t *testing.T) {
 	for _, kind := range []vfs.OpKind{vfs.OpOpen, vfs.OpWriteAt, vfs.OpSync, vfs.OpRename, vfs.OpDirSync} {
 		fail := false
 		fs := vfs.NewFault(vfs.NewMem(), func(op vfs.Op) vfs.Fault {
-			if fail && op.Kind == kind && (strings.HasSuffix(op.Path, spare.Suffix) || op.Path == "log") {
+			if fail && op.Kind == kind && (strings.HasSuffix(op.Path, spareSuffix) || op.Path == "log") {
 				return vfs.Fault{Err: syscall.EIO}
 			}
 			return vfs.Fault{}

@@ -11,8 +11,6 @@ import (
 	"syscall"
 
 	"github.com/ashlar-storage/ashlar/storage/raftlog/internal/codec"
-	"github.com/ashlar-storage/ashlar/storage/raftlog/internal/distrust"
-	"github.com/ashlar-storage/ashlar/storage/raftlog/internal/spare"
 	"github.com/ashlar-storage/ashlar/storage/vfs"
 )
 
@@ -34,7 +32,7 @@ type directory struct {
 	lock io.Closer
 	// names is the directory, open for its syncs: when they are due there may be no file descriptor left.
 	names vfs.Dir
-	pool  *spare.Pool
+	pool  *sparePool
 	// failed is set once, by the log writer.
 	failed atomic.Pointer[FailedError]
 	// done is set by Close.
@@ -65,10 +63,10 @@ func (d *directory) fail(op string, err error) error {
 // distrust notes on the disk that the log must not be opened again. A disk that fails may refuse this too, so a caller that keeps state
 // elsewhere should note it there.
 func (d *directory) distrust(cause error) {
-	made, err := distrust.Note(d.fs, d.path(distrustedName), cause)
+	made, err := writeMarker(d.fs, d.path(distrustedName), cause)
 	if !made { // the name alone says it, and needs neither a descriptor nor space
-		if sp, ok := d.pool.Take(true); ok {
-			err = d.fs.Rename(d.path(sp.Name), d.path(distrustedName))
+		if sp, ok := d.pool.take(true); ok {
+			err = d.fs.Rename(d.path(sp.name), d.path(distrustedName))
 		}
 	}
 	if err == nil {
@@ -94,7 +92,7 @@ func (d *directory) PrepareSpare() (bool, error) {
 	if err := d.usable(); err != nil {
 		return false, err
 	}
-	made, err := d.pool.Prepare(d.opts.SegmentSize, d.opts.Spares)
+	made, err := d.pool.prepare(d.opts.SegmentSize, d.opts.Spares)
 	if passes(err) {
 		return false, &NoSpaceError{Err: err}
 	}
@@ -102,53 +100,53 @@ func (d *directory) PrepareSpare() (bool, error) {
 }
 
 // obtainSpare returns a file of at least size bytes that can become a segment. A large one may take the room of spares.
-func (d *directory) obtainSpare(size int64, reserve bool) (spare.File, error) {
+func (d *directory) obtainSpare(size int64, reserve bool) (spareFile, error) {
 	if size == d.opts.SegmentSize {
-		if sp, ok := d.pool.Take(reserve); ok {
+		if sp, ok := d.pool.take(reserve); ok {
 			return sp, nil
 		}
-		return d.pool.Make(size, false)
+		return d.pool.create(size, false)
 	}
 	for {
-		sp, err := d.pool.Make(size, false)
+		sp, err := d.pool.create(size, false)
 		if !vfs.IsNoSpace(err) {
 			return sp, err
 		}
-		old, ok := d.pool.Take(false)
+		old, ok := d.pool.take(false)
 		if !ok {
 			return sp, err
 		}
-		if err := d.fs.Remove(d.path(old.Name)); err != nil {
+		if err := d.fs.Remove(d.path(old.name)); err != nil {
 			return sp, err
 		}
 	}
 }
 
 // giveBack takes back a file that did not become a segment.
-func (d *directory) giveBack(sp spare.File) {
-	if sp.Size == d.opts.SegmentSize {
-		d.pool.Put(sp)
+func (d *directory) giveBack(sp spareFile) {
+	if sp.size == d.opts.SegmentSize {
+		d.pool.put(sp)
 		return
 	}
-	_ = d.fs.Remove(d.path(sp.Name)) // else the next Open does
+	_ = d.fs.Remove(d.path(sp.name)) // else the next Open does
 }
 
 // keepReserve makes sure that there is a spare. Without one a log that is full could not even take the truncation that makes room.
 func (d *directory) keepReserve() error {
-	if n, _ := d.pool.Count(); n > 0 {
+	if n, _ := d.pool.count(); n > 0 {
 		return nil
 	}
-	sp, err := d.pool.Make(d.opts.SegmentSize, false)
+	sp, err := d.pool.create(d.opts.SegmentSize, false)
 	if err != nil {
 		return d.refuse("make a spare", err)
 	}
-	d.pool.Put(sp)
+	d.pool.put(sp)
 	return nil
 }
 
 // reserveSpare makes a spare if there is none. A full disk is no error.
 func (d *directory) reserveSpare() error {
-	if n, _ := d.pool.Count(); n > 0 {
+	if n, _ := d.pool.count(); n > 0 {
 		return nil
 	}
 	_, err := d.PrepareSpare()
@@ -160,15 +158,15 @@ func (d *directory) reserveSpare() error {
 }
 
 // bury removes a segment or, if spares are wanted beyond the pending ones, renames it to one, and closes it.
-func (d *directory) bury(s *segment, pending int) (sp spare.File, err error) {
-	if n, _ := d.pool.Count(); s.size != d.opts.SegmentSize || n+pending >= sparesKept*d.opts.Spares {
+func (d *directory) bury(s *segment, pending int) (sp spareFile, err error) {
+	if n, _ := d.pool.count(); s.size != d.opts.SegmentSize || n+pending >= sparesKept*d.opts.Spares {
 		err = d.fs.Remove(d.path(s.name()))
 	} else {
-		sp = spare.File{Name: d.pool.Next(), Size: s.size}
-		err = d.fs.Rename(d.path(s.name()), d.path(sp.Name))
+		sp = spareFile{name: d.pool.nextName(), size: s.size}
+		err = d.fs.Rename(d.path(s.name()), d.path(sp.name))
 	}
 	if err != nil {
-		return spare.File{}, err
+		return spareFile{}, err
 	}
 	return sp, s.file.Close()
 }
@@ -186,12 +184,12 @@ func (d *directory) look() (listing, error) {
 		return found, err
 	}
 	for _, name := range names {
-		if number, ok := spare.ParseName(name, segmentSuffix); ok {
+		if number, ok := parseNumberedName(name, segmentSuffix); ok {
 			found.segments = append(found.segments, number)
 		}
-		if number, ok := spare.ParseName(name, spare.Suffix); ok {
+		if number, ok := parseNumberedName(name, spareSuffix); ok {
 			found.spares = append(found.spares, name)
-			d.pool.Saw(number)
+			d.pool.markUsed(number)
 		}
 		if name == distrustedName {
 			return found, d.readDistrust()
@@ -203,7 +201,7 @@ func (d *directory) look() (listing, error) {
 
 // readDistrust returns the *FailedError that an earlier run noted.
 func (d *directory) readDistrust() error {
-	cause, err := distrust.Read(d.fs, d.path(distrustedName))
+	cause, err := readMarker(d.fs, d.path(distrustedName))
 	if err != nil {
 		return err
 	}

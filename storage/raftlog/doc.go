@@ -69,7 +69,7 @@
 // The new floor is durable before a file is given back. Freed files become spares: writing over blocks that were written before needs no
 // file system metadata at all, and that halves the latency of a sync. Spares that are new are filled with zeros. Batches are written past
 // the page cache in whole pages: zeros follow each to the end of its last page, which is written again with the next one; no other page is
-// (package pages).
+// (pageWriter).
 //
 // Entries are appended only while a spare is left. It is the reserve for operations that make room on a full disk: truncations, removals
 // and Compact. A log of a single segment has nothing older to free. When entries find no room there, Compact begins the next segment in the

@@ -126,7 +126,7 @@ func (l *Log) Bytes() (n int64) {
 	for _, s := range l.segments() {
 		n += s.size
 	}
-	_, spare := l.pool.Count()
+	_, spare := l.pool.count()
 	return n + spare
 }
 
@@ -142,7 +142,7 @@ func (l *Log) Usage() Usage {
 	if len(segs) > 0 {
 		u.Oldest, u.Newest = segs[0].number, segs[len(segs)-1].number
 	}
-	u.Spares, _ = l.pool.Count()
+	u.Spares, _ = l.pool.count()
 	for _, g := range l.groups() {
 		n, pins := g.usage(segs[0])
 		u.Entries += n

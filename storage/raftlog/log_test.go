@@ -15,7 +15,6 @@ import (
 
 	"github.com/ashlar-storage/ashlar/storage/layout"
 	"github.com/ashlar-storage/ashlar/storage/raftlog/internal/codec"
-	"github.com/ashlar-storage/ashlar/storage/raftlog/internal/pages"
 	"github.com/ashlar-storage/ashlar/storage/vfs"
 )
 
@@ -30,7 +29,7 @@ func TestWritesPages(t *testing.T) {
 			return vfs.Fault{}
 		}
 		writes++
-		if op.Offset%pages.Size != 0 || op.Length%pages.Size != 0 || op.Offset < end-pages.Size {
+		if op.Offset%pageSize != 0 || op.Length%pageSize != 0 || op.Offset < end-pageSize {
 			t.Errorf("a write of %d bytes at %d, behind one up to %d", op.Length, op.Offset, end)
 		}
 		if op.Offset < end {

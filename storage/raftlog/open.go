@@ -6,7 +6,6 @@ import (
 
 	"github.com/ashlar-storage/ashlar/storage/layout"
 	"github.com/ashlar-storage/ashlar/storage/raftlog/internal/codec"
-	"github.com/ashlar-storage/ashlar/storage/raftlog/internal/spare"
 	"github.com/ashlar-storage/ashlar/storage/vfs"
 )
 
@@ -42,7 +41,7 @@ func Open(fs vfs.FS, dir string, opts Options) (*Log, error) {
 // newLog returns a log that has read nothing yet.
 func newLog(fs vfs.FS, dir string, opts Options) *Log {
 	l := &Log{fresh: map[layout.CopysetID]*Group{}}
-	l.fs, l.dir, l.opts, l.pool = fs, dir, opts, spare.NewPool(fs, dir)
+	l.fs, l.dir, l.opts, l.pool = fs, dir, opts, newSparePool(fs, dir)
 	l.cache.limit = max(0, opts.CacheBytes)
 	l.mu.groups = map[layout.CopysetID]*Group{}
 	return l
@@ -78,7 +77,7 @@ func (l *Log) open() error {
 	}
 	l.durable = l.seq
 	l.position.Store(l.seq)
-	if err := l.out.Open(l.fs, l.path(l.active.name()), l.active.file, l.off, r.begun); err != nil {
+	if err := l.out.open(l.fs, l.path(l.active.name()), l.active.file, l.off, r.begun); err != nil {
 		return err
 	}
 	if err := l.reserveSpare(); err != nil {
@@ -136,8 +135,8 @@ func (l *Log) tidy(d listing) error {
 		if err != nil {
 			return err
 		}
-		if n, _ := l.pool.Count(); n < sparesKept*l.opts.Spares && info.Size == l.opts.SegmentSize {
-			l.pool.Put(spare.File{Name: name, Size: info.Size})
+		if n, _ := l.pool.count(); n < sparesKept*l.opts.Spares && info.Size == l.opts.SegmentSize {
+			l.pool.put(spareFile{name: name, size: info.Size})
 		} else if err := l.fs.Remove(l.path(name)); err != nil {
 			return err
 		}

@@ -7,7 +7,6 @@ import (
 
 	"github.com/ashlar-storage/ashlar/storage/layout"
 	"github.com/ashlar-storage/ashlar/storage/raftlog/internal/codec"
-	"github.com/ashlar-storage/ashlar/storage/raftlog/internal/pages"
 )
 
 const (
@@ -66,7 +65,7 @@ func (r *recovery) run(numbers []uint64) error {
 	}
 	l.active, l.off, l.seq, l.floor, l.sealed = lastSeg, int64(tail.Off), tail.Seq, tail.Floor, tail.Sealed()
 	l.nextSeq = max(seen, tail.Seq) + seqJump
-	r.begun = slices.Clone(lastBuf[tail.Off&^(pages.Size-1) : tail.Off])
+	r.begun = slices.Clone(lastBuf[tail.Off&^(pageSize-1) : tail.Off])
 	return r.finish()
 }
 
@@ -135,7 +134,7 @@ func (r *recovery) load(number uint64) (*segment, codec.Segment, error) {
 		r.buf = make([]byte, h.Size)
 	}
 	r.buf = r.buf[:h.Size]
-	if r.unread, err = pages.Read(f, r.buf); err != nil {
+	if r.unread, err = readPages(f, r.buf); err != nil {
 		return nil, h, errors.Join(err, f.Close())
 	}
 	seed := codec.Seed(h.Identity, number)
@@ -185,7 +184,7 @@ func (r *recovery) judge(seg *segment, c *codec.Chain) (tail codec.Chain, seen u
 			continue
 		}
 		seq, length, ok := tail.Torn()
-		if !slices.ContainsFunc(unread, func(page int) bool { return page < tail.Off+length && tail.Off < page+pages.Size }) {
+		if !slices.ContainsFunc(unread, func(page int) bool { return page < tail.Off+length && tail.Off < page+pageSize }) {
 			return tail, seen, nil
 		}
 		if !ok {

@@ -26,7 +26,7 @@ func FuzzWalk(f *testing.F) {
 	if err != nil {
 		f.Fatal(err)
 	}
-	if err := errors.Join(l.out.Open(fs, "segment", file, 0, nil), l.write(false), l.out.Close(), file.Close()); err != nil {
+	if err := errors.Join(l.out.open(fs, "segment", file, 0, nil), l.write(false), l.out.close(), file.Close()); err != nil {
 		f.Fatal(err)
 	}
 	f.Add(bytes.Clone(l.buf), uint32(0))

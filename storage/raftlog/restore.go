@@ -3,7 +3,6 @@ package raftlog
 import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 	"github.com/ashlar-storage/ashlar/storage/raftlog/internal/codec"
-	"github.com/ashlar-storage/ashlar/storage/raftlog/internal/pages"
 	"github.com/ashlar-storage/ashlar/storage/vfs"
 )
 
@@ -100,7 +99,7 @@ func (r *recovery) restoreHeader(number uint64, f vfs.File) (codec.Segment, bool
 		return codec.Segment{}, false
 	}
 	buf := make([]byte, size)
-	if _, err := pages.Read(f, buf); err != nil {
+	if _, err := readPages(f, buf); err != nil {
 		return codec.Segment{}, false
 	}
 	copies := codec.Found{}

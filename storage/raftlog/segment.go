@@ -3,7 +3,6 @@ package raftlog
 import (
 	"sync/atomic"
 
-	"github.com/ashlar-storage/ashlar/storage/raftlog/internal/spare"
 	"github.com/ashlar-storage/ashlar/storage/vfs"
 )
 
@@ -26,4 +25,4 @@ func (s *segment) name() string { return segmentName(s.number) }
 func (s *segment) hold(size int) { s.records.Add(1); s.bytes.Add(int64(size)) }
 func (s *segment) drop(size int) { s.records.Add(-1); s.bytes.Add(-int64(size)) }
 
-func segmentName(number uint64) string { return spare.Name(number, segmentSuffix) }
+func segmentName(number uint64) string { return numberedName(number, segmentSuffix) }

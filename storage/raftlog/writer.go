@@ -8,8 +8,6 @@ import (
 
 	"github.com/ashlar-storage/ashlar/storage/layout"
 	"github.com/ashlar-storage/ashlar/storage/raftlog/internal/codec"
-	"github.com/ashlar-storage/ashlar/storage/raftlog/internal/pages"
-	"github.com/ashlar-storage/ashlar/storage/raftlog/internal/spare"
 	"github.com/ashlar-storage/ashlar/storage/vfs"
 )
 
@@ -19,7 +17,7 @@ type writer struct {
 	directory
 	active  *segment     // the one being written, the last of kept.segments
 	off     int64        // where in active the next batch goes
-	out     pages.Writer // of active, at off
+	out     pageWriter   // of active, at off
 	seq     uint64       // of the last batch written
 	durable uint64       // the last batch that a sync has covered
 	nextSeq uint64       // lower bound of the next batch's seq
@@ -67,7 +65,7 @@ func (w *writer) write(sync bool) error {
 		Floor: w.floor, Digest: digest, Offset: uint64(w.off),
 	}
 	h.Put(w.buf, w.active.seed)
-	if err := w.out.Write(w.buf, sync); err != nil {
+	if err := w.out.write(w.buf, sync); err != nil {
 		return w.fail("write "+w.active.name(), err)
 	}
 	w.copies.AddBatch(w.active.number, int(w.off), w.buf)
@@ -136,7 +134,7 @@ func (w *writer) startSegment(need int64, reserve bool) error {
 	if err != nil {
 		return w.refuse("make a segment", err)
 	}
-	f, err := w.fs.Open(w.path(sp.Name), vfs.ReadWrite)
+	f, err := w.fs.Open(w.path(sp.name), vfs.ReadWrite)
 	if err != nil {
 		w.giveBack(sp)
 		return w.refuse("open a spare", err)
@@ -153,7 +151,7 @@ func (w *writer) startSegment(need int64, reserve bool) error {
 		_ = f.Close() // the first error wins
 		return err
 	}
-	if err := w.out.Open(w.fs, w.path(s.name()), f, codec.HeaderBlock, nil); err != nil {
+	if err := w.out.open(w.fs, w.path(s.name()), f, codec.HeaderBlock, nil); err != nil {
 		_ = f.Close() // the first error wins
 		return w.fail("open a segment", err)
 	}
@@ -166,7 +164,7 @@ func (w *writer) startSegment(need int64, reserve bool) error {
 }
 
 // enroll writes the header of a segment to a spare, and gives it the segment's name.
-func (w *writer) enroll(s *segment, sp spare.File, h *codec.Segment) error {
+func (w *writer) enroll(s *segment, sp spareFile, h *codec.Segment) error {
 	if _, err := s.file.WriteAt(h.AppendTo(nil), 0); err != nil {
 		w.giveBack(sp)
 		return w.refuse("write a segment's header", err)
@@ -174,7 +172,7 @@ func (w *writer) enroll(s *segment, sp spare.File, h *codec.Segment) error {
 	if err := s.file.Sync(); err != nil {
 		return w.fail("sync a segment's header", err)
 	}
-	if err := w.fs.Rename(w.path(sp.Name), w.path(s.name())); err != nil {
+	if err := w.fs.Rename(w.path(sp.name), w.path(s.name())); err != nil {
 		w.giveBack(sp)
 		return w.refuse("rename a spare", err)
 	}
@@ -203,7 +201,7 @@ func (w *writer) buryZombies() error {
 	if len(w.zombies) == 0 {
 		return nil
 	}
-	rest, freed := w.zombies[:0], []spare.File(nil)
+	rest, freed := w.zombies[:0], []spareFile(nil)
 	for _, s := range w.zombies {
 		if s.readers.Load() > 0 {
 			rest = append(rest, s)
@@ -217,7 +215,7 @@ func (w *writer) buryZombies() error {
 		if err != nil {
 			return w.fail("free a segment", err)
 		}
-		if sp.Name != "" {
+		if sp.name != "" {
 			freed = append(freed, sp)
 		}
 	}
@@ -228,7 +226,7 @@ func (w *writer) buryZombies() error {
 		return w.fail("sync the directory", err)
 	}
 	for _, sp := range freed {
-		w.pool.Put(sp)
+		w.pool.put(sp)
 	}
 	return nil
 }
@@ -262,10 +260,10 @@ func (w *writer) seal() error {
 
 // turnPage has the next batch begin a page.
 func (w *writer) turnPage() error {
-	if w.off+2*pages.Size+int64(w.copies.Bytes()) > w.active.size {
+	if w.off+2*pageSize+int64(w.copies.Bytes()) > w.active.size {
 		return w.startSegment(0, false)
 	}
-	if w.off%pages.Size == 0 {
+	if w.off%pageSize == 0 {
 		return nil
 	}
 	w.begin()
@@ -276,7 +274,7 @@ func (w *writer) turnPage() error {
 
 // release closes all files.
 func (w *writer) release() error {
-	errs := []error{w.out.Close()}
+	errs := []error{w.out.close()}
 	for _, s := range w.segments() {
 		errs = append(errs, s.file.Close())
 	}
