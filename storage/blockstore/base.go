@@ -17,12 +17,12 @@ func (h History) Rebase(v layout.VolumeID, n uint64, base layout.Base) error {
 	if err := h.makeRoom(v); err != nil {
 		return err
 	}
-	return h.h.Rebase(v, n, base)
+	return h.c.content.Rebase(v, n, base)
 }
 
 // Detach ends the base of a volume's content. Blocks that are still inherited become zeroes. Earlier versions keep their
 // bases. For the owner.
-func (h History) Detach(v layout.VolumeID) { h.h.Detach(v) }
+func (h History) Detach(v layout.VolumeID) { h.c.content.Detach(v) }
 
 // Fill copies the inherited blocks of a range, so that the volume has them itself. The content stays the same, also after an
 // error, when only some may be copied. off and length are multiples of the block size. For the owner.
@@ -57,7 +57,7 @@ func (h History) Fill(ch layout.ChunkID, off, length uint32) error {
 // Bases returns the bases of version n of a volume, or of its content if n is 0, the nearest first. For the owner.
 func (h History) Bases(v layout.VolumeID, n uint64) (all []layout.Base) {
 	for b := (layout.Base{Volume: v, Version: cmp.Or(n, extent.Now)}); ; all = append(all, b) {
-		live, _ := h.h.Of(b.Volume)
+		live, _ := h.c.content.Versions(b.Volume)
 		if b = live.BaseOf(b.Version); !b.Is() {
 			return all
 		}

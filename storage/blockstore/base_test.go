@@ -331,7 +331,7 @@ func TestInheritedIsScrubbedAndRepaired(t *testing.T) {
 		t.Fatal(err)
 	}
 	mustCommit(t, s, c.Freeze(nil))
-	first, _ := c.History().h.Of(1)
+	first, _ := c.content.Versions(1)
 	ents := lookup(t, c, cloned)
 	if err := s.file.Write(ents, pattern(9, layout.BlockSize)); err != nil {
 		t.Fatal(err)

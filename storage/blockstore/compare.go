@@ -8,7 +8,6 @@ import (
 
 	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/content"
 	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/extent"
-	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/version"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
@@ -33,7 +32,7 @@ type Change struct {
 // blocks. A block that was written again with the same bytes differs too. The step begins with the chunk first, and does not
 // end before the chunk least. next is the chunk to go on with.
 func (h History) Diff(from, to uint64, first layout.ChunkID, least uint32) (changes []Change, next uint32, err error) {
-	err = h.h.Read(func(m content.Moment) func() error {
+	err = h.c.content.ReadMaps(func(m content.Moment) func() error {
 		a, errFrom := m.Bases(layout.Base{Volume: first.Volume, Version: from})
 		b, errTo := m.Bases(layout.Base{Volume: first.Volume, Version: to})
 		if err := cmp.Or(errFrom, errTo); err != nil {
@@ -62,7 +61,7 @@ func (h History) Diff(from, to uint64, first layout.ChunkID, least uint32) (chan
 
 // layer is a version, or one of its bases.
 type layer struct {
-	walk    *version.Walk
+	walk    *content.Walk
 	version uint64
 }
 
@@ -121,7 +120,7 @@ type Count = extent.Count
 // Count counts the blocks of each version of a volume, without inherited ones, in one step from the chunk first on. next is
 // the chunk to go on with.
 func (h History) Count(first layout.ChunkID) (counts []Count, next uint32, err error) {
-	err = h.h.Read(func(m content.Moment) func() error {
+	err = h.c.content.ReadMaps(func(m content.Moment) func() error {
 		live, w := m.Live(first.Volume), m.Walk(first)
 		return func() (err error) {
 			counts = make([]Count, len(live.Numbers))
@@ -139,7 +138,7 @@ func (h History) Count(first layout.ChunkID) (counts []Count, next uint32, err e
 }
 
 // step gives the places of one step to fn, which returns whether it has room for another chunk.
-func step(w *version.Walk, least uint32, fn func(extent.Chain) bool) (next uint32, err error) {
+func step(w *content.Walk, least uint32, fn func(extent.Chain) bool) (next uint32, err error) {
 	next = NoChunk
 	chunk, leaves, room := NoChunk, 0, true
 	err = w.Each(func(c extent.Chain) bool {

@@ -90,7 +90,7 @@ func (c *Copyset) zeroPart(ch layout.ChunkID, sp extent.Span, i uint32) (extent.
 }
 
 // DeleteVolume gives back all blocks of the volume in this copyset, those of its versions too. It costs little, however
-// large the volume is: its blocks are looked up later (package trash). For the owner.
+// large the volume is: its blocks are looked up later (content.Trash). For the owner.
 func (c *Copyset) DeleteVolume(v layout.VolumeID) error {
 	if err := c.s.ready(); err != nil {
 		return err

@@ -67,7 +67,7 @@
 // content share all blocks that did not change since. Taking a version only notes its number. The first change of a
 // leaf that a version has sets the leaf aside for the version, and the content goes on with a copy of the map. The
 // neighbouring leaves of the same place show which blocks a version alone has. So there is no reference count that a
-// crash could make wrong (internal/extentmap; internal/version reads a version). A dropped version is swept in short
+// crash could make wrong (internal/extentmap; internal/content reads a version). A dropped version is swept in short
 // steps. Versions are compared and counted by their maps (compare.go).
 //
 // # Bases
@@ -81,14 +81,14 @@
 //
 // Deleting a volume (Copyset.DeleteVolume) costs the same for any size. The volume is void at once, and the next
 // checkpoint deletes its leaves from the index as one range. Its blocks are found in portions from a snapshot of the
-// index (internal/trash). This needs no record of its own: the index has the whole volume or nothing of it,
+// index (content.Trash). This needs no record of its own: the index has the whole volume or nothing of it,
 // and Open finds the blocks of a deleted one free. Each release that knows this version of the directory reads it.
 //
 // # Images
 //
 // An image is a copyset's content on its way to another peer. Copyset.Image reads the image here, and an Installer puts
 // it in place there (image.go). Between them the image is a sequence of frames, each with a CRC32C. Package
-// internal/image has both directions, and internal/image/frame draws the frames.
+// internal/image has both directions, and draws the frames.
 //
 // # Parts
 //
@@ -96,8 +96,7 @@
 //	History                      takes, reads, compares and drops the versions of a copyset, and sets bases
 //	Store                        opens the directory, makes checkpoints, and keeps blocks for the raft log
 //	internal/content             the extent maps of a copyset, with its readers, checkpoints and versions
-//	internal/extentmap, version  the maps themselves; the maps of one version
-//	internal/reclaim, trash      freed blocks that wait for readers and images; blocks of deleted content
+//	internal/extentmap           the maps themselves
 //	internal/image               images, sent and received
 //	internal/disk, allocator     the data file and the index; the free blocks of the data file
 //	internal/extent              the formats of the index

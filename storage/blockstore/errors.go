@@ -7,7 +7,6 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/disk"
 	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/extent"
 	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/image"
-	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/image/frame"
 )
 
 var (
@@ -22,7 +21,7 @@ var (
 )
 
 // ImageError means that an image stream is damaged, cut, or not for this copyset. Nothing was changed.
-type ImageError = frame.Error
+type ImageError = image.Error
 
 // The errors of the parts below.
 var (

@@ -183,7 +183,7 @@ func (c *Copyset) Exchange(g *Gathered) (blocks int, err error) {
 	c.s.incoming.Add(-int64(len(from)))
 	moved := make([]bool, len(from))
 	if err = c.s.ready(); err == nil {
-		moved, err = c.content.History().Relocate(g.chunk, from, to)
+		moved, err = c.content.Relocate(g.chunk, from, to)
 	}
 	var back []Blocks
 	for i := range from {

@@ -4,29 +4,27 @@ import (
 	"fmt"
 	"sync/atomic"
 
+	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/content"
 	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/extent"
 	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/image"
-	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/image/frame"
-	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/reclaim"
-	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/trash"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
 // BlockRun is a run of consecutive blocks of a chunk in an image. Its slices are valid until the next call.
-type BlockRun = frame.Run
+type BlockRun = image.Run
 
 // Difference is a block in which a version of an image differs from the next newer one.
 type Difference = image.Difference
 
 // FrameMax is the most that one frame of an image stream can be long, in bytes.
-const FrameMax = frame.Max
+const FrameMax = image.FrameMax
 
 // Image is a consistent copy of a copyset's content at its applied index.
 type Image struct {
 	*image.Reader
 	s *Store
 	// hold keeps the blocks that the copyset's next checkpoint and later ones free.
-	hold *reclaim.Hold
+	hold *content.Hold
 }
 
 // Image returns a consistent image of the content, with the applied index and state. No block is copied; blocks of the
@@ -54,7 +52,7 @@ func (im *Image) Close() {
 
 // letGo gives the blocks back that waited for the image.
 func (im *Image) letGo() {
-	if im.s.freed.LetGo(im.hold) {
+	if im.s.freed.Release(im.hold) {
 		im.s.reclaim()
 	}
 }
@@ -149,7 +147,7 @@ func (in *Installer) Finish() (*Copyset, error) {
 		return nil, err
 	}
 	old, _ := s.Copyset(in.id) // nil when it does not exist
-	var was *trash.Trash
+	var was *content.Trash
 	if old != nil {
 		var err error
 		if was, err = old.content.Trash(nil); err != nil {

@@ -17,7 +17,7 @@ func (h History) Move(n uint64, ch layout.ChunkID, off uint32, data []byte) erro
 	}
 	block := off / layout.BlockSize
 	var ent [1]extent.Entry
-	slot, err := h.h.Lookup(n, ch, block, ent[:])
+	slot, err := h.c.content.LookupVersion(n, ch, block, ent[:])
 	if err != nil {
 		return err
 	}
@@ -44,7 +44,7 @@ func (h History) move(n uint64, ch layout.ChunkID, block uint32, from Addr, data
 	moved, err := false, s.file.Write(runs[0].Start, data)
 	for _, owner := range append([]layout.Base{{Volume: ch.Volume}}, h.Bases(ch.Volume, n)...) {
 		if err == nil && !moved {
-			moved, err = h.h.Move(layout.ChunkID{Volume: owner.Volume, Index: ch.Index}, block, from, runs[0].Start)
+			moved, err = h.c.content.Move(layout.ChunkID{Volume: owner.Volume, Index: ch.Index}, block, from, runs[0].Start)
 		}
 	}
 	if !moved {

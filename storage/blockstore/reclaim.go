@@ -3,16 +3,15 @@ package blockstore
 import (
 	"go.uber.org/zap"
 
+	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/content"
 	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/extent"
-	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/reclaim"
-	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/trash"
 )
 
 // reclaim frees the blocks that no reader, image or hold needs any more. Of deleted content it frees one portion; more
 // says that the next call will find others.
 func (s *Store) reclaim() (more bool) {
 	looked := false
-	s.freed.Run(func(f *reclaim.Freed) {
+	s.freed.Run(func(f *content.Freed) {
 		s.file.Release(f.Overwritten, false)
 		s.file.Release(extent.JoinRuns(f.Discarded), true)
 		f.Overwritten, f.Discarded = nil, nil
@@ -28,7 +27,7 @@ func (s *Store) reclaim() (more bool) {
 }
 
 // sweep frees a portion of deleted content. It returns false after the last.
-func (s *Store) sweep(t *trash.Trash) bool {
+func (s *Store) sweep(t *content.Trash) bool {
 	runs, more, err := t.Next()
 	s.file.Release(extent.JoinRuns(runs), true)
 	if err != nil {

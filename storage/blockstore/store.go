@@ -12,8 +12,6 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/disk"
 	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/extent"
 	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/extentmap"
-	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/reclaim"
-	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/trash"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
@@ -24,8 +22,8 @@ type Store struct {
 	file   *disk.File
 	index  *disk.Index
 	poison *disk.Poison
-	freed  reclaim.Queue // freed blocks that wait for readers and images
-	bin    trash.Bin     // deleted content whose blocks are to be found
+	freed  content.FreeQueue // freed blocks that wait for readers and images
+	bin    content.TrashBin  // deleted content whose blocks are to be found
 	cache  *content.Cache
 	// incoming counts the blocks of installers and of gathered stretches.
 	incoming atomic.Int64
@@ -241,7 +239,7 @@ func (s *Store) Close() error {
 	if s.closed.Swap(true) {
 		return nil
 	}
-	s.freed.EndAll()
+	s.freed.CloseHolds()
 	s.bin.Close()
 	return s.closeFiles()
 }

@@ -18,7 +18,7 @@ type StoredChunk struct {
 
 // Chunks lists the stored chunks of a volume, in one step from the chunk first on. next is the chunk to continue with, or NoChunk.
 func (h History) Chunks(first layout.ChunkID) (chunks []StoredChunk, next uint32, err error) {
-	err = h.h.Read(func(m content.Moment) func() error {
+	err = h.c.content.ReadMaps(func(m content.Moment) func() error {
 		live, w := m.Live(first.Volume), m.Walk(first)
 		return func() (err error) {
 			chunks = nil

@@ -80,7 +80,7 @@ func holder(live extent.Versions, k extent.Link) (id VersionLeaf, ok bool) {
 // go on with, the zero one when nothing is left; Verified.Next has no meaning. Changes after the last checkpoint, and
 // the leaves of dropped versions, are left to the next time.
 func (c *Copyset) VerifyVersions(from VersionLeaf) (v Verified, next VersionLeaf, err error) {
-	volumes, inc, slot, err := c.content.History().Pin(from.Chunk.Volume)
+	volumes, inc, slot, err := c.content.PinVersions(from.Chunk.Volume)
 	if err != nil {
 		return v, next, err
 	}
@@ -89,7 +89,7 @@ func (c *Copyset) VerifyVersions(from VersionLeaf) (v Verified, next VersionLeaf
 	var leaves []VersionLeaf // those whose blocks were found
 	looked := 0
 	for _, id := range volumes {
-		live, all := c.content.History().Of(id)
+		live, all := c.content.Versions(id)
 		begin, end := extent.VolumeRange(inc, id)
 		if id == from.Chunk.Volume {
 			begin = extent.AppendLeafKey(nil, inc, from)

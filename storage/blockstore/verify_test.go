@@ -246,7 +246,7 @@ func TestVerifyVersions(t *testing.T) {
 	}
 	at := func(ch layout.ChunkID, block uint32) Addr {
 		var e [1]extent.Entry
-		slot, err := c.content.History().Lookup(1, ch, block, e[:])
+		slot, err := c.content.LookupVersion(1, ch, block, e[:])
 		if err != nil {
 			t.Fatal(err)
 		}

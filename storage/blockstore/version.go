@@ -21,11 +21,10 @@ const (
 // History has the versions of a copyset's volumes.
 type History struct {
 	c *Copyset
-	h content.History
 }
 
 // History returns the versions of the copyset.
-func (c *Copyset) History() History { return History{c, c.content.History()} }
+func (c *Copyset) History() History { return History{c} }
 
 // Take makes the volume's present content in this copyset its version n. n is above all earlier versions, dropped ones
 // too (ErrRange). The cost does not depend on the volume's size: the version shares the blocks of the content, and later
@@ -34,13 +33,13 @@ func (h History) Take(v layout.VolumeID, n uint64) error {
 	if err := h.makeRoom(v); err != nil {
 		return err
 	}
-	return h.h.Take(v, n)
+	return h.c.content.TakeVersion(v, n)
 }
 
 // makeRoom sweeps dropped versions until the volume can have another one, or has no dropped ones.
 func (h History) makeRoom(v layout.VolumeID) error {
 	for {
-		if live, all := h.h.Of(v); len(live.Numbers) == len(all.Numbers) || len(all.Numbers) < VersionsMax {
+		if live, all := h.c.content.Versions(v); len(live.Numbers) == len(all.Numbers) || len(all.Numbers) < VersionsMax {
 			return h.c.s.ready()
 		}
 		if err := h.Sweep(v, SweepLeaves); err != nil {
@@ -51,7 +50,7 @@ func (h History) makeRoom(v layout.VolumeID) error {
 
 // Of returns the versions of the volume that are not dropped, ascending.
 func (h History) Of(v layout.VolumeID) []uint64 {
-	live, _ := h.h.Of(v)
+	live, _ := h.c.content.Versions(v)
 	return slices.Clone(live.Numbers)
 }
 
@@ -59,15 +58,15 @@ func (h History) Of(v layout.VolumeID) []uint64 {
 type Kept = content.Kept
 
 // Kept returns the volumes that have versions or a base; nil if there is none.
-func (h History) Kept() map[layout.VolumeID]Kept { return h.h.Kept() }
+func (h History) Kept() map[layout.VolumeID]Kept { return h.c.content.Kept() }
 
 // Drop ends a version of the volume at once, and leaves its blocks to Sweep. ErrNoVersion when it is not there. The
 // store does not keep that a version is dropped. After Open or an image a version that was not swept is there again,
 // with any content, and the owner has to drop it again. The owner drops no version that is a base. For the owner.
-func (h History) Drop(v layout.VolumeID, n uint64) error { return h.h.Drop(v, n) }
+func (h History) Drop(v layout.VolumeID, n uint64) error { return h.c.content.DropVersion(v, n) }
 
 // Unswept returns the volumes that have dropped versions, ascending.
-func (h History) Unswept() []layout.VolumeID { return h.h.Unswept() }
+func (h History) Unswept() []layout.VolumeID { return h.c.content.Unswept() }
 
 // Sweep does one step of the deletion of a volume's dropped versions, in which it looks at about so many leaves. It
 // frees the blocks that neither the content nor another version has. For the owner.
@@ -75,7 +74,7 @@ func (h History) Sweep(v layout.VolumeID, leaves int) error {
 	if err := h.c.s.ready(); err != nil {
 		return err
 	}
-	return h.h.Sweep(v, leaves)
+	return h.c.content.SweepVersions(v, leaves)
 }
 
 // Read is Copyset.Read of a version of the chunk's volume; ErrNoVersion when it is not there, or was dropped meanwhile.
@@ -85,7 +84,7 @@ func (h History) Read(n uint64, ch layout.ChunkID, off uint32, dst []byte, crcs 
 		return crcs, err
 	}
 	ents := make([]extent.Entry, sp.N)
-	slot, err := h.h.Lookup(n, ch, sp.First, ents)
+	slot, err := h.c.content.LookupVersion(n, ch, sp.First, ents)
 	if err != nil {
 		return crcs, err
 	}
@@ -108,7 +107,7 @@ func (h History) Repair(n uint64, ch layout.ChunkID, off uint32, data []byte) er
 	}
 	block := off / layout.BlockSize
 	var ent [1]extent.Entry
-	slot, err := h.h.Lookup(n, ch, block, ent[:])
+	slot, err := h.c.content.LookupVersion(n, ch, block, ent[:])
 	if err != nil {
 		return cmp.Or(h.c.s.ready(), err)
 	}

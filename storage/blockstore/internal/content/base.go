@@ -4,23 +4,21 @@ import (
 	"fmt"
 
 	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/extent"
-	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/version"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
 // Rebase replaces the content of a volume by that of a base, or by none. n is a number as for Take, and above the base's.
 // For the owner.
-func (h History) Rebase(v layout.VolumeID, n uint64, base layout.Base) error {
-	c := h.c
+func (c *Content) Rebase(v layout.VolumeID, n uint64, base layout.Base) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if err := takesLocked(c, v, n); err != nil {
+	if err := c.takesLocked(v, n); err != nil {
 		return err
 	}
 	if base.Version >= n {
 		return fmt.Errorf("%w: version %d with the base %d", extent.ErrRange, n, base.Version)
 	}
-	if _, err := basesLocked(c, base); err != nil {
+	if _, err := c.basesLocked(base); err != nil {
 		return err
 	}
 	c.mu.Rebase(v, n, base)
@@ -28,16 +26,16 @@ func (h History) Rebase(v layout.VolumeID, n uint64, base layout.Base) error {
 }
 
 // Detach ends the base of a volume's content. For the owner.
-func (h History) Detach(v layout.VolumeID) {
-	h.c.mu.Lock()
-	defer h.c.mu.Unlock()
-	if h.c.mu.Versions[v].Base.Is() {
-		h.c.mu.Detach(v)
+func (c *Content) Detach(v layout.VolumeID) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.mu.Versions[v].Base.Is() {
+		c.mu.Detach(v)
 	}
 }
 
 // basesLocked returns a version and its bases, the nearest first, or the reason why one of them can not be read.
-func basesLocked(c *Content, b layout.Base) (all []layout.Base, err error) {
+func (c *Content) basesLocked(b layout.Base) (all []layout.Base, err error) {
 	if c.mu.removed {
 		return nil, ErrRemoved
 	}
@@ -51,30 +49,30 @@ func basesLocked(c *Content, b layout.Base) (all []layout.Base, err error) {
 }
 
 // stackLocked returns the views of n blocks of a chunk in a version and in its bases.
-func stackLocked(c *Content, b layout.Base, chunk, first, n uint32) (s version.Stack, err error) {
-	all, err := basesLocked(c, b)
+func (c *Content) stackLocked(b layout.Base, chunk, first, n uint32) (s viewStack, err error) {
+	all, err := c.basesLocked(b)
 	for _, b := range all {
-		s = append(s, version.New(sourceLocked(c, b.Volume), b.Version, layout.ChunkID{Volume: b.Volume, Index: chunk}, first, n))
+		s = append(s, newView(c.sourceLocked(b.Volume), b.Version, layout.ChunkID{Volume: b.Volume, Index: chunk}, first, n))
 	}
 	return s, err
 }
 
 // readBaseLocked returns a function that reads leaf i of a chunk of a base from the index. The leaf counts only if
 // Reshaped is still the same then.
-func readBaseLocked(c *Content, base layout.Base, chunk, i uint32) func() (*extent.Leaf, error) {
-	s, err := stackLocked(c, base, chunk, i*extent.LeafBlocks, extent.LeafBlocks)
+func (c *Content) readBaseLocked(base layout.Base, chunk, i uint32) func() (*extent.Leaf, error) {
+	s, err := c.stackLocked(base, chunk, i*extent.LeafBlocks, extent.LeafBlocks)
 	return func() (*extent.Leaf, error) {
 		if err != nil {
 			return nil, err
 		}
-		return s.Leaf(i)
+		return s.leaf(i)
 	}
 }
 
 // loadBaseLocked is readBaseLocked with a function that puts the leaf into memory, if it counts. The caller of that
 // function does not hold the lock.
-func loadBaseLocked(c *Content, base layout.Base, chunk, i uint32) func() error {
-	shape, read := c.mu.Reshaped, readBaseLocked(c, base, chunk, i)
+func (c *Content) loadBaseLocked(base layout.Base, chunk, i uint32) func() error {
+	shape, read := c.mu.Reshaped, c.readBaseLocked(base, chunk, i)
 	return func() error {
 		l, err := read()
 		if err != nil {
@@ -92,7 +90,7 @@ func loadBaseLocked(c *Content, base layout.Base, chunk, i uint32) func() error 
 
 // baseMasks returns the blocks that the base of a volume has, for each leaf of n blocks from first on; nil without a base. A change
 // that frees blocks has to zero only these. So an UNMAP of a whole clone stores no more leaves than its base has. For the owner.
-func baseMasks(c *Content, id layout.ChunkID, first, n uint32) (masks []uint64, err error) {
+func (c *Content) baseMasks(id layout.ChunkID, first, n uint32) (masks []uint64, err error) {
 	for i := first / extent.LeafBlocks; i <= (first+n-1)/extent.LeafBlocks; i++ {
 		c.mu.RLock()
 		base := c.mu.Versions[id.Volume].Base
@@ -103,7 +101,7 @@ func baseMasks(c *Content, id layout.ChunkID, first, n uint32) (masks []uint64, 
 		l := c.mu.Bases.Leaf(base, id.Index, i)
 		read := func() (*extent.Leaf, error) { return l, nil }
 		if l == nil {
-			read = readBaseLocked(c, base, id.Index, i) // only the owner changes Reshaped
+			read = c.readBaseLocked(base, id.Index, i) // only the owner changes Reshaped
 		}
 		c.mu.RUnlock()
 		l, err := read()

@@ -55,16 +55,16 @@ func (k *Cache) Trim() {
 			if !over() {
 				return
 			}
-			if at = c.sweep(at); at < 0 {
+			if at = c.evict(at); at < 0 {
 				break
 			}
 		}
 	}
 }
 
-// sweep evicts the clean leaves of chunksPerSweep chunks that were not used since the last sweep. It returns where to
+// evict evicts the clean leaves of chunksPerSweep chunks that were not used since the last sweep. It returns where to
 // go on, or -1 at the end.
-func (c *Content) sweep(at int) int {
+func (c *Content) evict(at int) int {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.mu.Sweep(at, chunksPerSweep, c.mu.durable)

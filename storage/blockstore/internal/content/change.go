@@ -5,7 +5,6 @@ import (
 
 	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/extent"
 	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/extentmap"
-	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/trash"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
@@ -14,7 +13,7 @@ import (
 func (c *Content) Remap(id layout.ChunkID, first, n uint32, ents []extent.Entry, late bool) error {
 	change := extentmap.Change{Chunk: id, First: first, N: n, Entries: ents, Late: late}
 	if ents == nil || slices.ContainsFunc(ents, func(e extent.Entry) bool { return e.Addr == 0 }) {
-		inherited, err := baseMasks(c, id, first, n)
+		inherited, err := c.baseMasks(id, first, n)
 		if err != nil {
 			return err
 		}
@@ -93,7 +92,7 @@ func (c *Content) DeleteVolume(v layout.VolumeID) error {
 }
 
 // Trash returns the leaves of a volume, or of all (nil), as they are now. For the owner.
-func (c *Content) Trash(v *layout.VolumeID) (*trash.Trash, error) {
+func (c *Content) Trash(v *layout.VolumeID) (*Trash, error) {
 	c.mu.RLock()
 	inc := c.mu.record.Incarnation
 	changes := c.overlaysLocked().Changes(v)
@@ -103,5 +102,5 @@ func (c *Content) Trash(v *layout.VolumeID) (*trash.Trash, error) {
 	if v != nil {
 		from, to = extent.VolumeRange(inc, *v)
 	}
-	return c.Bin.Take(c.Index, from, to, changes)
+	return c.Bin.take(c.Index, from, to, changes)
 }

@@ -9,8 +9,6 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/extent"
 	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/extentmap"
 	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/image"
-	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/reclaim"
-	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/trash"
 )
 
 // Frozen is the part of a content's changes that one checkpoint makes durable.
@@ -20,7 +18,7 @@ type Frozen struct {
 	// Seq is the number of the checkpoint, Index and Term are those of the last applied entry.
 	Seq, Index, Term uint64
 	State            []byte
-	deleted          []*trash.Trash
+	deleted          []*Trash
 }
 
 // Freeze takes the changes since the last Freeze, with the applied index and state. The Frozen owns state from now on.
@@ -69,15 +67,15 @@ func (f *Frozen) Done() {
 	c.mu.durable = f.Seq
 	c.mu.record.Index, c.mu.record.Term, c.mu.record.State = f.Index, f.Term, f.State
 	c.mu.frozen = append([]*Frozen(nil), c.mu.frozen[1:]...)
-	b := reclaim.Freed{Owner: c, Seq: f.Seq, Epoch: c.epoch, Overwritten: f.overlay.Overwritten, Discarded: f.overlay.Discarded, Deleted: f.deleted}
+	b := Freed{owner: c, seq: f.Seq, epoch: c.epoch, Overwritten: f.overlay.Overwritten, Discarded: f.overlay.Discarded, Deleted: f.deleted}
 	c.mu.Forget(&f.overlay)
 	c.mu.Unlock()
-	c.Freed.Add(b)
+	c.Freed.add(b)
 }
 
 // Image returns the content as it is, with the state of this moment, for a reader of images. The hold keeps its blocks
-// until reclaim.Queue.LetGo; end is called when the store closes before. For the owner.
-func (c *Content) Image(state []byte, end func()) (src image.Source, hold *reclaim.Hold, err error) {
+// until FreeQueue.Release; end is called when the store closes before. For the owner.
+func (c *Content) Image(state []byte, end func()) (src image.Source, hold *Hold, err error) {
 	src = image.Source{Copyset: c.ID, State: state, File: c.File, Maps: c.Index}
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -90,5 +88,5 @@ func (c *Content) Image(state []byte, end func()) (src image.Source, hold *recla
 	c.mu.imaged = c.mu.Seq
 	src.Index, src.Term = c.mu.index, c.mu.term
 	src.Versions, src.Incarnation = maps.Clone(c.mu.Versions), c.mu.record.Incarnation
-	return src, c.Freed.Hold(c, c.mu.Seq, end), nil
+	return src, c.Freed.hold(c, c.mu.Seq, end), nil
 }

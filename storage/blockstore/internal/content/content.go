@@ -8,8 +8,6 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/disk"
 	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/extent"
 	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/extentmap"
-	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/reclaim"
-	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/trash"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
@@ -18,9 +16,9 @@ type Parts struct {
 	File  *disk.File
 	Index *disk.Index
 	// Freed are freed blocks that wait for readers and images.
-	Freed *reclaim.Queue
+	Freed *FreeQueue
 	// Bin has the deleted contents whose blocks are still to be found.
-	Bin   *trash.Bin
+	Bin   *TrashBin
 	Cache *Cache
 }
 
@@ -47,7 +45,7 @@ type Content struct {
 		imaged uint64
 		frozen []*Frozen
 		// deleted is the trash of the volumes that were deleted since the last Freeze.
-		deleted []*trash.Trash
+		deleted []*Trash
 	}
 }
 

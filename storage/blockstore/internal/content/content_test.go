@@ -10,8 +10,6 @@ import (
 
 	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/disk"
 	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/extent"
-	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/reclaim"
-	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/trash"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 	"github.com/ashlar-storage/ashlar/storage/vfs"
 )
@@ -35,7 +33,7 @@ func open(t *testing.T) *Content {
 		}
 	})
 	cache := NewCache(0, func() []*Content { return nil })
-	return New(Parts{File: f, Index: x, Freed: &reclaim.Queue{}, Bin: &trash.Bin{}, Cache: cache}, 7, extent.Record{Incarnation: 1}, cache.NewMap())
+	return New(Parts{File: f, Index: x, Freed: &FreeQueue{}, Bin: &TrashBin{}, Cache: cache}, 7, extent.Record{Incarnation: 1}, cache.NewMap())
 }
 
 // change moves the first n blocks of chunk0 to new places, and returns them.
@@ -69,7 +67,7 @@ func settle(t *testing.T, c *Content) {
 	f.Done()
 	for range 2 { // the first finds leaves that were used
 		for at := 0; at >= 0; {
-			at = c.sweep(at)
+			at = c.evict(at)
 		}
 	}
 }
@@ -124,9 +122,9 @@ func TestOldView(t *testing.T) {
 			t.Errorf("%s leaves views as they are: %v", event, err)
 		}
 	}
-	outdates("a version", func() error { return c.History().Take(1, 5) })
-	outdates("a drop", func() error { return c.History().Drop(1, 5) })
-	outdates("a sweep", func() error { return c.History().Sweep(1, 1) })
+	outdates("a version", func() error { return c.TakeVersion(1, 5) })
+	outdates("a drop", func() error { return c.DropVersion(1, 5) })
+	outdates("a sweep", func() error { return c.SweepVersions(1, 1) })
 	old, err := c.Trash(nil)
 	if err != nil {
 		t.Fatal(err)

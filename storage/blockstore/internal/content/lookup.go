@@ -28,7 +28,7 @@ func (c *Content) Lookup(id layout.ChunkID, first uint32, ents []extent.Entry) (
 			return slot, err
 		}
 		if missing.base.Is() {
-			load := loadBaseLocked(c, missing.base, id.Index, missing.leaf)
+			load := c.loadBaseLocked(missing.base, id.Index, missing.leaf)
 			c.mu.RUnlock()
 			if err := load(); err != nil {
 				return -1, err
@@ -59,7 +59,7 @@ func (c *Content) lookupSlow(id layout.ChunkID, first uint32, ents []extent.Entr
 			return slot, err
 		}
 		if missing.base.Is() {
-			l, err := readBaseLocked(c, missing.base, id.Index, missing.leaf)()
+			l, err := c.readBaseLocked(missing.base, id.Index, missing.leaf)()
 			if err != nil {
 				return -1, err
 			}

@@ -9,10 +9,10 @@ import (
 
 // Move moves one block of a chunk to a copy of it, in the content and the versions of the chunk's volume that have it at
 // from. It reports whether any had. For the owner.
-func (h History) Move(ch layout.ChunkID, block uint32, from, to extent.Addr) (moved bool, err error) {
+func (c *Content) Move(ch layout.ChunkID, block uint32, from, to extent.Addr) (moved bool, err error) {
 	place, i := extent.LeafID{Chunk: ch, Index: block / extent.LeafBlocks}, block%extent.LeafBlocks
 	var chain extent.Chain
-	err = h.walk(place).Each(func(k extent.Chain) bool {
+	err = c.walk(place).Each(func(k extent.Chain) bool {
 		chain = k
 		return false
 	})
@@ -20,14 +20,14 @@ func (h History) Move(ch layout.ChunkID, block uint32, from, to extent.Addr) (mo
 	if err != nil || at < 0 || chain.Place() != place {
 		return false, err
 	}
-	h.c.mu.Lock()
-	defer h.c.mu.Unlock()
-	if h.c.mu.removed {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.mu.removed {
 		return false, ErrRemoved
 	}
 	var copies [extent.LeafBlocks]extent.Addr
 	copies[i] = to
-	h.c.mu.Relocate(chain, chain[at].Leaf, &copies)
-	h.c.File.Retire(1)
+	c.mu.Relocate(chain, chain[at].Leaf, &copies)
+	c.File.Retire(1)
 	return true, nil
 }

@@ -8,23 +8,15 @@ import (
 
 	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/disk"
 	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/extent"
-	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/version"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
-// History has the versions of a content's volumes.
-type History struct{ c *Content }
-
-// History returns the versions of the content.
-func (c *Content) History() History { return History{c} }
-
-// Take makes the volume's present content its version n. n is above all earlier versions, dropped ones too
+// TakeVersion makes the volume's present content its version n. n is above all earlier versions, dropped ones too
 // (extent.ErrRange). For the owner.
-func (h History) Take(v layout.VolumeID, n uint64) error {
-	c := h.c
+func (c *Content) TakeVersion(v layout.VolumeID, n uint64) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	err := takesLocked(c, v, n)
+	err := c.takesLocked(v, n)
 	if err == nil {
 		c.mu.TakeVersion(v, n)
 	}
@@ -32,7 +24,7 @@ func (h History) Take(v layout.VolumeID, n uint64) error {
 }
 
 // takesLocked returns the reason why a volume can not get a version n, or nil.
-func takesLocked(c *Content, v layout.VolumeID, n uint64) error {
+func (c *Content) takesLocked(v layout.VolumeID, n uint64) error {
 	if c.mu.removed {
 		return ErrRemoved
 	}
@@ -42,11 +34,11 @@ func takesLocked(c *Content, v layout.VolumeID, n uint64) error {
 	return nil
 }
 
-// Of returns the live versions of the volume, and all of them, with the dropped ones that are not swept yet.
-func (h History) Of(v layout.VolumeID) (live, all extent.Versions) {
-	h.c.mu.RLock()
-	defer h.c.mu.RUnlock()
-	return h.c.mu.Live(v), h.c.mu.Versions[v]
+// Versions returns the live versions of the volume, and all of them, with the dropped ones that are not swept yet.
+func (c *Content) Versions(v layout.VolumeID) (live, all extent.Versions) {
+	c.mu.RLock()
+	defer c.mu.RUnlock()
+	return c.mu.Live(v), c.mu.Versions[v]
 }
 
 // Kept describes the versions of a volume.
@@ -59,24 +51,23 @@ type Kept struct {
 }
 
 // Kept returns the volumes that have versions or a base; nil if there is none.
-func (h History) Kept() (all map[layout.VolumeID]Kept) {
-	h.c.mu.RLock()
-	defer h.c.mu.RUnlock()
-	for v, n := range h.c.mu.Versions {
+func (c *Content) Kept() (all map[layout.VolumeID]Kept) {
+	c.mu.RLock()
+	defer c.mu.RUnlock()
+	for v, n := range c.mu.Versions {
 		if len(n.Numbers) == 0 && !n.Base.Is() {
 			continue
 		}
 		if all == nil {
 			all = map[layout.VolumeID]Kept{}
 		}
-		all[v] = Kept{Versions: len(h.c.mu.Live(v).Numbers), Bytes: h.c.mu.Kept[v] * layout.BlockSize, Based: n.Base.Is()}
+		all[v] = Kept{Versions: len(c.mu.Live(v).Numbers), Bytes: c.mu.Kept[v] * layout.BlockSize, Based: n.Base.Is()}
 	}
 	return all
 }
 
-// Drop marks a version for Sweep. ErrNoVersion when it is not live. For the owner.
-func (h History) Drop(v layout.VolumeID, n uint64) error {
-	c := h.c
+// DropVersion marks a version for Sweep. ErrNoVersion when it is not live. For the owner.
+func (c *Content) DropVersion(v layout.VolumeID, n uint64) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if !c.mu.Live(v).Has(n) {
@@ -91,16 +82,15 @@ func noVersion(v layout.VolumeID, n uint64) error {
 }
 
 // Unswept returns the volumes that have dropped versions, ascending.
-func (h History) Unswept() []layout.VolumeID {
-	h.c.mu.RLock()
-	defer h.c.mu.RUnlock()
-	return slices.Sorted(maps.Keys(h.c.mu.Dropping))
+func (c *Content) Unswept() []layout.VolumeID {
+	c.mu.RLock()
+	defer c.mu.RUnlock()
+	return slices.Sorted(maps.Keys(c.mu.Dropping))
 }
 
-// Sweep does one step of the deletion of a volume's dropped versions, in which it looks at about so many leaves. For
+// SweepVersions does one step of the deletion of a volume's dropped versions, in which it looks at about so many leaves. For
 // the owner.
-func (h History) Sweep(v layout.VolumeID, leaves int) error {
-	c := h.c
+func (c *Content) SweepVersions(v layout.VolumeID, leaves int) error {
 	c.mu.RLock()
 	d := c.mu.Dropping[v]
 	c.mu.RUnlock()
@@ -109,7 +99,7 @@ func (h History) Sweep(v layout.VolumeID, leaves int) error {
 	}
 	var chains []extent.Chain
 	var next *extent.LeafID
-	err := h.walk(d.Next).Each(func(k extent.Chain) bool {
+	err := c.walk(d.Next).Each(func(k extent.Chain) bool {
 		if leaves <= 0 {
 			next = new(k.Place())
 			return false
@@ -133,10 +123,10 @@ func (h History) Sweep(v layout.VolumeID, leaves int) error {
 }
 
 // walk returns a walk from a place on. For the owner.
-func (h History) walk(from extent.LeafID) *version.Walk {
-	h.c.mu.RLock()
-	defer h.c.mu.RUnlock()
-	return version.NewWalk(sourceLocked(h.c, from.Chunk.Volume), from)
+func (c *Content) walk(from extent.LeafID) *Walk {
+	c.mu.RLock()
+	defer c.mu.RUnlock()
+	return newWalk(c.sourceLocked(from.Chunk.Volume), from)
 }
 
 // Moment gives the maps of one moment. It is valid only in the function that gets it.
@@ -146,17 +136,16 @@ type Moment struct{ c *Content }
 func (m Moment) Live(v layout.VolumeID) extent.Versions { return m.c.mu.Live(v) }
 
 // Bases returns a version and its bases, the nearest first; ErrNoVersion when it is not there.
-func (m Moment) Bases(b layout.Base) ([]layout.Base, error) { return basesLocked(m.c, b) }
+func (m Moment) Bases(b layout.Base) ([]layout.Base, error) { return m.c.basesLocked(b) }
 
 // Walk returns a walk from a chunk on.
-func (m Moment) Walk(first layout.ChunkID) *version.Walk {
-	return version.NewWalk(sourceLocked(m.c, first.Volume), extent.LeafID{Chunk: first})
+func (m Moment) Walk(first layout.ChunkID) *Walk {
+	return newWalk(m.c.sourceLocked(first.Volume), extent.LeafID{Chunk: first})
 }
 
-// Read calls plan, which makes walks, and then the function that plan returns, which uses them. If a checkpoint has come
+// ReadMaps calls plan, which makes walks, and then the function that plan returns, which uses them. If a checkpoint has come
 // between, the result does not count, and Read calls both again.
-func (h History) Read(plan func(Moment) (read func() error)) error {
-	c := h.c
+func (c *Content) ReadMaps(plan func(Moment) (read func() error)) error {
 	for attempt := 0; ; attempt++ {
 		c.mu.RLock()
 		if c.mu.removed {
@@ -178,19 +167,19 @@ func (h History) Read(plan func(Moment) (read func() error)) error {
 // Relocate moves blocks of a chunk to copies of them, for the present content and all versions that share them. from
 // has the blocks in their order, and the copies lie in that order from to on. A block stays if the present content
 // has it no more. Relocate returns which blocks were moved. For the owner.
-func (h History) Relocate(ch layout.ChunkID, from []disk.Placed, to extent.Addr) (moved []bool, err error) {
+func (c *Content) Relocate(ch layout.ChunkID, from []disk.Placed, to extent.Addr) (moved []bool, err error) {
 	moved = make([]bool, len(from))
 	var chains []extent.Chain
-	err = h.walk(extent.LeafID{Chunk: ch, Index: from[0].Block / extent.LeafBlocks}).Each(func(k extent.Chain) bool {
+	err = c.walk(extent.LeafID{Chunk: ch, Index: from[0].Block / extent.LeafBlocks}).Each(func(k extent.Chain) bool {
 		inside := k.Place().Chunk == ch && k.Place().Index <= from[len(from)-1].Block/extent.LeafBlocks
 		if inside {
 			chains = append(chains, k)
 		}
 		return inside
 	})
-	h.c.mu.Lock()
-	defer h.c.mu.Unlock()
-	if err != nil || h.c.mu.removed {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if err != nil || c.mu.removed {
 		return moved, err
 	}
 	var n uint64
@@ -203,18 +192,17 @@ func (h History) Relocate(ch layout.ChunkID, from []disk.Placed, to extent.Addr)
 				n++
 			}
 		}
-		h.c.mu.Relocate(k, head, &copies)
+		c.mu.Relocate(k, head, &copies)
 	}
-	h.c.File.Retire(n)
+	c.File.Retire(n)
 	return moved, nil
 }
 
-// Lookup is Content.Lookup in a version.
-func (h History) Lookup(n uint64, ch layout.ChunkID, first uint32, ents []extent.Entry) (slot int, err error) {
-	c := h.c
+// LookupVersion is Lookup in a version.
+func (c *Content) LookupVersion(n uint64, ch layout.ChunkID, first uint32, ents []extent.Entry) (slot int, err error) {
 	for attempt := 0; ; attempt++ {
 		c.mu.RLock()
-		stack, err := stackLocked(c, layout.Base{Volume: ch.Volume, Version: n}, ch.Index, first, uint32(len(ents)))
+		stack, err := c.stackLocked(layout.Base{Volume: ch.Volume, Version: n}, ch.Index, first, uint32(len(ents)))
 		if len(stack) == 0 {
 			c.mu.RUnlock()
 			return 0, cmp.Or(err, noVersion(ch.Volume, n))
@@ -224,7 +212,7 @@ func (h History) Lookup(n uint64, ch layout.ChunkID, first uint32, ents []extent
 		if !locked {
 			c.mu.RUnlock()
 		}
-		err = stack.Fill(first, ents)
+		err = stack.fill(first, ents)
 		if !locked {
 			c.mu.RLock()
 		}
@@ -240,16 +228,15 @@ func (h History) Lookup(n uint64, ch layout.ChunkID, first uint32, ents []extent
 }
 
 // sourceLocked returns the content as package version wants it.
-func sourceLocked(c *Content, v layout.VolumeID) *version.Source {
-	src := &version.Source{Maps: c.Index, Incarnation: c.mu.record.Incarnation, Versions: c.mu.Versions[v]}
-	src.Overlays, src.Void = c.overlaysLocked().Of(v)
+func (c *Content) sourceLocked(v layout.VolumeID) *viewSource {
+	src := &viewSource{index: c.Index, incarnation: c.mu.record.Incarnation, versions: c.mu.Versions[v]}
+	src.overlays, src.void = c.overlaysLocked().Of(v)
 	return src
 }
 
-// Pin returns the volumes from first on with blocks that only versions have, and the incarnation under which the
+// PinVersions returns the volumes from first on with blocks that only versions have, and the incarnation under which the
 // index has them. It pins these blocks; the caller must give the slot to Unpin. Deleted volumes are left out.
-func (h History) Pin(first layout.VolumeID) (volumes []layout.VolumeID, incarnation uint64, slot int, err error) {
-	c := h.c
+func (c *Content) PinVersions(first layout.VolumeID) (volumes []layout.VolumeID, incarnation uint64, slot int, err error) {
 	c.mu.RLock()
 	defer c.mu.RUnlock()
 	if c.mu.removed {

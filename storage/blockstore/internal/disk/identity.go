@@ -16,8 +16,8 @@ import (
 const (
 	// LockName is the name of the file that keeps others out.
 	LockName = "LOCK"
-	// IdentityName is the name of the file that says whose disk it is.
-	IdentityName = "IDENTITY"
+	// identityName is the name of the file that says whose disk it is.
+	identityName = "IDENTITY"
 	identityTemp = "IDENTITY.tmp"
 	lostFound    = "lost+found" // in the root of an empty ext4 file system
 
@@ -80,7 +80,7 @@ func parseIdentity(b []byte) (Header, error) {
 // ReadHeader reads IDENTITY and checks that it is want's. ok is false when there is none in a directory that is
 // missing or empty. It changes nothing.
 func ReadHeader(fsys vfs.FS, dir string, want Identity) (i Header, ok bool, err error) {
-	f, err := fsys.Open(path.Join(dir, IdentityName), vfs.ReadOnly)
+	f, err := fsys.Open(path.Join(dir, identityName), vfs.ReadOnly)
 	if errors.Is(err, fs.ErrNotExist) {
 		return Header{}, false, checkEmpty(fsys, dir)
 	}
@@ -142,7 +142,7 @@ func WriteHeader(fsys vfs.FS, dir string, i Header) error {
 	if err := errors.Join(write(), f.Close()); err != nil {
 		return WrapIO("identity", err)
 	}
-	if err := fsys.Rename(temp, path.Join(dir, IdentityName)); err != nil {
+	if err := fsys.Rename(temp, path.Join(dir, identityName)); err != nil {
 		return WrapIO("identity", err)
 	}
 	if err := vfs.SyncDir(fsys, dir); err != nil {

@@ -43,8 +43,8 @@ func AppendIncarnationKey(b []byte, kind byte, incarnation uint64) []byte {
 	return binary.BigEndian.AppendUint64(append(b, kind), incarnation)
 }
 
-// AppendVolumeKey appends the prefix of the leaves of a volume; that of the next volume is the end of their range.
-func AppendVolumeKey(b []byte, incarnation uint64, v layout.VolumeID) []byte {
+// appendVolumeKey appends the prefix of the leaves of a volume; that of the next volume is the end of their range.
+func appendVolumeKey(b []byte, incarnation uint64, v layout.VolumeID) []byte {
 	return binary.BigEndian.AppendUint64(AppendIncarnationKey(b, KeyLeaf, incarnation), uint64(v))
 }
 
@@ -72,14 +72,14 @@ func KeyIncarnation(k []byte) (uint64, error) {
 // VolumeRange returns the range of the keys of a volume's leaves.
 func VolumeRange(incarnation uint64, v layout.VolumeID) (from, to []byte) {
 	if v+1 == 0 {
-		return AppendVolumeKey(nil, incarnation, v), AppendIncarnationKey(nil, KeyLeaf, incarnation+1)
+		return appendVolumeKey(nil, incarnation, v), AppendIncarnationKey(nil, KeyLeaf, incarnation+1)
 	}
-	return AppendVolumeKey(nil, incarnation, v), AppendVolumeKey(nil, incarnation, v+1)
+	return appendVolumeKey(nil, incarnation, v), appendVolumeKey(nil, incarnation, v+1)
 }
 
 // AppendLeafKey appends the key of a leaf.
 func AppendLeafKey(b []byte, incarnation uint64, id LeafID) []byte {
-	b = AppendVolumeKey(b, incarnation, id.Chunk.Volume)
+	b = appendVolumeKey(b, incarnation, id.Chunk.Volume)
 	b = binary.BigEndian.AppendUint32(b, id.Chunk.Index)
 	b = binary.BigEndian.AppendUint32(b, id.Index)
 	return binary.BigEndian.AppendUint64(b, id.Version-1) // so that the head, 0, comes last

@@ -136,7 +136,7 @@ func TestKeysSort(t *testing.T) {
 		if inc, got, err := ParseLeafKey(ka); err != nil || inc != 5 || got != a {
 			t.Fatalf("%v came back as %v, %v", a, got, err)
 		}
-		if !bytes.HasPrefix(ka, AppendVolumeKey(nil, 5, a.Chunk.Volume)) || len(ka) != LeafKeyLen {
+		if !bytes.HasPrefix(ka, appendVolumeKey(nil, 5, a.Chunk.Volume)) || len(ka) != LeafKeyLen {
 			t.Fatal("prefix")
 		}
 	}

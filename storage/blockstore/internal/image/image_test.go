@@ -13,7 +13,6 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/disk"
 	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/extent"
 	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/extentmap"
-	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/image/frame"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 	"github.com/ashlar-storage/ashlar/storage/vfs"
 )
@@ -157,7 +156,7 @@ func FuzzReceive(f *testing.F) {
 		incarnation++
 		in := Receive(src.Copyset, incarnation, src.File, src.Maps, space{src.File}, extentmap.New(&extentmap.Counters{}))
 		_, err := in.Write(b)
-		if err == nil && len(b) > frame.Max && !in.begun {
+		if err == nil && len(b) > FrameMax && !in.begun {
 			t.Fatal("more than a frame was kept")
 		}
 		if bytes.Equal(b, stream.Bytes()) && (err != nil || in.Whole() != nil || in.blocks != 2 || in.Record.Index != src.Index) {

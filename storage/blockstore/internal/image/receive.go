@@ -9,7 +9,6 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/disk"
 	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/extent"
 	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/extentmap"
-	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/image/frame"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
@@ -39,7 +38,7 @@ type Receiver struct {
 
 	// err is the error that ended the stream.
 	err          error
-	cut          frame.Cutter
+	splitter     frameSplitter
 	begun, ended bool
 	stateLen     uint64
 	blocks       uint64
@@ -66,20 +65,20 @@ func (in *Receiver) Write(p []byte) (int, error) {
 	if in.err != nil {
 		return 0, in.err
 	}
-	if in.err = in.cut.Write(p, in.handle); in.err != nil {
+	if in.err = in.splitter.write(p, in.handle); in.err != nil {
 		return 0, in.err
 	}
 	return len(p), nil
 }
 
-// Whole returns nil when the stream has come to its end and all of it is good. Otherwise it returns *frame.Error, or the
+// Whole returns nil when the stream has come to its end and all of it is good. Otherwise it returns *Error, or the
 // error of Write.
 func (in *Receiver) Whole() error {
 	if in.err != nil {
 		return in.err
 	}
-	if !in.ended || in.cut.Inside() {
-		return &frame.Error{What: "the stream did not end"}
+	if !in.ended || in.splitter.partial() {
+		return &Error{What: "the stream did not end"}
 	}
 	return nil
 }
@@ -89,54 +88,54 @@ func (in *Receiver) Close() error { return in.batch.Close() }
 
 // handle takes one whole frame.
 func (in *Receiver) handle(b []byte) error {
-	kind, p, err := frame.Parse(b)
+	kind, p, err := parseFrame(b)
 	if err != nil {
 		return err
 	}
 	switch {
 	case in.ended:
-		return &frame.Error{What: "a frame follows the end"}
+		return &Error{What: "a frame follows the end"}
 	case !in.begun:
 		return in.header(kind, p)
-	case kind == frame.KindState:
+	case kind == KindState:
 		r := &in.Record
 		if uint64(len(r.State)+len(p)) > in.stateLen {
-			return &frame.Error{What: "the state is longer than announced"}
+			return &Error{What: "the state is longer than announced"}
 		}
 		r.State = append(r.State, p...)
 		return nil
 	case uint64(len(in.Record.State)) != in.stateLen:
-		return &frame.Error{What: "the state is shorter than announced"}
-	case kind == frame.KindVersions:
+		return &Error{What: "the state is shorter than announced"}
+	case kind == KindVersions:
 		return in.versions(p)
-	case kind == frame.KindLeaf:
+	case kind == KindLeaf:
 		return in.begin(p)
-	case kind == frame.KindBlocks:
-		r, err := frame.ParseBlocks(p, in.crcs[:])
+	case kind == KindBlocks:
+		r, err := parseBlocks(p, in.crcs[:])
 		if err != nil {
 			return err
 		}
 		return in.put(r)
-	case kind == frame.KindEnd:
-		if len(p) != frame.EndPayload || binary.LittleEndian.Uint64(p) != in.blocks {
-			return &frame.Error{What: fmt.Sprintf("%d blocks came, the sender has counted others", in.blocks)}
+	case kind == KindEnd:
+		if len(p) != endPayload || binary.LittleEndian.Uint64(p) != in.blocks {
+			return &Error{What: fmt.Sprintf("%d blocks came, the sender has counted others", in.blocks)}
 		}
 		in.ended = true
 		return in.endLeaf(true)
 	}
-	return &frame.Error{What: fmt.Sprintf("a frame has kind %d, which is not known", kind)}
+	return &Error{What: fmt.Sprintf("a frame has kind %d, which is not known", kind)}
 }
 
 func (in *Receiver) header(kind byte, p []byte) error {
-	if kind != frame.KindHeader {
-		return &frame.Error{What: "the stream does not begin with a header"}
+	if kind != KindHeader {
+		return &Error{What: "the stream does not begin with a header"}
 	}
-	id, r, state, err := frame.ParseHeader(p)
+	id, r, state, err := parseHeader(p)
 	if err != nil {
 		return err
 	}
 	if id != in.copyset {
-		return &frame.Error{What: fmt.Sprintf("the image is of copyset %d, not %d", id, in.copyset)}
+		return &Error{What: fmt.Sprintf("the image is of copyset %d, not %d", id, in.copyset)}
 	}
 	in.begun, in.stateLen = true, state
 	in.Record.Index, in.Record.Term = r.Index, r.Term
@@ -145,12 +144,12 @@ func (in *Receiver) header(kind byte, p []byte) error {
 
 // versions takes the versions of a volume.
 func (in *Receiver) versions(p []byte) error {
-	v, n, err := frame.ParseVersions(p)
+	v, n, err := parseVersions(p)
 	if err != nil {
 		return err
 	}
 	if in.leaf != nil || in.older != nil || in.Map.Versions[v].Last != 0 || n.Last == 0 {
-		return &frame.Error{What: fmt.Sprintf("the versions of volume %d are out of place", v)}
+		return &Error{What: fmt.Sprintf("the versions of volume %d are out of place", v)}
 	}
 	in.Map.Versions[v] = n
 	in.key = extent.AppendVersionsKey(in.key[:0], in.Record.Incarnation, v)
@@ -165,20 +164,20 @@ func (in *Receiver) begin(p []byte) error {
 	if err := in.endLeaf(false); err != nil {
 		return err
 	}
-	id, l, err := frame.ParseLeaf(p, in.olderID, in.older)
+	id, l, err := parseLeaf(p, in.olderID, in.older)
 	if err != nil {
 		return err
 	}
 	n := in.Map.Versions[id.Chunk.Volume]
 	if in.older != nil && in.olderID.Compare(id) >= 0 || l.Born > n.Last || id.Version != 0 && (l.Born >= id.Version || !n.Has(id.Version)) {
-		return &frame.Error{What: fmt.Sprintf("chunk %v leaf %d of version %d born after %d", id.Chunk, id.Index, id.Version, l.Born)}
+		return &Error{What: fmt.Sprintf("chunk %v leaf %d of version %d born after %d", id.Chunk, id.Index, id.Version, l.Born)}
 	}
 	in.leaf, in.leafID = l, id
 	return nil
 }
 
 // put writes a run of blocks, which lies in one leaf and behind all blocks before it.
-func (in *Receiver) put(r frame.Run) error {
+func (in *Receiver) put(r Run) error {
 	if err := in.space.Ready(); err != nil {
 		return err
 	}
@@ -188,13 +187,13 @@ func (in *Receiver) put(r frame.Run) error {
 			return err
 		}
 		if in.older != nil && in.olderID.Compare(id) >= 0 {
-			return &frame.Error{What: fmt.Sprintf("chunk %v block %d is out of order", r.Chunk, r.First)}
+			return &Error{What: fmt.Sprintf("chunk %v block %d is out of order", r.Chunk, r.First)}
 		}
 		in.leaf, in.leafID = extent.NewLeaf(0, 0), id
 	}
 	at := r.First % extent.LeafBlocks
 	if in.leaf.Own()>>at != 0 || (in.leaf.Shared|in.leaf.Zeroed)>>at&(^uint64(0)>>(extent.LeafBlocks-len(r.CRCs))) != 0 {
-		return &frame.Error{What: fmt.Sprintf("chunk %v block %d is out of order", r.Chunk, r.First)}
+		return &Error{What: fmt.Sprintf("chunk %v block %d is out of order", r.Chunk, r.First)}
 	}
 	var few [4]extent.Run
 	runs, err := in.space.Take(uint32(len(r.CRCs)), few[:0])
@@ -228,7 +227,7 @@ func (in *Receiver) endLeaf(flush bool) error {
 			return &disk.IOError{Op: "index", Err: err}
 		}
 		if in.leaf.Empty() {
-			return &frame.Error{What: fmt.Sprintf("chunk %v leaf %d has no blocks", in.leafID.Chunk, in.leafID.Index)}
+			return &Error{What: fmt.Sprintf("chunk %v leaf %d has no blocks", in.leafID.Chunk, in.leafID.Index)}
 		}
 		in.Map.Note(in.leafID, in.leaf)
 		in.older, in.olderID, in.leaf = in.leaf, in.leafID, nil

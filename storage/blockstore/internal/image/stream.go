@@ -6,8 +6,6 @@ import (
 	"io"
 	"maps"
 	"slices"
-
-	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/image/frame"
 )
 
 type stage uint8
@@ -21,7 +19,7 @@ const (
 	stageDone
 )
 
-// Next returns the next frame of the image's stream in buf's space, which grows to at most frame.Max bytes; io.EOF
+// Next returns the next frame of the image's stream in buf's space, which grows to at most Max bytes; io.EOF
 // after the last. An error, *extent.ChecksumError included, ends the stream; the receiver then aborts. Next and NextRun are
 // not used on the same image.
 func (r *Reader) Next(buf []byte) ([]byte, error) {
@@ -31,12 +29,12 @@ func (r *Reader) Next(buf []byte) ([]byte, error) {
 	switch r.stage {
 	case stageHeader:
 		r.stage, r.untold = stageState, slices.Sorted(maps.Keys(r.src.Versions))
-		return frame.AppendHeader(buf, r.src.Copyset, r.src.Index, r.src.Term, len(r.src.State), len(r.src.Versions) == 0), nil
+		return AppendHeader(buf, r.src.Copyset, r.src.Index, r.src.Term, len(r.src.State), len(r.src.Versions) == 0), nil
 	case stageState:
 		if rest := r.src.State[r.stated:]; len(rest) > 0 {
-			n := min(len(rest), frame.PayloadMax)
+			n := min(len(rest), payloadMax)
 			r.stated += n
-			return frame.End(append(frame.Begin(buf, frame.KindState), rest[:n]...), 0), nil
+			return EndFrame(append(BeginFrame(buf, KindState), rest[:n]...), 0), nil
 		}
 		r.stage = stageVersions
 		fallthrough
@@ -44,7 +42,7 @@ func (r *Reader) Next(buf []byte) ([]byte, error) {
 		if len(r.untold) > 0 {
 			v := r.untold[0]
 			r.untold = r.untold[1:]
-			return frame.AppendVersions(buf, v, r.src.Versions[v]), nil
+			return appendVersions(buf, v, r.src.Versions[v]), nil
 		}
 		r.stage = stageBlocks
 		fallthrough
@@ -55,7 +53,7 @@ func (r *Reader) Next(buf []byte) ([]byte, error) {
 		}
 		r.stage = stageDone
 		if errors.Is(err, io.EOF) {
-			return frame.End(binary.LittleEndian.AppendUint64(frame.Begin(buf, frame.KindEnd), r.blocks), 0), nil
+			return EndFrame(binary.LittleEndian.AppendUint64(BeginFrame(buf, KindEnd), r.blocks), 0), nil
 		}
 		return nil, err
 	case stageDone:
@@ -74,7 +72,7 @@ func (r *Reader) nextBlocksLocked(buf []byte) ([]byte, error) {
 		}
 		r.todo = r.cur.Own()
 		if r.curID.Version != 0 || r.cur.Born != 0 || r.cur.Shared|r.cur.Zeroed != 0 {
-			return frame.AppendLeaf(buf, r.curID, r.cur), nil
+			return appendLeaf(buf, r.curID, r.cur), nil
 		}
 	}
 	run, err := r.readNextLocked()
@@ -82,7 +80,7 @@ func (r *Reader) nextBlocksLocked(buf []byte) ([]byte, error) {
 		return nil, err
 	}
 	r.blocks += uint64(len(run.CRCs))
-	return frame.AppendBlocks(buf, run), nil
+	return AppendBlocks(buf, run), nil
 }
 
 // WriteTo writes the stream, frame by frame.

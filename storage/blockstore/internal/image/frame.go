@@ -1,22 +1,4 @@
-// Package frame is the codec of image streams, in which one chunkserver sends the content of a copyset to another.
-//
-// An image stream is a sequence of frames (integers are little endian):
-//
-//	0  4  length of the payload
-//	4  1  kind
-//	5  3  zero
-//	8  4  CRC32C of bytes 0-7 and of the payload, without the bytes of blocks, which have their own
-//	12    payload
-//
-//	kind 1, header, the first:  magic "ashlarim"  version:2 (2; 1: no frame is of kind 5 or 6)  zero:6  copyset:8  index:8  term:8  length of state:8
-//	kind 2, state, as often as needed for the whole state: its next bytes
-//	kind 5, versions, of each volume that has or had any: volume:8  and their value in the index
-//	kind 6, leaf, before the blocks of a leaf that is not the head's, has zeroed blocks, or shares blocks with the leaf before it:
-//	        volume:8  chunk:4  leaf:4  version:8 (0: the head's)  born:8  shared:8  [zeroed:8, unless it is 0]
-//	kind 3, blocks, in the order of volume, chunk, leaf, version, block; shared ones are left out:
-//	        volume:8  chunk:4  first block:4  count:4  zero:4  crc:4 × count  4096 bytes × count
-//	kind 4, end, the last: number of blocks in the stream:8
-package frame
+package image
 
 import (
 	"encoding/binary"
@@ -54,8 +36,8 @@ const (
 )
 
 const (
-	// Header is the length of a frame's header, in bytes.
-	Header = 12
+	// frameHeader is the length of a frame's header, in bytes.
+	frameHeader = 12
 
 	// KindHeader is the kind of the first frame.
 	KindHeader = 1
@@ -77,32 +59,32 @@ const (
 	blocksPayload = 24 // before the checksums
 	leafPayload   = 40
 
-	// EndPayload is the length of the payload of the last frame, in bytes.
-	EndPayload = 8
+	// endPayload is the length of the payload of the last frame, in bytes.
+	endPayload = 8
 
-	// PayloadMax is the most that a payload may be long: leafBlocks blocks.
-	PayloadMax = blocksPayload + extent.LeafBlocks*(4+layout.BlockSize)
+	// payloadMax is the most that a payload may be long: leafBlocks blocks.
+	payloadMax = blocksPayload + extent.LeafBlocks*(4+layout.BlockSize)
 
-	// Max is the most that one frame of an image stream can be long, in bytes.
-	Max = Header + PayloadMax
+	// FrameMax is the most that one frame of an image stream can be long, in bytes.
+	FrameMax = frameHeader + payloadMax
 )
 
-// Begin appends the header of a frame, to be completed by End.
-func Begin(b []byte, kind byte) []byte {
+// BeginFrame appends the header of a frame, to be completed by End.
+func BeginFrame(b []byte, kind byte) []byte {
 	return append(b, 0, 0, 0, 0, kind, 0, 0, 0, 0, 0, 0, 0)
 }
 
-// End completes the frame that is all of b; its last plain bytes are not in its checksum.
-func End(b []byte, plain int) []byte {
-	binary.LittleEndian.PutUint32(b, uint32(len(b)-Header))
-	binary.LittleEndian.PutUint32(b[8:], crc(b, plain))
+// EndFrame completes the frame that is all of b; its last plain bytes are not in its checksum.
+func EndFrame(b []byte, plain int) []byte {
+	binary.LittleEndian.PutUint32(b, uint32(len(b)-frameHeader))
+	binary.LittleEndian.PutUint32(b[8:], frameCRC(b, plain))
 	return b
 }
 
-// crc returns the checksum of a frame without its last plain bytes.
-func crc(b []byte, plain int) uint32 {
+// frameCRC returns the checksum of a frame without its last plain bytes.
+func frameCRC(b []byte, plain int) uint32 {
 	crc := extent.Checksum(b[:8])
-	return extent.UpdateChecksum(crc, b[Header:len(b)-plain])
+	return extent.UpdateChecksum(crc, b[frameHeader:len(b)-plain])
 }
 
 // AppendHeader appends the first frame of a stream to b, which is empty. plain says that no volume has or had versions.
@@ -111,7 +93,7 @@ func AppendHeader(b []byte, id layout.CopysetID, index, term uint64, state int, 
 	if plain {
 		version = plainVersion
 	}
-	b = Begin(b, KindHeader)
+	b = BeginFrame(b, KindHeader)
 	b = append(b, imageMagic...)
 	b = binary.LittleEndian.AppendUint16(b, version)
 	b = append(b, 0, 0, 0, 0, 0, 0)
@@ -119,12 +101,12 @@ func AppendHeader(b []byte, id layout.CopysetID, index, term uint64, state int, 
 	b = binary.LittleEndian.AppendUint64(b, index)
 	b = binary.LittleEndian.AppendUint64(b, term)
 	b = binary.LittleEndian.AppendUint64(b, uint64(state))
-	return End(b, 0)
+	return EndFrame(b, 0)
 }
 
 // AppendBlocks appends a run of blocks to b, which is empty.
 func AppendBlocks(b []byte, r Run) []byte {
-	b = Begin(b, KindBlocks)
+	b = BeginFrame(b, KindBlocks)
 	b = binary.LittleEndian.AppendUint64(b, uint64(r.Chunk.Volume))
 	b = binary.LittleEndian.AppendUint32(b, r.Chunk.Index)
 	b = binary.LittleEndian.AppendUint32(b, r.First)
@@ -133,17 +115,17 @@ func AppendBlocks(b []byte, r Run) []byte {
 	for _, c := range r.CRCs {
 		b = binary.LittleEndian.AppendUint32(b, c)
 	}
-	return End(append(b, r.Data...), len(r.Data))
+	return EndFrame(append(b, r.Data...), len(r.Data))
 }
 
-// AppendVersions appends the versions of a volume to b, which is empty.
-func AppendVersions(b []byte, v layout.VolumeID, n extent.Versions) []byte {
-	b = binary.LittleEndian.AppendUint64(Begin(b, KindVersions), uint64(v))
-	return End(n.AppendTo(b), 0)
+// appendVersions appends the versions of a volume to b, which is empty.
+func appendVersions(b []byte, v layout.VolumeID, n extent.Versions) []byte {
+	b = binary.LittleEndian.AppendUint64(BeginFrame(b, KindVersions), uint64(v))
+	return EndFrame(n.AppendTo(b), 0)
 }
 
-// ParseVersions decodes the payload of a frame of versions.
-func ParseVersions(p []byte) (layout.VolumeID, extent.Versions, error) {
+// parseVersions decodes the payload of a frame of versions.
+func parseVersions(p []byte) (layout.VolumeID, extent.Versions, error) {
 	if len(p) < 8 {
 		return 0, extent.Versions{}, &Error{What: "a frame of versions is too short"}
 	}
@@ -155,9 +137,9 @@ func ParseVersions(p []byte) (layout.VolumeID, extent.Versions, error) {
 	return layout.VolumeID(binary.LittleEndian.Uint64(p)), n, err
 }
 
-// AppendLeaf appends the begin of a leaf to b, which is empty.
-func AppendLeaf(b []byte, id extent.LeafID, l *extent.Leaf) []byte {
-	b = binary.LittleEndian.AppendUint64(Begin(b, KindLeaf), uint64(id.Chunk.Volume))
+// appendLeaf appends the begin of a leaf to b, which is empty.
+func appendLeaf(b []byte, id extent.LeafID, l *extent.Leaf) []byte {
+	b = binary.LittleEndian.AppendUint64(BeginFrame(b, KindLeaf), uint64(id.Chunk.Volume))
 	b = binary.LittleEndian.AppendUint32(b, id.Chunk.Index)
 	b = binary.LittleEndian.AppendUint32(b, id.Index)
 	b = binary.LittleEndian.AppendUint64(b, id.Version)
@@ -165,11 +147,11 @@ func AppendLeaf(b []byte, id extent.LeafID, l *extent.Leaf) []byte {
 	if b = binary.LittleEndian.AppendUint64(b, l.Shared); l.Zeroed != 0 {
 		b = binary.LittleEndian.AppendUint64(b, l.Zeroed)
 	}
-	return End(b, 0)
+	return EndFrame(b, 0)
 }
 
-// ParseLeaf decodes the payload of a frame that begins a leaf. shared are the blocks that it has of older, the leaf of before.
-func ParseLeaf(p []byte, before extent.LeafID, older *extent.Leaf) (id extent.LeafID, l *extent.Leaf, err error) {
+// parseLeaf decodes the payload of a frame that begins a leaf. shared are the blocks that it has of older, the leaf of before.
+func parseLeaf(p []byte, before extent.LeafID, older *extent.Leaf) (id extent.LeafID, l *extent.Leaf, err error) {
 	if len(p) != leafPayload && len(p) != leafPayload+8 {
 		return id, nil, &Error{What: "the frame of a leaf has the wrong length"}
 	}
@@ -194,18 +176,18 @@ func ParseLeaf(p []byte, before extent.LeafID, older *extent.Leaf) (id extent.Le
 	return id, l, nil
 }
 
-// Len returns the length of the frame that begins with b, of which at least Header bytes are there.
-func Len(b []byte) (int, error) {
+// frameLen returns the length of the frame that begins with b, of which at least Header bytes are there.
+func frameLen(b []byte) (int, error) {
 	n := binary.LittleEndian.Uint32(b)
-	if n > PayloadMax {
-		return 0, &Error{What: fmt.Sprintf("a frame has %d bytes, the limit is %d", n, PayloadMax)}
+	if n > payloadMax {
+		return 0, &Error{What: fmt.Sprintf("a frame has %d bytes, the limit is %d", n, payloadMax)}
 	}
-	return Header + int(n), nil
+	return frameHeader + int(n), nil
 }
 
-// Parse checks a whole frame and returns its kind and payload.
-func Parse(b []byte) (kind byte, payload []byte, err error) {
-	kind, payload = b[4], b[Header:]
+// parseFrame checks a whole frame and returns its kind and payload.
+func parseFrame(b []byte) (kind byte, payload []byte, err error) {
+	kind, payload = b[4], b[frameHeader:]
 	if b[5]|b[6]|b[7] != 0 {
 		return 0, nil, &Error{What: "the header of a frame is damaged"}
 	}
@@ -220,14 +202,14 @@ func Parse(b []byte) (kind byte, payload []byte, err error) {
 		}
 		plain = int(n) * layout.BlockSize
 	}
-	if binary.LittleEndian.Uint32(b[8:]) != crc(b, plain) {
+	if binary.LittleEndian.Uint32(b[8:]) != frameCRC(b, plain) {
 		return 0, nil, &Error{What: "the checksum of a frame does not match"}
 	}
 	return kind, payload, nil
 }
 
-// ParseHeader decodes the payload of the first frame.
-func ParseHeader(p []byte) (id layout.CopysetID, r extent.Record, state uint64, err error) {
+// parseHeader decodes the payload of the first frame.
+func parseHeader(p []byte) (id layout.CopysetID, r extent.Record, state uint64, err error) {
 	if len(p) < 10 || string(p[:8]) != imageMagic {
 		return 0, extent.Record{}, 0, &Error{What: "the stream is not an image"}
 	}
@@ -247,9 +229,9 @@ func ParseHeader(p []byte) (id layout.CopysetID, r extent.Record, state uint64, 
 	return id, r, state, nil
 }
 
-// ParseBlocks decodes the payload of a frame of blocks, whose length was checked, and verifies each block. crcs is space
+// parseBlocks decodes the payload of a frame of blocks, whose length was checked, and verifies each block. crcs is space
 // for the checksums; Data is part of p.
-func ParseBlocks(p []byte, crcs []uint32) (Run, error) {
+func parseBlocks(p []byte, crcs []uint32) (Run, error) {
 	r := Run{
 		Chunk: layout.ChunkID{
 			Volume: layout.VolumeID(binary.LittleEndian.Uint64(p)),

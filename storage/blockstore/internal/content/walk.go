@@ -1,4 +1,4 @@
-package version
+package content
 
 import (
 	"errors"
@@ -21,11 +21,11 @@ type Walk struct {
 	changed []extent.Link
 }
 
-// NewWalk returns a walk from a place on, to the end of its volume.
-func NewWalk(src *Source, place extent.LeafID) *Walk {
-	w := &Walk{maps: src.Maps, incarnation: src.Incarnation, void: src.Void, versions: src.Versions, from: place}
+// newWalk returns a walk from a place on, to the end of its volume.
+func newWalk(src *viewSource, place extent.LeafID) *Walk {
+	w := &Walk{maps: src.index, incarnation: src.incarnation, void: src.void, versions: src.versions, from: place}
 	w.from.Version = 1
-	for id, l := range src.Overlays.Changes(&place.Chunk.Volume).Leaves {
+	for id, l := range src.overlays.Changes(&place.Chunk.Volume).Leaves {
 		if id.Compare(w.from) < 0 {
 			continue
 		}

@@ -1,47 +1,39 @@
-// Package reclaim holds freed blocks until no reader and no image can use them.
-//
-//	a checkpoint is durable ──► Add ──► waiting ──Run──► no reader of the owner that began before, and
-//	                                      ▲              no hold of it that is older than that checkpoint ──► release
-//	                                      └────────────────────────── else ──┘
-//
-// A hold belongs to an image. It was taken before its owner made checkpoint seq, so the image has the blocks that this
-// and later checkpoints free.
-package reclaim
+package content
 
 import (
 	"sync"
 
 	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/extent"
-	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/trash"
 )
-
-// Owner is the content that had the blocks.
-type Owner interface {
-	// Drained reports whether all readers have ended that began in the epoch or before.
-	Drained(epoch uint64) bool
-}
 
 // Freed has the blocks that one checkpoint freed; the checkpoint is durable.
 type Freed struct {
-	Owner Owner
-	// Seq is the checkpoint. Holds that were taken before or during it have the blocks.
-	Seq uint64
-	// Epoch is the last one in which a reader of the blocks may have begun.
-	Epoch                  uint64
+	owner *Content
+	// seq is the checkpoint. Holds that were taken before or during it have the blocks.
+	seq uint64
+	// epoch is the last one in which a reader of the blocks may have begun.
+	epoch                  uint64
 	Overwritten, Discarded []extent.Run
 	// Deleted has deleted content whose blocks are still to be looked up.
-	Deleted []*trash.Trash
+	Deleted []*Trash
 }
 
 // Hold keeps the blocks that an owner frees.
 type Hold struct {
-	owner Owner
+	owner *Content
 	seq   uint64
 	end   func()
 }
 
-// Queue holds freed blocks. Its zero value is empty.
-type Queue struct {
+// FreeQueue holds freed blocks until no reader and no image can use them. The zero value is an empty queue.
+//
+//	a checkpoint is durable ──► add ──► waiting ──Run──► no reader of the owner that started before, and
+//	                                      ▲              no Hold on it from that checkpoint or earlier ──► release
+//	                                      └────────────────────────── else ──┘
+//
+// A Hold belongs to an image. It was taken before its owner made checkpoint seq, so the image references the blocks that
+// this and later checkpoints free.
+type FreeQueue struct {
 	// runMu lets one goroutine at a time reclaim; held while blocks are released.
 	runMu sync.Mutex
 	mu    struct {
@@ -51,8 +43,8 @@ type Queue struct {
 	}
 }
 
-// Add takes freed blocks.
-func (q *Queue) Add(f Freed) {
+// add takes freed blocks.
+func (q *FreeQueue) add(f Freed) {
 	if len(f.Overwritten) == 0 && len(f.Discarded) == 0 && len(f.Deleted) == 0 {
 		return
 	}
@@ -61,9 +53,9 @@ func (q *Queue) Add(f Freed) {
 	q.mu.Unlock()
 }
 
-// Hold keeps the blocks that checkpoint seq of the owner and later ones free, until LetGo. EndAll calls end, which is
-// to call LetGo.
-func (q *Queue) Hold(o Owner, seq uint64, end func()) *Hold {
+// hold keeps the blocks that checkpoint seq of the owner and later ones free, until Release. CloseHolds calls end, which is
+// to call Release.
+func (q *FreeQueue) hold(o *Content, seq uint64, end func()) *Hold {
 	h := &Hold{owner: o, seq: seq, end: end}
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -74,8 +66,8 @@ func (q *Queue) Hold(o Owner, seq uint64, end func()) *Hold {
 	return h
 }
 
-// LetGo ends a hold. It returns false when it had ended.
-func (q *Queue) LetGo(h *Hold) bool {
+// Release ends a hold. It returns false when it had ended.
+func (q *FreeQueue) Release(h *Hold) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	_, ok := q.mu.holds[h]
@@ -83,8 +75,8 @@ func (q *Queue) LetGo(h *Hold) bool {
 	return ok
 }
 
-// EndAll ends the holds that there are.
-func (q *Queue) EndAll() {
+// CloseHolds ends the holds that there are.
+func (q *FreeQueue) CloseHolds() {
 	q.mu.Lock()
 	var all []*Hold
 	for h := range q.mu.holds {
@@ -97,11 +89,11 @@ func (q *Queue) EndAll() {
 }
 
 // held reports whether a hold has the blocks.
-func (q *Queue) held(f *Freed) bool {
+func (q *FreeQueue) held(f *Freed) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	for h := range q.mu.holds {
-		if h.owner == f.Owner && h.seq <= f.Seq {
+		if h.owner == f.owner && h.seq <= f.seq {
 			return true
 		}
 	}
@@ -109,7 +101,7 @@ func (q *Queue) held(f *Freed) bool {
 }
 
 // Run passes the blocks without readers and holds to release. Blocks that release leaves in f wait for the next Run.
-func (q *Queue) Run(release func(f *Freed)) {
+func (q *FreeQueue) Run(release func(f *Freed)) {
 	q.runMu.Lock()
 	defer q.runMu.Unlock()
 	q.mu.Lock()
@@ -122,7 +114,7 @@ func (q *Queue) Run(release func(f *Freed)) {
 	var still []Freed
 	for i := range waiting {
 		f := &waiting[i]
-		if f.Owner.Drained(f.Epoch) && !q.held(f) {
+		if f.owner.readersDone(f.epoch) && !q.held(f) {
 			release(f)
 		}
 		if len(f.Overwritten)+len(f.Discarded)+len(f.Deleted) > 0 {

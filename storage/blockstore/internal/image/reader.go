@@ -1,12 +1,3 @@
-// Package image sends and receives the content of a copyset as it was at one moment. A Reader reads the blocks in their
-// order, or as a stream of frames (package frame draws them). A Receiver puts such a stream into the store of another
-// peer.
-//
-//	leaves that had changed ──┐ by place,
-//	                          ├─────────────► leaf ─► runs of blocks, read and verified ─► NextRun, Next
-//	snapshot of the index   ──┘ the changed first
-//
-// The caller that makes a Reader sees to it that no block of the content is reused before Close.
 package image
 
 import (
@@ -20,7 +11,6 @@ import (
 
 	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/disk"
 	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/extent"
-	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/image/frame"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
@@ -127,26 +117,26 @@ func (r *Reader) Close() {
 // NextRun returns the next blocks of the image's content, without that of versions and bases, verified, at most 64 of one chunk, in the
 // order of volume, chunk and block; io.EOF after the last. On *extent.ChecksumError the bad block is skipped: the next call
 // goes on behind it.
-func (r *Reader) NextRun() (frame.Run, error) {
+func (r *Reader) NextRun() (Run, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if err := r.nextOfHeadLocked(); err != nil {
-		return frame.Run{}, err
+		return Run{}, err
 	}
 	return r.readNextLocked()
 }
 
 // NextSums is NextRun without Data: it reads the extent maps and no block.
-func (r *Reader) NextSums() (frame.Run, error) {
+func (r *Reader) NextSums() (Run, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if err := r.nextOfHeadLocked(); err != nil {
-		return frame.Run{}, err
+		return Run{}, err
 	}
 	i := bits.TrailingZeros64(r.todo)
 	n := bits.TrailingZeros64(^(r.todo >> i))
 	r.todo &^= ^uint64(0) >> (64 - n) << i
-	return frame.Run{
+	return Run{
 		Chunk: r.curID.Chunk, First: r.curID.Index*extent.LeafBlocks + uint32(i),
 		CRCs: r.crcs[:copy(r.crcs[:], r.cur.CRC[i:i+n])],
 	}, nil
@@ -172,17 +162,17 @@ func (r *Reader) nextOfHeadLocked() error {
 func (r *Reader) link() extent.Link { return r.src.Versions[r.curID.Chunk.Volume].Link(r.curID, r.cur) }
 
 // readNextLocked reads the next of the blocks of the current leaf that are left.
-func (r *Reader) readNextLocked() (frame.Run, error) {
+func (r *Reader) readNextLocked() (Run, error) {
 	if r.data == nil {
 		r.data = make([]byte, extent.LeafBlocks*layout.BlockSize)
 	}
 	i := bits.TrailingZeros64(r.todo)
 	n := bits.TrailingZeros64(^(r.todo >> i))
-	run := frame.Run{Chunk: r.curID.Chunk, First: r.curID.Index*extent.LeafBlocks + uint32(i)}
+	run := Run{Chunk: r.curID.Chunk, First: r.curID.Index*extent.LeafBlocks + uint32(i)}
 	good, err := r.readRunLocked(run, i, n)
 	if good == 0 {
 		r.todo &^= 1 << i
-		return frame.Run{}, err
+		return Run{}, err
 	}
 	r.todo &^= ^uint64(0) >> (64 - good) << i
 	run.CRCs, run.Data = r.crcs[:good], r.data[:good*layout.BlockSize]
@@ -191,7 +181,7 @@ func (r *Reader) readNextLocked() (frame.Run, error) {
 
 // readRunLocked reads blocks i to i+n of the current leaf, with one read for blocks that follow each other in the file.
 // It returns how many of them are good.
-func (r *Reader) readRunLocked(run frame.Run, i, n int) (good int, err error) {
+func (r *Reader) readRunLocked(run Run, i, n int) (good int, err error) {
 	var ents [extent.LeafBlocks]extent.Entry
 	for j := range n {
 		ents[j] = extent.Entry{Addr: r.cur.Addr[i+j], CRC: r.cur.CRC[i+j]}

@@ -3,12 +3,10 @@ package content
 import (
 	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/extent"
 	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/extentmap"
-	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/reclaim"
-	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/trash"
 )
 
-// Drained reports whether all readers have ended that began in epoch or before.
-func (c *Content) Drained(epoch uint64) bool {
+// readersDone reports whether all readers have ended that began in epoch or before.
+func (c *Content) readersDone(epoch uint64) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.drained(epoch)
@@ -16,9 +14,9 @@ func (c *Content) Drained(epoch uint64) bool {
 
 // Replace puts the content in the durable state r, whose leaves and versions m knows, in place of the present one. old is
 // the present content. Without m the copyset is removed. The index has the change already. One caller at a time.
-func (c *Content) Replace(r extent.Record, m *extentmap.Map, old *trash.Trash) {
+func (c *Content) Replace(r extent.Record, m *extentmap.Map, old *Trash) {
 	c.mu.Lock()
-	b := reclaim.Freed{Owner: c, Seq: c.mu.Seq, Epoch: c.epoch, Deleted: append(c.mu.deleted, old)}
+	b := Freed{owner: c, seq: c.mu.Seq, epoch: c.epoch, Deleted: append(c.mu.deleted, old)}
 	blocks := c.mu.Blocks()
 	for _, f := range c.mu.frozen {
 		b.Deleted = append(b.Deleted, f.deleted...)
@@ -39,5 +37,5 @@ func (c *Content) Replace(r extent.Record, m *extentmap.Map, old *trash.Trash) {
 	c.mu.Map.Replace(m)
 	c.mu.Unlock()
 	c.File.Retire(blocks)
-	c.Freed.Add(b)
+	c.Freed.add(b)
 }

@@ -1,16 +1,16 @@
-package frame
+package image
 
-// Cutter cuts a stream that comes in pieces into its frames.
-type Cutter struct {
+// frameSplitter cuts a stream that comes in pieces into its frames.
+type frameSplitter struct {
 	// buf holds the part of a frame that came in.
 	buf []byte
 }
 
-// Inside reports whether a frame has begun and not ended.
-func (c *Cutter) Inside() bool { return len(c.buf) > 0 }
+// partial reports whether a frame has begun and not ended.
+func (c *frameSplitter) partial() bool { return len(c.buf) > 0 }
 
-// Write takes the next bytes of the stream and gives each frame that they complete to handle, whose error ends it.
-func (c *Cutter) Write(p []byte, handle func(b []byte) error) error {
+// write takes the next bytes of the stream and gives each frame that they complete to handle, whose error ends it.
+func (c *frameSplitter) write(p []byte, handle func(b []byte) error) error {
 	for len(p) > 0 {
 		var err error
 		if p, err = c.take(p, handle); err != nil {
@@ -21,17 +21,17 @@ func (c *Cutter) Write(p []byte, handle func(b []byte) error) error {
 }
 
 // take handles a frame that p completes, or keeps the part that is there. It returns the rest.
-func (c *Cutter) take(p []byte, handle func(b []byte) error) ([]byte, error) {
+func (c *frameSplitter) take(p []byte, handle func(b []byte) error) ([]byte, error) {
 	whole := p
-	if len(c.buf) > 0 || len(p) < Header {
-		n := min(len(p), max(0, Header-len(c.buf)))
+	if len(c.buf) > 0 || len(p) < frameHeader {
+		n := min(len(p), max(0, frameHeader-len(c.buf)))
 		c.buf, p = append(c.buf, p[:n]...), p[n:]
 		whole = c.buf
-		if len(whole) < Header {
+		if len(whole) < frameHeader {
 			return p, nil
 		}
 	}
-	n, err := Len(whole)
+	n, err := frameLen(whole)
 	if err != nil {
 		return nil, err
 	}

@@ -1,13 +1,4 @@
-// Package trash finds the blocks of deleted content, in portions. A search for all of them at once would take seconds
-// and delay its caller.
-//
-//	leaves that had changed ────────────────────┐
-//	                                            ├─Next─► blocks ─Next─► blocks ─► …
-//	snapshot of the index, less those leaves  ──┘
-//
-// Trash need not be durable. Once the deletion is durable, the index does not have the leaves any more, and after a
-// restart their blocks are free.
-package trash
+package content
 
 import (
 	"cmp"
@@ -24,16 +15,24 @@ import (
 
 // A portion ends at leavesMax leaves, the maps of 1 GiB, or with the leaf that makes it runsMax runs.
 const (
-	leavesMax = 4096
-	runsMax   = 32 << 10
+	trashLeavesMax = 4096
+	trashRunsMax   = 32 << 10
 )
 
-// errEnough ends a portion.
-var errEnough = errors.New("trash: enough")
+// errBatchFull ends a portion.
+var errBatchFull = errors.New("trash: enough")
 
-// Trash is deleted content.
+// Trash is deleted content whose blocks have yet to be found. They are found in batches, because finding all of them in
+// one call would block the caller for seconds.
+//
+//	leaves that had changed ────────────────────┐
+//	                                            ├─Next─► blocks ─Next─► blocks ─► …
+//	snapshot of the index, less those leaves  ──┘
+//
+// Trash need not be durable: once the deletion is durable the index no longer has the leaves, so their blocks are free
+// after a restart.
 type Trash struct {
-	bin *Bin
+	bin *TrashBin
 	// mu is held while the index is read, and while the snapshot is closed.
 	mu      sync.Mutex
 	snap    *pebble.Snapshot // nil: closed
@@ -55,8 +54,8 @@ func (t *Trash) Next() (runs []extent.Run, more bool, err error) {
 	if !t.begun {
 		t.begin()
 	}
-	looked, most := 0, cmp.Or(t.bin.Leaves, leavesMax)
-	full := func() bool { return looked >= most || len(runs) >= runsMax }
+	looked, most := 0, cmp.Or(t.bin.Leaves, trashLeavesMax)
+	full := func() bool { return looked >= most || len(runs) >= trashRunsMax }
 	for ; len(t.newer) > 0 && !full(); looked++ {
 		l := t.changes.Leaves[t.newer[0]]
 		runs, t.newer = l.AppendRuns(runs, l.Own()), t.newer[1:]
@@ -64,7 +63,7 @@ func (t *Trash) Next() (runs []extent.Run, more bool, err error) {
 	err = disk.EachLeaf(t.snap, t.from, t.to, func(inc uint64, id extent.LeafID, l *extent.Leaf) error {
 		if full() {
 			t.from = extent.AppendLeafKey(nil, inc, id)
-			return errEnough
+			return errBatchFull
 		}
 		looked++
 		_, void := t.changes.Void[id.Chunk.Volume]
@@ -73,7 +72,7 @@ func (t *Trash) Next() (runs []extent.Run, more bool, err error) {
 		}
 		return nil
 	})
-	if errors.Is(err, errEnough) {
+	if errors.Is(err, errBatchFull) {
 		return runs, true, nil
 	}
 	return runs, false, err
@@ -107,8 +106,8 @@ func (t *Trash) close() {
 	}
 }
 
-// Bin has all trash of a store. Its zero value is empty.
-type Bin struct {
+// TrashBin has all trash of a store. Its zero value is empty.
+type TrashBin struct {
 	// Leaves is the number of leaves at which a portion ends; 0: leavesMax.
 	Leaves int
 	mu     struct {
@@ -117,9 +116,9 @@ type Bin struct {
 	}
 }
 
-// Take makes trash of the index's present content with keys in [from, to), and of the changes besides. The leaves of
+// take makes trash of the index's present content with keys in [from, to), and of the changes besides. The leaves of
 // the changes must not change any more.
-func (b *Bin) Take(x *disk.Index, from, to []byte, changes extentmap.Changes) (*Trash, error) {
+func (b *TrashBin) take(x *disk.Index, from, to []byte, changes extentmap.Changes) (*Trash, error) {
 	snap, err := x.Snapshot()
 	if err != nil {
 		return nil, err
@@ -135,7 +134,7 @@ func (b *Bin) Take(x *disk.Index, from, to []byte, changes extentmap.Changes) (*
 }
 
 // Close closes all trash.
-func (b *Bin) Close() {
+func (b *TrashBin) Close() {
 	b.mu.Lock()
 	all := b.mu.all
 	b.mu.all = nil
