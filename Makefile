@@ -77,6 +77,11 @@ gen: $(TOOLS)/protoc-gen-go $(TOOLS)/protoc-gen-go-grpc ## make the Go code of a
 alarms: ## make docs/alarms.md and packaging/ashlar.rules.yml from the table in storage/alarm
 	$(GO) test -count=1 ./storage/alarm -rewrite
 
+.PHONY: api
+api: ## store the Go API of a release, which later code has to keep (RELEASE=name; FROM=DIR with the source of an earlier one)
+	$(if $(RELEASE),,$(error name the release: make api RELEASE=0.2.0))
+	$(GO) test -count=1 ./scripts/lint -run '^TestAPI$$' -api.store '$(RELEASE)' -api.from '$(abspath $(FROM))'
+
 .PHONY: picture
 picture: build $(AXE) ## make docs/console.png, the picture in the README (needs Chromium)
 	E2E_PICTURE=$(CURDIR)/docs/console.png $(GO) test -count=1 -tags e2e -run '^TestPicture$$' ./scripts/e2e/browser

@@ -1,0 +1,215 @@
+package lint
+
+import (
+	"cmp"
+	"flag"
+	"maps"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+
+	"golang.org/x/exp/apidiff"
+)
+
+// The Go API is every package that another module can import: all but main packages and those below an internal directory.
+// TestAPI compares it with the export file of each release in apiDir. "make api RELEASE=NAME" adds the file of a new release.
+
+const apiDir = "testdata/api"
+
+var (
+	apiStore = flag.String("api.store", "", "store the API under this release name")
+	apiFrom  = flag.String("api.from", "", "with -api.store: the absolute path of an earlier release's source")
+)
+
+// newPackages are the importable packages that no stored release has. Add one only if it is meant for other programs, because
+// its names can never be removed. Any other new package goes below an internal directory.
+var newPackages = []string{}
+
+// allowedChanges match the reports of apidiff that are expected in any release.
+var allowedChanges = []*regexp.Regexp{
+	// protoc-gen-go-grpc adds a method to both interfaces of a service for each new call. It promises forward compatibility only
+	// to servers that embed UnimplementedXServer, which apidiff recognizes. It promises none to other implementations of XClient.
+	// Callers are unaffected, and a fake keeps compiling if it embeds the interface. A removed or changed call still fails.
+	regexp.MustCompile(`^api/\S+\.\w+Client\.\w+: added$`),
+	// These constants name the newest format, so they rise with it.
+	regexp.MustCompile(`^storage/(level\.Newest|stream\.VersionMax): value changed `),
+}
+
+// knownBreaks are the incompatible changes that were released before this gate existed and cannot be undone, by the release that
+// they break. Each is the beginning of a report of apidiff. docs/upgrade.md gives the replacements. Do not add to this list.
+var knownBreaks = map[string][]string{
+	"8d75519": {
+		"metaserver.Raiser.RaiseAccess: changed from ",
+		"storage/chunkclient.Op: changed from uint8 to int32",
+		"storage/chunkclient.Status: changed from uint8 to int32",
+		"storage/stream.Dial: changed from ",
+		"(*storage/volume.Handle).CompareAndWrite: changed from ",
+		"(*storage/volume.Handle).Fence: changed from ",
+		"storage/volume.Attacher.Attach: changed from ",
+		"storage/volume.Attacher.Number: added",
+	},
+}
+
+// flatName matches the directory in a name of an export file, and the first letter after it.
+var flatName = regexp.MustCompile(`\b[A-Za-z][a-z0-9]*(_[a-z][a-z0-9]*)*_[A-Z]`)
+
+// unflatten restores the usual spelling of the names in a report.
+func unflatten(report string) string {
+	return flatName.ReplaceAllStringFunc(report, func(s string) string {
+		return strings.ReplaceAll(strings.ToLower(s[:len(s)-2]), "_", "/") + "." + s[len(s)-1:]
+	})
+}
+
+// checkAPI compares the API of b with export files, which releases has by name.
+func checkAPI(t *testing.T, b build, releases map[string]string, known map[string][]string, added []string) []string {
+	t.Helper()
+	var out []string
+	now := b.parseExport(t, "the current API", b.export(t))
+	released := map[string]bool{}
+	for _, name := range sorted(releases) {
+		for l := range strings.Lines(releases[name]) {
+			dir, ok := strings.CutPrefix(strings.TrimSpace(l), packageMark)
+			if !ok {
+				continue
+			}
+			released[dir] = true
+			if !slices.Contains(b.public, dir) {
+				out = append(out, dir+": package of release "+name+" removed")
+			}
+		}
+		unused := slices.Clone(known[name])
+		for _, c := range apidiff.Changes(b.parseExport(t, name, releases[name]), now).Changes {
+			change := unflatten(c.Message)
+			if c.Compatible || slices.ContainsFunc(allowedChanges, func(re *regexp.Regexp) bool { return re.MatchString(change) }) {
+				continue
+			}
+			if i := slices.IndexFunc(unused, func(k string) bool { return strings.HasPrefix(change, k) }); i >= 0 {
+				unused = slices.Delete(unused, i, i+1)
+				continue
+			}
+			out = append(out, change+": breaks programs written for release "+name+"; keep the old form, in deprecated.go if it is replaced")
+		}
+		for _, k := range unused {
+			out = append(out, k+": in knownBreaks, but not a change since release "+name)
+		}
+	}
+	for _, dir := range b.public {
+		if !released[dir] && !slices.Contains(added, dir) {
+			out = append(out, dir+": new importable package; move it below an internal directory, or add it to newPackages")
+		}
+	}
+	return out
+}
+
+func TestAPI(t *testing.T) {
+	files, err := filepath.Glob(filepath.Join(apiDir, "*.txt"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	releases := map[string]string{}
+	for _, f := range files {
+		text, err := os.ReadFile(f)
+		if err != nil {
+			t.Fatal(err)
+		}
+		releases[strings.TrimSuffix(filepath.Base(f), ".txt")] = string(text)
+	}
+	b := compile(t, cmp.Or(*apiFrom, root(t)))
+	if *apiFrom == "" || *apiStore == "" { // an earlier release need not be compatible with later ones
+		if len(releases) == 0 {
+			t.Fatal("no export files in " + apiDir)
+		}
+		report(t, checkAPI(t, b, releases, knownBreaks, newPackages))
+	}
+	if *apiStore != "" && !t.Failed() {
+		write(t, filepath.Join(apiDir, *apiStore+".txt"), b.export(t))
+	}
+}
+
+// sampleModule compiles a module that has one file in each of the given directories.
+func sampleModule(t *testing.T, packages map[string]string) build {
+	t.Helper()
+	top := t.TempDir()
+	write(t, filepath.Join(top, "go.mod"), "module "+module+"\n\ngo 1.26\n")
+	for dir, text := range packages {
+		if err := os.MkdirAll(filepath.Join(top, dir), 0o700); err != nil {
+			t.Fatal(err)
+		}
+		if !strings.HasPrefix(text, "package ") {
+			text = "package " + filepath.Base(dir) + "\n" + text
+		}
+		write(t, filepath.Join(top, dir, "x.go"), strings.ReplaceAll(text, `import "./`, `import "`+module+"/"))
+	}
+	return compile(t, top)
+}
+
+func TestAPICatches(t *testing.T) {
+	old := map[string]string{
+		"a": `import "io"
+			const Limit, Half, Letter = 1, 0.5, 'a'
+			var Out io.Writer
+			func Gone() {}
+			func Max[T ~int | ~uint](a, b T) T { return a }
+			func Open(name string) {}
+			type Client interface{ Get() }
+			type Key struct{ n int }
+			type Base struct{ ID int }
+			type Item struct{ Base; Size int }
+			func (Item) Close() {}
+			type List[T any] struct{ First T }
+			func (*List[T]) Add(T) {}`,
+		"api/v1":       "type AdminClient interface{ List(); Show() }",
+		"b":            "import \"./b/internal/x\"\ntype Error = x.Error",
+		"b/internal/x": "type Error struct{ Offset int }\nfunc Helper() {}",
+		"c":            "type Request struct{ Op int }\nfunc Do(*Request) {}",
+		"empty":        "",
+	}
+	releases := map[string]string{"1.0": sampleModule(t, old).export(t)}
+
+	t.Run("compatible", func(t *testing.T) {
+		now := maps.Clone(old)
+		delete(now, "b/internal/x")
+		maps.Copy(now, map[string]string{
+			"a":            old["a"] + "\nfunc New() {}",
+			"api/v1":       "type AdminClient interface{ List(); Show(); Create() }",
+			"b":            "import \"./b/internal/y\"\ntype Error = y.Fault",
+			"b/internal/y": "type Fault struct{ Offset, Length int }",
+			"c":            "import \"./wire\"\ntype Request = wire.Request\nfunc Do(*wire.Request) {}",
+			"wire":         "type Request struct{ ID, Op int }",
+			"tool":         "package main\nfunc main() {}",
+		})
+		expect(t, checkAPI(t, sampleModule(t, now), releases, nil, []string{"wire"}))
+	})
+	t.Run("incompatible", func(t *testing.T) {
+		now := maps.Clone(old)
+		delete(now, "empty")
+		maps.Copy(now, map[string]string{
+			"a": `import "io"
+				const Limit, Half, Letter = 2, 0.25, 97
+				var Out io.Reader
+				func Max[T ~int | ~uint](x, y T) T { return x }
+				func Open(name string, flags int) {}
+				type Client interface{ Get(); Put() }
+				type Key struct{ n []int }
+				type Base struct{ ID, Size int }
+				type Item struct{ Base }
+				func (*Item) Close() {}
+				type List[T any] struct{ First T }
+				func (*List[T]) Add(...T) {}`,
+			"api/v1":       "type AdminClient interface{ List() }",
+			"b/internal/x": "type Error struct{}",
+			"c":            "type Request struct{ Op int }\nfunc Do(Request) {}",
+			"wire":         "",
+		})
+		known := map[string][]string{"1.0": {"c.Do: changed from ", "c.Request: removed"}}
+		expect(t, checkAPI(t, sampleModule(t, now), releases, known, nil),
+			"empty: package of release 1.0 removed",
+			"(*a.List[T]).Add: changed", "a.Client.Put: added", "a.Gone: removed", "a.Half: value changed", "a.Item.Close: removed",
+			"a.Item.Size: removed", "a.Key: old is comparable", "a.Letter: changed", "a.Limit: value changed", "a.Open: changed",
+			"a.Out: changed", "api/v1.AdminClient.Show: removed", "b/internal/x.Error.Offset: removed",
+			"c.Request: removed: in knownBreaks", "wire: new importable package")
+	})
+}
