@@ -15,14 +15,14 @@ import (
 type tenant struct {
 	l       *timeline
 	address string
-	directory.Trace
+	directory.DirReport
 }
 
 // tell sends a heartbeat once the log has come to a position.
 func (p *tenant) tell(position uint64) error {
 	p.l.t.Helper()
 	b := p.l.beat(1)
-	b.Address, b.Trace = p.address, p.Trace
+	b.Address, b.DirReport = p.address, p.DirReport
 	b.Position = position
 	a, err := p.l.Chunkservers.Heartbeat(p.l.t.Context(), b)
 	if a.Copied {
@@ -36,7 +36,7 @@ func (p *tenant) register() error { return p.registerAs(false) }
 
 // registerAs registers it, as the newest one by the word of an administrator or not.
 func (p *tenant) registerAs(newest bool) error {
-	r := topology.Registration{ID: 1, UUID: [16]byte{1}, Address: p.address, Zone: "a", Capacity: 1 << 40, Trace: p.Trace}
+	r := topology.Registration{ID: 1, UUID: [16]byte{1}, Address: p.address, Zone: "a", Capacity: 1 << 40, DirReport: p.DirReport}
 	r.Position, r.Newest = r.Origin, newest
 	_, err := p.l.Chunkservers.Register(p.l.t.Context(), r)
 	return err
@@ -62,25 +62,25 @@ func TestOlderLog(t *testing.T) {
 	l := newTimeline(t, "olderlog")
 	l.silent[1] = true
 	const at = "127.0.0.1:1"
-	first := &tenant{l, at, directory.Trace{Run: 11, Origin: 100}}
+	first := &tenant{l, at, directory.DirReport{Run: 11, Origin: 100}}
 	expect(t, "a start", first.register(), 0, "")
 	expect(t, "its heartbeat", first.tell(150), 0, "")
 	l.step(time.Second)
 	l.replaced()
 	expect(t, "the process goes on at the next metaserver", first.tell(150), 0, "")
 	expect(t, "and writes", first.tell(170), 0, "")
-	expect(t, "its machine was put back while it ran", first.tell(160), refuse.Foreign, "older copy")
+	expect(t, "its machine was put back while it ran", first.tell(160), refuse.Denied, "older copy")
 	l.step(500 * time.Millisecond) // as often as it is stored
 	l.replaced()
-	expect(t, "a copy", (&tenant{l, at, directory.Trace{Run: 12, Origin: 169}}).register(), refuse.Foreign, "older copy")
-	expect(t, "a copy that has written since", (&tenant{l, at, directory.Trace{Run: 13, Origin: 169}}).tell(1<<40), refuse.Foreign, "older copy")
-	expect(t, "a log that is gone", (&tenant{l, at, directory.Trace{Run: 14}}).register(), refuse.Foreign, "older copy")
-	next := &tenant{l, at, directory.Trace{Run: 15, Origin: 170}}
+	expect(t, "a copy", (&tenant{l, at, directory.DirReport{Run: 12, Origin: 169}}).register(), refuse.Denied, "older copy")
+	expect(t, "a copy that has written since", (&tenant{l, at, directory.DirReport{Run: 13, Origin: 169}}).tell(1<<40), refuse.Denied, "older copy")
+	expect(t, "a log that is gone", (&tenant{l, at, directory.DirReport{Run: 14}}).register(), refuse.Denied, "older copy")
+	next := &tenant{l, at, directory.DirReport{Run: 15, Origin: 170}}
 	expect(t, "the newest one, without a registration", next.tell(170), 0, "")
-	expect(t, "what the process before had on its way", first.tell(170), refuse.Foreign, "older copy")
+	expect(t, "what the process before had on its way", first.tell(170), refuse.Denied, "older copy")
 	expect(t, "the newest one goes on", next.tell(180), 0, "")
-	expect(t, "an earlier release", (&tenant{l, at, directory.Trace{}}).tell(0), 0, "")
-	expect(t, "a later one again", (&tenant{l, at, directory.Trace{Run: 16, Origin: 180}}).register(), 0, "")
+	expect(t, "an earlier release", (&tenant{l, at, directory.DirReport{}}).tell(0), 0, "")
+	expect(t, "a later one again", (&tenant{l, at, directory.DirReport{Run: 16, Origin: 180}}).register(), 0, "")
 }
 
 // TestCopyBesideTheOriginal: of two processes that have the same directory, at two places, the one that ran goes on.
@@ -101,33 +101,33 @@ func TestCopyBesideTheOriginal(t *testing.T) {
 			t.Parallel()
 			l := newTimeline(t, "beside/"+strings.ReplaceAll(c.what, " ", "-"))
 			l.silent[1] = true
-			original := &tenant{l, "127.0.0.1:1", directory.Trace{Run: c.run, Generation: 3, From: "10.0.0.1"}}
+			original := &tenant{l, "127.0.0.1:1", directory.DirReport{Run: c.run, Generation: 3, From: "10.0.0.1"}}
 			expect(t, "the original", original.register(), 0, "")
 			expect(t, "the original", original.tell(0), 0, "")
 			l.step(time.Second)
 			if c.young {
 				l.replaced()
 			}
-			copied := &tenant{l, c.address, original.Trace}
+			copied := &tenant{l, c.address, original.DirReport}
 			copied.From = c.from
 			if copied.Run != 0 {
 				copied.Run++
 			}
-			expect(t, "the copy", copied.tell(0), refuse.State, "says that it is the same one")
+			expect(t, "the copy", copied.tell(0), refuse.Precondition, "says that it is the same one")
 			expect(t, "what the original had on its way", original.tell(0), 0, "")
-			expect(t, "the copy", copied.tell(0), refuse.State, "says that it is the same one")
+			expect(t, "the copy", copied.tell(0), refuse.Precondition, "says that it is the same one")
 			for range 2 {
 				l.step(time.Second)
 				expect(t, "the original", original.tell(0), 0, "")
 			}
-			expect(t, "the copy", copied.register(), refuse.Foreign, "start it with an empty directory")
+			expect(t, "the copy", copied.register(), refuse.Denied, "start it with an empty directory")
 			expect(t, "the original", original.tell(0), 0, "")
 			if original.Generation != 4 {
 				t.Errorf("the original's generation is %d: the copy may come back when it is down", original.Generation)
 			}
 			expect(t, "the original", original.tell(0), 0, "")
 			l.step(10 * time.Second)
-			expect(t, "the copy when the original is down", copied.register(), refuse.Foreign, "older copy")
+			expect(t, "the copy when the original is down", copied.register(), refuse.Denied, "older copy")
 		})
 	}
 }
@@ -137,14 +137,14 @@ func TestMovedDirectory(t *testing.T) {
 	t.Parallel()
 	l := newTimeline(t, "moved")
 	l.silent[1] = true
-	old := &tenant{l, "127.0.0.1:1", directory.Trace{Run: 11}}
+	old := &tenant{l, "127.0.0.1:1", directory.DirReport{Run: 11}}
 	expect(t, "the old place", old.tell(0), 0, "")
-	moved := &tenant{l, "127.0.0.1:9", directory.Trace{Run: 12}}
-	expect(t, "the new one, too early", moved.register(), refuse.State, "was up at 127.0.0.1:1 a moment ago")
+	moved := &tenant{l, "127.0.0.1:9", directory.DirReport{Run: 12}}
+	expect(t, "the new one, too early", moved.register(), refuse.Precondition, "was up at 127.0.0.1:1 a moment ago")
 	l.step(6 * time.Second)
 	expect(t, "the new one", moved.register(), 0, "")
 	expect(t, "the new one", moved.tell(50), 0, "")
-	expect(t, "the old place again", old.tell(0), refuse.Foreign, "older copy")
+	expect(t, "the old place again", old.tell(0), refuse.Denied, "older copy")
 	if a := l.Chunkservers.Addresses()[1]; a != moved.address {
 		t.Errorf("others are told %s", a)
 	}
@@ -156,14 +156,14 @@ func TestNewestByWord(t *testing.T) {
 	l := newTimeline(t, "newest")
 	l.silent[1] = true
 	const at = "127.0.0.1:1"
-	lost := &tenant{l, at, directory.Trace{Run: 11, Origin: 100, Generation: 5}}
+	lost := &tenant{l, at, directory.DirReport{Run: 11, Origin: 100, Generation: 5}}
 	expect(t, "before the disk lost something", lost.tell(150), 0, "")
-	older := &tenant{l, at, directory.Trace{Run: 12, Origin: 120, Generation: 4}}
-	expect(t, "after", older.register(), refuse.Foreign, "make the file NEWEST")
+	older := &tenant{l, at, directory.DirReport{Run: 12, Origin: 120, Generation: 4}}
+	expect(t, "after", older.register(), refuse.Denied, "make the file NEWEST")
 	expect(t, "by an administrator's word", older.registerAs(true), 0, "")
 	expect(t, "its heartbeat", older.tell(130), 0, "")
 	l.step(time.Second)
 	l.replaced()
 	expect(t, "at the next metaserver", older.tell(131), 0, "")
-	expect(t, "a copy of it", (&tenant{l, at, directory.Trace{Run: 13, Origin: 129}}).register(), refuse.Foreign, "older copy")
+	expect(t, "a copy of it", (&tenant{l, at, directory.DirReport{Run: 13, Origin: 129}}).register(), refuse.Denied, "older copy")
 }

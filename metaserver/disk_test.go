@@ -16,7 +16,7 @@ import (
 func (l *timeline) transfers(id layout.ChunkserverID) int {
 	n := 0
 	for _, o := range l.advice[id].Orders {
-		if o.Action == schedule.Transfer {
+		if o.Action == schedule.ActionTransfer {
 			n++
 		}
 	}
@@ -79,7 +79,7 @@ func TestFailedDiskOnlyMoves(t *testing.T) {
 			b.DiskError = failure
 			for i := range b.Copysets {
 				r := &b.Copysets[i]
-				r.Digest = replicas.Digest{Peer: r.Report.Peer, Index: 7, Format: 1, Sum: [16]byte{digest}}
+				r.Digest = replicas.Digest{Peer: r.ReplicaReport.Peer, Index: 7, Format: 1, Sum: [16]byte{digest}}
 			}
 			a := must(l.Chunkservers.Heartbeat(t.Context(), b))(t)
 			if len(a.Orders) == 0 && failure == "" && digest > 1 {
@@ -97,7 +97,7 @@ func TestFailedDiskOnlyMoves(t *testing.T) {
 	}
 	moves := fails(1, 1)
 	for _, o := range moves {
-		if o.Action != schedule.Transfer {
+		if o.Action != schedule.ActionTransfer {
 			t.Errorf("it is told %v", o)
 		}
 	}
@@ -140,7 +140,7 @@ func TestOlderDirectory(t *testing.T) {
 	}
 	refused := func(what string, err error) {
 		t.Helper()
-		if !refuse.Is(err, refuse.Foreign) || !strings.Contains(err.Error(), "older copy") {
+		if !refuse.Is(err, refuse.Denied) || !strings.Contains(err.Error(), "older copy") {
 			t.Errorf("%s: %v", what, err)
 		}
 	}

@@ -434,13 +434,13 @@ func wrongNote(t *testing.T, prefix string) string {
 	t.Helper()
 	r := must(etcdClient(t).Get(t.Context(), prefix+"/", clientv3.WithPrefix()))(t)
 	dir := t.TempDir()
-	f, err := termfile.Open(t.Context(), dir)
+	f, err := termfile.OpenTermFile(t.Context(), dir)
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer f.Close()
-	note := termfile.Note{Etcd: r.Header.GetClusterId(), Prefix: prefix, Lease: r.Kvs[0].Lease, Instance: termfile.Instance{1}}
-	if err := f.Keep(note); err != nil {
+	note := termfile.TermNote{Etcd: r.Header.GetClusterId(), Prefix: prefix, Lease: r.Kvs[0].Lease, Instance: termfile.Instance{1}}
+	if err := f.Store(note); err != nil {
 		t.Fatal(err)
 	}
 	return dir

@@ -19,44 +19,44 @@ import (
 // takes it into the cluster's status.
 
 const (
-	// hinderedPause is the time for which the metaserver leaves the election to the others before it tries again.
-	hinderedPause = 5 * time.Second
-	// hinderedLife is the life of the key. A metaserver that is still hindered writes it anew.
-	hinderedLife = 20 * time.Second
-	// hinderedMax bounds the keys that are read, hinderedTimeout the time of reading them.
-	hinderedMax, hinderedTimeout = 16, time.Second
+	// blockedPause is the time for which the metaserver leaves the election to the others before it tries again.
+	blockedPause = 5 * time.Second
+	// blockedTTL is the life of the key. A metaserver that is still hindered writes it anew.
+	blockedTTL = 20 * time.Second
+	// blockedMax bounds the keys that are read, blockedTimeout the time of reading them.
+	blockedMax, blockedTimeout = 16, time.Second
 )
 
-// hindrance is the error of a term that can not begin until an administrator changes something.
-type hindrance struct {
+// blocker is the error of a term that can not begin until an administrator changes something.
+type blocker struct {
 	text string
 	// empty: etcd has no records, so they may be restored.
 	empty bool
 }
 
-func (h *hindrance) Error() string { return h.text }
+func (h *blocker) Error() string { return h.text }
 
 // Pause implements election.Pausing.
-func (h *hindrance) Pause() time.Duration { return hinderedPause }
+func (h *blocker) Pause() time.Duration { return blockedPause }
 
-func (s *Server) hinderedPrefix() string { return s.prefix() + "/hindered/" }
+func (s *Server) blockedPrefix() string { return s.prefix() + "/hindered/" }
 
 // opened records whether a term could begin, and returns err, as a hindrance if it is one.
 func (s *Server) opened(ctx context.Context, err error) error {
 	var foreign *topology.ForeignError
-	var h *hindrance
+	var h *blocker
 	switch {
 	case errors.As(err, &foreign) && foreign.Found == (topology.ClusterID{}):
-		h = &hindrance{empty: true, text: foreign.Error() + ": restore etcd with ashlar cluster restore FILE. " + s.whereCopies(foreign.Want) +
+		h = &blocker{empty: true, text: foreign.Error() + ": restore etcd with ashlar cluster restore FILE. " + s.whereCopies(foreign.Want) +
 			" I/O goes on meanwhile (docs/disaster-recovery.md). If a new cluster is to begin, remove " + s.cfg.clusterFile()}
 	case errors.As(err, &foreign):
-		h = &hindrance{text: foreign.Error() + ": correct the etcd setting. If this metaserver is to serve the other cluster, remove " + s.cfg.clusterFile()}
+		h = &blocker{text: foreign.Error() + ": correct the etcd setting. If this metaserver is to serve the other cluster, remove " + s.cfg.clusterFile()}
 	case !errors.As(err, &h):
 		s.hindered.Store(nil)
 		return err
 	}
 	s.hindered.Store(h)
-	ctx, cancel := context.WithTimeout(ctx, hinderedTimeout)
+	ctx, cancel := context.WithTimeout(ctx, blockedTimeout)
 	defer cancel()
 	if err := s.publish(ctx, h); err != nil {
 		s.log.Debug("the others do not hear why this metaserver is not active", zap.Error(err))
@@ -72,17 +72,17 @@ func (s *Server) whereCopies(id topology.ClusterID) string {
 	return "Chunkservers have copies in DIR/records."
 }
 
-func (s *Server) publish(ctx context.Context, h *hindrance) error {
-	value, err := json.Marshal(picture.Hindered{Name: s.cfg.name(), Why: h.text})
+func (s *Server) publish(ctx context.Context, h *blocker) error {
+	value, err := json.Marshal(picture.Blocked{Name: s.cfg.name(), Why: h.text})
 	if err != nil {
 		return err
 	}
 	return s.etcd.Do(ctx, func(ctx context.Context, c *clientv3.Client) error {
-		lease, err := c.Grant(ctx, int64(hinderedLife/time.Second))
+		lease, err := c.Grant(ctx, int64(blockedTTL/time.Second))
 		if err != nil {
 			return err
 		}
-		_, err = c.Put(ctx, s.hinderedPrefix()+s.cfg.advertised(), string(value), clientv3.WithLease(lease.ID))
+		_, err = c.Put(ctx, s.blockedPrefix()+s.cfg.advertised(), string(value), clientv3.WithLease(lease.ID))
 		return err
 	})
 }
@@ -92,27 +92,27 @@ func (s *Server) why() string {
 	if h := s.hindered.Load(); h != nil {
 		return h.text
 	}
-	if err := s.etcd.Trouble(); err != nil {
+	if err := s.etcd.Problem(); err != nil {
 		return err.Error()
 	}
 	return ""
 }
 
 // others returns the other metaservers that were hindered recently, none if etcd does not answer.
-func (s *Server) others(ctx context.Context) []picture.Hindered {
-	ctx, cancel := context.WithTimeout(ctx, hinderedTimeout)
+func (s *Server) others(ctx context.Context) []picture.Blocked {
+	ctx, cancel := context.WithTimeout(ctx, blockedTimeout)
 	defer cancel()
 	var r *clientv3.GetResponse
 	err := s.etcd.Do(ctx, func(ctx context.Context, c *clientv3.Client) (err error) {
-		r, err = c.Get(ctx, s.hinderedPrefix(), clientv3.WithPrefix(), clientv3.WithLimit(hinderedMax))
+		r, err = c.Get(ctx, s.blockedPrefix(), clientv3.WithPrefix(), clientv3.WithLimit(blockedMax))
 		return err
 	})
 	if err != nil {
 		return nil
 	}
-	var out []picture.Hindered
+	var out []picture.Blocked
 	for _, kv := range r.Kvs {
-		var h picture.Hindered
+		var h picture.Blocked
 		if json.Unmarshal(kv.Value, &h) == nil && h.Name != s.cfg.name() { // this one is active by now
 			out = append(out, h)
 		}

@@ -143,7 +143,7 @@ func TestOffFor13Months(t *testing.T) {
 	_, lateDir := machineOf(t, found(t, d, dir), "late", "gateway")
 	own, late := backdate(t, name, dir, trust.Metaserver), backdate(t, name, lateDir, trust.Gateway)
 	d = restarted(t, d, own, func() {})
-	eventually(t, "all daemons had the time to report", d.term().Credentials.Roll.Complete)
+	eventually(t, "all daemons had the time to report", d.term().Credentials.Followers.Complete)
 	ctx, cancel := context.WithCancel(t.Context())
 	var followers sync.WaitGroup
 	defer followers.Wait()

@@ -128,7 +128,7 @@ func (t *term) copyOnce(ctx context.Context, store *metastore.Store, dir *record
 	newest, _, have := dir.Newest()
 	f := &recordcopy.File{}
 	err := dir.Add(f, func(w io.Writer) error {
-		h, b, err := backup.Save(ctx, store, t.header(), w)
+		h, b, err := backup.Backup(ctx, store, t.header(), w)
 		if err != nil {
 			return err
 		}
@@ -159,13 +159,13 @@ func (s *Server) followCopies(ctx context.Context) {
 		if !ok || c.Address == s.cfg.advertised() {
 			continue
 		}
-		if err := s.fetchCopy(ctx, c.Address); err != nil && ctx.Err() == nil {
+		if err := s.fetchRecords(ctx, c.Address); err != nil && ctx.Err() == nil {
 			s.log.Debug("the copy of the records is not fetched", zap.Error(err))
 		}
 	}
 }
 
-func (s *Server) fetchCopy(ctx context.Context, active string) error {
+func (s *Server) fetchRecords(ctx context.Context, active string) error {
 	id, err := readCluster(s.cfg.clusterFile())
 	if err != nil {
 		return err

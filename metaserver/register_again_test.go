@@ -44,11 +44,11 @@ func TestSecondRegistration(t *testing.T) {
 // TestOvertakenHeartbeat: a heartbeat of the previous process, which is applied late, does not make the running process a copy.
 func TestOvertakenHeartbeat(t *testing.T) {
 	t.Parallel()
-	var d directory.Directory
-	running, now := &directory.Trace{Run: 12, Origin: 100, Position: 150}, time.Now()
-	d.Heard(running, now)
-	d.Heard(&directory.Trace{Run: 11, Origin: 50, Position: 100}, now)
-	if err := d.Judge(directory.Claim{Trace: running, Now: now}); err != nil {
+	var d directory.DataDir
+	running, now := &directory.DirReport{Run: 12, Origin: 100, Position: 150}, time.Now()
+	d.Observe(running, now)
+	d.Observe(&directory.DirReport{Run: 11, Origin: 50, Position: 100}, now)
+	if err := d.Judge(directory.DirClaim{DirReport: running, Now: now}); err != nil {
 		t.Error(err)
 	}
 }

@@ -80,9 +80,9 @@ func TestRemoveGateway(t *testing.T) {
 	register("g")
 	last := register("h")
 	refused(l.Topology, "i", refuse.NotFound, "there is no gateway")
-	refused(l.Topology, "h", refuse.State, "is up")
-	refused(must(topology.Open(ctx, l.options))(t), "h", refuse.State, "ask again in 6s")
-	if err := l.Gateways.Leaves(last.ID); err != nil {
+	refused(l.Topology, "h", refuse.Precondition, "is up")
+	refused(must(topology.Open(ctx, l.options))(t), "h", refuse.Precondition, "ask again in 6s")
+	if err := l.Gateways.Leave(last.ID); err != nil {
 		t.Fatal(err)
 	}
 	if err := l.Gateways.Remove(ctx, "h"); err != nil {
@@ -93,7 +93,7 @@ func TestRemoveGateway(t *testing.T) {
 			t.Errorf("gateways %v", v)
 		}
 	}
-	if _, err := l.Gateways.Beat(last.ID, time.Time{}, topology.GatewayBeat{}); !refuse.Is(err, refuse.NotFound) {
+	if _, err := l.Gateways.Heartbeat(last.ID, time.Time{}, topology.GatewayHeartbeat{}); !refuse.Is(err, refuse.NotFound) {
 		t.Errorf("its heartbeat: %v", err)
 	}
 	for _, name := range []string{"i", "h"} {

@@ -13,10 +13,10 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
-// routed is a Raiser that sends requests to the leaders of copysets.
-type routed struct{ r *chunkclient.Router }
+// copysetClient is a Raiser that sends requests to the leaders of copysets.
+type copysetClient struct{ r *chunkclient.Router }
 
-func (r routed) RaiseAccess(
+func (r copysetClient) RaiseAccess(
 	ctx context.Context, c layout.CopysetID, v layout.VolumeID, gen layout.AccessGeneration,
 ) (layout.AccessGeneration, error) {
 	q := &chunkwire.Request{Op: chunkwire.RaiseAccess, Copyset: c, Chunk: layout.ChunkID{Volume: v}, AccessGeneration: gen}
@@ -27,7 +27,7 @@ func (r routed) RaiseAccess(
 	return max(gen, resp.AccessGeneration), outcome(q, &resp, err)
 }
 
-func (r routed) DeleteVolume(ctx context.Context, c layout.CopysetID, v layout.VolumeID) error {
+func (r copysetClient) DeleteVolume(ctx context.Context, c layout.CopysetID, v layout.VolumeID) error {
 	q := &chunkwire.Request{Op: chunkwire.DeleteVolume, Copyset: c, Chunk: layout.ChunkID{Volume: v}, AccessGeneration: layout.DeletedAccess}
 	resp, err := r.r.Do(ctx, q, nil)
 	return outcome(q, &resp, err)
@@ -46,7 +46,7 @@ var errNoCopysets = errors.New("this metaserver reaches no copysets")
 var cutOps = map[cut.Step]chunkwire.Op{cut.Hold: chunkwire.Hold, cut.Keep: chunkwire.Keep, cut.Drop: chunkwire.Drop}
 
 // Step implements snapshots.Copysets.
-func (r routed) Step(ctx context.Context, c layout.CopysetID, step cut.Step, n uint64, volumes []layout.VolumeID) error {
+func (r copysetClient) Step(ctx context.Context, c layout.CopysetID, step cut.Step, n uint64, volumes []layout.VolumeID) error {
 	if r.r == nil {
 		return errNoCopysets
 	}
@@ -65,7 +65,7 @@ func (r routed) Step(ctx context.Context, c layout.CopysetID, step cut.Step, n u
 }
 
 // send sends a request of a clone, a rollback or an import.
-func (r routed) send(ctx context.Context, q *chunkwire.Request) error {
+func (r copysetClient) send(ctx context.Context, q *chunkwire.Request) error {
 	if r.r == nil {
 		return errNoCopysets
 	}
@@ -75,7 +75,7 @@ func (r routed) send(ctx context.Context, q *chunkwire.Request) error {
 	case resp.Status == chunkwire.StaleCut:
 		return snapshots.ErrNoVersion
 	case resp.Status == chunkwire.Forgotten:
-		return clones.ErrForgotten
+		return clones.ErrStaleWrite
 	case resp.Status == chunkwire.NoSpace:
 		return errors.New("its disks are full")
 	case resp.Status == chunkwire.Checksum:
@@ -84,23 +84,23 @@ func (r routed) send(ctx context.Context, q *chunkwire.Request) error {
 	return outcome(q, &resp, err)
 }
 
-// Rebase implements clones.Copysets.
-func (r routed) Rebase(ctx context.Context, c layout.CopysetID, v layout.VolumeID, n uint64, base layout.Base) error {
+// Rebase implements clones.CloneCopysets.
+func (r copysetClient) Rebase(ctx context.Context, c layout.CopysetID, v layout.VolumeID, n uint64, base layout.Base) error {
 	return r.send(ctx, &chunkwire.Request{Op: chunkwire.Rebase, Copyset: c, Chunk: layout.ChunkID{Volume: v}, Seq: layout.Seq(n), Data: cut.Base(base)})
 }
 
-// Detach implements clones.Copysets.
-func (r routed) Detach(ctx context.Context, c layout.CopysetID, v layout.VolumeID, n uint64) error {
+// Detach implements clones.CloneCopysets.
+func (r copysetClient) Detach(ctx context.Context, c layout.CopysetID, v layout.VolumeID, n uint64) error {
 	return r.send(ctx, &chunkwire.Request{Op: chunkwire.Detach, Copyset: c, Chunk: layout.ChunkID{Volume: v}, Seq: layout.Seq(n)})
 }
 
-// Fill implements clones.Copysets.
-func (r routed) Fill(ctx context.Context, e layout.Extent) error {
+// Fill implements clones.CloneCopysets.
+func (r copysetClient) Fill(ctx context.Context, e layout.Extent) error {
 	return r.send(ctx, &chunkwire.Request{Op: chunkwire.Fill, Copyset: e.Copyset, Chunk: e.Chunk, Offset: e.Offset, Length: e.Length})
 }
 
-// Write implements clones.Copysets.
-func (r routed) Write(ctx context.Context, w *clones.Write) error {
+// Write implements clones.CloneCopysets.
+func (r copysetClient) Write(ctx context.Context, w *clones.ChunkWrite) error {
 	op := chunkwire.Write
 	switch {
 	case w.Data != nil:

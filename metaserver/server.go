@@ -72,8 +72,8 @@ type Server struct {
 	log      *zap.Logger
 	rpc      *metarpc.Server
 	election *election.Election
-	etcd     *members.Members
-	upkeep   *upkeep.Upkeep
+	etcd     *members.Client
+	upkeep   *upkeep.Maintainer
 	// fatal ends Run with an error.
 	fatal    func(error)
 	restorer restorer
@@ -81,7 +81,7 @@ type Server struct {
 	// auditBacklog has the audit entries that wait for space in etcd.
 	auditBacklog metastore.Backlog
 	// hindered is the reason why the last term could not begin, nil if it could.
-	hindered atomic.Pointer[hindrance]
+	hindered atomic.Pointer[blocker]
 
 	mu struct {
 		sync.Mutex
@@ -104,7 +104,7 @@ func New(cfg Config, o Options) (*Server, error) {
 		return nil, err
 	}
 	s.etcd = etcd
-	s.upkeep = upkeep.New(etcd.Whole(), cfg.Etcd, s.prefix()+"/format", s.log)
+	s.upkeep = upkeep.NewMaintainer(etcd.Balanced(), cfg.Etcd, s.prefix()+"/format", s.log)
 	s.election = election.New(election.Options{
 		Etcd: etcd, Prefix: s.prefix() + "/election", TTL: cfg.Lease, Log: s.log,
 		Self: election.Candidate{
@@ -113,8 +113,8 @@ func New(cfg Config, o Options) (*Server, error) {
 	})
 	s.rpc = metarpc.New(metarpc.Options{
 		Log: s.log, Version: o.Version, Address: cfg.advertised(), Candidates: s.election.Candidates, StartGrace: cfg.DownAfter,
-		Why: s.why, Hindered: s.others, Etcd: s.upkeep.Members,
-		Restore: s.restorer.restore, Copy: s.copies.last, Identity: o.Identity, ClearEtcd: func() []string { return etcd.On("") },
+		Blocker: s.why, Blocked: s.others, Etcd: s.upkeep.Members,
+		Restore: s.restorer.restore, LatestBackup: s.copies.last, Identity: o.Identity, ClearEtcd: func() []string { return etcd.On("") },
 	})
 	if o.Registry != nil {
 		if err := o.Registry.Register(&collector{s: s}); err != nil {
@@ -134,7 +134,7 @@ func (s *Server) Ready() error {
 	if c, ok := s.election.Active(); ok && c.Address != s.cfg.advertised() {
 		return nil
 	}
-	if err := s.etcd.Trouble(); err != nil {
+	if err := s.etcd.Problem(); err != nil {
 		return fmt.Errorf("no metaserver is active: %w", err)
 	}
 	return errors.New("no metaserver is active: is etcd reachable?")
@@ -191,8 +191,8 @@ func (s *Server) remember(ctx context.Context) (election.Memory, func(), error) 
 	if s.cfg.Dir == "" {
 		return nil, func() {}, nil
 	}
-	f, err := termfile.Open(ctx, s.cfg.Dir)
-	var used *termfile.InUseError
+	f, err := termfile.OpenTermFile(ctx, s.cfg.Dir)
+	var used *termfile.DirInUseError
 	switch {
 	case err == nil:
 		return f, func() { _ = f.Close() }, nil // nothing is lost
@@ -230,7 +230,7 @@ func (s *Server) serve(ctx context.Context, server *grpc.Server, l net.Listener)
 // openStore opens the metadata for a term. A format that is too new ends Run.
 func (s *Server) openStore(ctx context.Context, e *election.Term) (*metastore.Store, error) {
 	store, err := metastore.Open(ctx, metastore.Options{
-		Etcd: s.etcd, Prefix: s.prefix(), ElectionKey: e.Key(), Revision: e.Revision(), Valid: e.Valid, Counts: backup.Saved,
+		Etcd: s.etcd, Prefix: s.prefix(), ElectionKey: e.Key(), Revision: e.Revision(), Valid: e.Valid, Counts: backup.Includes,
 		Log: s.log, AuditMax: s.cfg.AuditMaxBytes, Backlog: &s.auditBacklog,
 		Dead: func(err error) {
 			s.log.Warn("the term ends", zap.Error(err))
@@ -253,18 +253,18 @@ func (s *Server) lead(ctx context.Context, e *election.Term) error {
 	if s.restorer.run(ctx, store) {
 		return nil
 	}
-	t := &term{s: s, reach: reach.Watch{Identity: s.o.Identity}, kick: make(chan struct{}, 1)}
+	t := &term{s: s, reach: reach.Reachability{Identity: s.o.Identity}, kick: make(chan struct{}, 1)}
 	defer t.close() // settling may have connected to chunkservers before it failed
 	if err := s.opened(ctx, t.open(ctx, store)); err != nil {
 		return fmt.Errorf("loading the records: %w", err)
 	}
 	pub := &metarpc.Term{
-		Replicas: t.replicas, Counter: versions.NewCounter(t.replicas),
-		Topology: t.topology, Namespace: t.namespace, Credentials: t.credentials, History: t.history, Exports: t.exports, Valid: e.Valid, End: e.End,
-		Audit: &store.Audit, Attempt: store.Attempt, Did: store.Did, Ping: store.Ping, Level: store.Level(), Raise: store.Raise,
-		Trouble: store.Trouble, Unreached: t.reach.Unreached, Began: time.Now(),
-		Save: func(ctx context.Context, w io.Writer) (backup.Header, *backup.Writer, error) {
-			return backup.Save(ctx, store, t.header(), w)
+		Replicas: t.replicas, Counter: versions.NewSpaceCounter(t.replicas),
+		Topology: t.topology, Catalog: t.catalog, Credentials: t.credentials, History: t.history, Exports: t.exports, Valid: e.Valid, End: e.End,
+		Audit: &store.Audit, Attempt: store.Attempt, Applied: store.Applied, Ping: store.Ping, Level: store.Level(), RaiseLevel: store.RaiseLevel,
+		EtcdProblem: store.Problem, Unreachable: t.reach.Unreachable, Began: time.Now(),
+		Backup: func(ctx context.Context, w io.Writer) (backup.Header, *backup.Writer, error) {
+			return backup.Backup(ctx, store, t.header(), w)
 		},
 	}
 	s.setTerm(pub)
@@ -276,10 +276,10 @@ func (s *Server) lead(ctx context.Context, e *election.Term) error {
 	g.Go(func() error { return store.Run(gctx) })
 	g.Go(func() error { return store.Audit.Run(gctx) })
 	g.Go(func() error { return t.topology.Run(gctx) })
-	g.Go(func() error { return t.namespace.Run(gctx) })
+	g.Go(func() error { return t.catalog.Run(gctx) })
 	g.Go(func() error { return t.volumeWork(gctx) })
 	g.Go(func() error { return pub.Counter.Run(gctx) })
-	g.Go(func() error { return t.exports.Run(gctx, t.topology, t.namespace) })
+	g.Go(func() error { return t.exports.Run(gctx, t.topology, t.catalog) })
 	g.Go(func() error { return t.credentials.Run(gctx) })
 	g.Go(func() error { return t.expireAudit(gctx, &store.Audit) })
 	g.Go(func() error { return t.direct(gctx) })
@@ -320,7 +320,7 @@ func (s *Server) limits() schedule.Limits {
 func (s *Server) topologyOptions(store *metastore.Store, changed func()) topology.Options {
 	return topology.Options{
 		Store: store, Level: store.Level(), Log: s.log, Changed: changed, Limits: s.limits(),
-		Arrange:   schedule.Arrangement{Replicas: s.cfg.Replicas, PerServer: s.cfg.CopysetsPerChunkserver},
-		DownAfter: s.cfg.DownAfter, Settle: s.cfg.CopysetSettle, LeaderMoves: s.cfg.LeaderMoves,
+		Arrange:   schedule.CopysetTargets{Replicas: s.cfg.Replicas, PerServer: s.cfg.CopysetsPerChunkserver},
+		DownAfter: s.cfg.DownAfter, CopysetSettle: s.cfg.CopysetSettle, LeaderMoves: s.cfg.LeaderMoves,
 	}
 }

@@ -27,22 +27,22 @@ import (
 // directEvery is the longest time between two updates of the raiser's directory.
 const directEvery = time.Second
 
-// vouchEvery is how often a new term checks whether chunkservers have sent heartbeats.
-const vouchEvery = 20 * time.Millisecond
+// majorityPoll is how often a new term checks whether chunkservers have sent heartbeats.
+const majorityPoll = 20 * time.Millisecond
 
 // term holds the parts of one term of the active metaserver.
 type term struct {
-	s         *Server
-	history   *history.History
-	topology  *topology.Topology
-	namespace *namespace.Namespace
+	s        *Server
+	history  *history.History
+	topology *topology.Topology
+	catalog  *namespace.Catalog
 	// credentials are the records of machines and users.
 	credentials *credentials.Credentials
 	exports     *metarpc.Exports
 	// router is nil when the process passed its own Raiser.
 	router   *chunkclient.Router
 	replicas *versions.Replicas
-	reach    reach.Watch
+	reach    reach.Reachability
 	kick     chan struct{}
 }
 
@@ -61,13 +61,13 @@ func (t *term) open(ctx context.Context, store *metastore.Store) error {
 	t.exports = metarpc.NewExports(t.s.log)
 	o := t.s.topologyOptions(store, t.changed)
 	if o.Cluster, err = readCluster(t.s.cfg.clusterFile()); err != nil {
-		return &hindrance{text: err.Error()}
+		return &blocker{text: err.Error()}
 	}
-	if cut, err := backup.CutOff(ctx, store); err != nil || cut {
-		return cmp.Or(err, error(&hindrance{empty: true, text: "a restore of the records was cut off: begin it again with ashlar cluster restore FILE"}))
+	if cut, err := backup.RestoreInterrupted(ctx, store); err != nil || cut {
+		return cmp.Or(err, error(&blocker{empty: true, text: "a restore of the records was cut off: begin it again with ashlar cluster restore FILE"}))
 	}
-	if t.history, err = history.Open(ctx, store, time.Now); errors.As(err, new(*history.QuarrelError)) {
-		return &hindrance{text: err.Error()}
+	if t.history, err = history.OpenHistory(ctx, store, time.Now); errors.As(err, new(*history.SplitBrainError)) {
+		return &blocker{text: err.Error()}
 	}
 	if err != nil {
 		return err
@@ -79,50 +79,50 @@ func (t *term) open(ctx context.Context, store *metastore.Store) error {
 	t.history.SetCluster(t.topology.Cluster())
 	sealer, err := t.s.sealer()
 	if err != nil {
-		return &hindrance{text: err.Error()}
+		return &blocker{text: err.Error()}
 	}
 	if err := t.openCredentials(ctx, store, sealer); err != nil {
 		return err
 	}
-	t.replicas = versions.New(t.s.o.Identity, t.topology.Readers)
+	t.replicas = versions.NewReplicas(t.s.o.Identity, t.topology.Readers)
 	raiser := t.s.o.Raiser
 	var replicas namespace.Replicas
 	if raiser == nil {
 		cluster := t.topology.Cluster()
 		t.router = chunkclient.NewRouter(chunkclient.Options{Cluster: cluster[:], Identity: t.s.o.Identity})
-		raiser, replicas = routed{t.router}, t.replicas
+		raiser, replicas = copysetClient{t.router}, t.replicas
 	}
-	t.namespace, err = namespace.Open(ctx, namespace.Options{
-		Store: store, Log: t.s.log, Space: t.topology, Raiser: raiser, Sealer: sealer, Changed: t.changed, LeastEpoch: t.history.Least(),
-		TrashKeep: t.s.cfg.TrashKeep, Copysets: routed{t.router}, Revision: t.history.Revision(), Replicas: replicas,
+	t.catalog, err = namespace.Open(ctx, namespace.Options{
+		Store: store, Log: t.s.log, Space: t.topology, Raiser: raiser, Sealer: sealer, Changed: t.changed, LeastEpoch: t.history.LeastEpoch(),
+		TrashKeep: t.s.cfg.TrashKeep, Copysets: copysetClient{t.router}, Revision: t.history.Revision(), Replicas: replicas,
 	})
-	if err == nil && !t.s.cfg.AcceptLostSecrets && t.namespace.Targets.SecretsLost() {
-		return &hindrance{text: "the CHAP secrets on record were sealed with another key: give this metaserver the seal-key-file of the others. " +
+	if err == nil && !t.s.cfg.AcceptLostSecrets && t.catalog.Targets.SecretsLost() {
+		return &blocker{text: "the CHAP secrets on record were sealed with another key: give this metaserver the seal-key-file of the others. " +
 			"If that key is lost, set accept-lost-secrets: true, and give the hosts new secrets (ashlar target allow)"}
 	}
 	if err != nil {
 		return err
 	}
-	return t.settle(ctx)
+	return t.recoverAfterRestore(ctx)
 }
 
-// settle raises all numbers if the records are older than the cluster.
-func (t *term) settle(ctx context.Context) error {
-	why := t.history.Unsettled()
+// recoverAfterRestore raises all numbers if the records are older than the cluster.
+func (t *term) recoverAfterRestore(ctx context.Context) error {
+	why := t.history.RecoveryCause()
 	if why == "" {
 		return nil
 	}
 	t.s.log.Warn("the records in etcd are older than the cluster, so numbers go on far higher", zap.String("why", why))
-	if err := t.topology.Settle(ctx, t.history.Above()); err != nil {
+	if err := t.topology.RecoverAfterRestore(ctx, t.history.Above()); err != nil {
 		return err
 	}
 	if t.router != nil {
 		t.router.SetDirectory(t.directory()) // copysets are asked for the access generations of the volumes
 	}
-	if err := t.namespace.Settle(ctx, t.history.Above()); err != nil {
+	if err := t.catalog.RecoverAfterRestore(ctx, t.history.Above()); err != nil {
 		return err
 	}
-	return t.history.Settled(ctx)
+	return t.history.FinishRecovery(ctx)
 }
 
 func (t *term) close() {
@@ -137,9 +137,9 @@ func (t *term) close() {
 // volumeWork runs the workers that delete or replace data, until ctx ends. They start when chunkservers have had their say: an
 // etcd that was restored with its own tools is recognised only by their heartbeats.
 func (t *term) volumeWork(ctx context.Context) error {
-	tick := time.NewTicker(vouchEvery)
+	tick := time.NewTicker(majorityPoll)
 	defer tick.Stop()
-	for !t.topology.Vouched() {
+	for !t.topology.MajorityReported() {
 		select {
 		case <-ctx.Done():
 			return ctx.Err()
@@ -147,18 +147,18 @@ func (t *term) volumeWork(ctx context.Context) error {
 		}
 	}
 	g, ctx := errgroup.WithContext(ctx)
-	g.Go(func() error { return t.namespace.Trash.Run(ctx) })
-	g.Go(func() error { return t.namespace.Snapshots.Run(ctx) })
-	g.Go(func() error { return t.namespace.Clones.Run(ctx, t.replicas) })
-	g.Go(func() error { return t.namespace.Restores.Run(ctx) })
+	g.Go(func() error { return t.catalog.Trash.Run(ctx) })
+	g.Go(func() error { return t.catalog.Snapshots.Run(ctx) })
+	g.Go(func() error { return t.catalog.Clones.Run(ctx, t.replicas) })
+	g.Go(func() error { return t.catalog.Restores.Run(ctx) })
 	return g.Wait()
 }
 
 // presence returns the part that asks chunkservers without heartbeats.
-func (t *term) presence() *reach.Presence {
-	return &reach.Presence{
-		Identity: t.s.o.Identity, Cluster: t.topology.Cluster(), Unheard: t.topology.Chunkservers.Unheard,
-		Answered: func(id layout.ChunkserverID, list []string) { t.topology.Answered(id, picture.Metaservers(list)) },
+func (t *term) presence() *reach.PresenceProber {
+	return &reach.PresenceProber{
+		Identity: t.s.o.Identity, Cluster: t.topology.Cluster(), Overdue: t.topology.Chunkservers.Overdue,
+		Responded: func(id layout.ChunkserverID, list []string) { t.topology.Responded(id, picture.Metaservers(list)) },
 	}
 }
 

@@ -26,7 +26,7 @@ type timeline struct {
 	errors   map[layout.ChunkserverID]string
 	silent   map[layout.ChunkserverID]bool
 	disks    map[layout.ChunkserverID]schedule.Disk
-	advice   map[layout.ChunkserverID]topology.Advice // the last answers
+	advice   map[layout.ChunkserverID]topology.HeartbeatReply // the last answers
 }
 
 func newTimeline(t *testing.T, name string) *timeline {
@@ -34,7 +34,7 @@ func newTimeline(t *testing.T, name string) *timeline {
 	l := &timeline{
 		t: t, now: time.Now(), replicas: map[layout.ChunkserverID]map[layout.CopysetID]layout.PeerID{},
 		errors: map[layout.ChunkserverID]string{}, silent: map[layout.ChunkserverID]bool{},
-		disks: map[layout.ChunkserverID]schedule.Disk{}, advice: map[layout.ChunkserverID]topology.Advice{},
+		disks: map[layout.ChunkserverID]schedule.Disk{}, advice: map[layout.ChunkserverID]topology.HeartbeatReply{},
 	}
 	c := etcdClient(t)
 	key := "/ashlar/" + name + "/election/a"
@@ -43,7 +43,7 @@ func newTimeline(t *testing.T, name string) *timeline {
 		Etcd: members.Of(c), Prefix: "/ashlar/" + name, ElectionKey: key, Revision: r.Header.Revision, Valid: func() bool { return true },
 	}))(t)
 	l.options = topology.Options{
-		Store: store, Log: zap.NewNop(), Arrange: schedule.Arrangement{Replicas: 3, PerServer: 2},
+		Store: store, Log: zap.NewNop(), Arrange: schedule.CopysetTargets{Replicas: 3, PerServer: 2},
 		Limits: schedule.Limits{Operations: 10, PerServer: 10}, DownAfter: 5 * time.Second, Now: func() time.Time { return l.now },
 	}
 	l.Topology = must(topology.Open(context.Background(), l.options))(t)
@@ -75,7 +75,7 @@ func (l *timeline) step(d time.Duration) {
 			l.t.Fatal(err)
 		}
 		for _, o := range a.Orders {
-			if o.Action == schedule.Found {
+			if o.Action == schedule.ActionCreate {
 				l.replicas[id][o.Copyset] = o.Peer
 			}
 		}
@@ -87,10 +87,10 @@ func (l *timeline) step(d time.Duration) {
 }
 
 // beat reports what a chunkserver has; chunkserver 1 leads everything.
-func (l *timeline) beat(id layout.ChunkserverID) *topology.Beat {
-	b := &topology.Beat{ID: id, Capacity: 1 << 40, Disk: l.disks[id]}
+func (l *timeline) beat(id layout.ChunkserverID) *topology.Heartbeat {
+	b := &topology.Heartbeat{ID: id, Capacity: 1 << 40, Disk: l.disks[id]}
 	for c, p := range l.replicas[id] {
-		r := topology.CopysetReport{Copyset: c, Report: schedule.Report{Peer: p, Term: 1, Commit: 9, Error: l.errors[id]}}
+		r := topology.CopysetReport{Copyset: c, ReplicaReport: schedule.ReplicaReport{Peer: p, Term: 1, Commit: 9, Error: l.errors[id]}}
 		if id == 1 {
 			r.Leader = true
 			for _, rec := range l.Copysets.Members() {
@@ -192,8 +192,8 @@ func TestForgottenChunkserver(t *testing.T) {
 	if id != 9 || next != 10 {
 		t.Errorf("ids %d and %d, want 9 and 10", id, next)
 	}
-	a, err := l.Chunkservers.Heartbeat(ctx, &topology.Beat{ID: 9, Copysets: []topology.CopysetReport{
-		{Copyset: 77, Report: schedule.Report{Peer: 770}}, {Copyset: 1, Report: schedule.Report{Peer: 771}},
+	a, err := l.Chunkservers.Heartbeat(ctx, &topology.Heartbeat{ID: 9, Copysets: []topology.CopysetReport{
+		{Copyset: 77, ReplicaReport: schedule.ReplicaReport{Peer: 770}}, {Copyset: 1, ReplicaReport: schedule.ReplicaReport{Peer: 771}},
 	}})
 	if err != nil || len(a.Orders) != 0 {
 		t.Errorf("orders about replicas that are not on record: %v, %v", a.Orders, err)
@@ -213,13 +213,13 @@ func TestGatewayLeaves(t *testing.T) {
 	id := must(l.Gateways.Register(t.Context(), g))(t).ID
 	want := func(up bool) {
 		t.Helper()
-		must(l.Gateways.Beat(id, time.Time{}, topology.GatewayBeat{}))(t)
+		must(l.Gateways.Heartbeat(id, time.Time{}, topology.GatewayHeartbeat{}))(t)
 		if v := l.View().Gateways[0]; v.Up != up || v.MayServe != up || (len(l.Gateways.MayServe()) == 1) != up {
 			t.Fatalf("up %v, may serve %v, %d may serve", v.Up, v.MayServe, len(l.Gateways.MayServe()))
 		}
 	}
 	want(true)
-	if err := l.Gateways.Leaves(id); err != nil {
+	if err := l.Gateways.Leave(id); err != nil {
 		t.Fatal(err)
 	}
 	want(false)
@@ -228,13 +228,13 @@ func TestGatewayLeaves(t *testing.T) {
 	must(l.Gateways.Register(t.Context(), g))(t)
 	want(true)
 	// It was told late, of a gateway that has begun anew: its heartbeats go on.
-	if err := l.Gateways.Leaves(id); err != nil {
+	if err := l.Gateways.Leave(id); err != nil {
 		t.Fatal(err)
 	}
 	want(false)
 	l.step(6 * time.Second)
 	want(true)
-	if err := l.Gateways.Leaves(id + 1); err == nil {
+	if err := l.Gateways.Leave(id + 1); err == nil {
 		t.Fatal("an unknown gateway left")
 	}
 }
@@ -259,9 +259,9 @@ func TestGatewaysOfOneName(t *testing.T) {
 	refused(l.Topology)
 	must(l.Gateways.Register(t.Context(), first))(t)
 	next := must(topology.Open(t.Context(), l.options))(t)
-	must(next.Gateways.Beat(id, time.Time{}, topology.GatewayBeat{From: first.From}))(t)
+	must(next.Gateways.Heartbeat(id, time.Time{}, topology.GatewayHeartbeat{From: first.From}))(t)
 	refused(next)
-	if err := next.Gateways.Leaves(id); err != nil {
+	if err := next.Gateways.Leave(id); err != nil {
 		t.Fatal(err)
 	}
 	if again := must(next.Gateways.Register(t.Context(), elsewhere))(t); again.ID != id {
@@ -287,13 +287,13 @@ func TestYoungTerm(t *testing.T) {
 		}
 	}
 	want(true, true)
-	must(next.Gateways.Beat(1, time.Time{}, topology.GatewayBeat{}))(t)
+	must(next.Gateways.Heartbeat(1, time.Time{}, topology.GatewayHeartbeat{}))(t)
 	l.now = l.now.Add(5 * time.Second)
 	if err := next.Tick(t.Context()); err != nil {
 		t.Fatal(err)
 	}
 	want(true, true)
-	must(next.Gateways.Beat(1, time.Time{}, topology.GatewayBeat{}))(t)
+	must(next.Gateways.Heartbeat(1, time.Time{}, topology.GatewayHeartbeat{}))(t)
 	l.now, changed = l.now.Add(time.Second), 0
 	if err := next.Tick(t.Context()); err != nil {
 		t.Fatal(err)
@@ -328,10 +328,10 @@ func TestAddressOfOneMachine(t *testing.T) {
 		{"10.0.0.1:7500", true, false},
 		{"disk-1:7500", true, false},
 	} {
-		_, err := l.Chunkservers.Register(t.Context(), topology.Registration{UUID: [16]byte{9, byte(i)}, Address: c.address, Zone: "z", Elsewhere: c.elsewhere})
+		_, err := l.Chunkservers.Register(t.Context(), topology.Registration{UUID: [16]byte{9, byte(i)}, Address: c.address, Zone: "z", Remote: c.elsewhere})
 		if refuse.Is(err, refuse.Invalid) != c.refused || err != nil && !strings.HasPrefix(err.Error(), "advertise: ") {
 			t.Errorf("%+v: %v", c, err)
 		}
 	}
-	must(l.Chunkservers.Register(t.Context(), topology.Registration{ID: 1, UUID: [16]byte{1}, Address: "127.0.0.1:1", Zone: "a", Elsewhere: true}))(t)
+	must(l.Chunkservers.Register(t.Context(), topology.Registration{ID: 1, UUID: [16]byte{1}, Address: "127.0.0.1:1", Zone: "a", Remote: true}))(t)
 }

@@ -382,7 +382,7 @@ func TestTrashRestored(t *testing.T) {
 	}
 	d.stop2(t)
 	seen := s.lowest(v)
-	old["/ashlar/"+name+"/history/unsettled"] = string(must(metastore.Encode(history.Unsettled{Cause: "a restore"}))(t))
+	old["/ashlar/"+name+"/history/unsettled"] = string(must(metastore.Encode(history.PendingRecovery{Cause: "a restore"}))(t))
 	setBack(t, name, old)
 	d = startAt(t, cfg, Options{Raiser: s}, d.address)
 	eventually(t, "the metaserver is active", d.Active)

@@ -50,23 +50,23 @@ func (t *term) openCredentials(ctx context.Context, store *metastore.Store, seal
 	if ours {
 		onDisk = picture.TrustState(kept)
 	}
-	if err := t.credentials.Start(ctx, onDisk, t.history.Unsettled() != ""); err != nil {
+	if err := t.credentials.Start(ctx, onDisk, t.history.RecoveryCause() != ""); err != nil {
 		return err
 	}
 	s := t.credentials.State()
 	t.trusted(s)
 	switch {
 	case s.HasRemoved(id.Holder().ID):
-		return &hindrance{text: trust.ErrRemoved.Error()}
+		return &blocker{text: trust.ErrRemoved.Error()}
 	case s.Access != credentials.AccessClosed && !ours, ours && id.Certified():
 		return nil
 	case id.Dir() == "":
-		return &hindrance{text: "the cluster is closed, and identity-dir is empty: name a directory for the certificate of this machine"}
+		return &blocker{text: "the cluster is closed, and identity-dir is empty: name a directory for the certificate of this machine"}
 	case !ours && len(kept.GetClusterId()) > 0:
-		return &hindrance{text: id.Dir() + " has the certificate of another cluster: name another identity-dir, and start the metaserver again"}
+		return &blocker{text: id.Dir() + " has the certificate of another cluster: name another identity-dir, and start the metaserver again"}
 	}
 	if err = t.certify(ctx); err != nil && !metastore.Final(err) {
-		return &hindrance{text: fmt.Sprintf("this machine has no certificate, and can not sign one (%v). Join it (ashlar machine join). "+
+		return &blocker{text: fmt.Sprintf("this machine has no certificate, and can not sign one (%v). Join it (ashlar machine join). "+
 			"If no metaserver has the seal key or a certificate, set accept-lost-secrets: true; then all other machines have to join again", err)}
 	}
 	return err
@@ -91,7 +91,7 @@ func (t *term) certify(ctx context.Context) error {
 	}
 	from, _, _ := net.SplitHostPort(t.s.cfg.advertised())
 	ctx = metastore.WithEntry(ctx, &metastore.Entry{TimeUnixMs: r.GetTimeUnixMs(), Caller: "machine " + r.GetName(), Address: from, Call: "Init", Request: "{}"})
-	q := &credentials.Request{Name: r.GetName(), CSR: r.GetRequest(), Time: time.Now(), From: from}
+	q := &credentials.CertificateRequest{Name: r.GetName(), CSR: r.GetRequest(), Time: time.Now(), From: from}
 	signed, err := t.credentials.Recertify(ctx, q, held.ID)
 	if err != nil {
 		return err
@@ -113,7 +113,7 @@ func (t *term) expireAudit(ctx context.Context, audit *metastore.Audit) error {
 			return ctx.Err()
 		case <-tick.C:
 		}
-		if !t.credentials.Roll.ClockConfirmed() {
+		if !t.credentials.Followers.ClockConfirmed() {
 			continue
 		}
 		if err := audit.Expire(ctx, time.Now()); err != nil && ctx.Err() == nil {

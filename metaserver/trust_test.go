@@ -201,7 +201,7 @@ func TestRenew(t *testing.T) {
 	id, _ := machineOf(t, c, "second", "gateway")
 	r := must(trust.NewRequest("first"))(t)
 	q, second := &metav1.RenewRequest{Machine: r.CertificateRequest}, dialAs(t, id, d.address).Trust()
-	eventually(t, "all daemons had the time to report", d.term().Credentials.Roll.Complete)
+	eventually(t, "all daemons had the time to report", d.term().Credentials.Followers.Complete)
 	if m := must(second.Renew(t.Context(), q))(t).GetMachine(); m.GetId() != id.Machine().ID || m.GetName() != "second" || len(m.GetRoles()) != 1 {
 		t.Errorf("renewed as %v", m)
 	}

@@ -12,18 +12,18 @@ import (
 
 // Limits of the request names in a volume's record.
 const (
-	// answeredMax bounds the requests of all nexuses together.
-	answeredMax = 64
-	// lastMax bounds the nexuses whose last request is kept besides: as many as can be registered, and as many that
+	// recentRequestsMax bounds the requests of all nexuses together.
+	recentRequestsMax = 64
+	// lastRequestsMax bounds the nexuses whose last request is kept besides: as many as can be registered, and as many that
 	// were.
-	lastMax = 2 * reservation.RegistrationsMax
+	lastRequestsMax = 2 * reservation.RegistrationsMax
 )
 
-// Requests is a part of the record of a volume's reservations.
-type Requests struct {
-	// Answered are the requests that changed something, all answered GOOD, and the withdrawn ones, oldest first.
+// AppliedRequests is a part of the record of a volume's reservations.
+type AppliedRequests struct {
+	// Recent are the requests that changed something, all answered GOOD, and the withdrawn ones, oldest first.
 	// Requests with SanitizeReport are left out: there may be thousands, and their repetition changes nothing.
-	Answered []string `json:"answered,omitempty"`
+	Recent []string `json:"answered,omitempty"`
 	// Last has the last request of each nexus, the oldest first: many other nexuses may ask before a repetition
 	// comes.
 	Last []lastRequest `json:"last,omitempty"`
@@ -37,16 +37,16 @@ type lastRequest struct {
 }
 
 // Has tells whether a request has changed something before, or was withdrawn.
-func (r *Requests) Has(request string) bool {
-	return slices.Contains(r.Answered, request) ||
+func (r *AppliedRequests) Has(request string) bool {
+	return slices.Contains(r.Recent, request) ||
 		slices.ContainsFunc(r.Last, func(l lastRequest) bool { return l.Request == request })
 }
 
 // Add adds a request of a nexus. The lists of the old record are copied, not changed.
-func (r *Requests) Add(by reservation.Nexus, request string) {
+func (r *AppliedRequests) Add(by reservation.Nexus, request string) {
 	sum := sha256.Sum256(fmt.Appendf(nil, "%s %x %v %d %s", by.Initiator, by.ISID, by.AnyISID, by.Port, by.Target))
 	last := lastRequest{By: hex.EncodeToString(sum[:8]), Request: request}
-	r.Answered = append(slices.Clone(r.Answered[max(len(r.Answered)-answeredMax+1, 0):]), request)
+	r.Recent = append(slices.Clone(r.Recent[max(len(r.Recent)-recentRequestsMax+1, 0):]), request)
 	r.Last = slices.DeleteFunc(slices.Clone(r.Last), func(l lastRequest) bool { return l.By == last.By })
-	r.Last = append(r.Last[max(len(r.Last)-lastMax+1, 0):], last)
+	r.Last = append(r.Last[max(len(r.Last)-lastRequestsMax+1, 0):], last)
 }

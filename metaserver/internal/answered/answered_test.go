@@ -11,20 +11,20 @@ import (
 // is remembered is bounded.
 func TestAnswered(t *testing.T) {
 	a := reservation.Nexus{Initiator: "iqn.a", Port: 1}
-	r := &Requests{}
+	r := &AppliedRequests{}
 	r.Add(a, "first")
 	r.Add(a, "last")
-	for i := range lastMax - 1 {
-		if before := i < answeredMax-1; r.Has("first") != before || !r.Has("last") {
+	for i := range lastRequestsMax - 1 {
+		if before := i < recentRequestsMax-1; r.Has("first") != before || !r.Has("last") {
 			t.Fatalf("after %d others: the first is known: %v, the last: %v", i, r.Has("first"), r.Has("last"))
 		}
 		r.Add(reservation.Nexus{Initiator: fmt.Sprint("iqn.", i), Port: 1}, fmt.Sprint(i))
 	}
 	r.Add(reservation.Nexus{Initiator: "iqn.b", Port: 1}, "more")
-	if r.Has("last") || len(r.Last) != lastMax || len(r.Answered) != answeredMax {
-		t.Errorf("%d and %d are remembered", len(r.Last), len(r.Answered))
+	if r.Has("last") || len(r.Last) != lastRequestsMax || len(r.Recent) != recentRequestsMax {
+		t.Errorf("%d and %d are remembered", len(r.Last), len(r.Recent))
 	}
-	if new(Requests).Has("last") {
+	if new(AppliedRequests).Has("last") {
 		t.Error("a volume without a record has answered")
 	}
 }

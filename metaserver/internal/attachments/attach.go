@@ -35,7 +35,7 @@ func (a *Attachment) Moves(now time.Time) int {
 // the volume's access generation. A target that maps the volume must allow the initiator. had is the gateway's
 // present epoch (0: none): if the gateway still owns the path it keeps that epoch, and nothing is stored. seen is the
 // highest epoch that the gateway knows: gateways issue some themselves.
-func (p *Paths) Attach(
+func (p *Attachments) Attach(
 	ctx context.Context, gateway uint64, volume layout.VolumeID, initiator string, had, seen layout.Epoch,
 ) (*Attachment, layout.AccessGeneration, error) {
 	var out *Attachment
@@ -53,7 +53,7 @@ func (p *Paths) Attach(
 		}
 		out = p.next(old, gateway, seen)
 		if out.Epoch <= seen {
-			return refuse.As(refuse.Invalid, "the path has epoch %d, and there is no higher one", seen)
+			return refuse.New(refuse.Invalid, "the path has epoch %d, and there is no higher one", seen)
 		}
 		p.put(x, out)
 		return nil
@@ -66,14 +66,14 @@ func (p *Paths) Attach(
 
 // admit returns the attachment of an initiator to a volume. A new one has no epoch and is not in x, but a new id of
 // the initiator is.
-func (p *Paths) admit(x *metastore.Tx, volume layout.VolumeID, initiator string) (*Attachment, Right, error) {
+func (p *Attachments) admit(x *metastore.Tx, volume layout.VolumeID, initiator string) (*Attachment, AccessRight, error) {
 	name := strings.ToLower(initiator)
 	if name == "" || len(name) > iscsiname.Max {
-		return nil, Right{}, refuse.As(refuse.Invalid, "an initiator's name has 1 to %d bytes, this one has %d", iscsiname.Max, len(name))
+		return nil, AccessRight{}, refuse.New(refuse.Invalid, "an initiator's name has 1 to %d bytes, this one has %d", iscsiname.Max, len(name))
 	}
 	right, err := p.o.Rights.Right(volume, name)
 	if err != nil {
-		return nil, Right{}, err
+		return nil, AccessRight{}, err
 	}
 	id, known := p.mu.initiators[name]
 	if old := p.mu.attachments[volume][id]; old != nil {
@@ -81,8 +81,8 @@ func (p *Paths) admit(x *metastore.Tx, volume layout.VolumeID, initiator string)
 		a.Any = right.Any
 		return &a, right, nil
 	}
-	if err := p.room(volume, name, right, known); err != nil {
-		return nil, Right{}, err
+	if err := p.checkLimits(volume, name, right, known); err != nil {
+		return nil, AccessRight{}, err
 	}
 	if !known {
 		id = p.o.NewID(x)
@@ -93,7 +93,7 @@ func (p *Paths) admit(x *metastore.Tx, volume layout.VolumeID, initiator string)
 }
 
 // next returns the attachment after old, with an epoch above seen.
-func (p *Paths) next(old *Attachment, gateway uint64, seen layout.Epoch) *Attachment {
+func (p *Attachments) next(old *Attachment, gateway uint64, seen layout.Epoch) *Attachment {
 	now := p.o.Now().UnixMilli()
 	a := *old
 	a.Epoch, a.Gateway = old.Epoch.Next(seen).AtLeast(p.o.LeastEpoch), gateway
@@ -115,7 +115,7 @@ func (p *Paths) next(old *Attachment, gateway uint64, seen layout.Epoch) *Attach
 }
 
 // Moving returns the attachments with more than many moves in the last ten minutes, in no order.
-func (p *Paths) Moving(many int) []*Attachment {
+func (p *Attachments) Moving(many int) []*Attachment {
 	p.mu.RLock()
 	defer p.mu.RUnlock()
 	now := p.o.Now()

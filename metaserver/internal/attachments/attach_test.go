@@ -7,7 +7,7 @@ import (
 
 func TestMoves(t *testing.T) {
 	now := time.Now()
-	p := &Paths{o: Options{Now: func() time.Time { return now }}}
+	p := &Attachments{o: AttachmentOptions{Now: func() time.Time { return now }}}
 	a := &Attachment{}
 	for i := range 200 {
 		now = now.Add(time.Second)

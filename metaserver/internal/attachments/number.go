@@ -9,10 +9,10 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
-// numbers are the early numbers (layout.Early) of the cluster. No number is given twice. Numbers below the bound on
+// earlyNumbers are the early numbers (layout.Early) of the cluster. No number is given twice. Numbers below the bound on
 // record belong to this metaserver: another one begins above the bound. A lost answer uses its number up. They are
 // guarded by the turn.
-type numbers struct {
+type earlyNumbers struct {
 	next, bound uint64
 }
 
@@ -28,28 +28,28 @@ const (
 	numbersSkipped = 1 << 16
 )
 
-// When the records are older than the cluster, early numbers go on by settleStep at least: more than were given
+// When the records are older than the cluster, early numbers go on by restoreStep at least: more than were given
 // since. A part of the step is drawn, so that two restores of one backup differ. The numbers last for 500 restores.
-const settleStep, settleChance = 1 << 24, 1 << 26
+const restoreStep, restoreJitter = 1 << 24, 1 << 26
 
-func (p *Paths) loadNumbers(ctx context.Context) error {
+func (p *Attachments) loadNumbers(ctx context.Context) error {
 	return metastore.LoadAll(ctx, p.o.Store, numberTable, func(_ string, r *numbersRecord) error {
 		// Numbers that were given in the last second before a loss of etcd may not be on record.
-		p.numbers = numbers{next: r.Bound + numbersSkipped, bound: r.Bound}
+		p.numbers = earlyNumbers{next: r.Bound + numbersSkipped, bound: r.Bound}
 		return nil
 	})
 }
 
-// Settle raises the early numbers in x above all that were given, because the records are older than the cluster.
-func (p *Paths) Settle(x *metastore.Tx) {
-	bound := p.numbers.bound + settleStep + mrand.Uint64N(settleChance)
+// RecoverAfterRestore raises the early numbers in x above all that were given, because the records are older than the cluster.
+func (p *Attachments) RecoverAfterRestore(x *metastore.Tx) {
+	bound := p.numbers.bound + restoreStep + mrand.Uint64N(restoreJitter)
 	x.Put(numberTable, "early", numbersRecord{Bound: bound})
-	x.Apply(func() { p.numbers = numbers{next: bound, bound: bound} })
+	x.Apply(func() { p.numbers = earlyNumbers{next: bound, bound: bound} })
 }
 
 // Number returns the id of an initiator that may use a volume, and an epoch with an early number. The path stays with
 // its gateway.
-func (p *Paths) Number(ctx context.Context, volume layout.VolumeID, initiator string) (layout.InitiatorID, layout.Epoch, error) {
+func (p *Attachments) Number(ctx context.Context, volume layout.VolumeID, initiator string) (layout.InitiatorID, layout.Epoch, error) {
 	var id layout.InitiatorID
 	var epoch layout.Epoch
 	err := p.o.Writer.Update(ctx, func(x *metastore.Tx) error {
@@ -72,10 +72,10 @@ func (p *Paths) Number(ctx context.Context, volume layout.VolumeID, initiator st
 }
 
 // early takes the next early number. If it is not below the bound, x raises the bound.
-func (p *Paths) early(x *metastore.Tx) (layout.Epoch, error) {
+func (p *Attachments) early(x *metastore.Tx) (layout.Epoch, error) {
 	number := p.numbers.next
 	if number >= layout.EarlyNumbers {
-		return 0, refuse.As(refuse.Exhausted, "all %d numbers for gateways that wait for a path are used up", layout.EarlyNumbers)
+		return 0, refuse.New(refuse.Exhausted, "all %d numbers for gateways that wait for a path are used up", layout.EarlyNumbers)
 	}
 	p.numbers.next++
 	if number >= p.numbers.bound {

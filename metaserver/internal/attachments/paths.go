@@ -45,8 +45,8 @@ func attachmentKey(v layout.VolumeID, i layout.InitiatorID) string {
 	return fmt.Sprintf("%016x.%016x", uint64(v), uint64(i))
 }
 
-// Right is the right of an initiator to use a volume.
-type Right struct {
+// AccessRight is the right of an initiator to use a volume.
+type AccessRight struct {
 	// Volume is the volume's name.
 	Volume string
 	Access layout.AccessGeneration
@@ -57,11 +57,11 @@ type Right struct {
 // Rights knows who may use a volume.
 type Rights interface {
 	// Right returns the right of an initiator to use a volume, or the refusal. The caller holds the Writer's turn.
-	Right(volume layout.VolumeID, initiator string) (Right, error)
+	Right(volume layout.VolumeID, initiator string) (AccessRight, error)
 }
 
-// Options configure Paths.
-type Options struct {
+// AttachmentOptions configure Paths.
+type AttachmentOptions struct {
 	Store *metastore.Store
 	// Writer is that of the rights: no right changes while an attachment is made.
 	Writer *metastore.Writer
@@ -74,10 +74,10 @@ type Options struct {
 	Now func() time.Time
 }
 
-// Paths has the attachments of all volumes. It is safe for use by several goroutines.
-type Paths struct {
-	o       Options
-	numbers numbers
+// Attachments has the attachments of all volumes. It is safe for use by several goroutines.
+type Attachments struct {
+	o       AttachmentOptions
+	numbers earlyNumbers
 
 	mu struct {
 		*sync.RWMutex // the Writer's
@@ -89,9 +89,9 @@ type Paths struct {
 	}
 }
 
-// Open loads the attachments.
-func Open(ctx context.Context, o Options) (*Paths, error) {
-	p := &Paths{o: o}
+// OpenAttachments loads the attachments.
+func OpenAttachments(ctx context.Context, o AttachmentOptions) (*Attachments, error) {
+	p := &Attachments{o: o}
 	p.mu.RWMutex = &o.Writer.RWMutex
 	p.mu.initiators = map[string]layout.InitiatorID{}
 	p.mu.attachments = map[layout.VolumeID]map[layout.InitiatorID]*Attachment{}
@@ -115,7 +115,7 @@ func Open(ctx context.Context, o Options) (*Paths, error) {
 	return p, err
 }
 
-func (p *Paths) setLocked(a *Attachment) {
+func (p *Attachments) setLocked(a *Attachment) {
 	m := p.mu.attachments[a.Volume]
 	if m == nil {
 		m = map[layout.InitiatorID]*Attachment{}
@@ -129,7 +129,7 @@ func (p *Paths) setLocked(a *Attachment) {
 }
 
 // put adds an attachment to x.
-func (p *Paths) put(x *metastore.Tx, a *Attachment) {
+func (p *Attachments) put(x *metastore.Tx, a *Attachment) {
 	x.Put(attachmentTable, attachmentKey(a.Volume, a.InitiatorID), a)
 	x.Apply(func() { p.setLocked(a) })
 }
@@ -137,7 +137,7 @@ func (p *Paths) put(x *metastore.Tx, a *Attachment) {
 // Forget adds the removal of a volume's attachments to x. If x would get more than most changes, Forget removes some
 // attachments and returns true. No copyset accepts requests for the volume any more, so its fences are not needed. An
 // initiator without another attachment is forgotten too.
-func (p *Paths) Forget(x *metastore.Tx, volume layout.VolumeID, most int) (more bool) {
+func (p *Attachments) Forget(x *metastore.Tx, volume layout.VolumeID, most int) (more bool) {
 	for id, a := range p.mu.attachments[volume] {
 		if x.Len()+2 > most {
 			return true
@@ -154,7 +154,7 @@ func (p *Paths) Forget(x *metastore.Tx, volume layout.VolumeID, most int) (more 
 
 // forgetLocked removes an attachment, and the name's id if it was the last one. A name that comes back gets an unused
 // id.
-func (p *Paths) forgetLocked(a *Attachment) {
+func (p *Attachments) forgetLocked(a *Attachment) {
 	delete(p.mu.attachments[a.Volume], a.InitiatorID)
 	p.mu.pairs--
 	if p.mu.attached[a.InitiatorID]--; p.mu.attached[a.InitiatorID] == 0 {
@@ -164,10 +164,10 @@ func (p *Paths) forgetLocked(a *Attachment) {
 }
 
 // Count returns the number of attachments of a volume. The caller holds the Writer's turn or lock.
-func (p *Paths) Count(volume layout.VolumeID) int { return len(p.mu.attachments[volume]) }
+func (p *Attachments) Count(volume layout.VolumeID) int { return len(p.mu.attachments[volume]) }
 
 // Of returns the attachments of a volume that have an epoch, by name. The caller must not change them.
-func (p *Paths) Of(volume layout.VolumeID) []*Attachment {
+func (p *Attachments) Of(volume layout.VolumeID) []*Attachment {
 	p.mu.RLock()
 	list := slices.Collect(maps.Values(p.mu.attachments[volume]))
 	p.mu.RUnlock()

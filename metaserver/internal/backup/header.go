@@ -9,8 +9,8 @@ import (
 // Format is the version of the file that this package reads and writes.
 const Format = 1
 
-// mark is the value that identifies the first line.
-const mark = "records"
+// fileMark is the value that identifies the first line.
+const fileMark = "records"
 
 // Header is the first line: the cluster, and the time and revision of its records.
 type Header struct {

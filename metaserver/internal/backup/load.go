@@ -16,40 +16,40 @@ import (
 // is begun again.
 //
 //	Begin   the format, the record begunKey; all tables are emptied
-//	Fill    the records of the file; last the id of the cluster and the record history.UnsettledKey, and begunKey goes
+//	Fill    the records of the file; last the id of the cluster and the record history.RecoveryKey, and begunKey goes
 
 // Tables and keys of a restore.
 const (
-	clusterTable  = "cluster"
-	restoreTable  = "restore"
-	hinderedTable = "hindered"
-	begunKey      = "begun"
+	clusterTable = "cluster"
+	restoreTable = "restore"
+	blockedTable = "hindered"
+	begunKey     = "begun"
 	// replacedPrefix and an id are the key for a cluster without content that a restore has replaced.
 	replacedPrefix = "replaced-"
-	// termsMax is the highest number of terms that may have passed since a backup.
-	termsMax = 1000
+	// termsScanMax is the highest number of terms that may have passed since a backup.
+	termsScanMax = 1000
 )
 
-// kept are the tables that a restore does not empty: they are about etcd itself.
-var kept = map[string]bool{"election": true, hinderedTable: true, history.Table: true, "request": true, restoreTable: true}
+// keptTables are the tables that a restore does not empty: they are about etcd itself.
+var keptTables = map[string]bool{"election": true, blockedTable: true, history.HistoryTable: true, "request": true, restoreTable: true}
 
-// holding are the tables with a record in each cluster that is in use.
-var holding = map[string]bool{"chunkserver": true, "copyset": true, "volume": true, "target": true, "trash": true}
+// inUseTables are the tables with a record in each cluster that is in use.
+var inUseTables = map[string]bool{"chunkserver": true, "copyset": true, "volume": true, "target": true, "trash": true}
 
-// by is a record of restoreTable. It has the id of the restored cluster.
-type by struct {
+// restoreRecord is a record of restoreTable. It has the id of the restored cluster.
+type restoreRecord struct {
 	Cluster string `json:"cluster"`
 }
 
-// UsedError says that etcd has the records of a cluster in use.
-type UsedError struct{ Table string }
+// InUseError says that etcd has the records of a cluster in use.
+type InUseError struct{ Table string }
 
-func (e *UsedError) Error() string {
+func (e *InUseError) Error() string {
 	return fmt.Sprintf("etcd has records of a cluster (table %s): a restore fills an etcd that has none", e.Table)
 }
 
-// CutOff tells whether a restore was interrupted.
-func CutOff(ctx context.Context, s *metastore.Store) (cut bool, err error) {
+// RestoreInterrupted tells whether a restore was interrupted.
+func RestoreInterrupted(ctx context.Context, s *metastore.Store) (cut bool, err error) {
 	err = s.Load(ctx, restoreTable, func(key string, _ []byte) error {
 		cut = cut || key == begunKey
 		return nil
@@ -57,10 +57,10 @@ func CutOff(ctx context.Context, s *metastore.Store) (cut bool, err error) {
 	return cut, err
 }
 
-// Begin prepares etcd for the records of a file. If etcd has the records of a cluster in use, Begin returns a
-// *UsedError and changes nothing.
-func Begin(ctx context.Context, s *metastore.Store, h Header) error {
-	cut, err := CutOff(ctx, s)
+// BeginRestore prepares etcd for the records of a file. If etcd has the records of a cluster in use, Begin returns a
+// *InUseError and changes nothing.
+func BeginRestore(ctx context.Context, s *metastore.Store, h Header) error {
+	cut, err := RestoreInterrupted(ctx, s)
 	if err != nil {
 		return err
 	}
@@ -75,17 +75,17 @@ func Begin(ctx context.Context, s *metastore.Store, h Header) error {
 	var b metastore.Batch
 	b.SetFormat(h.Level)
 	for _, t := range tables {
-		if holding[t] && !cut {
-			return &UsedError{Table: t}
+		if inUseTables[t] && !cut {
+			return &InUseError{Table: t}
 		}
-		if !kept[t] {
+		if !keptTables[t] {
 			b.DeleteAll(t, "")
 		}
 	}
-	b.Put(restoreTable, begunKey, by{h.Cluster})
+	b.Put(restoreTable, begunKey, restoreRecord{h.Cluster})
 	err = metastore.LoadAll(ctx, s, clusterTable, func(_ string, id *[16]byte) error {
 		if old := hex.EncodeToString(id[:]); old != h.Cluster {
-			b.Put(restoreTable, replacedPrefix+old, by{h.Cluster})
+			b.Put(restoreTable, replacedPrefix+old, restoreRecord{h.Cluster})
 		}
 		return nil
 	})
@@ -101,9 +101,9 @@ func Replaced(ctx context.Context, s *metastore.Store, cluster string) (yes bool
 	return yes, err
 }
 
-// Fill stores the records of a checked file, after Begin. term is the highest election revision that is known to have
+// Restore stores the records of a checked file, after Begin. term is the highest election revision that is known to have
 // been in use. tell gets the number of stored records after each transaction.
-func Fill(ctx context.Context, s *metastore.Store, file io.Reader, term int64, tell func(done int)) error {
+func Restore(ctx context.Context, s *metastore.Store, file io.Reader, term int64, tell func(done int)) error {
 	r, err := NewReader(file)
 	if err != nil {
 		return err
@@ -124,15 +124,15 @@ func Fill(ctx context.Context, s *metastore.Store, file io.Reader, term int64, t
 		}
 		switch {
 		case whole:
-			last.Put(history.Table, history.UnsettledKey, history.Unsettled{
-				Cause: "they were restored from a backup", Revision: max(term, r.Header().Term), Term: r.Header().Terms + termsMax,
+			last.Put(history.HistoryTable, history.RecoveryKey, history.PendingRecovery{
+				Cause: "they were restored from a backup", Revision: max(term, r.Header().Term), Term: r.Header().Terms + termsScanMax,
 			})
 			last.Delete(restoreTable, begunKey)
-			last.DeleteAll(hinderedTable, "") // metaservers that lacked the records; one with another hindrance writes its key again
+			last.DeleteAll(blockedTable, "") // metaservers that lacked the records; one with another hindrance writes its key again
 			return s.Commit(ctx, &last)
 		case rec.Table == clusterTable:
 			last.Put(rec.Table, rec.Key, rec.Value)
-		case Saved(rec.Table):
+		case Includes(rec.Table):
 			b.Put(rec.Table, rec.Key, rec.Value)
 		}
 	}

@@ -45,7 +45,7 @@ func NewReader(r io.Reader) (*Reader, error) {
 		Format int    `json:"format"`
 	}
 	switch err := json.Unmarshal(line, &first); {
-	case err != nil || first.Mark != mark:
+	case err != nil || first.Mark != fileMark:
 		return nil, noBackup(&DamagedError{Err: err})
 	case first.Format != Format:
 		return nil, &VersionError{Found: first.Format}
@@ -79,13 +79,13 @@ func (b *Reader) Next() (Record, error) {
 	}
 	var l struct {
 		Record
-		end
+		trailer
 	}
 	if err := json.Unmarshal(line, &l); err != nil {
 		return Record{}, &DamagedError{Why: "the backup is damaged: a line has changed since it was written", Err: err}
 	}
 	if l.Records != "" {
-		return Record{}, b.finish(l.end)
+		return Record{}, b.finish(l.trailer)
 	}
 	b.sums.lines.Write(line)
 	if l.Table == "" || len(l.Value) == 0 || bytes.Equal(l.Value, []byte("null")) {
@@ -96,7 +96,7 @@ func (b *Reader) Next() (Record, error) {
 }
 
 // finish checks the sums in the last line, and that nothing follows it.
-func (b *Reader) finish(e end) error {
+func (b *Reader) finish(e trailer) error {
 	if e != b.sums.end(b.count) {
 		return &DamagedError{Why: "the backup is damaged: its checksum is wrong"}
 	}

@@ -9,19 +9,19 @@ import (
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
 )
 
-// unsaved are the tables that a backup leaves out. After a restore the hosts' paths get new numbers; the other tables
+// excludedTables are the tables that a backup leaves out. After a restore the hosts' paths get new numbers; the other tables
 // are about etcd itself.
-var unsaved = map[string]bool{
-	"attachment": true, "initiator": true, "directory": true, history.Table: true, "election": true, hinderedTable: true, "request": true,
+var excludedTables = map[string]bool{
+	"attachment": true, "initiator": true, "directory": true, history.HistoryTable: true, "election": true, blockedTable: true, "request": true,
 	restoreTable: true,
 }
 
-// Saved tells whether a backup contains a table.
-func Saved(table string) bool { return !unsaved[table] }
+// Includes tells whether a backup contains a table.
+func Includes(table string) bool { return !excludedTables[table] }
 
-// Save writes all records of a cluster at one revision. It sets Level and Revision of the header. It returns the
+// Backup writes all records of a cluster at one revision. It sets Level and Revision of the header. It returns the
 // header, and the Writer for its Count and Content.
-func Save(ctx context.Context, s *metastore.Store, h Header, w io.Writer) (Header, *Writer, error) {
+func Backup(ctx context.Context, s *metastore.Store, h Header, w io.Writer) (Header, *Writer, error) {
 	v, err := s.View(ctx)
 	if err != nil {
 		return h, nil, err
@@ -31,7 +31,7 @@ func Save(ctx context.Context, s *metastore.Store, h Header, w io.Writer) (Heade
 	if err != nil {
 		return h, nil, err
 	}
-	err = v.Each(ctx, Saved, func(table, key string, record []byte) error {
+	err = v.Each(ctx, Includes, func(table, key string, record []byte) error {
 		var value json.RawMessage
 		if err := metastore.Decode(record, &value); err != nil {
 			return err

@@ -18,8 +18,8 @@ type Record struct {
 	Value json.RawMessage `json:"value"`
 }
 
-// end is the last line. Header is the SHA-256 of the first line, Records that of all lines between, in hexadecimal digits.
-type end struct {
+// trailer is the last line. Header is the SHA-256 of the first line, Records that of all lines between, in hexadecimal digits.
+type trailer struct {
 	Count   int    `json:"count"`
 	Header  string `json:"header_sha256"`
 	Records string `json:"records_sha256"`
@@ -37,8 +37,8 @@ func newSums(header []byte) sums {
 }
 
 // end returns the last line of a file.
-func (s *sums) end(count int) end {
-	return end{Count: count, Header: s.header, Records: hex.EncodeToString(s.lines.Sum(nil))}
+func (s *sums) end(count int) trailer {
+	return trailer{Count: count, Header: s.header, Records: hex.EncodeToString(s.lines.Sum(nil))}
 }
 
 // Writer writes a file.
@@ -55,7 +55,7 @@ func NewWriter(w io.Writer, h Header) (*Writer, error) {
 	if err != nil {
 		return nil, err
 	}
-	h.Mark, h.Format = mark, Format
+	h.Mark, h.Format = fileMark, Format
 	first, err := json.Marshal(h)
 	if err != nil {
 		return nil, err

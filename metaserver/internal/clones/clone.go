@@ -14,8 +14,8 @@ import (
 )
 
 const (
-	// DepthMax is the most bases that a clone has.
-	DepthMax = 8
+	// CloneDepthMax is the most bases that a clone has.
+	CloneDepthMax = 8
 	// rollbackDepthMax is the same for a rollback. That may be urgent, and its snapshot can not be flattened.
 	rollbackDepthMax = 32
 	// undoDepthMax is the same for the undo of a rollback, whose snapshot lies one level below the volume.
@@ -28,7 +28,7 @@ const (
 type CloneRequest struct{ Volume, Snapshot, Name, Call string }
 
 // origin returns a volume, and the origin that its snapshot is for others. The caller holds the turn or the lock.
-func (c *Clones) origin(volume, snapshot string, kind Kind) (*Volume, Origin, error) {
+func (c *Clones) origin(volume, snapshot string, kind WorkKind) (*CloneVolume, Origin, error) {
 	v, err := c.o.Volumes.Named(volume)
 	if err != nil {
 		return nil, Origin{}, err
@@ -37,15 +37,15 @@ func (c *Clones) origin(volume, snapshot string, kind Kind) (*Volume, Origin, er
 	if err != nil {
 		return nil, Origin{}, err
 	}
-	o, depthMax := OriginOf(v.Name, r), DepthMax
+	o, depthMax := OriginOf(v.Name, r), CloneDepthMax
 	switch {
-	case kind == Rollback && (strings.HasPrefix(r.Request, rollbackCall) || r.Recovered):
+	case kind == WorkRollback && (strings.HasPrefix(r.Request, rollbackCall) || r.Recovered):
 		depthMax = undoDepthMax
-	case kind == Rollback:
+	case kind == WorkRollback:
 		depthMax = rollbackDepthMax
 	}
 	if len(o.Bases) > depthMax {
-		return nil, o, refuse.As(refuse.Exhausted, "%s inherits through %d snapshots, which is the limit: flatten the volume (ashlar volume flatten %s), "+
+		return nil, o, refuse.New(refuse.Exhausted, "%s inherits through %d snapshots, which is the limit: flatten the volume (ashlar volume flatten %s), "+
 			"and take a new snapshot", o.Name, len(r.Bases), v.Name)
 	}
 	return v, o, nil
@@ -54,7 +54,7 @@ func (c *Clones) origin(volume, snapshot string, kind Kind) (*Volume, Origin, er
 // reach looks whether all copysets of m answer, and have the snapshot. Without that a work would begin and not end.
 func (c *Clones) reach(ctx context.Context, m *layout.Map, o *Origin) error {
 	base, have := o.Base(), o.Placed(m).Copysets()
-	err := all(ctx, m.Copysets(), reachMax, func(ctx context.Context, id layout.CopysetID) error {
+	err := askCopysets(ctx, m.Copysets(), reachMax, func(ctx context.Context, id layout.CopysetID) error {
 		step := cut.Wake
 		if slices.Contains(have, id) {
 			step = cut.Keep // it changes nothing, long after the cut
@@ -62,7 +62,7 @@ func (c *Clones) reach(ctx context.Context, m *layout.Map, o *Origin) error {
 		return c.o.Copysets.Step(ctx, id, step, base.Version, []layout.VolumeID{base.Volume})
 	})
 	if err != nil && ctx.Err() == nil {
-		return refuse.As(refuse.State, "nothing was changed: %v", err)
+		return refuse.New(refuse.Precondition, "nothing was changed: %v", err)
 	}
 	return err
 }
@@ -74,13 +74,13 @@ func (c *Clones) CheckClone(q *CloneRequest) error {
 }
 
 // source returns the snapshot of a clone.
-func (c *Clones) source(q *CloneRequest) (*Volume, Origin, error) {
+func (c *Clones) source(q *CloneRequest) (*CloneVolume, Origin, error) {
 	if err := names.Volume(q.Name); err != nil {
 		return nil, Origin{}, err
 	}
 	c.o.Writer.RLock()
 	defer c.o.Writer.RUnlock()
-	return c.origin(q.Volume, q.Snapshot, Clone)
+	return c.origin(q.Volume, q.Snapshot, WorkClone)
 }
 
 // begun returns the volume in which an earlier attempt of a call has begun its work, 0 if there is none.
@@ -108,12 +108,12 @@ func (c *Clones) Clone(ctx context.Context, q *CloneRequest) (layout.VolumeID, e
 	}
 	var id layout.VolumeID
 	err = c.o.Writer.Update(ctx, func(x *metastore.Tx) error {
-		v, o, err := c.origin(q.Volume, q.Snapshot, Clone)
+		v, o, err := c.origin(q.Volume, q.Snapshot, WorkClone)
 		if err != nil {
 			return err
 		}
 		x.Quiet, o.Number = true, c.o.Snapshots.Number(x)
-		id, err = c.o.Volumes.Add(x, q.Name, o.Placed(v.Map), State{Request: q.Call, Work: Work{Kind: Clone, StartedUnixMs: c.o.Now().UnixMilli(), To: o}})
+		id, err = c.o.Volumes.Add(x, q.Name, o.Placed(v.Map), CloneState{Request: q.Call, Work: Work{Kind: WorkClone, StartedUnixMs: c.o.Now().UnixMilli(), To: o}})
 		return err
 	})
 	if err != nil {
@@ -124,10 +124,10 @@ func (c *Clones) Clone(ctx context.Context, q *CloneRequest) (layout.VolumeID, e
 
 // rebase gives all copysets of a volume its new base, and ends the work. A copyset that the snapshot does not lie in gets
 // an empty content.
-func (c *Clones) rebase(ctx context.Context, v *Volume) error {
+func (c *Clones) rebase(ctx context.Context, v *CloneVolume) error {
 	to := v.Work.To
 	have := to.Placed(v.Map).Copysets()
-	err := all(ctx, v.Map.Copysets(), stepMax, func(ctx context.Context, id layout.CopysetID) error {
+	err := askCopysets(ctx, v.Map.Copysets(), stepMax, func(ctx context.Context, id layout.CopysetID) error {
 		var base layout.Base
 		if slices.Contains(have, id) {
 			base = to.Base()
@@ -141,9 +141,9 @@ func (c *Clones) rebase(ctx context.Context, v *Volume) error {
 	if err != nil {
 		return err
 	}
-	return c.advance(ctx, v, func(x *metastore.Tx, next *Change) {
+	return c.advance(ctx, v, func(x *metastore.Tx, next *CloneChange) {
 		s := &next.State
-		if x.Quiet = s.Work.Kind == Clone; !x.Quiet {
+		if x.Quiet = s.Work.Kind == WorkClone; !x.Quiet {
 			s.Rollbacks, s.Before, next.Size = s.Rollbacks+1, s.Work.KeepAs, to.Size
 		}
 		s.Origin, s.Work, next.Fence = to, Work{}, trimmed // so that no late request of trim lands on a host's data

@@ -25,31 +25,31 @@ const (
 	flattensMax = 2
 )
 
-// Volume is a volume that is not deleted for good.
-type Volume struct {
+// CloneVolume is a volume that is not deleted for good.
+type CloneVolume struct {
 	*snapshots.Volume
 	Access layout.AccessGeneration
-	State
+	CloneState
 }
 
-// Change is a change of a volume's record.
-type Change struct {
-	State State
+// CloneChange is a change of a volume's record.
+type CloneChange struct {
+	State CloneState
 	// Size is the new size, 0 for the present one. Fence raises the access generation.
 	Size  int64
 	Fence bool
 }
 
-// Volumes has the records of volumes. The caller holds the turn, or for reading the lock, unless a method says otherwise.
-type Volumes interface {
+// CloneVolumes has the records of volumes. The caller holds the turn, or for reading the lock, unless a method says otherwise.
+type CloneVolumes interface {
 	// Named returns a volume outside the trash that hosts can get, or the refusal.
-	Named(name string) (*Volume, error)
+	Named(name string) (*CloneVolume, error)
 	// Get returns a volume, or nil.
-	Get(id layout.VolumeID) *Volume
+	Get(id layout.VolumeID) *CloneVolume
 	// Add adds a volume with the form and the placement of m, which is that of a snapshot. If an earlier attempt of s.Request has
 	// made the volume, it returns that one.
-	Add(x *metastore.Tx, name string, m *layout.Map, s State) (layout.VolumeID, error)
-	Put(x *metastore.Tx, id layout.VolumeID, c Change)
+	Add(x *metastore.Tx, name string, m *layout.Map, s CloneState) (layout.VolumeID, error)
+	Put(x *metastore.Tx, id layout.VolumeID, c CloneChange)
 	// Fenced waits a short while, and tells whether all copysets know the access generation. The caller holds nothing.
 	Fenced(ctx context.Context, id layout.VolumeID) (bool, error)
 	// FullDisk returns a disk of the copysets that is too full, 0 if there is none. The caller holds nothing.
@@ -58,22 +58,22 @@ type Volumes interface {
 	Reconcile(ctx context.Context, id layout.VolumeID)
 }
 
-// Copysets sends requests to the leaders of copysets. Each method returns nil when a quorum has stored the request, and repeats
+// CloneCopysets sends requests to the leaders of copysets. Each method returns nil when a quorum has stored the request, and repeats
 // it until ctx ends. chunk.proto has the meanings.
-type Copysets interface {
+type CloneCopysets interface {
 	snapshots.Copysets
 	Rebase(ctx context.Context, c layout.CopysetID, v layout.VolumeID, n uint64, base layout.Base) error
 	Detach(ctx context.Context, c layout.CopysetID, v layout.VolumeID, n uint64) error
 	Fill(ctx context.Context, e layout.Extent) error
-	Write(ctx context.Context, w *Write) error
+	Write(ctx context.Context, w *ChunkWrite) error
 }
 
-// Options configure Clones.
-type Options struct {
+// CloneOptions configure Clones.
+type CloneOptions struct {
 	Writer    *metastore.Writer
-	Volumes   Volumes
+	Volumes   CloneVolumes
 	Snapshots *snapshots.Snapshots
-	Copysets  Copysets
+	Copysets  CloneCopysets
 	// Epoch is above that of each earlier term.
 	Epoch layout.Epoch
 	Log   *zap.Logger
@@ -83,37 +83,37 @@ type Options struct {
 // Clones does the work of all volumes. It is safe for use by several goroutines.
 type Clones struct {
 	Imports  Imports
-	o        Options
+	o        CloneOptions
 	flattens chan struct{}
 	kick     chan struct{}
 	// mu is taken after the Writer's lock.
 	mu struct {
 		sync.Mutex
-		jobs map[layout.VolumeID]*job
+		jobs map[layout.VolumeID]*cloneJob
 		// news is closed and replaced when a record with a work has changed.
 		news chan struct{}
 	}
 }
 
-// job is the work of one volume in this term.
-type job struct {
-	state State
+// cloneJob is the work of one volume in this term.
+type cloneJob struct {
+	state CloneState
 	// cancel is set once the job runs.
 	cancel context.CancelFunc
 	// err is the error of its last step.
 	err error
 }
 
-// New returns Clones. Follow has to get each record.
-func New(o Options) *Clones {
+// NewClones returns Clones. Follow has to get each record.
+func NewClones(o CloneOptions) *Clones {
 	c := &Clones{o: o, flattens: make(chan struct{}, flattensMax), kick: make(chan struct{}, 1)}
 	c.Imports.o = &c.o
-	c.mu.jobs, c.mu.news = map[layout.VolumeID]*job{}, make(chan struct{})
+	c.mu.jobs, c.mu.news = map[layout.VolumeID]*cloneJob{}, make(chan struct{})
 	return c
 }
 
 // Follow takes the new state of a volume; a deleted volume has the zero State. The caller holds the Writer's lock.
-func (c *Clones) Follow(id layout.VolumeID, s State) {
+func (c *Clones) Follow(id layout.VolumeID, s CloneState) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	j := c.mu.jobs[id]
@@ -123,8 +123,8 @@ func (c *Clones) Follow(id layout.VolumeID, s State) {
 	if delete(c.mu.jobs, id); j != nil && j.cancel != nil {
 		j.cancel()
 	}
-	if s.Work.Kind != "" && s.Work.Kind != Import {
-		c.mu.jobs[id] = &job{state: s}
+	if s.Work.Kind != "" && s.Work.Kind != WorkImport {
+		c.mu.jobs[id] = &cloneJob{state: s}
 	}
 	close(c.mu.news)
 	c.mu.news = make(chan struct{})
@@ -135,7 +135,7 @@ func (c *Clones) Follow(id layout.VolumeID, s State) {
 }
 
 // Run does the work until ctx ends. It returns when all its goroutines have ended.
-func (c *Clones) Run(ctx context.Context, maps Maps) error {
+func (c *Clones) Run(ctx context.Context, maps Differ) error {
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	for {
@@ -157,7 +157,7 @@ func (c *Clones) Run(ctx context.Context, maps Maps) error {
 }
 
 // work does the steps of a job. The end of the work ends ctx.
-func (c *Clones) work(ctx context.Context, id layout.VolumeID, j *job, maps Maps) {
+func (c *Clones) work(ctx context.Context, id layout.VolumeID, j *cloneJob, maps Differ) {
 	for began := time.Now(); ctx.Err() == nil; {
 		v := c.get(id)
 		if v == nil || !v.same(&j.state) {
@@ -165,9 +165,9 @@ func (c *Clones) work(ctx context.Context, id layout.VolumeID, j *job, maps Maps
 		}
 		var err error
 		switch {
-		case v.Work.Kind == Flatten:
+		case v.Work.Kind == WorkFlatten:
 			err = c.flatten(ctx, v, maps, func() { c.note(v, j, nil) })
-		case v.Work.Kind == Rollback && !v.Work.Decided:
+		case v.Work.Kind == WorkRollback && !v.Work.Decided:
 			err = c.decide(ctx, v, time.Since(began))
 		default:
 			err = c.rebase(ctx, v)
@@ -185,7 +185,7 @@ func (c *Clones) work(ctx context.Context, id layout.VolumeID, j *job, maps Maps
 }
 
 // note keeps the error of a step. The log has the first of a row.
-func (c *Clones) note(v *Volume, j *job, err error) {
+func (c *Clones) note(v *CloneVolume, j *cloneJob, err error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if err != nil && j.err == nil {
@@ -207,17 +207,17 @@ func (c *Clones) Errors() map[layout.VolumeID]string {
 	return out
 }
 
-func (c *Clones) get(id layout.VolumeID) *Volume {
+func (c *Clones) get(id layout.VolumeID) *CloneVolume {
 	c.o.Writer.RLock()
 	defer c.o.Writer.RUnlock()
 	return c.o.Volumes.Get(id)
 }
 
 // advance changes the record of a volume, if that still has the work of v.
-func (c *Clones) advance(ctx context.Context, v *Volume, change func(*metastore.Tx, *Change)) error {
+func (c *Clones) advance(ctx context.Context, v *CloneVolume, change func(*metastore.Tx, *CloneChange)) error {
 	return c.o.Writer.Update(ctx, func(x *metastore.Tx) error {
-		if now := c.o.Volumes.Get(v.Map.Volume); now != nil && now.same(&v.State) {
-			next := Change{State: now.State}
+		if now := c.o.Volumes.Get(v.Map.Volume); now != nil && now.same(&v.CloneState) {
+			next := CloneChange{State: now.CloneState}
 			change(x, &next)
 			c.o.Volumes.Put(x, v.Map.Volume, next)
 		}
@@ -239,9 +239,9 @@ func (c *Clones) await(ctx context.Context, id layout.VolumeID, request string) 
 		c.mu.Unlock()
 		switch v := c.get(id); {
 		case v == nil:
-			return refuse.As(refuse.NotFound, "the volume was deleted meanwhile")
+			return refuse.New(refuse.NotFound, "the volume was deleted meanwhile")
 		case v.Request == request && v.Failure != "":
-			return refuse.As(refuse.State, "%s", v.Failure)
+			return refuse.New(refuse.Precondition, "%s", v.Failure)
 		case v.Request != request || v.Work.Kind == "":
 			return nil
 		}
@@ -253,31 +253,31 @@ func (c *Clones) await(ctx context.Context, id layout.VolumeID, request string) 
 	}
 }
 
-// Unsettled returns the refusal of a change of a volume that is not whole, or is being rolled back; else nil.
-func Unsettled(name string, s *State) error {
+// CheckUsable returns the refusal of a change of a volume that is not whole, or is being rolled back; else nil.
+func CheckUsable(name string, s *CloneState) error {
 	switch s.Work.Kind {
-	case Import:
-		return refuse.As(refuse.State, "the import of volume %q has not ended: wait for it, or delete the volume if its command has died", name)
-	case Clone, Rollback:
-		return refuse.As(refuse.State, "the %s of volume %q is under way: see ashlar volume show %s", s.Work.Kind, name, name)
-	case Flatten:
+	case WorkImport:
+		return refuse.New(refuse.Precondition, "the import of volume %q has not ended: wait for it, or delete the volume if its command has died", name)
+	case WorkClone, WorkRollback:
+		return refuse.New(refuse.Precondition, "the %s of volume %q is under way: see ashlar volume show %s", s.Work.Kind, name, name)
+	case WorkFlatten:
 	}
 	return nil
 }
 
-// all asks copysets at once, within a time. It returns at the first error.
-func all(ctx context.Context, copysets []layout.CopysetID, most time.Duration, ask func(context.Context, layout.CopysetID) error) error {
+// askCopysets asks copysets at once, within a time. It returns at the first error.
+func askCopysets(ctx context.Context, copysets []layout.CopysetID, most time.Duration, ask func(context.Context, layout.CopysetID) error) error {
 	ctx, cancel := context.WithTimeout(ctx, most)
 	defer cancel()
 	g, ctx := errgroup.WithContext(ctx)
 	for _, id := range copysets {
-		g.Go(func() error { return explain(id, ask(ctx, id)) })
+		g.Go(func() error { return copysetFailure(id, ask(ctx, id)) })
 	}
 	return g.Wait()
 }
 
-// explain names the copyset of an error.
-func explain(id layout.CopysetID, err error) error {
+// copysetFailure names the copyset of an error.
+func copysetFailure(id layout.CopysetID, err error) error {
 	switch {
 	case err == nil:
 		return nil

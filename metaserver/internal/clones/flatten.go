@@ -16,18 +16,18 @@ import (
 )
 
 const (
-	// fillMax is the most that one FILL covers, in bytes. fillsAtOnce of them are on their way.
-	fillMax     = 1 << 20
-	fillsAtOnce = 4
+	// fillMax is the most that one FILL covers, in bytes. fillConcurrency of them are on their way.
+	fillMax         = 1 << 20
+	fillConcurrency = 4
 	// fillRate bounds the inherited data that one flatten goes through, in bytes a second: hosts use the same disks.
 	fillRate = 64 << 20
 	// recordEvery is the time between two records of the progress.
 	recordEvery = time.Second
 )
 
-// Maps compares versions; *versions.Replicas is one.
-type Maps interface {
-	Diff(ctx context.Context, from, to versions.Version, offset int64) ([]versions.Change, int64, error)
+// Differ compares versions; *versions.Replicas is one.
+type Differ interface {
+	Diff(ctx context.Context, from, to versions.Version, offset int64) ([]versions.Range, int64, error)
 }
 
 // Flatten begins to copy the inherited data into a volume, or ends that. A volume without a base stays as it is.
@@ -38,28 +38,28 @@ func (c *Clones) Flatten(ctx context.Context, name string, cancel bool) (id layo
 			return err
 		}
 		id, x.Quiet = v.Map.Volume, true
-		switch err := Unsettled(name, &v.State); {
+		switch err := CheckUsable(name, &v.CloneState); {
 		case err != nil:
 			return err
-		case cancel && v.Work.Kind != Flatten:
-			return refuse.As(refuse.State, "volume %q is not being flattened", name)
+		case cancel && v.Work.Kind != WorkFlatten:
+			return refuse.New(refuse.Precondition, "volume %q is not being flattened", name)
 		case cancel && v.Work.Done >= v.Origin.Size && c.Errors()[id] == "":
-			return refuse.As(refuse.State, "all data of volume %q are copied, and the flatten ends as soon as its copysets answer", name)
+			return refuse.New(refuse.Precondition, "all data of volume %q are copied, and the flatten ends as soon as its copysets answer", name)
 		case cancel:
 			v.Work = Work{}
-		case v.Work.Kind == Flatten || !v.Origin.Base().Is():
+		case v.Work.Kind == WorkFlatten || !v.Origin.Base().Is():
 			return nil
 		default:
-			v.Work = Work{Kind: Flatten, StartedUnixMs: c.o.Now().UnixMilli()}
+			v.Work = Work{Kind: WorkFlatten, StartedUnixMs: c.o.Now().UnixMilli()}
 		}
-		c.o.Volumes.Put(x, id, Change{State: v.State})
+		c.o.Volumes.Put(x, id, CloneChange{State: v.CloneState})
 		return nil
 	})
 	return id, err
 }
 
 // flatten does the next step of a flatten. It calls going when data were copied.
-func (c *Clones) flatten(ctx context.Context, v *Volume, maps Maps, going func()) error {
+func (c *Clones) flatten(ctx context.Context, v *CloneVolume, maps Differ, going func()) error {
 	if v.Work.Done >= v.Origin.Size {
 		return c.detach(ctx, v)
 	}
@@ -100,7 +100,7 @@ type window struct{ offset, length, data int64 }
 
 // windows covers the ranges with data from an offset on. It refuses ranges that do not ascend, because it would skip some
 // of their data, and DETACH would then lose it.
-func windows(data []versions.Change, from int64) (out []window, err error) {
+func windows(data []versions.Range, from int64) (out []window, err error) {
 	for i, c := range data {
 		if c.Length <= 0 || i > 0 && c.Offset < data[i-1].Offset+data[i-1].Length {
 			return nil, fmt.Errorf("the copysets report overlapping data of the base at offset %d", c.Offset)
@@ -122,10 +122,10 @@ func windows(data []versions.Change, from int64) (out []window, err error) {
 // fill fills windows for recordEvery, and returns the rest.
 func (c *Clones) fill(ctx context.Context, m *layout.Map, todo []window) ([]window, error) {
 	g, ctx := errgroup.WithContext(ctx)
-	g.SetLimit(fillsAtOnce)
+	g.SetLimit(fillConcurrency)
 	began, data := time.Now(), int64(0)
 	for ; len(todo) > 0 && ctx.Err() == nil && time.Since(began) < recordEvery; todo = todo[1:] {
-		extents, ok := wholeBlocks(m).Split(nil, todo[0].offset, todo[0].length)
+		extents, ok := padToBlock(m).Split(nil, todo[0].offset, todo[0].length)
 		if !ok {
 			return nil, errors.Join(g.Wait(), fmt.Errorf("the base has data at %d, beyond the volume", todo[0].offset))
 		}
@@ -133,7 +133,7 @@ func (c *Clones) fill(ctx context.Context, m *layout.Map, todo []window) ([]wind
 			g.Go(func() error {
 				ctx, cancel := context.WithTimeout(ctx, stepMax)
 				defer cancel()
-				return explain(e.Copyset, c.o.Copysets.Fill(ctx, e))
+				return copysetFailure(e.Copyset, c.o.Copysets.Fill(ctx, e))
 			})
 		}
 		data += todo[0].data
@@ -142,27 +142,27 @@ func (c *Clones) fill(ctx context.Context, m *layout.Map, todo []window) ([]wind
 	return todo, g.Wait()
 }
 
-// wholeBlocks returns a placement whose size ends with a block.
-func wholeBlocks(m *layout.Map) *layout.Map {
+// padToBlock returns a placement whose size ends with a block.
+func padToBlock(m *layout.Map) *layout.Map {
 	whole := *m
 	whole.Size = (m.Size + layout.BlockSize - 1) / layout.BlockSize * layout.BlockSize
 	return &whole
 }
 
 // filled records the progress.
-func (c *Clones) filled(ctx context.Context, v *Volume, offset int64) error {
-	return c.advance(ctx, v, func(x *metastore.Tx, next *Change) { x.Quiet, next.State.Work.Done = true, offset })
+func (c *Clones) filled(ctx context.Context, v *CloneVolume, offset int64) error {
+	return c.advance(ctx, v, func(x *metastore.Tx, next *CloneChange) { x.Quiet, next.State.Work.Done = true, offset })
 }
 
 // detach ends the base in all copysets, and then the work.
-func (c *Clones) detach(ctx context.Context, v *Volume) error {
-	err := all(ctx, v.Map.Copysets(), stepMax, func(ctx context.Context, id layout.CopysetID) error {
+func (c *Clones) detach(ctx context.Context, v *CloneVolume) error {
+	err := askCopysets(ctx, v.Map.Copysets(), stepMax, func(ctx context.Context, id layout.CopysetID) error {
 		return c.o.Copysets.Detach(ctx, id, v.Map.Volume, v.Origin.Number)
 	})
 	if err != nil {
 		return err
 	}
-	return c.advance(ctx, v, func(x *metastore.Tx, next *Change) {
+	return c.advance(ctx, v, func(x *metastore.Tx, next *CloneChange) {
 		x.Quiet, next.State.Origin, next.State.Work = true, Origin{}, Work{}
 	})
 }

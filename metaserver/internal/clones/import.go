@@ -14,10 +14,10 @@ import (
 
 // Limits of an import.
 const (
-	piecesMax = 256
-	bytesMax  = 4 << 20
-	// writesAtOnce is the number of writes of one call that are on their way.
-	writesAtOnce = 32
+	importPiecesMax = 256
+	importBytesMax  = 4 << 20
+	// importConcurrency is the number of writes of one call that are on their way.
+	importConcurrency = 32
 	// outcomesKept is the number of writes whose outcomes the copysets remember.
 	outcomesKept = 1024
 )
@@ -25,18 +25,18 @@ const (
 // importer is the initiator of imports. No host gets this id.
 const importer = ^layout.InitiatorID(0)
 
-// ErrForgotten means that a Write came after too many later ones, and had no effect.
-var ErrForgotten = errors.New("clones: the write is older than its copyset remembers")
+// ErrStaleWrite means that a Write came after too many later ones, and had no effect.
+var ErrStaleWrite = errors.New("clones: the write is older than its copyset remembers")
 
-// Piece is data of a volume, in whole blocks.
-type Piece struct {
+// ImportPiece is data of a volume, in whole blocks.
+type ImportPiece struct {
 	Offset int64
 	Data   []byte
 	CRCs   []uint32
 }
 
-// Write is a write within one chunk. Without Data it writes zeroes.
-type Write struct {
+// ChunkWrite is a write within one chunk. Without Data it writes zeroes.
+type ChunkWrite struct {
 	layout.Extent
 	Data          []byte
 	CRCs          []uint32
@@ -48,18 +48,18 @@ type Write struct {
 
 // Imports fills new volumes with data. It is safe for use by several goroutines.
 type Imports struct {
-	o *Options
+	o *CloneOptions
 	// seq is the number of the last write.
 	seq atomic.Uint64
 }
 
 // importing returns a volume that is being imported. The caller holds the turn or the lock.
-func (c *Imports) importing(id layout.VolumeID) (*Volume, error) {
+func (c *Imports) importing(id layout.VolumeID) (*CloneVolume, error) {
 	switch v := c.o.Volumes.Get(id); {
 	case v == nil:
-		return nil, refuse.As(refuse.NotFound, "volume %d was deleted during its import", id)
-	case v.Work.Kind != Import:
-		return nil, refuse.As(refuse.State, "volume %q is not being imported", v.Name)
+		return nil, refuse.New(refuse.NotFound, "volume %d was deleted during its import", id)
+	case v.Work.Kind != WorkImport:
+		return nil, refuse.New(refuse.Precondition, "volume %q is not being imported", v.Name)
 	default:
 		return v, nil
 	}
@@ -67,44 +67,44 @@ func (c *Imports) importing(id layout.VolumeID) (*Volume, error) {
 
 // Write writes pieces of a volume that is being imported. The end of the import raises the access generation, so a late
 // write never lands on that of a host.
-func (c *Imports) Write(ctx context.Context, id layout.VolumeID, pieces []Piece) error {
+func (c *Imports) Write(ctx context.Context, id layout.VolumeID, pieces []ImportPiece) error {
 	c.o.Writer.RLock()
 	v, err := c.importing(id)
 	c.o.Writer.RUnlock()
 	if err != nil {
 		return err
 	}
-	var writes []*Write
+	var writes []*ChunkWrite
 	total := 0
 	for i, p := range pieces {
-		extents, ok := wholeBlocks(v.Map).Split(nil, p.Offset, int64(len(p.Data)))
-		if total += len(p.Data); !ok || i >= piecesMax || total > bytesMax || p.Offset%layout.BlockSize != 0 || len(p.Data) != len(p.CRCs)*layout.BlockSize {
-			return refuse.As(refuse.Invalid, "%d bytes at %d can not be written: give up to %d pieces of whole blocks within the volume, each block with "+
-				"its checksum, and %s in all", len(p.Data), p.Offset, piecesMax, refuse.Bytes(bytesMax))
+		extents, ok := padToBlock(v.Map).Split(nil, p.Offset, int64(len(p.Data)))
+		if total += len(p.Data); !ok || i >= importPiecesMax || total > importBytesMax || p.Offset%layout.BlockSize != 0 || len(p.Data) != len(p.CRCs)*layout.BlockSize {
+			return refuse.New(refuse.Invalid, "%d bytes at %d can not be written: give up to %d pieces of whole blocks within the volume, each block with "+
+				"its checksum, and %s in all", len(p.Data), p.Offset, importPiecesMax, refuse.FormatBytes(importBytesMax))
 		}
 		if bad := layout.VerifyBlocks(p.Data, p.CRCs); bad >= 0 {
-			return refuse.As(refuse.Invalid, "the block at %d was damaged on its way", p.Offset+int64(bad)*layout.BlockSize)
+			return refuse.New(refuse.Invalid, "the block at %d was damaged on its way", p.Offset+int64(bad)*layout.BlockSize)
 		}
 		for _, e := range extents {
 			n := e.Length / layout.BlockSize
-			writes = append(writes, &Write{Extent: e, Data: p.Data[:e.Length], CRCs: p.CRCs[:n], Initiator: importer, Epoch: c.o.Epoch, Access: v.Access})
+			writes = append(writes, &ChunkWrite{Extent: e, Data: p.Data[:e.Length], CRCs: p.CRCs[:n], Initiator: importer, Epoch: c.o.Epoch, Access: v.Access})
 			p.Data, p.CRCs = p.Data[e.Length:], p.CRCs[n:]
 		}
 	}
 	g, inner := errgroup.WithContext(ctx)
-	g.SetLimit(writesAtOnce)
+	g.SetLimit(importConcurrency)
 	for _, w := range writes {
-		g.Go(func() error { return explain(w.Copyset, c.write(inner, w)) })
+		g.Go(func() error { return copysetFailure(w.Copyset, c.write(inner, w)) })
 	}
 	if err := g.Wait(); err != nil && ctx.Err() == nil {
-		return refuse.As(refuse.State, "volume %q can not be written: %v", v.Name, err)
+		return refuse.New(refuse.Precondition, "volume %q can not be written: %v", v.Name, err)
 	}
 	return ctx.Err()
 }
 
 // write sends a write under a number of its own.
-func (c *Imports) write(ctx context.Context, w *Write) (err error) {
-	for err = ErrForgotten; errors.Is(err, ErrForgotten) && ctx.Err() == nil; {
+func (c *Imports) write(ctx context.Context, w *ChunkWrite) (err error) {
+	for err = ErrStaleWrite; errors.Is(err, ErrStaleWrite) && ctx.Err() == nil; {
 		w.LowWater = layout.Seq(c.seq.Add(1))
 		w.Seq = w.LowWater + outcomesKept
 		err = c.o.Copysets.Write(ctx, w)
@@ -117,13 +117,13 @@ func (c *Imports) Finish(ctx context.Context, id layout.VolumeID) error {
 	return c.o.Writer.Update(ctx, func(x *metastore.Tx) error {
 		v, err := c.importing(id)
 		switch {
-		case refuse.Is(err, refuse.State):
+		case refuse.Is(err, refuse.Precondition):
 			return nil
 		case err != nil:
 			return err
 		}
 		v.Work = Work{}
-		c.o.Volumes.Put(x, id, Change{State: v.State, Fence: true})
+		c.o.Volumes.Put(x, id, CloneChange{State: v.CloneState, Fence: true})
 		return nil
 	})
 }

@@ -32,38 +32,38 @@ func (c *Clones) CheckRollback(q *RollbackRequest) error {
 	return err
 }
 
-func (c *Clones) planned(q *RollbackRequest) (*Volume, Work, error) {
+func (c *Clones) planned(q *RollbackRequest) (*CloneVolume, Work, error) {
 	c.o.Writer.RLock()
 	defer c.o.Writer.RUnlock()
 	return c.plan(q)
 }
 
 // plan returns the work of a rollback that may begin. The caller holds the turn or the lock.
-func (c *Clones) plan(q *RollbackRequest) (*Volume, Work, error) {
-	v, o, err := c.origin(q.Volume, q.Snapshot, Rollback)
+func (c *Clones) plan(q *RollbackRequest) (*CloneVolume, Work, error) {
+	v, o, err := c.origin(q.Volume, q.Snapshot, WorkRollback)
 	if err != nil {
 		return nil, Work{}, err
 	}
 	now := c.o.Now()
-	w := Work{Kind: Rollback, StartedUnixMs: now.UnixMilli(), To: o, KeepAs: q.KeepAs}
-	if v.Work.Kind == Flatten {
+	w := Work{Kind: WorkRollback, StartedUnixMs: now.UnixMilli(), To: o, KeepAs: q.KeepAs}
+	if v.Work.Kind == WorkFlatten {
 		w.Flattening, w.Done = true, v.Work.Done
 	}
 	if w.KeepAs == "" {
 		w.KeepAs = c.o.Snapshots.FreeName(v.Map.Volume, "before-rollback-"+now.UTC().Format("20060102-150405"))
 	}
-	if err := Unsettled(v.Name, &v.State); err != nil {
+	if err := CheckUsable(v.Name, &v.CloneState); err != nil {
 		return nil, w, err
 	}
 	switch {
 	case len(v.Origin.Bases) >= undoDepthMax:
-		return nil, w, refuse.As(refuse.Exhausted, "volume %q inherits through %d snapshots, so this rollback could not be undone: "+
+		return nil, w, refuse.New(refuse.Exhausted, "volume %q inherits through %d snapshots, so this rollback could not be undone: "+
 			"flatten the volume first (ashlar volume flatten %[1]s --wait)", v.Name, len(v.Origin.Bases))
 	case Truncated(v.Map.Size, v.DataEnd):
-		return nil, w, refuse.As(refuse.State, "volume %q has data beyond its size, which this rollback would lose: "+
+		return nil, w, refuse.New(refuse.Precondition, "volume %q has data beyond its size, which this rollback would lose: "+
 			"enlarge the volume first (ashlar volume resize %[1]s --size %dKiB)", v.Name, v.DataEnd>>10)
 	}
-	if err := c.o.Snapshots.Admit(&snapshots.Request{Volumes: []string{v.Name}, Name: w.KeepAs}); err != nil {
+	if err := c.o.Snapshots.Admit(&snapshots.CreateRequest{Volumes: []string{v.Name}, Name: w.KeepAs}); err != nil {
 		return nil, w, keeps(err)
 	}
 	return v, w, nil
@@ -72,7 +72,7 @@ func (c *Clones) plan(q *RollbackRequest) (*Volume, Work, error) {
 // keeps explains why the refusal of a snapshot is that of a rollback.
 func keeps(err error) error {
 	if r := new(refuse.Error); errors.As(err, &r) {
-		return refuse.As(r.Kind, "a rollback keeps the present content as a snapshot, and that is refused: %s", r.Text)
+		return refuse.New(r.Kind, "a rollback keeps the present content as a snapshot, and that is refused: %s", r.Text)
 	}
 	return err
 }
@@ -100,11 +100,11 @@ func (c *Clones) Rollback(ctx context.Context, q *RollbackRequest) (layout.Volum
 		case err != nil:
 			return err
 		case v.Map.Volume != id:
-			return refuse.As(refuse.State, "another volume has got the name %q meanwhile: nothing was changed", q.Volume)
+			return refuse.New(refuse.Precondition, "another volume has got the name %q meanwhile: nothing was changed", q.Volume)
 		}
 		w.To.Number = c.o.Snapshots.Number(x)
 		v.Work, v.Request, v.Failure = w, q.Call, ""
-		c.o.Volumes.Put(x, id, Change{State: v.State, Fence: true})
+		c.o.Volumes.Put(x, id, CloneChange{State: v.CloneState, Fence: true})
 		return nil
 	})
 	if err != nil {
@@ -114,15 +114,15 @@ func (c *Clones) Rollback(ctx context.Context, q *RollbackRequest) (layout.Volum
 }
 
 // decide takes the snapshot of a rollback, once no host can write. If that fails, it gives the volume back to its hosts.
-func (c *Clones) decide(ctx context.Context, v *Volume, age time.Duration) error {
+func (c *Clones) decide(ctx context.Context, v *CloneVolume, age time.Duration) error {
 	fenced, err := c.o.Volumes.Fenced(ctx, v.Map.Volume)
-	var taken []snapshots.Listed
+	var taken []snapshots.VolumeSnapshots
 	switch {
 	case err != nil:
 		return err
 	case fenced:
 		call := fmt.Sprint(rollbackCall, v.Work.To.Number)
-		taken, err = c.o.Snapshots.Create(ctx, &snapshots.Request{Volumes: []string{v.Name}, Name: v.Work.KeepAs, Call: call, Rollback: true})
+		taken, err = c.o.Snapshots.Create(ctx, &snapshots.CreateRequest{Volumes: []string{v.Name}, Name: v.Work.KeepAs, Call: call, Rollback: true})
 	default:
 		if err = errors.New("a copyset does not answer, see ashlar cluster status"); age < undecidedMax {
 			return err
@@ -131,7 +131,7 @@ func (c *Clones) decide(ctx context.Context, v *Volume, age time.Duration) error
 	if metastore.Final(err) || ctx.Err() != nil {
 		return cmp.Or(err, ctx.Err())
 	}
-	return c.advance(ctx, v, func(x *metastore.Tx, next *Change) {
+	return c.advance(ctx, v, func(x *metastore.Tx, next *CloneChange) {
 		if err != nil {
 			next.State.GiveUp(err.Error())
 			return

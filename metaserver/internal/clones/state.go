@@ -7,19 +7,19 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
-// Kind is the kind of a work.
-type Kind string
+// WorkKind is the kind of a work.
+type WorkKind string
 
 // The kinds.
 const (
-	Clone    Kind = "clone"
-	Rollback Kind = "rollback"
-	Flatten  Kind = "flatten"
-	Import   Kind = "import"
+	WorkClone    WorkKind = "clone"
+	WorkRollback WorkKind = "rollback"
+	WorkFlatten  WorkKind = "flatten"
+	WorkImport   WorkKind = "import"
 )
 
-// State is the part of a volume's record that this package changes.
-type State struct {
+// CloneState is the part of a volume's record that this package changes.
+type CloneState struct {
 	Origin Origin `json:"origin,omitzero"`
 	Work   Work   `json:"work,omitzero"`
 	// Rollbacks counts them. Before names the snapshot that the last one has taken.
@@ -64,13 +64,13 @@ func OriginOf(volume string, r *snapshots.Record) Origin {
 func (o *Origin) Placed(m *layout.Map) *layout.Map {
 	base := *m
 	base.Volume, base.Size, base.Ranges = o.Base().Volume, o.Size, m.Ranges[:o.Ranges]
-	return snapshots.Without(&base, o.Absent)
+	return snapshots.WithoutCopysets(&base, o.Absent)
 }
 
 // Work is under way if it has a Kind.
 type Work struct {
-	Kind          Kind  `json:"kind,omitempty"`
-	StartedUnixMs int64 `json:"started_unix_ms,omitempty"`
+	Kind          WorkKind `json:"kind,omitempty"`
+	StartedUnixMs int64    `json:"started_unix_ms,omitempty"`
 	// To is the origin that a clone or a rollback gives the volume.
 	To Origin `json:"to,omitzero"`
 	// KeepAs names the snapshot that a rollback takes. Decided: it is taken, and the rollback can not be given up.
@@ -85,14 +85,14 @@ type Work struct {
 }
 
 // Preparing tells whether the volume is not whole yet.
-func (s *State) Preparing() bool { return s.Work.Kind == Clone || s.Work.Kind == Import }
+func (s *CloneState) Preparing() bool { return s.Work.Kind == WorkClone || s.Work.Kind == WorkImport }
 
 // Bases returns all versions that the volume needs, or is about to.
-func (s *State) Bases() []layout.Base { return slices.Concat(s.Origin.Bases, s.Work.To.Bases) }
+func (s *CloneState) Bases() []layout.Base { return slices.Concat(s.Origin.Bases, s.Work.To.Bases) }
 
 // Awaited returns the snapshots that must stay until the work ends: the one that some copysets may not know as the volume's
 // base yet, and the one with the content from before a rollback.
-func (s *State) Awaited() []layout.Base {
+func (s *CloneState) Awaited() []layout.Base {
 	to := s.Work.To.Base()
 	switch {
 	case !to.Is():
@@ -104,15 +104,15 @@ func (s *State) Awaited() []layout.Base {
 }
 
 // GiveUp ends a rollback that no copyset has carried out.
-func (s *State) GiveUp(why string) {
+func (s *CloneState) GiveUp(why string) {
 	w := s.Work
 	if s.Work, s.Failure = (Work{}), "the rollback was given up, and the volume is as it was: "+why; w.Flattening {
-		s.Work = Work{Kind: Flatten, StartedUnixMs: w.StartedUnixMs, Done: w.Done}
+		s.Work = Work{Kind: WorkFlatten, StartedUnixMs: w.StartedUnixMs, Done: w.Done}
 	}
 }
 
 // same tells whether both states have one work.
-func (s *State) same(o *State) bool {
+func (s *CloneState) same(o *CloneState) bool {
 	return s.Work.Kind == o.Work.Kind && s.Work.StartedUnixMs == o.Work.StartedUnixMs && s.Work.To.Number == o.Work.To.Number &&
 		s.Origin.Number == o.Origin.Number
 }

@@ -17,22 +17,22 @@ func Truncated(size, dataEnd int64) bool { return dataEnd-size >= layout.BlockSi
 
 // trim zeroes the data that a volume inherits from beyond the size of its snapshot. A REBASE has no size, so that data would
 // appear when the volume is enlarged.
-func (c *Clones) trim(ctx context.Context, v *Volume, to *Origin) error {
+func (c *Clones) trim(ctx context.Context, v *CloneVolume, to *Origin) error {
 	m := v.Map
 	stripe := int64(m.ChunkSize) * int64(m.StripeCount)
 	g, ctx := errgroup.WithContext(ctx)
-	g.SetLimit(writesAtOnce)
+	g.SetLimit(importConcurrency)
 	zero := func(chunk, from, until uint32) {
 		copyset, ok := m.Copyset(chunk)
 		if !ok || from >= until {
 			return
 		}
-		w := &Write{Initiator: importer, Epoch: c.o.Epoch, Access: v.Access}
+		w := &ChunkWrite{Initiator: importer, Epoch: c.o.Epoch, Access: v.Access}
 		w.Extent = layout.Extent{Chunk: layout.ChunkID{Volume: m.Volume, Index: chunk}, Copyset: copyset, Offset: from, Length: until - from}
 		g.Go(func() error {
 			ctx, cancel := context.WithTimeout(ctx, stepMax)
 			defer cancel()
-			return explain(copyset, c.Imports.write(ctx, w))
+			return copysetFailure(copyset, c.Imports.write(ctx, w))
 		})
 	}
 	last := uint32(layout.ChunksFor(to.DataEnd, m.ChunkSize, m.StripeCount))

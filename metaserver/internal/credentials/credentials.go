@@ -23,7 +23,7 @@ const (
 	machineTable    = "machine"
 	invitationTable = "invitation"
 	userTable       = "user"
-	strangerTable   = "stranger"
+	anonymousTable  = "stranger"
 	passwordTable   = "password"
 	restoredTable   = "restored"
 	restoredKey     = "users"
@@ -49,11 +49,11 @@ type Options struct {
 
 // Credentials are the records during one term of the active metaserver. They are safe for use by several goroutines.
 type Credentials struct {
-	Users     *Users
-	Roll      *Roll
-	Rotation  *Rotation
-	Removals  *Removals
-	Strangers *Strangers
+	Users            *Users
+	Followers        *Followers
+	Rotation         *Rotation
+	Removals         *Removals
+	AnonymousCallers *AnonymousCallers
 
 	o Options
 	w *metastore.Writer
@@ -82,9 +82,9 @@ func Open(ctx context.Context, o Options) (*Credentials, error) {
 	}
 	c := &Credentials{o: o, w: metastore.NewWriter(o.Store, func() {})}
 	c.Users, c.Rotation = &Users{c: c}, &Rotation{c: c}
-	c.Roll = &Roll{c: c, began: o.Now(), machines: map[string]map[string]report{}}
+	c.Followers = &Followers{c: c, began: o.Now(), machines: map[string]map[string]report{}}
 	c.Removals = &Removals{c: c, since: map[string]time.Time{}}
-	c.Strangers = &Strangers{c: c, last: map[string]int64{}, news: map[string]int64{}}
+	c.AnonymousCallers = &AnonymousCallers{c: c, last: map[string]int64{}, news: map[string]int64{}}
 	c.mu.RWMutex, c.Users.mu.RWMutex = &c.w.RWMutex, &c.w.RWMutex
 	c.mu.state, c.mu.machines, c.mu.invitations = &State{}, map[string]*Machine{}, map[string]*invitation{}
 	c.Users.mu.users = map[string]*User{}
@@ -112,8 +112,8 @@ func Open(ctx context.Context, o Options) (*Credentials, error) {
 			c.Users.mu.restored = v
 			return nil
 		}),
-		metastore.LoadAll(ctx, o.Store, strangerTable, func(address string, unixMs *int64) error {
-			c.Strangers.last[address] = *unixMs
+		metastore.LoadAll(ctx, o.Store, anonymousTable, func(address string, unixMs *int64) error {
+			c.AnonymousCallers.last[address] = *unixMs
 			return nil
 		}),
 	)
@@ -133,7 +133,7 @@ func (c *Credentials) Run(ctx context.Context) error {
 			return ctx.Err()
 		case <-tick.C:
 		}
-		err := errors.Join(c.grantGrace(ctx), c.Removals.step(ctx), c.Rotation.step(ctx), c.Strangers.step(ctx))
+		err := errors.Join(c.grantGrace(ctx), c.Removals.step(ctx), c.Rotation.step(ctx), c.AnonymousCallers.step(ctx))
 		if metastore.Final(err) {
 			return err
 		}
@@ -193,8 +193,8 @@ type Settings struct {
 	EncryptData *bool
 }
 
-// Set changes settings.
-func (c *Credentials) Set(ctx context.Context, want Settings) error {
+// SetTrust changes settings.
+func (c *Credentials) SetTrust(ctx context.Context, want Settings) error {
 	return c.update(ctx, func(x *metastore.Tx) error {
 		s := c.State().next(c.o.Now())
 		if s.Access == AccessOpen {
@@ -256,4 +256,4 @@ func (c *Credentials) CatchUp(ctx context.Context, kept *State) error {
 }
 
 // ErrOpen refuses a call that needs an authority.
-var ErrOpen = refuse.As(refuse.State, "the cluster has no certificate authority yet: make it with ashlar cluster init, as root on the machine of a metaserver")
+var ErrOpen = refuse.New(refuse.Precondition, "the cluster has no certificate authority yet: make it with ashlar cluster init, as root on the machine of a metaserver")

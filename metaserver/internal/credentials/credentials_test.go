@@ -49,7 +49,7 @@ func newBench(t *testing.T) *bench {
 	b.must(err)
 	b.term(Options{Store: store, Log: zap.NewNop(), Sealer: b.sealer(1), Now: func() time.Time { return b.now }})
 	for _, name := range []string{"a", "b", "c"} {
-		_, err := b.Found(t.Context(), b.request(name), trust.Roles, AccessMixed)
+		_, err := b.Init(t.Context(), b.request(name), trust.Roles, AccessMixed)
 		b.must(err)
 	}
 	return b
@@ -69,10 +69,10 @@ func (b *bench) term(o Options) {
 	b.now = b.now.Add(silentAfter)
 }
 
-func (b *bench) request(name string) *Request {
+func (b *bench) request(name string) *CertificateRequest {
 	r, err := trust.NewRequest(name)
 	b.must(err)
-	return &Request{Name: name, CSR: r.GetRequest(), Time: b.now}
+	return &CertificateRequest{Name: name, CSR: r.GetRequest(), Time: b.now}
 }
 
 func (b *bench) renew(name string) error {
@@ -85,11 +85,11 @@ func (b *bench) report(off time.Duration, names ...string) (leave bool) {
 	for _, name := range names {
 		m := b.Find(name)
 		var err error
-		leave, err = b.Roll.Hear(b.t.Context(), &trust.Caller{Machine: trust.Machine{ID: m.ID}},
+		leave, err = b.Followers.Follow(b.t.Context(), &trust.Caller{Machine: trust.Machine{ID: m.ID}},
 			&Report{Daemon: "gateway", Revision: b.State().Revision, Authority: m.Authority, Time: b.now.Add(off)})
 		b.must(err)
 	}
-	b.must(errors.Join(b.Rotation.step(b.t.Context()), b.Removals.step(b.t.Context()), b.Strangers.step(b.t.Context())))
+	b.must(errors.Join(b.Rotation.step(b.t.Context()), b.Removals.step(b.t.Context()), b.AnonymousCallers.step(b.t.Context())))
 	return leave
 }
 
@@ -105,9 +105,11 @@ func (b *bench) progress(pattern string) {
 func TestRotation(t *testing.T) {
 	b := newBench(t)
 	early, late, pin := b.Find("c").ID, b.Find("b").ID, b.State().Pin()
-	remove := func(name string) { b.must(b.Removals.Begin(t.Context(), name, func(*Machine) error { return nil })) }
+	remove := func(name string) {
+		b.must(b.Removals.RemoveMachine(t.Context(), name, func(*Machine) error { return nil }))
+	}
 	remove("c")
-	b.must(errors.Join(b.Rotation.Begin(t.Context(), false), b.Rotation.Begin(t.Context(), false)))
+	b.must(errors.Join(b.Rotation.RotateAuthority(t.Context(), false), b.Rotation.RotateAuthority(t.Context(), false)))
 	b.report(0, "a")
 	b.progress("^step 1.* machine b$")
 	b.term(b.o)
@@ -142,12 +144,12 @@ func TestRotationWithoutKey(t *testing.T) {
 	if err := b.renew("a"); err == nil || !strings.Contains(err.Error(), "rotate-ca") {
 		t.Error(err)
 	}
-	b.must(b.Rotation.Begin(t.Context(), true))
+	b.must(b.Rotation.RotateAuthority(t.Context(), true))
 	b.report(0, "a", "b")
 	b.must(errors.Join(b.renew("a"), b.renew("b")))
 	b.report(0, "a", "b")
 	b.progress("^$")
-	if got := b.Roll.Problems(); len(got) != 1 || !strings.Contains(got[0].String(), "machine c is no longer valid") {
+	if got := b.Followers.Problems(); len(got) != 1 || !strings.Contains(got[0].String(), "machine c is no longer valid") {
 		t.Error(got)
 	}
 }
@@ -165,7 +167,7 @@ func TestOwnClock(t *testing.T) {
 	if err := b.renew("a"); err == nil || !strings.Contains(err.Error(), "most machines disagree") {
 		t.Error(err)
 	}
-	if got := b.Roll.Problems(); len(got) != 1 || !strings.Contains(got[0].String(), "clock of the active metaserver") {
+	if got := b.Followers.Problems(); len(got) != 1 || !strings.Contains(got[0].String(), "clock of the active metaserver") {
 		t.Error(got)
 	}
 }
@@ -186,18 +188,18 @@ func TestCatchUp(t *testing.T) {
 // TestStrangers: an address counts for a day, over terms, until it shows a token.
 func TestStrangers(t *testing.T) {
 	b := newBench(t)
-	b.Strangers.Saw("192.0.2.1", true)
-	b.Strangers.Saw("192.0.2.2", true)
+	b.AnonymousCallers.Observe("192.0.2.1", true)
+	b.AnonymousCallers.Observe("192.0.2.2", true)
 	b.report(0)
-	b.Strangers.Saw("192.0.2.2", false)
+	b.AnonymousCallers.Observe("192.0.2.2", false)
 	b.report(0)
 	b.now = b.now.Add(23 * time.Hour)
 	b.term(b.o)
-	if got := b.Strangers.List(); len(got) != 1 || !strings.Contains(got[0], "192.0.2.1") {
+	if got := b.AnonymousCallers.List(); len(got) != 1 || !strings.Contains(got[0], "192.0.2.1") {
 		t.Error(got)
 	}
-	if b.now = b.now.Add(2 * time.Hour); len(b.Strangers.List()) > 0 {
-		t.Error(b.Strangers.List())
+	if b.now = b.now.Add(2 * time.Hour); len(b.AnonymousCallers.List()) > 0 {
+		t.Error(b.AnonymousCallers.List())
 	}
 }
 
@@ -207,14 +209,14 @@ func TestInvitationEnds(t *testing.T) {
 	b := newBench(t)
 	_, _, err := b.Users.Create(metastore.WithRequest(t.Context(), "used"), "anna", trust.Admin, 0, false)
 	b.must(err)
-	secret, _, err := b.Invite(t.Context(), trust.Roles, 0)
+	secret, _, err := b.InviteMachine(t.Context(), trust.Roles, 0)
 	b.must(err)
 	if signed, _ := b.Join(metastore.WithRequest(t.Context(), "used"), b.request("d"), secret); signed != nil {
 		t.Error("a certificate without a record")
 	}
 	b.must(b.Users.Remove(t.Context(), "anna"))
 	b.term(b.o)
-	if _, err := b.Join(t.Context(), b.request("d"), secret); !refuse.Is(err, refuse.Foreign) {
+	if _, err := b.Join(t.Context(), b.request("d"), secret); !refuse.Is(err, refuse.Denied) {
 		t.Error(err)
 	}
 }

@@ -17,7 +17,7 @@
 //  4. The id of a machine is never given to another one. A machine that joins anew gets another id.
 //  5. An authority signs only when all machines trust it, and ends only when no machine uses it (Rotation).
 //  6. A removal stays in the State as long as an authority that may have signed for the machine. No clock ends it.
-//  7. A metaserver signs nothing while most machines disagree with its clock (Roll.ClockInDoubt). It renews nothing
+//  7. A metaserver signs nothing while most machines disagree with its clock (Roll.ClockDisputed). It renews nothing
 //     before they confirm the clock: with a fresh certificate from the future it would take all others for ended.
 //  8. The State identifies each valid token and password, and machines keep it on disk. So a restore revives none that
 //     the restoring machine knows to be revoked (Start).

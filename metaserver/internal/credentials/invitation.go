@@ -24,13 +24,13 @@ type invitation struct {
 	Request []byte `json:"request,omitempty"`
 }
 
-// Invite returns the secret for a machine to join with roles, and the time of its end.
-func (c *Credentials) Invite(ctx context.Context, roles []trust.Role, life time.Duration) (secret string, ends time.Time, err error) {
+// InviteMachine returns the secret for a machine to join with roles, and the time of its end.
+func (c *Credentials) InviteMachine(ctx context.Context, roles []trust.Role, life time.Duration) (secret string, ends time.Time, err error) {
 	if life == 0 {
 		life = invitationLife
 	}
 	if life < 0 || life > invitationLifeMax {
-		return "", ends, refuse.As(refuse.Invalid, "the token of a machine is good for at most %d days", invitationLifeMax/(24*time.Hour))
+		return "", ends, refuse.New(refuse.Invalid, "the token of a machine is good for at most %d days", invitationLifeMax/(24*time.Hour))
 	}
 	secret, ends = trust.NewSecret(), c.o.Now().Add(life)
 	key := trust.SecretSum(secret)
@@ -39,7 +39,7 @@ func (c *Credentials) Invite(ctx context.Context, roles []trust.Role, life time.
 			return err
 		}
 		if open := c.forget(x); open >= invitationsMax {
-			return refuse.As(refuse.Exhausted, "there are %d tokens of machines that have not ended, which is the limit: wait for their end", open)
+			return refuse.New(refuse.Exhausted, "there are %d tokens of machines that have not ended, which is the limit: wait for their end", open)
 		}
 		v := &invitation{Roles: roles, ExpiresUnixMs: ends.UnixMilli()}
 		x.Put(invitationTable, key, v)
@@ -74,12 +74,12 @@ func (c *Credentials) uninvite(x *metastore.Tx) {
 func (c *Credentials) invited(key string, request []byte) (*invitation, error) {
 	switch v := c.mu.invitations[key]; {
 	case v == nil:
-		return nil, refuse.As(refuse.Foreign, "the token is not known here: it has ended, or it is for a user or for another cluster. "+
+		return nil, refuse.New(refuse.Denied, "the token is not known here: it has ended, or it is for a user or for another cluster. "+
 			"Get a new one with ashlar machine token")
 	case v.Machine != "" && (!bytes.Equal(v.Request, request) || c.mu.machines[v.Machine] == nil):
-		return nil, refuse.As(refuse.Foreign, "the token was used, and it is good for one machine: get a new one with ashlar machine token")
+		return nil, refuse.New(refuse.Denied, "the token was used, and it is good for one machine: get a new one with ashlar machine token")
 	case v.ExpiresUnixMs < c.o.Now().UnixMilli():
-		return nil, refuse.As(refuse.Foreign, "the token ended on %s (UTC): get a new one with ashlar machine token", date(v.ExpiresUnixMs))
+		return nil, refuse.New(refuse.Denied, "the token ended on %s (UTC): get a new one with ashlar machine token", date(v.ExpiresUnixMs))
 	default:
 		return v, nil
 	}
@@ -89,7 +89,7 @@ func date(unixMs int64) string { return time.UnixMilli(unixMs).UTC().Format(time
 
 // Join gives a machine its first certificate for the secret of an invitation. The machine takes the place of one with
 // the same name and address, whose certificate counts no more.
-func (c *Credentials) Join(ctx context.Context, r *Request, secret string) (out *Signed, err error) {
+func (c *Credentials) Join(ctx context.Context, r *CertificateRequest, secret string) (out *Signed, err error) {
 	key, sum := trust.SecretSum(secret), sha256.Sum256(r.CSR)
 	err = c.update(ctx, func(x *metastore.Tx) error {
 		v, err := c.invited(key, sum[:])
@@ -109,7 +109,7 @@ func (c *Credentials) Join(ctx context.Context, r *Request, secret string) (out 
 				return err
 			}
 		case len(c.mu.machines) >= machinesMax:
-			return refuse.As(refuse.Exhausted, "the cluster has %d machines, which is the limit: remove retired ones (ashlar machine remove)", machinesMax)
+			return refuse.New(refuse.Exhausted, "the cluster has %d machines, which is the limit: remove retired ones (ashlar machine remove)", machinesMax)
 		}
 		if out, err = c.sign(x, c.State(), m, r.CSR); err != nil {
 			return err

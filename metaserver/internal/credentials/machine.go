@@ -27,30 +27,30 @@ const (
 	clockMax = time.Hour
 )
 
-// Request asks for the certificate of a machine.
-type Request struct {
+// CertificateRequest asks for the certificate of a machine.
+type CertificateRequest struct {
 	Name string
 	// CSR is the request (PKCS #10, DER).
 	CSR []byte
 	// Time is the clock of the machine, From its address without port.
 	Time time.Time
 	From string
-	// Elsewhere: the machine is not that of the active metaserver.
-	Elsewhere bool
+	// Remote: the machine is not that of the active metaserver.
+	Remote bool
 }
 
-func (c *Credentials) check(r *Request) error {
+func (c *Credentials) check(r *CertificateRequest) error {
 	now := c.o.Now()
 	if d := now.Sub(r.Time); d.Abs() > clockMax {
-		return refuse.As(refuse.State, "the clock of the machine shows %s, and that of the metaserver %s (UTC): set the wrong one, and try again",
+		return refuse.New(refuse.Precondition, "the clock of the machine shows %s, and that of the metaserver %s (UTC): set the wrong one, and try again",
 			r.Time.UTC().Format(time.DateTime), now.UTC().Format(time.DateTime))
 	}
-	if c.Roll.ClockInDoubt() {
-		return refuse.As(refuse.State, "the clock of the active metaserver shows %s (UTC), and most machines disagree: set the clock, and try again",
+	if c.Followers.ClockDisputed() {
+		return refuse.New(refuse.Precondition, "the clock of the active metaserver shows %s (UTC), and most machines disagree: set the clock, and try again",
 			now.UTC().Format(time.DateTime))
 	}
 	if err := trust.CheckName(r.Name); err != nil {
-		return refuse.As(refuse.Invalid, "%v", err)
+		return refuse.New(refuse.Invalid, "%v", err)
 	}
 	return nil
 }
@@ -72,7 +72,7 @@ func (c *Credentials) sign(x *metastore.Tx, s *State, m Machine, csr []byte) (*S
 	now := c.o.Now()
 	der, err := a.Sign(csr, trust.Machine{ID: m.ID, Name: m.Name, Roles: m.Roles}, c.o.Cluster, now)
 	if err != nil {
-		return nil, refuse.As(refuse.Invalid, "%v", err)
+		return nil, refuse.New(refuse.Invalid, "%v", err)
 	}
 	leaf, err := x509.ParseCertificate(der)
 	if err != nil {
@@ -95,7 +95,7 @@ func (c *Credentials) putMachine(x *metastore.Tx, m *Machine) {
 // given is the end of a call that signs. If an earlier attempt of the call has stored the record, the certificate of this attempt is as good.
 // The caller chooses the name of its call, so only the record proves an earlier attempt.
 func (c *Credentials) given(s *Signed, err error) (*Signed, error) {
-	if s != nil && errors.Is(err, metastore.ErrRepeated) && c.Find(s.Machine.ID) != nil {
+	if s != nil && errors.Is(err, metastore.ErrAlreadyApplied) && c.Find(s.Machine.ID) != nil {
 		return s, nil
 	}
 	if err != nil {
@@ -110,21 +110,21 @@ func (c *Credentials) signer(s *State) (*trust.Authority, error) {
 	case len(s.Authorities) == 0:
 		return nil, ErrOpen
 	case c.o.Sealer == nil:
-		return nil, refuse.As(refuse.State, "this metaserver has no seal-key-file, and can not sign certificates: give it the seal-key-file of the other metaservers")
+		return nil, refuse.New(refuse.Precondition, "this metaserver has no seal-key-file, and can not sign certificates: give it the seal-key-file of the other metaservers")
 	}
 	a := s.Authorities[0]
 	key, err := c.o.Sealer.Open(a.Key, seal.AuthorityPlace(a.Certificate))
 	if err != nil {
-		return nil, refuse.As(refuse.State, "the key of the certificate authority can not be opened: %v. If the right key is lost, make a new authority: "+
+		return nil, refuse.New(refuse.Precondition, "the key of the certificate authority can not be opened: %v. If the right key is lost, make a new authority: "+
 			"ashlar cluster rotate-ca", err)
 	}
 	return trust.OpenAuthority(a.Certificate, []byte(key))
 }
 
-// Found gives a certificate to a machine that has proved the seal key. In an open cluster it makes the authority first,
+// Init gives a certificate to a machine that has proved the seal key. In an open cluster it makes the authority first,
 // and sets access. The machine can repeat that, for a call may end before the machine has its certificate.
 // A cluster is closed only by a call from the machine of the active metaserver, which may come later.
-func (c *Credentials) Found(ctx context.Context, r *Request, roles []trust.Role, access Access) (out *Signed, err error) {
+func (c *Credentials) Init(ctx context.Context, r *CertificateRequest, roles []trust.Role, access Access) (out *Signed, err error) {
 	if err := c.check(r); err != nil {
 		return nil, err
 	}
@@ -138,7 +138,7 @@ func (c *Credentials) Found(ctx context.Context, r *Request, roles []trust.Role,
 		}
 		if s.Access == AccessOpen {
 			s = s.next(c.o.Now())
-			s.Access, s.ClosePending = access, access == AccessClosed && r.Elsewhere
+			s.Access, s.ClosePending = access, access == AccessClosed && r.Remote
 			if s.ClosePending { // the active metaserver would have no certificate
 				s.Access = AccessMixed
 			}
@@ -146,7 +146,7 @@ func (c *Credentials) Found(ctx context.Context, r *Request, roles []trust.Role,
 				return err
 			}
 			c.put(x, s)
-		} else if s.ClosePending && !r.Elsewhere {
+		} else if s.ClosePending && !r.Remote {
 			s = s.next(c.o.Now())
 			s.Access, s.ClosePending = access, false
 			c.put(x, s)
@@ -164,9 +164,9 @@ func (c *Credentials) Found(ctx context.Context, r *Request, roles []trust.Role,
 
 // Recertify gives the machine of this metaserver a certificate with the role metaserver. A machine on record keeps its
 // id, name and other roles, so its other daemons continue as before.
-func (c *Credentials) Recertify(ctx context.Context, r *Request, id string) (out *Signed, err error) {
+func (c *Credentials) Recertify(ctx context.Context, r *CertificateRequest, id string) (out *Signed, err error) {
 	if c.Find(id) == nil {
-		return c.Found(ctx, r, trust.Roles, AccessMixed)
+		return c.Init(ctx, r, trust.Roles, AccessMixed)
 	}
 	err = c.update(ctx, func(x *metastore.Tx) error {
 		old := c.Find(id)
@@ -183,7 +183,7 @@ func (c *Credentials) Recertify(ctx context.Context, r *Request, id string) (out
 
 // taken refuses the name of another machine.
 func taken(m *Machine) error {
-	return refuse.As(refuse.Exists, "there is a machine %s at %s: choose another name (--name), or remove that one first (ashlar machine remove %s)",
+	return refuse.New(refuse.Exists, "there is a machine %s at %s: choose another name (--name), or remove that one first (ashlar machine remove %s)",
 		m.Name, m.From, m.Name)
 }
 
@@ -203,21 +203,21 @@ func (c *Credentials) Find(name string) *Machine {
 }
 
 // Renew gives a machine its next certificate. m is the machine as its present certificate shows it.
-func (c *Credentials) Renew(ctx context.Context, r *Request, m *trust.Machine) (out *Signed, err error) {
+func (c *Credentials) Renew(ctx context.Context, r *CertificateRequest, m *trust.Machine) (out *Signed, err error) {
 	r.Name = m.Name
 	if err := c.check(r); err != nil {
 		return nil, err
 	}
-	if !c.Roll.ClockConfirmed() {
-		return nil, refuse.As(refuse.State, "too few machines have confirmed the clock of this metaserver yet: see ashlar cluster status if that lasts")
+	if !c.Followers.ClockConfirmed() {
+		return nil, refuse.New(refuse.Precondition, "too few machines have confirmed the clock of this metaserver yet: see ashlar cluster status if that lasts")
 	}
 	if c.graceDue(c.State()) != nil {
-		return nil, refuse.As(refuse.State, "the grace period for expired certificates is not stored yet: see ashlar cluster status if that lasts")
+		return nil, refuse.New(refuse.Precondition, "the grace period for expired certificates is not stored yet: see ashlar cluster status if that lasts")
 	}
 	err = c.update(ctx, func(x *metastore.Tx) error {
 		rec := c.mu.machines[m.ID]
 		if rec == nil || rec.Leaving {
-			return refuse.As(refuse.Foreign, "the machine %s is not on record: give it a new certificate with ashlar machine join", m.Name)
+			return refuse.New(refuse.Denied, "the machine %s is not on record: give it a new certificate with ashlar machine join", m.Name)
 		}
 		out, err = c.sign(x, c.State(), *rec, r.CSR)
 		return err

@@ -12,7 +12,7 @@ import (
 )
 
 func (b *bench) raised(kind *alarm.Kind) bool {
-	return slices.ContainsFunc(b.Roll.Problems(), func(a alarm.Alarm) bool { return a.Kind == kind })
+	return slices.ContainsFunc(b.Followers.Problems(), func(a alarm.Alarm) bool { return a.Kind == kind })
 }
 
 // TestClocksJumpAhead: when all clocks jump by more than a year, nothing is renewed before the others have a grace period.
@@ -35,11 +35,11 @@ func TestClocksJumpAhead(t *testing.T) {
 	}
 	b.term(b.o)
 	if !b.raised(alarm.CertificateEnds) || b.raised(alarm.CertificateEnded) {
-		t.Errorf("within the grace period: %v", b.Roll.Problems())
+		t.Errorf("within the grace period: %v", b.Followers.Problems())
 	}
 	b.now = b.now.Add(graceLife)
 	if b.must(b.grantGrace(t.Context())); !b.raised(alarm.CertificateEnded) {
-		t.Errorf("after the grace period: %v", b.Roll.Problems())
+		t.Errorf("after the grace period: %v", b.Followers.Problems())
 	}
 }
 
@@ -52,7 +52,7 @@ func TestAuthorityExpires(t *testing.T) {
 	if b.now = b.now.Add(trust.Life + time.Hour); !b.raised(alarm.AuthorityExpires) {
 		t.Error("no alarm in the last year")
 	}
-	if b.must(b.Rotation.Begin(t.Context(), true)); b.raised(alarm.AuthorityExpires) {
+	if b.must(b.Rotation.RotateAuthority(t.Context(), true)); b.raised(alarm.AuthorityExpires) {
 		t.Error("after the rotation")
 	}
 }
@@ -72,16 +72,16 @@ func TestInitOnStandby(t *testing.T) {
 			b := newBench(t)
 			b.must(b.update(t.Context(), func(x *metastore.Tx) error { b.put(x, &State{}); return nil }))
 			standby := b.request("a")
-			standby.Elsewhere = true
-			_, err := b.Found(t.Context(), standby, trust.Roles, c.first)
+			standby.Remote = true
+			_, err := b.Init(t.Context(), standby, trust.Roles, c.first)
 			if b.must(err); b.State().Access != AccessMixed {
 				t.Fatalf("after the first call: %v", b.State().Access)
 			}
 			if c.set {
-				b.must(b.Set(t.Context(), Settings{Access: new(AccessMixed)}))
+				b.must(b.SetTrust(t.Context(), Settings{Access: new(AccessMixed)}))
 			}
 			b.term(b.o)
-			_, err = b.Found(t.Context(), b.request("b"), trust.Roles, c.second)
+			_, err = b.Init(t.Context(), b.request("b"), trust.Roles, c.second)
 			if b.must(err); b.State().Access != c.want {
 				t.Errorf("%v, want %v", b.State().Access, c.want)
 			}
@@ -94,15 +94,15 @@ func TestUncertifiedStandby(t *testing.T) {
 	b := newBench(t)
 	const address = "192.0.2.2:7400"
 	started := b.now.Add(-time.Hour)
-	if b.Roll.Uncertified(address, started) {
+	if b.Followers.Uncertified(address, started) {
 		t.Error("in a mixed cluster")
 	}
-	b.must(b.Set(t.Context(), Settings{Access: new(AccessClosed)}))
-	if b.report(0, "b"); !b.Roll.Uncertified(address, started) || b.Roll.Uncertified(address, b.now) {
+	b.must(b.SetTrust(t.Context(), Settings{Access: new(AccessClosed)}))
+	if b.report(0, "b"); !b.Followers.Uncertified(address, started) || b.Followers.Uncertified(address, b.now) {
 		t.Error("want an alarm for a running standby, and none for a starting one")
 	}
-	_, err := b.Roll.Hear(t.Context(), &trust.Caller{Machine: trust.Machine{ID: b.Find("b").ID}}, &Report{Daemon: "metaserver " + address, Time: b.now})
-	if b.must(err); b.Roll.Uncertified(address, started) {
+	_, err := b.Followers.Follow(t.Context(), &trust.Caller{Machine: trust.Machine{ID: b.Find("b").ID}}, &Report{Daemon: "metaserver " + address, Time: b.now})
+	if b.must(err); b.Followers.Uncertified(address, started) {
 		t.Error("after its report")
 	}
 }

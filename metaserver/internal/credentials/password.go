@@ -29,11 +29,11 @@ type userPassword struct {
 	Exposed bool `json:"exposed,omitempty"`
 
 	// hash is nil if the seal key does not open Sealed.
-	hash *password.Hash
+	hash *password.PasswordHash
 }
 
 // hash returns the hash of the password, nil without a usable one. u may be nil.
-func (u *User) hash() *password.Hash {
+func (u *User) hash() *password.PasswordHash {
 	if u == nil || u.password == nil {
 		return nil
 	}
@@ -71,9 +71,9 @@ func (us *Users) loadPasswords(ctx context.Context) error {
 }
 
 // setHash gives a copy of a user a sealed password.
-func (us *Users) setHash(u *User, h *password.Hash, exposed bool) error {
+func (us *Users) setHash(u *User, h *password.PasswordHash, exposed bool) error {
 	if us.c.o.Sealer == nil {
-		return refuse.As(refuse.State, "this metaserver has no seal key, and cannot store a password: give it the seal-key-file of the other metaservers")
+		return refuse.New(refuse.Precondition, "this metaserver has no seal key, and cannot store a password: give it the seal-key-file of the other metaservers")
 	}
 	text, err := json.Marshal(h)
 	if err != nil {
@@ -135,7 +135,7 @@ func (us *Users) Reauthenticate(ctx context.Context, name, token, current string
 		return nil
 	}
 	if current == "" {
-		return refuse.As(refuse.Foreign, "enter your current password or your token to set a password, or sign in again with your token")
+		return refuse.New(refuse.Denied, "enter your current password or your token to set a password, or sign in again with your token")
 	}
 	if v, err := trust.ParseInvitation(current); err == nil && trust.SecretSum(v.Secret) == u.Token {
 		return nil
@@ -143,5 +143,5 @@ func (us *Users) Reauthenticate(ctx context.Context, name, token, current string
 	if right, err := us.guard.Check(ctx, name, current, u.hash(), now); right || err != nil {
 		return err
 	}
-	return refuse.As(refuse.Foreign, "the current password is wrong: enter it again, or enter your token instead")
+	return refuse.New(refuse.Denied, "the current password is wrong: enter it again, or enter your token instead")
 }

@@ -20,7 +20,7 @@ func (b *bench) user(name string) (token string) {
 }
 
 func (b *bench) signsIn(name, text string) bool {
-	_, _, err := b.Users.ByPassword(b.t.Context(), name, text)
+	_, _, err := b.Users.SignInByPassword(b.t.Context(), name, text)
 	return err == nil
 }
 
@@ -51,7 +51,7 @@ func TestPasswordsAcrossReleases(t *testing.T) {
 	if b.earlierRelease("anna", func(u *User) { u.SignIns = nil }); !b.signsIn("anna", firstPassword) || len(b.Users.Notes()) > 0 {
 		t.Errorf("after a sign-out at the earlier release: notes %q", b.Users.Notes())
 	}
-	hash, err := new(password.Guard).Make(t.Context(), secondPassword)
+	hash, err := new(password.PasswordGuard).Make(t.Context(), secondPassword)
 	b.must(err)
 	b.earlierRelease("anna", func(u *User) { u.Unsealed = hash })
 	b.term(b.o)
@@ -73,12 +73,12 @@ func TestPasswordsWithoutKey(t *testing.T) {
 	b.must(b.Users.SetPassword(t.Context(), "anna", firstPassword, ""))
 	b.o.Sealer = b.sealer(2)
 	b.restart(&State{}, false)
-	_, _, err := b.Users.ByToken(t.Context(), token)
+	_, _, err := b.Users.SignInByToken(t.Context(), token)
 	if notes := b.Users.Notes(); err != nil || b.signsIn("anna", firstPassword) || len(notes) != 1 || !strings.Contains(notes[0], "does not open: 1") {
 		t.Errorf("%v, %q", err, notes)
 	}
 	b.o.Sealer = nil
-	if b.restart(&State{}, false); !refuse.Is(b.Users.SetPassword(t.Context(), "anna", secondPassword, ""), refuse.State) {
+	if b.restart(&State{}, false); !refuse.Is(b.Users.SetPassword(t.Context(), "anna", secondPassword, ""), refuse.Precondition) {
 		t.Error("a password was stored without a key")
 	}
 	b.o.Sealer = b.sealer(1)
@@ -92,9 +92,9 @@ func TestReauthenticate(t *testing.T) {
 	b := newBench(t)
 	own, other := b.user("anna"), b.user("ben")
 	b.must(b.Users.SetPassword(t.Context(), "anna", firstPassword, ""))
-	byToken, _, err := b.Users.ByToken(t.Context(), own)
+	byToken, _, err := b.Users.SignInByToken(t.Context(), own)
 	b.must(err)
-	byPassword, _, err := b.Users.ByPassword(t.Context(), "anna", firstPassword)
+	byPassword, _, err := b.Users.SignInByPassword(t.Context(), "anna", firstPassword)
 	b.must(err)
 	pasted := func(secret string) string {
 		return (&trust.Invitation{Metaservers: []string{"127.0.0.1:7400"}, Secret: secret}).String()

@@ -26,21 +26,21 @@ type Removals struct {
 	since map[string]time.Time
 }
 
-// Begin begins the removal of a machine by its name or id. check may refuse the machine.
-func (rs *Removals) Begin(ctx context.Context, name string, check func(*Machine) error) error {
+// RemoveMachine begins the removal of a machine by its name or id. check may refuse the machine.
+func (rs *Removals) RemoveMachine(ctx context.Context, name string, check func(*Machine) error) error {
 	c := rs.c
 	return c.update(ctx, func(x *metastore.Tx) error {
 		m := c.Find(name)
 		if m == nil {
-			return refuse.As(refuse.NotFound, "there is no machine %q: see ashlar machine list", name)
+			return refuse.New(refuse.NotFound, "there is no machine %q: see ashlar machine list", name)
 		}
 		if c.o.HasEtcd(m.ID) {
-			return refuse.As(refuse.State, "ashlar etcd runs on %s, and no metaserver works without it: move the records to another etcd first", m.Name)
+			return refuse.New(refuse.Precondition, "ashlar etcd runs on %s, and no metaserver works without it: move the records to another etcd first", m.Name)
 		}
 		if err := check(m); err != nil {
 			return err
 		}
-		if c.Roll.Complete() && len(c.Roll.Daemons(m.ID)) == 0 {
+		if c.Followers.Complete() && len(c.Followers.Daemons(m.ID)) == 0 {
 			return rs.revoke(x, m.ID)
 		}
 		leaving := *m
@@ -54,7 +54,7 @@ func (rs *Removals) Begin(ctx context.Context, name string, check func(*Machine)
 func (rs *Removals) revoke(x *metastore.Tx, id string) error {
 	s := rs.c.State().next(rs.c.o.Now())
 	if len(s.Removed) >= removedMax {
-		return refuse.As(refuse.Exhausted, "%d machines were removed under this certificate authority, which is the limit: "+
+		return refuse.New(refuse.Exhausted, "%d machines were removed under this certificate authority, which is the limit: "+
 			"make a new one (ashlar cluster rotate-ca)", removedMax)
 	}
 	if !s.HasRemoved(id) {

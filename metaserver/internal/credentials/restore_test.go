@@ -51,7 +51,7 @@ func TestWrongBackupFirst(t *testing.T) {
 	}
 	right(b.State())
 	for _, token := range []string{anna, ben} {
-		_, _, err := b.Users.Of(token)
+		_, _, err := b.Users.Authenticate(token)
 		b.must(err)
 	}
 	if r := b.Users.Restored(); !slices.Equal(r.Removed, []string{"gone"}) {

@@ -43,8 +43,8 @@ type report struct {
 	at time.Time
 }
 
-// Roll has the last reports of the daemons in this term.
-type Roll struct {
+// Followers has the last reports of the daemons in this term.
+type Followers struct {
 	c     *Credentials
 	began time.Time
 	// outrun: the revision was raised for a daemon that had a later one.
@@ -54,15 +54,15 @@ type Roll struct {
 	machines map[string]map[string]report // by the id of the machine and the name of the daemon
 }
 
-// Hear takes the report of a daemon with a certificate, and returns whether its machine is being removed. After a
+// Follow takes the report of a daemon with a certificate, and returns whether its machine is being removed. After a
 // restore it puts a missing machine on record, and raises the revision for a daemon that would ignore the State.
-func (r *Roll) Hear(ctx context.Context, from *trust.Caller, p *Report) (leave bool, err error) {
+func (r *Followers) Follow(ctx context.Context, from *trust.Caller, p *Report) (leave bool, err error) {
 	c := r.c
 	if c.State().Access == AccessOpen {
 		return false, ErrOpen
 	}
 	if len(p.Daemon) > daemonMax || len(p.Authority) > sha256.Size || !r.note(from.ID, p) {
-		return false, refuse.As(refuse.Exhausted, "a machine has at most %d daemons, each with a name of at most %d bytes", daemonsMax, daemonMax)
+		return false, refuse.New(refuse.Exhausted, "a machine has at most %d daemons, each with a name of at most %d bytes", daemonsMax, daemonMax)
 	}
 	m, ahead := c.Find(from.ID), p.Revision > c.State().Revision && !r.outrun.Load()
 	if m != nil && !ahead {
@@ -85,7 +85,7 @@ func (r *Roll) Hear(ctx context.Context, from *trust.Caller, p *Report) (leave b
 }
 
 // note keeps a report, and forgets the silent daemons of its machine. It returns false at the limit.
-func (r *Roll) note(machine string, p *Report) bool {
+func (r *Followers) note(machine string, p *Report) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.machines[machine] == nil {
@@ -101,10 +101,10 @@ func (r *Roll) note(machine string, p *Report) bool {
 }
 
 // Complete tells whether all running daemons had the time to report.
-func (r *Roll) Complete() bool { return r.c.o.Now().Sub(r.began) >= completeAfter }
+func (r *Followers) Complete() bool { return r.c.o.Now().Sub(r.began) >= completeAfter }
 
 // running returns the reports of a machine's daemons that are not silent.
-func (r *Roll) running(machine string) []report {
+func (r *Followers) running(machine string) []report {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	now := r.c.o.Now()
@@ -112,7 +112,7 @@ func (r *Roll) running(machine string) []report {
 }
 
 // Daemons returns the names of the daemons that run on a machine, in order.
-func (r *Roll) Daemons(machine string) (names []string) {
+func (r *Followers) Daemons(machine string) (names []string) {
 	for _, d := range r.running(machine) {
 		names = append(names, d.Daemon)
 	}
@@ -122,7 +122,7 @@ func (r *Roll) Daemons(machine string) (names []string) {
 
 // behind returns the names of the machines with a daemon that is not done. silent adds the machines without a running
 // daemon. In a young term all of these may still report. The machine of etcd is never left out.
-func (r *Roll) behind(silent bool, done func(*Report) bool) (names []string) {
+func (r *Followers) behind(silent bool, done func(*Report) bool) (names []string) {
 	silent = silent || r.c.o.Now().Sub(r.began) < silentAfter
 	for _, m := range r.c.Machines() {
 		all := r.running(m.ID)
@@ -134,13 +134,13 @@ func (r *Roll) behind(silent bool, done func(*Report) bool) (names []string) {
 }
 
 // Unconfirmed returns the names of the machines that are not known to serve by the present State.
-func (r *Roll) Unconfirmed() []string {
+func (r *Followers) Unconfirmed() []string {
 	revision := r.c.State().Revision
 	return r.behind(true, func(p *Report) bool { return p.Revision >= revision })
 }
 
 // clocks returns the machines whose clocks are far from that of this metaserver, and the number of the other ones.
-func (r *Roll) clocks() (off []string, agree int) {
+func (r *Followers) clocks() (off []string, agree int) {
 	for _, m := range r.c.Machines() {
 		switch all := r.running(m.ID); {
 		case len(all) == 0:
@@ -153,15 +153,15 @@ func (r *Roll) clocks() (off []string, agree int) {
 	return off, agree
 }
 
-// ClockInDoubt tells whether most machines disagree with the clock of this metaserver.
-func (r *Roll) ClockInDoubt() bool {
+// ClockDisputed tells whether most machines disagree with the clock of this metaserver.
+func (r *Followers) ClockDisputed() bool {
 	off, agree := r.clocks()
 	return len(off) > agree
 }
 
 // ClockConfirmed tells whether more machines speak for the clock of this metaserver than against it. A silent machine
 // whose certificate looks ended speaks against it: after a power cut this metaserver may be up first.
-func (r *Roll) ClockConfirmed() bool {
+func (r *Followers) ClockConfirmed() bool {
 	off, agree := r.clocks()
 	against := len(off)
 	for _, m := range r.c.Machines() {
@@ -173,7 +173,7 @@ func (r *Roll) ClockConfirmed() bool {
 }
 
 // Problems returns an alarm for each machine that loses its certificate, or has lost it, and for an authority in its last year.
-func (r *Roll) Problems() (out []alarm.Alarm) {
+func (r *Followers) Problems() (out []alarm.Alarm) {
 	now, s := r.c.o.Now(), r.c.State()
 	off, agree := r.clocks()
 	if len(off) > agree {
@@ -198,7 +198,7 @@ func (r *Roll) Problems() (out []alarm.Alarm) {
 
 // Uncertified reports whether a standby of a closed cluster has shown no certificate with the role metaserver, although
 // it had the time for that. A daemon reports only with a certificate that has its role.
-func (r *Roll) Uncertified(address string, started time.Time) bool {
+func (r *Followers) Uncertified(address string, started time.Time) bool {
 	now := r.c.o.Now()
 	if r.c.State().Access != AccessClosed || now.Sub(r.began) < silentAfter || now.Sub(started).Abs() < silentAfter {
 		return false

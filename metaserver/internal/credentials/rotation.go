@@ -36,7 +36,7 @@ func (c *Credentials) addAuthority(s, old *State) error {
 }
 
 // ErrNoSealKey refuses a call that makes an authority.
-var ErrNoSealKey = refuse.As(refuse.State, "the metaservers have no seal-key-file, and the key of the certificate authority needs it: make the file with "+
+var ErrNoSealKey = refuse.New(refuse.Precondition, "the metaservers have no seal-key-file, and the key of the certificate authority needs it: make the file with "+
 	"\"(umask 077; openssl rand -hex 32 > FILE)\", set seal-key-file to the same content for each metaserver, start them again, and repeat the command")
 
 // Rotation replaces the authority. Each step is a State, so the next metaserver goes on from there.
@@ -46,8 +46,8 @@ var ErrNoSealKey = refuse.As(refuse.State, "the metaservers have no seal-key-fil
 //	new        connections with certificates of the old authority end
 type Rotation struct{ c *Credentials }
 
-// Begin begins a rotation, unless one is under way. With force the rotation does not wait for silent machines.
-func (r *Rotation) Begin(ctx context.Context, force bool) error {
+// RotateAuthority begins a rotation, unless one is under way. With force the rotation does not wait for silent machines.
+func (r *Rotation) RotateAuthority(ctx context.Context, force bool) error {
 	c := r.c
 	return c.update(ctx, func(x *metastore.Tx) error {
 		s := c.State().next(c.o.Now())
@@ -94,7 +94,7 @@ func (r *Rotation) Restart(ctx context.Context) error {
 func (r *Rotation) awaited(s *State) []string {
 	at := s.newest()
 	a := s.Authorities[at]
-	return r.c.Roll.behind(!s.Forced, func(p *Report) bool { return p.Revision >= a.Revision && (at > 0 || a.is(p.Authority)) })
+	return r.c.Followers.behind(!s.Forced, func(p *Report) bool { return p.Revision >= a.Revision && (at > 0 || a.is(p.Authority)) })
 }
 
 // Progress tells in a sentence how far the rotation is, empty without one.
@@ -116,7 +116,7 @@ func (r *Rotation) Progress() string {
 // step takes the next step if no machine is behind.
 func (r *Rotation) step(ctx context.Context) error {
 	c := r.c
-	if len(c.State().Authorities) < 2 || !c.Roll.Complete() {
+	if len(c.State().Authorities) < 2 || !c.Followers.Complete() {
 		return nil
 	}
 	return c.update(ctx, func(x *metastore.Tx) error {

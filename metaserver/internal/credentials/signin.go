@@ -23,7 +23,7 @@ type SignIn struct {
 	// Token is the SHA-256 of the token (trust.SecretSum).
 	Token         string `json:"token"`
 	ExpiresUnixMs int64  `json:"expires_unix_ms"`
-	// ByToken: the user has proved the own token, not the password.
+	// SignInByToken: the user has proved the own token, not the password.
 	ByToken bool `json:"by_token,omitempty"`
 }
 
@@ -44,7 +44,7 @@ func (us *Users) change(ctx context.Context, name string, f func(*User) error) e
 	return us.c.update(ctx, func(x *metastore.Tx) error {
 		old := us.Named(name)
 		if old == nil {
-			return refuse.As(refuse.NotFound, "there is no user %q: see ashlar user list", name)
+			return refuse.New(refuse.NotFound, "there is no user %q: see ashlar user list", name)
 		}
 		u := *old
 		u.SignIns = slices.Clone(u.SignIns)
@@ -59,8 +59,8 @@ func (us *Users) change(ctx context.Context, name string, f func(*User) error) e
 // errWrong does not tell whether the name or the password is wrong.
 var errWrong = trust.Unknown("the name or the password is wrong")
 
-// ByPassword signs a user in by name and password.
-func (us *Users) ByPassword(ctx context.Context, name, text string) (string, SignIn, error) {
+// SignInByPassword signs a user in by name and password.
+func (us *Users) SignInByPassword(ctx context.Context, name, text string) (string, SignIn, error) {
 	if name == "" {
 		return "", SignIn{}, errWrong
 	}
@@ -74,9 +74,9 @@ func (us *Users) ByPassword(ctx context.Context, name, text string) (string, Sig
 	return us.signIn(ctx, name, false, func(u *User) bool { return u.hash() == hash })
 }
 
-// ByToken signs a user in by the user's own token. The token of a sign-in makes no further one, or it would never end.
-func (us *Users) ByToken(ctx context.Context, token string) (string, SignIn, error) {
-	name, _, err := us.Of(token)
+// SignInByToken signs a user in by the user's own token. The token of a sign-in makes no further one, or it would never end.
+func (us *Users) SignInByToken(ctx context.Context, token string) (string, SignIn, error) {
+	name, _, err := us.Authenticate(token)
 	if err != nil {
 		return "", SignIn{}, err
 	}

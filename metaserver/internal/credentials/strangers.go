@@ -13,15 +13,15 @@ import (
 )
 
 const (
-	// strangerLife is for how long a stranger counts, and strangerStep the time between two records of one.
-	strangerLife, strangerStep = 24 * time.Hour, time.Hour
-	// strangersMax bounds the strangers on record. The oldest one makes room.
-	strangersMax = 100
+	// anonymousTTL is for how long a stranger counts, and anonymousStep the time between two records of one.
+	anonymousTTL, anonymousStep = 24 * time.Hour, time.Hour
+	// anonymousMax bounds the strangers on record. The oldest one makes room.
+	anonymousMax = 100
 )
 
-// Strangers are the addresses from which administrators call a mixed cluster without a certificate or token. A closed
+// AnonymousCallers are the addresses from which administrators call a mixed cluster without a certificate or token. A closed
 // cluster would lock their scripts out.
-type Strangers struct {
+type AnonymousCallers struct {
 	c *Credentials
 	// last has the time of the last call on record, in milliseconds since 1970. The Writer's lock guards it.
 	last map[string]int64
@@ -31,11 +31,11 @@ type Strangers struct {
 	news map[string]int64
 }
 
-// Saw notes the call of an administrator. It does not wait for etcd.
-func (ss *Strangers) Saw(address string, stranger bool) {
+// Observe notes the call of an administrator. It does not wait for etcd.
+func (ss *AnonymousCallers) Observe(address string, stranger bool) {
 	ss.mu.Lock()
 	defer ss.mu.Unlock()
-	if _, known := ss.news[address]; !known && len(ss.news) >= strangersMax {
+	if _, known := ss.news[address]; !known && len(ss.news) >= anonymousMax {
 		return
 	}
 	if ss.news[address] = 0; stranger {
@@ -43,14 +43,14 @@ func (ss *Strangers) Saw(address string, stranger bool) {
 	}
 }
 
-func (ss *Strangers) unrecorded() map[string]int64 {
+func (ss *AnonymousCallers) unrecorded() map[string]int64 {
 	ss.mu.Lock()
 	defer ss.mu.Unlock()
 	return maps.Clone(ss.news)
 }
 
 // step puts the news on record.
-func (ss *Strangers) step(ctx context.Context) error {
+func (ss *AnonymousCallers) step(ctx context.Context) error {
 	for address, at := range ss.unrecorded() {
 		if err := ss.c.update(ctx, func(x *metastore.Tx) error { ss.record(x, address, at); return nil }); err != nil {
 			return err
@@ -64,33 +64,33 @@ func (ss *Strangers) step(ctx context.Context) error {
 	return nil
 }
 
-func (ss *Strangers) record(x *metastore.Tx, address string, at int64) {
+func (ss *AnonymousCallers) record(x *metastore.Tx, address string, at int64) {
 	forget := func(address string) {
-		x.Delete(strangerTable, address)
+		x.Delete(anonymousTable, address)
 		x.Apply(func() { delete(ss.last, address) })
 	}
 	last, known := ss.last[address]
 	switch {
 	case at == 0 && known:
 		forget(address)
-	case at-last > strangerStep.Milliseconds():
-		if !known && len(ss.last) >= strangersMax {
+	case at-last > anonymousStep.Milliseconds():
+		if !known && len(ss.last) >= anonymousMax {
 			forget(slices.MinFunc(slices.Collect(maps.Keys(ss.last)), func(a, b string) int { return cmp.Compare(ss.last[a], ss.last[b]) }))
 		}
-		x.Put(strangerTable, address, at)
+		x.Put(anonymousTable, address, at)
 		x.Apply(func() { ss.last[address] = at })
 	}
 }
 
 // List names the strangers of the last day, in order.
-func (ss *Strangers) List() (out []string) {
+func (ss *AnonymousCallers) List() (out []string) {
 	news := ss.unrecorded()
 	ss.c.mu.RLock()
 	all := maps.Clone(ss.last)
 	ss.c.mu.RUnlock()
 	maps.Copy(all, news)
 	for address, at := range all {
-		if ss.c.o.Now().Sub(time.UnixMilli(at)) < strangerLife+strangerStep {
+		if ss.c.o.Now().Sub(time.UnixMilli(at)) < anonymousTTL+anonymousStep {
 			out = append(out, fmt.Sprintf("an administrator at %s (on %s UTC)", address, date(at)))
 		}
 	}

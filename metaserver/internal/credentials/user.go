@@ -27,8 +27,8 @@ type User struct {
 	// ExpiresUnixMs is the end of the token; 0: none.
 	ExpiresUnixMs int64 `json:"expires_unix_ms,omitempty"`
 	// Unsealed is a password hash as earlier releases stored it. Start moves it to the password table.
-	Unsealed *password.Hash `json:"password,omitempty"`
-	SignIns  []SignIn       `json:"sign_ins,omitempty"`
+	Unsealed *password.PasswordHash `json:"password,omitempty"`
+	SignIns  []SignIn               `json:"sign_ins,omitempty"`
 
 	// password is nil for a user without one. A new token ends the password and the sign-ins.
 	password *userPassword
@@ -37,7 +37,7 @@ type User struct {
 // Users has the users.
 type Users struct {
 	c     *Credentials
-	guard password.Guard
+	guard password.PasswordGuard
 
 	mu struct {
 		*sync.RWMutex // the Writer's
@@ -50,16 +50,16 @@ type Users struct {
 // lets the user take the place of one with the name.
 func (us *Users) Create(ctx context.Context, name string, rank trust.Rank, life time.Duration, replace bool) (token string, u *User, err error) {
 	if err := trust.CheckName(name); err != nil {
-		return "", nil, refuse.As(refuse.Invalid, "%v", err)
+		return "", nil, refuse.New(refuse.Invalid, "%v", err)
 	}
 	return us.put(ctx, name, func(old *User, n int) (*User, error) {
 		switch {
 		case len(us.c.State().Authorities) == 0:
 			return nil, ErrOpen
 		case old != nil && !replace:
-			return nil, refuse.As(refuse.Exists, "there is a user %q: if the token is lost or has ended, add --replace, and the old token counts no more", name)
+			return nil, refuse.New(refuse.Exists, "there is a user %q: if the token is lost or has ended, add --replace, and the old token counts no more", name)
 		case old == nil && n >= usersMax:
-			return nil, refuse.As(refuse.Exhausted, "there are %d users, which is the limit: remove some (ashlar user remove)", n)
+			return nil, refuse.New(refuse.Exhausted, "there are %d users, which is the limit: remove some (ashlar user remove)", n)
 		}
 		u := &User{Name: name, Rank: rank.String(), CreatedUnixMs: us.c.o.Now().UnixMilli()}
 		if life > 0 {
@@ -69,11 +69,11 @@ func (us *Users) Create(ctx context.Context, name string, rank trust.Rank, life 
 	})
 }
 
-// Again gives another token to a user that has just been created, for the first token was lost with the answer.
-func (us *Users) Again(ctx context.Context, name string) (token string, u *User, err error) {
+// ReissueToken gives another token to a user that has just been created, for the first token was lost with the answer.
+func (us *Users) ReissueToken(ctx context.Context, name string) (token string, u *User, err error) {
 	return us.put(ctx, name, func(old *User, _ int) (*User, error) {
 		if old == nil {
-			return nil, refuse.As(refuse.NotFound, "there is no user %q: see ashlar user list", name)
+			return nil, refuse.New(refuse.NotFound, "there is no user %q: see ashlar user list", name)
 		}
 		u := *old
 		u.Unsealed, u.password = nil, nil
@@ -136,8 +136,8 @@ func (us *Users) ends(x *metastore.Tx, u *User) {
 	}
 }
 
-// Of returns the name and the rank of the user with a token, or the refusal of the token.
-func (us *Users) Of(token string) (string, trust.Rank, error) {
+// Authenticate returns the name and the rank of the user with a token, or the refusal of the token.
+func (us *Users) Authenticate(token string) (string, trust.Rank, error) {
 	const remedy = "root on the machine of a metaserver makes a new one with ashlar user create"
 	sum, now := trust.SecretSum(token), us.c.o.Now().UnixMilli()
 	us.mu.RLock()
@@ -161,7 +161,7 @@ func (us *Users) Remove(ctx context.Context, name string) error {
 	return us.c.update(ctx, func(x *metastore.Tx) error {
 		old := us.Named(name)
 		if old == nil {
-			return refuse.As(refuse.NotFound, "there is no user %q: see ashlar user list", name)
+			return refuse.New(refuse.NotFound, "there is no user %q: see ashlar user list", name)
 		}
 		us.ends(x, old)
 		us.replace(x, old, nil)

@@ -17,8 +17,8 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
-// Trace is the progress of a chunkserver's directory, as its process tells it.
-type Trace struct {
+// DirReport is the progress of a chunkserver's directory, as its process tells it.
+type DirReport struct {
 	// Run is a random number of the process. 0: the release tells neither Run nor the positions.
 	Run uint64
 	// Origin is the position of the raft log at the start of the process, or at an earlier start if no metaserver has
@@ -34,9 +34,9 @@ type Trace struct {
 	From string
 }
 
-// Known is the last state heard of a directory. Run is its process, From the machine of the process. It is a part of a
+// DirState is the last state heard of a directory. Run is its process, From the machine of the process. It is a part of a
 // record in etcd.
-type Known struct {
+type DirState struct {
 	ID         layout.ChunkserverID `json:"id"`
 	Run        uint64               `json:"run,omitempty"`
 	Position   uint64               `json:"position,omitempty"`
@@ -46,7 +46,7 @@ type Known struct {
 
 // take applies the trace of the process that uses the directory. A trace that was overtaken since it was judged is
 // ignored: it would put a process that has exited in the place of the running one, which would then count as a copy.
-func (k *Known) take(tr *Trace) {
+func (k *DirState) take(tr *DirReport) {
 	if k.older(tr) != nil {
 		return
 	}
@@ -59,7 +59,7 @@ func (k *Known) take(tr *Trace) {
 
 // older refuses a directory that is behind the last known state: it lacks votes and entries that the chunkserver has
 // answered for.
-func (k *Known) older(tr *Trace) error {
+func (k *DirState) older(tr *DirReport) error {
 	at := tr.Origin
 	if tr.Run == k.Run { // else the machine was set back together with the process
 		at = tr.Position
@@ -75,7 +75,7 @@ func (k *Known) older(tr *Trace) error {
 	default:
 		return nil
 	}
-	return refuse.As(refuse.Foreign, "the directory of chunkserver %d is an older copy: its %s is behind that of which the cluster has heard. What the "+
+	return refuse.New(refuse.Denied, "the directory of chunkserver %d is an older copy: its %s is behind that of which the cluster has heard. What the "+
 		"chunkserver has voted and stored since is missing in it, so it must not serve. Put the newest directory back, or start it with an "+
 		"empty one at the same address: what chunkserver %d had is then made anew. Only if others do not have that either, because their disks lost what "+
 		"they had stored: make the file NEWEST in the directory, and it is taken as it is", k.ID, what, k.ID)
@@ -98,9 +98,9 @@ const (
 	rivalMax = 3 * time.Second
 )
 
-// Directory is the data directory of one chunkserver, as far as the cluster has heard of it.
-type Directory struct {
-	Known
+// DataDir is the data directory of one chunkserver, as far as the cluster has heard of it.
+type DataDir struct {
+	DirState
 	// seen is when the process was last heard in this term.
 	seen  time.Time
 	rival rival
@@ -109,8 +109,8 @@ type Directory struct {
 	copied uint64
 }
 
-// Heard applies a sign of life of the process that uses the directory.
-func (d *Directory) Heard(tr *Trace, now time.Time) {
+// Observe applies a sign of life of the process that uses the directory.
+func (d *DataDir) Observe(tr *DirReport, now time.Time) {
 	d.take(tr)
 	d.seen = now
 	if r := &d.rival; !r.last.IsZero() && now.Sub(r.heardAt) >= heardGap {
@@ -120,20 +120,20 @@ func (d *Directory) Heard(tr *Trace, now time.Time) {
 }
 
 // Registered makes a process the user of the directory.
-func (d *Directory) Registered(tr *Trace, now time.Time) {
+func (d *DataDir) Registered(tr *DirReport, now time.Time) {
 	d.take(tr)
 	d.seen, d.rival = now, rival{}
 }
 
 // Newest accepts a directory that has not come as far as others: an administrator says that there is no newer one.
-func (d *Directory) Newest() { d.Position, d.Generation = 0, 0 }
+func (d *DataDir) Newest() { d.Position, d.Generation = 0, 0 }
 
 // Copied tells whether a copy of the directory was refused, and the process has to raise its generation.
-func (d *Directory) Copied(generation uint64) bool { return d.copied != 0 && generation <= d.copied }
+func (d *DataDir) Copied(generation uint64) bool { return d.copied != 0 && generation <= d.copied }
 
-// Claim is the claim of a process to be the chunkserver.
-type Claim struct {
-	*Trace
+// DirClaim is the claim of a process to be the chunkserver.
+type DirClaim struct {
+	*DirReport
 	// Address is that of the process, Recorded that of the chunkserver on record.
 	Address, Recorded string
 	Now               time.Time
@@ -143,9 +143,9 @@ type Claim struct {
 	DownAfter time.Duration
 }
 
-// Judge decides whether a process may use the directory. refuse.State: not decided yet; refuse.Foreign: it must not.
-func (d *Directory) Judge(c Claim) error {
-	if err := d.older(c.Trace); err != nil {
+// Judge decides whether a process may use the directory. refuse.Precondition: not decided yet; refuse.Denied: it must not.
+func (d *DataDir) Judge(c DirClaim) error {
+	if err := d.older(c.DirReport); err != nil {
 		return err
 	}
 	same := c.Address == c.Recorded && (c.From == d.From || c.From == "" || d.From == "")
@@ -163,10 +163,10 @@ func (d *Directory) Judge(c Claim) error {
 	if r.run == c.Run && r.address == c.Address && r.from == c.From {
 		if r.last = c.Now; r.heard >= 2 {
 			d.copied = d.Generation
-			return refuse.As(refuse.Foreign, "chunkserver %d runs at %s, so the directory of the one at %s is a copy, and must not serve. Stop it. "+
+			return refuse.New(refuse.Denied, "chunkserver %d runs at %s, so the directory of the one at %s is a copy, and must not serve. Stop it. "+
 				"To have one more chunkserver there, start it with an empty directory", d.ID, c.Recorded, c.Address)
 		}
 	}
-	return refuse.As(refuse.State, "chunkserver %d was up at %s a moment ago, and %s says that it is the same one: if the first was moved, this one is taken "+
+	return refuse.New(refuse.Precondition, "chunkserver %d was up at %s a moment ago, and %s says that it is the same one: if the first was moved, this one is taken "+
 		"%v after the other has stopped; if its directory was copied, stop one of them", d.ID, c.Recorded, c.Address, c.DownAfter)
 }

@@ -57,18 +57,18 @@ type Pausing interface {
 	Pause() time.Duration
 }
 
-// Memory keeps the term for the next process; *termfile.File implements it.
+// Memory keeps the term for the next process; *termfile.TermFile implements it.
 type Memory interface {
-	// Former returns the note of a process that has certainly ended, if there is one.
-	Former() (termfile.Note, bool)
-	// Keep replaces the note by one of this process.
-	Keep(termfile.Note) error
+	// Previous returns the note of a process that has certainly ended, if there is one.
+	Previous() (termfile.TermNote, bool)
+	// Store replaces the note by one of this process.
+	Store(termfile.TermNote) error
 }
 
 // Options configure an Election.
 type Options struct {
 	// Etcd is borrowed, not closed.
-	Etcd *members.Members
+	Etcd *members.Client
 	// Prefix is the key of the election, without a trailing slash.
 	Prefix string
 	// Self describes this candidate to the others.
@@ -186,8 +186,8 @@ func (e *Election) round(ctx context.Context, m Memory, lead func(context.Contex
 		}
 	}
 	if m != nil {
-		note := termfile.Note{Etcd: grant.GetClusterId(), Prefix: e.o.Prefix, Lease: int64(grant.ID), Instance: e.instance}
-		if err := m.Keep(note); err != nil {
+		note := termfile.TermNote{Etcd: grant.GetClusterId(), Prefix: e.o.Prefix, Lease: int64(grant.ID), Instance: e.instance}
+		if err := m.Store(note); err != nil {
 			e.o.Log.Warn("the lease is not kept in the data directory: a restart after a kill takes its life longer", zap.Error(err))
 		}
 	}
@@ -338,7 +338,7 @@ func (e *Election) observeOnce(ctx context.Context) error {
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	defer cancel()
-	member, changes := e.o.Etcd.Present(), make(chan struct{}, 1)
+	member, changes := e.o.Etcd.Current(), make(chan struct{}, 1)
 	wg.Go(func() {
 		defer close(changes)
 		for r := range member.Watch(clientv3.WithRequireLeader(ctx), e.o.Prefix+"/", clientv3.WithPrefix(), clientv3.WithRev(revision+1)) {
@@ -353,7 +353,7 @@ func (e *Election) observeOnce(ctx context.Context) error {
 	})
 	again := time.NewTicker(lookEvery)
 	defer again.Stop()
-	for open := true; open && e.o.Etcd.Present() == member; {
+	for open := true; open && e.o.Etcd.Current() == member; {
 		select {
 		case _, open = <-changes:
 		case <-again.C:

@@ -32,7 +32,7 @@ const renewalsMax = 8
 // Term is one candidacy and the time of being active after it.
 type Term struct {
 	lease clientv3.LeaseID
-	etcd  *members.Members
+	etcd  *members.Client
 	ttl   time.Duration
 	lost  chan struct{}
 

@@ -17,86 +17,86 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
-// reportLife is the time for which a report counts.
-const reportLife = 5 * time.Second
+// statsTTL is the time for which a report counts.
+const statsTTL = 5 * time.Second
 
-// Table has the last report of each daemon. The zero value has none. It is safe for use by several goroutines.
-type Table struct {
+// StatsTable has the last report of each daemon. The zero value has none. It is safe for use by several goroutines.
+type StatsTable struct {
 	mu       sync.Mutex
-	gateways map[uint64]report[*metav1.Traffic]
-	disks    map[layout.ChunkserverID]report[*metav1.Figures]
+	gateways map[uint64]statsReport[*metav1.Traffic]
+	disks    map[layout.ChunkserverID]statsReport[*metav1.Figures]
 	scrubs   map[layout.ChunkserverID]*metav1.Scrubbing
 }
 
-type report[T any] struct {
-	said T
-	at   time.Time
+type statsReport[T any] struct {
+	value T
+	at    time.Time
 }
 
 // fresh returns the report, or the zero value if it is old.
-func (r report[T]) fresh() (said T) {
-	if time.Since(r.at) > reportLife {
+func (r statsReport[T]) fresh() (said T) {
+	if time.Since(r.at) > statsTTL {
 		return said
 	}
-	return r.said
+	return r.value
 }
 
 // Gateway keeps the report of a gateway, which may be nil.
-func (t *Table) Gateway(id uint64, traffic *metav1.Traffic) {
+func (t *StatsTable) Gateway(id uint64, traffic *metav1.Traffic) {
 	if traffic.GetSpanMs() == 0 {
 		return
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.gateways == nil {
-		t.gateways = map[uint64]report[*metav1.Traffic]{}
+		t.gateways = map[uint64]statsReport[*metav1.Traffic]{}
 	}
-	t.gateways[id] = report[*metav1.Traffic]{traffic, time.Now()}
+	t.gateways[id] = statsReport[*metav1.Traffic]{traffic, time.Now()}
 }
 
 // Chunkserver keeps the reports of a chunkserver, which may be nil.
-func (t *Table) Chunkserver(id layout.ChunkserverID, disk *metav1.Figures, scrub *metav1.Scrubbing) {
+func (t *StatsTable) Chunkserver(id layout.ChunkserverID, disk *metav1.Figures, scrub *metav1.Scrubbing) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.disks == nil {
-		t.disks, t.scrubs = map[layout.ChunkserverID]report[*metav1.Figures]{}, map[layout.ChunkserverID]*metav1.Scrubbing{}
+		t.disks, t.scrubs = map[layout.ChunkserverID]statsReport[*metav1.Figures]{}, map[layout.ChunkserverID]*metav1.Scrubbing{}
 	}
-	t.disks[id], t.scrubs[id] = report[*metav1.Figures]{disk, time.Now()}, scrub
+	t.disks[id], t.scrubs[id] = statsReport[*metav1.Figures]{disk, time.Now()}, scrub
 }
 
 // Scrubs returns the last reports about scrubs. The caller must not change them.
-func (t *Table) Scrubs() map[layout.ChunkserverID]*metav1.Scrubbing {
+func (t *StatsTable) Scrubs() map[layout.ChunkserverID]*metav1.Scrubbing {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return maps.Clone(t.scrubs)
 }
 
 // Show answers ShowFigures. volume is a name, or empty.
-func (t *Table) Show(cluster *topology.View, volumes []*namespace.VolumeRecord, volume string) (*metav1.ShowFiguresReply, error) {
-	names, sums := map[uint64]string{}, map[uint64]*sum{}
+func (t *StatsTable) Show(cluster *topology.View, volumes []*namespace.VolumeRecord, volume string) (*metav1.ShowFiguresReply, error) {
+	names, sums := map[uint64]string{}, map[uint64]*statsSum{}
 	for _, v := range volumes {
 		if !v.Deleting && (volume == "" || v.Name == volume) {
 			names[uint64(v.ID)] = v.Name
 		}
 		if !v.Deleting && v.Name == volume {
-			sums[uint64(v.ID)] = &sum{} // it is listed without operations too
+			sums[uint64(v.ID)] = &statsSum{} // it is listed without operations too
 		}
 	}
 	if volume != "" && len(names) == 0 {
-		return nil, refuse.As(refuse.NotFound, "there is no volume %q: see ashlar volume list", volume)
+		return nil, refuse.New(refuse.NotFound, "there is no volume %q: see ashlar volume list", volume)
 	}
 	t.mu.Lock()
 	gateways, disks := maps.Clone(t.gateways), maps.Clone(t.disks)
 	t.mu.Unlock()
-	out, total := &metav1.ShowFiguresReply{}, &sum{}
+	out, total := &metav1.ShowFiguresReply{}, &statsSum{}
 	for _, g := range cluster.Gateways {
-		row, own, traffic := &metav1.NamedFigures{Id: g.ID, Name: g.Name}, &sum{}, gateways[g.ID].fresh()
+		row, own, traffic := &metav1.NamedFigures{Id: g.ID, Name: g.Name}, &statsSum{}, gateways[g.ID].fresh()
 		for _, v := range traffic.GetVolumes() {
 			if id := v.GetVolume(); names[id] != "" {
 				if sums[id] == nil {
-					sums[id] = &sum{}
+					sums[id] = &statsSum{}
 				}
-				for _, s := range []*sum{sums[id], own, total} {
+				for _, s := range []*statsSum{sums[id], own, total} {
 					s.add(v, traffic.GetSpanMs())
 				}
 			}
@@ -126,14 +126,14 @@ func busiestFirst(a, b *metav1.NamedFigures) int {
 	return cmp.Or(cmp.Compare(busy(b.GetFigures()), busy(a.GetFigures())), cmp.Compare(a.GetName(), b.GetName()))
 }
 
-// sum adds up reports that cover different times, as rates in a second.
-type sum struct {
+// statsSum adds up reports that cover different times, as rates in a second.
+type statsSum struct {
 	reads, writes, read, written, heldUs float64
 	waiting                              uint64
 	latencies                            [latency.Buckets]float64
 }
 
-func (s *sum) add(v *metav1.VolumeTraffic, spanMs uint64) {
+func (s *statsSum) add(v *metav1.VolumeTraffic, spanMs uint64) {
 	rate := func(n uint64) float64 { return float64(n) * 1000 / float64(spanMs) }
 	s.reads, s.writes = s.reads+rate(v.GetReads()), s.writes+rate(v.GetWrites())
 	s.read, s.written = s.read+rate(v.GetReadBytes()), s.written+rate(v.GetWrittenBytes())
@@ -143,7 +143,7 @@ func (s *sum) add(v *metav1.VolumeTraffic, spanMs uint64) {
 	}
 }
 
-func (s *sum) figures() *metav1.Figures {
+func (s *statsSum) figures() *metav1.Figures {
 	us := func(q float64) uint64 { return uint64(latency.Quantile(s.latencies[:], q).Microseconds()) }
 	return &metav1.Figures{
 		ReadsPerSecond: s.reads, WritesPerSecond: s.writes, ReadBytesPerSecond: s.read, WrittenBytesPerSecond: s.written,

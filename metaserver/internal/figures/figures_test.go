@@ -20,7 +20,7 @@ func TestShow(t *testing.T) {
 		cluster := &topology.View{Gateways: []topology.Gateway{{GatewayRecord: topology.GatewayRecord{ID: 1}}, {GatewayRecord: topology.GatewayRecord{ID: 2}}}}
 		volumes := []*namespace.VolumeRecord{{ID: 7, Name: "db"}, {ID: 8, Name: "idle"}}
 		quick, slow := latency.Bucket(time.Millisecond), latency.Bucket(time.Second)
-		var table Table
+		var table StatsTable
 		table.Gateway(1, &metav1.Traffic{SpanMs: 2000, Volumes: []*metav1.VolumeTraffic{
 			{Volume: 7, Reads: 96, ReadBytes: 96 << 12, FirstBucket: uint32(quick), Latencies: []uint64{96}},
 			{Volume: 99, Reads: 5, FirstBucket: 1 << 31, Latencies: []uint64{5}}, // deleted meanwhile

@@ -14,24 +14,24 @@ import (
 
 // The limits of volumes.
 const (
-	// sizeMax is the largest volume, in bytes.
-	sizeMax = 1 << 50
+	// volumeSizeMax is the largest volume, in bytes.
+	volumeSizeMax = 1 << 50
 	// chunkSizeMin and chunkSizeMax bound the chunk size, in bytes.
 	chunkSizeMin, chunkSizeMax = 64 << 10, 256 << 20
 	stripeCountMax             = 64
-	// copysetsMax bounds the list of copysets of one range.
-	copysetsMax = 256
+	// rangeCopysetsMax bounds the list of copysets of one range.
+	rangeCopysetsMax = 256
 )
 
-// Form is the size of a volume and its division into chunks and stripes; zero fields mean the default.
-type Form struct {
+// Geometry is the size of a volume and its division into chunks and stripes; zero fields mean the default.
+type Geometry struct {
 	Size                               uint64
 	ChunkSize, StripeUnit, StripeCount uint32
 	LogicalBlock                       uint32
 }
 
-// Fill sets the defaults and checks the other fields.
-func (q *Form) Fill() error {
+// Complete sets the defaults and checks the other fields.
+func (q *Geometry) Complete() error {
 	if q.ChunkSize == 0 {
 		q.ChunkSize = layout.DefaultChunkSize
 	}
@@ -46,15 +46,15 @@ func (q *Form) Fill() error {
 	}
 	switch {
 	case q.LogicalBlock != 512 && q.LogicalBlock != 4096:
-		return refuse.As(refuse.Invalid, "the logical block size is 512 or 4096 bytes, not %d", q.LogicalBlock)
+		return refuse.New(refuse.Invalid, "the logical block size is 512 or 4096 bytes, not %d", q.LogicalBlock)
 	case bits.OnesCount32(q.ChunkSize) != 1 || q.ChunkSize < chunkSizeMin || q.ChunkSize > chunkSizeMax:
-		return refuse.As(refuse.Invalid, "the chunk size is a power of two from %s to %s, not %s",
-			refuse.Bytes(chunkSizeMin), refuse.Bytes(chunkSizeMax), refuse.Bytes(uint64(q.ChunkSize)))
+		return refuse.New(refuse.Invalid, "the chunk size is a power of two from %s to %s, not %s",
+			refuse.FormatBytes(chunkSizeMin), refuse.FormatBytes(chunkSizeMax), refuse.FormatBytes(uint64(q.ChunkSize)))
 	case q.StripeUnit%layout.BlockSize != 0 || q.ChunkSize%q.StripeUnit != 0:
-		return refuse.As(refuse.Invalid, "the stripe unit, %s, is not a multiple of %s that divides the chunk size, %s",
-			refuse.Bytes(uint64(q.StripeUnit)), refuse.Bytes(layout.BlockSize), refuse.Bytes(uint64(q.ChunkSize)))
+		return refuse.New(refuse.Invalid, "the stripe unit, %s, is not a multiple of %s that divides the chunk size, %s",
+			refuse.FormatBytes(uint64(q.StripeUnit)), refuse.FormatBytes(layout.BlockSize), refuse.FormatBytes(uint64(q.ChunkSize)))
 	case q.StripeCount > stripeCountMax:
-		return refuse.As(refuse.Invalid, "a stripe goes across 1 to %d chunks, not %d", stripeCountMax, q.StripeCount)
+		return refuse.New(refuse.Invalid, "a stripe goes across 1 to %d chunks, not %d", stripeCountMax, q.StripeCount)
 	}
 	return CheckSize(q.Size, q.LogicalBlock, q.ChunkSize, q.StripeCount)
 }
@@ -63,19 +63,19 @@ func (q *Form) Fill() error {
 func CheckSize(size uint64, block, chunk, stripes uint32) error {
 	switch {
 	case size == 0:
-		return refuse.As(refuse.Invalid, "a volume has a size: say how many bytes, for example 4GiB")
+		return refuse.New(refuse.Invalid, "a volume has a size: say how many bytes, for example 4GiB")
 	case size%uint64(block) != 0:
-		return refuse.As(refuse.Invalid, "the size, %s, is not a multiple of the logical block size, %d bytes", refuse.Bytes(size), block)
-	case size > sizeMax:
-		return refuse.As(refuse.Invalid, "the size, %s, is more than that of the largest volume, %s", refuse.Bytes(size), refuse.Bytes(sizeMax))
+		return refuse.New(refuse.Invalid, "the size, %s, is not a multiple of the logical block size, %d bytes", refuse.FormatBytes(size), block)
+	case size > volumeSizeMax:
+		return refuse.New(refuse.Invalid, "the size, %s, is more than that of the largest volume, %s", refuse.FormatBytes(size), refuse.FormatBytes(volumeSizeMax))
 	case layout.ChunksFor(int64(size), chunk, stripes) >= math.MaxUint32:
-		return refuse.As(refuse.Invalid, "a volume of %s needs too many chunks of %s: choose larger chunks", refuse.Bytes(size), refuse.Bytes(uint64(chunk)))
+		return refuse.New(refuse.Invalid, "a volume of %s needs too many chunks of %s: choose larger chunks", refuse.FormatBytes(size), refuse.FormatBytes(uint64(chunk)))
 	}
 	return nil
 }
 
-// Room is a copyset that can take data of new volumes.
-type Room struct {
+// Candidate is a copyset that can take data of new volumes.
+type Candidate struct {
 	ID layout.CopysetID
 	// Free is the free space on the fullest chunkserver with a peer, in bytes.
 	Free uint64
@@ -83,15 +83,15 @@ type Room struct {
 	Live bool
 }
 
-// Place chooses copysets of a pool for a range of chunks, each once. It takes copysets with a quorum and room by
+// PlaceChunks chooses copysets of a pool for a range of chunks, each once. It takes copysets with a quorum and room by
 // chance, in proportion to their room. Copysets without a quorum are chosen only if all lack one.
-func Place(pool string, rooms []Room, known bool, chunks uint32) ([]layout.CopysetID, error) {
+func PlaceChunks(pool string, rooms []Candidate, known bool, chunks uint32) ([]layout.CopysetID, error) {
 	switch {
 	case !known:
-		return nil, refuse.As(refuse.NotFound, "there is no pool %q: a pool comes into being with its first chunkserver (see ashlar "+
+		return nil, refuse.New(refuse.NotFound, "there is no pool %q: a pool comes into being with its first chunkserver (see ashlar "+
 			"chunkserver list)", pool)
 	case len(rooms) == 0:
-		return nil, refuse.As(refuse.State, "pool %q has no copysets yet: they are made when chunkservers of enough different zones "+
+		return nil, refuse.New(refuse.Precondition, "pool %q has no copysets yet: they are made when chunkservers of enough different zones "+
 			"have registered (see ashlar cluster status)", pool)
 	}
 	type choice struct {
@@ -111,11 +111,11 @@ func Place(pool string, rooms []Room, known bool, chunks uint32) ([]layout.Copys
 		}
 	}
 	if len(choices) == 0 {
-		return nil, refuse.As(refuse.Exhausted, "no copyset of pool %q has room: delete data, make room on the disks of its "+
+		return nil, refuse.New(refuse.Exhausted, "no copyset of pool %q has room: delete data, make room on the disks of its "+
 			"chunkservers (see ashlar chunkserver list), or add chunkservers", pool)
 	}
 	slices.SortFunc(choices, func(a, b choice) int { return cmp.Compare(b.weight, a.weight) })
-	choices = choices[:min(len(choices), copysetsMax, int(chunks))]
+	choices = choices[:min(len(choices), rangeCopysetsMax, int(chunks))]
 	list := make([]layout.CopysetID, 0, len(choices))
 	for _, c := range choices {
 		list = append(list, c.id)

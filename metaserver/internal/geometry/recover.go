@@ -7,16 +7,16 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
-// Stored says that a copyset has data of a chunk.
-type Stored struct {
+// StoredChunk says that a copyset has data of a chunk.
+type StoredChunk struct {
 	Chunk   uint32
 	Copyset layout.CopysetID
 }
 
-// Recover returns the placement that puts each stored chunk where its data is. m is the placement of restored metadata, and
+// RecoverMap returns the placement that puts each stored chunk where its data is. m is the placement of restored metadata, and
 // stored has each chunk once, ascending. Ranges that fit stay as they are. A chunk without data keeps its copyset if its range
 // allows that, and otherwise goes to one of spare, which is not empty. The result also lists each copyset of keep.
-func Recover(m *layout.Map, stored []Stored, keep, spare []layout.CopysetID) (out []layout.Range) {
+func RecoverMap(m *layout.Map, stored []StoredChunk, keep, spare []layout.CopysetID) (out []layout.Range) {
 	vacant := func(chunk uint32) layout.CopysetID {
 		if c, ok := m.Copyset(chunk); ok {
 			return c
@@ -27,7 +27,7 @@ func Recover(m *layout.Map, stored []Stored, keep, spare []layout.CopysetID) (ou
 	for _, r := range m.Ranges {
 		end = r.First + r.Chunks
 		n := countBelow(stored, end)
-		if slices.ContainsFunc(stored[:n], func(s Stored) bool { return vacant(s.Chunk) != s.Copyset }) {
+		if slices.ContainsFunc(stored[:n], func(s StoredChunk) bool { return vacant(s.Chunk) != s.Copyset }) {
 			out = append(out, cover(r.First, end, m.StripeCount, stored[:n], vacant)...)
 		} else {
 			out = append(out, r)
@@ -48,17 +48,17 @@ func Recover(m *layout.Map, stored []Stored, keep, spare []layout.CopysetID) (ou
 }
 
 // countBelow returns the number of stored chunks below end.
-func countBelow(stored []Stored, end uint32) int {
-	n, _ := slices.BinarySearchFunc(stored, end, func(s Stored, end uint32) int { return cmp.Compare(s.Chunk, end) })
+func countBelow(stored []StoredChunk, end uint32) int {
+	n, _ := slices.BinarySearchFunc(stored, end, func(s StoredChunk, end uint32) int { return cmp.Compare(s.Chunk, end) })
 	return n
 }
 
 // cover returns ranges of whole stripes from first to end. A range repeats its list of copysets, so each one takes the length
 // of list that explains the most chunks. That needs no more ranges than the lost placement had.
-func cover(first, end, stripeCount uint32, stored []Stored, vacant func(uint32) layout.CopysetID) (out []layout.Range) {
+func cover(first, end, stripeCount uint32, stored []StoredChunk, vacant func(uint32) layout.CopysetID) (out []layout.Range) {
 	for first < end {
 		best := layout.Range{First: first}
-		for n := min(copysetsMax, end-first); n > 0 && best.Chunks < end-first; n-- {
+		for n := min(rangeCopysetsMax, end-first); n > 0 && best.Chunks < end-first; n-- {
 			list, chunks := make([]layout.CopysetID, n), end-first
 			for _, s := range stored {
 				slot := &list[(s.Chunk-first)%n]

@@ -16,7 +16,7 @@ func grown(rnd *rand.Rand, m layout.Map, resizes int) *layout.Map {
 		if n := len(m.Ranges); n > 0 {
 			r.First = m.Ranges[n-1].First + m.Ranges[n-1].Chunks
 		}
-		for _, c := range rnd.Perm(300)[:min(1+rnd.IntN(copysetsMax), int(r.Chunks))] {
+		for _, c := range rnd.Perm(300)[:min(1+rnd.IntN(rangeCopysetsMax), int(r.Chunks))] {
 			r.Copysets = append(r.Copysets, layout.CopysetID(1+c))
 		}
 		m.Ranges = append(m.Ranges, r)
@@ -30,18 +30,18 @@ func TestRecover(t *testing.T) {
 		rnd := rand.New(rand.NewPCG(seed, 0))
 		common := grown(rnd, layout.Map{Volume: 1, Size: 512, ChunkSize: 64 << 10, StripeUnit: 4096, StripeCount: uint32(1 + rnd.IntN(5))}, 1)
 		backup, lost := grown(rnd, *common, rnd.IntN(3)), grown(rnd, *common, rnd.IntN(4))
-		var stored []Stored
+		var stored []StoredChunk
 		for chunk, share := uint32(0), 1+rnd.IntN(50); ; chunk++ {
 			c, ok := lost.Copyset(chunk)
 			if !ok {
 				break
 			}
 			if rnd.IntN(share) == 0 {
-				stored = append(stored, Stored{chunk, c})
+				stored = append(stored, StoredChunk{chunk, c})
 			}
 		}
 		got := *backup
-		got.Ranges = Recover(backup, stored, []layout.CopysetID{999}, []layout.CopysetID{1, 2, 3})
+		got.Ranges = RecoverMap(backup, stored, []layout.CopysetID{999}, []layout.CopysetID{1, 2, 3})
 		if err := got.Validate(); err != nil || !slices.Contains(got.Copysets(), 999) || len(got.Ranges) > len(backup.Ranges)+len(lost.Ranges)+1 {
 			t.Fatalf("seed %d: %d ranges of %d and %d: %v", seed, len(got.Ranges), len(backup.Ranges), len(lost.Ranges), err)
 		}

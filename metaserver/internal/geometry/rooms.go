@@ -2,8 +2,8 @@ package geometry
 
 import "github.com/ashlar-storage/ashlar/metaserver/internal/schedule"
 
-// Rooms returns the copysets of a pool, by id, and whether the pool has any chunkserver.
-func Rooms(cl *schedule.Cluster, pool string) (rooms []Room, known bool) {
+// Candidates returns the copysets of a pool, by id, and whether the pool has any chunkserver.
+func Candidates(cl *schedule.Cluster, pool string) (rooms []Candidate, known bool) {
 	for _, s := range cl.Servers {
 		known = known || s.Pool == pool
 	}
@@ -11,7 +11,7 @@ func Rooms(cl *schedule.Cluster, pool string) (rooms []Room, known bool) {
 		if st.Record.Pool != pool {
 			continue
 		}
-		r := Room{ID: st.Record.ID, Free: 1<<64 - 1, Live: st.Quorum(cl)}
+		r := Candidate{ID: st.Record.ID, Free: 1<<64 - 1, Live: st.Quorum(cl)}
 		for _, p := range st.Record.Peers {
 			if s := cl.Servers[p.Chunkserver]; s != nil && s.Capacity > 0 {
 				r.Free = min(r.Free, s.Capacity-min(s.Used, s.Capacity))

@@ -13,11 +13,11 @@ import (
 // chapNameMax bounds the name of a CHAP user, in bytes.
 const chapNameMax = 255
 
-// Any is the name of an access entry for every initiator.
-const Any = "*"
+// AnyInitiator is the name of an access entry for every initiator.
+const AnyInitiator = "*"
 
-// Sealed is an entry of a target's access list, with its secrets sealed.
-type Sealed struct {
+// SealedGrant is an entry of a target's access list, with its secrets sealed.
+type SealedGrant struct {
 	Name         string `json:"name"`
 	ChapUser     string `json:"chap_user,omitempty"`
 	MutualUser   string `json:"mutual_user,omitempty"`
@@ -27,8 +27,8 @@ type Sealed struct {
 	ChapOldSecret []byte `json:"chap_old_secret,omitempty"`
 }
 
-// Clear is an access entry with its secrets in the clear.
-type Clear struct {
+// Grant is an access entry with its secrets in the clear.
+type Grant struct {
 	Name                     string
 	ChapUser, ChapSecret     string
 	MutualUser, MutualSecret string
@@ -41,11 +41,11 @@ type Clear struct {
 }
 
 // Check checks g and folds its name.
-func (g *Clear) Check() error {
-	if g.Name != Any && strings.Contains(g.Name, "*") {
-		return refuse.As(refuse.Invalid, "%q is a pattern, and an entry is for one initiator: allow each by its name, or * for all", g.Name)
+func (g *Grant) Check() error {
+	if g.Name != AnyInitiator && strings.Contains(g.Name, "*") {
+		return refuse.New(refuse.Invalid, "%q is a pattern, and an entry is for one initiator: allow each by its name, or * for all", g.Name)
 	}
-	if g.Name != Any {
+	if g.Name != AnyInitiator {
 		low, err := names.Initiator(g.Name)
 		if err != nil {
 			return err
@@ -54,19 +54,19 @@ func (g *Clear) Check() error {
 	}
 	switch {
 	case len(g.ChapUser) > chapNameMax || len(g.MutualUser) > chapNameMax:
-		return refuse.As(refuse.Invalid, "a CHAP user's name has at most %d bytes", chapNameMax)
+		return refuse.New(refuse.Invalid, "a CHAP user's name has at most %d bytes", chapNameMax)
 	case (g.ChapUser == "") != (g.ChapSecret == ""):
-		return refuse.As(refuse.Invalid, "CHAP needs both a user and a secret")
+		return refuse.New(refuse.Invalid, "CHAP needs both a user and a secret")
 	case (g.MutualUser == "") != (g.MutualSecret == ""):
-		return refuse.As(refuse.Invalid, "mutual CHAP needs both a user and a secret")
+		return refuse.New(refuse.Invalid, "mutual CHAP needs both a user and a secret")
 	case g.MutualUser != "" && g.ChapUser == "":
-		return refuse.As(refuse.Invalid, "mutual CHAP comes on top of CHAP: give a user and a secret for the initiator too")
+		return refuse.New(refuse.Invalid, "mutual CHAP comes on top of CHAP: give a user and a secret for the initiator too")
 	case g.ChapOldSecret != "" && g.ChapSecret == "":
-		return refuse.As(refuse.Invalid, "an old CHAP secret is valid beside a new one: give a user and a secret too")
+		return refuse.New(refuse.Invalid, "an old CHAP secret is valid beside a new one: give a user and a secret too")
 	case g.ChapOldSecret != "" && g.ChapOldSecret == g.ChapSecret:
-		return refuse.As(refuse.Invalid, "the CHAP secret and the old one are the same: leave the old one out")
+		return refuse.New(refuse.Invalid, "the CHAP secret and the old one are the same: leave the old one out")
 	case g.MutualSecret != "" && (g.ChapSecret == g.MutualSecret || g.ChapOldSecret == g.MutualSecret):
-		return refuse.As(refuse.Invalid, "the CHAP secret and the mutual secret are the same: RFC 7143 section 12.1.3 asks for different ones")
+		return refuse.New(refuse.Invalid, "the CHAP secret and the mutual secret are the same: RFC 7143 section 12.1.3 asks for different ones")
 	}
 	for _, s := range []string{g.ChapSecret, g.ChapOldSecret, g.MutualSecret} {
 		if err := seal.Check(s, g.LongSecrets); err != nil {
@@ -76,27 +76,27 @@ func (g *Clear) Check() error {
 	return cmp.Or(names.Printable("the CHAP user", g.ChapUser), names.Printable("the mutual CHAP user", g.MutualUser))
 }
 
-// Secrets seals and opens the CHAP secrets of access entries.
-type Secrets struct {
+// GrantSealer seals and opens the CHAP secrets of access entries.
+type GrantSealer struct {
 	Sealer *seal.Sealer // nil: there is no key
 }
 
 // Seal returns an access entry of the target iqn, with its secrets sealed.
-func (s Secrets) Seal(iqn string, g *Clear) Sealed {
+func (s GrantSealer) Seal(iqn string, g *Grant) SealedGrant {
 	sealed := func(secret string, which seal.Which) []byte {
 		if secret == "" {
 			return nil
 		}
 		return s.Sealer.Seal(secret, seal.Place(iqn, g.Name, which))
 	}
-	return Sealed{
+	return SealedGrant{
 		Name: g.Name, ChapUser: g.ChapUser, MutualUser: g.MutualUser, ChapSecret: sealed(g.ChapSecret, seal.Chap),
 		MutualSecret: sealed(g.MutualSecret, seal.Mutual), ChapOldSecret: sealed(g.ChapOldSecret, seal.ChapOld),
 	}
 }
 
 // Is tells whether a sealed secret of an entry, which may be nil, equals secret. There must be a sealer.
-func (s Secrets) Is(secret, iqn string, o *Sealed, sealed []byte, which seal.Which) bool {
+func (s GrantSealer) Is(secret, iqn string, o *SealedGrant, sealed []byte, which seal.Which) bool {
 	if sealed == nil {
 		return false
 	}
@@ -105,8 +105,8 @@ func (s Secrets) Is(secret, iqn string, o *Sealed, sealed []byte, which seal.Whi
 }
 
 // Open returns an access entry with its secrets in the clear.
-func (s Secrets) Open(iqn string, g Sealed) (Clear, error) {
-	out := Clear{Name: g.Name, ChapUser: g.ChapUser, MutualUser: g.MutualUser}
+func (s GrantSealer) Open(iqn string, g SealedGrant) (Grant, error) {
+	out := Grant{Name: g.Name, ChapUser: g.ChapUser, MutualUser: g.MutualUser}
 	for _, x := range []struct {
 		sealed []byte
 		which  seal.Which
@@ -120,11 +120,11 @@ func (s Secrets) Open(iqn string, g Sealed) (Clear, error) {
 			continue
 		}
 		if s.Sealer == nil {
-			return Clear{}, seal.ErrKey
+			return Grant{}, seal.ErrKey
 		}
 		secret, err := s.Sealer.Open(x.sealed, seal.Place(iqn, g.Name, x.which))
 		if err != nil {
-			return Clear{}, err
+			return Grant{}, err
 		}
 		*x.to = secret
 	}

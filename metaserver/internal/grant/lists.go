@@ -8,12 +8,12 @@ import (
 	"github.com/ashlar-storage/ashlar/metaserver/internal/seal"
 )
 
-// Lists are the access lists of all targets, by the name of the target.
-type Lists = iter.Seq2[string, []Sealed]
+// GrantLists are the access lists of all targets, by the name of the target.
+type GrantLists = iter.Seq2[string, []SealedGrant]
 
-// Differ refuses a secret that serves both initiators and targets as proof: an initiator that knows it could
+// CheckDistinct refuses a secret that serves both initiators and targets as proof: an initiator that knows it could
 // answer for the target (RFC 7143 section 12.1.3).
-func (s Secrets) Differ(g *Clear, lists Lists) error {
+func (s GrantSealer) CheckDistinct(g *Grant, lists GrantLists) error {
 	if s.Sealer == nil || g.ChapSecret == "" {
 		return nil
 	}
@@ -21,10 +21,10 @@ func (s Secrets) Differ(g *Clear, lists Lists) error {
 		for _, o := range list {
 			is := func(secret string, sealed []byte, which seal.Which) bool { return s.Is(secret, iqn, &o, sealed, which) }
 			if m := g.MutualSecret; m != "" && (is(m, o.ChapSecret, seal.Chap) || is(m, o.ChapOldSecret, seal.ChapOld)) {
-				return refuse.As(refuse.Invalid, "the mutual secret is the secret of initiator %s of %s: choose another one", o.Name, iqn)
+				return refuse.New(refuse.Invalid, "the mutual secret is the secret of initiator %s of %s: choose another one", o.Name, iqn)
 			}
 			if is(g.ChapSecret, o.MutualSecret, seal.Mutual) || is(g.ChapOldSecret, o.MutualSecret, seal.Mutual) {
-				return refuse.As(refuse.Invalid, "the CHAP secret is the mutual secret of initiator %s of %s: choose another one", o.Name, iqn)
+				return refuse.New(refuse.Invalid, "the CHAP secret is the mutual secret of initiator %s of %s: choose another one", o.Name, iqn)
 			}
 		}
 	}
@@ -32,7 +32,7 @@ func (s Secrets) Differ(g *Clear, lists Lists) error {
 }
 
 // Lost tells whether the lists have secrets, and all of them are sealed with another key than the present one.
-func (s Secrets) Lost(lists Lists) bool {
+func (s GrantSealer) Lost(lists GrantLists) bool {
 	lost := false
 	for iqn, list := range lists {
 		for _, g := range list {

@@ -12,15 +12,15 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
-// Table holds the records of this package; see keys.
-const Table = "history"
+// HistoryTable holds the records of this package; see keys.
+const HistoryTable = "history"
 
 // The keys in Table. A term has termPrefix and its number.
 const (
 	termPrefix = "term-"
 	numbersKey = "numbers"
-	// UnsettledKey is the key of an Unsettled.
-	UnsettledKey = "unsettled"
+	// RecoveryKey is the key of an Unsettled.
+	RecoveryKey = "unsettled"
 )
 
 const (
@@ -32,13 +32,13 @@ const (
 	// that never uses the numbers of a later term. That holds even for a lost history of which no node has seen a
 	// mark. The range lasts for 50 years and 250,000 terms.
 	ticks, termTicks = 16, 1 << 15
-	// quarrelMax bounds how often records may be found to be old within quarrelTime. Beyond that another etcd is in
+	// recoveriesMax bounds how often records may be found to be old within recoveriesWindow. Beyond that another etcd is in
 	// use at the same time.
-	quarrelMax, quarrelTime = 8, 10 * time.Minute
+	recoveriesMax, recoveriesWindow = 8, 10 * time.Minute
 )
 
-// begin is the zero of Least's clock.
-var begin = time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
+// epochZero is the zero of Least's clock.
+var epochZero = time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
 
 // termRecord is the record of one term.
 type termRecord struct {
@@ -55,12 +55,12 @@ type numbersRecord struct {
 	Least uint64 `json:"least"`
 	// Since is the first term after the last restore that was found. Marks of earlier terms tell nothing new.
 	Since uint64 `json:"since,omitempty"`
-	// SettledUnixMs are the times at which records were last found to be old, at most quarrelMax.
-	SettledUnixMs []int64 `json:"settled_unix_ms,omitempty"`
+	// RecoveredUnixMs are the times at which records were last found to be old, at most recoveriesMax.
+	RecoveredUnixMs []int64 `json:"settled_unix_ms,omitempty"`
 }
 
-// Unsettled says that the records may be older than the cluster. The next term settles.
-type Unsettled struct {
+// PendingRecovery says that the records may be older than the cluster. The next term settles.
+type PendingRecovery struct {
 	Cause string `json:"cause"`
 	// Revision and Term are the highest ones that a node has seen, as far as is known.
 	Revision int64  `json:"revision,omitempty"`
@@ -69,18 +69,18 @@ type Unsettled struct {
 	Raised bool `json:"raised,omitempty"`
 }
 
-// QuarrelError says that records were found to be old too often.
-type QuarrelError struct{}
+// SplitBrainError says that records were found to be old too often.
+type SplitBrainError struct{}
 
-func (*QuarrelError) Error() string {
+func (*SplitBrainError) Error() string {
 	return fmt.Sprintf("the records in etcd were found to be older than the cluster %d times within %v: two etcds seem to be in use for this cluster. "+
-		"Correct the etcd setting of the metaservers, and stop the etcd that is not to be used", quarrelMax, quarrelTime)
+		"Correct the etcd setting of the metaservers, and stop the etcd that is not to be used", recoveriesMax, recoveriesWindow)
 }
 
-// LostError ends a term: the records are older than the cluster.
-type LostError struct{ Cause string }
+// StaleError ends a term: the records are older than the cluster.
+type StaleError struct{ Cause string }
 
-func (e *LostError) Error() string {
+func (e *StaleError) Error() string {
 	return "the records in etcd are older than the cluster, as after a restore: " + e.Cause
 }
 
@@ -93,12 +93,12 @@ type History struct {
 	terms   map[uint64]termRecord
 	own     termRecord
 	numbers numbersRecord
-	// unsettled is nil when the records are as new as the cluster, as far as is known.
-	unsettled *Unsettled
+	// recovery is nil when the records are as new as the cluster, as far as is known.
+	recovery *PendingRecovery
 }
 
-// Open begins a term. It has to be the first write of the term.
-func Open(ctx context.Context, s *metastore.Store, now func() time.Time) (*History, error) {
+// OpenHistory begins a term. It has to be the first write of the term.
+func OpenHistory(ctx context.Context, s *metastore.Store, now func() time.Time) (*History, error) {
 	h := &History{store: s, now: now, terms: map[uint64]termRecord{}}
 	if err := h.load(ctx); err != nil {
 		return nil, err
@@ -112,20 +112,20 @@ func Open(ctx context.Context, s *metastore.Store, now func() time.Time) (*Histo
 	}
 	h.own.Number++
 	var b metastore.Batch
-	if h.unsettled != nil && !h.unsettled.Raised {
+	if h.recovery != nil && !h.recovery.Raised {
 		if err := h.raise(); err != nil {
 			return nil, err
 		}
-		h.unsettled.Raised = true
-		b.Put(Table, UnsettledKey, h.unsettled)
+		h.recovery.Raised = true
+		b.Put(HistoryTable, RecoveryKey, h.recovery)
 	}
-	h.numbers.Least = max(h.numbers.Least+ticks, uint64(max(now().Sub(begin), 0)/(time.Second/ticks))+h.own.Number*termTicks)
-	b.Put(Table, termKey(h.own.Number), h.own)
-	b.Put(Table, numbersKey, h.numbers)
+	h.numbers.Least = max(h.numbers.Least+ticks, uint64(max(now().Sub(epochZero), 0)/(time.Second/ticks))+h.own.Number*termTicks)
+	b.Put(HistoryTable, termKey(h.own.Number), h.own)
+	b.Put(HistoryTable, numbersKey, h.numbers)
 	for n := range h.terms {
 		if n+termsMax <= h.own.Number && b.Len() < metastore.BatchMax {
 			delete(h.terms, n)
-			b.Delete(Table, termKey(n))
+			b.Delete(HistoryTable, termKey(n))
 		}
 	}
 	h.terms[h.own.Number] = h.own
@@ -133,13 +133,13 @@ func Open(ctx context.Context, s *metastore.Store, now func() time.Time) (*Histo
 }
 
 func (h *History) load(ctx context.Context) error {
-	return h.store.Load(ctx, Table, func(key string, rec []byte) error {
+	return h.store.Load(ctx, HistoryTable, func(key string, rec []byte) error {
 		switch {
 		case key == numbersKey:
 			return metastore.Decode(rec, &h.numbers)
-		case key == UnsettledKey:
-			h.unsettled = &Unsettled{}
-			return metastore.Decode(rec, h.unsettled)
+		case key == RecoveryKey:
+			h.recovery = &PendingRecovery{}
+			return metastore.Decode(rec, h.recovery)
 		case strings.HasPrefix(key, termPrefix):
 			var t termRecord
 			if err := metastore.Decode(rec, &t); err != nil {
@@ -155,18 +155,18 @@ func (h *History) load(ctx context.Context) error {
 func (h *History) raise() error {
 	now := h.now()
 	var recent []int64
-	for _, at := range h.numbers.SettledUnixMs {
-		if d := now.Sub(time.UnixMilli(at)); d >= 0 && d < quarrelTime {
+	for _, at := range h.numbers.RecoveredUnixMs {
+		if d := now.Sub(time.UnixMilli(at)); d >= 0 && d < recoveriesWindow {
 			recent = append(recent, at)
 		}
 	}
-	if len(recent) >= quarrelMax {
-		return &QuarrelError{}
+	if len(recent) >= recoveriesMax {
+		return &SplitBrainError{}
 	}
-	h.numbers.SettledUnixMs = append(recent, now.UnixMilli())
-	h.own.Number = max(h.own.Number, h.unsettled.Term+1)
+	h.numbers.RecoveredUnixMs = append(recent, now.UnixMilli())
+	h.own.Number = max(h.own.Number, h.recovery.Term+1)
 	h.numbers.Since = h.own.Number
-	h.numbers.Base = max(h.numbers.Base, h.unsettled.Revision-h.store.Revision()) + revisionStep
+	h.numbers.Base = max(h.numbers.Base, h.recovery.Revision-h.store.Revision()) + revisionStep
 	return nil
 }
 
@@ -178,8 +178,8 @@ func (h *History) Number() uint64 { return h.own.Number }
 // Revision returns the election revision as nodes compare it. It rises with each term, also over a restore of etcd.
 func (h *History) Revision() int64 { return h.store.Revision() + h.numbers.Base }
 
-// Least returns the lowest number that an epoch of this term may have.
-func (h *History) Least() uint64 { return h.numbers.Least }
+// LeastEpoch returns the lowest number that an epoch of this term may have.
+func (h *History) LeastEpoch() uint64 { return h.numbers.Least }
 
 // Above returns a number above all that were given before this term, in any history, as far as nodes have told of it.
 // It bounds only numbers that rise to it when the parts settle.
@@ -188,21 +188,21 @@ func (h *History) Above() uint64 { return h.own.Number << layout.EraShift }
 // Restored tells whether the records were ever found to be older than the cluster.
 func (h *History) Restored() bool { return h.numbers.Since > 0 }
 
-// Unsettled returns the reason why the parts have to settle, empty if they need not.
-func (h *History) Unsettled() string {
-	if h.unsettled == nil {
+// RecoveryCause returns the reason why the parts have to settle, empty if they need not.
+func (h *History) RecoveryCause() string {
+	if h.recovery == nil {
 		return ""
 	}
-	return h.unsettled.Cause
+	return h.recovery.Cause
 }
 
 // SetCluster sets the id of the cluster. It is called once, before marks are given and heard.
 func (h *History) SetCluster(id [16]byte) { h.cluster = id }
 
-// Settled records that all parts have settled.
-func (h *History) Settled(ctx context.Context) error {
+// FinishRecovery records that all parts have settled.
+func (h *History) FinishRecovery(ctx context.Context) error {
 	var b metastore.Batch
-	b.Delete(Table, UnsettledKey)
+	b.Delete(HistoryTable, RecoveryKey)
 	return h.store.Commit(ctx, &b)
 }
 
@@ -221,9 +221,9 @@ func (h *History) Ours(mark []byte) bool {
 	return len(mark) == markBytes && [16]byte(mark[:16]) == h.cluster
 }
 
-// Hear checks the numbers that a node of this cluster has seen: a mark, which may be empty, and the highest revision.
-// A *LostError says that the records are older. The term is over then, and the next one settles.
-func (h *History) Hear(ctx context.Context, mark []byte, revision int64) error {
+// Check checks the numbers that a node of this cluster has seen: a mark, which may be empty, and the highest revision.
+// A *StaleError says that the records are older. The term is over then, and the next one settles.
+func (h *History) Check(ctx context.Context, mark []byte, revision int64) error {
 	cause, term := h.judge(mark)
 	if revision > h.Revision() {
 		cause = fmt.Sprintf("election revision %d was seen, this one has %d", revision, h.Revision())
@@ -231,26 +231,26 @@ func (h *History) Hear(ctx context.Context, mark []byte, revision int64) error {
 	if cause == "" {
 		return nil
 	}
-	return h.lost(ctx, Unsettled{Cause: cause, Revision: revision, Term: term})
+	return h.lost(ctx, PendingRecovery{Cause: cause, Revision: revision, Term: term})
 }
 
-// Refused checks an access generation that a copyset has seen. One above the generation on record shows that the
+// CheckAccess checks an access generation that a copyset has seen. One above the generation on record shows that the
 // records are old, because a generation is stored before copysets are told.
-func (h *History) Refused(ctx context.Context, v layout.VolumeID, seen, recorded layout.AccessGeneration) error {
+func (h *History) CheckAccess(ctx context.Context, v layout.VolumeID, seen, recorded layout.AccessGeneration) error {
 	if seen <= recorded {
 		return nil
 	}
-	return h.lost(ctx, Unsettled{Cause: fmt.Sprintf("access generation %d of volume %d was seen, the one on record is %d", seen, v, recorded)})
+	return h.lost(ctx, PendingRecovery{Cause: fmt.Sprintf("access generation %d of volume %d was seen, the one on record is %d", seen, v, recorded)})
 }
 
-// lost makes the next term settle, and returns a *LostError.
-func (h *History) lost(ctx context.Context, u Unsettled) error {
+// lost makes the next term settle, and returns a *StaleError.
+func (h *History) lost(ctx context.Context, u PendingRecovery) error {
 	var b metastore.Batch
-	b.Put(Table, UnsettledKey, u)
+	b.Put(HistoryTable, RecoveryKey, u)
 	if err := h.store.Commit(ctx, &b); err != nil {
 		return err // ErrFenced: another metaserver was elected, and the records are its own
 	}
-	return &LostError{Cause: u.Cause}
+	return &StaleError{Cause: u.Cause}
 }
 
 // judge returns the reason why a mark does not fit the records, and its term. The reason is empty if the mark fits or

@@ -22,8 +22,8 @@ import (
 const (
 	// gapMax is the longest time between two reports that count as without a gap.
 	gapMax = 2500 * time.Millisecond
-	// reportLife is the time for which a daemon's last report counts.
-	reportLife = 5 * time.Second
+	// linkReportTTL is the time for which a daemon's last report counts.
+	linkReportTTL = 5 * time.Second
 	// brokenFor is the time of rule 1, and behindFor that of rule 3.
 	brokenFor, behindFor = 4 * time.Second, 4 * time.Second
 	// signsFor is the time of rule 2. A daemon may hang a second after its heartbeat, and others notice that 2 s later. So
@@ -39,19 +39,19 @@ type Daemon struct {
 	Gateway     uint64
 }
 
-// Broken is a stream without signs of life.
-type Broken struct {
+// BrokenLink is a stream without signs of life.
+type BrokenLink struct {
 	To    layout.ChunkserverID
 	For   time.Duration
 	Cause string
 }
 
-// Report is the part of a heartbeat about links. It is empty for a daemon of a release that tells none.
-type Report struct {
+// LinkReport is the part of a heartbeat about links. It is empty for a daemon of a release that tells none.
+type LinkReport struct {
 	// Run names the process of a chunkserver.
 	Run     uint64
 	Reached []layout.ChunkserverID
-	Broken  []Broken
+	Broken  []BrokenLink
 	// Metaservers is the list in the daemon's configuration.
 	Metaservers []string
 }
@@ -66,8 +66,8 @@ func (s *span) extend(now time.Time) {
 	s.to = now
 }
 
-// common returns the length of the time that lies in all spans.
-func common(first span, others ...span) time.Duration {
+// overlap returns the length of the time that lies in all spans.
+func overlap(first span, others ...span) time.Duration {
 	for _, s := range others {
 		if s.from.After(first.from) {
 			first.from = s.from
@@ -79,43 +79,43 @@ func common(first span, others ...span) time.Duration {
 	return first.to.Sub(first.from)
 }
 
-// daemon is the knowledge about one daemon.
-type daemon struct {
+// daemonLinks is the knowledge about one daemon.
+type daemonLinks struct {
 	run    uint64
-	broken []Broken
+	broken []BrokenLink
 	list   []string
 	// beats is the time of its heartbeats, and signs that of the signs of life which others have had from it.
 	beats, signs span
 }
 
-// Table has the last report of each daemon. The zero value has none. It is safe for use by several goroutines.
-type Table struct {
+// Links has the last report of each daemon. The zero value has none. It is safe for use by several goroutines.
+type Links struct {
 	mu      sync.Mutex
-	daemons map[Daemon]*daemon
+	daemons map[Daemon]*daemonLinks
 	commits map[layout.CopysetID]*commits
-	plan    plan
+	plan    linkPlan
 }
 
-func (t *Table) of(d Daemon) *daemon {
+func (t *Links) of(d Daemon) *daemonLinks {
 	if t.daemons == nil {
-		t.daemons = map[Daemon]*daemon{}
+		t.daemons = map[Daemon]*daemonLinks{}
 	}
 	if t.daemons[d] == nil {
-		t.daemons[d] = &daemon{}
+		t.daemons[d] = &daemonLinks{}
 	}
 	return t.daemons[d]
 }
 
 // beats returns the time of a chunkserver's heartbeats, the zero span without any.
-func (t *Table) beats(id layout.ChunkserverID) span {
+func (t *Links) beats(id layout.ChunkserverID) span {
 	if d := t.daemons[Daemon{Chunkserver: id}]; d != nil {
 		return d.beats
 	}
 	return span{}
 }
 
-// Hear takes the report of a heartbeat, and keeps its lists.
-func (t *Table) Hear(from Daemon, r Report, now time.Time) {
+// Report takes the report of a heartbeat, and keeps its lists.
+func (t *Links) Report(from Daemon, r LinkReport, now time.Time) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	d := t.of(from)
@@ -129,8 +129,8 @@ func (t *Table) Hear(from Daemon, r Report, now time.Time) {
 	}
 }
 
-// Answered notes that a chunkserver without heartbeats has answered the metaserver's question.
-func (t *Table) Answered(id layout.ChunkserverID, metaservers []string, now time.Time) {
+// Responded notes that a chunkserver without heartbeats has answered the metaserver's question.
+func (t *Links) Responded(id layout.ChunkserverID, metaservers []string, now time.Time) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	d := t.of(Daemon{Chunkserver: id})
@@ -138,8 +138,8 @@ func (t *Table) Answered(id layout.ChunkserverID, metaservers []string, now time
 	d.list = metaservers
 }
 
-func (t *Table) forget(now time.Time) {
-	maps.DeleteFunc(t.daemons, func(_ Daemon, d *daemon) bool {
+func (t *Links) forget(now time.Time) {
+	maps.DeleteFunc(t.daemons, func(_ Daemon, d *daemonLinks) bool {
 		return now.Sub(d.beats.to) > forgetAfter && now.Sub(d.signs.to) > forgetAfter
 	})
 }

@@ -10,25 +10,25 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
-// servers is a set of chunkservers.
-type servers = map[layout.ChunkserverID]bool
+// serverSet is a set of chunkservers.
+type serverSet = map[layout.ChunkserverID]bool
 
-// plan is the result of rule 4. Its maps are replaced whole.
-type plan struct {
-	shunned servers
+// linkPlan is the result of rule 4. Its maps are replaced whole.
+type linkPlan struct {
+	avoided serverSet
 	cutOff  map[uint64]bool
 }
 
-// Look is called about once a second. It returns whether hosts have to hear of other states of gateways.
-func (t *Table) Look(c *schedule.Cluster, now time.Time) (changed bool) {
+// Check is called about once a second. It returns whether hosts have to hear of other states of gateways.
+func (t *Links) Check(c *schedule.Cluster, now time.Time) (changed bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.forget(now)
 	t.sample(c)
-	misses := map[uint64]servers{} // by gateway
+	misses := map[uint64]serverSet{} // by gateway
 	for name, d := range t.daemons {
-		if name.Gateway != 0 && now.Sub(d.beats.to) <= reportLife {
-			misses[name.Gateway] = servers{}
+		if name.Gateway != 0 && now.Sub(d.beats.to) <= linkReportTTL {
+			misses[name.Gateway] = serverSet{}
 		}
 	}
 	for _, p := range t.pairs(c, now) {
@@ -37,28 +37,28 @@ func (t *Table) Look(c *schedule.Cluster, now time.Time) (changed bool) {
 		}
 	}
 	before := t.plan.cutOff
-	t.plan = decide(c, misses)
+	t.plan = planLinks(c, misses)
 	return !maps.Equal(before, t.plan.cutOff)
 }
 
-// Shunned tells whether no copyset should be led on a chunkserver.
-func (t *Table) Shunned(id layout.ChunkserverID) bool {
+// Avoided tells whether no copyset should be led on a chunkserver.
+func (t *Links) Avoided(id layout.ChunkserverID) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return t.plan.shunned[id]
+	return t.plan.avoided[id]
 }
 
-// decide applies rule 4. Gateways that miss fewer chunkservers come first. If all gateways are cut off, hosts keep their
+// planLinks applies rule 4. Gateways that miss fewer chunkservers come first. If all gateways are cut off, hosts keep their
 // paths, because each path serves a part of the data.
-func decide(c *schedule.Cluster, misses map[uint64]servers) plan {
-	p := plan{shunned: servers{}, cutOff: map[uint64]bool{}}
+func planLinks(c *schedule.Cluster, misses map[uint64]serverSet) linkPlan {
+	p := linkPlan{avoided: serverSet{}, cutOff: map[uint64]bool{}}
 	order := func(a, b uint64) int { return cmp.Or(cmp.Compare(len(misses[a]), len(misses[b])), cmp.Compare(a, b)) }
 	served := false
 	for _, g := range slices.SortedFunc(maps.Keys(misses), order) {
-		both := maps.Clone(p.shunned)
+		both := maps.Clone(p.avoided)
 		maps.Copy(both, misses[g])
-		if len(both) == len(p.shunned) || !slices.ContainsFunc(c.Copysets, func(s *schedule.State) bool { return leaderless(s, both) }) {
-			p.shunned, served = both, true
+		if len(both) == len(p.avoided) || !slices.ContainsFunc(c.Copysets, func(s *schedule.CopysetState) bool { return leaderless(s, both) }) {
+			p.avoided, served = both, true
 		} else {
 			p.cutOff[g] = false
 		}
@@ -70,7 +70,7 @@ func decide(c *schedule.Cluster, misses map[uint64]servers) plan {
 }
 
 // leaderless tells whether a copyset has working voters, and all of them are on shunned chunkservers.
-func leaderless(s *schedule.State, shunned servers) bool {
+func leaderless(s *schedule.CopysetState, shunned serverSet) bool {
 	works := false
 	for _, p := range s.Record.Peers {
 		if r := s.Reports[p.Chunkserver]; p.Role == schedule.Voter && r != nil && r.Error == "" {

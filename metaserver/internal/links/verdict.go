@@ -9,8 +9,8 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
-// Pair is a daemon that does not reach a chunkserver, although both run.
-type Pair struct {
+// BrokenPair is a daemon that does not reach a chunkserver, although both run.
+type BrokenPair struct {
 	From  Daemon
 	To    layout.ChunkserverID
 	Cause string
@@ -23,10 +23,10 @@ type Lag struct {
 	Entries uint64
 }
 
-// Verdict is the state of the network at one moment. The caller must not change it.
-type Verdict struct {
+// NetworkState is the state of the network at one moment. The caller must not change it.
+type NetworkState struct {
 	// Pairs are ordered by To; chunkservers come before gateways.
-	Pairs  []Pair
+	Pairs  []BrokenPair
 	Silent map[layout.ChunkserverID]bool
 	Behind map[layout.CopysetID][]Lag
 	// CutOff has the gateways that do not reach some copysets. The value tells whether hosts are told to use others.
@@ -35,20 +35,20 @@ type Verdict struct {
 	Lists map[Daemon][]string
 }
 
-// Judge returns the state of the network.
-func (t *Table) Judge(c *schedule.Cluster, now time.Time) Verdict {
+// State returns the state of the network.
+func (t *Links) State(c *schedule.Cluster, now time.Time) NetworkState {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	v := Verdict{
+	v := NetworkState{
 		Pairs: t.pairs(c, now), Silent: map[layout.ChunkserverID]bool{}, Behind: map[layout.CopysetID][]Lag{},
 		CutOff: t.plan.cutOff, Lists: map[Daemon][]string{},
 	}
 	for name, d := range t.daemons {
 		s := c.Servers[name.Chunkserver]
-		if s != nil && !s.Up && now.Sub(d.signs.to) <= gapMax && common(d.signs) >= signsFor && d.signs.to.Sub(d.beats.to) > signsAfter {
+		if s != nil && !s.Up && now.Sub(d.signs.to) <= gapMax && overlap(d.signs) >= signsFor && d.signs.to.Sub(d.beats.to) > signsAfter {
 			v.Silent[s.ID] = true
 		}
-		if len(d.list) > 0 && (v.Silent[name.Chunkserver] || now.Sub(d.beats.to) <= reportLife) {
+		if len(d.list) > 0 && (v.Silent[name.Chunkserver] || now.Sub(d.beats.to) <= linkReportTTL) {
 			v.Lists[name] = d.list
 		}
 	}
@@ -65,19 +65,19 @@ func (t *Table) Judge(c *schedule.Cluster, now time.Time) Verdict {
 }
 
 // pairs applies rule 1.
-func (t *Table) pairs(c *schedule.Cluster, now time.Time) (out []Pair) {
+func (t *Links) pairs(c *schedule.Cluster, now time.Time) (out []BrokenPair) {
 	for name, d := range t.daemons {
-		if now.Sub(d.beats.to) > reportLife {
+		if now.Sub(d.beats.to) > linkReportTTL {
 			continue
 		}
 		for _, b := range d.broken {
 			dead := span{d.beats.to.Add(-b.For), d.beats.to}
-			if s := c.Servers[b.To]; s != nil && s.Up && common(dead, d.beats, t.beats(b.To)) >= brokenFor {
-				out = append(out, Pair{name, b.To, b.Cause})
+			if s := c.Servers[b.To]; s != nil && s.Up && overlap(dead, d.beats, t.beats(b.To)) >= brokenFor {
+				out = append(out, BrokenPair{name, b.To, b.Cause})
 			}
 		}
 	}
-	slices.SortFunc(out, func(a, b Pair) int {
+	slices.SortFunc(out, func(a, b BrokenPair) int {
 		return cmp.Or(cmp.Compare(a.To, b.To), cmp.Compare(a.From.Gateway, b.From.Gateway), cmp.Compare(a.From.Chunkserver, b.From.Chunkserver))
 	})
 	return out
@@ -95,7 +95,7 @@ type sample struct {
 }
 
 // sample notes the committed index of each copyset. Of the samples that are older than behindFor only the last one stays.
-func (t *Table) sample(c *schedule.Cluster) {
+func (t *Links) sample(c *schedule.Cluster) {
 	before := t.commits
 	t.commits = make(map[layout.CopysetID]*commits, len(before))
 	for _, s := range c.Copysets {
@@ -117,7 +117,7 @@ func (t *Table) sample(c *schedule.Cluster) {
 }
 
 // behind applies rule 3 to the voters whose chunkservers report them.
-func (t *Table) behind(s *schedule.State, broken map[[2]layout.ChunkserverID]bool) (out []Lag) {
+func (t *Links) behind(s *schedule.CopysetState, broken map[[2]layout.ChunkserverID]bool) (out []Lag) {
 	if s.Leader == nil {
 		return nil
 	}
@@ -132,7 +132,7 @@ func (t *Table) behind(s *schedule.State, broken map[[2]layout.ChunkserverID]boo
 			continue
 		}
 		// A follower that has died still counts as up for some seconds. It is called down then.
-		steady := common(t.beats(m.Chunkserver)) > 0 && t.beats(s.LeaderOn).to.Sub(t.beats(m.Chunkserver).to) <= gapMax
+		steady := overlap(t.beats(m.Chunkserver)) > 0 && t.beats(s.LeaderOn).to.Sub(t.beats(m.Chunkserver).to) <= gapMax
 		if m.Match < due && steady || broken[[2]layout.ChunkserverID{s.LeaderOn, m.Chunkserver}] {
 			out = append(out, Lag{m.Chunkserver, s.Leader.Commit - min(max(m.Match, s.Reports[m.Chunkserver].Commit), s.Leader.Commit)})
 		}

@@ -104,7 +104,7 @@ func startEtcd(t *testing.T, ca *authority) (address string) {
 }
 
 // put writes a record with new clients.
-func put(t *testing.T, o Options) (m *Members, err error) {
+func put(t *testing.T, o Options) (m *Client, err error) {
 	t.Helper()
 	o.Log = zap.NewNop()
 	if err := o.Check(); err != nil {
@@ -115,7 +115,7 @@ func put(t *testing.T, o Options) (m *Members, err error) {
 	return m, write(t, m)
 }
 
-func write(t *testing.T, m *Members) error {
+func write(t *testing.T, m *Client) error {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 	defer cancel()
@@ -157,7 +157,7 @@ func TestEtcdOfYourOwn(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	addUsers(t, m.Present())
+	addUsers(t, m.Current())
 	o.User, o.PasswordFile = "ashlar", text(t, "\ufeffsecret 1 \r\n")
 	m, err = put(t, o)
 	if err != nil {
@@ -186,13 +186,13 @@ func TestEtcdOfYourOwn(t *testing.T) {
 			c.change(&o)
 			m, err := put(t, o)
 			if c.want == "" {
-				if err != nil || m.Trouble() != nil {
-					t.Errorf("%v, %v", err, m.Trouble())
+				if err != nil || m.Problem() != nil {
+					t.Errorf("%v, %v", err, m.Problem())
 				}
 				return
 			}
-			if err == nil || m.Trouble() == nil || !strings.Contains(m.Trouble().Error(), c.want) {
-				t.Errorf("%v, and as the trouble: %v; want %q", err, m.Trouble(), c.want)
+			if err == nil || m.Problem() == nil || !strings.Contains(m.Problem().Error(), c.want) {
+				t.Errorf("%v, and as the trouble: %v; want %q", err, m.Problem(), c.want)
 			}
 		})
 	}
@@ -204,21 +204,21 @@ func TestEtcdOfYourOwn(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if _, err := r.Present().UserChangePassword(t.Context(), "ashlar", "secret 2"); err != nil {
+		if _, err := r.Current().UserChangePassword(t.Context(), "ashlar", "secret 2"); err != nil {
 			t.Fatal(err)
 		}
 		if err := os.WriteFile(o.PasswordFile, []byte("\xff\xfes\x00e\x00c\x00r\x00e\x00t\x00 \x002\x00\r\x00\n\x00"), 0o600); err != nil { // PowerShell
 			t.Fatal(err)
 		}
-		if err := write(t, m); err != nil || m.Trouble() != nil {
-			t.Errorf("%v, %v", err, m.Trouble())
+		if err := write(t, m); err != nil || m.Problem() != nil {
+			t.Errorf("%v, %v", err, m.Problem())
 		}
 	})
 	t.Run("expired", func(t *testing.T) { // etcd reads its certificate for each connection
 		ca.sign("etcd", -time.Hour)
 		m, err := put(t, o)
-		if err == nil || m.Trouble() == nil || !strings.Contains(m.Trouble().Error(), "give etcd a new certificate") {
-			t.Errorf("%v, %v", err, m.Trouble())
+		if err == nil || m.Problem() == nil || !strings.Contains(m.Problem().Error(), "give etcd a new certificate") {
+			t.Errorf("%v, %v", err, m.Problem())
 		}
 	})
 }

@@ -26,7 +26,7 @@ import (
 // is not for etcd.
 type connection struct {
 	o        *Options
-	trouble  *trouble
+	problem  *problem
 	machines *sync.Map // that of the Members
 }
 
@@ -51,14 +51,14 @@ func (c *connection) dial(ctx context.Context, address string) (net.Conn, error)
 	mark := filepath.Join(c.o.Identity.Dir(), "etcd-"+url.PathEscape(address))
 	if errors.Is(err, trust.ErrNoTLS) {
 		if _, unmarked := os.Stat(mark); unmarked == nil {
-			return nil, c.trouble.tell(fmt.Errorf("etcd %s has ended a connection without its certificate: see whether it runs. "+
+			return nil, c.problem.report(fmt.Errorf("etcd %s has ended a connection without its certificate: see whether it runs. "+
 				"If an etcd without TLS has taken its place, remove %s", address, mark))
 		}
 		c.machines.Store(address, "")
 		return dialTCP(ctx, address)
 	}
 	if refusal := new(trust.CertificateError); errors.As(err, &refusal) {
-		return nil, c.trouble.tell(fmt.Errorf("%w. For an etcd that is not part of ashlar, write https://%s and set etcd-ca", err, address))
+		return nil, c.problem.report(fmt.Errorf("%w. For an etcd that is not part of ashlar, write https://%s and set etcd-ca", err, address))
 	}
 	if err != nil {
 		return nil, err
@@ -73,7 +73,7 @@ func (c *connection) dial(ctx context.Context, address string) (net.Conn, error)
 
 // On returns the members that have shown the certificate of a machine, in order. With an empty id it returns the
 // members that are reached without TLS.
-func (m *Members) On(machine string) (addresses []string) {
+func (m *Client) On(machine string) (addresses []string) {
 	for address, id := range m.machines.Range {
 		if id == machine {
 			addresses = append(addresses, address.(string))
@@ -96,27 +96,27 @@ func (h *handshaker) Clone() credentials.TransportCredentials { return h }
 func (h *handshaker) ClientHandshake(ctx context.Context, name string, nc net.Conn) (net.Conn, credentials.AuthInfo, error) {
 	config, err := h.o.tls()
 	if err != nil {
-		return nil, nil, h.trouble.tell(err)
+		return nil, nil, h.problem.report(err)
 	}
 	secure, info, err := credentials.NewTLS(config).ClientHandshake(ctx, name, nc)
 	if err != nil {
-		return nil, nil, h.trouble.tell(h.explain(err, name))
+		return nil, nil, h.problem.report(h.explain(err, name))
 	}
-	return &judged{secure, h.connection, name}, info, nil
+	return &verifiedConn{secure, h.connection, name}, info, nil
 }
 
-// judged is a connection whose server may still refuse the certificate of this machine: TLS 1.3 tells that after the handshake.
-type judged struct {
+// verifiedConn is a connection whose server may still refuse the certificate of this machine: TLS 1.3 tells that after the handshake.
+type verifiedConn struct {
 	net.Conn
 	*connection
 	name string
 }
 
 // Read implements net.Conn.
-func (j *judged) Read(b []byte) (int, error) {
+func (j *verifiedConn) Read(b []byte) (int, error) {
 	n, err := j.Conn.Read(b)
 	if alert(err) {
-		err = j.trouble.tell(j.explain(err, j.name))
+		err = j.problem.report(j.explain(err, j.name))
 	}
 	return n, err
 }
@@ -125,7 +125,7 @@ func (j *judged) Read(b []byte) (int, error) {
 const alertMax = 200 * time.Millisecond
 
 // Write implements net.Conn. A write may meet the end of the connection before a read has met the reason, and gRPC reads no more then.
-func (j *judged) Write(b []byte) (int, error) {
+func (j *verifiedConn) Write(b []byte) (int, error) {
 	n, err := j.Conn.Write(b)
 	if err != nil && j.SetReadDeadline(time.Now().Add(alertMax)) == nil {
 		if _, reason := io.Copy(io.Discard, j); alert(reason) {

@@ -20,15 +20,15 @@ import (
 // etcd's own client logs in when the client is made, which fails if etcd is away then.
 type login struct {
 	o       *Options
-	trouble *trouble
+	problem *problem
 	// token is empty for an etcd without users, and nil before the first login.
 	token atomic.Pointer[string]
 	// turn is taken for a login, so that calls do not log in side by side.
 	turn chan struct{}
 }
 
-func newLogin(o *Options, t *trouble) *login {
-	return &login{o: o, trouble: t, turn: make(chan struct{}, 1)}
+func newLogin(o *Options, t *problem) *login {
+	return &login{o: o, problem: t, turn: make(chan struct{}, 1)}
 }
 
 func (l *login) options() []grpc.DialOption {
@@ -117,11 +117,11 @@ func (l *login) renew(ctx context.Context, cc *grpc.ClientConn, old *string) (*s
 	}
 	password, err := l.o.password()
 	if err != nil {
-		return nil, status.Error(codes.Unauthenticated, l.trouble.tell(err).Error())
+		return nil, status.Error(codes.Unauthenticated, l.problem.report(err).Error())
 	}
 	r, err := pb.NewAuthClient(cc).Authenticate(ctx, &pb.AuthenticateRequest{Name: l.o.User, Password: password})
 	if is(err, rpctypes.ErrAuthFailed) {
-		_ = l.trouble.tell(fmt.Errorf("etcd does not take the user %s (etcd-user) with the password in %s (etcd-password-file)", l.o.User, l.o.PasswordFile))
+		_ = l.problem.report(fmt.Errorf("etcd does not take the user %s (etcd-user) with the password in %s (etcd-password-file)", l.o.User, l.o.PasswordFile))
 	}
 	if err != nil && !is(err, rpctypes.ErrAuthNotEnabled) {
 		return nil, err
@@ -154,15 +154,15 @@ func (l *login) explain(err error, method string) {
 	code := status.Code(err)
 	switch {
 	case err == nil:
-		l.trouble.clear()
+		l.problem.clear()
 	case is(err, rpctypes.ErrPermissionDenied) && slices.Contains(rootMethods, method):
 		// etcd takes changes without these, and package upkeep reports the refusal.
 	case is(err, rpctypes.ErrUserEmpty, rpctypes.ErrPermissionDenied) && l.o.User == "":
-		_ = l.trouble.tell(errors.New("etcd has users: set etcd-user and etcd-password-file"))
+		_ = l.problem.report(errors.New("etcd has users: set etcd-user and etcd-password-file"))
 	case is(err, rpctypes.ErrPermissionDenied):
-		_ = l.trouble.tell(fmt.Errorf("etcd does not let the user %s change the records: "+
+		_ = l.problem.report(fmt.Errorf("etcd does not let the user %s change the records: "+
 			"give a role of that user the right with etcdctl role grant-permission ROLE --prefix=true readwrite /ashlar/", l.o.User))
 	case (code == codes.Unauthenticated || code == codes.PermissionDenied) && !errors.As(rpctypes.Error(err), new(rpctypes.EtcdError)):
-		_ = l.trouble.tell(errors.New(status.Convert(err).Message())) // "ashlar etcd" says the remedy
+		_ = l.problem.report(errors.New(status.Convert(err).Message())) // "ashlar etcd" says the remedy
 	}
 }

@@ -38,16 +38,16 @@ func TestUserWithoutRoot(t *testing.T) {
 	ca := newAuthority(t, "ours")
 	cert, key := ca.sign("metaserver", time.Hour)
 	o := Options{Endpoints: []string{"https://" + startEtcd(t, ca)}, CA: ca.file, Cert: cert, Key: key}
-	setup := must(put(t, o))(t).Present()
+	setup := must(put(t, o))(t).Current()
 	lease := must(setup.Grant(t.Context(), 600))(t).ID
 	addUsers(t, setup)
 	o.User, o.PasswordFile = "root", text(t, "root's")
-	root := must(put(t, o))(t).Present()
+	root := must(put(t, o))(t).Current()
 	o.User, o.PasswordFile, o.Log = "ashlar", text(t, "secret 1 "), zap.NewNop()
 	m := must(New(o))(t)
 	defer m.Close()
 	renew := func() error {
-		s := must(pb.NewLeaseClient(m.Present().ActiveConnection()).LeaseKeepAlive(t.Context()))(t)
+		s := must(pb.NewLeaseClient(m.Current().ActiveConnection()).LeaseKeepAlive(t.Context()))(t)
 		_ = s.Send(&pb.LeaseKeepAliveRequest{ID: int64(lease)}) // Recv returns the reason
 		_, err := s.Recv()
 		return err
@@ -59,7 +59,7 @@ func TestUserWithoutRoot(t *testing.T) {
 	if first, second := renew(), renew(); !errors.Is(first, ErrTokenExpired) || second != nil {
 		t.Errorf("with an expired token: %v, then %v", first, second)
 	}
-	if _, err := m.Present().Compact(t.Context(), 2); !errors.Is(err, rpctypes.ErrPermissionDenied) || m.Trouble() != nil {
-		t.Errorf("a compaction: %v; trouble: %v", err, m.Trouble())
+	if _, err := m.Current().Compact(t.Context(), 2); !errors.Is(err, rpctypes.ErrPermissionDenied) || m.Problem() != nil {
+		t.Errorf("a compaction: %v; trouble: %v", err, m.Problem())
 	}
 }

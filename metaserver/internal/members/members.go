@@ -32,20 +32,20 @@ const attemptPause = 50 * time.Millisecond
 // connectPause bounds the pause between two attempts to connect to a member; by default it grows to two minutes.
 const connectPause = 500 * time.Millisecond
 
-// Members are the members of one etcd. They are safe for use by several goroutines.
-type Members struct {
+// Client are the members of one etcd. They are safe for use by several goroutines.
+type Client struct {
 	clients []*clientv3.Client
 	whole   *clientv3.Client
 	// turn, modulo the number of clients, is the member to ask.
 	turn    atomic.Uint64
-	trouble trouble
+	problem problem
 	// machines has, by address, the id of the machine that a member has shown; empty: it speaks no TLS.
 	machines sync.Map
 }
 
 // New makes a client for each endpoint. A client connects at its first call.
-func New(o Options) (*Members, error) {
-	m := &Members{trouble: trouble{log: o.Log}}
+func New(o Options) (*Client, error) {
+	m := &Client{problem: problem{log: o.Log}}
 	for _, e := range o.Endpoints {
 		c, err := m.connect(&o, e)
 		if err != nil {
@@ -60,14 +60,14 @@ func New(o Options) (*Members, error) {
 	return m, nil
 }
 
-func (m *Members) connect(o *Options, endpoints ...string) (*clientv3.Client, error) {
+func (m *Client) connect(o *Options, endpoints ...string) (*clientv3.Client, error) {
 	dial := []grpc.DialOption{grpc.WithConnectParams(grpc.ConnectParams{
 		Backoff:           backoff.Config{BaseDelay: attemptPause, Multiplier: 1.6, Jitter: 0.2, MaxDelay: connectPause},
 		MinConnectTimeout: 2 * time.Second,
 	})}
-	c := &connection{o: o, trouble: &m.trouble, machines: &m.machines}
+	c := &connection{o: o, problem: &m.problem, machines: &m.machines}
 	dial = append(dial, c.options(endpoints[0])...)
-	dial = append(dial, newLogin(o, &m.trouble).options()...)
+	dial = append(dial, newLogin(o, &m.problem).options()...)
 	return clientv3.New(clientv3.Config{
 		Endpoints: endpoints, DialTimeout: 2 * time.Second,
 		DialKeepAliveTime: 2 * time.Second, DialKeepAliveTimeout: 2 * time.Second,
@@ -78,14 +78,14 @@ func (m *Members) connect(o *Options, endpoints ...string) (*clientv3.Client, er
 	})
 }
 
-// Whole returns a client that spreads its calls over the members. It is for the upkeep of etcd, which can wait.
-func (m *Members) Whole() *clientv3.Client { return m.whole }
+// Balanced returns a client that spreads its calls over the members. It is for the upkeep of etcd, which can wait.
+func (m *Client) Balanced() *clientv3.Client { return m.whole }
 
 // Of makes Members of one or more clients. Close closes them.
-func Of(clients ...*clientv3.Client) *Members { return &Members{clients: clients} }
+func Of(clients ...*clientv3.Client) *Client { return &Client{clients: clients} }
 
 // Close ends all connections.
-func (m *Members) Close() error {
+func (m *Client) Close() error {
 	var errs []error
 	for _, c := range m.clients {
 		errs = append(errs, c.Close())
@@ -96,17 +96,17 @@ func (m *Members) Close() error {
 	return errors.Join(errs...)
 }
 
-// Present returns the client of the member that gets the calls at present.
-func (m *Members) Present() *clientv3.Client { return m.at(m.turn.Load()) }
+// Current returns the client of the member that gets the calls at present.
+func (m *Client) Current() *clientv3.Client { return m.at(m.turn.Load()) }
 
-func (m *Members) at(turn uint64) *clientv3.Client { return m.clients[turn%uint64(len(m.clients))] }
+func (m *Client) at(turn uint64) *clientv3.Client { return m.clients[turn%uint64(len(m.clients))] }
 
-// Patience is the time for the attempts at one call. It begins with AttemptMax, and doubles whenever as many attempts
+// AttemptTimeout is the time for the attempts at one call. It begins with AttemptMax, and doubles whenever as many attempts
 // as there are members have timed out. The zero value is for the first attempt.
-type Patience struct{ late int }
+type AttemptTimeout struct{ late int }
 
-// Most returns the longest time for the next attempt.
-func (m *Members) Most(p *Patience) time.Duration {
+// Timeout returns the longest time for the next attempt.
+func (m *Client) Timeout(p *AttemptTimeout) time.Duration {
 	if len(m.clients) == 1 {
 		return aloneMax
 	}
@@ -114,7 +114,7 @@ func (m *Members) Most(p *Patience) time.Duration {
 }
 
 // After counts an attempt that ended with err.
-func (p *Patience) After(err error) {
+func (p *AttemptTimeout) After(err error) {
 	if code, _ := codeOf(err); code == codes.DeadlineExceeded || errors.Is(err, context.DeadlineExceeded) {
 		p.late++
 	}
@@ -122,7 +122,7 @@ func (p *Patience) After(err error) {
 
 // Once calls f with the client of one member and a context that ends after most. After AttemptMax without an answer,
 // or after a passing error, the next call goes to another member.
-func (m *Members) Once(ctx context.Context, most time.Duration, f func(context.Context, *clientv3.Client) error) error {
+func (m *Client) Once(ctx context.Context, most time.Duration, f func(context.Context, *clientv3.Client) error) error {
 	turn := m.turn.Load()
 	next := func() { m.turn.CompareAndSwap(turn, turn+1) }
 	attempt, cancel := context.WithTimeout(ctx, most)
@@ -130,7 +130,7 @@ func (m *Members) Once(ctx context.Context, most time.Duration, f func(context.C
 	silent := time.AfterFunc(AttemptMax, next)
 	defer silent.Stop()
 	err := f(attempt, m.at(turn))
-	if passing(err) && ctx.Err() == nil {
+	if transient(err) && ctx.Err() == nil {
 		next()
 	}
 	return err
@@ -139,7 +139,7 @@ func (m *Members) Once(ctx context.Context, most time.Duration, f func(context.C
 // All calls f with the client of each member concurrently. It returns at the first success, or error of f itself. A
 // refusal may concern one member only, so it is returned only if no other member succeeds within most. Without any
 // response All returns the last error.
-func (m *Members) All(ctx context.Context, most time.Duration, f func(context.Context, *clientv3.Client) error) error {
+func (m *Client) All(ctx context.Context, most time.Duration, f func(context.Context, *clientv3.Client) error) error {
 	ctx, cancel := context.WithTimeout(ctx, most)
 	var wg sync.WaitGroup
 	defer wg.Wait()
@@ -153,7 +153,7 @@ func (m *Members) All(ctx context.Context, most time.Duration, f func(context.Co
 		switch err = <-answers; {
 		case Refused(err):
 			refusal = err
-		case !passing(err):
+		case !transient(err):
 			return err
 		}
 	}
@@ -161,11 +161,11 @@ func (m *Members) All(ctx context.Context, most time.Duration, f func(context.Co
 }
 
 // Do calls f like Once, and repeats that until it has an answer or ctx ends.
-func (m *Members) Do(ctx context.Context, f func(context.Context, *clientv3.Client) error) error {
-	var p Patience
+func (m *Client) Do(ctx context.Context, f func(context.Context, *clientv3.Client) error) error {
+	var p AttemptTimeout
 	for {
-		err := m.Once(ctx, m.Most(&p), f)
-		if !passing(err) {
+		err := m.Once(ctx, m.Timeout(&p), f)
+		if !transient(err) {
 			return err
 		}
 		p.After(err)

@@ -15,7 +15,7 @@ import (
 )
 
 // three returns Members of three clients that connect to nothing.
-func three() (*Members, []*clientv3.Client) {
+func three() (*Client, []*clientv3.Client) {
 	list := []*clientv3.Client{{}, {}, {}}
 	return Of(list...), list
 }
@@ -59,13 +59,13 @@ func TestPatientCall(t *testing.T) {
 		}()
 		time.Sleep(AttemptMax)
 		synctest.Wait()
-		if m.Present() != list[1] {
+		if m.Current() != list[1] {
 			t.Error("the member that hangs is still asked")
 		}
 		if err := <-done; !errors.Is(err, context.DeadlineExceeded) {
 			t.Error(err)
 		}
-		if m.Present() != list[1] {
+		if m.Current() != list[1] {
 			t.Error("the end of the call has moved the others once more")
 		}
 	})
@@ -112,8 +112,8 @@ func TestRefused(t *testing.T) {
 		{status.Error(codes.Unavailable, "connection refused"), false, true},
 		{status.Error(codes.Unknown, "raft proposal dropped"), false, true},
 	} {
-		if Refused(c.err) != c.refused || passing(c.err) != c.asksAnyway {
-			t.Errorf("%v: refused %v, asked again %v", c.err, Refused(c.err), passing(c.err))
+		if Refused(c.err) != c.refused || transient(c.err) != c.asksAnyway {
+			t.Errorf("%v: refused %v, asked again %v", c.err, Refused(c.err), transient(c.err))
 		}
 	}
 }

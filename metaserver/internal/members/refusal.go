@@ -15,12 +15,12 @@ var errLearner = rpctypes.Error(rpctypes.ErrGRPCNotSupportedForLearner)
 // Refused tells whether etcd has refused the call. Then this attempt has changed nothing and never will.
 func Refused(err error) bool {
 	code, ok := codeOf(err)
-	return ok && !passing(err) && code != codes.OK
+	return ok && !transient(err) && code != codes.OK
 }
 
-// passing tells whether err concerns only one member or one moment. Then another member, or the same one later, may
+// transient tells whether err concerns only one member or one moment. Then another member, or the same one later, may
 // carry out the call.
-func passing(err error) bool {
+func transient(err error) bool {
 	for _, e := range []error{rpctypes.ErrTooManyRequests, rpctypes.ErrNotLeader, rpctypes.ErrAuthOldRevision, errLearner} {
 		if errors.Is(err, e) {
 			return true

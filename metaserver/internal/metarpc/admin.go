@@ -13,8 +13,8 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
-// admin serves the command line. Each part has the calls about one kind of thing.
-type admin struct {
+// adminServer serves the command line. Each part has the calls about one kind of thing.
+type adminServer struct {
 	volumeCalls
 	*snapshotrpc.Server
 	targetCalls
@@ -23,8 +23,8 @@ type admin struct {
 	unknownCalls
 }
 
-func newAdmin(s *Server) *admin {
-	return &admin{
+func newAdmin(s *Server) *adminServer {
+	return &adminServer{
 		volumeCalls: volumeCalls{s}, targetCalls: targetCalls{s}, topologyCalls: topologyCalls{s}, clusterCalls: clusterCalls{s},
 		Server: &snapshotrpc.Server{Term: s.snapshotTerm},
 	}
@@ -35,25 +35,25 @@ type unknownCalls struct {
 	metav1.UnimplementedAdminServer
 }
 
-// picture returns the state from which the answers about volumes and targets are made.
-func (s *Server) picture(ctx context.Context) *picture.Picture {
+// view returns the state from which the answers about volumes and targets are made.
+func (s *Server) view(ctx context.Context) *picture.View {
 	t := termOf(ctx)
-	return picture.New(t.Topology.View(), t.Namespace.View(), s.o.StartGrace)
+	return picture.New(t.Topology.View(), t.Catalog.View(), s.o.StartGrace)
 }
 
-// pictureOf is picture for an answer about a few volumes. Its cost hardly grows with the number of the others.
-func (s *Server) pictureOf(ctx context.Context, ids ...layout.VolumeID) *picture.Picture {
+// viewOf is picture for an answer about a few volumes. Its cost hardly grows with the number of the others.
+func (s *Server) viewOf(ctx context.Context, ids ...layout.VolumeID) *picture.View {
 	t := termOf(ctx)
-	return picture.New(t.Topology.View(), t.Namespace.ViewOf(ids...), s.o.StartGrace)
+	return picture.New(t.Topology.View(), t.Catalog.ViewOf(ids...), s.o.StartGrace)
 }
 
 // confirmed changes exports by f. It waits until all gateways use the change, and returns the gateways that do not. A
 // NotFound error of f may come from a removal by an earlier attempt whose answer was lost. So confirmed waits then
 // too.
-func confirmed(ctx context.Context, f func(*namespace.Namespace) error) ([]string, error) {
+func confirmed(ctx context.Context, f func(*namespace.Catalog) error) ([]string, error) {
 	t, until := termOf(ctx), time.Now().Add(confirmMax)
-	err := f(t.Namespace)
-	if repeated(ctx, err) {
+	err := f(t.Catalog)
+	if alreadyApplied(ctx, err) {
 		err = nil
 	}
 	if err != nil && !refuse.Is(err, refuse.NotFound) {

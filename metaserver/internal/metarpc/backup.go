@@ -21,16 +21,16 @@ import (
 // pieceBytes is the size of the pieces in which a file is sent.
 const pieceBytes = 256 << 10
 
-// Restored is the progress of a restore.
-type Restored struct {
+// RestoreProgress is the progress of a restore.
+type RestoreProgress struct {
 	Header backup.Header
 	// Records is the number of records in the file, Done the number of stored ones.
 	Records, Done int
 }
 
-// Restore takes a file, and returns when its records are stored. older allows a file that is older than a known copy.
+// RestoreFunc takes a file, and returns when its records are stored. older allows a file that is older than a known copy.
 // tell gets the progress.
-type Restore func(ctx context.Context, file io.Reader, older bool, tell func(Restored)) error
+type RestoreFunc func(ctx context.Context, file io.Reader, older bool, tell func(RestoreProgress)) error
 
 // headerMessage describes a file by its first line.
 func headerMessage(h backup.Header, records int) *metav1.BackupFile {
@@ -55,7 +55,7 @@ func (a *clusterCalls) Backup(_ *metav1.BackupRequest, stream grpc.ServerStreami
 		return err
 	}
 	w := bufio.NewWriterSize(pieces(func(p []byte) error { return stream.Send(&metav1.BackupReply{Data: p}) }), pieceBytes)
-	h, b, err := termOf(ctx).Save(ctx, w)
+	h, b, err := termOf(ctx).Backup(ctx, w)
 	if errors.Is(err, metastore.ErrCompacted) {
 		return status.Error(codes.Aborted, "the records have changed too much since the backup began: begin it again")
 	}
@@ -75,7 +75,7 @@ func (a *clusterCalls) Restore(stream grpc.BidiStreamingServer[metav1.RestoreReq
 		return err
 	}
 	file := &received{next: stream.Recv, rest: first.GetData()}
-	err = a.s.o.Restore(stream.Context(), file, first.GetOlder(), func(r Restored) {
+	err = a.s.o.Restore(stream.Context(), file, first.GetOlder(), func(r RestoreProgress) {
 		_ = stream.Send(&metav1.RestoreReply{File: headerMessage(r.Header, r.Records), Done: uint64(r.Done)}) // the context ends with the caller
 	})
 	var r *refuse.Error
@@ -107,8 +107,8 @@ func (r *received) Read(p []byte) (int, error) {
 	return n, nil
 }
 
-func (n *node) FetchRecords(r *metav1.FetchRecordsRequest, stream grpc.ServerStreamingServer[metav1.FetchRecordsReply]) error {
-	f, name, ok := n.s.o.Copy()
+func (n *nodeServer) FetchRecords(r *metav1.FetchRecordsRequest, stream grpc.ServerStreamingServer[metav1.FetchRecordsReply]) error {
+	f, name, ok := n.s.o.LatestBackup()
 	if !ok || bytes.Equal(r.GetContent(), f.Content[:]) {
 		return nil
 	}

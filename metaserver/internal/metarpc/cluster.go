@@ -19,14 +19,14 @@ type clusterCalls struct{ s *Server }
 func (a *clusterCalls) ClusterStatus(ctx context.Context, _ *metav1.ClusterStatusRequest) (*metav1.ClusterStatusReply, error) {
 	t := termOf(ctx)
 	m := picture.Metaserver{
-		Version: a.s.o.Version, Level: t.Level, Candidates: a.s.o.Candidates(), Hindered: a.s.o.Hindered(ctx), Trouble: t.Trouble(),
-		Restored: t.History.Restored(), Address: a.s.o.Address, Lacks: a.s.names.Lacks, Scrubs: t.figures.Scrubs(),
+		Version: a.s.o.Version, Level: t.Level, Candidates: a.s.o.Candidates(), Blocked: a.s.o.Blocked(ctx), EtcdProblem: t.EtcdProblem(),
+		Restored: t.History.Restored(), Address: a.s.o.Address, Lacks: a.s.names.Lacks, Scrubs: t.stats.Scrubs(),
 	}
 	m.Etcd, m.EtcdFull = a.s.o.Etcd()
-	if t.Unreached != nil {
-		m.Unreached = t.Unreached()
+	if t.Unreachable != nil {
+		m.Unreachable = t.Unreachable()
 	}
-	out := a.s.picture(ctx).Status(t.Topology.Cluster(), t.Namespace, m)
+	out := a.s.view(ctx).Status(t.Topology.Cluster(), t.Catalog, m)
 	picture.AddTrust(out, t.Credentials, a.s.o.ClearEtcd())
 	picture.AddEtcd(out, m.Etcd)
 	picture.AddAudit(out, t.Audit.Usage())
@@ -46,15 +46,15 @@ func (s *Server) Status(ctx context.Context) *metav1.ClusterStatusReply {
 
 func (a *clusterCalls) ShowFigures(ctx context.Context, r *metav1.ShowFiguresRequest) (*metav1.ShowFiguresReply, error) {
 	t := termOf(ctx)
-	return t.figures.Show(t.Topology.View(), t.Namespace.View().Volumes, r.GetVolume())
+	return t.stats.Show(t.Topology.View(), t.Catalog.View().Volumes, r.GetVolume())
 }
 
 func (a *clusterCalls) ListTasks(ctx context.Context, _ *metav1.ListTasksRequest) (*metav1.ListTasksReply, error) {
-	return picture.Tasks(a.s.picture(ctx), termOf(ctx).figures.Scrubs()), nil
+	return picture.Tasks(a.s.view(ctx), termOf(ctx).stats.Scrubs()), nil
 }
 
 func (a *clusterCalls) UpgradeStatus(ctx context.Context, _ *metav1.UpgradeStatusRequest) (*metav1.UpgradeStatusReply, error) {
-	return a.s.picture(ctx).Upgrade(picture.Metaserver{Level: termOf(ctx).Level, Candidates: a.s.o.Candidates()}), nil
+	return a.s.view(ctx).Upgrade(picture.Metaserver{Level: termOf(ctx).Level, Candidates: a.s.o.Candidates()}), nil
 }
 
 // FinishUpgrade raises the level and ends the term. The caller repeats the call, and the next term, which works at
@@ -66,15 +66,15 @@ func (a *clusterCalls) FinishUpgrade(ctx context.Context, _ *metav1.FinishUpgrad
 	case err != nil || t.Level >= level.Newest:
 		return r, err
 	case len(r.GetObstacles()) > 0:
-		return nil, refuse.As(refuse.State, "the upgrade can not be finished yet. %s\n%s", strings.Join(r.GetObstacles(), " "), r.GetNext())
+		return nil, refuse.New(refuse.Precondition, "the upgrade can not be finished yet. %s\n%s", strings.Join(r.GetObstacles(), " "), r.GetNext())
 	}
-	return nil, a.s.raise(ctx)
+	return nil, a.s.raiseLevel(ctx)
 }
 
-// raise stores the newest level and ends the term. It returns the error by which the caller repeats its call.
-func (s *Server) raise(ctx context.Context) error {
+// raiseLevel stores the newest level and ends the term. It returns the error by which the caller repeats its call.
+func (s *Server) raiseLevel(ctx context.Context) error {
 	t := termOf(ctx)
-	if err := t.Raise(ctx, level.Newest); err != nil && !repeated(ctx, err) {
+	if err := t.RaiseLevel(ctx, level.Newest); err != nil && !alreadyApplied(ctx, err) {
 		return err
 	}
 	s.o.Log.Info("the cluster has a new level", zap.Uint32("level", uint32(level.Newest)))

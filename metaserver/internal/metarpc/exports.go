@@ -91,7 +91,7 @@ func (e *Exports) Parts(sent *metav1.Exports) (parts []*metav1.Exports, last *me
 }
 
 // Run builds sets until ctx ends.
-func (e *Exports) Run(ctx context.Context, t *topology.Topology, n *namespace.Namespace) error {
+func (e *Exports) Run(ctx context.Context, t *topology.Topology, cat *namespace.Catalog) error {
 	revision := t.Revision() << termBits
 	pause := time.NewTimer(0)
 	defer pause.Stop()
@@ -105,7 +105,7 @@ func (e *Exports) Run(ctx context.Context, t *topology.Topology, n *namespace.Na
 		e.mu.Lock()
 		asked := e.mu.asked
 		e.mu.Unlock()
-		x := e.build(t, n)
+		x := e.build(t, cat)
 		x.Revision = revision + 1
 		last, _ := e.Last()
 		parts := exports.Parts(last, x)
@@ -130,18 +130,18 @@ func (e *Exports) Run(ctx context.Context, t *topology.Topology, n *namespace.Na
 }
 
 // build returns a complete set.
-func (e *Exports) build(t *topology.Topology, n *namespace.Namespace) *metav1.Exports {
-	p := picture.New(t.View(), n.View(), 0)
+func (e *Exports) build(t *topology.Topology, cat *namespace.Catalog) *metav1.Exports {
+	p := picture.New(t.View(), cat.View(), 0)
 	cluster := t.Cluster()
 	x := &metav1.Exports{ClusterId: cluster[:]}
 	used := map[layout.CopysetID]bool{}
-	for _, tg := range p.Names.Targets {
-		x.Targets = append(x.Targets, e.target(p, n, tg))
+	for _, tg := range p.Catalog.Targets {
+		x.Targets = append(x.Targets, e.target(p, cat, tg))
 	}
 	before := e.volumes
 	e.volumes = make(map[*namespace.VolumeRecord]*metav1.Volume, len(before))
-	for _, v := range p.Names.Volumes {
-		if len(p.Names.Mapped[v.ID]) == 0 {
+	for _, v := range p.Catalog.Volumes {
+		if len(p.Catalog.Mapped[v.ID]) == 0 {
 			continue
 		}
 		if e.volumes[v] = before[v]; before[v] == nil {
@@ -154,14 +154,14 @@ func (e *Exports) build(t *topology.Topology, n *namespace.Namespace) *metav1.Ex
 			}
 		}
 	}
-	for _, r := range n.Reservations.All() {
-		if len(p.Names.Mapped[r.Volume]) > 0 {
+	for _, r := range cat.Reservations.All() {
+		if len(p.Catalog.Mapped[r.Volume]) > 0 {
 			x.Reservations = append(x.Reservations, reservations(r))
 		}
 	}
 	for _, c := range p.Cluster.Copysets {
 		if used[c.Record.ID] {
-			x.Copysets = append(x.Copysets, where(c))
+			x.Copysets = append(x.Copysets, copysetMessage(c))
 		}
 	}
 	for _, s := range p.Cluster.Chunkservers {
@@ -179,8 +179,8 @@ func (e *Exports) build(t *topology.Topology, n *namespace.Namespace) *metav1.Ex
 	return x
 }
 
-// where returns the message of a copyset, with its members and leader for the gateways.
-func where(c topology.Copyset) *metav1.Copyset {
+// copysetMessage returns the message of a copyset, with its members and leader for the gateways.
+func copysetMessage(c topology.Copyset) *metav1.Copyset {
 	out := &metav1.Copyset{
 		Id: uint64(c.Record.ID), Pool: c.Record.Pool, ConfVersion: c.Record.ConfVersion, Leader: uint64(c.LeaderOn),
 	}
@@ -192,10 +192,10 @@ func where(c topology.Copyset) *metav1.Copyset {
 
 // target returns the message of a target with its secrets. An entry whose secrets can not be opened is left out:
 // without them any host with that name would get in.
-func (e *Exports) target(p *picture.Picture, n *namespace.Namespace, t *namespace.TargetRecord) *metav1.Target {
+func (e *Exports) target(p *picture.View, cat *namespace.Catalog, t *namespace.TargetRecord) *metav1.Target {
 	out := &metav1.Target{Iqn: t.IQN, CreatedUnixMs: t.CreatedUnixMs, Luns: p.LUNs(t), Redirects: picture.Redirects(t)}
 	for _, g := range t.Grants {
-		o, err := n.Targets.OpenGrant(t.IQN, g)
+		o, err := cat.Targets.OpenGrant(t.IQN, g)
 		if at := t.IQN + " " + g.Name; err != nil {
 			if !e.sealed[at] {
 				e.log.Error("an initiator is not exported because its secret can not be opened",

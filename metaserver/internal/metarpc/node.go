@@ -20,8 +20,8 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/level"
 )
 
-// node serves chunkservers and gateways.
-type node struct {
+// nodeServer serves chunkservers and gateways.
+type nodeServer struct {
 	metav1.UnimplementedNodeServer
 	s *Server
 }
@@ -30,13 +30,13 @@ type node struct {
 func clusterID(b []byte) (topology.ClusterID, error) {
 	var id topology.ClusterID
 	if len(b) != 0 && len(b) != len(id) {
-		return id, refuse.As(refuse.Invalid, "a cluster id has %d bytes, not %d", len(id), len(b))
+		return id, refuse.New(refuse.Invalid, "a cluster id has %d bytes, not %d", len(id), len(b))
 	}
 	copy(id[:], b)
 	return id, nil
 }
 
-func (n *node) RegisterChunkserver(ctx context.Context, r *metav1.RegisterChunkserverRequest) (*metav1.RegisterChunkserverReply, error) {
+func (n *nodeServer) RegisterChunkserver(ctx context.Context, r *metav1.RegisterChunkserverRequest) (*metav1.RegisterChunkserverReply, error) {
 	cluster, err := clusterID(r.GetClusterId())
 	if err != nil {
 		return nil, err
@@ -44,19 +44,19 @@ func (n *node) RegisterChunkserver(ctx context.Context, r *metav1.RegisterChunks
 	reg := topology.Registration{
 		ID: layout.ChunkserverID(r.GetId()), Cluster: cluster, Address: r.GetAddress(), AdminAddress: r.GetAdminAddress(),
 		Pool: r.GetPool(), Zone: r.GetZone(), Server: r.GetServer(), Version: r.GetVersion(), Capacity: r.GetCapacity(),
-		Level: level.Told(r.GetLevel()), Elsewhere: trustrpc.Elsewhere(ctx), Newest: r.GetNewest(),
-		Trace: directory.Trace{
+		Level: level.Told(r.GetLevel()), Remote: trustrpc.IsRemote(ctx), Newest: r.GetNewest(),
+		DirReport: directory.DirReport{
 			Run: r.GetRun(), Origin: r.GetLogOrigin(), Position: max(r.GetLogOrigin(), r.GetLogPosition()), OriginOnly: r.GetLogPosition() == 0,
-			Generation: r.GetGeneration(), From: machine(ctx),
+			Generation: r.GetGeneration(), From: remoteAddress(ctx),
 		},
 	}
 	if len(r.GetUuid()) != len(reg.UUID) {
-		return nil, refuse.As(refuse.Invalid, "a chunkserver's uuid has %d bytes, not %d", len(reg.UUID), len(r.GetUuid()))
+		return nil, refuse.New(refuse.Invalid, "a chunkserver's uuid has %d bytes, not %d", len(reg.UUID), len(r.GetUuid()))
 	}
 	copy(reg.UUID[:], r.GetUuid())
 	t := termOf(ctx)
 	if cluster == t.Topology.Cluster() {
-		if err := t.History.Hear(ctx, r.GetHistory(), 0); err != nil {
+		if err := t.History.Check(ctx, r.GetHistory(), 0); err != nil {
 			return nil, err
 		}
 	}
@@ -69,27 +69,27 @@ func (n *node) RegisterChunkserver(ctx context.Context, r *metav1.RegisterChunks
 	return &metav1.RegisterChunkserverReply{Id: uint64(id), ClusterId: own[:]}, nil
 }
 
-// machine returns the address of the caller, empty for a loopback address.
-func machine(ctx context.Context) string {
-	from := trustrpc.Address(ctx)
+// remoteAddress returns the address of the caller, empty for a loopback address.
+func remoteAddress(ctx context.Context) string {
+	from := trustrpc.CallerAddress(ctx)
 	if ip := net.ParseIP(from); ip == nil || ip.IsLoopback() {
 		return ""
 	}
 	return from
 }
 
-func (n *node) ChunkserverHeartbeat(ctx context.Context, r *metav1.ChunkserverHeartbeatRequest) (*metav1.ChunkserverHeartbeatReply, error) {
+func (n *nodeServer) ChunkserverHeartbeat(ctx context.Context, r *metav1.ChunkserverHeartbeatRequest) (*metav1.ChunkserverHeartbeatReply, error) {
 	cluster, err := clusterID(r.GetClusterId())
 	if err = cmp.Or(err, n.ownChunkserver(ctx, r.GetId())); err != nil {
 		return nil, err
 	}
-	b := &topology.Beat{
+	b := &topology.Heartbeat{
 		ID: layout.ChunkserverID(r.GetId()), Cluster: cluster, Address: r.GetAddress(), AdminAddress: r.GetAdminAddress(),
-		Version: r.GetVersion(), Level: level.Told(r.GetLevel()), Time: wall(r.GetTimeUnixMs()), Capacity: r.GetCapacity(), Used: r.GetUsed(),
+		Version: r.GetVersion(), Level: level.Told(r.GetLevel()), Time: wallTime(r.GetTimeUnixMs()), Capacity: r.GetCapacity(), Used: r.GetUsed(),
 		DiskError: r.GetDiskError(), Disk: picture.DiskHealth(r.GetDisk()), Space: picture.DiskSpace(r.GetSpace()), Revision: r.GetElectionRevision(),
 		Stopping: r.GetStopping(),
-		Trace: directory.Trace{
-			Run: r.GetRun(), Origin: r.GetLogOrigin(), Position: r.GetLogPosition(), Generation: r.GetGeneration(), From: machine(ctx),
+		DirReport: directory.DirReport{
+			Run: r.GetRun(), Origin: r.GetLogOrigin(), Position: r.GetLogPosition(), Generation: r.GetGeneration(), From: remoteAddress(ctx),
 		},
 	}
 	b.Copysets = make([]topology.CopysetReport, 0, len(r.GetCopysets()))
@@ -102,7 +102,7 @@ func (n *node) ChunkserverHeartbeat(ctx context.Context, r *metav1.ChunkserverHe
 	}
 	t := termOf(ctx)
 	if cluster == t.Topology.Cluster() {
-		if err := t.History.Hear(ctx, r.GetHistory(), r.GetElectionRevision()); err != nil {
+		if err := t.History.Check(ctx, r.GetHistory(), r.GetElectionRevision()); err != nil {
 			return nil, err
 		}
 	}
@@ -110,15 +110,15 @@ func (n *node) ChunkserverHeartbeat(ctx context.Context, r *metav1.ChunkserverHe
 	if err != nil {
 		return nil, err
 	}
-	t.Topology.Hear(links.Daemon{Chunkserver: b.ID}, picture.Links(r.GetLinks(), r.GetRun()))
-	t.figures.Chunkserver(b.ID, r.GetFigures(), r.GetScrub())
+	t.Topology.ReportLinks(links.Daemon{Chunkserver: b.ID}, picture.Links(r.GetLinks(), r.GetRun()))
+	t.stats.Chunkserver(b.ID, r.GetFigures(), r.GetScrub())
 	n.bind(ctx, b.ID)
 	out := &metav1.ChunkserverHeartbeatReply{
 		ElectionRevision: t.Topology.Revision(), IntervalMs: uint32(a.Interval.Milliseconds()), DiskSlow: a.Slow,
 		KeepsUsage: true, Copied: a.Copied, History: t.History.Mark(),
 	}
 	if r.GetKeepsRecords() && r.GetDiskError() == "" && t.keepers.Chosen(b.ID, t.Topology.Chunkservers.Zone(b.ID), time.Now()) {
-		if f, _, ok := n.s.o.Copy(); ok {
+		if f, _, ok := n.s.o.LatestBackup(); ok {
 			out.Records = f.Content[:]
 		}
 	}
@@ -131,19 +131,19 @@ func (n *node) ChunkserverHeartbeat(ctx context.Context, r *metav1.ChunkserverHe
 	return out, nil
 }
 
-// wall converts milliseconds to a time, 0 to the zero time.
-func wall(ms int64) time.Time {
+// wallTime converts milliseconds to a time, 0 to the zero time.
+func wallTime(ms int64) time.Time {
 	if ms == 0 {
 		return time.Time{}
 	}
 	return time.UnixMilli(ms)
 }
 
-func (n *node) RegisterGateway(ctx context.Context, r *metav1.RegisterGatewayRequest) (*metav1.RegisterGatewayReply, error) {
+func (n *nodeServer) RegisterGateway(ctx context.Context, r *metav1.RegisterGatewayRequest) (*metav1.RegisterGatewayReply, error) {
 	t := termOf(ctx)
 	g, err := t.Topology.Gateways.Register(ctx, topology.GatewayRegistration{
 		Name: r.GetName(), Portals: r.GetPortals(), AdminAddress: r.GetAdminAddress(), Version: r.GetVersion(),
-		Level: level.Told(r.GetLevel()), From: trustrpc.Address(ctx),
+		Level: level.Told(r.GetLevel()), From: trustrpc.CallerAddress(ctx),
 	})
 	if err != nil {
 		return nil, err
@@ -154,46 +154,46 @@ func (n *node) RegisterGateway(ctx context.Context, r *metav1.RegisterGatewayReq
 	}, nil
 }
 
-func (n *node) GatewayHeartbeat(ctx context.Context, r *metav1.GatewayHeartbeatRequest) (*metav1.GatewayHeartbeatReply, error) {
+func (n *nodeServer) GatewayHeartbeat(ctx context.Context, r *metav1.GatewayHeartbeatRequest) (*metav1.GatewayHeartbeatReply, error) {
 	t := termOf(ctx)
 	if mark := r.GetHistory(); t.History.Ours(mark) {
-		if err := t.History.Hear(ctx, mark, r.GetExportsRevision()>>termBits); err != nil {
+		if err := t.History.Check(ctx, mark, r.GetExportsRevision()>>termBits); err != nil {
 			return nil, err
 		}
 	}
 	for _, refused := range r.GetRefused() {
 		id, seen := layout.VolumeID(refused.GetVolume()), layout.AccessGeneration(refused.GetAccessGeneration())
-		if err := t.History.Refused(ctx, id, seen, t.Namespace.Volumes.Access(id)); err != nil {
+		if err := t.History.CheckAccess(ctx, id, seen, t.Catalog.Volumes.Access(id)); err != nil {
 			return nil, err
 		}
 	}
 	if r.GetLeaving() {
-		return &metav1.GatewayHeartbeatReply{}, t.Topology.Gateways.Leaves(r.GetId())
+		return &metav1.GatewayHeartbeatReply{}, t.Topology.Gateways.Leave(r.GetId())
 	}
-	interval, err := t.Topology.Gateways.Beat(r.GetId(), wall(r.GetTimeUnixMs()), topology.GatewayBeat{
-		Sessions: r.GetSessions(), Version: r.GetVersion(), Level: level.Told(r.GetLevel()), Refusing: r.GetRefusing(), From: trustrpc.Address(ctx),
-		Conflicts: sessions.Conflicts(r.GetNameConflicts()),
+	interval, err := t.Topology.Gateways.Heartbeat(r.GetId(), wallTime(r.GetTimeUnixMs()), topology.GatewayHeartbeat{
+		Sessions: r.GetSessions(), Version: r.GetVersion(), Level: level.Told(r.GetLevel()), Refusing: r.GetRefusing(), From: trustrpc.CallerAddress(ctx),
+		Conflicts: sessions.NameConflicts(r.GetNameConflicts()),
 	})
 	if err != nil {
 		return nil, err
 	}
 	if r.GetLinks() != nil {
-		t.Topology.Hear(links.Daemon{Gateway: r.GetId()}, picture.Links(r.GetLinks(), 0))
+		t.Topology.ReportLinks(links.Daemon{Gateway: r.GetId()}, picture.Links(r.GetLinks(), 0))
 	}
-	t.figures.Gateway(r.GetId(), r.GetTraffic())
+	t.stats.Gateway(r.GetId(), r.GetTraffic())
 	t.Exports.Confirmed(r.GetId(), r.GetExportsRevision())
 	reply := &metav1.GatewayHeartbeatReply{IntervalMs: uint32(interval.Milliseconds()), History: t.History.Mark()}
 	if r.GetSpace() {
-		reply.Space = picture.Spaces(t.Topology.View(), t.Namespace.View().Volumes)
+		reply.Space = picture.Spaces(t.Topology.View(), t.Catalog.View().Volumes)
 	}
 	return reply, nil
 }
 
-func (n *node) WatchExports(r *metav1.WatchExportsRequest, stream grpc.ServerStreamingServer[metav1.Exports]) error {
+func (n *nodeServer) WatchExports(r *metav1.WatchExportsRequest, stream grpc.ServerStreamingServer[metav1.Exports]) error {
 	ctx := stream.Context()
 	t := termOf(ctx)
 	if t.Topology.Gateways.Name(r.GetGateway()) == "" {
-		return refuse.As(refuse.NotFound, "gateway %d is not registered: register first", r.GetGateway())
+		return refuse.New(refuse.NotFound, "gateway %d is not registered: register first", r.GetGateway())
 	}
 	var sent *metav1.Exports
 	for {
@@ -217,12 +217,12 @@ func (n *node) WatchExports(r *metav1.WatchExportsRequest, stream grpc.ServerStr
 	}
 }
 
-func (n *node) Attach(ctx context.Context, r *metav1.AttachRequest) (*metav1.AttachReply, error) {
+func (n *nodeServer) Attach(ctx context.Context, r *metav1.AttachRequest) (*metav1.AttachReply, error) {
 	t := termOf(ctx)
 	if t.Topology.Gateways.Name(r.GetGateway()) == "" {
-		return nil, refuse.As(refuse.NotFound, "gateway %d is not registered: register first", r.GetGateway())
+		return nil, refuse.New(refuse.NotFound, "gateway %d is not registered: register first", r.GetGateway())
 	}
-	a, access, err := t.Namespace.Paths.Attach(ctx, r.GetGateway(), layout.VolumeID(r.GetVolume()), r.GetInitiator(),
+	a, access, err := t.Catalog.Attachments.Attach(ctx, r.GetGateway(), layout.VolumeID(r.GetVolume()), r.GetInitiator(),
 		layout.Epoch(r.GetHad()), layout.Epoch(r.GetSeen()))
 	if err != nil {
 		return nil, err
@@ -230,12 +230,12 @@ func (n *node) Attach(ctx context.Context, r *metav1.AttachRequest) (*metav1.Att
 	return &metav1.AttachReply{InitiatorId: uint64(a.InitiatorID), Epoch: uint64(a.Epoch), AccessGeneration: uint64(access)}, nil
 }
 
-func (n *node) Number(ctx context.Context, r *metav1.NumberRequest) (*metav1.NumberReply, error) {
+func (n *nodeServer) Number(ctx context.Context, r *metav1.NumberRequest) (*metav1.NumberReply, error) {
 	t := termOf(ctx)
 	if t.Topology.Gateways.Name(r.GetGateway()) == "" {
-		return nil, refuse.As(refuse.NotFound, "gateway %d is not registered: register first", r.GetGateway())
+		return nil, refuse.New(refuse.NotFound, "gateway %d is not registered: register first", r.GetGateway())
 	}
-	id, epoch, err := t.Namespace.Paths.Number(ctx, layout.VolumeID(r.GetVolume()), r.GetInitiator())
+	id, epoch, err := t.Catalog.Attachments.Number(ctx, layout.VolumeID(r.GetVolume()), r.GetInitiator())
 	if err != nil {
 		return nil, err
 	}

@@ -10,7 +10,7 @@ import (
 // reauthorizing returns a stream that checks an administrator's right again for each message. So a backup or restore
 // ends when its user is removed, or its token is revoked or expires. Daemons lose their connections instead.
 func (s *Server) reauthorizing(stream grpc.ServerStream, c *credentials.Credentials, method string) grpc.ServerStream {
-	if !forPeople(method) {
+	if !isAdminMethod(method) {
 		return stream
 	}
 	return &checkedStream{stream, func() error { return trustrpc.Authorize(stream.Context(), s.o.Identity, c, method, nil) }}

@@ -72,7 +72,7 @@ func (s *Server) screen(ctx context.Context, method string, empty any) error {
 	}
 	t := s.enter()
 	if t == nil {
-		return s.standBy(ctx, method, empty)
+		return s.standbyError(ctx, method, empty)
 	}
 	defer t.calls.Done()
 	return trustrpc.Authorize(ctx, s.o.Identity, t.Credentials, method, empty)

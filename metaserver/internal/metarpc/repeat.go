@@ -15,9 +15,9 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
-// untoldMax bounds the wait of a repeated call for copysets. It is short: the first attempt may have lost its answer
+// pendingWait bounds the wait of a repeated call for copysets. It is short: the first attempt may have lost its answer
 // because it waited for longer than the caller.
-const untoldMax = 500 * time.Millisecond
+const pendingWait = 500 * time.Millisecond
 
 // namedCall identifies a call that may change something and has a request name.
 type namedCall struct {
@@ -30,7 +30,7 @@ type namedCall struct {
 type namedCallKey struct{}
 
 // beginCall returns the context for an attempt of an administrator's call. Call end when the attempt is over.
-func (t *running) beginCall(ctx context.Context, method string, request any) (in context.Context, end func(), err error) {
+func (t *activeTerm) beginCall(ctx context.Context, method string, request any) (in context.Context, end func(), err error) {
 	names := metadata.ValueFromIncomingContext(ctx, requestKey)
 	if len(names) == 0 || names[0] == "" {
 		return ctx, func() {}, nil
@@ -44,7 +44,7 @@ func (t *running) beginCall(ctx context.Context, method string, request any) (in
 	if caller == "" { // a call without an audit entry changes nothing
 		return ctx, endWaiting, nil
 	}
-	q := metastore.Request{Name: name, Digest: trustrpc.Digest(name, caller, method, request, t.Credentials.SealKey())}
+	q := metastore.Request{Name: name, Digest: trustrpc.RequestDigest(name, caller, method, request, t.Credentials.SealKey())}
 	ctx, id, endAttempt := t.Attempt(ctx, q)
 	return context.WithValue(ctx, namedCallKey{}, namedCall{q, id}), func() { endAttempt(); endWaiting() }, nil
 }
@@ -55,26 +55,26 @@ func requestOf(ctx context.Context) string {
 	return c.id
 }
 
-// repeated tells whether err only shows that an earlier attempt of the call has made its change. The repetition is
+// alreadyApplied tells whether err only shows that an earlier attempt of the call has made its change. The repetition is
 // then refused because of that change, or of later ones.
-func repeated(ctx context.Context, err error) bool {
+func alreadyApplied(ctx context.Context, err error) bool {
 	c, _ := ctx.Value(namedCallKey{}).(namedCall)
-	return err != nil && !metastore.Final(err) && termOf(ctx).Did(c.Request)
+	return err != nil && !metastore.Final(err) && termOf(ctx).Applied(c.Request)
 }
 
-// stillUntold returns the copysets that do not know of lost access, for a call whose earlier attempt took it away.
+// pendingCopysets returns the copysets that do not know of lost access, for a call whose earlier attempt took it away.
 // The volumes of that attempt are unknown by then, so the copysets of all volumes count.
-func stillUntold(ctx context.Context) ([]layout.CopysetID, error) {
-	n := termOf(ctx).Namespace
-	bounded, cancel := context.WithTimeout(ctx, untoldMax)
+func pendingCopysets(ctx context.Context) ([]layout.CopysetID, error) {
+	cat := termOf(ctx).Catalog
+	bounded, cancel := context.WithTimeout(ctx, pendingWait)
 	defer cancel()
-	for _, p := range n.Access.Pending() {
-		if _, err := n.Access.AwaitRaised(bounded, p.ID); err != nil {
+	for _, p := range cat.Access.Pending() {
+		if _, err := cat.Access.AwaitRaised(bounded, p.ID); err != nil {
 			return nil, err
 		}
 	}
 	var out []layout.CopysetID
-	for _, p := range n.Access.Pending() {
+	for _, p := range cat.Access.Pending() {
 		out = append(out, p.Copysets...)
 	}
 	slices.Sort(out)

@@ -30,10 +30,10 @@ const knownWait = time.Second
 const patternMax = 4096
 
 // Reserve implements metav1.NodeServer.
-func (n *node) Reserve(ctx context.Context, m *metav1.ReserveRequest) (*metav1.ReserveReply, error) {
+func (n *nodeServer) Reserve(ctx context.Context, m *metav1.ReserveRequest) (*metav1.ReserveReply, error) {
 	t := termOf(ctx)
 	if t.Topology.Gateways.Name(m.GetGateway()) == "" {
-		return nil, refuse.As(refuse.NotFound, "gateway %d is not registered: register first", m.GetGateway())
+		return nil, refuse.New(refuse.NotFound, "gateway %d is not registered: register first", m.GetGateway())
 	}
 	r, err := reserveRequest(m)
 	if err != nil {
@@ -41,7 +41,7 @@ func (n *node) Reserve(ctx context.Context, m *metav1.ReserveRequest) (*metav1.R
 	}
 	id, name := layout.VolumeID(m.GetVolume()), hex.EncodeToString(m.GetRequest())
 	if r.Action == reservation.Withdraw {
-		now, err := t.Namespace.Reservations.Withdraw(ctx, id, r.Nexus, name)
+		now, err := t.Catalog.Reservations.Withdraw(ctx, id, r.Nexus, name)
 		if err != nil {
 			return nil, err
 		}
@@ -50,7 +50,7 @@ func (n *node) Reserve(ctx context.Context, m *metav1.ReserveRequest) (*metav1.R
 	for _, g := range t.Topology.View().Gateways {
 		r.Ports = append(r.Ports, g.RelativePort)
 	}
-	now, status, err := t.Namespace.Reservations.Reserve(ctx, id, r, name)
+	now, status, err := t.Catalog.Reservations.Reserve(ctx, id, r, name)
 	if err != nil {
 		return nil, err
 	}
@@ -71,17 +71,17 @@ func (n *node) Reserve(ctx context.Context, m *metav1.ReserveRequest) (*metav1.R
 }
 
 // ShowReservations implements metav1.NodeServer.
-func (*node) ShowReservations(ctx context.Context, m *metav1.ShowReservationsRequest) (*metav1.VolumeReservations, error) {
+func (*nodeServer) ShowReservations(ctx context.Context, m *metav1.ShowReservationsRequest) (*metav1.VolumeReservations, error) {
 	t := termOf(ctx)
 	if m.GetBeforeChange() {
 		if err := t.Ping(ctx); err != nil {
 			return nil, err
 		}
 	}
-	n, id := t.Namespace, layout.VolumeID(m.GetVolume())
-	now, err := n.Reservations.Of(id, m.GetInitiator())
+	cat, id := t.Catalog, layout.VolumeID(m.GetVolume())
+	now, err := cat.Reservations.Show(id, m.GetInitiator())
 	if err == nil && m.GetInForce() {
-		err = n.Reservations.Await(ctx, id)
+		err = cat.Reservations.Await(ctx, id)
 	}
 	if err != nil {
 		return nil, err
@@ -90,7 +90,7 @@ func (*node) ShowReservations(ctx context.Context, m *metav1.ShowReservationsReq
 }
 
 // AwaitReset implements metav1.NodeServer.
-func (n *node) AwaitReset(ctx context.Context, m *metav1.AwaitResetRequest) (*metav1.AwaitResetReply, error) {
+func (n *nodeServer) AwaitReset(ctx context.Context, m *metav1.AwaitResetRequest) (*metav1.AwaitResetReply, error) {
 	t := termOf(ctx)
 	key := resetKey{layout.VolumeID(m.GetVolume()), m.GetVersion()}
 	until := t.resets.await(key, time.Now())
@@ -100,7 +100,7 @@ func (n *node) AwaitReset(ctx context.Context, m *metav1.AwaitResetRequest) (*me
 	raising.Go(func() (err error) {
 		bounded, cancel := context.WithDeadline(ctx, until)
 		defer cancel()
-		raised, err = t.Namespace.Access.AwaitRaised(bounded, key.volume)
+		raised, err = t.Catalog.Access.AwaitRaised(bounded, key.volume)
 		return err
 	})
 	pending, err := t.Exports.await(ctx, func() []topology.Serving {
@@ -111,10 +111,10 @@ func (n *node) AwaitReset(ctx context.Context, m *metav1.AwaitResetRequest) (*me
 }
 
 // ResetAwaited implements metav1.NodeServer.
-func (n *node) ResetAwaited(ctx context.Context, m *metav1.ResetAwaitedRequest) (*metav1.ResetAwaitedReply, error) {
+func (n *nodeServer) ResetAwaited(ctx context.Context, m *metav1.ResetAwaitedRequest) (*metav1.ResetAwaitedReply, error) {
 	t := termOf(ctx)
 	if t.Topology.Gateways.Name(m.GetGateway()) == "" {
-		return nil, refuse.As(refuse.NotFound, "gateway %d is not registered: register first", m.GetGateway())
+		return nil, refuse.New(refuse.NotFound, "gateway %d is not registered: register first", m.GetGateway())
 	}
 	left := t.resets.left(ctx, resetKey{layout.VolumeID(m.GetVolume()), m.GetVersion()}, m.GetGateway())
 	return &metav1.ResetAwaitedReply{LeftMs: uint32(left.Milliseconds())}, nil
@@ -123,10 +123,10 @@ func (n *node) ResetAwaited(ctx context.Context, m *metav1.ResetAwaitedRequest) 
 // reserveRequest reads a reservation request from its message, without the target ports.
 func reserveRequest(m *metav1.ReserveRequest) (*reservation.Request, error) {
 	if len(m.GetRequest()) != requestLen {
-		return nil, refuse.As(refuse.Invalid, "the name of a reservation request has %d bytes, not %d", requestLen, len(m.GetRequest()))
+		return nil, refuse.New(refuse.Invalid, "the name of a reservation request has %d bytes, not %d", requestLen, len(m.GetRequest()))
 	}
 	if m.GetAction() > 0xFF || m.GetScope() > 0xFF || m.GetType() > 0xFF || m.GetSettings() > 0xFF {
-		return nil, refuse.As(refuse.Invalid, "action, scope, type or settings of a reservation request are more than a byte")
+		return nil, refuse.New(refuse.Invalid, "action, scope, type or settings of a reservation request are more than a byte")
 	}
 	r := &reservation.Request{
 		Action: reservation.Action(m.GetAction()), Scope: byte(m.GetScope()), Type: reservation.Type(m.GetType()),
@@ -162,10 +162,10 @@ func sanitize(m *metav1.Sanitize, a reservation.Action) (*reservation.Sanitize, 
 	case a != reservation.SanitizeBegin && a != reservation.SanitizeReport && a != reservation.SanitizeClaim:
 		return nil, nil
 	case m == nil:
-		return nil, refuse.As(refuse.Invalid, "the request about a SANITIZE does not say which")
+		return nil, refuse.New(refuse.Invalid, "the request about a SANITIZE does not say which")
 	case a == reservation.SanitizeBegin && (m.GetSize() == 0 || m.GetSize() > math.MaxInt64/maxPasses || m.GetPasses() > maxPasses ||
 		len(m.GetPattern()) > patternMax || m.GetPasses() > 0 && len(m.GetPattern()) == 0):
-		return nil, refuse.As(refuse.Invalid, "a SANITIZE of %d bytes with %d passes of %d bytes can not be", m.GetSize(), m.GetPasses(),
+		return nil, refuse.New(refuse.Invalid, "a SANITIZE of %d bytes with %d passes of %d bytes can not be", m.GetSize(), m.GetPasses(),
 			len(m.GetPattern()))
 	}
 	return &reservation.Sanitize{
@@ -190,16 +190,16 @@ func nexus(m *metav1.Nexus) (reservation.Nexus, error) {
 		}
 	}
 	if m.GetPort() == 0 || m.GetPort() > 0xFFFF {
-		return x, refuse.As(refuse.Invalid, "%d is not a relative target port identifier", m.GetPort())
+		return x, refuse.New(refuse.Invalid, "%d is not a relative target port identifier", m.GetPort())
 	}
 	if !x.AnyISID && copy(x.ISID[:], m.GetIsid()) != len(m.GetIsid()) || !x.AnyISID && len(m.GetIsid()) != len(x.ISID) {
-		return x, refuse.As(refuse.Invalid, "an ISID has %d bytes, not %d", len(x.ISID), len(m.GetIsid()))
+		return x, refuse.New(refuse.Invalid, "an ISID has %d bytes, not %d", len(x.ISID), len(m.GetIsid()))
 	}
 	return x, nil
 }
 
 // reservations returns the message of a volume's reservations.
-func reservations(r namespace.Reserved) *metav1.VolumeReservations {
+func reservations(r namespace.ReservationState) *metav1.VolumeReservations {
 	s := r.State
 	out := &metav1.VolumeReservations{
 		Volume: uint64(r.Volume), AccessGeneration: uint64(r.Access), Version: s.Version, Generation: s.Generation,

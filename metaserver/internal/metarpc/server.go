@@ -53,8 +53,8 @@ const (
 
 // Term is the state of the metaserver while it is active, from its election to the end of its term.
 type Term struct {
-	Topology  *topology.Topology
-	Namespace *namespace.Namespace
+	Topology *topology.Topology
+	Catalog  *namespace.Catalog
 	// Credentials are the records of machines and users.
 	Credentials *credentials.Credentials
 	Audit       *metastore.Audit
@@ -62,27 +62,27 @@ type Term struct {
 	Exports     *Exports
 	// Replicas reads snapshots from chunkservers, and Counter counts their space.
 	Replicas *versions.Replicas
-	Counter  *versions.Counter
+	Counter  *versions.SpaceCounter
 	// Valid tells whether the term surely has not ended.
 	Valid func() bool
 	// End ends the term.
 	End func()
 	// Attempt is metastore.Store.Attempt. Did reports whether a call has made its change, in this term or before.
 	Attempt func(context.Context, metastore.Request) (in context.Context, id string, end func())
-	Did     func(metastore.Request) bool
+	Applied func(metastore.Request) bool
 	// Ping waits until etcd has answered.
 	Ping func(context.Context) error
 	// Level is the level of the cluster. Raise stores a higher one, and the term has to end then.
-	Level level.Level
-	Raise func(context.Context, level.Level) error
-	// Unreached returns the chunkservers that are up and can not be reached, each with the reason; nil: not checked.
-	Unreached func() map[layout.ChunkserverID]string
-	// Trouble returns the reason why etcd takes no changes, empty if none is known.
-	Trouble func() string
+	Level      level.Level
+	RaiseLevel func(context.Context, level.Level) error
+	// Unreachable returns the chunkservers that are up and can not be reached, each with the reason; nil: not checked.
+	Unreachable func() map[layout.ChunkserverID]string
+	// EtcdProblem returns the reason why etcd takes no changes, empty if none is known.
+	EtcdProblem func() string
 	// Began is the begin of the term, for display.
 	Began time.Time
-	// Save writes a backup of all records.
-	Save func(context.Context, io.Writer) (backup.Header, *backup.Writer, error)
+	// Backup writes a backup of all records.
+	Backup func(context.Context, io.Writer) (backup.Header, *backup.Writer, error)
 }
 
 // Options configure a Server.
@@ -96,18 +96,18 @@ type Options struct {
 	Address string
 	// Candidates returns the metaservers that take part in the election, the active one first.
 	Candidates func() []election.Candidate
-	// Why returns the reason why this metaserver can not be active, empty if it can. Hindered returns the other
+	// Blocker returns the reason why this metaserver can not be active, empty if it can. Hindered returns the other
 	// metaservers that recently could not. Both may be nil.
-	Why      func() string
-	Hindered func(context.Context) []picture.Hindered
+	Blocker func() string
+	Blocked func(context.Context) []picture.Blocked
 	// Etcd returns the members of etcd, and whether etcd is full. It may be nil.
-	Etcd func() (members []upkeep.Member, full bool)
+	Etcd func() (members []upkeep.MemberStatus, full bool)
 	// ClearEtcd returns the members of etcd that are reached without TLS. It may be nil.
 	ClearEtcd func() []string
 	// Restore serves Admin.Restore.
-	Restore Restore
-	// Copy returns the newest backup file and its path; ok is false without one. nil: there is no file.
-	Copy func() (f recordcopy.File, path string, ok bool)
+	Restore RestoreFunc
+	// LatestBackup returns the newest backup file and its path; ok is false without one. nil: there is no file.
+	LatestBackup func() (f recordcopy.File, path string, ok bool)
 	// StartGrace is the age of a term below which a missing heartbeat does not mean that a node is down.
 	StartGrace time.Duration
 }
@@ -115,16 +115,16 @@ type Options struct {
 // Server serves the Admin and Node services.
 type Server struct {
 	o     Options
-	names reach.Names
+	names reach.Resolver
 
 	mu struct {
 		sync.Mutex
-		term *running
+		term *activeTerm
 	}
 }
 
-// running is a term with its calls in flight.
-type running struct {
+// activeTerm is a term with its calls in flight.
+type activeTerm struct {
 	*Term
 	ctx    context.Context
 	cancel context.CancelFunc
@@ -132,10 +132,10 @@ type running struct {
 	// see termStream.
 	calls sync.WaitGroup
 
-	sessions sessions.Table
-	figures  figures.Table
+	sessions sessions.SessionTable
+	stats    figures.StatsTable
 	resets   *resets
-	waiting  waiting
+	waiting  callsInFlight
 	keepers  keepers.Keepers
 }
 
@@ -144,20 +144,20 @@ type termKey struct{}
 
 // New makes a server that refuses every call until Begin.
 func New(o Options) *Server {
-	if o.Why == nil {
-		o.Why = func() string { return "" }
+	if o.Blocker == nil {
+		o.Blocker = func() string { return "" }
 	}
-	if o.Copy == nil {
-		o.Copy = func() (recordcopy.File, string, bool) { return recordcopy.File{}, "", false }
+	if o.LatestBackup == nil {
+		o.LatestBackup = func() (recordcopy.File, string, bool) { return recordcopy.File{}, "", false }
 	}
 	if o.Etcd == nil {
-		o.Etcd = func() ([]upkeep.Member, bool) { return nil, false }
+		o.Etcd = func() ([]upkeep.MemberStatus, bool) { return nil, false }
 	}
 	if o.ClearEtcd == nil {
 		o.ClearEtcd = func() []string { return nil }
 	}
-	if o.Hindered == nil {
-		o.Hindered = func(context.Context) []picture.Hindered { return nil }
+	if o.Blocked == nil {
+		o.Blocked = func(context.Context) []picture.Blocked { return nil }
 	}
 	return &Server{o: o}
 }
@@ -166,7 +166,7 @@ func New(o Options) *Server {
 func (s *Server) Register(server *grpc.Server) {
 	g := guarded{s, server}
 	metav1.RegisterAdminServer(g, newAdmin(s))
-	metav1.RegisterNodeServer(g, &node{s: s})
+	metav1.RegisterNodeServer(g, &nodeServer{s: s})
 	metav1.RegisterTrustServer(g, newTrust(s))
 	chunkv1.RegisterScrubServer(g, &relay.Server{Identity: s.o.Identity, Term: relayTerm})
 }
@@ -176,7 +176,7 @@ func (s *Server) Begin(t *Term) {
 	ctx, cancel := context.WithCancel(context.Background())
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.mu.term = &running{Term: t, ctx: ctx, cancel: cancel, resets: newResets()}
+	s.mu.term = &activeTerm{Term: t, ctx: ctx, cancel: cancel, resets: newResets()}
 }
 
 // End ends the term: it refuses new calls, cancels the ones in flight and waits for them.
@@ -199,7 +199,7 @@ func (s *Server) Active() bool {
 }
 
 // enter adds a call to the term, and returns nil without one.
-func (s *Server) enter() *running {
+func (s *Server) enter() *activeTerm {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.mu.term == nil || !s.mu.term.Valid() {
@@ -216,7 +216,7 @@ func (s *Server) Unary(ctx context.Context, req any, info *grpc.UnaryServerInfo,
 	}
 	t := s.enter()
 	if t == nil {
-		return nil, s.standBy(ctx, info.FullMethod, req)
+		return nil, s.standbyError(ctx, info.FullMethod, req)
 	}
 	defer t.calls.Done()
 	ctx, err := trustrpc.Admit(ctx, s.o.Identity, t.Credentials, info.FullMethod, req)
@@ -226,7 +226,7 @@ func (s *Server) Unary(ctx context.Context, req any, info *grpc.UnaryServerInfo,
 	ctx, cancel := context.WithCancel(context.WithValue(ctx, termKey{}, t))
 	defer cancel()
 	defer context.AfterFunc(t.ctx, cancel)()
-	if forPeople(info.FullMethod) {
+	if isAdminMethod(info.FullMethod) {
 		t.nameSubject(ctx, req)
 		in, end, err := t.beginCall(ctx, info.FullMethod, req)
 		if err != nil {
@@ -237,7 +237,7 @@ func (s *Server) Unary(ctx context.Context, req any, info *grpc.UnaryServerInfo,
 	}
 	r, err := next(ctx, req)
 	if err != nil {
-		return nil, s.answer(t, info.FullMethod, err)
+		return nil, s.toStatus(t, info.FullMethod, err)
 	}
 	if !t.Valid() {
 		// The term may have ended, so the data that were read may be old. A change that was made stays; the caller
@@ -257,7 +257,7 @@ func (s *Server) Stream(srv any, stream grpc.ServerStream, info *grpc.StreamServ
 	}
 	t := s.enter()
 	if t == nil {
-		return s.standBy(stream.Context(), info.FullMethod, nil)
+		return s.standbyError(stream.Context(), info.FullMethod, nil)
 	}
 	ctx, err := trustrpc.Admit(stream.Context(), s.o.Identity, t.Credentials, info.FullMethod, nil)
 	if err != nil {
@@ -274,7 +274,7 @@ func (s *Server) Stream(srv any, stream grpc.ServerStream, info *grpc.StreamServ
 		return s.notActive()
 	}
 	if err != nil {
-		return s.answer(t, info.FullMethod, err)
+		return s.toStatus(t, info.FullMethod, err)
 	}
 	return nil
 }
@@ -286,7 +286,7 @@ type termStream struct {
 	grpc.ServerStream
 	ctx  context.Context
 	s    *Server
-	t    *running
+	t    *activeTerm
 	left bool
 }
 
@@ -294,12 +294,12 @@ func (x *termStream) Context() context.Context { return x.ctx }
 
 func (x *termStream) SendMsg(m any) error {
 	x.leave()
-	return cmp.Or(x.ServerStream.SendMsg(m), x.comeBack())
+	return cmp.Or(x.ServerStream.SendMsg(m), x.rejoin())
 }
 
 func (x *termStream) RecvMsg(m any) error {
 	x.leave()
-	return cmp.Or(x.ServerStream.RecvMsg(m), x.comeBack())
+	return cmp.Or(x.ServerStream.RecvMsg(m), x.rejoin())
 }
 
 // leave ends the stream's use of the term.
@@ -310,8 +310,8 @@ func (x *termStream) leave() {
 	}
 }
 
-// comeBack adds the stream to the term again, unless the term has ended.
-func (x *termStream) comeBack() error {
+// rejoin adds the stream to the term again, unless the term has ended.
+func (x *termStream) rejoin() error {
 	x.s.mu.Lock()
 	defer x.s.mu.Unlock()
 	if x.s.mu.term != x.t {
@@ -323,7 +323,7 @@ func (x *termStream) comeBack() error {
 }
 
 // termOf returns the term of a call; the interceptors put it into the context.
-func termOf(ctx context.Context) *running { return ctx.Value(termKey{}).(*running) }
+func termOf(ctx context.Context) *activeTerm { return ctx.Value(termKey{}).(*activeTerm) }
 
 // checkProtocol refuses callers with another version of the protocol.
 func checkProtocol(ctx context.Context) error {
@@ -340,7 +340,7 @@ func checkProtocol(ctx context.Context) error {
 // NotActive returns the error with which a standby answers.
 func (s *Server) NotActive() error { return s.notActive() }
 
-func (s *Server) notActive() error { return s.notActiveFor(s.o.Why()) }
+func (s *Server) notActive() error { return s.notActiveFor(s.o.Blocker()) }
 
 // notActiveFor is the answer of a standby, with the reason why it can not be active.
 func (s *Server) notActiveFor(why string) error {
@@ -362,10 +362,10 @@ func (s *Server) notActiveFor(why string) error {
 	return st.Err()
 }
 
-// answer turns an error into a gRPC status.
-func (s *Server) answer(t *running, method string, err error) error {
+// toStatus turns an error into a gRPC status.
+func (s *Server) toStatus(t *activeTerm, method string, err error) error {
 	var r *refuse.Error
-	var lost *history.LostError
+	var lost *history.StaleError
 	var refused *metastore.RefusedError
 	switch {
 	case errors.As(err, &r) && t.Valid(): // else the records behind the refusal may be old
@@ -376,15 +376,15 @@ func (s *Server) answer(t *running, method string, err error) error {
 		return s.notActive()
 	case r != nil, errors.Is(err, metastore.ErrFenced):
 		return s.notActive()
-	case errors.Is(err, metastore.ErrRepeated):
+	case errors.Is(err, metastore.ErrAlreadyApplied):
 		return status.Error(codes.Aborted, "the change was made, and its result has been removed since")
 	case errors.Is(err, rpctypes.ErrNoSpace): // gateways and chunkservers ask again, as when etcd is away
 		code := codes.Unavailable
-		if forPeople(method) {
+		if isAdminMethod(method) {
 			code = codes.ResourceExhausted
 		}
 		return status.Error(code, "etcd is full and refuses every change: see ashlar cluster status")
-	case errors.As(err, &refused) && forPeople(method):
+	case errors.As(err, &refused) && isAdminMethod(method):
 		return status.Error(codes.ResourceExhausted, refused.Text)
 	case errors.Is(err, metastore.ErrUnknown):
 		return status.Error(codes.Unavailable, "etcd did not answer in time; whether the change was made is not known yet")
@@ -400,8 +400,8 @@ func (s *Server) answer(t *running, method string, err error) error {
 	return status.Error(codes.Internal, err.Error())
 }
 
-// forPeople tells whether a method belongs to a service for administrators.
-func forPeople(method string) bool {
+// isAdminMethod tells whether a method belongs to a service for administrators.
+func isAdminMethod(method string) bool {
 	return strings.HasPrefix(method, "/"+metav1.Admin_ServiceDesc.ServiceName+"/") || strings.HasPrefix(method, "/"+metav1.Trust_ServiceDesc.ServiceName+"/")
 }
 
@@ -413,9 +413,9 @@ func kindCode(k refuse.Kind) codes.Code {
 		return codes.NotFound
 	case refuse.Exists:
 		return codes.AlreadyExists
-	case refuse.State:
+	case refuse.Precondition:
 		return codes.FailedPrecondition
-	case refuse.Foreign:
+	case refuse.Denied:
 		return codes.PermissionDenied
 	case refuse.Exhausted:
 		return codes.ResourceExhausted

@@ -91,7 +91,7 @@ func TestRefusalOfAnOldTerm(t *testing.T) {
 		valid = true
 		_, err := s.Unary(ctx, nil, &grpc.UnaryServerInfo{FullMethod: metav1.Node_Attach_FullMethodName}, func(context.Context, any) (any, error) {
 			valid = still
-			return nil, refuse.As(refuse.NotFound, "there is no such volume")
+			return nil, refuse.New(refuse.NotFound, "there is no such volume")
 		})
 		want := codes.NotFound
 		if !still {

@@ -8,13 +8,13 @@ import (
 )
 
 // ReportSessions implements metav1.NodeServer.
-func (n *node) ReportSessions(ctx context.Context, r *metav1.ReportSessionsRequest) (*metav1.ReportSessionsReply, error) {
+func (n *nodeServer) ReportSessions(ctx context.Context, r *metav1.ReportSessionsRequest) (*metav1.ReportSessionsReply, error) {
 	t := termOf(ctx)
 	name := t.Topology.Gateways.Name(r.GetGateway())
 	if name == "" {
-		return nil, refuse.As(refuse.NotFound, "gateway %d is not registered: register first", r.GetGateway())
+		return nil, refuse.New(refuse.NotFound, "gateway %d is not registered: register first", r.GetGateway())
 	}
-	return &metav1.ReportSessionsReply{}, t.sessions.Set(r.GetGateway(), name, r.GetSessions())
+	return &metav1.ReportSessionsReply{}, t.sessions.Report(r.GetGateway(), name, r.GetSessions())
 }
 
 // ListSessions implements metav1.AdminServer.

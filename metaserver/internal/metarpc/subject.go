@@ -13,7 +13,7 @@ import (
 
 // nameSubject adds names to the audit entry of a request that has only ids. An id means nothing to a reader once
 // its volume is gone.
-func (t *running) nameSubject(ctx context.Context, request any) {
+func (t *activeTerm) nameSubject(ctx context.Context, request any) {
 	e := metastore.EntryOf(ctx)
 	switch r := request.(type) {
 	case *metav1.ReadSnapshotRequest:
@@ -43,18 +43,18 @@ func addField(e *metastore.Entry, name, value string) {
 	e.Request += `"` + name + `":` + string(text) + "}"
 }
 
-func (t *running) volumeName(id uint64) string {
-	if found := t.Namespace.ViewOf(layout.VolumeID(id)).Volumes; len(found) > 0 {
+func (t *activeTerm) volumeName(id uint64) string {
+	if found := t.Catalog.ViewOf(layout.VolumeID(id)).Volumes; len(found) > 0 {
 		return found[0].Name
 	}
 	return ""
 }
 
-func (t *running) snapshotName(volume string, cut uint64) string {
+func (t *activeTerm) snapshotName(volume string, cut uint64) string {
 	if volume == "" {
 		return ""
 	}
-	listed, _ := t.Namespace.Snapshots.List(volume) // the call reports a missing volume
+	listed, _ := t.Catalog.Snapshots.List(volume) // the call reports a missing volume
 	for _, l := range listed {
 		for _, s := range l.Records {
 			if s.Cut == cut {
@@ -66,9 +66,9 @@ func (t *running) snapshotName(volume string, cut uint64) string {
 }
 
 // deletedName returns the name of the volume in the trash whose id is given as text, if there is one.
-func (t *running) deletedName(text string) string {
+func (t *activeTerm) deletedName(text string) string {
 	if id, err := strconv.ParseUint(text, 10, 64); err == nil {
-		for _, v := range t.Namespace.View().Trash {
+		for _, v := range t.Catalog.View().Trash {
 			if uint64(v.ID) == id {
 				return v.Name
 			}

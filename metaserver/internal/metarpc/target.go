@@ -16,11 +16,11 @@ import (
 // targetCalls has the administrator's calls about targets.
 type targetCalls struct{ s *Server }
 
-// change applies f to the target iqn, waits for the gateways, and returns the stored target.
-func (a *targetCalls) change(ctx context.Context, iqn string, f func(*namespace.Namespace) (*namespace.TargetRecord, error)) (*metav1.Target, error) {
+// changeTarget applies f to the target iqn, waits for the gateways, and returns the stored target.
+func (a *targetCalls) changeTarget(ctx context.Context, iqn string, f func(*namespace.Catalog) (*namespace.TargetRecord, error)) (*metav1.Target, error) {
 	var t *namespace.TargetRecord
-	pending, err := confirmed(ctx, func(n *namespace.Namespace) (err error) {
-		t, err = f(n)
+	pending, err := confirmed(ctx, func(cat *namespace.Catalog) (err error) {
+		t, err = f(cat)
 		return err
 	})
 	if err != nil {
@@ -32,7 +32,7 @@ func (a *targetCalls) change(ctx context.Context, iqn string, f func(*namespace.
 		for _, l := range t.LUNs {
 			ids = append(ids, l.Volume)
 		}
-		out = a.s.pictureOf(ctx, ids...).Target(t)
+		out = a.s.viewOf(ctx, ids...).Target(t)
 	} else if out, err = a.ShowTarget(ctx, &metav1.ShowTargetRequest{Iqn: iqn}); err != nil {
 		return nil, err // an earlier attempt made the change
 	}
@@ -40,15 +40,15 @@ func (a *targetCalls) change(ctx context.Context, iqn string, f func(*namespace.
 	return out, nil
 }
 
-// withdraw is like change, for changes that take access away. Its answer also names the copysets that f returns,
+// revokeAccess is like change, for changes that take access away. Its answer also names the copysets that f returns,
 // which do not know that yet.
-func (a *targetCalls) withdraw(
-	ctx context.Context, iqn string, f func(*namespace.Namespace) (*namespace.TargetRecord, []layout.CopysetID, error),
+func (a *targetCalls) revokeAccess(
+	ctx context.Context, iqn string, f func(*namespace.Catalog) (*namespace.TargetRecord, []layout.CopysetID, error),
 ) (*metav1.Target, error) {
 	var untold []layout.CopysetID
-	out, err := a.change(ctx, iqn, func(n *namespace.Namespace) (t *namespace.TargetRecord, err error) {
-		if t, untold, err = f(n); repeated(ctx, err) {
-			untold, err = stillUntold(ctx)
+	out, err := a.changeTarget(ctx, iqn, func(cat *namespace.Catalog) (t *namespace.TargetRecord, err error) {
+		if t, untold, err = f(cat); alreadyApplied(ctx, err) {
+			untold, err = pendingCopysets(ctx)
 		}
 		return t, err
 	})
@@ -60,15 +60,15 @@ func (a *targetCalls) withdraw(
 }
 
 func (a *targetCalls) CreateTarget(ctx context.Context, r *metav1.CreateTargetRequest) (*metav1.Target, error) {
-	return a.change(ctx, r.GetIqn(), func(n *namespace.Namespace) (*namespace.TargetRecord, error) {
-		return n.Targets.Create(ctx, r.GetIqn(), requestOf(ctx))
+	return a.changeTarget(ctx, r.GetIqn(), func(cat *namespace.Catalog) (*namespace.TargetRecord, error) {
+		return cat.Targets.Create(ctx, r.GetIqn(), requestOf(ctx))
 	})
 }
 
 func (a *targetCalls) ListTargets(ctx context.Context, _ *metav1.ListTargetsRequest) (*metav1.ListTargetsReply, error) {
-	p := a.s.picture(ctx)
+	p := a.s.view(ctx)
 	out := &metav1.ListTargetsReply{}
-	for _, t := range p.Names.Targets {
+	for _, t := range p.Catalog.Targets {
 		out.Targets = append(out.Targets, p.Target(t))
 	}
 	return out, nil
@@ -79,36 +79,36 @@ func (a *targetCalls) ShowTarget(ctx context.Context, r *metav1.ShowTargetReques
 	if err != nil {
 		return nil, err
 	}
-	p := a.s.picture(ctx)
-	for _, t := range p.Names.Targets {
+	p := a.s.view(ctx)
+	for _, t := range p.Catalog.Targets {
 		if t.IQN == iqn {
 			return p.Target(t), nil
 		}
 	}
-	return nil, refuse.As(refuse.NotFound, "there is no target %s: see ashlar target list", iqn)
+	return nil, refuse.New(refuse.NotFound, "there is no target %s: see ashlar target list", iqn)
 }
 
 func (a *targetCalls) DeleteTarget(ctx context.Context, r *metav1.DeleteTargetRequest) (*metav1.DeleteTargetReply, error) {
-	pending, err := confirmed(ctx, func(n *namespace.Namespace) error { return n.Targets.Delete(ctx, r.GetIqn()) })
+	pending, err := confirmed(ctx, func(cat *namespace.Catalog) error { return cat.Targets.Delete(ctx, r.GetIqn()) })
 	return &metav1.DeleteTargetReply{PendingGateways: pending}, err
 }
 
 func (a *targetCalls) MapLUN(ctx context.Context, r *metav1.MapLUNRequest) (*metav1.Target, error) {
-	return a.change(ctx, r.GetIqn(), func(n *namespace.Namespace) (*namespace.TargetRecord, error) {
-		return n.Targets.Map(ctx, r.GetIqn(), r.GetLun(), r.GetVolume(), r.GetReadOnly())
+	return a.changeTarget(ctx, r.GetIqn(), func(cat *namespace.Catalog) (*namespace.TargetRecord, error) {
+		return cat.Targets.MapLUN(ctx, r.GetIqn(), r.GetLun(), r.GetVolume(), r.GetReadOnly())
 	})
 }
 
 func (a *targetCalls) UnmapLUN(ctx context.Context, r *metav1.UnmapLUNRequest) (*metav1.Target, error) {
-	return a.withdraw(ctx, r.GetIqn(), func(n *namespace.Namespace) (*namespace.TargetRecord, []layout.CopysetID, error) {
-		return n.Targets.Unmap(ctx, r.GetIqn(), r.GetLun())
+	return a.revokeAccess(ctx, r.GetIqn(), func(cat *namespace.Catalog) (*namespace.TargetRecord, []layout.CopysetID, error) {
+		return cat.Targets.UnmapLUN(ctx, r.GetIqn(), r.GetLun())
 	})
 }
 
 func (a *targetCalls) AllowInitiator(ctx context.Context, r *metav1.AllowInitiatorRequest) (*metav1.Target, error) {
 	i := r.GetInitiator()
-	return a.change(ctx, r.GetIqn(), func(n *namespace.Namespace) (*namespace.TargetRecord, error) {
-		return n.Targets.Allow(ctx, r.GetIqn(), grant.Clear{
+	return a.changeTarget(ctx, r.GetIqn(), func(cat *namespace.Catalog) (*namespace.TargetRecord, error) {
+		return cat.Targets.Allow(ctx, r.GetIqn(), grant.Grant{
 			Name: i.GetName(), ChapUser: i.GetChapUser(), ChapSecret: i.GetChapSecret(),
 			MutualUser: i.GetMutualUser(), MutualSecret: i.GetMutualSecret(),
 			ChapOldSecret: i.GetChapOldSecret(), LongSecrets: r.GetLongSecrets(), Alone: r.GetAlone(),
@@ -117,19 +117,19 @@ func (a *targetCalls) AllowInitiator(ctx context.Context, r *metav1.AllowInitiat
 }
 
 func (a *targetCalls) DenyInitiator(ctx context.Context, r *metav1.DenyInitiatorRequest) (*metav1.Target, error) {
-	return a.withdraw(ctx, r.GetIqn(), func(n *namespace.Namespace) (*namespace.TargetRecord, []layout.CopysetID, error) {
-		return n.Targets.Deny(ctx, r.GetIqn(), r.GetInitiator())
+	return a.revokeAccess(ctx, r.GetIqn(), func(cat *namespace.Catalog) (*namespace.TargetRecord, []layout.CopysetID, error) {
+		return cat.Targets.Deny(ctx, r.GetIqn(), r.GetInitiator())
 	})
 }
 
 func (a *targetCalls) RedirectTarget(ctx context.Context, r *metav1.RedirectTargetRequest) (*metav1.Target, error) {
 	d := r.GetRedirect()
 	known := func(g topology.Gateway) bool { return g.Name == d.GetGateway() }
-	if d.GetGateway() != "" && d.GetAddress() != "" && !slices.ContainsFunc(a.s.pictureOf(ctx).Cluster.Gateways, known) {
-		return nil, refuse.As(refuse.NotFound, "there is no gateway %q: see ashlar gateway list", d.GetGateway())
+	if d.GetGateway() != "" && d.GetAddress() != "" && !slices.ContainsFunc(a.s.viewOf(ctx).Cluster.Gateways, known) {
+		return nil, refuse.New(refuse.NotFound, "there is no gateway %q: see ashlar gateway list", d.GetGateway())
 	}
-	return a.change(ctx, r.GetIqn(), func(n *namespace.Namespace) (*namespace.TargetRecord, error) {
-		return n.Targets.Redirect(ctx, r.GetIqn(), namespace.Redirect{
+	return a.changeTarget(ctx, r.GetIqn(), func(cat *namespace.Catalog) (*namespace.TargetRecord, error) {
+		return cat.Targets.Redirect(ctx, r.GetIqn(), namespace.Redirect{
 			Gateway: d.GetGateway(), Address: d.GetAddress(), Permanent: d.GetPermanent(),
 		})
 	})

@@ -22,10 +22,10 @@ func (a *topologyCalls) ListChunkservers(ctx context.Context, _ *metav1.ListChun
 }
 
 func (a *topologyCalls) ShowChunkserver(ctx context.Context, r *metav1.ShowChunkserverRequest) (*metav1.ShowChunkserverReply, error) {
-	p := a.s.pictureOf(ctx)
+	p := a.s.viewOf(ctx)
 	c, ok := p.Servers[layout.ChunkserverID(r.GetId())]
 	if !ok {
-		return nil, refuse.As(refuse.NotFound, "there is no chunkserver %d: see ashlar chunkserver list", r.GetId())
+		return nil, refuse.New(refuse.NotFound, "there is no chunkserver %d: see ashlar chunkserver list", r.GetId())
 	}
 	out := &metav1.ShowChunkserverReply{Chunkserver: picture.Chunkserver(c)}
 	for _, cs := range p.Cluster.Copysets {
@@ -38,14 +38,14 @@ func (a *topologyCalls) ShowChunkserver(ctx context.Context, r *metav1.ShowChunk
 
 func (a *topologyCalls) DrainChunkserver(ctx context.Context, r *metav1.DrainChunkserverRequest) (*metav1.Chunkserver, error) {
 	id := layout.ChunkserverID(r.GetId())
-	if err := termOf(ctx).Topology.Chunkservers.Drain(ctx, id, r.GetCancel()); err != nil && !repeated(ctx, err) {
+	if err := termOf(ctx).Topology.Chunkservers.Drain(ctx, id, r.GetCancel()); err != nil && !alreadyApplied(ctx, err) {
 		return nil, err
 	}
-	return picture.Chunkserver(a.s.pictureOf(ctx).Servers[id]), nil
+	return picture.Chunkserver(a.s.viewOf(ctx).Servers[id]), nil
 }
 
 func (a *topologyCalls) RemoveChunkserver(ctx context.Context, r *metav1.RemoveChunkserverRequest) (*metav1.RemoveChunkserverReply, error) {
-	if err := termOf(ctx).Topology.Chunkservers.Remove(ctx, layout.ChunkserverID(r.GetId())); err != nil && !repeated(ctx, err) {
+	if err := termOf(ctx).Topology.Chunkservers.Remove(ctx, layout.ChunkserverID(r.GetId())); err != nil && !alreadyApplied(ctx, err) {
 		return nil, err
 	}
 	return &metav1.RemoveChunkserverReply{}, nil
@@ -65,14 +65,14 @@ func (a *topologyCalls) ListGateways(ctx context.Context, r *metav1.ListGateways
 }
 
 func (a *topologyCalls) RemoveGateway(ctx context.Context, r *metav1.RemoveGatewayRequest) (*metav1.RemoveGatewayReply, error) {
-	if err := termOf(ctx).Topology.Gateways.Remove(ctx, r.GetName()); err != nil && !repeated(ctx, err) {
+	if err := termOf(ctx).Topology.Gateways.Remove(ctx, r.GetName()); err != nil && !alreadyApplied(ctx, err) {
 		return nil, err
 	}
 	return &metav1.RemoveGatewayReply{}, nil
 }
 
 func (a *topologyCalls) ListCopysets(ctx context.Context, _ *metav1.ListCopysetsRequest) (*metav1.ListCopysetsReply, error) {
-	p := a.s.pictureOf(ctx)
+	p := a.s.viewOf(ctx)
 	out := &metav1.ListCopysetsReply{}
 	for _, c := range p.Cluster.Copysets {
 		out.Copysets = append(out.Copysets, p.Copyset(c))
@@ -81,18 +81,18 @@ func (a *topologyCalls) ListCopysets(ctx context.Context, _ *metav1.ListCopysets
 }
 
 func (a *topologyCalls) ShowCopyset(ctx context.Context, r *metav1.ShowCopysetRequest) (*metav1.Copyset, error) {
-	p := a.s.pictureOf(ctx)
+	p := a.s.viewOf(ctx)
 	for _, c := range p.Cluster.Copysets {
 		if uint64(c.Record.ID) == r.GetId() {
 			return p.Copyset(c), nil
 		}
 	}
-	return nil, refuse.As(refuse.NotFound, "there is no copyset %d: see ashlar copyset list", r.GetId())
+	return nil, refuse.New(refuse.NotFound, "there is no copyset %d: see ashlar copyset list", r.GetId())
 }
 
 func (a *topologyCalls) ReplacePeer(ctx context.Context, r *metav1.ReplacePeerRequest) (*metav1.Copyset, error) {
-	err := termOf(ctx).Topology.Copysets.Replace(ctx, layout.CopysetID(r.GetCopyset()), layout.PeerID(r.GetPeer()), layout.ChunkserverID(r.GetChunkserver()))
-	if err != nil && !repeated(ctx, err) {
+	err := termOf(ctx).Topology.Copysets.ReplacePeer(ctx, layout.CopysetID(r.GetCopyset()), layout.PeerID(r.GetPeer()), layout.ChunkserverID(r.GetChunkserver()))
+	if err != nil && !alreadyApplied(ctx, err) {
 		return nil, err
 	}
 	return a.ShowCopyset(ctx, &metav1.ShowCopysetRequest{Id: r.GetCopyset()})

@@ -13,30 +13,30 @@ import (
 
 func (a *volumeCalls) DeleteVolume(ctx context.Context, r *metav1.DeleteVolumeRequest) (*metav1.DeleteVolumeReply, error) {
 	if r.GetDeleted() != "" && r.GetName() != "" && r.GetName() != r.GetDeleted() {
-		return nil, refuse.As(refuse.Invalid, "name and deleted are different volumes: set name to delete a volume, or deleted to purge one from the trash")
+		return nil, refuse.New(refuse.Invalid, "name and deleted are different volumes: set name to delete a volume, or deleted to purge one from the trash")
 	}
-	n := termOf(ctx).Namespace
-	var d namespace.Deleted
+	cat := termOf(ctx).Catalog
+	var d namespace.DeleteResult
 	var err error
 	if r.GetDeleted() != "" {
-		d.Untold, err = n.Trash.Purge(ctx, r.GetDeleted())
+		d.Pending, err = cat.Trash.Purge(ctx, r.GetDeleted())
 	} else {
-		d, err = n.Trash.Delete(ctx, namespace.Deletion{Name: r.GetName(), Now: r.GetNow(), WithSnapshots: r.GetWithSnapshots(), Request: requestOf(ctx)})
+		d, err = cat.Trash.Delete(ctx, namespace.DeleteRequest{Name: r.GetName(), Now: r.GetNow(), WithSnapshots: r.GetWithSnapshots(), Request: requestOf(ctx)})
 	}
-	if repeated(ctx, err) {
-		d.Volume = deletedBy(n, requestOf(ctx))
-		d.Untold, err = stillUntold(ctx)
+	if alreadyApplied(ctx, err) {
+		d.Volume = deletedBy(cat, requestOf(ctx))
+		d.Pending, err = pendingCopysets(ctx)
 	}
-	out := &metav1.DeleteVolumeReply{PendingCopysets: layout.Numbers(d.Untold)}
+	out := &metav1.DeleteVolumeReply{PendingCopysets: layout.Numbers(d.Pending)}
 	if d.Volume != nil {
-		out.Id, out.UntilUnixMs = uint64(d.Volume.ID), picture.Until(n, d.Volume)
+		out.Id, out.UntilUnixMs = uint64(d.Volume.ID), picture.Until(cat, d.Volume)
 	}
 	return out, err
 }
 
 // deletedBy returns the volume that an earlier attempt of a call moved to the trash, or nil.
-func deletedBy(n *namespace.Namespace, request string) *namespace.VolumeRecord {
-	all := n.View().Trash
+func deletedBy(cat *namespace.Catalog, request string) *namespace.VolumeRecord {
+	all := cat.View().Trash
 	if i := slices.IndexFunc(all, func(v *namespace.VolumeRecord) bool { return v.Trash.Request == request }); i >= 0 {
 		return all[i]
 	}
@@ -44,9 +44,9 @@ func deletedBy(n *namespace.Namespace, request string) *namespace.VolumeRecord {
 }
 
 func (a *volumeCalls) UndeleteVolume(ctx context.Context, r *metav1.UndeleteVolumeRequest) (*metav1.Volume, error) {
-	v, err := termOf(ctx).Namespace.Trash.Undelete(ctx, r.GetVolume(), r.GetNewName(), requestOf(ctx))
+	v, err := termOf(ctx).Catalog.Trash.Undelete(ctx, r.GetVolume(), r.GetNewName(), requestOf(ctx))
 	if err != nil {
 		return nil, err
 	}
-	return a.volume(ctx, v), nil
+	return a.volumeMessage(ctx, v), nil
 }

@@ -19,7 +19,7 @@ import (
 // newTrust returns the service Trust of a Server.
 func newTrust(s *Server) *trustrpc.Server {
 	return trustrpc.New(trustrpc.Options{
-		Identity: s.o.Identity, Term: trustTerm, Metaservers: s.addresses,
+		Identity: s.o.Identity, Term: trustTerm, Metaservers: s.metaserverAddresses,
 		Upgrade: func(ctx context.Context) error {
 			_, err := (&clusterCalls{s}).FinishUpgrade(ctx, nil)
 			return err
@@ -31,7 +31,7 @@ func newTrust(s *Server) *trustrpc.Server {
 func trustTerm(ctx context.Context) trustrpc.Term {
 	t := termOf(ctx)
 	return trustrpc.Term{
-		Credentials: t.Credentials, Topology: t.Topology, Audit: t.Audit, Level: t.Level, Repeated: func(err error) bool { return repeated(ctx, err) },
+		Credentials: t.Credentials, Topology: t.Topology, Audit: t.Audit, Level: t.Level, Repeated: func(err error) bool { return alreadyApplied(ctx, err) },
 	}
 }
 
@@ -41,8 +41,8 @@ func relayTerm(ctx context.Context) (*topology.Chunkservers, *metastore.Audit) {
 	return t.Topology.Chunkservers, t.Audit
 }
 
-// addresses returns the addresses of the metaservers, this one first.
-func (s *Server) addresses() []string {
+// metaserverAddresses returns the addresses of the metaservers, this one first.
+func (s *Server) metaserverAddresses() []string {
 	out := []string{s.o.Address}
 	for _, c := range s.o.Candidates() {
 		if !slices.Contains(out, c.Address) {
@@ -52,12 +52,12 @@ func (s *Server) addresses() []string {
 	return out
 }
 
-// standBy answers a call outside of a term. A caller whose token can not be checked does not hear of hindrances.
-func (s *Server) standBy(ctx context.Context, method string, request any) error {
+// standbyError answers a call outside of a term. A caller whose token can not be checked does not hear of hindrances.
+func (s *Server) standbyError(ctx context.Context, method string, request any) error {
 	switch sure, err := trustrpc.AdmitToStandby(ctx, s.o.Identity, method, request); {
 	case err != nil:
 		return err
-	case !sure && s.o.Why() != "":
+	case !sure && s.o.Blocker() != "":
 		return s.notActiveFor("ashlar cluster status tells the reason to root on its machine")
 	}
 	return s.notActive()
@@ -87,17 +87,17 @@ func (a *admitted) Context() context.Context { return a.ctx }
 
 // ownChunkserver refuses the heartbeat of a chunkserver that is on record for another machine. A disk that has moved
 // registers then, which proves that the machine has the directory.
-func (n *node) ownChunkserver(ctx context.Context, id uint64) error {
+func (n *nodeServer) ownChunkserver(ctx context.Context, id uint64) error {
 	caller, s := trust.CallerOf(ctx), termOf(ctx).Credentials.State()
 	if own, ok := s.Chunkservers[id]; !ok || own == caller.ID || s.Access != credentials.AccessClosed {
 		return nil
 	}
 	return n.s.o.Identity.Refuse(&caller, "ChunkserverHeartbeat",
-		refuse.As(refuse.NotFound, "chunkserver %d is on record for another machine than %q: register first", id, caller.Name))
+		refuse.New(refuse.NotFound, "chunkserver %d is on record for another machine than %q: register first", id, caller.Name))
 }
 
 // bind records the machine of a chunkserver. After a failure the next heartbeat does.
-func (n *node) bind(ctx context.Context, id layout.ChunkserverID) {
+func (n *nodeServer) bind(ctx context.Context, id layout.ChunkserverID) {
 	if err := termOf(ctx).Credentials.Bind(ctx, uint64(id), trust.CallerOf(ctx).ID); err != nil {
 		n.s.o.Log.Debug("the machine of a chunkserver is not on record yet", zap.Error(err))
 	}

@@ -15,47 +15,47 @@ type volumeCalls struct{ s *Server }
 // attachmentsListed bounds the attachments of each volume in a list of volumes.
 const attachmentsListed = 64
 
-// volume returns the message of a volume.
-func (a *volumeCalls) volume(ctx context.Context, v *namespace.VolumeRecord) *metav1.Volume {
-	return a.s.pictureOf(ctx, v.ID).Volume(v, termOf(ctx).Namespace.Paths.Of(v.ID))
+// volumeMessage returns the message of a volume.
+func (a *volumeCalls) volumeMessage(ctx context.Context, v *namespace.VolumeRecord) *metav1.Volume {
+	return a.s.viewOf(ctx, v.ID).Volume(v, termOf(ctx).Catalog.Attachments.Of(v.ID))
 }
 
 func (a *volumeCalls) CreateVolume(ctx context.Context, r *metav1.CreateVolumeRequest) (*metav1.Volume, error) {
-	v, err := termOf(ctx).Namespace.Volumes.Create(ctx, snapshotrpc.NewVolume(r, requestOf(ctx)))
+	v, err := termOf(ctx).Catalog.Volumes.Create(ctx, snapshotrpc.VolumeSpec(r, requestOf(ctx)))
 	if err != nil {
 		return nil, err
 	}
-	return a.volume(ctx, v), nil
+	return a.volumeMessage(ctx, v), nil
 }
 
 func (a *volumeCalls) ListVolumes(ctx context.Context, r *metav1.ListVolumesRequest) (*metav1.ListVolumesReply, error) {
 	if r.GetDeleted() {
-		n := termOf(ctx).Namespace
-		return &metav1.ListVolumesReply{Volumes: a.s.picture(ctx).Deleted(n), TrashKeepMs: uint64(n.Trash.Keep().Milliseconds())}, nil
+		cat := termOf(ctx).Catalog
+		return &metav1.ListVolumesReply{Volumes: a.s.view(ctx).Deleted(cat), TrashKeepMs: uint64(cat.Trash.Keep().Milliseconds())}, nil
 	}
-	p, n := a.s.picture(ctx), termOf(ctx).Namespace
+	p, cat := a.s.view(ctx), termOf(ctx).Catalog
 	out := &metav1.ListVolumesReply{}
-	for _, v := range p.Names.Volumes {
-		attachments := n.Paths.Of(v.ID)
+	for _, v := range p.Catalog.Volumes {
+		attachments := cat.Attachments.Of(v.ID)
 		out.Volumes = append(out.Volumes, p.Volume(v, attachments[:min(len(attachments), attachmentsListed)]))
 	}
 	return out, nil
 }
 
 func (a *volumeCalls) ShowVolume(ctx context.Context, r *metav1.ShowVolumeRequest) (*metav1.Volume, error) {
-	p := a.s.picture(ctx)
-	for _, v := range p.Names.Volumes {
+	p := a.s.view(ctx)
+	for _, v := range p.Catalog.Volumes {
 		if v.Name == r.GetName() && !v.Deleting {
-			return p.Volume(v, termOf(ctx).Namespace.Paths.Of(v.ID)), nil
+			return p.Volume(v, termOf(ctx).Catalog.Attachments.Of(v.ID)), nil
 		}
 	}
-	return nil, refuse.As(refuse.NotFound, "there is no volume %q: see ashlar volume list", r.GetName())
+	return nil, refuse.New(refuse.NotFound, "there is no volume %q: see ashlar volume list", r.GetName())
 }
 
 func (a *volumeCalls) ResizeVolume(ctx context.Context, r *metav1.ResizeVolumeRequest) (*metav1.Volume, error) {
 	var v *namespace.VolumeRecord
-	pending, err := confirmed(ctx, func(n *namespace.Namespace) (err error) {
-		v, err = n.Volumes.Resize(ctx, r.GetName(), r.GetSize())
+	pending, err := confirmed(ctx, func(cat *namespace.Catalog) (err error) {
+		v, err = cat.Volumes.Resize(ctx, r.GetName(), r.GetSize())
 		return err
 	})
 	if err != nil {
@@ -63,7 +63,7 @@ func (a *volumeCalls) ResizeVolume(ctx context.Context, r *metav1.ResizeVolumeRe
 	}
 	var out *metav1.Volume
 	if v != nil {
-		out = a.volume(ctx, v)
+		out = a.volumeMessage(ctx, v)
 	} else if out, err = a.ShowVolume(ctx, &metav1.ShowVolumeRequest{Name: r.GetName()}); err != nil {
 		return nil, err // an earlier attempt made the change
 	}
@@ -72,23 +72,23 @@ func (a *volumeCalls) ResizeVolume(ctx context.Context, r *metav1.ResizeVolumeRe
 }
 
 func (a *volumeCalls) RenameVolume(ctx context.Context, r *metav1.RenameVolumeRequest) (*metav1.Volume, error) {
-	v, err := termOf(ctx).Namespace.Volumes.Rename(ctx, r.GetName(), r.GetNewName())
+	v, err := termOf(ctx).Catalog.Volumes.Rename(ctx, r.GetName(), r.GetNewName())
 	switch {
-	case repeated(ctx, err):
+	case alreadyApplied(ctx, err):
 		return a.ShowVolume(ctx, &metav1.ShowVolumeRequest{Name: r.GetNewName()})
 	case err != nil:
 		return nil, err
 	}
-	return a.volume(ctx, v), nil
+	return a.volumeMessage(ctx, v), nil
 }
 
 func (a *volumeCalls) AcceptVolume(ctx context.Context, r *metav1.AcceptVolumeRequest) (*metav1.Volume, error) {
-	v, err := termOf(ctx).Namespace.Volumes.Accept(ctx, r.GetName())
+	v, err := termOf(ctx).Catalog.Volumes.Accept(ctx, r.GetName())
 	switch {
-	case repeated(ctx, err):
+	case alreadyApplied(ctx, err):
 		return a.ShowVolume(ctx, &metav1.ShowVolumeRequest{Name: r.GetName()})
 	case err != nil:
 		return nil, err
 	}
-	return a.volume(ctx, v), nil
+	return a.volumeMessage(ctx, v), nil
 }

@@ -8,14 +8,14 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/awaited"
 )
 
-// waiting are the administrator's calls in flight of a term, by request name.
-type waiting struct {
+// callsInFlight are the administrator's calls in flight of a term, by request name.
+type callsInFlight struct {
 	mu    sync.Mutex
 	calls map[string]*awaited.Call
 }
 
 // begin adds a call and returns its context. A second attempt of a call replaces the first.
-func (w *waiting) begin(ctx context.Context, name string) (in context.Context, end func()) {
+func (w *callsInFlight) begin(ctx context.Context, name string) (in context.Context, end func()) {
 	if name == "" {
 		return ctx, func() {}
 	}
@@ -36,7 +36,7 @@ func (w *waiting) begin(ctx context.Context, name string) (in context.Context, e
 }
 
 // of returns a call in flight, or nil.
-func (w *waiting) of(name string) *awaited.Call {
+func (w *callsInFlight) of(name string) *awaited.Call {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return w.calls[name]

@@ -85,7 +85,7 @@ func newWorld(t *testing.T) *world {
 	for _, name := range []string{"c1", "c2", "c3", "g1", "g2"} {
 		d := &model{run: 1, size: 1 << 40, list: []string{metaservers["m1"], metaservers["m2"]}}
 		if w.daemons[name] = d; name[0] == 'g' {
-			r, err := (&node{s: w.s}).RegisterGateway(w.ctx, &metav1.RegisterGatewayRequest{
+			r, err := (&nodeServer{s: w.s}).RegisterGateway(w.ctx, &metav1.RegisterGatewayRequest{
 				Name: name, Portals: []string{fmt.Sprintf("198.51.100.%c:3260", name[1])}, Level: uint32(level.Newest),
 			})
 			w.must(err)
@@ -97,19 +97,19 @@ func newWorld(t *testing.T) *world {
 	for range 10 {
 		w.second()
 	}
-	n := termOf(w.ctx).Namespace
-	_, err = n.Volumes.Create(w.ctx, namespace.NewVolume{Name: "db", Form: geometry.Form{Size: 1 << 30}})
+	cat := termOf(w.ctx).Catalog
+	_, err = cat.Volumes.Create(w.ctx, namespace.VolumeSpec{Name: "db", Geometry: geometry.Geometry{Size: 1 << 30}})
 	w.must(err)
-	_, err = n.Targets.Create(w.ctx, "iqn.2026-12.com.example:db", "")
+	_, err = cat.Targets.Create(w.ctx, "iqn.2026-12.com.example:db", "")
 	w.must(err)
-	_, err = n.Targets.Map(w.ctx, "iqn.2026-12.com.example:db", 0, "db", false)
+	_, err = cat.Targets.MapLUN(w.ctx, "iqn.2026-12.com.example:db", 0, "db", false)
 	w.must(err)
 	return w
 }
 
 // register registers a chunkserver.
 func (w *world) register(name string, capacity uint64) {
-	r, err := (&node{s: w.s}).RegisterChunkserver(w.ctx, &metav1.RegisterChunkserverRequest{
+	r, err := (&nodeServer{s: w.s}).RegisterChunkserver(w.ctx, &metav1.RegisterChunkserverRequest{
 		Uuid: append(make([]byte, 15), name[1]), Address: fmt.Sprintf("192.0.2.1%c:7500", name[1]), Zone: name, Level: uint32(level.Newest), Capacity: capacity,
 	})
 	w.must(err)
@@ -128,15 +128,15 @@ func (w *world) elect(names ...string) {
 	w.must(err)
 	store, err := metastore.Open(ctx, metastore.Options{Etcd: members.Of(w.etcd), Prefix: "/" + w.t.Name(), ElectionKey: key, Revision: put.Header.Revision, Valid: valid})
 	w.must(err)
-	t := &Term{Valid: valid, Exports: NewExports(log), Trouble: store.Trouble, Audit: &store.Audit}
-	t.History, err = history.Open(ctx, store, time.Now)
+	t := &Term{Valid: valid, Exports: NewExports(log), EtcdProblem: store.Problem, Audit: &store.Audit}
+	t.History, err = history.OpenHistory(ctx, store, time.Now)
 	w.must(err)
 	t.Topology, err = topology.Open(ctx, topology.Options{
-		Store: store, Log: log, Level: store.Level(), Arrange: schedule.Arrangement{Replicas: 3, PerServer: 6}, DownAfter: 5 * time.Second,
+		Store: store, Log: log, Level: store.Level(), Arrange: schedule.CopysetTargets{Replicas: 3, PerServer: 6}, DownAfter: 5 * time.Second,
 		Limits: schedule.Limits{Operations: 1, PerServer: 1}, Now: func() time.Time { return w.now }, Rand: rand.New(rand.NewPCG(1, 2)),
 	})
 	w.must(err)
-	t.Namespace, err = namespace.Open(ctx, namespace.Options{Store: store, Log: log, Space: t.Topology})
+	t.Catalog, err = namespace.Open(ctx, namespace.Options{Store: store, Log: log, Space: t.Topology})
 	w.must(err)
 	t.Credentials, err = credentials.Open(ctx, credentials.Options{Store: store, Log: log, Changed: func(*credentials.State) {}})
 	w.must(err)
@@ -176,16 +176,16 @@ func (w *world) second() {
 		switch links := w.links(name); {
 		case !w.heard(name):
 		case name[0] == 'g':
-			_, err := (&node{s: w.s}).GatewayHeartbeat(w.ctx, &metav1.GatewayHeartbeatRequest{Id: d.id, Level: uint32(level.Newest), Links: links})
+			_, err := (&nodeServer{s: w.s}).GatewayHeartbeat(w.ctx, &metav1.GatewayHeartbeatRequest{Id: d.id, Level: uint32(level.Newest), Links: links})
 			w.must(err)
 		default:
 			w.beat(d, links)
 		}
 	}
 	w.must(t.Tick(w.ctx))
-	for id := range t.Chunkservers.Unheard() {
+	for id := range t.Chunkservers.Overdue() {
 		if name := fmt.Sprint("c", uint64(id)); w.reaches("m", name) {
-			t.Answered(id, w.daemons[name].list)
+			t.Responded(id, w.daemons[name].list)
 		}
 	}
 }
@@ -247,7 +247,7 @@ func (w *world) beat(d *model, links *metav1.Links) {
 			Copyset: id, Peer: own.Id, Leader: g.leader == d.id, Term: g.term, Commit: own.Match, ConfVersion: 1, ConfKept: true, Peers: g.peers,
 		})
 	}
-	r, err := (&node{s: w.s}).ChunkserverHeartbeat(w.ctx, q)
+	r, err := (&nodeServer{s: w.s}).ChunkserverHeartbeat(w.ctx, q)
 	w.must(err)
 	for _, o := range r.GetOrders() {
 		switch g := w.copysets[o.GetCopyset()]; {

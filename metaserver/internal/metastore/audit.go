@@ -235,7 +235,7 @@ func (a *Audit) Expire(ctx context.Context, now time.Time) error {
 
 // Run counts the entries of earlier terms and stores the Backlog, until ctx ends or the Store is of no more use.
 func (a *Audit) Run(ctx context.Context) error {
-	tick := time.NewTicker(troubleEvery)
+	tick := time.NewTicker(problemEvery)
 	defer tick.Stop()
 	for {
 		_ = a.count(ctx) // the next round continues

@@ -65,7 +65,7 @@ func Final(err error) bool { return errors.Is(err, ErrFenced) || errors.Is(err, 
 // Commit writes a batch. Once the transaction is sent Commit waits for the outcome, even if ctx ends: an unknown
 // outcome is worse than a late one. After ErrFenced and ErrUnknown the Store is of no more use. After a *RefusedError
 // etcd has refused this change, and the Store works as before. If ctx names a call (WithRequest) that has made its
-// change, the error is ErrRepeated. A *refuse.Error means that the audit log takes no entry of this caller.
+// change, the error is ErrAlreadyApplied. A *refuse.Error means that the audit log takes no entry of this caller.
 func (s *Store) Commit(ctx context.Context, b *Batch) error {
 	switch {
 	case b.err != nil:
@@ -91,8 +91,8 @@ func (s *Store) write(ctx context.Context, b *Batch) error {
 	}
 	a, _ := ctx.Value(requestKey{}).(*attempt)
 	named := a != nil && a.Name != "" && !a.made
-	if named && s.Did(a.Request) {
-		return ErrRepeated
+	if named && s.Applied(a.Request) {
+		return ErrAlreadyApplied
 	}
 	with, done, err := s.Audit.join(ctx, b)
 	if err != nil {
@@ -139,7 +139,7 @@ type transaction struct {
 	doubt bool
 	// heard is when etcd answered last.
 	heard    time.Time
-	patience members.Patience
+	patience members.AttemptTimeout
 }
 
 // commit repeats a transaction until its outcome is known, the term is over, or etcd has not answered for
@@ -162,7 +162,7 @@ func (s *Store) commit(ctx context.Context, b *Batch) error {
 		case members.Refused(err) && !t.doubt:
 			return s.refused(err)
 		case members.Refused(err):
-			if settled, err := t.settle(ctx, err); settled {
+			if settled, err := t.resolve(ctx, err); settled {
 				return err
 			}
 		default:
@@ -178,7 +178,7 @@ func (s *Store) commit(ctx context.Context, b *Batch) error {
 // try sends a transaction that takes the step-th number after the last one. If the transaction has no effect, the
 // answer has the own election key and the number on record.
 func (t *transaction) try(ctx context.Context, step uint64, then ...clientv3.Op) (r *clientv3.TxnResponse, err error) {
-	most := min(t.s.o.Etcd.Most(&t.patience), t.s.o.Timeout/2) // a term that is over waits for the answer
+	most := min(t.s.o.Etcd.Timeout(&t.patience), t.s.o.Timeout/2) // a term that is over waits for the answer
 	err = t.s.o.Etcd.Once(ctx, most, func(ctx context.Context, c *clientv3.Client) error {
 		r, err = c.Txn(ctx).
 			If(t.s.fence(), clientv3.Compare(clientv3.Value(t.s.key(txnKey)), "=", strconv.FormatUint(t.s.txn.Load(), 10))).
@@ -194,16 +194,16 @@ func (t *transaction) try(ctx context.Context, step uint64, then ...clientv3.Op)
 func (t *transaction) outcome(r *clientv3.TxnResponse) error {
 	if r.Succeeded || t.doubt && t.has(r, 1) {
 		t.s.txn.Add(1)
-		t.s.trouble.Store(nil)
+		t.s.problem.Store(nil)
 		return nil
 	}
 	return ErrFenced
 }
 
-// settle ends the doubt about a transaction that etcd refuses while an earlier attempt may still be on its way. An
+// resolve ends the doubt about a transaction that etcd refuses while an earlier attempt may still be on its way. An
 // empty transaction takes a later number, so none of the attempts can take effect any more. settle returns false if
 // the empty transaction has no effect either.
-func (t *transaction) settle(ctx context.Context, refusal error) (bool, error) {
+func (t *transaction) resolve(ctx context.Context, refusal error) (bool, error) {
 	r, err := t.try(ctx, 2)
 	switch {
 	case err == nil && (r.Succeeded || t.has(r, 2)):

@@ -11,8 +11,8 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// troubleEvery is the time between two checks of an etcd that refuses all changes.
-const troubleEvery = 2 * time.Second
+// problemEvery is the time between two checks of an etcd that refuses all changes.
+const problemEvery = 2 * time.Second
 
 // RefusedError says that etcd refuses a change. Nothing was written, and no attempt is on its way.
 type RefusedError struct {
@@ -31,14 +31,14 @@ func (e *RefusedError) Unwrap() error { return e.Err }
 func (s *Store) refused(err error) error {
 	r := refusal(err)
 	if r.all {
-		s.trouble.Store(r)
+		s.problem.Store(r)
 	}
 	return r
 }
 
-// Trouble returns the reason why etcd refuses all changes, empty if it does not or is only full.
-func (s *Store) Trouble() string {
-	if r := s.trouble.Load(); r != nil {
+// Problem returns the reason why etcd refuses all changes, empty if it does not or is only full.
+func (s *Store) Problem() string {
+	if r := s.problem.Load(); r != nil {
 		return r.Text
 	}
 	return ""
@@ -47,7 +47,7 @@ func (s *Store) Trouble() string {
 // Run checks whether etcd still refuses all changes, as long as it does. It returns when ctx ends, or with the error
 // of a Store that is of no more use.
 func (s *Store) Run(ctx context.Context) error {
-	tick := time.NewTicker(troubleEvery)
+	tick := time.NewTicker(problemEvery)
 	defer tick.Stop()
 	for {
 		select {
@@ -55,7 +55,7 @@ func (s *Store) Run(ctx context.Context) error {
 			return ctx.Err()
 		case <-tick.C:
 		}
-		if s.trouble.Load() == nil {
+		if s.problem.Load() == nil {
 			continue
 		}
 		if err := s.write(ctx, &Batch{}); Final(err) {

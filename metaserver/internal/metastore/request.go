@@ -20,8 +20,8 @@ const requestsMax = 1000
 // name. Earlier releases stored such names, and the retry of a call may come after a failover from one of them.
 const bareNameLife = time.Hour
 
-// ErrRepeated is returned when an earlier attempt of the call has made its change: nothing was written.
-var ErrRepeated = errors.New("metastore: the call has made its change already")
+// ErrAlreadyApplied is returned when an earlier attempt of the call has made its change: nothing was written.
+var ErrAlreadyApplied = errors.New("metastore: the call has made its change already")
 
 // requestKey is the context key of an attempt.
 type requestKey struct{}
@@ -133,8 +133,8 @@ func (s *Store) loadRequests(ctx context.Context) error {
 	return err
 }
 
-// Did reports whether a call has made its change.
-func (s *Store) Did(q Request) bool {
+// Applied reports whether a call has made its change.
+func (s *Store) Applied(q Request) bool {
 	s.requests.Lock()
 	defer s.requests.Unlock()
 	return q.Name != "" && slices.ContainsFunc(s.requests.places[:], func(rec requestRecord) bool { return s.requests.matches(&rec, q) })

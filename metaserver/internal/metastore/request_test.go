@@ -27,7 +27,7 @@ func TestSharedName(t *testing.T) {
 	}
 	end()
 	next := elect(t, c, "/shared-name", "b")
-	if _, err := attemptOnce(t, next, Request{name, "two"}); !errors.Is(err, ErrRepeated) {
+	if _, err := attemptOnce(t, next, Request{name, "two"}); !errors.Is(err, ErrAlreadyApplied) {
 		t.Errorf("a retry: %v", err)
 	}
 	if _, err := attemptOnce(t, next, Request{name, "one"}); err != nil {
@@ -49,7 +49,7 @@ func TestRetryAcrossReleases(t *testing.T) {
 		t.Fatal(err)
 	}
 	s := elect(t, c, "/releases", "new")
-	if id, err := attemptOnce(t, s, Request{"served-by-old", "digest"}); !errors.Is(err, ErrRepeated) || id != "served-by-old" {
+	if id, err := attemptOnce(t, s, Request{"served-by-old", "digest"}); !errors.Is(err, ErrAlreadyApplied) || id != "served-by-old" {
 		t.Errorf("a retry at the new release has the id %s: %v", id, err)
 	}
 	if id, err := attemptOnce(t, s, Request{random, "digest"}); err != nil || id != random {

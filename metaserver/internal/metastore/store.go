@@ -64,7 +64,7 @@ func (e *FormatError) Error() string {
 // Options configure a Store.
 type Options struct {
 	// Etcd is borrowed, not closed.
-	Etcd *members.Members
+	Etcd *members.Client
 	// Prefix is put before every key, without a trailing slash.
 	Prefix string
 	// ElectionKey and Revision are the fence: the own key in the election and its CreateRevision.
@@ -102,8 +102,8 @@ type Store struct {
 	level    level.Level
 	requests requests
 	changes  atomic.Uint64
-	// trouble is the reason why etcd refuses all changes, nil as far as is known that it does not.
-	trouble atomic.Pointer[RefusedError]
+	// problem is the reason why etcd refuses all changes, nil as far as is known that it does not.
+	problem atomic.Pointer[RefusedError]
 }
 
 // Open begins a term. It checks the format of the records, and writes the newest one to an empty etcd. It also reads
@@ -171,8 +171,8 @@ func (s *Store) Revision() int64 { return s.o.Revision }
 // Level returns the cluster's level at the begin of the term. It decides the form in which records are written.
 func (s *Store) Level() level.Level { return s.level }
 
-// Raise raises the cluster's level. The term has to end then, because it writes records of the old level.
-func (s *Store) Raise(ctx context.Context, to level.Level) error {
+// RaiseLevel raises the cluster's level. The term has to end then, because it writes records of the old level.
+func (s *Store) RaiseLevel(ctx context.Context, to level.Level) error {
 	var b Batch
 	b.SetFormat(int(to))
 	return s.Commit(ctx, &b)

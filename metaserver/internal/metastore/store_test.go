@@ -295,11 +295,11 @@ func TestRefusalInDoubt(t *testing.T) {
 			t.Errorf("%d: x is %d, want %d", i, got, want)
 		}
 	}
-	if s.Trouble() == "" {
+	if s.Problem() == "" {
 		t.Error("a refusal for want of rights is not kept")
 	}
-	if err := put(s, "x", 9); err != nil || s.Trouble() != "" {
-		t.Errorf("afterwards: %v, %q", err, s.Trouble())
+	if err := put(s, "x", 9); err != nil || s.Problem() != "" {
+		t.Errorf("afterwards: %v, %q", err, s.Problem())
 	}
 }
 
@@ -310,8 +310,8 @@ func TestTooLarge(t *testing.T) {
 		var b Batch
 		b.Put("things", "x", record{strings.Repeat("x", bytes), 1})
 		var refused *RefusedError
-		if err := s.Commit(t.Context(), &b); !errors.As(err, &refused) || !strings.Contains(refused.Text, "larger than etcd takes") || s.Trouble() != "" {
-			t.Errorf("%d bytes: %v; %q", bytes, err, s.Trouble())
+		if err := s.Commit(t.Context(), &b); !errors.As(err, &refused) || !strings.Contains(refused.Text, "larger than etcd takes") || s.Problem() != "" {
+			t.Errorf("%d bytes: %v; %q", bytes, err, s.Problem())
 		}
 	}
 	if err := put(s, "x", 1); err != nil {
@@ -374,7 +374,7 @@ func TestRequests(t *testing.T) {
 	for _, x := range []struct {
 		name, key string
 		want      error
-	}{{"one", "a", nil}, {"one", "b", ErrRepeated}, {"two", "c", nil}, {"", "d", nil}, {"", "e", nil}} {
+	}{{"one", "a", nil}, {"one", "b", ErrAlreadyApplied}, {"two", "c", nil}, {"", "d", nil}, {"", "e", nil}} {
 		if err := do(s, x.name, x.key); !errors.Is(err, x.want) {
 			t.Errorf("%q: %v, want %v", x.name, err, x.want)
 		}
@@ -383,7 +383,7 @@ func TestRequests(t *testing.T) {
 		t.Fatal(err)
 	}
 	s = elect(t, c, prefix, "b")
-	if err := do(s, "two", "f"); !errors.Is(err, ErrRepeated) {
+	if err := do(s, "two", "f"); !errors.Is(err, ErrAlreadyApplied) {
 		t.Errorf("the next store: %v", err)
 	}
 	three := WithRequest(t.Context(), "three")
@@ -394,7 +394,7 @@ func TestRequests(t *testing.T) {
 			t.Error(err)
 		}
 	}
-	did := func(name string) bool { return s.Did(Request{Name: name, Digest: name}) }
+	did := func(name string) bool { return s.Applied(Request{Name: name, Digest: name}) }
 	if !did("one") || !did("three") || did("") {
 		t.Error("a name is not known, or none is")
 	}

@@ -12,7 +12,7 @@ import (
 // Printable refuses a text with control characters or other invisible ones. what names the text in the refusal.
 func Printable(what, text string) error {
 	if !utf8.ValidString(text) || strings.ContainsFunc(text, func(r rune) bool { return !unicode.IsGraphic(r) }) {
-		return refuse.As(refuse.Invalid, "%s %.80q has a control character or another invisible one: use printable characters only", what, text)
+		return refuse.New(refuse.Invalid, "%s %.80q has a control character or another invisible one: use printable characters only", what, text)
 	}
 	return nil
 }

@@ -23,7 +23,7 @@ const raiseBatch = 80
 
 // Access knows who may use a volume, and takes access away: it raises access generations, and has all copysets told.
 type Access struct {
-	n *Namespace
+	cat *Catalog
 
 	mu struct {
 		*sync.RWMutex // the Writer's
@@ -32,41 +32,41 @@ type Access struct {
 	}
 }
 
-func newAccess(n *Namespace) *Access {
-	a := &Access{n: n}
-	a.mu.RWMutex = &n.w.RWMutex
+func newAccess(cat *Catalog) *Access {
+	a := &Access{cat: cat}
+	a.mu.RWMutex = &cat.w.RWMutex
 	a.mu.unraised = map[string]string{}
 	return a
 }
 
 // Right returns the right of an initiator to use a volume, or the refusal. The caller holds the turn.
-func (a *Access) Right(volume layout.VolumeID, initiator string) (attachments.Right, error) {
-	v, err := a.n.Volumes.usable(volume)
+func (a *Access) Right(volume layout.VolumeID, initiator string) (attachments.AccessRight, error) {
+	v, err := a.cat.Volumes.usable(volume)
 	if err != nil {
-		return attachments.Right{}, err
+		return attachments.AccessRight{}, err
 	}
-	if v.Doubt != "" {
-		return attachments.Right{}, refuse.As(refuse.State, "volume %q has to be accepted first (ashlar volume accept %s)", v.Name, v.Name)
+	if v.NeedsConfirmation != "" {
+		return attachments.AccessRight{}, refuse.New(refuse.Precondition, "volume %q has to be accepted first (ashlar volume accept %s)", v.Name, v.Name)
 	}
-	by := a.n.Targets.allowed(volume, initiator)
-	if initiator == reservation.SanitizeInitiator && a.n.Reservations.sanitizes(volume) {
+	by := a.cat.Targets.allowed(volume, initiator)
+	if initiator == reservation.SanitizeInitiator && a.cat.Reservations.sanitizes(volume) {
 		by = byName
 	}
 	if by == byNone {
-		return attachments.Right{}, a.denied(v, initiator)
+		return attachments.AccessRight{}, a.denied(v, initiator)
 	}
-	return attachments.Right{Volume: v.Name, Access: v.Access, Any: by == byAny}, nil
+	return attachments.AccessRight{Volume: v.Name, Access: v.Access, Any: by == byAny}, nil
 }
 
 // denied returns the refusal for an initiator that no target lets in.
 func (a *Access) denied(v *VolumeRecord, initiator string) error {
-	return refuse.As(refuse.State, "initiator %s is allowed in no target that maps volume %q: allow the initiator first (ashlar target allow)",
+	return refuse.New(refuse.Precondition, "initiator %s is allowed in no target that maps volume %q: allow the initiator first (ashlar target allow)",
 		initiator, v.Name)
 }
 
-// takeAway raises the access generations of volumes, because t takes access to them away. x stores t afterwards.
+// revoke raises the access generations of volumes, because t takes access to them away. x stores t afterwards.
 // Volumes that do not fit into x stay on the target's list.
-func (a *Access) takeAway(x *metastore.Tx, t *TargetRecord, volumes ...layout.VolumeID) {
+func (a *Access) revoke(x *metastore.Tx, t *TargetRecord, volumes ...layout.VolumeID) {
 	t.Raise = append(t.Raise, volumes...)
 	a.raiseListed(x, t)
 }
@@ -85,14 +85,14 @@ func (a *Access) raiseListed(x *metastore.Tx, t *TargetRecord) {
 		if bytes += sizeOf(next); bytes > metastore.BytesMax || x.Len() >= raiseBatch {
 			return
 		}
-		a.n.Volumes.put(x, next)
+		a.cat.Volumes.put(x, next)
 	}
 }
 
 // nextRights returns a volume's record with the next access generation, after a change of mappings or access lists.
 // It returns nil for a deleted volume.
 func (a *Access) nextRights(id layout.VolumeID) *VolumeRecord {
-	old := a.n.Volumes.get(id)
+	old := a.cat.Volumes.get(id)
 	if old == nil || old.Deleting {
 		return nil
 	}
@@ -110,38 +110,38 @@ func sizeOf(record any) int {
 // await waits, for RaiseWait at most, until the copysets of volumes were told, and returns the others. Run goes on
 // telling them in the background. An error means that the term is over.
 func (a *Access) await(ctx context.Context, volumes ...layout.VolumeID) ([]layout.CopysetID, error) {
-	a.n.revoker.Wake()
-	if a.n.o.Raiser == nil {
+	a.cat.revoker.Wake()
+	if a.cat.o.Raiser == nil {
 		return nil, nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, a.n.o.RaiseWait)
+	ctx, cancel := context.WithTimeout(ctx, a.cat.o.RaiseWait)
 	defer cancel()
 	if err := a.raiseTargets(ctx); metastore.Final(err) {
 		return nil, err
 	}
 	defer awaited.On(ctx, func(context.Context) string {
-		return awaited.List("copyset", a.untold(volumes), func(c layout.CopysetID) string { return strconv.FormatUint(uint64(c), 10) })
+		return awaited.List("copyset", a.pendingCopysets(volumes), func(c layout.CopysetID) string { return strconv.FormatUint(uint64(c), 10) })
 	})()
-	a.n.revoker.Await(ctx, volumes)
-	return a.untold(volumes), nil
+	a.cat.revoker.Await(ctx, volumes)
+	return a.pendingCopysets(volumes), nil
 }
 
-// untold returns the copysets of volumes that are still to be told, by id.
-func (a *Access) untold(volumes []layout.VolumeID) []layout.CopysetID {
+// pendingCopysets returns the copysets of volumes that are still to be told, by id.
+func (a *Access) pendingCopysets(volumes []layout.VolumeID) []layout.CopysetID {
 	a.mu.RLock()
 	defer a.mu.RUnlock()
 	later := map[layout.VolumeID]bool{}
-	for _, list := range a.n.Targets.listed() {
+	for _, list := range a.cat.Targets.listed() {
 		for _, id := range list {
 			later[id] = true
 		}
 	}
 	var out []layout.CopysetID
 	for _, id := range volumes {
-		if v := a.n.Volumes.any(id); v != nil && later[id] {
+		if v := a.cat.Volumes.any(id); v != nil && later[id] {
 			out = append(out, v.Copysets()...)
 		} else {
-			out = append(out, a.n.revoker.Untold(id)...)
+			out = append(out, a.cat.revoker.PendingCopysets(id)...)
 		}
 	}
 	slices.Sort(out)
@@ -155,11 +155,11 @@ func (a *Access) AwaitRaised(ctx context.Context, volume layout.VolumeID) (all b
 	return err == nil && len(untold) == 0, err
 }
 
-// told stores that copysets know the access generation of v, unless there is a later one. It returns whether it has to
+// recordAcks stores that copysets know the access generation of v, unless there is a later one. It returns whether it has to
 // be called again.
-func (a *Access) told(ctx context.Context, v revoke.Volume, copysets map[layout.CopysetID]bool) (again bool, err error) {
-	err = a.n.w.Update(ctx, func(x *metastore.Tx) error {
-		now := a.n.Volumes.any(v.ID)
+func (a *Access) recordAcks(ctx context.Context, v revoke.Revocation, copysets map[layout.CopysetID]bool) (again bool, err error) {
+	err = a.cat.w.Update(ctx, func(x *metastore.Tx) error {
+		now := a.cat.Volumes.any(v.ID)
 		if now.Access != v.Access {
 			return nil
 		}
@@ -169,7 +169,7 @@ func (a *Access) told(ctx context.Context, v revoke.Volume, copysets map[layout.
 		case next.Deleting && len(next.Pending) == 0:
 			again = a.forget(x, &next)
 		case len(next.Pending) < len(now.Pending):
-			a.n.Volumes.put(x, &next)
+			a.cat.Volumes.put(x, &next)
 		}
 		return nil
 	})
@@ -179,25 +179,25 @@ func (a *Access) told(ctx context.Context, v revoke.Volume, copysets map[layout.
 // forget adds the removal of a deleted volume to x. If one transaction does not hold all its attachments it removes
 // some and returns true, and has to be called again.
 func (a *Access) forget(x *metastore.Tx, v *VolumeRecord) (again bool) {
-	if a.n.Paths.Forget(x, v.ID, metastore.BatchMax-3) {
-		a.n.Volumes.put(x, v)
+	if a.cat.Attachments.Forget(x, v.ID, metastore.BatchMax-3) {
+		a.cat.Volumes.put(x, v)
 		return true
 	}
-	a.n.Volumes.forget(x, v.ID)
-	a.n.Reservations.forget(x, v.ID)
-	x.Apply(func() { a.n.revoker.Forget(v.ID) })
-	a.n.o.Log.Info("volume deleted", zap.Uint64("volume", uint64(v.ID)), zap.String("name", v.Name))
+	a.cat.Volumes.forget(x, v.ID)
+	a.cat.Reservations.forget(x, v.ID)
+	x.Apply(func() { a.cat.revoker.Forget(v.ID) })
+	a.cat.o.Log.Info("volume deleted", zap.Uint64("volume", uint64(v.ID)), zap.String("name", v.Name))
 	return false
 }
 
 // Pending returns the volumes with copysets that do not know of lost access, by id.
-func (a *Access) Pending() []revoke.Volume { return a.n.revoker.Pending() }
+func (a *Access) Pending() []revoke.Revocation { return a.cat.revoker.Pending() }
 
 // raiseTargets works off the lists of volumes (TargetRecord.Raise) that did not fit into earlier transactions. A
 // target that fails does not block others. The error is that of ctx or of a store that is of no more use.
 func (a *Access) raiseTargets(ctx context.Context) error {
 	a.mu.RLock()
-	listed := a.n.Targets.listed()
+	listed := a.cat.Targets.listed()
 	a.mu.RUnlock()
 	for iqn := range listed {
 		for more := true; more; {
@@ -208,15 +208,15 @@ func (a *Access) raiseTargets(ctx context.Context) error {
 			}
 			a.noteTarget(iqn, err)
 		}
-		a.n.revoker.Wake()
+		a.cat.revoker.Wake()
 	}
 	return nil
 }
 
 // raiseTarget raises at least one volume on a target's list, and returns whether it has to be called again.
 func (a *Access) raiseTarget(ctx context.Context, iqn string) (more bool, err error) {
-	err = a.n.w.Update(ctx, func(x *metastore.Tx) error {
-		t := a.n.Targets.get(iqn)
+	err = a.cat.w.Update(ctx, func(x *metastore.Tx) error {
+		t := a.cat.Targets.get(iqn)
 		if t == nil || len(t.Raise) == 0 {
 			return nil
 		}
@@ -226,11 +226,11 @@ func (a *Access) raiseTarget(ctx context.Context, iqn string) (more bool, err er
 			// The first volume does not fit into one transaction with the target. So its record is stored first, and
 			// the shorter list next. The turn excludes other writers in between. If the second transaction fails the
 			// volume is raised once more.
-			a.n.Volumes.put(x, a.nextRights(v[0]))
+			a.cat.Volumes.put(x, a.nextRights(v[0]))
 			next.Raise = v[1:]
-			a.n.Targets.put(x.Then(), next)
+			a.cat.Targets.put(x.Then(), next)
 		} else {
-			a.n.Targets.put(x, next)
+			a.cat.Targets.put(x, next)
 		}
 		more = len(next.Raise) > 0
 		return nil
@@ -247,7 +247,7 @@ func (a *Access) noteTarget(iqn string, err error) {
 		delete(a.mu.unraised, iqn)
 	case a.mu.unraised[iqn] != err.Error():
 		a.mu.unraised[iqn] = err.Error()
-		a.n.o.Log.Error("access to volumes of a target was taken away, and not all copysets can be told, trying again",
+		a.cat.o.Log.Error("access to volumes of a target was taken away, and not all copysets can be told, trying again",
 			zap.String("target", iqn), zap.Error(err))
 	}
 }
@@ -256,7 +256,7 @@ func (a *Access) noteTarget(iqn string, err error) {
 func (a *Access) Unraised() map[string]string {
 	a.mu.RLock()
 	defer a.mu.RUnlock()
-	out, listed := maps.Clone(a.mu.unraised), a.n.Targets.listed()
+	out, listed := maps.Clone(a.mu.unraised), a.cat.Targets.listed()
 	maps.DeleteFunc(out, func(iqn, _ string) bool { return len(listed[iqn]) == 0 })
 	return out
 }

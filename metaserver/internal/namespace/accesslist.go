@@ -16,7 +16,7 @@ import (
 // the records of targets have the entries.
 type grantRecord struct {
 	Target string `json:"target"`
-	grant.Sealed
+	grant.SealedGrant
 }
 
 // grantKey is the key of an entry. No name of a target has a slash.
@@ -41,7 +41,7 @@ func (l *accessLists) load(ctx context.Context, targets map[string]*TargetRecord
 	}
 	err := metastore.LoadAll(ctx, l.store, grantTable, func(_ string, v *grantRecord) error {
 		if t := targets[v.Target]; t != nil && len(t.Listed) == 0 {
-			t.Grants = append(t.Grants, v.Sealed) // keys are in the order of names
+			t.Grants = append(t.Grants, v.SealedGrant) // keys are in the order of names
 		}
 		return nil
 	})
@@ -91,7 +91,7 @@ func (l *accessLists) move(ctx context.Context, targets map[string]*TargetRecord
 }
 
 // put stores a new or changed entry g of target t. list is the access list with it. x stores t afterwards.
-func (l *accessLists) put(x *metastore.Tx, t *TargetRecord, list []grant.Sealed, g grant.Sealed) {
+func (l *accessLists) put(x *metastore.Tx, t *TargetRecord, list []grant.SealedGrant, g grant.SealedGrant) {
 	if l.set(t, list); l.apart() {
 		x.Put(grantTable, grantKey(t.IQN, g.Name), grantRecord{t.IQN, g})
 	}
@@ -99,13 +99,13 @@ func (l *accessLists) put(x *metastore.Tx, t *TargetRecord, list []grant.Sealed,
 
 // delete deletes the entry of an initiator from target t. list is the access list without it. x stores t
 // afterwards.
-func (l *accessLists) delete(x *metastore.Tx, t *TargetRecord, list []grant.Sealed, initiator string) {
+func (l *accessLists) delete(x *metastore.Tx, t *TargetRecord, list []grant.SealedGrant, initiator string) {
 	if l.set(t, list); l.apart() {
 		x.Delete(grantTable, grantKey(t.IQN, initiator))
 	}
 }
 
-func (l *accessLists) set(t *TargetRecord, list []grant.Sealed) {
+func (l *accessLists) set(t *TargetRecord, list []grant.SealedGrant) {
 	t.Grants = list
 	if !l.apart() {
 		t.Listed = list

@@ -31,7 +31,7 @@ func TestMain(m *testing.M) { os.Exit(etcdtest.Main(m)) }
 
 // rig has one term after the other, over one copyset that notes its requests. It begins with the snapshot a@s.
 type rig struct {
-	*Namespace
+	*Catalog
 	Space
 	t    *testing.T
 	stop func()
@@ -50,7 +50,7 @@ func newRig(t *testing.T) *rig {
 	r := &rig{t: t, stop: func() {}}
 	t.Cleanup(func() { r.stop() })
 	r.term()
-	_, err := r.Volumes.Create(t.Context(), NewVolume{Name: "a", Form: geometry.Form{Size: 4 << 20}})
+	_, err := r.Volumes.Create(t.Context(), VolumeSpec{Name: "a", Geometry: geometry.Geometry{Size: 4 << 20}})
 	r.must(errors.Join(err, r.take("a", "s")))
 	r.requests()
 	return r
@@ -69,32 +69,32 @@ func (r *rig) term() {
 		Etcd: members.Of(c), Prefix: "/" + r.t.Name(), ElectionKey: key, Revision: put.Header.Revision, Valid: func() bool { return true },
 	})
 	r.must(err)
-	n, err := Open(ctx, Options{Store: store, Log: zap.NewNop(), Space: r, Raiser: r, Copysets: r, Revision: put.Header.Revision, TrashKeep: time.Hour, Replicas: r})
+	cat, err := Open(ctx, Options{Store: store, Log: zap.NewNop(), Space: r, Raiser: r, Copysets: r, Revision: put.Header.Revision, TrashKeep: time.Hour, Replicas: r})
 	r.must(err)
 	if r.restore {
 		r.restore = false
-		r.must(n.Settle(ctx, uint64(put.Header.Revision)<<layout.EraShift))
+		r.must(cat.RecoverAfterRestore(ctx, uint64(put.Header.Revision)<<layout.EraShift))
 	}
 	var wg sync.WaitGroup
-	wg.Go(func() { _ = n.Run(ctx) })
-	wg.Go(func() { _ = n.Snapshots.Run(ctx) })
-	wg.Go(func() { _ = n.Clones.Run(ctx, r) })
-	wg.Go(func() { _ = n.Restores.Run(ctx) })
-	r.Namespace, r.stop = n, func() { cancel(); wg.Wait(); _ = c.Close() }
+	wg.Go(func() { _ = cat.Run(ctx) })
+	wg.Go(func() { _ = cat.Snapshots.Run(ctx) })
+	wg.Go(func() { _ = cat.Clones.Run(ctx, r) })
+	wg.Go(func() { _ = cat.Restores.Run(ctx) })
+	r.Catalog, r.stop = cat, func() { cancel(); wg.Wait(); _ = c.Close() }
 }
 
-func (r *rig) Rooms(string) (rooms []geometry.Room, known bool) {
+func (r *rig) Rooms(string) (rooms []geometry.Candidate, known bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for id := range 1 + r.copysets {
-		rooms = append(rooms, geometry.Room{ID: layout.CopysetID(1 + id), Free: 1, Live: true})
+		rooms = append(rooms, geometry.Candidate{ID: layout.CopysetID(1 + id), Free: 1, Live: true})
 	}
 	return rooms, true
 }
-func (r *rig) Holding(layout.VolumeID) []layout.CopysetID           { return nil }
-func (r *rig) LastVolume() layout.VolumeID                          { return 0 }
-func (r *rig) FullDisk([]layout.CopysetID) layout.ChunkserverID     { return 0 }
-func (r *rig) Held(layout.VolumeID, []layout.CopysetID) trash.Space { return trash.Space{1: 1} }
+func (r *rig) Holding(layout.VolumeID) []layout.CopysetID               { return nil }
+func (r *rig) LastVolume() layout.VolumeID                              { return 0 }
+func (r *rig) FullDisk([]layout.CopysetID) layout.ChunkserverID         { return 0 }
+func (r *rig) Held(layout.VolumeID, []layout.CopysetID) trash.DiskBytes { return trash.DiskBytes{1: 1} }
 
 func (r *rig) ask(format string, args ...any) error {
 	r.mu.Lock()
@@ -137,7 +137,7 @@ func (r *rig) Fill(_ context.Context, e layout.Extent) error {
 	return r.ask("fill %d+%d", e.Offset>>10, e.Length>>10)
 }
 
-func (r *rig) Write(_ context.Context, w *clones.Write) error {
+func (r *rig) Write(_ context.Context, w *clones.ChunkWrite) error {
 	if w.Data == nil {
 		return r.ask("zero %d+%d", w.Offset, w.Length)
 	}
@@ -145,8 +145,8 @@ func (r *rig) Write(_ context.Context, w *clones.Write) error {
 }
 
 // Diff says that a base has data in its first and third MiB.
-func (r *rig) Diff(_ context.Context, _, to versions.Version, _ int64) ([]versions.Change, int64, error) {
-	return []versions.Change{{Offset: 4096, Length: 4096}, {Offset: 16 << 10, Length: 4096}, {Offset: 2 << 20, Length: 1 << 20}}, to.Map.Size, nil
+func (r *rig) Diff(_ context.Context, _, to versions.Version, _ int64) ([]versions.Range, int64, error) {
+	return []versions.Range{{Offset: 4096, Length: 4096}, {Offset: 16 << 10, Length: 4096}, {Offset: 2 << 20, Length: 1 << 20}}, to.Map.Size, nil
 }
 
 func (r *rig) fail(prefix string) {
@@ -182,7 +182,7 @@ func (r *rig) refused(text string) func(...any) {
 }
 
 func (r *rig) take(volume, name string) error {
-	_, err := r.Snapshots.Create(r.t.Context(), &snapshots.Request{Volumes: []string{volume}, Name: name})
+	_, err := r.Snapshots.Create(r.t.Context(), &snapshots.CreateRequest{Volumes: []string{volume}, Name: name})
 	return err
 }
 
@@ -239,18 +239,18 @@ func TestCloneInTheNextTerm(t *testing.T) {
 	_, err := r.Targets.Create(ctx, "iqn.2026-12.dev.ashlar:t", "")
 	r.must(err)
 	underWay := r.refused("is under way")
-	underWay(r.Targets.Map(ctx, "iqn.2026-12.dev.ashlar:t", 0, "b", false))
+	underWay(r.Targets.MapLUN(ctx, "iqn.2026-12.dev.ashlar:t", 0, "b", false))
 	underWay(r.Volumes.Resize(ctx, "b", 1<<30))
 	underWay(r.take("b", "s"))
 	underWay(r.Snapshots.Delete(ctx, []string{"a"}, "s"))
-	underWay(r.Trash.Delete(ctx, Deletion{Name: "a", WithSnapshots: true, Now: true}))
+	underWay(r.Trash.Delete(ctx, DeleteRequest{Name: "a", WithSnapshots: true, Now: true}))
 	r.fail("")
 	r.must(r.clone(ctx, "a", "b"))
 	r.asked("keep 1@1", "rebase 2 as 2 to 1@1")
 	if a, b := r.volume("a"), r.volume("b"); a.NAA == b.NAA || a.Size != b.Size || b.Clone.Origin.Name != "a@s" {
 		t.Errorf("%+v is no clone of %+v", b, a)
 	}
-	_, err = r.Trash.Delete(ctx, Deletion{Name: "a", WithSnapshots: true, Now: true})
+	_, err = r.Trash.Delete(ctx, DeleteRequest{Name: "a", WithSnapshots: true, Now: true})
 	if r.must(err); !r.View().Snapshots[1].Gone {
 		t.Error("the deleted volume is not known as a base")
 	}
@@ -306,7 +306,7 @@ func TestFlatten(t *testing.T) {
 // TestCloneLimits: the depth, and deleted snapshots that count while clones need them.
 func TestCloneLimits(t *testing.T) {
 	r, ctx, last := newRig(t), t.Context(), "a"
-	for i := range clones.DepthMax {
+	for i := range clones.CloneDepthMax {
 		r.must(errors.Join(r.clone(ctx, last, fmt.Sprint("c", i)), r.take(fmt.Sprint("c", i), "s")))
 		last = fmt.Sprint("c", i)
 	}
@@ -324,15 +324,15 @@ func TestCloneLimits(t *testing.T) {
 // TestImport: no host gets the volume before the end, and no write is taken after it.
 func TestImport(t *testing.T) {
 	r, ctx := newRig(t), t.Context()
-	v, err := r.Volumes.Create(ctx, NewVolume{Name: "b", Form: geometry.Form{Size: 8<<10 + 512}, Import: true})
+	v, err := r.Volumes.Create(ctx, VolumeSpec{Name: "b", Geometry: geometry.Geometry{Size: 8<<10 + 512}, Import: true})
 	r.must(err)
 	block := make([]byte, layout.BlockSize)
-	piece := func(at int64) []clones.Piece {
-		return []clones.Piece{{Offset: at, Data: block, CRCs: []uint32{layout.CRC(block)}}}
+	piece := func(at int64) []clones.ImportPiece {
+		return []clones.ImportPiece{{Offset: at, Data: block, CRCs: []uint32{layout.CRC(block)}}}
 	}
 	r.must(r.Clones.Imports.Write(ctx, v.ID, piece(8<<10)))
 	r.refused("can not be written")(r.Clones.Imports.Write(ctx, v.ID, piece(12<<10)))
-	r.refused("damaged on its way")(r.Clones.Imports.Write(ctx, v.ID, []clones.Piece{{Data: block, CRCs: []uint32{1}}}))
+	r.refused("damaged on its way")(r.Clones.Imports.Write(ctx, v.ID, []clones.ImportPiece{{Data: block, CRCs: []uint32{1}}}))
 	r.refused("has not ended")(r.take("b", "s"))
 	r.refused("is not being imported")(r.Clones.Imports.Write(ctx, 1, piece(0)))
 	r.must(errors.Join(r.Clones.Imports.Finish(ctx, v.ID), r.Clones.Imports.Finish(ctx, v.ID)))

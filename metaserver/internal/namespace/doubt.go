@@ -15,44 +15,44 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
-// Doubt is the reason why no host may use a volume whose record was restored from an older one. It is empty for other
+// ConfirmReason is the reason why no host may use a volume whose record was restored from an older one. It is empty for other
 // volumes.
-type Doubt string
+type ConfirmReason string
 
 const (
-	// DoubtReserved means that hosts have registered, and one of them may have been fenced off since.
-	DoubtReserved Doubt = "reserved"
-	// DoubtDeleted means that the volume was deleted since, and its data are gone.
-	DoubtDeleted Doubt = "deleted"
+	// ConfirmReserved means that hosts have registered, and one of them may have been fenced off since.
+	ConfirmReserved ConfirmReason = "reserved"
+	// ConfirmDeleted means that the volume was deleted since, and its data are gone.
+	ConfirmDeleted ConfirmReason = "deleted"
 )
 
 // Limits of the check of restored volumes.
 const (
-	// doubtsMax bounds the check of all volumes, doubtsAtOnce the volumes checked at the same time.
-	doubtsMax, doubtsAtOnce = 10 * time.Second, 64
-	// doubtCopysets bounds the copysets asked for a volume. One answer is enough, because all copysets get each new
+	// probeTimeout bounds the check of all volumes, probeConcurrency the volumes checked at the same time.
+	probeTimeout, probeConcurrency = 10 * time.Second, 64
+	// probeCopysets bounds the copysets asked for a volume. One answer is enough, because all copysets get each new
 	// generation.
-	doubtCopysets = 3
+	probeCopysets = 3
 )
 
-// doubts compares the access generations on record with those in the copysets. A higher one there means that a host
+// confirmReasons compares the access generations on record with those in the copysets. A higher one there means that a host
 // was fenced off or the volume deleted.
-func (vs *Volumes) doubts(ctx context.Context) map[layout.VolumeID]Doubt {
-	out := map[layout.VolumeID]Doubt{}
-	if vs.n.o.Raiser == nil {
+func (vs *Volumes) confirmReasons(ctx context.Context) map[layout.VolumeID]ConfirmReason {
+	out := map[layout.VolumeID]ConfirmReason{}
+	if vs.cat.o.Raiser == nil {
 		return out
 	}
-	ctx, cancel := context.WithTimeout(ctx, doubtsMax)
+	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
 	var mu sync.Mutex
 	var g errgroup.Group
-	g.SetLimit(doubtsAtOnce)
+	g.SetLimit(probeConcurrency)
 	for v := range vs.all() {
 		if v.Deleting {
 			continue
 		}
 		g.Go(func() error {
-			if d := vs.doubt(ctx, v); d != "" {
+			if d := vs.confirmReason(ctx, v); d != "" {
 				mu.Lock()
 				defer mu.Unlock()
 				out[v.ID] = d
@@ -64,28 +64,28 @@ func (vs *Volumes) doubts(ctx context.Context) map[layout.VolumeID]Doubt {
 	return out
 }
 
-func (vs *Volumes) doubt(ctx context.Context, v *VolumeRecord) Doubt {
-	reserved := vs.n.Reservations.registered(v.ID)
+func (vs *Volumes) confirmReason(ctx context.Context, v *VolumeRecord) ConfirmReason {
+	reserved := vs.cat.Reservations.registered(v.ID)
 	copysets := v.Copysets()
 	mrand.Shuffle(len(copysets), func(i, j int) { copysets[i], copysets[j] = copysets[j], copysets[i] })
-	for _, c := range copysets[:min(len(copysets), doubtCopysets)] {
-		attempt, cancel := context.WithTimeout(ctx, revoke.AttemptMax)
-		has, err := vs.n.o.Raiser.RaiseAccess(attempt, c, v.ID, v.Access)
+	for _, c := range copysets[:min(len(copysets), probeCopysets)] {
+		attempt, cancel := context.WithTimeout(ctx, revoke.RevokeTimeout)
+		has, err := vs.cat.o.Raiser.RaiseAccess(attempt, c, v.ID, v.Access)
 		cancel()
 		switch {
 		case err != nil:
 			continue
 		case has == layout.DeletedAccess:
-			return DoubtDeleted
+			return ConfirmDeleted
 		case has <= v.Access:
 			return ""
 		case reserved:
-			return DoubtReserved
+			return ConfirmReserved
 		}
 		return ""
 	}
 	if reserved {
-		return DoubtReserved
+		return ConfirmReserved
 	}
 	return ""
 }
@@ -95,36 +95,36 @@ func (vs *Volumes) doubt(ctx context.Context, v *VolumeRecord) Doubt {
 func (vs *Volumes) Access(id layout.VolumeID) layout.AccessGeneration {
 	vs.mu.RLock()
 	defer vs.mu.RUnlock()
-	if v := vs.mu.records[id]; v != nil && !v.Deleting && v.Doubt == "" {
+	if v := vs.mu.records[id]; v != nil && !v.Deleting && v.NeedsConfirmation == "" {
 		return v.Access
 	}
 	return layout.DeletedAccess
 }
 
 // Accept gives a restored volume to its hosts. It ends one obstacle at a time, because each needs its own decision: a
-// DoubtReserved, then a reconciliation that cannot finish, then an import. Any other volume stays as it is.
+// ConfirmReserved, then a reconciliation that cannot finish, then an import. Any other volume stays as it is.
 func (vs *Volumes) Accept(ctx context.Context, name string) (*VolumeRecord, error) {
 	var rec *VolumeRecord
-	err := vs.n.w.Update(ctx, func(x *metastore.Tx) error {
+	err := vs.cat.w.Update(ctx, func(x *metastore.Tx) error {
 		old, err := vs.named(name)
 		if err != nil {
 			return err
 		}
 		next := *old
 		switch rec = old; {
-		case old.Doubt == DoubtDeleted:
-			return refuse.As(refuse.State, "volume %q was deleted after the records were saved, and its data are gone: delete it (ashlar volume delete %s --now)",
+		case old.NeedsConfirmation == ConfirmDeleted:
+			return refuse.New(refuse.Precondition, "volume %q was deleted after the records were saved, and its data are gone: delete it (ashlar volume delete %s --now)",
 				name, name)
-		case old.Doubt != "":
-			next.Doubt = ""
+		case old.NeedsConfirmation != "":
+			next.NeedsConfirmation = ""
 		case old.reconciling():
-			if err := vs.n.Restores.skip(&next); err != nil {
+			if err := vs.cat.Restores.skip(&next); err != nil {
 				return err
 			}
 		case old.ImportUnknown():
-			next = *vs.n.Access.nextRights(old.ID)
+			next = *vs.cat.Access.nextRights(old.ID)
 			next.Clone.Work = clones.Work{}
-			x.Apply(vs.n.revoker.Wake)
+			x.Apply(vs.cat.revoker.Wake)
 		default:
 			return nil
 		}

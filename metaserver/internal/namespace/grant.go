@@ -13,37 +13,37 @@ import (
 )
 
 // Allow adds an entry to a target's access list, or replaces the one with the same name.
-func (ts *Targets) Allow(ctx context.Context, iqn string, g grant.Clear) (*TargetRecord, error) {
+func (ts *Targets) Allow(ctx context.Context, iqn string, g grant.Grant) (*TargetRecord, error) {
 	if err := g.Check(); err != nil {
 		return nil, err
 	}
 	if g.ChapSecret != "" && ts.secrets.Sealer == nil {
-		return nil, refuse.As(refuse.State, "the metaserver has no key to seal CHAP secrets with: set seal-key-file in its configuration")
+		return nil, refuse.New(refuse.Precondition, "the metaserver has no key to seal CHAP secrets with: set seal-key-file in its configuration")
 	}
 	return ts.change(ctx, iqn, func(x *metastore.Tx, t *TargetRecord) (bool, error) {
-		if err := ts.secrets.Differ(&g, ts.grants); err != nil {
+		if err := ts.secrets.CheckDistinct(&g, ts.grants); err != nil {
 			return false, err
 		}
 		for _, o := range t.Grants {
 			if g.Alone && o.Name != g.Name {
-				return false, refuse.As(refuse.State, "target %s lets %s in, and the entry asks to be the only one: deny %s first", t.IQN, o.Name, o.Name)
+				return false, refuse.New(refuse.Precondition, "target %s lets %s in, and the entry asks to be the only one: deny %s first", t.IQN, o.Name, o.Name)
 			}
 		}
 		rec := ts.secrets.Seal(t.IQN, &g)
-		i, found := slices.BinarySearchFunc(t.Grants, g.Name, func(a grant.Sealed, name string) int { return cmp.Compare(a.Name, name) })
+		i, found := slices.BinarySearchFunc(t.Grants, g.Name, func(a grant.SealedGrant, name string) int { return cmp.Compare(a.Name, name) })
 		list := slices.Clone(t.Grants)
 		switch {
 		case found:
 			list[i] = rec
-		case len(t.Grants) >= initiatorsMax:
-			return false, refuse.As(refuse.Exhausted, "target %s allows %d initiators, which is the limit: allow this one in another target",
+		case len(t.Grants) >= grantsMax:
+			return false, refuse.New(refuse.Exhausted, "target %s allows %d initiators, which is the limit: allow this one in another target",
 				t.IQN, len(t.Grants))
 		default:
 			list = slices.Insert(list, i, rec)
 		}
 		ts.lists.put(x, t, list, rec)
 		if sizeOf(t) > targetBytesMax {
-			return false, refuse.As(refuse.Exhausted, "etcd does not hold a longer access list than target %s has, with its secrets: allow the "+
+			return false, refuse.New(refuse.Exhausted, "etcd does not hold a longer access list than target %s has, with its secrets: allow the "+
 				"initiator in another target", t.IQN)
 		}
 		return true, nil
@@ -53,7 +53,7 @@ func (ts *Targets) Allow(ctx context.Context, iqn string, g grant.Clear) (*Targe
 // Deny removes an entry from a target's access list and raises the access generation of the target's
 // volumes. It returns the copysets that do not know that yet.
 func (ts *Targets) Deny(ctx context.Context, iqn, initiator string) (*TargetRecord, []layout.CopysetID, error) {
-	if initiator != grant.Any {
+	if initiator != grant.AnyInitiator {
 		low, err := names.Initiator(initiator)
 		if err != nil {
 			return nil, nil, err
@@ -62,21 +62,21 @@ func (ts *Targets) Deny(ctx context.Context, iqn, initiator string) (*TargetReco
 	}
 	var raised []layout.VolumeID
 	t, err := ts.change(ctx, iqn, func(x *metastore.Tx, t *TargetRecord) (bool, error) {
-		i := slices.IndexFunc(t.Grants, func(g grant.Sealed) bool { return g.Name == initiator })
+		i := slices.IndexFunc(t.Grants, func(g grant.SealedGrant) bool { return g.Name == initiator })
 		if i < 0 {
-			return false, refuse.As(refuse.NotFound, "target %s has no entry for initiator %s: see ashlar target show %s", t.IQN, initiator, t.IQN)
+			return false, refuse.New(refuse.NotFound, "target %s has no entry for initiator %s: see ashlar target show %s", t.IQN, initiator, t.IQN)
 		}
 		ts.lists.delete(x, t, slices.Delete(slices.Clone(t.Grants), i, i+1), initiator)
 		for _, l := range t.LUNs {
 			raised = append(raised, l.Volume)
 		}
-		ts.n.Access.takeAway(x, t, raised...)
+		ts.cat.Access.revoke(x, t, raised...)
 		return true, nil
 	})
 	if err != nil {
 		return nil, nil, err
 	}
-	untold, err := ts.n.Access.await(ctx, raised...)
+	untold, err := ts.cat.Access.await(ctx, raised...)
 	return t, untold, err
 }
 
@@ -102,7 +102,7 @@ func (ts *Targets) allowed(volume layout.VolumeID, initiator string) admission {
 			switch g.Name {
 			case initiator:
 				return byName
-			case grant.Any:
+			case grant.AnyInitiator:
 				best = byAny
 			}
 		}

@@ -30,12 +30,12 @@ const (
 
 // Space knows the copysets and their disks.
 type Space interface {
-	// Rooms returns the copysets of a pool and whether there is such a pool.
-	Rooms(pool string) ([]geometry.Room, bool)
+	// Candidates returns the copysets of a pool and whether there is such a pool.
+	Candidates(pool string) ([]geometry.Candidate, bool)
 	// LastVolume returns the highest volume id of which a copyset has data.
 	LastVolume() layout.VolumeID
-	// Crowded returns the disks that are too full.
-	Crowded() map[layout.ChunkserverID]schedule.Crowd
+	// NearlyFull returns the disks that are too full.
+	NearlyFull() map[layout.ChunkserverID]schedule.NearlyFullDisk
 	// FullDisk returns a disk of the copysets that is too full, 0 if there is none.
 	FullDisk(in []layout.CopysetID) layout.ChunkserverID
 	// Holding returns the copysets that report data, versions or a base of a volume.
@@ -45,7 +45,7 @@ type Space interface {
 	// Complete reports whether chunkservers have had the time to report the copysets that restored metadata lacks.
 	Complete() bool
 	// Held returns the number of bytes of a volume on each disk, in the given copysets.
-	Held(volume layout.VolumeID, in []layout.CopysetID) trash.Space
+	Held(volume layout.VolumeID, in []layout.CopysetID) trash.DiskBytes
 }
 
 // Options configure a Namespace.
@@ -56,7 +56,7 @@ type Options struct {
 	// Raiser may be nil: then no copyset is told.
 	Raiser revoke.Raiser
 	// Copysets sends the steps of cuts, clones and rollbacks. Revision is above that of each earlier term.
-	Copysets clones.Copysets
+	Copysets clones.CloneCopysets
 	Revision int64
 	// Replicas reads what copysets hold after a metadata restore; nil: volumes are not reconciled.
 	Replicas Replicas
@@ -82,15 +82,15 @@ type ids struct {
 	Initiator layout.InitiatorID `json:"initiator"`
 }
 
-// Namespace is the state of one term of the active metaserver. Each part has its own state, and reaches the other parts
+// Catalog is the state of one term of the active metaserver. Each part has its own state, and reaches the other parts
 // by their methods. Namespace joins them. It is safe for use by several goroutines.
-type Namespace struct {
+type Catalog struct {
 	Volumes      *Volumes
 	Trash        *Trash
 	Targets      *Targets
 	Reservations *Reservations
 	Access       *Access
-	Paths        *attachments.Paths
+	Attachments  *attachments.Attachments
 	Snapshots    *snapshots.Snapshots
 	Clones       *clones.Clones
 	Restores     *Restores
@@ -105,7 +105,7 @@ type Namespace struct {
 }
 
 // Open loads the namespace.
-func Open(ctx context.Context, o Options) (*Namespace, error) {
+func Open(ctx context.Context, o Options) (*Catalog, error) {
 	if o.Now == nil {
 		o.Now = time.Now
 	}
@@ -118,44 +118,44 @@ func Open(ctx context.Context, o Options) (*Namespace, error) {
 	if o.RaiseRetry <= 0 {
 		o.RaiseRetry = time.Second
 	}
-	n := &Namespace{o: o, w: metastore.NewWriter(o.Store, o.Changed), awaited: snapshots.Uses{}}
-	n.Volumes, n.Trash, n.Targets, n.Reservations, n.Access = newVolumes(n), newTrash(n), newTargets(n), newReservations(n), newAccess(n)
-	n.Restores = newRestores(n)
-	n.revoker = revoke.New(revoke.Options{
-		Log: o.Log, Raiser: o.Raiser, Retry: o.RaiseRetry, Now: o.Now, Next: n.Access.raiseTargets, Told: n.Access.told,
+	cat := &Catalog{o: o, w: metastore.NewWriter(o.Store, o.Changed), awaited: snapshots.Uses{}}
+	cat.Volumes, cat.Trash, cat.Targets, cat.Reservations, cat.Access = newVolumes(cat), newTrash(cat), newTargets(cat), newReservations(cat), newAccess(cat)
+	cat.Restores = newRestores(cat)
+	cat.revoker = revoke.NewRevoker(revoke.RevokerOptions{
+		Log: o.Log, Raiser: o.Raiser, Retry: o.RaiseRetry, Now: o.Now, Next: cat.Access.raiseTargets, Acked: cat.Access.recordAcks,
 	})
 	var err error
-	if n.ids, err = metastore.LoadIDs(ctx, o.Store, "namespace", ids{Volume: 1, Initiator: 1}); err != nil {
+	if cat.ids, err = metastore.LoadIDs(ctx, o.Store, "namespace", ids{Volume: 1, Initiator: 1}); err != nil {
 		return nil, err
 	}
-	n.Snapshots, err = snapshots.Open(ctx, snapshots.Options{
-		Store: o.Store, Writer: n.w, Volumes: snapshotted{n}, Copysets: o.Copysets, Log: o.Log, Now: o.Now,
+	cat.Snapshots, err = snapshots.Open(ctx, snapshots.Options{
+		Store: o.Store, Writer: cat.w, Volumes: snapshotVolumes{cat}, Copysets: o.Copysets, Log: o.Log, Now: o.Now,
 	})
 	if err != nil {
 		return nil, err
 	}
-	n.Clones = clones.New(clones.Options{
-		Writer: n.w, Volumes: cloned{o.Space, n}, Snapshots: n.Snapshots, Copysets: o.Copysets, Epoch: layout.Epoch(o.Revision), Log: o.Log, Now: o.Now,
+	cat.Clones = clones.NewClones(clones.CloneOptions{
+		Writer: cat.w, Volumes: cloneVolumes{o.Space, cat}, Snapshots: cat.Snapshots, Copysets: o.Copysets, Epoch: layout.Epoch(o.Revision), Log: o.Log, Now: o.Now,
 	})
-	for _, load := range []func(context.Context) error{n.Volumes.load, n.Trash.load, n.Reservations.load, n.Targets.load} {
+	for _, load := range []func(context.Context) error{cat.Volumes.load, cat.Trash.load, cat.Reservations.load, cat.Targets.load} {
 		if err := load(ctx); err != nil {
 			return nil, err
 		}
 	}
-	n.Paths, err = attachments.Open(ctx, attachments.Options{
-		Store: o.Store, Writer: n.w, Rights: n.Access, NewID: n.newInitiator, LeastEpoch: o.LeastEpoch, Now: o.Now,
+	cat.Attachments, err = attachments.OpenAttachments(ctx, attachments.AttachmentOptions{
+		Store: o.Store, Writer: cat.w, Rights: cat.Access, NewID: cat.newInitiator, LeastEpoch: o.LeastEpoch, Now: o.Now,
 	})
-	return n, err
+	return cat, err
 }
 
 // newInitiator takes the next free id of an initiator.
-func (n *Namespace) newInitiator(x *metastore.Tx) layout.InitiatorID {
-	ids := n.ids.In(x)
+func (cat *Catalog) newInitiator(x *metastore.Tx) layout.InitiatorID {
+	ids := cat.ids.In(x)
 	ids.Initiator++
 	return ids.Initiator - 1
 }
 
 // Run tells copysets about lost access until ctx ends.
-func (n *Namespace) Run(ctx context.Context) error { return n.revoker.Run(ctx) }
+func (cat *Catalog) Run(ctx context.Context) error { return cat.revoker.Run(ctx) }
 
 func key(id uint64) string { return fmt.Sprintf("%016x", id) }

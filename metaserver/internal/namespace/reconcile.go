@@ -22,10 +22,10 @@ import (
 
 // reconciliation corrects the metadata of one volume by what its copysets hold.
 type reconciliation struct {
-	n   *Namespace
+	cat *Catalog
 	inv versions.Inventory
 	// states are those of this volume.
-	states versions.States
+	states versions.CopysetStates
 	// old is the restored record, and next becomes the corrected one.
 	old  *VolumeRecord
 	next VolumeRecord
@@ -39,17 +39,17 @@ type reconciliation struct {
 // reconcile corrects the metadata of a volume. The record of the volume is stored last, so an interrupted attempt is retried.
 func (rs *Restores) reconcile(ctx context.Context, id layout.VolumeID, s *survey) error {
 	rs.mu.RLock()
-	old, records := rs.n.Volumes.any(id), rs.n.Snapshots.Records(id)
+	old, records := rs.cat.Volumes.any(id), rs.cat.Snapshots.Records(id)
 	rs.mu.RUnlock()
 	if old == nil || !old.reconciling() {
 		return nil
 	}
 	for _, c := range old.Copysets() {
-		if !s.answered[c] {
+		if !s.replied[c] {
 			return fmt.Errorf("copyset %d is not on record, and no leader has reported it", c)
 		}
 	}
-	r := &reconciliation{n: rs.n, inv: s.inv, states: s.inv[id], old: old, next: *old, snapshots: map[uint64]*snapshots.Record{}}
+	r := &reconciliation{cat: rs.cat, inv: s.inv, states: s.inv[id], old: old, next: *old, snapshots: map[uint64]*snapshots.Record{}}
 	if r.deleted() {
 		r.lose(records)
 	} else {
@@ -62,10 +62,10 @@ func (rs *Restores) reconcile(ctx context.Context, id layout.VolumeID, s *survey
 		}
 		r.base()
 	}
-	if err := rs.n.Snapshots.Replace(ctx, r.changed); err != nil {
+	if err := rs.cat.Snapshots.Replace(ctx, r.changed); err != nil {
 		return err
 	}
-	return rs.n.w.Update(ctx, r.store)
+	return rs.cat.w.Update(ctx, r.store)
 }
 
 // deleted reports whether the volume's data is gone, in whole or in part.
@@ -80,8 +80,8 @@ func (r *reconciliation) deleted() bool {
 
 // lose ends the base, the work and the snapshots of a volume without data.
 func (r *reconciliation) lose(records []*snapshots.Record) {
-	r.next.Doubt, r.next.DataEnd = DoubtDeleted, 0
-	r.next.Clone = clones.State{Rollbacks: r.old.Clone.Rollbacks}
+	r.next.NeedsConfirmation, r.next.DataEnd = ConfirmDeleted, 0
+	r.next.Clone = clones.CloneState{Rollbacks: r.old.Clone.Rollbacks}
 	for _, old := range records {
 		next := *old
 		next.State = snapshots.Deleting
@@ -95,8 +95,8 @@ func (r *reconciliation) fence(ctx context.Context) error {
 		if in.Access >= r.old.Access {
 			continue
 		}
-		attempt, cancel := context.WithTimeout(ctx, revoke.AttemptMax)
-		_, err := r.n.o.Raiser.RaiseAccess(attempt, c, r.old.ID, r.old.Access)
+		attempt, cancel := context.WithTimeout(ctx, revoke.RevokeTimeout)
+		_, err := r.cat.o.Raiser.RaiseAccess(attempt, c, r.old.ID, r.old.Access)
 		cancel()
 		if err != nil {
 			return fmt.Errorf("copyset %d does not answer, see ashlar copyset show %[1]d", c)
@@ -113,7 +113,7 @@ func (r *reconciliation) placement(ctx context.Context) error {
 	if r.old.Restore.Unsafe {
 		first = min(first, m.Ranges[0].Chunks) // the first range is the same in all backups
 	}
-	chunks, err := r.n.o.Replicas.Chunks(ctx, m.Volume, slices.Collect(maps.Keys(r.states)), first)
+	chunks, err := r.cat.o.Replicas.Chunks(ctx, m.Volume, slices.Collect(maps.Keys(r.states)), first)
 	if err != nil {
 		return err
 	}
@@ -127,11 +127,11 @@ func (r *reconciliation) placement(ctx context.Context) error {
 	slices.Sort(keep)
 	spare := m.Ranges[0].Copysets
 	if len(stored) > 0 {
-		if list, err := r.n.Volumes.place(r.old.Pool, stored[len(stored)-1].Chunk+1); err == nil { // it fails in a full pool
+		if list, err := r.cat.Volumes.place(r.old.Pool, stored[len(stored)-1].Chunk+1); err == nil { // it fails in a full pool
 			spare = list
 		}
 	}
-	r.next.Ranges = geometry.Recover(m, stored, keep, spare)
+	r.next.Ranges = geometry.RecoverMap(m, stored, keep, spare)
 	if sizeOf(r.next.raised()) > metastore.BytesMax {
 		return errors.New("the list of its chunks is too long for etcd")
 	}
@@ -140,7 +140,7 @@ func (r *reconciliation) placement(ctx context.Context) error {
 
 // locate returns the copyset of each chunk, and sets ownEnd. Earlier releases have left stale chunks behind after a restore. So
 // the record decides where it is known to be right, or names one of the copysets; else the one that hosts have used last.
-func (r *reconciliation) locate(m *layout.Map, chunks []versions.Chunk) (stored []geometry.Stored) {
+func (r *reconciliation) locate(m *layout.Map, chunks []versions.Chunk) (stored []geometry.StoredChunk) {
 	rank := func(c versions.Chunk) layout.AccessGeneration {
 		if at, _ := m.Copyset(c.Index); at == c.Copyset {
 			return layout.DeletedAccess
@@ -154,7 +154,7 @@ func (r *reconciliation) locate(m *layout.Map, chunks []versions.Chunk) (stored 
 		if at, placed := m.Copyset(c.Index); placed && at != c.Copyset && !r.old.Restore.Unsafe && m.Offset(c.Index, 0) < m.Size {
 			continue
 		}
-		stored = append(stored, geometry.Stored{Chunk: c.Index, Copyset: c.Copyset})
+		stored = append(stored, geometry.StoredChunk{Chunk: c.Index, Copyset: c.Copyset})
 		if c.End > 0 {
 			r.ownEnd = max(r.ownEnd, m.Offset(c.Index, c.End-1)+1)
 		}
@@ -228,14 +228,14 @@ func (r *reconciliation) place(s *snapshots.Record) {
 func (r *reconciliation) recover(ctx context.Context, number uint64) (*snapshots.Record, error) {
 	s := &snapshots.Record{
 		Volume: r.old.ID, Cut: number, Name: fmt.Sprint("recovered-", number), State: r.stateOf(number), Recovered: true,
-		CreatedUnixMs: r.n.o.Now().UnixMilli(),
+		CreatedUnixMs: r.cat.o.Now().UnixMilli(),
 	}
 	s.Bases = r.inv.Bases(s.Version())
 	r.place(s)
 	m := r.next.layoutMap()
 	last := m.Ranges[len(m.Ranges)-1]
 	s.Size = int64(last.First+last.Chunks) * int64(m.ChunkSize)
-	end, err := r.n.o.Replicas.End(ctx, versions.Version{Cut: number, Map: s.Map(&snapshots.Volume{Map: m})}, m.Size)
+	end, err := r.cat.o.Replicas.End(ctx, versions.Version{Cut: number, Map: s.Map(&snapshots.Volume{Map: m})}, m.Size)
 	if s.Size = m.Size; end > m.Size {
 		s.Size = end
 	}
@@ -262,7 +262,7 @@ func (r *reconciliation) stateOf(version uint64) snapshots.State {
 
 // store adds the corrected record to x. Other fields of the record may have changed meanwhile.
 func (r *reconciliation) store(x *metastore.Tx) error {
-	now := r.n.Volumes.any(r.old.ID)
+	now := r.cat.Volumes.any(r.old.ID)
 	if now == nil || !now.reconciling() {
 		return nil
 	}
@@ -275,20 +275,20 @@ func (r *reconciliation) store(x *metastore.Tx) error {
 		next.Pending = next.Copysets()
 	}
 	for _, in := range r.states {
-		r.n.Snapshots.Settle(x, in.Last+1)
+		r.cat.Snapshots.RecoverAfterRestore(x, in.Last+1)
 	}
-	if w := &next.Clone.Work; w.Kind == clones.Rollback && w.To.Number == 0 {
-		w.To.Number = r.n.Snapshots.Number(x)
+	if w := &next.Clone.Work; w.Kind == clones.WorkRollback && w.To.Number == 0 {
+		w.To.Number = r.cat.Snapshots.Number(x)
 	}
-	if r.next.Doubt == DoubtDeleted {
-		if next.Doubt = DoubtDeleted; next.Trash != nil {
-			next = *r.n.Trash.gone(&next)
+	if r.next.NeedsConfirmation == ConfirmDeleted {
+		if next.NeedsConfirmation = ConfirmDeleted; next.Trash != nil {
+			next = *r.cat.Trash.gone(&next)
 		}
 	}
-	r.n.Volumes.put(x, &next)
-	x.Apply(r.n.revoker.Wake)
+	r.cat.Volumes.put(x, &next)
+	x.Apply(r.cat.revoker.Wake)
 	if r.moved() || len(r.changed) > 0 || !reflect.DeepEqual(r.old.Clone, next.Clone) {
-		r.n.o.Log.Warn("the metadata of a volume was corrected from its copysets", zap.String("volume", next.Name), zap.Bool("placement", r.moved()),
+		r.cat.o.Log.Warn("the metadata of a volume was corrected from its copysets", zap.String("volume", next.Name), zap.Bool("placement", r.moved()),
 			zap.Int("snapshots", len(r.changed)), zap.Int64("data_end", next.DataEnd), zap.String("work", string(next.Clone.Work.Kind)))
 	}
 	return nil

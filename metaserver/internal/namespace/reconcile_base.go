@@ -13,7 +13,7 @@ import (
 const metadataRestored = "the metadata was restored"
 
 // lastRebase returns the number of a volume's last REBASE, and the base that is left of it in any copyset.
-func lastRebase(states versions.States) (number uint64, base layout.Base) {
+func lastRebase(states versions.CopysetStates) (number uint64, base layout.Base) {
 	for _, in := range states {
 		if in.Rebased > number || in.Rebased == number && in.Base.Is() {
 			number, base = in.Rebased, in.Base
@@ -23,7 +23,7 @@ func lastRebase(states versions.States) (number uint64, base layout.Base) {
 }
 
 // before returns the snapshot that the rollback with a number has taken, if nothing has happened to the volume since; else 0.
-func before(states versions.States, number uint64) (version uint64) {
+func before(states versions.CopysetStates, number uint64) (version uint64) {
 	for _, in := range states {
 		if in.Last > number {
 			return 0
@@ -37,7 +37,7 @@ func before(states versions.States, number uint64) (version uint64) {
 
 // halfDone reports whether the REBASE with a number has missed a copyset. Such a copyset has the snapshot of the rollback, which
 // one that joined the volume later lacks.
-func halfDone(states versions.States, number uint64) bool {
+func halfDone(states versions.CopysetStates, number uint64) bool {
 	kept := before(states, number)
 	for _, in := range states {
 		if in.Rebased < number && in.Versions[kept].Kept {
@@ -49,17 +49,17 @@ func halfDone(states versions.States, number uint64) bool {
 
 // unfinished reports whether the record has a clone or a rollback whose REBASE has not reached all its copysets. A rollback
 // counts only once it has reached one.
-func unfinished(v *VolumeRecord, states versions.States) bool {
+func unfinished(v *VolumeRecord, states versions.CopysetStates) bool {
 	w := &v.Clone.Work
 	last, _ := lastRebase(states)
-	ours := w.Kind == clones.Clone && last <= w.To.Number || w.Kind == clones.Rollback && last == w.To.Number
+	ours := w.Kind == clones.WorkClone && last <= w.To.Number || w.Kind == clones.WorkRollback && last == w.To.Number
 	return ours && slices.ContainsFunc(v.Copysets(), func(c layout.CopysetID) bool { return states[c].Rebased < w.To.Number })
 }
 
 // cloneLost reports whether the volume is an unfinished clone whose snapshot is gone.
 func (r *reconciliation) cloneLost() bool {
 	w := &r.old.Clone.Work
-	if w.Kind != clones.Clone || !unfinished(r.old, r.states) {
+	if w.Kind != clones.WorkClone || !unfinished(r.old, r.states) {
 		return false
 	}
 	base := w.To.Base()
@@ -75,7 +75,7 @@ func (r *reconciliation) base() {
 	last, base := lastRebase(r.states)
 	switch {
 	case unfinished(r.old, r.states):
-		if s.Work.Decided = s.Work.Kind == clones.Rollback; s.Work.Decided {
+		if s.Work.Decided = s.Work.Kind == clones.WorkRollback; s.Work.Decided {
 			r.widen(&s.Work.To, func(c layout.CopysetID) bool { return r.states.Has(c, s.Work.To.Base().Version) })
 		}
 		return
@@ -100,13 +100,13 @@ func (r *reconciliation) base() {
 		r.next.DataEnd = 0
 	}
 	switch work.Kind {
-	case clones.Clone, clones.Rollback:
+	case clones.WorkClone, clones.WorkRollback:
 		r.endRebase(&work, last, base, known)
-	case clones.Flatten:
+	case clones.WorkFlatten:
 		if !known || !base.Is() {
 			s.Work = clones.Work{}
 		}
-	case clones.Import:
+	case clones.WorkImport:
 		if last > 0 || len(r.states.Numbers()) > 0 { // neither happens during an import
 			s.Work = clones.Work{}
 		}
@@ -120,8 +120,8 @@ func (r *reconciliation) endRebase(work *clones.Work, last uint64, base layout.B
 	switch {
 	case work.To.Number == last && base.Is() && work.To.DataEnd > work.To.Size && r.ownEnd <= edge:
 		// The data beyond the snapshot's size may not be zeroed yet. Hosts have written nothing there, so it is done again.
-		s.Work.To, s.Work.Decided = s.Origin, work.Kind == clones.Rollback
-	case work.Kind == clones.Rollback && known:
+		s.Work.To, s.Work.Decided = s.Origin, work.Kind == clones.WorkRollback
+	case work.Kind == clones.WorkRollback && known:
 		if s.GiveUp(metadataRestored); !base.Is() {
 			s.Work = clones.Work{}
 		}
@@ -164,7 +164,7 @@ func (r *reconciliation) finishRollback(number uint64, base layout.Base) {
 		to = r.snapshots[base.Version]
 	}
 	w := clones.Work{
-		Kind: clones.Rollback, StartedUnixMs: r.n.o.Now().UnixMilli(), To: clones.OriginOf(r.old.Name, to),
+		Kind: clones.WorkRollback, StartedUnixMs: r.cat.o.Now().UnixMilli(), To: clones.OriginOf(r.old.Name, to),
 		KeepAs: kept.Name, Kept: kept.Cut, Decided: true,
 	}
 	if base.Is() { // else store takes a new number

@@ -23,21 +23,21 @@ const reservationInitiatorsMax = 64
 type reservationRecord struct {
 	Volume layout.VolumeID   `json:"volume"`
 	State  reservation.State `json:"state"`
-	answered.Requests
+	answered.AppliedRequests
 }
 
 // with returns a record with a new state and the same requests. r may be nil.
 func (r *reservationRecord) with(volume layout.VolumeID, s *reservation.State) *reservationRecord {
 	next := &reservationRecord{Volume: volume, State: *s}
 	if r != nil {
-		next.Requests = r.Requests
+		next.AppliedRequests = r.AppliedRequests
 	}
 	return next
 }
 
-// Reserved has the reservations of one volume, with its access generation at that time. The caller must not
+// ReservationState has the reservations of one volume, with its access generation at that time. The caller must not
 // change the state.
-type Reserved struct {
+type ReservationState struct {
 	Volume layout.VolumeID
 	Access layout.AccessGeneration
 	// Rights is as in VolumeRecord.
@@ -49,7 +49,7 @@ type Reserved struct {
 
 // Reservations has the reservations of all volumes.
 type Reservations struct {
-	n *Namespace
+	cat *Catalog
 
 	mu struct {
 		*sync.RWMutex // the Writer's
@@ -58,9 +58,9 @@ type Reservations struct {
 	}
 }
 
-func newReservations(n *Namespace) *Reservations {
-	rs := &Reservations{n: n}
-	rs.mu.RWMutex = &n.w.RWMutex
+func newReservations(cat *Catalog) *Reservations {
+	rs := &Reservations{cat: cat}
+	rs.mu.RWMutex = &cat.w.RWMutex
 	rs.mu.records = map[layout.VolumeID]*reservationRecord{}
 	return rs
 }
@@ -68,16 +68,16 @@ func newReservations(n *Namespace) *Reservations {
 // load reads the records, after those of the volumes. Copysets that are still to be told may have to learn of
 // reservations.
 func (rs *Reservations) load(ctx context.Context) error {
-	rs.n.revoker.ReserveAll()
-	return metastore.LoadAll(ctx, rs.n.o.Store, reservationTable, func(_ string, v *reservationRecord) error {
+	rs.cat.revoker.ReserveAll()
+	return metastore.LoadAll(ctx, rs.cat.o.Store, reservationTable, func(_ string, v *reservationRecord) error {
 		rs.mu.records[v.Volume] = v
 		return nil
 	})
 }
 
 // of returns the reservations of a volume. The caller holds the turn or the lock.
-func (rs *Reservations) of(v *VolumeRecord) Reserved {
-	out := Reserved{Volume: v.ID, Access: v.Access, Rights: v.Rights, State: &reservation.State{}}
+func (rs *Reservations) of(v *VolumeRecord) ReservationState {
+	out := ReservationState{Volume: v.ID, Access: v.Access, Rights: v.Rights, State: &reservation.State{}}
 	if rec := rs.mu.records[v.ID]; rec != nil {
 		out.State = &rec.State
 	}
@@ -119,15 +119,15 @@ func (rs *Reservations) registered(volume layout.VolumeID) bool {
 // Access.AwaitRaised.
 func (rs *Reservations) Reserve(
 	ctx context.Context, volume layout.VolumeID, r *reservation.Request, request string,
-) (Reserved, reservation.Status, error) {
+) (ReservationState, reservation.Status, error) {
 	if len(r.Initiators) > reservationInitiatorsMax {
-		return Reserved{}, reservation.NoResources, refuse.As(refuse.Exhausted, "a request names %d initiator ports, the limit is %d",
+		return ReservationState{}, reservation.NoResources, refuse.New(refuse.Exhausted, "a request names %d initiator ports, the limit is %d",
 			len(r.Initiators), reservationInitiatorsMax)
 	}
-	var out Reserved
+	var out ReservationState
 	var status reservation.Status
 	narrowed, reset := false, r.Action == reservation.UnitReset
-	err := rs.n.w.Update(ctx, func(x *metastore.Tx) error {
+	err := rs.cat.w.Update(ctx, func(x *metastore.Tx) error {
 		v, err := rs.reservable(volume, r)
 		if err != nil {
 			return err
@@ -141,7 +141,7 @@ func (rs *Reservations) Reserve(
 		if status = res.Status; !res.Changed {
 			return nil
 		}
-		if r.Action == reservation.SanitizeBegin && rs.n.outlivesSanitize(v) {
+		if r.Action == reservation.SanitizeBegin && rs.cat.outlivesSanitize(v) {
 			status = reservation.HasSnapshots
 			return nil
 		}
@@ -155,24 +155,24 @@ func (rs *Reservations) Reserve(
 			out.Reset = next.State.Version
 		}
 		if narrowed = res.Narrowed; narrowed {
-			rs.n.Volumes.put(x, v.raised())
+			rs.cat.Volumes.put(x, v.raised())
 			out.Access++
 			if !reset {
-				x.Apply(func() { rs.n.revoker.Reserve(volume) })
+				x.Apply(func() { rs.cat.revoker.Reserve(volume) })
 			}
 		}
 		return nil
 	})
 	switch {
 	case err != nil:
-		return Reserved{}, 0, err
+		return ReservationState{}, 0, err
 	case reset:
-		rs.n.revoker.Wake()
+		rs.cat.revoker.Wake()
 		return out, status, nil
 	case r.Action == reservation.NexusLost || r.Action == reservation.SanitizeReport:
 		return out, status, nil
 	case narrowed:
-		rs.n.o.Log.Info("reservations have changed", zap.Uint64("volume", uint64(volume)), zap.String("initiator", r.Nexus.Initiator),
+		rs.cat.o.Log.Info("reservations have changed", zap.Uint64("volume", uint64(volume)), zap.String("initiator", r.Nexus.Initiator),
 			zap.Uint8("action", uint8(r.Action)), zap.Uint8("type", uint8(out.State.Type)))
 	}
 	return out, status, rs.Await(ctx, volume)
@@ -181,16 +181,16 @@ func (rs *Reservations) Reserve(
 // Await waits until all copysets of a volume enforce its reservations. It waits for a copyset without a quorum as long
 // as ctx lives.
 func (rs *Reservations) Await(ctx context.Context, volume layout.VolumeID) error {
-	return rs.n.revoker.AwaitReserved(ctx, volume)
+	return rs.cat.revoker.AwaitReserved(ctx, volume)
 }
 
 // Withdraw cancels a request that has not taken effect. After Withdraw returns the request has taken effect or never
 // will, however late it arrives.
-func (rs *Reservations) Withdraw(ctx context.Context, volume layout.VolumeID, by reservation.Nexus, request string) (Reserved, error) {
-	var out Reserved
-	err := rs.n.w.Update(ctx, func(x *metastore.Tx) error {
+func (rs *Reservations) Withdraw(ctx context.Context, volume layout.VolumeID, by reservation.Nexus, request string) (ReservationState, error) {
+	var out ReservationState
+	err := rs.cat.w.Update(ctx, func(x *metastore.Tx) error {
 		x.Quiet = true
-		v, err := rs.n.Volumes.usable(volume)
+		v, err := rs.cat.Volumes.usable(volume)
 		if err != nil {
 			return err
 		}
@@ -211,7 +211,7 @@ func (rs *Reservations) Withdraw(ctx context.Context, volume layout.VolumeID, by
 // such as the end of an SPC-2 reservation, need no right: the initiator may have been denied meanwhile. The caller
 // holds the turn or the lock.
 func (rs *Reservations) reservable(volume layout.VolumeID, r *reservation.Request) (*VolumeRecord, error) {
-	v, err := rs.n.Volumes.usable(volume)
+	v, err := rs.cat.Volumes.usable(volume)
 	if err != nil {
 		return nil, err
 	}
@@ -220,35 +220,35 @@ func (rs *Reservations) reservable(volume layout.VolumeID, r *reservation.Reques
 	case reservation.NexusLost, reservation.UnitReset, reservation.SanitizeReport, reservation.SanitizeClaim:
 		own = true
 	}
-	if !own && rs.n.Targets.allowed(volume, r.Nexus.Initiator) == byNone {
-		return nil, rs.n.Access.denied(v, r.Nexus.Initiator)
+	if !own && rs.cat.Targets.allowed(volume, r.Nexus.Initiator) == byNone {
+		return nil, rs.cat.Access.denied(v, r.Nexus.Initiator)
 	}
 	return v, nil
 }
 
-// Of returns the reservations of one volume for an initiator that may use it. So the initiator has
+// Show returns the reservations of one volume for an initiator that may use it. So the initiator has
 // access under the returned access generation.
-func (rs *Reservations) Of(volume layout.VolumeID, initiator string) (Reserved, error) {
+func (rs *Reservations) Show(volume layout.VolumeID, initiator string) (ReservationState, error) {
 	rs.mu.RLock()
 	defer rs.mu.RUnlock()
 	r := reservation.Request{Nexus: reservation.Nexus{Initiator: strings.ToLower(initiator)}}
 	v, err := rs.reservable(volume, &r)
 	if err != nil {
-		return Reserved{}, err
+		return ReservationState{}, err
 	}
 	return rs.of(v), nil
 }
 
 // All returns the reservations of all volumes that ever had any, by volume.
-func (rs *Reservations) All() []Reserved {
+func (rs *Reservations) All() []ReservationState {
 	rs.mu.RLock()
 	defer rs.mu.RUnlock()
-	var out []Reserved
+	var out []ReservationState
 	for id := range rs.mu.records {
-		if v, err := rs.n.Volumes.usable(id); err == nil {
+		if v, err := rs.cat.Volumes.usable(id); err == nil {
 			out = append(out, rs.of(v))
 		}
 	}
-	slices.SortFunc(out, func(a, b Reserved) int { return cmp.Compare(a.Volume, b.Volume) })
+	slices.SortFunc(out, func(a, b ReservationState) int { return cmp.Compare(a.Volume, b.Volume) })
 	return out
 }

@@ -28,24 +28,24 @@ const (
 	reconcileEvery = 250 * time.Millisecond
 	// reconcileRetry is the pause after an attempt that has failed.
 	reconcileRetry = 2 * time.Second
-	// reconcilesAtOnce is the number of volumes that are reconciled at a time.
-	reconcilesAtOnce = 16
+	// reconcileConcurrency is the number of volumes that are reconciled at a time.
+	reconcileConcurrency = 16
 )
 
-// Cause is the reason why a volume has to be reconciled.
-type Cause string
+// ReconcileCause is the reason why a volume has to be reconciled.
+type ReconcileCause string
 
 const (
 	// Restored means that the metadata is older than the cluster.
-	Restored Cause = "restored"
+	Restored ReconcileCause = "restored"
 	// Contradicted means that a copyset has refused a step of a clone, a rollback or a flatten.
-	Contradicted Cause = "contradicted"
+	Contradicted ReconcileCause = "contradicted"
 )
 
 // Restore is the part of a volume's record about the last metadata restore.
 type Restore struct {
 	// Pending is set until the volume has been reconciled.
-	Pending Cause `json:"pending,omitempty"`
+	Pending ReconcileCause `json:"pending,omitempty"`
 	// Unsafe: hosts might get wrong data before that. Hold: so they wait, which needs gateways of level.Clones.
 	Unsafe bool `json:"unsafe,omitempty"`
 	Hold   bool `json:"hold,omitempty"`
@@ -66,7 +66,7 @@ func (v *VolumeRecord) reconciling() bool { return v.Restore.Pending != "" && !v
 
 // ImportUnknown reports whether the volume has an import from before a restore, which may have finished since.
 func (v *VolumeRecord) ImportUnknown() bool {
-	return v.Clone.Work.Kind == clones.Import && v.Restore.UnixMs != 0
+	return v.Clone.Work.Kind == clones.WorkImport && v.Restore.UnixMs != 0
 }
 
 // Replicas reads what copysets hold; *versions.Replicas is one.
@@ -87,7 +87,7 @@ type Replicas interface {
 //     of the volume. Reconciliation keeps that true, so it holds for a later restore of any backup too.
 //  4. Reconciliation deletes no data that anything could still read.
 type Restores struct {
-	n *Namespace
+	cat *Catalog
 	// requested are the volumes that a contradiction has had reconciled in this term. The turn guards it.
 	requested map[layout.VolumeID]bool
 
@@ -98,26 +98,26 @@ type Restores struct {
 	}
 }
 
-func newRestores(n *Namespace) *Restores {
-	rs := &Restores{n: n, requested: map[layout.VolumeID]bool{}}
-	rs.mu.RWMutex = &n.w.RWMutex
+func newRestores(cat *Catalog) *Restores {
+	rs := &Restores{cat: cat, requested: map[layout.VolumeID]bool{}}
+	rs.mu.RWMutex = &cat.w.RWMutex
 	return rs
 }
 
 // safe returns the volumes that hosts can use before their reconciliation. It runs before access generations are raised.
 func (rs *Restores) safe(ctx context.Context) map[layout.VolumeID]bool {
-	if rs.n.o.Replicas == nil {
+	if rs.cat.o.Replicas == nil {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, doubtsMax)
+	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
 	used, pools := map[layout.CopysetID]bool{}, map[string]bool{}
-	for v := range rs.n.Volumes.all() {
+	for v := range rs.cat.Volumes.all() {
 		for _, c := range v.Copysets() {
 			used[c] = true
 		}
 		if !pools[v.Pool] { // a rollback may have reached only copysets into which the volume has grown
-			rooms, _ := rs.n.o.Space.Rooms(v.Pool)
+			rooms, _ := rs.cat.o.Space.Candidates(v.Pool)
 			for _, r := range rooms {
 				used[r.ID] = true
 			}
@@ -125,8 +125,8 @@ func (rs *Restores) safe(ctx context.Context) map[layout.VolumeID]bool {
 		pools[v.Pool] = true
 	}
 	inv, out := versions.Inventory{}, map[layout.VolumeID]bool{}
-	failed := rs.n.o.Replicas.Inspect(ctx, slices.Collect(maps.Keys(used)), inv)
-	for v := range rs.n.Volumes.all() {
+	failed := rs.cat.o.Replicas.Inspect(ctx, slices.Collect(maps.Keys(used)), inv)
+	for v := range rs.cat.Volumes.all() {
 		out[v.ID] = !v.Restore.Unsafe && servable(v, inv[v.ID], failed) && !rs.mayRollBack(v, inv[v.ID])
 	}
 	return out
@@ -135,7 +135,7 @@ func (rs *Restores) safe(ctx context.Context) map[layout.VolumeID]bool {
 // mayRollBack reports whether copysets show the start of a rollback that is not on record: a fence, a new snapshot, and no
 // REBASE after it. Copysets that are silent or newer than the backup may have that REBASE. Reconciliation would then finish
 // the rollback, over all that hosts have written meanwhile.
-func (rs *Restores) mayRollBack(v *VolumeRecord, states versions.States) bool {
+func (rs *Restores) mayRollBack(v *VolumeRecord, states versions.CopysetStates) bool {
 	numbers := states.Numbers()
 	if len(numbers) == 0 {
 		return false
@@ -143,13 +143,13 @@ func (rs *Restores) mayRollBack(v *VolumeRecord, states versions.States) bool {
 	newest := numbers[len(numbers)-1]
 	last, _ := lastRebase(states)
 	return newest > last &&
-		!slices.ContainsFunc(rs.n.Snapshots.Records(v.ID), func(r *snapshots.Record) bool { return r.Cut == newest }) &&
+		!slices.ContainsFunc(rs.cat.Snapshots.Records(v.ID), func(r *snapshots.Record) bool { return r.Cut == newest }) &&
 		slices.ContainsFunc(v.Copysets(), func(c layout.CopysetID) bool { return states[c].Access > v.Access })
 }
 
 // servable reports whether the copysets on record show that hosts get the right data with a restored record. They do not in
 // the middle of a rollback, or if the volume has grown and another restore may have placed its chunks elsewhere since.
-func servable(v *VolumeRecord, states versions.States, failed map[layout.CopysetID]error) bool {
+func servable(v *VolumeRecord, states versions.CopysetStates, failed map[layout.CopysetID]error) bool {
 	for _, c := range v.Copysets() {
 		if err := failed[c]; err != nil {
 			if errors.Is(err, versions.ErrOldChunkserver) {
@@ -168,44 +168,44 @@ func servable(v *VolumeRecord, states versions.States, failed map[layout.Copyset
 // begin returns the record of a volume after a restore.
 func (rs *Restores) begin(old *VolumeRecord, above uint64, safe bool) *VolumeRecord {
 	next := *old
-	inspects := rs.n.o.Replicas != nil
+	inspects := rs.cat.o.Replicas != nil
 	if old.Deleting {
 		if !inspects || old.Size == 0 || len(old.Pending) < len(old.Copysets()) {
 			return old
 		}
 		// No copyset is known to have deleted it, and another restore may have brought it back. Reconciliation finds out.
-		next.Deleting, next.Access, next.Trash = false, layout.AccessGeneration(above), &Discarded{DeletedUnixMs: rs.n.o.Now().UnixMilli()}
+		next.Deleting, next.Access, next.Trash = false, layout.AccessGeneration(above), &TrashEntry{DeletedUnixMs: rs.cat.o.Now().UnixMilli()}
 	}
 	if next.Trash != nil {
 		discarded := *next.Trash
-		discarded.Until, discarded.Restored = rs.n.Trash.clock()+max(rs.n.o.TrashKeep, restoreGrace), true
+		discarded.Until, discarded.Restored = rs.cat.Trash.clock()+max(rs.cat.o.TrashKeep, restoreGrace), true
 		next.Trash = &discarded
 	}
-	next.Restore = Restore{UnixMs: rs.n.o.Now().UnixMilli(), Above: above}
+	next.Restore = Restore{UnixMs: rs.cat.o.Now().UnixMilli(), Above: above}
 	if inspects {
-		next.Restore.Pending, next.Restore.Unsafe, next.Restore.Hold = Restored, !safe, !safe && rs.n.o.Store.Level() >= level.Clones
+		next.Restore.Pending, next.Restore.Unsafe, next.Restore.Hold = Restored, !safe, !safe && rs.cat.o.Store.Level() >= level.Clones
 	}
 	return &next
 }
 
 // request has a volume reconciled whose record a copyset contradicts, once in a term.
 func (rs *Restores) request(ctx context.Context, id layout.VolumeID) {
-	err := rs.n.w.Update(ctx, func(x *metastore.Tx) error {
-		old := rs.n.Volumes.get(id)
-		if rs.n.o.Replicas == nil || rs.requested[id] || old == nil || old.Deleting || old.reconciling() {
+	err := rs.cat.w.Update(ctx, func(x *metastore.Tx) error {
+		old := rs.cat.Volumes.get(id)
+		if rs.cat.o.Replicas == nil || rs.requested[id] || old == nil || old.Deleting || old.reconciling() {
 			return nil
 		}
-		if err := rs.n.uncut(old); err != nil {
+		if err := rs.cat.uncut(old); err != nil {
 			return err
 		}
 		next := *old
 		next.Restore.Pending = Contradicted
-		rs.n.Volumes.put(x, &next)
+		rs.cat.Volumes.put(x, &next)
 		x.Apply(func() { rs.requested[id] = true })
 		return nil
 	})
 	if err != nil { // the work fails again, and asks again
-		rs.n.o.Log.Debug("a volume is not marked for reconciliation", zap.Uint64("volume", uint64(id)), zap.Error(err))
+		rs.cat.o.Log.Debug("a volume is not marked for reconciliation", zap.Uint64("volume", uint64(id)), zap.Error(err))
 	}
 }
 
@@ -215,9 +215,9 @@ func (rs *Restores) skip(v *VolumeRecord) error {
 	failed := rs.mu.errors[v.ID] != ""
 	rs.mu.RUnlock()
 	if !failed {
-		return refuse.As(refuse.State, "volume %q is being compared with its copysets, which needs no help: see ashlar cluster status", v.Name)
+		return refuse.New(refuse.Precondition, "volume %q is being compared with its copysets, which needs no help: see ashlar cluster status", v.Name)
 	}
-	if v.Restore.end(); v.Clone.Work.Kind == clones.Rollback && !v.Clone.Work.Decided {
+	if v.Restore.end(); v.Clone.Work.Kind == clones.WorkRollback && !v.Clone.Work.Decided {
 		v.Clone.GiveUp(metadataRestored)
 	}
 	return nil
@@ -227,7 +227,7 @@ func (rs *Restores) skip(v *VolumeRecord) error {
 func (rs *Restores) pending() (out []*VolumeRecord) {
 	rs.mu.RLock()
 	defer rs.mu.RUnlock()
-	for v := range rs.n.Volumes.all() {
+	for v := range rs.cat.Volumes.all() {
 		if v.reconciling() {
 			out = append(out, v)
 		}
@@ -237,9 +237,9 @@ func (rs *Restores) pending() (out []*VolumeRecord) {
 
 // survey has what the copysets have reported about some volumes. It stays true while these wait for their reconciliation.
 type survey struct {
-	volumes  map[layout.VolumeID]bool
-	inv      versions.Inventory
-	answered map[layout.CopysetID]bool
+	volumes map[layout.VolumeID]bool
+	inv     versions.Inventory
+	replied map[layout.CopysetID]bool
 }
 
 // Run reconciles volumes until ctx ends.
@@ -250,7 +250,7 @@ func (rs *Restores) Run(ctx context.Context) error {
 		switch {
 		case len(pending) == 0:
 			s, pause = survey{}, time.Second
-		case rs.n.o.Space.Complete():
+		case rs.cat.o.Space.Complete():
 			if slices.ContainsFunc(pending, func(v *VolumeRecord) bool { return !s.volumes[v.ID] }) {
 				s = survey{map[layout.VolumeID]bool{}, versions.Inventory{}, map[layout.CopysetID]bool{}}
 			}
@@ -273,16 +273,16 @@ func (rs *Restores) ask(ctx context.Context, s *survey, pending []*VolumeRecord)
 		s.volumes[v.ID], pools[v.Pool] = true, nil
 	}
 	for pool := range pools {
-		rooms, _ := rs.n.o.Space.Rooms(pool)
+		rooms, _ := rs.cat.o.Space.Candidates(pool)
 		var missing []layout.CopysetID
 		for _, r := range rooms {
-			if !s.answered[r.ID] {
+			if !s.replied[r.ID] {
 				missing = append(missing, r.ID)
 			}
 		}
-		failed := rs.n.o.Replicas.Inspect(ctx, missing, s.inv)
+		failed := rs.cat.o.Replicas.Inspect(ctx, missing, s.inv)
 		for _, c := range missing {
-			s.answered[c], pools[pool] = failed[c] == nil, cmp.Or(pools[pool], failed[c])
+			s.replied[c], pools[pool] = failed[c] == nil, cmp.Or(pools[pool], failed[c])
 		}
 	}
 	return pools
@@ -293,7 +293,7 @@ func (rs *Restores) attempt(ctx context.Context, s *survey, pending []*VolumeRec
 	pools := rs.ask(ctx, s, pending)
 	errs := make([]error, len(pending))
 	var g errgroup.Group
-	g.SetLimit(reconcilesAtOnce)
+	g.SetLimit(reconcileConcurrency)
 	for i, v := range pending {
 		if errs[i] = pools[v.Pool]; errs[i] == nil {
 			g.Go(func() error { errs[i] = rs.reconcile(ctx, v.ID, s); return nil })
@@ -313,7 +313,7 @@ func (rs *Restores) attempt(ctx context.Context, s *survey, pending []*VolumeRec
 	rs.mu.errors = failed
 	rs.mu.Unlock()
 	if first && len(failed) > 0 && ctx.Err() == nil {
-		rs.n.o.Log.Warn("volumes cannot be compared with their copysets, retrying", zap.Int("volumes", len(failed)), zap.Error(cmp.Or(errs...)))
+		rs.cat.o.Log.Warn("volumes cannot be compared with their copysets, retrying", zap.Int("volumes", len(failed)), zap.Error(cmp.Or(errs...)))
 	}
 	return len(failed) == 0
 }

@@ -28,8 +28,8 @@ type heldData struct {
 func (r *rig) Complete() bool                 { return true }
 func (r *rig) Versioned(layout.VolumeID) bool { return false }
 
-func (r *rig) Crowded() map[layout.ChunkserverID]schedule.Crowd {
-	return map[layout.ChunkserverID]schedule.Crowd{1: {Over: 1 << 30}}
+func (r *rig) Crowded() map[layout.ChunkserverID]schedule.NearlyFullDisk {
+	return map[layout.ChunkserverID]schedule.NearlyFullDisk{1: {Over: 1 << 30}}
 }
 
 func (r *rig) Inspect(_ context.Context, copysets []layout.CopysetID, inv versions.Inventory) map[layout.CopysetID]error {
@@ -75,7 +75,7 @@ func (r *rig) reconciled() {
 	r.t.Helper()
 	r.until(func() bool {
 		return len(r.Restores.pending()) == 0 && !slices.ContainsFunc(r.View().Volumes, func(v *VolumeRecord) bool {
-			return v.Clone.Work.Kind != "" && v.Clone.Work.Kind != clones.Import
+			return v.Clone.Work.Kind != "" && v.Clone.Work.Kind != clones.WorkImport
 		})
 	})
 }
@@ -99,15 +99,15 @@ func (r *rig) listed(volume string) (text string) {
 }
 
 // kept returns the state of a copyset that has kept these versions.
-func kept(numbers ...uint64) versions.State {
-	s := versions.State{Versions: map[uint64]versions.VersionState{}}
+func kept(numbers ...uint64) versions.CopysetState {
+	s := versions.CopysetState{Versions: map[uint64]versions.VersionState{}}
 	for _, n := range numbers {
 		s.Versions[n], s.Last = versions.VersionState{Kept: true}, n
 	}
 	return s
 }
 
-func rebased(s versions.State, number uint64, base layout.Base) versions.State {
+func rebased(s versions.CopysetState, number uint64, base layout.Base) versions.CopysetState {
 	s.Rebased, s.Last, s.Base = number, max(s.Last, number), base
 	return s
 }
@@ -135,12 +135,12 @@ func TestRestoreGivesUpRollback(t *testing.T) {
 // both copysets end up with one content.
 func TestRestoreFinishesRollback(t *testing.T) {
 	for name, c := range map[string]struct {
-		one, two versions.State
+		one, two versions.CopysetState
 		want     []string
 	}{
 		"forward":   {rebased(kept(1, 8), 9, first), kept(8), []string{"rebase 1 as 9 to 0@0", "rebase 1 as 9 to 1@1"}},
 		"back":      {kept(1, 8), rebased(kept(8), 9, layout.Base{}), []string{"to 1@8", "to 1@8"}},
-		"has grown": {rebased(kept(1, 8), 9, first), versions.State{}, nil},
+		"has grown": {rebased(kept(1, 8), 9, first), versions.CopysetState{}, nil},
 	} {
 		t.Run(name, func(t *testing.T) {
 			r := newRig(t)
@@ -215,7 +215,7 @@ func TestRestoreWaitsForCopysets(t *testing.T) {
 	_, err = r.Snapshots.DeleteRecovered(ctx, all[0])
 	r.must(err)
 	r.until(func() bool { return r.listed("a") == "t ready, " })
-	if below := (snapshotted{r.Namespace}).Get(1).KeepBelow; below <= 8 {
+	if below := (snapshotVolumes{r.Catalog}).Get(1).KeepBelow; below <= 8 {
 		t.Errorf("schedules may delete the snapshots from %d on", below)
 	}
 }
@@ -236,12 +236,12 @@ func TestRestoreWithOldChunkservers(t *testing.T) {
 func TestRestoredTrashStays(t *testing.T) {
 	r, ctx := newRig(t), t.Context()
 	for _, name := range []string{"trashed", "deleting", "deleted"} {
-		_, err := r.Volumes.Create(ctx, NewVolume{Name: name, Form: geometry.Form{Size: 1 << 20}})
+		_, err := r.Volumes.Create(ctx, VolumeSpec{Name: name, Geometry: geometry.Geometry{Size: 1 << 20}})
 		r.must(err)
 	}
 	r.fail("delete")
 	for _, name := range []string{"trashed", "deleting", "deleted"} {
-		_, err := r.Trash.Delete(ctx, Deletion{Name: name, Now: name != "trashed"})
+		_, err := r.Trash.Delete(ctx, DeleteRequest{Name: name, Now: name != "trashed"})
 		r.must(err)
 	}
 	r.restored(heldData{inv: versions.Inventory{1: {1: kept(1)}, 4: {1: {Access: layout.DeletedAccess}}}})
@@ -253,7 +253,7 @@ func TestRestoredTrashStays(t *testing.T) {
 		_, err := r.Trash.Undelete(ctx, name, "", "")
 		r.must(err)
 	}
-	_, err := r.Trash.Delete(ctx, Deletion{Name: "trashed"})
+	_, err := r.Trash.Delete(ctx, DeleteRequest{Name: "trashed"})
 	if r.must(errors.Join(err, r.Trash.empty(ctx))); len(r.View().Trash) > 0 {
 		t.Error("a full disk does not purge a volume that was deleted after the restore")
 	}
@@ -262,11 +262,11 @@ func TestRestoredTrashStays(t *testing.T) {
 // TestRestoredImport: an import that may have finished goes to the trash when it is deleted, and accept finishes it.
 func TestRestoredImport(t *testing.T) {
 	r, ctx := newRig(t), t.Context()
-	_, err := r.Volumes.Create(ctx, NewVolume{Name: "b", Form: geometry.Form{Size: 1 << 20}, Import: true})
+	_, err := r.Volumes.Create(ctx, VolumeSpec{Name: "b", Geometry: geometry.Geometry{Size: 1 << 20}, Import: true})
 	r.must(err)
 	r.restored(heldData{inv: versions.Inventory{1: {1: kept(1)}}})
 	r.reconciled()
-	_, err = r.Trash.Delete(ctx, Deletion{Name: "b"})
+	_, err = r.Trash.Delete(ctx, DeleteRequest{Name: "b"})
 	r.must(err)
 	_, err = r.Trash.Undelete(ctx, "b", "", "")
 	r.must(err)

@@ -3,12 +3,12 @@ package namespace
 import "github.com/ashlar-storage/ashlar/metaserver/internal/grant"
 
 // OpenGrant returns an access entry with its secrets in the clear.
-func (ts *Targets) OpenGrant(iqn string, g grant.Sealed) (grant.Clear, error) {
+func (ts *Targets) OpenGrant(iqn string, g grant.SealedGrant) (grant.Grant, error) {
 	return ts.secrets.Open(iqn, g)
 }
 
 // grants yields the access list of each target. The caller holds a lock.
-func (ts *Targets) grants(yield func(string, []grant.Sealed) bool) {
+func (ts *Targets) grants(yield func(string, []grant.SealedGrant) bool) {
 	for iqn, t := range ts.mu.targets {
 		if !yield(iqn, t.Grants) {
 			return
@@ -16,7 +16,7 @@ func (ts *Targets) grants(yield func(string, []grant.Sealed) bool) {
 	}
 }
 
-// SecretsLost is grant.Secrets.Lost for all targets.
+// SecretsLost is grant.GrantSealer.Lost for all targets.
 func (ts *Targets) SecretsLost() bool {
 	ts.mu.RLock()
 	defer ts.mu.RUnlock()

@@ -20,8 +20,8 @@ const (
 	targetsMax = 10_000
 	// lunMax is the highest LUN: every initiator supports single-level LUNs up to it.
 	lunMax = 255
-	// initiatorsMax bounds the access list of a target.
-	initiatorsMax = 4096
+	// grantsMax bounds the access list of a target.
+	grantsMax = 4096
 	// targetBytesMax bounds the record. The rest of a request is for the list of volumes, when an initiator is
 	// denied.
 	targetBytesMax = metastore.RequestMax - 64<<10
@@ -39,10 +39,10 @@ type TargetRecord struct {
 	IQN  string `json:"iqn"`
 	LUNs []LUN  `json:"luns,omitempty"` // by LUN
 	// Grants are the access entries, by name. A list that is shared is never changed.
-	Grants []grant.Sealed `json:"-"`
+	Grants []grant.SealedGrant `json:"-"`
 	// Listed are the same entries below level.Grants. From that level on each entry has a record of its own, and
 	// Listed is empty.
-	Listed []grant.Sealed `json:"grants,omitempty"`
+	Listed []grant.SealedGrant `json:"grants,omitempty"`
 	// Redirects are the redirects of the target, by the gateway's name.
 	Redirects     []Redirect `json:"redirects,omitempty"`
 	CreatedUnixMs int64      `json:"created_unix_ms"`
@@ -62,9 +62,9 @@ func (t *TargetRecord) clone() *TargetRecord {
 
 // Targets has the targets, with their LUNs, access lists and redirects.
 type Targets struct {
-	n       *Namespace
+	cat     *Catalog
 	lists   accessLists
-	secrets grant.Secrets
+	secrets grant.GrantSealer
 
 	mu struct {
 		*sync.RWMutex // the Writer's
@@ -72,16 +72,16 @@ type Targets struct {
 	}
 }
 
-func newTargets(n *Namespace) *Targets {
-	ts := &Targets{n: n, lists: accessLists{store: n.o.Store, log: n.o.Log}, secrets: grant.Secrets{Sealer: n.o.Sealer}}
-	ts.mu.RWMutex = &n.w.RWMutex
+func newTargets(cat *Catalog) *Targets {
+	ts := &Targets{cat: cat, lists: accessLists{store: cat.o.Store, log: cat.o.Log}, secrets: grant.GrantSealer{Sealer: cat.o.Sealer}}
+	ts.mu.RWMutex = &cat.w.RWMutex
 	ts.mu.targets = map[string]*TargetRecord{}
 	return ts
 }
 
 // load reads the records of targets and their access lists.
 func (ts *Targets) load(ctx context.Context) error {
-	err := metastore.LoadAll(ctx, ts.n.o.Store, targetTable, func(_ string, v *TargetRecord) error {
+	err := metastore.LoadAll(ctx, ts.cat.o.Store, targetTable, func(_ string, v *TargetRecord) error {
 		ts.mu.targets[v.IQN] = v
 		return nil
 	})
@@ -114,7 +114,7 @@ func (ts *Targets) named(iqn string) (*TargetRecord, error) {
 	}
 	t := ts.mu.targets[low]
 	if t == nil {
-		return nil, refuse.As(refuse.NotFound, "there is no target %s: see ashlar target list", low)
+		return nil, refuse.New(refuse.NotFound, "there is no target %s: see ashlar target list", low)
 	}
 	return t, nil
 }
@@ -122,7 +122,7 @@ func (ts *Targets) named(iqn string) (*TargetRecord, error) {
 // change applies f to a copy of the target iqn and stores it. f returns false when there is nothing to change.
 func (ts *Targets) change(ctx context.Context, iqn string, f func(*metastore.Tx, *TargetRecord) (bool, error)) (*TargetRecord, error) {
 	var out *TargetRecord
-	err := ts.n.w.Update(ctx, func(x *metastore.Tx) error {
+	err := ts.cat.w.Update(ctx, func(x *metastore.Tx) error {
 		old, err := ts.named(iqn)
 		if err != nil {
 			return err
@@ -168,18 +168,18 @@ func (ts *Targets) Create(ctx context.Context, iqn, request string) (*TargetReco
 		return nil, err
 	}
 	var rec *TargetRecord
-	err = ts.n.w.Update(ctx, func(x *metastore.Tx) error {
+	err = ts.cat.w.Update(ctx, func(x *metastore.Tx) error {
 		if old := ts.mu.targets[low]; old != nil {
 			if request == "" || old.Request != request {
-				return refuse.As(refuse.Exists, "there is a target %s already: choose another name", low)
+				return refuse.New(refuse.Exists, "there is a target %s already: choose another name", low)
 			}
 			rec = old
 			return nil
 		}
 		if len(ts.mu.targets) >= targetsMax {
-			return refuse.As(refuse.Exhausted, "the cluster has %d targets, which is the limit: map the volume in one of them", len(ts.mu.targets))
+			return refuse.New(refuse.Exhausted, "the cluster has %d targets, which is the limit: map the volume in one of them", len(ts.mu.targets))
 		}
-		rec = &TargetRecord{IQN: low, CreatedUnixMs: ts.n.o.Now().UnixMilli(), Request: request}
+		rec = &TargetRecord{IQN: low, CreatedUnixMs: ts.cat.o.Now().UnixMilli(), Request: request}
 		ts.put(x, rec)
 		return nil
 	})
@@ -191,17 +191,17 @@ func (ts *Targets) Create(ctx context.Context, iqn, request string) (*TargetReco
 
 // Delete deletes a target without LUNs.
 func (ts *Targets) Delete(ctx context.Context, iqn string) error {
-	return ts.n.w.Update(ctx, func(x *metastore.Tx) error {
+	return ts.cat.w.Update(ctx, func(x *metastore.Tx) error {
 		t, err := ts.named(iqn)
 		if err != nil {
 			return err
 		}
 		if len(t.LUNs) > 0 {
-			return refuse.As(refuse.State, "target %s has volumes: unmap them first, %d in all (ashlar target unmap %s --lun %d)",
+			return refuse.New(refuse.Precondition, "target %s has volumes: unmap them first, %d in all (ashlar target unmap %s --lun %d)",
 				t.IQN, len(t.LUNs), t.IQN, t.LUNs[0].LUN)
 		}
 		if len(t.Raise) > 0 {
-			return refuse.As(refuse.State, "access to volumes of target %s is still being taken away: try again in a moment", t.IQN)
+			return refuse.New(refuse.Precondition, "access to volumes of target %s is still being taken away: try again in a moment", t.IQN)
 		}
 		x.Delete(targetTable, t.IQN)
 		if len(t.Grants) > 0 && ts.lists.apart() {
@@ -212,18 +212,18 @@ func (ts *Targets) Delete(ctx context.Context, iqn string) error {
 	})
 }
 
-// Map makes a volume a LUN of a target. A repetition changes nothing.
-func (ts *Targets) Map(ctx context.Context, iqn string, lun uint32, volume string, readOnly bool) (*TargetRecord, error) {
+// MapLUN makes a volume a LUN of a target. A repetition changes nothing.
+func (ts *Targets) MapLUN(ctx context.Context, iqn string, lun uint32, volume string, readOnly bool) (*TargetRecord, error) {
 	if lun > lunMax {
-		return nil, refuse.As(refuse.Invalid, "a LUN is a number from 0 to %d, not %d", lunMax, lun)
+		return nil, refuse.New(refuse.Invalid, "a LUN is a number from 0 to %d, not %d", lunMax, lun)
 	}
 	return ts.change(ctx, iqn, func(_ *metastore.Tx, t *TargetRecord) (bool, error) {
-		v, err := ts.n.Volumes.named(volume)
+		v, err := ts.cat.Volumes.named(volume)
 		if err != nil {
 			return false, err
 		}
 		if v.Clone.Preparing() {
-			return false, clones.Unsettled(v.Name, &v.Clone)
+			return false, clones.CheckUsable(v.Name, &v.Clone)
 		}
 		want := LUN{LUN: lun, Volume: v.ID, ReadOnly: readOnly}
 		for _, l := range t.LUNs {
@@ -231,10 +231,10 @@ func (ts *Targets) Map(ctx context.Context, iqn string, lun uint32, volume strin
 			case l == want:
 				return false, nil
 			case l.LUN == lun:
-				return false, refuse.As(refuse.Exists, "LUN %d of %s is volume %q%s: unmap it first, or choose another LUN",
-					lun, t.IQN, ts.n.Volumes.nameOf(l.Volume), readOnlyNote(l.ReadOnly))
+				return false, refuse.New(refuse.Exists, "LUN %d of %s is volume %q%s: unmap it first, or choose another LUN",
+					lun, t.IQN, ts.cat.Volumes.nameOf(l.Volume), readOnlyNote(l.ReadOnly))
 			case l.Volume == v.ID:
-				return false, refuse.As(refuse.Exists, "volume %q is LUN %d of %s already: unmap it first to change its LUN", volume, l.LUN, t.IQN)
+				return false, refuse.New(refuse.Exists, "volume %q is LUN %d of %s already: unmap it first to change its LUN", volume, l.LUN, t.IQN)
 			}
 		}
 		t.LUNs = append(t.LUNs, want)
@@ -243,24 +243,24 @@ func (ts *Targets) Map(ctx context.Context, iqn string, lun uint32, volume strin
 	})
 }
 
-// Unmap removes a volume from a target and raises its access generation. It returns the copysets that do not know
+// UnmapLUN removes a volume from a target and raises its access generation. It returns the copysets that do not know
 // that yet.
-func (ts *Targets) Unmap(ctx context.Context, iqn string, lun uint32) (*TargetRecord, []layout.CopysetID, error) {
+func (ts *Targets) UnmapLUN(ctx context.Context, iqn string, lun uint32) (*TargetRecord, []layout.CopysetID, error) {
 	var raised []layout.VolumeID
 	t, err := ts.change(ctx, iqn, func(x *metastore.Tx, t *TargetRecord) (bool, error) {
 		i := slices.IndexFunc(t.LUNs, func(l LUN) bool { return l.LUN == lun })
 		if i < 0 {
-			return false, refuse.As(refuse.NotFound, "target %s has no LUN %d: see ashlar target show %s", t.IQN, lun, t.IQN)
+			return false, refuse.New(refuse.NotFound, "target %s has no LUN %d: see ashlar target show %s", t.IQN, lun, t.IQN)
 		}
 		raised = append(raised, t.LUNs[i].Volume)
 		t.LUNs = slices.Delete(t.LUNs, i, i+1)
-		ts.n.Access.takeAway(x, t, raised...)
+		ts.cat.Access.revoke(x, t, raised...)
 		return true, nil
 	})
 	if err != nil {
 		return nil, nil, err
 	}
-	untold, err := ts.n.Access.await(ctx, raised...)
+	untold, err := ts.cat.Access.await(ctx, raised...)
 	return t, untold, err
 }
 

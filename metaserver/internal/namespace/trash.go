@@ -31,8 +31,8 @@ const (
 // clockKey is the key of the trash's clock in trashTable. The other keys are ids of volumes.
 const clockKey = "clock"
 
-// Discarded describes a deleted volume that can come back.
-type Discarded struct {
+// TrashEntry describes a deleted volume that can come back.
+type TrashEntry struct {
 	// DeletedUnixMs is for display only.
 	DeletedUnixMs int64 `json:"deleted_unix_ms,omitempty"`
 	// Until is the end of the volume's time in the trash, on the trash's clock.
@@ -46,13 +46,13 @@ type Discarded struct {
 // trashRecord is a volume in the trash, or the trash's clock.
 type trashRecord struct {
 	Volume *VolumeRecord `json:"volume,omitempty"`
-	Discarded
+	TrashEntry
 	Clock time.Duration `json:"clock,omitempty"`
 }
 
 // Trash has the deleted volumes that can come back. The turn guards its clock.
 type Trash struct {
-	n *Namespace
+	cat *Catalog
 	// The clock was at passed when the term began. Time without an active metaserver does not count. A wall clock that
 	// jumps purges no volume.
 	began  time.Time
@@ -60,7 +60,7 @@ type Trash struct {
 	// kept is the time on record.
 	kept time.Duration
 	// leaving is the space that volumes deleted for good will free.
-	leaving trash.Leaving
+	leaving trash.Purging
 
 	mu struct {
 		*sync.RWMutex // the Writer's
@@ -68,9 +68,9 @@ type Trash struct {
 	}
 }
 
-func newTrash(n *Namespace) *Trash {
-	t := &Trash{n: n, began: n.o.Now(), leaving: trash.Leaving{}}
-	t.mu.RWMutex = &n.w.RWMutex
+func newTrash(cat *Catalog) *Trash {
+	t := &Trash{cat: cat, began: cat.o.Now(), leaving: trash.Purging{}}
+	t.mu.RWMutex = &cat.w.RWMutex
 	t.mu.volumes = map[layout.VolumeID]*VolumeRecord{}
 	return t
 }
@@ -79,18 +79,18 @@ func newTrash(n *Namespace) *Trash {
 func (t *Trash) Left(v *VolumeRecord) time.Duration { return max(v.Trash.Until-t.clock(), 0) }
 
 // Keep returns Options.TrashKeep.
-func (t *Trash) Keep() time.Duration { return t.n.o.TrashKeep }
+func (t *Trash) Keep() time.Duration { return t.cat.o.TrashKeep }
 
 // load reads the records of deleted volumes, and the clock.
 func (t *Trash) load(ctx context.Context) error {
-	return metastore.LoadAll(ctx, t.n.o.Store, trashTable, func(key string, r *trashRecord) error {
+	return metastore.LoadAll(ctx, t.cat.o.Store, trashTable, func(key string, r *trashRecord) error {
 		if key == clockKey {
 			t.passed, t.kept = r.Clock, r.Clock
 			return nil
 		}
 		v := r.Volume
-		v.Rights, v.Trash = v.Access, &r.Discarded
-		t.n.Volumes.setLocked(v)
+		v.Rights, v.Trash = v.Access, &r.TrashEntry
+		t.cat.Volumes.setLocked(v)
 		return nil
 	})
 }
@@ -105,7 +105,7 @@ func (t *Trash) setLocked(v *VolumeRecord) {
 }
 
 // clock returns the time of the trash.
-func (t *Trash) clock() time.Duration { return t.passed + t.n.o.Now().Sub(t.began) }
+func (t *Trash) clock() time.Duration { return t.passed + t.cat.o.Now().Sub(t.began) }
 
 // putClock stores the time of the trash.
 func (t *Trash) putClock(x *metastore.Tx) {
@@ -114,16 +114,16 @@ func (t *Trash) putClock(x *metastore.Tx) {
 	x.Apply(func() { t.kept = now })
 }
 
-// Deleted is the result of a deletion.
-type Deleted struct {
+// DeleteResult is the result of a deletion.
+type DeleteResult struct {
 	// Volume is the record of the volume if it can come back, else nil.
 	Volume *VolumeRecord
-	// Untold are the copysets that do not know the deletion yet. The volume's space there stays in use until they do.
-	Untold []layout.CopysetID
+	// Pending are the copysets that do not know the deletion yet. The volume's space there stays in use until they do.
+	Pending []layout.CopysetID
 }
 
-// Deletion asks for the deletion of a volume.
-type Deletion struct {
+// DeleteRequest asks for the deletion of a volume.
+type DeleteRequest struct {
 	Name string
 	// Now: the volume can not come back. WithSnapshots: it may have snapshots, which share its fate.
 	Now, WithSnapshots bool
@@ -133,49 +133,49 @@ type Deletion struct {
 
 // Delete deletes a volume without mappings. Its name is free at once. Unless Now is set the volume can come back for
 // Options.TrashKeep.
-func (t *Trash) Delete(ctx context.Context, q Deletion) (Deleted, error) {
+func (t *Trash) Delete(ctx context.Context, q DeleteRequest) (DeleteResult, error) {
 	var next *VolumeRecord
 	name := q.Name
-	err := t.n.w.Update(ctx, func(x *metastore.Tx) error {
-		old, err := t.n.Volumes.named(name)
+	err := t.cat.w.Update(ctx, func(x *metastore.Tx) error {
+		old, err := t.cat.Volumes.named(name)
 		if err != nil {
 			return err
 		}
-		if m := t.n.Targets.mapped(old.ID); len(m) > 0 {
+		if m := t.cat.Targets.mapped(old.ID); len(m) > 0 {
 			iqn, lun, _ := strings.Cut(m[0], "/")
-			return refuse.As(refuse.State, "volume %q is mapped as %s: unmap it first (ashlar target unmap %s --lun %s)", name, m[0], iqn, lun)
+			return refuse.New(refuse.Precondition, "volume %q is mapped as %s: unmap it first (ashlar target unmap %s --lun %s)", name, m[0], iqn, lun)
 		}
-		if n := t.n.Snapshots.Summary(old.ID).Ready; n > 0 && !q.WithSnapshots {
-			return refuse.As(refuse.State, "volume %q has snapshots (%d): delete them first (ashlar volume snapshot list %s), or with the volume (--with-snapshots)",
+		if n := t.cat.Snapshots.Summary(old.ID).Ready; n > 0 && !q.WithSnapshots {
+			return refuse.New(refuse.Precondition, "volume %q has snapshots (%d): delete them first (ashlar volume snapshot list %s), or with the volume (--with-snapshots)",
 				name, n, name)
 		}
-		if err := cmp.Or(t.n.uncut(old), t.n.unawaited(old, q.Now), t.n.Snapshots.Holds.Unheld(old.ID)); err != nil {
+		if err := cmp.Or(t.cat.uncut(old), t.cat.unawaited(old, q.Now), t.cat.Snapshots.Holds.Unheld(old.ID)); err != nil {
 			return err
 		}
-		if q.Now || old.Clone.Preparing() && !old.ImportUnknown() && !old.reconciling() || t.n.o.TrashKeep == 0 || old.Doubt == DoubtDeleted {
+		if q.Now || old.Clone.Preparing() && !old.ImportUnknown() && !old.reconciling() || t.cat.o.TrashKeep == 0 || old.NeedsConfirmation == ConfirmDeleted {
 			next = t.gone(old)
 		} else {
-			next = t.discard(x, old, q.Request)
+			next = t.moveToTrash(x, old, q.Request)
 		}
-		t.n.Volumes.put(x, next)
+		t.cat.Volumes.put(x, next)
 		return nil
 	})
 	if err != nil {
-		return Deleted{}, err
+		return DeleteResult{}, err
 	}
-	untold, err := t.n.Access.await(ctx, next.ID)
+	untold, err := t.cat.Access.await(ctx, next.ID)
 	if next.Trash == nil {
 		next = nil
 	}
-	return Deleted{next, untold}, err
+	return DeleteResult{next, untold}, err
 }
 
-// discard returns the record of a volume that moves to the trash.
-func (t *Trash) discard(x *metastore.Tx, v *VolumeRecord, request string) *VolumeRecord {
+// moveToTrash returns the record of a volume that moves to the trash.
+func (t *Trash) moveToTrash(x *metastore.Tx, v *VolumeRecord, request string) *VolumeRecord {
 	t.putClock(x)
 	next := v.raised()
 	next.Rights = next.Access
-	next.Trash = &Discarded{DeletedUnixMs: t.n.o.Now().UnixMilli(), Until: t.clock() + t.n.o.TrashKeep, Request: request}
+	next.Trash = &TrashEntry{DeletedUnixMs: t.cat.o.Now().UnixMilli(), Until: t.clock() + t.cat.o.TrashKeep, Request: request}
 	return next
 }
 
@@ -183,8 +183,8 @@ func (t *Trash) discard(x *metastore.Tx, v *VolumeRecord, request string) *Volum
 func (t *Trash) gone(v *VolumeRecord) *VolumeRecord {
 	next := *v
 	next.Trash, next.Deleting, next.Access = nil, true, layout.DeletedAccess
-	next.Pending = slices.Compact(slices.Sorted(slices.Values(append(v.Copysets(), t.n.o.Space.Holding(v.ID)...))))
-	t.leaving.Add(v.ID, t.n.o.Space.Held(v.ID, next.Pending), t.n.o.Now())
+	next.Pending = slices.Compact(slices.Sorted(slices.Values(append(v.Copysets(), t.cat.o.Space.Holding(v.ID)...))))
+	t.leaving.Add(v.ID, t.cat.o.Space.Held(v.ID, next.Pending), t.cat.o.Now())
 	return &next
 }
 
@@ -197,27 +197,27 @@ func (t *Trash) Undelete(ctx context.Context, which, as, request string) (*Volum
 		}
 	}
 	var rec *VolumeRecord
-	err := t.n.w.Update(ctx, func(x *metastore.Tx) error {
+	err := t.cat.w.Update(ctx, func(x *metastore.Tx) error {
 		if rec = t.undeleted(request); rec != nil {
 			return nil
 		}
-		old, err := t.discarded(which)
+		old, err := t.find(which)
 		if err != nil {
 			return err
 		}
-		if old.Doubt == DoubtDeleted {
-			return refuse.As(refuse.State, "volume %q went for good after the records were saved, and its data are gone", old.Name)
+		if old.NeedsConfirmation == ConfirmDeleted {
+			return refuse.New(refuse.Precondition, "volume %q went for good after the records were saved, and its data are gone", old.Name)
 		}
 		next := *old
 		next.Trash, next.Name, next.Request = nil, cmp.Or(as, old.Name), request
-		if _, taken := t.n.Volumes.mu.names[next.Name]; taken {
-			return refuse.As(refuse.Exists, "there is a volume %q already: give this one another name (ashlar volume undelete %s --as NAME)", next.Name, which)
+		if _, taken := t.cat.Volumes.mu.names[next.Name]; taken {
+			return refuse.New(refuse.Exists, "there is a volume %q already: give this one another name (ashlar volume undelete %s --as NAME)", next.Name, which)
 		}
-		if err := t.n.Volumes.room(); err != nil {
+		if err := t.cat.Volumes.checkLimit(); err != nil {
 			return err
 		}
 		rec = &next
-		t.n.Volumes.put(x, rec)
+		t.cat.Volumes.put(x, rec)
 		return nil
 	})
 	if err != nil {
@@ -231,7 +231,7 @@ func (t *Trash) undeleted(request string) *VolumeRecord {
 	if request == "" {
 		return nil
 	}
-	for _, v := range t.n.Volumes.mu.records {
+	for _, v := range t.cat.Volumes.mu.records {
 		if v.Request == request && !v.Deleting {
 			return v
 		}
@@ -244,10 +244,10 @@ func (t *Trash) undeleted(request string) *VolumeRecord {
 func (t *Trash) unrecorded(which string) *VolumeRecord {
 	number, err := strconv.ParseUint(which, 10, 64)
 	id := layout.VolumeID(number)
-	if err != nil || t.n.Volumes.any(id) != nil {
+	if err != nil || t.cat.Volumes.any(id) != nil {
 		return nil
 	}
-	copysets := t.n.o.Space.Holding(id)
+	copysets := t.cat.o.Space.Holding(id)
 	if len(copysets) == 0 {
 		return nil
 	}
@@ -258,26 +258,26 @@ func (t *Trash) unrecorded(which string) *VolumeRecord {
 // its name or id. It returns the copysets that have not freed the space yet.
 func (t *Trash) Purge(ctx context.Context, which string) ([]layout.CopysetID, error) {
 	var id layout.VolumeID
-	err := t.n.w.Update(ctx, func(x *metastore.Tx) error {
+	err := t.cat.w.Update(ctx, func(x *metastore.Tx) error {
 		v := t.unrecorded(which)
 		if v == nil {
 			var err error
-			if v, err = t.discarded(which); err != nil {
+			if v, err = t.find(which); err != nil {
 				return err
 			}
 		}
 		id = v.ID
-		t.n.Volumes.put(x, t.gone(v))
+		t.cat.Volumes.put(x, t.gone(v))
 		return nil
 	})
 	if err != nil {
 		return nil, err
 	}
-	return t.n.Access.await(ctx, id)
+	return t.cat.Access.await(ctx, id)
 }
 
-// discarded returns the volume in the trash with a name or an id. The caller holds the turn.
-func (t *Trash) discarded(which string) (*VolumeRecord, error) {
+// find returns the volume in the trash with a name or an id. The caller holds the turn.
+func (t *Trash) find(which string) (*VolumeRecord, error) {
 	var found []*VolumeRecord
 	for _, v := range t.mu.volumes {
 		if v.Name == which || strconv.FormatUint(uint64(v.ID), 10) == which {
@@ -286,7 +286,7 @@ func (t *Trash) discarded(which string) (*VolumeRecord, error) {
 	}
 	switch len(found) {
 	case 0:
-		return nil, refuse.As(refuse.NotFound, "there is no deleted volume %q: see ashlar volume list --deleted", which)
+		return nil, refuse.New(refuse.NotFound, "there is no deleted volume %q: see ashlar volume list --deleted", which)
 	case 1:
 		return found[0], nil
 	}
@@ -295,7 +295,7 @@ func (t *Trash) discarded(which string) (*VolumeRecord, error) {
 	for _, v := range found {
 		ids = append(ids, strconv.FormatUint(uint64(v.ID), 10))
 	}
-	return nil, refuse.As(refuse.State, "%q stands for %d deleted volumes: choose one by its id, %s (see ashlar volume list --deleted)",
+	return nil, refuse.New(refuse.Precondition, "%q stands for %d deleted volumes: choose one by its id, %s (see ashlar volume list --deleted)",
 		which, len(found), strings.Join(ids, " or "))
 }
 
@@ -317,7 +317,7 @@ func (t *Trash) Run(ctx context.Context) error {
 			return err
 		}
 		if err != nil && !failing {
-			t.n.o.Log.Error("deleted volumes can not go for good, trying again", zap.Error(err))
+			t.cat.o.Log.Error("deleted volumes can not go for good, trying again", zap.Error(err))
 		}
 		failing = err != nil
 		select {
@@ -330,7 +330,7 @@ func (t *Trash) Run(ctx context.Context) error {
 
 func (t *Trash) empty(ctx context.Context) error {
 	var due []*VolumeRecord
-	err := t.n.w.Update(ctx, func(x *metastore.Tx) error {
+	err := t.cat.w.Update(ctx, func(x *metastore.Tx) error {
 		x.Quiet = true
 		due = t.due()
 		if len(t.mu.volumes) > 0 && t.clock()-t.kept >= clockEvery {
@@ -339,32 +339,32 @@ func (t *Trash) empty(ctx context.Context) error {
 		return nil
 	})
 	for i := 0; err == nil && i < len(due); i++ {
-		err = t.n.w.Update(ctx, func(x *metastore.Tx) error {
+		err = t.cat.w.Update(ctx, func(x *metastore.Tx) error {
 			v := t.mu.volumes[due[i].ID]
 			if v == nil || v.Trash != due[i].Trash {
 				return nil // it was restored meanwhile
 			}
-			t.n.o.Log.Info("a deleted volume goes for good", zap.Uint64("volume", uint64(v.ID)), zap.String("name", v.Name),
+			t.cat.o.Log.Info("a deleted volume goes for good", zap.Uint64("volume", uint64(v.ID)), zap.String("name", v.Name),
 				zap.Duration("before_its_time", max(v.Trash.Until-t.clock(), 0)))
-			t.n.Volumes.put(x, t.gone(v))
+			t.cat.Volumes.put(x, t.gone(v))
 			return nil
 		})
-		t.n.revoker.Wake()
+		t.cat.revoker.Wake()
 	}
 	return err
 }
 
 // due returns the volumes to purge. The caller holds the turn.
 func (t *Trash) due() []*VolumeRecord {
-	over := t.leaving.Needed(t.n.o.Space.Crowded(), t.n.o.Now(), func(id layout.VolumeID) bool { return t.n.Volumes.get(id) == nil })
-	var all []trash.Volume
+	over := t.leaving.Needed(t.cat.o.Space.NearlyFull(), t.cat.o.Now(), func(id layout.VolumeID) bool { return t.cat.Volumes.get(id) == nil })
+	var all []trash.TrashedVolume
 	for _, v := range t.oldest() {
 		if left := v.Trash.Until - t.clock(); !v.reconciling() && (left <= 0 || !v.Trash.Restored) {
-			all = append(all, trash.Volume{ID: v.ID, Left: left, Attachments: t.n.Paths.Count(v.ID)})
+			all = append(all, trash.TrashedVolume{ID: v.ID, Left: left, Attachments: t.cat.Attachments.Count(v.ID)})
 		}
 	}
 	var out []*VolumeRecord
-	for _, id := range trash.Due(all, over, func(id layout.VolumeID) trash.Space { return t.n.o.Space.Held(id, t.mu.volumes[id].Copysets()) }) {
+	for _, id := range trash.DueForPurge(all, over, func(id layout.VolumeID) trash.DiskBytes { return t.cat.o.Space.Held(id, t.mu.volumes[id].Copysets()) }) {
 		out = append(out, t.mu.volumes[id])
 	}
 	return out

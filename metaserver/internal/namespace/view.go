@@ -28,26 +28,26 @@ type View struct {
 }
 
 // View returns the present state.
-func (n *Namespace) View() *View {
-	n.w.RLock()
-	defer n.w.RUnlock()
-	v := n.view(slices.Collect(maps.Values(n.Volumes.mu.records)), n.Trash.oldest(), slices.Collect(maps.Values(n.Targets.mu.targets)))
-	v.Snapshots = n.Snapshots.Summaries()
+func (cat *Catalog) View() *View {
+	cat.w.RLock()
+	defer cat.w.RUnlock()
+	v := cat.view(slices.Collect(maps.Values(cat.Volumes.mu.records)), cat.Trash.oldest(), slices.Collect(maps.Values(cat.Targets.mu.targets)))
+	v.Snapshots = cat.Snapshots.Summaries()
 	return v
 }
 
 // ViewOf returns the present state of a few volumes, and the targets that map them. It has no trash.
-func (n *Namespace) ViewOf(ids ...layout.VolumeID) *View {
-	n.w.RLock()
-	defer n.w.RUnlock()
+func (cat *Catalog) ViewOf(ids ...layout.VolumeID) *View {
+	cat.w.RLock()
+	defer cat.w.RUnlock()
 	var volumes []*VolumeRecord
 	summaries := map[layout.VolumeID]snapshots.Summary{}
 	for _, id := range ids {
-		if r := n.Volumes.mu.records[id]; r != nil {
-			volumes, summaries[id] = append(volumes, r), n.Snapshots.Summary(id)
+		if r := cat.Volumes.mu.records[id]; r != nil {
+			volumes, summaries[id] = append(volumes, r), cat.Snapshots.Summary(id)
 		}
 	}
-	v := n.view(volumes, nil, slices.DeleteFunc(slices.Collect(maps.Values(n.Targets.mu.targets)), func(t *TargetRecord) bool {
+	v := cat.view(volumes, nil, slices.DeleteFunc(slices.Collect(maps.Values(cat.Targets.mu.targets)), func(t *TargetRecord) bool {
 		return !slices.ContainsFunc(t.LUNs, func(l LUN) bool { return slices.Contains(ids, l.Volume) })
 	}))
 	v.Snapshots = summaries
@@ -55,17 +55,17 @@ func (n *Namespace) ViewOf(ids ...layout.VolumeID) *View {
 }
 
 // view makes a View without Snapshots, and takes over the lists. The caller holds the lock.
-func (n *Namespace) view(volumes, trash []*VolumeRecord, targets []*TargetRecord) *View {
+func (cat *Catalog) view(volumes, trash []*VolumeRecord, targets []*TargetRecord) *View {
 	v := &View{
-		Volumes: volumes, Trash: trash, Targets: targets, Mapped: map[layout.VolumeID][]string{}, WorkErrors: n.Clones.Errors(),
+		Volumes: volumes, Trash: trash, Targets: targets, Mapped: map[layout.VolumeID][]string{}, WorkErrors: cat.Clones.Errors(),
 		Sanitizing: map[layout.VolumeID]*reservation.Sanitize{}, BaseNames: map[layout.Base]string{},
-		ReconcileErrors: n.Restores.mu.errors,
+		ReconcileErrors: cat.Restores.mu.errors,
 	}
 	for _, r := range slices.Concat(volumes, trash) {
 		if b := r.Clone.Origin.Base(); b.Is() && v.BaseNames[b] == "" {
-			v.BaseNames[b] = n.Snapshots.NameOf(b)
+			v.BaseNames[b] = cat.Snapshots.NameOf(b)
 		}
-		if res := n.Reservations.mu.records[r.ID]; res != nil && res.State.Sanitize != nil {
+		if res := cat.Reservations.mu.records[r.ID]; res != nil && res.State.Sanitize != nil {
 			v.Sanitizing[r.ID] = res.State.Sanitize
 		}
 	}

@@ -50,17 +50,17 @@ type VolumeRecord struct {
 	// Rights is the last Access that rose because of mappings and access lists, or a later one if that is unknown.
 	Rights layout.AccessGeneration `json:"-"`
 	// Trash is nil for a volume outside the trash. It is stored beside the record.
-	Trash *Discarded `json:"-"`
+	Trash *TrashEntry `json:"-"`
 	// CreatedUnixMs is for display only.
-	CreatedUnixMs int64 `json:"created_unix_ms"`
-	Deleting      bool  `json:"deleting,omitempty"`
-	Doubt         Doubt `json:"doubt,omitempty"`
+	CreatedUnixMs     int64         `json:"created_unix_ms"`
+	Deleting          bool          `json:"deleting,omitempty"`
+	NeedsConfirmation ConfirmReason `json:"doubt,omitempty"`
 	// Pending are the copysets that do not know Access (or the deletion) yet.
 	Pending []layout.CopysetID `json:"pending,omitempty"`
 	// Request names the call that made or restored the volume, so that a repetition gets the same answer.
-	Request string       `json:"request,omitempty"`
-	Clone   clones.State `json:"clone,omitzero"`
-	Restore Restore      `json:"restore,omitzero"`
+	Request string            `json:"request,omitempty"`
+	Clone   clones.CloneState `json:"clone,omitzero"`
+	Restore Restore           `json:"restore,omitzero"`
 	// DataEnd is the end of the volume's data if a metadata restore has left some beyond Size, else 0. In bytes.
 	DataEnd int64 `json:"data_end,omitempty"`
 }
@@ -85,7 +85,7 @@ func (v *VolumeRecord) raised() *VolumeRecord {
 
 // Volumes has the records of volumes outside the trash.
 type Volumes struct {
-	n *Namespace
+	cat *Catalog
 
 	mu struct {
 		*sync.RWMutex // the Writer's
@@ -94,9 +94,9 @@ type Volumes struct {
 	}
 }
 
-func newVolumes(n *Namespace) *Volumes {
-	vs := &Volumes{n: n}
-	vs.mu.RWMutex = &n.w.RWMutex
+func newVolumes(cat *Catalog) *Volumes {
+	vs := &Volumes{cat: cat}
+	vs.mu.RWMutex = &cat.w.RWMutex
 	vs.mu.records = map[layout.VolumeID]*VolumeRecord{}
 	vs.mu.names = map[string]layout.VolumeID{}
 	return vs
@@ -104,7 +104,7 @@ func newVolumes(n *Namespace) *Volumes {
 
 // load reads the records.
 func (vs *Volumes) load(ctx context.Context) error {
-	return metastore.LoadAll(ctx, vs.n.o.Store, volumeTable, func(_ string, v *VolumeRecord) error {
+	return metastore.LoadAll(ctx, vs.cat.o.Store, volumeTable, func(_ string, v *VolumeRecord) error {
 		v.Rights = v.Access
 		vs.setLocked(v)
 		return nil
@@ -117,13 +117,13 @@ func (vs *Volumes) put(x *metastore.Tx, v *VolumeRecord) {
 	id := key(uint64(v.ID))
 	switch {
 	case v.Trash != nil:
-		x.Put(trashTable, id, trashRecord{Volume: v, Discarded: *v.Trash})
+		x.Put(trashTable, id, trashRecord{Volume: v, TrashEntry: *v.Trash})
 		if vs.mu.records[v.ID] != nil {
 			x.Delete(volumeTable, id)
 		}
 	default:
 		x.Put(volumeTable, id, v)
-		if vs.n.Trash.mu.volumes[v.ID] != nil {
+		if vs.cat.Trash.mu.volumes[v.ID] != nil {
 			x.Delete(trashTable, id)
 		}
 	}
@@ -132,7 +132,7 @@ func (vs *Volumes) put(x *metastore.Tx, v *VolumeRecord) {
 
 // setLocked replaces the record of a volume in memory.
 func (vs *Volumes) setLocked(v *VolumeRecord) {
-	vs.n.followLocked(vs.any(v.ID), v)
+	vs.cat.followLocked(vs.any(v.ID), v)
 	if old := vs.mu.records[v.ID]; old != nil && vs.mu.names[old.Name] == v.ID {
 		delete(vs.mu.names, old.Name)
 	}
@@ -144,8 +144,8 @@ func (vs *Volumes) setLocked(v *VolumeRecord) {
 			vs.mu.names[v.Name] = v.ID
 		}
 	}
-	vs.n.Trash.setLocked(v)
-	vs.n.revoker.Set(revoke.Volume{ID: v.ID, Name: v.Name, Access: v.Access, Deleting: v.Deleting, Copysets: v.Pending})
+	vs.cat.Trash.setLocked(v)
+	vs.cat.revoker.Set(revoke.Revocation{ID: v.ID, Name: v.Name, Access: v.Access, Deleting: v.Deleting, Copysets: v.Pending})
 }
 
 // forget adds the removal of a volume's record to x.
@@ -161,13 +161,13 @@ func (vs *Volumes) get(id layout.VolumeID) *VolumeRecord { return vs.mu.records[
 
 // any returns the record of a volume, in the trash or not, or nil.
 func (vs *Volumes) any(id layout.VolumeID) *VolumeRecord {
-	return cmp.Or(vs.n.Trash.mu.volumes[id], vs.mu.records[id])
+	return cmp.Or(vs.cat.Trash.mu.volumes[id], vs.mu.records[id])
 }
 
 // all returns the records of all volumes, in the trash or not, in no order.
 func (vs *Volumes) all() iter.Seq[*VolumeRecord] {
 	return func(yield func(*VolumeRecord) bool) {
-		for _, m := range []map[layout.VolumeID]*VolumeRecord{vs.mu.records, vs.n.Trash.mu.volumes} {
+		for _, m := range []map[layout.VolumeID]*VolumeRecord{vs.mu.records, vs.cat.Trash.mu.volumes} {
 			for _, v := range m {
 				if !yield(v) {
 					return
@@ -182,7 +182,7 @@ func (vs *Volumes) usable(id layout.VolumeID) (*VolumeRecord, error) {
 	if v := vs.mu.records[id]; v != nil && !v.Deleting {
 		return v, nil
 	}
-	return nil, refuse.As(refuse.NotFound, "there is no volume %d", id)
+	return nil, refuse.New(refuse.NotFound, "there is no volume %d", id)
 }
 
 // nameOf returns the name of a volume.
@@ -197,23 +197,23 @@ func (vs *Volumes) nameOf(id layout.VolumeID) string {
 func (vs *Volumes) named(name string) (*VolumeRecord, error) {
 	id, ok := vs.mu.names[name]
 	if !ok {
-		return nil, refuse.As(refuse.NotFound, "there is no volume %q: see ashlar volume list", name)
+		return nil, refuse.New(refuse.NotFound, "there is no volume %q: see ashlar volume list", name)
 	}
 	return vs.mu.records[id], nil
 }
 
-// room refuses another volume when the cluster has as many as it can have.
-func (vs *Volumes) room() error {
+// checkLimit refuses another volume when the cluster has as many as it can have.
+func (vs *Volumes) checkLimit() error {
 	if n := len(vs.mu.records); n >= volumesMax {
-		return refuse.As(refuse.Exhausted, "the cluster has %d volumes, which is the limit: delete a volume that is not needed (ashlar volume delete)", n)
+		return refuse.New(refuse.Exhausted, "the cluster has %d volumes, which is the limit: delete a volume that is not needed (ashlar volume delete)", n)
 	}
 	return nil
 }
 
-// NewVolume describes a volume to create. Without a Pool the volume is in topology.DefaultPool.
-type NewVolume struct {
+// VolumeSpec describes a volume to create. Without a Pool the volume is in topology.DefaultPool.
+type VolumeSpec struct {
 	Name string
-	geometry.Form
+	geometry.Geometry
 	Pool string
 	// Request names the call. Import: hosts can not get the volume before its import has ended.
 	Request string
@@ -221,17 +221,17 @@ type NewVolume struct {
 }
 
 // Check sets the defaults, and checks name and form.
-func (q *NewVolume) Check() error {
+func (q *VolumeSpec) Check() error {
 	q.Pool = cmp.Or(q.Pool, topology.DefaultPool)
-	return cmp.Or(names.Volume(q.Name), q.Fill())
+	return cmp.Or(names.Volume(q.Name), q.Complete())
 }
 
 // Create makes a volume. The volume uses no space until it is written.
-func (vs *Volumes) Create(ctx context.Context, q NewVolume) (rec *VolumeRecord, err error) {
+func (vs *Volumes) Create(ctx context.Context, q VolumeSpec) (rec *VolumeRecord, err error) {
 	if err := q.Check(); err != nil {
 		return nil, err
 	}
-	err = vs.n.w.Update(ctx, func(x *metastore.Tx) (err error) {
+	err = vs.cat.w.Update(ctx, func(x *metastore.Tx) (err error) {
 		if rec, err = vs.vacant(q.Name, q.Request); rec != nil || err != nil {
 			return err
 		}
@@ -245,7 +245,7 @@ func (vs *Volumes) Create(ctx context.Context, q NewVolume) (rec *VolumeRecord, 
 			LogicalBlock: q.LogicalBlock, Ranges: []layout.Range{{First: 0, Chunks: chunks, Copysets: list}}, Request: q.Request,
 		}
 		if q.Import {
-			rec.Clone.Work = clones.Work{Kind: clones.Import, StartedUnixMs: vs.n.o.Now().UnixMilli()}
+			rec.Clone.Work = clones.Work{Kind: clones.WorkImport, StartedUnixMs: vs.cat.o.Now().UnixMilli()}
 		}
 		return vs.add(x, rec)
 	})
@@ -259,21 +259,21 @@ func (vs *Volumes) Create(ctx context.Context, q NewVolume) (rec *VolumeRecord, 
 func (vs *Volumes) vacant(name, request string) (*VolumeRecord, error) {
 	switch old := vs.mu.records[vs.mu.names[name]]; {
 	case old == nil:
-		return nil, vs.room()
+		return nil, vs.checkLimit()
 	case request != "" && old.Request == request:
 		return old, nil
 	case old.Clone.Preparing():
-		return nil, refuse.As(refuse.Exists, "there is a volume %q already, whose %s has not ended: delete it (ashlar volume delete %s), or choose another name",
+		return nil, refuse.New(refuse.Exists, "there is a volume %q already, whose %s has not ended: delete it (ashlar volume delete %s), or choose another name",
 			name, old.Clone.Work.Kind, name)
 	}
-	return nil, refuse.As(refuse.Exists, "there is a volume %q already: choose another name", name)
+	return nil, refuse.New(refuse.Exists, "there is a volume %q already: choose another name", name)
 }
 
 // add gives a new volume its id and its identity, and adds it to x.
 func (vs *Volumes) add(x *metastore.Tx, rec *VolumeRecord) error {
-	ids := vs.n.ids.In(x)
-	rec.ID = max(ids.Volume, vs.n.o.Space.LastVolume()+1)
-	rec.Access, rec.Rights, rec.CreatedUnixMs = firstAccess, firstAccess, vs.n.o.Now().UnixMilli()
+	ids := vs.cat.ids.In(x)
+	rec.ID = max(ids.Volume, vs.cat.o.Space.LastVolume()+1)
+	rec.Access, rec.Rights, rec.CreatedUnixMs = firstAccess, firstAccess, vs.cat.o.Now().UnixMilli()
 	rec.NAA, rec.Serial = vs.identity()
 	ids.Volume = rec.ID + 1
 	vs.put(x, rec)
@@ -300,8 +300,8 @@ func (vs *Volumes) identity() ([16]byte, string) {
 
 // place chooses copysets for a range of chunks.
 func (vs *Volumes) place(pool string, chunks uint32) ([]layout.CopysetID, error) {
-	rooms, known := vs.n.o.Space.Rooms(pool)
-	return geometry.Place(pool, rooms, known, chunks)
+	rooms, known := vs.cat.o.Space.Candidates(pool)
+	return geometry.PlaceChunks(pool, rooms, known, chunks)
 }
 
 // Rename renames a volume. The present name is no error.
@@ -310,7 +310,7 @@ func (vs *Volumes) Rename(ctx context.Context, name, to string) (*VolumeRecord, 
 		return nil, err
 	}
 	var rec *VolumeRecord
-	err := vs.n.w.Update(ctx, func(x *metastore.Tx) error {
+	err := vs.cat.w.Update(ctx, func(x *metastore.Tx) error {
 		old, err := vs.named(name)
 		if err != nil {
 			return err
@@ -320,9 +320,9 @@ func (vs *Volumes) Rename(ctx context.Context, name, to string) (*VolumeRecord, 
 			return nil
 		}
 		if _, taken := vs.mu.names[to]; taken {
-			return refuse.As(refuse.Exists, "there is a volume %q already: choose another name", to)
+			return refuse.New(refuse.Exists, "there is a volume %q already: choose another name", to)
 		}
-		if err := clones.Unsettled(name, &old.Clone); err != nil {
+		if err := clones.CheckUsable(name, &old.Clone); err != nil {
 			return err
 		}
 		next := *old
@@ -340,7 +340,7 @@ func (vs *Volumes) Rename(ctx context.Context, name, to string) (*VolumeRecord, 
 // Resize enlarges a volume. The present size is no error.
 func (vs *Volumes) Resize(ctx context.Context, name string, size uint64) (*VolumeRecord, error) {
 	var rec *VolumeRecord
-	err := vs.n.w.Update(ctx, func(x *metastore.Tx) error {
+	err := vs.cat.w.Update(ctx, func(x *metastore.Tx) error {
 		old, err := vs.named(name)
 		if err != nil {
 			return err
@@ -353,13 +353,13 @@ func (vs *Volumes) Resize(ctx context.Context, name string, size uint64) (*Volum
 		case int64(size) == old.Size:
 			return nil
 		case int64(size) < old.Size:
-			return refuse.As(refuse.Invalid, "volume %q has %s and can not become smaller, because hosts would lose data", name, refuse.Bytes(uint64(old.Size)))
+			return refuse.New(refuse.Invalid, "volume %q has %s and can not become smaller, because hosts would lose data", name, refuse.FormatBytes(uint64(old.Size)))
 		}
 		next := *old
 		if next.Size = int64(size); next.Size >= next.DataEnd {
 			next.DataEnd = 0
 		}
-		if err := cmp.Or(snapshotted{vs.n}.Get(old.ID).Reconciled(), vs.n.uncut(old), clones.Unsettled(name, &old.Clone), vs.extend(&next)); err != nil {
+		if err := cmp.Or(snapshotVolumes{vs.cat}.Get(old.ID).Reconciled(), vs.cat.uncut(old), clones.CheckUsable(name, &old.Clone), vs.extend(&next)); err != nil {
 			return err
 		}
 		if err := next.layoutMap().Validate(); err != nil {
@@ -386,7 +386,7 @@ func (vs *Volumes) extend(v *VolumeRecord) error {
 		return nil
 	}
 	if len(v.Ranges) >= rangesMax {
-		return refuse.As(refuse.Exhausted, "volume %q was made larger %d times, which is the limit: make another volume", v.Name, rangesMax)
+		return refuse.New(refuse.Exhausted, "volume %q was made larger %d times, which is the limit: make another volume", v.Name, rangesMax)
 	}
 	list, err := vs.place(v.Pool, uint32(want-have))
 	if err != nil {
@@ -395,7 +395,7 @@ func (vs *Volumes) extend(v *VolumeRecord) error {
 	old := v.Copysets()
 	v.Ranges = append(slices.Clone(v.Ranges), layout.Range{First: uint32(have), Chunks: uint32(want - have), Copysets: list})
 	if sizeOf(v.raised()) > metastore.BytesMax { // else access to the volume could not be taken away
-		return refuse.As(refuse.Exhausted, "volume %q was made larger so often that etcd does not hold the list of its places: make it larger in "+
+		return refuse.New(refuse.Exhausted, "volume %q was made larger so often that etcd does not hold the list of its places: make it larger in "+
 			"fewer steps, or make another volume", v.Name)
 	}
 	if v.Access == firstAccess {

@@ -10,7 +10,7 @@ import (
 
 func TestGuard(t *testing.T) {
 	const right = "twelve words"
-	var g Guard
+	var g PasswordGuard
 	if _, err := g.Make(t.Context(), "äöüäöüäöüäö"); !refuse.Is(err, refuse.Invalid) {
 		t.Fatal("eleven characters:", err)
 	}
@@ -20,9 +20,9 @@ func TestGuard(t *testing.T) {
 		t.Fatal("no salt", err)
 	}
 	now := time.Unix(1e9, 0)
-	for name, h := range map[string]*Hash{"anna": h, "no user": nil} {
+	for name, h := range map[string]*PasswordHash{"anna": h, "no user": nil} {
 		g.failures = nil
-		for range free {
+		for range freeFailures {
 			if ok, err := g.Check(t.Context(), name, "", h, now); ok || err != nil {
 				t.Fatal(name, ok, err)
 			}
@@ -34,7 +34,7 @@ func TestGuard(t *testing.T) {
 			t.Fatal(name, "after the wait", ok, err)
 		}
 	}
-	if wait := (failures{1 << 20, now}).wait(now); wait != waitMax {
+	if wait := (signInFailures{1 << 20, now}).wait(now); wait != backoffMax {
 		t.Error(wait)
 	}
 }

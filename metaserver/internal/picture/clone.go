@@ -11,21 +11,21 @@ import (
 )
 
 // addClone adds the base and the work of a volume to its message.
-func (p *Picture) addClone(out *metav1.Volume, v *namespace.VolumeRecord) {
+func (p *View) addClone(out *metav1.Volume, v *namespace.VolumeRecord) {
 	s := &v.Clone
 	if out.BeforeRollback = s.Before; v.Deleting {
 		return
 	}
 	if b := s.Origin.Base(); b.Is() {
-		name := p.Names.BaseNames[b]
+		name := p.Catalog.BaseNames[b]
 		out.Base = &metav1.Base{
 			VolumeId: uint64(b.Volume), Cut: b.Version, Name: cmp.Or(name, s.Origin.Name), Deleted: name == "", Depth: uint32(len(s.Origin.Bases)),
 		}
 	}
 	if s.Work.Kind != "" {
-		out.Work = &metav1.Work{Kind: string(s.Work.Kind), StartedUnixMs: s.Work.StartedUnixMs, Error: p.Names.WorkErrors[v.ID]}
+		out.Work = &metav1.Work{Kind: string(s.Work.Kind), StartedUnixMs: s.Work.StartedUnixMs, Error: p.Catalog.WorkErrors[v.ID]}
 	}
-	if s.Work.Kind == clones.Flatten {
+	if s.Work.Kind == clones.WorkFlatten {
 		out.Work.Done, out.Work.Total = uint64(s.Work.Done), uint64(s.Origin.Size)
 	}
 }
@@ -41,9 +41,9 @@ func Clones(names *namespace.View, b layout.Base) (out []string) {
 }
 
 // clones adds the space of deleted volumes that clones need to a cluster's status.
-func (p *Picture) clones(out *metav1.ClusterStatusReply) {
+func (p *View) clones(out *metav1.ClusterStatusReply) {
 	var held uint64
-	for id, s := range p.Names.Snapshots {
+	for id, s := range p.Catalog.Snapshots {
 		if s.Gone {
 			held += p.Cluster.Kept[id].Bytes
 		}

@@ -11,8 +11,8 @@ import (
 )
 
 // AddEtcd adds what keeps the metaservers from maintaining etcd to the status: missing rights, and an unknown quota.
-func AddEtcd(out *metav1.ClusterStatusReply, members []upkeep.Member) {
-	if slices.ContainsFunc(members, func(m upkeep.Member) bool { return m.Denied }) {
+func AddEtcd(out *metav1.ClusterStatusReply, members []upkeep.MemberStatus) {
+	if slices.ContainsFunc(members, func(m upkeep.MemberStatus) bool { return m.Denied }) {
 		addAlarms(out, []alarm.Alarm{alarm.EtcdDenied.Raise(alarm.With{})})
 	}
 	var old []string

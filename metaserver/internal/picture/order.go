@@ -9,13 +9,13 @@ import (
 func Order(o schedule.Order) *metav1.Order {
 	out := &metav1.Order{Copyset: uint64(o.Copyset)}
 	switch o.Action {
-	case schedule.Found, schedule.Join:
-		c := &metav1.CreatePeer{Peer: uint64(o.Peer), Join: o.Action == schedule.Join}
+	case schedule.ActionCreate, schedule.ActionJoin:
+		c := &metav1.CreatePeer{Peer: uint64(o.Peer), Join: o.Action == schedule.ActionJoin}
 		for _, p := range o.Peers {
 			c.Peers = append(c.Peers, &metav1.Peer{Id: uint64(p.ID), Chunkserver: uint64(p.Chunkserver), Role: Role(p.Role)})
 		}
 		out.Do = &metav1.Order_Create{Create: c}
-	case schedule.Change:
+	case schedule.ActionChange:
 		c := &metav1.ChangeMembers{Replaces: o.Replaces}
 		for _, m := range o.Changes {
 			c.Changes = append(c.Changes, &metav1.MemberChange{
@@ -23,11 +23,11 @@ func Order(o schedule.Order) *metav1.Order {
 			})
 		}
 		out.Do = &metav1.Order_Change{Change: c}
-	case schedule.Remove:
+	case schedule.ActionRemove:
 		out.Do = &metav1.Order_Remove{Remove: &metav1.RemoveReplica{Peer: uint64(o.Peer)}}
-	case schedule.Transfer:
+	case schedule.ActionTransfer:
 		out.Do = &metav1.Order_Transfer{Transfer: &metav1.TransferLeader{Peer: uint64(o.Peer)}}
-	case schedule.Distrust:
+	case schedule.ActionDistrust:
 		out.Do = &metav1.Order_Distrust{Distrust: &metav1.DistrustReplica{
 			Peer: uint64(o.Peer), Digest: &metav1.ReplicaDigest{Index: o.Index, Format: o.Format, Sum: o.Sum[:]},
 		}}

@@ -14,10 +14,10 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
-// Picture is the state of the cluster at one moment, from which messages are made.
-type Picture struct {
+// View is the state of the cluster at one moment, from which messages are made.
+type View struct {
 	Cluster  *topology.View
-	Names    *namespace.View
+	Catalog  *namespace.View
 	Servers  map[layout.ChunkserverID]topology.Chunkserver
 	copysets map[layout.CopysetID]topology.Copyset
 	volumes  map[layout.VolumeID]*namespace.VolumeRecord
@@ -28,9 +28,9 @@ type Picture struct {
 }
 
 // New returns a Picture. A metaserver that has been active for less than grace can not tell which nodes are down.
-func New(c *topology.View, n *namespace.View, grace time.Duration) *Picture {
-	p := &Picture{
-		Cluster: c, Names: n, grace: grace,
+func New(c *topology.View, n *namespace.View, grace time.Duration) *View {
+	p := &View{
+		Cluster: c, Catalog: n, grace: grace,
 		Servers:  map[layout.ChunkserverID]topology.Chunkserver{},
 		copysets: map[layout.CopysetID]topology.Copyset{},
 		volumes:  map[layout.VolumeID]*namespace.VolumeRecord{},
@@ -66,11 +66,11 @@ func Exported(v *namespace.VolumeRecord) *metav1.Volume {
 		out.State = metav1.VolumeState_VOLUME_STATE_DELETING
 	case v.Trash != nil:
 		out.State = metav1.VolumeState_VOLUME_STATE_DELETED
-	case v.Doubt != "":
+	case v.NeedsConfirmation != "":
 		out.State = metav1.VolumeState_VOLUME_STATE_DOUBTED
 	case v.Clone.Preparing():
 		out.State = metav1.VolumeState_VOLUME_STATE_PREPARING
-	case v.Clone.Work.Kind == clones.Rollback || v.Restore.Hold: // gateways of all releases make hosts wait in this state
+	case v.Clone.Work.Kind == clones.WorkRollback || v.Restore.Hold: // gateways of all releases make hosts wait in this state
 		out.State = metav1.VolumeState_VOLUME_STATE_ROLLING_BACK
 	}
 	for _, r := range v.Ranges {
@@ -84,15 +84,15 @@ func Exported(v *namespace.VolumeRecord) *metav1.Volume {
 }
 
 // Volume returns the message of a volume for the administrator, with the given paths.
-func (p *Picture) Volume(v *namespace.VolumeRecord, paths []*attachments.Attachment) *metav1.Volume {
+func (p *View) Volume(v *namespace.VolumeRecord, paths []*attachments.Attachment) *metav1.Volume {
 	out := Exported(v)
 	out.Allocated = p.Cluster.Usage[v.ID]
-	out.Snapshots, out.SnapshotBytes = uint32(p.Names.Snapshots[v.ID].Ready), p.Cluster.Kept[v.ID].Bytes
+	out.Snapshots, out.SnapshotBytes = uint32(p.Catalog.Snapshots[v.ID].Ready), p.Cluster.Kept[v.ID].Bytes
 	p.addClone(out, v)
 	addRestore(out, v)
-	out.MappedTo = p.Names.Mapped[v.ID]
+	out.MappedTo = p.Catalog.Mapped[v.ID]
 	out.Stalled = p.stalled(v)
-	out.Sanitize = Sanitize(p.Names.Sanitizing[v.ID])
+	out.Sanitize = Sanitize(p.Catalog.Sanitizing[v.ID])
 	for _, a := range paths {
 		gw := p.gateways[a.Gateway]
 		if gw == "" {
@@ -110,7 +110,7 @@ func (p *Picture) Volume(v *namespace.VolumeRecord, paths []*attachments.Attachm
 const listMax = 5
 
 // stalled returns the reason why I/O to a part of a volume waits, empty if none does.
-func (p *Picture) stalled(v *namespace.VolumeRecord) string {
+func (p *View) stalled(v *namespace.VolumeRecord) string {
 	if p.young || v.Deleting || v.Trash != nil {
 		return ""
 	}
@@ -135,7 +135,7 @@ func (p *Picture) stalled(v *namespace.VolumeRecord) string {
 	return strings.Join(out, "; ")
 }
 
-func (p *Picture) whyStalled(id layout.CopysetID, c topology.Copyset, known bool) string {
+func (p *View) whyStalled(id layout.CopysetID, c topology.Copyset, known bool) string {
 	if !known {
 		return fmt.Sprintf("copyset %d is not on record", id)
 	}
@@ -146,7 +146,7 @@ func (p *Picture) whyStalled(id layout.CopysetID, c topology.Copyset, known bool
 }
 
 // dead names the chunkservers that cause the lack of replicas in a copyset.
-func (p *Picture) dead(c topology.Copyset) string {
+func (p *View) dead(c topology.Copyset) string {
 	var out []string
 	for _, m := range c.Record.Peers {
 		rep := c.Reports[m.Chunkserver]
@@ -170,7 +170,7 @@ func (p *Picture) dead(c topology.Copyset) string {
 }
 
 // Target returns the message of a target, without secrets.
-func (p *Picture) Target(t *namespace.TargetRecord) *metav1.Target {
+func (p *View) Target(t *namespace.TargetRecord) *metav1.Target {
 	out := &metav1.Target{Iqn: t.IQN, CreatedUnixMs: t.CreatedUnixMs, Luns: p.LUNs(t), Redirects: Redirects(t)}
 	for _, g := range t.Grants {
 		out.Initiators = append(out.Initiators, &metav1.Initiator{
@@ -190,7 +190,7 @@ func Redirects(t *namespace.TargetRecord) []*metav1.Redirect {
 }
 
 // LUNs returns the messages of a target's LUNs.
-func (p *Picture) LUNs(t *namespace.TargetRecord) []*metav1.LUN {
+func (p *View) LUNs(t *namespace.TargetRecord) []*metav1.LUN {
 	var out []*metav1.LUN
 	for _, l := range t.LUNs {
 		m := &metav1.LUN{Lun: l.LUN, VolumeId: uint64(l.Volume), ReadOnly: l.ReadOnly}
@@ -223,7 +223,7 @@ func Chunkserver(c topology.Chunkserver) *metav1.Chunkserver {
 }
 
 // Copyset returns the message of a copyset for the administrator.
-func (p *Picture) Copyset(c topology.Copyset) *metav1.Copyset {
+func (p *View) Copyset(c topology.Copyset) *metav1.Copyset {
 	out := &metav1.Copyset{
 		Id: uint64(c.Record.ID), Pool: c.Record.Pool, ConfVersion: c.Record.ConfVersion, Leader: uint64(c.LeaderOn),
 		Quorum: c.Quorum, Allocated: c.Allocated,
@@ -249,8 +249,8 @@ func (p *Picture) Copyset(c topology.Copyset) *metav1.Copyset {
 			Kind: op.Kind, Step: c.Step, OldPeer: uint64(op.OldPeer), NewPeer: uint64(op.NewPeer),
 			NewChunkserver: uint64(op.NewChunkserver), StartedUnixMs: op.StartedUnixMs, Error: op.Error,
 		}
-		if c.Leader != nil && c.Leader.ImagePeer == op.NewPeer {
-			out.Operation.DoneBytes, out.Operation.TotalBytes = c.Leader.ImageDone, c.Leader.ImageTotal
+		if c.Leader != nil && c.Leader.SnapshotPeer == op.NewPeer {
+			out.Operation.DoneBytes, out.Operation.TotalBytes = c.Leader.SnapshotDone, c.Leader.SnapshotTotal
 		}
 	}
 	return out

@@ -15,7 +15,7 @@ import (
 
 // problems collects alarms.
 type problems struct {
-	*Picture
+	*View
 	m   *Metaserver
 	out []alarm.Alarm
 }
@@ -23,8 +23,8 @@ type problems struct {
 func (p *problems) raise(k *alarm.Kind, values alarm.With) { p.out = append(p.out, k.Raise(values)) }
 
 // problems returns the alarms of the cluster.
-func (p *Picture) problems(n *namespace.Namespace, m *Metaserver) []alarm.Alarm {
-	out := &problems{Picture: p, m: m}
+func (p *View) problems(cat *namespace.Catalog, m *Metaserver) []alarm.Alarm {
+	out := &problems{View: p, m: m}
 	if p.young {
 		out.raise(alarm.Young, alarm.With{
 			"age": p.Cluster.Age.Round(100 * time.Millisecond), "time": (p.grace - p.Cluster.Age).Round(time.Second) + time.Second,
@@ -34,12 +34,12 @@ func (p *Picture) problems(n *namespace.Namespace, m *Metaserver) []alarm.Alarm 
 		out.gatewayProblems(out.silenceProblems())
 		out.copysetProblems()
 		out.volumeProblems()
-		out.pendingProblems(n.Access.Pending())
+		out.pendingProblems(cat.Access.Pending())
 	}
 	out.linkProblems()
 	out.diskProblems()
-	out.accessProblems(n)
-	out.workProblems(n)
+	out.accessProblems(cat)
+	out.workProblems(cat)
 	out.controlProblems()
 	return out.out
 }
@@ -61,8 +61,8 @@ const etcdUrgent = 80
 
 // controlProblems raises the alarms about etcd and the other metaservers.
 func (p *problems) controlProblems() {
-	if p.m.Trouble != "" {
-		p.raise(alarm.EtcdRefuses, alarm.With{"cause": p.m.Trouble})
+	if p.m.EtcdProblem != "" {
+		p.raise(alarm.EtcdRefuses, alarm.With{"cause": p.m.EtcdProblem})
 	}
 	for _, m := range p.m.Etcd {
 		switch {
@@ -75,7 +75,7 @@ func (p *problems) controlProblems() {
 	if p.m.EtcdFull {
 		p.raise(alarm.EtcdFull, alarm.With{})
 	}
-	for _, h := range p.m.Hindered {
+	for _, h := range p.m.Blocked {
 		p.raise(alarm.Hindered, alarm.With{"name": h.Name, "cause": h.Why})
 	}
 }

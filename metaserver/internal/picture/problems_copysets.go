@@ -30,7 +30,7 @@ const (
 const electing = 5 * time.Second
 
 // health judges a copyset. Replicas on silent chunkservers count as working, and one of them may lead.
-func (p *Picture) health(c topology.Copyset) health {
+func (p *View) health(c topology.Copyset) health {
 	live := c.Live
 	for _, m := range c.Record.Peers {
 		if m.Role == schedule.Voter && p.Servers[m.Chunkserver].Silent {

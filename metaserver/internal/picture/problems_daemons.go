@@ -58,12 +58,12 @@ func (p *problems) upProblems(c topology.Chunkserver) {
 }
 
 // stuck tells whether a drain has no way to go on. While other copysets change, it may only wait for its turn.
-func (p *Picture) stuck(c topology.Chunkserver) bool {
+func (p *View) stuck(c topology.Chunkserver) bool {
 	return c.Draining && c.Copysets > 0 && !slices.ContainsFunc(p.Cluster.Copysets, func(s topology.Copyset) bool { return s.Record.Op != nil })
 }
 
 // leaving returns the operations that move replicas off a chunkserver.
-func (p *Picture) leaving(c topology.Chunkserver) (out []*schedule.Operation) {
+func (p *View) leaving(c topology.Chunkserver) (out []*schedule.Operation) {
 	for _, cs := range p.Cluster.Copysets {
 		if op := cs.Record.Op; op != nil && op.OldChunkserver == c.ID {
 			out = append(out, op)
@@ -101,7 +101,7 @@ func (p *problems) gatewayProblems(unknown bool) {
 			p.raise(alarm.GatewayRefuses, alarm.With{"gateway": g.Name, "limit": g.Refusing})
 		}
 	}
-	if down > 0 && down == len(p.Cluster.Gateways) && len(p.Names.Mapped) > 0 {
+	if down > 0 && down == len(p.Cluster.Gateways) && len(p.Catalog.Mapped) > 0 {
 		p.raise(alarm.NoGateway, alarm.With{})
 	}
 	p.nameConflicts()
@@ -150,7 +150,7 @@ func (p *problems) diskProblems() {
 }
 
 // moving describes how far the copysets of a failed disk have moved to other disks.
-func (p *Picture) moving(c topology.Chunkserver) string {
+func (p *View) moving(c topology.Chunkserver) string {
 	if c.Copysets == 0 {
 		return "All its copysets have been moved to others"
 	}

@@ -14,7 +14,7 @@ import (
 )
 
 // named names daemons, such as "chunkservers 1, 2 and gateway g". more are further names for the end.
-func (p *Picture) named(all []links.Daemon, more ...string) string {
+func (p *View) named(all []links.Daemon, more ...string) string {
 	var chunkservers, gateways, parts []string
 	order := func(a, b links.Daemon) int {
 		return cmp.Or(cmp.Compare(a.Chunkserver, b.Chunkserver), cmp.Compare(a.Gateway, b.Gateway))
@@ -48,13 +48,13 @@ func (p *problems) linkProblems() {
 	}
 	for _, c := range p.Cluster.Chunkservers {
 		var own []string
-		if p.m.Unreached[c.ID] != "" && c.Up {
+		if p.m.Unreachable[c.ID] != "" && c.Up {
 			own = []string{"this metaserver"}
 		}
 		if n := len(from[c.ID]) + len(own); n > 0 {
 			p.raise(alarm.Unreached, alarm.With{
 				"chunkserver": c.ID, "address": c.Address, "daemons": p.named(from[c.ID], own...) + one(n, " does", " do"),
-				"cause": cmp.Or(causes[c.ID], p.m.Unreached[c.ID]),
+				"cause": cmp.Or(causes[c.ID], p.m.Unreachable[c.ID]),
 			})
 		}
 	}

@@ -21,11 +21,11 @@ const movesMany = 10
 func (p *problems) volumeProblems() {
 	p.restoreProblems()
 	waiting := 0
-	for _, v := range p.Names.Volumes {
-		switch v.Doubt {
-		case namespace.DoubtReserved:
+	for _, v := range p.Catalog.Volumes {
+		switch v.NeedsConfirmation {
+		case namespace.ConfirmReserved:
 			p.raise(alarm.VolumeDoubted, alarm.With{"volume": v.Name})
-		case namespace.DoubtDeleted:
+		case namespace.ConfirmDeleted:
 			p.raise(alarm.VolumeGone, alarm.With{"volume": v.Name})
 		}
 		if why := p.stalled(v); why != "" {
@@ -40,7 +40,7 @@ func (p *problems) volumeProblems() {
 }
 
 // pendingProblems raises the alarms about volumes with copysets that do not know of lost access yet.
-func (p *problems) pendingProblems(pending []revoke.Volume) {
+func (p *problems) pendingProblems(pending []revoke.Revocation) {
 	for _, v := range pending {
 		waiting := slices.DeleteFunc(slices.Clone(v.Copysets), func(id layout.CopysetID) bool {
 			c, ok := p.copysets[id]
@@ -59,27 +59,27 @@ func (p *problems) pendingProblems(pending []revoke.Volume) {
 
 // accessProblems raises the alarms about denials that are not told, paths that move too often, and volumes that were
 // used under too many names.
-func (p *problems) accessProblems(n *namespace.Namespace) {
-	unraised := n.Access.Unraised()
+func (p *problems) accessProblems(cat *namespace.Catalog) {
+	unraised := cat.Access.Unraised()
 	for _, iqn := range slices.Sorted(maps.Keys(unraised)) {
 		p.raise(alarm.TargetUntold, alarm.With{"target": iqn, "cause": unraised[iqn]})
 	}
 	now := time.Now()
-	moving := slices.DeleteFunc(n.Paths.Moving(movesMany), func(a *attachments.Attachment) bool { return p.volumes[a.Volume] == nil })
+	moving := slices.DeleteFunc(cat.Attachments.Moving(movesMany), func(a *attachments.Attachment) bool { return p.volumes[a.Volume] == nil })
 	slices.SortFunc(moving, func(a, b *attachments.Attachment) int { return cmp.Compare(b.Moves(now), a.Moves(now)) })
 	for _, a := range moving[:min(len(moving), listMax)] {
 		p.raise(alarm.PathMoves, alarm.With{"initiator": a.Initiator, "volume": p.volumes[a.Volume].Name, "count": a.Moves(now)})
 	}
-	crowded := slices.DeleteFunc(n.Paths.Crowded(), func(id layout.VolumeID) bool { return p.volumes[id] == nil || p.volumes[id].Deleting })
+	crowded := slices.DeleteFunc(cat.Attachments.AtWildcardLimit(), func(id layout.VolumeID) bool { return p.volumes[id] == nil || p.volumes[id].Deleting })
 	for _, id := range crowded[:min(len(crowded), listMax)] {
 		p.raise(alarm.VolumeCrowded, alarm.With{"volume": p.volumes[id].Name})
 	}
 }
 
 // workProblems raises the alarms about schedules and about work on volumes that does not go on.
-func (p *problems) workProblems(n *namespace.Namespace) {
+func (p *problems) workProblems(cat *namespace.Catalog) {
 	failing, stuck := 0, 0
-	for _, c := range n.Snapshots.Schedules.List() {
+	for _, c := range cat.Snapshots.Schedules.List() {
 		if c.Failure != "" {
 			if failing++; failing <= listMax {
 				p.raise(alarm.ScheduleFails, alarm.With{"volumes": few(c.Names), "cause": c.Failure})
@@ -89,8 +89,8 @@ func (p *problems) workProblems(n *namespace.Namespace) {
 	if failing > listMax {
 		p.raise(alarm.SchedulesFail, alarm.With{"count": failing - listMax})
 	}
-	for _, v := range p.Names.Volumes {
-		if why := p.Names.WorkErrors[v.ID]; why != "" {
+	for _, v := range p.Catalog.Volumes {
+		if why := p.Catalog.WorkErrors[v.ID]; why != "" {
 			if stuck++; stuck <= listMax {
 				p.raise(alarm.WorkStuck, alarm.With{"work": v.Clone.Work.Kind, "volume": v.Name, "cause": why})
 			}

@@ -23,15 +23,15 @@ const (
 // Report reads the report about one copyset from a message.
 func Report(c *metav1.CopysetReport) (topology.CopysetReport, error) {
 	if len(c.GetPeers()) > peersMax || len(c.GetUsage()) > usageMax {
-		return topology.CopysetReport{}, refuse.As(refuse.Exhausted, "copyset %d: a report with %d peers and %d volumes, the limits are %d and %d",
+		return topology.CopysetReport{}, refuse.New(refuse.Exhausted, "copyset %d: a report with %d peers and %d volumes, the limits are %d and %d",
 			c.GetCopyset(), len(c.GetPeers()), len(c.GetUsage()), peersMax, usageMax)
 	}
 	out := topology.CopysetReport{
 		Copyset: layout.CopysetID(c.GetCopyset()),
-		Report: schedule.Report{
+		ReplicaReport: schedule.ReplicaReport{
 			Peer: layout.PeerID(c.GetPeer()), Leader: c.GetLeader(), LeaderPeer: layout.PeerID(c.GetLeaderPeer()), Term: c.GetTerm(),
 			Applied: c.GetApplied(), Commit: c.GetCommit(), ConfVersion: c.GetConfVersion(), ConfKept: c.GetConfKept(), Error: c.GetError(),
-			ImagePeer: layout.PeerID(c.GetSnapshotPeer()), ImageDone: c.GetSnapshotDone(), ImageTotal: c.GetSnapshotTotal(),
+			SnapshotPeer: layout.PeerID(c.GetSnapshotPeer()), SnapshotDone: c.GetSnapshotDone(), SnapshotTotal: c.GetSnapshotTotal(),
 		},
 	}
 	if d := c.GetDigest(); len(d.GetSum()) == len(out.Digest.Sum) {
@@ -46,11 +46,11 @@ func Report(c *metav1.CopysetReport) (topology.CopysetReport, error) {
 	}
 	if c.GetLeader() && !c.GetUsageKept() {
 		out.Usage = make(map[layout.VolumeID]uint64, len(c.GetUsage()))
-		out.Kept = map[layout.VolumeID]schedule.Kept{}
+		out.Kept = map[layout.VolumeID]schedule.VersionUsage{}
 		for _, u := range c.GetUsage() {
 			id := layout.VolumeID(u.GetVolume())
 			if out.Usage[id] = u.GetAllocated(); u.GetKept() > 0 || u.GetVersions() > 0 || u.GetBased() {
-				out.Kept[id] = schedule.Kept{Bytes: u.GetKept(), Versions: int(u.GetVersions()), Based: u.GetBased()}
+				out.Kept[id] = schedule.VersionUsage{Bytes: u.GetKept(), Versions: int(u.GetVersions()), Based: u.GetBased()}
 			}
 		}
 	}
@@ -58,13 +58,13 @@ func Report(c *metav1.CopysetReport) (topology.CopysetReport, error) {
 }
 
 // Links reads a daemon's report about its links from a message, which may be nil.
-func Links(m *metav1.Links, run uint64) links.Report {
-	out := links.Report{Run: run, Metaservers: Metaservers(m.GetMetaservers())}
+func Links(m *metav1.Links, run uint64) links.LinkReport {
+	out := links.LinkReport{Run: run, Metaservers: Metaservers(m.GetMetaservers())}
 	for _, id := range first(m.GetReached(), linksMax) {
 		out.Reached = append(out.Reached, layout.ChunkserverID(id))
 	}
 	for _, b := range first(m.GetBroken(), linksMax) {
-		out.Broken = append(out.Broken, links.Broken{
+		out.Broken = append(out.Broken, links.BrokenLink{
 			To: layout.ChunkserverID(b.GetChunkserver()), Cause: short(b.GetCause()),
 			For: time.Duration(min(b.GetForMs(), uint64(time.Hour.Milliseconds()))) * time.Millisecond,
 		})

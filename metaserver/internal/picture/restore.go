@@ -28,8 +28,8 @@ func addRestore(out *metav1.Volume, v *namespace.VolumeRecord) {
 func (p *problems) restoreProblems() {
 	var stuck []string
 	var cause string
-	for _, v := range p.Names.Volumes {
-		switch why := p.Names.ReconcileErrors[v.ID]; {
+	for _, v := range p.Catalog.Volumes {
+		switch why := p.Catalog.ReconcileErrors[v.ID]; {
 		case v.Deleting:
 		case v.Restore.Pending != "":
 			if why != "" && (cause == "" || why == cause) {
@@ -47,23 +47,23 @@ func (p *problems) restoreProblems() {
 }
 
 // restoreNotes adds what a recent metadata restore has changed, and what it keeps from being deleted.
-func (p *Picture) restoreNotes(out *metav1.ClusterStatusReply) {
+func (p *View) restoreNotes(out *metav1.ClusterStatusReply) {
 	var reconciling, recovered, trashed []string
 	var until time.Time
-	for _, v := range p.Names.Volumes {
+	for _, v := range p.Catalog.Volumes {
 		if v.Deleting {
 			continue
 		}
 		if v.Restore.Pending != "" {
 			reconciling = append(reconciling, v.Name)
 		}
-		if s := p.Names.Snapshots[v.ID]; v.Restore.Recent(time.Now()) && s.Ready+s.Incomplete > 0 {
+		if s := p.Catalog.Snapshots[v.ID]; v.Restore.Recent(time.Now()) && s.Ready+s.Incomplete > 0 {
 			if until = v.Restore.Until(); s.Recovered > 0 {
 				recovered = append(recovered, v.Name)
 			}
 		}
 	}
-	for _, v := range p.Names.Trash {
+	for _, v := range p.Catalog.Trash {
 		if v.Trash.Restored {
 			trashed = append(trashed, v.Name)
 		}

@@ -18,7 +18,7 @@ var snapshotStates = map[snapshots.State]metav1.SnapshotState{
 }
 
 // Snapshot returns the message of a snapshot. counted may be nil.
-func Snapshot(v *snapshots.Volume, r *snapshots.Record, counted *versions.Counted) *metav1.Snapshot {
+func Snapshot(v *snapshots.Volume, r *snapshots.Record, counted *versions.SpaceCount) *metav1.Snapshot {
 	out := &metav1.Snapshot{
 		Volume: v.Name, VolumeId: uint64(r.Volume), Serial: v.Serial, Name: r.Name, Cut: r.Cut, State: snapshotStates[r.State],
 		Size: uint64(r.Size), CreatedUnixMs: r.CreatedUnixMs, Scheduled: r.Scheduled,
@@ -32,7 +32,7 @@ func Snapshot(v *snapshots.Volume, r *snapshots.Record, counted *versions.Counte
 }
 
 // Schedules returns the message of schedules.
-func Schedules(all []snapshots.Planned) *metav1.ListSchedulesReply {
+func Schedules(all []snapshots.ScheduleInfo) *metav1.ListSchedulesReply {
 	out := &metav1.ListSchedulesReply{Extended: true}
 	for _, c := range all {
 		m := &metav1.Schedule{
@@ -51,10 +51,10 @@ func Schedules(all []snapshots.Planned) *metav1.ListSchedulesReply {
 const reportsLate = 15 * time.Second
 
 // snapshots adds versions without a record to a cluster's status.
-func (p *Picture) snapshots(out *metav1.ClusterStatusReply) {
+func (p *View) snapshots(out *metav1.ClusterStatusReply) {
 	var unrecorded []string
-	for _, v := range p.Names.Volumes {
-		if s := p.Names.Snapshots[v.ID]; !v.Deleting && p.Cluster.Kept[v.ID].Versions > s.Records+s.Retained && time.Since(s.Changed) > reportsLate {
+	for _, v := range p.Catalog.Volumes {
+		if s := p.Catalog.Snapshots[v.ID]; !v.Deleting && p.Cluster.Kept[v.ID].Versions > s.Records+s.Retained && time.Since(s.Changed) > reportsLate {
 			unrecorded = append(unrecorded, v.Name)
 		}
 	}

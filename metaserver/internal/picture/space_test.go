@@ -17,7 +17,7 @@ func TestSpaces(t *testing.T) {
 		return c
 	}
 	copyset := func(id layout.CopysetID, on ...layout.ChunkserverID) topology.Copyset {
-		c := topology.Copyset{State: &schedule.State{Record: &schedule.Record{}}}
+		c := topology.Copyset{CopysetState: &schedule.CopysetState{Record: &schedule.Copyset{}}}
 		c.Record.ID = id
 		for _, s := range on {
 			c.Record.Peers = append(c.Record.Peers, schedule.Peer{Chunkserver: s})

@@ -12,8 +12,8 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/level"
 )
 
-// Hindered is a metaserver that was elected and could not serve the records.
-type Hindered struct {
+// Blocked is a metaserver that was elected and could not serve the records.
+type Blocked struct {
 	Name string `json:"name"`
 	Why  string `json:"why"`
 }
@@ -24,25 +24,25 @@ type Metaserver struct {
 	// Level is the level of the cluster.
 	Level      level.Level
 	Candidates []election.Candidate
-	Hindered   []Hindered
+	Blocked    []Blocked
 	// Restored: the records were restored from older ones at some time.
 	Restored bool
 	// Etcd are the members of etcd; EtcdFull: it refuses every change.
-	Etcd     []upkeep.Member
+	Etcd     []upkeep.MemberStatus
 	EtcdFull bool
-	// Unreached are the chunkservers that are up and can not be reached, each with the reason.
-	Unreached map[layout.ChunkserverID]string
+	// Unreachable are the chunkservers that are up and can not be reached, each with the reason.
+	Unreachable map[layout.ChunkserverID]string
 	// Address is that of this metaserver. Lacks tells whether no entry of a list leads to an address.
 	Address string
 	Lacks   func(list []string, address string) bool
 	// Scrubs are the chunkservers' reports about their scrubs.
 	Scrubs map[layout.ChunkserverID]*metav1.Scrubbing
-	// Trouble is the reason why etcd takes no changes, empty if none is known.
-	Trouble string
+	// EtcdProblem is the reason why etcd takes no changes, empty if none is known.
+	EtcdProblem string
 }
 
 // Status answers ClusterStatus.
-func (p *Picture) Status(cluster topology.ClusterID, n *namespace.Namespace, m Metaserver) *metav1.ClusterStatusReply {
+func (p *View) Status(cluster topology.ClusterID, cat *namespace.Catalog, m Metaserver) *metav1.ClusterStatusReply {
 	out := &metav1.ClusterStatusReply{
 		ClusterId: cluster.String(), Version: m.Version, Level: uint32(m.Level), Copysets: uint32(len(p.Cluster.Copysets)),
 	}
@@ -60,7 +60,7 @@ func (p *Picture) Status(cluster topology.ClusterID, n *namespace.Namespace, m M
 	for _, g := range p.Cluster.Gateways {
 		out.Gateways = append(out.Gateways, Gateway(g))
 	}
-	for _, v := range p.Names.Volumes {
+	for _, v := range p.Catalog.Volumes {
 		if !v.Deleting {
 			out.Volumes++
 			out.Provisioned += uint64(v.Size)
@@ -74,7 +74,7 @@ func (p *Picture) Status(cluster topology.ClusterID, n *namespace.Namespace, m M
 			out.CopysetsDegraded++
 		}
 	}
-	addAlarms(out, p.problems(n, &m))
+	addAlarms(out, p.problems(cat, &m))
 	for _, e := range m.Etcd {
 		out.Etcd = append(out.Etcd, &metav1.EtcdMember{
 			Endpoint: e.Endpoint, Size: uint64(e.Size), InUse: uint64(e.InUse), Quota: uint64(e.Quota), Answers: !e.Silent,
@@ -88,7 +88,7 @@ func (p *Picture) Status(cluster topology.ClusterID, n *namespace.Namespace, m M
 				"(ashlar chunkserver remove %d).", c.ID, c.Address, c.ID))
 		}
 	}
-	p.trash(out, n)
+	p.trash(out, cat)
 	p.restoreNotes(out)
 	if m.Restored {
 		p.unrecorded(out)

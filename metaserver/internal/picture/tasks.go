@@ -8,7 +8,7 @@ import (
 )
 
 // Tasks answers ListTasks.
-func Tasks(p *Picture, scrubs map[layout.ChunkserverID]*metav1.Scrubbing) *metav1.ListTasksReply {
+func Tasks(p *View, scrubs map[layout.ChunkserverID]*metav1.Scrubbing) *metav1.ListTasksReply {
 	var out []*metav1.Task
 	for _, c := range p.Cluster.Chunkservers {
 		subject := fmt.Sprintf("chunkserver %d", c.ID)
@@ -34,7 +34,7 @@ func Tasks(p *Picture, scrubs map[layout.ChunkserverID]*metav1.Scrubbing) *metav
 			})
 		}
 	}
-	for _, v := range p.Names.Volumes {
+	for _, v := range p.Catalog.Volumes {
 		var m metav1.Volume
 		p.addClone(&m, v)
 		if w := m.GetWork(); w != nil {
@@ -42,7 +42,7 @@ func Tasks(p *Picture, scrubs map[layout.ChunkserverID]*metav1.Scrubbing) *metav
 				Kind: w.GetKind(), Subject: "volume " + v.Name, Done: w.GetDone(), Total: w.GetTotal(), StartedUnixMs: w.GetStartedUnixMs(), Error: w.GetError(),
 			})
 		}
-		if z := p.Names.Sanitizing[v.ID]; z != nil {
+		if z := p.Catalog.Sanitizing[v.ID]; z != nil {
 			t := &metav1.Task{Kind: "sanitize", Subject: "volume " + v.Name, Done: uint64(z.Done), Total: uint64(z.Total())}
 			if z.Failed {
 				t.Error = "it has failed, and waits for a host"

@@ -13,29 +13,29 @@ import (
 )
 
 // Until returns when a volume in the trash is purged, in milliseconds since 1970.
-func Until(n *namespace.Namespace, v *namespace.VolumeRecord) int64 {
-	return time.Now().Add(n.Trash.Left(v)).UnixMilli()
+func Until(cat *namespace.Catalog, v *namespace.VolumeRecord) int64 {
+	return time.Now().Add(cat.Trash.Left(v)).UnixMilli()
 }
 
 // Deleted returns the messages of the volumes in the trash.
-func (p *Picture) Deleted(n *namespace.Namespace) []*metav1.Volume {
+func (p *View) Deleted(cat *namespace.Catalog) []*metav1.Volume {
 	var out []*metav1.Volume
-	for _, v := range p.Names.Trash {
+	for _, v := range p.Catalog.Trash {
 		m := p.Volume(v, nil)
-		m.DeletedUnixMs, m.UntilUnixMs = v.Trash.DeletedUnixMs, Until(n, v)
+		m.DeletedUnixMs, m.UntilUnixMs = v.Trash.DeletedUnixMs, Until(cat, v)
 		out = append(out, m)
 	}
 	return out
 }
 
 // trash adds the space of deleted volumes to a cluster's status, and the time until it is free.
-func (p *Picture) trash(out *metav1.ClusterStatusReply, n *namespace.Namespace) {
+func (p *View) trash(out *metav1.ClusterStatusReply, cat *namespace.Catalog) {
 	var left time.Duration
-	for _, v := range p.Names.Trash {
+	for _, v := range p.Catalog.Trash {
 		out.DeletedBytes += p.Cluster.Usage[v.ID] + p.Cluster.Kept[v.ID].Bytes
-		left = max(left, n.Trash.Left(v))
+		left = max(left, cat.Trash.Left(v))
 	}
-	out.DeletedVolumes = uint32(len(p.Names.Trash))
+	out.DeletedVolumes = uint32(len(p.Catalog.Trash))
 	if out.DeletedBytes > 0 {
 		out.Notes = append(out.Notes, fmt.Sprintf("Deleted volumes hold %s in each copy. The space comes back within %s, or when a disk needs it "+
 			"(ashlar volume list --deleted).", about(out.DeletedBytes), hours(left)))
@@ -43,16 +43,16 @@ func (p *Picture) trash(out *metav1.ClusterStatusReply, n *namespace.Namespace) 
 }
 
 // unrecorded adds volumes that have data and no record, because the records were restored from older ones.
-func (p *Picture) unrecorded(out *metav1.ClusterStatusReply) {
+func (p *View) unrecorded(out *metav1.ClusterStatusReply) {
 	known := map[layout.VolumeID]bool{}
-	for _, v := range p.Names.Trash {
+	for _, v := range p.Catalog.Trash {
 		known[v.ID] = true
 	}
 	var ids []string
 	var bytes uint64
 	for _, id := range slices.Sorted(maps.Keys(p.Cluster.Usage)) {
 		k := p.Cluster.Kept[id]
-		if p.volumes[id] == nil && !known[id] && (p.Cluster.Usage[id] > 0 || k.Based || k.Versions > p.Names.Snapshots[id].Bases) {
+		if p.volumes[id] == nil && !known[id] && (p.Cluster.Usage[id] > 0 || k.Based || k.Versions > p.Catalog.Snapshots[id].Bases) {
 			bytes += p.Cluster.Usage[id] + k.Bytes
 			ids = append(ids, id.String())
 		}

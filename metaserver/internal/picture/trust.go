@@ -27,7 +27,7 @@ func Access(a metav1.Access) (credentials.Access, error) {
 		return credentials.AccessClosed, nil
 	case metav1.Access_ACCESS_OPEN:
 	}
-	return 0, refuse.As(refuse.Invalid, "a cluster with a certificate authority is mixed or closed")
+	return 0, refuse.New(refuse.Invalid, "a cluster with a certificate authority is mixed or closed")
 }
 
 // Trust returns the message with the state that each daemon of a cluster has to know.
@@ -83,9 +83,9 @@ func Joined(cluster [16]byte, s *credentials.State, m *credentials.Signed) *meta
 func AddTrust(out *metav1.ClusterStatusReply, c *credentials.Credentials, clearEtcd []string) {
 	access := c.State().Access
 	out.Access = access.String()
-	alarms := c.Roll.Problems()
+	alarms := c.Followers.Problems()
 	for _, m := range out.GetMetaservers() {
-		if !m.GetActive() && c.Roll.Uncertified(m.GetAddress(), time.UnixMilli(m.GetSinceUnixMs())) {
+		if !m.GetActive() && c.Followers.Uncertified(m.GetAddress(), time.UnixMilli(m.GetSinceUnixMs())) {
 			alarms = append(alarms, alarm.StandbyUncertified.Raise(alarm.With{"name": m.GetName(), "address": m.GetAddress()}))
 		}
 	}

@@ -17,7 +17,7 @@ type late struct{ why, remedy string }
 
 // lateDaemons returns the daemons that do not know the newest level, metaservers first. A chunkserver that is down
 // counts while it has replicas: it would come back with them.
-func (p *Picture) lateDaemons(m Metaserver) []late {
+func (p *View) lateDaemons(m Metaserver) []late {
 	var out []late
 	older := func(name, address, version string, knows level.Level) {
 		out = append(out, late{
@@ -52,7 +52,7 @@ func (p *Picture) lateDaemons(m Metaserver) []late {
 }
 
 // Upgrade returns the progress of the daemons towards the release of this metaserver.
-func (p *Picture) Upgrade(m Metaserver) *metav1.UpgradeStatusReply {
+func (p *View) Upgrade(m Metaserver) *metav1.UpgradeStatusReply {
 	out := &metav1.UpgradeStatusReply{Level: uint32(m.Level), Newest: uint32(level.Newest), Daemons: p.daemons(m)}
 	if m.Level >= level.Newest {
 		out.Next = "Nothing is left to do."
@@ -79,7 +79,7 @@ func (p *Picture) Upgrade(m Metaserver) *metav1.UpgradeStatusReply {
 	return out
 }
 
-func (p *Picture) daemons(m Metaserver) []*metav1.UpgradeDaemon {
+func (p *View) daemons(m Metaserver) []*metav1.UpgradeDaemon {
 	var out []*metav1.UpgradeDaemon
 	for _, c := range m.Candidates {
 		out = append(out, &metav1.UpgradeDaemon{
@@ -100,7 +100,7 @@ func (p *Picture) daemons(m Metaserver) []*metav1.UpgradeDaemon {
 }
 
 // upgradeNotes returns a note during an upgrade. Daemons of two releases work side by side, so this is no problem.
-func (p *Picture) upgradeNotes(m Metaserver) []string {
+func (p *View) upgradeNotes(m Metaserver) []string {
 	versions := map[string]bool{}
 	for _, d := range p.daemons(m) {
 		if d.GetUp() && d.GetVersion() != "" {

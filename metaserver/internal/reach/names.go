@@ -13,12 +13,12 @@ import (
 const (
 	// lookupMax bounds the lookups of one question, and lookupLife is the time for which a result is kept.
 	lookupMax, lookupLife = 500 * time.Millisecond, time.Minute
-	// namesMax bounds the results that are kept.
-	namesMax = 1024
+	// resolvedMax bounds the results that are kept.
+	resolvedMax = 1024
 )
 
-// Names compares addresses that may have the names of hosts. The zero value asks the resolver of the machine.
-type Names struct {
+// Resolver compares addresses that may have the names of hosts. The zero value asks the resolver of the machine.
+type Resolver struct {
 	// Lookup replaces that resolver.
 	Lookup func(ctx context.Context, network, host string) ([]netip.Addr, error)
 
@@ -29,7 +29,7 @@ type Names struct {
 
 // Lacks tells whether no entry of a daemon's list leads to the metaserver at an address. A doubt counts for the list: a
 // name that this machine can not resolve, or a loopback address with the metaserver's port.
-func (n *Names) Lacks(list []string, address string) bool {
+func (n *Resolver) Lacks(list []string, address string) bool {
 	ctx, cancel := context.WithTimeout(context.Background(), lookupMax)
 	defer cancel()
 	host, port, _ := net.SplitHostPort(address)
@@ -46,12 +46,12 @@ func (n *Names) Lacks(list []string, address string) bool {
 }
 
 // resolve returns the addresses of a host, none if they are not known.
-func (n *Names) resolve(ctx context.Context, host string) []netip.Addr {
+func (n *Resolver) resolve(ctx context.Context, host string) []netip.Addr {
 	if a, err := netip.ParseAddr(host); err == nil {
 		return []netip.Addr{a.Unmap()}
 	}
 	n.mu.Lock()
-	if len(n.known) >= namesMax || time.Since(n.since) > lookupLife {
+	if len(n.known) >= resolvedMax || time.Since(n.since) > lookupLife {
 		n.known, n.since = map[string][]netip.Addr{}, time.Now()
 	}
 	all, ok := n.known[host]

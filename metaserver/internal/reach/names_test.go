@@ -9,7 +9,7 @@ import (
 )
 
 func TestLacks(t *testing.T) {
-	n := Names{Lookup: func(_ context.Context, _, host string) ([]netip.Addr, error) {
+	n := Resolver{Lookup: func(_ context.Context, _, host string) ([]netip.Addr, error) {
 		if a, ok := map[string]string{"one": "::ffff:192.0.2.1", "two": "192.0.2.2"}[host]; ok {
 			return []netip.Addr{netip.MustParseAddr(a)}, nil
 		}

@@ -14,28 +14,28 @@ import (
 )
 
 const (
-	// askEvery is the time between two rounds of questions, and bounds each question.
-	askEvery = time.Second
-	// askedMax bounds the questions of one round.
-	askedMax = 256
+	// presenceEvery is the time between two rounds of questions, and bounds each question.
+	presenceEvery = time.Second
+	// presenceMax bounds the questions of one round.
+	presenceMax = 256
 	// After eager questions without an answer, a chunkserver is asked in every seldom-th round only.
 	eager, seldom = 10, 4
 )
 
-// Presence asks chunkservers without heartbeats whether they run. Such a chunkserver may not know this metaserver.
-type Presence struct {
+// PresenceProber asks chunkservers without heartbeats whether they run. Such a chunkserver may not know this metaserver.
+type PresenceProber struct {
 	// Identity shows this machine to the chunkservers; it may be nil.
 	Identity *trust.Identity
 	Cluster  [16]byte
-	// Unheard returns the addresses of the chunkservers whose heartbeat is late.
-	Unheard func() map[layout.ChunkserverID]string
-	// Answered gets the list of metaservers in the configuration of a chunkserver that runs.
-	Answered func(layout.ChunkserverID, []string)
+	// Overdue returns the addresses of the chunkservers whose heartbeat is late.
+	Overdue func() map[layout.ChunkserverID]string
+	// Responded gets the list of metaservers in the configuration of a chunkserver that runs.
+	Responded func(layout.ChunkserverID, []string)
 }
 
 // Run asks in rounds until ctx ends.
-func (p *Presence) Run(ctx context.Context) error {
-	tick := time.NewTicker(askEvery)
+func (p *PresenceProber) Run(ctx context.Context) error {
+	tick := time.NewTicker(presenceEvery)
 	defer tick.Stop()
 	var unanswered map[layout.ChunkserverID]int
 	for {
@@ -49,23 +49,23 @@ func (p *Presence) Run(ctx context.Context) error {
 }
 
 // round returns for how many rounds each chunkserver has not answered.
-func (p *Presence) round(ctx context.Context, before map[layout.ChunkserverID]int) map[layout.ChunkserverID]int {
-	ctx, cancel := context.WithTimeout(ctx, askEvery)
+func (p *PresenceProber) round(ctx context.Context, before map[layout.ChunkserverID]int) map[layout.ChunkserverID]int {
+	ctx, cancel := context.WithTimeout(ctx, presenceEvery)
 	defer cancel()
-	unheard, rounds := p.Unheard(), map[layout.ChunkserverID]int{}
+	unheard, rounds := p.Overdue(), map[layout.ChunkserverID]int{}
 	for id := range unheard {
 		rounds[id] = before[id] + 1
 	}
 	var mu sync.Mutex // of rounds
 	var g errgroup.Group
-	g.SetLimit(askedMax)
+	g.SetLimit(presenceMax)
 	for id, address := range unheard {
 		if n := before[id]; n > eager && n%seldom != 0 {
 			continue
 		}
 		g.Go(func() error {
 			if list, err := p.ask(ctx, id, address); err == nil {
-				p.Answered(id, list)
+				p.Responded(id, list)
 				mu.Lock()
 				defer mu.Unlock()
 				delete(rounds, id)
@@ -77,7 +77,7 @@ func (p *Presence) round(ctx context.Context, before map[layout.ChunkserverID]in
 	return rounds
 }
 
-func (p *Presence) ask(ctx context.Context, id layout.ChunkserverID, address string) ([]string, error) {
+func (p *PresenceProber) ask(ctx context.Context, id layout.ChunkserverID, address string) ([]string, error) {
 	conn, err := grpc.NewClient("passthrough:///"+address, p.Identity.DialOptions(trust.Chunkserver)...)
 	if err != nil {
 		return nil, err

@@ -20,32 +20,32 @@ import (
 )
 
 const (
-	// every is the pause between two rounds. A round connects to each chunkserver once.
-	every = 5 * time.Second
-	// patience bounds one attempt, atOnce the attempts at the same time.
-	patience = 2 * time.Second
-	atOnce   = 16
-	// enough is the number of failed attempts in a row before a report: a chunkserver may just be starting again.
-	enough = 2
+	// probeEvery is the pause between two rounds. A round connects to each chunkserver once.
+	probeEvery = 5 * time.Second
+	// probeTimeout bounds one attempt, probeConcurrency the attempts at the same time.
+	probeTimeout     = 2 * time.Second
+	probeConcurrency = 16
+	// probeFailures is the number of failed attempts in a row before a report: a chunkserver may just be starting again.
+	probeFailures = 2
 )
 
-// Watch records the chunkservers that were not reached. The zero value is empty.
-type Watch struct {
+// Reachability records the chunkservers that were not reached. The zero value is empty.
+type Reachability struct {
 	// Identity shows this machine to the chunkservers; it may be nil.
 	Identity *trust.Identity
 
 	mu     sync.Mutex
-	failed map[layout.ChunkserverID]failure
+	failed map[layout.ChunkserverID]probeFailure
 }
 
-type failure struct {
+type probeFailure struct {
 	address, cause string
 	times          int
 }
 
 // Run connects to the chunkservers that up returns, in rounds, until ctx ends.
-func (w *Watch) Run(ctx context.Context, cluster [16]byte, up func() map[layout.ChunkserverID]string) error {
-	pause := time.NewTicker(every)
+func (w *Reachability) Run(ctx context.Context, cluster [16]byte, up func() map[layout.ChunkserverID]string) error {
+	pause := time.NewTicker(probeEvery)
 	defer pause.Stop()
 	for {
 		w.round(ctx, cluster, up())
@@ -57,17 +57,17 @@ func (w *Watch) Run(ctx context.Context, cluster [16]byte, up func() map[layout.
 	}
 }
 
-func (w *Watch) round(ctx context.Context, cluster [16]byte, up map[layout.ChunkserverID]string) {
-	now := make(map[layout.ChunkserverID]failure)
+func (w *Reachability) round(ctx context.Context, cluster [16]byte, up map[layout.ChunkserverID]string) {
+	now := make(map[layout.ChunkserverID]probeFailure)
 	var mu sync.Mutex // of now
 	var g errgroup.Group
-	g.SetLimit(atOnce)
+	g.SetLimit(probeConcurrency)
 	for id, address := range up {
 		g.Go(func() error {
 			if cause := w.ask(ctx, cluster, id, address); cause != "" {
 				mu.Lock()
 				defer mu.Unlock()
-				now[id] = failure{address: address, cause: cause}
+				now[id] = probeFailure{address: address, cause: cause}
 			}
 			return nil
 		})
@@ -89,8 +89,8 @@ func (w *Watch) round(ctx context.Context, cluster [16]byte, up map[layout.Chunk
 }
 
 // ask returns the reason why a chunkserver is not reached, empty if it is.
-func (w *Watch) ask(ctx context.Context, cluster [16]byte, id layout.ChunkserverID, address string) string {
-	ctx, cancel := context.WithTimeout(ctx, patience)
+func (w *Reachability) ask(ctx context.Context, cluster [16]byte, id layout.ChunkserverID, address string) string {
+	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
 	c, err := stream.Dial(ctx, w.Identity, address, stream.Hello{Purpose: stream.Chunk, Cluster: cluster, To: id}, 0)
 	if err == nil {
@@ -104,13 +104,13 @@ func (w *Watch) ask(ctx context.Context, cluster [16]byte, id layout.Chunkserver
 	return stream.Cause(err)
 }
 
-// Unreached returns the chunkservers that are not reached, each with the reason.
-func (w *Watch) Unreached() map[layout.ChunkserverID]string {
+// Unreachable returns the chunkservers that are not reached, each with the reason.
+func (w *Reachability) Unreachable() map[layout.ChunkserverID]string {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	out := map[layout.ChunkserverID]string{}
 	for id, f := range w.failed {
-		if f.times >= enough {
+		if f.times >= probeFailures {
 			out[id] = f.cause
 		}
 	}

@@ -45,19 +45,19 @@ func TestUnreached(t *testing.T) {
 	up := map[layout.ChunkserverID]string{
 		1: serve(t, 1, true), 2: serve(t, 2, false), 3: closed.Addr().String(), 4: serve(t, 5, true),
 	}
-	var w Watch
+	var w Reachability
 	w.round(t.Context(), cluster, up)
-	if got := w.Unreached(); len(got) != 0 {
+	if got := w.Unreachable(); len(got) != 0 {
 		t.Errorf("told after one round: %v", got)
 	}
 	w.round(t.Context(), cluster, up)
 	want := map[layout.ChunkserverID]string{3: "connection refused", 4: "another chunkserver answers there"}
-	if got := w.Unreached(); !maps.Equal(got, want) {
+	if got := w.Unreachable(); !maps.Equal(got, want) {
 		t.Errorf("%v, want %v", got, want)
 	}
 	up[3], up[4] = serve(t, 3, true), serve(t, 4, true)
 	w.round(t.Context(), cluster, up)
-	if got := w.Unreached(); len(got) != 0 {
+	if got := w.Unreachable(); len(got) != 0 {
 		t.Errorf("reached, and told: %v", got)
 	}
 }

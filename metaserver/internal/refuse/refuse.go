@@ -18,12 +18,12 @@ const (
 	NotFound
 	// Exists: the thing to be made exists already.
 	Exists
-	// State: the present state does not allow it; the text names the first step to take.
-	State
+	// Precondition: the present state does not allow it; the text names the first step to take.
+	Precondition
 	// Exhausted: a limit is reached.
 	Exhausted
-	// Foreign: the caller belongs to another cluster, or has a wrong identity.
-	Foreign
+	// Denied: the caller belongs to another cluster, or has a wrong identity.
+	Denied
 )
 
 // Error is a refusal. Nothing was changed.
@@ -35,8 +35,8 @@ type Error struct {
 
 func (e *Error) Error() string { return e.Text }
 
-// As returns a refusal with a formatted sentence.
-func As(k Kind, format string, args ...any) error {
+// New returns a refusal with a formatted sentence.
+func New(k Kind, format string, args ...any) error {
 	return &Error{Kind: k, Text: fmt.Sprintf(format, args...)}
 }
 
@@ -46,8 +46,8 @@ func Is(err error, k Kind) bool {
 	return errors.As(err, &e) && e.Kind == k
 }
 
-// Bytes formats a size in the largest binary unit of which it is a whole number.
-func Bytes(n uint64) string {
+// FormatBytes formats a size in the largest binary unit of which it is a whole number.
+func FormatBytes(n uint64) string {
 	for _, u := range []struct {
 		name string
 		size uint64

@@ -19,10 +19,10 @@ import (
 )
 
 const (
-	// callMax bounds a call to a chunkserver. Callers give an attempt up after 4 s.
-	callMax = 3500 * time.Millisecond
-	// answerMax bounds its answer: the digests of all chunks of a replica.
-	answerMax = 64 << 20
+	// relayTimeout bounds a call to a chunkserver. Callers give an attempt up after 4 s.
+	relayTimeout = 3500 * time.Millisecond
+	// relayReplyMax bounds its answer: the digests of all chunks of a replica.
+	relayReplyMax = 64 << 20
 )
 
 // Server serves the service Scrub at a metaserver.
@@ -37,13 +37,13 @@ type Server struct {
 // Scrub implements chunkv1.ScrubServer.
 func (r *Server) Scrub(ctx context.Context, q *chunkv1.ScrubRequest) (*chunkv1.ScrubReply, error) {
 	out := &chunkv1.ScrubReply{}
-	return out, r.pass(ctx, chunkv1.Scrub_Scrub_FullMethodName, q, out)
+	return out, r.relay(ctx, chunkv1.Scrub_Scrub_FullMethodName, q, out)
 }
 
 // Digest implements chunkv1.ScrubServer.
 func (r *Server) Digest(ctx context.Context, q *chunkv1.DigestRequest) (*chunkv1.DigestReply, error) {
 	out := &chunkv1.DigestReply{}
-	return out, r.pass(ctx, chunkv1.Scrub_Digest_FullMethodName, q, out)
+	return out, r.relay(ctx, chunkv1.Scrub_Digest_FullMethodName, q, out)
 }
 
 // relayed is a request for a chunkserver.
@@ -52,11 +52,11 @@ type relayed interface {
 	GetStart() bool
 }
 
-func (r *Server) pass(ctx context.Context, method string, q relayed, out any) error {
+func (r *Server) relay(ctx context.Context, method string, q relayed, out any) error {
 	chunkservers, audit := r.Term(ctx)
 	address := chunkservers.Addresses()[layout.ChunkserverID(q.GetChunkserver())]
 	if address == "" {
-		return refuse.As(refuse.NotFound, "there is no chunkserver %d: see ashlar chunkserver list", q.GetChunkserver())
+		return refuse.New(refuse.NotFound, "there is no chunkserver %d: see ashlar chunkserver list", q.GetChunkserver())
 	}
 	if q.GetStart() { // first, because the work may start although the call fails or is canceled
 		if err := audit.Note(ctx); err != nil {
@@ -68,9 +68,9 @@ func (r *Server) pass(ctx context.Context, method string, q relayed, out any) er
 		return err
 	}
 	defer conn.Close() //nolint:errcheck // nothing is lost
-	call, cancel := context.WithTimeout(ctx, callMax)
+	call, cancel := context.WithTimeout(ctx, relayTimeout)
 	defer cancel()
-	err = conn.Invoke(call, method, q, out, grpc.MaxCallRecvMsgSize(answerMax))
+	err = conn.Invoke(call, method, q, out, grpc.MaxCallRecvMsgSize(relayReplyMax))
 	if code := status.Code(err); code == codes.Unavailable || code == codes.DeadlineExceeded { // the caller would take it for this metaserver's
 		return status.Error(codes.Aborted, metaclient.Unanswered(err))
 	}

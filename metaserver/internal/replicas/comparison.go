@@ -6,10 +6,10 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
-// Comparison compares the members of one copyset while their digests come. The zero value has no digest.
-type Comparison struct {
+// DigestComparison compares the members of one copyset while their digests come. The zero value has no digest.
+type DigestComparison struct {
 	// Verdict is the last result.
-	Verdict Verdict
+	Verdict DigestVerdict
 	// digests are the latest digests of the members.
 	digests map[layout.PeerID]Digest
 	// disproved are the members that differ from a majority, with the digest that showed it. They stay disproved.
@@ -17,7 +17,7 @@ type Comparison struct {
 }
 
 // Add takes a digest, and returns whether it is new.
-func (c *Comparison) Add(d Digest) bool {
+func (c *DigestComparison) Add(d Digest) bool {
 	if d.Index == 0 || d == c.digests[d.Peer] {
 		return false
 	}
@@ -29,22 +29,22 @@ func (c *Comparison) Add(d Digest) bool {
 }
 
 // Disproved returns the digest that disproved a member; its Index is 0 if none did.
-func (c *Comparison) Disproved(id layout.PeerID) Digest { return c.disproved[id] }
+func (c *DigestComparison) Disproved(id layout.PeerID) Digest { return c.disproved[id] }
 
-// News is the result of Compare.
-type News uint8
+// DigestChange is the result of Compare.
+type DigestChange uint8
 
 const (
-	// Nothing means that there is no difference, or that a known one lasts.
-	Nothing News = iota
-	// Changed means that replicas differ in another way than before.
-	Changed
-	// Began means that replicas differ, and did not before.
-	Began
+	// DigestsUnchanged means that there is no difference, or that a known one lasts.
+	DigestsUnchanged DigestChange = iota
+	// DigestsChanged means that replicas differ in another way than before.
+	DigestsChanged
+	// DigestsDiverged means that replicas differ, and did not before.
+	DigestsDiverged
 )
 
 // Compare compares the digests of the members. It forgets those of other peers.
-func (c *Comparison) Compare(members, voters []layout.PeerID) News {
+func (c *DigestComparison) Compare(members, voters []layout.PeerID) DigestChange {
 	gone := func(id layout.PeerID) bool { return !slices.Contains(members, id) }
 	var digests []Digest
 	for _, id := range members {
@@ -58,16 +58,16 @@ func (c *Comparison) Compare(members, voters []layout.PeerID) News {
 			delete(c.disproved, id)
 		}
 	}
-	old, v := c.Verdict, Judge(voters, digests)
+	old, v := c.Verdict, CompareDigests(voters, digests)
 	if !v.Differ && len(c.disproved) > 0 {
-		return Nothing // the others are equal, which is no news
+		return DigestsUnchanged // the others are equal, which is no news
 	}
 	if !v.Differ && old.Differ && v.Index <= old.Index && !slices.ContainsFunc(old.Compared, gone) {
-		return Nothing // a member has a later digest already; the comparison waits for the same digest of the others
+		return DigestsUnchanged // a member has a later digest already; the comparison waits for the same digest of the others
 	}
 	c.Verdict = v
 	if !v.Differ || old.Differ && slices.Equal(old.Odd, v.Odd) {
-		return Nothing
+		return DigestsUnchanged
 	}
 	for _, id := range v.Odd {
 		if c.disproved == nil {
@@ -76,7 +76,7 @@ func (c *Comparison) Compare(members, voters []layout.PeerID) News {
 		c.disproved[id] = c.digests[id]
 	}
 	if old.Differ {
-		return Changed
+		return DigestsChanged
 	}
-	return Began
+	return DigestsDiverged
 }

@@ -22,8 +22,8 @@ type Digest struct {
 	Sum    [16]byte
 }
 
-// Verdict is the result of a comparison.
-type Verdict struct {
+// DigestVerdict is the result of a comparison.
+type DigestVerdict struct {
 	// Index is the index at which replicas were compared; 0: none yet.
 	Index uint64
 	// Compared are the compared members, by id.
@@ -34,10 +34,10 @@ type Verdict struct {
 	Odd []layout.PeerID
 }
 
-// Judge compares the digests of a copyset's members.
-func Judge(voters []layout.PeerID, digests []Digest) Verdict {
-	var v Verdict
-	all := newest(digests)
+// CompareDigests compares the digests of a copyset's members.
+func CompareDigests(voters []layout.PeerID, digests []Digest) DigestVerdict {
+	var v DigestVerdict
+	all := newestDigests(digests)
 	if len(all) < 2 {
 		return v
 	}
@@ -68,8 +68,8 @@ func Judge(voters []layout.PeerID, digests []Digest) Verdict {
 	return v
 }
 
-// newest returns the digests of the highest index for which two or more exist in one format.
-func newest(digests []Digest) []Digest {
+// newestDigests returns the digests of the highest index for which two or more exist in one format.
+func newestDigests(digests []Digest) []Digest {
 	type place struct {
 		index  uint64
 		format uint32

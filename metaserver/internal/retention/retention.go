@@ -13,68 +13,68 @@ import (
 	"github.com/ashlar-storage/ashlar/metaserver/internal/refuse"
 )
 
-// KeptMax bounds the sum of all rules. It leaves room for snapshots that are taken by hand.
-const KeptMax = 200
+// RetainedMax bounds the sum of all rules. It leaves room for snapshots that are taken by hand.
+const RetainedMax = 200
 
-// units are the letters of the rules, in their order: snapshots, hours, days, weeks, months.
-var units = [...]string{"", "h", "d", "w", "mo"}
+// retentionUnits are the letters of the rules, in their order: snapshots, hours, days, weeks, months.
+var retentionUnits = [...]string{"", "h", "d", "w", "mo"}
 
-// Keep has, for each unit, the number of the latest periods whose newest snapshot stays.
-type Keep [len(units)]int
+// Retention has, for each unit, the number of the latest periods whose newest snapshot stays.
+type Retention [len(retentionUnits)]int
 
-// Parse reads rules such as "10,24h,7d,4w,12mo".
-func Parse(text string) (Keep, error) {
-	var k Keep
+// ParseRetention reads rules such as "10,24h,7d,4w,12mo".
+func ParseRetention(text string) (Retention, error) {
+	var k Retention
 	sum := 0
 	for rule := range strings.SplitSeq(text, ",") {
 		rule = strings.ToLower(strings.TrimSpace(rule))
 		unit := strings.TrimLeft(rule, "0123456789")
 		n, err := strconv.ParseUint(strings.TrimSuffix(rule, unit), 10, 31)
-		i := slices.Index(units[:], unit)
+		i := slices.Index(retentionUnits[:], unit)
 		switch {
 		case err != nil || n == 0 || i < 0:
-			return k, refuse.As(refuse.Invalid, "%q is no rule for the snapshots to keep: give a number of snapshots (10), hours (24h), days (7d), "+
+			return k, refuse.New(refuse.Invalid, "%q is no rule for the snapshots to keep: give a number of snapshots (10), hours (24h), days (7d), "+
 				"weeks (4w) or months (12mo), or several with commas", rule)
 		case k[i] != 0:
-			return k, refuse.As(refuse.Invalid, "%q has two rules of one unit: give one of them", text)
+			return k, refuse.New(refuse.Invalid, "%q has two rules of one unit: give one of them", text)
 		}
 		k[i], sum = int(n), sum+int(n)
 	}
-	if sum > KeptMax {
-		return k, refuse.As(refuse.Exhausted, "%q keeps up to %d snapshots, and the limit of a schedule is %d: keep days or weeks instead", text, sum, KeptMax)
+	if sum > RetainedMax {
+		return k, refuse.New(refuse.Exhausted, "%q keeps up to %d snapshots, and the limit of a schedule is %d: keep days or weeks instead", text, sum, RetainedMax)
 	}
 	return k, nil
 }
 
 // String returns the rules as Parse reads them.
-func (k Keep) String() string {
+func (k Retention) String() string {
 	var rules []string
 	for i, n := range k {
 		if n > 0 {
-			rules = append(rules, strconv.Itoa(n)+units[i])
+			rules = append(rules, strconv.Itoa(n)+retentionUnits[i])
 		}
 	}
 	return strings.Join(rules, ",")
 }
 
-// Reach returns about how far back the rules keep snapshots that are taken at an interval.
-func (k Keep) Reach(every time.Duration) (most time.Duration) {
+// Span returns about how far back the rules keep snapshots that are taken at an interval.
+func (k Retention) Span(every time.Duration) (most time.Duration) {
 	const day = 24 * time.Hour
-	for u, length := range [len(units)]time.Duration{0, time.Hour, day, 7 * day, 31 * day} {
+	for u, length := range [len(retentionUnits)]time.Duration{0, time.Hour, day, 7 * day, 31 * day} {
 		most = max(most, time.Duration(k[u])*max(length, every))
 	}
 	return most
 }
 
-// Stay tells which snapshots stay. taken has their times, in the order in which they were taken. The last one always
+// Retained tells which snapshots stay. taken has their times, in the order in which they were taken. The last one always
 // stays. Days, weeks and months are those of the times' location, and a week begins on Monday.
-func (k Keep) Stay(taken []time.Time) []bool {
+func (k Retention) Retained(taken []time.Time) []bool {
 	stay := make([]bool, len(taken))
-	var seen [len(units)]map[int64]bool
+	var seen [len(retentionUnits)]map[int64]bool
 	for i, t := range slices.Backward(taken) {
 		_, offset := t.Zone()
 		day := (t.Unix() + int64(offset)) / (24 * 3600)
-		periods := [len(units)]int64{int64(i), t.Unix() / 3600, day, (day + 3) / 7, int64(t.Year())*12 + int64(t.Month())}
+		periods := [len(retentionUnits)]int64{int64(i), t.Unix() / 3600, day, (day + 3) / 7, int64(t.Year())*12 + int64(t.Month())}
 		for u, p := range periods {
 			if seen[u] == nil {
 				seen[u] = map[int64]bool{}

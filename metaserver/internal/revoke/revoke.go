@@ -3,7 +3,7 @@
 // Each request to a copyset carries the access generation of its volume, and copysets refuse older generations. The
 // records have the generation of each volume, and the copysets that do not know it yet. Package namespace passes them
 // on (Set), also after a change of the active metaserver. Run tells the copysets, many at a time. After each round it
-// reports the copysets that know (Options.Told), and namespace removes them from the record.
+// reports the copysets that know (Options.Acked), and namespace removes them from the record.
 //
 // A Revoker has a lock of its own. It is taken last: no function of another package is called under it.
 package revoke
@@ -25,12 +25,12 @@ import (
 
 // Limits of the messages to copysets.
 const (
-	// volumesMax is the number of volumes that are handled at once, copysetsMax the number of copysets of each.
-	volumesMax, copysetsMax = 16, 16
-	// AttemptMax bounds one attempt to tell one copyset.
-	AttemptMax = 3 * time.Second
-	// lateAfter is the delay after which the log and the cluster's status give the reason.
-	lateAfter = 10 * time.Second
+	// revokeVolumesMax is the number of volumes that are handled at once, revokeCopysetsMax the number of copysets of each.
+	revokeVolumesMax, revokeCopysetsMax = 16, 16
+	// RevokeTimeout bounds one attempt to tell one copyset.
+	RevokeTimeout = 3 * time.Second
+	// revokeLateAfter is the delay after which the log and the cluster's status give the reason.
+	revokeLateAfter = 10 * time.Second
 )
 
 // Raiser tells copysets that access to a volume was taken away. Both calls are idempotent. They return when a quorum
@@ -43,8 +43,8 @@ type Raiser interface {
 	DeleteVolume(ctx context.Context, copyset layout.CopysetID, volume layout.VolumeID) error
 }
 
-// Volume is a volume with copysets that do not know its access generation.
-type Volume struct {
+// Revocation is a volume with copysets that do not know its access generation.
+type Revocation struct {
 	ID     layout.VolumeID
 	Name   string
 	Access layout.AccessGeneration
@@ -55,8 +55,8 @@ type Volume struct {
 	Late string
 }
 
-// Options configure a Revoker.
-type Options struct {
+// RevokerOptions configure a Revoker.
+type RevokerOptions struct {
 	Log *zap.Logger
 	// Raiser may be nil: then no copyset is told.
 	Raiser Raiser
@@ -67,27 +67,27 @@ type Options struct {
 	// Next is called before each round. It passes on volumes whose generation could not be raised before. Its error
 	// ends Run.
 	Next func(context.Context) error
-	// Told stores that copysets know the access generation of v. It returns whether it has to be called again.
-	Told func(ctx context.Context, v Volume, copysets map[layout.CopysetID]bool) (again bool, err error)
+	// Acked stores that copysets know the access generation of v. It returns whether it has to be called again.
+	Acked func(ctx context.Context, v Revocation, copysets map[layout.CopysetID]bool) (again bool, err error)
 }
 
 // Revoker tells copysets about access that was taken away. It is safe for use by several goroutines.
 type Revoker struct {
-	o Options
+	o RevokerOptions
 	// kick wakes Run.
 	kick chan struct{}
 
 	mu struct {
 		sync.Mutex
-		raising map[layout.VolumeID]*raising
+		raising map[layout.VolumeID]*revocationState
 	}
 }
 
-// raising is the state of a volume with copysets that are still to be told.
-type raising struct {
-	volume Volume
-	// told are copysets that know the generation; the record may still list them.
-	told map[layout.CopysetID]bool
+// revocationState is the state of a volume with copysets that are still to be told.
+type revocationState struct {
+	volume Revocation
+	// acked are copysets that know the generation; the record may still list them.
+	acked map[layout.CopysetID]bool
 	// reserved: a change of reservations took access away, and a copyset may not know it.
 	reserved bool
 	// done is closed when all copysets know.
@@ -103,24 +103,24 @@ type raising struct {
 	logged  bool
 }
 
-// New returns a Revoker without volumes.
-func New(o Options) *Revoker {
+// NewRevoker returns a Revoker without volumes.
+func NewRevoker(o RevokerOptions) *Revoker {
 	r := &Revoker{o: o, kick: make(chan struct{}, 1)}
-	r.mu.raising = map[layout.VolumeID]*raising{}
+	r.mu.raising = map[layout.VolumeID]*revocationState{}
 	return r
 }
 
 // Set takes over the record of a volume. A volume without copysets to tell is done, unless it is being deleted: then
 // its record goes first (Forget).
-func (r *Revoker) Set(v Volume) {
+func (r *Revoker) Set(v Revocation) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	s := r.mu.raising[v.ID]
 	switch pending := len(v.Copysets) > 0 || v.Deleting; {
 	case pending && s == nil:
-		r.mu.raising[v.ID] = &raising{volume: v, told: map[layout.CopysetID]bool{}, done: make(chan struct{}), since: r.o.Now()}
+		r.mu.raising[v.ID] = &revocationState{volume: v, acked: map[layout.CopysetID]bool{}, done: make(chan struct{}), since: r.o.Now()}
 	case pending && s.volume.Access != v.Access:
-		s.volume, s.told, s.turn, s.failure = v, map[layout.CopysetID]bool{}, 0, ""
+		s.volume, s.acked, s.turn, s.failure = v, map[layout.CopysetID]bool{}, 0, ""
 		if s.stop != nil {
 			s.stop() // a copyset that does not answer would keep this generation from the others
 		}
@@ -140,7 +140,7 @@ func (r *Revoker) Forget(id layout.VolumeID) {
 	}
 }
 
-func (r *Revoker) forgetLocked(s *raising) {
+func (r *Revoker) forgetLocked(s *revocationState) {
 	close(s.done)
 	delete(r.mu.raising, s.volume.ID)
 }
@@ -196,26 +196,26 @@ func (r *Revoker) Await(ctx context.Context, volumes []layout.VolumeID) {
 	}
 }
 
-// Untold returns the copysets of a volume that are still to be told.
-func (r *Revoker) Untold(id layout.VolumeID) []layout.CopysetID {
+// PendingCopysets returns the copysets of a volume that are still to be told.
+func (r *Revoker) PendingCopysets(id layout.VolumeID) []layout.CopysetID {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	s := r.mu.raising[id]
 	if s == nil {
 		return nil
 	}
-	return slices.DeleteFunc(slices.Clone(s.volume.Copysets), func(c layout.CopysetID) bool { return s.told[c] })
+	return slices.DeleteFunc(slices.Clone(s.volume.Copysets), func(c layout.CopysetID) bool { return s.acked[c] })
 }
 
 // Pending returns the volumes with copysets to tell, by id.
-func (r *Revoker) Pending() []Volume {
+func (r *Revoker) Pending() []Revocation {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	var out []Volume
+	var out []Revocation
 	for _, id := range slices.Sorted(maps.Keys(r.mu.raising)) {
 		s := r.mu.raising[id]
 		v := s.volume
-		if r.o.Now().Sub(s.since) > lateAfter {
+		if r.o.Now().Sub(s.since) > revokeLateAfter {
 			v.Late = s.failure
 		}
 		out = append(out, v)
@@ -235,7 +235,7 @@ func (r *Revoker) Wake() {
 func (r *Revoker) Run(ctx context.Context) error {
 	var wg sync.WaitGroup
 	defer wg.Wait()
-	slots := make(chan struct{}, volumesMax)
+	slots := make(chan struct{}, revokeVolumesMax)
 	again := time.NewTicker(r.o.Retry)
 	defer again.Stop()
 	for turn := uint64(1); ; {
@@ -269,7 +269,7 @@ func (r *Revoker) start(ctx context.Context, wg *sync.WaitGroup, slots chan stru
 		switch {
 		case s.stop != nil || s.turn == turn:
 			continue
-		case s.turn > 0 && len(slots) >= volumesMax/2:
+		case s.turn > 0 && len(slots) >= revokeVolumesMax/2:
 			return // the rest were asked before, and leave room for new generations
 		}
 		select {
@@ -281,9 +281,9 @@ func (r *Revoker) start(ctx context.Context, wg *sync.WaitGroup, slots chan stru
 		round, stop := context.WithCancel(ctx)
 		s.stop, s.turn = stop, turn
 		wg.Go(func() {
-			r.tell(round, v, s)
+			r.notify(round, v, s)
 			stop()
-			again := r.told(ctx, v, s)
+			again := r.markAcked(ctx, v, s)
 			r.mu.Lock()
 			if s.stop = nil; again {
 				s.turn = 0
@@ -295,13 +295,13 @@ func (r *Revoker) start(ctx context.Context, wg *sync.WaitGroup, slots chan stru
 	}
 }
 
-// tell asks each pending copyset of a volume once, and notes the successful ones in s.
-func (r *Revoker) tell(ctx context.Context, v Volume, s *raising) {
+// notify asks each pending copyset of a volume once, and notes the successful ones in s.
+func (r *Revoker) notify(ctx context.Context, v Revocation, s *revocationState) {
 	var g errgroup.Group
-	g.SetLimit(copysetsMax)
+	g.SetLimit(revokeCopysetsMax)
 	for _, c := range v.Copysets {
 		g.Go(func() error {
-			attempt, cancel := context.WithTimeout(ctx, AttemptMax)
+			attempt, cancel := context.WithTimeout(ctx, RevokeTimeout)
 			defer cancel()
 			var err error
 			if v.Deleting {
@@ -318,7 +318,7 @@ func (r *Revoker) tell(ctx context.Context, v Volume, s *raising) {
 			r.mu.Lock()
 			defer r.mu.Unlock()
 			if s.volume.Access == v.Access {
-				s.told[c] = true
+				s.acked[c] = true
 			}
 			return nil
 		})
@@ -326,16 +326,16 @@ func (r *Revoker) tell(ctx context.Context, v Volume, s *raising) {
 	_ = g.Wait()
 }
 
-// told stores which copysets know the access generation of v. It returns whether it has to be called again.
-func (r *Revoker) told(ctx context.Context, v Volume, s *raising) bool {
+// markAcked stores which copysets know the access generation of v. It returns whether it has to be called again.
+func (r *Revoker) markAcked(ctx context.Context, v Revocation, s *revocationState) bool {
 	r.mu.Lock()
-	told := maps.Clone(s.told)
+	told := maps.Clone(s.acked)
 	current := s.volume.Access == v.Access
 	r.mu.Unlock()
 	if !current {
 		return false
 	}
-	again, err := r.o.Told(ctx, v, told)
+	again, err := r.o.Acked(ctx, v, told)
 	if err != nil && ctx.Err() == nil {
 		r.note(v, s, err)
 	}
@@ -343,10 +343,10 @@ func (r *Revoker) told(ctx context.Context, v Volume, s *raising) bool {
 }
 
 // note records the error of a volume whose copysets can not be told. It logs the error once if that lasts.
-func (r *Revoker) note(v Volume, s *raising, err error) {
+func (r *Revoker) note(v Revocation, s *revocationState, err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if s.failure = err.Error(); !s.logged && r.o.Now().Sub(s.since) > lateAfter {
+	if s.failure = err.Error(); !s.logged && r.o.Now().Sub(s.since) > revokeLateAfter {
 		s.logged = true
 		r.o.Log.Warn("access to a volume was taken away, and not all copysets can be told, trying again",
 			zap.String("volume", v.Name), zap.Error(err))

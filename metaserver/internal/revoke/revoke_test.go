@@ -61,9 +61,9 @@ func TestRevoker(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := &copysets{silent: map[layout.CopysetID]bool{2: true}, has: map[layout.CopysetID]layout.AccessGeneration{}}
 		var r *Revoker
-		r = New(Options{
+		r = NewRevoker(RevokerOptions{
 			Log: zap.NewNop(), Raiser: c, Retry: time.Second, Now: time.Now, Next: func(context.Context) error { return nil },
-			Told: func(_ context.Context, v Volume, told map[layout.CopysetID]bool) (bool, error) {
+			Acked: func(_ context.Context, v Revocation, told map[layout.CopysetID]bool) (bool, error) {
 				v.Copysets = slices.DeleteFunc(slices.Clone(v.Copysets), func(id layout.CopysetID) bool { return told[id] })
 				r.Set(v)
 				return false, nil
@@ -75,12 +75,12 @@ func TestRevoker(t *testing.T) {
 		defer wg.Wait()
 		defer cancel()
 
-		volume := Volume{ID: 7, Name: "v", Access: 2, Copysets: []layout.CopysetID{1, 2, 3}}
+		volume := Revocation{ID: 7, Name: "v", Access: 2, Copysets: []layout.CopysetID{1, 2, 3}}
 		r.Set(volume)
 		r.Reserve(7)
 		r.Wake()
 		time.Sleep(time.Millisecond)
-		if got := r.Untold(7); !slices.Equal(got, []layout.CopysetID{2}) || c.state() != "map[1:2 3:2]" {
+		if got := r.PendingCopysets(7); !slices.Equal(got, []layout.CopysetID{2}) || c.state() != "map[1:2 3:2]" {
 			t.Errorf("still to be told: %v; the copysets have %s", got, c.state())
 		}
 		volume.Access = 3
@@ -90,7 +90,7 @@ func TestRevoker(t *testing.T) {
 		if c.state() != "map[1:3 3:3]" {
 			t.Errorf("after the next generation the copysets have %s", c.state())
 		}
-		bounded, end := context.WithTimeout(ctx, lateAfter+AttemptMax)
+		bounded, end := context.WithTimeout(ctx, revokeLateAfter+RevokeTimeout)
 		defer end()
 		if err := r.AwaitReserved(bounded, 7); !errors.Is(err, context.DeadlineExceeded) {
 			t.Errorf("the reservations are in force: %v", err)

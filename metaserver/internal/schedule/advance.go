@@ -16,14 +16,14 @@ const missingMax = time.Minute
 const failingMax = time.Minute
 
 // lost tells whether the replica on a chunkserver is gone for good.
-func (s *State) lost(cs layout.ChunkserverID) bool { return s.Missing[cs] >= missingMax }
+func (s *CopysetState) lost(cs layout.ChunkserverID) bool { return s.Missing[cs] >= missingMax }
 
 // failed tells whether the replica on a chunkserver is there and will not work again.
-func (s *State) failed(cs layout.ChunkserverID) bool { return s.Failing[cs] >= failingMax }
+func (s *CopysetState) failed(cs layout.ChunkserverID) bool { return s.Failing[cs] >= failingMax }
 
 // Advance applies the reports to the record, and returns whether it has changed. The caller stores a changed record
 // before it calls Orders again.
-func Advance(s *State) (*Record, bool) {
+func Advance(s *CopysetState) (*Copyset, bool) {
 	r := s.Record.clone()
 	changed := s.see(r)
 	changed = s.adopt(r) || changed
@@ -36,7 +36,7 @@ func Advance(s *State) (*Record, bool) {
 }
 
 // see marks the replicas that were reported.
-func (s *State) see(r *Record) bool {
+func (s *CopysetState) see(r *Copyset) bool {
 	changed := false
 	for i := range r.Peers {
 		p := &r.Peers[i]
@@ -53,7 +53,7 @@ func (s *State) see(r *Record) bool {
 }
 
 // adopt takes the membership over from the leader when it is newer. Former members are Removed.
-func (s *State) adopt(r *Record) bool {
+func (s *CopysetState) adopt(r *Copyset) bool {
 	l := s.Leader
 	if l == nil || len(l.Members) == 0 || r.Founded && l.ConfVersion <= r.ConfVersion {
 		return false
@@ -81,18 +81,18 @@ func (s *State) adopt(r *Record) bool {
 
 // FromLeader returns the record of a copyset whose membership only its leader knows, as after a restore of etcd. rec
 // is the record so far, or nil.
-func FromLeader(rec *Record, id layout.CopysetID, pool string, leader *Report) *Record {
-	next := &Record{ID: id, Pool: pool, Founded: true}
+func FromLeader(rec *Copyset, id layout.CopysetID, pool string, leader *ReplicaReport) *Copyset {
+	next := &Copyset{ID: id, Pool: pool, Founded: true}
 	if rec != nil {
 		next = rec.clone()
 	}
-	s := State{Leader: leader}
+	s := CopysetState{Leader: leader}
 	s.adopt(next)
 	return next
 }
 
 // remove records a former peer, whose replica is to be removed.
-func (r *Record) remove(p Peer) {
+func (r *Copyset) remove(p Peer) {
 	if slices.ContainsFunc(r.Removed, func(q Peer) bool { return q.ID == p.ID }) {
 		return
 	}
@@ -103,7 +103,7 @@ func (r *Record) remove(p Peer) {
 }
 
 // progress ends an operation that is done, or one that was given up and taken back.
-func (s *State) progress(r *Record) bool {
+func (s *CopysetState) progress(r *Copyset) bool {
 	op := r.Op
 	if op == nil {
 		return false
@@ -127,7 +127,7 @@ func (s *State) progress(r *Record) bool {
 }
 
 // newLost tells whether the replica that an operation made is gone or broken.
-func (s *State) newLost(op *Operation) bool {
+func (s *CopysetState) newLost(op *Operation) bool {
 	if s.lost(op.NewChunkserver) {
 		return true
 	}
@@ -135,7 +135,7 @@ func (s *State) newLost(op *Operation) bool {
 }
 
 // forget drops removed peers whose chunkserver reports that it does not have them (any more).
-func (s *State) forget(r *Record) bool {
+func (s *CopysetState) forget(r *Copyset) bool {
 	n := len(r.Removed)
 	r.Removed = slices.DeleteFunc(r.Removed, func(p Peer) bool {
 		if rep := s.Reports[p.Chunkserver]; rep != nil {

@@ -8,8 +8,8 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
-// Arrangement has the target numbers of copysets and replicas.
-type Arrangement struct {
+// CopysetTargets has the target numbers of copysets and replicas.
+type CopysetTargets struct {
 	// Replicas is the number of members of a copyset, each in a zone of its own.
 	Replicas int
 	// PerServer is the number of copysets for a chunkserver of average capacity.
@@ -39,11 +39,11 @@ type slot struct {
 // need is the share of its copysets that a slot lacks; negative when it has more than it should.
 func (s *slot) need() float64 { return float64(s.want-s.have) / float64(max(s.want, 1)) }
 
-// Arrange returns new copysets of a pool, each a list of chunkservers in different zones. They give every usable
+// PlanCopysets returns new copysets of a pool, each a list of chunkservers in different zones. They give every usable
 // chunkserver its number of copysets, according to its capacity. Each round takes the chunkservers that lack the most
 // copysets, one per zone. It prefers chunkservers that share no copyset yet, so that the scatter width grows. The result
 // depends on c, a and rnd only.
-func Arrange(c *Cluster, pool string, a Arrangement, rnd *rand.Rand) [][]layout.ChunkserverID {
+func PlanCopysets(c *Cluster, pool string, a CopysetTargets, rnd *rand.Rand) [][]layout.ChunkserverID {
 	slots := slotsOf(c, pool, a)
 	if !slices.ContainsFunc(slots, func(s *slot) bool { return s.have*100 < s.want*(100-lackShare) }) {
 		return nil
@@ -116,7 +116,7 @@ func better(s, t *slot, set []*slot) bool {
 }
 
 // slotsOf returns the chunkservers of a pool that can take replicas, by id.
-func slotsOf(c *Cluster, pool string, a Arrangement) []*slot {
+func slotsOf(c *Cluster, pool string, a CopysetTargets) []*slot {
 	var in []*Server
 	var sum, members float64
 	for _, s := range sorted(c) {

@@ -6,7 +6,7 @@
 //	                  ──► Orders   the orders of one chunkserver
 //	                  ──► Plan     replacements to begin: drain, recovery, balance
 //	                  ──► Leaders  one leader to move
-//	                  ──► Normal, Slowness.Look, Evacuate   slow disks, and the new leaders of their copysets
+//	                  ──► Normal, Slowness.Check, Evacuate   slow disks, and the new leaders of their copysets
 //	                  ──► Arrange  new copysets
 //
 // A replacement moves one member of a copyset from an old peer to a new one. Its step follows from the reports alone, so

@@ -10,18 +10,18 @@ type Action uint8
 
 // The actions.
 const (
-	// Found makes a replica that starts with the membership in Peers.
-	Found Action = iota + 1
-	// Join makes an empty replica that waits to be added.
-	Join
-	// Change asks the leader for a membership change; more than one entry in Changes is a joint change.
-	Change
-	// Remove deletes the replica of a former peer.
-	Remove
-	// Transfer asks the leader to hand over to Peer.
-	Transfer
-	// Distrust stops Peer's replica, which differs from a majority.
-	Distrust
+	// ActionCreate makes a replica that starts with the membership in Peers.
+	ActionCreate Action = iota + 1
+	// ActionJoin makes an empty replica that waits to be added.
+	ActionJoin
+	// ActionChange asks the leader for a membership change; more than one entry in Changes is a joint change.
+	ActionChange
+	// ActionRemove deletes the replica of a former peer.
+	ActionRemove
+	// ActionTransfer asks the leader to hand over to Peer.
+	ActionTransfer
+	// ActionDistrust stops Peer's replica, which differs from a majority.
+	ActionDistrust
 )
 
 // MemberAction is one part of a membership change.
@@ -76,10 +76,10 @@ const (
 
 // Step returns the name of the operation's present step, empty without an operation. It also returns the order for
 // the step, and the chunkserver that gets it (0: none, the step waits).
-func Step(s *State) (string, layout.ChunkserverID, Order) {
+func Step(s *CopysetState) (string, layout.ChunkserverID, Order) {
 	l := s.Leader
 	change := func(changes ...MemberChange) Order {
-		return Order{Copyset: s.Record.ID, Action: Change, Replaces: l.ConfVersion, Changes: changes}
+		return Order{Copyset: s.Record.ID, Action: ActionChange, Replaces: l.ConfVersion, Changes: changes}
 	}
 	if m, ok := s.unwanted(); ok {
 		return StepTakeBack, s.LeaderOn, change(MemberChange{m.ID, m.Chunkserver, RemoveMember})
@@ -106,7 +106,7 @@ func Step(s *State) (string, layout.ChunkserverID, Order) {
 		// The order comes from Removed.
 		return StepClear, 0, Order{}
 	case !member && !s.has(op.NewChunkserver, op.NewPeer):
-		return StepCreate, op.NewChunkserver, Order{Copyset: s.Record.ID, Action: Join, Peer: op.NewPeer, Peers: s.Record.Peers}
+		return StepCreate, op.NewChunkserver, Order{Copyset: s.Record.ID, Action: ActionJoin, Peer: op.NewPeer, Peers: s.Record.Peers}
 	case !member:
 		return StepLearn, s.LeaderOn, change(MemberChange{op.NewPeer, op.NewChunkserver, AddLearner})
 	case neu.Role == Learner && !caughtUp(l, neu):
@@ -123,7 +123,7 @@ func Step(s *State) (string, layout.ChunkserverID, Order) {
 }
 
 // leave returns the order that removes the old peer, or first the one that moves the leader away from it.
-func (s *State) leave(op *Operation, step string, o Order) (string, layout.ChunkserverID, Order) {
+func (s *CopysetState) leave(op *Operation, step string, o Order) (string, layout.ChunkserverID, Order) {
 	if s.Leader.Peer != op.OldPeer {
 		return step, s.LeaderOn, o
 	}
@@ -137,12 +137,12 @@ func (s *State) leave(op *Operation, step string, o Order) (string, layout.Chunk
 	if best.ID == 0 {
 		return StepWait, 0, Order{}
 	}
-	return StepTransfer, s.LeaderOn, Order{Copyset: s.Record.ID, Action: Transfer, Peer: best.ID}
+	return StepTransfer, s.LeaderOn, Order{Copyset: s.Record.ID, Action: ActionTransfer, Peer: best.ID}
 }
 
 // Spare tells whether the copyset keeps serving when a voter is removed before another one is added: a majority of
 // the other voters works and has the leader's log.
-func (s *State) Spare(old layout.PeerID) bool {
+func (s *CopysetState) Spare(old layout.PeerID) bool {
 	if s.Leader == nil {
 		return false
 	}
@@ -160,28 +160,28 @@ func (s *State) Spare(old layout.PeerID) bool {
 }
 
 // hasOther tells whether a chunkserver reported the replica of another peer than p.
-func (s *State) hasOther(cs layout.ChunkserverID, p layout.PeerID) bool {
+func (s *CopysetState) hasOther(cs layout.ChunkserverID, p layout.PeerID) bool {
 	rep := s.Reports[cs]
 	return rep != nil && rep.Peer != p
 }
 
 // has tells whether a chunkserver reported the replica of a peer.
-func (s *State) has(cs layout.ChunkserverID, p layout.PeerID) bool {
+func (s *CopysetState) has(cs layout.ChunkserverID, p layout.PeerID) bool {
 	rep := s.Reports[cs]
 	return rep != nil && rep.Peer == p
 }
 
 // caughtUp tells whether a learner has enough of the log to vote without delaying the others.
-func caughtUp(l *Report, m Member) bool {
-	return m.Match > 0 && l.ImagePeer != m.ID && m.Match+CatchUpMax >= l.Commit
+func caughtUp(l *ReplicaReport, m Member) bool {
+	return m.Match > 0 && l.SnapshotPeer != m.ID && m.Match+CatchUpMax >= l.Commit
 }
 
 // Orders appends to dst the orders of chunkserver cs about copyset s. transfer is the peer that Leaders chose to lead
 // the copyset, 0 for none. The order for it waits until that peer can take over at once.
-func Orders(dst []Order, s *State, cs layout.ChunkserverID, transfer layout.PeerID) []Order {
+func Orders(dst []Order, s *CopysetState, cs layout.ChunkserverID, transfer layout.PeerID) []Order {
 	r := s.Record
 	if p, ok := r.On(cs); ok && !p.Seen && s.Reports[cs] == nil && r.founding() {
-		dst = append(dst, Order{Copyset: r.ID, Action: Found, Peer: p.ID, Peers: r.Peers})
+		dst = append(dst, Order{Copyset: r.ID, Action: ActionCreate, Peer: p.ID, Peers: r.Peers})
 	}
 	_, to, o := Step(s)
 	if to == cs && o.Action != 0 {
@@ -194,11 +194,11 @@ func Orders(dst []Order, s *State, cs layout.ChunkserverID, transfer layout.Peer
 	for _, p := range r.Removed {
 		_, back := r.Peer(p.ID) // a learner that was taken in late
 		if p.Chunkserver == cs && s.has(cs, p.ID) && !back && !s.needs(cs, replaced) {
-			dst = append(dst, Order{Copyset: r.ID, Action: Remove, Peer: p.ID})
+			dst = append(dst, Order{Copyset: r.ID, Action: ActionRemove, Peer: p.ID})
 		}
 	}
 	if transfer != 0 && r.Op == nil && s.Leader != nil && s.LeaderOn == cs && s.Leader.Peer != transfer && s.near(transfer) {
-		dst = append(dst, Order{Copyset: r.ID, Action: Transfer, Peer: transfer})
+		dst = append(dst, Order{Copyset: r.ID, Action: ActionTransfer, Peer: transfer})
 	}
 	return dst
 }
@@ -206,12 +206,12 @@ func Orders(dst []Order, s *State, cs layout.ChunkserverID, transfer layout.Peer
 // StopDisproved adds the order to stop a replica that a majority disproves. The replica must still run, and the copyset
 // must keep a quorum without it. Otherwise the alarm stays until other replicas are back: the correct replica may be
 // the one that is down, and an administrator can still choose.
-func StopDisproved(out []Order, st *State, on layout.ChunkserverID, digests *replicas.Comparison) []Order {
+func StopDisproved(out []Order, st *CopysetState, on layout.ChunkserverID, digests *replicas.DigestComparison) []Order {
 	m, ok := st.Record.On(on)
 	rep := st.Reports[on]
 	d := digests.Disproved(m.ID)
 	if !ok || d.Index == 0 || rep == nil || rep.Peer != m.ID || rep.Error != "" || !st.Spare(m.ID) {
 		return out
 	}
-	return append(out, Order{Copyset: st.Record.ID, Action: Distrust, Peer: m.ID, Index: d.Index, Format: d.Format, Sum: d.Sum})
+	return append(out, Order{Copyset: st.Record.ID, Action: ActionDistrust, Peer: m.ID, Index: d.Index, Format: d.Format, Sum: d.Sum})
 }

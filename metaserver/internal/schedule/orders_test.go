@@ -11,22 +11,22 @@ func TestTransferOrder(t *testing.T) {
 	for _, c := range []struct {
 		what  string
 		match uint64
-		rep   *Report
+		rep   *ReplicaReport
 		want  bool
 	}{
-		{"it has the log", 1000, &Report{Peer: 2}, true},
-		{"it lacks a moment's entries", 1000 - leaderLag, &Report{Peer: 2}, true},
-		{"it was started again and lags", 999 - leaderLag, &Report{Peer: 2}, false},
+		{"it has the log", 1000, &ReplicaReport{Peer: 2}, true},
+		{"it lacks a moment's entries", 1000 - leaderLag, &ReplicaReport{Peer: 2}, true},
+		{"it was started again and lags", 999 - leaderLag, &ReplicaReport{Peer: 2}, false},
 		{"its chunkserver is down", 1000, nil, false},
-		{"its replica has failed", 1000, &Report{Peer: 2, Error: "no"}, false},
+		{"its replica has failed", 1000, &ReplicaReport{Peer: 2, Error: "no"}, false},
 	} {
-		l := &Report{Peer: 1, Commit: 1000, Members: []Member{{ID: 1, Chunkserver: 1, Role: Voter, Match: 1000}, {ID: 2, Chunkserver: 2, Role: Voter, Match: c.match}}}
-		s := &State{Record: &Record{ID: 7}, Leader: l, LeaderOn: 1, Reports: map[layout.ChunkserverID]*Report{1: l}}
+		l := &ReplicaReport{Peer: 1, Commit: 1000, Members: []Member{{ID: 1, Chunkserver: 1, Role: Voter, Match: 1000}, {ID: 2, Chunkserver: 2, Role: Voter, Match: c.match}}}
+		s := &CopysetState{Record: &Copyset{ID: 7}, Leader: l, LeaderOn: 1, Reports: map[layout.ChunkserverID]*ReplicaReport{1: l}}
 		if c.rep != nil {
 			s.Reports[2] = c.rep
 		}
 		out := Orders(nil, s, 1, 2)
-		if got := len(out) == 1 && out[0].Action == Transfer && out[0].Peer == 2; got != c.want || len(out) > 1 {
+		if got := len(out) == 1 && out[0].Action == ActionTransfer && out[0].Peer == 2; got != c.want || len(out) > 1 {
 			t.Errorf("%s: orders %+v, want a transfer: %v", c.what, out, c.want)
 		}
 	}
@@ -34,9 +34,9 @@ func TestTransferOrder(t *testing.T) {
 
 // TestMisses: a chunkserver that is down is missed while a voter may not know that its peer has left.
 func TestMisses(t *testing.T) {
-	s := &State{
-		Record: &Record{ConfVersion: 5, Peers: []Peer{{ID: 11, Chunkserver: 1}, {ID: 12, Chunkserver: 2}}, Removed: []Peer{{ID: 13, Chunkserver: 3}}},
-		Reports: map[layout.ChunkserverID]*Report{
+	s := &CopysetState{
+		Record: &Copyset{ConfVersion: 5, Peers: []Peer{{ID: 11, Chunkserver: 1}, {ID: 12, Chunkserver: 2}}, Removed: []Peer{{ID: 13, Chunkserver: 3}}},
+		Reports: map[layout.ChunkserverID]*ReplicaReport{
 			1: {Peer: 11, ConfVersion: 5, ConfKept: true}, 2: {Peer: 12, ConfVersion: 5},
 		},
 	}

@@ -50,8 +50,8 @@ var (
 	ErrNoPeer = errors.New("the peer is no member of the copyset")
 )
 
-// Plan returns the replacements to begin or give up now, in the order of the copysets, within the limits.
-func Plan(c *Cluster, l Limits) []Decision {
+// PlanReplacements returns the replacements to begin or give up now, in the order of the copysets, within the limits.
+func PlanReplacements(c *Cluster, l Limits) []Decision {
 	p := &planner{c: c, l: l, busy: map[layout.ChunkserverID]int{}, count: counts(c)}
 	for _, s := range c.Copysets {
 		if op := s.Record.Op; op != nil {
@@ -94,7 +94,7 @@ type planner struct {
 }
 
 // stuck returns the reason why a running replacement can not go on, empty when it can or may soon.
-func (p *planner) stuck(s *State) string {
+func (p *planner) stuck(s *CopysetState) string {
 	op := s.Record.Op
 	if op.Abort || s.Record.votes(op.NewPeer) {
 		return ""
@@ -124,7 +124,7 @@ func (p *planner) stuck(s *State) string {
 
 // giveUp ends a replacement. If the old peer has left already, another replacement has to follow. Until a chunkserver
 // can take its new peer, the present replacement stays.
-func (p *planner) giveUp(s *State, why string) {
+func (p *planner) giveUp(s *CopysetState, why string) {
 	op := s.Record.Op
 	d := Decision{Copyset: s.Record.ID, Abort: true, Why: why}
 	if _, stays := s.Record.Peer(op.OldPeer); !stays {
@@ -137,16 +137,16 @@ func (p *planner) giveUp(s *State, why string) {
 	p.out = append(p.out, d)
 }
 
-// Hangs tells whether an administrator may replace a running replacement: its new peer has no vote yet, and its
+// Stuck tells whether an administrator may replace a running replacement: its new peer has no vote yet, and its
 // chunkserver would not be chosen now.
-func Hangs(c *Cluster, s *State) bool {
+func Stuck(c *Cluster, s *CopysetState) bool {
 	op := s.Record.Op
 	srv := c.Servers[op.NewChunkserver]
 	return !s.Record.votes(op.NewPeer) && (op.Abort || srv == nil || !srv.usable())
 }
 
 // broken tells whether a member must be replaced because its replica is lost.
-func (p *planner) broken(s *State, m Peer) bool {
+func (p *planner) broken(s *CopysetState, m Peer) bool {
 	srv := p.c.Servers[m.Chunkserver]
 	rep := s.Reports[m.Chunkserver]
 	switch {
@@ -169,7 +169,7 @@ func (p *planner) broken(s *State, m Peer) bool {
 }
 
 // begin adds a replacement of m unless the copyset can not change now, a limit is reached or no chunkserver can take it.
-func (p *planner) begin(s *State, kind string, m Peer) {
+func (p *planner) begin(s *CopysetState, kind string, m Peer) {
 	// A lost replica is replaced as long as a leader works: a majority votes for that leader, although some voters may wait for good.
 	can := s.Quorum(p.c) || kind == KindRecover && s.Leader != nil && s.Leader.Error == ""
 	if s.Record.Op != nil || m.Role == Learner || !can || p.running >= p.l.Operations || p.planned(s.Record.ID) {
@@ -186,7 +186,7 @@ func (p *planner) begin(s *State, kind string, m Peer) {
 	p.add(s, kind, m, to)
 }
 
-func (p *planner) add(s *State, kind string, m Peer, to layout.ChunkserverID) {
+func (p *planner) add(s *CopysetState, kind string, m Peer, to layout.ChunkserverID) {
 	p.running++
 	p.busy[m.Chunkserver]++
 	p.busy[to]++
@@ -198,9 +198,9 @@ func (p *planner) planned(id layout.CopysetID) bool {
 	return slices.ContainsFunc(p.out, func(d Decision) bool { return d.Copyset == id })
 }
 
-// Choose returns the chunkserver that best takes the peer old of a copyset: in a zone that none of the other members is
+// ChooseChunkserver returns the chunkserver that best takes the peer old of a copyset: in a zone that none of the other members is
 // in, with the fewest copysets for its capacity. With same, the peer's own chunkserver is the last resort.
-func Choose(c *Cluster, s *State, old layout.PeerID, same bool) (layout.ChunkserverID, error) {
+func ChooseChunkserver(c *Cluster, s *CopysetState, old layout.PeerID, same bool) (layout.ChunkserverID, error) {
 	m, ok := s.Record.Peer(old)
 	if !ok {
 		return 0, ErrNoPeer
@@ -210,7 +210,7 @@ func Choose(c *Cluster, s *State, old layout.PeerID, same bool) (layout.Chunkser
 }
 
 // Fits returns the reason why a chunkserver can not take the peer old of a copyset, nil when it can.
-func Fits(c *Cluster, s *State, old layout.PeerID, to layout.ChunkserverID) error {
+func Fits(c *Cluster, s *CopysetState, old layout.PeerID, to layout.ChunkserverID) error {
 	m, ok := s.Record.Peer(old)
 	srv := c.Servers[to]
 	switch {
@@ -235,7 +235,7 @@ func Fits(c *Cluster, s *State, old layout.PeerID, to layout.ChunkserverID) erro
 }
 
 // taken returns the zones of the members other than m.
-func taken(c *Cluster, s *State, m Peer) map[string]bool {
+func taken(c *Cluster, s *CopysetState, m Peer) map[string]bool {
 	zones := map[string]bool{}
 	for _, q := range s.Record.Peers {
 		if srv := c.Servers[q.Chunkserver]; srv != nil && q.ID != m.ID {
@@ -245,7 +245,7 @@ func taken(c *Cluster, s *State, m Peer) map[string]bool {
 	return zones
 }
 
-func (p *planner) choose(s *State, m Peer, same bool) (layout.ChunkserverID, error) {
+func (p *planner) choose(s *CopysetState, m Peer, same bool) (layout.ChunkserverID, error) {
 	zones := taken(p.c, s, m)
 	var best *Server
 	for _, srv := range sorted(p.c) {

@@ -7,27 +7,27 @@ import (
 
 // Replaceable returns the chunkserver for the new peer: to, or the best one if to is 0. The error says why there is
 // none.
-func Replaceable(cl *Cluster, st *State, peer layout.PeerID, to layout.ChunkserverID) (layout.ChunkserverID, error) {
+func Replaceable(cl *Cluster, st *CopysetState, peer layout.PeerID, to layout.ChunkserverID) (layout.ChunkserverID, error) {
 	id := st.Record.ID
 	old, ok := st.Record.Peer(peer)
 	if !ok || old.Role == Learner {
-		return 0, refuse.As(refuse.NotFound, "copyset %d has no peer %d: see ashlar copyset show %d", id, peer, id)
+		return 0, refuse.New(refuse.NotFound, "copyset %d has no peer %d: see ashlar copyset show %d", id, peer, id)
 	}
 	if !st.Quorum(cl) {
-		return 0, refuse.As(refuse.State, "copyset %d has no quorum, so its membership can not change: bring a majority of its "+
+		return 0, refuse.New(refuse.Precondition, "copyset %d has no quorum, so its membership can not change: bring a majority of its "+
 			"chunkservers back first", id)
 	}
 	var err error
 	if to == 0 {
-		to, err = Choose(cl, st, peer, true)
+		to, err = ChooseChunkserver(cl, st, peer, true)
 	} else {
 		err = Fits(cl, st, peer, to)
 	}
 	switch {
 	case err != nil:
-		return 0, refuse.As(refuse.State, "peer %d of copyset %d can not be replaced: %v", peer, id, err)
+		return 0, refuse.New(refuse.Precondition, "peer %d of copyset %d can not be replaced: %v", peer, id, err)
 	case old.Chunkserver == to && !st.Spare(peer):
-		return 0, refuse.As(refuse.State, "peer %d of copyset %d can only be replaced on its own chunkserver, which removes it first, and "+
+		return 0, refuse.New(refuse.Precondition, "peer %d of copyset %d can only be replaced on its own chunkserver, which removes it first, and "+
 			"the others are too few without it: bring them up first, or add a chunkserver in a free zone", peer, id)
 	}
 	return to, nil

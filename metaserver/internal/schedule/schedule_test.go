@@ -55,7 +55,7 @@ func (w *world) run(t *testing.T, d *datadriven.TestData) string {
 	case "plan":
 		return w.plan(t, d)
 	case "leaders":
-		m, ok := Leaders(w.c, func(layout.CopysetID) bool { return false })
+		m, ok := BalanceLeaders(w.c, func(layout.CopysetID) bool { return false })
 		if !ok {
 			return "none\n"
 		}
@@ -132,7 +132,7 @@ func (w *world) line(t *testing.T, f []string) {
 		}
 		w.c.Servers[s.ID] = s
 	case "copyset":
-		r := &Record{ID: layout.CopysetID(id), Pool: cmp.Or(a["pool"], "p"), Founded: a["unfounded"] == "", ConfVersion: number(a["conf"])}
+		r := &Copyset{ID: layout.CopysetID(id), Pool: cmp.Or(a["pool"], "p"), Founded: a["unfounded"] == "", ConfVersion: number(a["conf"])}
 		for _, p := range items(a["peers"]) {
 			pid, cs := at(p)
 			r.Peers = append(r.Peers, Peer{ID: pid, Chunkserver: cs, Seen: !slices.Contains(items(a["unseen"]), strconv.Itoa(int(pid)))})
@@ -144,8 +144,8 @@ func (w *world) line(t *testing.T, f []string) {
 		if r.Op = operation(a["op"]); r.Op != nil {
 			r.Op.NewSeen, r.Op.Abort, r.Op.Next = a["seen"] != "", a["abort"] != "", operation(a["next"])
 		}
-		w.c.Copysets = append(w.c.Copysets, &State{
-			Record: r, Reports: map[layout.ChunkserverID]*Report{},
+		w.c.Copysets = append(w.c.Copysets, &CopysetState{
+			Record: r, Reports: map[layout.ChunkserverID]*ReplicaReport{},
 			Missing: map[layout.ChunkserverID]time.Duration{}, Failing: map[layout.ChunkserverID]time.Duration{},
 		})
 	case "report":
@@ -172,7 +172,7 @@ func operation(s string) *Operation {
 	return op
 }
 
-func (w *world) state(id uint64) *State {
+func (w *world) state(id uint64) *CopysetState {
 	for _, s := range w.c.Copysets {
 		if uint64(s.Record.ID) == id {
 			return s
@@ -181,10 +181,10 @@ func (w *world) state(id uint64) *State {
 	panic(fmt.Sprintf("no copyset %d", id))
 }
 
-func (w *world) report(s *State, a map[string]string) {
-	r := &Report{
+func (w *world) report(s *CopysetState, a map[string]string) {
+	r := &ReplicaReport{
 		Peer: layout.PeerID(number(a["peer"])), Leader: a["leader"] != "", Term: number(a["term"]), Commit: number(a["commit"]),
-		ConfVersion: number(a["conf"]), ConfKept: a["kept"] != "", ImagePeer: layout.PeerID(number(a["sending"])),
+		ConfVersion: number(a["conf"]), ConfKept: a["kept"] != "", SnapshotPeer: layout.PeerID(number(a["sending"])),
 	}
 	if a["error"] != "" {
 		r.Error = "bad"
@@ -231,7 +231,7 @@ func (w *world) advance() string {
 	return cmp.Or(b.String(), "nothing\n")
 }
 
-func show(r *Record) string {
+func show(r *Copyset) string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "copyset %d conf=%d founded=%v peers=", r.ID, r.ConfVersion, r.Founded)
 	for i, p := range r.Peers {
@@ -279,13 +279,13 @@ func (w *world) orders() string {
 
 func text(o Order) string {
 	switch o.Action {
-	case Found:
+	case ActionCreate:
 		return fmt.Sprintf("found peer %d of %d", o.Peer, len(o.Peers))
-	case Join:
+	case ActionJoin:
 		return fmt.Sprintf("join peer %d", o.Peer)
-	case Remove:
+	case ActionRemove:
 		return fmt.Sprintf("remove replica of peer %d", o.Peer)
-	case Transfer:
+	case ActionTransfer:
 		return fmt.Sprintf("transfer to peer %d", o.Peer)
 	}
 	var parts []string
@@ -312,7 +312,7 @@ func (w *world) plan(t *testing.T, d *datadriven.TestData) string {
 		}
 	}
 	var b strings.Builder
-	for _, x := range Plan(w.c, l) {
+	for _, x := range PlanReplacements(w.c, l) {
 		if x.Abort {
 			fmt.Fprintf(&b, "copyset %d: give up: %s\n", x.Copyset, x.Why)
 			if x.OldPeer == 0 {
@@ -329,11 +329,11 @@ func (w *world) look(t *testing.T, d *datadriven.TestData) string {
 	times := 1
 	d.MaybeScanArgs(t, "times", &times)
 	for range times {
-		for id, normal := range Normal(w.c) {
+		for id, normal := range NormalLatency(w.c) {
 			if w.slow[id] == nil {
 				w.slow[id] = &Slowness{}
 			}
-			w.slow[id].Look(w.c.Servers[id].Disk, normal)
+			w.slow[id].Check(w.c.Servers[id].Disk, normal)
 			w.c.Servers[id].Slow = w.slow[id].Slow()
 		}
 	}
@@ -348,7 +348,7 @@ func (w *world) look(t *testing.T, d *datadriven.TestData) string {
 
 func (w *world) evacuate() string {
 	var b strings.Builder
-	to := Evacuate(w.c)
+	to := EvacuateLeaders(w.c)
 	for _, s := range w.c.Copysets {
 		if p := to[s.Record.ID]; p != 0 {
 			fmt.Fprintf(&b, "copyset %d to peer %d\n", s.Record.ID, p)
@@ -363,7 +363,7 @@ func (w *world) arrange(t *testing.T, d *datadriven.TestData) string {
 	d.ScanArgs(t, "per-server", &per)
 	replicas = 3
 	d.MaybeScanArgs(t, "replicas", &replicas)
-	sets := Arrange(w.c, "p", Arrangement{Replicas: replicas, PerServer: per}, rand.New(rand.NewPCG(1, 2)))
+	sets := PlanCopysets(w.c, "p", CopysetTargets{Replicas: replicas, PerServer: per}, rand.New(rand.NewPCG(1, 2)))
 	n, partners := map[layout.ChunkserverID]int{}, map[layout.ChunkserverID]map[layout.ChunkserverID]bool{}
 	for _, set := range sets {
 		zones := map[string]bool{}
@@ -396,7 +396,7 @@ func TestArrangeLarge(t *testing.T) {
 	for i := layout.ChunkserverID(1); i <= n; i++ {
 		c.Servers[i] = &Server{ID: i, Pool: "p", Zone: strconv.Itoa(int(i) % 5), Up: true, Capacity: 1 << 40}
 	}
-	sets := Arrange(c, "p", Arrangement{Replicas: 3, PerServer: 100}, rand.New(rand.NewPCG(3, 4)))
+	sets := PlanCopysets(c, "p", CopysetTargets{Replicas: 3, PerServer: 100}, rand.New(rand.NewPCG(3, 4)))
 	have, partners := map[layout.ChunkserverID]int{}, map[layout.ChunkserverID]map[layout.ChunkserverID]bool{}
 	for _, set := range sets {
 		for _, a := range set {

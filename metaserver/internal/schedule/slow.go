@@ -16,11 +16,11 @@ const (
 	slowFloor = 50 * time.Millisecond
 	// slowFactor: a median is slow above this multiple of the others' median.
 	slowFactor = 10
-	// slowLooks is the number of looks in a row that must find a disk slow.
-	slowLooks = 3
-	// wellLooks is the number of looks in a row, with a median of at most half of the limit, after which a disk is no
+	// slowChecks is the number of looks in a row that must find a disk slow.
+	slowChecks = 3
+	// healthyChecks is the number of looks in a row, with a median of at most half of the limit, after which a disk is no
 	// longer slow. The limit is the higher one of slowFloor and slowFactor.
-	wellLooks = 30
+	healthyChecks = 30
 	// stalledMax: a disk whose answer is late by more is slow at once.
 	stalledMax = 2 * time.Second
 )
@@ -50,13 +50,13 @@ type Slowness struct {
 // Slow tells whether no copyset should have its leader on the disk.
 func (s *Slowness) Slow() bool { return s.Why != "" }
 
-// Look judges a disk by the normal latency. It is called about once a second, while the chunkserver is up. A disk
+// Check judges a disk by the normal latency. It is called about once a second, while the chunkserver is up. A disk
 // without writes counts as not slow, because the next writes will show it.
-func (s *Slowness) Look(d Disk, normal time.Duration) {
+func (s *Slowness) Check(d Disk, normal time.Duration) {
 	limit := max(slowFloor, slowFactor*normal)
 	switch {
 	case d.Stalled >= stalledMax:
-		s.bad, s.out = slowLooks, 0
+		s.bad, s.out = slowChecks, 0
 		s.Why = fmt.Sprintf("it has not answered for %v", d.Stalled.Round(100*time.Millisecond))
 		return
 	case d.Syncs > 0 && d.SyncP50 > limit:
@@ -67,10 +67,10 @@ func (s *Slowness) Look(d Disk, normal time.Duration) {
 		s.bad, s.out = 0, s.out+1
 	}
 	switch {
-	case s.bad >= slowLooks:
+	case s.bad >= slowChecks:
 		s.Why = fmt.Sprintf("a sync of its log takes %v, that of others %v%s", d.SyncP50.Round(time.Millisecond),
 			normal.Round(10*time.Microsecond), usual(d.Usual))
-	case s.out >= wellLooks:
+	case s.out >= healthyChecks:
 		s.Why = ""
 	}
 }
@@ -82,9 +82,9 @@ func usual(d time.Duration) string {
 	return fmt.Sprintf(", its own usually %v", d.Round(10*time.Microsecond))
 }
 
-// Normal returns the normal latency for each chunkserver that is up: the median of the other ones of its pool that write, or
+// NormalLatency returns the normal latency for each chunkserver that is up: the median of the other ones of its pool that write, or
 // its own usual latency when there is none.
-func Normal(c *Cluster) map[layout.ChunkserverID]time.Duration {
+func NormalLatency(c *Cluster) map[layout.ChunkserverID]time.Duration {
 	pools := map[string][]*Server{}
 	out := map[layout.ChunkserverID]time.Duration{}
 	for _, s := range c.Servers {
@@ -113,10 +113,10 @@ func Normal(c *Cluster) map[layout.ChunkserverID]time.Duration {
 	return out
 }
 
-// Evacuate returns new leaders for the copysets that are led on slow disks or on shunned chunkservers. Of the voters that can take
+// EvacuateLeaders returns new leaders for the copysets that are led on slow disks or on shunned chunkservers. Of the voters that can take
 // over at once each copyset gets one on the chunkserver with the fewest leaders. A slow or draining chunkserver is better than a
 // shunned one. Without a better voter the leader stays.
-func Evacuate(c *Cluster) map[layout.CopysetID]layout.PeerID {
+func EvacuateLeaders(c *Cluster) map[layout.CopysetID]layout.PeerID {
 	leads := map[layout.ChunkserverID]int{}
 	for _, s := range c.Copysets {
 		if s.Leader != nil {
@@ -126,13 +126,13 @@ func Evacuate(c *Cluster) map[layout.CopysetID]layout.PeerID {
 	out := map[layout.CopysetID]layout.PeerID{}
 	for _, s := range c.Copysets {
 		from := c.Servers[s.LeaderOn]
-		if s.Leader == nil || from == nil || !from.Slow && !from.Shunned {
+		if s.Leader == nil || from == nil || !from.Slow && !from.Avoided {
 			continue
 		}
 		var best Member
 		for _, m := range s.Leader.Members {
 			to := c.Servers[m.Chunkserver]
-			if to == nil || !ready(c, s, m) || !to.leads() && (!from.Shunned || to.Shunned || to.DiskError != "") {
+			if to == nil || !ready(c, s, m) || !to.leads() && (!from.Avoided || to.Avoided || to.DiskError != "") {
 				continue
 			}
 			if was := c.Servers[best.Chunkserver]; was == nil || to.leads() && !was.leads() || to.leads() == was.leads() && leads[to.ID] < leads[was.ID] {

@@ -81,8 +81,8 @@ func (o *Operation) Last() *Operation {
 	return o
 }
 
-// Record is the stored record of a copyset. It is immutable: Advance makes a new one.
-type Record struct {
+// Copyset is the stored record of a copyset. It is immutable: Advance makes a new one.
+type Copyset struct {
 	ID   layout.CopysetID `json:"id"`
 	Pool string           `json:"pool"`
 	// ConfVersion is the version of Peers, 0 until a leader reported.
@@ -102,7 +102,7 @@ type Record struct {
 const removedMax = 16
 
 // clone returns a copy that can be changed.
-func (r *Record) clone() *Record {
+func (r *Copyset) clone() *Copyset {
 	c := *r
 	c.Peers, c.Removed = slices.Clone(r.Peers), slices.Clone(r.Removed)
 	if r.Op != nil {
@@ -113,7 +113,7 @@ func (r *Record) clone() *Record {
 }
 
 // On returns the member on a chunkserver.
-func (r *Record) On(cs layout.ChunkserverID) (Peer, bool) {
+func (r *Copyset) On(cs layout.ChunkserverID) (Peer, bool) {
 	for _, p := range r.Peers {
 		if p.Chunkserver == cs {
 			return p, true
@@ -123,7 +123,7 @@ func (r *Record) On(cs layout.ChunkserverID) (Peer, bool) {
 }
 
 // Peer returns the member with an id.
-func (r *Record) Peer(id layout.PeerID) (Peer, bool) {
+func (r *Copyset) Peer(id layout.PeerID) (Peer, bool) {
 	for _, p := range r.Peers {
 		if p.ID == id {
 			return p, true
@@ -133,7 +133,7 @@ func (r *Record) Peer(id layout.PeerID) (Peer, bool) {
 }
 
 // Holds tells whether a chunkserver has or is about to have a replica of the copyset.
-func (r *Record) Holds(cs layout.ChunkserverID) bool {
+func (r *Copyset) Holds(cs layout.ChunkserverID) bool {
 	if _, ok := r.On(cs); ok {
 		return true
 	}
@@ -149,8 +149,8 @@ type Member struct {
 	Match uint64
 }
 
-// Report is the last report of one chunkserver about one copyset.
-type Report struct {
+// ReplicaReport is the last report of one chunkserver about one copyset.
+type ReplicaReport struct {
 	Peer        layout.PeerID
 	Leader      bool
 	LeaderPeer  layout.PeerID
@@ -161,15 +161,15 @@ type Report struct {
 	// ConfKept: the replica knows the membership of ConfVersion after a restart too.
 	ConfKept bool
 	Members  []Member
-	// ImagePeer is the peer to which an image is being sent, 0 for none.
-	ImagePeer             layout.PeerID
-	ImageDone, ImageTotal uint64
+	// SnapshotPeer is the peer to which an image is being sent, 0 for none.
+	SnapshotPeer                layout.PeerID
+	SnapshotDone, SnapshotTotal uint64
 	// Error is the reason why the replica does not work, empty when it does.
 	Error string
 }
 
 // Member returns the reported member with an id.
-func (r *Report) Member(id layout.PeerID) (Member, bool) {
+func (r *ReplicaReport) Member(id layout.PeerID) (Member, bool) {
 	for _, m := range r.Members {
 		if m.ID == id {
 			return m, true
@@ -198,35 +198,35 @@ type Server struct {
 	DiskError string
 	// Slow: the disk is much slower than the others of its pool.
 	Slow bool
-	// Shunned: a gateway does not reach the chunkserver.
-	Shunned        bool
+	// Avoided: a gateway does not reach the chunkserver.
+	Avoided        bool
 	Disk           Disk
 	Capacity, Used uint64
 }
 
 // usable tells whether new replicas may go to s.
 func (s *Server) usable() bool {
-	return s.well() && !s.nearlyFull()
+	return s.healthy() && !s.nearlyFull()
 }
 
 // leads tells whether leaders may move to s.
-func (s *Server) leads() bool { return s.well() && !s.Shunned }
+func (s *Server) leads() bool { return s.healthy() && !s.Avoided }
 
-func (s *Server) well() bool { return s.Up && !s.Draining && s.DiskError == "" && !s.Slow }
+func (s *Server) healthy() bool { return s.Up && !s.Draining && s.DiskError == "" && !s.Slow }
 
 // FullShare is the share of a disk, in percent, beyond which it takes no new replicas.
 const FullShare = 85
 
-// Crowd is a disk that holds more than FullShare.
-type Crowd struct {
+// NearlyFullDisk is a disk that holds more than FullShare.
+type NearlyFullDisk struct {
 	// Over is the number of bytes above that share.
 	Over uint64
 	// At is the time of the measurement.
 	At time.Time
 }
 
-// Over returns the bytes that a disk holds beyond FullShare of its capacity; 0 if the capacity is not known.
-func Over(held, capacity uint64) uint64 {
+// Excess returns the bytes that a disk holds beyond FullShare of its capacity; 0 if the capacity is not known.
+func Excess(held, capacity uint64) uint64 {
 	if capacity == 0 {
 		return 0
 	}
@@ -237,15 +237,15 @@ func (s *Server) nearlyFull() bool {
 	return s.Capacity > 0 && s.Used >= s.Capacity/100*FullShare
 }
 
-// State is one copyset with its record and the latest reports.
-type State struct {
-	Record *Record
+// CopysetState is one copyset with its record and the latest reports.
+type CopysetState struct {
+	Record *Copyset
 	// Leader is the report of the leader, nil while no chunkserver that is up leads.
-	Leader *Report
+	Leader *ReplicaReport
 	// LeaderOn is the leader's chunkserver.
 	LeaderOn layout.ChunkserverID
 	// Reports are the reports of chunkservers that are up.
-	Reports map[layout.ChunkserverID]*Report
+	Reports map[layout.ChunkserverID]*ReplicaReport
 	// Missing is the time for which a chunkserver that is up has not reported the copyset, although it had a replica.
 	Missing map[layout.ChunkserverID]time.Duration
 	// Failing is the time for which a chunkserver that is up has reported an error of its replica. Some errors pass.
@@ -255,18 +255,18 @@ type State struct {
 // Cluster is the input of the decisions about more than one copyset.
 type Cluster struct {
 	Servers  map[layout.ChunkserverID]*Server
-	Copysets []*State // by id
+	Copysets []*CopysetState // by id
 }
 
 // live tells whether a member's replica works as far as is known.
-func (s *State) live(c *Cluster, p Peer) bool {
+func (s *CopysetState) live(c *Cluster, p Peer) bool {
 	srv := c.Servers[p.Chunkserver]
 	rep := s.Reports[p.Chunkserver]
 	return srv != nil && srv.Up && rep != nil && rep.Peer == p.ID && rep.Error == ""
 }
 
 // Voters counts the voters and those of them whose replicas work.
-func (s *State) Voters(c *Cluster) (voters, live int) {
+func (s *CopysetState) Voters(c *Cluster) (voters, live int) {
 	for _, p := range s.Record.Peers {
 		if p.Role != Voter {
 			continue
@@ -280,7 +280,7 @@ func (s *State) Voters(c *Cluster) (voters, live int) {
 }
 
 // Quorum tells whether the copyset serves: a majority of its voters works and one of them leads.
-func (s *State) Quorum(c *Cluster) bool {
+func (s *CopysetState) Quorum(c *Cluster) bool {
 	voters, live := s.Voters(c)
 	return s.Leader != nil && live > voters/2
 }
@@ -289,21 +289,21 @@ func (s *State) Quorum(c *Cluster) bool {
 // durably know the removal may restart and ask that peer for its vote. If the disk of another voter is lost by then,
 // the copyset has no leader without that peer. So all voters have to know. The voter replaced is not waited for while
 // it does not work: it may never come back.
-func (s *State) needs(cs layout.ChunkserverID, replaced layout.PeerID) bool {
+func (s *CopysetState) needs(cs layout.ChunkserverID, replaced layout.PeerID) bool {
 	former := func(p Peer) bool { return p.Chunkserver == cs && p.Role == Voter && s.has(cs, p.ID) }
 	return slices.ContainsFunc(s.Record.Removed, former) && !s.failed(cs) && s.unsure(replaced)
 }
 
 // Misses is needs for a chunkserver that is down: it tells whether the copyset may need the replica of a former peer
 // there.
-func (s *State) Misses(cs layout.ChunkserverID) bool {
+func (s *CopysetState) Misses(cs layout.ChunkserverID) bool {
 	former := func(p Peer) bool { return p.Chunkserver == cs && p.Role == Voter }
 	return slices.ContainsFunc(s.Record.Removed, former) && s.unsure(0)
 }
 
 // unsure tells whether a voter may not durably know the membership. The voter replaced does not count while it does
 // not work.
-func (s *State) unsure(replaced layout.PeerID) bool {
+func (s *CopysetState) unsure(replaced layout.PeerID) bool {
 	return slices.ContainsFunc(s.Record.Peers, func(p Peer) bool {
 		rep := s.Reports[p.Chunkserver]
 		works := rep != nil && rep.Peer == p.ID && rep.Error == ""
@@ -313,7 +313,7 @@ func (s *State) unsure(replaced layout.PeerID) bool {
 }
 
 // Without returns the copyset without its operation and learners, for the choice of another new peer.
-func (s *State) Without() *State {
+func (s *CopysetState) Without() *CopysetState {
 	free, r := *s, *s.Record
 	r.Op, r.Peers = nil, slices.DeleteFunc(slices.Clone(r.Peers), func(p Peer) bool { return p.Role == Learner })
 	free.Record = &r
@@ -322,7 +322,7 @@ func (s *State) Without() *State {
 
 // unwanted returns a learner of the leader that belongs to no operation. It was added while its operation was given
 // up.
-func (s *State) unwanted() (Member, bool) {
+func (s *CopysetState) unwanted() (Member, bool) {
 	if s.Leader == nil || s.Leader.ConfVersion < s.Record.ConfVersion {
 		return Member{}, false
 	}
@@ -336,20 +336,22 @@ func (s *State) unwanted() (Member, bool) {
 }
 
 // votes tells whether a peer is a member with a vote.
-func (r *Record) votes(id layout.PeerID) bool {
+func (r *Copyset) votes(id layout.PeerID) bool {
 	p, ok := r.Peer(id)
 	return ok && p.Role == Voter
 }
 
 // Lacks tells whether a peer has left the copyset before its successor has a vote.
-func (r *Record) Lacks() bool { return r.Op != nil && !r.votes(r.Op.OldPeer) && !r.votes(r.Op.NewPeer) }
+func (r *Copyset) Lacks() bool {
+	return r.Op != nil && !r.votes(r.Op.OldPeer) && !r.votes(r.Op.NewPeer)
+}
 
 // founding tells whether the membership is still the one with which the copyset began. Only then may a replica
 // without a report be made as a founding one.
-func (r *Record) founding() bool { return !r.Founded || r.ConfVersion == r.FoundingVersion }
+func (r *Copyset) founding() bool { return !r.Founded || r.ConfVersion == r.FoundingVersion }
 
 // Involved returns the chunkservers that have a replica, get one or should give one back.
-func (r *Record) Involved() []layout.ChunkserverID {
+func (r *Copyset) Involved() []layout.ChunkserverID {
 	var out []layout.ChunkserverID
 	for _, p := range r.Peers {
 		out = append(out, p.Chunkserver)
@@ -373,8 +375,8 @@ func (o *Operation) Moves(id layout.ChunkserverID) bool {
 	return false
 }
 
-// Kept describes the versions of a volume.
-type Kept struct {
+// VersionUsage describes the versions of a volume.
+type VersionUsage struct {
 	// Based: the volume has a base.
 	Based bool
 	// Bytes is the space that only versions have, in one copy. Versions is their number in the copyset that has most.

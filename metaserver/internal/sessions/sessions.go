@@ -13,27 +13,27 @@ import (
 	"github.com/ashlar-storage/ashlar/metaserver/internal/topology"
 )
 
-// reportMax bounds the sessions in the report of one gateway.
-const reportMax = 4096
+// sessionsMax bounds the sessions in the report of one gateway.
+const sessionsMax = 4096
 
-// Table has the last report of each gateway. Its zero value has none.
-type Table struct {
+// SessionTable has the last report of each gateway. Its zero value has none.
+type SessionTable struct {
 	mu struct {
 		sync.Mutex
-		reports map[uint64]report
+		reports map[uint64]sessionReport
 	}
 }
 
-// report is replaced whole.
-type report struct {
+// sessionReport is replaced whole.
+type sessionReport struct {
 	list []*metav1.Session
 	at   time.Time
 }
 
-// Set takes the report of a gateway, and keeps the list.
-func (t *Table) Set(gateway uint64, name string, list []*metav1.Session) error {
-	if len(list) > reportMax {
-		return refuse.As(refuse.Invalid, "%d sessions, the limit is %d", len(list), reportMax)
+// Report takes the report of a gateway, and keeps the list.
+func (t *SessionTable) Report(gateway uint64, name string, list []*metav1.Session) error {
+	if len(list) > sessionsMax {
+		return refuse.New(refuse.Invalid, "%d sessions, the limit is %d", len(list), sessionsMax)
 	}
 	for _, s := range list {
 		s.Gateway = name
@@ -44,23 +44,23 @@ func (t *Table) Set(gateway uint64, name string, list []*metav1.Session) error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.mu.reports == nil {
-		t.mu.reports = map[uint64]report{}
+		t.mu.reports = map[uint64]sessionReport{}
 	}
-	t.mu.reports[gateway] = report{list, time.Now()}
+	t.mu.reports[gateway] = sessionReport{list, time.Now()}
 	return nil
 }
 
-func (t *Table) of(gateway uint64) report {
+func (t *SessionTable) of(gateway uint64) sessionReport {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return t.mu.reports[gateway]
 }
 
 // List returns the sessions that a request asks for. A gateway that is down has none: its initiators use other paths.
-func (t *Table) List(gateways []topology.Gateway, r *metav1.ListSessionsRequest) (out []*metav1.Session, err error) {
+func (t *SessionTable) List(gateways []topology.Gateway, r *metav1.ListSessionsRequest) (out []*metav1.Session, err error) {
 	known := func(g topology.Gateway) bool { return g.Name == r.GetGateway() }
 	if r.GetGateway() != "" && !slices.ContainsFunc(gateways, known) {
-		return nil, refuse.As(refuse.NotFound, "there is no gateway %q: see ashlar gateway list", r.GetGateway())
+		return nil, refuse.New(refuse.NotFound, "there is no gateway %q: see ashlar gateway list", r.GetGateway())
 	}
 	for _, g := range gateways {
 		if !g.Up || r.GetGateway() != "" && r.GetGateway() != g.Name {

@@ -21,12 +21,12 @@ const (
 	namedMax = 3
 )
 
-// Unused refuses the rollback of a volume unless every gateway reports, after the call began, that no host is logged in to a
+// CheckUnused refuses the rollback of a volume unless every gateway reports, after the call began, that no host is logged in to a
 // target with one of the volume's LUNs ("IQN/LUN").
 //
 // A gateway that is down counts too. It may only have lost the metaservers and still serve, and otherwise its hosts keep
 // their caches while they wait for it.
-func (t *Table) Unused(ctx context.Context, gateways []topology.Gateway, volume string, luns []string) error {
+func (t *SessionTable) CheckUnused(ctx context.Context, gateways []topology.Gateway, volume string, luns []string) error {
 	if len(luns) == 0 {
 		return ctx.Err()
 	}
@@ -57,12 +57,12 @@ func (t *Table) Unused(ctx context.Context, gateways []topology.Gateway, volume 
 	if len(hosts) > namedMax {
 		hosts = append(hosts[:namedMax], "more")
 	}
-	return refuse.As(refuse.State, "hosts are logged in to volume %q: %s. Their caches would damage the old content. Log them out, or unmount "+
+	return refuse.New(refuse.Precondition, "hosts are logged in to volume %q: %s. Their caches would damage the old content. Log them out, or unmount "+
 		"the volume on each of them and give --attached", volume, strings.Join(hosts, ", "))
 }
 
 // await waits for a report that arrives after began, and reports whether one did. It does not wait for a gateway that is down.
-func (t *Table) await(ctx context.Context, g *topology.Gateway, began time.Time) (report, bool) {
+func (t *SessionTable) await(ctx context.Context, g *topology.Gateway, began time.Time) (sessionReport, bool) {
 	for {
 		r := t.of(g.ID)
 		if fresh := r.at.After(began); fresh || !g.MayServe || ctx.Err() != nil || time.Since(began) >= freshMax {
@@ -76,9 +76,9 @@ func (t *Table) await(ctx context.Context, g *topology.Gateway, began time.Time)
 func unreported(g *topology.Gateway, volume string) error {
 	name, attached := names.Shell(g.Name), "Or unmount the volume on every host and give --attached"
 	if g.Up {
-		return refuse.As(refuse.State, "gateway %s does not report its sessions, so hosts may be using volume %q through it. "+
+		return refuse.New(refuse.Precondition, "gateway %s does not report its sessions, so hosts may be using volume %q through it. "+
 			"Retry, and restart the gateway if this persists. %s", name, volume, attached)
 	}
-	return refuse.As(refuse.State, "gateway %s is down or cannot reach the metaservers, so hosts may still have volume %q mounted through it. "+
+	return refuse.New(refuse.Precondition, "gateway %s is down or cannot reach the metaservers, so hosts may still have volume %q mounted through it. "+
 		"Start it, or remove it if it is gone for good (ashlar gateway remove %[1]s). %[3]s", name, volume, attached)
 }

@@ -3,15 +3,15 @@ package skew
 
 import "time"
 
-// Skew is the difference between a node's clock and the own one, over the last heartbeats. A heartbeat is delayed,
+// ClockSkew is the difference between a node's clock and the own one, over the last heartbeats. A heartbeat is delayed,
 // and carries an old time, when its sender had to look for the active metaserver. So the least difference counts.
-type Skew struct {
+type ClockSkew struct {
 	last [3]time.Duration
 	next int
 }
 
 // Add records a heartbeat that carried the time at and came at now; a zero at counts as no difference.
-func (s *Skew) Add(at, now time.Time) {
+func (s *ClockSkew) Add(at, now time.Time) {
 	d := time.Duration(0)
 	if !at.IsZero() {
 		// The wall clocks are compared, not the monotonic ones.
@@ -22,7 +22,7 @@ func (s *Skew) Add(at, now time.Time) {
 }
 
 // Value returns the least difference, 0 until enough heartbeats came.
-func (s *Skew) Value() time.Duration {
+func (s *ClockSkew) Value() time.Duration {
 	least := s.last[0]
 	for _, d := range s.last[1:] {
 		if d.Abs() < least.Abs() {

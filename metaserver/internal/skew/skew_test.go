@@ -7,7 +7,7 @@ import (
 
 func TestSkew(t *testing.T) {
 	now := time.Unix(1000, 0)
-	var s Skew
+	var s ClockSkew
 	for i, c := range []struct {
 		told time.Duration
 		want time.Duration

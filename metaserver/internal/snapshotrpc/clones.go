@@ -21,11 +21,11 @@ func (t Term) volume(id layout.VolumeID, name string, err error) (*metav1.Volume
 		return nil, err
 	}
 	p := t.Picture()
-	i := slices.IndexFunc(p.Names.Volumes, func(v *namespace.VolumeRecord) bool { return !v.Deleting && (v.ID == id || id == 0 && v.Name == name) })
+	i := slices.IndexFunc(p.Catalog.Volumes, func(v *namespace.VolumeRecord) bool { return !v.Deleting && (v.ID == id || id == 0 && v.Name == name) })
 	if i < 0 {
-		return nil, refuse.As(refuse.NotFound, "the change was made, and the volume was deleted or renamed since")
+		return nil, refuse.New(refuse.NotFound, "the change was made, and the volume was deleted or renamed since")
 	}
-	return p.Volume(p.Names.Volumes[i], t.Namespace.Paths.Of(p.Names.Volumes[i].ID)), nil
+	return p.Volume(p.Catalog.Volumes[i], t.Namespace.Attachments.Of(p.Catalog.Volumes[i].ID)), nil
 }
 
 // CloneVolume implements metav1.AdminServer.
@@ -55,7 +55,7 @@ func (a *Server) RollbackVolume(ctx context.Context, r *metav1.RollbackVolumeReq
 			return nil
 		}
 		p := t.Picture()
-		return t.Sessions.Unused(ctx, p.Cluster.Gateways, q.Volume, p.Names.Mapped[id])
+		return t.Sessions.CheckUnused(ctx, p.Cluster.Gateways, q.Volume, p.Catalog.Mapped[id])
 	}
 	if err := t.Leveled(level.Clones, "rollbacks", func() error { return t.Namespace.Clones.CheckRollback(q) }); err != nil {
 		return nil, err
@@ -69,10 +69,10 @@ func (a *Server) RollbackVolume(ctx context.Context, r *metav1.RollbackVolumeReq
 	return out, err
 }
 
-// NewVolume returns the volume that a request asks for.
-func NewVolume(r *metav1.CreateVolumeRequest, request string) namespace.NewVolume {
-	return namespace.NewVolume{
-		Name: r.GetName(), Pool: r.GetPool(), Request: request, Form: geometry.Form{
+// VolumeSpec returns the volume that a request asks for.
+func VolumeSpec(r *metav1.CreateVolumeRequest, request string) namespace.VolumeSpec {
+	return namespace.VolumeSpec{
+		Name: r.GetName(), Pool: r.GetPool(), Request: request, Geometry: geometry.Geometry{
 			Size: r.GetSize(), ChunkSize: r.GetChunkSize(), StripeUnit: r.GetStripeUnit(), StripeCount: r.GetStripeCount(), LogicalBlock: r.GetLogicalBlock(),
 		},
 	}
@@ -81,7 +81,7 @@ func NewVolume(r *metav1.CreateVolumeRequest, request string) namespace.NewVolum
 // BeginImport implements metav1.AdminServer.
 func (a *Server) BeginImport(ctx context.Context, r *metav1.CreateVolumeRequest) (*metav1.Volume, error) {
 	t := a.Term(ctx)
-	q := NewVolume(r, t.Request)
+	q := VolumeSpec(r, t.Request)
 	if err := t.Leveled(level.Clones, "imports", q.Check); err != nil {
 		return nil, err
 	}
@@ -99,9 +99,9 @@ func (a *Server) WriteImport(ctx context.Context, r *metav1.WriteImportRequest) 
 	if err := a.noteWriter(ctx, id); err != nil {
 		return nil, err
 	}
-	var pieces []clones.Piece
+	var pieces []clones.ImportPiece
 	for _, p := range r.GetPieces() {
-		pieces = append(pieces, clones.Piece{Offset: int64(p.GetOffset()), Data: p.GetData(), CRCs: p.GetCrcs()})
+		pieces = append(pieces, clones.ImportPiece{Offset: int64(p.GetOffset()), Data: p.GetData(), CRCs: p.GetCrcs()})
 	}
 	return &metav1.WriteImportReply{}, t.Namespace.Clones.Imports.Write(ctx, id, pieces)
 }
@@ -112,7 +112,7 @@ func (a *Server) noteWriter(ctx context.Context, id layout.VolumeID) error {
 	if err := t.Namespace.Clones.Imports.Write(ctx, id, nil); err != nil { // the volume is not being imported
 		return err
 	}
-	return a.readers.note(reader{caller: metastore.CallerOf(ctx), volume: uint64(id)}, func() error { return t.Audit.Note(ctx) })
+	return a.readers.note(auditedReader{caller: metastore.CallerOf(ctx), volume: uint64(id)}, func() error { return t.Audit.Note(ctx) })
 }
 
 // FinishImport implements metav1.AdminServer.

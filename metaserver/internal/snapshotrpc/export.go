@@ -44,7 +44,7 @@ func (a *Server) ReadSnapshot(ctx context.Context, r *metav1.ReadSnapshotRequest
 	}
 	v, err := a.versionOf(ctx, r.GetVolumeId(), r.GetCut())
 	if err == nil {
-		err = a.readers.note(reader{metastore.CallerOf(ctx), r.GetVolumeId(), r.GetCut()}, func() error { return t.Audit.Note(ctx) })
+		err = a.readers.note(auditedReader{metastore.CallerOf(ctx), r.GetVolumeId(), r.GetCut()}, func() error { return t.Audit.Note(ctx) })
 	}
 	if err == nil {
 		err = t.Namespace.Snapshots.Holds.Hold(ctx, snapshot, r.GetHold())
@@ -52,33 +52,33 @@ func (a *Server) ReadSnapshot(ctx context.Context, r *metav1.ReadSnapshotRequest
 	if err != nil || len(r.GetRanges()) == 0 {
 		return &metav1.ReadSnapshotReply{}, err
 	}
-	var ranges []versions.Change
+	var ranges []versions.Range
 	for _, c := range r.GetRanges() {
-		ranges = append(ranges, versions.Change{Offset: int64(c.GetOffset()), Length: int64(c.GetLength())})
+		ranges = append(ranges, versions.Range{Offset: int64(c.GetOffset()), Length: int64(c.GetLength())})
 	}
 	data, crcs, err := t.Replicas.Read(ctx, v.Map, v.Cut, ranges)
 	return &metav1.ReadSnapshotReply{Data: data, Crcs: crcs}, err
 }
 
-// readerLife is for how long one entry of the audit log stands for the reads of a caller.
-const readerLife = time.Hour
+// auditedReaderTTL is for how long one entry of the audit log stands for the reads of a caller.
+const auditedReaderTTL = time.Hour
 
-// reader is a caller that reads a snapshot.
-type reader struct {
+// auditedReader is a caller that reads a snapshot.
+type auditedReader struct {
 	caller      string
 	volume, cut uint64
 }
 
-// readers has the readers that are in the audit log. An export has thousands of calls, and gets one entry.
-type readers struct {
+// auditedReaders has the readers that are in the audit log. An export has thousands of calls, and gets one entry.
+type auditedReaders struct {
 	// storing is held while an entry is stored, because an export begins with several calls at once. Known readers do not wait for it.
 	storing sync.Mutex
 	mu      sync.Mutex
-	noted   map[reader]time.Time
+	noted   map[auditedReader]time.Time
 }
 
 // note calls store for the entry of a read, unless its reader has one.
-func (rs *readers) note(r reader, store func() error) error {
+func (rs *auditedReaders) note(r auditedReader, store func() error) error {
 	if rs.known(r) {
 		return nil
 	}
@@ -93,16 +93,16 @@ func (rs *readers) note(r reader, store func() error) error {
 	rs.mu.Lock()
 	defer rs.mu.Unlock()
 	if rs.noted == nil {
-		rs.noted = map[reader]time.Time{}
+		rs.noted = map[auditedReader]time.Time{}
 	}
 	rs.noted[r] = time.Now()
 	return nil
 }
 
-func (rs *readers) known(r reader) bool {
+func (rs *auditedReaders) known(r auditedReader) bool {
 	rs.mu.Lock()
 	defer rs.mu.Unlock()
-	maps.DeleteFunc(rs.noted, func(_ reader, at time.Time) bool { return time.Since(at) > readerLife })
+	maps.DeleteFunc(rs.noted, func(_ auditedReader, at time.Time) bool { return time.Since(at) > auditedReaderTTL })
 	_, ok := rs.noted[r]
 	return ok
 }

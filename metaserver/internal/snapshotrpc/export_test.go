@@ -10,8 +10,8 @@ import (
 
 // TestOneEntryForAReader: calls that begin at once get one entry of the audit log. No call reads without an entry.
 func TestOneEntryForAReader(t *testing.T) {
-	var rs readers
-	r := reader{"user ann", 1, 2}
+	var rs auditedReaders
+	r := auditedReader{"user ann", 1, 2}
 	down := errors.New("etcd is down")
 	if err := rs.note(r, func() error { return down }); !errors.Is(err, down) {
 		t.Fatalf("a read without an entry: %v", err)
@@ -31,10 +31,10 @@ func TestOneEntryForAReader(t *testing.T) {
 		})
 	}
 	calls.Wait()
-	if err := rs.note(reader{"user bob", 1, 2}, store); err != nil || entries.Load() != 2 {
+	if err := rs.note(auditedReader{"user bob", 1, 2}, store); err != nil || entries.Load() != 2 {
 		t.Errorf("%d entries for two readers: %v", entries.Load(), err)
 	}
-	rs.noted[r] = time.Now().Add(-readerLife - time.Second)
+	rs.noted[r] = time.Now().Add(-auditedReaderTTL - time.Second)
 	if err := rs.note(r, store); err != nil || entries.Load() != 3 {
 		t.Errorf("%d entries after an hour: %v", entries.Load(), err)
 	}

@@ -23,16 +23,16 @@ import (
 
 // Term has the parts of the active metaserver that a call needs.
 type Term struct {
-	Namespace *namespace.Namespace
-	Sessions  *sessions.Table
+	Namespace *namespace.Catalog
+	Sessions  *sessions.SessionTable
 	Replicas  *versions.Replicas
-	Counter   *versions.Counter
+	Counter   *versions.SpaceCounter
 	Audit     *metastore.Audit
 	// Request names the call. Repeated tells whether an error only shows that an earlier attempt has made the change.
 	Request  string
 	Repeated func(error) bool
 	// Picture returns the present state. Confirmed waits for the gateways to use it, and returns those without a confirmation.
-	Picture   func() *picture.Picture
+	Picture   func() *picture.View
 	Confirmed func() ([]string, error)
 	// Leveled returns nil at the level that a feature needs. Below that level it raises it unless check refuses the call, and
 	// returns an error in any case.
@@ -43,7 +43,7 @@ type Term struct {
 type Server struct {
 	// Term returns the term of a call.
 	Term    func(context.Context) Term
-	readers readers
+	readers auditedReaders
 }
 
 // countWait bounds how long a call waits for the space of snapshots.
@@ -51,7 +51,7 @@ const countWait = 3 * time.Second
 
 // CreateSnapshot implements metav1.AdminServer.
 func (a *Server) CreateSnapshot(ctx context.Context, r *metav1.CreateSnapshotRequest) (*metav1.CreateSnapshotReply, error) {
-	s, q := a.Term(ctx).Namespace.Snapshots, &snapshots.Request{Volumes: r.GetVolumes(), Name: r.GetName(), Call: a.Term(ctx).Request}
+	s, q := a.Term(ctx).Namespace.Snapshots, &snapshots.CreateRequest{Volumes: r.GetVolumes(), Name: r.GetName(), Call: a.Term(ctx).Request}
 	if err := a.Term(ctx).Leveled(level.Snapshots, "snapshots", func() error { return s.Check(q) }); err != nil {
 		return nil, err
 	}
@@ -69,7 +69,7 @@ func (a *Server) CreateSnapshot(ctx context.Context, r *metav1.CreateSnapshotReq
 }
 
 // readyVersions returns the versions of a volume's ready snapshots.
-func readyVersions(v snapshots.Listed) (out []versions.Version) {
+func readyVersions(v snapshots.VolumeSnapshots) (out []versions.Version) {
 	for _, r := range v.Records {
 		if r.State == snapshots.Ready {
 			out = append(out, versions.Version{Cut: r.Cut, Map: r.Map(v.Volume)})
@@ -78,8 +78,8 @@ func readyVersions(v snapshots.Listed) (out []versions.Version) {
 	return out
 }
 
-// count returns the space of a volume's snapshots, or the reason why it is absent or old.
-func count(ctx context.Context, counter *versions.Counter, v snapshots.Listed) (_ *versions.Counted, uncounted string) {
+// countSpace returns the space of a volume's snapshots, or the reason why it is absent or old.
+func countSpace(ctx context.Context, counter *versions.SpaceCounter, v snapshots.VolumeSnapshots) (_ *versions.SpaceCount, uncounted string) {
 	known := readyVersions(v)
 	if len(known) == 0 {
 		return nil, ""
@@ -103,9 +103,9 @@ func (a *Server) ListSnapshots(ctx context.Context, r *metav1.ListSnapshotsReque
 	all, err := a.Term(ctx).Namespace.Snapshots.List(r.GetVolume())
 	out := &metav1.ListSnapshotsReply{}
 	for _, v := range all {
-		var counted *versions.Counted
+		var counted *versions.SpaceCount
 		if r.GetVolume() != "" {
-			counted, out.Uncounted = count(ctx, a.Term(ctx).Counter, v)
+			counted, out.Uncounted = countSpace(ctx, a.Term(ctx).Counter, v)
 		}
 		for _, rec := range v.Records {
 			out.Snapshots = append(out.Snapshots, picture.Snapshot(v.Volume, rec, counted))
@@ -120,9 +120,9 @@ func (a *Server) ShowSnapshot(ctx context.Context, r *metav1.ShowSnapshotRequest
 	if err != nil {
 		return nil, err
 	}
-	var counted *versions.Counted
+	var counted *versions.SpaceCount
 	if !r.GetNoSpace() {
-		counted, _ = count(ctx, a.Term(ctx).Counter, v)
+		counted, _ = countSpace(ctx, a.Term(ctx).Counter, v)
 	}
 	out := picture.Snapshot(v.Volume, rec, counted)
 	out.Together, out.Clones = together, picture.Clones(a.Term(ctx).Namespace.View(), rec.Version())
@@ -147,7 +147,7 @@ func (a *Server) DeleteSnapshot(ctx context.Context, r *metav1.DeleteSnapshotReq
 
 func (a *Server) deleteUnrecorded(ctx context.Context, r *metav1.DeleteSnapshotRequest) (*metav1.DeleteSnapshotReply, error) {
 	if len(r.GetVolumes()) != 1 || r.GetVolumes()[0] == "" || r.GetName() != "" {
-		return nil, refuse.As(refuse.Invalid, "versions without a record have no name, and are deleted for one volume at a time")
+		return nil, refuse.New(refuse.Invalid, "versions without a record have no name, and are deleted for one volume at a time")
 	}
 	t := a.Term(ctx)
 	all, err := t.Namespace.Snapshots.List(r.GetVolumes()[0])
@@ -179,7 +179,7 @@ func (a *Server) deleteUnrecorded(ctx context.Context, r *metav1.DeleteSnapshotR
 // SetSchedule implements metav1.AdminServer.
 func (a *Server) SetSchedule(ctx context.Context, r *metav1.SetScheduleRequest) (*metav1.ListSchedulesReply, error) {
 	s := a.Term(ctx).Namespace.Snapshots.Schedules
-	p := &snapshots.Plan{
+	p := &snapshots.ScheduleRequest{
 		Volumes: r.GetVolumes(), Every: time.Duration(min(r.GetEverySeconds(), math.MaxInt32)) * time.Second, Months: int(r.GetEveryMonths()),
 		At: r.GetTimeOfDay(), Zone: r.GetTimeZone(), Keep: r.GetKeep(), Delete: r.GetDeleteSnapshots(),
 	}
@@ -192,7 +192,9 @@ func (a *Server) SetSchedule(ctx context.Context, r *metav1.SetScheduleRequest) 
 	if err != nil && !a.Term(ctx).Repeated(err) {
 		return nil, err
 	}
-	others := func(c snapshots.Planned) bool { return len(p.Volumes) == 0 || !slices.Contains(c.Names, p.Volumes[0]) }
+	others := func(c snapshots.ScheduleInfo) bool {
+		return len(p.Volumes) == 0 || !slices.Contains(c.Names, p.Volumes[0])
+	}
 	out := picture.Schedules(slices.DeleteFunc(s.List(), others))
 	out.Expiring = expiring
 	return out, nil

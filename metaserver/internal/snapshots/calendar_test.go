@@ -14,17 +14,17 @@ import (
 func TestCalendarTimes(t *testing.T) {
 	const la, berlin = "America/Los_Angeles", "Europe/Berlin"
 	for _, tc := range []struct {
-		plan        Plan
+		plan        ScheduleRequest
 		first, want string
 	}{
-		{Plan{Every: day, At: "02:30", Zone: la}, "2027-03-13 01:00", "Mar 13 02:30 -0800, Mar 14 03:00 -0700, Mar 15 02:30 -0700"},
-		{Plan{Every: day, At: "2:30", Zone: berlin}, "2027-03-27 12:00", "Mar 28 03:00 +0200, Mar 29 02:30 +0200, Mar 30 02:30 +0200"},
-		{Plan{Every: day, At: "01:30", Zone: la}, "2027-11-06 12:00", "Nov 7 01:30 -0700, Nov 8 01:30 -0800, Nov 9 01:30 -0800"},
-		{Plan{Every: day, Zone: "America/Havana"}, "2027-03-13 12:00", "Mar 14 01:00 -0400, Mar 15 00:00 -0400, Mar 16 00:00 -0400"},
-		{Plan{Every: 7 * day}, "2027-01-01 12:00", "Jan 4 00:00 +0000, Jan 11 00:00 +0000, Jan 18 00:00 +0000"},
-		{Plan{Every: 7 * day, At: "23:00", Zone: la}, "2027-03-08 22:00", "Mar 8 23:00 -0800, Mar 15 23:00 -0700, Mar 22 23:00 -0700"},
-		{Plan{Months: 1}, "2027-12-31 12:00", "Jan 1 00:00 +0000, Feb 1 00:00 +0000, Mar 1 00:00 +0000"},
-		{Plan{Months: 3, At: "03:00", Zone: "Asia/Kolkata"}, "2027-01-01 02:00", "Jan 1 03:00 +0530, Apr 1 03:00 +0530, Jul 1 03:00 +0530"},
+		{ScheduleRequest{Every: day, At: "02:30", Zone: la}, "2027-03-13 01:00", "Mar 13 02:30 -0800, Mar 14 03:00 -0700, Mar 15 02:30 -0700"},
+		{ScheduleRequest{Every: day, At: "2:30", Zone: berlin}, "2027-03-27 12:00", "Mar 28 03:00 +0200, Mar 29 02:30 +0200, Mar 30 02:30 +0200"},
+		{ScheduleRequest{Every: day, At: "01:30", Zone: la}, "2027-11-06 12:00", "Nov 7 01:30 -0700, Nov 8 01:30 -0800, Nov 9 01:30 -0800"},
+		{ScheduleRequest{Every: day, Zone: "America/Havana"}, "2027-03-13 12:00", "Mar 14 01:00 -0400, Mar 15 00:00 -0400, Mar 16 00:00 -0400"},
+		{ScheduleRequest{Every: 7 * day}, "2027-01-01 12:00", "Jan 4 00:00 +0000, Jan 11 00:00 +0000, Jan 18 00:00 +0000"},
+		{ScheduleRequest{Every: 7 * day, At: "23:00", Zone: la}, "2027-03-08 22:00", "Mar 8 23:00 -0800, Mar 15 23:00 -0700, Mar 22 23:00 -0700"},
+		{ScheduleRequest{Months: 1}, "2027-12-31 12:00", "Jan 1 00:00 +0000, Feb 1 00:00 +0000, Mar 1 00:00 +0000"},
+		{ScheduleRequest{Months: 3, At: "03:00", Zone: "Asia/Kolkata"}, "2027-01-01 02:00", "Jan 1 03:00 +0530, Apr 1 03:00 +0530, Jul 1 03:00 +0530"},
 	} {
 		tc.plan.Keep = "1"
 		c, err := tc.plan.schedule()
@@ -52,16 +52,16 @@ func TestCalendarTimes(t *testing.T) {
 
 func TestCalendarRefusals(t *testing.T) {
 	for _, tc := range []struct {
-		plan Plan
+		plan ScheduleRequest
 		want string
 	}{
-		{Plan{Months: 13}, "give 1 to 12"},
-		{Plan{Every: time.Hour, At: "02:00"}, "whole days"},
-		{Plan{Zone: "UTC"}, "whole days"},
-		{Plan{Every: day, At: "24:00"}, "not a time of day"},
-		{Plan{Every: day, Zone: "Pacific Time"}, "not a time zone"},
-		{Plan{Every: day, Zone: "Local"}, "not a time zone"},
-		{Plan{Every: day, Zone: "localtime"}, "not a time zone"},
+		{ScheduleRequest{Months: 13}, "give 1 to 12"},
+		{ScheduleRequest{Every: time.Hour, At: "02:00"}, "whole days"},
+		{ScheduleRequest{Zone: "UTC"}, "whole days"},
+		{ScheduleRequest{Every: day, At: "24:00"}, "not a time of day"},
+		{ScheduleRequest{Every: day, Zone: "Pacific Time"}, "not a time zone"},
+		{ScheduleRequest{Every: day, Zone: "Local"}, "not a time zone"},
+		{ScheduleRequest{Every: day, Zone: "localtime"}, "not a time zone"},
 	} {
 		if _, err := tc.plan.schedule(); err == nil || !strings.Contains(err.Error(), tc.want) {
 			t.Errorf("%+v: %v, want %s", tc.plan, err, tc.want)
@@ -71,7 +71,7 @@ func TestCalendarRefusals(t *testing.T) {
 
 // TestRulesUseTheLocalDay: at the start of daylight saving two local days at 16:30 fall on one day of UTC. Both snapshots stay.
 func TestRulesUseTheLocalDay(t *testing.T) {
-	c, err := (&Plan{Every: day, At: "16:30", Zone: "America/Los_Angeles", Keep: "7d"}).schedule()
+	c, err := (&ScheduleRequest{Every: day, At: "16:30", Zone: "America/Los_Angeles", Keep: "7d"}).schedule()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -84,14 +84,14 @@ func TestRulesUseTheLocalDay(t *testing.T) {
 // TestCalendarOutlastsAnOlderMetaserver: one that knows no calendars finds an interval, and does not lose the calendar when it runs the schedule.
 func TestCalendarOutlastsAnOlderMetaserver(t *testing.T) {
 	type older struct {
-		ID         uint64            `json:"id"`
-		Volumes    []layout.VolumeID `json:"volumes"`
-		Every      time.Duration     `json:"every"`
-		Keep       retention.Keep    `json:"keep"`
-		LastUnixMs int64             `json:"last_unix_ms,omitempty"`
+		ID         uint64              `json:"id"`
+		Volumes    []layout.VolumeID   `json:"volumes"`
+		Every      time.Duration       `json:"every"`
+		Keep       retention.Retention `json:"keep"`
+		LastUnixMs int64               `json:"last_unix_ms,omitempty"`
 	}
 	r := newRig(t)
-	_, err := r.Schedules.Set(t.Context(), &Plan{Volumes: []string{"a"}, Months: 1, At: "02:00", Zone: "Europe/Berlin", Keep: "12mo"})
+	_, err := r.Schedules.Set(t.Context(), &ScheduleRequest{Volumes: []string{"a"}, Months: 1, At: "02:00", Zone: "Europe/Berlin", Keep: "12mo"})
 	r.must(err)
 	r.runAt(0)
 	rewrite := func(f func(x *metastore.Tx, key string, c *older)) {

@@ -26,8 +26,8 @@ const (
 	jobLife = time.Minute
 )
 
-// Request asks for a snapshot.
-type Request struct {
+// CreateRequest asks for a snapshot.
+type CreateRequest struct {
 	Volumes []string
 	Name    string
 	// Call names the call; it may be empty.
@@ -37,32 +37,32 @@ type Request struct {
 	scheduled bool
 }
 
-// cutter takes snapshots. A cut belongs to the term and not to its call: a caller that goes away must not leave hosts
+// creator takes snapshots. A cut belongs to the term and not to its call: a caller that goes away must not leave hosts
 // waiting.
-type cutter struct {
+type creator struct {
 	s     *Snapshots
 	start chan func(context.Context)
 	mu    struct {
 		sync.Mutex
-		jobs map[string]*job // by the name of the call
+		jobs map[string]*createJob // by the name of the call
 	}
 }
 
-// job is one snapshot that is being taken. The other fields are set when done is closed.
-type job struct {
+// createJob is one snapshot that is being taken. The other fields are set when done is closed.
+type createJob struct {
 	done  chan struct{}
-	taken []Listed
+	taken []VolumeSnapshots
 	err   error
 	ended time.Time
 }
 
-func newCutter(s *Snapshots) *cutter {
-	c := &cutter{s: s, start: make(chan func(context.Context))}
-	c.mu.jobs = map[string]*job{}
+func newCreator(s *Snapshots) *creator {
+	c := &creator{s: s, start: make(chan func(context.Context))}
+	c.mu.jobs = map[string]*createJob{}
 	return c
 }
 
-func (c *cutter) run(ctx context.Context) error {
+func (c *creator) run(ctx context.Context) error {
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	for {
@@ -76,33 +76,35 @@ func (c *cutter) run(ctx context.Context) error {
 }
 
 // Check returns the refusal that Create would give at once, or nil.
-func (s *Snapshots) Check(q *Request) error {
+func (s *Snapshots) Check(q *CreateRequest) error {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
 	return s.Admit(q)
 }
 
 // Admit is Check for a caller that holds the turn or the lock.
-func (s *Snapshots) Admit(q *Request) error {
-	_, err := s.cutter.admit(q)
+func (s *Snapshots) Admit(q *CreateRequest) error {
+	_, err := s.creator.admit(q)
 	return err
 }
 
 // Create takes a snapshot of all volumes at one instant, and returns each volume with its new record. If ctx ends
 // first, the snapshot may still be taken, and a repetition of the call waits for the same one.
-func (s *Snapshots) Create(ctx context.Context, q *Request) ([]Listed, error) {
-	c := s.cutter
+func (s *Snapshots) Create(ctx context.Context, q *CreateRequest) ([]VolumeSnapshots, error) {
+	c := s.creator
 	defer awaited.On(ctx, awaited.Named("the copysets of the snapshot"))()
 	j, isNew := c.join(q.Call)
 	if isNew {
 		call := context.WithoutCancel(ctx) // it has the call's name, and its entry for the audit log
 		select {
-		case c.start <- func(term context.Context) { c.end(j, func() ([]Listed, error) { return c.take(term, call, q) }) }:
+		case c.start <- func(term context.Context) {
+			c.end(j, func() ([]VolumeSnapshots, error) { return c.create(term, call, q) })
+		}:
 		case <-ctx.Done():
 			c.mu.Lock()
 			delete(c.mu.jobs, q.Call)
 			c.mu.Unlock()
-			c.end(j, func() ([]Listed, error) { return nil, ctx.Err() })
+			c.end(j, func() ([]VolumeSnapshots, error) { return nil, ctx.Err() })
 		}
 	}
 	select {
@@ -114,21 +116,21 @@ func (s *Snapshots) Create(ctx context.Context, q *Request) ([]Listed, error) {
 }
 
 // join returns the job of a call.
-func (c *cutter) join(call string) (j *job, isNew bool) {
+func (c *creator) join(call string) (j *createJob, isNew bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	maps.DeleteFunc(c.mu.jobs, func(_ string, j *job) bool { return !j.ended.IsZero() && time.Since(j.ended) > jobLife })
+	maps.DeleteFunc(c.mu.jobs, func(_ string, j *createJob) bool { return !j.ended.IsZero() && time.Since(j.ended) > jobLife })
 	if j = c.mu.jobs[call]; j != nil {
 		return j, false
 	}
-	if j = (&job{done: make(chan struct{})}); call != "" {
+	if j = (&createJob{done: make(chan struct{})}); call != "" {
 		c.mu.jobs[call] = j
 	}
 	return j, true
 }
 
 // end ends a job with the result of f.
-func (c *cutter) end(j *job, f func() ([]Listed, error)) {
+func (c *creator) end(j *createJob, f func() ([]VolumeSnapshots, error)) {
 	j.taken, j.err = f()
 	c.mu.Lock()
 	j.ended = time.Now()
@@ -139,8 +141,8 @@ func (c *cutter) end(j *job, f func() ([]Listed, error)) {
 // errBusy means that another cut has one of the volumes.
 var errBusy = errors.New("snapshots: another cut is under way")
 
-// take makes cuts until one holds. Only the transaction that makes the records ready belongs to the call.
-func (c *cutter) take(term, call context.Context, q *Request) ([]Listed, error) {
+// create makes cuts until one holds. Only the transaction that makes the records ready belongs to the call.
+func (c *creator) create(term, call context.Context, q *CreateRequest) ([]VolumeSnapshots, error) {
 	var least uint64
 	for cuts := 1; ; {
 		all, err := c.begin(term, q, least)
@@ -177,15 +179,15 @@ func refusal(e *cut.Error) error {
 	at := new(copysetError)
 	_ = errors.As(e, &at) // each error of a sender is one
 	if e.Step == cut.Wake {
-		return refuse.As(refuse.State, "no snapshot was taken: copyset %d has no quorum, or can not be reached. See ashlar copyset show %d. It said: %v",
+		return refuse.New(refuse.Precondition, "no snapshot was taken: copyset %d has no quorum, or can not be reached. See ashlar copyset show %d. It said: %v",
 			at.copyset, at.copyset, at.err)
 	}
-	return refuse.As(refuse.State, "no snapshot was taken: %d cuts have failed, the last one at copyset %d. Hosts must not wait for a slow copyset: "+
+	return refuse.New(refuse.Precondition, "no snapshot was taken: %d cuts have failed, the last one at copyset %d. Hosts must not wait for a slow copyset: "+
 		"see ashlar cluster status. It said: %v", cutsMax, at.copyset, at.err)
 }
 
 // admit returns the volumes of a snapshot that may be taken. The caller holds the turn or the lock.
-func (c *cutter) admit(q *Request) ([]*Volume, error) {
+func (c *creator) admit(q *CreateRequest) ([]*Volume, error) {
 	if err := names.Snapshot(q.Name); err != nil {
 		return nil, err
 	}
@@ -194,21 +196,21 @@ func (c *cutter) admit(q *Request) ([]*Volume, error) {
 		return nil, err
 	}
 	if n := c.s.mu.records; n+len(volumes) > clusterMax {
-		return nil, refuse.As(refuse.Exhausted, "the cluster has %d snapshots, and the limit is %d: delete some (ashlar volume snapshot list)", n, clusterMax)
+		return nil, refuse.New(refuse.Exhausted, "the cluster has %d snapshots, and the limit is %d: delete some (ashlar volume snapshot list)", n, clusterMax)
 	}
 	for _, v := range volumes {
 		id := v.Map.Volume
 		if r := c.s.find(id, q.Name); r != nil && r.State != Cutting {
-			return nil, refuse.As(refuse.Exists, "there is a snapshot %s@%s already: choose another name", v.Name, q.Name)
+			return nil, refuse.New(refuse.Exists, "there is a snapshot %s@%s already: choose another name", v.Name, q.Name)
 		}
 		switch n := c.s.Summary(id); {
 		case n.Ready >= perVolumeMax:
-			return nil, refuse.As(refuse.Exhausted, "volume %q has %d snapshots, which is the limit: delete one (ashlar volume snapshot list %s)", v.Name, n.Ready, v.Name)
+			return nil, refuse.New(refuse.Exhausted, "volume %q has %d snapshots, which is the limit: delete one (ashlar volume snapshot list %s)", v.Name, n.Ready, v.Name)
 		case n.Ready+n.Retained >= perVolumeMax:
-			return nil, refuse.As(refuse.Exhausted, "volume %q has %d snapshots, and clones keep %d deleted ones. The limit is %d in all: delete a snapshot "+
+			return nil, refuse.New(refuse.Exhausted, "volume %q has %d snapshots, and clones keep %d deleted ones. The limit is %d in all: delete a snapshot "+
 				"without clones, or flatten or delete clones%s", v.Name, n.Ready, n.Retained, perVolumeMax, c.s.trashRemedy(id))
 		}
-		if err := c.s.o.Volumes.Hindrance(id, q.Rollback); err != nil {
+		if err := c.s.o.Volumes.Blocker(id, q.Rollback); err != nil {
 			return nil, err
 		}
 	}
@@ -217,7 +219,7 @@ func (c *cutter) admit(q *Request) ([]*Volume, error) {
 
 // begin stores the records of a new cut, whose number is least or above. If an earlier attempt of the call has taken
 // the snapshot, it returns these records instead.
-func (c *cutter) begin(ctx context.Context, q *Request, least uint64) (all []Listed, err error) {
+func (c *creator) begin(ctx context.Context, q *CreateRequest, least uint64) (all []VolumeSnapshots, err error) {
 	err = c.s.update(ctx, func(x *metastore.Tx) error {
 		if all = c.takenBy(q); all != nil {
 			return nil
@@ -238,7 +240,7 @@ func (c *cutter) begin(ctx context.Context, q *Request, least uint64) (all []Lis
 				CreatedUnixMs: c.s.o.Now().UnixMilli(), Scheduled: q.scheduled, Request: q.Call, DataEnd: v.DataEnd,
 			}
 			c.s.put(x, r)
-			all = append(all, Listed{v, []*Record{r}})
+			all = append(all, VolumeSnapshots{v, []*Record{r}})
 		}
 		return nil
 	})
@@ -246,18 +248,18 @@ func (c *cutter) begin(ctx context.Context, q *Request, least uint64) (all []Lis
 }
 
 // takenBy returns the snapshots that an earlier attempt of a call has taken, or nil. The caller holds the turn.
-func (c *cutter) takenBy(q *Request) (all []Listed) {
+func (c *creator) takenBy(q *CreateRequest) (all []VolumeSnapshots) {
 	volumes, _ := c.s.named(q.Volumes) // admit has the refusal
 	for _, v := range volumes {
 		if r := c.s.find(v.Map.Volume, q.Name); r != nil && r.State == Ready && q.Call != "" && r.Request == q.Call {
-			all = append(all, Listed{v, []*Record{r}})
+			all = append(all, VolumeSnapshots{v, []*Record{r}})
 		}
 	}
 	return all
 }
 
 // finish makes the records of a cut ready, in all too.
-func (c *cutter) finish(term, call context.Context, all []Listed) error {
+func (c *creator) finish(term, call context.Context, all []VolumeSnapshots) error {
 	ctx, cancel := context.WithCancel(call)
 	defer cancel()
 	defer context.AfterFunc(term, cancel)()
@@ -275,7 +277,7 @@ func (c *cutter) finish(term, call context.Context, all []Listed) error {
 }
 
 // discard ends the records of a cut that has failed. sent: copysets may have heard of it.
-func (c *cutter) discard(ctx context.Context, all []Listed, sent bool) error {
+func (c *creator) discard(ctx context.Context, all []VolumeSnapshots, sent bool) error {
 	if !sent {
 		err := c.s.update(ctx, func(x *metastore.Tx) error {
 			for _, v := range all {

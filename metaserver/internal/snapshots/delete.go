@@ -48,7 +48,7 @@ func (s *Snapshots) remove(ctx context.Context, volumes []string, name string, f
 				return err
 			}
 			if s.o.Volumes.Awaited(r.Version()) {
-				return refuse.As(refuse.State, "a clone or a rollback from %s@%s is under way: try again in a moment", v.Name, name)
+				return refuse.New(refuse.Precondition, "a clone or a rollback from %s@%s is under way: try again in a moment", v.Name, name)
 			}
 			if err := s.Holds.refusal(v, r); err != nil && !force {
 				return err
@@ -61,7 +61,7 @@ func (s *Snapshots) remove(ctx context.Context, volumes []string, name string, f
 	if err != nil {
 		return nil, err
 	}
-	return s.dropper.await(ctx, gone), nil
+	return s.deleter.await(ctx, gone), nil
 }
 
 // DeleteUnrecorded deletes the versions among cuts that are not on record for a volume. Copysets have such versions
@@ -75,7 +75,7 @@ func (s *Snapshots) DeleteUnrecorded(ctx context.Context, id layout.VolumeID, cu
 				if v == nil || slices.ContainsFunc(s.of(id), func(r *Record) bool { return r.Cut == n }) {
 					continue
 				}
-				s.Settle(x, n+1)
+				s.RecoverAfterRestore(x, n+1)
 				gone = append(gone, &Record{Volume: id, Cut: n, State: Deleting, Size: v.Map.Size, Ranges: len(v.Map.Ranges)})
 				s.put(x, gone[len(gone)-1])
 			}
@@ -85,37 +85,37 @@ func (s *Snapshots) DeleteUnrecorded(ctx context.Context, id layout.VolumeID, cu
 			return nil, err
 		}
 	}
-	return s.dropper.await(ctx, gone), nil
+	return s.deleter.await(ctx, gone), nil
 }
 
-// dropper tells copysets about deleted snapshots until all of them know. The next term tells all of them again.
-type dropper struct {
+// deleter tells copysets about deleted snapshots until all of them know. The next term tells all of them again.
+type deleter struct {
 	s    *Snapshots
 	kick chan struct{}
 	// mu is taken after the Writer's lock.
 	mu struct {
 		sync.Mutex
-		cuts map[uint64]*dropping
+		cuts map[uint64]*deletion
 	}
 }
 
-// dropping has the records of one cut that are being deleted.
-type dropping struct {
-	// told has the copysets that have answered, for each volume.
-	told    map[layout.VolumeID]map[layout.CopysetID]bool
+// deletion has the records of one cut that are being deleted.
+type deletion struct {
+	// acked has the copysets that have answered, for each volume.
+	acked   map[layout.VolumeID]map[layout.CopysetID]bool
 	records map[layout.VolumeID]*Record
 	// running: a round asks the copysets. last is when one ended without all answers.
 	running bool
 	last    time.Time
 }
 
-func newDropper(s *Snapshots) *dropper {
-	d := &dropper{s: s, kick: make(chan struct{}, 1)}
-	d.mu.cuts = map[uint64]*dropping{}
+func newDeleter(s *Snapshots) *deleter {
+	d := &deleter{s: s, kick: make(chan struct{}, 1)}
+	d.mu.cuts = map[uint64]*deletion{}
 	return d
 }
 
-func (d *dropper) wake() {
+func (d *deleter) wake() {
 	select {
 	case d.kick <- struct{}{}:
 	default:
@@ -123,17 +123,17 @@ func (d *dropper) wake() {
 }
 
 // setLocked follows a change of a record. The caller holds the Writer's lock.
-func (d *dropper) setLocked(r *Record, there bool) {
+func (d *deleter) setLocked(r *Record, there bool) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	c := d.mu.cuts[r.Cut]
 	switch {
 	case there && r.State == Deleting:
 		if c == nil {
-			c = &dropping{told: map[layout.VolumeID]map[layout.CopysetID]bool{}, records: map[layout.VolumeID]*Record{}}
+			c = &deletion{acked: map[layout.VolumeID]map[layout.CopysetID]bool{}, records: map[layout.VolumeID]*Record{}}
 			d.mu.cuts[r.Cut] = c
 		}
-		c.records[r.Volume], c.told[r.Volume], c.last = r, map[layout.CopysetID]bool{}, time.Time{}
+		c.records[r.Volume], c.acked[r.Volume], c.last = r, map[layout.CopysetID]bool{}, time.Time{}
 		d.wake()
 	case c != nil:
 		if delete(c.records, r.Volume); len(c.records) == 0 {
@@ -142,8 +142,8 @@ func (d *dropper) setLocked(r *Record, there bool) {
 	}
 }
 
-// untold returns the volumes for each copyset that has to be told of a cut, and the records that wait for no copyset. c may be nil.
-func (d *dropper) untold(c *dropping) (where spread, done []*Record) {
+// pendingCopysets returns the volumes for each copyset that has to be told of a cut, and the records that wait for no copyset. c may be nil.
+func (d *deleter) pendingCopysets(c *deletion) (where spread, done []*Record) {
 	d.s.mu.RLock()
 	defer d.s.mu.RUnlock()
 	d.mu.Lock()
@@ -160,7 +160,7 @@ func (d *dropper) untold(c *dropping) (where spread, done []*Record) {
 			continue
 		}
 		if v != nil { // else its deletion frees the versions
-			left = slices.DeleteFunc(c.records[id].Map(v).Copysets(), func(cs layout.CopysetID) bool { return c.told[id][cs] })
+			left = slices.DeleteFunc(c.records[id].Map(v).Copysets(), func(cs layout.CopysetID) bool { return c.acked[id][cs] })
 		}
 		for _, cs := range left {
 			where[cs] = append(where[cs], id)
@@ -173,7 +173,7 @@ func (d *dropper) untold(c *dropping) (where spread, done []*Record) {
 }
 
 // await waits a short while until records are gone, and returns the copysets that are still to be told.
-func (d *dropper) await(ctx context.Context, records []*Record) (left []layout.CopysetID) {
+func (d *deleter) await(ctx context.Context, records []*Record) (left []layout.CopysetID) {
 	ctx, cancel := context.WithTimeout(ctx, deleteWait)
 	defer cancel()
 	there := func(r *Record) bool {
@@ -188,14 +188,14 @@ func (d *dropper) await(ctx context.Context, records []*Record) (left []layout.C
 		d.mu.Lock()
 		c := d.mu.cuts[r.Cut]
 		d.mu.Unlock()
-		where, _ := d.untold(c)
+		where, _ := d.pendingCopysets(c)
 		left = slices.AppendSeq(left, maps.Keys(where))
 	}
 	slices.Sort(left)
 	return slices.Compact(left)
 }
 
-func (d *dropper) run(ctx context.Context) error {
+func (d *deleter) run(ctx context.Context) error {
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	tick := time.NewTicker(dropEvery)
@@ -221,10 +221,10 @@ func (d *dropper) run(ctx context.Context) error {
 }
 
 // due marks some cuts as running and returns them. New deletions come first, then the longest waiting ones.
-func (d *dropper) due(most int) map[uint64]*dropping {
+func (d *deleter) due(most int) map[uint64]*deletion {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	out, cuts := map[uint64]*dropping{}, d.mu.cuts
+	out, cuts := map[uint64]*deletion{}, d.mu.cuts
 	for _, n := range slices.SortedFunc(maps.Keys(cuts), func(a, b uint64) int { return cmp.Or(cuts[a].last.Compare(cuts[b].last), cmp.Compare(a, b)) }) {
 		if c := cuts[n]; len(out) < most && !c.running && time.Since(c.last) >= dropEvery {
 			c.running, out[n] = true, c
@@ -235,10 +235,10 @@ func (d *dropper) due(most int) map[uint64]*dropping {
 
 // round asks each copyset once that has to be told of a cut, and removes the records that are done. It works only
 // on c: meanwhile a later deletion may have created another entry for the same cut.
-func (d *dropper) round(ctx context.Context, n uint64, c *dropping) {
+func (d *deleter) round(ctx context.Context, n uint64, c *deletion) {
 	attempt, cancel := context.WithTimeout(ctx, dropMax)
 	defer cancel()
-	where, _ := d.untold(c)
+	where, _ := d.pendingCopysets(c)
 	var wg sync.WaitGroup
 	failed := false
 	for cs, volumes := range where {
@@ -248,12 +248,12 @@ func (d *dropper) round(ctx context.Context, n uint64, c *dropping) {
 			defer d.mu.Unlock()
 			failed = failed || err != nil
 			for _, id := range volumes {
-				c.told[id][cs] = err == nil
+				c.acked[id][cs] = err == nil
 			}
 		})
 	}
 	wg.Wait()
-	_, done := d.untold(c)
+	_, done := d.pendingCopysets(c)
 	failed = !d.forget(ctx, done) || failed
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -263,7 +263,7 @@ func (d *dropper) round(ctx context.Context, n uint64, c *dropping) {
 }
 
 // forget removes records, and tells whether that went well.
-func (d *dropper) forget(ctx context.Context, records []*Record) bool {
+func (d *deleter) forget(ctx context.Context, records []*Record) bool {
 	for part := range slices.Chunk(records, VolumesMax) {
 		err := d.s.update(ctx, func(x *metastore.Tx) error {
 			for _, r := range part {
@@ -280,7 +280,7 @@ func (d *dropper) forget(ctx context.Context, records []*Record) bool {
 }
 
 // orphans removes the records of volumes that are gone for good.
-func (d *dropper) orphans(ctx context.Context) {
+func (d *deleter) orphans(ctx context.Context) {
 	var records []*Record
 	d.s.mu.RLock()
 	for id, l := range d.s.mu.volumes {

@@ -12,7 +12,7 @@ import (
 func TestRoundOfAReplacedDeletion(t *testing.T) {
 	r := newRig(t)
 	r.must(r.Step(t.Context(), 1, cut.Hold, 7, []layout.VolumeID{2}))
-	d := newDropper(r.Snapshots) // it does not run
+	d := newDeleter(r.Snapshots) // it does not run
 	a, b := &Record{Volume: 1, Cut: 7, State: Deleting, Ranges: 1}, &Record{Volume: 2, Cut: 7, State: Deleting, Ranges: 1}
 	d.setLocked(a, true)
 	stale := d.due(1)[7]

@@ -23,7 +23,7 @@ func (c *Schedule) unkept(records []*Record, later ...time.Time) (out []*Record)
 	for _, t := range later {
 		times = append(times, t.In(c.location()))
 	}
-	for i, stays := range c.Keep.Stay(times)[:len(own)] {
+	for i, stays := range c.Keep.Retained(times)[:len(own)] {
 		if !stays {
 			out = append(out, own[i])
 		}
@@ -55,13 +55,13 @@ func (cs *Schedules) expired(c *Schedule) (out []*Record) {
 // its rules do not reach as far back as the present ones. lost are those among them that the present schedule of the volume does not
 // delete with its own next snapshot. The caller holds the turn.
 func (cs *Schedules) expiring(c *Schedule) (all, lost []string) {
-	now, reach := cs.s.o.Now(), c.Keep.Reach(c.Every)
+	now, reach := cs.s.o.Now(), c.Keep.Span(c.Every)
 	for _, id := range c.Volumes {
 		records := slices.DeleteFunc(slices.Clone(cs.s.of(id)), func(r *Record) bool { return r.State != Ready && r.State != Cutting })
 		next, shorter := c.unkept(records, c.Next(now)), true
 		var anyway []*Record
 		if old := cs.of(id); old != nil {
-			anyway, shorter = old.unkept(records, old.Next(now)), reach < old.Keep.Reach(old.Every)
+			anyway, shorter = old.unkept(records, old.Next(now)), reach < old.Keep.Span(old.Every)
 		}
 		for _, r := range records {
 			if beyond := shorter && r.Scheduled && now.Sub(time.UnixMilli(r.CreatedUnixMs)) > reach; !beyond && !slices.Contains(next, r) {
@@ -88,7 +88,7 @@ func (cs *Schedules) of(id layout.VolumeID) *Schedule {
 
 // lossRefusal refuses a schedule that would delete snapshots.
 func lossRefusal(lost []string) error {
-	return refuse.As(refuse.State, "the new schedule would delete snapshots that are kept now (%d): %s. A volume has one schedule, whose rules apply "+
+	return refuse.New(refuse.Precondition, "the new schedule would delete snapshots that are kept now (%d): %s. A volume has one schedule, whose rules apply "+
 		"to all its scheduled snapshots. Nothing was changed: give --keep rules that keep them, or add --delete-snapshots", len(lost), few(lost))
 }
 

@@ -26,7 +26,7 @@ func TestNewScheduleNamesWhatItDeletes(t *testing.T) {
 
 	r.must(r.schedule(0, "", "a", "b"))
 	r.refused(r.schedule(day, "7d", "a"), "kept now (3): "+first)
-	expiring, err := r.Schedules.Set(t.Context(), &Plan{Volumes: []string{"a"}, Every: day, Keep: "7d", Delete: true})
+	expiring, err := r.Schedules.Set(t.Context(), &ScheduleRequest{Volumes: []string{"a"}, Every: day, Keep: "7d", Delete: true})
 	if r.must(err); !slices.Equal(expiring, []string{first, second, third}) {
 		t.Errorf("the schedule announces %q", expiring)
 	}

@@ -9,9 +9,9 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
-// Without returns a placement in which the absent copysets are replaced by another one of m. A version has no blocks in a
+// WithoutCopysets returns a placement in which the absent copysets are replaced by another one of m. A version has no blocks in a
 // copyset that lacks it, and no blocks of a chunk in any copyset but the chunk's own. So the content stays the same.
-func Without(m *layout.Map, absent []layout.CopysetID) *layout.Map {
+func WithoutCopysets(m *layout.Map, absent []layout.CopysetID) *layout.Map {
 	if len(absent) == 0 {
 		return m
 	}
@@ -38,7 +38,7 @@ func (v *Volume) Reconciled() error {
 	if !v.Reconciling {
 		return nil
 	}
-	return refuse.As(refuse.State, "volume %q is being compared with its copysets after a metadata restore: try again in a moment, "+
+	return refuse.New(refuse.Precondition, "volume %q is being compared with its copysets after a metadata restore: try again in a moment, "+
 		"or see ashlar cluster status", v.Name)
 }
 
@@ -53,7 +53,7 @@ func (s *Snapshots) Replace(ctx context.Context, records []*Record) error {
 			if other := s.find(r.Volume, r.Name); r.State != Deleting && other != nil && other.Cut != r.Cut {
 				next.Name = s.FreeName(r.Volume, r.Name)
 			}
-			s.Settle(x, r.Cut+1)
+			s.RecoverAfterRestore(x, r.Cut+1)
 			s.put(x, &next)
 			return nil
 		})
@@ -77,7 +77,7 @@ func (s *Snapshots) deletable(v *Volume, name string) (*Record, error) {
 
 // DeleteRecovered deletes the snapshots of a volume that were found in its copysets after a metadata restore. It returns as
 // Delete does.
-func (s *Snapshots) DeleteRecovered(ctx context.Context, v Listed) (untold []layout.CopysetID, err error) {
+func (s *Snapshots) DeleteRecovered(ctx context.Context, v VolumeSnapshots) (untold []layout.CopysetID, err error) {
 	for _, r := range v.Records {
 		if !r.Recovered || r.State == Deleting {
 			continue

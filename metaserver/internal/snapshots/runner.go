@@ -12,11 +12,11 @@ const (
 	// scheduleEvery is the time between two looks at the schedules, scheduleRetry the pause after a failure.
 	scheduleEvery = time.Second
 	scheduleRetry = 20 * time.Second
-	// schedulesAtOnce is the number of slots. A schedule gives its slot up after slotMax, because it may then wait for seconds for a
+	// scheduleConcurrency is the number of slots. A schedule gives its slot up after slotMax, because it may then wait for seconds for a
 	// copyset without a quorum. runningMax bounds the running schedules, with or without a slot.
-	schedulesAtOnce = 4
-	slotMax         = 200 * time.Millisecond
-	runningMax      = 256
+	scheduleConcurrency = 4
+	slotMax             = 200 * time.Millisecond
+	runningMax          = 256
 )
 
 func (cs *Schedules) run(ctx context.Context) error {

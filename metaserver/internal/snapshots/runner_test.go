@@ -29,7 +29,7 @@ func (r *rig) has(volume, name string) bool {
 
 // TestStuckSchedulesDelayNoOthers: a schedule keeps its times while many others wait for a copyset. Each of these has one attempt at a time.
 func TestStuckSchedulesDelayNoOthers(t *testing.T) {
-	const stuck = 3 * schedulesAtOnce
+	const stuck = 3 * scheduleConcurrency
 	r := newRig(t)
 	var attempts atomic.Int32
 	r.inject(func(_ context.Context, c layout.CopysetID, step cut.Step, _ uint64) error {

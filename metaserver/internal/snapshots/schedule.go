@@ -23,10 +23,10 @@ const (
 
 // Schedule takes snapshots of volumes together. It is replaced, and never changed.
 type Schedule struct {
-	ID      uint64            `json:"id"`
-	Volumes []layout.VolumeID `json:"volumes"`
-	Every   time.Duration     `json:"every"`
-	Keep    retention.Keep    `json:"keep"`
+	ID      uint64              `json:"id"`
+	Volumes []layout.VolumeID   `json:"volumes"`
+	Every   time.Duration       `json:"every"`
+	Keep    retention.Retention `json:"keep"`
 	// LastUnixMs is when it took its last snapshot, 0 before the first.
 	LastUnixMs int64 `json:"last_unix_ms,omitempty"`
 	// Calendar is nil for a schedule at multiples of Every in UTC.
@@ -58,8 +58,8 @@ func (c *Schedule) Next(now time.Time) time.Time {
 	return now
 }
 
-// Plan asks for a schedule, or with neither Every nor Months for none.
-type Plan struct {
+// ScheduleRequest asks for a schedule, or with neither Every nor Months for none.
+type ScheduleRequest struct {
 	Volumes []string
 	// Months overrides Every.
 	Every  time.Duration
@@ -93,7 +93,7 @@ type failure struct {
 }
 
 func newSchedules(s *Snapshots) *Schedules {
-	cs := &Schedules{s: s, slots: make(chan struct{}, schedulesAtOnce)}
+	cs := &Schedules{s: s, slots: make(chan struct{}, scheduleConcurrency)}
 	cs.mu.RWMutex, cs.mu.all, cs.mu.failed = s.mu.RWMutex, map[uint64]*Schedule{}, map[uint64]failure{}
 	cs.mu.running = map[uint64]bool{}
 	return cs
@@ -144,7 +144,7 @@ func (cs *Schedules) put(x *metastore.Tx, c *Schedule) {
 }
 
 // Check returns the refusal of a plan that is not valid, or nil.
-func (cs *Schedules) Check(p *Plan) error {
+func (cs *Schedules) Check(p *ScheduleRequest) error {
 	c, err := p.schedule()
 	if err != nil {
 		return err
@@ -155,14 +155,14 @@ func (cs *Schedules) Check(p *Plan) error {
 }
 
 // schedule returns the schedule of a plan, without id and volumes.
-func (p *Plan) schedule() (c *Schedule, err error) {
+func (p *ScheduleRequest) schedule() (c *Schedule, err error) {
 	c = &Schedule{Every: cmp.Or(time.Duration(p.Months)*month, p.Every)}
 	switch c.Calendar, err = newCalendar(p); {
 	case err != nil || c.Every == 0:
 	case c.Every < everyMin || c.Every > everyMax:
-		err = refuse.As(refuse.Invalid, "a schedule can not take a snapshot every %v: give a time from a minute to a year", c.Every)
+		err = refuse.New(refuse.Invalid, "a schedule can not take a snapshot every %v: give a time from a minute to a year", c.Every)
 	default:
-		c.Keep, err = retention.Parse(p.Keep)
+		c.Keep, err = retention.ParseRetention(p.Keep)
 	}
 	return c, err
 }
@@ -178,7 +178,7 @@ func (cs *Schedules) resolve(c *Schedule, volumes []string) error {
 
 // Set takes volumes out of their schedules, and gives them a common one if the plan has an interval. It returns the names of the existing
 // snapshots that the new schedule will delete.
-func (cs *Schedules) Set(ctx context.Context, p *Plan) (expiring []string, err error) {
+func (cs *Schedules) Set(ctx context.Context, p *ScheduleRequest) (expiring []string, err error) {
 	c, err := p.schedule()
 	if err != nil {
 		return nil, err
@@ -226,8 +226,8 @@ func (cs *Schedules) sweep(x *metastore.Tx) {
 	}
 }
 
-// Planned is a schedule with the names of its volumes outside the trash.
-type Planned struct {
+// ScheduleInfo is a schedule with the names of its volumes outside the trash.
+type ScheduleInfo struct {
 	*Schedule
 	Names []string
 	// Failure says why the last attempt has failed, empty if it has not.
@@ -235,16 +235,16 @@ type Planned struct {
 }
 
 // List returns the schedules that have a volume outside the trash, by the name of their first volume.
-func (cs *Schedules) List() []Planned {
+func (cs *Schedules) List() []ScheduleInfo {
 	cs.mu.RLock()
 	defer cs.mu.RUnlock()
-	var out []Planned
+	var out []ScheduleInfo
 	for _, c := range cs.mu.all {
 		if names := cs.names(c); len(names) > 0 {
-			out = append(out, Planned{c, names, cs.mu.failed[c.ID].why})
+			out = append(out, ScheduleInfo{c, names, cs.mu.failed[c.ID].why})
 		}
 	}
-	slices.SortFunc(out, func(a, b Planned) int { return cmp.Compare(a.Names[0], b.Names[0]) })
+	slices.SortFunc(out, func(a, b ScheduleInfo) int { return cmp.Compare(a.Names[0], b.Names[0]) })
 	return out
 }
 
@@ -276,7 +276,7 @@ func (cs *Schedules) fail(c *Schedule, err error) {
 func (cs *Schedules) serve(ctx context.Context, c *Schedule) error {
 	now := cs.s.o.Now()
 	cs.mu.RLock()
-	q := &Request{Volumes: cs.names(c), Name: "auto-" + now.UTC().Format("20060102-150405"), scheduled: true}
+	q := &CreateRequest{Volumes: cs.names(c), Name: "auto-" + now.UTC().Format("20060102-150405"), scheduled: true}
 	start, _ := c.period(now)
 	q.Call = fmt.Sprintf("schedule %d at %d", c.ID, start.Unix())
 	taken := slices.ContainsFunc(c.Volumes, func(id layout.VolumeID) bool {
@@ -285,7 +285,7 @@ func (cs *Schedules) serve(ctx context.Context, c *Schedule) error {
 	cs.mu.RUnlock()
 	var failed error
 	if len(q.Volumes) > 0 && !taken {
-		_, failed = cs.s.cutter.take(ctx, ctx, q)
+		_, failed = cs.s.creator.create(ctx, ctx, q)
 	}
 	if err := cmp.Or(failed, cs.prune(ctx, c.ID)); err != nil { // rules that keep fewer may end the failure
 		return err

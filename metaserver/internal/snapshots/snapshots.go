@@ -87,7 +87,7 @@ func (r *Record) in(s State) *Record {
 func (r *Record) Map(v *Volume) *layout.Map {
 	m := *v.Map
 	m.Size, m.Ranges = r.Size, m.Ranges[:min(r.Ranges, len(m.Ranges))]
-	return Without(&m, r.Absent)
+	return WithoutCopysets(&m, r.Absent)
 }
 
 // Volume is a volume that is not deleted for good.
@@ -114,8 +114,8 @@ type Volumes interface {
 	Get(id layout.VolumeID) *Volume
 	// Trashed returns the ids of the volumes in the trash.
 	Trashed() []layout.VolumeID
-	// Hindrance returns the refusal of a new snapshot of a volume, or nil. rollback: the snapshot is that of its rollback.
-	Hindrance(id layout.VolumeID, rollback bool) error
+	// Blocker returns the refusal of a new snapshot of a volume, or nil. rollback: the snapshot is that of its rollback.
+	Blocker(id layout.VolumeID, rollback bool) error
 	// Awaited tells whether a clone or a rollback from a snapshot is under way.
 	Awaited(b layout.Base) bool
 }
@@ -143,8 +143,8 @@ type Snapshots struct {
 
 	o       Options
 	ids     *metastore.IDs[ids]
-	cutter  *cutter
-	dropper *dropper
+	creator *creator
+	deleter *deleter
 
 	mu struct {
 		*sync.RWMutex // the Writer's
@@ -179,7 +179,7 @@ type Summary struct {
 func Open(ctx context.Context, o Options) (*Snapshots, error) {
 	s := &Snapshots{o: o}
 	s.mu.RWMutex, s.mu.volumes, s.mu.uses = &o.Writer.RWMutex, map[layout.VolumeID]*list{}, Uses{}
-	s.cutter, s.dropper, s.Schedules, s.Holds = newCutter(s), newDropper(s), newSchedules(s), newHolds(s)
+	s.creator, s.deleter, s.Schedules, s.Holds = newCreator(s), newDeleter(s), newSchedules(s), newHolds(s)
 	var err error
 	if s.ids, err = metastore.LoadIDs(ctx, o.Store, "snapshots", ids{Cut: 1, Schedule: 1}); err != nil {
 		return nil, err
@@ -197,14 +197,14 @@ func Open(ctx context.Context, o Options) (*Snapshots, error) {
 // Run takes and deletes snapshots until ctx ends. It returns when all its goroutines have ended.
 func (s *Snapshots) Run(ctx context.Context) error {
 	g, ctx := errgroup.WithContext(ctx)
-	for _, run := range []func(context.Context) error{s.cutter.run, s.dropper.run, s.Schedules.run, s.Holds.run} {
+	for _, run := range []func(context.Context) error{s.creator.run, s.deleter.run, s.Schedules.run, s.Holds.run} {
 		g.Go(func() error { return run(ctx) })
 	}
 	return g.Wait()
 }
 
-// Settle raises the next number of a cut to above, because the records are older than the cluster.
-func (s *Snapshots) Settle(x *metastore.Tx, above uint64) {
+// RecoverAfterRestore raises the next number of a cut to above, because the records are older than the cluster.
+func (s *Snapshots) RecoverAfterRestore(x *metastore.Tx, above uint64) {
 	ids := s.ids.In(x)
 	ids.Cut = max(ids.Cut, above)
 }
@@ -274,7 +274,7 @@ func (s *Snapshots) setLocked(r *Record, there bool) {
 		}
 	}
 	s.mu.volumes[r.Volume], s.mu.records = l, s.mu.records+len(l.records)-len(old)
-	s.dropper.setLocked(r, there)
+	s.deleter.setLocked(r, there)
 }
 
 // The functions below read records. Their caller holds the turn or the lock.
@@ -349,14 +349,14 @@ func (s *Snapshots) FreeName(id layout.VolumeID, wanted string) string {
 func (s *Snapshots) named(names []string) ([]*Volume, error) {
 	switch {
 	case len(names) == 0:
-		return nil, refuse.As(refuse.Invalid, "the name of the volume is missing")
+		return nil, refuse.New(refuse.Invalid, "the name of the volume is missing")
 	case len(names) > VolumesMax:
-		return nil, refuse.As(refuse.Exhausted, "%d volumes are named, and the limit of one snapshot is %d: make several groups", len(names), VolumesMax)
+		return nil, refuse.New(refuse.Exhausted, "%d volumes are named, and the limit of one snapshot is %d: make several groups", len(names), VolumesMax)
 	}
 	var out []*Volume
 	for i, name := range names {
 		if slices.Contains(names[:i], name) {
-			return nil, refuse.As(refuse.Invalid, "volume %q is named twice", name)
+			return nil, refuse.New(refuse.Invalid, "volume %q is named twice", name)
 		}
 		v, err := s.o.Volumes.Named(name)
 		if err != nil {
@@ -372,25 +372,25 @@ func (s *Snapshots) named(names []string) ([]*Volume, error) {
 func (s *Snapshots) Ready(v *Volume, name string) (*Record, error) {
 	switch r := s.find(v.Map.Volume, name); {
 	case r == nil:
-		return nil, refuse.As(refuse.NotFound, "there is no snapshot %s@%s: see ashlar volume snapshot list %s", v.Name, name, v.Name)
+		return nil, refuse.New(refuse.NotFound, "there is no snapshot %s@%s: see ashlar volume snapshot list %s", v.Name, name, v.Name)
 	case r.State == Incomplete:
-		return nil, refuse.As(refuse.State, "snapshot %s@%s was found after a metadata restore, and some of its data may be gone: "+
+		return nil, refuse.New(refuse.Precondition, "snapshot %s@%s was found after a metadata restore, and some of its data may be gone: "+
 			"delete it (ashlar volume snapshot delete %[1]s@%[2]s)", v.Name, name)
 	case r.State != Ready:
-		return nil, refuse.As(refuse.State, "snapshot %s@%s is being taken: try again in a moment", v.Name, name)
+		return nil, refuse.New(refuse.Precondition, "snapshot %s@%s is being taken: try again in a moment", v.Name, name)
 	default:
 		return r, nil
 	}
 }
 
-// Listed is a volume with some of its records.
-type Listed struct {
+// VolumeSnapshots is a volume with some of its records.
+type VolumeSnapshots struct {
 	*Volume
 	Records []*Record
 }
 
 // List returns the snapshots of a volume. Without a name it returns all volumes that have any, by name.
-func (s *Snapshots) List(name string) ([]Listed, error) {
+func (s *Snapshots) List(name string) ([]VolumeSnapshots, error) {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
 	if name != "" {
@@ -398,21 +398,21 @@ func (s *Snapshots) List(name string) ([]Listed, error) {
 		if err != nil {
 			return nil, err
 		}
-		return []Listed{{v, s.of(v.Map.Volume)}}, nil
+		return []VolumeSnapshots{{v, s.of(v.Map.Volume)}}, nil
 	}
-	var out []Listed
+	var out []VolumeSnapshots
 	for id, l := range s.mu.volumes {
 		if v := s.o.Volumes.Get(id); v != nil && !v.InTrash && len(l.records) > 0 {
-			out = append(out, Listed{v, l.records})
+			out = append(out, VolumeSnapshots{v, l.records})
 		}
 	}
-	slices.SortFunc(out, func(a, b Listed) int { return cmp.Compare(a.Name, b.Name) })
+	slices.SortFunc(out, func(a, b VolumeSnapshots) int { return cmp.Compare(a.Name, b.Name) })
 	return out, nil
 }
 
 // Show returns a volume with all its records, and its snapshot with a name. together names the other volumes with a
 // snapshot of that cut.
-func (s *Snapshots) Show(volume, name string) (v Listed, r *Record, together []string, err error) {
+func (s *Snapshots) Show(volume, name string) (v VolumeSnapshots, r *Record, together []string, err error) {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
 	if v.Volume, err = s.o.Volumes.Named(volume); err != nil {
@@ -444,5 +444,5 @@ func (s *Snapshots) Placed(id layout.VolumeID, cut uint64) (*layout.Map, error) 
 			}
 		}
 	}
-	return nil, refuse.As(refuse.NotFound, "volume %d has no snapshot of cut %d any more: it was deleted", id, cut)
+	return nil, refuse.New(refuse.NotFound, "volume %d has no snapshot of cut %d any more: it was deleted", id, cut)
 }

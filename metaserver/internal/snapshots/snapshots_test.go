@@ -94,7 +94,7 @@ func (r *rig) Named(name string) (*Volume, error) {
 	if v := r.Get(layout.VolumeID(max(id, 0))); v != nil {
 		return v, nil
 	}
-	return nil, refuse.As(refuse.NotFound, "there is no volume %q", name)
+	return nil, refuse.New(refuse.NotFound, "there is no volume %q", name)
 }
 
 func (r *rig) Get(id layout.VolumeID) *Volume {
@@ -109,7 +109,7 @@ func (r *rig) Get(id layout.VolumeID) *Volume {
 
 func (r *rig) Trashed() []layout.VolumeID { return []layout.VolumeID{farFirst + 1, farFirst} }
 
-func (r *rig) Hindrance(layout.VolumeID, bool) error { return nil }
+func (r *rig) Blocker(layout.VolumeID, bool) error { return nil }
 
 func (r *rig) Awaited(layout.Base) bool { return false }
 
@@ -141,12 +141,12 @@ func (r *rig) inject(f func(ctx context.Context, c layout.CopysetID, step cut.St
 }
 
 func (r *rig) create(name, call string, volumes ...string) error {
-	_, err := r.Create(metastore.WithRequest(r.t.Context(), call), &Request{Volumes: volumes, Name: name, Call: call})
+	_, err := r.Create(metastore.WithRequest(r.t.Context(), call), &CreateRequest{Volumes: volumes, Name: name, Call: call})
 	return err
 }
 
 func (r *rig) schedule(every time.Duration, keep string, volumes ...string) error {
-	_, err := r.Schedules.Set(r.t.Context(), &Plan{Volumes: volumes, Every: every, Keep: keep})
+	_, err := r.Schedules.Set(r.t.Context(), &ScheduleRequest{Volumes: volumes, Every: every, Keep: keep})
 	return err
 }
 
@@ -258,7 +258,7 @@ func TestCallerLeaves(t *testing.T) {
 		}
 		return nil
 	})
-	if _, err := r.Create(ctx, &Request{Volumes: []string{"a"}, Name: "x", Call: "1"}); !errors.Is(err, context.Canceled) {
+	if _, err := r.Create(ctx, &CreateRequest{Volumes: []string{"a"}, Name: "x", Call: "1"}); !errors.Is(err, context.Canceled) {
 		t.Fatal(err)
 	}
 	time.AfterFunc(50*time.Millisecond, func() { close(goOn) })
@@ -293,7 +293,7 @@ func TestUnrecorded(t *testing.T) {
 	r.must(err)
 	r.settles("a@x 1 ready, b@x 1 ready", 4)
 	r.gone.Store(true)
-	r.dropper.orphans(t.Context())
+	r.deleter.orphans(t.Context())
 	r.gone.Store(false)
 	r.term()
 	r.must(r.create("y", "", "a"))

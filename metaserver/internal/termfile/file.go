@@ -14,8 +14,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// name is the name of the file in the data directory.
-const name = "lease"
+// termFileName is the name of the file in the data directory.
+const termFileName = "lease"
 
 // The wait for the lock: a killed process keeps its locks until the last of its threads has left the kernel.
 const (
@@ -26,34 +26,34 @@ const (
 // bootID is the file in which Linux gives the id of the machine's boot.
 const bootID = "/proc/sys/kernel/random/boot_id"
 
-// InUseError says that another process uses the directory.
-type InUseError struct {
+// DirInUseError says that another process uses the directory.
+type DirInUseError struct {
 	Dir string
 }
 
-func (e *InUseError) Error() string {
+func (e *DirInUseError) Error() string {
 	return e.Dir + " is in use by another metaserver: stop it, or choose another directory (dir in the configuration)"
 }
 
-// File is the file of a directory, locked until Close or the end of the process. Its methods are for one goroutine.
-type File struct {
+// TermFile is the file of a directory, locked until Close or the end of the process. Its methods are for one goroutine.
+type TermFile struct {
 	f      *os.File
-	here   place
-	former Note
+	here   fileIdentity
+	former TermNote
 	known  bool
 }
 
-// Open makes the directory if it is missing, takes the lock, and reads the note of the previous process. It waits at
-// most lockWait for the lock, and then returns an *InUseError.
-func Open(ctx context.Context, dir string) (*File, error) {
+// OpenTermFile makes the directory if it is missing, takes the lock, and reads the note of the previous process. It waits at
+// most lockWait for the lock, and then returns an *DirInUseError.
+func OpenTermFile(ctx context.Context, dir string) (*TermFile, error) {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return nil, fmt.Errorf("termfile: %w", err)
 	}
-	f, err := os.OpenFile(filepath.Join(dir, name), os.O_RDWR|os.O_CREATE, 0o600)
+	f, err := os.OpenFile(filepath.Join(dir, termFileName), os.O_RDWR|os.O_CREATE, 0o600)
 	if err != nil {
 		return nil, fmt.Errorf("termfile: %w", err)
 	}
-	l := &File{f: f}
+	l := &TermFile{f: f}
 	if err = l.lock(ctx, dir); err == nil {
 		err = l.read()
 	}
@@ -64,7 +64,7 @@ func Open(ctx context.Context, dir string) (*File, error) {
 }
 
 // lock takes the lock.
-func (l *File) lock(ctx context.Context, dir string) error {
+func (l *TermFile) lock(ctx context.Context, dir string) error {
 	for deadline := time.Now().Add(lockWait); ; {
 		err := unix.Flock(int(l.f.Fd()), unix.LOCK_EX|unix.LOCK_NB)
 		switch {
@@ -75,7 +75,7 @@ func (l *File) lock(ctx context.Context, dir string) error {
 		case !errors.Is(err, unix.EWOULDBLOCK):
 			return fmt.Errorf("termfile: locking %s: %w", l.f.Name(), err)
 		case time.Now().After(deadline):
-			return &InUseError{dir}
+			return &DirInUseError{dir}
 		}
 		select {
 		case <-ctx.Done():
@@ -86,12 +86,12 @@ func (l *File) lock(ctx context.Context, dir string) error {
 }
 
 // read determines the file's place and reads its note.
-func (l *File) read() error {
+func (l *TermFile) read() error {
 	var st unix.Stat_t
 	if err := unix.Fstat(int(l.f.Fd()), &st); err != nil {
 		return fmt.Errorf("termfile: %s: %w", l.f.Name(), err)
 	}
-	l.here = place{dev: st.Dev, inode: st.Ino}
+	l.here = fileIdentity{dev: st.Dev, inode: st.Ino}
 	text, err := os.ReadFile(bootID)
 	if err != nil {
 		return nil //nolint:nilerr // without a boot id no note is trusted
@@ -101,26 +101,26 @@ func (l *File) read() error {
 		return nil //nolint:nilerr // as above
 	}
 	copy(l.here.boot[:], boot)
-	b, err := io.ReadAll(io.NewSectionReader(l.f, 0, sizeMax+1))
+	b, err := io.ReadAll(io.NewSectionReader(l.f, 0, noteBytesMax+1))
 	if err != nil {
 		return nil //nolint:nilerr // a file that can not be read is as good as missing
 	}
-	if p, n, err := decode(b); err == nil && p == l.here {
+	if p, n, err := decodeNote(b); err == nil && p == l.here {
 		l.former, l.known = n, true
 	}
 	return nil
 }
 
-// Former returns the note of the previous process on the directory, which has certainly ended. ok is false without a
+// Previous returns the note of the previous process on the directory, which has certainly ended. ok is false without a
 // trusted note.
-func (l *File) Former() (n Note, ok bool) { return l.former, l.known }
+func (l *TermFile) Previous() (n TermNote, ok bool) { return l.former, l.known }
 
-// Keep replaces the note in the file by n. After an error the file may have the old note, the new one or none.
-func (l *File) Keep(n Note) error {
+// Store replaces the note in the file by n. After an error the file may have the old note, the new one or none.
+func (l *TermFile) Store(n TermNote) error {
 	if l.here.boot == ([16]byte{}) {
 		return nil
 	}
-	b, err := encode(l.here, n)
+	b, err := encodeNote(l.here, n)
 	if err != nil {
 		return err
 	}
@@ -134,4 +134,4 @@ func (l *File) Keep(n Note) error {
 }
 
 // Close releases the lock.
-func (l *File) Close() error { return l.f.Close() }
+func (l *TermFile) Close() error { return l.f.Close() }

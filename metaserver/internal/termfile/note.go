@@ -10,8 +10,8 @@ import (
 // Instance identifies one process, on whichever machine and at whichever time.
 type Instance [16]byte
 
-// Note describes a lease and its owner.
-type Note struct {
+// TermNote describes a lease and its owner.
+type TermNote struct {
 	// Etcd is etcd's id of its cluster, Prefix the key of the election there.
 	Etcd   uint64
 	Prefix string
@@ -20,33 +20,33 @@ type Note struct {
 	Instance Instance
 }
 
-// place identifies the file on the machine: the lock is good for this place only.
-type place struct {
+// fileIdentity identifies the file on the machine: the lock is good for this place only.
+type fileIdentity struct {
 	boot       [16]byte
 	dev, inode uint64
 }
 
 const (
-	magic   = "ashlease"
-	version = 1
-	fixed   = 80
-	trailer = 4
+	noteMagic        = "ashlease"
+	noteVersion      = 1
+	noteHeaderBytes  = 80
+	noteTrailerBytes = 4
 	// prefixMax bounds the election's prefix, in bytes.
-	prefixMax = 1024
-	sizeMax   = fixed + prefixMax + trailer
+	prefixMax    = 1024
+	noteBytesMax = noteHeaderBytes + prefixMax + noteTrailerBytes
 )
 
 // errNoNote says that a file does not hold a note of this version.
 var errNoNote = errors.New("termfile: no note")
 
-// encode returns the content of the file.
-func encode(p place, n Note) ([]byte, error) {
+// encodeNote returns the content of the file.
+func encodeNote(p fileIdentity, n TermNote) ([]byte, error) {
 	if len(n.Prefix) > prefixMax {
 		return nil, errors.New("termfile: the prefix is too long")
 	}
 	le := binary.LittleEndian
-	b := append(make([]byte, 0, sizeMax), magic...)
-	b = le.AppendUint32(b, version)
+	b := append(make([]byte, 0, noteBytesMax), noteMagic...)
+	b = le.AppendUint32(b, noteVersion)
 	b = le.AppendUint32(b, uint32(len(n.Prefix)))
 	b = append(b, p.boot[:]...)
 	b = le.AppendUint64(b, p.dev)
@@ -58,19 +58,19 @@ func encode(p place, n Note) ([]byte, error) {
 	return le.AppendUint32(b, layout.CRC(b)), nil
 }
 
-// decode reads the content of the file. The note does not share memory with b.
-func decode(b []byte) (place, Note, error) {
-	var p place
-	var n Note
+// decodeNote reads the content of the file. The note does not share memory with b.
+func decodeNote(b []byte) (fileIdentity, TermNote, error) {
+	var p fileIdentity
+	var n TermNote
 	le := binary.LittleEndian
-	if len(b) < fixed+trailer || string(b[:8]) != magic || le.Uint32(b[8:]) != version {
+	if len(b) < noteHeaderBytes+noteTrailerBytes || string(b[:8]) != noteMagic || le.Uint32(b[8:]) != noteVersion {
 		return p, n, errNoNote
 	}
 	size := le.Uint32(b[12:])
-	if size > prefixMax || len(b) != fixed+int(size)+trailer {
+	if size > prefixMax || len(b) != noteHeaderBytes+int(size)+noteTrailerBytes {
 		return p, n, errNoNote
 	}
-	body := b[:len(b)-trailer]
+	body := b[:len(b)-noteTrailerBytes]
 	if layout.CRC(body) != le.Uint32(b[len(body):]) {
 		return p, n, errNoNote
 	}
@@ -78,6 +78,6 @@ func decode(b []byte) (place, Note, error) {
 	p.dev, p.inode = le.Uint64(b[32:]), le.Uint64(b[40:])
 	n.Etcd, n.Lease = le.Uint64(b[48:]), int64(le.Uint64(b[56:]))
 	copy(n.Instance[:], b[64:])
-	n.Prefix = string(body[fixed:])
+	n.Prefix = string(body[noteHeaderBytes:])
 	return p, n, nil
 }

@@ -46,7 +46,7 @@ type ChunkserverRecord struct {
 	// DrainCopysets and DrainUnixMs are the copysets and the time at the begin of the drain; 0: not known.
 	DrainCopysets int   `json:"drain_copysets,omitempty"`
 	DrainUnixMs   int64 `json:"drain_unix_ms,omitempty"`
-	// Generation is the least generation that the data directory has reached; see directory.Trace.
+	// Generation is the least generation that the data directory has reached; see directory.DirReport.
 	Generation uint64 `json:"generation,omitempty"`
 }
 
@@ -71,12 +71,12 @@ type server struct {
 	space          Space
 	slow           schedule.Slowness
 	// dir is the data directory, kept the state of it that is stored.
-	dir      directory.Directory
-	kept     directory.Known
-	skew     skew.Skew
+	dir      directory.DataDir
+	kept     directory.DirState
+	skew     skew.ClockSkew
 	revision int64
 	strays   int
-	// stopped is the last process that has reported its stop (directory.Trace.Run).
+	// stopped is the last process that has reported its stop (directory.DirReport.Run).
 	stopped uint64
 	// missing has the time since when a chunkserver has not reported a copyset that it should have.
 	missing map[layout.CopysetID]time.Time
@@ -84,7 +84,7 @@ type server struct {
 
 func newServer(rec *ChunkserverRecord) *server {
 	return &server{
-		rec: rec, capacity: rec.Capacity, dir: directory.Directory{Known: directory.Known{ID: rec.ID, Generation: rec.Generation}},
+		rec: rec, capacity: rec.Capacity, dir: directory.DataDir{DirState: directory.DirState{ID: rec.ID, Generation: rec.Generation}},
 		copysets: map[layout.CopysetID]struct{}{}, missing: map[layout.CopysetID]time.Time{},
 	}
 }
@@ -194,27 +194,27 @@ type Registration struct {
 	Version               string
 	Level                 level.Level
 	Capacity              uint64
-	directory.Trace
+	directory.DirReport
 	// Newest: an administrator confirms that no newer copy of the directory exists.
 	Newest bool
-	// Elsewhere: the chunkserver runs on another machine than the metaserver.
-	Elsewhere bool
+	// Remote: the chunkserver runs on another machine than the metaserver.
+	Remote bool
 }
 
 func (r *Registration) check(cluster ClusterID) error {
 	switch {
 	case r.UUID == [16]byte{}:
-		return refuse.As(refuse.Invalid, "a chunkserver registers with a uuid of 16 bytes that are not all zero")
+		return refuse.New(refuse.Invalid, "a chunkserver registers with a uuid of 16 bytes that are not all zero")
 	case r.Address == "":
-		return refuse.As(refuse.Invalid, "a chunkserver registers with the address at which others reach it")
+		return refuse.New(refuse.Invalid, "a chunkserver registers with the address at which others reach it")
 	case r.Cluster != ClusterID{} && r.Cluster != cluster:
-		return refuse.As(refuse.Foreign, "the disk belongs to cluster %s, this is cluster %s: connect the chunkserver to its own metaservers. "+
+		return refuse.New(refuse.Denied, "the disk belongs to cluster %s, this is cluster %s: connect the chunkserver to its own metaservers. "+
 			"If they have lost their metadata, keep the disk as it is and restore the metadata (ashlar cluster restore). "+
 			"To add a chunkserver to this cluster, use another directory", r.Cluster, cluster)
 	}
 	for _, f := range []string{r.Address, r.AdminAddress, r.Pool, r.Zone, r.Server, r.Version} {
 		if len(f) > nameMax {
-			return refuse.As(refuse.Invalid, "%.40q… has more than %d bytes: shorten it in the configuration of the chunkserver", f, nameMax)
+			return refuse.New(refuse.Invalid, "%.40q… has more than %d bytes: shorten it in the configuration of the chunkserver", f, nameMax)
 		}
 		// A chunkserver that has data is let in with the names that an earlier release has accepted.
 		if err := names.Printable("the chunkserver's setting", f); err != nil && r.ID == 0 {
@@ -227,7 +227,7 @@ func (r *Registration) check(cluster ClusterID) error {
 // Register returns the id of a chunkserver: a new one, or the one on record for its uuid.
 func (ss *Chunkservers) Register(ctx context.Context, r Registration) (layout.ChunkserverID, error) {
 	if err := r.check(ss.t.cluster); err != nil {
-		if refuse.Is(err, refuse.Foreign) {
+		if refuse.Is(err, refuse.Denied) {
 			ss.t.foreign.Store(&r.Cluster)
 		}
 		return 0, err
@@ -279,16 +279,16 @@ func (r *Registration) identify(x *metastore.Tx, ss *Chunkservers) (layout.Chunk
 	ss.mu.RUnlock()
 	switch {
 	case removed:
-		return 0, refuse.As(refuse.Foreign, "chunkserver %d was removed from the cluster, and others have taken its replicas over, so it must not serve: "+
+		return 0, refuse.New(refuse.Denied, "chunkserver %d was removed from the cluster, and others have taken its replicas over, so it must not serve: "+
 			"start it with an empty directory, and it gets a new id", r.ID)
 	case known && r.ID != 0 && r.ID != id:
-		return 0, refuse.As(refuse.Foreign, "the disk says that it is chunkserver %d, but its uuid is that of chunkserver %d: "+
+		return 0, refuse.New(refuse.Denied, "the disk says that it is chunkserver %d, but its uuid is that of chunkserver %d: "+
 			"one disk was copied over another", r.ID, id)
 	case !known && byID != nil:
-		return 0, refuse.As(refuse.Foreign, "chunkserver %d is another disk. A metadata restore may have given its id twice, so keep this "+
+		return 0, refuse.New(refuse.Denied, "chunkserver %d is another disk. A metadata restore may have given its id twice, so keep this "+
 			"directory: it may have the only copy of some data. Reuse the disk only once ashlar cluster status is healthy without it", r.ID)
 	case !known && n >= chunkserversMax:
-		return 0, refuse.As(refuse.Exhausted, "the cluster has %d chunkservers, which is the limit: remove those that are gone (ashlar chunkserver remove)", n)
+		return 0, refuse.New(refuse.Exhausted, "the cluster has %d chunkservers, which is the limit: remove those that are gone (ashlar chunkserver remove)", n)
 	case !known && r.ID != 0:
 		// Etcd may have been restored from a backup without it. Its data is worth more than the record.
 		ss.t.o.Log.Warn("a chunkserver with an id of this cluster that is not on record is taken back", zap.Uint64("chunkserver", uint64(r.ID)))
@@ -317,14 +317,14 @@ func (ss *Chunkservers) register(x *metastore.Tx, r *Registration) (layout.Chunk
 	if old != nil {
 		rec.Draining, rec.Generation = old.rec.Draining, max(r.Generation, old.dir.Generation)
 		rec.DrainCopysets, rec.DrainUnixMs = old.rec.DrainCopysets, old.rec.DrainUnixMs
-		err = ss.claim(old, &r.Trace, r.Address)
+		err = ss.claim(old, &r.DirReport, r.Address)
 	}
 	ss.mu.Unlock()
 	if err != nil {
 		return 0, err
 	}
-	if r.Elsewhere && names.Loopback(r.Address) && (old == nil || old.rec.Address != r.Address) {
-		return 0, refuse.As(refuse.Invalid, "advertise: needed because %s leads nowhere from other machines, and the metaserver is on one: say at "+
+	if r.Remote && names.Loopback(r.Address) && (old == nil || old.rec.Address != r.Address) {
+		return 0, refuse.New(refuse.Invalid, "advertise: needed because %s leads nowhere from other machines, and the metaserver is on one: say at "+
 			"which HOST:PORT others reach this chunkserver, and listen there", r.Address)
 	}
 	if old == nil || *old.rec != *rec {
@@ -342,15 +342,15 @@ func (ss *Chunkservers) register(x *metastore.Tx, r *Registration) (layout.Chunk
 		if s.beat.IsZero() { // heartbeats leave the reserve out, and so tell less
 			s.capacity = r.Capacity
 		}
-		s.dir.Registered(&r.Trace, ss.t.o.Now())
+		s.dir.Registered(&r.DirReport, ss.t.o.Now())
 		ss.mu.uuids[r.UUID] = id
 		ss.t.planner.hurryLocked()
 	})
 	return id, nil
 }
 
-// Beat is a heartbeat of a chunkserver.
-type Beat struct {
+// Heartbeat is a heartbeat of a chunkserver.
+type Heartbeat struct {
 	ID                    layout.ChunkserverID
 	Cluster               ClusterID
 	Address, AdminAddress string
@@ -362,7 +362,7 @@ type Beat struct {
 	DiskError      string
 	Disk           schedule.Disk
 	Space          Space
-	directory.Trace
+	directory.DirReport
 	// Revision is the highest election revision that the chunkserver has persisted.
 	Revision int64
 	Copysets []CopysetReport
@@ -373,17 +373,17 @@ type Beat struct {
 // CopysetReport is the part of a heartbeat about one copyset.
 type CopysetReport struct {
 	Copyset layout.CopysetID
-	schedule.Report
+	schedule.ReplicaReport
 	// Usage is the number of bytes that each volume has in the copyset. Only leaders send it.
 	Usage map[layout.VolumeID]uint64
 	// Kept has the volumes with versions. It comes with Usage.
-	Kept map[layout.VolumeID]schedule.Kept
+	Kept map[layout.VolumeID]schedule.VersionUsage
 	// Digest is the last one of the replica; its Index is 0 when there is none.
 	Digest replicas.Digest
 }
 
-// Advice is the answer to a heartbeat: orders for the chunkserver, and the time until its next heartbeat.
-type Advice struct {
+// HeartbeatReply is the answer to a heartbeat: orders for the chunkserver, and the time until its next heartbeat.
+type HeartbeatReply struct {
 	Orders   []schedule.Order
 	Interval time.Duration
 	// Slow: the disk is much slower than the other disks of the pool.
@@ -393,35 +393,35 @@ type Advice struct {
 }
 
 // Heartbeat stores the reports of a chunkserver in memory and returns its orders.
-func (ss *Chunkservers) Heartbeat(ctx context.Context, b *Beat) (Advice, error) {
+func (ss *Chunkservers) Heartbeat(ctx context.Context, b *Heartbeat) (HeartbeatReply, error) {
 	if b.Cluster != (ClusterID{}) && b.Cluster != ss.t.cluster {
 		ss.t.foreign.Store(&b.Cluster)
-		return Advice{}, refuse.As(refuse.State, "chunkserver %d belongs to cluster %s, this is cluster %s: connect the chunkserver to its own metaservers", b.ID, b.Cluster, ss.t.cluster)
+		return HeartbeatReply{}, refuse.New(refuse.Precondition, "chunkserver %d belongs to cluster %s, this is cluster %s: connect the chunkserver to its own metaservers", b.ID, b.Cluster, ss.t.cluster)
 	}
 	if len(b.Copysets) > reportsMax {
-		return Advice{}, refuse.As(refuse.Exhausted, "a heartbeat with %d copysets, the limit is %d", len(b.Copysets), reportsMax)
+		return HeartbeatReply{}, refuse.New(refuse.Exhausted, "a heartbeat with %d copysets, the limit is %d", len(b.Copysets), reportsMax)
 	}
-	if err := ss.t.outdated(refuse.Foreign, fmt.Sprintf("chunkserver %d", b.ID), b.Version, b.Level); err != nil {
-		return Advice{}, err
+	if err := ss.t.outdated(refuse.Denied, fmt.Sprintf("chunkserver %d", b.ID), b.Version, b.Level); err != nil {
+		return HeartbeatReply{}, err
 	}
 	if err := ss.moved(ctx, b); err != nil {
-		return Advice{}, err
+		return HeartbeatReply{}, err
 	}
 	ss.mu.Lock()
 	s := ss.mu.servers[b.ID]
 	if s == nil {
 		ss.mu.Unlock()
-		return Advice{}, refuse.As(refuse.NotFound, "chunkserver %d is not registered: register first", b.ID)
+		return HeartbeatReply{}, refuse.New(refuse.NotFound, "chunkserver %d is not registered: register first", b.ID)
 	}
 	if ss.overtaken(s, b) {
 		ss.mu.Unlock()
-		return Advice{}, nil
+		return HeartbeatReply{}, nil
 	}
 	changed := ss.take(s, b) || b.Stopping
 	if b.Stopping {
 		ss.stop(s, b.Run)
 	}
-	a := Advice{Orders: ss.t.Copysets.orders(s), Slow: s.slow.Slow(), Copied: s.dir.Copied(b.Generation)}
+	a := HeartbeatReply{Orders: ss.t.Copysets.orders(s), Slow: s.slow.Slow(), Copied: s.dir.Copied(b.Generation)}
 	a.Interval = ss.interval(s, a.Orders)
 	ss.mu.Unlock()
 	if changed {
@@ -452,13 +452,13 @@ func (ss *Chunkservers) interval(s *server, orders []schedule.Order) time.Durati
 
 // moved refuses a heartbeat from a process that must not use the directory. Otherwise it stores a new address of the
 // chunkserver, and the generation for metaservers of releases that know no more.
-func (ss *Chunkservers) moved(ctx context.Context, b *Beat) error {
+func (ss *Chunkservers) moved(ctx context.Context, b *Heartbeat) error {
 	ss.mu.Lock()
 	s := ss.mu.servers[b.ID]
 	same := true
 	var err error
 	if s != nil {
-		err = ss.claim(s, &b.Trace, b.Address)
+		err = ss.claim(s, &b.DirReport, b.Address)
 		same = (b.Address == "" || b.Address == s.rec.Address && (b.AdminAddress == "" || b.AdminAddress == s.rec.AdminAddress)) &&
 			b.Generation < s.rec.Generation+generationStep
 	}
@@ -467,14 +467,14 @@ func (ss *Chunkservers) moved(ctx context.Context, b *Beat) error {
 	case err != nil || same:
 		return err
 	case len(b.Address) > nameMax || len(b.AdminAddress) > nameMax:
-		return refuse.As(refuse.Invalid, "the address of a chunkserver has at most %d bytes: shorten it in the configuration", nameMax)
+		return refuse.New(refuse.Invalid, "the address of a chunkserver has at most %d bytes: shorten it in the configuration", nameMax)
 	}
 	err = ss.t.w.Update(ctx, func(x *metastore.Tx) error {
 		ss.mu.RLock()
 		s := ss.mu.servers[b.ID]
 		ss.mu.RUnlock()
 		if s == nil {
-			return refuse.As(refuse.NotFound, "chunkserver %d is not registered: register first", b.ID)
+			return refuse.New(refuse.NotFound, "chunkserver %d is not registered: register first", b.ID)
 		}
 		rec := *s.rec
 		if b.Address != "" {
@@ -495,7 +495,7 @@ func (ss *Chunkservers) moved(ctx context.Context, b *Beat) error {
 }
 
 // take applies a heartbeat to the state in memory. It returns whether gateways need new exports.
-func (ss *Chunkservers) take(s *server, b *Beat) bool {
+func (ss *Chunkservers) take(s *server, b *Heartbeat) bool {
 	now := ss.t.o.Now()
 	changed := !s.up
 	if !s.up {
@@ -504,7 +504,7 @@ func (ss *Chunkservers) take(s *server, b *Beat) bool {
 	s.beat, s.wall, s.up = now, now, true
 	s.version, s.level, s.used, s.revision, s.disk = b.Version, b.Level, b.Used, b.Revision, b.Disk
 	s.space = b.Space
-	s.dir.Heard(&b.Trace, now)
+	s.dir.Observe(&b.DirReport, now)
 	if b.Capacity > 0 {
 		s.capacity = b.Capacity
 	}
@@ -542,7 +542,7 @@ func (ss *Chunkservers) state(s *server) *schedule.Server {
 	out := &schedule.Server{
 		ID: s.rec.ID, Pool: s.rec.Pool, Zone: s.rec.Zone, Server: s.rec.Server, Address: s.rec.Address, Up: s.up,
 		Draining: s.rec.Draining, DiskError: s.diskError, Slow: s.slow.Slow(), Disk: s.disk, Capacity: s.capacity, Used: s.used,
-		Shunned: ss.t.links.Shunned(s.rec.ID),
+		Avoided: ss.t.links.Avoided(s.rec.ID),
 	}
 	if !s.up {
 		last := s.beat
@@ -561,7 +561,7 @@ func (ss *Chunkservers) Drain(ctx context.Context, id layout.ChunkserverID, canc
 		defer ss.mu.RUnlock()
 		s := ss.mu.servers[id]
 		if s == nil {
-			return refuse.As(refuse.NotFound, "there is no chunkserver %d: see ashlar chunkserver list", id)
+			return refuse.New(refuse.NotFound, "there is no chunkserver %d: see ashlar chunkserver list", id)
 		}
 		rec := *s.rec
 		if rec.Draining == !cancel {
@@ -591,8 +591,8 @@ func (ss *Chunkservers) Up() map[layout.ChunkserverID]string {
 	return addresses(ss, func(s *server) bool { return s.up })
 }
 
-// Unheard returns the addresses of the chunkservers whose heartbeat is late, also before they count as down.
-func (ss *Chunkservers) Unheard() map[layout.ChunkserverID]string {
+// Overdue returns the addresses of the chunkservers whose heartbeat is late, also before they count as down.
+func (ss *Chunkservers) Overdue() map[layout.ChunkserverID]string {
 	return addresses(ss, func(s *server) bool { return ss.t.o.Now().Sub(s.beat) > beatCalm*3/2 })
 }
 

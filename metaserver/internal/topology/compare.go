@@ -18,10 +18,10 @@ func (cs *Copysets) compare(c *copyset) {
 		}
 	}
 	news := c.digests.Compare(members, voters)
-	if news == replicas.Nothing {
+	if news == replicas.DigestsUnchanged {
 		return
 	}
-	if news == replicas.Began {
+	if news == replicas.DigestsDiverged {
 		cs.mu.differences++
 	}
 	v := c.digests.Verdict

@@ -19,7 +19,7 @@ func TestDifferenceThatStays(t *testing.T) {
 	all := newCopysets(&Topology{o: Options{Log: zap.New(core)}, w: metastore.NewWriter(nil, func() {})})
 	c := &copyset{}
 	members := func(ids ...layout.PeerID) {
-		c.rec = &schedule.Record{ID: 1}
+		c.rec = &schedule.Copyset{ID: 1}
 		for _, id := range ids {
 			c.rec.Peers = append(c.rec.Peers, schedule.Peer{ID: id, Role: schedule.Voter})
 		}

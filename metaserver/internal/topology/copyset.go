@@ -17,18 +17,18 @@ import (
 
 // copyset is a copyset in memory.
 type copyset struct {
-	rec     *schedule.Record
-	reports map[layout.ChunkserverID]*schedule.Report
+	rec     *schedule.Copyset
+	reports map[layout.ChunkserverID]*schedule.ReplicaReport
 	// usage is the usage that the last leader reported.
 	usage map[layout.VolumeID]uint64
-	kept  map[layout.VolumeID]schedule.Kept
+	kept  map[layout.VolumeID]schedule.VersionUsage
 	// failing has the time since when a chunkserver has been reporting an error.
 	failing map[layout.ChunkserverID]time.Time
 	// leader is the chunkserver that leads, 0 for none; leaderless is the time since when there is none.
 	leader     layout.ChunkserverID
 	leaderless time.Time
 	made       time.Time // zero if the record was founded when this term came to know it
-	digests    replicas.Comparison
+	digests    replicas.DigestComparison
 }
 
 // Copysets has the copysets: their records, and the reports of their replicas.
@@ -60,7 +60,7 @@ func newCopysets(t *Topology) *Copysets {
 
 // load reads the records, after those of the chunkservers. The caller has not shared cs yet.
 func (cs *Copysets) load(ctx context.Context) error {
-	return metastore.LoadAll(ctx, cs.t.o.Store, copysetTable, func(_ string, v *schedule.Record) error {
+	return metastore.LoadAll(ctx, cs.t.o.Store, copysetTable, func(_ string, v *schedule.Copyset) error {
 		cs.set(v)
 		return nil
 	})
@@ -88,11 +88,11 @@ func (cs *Copysets) involve(s *server) {
 }
 
 // set replaces the record of a copyset in memory.
-func (cs *Copysets) set(rec *schedule.Record) {
+func (cs *Copysets) set(rec *schedule.Copyset) {
 	c := cs.mu.copysets[rec.ID]
 	if c == nil {
 		c = &copyset{
-			reports: map[layout.ChunkserverID]*schedule.Report{}, failing: map[layout.ChunkserverID]time.Time{}, leaderless: cs.t.o.Now(),
+			reports: map[layout.ChunkserverID]*schedule.ReplicaReport{}, failing: map[layout.ChunkserverID]time.Time{}, leaderless: cs.t.o.Now(),
 		}
 		if cs.mu.copysets[rec.ID] = c; !rec.Founded {
 			c.made = cs.t.o.Now()
@@ -129,11 +129,11 @@ func (cs *Copysets) report(s *server, r *CopysetReport) bool {
 	if _, ok := s.copysets[r.Copyset]; !ok || c == nil {
 		s.strays++
 		if r.Leader && len(r.Members) > 0 && (c == nil || r.ConfVersion > c.rec.ConfVersion) {
-			cs.mu.found[r.Copyset] = finding{s.rec.Pool, r.Report}
+			cs.mu.found[r.Copyset] = finding{s.rec.Pool, r.ReplicaReport}
 		}
 		return false
 	}
-	rep := r.Report
+	rep := r.ReplicaReport
 	rep.Error = rep.Error[:min(len(rep.Error), errorMax)]
 	if old := c.reports[s.rec.ID]; rep.Error == "" || old != nil && old.Peer != rep.Peer {
 		delete(c.failing, s.rec.ID)
@@ -176,10 +176,10 @@ const forGood = time.Hour
 
 // state returns the scheduler's view of a copyset. The duration of a reported state ends with the last
 // heartbeat: silence proves nothing.
-func (cs *Copysets) state(c *copyset) *schedule.State {
-	st := &schedule.State{
+func (cs *Copysets) state(c *copyset) *schedule.CopysetState {
+	st := &schedule.CopysetState{
 		Record:  c.rec,
-		Reports: make(map[layout.ChunkserverID]*schedule.Report, len(c.reports)),
+		Reports: make(map[layout.ChunkserverID]*schedule.ReplicaReport, len(c.reports)),
 		Missing: map[layout.ChunkserverID]time.Duration{},
 		Failing: map[layout.ChunkserverID]time.Duration{},
 	}
@@ -240,7 +240,7 @@ func (cs *Copysets) advance(ctx context.Context) error {
 }
 
 // ended logs the end of an operation.
-func (cs *Copysets) ended(st *schedule.State, next *schedule.Record) {
+func (cs *Copysets) ended(st *schedule.CopysetState, next *schedule.Copyset) {
 	if op := st.Record.Op; op != nil && (next.Op == nil || next.Op.NewPeer != op.NewPeer) {
 		cs.t.o.Log.Info("peer replaced", zap.Uint64("copyset", uint64(next.ID)), zap.String("kind", op.Kind),
 			zap.Uint64("old", uint64(op.OldPeer)), zap.Uint64("new", uint64(op.NewPeer)), zap.String("given_up", op.Error))
@@ -248,10 +248,10 @@ func (cs *Copysets) ended(st *schedule.State, next *schedule.Record) {
 }
 
 // Members returns the records of all copysets, in no order. The caller must not change them.
-func (cs *Copysets) Members() []*schedule.Record {
+func (cs *Copysets) Members() []*schedule.Copyset {
 	cs.mu.RLock()
 	defer cs.mu.RUnlock()
-	out := make([]*schedule.Record, 0, len(cs.mu.copysets))
+	out := make([]*schedule.Copyset, 0, len(cs.mu.copysets))
 	for _, c := range cs.mu.copysets {
 		out = append(out, c.rec)
 	}

@@ -26,14 +26,14 @@ const (
 const claimMax = 2500 * time.Millisecond
 
 type knownGroup struct {
-	Known []directory.Known `json:"known"`
+	Known []directory.DirState `json:"known"`
 }
 
-// claim decides whether a process may use the directory of s. refuse.State: not decided yet; refuse.Foreign: it must
+// claim decides whether a process may use the directory of s. refuse.Precondition: not decided yet; refuse.Denied: it must
 // not. The caller holds the lock.
-func (ss *Chunkservers) claim(s *server, tr *directory.Trace, address string) error {
-	return s.dir.Judge(directory.Claim{
-		Trace: tr, Address: address, Recorded: s.rec.Address, Now: ss.t.o.Now(), Began: ss.t.began, DownAfter: ss.t.o.DownAfter,
+func (ss *Chunkservers) claim(s *server, tr *directory.DirReport, address string) error {
+	return s.dir.Judge(directory.DirClaim{
+		DirReport: tr, Address: address, Recorded: s.rec.Address, Now: ss.t.o.Now(), Began: ss.t.began, DownAfter: ss.t.o.DownAfter,
 	})
 }
 
@@ -50,10 +50,10 @@ func (ss *Chunkservers) awaitClaim(ctx context.Context, r *Registration) error {
 				ss.t.o.Log.Warn("an administrator says that this directory is the newest one", zap.Uint64("chunkserver", uint64(s.rec.ID)))
 				s.dir.Newest()
 			}
-			err = ss.claim(s, &r.Trace, r.Address)
+			err = ss.claim(s, &r.DirReport, r.Address)
 		}
 		ss.mu.Unlock()
-		if !refuse.Is(err, refuse.State) {
+		if !refuse.Is(err, refuse.Precondition) {
 			return err
 		}
 		select {
@@ -71,7 +71,7 @@ func (ss *Chunkservers) loadDirectory(g *knownGroup) {
 	for _, k := range g.Known {
 		if s := ss.mu.servers[k.ID]; s != nil {
 			k.Generation = max(k.Generation, s.dir.Generation)
-			s.dir.Known, s.kept = k, k
+			s.dir.DirState, s.kept = k, k
 		}
 	}
 }
@@ -87,14 +87,14 @@ func (ss *Chunkservers) keepDirectories(ctx context.Context) error {
 	}
 	ss.mu.kept = now
 	for id, s := range ss.mu.servers {
-		if s.dir.Known != s.kept {
+		if s.dir.DirState != s.kept {
 			groups[id/directoryGroup] = &knownGroup{}
 		}
 	}
 	if len(groups) > 0 {
 		for _, id := range slices.Sorted(maps.Keys(ss.mu.servers)) {
 			if g := groups[id/directoryGroup]; g != nil {
-				g.Known = append(g.Known, ss.mu.servers[id].dir.Known)
+				g.Known = append(g.Known, ss.mu.servers[id].dir.DirState)
 			}
 		}
 	}

@@ -5,7 +5,7 @@
 //	Chunkservers   table "chunkserver"  key ID      ChunkserverRecord
 //	               table "directory"    key ID/100  the last known states of 100 data directories
 //	               table "removal"      key ID      removal, of a chunkserver that was removed
-//	Copysets       table "copyset"      key ID      schedule.Record
+//	Copysets       table "copyset"      key ID      schedule.Copyset
 //	Gateways       table "gateway"      key ID      GatewayRecord
 //	planner        no table                         begins changes of copysets, as package schedule decides
 //

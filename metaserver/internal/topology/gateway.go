@@ -42,9 +42,9 @@ type gateway struct {
 	rec        *GatewayRecord
 	beat, wall time.Time
 	up         bool
-	left       time.Time   // when the gateway announced its stop, zero once it has registered since
-	said       GatewayBeat // last
-	skew       skew.Skew
+	left       time.Time        // when the gateway announced its stop, zero once it has registered since
+	said       GatewayHeartbeat // last
+	skew       skew.ClockSkew
 }
 
 // Gateways has the gateways: their records, and the reports of their heartbeats.
@@ -104,16 +104,16 @@ func (g *gateway) taken(r *GatewayRegistration) error {
 	if !g.up || g.said.From == r.From && slices.Equal(g.rec.Portals, r.Portals) {
 		return nil
 	}
-	return refuse.As(refuse.Exists, "a gateway named %s is up at %s: give this one a name of its own", r.Name, strings.Join(g.rec.Portals, ", "))
+	return refuse.New(refuse.Exists, "a gateway named %s is up at %s: give this one a name of its own", r.Name, strings.Join(g.rec.Portals, ", "))
 }
 
 // check refuses a registration that cannot be stored.
 func (r *GatewayRegistration) check() error {
 	switch {
 	case r.Name == "" || len(r.Name) > nameMax:
-		return refuse.As(refuse.Invalid, "a gateway registers with a name of 1 to %d bytes", nameMax)
+		return refuse.New(refuse.Invalid, "a gateway registers with a name of 1 to %d bytes", nameMax)
 	case len(r.Portals) > portalsMax:
-		return refuse.As(refuse.Invalid, "gateway %s has %d portals, the limit is %d: listen on fewer addresses", r.Name, len(r.Portals), portalsMax)
+		return refuse.New(refuse.Invalid, "gateway %s has %d portals, the limit is %d: listen on fewer addresses", r.Name, len(r.Portals), portalsMax)
 	}
 	for _, p := range r.Portals {
 		if err := names.Portal(p); err != nil {
@@ -144,7 +144,7 @@ func (gs *Gateways) Register(ctx context.Context, r GatewayRegistration) (Gatewa
 			}
 			ids := gs.t.ids.In(x)
 			if ids.Gateway > gatewaysMax {
-				return refuse.As(refuse.Exhausted, "the cluster has had %d gateways, which is the limit: give this one the name of a former gateway", gatewaysMax)
+				return refuse.New(refuse.Exhausted, "the cluster has had %d gateways, which is the limit: give this one the name of a former gateway", gatewaysMax)
 			}
 			id := ids.Gateway
 			ids.Gateway++
@@ -186,8 +186,8 @@ func (gs *Gateways) named(r *GatewayRegistration) (*GatewayRecord, error) {
 	return nil, nil //nolint:nilnil // a new gateway
 }
 
-// GatewayBeat is the content of a gateway's heartbeat.
-type GatewayBeat struct {
+// GatewayHeartbeat is the content of a gateway's heartbeat.
+type GatewayHeartbeat struct {
 	Sessions uint32
 	Version  string
 	// Level is 0 until the gateway has told it in this term.
@@ -200,14 +200,14 @@ type GatewayBeat struct {
 	Conflicts map[string][]string
 }
 
-// Beat applies a gateway's heartbeat and returns the time until its next one. at is the gateway's wall clock,
+// Heartbeat applies a gateway's heartbeat and returns the time until its next one. at is the gateway's wall clock,
 // zero when it is not told.
-func (gs *Gateways) Beat(id uint64, at time.Time, said GatewayBeat) (time.Duration, error) {
+func (gs *Gateways) Heartbeat(id uint64, at time.Time, said GatewayHeartbeat) (time.Duration, error) {
 	gs.mu.Lock()
 	g := gs.mu.gateways[id]
 	if g == nil {
 		gs.mu.Unlock()
-		return 0, refuse.As(refuse.NotFound, "gateway %d is not registered: register first", id)
+		return 0, refuse.New(refuse.NotFound, "gateway %d is not registered: register first", id)
 	}
 	if err := gs.t.outdated(refuse.NotFound, "gateway "+g.rec.Name, said.Version, said.Level); err != nil {
 		gs.mu.Unlock()
@@ -227,13 +227,13 @@ func (gs *Gateways) Beat(id uint64, at time.Time, said GatewayBeat) (time.Durati
 	return min(beatCalm, gs.t.o.DownAfter/4), nil
 }
 
-// Leaves marks a stopping gateway as down at once, until it registers or its heartbeats go on.
-func (gs *Gateways) Leaves(id uint64) error {
+// Leave marks a stopping gateway as down at once, until it registers or its heartbeats go on.
+func (gs *Gateways) Leave(id uint64) error {
 	gs.mu.Lock()
 	g := gs.mu.gateways[id]
 	if g == nil {
 		gs.mu.Unlock()
-		return refuse.As(refuse.NotFound, "gateway %d is not registered: register first", id)
+		return refuse.New(refuse.NotFound, "gateway %d is not registered: register first", id)
 	}
 	now := gs.t.o.Now()
 	g.beat, g.wall, g.up, g.left = now, now, false, now
@@ -256,7 +256,7 @@ func (gs *Gateways) Remove(ctx context.Context, name string) error {
 			case g.rec.Name != name:
 				continue
 			case g.up:
-				return refuse.As(refuse.State, "gateway %s is up: stop it first, and remove it when it is down", name)
+				return refuse.New(refuse.Precondition, "gateway %s is up: stop it first, and remove it when it is down", name)
 			case gs.mayServe(g, now):
 				return gs.t.tooYoung(now)
 			}
@@ -264,7 +264,7 @@ func (gs *Gateways) Remove(ctx context.Context, name string) error {
 			x.Apply(func() { delete(gs.mu.gateways, id) })
 			return nil
 		}
-		return refuse.As(refuse.NotFound, "there is no gateway %q: see ashlar gateway list", name)
+		return refuse.New(refuse.NotFound, "there is no gateway %q: see ashlar gateway list", name)
 	})
 	if err != nil {
 		return err

@@ -13,6 +13,6 @@ func (t *Topology) outdated(kind refuse.Kind, name, version string, known level.
 	if version == "" {
 		version = "unknown"
 	}
-	return refuse.As(kind, "%s has a release that is too old (version %s, level %d). The cluster is at level %d, and that is final. "+
+	return refuse.New(kind, "%s has a release that is too old (version %s, level %d). The cluster is at level %d, and that is final. "+
 		"Install the release that the metaservers have, and start it again", name, version, known, t.o.Level)
 }

@@ -12,11 +12,11 @@ import (
 func (t *Topology) state() *schedule.Cluster {
 	c := &schedule.Cluster{Servers: t.Chunkservers.states()}
 	schedule.SetSuccessors(c.Servers, t.o.DownAfter)
-	c.Copysets = make([]*schedule.State, 0, len(t.Copysets.mu.copysets))
+	c.Copysets = make([]*schedule.CopysetState, 0, len(t.Copysets.mu.copysets))
 	for _, cs := range t.Copysets.mu.copysets {
 		c.Copysets = append(c.Copysets, t.Copysets.state(cs))
 	}
-	slices.SortFunc(c.Copysets, func(a, b *schedule.State) int { return cmp.Compare(a.Record.ID, b.Record.ID) })
+	slices.SortFunc(c.Copysets, func(a, b *schedule.CopysetState) int { return cmp.Compare(a.Record.ID, b.Record.ID) })
 	return c
 }
 
@@ -35,7 +35,9 @@ func (cs *Copysets) orders(s *server) []schedule.Order {
 		st := cs.state(c)
 		out = schedule.Orders(schedule.StopDisproved(out, st, s.rec.ID, &c.digests), st, s.rec.ID, transfer)
 		if s.diskError != "" {
-			out = slices.DeleteFunc(out, func(o schedule.Order) bool { return o.Action != schedule.Transfer && o.Action != schedule.Change })
+			out = slices.DeleteFunc(out, func(o schedule.Order) bool {
+				return o.Action != schedule.ActionTransfer && o.Action != schedule.ActionChange
+			})
 		}
 		if len(out) >= ordersMax {
 			return out

@@ -93,13 +93,13 @@ func (p *planner) look() {
 	}
 	p.mu.looked = now
 	c := p.t.state()
-	if p.t.links.Look(c, now) {
+	if p.t.links.Check(c, now) {
 		p.t.o.Changed()
 	}
-	for id, normal := range schedule.Normal(c) {
+	for id, normal := range schedule.NormalLatency(c) {
 		s := p.t.Chunkservers.get(id)
 		before := s.slow.Slow()
-		s.slow.Look(s.disk, normal)
+		s.slow.Check(s.disk, normal)
 		switch after := s.slow.Slow(); {
 		case after && !before:
 			p.t.o.Log.Warn("slow disk", zap.Uint64("chunkserver", uint64(id)), zap.String("why", s.slow.Why))
@@ -108,13 +108,13 @@ func (p *planner) look() {
 		}
 	}
 	c.Servers = p.t.Chunkservers.states()
-	p.mu.away = schedule.Evacuate(c)
+	p.mu.away = schedule.EvacuateLeaders(c)
 }
 
 // arrange makes new copysets.
 func (p *planner) arrange(ctx context.Context) error {
 	p.mu.RLock()
-	wait := p.t.o.Settle - p.t.o.Now().Sub(p.t.Chunkservers.mu.registered)
+	wait := p.t.o.CopysetSettle - p.t.o.Now().Sub(p.t.Chunkservers.mu.registered)
 	var cl *schedule.Cluster
 	if wait <= 0 {
 		cl = p.t.state()
@@ -128,7 +128,7 @@ func (p *planner) arrange(ctx context.Context) error {
 		pools[s.Pool] = struct{}{}
 	}
 	for _, pool := range slices.Sorted(maps.Keys(pools)) {
-		sets := schedule.Arrange(cl, pool, p.t.o.Arrange, p.t.o.Rand)
+		sets := schedule.PlanCopysets(cl, pool, p.t.o.Arrange, p.t.o.Rand)
 		for part := range slices.Chunk(sets, recordsMax) {
 			if err := p.found(ctx, pool, part); err != nil {
 				return err
@@ -147,7 +147,7 @@ func (p *planner) found(ctx context.Context, pool string, sets [][]layout.Chunks
 	return p.t.w.Update(ctx, func(x *metastore.Tx) error {
 		ids := p.t.ids.In(x)
 		for _, set := range sets {
-			rec := &schedule.Record{ID: ids.Copyset, Pool: pool}
+			rec := &schedule.Copyset{ID: ids.Copyset, Pool: pool}
 			ids.Copyset++
 			for _, on := range set {
 				rec.Peers = append(rec.Peers, schedule.Peer{ID: ids.Peer, Chunkserver: on})
@@ -162,7 +162,7 @@ func (p *planner) found(ctx context.Context, pool string, sets [][]layout.Chunks
 // plan begins and gives up replacements, as package schedule decides.
 func (p *planner) plan(ctx context.Context) error {
 	p.mu.RLock()
-	decisions := schedule.Plan(p.t.state(), p.t.o.Limits)
+	decisions := schedule.PlanReplacements(p.t.state(), p.t.o.Limits)
 	p.mu.RUnlock()
 	for part := range slices.Chunk(decisions, recordsMax) {
 		err := p.t.w.Update(ctx, func(x *metastore.Tx) error {
@@ -216,7 +216,7 @@ func (p *planner) leaders() {
 		m.copyset, m.to = 0, 0
 	}
 	maps.DeleteFunc(m.recent, func(_ layout.CopysetID, at time.Time) bool { return now.Sub(at) > leaderRest })
-	move, ok := schedule.Leaders(p.t.state(), func(id layout.CopysetID) bool { _, r := m.recent[id]; return r })
+	move, ok := schedule.BalanceLeaders(p.t.state(), func(id layout.CopysetID) bool { _, r := m.recent[id]; return r })
 	if ok {
 		m.copyset, m.to, m.began = move.Copyset, move.To, now
 		m.recent[move.Copyset] = now

@@ -9,29 +9,29 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
-// Replace begins to replace a peer of a copyset by one on chunkserver to, 0 for the best one. Repeating the call
+// ReplacePeer begins to replace a peer of a copyset by one on chunkserver to, 0 for the best one. Repeating the call
 // while the same replacement runs changes nothing. Another replacement that hangs is given up for it.
-func (cs *Copysets) Replace(ctx context.Context, id layout.CopysetID, peer layout.PeerID, to layout.ChunkserverID) error {
+func (cs *Copysets) ReplacePeer(ctx context.Context, id layout.CopysetID, peer layout.PeerID, to layout.ChunkserverID) error {
 	err := cs.t.w.Update(ctx, func(x *metastore.Tx) error {
 		cs.mu.RLock()
 		c := cs.mu.copysets[id]
-		var st *schedule.State
+		var st *schedule.CopysetState
 		var cl *schedule.Cluster
 		if c != nil {
 			st, cl = cs.state(c), cs.t.state()
 		}
 		cs.mu.RUnlock()
 		if c == nil {
-			return refuse.As(refuse.NotFound, "there is no copyset %d: see ashlar copyset list", id)
+			return refuse.New(refuse.NotFound, "there is no copyset %d: see ashlar copyset list", id)
 		}
 		why := ""
 		if op := st.Record.Op; op != nil {
-			last, hangs := op.Last(), schedule.Hangs(cl, st)
+			last, hangs := op.Last(), schedule.Stuck(cl, st)
 			switch {
 			case last.OldPeer == peer && (to == last.NewChunkserver || to == 0 && (!hangs || last != op)):
 				return nil
 			case !hangs || st.Record.Lacks():
-				return refuse.As(refuse.State, "copyset %d is replacing peer %d already: wait until that is done (ashlar copyset show %d)",
+				return refuse.New(refuse.Precondition, "copyset %d is replacing peer %d already: wait until that is done (ashlar copyset show %d)",
 					id, last.OldPeer, id)
 			}
 			why = "another replacement was asked for"
@@ -48,7 +48,7 @@ func (cs *Copysets) Replace(ctx context.Context, id layout.CopysetID, peer layou
 }
 
 // begin adds the start of a replacement to x. It gives up a running replacement, for the reason in d.
-func (cs *Copysets) begin(x *metastore.Tx, rec *schedule.Record, d schedule.Decision) {
+func (cs *Copysets) begin(x *metastore.Tx, rec *schedule.Copyset, d schedule.Decision) {
 	old, member := rec.Peer(d.OldPeer)
 	if !member {
 		old.Chunkserver = rec.Op.OldChunkserver
@@ -66,7 +66,7 @@ func (cs *Copysets) begin(x *metastore.Tx, rec *schedule.Record, d schedule.Deci
 }
 
 // put adds a copyset's record to x.
-func (cs *Copysets) put(x *metastore.Tx, rec *schedule.Record) {
+func (cs *Copysets) put(x *metastore.Tx, rec *schedule.Copyset) {
 	x.Put(copysetTable, key(uint64(rec.ID)), rec)
 	x.Apply(func() { cs.set(rec) })
 }

@@ -17,11 +17,11 @@ import (
 // the number of ids given since. People type these ids, and gateway ids have 16 bits.
 const idStep = 256
 
-// Settle raises the next free ids above every id that nodes may have seen, because the records are older than the
+// RecoverAfterRestore raises the next free ids above every id that nodes may have seen, because the records are older than the
 // cluster. above is such a bound for copysets and peers. Operations end, because their new peers may have come and
 // gone; the leaders' reports tell the membership. Peers count as seen, so none is founded again. Settle runs before t
 // is shared, and may be repeated.
-func (t *Topology) Settle(ctx context.Context, above uint64) error {
+func (t *Topology) RecoverAfterRestore(ctx context.Context, above uint64) error {
 	err := t.w.Update(ctx, func(x *metastore.Tx) error {
 		ids := t.ids.In(x)
 		ids.Chunkserver += idStep
@@ -37,7 +37,7 @@ func (t *Topology) Settle(ctx context.Context, above uint64) error {
 	for len(ids) > 0 {
 		err := t.w.Update(ctx, func(x *metastore.Tx) error {
 			for ; len(ids) > 0 && x.Len() < recordsMax; ids = ids[1:] {
-				t.Copysets.settle(x, t.Copysets.mu.copysets[ids[0]].rec)
+				t.Copysets.recoverAfterRestore(x, t.Copysets.mu.copysets[ids[0]].rec)
 			}
 			return nil
 		})
@@ -48,9 +48,9 @@ func (t *Topology) Settle(ctx context.Context, above uint64) error {
 	return nil
 }
 
-// settle adds the change of one copyset to x. A copyset without a leader on record may never have been made,
+// recoverAfterRestore adds the change of one copyset to x. A copyset without a leader on record may never have been made,
 // so its record is deleted. If the copyset does exist, its leader brings the record back (takeBack).
-func (cs *Copysets) settle(x *metastore.Tx, rec *schedule.Record) {
+func (cs *Copysets) recoverAfterRestore(x *metastore.Tx, rec *schedule.Copyset) {
 	if !rec.Founded {
 		x.Delete(copysetTable, key(uint64(rec.ID)))
 		x.Apply(func() {
@@ -86,9 +86,9 @@ func (t *Topology) Complete() bool {
 	return age > t.o.DownAfter && len(t.Copysets.mu.found) == 0
 }
 
-// Vouched reports whether enough chunkservers have sent a heartbeat in this term to show metadata that is out of date: a
+// MajorityReported reports whether enough chunkservers have sent a heartbeat in this term to show metadata that is out of date: a
 // majority, or any one once the others count as down.
-func (t *Topology) Vouched() bool {
+func (t *Topology) MajorityReported() bool {
 	t.w.RLock()
 	defer t.w.RUnlock()
 	heard := 0
@@ -103,7 +103,7 @@ func (t *Topology) Vouched() bool {
 // finding is the report of a copyset's leader with a membership that is not on record.
 type finding struct {
 	pool   string
-	leader schedule.Report
+	leader schedule.ReplicaReport
 }
 
 // takeBack stores the copysets and memberships that only the leaders know. That happens after a restore of etcd.
@@ -121,7 +121,7 @@ func (cs *Copysets) takeBack(ctx context.Context) error {
 			ids := cs.t.ids.In(x)
 			for _, id := range part {
 				f := found[id]
-				var rec *schedule.Record
+				var rec *schedule.Copyset
 				if c := cs.mu.copysets[id]; c != nil {
 					rec = c.rec
 				}

@@ -15,7 +15,7 @@ func (s *server) over() uint64 {
 	if !s.up {
 		return 0
 	}
-	return schedule.Over(s.used-min(s.space.Reclaimable, s.used), s.capacity)
+	return schedule.Excess(s.used-min(s.space.Reclaimable, s.used), s.capacity)
 }
 
 // FullDisk returns a disk of the copysets that holds more than schedule.FullShare of its capacity, 0 if there is none.
@@ -36,18 +36,18 @@ func (t *Topology) FullDisk(in []layout.CopysetID) layout.ChunkserverID {
 	return 0
 }
 
-// Crowded returns the disks that hold more than schedule.FullShare of their capacity. A young term returns none, because
+// NearlyFull returns the disks that hold more than schedule.FullShare of their capacity. A young term returns none, because
 // not all leaders have told the usage of volumes.
-func (t *Topology) Crowded() map[layout.ChunkserverID]schedule.Crowd {
+func (t *Topology) NearlyFull() map[layout.ChunkserverID]schedule.NearlyFullDisk {
 	t.w.RLock()
 	defer t.w.RUnlock()
 	if t.o.Now().Sub(t.began) <= 2*t.o.DownAfter {
 		return nil
 	}
-	out := map[layout.ChunkserverID]schedule.Crowd{}
+	out := map[layout.ChunkserverID]schedule.NearlyFullDisk{}
 	for id, s := range t.Chunkservers.mu.servers {
 		if over := s.over(); over > 0 {
-			out[id] = schedule.Crowd{Over: over, At: s.beat.Add(-s.disk.UsageAge)}
+			out[id] = schedule.NearlyFullDisk{Over: over, At: s.beat.Add(-s.disk.UsageAge)}
 		}
 	}
 	return out
@@ -108,10 +108,10 @@ func (t *Topology) Holding(volume layout.VolumeID) []layout.CopysetID {
 }
 
 // Held returns the number of bytes of a volume on each chunkserver. Each replica counts.
-func (t *Topology) Held(volume layout.VolumeID, in []layout.CopysetID) trash.Space {
+func (t *Topology) Held(volume layout.VolumeID, in []layout.CopysetID) trash.DiskBytes {
 	t.w.RLock()
 	defer t.w.RUnlock()
-	out := trash.Space{}
+	out := trash.DiskBytes{}
 	for _, id := range in {
 		c := t.Copysets.mu.copysets[id]
 		if c == nil || c.held(volume) == 0 {
@@ -124,11 +124,11 @@ func (t *Topology) Held(volume layout.VolumeID, in []layout.CopysetID) trash.Spa
 	return out
 }
 
-// Rooms returns the copysets of a pool, by id, and whether the pool has any chunkserver.
-func (t *Topology) Rooms(pool string) (rooms []geometry.Room, known bool) {
+// Candidates returns the copysets of a pool, by id, and whether the pool has any chunkserver.
+func (t *Topology) Candidates(pool string) (rooms []geometry.Candidate, known bool) {
 	t.w.RLock()
 	defer t.w.RUnlock()
-	return geometry.Rooms(t.state(), pool)
+	return geometry.Candidates(t.state(), pool)
 }
 
 // LastVolume returns the highest volume id of which a chunkserver has data.

@@ -11,6 +11,6 @@ func (ss *Chunkservers) stop(s *server, run uint64) {
 }
 
 // overtaken reports whether a heartbeat was still on its way when its process reported its stop. The caller holds the lock.
-func (ss *Chunkservers) overtaken(s *server, b *Beat) bool {
+func (ss *Chunkservers) overtaken(s *server, b *Heartbeat) bool {
 	return !s.up && b.Run != 0 && b.Run == s.stopped && ss.t.o.Now().Sub(s.beat) <= ss.t.o.DownAfter
 }

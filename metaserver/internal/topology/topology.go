@@ -37,14 +37,14 @@ type Options struct {
 	// Level is the level of the cluster. Chunkservers and gateways that do not know it are refused.
 	Level level.Level
 	// Arrange says how many replicas a copyset and how many copysets a chunkserver has.
-	Arrange schedule.Arrangement
+	Arrange schedule.CopysetTargets
 	// Limits bound membership changes.
 	Limits schedule.Limits
 	// DownAfter: a chunkserver or gateway whose heartbeats stay away for longer is down.
 	DownAfter time.Duration
-	// Settle is the time without a new chunkserver after which copysets are made. So chunkservers that start together
+	// CopysetSettle is the time without a new chunkserver after which copysets are made. So chunkservers that start together
 	// share them.
-	Settle time.Duration
+	CopysetSettle time.Duration
 	// LeaderMoves is the least time between two moves of leaders for balance; 0: leaders are not moved.
 	LeaderMoves time.Duration
 	// Revision is the election revision of this term. Orders carry it.
@@ -99,7 +99,7 @@ type Topology struct {
 	Copysets     *Copysets
 	Gateways     *Gateways
 	planner      *planner
-	links        links.Table
+	links        links.Links
 
 	o       Options
 	cluster ClusterID
@@ -172,12 +172,12 @@ func (t *Topology) Cluster() ClusterID { return t.cluster }
 // Revision returns the election revision that orders carry.
 func (t *Topology) Revision() int64 { return t.o.Revision }
 
-// Hear takes the report of a daemon about its links.
-func (t *Topology) Hear(d links.Daemon, r links.Report) { t.links.Hear(d, r, t.o.Now()) }
+// ReportLinks takes the report of a daemon about its links.
+func (t *Topology) ReportLinks(d links.Daemon, r links.LinkReport) { t.links.Report(d, r, t.o.Now()) }
 
-// Answered notes that a chunkserver without heartbeats runs, with its list of metaservers.
-func (t *Topology) Answered(id layout.ChunkserverID, list []string) {
-	t.links.Answered(id, list, t.o.Now())
+// Responded notes that a chunkserver without heartbeats runs, with its list of metaservers.
+func (t *Topology) Responded(id layout.ChunkserverID, list []string) {
+	t.links.Responded(id, list, t.o.Now())
 }
 
 // young tells whether the term is so young that a serving gateway may not have been heard of yet.
@@ -185,7 +185,7 @@ func (t *Topology) young(now time.Time) bool { return now.Sub(t.began) <= t.o.Do
 
 // tooYoung refuses a removal while the term is too young to tell which chunkservers are down.
 func (t *Topology) tooYoung(now time.Time) error {
-	return refuse.As(refuse.State, "this metaserver has just become active and can not tell yet which chunkservers are down: ask again in %v",
+	return refuse.New(refuse.Precondition, "this metaserver has just become active and can not tell yet which chunkservers are down: ask again in %v",
 		(t.o.DownAfter-now.Sub(t.began)).Truncate(time.Second)+time.Second)
 }
 

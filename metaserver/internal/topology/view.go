@@ -44,7 +44,7 @@ type Chunkserver struct {
 type Space struct {
 	DataFile, Content, Versions, Incoming, Logged, Reclaimable, Spare, Holes uint64
 	RaftLog, Index                                                           uint64
-	Blocks, Pieces, ScatteredChunks                                          uint64
+	Blocks, Pieces, FragmentedChunks                                         uint64
 	Moved, GivenBack, Reserved                                               uint64
 }
 
@@ -55,13 +55,13 @@ type Gateway struct {
 	MayServe bool // up, or not heard of yet in a term so young that it may be up
 	CutOff   bool // hosts are told to use other gateways: see package links
 	Last     time.Time
-	GatewayBeat
+	GatewayHeartbeat
 	Skew time.Duration
 }
 
 // Copyset is the state of a copyset in a View.
 type Copyset struct {
-	*schedule.State
+	*schedule.CopysetState
 	// Quorum and Live are as in package schedule; Voters is the number of voters.
 	Quorum       bool
 	Voters, Live int
@@ -74,7 +74,7 @@ type Copyset struct {
 	// Allocated is the usage of all volumes, in bytes of one copy.
 	Allocated uint64
 	// Verdict tells whether the replicas are equal.
-	Verdict replicas.Verdict
+	Verdict replicas.DigestVerdict
 }
 
 // View is the state of the cluster at one moment. The caller owns it, but must not change the records in it.
@@ -86,11 +86,11 @@ type View struct {
 	Chunkservers []Chunkserver // by id
 	Gateways     []Gateway     // by id
 	Copysets     []Copyset     // by id
-	Links        links.Verdict
+	Links        links.NetworkState
 	// Usage is the number of bytes of each volume, in one copy.
 	Usage map[layout.VolumeID]uint64
 	// Kept has the volumes with versions.
-	Kept map[layout.VolumeID]schedule.Kept
+	Kept map[layout.VolumeID]schedule.VersionUsage
 }
 
 // View returns the present state.
@@ -99,13 +99,13 @@ func (t *Topology) View() *View {
 	defer t.w.RUnlock()
 	cl := t.state()
 	now := t.o.Now()
-	v := &View{Age: now.Sub(t.began), Links: t.links.Judge(cl, now), Usage: map[layout.VolumeID]uint64{}, Kept: map[layout.VolumeID]schedule.Kept{}}
+	v := &View{Age: now.Sub(t.began), Links: t.links.State(cl, now), Usage: map[layout.VolumeID]uint64{}, Kept: map[layout.VolumeID]schedule.VersionUsage{}}
 	if f := t.foreign.Load(); f != nil {
 		v.Foreign = *f
 	}
 	leaders, members := map[layout.ChunkserverID]int{}, map[layout.ChunkserverID]int{}
 	for _, st := range cl.Copysets {
-		c := Copyset{State: st, Quorum: st.Quorum(cl)}
+		c := Copyset{CopysetState: st, Quorum: st.Quorum(cl)}
 		c.Voters, c.Live = st.Voters(cl)
 		c.Step, _, _ = schedule.Step(st)
 		mem := t.Copysets.mu.copysets[st.Record.ID]
@@ -115,7 +115,7 @@ func (t *Topology) View() *View {
 			c.Allocated += n
 		}
 		for vol, k := range mem.kept {
-			v.Kept[vol] = schedule.Kept{Bytes: v.Kept[vol].Bytes + k.Bytes, Versions: max(v.Kept[vol].Versions, k.Versions), Based: v.Kept[vol].Based || k.Based}
+			v.Kept[vol] = schedule.VersionUsage{Bytes: v.Kept[vol].Bytes + k.Bytes, Versions: max(v.Kept[vol].Versions, k.Versions), Based: v.Kept[vol].Based || k.Based}
 		}
 		if st.Leader == nil {
 			c.Leaderless = now.Sub(mem.leaderless)
@@ -136,7 +136,7 @@ func (t *Topology) View() *View {
 	slices.SortFunc(v.Chunkservers, func(a, b Chunkserver) int { return cmp.Compare(a.ID, b.ID) })
 	for _, g := range t.Gateways.mu.gateways {
 		v.Gateways = append(v.Gateways, Gateway{
-			GatewayRecord: *g.rec, Up: g.up, MayServe: t.Gateways.mayServe(g, now), Last: g.wall, GatewayBeat: g.said, Skew: g.skew.Value(),
+			GatewayRecord: *g.rec, Up: g.up, MayServe: t.Gateways.mayServe(g, now), Last: g.wall, GatewayHeartbeat: g.said, Skew: g.skew.Value(),
 			CutOff: v.Links.CutOff[g.rec.ID],
 		})
 	}

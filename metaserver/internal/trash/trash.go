@@ -9,21 +9,21 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
-// Max bounds the volumes in the trash, and the attachments that are kept for them.
-const Max = 10_000
+// TrashMax bounds the volumes in the trash, and the attachments that are kept for them.
+const TrashMax = 10_000
 
 const (
-	// leavingMax is the time for which space counts as coming back that copysets have not freed yet.
-	leavingMax = 30 * time.Second
-	// leavingRest is the time by which a replica may be behind its copyset in freeing space.
-	leavingRest = time.Second
+	// purgingMax is the time for which space counts as coming back that copysets have not freed yet.
+	purgingMax = 30 * time.Second
+	// purgingGrace is the time by which a replica may be behind its copyset in freeing space.
+	purgingGrace = time.Second
 )
 
-// Space is a number of bytes for each disk: held there, or needed there.
-type Space map[layout.ChunkserverID]uint64
+// DiskBytes is a number of bytes for each disk: held there, or needed there.
+type DiskBytes map[layout.ChunkserverID]uint64
 
 // less subtracts bytes from a disk.
-func (s Space) less(disk layout.ChunkserverID, bytes uint64) {
+func (s DiskBytes) less(disk layout.ChunkserverID, bytes uint64) {
 	if s[disk] <= bytes {
 		delete(s, disk)
 	} else {
@@ -31,8 +31,8 @@ func (s Space) less(disk layout.ChunkserverID, bytes uint64) {
 	}
 }
 
-// Volume is a deleted volume that can come back.
-type Volume struct {
+// TrashedVolume is a deleted volume that can come back.
+type TrashedVolume struct {
 	ID layout.VolumeID
 	// Left is the time for which the volume may stay.
 	Left time.Duration
@@ -40,17 +40,17 @@ type Volume struct {
 	Attachments int
 }
 
-// Due returns the volumes to purge. all are the volumes in the trash, oldest first. over is the space that disks
+// DueForPurge returns the volumes to purge. all are the volumes in the trash, oldest first. over is the space that disks
 // need; held returns the space of a volume.
-func Due(all []Volume, over Space, held func(layout.VolumeID) Space) []layout.VolumeID {
+func DueForPurge(all []TrashedVolume, over DiskBytes, held func(layout.VolumeID) DiskBytes) []layout.VolumeID {
 	volumes, attachments := len(all), 0
 	for _, v := range all {
 		attachments += v.Attachments
 	}
 	var out []layout.VolumeID
 	for _, v := range all {
-		goes := v.Left <= 0 || volumes > Max || attachments > Max && v.Attachments > 0
-		var on Space
+		goes := v.Left <= 0 || volumes > TrashMax || attachments > TrashMax && v.Attachments > 0
+		var on DiskBytes
 		if len(over) > 0 {
 			on = held(v.ID)
 		}
@@ -69,32 +69,32 @@ func Due(all []Volume, over Space, held func(layout.VolumeID) Space) []layout.Vo
 	return out
 }
 
-// Leaving are the volumes that were purged recently, whose space disks may still count.
-type Leaving map[layout.VolumeID]*leaving
+// Purging are the volumes that were purged recently, whose space disks may still count.
+type Purging map[layout.VolumeID]*purgingVolume
 
-type leaving struct {
-	on Space
+type purgingVolume struct {
+	on DiskBytes
 	// until is when the space has to be free. Disks whose usage was measured before may still count it.
 	until time.Time
-	told  bool
+	acked bool
 }
 
 // Add adds a volume that is being purged.
-func (l Leaving) Add(id layout.VolumeID, on Space, now time.Time) {
-	l[id] = &leaving{on: on, until: now.Add(leavingMax)}
+func (l Purging) Add(id layout.VolumeID, on DiskBytes, now time.Time) {
+	l[id] = &purgingVolume{on: on, until: now.Add(purgingMax)}
 }
 
 // Needed returns the space that disks need beyond the space that is about to become free. told tells whether all
 // copysets of a volume know its deletion.
-func (l Leaving) Needed(crowds map[layout.ChunkserverID]schedule.Crowd, now time.Time, told func(layout.VolumeID) bool) Space {
-	over := Space{}
+func (l Purging) Needed(crowds map[layout.ChunkserverID]schedule.NearlyFullDisk, now time.Time, told func(layout.VolumeID) bool) DiskBytes {
+	over := DiskBytes{}
 	for disk, c := range crowds {
 		over[disk] = c.Over
 	}
 	for id, v := range l {
-		if !v.told && told(id) {
-			v.told = true
-			if rest := now.Add(leavingRest); rest.Before(v.until) {
+		if !v.acked && told(id) {
+			v.acked = true
+			if rest := now.Add(purgingGrace); rest.Before(v.until) {
 				v.until = rest
 			}
 		}
@@ -103,7 +103,7 @@ func (l Leaving) Needed(crowds map[layout.ChunkserverID]schedule.Crowd, now time
 				over.less(disk, bytes)
 			}
 		}
-		if now.Sub(v.until) > leavingMax {
+		if now.Sub(v.until) > purgingMax {
 			delete(l, id)
 		}
 	}

@@ -12,43 +12,43 @@ import (
 
 // TestDue: the oldest volumes go first, no more than make room, and those whose time is over.
 func TestDue(t *testing.T) {
-	held := map[layout.VolumeID]Space{1: {2: 40}, 2: {1: 30}, 3: {1: 30}, 4: {1: 40, 2: 40}, 5: nil}
-	all := []Volume{{ID: 1, Left: 1}, {ID: 2, Left: 2}, {ID: 3, Left: 3}, {ID: 4, Left: 4}, {ID: 5, Left: 5}}
+	held := map[layout.VolumeID]DiskBytes{1: {2: 40}, 2: {1: 30}, 3: {1: 30}, 4: {1: 40, 2: 40}, 5: nil}
+	all := []TrashedVolume{{ID: 1, Left: 1}, {ID: 2, Left: 2}, {ID: 3, Left: 3}, {ID: 4, Left: 4}, {ID: 5, Left: 5}}
 	for _, c := range []struct {
-		over Space
+		over DiskBytes
 		want []layout.VolumeID
 	}{
 		{nil, nil},
-		{Space{1: 30}, []layout.VolumeID{2}},
-		{Space{1: 31}, []layout.VolumeID{2, 3}},
-		{Space{1: 31, 2: 40}, []layout.VolumeID{1, 2, 3}},
-		{Space{1: 61, 2: 41}, []layout.VolumeID{1, 2, 3, 4}},
-		{Space{1: 1000, 3: 5}, []layout.VolumeID{2, 3, 4}},
+		{DiskBytes{1: 30}, []layout.VolumeID{2}},
+		{DiskBytes{1: 31}, []layout.VolumeID{2, 3}},
+		{DiskBytes{1: 31, 2: 40}, []layout.VolumeID{1, 2, 3}},
+		{DiskBytes{1: 61, 2: 41}, []layout.VolumeID{1, 2, 3, 4}},
+		{DiskBytes{1: 1000, 3: 5}, []layout.VolumeID{2, 3, 4}},
 	} {
-		if got := Due(all, maps.Clone(c.over), func(v layout.VolumeID) Space { return held[v] }); !slices.Equal(got, c.want) {
+		if got := DueForPurge(all, maps.Clone(c.over), func(v layout.VolumeID) DiskBytes { return held[v] }); !slices.Equal(got, c.want) {
 			t.Errorf("disks need %v: volumes %v are due, want %v", c.over, got, c.want)
 		}
 	}
 	all[4].Left = 0
-	if got := Due(all, nil, nil); !slices.Equal(got, []layout.VolumeID{5}) {
+	if got := DueForPurge(all, nil, nil); !slices.Equal(got, []layout.VolumeID{5}) {
 		t.Errorf("the time of volume 5 is over, and %v are due", got)
 	}
 }
 
 // TestBounds: the oldest volumes go when there are too many, or too many attachments are kept for them.
 func TestBounds(t *testing.T) {
-	all := make([]Volume, Max+2)
+	all := make([]TrashedVolume, TrashMax+2)
 	for i := range all {
-		all[i] = Volume{ID: layout.VolumeID(i), Left: 1}
+		all[i] = TrashedVolume{ID: layout.VolumeID(i), Left: 1}
 	}
-	if got := Due(all, nil, nil); !slices.Equal(got, []layout.VolumeID{0, 1}) {
+	if got := DueForPurge(all, nil, nil); !slices.Equal(got, []layout.VolumeID{0, 1}) {
 		t.Errorf("of too many volumes %d go", len(got))
 	}
 	all = all[2:]
 	for _, i := range []int{10, 20, 30} {
-		all[i].Attachments = Max/2 - 1
+		all[i].Attachments = TrashMax/2 - 1
 	}
-	if got := Due(all, nil, nil); !slices.Equal(got, []layout.VolumeID{12}) {
+	if got := DueForPurge(all, nil, nil); !slices.Equal(got, []layout.VolumeID{12}) {
 		t.Errorf("of volumes with too many attachments %v go", got)
 	}
 }
@@ -56,31 +56,31 @@ func TestBounds(t *testing.T) {
 // TestLeaving: the space of a volume that went is counted on until the disk was looked at after that.
 func TestLeaving(t *testing.T) {
 	now, told := time.Unix(1000, 0), false
-	l := Leaving{}
-	l.Add(7, Space{1: 30, 2: 5}, now)
-	needs := func(what string, at time.Time, want Space) {
+	l := Purging{}
+	l.Add(7, DiskBytes{1: 30, 2: 5}, now)
+	needs := func(what string, at time.Time, want DiskBytes) {
 		t.Helper()
-		crowds := map[layout.ChunkserverID]schedule.Crowd{1: {Over: 30, At: at}, 2: {Over: 10, At: at}}
+		crowds := map[layout.ChunkserverID]schedule.NearlyFullDisk{1: {Over: 30, At: at}, 2: {Over: 10, At: at}}
 		if got := l.Needed(crowds, now, func(layout.VolumeID) bool { return told }); !maps.Equal(got, want) {
 			t.Errorf("%s: disks need %v, want %v", what, got, want)
 		}
 	}
-	needs("the copysets are being told", now, Space{2: 5})
-	now = now.Add(leavingMax / 2)
-	needs("they still are", now, Space{2: 5})
+	needs("the copysets are being told", now, DiskBytes{2: 5})
+	now = now.Add(purgingMax / 2)
+	needs("they still are", now, DiskBytes{2: 5})
 	told = true
-	needs("all were told", now, Space{2: 5})
+	needs("all were told", now, DiskBytes{2: 5})
 	seen := now
-	now = now.Add(leavingMax / 4)
-	needs("the disks were not looked at since", seen, Space{2: 5})
-	needs("the disks were looked at", now, Space{1: 30, 2: 10})
-	now = now.Add(2 * leavingMax)
-	if needs("later", now, Space{1: 30, 2: 10}); len(l) != 0 {
+	now = now.Add(purgingMax / 4)
+	needs("the disks were not looked at since", seen, DiskBytes{2: 5})
+	needs("the disks were looked at", now, DiskBytes{1: 30, 2: 10})
+	now = now.Add(2 * purgingMax)
+	if needs("later", now, DiskBytes{1: 30, 2: 10}); len(l) != 0 {
 		t.Error("a volume that went long ago is remembered")
 	}
 
 	told = false
-	l.Add(8, Space{1: 30}, now)
-	now = now.Add(leavingMax)
-	needs("a copyset can not be told", now, Space{1: 30, 2: 10})
+	l.Add(8, DiskBytes{1: 30}, now)
+	now = now.Add(purgingMax)
+	needs("a copyset can not be told", now, DiskBytes{1: 30, 2: 10})
 }

@@ -34,7 +34,7 @@ func authorize(ctx context.Context, id *trust.Identity, c *credentials.Credentia
 		if c == nil {
 			return "", id.Refuse(&claim.Caller, claim.Subject, trust.Unknown("a metaserver without records can not check a token: run ashlar as root on its machine"))
 		}
-		name, rank, err := c.Users.Of(token)
+		name, rank, err := c.Users.Authenticate(token)
 		if err != nil {
 			return "", id.Refuse(&claim.Caller, claim.Subject, err)
 		}
@@ -53,7 +53,7 @@ func Admit(ctx context.Context, id *trust.Identity, c *credentials.Credentials, 
 	}
 	r := claim.Right
 	if claim.Access == metav1.Access_ACCESS_MIXED && r.Least > trust.NoRank && len(r.Machines) == 0 {
-		c.Strangers.Saw(claim.Caller.Address, !r.Allows(&claim.Caller.Machine, claim.Rank))
+		c.AnonymousCallers.Observe(claim.Caller.Address, !r.Allows(&claim.Caller.Machine, claim.Rank))
 	}
 	if r.Least > trust.Viewer || r.BySecret || r.Least == trust.Viewer && r.Always { // the last: a user's own password and sign-ins
 		ctx = metastore.WithEntry(ctx, entryOf(claim, caller, method, request))

@@ -11,15 +11,15 @@ import (
 )
 
 const (
-	// entriesDefault and entriesMax bound the entries of one answer.
-	entriesDefault, entriesMax = 100, 1000
-	// readMax bounds the entries that one call reads.
-	readMax = 10_000
+	// auditEntriesDefault and auditEntriesMax bound the entries of one answer.
+	auditEntriesDefault, auditEntriesMax = 100, 1000
+	// auditReadMax bounds the entries that one call reads.
+	auditReadMax = 10_000
 )
 
 // ListAudit implements metav1.TrustServer.
 func (s *Server) ListAudit(ctx context.Context, r *metav1.ListAuditRequest) (*metav1.ListAuditReply, error) {
-	out, limit := &metav1.ListAuditReply{}, int(min(cmp.Or(r.GetLimit(), entriesDefault), entriesMax))
+	out, limit := &metav1.ListAuditReply{}, int(min(cmp.Or(r.GetLimit(), auditEntriesDefault), auditEntriesMax))
 	read := 0
 	return out, s.o.Term(ctx).Audit.Each(ctx, r.GetBefore(), func(e *metastore.Entry) bool {
 		_, name, _ := strings.Cut(e.Caller, " ")
@@ -28,7 +28,7 @@ func (s *Server) ListAudit(ctx context.Context, r *metav1.ListAuditRequest) (*me
 				Number: e.Number, TimeUnixMs: e.TimeUnixMs, Caller: e.Caller, Address: e.Address, Call: e.Call, Request: e.Request,
 			})
 		}
-		if read++; len(out.Entries) == limit || read == readMax {
+		if read++; len(out.Entries) == limit || read == auditReadMax {
 			out.Next = e.Number
 		}
 		return out.Next == 0

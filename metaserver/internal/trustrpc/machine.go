@@ -18,23 +18,23 @@ import (
 )
 
 // certificateRequest reads the request for a certificate.
-func certificateRequest(ctx context.Context, r *metav1.CertificateRequest) *credentials.Request {
-	return &credentials.Request{
-		Name: r.GetName(), CSR: r.GetRequest(), Time: time.UnixMilli(r.GetTimeUnixMs()), From: Address(ctx), Elsewhere: Elsewhere(ctx),
+func certificateRequest(ctx context.Context, r *metav1.CertificateRequest) *credentials.CertificateRequest {
+	return &credentials.CertificateRequest{
+		Name: r.GetName(), CSR: r.GetRequest(), Time: time.UnixMilli(r.GetTimeUnixMs()), From: CallerAddress(ctx), Remote: IsRemote(ctx),
 	}
 }
 
 func rolesOf(names []string) ([]trust.Role, error) {
 	roles, err := trust.ParseRoles(names)
 	if err != nil {
-		return nil, refuse.As(refuse.Invalid, "%v", err)
+		return nil, refuse.New(refuse.Invalid, "%v", err)
 	}
 	return roles, nil
 }
 
-// joined is the answer to a call that asks for a certificate. A wrong secret is logged and counted.
-func (s *Server) joined(ctx context.Context, m *credentials.Signed, err error) (*metav1.JoinReply, error) {
-	if refuse.Is(err, refuse.Foreign) {
+// joinReply is the answer to a call that asks for a certificate. A wrong secret is logged and counted.
+func (s *Server) joinReply(ctx context.Context, m *credentials.Signed, err error) (*metav1.JoinReply, error) {
+	if refuse.Is(err, refuse.Denied) {
 		return nil, s.o.Identity.Refuse(new(trust.CallerOf(ctx)), "a request for a certificate", err)
 	}
 	if err != nil {
@@ -49,24 +49,24 @@ func (s *Server) joined(ctx context.Context, m *credentials.Signed, err error) (
 // Init implements metav1.TrustServer.
 func (s *Server) Init(ctx context.Context, r *metav1.InitRequest) (*metav1.JoinReply, error) {
 	t := s.o.Term(ctx)
-	m, err := t.found(ctx, r)
-	out, err := s.joined(ctx, m, err) // without the seal key: the caller has it, and the connection is in the clear
+	m, err := t.initCluster(ctx, r)
+	out, err := s.joinReply(ctx, m, err) // without the seal key: the caller has it, and the connection is in the clear
 	if err == nil {
 		out.Proof = trust.ReplyProof(t.Credentials.SealKey(), out)
 	}
 	return out, err
 }
 
-// found gives a certificate for a proof of the seal key.
-func (t *Term) found(ctx context.Context, r *metav1.InitRequest) (*credentials.Signed, error) {
+// initCluster gives a certificate for a proof of the seal key.
+func (t *Term) initCluster(ctx context.Context, r *metav1.InitRequest) (*credentials.Signed, error) {
 	switch key := t.Credentials.SealKey(); {
 	case key == nil:
 		return nil, credentials.ErrNoSealKey
 	case !hmac.Equal(r.GetProof(), trust.RequestProof(key, r)):
-		return nil, refuse.As(refuse.Foreign, "the caller does not have the key in the seal-key-file of the active metaserver: "+
+		return nil, refuse.New(refuse.Denied, "the caller does not have the key in the seal-key-file of the active metaserver: "+
 			"run ashlar cluster init as root on the machine of a metaserver, with its configuration")
-	case Elsewhere(ctx) && t.Credentials.State().Access == credentials.AccessClosed: // a removed metaserver has the key too
-		return nil, refuse.As(refuse.Foreign, "the cluster is closed: run ashlar machine token on the machine of the active metaserver, "+
+	case IsRemote(ctx) && t.Credentials.State().Access == credentials.AccessClosed: // a removed metaserver has the key too
+		return nil, refuse.New(refuse.Denied, "the cluster is closed: run ashlar machine token on the machine of the active metaserver, "+
 			"and ashlar machine join here")
 	}
 	roles, err := rolesOf(append(r.GetRoles(), string(trust.Metaserver)))
@@ -77,17 +77,17 @@ func (t *Term) found(ctx context.Context, r *metav1.InitRequest) (*credentials.S
 	if v := t.Topology.View(); len(v.Chunkservers)+len(v.Gateways) == 0 && !r.GetMixed() && t.Level >= level.Closed {
 		access = credentials.AccessClosed
 	}
-	return t.Credentials.Found(ctx, certificateRequest(ctx, r.GetMachine()), roles, access)
+	return t.Credentials.Init(ctx, certificateRequest(ctx, r.GetMachine()), roles, access)
 }
 
 // Join implements metav1.TrustServer.
 func (s *Server) Join(ctx context.Context, r *metav1.JoinRequest) (*metav1.JoinReply, error) {
 	if !trust.CallerOf(ctx).Secure {
-		return s.joined(ctx, nil, refuse.As(refuse.Foreign, "a machine joins over TLS: use ashlar machine join"))
+		return s.joinReply(ctx, nil, refuse.New(refuse.Denied, "a machine joins over TLS: use ashlar machine join"))
 	}
 	t := s.o.Term(ctx)
 	m, err := t.Credentials.Join(ctx, certificateRequest(ctx, r.GetMachine()), r.GetSecret())
-	out, err := s.joined(ctx, m, err)
+	out, err := s.joinReply(ctx, m, err)
 	if err == nil && slices.Contains(m.Machine.Roles, trust.Metaserver) {
 		out.SealKey = t.Credentials.SealKey()
 	}
@@ -97,13 +97,13 @@ func (s *Server) Join(ctx context.Context, r *metav1.JoinRequest) (*metav1.JoinR
 // Renew implements metav1.TrustServer.
 func (s *Server) Renew(ctx context.Context, r *metav1.RenewRequest) (*metav1.JoinReply, error) {
 	m, err := s.o.Term(ctx).Credentials.Renew(ctx, certificateRequest(ctx, r.GetMachine()), new(trust.CallerOf(ctx).Machine))
-	return s.joined(ctx, m, err)
+	return s.joinReply(ctx, m, err)
 }
 
 // Follow implements metav1.TrustServer.
 func (s *Server) Follow(ctx context.Context, r *metav1.FollowRequest) (*metav1.FollowReply, error) {
 	t := s.o.Term(ctx)
-	leave, err := t.Credentials.Roll.Hear(ctx, new(trust.CallerOf(ctx)), &credentials.Report{
+	leave, err := t.Credentials.Followers.Follow(ctx, new(trust.CallerOf(ctx)), &credentials.Report{
 		Daemon: r.GetDaemon(), Revision: r.GetRevision(), Authority: r.GetAuthority(), ExpiresUnixMs: r.GetExpiresUnixMs(),
 		Time: time.UnixMilli(r.GetTimeUnixMs()),
 	})
@@ -112,7 +112,7 @@ func (s *Server) Follow(ctx context.Context, r *metav1.FollowRequest) (*metav1.F
 	}
 	out := &metav1.FollowReply{Leave: leave}
 	if r.GetRevision() < t.Credentials.State().Revision {
-		out.Trust = t.state()
+		out.Trust = t.trustState()
 	}
 	return out, nil
 }
@@ -123,11 +123,11 @@ func (s *Server) InviteMachine(ctx context.Context, r *metav1.InviteMachineReque
 	if err != nil {
 		return nil, err
 	}
-	life := time.Duration(min(r.GetValidSeconds(), validMax)) * time.Second
+	life := time.Duration(min(r.GetValidSeconds(), validSecondsMax)) * time.Second
 	t := s.o.Term(ctx)
-	secret, ends, err := t.Credentials.Invite(ctx, roles, life)
+	secret, ends, err := t.Credentials.InviteMachine(ctx, roles, life)
 	if t.Repeated(err) { // the secret of the first attempt is lost
-		secret, ends, err = t.Credentials.Invite(metastore.WithRequest(ctx, ""), roles, life)
+		secret, ends, err = t.Credentials.InviteMachine(metastore.WithRequest(ctx, ""), roles, life)
 	}
 	if err != nil {
 		return nil, err
@@ -140,7 +140,7 @@ func (s *Server) ListMachines(ctx context.Context, _ *metav1.ListMachinesRequest
 	out, c := &metav1.ListMachinesReply{}, s.o.Term(ctx).Credentials
 	for _, rec := range c.Machines() {
 		m := picture.Machine(rec)
-		m.Daemons = c.Roll.Daemons(rec.ID)
+		m.Daemons = c.Followers.Daemons(rec.ID)
 		out.Machines = append(out.Machines, m)
 	}
 	return out, nil
@@ -149,13 +149,13 @@ func (s *Server) ListMachines(ctx context.Context, _ *metav1.ListMachinesRequest
 // RemoveMachine implements metav1.TrustServer.
 func (s *Server) RemoveMachine(ctx context.Context, r *metav1.RemoveMachineRequest) (*metav1.RemoveMachineReply, error) {
 	t := s.o.Term(ctx)
-	err := t.Credentials.Removals.Begin(ctx, r.GetName(), func(m *credentials.Machine) error {
+	err := t.Credentials.Removals.RemoveMachine(ctx, r.GetName(), func(m *credentials.Machine) error {
 		if m.ID == s.o.Identity.Machine().ID {
-			return refuse.As(refuse.State, "the active metaserver runs on %s: stop that metaserver, so that one on another machine takes over, "+
+			return refuse.New(refuse.Precondition, "the active metaserver runs on %s: stop that metaserver, so that one on another machine takes over, "+
 				"and repeat the command there", m.Name)
 		}
-		if n := t.needing(m.ID); n > 0 && !r.GetForce() {
-			return refuse.As(refuse.State, "%d copysets have no quorum without the chunkservers of %s, so I/O would wait: "+
+		if n := t.copysetsNeeding(m.ID); n > 0 && !r.GetForce() {
+			return refuse.New(refuse.Precondition, "%d copysets have no quorum without the chunkservers of %s, so I/O would wait: "+
 				"drain these first (ashlar chunkserver drain), or add --force", n, m.Name)
 		}
 		return nil
@@ -166,8 +166,8 @@ func (s *Server) RemoveMachine(ctx context.Context, r *metav1.RemoveMachineReque
 	return &metav1.RemoveMachineReply{}, nil
 }
 
-// needing returns the number of copysets with a voter on a machine and no quorum elsewhere.
-func (t *Term) needing(machine string) (n int) {
+// copysetsNeeding returns the number of copysets with a voter on a machine and no quorum elsewhere.
+func (t *Term) copysetsNeeding(machine string) (n int) {
 	v, s := t.Topology.View(), t.Credentials.State()
 	stays := map[layout.ChunkserverID]bool{}
 	for _, c := range v.Chunkservers {

@@ -24,25 +24,25 @@ const (
 	elementsMax = 2
 )
 
-// Digest returns the hash that distinguishes a call from others with the same request name. It is stored in etcd, so
+// RequestDigest returns the hash that distinguishes a call from others with the same request name. It is stored in etcd, so
 // secrets enter it only through an HMAC with key. Without a key they are left out.
-func Digest(name, caller, method string, request any, key []byte) string {
+func RequestDigest(name, caller, method string, request any, key []byte) string {
 	sum := sha256.New()
 	_, _ = fmt.Fprintf(sum, "%q %q %q ", name, caller, method) // a hash returns no errors
 	if m, ok := request.(proto.Message); ok {
 		public, secret := withoutSecrets(m.ProtoReflect())
-		sum.Write(encode(public.Interface()))
+		sum.Write(marshalRequest(public.Interface()))
 		if secret && key != nil {
 			mac := hmac.New(sha256.New, key)
 			_, _ = fmt.Fprintf(mac, "request digest %q ", name)
-			mac.Write(encode(m))
+			mac.Write(marshalRequest(m))
 			sum.Write(mac.Sum(nil))
 		}
 	}
 	return hex.EncodeToString(sum.Sum(nil)[:20])
 }
 
-func encode(m proto.Message) []byte {
+func marshalRequest(m proto.Message) []byte {
 	b, _ := proto.MarshalOptions{Deterministic: true}.Marshal(m) // it was decoded, so it can be encoded
 	return b
 }

@@ -16,30 +16,30 @@ import (
 )
 
 const (
-	// strangersWait is the time that daemons have to show a new certificate before a refusal names them. Callers give
+	// uncertifiedWait is the time that daemons have to show a new certificate before a refusal names them. Callers give
 	// an attempt up after 4 s.
-	strangersWait = 3 * time.Second
-	// lookEvery is the time between two looks meanwhile.
-	lookEvery = 100 * time.Millisecond
+	uncertifiedWait = 3 * time.Second
+	// uncertifiedPoll is the time between two looks meanwhile.
+	uncertifiedPoll = 100 * time.Millisecond
 )
 
 // ShowTrust implements metav1.TrustServer.
 func (s *Server) ShowTrust(ctx context.Context, _ *metav1.ShowTrustRequest) (*metav1.TrustReply, error) {
 	t := s.o.Term(ctx)
 	return &metav1.TrustReply{
-		Trust: t.state(), Strangers: s.strangers(&t), Rotation: t.Credentials.Rotation.Progress(), Unconfirmed: t.Credentials.Roll.Unconfirmed(),
+		Trust: t.trustState(), Strangers: s.uncertifiedCallers(&t), Rotation: t.Credentials.Rotation.Progress(), Unconfirmed: t.Credentials.Followers.Unconfirmed(),
 	}, nil
 }
 
-// strangers names the daemons and administrators of a mixed cluster that have shown no certificate or token.
-func (s *Server) strangers(t *Term) (out []string) {
+// uncertifiedCallers names the daemons and administrators of a mixed cluster that have shown no certificate or token.
+func (s *Server) uncertifiedCallers(t *Term) (out []string) {
 	state := t.Credentials.State()
 	if state.Access != credentials.AccessMixed {
 		return nil
 	}
 	shown := map[string]bool{}
 	for _, m := range t.Credentials.Machines() {
-		for _, d := range t.Credentials.Roll.Daemons(m.ID) {
+		for _, d := range t.Credentials.Followers.Daemons(m.ID) {
 			shown[d] = true
 		}
 	}
@@ -63,7 +63,7 @@ func (s *Server) strangers(t *Term) (out []string) {
 			out = append(out, name+" (down)")
 		}
 	}
-	return append(out, t.Credentials.Strangers.List()...)
+	return append(out, t.Credentials.AnonymousCallers.List()...)
 }
 
 // SetTrust implements metav1.TrustServer.
@@ -79,7 +79,7 @@ func (s *Server) SetTrust(ctx context.Context, r *metav1.SetTrustRequest) (*meta
 		}
 		want.Access = &a
 	}
-	if err := t.Credentials.Set(ctx, want); err != nil && !t.Repeated(err) {
+	if err := t.Credentials.SetTrust(ctx, want); err != nil && !t.Repeated(err) {
 		return nil, err
 	}
 	return s.ShowTrust(ctx, nil)
@@ -88,19 +88,19 @@ func (s *Server) SetTrust(ctx context.Context, r *metav1.SetTrustRequest) (*meta
 // mayClose refuses to lock strangers out, and raises the level: a metaserver of the first release would let all in.
 func (s *Server) mayClose(ctx context.Context, t *Term, force bool) error {
 	defer awaited.On(ctx, awaited.Named("daemons with certificates"))()
-	for until := time.Now().Add(strangersWait); !force; {
-		all := s.strangers(t)
+	for until := time.Now().Add(uncertifiedWait); !force; {
+		all := s.uncertifiedCallers(t)
 		if len(all) == 0 {
 			break
 		}
 		if time.Now().After(until) {
-			return refuse.As(refuse.State, "a closed cluster would lock out these callers, which have shown no certificate or token:\n  %s\n"+
+			return refuse.New(refuse.Precondition, "a closed cluster would lock out these callers, which have shown no certificate or token:\n  %s\n"+
 				"Join their machines (ashlar machine token), and give administrators tokens (ashlar user create). Or add --force", strings.Join(all, "\n  "))
 		}
 		select {
 		case <-ctx.Done():
 			return ctx.Err()
-		case <-time.After(lookEvery):
+		case <-time.After(uncertifiedPoll):
 		}
 	}
 	if t.Level < level.Closed {
@@ -112,7 +112,7 @@ func (s *Server) mayClose(ctx context.Context, t *Term, force bool) error {
 // RotateAuthority implements metav1.TrustServer.
 func (s *Server) RotateAuthority(ctx context.Context, r *metav1.RotateAuthorityRequest) (*metav1.TrustReply, error) {
 	t := s.o.Term(ctx)
-	if err := t.Credentials.Rotation.Begin(ctx, r.GetForce()); err != nil && !t.Repeated(err) {
+	if err := t.Credentials.Rotation.RotateAuthority(ctx, r.GetForce()); err != nil && !t.Repeated(err) {
 		return nil, err
 	}
 	return s.ShowTrust(ctx, nil)

@@ -11,28 +11,28 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/trust"
 )
 
-// user returns the user with the token of a call. The name is empty without one.
-func (t *Term) user(ctx context.Context) (name string, rank trust.Rank, err error) {
+// callingUser returns the user with the token of a call. The name is empty without one.
+func (t *Term) callingUser(ctx context.Context) (name string, rank trust.Rank, err error) {
 	if token := tokenOf(ctx); token != "" {
-		return t.Credentials.Users.Of(token)
+		return t.Credentials.Users.Authenticate(token)
 	}
 	return "", trust.NoRank, nil
 }
 
-// errClear refuses a password that others may have read.
-var errClear = trust.Unknown("a password is taken over TLS only: use a context, or the certificate of a metaserver's machine")
+// errPlaintext refuses a password that others may have read.
+var errPlaintext = trust.Unknown("a password is taken over TLS only: use a context, or the certificate of a metaserver's machine")
 
 // SetPassword implements metav1.TrustServer.
 func (s *Server) SetPassword(ctx context.Context, r *metav1.SetPasswordRequest) (*metav1.SetPasswordReply, error) {
 	t, caller := s.o.Term(ctx), trust.CallerOf(ctx)
-	name, rank, err := t.user(ctx)
+	name, rank, err := t.callingUser(ctx)
 	switch {
 	case err != nil:
 		return nil, err
 	case !caller.Secure:
-		return nil, errClear
+		return nil, errPlaintext
 	case name != r.GetName() && rank != trust.Admin && !caller.Has(trust.Metaserver):
-		return nil, s.o.Identity.Refuse(&caller, "SetPassword", refuse.As(refuse.Foreign, "only an admin sets the password of another user"))
+		return nil, s.o.Identity.Refuse(&caller, "SetPassword", refuse.New(refuse.Denied, "only an admin sets the password of another user"))
 	}
 	if name != "" {
 		switch err := t.Credentials.Users.Reauthenticate(ctx, name, tokenOf(ctx), r.GetCurrentSecret()); {
@@ -57,11 +57,11 @@ func (s *Server) SignIn(ctx context.Context, r *metav1.SignInRequest) (*metav1.S
 	var err error
 	switch {
 	case !caller.Secure:
-		err = errClear
+		err = errPlaintext
 	case r.GetByToken():
-		token, in, err = users.ByToken(ctx, tokenOf(ctx))
+		token, in, err = users.SignInByToken(ctx, tokenOf(ctx))
 	default:
-		token, in, err = users.ByPassword(ctx, r.GetName(), r.GetSecret())
+		token, in, err = users.SignInByPassword(ctx, r.GetName(), r.GetSecret())
 	}
 	if err != nil {
 		return nil, s.o.Identity.Refuse(&caller, signInSubject(ctx, users, r), err)
@@ -72,7 +72,7 @@ func (s *Server) SignIn(ctx context.Context, r *metav1.SignInRequest) (*metav1.S
 // SignOut implements metav1.TrustServer.
 func (s *Server) SignOut(ctx context.Context, _ *metav1.SignOutRequest) (*metav1.SignOutReply, error) {
 	t := s.o.Term(ctx)
-	name, _, err := t.user(ctx)
+	name, _, err := t.callingUser(ctx)
 	if err == nil && name != "" {
 		err = t.Credentials.Users.SignOut(ctx, name, tokenOf(ctx))
 	}
@@ -82,7 +82,7 @@ func (s *Server) SignOut(ctx context.Context, _ *metav1.SignOutRequest) (*metav1
 // ShowCaller implements metav1.TrustServer.
 func (s *Server) ShowCaller(ctx context.Context, _ *metav1.ShowCallerRequest) (*metav1.User, error) {
 	t := s.o.Term(ctx)
-	name, _, err := t.user(ctx)
+	name, _, err := t.callingUser(ctx)
 	if u := t.Credentials.Users.Named(name); u != nil {
 		return picture.User(u), nil
 	}

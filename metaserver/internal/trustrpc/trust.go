@@ -47,9 +47,9 @@ type Server struct {
 // New makes a Server.
 func New(o Options) *Server { return &Server{o: o} }
 
-// Elsewhere tells whether a call comes from another machine. Both ends of a connection within one machine have the
+// IsRemote tells whether a call comes from another machine. Both ends of a connection within one machine have the
 // same address.
-func Elsewhere(ctx context.Context) bool {
+func IsRemote(ctx context.Context) bool {
 	p, ok := peer.FromContext(ctx)
 	if !ok {
 		return false
@@ -59,8 +59,8 @@ func Elsewhere(ctx context.Context) bool {
 	return from != nil && own != nil && !from.IP.IsLoopback() && !from.IP.Equal(own.IP)
 }
 
-// Address returns the address of the caller, without port.
-func Address(ctx context.Context) string {
+// CallerAddress returns the address of the caller, without port.
+func CallerAddress(ctx context.Context) string {
 	p, ok := peer.FromContext(ctx)
 	if !ok {
 		return ""
@@ -72,8 +72,8 @@ func Address(ctx context.Context) string {
 	return host
 }
 
-// state returns the state that each daemon has to know.
-func (t *Term) state() *metav1.TrustState {
+// trustState returns the state that each daemon has to know.
+func (t *Term) trustState() *metav1.TrustState {
 	return picture.Trust(t.Topology.Cluster(), t.Credentials.State())
 }
 
@@ -83,5 +83,5 @@ func (s *Server) invitation(t *Term, secret string) string {
 	return v.String()
 }
 
-// validMax bounds a time in a request, in seconds: 100 years.
-const validMax = 100 * 365 * 24 * 3600
+// validSecondsMax bounds a time in a request, in seconds: 100 years.
+const validSecondsMax = 100 * 365 * 24 * 3600

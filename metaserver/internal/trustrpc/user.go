@@ -15,12 +15,12 @@ import (
 func (s *Server) CreateUser(ctx context.Context, r *metav1.CreateUserRequest) (*metav1.InviteReply, error) {
 	rank, err := trust.ParseRank(r.GetRole())
 	if err != nil {
-		return nil, refuse.As(refuse.Invalid, "%v", err)
+		return nil, refuse.New(refuse.Invalid, "%v", err)
 	}
 	t := s.o.Term(ctx)
-	token, u, err := t.Credentials.Users.Create(ctx, r.GetName(), rank, time.Duration(min(r.GetValidSeconds(), validMax))*time.Second, r.GetReplace())
+	token, u, err := t.Credentials.Users.Create(ctx, r.GetName(), rank, time.Duration(min(r.GetValidSeconds(), validSecondsMax))*time.Second, r.GetReplace())
 	if t.Repeated(err) { // the token of the first attempt is lost
-		token, u, err = t.Credentials.Users.Again(metastore.WithRequest(ctx, ""), r.GetName())
+		token, u, err = t.Credentials.Users.ReissueToken(metastore.WithRequest(ctx, ""), r.GetName())
 	}
 	if err != nil {
 		return nil, err

@@ -14,10 +14,10 @@ import (
 // --auto-compaction-retention=1h.
 const autoCompactMax = 3 * time.Hour
 
-// rights is what etcd has denied to the user of the metaserver.
-type rights struct {
+// deniedRights is what etcd has denied to the user of the metaserver.
+type deniedRights struct {
 	// wanted is the oldest denied compaction that etcd has not made by itself. It is zero while compaction is allowed.
-	wanted mark
+	wanted revisionMark
 	// overdue: etcd does not compact itself.
 	overdue          bool
 	defragmentDenied bool
@@ -29,27 +29,27 @@ func denied(err error) bool {
 }
 
 // afterCompact takes the result of a compaction up to a revision. After a denial it finds out whether etcd compacts itself.
-func (u *Upkeep) afterCompact(ctx context.Context, now time.Time, revision int64, err error) {
+func (u *Maintainer) afterCompact(ctx context.Context, now time.Time, revision int64, err error) {
 	r := &u.rights
 	switch {
 	case denied(err):
 		if r.wanted.revision == 0 || r.wanted.revision > revision || u.gone(ctx, r.wanted.revision-1) {
-			r.wanted = mark{now, revision}
+			r.wanted = revisionMark{now, revision}
 		}
 		r.overdue = !u.gone(ctx, 1) || now.Sub(r.wanted.at) >= autoCompactMax
 	case err == nil || errors.Is(err, rpctypes.ErrCompacted):
-		r.wanted, r.overdue = mark{}, false
+		r.wanted, r.overdue = revisionMark{}, false
 	}
 }
 
 // gone reports whether etcd has compacted a revision.
-func (u *Upkeep) gone(ctx context.Context, revision int64) bool {
+func (u *Maintainer) gone(ctx context.Context, revision int64) bool {
 	_, err := u.c.Get(ctx, u.key, clientv3.WithRev(revision), clientv3.WithCountOnly())
 	return errors.Is(err, rpctypes.ErrCompacted)
 }
 
 // reportDenied sets Member.Denied. Automatic compaction does not help an etcd that is full.
-func (u *Upkeep) reportDenied() {
+func (u *Maintainer) reportDenied() {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	r := &u.rights

@@ -15,7 +15,7 @@ import (
 
 // oldEtcd is an etcd of one member that does not report its quota.
 type oldEtcd struct {
-	etcd
+	maintenanceClient
 	size, inUse         int64
 	revision, compacted int64
 	full                bool
@@ -63,12 +63,12 @@ func (e *oldEtcd) AlarmDisarm(context.Context, *clientv3.AlarmMember) (*clientv3
 func TestUnknownQuota(t *testing.T) {
 	for _, e := range []*oldEtcd{{size: 2 << 20, inUse: 1 << 10}, {size: 8 << 30, inUse: 3 << 30}} {
 		e.revision, e.full = 10, true
-		u := New(e, []string{"a"}, "record", zap.NewNop())
-		u.look(t.Context())
+		u := NewMaintainer(e, []string{"a"}, "record", zap.NewNop())
+		u.poll(t.Context())
 		if all, _ := u.Members(); !all[0].QuotaGuessed || all[0].Quota != e.size {
 			t.Errorf("while it is full: %+v", all[0])
 		}
-		if u.makeRoom(t.Context(), time.Now().Add(fullFor)); e.full || e.size != e.inUse {
+		if u.freeSpace(t.Context(), time.Now().Add(fullFor)); e.full || e.size != e.inUse {
 			t.Errorf("afterwards: %+v", e)
 		}
 	}
@@ -77,9 +77,9 @@ func TestUnknownQuota(t *testing.T) {
 // TestDefragmentationDenied: etcd 3.4 lets any user compact, and denies the defragmentation in its own words.
 func TestDefragmentationDenied(t *testing.T) {
 	e := &oldEtcd{size: 2 << 20, revision: 10, full: true, denial: status.Error(codes.Unknown, "auth: permission denied")}
-	u := New(e, []string{"a"}, "record", zap.NewNop())
-	u.look(t.Context())
-	u.makeRoom(t.Context(), time.Now().Add(fullFor))
+	u := NewMaintainer(e, []string{"a"}, "record", zap.NewNop())
+	u.poll(t.Context())
+	u.freeSpace(t.Context(), time.Now().Add(fullFor))
 	u.reportDenied()
 	if all, _ := u.Members(); !all[0].Denied {
 		t.Error("the denial is not reported")
@@ -89,7 +89,7 @@ func TestDefragmentationDenied(t *testing.T) {
 // TestCompactionDenied: a user without the role root is reported, unless etcd compacts itself and has free space.
 func TestCompactionDenied(t *testing.T) {
 	e := &oldEtcd{size: 1 << 20, revision: 10, denial: rpctypes.ErrPermissionDenied}
-	u, now := New(e, []string{"a"}, "record", zap.NewNop()), time.Now()
+	u, now := NewMaintainer(e, []string{"a"}, "record", zap.NewNop()), time.Now()
 	u.compact(t.Context(), now, e.revision)
 	for _, step := range []struct {
 		name   string
@@ -97,17 +97,17 @@ func TestCompactionDenied(t *testing.T) {
 		change func()
 		want   bool
 	}{
-		{"the first denial", history, func() {}, true},
-		{"etcd compacts itself", history, func() { e.compacted = e.revision }, false},
+		{"the first denial", historyKept, func() {}, true},
+		{"etcd compacts itself", historyKept, func() { e.compacted = e.revision }, false},
 		{"its retention is an hour", time.Hour, func() {}, false},
 		{"it has stopped compacting", autoCompactMax, func() {}, true},
-		{"it compacts again", history, func() { e.compacted = e.revision }, false},
-		{"it is full", every, func() { e.full = true }, true},
-		{"the user has the role root", every, func() { e.denial = nil }, false},
+		{"it compacts again", historyKept, func() { e.compacted = e.revision }, false},
+		{"it is full", pollEvery, func() { e.full = true }, true},
+		{"the user has the role root", pollEvery, func() { e.denial = nil }, false},
 	} {
 		step.change()
 		now, e.revision = now.Add(step.after), e.revision+10
-		u.compact(t.Context(), now, u.look(t.Context()))
+		u.compact(t.Context(), now, u.poll(t.Context()))
 		u.reportDenied()
 		if all, _ := u.Members(); all[0].Denied != step.want {
 			t.Errorf("%s: reported: %v", step.name, !step.want)

@@ -28,12 +28,12 @@ import (
 )
 
 const (
-	// every is the pause between two looks, attempt bounds one request.
-	every, attempt = 2 * time.Second, time.Second
-	// history is the time for which old versions are kept while there is room.
-	history = 5 * time.Minute
-	// growth is the growth of the content, in bytes, after which all old versions are compacted at once.
-	growth = 32 << 20
+	// pollEvery is the pause between two looks, attempt bounds one request.
+	pollEvery, pollTimeout = 2 * time.Second, time.Second
+	// historyKept is the time for which old versions are kept while there is room.
+	historyKept = 5 * time.Minute
+	// compactGrowth is the growth of the content, in bytes, after which all old versions are compacted at once.
+	compactGrowth = 32 << 20
 	// DefaultQuota is the default of etcd, in bytes, for members that do not tell theirs.
 	DefaultQuota = 2 << 30
 	// defragMax bounds the defragmentation of one member, which answers nothing meanwhile. defragPause is the least
@@ -49,8 +49,8 @@ const (
 	silentAfter = 3
 )
 
-// Member is the state of one member of etcd. Sizes are in bytes; Size is that of the file, InUse that of its content.
-type Member struct {
+// MemberStatus is the state of one member of etcd. Sizes are in bytes; Size is that of the file, InUse that of its content.
+type MemberStatus struct {
 	Endpoint           string
 	Size, InUse, Quota int64
 	// Silent: it does not answer.
@@ -64,63 +64,63 @@ type Member struct {
 }
 
 // Full returns the share of the quota that the file takes, in percent.
-func (m *Member) Full() int64 { return m.Size * 100 / m.Quota }
+func (m *MemberStatus) Full() int64 { return m.Size * 100 / m.Quota }
 
-// etcd is the part of a client that upkeep uses.
-type etcd interface {
+// maintenanceClient is the part of a client that upkeep uses.
+type maintenanceClient interface {
 	Get(ctx context.Context, key string, opts ...clientv3.OpOption) (*clientv3.GetResponse, error)
 	Compact(ctx context.Context, rev int64, opts ...clientv3.CompactOption) (*clientv3.CompactResponse, error)
 	clientv3.Maintenance
 }
 
-// Upkeep keeps one etcd small.
-type Upkeep struct {
-	c   etcd
+// Maintainer keeps one etcd small.
+type Maintainer struct {
+	c   maintenanceClient
 	key string
 	log *zap.Logger
 
 	// Owned by Run.
-	marks        []mark // of the last minutes, oldest first
-	inUse        int64  // the least content since the last compaction
+	marks        []revisionMark // of the last minutes, oldest first
+	inUse        int64          // the least content since the last compaction
 	compacted    int64
 	defragmented time.Time
-	rights       rights
+	rights       deniedRights
 
 	mu      sync.Mutex
-	members []Member
+	members []MemberStatus
 	full    time.Time // since when there is the alarm, zero without one
 }
 
-// mark is the present revision at a time.
-type mark struct {
+// revisionMark is the present revision at a time.
+type revisionMark struct {
 	at       time.Time
 	revision int64
 }
 
-// New makes an Upkeep that does nothing until Run. The client is borrowed, and may read key.
-func New(c etcd, endpoints []string, key string, log *zap.Logger) *Upkeep {
-	u := &Upkeep{c: c, key: key, log: log}
+// NewMaintainer makes an Upkeep that does nothing until Run. The client is borrowed, and may read key.
+func NewMaintainer(c maintenanceClient, endpoints []string, key string, log *zap.Logger) *Maintainer {
+	u := &Maintainer{c: c, key: key, log: log}
 	for _, e := range endpoints {
-		u.members = append(u.members, Member{Endpoint: e, Quota: DefaultQuota})
+		u.members = append(u.members, MemberStatus{Endpoint: e, Quota: DefaultQuota})
 	}
 	return u
 }
 
 // Members returns the state of the members, and whether etcd is full and refuses every change.
-func (u *Upkeep) Members() (all []Member, full bool) {
+func (u *Maintainer) Members() (all []MemberStatus, full bool) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	return append(all, u.members...), !u.full.IsZero()
 }
 
 // Run looks after etcd until ctx ends.
-func (u *Upkeep) Run(ctx context.Context) {
-	tick := time.NewTicker(every)
+func (u *Maintainer) Run(ctx context.Context) {
+	tick := time.NewTicker(pollEvery)
 	defer tick.Stop()
 	for {
-		if revision := u.look(ctx); revision > 0 {
+		if revision := u.poll(ctx); revision > 0 {
 			u.compact(ctx, time.Now(), revision)
-			u.makeRoom(ctx, time.Now())
+			u.freeSpace(ctx, time.Now())
 			u.reportDenied()
 		}
 		select {
@@ -131,15 +131,15 @@ func (u *Upkeep) Run(ctx context.Context) {
 	}
 }
 
-// look asks all members. It returns the present revision, 0 without any answer.
-func (u *Upkeep) look(ctx context.Context) int64 {
+// poll asks all members. It returns the present revision, 0 without any answer.
+func (u *Maintainer) poll(ctx context.Context) int64 {
 	members, _ := u.Members()
 	var revision int64
 	var wg sync.WaitGroup
 	answers := make([]*clientv3.StatusResponse, len(members))
 	for i := range members {
 		wg.Go(func() {
-			ctx, cancel := context.WithTimeout(ctx, attempt)
+			ctx, cancel := context.WithTimeout(ctx, pollTimeout)
 			defer cancel()
 			answers[i], _ = u.c.Status(ctx, members[i].Endpoint) // nil: no answer
 		})
@@ -180,8 +180,8 @@ func (u *Upkeep) look(ctx context.Context) int64 {
 }
 
 // alarm tells whether a member has the alarm NOSPACE.
-func (u *Upkeep) alarm(ctx context.Context) bool {
-	ctx, cancel := context.WithTimeout(ctx, attempt)
+func (u *Maintainer) alarm(ctx context.Context) bool {
+	ctx, cancel := context.WithTimeout(ctx, pollTimeout)
 	defer cancel()
 	alarms, err := u.alarms(ctx)
 	if err != nil {
@@ -192,7 +192,7 @@ func (u *Upkeep) alarm(ctx context.Context) bool {
 }
 
 // alarms returns the NOSPACE alarms. Alarms of other kinds need an administrator.
-func (u *Upkeep) alarms(ctx context.Context) ([]*clientv3.AlarmMember, error) {
+func (u *Maintainer) alarms(ctx context.Context) ([]*clientv3.AlarmMember, error) {
 	r, err := u.c.AlarmList(ctx)
 	if err != nil {
 		return nil, err
@@ -206,8 +206,8 @@ func (u *Upkeep) alarms(ctx context.Context) ([]*clientv3.AlarmMember, error) {
 	return out, nil
 }
 
-func (u *Upkeep) disarm(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, 10*attempt)
+func (u *Maintainer) disarm(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, 10*pollTimeout)
 	defer cancel()
 	alarms, err := u.alarms(ctx)
 	for _, a := range alarms {
@@ -218,7 +218,7 @@ func (u *Upkeep) disarm(ctx context.Context) error {
 }
 
 // compact deletes old versions whose time is over.
-func (u *Upkeep) compact(ctx context.Context, now time.Time, revision int64) {
+func (u *Maintainer) compact(ctx context.Context, now time.Time, revision int64) {
 	members, full := u.Members()
 	var inUse int64
 	for _, m := range members {
@@ -231,20 +231,20 @@ func (u *Upkeep) compact(ctx context.Context, now time.Time, revision int64) {
 		u.compacted, u.marks = 0, nil
 	}
 	upTo := int64(0)
-	for len(u.marks) > 0 && now.Sub(u.marks[0].at) >= history {
+	for len(u.marks) > 0 && now.Sub(u.marks[0].at) >= historyKept {
 		upTo, u.marks = u.marks[0].revision, u.marks[1:]
 	}
-	if inUse-u.inUse > growth || full {
+	if inUse-u.inUse > compactGrowth || full {
 		upTo, u.inUse = revision, 0
 		u.marks = nil
 	}
-	if n := len(u.marks); n == 0 || now.Sub(u.marks[n-1].at) >= history/5 {
-		u.marks = append(u.marks, mark{now, revision})
+	if n := len(u.marks); n == 0 || now.Sub(u.marks[n-1].at) >= historyKept/5 {
+		u.marks = append(u.marks, revisionMark{now, revision})
 	}
 	if upTo <= u.compacted {
 		return
 	}
-	ctx, cancel := context.WithTimeout(ctx, 10*attempt)
+	ctx, cancel := context.WithTimeout(ctx, 10*pollTimeout)
 	defer cancel()
 	_, err := u.c.Compact(ctx, upTo)
 	u.afterCompact(ctx, now, upTo, err)
@@ -255,8 +255,8 @@ func (u *Upkeep) compact(ctx context.Context, now time.Time, revision int64) {
 	u.compacted = upTo
 }
 
-// makeRoom defragments the members when that helps, and disarms the alarm when there is room.
-func (u *Upkeep) makeRoom(ctx context.Context, now time.Time) {
+// freeSpace defragments the members when that helps, and disarms the alarm when there is room.
+func (u *Maintainer) freeSpace(ctx context.Context, now time.Time) {
 	members, _ := u.Members()
 	u.mu.Lock()
 	full := !u.full.IsZero() && now.Sub(u.full) >= fullFor
@@ -288,7 +288,7 @@ func (u *Upkeep) makeRoom(ctx context.Context, now time.Time) {
 }
 
 // defragmentAll defragments the members with large files one at a time, up to the first failure.
-func (u *Upkeep) defragmentAll(ctx context.Context, members []Member) {
+func (u *Maintainer) defragmentAll(ctx context.Context, members []MemberStatus) {
 	for _, m := range members {
 		if m.Silent || m.Full() < largePercent/2 {
 			continue
@@ -301,7 +301,7 @@ func (u *Upkeep) defragmentAll(ctx context.Context, members []Member) {
 	}
 }
 
-func (u *Upkeep) defragment(ctx context.Context, endpoint string) error {
+func (u *Maintainer) defragment(ctx context.Context, endpoint string) error {
 	ctx, cancel := context.WithTimeout(ctx, defragMax)
 	defer cancel()
 	_, err := u.c.Defragment(ctx, endpoint)

@@ -17,7 +17,7 @@ import (
 )
 
 // start starts an etcd that takes quota bytes, and Upkeep for it.
-func start(t *testing.T, quota int64) (*Upkeep, *clientv3.Client) {
+func start(t *testing.T, quota int64) (*Maintainer, *clientv3.Client) {
 	t.Helper()
 	cfg := embed.NewConfig()
 	cfg.Dir, cfg.QuotaBackendBytes, cfg.UnsafeNoFsync = t.TempDir(), quota, true
@@ -35,7 +35,7 @@ func start(t *testing.T, quota int64) (*Upkeep, *clientv3.Client) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	u := New(c, []string{client.Host}, "record", zap.NewNop())
+	u := NewMaintainer(c, []string{client.Host}, "record", zap.NewNop())
 	ctx, cancel := context.WithCancel(context.Background())
 	done := make(chan struct{})
 	go func() { defer close(done); u.Run(ctx) }()
@@ -43,7 +43,7 @@ func start(t *testing.T, quota int64) (*Upkeep, *clientv3.Client) {
 	return u, c
 }
 
-func put(t *testing.T, c *clientv3.Client, b []byte) error {
+func putValues(t *testing.T, c *clientv3.Client, b []byte) error {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 	defer cancel()
@@ -56,7 +56,7 @@ func TestGrowth(t *testing.T) {
 	t.Parallel()
 	u, c := start(t, 1<<30)
 	for range 200 {
-		if err := put(t, c, bytes.Repeat([]byte{1}, 1<<20)); err != nil {
+		if err := putValues(t, c, bytes.Repeat([]byte{1}, 1<<20)); err != nil {
 			t.Fatal(err)
 		}
 		time.Sleep(50 * time.Millisecond)
@@ -74,7 +74,7 @@ func TestFull(t *testing.T) {
 	u, c := start(t, 48<<20)
 	var err error
 	for range 200 {
-		if err = put(t, c, bytes.Repeat([]byte{1}, 1<<20)); err != nil {
+		if err = putValues(t, c, bytes.Repeat([]byte{1}, 1<<20)); err != nil {
 			break
 		}
 	}
@@ -92,14 +92,14 @@ func TestFull(t *testing.T) {
 			t.Fatalf("full: %v", full)
 		}
 	}
-	if err := put(t, c, []byte("small")); err != nil {
+	if err := putValues(t, c, []byte("small")); err != nil {
 		t.Error(err)
 	}
 }
 
 // compactions is an etcd that notes up to which revision it was compacted last.
 type compactions struct {
-	etcd
+	maintenanceClient
 	last int64
 }
 
@@ -111,11 +111,11 @@ func (c *compactions) Compact(_ context.Context, revision int64, _ ...clientv3.C
 // TestRestored: an etcd that was restored from a backup, with lower revisions, is compacted as before.
 func TestRestored(t *testing.T) {
 	c := &compactions{}
-	u, now := New(c, []string{"a"}, "record", zap.NewNop()), time.Now()
+	u, now := NewMaintainer(c, []string{"a"}, "record", zap.NewNop()), time.Now()
 	for _, first := range []int64{1000, 10, 500} {
 		c.last = 0
 		for i := range int64(3) {
-			now = now.Add(history)
+			now = now.Add(historyKept)
 			u.compact(t.Context(), now, first+i)
 		}
 		if c.last != first+1 {

@@ -18,8 +18,8 @@ const (
 	// A count stays good for goodShare times as long as it took, and for goodMax at most.
 	goodShare = 20
 	goodMax   = 10 * time.Minute
-	// countsAtOnce is the number of volumes that are counted at a time.
-	countsAtOnce = 4
+	// countConcurrency is the number of volumes that are counted at a time.
+	countConcurrency = 4
 )
 
 // Space is the space of a version, in bytes of one copy.
@@ -36,7 +36,7 @@ func (r *Replicas) Count(ctx context.Context, m *layout.Map, known []Version) (m
 	}
 	var mu sync.Mutex
 	sum := map[uint64]Space{}
-	return sum, each(ctx, len(copysets), func(ctx context.Context, i int) error {
+	return sum, parallel(ctx, len(copysets), func(ctx context.Context, i int) error {
 		for first := uint32(0); first != noChunk; {
 			err := r.ask(ctx, copysets[i], func(ctx context.Context, c chunkv1.VersionsClient) error {
 				a, err := c.CountVersions(ctx, &chunkv1.CountVersionsRequest{Copyset: uint64(copysets[i]), Volume: uint64(m.Volume), First: first})
@@ -45,7 +45,7 @@ func (r *Replicas) Count(ctx context.Context, m *layout.Map, known []Version) (m
 				case err != nil:
 					return err
 				case a.GetNext() <= first:
-					return errAnswer("it ends at chunk %d", a.GetNext())
+					return errBadReply("it ends at chunk %d", a.GetNext())
 				case n != 0 && !slices.ContainsFunc(a.GetCounts(), func(c *chunkv1.VersionCount) bool { return c.GetVersion() == n }):
 					return status.Errorf(codes.NotFound, "there is no version %d", n)
 				}
@@ -66,8 +66,8 @@ func (r *Replicas) Count(ctx context.Context, m *layout.Map, known []Version) (m
 	})
 }
 
-// Counted is the result of a count.
-type Counted struct {
+// SpaceCount is the result of a count.
+type SpaceCount struct {
 	Space map[uint64]Space
 	Err   error
 	// At is when the count ended, zero if none has.
@@ -76,28 +76,28 @@ type Counted struct {
 	cuts []uint64
 }
 
-// Counter counts in the background and remembers the results, because a large volume takes longer than a call.
-type Counter struct {
+// SpaceCounter counts in the background and remembers the results, because a large volume takes longer than a call.
+type SpaceCounter struct {
 	replicas *Replicas
 	start    chan func(context.Context)
 	mu       struct {
 		sync.Mutex
-		last    map[layout.VolumeID]Counted
+		last    map[layout.VolumeID]SpaceCount
 		running map[layout.VolumeID]chan struct{}
 	}
 }
 
-// NewCounter returns a Counter that counts while Run runs.
-func NewCounter(r *Replicas) *Counter {
-	c := &Counter{replicas: r, start: make(chan func(context.Context))}
-	c.mu.last, c.mu.running = map[layout.VolumeID]Counted{}, map[layout.VolumeID]chan struct{}{}
+// NewSpaceCounter returns a Counter that counts while Run runs.
+func NewSpaceCounter(r *Replicas) *SpaceCounter {
+	c := &SpaceCounter{replicas: r, start: make(chan func(context.Context))}
+	c.mu.last, c.mu.running = map[layout.VolumeID]SpaceCount{}, map[layout.VolumeID]chan struct{}{}
 	return c
 }
 
 // Run counts until ctx ends.
-func (c *Counter) Run(ctx context.Context) error {
+func (c *SpaceCounter) Run(ctx context.Context) error {
 	var wg sync.WaitGroup
-	for range countsAtOnce {
+	for range countConcurrency {
 		wg.Go(func() {
 			for {
 				select {
@@ -115,7 +115,7 @@ func (c *Counter) Run(ctx context.Context) error {
 
 // Count returns the space of a volume's versions; see Replicas.Count. It counts anew unless the last count is good: of
 // the same versions, and not too old. When ctx ends first it returns the last count, and good is false.
-func (c *Counter) Count(ctx context.Context, m *layout.Map, known []Version) (last Counted, good bool) {
+func (c *SpaceCounter) Count(ctx context.Context, m *layout.Map, known []Version) (last SpaceCount, good bool) {
 	var cuts []uint64
 	for _, v := range known {
 		cuts = append(cuts, v.Cut)
@@ -144,7 +144,7 @@ func (c *Counter) Count(ctx context.Context, m *layout.Map, known []Version) (la
 }
 
 // count counts a volume, unless another count of it runs. It closes begun when one runs.
-func (c *Counter) count(ctx context.Context, m *layout.Map, known []Version, cuts []uint64, begun chan struct{}) {
+func (c *SpaceCounter) count(ctx context.Context, m *layout.Map, known []Version, cuts []uint64, begun chan struct{}) {
 	c.mu.Lock()
 	other, done := c.mu.running[m.Volume] != nil, make(chan struct{})
 	if !other {
@@ -158,8 +158,8 @@ func (c *Counter) count(ctx context.Context, m *layout.Map, known []Version, cut
 	space, err := c.replicas.Count(ctx, m, known)
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	maps.DeleteFunc(c.mu.last, func(_ layout.VolumeID, old Counted) bool { return time.Since(old.At) > 2*goodMax })
-	c.mu.last[m.Volume] = Counted{Space: space, Err: err, At: time.Now(), took: time.Since(began), cuts: cuts}
+	maps.DeleteFunc(c.mu.last, func(_ layout.VolumeID, old SpaceCount) bool { return time.Since(old.At) > 2*goodMax })
+	c.mu.last[m.Volume] = SpaceCount{Space: space, Err: err, At: time.Now(), took: time.Since(began), cuts: cuts}
 	delete(c.mu.running, m.Volume)
 	close(done)
 }

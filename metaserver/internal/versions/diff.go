@@ -23,11 +23,11 @@ type Version struct {
 // and the size of to at the end. A reply has whole stripes of one range of the placement.
 //
 // Blocks beyond the size of from do not belong to it, although copysets may store some after a metadata restore.
-func (r *Replicas) Diff(ctx context.Context, from, to Version, offset int64) (changes []Change, next int64, err error) {
+func (r *Replicas) Diff(ctx context.Context, from, to Version, offset int64) (changes []Range, next int64, err error) {
 	m := to.Map
 	stripe := int64(m.ChunkSize) * int64(m.StripeCount)
 	if offset < 0 || offset >= m.Size || offset%stripe != 0 {
-		return nil, 0, refuse.As(refuse.Invalid, "%d is no offset from which a comparison goes on: give 0, or the one of the answer before", offset)
+		return nil, 0, refuse.New(refuse.Invalid, "%d is no offset from which a comparison goes on: give 0, or the one of the answer before", offset)
 	}
 	if from.Map == nil || offset >= from.Map.Size {
 		return r.compare(ctx, Version{}, to, offset)
@@ -46,17 +46,17 @@ func (r *Replicas) Diff(ctx context.Context, from, to Version, offset int64) (ch
 }
 
 // within returns the parts of changes between two offsets.
-func within(changes []Change, from, to int64) (out []Change) {
+func within(changes []Range, from, to int64) (out []Range) {
 	for _, c := range changes {
 		if begin, end := max(c.Offset, from), min(c.Offset+c.Length, to); begin < end {
-			out = append(out, Change{begin, end - begin, c.Data})
+			out = append(out, Range{begin, end - begin, c.Data})
 		}
 	}
 	return out
 }
 
 // compare is Diff for all blocks that the copysets store in the two versions.
-func (r *Replicas) compare(ctx context.Context, from, to Version, offset int64) (changes []Change, next int64, err error) {
+func (r *Replicas) compare(ctx context.Context, from, to Version, offset int64) (changes []Range, next int64, err error) {
 	m := to.Map
 	stripe := int64(m.ChunkSize) * int64(m.StripeCount)
 	first := uint32(offset/stripe) * m.StripeCount
@@ -64,7 +64,7 @@ func (r *Replicas) compare(ctx context.Context, from, to Version, offset int64) 
 	older, newer := from.copysets(at), to.copysets(at)
 	copysets := slices.Compact(slices.Sorted(slices.Values(slices.Concat(older, newer))))
 	answers := make([]*chunkv1.DiffVersionsReply, len(copysets))
-	err = each(ctx, len(copysets), func(ctx context.Context, i int) error {
+	err = parallel(ctx, len(copysets), func(ctx context.Context, i int) error {
 		q := &chunkv1.DiffVersionsRequest{Copyset: uint64(copysets[i]), Volume: uint64(m.Volume), First: first, Least: first + m.StripeCount}
 		if slices.Contains(older, copysets[i]) {
 			q.From = from.Cut
@@ -75,7 +75,7 @@ func (r *Replicas) compare(ctx context.Context, from, to Version, offset int64) 
 		return r.ask(ctx, copysets[i], func(ctx context.Context, c chunkv1.VersionsClient) (err error) {
 			answers[i], err = c.DiffVersions(ctx, q)
 			if err == nil && answers[i].GetNext() < first+m.StripeCount {
-				return errAnswer("it ends at chunk %d", answers[i].GetNext())
+				return errBadReply("it ends at chunk %d", answers[i].GetNext())
 			}
 			return err
 		})
@@ -119,7 +119,7 @@ func (v Version) places(chunk uint32, in layout.CopysetID) bool {
 func (r *Replicas) End(ctx context.Context, v Version, offset int64) (end int64, err error) {
 	stripe := int64(v.Map.ChunkSize) * int64(v.Map.StripeCount)
 	for at := offset / stripe * stripe; at < v.Map.Size && err == nil; {
-		var data []Change
+		var data []Range
 		if data, at, err = r.compare(ctx, Version{}, v, at); len(data) > 0 {
 			end = data[len(data)-1].Offset + data[len(data)-1].Length
 		}
@@ -129,24 +129,24 @@ func (r *Replicas) End(ctx context.Context, v Version, offset int64) (end int64,
 
 // place makes changes of the volume of changed blocks, for the stripes below end. It returns the stripe before which it
 // has ended.
-func place(m *layout.Map, blocks []*chunkv1.ChangedBlocks, end uint32) (changes []Change, ended uint32) {
+func place(m *layout.Map, blocks []*chunkv1.ChangedBlocks, end uint32) (changes []Range, ended uint32) {
 	slices.SortFunc(blocks, func(a, b *chunkv1.ChangedBlocks) int { return cmp.Compare(a.GetChunk(), b.GetChunk()) })
 	for len(blocks) > 0 {
 		stripe := blocks[0].GetChunk() / m.StripeCount
 		if stripe >= end || len(changes) >= changesMax {
 			return changes, min(stripe, end)
 		}
-		var pieces []Change
+		var pieces []Range
 		for ; len(blocks) > 0 && blocks[0].GetChunk()/m.StripeCount == stripe; blocks = blocks[1:] {
 			b := blocks[0]
 			for off, stop := b.GetOffset(), min(b.GetOffset()+b.GetLength(), m.ChunkSize); off < stop; {
 				n, at := min(stop-off, m.StripeUnit-off%m.StripeUnit), m.Offset(b.GetChunk(), off)
 				if off += n; at < m.Size {
-					pieces = append(pieces, Change{at, min(int64(n), m.Size-at), b.GetAllocated()})
+					pieces = append(pieces, Range{at, min(int64(n), m.Size-at), b.GetAllocated()})
 				}
 			}
 		}
-		slices.SortFunc(pieces, func(a, b Change) int { return cmp.Compare(a.Offset, b.Offset) })
+		slices.SortFunc(pieces, func(a, b Range) int { return cmp.Compare(a.Offset, b.Offset) })
 		for _, p := range pieces {
 			if k := len(changes) - 1; k >= 0 && changes[k].Data == p.Data && changes[k].Offset+changes[k].Length == p.Offset {
 				changes[k].Length += p.Length

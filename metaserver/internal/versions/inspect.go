@@ -18,8 +18,8 @@ import (
 // ErrOldChunkserver means that the leader of a copyset runs a release that cannot be inspected.
 var ErrOldChunkserver = errors.New("its leader runs an older release, see ashlar cluster upgrade status")
 
-// State is the state of a volume in one copyset. chunkv1.VolumeInCopyset explains the fields.
-type State struct {
+// CopysetState is the state of a volume in one copyset. chunkv1.VolumeInCopyset explains the fields.
+type CopysetState struct {
 	Access        layout.AccessGeneration
 	Last, Rebased uint64
 	Base          layout.Base
@@ -32,17 +32,17 @@ type VersionState struct {
 	Kept bool
 }
 
-// States has the state of one volume in each copyset that knows it. Other copysets have the zero State.
-type States map[layout.CopysetID]State
+// CopysetStates has the state of one volume in each copyset that knows it. Other copysets have the zero State.
+type CopysetStates map[layout.CopysetID]CopysetState
 
 // Has reports whether a copyset stores a version, even a deleted one that is still a base.
-func (s States) Has(c layout.CopysetID, version uint64) bool {
+func (s CopysetStates) Has(c layout.CopysetID, version uint64) bool {
 	_, ok := s[c].Versions[version]
 	return ok
 }
 
 // Numbers returns the versions that any copyset stores, ascending.
-func (s States) Numbers() []uint64 {
+func (s CopysetStates) Numbers() []uint64 {
 	all := map[uint64]VersionState{}
 	for _, in := range s {
 		maps.Copy(all, in.Versions)
@@ -51,7 +51,7 @@ func (s States) Numbers() []uint64 {
 }
 
 // Inventory has the States of all volumes.
-type Inventory map[layout.VolumeID]States
+type Inventory map[layout.VolumeID]CopysetStates
 
 // Bases returns the bases of a version, the nearest first.
 func (inv Inventory) Bases(of layout.Base) (out []layout.Base) {
@@ -73,7 +73,7 @@ func (inv Inventory) Bases(of layout.Base) (out []layout.Base) {
 func (r *Replicas) Inspect(ctx context.Context, copysets []layout.CopysetID, inv Inventory) map[layout.CopysetID]error {
 	var mu sync.Mutex
 	failed := map[layout.CopysetID]error{}
-	_ = each(ctx, len(copysets), func(ctx context.Context, i int) error { // one failure must not end the other calls
+	_ = parallel(ctx, len(copysets), func(ctx context.Context, i int) error { // one failure must not end the other calls
 		volumes, err := r.inspect(ctx, copysets[i])
 		mu.Lock()
 		defer mu.Unlock()
@@ -83,7 +83,7 @@ func (r *Replicas) Inspect(ctx context.Context, copysets []layout.CopysetID, inv
 		for _, m := range volumes {
 			id := layout.VolumeID(m.GetVolume())
 			if inv[id] == nil {
-				inv[id] = States{}
+				inv[id] = CopysetStates{}
 			}
 			inv[id][copysets[i]] = stateOf(m)
 		}
@@ -100,7 +100,7 @@ func (r *Replicas) inspect(ctx context.Context, c layout.CopysetID) (volumes []*
 			case err != nil:
 				return err
 			case a.GetNextVolume() != 0 && a.GetNextVolume() <= first:
-				return errAnswer("it ends at volume %d", a.GetNextVolume())
+				return errBadReply("it ends at volume %d", a.GetNextVolume())
 			}
 			volumes, first = append(volumes, a.GetVolumes()...), a.GetNextVolume()
 			return nil
@@ -112,8 +112,8 @@ func (r *Replicas) inspect(ctx context.Context, c layout.CopysetID) (volumes []*
 	return volumes, nil
 }
 
-func stateOf(m *chunkv1.VolumeInCopyset) State {
-	s := State{
+func stateOf(m *chunkv1.VolumeInCopyset) CopysetState {
+	s := CopysetState{
 		Access: layout.AccessGeneration(m.GetAccessGeneration()), Last: m.GetLast(), Rebased: m.GetRebased(),
 		Base: layout.Base{Volume: layout.VolumeID(m.GetBaseVolume()), Version: m.GetBaseVersion()},
 	}
@@ -137,7 +137,7 @@ type Chunk struct {
 // Chunks returns the chunks of a volume that copysets store, from the chunk first on, in no order.
 func (r *Replicas) Chunks(ctx context.Context, volume layout.VolumeID, copysets []layout.CopysetID, first uint32) ([]Chunk, error) {
 	found := make([][]Chunk, len(copysets))
-	err := each(ctx, len(copysets), func(ctx context.Context, i int) error {
+	err := parallel(ctx, len(copysets), func(ctx context.Context, i int) error {
 		for at := first; at != noChunk; {
 			err := r.askLeader(ctx, copysets[i], func(ctx context.Context, client chunkv1.VersionsClient) error {
 				a, err := client.ListChunks(ctx, &chunkv1.ListChunksRequest{Copyset: uint64(copysets[i]), Volume: uint64(volume), First: at})
@@ -145,7 +145,7 @@ func (r *Replicas) Chunks(ctx context.Context, volume layout.VolumeID, copysets 
 				case err != nil:
 					return err
 				case a.GetNext() <= at:
-					return errAnswer("it ends at chunk %d", a.GetNext())
+					return errBadReply("it ends at chunk %d", a.GetNext())
 				}
 				for _, c := range a.GetChunks() {
 					found[i] = append(found[i], Chunk{c.GetChunk(), copysets[i], c.GetEnd()})
@@ -168,7 +168,7 @@ func (r *Replicas) askLeader(ctx context.Context, c layout.CopysetID, f func(con
 	for _, address := range slices.Backward(r.where(c)) {
 		client, err := r.client(address)
 		if err == nil {
-			call, cancel := context.WithTimeout(ctx, callMax)
+			call, cancel := context.WithTimeout(ctx, replicaTimeout)
 			err = f(call, client)
 			cancel()
 		}

@@ -10,14 +10,14 @@ import (
 
 // Limits of Read.
 const (
-	rangesMax = 256
-	bytesMax  = 4 << 20
+	readRangesMax = 256
+	readBytesMax  = 4 << 20
 	// readsMax is the number of reads that work at a time, which bounds their memory.
 	readsMax = 16
 )
 
-// Change is a range of a volume, in bytes. Data tells whether a version has blocks there.
-type Change struct {
+// Range is a range of a volume, in bytes. Data tells whether a version has blocks there.
+type Range struct {
 	Offset, Length int64
 	Data           bool
 }
@@ -28,19 +28,19 @@ func wholeBlocks(n int64) int64 {
 
 // Read returns ranges of version n one after the other, each filled up to whole blocks. crcs has the checksum that the
 // store keeps for each block. m is the placement of the version.
-func (r *Replicas) Read(ctx context.Context, m *layout.Map, n uint64, ranges []Change) (data []byte, crcs []uint32, err error) {
+func (r *Replicas) Read(ctx context.Context, m *layout.Map, n uint64, ranges []Range) (data []byte, crcs []uint32, err error) {
 	whole := *m
 	whole.Size = wholeBlocks(m.Size)
 	var extents []layout.Extent
 	var total int64
 	for i, c := range ranges {
-		ok := i < rangesMax && c.Offset%layout.BlockSize == 0 && c.Length > 0 && c.Length <= bytesMax-total
+		ok := i < readRangesMax && c.Offset%layout.BlockSize == 0 && c.Length > 0 && c.Length <= readBytesMax-total
 		if ok {
 			extents, ok = whole.Split(extents, c.Offset, wholeBlocks(c.Length))
 		}
 		if total += wholeBlocks(c.Length); !ok {
-			return nil, nil, refuse.As(refuse.Invalid, "%d bytes at %d can not be read: give up to %d ranges within the snapshot, at multiples of %d, with %s in all",
-				c.Length, c.Offset, rangesMax, layout.BlockSize, refuse.Bytes(bytesMax))
+			return nil, nil, refuse.New(refuse.Invalid, "%d bytes at %d can not be read: give up to %d ranges within the snapshot, at multiples of %d, with %s in all",
+				c.Length, c.Offset, readRangesMax, layout.BlockSize, refuse.FormatBytes(readBytesMax))
 		}
 	}
 	select {
@@ -54,7 +54,7 @@ func (r *Replicas) Read(ctx context.Context, m *layout.Map, n uint64, ranges []C
 	for i, e := range extents {
 		at[i+1] = at[i] + int(e.Length)
 	}
-	return data, crcs, each(ctx, len(extents), func(ctx context.Context, i int) error {
+	return data, crcs, parallel(ctx, len(extents), func(ctx context.Context, i int) error {
 		e := extents[i]
 		return r.ask(ctx, e.Copyset, func(ctx context.Context, c chunkv1.VersionsClient) error {
 			a, err := c.ReadVersion(ctx, &chunkv1.ReadVersionRequest{
@@ -64,7 +64,7 @@ func (r *Replicas) Read(ctx context.Context, m *layout.Map, n uint64, ranges []C
 				return err
 			}
 			if got := a.GetData(); len(got) != int(e.Length) || len(a.GetCrcs())*layout.BlockSize != len(got) || layout.VerifyBlocks(got, a.GetCrcs()) >= 0 {
-				return errAnswer("%d bytes for %d, or they do not fit their checksums", len(got), e.Length)
+				return errBadReply("%d bytes for %d, or they do not fit their checksums", len(got), e.Length)
 			}
 			copy(data[at[i]:], a.GetData())
 			copy(crcs[at[i]/layout.BlockSize:], a.GetCrcs())

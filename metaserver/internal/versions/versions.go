@@ -22,14 +22,14 @@ import (
 )
 
 const (
-	// callMax bounds a call to one replica. Callers give an attempt up after 4 s.
-	callMax = 3 * time.Second
-	// shunned is for how long a chunkserver that did not answer is asked last.
-	shunned = 30 * time.Second
-	// answerMax bounds an answer, in bytes.
-	answerMax = 64 << 20
-	// callsMax bounds the calls to chunkservers for one call of an administrator.
-	callsMax = 128
+	// replicaTimeout bounds a call to one replica. Callers give an attempt up after 4 s.
+	replicaTimeout = 3 * time.Second
+	// avoidFor is for how long a chunkserver that did not answer is asked last.
+	avoidFor = 30 * time.Second
+	// replyBytesMax bounds an answer, in bytes.
+	replyBytesMax = 64 << 20
+	// replicaCallsMax bounds the calls to chunkservers for one call of an administrator.
+	replicaCallsMax = 128
 	// noChunk is the next chunk when none is left.
 	noChunk = ^uint32(0)
 )
@@ -48,8 +48,8 @@ type Replicas struct {
 	}
 }
 
-// New returns Replicas. id may be nil. where returns the addresses of a copyset's replicas, the leader last.
-func New(id *trust.Identity, where func(layout.CopysetID) []string) *Replicas {
+// NewReplicas returns Replicas. id may be nil. where returns the addresses of a copyset's replicas, the leader last.
+func NewReplicas(id *trust.Identity, where func(layout.CopysetID) []string) *Replicas {
 	r := &Replicas{identity: id, where: where, reads: make(chan struct{}, readsMax)}
 	r.mu.conns, r.mu.silent = map[string]*grpc.ClientConn{}, map[string]time.Time{}
 	return r
@@ -66,7 +66,7 @@ func (r *Replicas) client(address string) (chunkv1.VersionsClient, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.mu.conns[address] == nil {
-		options := append(r.identity.DialOptions(trust.Chunkserver), grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(answerMax)))
+		options := append(r.identity.DialOptions(trust.Chunkserver), grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(replyBytesMax)))
 		conn, err := grpc.NewClient("passthrough:///"+address, options...)
 		if err != nil {
 			return nil, err
@@ -86,7 +86,7 @@ func (r *Replicas) order(c layout.CopysetID) (addresses []string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for _, a := range all {
-		if time.Since(r.mu.silent[a]) < shunned {
+		if time.Since(r.mu.silent[a]) < avoidFor {
 			last = append(last, a)
 		} else {
 			addresses = append(addresses, a)
@@ -101,7 +101,7 @@ func (r *Replicas) ask(ctx context.Context, c layout.CopysetID, f func(context.C
 	for _, address := range r.order(c) {
 		client, err := r.client(address)
 		if err == nil {
-			call, cancel := context.WithTimeout(ctx, callMax)
+			call, cancel := context.WithTimeout(ctx, replicaTimeout)
 			err = f(call, client)
 			cancel()
 		}
@@ -119,24 +119,24 @@ func (r *Replicas) ask(ctx context.Context, c layout.CopysetID, f func(context.C
 	case len(errs) == 0:
 		errs = []error{errors.New("its chunkservers are down")}
 	case !slices.ContainsFunc(errs, func(err error) bool { return status.Code(err) != codes.NotFound }):
-		return refuse.As(refuse.NotFound, "the replicas of copyset %d that answer do not have the snapshot. Either they lag (ashlar copyset show %d), "+
+		return refuse.New(refuse.NotFound, "the replicas of copyset %d that answer do not have the snapshot. Either they lag (ashlar copyset show %d), "+
 			"or it was deleted, perhaps before the records were restored", c, c)
 	}
-	return refuse.As(refuse.State, "no replica of copyset %d gives the snapshot: see ashlar copyset show %d. The last one said: %s",
+	return refuse.New(refuse.Precondition, "no replica of copyset %d gives the snapshot: see ashlar copyset show %d. The last one said: %s",
 		c, c, status.Convert(errs[len(errs)-1]).Message())
 }
 
-// each calls f for the numbers below n, many at a time, until one call fails.
-func each(ctx context.Context, n int, f func(ctx context.Context, i int) error) error {
+// parallel calls f for the numbers below n, many at a time, until one call fails.
+func parallel(ctx context.Context, n int, f func(ctx context.Context, i int) error) error {
 	g, ctx := errgroup.WithContext(ctx)
-	g.SetLimit(callsMax)
+	g.SetLimit(replicaCallsMax)
 	for i := range n {
 		g.Go(func() error { return f(ctx, i) })
 	}
 	return g.Wait()
 }
 
-// errAnswer means that the answer of a chunkserver does not fit the request.
-func errAnswer(format string, args ...any) error {
+// errBadReply means that the answer of a chunkserver does not fit the request.
+func errBadReply(format string, args ...any) error {
 	return fmt.Errorf("its answer is wrong: "+format, args...)
 }

@@ -105,7 +105,7 @@ func serve(t *testing.T, all ...*replica) *Replicas {
 		t.Cleanup(s.Stop)
 		addresses = append(addresses, lis.Addr().String())
 	}
-	r := New(nil, func(layout.CopysetID) []string { return addresses })
+	r := NewReplicas(nil, func(layout.CopysetID) []string { return addresses })
 	t.Cleanup(r.Close)
 	return r
 }
@@ -145,7 +145,7 @@ func TestDiff(t *testing.T) {
 func TestDiffAfterRestore(t *testing.T) {
 	r, smaller := serve(t, &replica{allocated: []bool{true, false, false, true}, stale: true, same: true}), *striped
 	smaller.Size = 2 * block
-	for from, want := range map[Version][]Change{{}: {{0, block, true}, {3 * block, block, true}}, {3, &smaller}: {{3 * block, block, true}}} {
+	for from, want := range map[Version][]Range{{}: {{0, block, true}, {3 * block, block, true}}, {3, &smaller}: {{3 * block, block, true}}} {
 		if got, _, err := r.Diff(t.Context(), from, Version{7, striped}, 0); err != nil || !slices.Equal(got, want) {
 			t.Errorf("from version %d: %v, %v; want %v", from.Cut, got, err, want)
 		}
@@ -155,7 +155,7 @@ func TestDiffAfterRestore(t *testing.T) {
 // TestRead: a replica that lags, or whose data do not fit their checksums, is passed over.
 func TestRead(t *testing.T) {
 	r := serve(t, &replica{lags: true}, &replica{damages: true}, &replica{})
-	data, crcs, err := r.Read(t.Context(), striped, 7, []Change{{Offset: block, Length: 4 * block}, {Offset: 90 * block, Length: 512}})
+	data, crcs, err := r.Read(t.Context(), striped, 7, []Range{{Offset: block, Length: 4 * block}, {Offset: 90 * block, Length: 512}})
 	if err != nil || len(data) != 5*block || layout.VerifyBlocks(data, crcs) >= 0 {
 		t.Fatal(len(data), err)
 	}
@@ -164,13 +164,13 @@ func TestRead(t *testing.T) {
 			t.Errorf("block %d has %d, want %d", i, data[i*block+7], want)
 		}
 	}
-	for _, c := range []Change{{Offset: 512, Length: 512}, {Offset: 91 * block, Length: 1}, {Length: -1}, {Offset: -block, Length: block}, {Length: 1 << 62}} {
-		if _, _, err := r.Read(t.Context(), striped, 7, []Change{c}); err == nil || !strings.Contains(err.Error(), "can not be read") {
+	for _, c := range []Range{{Offset: 512, Length: 512}, {Offset: 91 * block, Length: 1}, {Length: -1}, {Offset: -block, Length: block}, {Length: 1 << 62}} {
+		if _, _, err := r.Read(t.Context(), striped, 7, []Range{c}); err == nil || !strings.Contains(err.Error(), "can not be read") {
 			t.Errorf("%+v: %v", c, err)
 		}
 	}
 	for want, bad := range map[string]*replica{"do not have the snapshot": {lags: true}, "do not fit their checksums": {damages: true}} {
-		if _, _, err := serve(t, bad).Read(t.Context(), striped, 7, []Change{{Length: block}}); err == nil || !strings.Contains(err.Error(), want) {
+		if _, _, err := serve(t, bad).Read(t.Context(), striped, 7, []Range{{Length: block}}); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%v, want %q", err, want)
 		}
 	}
@@ -179,7 +179,7 @@ func TestRead(t *testing.T) {
 // TestCounter: a count adds the steps of all copysets, and is made anew for other snapshots.
 func TestCounter(t *testing.T) {
 	good := &replica{}
-	c := NewCounter(serve(t, &replica{lags: true}, good))
+	c := NewSpaceCounter(serve(t, &replica{lags: true}, good))
 	var wg sync.WaitGroup
 	t.Cleanup(wg.Wait)
 	wg.Go(func() { _ = c.Run(t.Context()) })
