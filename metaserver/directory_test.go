@@ -6,8 +6,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/directory"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/refuse"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/topology"
 )
 
@@ -43,9 +43,9 @@ func (p *tenant) registerAs(newest bool) error {
 }
 
 // expect checks that an error is a refusal of a kind with a text; 0: there is none.
-func expect(t *testing.T, what string, err error, kind refuse.Kind, text string) {
+func expect(t *testing.T, what string, err error, kind apierr.Kind, text string) {
 	t.Helper()
-	if kind == 0 && err != nil || kind != 0 && (!refuse.Is(err, kind) || !strings.Contains(err.Error(), text)) {
+	if kind == 0 && err != nil || kind != 0 && (!apierr.Is(err, kind) || !strings.Contains(err.Error(), text)) {
 		t.Errorf("%s: %v, want kind %d: %q", what, err, kind, text)
 	}
 }
@@ -69,15 +69,15 @@ func TestOlderLog(t *testing.T) {
 	l.replaced()
 	expect(t, "the process goes on at the next metaserver", first.tell(150), 0, "")
 	expect(t, "and writes", first.tell(170), 0, "")
-	expect(t, "its machine was put back while it ran", first.tell(160), refuse.Denied, "older copy")
+	expect(t, "its machine was put back while it ran", first.tell(160), apierr.Denied, "older copy")
 	l.step(500 * time.Millisecond) // as often as it is stored
 	l.replaced()
-	expect(t, "a copy", (&tenant{l, at, directory.DirReport{Run: 12, Origin: 169}}).register(), refuse.Denied, "older copy")
-	expect(t, "a copy that has written since", (&tenant{l, at, directory.DirReport{Run: 13, Origin: 169}}).tell(1<<40), refuse.Denied, "older copy")
-	expect(t, "a log that is gone", (&tenant{l, at, directory.DirReport{Run: 14}}).register(), refuse.Denied, "older copy")
+	expect(t, "a copy", (&tenant{l, at, directory.DirReport{Run: 12, Origin: 169}}).register(), apierr.Denied, "older copy")
+	expect(t, "a copy that has written since", (&tenant{l, at, directory.DirReport{Run: 13, Origin: 169}}).tell(1<<40), apierr.Denied, "older copy")
+	expect(t, "a log that is gone", (&tenant{l, at, directory.DirReport{Run: 14}}).register(), apierr.Denied, "older copy")
 	next := &tenant{l, at, directory.DirReport{Run: 15, Origin: 170}}
 	expect(t, "the newest one, without a registration", next.tell(170), 0, "")
-	expect(t, "what the process before had on its way", first.tell(170), refuse.Denied, "older copy")
+	expect(t, "what the process before had on its way", first.tell(170), apierr.Denied, "older copy")
 	expect(t, "the newest one goes on", next.tell(180), 0, "")
 	expect(t, "an earlier release", (&tenant{l, at, directory.DirReport{}}).tell(0), 0, "")
 	expect(t, "a later one again", (&tenant{l, at, directory.DirReport{Run: 16, Origin: 180}}).register(), 0, "")
@@ -113,21 +113,21 @@ func TestCopyBesideTheOriginal(t *testing.T) {
 			if copied.Run != 0 {
 				copied.Run++
 			}
-			expect(t, "the copy", copied.tell(0), refuse.Precondition, "says that it is the same one")
+			expect(t, "the copy", copied.tell(0), apierr.Precondition, "says that it is the same one")
 			expect(t, "what the original had on its way", original.tell(0), 0, "")
-			expect(t, "the copy", copied.tell(0), refuse.Precondition, "says that it is the same one")
+			expect(t, "the copy", copied.tell(0), apierr.Precondition, "says that it is the same one")
 			for range 2 {
 				l.step(time.Second)
 				expect(t, "the original", original.tell(0), 0, "")
 			}
-			expect(t, "the copy", copied.register(), refuse.Denied, "start it with an empty directory")
+			expect(t, "the copy", copied.register(), apierr.Denied, "start it with an empty directory")
 			expect(t, "the original", original.tell(0), 0, "")
 			if original.Generation != 4 {
 				t.Errorf("the original's generation is %d: the copy may come back when it is down", original.Generation)
 			}
 			expect(t, "the original", original.tell(0), 0, "")
 			l.step(10 * time.Second)
-			expect(t, "the copy when the original is down", copied.register(), refuse.Denied, "older copy")
+			expect(t, "the copy when the original is down", copied.register(), apierr.Denied, "older copy")
 		})
 	}
 }
@@ -140,11 +140,11 @@ func TestMovedDirectory(t *testing.T) {
 	old := &tenant{l, "127.0.0.1:1", directory.DirReport{Run: 11}}
 	expect(t, "the old place", old.tell(0), 0, "")
 	moved := &tenant{l, "127.0.0.1:9", directory.DirReport{Run: 12}}
-	expect(t, "the new one, too early", moved.register(), refuse.Precondition, "was up at 127.0.0.1:1 a moment ago")
+	expect(t, "the new one, too early", moved.register(), apierr.Precondition, "was up at 127.0.0.1:1 a moment ago")
 	l.step(6 * time.Second)
 	expect(t, "the new one", moved.register(), 0, "")
 	expect(t, "the new one", moved.tell(50), 0, "")
-	expect(t, "the old place again", old.tell(0), refuse.Denied, "older copy")
+	expect(t, "the old place again", old.tell(0), apierr.Denied, "older copy")
 	if a := l.Chunkservers.Addresses()[1]; a != moved.address {
 		t.Errorf("others are told %s", a)
 	}
@@ -159,11 +159,11 @@ func TestNewestByWord(t *testing.T) {
 	lost := &tenant{l, at, directory.DirReport{Run: 11, Origin: 100, Generation: 5}}
 	expect(t, "before the disk lost something", lost.tell(150), 0, "")
 	older := &tenant{l, at, directory.DirReport{Run: 12, Origin: 120, Generation: 4}}
-	expect(t, "after", older.register(), refuse.Denied, "make the file NEWEST")
+	expect(t, "after", older.register(), apierr.Denied, "make the file NEWEST")
 	expect(t, "by an administrator's word", older.registerAs(true), 0, "")
 	expect(t, "its heartbeat", older.tell(130), 0, "")
 	l.step(time.Second)
 	l.replaced()
 	expect(t, "at the next metaserver", older.tell(131), 0, "")
-	expect(t, "a copy of it", (&tenant{l, at, directory.DirReport{Run: 13, Origin: 129}}).register(), refuse.Denied, "older copy")
+	expect(t, "a copy of it", (&tenant{l, at, directory.DirReport{Run: 13, Origin: 129}}).register(), apierr.Denied, "older copy")
 }

@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/ashlar-storage/ashlar/metaserver/internal/refuse"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/replicas"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/schedule"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/topology"
@@ -140,7 +140,7 @@ func TestOlderDirectory(t *testing.T) {
 	}
 	refused := func(what string, err error) {
 		t.Helper()
-		if !refuse.Is(err, refuse.Denied) || !strings.Contains(err.Error(), "older copy") {
+		if !apierr.Is(err, apierr.Denied) || !strings.Contains(err.Error(), "older copy") {
 			t.Errorf("%s: %v", what, err)
 		}
 	}

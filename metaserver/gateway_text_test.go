@@ -6,7 +6,7 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/ashlar-storage/ashlar/metaserver/internal/refuse"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/topology"
 )
 
@@ -24,7 +24,7 @@ func TestGatewayText(t *testing.T) {
 		{Name: "g", Portals: []string{"a\x00b:3260"}},
 		{Name: "g", Portals: []string{"-a:3260"}},
 	} {
-		if _, err := l.Gateways.Register(t.Context(), r); !refuse.Is(err, refuse.Invalid) {
+		if _, err := l.Gateways.Register(t.Context(), r); !apierr.Is(err, apierr.Invalid) {
 			t.Errorf("%+v: %v", r, err)
 		}
 	}
@@ -48,7 +48,7 @@ func TestChunkserverText(t *testing.T) {
 	t.Parallel()
 	l := newTimeline(t, "chunkserver-text")
 	r := topology.Registration{UUID: [16]byte{9}, Address: "127.0.0.1:9", Zone: "z\n"}
-	if _, err := l.Chunkservers.Register(t.Context(), r); !refuse.Is(err, refuse.Invalid) {
+	if _, err := l.Chunkservers.Register(t.Context(), r); !apierr.Is(err, apierr.Invalid) {
 		t.Errorf("a new chunkserver: %v", err)
 	}
 	r.ID = 9

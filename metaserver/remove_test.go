@@ -8,7 +8,7 @@ import (
 	"google.golang.org/grpc/codes"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/refuse"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/topology"
 )
 
@@ -71,17 +71,17 @@ func TestRemoveGateway(t *testing.T) {
 	register := func(name string) topology.GatewayRecord {
 		return must(l.Gateways.Register(ctx, topology.GatewayRegistration{Name: name, Portals: []string{"127.0.0.1:3260"}}))(t)
 	}
-	refused := func(tp *topology.Topology, name string, kind refuse.Kind, text string) {
+	refused := func(tp *topology.Topology, name string, kind apierr.Kind, text string) {
 		t.Helper()
-		if err := tp.Gateways.Remove(ctx, name); !refuse.Is(err, kind) || !strings.Contains(err.Error(), text) {
+		if err := tp.Gateways.Remove(ctx, name); !apierr.Is(err, kind) || !strings.Contains(err.Error(), text) {
 			t.Errorf("got %v, want %q", err, text)
 		}
 	}
 	register("g")
 	last := register("h")
-	refused(l.Topology, "i", refuse.NotFound, "there is no gateway")
-	refused(l.Topology, "h", refuse.Precondition, "is up")
-	refused(must(topology.Open(ctx, l.options))(t), "h", refuse.Precondition, "ask again in 6s")
+	refused(l.Topology, "i", apierr.NotFound, "there is no gateway")
+	refused(l.Topology, "h", apierr.Precondition, "is up")
+	refused(must(topology.Open(ctx, l.options))(t), "h", apierr.Precondition, "ask again in 6s")
 	if err := l.Gateways.Leave(last.ID); err != nil {
 		t.Fatal(err)
 	}
@@ -93,7 +93,7 @@ func TestRemoveGateway(t *testing.T) {
 			t.Errorf("gateways %v", v)
 		}
 	}
-	if _, err := l.Gateways.Heartbeat(last.ID, time.Time{}, topology.GatewayHeartbeat{}); !refuse.Is(err, refuse.NotFound) {
+	if _, err := l.Gateways.Heartbeat(last.ID, time.Time{}, topology.GatewayHeartbeat{}); !apierr.Is(err, apierr.NotFound) {
 		t.Errorf("its heartbeat: %v", err)
 	}
 	for _, name := range []string{"i", "h"} {

@@ -12,10 +12,10 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/backup"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metarpc"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/refuse"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/topology"
 )
 
@@ -104,7 +104,7 @@ func (re *restorer) vacant(ctx context.Context) error {
 		t.End()
 		return re.s.rpc.NotActive()
 	}
-	return cmp.Or(err, refuse.New(refuse.Precondition, "cluster %v has its records, and a restore would replace them: it is for an etcd that has lost them",
+	return cmp.Or(err, apierr.New(apierr.Precondition, "cluster %v has its records, and a restore would replace them: it is for an etcd that has lost them",
 		t.Topology.Cluster()))
 }
 
@@ -116,7 +116,7 @@ func (re *restorer) spool(r io.Reader) (*os.File, error) {
 	}
 	n, err := io.Copy(file, io.LimitReader(r, restoreMax))
 	if err == nil && n == restoreMax {
-		err = refuse.New(refuse.Invalid, "the file is larger than %s: take a file of ashlar cluster backup", refuse.FormatBytes(restoreMax))
+		err = apierr.New(apierr.Invalid, "the file is larger than %s: take a file of ashlar cluster backup", apierr.FormatBytes(restoreMax))
 	}
 	if err == nil {
 		_, err = file.Seek(0, io.SeekStart)
@@ -133,9 +133,9 @@ func damaged(err error) error {
 	var newer *backup.VersionError
 	switch {
 	case errors.As(err, &bad):
-		return refuse.New(refuse.Invalid, "%v. Nothing was changed. Take another file: chunkservers and metaservers have copies in DIR/records", bad)
+		return apierr.New(apierr.Invalid, "%v. Nothing was changed. Take another file: chunkservers and metaservers have copies in DIR/records", bad)
 	case errors.As(err, &newer):
-		return refuse.New(refuse.Invalid, "%v", newer)
+		return apierr.New(apierr.Invalid, "%v", newer)
 	}
 	return err
 }
@@ -145,22 +145,22 @@ func damaged(err error) error {
 func (re *restorer) suits(h backup.Header, older bool) (term int64, err error) {
 	id, err := readCluster(re.s.cfg.clusterFile())
 	if err != nil {
-		return 0, refuse.New(refuse.Precondition, "%v", err)
+		return 0, apierr.New(apierr.Precondition, "%v", err)
 	}
 	switch {
 	case id != (topology.ClusterID{}) && h.Cluster != id.String() && !re.s.rpc.Active(): // an active one has founded its cluster by mistake
-		return 0, refuse.New(refuse.Denied, "the file has the records of cluster %s, and this metaserver belongs to cluster %v", h.Cluster, id)
+		return 0, apierr.New(apierr.Denied, "the file has the records of cluster %s, and this metaserver belongs to cluster %v", h.Cluster, id)
 	case h.Level > metastore.Format:
-		return 0, refuse.New(refuse.Precondition, "the records have level %d and this metaserver reads level %d: install the release that wrote the file, or a newer one",
+		return 0, apierr.New(apierr.Precondition, "the records have level %d and this metaserver reads level %d: install the release that wrote the file, or a newer one",
 			h.Level, metastore.Format)
 	}
 	of, err := parseCluster(h.Cluster)
 	if err != nil {
-		return 0, refuse.New(refuse.Invalid, "the file does not have the id of a cluster: take a file of ashlar cluster backup")
+		return 0, apierr.New(apierr.Invalid, "the file does not have the id of a cluster: take a file of ashlar cluster backup")
 	}
 	f, path, ok := re.s.copies.newest(of)
 	if ok && h.Compare(backup.Header{Term: f.Term, Revision: f.Revision}) < 0 && !older {
-		return 0, refuse.New(refuse.Precondition, "the file is of %v, and this metaserver has a newer copy, of %v: %s. Restore that one, or this one with --older",
+		return 0, apierr.New(apierr.Precondition, "the file is of %v, and this metaserver has a newer copy, of %v: %s. Restore that one, or this one with --older",
 			h.Time.UTC().Format(time.DateTime), f.Time.UTC().Format(time.DateTime), path)
 	}
 	return max(h.Term, f.Term), nil
@@ -205,7 +205,7 @@ func (re *restorer) run(ctx context.Context, store *metastore.Store) bool {
 func (re *restorer) fill(ctx context.Context, store *metastore.Store, file io.ReadSeeker, term int64, x metarpc.RestoreProgress, stored *atomic.Int64) error {
 	id, err := parseCluster(x.Header.Cluster)
 	if err != nil {
-		return refuse.New(refuse.Invalid, "the file does not have the id of a cluster: take a file of ashlar cluster backup")
+		return apierr.New(apierr.Invalid, "the file does not have the id of a cluster: take a file of ashlar cluster backup")
 	}
 	if _, err := file.Seek(0, io.SeekStart); err != nil {
 		return err
@@ -214,7 +214,7 @@ func (re *restorer) fill(ctx context.Context, store *metastore.Store, file io.Re
 	ctx = metastore.WithEntry(ctx, nil) // the entry belongs behind the audit log of the file
 	err = backup.BeginRestore(ctx, store, x.Header)
 	if used := new(backup.InUseError); errors.As(err, &used) {
-		return refuse.New(refuse.Precondition, "%v", used)
+		return apierr.New(apierr.Precondition, "%v", used)
 	}
 	if name := re.s.cfg.clusterFile(); err == nil && name != "" {
 		err = keepCluster(name, id)

@@ -8,9 +8,9 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/members"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/refuse"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/schedule"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/topology"
 	"github.com/ashlar-storage/ashlar/storage/layout"
@@ -251,7 +251,7 @@ func TestGatewaysOfOneName(t *testing.T) {
 	refused := func(in *topology.Topology) {
 		t.Helper()
 		for _, g := range []topology.GatewayRegistration{elsewhere, otherPort} {
-			if _, err := in.Gateways.Register(t.Context(), g); !refuse.Is(err, refuse.Exists) {
+			if _, err := in.Gateways.Register(t.Context(), g); !apierr.Is(err, apierr.Exists) {
 				t.Errorf("%+v: %v", g, err)
 			}
 		}
@@ -329,7 +329,7 @@ func TestAddressOfOneMachine(t *testing.T) {
 		{"disk-1:7500", true, false},
 	} {
 		_, err := l.Chunkservers.Register(t.Context(), topology.Registration{UUID: [16]byte{9, byte(i)}, Address: c.address, Zone: "z", Remote: c.elsewhere})
-		if refuse.Is(err, refuse.Invalid) != c.refused || err != nil && !strings.HasPrefix(err.Error(), "advertise: ") {
+		if apierr.Is(err, apierr.Invalid) != c.refused || err != nil && !strings.HasPrefix(err.Error(), "advertise: ") {
 			t.Errorf("%+v: %v", c, err)
 		}
 	}

@@ -139,7 +139,7 @@ var table = []rule{
 		why: "daemons meet through api/",
 	},
 
-	{from: "metaserver/internal/retention", inside: []string{"metaserver/internal/refuse"}, only: "std", ban: noIO, why: "a decision"},
+	{from: "metaserver/internal/retention", inside: []string{"metaserver/internal/apierr"}, only: "std", ban: noIO, why: "a decision"},
 	{from: "metaserver/internal/links", inside: []string{"metaserver/internal/schedule", "storage/layout"}, only: "std", ban: noIO, why: "a judgement"},
 	{from: "metaserver/internal/schedule", ban: noIO, why: "schedule is pure"},
 	{
@@ -147,7 +147,7 @@ var table = []rule{
 		why: "a decision",
 	},
 	{
-		from: "metaserver/internal/directory", inside: []string{"metaserver/internal/refuse", "storage/layout"}, only: "std",
+		from: "metaserver/internal/directory", inside: []string{"metaserver/internal/apierr", "storage/layout"}, only: "std",
 		ban: noIO, why: "a decision",
 	},
 	{

@@ -6,8 +6,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/refuse"
 	"github.com/ashlar-storage/ashlar/storage/iscsiname"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
@@ -53,7 +53,7 @@ func (p *Attachments) Attach(
 		}
 		out = p.next(old, gateway, seen)
 		if out.Epoch <= seen {
-			return refuse.New(refuse.Invalid, "the path has epoch %d, and there is no higher one", seen)
+			return apierr.New(apierr.Invalid, "the path has epoch %d, and there is no higher one", seen)
 		}
 		p.put(x, out)
 		return nil
@@ -69,7 +69,7 @@ func (p *Attachments) Attach(
 func (p *Attachments) admit(x *metastore.Tx, volume layout.VolumeID, initiator string) (*Attachment, AccessRight, error) {
 	name := strings.ToLower(initiator)
 	if name == "" || len(name) > iscsiname.Max {
-		return nil, AccessRight{}, refuse.New(refuse.Invalid, "an initiator's name has 1 to %d bytes, this one has %d", iscsiname.Max, len(name))
+		return nil, AccessRight{}, apierr.New(apierr.Invalid, "an initiator's name has 1 to %d bytes, this one has %d", iscsiname.Max, len(name))
 	}
 	right, err := p.o.Rights.Right(volume, name)
 	if err != nil {

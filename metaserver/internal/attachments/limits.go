@@ -4,7 +4,7 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/ashlar-storage/ashlar/metaserver/internal/refuse"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
@@ -30,18 +30,18 @@ func (p *Attachments) checkLimits(volume layout.VolumeID, initiator string, righ
 		remedy = "allow this one by name (ashlar target allow IQN --initiator " + initiator + ")"
 		pairs, ids = pairs/wildcardShare, ids/wildcardShare
 		if p.anyAttached(volume) >= volumeWildcardMax {
-			return refuse.New(refuse.Exhausted, "volume %q has been used by %d initiators that only the entry for any initiator lets in, which is the limit: %s",
+			return apierr.New(apierr.Exhausted, "volume %q has been used by %d initiators that only the entry for any initiator lets in, which is the limit: %s",
 				right.Volume, volumeWildcardMax, remedy)
 		}
 	}
 	switch {
 	case len(p.mu.attachments[volume]) >= volumeAttachmentsMax:
-		return refuse.New(refuse.Exhausted, "volume %q has been used by %d initiators, which is the limit for the life of a volume: make another volume",
+		return apierr.New(apierr.Exhausted, "volume %q has been used by %d initiators, which is the limit for the life of a volume: make another volume",
 			right.Volume, volumeAttachmentsMax)
 	case p.mu.pairs >= pairs:
-		return refuse.New(refuse.Exhausted, "the cluster remembers %d attachments of initiators to volumes, which is the limit: %s", p.mu.pairs, remedy)
+		return apierr.New(apierr.Exhausted, "the cluster remembers %d attachments of initiators to volumes, which is the limit: %s", p.mu.pairs, remedy)
 	case !known && len(p.mu.initiators) >= ids:
-		return refuse.New(refuse.Exhausted, "the cluster remembers %d initiators, which is the limit: %s", len(p.mu.initiators), remedy)
+		return apierr.New(apierr.Exhausted, "the cluster remembers %d initiators, which is the limit: %s", len(p.mu.initiators), remedy)
 	}
 	return nil
 }

@@ -4,8 +4,8 @@ import (
 	"context"
 	mrand "math/rand/v2"
 
+	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/refuse"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
@@ -75,7 +75,7 @@ func (p *Attachments) Number(ctx context.Context, volume layout.VolumeID, initia
 func (p *Attachments) early(x *metastore.Tx) (layout.Epoch, error) {
 	number := p.numbers.next
 	if number >= layout.EarlyNumbers {
-		return 0, refuse.New(refuse.Exhausted, "all %d numbers for gateways that wait for a path are used up", layout.EarlyNumbers)
+		return 0, apierr.New(apierr.Exhausted, "all %d numbers for gateways that wait for a path are used up", layout.EarlyNumbers)
 	}
 	p.numbers.next++
 	if number >= p.numbers.bound {

@@ -6,9 +6,9 @@ import (
 	"strings"
 	"time"
 
+	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/names"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/refuse"
 	"github.com/ashlar-storage/ashlar/storage/cut"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
@@ -45,7 +45,7 @@ func (c *Clones) origin(volume, snapshot string, kind WorkKind) (*CloneVolume, O
 		depthMax = rollbackDepthMax
 	}
 	if len(o.Bases) > depthMax {
-		return nil, o, refuse.New(refuse.Exhausted, "%s inherits through %d snapshots, which is the limit: flatten the volume (ashlar volume flatten %s), "+
+		return nil, o, apierr.New(apierr.Exhausted, "%s inherits through %d snapshots, which is the limit: flatten the volume (ashlar volume flatten %s), "+
 			"and take a new snapshot", o.Name, len(r.Bases), v.Name)
 	}
 	return v, o, nil
@@ -62,7 +62,7 @@ func (c *Clones) reach(ctx context.Context, m *layout.Map, o *Origin) error {
 		return c.o.Copysets.Step(ctx, id, step, base.Version, []layout.VolumeID{base.Volume})
 	})
 	if err != nil && ctx.Err() == nil {
-		return refuse.New(refuse.Precondition, "nothing was changed: %v", err)
+		return apierr.New(apierr.Precondition, "nothing was changed: %v", err)
 	}
 	return err
 }

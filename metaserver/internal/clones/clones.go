@@ -10,8 +10,8 @@ import (
 	"go.uber.org/zap"
 	"golang.org/x/sync/errgroup"
 
+	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/refuse"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/snapshots"
 	"github.com/ashlar-storage/ashlar/storage/awaited"
 	"github.com/ashlar-storage/ashlar/storage/layout"
@@ -175,7 +175,7 @@ func (c *Clones) work(ctx context.Context, id layout.VolumeID, j *cloneJob, maps
 		if ctx.Err() == nil {
 			c.note(v, j, err)
 		}
-		if errors.Is(err, snapshots.ErrNoVersion) || refuse.Is(err, refuse.NotFound) {
+		if errors.Is(err, snapshots.ErrNoVersion) || apierr.Is(err, apierr.NotFound) {
 			c.o.Volumes.Reconcile(ctx, id)
 		}
 		if err != nil {
@@ -239,9 +239,9 @@ func (c *Clones) await(ctx context.Context, id layout.VolumeID, request string) 
 		c.mu.Unlock()
 		switch v := c.get(id); {
 		case v == nil:
-			return refuse.New(refuse.NotFound, "the volume was deleted meanwhile")
+			return apierr.New(apierr.NotFound, "the volume was deleted meanwhile")
 		case v.Request == request && v.Failure != "":
-			return refuse.New(refuse.Precondition, "%s", v.Failure)
+			return apierr.New(apierr.Precondition, "%s", v.Failure)
 		case v.Request != request || v.Work.Kind == "":
 			return nil
 		}
@@ -257,9 +257,9 @@ func (c *Clones) await(ctx context.Context, id layout.VolumeID, request string) 
 func CheckUsable(name string, s *CloneState) error {
 	switch s.Work.Kind {
 	case WorkImport:
-		return refuse.New(refuse.Precondition, "the import of volume %q has not ended: wait for it, or delete the volume if its command has died", name)
+		return apierr.New(apierr.Precondition, "the import of volume %q has not ended: wait for it, or delete the volume if its command has died", name)
 	case WorkClone, WorkRollback:
-		return refuse.New(refuse.Precondition, "the %s of volume %q is under way: see ashlar volume show %s", s.Work.Kind, name, name)
+		return apierr.New(apierr.Precondition, "the %s of volume %q is under way: see ashlar volume show %s", s.Work.Kind, name, name)
 	case WorkFlatten:
 	}
 	return nil

@@ -8,8 +8,8 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/refuse"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/schedule"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/versions"
 	"github.com/ashlar-storage/ashlar/storage/layout"
@@ -42,9 +42,9 @@ func (c *Clones) Flatten(ctx context.Context, name string, cancel bool) (id layo
 		case err != nil:
 			return err
 		case cancel && v.Work.Kind != WorkFlatten:
-			return refuse.New(refuse.Precondition, "volume %q is not being flattened", name)
+			return apierr.New(apierr.Precondition, "volume %q is not being flattened", name)
 		case cancel && v.Work.Done >= v.Origin.Size && c.Errors()[id] == "":
-			return refuse.New(refuse.Precondition, "all data of volume %q are copied, and the flatten ends as soon as its copysets answer", name)
+			return apierr.New(apierr.Precondition, "all data of volume %q are copied, and the flatten ends as soon as its copysets answer", name)
 		case cancel:
 			v.Work = Work{}
 		case v.Work.Kind == WorkFlatten || !v.Origin.Base().Is():

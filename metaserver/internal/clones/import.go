@@ -7,8 +7,8 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/refuse"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
@@ -57,9 +57,9 @@ type Imports struct {
 func (c *Imports) importing(id layout.VolumeID) (*CloneVolume, error) {
 	switch v := c.o.Volumes.Get(id); {
 	case v == nil:
-		return nil, refuse.New(refuse.NotFound, "volume %d was deleted during its import", id)
+		return nil, apierr.New(apierr.NotFound, "volume %d was deleted during its import", id)
 	case v.Work.Kind != WorkImport:
-		return nil, refuse.New(refuse.Precondition, "volume %q is not being imported", v.Name)
+		return nil, apierr.New(apierr.Precondition, "volume %q is not being imported", v.Name)
 	default:
 		return v, nil
 	}
@@ -79,11 +79,11 @@ func (c *Imports) Write(ctx context.Context, id layout.VolumeID, pieces []Import
 	for i, p := range pieces {
 		extents, ok := padToBlock(v.Map).Split(nil, p.Offset, int64(len(p.Data)))
 		if total += len(p.Data); !ok || i >= importPiecesMax || total > importBytesMax || p.Offset%layout.BlockSize != 0 || len(p.Data) != len(p.CRCs)*layout.BlockSize {
-			return refuse.New(refuse.Invalid, "%d bytes at %d can not be written: give up to %d pieces of whole blocks within the volume, each block with "+
-				"its checksum, and %s in all", len(p.Data), p.Offset, importPiecesMax, refuse.FormatBytes(importBytesMax))
+			return apierr.New(apierr.Invalid, "%d bytes at %d can not be written: give up to %d pieces of whole blocks within the volume, each block with "+
+				"its checksum, and %s in all", len(p.Data), p.Offset, importPiecesMax, apierr.FormatBytes(importBytesMax))
 		}
 		if bad := layout.VerifyBlocks(p.Data, p.CRCs); bad >= 0 {
-			return refuse.New(refuse.Invalid, "the block at %d was damaged on its way", p.Offset+int64(bad)*layout.BlockSize)
+			return apierr.New(apierr.Invalid, "the block at %d was damaged on its way", p.Offset+int64(bad)*layout.BlockSize)
 		}
 		for _, e := range extents {
 			n := e.Length / layout.BlockSize
@@ -97,7 +97,7 @@ func (c *Imports) Write(ctx context.Context, id layout.VolumeID, pieces []Import
 		g.Go(func() error { return copysetFailure(w.Copyset, c.write(inner, w)) })
 	}
 	if err := g.Wait(); err != nil && ctx.Err() == nil {
-		return refuse.New(refuse.Precondition, "volume %q can not be written: %v", v.Name, err)
+		return apierr.New(apierr.Precondition, "volume %q can not be written: %v", v.Name, err)
 	}
 	return ctx.Err()
 }
@@ -117,7 +117,7 @@ func (c *Imports) Finish(ctx context.Context, id layout.VolumeID) error {
 	return c.o.Writer.Update(ctx, func(x *metastore.Tx) error {
 		v, err := c.importing(id)
 		switch {
-		case refuse.Is(err, refuse.Precondition):
+		case apierr.Is(err, apierr.Precondition):
 			return nil
 		case err != nil:
 			return err

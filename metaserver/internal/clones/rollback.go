@@ -7,8 +7,8 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/refuse"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/snapshots"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
@@ -57,10 +57,10 @@ func (c *Clones) plan(q *RollbackRequest) (*CloneVolume, Work, error) {
 	}
 	switch {
 	case len(v.Origin.Bases) >= undoDepthMax:
-		return nil, w, refuse.New(refuse.Exhausted, "volume %q inherits through %d snapshots, so this rollback could not be undone: "+
+		return nil, w, apierr.New(apierr.Exhausted, "volume %q inherits through %d snapshots, so this rollback could not be undone: "+
 			"flatten the volume first (ashlar volume flatten %[1]s --wait)", v.Name, len(v.Origin.Bases))
 	case Truncated(v.Map.Size, v.DataEnd):
-		return nil, w, refuse.New(refuse.Precondition, "volume %q has data beyond its size, which this rollback would lose: "+
+		return nil, w, apierr.New(apierr.Precondition, "volume %q has data beyond its size, which this rollback would lose: "+
 			"enlarge the volume first (ashlar volume resize %[1]s --size %dKiB)", v.Name, v.DataEnd>>10)
 	}
 	if err := c.o.Snapshots.Admit(&snapshots.CreateRequest{Volumes: []string{v.Name}, Name: w.KeepAs}); err != nil {
@@ -71,8 +71,8 @@ func (c *Clones) plan(q *RollbackRequest) (*CloneVolume, Work, error) {
 
 // keeps explains why the refusal of a snapshot is that of a rollback.
 func keeps(err error) error {
-	if r := new(refuse.Error); errors.As(err, &r) {
-		return refuse.New(r.Kind, "a rollback keeps the present content as a snapshot, and that is refused: %s", r.Text)
+	if r := new(apierr.Error); errors.As(err, &r) {
+		return apierr.New(r.Kind, "a rollback keeps the present content as a snapshot, and that is refused: %s", r.Text)
 	}
 	return err
 }
@@ -100,7 +100,7 @@ func (c *Clones) Rollback(ctx context.Context, q *RollbackRequest) (layout.Volum
 		case err != nil:
 			return err
 		case v.Map.Volume != id:
-			return refuse.New(refuse.Precondition, "another volume has got the name %q meanwhile: nothing was changed", q.Volume)
+			return apierr.New(apierr.Precondition, "another volume has got the name %q meanwhile: nothing was changed", q.Volume)
 		}
 		w.To.Number = c.o.Snapshots.Number(x)
 		v.Work, v.Request, v.Failure = w, q.Call, ""

@@ -11,8 +11,8 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/refuse"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/seal"
 )
 
@@ -256,4 +256,4 @@ func (c *Credentials) CatchUp(ctx context.Context, kept *State) error {
 }
 
 // ErrOpen refuses a call that needs an authority.
-var ErrOpen = refuse.New(refuse.Precondition, "the cluster has no certificate authority yet: make it with ashlar cluster init, as root on the machine of a metaserver")
+var ErrOpen = apierr.New(apierr.Precondition, "the cluster has no certificate authority yet: make it with ashlar cluster init, as root on the machine of a metaserver")

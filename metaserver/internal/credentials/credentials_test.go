@@ -12,10 +12,10 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
 
+	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/etcdtest"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/members"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/refuse"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/seal"
 	"github.com/ashlar-storage/ashlar/storage/trust"
 )
@@ -216,7 +216,7 @@ func TestInvitationEnds(t *testing.T) {
 	}
 	b.must(b.Users.Remove(t.Context(), "anna"))
 	b.term(b.o)
-	if _, err := b.Join(t.Context(), b.request("d"), secret); !refuse.Is(err, refuse.Denied) {
+	if _, err := b.Join(t.Context(), b.request("d"), secret); !apierr.Is(err, apierr.Denied) {
 		t.Error(err)
 	}
 }

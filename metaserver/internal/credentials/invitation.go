@@ -10,8 +10,8 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/refuse"
 	"github.com/ashlar-storage/ashlar/storage/trust"
 )
 
@@ -30,7 +30,7 @@ func (c *Credentials) InviteMachine(ctx context.Context, roles []trust.Role, lif
 		life = invitationLife
 	}
 	if life < 0 || life > invitationLifeMax {
-		return "", ends, refuse.New(refuse.Invalid, "the token of a machine is good for at most %d days", invitationLifeMax/(24*time.Hour))
+		return "", ends, apierr.New(apierr.Invalid, "the token of a machine is good for at most %d days", invitationLifeMax/(24*time.Hour))
 	}
 	secret, ends = trust.NewSecret(), c.o.Now().Add(life)
 	key := trust.SecretSum(secret)
@@ -39,7 +39,7 @@ func (c *Credentials) InviteMachine(ctx context.Context, roles []trust.Role, lif
 			return err
 		}
 		if open := c.forget(x); open >= invitationsMax {
-			return refuse.New(refuse.Exhausted, "there are %d tokens of machines that have not ended, which is the limit: wait for their end", open)
+			return apierr.New(apierr.Exhausted, "there are %d tokens of machines that have not ended, which is the limit: wait for their end", open)
 		}
 		v := &invitation{Roles: roles, ExpiresUnixMs: ends.UnixMilli()}
 		x.Put(invitationTable, key, v)
@@ -74,12 +74,12 @@ func (c *Credentials) uninvite(x *metastore.Tx) {
 func (c *Credentials) invited(key string, request []byte) (*invitation, error) {
 	switch v := c.mu.invitations[key]; {
 	case v == nil:
-		return nil, refuse.New(refuse.Denied, "the token is not known here: it has ended, or it is for a user or for another cluster. "+
+		return nil, apierr.New(apierr.Denied, "the token is not known here: it has ended, or it is for a user or for another cluster. "+
 			"Get a new one with ashlar machine token")
 	case v.Machine != "" && (!bytes.Equal(v.Request, request) || c.mu.machines[v.Machine] == nil):
-		return nil, refuse.New(refuse.Denied, "the token was used, and it is good for one machine: get a new one with ashlar machine token")
+		return nil, apierr.New(apierr.Denied, "the token was used, and it is good for one machine: get a new one with ashlar machine token")
 	case v.ExpiresUnixMs < c.o.Now().UnixMilli():
-		return nil, refuse.New(refuse.Denied, "the token ended on %s (UTC): get a new one with ashlar machine token", date(v.ExpiresUnixMs))
+		return nil, apierr.New(apierr.Denied, "the token ended on %s (UTC): get a new one with ashlar machine token", date(v.ExpiresUnixMs))
 	default:
 		return v, nil
 	}
@@ -109,7 +109,7 @@ func (c *Credentials) Join(ctx context.Context, r *CertificateRequest, secret st
 				return err
 			}
 		case len(c.mu.machines) >= machinesMax:
-			return refuse.New(refuse.Exhausted, "the cluster has %d machines, which is the limit: remove retired ones (ashlar machine remove)", machinesMax)
+			return apierr.New(apierr.Exhausted, "the cluster has %d machines, which is the limit: remove retired ones (ashlar machine remove)", machinesMax)
 		}
 		if out, err = c.sign(x, c.State(), m, r.CSR); err != nil {
 			return err

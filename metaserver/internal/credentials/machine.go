@@ -9,8 +9,8 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/refuse"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/seal"
 	"github.com/ashlar-storage/ashlar/storage/trust"
 )
@@ -42,15 +42,15 @@ type CertificateRequest struct {
 func (c *Credentials) check(r *CertificateRequest) error {
 	now := c.o.Now()
 	if d := now.Sub(r.Time); d.Abs() > clockMax {
-		return refuse.New(refuse.Precondition, "the clock of the machine shows %s, and that of the metaserver %s (UTC): set the wrong one, and try again",
+		return apierr.New(apierr.Precondition, "the clock of the machine shows %s, and that of the metaserver %s (UTC): set the wrong one, and try again",
 			r.Time.UTC().Format(time.DateTime), now.UTC().Format(time.DateTime))
 	}
 	if c.Followers.ClockDisputed() {
-		return refuse.New(refuse.Precondition, "the clock of the active metaserver shows %s (UTC), and most machines disagree: set the clock, and try again",
+		return apierr.New(apierr.Precondition, "the clock of the active metaserver shows %s (UTC), and most machines disagree: set the clock, and try again",
 			now.UTC().Format(time.DateTime))
 	}
 	if err := trust.CheckName(r.Name); err != nil {
-		return refuse.New(refuse.Invalid, "%v", err)
+		return apierr.New(apierr.Invalid, "%v", err)
 	}
 	return nil
 }
@@ -72,7 +72,7 @@ func (c *Credentials) sign(x *metastore.Tx, s *State, m Machine, csr []byte) (*S
 	now := c.o.Now()
 	der, err := a.Sign(csr, trust.Machine{ID: m.ID, Name: m.Name, Roles: m.Roles}, c.o.Cluster, now)
 	if err != nil {
-		return nil, refuse.New(refuse.Invalid, "%v", err)
+		return nil, apierr.New(apierr.Invalid, "%v", err)
 	}
 	leaf, err := x509.ParseCertificate(der)
 	if err != nil {
@@ -110,12 +110,12 @@ func (c *Credentials) signer(s *State) (*trust.Authority, error) {
 	case len(s.Authorities) == 0:
 		return nil, ErrOpen
 	case c.o.Sealer == nil:
-		return nil, refuse.New(refuse.Precondition, "this metaserver has no seal-key-file, and can not sign certificates: give it the seal-key-file of the other metaservers")
+		return nil, apierr.New(apierr.Precondition, "this metaserver has no seal-key-file, and can not sign certificates: give it the seal-key-file of the other metaservers")
 	}
 	a := s.Authorities[0]
 	key, err := c.o.Sealer.Open(a.Key, seal.AuthorityPlace(a.Certificate))
 	if err != nil {
-		return nil, refuse.New(refuse.Precondition, "the key of the certificate authority can not be opened: %v. If the right key is lost, make a new authority: "+
+		return nil, apierr.New(apierr.Precondition, "the key of the certificate authority can not be opened: %v. If the right key is lost, make a new authority: "+
 			"ashlar cluster rotate-ca", err)
 	}
 	return trust.OpenAuthority(a.Certificate, []byte(key))
@@ -183,7 +183,7 @@ func (c *Credentials) Recertify(ctx context.Context, r *CertificateRequest, id s
 
 // taken refuses the name of another machine.
 func taken(m *Machine) error {
-	return refuse.New(refuse.Exists, "there is a machine %s at %s: choose another name (--name), or remove that one first (ashlar machine remove %s)",
+	return apierr.New(apierr.Exists, "there is a machine %s at %s: choose another name (--name), or remove that one first (ashlar machine remove %s)",
 		m.Name, m.From, m.Name)
 }
 
@@ -209,15 +209,15 @@ func (c *Credentials) Renew(ctx context.Context, r *CertificateRequest, m *trust
 		return nil, err
 	}
 	if !c.Followers.ClockConfirmed() {
-		return nil, refuse.New(refuse.Precondition, "too few machines have confirmed the clock of this metaserver yet: see ashlar cluster status if that lasts")
+		return nil, apierr.New(apierr.Precondition, "too few machines have confirmed the clock of this metaserver yet: see ashlar cluster status if that lasts")
 	}
 	if c.graceDue(c.State()) != nil {
-		return nil, refuse.New(refuse.Precondition, "the grace period for expired certificates is not stored yet: see ashlar cluster status if that lasts")
+		return nil, apierr.New(apierr.Precondition, "the grace period for expired certificates is not stored yet: see ashlar cluster status if that lasts")
 	}
 	err = c.update(ctx, func(x *metastore.Tx) error {
 		rec := c.mu.machines[m.ID]
 		if rec == nil || rec.Leaving {
-			return refuse.New(refuse.Denied, "the machine %s is not on record: give it a new certificate with ashlar machine join", m.Name)
+			return apierr.New(apierr.Denied, "the machine %s is not on record: give it a new certificate with ashlar machine join", m.Name)
 		}
 		out, err = c.sign(x, c.State(), *rec, r.CSR)
 		return err

@@ -6,9 +6,9 @@ import (
 	"slices"
 	"time"
 
+	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/password"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/refuse"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/seal"
 	"github.com/ashlar-storage/ashlar/storage/trust"
 )
@@ -73,7 +73,7 @@ func (us *Users) loadPasswords(ctx context.Context) error {
 // setHash gives a copy of a user a sealed password.
 func (us *Users) setHash(u *User, h *password.PasswordHash, exposed bool) error {
 	if us.c.o.Sealer == nil {
-		return refuse.New(refuse.Precondition, "this metaserver has no seal key, and cannot store a password: give it the seal-key-file of the other metaservers")
+		return apierr.New(apierr.Precondition, "this metaserver has no seal key, and cannot store a password: give it the seal-key-file of the other metaservers")
 	}
 	text, err := json.Marshal(h)
 	if err != nil {
@@ -135,7 +135,7 @@ func (us *Users) Reauthenticate(ctx context.Context, name, token, current string
 		return nil
 	}
 	if current == "" {
-		return refuse.New(refuse.Denied, "enter your current password or your token to set a password, or sign in again with your token")
+		return apierr.New(apierr.Denied, "enter your current password or your token to set a password, or sign in again with your token")
 	}
 	if v, err := trust.ParseInvitation(current); err == nil && trust.SecretSum(v.Secret) == u.Token {
 		return nil
@@ -143,5 +143,5 @@ func (us *Users) Reauthenticate(ctx context.Context, name, token, current string
 	if right, err := us.guard.Check(ctx, name, current, u.hash(), now); right || err != nil {
 		return err
 	}
-	return refuse.New(refuse.Denied, "the current password is wrong: enter it again, or enter your token instead")
+	return apierr.New(apierr.Denied, "the current password is wrong: enter it again, or enter your token instead")
 }

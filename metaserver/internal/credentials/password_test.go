@@ -4,9 +4,9 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/password"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/refuse"
 	"github.com/ashlar-storage/ashlar/storage/trust"
 )
 
@@ -78,7 +78,7 @@ func TestPasswordsWithoutKey(t *testing.T) {
 		t.Errorf("%v, %q", err, notes)
 	}
 	b.o.Sealer = nil
-	if b.restart(&State{}, false); !refuse.Is(b.Users.SetPassword(t.Context(), "anna", secondPassword, ""), refuse.Precondition) {
+	if b.restart(&State{}, false); !apierr.Is(b.Users.SetPassword(t.Context(), "anna", secondPassword, ""), apierr.Precondition) {
 		t.Error("a password was stored without a key")
 	}
 	b.o.Sealer = b.sealer(1)

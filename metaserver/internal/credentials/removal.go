@@ -7,8 +7,8 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/refuse"
 )
 
 const (
@@ -32,10 +32,10 @@ func (rs *Removals) RemoveMachine(ctx context.Context, name string, check func(*
 	return c.update(ctx, func(x *metastore.Tx) error {
 		m := c.Find(name)
 		if m == nil {
-			return refuse.New(refuse.NotFound, "there is no machine %q: see ashlar machine list", name)
+			return apierr.New(apierr.NotFound, "there is no machine %q: see ashlar machine list", name)
 		}
 		if c.o.HasEtcd(m.ID) {
-			return refuse.New(refuse.Precondition, "ashlar etcd runs on %s, and no metaserver works without it: move the records to another etcd first", m.Name)
+			return apierr.New(apierr.Precondition, "ashlar etcd runs on %s, and no metaserver works without it: move the records to another etcd first", m.Name)
 		}
 		if err := check(m); err != nil {
 			return err
@@ -54,7 +54,7 @@ func (rs *Removals) RemoveMachine(ctx context.Context, name string, check func(*
 func (rs *Removals) revoke(x *metastore.Tx, id string) error {
 	s := rs.c.State().next(rs.c.o.Now())
 	if len(s.Removed) >= removedMax {
-		return refuse.New(refuse.Exhausted, "%d machines were removed under this certificate authority, which is the limit: "+
+		return apierr.New(apierr.Exhausted, "%d machines were removed under this certificate authority, which is the limit: "+
 			"make a new one (ashlar cluster rotate-ca)", removedMax)
 	}
 	if !s.HasRemoved(id) {

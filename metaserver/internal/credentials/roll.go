@@ -11,8 +11,8 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/refuse"
 	"github.com/ashlar-storage/ashlar/storage/alarm"
 	"github.com/ashlar-storage/ashlar/storage/trust"
 )
@@ -62,7 +62,7 @@ func (r *Followers) Follow(ctx context.Context, from *trust.Caller, p *Report) (
 		return false, ErrOpen
 	}
 	if len(p.Daemon) > daemonMax || len(p.Authority) > sha256.Size || !r.note(from.ID, p) {
-		return false, refuse.New(refuse.Exhausted, "a machine has at most %d daemons, each with a name of at most %d bytes", daemonsMax, daemonMax)
+		return false, apierr.New(apierr.Exhausted, "a machine has at most %d daemons, each with a name of at most %d bytes", daemonsMax, daemonMax)
 	}
 	m, ahead := c.Find(from.ID), p.Revision > c.State().Revision && !r.outrun.Load()
 	if m != nil && !ahead {

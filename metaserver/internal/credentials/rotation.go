@@ -4,8 +4,8 @@ import (
 	"context"
 	"slices"
 
+	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/refuse"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/seal"
 	"github.com/ashlar-storage/ashlar/storage/awaited"
 	"github.com/ashlar-storage/ashlar/storage/trust"
@@ -36,7 +36,7 @@ func (c *Credentials) addAuthority(s, old *State) error {
 }
 
 // ErrNoSealKey refuses a call that makes an authority.
-var ErrNoSealKey = refuse.New(refuse.Precondition, "the metaservers have no seal-key-file, and the key of the certificate authority needs it: make the file with "+
+var ErrNoSealKey = apierr.New(apierr.Precondition, "the metaservers have no seal-key-file, and the key of the certificate authority needs it: make the file with "+
 	"\"(umask 077; openssl rand -hex 32 > FILE)\", set seal-key-file to the same content for each metaserver, start them again, and repeat the command")
 
 // Rotation replaces the authority. Each step is a State, so the next metaserver goes on from there.

@@ -6,8 +6,8 @@ import (
 	"slices"
 	"time"
 
+	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/refuse"
 	"github.com/ashlar-storage/ashlar/storage/trust"
 )
 
@@ -44,7 +44,7 @@ func (us *Users) change(ctx context.Context, name string, f func(*User) error) e
 	return us.c.update(ctx, func(x *metastore.Tx) error {
 		old := us.Named(name)
 		if old == nil {
-			return refuse.New(refuse.NotFound, "there is no user %q: see ashlar user list", name)
+			return apierr.New(apierr.NotFound, "there is no user %q: see ashlar user list", name)
 		}
 		u := *old
 		u.SignIns = slices.Clone(u.SignIns)

@@ -7,9 +7,9 @@ import (
 	"sync"
 	"time"
 
+	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/password"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/refuse"
 	"github.com/ashlar-storage/ashlar/storage/trust"
 )
 
@@ -50,16 +50,16 @@ type Users struct {
 // lets the user take the place of one with the name.
 func (us *Users) Create(ctx context.Context, name string, rank trust.Rank, life time.Duration, replace bool) (token string, u *User, err error) {
 	if err := trust.CheckName(name); err != nil {
-		return "", nil, refuse.New(refuse.Invalid, "%v", err)
+		return "", nil, apierr.New(apierr.Invalid, "%v", err)
 	}
 	return us.put(ctx, name, func(old *User, n int) (*User, error) {
 		switch {
 		case len(us.c.State().Authorities) == 0:
 			return nil, ErrOpen
 		case old != nil && !replace:
-			return nil, refuse.New(refuse.Exists, "there is a user %q: if the token is lost or has ended, add --replace, and the old token counts no more", name)
+			return nil, apierr.New(apierr.Exists, "there is a user %q: if the token is lost or has ended, add --replace, and the old token counts no more", name)
 		case old == nil && n >= usersMax:
-			return nil, refuse.New(refuse.Exhausted, "there are %d users, which is the limit: remove some (ashlar user remove)", n)
+			return nil, apierr.New(apierr.Exhausted, "there are %d users, which is the limit: remove some (ashlar user remove)", n)
 		}
 		u := &User{Name: name, Rank: rank.String(), CreatedUnixMs: us.c.o.Now().UnixMilli()}
 		if life > 0 {
@@ -73,7 +73,7 @@ func (us *Users) Create(ctx context.Context, name string, rank trust.Rank, life 
 func (us *Users) ReissueToken(ctx context.Context, name string) (token string, u *User, err error) {
 	return us.put(ctx, name, func(old *User, _ int) (*User, error) {
 		if old == nil {
-			return nil, refuse.New(refuse.NotFound, "there is no user %q: see ashlar user list", name)
+			return nil, apierr.New(apierr.NotFound, "there is no user %q: see ashlar user list", name)
 		}
 		u := *old
 		u.Unsealed, u.password = nil, nil
@@ -161,7 +161,7 @@ func (us *Users) Remove(ctx context.Context, name string) error {
 	return us.c.update(ctx, func(x *metastore.Tx) error {
 		old := us.Named(name)
 		if old == nil {
-			return refuse.New(refuse.NotFound, "there is no user %q: see ashlar user list", name)
+			return apierr.New(apierr.NotFound, "there is no user %q: see ashlar user list", name)
 		}
 		us.ends(x, old)
 		us.replace(x, old, nil)

@@ -13,7 +13,7 @@ package directory
 import (
 	"time"
 
-	"github.com/ashlar-storage/ashlar/metaserver/internal/refuse"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
@@ -75,7 +75,7 @@ func (k *DirState) older(tr *DirReport) error {
 	default:
 		return nil
 	}
-	return refuse.New(refuse.Denied, "the directory of chunkserver %d is an older copy: its %s is behind that of which the cluster has heard. What the "+
+	return apierr.New(apierr.Denied, "the directory of chunkserver %d is an older copy: its %s is behind that of which the cluster has heard. What the "+
 		"chunkserver has voted and stored since is missing in it, so it must not serve. Put the newest directory back, or start it with an "+
 		"empty one at the same address: what chunkserver %d had is then made anew. Only if others do not have that either, because their disks lost what "+
 		"they had stored: make the file NEWEST in the directory, and it is taken as it is", k.ID, what, k.ID)
@@ -143,7 +143,7 @@ type DirClaim struct {
 	DownAfter time.Duration
 }
 
-// Judge decides whether a process may use the directory. refuse.Precondition: not decided yet; refuse.Denied: it must not.
+// Judge decides whether a process may use the directory. apierr.Precondition: not decided yet; apierr.Denied: it must not.
 func (d *DataDir) Judge(c DirClaim) error {
 	if err := d.older(c.DirReport); err != nil {
 		return err
@@ -163,10 +163,10 @@ func (d *DataDir) Judge(c DirClaim) error {
 	if r.run == c.Run && r.address == c.Address && r.from == c.From {
 		if r.last = c.Now; r.heard >= 2 {
 			d.copied = d.Generation
-			return refuse.New(refuse.Denied, "chunkserver %d runs at %s, so the directory of the one at %s is a copy, and must not serve. Stop it. "+
+			return apierr.New(apierr.Denied, "chunkserver %d runs at %s, so the directory of the one at %s is a copy, and must not serve. Stop it. "+
 				"To have one more chunkserver there, start it with an empty directory", d.ID, c.Recorded, c.Address)
 		}
 	}
-	return refuse.New(refuse.Precondition, "chunkserver %d was up at %s a moment ago, and %s says that it is the same one: if the first was moved, this one is taken "+
+	return apierr.New(apierr.Precondition, "chunkserver %d was up at %s a moment ago, and %s says that it is the same one: if the first was moved, this one is taken "+
 		"%v after the other has stopped; if its directory was copied, stop one of them", d.ID, c.Recorded, c.Address, c.DownAfter)
 }

@@ -10,8 +10,8 @@ import (
 	"time"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/namespace"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/refuse"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/topology"
 	"github.com/ashlar-storage/ashlar/storage/latency"
 	"github.com/ashlar-storage/ashlar/storage/layout"
@@ -83,7 +83,7 @@ func (t *StatsTable) Show(cluster *topology.View, volumes []*namespace.VolumeRec
 		}
 	}
 	if volume != "" && len(names) == 0 {
-		return nil, refuse.New(refuse.NotFound, "there is no volume %q: see ashlar volume list", volume)
+		return nil, apierr.New(apierr.NotFound, "there is no volume %q: see ashlar volume list", volume)
 	}
 	t.mu.Lock()
 	gateways, disks := maps.Clone(t.gateways), maps.Clone(t.disks)

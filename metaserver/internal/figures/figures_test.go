@@ -8,8 +8,8 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/namespace"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/refuse"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/topology"
 	"github.com/ashlar-storage/ashlar/storage/latency"
 )
@@ -40,7 +40,7 @@ func TestShow(t *testing.T) {
 		if r, err = table.Show(cluster, volumes, "idle"); err != nil || r.Volumes[0].Name != "idle" || !proto.Equal(r.Total, &metav1.Figures{}) {
 			t.Fatal(r, err)
 		}
-		if _, err = table.Show(cluster, volumes, "gone"); !refuse.Is(err, refuse.NotFound) {
+		if _, err = table.Show(cluster, volumes, "gone"); !apierr.Is(err, apierr.NotFound) {
 			t.Fatal(err)
 		}
 		time.Sleep(3 * time.Second)

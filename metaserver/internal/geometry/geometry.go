@@ -8,7 +8,7 @@ import (
 	mrand "math/rand/v2"
 	"slices"
 
-	"github.com/ashlar-storage/ashlar/metaserver/internal/refuse"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
@@ -46,15 +46,15 @@ func (q *Geometry) Complete() error {
 	}
 	switch {
 	case q.LogicalBlock != 512 && q.LogicalBlock != 4096:
-		return refuse.New(refuse.Invalid, "the logical block size is 512 or 4096 bytes, not %d", q.LogicalBlock)
+		return apierr.New(apierr.Invalid, "the logical block size is 512 or 4096 bytes, not %d", q.LogicalBlock)
 	case bits.OnesCount32(q.ChunkSize) != 1 || q.ChunkSize < chunkSizeMin || q.ChunkSize > chunkSizeMax:
-		return refuse.New(refuse.Invalid, "the chunk size is a power of two from %s to %s, not %s",
-			refuse.FormatBytes(chunkSizeMin), refuse.FormatBytes(chunkSizeMax), refuse.FormatBytes(uint64(q.ChunkSize)))
+		return apierr.New(apierr.Invalid, "the chunk size is a power of two from %s to %s, not %s",
+			apierr.FormatBytes(chunkSizeMin), apierr.FormatBytes(chunkSizeMax), apierr.FormatBytes(uint64(q.ChunkSize)))
 	case q.StripeUnit%layout.BlockSize != 0 || q.ChunkSize%q.StripeUnit != 0:
-		return refuse.New(refuse.Invalid, "the stripe unit, %s, is not a multiple of %s that divides the chunk size, %s",
-			refuse.FormatBytes(uint64(q.StripeUnit)), refuse.FormatBytes(layout.BlockSize), refuse.FormatBytes(uint64(q.ChunkSize)))
+		return apierr.New(apierr.Invalid, "the stripe unit, %s, is not a multiple of %s that divides the chunk size, %s",
+			apierr.FormatBytes(uint64(q.StripeUnit)), apierr.FormatBytes(layout.BlockSize), apierr.FormatBytes(uint64(q.ChunkSize)))
 	case q.StripeCount > stripeCountMax:
-		return refuse.New(refuse.Invalid, "a stripe goes across 1 to %d chunks, not %d", stripeCountMax, q.StripeCount)
+		return apierr.New(apierr.Invalid, "a stripe goes across 1 to %d chunks, not %d", stripeCountMax, q.StripeCount)
 	}
 	return CheckSize(q.Size, q.LogicalBlock, q.ChunkSize, q.StripeCount)
 }
@@ -63,13 +63,13 @@ func (q *Geometry) Complete() error {
 func CheckSize(size uint64, block, chunk, stripes uint32) error {
 	switch {
 	case size == 0:
-		return refuse.New(refuse.Invalid, "a volume has a size: say how many bytes, for example 4GiB")
+		return apierr.New(apierr.Invalid, "a volume has a size: say how many bytes, for example 4GiB")
 	case size%uint64(block) != 0:
-		return refuse.New(refuse.Invalid, "the size, %s, is not a multiple of the logical block size, %d bytes", refuse.FormatBytes(size), block)
+		return apierr.New(apierr.Invalid, "the size, %s, is not a multiple of the logical block size, %d bytes", apierr.FormatBytes(size), block)
 	case size > volumeSizeMax:
-		return refuse.New(refuse.Invalid, "the size, %s, is more than that of the largest volume, %s", refuse.FormatBytes(size), refuse.FormatBytes(volumeSizeMax))
+		return apierr.New(apierr.Invalid, "the size, %s, is more than that of the largest volume, %s", apierr.FormatBytes(size), apierr.FormatBytes(volumeSizeMax))
 	case layout.ChunksFor(int64(size), chunk, stripes) >= math.MaxUint32:
-		return refuse.New(refuse.Invalid, "a volume of %s needs too many chunks of %s: choose larger chunks", refuse.FormatBytes(size), refuse.FormatBytes(uint64(chunk)))
+		return apierr.New(apierr.Invalid, "a volume of %s needs too many chunks of %s: choose larger chunks", apierr.FormatBytes(size), apierr.FormatBytes(uint64(chunk)))
 	}
 	return nil
 }
@@ -88,10 +88,10 @@ type Candidate struct {
 func PlaceChunks(pool string, rooms []Candidate, known bool, chunks uint32) ([]layout.CopysetID, error) {
 	switch {
 	case !known:
-		return nil, refuse.New(refuse.NotFound, "there is no pool %q: a pool comes into being with its first chunkserver (see ashlar "+
+		return nil, apierr.New(apierr.NotFound, "there is no pool %q: a pool comes into being with its first chunkserver (see ashlar "+
 			"chunkserver list)", pool)
 	case len(rooms) == 0:
-		return nil, refuse.New(refuse.Precondition, "pool %q has no copysets yet: they are made when chunkservers of enough different zones "+
+		return nil, apierr.New(apierr.Precondition, "pool %q has no copysets yet: they are made when chunkservers of enough different zones "+
 			"have registered (see ashlar cluster status)", pool)
 	}
 	type choice struct {
@@ -111,7 +111,7 @@ func PlaceChunks(pool string, rooms []Candidate, known bool, chunks uint32) ([]l
 		}
 	}
 	if len(choices) == 0 {
-		return nil, refuse.New(refuse.Exhausted, "no copyset of pool %q has room: delete data, make room on the disks of its "+
+		return nil, apierr.New(apierr.Exhausted, "no copyset of pool %q has room: delete data, make room on the disks of its "+
 			"chunkservers (see ashlar chunkserver list), or add chunkservers", pool)
 	}
 	slices.SortFunc(choices, func(a, b choice) int { return cmp.Compare(b.weight, a.weight) })

@@ -5,8 +5,8 @@ import (
 	"cmp"
 	"strings"
 
+	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/names"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/refuse"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/seal"
 )
 
@@ -43,7 +43,7 @@ type Grant struct {
 // Check checks g and folds its name.
 func (g *Grant) Check() error {
 	if g.Name != AnyInitiator && strings.Contains(g.Name, "*") {
-		return refuse.New(refuse.Invalid, "%q is a pattern, and an entry is for one initiator: allow each by its name, or * for all", g.Name)
+		return apierr.New(apierr.Invalid, "%q is a pattern, and an entry is for one initiator: allow each by its name, or * for all", g.Name)
 	}
 	if g.Name != AnyInitiator {
 		low, err := names.Initiator(g.Name)
@@ -54,19 +54,19 @@ func (g *Grant) Check() error {
 	}
 	switch {
 	case len(g.ChapUser) > chapNameMax || len(g.MutualUser) > chapNameMax:
-		return refuse.New(refuse.Invalid, "a CHAP user's name has at most %d bytes", chapNameMax)
+		return apierr.New(apierr.Invalid, "a CHAP user's name has at most %d bytes", chapNameMax)
 	case (g.ChapUser == "") != (g.ChapSecret == ""):
-		return refuse.New(refuse.Invalid, "CHAP needs both a user and a secret")
+		return apierr.New(apierr.Invalid, "CHAP needs both a user and a secret")
 	case (g.MutualUser == "") != (g.MutualSecret == ""):
-		return refuse.New(refuse.Invalid, "mutual CHAP needs both a user and a secret")
+		return apierr.New(apierr.Invalid, "mutual CHAP needs both a user and a secret")
 	case g.MutualUser != "" && g.ChapUser == "":
-		return refuse.New(refuse.Invalid, "mutual CHAP comes on top of CHAP: give a user and a secret for the initiator too")
+		return apierr.New(apierr.Invalid, "mutual CHAP comes on top of CHAP: give a user and a secret for the initiator too")
 	case g.ChapOldSecret != "" && g.ChapSecret == "":
-		return refuse.New(refuse.Invalid, "an old CHAP secret is valid beside a new one: give a user and a secret too")
+		return apierr.New(apierr.Invalid, "an old CHAP secret is valid beside a new one: give a user and a secret too")
 	case g.ChapOldSecret != "" && g.ChapOldSecret == g.ChapSecret:
-		return refuse.New(refuse.Invalid, "the CHAP secret and the old one are the same: leave the old one out")
+		return apierr.New(apierr.Invalid, "the CHAP secret and the old one are the same: leave the old one out")
 	case g.MutualSecret != "" && (g.ChapSecret == g.MutualSecret || g.ChapOldSecret == g.MutualSecret):
-		return refuse.New(refuse.Invalid, "the CHAP secret and the mutual secret are the same: RFC 7143 section 12.1.3 asks for different ones")
+		return apierr.New(apierr.Invalid, "the CHAP secret and the mutual secret are the same: RFC 7143 section 12.1.3 asks for different ones")
 	}
 	for _, s := range []string{g.ChapSecret, g.ChapOldSecret, g.MutualSecret} {
 		if err := seal.Check(s, g.LongSecrets); err != nil {

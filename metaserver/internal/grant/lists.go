@@ -4,7 +4,7 @@ import (
 	"errors"
 	"iter"
 
-	"github.com/ashlar-storage/ashlar/metaserver/internal/refuse"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/seal"
 )
 
@@ -21,10 +21,10 @@ func (s GrantSealer) CheckDistinct(g *Grant, lists GrantLists) error {
 		for _, o := range list {
 			is := func(secret string, sealed []byte, which seal.Which) bool { return s.Is(secret, iqn, &o, sealed, which) }
 			if m := g.MutualSecret; m != "" && (is(m, o.ChapSecret, seal.Chap) || is(m, o.ChapOldSecret, seal.ChapOld)) {
-				return refuse.New(refuse.Invalid, "the mutual secret is the secret of initiator %s of %s: choose another one", o.Name, iqn)
+				return apierr.New(apierr.Invalid, "the mutual secret is the secret of initiator %s of %s: choose another one", o.Name, iqn)
 			}
 			if is(g.ChapSecret, o.MutualSecret, seal.Mutual) || is(g.ChapOldSecret, o.MutualSecret, seal.Mutual) {
-				return refuse.New(refuse.Invalid, "the CHAP secret is the mutual secret of initiator %s of %s: choose another one", o.Name, iqn)
+				return apierr.New(apierr.Invalid, "the CHAP secret is the mutual secret of initiator %s of %s: choose another one", o.Name, iqn)
 			}
 		}
 	}

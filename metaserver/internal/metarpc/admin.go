@@ -6,9 +6,9 @@ import (
 	"time"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/namespace"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/picture"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/refuse"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/snapshotrpc"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
@@ -56,7 +56,7 @@ func confirmed(ctx context.Context, f func(*namespace.Catalog) error) ([]string,
 	if alreadyApplied(ctx, err) {
 		err = nil
 	}
-	if err != nil && !refuse.Is(err, refuse.NotFound) {
+	if err != nil && !apierr.Is(err, apierr.NotFound) {
 		return nil, err
 	}
 	pending, werr := t.Exports.Await(ctx, t.Topology, until)

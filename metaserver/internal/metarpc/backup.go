@@ -13,9 +13,9 @@ import (
 	"google.golang.org/grpc/status"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/backup"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/refuse"
 )
 
 // pieceBytes is the size of the pieces in which a file is sent.
@@ -78,7 +78,7 @@ func (a *clusterCalls) Restore(stream grpc.BidiStreamingServer[metav1.RestoreReq
 	err = a.s.o.Restore(stream.Context(), file, first.GetOlder(), func(r RestoreProgress) {
 		_ = stream.Send(&metav1.RestoreReply{File: headerMessage(r.Header, r.Records), Done: uint64(r.Done)}) // the context ends with the caller
 	})
-	var r *refuse.Error
+	var r *apierr.Error
 	if errors.As(err, &r) {
 		return status.Error(kindCode(r.Kind), r.Text)
 	}

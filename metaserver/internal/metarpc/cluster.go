@@ -7,9 +7,9 @@ import (
 	"go.uber.org/zap"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/picture"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/refuse"
 	"github.com/ashlar-storage/ashlar/storage/level"
 )
 
@@ -66,7 +66,7 @@ func (a *clusterCalls) FinishUpgrade(ctx context.Context, _ *metav1.FinishUpgrad
 	case err != nil || t.Level >= level.Newest:
 		return r, err
 	case len(r.GetObstacles()) > 0:
-		return nil, refuse.New(refuse.Precondition, "the upgrade can not be finished yet. %s\n%s", strings.Join(r.GetObstacles(), " "), r.GetNext())
+		return nil, apierr.New(apierr.Precondition, "the upgrade can not be finished yet. %s\n%s", strings.Join(r.GetObstacles(), " "), r.GetNext())
 	}
 	return nil, a.s.raiseLevel(ctx)
 }

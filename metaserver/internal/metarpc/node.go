@@ -9,10 +9,10 @@ import (
 	"google.golang.org/grpc"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/directory"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/links"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/picture"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/refuse"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/sessions"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/topology"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/trustrpc"
@@ -30,7 +30,7 @@ type nodeServer struct {
 func clusterID(b []byte) (topology.ClusterID, error) {
 	var id topology.ClusterID
 	if len(b) != 0 && len(b) != len(id) {
-		return id, refuse.New(refuse.Invalid, "a cluster id has %d bytes, not %d", len(id), len(b))
+		return id, apierr.New(apierr.Invalid, "a cluster id has %d bytes, not %d", len(id), len(b))
 	}
 	copy(id[:], b)
 	return id, nil
@@ -51,7 +51,7 @@ func (n *nodeServer) RegisterChunkserver(ctx context.Context, r *metav1.Register
 		},
 	}
 	if len(r.GetUuid()) != len(reg.UUID) {
-		return nil, refuse.New(refuse.Invalid, "a chunkserver's uuid has %d bytes, not %d", len(reg.UUID), len(r.GetUuid()))
+		return nil, apierr.New(apierr.Invalid, "a chunkserver's uuid has %d bytes, not %d", len(reg.UUID), len(r.GetUuid()))
 	}
 	copy(reg.UUID[:], r.GetUuid())
 	t := termOf(ctx)
@@ -193,7 +193,7 @@ func (n *nodeServer) WatchExports(r *metav1.WatchExportsRequest, stream grpc.Ser
 	ctx := stream.Context()
 	t := termOf(ctx)
 	if t.Topology.Gateways.Name(r.GetGateway()) == "" {
-		return refuse.New(refuse.NotFound, "gateway %d is not registered: register first", r.GetGateway())
+		return apierr.New(apierr.NotFound, "gateway %d is not registered: register first", r.GetGateway())
 	}
 	var sent *metav1.Exports
 	for {
@@ -220,7 +220,7 @@ func (n *nodeServer) WatchExports(r *metav1.WatchExportsRequest, stream grpc.Ser
 func (n *nodeServer) Attach(ctx context.Context, r *metav1.AttachRequest) (*metav1.AttachReply, error) {
 	t := termOf(ctx)
 	if t.Topology.Gateways.Name(r.GetGateway()) == "" {
-		return nil, refuse.New(refuse.NotFound, "gateway %d is not registered: register first", r.GetGateway())
+		return nil, apierr.New(apierr.NotFound, "gateway %d is not registered: register first", r.GetGateway())
 	}
 	a, access, err := t.Catalog.Attachments.Attach(ctx, r.GetGateway(), layout.VolumeID(r.GetVolume()), r.GetInitiator(),
 		layout.Epoch(r.GetHad()), layout.Epoch(r.GetSeen()))
@@ -233,7 +233,7 @@ func (n *nodeServer) Attach(ctx context.Context, r *metav1.AttachRequest) (*meta
 func (n *nodeServer) Number(ctx context.Context, r *metav1.NumberRequest) (*metav1.NumberReply, error) {
 	t := termOf(ctx)
 	if t.Topology.Gateways.Name(r.GetGateway()) == "" {
-		return nil, refuse.New(refuse.NotFound, "gateway %d is not registered: register first", r.GetGateway())
+		return nil, apierr.New(apierr.NotFound, "gateway %d is not registered: register first", r.GetGateway())
 	}
 	id, epoch, err := t.Catalog.Attachments.Number(ctx, layout.VolumeID(r.GetVolume()), r.GetInitiator())
 	if err != nil {

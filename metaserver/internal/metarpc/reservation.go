@@ -11,10 +11,10 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/names"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/namespace"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/picture"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/refuse"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/topology"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 	"github.com/ashlar-storage/ashlar/storage/reservation"
@@ -33,7 +33,7 @@ const patternMax = 4096
 func (n *nodeServer) Reserve(ctx context.Context, m *metav1.ReserveRequest) (*metav1.ReserveReply, error) {
 	t := termOf(ctx)
 	if t.Topology.Gateways.Name(m.GetGateway()) == "" {
-		return nil, refuse.New(refuse.NotFound, "gateway %d is not registered: register first", m.GetGateway())
+		return nil, apierr.New(apierr.NotFound, "gateway %d is not registered: register first", m.GetGateway())
 	}
 	r, err := reserveRequest(m)
 	if err != nil {
@@ -114,7 +114,7 @@ func (n *nodeServer) AwaitReset(ctx context.Context, m *metav1.AwaitResetRequest
 func (n *nodeServer) ResetAwaited(ctx context.Context, m *metav1.ResetAwaitedRequest) (*metav1.ResetAwaitedReply, error) {
 	t := termOf(ctx)
 	if t.Topology.Gateways.Name(m.GetGateway()) == "" {
-		return nil, refuse.New(refuse.NotFound, "gateway %d is not registered: register first", m.GetGateway())
+		return nil, apierr.New(apierr.NotFound, "gateway %d is not registered: register first", m.GetGateway())
 	}
 	left := t.resets.left(ctx, resetKey{layout.VolumeID(m.GetVolume()), m.GetVersion()}, m.GetGateway())
 	return &metav1.ResetAwaitedReply{LeftMs: uint32(left.Milliseconds())}, nil
@@ -123,10 +123,10 @@ func (n *nodeServer) ResetAwaited(ctx context.Context, m *metav1.ResetAwaitedReq
 // reserveRequest reads a reservation request from its message, without the target ports.
 func reserveRequest(m *metav1.ReserveRequest) (*reservation.Request, error) {
 	if len(m.GetRequest()) != requestLen {
-		return nil, refuse.New(refuse.Invalid, "the name of a reservation request has %d bytes, not %d", requestLen, len(m.GetRequest()))
+		return nil, apierr.New(apierr.Invalid, "the name of a reservation request has %d bytes, not %d", requestLen, len(m.GetRequest()))
 	}
 	if m.GetAction() > 0xFF || m.GetScope() > 0xFF || m.GetType() > 0xFF || m.GetSettings() > 0xFF {
-		return nil, refuse.New(refuse.Invalid, "action, scope, type or settings of a reservation request are more than a byte")
+		return nil, apierr.New(apierr.Invalid, "action, scope, type or settings of a reservation request are more than a byte")
 	}
 	r := &reservation.Request{
 		Action: reservation.Action(m.GetAction()), Scope: byte(m.GetScope()), Type: reservation.Type(m.GetType()),
@@ -162,10 +162,10 @@ func sanitize(m *metav1.Sanitize, a reservation.Action) (*reservation.Sanitize, 
 	case a != reservation.SanitizeBegin && a != reservation.SanitizeReport && a != reservation.SanitizeClaim:
 		return nil, nil
 	case m == nil:
-		return nil, refuse.New(refuse.Invalid, "the request about a SANITIZE does not say which")
+		return nil, apierr.New(apierr.Invalid, "the request about a SANITIZE does not say which")
 	case a == reservation.SanitizeBegin && (m.GetSize() == 0 || m.GetSize() > math.MaxInt64/maxPasses || m.GetPasses() > maxPasses ||
 		len(m.GetPattern()) > patternMax || m.GetPasses() > 0 && len(m.GetPattern()) == 0):
-		return nil, refuse.New(refuse.Invalid, "a SANITIZE of %d bytes with %d passes of %d bytes can not be", m.GetSize(), m.GetPasses(),
+		return nil, apierr.New(apierr.Invalid, "a SANITIZE of %d bytes with %d passes of %d bytes can not be", m.GetSize(), m.GetPasses(),
 			len(m.GetPattern()))
 	}
 	return &reservation.Sanitize{
@@ -190,10 +190,10 @@ func nexus(m *metav1.Nexus) (reservation.Nexus, error) {
 		}
 	}
 	if m.GetPort() == 0 || m.GetPort() > 0xFFFF {
-		return x, refuse.New(refuse.Invalid, "%d is not a relative target port identifier", m.GetPort())
+		return x, apierr.New(apierr.Invalid, "%d is not a relative target port identifier", m.GetPort())
 	}
 	if !x.AnyISID && copy(x.ISID[:], m.GetIsid()) != len(m.GetIsid()) || !x.AnyISID && len(m.GetIsid()) != len(x.ISID) {
-		return x, refuse.New(refuse.Invalid, "an ISID has %d bytes, not %d", len(x.ISID), len(m.GetIsid()))
+		return x, apierr.New(apierr.Invalid, "an ISID has %d bytes, not %d", len(x.ISID), len(m.GetIsid()))
 	}
 	return x, nil
 }

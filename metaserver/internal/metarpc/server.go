@@ -18,6 +18,7 @@ import (
 
 	chunkv1 "github.com/ashlar-storage/ashlar/api/chunk/v1"
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/backup"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/credentials"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/election"
@@ -28,7 +29,6 @@ import (
 	"github.com/ashlar-storage/ashlar/metaserver/internal/namespace"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/picture"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/reach"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/refuse"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/relay"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/sessions"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/topology"
@@ -364,7 +364,7 @@ func (s *Server) notActiveFor(why string) error {
 
 // toStatus turns an error into a gRPC status.
 func (s *Server) toStatus(t *activeTerm, method string, err error) error {
-	var r *refuse.Error
+	var r *apierr.Error
 	var lost *history.StaleError
 	var refused *metastore.RefusedError
 	switch {
@@ -405,19 +405,19 @@ func isAdminMethod(method string) bool {
 	return strings.HasPrefix(method, "/"+metav1.Admin_ServiceDesc.ServiceName+"/") || strings.HasPrefix(method, "/"+metav1.Trust_ServiceDesc.ServiceName+"/")
 }
 
-func kindCode(k refuse.Kind) codes.Code {
+func kindCode(k apierr.Kind) codes.Code {
 	switch k {
-	case refuse.Invalid:
+	case apierr.Invalid:
 		return codes.InvalidArgument
-	case refuse.NotFound:
+	case apierr.NotFound:
 		return codes.NotFound
-	case refuse.Exists:
+	case apierr.Exists:
 		return codes.AlreadyExists
-	case refuse.Precondition:
+	case apierr.Precondition:
 		return codes.FailedPrecondition
-	case refuse.Denied:
+	case apierr.Denied:
 		return codes.PermissionDenied
-	case refuse.Exhausted:
+	case apierr.Exhausted:
 		return codes.ResourceExhausted
 	}
 	return codes.Internal

@@ -12,8 +12,8 @@ import (
 	"google.golang.org/grpc/status"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/election"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/refuse"
 )
 
 // hanging is a stream whose other side hangs until resumed is closed; entered tells that the call waits for it.
@@ -91,7 +91,7 @@ func TestRefusalOfAnOldTerm(t *testing.T) {
 		valid = true
 		_, err := s.Unary(ctx, nil, &grpc.UnaryServerInfo{FullMethod: metav1.Node_Attach_FullMethodName}, func(context.Context, any) (any, error) {
 			valid = still
-			return nil, refuse.New(refuse.NotFound, "there is no such volume")
+			return nil, apierr.New(apierr.NotFound, "there is no such volume")
 		})
 		want := codes.NotFound
 		if !still {

@@ -4,7 +4,7 @@ import (
 	"context"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/refuse"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 )
 
 // ReportSessions implements metav1.NodeServer.
@@ -12,7 +12,7 @@ func (n *nodeServer) ReportSessions(ctx context.Context, r *metav1.ReportSession
 	t := termOf(ctx)
 	name := t.Topology.Gateways.Name(r.GetGateway())
 	if name == "" {
-		return nil, refuse.New(refuse.NotFound, "gateway %d is not registered: register first", r.GetGateway())
+		return nil, apierr.New(apierr.NotFound, "gateway %d is not registered: register first", r.GetGateway())
 	}
 	return &metav1.ReportSessionsReply{}, t.sessions.Report(r.GetGateway(), name, r.GetSessions())
 }

@@ -5,9 +5,9 @@ import (
 	"strings"
 	"time"
 
+	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/picture"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/refuse"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/snapshotrpc"
 	"github.com/ashlar-storage/ashlar/storage/level"
 )
@@ -36,7 +36,7 @@ func (s *Server) requireLevel(ctx context.Context, l level.Level, feature string
 		return err
 	}
 	if r := s.view(ctx).Upgrade(picture.Metaserver{Level: t.Level, Candidates: s.o.Candidates()}); len(r.GetObstacles()) > 0 {
-		return refuse.New(refuse.Precondition, "%s need the new release in all daemons. %s\n%s", feature, strings.Join(r.GetObstacles(), " "), r.GetNext())
+		return apierr.New(apierr.Precondition, "%s need the new release in all daemons. %s\n%s", feature, strings.Join(r.GetObstacles(), " "), r.GetNext())
 	}
 	return s.raiseLevel(metastore.WithRequest(ctx, "")) // the call has yet to make its own change
 }

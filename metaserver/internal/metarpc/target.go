@@ -5,10 +5,10 @@ import (
 	"slices"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/grant"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/names"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/namespace"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/refuse"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/topology"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
@@ -85,7 +85,7 @@ func (a *targetCalls) ShowTarget(ctx context.Context, r *metav1.ShowTargetReques
 			return p.Target(t), nil
 		}
 	}
-	return nil, refuse.New(refuse.NotFound, "there is no target %s: see ashlar target list", iqn)
+	return nil, apierr.New(apierr.NotFound, "there is no target %s: see ashlar target list", iqn)
 }
 
 func (a *targetCalls) DeleteTarget(ctx context.Context, r *metav1.DeleteTargetRequest) (*metav1.DeleteTargetReply, error) {
@@ -126,7 +126,7 @@ func (a *targetCalls) RedirectTarget(ctx context.Context, r *metav1.RedirectTarg
 	d := r.GetRedirect()
 	known := func(g topology.Gateway) bool { return g.Name == d.GetGateway() }
 	if d.GetGateway() != "" && d.GetAddress() != "" && !slices.ContainsFunc(a.s.viewOf(ctx).Cluster.Gateways, known) {
-		return nil, refuse.New(refuse.NotFound, "there is no gateway %q: see ashlar gateway list", d.GetGateway())
+		return nil, apierr.New(apierr.NotFound, "there is no gateway %q: see ashlar gateway list", d.GetGateway())
 	}
 	return a.changeTarget(ctx, r.GetIqn(), func(cat *namespace.Catalog) (*namespace.TargetRecord, error) {
 		return cat.Targets.Redirect(ctx, r.GetIqn(), namespace.Redirect{

@@ -5,8 +5,8 @@ import (
 	"time"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/picture"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/refuse"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
@@ -25,7 +25,7 @@ func (a *topologyCalls) ShowChunkserver(ctx context.Context, r *metav1.ShowChunk
 	p := a.s.viewOf(ctx)
 	c, ok := p.Servers[layout.ChunkserverID(r.GetId())]
 	if !ok {
-		return nil, refuse.New(refuse.NotFound, "there is no chunkserver %d: see ashlar chunkserver list", r.GetId())
+		return nil, apierr.New(apierr.NotFound, "there is no chunkserver %d: see ashlar chunkserver list", r.GetId())
 	}
 	out := &metav1.ShowChunkserverReply{Chunkserver: picture.Chunkserver(c)}
 	for _, cs := range p.Cluster.Copysets {
@@ -87,7 +87,7 @@ func (a *topologyCalls) ShowCopyset(ctx context.Context, r *metav1.ShowCopysetRe
 			return p.Copyset(c), nil
 		}
 	}
-	return nil, refuse.New(refuse.NotFound, "there is no copyset %d: see ashlar copyset list", r.GetId())
+	return nil, apierr.New(apierr.NotFound, "there is no copyset %d: see ashlar copyset list", r.GetId())
 }
 
 func (a *topologyCalls) ReplacePeer(ctx context.Context, r *metav1.ReplacePeerRequest) (*metav1.Copyset, error) {

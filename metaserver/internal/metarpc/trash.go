@@ -5,15 +5,15 @@ import (
 	"slices"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/namespace"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/picture"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/refuse"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
 func (a *volumeCalls) DeleteVolume(ctx context.Context, r *metav1.DeleteVolumeRequest) (*metav1.DeleteVolumeReply, error) {
 	if r.GetDeleted() != "" && r.GetName() != "" && r.GetName() != r.GetDeleted() {
-		return nil, refuse.New(refuse.Invalid, "name and deleted are different volumes: set name to delete a volume, or deleted to purge one from the trash")
+		return nil, apierr.New(apierr.Invalid, "name and deleted are different volumes: set name to delete a volume, or deleted to purge one from the trash")
 	}
 	cat := termOf(ctx).Catalog
 	var d namespace.DeleteResult

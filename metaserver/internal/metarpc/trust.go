@@ -7,9 +7,9 @@ import (
 	"go.uber.org/zap"
 	"google.golang.org/grpc"
 
+	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/credentials"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/refuse"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/topology"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/trustrpc"
 	"github.com/ashlar-storage/ashlar/storage/layout"
@@ -93,7 +93,7 @@ func (n *nodeServer) ownChunkserver(ctx context.Context, id uint64) error {
 		return nil
 	}
 	return n.s.o.Identity.Refuse(&caller, "ChunkserverHeartbeat",
-		refuse.New(refuse.NotFound, "chunkserver %d is on record for another machine than %q: register first", id, caller.Name))
+		apierr.New(apierr.NotFound, "chunkserver %d is on record for another machine than %q: register first", id, caller.Name))
 }
 
 // bind records the machine of a chunkserver. After a failure the next heartbeat does.

@@ -4,8 +4,8 @@ import (
 	"context"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/namespace"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/refuse"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/snapshotrpc"
 )
 
@@ -49,7 +49,7 @@ func (a *volumeCalls) ShowVolume(ctx context.Context, r *metav1.ShowVolumeReques
 			return p.Volume(v, termOf(ctx).Catalog.Attachments.Of(v.ID)), nil
 		}
 	}
-	return nil, refuse.New(refuse.NotFound, "there is no volume %q: see ashlar volume list", r.GetName())
+	return nil, apierr.New(apierr.NotFound, "there is no volume %q: see ashlar volume list", r.GetName())
 }
 
 func (a *volumeCalls) ResizeVolume(ctx context.Context, r *metav1.ResizeVolumeRequest) (*metav1.Volume, error) {

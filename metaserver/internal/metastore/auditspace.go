@@ -4,7 +4,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/ashlar-storage/ashlar/metaserver/internal/refuse"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 )
 
 const (
@@ -49,10 +49,10 @@ func (s *auditSpace) admit(e *Entry, now time.Time) error {
 	}
 	switch {
 	case e.Limited && s.byCaller[e.Caller]+e.size() > s.max-s.total:
-		return refuse.New(refuse.Exhausted, "%s has used up its share of the audit log, which keeps each entry for 90 days: "+
+		return apierr.New(apierr.Exhausted, "%s has used up its share of the audit log, which keeps each entry for 90 days: "+
 			"raise audit-max-bytes in the configuration of each metaserver and restart them, or run ashlar as root on a metaserver", e.Caller)
 	case e.Throttled && s.throttled[e.Caller] >= throttledMax:
-		return refuse.New(refuse.Exhausted, "%s has signed in or set a password %d times within an hour: try again in %d minutes",
+		return apierr.New(apierr.Exhausted, "%s has signed in or set a password %d times within an hour: try again in %d minutes",
 			e.Caller, throttledMax, (throttleWindow-now.Sub(s.window))/time.Minute+1)
 	}
 	return nil

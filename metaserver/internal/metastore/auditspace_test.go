@@ -8,7 +8,7 @@ import (
 	"go.uber.org/zap"
 	"go.uber.org/zap/zaptest/observer"
 
-	"github.com/ashlar-storage/ashlar/metaserver/internal/refuse"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 )
 
 // TestAuditSpace: the next term counts the same space, and expiry frees it. Each entry is in the log of the daemon.
@@ -32,7 +32,7 @@ func TestAuditSpace(t *testing.T) {
 	}
 	next := elect(t, c, "/space", "b")
 	next.Audit.space.reset(10_000)
-	if err := next.Audit.Expire(t.Context(), now); err != nil || next.Audit.Usage() != s.Audit.Usage() || !refuse.Is(note(next), refuse.Exhausted) {
+	if err := next.Audit.Expire(t.Context(), now); err != nil || next.Audit.Usage() != s.Audit.Usage() || !apierr.Is(note(next), apierr.Exhausted) {
 		t.Errorf("the next term counts %+v, want %+v: %v", next.Audit.Usage(), s.Audit.Usage(), err)
 	}
 	if err := next.Audit.Expire(t.Context(), now.Add(AuditLife+time.Hour)); err != nil || next.Audit.Usage().Total != 0 || note(next) != nil {

@@ -8,7 +8,7 @@ import (
 	"strings"
 
 	"github.com/ashlar-storage/ashlar/configs"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/refuse"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 )
 
 // hostMax bounds a host's name in a redirect, in bytes.
@@ -21,19 +21,19 @@ var hostForm = regexp.MustCompile(`^[A-Za-z0-9]([A-Za-z0-9.\-]*[A-Za-z0-9])?$`)
 func Address(address string) error {
 	host, port, err := net.SplitHostPort(address)
 	if err != nil {
-		return refuse.New(refuse.Invalid, "%q is not HOST:PORT (an IPv6 address is in brackets)", address)
+		return apierr.New(apierr.Invalid, "%q is not HOST:PORT (an IPv6 address is in brackets)", address)
 	}
 	if p, err := strconv.ParseUint(port, 10, 16); err != nil || p == 0 {
-		return refuse.New(refuse.Invalid, "%q has no port from 1 to 65535", address)
+		return apierr.New(apierr.Invalid, "%q has no port from 1 to 65535", address)
 	}
 	if ip, err := netip.ParseAddr(host); err == nil {
 		if ip.IsUnspecified() || ip.IsMulticast() || ip.Zone() != "" {
-			return refuse.New(refuse.Invalid, "%q is not an address that another host can connect to", address)
+			return apierr.New(apierr.Invalid, "%q is not an address that another host can connect to", address)
 		}
 		return nil
 	}
 	if len(host) > hostMax || strings.Contains(host, "..") || !hostForm.MatchString(host) {
-		return refuse.New(refuse.Invalid, "%q is neither an IP address nor a host name", host)
+		return apierr.New(apierr.Invalid, "%q is neither an IP address nor a host name", host)
 	}
 	return nil
 }
@@ -41,7 +41,7 @@ func Address(address string) error {
 // Portal checks a HOST:PORT that a gateway announces. It may stand for all addresses of the gateway's machine.
 func Portal(address string) error {
 	if configs.Listen("portals", address) != nil {
-		return refuse.New(refuse.Invalid, "the portal %.80q is not an IP address or a DNS name with a port: "+
+		return apierr.New(apierr.Invalid, "the portal %.80q is not an IP address or a DNS name with a port: "+
 			"correct portals or advertise in the configuration of the gateway", address)
 	}
 	return nil

@@ -5,7 +5,7 @@ import (
 	"regexp"
 	"strings"
 
-	"github.com/ashlar-storage/ashlar/metaserver/internal/refuse"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/storage/iscsiname"
 )
 
@@ -31,11 +31,11 @@ func Snapshot(name string) error { return plain("snapshot", name) }
 func plain(kind, name string) error {
 	switch {
 	case name == "":
-		return refuse.New(refuse.Invalid, "the name of the %s is missing", kind)
+		return apierr.New(apierr.Invalid, "the name of the %s is missing", kind)
 	case len(name) > volumeMax:
-		return refuse.New(refuse.Invalid, "the name of a %s has at most %d bytes, this one has %d", kind, volumeMax, len(name))
+		return apierr.New(apierr.Invalid, "the name of a %s has at most %d bytes, this one has %d", kind, volumeMax, len(name))
 	case !volumeForm.MatchString(name):
-		return refuse.New(refuse.Invalid, "%q can not be the name of a %s: it begins with a letter or digit, then come letters, "+
+		return apierr.New(apierr.Invalid, "%q can not be the name of a %s: it begins with a letter or digit, then come letters, "+
 			"digits, '.', '_' and '-'", name, kind)
 	}
 	return nil
@@ -47,19 +47,19 @@ func Target(name string) (string, error) {
 	low := strings.ToLower(name)
 	switch {
 	case name == "":
-		return "", refuse.New(refuse.Invalid, "the name of the target is missing: it looks like iqn.2026-11.com.example:name")
+		return "", apierr.New(apierr.Invalid, "the name of the target is missing: it looks like iqn.2026-11.com.example:name")
 	case len(name) > iscsiname.Max:
-		return "", refuse.New(refuse.Invalid, "an iSCSI name has at most %d bytes, this one has %d", iscsiname.Max, len(name))
+		return "", apierr.New(apierr.Invalid, "an iSCSI name has at most %d bytes, this one has %d", iscsiname.Max, len(name))
 	case strings.HasPrefix(low, "eui."):
 		if !euiForm.MatchString(low) {
-			return "", refuse.New(refuse.Invalid, "%q is not an iSCSI name: after \"eui.\" come 16 hexadecimal digits", name)
+			return "", apierr.New(apierr.Invalid, "%q is not an iSCSI name: after \"eui.\" come 16 hexadecimal digits", name)
 		}
 	case strings.HasPrefix(low, "naa."):
 		if !naaForm.MatchString(low) {
-			return "", refuse.New(refuse.Invalid, "%q is not an iSCSI name: after \"naa.\" come 16 or 32 hexadecimal digits", name)
+			return "", apierr.New(apierr.Invalid, "%q is not an iSCSI name: after \"naa.\" come 16 or 32 hexadecimal digits", name)
 		}
 	case !iqnForm.MatchString(low):
-		return "", refuse.New(refuse.Invalid, "%q is not an iSCSI name: it looks like iqn.2026-11.com.example:name "+
+		return "", apierr.New(apierr.Invalid, "%q is not an iSCSI name: it looks like iqn.2026-11.com.example:name "+
 			"(year and month, reversed domain, colon, letters, digits, '.', '-', ':'), eui.… or naa.…", name)
 	}
 	return low, nil
@@ -71,11 +71,11 @@ func Initiator(name string) (string, error) {
 	low, ok := iscsiname.Fold(name)
 	switch {
 	case name == "":
-		return "", refuse.New(refuse.Invalid, "the name of the initiator is missing: it looks like iqn.2026-11.com.example:name")
+		return "", apierr.New(apierr.Invalid, "the name of the initiator is missing: it looks like iqn.2026-11.com.example:name")
 	case len(name) > iscsiname.Max:
-		return "", refuse.New(refuse.Invalid, "an iSCSI name has at most %d bytes, this one has %d", iscsiname.Max, len(name))
+		return "", apierr.New(apierr.Invalid, "an iSCSI name has at most %d bytes, this one has %d", iscsiname.Max, len(name))
 	case !ok:
-		return "", refuse.New(refuse.Invalid, "%q is not an iSCSI name: it looks like iqn.2026-11.com.example:name, without spaces, "+
+		return "", apierr.New(apierr.Invalid, "%q is not an iSCSI name: it looks like iqn.2026-11.com.example:name, without spaces, "+
 			"',' and '=', or like eui. and 16, or naa. and 16 or 32 hexadecimal digits", name)
 	}
 	return low, nil

@@ -4,7 +4,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/ashlar-storage/ashlar/metaserver/internal/refuse"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/storage/iscsiname"
 )
 
@@ -46,7 +46,7 @@ func TestNames(t *testing.T) {
 		if (err == nil) != c.target || c.target && got != strings.ToLower(c.name) {
 			t.Errorf("target %q: %q, %v", c.name, got, err)
 		}
-		if err != nil && !refuse.Is(err, refuse.Invalid) {
+		if err != nil && !apierr.Is(err, apierr.Invalid) {
 			t.Errorf("target %q: %v is no refusal of what is invalid", c.name, err)
 		}
 		if got, err = Initiator(c.name); (err == nil) != c.initiator || c.initiator && got != strings.ToLower(c.name) {

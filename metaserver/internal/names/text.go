@@ -6,13 +6,13 @@ import (
 	"unicode"
 	"unicode/utf8"
 
-	"github.com/ashlar-storage/ashlar/metaserver/internal/refuse"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 )
 
 // Printable refuses a text with control characters or other invisible ones. what names the text in the refusal.
 func Printable(what, text string) error {
 	if !utf8.ValidString(text) || strings.ContainsFunc(text, func(r rune) bool { return !unicode.IsGraphic(r) }) {
-		return refuse.New(refuse.Invalid, "%s %.80q has a control character or another invisible one: use printable characters only", what, text)
+		return apierr.New(apierr.Invalid, "%s %.80q has a control character or another invisible one: use printable characters only", what, text)
 	}
 	return nil
 }

@@ -9,9 +9,9 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/attachments"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/refuse"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/revoke"
 	"github.com/ashlar-storage/ashlar/storage/awaited"
 	"github.com/ashlar-storage/ashlar/storage/layout"
@@ -46,7 +46,7 @@ func (a *Access) Right(volume layout.VolumeID, initiator string) (attachments.Ac
 		return attachments.AccessRight{}, err
 	}
 	if v.NeedsConfirmation != "" {
-		return attachments.AccessRight{}, refuse.New(refuse.Precondition, "volume %q has to be accepted first (ashlar volume accept %s)", v.Name, v.Name)
+		return attachments.AccessRight{}, apierr.New(apierr.Precondition, "volume %q has to be accepted first (ashlar volume accept %s)", v.Name, v.Name)
 	}
 	by := a.cat.Targets.allowed(volume, initiator)
 	if initiator == reservation.SanitizeInitiator && a.cat.Reservations.sanitizes(volume) {
@@ -60,7 +60,7 @@ func (a *Access) Right(volume layout.VolumeID, initiator string) (attachments.Ac
 
 // denied returns the refusal for an initiator that no target lets in.
 func (a *Access) denied(v *VolumeRecord, initiator string) error {
-	return refuse.New(refuse.Precondition, "initiator %s is allowed in no target that maps volume %q: allow the initiator first (ashlar target allow)",
+	return apierr.New(apierr.Precondition, "initiator %s is allowed in no target that maps volume %q: allow the initiator first (ashlar target allow)",
 		initiator, v.Name)
 }
 

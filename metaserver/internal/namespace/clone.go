@@ -3,9 +3,9 @@ package namespace
 import (
 	"context"
 
+	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/clones"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/refuse"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
@@ -21,7 +21,7 @@ func (c cloneVolumes) Named(name string) (*clones.CloneVolume, error) {
 	case err != nil:
 		return nil, err
 	case v.NeedsConfirmation == ConfirmDeleted:
-		return nil, refuse.New(refuse.Precondition, "volume %q went for good after the records were saved, and its data are gone", v.Name)
+		return nil, apierr.New(apierr.Precondition, "volume %q went for good after the records were saved, and its data are gone", v.Name)
 	}
 	out := c.Get(v.ID)
 	return out, out.Reconciled()
@@ -100,7 +100,7 @@ func (cat *Catalog) unawaited(v *VolumeRecord, forGood bool) error {
 		users -= len(v.Clone.Awaited())
 	}
 	if users > 0 {
-		return refuse.New(refuse.Precondition, "a clone or a rollback from a snapshot of volume %q is under way: try again in a moment", v.Name)
+		return apierr.New(apierr.Precondition, "a clone or a rollback from a snapshot of volume %q is under way: try again in a moment", v.Name)
 	}
 	return nil
 }

@@ -21,7 +21,7 @@
 // a change of one part excludes changes of the others. A method with a change looks as follows:
 //
 //	err := vs.n.w.Update(ctx, func(x *metastore.Tx) error {
-//		old, err := vs.named(name)  // reads records, and refuses (package refuse)
+//		old, err := vs.named(name)  // reads records, and refuses (package apierr)
 //		…
 //		next := *old                // a record is replaced, and never changed in place
 //		next.Name = to

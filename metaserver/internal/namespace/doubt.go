@@ -8,9 +8,9 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/clones"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/refuse"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/revoke"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
@@ -113,7 +113,7 @@ func (vs *Volumes) Accept(ctx context.Context, name string) (*VolumeRecord, erro
 		next := *old
 		switch rec = old; {
 		case old.NeedsConfirmation == ConfirmDeleted:
-			return refuse.New(refuse.Precondition, "volume %q was deleted after the records were saved, and its data are gone: delete it (ashlar volume delete %s --now)",
+			return apierr.New(apierr.Precondition, "volume %q was deleted after the records were saved, and its data are gone: delete it (ashlar volume delete %s --now)",
 				name, name)
 		case old.NeedsConfirmation != "":
 			next.NeedsConfirmation = ""

@@ -5,10 +5,10 @@ import (
 	"context"
 	"slices"
 
+	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/grant"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/names"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/refuse"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
@@ -18,7 +18,7 @@ func (ts *Targets) Allow(ctx context.Context, iqn string, g grant.Grant) (*Targe
 		return nil, err
 	}
 	if g.ChapSecret != "" && ts.secrets.Sealer == nil {
-		return nil, refuse.New(refuse.Precondition, "the metaserver has no key to seal CHAP secrets with: set seal-key-file in its configuration")
+		return nil, apierr.New(apierr.Precondition, "the metaserver has no key to seal CHAP secrets with: set seal-key-file in its configuration")
 	}
 	return ts.change(ctx, iqn, func(x *metastore.Tx, t *TargetRecord) (bool, error) {
 		if err := ts.secrets.CheckDistinct(&g, ts.grants); err != nil {
@@ -26,7 +26,7 @@ func (ts *Targets) Allow(ctx context.Context, iqn string, g grant.Grant) (*Targe
 		}
 		for _, o := range t.Grants {
 			if g.Alone && o.Name != g.Name {
-				return false, refuse.New(refuse.Precondition, "target %s lets %s in, and the entry asks to be the only one: deny %s first", t.IQN, o.Name, o.Name)
+				return false, apierr.New(apierr.Precondition, "target %s lets %s in, and the entry asks to be the only one: deny %s first", t.IQN, o.Name, o.Name)
 			}
 		}
 		rec := ts.secrets.Seal(t.IQN, &g)
@@ -36,14 +36,14 @@ func (ts *Targets) Allow(ctx context.Context, iqn string, g grant.Grant) (*Targe
 		case found:
 			list[i] = rec
 		case len(t.Grants) >= grantsMax:
-			return false, refuse.New(refuse.Exhausted, "target %s allows %d initiators, which is the limit: allow this one in another target",
+			return false, apierr.New(apierr.Exhausted, "target %s allows %d initiators, which is the limit: allow this one in another target",
 				t.IQN, len(t.Grants))
 		default:
 			list = slices.Insert(list, i, rec)
 		}
 		ts.lists.put(x, t, list, rec)
 		if sizeOf(t) > targetBytesMax {
-			return false, refuse.New(refuse.Exhausted, "etcd does not hold a longer access list than target %s has, with its secrets: allow the "+
+			return false, apierr.New(apierr.Exhausted, "etcd does not hold a longer access list than target %s has, with its secrets: allow the "+
 				"initiator in another target", t.IQN)
 		}
 		return true, nil
@@ -64,7 +64,7 @@ func (ts *Targets) Deny(ctx context.Context, iqn, initiator string) (*TargetReco
 	t, err := ts.change(ctx, iqn, func(x *metastore.Tx, t *TargetRecord) (bool, error) {
 		i := slices.IndexFunc(t.Grants, func(g grant.SealedGrant) bool { return g.Name == initiator })
 		if i < 0 {
-			return false, refuse.New(refuse.NotFound, "target %s has no entry for initiator %s: see ashlar target show %s", t.IQN, initiator, t.IQN)
+			return false, apierr.New(apierr.NotFound, "target %s has no entry for initiator %s: see ashlar target show %s", t.IQN, initiator, t.IQN)
 		}
 		ts.lists.delete(x, t, slices.Delete(slices.Clone(t.Grants), i, i+1), initiator)
 		for _, l := range t.LUNs {

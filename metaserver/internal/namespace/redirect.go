@@ -5,9 +5,9 @@ import (
 	"context"
 	"slices"
 
+	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/names"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/refuse"
 )
 
 // redirectsMax bounds the redirects of a target.
@@ -36,13 +36,13 @@ func (ts *Targets) Redirect(ctx context.Context, iqn string, r Redirect) (*Targe
 		case found && r.Address == "":
 			t.Redirects = slices.Delete(t.Redirects, i, i+1)
 		case r.Address == "":
-			return false, refuse.New(refuse.NotFound, "target %s has no such redirect: see ashlar target show %s", t.IQN, t.IQN)
+			return false, apierr.New(apierr.NotFound, "target %s has no such redirect: see ashlar target show %s", t.IQN, t.IQN)
 		case found && t.Redirects[i] == r:
 			return false, nil
 		case found:
 			t.Redirects[i] = r
 		case len(t.Redirects) >= redirectsMax:
-			return false, refuse.New(refuse.Exhausted, "target %s has %d redirects, which is the limit: end one first (ashlar target redirect %s --gateway NAME --off)",
+			return false, apierr.New(apierr.Exhausted, "target %s has %d redirects, which is the limit: end one first (ashlar target redirect %s --gateway NAME --off)",
 				t.IQN, len(t.Redirects), t.IQN)
 		default:
 			t.Redirects = slices.Insert(t.Redirects, i, r)

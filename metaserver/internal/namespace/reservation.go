@@ -10,8 +10,8 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/ashlar-storage/ashlar/metaserver/internal/answered"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/refuse"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 	"github.com/ashlar-storage/ashlar/storage/reservation"
 )
@@ -121,7 +121,7 @@ func (rs *Reservations) Reserve(
 	ctx context.Context, volume layout.VolumeID, r *reservation.Request, request string,
 ) (ReservationState, reservation.Status, error) {
 	if len(r.Initiators) > reservationInitiatorsMax {
-		return ReservationState{}, reservation.NoResources, refuse.New(refuse.Exhausted, "a request names %d initiator ports, the limit is %d",
+		return ReservationState{}, reservation.NoResources, apierr.New(apierr.Exhausted, "a request names %d initiator ports, the limit is %d",
 			len(r.Initiators), reservationInitiatorsMax)
 	}
 	var out ReservationState

@@ -12,9 +12,9 @@ import (
 	"go.uber.org/zap"
 	"golang.org/x/sync/errgroup"
 
+	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/clones"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/refuse"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/snapshots"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/versions"
 	"github.com/ashlar-storage/ashlar/storage/layout"
@@ -215,7 +215,7 @@ func (rs *Restores) skip(v *VolumeRecord) error {
 	failed := rs.mu.errors[v.ID] != ""
 	rs.mu.RUnlock()
 	if !failed {
-		return refuse.New(refuse.Precondition, "volume %q is being compared with its copysets, which needs no help: see ashlar cluster status", v.Name)
+		return apierr.New(apierr.Precondition, "volume %q is being compared with its copysets, which needs no help: see ashlar cluster status", v.Name)
 	}
 	if v.Restore.end(); v.Clone.Work.Kind == clones.WorkRollback && !v.Clone.Work.Decided {
 		v.Clone.GiveUp(metadataRestored)

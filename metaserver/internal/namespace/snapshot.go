@@ -4,8 +4,8 @@ import (
 	"maps"
 	"slices"
 
+	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/clones"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/refuse"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/schedule"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/snapshots"
 	"github.com/ashlar-storage/ashlar/storage/layout"
@@ -52,13 +52,13 @@ func (s snapshotVolumes) Blocker(id layout.VolumeID, rollback bool) error {
 		return err
 	}
 	if r := s.cat.Reservations.mu.records[id]; r != nil && r.State.Sanitize != nil {
-		return refuse.New(refuse.Precondition, "a host has begun a SANITIZE of volume %q, and a snapshot would keep old data: see ashlar volume show %s", v.Name, v.Name)
+		return apierr.New(apierr.Precondition, "a host has begun a SANITIZE of volume %q, and a snapshot would keep old data: see ashlar volume show %s", v.Name, v.Name)
 	}
 	if v.NeedsConfirmation == ConfirmDeleted {
-		return refuse.New(refuse.Precondition, "volume %q went for good after the records were saved, and its data are gone", v.Name)
+		return apierr.New(apierr.Precondition, "volume %q went for good after the records were saved, and its data are gone", v.Name)
 	}
 	if disk := s.cat.o.Space.FullDisk(v.Copysets()); disk != 0 {
-		return refuse.New(refuse.Exhausted, "volume %q lies on chunkserver %d, whose disk is more than %d %% full. With another snapshot each write "+
+		return apierr.New(apierr.Exhausted, "volume %q lies on chunkserver %d, whose disk is more than %d %% full. With another snapshot each write "+
 			"would need new space: delete snapshots or volumes, or add a disk (ashlar chunkserver list)", v.Name, disk, schedule.FullShare)
 	}
 	return nil
@@ -77,7 +77,7 @@ func (cat *Catalog) outlivesSanitize(v *VolumeRecord) bool {
 // uncut refuses a change of a volume during a cut. The caller holds the turn.
 func (cat *Catalog) uncut(v *VolumeRecord) error {
 	if cat.Snapshots.Summary(v.ID).Cutting > 0 {
-		return refuse.New(refuse.Precondition, "a snapshot of volume %q is being taken: try again in a moment", v.Name)
+		return apierr.New(apierr.Precondition, "a snapshot of volume %q is being taken: try again in a moment", v.Name)
 	}
 	return nil
 }

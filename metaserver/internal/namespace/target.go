@@ -7,11 +7,11 @@ import (
 	"slices"
 	"sync"
 
+	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/clones"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/grant"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/names"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/refuse"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
@@ -114,7 +114,7 @@ func (ts *Targets) named(iqn string) (*TargetRecord, error) {
 	}
 	t := ts.mu.targets[low]
 	if t == nil {
-		return nil, refuse.New(refuse.NotFound, "there is no target %s: see ashlar target list", low)
+		return nil, apierr.New(apierr.NotFound, "there is no target %s: see ashlar target list", low)
 	}
 	return t, nil
 }
@@ -171,13 +171,13 @@ func (ts *Targets) Create(ctx context.Context, iqn, request string) (*TargetReco
 	err = ts.cat.w.Update(ctx, func(x *metastore.Tx) error {
 		if old := ts.mu.targets[low]; old != nil {
 			if request == "" || old.Request != request {
-				return refuse.New(refuse.Exists, "there is a target %s already: choose another name", low)
+				return apierr.New(apierr.Exists, "there is a target %s already: choose another name", low)
 			}
 			rec = old
 			return nil
 		}
 		if len(ts.mu.targets) >= targetsMax {
-			return refuse.New(refuse.Exhausted, "the cluster has %d targets, which is the limit: map the volume in one of them", len(ts.mu.targets))
+			return apierr.New(apierr.Exhausted, "the cluster has %d targets, which is the limit: map the volume in one of them", len(ts.mu.targets))
 		}
 		rec = &TargetRecord{IQN: low, CreatedUnixMs: ts.cat.o.Now().UnixMilli(), Request: request}
 		ts.put(x, rec)
@@ -197,11 +197,11 @@ func (ts *Targets) Delete(ctx context.Context, iqn string) error {
 			return err
 		}
 		if len(t.LUNs) > 0 {
-			return refuse.New(refuse.Precondition, "target %s has volumes: unmap them first, %d in all (ashlar target unmap %s --lun %d)",
+			return apierr.New(apierr.Precondition, "target %s has volumes: unmap them first, %d in all (ashlar target unmap %s --lun %d)",
 				t.IQN, len(t.LUNs), t.IQN, t.LUNs[0].LUN)
 		}
 		if len(t.Raise) > 0 {
-			return refuse.New(refuse.Precondition, "access to volumes of target %s is still being taken away: try again in a moment", t.IQN)
+			return apierr.New(apierr.Precondition, "access to volumes of target %s is still being taken away: try again in a moment", t.IQN)
 		}
 		x.Delete(targetTable, t.IQN)
 		if len(t.Grants) > 0 && ts.lists.apart() {
@@ -215,7 +215,7 @@ func (ts *Targets) Delete(ctx context.Context, iqn string) error {
 // MapLUN makes a volume a LUN of a target. A repetition changes nothing.
 func (ts *Targets) MapLUN(ctx context.Context, iqn string, lun uint32, volume string, readOnly bool) (*TargetRecord, error) {
 	if lun > lunMax {
-		return nil, refuse.New(refuse.Invalid, "a LUN is a number from 0 to %d, not %d", lunMax, lun)
+		return nil, apierr.New(apierr.Invalid, "a LUN is a number from 0 to %d, not %d", lunMax, lun)
 	}
 	return ts.change(ctx, iqn, func(_ *metastore.Tx, t *TargetRecord) (bool, error) {
 		v, err := ts.cat.Volumes.named(volume)
@@ -231,10 +231,10 @@ func (ts *Targets) MapLUN(ctx context.Context, iqn string, lun uint32, volume st
 			case l == want:
 				return false, nil
 			case l.LUN == lun:
-				return false, refuse.New(refuse.Exists, "LUN %d of %s is volume %q%s: unmap it first, or choose another LUN",
+				return false, apierr.New(apierr.Exists, "LUN %d of %s is volume %q%s: unmap it first, or choose another LUN",
 					lun, t.IQN, ts.cat.Volumes.nameOf(l.Volume), readOnlyNote(l.ReadOnly))
 			case l.Volume == v.ID:
-				return false, refuse.New(refuse.Exists, "volume %q is LUN %d of %s already: unmap it first to change its LUN", volume, l.LUN, t.IQN)
+				return false, apierr.New(apierr.Exists, "volume %q is LUN %d of %s already: unmap it first to change its LUN", volume, l.LUN, t.IQN)
 			}
 		}
 		t.LUNs = append(t.LUNs, want)
@@ -250,7 +250,7 @@ func (ts *Targets) UnmapLUN(ctx context.Context, iqn string, lun uint32) (*Targe
 	t, err := ts.change(ctx, iqn, func(x *metastore.Tx, t *TargetRecord) (bool, error) {
 		i := slices.IndexFunc(t.LUNs, func(l LUN) bool { return l.LUN == lun })
 		if i < 0 {
-			return false, refuse.New(refuse.NotFound, "target %s has no LUN %d: see ashlar target show %s", t.IQN, lun, t.IQN)
+			return false, apierr.New(apierr.NotFound, "target %s has no LUN %d: see ashlar target show %s", t.IQN, lun, t.IQN)
 		}
 		raised = append(raised, t.LUNs[i].Volume)
 		t.LUNs = slices.Delete(t.LUNs, i, i+1)

@@ -12,9 +12,9 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/names"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/refuse"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/trash"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
@@ -143,10 +143,10 @@ func (t *Trash) Delete(ctx context.Context, q DeleteRequest) (DeleteResult, erro
 		}
 		if m := t.cat.Targets.mapped(old.ID); len(m) > 0 {
 			iqn, lun, _ := strings.Cut(m[0], "/")
-			return refuse.New(refuse.Precondition, "volume %q is mapped as %s: unmap it first (ashlar target unmap %s --lun %s)", name, m[0], iqn, lun)
+			return apierr.New(apierr.Precondition, "volume %q is mapped as %s: unmap it first (ashlar target unmap %s --lun %s)", name, m[0], iqn, lun)
 		}
 		if n := t.cat.Snapshots.Summary(old.ID).Ready; n > 0 && !q.WithSnapshots {
-			return refuse.New(refuse.Precondition, "volume %q has snapshots (%d): delete them first (ashlar volume snapshot list %s), or with the volume (--with-snapshots)",
+			return apierr.New(apierr.Precondition, "volume %q has snapshots (%d): delete them first (ashlar volume snapshot list %s), or with the volume (--with-snapshots)",
 				name, n, name)
 		}
 		if err := cmp.Or(t.cat.uncut(old), t.cat.unawaited(old, q.Now), t.cat.Snapshots.Holds.Unheld(old.ID)); err != nil {
@@ -206,12 +206,12 @@ func (t *Trash) Undelete(ctx context.Context, which, as, request string) (*Volum
 			return err
 		}
 		if old.NeedsConfirmation == ConfirmDeleted {
-			return refuse.New(refuse.Precondition, "volume %q went for good after the records were saved, and its data are gone", old.Name)
+			return apierr.New(apierr.Precondition, "volume %q went for good after the records were saved, and its data are gone", old.Name)
 		}
 		next := *old
 		next.Trash, next.Name, next.Request = nil, cmp.Or(as, old.Name), request
 		if _, taken := t.cat.Volumes.mu.names[next.Name]; taken {
-			return refuse.New(refuse.Exists, "there is a volume %q already: give this one another name (ashlar volume undelete %s --as NAME)", next.Name, which)
+			return apierr.New(apierr.Exists, "there is a volume %q already: give this one another name (ashlar volume undelete %s --as NAME)", next.Name, which)
 		}
 		if err := t.cat.Volumes.checkLimit(); err != nil {
 			return err
@@ -286,7 +286,7 @@ func (t *Trash) find(which string) (*VolumeRecord, error) {
 	}
 	switch len(found) {
 	case 0:
-		return nil, refuse.New(refuse.NotFound, "there is no deleted volume %q: see ashlar volume list --deleted", which)
+		return nil, apierr.New(apierr.NotFound, "there is no deleted volume %q: see ashlar volume list --deleted", which)
 	case 1:
 		return found[0], nil
 	}
@@ -295,7 +295,7 @@ func (t *Trash) find(which string) (*VolumeRecord, error) {
 	for _, v := range found {
 		ids = append(ids, strconv.FormatUint(uint64(v.ID), 10))
 	}
-	return nil, refuse.New(refuse.Precondition, "%q stands for %d deleted volumes: choose one by its id, %s (see ashlar volume list --deleted)",
+	return nil, apierr.New(apierr.Precondition, "%q stands for %d deleted volumes: choose one by its id, %s (see ashlar volume list --deleted)",
 		which, len(found), strings.Join(ids, " or "))
 }
 

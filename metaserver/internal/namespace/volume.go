@@ -10,11 +10,11 @@ import (
 	"slices"
 	"sync"
 
+	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/clones"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/geometry"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/names"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/refuse"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/revoke"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/topology"
 	"github.com/ashlar-storage/ashlar/storage/layout"
@@ -182,7 +182,7 @@ func (vs *Volumes) usable(id layout.VolumeID) (*VolumeRecord, error) {
 	if v := vs.mu.records[id]; v != nil && !v.Deleting {
 		return v, nil
 	}
-	return nil, refuse.New(refuse.NotFound, "there is no volume %d", id)
+	return nil, apierr.New(apierr.NotFound, "there is no volume %d", id)
 }
 
 // nameOf returns the name of a volume.
@@ -197,7 +197,7 @@ func (vs *Volumes) nameOf(id layout.VolumeID) string {
 func (vs *Volumes) named(name string) (*VolumeRecord, error) {
 	id, ok := vs.mu.names[name]
 	if !ok {
-		return nil, refuse.New(refuse.NotFound, "there is no volume %q: see ashlar volume list", name)
+		return nil, apierr.New(apierr.NotFound, "there is no volume %q: see ashlar volume list", name)
 	}
 	return vs.mu.records[id], nil
 }
@@ -205,7 +205,7 @@ func (vs *Volumes) named(name string) (*VolumeRecord, error) {
 // checkLimit refuses another volume when the cluster has as many as it can have.
 func (vs *Volumes) checkLimit() error {
 	if n := len(vs.mu.records); n >= volumesMax {
-		return refuse.New(refuse.Exhausted, "the cluster has %d volumes, which is the limit: delete a volume that is not needed (ashlar volume delete)", n)
+		return apierr.New(apierr.Exhausted, "the cluster has %d volumes, which is the limit: delete a volume that is not needed (ashlar volume delete)", n)
 	}
 	return nil
 }
@@ -263,10 +263,10 @@ func (vs *Volumes) vacant(name, request string) (*VolumeRecord, error) {
 	case request != "" && old.Request == request:
 		return old, nil
 	case old.Clone.Preparing():
-		return nil, refuse.New(refuse.Exists, "there is a volume %q already, whose %s has not ended: delete it (ashlar volume delete %s), or choose another name",
+		return nil, apierr.New(apierr.Exists, "there is a volume %q already, whose %s has not ended: delete it (ashlar volume delete %s), or choose another name",
 			name, old.Clone.Work.Kind, name)
 	}
-	return nil, refuse.New(refuse.Exists, "there is a volume %q already: choose another name", name)
+	return nil, apierr.New(apierr.Exists, "there is a volume %q already: choose another name", name)
 }
 
 // add gives a new volume its id and its identity, and adds it to x.
@@ -320,7 +320,7 @@ func (vs *Volumes) Rename(ctx context.Context, name, to string) (*VolumeRecord, 
 			return nil
 		}
 		if _, taken := vs.mu.names[to]; taken {
-			return refuse.New(refuse.Exists, "there is a volume %q already: choose another name", to)
+			return apierr.New(apierr.Exists, "there is a volume %q already: choose another name", to)
 		}
 		if err := clones.CheckUsable(name, &old.Clone); err != nil {
 			return err
@@ -353,7 +353,7 @@ func (vs *Volumes) Resize(ctx context.Context, name string, size uint64) (*Volum
 		case int64(size) == old.Size:
 			return nil
 		case int64(size) < old.Size:
-			return refuse.New(refuse.Invalid, "volume %q has %s and can not become smaller, because hosts would lose data", name, refuse.FormatBytes(uint64(old.Size)))
+			return apierr.New(apierr.Invalid, "volume %q has %s and can not become smaller, because hosts would lose data", name, apierr.FormatBytes(uint64(old.Size)))
 		}
 		next := *old
 		if next.Size = int64(size); next.Size >= next.DataEnd {
@@ -386,7 +386,7 @@ func (vs *Volumes) extend(v *VolumeRecord) error {
 		return nil
 	}
 	if len(v.Ranges) >= rangesMax {
-		return refuse.New(refuse.Exhausted, "volume %q was made larger %d times, which is the limit: make another volume", v.Name, rangesMax)
+		return apierr.New(apierr.Exhausted, "volume %q was made larger %d times, which is the limit: make another volume", v.Name, rangesMax)
 	}
 	list, err := vs.place(v.Pool, uint32(want-have))
 	if err != nil {
@@ -395,7 +395,7 @@ func (vs *Volumes) extend(v *VolumeRecord) error {
 	old := v.Copysets()
 	v.Ranges = append(slices.Clone(v.Ranges), layout.Range{First: uint32(have), Chunks: uint32(want - have), Copysets: list})
 	if sizeOf(v.raised()) > metastore.BytesMax { // else access to the volume could not be taken away
-		return refuse.New(refuse.Exhausted, "volume %q was made larger so often that etcd does not hold the list of its places: make it larger in "+
+		return apierr.New(apierr.Exhausted, "volume %q was made larger so often that etcd does not hold the list of its places: make it larger in "+
 			"fewer steps, or make another volume", v.Name)
 	}
 	if v.Access == firstAccess {

@@ -17,7 +17,7 @@ import (
 	"golang.org/x/crypto/argon2"
 	"golang.org/x/text/unicode/norm"
 
-	"github.com/ashlar-storage/ashlar/metaserver/internal/refuse"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 )
 
 const (
@@ -76,7 +76,7 @@ func (g *PasswordGuard) enter(ctx context.Context) (leave func(), err error) {
 	g.mu.Lock()
 	if g.waiting >= hashQueueMax {
 		g.mu.Unlock()
-		return nil, refuse.New(refuse.Exhausted, "too many passwords are being checked: try again in a moment, or sign in with a token")
+		return nil, apierr.New(apierr.Exhausted, "too many passwords are being checked: try again in a moment, or sign in with a token")
 	}
 	g.waiting++
 	g.mu.Unlock()
@@ -112,7 +112,7 @@ func (h *PasswordHash) matches(text string) bool {
 // Make returns the hash of a new password, in Unicode normalization form C.
 func (g *PasswordGuard) Make(ctx context.Context, text string) (*PasswordHash, error) {
 	if text = norm.NFC.String(text[:min(len(text), typedMax)]); utf8.RuneCountInString(text) < passwordMin || len(text) > passwordMax {
-		return nil, refuse.New(refuse.Invalid, "a password has %d characters or more, and at most %d bytes", passwordMin, passwordMax)
+		return nil, apierr.New(apierr.Invalid, "a password has %d characters or more, and at most %d bytes", passwordMin, passwordMax)
 	}
 	leave, err := g.enter(ctx)
 	if err != nil {
@@ -141,7 +141,7 @@ func (g *PasswordGuard) Check(ctx context.Context, name, text string, h *Passwor
 		f.count = 0
 	}
 	if wait := f.wait(now); wait > 0 {
-		return false, refuse.New(refuse.Exhausted, "too many sign-ins with this name have failed: try again in %v, or sign in with a token",
+		return false, apierr.New(apierr.Exhausted, "too many sign-ins with this name have failed: try again in %v, or sign in with a token",
 			wait.Truncate(time.Second)+time.Second)
 	}
 	if h == nil {

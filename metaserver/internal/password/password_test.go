@@ -5,13 +5,13 @@ import (
 	"testing"
 	"time"
 
-	"github.com/ashlar-storage/ashlar/metaserver/internal/refuse"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 )
 
 func TestGuard(t *testing.T) {
 	const right = "twelve words"
 	var g PasswordGuard
-	if _, err := g.Make(t.Context(), "äöüäöüäöüäö"); !refuse.Is(err, refuse.Invalid) {
+	if _, err := g.Make(t.Context(), "äöüäöüäöüäö"); !apierr.Is(err, apierr.Invalid) {
 		t.Fatal("eleven characters:", err)
 	}
 	h, err := g.Make(t.Context(), right)
@@ -27,7 +27,7 @@ func TestGuard(t *testing.T) {
 				t.Fatal(name, ok, err)
 			}
 		}
-		if ok, err := g.Check(t.Context(), name, right, h, now); ok || !refuse.Is(err, refuse.Exhausted) {
+		if ok, err := g.Check(t.Context(), name, right, h, now); ok || !apierr.Is(err, apierr.Exhausted) {
 			t.Fatal(name, "is not slowed", ok, err)
 		}
 		if ok, err := g.Check(t.Context(), name, right, h, now.Add(time.Second)); ok != (h != nil) || err != nil {

@@ -4,8 +4,8 @@ import (
 	"time"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/links"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/refuse"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/replicas"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/schedule"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/topology"
@@ -23,7 +23,7 @@ const (
 // Report reads the report about one copyset from a message.
 func Report(c *metav1.CopysetReport) (topology.CopysetReport, error) {
 	if len(c.GetPeers()) > peersMax || len(c.GetUsage()) > usageMax {
-		return topology.CopysetReport{}, refuse.New(refuse.Exhausted, "copyset %d: a report with %d peers and %d volumes, the limits are %d and %d",
+		return topology.CopysetReport{}, apierr.New(apierr.Exhausted, "copyset %d: a report with %d peers and %d volumes, the limits are %d and %d",
 			c.GetCopyset(), len(c.GetPeers()), len(c.GetUsage()), peersMax, usageMax)
 	}
 	out := topology.CopysetReport{

@@ -6,8 +6,8 @@ import (
 	"time"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/credentials"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/refuse"
 	"github.com/ashlar-storage/ashlar/storage/alarm"
 	"github.com/ashlar-storage/ashlar/storage/trust"
 )
@@ -27,7 +27,7 @@ func Access(a metav1.Access) (credentials.Access, error) {
 		return credentials.AccessClosed, nil
 	case metav1.Access_ACCESS_OPEN:
 	}
-	return 0, refuse.New(refuse.Invalid, "a cluster with a certificate authority is mixed or closed")
+	return 0, apierr.New(apierr.Invalid, "a cluster with a certificate authority is mixed or closed")
 }
 
 // Trust returns the message with the state that each daemon of a cluster has to know.

@@ -10,8 +10,8 @@ import (
 	"google.golang.org/grpc/status"
 
 	chunkv1 "github.com/ashlar-storage/ashlar/api/chunk/v1"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/refuse"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/topology"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 	"github.com/ashlar-storage/ashlar/storage/metaclient"
@@ -56,7 +56,7 @@ func (r *Server) relay(ctx context.Context, method string, q relayed, out any) e
 	chunkservers, audit := r.Term(ctx)
 	address := chunkservers.Addresses()[layout.ChunkserverID(q.GetChunkserver())]
 	if address == "" {
-		return refuse.New(refuse.NotFound, "there is no chunkserver %d: see ashlar chunkserver list", q.GetChunkserver())
+		return apierr.New(apierr.NotFound, "there is no chunkserver %d: see ashlar chunkserver list", q.GetChunkserver())
 	}
 	if q.GetStart() { // first, because the work may start although the call fails or is canceled
 		if err := audit.Note(ctx); err != nil {

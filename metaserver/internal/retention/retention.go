@@ -10,7 +10,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/ashlar-storage/ashlar/metaserver/internal/refuse"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 )
 
 // RetainedMax bounds the sum of all rules. It leaves room for snapshots that are taken by hand.
@@ -33,15 +33,15 @@ func ParseRetention(text string) (Retention, error) {
 		i := slices.Index(retentionUnits[:], unit)
 		switch {
 		case err != nil || n == 0 || i < 0:
-			return k, refuse.New(refuse.Invalid, "%q is no rule for the snapshots to keep: give a number of snapshots (10), hours (24h), days (7d), "+
+			return k, apierr.New(apierr.Invalid, "%q is no rule for the snapshots to keep: give a number of snapshots (10), hours (24h), days (7d), "+
 				"weeks (4w) or months (12mo), or several with commas", rule)
 		case k[i] != 0:
-			return k, refuse.New(refuse.Invalid, "%q has two rules of one unit: give one of them", text)
+			return k, apierr.New(apierr.Invalid, "%q has two rules of one unit: give one of them", text)
 		}
 		k[i], sum = int(n), sum+int(n)
 	}
 	if sum > RetainedMax {
-		return k, refuse.New(refuse.Exhausted, "%q keeps up to %d snapshots, and the limit of a schedule is %d: keep days or weeks instead", text, sum, RetainedMax)
+		return k, apierr.New(apierr.Exhausted, "%q keeps up to %d snapshots, and the limit of a schedule is %d: keep days or weeks instead", text, sum, RetainedMax)
 	}
 	return k, nil
 }

@@ -1,7 +1,7 @@
 package schedule
 
 import (
-	"github.com/ashlar-storage/ashlar/metaserver/internal/refuse"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
@@ -11,10 +11,10 @@ func Replaceable(cl *Cluster, st *CopysetState, peer layout.PeerID, to layout.Ch
 	id := st.Record.ID
 	old, ok := st.Record.Peer(peer)
 	if !ok || old.Role == Learner {
-		return 0, refuse.New(refuse.NotFound, "copyset %d has no peer %d: see ashlar copyset show %d", id, peer, id)
+		return 0, apierr.New(apierr.NotFound, "copyset %d has no peer %d: see ashlar copyset show %d", id, peer, id)
 	}
 	if !st.Quorum(cl) {
-		return 0, refuse.New(refuse.Precondition, "copyset %d has no quorum, so its membership can not change: bring a majority of its "+
+		return 0, apierr.New(apierr.Precondition, "copyset %d has no quorum, so its membership can not change: bring a majority of its "+
 			"chunkservers back first", id)
 	}
 	var err error
@@ -25,9 +25,9 @@ func Replaceable(cl *Cluster, st *CopysetState, peer layout.PeerID, to layout.Ch
 	}
 	switch {
 	case err != nil:
-		return 0, refuse.New(refuse.Precondition, "peer %d of copyset %d can not be replaced: %v", peer, id, err)
+		return 0, apierr.New(apierr.Precondition, "peer %d of copyset %d can not be replaced: %v", peer, id, err)
 	case old.Chunkserver == to && !st.Spare(peer):
-		return 0, refuse.New(refuse.Precondition, "peer %d of copyset %d can only be replaced on its own chunkserver, which removes it first, and "+
+		return 0, apierr.New(apierr.Precondition, "peer %d of copyset %d can only be replaced on its own chunkserver, which removes it first, and "+
 			"the others are too few without it: bring them up first, or add a chunkserver in a free zone", peer, id)
 	}
 	return to, nil

@@ -11,7 +11,7 @@ import (
 	"encoding/hex"
 	"errors"
 
-	"github.com/ashlar-storage/ashlar/metaserver/internal/refuse"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/storage/trust"
 )
 
@@ -25,9 +25,9 @@ func Check(secret string, long bool) error {
 	switch n := len(secret); {
 	case n == 0:
 	case long && n > longSize:
-		return refuse.New(refuse.Invalid, "a long CHAP secret has at most %d bytes, this one has %d", longSize, n)
+		return apierr.New(apierr.Invalid, "a long CHAP secret has at most %d bytes, this one has %d", longSize, n)
 	case n < minSize || n > maxSize && !long:
-		return refuse.New(refuse.Invalid, "a CHAP secret has %d to %d bytes (fewer are too weak without IPsec, and Windows takes no more; "+
+		return apierr.New(apierr.Invalid, "a CHAP secret has %d to %d bytes (fewer are too weak without IPsec, and Windows takes no more; "+
 			"--long-secrets permits up to %d), this one has %d", minSize, maxSize, longSize, n)
 	}
 	return nil

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/refuse"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/topology"
 )
 
@@ -33,7 +33,7 @@ type sessionReport struct {
 // Report takes the report of a gateway, and keeps the list.
 func (t *SessionTable) Report(gateway uint64, name string, list []*metav1.Session) error {
 	if len(list) > sessionsMax {
-		return refuse.New(refuse.Invalid, "%d sessions, the limit is %d", len(list), sessionsMax)
+		return apierr.New(apierr.Invalid, "%d sessions, the limit is %d", len(list), sessionsMax)
 	}
 	for _, s := range list {
 		s.Gateway = name
@@ -60,7 +60,7 @@ func (t *SessionTable) of(gateway uint64) sessionReport {
 func (t *SessionTable) List(gateways []topology.Gateway, r *metav1.ListSessionsRequest) (out []*metav1.Session, err error) {
 	known := func(g topology.Gateway) bool { return g.Name == r.GetGateway() }
 	if r.GetGateway() != "" && !slices.ContainsFunc(gateways, known) {
-		return nil, refuse.New(refuse.NotFound, "there is no gateway %q: see ashlar gateway list", r.GetGateway())
+		return nil, apierr.New(apierr.NotFound, "there is no gateway %q: see ashlar gateway list", r.GetGateway())
 	}
 	for _, g := range gateways {
 		if !g.Up || r.GetGateway() != "" && r.GetGateway() != g.Name {

@@ -6,8 +6,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/names"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/refuse"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/topology"
 	"github.com/ashlar-storage/ashlar/storage/awaited"
 )
@@ -57,7 +57,7 @@ func (t *SessionTable) CheckUnused(ctx context.Context, gateways []topology.Gate
 	if len(hosts) > namedMax {
 		hosts = append(hosts[:namedMax], "more")
 	}
-	return refuse.New(refuse.Precondition, "hosts are logged in to volume %q: %s. Their caches would damage the old content. Log them out, or unmount "+
+	return apierr.New(apierr.Precondition, "hosts are logged in to volume %q: %s. Their caches would damage the old content. Log them out, or unmount "+
 		"the volume on each of them and give --attached", volume, strings.Join(hosts, ", "))
 }
 
@@ -76,9 +76,9 @@ func (t *SessionTable) await(ctx context.Context, g *topology.Gateway, began tim
 func unreported(g *topology.Gateway, volume string) error {
 	name, attached := names.Shell(g.Name), "Or unmount the volume on every host and give --attached"
 	if g.Up {
-		return refuse.New(refuse.Precondition, "gateway %s does not report its sessions, so hosts may be using volume %q through it. "+
+		return apierr.New(apierr.Precondition, "gateway %s does not report its sessions, so hosts may be using volume %q through it. "+
 			"Retry, and restart the gateway if this persists. %s", name, volume, attached)
 	}
-	return refuse.New(refuse.Precondition, "gateway %s is down or cannot reach the metaservers, so hosts may still have volume %q mounted through it. "+
+	return apierr.New(apierr.Precondition, "gateway %s is down or cannot reach the metaservers, so hosts may still have volume %q mounted through it. "+
 		"Start it, or remove it if it is gone for good (ashlar gateway remove %[1]s). %[3]s", name, volume, attached)
 }

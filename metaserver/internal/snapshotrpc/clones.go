@@ -5,11 +5,11 @@ import (
 	"slices"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/clones"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/geometry"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/namespace"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/refuse"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 	"github.com/ashlar-storage/ashlar/storage/level"
 )
@@ -23,7 +23,7 @@ func (t Term) volume(id layout.VolumeID, name string, err error) (*metav1.Volume
 	p := t.Picture()
 	i := slices.IndexFunc(p.Catalog.Volumes, func(v *namespace.VolumeRecord) bool { return !v.Deleting && (v.ID == id || id == 0 && v.Name == name) })
 	if i < 0 {
-		return nil, refuse.New(refuse.NotFound, "the change was made, and the volume was deleted or renamed since")
+		return nil, apierr.New(apierr.NotFound, "the change was made, and the volume was deleted or renamed since")
 	}
 	return p.Volume(p.Catalog.Volumes[i], t.Namespace.Attachments.Of(p.Catalog.Volumes[i].ID)), nil
 }

@@ -10,10 +10,10 @@ import (
 	"time"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/namespace"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/picture"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/refuse"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/sessions"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/snapshots"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/versions"
@@ -147,7 +147,7 @@ func (a *Server) DeleteSnapshot(ctx context.Context, r *metav1.DeleteSnapshotReq
 
 func (a *Server) deleteUnrecorded(ctx context.Context, r *metav1.DeleteSnapshotRequest) (*metav1.DeleteSnapshotReply, error) {
 	if len(r.GetVolumes()) != 1 || r.GetVolumes()[0] == "" || r.GetName() != "" {
-		return nil, refuse.New(refuse.Invalid, "versions without a record have no name, and are deleted for one volume at a time")
+		return nil, apierr.New(apierr.Invalid, "versions without a record have no name, and are deleted for one volume at a time")
 	}
 	t := a.Term(ctx)
 	all, err := t.Namespace.Snapshots.List(r.GetVolumes()[0])

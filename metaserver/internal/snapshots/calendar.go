@@ -6,7 +6,7 @@ import (
 	"time"
 	_ "time/tzdata" // each metaserver has to know the zone of a schedule, whatever its machine has installed
 
-	"github.com/ashlar-storage/ashlar/metaserver/internal/refuse"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 )
 
 const (
@@ -42,16 +42,16 @@ func newCalendar(p *ScheduleRequest) (*Calendar, error) {
 	at, err := time.Parse(clockLayout, cmp.Or(p.At, "00:00"))
 	switch {
 	case p.Months < 0 || p.Months > monthsMax:
-		return nil, refuse.New(refuse.Invalid, "a schedule cannot take a snapshot every %d months: give 1 to %d", p.Months, monthsMax)
+		return nil, apierr.New(apierr.Invalid, "a schedule cannot take a snapshot every %d months: give 1 to %d", p.Months, monthsMax)
 	case p.Months == 0 && (p.Every == 0 || p.Every%day != 0):
-		return nil, refuse.New(refuse.Invalid, "a time of day or a time zone needs an interval of whole days, weeks or months, such as --every 1d")
+		return nil, apierr.New(apierr.Invalid, "a time of day or a time zone needs an interval of whole days, weeks or months, such as --every 1d")
 	case err != nil:
-		return nil, refuse.New(refuse.Invalid, "%q is not a time of day: give one from 00:00 to 23:59", p.At)
+		return nil, apierr.New(apierr.Invalid, "%q is not a time of day: give one from 00:00 to 23:59", p.At)
 	}
 	c.Minute = at.Hour()*60 + at.Minute()
 	// "Local" and the lower-case files of a zoneinfo directory, such as "localtime", differ from one metaserver to the next.
 	if c.location, err = time.LoadLocation(c.Zone); err != nil || c.Zone == "Local" || c.Zone[:1] == strings.ToLower(c.Zone[:1]) {
-		return nil, refuse.New(refuse.Invalid, "%q is not a time zone: give a name such as UTC or America/Los_Angeles (see timedatectl list-timezones)", p.Zone)
+		return nil, apierr.New(apierr.Invalid, "%q is not a time zone: give a name such as UTC or America/Los_Angeles (see timedatectl list-timezones)", p.Zone)
 	}
 	return c, nil
 }

@@ -10,9 +10,9 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/names"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/refuse"
 	"github.com/ashlar-storage/ashlar/storage/awaited"
 	"github.com/ashlar-storage/ashlar/storage/cut"
 )
@@ -179,10 +179,10 @@ func refusal(e *cut.Error) error {
 	at := new(copysetError)
 	_ = errors.As(e, &at) // each error of a sender is one
 	if e.Step == cut.Wake {
-		return refuse.New(refuse.Precondition, "no snapshot was taken: copyset %d has no quorum, or can not be reached. See ashlar copyset show %d. It said: %v",
+		return apierr.New(apierr.Precondition, "no snapshot was taken: copyset %d has no quorum, or can not be reached. See ashlar copyset show %d. It said: %v",
 			at.copyset, at.copyset, at.err)
 	}
-	return refuse.New(refuse.Precondition, "no snapshot was taken: %d cuts have failed, the last one at copyset %d. Hosts must not wait for a slow copyset: "+
+	return apierr.New(apierr.Precondition, "no snapshot was taken: %d cuts have failed, the last one at copyset %d. Hosts must not wait for a slow copyset: "+
 		"see ashlar cluster status. It said: %v", cutsMax, at.copyset, at.err)
 }
 
@@ -196,18 +196,18 @@ func (c *creator) admit(q *CreateRequest) ([]*Volume, error) {
 		return nil, err
 	}
 	if n := c.s.mu.records; n+len(volumes) > clusterMax {
-		return nil, refuse.New(refuse.Exhausted, "the cluster has %d snapshots, and the limit is %d: delete some (ashlar volume snapshot list)", n, clusterMax)
+		return nil, apierr.New(apierr.Exhausted, "the cluster has %d snapshots, and the limit is %d: delete some (ashlar volume snapshot list)", n, clusterMax)
 	}
 	for _, v := range volumes {
 		id := v.Map.Volume
 		if r := c.s.find(id, q.Name); r != nil && r.State != Cutting {
-			return nil, refuse.New(refuse.Exists, "there is a snapshot %s@%s already: choose another name", v.Name, q.Name)
+			return nil, apierr.New(apierr.Exists, "there is a snapshot %s@%s already: choose another name", v.Name, q.Name)
 		}
 		switch n := c.s.Summary(id); {
 		case n.Ready >= perVolumeMax:
-			return nil, refuse.New(refuse.Exhausted, "volume %q has %d snapshots, which is the limit: delete one (ashlar volume snapshot list %s)", v.Name, n.Ready, v.Name)
+			return nil, apierr.New(apierr.Exhausted, "volume %q has %d snapshots, which is the limit: delete one (ashlar volume snapshot list %s)", v.Name, n.Ready, v.Name)
 		case n.Ready+n.Retained >= perVolumeMax:
-			return nil, refuse.New(refuse.Exhausted, "volume %q has %d snapshots, and clones keep %d deleted ones. The limit is %d in all: delete a snapshot "+
+			return nil, apierr.New(apierr.Exhausted, "volume %q has %d snapshots, and clones keep %d deleted ones. The limit is %d in all: delete a snapshot "+
 				"without clones, or flatten or delete clones%s", v.Name, n.Ready, n.Retained, perVolumeMax, c.s.trashRemedy(id))
 		}
 		if err := c.s.o.Volumes.Blocker(id, q.Rollback); err != nil {

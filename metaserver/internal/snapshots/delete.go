@@ -10,8 +10,8 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/refuse"
 	"github.com/ashlar-storage/ashlar/storage/cut"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
@@ -48,7 +48,7 @@ func (s *Snapshots) remove(ctx context.Context, volumes []string, name string, f
 				return err
 			}
 			if s.o.Volumes.Awaited(r.Version()) {
-				return refuse.New(refuse.Precondition, "a clone or a rollback from %s@%s is under way: try again in a moment", v.Name, name)
+				return apierr.New(apierr.Precondition, "a clone or a rollback from %s@%s is under way: try again in a moment", v.Name, name)
 			}
 			if err := s.Holds.refusal(v, r); err != nil && !force {
 				return err

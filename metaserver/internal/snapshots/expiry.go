@@ -6,7 +6,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/ashlar-storage/ashlar/metaserver/internal/refuse"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
@@ -88,7 +88,7 @@ func (cs *Schedules) of(id layout.VolumeID) *Schedule {
 
 // lossRefusal refuses a schedule that would delete snapshots.
 func lossRefusal(lost []string) error {
-	return refuse.New(refuse.Precondition, "the new schedule would delete snapshots that are kept now (%d): %s. A volume has one schedule, whose rules apply "+
+	return apierr.New(apierr.Precondition, "the new schedule would delete snapshots that are kept now (%d): %s. A volume has one schedule, whose rules apply "+
 		"to all its scheduled snapshots. Nothing was changed: give --keep rules that keep them, or add --delete-snapshots", len(lost), few(lost))
 }
 

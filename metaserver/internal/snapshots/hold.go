@@ -10,8 +10,8 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/refuse"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
@@ -107,7 +107,7 @@ func bookkeeping(ctx context.Context) context.Context {
 // Hold holds a snapshot for an export, or renews the hold. The name may be empty.
 func (hs *Holds) Hold(ctx context.Context, b layout.Base, name string) error {
 	if !holdName.MatchString(name) {
-		return refuse.New(refuse.Invalid, "the name of a hold has at most 64 letters and digits")
+		return apierr.New(apierr.Invalid, "the name of a hold has at most 64 letters and digits")
 	}
 	if found, _ := hs.renew(b, name); found {
 		return nil
@@ -129,7 +129,7 @@ func (hs *Holds) begin(ctx context.Context, h *hold, store bool) error {
 		case found:
 			return nil
 		case count >= holdsMax:
-			return refuse.New(refuse.Exhausted, "%d exports hold snapshots, which is the limit: try again when some have finished", count)
+			return apierr.New(apierr.Exhausted, "%d exports hold snapshots, which is the limit: try again when some have finished", count)
 		}
 		if store {
 			x.Put(holdTable, h.key(), h)
@@ -220,7 +220,7 @@ func (hs *Holds) refusal(v *Volume, r *Record) error {
 	if h.Caller != "" {
 		by = " by " + h.Caller
 	}
-	return refuse.New(refuse.Precondition, "snapshot %[1]s is held by an export, started%[2]s at %[3]s UTC: wait for the export or stop it. The hold of "+
+	return apierr.New(apierr.Precondition, "snapshot %[1]s is held by an export, started%[2]s at %[3]s UTC: wait for the export or stop it. The hold of "+
 		"a killed export expires within %.0[4]f minutes. To delete the snapshot now and fail the export, run ashlar volume snapshot delete %[1]s --force",
 		v.Name+"@"+r.Name, by, time.UnixMilli(h.SinceUnixMs).UTC().Format(time.DateTime), holdLife.Minutes())
 }

@@ -4,8 +4,8 @@ import (
 	"context"
 	"slices"
 
+	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/refuse"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
@@ -38,7 +38,7 @@ func (v *Volume) Reconciled() error {
 	if !v.Reconciling {
 		return nil
 	}
-	return refuse.New(refuse.Precondition, "volume %q is being compared with its copysets after a metadata restore: try again in a moment, "+
+	return apierr.New(apierr.Precondition, "volume %q is being compared with its copysets after a metadata restore: try again in a moment, "+
 		"or see ashlar cluster status", v.Name)
 }
 
@@ -83,7 +83,7 @@ func (s *Snapshots) DeleteRecovered(ctx context.Context, v VolumeSnapshots) (unt
 			continue
 		}
 		left, err := s.Delete(metastore.WithRequest(ctx, ""), []string{v.Name}, r.Name)
-		if err != nil && !refuse.Is(err, refuse.NotFound) {
+		if err != nil && !apierr.Is(err, apierr.NotFound) {
 			return nil, err
 		}
 		untold = append(untold, left...)

@@ -10,8 +10,8 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/refuse"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/retention"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
@@ -160,7 +160,7 @@ func (p *ScheduleRequest) schedule() (c *Schedule, err error) {
 	switch c.Calendar, err = newCalendar(p); {
 	case err != nil || c.Every == 0:
 	case c.Every < everyMin || c.Every > everyMax:
-		err = refuse.New(refuse.Invalid, "a schedule can not take a snapshot every %v: give a time from a minute to a year", c.Every)
+		err = apierr.New(apierr.Invalid, "a schedule can not take a snapshot every %v: give a time from a minute to a year", c.Every)
 	default:
 		c.Keep, err = retention.ParseRetention(p.Keep)
 	}

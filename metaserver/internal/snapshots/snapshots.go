@@ -12,8 +12,8 @@ import (
 	"go.uber.org/zap"
 	"golang.org/x/sync/errgroup"
 
+	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/refuse"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
@@ -349,14 +349,14 @@ func (s *Snapshots) FreeName(id layout.VolumeID, wanted string) string {
 func (s *Snapshots) named(names []string) ([]*Volume, error) {
 	switch {
 	case len(names) == 0:
-		return nil, refuse.New(refuse.Invalid, "the name of the volume is missing")
+		return nil, apierr.New(apierr.Invalid, "the name of the volume is missing")
 	case len(names) > VolumesMax:
-		return nil, refuse.New(refuse.Exhausted, "%d volumes are named, and the limit of one snapshot is %d: make several groups", len(names), VolumesMax)
+		return nil, apierr.New(apierr.Exhausted, "%d volumes are named, and the limit of one snapshot is %d: make several groups", len(names), VolumesMax)
 	}
 	var out []*Volume
 	for i, name := range names {
 		if slices.Contains(names[:i], name) {
-			return nil, refuse.New(refuse.Invalid, "volume %q is named twice", name)
+			return nil, apierr.New(apierr.Invalid, "volume %q is named twice", name)
 		}
 		v, err := s.o.Volumes.Named(name)
 		if err != nil {
@@ -372,12 +372,12 @@ func (s *Snapshots) named(names []string) ([]*Volume, error) {
 func (s *Snapshots) Ready(v *Volume, name string) (*Record, error) {
 	switch r := s.find(v.Map.Volume, name); {
 	case r == nil:
-		return nil, refuse.New(refuse.NotFound, "there is no snapshot %s@%s: see ashlar volume snapshot list %s", v.Name, name, v.Name)
+		return nil, apierr.New(apierr.NotFound, "there is no snapshot %s@%s: see ashlar volume snapshot list %s", v.Name, name, v.Name)
 	case r.State == Incomplete:
-		return nil, refuse.New(refuse.Precondition, "snapshot %s@%s was found after a metadata restore, and some of its data may be gone: "+
+		return nil, apierr.New(apierr.Precondition, "snapshot %s@%s was found after a metadata restore, and some of its data may be gone: "+
 			"delete it (ashlar volume snapshot delete %[1]s@%[2]s)", v.Name, name)
 	case r.State != Ready:
-		return nil, refuse.New(refuse.Precondition, "snapshot %s@%s is being taken: try again in a moment", v.Name, name)
+		return nil, apierr.New(apierr.Precondition, "snapshot %s@%s is being taken: try again in a moment", v.Name, name)
 	default:
 		return r, nil
 	}
@@ -444,5 +444,5 @@ func (s *Snapshots) Placed(id layout.VolumeID, cut uint64) (*layout.Map, error) 
 			}
 		}
 	}
-	return nil, refuse.New(refuse.NotFound, "volume %d has no snapshot of cut %d any more: it was deleted", id, cut)
+	return nil, apierr.New(apierr.NotFound, "volume %d has no snapshot of cut %d any more: it was deleted", id, cut)
 }

@@ -15,10 +15,10 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
 
+	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/etcdtest"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/members"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/refuse"
 	"github.com/ashlar-storage/ashlar/storage/cut"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
@@ -94,7 +94,7 @@ func (r *rig) Named(name string) (*Volume, error) {
 	if v := r.Get(layout.VolumeID(max(id, 0))); v != nil {
 		return v, nil
 	}
-	return nil, refuse.New(refuse.NotFound, "there is no volume %q", name)
+	return nil, apierr.New(apierr.NotFound, "there is no volume %q", name)
 }
 
 func (r *rig) Get(id layout.VolumeID) *Volume {
@@ -176,7 +176,7 @@ func (r *rig) settles(want string, versions int) {
 
 func (r *rig) refused(err error, text string) {
 	r.t.Helper()
-	if !errors.As(err, new(*refuse.Error)) || !strings.Contains(err.Error(), text) {
+	if !errors.As(err, new(*apierr.Error)) || !strings.Contains(err.Error(), text) {
 		r.t.Errorf("%v, want a refusal with %q", err, text)
 	}
 }

@@ -9,10 +9,10 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/directory"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/names"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/refuse"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/replicas"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/schedule"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/skew"
@@ -204,17 +204,17 @@ type Registration struct {
 func (r *Registration) check(cluster ClusterID) error {
 	switch {
 	case r.UUID == [16]byte{}:
-		return refuse.New(refuse.Invalid, "a chunkserver registers with a uuid of 16 bytes that are not all zero")
+		return apierr.New(apierr.Invalid, "a chunkserver registers with a uuid of 16 bytes that are not all zero")
 	case r.Address == "":
-		return refuse.New(refuse.Invalid, "a chunkserver registers with the address at which others reach it")
+		return apierr.New(apierr.Invalid, "a chunkserver registers with the address at which others reach it")
 	case r.Cluster != ClusterID{} && r.Cluster != cluster:
-		return refuse.New(refuse.Denied, "the disk belongs to cluster %s, this is cluster %s: connect the chunkserver to its own metaservers. "+
+		return apierr.New(apierr.Denied, "the disk belongs to cluster %s, this is cluster %s: connect the chunkserver to its own metaservers. "+
 			"If they have lost their metadata, keep the disk as it is and restore the metadata (ashlar cluster restore). "+
 			"To add a chunkserver to this cluster, use another directory", r.Cluster, cluster)
 	}
 	for _, f := range []string{r.Address, r.AdminAddress, r.Pool, r.Zone, r.Server, r.Version} {
 		if len(f) > nameMax {
-			return refuse.New(refuse.Invalid, "%.40q… has more than %d bytes: shorten it in the configuration of the chunkserver", f, nameMax)
+			return apierr.New(apierr.Invalid, "%.40q… has more than %d bytes: shorten it in the configuration of the chunkserver", f, nameMax)
 		}
 		// A chunkserver that has data is let in with the names that an earlier release has accepted.
 		if err := names.Printable("the chunkserver's setting", f); err != nil && r.ID == 0 {
@@ -227,12 +227,12 @@ func (r *Registration) check(cluster ClusterID) error {
 // Register returns the id of a chunkserver: a new one, or the one on record for its uuid.
 func (ss *Chunkservers) Register(ctx context.Context, r Registration) (layout.ChunkserverID, error) {
 	if err := r.check(ss.t.cluster); err != nil {
-		if refuse.Is(err, refuse.Denied) {
+		if apierr.Is(err, apierr.Denied) {
 			ss.t.foreign.Store(&r.Cluster)
 		}
 		return 0, err
 	}
-	if err := ss.t.outdated(refuse.Invalid, "the chunkserver at "+r.Address, r.Version, r.Level); err != nil {
+	if err := ss.t.outdated(apierr.Invalid, "the chunkserver at "+r.Address, r.Version, r.Level); err != nil {
 		return 0, err
 	}
 	if r.Pool == "" {
@@ -279,16 +279,16 @@ func (r *Registration) identify(x *metastore.Tx, ss *Chunkservers) (layout.Chunk
 	ss.mu.RUnlock()
 	switch {
 	case removed:
-		return 0, refuse.New(refuse.Denied, "chunkserver %d was removed from the cluster, and others have taken its replicas over, so it must not serve: "+
+		return 0, apierr.New(apierr.Denied, "chunkserver %d was removed from the cluster, and others have taken its replicas over, so it must not serve: "+
 			"start it with an empty directory, and it gets a new id", r.ID)
 	case known && r.ID != 0 && r.ID != id:
-		return 0, refuse.New(refuse.Denied, "the disk says that it is chunkserver %d, but its uuid is that of chunkserver %d: "+
+		return 0, apierr.New(apierr.Denied, "the disk says that it is chunkserver %d, but its uuid is that of chunkserver %d: "+
 			"one disk was copied over another", r.ID, id)
 	case !known && byID != nil:
-		return 0, refuse.New(refuse.Denied, "chunkserver %d is another disk. A metadata restore may have given its id twice, so keep this "+
+		return 0, apierr.New(apierr.Denied, "chunkserver %d is another disk. A metadata restore may have given its id twice, so keep this "+
 			"directory: it may have the only copy of some data. Reuse the disk only once ashlar cluster status is healthy without it", r.ID)
 	case !known && n >= chunkserversMax:
-		return 0, refuse.New(refuse.Exhausted, "the cluster has %d chunkservers, which is the limit: remove those that are gone (ashlar chunkserver remove)", n)
+		return 0, apierr.New(apierr.Exhausted, "the cluster has %d chunkservers, which is the limit: remove those that are gone (ashlar chunkserver remove)", n)
 	case !known && r.ID != 0:
 		// Etcd may have been restored from a backup without it. Its data is worth more than the record.
 		ss.t.o.Log.Warn("a chunkserver with an id of this cluster that is not on record is taken back", zap.Uint64("chunkserver", uint64(r.ID)))
@@ -324,7 +324,7 @@ func (ss *Chunkservers) register(x *metastore.Tx, r *Registration) (layout.Chunk
 		return 0, err
 	}
 	if r.Remote && names.Loopback(r.Address) && (old == nil || old.rec.Address != r.Address) {
-		return 0, refuse.New(refuse.Invalid, "advertise: needed because %s leads nowhere from other machines, and the metaserver is on one: say at "+
+		return 0, apierr.New(apierr.Invalid, "advertise: needed because %s leads nowhere from other machines, and the metaserver is on one: say at "+
 			"which HOST:PORT others reach this chunkserver, and listen there", r.Address)
 	}
 	if old == nil || *old.rec != *rec {
@@ -396,12 +396,12 @@ type HeartbeatReply struct {
 func (ss *Chunkservers) Heartbeat(ctx context.Context, b *Heartbeat) (HeartbeatReply, error) {
 	if b.Cluster != (ClusterID{}) && b.Cluster != ss.t.cluster {
 		ss.t.foreign.Store(&b.Cluster)
-		return HeartbeatReply{}, refuse.New(refuse.Precondition, "chunkserver %d belongs to cluster %s, this is cluster %s: connect the chunkserver to its own metaservers", b.ID, b.Cluster, ss.t.cluster)
+		return HeartbeatReply{}, apierr.New(apierr.Precondition, "chunkserver %d belongs to cluster %s, this is cluster %s: connect the chunkserver to its own metaservers", b.ID, b.Cluster, ss.t.cluster)
 	}
 	if len(b.Copysets) > reportsMax {
-		return HeartbeatReply{}, refuse.New(refuse.Exhausted, "a heartbeat with %d copysets, the limit is %d", len(b.Copysets), reportsMax)
+		return HeartbeatReply{}, apierr.New(apierr.Exhausted, "a heartbeat with %d copysets, the limit is %d", len(b.Copysets), reportsMax)
 	}
-	if err := ss.t.outdated(refuse.Denied, fmt.Sprintf("chunkserver %d", b.ID), b.Version, b.Level); err != nil {
+	if err := ss.t.outdated(apierr.Denied, fmt.Sprintf("chunkserver %d", b.ID), b.Version, b.Level); err != nil {
 		return HeartbeatReply{}, err
 	}
 	if err := ss.moved(ctx, b); err != nil {
@@ -411,7 +411,7 @@ func (ss *Chunkservers) Heartbeat(ctx context.Context, b *Heartbeat) (HeartbeatR
 	s := ss.mu.servers[b.ID]
 	if s == nil {
 		ss.mu.Unlock()
-		return HeartbeatReply{}, refuse.New(refuse.NotFound, "chunkserver %d is not registered: register first", b.ID)
+		return HeartbeatReply{}, apierr.New(apierr.NotFound, "chunkserver %d is not registered: register first", b.ID)
 	}
 	if ss.overtaken(s, b) {
 		ss.mu.Unlock()
@@ -467,14 +467,14 @@ func (ss *Chunkservers) moved(ctx context.Context, b *Heartbeat) error {
 	case err != nil || same:
 		return err
 	case len(b.Address) > nameMax || len(b.AdminAddress) > nameMax:
-		return refuse.New(refuse.Invalid, "the address of a chunkserver has at most %d bytes: shorten it in the configuration", nameMax)
+		return apierr.New(apierr.Invalid, "the address of a chunkserver has at most %d bytes: shorten it in the configuration", nameMax)
 	}
 	err = ss.t.w.Update(ctx, func(x *metastore.Tx) error {
 		ss.mu.RLock()
 		s := ss.mu.servers[b.ID]
 		ss.mu.RUnlock()
 		if s == nil {
-			return refuse.New(refuse.NotFound, "chunkserver %d is not registered: register first", b.ID)
+			return apierr.New(apierr.NotFound, "chunkserver %d is not registered: register first", b.ID)
 		}
 		rec := *s.rec
 		if b.Address != "" {
@@ -561,7 +561,7 @@ func (ss *Chunkservers) Drain(ctx context.Context, id layout.ChunkserverID, canc
 		defer ss.mu.RUnlock()
 		s := ss.mu.servers[id]
 		if s == nil {
-			return refuse.New(refuse.NotFound, "there is no chunkserver %d: see ashlar chunkserver list", id)
+			return apierr.New(apierr.NotFound, "there is no chunkserver %d: see ashlar chunkserver list", id)
 		}
 		rec := *s.rec
 		if rec.Draining == !cancel {

@@ -8,9 +8,9 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/directory"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/refuse"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
@@ -29,7 +29,7 @@ type knownGroup struct {
 	Known []directory.DirState `json:"known"`
 }
 
-// claim decides whether a process may use the directory of s. refuse.Precondition: not decided yet; refuse.Denied: it must
+// claim decides whether a process may use the directory of s. apierr.Precondition: not decided yet; apierr.Denied: it must
 // not. The caller holds the lock.
 func (ss *Chunkservers) claim(s *server, tr *directory.DirReport, address string) error {
 	return s.dir.Judge(directory.DirClaim{
@@ -53,7 +53,7 @@ func (ss *Chunkservers) awaitClaim(ctx context.Context, r *Registration) error {
 			err = ss.claim(s, &r.DirReport, r.Address)
 		}
 		ss.mu.Unlock()
-		if !refuse.Is(err, refuse.Precondition) {
+		if !apierr.Is(err, apierr.Precondition) {
 			return err
 		}
 		select {

@@ -10,9 +10,9 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/names"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/refuse"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/skew"
 	"github.com/ashlar-storage/ashlar/storage/level"
 )
@@ -104,16 +104,16 @@ func (g *gateway) taken(r *GatewayRegistration) error {
 	if !g.up || g.said.From == r.From && slices.Equal(g.rec.Portals, r.Portals) {
 		return nil
 	}
-	return refuse.New(refuse.Exists, "a gateway named %s is up at %s: give this one a name of its own", r.Name, strings.Join(g.rec.Portals, ", "))
+	return apierr.New(apierr.Exists, "a gateway named %s is up at %s: give this one a name of its own", r.Name, strings.Join(g.rec.Portals, ", "))
 }
 
 // check refuses a registration that cannot be stored.
 func (r *GatewayRegistration) check() error {
 	switch {
 	case r.Name == "" || len(r.Name) > nameMax:
-		return refuse.New(refuse.Invalid, "a gateway registers with a name of 1 to %d bytes", nameMax)
+		return apierr.New(apierr.Invalid, "a gateway registers with a name of 1 to %d bytes", nameMax)
 	case len(r.Portals) > portalsMax:
-		return refuse.New(refuse.Invalid, "gateway %s has %d portals, the limit is %d: listen on fewer addresses", r.Name, len(r.Portals), portalsMax)
+		return apierr.New(apierr.Invalid, "gateway %s has %d portals, the limit is %d: listen on fewer addresses", r.Name, len(r.Portals), portalsMax)
 	}
 	for _, p := range r.Portals {
 		if err := names.Portal(p); err != nil {
@@ -128,7 +128,7 @@ func (gs *Gateways) Register(ctx context.Context, r GatewayRegistration) (Gatewa
 	if err := r.check(); err != nil {
 		return GatewayRecord{}, err
 	}
-	if err := gs.t.outdated(refuse.Invalid, "gateway "+r.Name, r.Version, r.Level); err != nil {
+	if err := gs.t.outdated(apierr.Invalid, "gateway "+r.Name, r.Version, r.Level); err != nil {
 		return GatewayRecord{}, err
 	}
 	var rec GatewayRecord
@@ -144,7 +144,7 @@ func (gs *Gateways) Register(ctx context.Context, r GatewayRegistration) (Gatewa
 			}
 			ids := gs.t.ids.In(x)
 			if ids.Gateway > gatewaysMax {
-				return refuse.New(refuse.Exhausted, "the cluster has had %d gateways, which is the limit: give this one the name of a former gateway", gatewaysMax)
+				return apierr.New(apierr.Exhausted, "the cluster has had %d gateways, which is the limit: give this one the name of a former gateway", gatewaysMax)
 			}
 			id := ids.Gateway
 			ids.Gateway++
@@ -207,9 +207,9 @@ func (gs *Gateways) Heartbeat(id uint64, at time.Time, said GatewayHeartbeat) (t
 	g := gs.mu.gateways[id]
 	if g == nil {
 		gs.mu.Unlock()
-		return 0, refuse.New(refuse.NotFound, "gateway %d is not registered: register first", id)
+		return 0, apierr.New(apierr.NotFound, "gateway %d is not registered: register first", id)
 	}
-	if err := gs.t.outdated(refuse.NotFound, "gateway "+g.rec.Name, said.Version, said.Level); err != nil {
+	if err := gs.t.outdated(apierr.NotFound, "gateway "+g.rec.Name, said.Version, said.Level); err != nil {
 		gs.mu.Unlock()
 		return 0, err
 	}
@@ -233,7 +233,7 @@ func (gs *Gateways) Leave(id uint64) error {
 	g := gs.mu.gateways[id]
 	if g == nil {
 		gs.mu.Unlock()
-		return refuse.New(refuse.NotFound, "gateway %d is not registered: register first", id)
+		return apierr.New(apierr.NotFound, "gateway %d is not registered: register first", id)
 	}
 	now := gs.t.o.Now()
 	g.beat, g.wall, g.up, g.left = now, now, false, now
@@ -256,7 +256,7 @@ func (gs *Gateways) Remove(ctx context.Context, name string) error {
 			case g.rec.Name != name:
 				continue
 			case g.up:
-				return refuse.New(refuse.Precondition, "gateway %s is up: stop it first, and remove it when it is down", name)
+				return apierr.New(apierr.Precondition, "gateway %s is up: stop it first, and remove it when it is down", name)
 			case gs.mayServe(g, now):
 				return gs.t.tooYoung(now)
 			}
@@ -264,7 +264,7 @@ func (gs *Gateways) Remove(ctx context.Context, name string) error {
 			x.Apply(func() { delete(gs.mu.gateways, id) })
 			return nil
 		}
-		return refuse.New(refuse.NotFound, "there is no gateway %q: see ashlar gateway list", name)
+		return apierr.New(apierr.NotFound, "there is no gateway %q: see ashlar gateway list", name)
 	})
 	if err != nil {
 		return err

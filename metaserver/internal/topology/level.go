@@ -1,18 +1,18 @@
 package topology
 
 import (
-	"github.com/ashlar-storage/ashlar/metaserver/internal/refuse"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/storage/level"
 )
 
 // outdated refuses a daemon that does not know the cluster's level. name is the daemon in a sentence.
-func (t *Topology) outdated(kind refuse.Kind, name, version string, known level.Level) error {
+func (t *Topology) outdated(kind apierr.Kind, name, version string, known level.Level) error {
 	if known >= t.o.Level {
 		return nil
 	}
 	if version == "" {
 		version = "unknown"
 	}
-	return refuse.New(kind, "%s has a release that is too old (version %s, level %d). The cluster is at level %d, and that is final. "+
+	return apierr.New(kind, "%s has a release that is too old (version %s, level %d). The cluster is at level %d, and that is final. "+
 		"Install the release that the metaservers have, and start it again", name, version, known, t.o.Level)
 }

@@ -5,8 +5,8 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/refuse"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
@@ -25,7 +25,7 @@ func (ss *Chunkservers) Remove(ctx context.Context, id layout.ChunkserverID) err
 		defer ss.mu.RUnlock()
 		s := ss.mu.servers[id]
 		if s == nil {
-			return refuse.New(refuse.NotFound, "there is no chunkserver %d: see ashlar chunkserver list", id)
+			return apierr.New(apierr.NotFound, "there is no chunkserver %d: see ashlar chunkserver list", id)
 		}
 		if err := ss.removable(s); err != nil {
 			return err
@@ -49,7 +49,7 @@ func (ss *Chunkservers) removable(s *server) error {
 	id, now := s.rec.ID, ss.t.o.Now()
 	switch {
 	case s.up:
-		return refuse.New(refuse.Precondition, "chunkserver %d is up: drain it (ashlar chunkserver drain %d), then stop it, and remove it when it is down", id, id)
+		return apierr.New(apierr.Precondition, "chunkserver %d is up: drain it (ashlar chunkserver drain %d), then stop it, and remove it when it is down", id, id)
 	case s.beat.IsZero() && ss.t.young(now):
 		return ss.t.tooYoung(now)
 	}
@@ -68,15 +68,15 @@ func (ss *Chunkservers) removable(s *server) error {
 	}
 	switch {
 	case peers > 0 && s.rec.Draining:
-		return refuse.New(refuse.Precondition, "%d copysets have a peer on chunkserver %d still: wait until it is drained (ashlar chunkserver drain %d --wait)",
+		return apierr.New(apierr.Precondition, "%d copysets have a peer on chunkserver %d still: wait until it is drained (ashlar chunkserver drain %d --wait)",
 			peers, id, id)
 	case peers > 0:
-		return refuse.New(refuse.Precondition, "%d copysets have a peer on chunkserver %d: drain it first: ashlar chunkserver drain %d", peers, id, id)
+		return apierr.New(apierr.Precondition, "%d copysets have a peer on chunkserver %d: drain it first: ashlar chunkserver drain %d", peers, id, id)
 	case moving != 0:
-		return refuse.New(refuse.Precondition, "copyset %d is replacing a peer from or to chunkserver %d: wait until that is done (ashlar copyset show %d)",
+		return apierr.New(apierr.Precondition, "copyset %d is replacing a peer from or to chunkserver %d: wait until that is done (ashlar copyset show %d)",
 			moving, id, moving)
 	case missing != 0:
-		return refuse.New(refuse.Precondition, "copyset %d may still need the replica on chunkserver %d, until all its replicas work and have stored that it left: "+
+		return apierr.New(apierr.Precondition, "copyset %d may still need the replica on chunkserver %d, until all its replicas work and have stored that it left: "+
 			"start the chunkservers that are down, or wait half a minute (ashlar copyset show %d)", missing, id, missing)
 	}
 	return nil

@@ -3,8 +3,8 @@ package topology
 import (
 	"context"
 
+	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/refuse"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/schedule"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
@@ -22,7 +22,7 @@ func (cs *Copysets) ReplacePeer(ctx context.Context, id layout.CopysetID, peer l
 		}
 		cs.mu.RUnlock()
 		if c == nil {
-			return refuse.New(refuse.NotFound, "there is no copyset %d: see ashlar copyset list", id)
+			return apierr.New(apierr.NotFound, "there is no copyset %d: see ashlar copyset list", id)
 		}
 		why := ""
 		if op := st.Record.Op; op != nil {
@@ -31,7 +31,7 @@ func (cs *Copysets) ReplacePeer(ctx context.Context, id layout.CopysetID, peer l
 			case last.OldPeer == peer && (to == last.NewChunkserver || to == 0 && (!hangs || last != op)):
 				return nil
 			case !hangs || st.Record.Lacks():
-				return refuse.New(refuse.Precondition, "copyset %d is replacing peer %d already: wait until that is done (ashlar copyset show %d)",
+				return apierr.New(apierr.Precondition, "copyset %d is replacing peer %d already: wait until that is done (ashlar copyset show %d)",
 					id, last.OldPeer, id)
 			}
 			why = "another replacement was asked for"

@@ -11,9 +11,9 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
 
+	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/links"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/refuse"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/schedule"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 	"github.com/ashlar-storage/ashlar/storage/level"
@@ -185,7 +185,7 @@ func (t *Topology) young(now time.Time) bool { return now.Sub(t.began) <= t.o.Do
 
 // tooYoung refuses a removal while the term is too young to tell which chunkservers are down.
 func (t *Topology) tooYoung(now time.Time) error {
-	return refuse.New(refuse.Precondition, "this metaserver has just become active and can not tell yet which chunkservers are down: ask again in %v",
+	return apierr.New(apierr.Precondition, "this metaserver has just become active and can not tell yet which chunkservers are down: ask again in %v",
 		(t.o.DownAfter-now.Sub(t.began)).Truncate(time.Second)+time.Second)
 }
 

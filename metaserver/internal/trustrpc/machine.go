@@ -7,10 +7,10 @@ import (
 	"time"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/credentials"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/picture"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/refuse"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/schedule"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 	"github.com/ashlar-storage/ashlar/storage/level"
@@ -27,14 +27,14 @@ func certificateRequest(ctx context.Context, r *metav1.CertificateRequest) *cred
 func rolesOf(names []string) ([]trust.Role, error) {
 	roles, err := trust.ParseRoles(names)
 	if err != nil {
-		return nil, refuse.New(refuse.Invalid, "%v", err)
+		return nil, apierr.New(apierr.Invalid, "%v", err)
 	}
 	return roles, nil
 }
 
 // joinReply is the answer to a call that asks for a certificate. A wrong secret is logged and counted.
 func (s *Server) joinReply(ctx context.Context, m *credentials.Signed, err error) (*metav1.JoinReply, error) {
-	if refuse.Is(err, refuse.Denied) {
+	if apierr.Is(err, apierr.Denied) {
 		return nil, s.o.Identity.Refuse(new(trust.CallerOf(ctx)), "a request for a certificate", err)
 	}
 	if err != nil {
@@ -63,10 +63,10 @@ func (t *Term) initCluster(ctx context.Context, r *metav1.InitRequest) (*credent
 	case key == nil:
 		return nil, credentials.ErrNoSealKey
 	case !hmac.Equal(r.GetProof(), trust.RequestProof(key, r)):
-		return nil, refuse.New(refuse.Denied, "the caller does not have the key in the seal-key-file of the active metaserver: "+
+		return nil, apierr.New(apierr.Denied, "the caller does not have the key in the seal-key-file of the active metaserver: "+
 			"run ashlar cluster init as root on the machine of a metaserver, with its configuration")
 	case IsRemote(ctx) && t.Credentials.State().Access == credentials.AccessClosed: // a removed metaserver has the key too
-		return nil, refuse.New(refuse.Denied, "the cluster is closed: run ashlar machine token on the machine of the active metaserver, "+
+		return nil, apierr.New(apierr.Denied, "the cluster is closed: run ashlar machine token on the machine of the active metaserver, "+
 			"and ashlar machine join here")
 	}
 	roles, err := rolesOf(append(r.GetRoles(), string(trust.Metaserver)))
@@ -83,7 +83,7 @@ func (t *Term) initCluster(ctx context.Context, r *metav1.InitRequest) (*credent
 // Join implements metav1.TrustServer.
 func (s *Server) Join(ctx context.Context, r *metav1.JoinRequest) (*metav1.JoinReply, error) {
 	if !trust.CallerOf(ctx).Secure {
-		return s.joinReply(ctx, nil, refuse.New(refuse.Denied, "a machine joins over TLS: use ashlar machine join"))
+		return s.joinReply(ctx, nil, apierr.New(apierr.Denied, "a machine joins over TLS: use ashlar machine join"))
 	}
 	t := s.o.Term(ctx)
 	m, err := t.Credentials.Join(ctx, certificateRequest(ctx, r.GetMachine()), r.GetSecret())
@@ -151,11 +151,11 @@ func (s *Server) RemoveMachine(ctx context.Context, r *metav1.RemoveMachineReque
 	t := s.o.Term(ctx)
 	err := t.Credentials.Removals.RemoveMachine(ctx, r.GetName(), func(m *credentials.Machine) error {
 		if m.ID == s.o.Identity.Machine().ID {
-			return refuse.New(refuse.Precondition, "the active metaserver runs on %s: stop that metaserver, so that one on another machine takes over, "+
+			return apierr.New(apierr.Precondition, "the active metaserver runs on %s: stop that metaserver, so that one on another machine takes over, "+
 				"and repeat the command there", m.Name)
 		}
 		if n := t.copysetsNeeding(m.ID); n > 0 && !r.GetForce() {
-			return refuse.New(refuse.Precondition, "%d copysets have no quorum without the chunkservers of %s, so I/O would wait: "+
+			return apierr.New(apierr.Precondition, "%d copysets have no quorum without the chunkservers of %s, so I/O would wait: "+
 				"drain these first (ashlar chunkserver drain), or add --force", n, m.Name)
 		}
 		return nil

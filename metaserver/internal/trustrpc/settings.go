@@ -7,10 +7,10 @@ import (
 	"time"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/credentials"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/picture"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/refuse"
 	"github.com/ashlar-storage/ashlar/storage/awaited"
 	"github.com/ashlar-storage/ashlar/storage/level"
 )
@@ -94,7 +94,7 @@ func (s *Server) mayClose(ctx context.Context, t *Term, force bool) error {
 			break
 		}
 		if time.Now().After(until) {
-			return refuse.New(refuse.Precondition, "a closed cluster would lock out these callers, which have shown no certificate or token:\n  %s\n"+
+			return apierr.New(apierr.Precondition, "a closed cluster would lock out these callers, which have shown no certificate or token:\n  %s\n"+
 				"Join their machines (ashlar machine token), and give administrators tokens (ashlar user create). Or add --force", strings.Join(all, "\n  "))
 		}
 		select {

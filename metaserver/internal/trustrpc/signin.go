@@ -4,10 +4,10 @@ import (
 	"context"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/credentials"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/picture"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/refuse"
 	"github.com/ashlar-storage/ashlar/storage/trust"
 )
 
@@ -32,7 +32,7 @@ func (s *Server) SetPassword(ctx context.Context, r *metav1.SetPasswordRequest) 
 	case !caller.Secure:
 		return nil, errPlaintext
 	case name != r.GetName() && rank != trust.Admin && !caller.Has(trust.Metaserver):
-		return nil, s.o.Identity.Refuse(&caller, "SetPassword", refuse.New(refuse.Denied, "only an admin sets the password of another user"))
+		return nil, s.o.Identity.Refuse(&caller, "SetPassword", apierr.New(apierr.Denied, "only an admin sets the password of another user"))
 	}
 	if name != "" {
 		switch err := t.Credentials.Users.Reauthenticate(ctx, name, tokenOf(ctx), r.GetCurrentSecret()); {

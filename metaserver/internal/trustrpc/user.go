@@ -5,9 +5,9 @@ import (
 	"time"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/picture"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/refuse"
 	"github.com/ashlar-storage/ashlar/storage/trust"
 )
 
@@ -15,7 +15,7 @@ import (
 func (s *Server) CreateUser(ctx context.Context, r *metav1.CreateUserRequest) (*metav1.InviteReply, error) {
 	rank, err := trust.ParseRank(r.GetRole())
 	if err != nil {
-		return nil, refuse.New(refuse.Invalid, "%v", err)
+		return nil, apierr.New(apierr.Invalid, "%v", err)
 	}
 	t := s.o.Term(ctx)
 	token, u, err := t.Credentials.Users.Create(ctx, r.GetName(), rank, time.Duration(min(r.GetValidSeconds(), validSecondsMax))*time.Second, r.GetReplace())

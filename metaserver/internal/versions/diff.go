@@ -6,7 +6,7 @@ import (
 	"slices"
 
 	chunkv1 "github.com/ashlar-storage/ashlar/api/chunk/v1"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/refuse"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
@@ -27,7 +27,7 @@ func (r *Replicas) Diff(ctx context.Context, from, to Version, offset int64) (ch
 	m := to.Map
 	stripe := int64(m.ChunkSize) * int64(m.StripeCount)
 	if offset < 0 || offset >= m.Size || offset%stripe != 0 {
-		return nil, 0, refuse.New(refuse.Invalid, "%d is no offset from which a comparison goes on: give 0, or the one of the answer before", offset)
+		return nil, 0, apierr.New(apierr.Invalid, "%d is no offset from which a comparison goes on: give 0, or the one of the answer before", offset)
 	}
 	if from.Map == nil || offset >= from.Map.Size {
 		return r.compare(ctx, Version{}, to, offset)

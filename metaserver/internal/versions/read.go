@@ -4,7 +4,7 @@ import (
 	"context"
 
 	chunkv1 "github.com/ashlar-storage/ashlar/api/chunk/v1"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/refuse"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
@@ -39,8 +39,8 @@ func (r *Replicas) Read(ctx context.Context, m *layout.Map, n uint64, ranges []R
 			extents, ok = whole.Split(extents, c.Offset, wholeBlocks(c.Length))
 		}
 		if total += wholeBlocks(c.Length); !ok {
-			return nil, nil, refuse.New(refuse.Invalid, "%d bytes at %d can not be read: give up to %d ranges within the snapshot, at multiples of %d, with %s in all",
-				c.Length, c.Offset, readRangesMax, layout.BlockSize, refuse.FormatBytes(readBytesMax))
+			return nil, nil, apierr.New(apierr.Invalid, "%d bytes at %d can not be read: give up to %d ranges within the snapshot, at multiples of %d, with %s in all",
+				c.Length, c.Offset, readRangesMax, layout.BlockSize, apierr.FormatBytes(readBytesMax))
 		}
 	}
 	select {

@@ -16,7 +16,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	chunkv1 "github.com/ashlar-storage/ashlar/api/chunk/v1"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/refuse"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 	"github.com/ashlar-storage/ashlar/storage/trust"
 )
@@ -119,10 +119,10 @@ func (r *Replicas) ask(ctx context.Context, c layout.CopysetID, f func(context.C
 	case len(errs) == 0:
 		errs = []error{errors.New("its chunkservers are down")}
 	case !slices.ContainsFunc(errs, func(err error) bool { return status.Code(err) != codes.NotFound }):
-		return refuse.New(refuse.NotFound, "the replicas of copyset %d that answer do not have the snapshot. Either they lag (ashlar copyset show %d), "+
+		return apierr.New(apierr.NotFound, "the replicas of copyset %d that answer do not have the snapshot. Either they lag (ashlar copyset show %d), "+
 			"or it was deleted, perhaps before the records were restored", c, c)
 	}
-	return refuse.New(refuse.Precondition, "no replica of copyset %d gives the snapshot: see ashlar copyset show %d. The last one said: %s",
+	return apierr.New(apierr.Precondition, "no replica of copyset %d gives the snapshot: see ashlar copyset show %d. The last one said: %s",
 		c, c, status.Convert(errs[len(errs)-1]).Message())
 }
 

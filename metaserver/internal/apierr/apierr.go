@@ -1,6 +1,6 @@
-// Package refuse holds the refusals of the metaserver. A refusal has a kind for programs, and a sentence for people
-// with the cause and the remedy. Package metarpc turns the kinds into gRPC codes.
-package refuse
+// Package apierr defines the errors with which the metaserver rejects a request. An Error has a Kind for programs, and a
+// message for people that gives the cause and the remedy. Package metarpc maps each Kind to a gRPC code.
+package apierr
 
 import (
 	"errors"
