@@ -20,7 +20,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/termfile"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/election"
 )
 
 // proxy stands between one metaserver and etcd.
@@ -434,12 +434,12 @@ func wrongNote(t *testing.T, prefix string) string {
 	t.Helper()
 	r := must(etcdClient(t).Get(t.Context(), prefix+"/", clientv3.WithPrefix()))(t)
 	dir := t.TempDir()
-	f, err := termfile.OpenTermFile(t.Context(), dir)
+	f, err := election.OpenTermFile(t.Context(), dir)
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer f.Close()
-	note := termfile.TermNote{Etcd: r.Header.GetClusterId(), Prefix: prefix, Lease: r.Kvs[0].Lease, Instance: termfile.Instance{1}}
+	note := election.TermNote{Etcd: r.Header.GetClusterId(), Prefix: prefix, Lease: r.Kvs[0].Lease, Instance: election.Instance{1}}
 	if err := f.Store(note); err != nil {
 		t.Fatal(err)
 	}

@@ -24,7 +24,6 @@ import (
 	"github.com/ashlar-storage/ashlar/metaserver/internal/reach"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/revoke"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/schedule"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/termfile"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/topology"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/upkeep"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/versions"
@@ -187,12 +186,12 @@ func (s *Server) Run(ctx context.Context) error {
 
 // remember opens the file with the term, if there is a data directory, and returns a function that closes it. The metaserver
 // also serves without a usable directory, but not when another process uses it.
-func (s *Server) remember(ctx context.Context) (election.Memory, func(), error) {
+func (s *Server) remember(ctx context.Context) (*election.TermFile, func(), error) {
 	if s.cfg.Dir == "" {
 		return nil, func() {}, nil
 	}
-	f, err := termfile.OpenTermFile(ctx, s.cfg.Dir)
-	var used *termfile.DirInUseError
+	f, err := election.OpenTermFile(ctx, s.cfg.Dir)
+	var used *election.DirInUseError
 	switch {
 	case err == nil:
 		return f, func() { _ = f.Close() }, nil // nothing is lost

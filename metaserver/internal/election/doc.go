@@ -8,8 +8,8 @@
 //	begin a term ─► prolong it ─► put own key ─► wait until it is the first ─► read it again ─► lead ─► workers stopped ─► end it
 //
 // In etcd a term is a lease: it ends by itself when it was not prolonged for its TTL. A killed process leaves its term
-// behind, and no metaserver is active until that term ends. The next process on the same data directory (package
-// termfile) ends it before it takes part itself.
+// behind, and no metaserver is active until that term ends. The next process on the same data directory (see
+// termfile.go) ends it before it takes part itself.
 //
 // This package adds to the recipe:
 //

@@ -16,7 +16,6 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/ashlar-storage/ashlar/metaserver/internal/members"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/termfile"
 )
 
 // Pauses and bounds.
@@ -57,14 +56,6 @@ type Pausing interface {
 	Pause() time.Duration
 }
 
-// Memory keeps the term for the next process; *termfile.TermFile implements it.
-type Memory interface {
-	// Previous returns the note of a process that has certainly ended, if there is one.
-	Previous() (termfile.TermNote, bool)
-	// Store replaces the note by one of this process.
-	Store(termfile.TermNote) error
-}
-
 // Options configure an Election.
 type Options struct {
 	// Etcd is borrowed, not closed.
@@ -82,7 +73,7 @@ type Options struct {
 // Election is one candidate. Run takes part; the other methods return the known candidates.
 type Election struct {
 	o        Options
-	instance termfile.Instance
+	instance Instance
 	// owed is etcd's lease of the last term until it is revoked, 0 for none. released: the term of the previous process
 	// has ended in etcd. Run owns both.
 	owed     clientv3.LeaseID
@@ -134,7 +125,7 @@ func (e *Election) Candidates() []Candidate {
 // context that ends with the term. lead must return soon after that, when all its goroutines have ended. Then the
 // term ends in etcd, and the key goes with it. An error of lead ends the term and is logged. m may be nil. With it Run
 // first ends the term of the previous process, and the next process can do the same with this one's.
-func (e *Election) Run(ctx context.Context, m Memory, lead func(context.Context, *Term) error) error {
+func (e *Election) Run(ctx context.Context, m *TermFile, lead func(context.Context, *Term) error) error {
 	var wg sync.WaitGroup
 	wg.Go(func() { e.observe(ctx) })
 	defer wg.Wait()
@@ -170,7 +161,7 @@ func (e *Election) Hurry() {
 }
 
 // round takes part once, from the begin of a term to its end.
-func (e *Election) round(ctx context.Context, m Memory, lead func(context.Context, *Term) error) error {
+func (e *Election) round(ctx context.Context, m *TermFile, lead func(context.Context, *Term) error) error {
 	// Else the old key would be before the new one.
 	if err := e.giveBack(ctx, e.o.TTL); err != nil {
 		return fmt.Errorf("giving back the lease of the term before: %w", err)
@@ -186,7 +177,7 @@ func (e *Election) round(ctx context.Context, m Memory, lead func(context.Contex
 		}
 	}
 	if m != nil {
-		note := termfile.TermNote{Etcd: grant.GetClusterId(), Prefix: e.o.Prefix, Lease: int64(grant.ID), Instance: e.instance}
+		note := TermNote{Etcd: grant.GetClusterId(), Prefix: e.o.Prefix, Lease: int64(grant.ID), Instance: e.instance}
 		if err := m.Store(note); err != nil {
 			e.o.Log.Warn("the lease is not kept in the data directory: a restart after a kill takes its life longer", zap.Error(err))
 		}

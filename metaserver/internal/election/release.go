@@ -12,7 +12,7 @@ import (
 // release ends the term of the previous process on the data directory, which has ended according to the memory. It does
 // so only if the candidate's key of that term has the instance of that process. So a note about another etcd, another
 // cluster or a term that has ended has no effect. nil: there is nothing left to do.
-func (e *Election) release(ctx context.Context, m Memory) error {
+func (e *Election) release(ctx context.Context, m *TermFile) error {
 	note, ok := m.Previous()
 	if !ok || note.Prefix != e.o.Prefix || note.Instance == e.instance {
 		return nil

@@ -1,4 +1,4 @@
-package termfile
+package election
 
 import (
 	"encoding/binary"
