@@ -8,7 +8,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/ashlar-storage/ashlar/configs"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/members"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/etcdclient"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/seal"
 	"github.com/ashlar-storage/ashlar/storage/trust"
@@ -154,8 +154,8 @@ func (c *Config) Validate() error {
 }
 
 // etcd returns the way to etcd.
-func (c *Config) etcd(id *trust.Identity, log *zap.Logger) members.Options {
-	return members.Options{
+func (c *Config) etcd(id *trust.Identity, log *zap.Logger) etcdclient.Options {
+	return etcdclient.Options{
 		Endpoints: c.Etcd, CA: c.EtcdCA, Cert: c.EtcdCert, Key: c.EtcdKey, User: c.EtcdUser, PasswordFile: c.EtcdPasswordFile,
 		Identity: id, Log: log,
 	}

@@ -18,14 +18,13 @@ import (
 
 	"github.com/ashlar-storage/ashlar/metaserver/internal/backup"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/election"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/members"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/etcdclient"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metarpc"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/reach"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/revoke"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/schedule"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/topology"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/upkeep"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/versions"
 	"github.com/ashlar-storage/ashlar/storage/level"
 	"github.com/ashlar-storage/ashlar/storage/trust"
@@ -71,8 +70,8 @@ type Server struct {
 	log      *zap.Logger
 	rpc      *metarpc.Server
 	election *election.Election
-	etcd     *members.Client
-	upkeep   *upkeep.Maintainer
+	etcd     *etcdclient.Client
+	upkeep   *etcdclient.Maintainer
 	// fatal ends Run with an error.
 	fatal    func(error)
 	restorer restorer
@@ -98,12 +97,12 @@ func New(cfg Config, o Options) (*Server, error) {
 	if s.log == nil {
 		s.log = zap.NewNop()
 	}
-	etcd, err := members.New(cfg.etcd(o.Identity, s.log))
+	etcd, err := etcdclient.New(cfg.etcd(o.Identity, s.log))
 	if err != nil {
 		return nil, err
 	}
 	s.etcd = etcd
-	s.upkeep = upkeep.NewMaintainer(etcd.Balanced(), cfg.Etcd, s.prefix()+"/format", s.log)
+	s.upkeep = etcdclient.NewMaintainer(etcd.Balanced(), cfg.Etcd, s.prefix()+"/format", s.log)
 	s.election = election.New(election.Options{
 		Etcd: etcd, Prefix: s.prefix() + "/election", TTL: cfg.Lease, Log: s.log,
 		Self: election.Candidate{

@@ -9,7 +9,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/members"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/etcdclient"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/schedule"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/topology"
@@ -40,7 +40,7 @@ func newTimeline(t *testing.T, name string) *timeline {
 	key := "/ashlar/" + name + "/election/a"
 	r := must(c.Put(t.Context(), key, "a"))(t)
 	store := must(metastore.Open(t.Context(), metastore.Options{
-		Etcd: members.Of(c), Prefix: "/ashlar/" + name, ElectionKey: key, Revision: r.Header.Revision, Valid: func() bool { return true },
+		Etcd: etcdclient.Of(c), Prefix: "/ashlar/" + name, ElectionKey: key, Revision: r.Header.Revision, Valid: func() bool { return true },
 	}))(t)
 	l.options = topology.Options{
 		Store: store, Log: zap.NewNop(), Arrange: schedule.CopysetTargets{Replicas: 3, PerServer: 2},

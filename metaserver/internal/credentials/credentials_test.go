@@ -13,8 +13,8 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/etcdclient"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/etcdtest"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/members"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/seal"
 	"github.com/ashlar-storage/ashlar/storage/trust"
@@ -44,7 +44,7 @@ func newBench(t *testing.T) *bench {
 	r, err := etcd.Put(t.Context(), t.Name(), "")
 	b.must(err)
 	store, err := metastore.Open(t.Context(), metastore.Options{
-		Etcd: members.Of(etcd), Prefix: t.Name(), ElectionKey: t.Name(), Revision: r.Header.Revision, Valid: func() bool { return true },
+		Etcd: etcdclient.Of(etcd), Prefix: t.Name(), ElectionKey: t.Name(), Revision: r.Header.Revision, Valid: func() bool { return true },
 	})
 	b.must(err)
 	b.term(Options{Store: store, Log: zap.NewNop(), Sealer: b.sealer(1), Now: func() time.Time { return b.now }})

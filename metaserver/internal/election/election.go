@@ -15,7 +15,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
 
-	"github.com/ashlar-storage/ashlar/metaserver/internal/members"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/etcdclient"
 )
 
 // Pauses and bounds.
@@ -59,7 +59,7 @@ type Pausing interface {
 // Options configure an Election.
 type Options struct {
 	// Etcd is borrowed, not closed.
-	Etcd *members.Client
+	Etcd *etcdclient.Client
 	// Prefix is the key of the election, without a trailing slash.
 	Prefix string
 	// Self describes this candidate to the others.

@@ -11,7 +11,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/ashlar-storage/ashlar/metaserver/internal/members"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/etcdclient"
 )
 
 // marginShare is the part of the TTL by which a term ends early. It covers clocks of different speeds, and answers
@@ -32,7 +32,7 @@ const renewalsMax = 8
 // Term is one candidacy and the time of being active after it.
 type Term struct {
 	lease clientv3.LeaseID
-	etcd  *members.Client
+	etcd  *etcdclient.Client
 	ttl   time.Duration
 	lost  chan struct{}
 
@@ -179,7 +179,7 @@ func (t *Term) renew(ctx context.Context) error {
 	}
 	err := ask(ctx, t.ttl/2, func(ctx context.Context, c *clientv3.Client) error {
 		err := t.prolong(ctx, c)
-		if errors.Is(err, members.ErrTokenExpired) { // usual at a member that was not asked for some minutes
+		if errors.Is(err, etcdclient.ErrTokenExpired) { // usual at a member that was not asked for some minutes
 			err = t.prolong(ctx, c)
 		}
 		if err != nil {

@@ -22,6 +22,7 @@ import (
 	"github.com/ashlar-storage/ashlar/metaserver/internal/backup"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/credentials"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/election"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/etcdclient"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/figures"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/history"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/keepers"
@@ -33,7 +34,6 @@ import (
 	"github.com/ashlar-storage/ashlar/metaserver/internal/sessions"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/topology"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/trustrpc"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/upkeep"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/versions"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 	"github.com/ashlar-storage/ashlar/storage/level"
@@ -101,7 +101,7 @@ type Options struct {
 	Blocker func() string
 	Blocked func(context.Context) []picture.Blocked
 	// Etcd returns the members of etcd, and whether etcd is full. It may be nil.
-	Etcd func() (members []upkeep.MemberStatus, full bool)
+	Etcd func() (members []etcdclient.MemberStatus, full bool)
 	// ClearEtcd returns the members of etcd that are reached without TLS. It may be nil.
 	ClearEtcd func() []string
 	// Restore serves Admin.Restore.
@@ -151,7 +151,7 @@ func New(o Options) *Server {
 		o.LatestBackup = func() (recordcopy.File, string, bool) { return recordcopy.File{}, "", false }
 	}
 	if o.Etcd == nil {
-		o.Etcd = func() ([]upkeep.MemberStatus, bool) { return nil, false }
+		o.Etcd = func() ([]etcdclient.MemberStatus, bool) { return nil, false }
 	}
 	if o.ClearEtcd == nil {
 		o.ClearEtcd = func() []string { return nil }

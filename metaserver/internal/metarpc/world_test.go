@@ -17,10 +17,10 @@ import (
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/credentials"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/election"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/etcdclient"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/etcdtest"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/geometry"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/history"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/members"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/namespace"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/schedule"
@@ -126,7 +126,7 @@ func (w *world) elect(names ...string) {
 	key := fmt.Sprint("/", w.t.Name(), "/election/", w.now.Unix())
 	put, err := w.etcd.Put(ctx, key, "")
 	w.must(err)
-	store, err := metastore.Open(ctx, metastore.Options{Etcd: members.Of(w.etcd), Prefix: "/" + w.t.Name(), ElectionKey: key, Revision: put.Header.Revision, Valid: valid})
+	store, err := metastore.Open(ctx, metastore.Options{Etcd: etcdclient.Of(w.etcd), Prefix: "/" + w.t.Name(), ElectionKey: key, Revision: put.Header.Revision, Valid: valid})
 	w.must(err)
 	t := &Term{Valid: valid, Exports: NewExports(log), EtcdProblem: store.Problem, Audit: &store.Audit}
 	t.History, err = history.OpenHistory(ctx, store, time.Now)

@@ -10,7 +10,7 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/ashlar-storage/ashlar/metaserver/internal/members"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/etcdclient"
 )
 
 // Batch is a set of changes that take effect together or not at all. The zero value is empty.
@@ -139,7 +139,7 @@ type transaction struct {
 	doubt bool
 	// heard is when etcd answered last.
 	heard    time.Time
-	patience members.AttemptTimeout
+	patience etcdclient.AttemptTimeout
 }
 
 // commit repeats a transaction until its outcome is known, the term is over, or etcd has not answered for
@@ -159,9 +159,9 @@ func (s *Store) commit(ctx context.Context, b *Batch) error {
 			continue
 		case err == nil:
 			return t.outcome(r)
-		case members.Refused(err) && !t.doubt:
+		case etcdclient.Refused(err) && !t.doubt:
 			return s.refused(err)
-		case members.Refused(err):
+		case etcdclient.Refused(err):
 			if settled, err := t.resolve(ctx, err); settled {
 				return err
 			}
@@ -211,7 +211,7 @@ func (t *transaction) resolve(ctx context.Context, refusal error) (bool, error) 
 		return true, t.s.refused(refusal)
 	case err == nil:
 		return true, t.outcome(r)
-	case members.Refused(err):
+	case etcdclient.Refused(err):
 		t.heard = time.Now()
 		_ = t.s.refused(err) // keeps the reason for Trouble
 	}

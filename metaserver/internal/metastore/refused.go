@@ -75,7 +75,7 @@ func refusal(err error) *RefusedError {
 	}
 	r := &RefusedError{Err: err, all: true}
 	switch {
-	case is(rpctypes.ErrNoSpace): // package upkeep reports that
+	case is(rpctypes.ErrNoSpace): // etcdclient.Maintainer reports that
 		r.all = false
 		r.Text = "etcd is full and refuses every change"
 	case is(rpctypes.ErrCorrupt):

@@ -14,7 +14,7 @@ import (
 	"go.etcd.io/etcd/client/v3/clientv3util"
 	"go.uber.org/zap"
 
-	"github.com/ashlar-storage/ashlar/metaserver/internal/members"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/etcdclient"
 	"github.com/ashlar-storage/ashlar/storage/level"
 )
 
@@ -64,7 +64,7 @@ func (e *FormatError) Error() string {
 // Options configure a Store.
 type Options struct {
 	// Etcd is borrowed, not closed.
-	Etcd *members.Client
+	Etcd *etcdclient.Client
 	// Prefix is put before every key, without a trailing slash.
 	Prefix string
 	// ElectionKey and Revision are the fence: the own key in the election and its CreateRevision.

@@ -13,8 +13,8 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
 
+	"github.com/ashlar-storage/ashlar/metaserver/internal/etcdclient"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/etcdtest"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/members"
 )
 
 func TestMain(m *testing.M) { os.Exit(etcdtest.Main(m)) }
@@ -42,7 +42,7 @@ func elect(t *testing.T, c *clientv3.Client, prefix, key string, opts ...clientv
 		t.Fatal(err)
 	}
 	s, err := Open(t.Context(), Options{
-		Etcd: members.Of(c), Prefix: prefix, ElectionKey: prefix + "/election/" + key, Revision: r.Header.Revision,
+		Etcd: etcdclient.Of(c), Prefix: prefix, ElectionKey: prefix + "/election/" + key, Revision: r.Header.Revision,
 		Valid: func() bool { return true }, Timeout: 2 * time.Second,
 	})
 	if err != nil {
@@ -330,7 +330,7 @@ func TestFormat(t *testing.T) {
 		t.Fatal(err)
 	}
 	_, err = Open(t.Context(), Options{
-		Etcd: members.Of(c), Prefix: "/t/format", ElectionKey: "/t/format/election/a", Revision: r.Kvs[0].CreateRevision, Valid: func() bool { return true },
+		Etcd: etcdclient.Of(c), Prefix: "/t/format", ElectionKey: "/t/format/election/a", Revision: r.Kvs[0].CreateRevision, Valid: func() bool { return true },
 	})
 	var format *FormatError
 	if !errors.As(err, &format) || format.Found != strconv.Itoa(Format+1) {

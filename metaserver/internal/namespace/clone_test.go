@@ -16,9 +16,9 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/ashlar-storage/ashlar/metaserver/internal/clones"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/etcdclient"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/etcdtest"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/geometry"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/members"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/snapshots"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/trash"
@@ -66,7 +66,7 @@ func (r *rig) term() {
 	put, err := c.Put(ctx, key, "")
 	r.must(err)
 	store, err := metastore.Open(ctx, metastore.Options{
-		Etcd: members.Of(c), Prefix: "/" + r.t.Name(), ElectionKey: key, Revision: put.Header.Revision, Valid: func() bool { return true },
+		Etcd: etcdclient.Of(c), Prefix: "/" + r.t.Name(), ElectionKey: key, Revision: put.Header.Revision, Valid: func() bool { return true },
 	})
 	r.must(err)
 	cat, err := Open(ctx, Options{Store: store, Log: zap.NewNop(), Space: r, Raiser: r, Copysets: r, Revision: put.Header.Revision, TrashKeep: time.Hour, Replicas: r})

@@ -6,13 +6,13 @@ import (
 	"strings"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/upkeep"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/etcdclient"
 	"github.com/ashlar-storage/ashlar/storage/alarm"
 )
 
 // AddEtcd adds what keeps the metaservers from maintaining etcd to the status: missing rights, and an unknown quota.
-func AddEtcd(out *metav1.ClusterStatusReply, members []upkeep.MemberStatus) {
-	if slices.ContainsFunc(members, func(m upkeep.MemberStatus) bool { return m.Denied }) {
+func AddEtcd(out *metav1.ClusterStatusReply, members []etcdclient.MemberStatus) {
+	if slices.ContainsFunc(members, func(m etcdclient.MemberStatus) bool { return m.Denied }) {
 		addAlarms(out, []alarm.Alarm{alarm.EtcdDenied.Raise(alarm.With{})})
 	}
 	var old []string

@@ -5,9 +5,9 @@ import (
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/election"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/etcdclient"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/namespace"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/topology"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/upkeep"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 	"github.com/ashlar-storage/ashlar/storage/level"
 )
@@ -28,7 +28,7 @@ type Metaserver struct {
 	// Restored: the records were restored from older ones at some time.
 	Restored bool
 	// Etcd are the members of etcd; EtcdFull: it refuses every change.
-	Etcd     []upkeep.MemberStatus
+	Etcd     []etcdclient.MemberStatus
 	EtcdFull bool
 	// Unreachable are the chunkservers that are up and can not be reached, each with the reason.
 	Unreachable map[layout.ChunkserverID]string

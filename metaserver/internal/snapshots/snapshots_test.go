@@ -16,8 +16,8 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/etcdclient"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/etcdtest"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/members"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
 	"github.com/ashlar-storage/ashlar/storage/cut"
 	"github.com/ashlar-storage/ashlar/storage/layout"
@@ -69,7 +69,7 @@ func (r *rig) term() {
 	put, err := c.Put(ctx, key, "")
 	r.must(err)
 	store, err := metastore.Open(ctx, metastore.Options{
-		Etcd: members.Of(c), Prefix: prefix, ElectionKey: key, Revision: put.Header.Revision, Valid: func() bool { return true },
+		Etcd: etcdclient.Of(c), Prefix: prefix, ElectionKey: key, Revision: put.Header.Revision, Valid: func() bool { return true },
 	})
 	r.must(err)
 	r.Snapshots, err = Open(ctx, Options{

@@ -1,4 +1,4 @@
-package members
+package etcdclient
 
 import (
 	"context"
@@ -156,7 +156,7 @@ func (l *login) explain(err error, method string) {
 	case err == nil:
 		l.problem.clear()
 	case is(err, rpctypes.ErrPermissionDenied) && slices.Contains(rootMethods, method):
-		// etcd takes changes without these, and package upkeep reports the refusal.
+		// etcd takes changes without these, and the Maintainer reports the refusal.
 	case is(err, rpctypes.ErrUserEmpty, rpctypes.ErrPermissionDenied) && l.o.User == "":
 		_ = l.problem.report(errors.New("etcd has users: set etcd-user and etcd-password-file"))
 	case is(err, rpctypes.ErrPermissionDenied):

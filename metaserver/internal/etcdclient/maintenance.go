@@ -1,4 +1,18 @@
-// Package upkeep keeps etcd small, and measures how full it is.
+package etcdclient
+
+import (
+	"context"
+	"errors"
+	"sync"
+	"time"
+
+	"go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	clientv3 "go.etcd.io/etcd/client/v3"
+	"go.uber.org/zap"
+)
+
+// A Maintainer keeps etcd small, and measures how full it is.
 //
 // etcd keeps each version of a record until it is compacted. It refuses every change once its file has reached a
 // quota (2 GiB by default). Then no metaserver can be elected, and none could make room any more. Therefore each
@@ -13,19 +27,6 @@
 // trial: etcd raises it again if there is no free space. An etcd with users needs the role root for all three steps.
 //
 // Nothing in ashlar reads old versions. Other users of the same etcd lose its history after 5 minutes too.
-package upkeep
-
-import (
-	"context"
-	"errors"
-	"sync"
-	"time"
-
-	"go.etcd.io/etcd/api/v3/etcdserverpb"
-	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
-	clientv3 "go.etcd.io/etcd/client/v3"
-	"go.uber.org/zap"
-)
 
 const (
 	// pollEvery is the pause between two looks, attempt bounds one request.

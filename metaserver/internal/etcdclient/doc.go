@@ -1,0 +1,13 @@
+// Package etcdclient connects the metaserver to etcd. A Client sends calls and fails over between the members of etcd, with
+// TLS (connect.go) and authentication (login.go). A Maintainer compacts and defragments etcd and tracks how full it is
+// (maintenance.go).
+//
+// etcd's own client spreads its calls over all members. A member that hangs keeps its share until the connection is dropped,
+// which takes at least 12 s. A Client has a connection to each member and stays with the last one that responded:
+//
+//	call ──► member that responded last ──► response, or a rejection
+//	            └ no response within AttemptMax, or a transient error ──► the next member
+//
+// A slow etcd gets more time with each round. An attempt without a response may have taken effect, or may do so later.
+// Do is for calls that may take effect twice; Once leaves retries to its caller.
+package etcdclient
