@@ -11,7 +11,7 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/ashlar-storage/ashlar/metaserver/internal/backup"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/metabackup"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/topology"
 	"github.com/ashlar-storage/ashlar/storage/metaclient"
@@ -128,7 +128,7 @@ func (t *term) copyOnce(ctx context.Context, store *metastore.Store, dir *record
 	newest, _, have := dir.Newest()
 	f := &recordcopy.File{}
 	err := dir.Add(f, func(w io.Writer) error {
-		h, b, err := backup.Backup(ctx, store, t.header(), w)
+		h, b, err := metabackup.Backup(ctx, store, t.header(), w)
 		if err != nil {
 			return err
 		}

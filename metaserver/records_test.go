@@ -15,7 +15,7 @@ import (
 	"google.golang.org/grpc/codes"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/backup"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/metabackup"
 	"github.com/ashlar-storage/ashlar/storage/recordcopy"
 	"github.com/ashlar-storage/ashlar/storage/vfs"
 )
@@ -32,7 +32,7 @@ func volumesIn(t *testing.T, d *recordcopy.Dir) (n int) {
 		return 0
 	}
 	defer must(f, err)(t).Close()
-	r := must(backup.NewReader(f))(t)
+	r := must(metabackup.NewReader(f))(t)
 	for {
 		rec, err := r.Next()
 		if err != nil {
@@ -47,7 +47,7 @@ func volumesIn(t *testing.T, d *recordcopy.Dir) (n int) {
 // recordsIn returns all records of a file.
 func recordsIn(t *testing.T, file []byte) (out string) {
 	t.Helper()
-	r := must(backup.NewReader(bytes.NewReader(file)))(t)
+	r := must(metabackup.NewReader(bytes.NewReader(file)))(t)
 	for {
 		rec, err := r.Next()
 		if errors.Is(err, io.EOF) {

@@ -13,7 +13,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/backup"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/metabackup"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metarpc"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/topology"
@@ -53,7 +53,7 @@ func (re *restorer) restore(ctx context.Context, r io.Reader, older bool, tell f
 	}
 	defer file.Close() //nolint:errcheck // it has no name any more
 	x := metarpc.RestoreProgress{}
-	if x.Header, x.Records, err = backup.Check(file); err != nil {
+	if x.Header, x.Records, err = metabackup.Check(file); err != nil {
 		return damaged(err)
 	}
 	term, err := re.suits(x.Header, older)
@@ -129,8 +129,8 @@ func (re *restorer) spool(r io.Reader) (*os.File, error) {
 
 // damaged adds the remedy to the error of a damaged file.
 func damaged(err error) error {
-	var bad *backup.DamagedError
-	var newer *backup.VersionError
+	var bad *metabackup.DamagedError
+	var newer *metabackup.VersionError
 	switch {
 	case errors.As(err, &bad):
 		return apierr.New(apierr.Invalid, "%v. Nothing was changed. Take another file: chunkservers and metaservers have copies in DIR/records", bad)
@@ -142,7 +142,7 @@ func damaged(err error) error {
 
 // suits checks that a file may be restored here. It returns the highest election revision that is known to have been
 // in use.
-func (re *restorer) suits(h backup.Header, older bool) (term int64, err error) {
+func (re *restorer) suits(h metabackup.Header, older bool) (term int64, err error) {
 	id, err := readCluster(re.s.cfg.clusterFile())
 	if err != nil {
 		return 0, apierr.New(apierr.Precondition, "%v", err)
@@ -159,7 +159,7 @@ func (re *restorer) suits(h backup.Header, older bool) (term int64, err error) {
 		return 0, apierr.New(apierr.Invalid, "the file does not have the id of a cluster: take a file of ashlar cluster backup")
 	}
 	f, path, ok := re.s.copies.newest(of)
-	if ok && h.Compare(backup.Header{Term: f.Term, Revision: f.Revision}) < 0 && !older {
+	if ok && h.Compare(metabackup.Header{Term: f.Term, Revision: f.Revision}) < 0 && !older {
 		return 0, apierr.New(apierr.Precondition, "the file is of %v, and this metaserver has a newer copy, of %v: %s. Restore that one, or this one with --older",
 			h.Time.UTC().Format(time.DateTime), f.Time.UTC().Format(time.DateTime), path)
 	}
@@ -212,8 +212,8 @@ func (re *restorer) fill(ctx context.Context, store *metastore.Store, file io.Re
 	}
 	call := ctx
 	ctx = metastore.WithEntry(ctx, nil) // the entry belongs behind the audit log of the file
-	err = backup.BeginRestore(ctx, store, x.Header)
-	if used := new(backup.InUseError); errors.As(err, &used) {
+	err = metabackup.BeginRestore(ctx, store, x.Header)
+	if used := new(metabackup.InUseError); errors.As(err, &used) {
 		return apierr.New(apierr.Precondition, "%v", used)
 	}
 	if name := re.s.cfg.clusterFile(); err == nil && name != "" {
@@ -223,7 +223,7 @@ func (re *restorer) fill(ctx context.Context, store *metastore.Store, file io.Re
 		return err
 	}
 	re.s.log.Warn("restoring the records", zap.Stringer("cluster", id), zap.Time("of", x.Header.Time), zap.Int("records", x.Records))
-	if err := backup.Restore(ctx, store, file, term, func(done int) { stored.Store(int64(done)) }); err != nil {
+	if err := metabackup.Restore(ctx, store, file, term, func(done int) { stored.Store(int64(done)) }); err != nil {
 		return fmt.Errorf("the restore is not complete, begin it again: %w", err)
 	}
 	re.s.log.Info("the records are restored")
@@ -237,8 +237,8 @@ func (re *restorer) fill(ctx context.Context, store *metastore.Store, file io.Re
 }
 
 // header returns the header for a backup of the present records.
-func (t *term) header() backup.Header {
-	return backup.Header{
+func (t *term) header() metabackup.Header {
+	return metabackup.Header{
 		Cluster: t.topology.Cluster().String(), Name: t.s.cfg.Cluster, Term: t.topology.Revision(), Terms: t.history.Number(),
 		Time: time.Now().UTC().Truncate(time.Second),
 	}
@@ -251,7 +251,7 @@ func (s *Server) adopt(ctx context.Context, store *metastore.Store, err error) e
 	if !errors.As(err, &foreign) || foreign.Found == (topology.ClusterID{}) {
 		return nil
 	}
-	replaced, err := backup.Replaced(ctx, store, foreign.Want.String())
+	replaced, err := metabackup.Replaced(ctx, store, foreign.Want.String())
 	if err != nil || !replaced {
 		return err
 	}

@@ -22,8 +22,8 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/backup"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/etcdtest"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/metabackup"
 	"github.com/ashlar-storage/ashlar/scripts/freeport"
 )
 
@@ -218,10 +218,10 @@ func TestRestore(t *testing.T) {
 func longer(t *testing.T, file []byte) []byte {
 	t.Helper()
 	var b bytes.Buffer
-	r := must(backup.NewReader(bytes.NewReader(file)))(t)
-	w := must(backup.NewWriter(&b, r.Header()))(t)
+	r := must(metabackup.NewReader(bytes.NewReader(file)))(t)
+	w := must(metabackup.NewWriter(&b, r.Header()))(t)
 	for i := range 50_000 {
-		if err := w.Add(backup.Record{Table: "padding", Key: fmt.Sprint(i), Value: []byte("{}")}); err != nil {
+		if err := w.Add(metabackup.Record{Table: "padding", Key: fmt.Sprint(i), Value: []byte("{}")}); err != nil {
 			t.Fatal(err)
 		}
 	}

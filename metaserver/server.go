@@ -16,9 +16,9 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/keepalive"
 
-	"github.com/ashlar-storage/ashlar/metaserver/internal/backup"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/election"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/etcdclient"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/metabackup"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metarpc"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/reach"
@@ -228,7 +228,7 @@ func (s *Server) serve(ctx context.Context, server *grpc.Server, l net.Listener)
 // openStore opens the metadata for a term. A format that is too new ends Run.
 func (s *Server) openStore(ctx context.Context, e *election.Term) (*metastore.Store, error) {
 	store, err := metastore.Open(ctx, metastore.Options{
-		Etcd: s.etcd, Prefix: s.prefix(), ElectionKey: e.Key(), Revision: e.Revision(), Valid: e.Valid, Counts: backup.Includes,
+		Etcd: s.etcd, Prefix: s.prefix(), ElectionKey: e.Key(), Revision: e.Revision(), Valid: e.Valid, Counts: metabackup.Includes,
 		Log: s.log, AuditMax: s.cfg.AuditMaxBytes, Backlog: &s.auditBacklog,
 		Dead: func(err error) {
 			s.log.Warn("the term ends", zap.Error(err))
@@ -261,8 +261,8 @@ func (s *Server) lead(ctx context.Context, e *election.Term) error {
 		Topology: t.topology, Catalog: t.catalog, Credentials: t.credentials, History: t.history, Exports: t.exports, Valid: e.Valid, End: e.End,
 		Audit: &store.Audit, Attempt: store.Attempt, Applied: store.Applied, Ping: store.Ping, Level: store.Level(), RaiseLevel: store.RaiseLevel,
 		EtcdProblem: store.Problem, Unreachable: t.reach.Unreachable, Began: time.Now(),
-		Backup: func(ctx context.Context, w io.Writer) (backup.Header, *backup.Writer, error) {
-			return backup.Backup(ctx, store, t.header(), w)
+		Backup: func(ctx context.Context, w io.Writer) (metabackup.Header, *metabackup.Writer, error) {
+			return metabackup.Backup(ctx, store, t.header(), w)
 		},
 	}
 	s.setTerm(pub)

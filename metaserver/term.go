@@ -9,9 +9,8 @@ import (
 	"go.uber.org/zap"
 	"golang.org/x/sync/errgroup"
 
-	"github.com/ashlar-storage/ashlar/metaserver/internal/backup"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/credentials"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/history"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/metabackup"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metarpc"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/namespace"
@@ -33,7 +32,7 @@ const majorityPoll = 20 * time.Millisecond
 // term holds the parts of one term of the active metaserver.
 type term struct {
 	s        *Server
-	history  *history.History
+	history  *metabackup.History
 	topology *topology.Topology
 	catalog  *namespace.Catalog
 	// credentials are the records of machines and users.
@@ -63,10 +62,10 @@ func (t *term) open(ctx context.Context, store *metastore.Store) error {
 	if o.Cluster, err = readCluster(t.s.cfg.clusterFile()); err != nil {
 		return &blocker{text: err.Error()}
 	}
-	if cut, err := backup.RestoreInterrupted(ctx, store); err != nil || cut {
+	if cut, err := metabackup.RestoreInterrupted(ctx, store); err != nil || cut {
 		return cmp.Or(err, error(&blocker{empty: true, text: "a restore of the records was cut off: begin it again with ashlar cluster restore FILE"}))
 	}
-	if t.history, err = history.OpenHistory(ctx, store, time.Now); errors.As(err, new(*history.SplitBrainError)) {
+	if t.history, err = metabackup.OpenHistory(ctx, store, time.Now); errors.As(err, new(*metabackup.SplitBrainError)) {
 		return &blocker{text: err.Error()}
 	}
 	if err != nil {

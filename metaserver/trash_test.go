@@ -17,7 +17,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/history"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/metabackup"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 	"github.com/ashlar-storage/ashlar/storage/metaclient"
@@ -382,7 +382,7 @@ func TestTrashRestored(t *testing.T) {
 	}
 	d.stop2(t)
 	seen := s.lowest(v)
-	old["/ashlar/"+name+"/history/unsettled"] = string(must(metastore.Encode(history.PendingRecovery{Cause: "a restore"}))(t))
+	old["/ashlar/"+name+"/history/unsettled"] = string(must(metastore.Encode(metabackup.PendingRecovery{Cause: "a restore"}))(t))
 	setBack(t, name, old)
 	d = startAt(t, cfg, Options{Raiser: s}, d.address)
 	eventually(t, "the metaserver is active", d.Active)

@@ -6,7 +6,7 @@
 //	                         └──┴ term and revision: the higher ones are newer
 //
 // A file is written beside the others, synced and renamed, so each file with such a name is whole. Its format is that of
-// metaserver/internal/backup, which this package does not know.
+// metaserver/internal/metabackup, which this package does not know.
 //
 // Invariant: the newest copy is never removed but for a newer one.
 package recordcopy

@@ -14,7 +14,7 @@ import (
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/backup"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/metabackup"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
 )
 
@@ -23,7 +23,7 @@ const pieceBytes = 256 << 10
 
 // RestoreProgress is the progress of a restore.
 type RestoreProgress struct {
-	Header backup.Header
+	Header metabackup.Header
 	// Records is the number of records in the file, Done the number of stored ones.
 	Records, Done int
 }
@@ -33,7 +33,7 @@ type RestoreProgress struct {
 type RestoreFunc func(ctx context.Context, file io.Reader, older bool, tell func(RestoreProgress)) error
 
 // headerMessage describes a file by its first line.
-func headerMessage(h backup.Header, records int) *metav1.BackupFile {
+func headerMessage(h metabackup.Header, records int) *metav1.BackupFile {
 	return &metav1.BackupFile{
 		ClusterId: h.Cluster, Cluster: h.Name, TimeUnixMs: h.Time.UnixMilli(), Term: h.Term, Revision: h.Revision, Records: uint64(records),
 	}

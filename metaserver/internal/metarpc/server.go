@@ -19,13 +19,11 @@ import (
 	chunkv1 "github.com/ashlar-storage/ashlar/api/chunk/v1"
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/backup"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/credentials"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/election"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/etcdclient"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/figures"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/history"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/keepers"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/metabackup"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/namespace"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/picture"
@@ -58,7 +56,7 @@ type Term struct {
 	// Credentials are the records of machines and users.
 	Credentials *credentials.Credentials
 	Audit       *metastore.Audit
-	History     *history.History
+	History     *metabackup.History
 	Exports     *Exports
 	// Replicas reads snapshots from chunkservers, and Counter counts their space.
 	Replicas *versions.Replicas
@@ -82,7 +80,7 @@ type Term struct {
 	// Began is the begin of the term, for display.
 	Began time.Time
 	// Backup writes a backup of all records.
-	Backup func(context.Context, io.Writer) (backup.Header, *backup.Writer, error)
+	Backup func(context.Context, io.Writer) (metabackup.Header, *metabackup.Writer, error)
 }
 
 // Options configure a Server.
@@ -136,7 +134,7 @@ type activeTerm struct {
 	stats    figures.StatsTable
 	resets   *resets
 	waiting  callsInFlight
-	keepers  keepers.Keepers
+	keepers  metabackup.Keepers
 }
 
 // termKey is the context key of a call's term.
@@ -365,7 +363,7 @@ func (s *Server) notActiveFor(why string) error {
 // toStatus turns an error into a gRPC status.
 func (s *Server) toStatus(t *activeTerm, method string, err error) error {
 	var r *apierr.Error
-	var lost *history.StaleError
+	var lost *metabackup.StaleError
 	var refused *metastore.RefusedError
 	switch {
 	case errors.As(err, &r) && t.Valid(): // else the records behind the refusal may be old

@@ -20,7 +20,7 @@ import (
 	"github.com/ashlar-storage/ashlar/metaserver/internal/etcdclient"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/etcdtest"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/geometry"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/history"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/metabackup"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/namespace"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/schedule"
@@ -129,7 +129,7 @@ func (w *world) elect(names ...string) {
 	store, err := metastore.Open(ctx, metastore.Options{Etcd: etcdclient.Of(w.etcd), Prefix: "/" + w.t.Name(), ElectionKey: key, Revision: put.Header.Revision, Valid: valid})
 	w.must(err)
 	t := &Term{Valid: valid, Exports: NewExports(log), EtcdProblem: store.Problem, Audit: &store.Audit}
-	t.History, err = history.OpenHistory(ctx, store, time.Now)
+	t.History, err = metabackup.OpenHistory(ctx, store, time.Now)
 	w.must(err)
 	t.Topology, err = topology.Open(ctx, topology.Options{
 		Store: store, Log: log, Level: store.Level(), Arrange: schedule.CopysetTargets{Replicas: 3, PerServer: 6}, DownAfter: 5 * time.Second,

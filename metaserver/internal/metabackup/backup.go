@@ -1,18 +1,17 @@
-package backup
+package metabackup
 
 import (
 	"context"
 	"encoding/json"
 	"io"
 
-	"github.com/ashlar-storage/ashlar/metaserver/internal/history"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
 )
 
 // excludedTables are the tables that a backup leaves out. After a restore the hosts' paths get new numbers; the other tables
 // are about etcd itself.
 var excludedTables = map[string]bool{
-	"attachment": true, "initiator": true, "directory": true, history.HistoryTable: true, "election": true, blockedTable: true, "request": true,
+	"attachment": true, "initiator": true, "directory": true, HistoryTable: true, "election": true, blockedTable: true, "request": true,
 	restoreTable: true,
 }
 

@@ -1,5 +1,4 @@
-// Package keepers chooses the chunkservers that keep copies of the records.
-package keepers
+package metabackup
 
 import (
 	"sync"

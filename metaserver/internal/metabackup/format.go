@@ -1,10 +1,24 @@
-package backup
+package metabackup
 
 import (
 	"cmp"
 	"fmt"
 	"time"
 )
+
+// A Writer writes, and a Reader reads, a file with the metadata of a cluster.
+//
+// A file is gzip of lines of JSON, each with its newline:
+//
+//	{"ashlar":"records","format":1,"cluster":"…","name":"main","level":1,"term":…,"revision":…,"time":"…"}
+//	{"table":"volume","key":"…","value":{…}}       one line for each record
+//	{"count":…,"header_sha256":"…","records_sha256":"…"}
+//
+// Invariant: a Reader returns io.EOF only behind a whole file. A file that was cut or changed anywhere ends with a
+// *DamagedError, and none of its records may be used. So a file is read twice: once to check it, and once to restore
+// it.
+//
+// Neither side keeps more than one line in memory.
 
 // Format is the version of the file that this package reads and writes.
 const Format = 1
@@ -25,7 +39,7 @@ type Header struct {
 	// two files of a cluster.
 	Term     int64 `json:"term"`
 	Revision int64 `json:"revision"`
-	// Terms is the number of terms of active metaservers so far (package history).
+	// Terms is the number of terms of active metaservers so far (package metabackup).
 	Terms uint64 `json:"terms,omitempty"`
 	// Time is for display only.
 	Time time.Time `json:"time"`

@@ -1,4 +1,4 @@
-package backup
+package metabackup
 
 import (
 	"cmp"
@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"io"
 
-	"github.com/ashlar-storage/ashlar/metaserver/internal/history"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
 )
 
@@ -16,7 +15,7 @@ import (
 // is begun again.
 //
 //	Begin   the format, the record begunKey; all tables are emptied
-//	Fill    the records of the file; last the id of the cluster and the record history.RecoveryKey, and begunKey goes
+//	Fill    the records of the file; last the id of the cluster and the record RecoveryKey, and begunKey goes
 
 // Tables and keys of a restore.
 const (
@@ -31,7 +30,7 @@ const (
 )
 
 // keptTables are the tables that a restore does not empty: they are about etcd itself.
-var keptTables = map[string]bool{"election": true, blockedTable: true, history.HistoryTable: true, "request": true, restoreTable: true}
+var keptTables = map[string]bool{"election": true, blockedTable: true, HistoryTable: true, "request": true, restoreTable: true}
 
 // inUseTables are the tables with a record in each cluster that is in use.
 var inUseTables = map[string]bool{"chunkserver": true, "copyset": true, "volume": true, "target": true, "trash": true}
@@ -124,7 +123,7 @@ func Restore(ctx context.Context, s *metastore.Store, file io.Reader, term int64
 		}
 		switch {
 		case whole:
-			last.Put(history.HistoryTable, history.RecoveryKey, history.PendingRecovery{
+			last.Put(HistoryTable, RecoveryKey, PendingRecovery{
 				Cause: "they were restored from a backup", Revision: max(term, r.Header().Term), Term: r.Header().Terms + termsScanMax,
 			})
 			last.Delete(restoreTable, begunKey)

@@ -1,4 +1,4 @@
-package backup
+package metabackup
 
 import (
 	"bufio"
