@@ -15,7 +15,7 @@ import (
 	"google.golang.org/grpc/codes"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/credentials"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/auth"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/seal"
 	"github.com/ashlar-storage/ashlar/storage/trust"
 )
@@ -123,7 +123,7 @@ func TestTakeOverKeepsMachine(t *testing.T) {
 // backdate replaces the certificate of a machine with one that was signed 13 months ago.
 func backdate(t *testing.T, cluster, dir string, role trust.Role) *trust.Identity {
 	t.Helper()
-	var state credentials.State
+	var state auth.State
 	for _, record := range tableOf(t, cluster, "trust") {
 		must(0, json.Unmarshal([]byte(record[strings.Index(record, "{"):]), &state))(t)
 	}

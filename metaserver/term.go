@@ -9,7 +9,7 @@ import (
 	"go.uber.org/zap"
 	"golang.org/x/sync/errgroup"
 
-	"github.com/ashlar-storage/ashlar/metaserver/internal/credentials"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/auth"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metabackup"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metarpc"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
@@ -36,7 +36,7 @@ type term struct {
 	topology *topology.Topology
 	catalog  *namespace.Catalog
 	// credentials are the records of machines and users.
-	credentials *credentials.Credentials
+	credentials *auth.Credentials
 	exports     *metarpc.Exports
 	// router is nil when the process passed its own Raiser.
 	router   *chunkclient.Router

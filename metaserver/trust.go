@@ -11,7 +11,7 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/ashlar-storage/ashlar/metaserver/internal/credentials"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/auth"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/picture"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/seal"
@@ -37,7 +37,7 @@ func (s *Server) warnOfSealKey() {
 // openCredentials loads the records of machines and users, and brings them and this machine to the same state.
 func (t *term) openCredentials(ctx context.Context, store *metastore.Store, sealer *seal.Sealer) (err error) {
 	id, cluster := t.s.o.Identity, t.topology.Cluster()
-	t.credentials, err = credentials.Open(ctx, credentials.Options{
+	t.credentials, err = auth.Open(ctx, auth.Options{
 		Store: store, Log: t.s.log, Sealer: sealer, Cluster: cluster, Changed: t.trusted, CertificateEnd: id.Expires,
 		HasEtcd: func(machine string) bool { return len(t.s.etcd.On(machine)) > 0 },
 	})
@@ -46,7 +46,7 @@ func (t *term) openCredentials(ctx context.Context, store *metastore.Store, seal
 	}
 	kept := id.State()
 	ours := bytes.Equal(kept.GetClusterId(), cluster[:])
-	onDisk := &credentials.State{}
+	onDisk := &auth.State{}
 	if ours {
 		onDisk = picture.TrustState(kept)
 	}
@@ -58,7 +58,7 @@ func (t *term) openCredentials(ctx context.Context, store *metastore.Store, seal
 	switch {
 	case s.HasRemoved(id.Holder().ID):
 		return &blocker{text: trust.ErrRemoved.Error()}
-	case s.Access != credentials.AccessClosed && !ours, ours && id.Certified():
+	case s.Access != auth.AccessClosed && !ours, ours && id.Certified():
 		return nil
 	case id.Dir() == "":
 		return &blocker{text: "the cluster is closed, and identity-dir is empty: name a directory for the certificate of this machine"}
@@ -91,7 +91,7 @@ func (t *term) certify(ctx context.Context) error {
 	}
 	from, _, _ := net.SplitHostPort(t.s.cfg.advertised())
 	ctx = metastore.WithEntry(ctx, &metastore.Entry{TimeUnixMs: r.GetTimeUnixMs(), Caller: "machine " + r.GetName(), Address: from, Call: "Init", Request: "{}"})
-	q := &credentials.CertificateRequest{Name: r.GetName(), CSR: r.GetRequest(), Time: time.Now(), From: from}
+	q := &auth.CertificateRequest{Name: r.GetName(), CSR: r.GetRequest(), Time: time.Now(), From: from}
 	signed, err := t.credentials.Recertify(ctx, q, held.ID)
 	if err != nil {
 		return err
@@ -123,7 +123,7 @@ func (t *term) expireAudit(ctx context.Context, audit *metastore.Audit) error {
 }
 
 // trusted takes over a State that was stored.
-func (t *term) trusted(s *credentials.State) {
+func (t *term) trusted(s *auth.State) {
 	if err := t.s.o.Identity.Learn(picture.Trust(t.topology.Cluster(), s)); err != nil {
 		t.s.log.Warn("the cluster's trust is not kept on disk", zap.Error(err))
 	}

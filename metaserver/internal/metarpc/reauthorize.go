@@ -3,13 +3,13 @@ package metarpc
 import (
 	"google.golang.org/grpc"
 
-	"github.com/ashlar-storage/ashlar/metaserver/internal/credentials"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/auth"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/trustrpc"
 )
 
 // reauthorizing returns a stream that checks an administrator's right again for each message. So a backup or restore
 // ends when its user is removed, or its token is revoked or expires. Daemons lose their connections instead.
-func (s *Server) reauthorizing(stream grpc.ServerStream, c *credentials.Credentials, method string) grpc.ServerStream {
+func (s *Server) reauthorizing(stream grpc.ServerStream, c *auth.Credentials, method string) grpc.ServerStream {
 	if !isAdminMethod(method) {
 		return stream
 	}

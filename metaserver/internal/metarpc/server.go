@@ -19,7 +19,7 @@ import (
 	chunkv1 "github.com/ashlar-storage/ashlar/api/chunk/v1"
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/credentials"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/auth"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/election"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/etcdclient"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/figures"
@@ -54,7 +54,7 @@ type Term struct {
 	Topology *topology.Topology
 	Catalog  *namespace.Catalog
 	// Credentials are the records of machines and users.
-	Credentials *credentials.Credentials
+	Credentials *auth.Credentials
 	Audit       *metastore.Audit
 	History     *metabackup.History
 	Exports     *Exports

@@ -8,7 +8,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/credentials"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/auth"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/topology"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/trustrpc"
@@ -65,7 +65,7 @@ func (s *Server) standbyError(ctx context.Context, method string, request any) e
 
 // outsideTerm serves a stream that needs no term.
 func (s *Server) outsideTerm(srv any, stream grpc.ServerStream, method string, next grpc.StreamHandler) error {
-	var c *credentials.Credentials
+	var c *auth.Credentials
 	if t := s.enter(); t != nil {
 		c = t.Credentials
 		t.calls.Done()
@@ -89,7 +89,7 @@ func (a *admitted) Context() context.Context { return a.ctx }
 // registers then, which proves that the machine has the directory.
 func (n *nodeServer) ownChunkserver(ctx context.Context, id uint64) error {
 	caller, s := trust.CallerOf(ctx), termOf(ctx).Credentials.State()
-	if own, ok := s.Chunkservers[id]; !ok || own == caller.ID || s.Access != credentials.AccessClosed {
+	if own, ok := s.Chunkservers[id]; !ok || own == caller.ID || s.Access != auth.AccessClosed {
 		return nil
 	}
 	return n.s.o.Identity.Refuse(&caller, "ChunkserverHeartbeat",

@@ -15,7 +15,7 @@ import (
 	"go.uber.org/zap"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/credentials"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/auth"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/election"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/etcdclient"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/etcdtest"
@@ -138,7 +138,7 @@ func (w *world) elect(names ...string) {
 	w.must(err)
 	t.Catalog, err = namespace.Open(ctx, namespace.Options{Store: store, Log: log, Space: t.Topology})
 	w.must(err)
-	t.Credentials, err = credentials.Open(ctx, credentials.Options{Store: store, Log: log, Changed: func(*credentials.State) {}})
+	t.Credentials, err = auth.Open(ctx, auth.Options{Store: store, Log: log, Changed: func(*auth.State) {}})
 	w.must(err)
 	w.s = New(Options{Log: log, Address: w.servers[0].Address, Candidates: func() []election.Candidate { return w.servers }, StartGrace: 5 * time.Second})
 	w.s.Begin(t)

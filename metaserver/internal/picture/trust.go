@@ -7,31 +7,31 @@ import (
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/credentials"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/auth"
 	"github.com/ashlar-storage/ashlar/storage/alarm"
 	"github.com/ashlar-storage/ashlar/storage/trust"
 )
 
 // accesses has the message of each Access.
-var accesses = map[credentials.Access]metav1.Access{
-	credentials.AccessOpen: metav1.Access_ACCESS_OPEN, credentials.AccessMixed: metav1.Access_ACCESS_MIXED,
-	credentials.AccessClosed: metav1.Access_ACCESS_CLOSED,
+var accesses = map[auth.Access]metav1.Access{
+	auth.AccessOpen: metav1.Access_ACCESS_OPEN, auth.AccessMixed: metav1.Access_ACCESS_MIXED,
+	auth.AccessClosed: metav1.Access_ACCESS_CLOSED,
 }
 
 // Access reads a value that a cluster with an authority can have.
-func Access(a metav1.Access) (credentials.Access, error) {
+func Access(a metav1.Access) (auth.Access, error) {
 	switch a {
 	case metav1.Access_ACCESS_MIXED:
-		return credentials.AccessMixed, nil
+		return auth.AccessMixed, nil
 	case metav1.Access_ACCESS_CLOSED:
-		return credentials.AccessClosed, nil
+		return auth.AccessClosed, nil
 	case metav1.Access_ACCESS_OPEN:
 	}
 	return 0, apierr.New(apierr.Invalid, "a cluster with a certificate authority is mixed or closed")
 }
 
 // Trust returns the message with the state that each daemon of a cluster has to know.
-func Trust(cluster [16]byte, s *credentials.State) *metav1.TrustState {
+func Trust(cluster [16]byte, s *auth.State) *metav1.TrustState {
 	out := &metav1.TrustState{Revision: s.Revision, ClusterId: cluster[:], Access: accesses[s.Access], EncryptData: s.EncryptData}
 	out.Chunkservers = s.Chunkservers
 	if s.Valid != nil {
@@ -50,37 +50,37 @@ func Trust(cluster [16]byte, s *credentials.State) *metav1.TrustState {
 }
 
 // TrustState is the reverse of Trust, without the keys of the authorities.
-func TrustState(m *metav1.TrustState) *credentials.State {
-	s := &credentials.State{Revision: m.GetRevision(), Access: credentials.AccessMixed, EncryptData: m.GetEncryptData(), Chunkservers: m.GetChunkservers()}
+func TrustState(m *metav1.TrustState) *auth.State {
+	s := &auth.State{Revision: m.GetRevision(), Access: auth.AccessMixed, EncryptData: m.GetEncryptData(), Chunkservers: m.GetChunkservers()}
 	if m.GetAccess() == metav1.Access_ACCESS_CLOSED {
-		s.Access = credentials.AccessClosed
+		s.Access = auth.AccessClosed
 	}
 	if v := m.GetUserCredentials(); v != nil {
-		s.Valid = &credentials.ValidIDs{IDs: v.GetIds()}
+		s.Valid = &auth.ValidIDs{IDs: v.GetIds()}
 	}
 	if g := m.GetGrace(); g != nil {
-		s.Grace = &credentials.Grace{ExpiredAfterUnixMs: g.GetExpiredAfterUnixMs(), FromUnixMs: g.GetFromUnixMs(), UntilUnixMs: g.GetUntilUnixMs()}
+		s.Grace = &auth.Grace{ExpiredAfterUnixMs: g.GetExpiredAfterUnixMs(), FromUnixMs: g.GetFromUnixMs(), UntilUnixMs: g.GetUntilUnixMs()}
 	}
 	for _, der := range m.GetAuthorities() {
-		s.Authorities = append(s.Authorities, credentials.Authority{Certificate: der})
+		s.Authorities = append(s.Authorities, auth.Authority{Certificate: der})
 	}
 	for _, id := range m.GetRemoved() {
-		s.Removed = append(s.Removed, credentials.Removal{ID: id, Revision: m.GetRevision()})
+		s.Removed = append(s.Removed, auth.Removal{ID: id, Revision: m.GetRevision()})
 	}
 	return s
 }
 
 // AccessOf returns the message of an Access.
-func AccessOf(a credentials.Access) metav1.Access { return accesses[a] }
+func AccessOf(a auth.Access) metav1.Access { return accesses[a] }
 
 // Joined returns the answer to a machine with a new certificate.
-func Joined(cluster [16]byte, s *credentials.State, m *credentials.Signed) *metav1.JoinReply {
+func Joined(cluster [16]byte, s *auth.State, m *auth.Signed) *metav1.JoinReply {
 	return &metav1.JoinReply{Certificate: m.Certificate, Lineage: m.Lineage, Trust: Trust(cluster, s), Machine: Machine(m.Machine)}
 }
 
 // AddTrust adds the access of the cluster to its status, with problems and notes. clearEtcd are the members of etcd
 // that are reached without TLS.
-func AddTrust(out *metav1.ClusterStatusReply, c *credentials.Credentials, clearEtcd []string) {
+func AddTrust(out *metav1.ClusterStatusReply, c *auth.Credentials, clearEtcd []string) {
 	access := c.State().Access
 	out.Access = access.String()
 	alarms := c.Followers.Problems()
@@ -94,14 +94,14 @@ func AddTrust(out *metav1.ClusterStatusReply, c *credentials.Credentials, clearE
 	if p := c.Rotation.Progress(); p != "" {
 		out.Notes = append(out.Notes, "The certificate authority is being replaced: "+p+". See ashlar cluster rotate-ca --help.")
 	}
-	if access == credentials.AccessClosed && len(clearEtcd) > 0 {
+	if access == auth.AccessClosed && len(clearEtcd) > 0 {
 		out.Notes = append(out.Notes, fmt.Sprintf("The cluster is closed, but etcd (%s) speaks no TLS. A caller of etcd can change all records: "+
 			"see docs/security.md.", strings.Join(clearEtcd, ", ")))
 	}
 }
 
 // Machine returns the message of a machine.
-func Machine(m *credentials.Machine) *metav1.Machine {
+func Machine(m *auth.Machine) *metav1.Machine {
 	return &metav1.Machine{
 		Id: m.ID, Name: m.Name, Roles: roles(m.Roles), JoinedUnixMs: m.JoinedUnixMs, ExpiresUnixMs: m.ExpiresUnixMs, Authority: m.Authority,
 		Address: m.From, Leaving: m.Leaving,
@@ -117,7 +117,7 @@ func roles(all []trust.Role) []string {
 }
 
 // User returns the message of a user.
-func User(u *credentials.User) *metav1.User {
+func User(u *auth.User) *metav1.User {
 	return &metav1.User{
 		Name: u.Name, Role: u.Rank, CreatedUnixMs: u.CreatedUnixMs, ExpiresUnixMs: u.ExpiresUnixMs,
 		HasPassword: u.HasPassword(), PasswordExposed: u.PasswordExposed(),

@@ -9,20 +9,20 @@ import (
 	"google.golang.org/grpc/metadata"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/credentials"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/auth"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/picture"
 	"github.com/ashlar-storage/ashlar/storage/trust"
 )
 
 // Authorize refuses a call unless its caller has the right. c is nil outside of a term: no token counts then.
-func Authorize(ctx context.Context, id *trust.Identity, c *credentials.Credentials, method string, request any) error {
+func Authorize(ctx context.Context, id *trust.Identity, c *auth.Credentials, method string, request any) error {
 	_, err := authorize(ctx, id, c, claimOf(ctx, method, request))
 	return err
 }
 
 // authorize completes and checks a claim. It returns the caller as the audit log names it.
-func authorize(ctx context.Context, id *trust.Identity, c *credentials.Credentials, claim *trust.Claim) (caller string, err error) {
+func authorize(ctx context.Context, id *trust.Identity, c *auth.Credentials, claim *trust.Claim) (caller string, err error) {
 	caller = "anonymous"
 	if claim.Caller.Certified() {
 		caller = "machine " + claim.Caller.Name
@@ -45,7 +45,7 @@ func authorize(ctx context.Context, id *trust.Identity, c *credentials.Credentia
 
 // Admit is Authorize for a call that is about to be served. The context that it returns has the call's entry for the
 // audit log.
-func Admit(ctx context.Context, id *trust.Identity, c *credentials.Credentials, method string, request any) (context.Context, error) {
+func Admit(ctx context.Context, id *trust.Identity, c *auth.Credentials, method string, request any) (context.Context, error) {
 	claim := claimOf(ctx, method, request)
 	caller, err := authorize(ctx, id, c, claim)
 	if err != nil {
@@ -88,7 +88,7 @@ func entryOf(claim *trust.Claim, caller, method string, request any) *metastore.
 
 // signInSubject describes a failed sign-in for the log of the daemon. It leaves out a name that is no user's, which
 // may be a mistyped password. The address of the browser is only what the console reports.
-func signInSubject(ctx context.Context, users *credentials.Users, r *metav1.SignInRequest) string {
+func signInSubject(ctx context.Context, users *auth.Users, r *metav1.SignInRequest) string {
 	subject := "SignIn"
 	if !r.GetByToken() && users.Named(r.GetName()) != nil {
 		subject += " as " + r.GetName()

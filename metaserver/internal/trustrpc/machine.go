@@ -8,7 +8,7 @@ import (
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/credentials"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/auth"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/picture"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/schedule"
@@ -18,8 +18,8 @@ import (
 )
 
 // certificateRequest reads the request for a certificate.
-func certificateRequest(ctx context.Context, r *metav1.CertificateRequest) *credentials.CertificateRequest {
-	return &credentials.CertificateRequest{
+func certificateRequest(ctx context.Context, r *metav1.CertificateRequest) *auth.CertificateRequest {
+	return &auth.CertificateRequest{
 		Name: r.GetName(), CSR: r.GetRequest(), Time: time.UnixMilli(r.GetTimeUnixMs()), From: CallerAddress(ctx), Remote: IsRemote(ctx),
 	}
 }
@@ -33,7 +33,7 @@ func rolesOf(names []string) ([]trust.Role, error) {
 }
 
 // joinReply is the answer to a call that asks for a certificate. A wrong secret is logged and counted.
-func (s *Server) joinReply(ctx context.Context, m *credentials.Signed, err error) (*metav1.JoinReply, error) {
+func (s *Server) joinReply(ctx context.Context, m *auth.Signed, err error) (*metav1.JoinReply, error) {
 	if apierr.Is(err, apierr.Denied) {
 		return nil, s.o.Identity.Refuse(new(trust.CallerOf(ctx)), "a request for a certificate", err)
 	}
@@ -58,14 +58,14 @@ func (s *Server) Init(ctx context.Context, r *metav1.InitRequest) (*metav1.JoinR
 }
 
 // initCluster gives a certificate for a proof of the seal key.
-func (t *Term) initCluster(ctx context.Context, r *metav1.InitRequest) (*credentials.Signed, error) {
+func (t *Term) initCluster(ctx context.Context, r *metav1.InitRequest) (*auth.Signed, error) {
 	switch key := t.Credentials.SealKey(); {
 	case key == nil:
-		return nil, credentials.ErrNoSealKey
+		return nil, auth.ErrNoSealKey
 	case !hmac.Equal(r.GetProof(), trust.RequestProof(key, r)):
 		return nil, apierr.New(apierr.Denied, "the caller does not have the key in the seal-key-file of the active metaserver: "+
 			"run ashlar cluster init as root on the machine of a metaserver, with its configuration")
-	case IsRemote(ctx) && t.Credentials.State().Access == credentials.AccessClosed: // a removed metaserver has the key too
+	case IsRemote(ctx) && t.Credentials.State().Access == auth.AccessClosed: // a removed metaserver has the key too
 		return nil, apierr.New(apierr.Denied, "the cluster is closed: run ashlar machine token on the machine of the active metaserver, "+
 			"and ashlar machine join here")
 	}
@@ -73,9 +73,9 @@ func (t *Term) initCluster(ctx context.Context, r *metav1.InitRequest) (*credent
 	if err != nil {
 		return nil, err
 	}
-	access := credentials.AccessMixed
+	access := auth.AccessMixed
 	if v := t.Topology.View(); len(v.Chunkservers)+len(v.Gateways) == 0 && !r.GetMixed() && t.Level >= level.Closed {
-		access = credentials.AccessClosed
+		access = auth.AccessClosed
 	}
 	return t.Credentials.Init(ctx, certificateRequest(ctx, r.GetMachine()), roles, access)
 }
@@ -103,7 +103,7 @@ func (s *Server) Renew(ctx context.Context, r *metav1.RenewRequest) (*metav1.Joi
 // Follow implements metav1.TrustServer.
 func (s *Server) Follow(ctx context.Context, r *metav1.FollowRequest) (*metav1.FollowReply, error) {
 	t := s.o.Term(ctx)
-	leave, err := t.Credentials.Followers.Follow(ctx, new(trust.CallerOf(ctx)), &credentials.Report{
+	leave, err := t.Credentials.Followers.Follow(ctx, new(trust.CallerOf(ctx)), &auth.Report{
 		Daemon: r.GetDaemon(), Revision: r.GetRevision(), Authority: r.GetAuthority(), ExpiresUnixMs: r.GetExpiresUnixMs(),
 		Time: time.UnixMilli(r.GetTimeUnixMs()),
 	})
@@ -149,7 +149,7 @@ func (s *Server) ListMachines(ctx context.Context, _ *metav1.ListMachinesRequest
 // RemoveMachine implements metav1.TrustServer.
 func (s *Server) RemoveMachine(ctx context.Context, r *metav1.RemoveMachineRequest) (*metav1.RemoveMachineReply, error) {
 	t := s.o.Term(ctx)
-	err := t.Credentials.Removals.RemoveMachine(ctx, r.GetName(), func(m *credentials.Machine) error {
+	err := t.Credentials.Removals.RemoveMachine(ctx, r.GetName(), func(m *auth.Machine) error {
 		if m.ID == s.o.Identity.Machine().ID {
 			return apierr.New(apierr.Precondition, "the active metaserver runs on %s: stop that metaserver, so that one on another machine takes over, "+
 				"and repeat the command there", m.Name)
@@ -172,7 +172,7 @@ func (t *Term) copysetsNeeding(machine string) (n int) {
 	stays := map[layout.ChunkserverID]bool{}
 	for _, c := range v.Chunkservers {
 		m := t.Credentials.Find(s.Chunkservers[uint64(c.ID)])
-		stays[c.ID] = c.Up && c.DiskError == "" && (m == nil && s.Access != credentials.AccessClosed || m != nil && !m.Leaving)
+		stays[c.ID] = c.Up && c.DiskError == "" && (m == nil && s.Access != auth.AccessClosed || m != nil && !m.Leaving)
 	}
 	for _, c := range v.Copysets {
 		here, elsewhere := 0, 0

@@ -8,7 +8,7 @@ import (
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/credentials"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/auth"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/picture"
 	"github.com/ashlar-storage/ashlar/storage/awaited"
@@ -34,7 +34,7 @@ func (s *Server) ShowTrust(ctx context.Context, _ *metav1.ShowTrustRequest) (*me
 // uncertifiedCallers names the daemons and administrators of a mixed cluster that have shown no certificate or token.
 func (s *Server) uncertifiedCallers(t *Term) (out []string) {
 	state := t.Credentials.State()
-	if state.Access != credentials.AccessMixed {
+	if state.Access != auth.AccessMixed {
 		return nil
 	}
 	shown := map[string]bool{}
@@ -68,10 +68,10 @@ func (s *Server) uncertifiedCallers(t *Term) (out []string) {
 
 // SetTrust implements metav1.TrustServer.
 func (s *Server) SetTrust(ctx context.Context, r *metav1.SetTrustRequest) (*metav1.TrustReply, error) {
-	t, want := s.o.Term(ctx), credentials.Settings{EncryptData: r.EncryptData}
+	t, want := s.o.Term(ctx), auth.Settings{EncryptData: r.EncryptData}
 	if r.Access != nil {
 		a, err := picture.Access(r.GetAccess())
-		if err == nil && a == credentials.AccessClosed && t.Credentials.State().Access == credentials.AccessMixed {
+		if err == nil && a == auth.AccessClosed && t.Credentials.State().Access == auth.AccessMixed {
 			err = s.mayClose(ctx, &t, r.GetForce())
 		}
 		if err != nil {

@@ -5,7 +5,7 @@ import (
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/credentials"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/auth"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/picture"
 	"github.com/ashlar-storage/ashlar/storage/trust"
@@ -53,7 +53,7 @@ func (s *Server) SignIn(ctx context.Context, r *metav1.SignInRequest) (*metav1.S
 	users, caller := s.o.Term(ctx).Credentials.Users, trust.CallerOf(ctx)
 	ctx = metastore.WithRequest(ctx, "")
 	var token string
-	var in credentials.SignIn
+	var in auth.SignIn
 	var err error
 	switch {
 	case !caller.Secure:

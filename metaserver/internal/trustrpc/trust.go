@@ -7,7 +7,7 @@ import (
 	"google.golang.org/grpc/peer"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/credentials"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/auth"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/picture"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/topology"
@@ -17,7 +17,7 @@ import (
 
 // Term is the part of the active metaserver's term that calls use.
 type Term struct {
-	Credentials *credentials.Credentials
+	Credentials *auth.Credentials
 	Topology    *topology.Topology
 	Audit       *metastore.Audit
 	// Level is the level of the cluster.

@@ -1,8 +1,4 @@
-// Package password hashes the passwords of users with argon2id, and slows guessing down.
-//
-// One hash is computed at a time, and few may wait. So sign-ins take a bounded share of a metaserver's memory and of one
-// processor. Failures are counted for each name, whether a user has it or not: answers do not show which users exist.
-package password
+package auth
 
 import (
 	"context"
@@ -19,6 +15,11 @@ import (
 
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 )
+
+// A PasswordGuard hashes the passwords of users with argon2id, and slows guessing down.
+//
+// One hash is computed at a time, and few may wait. So sign-ins take a bounded share of a metaserver's memory and of one
+// processor. Failures are counted for each name, whether a user has it or not: answers do not show which users exist.
 
 const (
 	// passwordMin is in characters, passwordMax in bytes.

@@ -1,4 +1,4 @@
-package credentials
+package auth
 
 import (
 	"context"
@@ -8,7 +8,6 @@ import (
 
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/password"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/seal"
 	"github.com/ashlar-storage/ashlar/storage/trust"
 )
@@ -29,11 +28,11 @@ type userPassword struct {
 	Exposed bool `json:"exposed,omitempty"`
 
 	// hash is nil if the seal key does not open Sealed.
-	hash *password.PasswordHash
+	hash *PasswordHash
 }
 
 // hash returns the hash of the password, nil without a usable one. u may be nil.
-func (u *User) hash() *password.PasswordHash {
+func (u *User) hash() *PasswordHash {
 	if u == nil || u.password == nil {
 		return nil
 	}
@@ -71,7 +70,7 @@ func (us *Users) loadPasswords(ctx context.Context) error {
 }
 
 // setHash gives a copy of a user a sealed password.
-func (us *Users) setHash(u *User, h *password.PasswordHash, exposed bool) error {
+func (us *Users) setHash(u *User, h *PasswordHash, exposed bool) error {
 	if us.c.o.Sealer == nil {
 		return apierr.New(apierr.Precondition, "this metaserver has no seal key, and cannot store a password: give it the seal-key-file of the other metaservers")
 	}

@@ -1,5 +1,5 @@
-// Package credentials keeps the records by which a cluster takes callers: its certificate authority, its machines, the
-// invitations of machines, and the users with their tokens.
+// Package auth stores the credentials by which a cluster authenticates callers: its certificate authority, its machines and
+// their invitations, and its users with their tokens and passwords. Package metarpc checks each call against them.
 //
 //	trust/state          State: revision, access, authorities with their sealed keys, removed machines
 //	machine/ID           Machine
@@ -17,9 +17,9 @@
 //  4. The id of a machine is never given to another one. A machine that joins anew gets another id.
 //  5. An authority signs only when all machines trust it, and ends only when no machine uses it (Rotation).
 //  6. A removal stays in the State as long as an authority that may have signed for the machine. No clock ends it.
-//  7. A metaserver signs nothing while most machines disagree with its clock (Roll.ClockDisputed). It renews nothing
+//  7. A metaserver signs nothing while most machines disagree with its clock (Followers.ClockDisputed). It renews nothing
 //     before they confirm the clock: with a fresh certificate from the future it would take all others for ended.
 //  8. The State identifies each valid token and password, and machines keep it on disk. So a restore revives none that
 //     the restoring machine knows to be revoked (Start).
 //  9. No certificate is renewed after a long outage until the State has a Grace for the other machines.
-package credentials
+package auth

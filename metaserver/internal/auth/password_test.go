@@ -1,4 +1,4 @@
-package credentials
+package auth
 
 import (
 	"strings"
@@ -6,7 +6,6 @@ import (
 
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/password"
 	"github.com/ashlar-storage/ashlar/storage/trust"
 )
 
@@ -51,7 +50,7 @@ func TestPasswordsAcrossReleases(t *testing.T) {
 	if b.earlierRelease("anna", func(u *User) { u.SignIns = nil }); !b.signsIn("anna", firstPassword) || len(b.Users.Notes()) > 0 {
 		t.Errorf("after a sign-out at the earlier release: notes %q", b.Users.Notes())
 	}
-	hash, err := new(password.PasswordGuard).Make(t.Context(), secondPassword)
+	hash, err := new(PasswordGuard).Make(t.Context(), secondPassword)
 	b.must(err)
 	b.earlierRelease("anna", func(u *User) { u.Unsealed = hash })
 	b.term(b.o)

@@ -1,4 +1,4 @@
-package credentials
+package auth
 
 import (
 	"cmp"
@@ -9,7 +9,6 @@ import (
 
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/password"
 	"github.com/ashlar-storage/ashlar/storage/trust"
 )
 
@@ -27,8 +26,8 @@ type User struct {
 	// ExpiresUnixMs is the end of the token; 0: none.
 	ExpiresUnixMs int64 `json:"expires_unix_ms,omitempty"`
 	// Unsealed is a password hash as earlier releases stored it. Start moves it to the password table.
-	Unsealed *password.PasswordHash `json:"password,omitempty"`
-	SignIns  []SignIn               `json:"sign_ins,omitempty"`
+	Unsealed *PasswordHash `json:"password,omitempty"`
+	SignIns  []SignIn      `json:"sign_ins,omitempty"`
 
 	// password is nil for a user without one. A new token ends the password and the sign-ins.
 	password *userPassword
@@ -37,7 +36,7 @@ type User struct {
 // Users has the users.
 type Users struct {
 	c     *Credentials
-	guard password.PasswordGuard
+	guard PasswordGuard
 
 	mu struct {
 		*sync.RWMutex // the Writer's
