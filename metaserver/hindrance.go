@@ -10,7 +10,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
 
-	"github.com/ashlar-storage/ashlar/metaserver/internal/picture"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/clusterview"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/topology"
 )
 
@@ -73,7 +73,7 @@ func (s *Server) whereCopies(id topology.ClusterID) string {
 }
 
 func (s *Server) publish(ctx context.Context, h *blocker) error {
-	value, err := json.Marshal(picture.Blocked{Name: s.cfg.name(), Why: h.text})
+	value, err := json.Marshal(clusterview.Blocked{Name: s.cfg.name(), Why: h.text})
 	if err != nil {
 		return err
 	}
@@ -99,7 +99,7 @@ func (s *Server) why() string {
 }
 
 // others returns the other metaservers that were hindered recently, none if etcd does not answer.
-func (s *Server) others(ctx context.Context) []picture.Blocked {
+func (s *Server) others(ctx context.Context) []clusterview.Blocked {
 	ctx, cancel := context.WithTimeout(ctx, blockedTimeout)
 	defer cancel()
 	var r *clientv3.GetResponse
@@ -110,9 +110,9 @@ func (s *Server) others(ctx context.Context) []picture.Blocked {
 	if err != nil {
 		return nil
 	}
-	var out []picture.Blocked
+	var out []clusterview.Blocked
 	for _, kv := range r.Kvs {
-		var h picture.Blocked
+		var h clusterview.Blocked
 		if json.Unmarshal(kv.Value, &h) == nil && h.Name != s.cfg.name() { // this one is active by now
 			out = append(out, h)
 		}

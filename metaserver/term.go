@@ -10,11 +10,11 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/ashlar-storage/ashlar/metaserver/internal/auth"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/clusterview"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metabackup"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metarpc"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/namespace"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/picture"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/reach"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/schedule"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/topology"
@@ -157,7 +157,7 @@ func (t *term) volumeWork(ctx context.Context) error {
 func (t *term) presence() *reach.PresenceProber {
 	return &reach.PresenceProber{
 		Identity: t.s.o.Identity, Cluster: t.topology.Cluster(), Overdue: t.topology.Chunkservers.Overdue,
-		Responded: func(id layout.ChunkserverID, list []string) { t.topology.Responded(id, picture.Metaservers(list)) },
+		Responded: func(id layout.ChunkserverID, list []string) { t.topology.Responded(id, clusterview.Metaservers(list)) },
 	}
 }
 

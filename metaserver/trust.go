@@ -12,8 +12,8 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/ashlar-storage/ashlar/metaserver/internal/auth"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/clusterview"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/picture"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/seal"
 	"github.com/ashlar-storage/ashlar/storage/trust"
 )
@@ -48,7 +48,7 @@ func (t *term) openCredentials(ctx context.Context, store *metastore.Store, seal
 	ours := bytes.Equal(kept.GetClusterId(), cluster[:])
 	onDisk := &auth.State{}
 	if ours {
-		onDisk = picture.TrustState(kept)
+		onDisk = clusterview.TrustState(kept)
 	}
 	if err := t.credentials.Start(ctx, onDisk, t.history.RecoveryCause() != ""); err != nil {
 		return err
@@ -97,7 +97,7 @@ func (t *term) certify(ctx context.Context) error {
 		return err
 	}
 	t.s.log.Warn("this machine had no valid certificate with the role metaserver, and has signed one", zap.String("machine", name))
-	return cmp.Or(r.Save(id.Dir(), picture.Joined(t.topology.Cluster(), t.credentials.State(), signed)), id.Reload())
+	return cmp.Or(r.Save(id.Dir(), clusterview.Joined(t.topology.Cluster(), t.credentials.State(), signed)), id.Reload())
 }
 
 // expireEvery is the time between two looks for old entries of the audit log.
@@ -124,7 +124,7 @@ func (t *term) expireAudit(ctx context.Context, audit *metastore.Audit) error {
 
 // trusted takes over a State that was stored.
 func (t *term) trusted(s *auth.State) {
-	if err := t.s.o.Identity.Learn(picture.Trust(t.topology.Cluster(), s)); err != nil {
+	if err := t.s.o.Identity.Learn(clusterview.Trust(t.topology.Cluster(), s)); err != nil {
 		t.s.log.Warn("the cluster's trust is not kept on disk", zap.Error(err))
 	}
 }

@@ -198,7 +198,7 @@ var apiImporters = []string{
 	"metaserver/internal/figures",
 	"metaserver/internal/metarpc",
 	"metaserver/internal/metastore",
-	"metaserver/internal/picture",
+	"metaserver/internal/clusterview",
 	"metaserver/internal/reach",
 	"metaserver/internal/relay",
 	"metaserver/internal/sessions",

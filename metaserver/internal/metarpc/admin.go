@@ -7,8 +7,8 @@ import (
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/clusterview"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/namespace"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/picture"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/snapshotrpc"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
@@ -36,15 +36,15 @@ type unknownCalls struct {
 }
 
 // view returns the state from which the answers about volumes and targets are made.
-func (s *Server) view(ctx context.Context) *picture.View {
+func (s *Server) view(ctx context.Context) *clusterview.View {
 	t := termOf(ctx)
-	return picture.New(t.Topology.View(), t.Catalog.View(), s.o.StartGrace)
+	return clusterview.New(t.Topology.View(), t.Catalog.View(), s.o.StartGrace)
 }
 
 // viewOf is picture for an answer about a few volumes. Its cost hardly grows with the number of the others.
-func (s *Server) viewOf(ctx context.Context, ids ...layout.VolumeID) *picture.View {
+func (s *Server) viewOf(ctx context.Context, ids ...layout.VolumeID) *clusterview.View {
 	t := termOf(ctx)
-	return picture.New(t.Topology.View(), t.Catalog.ViewOf(ids...), s.o.StartGrace)
+	return clusterview.New(t.Topology.View(), t.Catalog.ViewOf(ids...), s.o.StartGrace)
 }
 
 // confirmed changes exports by f. It waits until all gateways use the change, and returns the gateways that do not. A

@@ -8,8 +8,8 @@ import (
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/clusterview"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/picture"
 	"github.com/ashlar-storage/ashlar/storage/level"
 )
 
@@ -18,7 +18,7 @@ type clusterCalls struct{ s *Server }
 
 func (a *clusterCalls) ClusterStatus(ctx context.Context, _ *metav1.ClusterStatusRequest) (*metav1.ClusterStatusReply, error) {
 	t := termOf(ctx)
-	m := picture.Metaserver{
+	m := clusterview.Metaserver{
 		Version: a.s.o.Version, Level: t.Level, Candidates: a.s.o.Candidates(), Blocked: a.s.o.Blocked(ctx), EtcdProblem: t.EtcdProblem(),
 		Restored: t.History.Restored(), Address: a.s.o.Address, Lacks: a.s.names.Lacks, Scrubs: t.stats.Scrubs(),
 	}
@@ -27,9 +27,9 @@ func (a *clusterCalls) ClusterStatus(ctx context.Context, _ *metav1.ClusterStatu
 		m.Unreachable = t.Unreachable()
 	}
 	out := a.s.view(ctx).Status(t.Topology.Cluster(), t.Catalog, m)
-	picture.AddTrust(out, t.Credentials, a.s.o.ClearEtcd())
-	picture.AddEtcd(out, m.Etcd)
-	picture.AddAudit(out, t.Audit.Usage())
+	clusterview.AddTrust(out, t.Credentials, a.s.o.ClearEtcd())
+	clusterview.AddEtcd(out, m.Etcd)
+	clusterview.AddAudit(out, t.Audit.Usage())
 	return out, nil
 }
 
@@ -50,11 +50,11 @@ func (a *clusterCalls) ShowFigures(ctx context.Context, r *metav1.ShowFiguresReq
 }
 
 func (a *clusterCalls) ListTasks(ctx context.Context, _ *metav1.ListTasksRequest) (*metav1.ListTasksReply, error) {
-	return picture.Tasks(a.s.view(ctx), termOf(ctx).stats.Scrubs()), nil
+	return clusterview.Tasks(a.s.view(ctx), termOf(ctx).stats.Scrubs()), nil
 }
 
 func (a *clusterCalls) UpgradeStatus(ctx context.Context, _ *metav1.UpgradeStatusRequest) (*metav1.UpgradeStatusReply, error) {
-	return a.s.view(ctx).Upgrade(picture.Metaserver{Level: termOf(ctx).Level, Candidates: a.s.o.Candidates()}), nil
+	return a.s.view(ctx).Upgrade(clusterview.Metaserver{Level: termOf(ctx).Level, Candidates: a.s.o.Candidates()}), nil
 }
 
 // FinishUpgrade raises the level and ends the term. The caller repeats the call, and the next term, which works at

@@ -8,8 +8,8 @@ import (
 	"go.uber.org/zap"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/clusterview"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/namespace"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/picture"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/topology"
 	"github.com/ashlar-storage/ashlar/storage/exports"
 	"github.com/ashlar-storage/ashlar/storage/layout"
@@ -131,7 +131,7 @@ func (e *Exports) Run(ctx context.Context, t *topology.Topology, cat *namespace.
 
 // build returns a complete set.
 func (e *Exports) build(t *topology.Topology, cat *namespace.Catalog) *metav1.Exports {
-	p := picture.New(t.View(), cat.View(), 0)
+	p := clusterview.New(t.View(), cat.View(), 0)
 	cluster := t.Cluster()
 	x := &metav1.Exports{ClusterId: cluster[:]}
 	used := map[layout.CopysetID]bool{}
@@ -145,7 +145,7 @@ func (e *Exports) build(t *topology.Topology, cat *namespace.Catalog) *metav1.Ex
 			continue
 		}
 		if e.volumes[v] = before[v]; before[v] == nil {
-			e.volumes[v] = picture.Exported(v)
+			e.volumes[v] = clusterview.Exported(v)
 		}
 		x.Volumes = append(x.Volumes, e.volumes[v])
 		for _, r := range v.Ranges {
@@ -168,7 +168,7 @@ func (e *Exports) build(t *topology.Topology, cat *namespace.Catalog) *metav1.Ex
 		x.Chunkservers = append(x.Chunkservers, &metav1.ChunkserverAddress{Id: uint64(s.ID), Address: s.Address})
 	}
 	for _, g := range p.Cluster.Gateways {
-		m := picture.Gateway(g)
+		m := clusterview.Gateway(g)
 		m.LastHeartbeatUnixMs, m.Sessions, m.ClockSkewMs = 0, 0, 0
 		m.Up = g.MayServe && !g.CutOff // hosts are not told that gateways are down just because a metaserver has become active
 		if !g.MayServe && min(time.Since(g.Last), p.Cluster.Age) > goneAfter {
@@ -185,15 +185,15 @@ func copysetMessage(c topology.Copyset) *metav1.Copyset {
 		Id: uint64(c.Record.ID), Pool: c.Record.Pool, ConfVersion: c.Record.ConfVersion, Leader: uint64(c.LeaderOn),
 	}
 	for _, m := range c.Record.Peers {
-		out.Peers = append(out.Peers, &metav1.Peer{Id: uint64(m.ID), Chunkserver: uint64(m.Chunkserver), Role: picture.Role(m.Role)})
+		out.Peers = append(out.Peers, &metav1.Peer{Id: uint64(m.ID), Chunkserver: uint64(m.Chunkserver), Role: clusterview.Role(m.Role)})
 	}
 	return out
 }
 
 // target returns the message of a target with its secrets. An entry whose secrets can not be opened is left out:
 // without them any host with that name would get in.
-func (e *Exports) target(p *picture.View, cat *namespace.Catalog, t *namespace.TargetRecord) *metav1.Target {
-	out := &metav1.Target{Iqn: t.IQN, CreatedUnixMs: t.CreatedUnixMs, Luns: p.LUNs(t), Redirects: picture.Redirects(t)}
+func (e *Exports) target(p *clusterview.View, cat *namespace.Catalog, t *namespace.TargetRecord) *metav1.Target {
+	out := &metav1.Target{Iqn: t.IQN, CreatedUnixMs: t.CreatedUnixMs, Luns: p.LUNs(t), Redirects: clusterview.Redirects(t)}
 	for _, g := range t.Grants {
 		o, err := cat.Targets.OpenGrant(t.IQN, g)
 		if at := t.IQN + " " + g.Name; err != nil {

@@ -10,9 +10,9 @@ import (
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/clusterview"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/directory"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/links"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/picture"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/sessions"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/topology"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/trustrpc"
@@ -86,7 +86,7 @@ func (n *nodeServer) ChunkserverHeartbeat(ctx context.Context, r *metav1.Chunkse
 	b := &topology.Heartbeat{
 		ID: layout.ChunkserverID(r.GetId()), Cluster: cluster, Address: r.GetAddress(), AdminAddress: r.GetAdminAddress(),
 		Version: r.GetVersion(), Level: level.Told(r.GetLevel()), Time: wallTime(r.GetTimeUnixMs()), Capacity: r.GetCapacity(), Used: r.GetUsed(),
-		DiskError: r.GetDiskError(), Disk: picture.DiskHealth(r.GetDisk()), Space: picture.DiskSpace(r.GetSpace()), Revision: r.GetElectionRevision(),
+		DiskError: r.GetDiskError(), Disk: clusterview.DiskHealth(r.GetDisk()), Space: clusterview.DiskSpace(r.GetSpace()), Revision: r.GetElectionRevision(),
 		Stopping: r.GetStopping(),
 		DirReport: directory.DirReport{
 			Run: r.GetRun(), Origin: r.GetLogOrigin(), Position: r.GetLogPosition(), Generation: r.GetGeneration(), From: remoteAddress(ctx),
@@ -94,7 +94,7 @@ func (n *nodeServer) ChunkserverHeartbeat(ctx context.Context, r *metav1.Chunkse
 	}
 	b.Copysets = make([]topology.CopysetReport, 0, len(r.GetCopysets()))
 	for _, c := range r.GetCopysets() {
-		rep, err := picture.Report(c)
+		rep, err := clusterview.Report(c)
 		if err != nil {
 			return nil, err
 		}
@@ -110,7 +110,7 @@ func (n *nodeServer) ChunkserverHeartbeat(ctx context.Context, r *metav1.Chunkse
 	if err != nil {
 		return nil, err
 	}
-	t.Topology.ReportLinks(links.Daemon{Chunkserver: b.ID}, picture.Links(r.GetLinks(), r.GetRun()))
+	t.Topology.ReportLinks(links.Daemon{Chunkserver: b.ID}, clusterview.Links(r.GetLinks(), r.GetRun()))
 	t.stats.Chunkserver(b.ID, r.GetFigures(), r.GetScrub())
 	n.bind(ctx, b.ID)
 	out := &metav1.ChunkserverHeartbeatReply{
@@ -123,7 +123,7 @@ func (n *nodeServer) ChunkserverHeartbeat(ctx context.Context, r *metav1.Chunkse
 		}
 	}
 	for _, o := range a.Orders {
-		out.Orders = append(out.Orders, picture.Order(o))
+		out.Orders = append(out.Orders, clusterview.Order(o))
 	}
 	for id, a := range t.Topology.Chunkservers.Addresses() {
 		out.Addresses = append(out.Addresses, &metav1.ChunkserverAddress{Id: uint64(id), Address: a})
@@ -178,13 +178,13 @@ func (n *nodeServer) GatewayHeartbeat(ctx context.Context, r *metav1.GatewayHear
 		return nil, err
 	}
 	if r.GetLinks() != nil {
-		t.Topology.ReportLinks(links.Daemon{Gateway: r.GetId()}, picture.Links(r.GetLinks(), 0))
+		t.Topology.ReportLinks(links.Daemon{Gateway: r.GetId()}, clusterview.Links(r.GetLinks(), 0))
 	}
 	t.stats.Gateway(r.GetId(), r.GetTraffic())
 	t.Exports.Confirmed(r.GetId(), r.GetExportsRevision())
 	reply := &metav1.GatewayHeartbeatReply{IntervalMs: uint32(interval.Milliseconds()), History: t.History.Mark()}
 	if r.GetSpace() {
-		reply.Space = picture.Spaces(t.Topology.View(), t.Catalog.View().Volumes)
+		reply.Space = clusterview.Spaces(t.Topology.View(), t.Catalog.View().Volumes)
 	}
 	return reply, nil
 }

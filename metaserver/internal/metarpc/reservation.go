@@ -12,9 +12,9 @@ import (
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/clusterview"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/names"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/namespace"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/picture"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/topology"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 	"github.com/ashlar-storage/ashlar/storage/reservation"
@@ -204,7 +204,7 @@ func reservations(r namespace.ReservationState) *metav1.VolumeReservations {
 	out := &metav1.VolumeReservations{
 		Volume: uint64(r.Volume), AccessGeneration: uint64(r.Access), Version: s.Version, Generation: s.Generation,
 		RightsGeneration: uint64(r.Rights), Type: uint32(s.Type), Aptpl: s.APTPL, IgnoreIsid: s.IgnoreISID,
-		Settings: uint32(s.Modes.Now), SavedSettings: uint32(s.Modes.Saved), Sanitize: picture.Sanitize(s.Sanitize),
+		Settings: uint32(s.Modes.Now), SavedSettings: uint32(s.Modes.Saved), Sanitize: clusterview.Sanitize(s.Sanitize),
 	}
 	first, others := s.Apart()
 	out.Registrations, out.OtherRegistrations = registrationMessages(first), registrationMessages(others)

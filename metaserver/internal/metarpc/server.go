@@ -20,13 +20,13 @@ import (
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/auth"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/clusterview"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/election"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/etcdclient"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/figures"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metabackup"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/namespace"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/picture"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/reach"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/relay"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/sessions"
@@ -97,7 +97,7 @@ type Options struct {
 	// Blocker returns the reason why this metaserver can not be active, empty if it can. Hindered returns the other
 	// metaservers that recently could not. Both may be nil.
 	Blocker func() string
-	Blocked func(context.Context) []picture.Blocked
+	Blocked func(context.Context) []clusterview.Blocked
 	// Etcd returns the members of etcd, and whether etcd is full. It may be nil.
 	Etcd func() (members []etcdclient.MemberStatus, full bool)
 	// ClearEtcd returns the members of etcd that are reached without TLS. It may be nil.
@@ -155,7 +155,7 @@ func New(o Options) *Server {
 		o.ClearEtcd = func() []string { return nil }
 	}
 	if o.Blocked == nil {
-		o.Blocked = func(context.Context) []picture.Blocked { return nil }
+		o.Blocked = func(context.Context) []clusterview.Blocked { return nil }
 	}
 	return &Server{o: o}
 }

@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/clusterview"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/picture"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/snapshotrpc"
 	"github.com/ashlar-storage/ashlar/storage/level"
 )
@@ -21,7 +21,7 @@ func (s *Server) snapshotTerm(ctx context.Context) snapshotrpc.Term {
 		Leveled: func(l level.Level, feature string, check func() error) error {
 			return s.requireLevel(ctx, l, feature, check)
 		},
-		Picture:   func() *picture.View { return s.view(ctx) },
+		Picture:   func() *clusterview.View { return s.view(ctx) },
 		Confirmed: func() ([]string, error) { return t.Exports.Await(ctx, t.Topology, time.Now().Add(confirmMax/2)) },
 	}
 }
@@ -35,7 +35,7 @@ func (s *Server) requireLevel(ctx context.Context, l level.Level, feature string
 	if err := check(); err != nil {
 		return err
 	}
-	if r := s.view(ctx).Upgrade(picture.Metaserver{Level: t.Level, Candidates: s.o.Candidates()}); len(r.GetObstacles()) > 0 {
+	if r := s.view(ctx).Upgrade(clusterview.Metaserver{Level: t.Level, Candidates: s.o.Candidates()}); len(r.GetObstacles()) > 0 {
 		return apierr.New(apierr.Precondition, "%s need the new release in all daemons. %s\n%s", feature, strings.Join(r.GetObstacles(), " "), r.GetNext())
 	}
 	return s.raiseLevel(metastore.WithRequest(ctx, "")) // the call has yet to make its own change

@@ -6,7 +6,7 @@ import (
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/picture"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/clusterview"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
@@ -16,7 +16,7 @@ type topologyCalls struct{ s *Server }
 func (a *topologyCalls) ListChunkservers(ctx context.Context, _ *metav1.ListChunkserversRequest) (*metav1.ListChunkserversReply, error) {
 	out := &metav1.ListChunkserversReply{}
 	for _, c := range termOf(ctx).Topology.View().Chunkservers {
-		out.Chunkservers = append(out.Chunkservers, picture.Chunkserver(c))
+		out.Chunkservers = append(out.Chunkservers, clusterview.Chunkserver(c))
 	}
 	return out, nil
 }
@@ -27,7 +27,7 @@ func (a *topologyCalls) ShowChunkserver(ctx context.Context, r *metav1.ShowChunk
 	if !ok {
 		return nil, apierr.New(apierr.NotFound, "there is no chunkserver %d: see ashlar chunkserver list", r.GetId())
 	}
-	out := &metav1.ShowChunkserverReply{Chunkserver: picture.Chunkserver(c)}
+	out := &metav1.ShowChunkserverReply{Chunkserver: clusterview.Chunkserver(c)}
 	for _, cs := range p.Cluster.Copysets {
 		if cs.Record.Holds(c.ID) {
 			out.Copysets = append(out.Copysets, p.Copyset(cs))
@@ -41,7 +41,7 @@ func (a *topologyCalls) DrainChunkserver(ctx context.Context, r *metav1.DrainChu
 	if err := termOf(ctx).Topology.Chunkservers.Drain(ctx, id, r.GetCancel()); err != nil && !alreadyApplied(ctx, err) {
 		return nil, err
 	}
-	return picture.Chunkserver(a.s.viewOf(ctx).Servers[id]), nil
+	return clusterview.Chunkserver(a.s.viewOf(ctx).Servers[id]), nil
 }
 
 func (a *topologyCalls) RemoveChunkserver(ctx context.Context, r *metav1.RemoveChunkserverRequest) (*metav1.RemoveChunkserverReply, error) {
@@ -59,7 +59,7 @@ func (a *topologyCalls) ListGateways(ctx context.Context, r *metav1.ListGateways
 	}
 	out := &metav1.ListGatewaysReply{}
 	for _, g := range termOf(ctx).Topology.View().Gateways {
-		out.Gateways = append(out.Gateways, picture.Gateway(g))
+		out.Gateways = append(out.Gateways, clusterview.Gateway(g))
 	}
 	return out, nil
 }

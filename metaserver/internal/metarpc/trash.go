@@ -6,8 +6,8 @@ import (
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/clusterview"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/namespace"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/picture"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
@@ -29,7 +29,7 @@ func (a *volumeCalls) DeleteVolume(ctx context.Context, r *metav1.DeleteVolumeRe
 	}
 	out := &metav1.DeleteVolumeReply{PendingCopysets: layout.Numbers(d.Pending)}
 	if d.Volume != nil {
-		out.Id, out.UntilUnixMs = uint64(d.Volume.ID), picture.Until(cat, d.Volume)
+		out.Id, out.UntilUnixMs = uint64(d.Volume.ID), clusterview.Until(cat, d.Volume)
 	}
 	return out, err
 }

@@ -11,9 +11,9 @@ import (
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/clusterview"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/namespace"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/picture"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/sessions"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/snapshots"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/versions"
@@ -32,7 +32,7 @@ type Term struct {
 	Request  string
 	Repeated func(error) bool
 	// Picture returns the present state. Confirmed waits for the gateways to use it, and returns those without a confirmation.
-	Picture   func() *picture.View
+	Picture   func() *clusterview.View
 	Confirmed func() ([]string, error)
 	// Leveled returns nil at the level that a feature needs. Below that level it raises it unless check refuses the call, and
 	// returns an error in any case.
@@ -61,7 +61,7 @@ func (a *Server) CreateSnapshot(ctx context.Context, r *metav1.CreateSnapshotReq
 	}
 	out := &metav1.CreateSnapshotReply{}
 	for _, v := range taken {
-		m := picture.Snapshot(v.Volume, v.Records[0], nil)
+		m := clusterview.Snapshot(v.Volume, v.Records[0], nil)
 		m.Together = slices.DeleteFunc(slices.Sorted(slices.Values(r.GetVolumes())), func(name string) bool { return name == v.Name })
 		out.Snapshots = append(out.Snapshots, m)
 	}
@@ -108,7 +108,7 @@ func (a *Server) ListSnapshots(ctx context.Context, r *metav1.ListSnapshotsReque
 			counted, out.Uncounted = countSpace(ctx, a.Term(ctx).Counter, v)
 		}
 		for _, rec := range v.Records {
-			out.Snapshots = append(out.Snapshots, picture.Snapshot(v.Volume, rec, counted))
+			out.Snapshots = append(out.Snapshots, clusterview.Snapshot(v.Volume, rec, counted))
 		}
 	}
 	return out, err
@@ -124,8 +124,8 @@ func (a *Server) ShowSnapshot(ctx context.Context, r *metav1.ShowSnapshotRequest
 	if !r.GetNoSpace() {
 		counted, _ = countSpace(ctx, a.Term(ctx).Counter, v)
 	}
-	out := picture.Snapshot(v.Volume, rec, counted)
-	out.Together, out.Clones = together, picture.Clones(a.Term(ctx).Namespace.View(), rec.Version())
+	out := clusterview.Snapshot(v.Volume, rec, counted)
+	out.Together, out.Clones = together, clusterview.Clones(a.Term(ctx).Namespace.View(), rec.Version())
 	return out, nil
 }
 
@@ -195,12 +195,12 @@ func (a *Server) SetSchedule(ctx context.Context, r *metav1.SetScheduleRequest) 
 	others := func(c snapshots.ScheduleInfo) bool {
 		return len(p.Volumes) == 0 || !slices.Contains(c.Names, p.Volumes[0])
 	}
-	out := picture.Schedules(slices.DeleteFunc(s.List(), others))
+	out := clusterview.Schedules(slices.DeleteFunc(s.List(), others))
 	out.Expiring = expiring
 	return out, nil
 }
 
 // ListSchedules implements metav1.AdminServer.
 func (a *Server) ListSchedules(ctx context.Context, _ *metav1.ListSchedulesRequest) (*metav1.ListSchedulesReply, error) {
-	return picture.Schedules(a.Term(ctx).Namespace.Snapshots.Schedules.List()), nil
+	return clusterview.Schedules(a.Term(ctx).Namespace.Snapshots.Schedules.List()), nil
 }

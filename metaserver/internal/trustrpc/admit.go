@@ -10,8 +10,8 @@ import (
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/auth"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/clusterview"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/picture"
 	"github.com/ashlar-storage/ashlar/storage/trust"
 )
 
@@ -28,7 +28,7 @@ func authorize(ctx context.Context, id *trust.Identity, c *auth.Credentials, cla
 		caller = "machine " + claim.Caller.Name
 	}
 	if c != nil {
-		claim.Access = picture.AccessOf(c.State().Access)
+		claim.Access = clusterview.AccessOf(c.State().Access)
 	}
 	if token := tokenOf(ctx); token != "" {
 		if c == nil {

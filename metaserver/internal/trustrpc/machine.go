@@ -9,8 +9,8 @@ import (
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/auth"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/clusterview"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/picture"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/schedule"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 	"github.com/ashlar-storage/ashlar/storage/level"
@@ -41,7 +41,7 @@ func (s *Server) joinReply(ctx context.Context, m *auth.Signed, err error) (*met
 		return nil, err
 	}
 	t := s.o.Term(ctx)
-	out := picture.Joined(t.Topology.Cluster(), t.Credentials.State(), m)
+	out := clusterview.Joined(t.Topology.Cluster(), t.Credentials.State(), m)
 	out.Metaservers = s.o.Metaservers()
 	return out, nil
 }
@@ -139,7 +139,7 @@ func (s *Server) InviteMachine(ctx context.Context, r *metav1.InviteMachineReque
 func (s *Server) ListMachines(ctx context.Context, _ *metav1.ListMachinesRequest) (*metav1.ListMachinesReply, error) {
 	out, c := &metav1.ListMachinesReply{}, s.o.Term(ctx).Credentials
 	for _, rec := range c.Machines() {
-		m := picture.Machine(rec)
+		m := clusterview.Machine(rec)
 		m.Daemons = c.Followers.Daemons(rec.ID)
 		out.Machines = append(out.Machines, m)
 	}

@@ -9,8 +9,8 @@ import (
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/auth"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/clusterview"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/picture"
 	"github.com/ashlar-storage/ashlar/storage/awaited"
 	"github.com/ashlar-storage/ashlar/storage/level"
 )
@@ -70,7 +70,7 @@ func (s *Server) uncertifiedCallers(t *Term) (out []string) {
 func (s *Server) SetTrust(ctx context.Context, r *metav1.SetTrustRequest) (*metav1.TrustReply, error) {
 	t, want := s.o.Term(ctx), auth.Settings{EncryptData: r.EncryptData}
 	if r.Access != nil {
-		a, err := picture.Access(r.GetAccess())
+		a, err := clusterview.Access(r.GetAccess())
 		if err == nil && a == auth.AccessClosed && t.Credentials.State().Access == auth.AccessMixed {
 			err = s.mayClose(ctx, &t, r.GetForce())
 		}

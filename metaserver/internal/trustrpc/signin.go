@@ -6,8 +6,8 @@ import (
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/auth"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/clusterview"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/picture"
 	"github.com/ashlar-storage/ashlar/storage/trust"
 )
 
@@ -84,7 +84,7 @@ func (s *Server) ShowCaller(ctx context.Context, _ *metav1.ShowCallerRequest) (*
 	t := s.o.Term(ctx)
 	name, _, err := t.callingUser(ctx)
 	if u := t.Credentials.Users.Named(name); u != nil {
-		return picture.User(u), nil
+		return clusterview.User(u), nil
 	}
 	return &metav1.User{}, err
 }

@@ -8,8 +8,8 @@ import (
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/auth"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/clusterview"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/picture"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/topology"
 	"github.com/ashlar-storage/ashlar/storage/level"
 	"github.com/ashlar-storage/ashlar/storage/trust"
@@ -74,7 +74,7 @@ func CallerAddress(ctx context.Context) string {
 
 // trustState returns the state that each daemon has to know.
 func (t *Term) trustState() *metav1.TrustState {
-	return picture.Trust(t.Topology.Cluster(), t.Credentials.State())
+	return clusterview.Trust(t.Topology.Cluster(), t.Credentials.State())
 }
 
 // invitation returns the string for a machine or user to join the cluster by a secret.

@@ -6,8 +6,8 @@ import (
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/clusterview"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/picture"
 	"github.com/ashlar-storage/ashlar/storage/trust"
 )
 
@@ -32,7 +32,7 @@ func (s *Server) CreateUser(ctx context.Context, r *metav1.CreateUserRequest) (*
 func (s *Server) ListUsers(ctx context.Context, _ *metav1.ListUsersRequest) (*metav1.ListUsersReply, error) {
 	out, users := &metav1.ListUsersReply{}, s.o.Term(ctx).Credentials.Users
 	for _, u := range users.List() {
-		out.Users = append(out.Users, picture.User(u))
+		out.Users = append(out.Users, clusterview.User(u))
 	}
 	if r := users.Restored(); r != nil {
 		out.Restored = &metav1.RestoredUsers{Kept: r.Kept, Removed: r.Removed, PasswordsRemoved: r.PasswordsRemoved}

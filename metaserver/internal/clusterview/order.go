@@ -1,4 +1,4 @@
-package picture
+package clusterview
 
 import (
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
