@@ -6,8 +6,7 @@ import (
 	"time"
 
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/replicas"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/schedule"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/placement"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/topology"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
@@ -16,7 +15,7 @@ import (
 func (l *timeline) transfers(id layout.ChunkserverID) int {
 	n := 0
 	for _, o := range l.advice[id].Orders {
-		if o.Action == schedule.ActionTransfer {
+		if o.Action == placement.ActionTransfer {
 			n++
 		}
 	}
@@ -28,7 +27,7 @@ func (l *timeline) transfers(id layout.ChunkserverID) int {
 func TestSlowDisk(t *testing.T) {
 	t.Parallel()
 	l := newTimeline(t, "slow")
-	ok := schedule.Disk{Syncs: 500, SyncP50: 2 * time.Millisecond}
+	ok := placement.Disk{Syncs: 500, SyncP50: 2 * time.Millisecond}
 	for id := range layout.ChunkserverID(4) {
 		l.disks[id] = ok
 	}
@@ -38,7 +37,7 @@ func TestSlowDisk(t *testing.T) {
 	if l.advice[1].Slow || l.transfers(1) != 0 {
 		t.Fatalf("a good disk: %+v", l.advice[1])
 	}
-	l.disks[1] = schedule.Disk{Syncs: 3, SyncP50: 600 * time.Millisecond}
+	l.disks[1] = placement.Disk{Syncs: 3, SyncP50: 600 * time.Millisecond}
 	steps := 0
 	for ; steps < 20 && l.transfers(1) < len(l.Copysets.Members()); steps++ {
 		l.step(time.Second)
@@ -57,7 +56,7 @@ func TestSlowDisk(t *testing.T) {
 	if steps < 28 || steps > 33 || l.transfers(1) != 0 {
 		t.Errorf("well after %d heartbeats, %+v", steps, l.advice[1])
 	}
-	l.disks[1] = schedule.Disk{Stalled: 2 * time.Second}
+	l.disks[1] = placement.Disk{Stalled: 2 * time.Second}
 	for steps = 0; steps < 20 && l.transfers(1) < len(l.Copysets.Members()); steps++ {
 		l.step(time.Second)
 	}
@@ -71,15 +70,15 @@ func TestSlowDisk(t *testing.T) {
 func TestFailedDiskOnlyMoves(t *testing.T) {
 	t.Parallel()
 	l := newTimeline(t, "nodisk")
-	fails := func(id layout.ChunkserverID, digest byte) []schedule.Order {
+	fails := func(id layout.ChunkserverID, digest byte) []placement.Order {
 		t.Helper()
-		var orders []schedule.Order
+		var orders []placement.Order
 		for _, failure := range []string{"", "gone"} { // the second time it has failed
 			b := l.beat(id)
 			b.DiskError = failure
 			for i := range b.Copysets {
 				r := &b.Copysets[i]
-				r.Digest = replicas.Digest{Peer: r.ReplicaReport.Peer, Index: 7, Format: 1, Sum: [16]byte{digest}}
+				r.Digest = placement.Digest{Peer: r.ReplicaReport.Peer, Index: 7, Format: 1, Sum: [16]byte{digest}}
 			}
 			a := must(l.Chunkservers.Heartbeat(t.Context(), b))(t)
 			if len(a.Orders) == 0 && failure == "" && digest > 1 {
@@ -89,7 +88,7 @@ func TestFailedDiskOnlyMoves(t *testing.T) {
 		}
 		return orders
 	}
-	l.disks[1] = schedule.Disk{Stalled: 2 * time.Second}
+	l.disks[1] = placement.Disk{Stalled: 2 * time.Second}
 	for range 20 {
 		if l.step(time.Second); l.transfers(1) == len(l.Copysets.Members()) {
 			break
@@ -97,7 +96,7 @@ func TestFailedDiskOnlyMoves(t *testing.T) {
 	}
 	moves := fails(1, 1)
 	for _, o := range moves {
-		if o.Action != schedule.ActionTransfer {
+		if o.Action != placement.ActionTransfer {
 			t.Errorf("it is told %v", o)
 		}
 	}

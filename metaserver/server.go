@@ -21,9 +21,9 @@ import (
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metabackup"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metarpc"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/placement"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/reach"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/revoke"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/schedule"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/topology"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/versions"
 	"github.com/ashlar-storage/ashlar/storage/level"
@@ -308,8 +308,8 @@ func (s *Server) setTerm(t *metarpc.Term) {
 }
 
 // limits returns the limits of membership changes.
-func (s *Server) limits() schedule.Limits {
-	return schedule.Limits{
+func (s *Server) limits() placement.Limits {
+	return placement.Limits{
 		RecoverAfter: s.cfg.RecoverAfter, Operations: s.cfg.Operations, PerServer: s.cfg.OperationsPerChunkserver, Balance: s.cfg.Balance,
 	}
 }
@@ -318,7 +318,7 @@ func (s *Server) limits() schedule.Limits {
 func (s *Server) topologyOptions(store *metastore.Store, changed func()) topology.Options {
 	return topology.Options{
 		Store: store, Level: store.Level(), Log: s.log, Changed: changed, Limits: s.limits(),
-		Arrange:   schedule.CopysetTargets{Replicas: s.cfg.Replicas, PerServer: s.cfg.CopysetsPerChunkserver},
+		Arrange:   placement.CopysetTargets{Replicas: s.cfg.Replicas, PerServer: s.cfg.CopysetsPerChunkserver},
 		DownAfter: s.cfg.DownAfter, CopysetSettle: s.cfg.CopysetSettle, LeaderMoves: s.cfg.LeaderMoves,
 	}
 }

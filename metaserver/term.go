@@ -15,8 +15,8 @@ import (
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metarpc"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/namespace"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/placement"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/reach"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/schedule"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/topology"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/versions"
 	"github.com/ashlar-storage/ashlar/storage/chunkclient"
@@ -183,7 +183,7 @@ func (t *term) directory() chunkclient.Directory {
 	d := chunkclient.Directory{Members: map[layout.CopysetID][]layout.ChunkserverID{}, Addresses: t.topology.Chunkservers.Addresses()}
 	for _, c := range t.topology.Copysets.Members() {
 		for _, p := range c.Peers {
-			if p.Role == schedule.Voter {
+			if p.Role == placement.Voter {
 				d.Members[c.ID] = append(d.Members[c.ID], p.Chunkserver)
 			}
 		}

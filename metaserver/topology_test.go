@@ -11,7 +11,7 @@ import (
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/etcdclient"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/schedule"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/placement"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/topology"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
@@ -25,7 +25,7 @@ type timeline struct {
 	replicas map[layout.ChunkserverID]map[layout.CopysetID]layout.PeerID
 	errors   map[layout.ChunkserverID]string
 	silent   map[layout.ChunkserverID]bool
-	disks    map[layout.ChunkserverID]schedule.Disk
+	disks    map[layout.ChunkserverID]placement.Disk
 	advice   map[layout.ChunkserverID]topology.HeartbeatReply // the last answers
 }
 
@@ -34,7 +34,7 @@ func newTimeline(t *testing.T, name string) *timeline {
 	l := &timeline{
 		t: t, now: time.Now(), replicas: map[layout.ChunkserverID]map[layout.CopysetID]layout.PeerID{},
 		errors: map[layout.ChunkserverID]string{}, silent: map[layout.ChunkserverID]bool{},
-		disks: map[layout.ChunkserverID]schedule.Disk{}, advice: map[layout.ChunkserverID]topology.HeartbeatReply{},
+		disks: map[layout.ChunkserverID]placement.Disk{}, advice: map[layout.ChunkserverID]topology.HeartbeatReply{},
 	}
 	c := etcdClient(t)
 	key := "/ashlar/" + name + "/election/a"
@@ -43,8 +43,8 @@ func newTimeline(t *testing.T, name string) *timeline {
 		Etcd: etcdclient.Of(c), Prefix: "/ashlar/" + name, ElectionKey: key, Revision: r.Header.Revision, Valid: func() bool { return true },
 	}))(t)
 	l.options = topology.Options{
-		Store: store, Log: zap.NewNop(), Arrange: schedule.CopysetTargets{Replicas: 3, PerServer: 2},
-		Limits: schedule.Limits{Operations: 10, PerServer: 10}, DownAfter: 5 * time.Second, Now: func() time.Time { return l.now },
+		Store: store, Log: zap.NewNop(), Arrange: placement.CopysetTargets{Replicas: 3, PerServer: 2},
+		Limits: placement.Limits{Operations: 10, PerServer: 10}, DownAfter: 5 * time.Second, Now: func() time.Time { return l.now },
 	}
 	l.Topology = must(topology.Open(context.Background(), l.options))(t)
 	for i := range byte(3) {
@@ -75,7 +75,7 @@ func (l *timeline) step(d time.Duration) {
 			l.t.Fatal(err)
 		}
 		for _, o := range a.Orders {
-			if o.Action == schedule.ActionCreate {
+			if o.Action == placement.ActionCreate {
 				l.replicas[id][o.Copyset] = o.Peer
 			}
 		}
@@ -90,13 +90,13 @@ func (l *timeline) step(d time.Duration) {
 func (l *timeline) beat(id layout.ChunkserverID) *topology.Heartbeat {
 	b := &topology.Heartbeat{ID: id, Capacity: 1 << 40, Disk: l.disks[id]}
 	for c, p := range l.replicas[id] {
-		r := topology.CopysetReport{Copyset: c, ReplicaReport: schedule.ReplicaReport{Peer: p, Term: 1, Commit: 9, Error: l.errors[id]}}
+		r := topology.CopysetReport{Copyset: c, ReplicaReport: placement.ReplicaReport{Peer: p, Term: 1, Commit: 9, Error: l.errors[id]}}
 		if id == 1 {
 			r.Leader = true
 			for _, rec := range l.Copysets.Members() {
 				for _, m := range rec.Peers {
 					if rec.ID == c {
-						r.Members = append(r.Members, schedule.Member{ID: m.ID, Chunkserver: m.Chunkserver, Match: 9})
+						r.Members = append(r.Members, placement.Member{ID: m.ID, Chunkserver: m.Chunkserver, Match: 9})
 					}
 				}
 			}
@@ -193,7 +193,7 @@ func TestForgottenChunkserver(t *testing.T) {
 		t.Errorf("ids %d and %d, want 9 and 10", id, next)
 	}
 	a, err := l.Chunkservers.Heartbeat(ctx, &topology.Heartbeat{ID: 9, Copysets: []topology.CopysetReport{
-		{Copyset: 77, ReplicaReport: schedule.ReplicaReport{Peer: 770}}, {Copyset: 1, ReplicaReport: schedule.ReplicaReport{Peer: 771}},
+		{Copyset: 77, ReplicaReport: placement.ReplicaReport{Peer: 770}}, {Copyset: 1, ReplicaReport: placement.ReplicaReport{Peer: 771}},
 	}})
 	if err != nil || len(a.Orders) != 0 {
 		t.Errorf("orders about replicas that are not on record: %v, %v", a.Orders, err)

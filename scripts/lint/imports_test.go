@@ -140,19 +140,13 @@ var table = []rule{
 	},
 
 	{from: "metaserver/internal/retention", inside: []string{"metaserver/internal/apierr"}, only: "std", ban: noIO, why: "a decision"},
-	{from: "metaserver/internal/links", inside: []string{"metaserver/internal/schedule", "storage/layout"}, only: "std", ban: noIO, why: "a judgement"},
-	{from: "metaserver/internal/schedule", ban: noIO, why: "schedule is pure"},
 	{
-		from: "metaserver/internal/trash", inside: []string{"metaserver/internal/schedule", "storage/layout"}, only: "std", ban: noIO,
-		why: "a decision",
+		from: "metaserver/internal/placement", inside: []string{"metaserver/internal/apierr", "storage/layout"}, only: "std", ban: noIO,
+		why: "placement is pure",
 	},
 	{
 		from: "metaserver/internal/directory", inside: []string{"metaserver/internal/apierr", "storage/layout"}, only: "std",
 		ban: noIO, why: "a decision",
-	},
-	{
-		from: "metaserver/internal/replicas", inside: []string{"storage/layout"}, only: "std", ban: noIO,
-		why: "a comparison is pure",
 	},
 	{
 		from: "metaserver/...", except: []string{"metaserver/internal/etcdtest"}, // for tests
@@ -348,7 +342,7 @@ func TestImportTableCatches(t *testing.T) {
 		{"portal joins the volume", "gateway/internal/iscsi/portal/x.go", []string{"net", module + "/storage/volume"}, []string{"only package volumes"}},
 		{"gateway knows chunkserver", "gateway/x.go", []string{module + "/chunkserver"}, []string{"daemons meet through api/"}},
 		{"copyset uses net", "chunkserver/internal/copyset/x.go", []string{"net"}, []string{"copyset is pure"}},
-		{"schedule uses os", "metaserver/internal/schedule/x.go", []string{"os"}, []string{"schedule is pure"}},
+		{"placement uses os", "metaserver/internal/placement/x.go", []string{"os"}, []string{"placement is pure"}},
 		{"api imports code", "api/meta/v1/x.go", []string{module + "/storage/layout"}, []string{"nothing else"}},
 		{"a command runs a script", "cmd/ashlar/x.go", []string{module + "/scripts/e2e/cluster"}, []string{"knows no script"}},
 		{"a daemon runs a script", "metaserver/x.go", []string{module + "/scripts/e2e/cluster"}, []string{"daemons meet through api/"}},

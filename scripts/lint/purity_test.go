@@ -12,8 +12,7 @@ var pure = []string{
 	"gateway/internal/iscsi/session",
 	"gateway/internal/iscsi/login",
 	"chunkserver/internal/copyset",
-	"metaserver/internal/links",
-	"metaserver/internal/schedule",
+	"metaserver/internal/placement",
 	"storage/layout",
 }
 

@@ -10,7 +10,7 @@ import (
 
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/schedule"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/placement"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/versions"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
@@ -83,7 +83,7 @@ func (c *Clones) flatten(ctx context.Context, v *CloneVolume, maps Differ, going
 	own.Size = max(own.Size, base.Size) // after a metadata restore the volume may inherit data beyond its size
 	for ; len(todo) > 0; going() {
 		if disk := c.o.Volumes.FullDisk(base.Copysets()); disk != 0 {
-			return fmt.Errorf("the disk of chunkserver %d is more than %d %% full", disk, schedule.FullShare)
+			return fmt.Errorf("the disk of chunkserver %d is more than %d %% full", disk, placement.FullShare)
 		}
 		if todo, err = c.fill(ctx, &own, todo); err == nil && len(todo) > 0 {
 			err = c.filled(ctx, v, todo[0].offset)

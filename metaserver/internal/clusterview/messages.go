@@ -4,18 +4,18 @@ import (
 	"time"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/schedule"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/placement"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/topology"
 	"github.com/ashlar-storage/ashlar/storage/reservation"
 )
 
 // DiskHealth reads the latencies of a disk from a message, which may be nil.
-func DiskHealth(d *metav1.DiskHealth) schedule.Disk {
+func DiskHealth(d *metav1.DiskHealth) placement.Disk {
 	us := func(n uint64) time.Duration {
 		return time.Duration(min(n, uint64(time.Hour/time.Microsecond))) * time.Microsecond
 	}
 	ms := func(n uint64) time.Duration { return us(min(n, uint64(time.Hour/time.Millisecond)) * 1000) }
-	return schedule.Disk{
+	return placement.Disk{
 		Syncs: d.GetLogSyncs(), SyncP50: us(d.GetLogSyncP50Us()), SyncP99: us(d.GetLogSyncP99Us()), Usual: us(d.GetLogSyncUsualUs()),
 		Reads: d.GetReads(), ReadP50: us(d.GetReadP50Us()), ReadP99: us(d.GetReadP99Us()),
 		Stalled: ms(d.GetStalledMs()), UsageAge: ms(d.GetUsageAgeMs()),
@@ -23,7 +23,7 @@ func DiskHealth(d *metav1.DiskHealth) schedule.Disk {
 }
 
 // diskMessage is the reverse of DiskHealth.
-func diskMessage(d schedule.Disk) *metav1.DiskHealth {
+func diskMessage(d placement.Disk) *metav1.DiskHealth {
 	us := func(t time.Duration) uint64 { return uint64(t.Microseconds()) }
 	return &metav1.DiskHealth{
 		LogSyncs: d.Syncs, LogSyncP50Us: us(d.SyncP50), LogSyncP99Us: us(d.SyncP99), LogSyncUsualUs: us(d.Usual),
@@ -56,8 +56,8 @@ func spaceMessage(s topology.Space) *metav1.DiskSpace {
 }
 
 // Role returns the message of a peer's role.
-func Role(r schedule.Role) metav1.PeerRole {
-	if r == schedule.Learner {
+func Role(r placement.Role) metav1.PeerRole {
+	if r == placement.Learner {
 		return metav1.PeerRole_PEER_ROLE_LEARNER
 	}
 	return metav1.PeerRole_PEER_ROLE_VOTER

@@ -2,20 +2,20 @@ package clusterview
 
 import (
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/schedule"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/placement"
 )
 
 // Order returns the message of an order for a chunkserver.
-func Order(o schedule.Order) *metav1.Order {
+func Order(o placement.Order) *metav1.Order {
 	out := &metav1.Order{Copyset: uint64(o.Copyset)}
 	switch o.Action {
-	case schedule.ActionCreate, schedule.ActionJoin:
-		c := &metav1.CreatePeer{Peer: uint64(o.Peer), Join: o.Action == schedule.ActionJoin}
+	case placement.ActionCreate, placement.ActionJoin:
+		c := &metav1.CreatePeer{Peer: uint64(o.Peer), Join: o.Action == placement.ActionJoin}
 		for _, p := range o.Peers {
 			c.Peers = append(c.Peers, &metav1.Peer{Id: uint64(p.ID), Chunkserver: uint64(p.Chunkserver), Role: Role(p.Role)})
 		}
 		out.Do = &metav1.Order_Create{Create: c}
-	case schedule.ActionChange:
+	case placement.ActionChange:
 		c := &metav1.ChangeMembers{Replaces: o.Replaces}
 		for _, m := range o.Changes {
 			c.Changes = append(c.Changes, &metav1.MemberChange{
@@ -23,11 +23,11 @@ func Order(o schedule.Order) *metav1.Order {
 			})
 		}
 		out.Do = &metav1.Order_Change{Change: c}
-	case schedule.ActionRemove:
+	case placement.ActionRemove:
 		out.Do = &metav1.Order_Remove{Remove: &metav1.RemoveReplica{Peer: uint64(o.Peer)}}
-	case schedule.ActionTransfer:
+	case placement.ActionTransfer:
 		out.Do = &metav1.Order_Transfer{Transfer: &metav1.TransferLeader{Peer: uint64(o.Peer)}}
-	case schedule.ActionDistrust:
+	case placement.ActionDistrust:
 		out.Do = &metav1.Order_Distrust{Distrust: &metav1.DistrustReplica{
 			Peer: uint64(o.Peer), Digest: &metav1.ReplicaDigest{Index: o.Index, Format: o.Format, Sum: o.Sum[:]},
 		}}
@@ -35,13 +35,13 @@ func Order(o schedule.Order) *metav1.Order {
 	return out
 }
 
-func changeKind(a schedule.MemberAction) metav1.MemberChange_Kind {
+func changeKind(a placement.MemberAction) metav1.MemberChange_Kind {
 	switch a {
-	case schedule.AddLearner:
+	case placement.AddLearner:
 		return metav1.MemberChange_KIND_ADD_LEARNER
-	case schedule.Promote:
+	case placement.Promote:
 		return metav1.MemberChange_KIND_PROMOTE
-	case schedule.RemoveMember:
+	case placement.RemoveMember:
 		return metav1.MemberChange_KIND_REMOVE
 	}
 	return metav1.MemberChange_KIND_UNSPECIFIED

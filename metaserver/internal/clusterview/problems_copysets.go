@@ -6,8 +6,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/ashlar-storage/ashlar/metaserver/internal/links"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/schedule"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/placement"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/topology"
 	"github.com/ashlar-storage/ashlar/storage/alarm"
 	"github.com/ashlar-storage/ashlar/storage/layout"
@@ -33,7 +32,7 @@ const electing = 5 * time.Second
 func (p *View) health(c topology.Copyset) health {
 	live := c.Live
 	for _, m := range c.Record.Peers {
-		if m.Role == schedule.Voter && p.Servers[m.Chunkserver].Silent {
+		if m.Role == placement.Voter && p.Servers[m.Chunkserver].Silent {
 			live++
 		}
 	}
@@ -53,7 +52,7 @@ func (p *View) health(c topology.Copyset) health {
 // copysetProblems raises the alarms about copysets.
 func (p *problems) copysetProblems() {
 	ids, examples := map[health][]layout.CopysetID{}, map[health]topology.Copyset{}
-	var behind []links.Daemon
+	var behind []placement.Daemon
 	for _, c := range p.Cluster.Copysets {
 		h := p.health(c)
 		ids[h] = append(ids[h], c.Record.ID)
@@ -61,7 +60,7 @@ func (p *problems) copysetProblems() {
 			examples[h] = c
 		}
 		for _, l := range p.Cluster.Links.Behind[c.Record.ID] {
-			if d := (links.Daemon{Chunkserver: l.Chunkserver}); h == lagging && !slices.Contains(behind, d) {
+			if d := (placement.Daemon{Chunkserver: l.Chunkserver}); h == lagging && !slices.Contains(behind, d) {
 				behind = append(behind, d)
 			}
 		}
@@ -85,7 +84,9 @@ func (p *problems) copysetProblems() {
 }
 
 // lag returns a replica of a lagging copyset that is behind.
-func (p *problems) lag(c topology.Copyset) links.Lag { return p.Cluster.Links.Behind[c.Record.ID][0] }
+func (p *problems) lag(c topology.Copyset) placement.Lag {
+	return p.Cluster.Links.Behind[c.Record.ID][0]
+}
 
 // moveProblems raises the alarms about replacements that wait for a chunkserver which is down.
 func (p *problems) moveProblems() {

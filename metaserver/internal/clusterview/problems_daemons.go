@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/ashlar-storage/ashlar/metaserver/internal/names"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/schedule"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/placement"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/topology"
 	"github.com/ashlar-storage/ashlar/storage/alarm"
 )
@@ -18,7 +18,7 @@ const (
 	// Nothing else depends on it.
 	skewMax = 500 * time.Millisecond
 	// fullPercent: a disk beyond this gets no new copysets. fullUrgent: it will soon refuse writes.
-	fullPercent, fullUrgent = schedule.FullShare, 95
+	fullPercent, fullUrgent = placement.FullShare, 95
 )
 
 // chunkserverProblems raises the alarms about chunkservers that are down, drains, and clocks.
@@ -63,7 +63,7 @@ func (p *View) stuck(c topology.Chunkserver) bool {
 }
 
 // leaving returns the operations that move replicas off a chunkserver.
-func (p *View) leaving(c topology.Chunkserver) (out []*schedule.Operation) {
+func (p *View) leaving(c topology.Chunkserver) (out []*placement.Operation) {
 	for _, cs := range p.Cluster.Copysets {
 		if op := cs.Record.Op; op != nil && op.OldChunkserver == c.ID {
 			out = append(out, op)

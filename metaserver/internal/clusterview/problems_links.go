@@ -8,15 +8,15 @@ import (
 	"strings"
 
 	"github.com/ashlar-storage/ashlar/metaserver/internal/election"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/links"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/placement"
 	"github.com/ashlar-storage/ashlar/storage/alarm"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
 // named names daemons, such as "chunkservers 1, 2 and gateway g". more are further names for the end.
-func (p *View) named(all []links.Daemon, more ...string) string {
+func (p *View) named(all []placement.Daemon, more ...string) string {
 	var chunkservers, gateways, parts []string
-	order := func(a, b links.Daemon) int {
+	order := func(a, b placement.Daemon) int {
 		return cmp.Or(cmp.Compare(a.Chunkserver, b.Chunkserver), cmp.Compare(a.Gateway, b.Gateway))
 	}
 	for _, d := range slices.SortedFunc(slices.Values(all), order) {
@@ -37,11 +37,11 @@ func (p *View) named(all []links.Daemon, more ...string) string {
 
 // linkProblems raises the alarms about chunkservers that are up and are not reached.
 func (p *problems) linkProblems() {
-	from, missed := map[layout.ChunkserverID][]links.Daemon{}, map[uint64][]links.Daemon{}
+	from, missed := map[layout.ChunkserverID][]placement.Daemon{}, map[uint64][]placement.Daemon{}
 	causes := map[layout.ChunkserverID]string{}
 	for _, pair := range p.Cluster.Links.Pairs {
 		if _, cut := p.Cluster.Links.CutOff[pair.From.Gateway]; cut {
-			missed[pair.From.Gateway] = append(missed[pair.From.Gateway], links.Daemon{Chunkserver: pair.To})
+			missed[pair.From.Gateway] = append(missed[pair.From.Gateway], placement.Daemon{Chunkserver: pair.To})
 		} else {
 			from[pair.To], causes[pair.To] = append(from[pair.To], pair.From), cmp.Or(causes[pair.To], pair.Cause)
 		}
@@ -72,7 +72,7 @@ func (p *problems) linkProblems() {
 // silenceProblems raises the alarms about daemons that do not reach a metaserver, or do not know one. It returns whether
 // silent chunkservers do not know the active one.
 func (p *problems) silenceProblems() (unknown bool) {
-	lists, named := map[string][]links.Daemon{}, map[links.Daemon]bool{}
+	lists, named := map[string][]placement.Daemon{}, map[placement.Daemon]bool{}
 	for d, list := range p.Cluster.Links.Lists {
 		text := strings.Join(list, ", ")
 		lists[text] = append(lists[text], d)
@@ -82,7 +82,7 @@ func (p *problems) silenceProblems() (unknown bool) {
 			if !p.m.Lacks(p.Cluster.Links.Lists[lists[text][0]], c.Address) {
 				continue
 			}
-			var heard, silent []links.Daemon
+			var heard, silent []placement.Daemon
 			for _, d := range lists[text] {
 				if i == 0 && p.Servers[d.Chunkserver].Silent {
 					silent, named[d], unknown = append(silent, d), true, true
@@ -93,9 +93,9 @@ func (p *problems) silenceProblems() (unknown bool) {
 			p.listProblems(text, c, heard, silent)
 		}
 	}
-	var others []links.Daemon
+	var others []placement.Daemon
 	for _, c := range p.Cluster.Chunkservers {
-		if d := (links.Daemon{Chunkserver: c.ID}); c.Silent && !named[d] {
+		if d := (placement.Daemon{Chunkserver: c.ID}); c.Silent && !named[d] {
 			others = append(others, d)
 		}
 	}
@@ -106,18 +106,18 @@ func (p *problems) silenceProblems() (unknown bool) {
 }
 
 // listProblems raises the alarms about one list that lacks one metaserver.
-func (p *problems) listProblems(list string, c election.Candidate, heard, silent []links.Daemon) {
-	have := func(all []links.Daemon) string { return capital(p.named(all)) + one(len(all), " has", " have") }
+func (p *problems) listProblems(list string, c election.Candidate, heard, silent []placement.Daemon) {
+	have := func(all []placement.Daemon) string { return capital(p.named(all)) + one(len(all), " has", " have") }
 	if len(heard) > 0 {
 		p.raise(alarm.ListLacks, alarm.With{"daemons": have(heard), "list": list, "name": c.Name, "address": c.Address})
 	}
 	if len(silent) == 0 {
 		return
 	}
-	var unheard []links.Daemon
+	var unheard []placement.Daemon
 	for _, g := range p.Cluster.Gateways {
 		if g.Last.IsZero() {
-			unheard = append(unheard, links.Daemon{Gateway: g.ID})
+			unheard = append(unheard, placement.Daemon{Gateway: g.ID})
 		}
 	}
 	gateways := ""

@@ -5,9 +5,7 @@ import (
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/links"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/replicas"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/schedule"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/placement"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/topology"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
@@ -28,29 +26,29 @@ func Report(c *metav1.CopysetReport) (topology.CopysetReport, error) {
 	}
 	out := topology.CopysetReport{
 		Copyset: layout.CopysetID(c.GetCopyset()),
-		ReplicaReport: schedule.ReplicaReport{
+		ReplicaReport: placement.ReplicaReport{
 			Peer: layout.PeerID(c.GetPeer()), Leader: c.GetLeader(), LeaderPeer: layout.PeerID(c.GetLeaderPeer()), Term: c.GetTerm(),
 			Applied: c.GetApplied(), Commit: c.GetCommit(), ConfVersion: c.GetConfVersion(), ConfKept: c.GetConfKept(), Error: c.GetError(),
 			SnapshotPeer: layout.PeerID(c.GetSnapshotPeer()), SnapshotDone: c.GetSnapshotDone(), SnapshotTotal: c.GetSnapshotTotal(),
 		},
 	}
 	if d := c.GetDigest(); len(d.GetSum()) == len(out.Digest.Sum) {
-		out.Digest = replicas.Digest{Peer: out.Peer, Index: d.GetIndex(), Format: d.GetFormat(), Sum: [16]byte(d.GetSum())}
+		out.Digest = placement.Digest{Peer: out.Peer, Index: d.GetIndex(), Format: d.GetFormat(), Sum: [16]byte(d.GetSum())}
 	}
 	for _, p := range c.GetPeers() {
-		m := schedule.Member{ID: layout.PeerID(p.GetId()), Chunkserver: layout.ChunkserverID(p.GetChunkserver()), Match: p.GetMatch()}
+		m := placement.Member{ID: layout.PeerID(p.GetId()), Chunkserver: layout.ChunkserverID(p.GetChunkserver()), Match: p.GetMatch()}
 		if p.GetRole() == metav1.PeerRole_PEER_ROLE_LEARNER {
-			m.Role = schedule.Learner
+			m.Role = placement.Learner
 		}
 		out.Members = append(out.Members, m)
 	}
 	if c.GetLeader() && !c.GetUsageKept() {
 		out.Usage = make(map[layout.VolumeID]uint64, len(c.GetUsage()))
-		out.Kept = map[layout.VolumeID]schedule.VersionUsage{}
+		out.Kept = map[layout.VolumeID]placement.VersionUsage{}
 		for _, u := range c.GetUsage() {
 			id := layout.VolumeID(u.GetVolume())
 			if out.Usage[id] = u.GetAllocated(); u.GetKept() > 0 || u.GetVersions() > 0 || u.GetBased() {
-				out.Kept[id] = schedule.VersionUsage{Bytes: u.GetKept(), Versions: int(u.GetVersions()), Based: u.GetBased()}
+				out.Kept[id] = placement.VersionUsage{Bytes: u.GetKept(), Versions: int(u.GetVersions()), Based: u.GetBased()}
 			}
 		}
 	}
@@ -58,13 +56,13 @@ func Report(c *metav1.CopysetReport) (topology.CopysetReport, error) {
 }
 
 // Links reads a daemon's report about its links from a message, which may be nil.
-func Links(m *metav1.Links, run uint64) links.LinkReport {
-	out := links.LinkReport{Run: run, Metaservers: Metaservers(m.GetMetaservers())}
+func Links(m *metav1.Links, run uint64) placement.LinkReport {
+	out := placement.LinkReport{Run: run, Metaservers: Metaservers(m.GetMetaservers())}
 	for _, id := range first(m.GetReached(), linksMax) {
 		out.Reached = append(out.Reached, layout.ChunkserverID(id))
 	}
 	for _, b := range first(m.GetBroken(), linksMax) {
-		out.Broken = append(out.Broken, links.BrokenLink{
+		out.Broken = append(out.Broken, placement.BrokenLink{
 			To: layout.ChunkserverID(b.GetChunkserver()), Cause: short(b.GetCause()),
 			For: time.Duration(min(b.GetForMs(), uint64(time.Hour.Milliseconds()))) * time.Millisecond,
 		})

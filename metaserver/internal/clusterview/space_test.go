@@ -4,7 +4,7 @@ import (
 	"testing"
 
 	"github.com/ashlar-storage/ashlar/metaserver/internal/namespace"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/schedule"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/placement"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/topology"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
@@ -17,10 +17,10 @@ func TestSpaces(t *testing.T) {
 		return c
 	}
 	copyset := func(id layout.CopysetID, on ...layout.ChunkserverID) topology.Copyset {
-		c := topology.Copyset{CopysetState: &schedule.CopysetState{Record: &schedule.Copyset{}}}
+		c := topology.Copyset{CopysetState: &placement.CopysetState{Record: &placement.Copyset{}}}
 		c.Record.ID = id
 		for _, s := range on {
-			c.Record.Peers = append(c.Record.Peers, schedule.Peer{Chunkserver: s})
+			c.Record.Peers = append(c.Record.Peers, placement.Peer{Chunkserver: s})
 		}
 		return c
 	}

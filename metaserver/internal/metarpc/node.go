@@ -12,7 +12,7 @@ import (
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/clusterview"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/directory"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/links"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/placement"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/sessions"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/topology"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/trustrpc"
@@ -110,7 +110,7 @@ func (n *nodeServer) ChunkserverHeartbeat(ctx context.Context, r *metav1.Chunkse
 	if err != nil {
 		return nil, err
 	}
-	t.Topology.ReportLinks(links.Daemon{Chunkserver: b.ID}, clusterview.Links(r.GetLinks(), r.GetRun()))
+	t.Topology.ReportLinks(placement.Daemon{Chunkserver: b.ID}, clusterview.Links(r.GetLinks(), r.GetRun()))
 	t.stats.Chunkserver(b.ID, r.GetFigures(), r.GetScrub())
 	n.bind(ctx, b.ID)
 	out := &metav1.ChunkserverHeartbeatReply{
@@ -178,7 +178,7 @@ func (n *nodeServer) GatewayHeartbeat(ctx context.Context, r *metav1.GatewayHear
 		return nil, err
 	}
 	if r.GetLinks() != nil {
-		t.Topology.ReportLinks(links.Daemon{Gateway: r.GetId()}, clusterview.Links(r.GetLinks(), 0))
+		t.Topology.ReportLinks(placement.Daemon{Gateway: r.GetId()}, clusterview.Links(r.GetLinks(), 0))
 	}
 	t.stats.Gateway(r.GetId(), r.GetTraffic())
 	t.Exports.Confirmed(r.GetId(), r.GetExportsRevision())

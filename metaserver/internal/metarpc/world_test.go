@@ -19,11 +19,10 @@ import (
 	"github.com/ashlar-storage/ashlar/metaserver/internal/election"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/etcdclient"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/etcdtest"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/geometry"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metabackup"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/namespace"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/schedule"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/placement"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/topology"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 	"github.com/ashlar-storage/ashlar/storage/level"
@@ -98,7 +97,7 @@ func newWorld(t *testing.T) *world {
 		w.second()
 	}
 	cat := termOf(w.ctx).Catalog
-	_, err = cat.Volumes.Create(w.ctx, namespace.VolumeSpec{Name: "db", Geometry: geometry.Geometry{Size: 1 << 30}})
+	_, err = cat.Volumes.Create(w.ctx, namespace.VolumeSpec{Name: "db", Geometry: placement.Geometry{Size: 1 << 30}})
 	w.must(err)
 	_, err = cat.Targets.Create(w.ctx, "iqn.2026-12.com.example:db", "")
 	w.must(err)
@@ -132,8 +131,8 @@ func (w *world) elect(names ...string) {
 	t.History, err = metabackup.OpenHistory(ctx, store, time.Now)
 	w.must(err)
 	t.Topology, err = topology.Open(ctx, topology.Options{
-		Store: store, Log: log, Level: store.Level(), Arrange: schedule.CopysetTargets{Replicas: 3, PerServer: 6}, DownAfter: 5 * time.Second,
-		Limits: schedule.Limits{Operations: 1, PerServer: 1}, Now: func() time.Time { return w.now }, Rand: rand.New(rand.NewPCG(1, 2)),
+		Store: store, Log: log, Level: store.Level(), Arrange: placement.CopysetTargets{Replicas: 3, PerServer: 6}, DownAfter: 5 * time.Second,
+		Limits: placement.Limits{Operations: 1, PerServer: 1}, Now: func() time.Time { return w.now }, Rand: rand.New(rand.NewPCG(1, 2)),
 	})
 	w.must(err)
 	t.Catalog, err = namespace.Open(ctx, namespace.Options{Store: store, Log: log, Space: t.Topology})

@@ -18,10 +18,9 @@ import (
 	"github.com/ashlar-storage/ashlar/metaserver/internal/clones"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/etcdclient"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/etcdtest"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/geometry"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/placement"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/snapshots"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/trash"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/versions"
 	"github.com/ashlar-storage/ashlar/storage/cut"
 	"github.com/ashlar-storage/ashlar/storage/layout"
@@ -50,7 +49,7 @@ func newRig(t *testing.T) *rig {
 	r := &rig{t: t, stop: func() {}}
 	t.Cleanup(func() { r.stop() })
 	r.term()
-	_, err := r.Volumes.Create(t.Context(), VolumeSpec{Name: "a", Geometry: geometry.Geometry{Size: 4 << 20}})
+	_, err := r.Volumes.Create(t.Context(), VolumeSpec{Name: "a", Geometry: placement.Geometry{Size: 4 << 20}})
 	r.must(errors.Join(err, r.take("a", "s")))
 	r.requests()
 	return r
@@ -83,18 +82,20 @@ func (r *rig) term() {
 	r.Catalog, r.stop = cat, func() { cancel(); wg.Wait(); _ = c.Close() }
 }
 
-func (r *rig) Rooms(string) (rooms []geometry.Candidate, known bool) {
+func (r *rig) Rooms(string) (rooms []placement.Candidate, known bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for id := range 1 + r.copysets {
-		rooms = append(rooms, geometry.Candidate{ID: layout.CopysetID(1 + id), Free: 1, Live: true})
+		rooms = append(rooms, placement.Candidate{ID: layout.CopysetID(1 + id), Free: 1, Live: true})
 	}
 	return rooms, true
 }
-func (r *rig) Holding(layout.VolumeID) []layout.CopysetID               { return nil }
-func (r *rig) LastVolume() layout.VolumeID                              { return 0 }
-func (r *rig) FullDisk([]layout.CopysetID) layout.ChunkserverID         { return 0 }
-func (r *rig) Held(layout.VolumeID, []layout.CopysetID) trash.DiskBytes { return trash.DiskBytes{1: 1} }
+func (r *rig) Holding(layout.VolumeID) []layout.CopysetID       { return nil }
+func (r *rig) LastVolume() layout.VolumeID                      { return 0 }
+func (r *rig) FullDisk([]layout.CopysetID) layout.ChunkserverID { return 0 }
+func (r *rig) Held(layout.VolumeID, []layout.CopysetID) placement.DiskBytes {
+	return placement.DiskBytes{1: 1}
+}
 
 func (r *rig) ask(format string, args ...any) error {
 	r.mu.Lock()
@@ -324,7 +325,7 @@ func TestCloneLimits(t *testing.T) {
 // TestImport: no host gets the volume before the end, and no write is taken after it.
 func TestImport(t *testing.T) {
 	r, ctx := newRig(t), t.Context()
-	v, err := r.Volumes.Create(ctx, VolumeSpec{Name: "b", Geometry: geometry.Geometry{Size: 8<<10 + 512}, Import: true})
+	v, err := r.Volumes.Create(ctx, VolumeSpec{Name: "b", Geometry: placement.Geometry{Size: 8<<10 + 512}, Import: true})
 	r.must(err)
 	block := make([]byte, layout.BlockSize)
 	piece := func(at int64) []clones.ImportPiece {

@@ -9,13 +9,11 @@ import (
 
 	"github.com/ashlar-storage/ashlar/metaserver/internal/attachments"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/clones"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/geometry"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/placement"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/revoke"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/schedule"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/seal"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/snapshots"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/trash"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
@@ -31,11 +29,11 @@ const (
 // Space knows the copysets and their disks.
 type Space interface {
 	// Candidates returns the copysets of a pool and whether there is such a pool.
-	Candidates(pool string) ([]geometry.Candidate, bool)
+	Candidates(pool string) ([]placement.Candidate, bool)
 	// LastVolume returns the highest volume id of which a copyset has data.
 	LastVolume() layout.VolumeID
 	// NearlyFull returns the disks that are too full.
-	NearlyFull() map[layout.ChunkserverID]schedule.NearlyFullDisk
+	NearlyFull() map[layout.ChunkserverID]placement.NearlyFullDisk
 	// FullDisk returns a disk of the copysets that is too full, 0 if there is none.
 	FullDisk(in []layout.CopysetID) layout.ChunkserverID
 	// Holding returns the copysets that report data, versions or a base of a volume.
@@ -45,7 +43,7 @@ type Space interface {
 	// Complete reports whether chunkservers have had the time to report the copysets that restored metadata lacks.
 	Complete() bool
 	// Held returns the number of bytes of a volume on each disk, in the given copysets.
-	Held(volume layout.VolumeID, in []layout.CopysetID) trash.DiskBytes
+	Held(volume layout.VolumeID, in []layout.CopysetID) placement.DiskBytes
 }
 
 // Options configure a Namespace.

@@ -12,8 +12,8 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/ashlar-storage/ashlar/metaserver/internal/clones"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/geometry"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/placement"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/revoke"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/snapshots"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/versions"
@@ -131,7 +131,7 @@ func (r *reconciliation) placement(ctx context.Context) error {
 			spare = list
 		}
 	}
-	r.next.Ranges = geometry.RecoverMap(m, stored, keep, spare)
+	r.next.Ranges = placement.RecoverMap(m, stored, keep, spare)
 	if sizeOf(r.next.raised()) > metastore.BytesMax {
 		return errors.New("the list of its chunks is too long for etcd")
 	}
@@ -140,7 +140,7 @@ func (r *reconciliation) placement(ctx context.Context) error {
 
 // locate returns the copyset of each chunk, and sets ownEnd. Earlier releases have left stale chunks behind after a restore. So
 // the record decides where it is known to be right, or names one of the copysets; else the one that hosts have used last.
-func (r *reconciliation) locate(m *layout.Map, chunks []versions.Chunk) (stored []geometry.StoredChunk) {
+func (r *reconciliation) locate(m *layout.Map, chunks []versions.Chunk) (stored []placement.StoredChunk) {
 	rank := func(c versions.Chunk) layout.AccessGeneration {
 		if at, _ := m.Copyset(c.Index); at == c.Copyset {
 			return layout.DeletedAccess
@@ -154,7 +154,7 @@ func (r *reconciliation) locate(m *layout.Map, chunks []versions.Chunk) (stored 
 		if at, placed := m.Copyset(c.Index); placed && at != c.Copyset && !r.old.Restore.Unsafe && m.Offset(c.Index, 0) < m.Size {
 			continue
 		}
-		stored = append(stored, geometry.StoredChunk{Chunk: c.Index, Copyset: c.Copyset})
+		stored = append(stored, placement.StoredChunk{Chunk: c.Index, Copyset: c.Copyset})
 		if c.End > 0 {
 			r.ownEnd = max(r.ownEnd, m.Offset(c.Index, c.End-1)+1)
 		}

@@ -10,8 +10,7 @@ import (
 	"testing"
 
 	"github.com/ashlar-storage/ashlar/metaserver/internal/clones"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/geometry"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/schedule"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/placement"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/snapshots"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/versions"
 	"github.com/ashlar-storage/ashlar/storage/layout"
@@ -28,8 +27,8 @@ type heldData struct {
 func (r *rig) Complete() bool                 { return true }
 func (r *rig) Versioned(layout.VolumeID) bool { return false }
 
-func (r *rig) Crowded() map[layout.ChunkserverID]schedule.NearlyFullDisk {
-	return map[layout.ChunkserverID]schedule.NearlyFullDisk{1: {Over: 1 << 30}}
+func (r *rig) Crowded() map[layout.ChunkserverID]placement.NearlyFullDisk {
+	return map[layout.ChunkserverID]placement.NearlyFullDisk{1: {Over: 1 << 30}}
 }
 
 func (r *rig) Inspect(_ context.Context, copysets []layout.CopysetID, inv versions.Inventory) map[layout.CopysetID]error {
@@ -236,7 +235,7 @@ func TestRestoreWithOldChunkservers(t *testing.T) {
 func TestRestoredTrashStays(t *testing.T) {
 	r, ctx := newRig(t), t.Context()
 	for _, name := range []string{"trashed", "deleting", "deleted"} {
-		_, err := r.Volumes.Create(ctx, VolumeSpec{Name: name, Geometry: geometry.Geometry{Size: 1 << 20}})
+		_, err := r.Volumes.Create(ctx, VolumeSpec{Name: name, Geometry: placement.Geometry{Size: 1 << 20}})
 		r.must(err)
 	}
 	r.fail("delete")
@@ -262,7 +261,7 @@ func TestRestoredTrashStays(t *testing.T) {
 // TestRestoredImport: an import that may have finished goes to the trash when it is deleted, and accept finishes it.
 func TestRestoredImport(t *testing.T) {
 	r, ctx := newRig(t), t.Context()
-	_, err := r.Volumes.Create(ctx, VolumeSpec{Name: "b", Geometry: geometry.Geometry{Size: 1 << 20}, Import: true})
+	_, err := r.Volumes.Create(ctx, VolumeSpec{Name: "b", Geometry: placement.Geometry{Size: 1 << 20}, Import: true})
 	r.must(err)
 	r.restored(heldData{inv: versions.Inventory{1: {1: kept(1)}}})
 	r.reconciled()

@@ -6,7 +6,7 @@ import (
 
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/clones"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/schedule"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/placement"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/snapshots"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
@@ -59,7 +59,7 @@ func (s snapshotVolumes) Blocker(id layout.VolumeID, rollback bool) error {
 	}
 	if disk := s.cat.o.Space.FullDisk(v.Copysets()); disk != 0 {
 		return apierr.New(apierr.Exhausted, "volume %q lies on chunkserver %d, whose disk is more than %d %% full. With another snapshot each write "+
-			"would need new space: delete snapshots or volumes, or add a disk (ashlar chunkserver list)", v.Name, disk, schedule.FullShare)
+			"would need new space: delete snapshots or volumes, or add a disk (ashlar chunkserver list)", v.Name, disk, placement.FullShare)
 	}
 	return nil
 }

@@ -15,7 +15,7 @@ import (
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/names"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/trash"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/placement"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
@@ -60,7 +60,7 @@ type Trash struct {
 	// kept is the time on record.
 	kept time.Duration
 	// leaving is the space that volumes deleted for good will free.
-	leaving trash.Purging
+	leaving placement.Purging
 
 	mu struct {
 		*sync.RWMutex // the Writer's
@@ -69,7 +69,7 @@ type Trash struct {
 }
 
 func newTrash(cat *Catalog) *Trash {
-	t := &Trash{cat: cat, began: cat.o.Now(), leaving: trash.Purging{}}
+	t := &Trash{cat: cat, began: cat.o.Now(), leaving: placement.Purging{}}
 	t.mu.RWMutex = &cat.w.RWMutex
 	t.mu.volumes = map[layout.VolumeID]*VolumeRecord{}
 	return t
@@ -357,14 +357,16 @@ func (t *Trash) empty(ctx context.Context) error {
 // due returns the volumes to purge. The caller holds the turn.
 func (t *Trash) due() []*VolumeRecord {
 	over := t.leaving.Needed(t.cat.o.Space.NearlyFull(), t.cat.o.Now(), func(id layout.VolumeID) bool { return t.cat.Volumes.get(id) == nil })
-	var all []trash.TrashedVolume
+	var all []placement.TrashedVolume
 	for _, v := range t.oldest() {
 		if left := v.Trash.Until - t.clock(); !v.reconciling() && (left <= 0 || !v.Trash.Restored) {
-			all = append(all, trash.TrashedVolume{ID: v.ID, Left: left, Attachments: t.cat.Attachments.Count(v.ID)})
+			all = append(all, placement.TrashedVolume{ID: v.ID, Left: left, Attachments: t.cat.Attachments.Count(v.ID)})
 		}
 	}
 	var out []*VolumeRecord
-	for _, id := range trash.DueForPurge(all, over, func(id layout.VolumeID) trash.DiskBytes { return t.cat.o.Space.Held(id, t.mu.volumes[id].Copysets()) }) {
+	for _, id := range placement.DueForPurge(all, over, func(id layout.VolumeID) placement.DiskBytes {
+		return t.cat.o.Space.Held(id, t.mu.volumes[id].Copysets())
+	}) {
 		out = append(out, t.mu.volumes[id])
 	}
 	return out

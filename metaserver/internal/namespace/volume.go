@@ -12,9 +12,9 @@ import (
 
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/clones"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/geometry"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/names"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/placement"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/revoke"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/topology"
 	"github.com/ashlar-storage/ashlar/storage/layout"
@@ -213,7 +213,7 @@ func (vs *Volumes) checkLimit() error {
 // VolumeSpec describes a volume to create. Without a Pool the volume is in topology.DefaultPool.
 type VolumeSpec struct {
 	Name string
-	geometry.Geometry
+	placement.Geometry
 	Pool string
 	// Request names the call. Import: hosts can not get the volume before its import has ended.
 	Request string
@@ -301,7 +301,7 @@ func (vs *Volumes) identity() ([16]byte, string) {
 // place chooses copysets for a range of chunks.
 func (vs *Volumes) place(pool string, chunks uint32) ([]layout.CopysetID, error) {
 	rooms, known := vs.cat.o.Space.Candidates(pool)
-	return geometry.PlaceChunks(pool, rooms, known, chunks)
+	return placement.PlaceChunks(pool, rooms, known, chunks)
 }
 
 // Rename renames a volume. The present name is no error.
@@ -346,7 +346,7 @@ func (vs *Volumes) Resize(ctx context.Context, name string, size uint64) (*Volum
 			return err
 		}
 		rec = old
-		if err := geometry.CheckSize(size, old.LogicalBlock, old.ChunkSize, old.StripeCount); err != nil {
+		if err := placement.CheckSize(size, old.LogicalBlock, old.ChunkSize, old.StripeCount); err != nil {
 			return err
 		}
 		switch {

@@ -7,9 +7,9 @@ import (
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/clones"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/geometry"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/namespace"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/placement"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 	"github.com/ashlar-storage/ashlar/storage/level"
 )
@@ -72,7 +72,7 @@ func (a *Server) RollbackVolume(ctx context.Context, r *metav1.RollbackVolumeReq
 // VolumeSpec returns the volume that a request asks for.
 func VolumeSpec(r *metav1.CreateVolumeRequest, request string) namespace.VolumeSpec {
 	return namespace.VolumeSpec{
-		Name: r.GetName(), Pool: r.GetPool(), Request: request, Geometry: geometry.Geometry{
+		Name: r.GetName(), Pool: r.GetPool(), Request: request, Geometry: placement.Geometry{
 			Size: r.GetSize(), ChunkSize: r.GetChunkSize(), StripeUnit: r.GetStripeUnit(), StripeCount: r.GetStripeCount(), LogicalBlock: r.GetLogicalBlock(),
 		},
 	}

@@ -13,8 +13,7 @@ import (
 	"github.com/ashlar-storage/ashlar/metaserver/internal/directory"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/names"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/replicas"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/schedule"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/placement"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/skew"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 	"github.com/ashlar-storage/ashlar/storage/level"
@@ -67,9 +66,9 @@ type server struct {
 	level          level.Level // 0: not told in this term
 	capacity, used uint64
 	diskError      string
-	disk           schedule.Disk
+	disk           placement.Disk
 	space          Space
-	slow           schedule.Slowness
+	slow           placement.Slowness
 	// dir is the data directory, kept the state of it that is stored.
 	dir      directory.DataDir
 	kept     directory.DirState
@@ -151,8 +150,8 @@ func (ss *Chunkservers) forget(copyset layout.CopysetID) {
 }
 
 // states returns the scheduler's view of the chunkservers. The caller holds the lock.
-func (ss *Chunkservers) states() map[layout.ChunkserverID]*schedule.Server {
-	out := make(map[layout.ChunkserverID]*schedule.Server, len(ss.mu.servers))
+func (ss *Chunkservers) states() map[layout.ChunkserverID]*placement.Server {
+	out := make(map[layout.ChunkserverID]*placement.Server, len(ss.mu.servers))
 	for id, s := range ss.mu.servers {
 		out[id] = ss.state(s)
 	}
@@ -360,7 +359,7 @@ type Heartbeat struct {
 	Time           time.Time
 	Capacity, Used uint64
 	DiskError      string
-	Disk           schedule.Disk
+	Disk           placement.Disk
 	Space          Space
 	directory.DirReport
 	// Revision is the highest election revision that the chunkserver has persisted.
@@ -373,18 +372,18 @@ type Heartbeat struct {
 // CopysetReport is the part of a heartbeat about one copyset.
 type CopysetReport struct {
 	Copyset layout.CopysetID
-	schedule.ReplicaReport
+	placement.ReplicaReport
 	// Usage is the number of bytes that each volume has in the copyset. Only leaders send it.
 	Usage map[layout.VolumeID]uint64
 	// Kept has the volumes with versions. It comes with Usage.
-	Kept map[layout.VolumeID]schedule.VersionUsage
+	Kept map[layout.VolumeID]placement.VersionUsage
 	// Digest is the last one of the replica; its Index is 0 when there is none.
-	Digest replicas.Digest
+	Digest placement.Digest
 }
 
 // HeartbeatReply is the answer to a heartbeat: orders for the chunkserver, and the time until its next heartbeat.
 type HeartbeatReply struct {
-	Orders   []schedule.Order
+	Orders   []placement.Order
 	Interval time.Duration
 	// Slow: the disk is much slower than the other disks of the pool.
 	Slow bool
@@ -437,7 +436,7 @@ const (
 )
 
 // interval returns the time until the next heartbeat. It is short while a change is under way.
-func (ss *Chunkservers) interval(s *server, orders []schedule.Order) time.Duration {
+func (ss *Chunkservers) interval(s *server, orders []placement.Order) time.Duration {
 	calm := min(beatCalm, ss.t.o.DownAfter/4)
 	if len(orders) > 0 || ss.t.Copysets.none() {
 		return min(beatBusy, calm)
@@ -538,8 +537,8 @@ func (ss *Chunkservers) take(s *server, b *Heartbeat) bool {
 	return changed
 }
 
-func (ss *Chunkservers) state(s *server) *schedule.Server {
-	out := &schedule.Server{
+func (ss *Chunkservers) state(s *server) *placement.Server {
+	out := &placement.Server{
 		ID: s.rec.ID, Pool: s.rec.Pool, Zone: s.rec.Zone, Server: s.rec.Server, Address: s.rec.Address, Up: s.up,
 		Draining: s.rec.Draining, DiskError: s.diskError, Slow: s.slow.Slow(), Disk: s.disk, Capacity: s.capacity, Used: s.used,
 		Avoided: ss.t.links.Avoided(s.rec.ID),

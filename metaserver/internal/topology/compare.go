@@ -3,8 +3,7 @@ package topology
 import (
 	"go.uber.org/zap"
 
-	"github.com/ashlar-storage/ashlar/metaserver/internal/replicas"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/schedule"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/placement"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
@@ -13,15 +12,15 @@ import (
 func (cs *Copysets) compare(c *copyset) {
 	var members, voters []layout.PeerID
 	for _, p := range c.rec.Peers {
-		if members = append(members, p.ID); p.Role == schedule.Voter {
+		if members = append(members, p.ID); p.Role == placement.Voter {
 			voters = append(voters, p.ID)
 		}
 	}
 	news := c.digests.Compare(members, voters)
-	if news == replicas.DigestsUnchanged {
+	if news == placement.DigestsUnchanged {
 		return
 	}
-	if news == replicas.DigestsDiverged {
+	if news == placement.DigestsDiverged {
 		cs.mu.differences++
 	}
 	v := c.digests.Verdict

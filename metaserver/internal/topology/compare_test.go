@@ -7,8 +7,7 @@ import (
 	"go.uber.org/zap/zaptest/observer"
 
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/replicas"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/schedule"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/placement"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
@@ -19,14 +18,14 @@ func TestDifferenceThatStays(t *testing.T) {
 	all := newCopysets(&Topology{o: Options{Log: zap.New(core)}, w: metastore.NewWriter(nil, func() {})})
 	c := &copyset{}
 	members := func(ids ...layout.PeerID) {
-		c.rec = &schedule.Copyset{ID: 1}
+		c.rec = &placement.Copyset{ID: 1}
 		for _, id := range ids {
-			c.rec.Peers = append(c.rec.Peers, schedule.Peer{ID: id, Role: schedule.Voter})
+			c.rec.Peers = append(c.rec.Peers, placement.Peer{ID: id, Role: placement.Voter})
 		}
 		all.compare(c)
 	}
 	report := func(peer layout.PeerID, index uint64, sum byte) {
-		c.digests.Add(replicas.Digest{Peer: peer, Index: index, Sum: [16]byte{sum}})
+		c.digests.Add(placement.Digest{Peer: peer, Index: index, Sum: [16]byte{sum}})
 		all.compare(c)
 	}
 	expect := func(when string, differ bool, alarms int) {

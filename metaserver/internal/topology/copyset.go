@@ -10,25 +10,24 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/replicas"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/schedule"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/placement"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
 // copyset is a copyset in memory.
 type copyset struct {
-	rec     *schedule.Copyset
-	reports map[layout.ChunkserverID]*schedule.ReplicaReport
+	rec     *placement.Copyset
+	reports map[layout.ChunkserverID]*placement.ReplicaReport
 	// usage is the usage that the last leader reported.
 	usage map[layout.VolumeID]uint64
-	kept  map[layout.VolumeID]schedule.VersionUsage
+	kept  map[layout.VolumeID]placement.VersionUsage
 	// failing has the time since when a chunkserver has been reporting an error.
 	failing map[layout.ChunkserverID]time.Time
 	// leader is the chunkserver that leads, 0 for none; leaderless is the time since when there is none.
 	leader     layout.ChunkserverID
 	leaderless time.Time
 	made       time.Time // zero if the record was founded when this term came to know it
-	digests    replicas.DigestComparison
+	digests    placement.DigestComparison
 }
 
 // Copysets has the copysets: their records, and the reports of their replicas.
@@ -60,7 +59,7 @@ func newCopysets(t *Topology) *Copysets {
 
 // load reads the records, after those of the chunkservers. The caller has not shared cs yet.
 func (cs *Copysets) load(ctx context.Context) error {
-	return metastore.LoadAll(ctx, cs.t.o.Store, copysetTable, func(_ string, v *schedule.Copyset) error {
+	return metastore.LoadAll(ctx, cs.t.o.Store, copysetTable, func(_ string, v *placement.Copyset) error {
 		cs.set(v)
 		return nil
 	})
@@ -88,11 +87,11 @@ func (cs *Copysets) involve(s *server) {
 }
 
 // set replaces the record of a copyset in memory.
-func (cs *Copysets) set(rec *schedule.Copyset) {
+func (cs *Copysets) set(rec *placement.Copyset) {
 	c := cs.mu.copysets[rec.ID]
 	if c == nil {
 		c = &copyset{
-			reports: map[layout.ChunkserverID]*schedule.ReplicaReport{}, failing: map[layout.ChunkserverID]time.Time{}, leaderless: cs.t.o.Now(),
+			reports: map[layout.ChunkserverID]*placement.ReplicaReport{}, failing: map[layout.ChunkserverID]time.Time{}, leaderless: cs.t.o.Now(),
 		}
 		if cs.mu.copysets[rec.ID] = c; !rec.Founded {
 			c.made = cs.t.o.Now()
@@ -176,10 +175,10 @@ const forGood = time.Hour
 
 // state returns the scheduler's view of a copyset. The duration of a reported state ends with the last
 // heartbeat: silence proves nothing.
-func (cs *Copysets) state(c *copyset) *schedule.CopysetState {
-	st := &schedule.CopysetState{
+func (cs *Copysets) state(c *copyset) *placement.CopysetState {
+	st := &placement.CopysetState{
 		Record:  c.rec,
-		Reports: make(map[layout.ChunkserverID]*schedule.ReplicaReport, len(c.reports)),
+		Reports: make(map[layout.ChunkserverID]*placement.ReplicaReport, len(c.reports)),
 		Missing: map[layout.ChunkserverID]time.Duration{},
 		Failing: map[layout.ChunkserverID]time.Duration{},
 	}
@@ -218,7 +217,7 @@ func (cs *Copysets) advance(ctx context.Context) error {
 			defer cs.mu.RUnlock()
 			for _, id := range part {
 				st := cs.state(cs.mu.copysets[id])
-				next, ok := schedule.Advance(st)
+				next, ok := placement.Advance(st)
 				if !ok {
 					continue
 				}
@@ -240,7 +239,7 @@ func (cs *Copysets) advance(ctx context.Context) error {
 }
 
 // ended logs the end of an operation.
-func (cs *Copysets) ended(st *schedule.CopysetState, next *schedule.Copyset) {
+func (cs *Copysets) ended(st *placement.CopysetState, next *placement.Copyset) {
 	if op := st.Record.Op; op != nil && (next.Op == nil || next.Op.NewPeer != op.NewPeer) {
 		cs.t.o.Log.Info("peer replaced", zap.Uint64("copyset", uint64(next.ID)), zap.String("kind", op.Kind),
 			zap.Uint64("old", uint64(op.OldPeer)), zap.Uint64("new", uint64(op.NewPeer)), zap.String("given_up", op.Error))
@@ -248,10 +247,10 @@ func (cs *Copysets) ended(st *schedule.CopysetState, next *schedule.Copyset) {
 }
 
 // Members returns the records of all copysets, in no order. The caller must not change them.
-func (cs *Copysets) Members() []*schedule.Copyset {
+func (cs *Copysets) Members() []*placement.Copyset {
 	cs.mu.RLock()
 	defer cs.mu.RUnlock()
-	out := make([]*schedule.Copyset, 0, len(cs.mu.copysets))
+	out := make([]*placement.Copyset, 0, len(cs.mu.copysets))
 	for _, c := range cs.mu.copysets {
 		out = append(out, c.rec)
 	}

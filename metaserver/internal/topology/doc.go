@@ -7,7 +7,7 @@
 //	               table "removal"      key ID      removal, of a chunkserver that was removed
 //	Copysets       table "copyset"      key ID      schedule.Copyset
 //	Gateways       table "gateway"      key ID      GatewayRecord
-//	planner        no table                         begins changes of copysets, as package schedule decides
+//	planner        no table                         begins changes of copysets, as package placement decides
 //
 // The table "cluster" has the cluster's 16-byte id under the key "id", made once. The table "ids" has the next free ids
 // under the key "topology"; an id is never given twice. Keys are 16 hexadecimal digits.

@@ -4,26 +4,26 @@ import (
 	"cmp"
 	"slices"
 
-	"github.com/ashlar-storage/ashlar/metaserver/internal/schedule"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/placement"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
 // state returns the scheduler's view of the cluster.
-func (t *Topology) state() *schedule.Cluster {
-	c := &schedule.Cluster{Servers: t.Chunkservers.states()}
-	schedule.SetSuccessors(c.Servers, t.o.DownAfter)
-	c.Copysets = make([]*schedule.CopysetState, 0, len(t.Copysets.mu.copysets))
+func (t *Topology) state() *placement.Cluster {
+	c := &placement.Cluster{Servers: t.Chunkservers.states()}
+	placement.SetSuccessors(c.Servers, t.o.DownAfter)
+	c.Copysets = make([]*placement.CopysetState, 0, len(t.Copysets.mu.copysets))
 	for _, cs := range t.Copysets.mu.copysets {
 		c.Copysets = append(c.Copysets, t.Copysets.state(cs))
 	}
-	slices.SortFunc(c.Copysets, func(a, b *schedule.CopysetState) int { return cmp.Compare(a.Record.ID, b.Record.ID) })
+	slices.SortFunc(c.Copysets, func(a, b *placement.CopysetState) int { return cmp.Compare(a.Record.ID, b.Record.ID) })
 	return c
 }
 
 // orders returns the orders for a chunkserver. One whose disk has failed gets only orders that need no disk: it
 // may still lead, if the disk only does not answer.
-func (cs *Copysets) orders(s *server) []schedule.Order {
-	var out []schedule.Order
+func (cs *Copysets) orders(s *server) []placement.Order {
+	var out []placement.Order
 	ids := make([]layout.CopysetID, 0, len(s.copysets))
 	for id := range s.copysets {
 		ids = append(ids, id)
@@ -33,10 +33,10 @@ func (cs *Copysets) orders(s *server) []schedule.Order {
 		transfer := cs.t.planner.transfer(id)
 		c := cs.mu.copysets[id]
 		st := cs.state(c)
-		out = schedule.Orders(schedule.StopDisproved(out, st, s.rec.ID, &c.digests), st, s.rec.ID, transfer)
+		out = placement.Orders(placement.StopDisproved(out, st, s.rec.ID, &c.digests), st, s.rec.ID, transfer)
 		if s.diskError != "" {
-			out = slices.DeleteFunc(out, func(o schedule.Order) bool {
-				return o.Action != schedule.ActionTransfer && o.Action != schedule.ActionChange
+			out = slices.DeleteFunc(out, func(o placement.Order) bool {
+				return o.Action != placement.ActionTransfer && o.Action != placement.ActionChange
 			})
 		}
 		if len(out) >= ordersMax {

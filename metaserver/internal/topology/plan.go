@@ -10,7 +10,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/schedule"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/placement"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
@@ -23,7 +23,7 @@ const leaderRest = 30 * time.Second
 // planEvery is the time between two plans for the whole cluster when nothing hurries.
 const planEvery = time.Second
 
-// planner begins changes of the copysets, as package schedule decides.
+// planner begins changes of the copysets, as package placement decides.
 type planner struct {
 	t *Topology
 
@@ -96,7 +96,7 @@ func (p *planner) look() {
 	if p.t.links.Check(c, now) {
 		p.t.o.Changed()
 	}
-	for id, normal := range schedule.NormalLatency(c) {
+	for id, normal := range placement.NormalLatency(c) {
 		s := p.t.Chunkservers.get(id)
 		before := s.slow.Slow()
 		s.slow.Check(s.disk, normal)
@@ -108,14 +108,14 @@ func (p *planner) look() {
 		}
 	}
 	c.Servers = p.t.Chunkservers.states()
-	p.mu.away = schedule.EvacuateLeaders(c)
+	p.mu.away = placement.EvacuateLeaders(c)
 }
 
 // arrange makes new copysets.
 func (p *planner) arrange(ctx context.Context) error {
 	p.mu.RLock()
 	wait := p.t.o.CopysetSettle - p.t.o.Now().Sub(p.t.Chunkservers.mu.registered)
-	var cl *schedule.Cluster
+	var cl *placement.Cluster
 	if wait <= 0 {
 		cl = p.t.state()
 	}
@@ -128,7 +128,7 @@ func (p *planner) arrange(ctx context.Context) error {
 		pools[s.Pool] = struct{}{}
 	}
 	for _, pool := range slices.Sorted(maps.Keys(pools)) {
-		sets := schedule.PlanCopysets(cl, pool, p.t.o.Arrange, p.t.o.Rand)
+		sets := placement.PlanCopysets(cl, pool, p.t.o.Arrange, p.t.o.Rand)
 		for part := range slices.Chunk(sets, recordsMax) {
 			if err := p.found(ctx, pool, part); err != nil {
 				return err
@@ -147,10 +147,10 @@ func (p *planner) found(ctx context.Context, pool string, sets [][]layout.Chunks
 	return p.t.w.Update(ctx, func(x *metastore.Tx) error {
 		ids := p.t.ids.In(x)
 		for _, set := range sets {
-			rec := &schedule.Copyset{ID: ids.Copyset, Pool: pool}
+			rec := &placement.Copyset{ID: ids.Copyset, Pool: pool}
 			ids.Copyset++
 			for _, on := range set {
-				rec.Peers = append(rec.Peers, schedule.Peer{ID: ids.Peer, Chunkserver: on})
+				rec.Peers = append(rec.Peers, placement.Peer{ID: ids.Peer, Chunkserver: on})
 				ids.Peer++
 			}
 			p.t.Copysets.put(x, rec)
@@ -159,10 +159,10 @@ func (p *planner) found(ctx context.Context, pool string, sets [][]layout.Chunks
 	})
 }
 
-// plan begins and gives up replacements, as package schedule decides.
+// plan begins and gives up replacements, as package placement decides.
 func (p *planner) plan(ctx context.Context) error {
 	p.mu.RLock()
-	decisions := schedule.PlanReplacements(p.t.state(), p.t.o.Limits)
+	decisions := placement.PlanReplacements(p.t.state(), p.t.o.Limits)
 	p.mu.RUnlock()
 	for part := range slices.Chunk(decisions, recordsMax) {
 		err := p.t.w.Update(ctx, func(x *metastore.Tx) error {
@@ -179,7 +179,7 @@ func (p *planner) plan(ctx context.Context) error {
 }
 
 // decide adds one decision to x, unless the copyset changed since the decision.
-func (p *planner) decide(x *metastore.Tx, d schedule.Decision) {
+func (p *planner) decide(x *metastore.Tx, d placement.Decision) {
 	p.mu.RLock()
 	rec := p.t.Copysets.get(d.Copyset).rec
 	p.mu.RUnlock()
@@ -216,7 +216,7 @@ func (p *planner) leaders() {
 		m.copyset, m.to = 0, 0
 	}
 	maps.DeleteFunc(m.recent, func(_ layout.CopysetID, at time.Time) bool { return now.Sub(at) > leaderRest })
-	move, ok := schedule.BalanceLeaders(p.t.state(), func(id layout.CopysetID) bool { _, r := m.recent[id]; return r })
+	move, ok := placement.BalanceLeaders(p.t.state(), func(id layout.CopysetID) bool { _, r := m.recent[id]; return r })
 	if ok {
 		m.copyset, m.to, m.began = move.Copyset, move.To, now
 		m.recent[move.Copyset] = now

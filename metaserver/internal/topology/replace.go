@@ -5,7 +5,7 @@ import (
 
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/schedule"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/placement"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
@@ -15,8 +15,8 @@ func (cs *Copysets) ReplacePeer(ctx context.Context, id layout.CopysetID, peer l
 	err := cs.t.w.Update(ctx, func(x *metastore.Tx) error {
 		cs.mu.RLock()
 		c := cs.mu.copysets[id]
-		var st *schedule.CopysetState
-		var cl *schedule.Cluster
+		var st *placement.CopysetState
+		var cl *placement.Cluster
 		if c != nil {
 			st, cl = cs.state(c), cs.t.state()
 		}
@@ -26,7 +26,7 @@ func (cs *Copysets) ReplacePeer(ctx context.Context, id layout.CopysetID, peer l
 		}
 		why := ""
 		if op := st.Record.Op; op != nil {
-			last, hangs := op.Last(), schedule.Stuck(cl, st)
+			last, hangs := op.Last(), placement.Stuck(cl, st)
 			switch {
 			case last.OldPeer == peer && (to == last.NewChunkserver || to == 0 && (!hangs || last != op)):
 				return nil
@@ -36,11 +36,11 @@ func (cs *Copysets) ReplacePeer(ctx context.Context, id layout.CopysetID, peer l
 			}
 			why = "another replacement was asked for"
 		}
-		to, err := schedule.Replaceable(cl, st.Without(), peer, to)
+		to, err := placement.Replaceable(cl, st.Without(), peer, to)
 		if err != nil {
 			return err
 		}
-		cs.begin(x, st.Record, schedule.Decision{Copyset: id, Kind: schedule.KindReplace, OldPeer: peer, NewChunkserver: to, Why: why})
+		cs.begin(x, st.Record, placement.Decision{Copyset: id, Kind: placement.KindReplace, OldPeer: peer, NewChunkserver: to, Why: why})
 		return nil
 	})
 	cs.t.wake()
@@ -48,13 +48,13 @@ func (cs *Copysets) ReplacePeer(ctx context.Context, id layout.CopysetID, peer l
 }
 
 // begin adds the start of a replacement to x. It gives up a running replacement, for the reason in d.
-func (cs *Copysets) begin(x *metastore.Tx, rec *schedule.Copyset, d schedule.Decision) {
+func (cs *Copysets) begin(x *metastore.Tx, rec *placement.Copyset, d placement.Decision) {
 	old, member := rec.Peer(d.OldPeer)
 	if !member {
 		old.Chunkserver = rec.Op.OldChunkserver
 	}
 	next, ids := *rec, cs.t.ids.In(x)
-	next.Op = &schedule.Operation{
+	next.Op = &placement.Operation{
 		Kind: d.Kind, OldPeer: d.OldPeer, OldChunkserver: old.Chunkserver,
 		NewPeer: ids.Peer, NewChunkserver: d.NewChunkserver, StartedUnixMs: cs.t.o.Now().UnixMilli(),
 	}
@@ -66,7 +66,7 @@ func (cs *Copysets) begin(x *metastore.Tx, rec *schedule.Copyset, d schedule.Dec
 }
 
 // put adds a copyset's record to x.
-func (cs *Copysets) put(x *metastore.Tx, rec *schedule.Copyset) {
+func (cs *Copysets) put(x *metastore.Tx, rec *placement.Copyset) {
 	x.Put(copysetTable, key(uint64(rec.ID)), rec)
 	x.Apply(func() { cs.set(rec) })
 }

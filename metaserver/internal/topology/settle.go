@@ -9,7 +9,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/schedule"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/placement"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
@@ -50,7 +50,7 @@ func (t *Topology) RecoverAfterRestore(ctx context.Context, above uint64) error 
 
 // recoverAfterRestore adds the change of one copyset to x. A copyset without a leader on record may never have been made,
 // so its record is deleted. If the copyset does exist, its leader brings the record back (takeBack).
-func (cs *Copysets) recoverAfterRestore(x *metastore.Tx, rec *schedule.Copyset) {
+func (cs *Copysets) recoverAfterRestore(x *metastore.Tx, rec *placement.Copyset) {
 	if !rec.Founded {
 		x.Delete(copysetTable, key(uint64(rec.ID)))
 		x.Apply(func() {
@@ -59,7 +59,7 @@ func (cs *Copysets) recoverAfterRestore(x *metastore.Tx, rec *schedule.Copyset) 
 		})
 		return
 	}
-	if rec.Op == nil && !slices.ContainsFunc(rec.Peers, func(p schedule.Peer) bool { return !p.Seen }) {
+	if rec.Op == nil && !slices.ContainsFunc(rec.Peers, func(p placement.Peer) bool { return !p.Seen }) {
 		return
 	}
 	next := *rec
@@ -103,7 +103,7 @@ func (t *Topology) MajorityReported() bool {
 // finding is the report of a copyset's leader with a membership that is not on record.
 type finding struct {
 	pool   string
-	leader schedule.ReplicaReport
+	leader placement.ReplicaReport
 }
 
 // takeBack stores the copysets and memberships that only the leaders know. That happens after a restore of etcd.
@@ -121,11 +121,11 @@ func (cs *Copysets) takeBack(ctx context.Context) error {
 			ids := cs.t.ids.In(x)
 			for _, id := range part {
 				f := found[id]
-				var rec *schedule.Copyset
+				var rec *placement.Copyset
 				if c := cs.mu.copysets[id]; c != nil {
 					rec = c.rec
 				}
-				next := schedule.FromLeader(rec, id, f.pool, &f.leader)
+				next := placement.FromLeader(rec, id, f.pool, &f.leader)
 				ids.Copyset = max(ids.Copyset, id+1)
 				for _, p := range next.Peers {
 					ids.Peer = max(ids.Peer, p.ID+1)

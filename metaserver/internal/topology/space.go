@@ -3,22 +3,20 @@ package topology
 import (
 	"slices"
 
-	"github.com/ashlar-storage/ashlar/metaserver/internal/geometry"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/schedule"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/trash"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/placement"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
-// over returns the bytes that a disk holds beyond schedule.FullShare of its capacity. Freed space that waits for a
+// over returns the bytes that a disk holds beyond placement.FullShare of its capacity. Freed space that waits for a
 // checkpoint does not count, because the next checkpoint returns it.
 func (s *server) over() uint64 {
 	if !s.up {
 		return 0
 	}
-	return schedule.Excess(s.used-min(s.space.Reclaimable, s.used), s.capacity)
+	return placement.Excess(s.used-min(s.space.Reclaimable, s.used), s.capacity)
 }
 
-// FullDisk returns a disk of the copysets that holds more than schedule.FullShare of its capacity, 0 if there is none.
+// FullDisk returns a disk of the copysets that holds more than placement.FullShare of its capacity, 0 if there is none.
 func (t *Topology) FullDisk(in []layout.CopysetID) layout.ChunkserverID {
 	t.w.RLock()
 	defer t.w.RUnlock()
@@ -36,18 +34,18 @@ func (t *Topology) FullDisk(in []layout.CopysetID) layout.ChunkserverID {
 	return 0
 }
 
-// NearlyFull returns the disks that hold more than schedule.FullShare of their capacity. A young term returns none, because
+// NearlyFull returns the disks that hold more than placement.FullShare of their capacity. A young term returns none, because
 // not all leaders have told the usage of volumes.
-func (t *Topology) NearlyFull() map[layout.ChunkserverID]schedule.NearlyFullDisk {
+func (t *Topology) NearlyFull() map[layout.ChunkserverID]placement.NearlyFullDisk {
 	t.w.RLock()
 	defer t.w.RUnlock()
 	if t.o.Now().Sub(t.began) <= 2*t.o.DownAfter {
 		return nil
 	}
-	out := map[layout.ChunkserverID]schedule.NearlyFullDisk{}
+	out := map[layout.ChunkserverID]placement.NearlyFullDisk{}
 	for id, s := range t.Chunkservers.mu.servers {
 		if over := s.over(); over > 0 {
-			out[id] = schedule.NearlyFullDisk{Over: over, At: s.beat.Add(-s.disk.UsageAge)}
+			out[id] = placement.NearlyFullDisk{Over: over, At: s.beat.Add(-s.disk.UsageAge)}
 		}
 	}
 	return out
@@ -67,7 +65,7 @@ func (t *Topology) Readers(id layout.CopysetID) []string {
 	var followers, leader []string
 	for _, p := range c.rec.Peers {
 		switch s := t.Chunkservers.mu.servers[p.Chunkserver]; {
-		case s == nil || p.Role != schedule.Voter || !s.up && t.o.Now().Sub(t.began) > t.o.DownAfter:
+		case s == nil || p.Role != placement.Voter || !s.up && t.o.Now().Sub(t.began) > t.o.DownAfter:
 		case p.Chunkserver == c.leader:
 			leader = append(leader, s.rec.Address)
 		default:
@@ -108,10 +106,10 @@ func (t *Topology) Holding(volume layout.VolumeID) []layout.CopysetID {
 }
 
 // Held returns the number of bytes of a volume on each chunkserver. Each replica counts.
-func (t *Topology) Held(volume layout.VolumeID, in []layout.CopysetID) trash.DiskBytes {
+func (t *Topology) Held(volume layout.VolumeID, in []layout.CopysetID) placement.DiskBytes {
 	t.w.RLock()
 	defer t.w.RUnlock()
-	out := trash.DiskBytes{}
+	out := placement.DiskBytes{}
 	for _, id := range in {
 		c := t.Copysets.mu.copysets[id]
 		if c == nil || c.held(volume) == 0 {
@@ -125,10 +123,10 @@ func (t *Topology) Held(volume layout.VolumeID, in []layout.CopysetID) trash.Dis
 }
 
 // Candidates returns the copysets of a pool, by id, and whether the pool has any chunkserver.
-func (t *Topology) Candidates(pool string) (rooms []geometry.Candidate, known bool) {
+func (t *Topology) Candidates(pool string) (rooms []placement.Candidate, known bool) {
 	t.w.RLock()
 	defer t.w.RUnlock()
-	return geometry.Candidates(t.state(), pool)
+	return placement.Candidates(t.state(), pool)
 }
 
 // LastVolume returns the highest volume id of which a chunkserver has data.

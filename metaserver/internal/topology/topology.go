@@ -12,9 +12,8 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/links"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/schedule"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/placement"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 	"github.com/ashlar-storage/ashlar/storage/level"
 )
@@ -37,9 +36,9 @@ type Options struct {
 	// Level is the level of the cluster. Chunkservers and gateways that do not know it are refused.
 	Level level.Level
 	// Arrange says how many replicas a copyset and how many copysets a chunkserver has.
-	Arrange schedule.CopysetTargets
+	Arrange placement.CopysetTargets
 	// Limits bound membership changes.
-	Limits schedule.Limits
+	Limits placement.Limits
 	// DownAfter: a chunkserver or gateway whose heartbeats stay away for longer is down.
 	DownAfter time.Duration
 	// CopysetSettle is the time without a new chunkserver after which copysets are made. So chunkservers that start together
@@ -99,7 +98,7 @@ type Topology struct {
 	Copysets     *Copysets
 	Gateways     *Gateways
 	planner      *planner
-	links        links.Links
+	links        placement.Links
 
 	o       Options
 	cluster ClusterID
@@ -173,7 +172,9 @@ func (t *Topology) Cluster() ClusterID { return t.cluster }
 func (t *Topology) Revision() int64 { return t.o.Revision }
 
 // ReportLinks takes the report of a daemon about its links.
-func (t *Topology) ReportLinks(d links.Daemon, r links.LinkReport) { t.links.Report(d, r, t.o.Now()) }
+func (t *Topology) ReportLinks(d placement.Daemon, r placement.LinkReport) {
+	t.links.Report(d, r, t.o.Now())
+}
 
 // Responded notes that a chunkserver without heartbeats runs, with its list of metaservers.
 func (t *Topology) Responded(id layout.ChunkserverID, list []string) {

@@ -5,9 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/ashlar-storage/ashlar/metaserver/internal/links"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/replicas"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/schedule"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/placement"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 	"github.com/ashlar-storage/ashlar/storage/level"
 )
@@ -29,7 +27,7 @@ type Chunkserver struct {
 	DiskError      string
 	// Slow is the reason why no copyset should have its leader on this disk, empty for none.
 	Slow              string
-	Disk              schedule.Disk
+	Disk              placement.Disk
 	Space             Space
 	Skew              time.Duration
 	Copysets, Leaders int
@@ -53,7 +51,7 @@ type Gateway struct {
 	GatewayRecord
 	Up       bool
 	MayServe bool // up, or not heard of yet in a term so young that it may be up
-	CutOff   bool // hosts are told to use other gateways: see package links
+	CutOff   bool // hosts are told to use other gateways: see package placement
 	Last     time.Time
 	GatewayHeartbeat
 	Skew time.Duration
@@ -61,8 +59,8 @@ type Gateway struct {
 
 // Copyset is the state of a copyset in a View.
 type Copyset struct {
-	*schedule.CopysetState
-	// Quorum and Live are as in package schedule; Voters is the number of voters.
+	*placement.CopysetState
+	// Quorum and Live are as in package placement; Voters is the number of voters.
 	Quorum       bool
 	Voters, Live int
 	// Leaderless is the time since the copyset lost its leader, 0 while it has one.
@@ -74,7 +72,7 @@ type Copyset struct {
 	// Allocated is the usage of all volumes, in bytes of one copy.
 	Allocated uint64
 	// Verdict tells whether the replicas are equal.
-	Verdict replicas.DigestVerdict
+	Verdict placement.DigestVerdict
 }
 
 // View is the state of the cluster at one moment. The caller owns it, but must not change the records in it.
@@ -86,11 +84,11 @@ type View struct {
 	Chunkservers []Chunkserver // by id
 	Gateways     []Gateway     // by id
 	Copysets     []Copyset     // by id
-	Links        links.NetworkState
+	Links        placement.NetworkState
 	// Usage is the number of bytes of each volume, in one copy.
 	Usage map[layout.VolumeID]uint64
 	// Kept has the volumes with versions.
-	Kept map[layout.VolumeID]schedule.VersionUsage
+	Kept map[layout.VolumeID]placement.VersionUsage
 }
 
 // View returns the present state.
@@ -99,7 +97,7 @@ func (t *Topology) View() *View {
 	defer t.w.RUnlock()
 	cl := t.state()
 	now := t.o.Now()
-	v := &View{Age: now.Sub(t.began), Links: t.links.State(cl, now), Usage: map[layout.VolumeID]uint64{}, Kept: map[layout.VolumeID]schedule.VersionUsage{}}
+	v := &View{Age: now.Sub(t.began), Links: t.links.State(cl, now), Usage: map[layout.VolumeID]uint64{}, Kept: map[layout.VolumeID]placement.VersionUsage{}}
 	if f := t.foreign.Load(); f != nil {
 		v.Foreign = *f
 	}
@@ -107,7 +105,7 @@ func (t *Topology) View() *View {
 	for _, st := range cl.Copysets {
 		c := Copyset{CopysetState: st, Quorum: st.Quorum(cl)}
 		c.Voters, c.Live = st.Voters(cl)
-		c.Step, _, _ = schedule.Step(st)
+		c.Step, _, _ = placement.Step(st)
 		mem := t.Copysets.mu.copysets[st.Record.ID]
 		c.Verdict, c.Age = mem.digests.Verdict, now.Sub(mem.made)
 		for vol, n := range mem.usage {
@@ -115,7 +113,7 @@ func (t *Topology) View() *View {
 			c.Allocated += n
 		}
 		for vol, k := range mem.kept {
-			v.Kept[vol] = schedule.VersionUsage{Bytes: v.Kept[vol].Bytes + k.Bytes, Versions: max(v.Kept[vol].Versions, k.Versions), Based: v.Kept[vol].Based || k.Based}
+			v.Kept[vol] = placement.VersionUsage{Bytes: v.Kept[vol].Bytes + k.Bytes, Versions: max(v.Kept[vol].Versions, k.Versions), Based: v.Kept[vol].Based || k.Based}
 		}
 		if st.Leader == nil {
 			c.Leaderless = now.Sub(mem.leaderless)

@@ -11,7 +11,7 @@ import (
 	"github.com/ashlar-storage/ashlar/metaserver/internal/auth"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/clusterview"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/schedule"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/placement"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 	"github.com/ashlar-storage/ashlar/storage/level"
 	"github.com/ashlar-storage/ashlar/storage/trust"
@@ -178,7 +178,7 @@ func (t *Term) copysetsNeeding(machine string) (n int) {
 		here, elsewhere := 0, 0
 		for _, p := range c.Record.Peers {
 			switch {
-			case p.Role != schedule.Voter:
+			case p.Role != placement.Voter:
 			case s.Chunkservers[uint64(p.Chunkserver)] == machine:
 				here++
 			case stays[p.Chunkserver]:

@@ -1,4 +1,4 @@
-package links
+package placement
 
 import (
 	"cmp"
@@ -6,7 +6,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/ashlar-storage/ashlar/metaserver/internal/schedule"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
@@ -20,7 +19,7 @@ type linkPlan struct {
 }
 
 // Check is called about once a second. It returns whether hosts have to hear of other states of gateways.
-func (t *Links) Check(c *schedule.Cluster, now time.Time) (changed bool) {
+func (t *Links) Check(c *Cluster, now time.Time) (changed bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.forget(now)
@@ -50,14 +49,14 @@ func (t *Links) Avoided(id layout.ChunkserverID) bool {
 
 // planLinks applies rule 4. Gateways that miss fewer chunkservers come first. If all gateways are cut off, hosts keep their
 // paths, because each path serves a part of the data.
-func planLinks(c *schedule.Cluster, misses map[uint64]serverSet) linkPlan {
+func planLinks(c *Cluster, misses map[uint64]serverSet) linkPlan {
 	p := linkPlan{avoided: serverSet{}, cutOff: map[uint64]bool{}}
 	order := func(a, b uint64) int { return cmp.Or(cmp.Compare(len(misses[a]), len(misses[b])), cmp.Compare(a, b)) }
 	served := false
 	for _, g := range slices.SortedFunc(maps.Keys(misses), order) {
 		both := maps.Clone(p.avoided)
 		maps.Copy(both, misses[g])
-		if len(both) == len(p.avoided) || !slices.ContainsFunc(c.Copysets, func(s *schedule.CopysetState) bool { return leaderless(s, both) }) {
+		if len(both) == len(p.avoided) || !slices.ContainsFunc(c.Copysets, func(s *CopysetState) bool { return leaderless(s, both) }) {
 			p.avoided, served = both, true
 		} else {
 			p.cutOff[g] = false
@@ -70,10 +69,10 @@ func planLinks(c *schedule.Cluster, misses map[uint64]serverSet) linkPlan {
 }
 
 // leaderless tells whether a copyset has working voters, and all of them are on shunned chunkservers.
-func leaderless(s *schedule.CopysetState, shunned serverSet) bool {
+func leaderless(s *CopysetState, shunned serverSet) bool {
 	works := false
 	for _, p := range s.Record.Peers {
-		if r := s.Reports[p.Chunkserver]; p.Role == schedule.Voter && r != nil && r.Error == "" {
+		if r := s.Reports[p.Chunkserver]; p.Role == Voter && r != nil && r.Error == "" {
 			if !shunned[p.Chunkserver] {
 				return false
 			}

@@ -1,4 +1,12 @@
-// Package replicas compares the digests of a copyset's replicas. It is pure: digests in, a verdict out.
+package placement
+
+import (
+	"slices"
+
+	"github.com/ashlar-storage/ashlar/storage/layout"
+)
+
+// CompareDigests compares the digests of a copyset's replicas. It is pure: digests in, a verdict out.
 //
 //	peer 1  index 900  sum A ─┐
 //	peer 2  index 900  sum A ─┼─► the newest index that two members have a digest of ─► A has the majority: peer 3 is odd
@@ -6,13 +14,6 @@
 //
 // A replica is odd only if a majority of the voters has one digest and the replica has another. Without such a majority a
 // difference is an alarm and nothing more: no digest shows which replica is right.
-package replicas
-
-import (
-	"slices"
-
-	"github.com/ashlar-storage/ashlar/storage/layout"
-)
 
 // Digest is a checksum of a replica's data after the entry at Index. Digests of different formats are not comparable.
 type Digest struct {

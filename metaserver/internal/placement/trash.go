@@ -1,11 +1,8 @@
-// Package trash decides which deleted volumes are purged: each one whose time is over, and the oldest ones when space
-// is short. It has no clock.
-package trash
+package placement
 
 import (
 	"time"
 
-	"github.com/ashlar-storage/ashlar/metaserver/internal/schedule"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
@@ -86,7 +83,7 @@ func (l Purging) Add(id layout.VolumeID, on DiskBytes, now time.Time) {
 
 // Needed returns the space that disks need beyond the space that is about to become free. told tells whether all
 // copysets of a volume know its deletion.
-func (l Purging) Needed(crowds map[layout.ChunkserverID]schedule.NearlyFullDisk, now time.Time, told func(layout.VolumeID) bool) DiskBytes {
+func (l Purging) Needed(crowds map[layout.ChunkserverID]NearlyFullDisk, now time.Time, told func(layout.VolumeID) bool) DiskBytes {
 	over := DiskBytes{}
 	for disk, c := range crowds {
 		over[disk] = c.Over

@@ -1,11 +1,10 @@
-package links
+package placement
 
 import (
 	"cmp"
 	"slices"
 	"time"
 
-	"github.com/ashlar-storage/ashlar/metaserver/internal/schedule"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
@@ -36,7 +35,7 @@ type NetworkState struct {
 }
 
 // State returns the state of the network.
-func (t *Links) State(c *schedule.Cluster, now time.Time) NetworkState {
+func (t *Links) State(c *Cluster, now time.Time) NetworkState {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	v := NetworkState{
@@ -65,7 +64,7 @@ func (t *Links) State(c *schedule.Cluster, now time.Time) NetworkState {
 }
 
 // pairs applies rule 1.
-func (t *Links) pairs(c *schedule.Cluster, now time.Time) (out []BrokenPair) {
+func (t *Links) pairs(c *Cluster, now time.Time) (out []BrokenPair) {
 	for name, d := range t.daemons {
 		if now.Sub(d.beats.to) > linkReportTTL {
 			continue
@@ -95,7 +94,7 @@ type sample struct {
 }
 
 // sample notes the committed index of each copyset. Of the samples that are older than behindFor only the last one stays.
-func (t *Links) sample(c *schedule.Cluster) {
+func (t *Links) sample(c *Cluster) {
 	before := t.commits
 	t.commits = make(map[layout.CopysetID]*commits, len(before))
 	for _, s := range c.Copysets {
@@ -117,7 +116,7 @@ func (t *Links) sample(c *schedule.Cluster) {
 }
 
 // behind applies rule 3 to the voters whose chunkservers report them.
-func (t *Links) behind(s *schedule.CopysetState, broken map[[2]layout.ChunkserverID]bool) (out []Lag) {
+func (t *Links) behind(s *CopysetState, broken map[[2]layout.ChunkserverID]bool) (out []Lag) {
 	if s.Leader == nil {
 		return nil
 	}
@@ -128,7 +127,7 @@ func (t *Links) behind(s *schedule.CopysetState, broken map[[2]layout.Chunkserve
 		}
 	}
 	for _, m := range s.Leader.Members {
-		if m.Role != schedule.Voter || m.Chunkserver == s.LeaderOn || s.Reports[m.Chunkserver] == nil {
+		if m.Role != Voter || m.Chunkserver == s.LeaderOn || s.Reports[m.Chunkserver] == nil {
 			continue
 		}
 		// A follower that has died still counts as up for some seconds. It is called down then.

@@ -1,4 +1,4 @@
-package trash
+package placement
 
 import (
 	"maps"
@@ -6,7 +6,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/ashlar-storage/ashlar/metaserver/internal/schedule"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
@@ -60,7 +59,7 @@ func TestLeaving(t *testing.T) {
 	l.Add(7, DiskBytes{1: 30, 2: 5}, now)
 	needs := func(what string, at time.Time, want DiskBytes) {
 		t.Helper()
-		crowds := map[layout.ChunkserverID]schedule.NearlyFullDisk{1: {Over: 30, At: at}, 2: {Over: 10, At: at}}
+		crowds := map[layout.ChunkserverID]NearlyFullDisk{1: {Over: 30, At: at}, 2: {Over: 10, At: at}}
 		if got := l.Needed(crowds, now, func(layout.VolumeID) bool { return told }); !maps.Equal(got, want) {
 			t.Errorf("%s: disks need %v, want %v", what, got, want)
 		}

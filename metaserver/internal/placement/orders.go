@@ -1,9 +1,30 @@
-package schedule
+package placement
 
 import (
-	"github.com/ashlar-storage/ashlar/metaserver/internal/replicas"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
+
+// A replacement moves one member of a copyset from an old peer to a new one. Its step follows from the reports alone, so
+// that a metaserver that has just become active goes on where the last one stopped:
+//
+//	create    the new peer's replica does not exist yet                       CreatePeer{join} to its chunkserver
+//	learn     it is no member                                                 AddLearner to the leader
+//	catch up  it is a learner and lacks entries                               nothing: the leader sends them
+//	transfer  the old peer leads                                              TransferLeader to the leader
+//	promote   it is a learner and has caught up                               joint Promote new, Remove old to the leader
+//	done      it is a voter and the old peer is no member                     the old peer goes to Removed
+//
+// On the same chunkserver (a disk that lost a copyset, and no other zone is free) the old peer is removed first, because
+// one chunkserver holds one replica of a copyset:
+//
+//	transfer → remove → clear (RemoveReplica) → create → learn → catch up → promote
+//
+// A replacement that can not go on is given up (planner.stuck): its learner is taken back, and another replacement may begin. One
+// whose old peer has left is not, or the copyset would have one voter less for good: another new peer takes its place, when a
+// chunkserver can have it. A new peer that votes is not taken back. A learner that no replacement brings is.
+//
+// A replica is removed only by name: RemoveReplica goes to peers that a finished change recorded as Removed, never to one
+// that is merely unknown; and not before all voters know for good that it is gone (CopysetState.needs).
 
 // Action is the kind of an Order.
 type Action uint8
@@ -206,7 +227,7 @@ func Orders(dst []Order, s *CopysetState, cs layout.ChunkserverID, transfer layo
 // StopDisproved adds the order to stop a replica that a majority disproves. The replica must still run, and the copyset
 // must keep a quorum without it. Otherwise the alarm stays until other replicas are back: the correct replica may be
 // the one that is down, and an administrator can still choose.
-func StopDisproved(out []Order, st *CopysetState, on layout.ChunkserverID, digests *replicas.DigestComparison) []Order {
+func StopDisproved(out []Order, st *CopysetState, on layout.ChunkserverID, digests *DigestComparison) []Order {
 	m, ok := st.Record.On(on)
 	rep := st.Reports[on]
 	d := digests.Disproved(m.ID)

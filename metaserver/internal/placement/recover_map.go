@@ -1,4 +1,4 @@
-package geometry
+package placement
 
 import (
 	"cmp"

@@ -1,4 +1,14 @@
-// Package links joins the daemons' reports about their streams to a picture of the network. It has no clock and no I/O.
+package placement
+
+import (
+	"maps"
+	"sync"
+	"time"
+
+	"github.com/ashlar-storage/ashlar/storage/layout"
+)
+
+// Links joins the daemons' reports about their streams into the state of the network.
 //
 // A heartbeat shows only the way from a daemon to the metaserver. So each daemon also tells the chunkservers that it does
 // not reach. A restart breaks streams too, and must not look like a fault of the network. Hence the rules:
@@ -9,15 +19,6 @@
 //  3. A replica is behind if it lacks an entry that its leader had committed 4 s before, or if the two are a broken pair.
 //  4. No copyset is led on a chunkserver that a gateway does not reach. If that would leave a copyset without a leader,
 //     the gateway is cut off instead, and hosts are told to use the other gateways.
-package links
-
-import (
-	"maps"
-	"sync"
-	"time"
-
-	"github.com/ashlar-storage/ashlar/storage/layout"
-)
 
 const (
 	// gapMax is the longest time between two reports that count as without a gap.

@@ -1,5 +1,4 @@
-// Package geometry checks the size and the form of volumes, and chooses copysets for their chunks.
-package geometry
+package placement
 
 import (
 	"cmp"

@@ -1,9 +1,7 @@
-package geometry
-
-import "github.com/ashlar-storage/ashlar/metaserver/internal/schedule"
+package placement
 
 // Candidates returns the copysets of a pool, by id, and whether the pool has any chunkserver.
-func Candidates(cl *schedule.Cluster, pool string) (rooms []Candidate, known bool) {
+func Candidates(cl *Cluster, pool string) (rooms []Candidate, known bool) {
 	for _, s := range cl.Servers {
 		known = known || s.Pool == pool
 	}

@@ -1,0 +1,22 @@
+// Package placement decides where data goes: which chunkservers form a copyset, which copysets hold the chunks of a volume,
+// where a replica is rebuilt or moved, and which replica leads. It only decides; packages topology and catalog store and carry
+// out the decisions.
+//
+// The package has no clock, no goroutine and no I/O. Time is passed as a value. Decisions about copysets take a seeded
+// source of randomness; only PlaceChunks uses the global one.
+//
+//	volume_chunks.go   PlaceChunks        the copysets for the chunks of a new or resized volume
+//	new_copysets.go    PlanCopysets       the chunkservers of new copysets
+//	replacements.go    PlanReplacements   the replicas to move, and where: drain, rebuild, rebalance
+//	orders.go          Step, Orders       the next step of a replacement, and the orders of one chunkserver
+//	advance.go         Advance            the record of a copyset after the latest reports
+//	leaders.go         BalanceLeaders     one leader to move
+//	slow_disks.go      EvacuateLeaders    slow disks, and new leaders for their copysets
+//	links.go           Links              network faults, and the chunkservers that leaders should avoid
+//	digests.go         CompareDigests     replicas that differ from the majority
+//	trash.go           DueForPurge        deleted volumes to purge: expired ones, and the oldest when space is short
+//	recover_map.go     RecoverMap         the chunk map of a volume after a metadata restore
+//
+// The inputs are the stored records of copysets and the reports of chunkservers (state.go). A changed record must be stored
+// before the orders that follow from it are sent.
+package placement
