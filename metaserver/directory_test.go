@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/directory"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/topology"
 )
 
@@ -15,7 +14,7 @@ import (
 type tenant struct {
 	l       *timeline
 	address string
-	directory.DirReport
+	topology.DirReport
 }
 
 // tell sends a heartbeat once the log has come to a position.
@@ -62,7 +61,7 @@ func TestOlderLog(t *testing.T) {
 	l := newTimeline(t, "olderlog")
 	l.silent[1] = true
 	const at = "127.0.0.1:1"
-	first := &tenant{l, at, directory.DirReport{Run: 11, Origin: 100}}
+	first := &tenant{l, at, topology.DirReport{Run: 11, Origin: 100}}
 	expect(t, "a start", first.register(), 0, "")
 	expect(t, "its heartbeat", first.tell(150), 0, "")
 	l.step(time.Second)
@@ -72,15 +71,15 @@ func TestOlderLog(t *testing.T) {
 	expect(t, "its machine was put back while it ran", first.tell(160), apierr.Denied, "older copy")
 	l.step(500 * time.Millisecond) // as often as it is stored
 	l.replaced()
-	expect(t, "a copy", (&tenant{l, at, directory.DirReport{Run: 12, Origin: 169}}).register(), apierr.Denied, "older copy")
-	expect(t, "a copy that has written since", (&tenant{l, at, directory.DirReport{Run: 13, Origin: 169}}).tell(1<<40), apierr.Denied, "older copy")
-	expect(t, "a log that is gone", (&tenant{l, at, directory.DirReport{Run: 14}}).register(), apierr.Denied, "older copy")
-	next := &tenant{l, at, directory.DirReport{Run: 15, Origin: 170}}
+	expect(t, "a copy", (&tenant{l, at, topology.DirReport{Run: 12, Origin: 169}}).register(), apierr.Denied, "older copy")
+	expect(t, "a copy that has written since", (&tenant{l, at, topology.DirReport{Run: 13, Origin: 169}}).tell(1<<40), apierr.Denied, "older copy")
+	expect(t, "a log that is gone", (&tenant{l, at, topology.DirReport{Run: 14}}).register(), apierr.Denied, "older copy")
+	next := &tenant{l, at, topology.DirReport{Run: 15, Origin: 170}}
 	expect(t, "the newest one, without a registration", next.tell(170), 0, "")
 	expect(t, "what the process before had on its way", first.tell(170), apierr.Denied, "older copy")
 	expect(t, "the newest one goes on", next.tell(180), 0, "")
-	expect(t, "an earlier release", (&tenant{l, at, directory.DirReport{}}).tell(0), 0, "")
-	expect(t, "a later one again", (&tenant{l, at, directory.DirReport{Run: 16, Origin: 180}}).register(), 0, "")
+	expect(t, "an earlier release", (&tenant{l, at, topology.DirReport{}}).tell(0), 0, "")
+	expect(t, "a later one again", (&tenant{l, at, topology.DirReport{Run: 16, Origin: 180}}).register(), 0, "")
 }
 
 // TestCopyBesideTheOriginal: of two processes that have the same directory, at two places, the one that ran goes on.
@@ -101,7 +100,7 @@ func TestCopyBesideTheOriginal(t *testing.T) {
 			t.Parallel()
 			l := newTimeline(t, "beside/"+strings.ReplaceAll(c.what, " ", "-"))
 			l.silent[1] = true
-			original := &tenant{l, "127.0.0.1:1", directory.DirReport{Run: c.run, Generation: 3, From: "10.0.0.1"}}
+			original := &tenant{l, "127.0.0.1:1", topology.DirReport{Run: c.run, Generation: 3, From: "10.0.0.1"}}
 			expect(t, "the original", original.register(), 0, "")
 			expect(t, "the original", original.tell(0), 0, "")
 			l.step(time.Second)
@@ -137,9 +136,9 @@ func TestMovedDirectory(t *testing.T) {
 	t.Parallel()
 	l := newTimeline(t, "moved")
 	l.silent[1] = true
-	old := &tenant{l, "127.0.0.1:1", directory.DirReport{Run: 11}}
+	old := &tenant{l, "127.0.0.1:1", topology.DirReport{Run: 11}}
 	expect(t, "the old place", old.tell(0), 0, "")
-	moved := &tenant{l, "127.0.0.1:9", directory.DirReport{Run: 12}}
+	moved := &tenant{l, "127.0.0.1:9", topology.DirReport{Run: 12}}
 	expect(t, "the new one, too early", moved.register(), apierr.Precondition, "was up at 127.0.0.1:1 a moment ago")
 	l.step(6 * time.Second)
 	expect(t, "the new one", moved.register(), 0, "")
@@ -156,14 +155,14 @@ func TestNewestByWord(t *testing.T) {
 	l := newTimeline(t, "newest")
 	l.silent[1] = true
 	const at = "127.0.0.1:1"
-	lost := &tenant{l, at, directory.DirReport{Run: 11, Origin: 100, Generation: 5}}
+	lost := &tenant{l, at, topology.DirReport{Run: 11, Origin: 100, Generation: 5}}
 	expect(t, "before the disk lost something", lost.tell(150), 0, "")
-	older := &tenant{l, at, directory.DirReport{Run: 12, Origin: 120, Generation: 4}}
+	older := &tenant{l, at, topology.DirReport{Run: 12, Origin: 120, Generation: 4}}
 	expect(t, "after", older.register(), apierr.Denied, "make the file NEWEST")
 	expect(t, "by an administrator's word", older.registerAs(true), 0, "")
 	expect(t, "its heartbeat", older.tell(130), 0, "")
 	l.step(time.Second)
 	l.replaced()
 	expect(t, "at the next metaserver", older.tell(131), 0, "")
-	expect(t, "a copy of it", (&tenant{l, at, directory.DirReport{Run: 13, Origin: 129}}).register(), apierr.Denied, "older copy")
+	expect(t, "a copy of it", (&tenant{l, at, topology.DirReport{Run: 13, Origin: 129}}).register(), apierr.Denied, "older copy")
 }

@@ -7,7 +7,7 @@ import (
 	"google.golang.org/grpc/codes"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/directory"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/topology"
 	"github.com/ashlar-storage/ashlar/storage/level"
 )
 
@@ -44,11 +44,11 @@ func TestSecondRegistration(t *testing.T) {
 // TestOvertakenHeartbeat: a heartbeat of the previous process, which is applied late, does not make the running process a copy.
 func TestOvertakenHeartbeat(t *testing.T) {
 	t.Parallel()
-	var d directory.DataDir
-	running, now := &directory.DirReport{Run: 12, Origin: 100, Position: 150}, time.Now()
+	var d topology.DataDir
+	running, now := &topology.DirReport{Run: 12, Origin: 100, Position: 150}, time.Now()
 	d.Observe(running, now)
-	d.Observe(&directory.DirReport{Run: 11, Origin: 50, Position: 100}, now)
-	if err := d.Judge(directory.DirClaim{DirReport: running, Now: now}); err != nil {
+	d.Observe(&topology.DirReport{Run: 11, Origin: 50, Position: 100}, now)
+	if err := d.Judge(topology.DirClaim{DirReport: running, Now: now}); err != nil {
 		t.Error(err)
 	}
 }

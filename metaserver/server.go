@@ -22,7 +22,6 @@ import (
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metarpc"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/placement"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/reach"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/revoke"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/topology"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/versions"
@@ -251,7 +250,7 @@ func (s *Server) lead(ctx context.Context, e *election.Term) error {
 	if s.restorer.run(ctx, store) {
 		return nil
 	}
-	t := &term{s: s, reach: reach.Reachability{Identity: s.o.Identity}, kick: make(chan struct{}, 1)}
+	t := &term{s: s, reach: topology.Reachability{Identity: s.o.Identity}, kick: make(chan struct{}, 1)}
 	defer t.close() // settling may have connected to chunkservers before it failed
 	if err := s.opened(ctx, t.open(ctx, store)); err != nil {
 		return fmt.Errorf("loading the records: %w", err)

@@ -16,7 +16,6 @@ import (
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/namespace"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/placement"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/reach"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/topology"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/versions"
 	"github.com/ashlar-storage/ashlar/storage/chunkclient"
@@ -41,7 +40,7 @@ type term struct {
 	// router is nil when the process passed its own Raiser.
 	router   *chunkclient.Router
 	replicas *versions.Replicas
-	reach    reach.Reachability
+	reach    topology.Reachability
 	kick     chan struct{}
 }
 
@@ -154,8 +153,8 @@ func (t *term) volumeWork(ctx context.Context) error {
 }
 
 // presence returns the part that asks chunkservers without heartbeats.
-func (t *term) presence() *reach.PresenceProber {
-	return &reach.PresenceProber{
+func (t *term) presence() *topology.PresenceProber {
+	return &topology.PresenceProber{
 		Identity: t.s.o.Identity, Cluster: t.topology.Cluster(), Overdue: t.topology.Chunkservers.Overdue,
 		Responded: func(id layout.ChunkserverID, list []string) { t.topology.Responded(id, clusterview.Metaservers(list)) },
 	}

@@ -145,10 +145,6 @@ var table = []rule{
 		why: "placement is pure",
 	},
 	{
-		from: "metaserver/internal/directory", inside: []string{"metaserver/internal/apierr", "storage/layout"}, only: "std",
-		ban: noIO, why: "a decision",
-	},
-	{
 		from: "metaserver/...", except: []string{"metaserver/internal/etcdtest"}, // for tests
 		inside: []string{"metaserver/...", "storage/...", "api/...", "configs"},
 		why:    "daemons meet through api/",
@@ -193,7 +189,7 @@ var apiImporters = []string{
 	"metaserver/internal/metarpc",
 	"metaserver/internal/metastore",
 	"metaserver/internal/clusterview",
-	"metaserver/internal/reach",
+	"metaserver/internal/topology",
 	"metaserver/internal/relay",
 	"metaserver/internal/sessions",
 	"metaserver/internal/snapshotrpc",

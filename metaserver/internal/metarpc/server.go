@@ -27,7 +27,6 @@ import (
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metabackup"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/namespace"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/reach"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/relay"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/sessions"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/topology"
@@ -113,7 +112,7 @@ type Options struct {
 // Server serves the Admin and Node services.
 type Server struct {
 	o     Options
-	names reach.Resolver
+	names topology.Resolver
 
 	mu struct {
 		sync.Mutex

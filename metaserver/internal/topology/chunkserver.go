@@ -10,11 +10,9 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/directory"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/names"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/placement"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/skew"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 	"github.com/ashlar-storage/ashlar/storage/level"
 )
@@ -45,7 +43,7 @@ type ChunkserverRecord struct {
 	// DrainCopysets and DrainUnixMs are the copysets and the time at the begin of the drain; 0: not known.
 	DrainCopysets int   `json:"drain_copysets,omitempty"`
 	DrainUnixMs   int64 `json:"drain_unix_ms,omitempty"`
-	// Generation is the least generation that the data directory has reached; see directory.DirReport.
+	// Generation is the least generation that the data directory has reached; see DirReport.
 	Generation uint64 `json:"generation,omitempty"`
 }
 
@@ -70,12 +68,12 @@ type server struct {
 	space          Space
 	slow           placement.Slowness
 	// dir is the data directory, kept the state of it that is stored.
-	dir      directory.DataDir
-	kept     directory.DirState
-	skew     skew.ClockSkew
+	dir      DataDir
+	kept     DirState
+	skew     ClockSkew
 	revision int64
 	strays   int
-	// stopped is the last process that has reported its stop (directory.DirReport.Run).
+	// stopped is the last process that has reported its stop (DirReport.Run).
 	stopped uint64
 	// missing has the time since when a chunkserver has not reported a copyset that it should have.
 	missing map[layout.CopysetID]time.Time
@@ -83,7 +81,7 @@ type server struct {
 
 func newServer(rec *ChunkserverRecord) *server {
 	return &server{
-		rec: rec, capacity: rec.Capacity, dir: directory.DataDir{DirState: directory.DirState{ID: rec.ID, Generation: rec.Generation}},
+		rec: rec, capacity: rec.Capacity, dir: DataDir{DirState: DirState{ID: rec.ID, Generation: rec.Generation}},
 		copysets: map[layout.CopysetID]struct{}{}, missing: map[layout.CopysetID]time.Time{},
 	}
 }
@@ -193,7 +191,7 @@ type Registration struct {
 	Version               string
 	Level                 level.Level
 	Capacity              uint64
-	directory.DirReport
+	DirReport
 	// Newest: an administrator confirms that no newer copy of the directory exists.
 	Newest bool
 	// Remote: the chunkserver runs on another machine than the metaserver.
@@ -361,7 +359,7 @@ type Heartbeat struct {
 	DiskError      string
 	Disk           placement.Disk
 	Space          Space
-	directory.DirReport
+	DirReport
 	// Revision is the highest election revision that the chunkserver has persisted.
 	Revision int64
 	Copysets []CopysetReport

@@ -13,7 +13,6 @@ import (
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/names"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/skew"
 	"github.com/ashlar-storage/ashlar/storage/level"
 )
 
@@ -44,7 +43,7 @@ type gateway struct {
 	up         bool
 	left       time.Time        // when the gateway announced its stop, zero once it has registered since
 	said       GatewayHeartbeat // last
-	skew       skew.ClockSkew
+	skew       ClockSkew
 }
 
 // Gateways has the gateways: their records, and the reports of their heartbeats.

@@ -9,7 +9,6 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/directory"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
@@ -26,13 +25,13 @@ const (
 const claimMax = 2500 * time.Millisecond
 
 type knownGroup struct {
-	Known []directory.DirState `json:"known"`
+	Known []DirState `json:"known"`
 }
 
 // claim decides whether a process may use the directory of s. apierr.Precondition: not decided yet; apierr.Denied: it must
 // not. The caller holds the lock.
-func (ss *Chunkservers) claim(s *server, tr *directory.DirReport, address string) error {
-	return s.dir.Judge(directory.DirClaim{
+func (ss *Chunkservers) claim(s *server, tr *DirReport, address string) error {
+	return s.dir.Judge(DirClaim{
 		DirReport: tr, Address: address, Recorded: s.rec.Address, Now: ss.t.o.Now(), Began: ss.t.began, DownAfter: ss.t.o.DownAfter,
 	})
 }

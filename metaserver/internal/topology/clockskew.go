@@ -1,5 +1,4 @@
-// Package skew estimates how far the clock of a daemon is off. It is pure.
-package skew
+package topology
 
 import "time"
 

@@ -1,4 +1,13 @@
-// Package directory decides which process may use the data directory of a chunkserver. It has no clock.
+package topology
+
+import (
+	"time"
+
+	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
+	"github.com/ashlar-storage/ashlar/storage/layout"
+)
+
+// A DataDir decides which process may use the data directory of a chunkserver. It has no clock.
 //
 // A chunkserver is a data directory and the one process that uses it. A directory can be copied:
 //
@@ -8,14 +17,6 @@
 //   - An equal copy may take the place of the original, as a directory does that was moved; but never while the original
 //     runs. A process at another place is accepted when the present one has been silent for DownAfter. It is refused as
 //     soon as the present one is heard again.
-package directory
-
-import (
-	"time"
-
-	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
-	"github.com/ashlar-storage/ashlar/storage/layout"
-)
 
 // DirReport is the progress of a chunkserver's directory, as its process tells it.
 type DirReport struct {

@@ -1,4 +1,4 @@
-package skew
+package topology
 
 import (
 	"testing"

@@ -1,9 +1,4 @@
-// Package reach asks chunkservers at the addresses that they registered. It finds the ones that are up and can not be
-// reached (Watch), and the ones that run and send no heartbeats (Presence).
-//
-// A heartbeat comes from the chunkserver, so it says nothing about the other direction. The address may be mistyped,
-// belong to another chunkserver, or be behind a firewall. Gateways and other chunkservers use the same address.
-package reach
+package topology
 
 import (
 	"context"
@@ -18,6 +13,12 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/stream"
 	"github.com/ashlar-storage/ashlar/storage/trust"
 )
+
+// The metaserver asks chunkservers at the addresses that they registered. It finds the ones that are up and can not be
+// reached (Reachability), and the ones that run and send no heartbeats (PresenceProber).
+//
+// A heartbeat comes from the chunkserver, so it says nothing about the other direction. The address may be mistyped,
+// belong to another chunkserver, or be behind a firewall. Gateways and other chunkservers use the same address.
 
 const (
 	// probeEvery is the pause between two rounds. A round connects to each chunkserver once.
