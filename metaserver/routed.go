@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/ashlar-storage/ashlar/metaserver/internal/clones"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/snapshots"
 	"github.com/ashlar-storage/ashlar/storage/chunkclient"
 	"github.com/ashlar-storage/ashlar/storage/chunkwire"
@@ -75,7 +74,7 @@ func (r copysetClient) send(ctx context.Context, q *chunkwire.Request) error {
 	case resp.Status == chunkwire.StaleCut:
 		return snapshots.ErrNoVersion
 	case resp.Status == chunkwire.Forgotten:
-		return clones.ErrStaleWrite
+		return snapshots.ErrStaleWrite
 	case resp.Status == chunkwire.NoSpace:
 		return errors.New("its disks are full")
 	case resp.Status == chunkwire.Checksum:
@@ -84,23 +83,23 @@ func (r copysetClient) send(ctx context.Context, q *chunkwire.Request) error {
 	return outcome(q, &resp, err)
 }
 
-// Rebase implements clones.CloneCopysets.
+// Rebase implements snapshots.CloneCopysets.
 func (r copysetClient) Rebase(ctx context.Context, c layout.CopysetID, v layout.VolumeID, n uint64, base layout.Base) error {
 	return r.send(ctx, &chunkwire.Request{Op: chunkwire.Rebase, Copyset: c, Chunk: layout.ChunkID{Volume: v}, Seq: layout.Seq(n), Data: cut.Base(base)})
 }
 
-// Detach implements clones.CloneCopysets.
+// Detach implements snapshots.CloneCopysets.
 func (r copysetClient) Detach(ctx context.Context, c layout.CopysetID, v layout.VolumeID, n uint64) error {
 	return r.send(ctx, &chunkwire.Request{Op: chunkwire.Detach, Copyset: c, Chunk: layout.ChunkID{Volume: v}, Seq: layout.Seq(n)})
 }
 
-// Fill implements clones.CloneCopysets.
+// Fill implements snapshots.CloneCopysets.
 func (r copysetClient) Fill(ctx context.Context, e layout.Extent) error {
 	return r.send(ctx, &chunkwire.Request{Op: chunkwire.Fill, Copyset: e.Copyset, Chunk: e.Chunk, Offset: e.Offset, Length: e.Length})
 }
 
-// Write implements clones.CloneCopysets.
-func (r copysetClient) Write(ctx context.Context, w *clones.ChunkWrite) error {
+// Write implements snapshots.CloneCopysets.
+func (r copysetClient) Write(ctx context.Context, w *snapshots.ChunkWrite) error {
 	op := chunkwire.Write
 	switch {
 	case w.Data != nil:

@@ -23,8 +23,8 @@ import (
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/placement"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/revoke"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/snapshots"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/topology"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/versions"
 	"github.com/ashlar-storage/ashlar/storage/level"
 	"github.com/ashlar-storage/ashlar/storage/trust"
 )
@@ -256,7 +256,7 @@ func (s *Server) lead(ctx context.Context, e *election.Term) error {
 		return fmt.Errorf("loading the records: %w", err)
 	}
 	pub := &metarpc.Term{
-		Replicas: t.replicas, Counter: versions.NewSpaceCounter(t.replicas),
+		Replicas: t.replicas, Counter: snapshots.NewSpaceCounter(t.replicas),
 		Topology: t.topology, Catalog: t.catalog, Credentials: t.credentials, History: t.history, Exports: t.exports, Valid: e.Valid, End: e.End,
 		Audit: &store.Audit, Attempt: store.Attempt, Applied: store.Applied, Ping: store.Ping, Level: store.Level(), RaiseLevel: store.RaiseLevel,
 		EtcdProblem: store.Problem, Unreachable: t.reach.Unreachable, Began: time.Now(),

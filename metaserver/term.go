@@ -16,8 +16,8 @@ import (
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/namespace"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/placement"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/snapshots"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/topology"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/versions"
 	"github.com/ashlar-storage/ashlar/storage/chunkclient"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
@@ -39,7 +39,7 @@ type term struct {
 	exports     *metarpc.Exports
 	// router is nil when the process passed its own Raiser.
 	router   *chunkclient.Router
-	replicas *versions.Replicas
+	replicas *snapshots.Replicas
 	reach    topology.Reachability
 	kick     chan struct{}
 }
@@ -82,7 +82,7 @@ func (t *term) open(ctx context.Context, store *metastore.Store) error {
 	if err := t.openCredentials(ctx, store, sealer); err != nil {
 		return err
 	}
-	t.replicas = versions.NewReplicas(t.s.o.Identity, t.topology.Readers)
+	t.replicas = snapshots.NewReplicas(t.s.o.Identity, t.topology.Readers)
 	raiser := t.s.o.Raiser
 	var replicas namespace.Replicas
 	if raiser == nil {

@@ -139,7 +139,6 @@ var table = []rule{
 		why: "daemons meet through api/",
 	},
 
-	{from: "metaserver/internal/retention", inside: []string{"metaserver/internal/apierr"}, only: "std", ban: noIO, why: "a decision"},
 	{
 		from: "metaserver/internal/placement", inside: []string{"metaserver/internal/apierr", "storage/layout"}, only: "std", ban: noIO,
 		why: "placement is pure",
@@ -194,7 +193,7 @@ var apiImporters = []string{
 	"metaserver/internal/sessions",
 	"metaserver/internal/snapshotrpc",
 	"metaserver/internal/trustrpc",
-	"metaserver/internal/versions",
+	"metaserver/internal/snapshots",
 	"cmd/ashlar/...",
 }
 

@@ -5,8 +5,8 @@ import (
 	"fmt"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/clones"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/namespace"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/snapshots"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
@@ -25,7 +25,7 @@ func (p *View) addClone(out *metav1.Volume, v *namespace.VolumeRecord) {
 	if s.Work.Kind != "" {
 		out.Work = &metav1.Work{Kind: string(s.Work.Kind), StartedUnixMs: s.Work.StartedUnixMs, Error: p.Catalog.WorkErrors[v.ID]}
 	}
-	if s.Work.Kind == clones.WorkFlatten {
+	if s.Work.Kind == snapshots.WorkFlatten {
 		out.Work.Done, out.Work.Total = uint64(s.Work.Done), uint64(s.Origin.Size)
 	}
 }

@@ -5,8 +5,8 @@ import (
 	"time"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/clones"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/namespace"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/snapshots"
 	"github.com/ashlar-storage/ashlar/storage/alarm"
 )
 
@@ -19,7 +19,7 @@ func addRestore(out *metav1.Volume, v *namespace.VolumeRecord) {
 	if v.Restore.Hold && out.GetState() == metav1.VolumeState_VOLUME_STATE_ROLLING_BACK {
 		out.State = metav1.VolumeState_VOLUME_STATE_RECONCILING
 	}
-	if !out.Reconciling && clones.Truncated(v.Size, v.DataEnd) {
+	if !out.Reconciling && snapshots.Truncated(v.Size, v.DataEnd) {
 		out.DataEnd = uint64(v.DataEnd)
 	}
 }
@@ -35,7 +35,7 @@ func (p *problems) restoreProblems() {
 			if why != "" && (cause == "" || why == cause) {
 				stuck, cause = append(stuck, v.Name), why
 			}
-		case clones.Truncated(v.Size, v.DataEnd):
+		case snapshots.Truncated(v.Size, v.DataEnd):
 			p.raise(alarm.VolumeTruncated, alarm.With{"volume": v.Name, "size": fmt.Sprintf("%dKiB", v.DataEnd>>10)})
 		case v.ImportUnknown():
 			p.raise(alarm.ImportUnknown, alarm.With{"volume": v.Name})

@@ -7,7 +7,6 @@ import (
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/snapshots"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/versions"
 )
 
 var snapshotStates = map[snapshots.State]metav1.SnapshotState{
@@ -18,7 +17,7 @@ var snapshotStates = map[snapshots.State]metav1.SnapshotState{
 }
 
 // Snapshot returns the message of a snapshot. counted may be nil.
-func Snapshot(v *snapshots.Volume, r *snapshots.Record, counted *versions.SpaceCount) *metav1.Snapshot {
+func Snapshot(v *snapshots.Volume, r *snapshots.Record, counted *snapshots.SpaceCount) *metav1.Snapshot {
 	out := &metav1.Snapshot{
 		Volume: v.Name, VolumeId: uint64(r.Volume), Serial: v.Serial, Name: r.Name, Cut: r.Cut, State: snapshotStates[r.State],
 		Size: uint64(r.Size), CreatedUnixMs: r.CreatedUnixMs, Scheduled: r.Scheduled,

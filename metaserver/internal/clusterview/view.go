@@ -8,8 +8,8 @@ import (
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/attachments"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/clones"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/namespace"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/snapshots"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/topology"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
@@ -70,7 +70,7 @@ func Exported(v *namespace.VolumeRecord) *metav1.Volume {
 		out.State = metav1.VolumeState_VOLUME_STATE_DOUBTED
 	case v.Clone.Preparing():
 		out.State = metav1.VolumeState_VOLUME_STATE_PREPARING
-	case v.Clone.Work.Kind == clones.WorkRollback || v.Restore.Hold: // gateways of all releases make hosts wait in this state
+	case v.Clone.Work.Kind == snapshots.WorkRollback || v.Restore.Hold: // gateways of all releases make hosts wait in this state
 		out.State = metav1.VolumeState_VOLUME_STATE_ROLLING_BACK
 	}
 	for _, r := range v.Ranges {

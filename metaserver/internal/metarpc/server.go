@@ -29,9 +29,9 @@ import (
 	"github.com/ashlar-storage/ashlar/metaserver/internal/namespace"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/relay"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/sessions"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/snapshots"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/topology"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/trustrpc"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/versions"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 	"github.com/ashlar-storage/ashlar/storage/level"
 	"github.com/ashlar-storage/ashlar/storage/recordcopy"
@@ -58,8 +58,8 @@ type Term struct {
 	History     *metabackup.History
 	Exports     *Exports
 	// Replicas reads snapshots from chunkservers, and Counter counts their space.
-	Replicas *versions.Replicas
-	Counter  *versions.SpaceCounter
+	Replicas *snapshots.Replicas
+	Counter  *snapshots.SpaceCounter
 	// Valid tells whether the term surely has not ended.
 	Valid func() bool
 	// End ends the term.

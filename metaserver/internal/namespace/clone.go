@@ -4,18 +4,18 @@ import (
 	"context"
 
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/clones"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/snapshots"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
-// cloneVolumes implements clones.CloneVolumes.
+// cloneVolumes implements snapshots.CloneVolumes.
 type cloneVolumes struct {
 	Space
 	cat *Catalog
 }
 
-func (c cloneVolumes) Named(name string) (*clones.CloneVolume, error) {
+func (c cloneVolumes) Named(name string) (*snapshots.CloneVolume, error) {
 	v, err := c.cat.Volumes.named(name)
 	switch {
 	case err != nil:
@@ -27,16 +27,16 @@ func (c cloneVolumes) Named(name string) (*clones.CloneVolume, error) {
 	return out, out.Reconciled()
 }
 
-func (c cloneVolumes) Get(id layout.VolumeID) *clones.CloneVolume {
+func (c cloneVolumes) Get(id layout.VolumeID) *snapshots.CloneVolume {
 	s := snapshotVolumes{c.cat}.Get(id)
 	if s == nil {
 		return nil
 	}
 	v := c.cat.Volumes.any(id)
-	return &clones.CloneVolume{Volume: s, Access: v.Access, CloneState: v.Clone}
+	return &snapshots.CloneVolume{Volume: s, Access: v.Access, CloneState: v.Clone}
 }
 
-func (c cloneVolumes) Add(x *metastore.Tx, name string, m *layout.Map, s clones.CloneState) (layout.VolumeID, error) {
+func (c cloneVolumes) Add(x *metastore.Tx, name string, m *layout.Map, s snapshots.CloneState) (layout.VolumeID, error) {
 	vs, from := c.cat.Volumes, c.cat.Volumes.get(m.Volume)
 	rec, err := vs.vacant(name, s.Request)
 	if rec == nil && err == nil {
@@ -52,7 +52,7 @@ func (c cloneVolumes) Add(x *metastore.Tx, name string, m *layout.Map, s clones.
 	return rec.ID, nil
 }
 
-func (c cloneVolumes) Put(x *metastore.Tx, id layout.VolumeID, change clones.CloneChange) {
+func (c cloneVolumes) Put(x *metastore.Tx, id layout.VolumeID, change snapshots.CloneChange) {
 	next := new(*c.cat.Volumes.any(id))
 	if change.Fence {
 		next = c.cat.Access.nextRights(id)
@@ -74,7 +74,7 @@ func (c cloneVolumes) Reconcile(ctx context.Context, id layout.VolumeID) {
 
 // followLocked tells the parts that follow the bases and the work of volumes of a new record. old may be nil.
 func (cat *Catalog) followLocked(old, v *VolumeRecord) {
-	var was, now clones.CloneState
+	var was, now snapshots.CloneState
 	if old != nil && !old.Deleting {
 		was = old.Clone
 	}
@@ -84,7 +84,7 @@ func (cat *Catalog) followLocked(old, v *VolumeRecord) {
 	cat.Snapshots.Use(was.Bases(), now.Bases())
 	cat.awaited.Change(was.Awaited(), now.Awaited())
 	if v.Trash != nil || v.reconciling() {
-		now = clones.CloneState{} // the work resumes afterwards
+		now = snapshots.CloneState{} // the work resumes afterwards
 	}
 	cat.Clones.Follow(v.ID, now)
 }
@@ -96,7 +96,7 @@ func (cat *Catalog) unawaited(v *VolumeRecord, forGood bool) error {
 	for _, count := range cat.awaited[v.ID] {
 		users += count
 	}
-	if forGood && v.Clone.Work.Kind == clones.WorkRollback {
+	if forGood && v.Clone.Work.Kind == snapshots.WorkRollback {
 		users -= len(v.Clone.Awaited())
 	}
 	if users > 0 {

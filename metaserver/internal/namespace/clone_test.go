@@ -15,13 +15,11 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
 
-	"github.com/ashlar-storage/ashlar/metaserver/internal/clones"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/etcdclient"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/etcdtest"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/placement"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/snapshots"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/versions"
 	"github.com/ashlar-storage/ashlar/storage/cut"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
@@ -138,7 +136,7 @@ func (r *rig) Fill(_ context.Context, e layout.Extent) error {
 	return r.ask("fill %d+%d", e.Offset>>10, e.Length>>10)
 }
 
-func (r *rig) Write(_ context.Context, w *clones.ChunkWrite) error {
+func (r *rig) Write(_ context.Context, w *snapshots.ChunkWrite) error {
 	if w.Data == nil {
 		return r.ask("zero %d+%d", w.Offset, w.Length)
 	}
@@ -146,8 +144,8 @@ func (r *rig) Write(_ context.Context, w *clones.ChunkWrite) error {
 }
 
 // Diff says that a base has data in its first and third MiB.
-func (r *rig) Diff(_ context.Context, _, to versions.Version, _ int64) ([]versions.Range, int64, error) {
-	return []versions.Range{{Offset: 4096, Length: 4096}, {Offset: 16 << 10, Length: 4096}, {Offset: 2 << 20, Length: 1 << 20}}, to.Map.Size, nil
+func (r *rig) Diff(_ context.Context, _, to snapshots.Version, _ int64) ([]snapshots.Range, int64, error) {
+	return []snapshots.Range{{Offset: 4096, Length: 4096}, {Offset: 16 << 10, Length: 4096}, {Offset: 2 << 20, Length: 1 << 20}}, to.Map.Size, nil
 }
 
 func (r *rig) fail(prefix string) {
@@ -188,12 +186,12 @@ func (r *rig) take(volume, name string) error {
 }
 
 func (r *rig) clone(ctx context.Context, volume, name string) error {
-	_, err := r.Clones.Clone(metastore.WithRequest(ctx, name), &clones.CloneRequest{Volume: volume, Snapshot: "s", Name: name, Call: name})
+	_, err := r.Clones.Clone(metastore.WithRequest(ctx, name), &snapshots.CloneRequest{Volume: volume, Snapshot: "s", Name: name, Call: name})
 	return err
 }
 
 func (r *rig) rollback(ctx context.Context, call string) error {
-	q := &clones.RollbackRequest{Volume: "a", Snapshot: "s", Call: call, Unused: func(context.Context, layout.VolumeID) error { return nil }}
+	q := &snapshots.RollbackRequest{Volume: "a", Snapshot: "s", Call: call, Unused: func(context.Context, layout.VolumeID) error { return nil }}
 	_, err := r.Clones.Rollback(metastore.WithRequest(ctx, call), q)
 	return err
 }
@@ -307,7 +305,7 @@ func TestFlatten(t *testing.T) {
 // TestCloneLimits: the depth, and deleted snapshots that count while clones need them.
 func TestCloneLimits(t *testing.T) {
 	r, ctx, last := newRig(t), t.Context(), "a"
-	for i := range clones.CloneDepthMax {
+	for i := range snapshots.CloneDepthMax {
 		r.must(errors.Join(r.clone(ctx, last, fmt.Sprint("c", i)), r.take(fmt.Sprint("c", i), "s")))
 		last = fmt.Sprint("c", i)
 	}
@@ -328,12 +326,12 @@ func TestImport(t *testing.T) {
 	v, err := r.Volumes.Create(ctx, VolumeSpec{Name: "b", Geometry: placement.Geometry{Size: 8<<10 + 512}, Import: true})
 	r.must(err)
 	block := make([]byte, layout.BlockSize)
-	piece := func(at int64) []clones.ImportPiece {
-		return []clones.ImportPiece{{Offset: at, Data: block, CRCs: []uint32{layout.CRC(block)}}}
+	piece := func(at int64) []snapshots.ImportPiece {
+		return []snapshots.ImportPiece{{Offset: at, Data: block, CRCs: []uint32{layout.CRC(block)}}}
 	}
 	r.must(r.Clones.Imports.Write(ctx, v.ID, piece(8<<10)))
 	r.refused("can not be written")(r.Clones.Imports.Write(ctx, v.ID, piece(12<<10)))
-	r.refused("damaged on its way")(r.Clones.Imports.Write(ctx, v.ID, []clones.ImportPiece{{Data: block, CRCs: []uint32{1}}}))
+	r.refused("damaged on its way")(r.Clones.Imports.Write(ctx, v.ID, []snapshots.ImportPiece{{Data: block, CRCs: []uint32{1}}}))
 	r.refused("has not ended")(r.take("b", "s"))
 	r.refused("is not being imported")(r.Clones.Imports.Write(ctx, 1, piece(0)))
 	r.must(errors.Join(r.Clones.Imports.Finish(ctx, v.ID), r.Clones.Imports.Finish(ctx, v.ID)))

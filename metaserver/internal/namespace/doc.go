@@ -10,7 +10,7 @@
 //	Access         no table             who may use a volume, and loss of access
 //	Paths          package attachments  which gateway owns the path of an initiator to a volume
 //	Snapshots      package snapshots    snapshots and their schedules
-//	Clones         package clones       clones, rollbacks, flattens and imports; their state is in VolumeRecord
+//	Clones         package snapshots       clones, rollbacks, flattens and imports; their state is in VolumeRecord
 //	Restores       no table             reconciles volumes with their copysets after a metadata restore
 //
 // The table "ids" has the next free ids under the key "namespace". Ids are 16 hexadecimal digits.

@@ -9,9 +9,9 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/clones"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/revoke"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/snapshots"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
@@ -123,7 +123,7 @@ func (vs *Volumes) Accept(ctx context.Context, name string) (*VolumeRecord, erro
 			}
 		case old.ImportUnknown():
 			next = *vs.cat.Access.nextRights(old.ID)
-			next.Clone.Work = clones.Work{}
+			next.Clone.Work = snapshots.Work{}
 			x.Apply(vs.cat.revoker.Wake)
 		default:
 			return nil

@@ -8,7 +8,6 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/ashlar-storage/ashlar/metaserver/internal/attachments"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/clones"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/placement"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/revoke"
@@ -54,7 +53,7 @@ type Options struct {
 	// Raiser may be nil: then no copyset is told.
 	Raiser revoke.Raiser
 	// Copysets sends the steps of cuts, clones and rollbacks. Revision is above that of each earlier term.
-	Copysets clones.CloneCopysets
+	Copysets snapshots.CloneCopysets
 	Revision int64
 	// Replicas reads what copysets hold after a metadata restore; nil: volumes are not reconciled.
 	Replicas Replicas
@@ -90,7 +89,7 @@ type Catalog struct {
 	Access       *Access
 	Attachments  *attachments.Attachments
 	Snapshots    *snapshots.Snapshots
-	Clones       *clones.Clones
+	Clones       *snapshots.Clones
 	Restores     *Restores
 
 	o Options
@@ -132,7 +131,7 @@ func Open(ctx context.Context, o Options) (*Catalog, error) {
 	if err != nil {
 		return nil, err
 	}
-	cat.Clones = clones.NewClones(clones.CloneOptions{
+	cat.Clones = snapshots.NewClones(snapshots.CloneOptions{
 		Writer: cat.w, Volumes: cloneVolumes{o.Space, cat}, Snapshots: cat.Snapshots, Copysets: o.Copysets, Epoch: layout.Epoch(o.Revision), Log: o.Log, Now: o.Now,
 	})
 	for _, load := range []func(context.Context) error{cat.Volumes.load, cat.Trash.load, cat.Reservations.load, cat.Targets.load} {

@@ -11,21 +11,19 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/ashlar-storage/ashlar/metaserver/internal/clones"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/placement"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/revoke"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/snapshots"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/versions"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
 // reconciliation corrects the metadata of one volume by what its copysets hold.
 type reconciliation struct {
 	cat *Catalog
-	inv versions.Inventory
+	inv snapshots.Inventory
 	// states are those of this volume.
-	states versions.CopysetStates
+	states snapshots.CopysetStates
 	// old is the restored record, and next becomes the corrected one.
 	old  *VolumeRecord
 	next VolumeRecord
@@ -81,7 +79,7 @@ func (r *reconciliation) deleted() bool {
 // lose ends the base, the work and the snapshots of a volume without data.
 func (r *reconciliation) lose(records []*snapshots.Record) {
 	r.next.NeedsConfirmation, r.next.DataEnd = ConfirmDeleted, 0
-	r.next.Clone = clones.CloneState{Rollbacks: r.old.Clone.Rollbacks}
+	r.next.Clone = snapshots.CloneState{Rollbacks: r.old.Clone.Rollbacks}
 	for _, old := range records {
 		next := *old
 		next.State = snapshots.Deleting
@@ -140,17 +138,17 @@ func (r *reconciliation) placement(ctx context.Context) error {
 
 // locate returns the copyset of each chunk, and sets ownEnd. Earlier releases have left stale chunks behind after a restore. So
 // the record decides where it is known to be right, or names one of the copysets; else the one that hosts have used last.
-func (r *reconciliation) locate(m *layout.Map, chunks []versions.Chunk) (stored []placement.StoredChunk) {
-	rank := func(c versions.Chunk) layout.AccessGeneration {
+func (r *reconciliation) locate(m *layout.Map, chunks []snapshots.Chunk) (stored []placement.StoredChunk) {
+	rank := func(c snapshots.Chunk) layout.AccessGeneration {
 		if at, _ := m.Copyset(c.Index); at == c.Copyset {
 			return layout.DeletedAccess
 		}
 		return r.states[c.Copyset].Access
 	}
-	slices.SortFunc(chunks, func(a, b versions.Chunk) int {
+	slices.SortFunc(chunks, func(a, b snapshots.Chunk) int {
 		return cmp.Or(cmp.Compare(a.Index, b.Index), cmp.Compare(rank(b), rank(a)), cmp.Compare(a.Copyset, b.Copyset))
 	})
-	for _, c := range slices.CompactFunc(chunks, func(a, b versions.Chunk) bool { return a.Index == b.Index }) {
+	for _, c := range slices.CompactFunc(chunks, func(a, b snapshots.Chunk) bool { return a.Index == b.Index }) {
 		if at, placed := m.Copyset(c.Index); placed && at != c.Copyset && !r.old.Restore.Unsafe && m.Offset(c.Index, 0) < m.Size {
 			continue
 		}
@@ -235,7 +233,7 @@ func (r *reconciliation) recover(ctx context.Context, number uint64) (*snapshots
 	m := r.next.layoutMap()
 	last := m.Ranges[len(m.Ranges)-1]
 	s.Size = int64(last.First+last.Chunks) * int64(m.ChunkSize)
-	end, err := r.cat.o.Replicas.End(ctx, versions.Version{Cut: number, Map: s.Map(&snapshots.Volume{Map: m})}, m.Size)
+	end, err := r.cat.o.Replicas.End(ctx, snapshots.Version{Cut: number, Map: s.Map(&snapshots.Volume{Map: m})}, m.Size)
 	if s.Size = m.Size; end > m.Size {
 		s.Size = end
 	}
@@ -277,7 +275,7 @@ func (r *reconciliation) store(x *metastore.Tx) error {
 	for _, in := range r.states {
 		r.cat.Snapshots.RecoverAfterRestore(x, in.Last+1)
 	}
-	if w := &next.Clone.Work; w.Kind == clones.WorkRollback && w.To.Number == 0 {
+	if w := &next.Clone.Work; w.Kind == snapshots.WorkRollback && w.To.Number == 0 {
 		w.To.Number = r.cat.Snapshots.Number(x)
 	}
 	if r.next.NeedsConfirmation == ConfirmDeleted {

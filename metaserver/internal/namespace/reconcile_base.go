@@ -4,8 +4,7 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/ashlar-storage/ashlar/metaserver/internal/clones"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/versions"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/snapshots"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
@@ -13,7 +12,7 @@ import (
 const metadataRestored = "the metadata was restored"
 
 // lastRebase returns the number of a volume's last REBASE, and the base that is left of it in any copyset.
-func lastRebase(states versions.CopysetStates) (number uint64, base layout.Base) {
+func lastRebase(states snapshots.CopysetStates) (number uint64, base layout.Base) {
 	for _, in := range states {
 		if in.Rebased > number || in.Rebased == number && in.Base.Is() {
 			number, base = in.Rebased, in.Base
@@ -23,7 +22,7 @@ func lastRebase(states versions.CopysetStates) (number uint64, base layout.Base)
 }
 
 // before returns the snapshot that the rollback with a number has taken, if nothing has happened to the volume since; else 0.
-func before(states versions.CopysetStates, number uint64) (version uint64) {
+func before(states snapshots.CopysetStates, number uint64) (version uint64) {
 	for _, in := range states {
 		if in.Last > number {
 			return 0
@@ -37,7 +36,7 @@ func before(states versions.CopysetStates, number uint64) (version uint64) {
 
 // halfDone reports whether the REBASE with a number has missed a copyset. Such a copyset has the snapshot of the rollback, which
 // one that joined the volume later lacks.
-func halfDone(states versions.CopysetStates, number uint64) bool {
+func halfDone(states snapshots.CopysetStates, number uint64) bool {
 	kept := before(states, number)
 	for _, in := range states {
 		if in.Rebased < number && in.Versions[kept].Kept {
@@ -49,17 +48,17 @@ func halfDone(states versions.CopysetStates, number uint64) bool {
 
 // unfinished reports whether the record has a clone or a rollback whose REBASE has not reached all its copysets. A rollback
 // counts only once it has reached one.
-func unfinished(v *VolumeRecord, states versions.CopysetStates) bool {
+func unfinished(v *VolumeRecord, states snapshots.CopysetStates) bool {
 	w := &v.Clone.Work
 	last, _ := lastRebase(states)
-	ours := w.Kind == clones.WorkClone && last <= w.To.Number || w.Kind == clones.WorkRollback && last == w.To.Number
+	ours := w.Kind == snapshots.WorkClone && last <= w.To.Number || w.Kind == snapshots.WorkRollback && last == w.To.Number
 	return ours && slices.ContainsFunc(v.Copysets(), func(c layout.CopysetID) bool { return states[c].Rebased < w.To.Number })
 }
 
 // cloneLost reports whether the volume is an unfinished clone whose snapshot is gone.
 func (r *reconciliation) cloneLost() bool {
 	w := &r.old.Clone.Work
-	if w.Kind != clones.WorkClone || !unfinished(r.old, r.states) {
+	if w.Kind != snapshots.WorkClone || !unfinished(r.old, r.states) {
 		return false
 	}
 	base := w.To.Base()
@@ -75,7 +74,7 @@ func (r *reconciliation) base() {
 	last, base := lastRebase(r.states)
 	switch {
 	case unfinished(r.old, r.states):
-		if s.Work.Decided = s.Work.Kind == clones.WorkRollback; s.Work.Decided {
+		if s.Work.Decided = s.Work.Kind == snapshots.WorkRollback; s.Work.Decided {
 			r.widen(&s.Work.To, func(c layout.CopysetID) bool { return r.states.Has(c, s.Work.To.Base().Version) })
 		}
 		return
@@ -92,7 +91,7 @@ func (r *reconciliation) base() {
 	based := func(c layout.CopysetID) bool { return r.states[c].Base == base }
 	switch {
 	case !base.Is():
-		s.Origin = clones.Origin{}
+		s.Origin = snapshots.Origin{}
 	case !known || r.moved() || len(slices.DeleteFunc(s.Origin.Placed(r.next.layoutMap()).Copysets(), based)) > 0:
 		r.widen(&s.Origin, based)
 	}
@@ -100,33 +99,33 @@ func (r *reconciliation) base() {
 		r.next.DataEnd = 0
 	}
 	switch work.Kind {
-	case clones.WorkClone, clones.WorkRollback:
+	case snapshots.WorkClone, snapshots.WorkRollback:
 		r.endRebase(&work, last, base, known)
-	case clones.WorkFlatten:
+	case snapshots.WorkFlatten:
 		if !known || !base.Is() {
-			s.Work = clones.Work{}
+			s.Work = snapshots.Work{}
 		}
-	case clones.WorkImport:
+	case snapshots.WorkImport:
 		if last > 0 || len(r.states.Numbers()) > 0 { // neither happens during an import
-			s.Work = clones.Work{}
+			s.Work = snapshots.Work{}
 		}
 	}
 }
 
 // endRebase ends a clone or a rollback of the record that all copysets have carried out, or none.
-func (r *reconciliation) endRebase(work *clones.Work, last uint64, base layout.Base, known bool) {
+func (r *reconciliation) endRebase(work *snapshots.Work, last uint64, base layout.Base, known bool) {
 	s := &r.next.Clone
 	edge := (work.To.Size + layout.BlockSize - 1) / layout.BlockSize * layout.BlockSize
 	switch {
 	case work.To.Number == last && base.Is() && work.To.DataEnd > work.To.Size && r.ownEnd <= edge:
 		// The data beyond the snapshot's size may not be zeroed yet. Hosts have written nothing there, so it is done again.
-		s.Work.To, s.Work.Decided = s.Origin, work.Kind == clones.WorkRollback
-	case work.Kind == clones.WorkRollback && known:
+		s.Work.To, s.Work.Decided = s.Origin, work.Kind == snapshots.WorkRollback
+	case work.Kind == snapshots.WorkRollback && known:
 		if s.GiveUp(metadataRestored); !base.Is() {
-			s.Work = clones.Work{}
+			s.Work = snapshots.Work{}
 		}
 	default:
-		s.Work = clones.Work{}
+		s.Work = snapshots.Work{}
 	}
 }
 
@@ -143,7 +142,7 @@ func (r *reconciliation) adopt(number uint64, base layout.Base) {
 		return
 	}
 	if base.Volume == r.old.ID { // only the first REBASE of a clone has another volume's snapshot, and that one is on record
-		s.Origin = clones.OriginOf(r.old.Name, r.snapshots[base.Version])
+		s.Origin = snapshots.OriginOf(r.old.Name, r.snapshots[base.Version])
 	}
 	r.next.Size, r.next.DataEnd = max(r.next.Size, s.Origin.Size), max(r.next.DataEnd, s.Origin.DataEnd)
 	// Data beyond the snapshot's size may be inherited, so a flatten has to copy it.
@@ -151,7 +150,7 @@ func (r *reconciliation) adopt(number uint64, base layout.Base) {
 }
 
 // widen gives an origin the whole new placement, without the copysets that do not have it.
-func (r *reconciliation) widen(o *clones.Origin, has func(layout.CopysetID) bool) {
+func (r *reconciliation) widen(o *snapshots.Origin, has func(layout.CopysetID) bool) {
 	o.Ranges, o.Absent = len(r.next.Ranges), r.lacking(has)
 }
 
@@ -163,8 +162,8 @@ func (r *reconciliation) finishRollback(number uint64, base layout.Base) {
 	if base.Is() {
 		to = r.snapshots[base.Version]
 	}
-	w := clones.Work{
-		Kind: clones.WorkRollback, StartedUnixMs: r.cat.o.Now().UnixMilli(), To: clones.OriginOf(r.old.Name, to),
+	w := snapshots.Work{
+		Kind: snapshots.WorkRollback, StartedUnixMs: r.cat.o.Now().UnixMilli(), To: snapshots.OriginOf(r.old.Name, to),
 		KeepAs: kept.Name, Kept: kept.Cut, Decided: true,
 	}
 	if base.Is() { // else store takes a new number

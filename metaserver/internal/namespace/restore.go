@@ -13,10 +13,8 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/clones"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/snapshots"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/versions"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 	"github.com/ashlar-storage/ashlar/storage/level"
 )
@@ -66,14 +64,14 @@ func (v *VolumeRecord) reconciling() bool { return v.Restore.Pending != "" && !v
 
 // ImportUnknown reports whether the volume has an import from before a restore, which may have finished since.
 func (v *VolumeRecord) ImportUnknown() bool {
-	return v.Clone.Work.Kind == clones.WorkImport && v.Restore.UnixMs != 0
+	return v.Clone.Work.Kind == snapshots.WorkImport && v.Restore.UnixMs != 0
 }
 
-// Replicas reads what copysets hold; *versions.Replicas is one.
+// Replicas reads what copysets hold; *snapshots.Replicas is one.
 type Replicas interface {
-	Inspect(ctx context.Context, copysets []layout.CopysetID, inv versions.Inventory) map[layout.CopysetID]error
-	Chunks(ctx context.Context, volume layout.VolumeID, copysets []layout.CopysetID, first uint32) ([]versions.Chunk, error)
-	End(ctx context.Context, v versions.Version, offset int64) (int64, error)
+	Inspect(ctx context.Context, copysets []layout.CopysetID, inv snapshots.Inventory) map[layout.CopysetID]error
+	Chunks(ctx context.Context, volume layout.VolumeID, copysets []layout.CopysetID, first uint32) ([]snapshots.Chunk, error)
+	End(ctx context.Context, v snapshots.Version, offset int64) (int64, error)
 }
 
 // Restores reconciles volumes after a metadata restore. The copysets have the data, so the record of a volume follows them: its
@@ -124,7 +122,7 @@ func (rs *Restores) safe(ctx context.Context) map[layout.VolumeID]bool {
 		}
 		pools[v.Pool] = true
 	}
-	inv, out := versions.Inventory{}, map[layout.VolumeID]bool{}
+	inv, out := snapshots.Inventory{}, map[layout.VolumeID]bool{}
 	failed := rs.cat.o.Replicas.Inspect(ctx, slices.Collect(maps.Keys(used)), inv)
 	for v := range rs.cat.Volumes.all() {
 		out[v.ID] = !v.Restore.Unsafe && servable(v, inv[v.ID], failed) && !rs.mayRollBack(v, inv[v.ID])
@@ -135,7 +133,7 @@ func (rs *Restores) safe(ctx context.Context) map[layout.VolumeID]bool {
 // mayRollBack reports whether copysets show the start of a rollback that is not on record: a fence, a new snapshot, and no
 // REBASE after it. Copysets that are silent or newer than the backup may have that REBASE. Reconciliation would then finish
 // the rollback, over all that hosts have written meanwhile.
-func (rs *Restores) mayRollBack(v *VolumeRecord, states versions.CopysetStates) bool {
+func (rs *Restores) mayRollBack(v *VolumeRecord, states snapshots.CopysetStates) bool {
 	numbers := states.Numbers()
 	if len(numbers) == 0 {
 		return false
@@ -149,10 +147,10 @@ func (rs *Restores) mayRollBack(v *VolumeRecord, states versions.CopysetStates) 
 
 // servable reports whether the copysets on record show that hosts get the right data with a restored record. They do not in
 // the middle of a rollback, or if the volume has grown and another restore may have placed its chunks elsewhere since.
-func servable(v *VolumeRecord, states versions.CopysetStates, failed map[layout.CopysetID]error) bool {
+func servable(v *VolumeRecord, states snapshots.CopysetStates, failed map[layout.CopysetID]error) bool {
 	for _, c := range v.Copysets() {
 		if err := failed[c]; err != nil {
-			if errors.Is(err, versions.ErrOldChunkserver) {
+			if errors.Is(err, snapshots.ErrOldChunkserver) {
 				continue // waiting would not help
 			}
 			return false
@@ -217,7 +215,7 @@ func (rs *Restores) skip(v *VolumeRecord) error {
 	if !failed {
 		return apierr.New(apierr.Precondition, "volume %q is being compared with its copysets, which needs no help: see ashlar cluster status", v.Name)
 	}
-	if v.Restore.end(); v.Clone.Work.Kind == clones.WorkRollback && !v.Clone.Work.Decided {
+	if v.Restore.end(); v.Clone.Work.Kind == snapshots.WorkRollback && !v.Clone.Work.Decided {
 		v.Clone.GiveUp(metadataRestored)
 	}
 	return nil
@@ -238,7 +236,7 @@ func (rs *Restores) pending() (out []*VolumeRecord) {
 // survey has what the copysets have reported about some volumes. It stays true while these wait for their reconciliation.
 type survey struct {
 	volumes map[layout.VolumeID]bool
-	inv     versions.Inventory
+	inv     snapshots.Inventory
 	replied map[layout.CopysetID]bool
 }
 
@@ -252,7 +250,7 @@ func (rs *Restores) Run(ctx context.Context) error {
 			s, pause = survey{}, time.Second
 		case rs.cat.o.Space.Complete():
 			if slices.ContainsFunc(pending, func(v *VolumeRecord) bool { return !s.volumes[v.ID] }) {
-				s = survey{map[layout.VolumeID]bool{}, versions.Inventory{}, map[layout.CopysetID]bool{}}
+				s = survey{map[layout.VolumeID]bool{}, snapshots.Inventory{}, map[layout.CopysetID]bool{}}
 			}
 			if !rs.attempt(ctx, &s, pending) {
 				pause = reconcileRetry

@@ -9,17 +9,15 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/ashlar-storage/ashlar/metaserver/internal/clones"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/placement"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/snapshots"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/versions"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
 // heldData is what the copysets of a rig report.
 type heldData struct {
-	inv    versions.Inventory
-	chunks []versions.Chunk
+	inv    snapshots.Inventory
+	chunks []snapshots.Chunk
 	// silent is the error of every inspection, and refusal that of the failing requests.
 	silent, refusal error
 }
@@ -31,7 +29,7 @@ func (r *rig) Crowded() map[layout.ChunkserverID]placement.NearlyFullDisk {
 	return map[layout.ChunkserverID]placement.NearlyFullDisk{1: {Over: 1 << 30}}
 }
 
-func (r *rig) Inspect(_ context.Context, copysets []layout.CopysetID, inv versions.Inventory) map[layout.CopysetID]error {
+func (r *rig) Inspect(_ context.Context, copysets []layout.CopysetID, inv snapshots.Inventory) map[layout.CopysetID]error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	failed := map[layout.CopysetID]error{}
@@ -45,13 +43,13 @@ func (r *rig) Inspect(_ context.Context, copysets []layout.CopysetID, inv versio
 	return failed
 }
 
-func (r *rig) Chunks(context.Context, layout.VolumeID, []layout.CopysetID, uint32) ([]versions.Chunk, error) {
+func (r *rig) Chunks(context.Context, layout.VolumeID, []layout.CopysetID, uint32) ([]snapshots.Chunk, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return slices.Clone(r.held.chunks), nil
 }
 
-func (r *rig) End(context.Context, versions.Version, int64) (int64, error) { return 0, nil }
+func (r *rig) End(context.Context, snapshots.Version, int64) (int64, error) { return 0, nil }
 
 func (r *rig) hold(h heldData) {
 	r.mu.Lock()
@@ -74,7 +72,7 @@ func (r *rig) reconciled() {
 	r.t.Helper()
 	r.until(func() bool {
 		return len(r.Restores.pending()) == 0 && !slices.ContainsFunc(r.View().Volumes, func(v *VolumeRecord) bool {
-			return v.Clone.Work.Kind != "" && v.Clone.Work.Kind != clones.WorkImport
+			return v.Clone.Work.Kind != "" && v.Clone.Work.Kind != snapshots.WorkImport
 		})
 	})
 }
@@ -98,15 +96,15 @@ func (r *rig) listed(volume string) (text string) {
 }
 
 // kept returns the state of a copyset that has kept these versions.
-func kept(numbers ...uint64) versions.CopysetState {
-	s := versions.CopysetState{Versions: map[uint64]versions.VersionState{}}
+func kept(numbers ...uint64) snapshots.CopysetState {
+	s := snapshots.CopysetState{Versions: map[uint64]snapshots.VersionState{}}
 	for _, n := range numbers {
-		s.Versions[n], s.Last = versions.VersionState{Kept: true}, n
+		s.Versions[n], s.Last = snapshots.VersionState{Kept: true}, n
 	}
 	return s
 }
 
-func rebased(s versions.CopysetState, number uint64, base layout.Base) versions.CopysetState {
+func rebased(s snapshots.CopysetState, number uint64, base layout.Base) snapshots.CopysetState {
 	s.Rebased, s.Last, s.Base = number, max(s.Last, number), base
 	return s
 }
@@ -120,7 +118,7 @@ func TestRestoreGivesUpRollback(t *testing.T) {
 		t.Run(at, func(t *testing.T) {
 			r := newRig(t)
 			r.stuck(at, func(ctx context.Context) error { return r.rollback(ctx, "one") })
-			r.restored(heldData{inv: versions.Inventory{1: {1: kept(versionsHeld...)}}})
+			r.restored(heldData{inv: snapshots.Inventory{1: {1: kept(versionsHeld...)}}})
 			r.reconciled()
 			r.changes()
 			if s := r.volume("a").Clone; s.Origin.Base().Is() || !strings.Contains(s.Failure, "given up") {
@@ -134,17 +132,17 @@ func TestRestoreGivesUpRollback(t *testing.T) {
 // both copysets end up with one content.
 func TestRestoreFinishesRollback(t *testing.T) {
 	for name, c := range map[string]struct {
-		one, two versions.CopysetState
+		one, two snapshots.CopysetState
 		want     []string
 	}{
 		"forward":   {rebased(kept(1, 8), 9, first), kept(8), []string{"rebase 1 as 9 to 0@0", "rebase 1 as 9 to 1@1"}},
 		"back":      {kept(1, 8), rebased(kept(8), 9, layout.Base{}), []string{"to 1@8", "to 1@8"}},
-		"has grown": {rebased(kept(1, 8), 9, first), versions.CopysetState{}, nil},
+		"has grown": {rebased(kept(1, 8), 9, first), snapshots.CopysetState{}, nil},
 	} {
 		t.Run(name, func(t *testing.T) {
 			r := newRig(t)
 			r.copysets = 1
-			h := heldData{inv: versions.Inventory{1: {1: c.one, 2: c.two}}, chunks: []versions.Chunk{{Index: 1, Copyset: 2}}}
+			h := heldData{inv: snapshots.Inventory{1: {1: c.one, 2: c.two}}, chunks: []snapshots.Chunk{{Index: 1, Copyset: 2}}}
 			r.hold(h)
 			if safe := r.Restores.safe(t.Context())[1]; safe != (c.want == nil) {
 				t.Errorf("hosts are served before the reconciliation: %v", safe)
@@ -173,7 +171,7 @@ func TestRollbackOutOfSight(t *testing.T) {
 	}{{[]uint64{1, 8}, 2, false}, {[]uint64{1, 8}, 1, true}, {[]uint64{1}, 2, true}} {
 		state := kept(c.versions...)
 		state.Access = c.access
-		r.hold(heldData{inv: versions.Inventory{1: {1: state}}})
+		r.hold(heldData{inv: snapshots.Inventory{1: {1: state}}})
 		if safe := r.Restores.safe(t.Context())[1]; safe != c.safe {
 			t.Errorf("versions %v, access generation %d: hosts are served: %v", c.versions, c.access, safe)
 		}
@@ -204,11 +202,11 @@ func TestRestoreWaitsForCopysets(t *testing.T) {
 	r.changes()
 
 	// Copyset 2 has joined the volume after version 7 or has dropped it, and nobody can tell which.
-	r.hold(heldData{inv: versions.Inventory{1: {1: kept(2, 7, 8), 2: kept(8)}}})
+	r.hold(heldData{inv: snapshots.Inventory{1: {1: kept(2, 7, 8), 2: kept(8)}}})
 	r.reconciled()
 	r.until(func() bool { return r.listed("a") == "t ready, recovered-7 incomplete, recovered-8 ready, " })
 	r.changes("drop 1@1", "drop 1@1")
-	r.refused("some of its data may be gone")(r.Clones.Clone(ctx, &clones.CloneRequest{Volume: "a", Snapshot: "recovered-7", Name: "b"}))
+	r.refused("some of its data may be gone")(r.Clones.Clone(ctx, &snapshots.CloneRequest{Volume: "a", Snapshot: "recovered-7", Name: "b"}))
 	all, err := r.Snapshots.List("a")
 	r.must(err)
 	_, err = r.Snapshots.DeleteRecovered(ctx, all[0])
@@ -222,7 +220,7 @@ func TestRestoreWaitsForCopysets(t *testing.T) {
 // TestRestoreWithOldChunkservers: hosts do not wait for chunkservers that cannot be inspected, and accept ends the rest.
 func TestRestoreWithOldChunkservers(t *testing.T) {
 	r := newRig(t)
-	r.restored(heldData{silent: versions.ErrOldChunkserver})
+	r.restored(heldData{silent: snapshots.ErrOldChunkserver})
 	r.until(func() bool { return r.View().ReconcileErrors[1] != "" })
 	if r.volume("a").Restore.Hold {
 		t.Error("hosts wait")
@@ -243,7 +241,7 @@ func TestRestoredTrashStays(t *testing.T) {
 		_, err := r.Trash.Delete(ctx, DeleteRequest{Name: name, Now: name != "trashed"})
 		r.must(err)
 	}
-	r.restored(heldData{inv: versions.Inventory{1: {1: kept(1)}, 4: {1: {Access: layout.DeletedAccess}}}})
+	r.restored(heldData{inv: snapshots.Inventory{1: {1: kept(1)}, 4: {1: {Access: layout.DeletedAccess}}}})
 	r.reconciled()
 	r.until(func() bool { return len(r.View().Volumes) == 1 })
 	r.must(r.Trash.empty(ctx))
@@ -263,7 +261,7 @@ func TestRestoredImport(t *testing.T) {
 	r, ctx := newRig(t), t.Context()
 	_, err := r.Volumes.Create(ctx, VolumeSpec{Name: "b", Geometry: placement.Geometry{Size: 1 << 20}, Import: true})
 	r.must(err)
-	r.restored(heldData{inv: versions.Inventory{1: {1: kept(1)}}})
+	r.restored(heldData{inv: snapshots.Inventory{1: {1: kept(1)}}})
 	r.reconciled()
 	_, err = r.Trash.Delete(ctx, DeleteRequest{Name: "b"})
 	r.must(err)
@@ -278,7 +276,7 @@ func TestRestoredImport(t *testing.T) {
 func TestRestoreFindsFlatten(t *testing.T) {
 	r := newRig(t)
 	r.must(r.clone(t.Context(), "a", "b"))
-	r.restored(heldData{inv: versions.Inventory{1: {1: {Last: 1}}, 2: {1: {Last: 2, Rebased: 2}}}})
+	r.restored(heldData{inv: snapshots.Inventory{1: {1: {Last: 1}}, 2: {1: {Last: 2, Rebased: 2}}}})
 	r.reconciled()
 	if v := r.volume("b"); v.Clone.Origin.Base().Is() || r.outlivesSanitize(v) {
 		t.Errorf("%+v", v)
@@ -288,7 +286,7 @@ func TestRestoreFindsFlatten(t *testing.T) {
 // TestRestoreFindsSnapshot: a SANITIZE is refused while a snapshot from after the backup would keep old data.
 func TestRestoreFindsSnapshot(t *testing.T) {
 	r := newRig(t)
-	r.restored(heldData{inv: versions.Inventory{1: {1: kept(5)}}})
+	r.restored(heldData{inv: snapshots.Inventory{1: {1: kept(5)}}})
 	r.reconciled()
 	r.until(func() bool { return r.listed("a") == "recovered-5 ready, " })
 	if !r.outlivesSanitize(r.volume("a")) {
@@ -300,7 +298,7 @@ func TestRestoreFindsSnapshot(t *testing.T) {
 // one, also if nothing has shown that the metadata is out of date.
 func TestRollbackAfterLostHistory(t *testing.T) {
 	r := newRig(t)
-	r.hold(heldData{inv: versions.Inventory{1: {1: rebased(kept(1), 9, first)}}})
+	r.hold(heldData{inv: snapshots.Inventory{1: {1: rebased(kept(1), 9, first)}}})
 	r.must(r.rollback(t.Context(), "one"))
 	if got := r.requests(); !slices.Contains(got, "rebase 1 as 11 to 1@1") {
 		t.Errorf("requests %q", got)
@@ -310,7 +308,7 @@ func TestRollbackAfterLostHistory(t *testing.T) {
 // TestDataBeyondSize: a volume keeps the data that it got after it was enlarged, and a clone does not inherit that.
 func TestDataBeyondSize(t *testing.T) {
 	r, ctx := newRig(t), t.Context()
-	r.restored(heldData{inv: versions.Inventory{1: {1: {Last: 1}}}, chunks: []versions.Chunk{{Copyset: 1, End: 6 << 20}}})
+	r.restored(heldData{inv: snapshots.Inventory{1: {1: {Last: 1}}}, chunks: []snapshots.Chunk{{Copyset: 1, End: 6 << 20}}})
 	r.reconciled()
 	r.until(func() bool { return r.listed("a") == "" })
 	r.must(r.take("a", "s"))
@@ -329,7 +327,7 @@ func TestDataBeyondSize(t *testing.T) {
 func TestContradiction(t *testing.T) {
 	r, ctx := newRig(t), t.Context()
 	r.must(r.rollback(ctx, "one"))
-	r.hold(heldData{inv: versions.Inventory{1: {1: rebased(kept(1, 3), 9, first)}}, refusal: snapshots.ErrNoVersion})
+	r.hold(heldData{inv: snapshots.Inventory{1: {1: rebased(kept(1, 3), 9, first)}}, refusal: snapshots.ErrNoVersion})
 	r.fail("detach 1 of 4")
 	_, err := r.Clones.Flatten(ctx, "a", false)
 	r.must(err)
@@ -358,7 +356,7 @@ func TestGivenUpRollbackResumesFlatten(t *testing.T) {
 func TestUndoAtTheLimit(t *testing.T) {
 	r, ctx := newRig(t), t.Context()
 	back := func(to string) error {
-		_, err := r.Clones.Rollback(ctx, &clones.RollbackRequest{Volume: "a", Snapshot: to, Unused: func(context.Context, layout.VolumeID) error { return nil }})
+		_, err := r.Clones.Rollback(ctx, &snapshots.RollbackRequest{Volume: "a", Snapshot: to, Unused: func(context.Context, layout.VolumeID) error { return nil }})
 		return err
 	}
 	last := "s"

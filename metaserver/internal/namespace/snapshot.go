@@ -5,7 +5,6 @@ import (
 	"slices"
 
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/clones"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/placement"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/snapshots"
 	"github.com/ashlar-storage/ashlar/storage/layout"
@@ -48,7 +47,7 @@ func (s snapshotVolumes) Blocker(id layout.VolumeID, rollback bool) error {
 	if err := s.Get(id).Reconciled(); err != nil {
 		return err
 	}
-	if err := clones.CheckUsable(v.Name, &v.Clone); err != nil && !rollback {
+	if err := snapshots.CheckUsable(v.Name, &v.Clone); err != nil && !rollback {
 		return err
 	}
 	if r := s.cat.Reservations.mu.records[id]; r != nil && r.State.Sanitize != nil {
@@ -67,7 +66,7 @@ func (s snapshotVolumes) Blocker(id layout.VolumeID, rollback bool) error {
 // outlivesSanitize reports whether data of a volume would survive a SANITIZE. The caller holds the turn.
 func (cat *Catalog) outlivesSanitize(v *VolumeRecord) bool {
 	s := cat.Snapshots.Summary(v.ID)
-	if s.Ready+s.Cutting+s.Incomplete+s.Bases+len(v.Clone.Bases()) > 0 || v.reconciling() || clones.Truncated(v.Size, v.DataEnd) {
+	if s.Ready+s.Cutting+s.Incomplete+s.Bases+len(v.Clone.Bases()) > 0 || v.reconciling() || snapshots.Truncated(v.Size, v.DataEnd) {
 		return true
 	}
 	// After a restore, a clone that has no record may keep a deleted snapshot.

@@ -8,10 +8,10 @@ import (
 	"sync"
 
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/clones"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/grant"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/names"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/snapshots"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
@@ -223,7 +223,7 @@ func (ts *Targets) MapLUN(ctx context.Context, iqn string, lun uint32, volume st
 			return false, err
 		}
 		if v.Clone.Preparing() {
-			return false, clones.CheckUsable(v.Name, &v.Clone)
+			return false, snapshots.CheckUsable(v.Name, &v.Clone)
 		}
 		want := LUN{LUN: lun, Volume: v.ID, ReadOnly: readOnly}
 		for _, l := range t.LUNs {

@@ -11,11 +11,11 @@ import (
 	"sync"
 
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/clones"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/names"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/placement"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/revoke"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/snapshots"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/topology"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
@@ -58,9 +58,9 @@ type VolumeRecord struct {
 	// Pending are the copysets that do not know Access (or the deletion) yet.
 	Pending []layout.CopysetID `json:"pending,omitempty"`
 	// Request names the call that made or restored the volume, so that a repetition gets the same answer.
-	Request string            `json:"request,omitempty"`
-	Clone   clones.CloneState `json:"clone,omitzero"`
-	Restore Restore           `json:"restore,omitzero"`
+	Request string               `json:"request,omitempty"`
+	Clone   snapshots.CloneState `json:"clone,omitzero"`
+	Restore Restore              `json:"restore,omitzero"`
 	// DataEnd is the end of the volume's data if a metadata restore has left some beyond Size, else 0. In bytes.
 	DataEnd int64 `json:"data_end,omitempty"`
 }
@@ -245,7 +245,7 @@ func (vs *Volumes) Create(ctx context.Context, q VolumeSpec) (rec *VolumeRecord,
 			LogicalBlock: q.LogicalBlock, Ranges: []layout.Range{{First: 0, Chunks: chunks, Copysets: list}}, Request: q.Request,
 		}
 		if q.Import {
-			rec.Clone.Work = clones.Work{Kind: clones.WorkImport, StartedUnixMs: vs.cat.o.Now().UnixMilli()}
+			rec.Clone.Work = snapshots.Work{Kind: snapshots.WorkImport, StartedUnixMs: vs.cat.o.Now().UnixMilli()}
 		}
 		return vs.add(x, rec)
 	})
@@ -322,7 +322,7 @@ func (vs *Volumes) Rename(ctx context.Context, name, to string) (*VolumeRecord, 
 		if _, taken := vs.mu.names[to]; taken {
 			return apierr.New(apierr.Exists, "there is a volume %q already: choose another name", to)
 		}
-		if err := clones.CheckUsable(name, &old.Clone); err != nil {
+		if err := snapshots.CheckUsable(name, &old.Clone); err != nil {
 			return err
 		}
 		next := *old
@@ -359,7 +359,7 @@ func (vs *Volumes) Resize(ctx context.Context, name string, size uint64) (*Volum
 		if next.Size = int64(size); next.Size >= next.DataEnd {
 			next.DataEnd = 0
 		}
-		if err := cmp.Or(snapshotVolumes{vs.cat}.Get(old.ID).Reconciled(), vs.cat.uncut(old), clones.CheckUsable(name, &old.Clone), vs.extend(&next)); err != nil {
+		if err := cmp.Or(snapshotVolumes{vs.cat}.Get(old.ID).Reconciled(), vs.cat.uncut(old), snapshots.CheckUsable(name, &old.Clone), vs.extend(&next)); err != nil {
 			return err
 		}
 		if err := next.layoutMap().Validate(); err != nil {

@@ -6,10 +6,10 @@ import (
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/clones"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/namespace"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/placement"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/snapshots"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 	"github.com/ashlar-storage/ashlar/storage/level"
 )
@@ -31,7 +31,7 @@ func (t Term) volume(id layout.VolumeID, name string, err error) (*metav1.Volume
 // CloneVolume implements metav1.AdminServer.
 func (a *Server) CloneVolume(ctx context.Context, r *metav1.CloneVolumeRequest) (*metav1.Volume, error) {
 	t := a.Term(ctx)
-	q := &clones.CloneRequest{Volume: r.GetVolume(), Snapshot: r.GetSnapshot(), Name: r.GetName(), Call: t.Request}
+	q := &snapshots.CloneRequest{Volume: r.GetVolume(), Snapshot: r.GetSnapshot(), Name: r.GetName(), Call: t.Request}
 	if err := t.Leveled(level.Clones, "clones", func() error { return t.Namespace.Clones.CheckClone(q) }); err != nil {
 		return nil, err
 	}
@@ -49,7 +49,7 @@ func (a *Server) FlattenVolume(ctx context.Context, r *metav1.FlattenVolumeReque
 // RollbackVolume implements metav1.AdminServer.
 func (a *Server) RollbackVolume(ctx context.Context, r *metav1.RollbackVolumeRequest) (*metav1.Volume, error) {
 	t := a.Term(ctx)
-	q := &clones.RollbackRequest{Volume: r.GetName(), Snapshot: r.GetSnapshot(), KeepAs: r.GetKeepAs(), Call: t.Request}
+	q := &snapshots.RollbackRequest{Volume: r.GetName(), Snapshot: r.GetSnapshot(), KeepAs: r.GetKeepAs(), Call: t.Request}
 	q.Unused = func(ctx context.Context, id layout.VolumeID) error {
 		if r.GetAttached() {
 			return nil
@@ -99,9 +99,9 @@ func (a *Server) WriteImport(ctx context.Context, r *metav1.WriteImportRequest) 
 	if err := a.noteWriter(ctx, id); err != nil {
 		return nil, err
 	}
-	var pieces []clones.ImportPiece
+	var pieces []snapshots.ImportPiece
 	for _, p := range r.GetPieces() {
-		pieces = append(pieces, clones.ImportPiece{Offset: int64(p.GetOffset()), Data: p.GetData(), CRCs: p.GetCrcs()})
+		pieces = append(pieces, snapshots.ImportPiece{Offset: int64(p.GetOffset()), Data: p.GetData(), CRCs: p.GetCrcs()})
 	}
 	return &metav1.WriteImportReply{}, t.Namespace.Clones.Imports.Write(ctx, id, pieces)
 }

@@ -8,19 +8,19 @@ import (
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/versions"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/snapshots"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
 // versionOf returns the version of a snapshot.
-func (a *Server) versionOf(ctx context.Context, volume, cut uint64) (versions.Version, error) {
+func (a *Server) versionOf(ctx context.Context, volume, cut uint64) (snapshots.Version, error) {
 	m, err := a.Term(ctx).Namespace.Snapshots.Placed(layout.VolumeID(volume), cut)
-	return versions.Version{Cut: cut, Map: m}, err
+	return snapshots.Version{Cut: cut, Map: m}, err
 }
 
 // DiffSnapshots implements metav1.AdminServer.
 func (a *Server) DiffSnapshots(ctx context.Context, r *metav1.DiffSnapshotsRequest) (*metav1.DiffSnapshotsReply, error) {
-	var from versions.Version
+	var from snapshots.Version
 	to, err := a.versionOf(ctx, r.GetVolumeId(), r.GetTo())
 	if err == nil && r.GetFrom() != 0 {
 		from, err = a.versionOf(ctx, r.GetVolumeId(), r.GetFrom())
@@ -52,9 +52,9 @@ func (a *Server) ReadSnapshot(ctx context.Context, r *metav1.ReadSnapshotRequest
 	if err != nil || len(r.GetRanges()) == 0 {
 		return &metav1.ReadSnapshotReply{}, err
 	}
-	var ranges []versions.Range
+	var ranges []snapshots.Range
 	for _, c := range r.GetRanges() {
-		ranges = append(ranges, versions.Range{Offset: int64(c.GetOffset()), Length: int64(c.GetLength())})
+		ranges = append(ranges, snapshots.Range{Offset: int64(c.GetOffset()), Length: int64(c.GetLength())})
 	}
 	data, crcs, err := t.Replicas.Read(ctx, v.Map, v.Cut, ranges)
 	return &metav1.ReadSnapshotReply{Data: data, Crcs: crcs}, err

@@ -16,7 +16,6 @@ import (
 	"github.com/ashlar-storage/ashlar/metaserver/internal/namespace"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/sessions"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/snapshots"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/versions"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 	"github.com/ashlar-storage/ashlar/storage/level"
 )
@@ -25,8 +24,8 @@ import (
 type Term struct {
 	Namespace *namespace.Catalog
 	Sessions  *sessions.SessionTable
-	Replicas  *versions.Replicas
-	Counter   *versions.SpaceCounter
+	Replicas  *snapshots.Replicas
+	Counter   *snapshots.SpaceCounter
 	Audit     *metastore.Audit
 	// Request names the call. Repeated tells whether an error only shows that an earlier attempt has made the change.
 	Request  string
@@ -69,17 +68,17 @@ func (a *Server) CreateSnapshot(ctx context.Context, r *metav1.CreateSnapshotReq
 }
 
 // readyVersions returns the versions of a volume's ready snapshots.
-func readyVersions(v snapshots.VolumeSnapshots) (out []versions.Version) {
+func readyVersions(v snapshots.VolumeSnapshots) (out []snapshots.Version) {
 	for _, r := range v.Records {
 		if r.State == snapshots.Ready {
-			out = append(out, versions.Version{Cut: r.Cut, Map: r.Map(v.Volume)})
+			out = append(out, snapshots.Version{Cut: r.Cut, Map: r.Map(v.Volume)})
 		}
 	}
 	return out
 }
 
 // countSpace returns the space of a volume's snapshots, or the reason why it is absent or old.
-func countSpace(ctx context.Context, counter *versions.SpaceCounter, v snapshots.VolumeSnapshots) (_ *versions.SpaceCount, uncounted string) {
+func countSpace(ctx context.Context, counter *snapshots.SpaceCounter, v snapshots.VolumeSnapshots) (_ *snapshots.SpaceCount, uncounted string) {
 	known := readyVersions(v)
 	if len(known) == 0 {
 		return nil, ""
@@ -103,7 +102,7 @@ func (a *Server) ListSnapshots(ctx context.Context, r *metav1.ListSnapshotsReque
 	all, err := a.Term(ctx).Namespace.Snapshots.List(r.GetVolume())
 	out := &metav1.ListSnapshotsReply{}
 	for _, v := range all {
-		var counted *versions.SpaceCount
+		var counted *snapshots.SpaceCount
 		if r.GetVolume() != "" {
 			counted, out.Uncounted = countSpace(ctx, a.Term(ctx).Counter, v)
 		}
@@ -120,7 +119,7 @@ func (a *Server) ShowSnapshot(ctx context.Context, r *metav1.ShowSnapshotRequest
 	if err != nil {
 		return nil, err
 	}
-	var counted *versions.SpaceCount
+	var counted *snapshots.SpaceCount
 	if !r.GetNoSpace() {
 		counted, _ = countSpace(ctx, a.Term(ctx).Counter, v)
 	}

@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/retention"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
@@ -84,11 +83,11 @@ func TestRulesUseTheLocalDay(t *testing.T) {
 // TestCalendarOutlastsAnOlderMetaserver: one that knows no calendars finds an interval, and does not lose the calendar when it runs the schedule.
 func TestCalendarOutlastsAnOlderMetaserver(t *testing.T) {
 	type older struct {
-		ID         uint64              `json:"id"`
-		Volumes    []layout.VolumeID   `json:"volumes"`
-		Every      time.Duration       `json:"every"`
-		Keep       retention.Retention `json:"keep"`
-		LastUnixMs int64               `json:"last_unix_ms,omitempty"`
+		ID         uint64            `json:"id"`
+		Volumes    []layout.VolumeID `json:"volumes"`
+		Every      time.Duration     `json:"every"`
+		Keep       Retention         `json:"keep"`
+		LastUnixMs int64             `json:"last_unix_ms,omitempty"`
 	}
 	r := newRig(t)
 	_, err := r.Schedules.Set(t.Context(), &ScheduleRequest{Volumes: []string{"a"}, Months: 1, At: "02:00", Zone: "Europe/Berlin", Keep: "12mo"})

@@ -1,4 +1,13 @@
-// Package snapshots keeps the snapshots of volumes, and their schedules. Package storage/cut has the cut and its proof.
+// Package snapshots implements the life cycle of snapshots and of the volumes that are based on them. A snapshot is taken
+// with a write barrier across the copysets of its volumes, called a cut; package storage/cut has the protocol and its proof.
+//
+//	create.go, delete.go         take and delete snapshots
+//	schedule.go, retention.go    take snapshots periodically, and decide which of them to keep
+//	hold.go                      protect a snapshot while it is exported
+//	replicas.go                  query chunkservers, for read.go, diff.go, space.go and inspect.go
+//	clone_jobs.go                run clone.go, rollback.go, flatten.go and import.go; it lists their steps and invariants
+//
+// # Records
 //
 //	Snapshots   table "snapshot"   key VOLUME/CUT        Record
 //	Schedules   table "schedule"   key ID                Schedule
@@ -6,7 +15,7 @@
 //	Holds       table "hold"       key VOLUME/CUT/NAME   hold
 //
 // The table "ids" has the next free numbers under the key "snapshots". All changes go through the Writer of the
-// namespace. So a volume is not resized, deleted or sanitized between the check of a snapshot and its record.
+// catalog. So a volume is not resized, deleted or sanitized between the check of a snapshot and its record.
 //
 // # States
 //

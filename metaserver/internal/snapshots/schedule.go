@@ -12,7 +12,6 @@ import (
 
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/retention"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
@@ -23,10 +22,10 @@ const (
 
 // Schedule takes snapshots of volumes together. It is replaced, and never changed.
 type Schedule struct {
-	ID      uint64              `json:"id"`
-	Volumes []layout.VolumeID   `json:"volumes"`
-	Every   time.Duration       `json:"every"`
-	Keep    retention.Retention `json:"keep"`
+	ID      uint64            `json:"id"`
+	Volumes []layout.VolumeID `json:"volumes"`
+	Every   time.Duration     `json:"every"`
+	Keep    Retention         `json:"keep"`
 	// LastUnixMs is when it took its last snapshot, 0 before the first.
 	LastUnixMs int64 `json:"last_unix_ms,omitempty"`
 	// Calendar is nil for a schedule at multiples of Every in UTC.
@@ -162,7 +161,7 @@ func (p *ScheduleRequest) schedule() (c *Schedule, err error) {
 	case c.Every < everyMin || c.Every > everyMax:
 		err = apierr.New(apierr.Invalid, "a schedule can not take a snapshot every %v: give a time from a minute to a year", c.Every)
 	default:
-		c.Keep, err = retention.ParseRetention(p.Keep)
+		c.Keep, err = ParseRetention(p.Keep)
 	}
 	return c, err
 }

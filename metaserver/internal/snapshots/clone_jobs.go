@@ -1,4 +1,4 @@
-package clones
+package snapshots
 
 import (
 	"context"
@@ -12,10 +12,32 @@ import (
 
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/snapshots"
 	"github.com/ashlar-storage/ashlar/storage/awaited"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
+
+// Clones makes clones, rolls volumes back, flattens and imports them. Each of these takes several steps. The record of
+// the volume has the work (CloneState), so the next metaserver goes on with it.
+//
+//	clone      record, not mappable ─► REBASE to all copysets ─► mappable
+//	rollback   record, next access generation ─► all copysets refuse the old one ─► snapshot ─► decided ─► REBASE to all ─► ready
+//	flatten    record ─► FILL for each range with inherited data ─► DETACH to all ─► no base
+//	import     record, not mappable ─► the caller's writes ─► next access generation, mappable
+//
+// Invariants:
+//
+//  1. No host gets a volume before all its copysets have answered its REBASE. A copyset without it would answer zeroes, or the
+//     content of before.
+//  2. The snapshot of a REBASE, and its volume, can not be deleted until all copysets have answered. After that the copysets keep
+//     a base themselves, as long as it has users.
+//  3. A rollback changes nothing before the content is in a snapshot, and that is taken when no write can land any more. So each
+//     answered write is in that snapshot. A rollback that is not decided can be given up.
+//  4. DETACH is sent only after all inherited data were filled. It names its REBASE, so a late one ends no later base.
+//  5. The REBASE of a rollback has a number above that of its snapshot, which stays until the rollback ends. So the copysets
+//     alone show a rollback that is half done, which a metadata restore relies on.
+//  6. A volume inherits nothing from beyond the size of its snapshot (trim).
+//
+// A rollback keeps the id of the volume. So its LUNs, reservations, attachments, snapshots and schedule stay as they are.
 
 const (
 	// retryPause is the pause after a step that has failed, and stepMax the time in which copysets have to answer.
@@ -27,7 +49,7 @@ const (
 
 // CloneVolume is a volume that is not deleted for good.
 type CloneVolume struct {
-	*snapshots.Volume
+	*Volume
 	Access layout.AccessGeneration
 	CloneState
 }
@@ -61,7 +83,7 @@ type CloneVolumes interface {
 // CloneCopysets sends requests to the leaders of copysets. Each method returns nil when a quorum has stored the request, and repeats
 // it until ctx ends. chunk.proto has the meanings.
 type CloneCopysets interface {
-	snapshots.Copysets
+	Copysets
 	Rebase(ctx context.Context, c layout.CopysetID, v layout.VolumeID, n uint64, base layout.Base) error
 	Detach(ctx context.Context, c layout.CopysetID, v layout.VolumeID, n uint64) error
 	Fill(ctx context.Context, e layout.Extent) error
@@ -72,7 +94,7 @@ type CloneCopysets interface {
 type CloneOptions struct {
 	Writer    *metastore.Writer
 	Volumes   CloneVolumes
-	Snapshots *snapshots.Snapshots
+	Snapshots *Snapshots
 	Copysets  CloneCopysets
 	// Epoch is above that of each earlier term.
 	Epoch layout.Epoch
@@ -175,7 +197,7 @@ func (c *Clones) work(ctx context.Context, id layout.VolumeID, j *cloneJob, maps
 		if ctx.Err() == nil {
 			c.note(v, j, err)
 		}
-		if errors.Is(err, snapshots.ErrNoVersion) || apierr.Is(err, apierr.NotFound) {
+		if errors.Is(err, ErrNoVersion) || apierr.Is(err, apierr.NotFound) {
 			c.o.Volumes.Reconcile(ctx, id)
 		}
 		if err != nil {
@@ -283,20 +305,20 @@ func copysetFailure(id layout.CopysetID, err error) error {
 		return nil
 	case errors.Is(err, context.DeadlineExceeded):
 		return fmt.Errorf("copyset %d does not answer, see ashlar copyset show %d", id, id)
-	case errors.Is(err, snapshots.ErrNoVersion):
+	case errors.Is(err, ErrNoVersion):
 		return mismatchError(id)
 	}
 	return fmt.Errorf("copyset %d: %w", id, err)
 }
 
-// mismatchError is a snapshots.ErrNoVersion of a copyset, long after the cut.
+// mismatchError is a ErrNoVersion of a copyset, long after the cut.
 type mismatchError layout.CopysetID
 
 func (e mismatchError) Error() string {
 	return fmt.Sprintf("copyset %d has other snapshots than the metadata, which was restored from an older backup", uint64(e))
 }
 
-func (mismatchError) Unwrap() error { return snapshots.ErrNoVersion }
+func (mismatchError) Unwrap() error { return ErrNoVersion }
 
 // pause waits for d, or until ctx ends.
 func pause(ctx context.Context, d time.Duration) {

@@ -1,4 +1,4 @@
-package clones
+package snapshots
 
 import (
 	"context"
@@ -11,7 +11,6 @@ import (
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/placement"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/versions"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
@@ -25,9 +24,9 @@ const (
 	recordEvery = time.Second
 )
 
-// Differ compares versions; *versions.Replicas is one.
+// Differ compares versions; *Replicas is one.
 type Differ interface {
-	Diff(ctx context.Context, from, to versions.Version, offset int64) ([]versions.Range, int64, error)
+	Diff(ctx context.Context, from, to Version, offset int64) ([]Range, int64, error)
 }
 
 // Flatten begins to copy the inherited data into a volume, or ends that. A volume without a base stays as it is.
@@ -71,7 +70,7 @@ func (c *Clones) flatten(ctx context.Context, v *CloneVolume, maps Differ, going
 	}
 	base := v.Origin.Placed(v.Map)
 	stripe := int64(base.ChunkSize) * int64(base.StripeCount)
-	data, next, err := maps.Diff(ctx, versions.Version{}, versions.Version{Cut: v.Origin.Base().Version, Map: base}, v.Work.Done/stripe*stripe)
+	data, next, err := maps.Diff(ctx, Version{}, Version{Cut: v.Origin.Base().Version, Map: base}, v.Work.Done/stripe*stripe)
 	if err != nil {
 		return err
 	}
@@ -100,7 +99,7 @@ type window struct{ offset, length, data int64 }
 
 // windows covers the ranges with data from an offset on. It refuses ranges that do not ascend, because it would skip some
 // of their data, and DETACH would then lose it.
-func windows(data []versions.Range, from int64) (out []window, err error) {
+func windows(data []Range, from int64) (out []window, err error) {
 	for i, c := range data {
 		if c.Length <= 0 || i > 0 && c.Offset < data[i-1].Offset+data[i-1].Length {
 			return nil, fmt.Errorf("the copysets report overlapping data of the base at offset %d", c.Offset)

@@ -1,4 +1,4 @@
-package clones
+package snapshots
 
 import (
 	"cmp"
@@ -9,7 +9,6 @@ import (
 
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/snapshots"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
@@ -63,7 +62,7 @@ func (c *Clones) plan(q *RollbackRequest) (*CloneVolume, Work, error) {
 		return nil, w, apierr.New(apierr.Precondition, "volume %q has data beyond its size, which this rollback would lose: "+
 			"enlarge the volume first (ashlar volume resize %[1]s --size %dKiB)", v.Name, v.DataEnd>>10)
 	}
-	if err := c.o.Snapshots.Admit(&snapshots.CreateRequest{Volumes: []string{v.Name}, Name: w.KeepAs}); err != nil {
+	if err := c.o.Snapshots.Admit(&CreateRequest{Volumes: []string{v.Name}, Name: w.KeepAs}); err != nil {
 		return nil, w, keeps(err)
 	}
 	return v, w, nil
@@ -116,13 +115,13 @@ func (c *Clones) Rollback(ctx context.Context, q *RollbackRequest) (layout.Volum
 // decide takes the snapshot of a rollback, once no host can write. If that fails, it gives the volume back to its hosts.
 func (c *Clones) decide(ctx context.Context, v *CloneVolume, age time.Duration) error {
 	fenced, err := c.o.Volumes.Fenced(ctx, v.Map.Volume)
-	var taken []snapshots.VolumeSnapshots
+	var taken []VolumeSnapshots
 	switch {
 	case err != nil:
 		return err
 	case fenced:
 		call := fmt.Sprint(rollbackCall, v.Work.To.Number)
-		taken, err = c.o.Snapshots.Create(ctx, &snapshots.CreateRequest{Volumes: []string{v.Name}, Name: v.Work.KeepAs, Call: call, Rollback: true})
+		taken, err = c.o.Snapshots.Create(ctx, &CreateRequest{Volumes: []string{v.Name}, Name: v.Work.KeepAs, Call: call, Rollback: true})
 	default:
 		if err = errors.New("a copyset does not answer, see ashlar cluster status"); age < undecidedMax {
 			return err

@@ -1,4 +1,4 @@
-package clones
+package snapshots
 
 import (
 	"context"

@@ -1,4 +1,4 @@
-package versions
+package snapshots
 
 import (
 	"context"

@@ -1,6 +1,4 @@
-// Package versions reads snapshots from the chunkservers, which know no tokens of users: their data, their differences and
-// their space. A version never changes, so any replica serves it, and followers are asked first.
-package versions
+package snapshots
 
 import (
 	"context"
@@ -20,6 +18,9 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 	"github.com/ashlar-storage/ashlar/storage/trust"
 )
+
+// Replicas reads snapshots from the chunkservers, which know no tokens of users: their data, their differences and
+// their space. A version never changes, so any replica serves it, and followers are asked first.
 
 const (
 	// replicaTimeout bounds a call to one replica. Callers give an attempt up after 4 s.

@@ -1,8 +1,4 @@
-// Package retention decides which snapshots of a schedule stay. It is pure.
-//
-// A rule counts periods that have a snapshot, and does not look at the present time. So a clock that jumps, or weeks
-// without a snapshot, delete nothing by themselves.
-package retention
+package snapshots
 
 import (
 	"slices"
@@ -12,6 +8,11 @@ import (
 
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 )
+
+// Retention decides which snapshots of a schedule stay. It is pure.
+//
+// A rule counts periods that have a snapshot, and does not look at the present time. So a clock that jumps, or weeks
+// without a snapshot, delete nothing by themselves.
 
 // RetainedMax bounds the sum of all rules. It leaves room for snapshots that are taken by hand.
 const RetainedMax = 200

@@ -1,9 +1,8 @@
-package clones
+package snapshots
 
 import (
 	"slices"
 
-	"github.com/ashlar-storage/ashlar/metaserver/internal/snapshots"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
@@ -34,7 +33,7 @@ type CloneState struct {
 type Origin struct {
 	// Bases are the snapshot and its own bases, the nearest first.
 	Bases []layout.Base `json:"bases,omitempty"`
-	// Name is VOLUME@NAME at that time. Size, DataEnd, Ranges and Absent are as in snapshots.Record.
+	// Name is VOLUME@NAME at that time. Size, DataEnd, Ranges and Absent are as in Record.
 	Name    string             `json:"name,omitempty"`
 	Size    int64              `json:"size,omitempty"`
 	DataEnd int64              `json:"data_end,omitempty"`
@@ -53,7 +52,7 @@ func (o *Origin) Base() layout.Base {
 }
 
 // OriginOf returns the origin that a snapshot of the named volume is for others.
-func OriginOf(volume string, r *snapshots.Record) Origin {
+func OriginOf(volume string, r *Record) Origin {
 	return Origin{
 		Bases: slices.Concat([]layout.Base{r.Version()}, r.Bases), Name: volume + "@" + r.Name, Size: r.Size, DataEnd: r.DataEnd,
 		Ranges: r.Ranges, Absent: r.Absent,
@@ -64,7 +63,7 @@ func OriginOf(volume string, r *snapshots.Record) Origin {
 func (o *Origin) Placed(m *layout.Map) *layout.Map {
 	base := *m
 	base.Volume, base.Size, base.Ranges = o.Base().Volume, o.Size, m.Ranges[:o.Ranges]
-	return snapshots.WithoutCopysets(&base, o.Absent)
+	return WithoutCopysets(&base, o.Absent)
 }
 
 // Work is under way if it has a Kind.
