@@ -10,11 +10,11 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/ashlar-storage/ashlar/metaserver/internal/auth"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/catalog"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/clusterview"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metabackup"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metarpc"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/namespace"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/placement"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/snapshots"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/topology"
@@ -33,7 +33,7 @@ type term struct {
 	s        *Server
 	history  *metabackup.History
 	topology *topology.Topology
-	catalog  *namespace.Catalog
+	catalog  *catalog.Catalog
 	// credentials are the records of machines and users.
 	credentials *auth.Credentials
 	exports     *metarpc.Exports
@@ -84,13 +84,13 @@ func (t *term) open(ctx context.Context, store *metastore.Store) error {
 	}
 	t.replicas = snapshots.NewReplicas(t.s.o.Identity, t.topology.Readers)
 	raiser := t.s.o.Raiser
-	var replicas namespace.Replicas
+	var replicas catalog.Replicas
 	if raiser == nil {
 		cluster := t.topology.Cluster()
 		t.router = chunkclient.NewRouter(chunkclient.Options{Cluster: cluster[:], Identity: t.s.o.Identity})
 		raiser, replicas = copysetClient{t.router}, t.replicas
 	}
-	t.catalog, err = namespace.Open(ctx, namespace.Options{
+	t.catalog, err = catalog.Open(ctx, catalog.Options{
 		Store: store, Log: t.s.log, Space: t.topology, Raiser: raiser, Sealer: sealer, Changed: t.changed, LeastEpoch: t.history.LeastEpoch(),
 		TrashKeep: t.s.cfg.TrashKeep, Copysets: copysetClient{t.router}, Revision: t.history.Revision(), Replicas: replicas,
 	})

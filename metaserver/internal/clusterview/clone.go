@@ -5,13 +5,13 @@ import (
 	"fmt"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/namespace"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/catalog"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/snapshots"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
 // addClone adds the base and the work of a volume to its message.
-func (p *View) addClone(out *metav1.Volume, v *namespace.VolumeRecord) {
+func (p *View) addClone(out *metav1.Volume, v *catalog.VolumeRecord) {
 	s := &v.Clone
 	if out.BeforeRollback = s.Before; v.Deleting {
 		return
@@ -31,7 +31,7 @@ func (p *View) addClone(out *metav1.Volume, v *namespace.VolumeRecord) {
 }
 
 // Clones names the volumes whose base is a version.
-func Clones(names *namespace.View, b layout.Base) (out []string) {
+func Clones(names *catalog.View, b layout.Base) (out []string) {
 	for _, v := range names.Volumes {
 		if !v.Deleting && v.Clone.Origin.Base() == b {
 			out = append(out, v.Name)

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/namespace"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/catalog"
 	"github.com/ashlar-storage/ashlar/storage/alarm"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
@@ -23,7 +23,7 @@ type problems struct {
 func (p *problems) raise(k *alarm.Kind, values alarm.With) { p.out = append(p.out, k.Raise(values)) }
 
 // problems returns the alarms of the cluster.
-func (p *View) problems(cat *namespace.Catalog, m *Metaserver) []alarm.Alarm {
+func (p *View) problems(cat *catalog.Catalog, m *Metaserver) []alarm.Alarm {
 	out := &problems{View: p, m: m}
 	if p.young {
 		out.raise(alarm.Young, alarm.With{

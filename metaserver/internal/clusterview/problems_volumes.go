@@ -7,9 +7,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/ashlar-storage/ashlar/metaserver/internal/attachments"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/namespace"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/revoke"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/catalog"
 	"github.com/ashlar-storage/ashlar/storage/alarm"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
@@ -23,9 +21,9 @@ func (p *problems) volumeProblems() {
 	waiting := 0
 	for _, v := range p.Catalog.Volumes {
 		switch v.NeedsConfirmation {
-		case namespace.ConfirmReserved:
+		case catalog.ConfirmReserved:
 			p.raise(alarm.VolumeDoubted, alarm.With{"volume": v.Name})
-		case namespace.ConfirmDeleted:
+		case catalog.ConfirmDeleted:
 			p.raise(alarm.VolumeGone, alarm.With{"volume": v.Name})
 		}
 		if why := p.stalled(v); why != "" {
@@ -40,7 +38,7 @@ func (p *problems) volumeProblems() {
 }
 
 // pendingProblems raises the alarms about volumes with copysets that do not know of lost access yet.
-func (p *problems) pendingProblems(pending []revoke.Revocation) {
+func (p *problems) pendingProblems(pending []catalog.Revocation) {
 	for _, v := range pending {
 		waiting := slices.DeleteFunc(slices.Clone(v.Copysets), func(id layout.CopysetID) bool {
 			c, ok := p.copysets[id]
@@ -59,14 +57,14 @@ func (p *problems) pendingProblems(pending []revoke.Revocation) {
 
 // accessProblems raises the alarms about denials that are not told, paths that move too often, and volumes that were
 // used under too many names.
-func (p *problems) accessProblems(cat *namespace.Catalog) {
+func (p *problems) accessProblems(cat *catalog.Catalog) {
 	unraised := cat.Access.Unraised()
 	for _, iqn := range slices.Sorted(maps.Keys(unraised)) {
 		p.raise(alarm.TargetUntold, alarm.With{"target": iqn, "cause": unraised[iqn]})
 	}
 	now := time.Now()
-	moving := slices.DeleteFunc(cat.Attachments.Moving(movesMany), func(a *attachments.Attachment) bool { return p.volumes[a.Volume] == nil })
-	slices.SortFunc(moving, func(a, b *attachments.Attachment) int { return cmp.Compare(b.Moves(now), a.Moves(now)) })
+	moving := slices.DeleteFunc(cat.Attachments.Moving(movesMany), func(a *catalog.Attachment) bool { return p.volumes[a.Volume] == nil })
+	slices.SortFunc(moving, func(a, b *catalog.Attachment) int { return cmp.Compare(b.Moves(now), a.Moves(now)) })
 	for _, a := range moving[:min(len(moving), listMax)] {
 		p.raise(alarm.PathMoves, alarm.With{"initiator": a.Initiator, "volume": p.volumes[a.Volume].Name, "count": a.Moves(now)})
 	}
@@ -77,7 +75,7 @@ func (p *problems) accessProblems(cat *namespace.Catalog) {
 }
 
 // workProblems raises the alarms about schedules and about work on volumes that does not go on.
-func (p *problems) workProblems(cat *namespace.Catalog) {
+func (p *problems) workProblems(cat *catalog.Catalog) {
 	failing, stuck := 0, 0
 	for _, c := range cat.Snapshots.Schedules.List() {
 		if c.Failure != "" {

@@ -5,13 +5,13 @@ import (
 	"time"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/namespace"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/catalog"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/snapshots"
 	"github.com/ashlar-storage/ashlar/storage/alarm"
 )
 
 // addRestore adds the effects of a metadata restore to the message of a volume.
-func addRestore(out *metav1.Volume, v *namespace.VolumeRecord) {
+func addRestore(out *metav1.Volume, v *catalog.VolumeRecord) {
 	if v.Deleting {
 		return
 	}

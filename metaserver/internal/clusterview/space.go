@@ -2,7 +2,7 @@ package clusterview
 
 import (
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/namespace"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/catalog"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/topology"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
@@ -15,7 +15,7 @@ type disk struct {
 
 // Spaces returns the used space of each volume, and the free space on its chunkservers. Each of these keeps one copy.
 // A volume is left out while the disk of one of its chunkservers is unknown.
-func Spaces(cluster *topology.View, volumes []*namespace.VolumeRecord) []*metav1.VolumeSpace {
+func Spaces(cluster *topology.View, volumes []*catalog.VolumeRecord) []*metav1.VolumeSpace {
 	disks := map[layout.ChunkserverID]disk{}
 	for _, c := range cluster.Chunkservers {
 		if c.Capacity > 0 {
@@ -42,7 +42,7 @@ func Spaces(cluster *topology.View, volumes []*namespace.VolumeRecord) []*metav1
 }
 
 // spaceOf returns the free space for a volume, nil if it is unknown.
-func spaceOf(v *namespace.VolumeRecord, disks map[layout.ChunkserverID]disk, peers map[layout.CopysetID][]layout.ChunkserverID) *metav1.VolumeSpace {
+func spaceOf(v *catalog.VolumeRecord, disks map[layout.ChunkserverID]disk, peers map[layout.CopysetID][]layout.ChunkserverID) *metav1.VolumeSpace {
 	s := &metav1.VolumeSpace{Volume: uint64(v.ID)}
 	copies, seen := 0, map[layout.ChunkserverID]bool{}
 	for _, r := range v.Ranges {

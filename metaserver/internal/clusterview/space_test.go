@@ -3,7 +3,7 @@ package clusterview
 import (
 	"testing"
 
-	"github.com/ashlar-storage/ashlar/metaserver/internal/namespace"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/catalog"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/placement"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/topology"
 	"github.com/ashlar-storage/ashlar/storage/layout"
@@ -24,8 +24,8 @@ func TestSpaces(t *testing.T) {
 		}
 		return c
 	}
-	volume := func(id layout.VolumeID, copysets ...layout.CopysetID) *namespace.VolumeRecord {
-		return &namespace.VolumeRecord{ID: id, Ranges: []layout.Range{{Chunks: 1, Copysets: copysets}}}
+	volume := func(id layout.VolumeID, copysets ...layout.CopysetID) *catalog.VolumeRecord {
+		return &catalog.VolumeRecord{ID: id, Ranges: []layout.Range{{Chunks: 1, Copysets: copysets}}}
 	}
 	view := &topology.View{
 		Chunkservers: []topology.Chunkserver{
@@ -36,7 +36,7 @@ func TestSpaces(t *testing.T) {
 	}
 	deleting := volume(6, 1)
 	deleting.Deleting = true
-	got := Spaces(view, []*namespace.VolumeRecord{
+	got := Spaces(view, []*catalog.VolumeRecord{
 		volume(1, 1, 1), volume(2, 1, 2), volume(3, 3), volume(4, 4), volume(5, 9), deleting,
 	})
 	want := []struct {

@@ -4,9 +4,9 @@ import (
 	"fmt"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/catalog"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/election"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/etcdclient"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/namespace"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/topology"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 	"github.com/ashlar-storage/ashlar/storage/level"
@@ -42,7 +42,7 @@ type Metaserver struct {
 }
 
 // Status answers ClusterStatus.
-func (p *View) Status(cluster topology.ClusterID, cat *namespace.Catalog, m Metaserver) *metav1.ClusterStatusReply {
+func (p *View) Status(cluster topology.ClusterID, cat *catalog.Catalog, m Metaserver) *metav1.ClusterStatusReply {
 	out := &metav1.ClusterStatusReply{
 		ClusterId: cluster.String(), Version: m.Version, Level: uint32(m.Level), Copysets: uint32(len(p.Cluster.Copysets)),
 	}

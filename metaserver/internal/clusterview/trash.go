@@ -8,17 +8,17 @@ import (
 	"time"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/namespace"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/catalog"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
 // Until returns when a volume in the trash is purged, in milliseconds since 1970.
-func Until(cat *namespace.Catalog, v *namespace.VolumeRecord) int64 {
+func Until(cat *catalog.Catalog, v *catalog.VolumeRecord) int64 {
 	return time.Now().Add(cat.Trash.Left(v)).UnixMilli()
 }
 
 // Deleted returns the messages of the volumes in the trash.
-func (p *View) Deleted(cat *namespace.Catalog) []*metav1.Volume {
+func (p *View) Deleted(cat *catalog.Catalog) []*metav1.Volume {
 	var out []*metav1.Volume
 	for _, v := range p.Catalog.Trash {
 		m := p.Volume(v, nil)
@@ -29,7 +29,7 @@ func (p *View) Deleted(cat *namespace.Catalog) []*metav1.Volume {
 }
 
 // trash adds the space of deleted volumes to a cluster's status, and the time until it is free.
-func (p *View) trash(out *metav1.ClusterStatusReply, cat *namespace.Catalog) {
+func (p *View) trash(out *metav1.ClusterStatusReply, cat *catalog.Catalog) {
 	var left time.Duration
 	for _, v := range p.Catalog.Trash {
 		out.DeletedBytes += p.Cluster.Usage[v.ID] + p.Cluster.Kept[v.ID].Bytes

@@ -7,8 +7,7 @@ import (
 	"time"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/attachments"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/namespace"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/catalog"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/snapshots"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/topology"
 	"github.com/ashlar-storage/ashlar/storage/layout"
@@ -17,10 +16,10 @@ import (
 // View is the state of the cluster at one moment, from which messages are made.
 type View struct {
 	Cluster  *topology.View
-	Catalog  *namespace.View
+	Catalog  *catalog.View
 	Servers  map[layout.ChunkserverID]topology.Chunkserver
 	copysets map[layout.CopysetID]topology.Copyset
-	volumes  map[layout.VolumeID]*namespace.VolumeRecord
+	volumes  map[layout.VolumeID]*catalog.VolumeRecord
 	gateways map[uint64]string
 	// young: the metaserver became active too recently to tell whether a silent node is down.
 	young bool
@@ -28,12 +27,12 @@ type View struct {
 }
 
 // New returns a Picture. A metaserver that has been active for less than grace can not tell which nodes are down.
-func New(c *topology.View, n *namespace.View, grace time.Duration) *View {
+func New(c *topology.View, n *catalog.View, grace time.Duration) *View {
 	p := &View{
 		Cluster: c, Catalog: n, grace: grace,
 		Servers:  map[layout.ChunkserverID]topology.Chunkserver{},
 		copysets: map[layout.CopysetID]topology.Copyset{},
-		volumes:  map[layout.VolumeID]*namespace.VolumeRecord{},
+		volumes:  map[layout.VolumeID]*catalog.VolumeRecord{},
 		gateways: map[uint64]string{},
 	}
 	for _, s := range c.Chunkservers {
@@ -54,7 +53,7 @@ func New(c *topology.View, n *namespace.View, grace time.Duration) *View {
 }
 
 // Exported returns the message of a volume without the figures that change with every heartbeat.
-func Exported(v *namespace.VolumeRecord) *metav1.Volume {
+func Exported(v *catalog.VolumeRecord) *metav1.Volume {
 	out := &metav1.Volume{
 		Id: uint64(v.ID), Name: v.Name, Size: uint64(v.Size), ChunkSize: v.ChunkSize, StripeUnit: v.StripeUnit,
 		StripeCount: v.StripeCount, LogicalBlock: v.LogicalBlock, Naa: v.NAA[:], Serial: v.Serial,
@@ -84,7 +83,7 @@ func Exported(v *namespace.VolumeRecord) *metav1.Volume {
 }
 
 // Volume returns the message of a volume for the administrator, with the given paths.
-func (p *View) Volume(v *namespace.VolumeRecord, paths []*attachments.Attachment) *metav1.Volume {
+func (p *View) Volume(v *catalog.VolumeRecord, paths []*catalog.Attachment) *metav1.Volume {
 	out := Exported(v)
 	out.Allocated = p.Cluster.Usage[v.ID]
 	out.Snapshots, out.SnapshotBytes = uint32(p.Catalog.Snapshots[v.ID].Ready), p.Cluster.Kept[v.ID].Bytes
@@ -110,7 +109,7 @@ func (p *View) Volume(v *namespace.VolumeRecord, paths []*attachments.Attachment
 const listMax = 5
 
 // stalled returns the reason why I/O to a part of a volume waits, empty if none does.
-func (p *View) stalled(v *namespace.VolumeRecord) string {
+func (p *View) stalled(v *catalog.VolumeRecord) string {
 	if p.young || v.Deleting || v.Trash != nil {
 		return ""
 	}
@@ -170,7 +169,7 @@ func (p *View) dead(c topology.Copyset) string {
 }
 
 // Target returns the message of a target, without secrets.
-func (p *View) Target(t *namespace.TargetRecord) *metav1.Target {
+func (p *View) Target(t *catalog.TargetRecord) *metav1.Target {
 	out := &metav1.Target{Iqn: t.IQN, CreatedUnixMs: t.CreatedUnixMs, Luns: p.LUNs(t), Redirects: Redirects(t)}
 	for _, g := range t.Grants {
 		out.Initiators = append(out.Initiators, &metav1.Initiator{
@@ -181,7 +180,7 @@ func (p *View) Target(t *namespace.TargetRecord) *metav1.Target {
 }
 
 // Redirects returns the messages of a target's redirects.
-func Redirects(t *namespace.TargetRecord) []*metav1.Redirect {
+func Redirects(t *catalog.TargetRecord) []*metav1.Redirect {
 	var out []*metav1.Redirect
 	for _, r := range t.Redirects {
 		out = append(out, &metav1.Redirect{Gateway: r.Gateway, Address: r.Address, Permanent: r.Permanent})
@@ -190,7 +189,7 @@ func Redirects(t *namespace.TargetRecord) []*metav1.Redirect {
 }
 
 // LUNs returns the messages of a target's LUNs.
-func (p *View) LUNs(t *namespace.TargetRecord) []*metav1.LUN {
+func (p *View) LUNs(t *catalog.TargetRecord) []*metav1.LUN {
 	var out []*metav1.LUN
 	for _, l := range t.LUNs {
 		m := &metav1.LUN{Lun: l.LUN, VolumeId: uint64(l.Volume), ReadOnly: l.ReadOnly}

@@ -11,7 +11,7 @@ import (
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/namespace"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/catalog"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/topology"
 	"github.com/ashlar-storage/ashlar/storage/latency"
 	"github.com/ashlar-storage/ashlar/storage/layout"
@@ -72,7 +72,7 @@ func (t *StatsTable) Scrubs() map[layout.ChunkserverID]*metav1.Scrubbing {
 }
 
 // Show answers ShowFigures. volume is a name, or empty.
-func (t *StatsTable) Show(cluster *topology.View, volumes []*namespace.VolumeRecord, volume string) (*metav1.ShowFiguresReply, error) {
+func (t *StatsTable) Show(cluster *topology.View, volumes []*catalog.VolumeRecord, volume string) (*metav1.ShowFiguresReply, error) {
 	names, sums := map[uint64]string{}, map[uint64]*statsSum{}
 	for _, v := range volumes {
 		if !v.Deleting && (volume == "" || v.Name == volume) {

@@ -9,7 +9,7 @@ import (
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/namespace"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/catalog"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/topology"
 	"github.com/ashlar-storage/ashlar/storage/latency"
 )
@@ -18,7 +18,7 @@ import (
 func TestShow(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cluster := &topology.View{Gateways: []topology.Gateway{{GatewayRecord: topology.GatewayRecord{ID: 1}}, {GatewayRecord: topology.GatewayRecord{ID: 2}}}}
-		volumes := []*namespace.VolumeRecord{{ID: 7, Name: "db"}, {ID: 8, Name: "idle"}}
+		volumes := []*catalog.VolumeRecord{{ID: 7, Name: "db"}, {ID: 8, Name: "idle"}}
 		quick, slow := latency.Bucket(time.Millisecond), latency.Bucket(time.Second)
 		var table StatsTable
 		table.Gateway(1, &metav1.Traffic{SpanMs: 2000, Volumes: []*metav1.VolumeTraffic{

@@ -7,8 +7,8 @@ import (
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/catalog"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/clusterview"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/namespace"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/snapshotrpc"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
@@ -50,7 +50,7 @@ func (s *Server) viewOf(ctx context.Context, ids ...layout.VolumeID) *clustervie
 // confirmed changes exports by f. It waits until all gateways use the change, and returns the gateways that do not. A
 // NotFound error of f may come from a removal by an earlier attempt whose answer was lost. So confirmed waits then
 // too.
-func confirmed(ctx context.Context, f func(*namespace.Catalog) error) ([]string, error) {
+func confirmed(ctx context.Context, f func(*catalog.Catalog) error) ([]string, error) {
 	t, until := termOf(ctx), time.Now().Add(confirmMax)
 	err := f(t.Catalog)
 	if alreadyApplied(ctx, err) {

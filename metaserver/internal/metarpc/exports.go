@@ -8,8 +8,8 @@ import (
 	"go.uber.org/zap"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/catalog"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/clusterview"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/namespace"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/topology"
 	"github.com/ashlar-storage/ashlar/storage/exports"
 	"github.com/ashlar-storage/ashlar/storage/layout"
@@ -32,7 +32,7 @@ type Exports struct {
 	// sealed has the grants that could not be opened, so that each is logged once. Only Run uses it.
 	sealed map[string]bool
 	// volumes has the messages of the last set. A record never changes, so its message serves again. Only Run uses it.
-	volumes map[*namespace.VolumeRecord]*metav1.Volume
+	volumes map[*catalog.VolumeRecord]*metav1.Volume
 
 	mu struct {
 		sync.Mutex
@@ -91,7 +91,7 @@ func (e *Exports) Parts(sent *metav1.Exports) (parts []*metav1.Exports, last *me
 }
 
 // Run builds sets until ctx ends.
-func (e *Exports) Run(ctx context.Context, t *topology.Topology, cat *namespace.Catalog) error {
+func (e *Exports) Run(ctx context.Context, t *topology.Topology, cat *catalog.Catalog) error {
 	revision := t.Revision() << termBits
 	pause := time.NewTimer(0)
 	defer pause.Stop()
@@ -130,7 +130,7 @@ func (e *Exports) Run(ctx context.Context, t *topology.Topology, cat *namespace.
 }
 
 // build returns a complete set.
-func (e *Exports) build(t *topology.Topology, cat *namespace.Catalog) *metav1.Exports {
+func (e *Exports) build(t *topology.Topology, cat *catalog.Catalog) *metav1.Exports {
 	p := clusterview.New(t.View(), cat.View(), 0)
 	cluster := t.Cluster()
 	x := &metav1.Exports{ClusterId: cluster[:]}
@@ -139,7 +139,7 @@ func (e *Exports) build(t *topology.Topology, cat *namespace.Catalog) *metav1.Ex
 		x.Targets = append(x.Targets, e.target(p, cat, tg))
 	}
 	before := e.volumes
-	e.volumes = make(map[*namespace.VolumeRecord]*metav1.Volume, len(before))
+	e.volumes = make(map[*catalog.VolumeRecord]*metav1.Volume, len(before))
 	for _, v := range p.Catalog.Volumes {
 		if len(p.Catalog.Mapped[v.ID]) == 0 {
 			continue
@@ -192,7 +192,7 @@ func copysetMessage(c topology.Copyset) *metav1.Copyset {
 
 // target returns the message of a target with its secrets. An entry whose secrets can not be opened is left out:
 // without them any host with that name would get in.
-func (e *Exports) target(p *clusterview.View, cat *namespace.Catalog, t *namespace.TargetRecord) *metav1.Target {
+func (e *Exports) target(p *clusterview.View, cat *catalog.Catalog, t *catalog.TargetRecord) *metav1.Target {
 	out := &metav1.Target{Iqn: t.IQN, CreatedUnixMs: t.CreatedUnixMs, Luns: p.LUNs(t), Redirects: clusterview.Redirects(t)}
 	for _, g := range t.Grants {
 		o, err := cat.Targets.OpenGrant(t.IQN, g)

@@ -12,9 +12,9 @@ import (
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/catalog"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/clusterview"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/names"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/namespace"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/topology"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 	"github.com/ashlar-storage/ashlar/storage/reservation"
@@ -199,7 +199,7 @@ func nexus(m *metav1.Nexus) (reservation.Nexus, error) {
 }
 
 // reservations returns the message of a volume's reservations.
-func reservations(r namespace.ReservationState) *metav1.VolumeReservations {
+func reservations(r catalog.ReservationState) *metav1.VolumeReservations {
 	s := r.State
 	out := &metav1.VolumeReservations{
 		Volume: uint64(r.Volume), AccessGeneration: uint64(r.Access), Version: s.Version, Generation: s.Generation,

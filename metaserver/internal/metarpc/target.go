@@ -6,9 +6,8 @@ import (
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/grant"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/catalog"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/names"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/namespace"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/topology"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
@@ -17,9 +16,9 @@ import (
 type targetCalls struct{ s *Server }
 
 // changeTarget applies f to the target iqn, waits for the gateways, and returns the stored target.
-func (a *targetCalls) changeTarget(ctx context.Context, iqn string, f func(*namespace.Catalog) (*namespace.TargetRecord, error)) (*metav1.Target, error) {
-	var t *namespace.TargetRecord
-	pending, err := confirmed(ctx, func(cat *namespace.Catalog) (err error) {
+func (a *targetCalls) changeTarget(ctx context.Context, iqn string, f func(*catalog.Catalog) (*catalog.TargetRecord, error)) (*metav1.Target, error) {
+	var t *catalog.TargetRecord
+	pending, err := confirmed(ctx, func(cat *catalog.Catalog) (err error) {
 		t, err = f(cat)
 		return err
 	})
@@ -43,10 +42,10 @@ func (a *targetCalls) changeTarget(ctx context.Context, iqn string, f func(*name
 // revokeAccess is like change, for changes that take access away. Its answer also names the copysets that f returns,
 // which do not know that yet.
 func (a *targetCalls) revokeAccess(
-	ctx context.Context, iqn string, f func(*namespace.Catalog) (*namespace.TargetRecord, []layout.CopysetID, error),
+	ctx context.Context, iqn string, f func(*catalog.Catalog) (*catalog.TargetRecord, []layout.CopysetID, error),
 ) (*metav1.Target, error) {
 	var untold []layout.CopysetID
-	out, err := a.changeTarget(ctx, iqn, func(cat *namespace.Catalog) (t *namespace.TargetRecord, err error) {
+	out, err := a.changeTarget(ctx, iqn, func(cat *catalog.Catalog) (t *catalog.TargetRecord, err error) {
 		if t, untold, err = f(cat); alreadyApplied(ctx, err) {
 			untold, err = pendingCopysets(ctx)
 		}
@@ -60,7 +59,7 @@ func (a *targetCalls) revokeAccess(
 }
 
 func (a *targetCalls) CreateTarget(ctx context.Context, r *metav1.CreateTargetRequest) (*metav1.Target, error) {
-	return a.changeTarget(ctx, r.GetIqn(), func(cat *namespace.Catalog) (*namespace.TargetRecord, error) {
+	return a.changeTarget(ctx, r.GetIqn(), func(cat *catalog.Catalog) (*catalog.TargetRecord, error) {
 		return cat.Targets.Create(ctx, r.GetIqn(), requestOf(ctx))
 	})
 }
@@ -89,26 +88,26 @@ func (a *targetCalls) ShowTarget(ctx context.Context, r *metav1.ShowTargetReques
 }
 
 func (a *targetCalls) DeleteTarget(ctx context.Context, r *metav1.DeleteTargetRequest) (*metav1.DeleteTargetReply, error) {
-	pending, err := confirmed(ctx, func(cat *namespace.Catalog) error { return cat.Targets.Delete(ctx, r.GetIqn()) })
+	pending, err := confirmed(ctx, func(cat *catalog.Catalog) error { return cat.Targets.Delete(ctx, r.GetIqn()) })
 	return &metav1.DeleteTargetReply{PendingGateways: pending}, err
 }
 
 func (a *targetCalls) MapLUN(ctx context.Context, r *metav1.MapLUNRequest) (*metav1.Target, error) {
-	return a.changeTarget(ctx, r.GetIqn(), func(cat *namespace.Catalog) (*namespace.TargetRecord, error) {
+	return a.changeTarget(ctx, r.GetIqn(), func(cat *catalog.Catalog) (*catalog.TargetRecord, error) {
 		return cat.Targets.MapLUN(ctx, r.GetIqn(), r.GetLun(), r.GetVolume(), r.GetReadOnly())
 	})
 }
 
 func (a *targetCalls) UnmapLUN(ctx context.Context, r *metav1.UnmapLUNRequest) (*metav1.Target, error) {
-	return a.revokeAccess(ctx, r.GetIqn(), func(cat *namespace.Catalog) (*namespace.TargetRecord, []layout.CopysetID, error) {
+	return a.revokeAccess(ctx, r.GetIqn(), func(cat *catalog.Catalog) (*catalog.TargetRecord, []layout.CopysetID, error) {
 		return cat.Targets.UnmapLUN(ctx, r.GetIqn(), r.GetLun())
 	})
 }
 
 func (a *targetCalls) AllowInitiator(ctx context.Context, r *metav1.AllowInitiatorRequest) (*metav1.Target, error) {
 	i := r.GetInitiator()
-	return a.changeTarget(ctx, r.GetIqn(), func(cat *namespace.Catalog) (*namespace.TargetRecord, error) {
-		return cat.Targets.Allow(ctx, r.GetIqn(), grant.Grant{
+	return a.changeTarget(ctx, r.GetIqn(), func(cat *catalog.Catalog) (*catalog.TargetRecord, error) {
+		return cat.Targets.Allow(ctx, r.GetIqn(), catalog.Grant{
 			Name: i.GetName(), ChapUser: i.GetChapUser(), ChapSecret: i.GetChapSecret(),
 			MutualUser: i.GetMutualUser(), MutualSecret: i.GetMutualSecret(),
 			ChapOldSecret: i.GetChapOldSecret(), LongSecrets: r.GetLongSecrets(), Alone: r.GetAlone(),
@@ -117,7 +116,7 @@ func (a *targetCalls) AllowInitiator(ctx context.Context, r *metav1.AllowInitiat
 }
 
 func (a *targetCalls) DenyInitiator(ctx context.Context, r *metav1.DenyInitiatorRequest) (*metav1.Target, error) {
-	return a.revokeAccess(ctx, r.GetIqn(), func(cat *namespace.Catalog) (*namespace.TargetRecord, []layout.CopysetID, error) {
+	return a.revokeAccess(ctx, r.GetIqn(), func(cat *catalog.Catalog) (*catalog.TargetRecord, []layout.CopysetID, error) {
 		return cat.Targets.Deny(ctx, r.GetIqn(), r.GetInitiator())
 	})
 }
@@ -128,8 +127,8 @@ func (a *targetCalls) RedirectTarget(ctx context.Context, r *metav1.RedirectTarg
 	if d.GetGateway() != "" && d.GetAddress() != "" && !slices.ContainsFunc(a.s.viewOf(ctx).Cluster.Gateways, known) {
 		return nil, apierr.New(apierr.NotFound, "there is no gateway %q: see ashlar gateway list", d.GetGateway())
 	}
-	return a.changeTarget(ctx, r.GetIqn(), func(cat *namespace.Catalog) (*namespace.TargetRecord, error) {
-		return cat.Targets.Redirect(ctx, r.GetIqn(), namespace.Redirect{
+	return a.changeTarget(ctx, r.GetIqn(), func(cat *catalog.Catalog) (*catalog.TargetRecord, error) {
+		return cat.Targets.Redirect(ctx, r.GetIqn(), catalog.Redirect{
 			Gateway: d.GetGateway(), Address: d.GetAddress(), Permanent: d.GetPermanent(),
 		})
 	})

@@ -6,8 +6,8 @@ import (
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/catalog"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/clusterview"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/namespace"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
@@ -16,12 +16,12 @@ func (a *volumeCalls) DeleteVolume(ctx context.Context, r *metav1.DeleteVolumeRe
 		return nil, apierr.New(apierr.Invalid, "name and deleted are different volumes: set name to delete a volume, or deleted to purge one from the trash")
 	}
 	cat := termOf(ctx).Catalog
-	var d namespace.DeleteResult
+	var d catalog.DeleteResult
 	var err error
 	if r.GetDeleted() != "" {
 		d.Pending, err = cat.Trash.Purge(ctx, r.GetDeleted())
 	} else {
-		d, err = cat.Trash.Delete(ctx, namespace.DeleteRequest{Name: r.GetName(), Now: r.GetNow(), WithSnapshots: r.GetWithSnapshots(), Request: requestOf(ctx)})
+		d, err = cat.Trash.Delete(ctx, catalog.DeleteRequest{Name: r.GetName(), Now: r.GetNow(), WithSnapshots: r.GetWithSnapshots(), Request: requestOf(ctx)})
 	}
 	if alreadyApplied(ctx, err) {
 		d.Volume = deletedBy(cat, requestOf(ctx))
@@ -35,9 +35,9 @@ func (a *volumeCalls) DeleteVolume(ctx context.Context, r *metav1.DeleteVolumeRe
 }
 
 // deletedBy returns the volume that an earlier attempt of a call moved to the trash, or nil.
-func deletedBy(cat *namespace.Catalog, request string) *namespace.VolumeRecord {
+func deletedBy(cat *catalog.Catalog, request string) *catalog.VolumeRecord {
 	all := cat.View().Trash
-	if i := slices.IndexFunc(all, func(v *namespace.VolumeRecord) bool { return v.Trash.Request == request }); i >= 0 {
+	if i := slices.IndexFunc(all, func(v *catalog.VolumeRecord) bool { return v.Trash.Request == request }); i >= 0 {
 		return all[i]
 	}
 	return nil

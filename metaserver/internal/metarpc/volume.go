@@ -5,7 +5,7 @@ import (
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/namespace"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/catalog"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/snapshotrpc"
 )
 
@@ -16,7 +16,7 @@ type volumeCalls struct{ s *Server }
 const attachmentsListed = 64
 
 // volumeMessage returns the message of a volume.
-func (a *volumeCalls) volumeMessage(ctx context.Context, v *namespace.VolumeRecord) *metav1.Volume {
+func (a *volumeCalls) volumeMessage(ctx context.Context, v *catalog.VolumeRecord) *metav1.Volume {
 	return a.s.viewOf(ctx, v.ID).Volume(v, termOf(ctx).Catalog.Attachments.Of(v.ID))
 }
 
@@ -53,8 +53,8 @@ func (a *volumeCalls) ShowVolume(ctx context.Context, r *metav1.ShowVolumeReques
 }
 
 func (a *volumeCalls) ResizeVolume(ctx context.Context, r *metav1.ResizeVolumeRequest) (*metav1.Volume, error) {
-	var v *namespace.VolumeRecord
-	pending, err := confirmed(ctx, func(cat *namespace.Catalog) (err error) {
+	var v *catalog.VolumeRecord
+	pending, err := confirmed(ctx, func(cat *catalog.Catalog) (err error) {
 		v, err = cat.Volumes.Resize(ctx, r.GetName(), r.GetSize())
 		return err
 	})

@@ -16,12 +16,12 @@ import (
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/auth"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/catalog"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/election"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/etcdclient"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/etcdtest"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metabackup"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/namespace"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/placement"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/topology"
 	"github.com/ashlar-storage/ashlar/storage/layout"
@@ -97,7 +97,7 @@ func newWorld(t *testing.T) *world {
 		w.second()
 	}
 	cat := termOf(w.ctx).Catalog
-	_, err = cat.Volumes.Create(w.ctx, namespace.VolumeSpec{Name: "db", Geometry: placement.Geometry{Size: 1 << 30}})
+	_, err = cat.Volumes.Create(w.ctx, catalog.VolumeSpec{Name: "db", Geometry: placement.Geometry{Size: 1 << 30}})
 	w.must(err)
 	_, err = cat.Targets.Create(w.ctx, "iqn.2026-12.com.example:db", "")
 	w.must(err)
@@ -135,7 +135,7 @@ func (w *world) elect(names ...string) {
 		Limits: placement.Limits{Operations: 1, PerServer: 1}, Now: func() time.Time { return w.now }, Rand: rand.New(rand.NewPCG(1, 2)),
 	})
 	w.must(err)
-	t.Catalog, err = namespace.Open(ctx, namespace.Options{Store: store, Log: log, Space: t.Topology})
+	t.Catalog, err = catalog.Open(ctx, catalog.Options{Store: store, Log: log, Space: t.Topology})
 	w.must(err)
 	t.Credentials, err = auth.Open(ctx, auth.Options{Store: store, Log: log, Changed: func(*auth.State) {}})
 	w.must(err)

@@ -6,8 +6,8 @@ import (
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/catalog"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/namespace"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/placement"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/snapshots"
 	"github.com/ashlar-storage/ashlar/storage/layout"
@@ -21,7 +21,7 @@ func (t Term) volume(id layout.VolumeID, name string, err error) (*metav1.Volume
 		return nil, err
 	}
 	p := t.Picture()
-	i := slices.IndexFunc(p.Catalog.Volumes, func(v *namespace.VolumeRecord) bool { return !v.Deleting && (v.ID == id || id == 0 && v.Name == name) })
+	i := slices.IndexFunc(p.Catalog.Volumes, func(v *catalog.VolumeRecord) bool { return !v.Deleting && (v.ID == id || id == 0 && v.Name == name) })
 	if i < 0 {
 		return nil, apierr.New(apierr.NotFound, "the change was made, and the volume was deleted or renamed since")
 	}
@@ -70,8 +70,8 @@ func (a *Server) RollbackVolume(ctx context.Context, r *metav1.RollbackVolumeReq
 }
 
 // VolumeSpec returns the volume that a request asks for.
-func VolumeSpec(r *metav1.CreateVolumeRequest, request string) namespace.VolumeSpec {
-	return namespace.VolumeSpec{
+func VolumeSpec(r *metav1.CreateVolumeRequest, request string) catalog.VolumeSpec {
+	return catalog.VolumeSpec{
 		Name: r.GetName(), Pool: r.GetPool(), Request: request, Geometry: placement.Geometry{
 			Size: r.GetSize(), ChunkSize: r.GetChunkSize(), StripeUnit: r.GetStripeUnit(), StripeCount: r.GetStripeCount(), LogicalBlock: r.GetLogicalBlock(),
 		},

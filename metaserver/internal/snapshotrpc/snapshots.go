@@ -11,9 +11,9 @@ import (
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/catalog"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/clusterview"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/namespace"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/sessions"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/snapshots"
 	"github.com/ashlar-storage/ashlar/storage/layout"
@@ -22,7 +22,7 @@ import (
 
 // Term has the parts of the active metaserver that a call needs.
 type Term struct {
-	Namespace *namespace.Catalog
+	Namespace *catalog.Catalog
 	Sessions  *sessions.SessionTable
 	Replicas  *snapshots.Replicas
 	Counter   *snapshots.SpaceCounter

@@ -1,0 +1,138 @@
+package catalog
+
+import (
+	"context"
+	mrand "math/rand/v2"
+	"sync"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/snapshots"
+	"github.com/ashlar-storage/ashlar/storage/layout"
+)
+
+// ConfirmReason is the reason why no host may use a volume whose record was restored from an older one. It is empty for other
+// volumes.
+type ConfirmReason string
+
+const (
+	// ConfirmReserved means that hosts have registered, and one of them may have been fenced off since.
+	ConfirmReserved ConfirmReason = "reserved"
+	// ConfirmDeleted means that the volume was deleted since, and its data are gone.
+	ConfirmDeleted ConfirmReason = "deleted"
+)
+
+// Limits of the check of restored volumes.
+const (
+	// probeTimeout bounds the check of all volumes, probeConcurrency the volumes checked at the same time.
+	probeTimeout, probeConcurrency = 10 * time.Second, 64
+	// probeCopysets bounds the copysets asked for a volume. One answer is enough, because all copysets get each new
+	// generation.
+	probeCopysets = 3
+)
+
+// confirmReasons compares the access generations on record with those in the copysets. A higher one there means that a host
+// was fenced off or the volume deleted.
+func (vs *Volumes) confirmReasons(ctx context.Context) map[layout.VolumeID]ConfirmReason {
+	out := map[layout.VolumeID]ConfirmReason{}
+	if vs.cat.o.Raiser == nil {
+		return out
+	}
+	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
+	defer cancel()
+	var mu sync.Mutex
+	var g errgroup.Group
+	g.SetLimit(probeConcurrency)
+	for v := range vs.all() {
+		if v.Deleting {
+			continue
+		}
+		g.Go(func() error {
+			if d := vs.confirmReason(ctx, v); d != "" {
+				mu.Lock()
+				defer mu.Unlock()
+				out[v.ID] = d
+			}
+			return nil
+		})
+	}
+	_ = g.Wait()
+	return out
+}
+
+func (vs *Volumes) confirmReason(ctx context.Context, v *VolumeRecord) ConfirmReason {
+	reserved := vs.cat.Reservations.registered(v.ID)
+	copysets := v.Copysets()
+	mrand.Shuffle(len(copysets), func(i, j int) { copysets[i], copysets[j] = copysets[j], copysets[i] })
+	for _, c := range copysets[:min(len(copysets), probeCopysets)] {
+		attempt, cancel := context.WithTimeout(ctx, RevokeTimeout)
+		has, err := vs.cat.o.Raiser.RaiseAccess(attempt, c, v.ID, v.Access)
+		cancel()
+		switch {
+		case err != nil:
+			continue
+		case has == layout.DeletedAccess:
+			return ConfirmDeleted
+		case has <= v.Access:
+			return ""
+		case reserved:
+			return ConfirmReserved
+		}
+		return ""
+	}
+	if reserved {
+		return ConfirmReserved
+	}
+	return ""
+}
+
+// Access returns the access generation of a volume on record. It returns layout.DeletedAccess for a volume that hosts
+// can not use.
+func (vs *Volumes) Access(id layout.VolumeID) layout.AccessGeneration {
+	vs.mu.RLock()
+	defer vs.mu.RUnlock()
+	if v := vs.mu.records[id]; v != nil && !v.Deleting && v.NeedsConfirmation == "" {
+		return v.Access
+	}
+	return layout.DeletedAccess
+}
+
+// Accept gives a restored volume to its hosts. It ends one obstacle at a time, because each needs its own decision: a
+// ConfirmReserved, then a reconciliation that cannot finish, then an import. Any other volume stays as it is.
+func (vs *Volumes) Accept(ctx context.Context, name string) (*VolumeRecord, error) {
+	var rec *VolumeRecord
+	err := vs.cat.w.Update(ctx, func(x *metastore.Tx) error {
+		old, err := vs.named(name)
+		if err != nil {
+			return err
+		}
+		next := *old
+		switch rec = old; {
+		case old.NeedsConfirmation == ConfirmDeleted:
+			return apierr.New(apierr.Precondition, "volume %q was deleted after the records were saved, and its data are gone: delete it (ashlar volume delete %s --now)",
+				name, name)
+		case old.NeedsConfirmation != "":
+			next.NeedsConfirmation = ""
+		case old.reconciling():
+			if err := vs.cat.Restores.skip(&next); err != nil {
+				return err
+			}
+		case old.ImportUnknown():
+			next = *vs.cat.Access.nextRights(old.ID)
+			next.Clone.Work = snapshots.Work{}
+			x.Apply(vs.cat.revoker.Wake)
+		default:
+			return nil
+		}
+		rec = &next
+		vs.put(x, rec)
+		return nil
+	})
+	if err != nil {
+		return nil, err
+	}
+	return rec, nil
+}

@@ -1,0 +1,110 @@
+package catalog
+
+import (
+	"cmp"
+	"context"
+	"slices"
+
+	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/names"
+	"github.com/ashlar-storage/ashlar/storage/layout"
+)
+
+// Allow adds an entry to a target's access list, or replaces the one with the same name.
+func (ts *Targets) Allow(ctx context.Context, iqn string, g Grant) (*TargetRecord, error) {
+	if err := g.Check(); err != nil {
+		return nil, err
+	}
+	if g.ChapSecret != "" && ts.secrets.Sealer == nil {
+		return nil, apierr.New(apierr.Precondition, "the metaserver has no key to seal CHAP secrets with: set seal-key-file in its configuration")
+	}
+	return ts.change(ctx, iqn, func(x *metastore.Tx, t *TargetRecord) (bool, error) {
+		if err := ts.secrets.CheckDistinct(&g, ts.grants); err != nil {
+			return false, err
+		}
+		for _, o := range t.Grants {
+			if g.Alone && o.Name != g.Name {
+				return false, apierr.New(apierr.Precondition, "target %s lets %s in, and the entry asks to be the only one: deny %s first", t.IQN, o.Name, o.Name)
+			}
+		}
+		rec := ts.secrets.Seal(t.IQN, &g)
+		i, found := slices.BinarySearchFunc(t.Grants, g.Name, func(a SealedGrant, name string) int { return cmp.Compare(a.Name, name) })
+		list := slices.Clone(t.Grants)
+		switch {
+		case found:
+			list[i] = rec
+		case len(t.Grants) >= grantsMax:
+			return false, apierr.New(apierr.Exhausted, "target %s allows %d initiators, which is the limit: allow this one in another target",
+				t.IQN, len(t.Grants))
+		default:
+			list = slices.Insert(list, i, rec)
+		}
+		ts.lists.put(x, t, list, rec)
+		if sizeOf(t) > targetBytesMax {
+			return false, apierr.New(apierr.Exhausted, "etcd does not hold a longer access list than target %s has, with its secrets: allow the "+
+				"initiator in another target", t.IQN)
+		}
+		return true, nil
+	})
+}
+
+// Deny removes an entry from a target's access list and raises the access generation of the target's
+// volumes. It returns the copysets that do not know that yet.
+func (ts *Targets) Deny(ctx context.Context, iqn, initiator string) (*TargetRecord, []layout.CopysetID, error) {
+	if initiator != AnyInitiator {
+		low, err := names.Initiator(initiator)
+		if err != nil {
+			return nil, nil, err
+		}
+		initiator = low
+	}
+	var raised []layout.VolumeID
+	t, err := ts.change(ctx, iqn, func(x *metastore.Tx, t *TargetRecord) (bool, error) {
+		i := slices.IndexFunc(t.Grants, func(g SealedGrant) bool { return g.Name == initiator })
+		if i < 0 {
+			return false, apierr.New(apierr.NotFound, "target %s has no entry for initiator %s: see ashlar target show %s", t.IQN, initiator, t.IQN)
+		}
+		ts.lists.delete(x, t, slices.Delete(slices.Clone(t.Grants), i, i+1), initiator)
+		for _, l := range t.LUNs {
+			raised = append(raised, l.Volume)
+		}
+		ts.cat.Access.revoke(x, t, raised...)
+		return true, nil
+	})
+	if err != nil {
+		return nil, nil, err
+	}
+	untold, err := ts.cat.Access.await(ctx, raised...)
+	return t, untold, err
+}
+
+// admission is the kind of access entry that allows an initiator.
+type admission uint8
+
+const (
+	byNone admission = iota
+	// byAny: only entries for any initiator.
+	byAny
+	byName
+)
+
+// allowed returns the best entry that allows an initiator to use a volume through some target. The caller holds the
+// turn or the lock.
+func (ts *Targets) allowed(volume layout.VolumeID, initiator string) admission {
+	best := byNone
+	for _, t := range ts.mu.targets {
+		if !slices.ContainsFunc(t.LUNs, func(l LUN) bool { return l.Volume == volume }) {
+			continue
+		}
+		for _, g := range t.Grants {
+			switch g.Name {
+			case initiator:
+				return byName
+			case AnyInitiator:
+				best = byAny
+			}
+		}
+	}
+	return best
+}

@@ -1,0 +1,131 @@
+package catalog
+
+import (
+	"context"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
+	"github.com/ashlar-storage/ashlar/storage/iscsiname"
+	"github.com/ashlar-storage/ashlar/storage/layout"
+)
+
+// Limits of the moves in an attachment's record.
+const (
+	// movesWindow is the time over which moves are counted.
+	movesWindow = 10 * time.Minute
+	// movesMax bounds the recorded moves.
+	movesMax = 64
+)
+
+// Moves counts the moves of the last ten minutes before now.
+func (a *Attachment) Moves(now time.Time) int {
+	n := 0
+	for _, m := range a.MovesUnixMs {
+		if now.UnixMilli()-m < movesWindow.Milliseconds() {
+			n++
+		}
+	}
+	return n
+}
+
+// Attach makes gateway the owner of an initiator's path to a volume, with a new epoch. It returns the attachment and
+// the volume's access generation. A target that maps the volume must allow the initiator. had is the gateway's
+// present epoch (0: none): if the gateway still owns the path it keeps that epoch, and nothing is stored. seen is the
+// highest epoch that the gateway knows: gateways issue some themselves.
+func (p *Attachments) Attach(
+	ctx context.Context, gateway uint64, volume layout.VolumeID, initiator string, had, seen layout.Epoch,
+) (*Attachment, layout.AccessGeneration, error) {
+	var out *Attachment
+	var access layout.AccessGeneration
+	err := p.cat.w.Update(ctx, func(x *metastore.Tx) error {
+		x.Quiet = true
+		old, right, err := p.admit(x, volume, initiator)
+		if err != nil {
+			return err
+		}
+		access = right.Access
+		if had != 0 && old.Gateway == gateway && old.Epoch == had && seen <= had {
+			out = old
+			return nil
+		}
+		out = p.next(old, gateway, seen)
+		if out.Epoch <= seen {
+			return apierr.New(apierr.Invalid, "the path has epoch %d, and there is no higher one", seen)
+		}
+		p.put(x, out)
+		return nil
+	})
+	if err != nil {
+		return nil, 0, err
+	}
+	return out, access, nil
+}
+
+// admit returns the attachment of an initiator to a volume. A new one has no epoch and is not in x, but a new id of
+// the initiator is.
+func (p *Attachments) admit(x *metastore.Tx, volume layout.VolumeID, initiator string) (*Attachment, AccessRight, error) {
+	name := strings.ToLower(initiator)
+	if name == "" || len(name) > iscsiname.Max {
+		return nil, AccessRight{}, apierr.New(apierr.Invalid, "an initiator's name has 1 to %d bytes, this one has %d", iscsiname.Max, len(name))
+	}
+	right, err := p.cat.Access.Right(volume, name)
+	if err != nil {
+		return nil, AccessRight{}, err
+	}
+	id, known := p.mu.initiators[name]
+	if old := p.mu.attachments[volume][id]; old != nil {
+		a := *old
+		a.Any = right.Any
+		return &a, right, nil
+	}
+	if err := p.checkLimits(volume, name, right, known); err != nil {
+		return nil, AccessRight{}, err
+	}
+	if !known {
+		id = p.cat.newInitiator(x)
+		x.Put(initiatorTable, name, initiatorRecord{ID: id, Name: name})
+		x.Apply(func() { p.mu.initiators[name] = id })
+	}
+	return &Attachment{Volume: volume, InitiatorID: id, Initiator: name, Any: right.Any}, right, nil
+}
+
+// next returns the attachment after old, with an epoch above seen.
+func (p *Attachments) next(old *Attachment, gateway uint64, seen layout.Epoch) *Attachment {
+	now := p.cat.o.Now().UnixMilli()
+	a := *old
+	a.Epoch, a.Gateway = old.Epoch.Next(seen).AtLeast(p.cat.o.LeastEpoch), gateway
+	if old.Epoch == 0 {
+		a.SinceUnixMs = now
+		return &a
+	}
+	a.MovesUnixMs = slices.DeleteFunc(slices.Clone(old.MovesUnixMs), func(m int64) bool {
+		return now-m >= movesWindow.Milliseconds()
+	})
+	if old.Gateway != gateway {
+		a.SinceUnixMs = now
+		a.MovesUnixMs = append(a.MovesUnixMs, now)
+		if n := len(a.MovesUnixMs) - movesMax; n > 0 {
+			a.MovesUnixMs = slices.Clone(a.MovesUnixMs[n:])
+		}
+	}
+	return &a
+}
+
+// Moving returns the attachments with more than many moves in the last ten minutes, in no order.
+func (p *Attachments) Moving(many int) []*Attachment {
+	p.mu.RLock()
+	defer p.mu.RUnlock()
+	now := p.cat.o.Now()
+	var out []*Attachment
+	for _, m := range p.mu.attachments {
+		for _, a := range m {
+			if len(a.MovesUnixMs) > many && a.Moves(now) > many {
+				out = append(out, a)
+			}
+		}
+	}
+	return out
+}

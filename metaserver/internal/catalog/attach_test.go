@@ -1,0 +1,31 @@
+package catalog
+
+import (
+	"testing"
+	"time"
+)
+
+func TestMoves(t *testing.T) {
+	now := time.Now()
+	p := &Attachments{cat: &Catalog{o: Options{Now: func() time.Time { return now }}}}
+	a := &Attachment{}
+	for i := range 200 {
+		now = now.Add(time.Second)
+		next := p.next(a, uint64(i%2), 0)
+		if next.Epoch != a.Epoch+1 || i == 0 && len(next.MovesUnixMs) > 0 {
+			t.Fatalf("epoch %d after %d", next.Epoch, a.Epoch)
+		}
+		a = next
+	}
+	if len(a.MovesUnixMs) != movesMax || a.Moves(now) != movesMax {
+		t.Errorf("%d moves remembered, %d counted; want %d", len(a.MovesUnixMs), a.Moves(now), movesMax)
+	}
+	if got := a.Moves(now.Add(movesWindow)); got != 0 {
+		t.Errorf("%d moves after the window", got)
+	}
+	since := a.SinceUnixMs
+	now = now.Add(time.Minute)
+	if a = p.next(a, a.Gateway, 0); a.SinceUnixMs != since {
+		t.Error("attaching again through the same gateway counts as a move")
+	}
+}

@@ -1,0 +1,168 @@
+package catalog
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"sync"
+
+	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
+	"github.com/ashlar-storage/ashlar/storage/layout"
+)
+
+// Attachments records which gateway owns the path of an initiator to a volume, and gives each path its epoch.
+//
+//	table "initiator"   key NAME                  the id of an initiator's name, as long as it has an attachment
+//	table "attachment"  key VOLUME.INITIATOR      Attachment: the owner of the last epoch, as long as there is the volume
+//	table "number"      key "early"               the bound of the early numbers that may have been given (earlyNumbers)
+//
+// Ids are 16 hexadecimal digits.
+//
+// An attachment stays as long as its volume, because the volume's copysets keep the fence of the pair. A name with a
+// new id would escape the fence against delayed requests under its old id. So the number of attachments is bounded
+// (attachment_limits.go).
+
+// Tables of the store.
+const (
+	initiatorTable  = "initiator"
+	attachmentTable = "attachment"
+	numberTable     = "number"
+)
+
+// initiatorRecord holds the id of an initiator's name.
+type initiatorRecord struct {
+	ID   layout.InitiatorID `json:"id"`
+	Name string             `json:"name"`
+}
+
+// Attachment records which gateway owns an initiator's path to a volume. An attachment whose epoch is 0 only keeps
+// the initiator's id in use.
+type Attachment struct {
+	Volume      layout.VolumeID    `json:"volume"`
+	InitiatorID layout.InitiatorID `json:"initiator_id"`
+	Initiator   string             `json:"initiator"`
+	Epoch       layout.Epoch       `json:"epoch"`
+	Gateway     uint64             `json:"gateway"`
+	// SinceUnixMs is when the gateway got the path, MovesUnixMs the times of moves between gateways, oldest first.
+	SinceUnixMs int64   `json:"since_unix_ms"`
+	MovesUnixMs []int64 `json:"moves_unix_ms,omitempty"`
+	// Any: when the epoch was issued, only an entry for any initiator allowed this one.
+	Any bool `json:"any,omitempty"`
+}
+
+func attachmentKey(v layout.VolumeID, i layout.InitiatorID) string {
+	return fmt.Sprintf("%016x.%016x", uint64(v), uint64(i))
+}
+
+// AccessRight is the right of an initiator to use a volume.
+type AccessRight struct {
+	// Volume is the volume's name.
+	Volume string
+	Access layout.AccessGeneration
+	// Any: only an entry for any initiator allows this one.
+	Any bool
+}
+
+// Attachments has the attachments of all volumes. It is safe for use by several goroutines.
+type Attachments struct {
+	cat     *Catalog
+	numbers earlyNumbers
+
+	mu struct {
+		*sync.RWMutex // the Writer's
+		initiators    map[string]layout.InitiatorID
+		attachments   map[layout.VolumeID]map[layout.InitiatorID]*Attachment
+		// pairs is the number of attachments, attached the number for each initiator.
+		pairs    int
+		attached map[layout.InitiatorID]int
+	}
+}
+
+// OpenAttachments loads the attachments.
+func OpenAttachments(ctx context.Context, cat *Catalog) (*Attachments, error) {
+	p := &Attachments{cat: cat}
+	p.mu.RWMutex = &cat.w.RWMutex
+	p.mu.initiators = map[string]layout.InitiatorID{}
+	p.mu.attachments = map[layout.VolumeID]map[layout.InitiatorID]*Attachment{}
+	p.mu.attached = map[layout.InitiatorID]int{}
+	err := metastore.LoadAll(ctx, cat.o.Store, initiatorTable, func(_ string, v *initiatorRecord) error {
+		p.mu.initiators[v.Name] = v.ID
+		return nil
+	})
+	if err != nil {
+		return nil, err
+	}
+	if err := p.loadNumbers(ctx); err != nil {
+		return nil, err
+	}
+	err = metastore.LoadAll(ctx, cat.o.Store, attachmentTable, func(_ string, v *Attachment) error {
+		p.setLocked(v)
+		return nil
+	})
+	// An id without an attachment is in no copyset: its name can get another one.
+	maps.DeleteFunc(p.mu.initiators, func(_ string, id layout.InitiatorID) bool { return p.mu.attached[id] == 0 })
+	return p, err
+}
+
+func (p *Attachments) setLocked(a *Attachment) {
+	m := p.mu.attachments[a.Volume]
+	if m == nil {
+		m = map[layout.InitiatorID]*Attachment{}
+		p.mu.attachments[a.Volume] = m
+	}
+	if m[a.InitiatorID] == nil {
+		p.mu.attached[a.InitiatorID]++
+		p.mu.pairs++
+	}
+	m[a.InitiatorID] = a
+}
+
+// put adds an attachment to x.
+func (p *Attachments) put(x *metastore.Tx, a *Attachment) {
+	x.Put(attachmentTable, attachmentKey(a.Volume, a.InitiatorID), a)
+	x.Apply(func() { p.setLocked(a) })
+}
+
+// Forget adds the removal of a volume's attachments to x. If x would get more than most changes, Forget removes some
+// attachments and returns true. No copyset accepts requests for the volume any more, so its fences are not needed. An
+// initiator without another attachment is forgotten too.
+func (p *Attachments) Forget(x *metastore.Tx, volume layout.VolumeID, most int) (more bool) {
+	for id, a := range p.mu.attachments[volume] {
+		if x.Len()+2 > most {
+			return true
+		}
+		x.Delete(attachmentTable, attachmentKey(volume, id))
+		if p.mu.attached[id] == 1 {
+			x.Delete(initiatorTable, a.Initiator)
+		}
+		x.Apply(func() { p.forgetLocked(a) })
+	}
+	x.Apply(func() { delete(p.mu.attachments, volume) })
+	return false
+}
+
+// forgetLocked removes an attachment, and the name's id if it was the last one. A name that comes back gets an unused
+// id.
+func (p *Attachments) forgetLocked(a *Attachment) {
+	delete(p.mu.attachments[a.Volume], a.InitiatorID)
+	p.mu.pairs--
+	if p.mu.attached[a.InitiatorID]--; p.mu.attached[a.InitiatorID] == 0 {
+		delete(p.mu.attached, a.InitiatorID)
+		delete(p.mu.initiators, a.Initiator)
+	}
+}
+
+// Count returns the number of attachments of a volume. The caller holds the Writer's turn or lock.
+func (p *Attachments) Count(volume layout.VolumeID) int { return len(p.mu.attachments[volume]) }
+
+// Of returns the attachments of a volume that have an epoch, by name. The caller must not change them.
+func (p *Attachments) Of(volume layout.VolumeID) []*Attachment {
+	p.mu.RLock()
+	list := slices.Collect(maps.Values(p.mu.attachments[volume]))
+	p.mu.RUnlock()
+	list = slices.DeleteFunc(list, func(a *Attachment) bool { return a.Epoch == 0 })
+	slices.SortFunc(list, func(a, b *Attachment) int { return cmp.Compare(a.Initiator, b.Initiator) })
+	return list
+}

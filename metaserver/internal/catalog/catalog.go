@@ -1,0 +1,154 @@
+package catalog
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/placement"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/seal"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/snapshots"
+	"github.com/ashlar-storage/ashlar/storage/layout"
+)
+
+// Tables of the store.
+const (
+	volumeTable      = "volume"
+	trashTable       = "trash"
+	targetTable      = "target"
+	grantTable       = "grant"
+	reservationTable = "reservation"
+)
+
+// Space knows the copysets and their disks.
+type Space interface {
+	// Candidates returns the copysets of a pool and whether there is such a pool.
+	Candidates(pool string) ([]placement.Candidate, bool)
+	// LastVolume returns the highest volume id of which a copyset has data.
+	LastVolume() layout.VolumeID
+	// NearlyFull returns the disks that are too full.
+	NearlyFull() map[layout.ChunkserverID]placement.NearlyFullDisk
+	// FullDisk returns a disk of the copysets that is too full, 0 if there is none.
+	FullDisk(in []layout.CopysetID) layout.ChunkserverID
+	// Holding returns the copysets that report data, versions or a base of a volume.
+	Holding(volume layout.VolumeID) []layout.CopysetID
+	// Versioned reports whether a copyset reports versions or a base of a volume.
+	Versioned(volume layout.VolumeID) bool
+	// Complete reports whether chunkservers have had the time to report the copysets that restored metadata lacks.
+	Complete() bool
+	// Held returns the number of bytes of a volume on each disk, in the given copysets.
+	Held(volume layout.VolumeID, in []layout.CopysetID) placement.DiskBytes
+}
+
+// Options configure a Namespace.
+type Options struct {
+	Store *metastore.Store
+	Log   *zap.Logger
+	Space Space
+	// Raiser may be nil: then no copyset is told.
+	Raiser Raiser
+	// Copysets sends the steps of cuts, clones and rollbacks. Revision is above that of each earlier term.
+	Copysets snapshots.CloneCopysets
+	Revision int64
+	// Replicas reads what copysets hold after a metadata restore; nil: volumes are not reconciled.
+	Replicas Replicas
+	// Sealer seals CHAP secrets; nil: secrets are refused.
+	Sealer *seal.Sealer
+	// LeastEpoch is the lowest number that an epoch may have (layout.Epoch.AtLeast).
+	LeastEpoch uint64
+	// TrashKeep is the time for which a deleted volume can come back; 0: it can not.
+	TrashKeep time.Duration
+	// RaiseWait bounds how long a call that takes access away waits for the copysets; 0: 2 s.
+	RaiseWait time.Duration
+	// RaiseRetry is the pause before copysets that did not answer are asked again; 0: 1 s.
+	RaiseRetry time.Duration
+	// Changed is called when the exports for gateways may have changed. It must not block. It may be nil.
+	Changed func()
+	// Now is the clock; nil: time.Now.
+	Now func() time.Time
+}
+
+// ids are the next free ids.
+type ids struct {
+	Volume    layout.VolumeID    `json:"volume"`
+	Initiator layout.InitiatorID `json:"initiator"`
+}
+
+// Catalog is the state of one term of the active metaserver. Each part has its own state, and reaches the other parts
+// by their methods. Namespace joins them. It is safe for use by several goroutines.
+type Catalog struct {
+	Volumes      *Volumes
+	Trash        *Trash
+	Targets      *Targets
+	Reservations *Reservations
+	Access       *Access
+	Attachments  *Attachments
+	Snapshots    *snapshots.Snapshots
+	Clones       *snapshots.Clones
+	Restores     *Restores
+
+	o Options
+	// w makes the changes of all parts: a change of one part excludes changes of the others.
+	w       *metastore.Writer
+	ids     *metastore.IDs[ids]
+	revoker *Revoker
+	// awaited has the snapshots from which a clone or a rollback is under way.
+	awaited snapshots.Uses
+}
+
+// Open loads the namespace.
+func Open(ctx context.Context, o Options) (*Catalog, error) {
+	if o.Now == nil {
+		o.Now = time.Now
+	}
+	if o.Changed == nil {
+		o.Changed = func() {}
+	}
+	if o.RaiseWait <= 0 {
+		o.RaiseWait = 2 * time.Second
+	}
+	if o.RaiseRetry <= 0 {
+		o.RaiseRetry = time.Second
+	}
+	cat := &Catalog{o: o, w: metastore.NewWriter(o.Store, o.Changed), awaited: snapshots.Uses{}}
+	cat.Volumes, cat.Trash, cat.Targets, cat.Reservations, cat.Access = newVolumes(cat), newTrash(cat), newTargets(cat), newReservations(cat), newAccess(cat)
+	cat.Restores = newRestores(cat)
+	cat.revoker = NewRevoker(RevokerOptions{
+		Log: o.Log, Raiser: o.Raiser, Retry: o.RaiseRetry, Now: o.Now, Next: cat.Access.raiseTargets, Acked: cat.Access.recordAcks,
+	})
+	var err error
+	if cat.ids, err = metastore.LoadIDs(ctx, o.Store, "namespace", ids{Volume: 1, Initiator: 1}); err != nil {
+		return nil, err
+	}
+	cat.Snapshots, err = snapshots.Open(ctx, snapshots.Options{
+		Store: o.Store, Writer: cat.w, Volumes: snapshotVolumes{cat}, Copysets: o.Copysets, Log: o.Log, Now: o.Now,
+	})
+	if err != nil {
+		return nil, err
+	}
+	cat.Clones = snapshots.NewClones(snapshots.CloneOptions{
+		Writer: cat.w, Volumes: cloneVolumes{o.Space, cat}, Snapshots: cat.Snapshots, Copysets: o.Copysets, Epoch: layout.Epoch(o.Revision), Log: o.Log, Now: o.Now,
+	})
+	for _, load := range []func(context.Context) error{cat.Volumes.load, cat.Trash.load, cat.Reservations.load, cat.Targets.load} {
+		if err := load(ctx); err != nil {
+			return nil, err
+		}
+	}
+	cat.Attachments, err = OpenAttachments(ctx, cat)
+	return cat, err
+}
+
+// newInitiator takes the next free id of an initiator.
+func (cat *Catalog) newInitiator(x *metastore.Tx) layout.InitiatorID {
+	ids := cat.ids.In(x)
+	ids.Initiator++
+	return ids.Initiator - 1
+}
+
+// Run tells copysets about lost access until ctx ends.
+func (cat *Catalog) Run(ctx context.Context) error { return cat.revoker.Run(ctx) }
+
+func key(id uint64) string { return fmt.Sprintf("%016x", id) }

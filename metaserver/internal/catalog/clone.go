@@ -1,0 +1,106 @@
+package catalog
+
+import (
+	"context"
+
+	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/snapshots"
+	"github.com/ashlar-storage/ashlar/storage/layout"
+)
+
+// cloneVolumes implements snapshots.CloneVolumes.
+type cloneVolumes struct {
+	Space
+	cat *Catalog
+}
+
+func (c cloneVolumes) Named(name string) (*snapshots.CloneVolume, error) {
+	v, err := c.cat.Volumes.named(name)
+	switch {
+	case err != nil:
+		return nil, err
+	case v.NeedsConfirmation == ConfirmDeleted:
+		return nil, apierr.New(apierr.Precondition, "volume %q went for good after the records were saved, and its data are gone", v.Name)
+	}
+	out := c.Get(v.ID)
+	return out, out.Reconciled()
+}
+
+func (c cloneVolumes) Get(id layout.VolumeID) *snapshots.CloneVolume {
+	s := snapshotVolumes{c.cat}.Get(id)
+	if s == nil {
+		return nil
+	}
+	v := c.cat.Volumes.any(id)
+	return &snapshots.CloneVolume{Volume: s, Access: v.Access, CloneState: v.Clone}
+}
+
+func (c cloneVolumes) Add(x *metastore.Tx, name string, m *layout.Map, s snapshots.CloneState) (layout.VolumeID, error) {
+	vs, from := c.cat.Volumes, c.cat.Volumes.get(m.Volume)
+	rec, err := vs.vacant(name, s.Request)
+	if rec == nil && err == nil {
+		rec = &VolumeRecord{
+			Name: name, Pool: from.Pool, Size: m.Size, ChunkSize: m.ChunkSize, StripeUnit: m.StripeUnit, StripeCount: m.StripeCount,
+			Ranges: m.Ranges, LogicalBlock: from.LogicalBlock, Request: s.Request, Clone: s,
+		}
+		err = vs.add(x, rec)
+	}
+	if err != nil {
+		return 0, err
+	}
+	return rec.ID, nil
+}
+
+func (c cloneVolumes) Put(x *metastore.Tx, id layout.VolumeID, change snapshots.CloneChange) {
+	next := new(*c.cat.Volumes.any(id))
+	if change.Fence {
+		next = c.cat.Access.nextRights(id)
+		x.Apply(c.cat.revoker.Wake)
+	}
+	if next.Clone = change.State; change.Size != 0 {
+		next.Size, next.DataEnd = change.Size, 0
+	}
+	c.cat.Volumes.put(x, next)
+}
+
+func (c cloneVolumes) Fenced(ctx context.Context, id layout.VolumeID) (bool, error) {
+	return c.cat.Access.AwaitRaised(ctx, id)
+}
+
+func (c cloneVolumes) Reconcile(ctx context.Context, id layout.VolumeID) {
+	c.cat.Restores.request(ctx, id)
+}
+
+// followLocked tells the parts that follow the bases and the work of volumes of a new record. old may be nil.
+func (cat *Catalog) followLocked(old, v *VolumeRecord) {
+	var was, now snapshots.CloneState
+	if old != nil && !old.Deleting {
+		was = old.Clone
+	}
+	if !v.Deleting {
+		now = v.Clone
+	}
+	cat.Snapshots.Use(was.Bases(), now.Bases())
+	cat.awaited.Change(was.Awaited(), now.Awaited())
+	if v.Trash != nil || v.reconciling() {
+		now = snapshots.CloneState{} // the work resumes afterwards
+	}
+	cat.Clones.Follow(v.ID, now)
+}
+
+// unawaited refuses the deletion of a volume while a clone is made from it, or while it is rolled back. A volume that goes for
+// good need not be rolled back to the end. The caller holds the turn.
+func (cat *Catalog) unawaited(v *VolumeRecord, forGood bool) error {
+	users := 0
+	for _, count := range cat.awaited[v.ID] {
+		users += count
+	}
+	if forGood && v.Clone.Work.Kind == snapshots.WorkRollback {
+		users -= len(v.Clone.Awaited())
+	}
+	if users > 0 {
+		return apierr.New(apierr.Precondition, "a clone or a rollback from a snapshot of volume %q is under way: try again in a moment", v.Name)
+	}
+	return nil
+}

@@ -1,0 +1,22 @@
+package catalog
+
+// OpenGrant returns an access entry with its secrets in the clear.
+func (ts *Targets) OpenGrant(iqn string, g SealedGrant) (Grant, error) {
+	return ts.secrets.Open(iqn, g)
+}
+
+// grants yields the access list of each target. The caller holds a lock.
+func (ts *Targets) grants(yield func(string, []SealedGrant) bool) {
+	for iqn, t := range ts.mu.targets {
+		if !yield(iqn, t.Grants) {
+			return
+		}
+	}
+}
+
+// SecretsLost is GrantSealer.Lost for all targets.
+func (ts *Targets) SecretsLost() bool {
+	ts.mu.RLock()
+	defer ts.mu.RUnlock()
+	return ts.secrets.Lost(ts.grants)
+}

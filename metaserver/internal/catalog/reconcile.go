@@ -1,0 +1,292 @@
+package catalog
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"reflect"
+	"slices"
+
+	"go.uber.org/zap"
+
+	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/placement"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/snapshots"
+	"github.com/ashlar-storage/ashlar/storage/layout"
+)
+
+// reconciliation corrects the metadata of one volume by what its copysets hold.
+type reconciliation struct {
+	cat *Catalog
+	inv snapshots.Inventory
+	// states are those of this volume.
+	states snapshots.CopysetStates
+	// old is the restored record, and next becomes the corrected one.
+	old  *VolumeRecord
+	next VolumeRecord
+	// ownEnd is the end of the blocks that the volume itself has. Below its size, or that of its rollback, it may be too low.
+	ownEnd int64
+	// snapshots has a record for each version that a copyset stores or the metadata knows. changed are the ones to store.
+	snapshots map[uint64]*snapshots.Record
+	changed   []*snapshots.Record
+}
+
+// reconcile corrects the metadata of a volume. The record of the volume is stored last, so an interrupted attempt is retried.
+func (rs *Restores) reconcile(ctx context.Context, id layout.VolumeID, s *survey) error {
+	rs.mu.RLock()
+	old, records := rs.cat.Volumes.any(id), rs.cat.Snapshots.Records(id)
+	rs.mu.RUnlock()
+	if old == nil || !old.reconciling() {
+		return nil
+	}
+	for _, c := range old.Copysets() {
+		if !s.replied[c] {
+			return fmt.Errorf("copyset %d is not on record, and no leader has reported it", c)
+		}
+	}
+	r := &reconciliation{cat: rs.cat, inv: s.inv, states: s.inv[id], old: old, next: *old, snapshots: map[uint64]*snapshots.Record{}}
+	if r.deleted() {
+		r.lose(records)
+	} else {
+		for _, step := range []func(context.Context) error{
+			r.fence, r.placement, func(ctx context.Context) error { return r.versions(ctx, records) },
+		} {
+			if err := step(ctx); err != nil {
+				return err
+			}
+		}
+		r.base()
+	}
+	if err := rs.cat.Snapshots.Replace(ctx, r.changed); err != nil {
+		return err
+	}
+	return rs.cat.w.Update(ctx, r.store)
+}
+
+// deleted reports whether the volume's data is gone, in whole or in part.
+func (r *reconciliation) deleted() bool {
+	for _, in := range r.states {
+		if in.Access == layout.DeletedAccess {
+			return true
+		}
+	}
+	return r.cloneLost()
+}
+
+// lose ends the base, the work and the snapshots of a volume without data.
+func (r *reconciliation) lose(records []*snapshots.Record) {
+	r.next.NeedsConfirmation, r.next.DataEnd = ConfirmDeleted, 0
+	r.next.Clone = snapshots.CloneState{Rollbacks: r.old.Clone.Rollbacks}
+	for _, old := range records {
+		next := *old
+		next.State = snapshots.Deleting
+		r.changed = append(r.changed, &next)
+	}
+}
+
+// fence stops the writes of gateways that still use the lost placement, also in the copysets that are not in the record.
+func (r *reconciliation) fence(ctx context.Context) error {
+	for c, in := range r.states {
+		if in.Access >= r.old.Access {
+			continue
+		}
+		attempt, cancel := context.WithTimeout(ctx, RevokeTimeout)
+		_, err := r.cat.o.Raiser.RaiseAccess(attempt, c, r.old.ID, r.old.Access)
+		cancel()
+		if err != nil {
+			return fmt.Errorf("copyset %d does not answer, see ashlar copyset show %[1]d", c)
+		}
+	}
+	return nil
+}
+
+// placement puts each chunk where its data is, and finds the data beyond the volume's size.
+func (r *reconciliation) placement(ctx context.Context) error {
+	m := r.old.layoutMap()
+	size := min(m.Size, cmp.Or(r.old.Clone.Work.To.Size, m.Size))
+	first := uint32(size/(int64(m.ChunkSize)*int64(m.StripeCount))) * m.StripeCount
+	if r.old.Restore.Unsafe {
+		first = min(first, m.Ranges[0].Chunks) // the first range is the same in all backups
+	}
+	chunks, err := r.cat.o.Replicas.Chunks(ctx, m.Volume, slices.Collect(maps.Keys(r.states)), first)
+	if err != nil {
+		return err
+	}
+	stored := r.locate(m, chunks)
+	var keep []layout.CopysetID
+	for c, in := range r.states {
+		if len(in.Versions) > 0 || in.Rebased > 0 {
+			keep = append(keep, c)
+		}
+	}
+	slices.Sort(keep)
+	spare := m.Ranges[0].Copysets
+	if len(stored) > 0 {
+		if list, err := r.cat.Volumes.place(r.old.Pool, stored[len(stored)-1].Chunk+1); err == nil { // it fails in a full pool
+			spare = list
+		}
+	}
+	r.next.Ranges = placement.RecoverMap(m, stored, keep, spare)
+	if sizeOf(r.next.raised()) > metastore.BytesMax {
+		return errors.New("the list of its chunks is too long for etcd")
+	}
+	return r.next.layoutMap().Validate()
+}
+
+// locate returns the copyset of each chunk, and sets ownEnd. Earlier releases have left stale chunks behind after a restore. So
+// the record decides where it is known to be right, or names one of the copysets; else the one that hosts have used last.
+func (r *reconciliation) locate(m *layout.Map, chunks []snapshots.Chunk) (stored []placement.StoredChunk) {
+	rank := func(c snapshots.Chunk) layout.AccessGeneration {
+		if at, _ := m.Copyset(c.Index); at == c.Copyset {
+			return layout.DeletedAccess
+		}
+		return r.states[c.Copyset].Access
+	}
+	slices.SortFunc(chunks, func(a, b snapshots.Chunk) int {
+		return cmp.Or(cmp.Compare(a.Index, b.Index), cmp.Compare(rank(b), rank(a)), cmp.Compare(a.Copyset, b.Copyset))
+	})
+	for _, c := range slices.CompactFunc(chunks, func(a, b snapshots.Chunk) bool { return a.Index == b.Index }) {
+		if at, placed := m.Copyset(c.Index); placed && at != c.Copyset && !r.old.Restore.Unsafe && m.Offset(c.Index, 0) < m.Size {
+			continue
+		}
+		stored = append(stored, placement.StoredChunk{Chunk: c.Index, Copyset: c.Copyset})
+		if c.End > 0 {
+			r.ownEnd = max(r.ownEnd, m.Offset(c.Index, c.End-1)+1)
+		}
+	}
+	return stored
+}
+
+// moved reports whether the placement has changed.
+func (r *reconciliation) moved() bool { return !reflect.DeepEqual(r.old.Ranges, r.next.Ranges) }
+
+// lacking returns the copysets of the new placement for which has is false.
+func (r *reconciliation) lacking(has func(layout.CopysetID) bool) []layout.CopysetID {
+	return slices.DeleteFunc(r.next.Copysets(), has)
+}
+
+// versions corrects the records of snapshots, and makes records for the versions that have none.
+func (r *reconciliation) versions(ctx context.Context, records []*snapshots.Record) error {
+	for _, old := range records {
+		next := *old
+		switch whole := r.kept(old.Cut, old.Map(&snapshots.Volume{Map: r.old.layoutMap()}).Copysets()); {
+		case !whole && old.State != snapshots.Incomplete || !r.keptAnywhere(old.Cut):
+			next.State = snapshots.Deleting
+		case old.State == snapshots.Deleting && old.Name != "" && !old.Recovered && r.old.Restore.Pending == Restored:
+			next.State = snapshots.Ready // its cut has succeeded after the backup, or its deletion has not begun
+		}
+		if r.moved() || old.Ranges > len(r.next.Ranges) {
+			r.place(&next)
+		}
+		if r.snapshots[old.Cut] = &next; !reflect.DeepEqual(old, &next) {
+			r.changed = append(r.changed, &next)
+		}
+	}
+	for _, number := range r.states.Numbers() {
+		if r.snapshots[number] != nil {
+			continue
+		}
+		found, err := r.recover(ctx, number)
+		if err != nil {
+			return err
+		}
+		if r.snapshots[number] = found; r.keptAnywhere(number) {
+			r.changed = append(r.changed, found)
+		}
+	}
+	return nil
+}
+
+// kept reports whether all these copysets have a version as part of a snapshot.
+func (r *reconciliation) kept(version uint64, in []layout.CopysetID) bool {
+	return !slices.ContainsFunc(in, func(c layout.CopysetID) bool { return !r.states[c].Versions[version].Kept })
+}
+
+func (r *reconciliation) keptAnywhere(version uint64) bool {
+	for _, in := range r.states {
+		if in.Versions[version].Kept {
+			return true
+		}
+	}
+	return false
+}
+
+// place gives a snapshot the new placement. Those of its copysets that the old placement lacks count too, because an interrupted
+// attempt is retried with that one.
+func (r *reconciliation) place(s *snapshots.Record) {
+	s.Ranges = len(r.next.Ranges)
+	s.Absent = slices.DeleteFunc(slices.Concat(r.old.Copysets(), r.next.Copysets()), func(c layout.CopysetID) bool { return r.states.Has(c, s.Cut) })
+	s.Absent = slices.Compact(slices.Sorted(slices.Values(s.Absent)))
+}
+
+// recover returns the record of a version that the metadata does not know. Its size is lost, so it gets one that covers its data.
+func (r *reconciliation) recover(ctx context.Context, number uint64) (*snapshots.Record, error) {
+	s := &snapshots.Record{
+		Volume: r.old.ID, Cut: number, Name: fmt.Sprint("recovered-", number), State: r.stateOf(number), Recovered: true,
+		CreatedUnixMs: r.cat.o.Now().UnixMilli(),
+	}
+	s.Bases = r.inv.Bases(s.Version())
+	r.place(s)
+	m := r.next.layoutMap()
+	last := m.Ranges[len(m.Ranges)-1]
+	s.Size = int64(last.First+last.Chunks) * int64(m.ChunkSize)
+	end, err := r.cat.o.Replicas.End(ctx, snapshots.Version{Cut: number, Map: s.Map(&snapshots.Volume{Map: m})}, m.Size)
+	if s.Size = m.Size; end > m.Size {
+		s.Size = end
+	}
+	return s, err
+}
+
+// stateOf returns the state of a version without a record. Copysets keep a version only after all of them have taken it. So it
+// is whole unless one has dropped it since. A copyset that lacks it either did that or joined the volume later; only one that
+// has never seen such a number has certainly joined later.
+func (r *reconciliation) stateOf(version uint64) snapshots.State {
+	state := snapshots.Ready
+	for c, in := range r.states {
+		v, has := in.Versions[version]
+		switch {
+		case has && v.Kept, !has && in.Last < version:
+		case has, slices.Contains(r.old.Ranges[0].Copysets, c):
+			return snapshots.Deleting
+		default:
+			state = snapshots.Incomplete
+		}
+	}
+	return state
+}
+
+// store adds the corrected record to x. Other fields of the record may have changed meanwhile.
+func (r *reconciliation) store(x *metastore.Tx) error {
+	now := r.cat.Volumes.any(r.old.ID)
+	if now == nil || !now.reconciling() {
+		return nil
+	}
+	if !reflect.DeepEqual(now.Clone, r.old.Clone) {
+		return errors.New("its import has ended meanwhile")
+	}
+	next := *now
+	next.Size, next.DataEnd, next.Ranges, next.Clone = r.next.Size, r.next.DataEnd, r.next.Ranges, r.next.Clone
+	if next.Restore.end(); r.moved() {
+		next.Pending = next.Copysets()
+	}
+	for _, in := range r.states {
+		r.cat.Snapshots.RecoverAfterRestore(x, in.Last+1)
+	}
+	if w := &next.Clone.Work; w.Kind == snapshots.WorkRollback && w.To.Number == 0 {
+		w.To.Number = r.cat.Snapshots.Number(x)
+	}
+	if r.next.NeedsConfirmation == ConfirmDeleted {
+		if next.NeedsConfirmation = ConfirmDeleted; next.Trash != nil {
+			next = *r.cat.Trash.gone(&next)
+		}
+	}
+	r.cat.Volumes.put(x, &next)
+	x.Apply(r.cat.revoker.Wake)
+	if r.moved() || len(r.changed) > 0 || !reflect.DeepEqual(r.old.Clone, next.Clone) {
+		r.cat.o.Log.Warn("the metadata of a volume was corrected from its copysets", zap.String("volume", next.Name), zap.Bool("placement", r.moved()),
+			zap.Int("snapshots", len(r.changed)), zap.Int64("data_end", next.DataEnd), zap.String("work", string(next.Clone.Work.Kind)))
+	}
+	return nil
+}

@@ -1,0 +1,174 @@
+package catalog
+
+import (
+	"maps"
+	"slices"
+
+	"github.com/ashlar-storage/ashlar/metaserver/internal/snapshots"
+	"github.com/ashlar-storage/ashlar/storage/layout"
+)
+
+// metadataRestored is the reason why a rollback of restored metadata is given up.
+const metadataRestored = "the metadata was restored"
+
+// lastRebase returns the number of a volume's last REBASE, and the base that is left of it in any copyset.
+func lastRebase(states snapshots.CopysetStates) (number uint64, base layout.Base) {
+	for _, in := range states {
+		if in.Rebased > number || in.Rebased == number && in.Base.Is() {
+			number, base = in.Rebased, in.Base
+		}
+	}
+	return number, base
+}
+
+// before returns the snapshot that the rollback with a number has taken, if nothing has happened to the volume since; else 0.
+func before(states snapshots.CopysetStates, number uint64) (version uint64) {
+	for _, in := range states {
+		if in.Last > number {
+			return 0
+		}
+		if in.Rebased == number && len(in.Versions) > 0 {
+			version = max(version, slices.Max(slices.Collect(maps.Keys(in.Versions))))
+		}
+	}
+	return version
+}
+
+// halfDone reports whether the REBASE with a number has missed a copyset. Such a copyset has the snapshot of the rollback, which
+// one that joined the volume later lacks.
+func halfDone(states snapshots.CopysetStates, number uint64) bool {
+	kept := before(states, number)
+	for _, in := range states {
+		if in.Rebased < number && in.Versions[kept].Kept {
+			return true
+		}
+	}
+	return false
+}
+
+// unfinished reports whether the record has a clone or a rollback whose REBASE has not reached all its copysets. A rollback
+// counts only once it has reached one.
+func unfinished(v *VolumeRecord, states snapshots.CopysetStates) bool {
+	w := &v.Clone.Work
+	last, _ := lastRebase(states)
+	ours := w.Kind == snapshots.WorkClone && last <= w.To.Number || w.Kind == snapshots.WorkRollback && last == w.To.Number
+	return ours && slices.ContainsFunc(v.Copysets(), func(c layout.CopysetID) bool { return states[c].Rebased < w.To.Number })
+}
+
+// cloneLost reports whether the volume is an unfinished clone whose snapshot is gone.
+func (r *reconciliation) cloneLost() bool {
+	w := &r.old.Clone.Work
+	if w.Kind != snapshots.WorkClone || !unfinished(r.old, r.states) {
+		return false
+	}
+	base := w.To.Base()
+	return slices.ContainsFunc(w.To.Placed(r.old.layoutMap()).Copysets(), func(c layout.CopysetID) bool {
+		return r.states[c].Rebased < w.To.Number && !r.inv[base.Volume].Has(c, base.Version)
+	})
+}
+
+// base corrects the base of the volume, its work, and its size. It starts no work but the rest of a REBASE that some copysets
+// have carried out.
+func (r *reconciliation) base() {
+	s := &r.next.Clone
+	last, base := lastRebase(r.states)
+	switch {
+	case unfinished(r.old, r.states):
+		if s.Work.Decided = s.Work.Kind == snapshots.WorkRollback; s.Work.Decided {
+			r.widen(&s.Work.To, func(c layout.CopysetID) bool { return r.states.Has(c, s.Work.To.Base().Version) })
+		}
+		return
+	case halfDone(r.states, last):
+		r.finishRollback(last, base)
+		return
+	}
+	work, known := s.Work, s.Origin.Number == last
+	if known {
+		r.next.DataEnd = max(r.next.DataEnd, r.ownEnd)
+	} else {
+		r.adopt(last, base)
+	}
+	based := func(c layout.CopysetID) bool { return r.states[c].Base == base }
+	switch {
+	case !base.Is():
+		s.Origin = snapshots.Origin{}
+	case !known || r.moved() || len(slices.DeleteFunc(s.Origin.Placed(r.next.layoutMap()).Copysets(), based)) > 0:
+		r.widen(&s.Origin, based)
+	}
+	if r.next.DataEnd <= r.next.Size {
+		r.next.DataEnd = 0
+	}
+	switch work.Kind {
+	case snapshots.WorkClone, snapshots.WorkRollback:
+		r.endRebase(&work, last, base, known)
+	case snapshots.WorkFlatten:
+		if !known || !base.Is() {
+			s.Work = snapshots.Work{}
+		}
+	case snapshots.WorkImport:
+		if last > 0 || len(r.states.Numbers()) > 0 { // neither happens during an import
+			s.Work = snapshots.Work{}
+		}
+	}
+}
+
+// endRebase ends a clone or a rollback of the record that all copysets have carried out, or none.
+func (r *reconciliation) endRebase(work *snapshots.Work, last uint64, base layout.Base, known bool) {
+	s := &r.next.Clone
+	edge := (work.To.Size + layout.BlockSize - 1) / layout.BlockSize * layout.BlockSize
+	switch {
+	case work.To.Number == last && base.Is() && work.To.DataEnd > work.To.Size && r.ownEnd <= edge:
+		// The data beyond the snapshot's size may not be zeroed yet. Hosts have written nothing there, so it is done again.
+		s.Work.To, s.Work.Decided = s.Origin, work.Kind == snapshots.WorkRollback
+	case work.Kind == snapshots.WorkRollback && known:
+		if s.GiveUp(metadataRestored); !base.Is() {
+			s.Work = snapshots.Work{}
+		}
+	default:
+		s.Work = snapshots.Work{}
+	}
+}
+
+// adopt takes over a REBASE that is not the volume's origin on record. The volume keeps its size if that is the larger one.
+func (r *reconciliation) adopt(number uint64, base layout.Base) {
+	s := &r.next.Clone
+	s.Before, r.next.DataEnd = "", r.ownEnd
+	switch {
+	case !base.Is():
+		return
+	case s.Work.To.Number == number:
+		s.Origin = s.Work.To
+		r.next.Size = max(r.next.Size, s.Origin.Size)
+		return
+	}
+	if base.Volume == r.old.ID { // only the first REBASE of a clone has another volume's snapshot, and that one is on record
+		s.Origin = snapshots.OriginOf(r.old.Name, r.snapshots[base.Version])
+	}
+	r.next.Size, r.next.DataEnd = max(r.next.Size, s.Origin.Size), max(r.next.DataEnd, s.Origin.DataEnd)
+	// Data beyond the snapshot's size may be inherited, so a flatten has to copy it.
+	s.Origin.Number, s.Origin.Size, s.Origin.DataEnd = number, max(s.Origin.Size, s.Origin.DataEnd), 0
+}
+
+// widen gives an origin the whole new placement, without the copysets that do not have it.
+func (r *reconciliation) widen(o *snapshots.Origin, has func(layout.CopysetID) bool) {
+	o.Ranges, o.Absent = len(r.next.Ranges), r.lacking(has)
+}
+
+// finishRollback makes work of a rollback that is half done and not on record. If the copysets that have carried it out do not
+// show its snapshot, the volume gets the content from before the rollback.
+func (r *reconciliation) finishRollback(number uint64, base layout.Base) {
+	kept := r.snapshots[before(r.states, number)]
+	to := kept
+	if base.Is() {
+		to = r.snapshots[base.Version]
+	}
+	w := snapshots.Work{
+		Kind: snapshots.WorkRollback, StartedUnixMs: r.cat.o.Now().UnixMilli(), To: snapshots.OriginOf(r.old.Name, to),
+		KeepAs: kept.Name, Kept: kept.Cut, Decided: true,
+	}
+	if base.Is() { // else store takes a new number
+		w.To.Number = number
+	}
+	r.widen(&w.To, func(c layout.CopysetID) bool { return r.states.Has(c, to.Cut) })
+	r.next.Clone.Work = w
+}

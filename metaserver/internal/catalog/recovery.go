@@ -1,0 +1,60 @@
+package catalog
+
+import (
+	"cmp"
+	"context"
+	"slices"
+
+	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
+	"github.com/ashlar-storage/ashlar/storage/layout"
+)
+
+// RecoverAfterRestore raises the next free ids above all ids that nodes may have seen, because the records are older than the
+// cluster. above is such a bound. It also raises all access generations. So copysets refuse delayed requests, and
+// gateways ask for new epochs (layout.AccessGeneration.Era). Each volume is marked for its reconciliation (Restores).
+// Settle runs before n is shared, and may be repeated.
+func (cat *Catalog) RecoverAfterRestore(ctx context.Context, above uint64) error {
+	err := cat.w.Update(ctx, func(x *metastore.Tx) error {
+		ids := cat.ids.In(x)
+		ids.Volume = max(ids.Volume, layout.VolumeID(above))
+		ids.Initiator = max(ids.Initiator, layout.InitiatorID(above))
+		cat.Attachments.RecoverAfterRestore(x)
+		cat.Snapshots.RecoverAfterRestore(x, above)
+		return nil
+	})
+	if err != nil {
+		return err
+	}
+	doubts := cat.Volumes.confirmReasons(ctx)
+	safe := cat.Restores.safe(ctx)
+	all := slices.SortedFunc(cat.Volumes.all(), func(a, b *VolumeRecord) int { return cmp.Compare(a.ID, b.ID) })
+	for len(all) > 0 {
+		err := cat.w.Update(ctx, func(x *metastore.Tx) error {
+			for ; len(all) > 0 && x.Len()+3 <= raiseBatch && x.Bytes() < metastore.BytesMax/2; all = all[1:] {
+				cat.recoverVolume(x, cat.Restores.begin(all[0], above, safe[all[0].ID]), above, doubts[all[0].ID])
+			}
+			return nil
+		})
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (cat *Catalog) recoverVolume(x *metastore.Tx, old *VolumeRecord, above uint64, doubt ConfirmReason) {
+	next := old.raised()
+	if next.Access = max(next.Access, layout.AccessGeneration(above)); old.Deleting {
+		next.Access = old.Access
+	}
+	next.Rights = next.Access
+	if doubt != "" {
+		next.NeedsConfirmation = doubt
+	}
+	cat.Volumes.put(x, next)
+	if rec := cat.Reservations.mu.records[old.ID]; rec != nil {
+		state := rec.State
+		state.Version = max(state.Version+1, above)
+		cat.Reservations.put(x, rec.with(old.ID, &state))
+	}
+}

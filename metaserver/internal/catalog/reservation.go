@@ -1,0 +1,253 @@
+package catalog
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"strings"
+	"sync"
+
+	"go.uber.org/zap"
+
+	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
+	"github.com/ashlar-storage/ashlar/storage/layout"
+	"github.com/ashlar-storage/ashlar/storage/reservation"
+)
+
+// reservationInitiatorsMax bounds the initiator ports that one request names.
+const reservationInitiatorsMax = 64
+
+// reservationRecord has the reservations of a volume. It stays until the volume is deleted: versions only rise.
+type reservationRecord struct {
+	Volume layout.VolumeID   `json:"volume"`
+	State  reservation.State `json:"state"`
+	AppliedRequests
+}
+
+// with returns a record with a new state and the same requests. r may be nil.
+func (r *reservationRecord) with(volume layout.VolumeID, s *reservation.State) *reservationRecord {
+	next := &reservationRecord{Volume: volume, State: *s}
+	if r != nil {
+		next.AppliedRequests = r.AppliedRequests
+	}
+	return next
+}
+
+// ReservationState has the reservations of one volume, with its access generation at that time. The caller must not
+// change the state.
+type ReservationState struct {
+	Volume layout.VolumeID
+	Access layout.AccessGeneration
+	// Rights is as in VolumeRecord.
+	Rights layout.AccessGeneration
+	State  *reservation.State
+	// Reset is the version of the reset that this call made, 0 for none.
+	Reset uint64
+}
+
+// Reservations has the reservations of all volumes.
+type Reservations struct {
+	cat *Catalog
+
+	mu struct {
+		*sync.RWMutex // the Writer's
+		// records has an entry for each volume that ever had reservations.
+		records map[layout.VolumeID]*reservationRecord
+	}
+}
+
+func newReservations(cat *Catalog) *Reservations {
+	rs := &Reservations{cat: cat}
+	rs.mu.RWMutex = &cat.w.RWMutex
+	rs.mu.records = map[layout.VolumeID]*reservationRecord{}
+	return rs
+}
+
+// load reads the records, after those of the volumes. Copysets that are still to be told may have to learn of
+// reservations.
+func (rs *Reservations) load(ctx context.Context) error {
+	rs.cat.revoker.ReserveAll()
+	return metastore.LoadAll(ctx, rs.cat.o.Store, reservationTable, func(_ string, v *reservationRecord) error {
+		rs.mu.records[v.Volume] = v
+		return nil
+	})
+}
+
+// of returns the reservations of a volume. The caller holds the turn or the lock.
+func (rs *Reservations) of(v *VolumeRecord) ReservationState {
+	out := ReservationState{Volume: v.ID, Access: v.Access, Rights: v.Rights, State: &reservation.State{}}
+	if rec := rs.mu.records[v.ID]; rec != nil {
+		out.State = &rec.State
+	}
+	return out
+}
+
+// put adds a record to x.
+func (rs *Reservations) put(x *metastore.Tx, rec *reservationRecord) {
+	x.Put(reservationTable, key(uint64(rec.Volume)), rec)
+	x.Apply(func() { rs.mu.records[rec.Volume] = rec })
+}
+
+// forget adds the removal of a deleted volume's record to x.
+func (rs *Reservations) forget(x *metastore.Tx, volume layout.VolumeID) {
+	if rs.mu.records[volume] != nil {
+		x.Delete(reservationTable, key(uint64(volume)))
+		x.Apply(func() { delete(rs.mu.records, volume) })
+	}
+}
+
+// sanitizes tells whether a SANITIZE of a volume is under way. The caller holds the turn or the lock.
+func (rs *Reservations) sanitizes(volume layout.VolumeID) bool {
+	rec := rs.mu.records[volume]
+	return rec != nil && rec.State.Sanitize.Runs()
+}
+
+// registered tells whether a host has registered with a volume, or reserves it. The caller holds the turn or the lock.
+func (rs *Reservations) registered(volume layout.VolumeID) bool {
+	rec := rs.mu.records[volume]
+	return rec != nil && (len(rec.State.Registrations) > 0 || rec.State.Legacy != nil)
+}
+
+// Reserve applies a request to the reservations and stores the result. If that takes rights from a host, the same
+// transaction raises the volume's access generation. request names the call. A repetition of a call that changed
+// something is answered GOOD with the present reservations, and changes nothing.
+//
+// Reserve waits as Await does, also when nothing changed: hosts hear only of reservations in force. NexusLost and
+// SanitizeReport, which gateways send by themselves, do not wait. After a reset the caller waits with
+// Access.AwaitRaised.
+func (rs *Reservations) Reserve(
+	ctx context.Context, volume layout.VolumeID, r *reservation.Request, request string,
+) (ReservationState, reservation.Status, error) {
+	if len(r.Initiators) > reservationInitiatorsMax {
+		return ReservationState{}, reservation.NoResources, apierr.New(apierr.Exhausted, "a request names %d initiator ports, the limit is %d",
+			len(r.Initiators), reservationInitiatorsMax)
+	}
+	var out ReservationState
+	var status reservation.Status
+	narrowed, reset := false, r.Action == reservation.UnitReset
+	err := rs.cat.w.Update(ctx, func(x *metastore.Tx) error {
+		v, err := rs.reservable(volume, r)
+		if err != nil {
+			return err
+		}
+		out = rs.of(v)
+		old := rs.mu.records[volume]
+		if old != nil && old.Has(request) {
+			return nil
+		}
+		res := out.State.Apply(r)
+		if status = res.Status; !res.Changed {
+			return nil
+		}
+		if r.Action == reservation.SanitizeBegin && rs.cat.outlivesSanitize(v) {
+			status = reservation.HasSnapshots
+			return nil
+		}
+		next := old.with(volume, res.State)
+		if r.Action != reservation.SanitizeReport {
+			next.Add(r.Nexus, request)
+		}
+		rs.put(x, next)
+		out.State = &next.State
+		if reset {
+			out.Reset = next.State.Version
+		}
+		if narrowed = res.Narrowed; narrowed {
+			rs.cat.Volumes.put(x, v.raised())
+			out.Access++
+			if !reset {
+				x.Apply(func() { rs.cat.revoker.Reserve(volume) })
+			}
+		}
+		return nil
+	})
+	switch {
+	case err != nil:
+		return ReservationState{}, 0, err
+	case reset:
+		rs.cat.revoker.Wake()
+		return out, status, nil
+	case r.Action == reservation.NexusLost || r.Action == reservation.SanitizeReport:
+		return out, status, nil
+	case narrowed:
+		rs.cat.o.Log.Info("reservations have changed", zap.Uint64("volume", uint64(volume)), zap.String("initiator", r.Nexus.Initiator),
+			zap.Uint8("action", uint8(r.Action)), zap.Uint8("type", uint8(out.State.Type)))
+	}
+	return out, status, rs.Await(ctx, volume)
+}
+
+// Await waits until all copysets of a volume enforce its reservations. It waits for a copyset without a quorum as long
+// as ctx lives.
+func (rs *Reservations) Await(ctx context.Context, volume layout.VolumeID) error {
+	return rs.cat.revoker.AwaitReserved(ctx, volume)
+}
+
+// Withdraw cancels a request that has not taken effect. After Withdraw returns the request has taken effect or never
+// will, however late it arrives.
+func (rs *Reservations) Withdraw(ctx context.Context, volume layout.VolumeID, by reservation.Nexus, request string) (ReservationState, error) {
+	var out ReservationState
+	err := rs.cat.w.Update(ctx, func(x *metastore.Tx) error {
+		x.Quiet = true
+		v, err := rs.cat.Volumes.usable(volume)
+		if err != nil {
+			return err
+		}
+		out = rs.of(v)
+		old := rs.mu.records[volume]
+		if old != nil && old.Has(request) {
+			return nil
+		}
+		next := old.with(volume, out.State)
+		next.Add(by, request)
+		rs.put(x, next)
+		return nil
+	})
+	return out, err
+}
+
+// reservable returns the volume of a request whose initiator may use it. Requests that gateways send by themselves,
+// such as the end of an SPC-2 reservation, need no right: the initiator may have been denied meanwhile. The caller
+// holds the turn or the lock.
+func (rs *Reservations) reservable(volume layout.VolumeID, r *reservation.Request) (*VolumeRecord, error) {
+	v, err := rs.cat.Volumes.usable(volume)
+	if err != nil {
+		return nil, err
+	}
+	own := false // of the gateways
+	switch r.Action {
+	case reservation.NexusLost, reservation.UnitReset, reservation.SanitizeReport, reservation.SanitizeClaim:
+		own = true
+	}
+	if !own && rs.cat.Targets.allowed(volume, r.Nexus.Initiator) == byNone {
+		return nil, rs.cat.Access.denied(v, r.Nexus.Initiator)
+	}
+	return v, nil
+}
+
+// Show returns the reservations of one volume for an initiator that may use it. So the initiator has
+// access under the returned access generation.
+func (rs *Reservations) Show(volume layout.VolumeID, initiator string) (ReservationState, error) {
+	rs.mu.RLock()
+	defer rs.mu.RUnlock()
+	r := reservation.Request{Nexus: reservation.Nexus{Initiator: strings.ToLower(initiator)}}
+	v, err := rs.reservable(volume, &r)
+	if err != nil {
+		return ReservationState{}, err
+	}
+	return rs.of(v), nil
+}
+
+// All returns the reservations of all volumes that ever had any, by volume.
+func (rs *Reservations) All() []ReservationState {
+	rs.mu.RLock()
+	defer rs.mu.RUnlock()
+	var out []ReservationState
+	for id := range rs.mu.records {
+		if v, err := rs.cat.Volumes.usable(id); err == nil {
+			out = append(out, rs.of(v))
+		}
+	}
+	slices.SortFunc(out, func(a, b ReservationState) int { return cmp.Compare(a.Volume, b.Volume) })
+	return out
+}

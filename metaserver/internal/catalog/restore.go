@@ -1,0 +1,317 @@
+package catalog
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"go.uber.org/zap"
+	"golang.org/x/sync/errgroup"
+
+	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/snapshots"
+	"github.com/ashlar-storage/ashlar/storage/layout"
+	"github.com/ashlar-storage/ashlar/storage/level"
+)
+
+const (
+	// restoreGrace is the least time for which nothing from before a restore is deleted by a schedule or the trash.
+	restoreGrace = 24 * time.Hour
+	// reconcileEvery is the pause between two attempts to reconcile volumes.
+	reconcileEvery = 250 * time.Millisecond
+	// reconcileRetry is the pause after an attempt that has failed.
+	reconcileRetry = 2 * time.Second
+	// reconcileConcurrency is the number of volumes that are reconciled at a time.
+	reconcileConcurrency = 16
+)
+
+// ReconcileCause is the reason why a volume has to be reconciled.
+type ReconcileCause string
+
+const (
+	// Restored means that the metadata is older than the cluster.
+	Restored ReconcileCause = "restored"
+	// Contradicted means that a copyset has refused a step of a clone, a rollback or a flatten.
+	Contradicted ReconcileCause = "contradicted"
+)
+
+// Restore is the part of a volume's record about the last metadata restore.
+type Restore struct {
+	// Pending is set until the volume has been reconciled.
+	Pending ReconcileCause `json:"pending,omitempty"`
+	// Unsafe: hosts might get wrong data before that. Hold: so they wait, which needs gateways of level.Clones.
+	Unsafe bool `json:"unsafe,omitempty"`
+	Hold   bool `json:"hold,omitempty"`
+	// UnixMs is the time of the restore. Above is higher than each cut before it.
+	UnixMs int64  `json:"unix_ms,omitempty"`
+	Above  uint64 `json:"above,omitempty"`
+}
+
+// Until returns the end of the time in which an administrator is expected to check the restored metadata.
+func (r *Restore) Until() time.Time { return time.UnixMilli(r.UnixMs).Add(restoreGrace) }
+
+// Recent reports whether that time lasts.
+func (r *Restore) Recent(now time.Time) bool { return r.UnixMs != 0 && now.Before(r.Until()) }
+
+func (r *Restore) end() { r.Pending, r.Unsafe, r.Hold = "", false, false }
+
+func (v *VolumeRecord) reconciling() bool { return v.Restore.Pending != "" && !v.Deleting }
+
+// ImportUnknown reports whether the volume has an import from before a restore, which may have finished since.
+func (v *VolumeRecord) ImportUnknown() bool {
+	return v.Clone.Work.Kind == snapshots.WorkImport && v.Restore.UnixMs != 0
+}
+
+// Replicas reads what copysets hold; *snapshots.Replicas is one.
+type Replicas interface {
+	Inspect(ctx context.Context, copysets []layout.CopysetID, inv snapshots.Inventory) map[layout.CopysetID]error
+	Chunks(ctx context.Context, volume layout.VolumeID, copysets []layout.CopysetID, first uint32) ([]snapshots.Chunk, error)
+	End(ctx context.Context, v snapshots.Version, offset int64) (int64, error)
+}
+
+// Restores reconciles volumes after a metadata restore. The copysets have the data, so the record of a volume follows them: its
+// placement, base, snapshots and work.
+//
+// Invariants:
+//
+//  1. Until a volume is reconciled, nothing changes its versions, its base or its placement. Only its deletion is allowed.
+//  2. A volume is reconciled only when every copyset of its pool has answered, because it may have grown into any of them.
+//  3. Each chunk of a volume has data in one copyset at most, and the placement lists each copyset that has versions or a base
+//     of the volume. Reconciliation keeps that true, so it holds for a later restore of any backup too.
+//  4. Reconciliation deletes no data that anything could still read.
+type Restores struct {
+	cat *Catalog
+	// requested are the volumes that a contradiction has had reconciled in this term. The turn guards it.
+	requested map[layout.VolumeID]bool
+
+	mu struct {
+		*sync.RWMutex // the Writer's
+		// errors has the reason for each volume whose last attempt has failed. It is replaced, and never changed.
+		errors map[layout.VolumeID]string
+	}
+}
+
+func newRestores(cat *Catalog) *Restores {
+	rs := &Restores{cat: cat, requested: map[layout.VolumeID]bool{}}
+	rs.mu.RWMutex = &cat.w.RWMutex
+	return rs
+}
+
+// safe returns the volumes that hosts can use before their reconciliation. It runs before access generations are raised.
+func (rs *Restores) safe(ctx context.Context) map[layout.VolumeID]bool {
+	if rs.cat.o.Replicas == nil {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
+	defer cancel()
+	used, pools := map[layout.CopysetID]bool{}, map[string]bool{}
+	for v := range rs.cat.Volumes.all() {
+		for _, c := range v.Copysets() {
+			used[c] = true
+		}
+		if !pools[v.Pool] { // a rollback may have reached only copysets into which the volume has grown
+			rooms, _ := rs.cat.o.Space.Candidates(v.Pool)
+			for _, r := range rooms {
+				used[r.ID] = true
+			}
+		}
+		pools[v.Pool] = true
+	}
+	inv, out := snapshots.Inventory{}, map[layout.VolumeID]bool{}
+	failed := rs.cat.o.Replicas.Inspect(ctx, slices.Collect(maps.Keys(used)), inv)
+	for v := range rs.cat.Volumes.all() {
+		out[v.ID] = !v.Restore.Unsafe && servable(v, inv[v.ID], failed) && !rs.mayRollBack(v, inv[v.ID])
+	}
+	return out
+}
+
+// mayRollBack reports whether copysets show the start of a rollback that is not on record: a fence, a new snapshot, and no
+// REBASE after it. Copysets that are silent or newer than the backup may have that REBASE. Reconciliation would then finish
+// the rollback, over all that hosts have written meanwhile.
+func (rs *Restores) mayRollBack(v *VolumeRecord, states snapshots.CopysetStates) bool {
+	numbers := states.Numbers()
+	if len(numbers) == 0 {
+		return false
+	}
+	newest := numbers[len(numbers)-1]
+	last, _ := lastRebase(states)
+	return newest > last &&
+		!slices.ContainsFunc(rs.cat.Snapshots.Records(v.ID), func(r *snapshots.Record) bool { return r.Cut == newest }) &&
+		slices.ContainsFunc(v.Copysets(), func(c layout.CopysetID) bool { return states[c].Access > v.Access })
+}
+
+// servable reports whether the copysets on record show that hosts get the right data with a restored record. They do not in
+// the middle of a rollback, or if the volume has grown and another restore may have placed its chunks elsewhere since.
+func servable(v *VolumeRecord, states snapshots.CopysetStates, failed map[layout.CopysetID]error) bool {
+	for _, c := range v.Copysets() {
+		if err := failed[c]; err != nil {
+			if errors.Is(err, snapshots.ErrOldChunkserver) {
+				continue // waiting would not help
+			}
+			return false
+		}
+		if len(v.Ranges) > 1 && states[c].Access.Era() > v.Access.Era() {
+			return false
+		}
+	}
+	last, _ := lastRebase(states)
+	return !halfDone(states, last) && !unfinished(v, states)
+}
+
+// begin returns the record of a volume after a restore.
+func (rs *Restores) begin(old *VolumeRecord, above uint64, safe bool) *VolumeRecord {
+	next := *old
+	inspects := rs.cat.o.Replicas != nil
+	if old.Deleting {
+		if !inspects || old.Size == 0 || len(old.Pending) < len(old.Copysets()) {
+			return old
+		}
+		// No copyset is known to have deleted it, and another restore may have brought it back. Reconciliation finds out.
+		next.Deleting, next.Access, next.Trash = false, layout.AccessGeneration(above), &TrashEntry{DeletedUnixMs: rs.cat.o.Now().UnixMilli()}
+	}
+	if next.Trash != nil {
+		discarded := *next.Trash
+		discarded.Until, discarded.Restored = rs.cat.Trash.clock()+max(rs.cat.o.TrashKeep, restoreGrace), true
+		next.Trash = &discarded
+	}
+	next.Restore = Restore{UnixMs: rs.cat.o.Now().UnixMilli(), Above: above}
+	if inspects {
+		next.Restore.Pending, next.Restore.Unsafe, next.Restore.Hold = Restored, !safe, !safe && rs.cat.o.Store.Level() >= level.Clones
+	}
+	return &next
+}
+
+// request has a volume reconciled whose record a copyset contradicts, once in a term.
+func (rs *Restores) request(ctx context.Context, id layout.VolumeID) {
+	err := rs.cat.w.Update(ctx, func(x *metastore.Tx) error {
+		old := rs.cat.Volumes.get(id)
+		if rs.cat.o.Replicas == nil || rs.requested[id] || old == nil || old.Deleting || old.reconciling() {
+			return nil
+		}
+		if err := rs.cat.uncut(old); err != nil {
+			return err
+		}
+		next := *old
+		next.Restore.Pending = Contradicted
+		rs.cat.Volumes.put(x, &next)
+		x.Apply(func() { rs.requested[id] = true })
+		return nil
+	})
+	if err != nil { // the work fails again, and asks again
+		rs.cat.o.Log.Debug("a volume is not marked for reconciliation", zap.Uint64("volume", uint64(id)), zap.Error(err))
+	}
+}
+
+// skip gives up the reconciliation of a volume, if an attempt has failed. The caller holds the turn.
+func (rs *Restores) skip(v *VolumeRecord) error {
+	rs.mu.RLock()
+	failed := rs.mu.errors[v.ID] != ""
+	rs.mu.RUnlock()
+	if !failed {
+		return apierr.New(apierr.Precondition, "volume %q is being compared with its copysets, which needs no help: see ashlar cluster status", v.Name)
+	}
+	if v.Restore.end(); v.Clone.Work.Kind == snapshots.WorkRollback && !v.Clone.Work.Decided {
+		v.Clone.GiveUp(metadataRestored)
+	}
+	return nil
+}
+
+// pending returns the volumes to reconcile.
+func (rs *Restores) pending() (out []*VolumeRecord) {
+	rs.mu.RLock()
+	defer rs.mu.RUnlock()
+	for v := range rs.cat.Volumes.all() {
+		if v.reconciling() {
+			out = append(out, v)
+		}
+	}
+	return out
+}
+
+// survey has what the copysets have reported about some volumes. It stays true while these wait for their reconciliation.
+type survey struct {
+	volumes map[layout.VolumeID]bool
+	inv     snapshots.Inventory
+	replied map[layout.CopysetID]bool
+}
+
+// Run reconciles volumes until ctx ends.
+func (rs *Restores) Run(ctx context.Context) error {
+	var s survey
+	for {
+		pause, pending := reconcileEvery, rs.pending()
+		switch {
+		case len(pending) == 0:
+			s, pause = survey{}, time.Second
+		case rs.cat.o.Space.Complete():
+			if slices.ContainsFunc(pending, func(v *VolumeRecord) bool { return !s.volumes[v.ID] }) {
+				s = survey{map[layout.VolumeID]bool{}, snapshots.Inventory{}, map[layout.CopysetID]bool{}}
+			}
+			if !rs.attempt(ctx, &s, pending) {
+				pause = reconcileRetry
+			}
+		}
+		select {
+		case <-ctx.Done():
+			return ctx.Err()
+		case <-time.After(pause):
+		}
+	}
+}
+
+// ask asks the copysets of the volumes' pools that have not answered yet. It returns an error for each pool in which one fails.
+func (rs *Restores) ask(ctx context.Context, s *survey, pending []*VolumeRecord) map[string]error {
+	pools := map[string]error{}
+	for _, v := range pending {
+		s.volumes[v.ID], pools[v.Pool] = true, nil
+	}
+	for pool := range pools {
+		rooms, _ := rs.cat.o.Space.Candidates(pool)
+		var missing []layout.CopysetID
+		for _, r := range rooms {
+			if !s.replied[r.ID] {
+				missing = append(missing, r.ID)
+			}
+		}
+		failed := rs.cat.o.Replicas.Inspect(ctx, missing, s.inv)
+		for _, c := range missing {
+			s.replied[c], pools[pool] = failed[c] == nil, cmp.Or(pools[pool], failed[c])
+		}
+	}
+	return pools
+}
+
+// attempt reconciles the pending volumes, and reports whether all of them are done.
+func (rs *Restores) attempt(ctx context.Context, s *survey, pending []*VolumeRecord) bool {
+	pools := rs.ask(ctx, s, pending)
+	errs := make([]error, len(pending))
+	var g errgroup.Group
+	g.SetLimit(reconcileConcurrency)
+	for i, v := range pending {
+		if errs[i] = pools[v.Pool]; errs[i] == nil {
+			g.Go(func() error { errs[i] = rs.reconcile(ctx, v.ID, s); return nil })
+		}
+	}
+	_ = g.Wait() // each volume has its own error
+	failed := map[layout.VolumeID]string{}
+	for i, v := range pending {
+		if errs[i] != nil {
+			failed[v.ID] = errs[i].Error()
+		} else {
+			delete(s.volumes, v.ID)
+		}
+	}
+	rs.mu.Lock()
+	first := len(rs.mu.errors) == 0
+	rs.mu.errors = failed
+	rs.mu.Unlock()
+	if first && len(failed) > 0 && ctx.Err() == nil {
+		rs.cat.o.Log.Warn("volumes cannot be compared with their copysets, retrying", zap.Int("volumes", len(failed)), zap.Error(cmp.Or(errs...)))
+	}
+	return len(failed) == 0
+}

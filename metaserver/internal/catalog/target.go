@@ -1,0 +1,285 @@
+package catalog
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"slices"
+	"sync"
+
+	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/names"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/snapshots"
+	"github.com/ashlar-storage/ashlar/storage/layout"
+)
+
+// Limits of targets.
+const (
+	targetsMax = 10_000
+	// lunMax is the highest LUN: every initiator supports single-level LUNs up to it.
+	lunMax = 255
+	// grantsMax bounds the access list of a target.
+	grantsMax = 4096
+	// targetBytesMax bounds the record. The rest of a request is for the list of volumes, when an initiator is
+	// denied.
+	targetBytesMax = metastore.RequestMax - 64<<10
+)
+
+// LUN is a volume in a target.
+type LUN struct {
+	LUN      uint32          `json:"lun"`
+	Volume   layout.VolumeID `json:"volume"`
+	ReadOnly bool            `json:"read_only,omitempty"`
+}
+
+// TargetRecord is the record of a target in etcd.
+type TargetRecord struct {
+	IQN  string `json:"iqn"`
+	LUNs []LUN  `json:"luns,omitempty"` // by LUN
+	// Grants are the access entries, by name. A list that is shared is never changed.
+	Grants []SealedGrant `json:"-"`
+	// Listed are the same entries below level.Grants. From that level on each entry has a record of its own, and
+	// Listed is empty.
+	Listed []SealedGrant `json:"grants,omitempty"`
+	// Redirects are the redirects of the target, by the gateway's name.
+	Redirects     []Redirect `json:"redirects,omitempty"`
+	CreatedUnixMs int64      `json:"created_unix_ms"`
+	// Request names the call that made the target.
+	Request string `json:"request,omitempty"`
+	// Raise are volumes whose access generation is still to be raised after access was taken away, each once, by id.
+	// One transaction does not hold them all.
+	Raise []layout.VolumeID `json:"raise,omitempty"`
+}
+
+func (t *TargetRecord) clone() *TargetRecord {
+	c := *t
+	c.LUNs, c.Raise = slices.Clone(t.LUNs), slices.Clone(t.Raise)
+	c.Redirects = slices.Clone(t.Redirects)
+	return &c
+}
+
+// Targets has the targets, with their LUNs, access lists and redirects.
+type Targets struct {
+	cat     *Catalog
+	lists   accessLists
+	secrets GrantSealer
+
+	mu struct {
+		*sync.RWMutex // the Writer's
+		targets       map[string]*TargetRecord
+	}
+}
+
+func newTargets(cat *Catalog) *Targets {
+	ts := &Targets{cat: cat, lists: accessLists{store: cat.o.Store, log: cat.o.Log}, secrets: GrantSealer{Sealer: cat.o.Sealer}}
+	ts.mu.RWMutex = &cat.w.RWMutex
+	ts.mu.targets = map[string]*TargetRecord{}
+	return ts
+}
+
+// load reads the records of targets and their access lists.
+func (ts *Targets) load(ctx context.Context) error {
+	err := metastore.LoadAll(ctx, ts.cat.o.Store, targetTable, func(_ string, v *TargetRecord) error {
+		ts.mu.targets[v.IQN] = v
+		return nil
+	})
+	if err != nil {
+		return err
+	}
+	return ts.lists.load(ctx, ts.mu.targets)
+}
+
+// listed returns the lists of volumes whose access generation is still to be raised (TargetRecord.Raise), by the
+// target's name. The caller holds the turn or the lock.
+func (ts *Targets) listed() map[string][]layout.VolumeID {
+	out := map[string][]layout.VolumeID{}
+	for iqn, t := range ts.mu.targets {
+		if len(t.Raise) > 0 {
+			out[iqn] = t.Raise
+		}
+	}
+	return out
+}
+
+// get returns the target with a folded name, or nil. The caller holds the turn or the lock.
+func (ts *Targets) get(iqn string) *TargetRecord { return ts.mu.targets[iqn] }
+
+// named returns the target with a name, after folding it. The caller holds the turn or the lock.
+func (ts *Targets) named(iqn string) (*TargetRecord, error) {
+	low, err := names.Target(iqn)
+	if err != nil {
+		return nil, err
+	}
+	t := ts.mu.targets[low]
+	if t == nil {
+		return nil, apierr.New(apierr.NotFound, "there is no target %s: see ashlar target list", low)
+	}
+	return t, nil
+}
+
+// change applies f to a copy of the target iqn and stores it. f returns false when there is nothing to change.
+func (ts *Targets) change(ctx context.Context, iqn string, f func(*metastore.Tx, *TargetRecord) (bool, error)) (*TargetRecord, error) {
+	var out *TargetRecord
+	err := ts.cat.w.Update(ctx, func(x *metastore.Tx) error {
+		old, err := ts.named(iqn)
+		if err != nil {
+			return err
+		}
+		next := old.clone()
+		changed, err := f(x, next)
+		if err != nil {
+			return err
+		}
+		out = old
+		if changed {
+			out = next
+			ts.put(x, next)
+		}
+		return nil
+	})
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+// put adds a target's record to x. It skips a target of which only access entries with records of their own have
+// changed.
+func (ts *Targets) put(x *metastore.Tx, t *TargetRecord) {
+	if old := ts.mu.targets[t.IQN]; old == nil || !ts.lists.apart() || !sameRecord(old, t) {
+		x.Put(targetTable, t.IQN, t)
+	}
+	x.Apply(func() { ts.mu.targets[t.IQN] = t })
+}
+
+// sameRecord tells whether two records are stored as the same bytes.
+func sameRecord(a, b any) bool {
+	x, errA := metastore.Encode(a)
+	y, errB := metastore.Encode(b)
+	return errA == nil && errB == nil && bytes.Equal(x, y)
+}
+
+// Create makes a target without LUNs and without allowed initiators.
+func (ts *Targets) Create(ctx context.Context, iqn, request string) (*TargetRecord, error) {
+	low, err := names.Target(iqn)
+	if err != nil {
+		return nil, err
+	}
+	var rec *TargetRecord
+	err = ts.cat.w.Update(ctx, func(x *metastore.Tx) error {
+		if old := ts.mu.targets[low]; old != nil {
+			if request == "" || old.Request != request {
+				return apierr.New(apierr.Exists, "there is a target %s already: choose another name", low)
+			}
+			rec = old
+			return nil
+		}
+		if len(ts.mu.targets) >= targetsMax {
+			return apierr.New(apierr.Exhausted, "the cluster has %d targets, which is the limit: map the volume in one of them", len(ts.mu.targets))
+		}
+		rec = &TargetRecord{IQN: low, CreatedUnixMs: ts.cat.o.Now().UnixMilli(), Request: request}
+		ts.put(x, rec)
+		return nil
+	})
+	if err != nil {
+		return nil, err
+	}
+	return rec, nil
+}
+
+// Delete deletes a target without LUNs.
+func (ts *Targets) Delete(ctx context.Context, iqn string) error {
+	return ts.cat.w.Update(ctx, func(x *metastore.Tx) error {
+		t, err := ts.named(iqn)
+		if err != nil {
+			return err
+		}
+		if len(t.LUNs) > 0 {
+			return apierr.New(apierr.Precondition, "target %s has volumes: unmap them first, %d in all (ashlar target unmap %s --lun %d)",
+				t.IQN, len(t.LUNs), t.IQN, t.LUNs[0].LUN)
+		}
+		if len(t.Raise) > 0 {
+			return apierr.New(apierr.Precondition, "access to volumes of target %s is still being taken away: try again in a moment", t.IQN)
+		}
+		x.Delete(targetTable, t.IQN)
+		if len(t.Grants) > 0 && ts.lists.apart() {
+			x.DeleteAll(grantTable, grantKey(t.IQN, ""))
+		}
+		x.Apply(func() { delete(ts.mu.targets, t.IQN) })
+		return nil
+	})
+}
+
+// MapLUN makes a volume a LUN of a target. A repetition changes nothing.
+func (ts *Targets) MapLUN(ctx context.Context, iqn string, lun uint32, volume string, readOnly bool) (*TargetRecord, error) {
+	if lun > lunMax {
+		return nil, apierr.New(apierr.Invalid, "a LUN is a number from 0 to %d, not %d", lunMax, lun)
+	}
+	return ts.change(ctx, iqn, func(_ *metastore.Tx, t *TargetRecord) (bool, error) {
+		v, err := ts.cat.Volumes.named(volume)
+		if err != nil {
+			return false, err
+		}
+		if v.Clone.Preparing() {
+			return false, snapshots.CheckUsable(v.Name, &v.Clone)
+		}
+		want := LUN{LUN: lun, Volume: v.ID, ReadOnly: readOnly}
+		for _, l := range t.LUNs {
+			switch {
+			case l == want:
+				return false, nil
+			case l.LUN == lun:
+				return false, apierr.New(apierr.Exists, "LUN %d of %s is volume %q%s: unmap it first, or choose another LUN",
+					lun, t.IQN, ts.cat.Volumes.nameOf(l.Volume), readOnlyNote(l.ReadOnly))
+			case l.Volume == v.ID:
+				return false, apierr.New(apierr.Exists, "volume %q is LUN %d of %s already: unmap it first to change its LUN", volume, l.LUN, t.IQN)
+			}
+		}
+		t.LUNs = append(t.LUNs, want)
+		slices.SortFunc(t.LUNs, func(a, b LUN) int { return int(a.LUN) - int(b.LUN) })
+		return true, nil
+	})
+}
+
+// UnmapLUN removes a volume from a target and raises its access generation. It returns the copysets that do not know
+// that yet.
+func (ts *Targets) UnmapLUN(ctx context.Context, iqn string, lun uint32) (*TargetRecord, []layout.CopysetID, error) {
+	var raised []layout.VolumeID
+	t, err := ts.change(ctx, iqn, func(x *metastore.Tx, t *TargetRecord) (bool, error) {
+		i := slices.IndexFunc(t.LUNs, func(l LUN) bool { return l.LUN == lun })
+		if i < 0 {
+			return false, apierr.New(apierr.NotFound, "target %s has no LUN %d: see ashlar target show %s", t.IQN, lun, t.IQN)
+		}
+		raised = append(raised, t.LUNs[i].Volume)
+		t.LUNs = slices.Delete(t.LUNs, i, i+1)
+		ts.cat.Access.revoke(x, t, raised...)
+		return true, nil
+	})
+	if err != nil {
+		return nil, nil, err
+	}
+	untold, err := ts.cat.Access.await(ctx, raised...)
+	return t, untold, err
+}
+
+func readOnlyNote(readOnly bool) string {
+	if readOnly {
+		return " (read-only)"
+	}
+	return ""
+}
+
+// mapped returns the LUNs of a volume as "IQN/LUN". The caller holds the turn or the lock.
+func (ts *Targets) mapped(id layout.VolumeID) []string {
+	var out []string
+	for _, t := range ts.mu.targets {
+		for _, l := range t.LUNs {
+			if l.Volume == id {
+				out = append(out, fmt.Sprintf("%s/%d", t.IQN, l.LUN))
+			}
+		}
+	}
+	slices.Sort(out)
+	return out
+}

@@ -1,0 +1,88 @@
+package catalog
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+	"strconv"
+
+	"github.com/ashlar-storage/ashlar/metaserver/internal/snapshots"
+	"github.com/ashlar-storage/ashlar/storage/layout"
+	"github.com/ashlar-storage/ashlar/storage/reservation"
+)
+
+// View is the state of the namespace at one moment. The caller must not change the records in it.
+type View struct {
+	Volumes []*VolumeRecord // by name, those being deleted last
+	Trash   []*VolumeRecord // the next to be purged first
+	Targets []*TargetRecord // by name
+	Mapped  map[layout.VolumeID][]string
+	// Sanitizing holds the SANITIZEs that are under way or have failed.
+	Sanitizing map[layout.VolumeID]*reservation.Sanitize
+	Snapshots  map[layout.VolumeID]snapshots.Summary
+	// BaseNames has VOLUME@NAME of the bases of volumes, empty for a deleted one. WorkErrors is clones.Clones.Errors.
+	BaseNames  map[layout.Base]string
+	WorkErrors map[layout.VolumeID]string
+	// ReconcileErrors has the volumes whose reconciliation cannot finish, each with the reason.
+	ReconcileErrors map[layout.VolumeID]string
+}
+
+// View returns the present state.
+func (cat *Catalog) View() *View {
+	cat.w.RLock()
+	defer cat.w.RUnlock()
+	v := cat.view(slices.Collect(maps.Values(cat.Volumes.mu.records)), cat.Trash.oldest(), slices.Collect(maps.Values(cat.Targets.mu.targets)))
+	v.Snapshots = cat.Snapshots.Summaries()
+	return v
+}
+
+// ViewOf returns the present state of a few volumes, and the targets that map them. It has no trash.
+func (cat *Catalog) ViewOf(ids ...layout.VolumeID) *View {
+	cat.w.RLock()
+	defer cat.w.RUnlock()
+	var volumes []*VolumeRecord
+	summaries := map[layout.VolumeID]snapshots.Summary{}
+	for _, id := range ids {
+		if r := cat.Volumes.mu.records[id]; r != nil {
+			volumes, summaries[id] = append(volumes, r), cat.Snapshots.Summary(id)
+		}
+	}
+	v := cat.view(volumes, nil, slices.DeleteFunc(slices.Collect(maps.Values(cat.Targets.mu.targets)), func(t *TargetRecord) bool {
+		return !slices.ContainsFunc(t.LUNs, func(l LUN) bool { return slices.Contains(ids, l.Volume) })
+	}))
+	v.Snapshots = summaries
+	return v
+}
+
+// view makes a View without Snapshots, and takes over the lists. The caller holds the lock.
+func (cat *Catalog) view(volumes, trash []*VolumeRecord, targets []*TargetRecord) *View {
+	v := &View{
+		Volumes: volumes, Trash: trash, Targets: targets, Mapped: map[layout.VolumeID][]string{}, WorkErrors: cat.Clones.Errors(),
+		Sanitizing: map[layout.VolumeID]*reservation.Sanitize{}, BaseNames: map[layout.Base]string{},
+		ReconcileErrors: cat.Restores.mu.errors,
+	}
+	for _, r := range slices.Concat(volumes, trash) {
+		if b := r.Clone.Origin.Base(); b.Is() && v.BaseNames[b] == "" {
+			v.BaseNames[b] = cat.Snapshots.NameOf(b)
+		}
+		if res := cat.Reservations.mu.records[r.ID]; res != nil && res.State.Sanitize != nil {
+			v.Sanitizing[r.ID] = res.State.Sanitize
+		}
+	}
+	slices.SortFunc(volumes, func(a, b *VolumeRecord) int {
+		switch {
+		case a.Deleting != b.Deleting && b.Deleting:
+			return -1
+		case a.Deleting != b.Deleting:
+			return 1
+		}
+		return cmp.Or(cmp.Compare(a.Name, b.Name), cmp.Compare(a.ID, b.ID))
+	})
+	slices.SortFunc(targets, func(a, b *TargetRecord) int { return cmp.Compare(a.IQN, b.IQN) })
+	for _, t := range targets {
+		for _, l := range t.LUNs {
+			v.Mapped[l.Volume] = append(v.Mapped[l.Volume], t.IQN+"/"+strconv.FormatUint(uint64(l.LUN), 10))
+		}
+	}
+	return v
+}

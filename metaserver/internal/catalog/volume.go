@@ -1,0 +1,413 @@
+package catalog
+
+import (
+	"cmp"
+	"context"
+	"crypto/rand"
+	"encoding/binary"
+	"encoding/hex"
+	"iter"
+	"slices"
+	"sync"
+
+	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/names"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/placement"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/snapshots"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/topology"
+	"github.com/ashlar-storage/ashlar/storage/layout"
+)
+
+// Limits of volumes.
+const (
+	volumesMax = 100_000
+	// rangesMax bounds the number of times that a volume can grow by new chunks.
+	rangesMax = 1000
+)
+
+// firstAccess is the access generation of a new volume.
+const firstAccess layout.AccessGeneration = 1
+
+// companyID is the company id of the NAA designators; see the package comment.
+const companyID = 0x02A51A
+
+// VolumeRecord is the record of a volume in etcd.
+type VolumeRecord struct {
+	ID           layout.VolumeID         `json:"id"`
+	Name         string                  `json:"name"`
+	Pool         string                  `json:"pool"`
+	Size         int64                   `json:"size"`
+	ChunkSize    uint32                  `json:"chunk_size"`
+	StripeUnit   uint32                  `json:"stripe_unit"`
+	StripeCount  uint32                  `json:"stripe_count"`
+	Ranges       []layout.Range          `json:"ranges"`
+	LogicalBlock uint32                  `json:"logical_block"`
+	NAA          [16]byte                `json:"naa"`
+	Serial       string                  `json:"serial"`
+	Access       layout.AccessGeneration `json:"access"`
+	// Rights is the last Access that rose because of mappings and access lists, or a later one if that is unknown.
+	Rights layout.AccessGeneration `json:"-"`
+	// Trash is nil for a volume outside the trash. It is stored beside the record.
+	Trash *TrashEntry `json:"-"`
+	// CreatedUnixMs is for display only.
+	CreatedUnixMs     int64         `json:"created_unix_ms"`
+	Deleting          bool          `json:"deleting,omitempty"`
+	NeedsConfirmation ConfirmReason `json:"doubt,omitempty"`
+	// Pending are the copysets that do not know Access (or the deletion) yet.
+	Pending []layout.CopysetID `json:"pending,omitempty"`
+	// Request names the call that made or restored the volume, so that a repetition gets the same answer.
+	Request string               `json:"request,omitempty"`
+	Clone   snapshots.CloneState `json:"clone,omitzero"`
+	Restore Restore              `json:"restore,omitzero"`
+	// DataEnd is the end of the volume's data if a metadata restore has left some beyond Size, else 0. In bytes.
+	DataEnd int64 `json:"data_end,omitempty"`
+}
+
+// Copysets returns the copysets in which the volume may have chunks, each once, by id.
+func (v *VolumeRecord) Copysets() []layout.CopysetID { return v.layoutMap().Copysets() }
+
+// layoutMap returns the placement of the volume's chunks.
+func (v *VolumeRecord) layoutMap() *layout.Map {
+	return &layout.Map{
+		Volume: v.ID, Size: v.Size, ChunkSize: v.ChunkSize, StripeUnit: v.StripeUnit, StripeCount: v.StripeCount, Ranges: v.Ranges,
+	}
+}
+
+// raised returns the record with the next access generation, and with all copysets still to be told.
+func (v *VolumeRecord) raised() *VolumeRecord {
+	next := *v
+	next.Access++
+	next.Pending = v.Copysets()
+	return &next
+}
+
+// Volumes has the records of volumes outside the trash.
+type Volumes struct {
+	cat *Catalog
+
+	mu struct {
+		*sync.RWMutex // the Writer's
+		records       map[layout.VolumeID]*VolumeRecord
+		names         map[string]layout.VolumeID // without those being deleted
+	}
+}
+
+func newVolumes(cat *Catalog) *Volumes {
+	vs := &Volumes{cat: cat}
+	vs.mu.RWMutex = &cat.w.RWMutex
+	vs.mu.records = map[layout.VolumeID]*VolumeRecord{}
+	vs.mu.names = map[string]layout.VolumeID{}
+	return vs
+}
+
+// load reads the records.
+func (vs *Volumes) load(ctx context.Context) error {
+	return metastore.LoadAll(ctx, vs.cat.o.Store, volumeTable, func(_ string, v *VolumeRecord) error {
+		v.Rights = v.Access
+		vs.setLocked(v)
+		return nil
+	})
+}
+
+// put adds a volume's record to x, in the table where it belongs and in no other. The volume may be in the trash, or
+// go there.
+func (vs *Volumes) put(x *metastore.Tx, v *VolumeRecord) {
+	id := key(uint64(v.ID))
+	switch {
+	case v.Trash != nil:
+		x.Put(trashTable, id, trashRecord{Volume: v, TrashEntry: *v.Trash})
+		if vs.mu.records[v.ID] != nil {
+			x.Delete(volumeTable, id)
+		}
+	default:
+		x.Put(volumeTable, id, v)
+		if vs.cat.Trash.mu.volumes[v.ID] != nil {
+			x.Delete(trashTable, id)
+		}
+	}
+	x.Apply(func() { vs.setLocked(v) })
+}
+
+// setLocked replaces the record of a volume in memory.
+func (vs *Volumes) setLocked(v *VolumeRecord) {
+	vs.cat.followLocked(vs.any(v.ID), v)
+	if old := vs.mu.records[v.ID]; old != nil && vs.mu.names[old.Name] == v.ID {
+		delete(vs.mu.names, old.Name)
+	}
+	if v.Trash != nil {
+		delete(vs.mu.records, v.ID)
+	} else {
+		vs.mu.records[v.ID] = v
+		if !v.Deleting {
+			vs.mu.names[v.Name] = v.ID
+		}
+	}
+	vs.cat.Trash.setLocked(v)
+	vs.cat.revoker.Set(Revocation{ID: v.ID, Name: v.Name, Access: v.Access, Deleting: v.Deleting, Copysets: v.Pending})
+}
+
+// forget adds the removal of a volume's record to x.
+func (vs *Volumes) forget(x *metastore.Tx, id layout.VolumeID) {
+	x.Delete(volumeTable, key(uint64(id)))
+	x.Apply(func() { delete(vs.mu.records, id) })
+}
+
+// The functions below read records. Their caller holds the turn or the lock.
+
+// get returns the record of a volume outside the trash, or nil.
+func (vs *Volumes) get(id layout.VolumeID) *VolumeRecord { return vs.mu.records[id] }
+
+// any returns the record of a volume, in the trash or not, or nil.
+func (vs *Volumes) any(id layout.VolumeID) *VolumeRecord {
+	return cmp.Or(vs.cat.Trash.mu.volumes[id], vs.mu.records[id])
+}
+
+// all returns the records of all volumes, in the trash or not, in no order.
+func (vs *Volumes) all() iter.Seq[*VolumeRecord] {
+	return func(yield func(*VolumeRecord) bool) {
+		for _, m := range []map[layout.VolumeID]*VolumeRecord{vs.mu.records, vs.cat.Trash.mu.volumes} {
+			for _, v := range m {
+				if !yield(v) {
+					return
+				}
+			}
+		}
+	}
+}
+
+// usable returns the record of a volume that is neither deleted nor being deleted.
+func (vs *Volumes) usable(id layout.VolumeID) (*VolumeRecord, error) {
+	if v := vs.mu.records[id]; v != nil && !v.Deleting {
+		return v, nil
+	}
+	return nil, apierr.New(apierr.NotFound, "there is no volume %d", id)
+}
+
+// nameOf returns the name of a volume.
+func (vs *Volumes) nameOf(id layout.VolumeID) string {
+	if v := vs.mu.records[id]; v != nil {
+		return v.Name
+	}
+	return id.String()
+}
+
+// named returns the volume with a name.
+func (vs *Volumes) named(name string) (*VolumeRecord, error) {
+	id, ok := vs.mu.names[name]
+	if !ok {
+		return nil, apierr.New(apierr.NotFound, "there is no volume %q: see ashlar volume list", name)
+	}
+	return vs.mu.records[id], nil
+}
+
+// checkLimit refuses another volume when the cluster has as many as it can have.
+func (vs *Volumes) checkLimit() error {
+	if n := len(vs.mu.records); n >= volumesMax {
+		return apierr.New(apierr.Exhausted, "the cluster has %d volumes, which is the limit: delete a volume that is not needed (ashlar volume delete)", n)
+	}
+	return nil
+}
+
+// VolumeSpec describes a volume to create. Without a Pool the volume is in topology.DefaultPool.
+type VolumeSpec struct {
+	Name string
+	placement.Geometry
+	Pool string
+	// Request names the call. Import: hosts can not get the volume before its import has ended.
+	Request string
+	Import  bool
+}
+
+// Check sets the defaults, and checks name and form.
+func (q *VolumeSpec) Check() error {
+	q.Pool = cmp.Or(q.Pool, topology.DefaultPool)
+	return cmp.Or(names.Volume(q.Name), q.Complete())
+}
+
+// Create makes a volume. The volume uses no space until it is written.
+func (vs *Volumes) Create(ctx context.Context, q VolumeSpec) (rec *VolumeRecord, err error) {
+	if err := q.Check(); err != nil {
+		return nil, err
+	}
+	err = vs.cat.w.Update(ctx, func(x *metastore.Tx) (err error) {
+		if rec, err = vs.vacant(q.Name, q.Request); rec != nil || err != nil {
+			return err
+		}
+		chunks := uint32(layout.ChunksFor(int64(q.Size), q.ChunkSize, q.StripeCount))
+		list, err := vs.place(q.Pool, chunks)
+		if err != nil {
+			return err
+		}
+		rec = &VolumeRecord{
+			Name: q.Name, Pool: q.Pool, Size: int64(q.Size), ChunkSize: q.ChunkSize, StripeUnit: q.StripeUnit, StripeCount: q.StripeCount,
+			LogicalBlock: q.LogicalBlock, Ranges: []layout.Range{{First: 0, Chunks: chunks, Copysets: list}}, Request: q.Request,
+		}
+		if q.Import {
+			rec.Clone.Work = snapshots.Work{Kind: snapshots.WorkImport, StartedUnixMs: vs.cat.o.Now().UnixMilli()}
+		}
+		return vs.add(x, rec)
+	})
+	if err != nil {
+		return nil, err
+	}
+	return rec, nil
+}
+
+// vacant refuses a new volume of a name. It returns the volume that an earlier attempt of the call has made, or nil.
+func (vs *Volumes) vacant(name, request string) (*VolumeRecord, error) {
+	switch old := vs.mu.records[vs.mu.names[name]]; {
+	case old == nil:
+		return nil, vs.checkLimit()
+	case request != "" && old.Request == request:
+		return old, nil
+	case old.Clone.Preparing():
+		return nil, apierr.New(apierr.Exists, "there is a volume %q already, whose %s has not ended: delete it (ashlar volume delete %s), or choose another name",
+			name, old.Clone.Work.Kind, name)
+	}
+	return nil, apierr.New(apierr.Exists, "there is a volume %q already: choose another name", name)
+}
+
+// add gives a new volume its id and its identity, and adds it to x.
+func (vs *Volumes) add(x *metastore.Tx, rec *VolumeRecord) error {
+	ids := vs.cat.ids.In(x)
+	rec.ID = max(ids.Volume, vs.cat.o.Space.LastVolume()+1)
+	rec.Access, rec.Rights, rec.CreatedUnixMs = firstAccess, firstAccess, vs.cat.o.Now().UnixMilli()
+	rec.NAA, rec.Serial = vs.identity()
+	ids.Volume = rec.ID + 1
+	vs.put(x, rec)
+	return rec.layoutMap().Validate()
+}
+
+// identity makes an unused designator and serial number.
+func (vs *Volumes) identity() ([16]byte, string) {
+	for {
+		var naa [16]byte
+		_, _ = rand.Read(naa[:]) // crypto/rand.Read never fails: it ends the process instead
+		head := uint32(6)<<28 | companyID<<4 | uint32(naa[3]&0x0f)
+		binary.BigEndian.PutUint32(naa[:4], head)
+		serial := hex.EncodeToString(naa[8:])
+		taken := false
+		for v := range vs.all() {
+			taken = taken || v.Serial == serial
+		}
+		if !taken {
+			return naa, serial
+		}
+	}
+}
+
+// place chooses copysets for a range of chunks.
+func (vs *Volumes) place(pool string, chunks uint32) ([]layout.CopysetID, error) {
+	rooms, known := vs.cat.o.Space.Candidates(pool)
+	return placement.PlaceChunks(pool, rooms, known, chunks)
+}
+
+// Rename renames a volume. The present name is no error.
+func (vs *Volumes) Rename(ctx context.Context, name, to string) (*VolumeRecord, error) {
+	if err := names.Volume(to); err != nil {
+		return nil, err
+	}
+	var rec *VolumeRecord
+	err := vs.cat.w.Update(ctx, func(x *metastore.Tx) error {
+		old, err := vs.named(name)
+		if err != nil {
+			return err
+		}
+		rec = old
+		if to == name {
+			return nil
+		}
+		if _, taken := vs.mu.names[to]; taken {
+			return apierr.New(apierr.Exists, "there is a volume %q already: choose another name", to)
+		}
+		if err := snapshots.CheckUsable(name, &old.Clone); err != nil {
+			return err
+		}
+		next := *old
+		next.Name = to
+		rec = &next
+		vs.put(x, rec)
+		return nil
+	})
+	if err != nil {
+		return nil, err
+	}
+	return rec, nil
+}
+
+// Resize enlarges a volume. The present size is no error.
+func (vs *Volumes) Resize(ctx context.Context, name string, size uint64) (*VolumeRecord, error) {
+	var rec *VolumeRecord
+	err := vs.cat.w.Update(ctx, func(x *metastore.Tx) error {
+		old, err := vs.named(name)
+		if err != nil {
+			return err
+		}
+		rec = old
+		if err := placement.CheckSize(size, old.LogicalBlock, old.ChunkSize, old.StripeCount); err != nil {
+			return err
+		}
+		switch {
+		case int64(size) == old.Size:
+			return nil
+		case int64(size) < old.Size:
+			return apierr.New(apierr.Invalid, "volume %q has %s and can not become smaller, because hosts would lose data", name, apierr.FormatBytes(uint64(old.Size)))
+		}
+		next := *old
+		if next.Size = int64(size); next.Size >= next.DataEnd {
+			next.DataEnd = 0
+		}
+		if err := cmp.Or(snapshotVolumes{vs.cat}.Get(old.ID).Reconciled(), vs.cat.uncut(old), snapshots.CheckUsable(name, &old.Clone), vs.extend(&next)); err != nil {
+			return err
+		}
+		if err := next.layoutMap().Validate(); err != nil {
+			return err
+		}
+		rec = &next
+		vs.put(x, rec)
+		return nil
+	})
+	if err != nil {
+		return nil, err
+	}
+	return rec, nil
+}
+
+// extend appends a range if the volume's chunks do not hold its size.
+func (vs *Volumes) extend(v *VolumeRecord) error {
+	var have uint64
+	for _, r := range v.Ranges {
+		have += uint64(r.Chunks)
+	}
+	want := layout.ChunksFor(v.Size, v.ChunkSize, v.StripeCount)
+	if want <= have {
+		return nil
+	}
+	if len(v.Ranges) >= rangesMax {
+		return apierr.New(apierr.Exhausted, "volume %q was made larger %d times, which is the limit: make another volume", v.Name, rangesMax)
+	}
+	list, err := vs.place(v.Pool, uint32(want-have))
+	if err != nil {
+		return err
+	}
+	old := v.Copysets()
+	v.Ranges = append(slices.Clone(v.Ranges), layout.Range{First: uint32(have), Chunks: uint32(want - have), Copysets: list})
+	if sizeOf(v.raised()) > metastore.BytesMax { // else access to the volume could not be taken away
+		return apierr.New(apierr.Exhausted, "volume %q was made larger so often that etcd does not hold the list of its places: make it larger in "+
+			"fewer steps, or make another volume", v.Name)
+	}
+	if v.Access == firstAccess {
+		return nil
+	}
+	// Copysets that are new to the volume have to learn its access generation, which ends older rights.
+	v.Pending = slices.Clone(v.Pending)
+	for _, c := range list {
+		if !slices.Contains(old, c) {
+			v.Pending = append(v.Pending, c)
+		}
+	}
+	slices.Sort(v.Pending)
+	v.Pending = slices.Compact(v.Pending)
+	return nil
+}
