@@ -9,30 +9,15 @@ import (
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/catalog"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/clusterview"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/snapshotrpc"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
-// adminServer serves the command line. Each part has the calls about one kind of thing.
+// adminServer serves the service Admin. Its methods are in one file for each kind of object.
 type adminServer struct {
-	volumeCalls
-	*snapshotrpc.Server
-	targetCalls
-	topologyCalls
-	clusterCalls
-	unknownCalls
-}
-
-func newAdmin(s *Server) *adminServer {
-	return &adminServer{
-		volumeCalls: volumeCalls{s}, targetCalls: targetCalls{s}, topologyCalls: topologyCalls{s}, clusterCalls: clusterCalls{s},
-		Server: &snapshotrpc.Server{Term: s.snapshotTerm},
-	}
-}
-
-// unknownCalls refuses the calls of a later release.
-type unknownCalls struct {
 	metav1.UnimplementedAdminServer
+	s *Server
+	// readers outlives terms.
+	readers auditedReaders
 }
 
 // view returns the state from which the answers about volumes and targets are made.

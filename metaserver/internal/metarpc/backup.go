@@ -49,7 +49,7 @@ func (f pieces) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-func (a *clusterCalls) Backup(_ *metav1.BackupRequest, stream grpc.ServerStreamingServer[metav1.BackupReply]) error {
+func (a *adminServer) Backup(_ *metav1.BackupRequest, stream grpc.ServerStreamingServer[metav1.BackupReply]) error {
 	ctx := stream.Context()
 	if err := termOf(ctx).Audit.Note(ctx); err != nil {
 		return err
@@ -69,7 +69,7 @@ func (a *clusterCalls) Backup(_ *metav1.BackupRequest, stream grpc.ServerStreami
 }
 
 // Restore is the only call that is served outside of a term: without records there is no term.
-func (a *clusterCalls) Restore(stream grpc.BidiStreamingServer[metav1.RestoreRequest, metav1.RestoreReply]) error {
+func (a *adminServer) Restore(stream grpc.BidiStreamingServer[metav1.RestoreRequest, metav1.RestoreReply]) error {
 	first, err := stream.Recv()
 	if err != nil {
 		return err

@@ -13,10 +13,7 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/level"
 )
 
-// clusterCalls has the administrator's calls about the cluster as a whole.
-type clusterCalls struct{ s *Server }
-
-func (a *clusterCalls) ClusterStatus(ctx context.Context, _ *metav1.ClusterStatusRequest) (*metav1.ClusterStatusReply, error) {
+func (a *adminServer) ClusterStatus(ctx context.Context, _ *metav1.ClusterStatusRequest) (*metav1.ClusterStatusReply, error) {
 	t := termOf(ctx)
 	m := clusterview.Metaserver{
 		Version: a.s.o.Version, Level: t.Level, Candidates: a.s.o.Candidates(), Blocked: a.s.o.Blocked(ctx), EtcdProblem: t.EtcdProblem(),
@@ -40,26 +37,26 @@ func (s *Server) Status(ctx context.Context) *metav1.ClusterStatusReply {
 		return nil
 	}
 	defer t.calls.Done()
-	out, _ := (&clusterCalls{s}).ClusterStatus(context.WithValue(ctx, termKey{}, t), nil) // it has no error
+	out, _ := s.admin.ClusterStatus(context.WithValue(ctx, termKey{}, t), nil) // it has no error
 	return out
 }
 
-func (a *clusterCalls) ShowFigures(ctx context.Context, r *metav1.ShowFiguresRequest) (*metav1.ShowFiguresReply, error) {
+func (a *adminServer) ShowFigures(ctx context.Context, r *metav1.ShowFiguresRequest) (*metav1.ShowFiguresReply, error) {
 	t := termOf(ctx)
 	return t.stats.Show(t.Topology.View(), t.Catalog.View().Volumes, r.GetVolume())
 }
 
-func (a *clusterCalls) ListTasks(ctx context.Context, _ *metav1.ListTasksRequest) (*metav1.ListTasksReply, error) {
+func (a *adminServer) ListTasks(ctx context.Context, _ *metav1.ListTasksRequest) (*metav1.ListTasksReply, error) {
 	return clusterview.Tasks(a.s.view(ctx), termOf(ctx).stats.Scrubs()), nil
 }
 
-func (a *clusterCalls) UpgradeStatus(ctx context.Context, _ *metav1.UpgradeStatusRequest) (*metav1.UpgradeStatusReply, error) {
+func (a *adminServer) UpgradeStatus(ctx context.Context, _ *metav1.UpgradeStatusRequest) (*metav1.UpgradeStatusReply, error) {
 	return a.s.view(ctx).Upgrade(clusterview.Metaserver{Level: termOf(ctx).Level, Candidates: a.s.o.Candidates()}), nil
 }
 
 // FinishUpgrade raises the level and ends the term. The caller repeats the call, and the next term, which works at
 // the new level, answers.
-func (a *clusterCalls) FinishUpgrade(ctx context.Context, _ *metav1.FinishUpgradeRequest) (*metav1.UpgradeStatusReply, error) {
+func (a *adminServer) FinishUpgrade(ctx context.Context, _ *metav1.FinishUpgradeRequest) (*metav1.UpgradeStatusReply, error) {
 	r, err := a.UpgradeStatus(ctx, nil)
 	t := termOf(ctx)
 	switch {
@@ -80,4 +77,20 @@ func (s *Server) raiseLevel(ctx context.Context) error {
 	s.o.Log.Info("the cluster has a new level", zap.Uint32("level", uint32(level.Newest)))
 	t.End()
 	return metastore.ErrFenced
+}
+
+// requireLevel returns nil if the cluster is at the level that a feature needs. Otherwise it raises the level, unless check
+// rejects the call, and returns an error in any case. The next term serves the retry.
+func (s *Server) requireLevel(ctx context.Context, l level.Level, feature string, check func() error) error {
+	t := termOf(ctx)
+	if t.Level >= l {
+		return nil
+	}
+	if err := check(); err != nil {
+		return err
+	}
+	if r := s.view(ctx).Upgrade(clusterview.Metaserver{Level: t.Level, Candidates: s.o.Candidates()}); len(r.GetObstacles()) > 0 {
+		return apierr.New(apierr.Precondition, "%s need the new release in all daemons. %s\n%s", feature, strings.Join(r.GetObstacles(), " "), r.GetNext())
+	}
+	return s.raiseLevel(metastore.WithRequest(ctx, "")) // the call has yet to make its own change
 }

@@ -6,17 +6,18 @@ import (
 	"net"
 	"time"
 
+	"go.uber.org/zap"
 	"google.golang.org/grpc"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/auth"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/clusterview"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/placement"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/sessions"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/topology"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/trustrpc"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 	"github.com/ashlar-storage/ashlar/storage/level"
+	"github.com/ashlar-storage/ashlar/storage/trust"
 )
 
 // nodeServer serves chunkservers and gateways.
@@ -43,7 +44,7 @@ func (n *nodeServer) RegisterChunkserver(ctx context.Context, r *metav1.Register
 	reg := topology.Registration{
 		ID: layout.ChunkserverID(r.GetId()), Cluster: cluster, Address: r.GetAddress(), AdminAddress: r.GetAdminAddress(),
 		Pool: r.GetPool(), Zone: r.GetZone(), Server: r.GetServer(), Version: r.GetVersion(), Capacity: r.GetCapacity(),
-		Level: level.Told(r.GetLevel()), Remote: trustrpc.IsRemote(ctx), Newest: r.GetNewest(),
+		Level: level.Told(r.GetLevel()), Remote: IsRemote(ctx), Newest: r.GetNewest(),
 		DirReport: topology.DirReport{
 			Run: r.GetRun(), Origin: r.GetLogOrigin(), Position: max(r.GetLogOrigin(), r.GetLogPosition()), OriginOnly: r.GetLogPosition() == 0,
 			Generation: r.GetGeneration(), From: remoteAddress(ctx),
@@ -70,7 +71,7 @@ func (n *nodeServer) RegisterChunkserver(ctx context.Context, r *metav1.Register
 
 // remoteAddress returns the address of the caller, empty for a loopback address.
 func remoteAddress(ctx context.Context) string {
-	from := trustrpc.CallerAddress(ctx)
+	from := CallerAddress(ctx)
 	if ip := net.ParseIP(from); ip == nil || ip.IsLoopback() {
 		return ""
 	}
@@ -142,7 +143,7 @@ func (n *nodeServer) RegisterGateway(ctx context.Context, r *metav1.RegisterGate
 	t := termOf(ctx)
 	g, err := t.Topology.Gateways.Register(ctx, topology.GatewayRegistration{
 		Name: r.GetName(), Portals: r.GetPortals(), AdminAddress: r.GetAdminAddress(), Version: r.GetVersion(),
-		Level: level.Told(r.GetLevel()), From: trustrpc.CallerAddress(ctx),
+		Level: level.Told(r.GetLevel()), From: CallerAddress(ctx),
 	})
 	if err != nil {
 		return nil, err
@@ -170,8 +171,8 @@ func (n *nodeServer) GatewayHeartbeat(ctx context.Context, r *metav1.GatewayHear
 		return &metav1.GatewayHeartbeatReply{}, t.Topology.Gateways.Leave(r.GetId())
 	}
 	interval, err := t.Topology.Gateways.Heartbeat(r.GetId(), wallTime(r.GetTimeUnixMs()), topology.GatewayHeartbeat{
-		Sessions: r.GetSessions(), Version: r.GetVersion(), Level: level.Told(r.GetLevel()), Refusing: r.GetRefusing(), From: trustrpc.CallerAddress(ctx),
-		Conflicts: sessions.NameConflicts(r.GetNameConflicts()),
+		Sessions: r.GetSessions(), Version: r.GetVersion(), Level: level.Told(r.GetLevel()), Refusing: r.GetRefusing(), From: CallerAddress(ctx),
+		Conflicts: NameConflicts(r.GetNameConflicts()),
 	})
 	if err != nil {
 		return nil, err
@@ -239,4 +240,22 @@ func (n *nodeServer) Number(ctx context.Context, r *metav1.NumberRequest) (*meta
 		return nil, err
 	}
 	return &metav1.NumberReply{InitiatorId: uint64(id), Epoch: uint64(epoch)}, nil
+}
+
+// ownChunkserver refuses the heartbeat of a chunkserver that is on record for another machine. A disk that has moved
+// registers then, which proves that the machine has the directory.
+func (n *nodeServer) ownChunkserver(ctx context.Context, id uint64) error {
+	caller, s := trust.CallerOf(ctx), termOf(ctx).Credentials.State()
+	if own, ok := s.Chunkservers[id]; !ok || own == caller.ID || s.Access != auth.AccessClosed {
+		return nil
+	}
+	return n.s.o.Identity.Refuse(&caller, "ChunkserverHeartbeat",
+		apierr.New(apierr.NotFound, "chunkserver %d is on record for another machine than %q: register first", id, caller.Name))
+}
+
+// bind records the machine of a chunkserver. After a failure the next heartbeat does.
+func (n *nodeServer) bind(ctx context.Context, id layout.ChunkserverID) {
+	if err := termOf(ctx).Credentials.Bind(ctx, uint64(id), trust.CallerOf(ctx).ID); err != nil {
+		n.s.o.Log.Debug("the machine of a chunkserver is not on record yet", zap.Error(err))
+	}
 }

@@ -4,7 +4,6 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/ashlar-storage/ashlar/metaserver/internal/auth"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/trustrpc"
 )
 
 // reauthorizing returns a stream that checks an administrator's right again for each message. So a backup or restore
@@ -13,7 +12,7 @@ func (s *Server) reauthorizing(stream grpc.ServerStream, c *auth.Credentials, me
 	if !isAdminMethod(method) {
 		return stream
 	}
-	return &checkedStream{stream, func() error { return trustrpc.Authorize(stream.Context(), s.o.Identity, c, method, nil) }}
+	return &checkedStream{stream, func() error { return Authorize(stream.Context(), s.o.Identity, c, method, nil) }}
 }
 
 // checkedStream passes a message on only if check succeeds.

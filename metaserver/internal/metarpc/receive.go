@@ -15,7 +15,6 @@ import (
 	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/ashlar-storage/ashlar/metaserver/internal/trustrpc"
 	"github.com/ashlar-storage/ashlar/storage/trust"
 )
 
@@ -75,7 +74,7 @@ func (s *Server) screen(ctx context.Context, method string, empty any) error {
 		return s.standbyError(ctx, method, empty)
 	}
 	defer t.calls.Done()
-	return trustrpc.Authorize(ctx, s.o.Identity, t.Credentials, method, empty)
+	return Authorize(ctx, s.o.Identity, t.Credentials, method, empty)
 }
 
 // messageReader is the part of gRPC's transport stream that reads messages. gRPC has one size limit for all methods

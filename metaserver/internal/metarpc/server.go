@@ -24,14 +24,10 @@ import (
 	"github.com/ashlar-storage/ashlar/metaserver/internal/clusterview"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/election"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/etcdclient"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/figures"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metabackup"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/relay"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/sessions"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/snapshots"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/topology"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/trustrpc"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 	"github.com/ashlar-storage/ashlar/storage/level"
 	"github.com/ashlar-storage/ashlar/storage/recordcopy"
@@ -109,9 +105,10 @@ type Options struct {
 	StartGrace time.Duration
 }
 
-// Server serves the Admin and Node services.
+// Server serves the services Admin, Node, Trust and Scrub.
 type Server struct {
 	o     Options
+	admin *adminServer
 	names topology.Resolver
 
 	mu struct {
@@ -129,8 +126,8 @@ type activeTerm struct {
 	// see termStream.
 	calls sync.WaitGroup
 
-	sessions sessions.SessionTable
-	stats    figures.StatsTable
+	sessions SessionTable
+	stats    StatsTable
 	resets   *resets
 	waiting  callsInFlight
 	keepers  metabackup.Keepers
@@ -156,16 +153,18 @@ func New(o Options) *Server {
 	if o.Blocked == nil {
 		o.Blocked = func(context.Context) []clusterview.Blocked { return nil }
 	}
-	return &Server{o: o}
+	s := &Server{o: o}
+	s.admin = &adminServer{s: s}
+	return s
 }
 
 // Register adds the services to a gRPC server with the interceptors Unary and Stream.
 func (s *Server) Register(server *grpc.Server) {
 	g := guarded{s, server}
-	metav1.RegisterAdminServer(g, newAdmin(s))
+	metav1.RegisterAdminServer(g, s.admin)
 	metav1.RegisterNodeServer(g, &nodeServer{s: s})
-	metav1.RegisterTrustServer(g, newTrust(s))
-	chunkv1.RegisterScrubServer(g, &relay.Server{Identity: s.o.Identity, Term: relayTerm})
+	metav1.RegisterTrustServer(g, &trustServer{s: s})
+	chunkv1.RegisterScrubServer(g, &scrubServer{s: s})
 }
 
 // Begin starts a term: calls are answered from now on.
@@ -216,7 +215,7 @@ func (s *Server) Unary(ctx context.Context, req any, info *grpc.UnaryServerInfo,
 		return nil, s.standbyError(ctx, info.FullMethod, req)
 	}
 	defer t.calls.Done()
-	ctx, err := trustrpc.Admit(ctx, s.o.Identity, t.Credentials, info.FullMethod, req)
+	ctx, err := Admit(ctx, s.o.Identity, t.Credentials, info.FullMethod, req)
 	if err != nil {
 		return nil, err
 	}
@@ -256,7 +255,7 @@ func (s *Server) Stream(srv any, stream grpc.ServerStream, info *grpc.StreamServ
 	if t == nil {
 		return s.standbyError(stream.Context(), info.FullMethod, nil)
 	}
-	ctx, err := trustrpc.Admit(stream.Context(), s.o.Identity, t.Credentials, info.FullMethod, nil)
+	ctx, err := Admit(stream.Context(), s.o.Identity, t.Credentials, info.FullMethod, nil)
 	if err != nil {
 		t.calls.Done()
 		return err

@@ -18,7 +18,7 @@ func (n *nodeServer) ReportSessions(ctx context.Context, r *metav1.ReportSession
 }
 
 // ListSessions implements metav1.AdminServer.
-func (a *clusterCalls) ListSessions(ctx context.Context, r *metav1.ListSessionsRequest) (*metav1.ListSessionsReply, error) {
+func (a *adminServer) ListSessions(ctx context.Context, r *metav1.ListSessionsRequest) (*metav1.ListSessionsReply, error) {
 	t := termOf(ctx)
 	list, err := t.sessions.List(t.Topology.View().Gateways, r)
 	return &metav1.ListSessionsReply{Sessions: list}, err

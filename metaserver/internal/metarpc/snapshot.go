@@ -2,41 +2,174 @@ package metarpc
 
 import (
 	"context"
-	"strings"
+	"maps"
+	"math"
+	"slices"
 	"time"
 
+	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/clusterview"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/snapshotrpc"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/snapshots"
+	"github.com/ashlar-storage/ashlar/storage/layout"
 	"github.com/ashlar-storage/ashlar/storage/level"
 )
 
-// snapshotTerm returns the term of a call about snapshots.
-func (s *Server) snapshotTerm(ctx context.Context) snapshotrpc.Term {
-	t := termOf(ctx)
-	return snapshotrpc.Term{
-		Namespace: t.Catalog, Sessions: &t.sessions, Replicas: t.Replicas, Counter: t.Counter, Audit: t.Audit, Request: requestOf(ctx),
-		Repeated: func(err error) bool { return alreadyApplied(ctx, err) },
-		Leveled: func(l level.Level, feature string, check func() error) error {
-			return s.requireLevel(ctx, l, feature, check)
-		},
-		Picture:   func() *clusterview.View { return s.view(ctx) },
-		Confirmed: func() ([]string, error) { return t.Exports.Await(ctx, t.Topology, time.Now().Add(confirmMax/2)) },
+// countWait bounds how long a call waits for the space of snapshots.
+const countWait = 3 * time.Second
+
+// CreateSnapshot implements metav1.AdminServer.
+func (a *adminServer) CreateSnapshot(ctx context.Context, r *metav1.CreateSnapshotRequest) (*metav1.CreateSnapshotReply, error) {
+	s, q := termOf(ctx).Catalog.Snapshots, &snapshots.CreateRequest{Volumes: r.GetVolumes(), Name: r.GetName(), Call: requestOf(ctx)}
+	if err := a.s.requireLevel(ctx, level.Snapshots, "snapshots", func() error { return s.Check(q) }); err != nil {
+		return nil, err
+	}
+	taken, err := s.Create(ctx, q)
+	if err != nil {
+		return nil, err
+	}
+	out := &metav1.CreateSnapshotReply{}
+	for _, v := range taken {
+		m := clusterview.Snapshot(v.Volume, v.Records[0], nil)
+		m.Together = slices.DeleteFunc(slices.Sorted(slices.Values(r.GetVolumes())), func(name string) bool { return name == v.Name })
+		out.Snapshots = append(out.Snapshots, m)
+	}
+	return out, nil
+}
+
+// readyVersions returns the versions of a volume's ready snapshots.
+func readyVersions(v snapshots.VolumeSnapshots) (out []snapshots.Version) {
+	for _, r := range v.Records {
+		if r.State == snapshots.Ready {
+			out = append(out, snapshots.Version{Cut: r.Cut, Map: r.Map(v.Volume)})
+		}
+	}
+	return out
+}
+
+// countSpace returns the space of a volume's snapshots, or the reason why it is absent or old.
+func countSpace(ctx context.Context, counter *snapshots.SpaceCounter, v snapshots.VolumeSnapshots) (_ *snapshots.SpaceCount, uncounted string) {
+	known := readyVersions(v)
+	if len(known) == 0 {
+		return nil, ""
+	}
+	ctx, cancel := context.WithTimeout(ctx, countWait)
+	defer cancel()
+	switch c, good := counter.Count(ctx, v.Map, known); {
+	case good && c.Err != nil:
+		return nil, c.Err.Error()
+	case good:
+		return &c, ""
+	case c.Err != nil:
+		return nil, "the count goes on: ask again later"
+	default:
+		return &c, "the count goes on: ask again later"
 	}
 }
 
-// requireLevel is snapshotrpc.Term.Leveled. The next term answers the repeated call.
-func (s *Server) requireLevel(ctx context.Context, l level.Level, feature string, check func() error) error {
+// ListSnapshots implements metav1.AdminServer.
+func (a *adminServer) ListSnapshots(ctx context.Context, r *metav1.ListSnapshotsRequest) (*metav1.ListSnapshotsReply, error) {
+	all, err := termOf(ctx).Catalog.Snapshots.List(r.GetVolume())
+	out := &metav1.ListSnapshotsReply{}
+	for _, v := range all {
+		var counted *snapshots.SpaceCount
+		if r.GetVolume() != "" {
+			counted, out.Uncounted = countSpace(ctx, termOf(ctx).Counter, v)
+		}
+		for _, rec := range v.Records {
+			out.Snapshots = append(out.Snapshots, clusterview.Snapshot(v.Volume, rec, counted))
+		}
+	}
+	return out, err
+}
+
+// ShowSnapshot implements metav1.AdminServer.
+func (a *adminServer) ShowSnapshot(ctx context.Context, r *metav1.ShowSnapshotRequest) (*metav1.Snapshot, error) {
+	v, rec, together, err := termOf(ctx).Catalog.Snapshots.Show(r.GetVolume(), r.GetName())
+	if err != nil {
+		return nil, err
+	}
+	var counted *snapshots.SpaceCount
+	if !r.GetNoSpace() {
+		counted, _ = countSpace(ctx, termOf(ctx).Counter, v)
+	}
+	out := clusterview.Snapshot(v.Volume, rec, counted)
+	out.Together, out.Clones = together, clusterview.Clones(termOf(ctx).Catalog.View(), rec.Version())
+	return out, nil
+}
+
+// DeleteSnapshot implements metav1.AdminServer.
+func (a *adminServer) DeleteSnapshot(ctx context.Context, r *metav1.DeleteSnapshotRequest) (*metav1.DeleteSnapshotReply, error) {
+	if r.GetUnrecorded() {
+		return a.deleteUnrecorded(ctx, r)
+	}
+	remove := termOf(ctx).Catalog.Snapshots.Delete
+	if r.GetForce() {
+		remove = termOf(ctx).Catalog.Snapshots.ForceDelete
+	}
+	untold, err := remove(ctx, r.GetVolumes(), r.GetName())
+	if alreadyApplied(ctx, err) {
+		err = nil
+	}
+	return &metav1.DeleteSnapshotReply{PendingCopysets: layout.Numbers(untold)}, err
+}
+
+func (a *adminServer) deleteUnrecorded(ctx context.Context, r *metav1.DeleteSnapshotRequest) (*metav1.DeleteSnapshotReply, error) {
+	if len(r.GetVolumes()) != 1 || r.GetVolumes()[0] == "" || r.GetName() != "" {
+		return nil, apierr.New(apierr.Invalid, "versions without a record have no name, and are deleted for one volume at a time")
+	}
 	t := termOf(ctx)
-	if t.Level >= l {
-		return nil
+	all, err := t.Catalog.Snapshots.List(r.GetVolumes()[0])
+	if err == nil {
+		err = a.s.requireLevel(ctx, level.Snapshots, "snapshots", func() error { return nil })
 	}
-	if err := check(); err != nil {
-		return err
+	if err != nil {
+		return nil, err
 	}
-	if r := s.view(ctx).Upgrade(clusterview.Metaserver{Level: t.Level, Candidates: s.o.Candidates()}); len(r.GetObstacles()) > 0 {
-		return apierr.New(apierr.Precondition, "%s need the new release in all daemons. %s\n%s", feature, strings.Join(r.GetObstacles(), " "), r.GetNext())
+	recovered, err := t.Catalog.Snapshots.DeleteRecovered(ctx, all[0])
+	if err != nil {
+		return nil, err
 	}
-	return s.raiseLevel(metastore.WithRequest(ctx, "")) // the call has yet to make its own change
+	counted, good := t.Counter.Count(ctx, all[0].Map, nil) // a repetition of the call waits for the same count
+	switch {
+	case !good:
+		return nil, ctx.Err()
+	case counted.Err != nil:
+		return nil, counted.Err
+	}
+	untold, err := t.Catalog.Snapshots.DeleteUnrecorded(ctx, all[0].Map.Volume, slices.Sorted(maps.Keys(counted.Space)))
+	untold = slices.Compact(slices.Sorted(slices.Values(append(untold, recovered...))))
+	if alreadyApplied(ctx, err) {
+		err = nil
+	}
+	return &metav1.DeleteSnapshotReply{PendingCopysets: layout.Numbers(untold)}, err
+}
+
+// SetSchedule implements metav1.AdminServer.
+func (a *adminServer) SetSchedule(ctx context.Context, r *metav1.SetScheduleRequest) (*metav1.ListSchedulesReply, error) {
+	s := termOf(ctx).Catalog.Snapshots.Schedules
+	p := &snapshots.ScheduleRequest{
+		Volumes: r.GetVolumes(), Every: time.Duration(min(r.GetEverySeconds(), math.MaxInt32)) * time.Second, Months: int(r.GetEveryMonths()),
+		At: r.GetTimeOfDay(), Zone: r.GetTimeZone(), Keep: r.GetKeep(), Delete: r.GetDeleteSnapshots(),
+	}
+	if p.Every != 0 || p.Months != 0 {
+		if err := a.s.requireLevel(ctx, level.Snapshots, "snapshots", func() error { return s.Check(p) }); err != nil {
+			return nil, err
+		}
+	}
+	expiring, err := s.Set(ctx, p)
+	if err != nil && !alreadyApplied(ctx, err) {
+		return nil, err
+	}
+	others := func(c snapshots.ScheduleInfo) bool {
+		return len(p.Volumes) == 0 || !slices.Contains(c.Names, p.Volumes[0])
+	}
+	out := clusterview.Schedules(slices.DeleteFunc(s.List(), others))
+	out.Expiring = expiring
+	return out, nil
+}
+
+// ListSchedules implements metav1.AdminServer.
+func (a *adminServer) ListSchedules(ctx context.Context, _ *metav1.ListSchedulesRequest) (*metav1.ListSchedulesReply, error) {
+	return clusterview.Schedules(termOf(ctx).Catalog.Snapshots.Schedules.List()), nil
 }

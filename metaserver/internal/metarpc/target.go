@@ -12,11 +12,8 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
-// targetCalls has the administrator's calls about targets.
-type targetCalls struct{ s *Server }
-
 // changeTarget applies f to the target iqn, waits for the gateways, and returns the stored target.
-func (a *targetCalls) changeTarget(ctx context.Context, iqn string, f func(*catalog.Catalog) (*catalog.TargetRecord, error)) (*metav1.Target, error) {
+func (a *adminServer) changeTarget(ctx context.Context, iqn string, f func(*catalog.Catalog) (*catalog.TargetRecord, error)) (*metav1.Target, error) {
 	var t *catalog.TargetRecord
 	pending, err := confirmed(ctx, func(cat *catalog.Catalog) (err error) {
 		t, err = f(cat)
@@ -41,7 +38,7 @@ func (a *targetCalls) changeTarget(ctx context.Context, iqn string, f func(*cata
 
 // revokeAccess is like change, for changes that take access away. Its answer also names the copysets that f returns,
 // which do not know that yet.
-func (a *targetCalls) revokeAccess(
+func (a *adminServer) revokeAccess(
 	ctx context.Context, iqn string, f func(*catalog.Catalog) (*catalog.TargetRecord, []layout.CopysetID, error),
 ) (*metav1.Target, error) {
 	var untold []layout.CopysetID
@@ -58,13 +55,13 @@ func (a *targetCalls) revokeAccess(
 	return out, nil
 }
 
-func (a *targetCalls) CreateTarget(ctx context.Context, r *metav1.CreateTargetRequest) (*metav1.Target, error) {
+func (a *adminServer) CreateTarget(ctx context.Context, r *metav1.CreateTargetRequest) (*metav1.Target, error) {
 	return a.changeTarget(ctx, r.GetIqn(), func(cat *catalog.Catalog) (*catalog.TargetRecord, error) {
 		return cat.Targets.Create(ctx, r.GetIqn(), requestOf(ctx))
 	})
 }
 
-func (a *targetCalls) ListTargets(ctx context.Context, _ *metav1.ListTargetsRequest) (*metav1.ListTargetsReply, error) {
+func (a *adminServer) ListTargets(ctx context.Context, _ *metav1.ListTargetsRequest) (*metav1.ListTargetsReply, error) {
 	p := a.s.view(ctx)
 	out := &metav1.ListTargetsReply{}
 	for _, t := range p.Catalog.Targets {
@@ -73,7 +70,7 @@ func (a *targetCalls) ListTargets(ctx context.Context, _ *metav1.ListTargetsRequ
 	return out, nil
 }
 
-func (a *targetCalls) ShowTarget(ctx context.Context, r *metav1.ShowTargetRequest) (*metav1.Target, error) {
+func (a *adminServer) ShowTarget(ctx context.Context, r *metav1.ShowTargetRequest) (*metav1.Target, error) {
 	iqn, err := names.Target(r.GetIqn())
 	if err != nil {
 		return nil, err
@@ -87,24 +84,24 @@ func (a *targetCalls) ShowTarget(ctx context.Context, r *metav1.ShowTargetReques
 	return nil, apierr.New(apierr.NotFound, "there is no target %s: see ashlar target list", iqn)
 }
 
-func (a *targetCalls) DeleteTarget(ctx context.Context, r *metav1.DeleteTargetRequest) (*metav1.DeleteTargetReply, error) {
+func (a *adminServer) DeleteTarget(ctx context.Context, r *metav1.DeleteTargetRequest) (*metav1.DeleteTargetReply, error) {
 	pending, err := confirmed(ctx, func(cat *catalog.Catalog) error { return cat.Targets.Delete(ctx, r.GetIqn()) })
 	return &metav1.DeleteTargetReply{PendingGateways: pending}, err
 }
 
-func (a *targetCalls) MapLUN(ctx context.Context, r *metav1.MapLUNRequest) (*metav1.Target, error) {
+func (a *adminServer) MapLUN(ctx context.Context, r *metav1.MapLUNRequest) (*metav1.Target, error) {
 	return a.changeTarget(ctx, r.GetIqn(), func(cat *catalog.Catalog) (*catalog.TargetRecord, error) {
 		return cat.Targets.MapLUN(ctx, r.GetIqn(), r.GetLun(), r.GetVolume(), r.GetReadOnly())
 	})
 }
 
-func (a *targetCalls) UnmapLUN(ctx context.Context, r *metav1.UnmapLUNRequest) (*metav1.Target, error) {
+func (a *adminServer) UnmapLUN(ctx context.Context, r *metav1.UnmapLUNRequest) (*metav1.Target, error) {
 	return a.revokeAccess(ctx, r.GetIqn(), func(cat *catalog.Catalog) (*catalog.TargetRecord, []layout.CopysetID, error) {
 		return cat.Targets.UnmapLUN(ctx, r.GetIqn(), r.GetLun())
 	})
 }
 
-func (a *targetCalls) AllowInitiator(ctx context.Context, r *metav1.AllowInitiatorRequest) (*metav1.Target, error) {
+func (a *adminServer) AllowInitiator(ctx context.Context, r *metav1.AllowInitiatorRequest) (*metav1.Target, error) {
 	i := r.GetInitiator()
 	return a.changeTarget(ctx, r.GetIqn(), func(cat *catalog.Catalog) (*catalog.TargetRecord, error) {
 		return cat.Targets.Allow(ctx, r.GetIqn(), catalog.Grant{
@@ -115,13 +112,13 @@ func (a *targetCalls) AllowInitiator(ctx context.Context, r *metav1.AllowInitiat
 	})
 }
 
-func (a *targetCalls) DenyInitiator(ctx context.Context, r *metav1.DenyInitiatorRequest) (*metav1.Target, error) {
+func (a *adminServer) DenyInitiator(ctx context.Context, r *metav1.DenyInitiatorRequest) (*metav1.Target, error) {
 	return a.revokeAccess(ctx, r.GetIqn(), func(cat *catalog.Catalog) (*catalog.TargetRecord, []layout.CopysetID, error) {
 		return cat.Targets.Deny(ctx, r.GetIqn(), r.GetInitiator())
 	})
 }
 
-func (a *targetCalls) RedirectTarget(ctx context.Context, r *metav1.RedirectTargetRequest) (*metav1.Target, error) {
+func (a *adminServer) RedirectTarget(ctx context.Context, r *metav1.RedirectTargetRequest) (*metav1.Target, error) {
 	d := r.GetRedirect()
 	known := func(g topology.Gateway) bool { return g.Name == d.GetGateway() }
 	if d.GetGateway() != "" && d.GetAddress() != "" && !slices.ContainsFunc(a.s.viewOf(ctx).Cluster.Gateways, known) {

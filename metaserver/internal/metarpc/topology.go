@@ -10,10 +10,7 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
-// topologyCalls has the administrator's calls about chunkservers, gateways and copysets.
-type topologyCalls struct{ s *Server }
-
-func (a *topologyCalls) ListChunkservers(ctx context.Context, _ *metav1.ListChunkserversRequest) (*metav1.ListChunkserversReply, error) {
+func (a *adminServer) ListChunkservers(ctx context.Context, _ *metav1.ListChunkserversRequest) (*metav1.ListChunkserversReply, error) {
 	out := &metav1.ListChunkserversReply{}
 	for _, c := range termOf(ctx).Topology.View().Chunkservers {
 		out.Chunkservers = append(out.Chunkservers, clusterview.Chunkserver(c))
@@ -21,7 +18,7 @@ func (a *topologyCalls) ListChunkservers(ctx context.Context, _ *metav1.ListChun
 	return out, nil
 }
 
-func (a *topologyCalls) ShowChunkserver(ctx context.Context, r *metav1.ShowChunkserverRequest) (*metav1.ShowChunkserverReply, error) {
+func (a *adminServer) ShowChunkserver(ctx context.Context, r *metav1.ShowChunkserverRequest) (*metav1.ShowChunkserverReply, error) {
 	p := a.s.viewOf(ctx)
 	c, ok := p.Servers[layout.ChunkserverID(r.GetId())]
 	if !ok {
@@ -36,7 +33,7 @@ func (a *topologyCalls) ShowChunkserver(ctx context.Context, r *metav1.ShowChunk
 	return out, nil
 }
 
-func (a *topologyCalls) DrainChunkserver(ctx context.Context, r *metav1.DrainChunkserverRequest) (*metav1.Chunkserver, error) {
+func (a *adminServer) DrainChunkserver(ctx context.Context, r *metav1.DrainChunkserverRequest) (*metav1.Chunkserver, error) {
 	id := layout.ChunkserverID(r.GetId())
 	if err := termOf(ctx).Topology.Chunkservers.Drain(ctx, id, r.GetCancel()); err != nil && !alreadyApplied(ctx, err) {
 		return nil, err
@@ -44,14 +41,14 @@ func (a *topologyCalls) DrainChunkserver(ctx context.Context, r *metav1.DrainChu
 	return clusterview.Chunkserver(a.s.viewOf(ctx).Servers[id]), nil
 }
 
-func (a *topologyCalls) RemoveChunkserver(ctx context.Context, r *metav1.RemoveChunkserverRequest) (*metav1.RemoveChunkserverReply, error) {
+func (a *adminServer) RemoveChunkserver(ctx context.Context, r *metav1.RemoveChunkserverRequest) (*metav1.RemoveChunkserverReply, error) {
 	if err := termOf(ctx).Topology.Chunkservers.Remove(ctx, layout.ChunkserverID(r.GetId())); err != nil && !alreadyApplied(ctx, err) {
 		return nil, err
 	}
 	return &metav1.RemoveChunkserverReply{}, nil
 }
 
-func (a *topologyCalls) ListGateways(ctx context.Context, r *metav1.ListGatewaysRequest) (*metav1.ListGatewaysReply, error) {
+func (a *adminServer) ListGateways(ctx context.Context, r *metav1.ListGatewaysRequest) (*metav1.ListGatewaysReply, error) {
 	if t := termOf(ctx); r.GetSettled() {
 		if _, err := t.Exports.Await(ctx, t.Topology, time.Now().Add(confirmMax)); err != nil {
 			return nil, err
@@ -64,14 +61,14 @@ func (a *topologyCalls) ListGateways(ctx context.Context, r *metav1.ListGateways
 	return out, nil
 }
 
-func (a *topologyCalls) RemoveGateway(ctx context.Context, r *metav1.RemoveGatewayRequest) (*metav1.RemoveGatewayReply, error) {
+func (a *adminServer) RemoveGateway(ctx context.Context, r *metav1.RemoveGatewayRequest) (*metav1.RemoveGatewayReply, error) {
 	if err := termOf(ctx).Topology.Gateways.Remove(ctx, r.GetName()); err != nil && !alreadyApplied(ctx, err) {
 		return nil, err
 	}
 	return &metav1.RemoveGatewayReply{}, nil
 }
 
-func (a *topologyCalls) ListCopysets(ctx context.Context, _ *metav1.ListCopysetsRequest) (*metav1.ListCopysetsReply, error) {
+func (a *adminServer) ListCopysets(ctx context.Context, _ *metav1.ListCopysetsRequest) (*metav1.ListCopysetsReply, error) {
 	p := a.s.viewOf(ctx)
 	out := &metav1.ListCopysetsReply{}
 	for _, c := range p.Cluster.Copysets {
@@ -80,7 +77,7 @@ func (a *topologyCalls) ListCopysets(ctx context.Context, _ *metav1.ListCopysets
 	return out, nil
 }
 
-func (a *topologyCalls) ShowCopyset(ctx context.Context, r *metav1.ShowCopysetRequest) (*metav1.Copyset, error) {
+func (a *adminServer) ShowCopyset(ctx context.Context, r *metav1.ShowCopysetRequest) (*metav1.Copyset, error) {
 	p := a.s.viewOf(ctx)
 	for _, c := range p.Cluster.Copysets {
 		if uint64(c.Record.ID) == r.GetId() {
@@ -90,7 +87,7 @@ func (a *topologyCalls) ShowCopyset(ctx context.Context, r *metav1.ShowCopysetRe
 	return nil, apierr.New(apierr.NotFound, "there is no copyset %d: see ashlar copyset list", r.GetId())
 }
 
-func (a *topologyCalls) ReplacePeer(ctx context.Context, r *metav1.ReplacePeerRequest) (*metav1.Copyset, error) {
+func (a *adminServer) ReplacePeer(ctx context.Context, r *metav1.ReplacePeerRequest) (*metav1.Copyset, error) {
 	err := termOf(ctx).Topology.Copysets.ReplacePeer(ctx, layout.CopysetID(r.GetCopyset()), layout.PeerID(r.GetPeer()), layout.ChunkserverID(r.GetChunkserver()))
 	if err != nil && !alreadyApplied(ctx, err) {
 		return nil, err

@@ -11,7 +11,7 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
-func (a *volumeCalls) DeleteVolume(ctx context.Context, r *metav1.DeleteVolumeRequest) (*metav1.DeleteVolumeReply, error) {
+func (a *adminServer) DeleteVolume(ctx context.Context, r *metav1.DeleteVolumeRequest) (*metav1.DeleteVolumeReply, error) {
 	if r.GetDeleted() != "" && r.GetName() != "" && r.GetName() != r.GetDeleted() {
 		return nil, apierr.New(apierr.Invalid, "name and deleted are different volumes: set name to delete a volume, or deleted to purge one from the trash")
 	}
@@ -43,7 +43,7 @@ func deletedBy(cat *catalog.Catalog, request string) *catalog.VolumeRecord {
 	return nil
 }
 
-func (a *volumeCalls) UndeleteVolume(ctx context.Context, r *metav1.UndeleteVolumeRequest) (*metav1.Volume, error) {
+func (a *adminServer) UndeleteVolume(ctx context.Context, r *metav1.UndeleteVolumeRequest) (*metav1.Volume, error) {
 	v, err := termOf(ctx).Catalog.Trash.Undelete(ctx, r.GetVolume(), r.GetNewName(), requestOf(ctx))
 	if err != nil {
 		return nil, err

@@ -6,29 +6,25 @@ import (
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/catalog"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/snapshotrpc"
 )
-
-// volumeCalls has the administrator's calls about volumes.
-type volumeCalls struct{ s *Server }
 
 // attachmentsListed bounds the attachments of each volume in a list of volumes.
 const attachmentsListed = 64
 
 // volumeMessage returns the message of a volume.
-func (a *volumeCalls) volumeMessage(ctx context.Context, v *catalog.VolumeRecord) *metav1.Volume {
+func (a *adminServer) volumeMessage(ctx context.Context, v *catalog.VolumeRecord) *metav1.Volume {
 	return a.s.viewOf(ctx, v.ID).Volume(v, termOf(ctx).Catalog.Attachments.Of(v.ID))
 }
 
-func (a *volumeCalls) CreateVolume(ctx context.Context, r *metav1.CreateVolumeRequest) (*metav1.Volume, error) {
-	v, err := termOf(ctx).Catalog.Volumes.Create(ctx, snapshotrpc.VolumeSpec(r, requestOf(ctx)))
+func (a *adminServer) CreateVolume(ctx context.Context, r *metav1.CreateVolumeRequest) (*metav1.Volume, error) {
+	v, err := termOf(ctx).Catalog.Volumes.Create(ctx, VolumeSpec(r, requestOf(ctx)))
 	if err != nil {
 		return nil, err
 	}
 	return a.volumeMessage(ctx, v), nil
 }
 
-func (a *volumeCalls) ListVolumes(ctx context.Context, r *metav1.ListVolumesRequest) (*metav1.ListVolumesReply, error) {
+func (a *adminServer) ListVolumes(ctx context.Context, r *metav1.ListVolumesRequest) (*metav1.ListVolumesReply, error) {
 	if r.GetDeleted() {
 		cat := termOf(ctx).Catalog
 		return &metav1.ListVolumesReply{Volumes: a.s.view(ctx).Deleted(cat), TrashKeepMs: uint64(cat.Trash.Keep().Milliseconds())}, nil
@@ -42,7 +38,7 @@ func (a *volumeCalls) ListVolumes(ctx context.Context, r *metav1.ListVolumesRequ
 	return out, nil
 }
 
-func (a *volumeCalls) ShowVolume(ctx context.Context, r *metav1.ShowVolumeRequest) (*metav1.Volume, error) {
+func (a *adminServer) ShowVolume(ctx context.Context, r *metav1.ShowVolumeRequest) (*metav1.Volume, error) {
 	p := a.s.view(ctx)
 	for _, v := range p.Catalog.Volumes {
 		if v.Name == r.GetName() && !v.Deleting {
@@ -52,7 +48,7 @@ func (a *volumeCalls) ShowVolume(ctx context.Context, r *metav1.ShowVolumeReques
 	return nil, apierr.New(apierr.NotFound, "there is no volume %q: see ashlar volume list", r.GetName())
 }
 
-func (a *volumeCalls) ResizeVolume(ctx context.Context, r *metav1.ResizeVolumeRequest) (*metav1.Volume, error) {
+func (a *adminServer) ResizeVolume(ctx context.Context, r *metav1.ResizeVolumeRequest) (*metav1.Volume, error) {
 	var v *catalog.VolumeRecord
 	pending, err := confirmed(ctx, func(cat *catalog.Catalog) (err error) {
 		v, err = cat.Volumes.Resize(ctx, r.GetName(), r.GetSize())
@@ -71,7 +67,7 @@ func (a *volumeCalls) ResizeVolume(ctx context.Context, r *metav1.ResizeVolumeRe
 	return out, nil
 }
 
-func (a *volumeCalls) RenameVolume(ctx context.Context, r *metav1.RenameVolumeRequest) (*metav1.Volume, error) {
+func (a *adminServer) RenameVolume(ctx context.Context, r *metav1.RenameVolumeRequest) (*metav1.Volume, error) {
 	v, err := termOf(ctx).Catalog.Volumes.Rename(ctx, r.GetName(), r.GetNewName())
 	switch {
 	case alreadyApplied(ctx, err):
@@ -82,7 +78,7 @@ func (a *volumeCalls) RenameVolume(ctx context.Context, r *metav1.RenameVolumeRe
 	return a.volumeMessage(ctx, v), nil
 }
 
-func (a *volumeCalls) AcceptVolume(ctx context.Context, r *metav1.AcceptVolumeRequest) (*metav1.Volume, error) {
+func (a *adminServer) AcceptVolume(ctx context.Context, r *metav1.AcceptVolumeRequest) (*metav1.Volume, error) {
 	v, err := termOf(ctx).Catalog.Volumes.Accept(ctx, r.GetName())
 	switch {
 	case alreadyApplied(ctx, err):

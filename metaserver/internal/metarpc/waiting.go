@@ -42,7 +42,7 @@ func (w *callsInFlight) of(name string) *awaited.Call {
 	return w.calls[name]
 }
 
-func (a *clusterCalls) ShowAwaited(ctx context.Context, r *metav1.ShowAwaitedRequest) (*metav1.ShowAwaitedReply, error) {
+func (a *adminServer) ShowAwaited(ctx context.Context, r *metav1.ShowAwaitedRequest) (*metav1.ShowAwaitedReply, error) {
 	out := &metav1.ShowAwaitedReply{}
 	if c := termOf(ctx).waiting.of(r.GetRequest()); c != nil {
 		out.Awaited = c.Now(ctx, 0)

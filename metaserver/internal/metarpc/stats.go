@@ -1,6 +1,4 @@
-// Package figures keeps the daemons' last reports about their operations and scrubs, in the memory of one term. They are
-// for people: no decision depends on them.
-package figures
+package metarpc
 
 import (
 	"cmp"
@@ -16,6 +14,9 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/latency"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
+
+// A StatsTable keeps the daemons' last reports about their operations and scrubs, in the memory of one term. They are
+// for people: no decision depends on them.
 
 // statsTTL is the time for which a report counts.
 const statsTTL = 5 * time.Second

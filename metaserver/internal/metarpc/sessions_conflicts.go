@@ -1,4 +1,4 @@
-package sessions
+package metarpc
 
 import metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 

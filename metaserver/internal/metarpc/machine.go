@@ -1,4 +1,4 @@
-package trustrpc
+package metarpc
 
 import (
 	"context"
@@ -33,24 +33,24 @@ func rolesOf(names []string) ([]trust.Role, error) {
 }
 
 // joinReply is the answer to a call that asks for a certificate. A wrong secret is logged and counted.
-func (s *Server) joinReply(ctx context.Context, m *auth.Signed, err error) (*metav1.JoinReply, error) {
+func (ts *trustServer) joinReply(ctx context.Context, m *auth.Signed, err error) (*metav1.JoinReply, error) {
 	if apierr.Is(err, apierr.Denied) {
-		return nil, s.o.Identity.Refuse(new(trust.CallerOf(ctx)), "a request for a certificate", err)
+		return nil, ts.s.o.Identity.Refuse(new(trust.CallerOf(ctx)), "a request for a certificate", err)
 	}
 	if err != nil {
 		return nil, err
 	}
-	t := s.o.Term(ctx)
+	t := termOf(ctx)
 	out := clusterview.Joined(t.Topology.Cluster(), t.Credentials.State(), m)
-	out.Metaservers = s.o.Metaservers()
+	out.Metaservers = ts.s.metaserverAddresses()
 	return out, nil
 }
 
 // Init implements metav1.TrustServer.
-func (s *Server) Init(ctx context.Context, r *metav1.InitRequest) (*metav1.JoinReply, error) {
-	t := s.o.Term(ctx)
+func (ts *trustServer) Init(ctx context.Context, r *metav1.InitRequest) (*metav1.JoinReply, error) {
+	t := termOf(ctx)
 	m, err := t.initCluster(ctx, r)
-	out, err := s.joinReply(ctx, m, err) // without the seal key: the caller has it, and the connection is in the clear
+	out, err := ts.joinReply(ctx, m, err) // without the seal key: the caller has it, and the connection is in the clear
 	if err == nil {
 		out.Proof = trust.ReplyProof(t.Credentials.SealKey(), out)
 	}
@@ -58,7 +58,7 @@ func (s *Server) Init(ctx context.Context, r *metav1.InitRequest) (*metav1.JoinR
 }
 
 // initCluster gives a certificate for a proof of the seal key.
-func (t *Term) initCluster(ctx context.Context, r *metav1.InitRequest) (*auth.Signed, error) {
+func (t *activeTerm) initCluster(ctx context.Context, r *metav1.InitRequest) (*auth.Signed, error) {
 	switch key := t.Credentials.SealKey(); {
 	case key == nil:
 		return nil, auth.ErrNoSealKey
@@ -81,13 +81,13 @@ func (t *Term) initCluster(ctx context.Context, r *metav1.InitRequest) (*auth.Si
 }
 
 // Join implements metav1.TrustServer.
-func (s *Server) Join(ctx context.Context, r *metav1.JoinRequest) (*metav1.JoinReply, error) {
+func (ts *trustServer) Join(ctx context.Context, r *metav1.JoinRequest) (*metav1.JoinReply, error) {
 	if !trust.CallerOf(ctx).Secure {
-		return s.joinReply(ctx, nil, apierr.New(apierr.Denied, "a machine joins over TLS: use ashlar machine join"))
+		return ts.joinReply(ctx, nil, apierr.New(apierr.Denied, "a machine joins over TLS: use ashlar machine join"))
 	}
-	t := s.o.Term(ctx)
+	t := termOf(ctx)
 	m, err := t.Credentials.Join(ctx, certificateRequest(ctx, r.GetMachine()), r.GetSecret())
-	out, err := s.joinReply(ctx, m, err)
+	out, err := ts.joinReply(ctx, m, err)
 	if err == nil && slices.Contains(m.Machine.Roles, trust.Metaserver) {
 		out.SealKey = t.Credentials.SealKey()
 	}
@@ -95,14 +95,14 @@ func (s *Server) Join(ctx context.Context, r *metav1.JoinRequest) (*metav1.JoinR
 }
 
 // Renew implements metav1.TrustServer.
-func (s *Server) Renew(ctx context.Context, r *metav1.RenewRequest) (*metav1.JoinReply, error) {
-	m, err := s.o.Term(ctx).Credentials.Renew(ctx, certificateRequest(ctx, r.GetMachine()), new(trust.CallerOf(ctx).Machine))
-	return s.joinReply(ctx, m, err)
+func (ts *trustServer) Renew(ctx context.Context, r *metav1.RenewRequest) (*metav1.JoinReply, error) {
+	m, err := termOf(ctx).Credentials.Renew(ctx, certificateRequest(ctx, r.GetMachine()), new(trust.CallerOf(ctx).Machine))
+	return ts.joinReply(ctx, m, err)
 }
 
 // Follow implements metav1.TrustServer.
-func (s *Server) Follow(ctx context.Context, r *metav1.FollowRequest) (*metav1.FollowReply, error) {
-	t := s.o.Term(ctx)
+func (ts *trustServer) Follow(ctx context.Context, r *metav1.FollowRequest) (*metav1.FollowReply, error) {
+	t := termOf(ctx)
 	leave, err := t.Credentials.Followers.Follow(ctx, new(trust.CallerOf(ctx)), &auth.Report{
 		Daemon: r.GetDaemon(), Revision: r.GetRevision(), Authority: r.GetAuthority(), ExpiresUnixMs: r.GetExpiresUnixMs(),
 		Time: time.UnixMilli(r.GetTimeUnixMs()),
@@ -118,26 +118,26 @@ func (s *Server) Follow(ctx context.Context, r *metav1.FollowRequest) (*metav1.F
 }
 
 // InviteMachine implements metav1.TrustServer.
-func (s *Server) InviteMachine(ctx context.Context, r *metav1.InviteMachineRequest) (*metav1.InviteReply, error) {
+func (ts *trustServer) InviteMachine(ctx context.Context, r *metav1.InviteMachineRequest) (*metav1.InviteReply, error) {
 	roles, err := rolesOf(r.GetRoles())
 	if err != nil {
 		return nil, err
 	}
 	life := time.Duration(min(r.GetValidSeconds(), validSecondsMax)) * time.Second
-	t := s.o.Term(ctx)
+	t := termOf(ctx)
 	secret, ends, err := t.Credentials.InviteMachine(ctx, roles, life)
-	if t.Repeated(err) { // the secret of the first attempt is lost
+	if alreadyApplied(ctx, err) { // the secret of the first attempt is lost
 		secret, ends, err = t.Credentials.InviteMachine(metastore.WithRequest(ctx, ""), roles, life)
 	}
 	if err != nil {
 		return nil, err
 	}
-	return &metav1.InviteReply{Invitation: s.invitation(&t, secret), ExpiresUnixMs: ends.UnixMilli()}, nil
+	return &metav1.InviteReply{Invitation: ts.invitation(t, secret), ExpiresUnixMs: ends.UnixMilli()}, nil
 }
 
 // ListMachines implements metav1.TrustServer.
-func (s *Server) ListMachines(ctx context.Context, _ *metav1.ListMachinesRequest) (*metav1.ListMachinesReply, error) {
-	out, c := &metav1.ListMachinesReply{}, s.o.Term(ctx).Credentials
+func (ts *trustServer) ListMachines(ctx context.Context, _ *metav1.ListMachinesRequest) (*metav1.ListMachinesReply, error) {
+	out, c := &metav1.ListMachinesReply{}, termOf(ctx).Credentials
 	for _, rec := range c.Machines() {
 		m := clusterview.Machine(rec)
 		m.Daemons = c.Followers.Daemons(rec.ID)
@@ -147,10 +147,10 @@ func (s *Server) ListMachines(ctx context.Context, _ *metav1.ListMachinesRequest
 }
 
 // RemoveMachine implements metav1.TrustServer.
-func (s *Server) RemoveMachine(ctx context.Context, r *metav1.RemoveMachineRequest) (*metav1.RemoveMachineReply, error) {
-	t := s.o.Term(ctx)
+func (ts *trustServer) RemoveMachine(ctx context.Context, r *metav1.RemoveMachineRequest) (*metav1.RemoveMachineReply, error) {
+	t := termOf(ctx)
 	err := t.Credentials.Removals.RemoveMachine(ctx, r.GetName(), func(m *auth.Machine) error {
-		if m.ID == s.o.Identity.Machine().ID {
+		if m.ID == ts.s.o.Identity.Machine().ID {
 			return apierr.New(apierr.Precondition, "the active metaserver runs on %s: stop that metaserver, so that one on another machine takes over, "+
 				"and repeat the command there", m.Name)
 		}
@@ -160,14 +160,14 @@ func (s *Server) RemoveMachine(ctx context.Context, r *metav1.RemoveMachineReque
 		}
 		return nil
 	})
-	if err != nil && !t.Repeated(err) {
+	if err != nil && !alreadyApplied(ctx, err) {
 		return nil, err
 	}
 	return &metav1.RemoveMachineReply{}, nil
 }
 
 // copysetsNeeding returns the number of copysets with a voter on a machine and no quorum elsewhere.
-func (t *Term) copysetsNeeding(machine string) (n int) {
+func (t *activeTerm) copysetsNeeding(machine string) (n int) {
 	v, s := t.Topology.View(), t.Credentials.State()
 	stays := map[layout.ChunkserverID]bool{}
 	for _, c := range v.Chunkservers {

@@ -1,4 +1,4 @@
-package snapshotrpc
+package metarpc
 
 import (
 	"errors"

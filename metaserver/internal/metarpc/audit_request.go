@@ -1,4 +1,4 @@
-package trustrpc
+package metarpc
 
 import (
 	"bytes"

@@ -11,7 +11,6 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/trustrpc"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
@@ -44,7 +43,7 @@ func (t *activeTerm) beginCall(ctx context.Context, method string, request any) 
 	if caller == "" { // a call without an audit entry changes nothing
 		return ctx, endWaiting, nil
 	}
-	q := metastore.Request{Name: name, Digest: trustrpc.RequestDigest(name, caller, method, request, t.Credentials.SealKey())}
+	q := metastore.Request{Name: name, Digest: RequestDigest(name, caller, method, request, t.Credentials.SealKey())}
 	ctx, id, endAttempt := t.Attempt(ctx, q)
 	return context.WithValue(ctx, namedCallKey{}, namedCall{q, id}), func() { endAttempt(); endWaiting() }, nil
 }

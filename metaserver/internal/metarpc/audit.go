@@ -1,4 +1,4 @@
-package trustrpc
+package metarpc
 
 import (
 	"cmp"
@@ -18,10 +18,10 @@ const (
 )
 
 // ListAudit implements metav1.TrustServer.
-func (s *Server) ListAudit(ctx context.Context, r *metav1.ListAuditRequest) (*metav1.ListAuditReply, error) {
+func (ts *trustServer) ListAudit(ctx context.Context, r *metav1.ListAuditRequest) (*metav1.ListAuditReply, error) {
 	out, limit := &metav1.ListAuditReply{}, int(min(cmp.Or(r.GetLimit(), auditEntriesDefault), auditEntriesMax))
 	read := 0
-	return out, s.o.Term(ctx).Audit.Each(ctx, r.GetBefore(), func(e *metastore.Entry) bool {
+	return out, termOf(ctx).Audit.Each(ctx, r.GetBefore(), func(e *metastore.Entry) bool {
 		_, name, _ := strings.Cut(e.Caller, " ")
 		if e.TimeUnixMs >= r.GetSinceUnixMs() && slices.Contains([]string{"", name, e.Caller}, r.GetCaller()) {
 			out.Entries = append(out.Entries, &metav1.AuditEntry{

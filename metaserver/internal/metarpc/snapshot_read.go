@@ -1,4 +1,4 @@
-package snapshotrpc
+package metarpc
 
 import (
 	"context"
@@ -13,13 +13,13 @@ import (
 )
 
 // versionOf returns the version of a snapshot.
-func (a *Server) versionOf(ctx context.Context, volume, cut uint64) (snapshots.Version, error) {
-	m, err := a.Term(ctx).Namespace.Snapshots.Placed(layout.VolumeID(volume), cut)
+func (a *adminServer) versionOf(ctx context.Context, volume, cut uint64) (snapshots.Version, error) {
+	m, err := termOf(ctx).Catalog.Snapshots.Placed(layout.VolumeID(volume), cut)
 	return snapshots.Version{Cut: cut, Map: m}, err
 }
 
 // DiffSnapshots implements metav1.AdminServer.
-func (a *Server) DiffSnapshots(ctx context.Context, r *metav1.DiffSnapshotsRequest) (*metav1.DiffSnapshotsReply, error) {
+func (a *adminServer) DiffSnapshots(ctx context.Context, r *metav1.DiffSnapshotsRequest) (*metav1.DiffSnapshotsReply, error) {
 	var from snapshots.Version
 	to, err := a.versionOf(ctx, r.GetVolumeId(), r.GetTo())
 	if err == nil && r.GetFrom() != 0 {
@@ -28,7 +28,7 @@ func (a *Server) DiffSnapshots(ctx context.Context, r *metav1.DiffSnapshotsReque
 	if err != nil {
 		return nil, err
 	}
-	changes, next, err := a.Term(ctx).Replicas.Diff(ctx, from, to, int64(r.GetOffset()))
+	changes, next, err := termOf(ctx).Replicas.Diff(ctx, from, to, int64(r.GetOffset()))
 	out := &metav1.DiffSnapshotsReply{Next: uint64(next)}
 	for _, c := range changes {
 		out.Changes = append(out.Changes, &metav1.Change{Offset: uint64(c.Offset), Length: uint64(c.Length), Data: c.Data})
@@ -37,17 +37,17 @@ func (a *Server) DiffSnapshots(ctx context.Context, r *metav1.DiffSnapshotsReque
 }
 
 // ReadSnapshot implements metav1.AdminServer.
-func (a *Server) ReadSnapshot(ctx context.Context, r *metav1.ReadSnapshotRequest) (*metav1.ReadSnapshotReply, error) {
-	t, snapshot := a.Term(ctx), layout.Base{Volume: layout.VolumeID(r.GetVolumeId()), Version: r.GetCut()}
+func (a *adminServer) ReadSnapshot(ctx context.Context, r *metav1.ReadSnapshotRequest) (*metav1.ReadSnapshotReply, error) {
+	t, snapshot := termOf(ctx), layout.Base{Volume: layout.VolumeID(r.GetVolumeId()), Version: r.GetCut()}
 	if r.GetRelease() {
-		return &metav1.ReadSnapshotReply{}, t.Namespace.Snapshots.Holds.Release(ctx, snapshot, r.GetHold())
+		return &metav1.ReadSnapshotReply{}, t.Catalog.Snapshots.Holds.Release(ctx, snapshot, r.GetHold())
 	}
 	v, err := a.versionOf(ctx, r.GetVolumeId(), r.GetCut())
 	if err == nil {
 		err = a.readers.note(auditedReader{metastore.CallerOf(ctx), r.GetVolumeId(), r.GetCut()}, func() error { return t.Audit.Note(ctx) })
 	}
 	if err == nil {
-		err = t.Namespace.Snapshots.Holds.Hold(ctx, snapshot, r.GetHold())
+		err = t.Catalog.Snapshots.Holds.Hold(ctx, snapshot, r.GetHold())
 	}
 	if err != nil || len(r.GetRanges()) == 0 {
 		return &metav1.ReadSnapshotReply{}, err

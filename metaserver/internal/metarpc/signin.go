@@ -1,4 +1,4 @@
-package trustrpc
+package metarpc
 
 import (
 	"context"
@@ -12,7 +12,7 @@ import (
 )
 
 // callingUser returns the user with the token of a call. The name is empty without one.
-func (t *Term) callingUser(ctx context.Context) (name string, rank trust.Rank, err error) {
+func (t *activeTerm) callingUser(ctx context.Context) (name string, rank trust.Rank, err error) {
 	if token := tokenOf(ctx); token != "" {
 		return t.Credentials.Users.Authenticate(token)
 	}
@@ -23,8 +23,8 @@ func (t *Term) callingUser(ctx context.Context) (name string, rank trust.Rank, e
 var errPlaintext = trust.Unknown("a password is taken over TLS only: use a context, or the certificate of a metaserver's machine")
 
 // SetPassword implements metav1.TrustServer.
-func (s *Server) SetPassword(ctx context.Context, r *metav1.SetPasswordRequest) (*metav1.SetPasswordReply, error) {
-	t, caller := s.o.Term(ctx), trust.CallerOf(ctx)
+func (ts *trustServer) SetPassword(ctx context.Context, r *metav1.SetPasswordRequest) (*metav1.SetPasswordReply, error) {
+	t, caller := termOf(ctx), trust.CallerOf(ctx)
 	name, rank, err := t.callingUser(ctx)
 	switch {
 	case err != nil:
@@ -32,25 +32,25 @@ func (s *Server) SetPassword(ctx context.Context, r *metav1.SetPasswordRequest) 
 	case !caller.Secure:
 		return nil, errPlaintext
 	case name != r.GetName() && rank != trust.Admin && !caller.Has(trust.Metaserver):
-		return nil, s.o.Identity.Refuse(&caller, "SetPassword", apierr.New(apierr.Denied, "only an admin sets the password of another user"))
+		return nil, ts.s.o.Identity.Refuse(&caller, "SetPassword", apierr.New(apierr.Denied, "only an admin sets the password of another user"))
 	}
 	if name != "" {
 		switch err := t.Credentials.Users.Reauthenticate(ctx, name, tokenOf(ctx), r.GetCurrentSecret()); {
-		case t.Repeated(err): // the first attempt has replaced the current password
+		case alreadyApplied(ctx, err): // the first attempt has replaced the current password
 			return &metav1.SetPasswordReply{}, nil
 		case err != nil:
-			return nil, s.o.Identity.Refuse(&caller, "SetPassword", err)
+			return nil, ts.s.o.Identity.Refuse(&caller, "SetPassword", err)
 		}
 	}
-	if err := t.Credentials.Users.SetPassword(ctx, r.GetName(), r.GetSecret(), tokenOf(ctx)); err != nil && !t.Repeated(err) {
+	if err := t.Credentials.Users.SetPassword(ctx, r.GetName(), r.GetSecret(), tokenOf(ctx)); err != nil && !alreadyApplied(ctx, err) {
 		return nil, err
 	}
 	return &metav1.SetPasswordReply{}, nil
 }
 
 // SignIn implements metav1.TrustServer. A repetition makes another token, because the first one is lost with its answer.
-func (s *Server) SignIn(ctx context.Context, r *metav1.SignInRequest) (*metav1.SignInReply, error) {
-	users, caller := s.o.Term(ctx).Credentials.Users, trust.CallerOf(ctx)
+func (ts *trustServer) SignIn(ctx context.Context, r *metav1.SignInRequest) (*metav1.SignInReply, error) {
+	users, caller := termOf(ctx).Credentials.Users, trust.CallerOf(ctx)
 	ctx = metastore.WithRequest(ctx, "")
 	var token string
 	var in auth.SignIn
@@ -64,14 +64,14 @@ func (s *Server) SignIn(ctx context.Context, r *metav1.SignInRequest) (*metav1.S
 		token, in, err = users.SignInByPassword(ctx, r.GetName(), r.GetSecret())
 	}
 	if err != nil {
-		return nil, s.o.Identity.Refuse(&caller, signInSubject(ctx, users, r), err)
+		return nil, ts.s.o.Identity.Refuse(&caller, signInSubject(ctx, users, r), err)
 	}
 	return &metav1.SignInReply{Secret: token, ExpiresUnixMs: in.ExpiresUnixMs}, nil
 }
 
 // SignOut implements metav1.TrustServer.
-func (s *Server) SignOut(ctx context.Context, _ *metav1.SignOutRequest) (*metav1.SignOutReply, error) {
-	t := s.o.Term(ctx)
+func (ts *trustServer) SignOut(ctx context.Context, _ *metav1.SignOutRequest) (*metav1.SignOutReply, error) {
+	t := termOf(ctx)
 	name, _, err := t.callingUser(ctx)
 	if err == nil && name != "" {
 		err = t.Credentials.Users.SignOut(ctx, name, tokenOf(ctx))
@@ -80,8 +80,8 @@ func (s *Server) SignOut(ctx context.Context, _ *metav1.SignOutRequest) (*metav1
 }
 
 // ShowCaller implements metav1.TrustServer.
-func (s *Server) ShowCaller(ctx context.Context, _ *metav1.ShowCallerRequest) (*metav1.User, error) {
-	t := s.o.Term(ctx)
+func (ts *trustServer) ShowCaller(ctx context.Context, _ *metav1.ShowCallerRequest) (*metav1.User, error) {
+	t := termOf(ctx)
 	name, _, err := t.callingUser(ctx)
 	if u := t.Credentials.Users.Named(name); u != nil {
 		return clusterview.User(u), nil

@@ -1,6 +1,4 @@
-// Package sessions keeps the iSCSI sessions that gateways have reported in one term. They are for people to read. One refusal
-// depends on them: that of a rollback while hosts are logged in.
-package sessions
+package metarpc
 
 import (
 	"cmp"
@@ -12,6 +10,9 @@ import (
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/topology"
 )
+
+// A SessionTable keeps the iSCSI sessions that gateways have reported in one term. They are for people to read. One refusal
+// depends on them: that of a rollback while hosts are logged in.
 
 // sessionsMax bounds the sessions in the report of one gateway.
 const sessionsMax = 4096

@@ -1,4 +1,4 @@
-package trustrpc
+package metarpc
 
 import (
 	"context"
@@ -12,25 +12,25 @@ import (
 )
 
 // CreateUser implements metav1.TrustServer.
-func (s *Server) CreateUser(ctx context.Context, r *metav1.CreateUserRequest) (*metav1.InviteReply, error) {
+func (ts *trustServer) CreateUser(ctx context.Context, r *metav1.CreateUserRequest) (*metav1.InviteReply, error) {
 	rank, err := trust.ParseRank(r.GetRole())
 	if err != nil {
 		return nil, apierr.New(apierr.Invalid, "%v", err)
 	}
-	t := s.o.Term(ctx)
+	t := termOf(ctx)
 	token, u, err := t.Credentials.Users.Create(ctx, r.GetName(), rank, time.Duration(min(r.GetValidSeconds(), validSecondsMax))*time.Second, r.GetReplace())
-	if t.Repeated(err) { // the token of the first attempt is lost
+	if alreadyApplied(ctx, err) { // the token of the first attempt is lost
 		token, u, err = t.Credentials.Users.ReissueToken(metastore.WithRequest(ctx, ""), r.GetName())
 	}
 	if err != nil {
 		return nil, err
 	}
-	return &metav1.InviteReply{Invitation: s.invitation(&t, token), ExpiresUnixMs: u.ExpiresUnixMs}, nil
+	return &metav1.InviteReply{Invitation: ts.invitation(t, token), ExpiresUnixMs: u.ExpiresUnixMs}, nil
 }
 
 // ListUsers implements metav1.TrustServer.
-func (s *Server) ListUsers(ctx context.Context, _ *metav1.ListUsersRequest) (*metav1.ListUsersReply, error) {
-	out, users := &metav1.ListUsersReply{}, s.o.Term(ctx).Credentials.Users
+func (ts *trustServer) ListUsers(ctx context.Context, _ *metav1.ListUsersRequest) (*metav1.ListUsersReply, error) {
+	out, users := &metav1.ListUsersReply{}, termOf(ctx).Credentials.Users
 	for _, u := range users.List() {
 		out.Users = append(out.Users, clusterview.User(u))
 	}
@@ -41,9 +41,9 @@ func (s *Server) ListUsers(ctx context.Context, _ *metav1.ListUsersRequest) (*me
 }
 
 // RemoveUser implements metav1.TrustServer.
-func (s *Server) RemoveUser(ctx context.Context, r *metav1.RemoveUserRequest) (*metav1.RemoveUserReply, error) {
-	t := s.o.Term(ctx)
-	if err := t.Credentials.Users.Remove(ctx, r.GetName()); err != nil && !t.Repeated(err) {
+func (ts *trustServer) RemoveUser(ctx context.Context, r *metav1.RemoveUserRequest) (*metav1.RemoveUserReply, error) {
+	t := termOf(ctx)
+	if err := t.Credentials.Users.Remove(ctx, r.GetName()); err != nil && !alreadyApplied(ctx, err) {
 		return nil, err
 	}
 	return &metav1.RemoveUserReply{}, nil

@@ -1,5 +1,4 @@
-// Package relay passes the service Scrub on to chunkservers, which know no tokens.
-package relay
+package metarpc
 
 import (
 	"context"
@@ -11,8 +10,6 @@ import (
 
 	chunkv1 "github.com/ashlar-storage/ashlar/api/chunk/v1"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/topology"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 	"github.com/ashlar-storage/ashlar/storage/metaclient"
 	"github.com/ashlar-storage/ashlar/storage/trust"
@@ -25,23 +22,20 @@ const (
 	relayReplyMax = 64 << 20
 )
 
-// Server serves the service Scrub at a metaserver.
-type Server struct {
+// scrubServer passes the service Scrub on to chunkservers, which know no tokens.
+type scrubServer struct {
 	chunkv1.UnimplementedScrubServer
-	// Identity shows this machine to the chunkservers; it may be nil.
-	Identity *trust.Identity
-	// Term returns the chunkservers and the audit log of a call's term.
-	Term func(context.Context) (*topology.Chunkservers, *metastore.Audit)
+	s *Server
 }
 
 // Scrub implements chunkv1.ScrubServer.
-func (r *Server) Scrub(ctx context.Context, q *chunkv1.ScrubRequest) (*chunkv1.ScrubReply, error) {
+func (r *scrubServer) Scrub(ctx context.Context, q *chunkv1.ScrubRequest) (*chunkv1.ScrubReply, error) {
 	out := &chunkv1.ScrubReply{}
 	return out, r.relay(ctx, chunkv1.Scrub_Scrub_FullMethodName, q, out)
 }
 
 // Digest implements chunkv1.ScrubServer.
-func (r *Server) Digest(ctx context.Context, q *chunkv1.DigestRequest) (*chunkv1.DigestReply, error) {
+func (r *scrubServer) Digest(ctx context.Context, q *chunkv1.DigestRequest) (*chunkv1.DigestReply, error) {
 	out := &chunkv1.DigestReply{}
 	return out, r.relay(ctx, chunkv1.Scrub_Digest_FullMethodName, q, out)
 }
@@ -52,18 +46,18 @@ type relayed interface {
 	GetStart() bool
 }
 
-func (r *Server) relay(ctx context.Context, method string, q relayed, out any) error {
-	chunkservers, audit := r.Term(ctx)
-	address := chunkservers.Addresses()[layout.ChunkserverID(q.GetChunkserver())]
+func (r *scrubServer) relay(ctx context.Context, method string, q relayed, out any) error {
+	t := termOf(ctx)
+	address := t.Topology.Chunkservers.Addresses()[layout.ChunkserverID(q.GetChunkserver())]
 	if address == "" {
 		return apierr.New(apierr.NotFound, "there is no chunkserver %d: see ashlar chunkserver list", q.GetChunkserver())
 	}
 	if q.GetStart() { // first, because the work may start although the call fails or is canceled
-		if err := audit.Note(ctx); err != nil {
+		if err := t.Audit.Note(ctx); err != nil {
 			return err
 		}
 	}
-	conn, err := grpc.NewClient("passthrough:///"+address, r.Identity.DialOptions(trust.Chunkserver)...)
+	conn, err := grpc.NewClient("passthrough:///"+address, r.s.o.Identity.DialOptions(trust.Chunkserver)...)
 	if err != nil {
 		return err
 	}

@@ -1,4 +1,4 @@
-package trustrpc
+package metarpc
 
 import (
 	"context"
@@ -24,15 +24,15 @@ const (
 )
 
 // ShowTrust implements metav1.TrustServer.
-func (s *Server) ShowTrust(ctx context.Context, _ *metav1.ShowTrustRequest) (*metav1.TrustReply, error) {
-	t := s.o.Term(ctx)
+func (ts *trustServer) ShowTrust(ctx context.Context, _ *metav1.ShowTrustRequest) (*metav1.TrustReply, error) {
+	t := termOf(ctx)
 	return &metav1.TrustReply{
-		Trust: t.trustState(), Strangers: s.uncertifiedCallers(&t), Rotation: t.Credentials.Rotation.Progress(), Unconfirmed: t.Credentials.Followers.Unconfirmed(),
+		Trust: t.trustState(), Strangers: ts.uncertifiedCallers(t), Rotation: t.Credentials.Rotation.Progress(), Unconfirmed: t.Credentials.Followers.Unconfirmed(),
 	}, nil
 }
 
 // uncertifiedCallers names the daemons and administrators of a mixed cluster that have shown no certificate or token.
-func (s *Server) uncertifiedCallers(t *Term) (out []string) {
+func (ts *trustServer) uncertifiedCallers(t *activeTerm) (out []string) {
 	state := t.Credentials.State()
 	if state.Access != auth.AccessMixed {
 		return nil
@@ -43,7 +43,7 @@ func (s *Server) uncertifiedCallers(t *Term) (out []string) {
 			shown[d] = true
 		}
 	}
-	for _, address := range s.o.Metaservers() {
+	for _, address := range ts.s.metaserverAddresses() {
 		if name := "metaserver " + address; !shown[name] {
 			out = append(out, name)
 		}
@@ -67,29 +67,29 @@ func (s *Server) uncertifiedCallers(t *Term) (out []string) {
 }
 
 // SetTrust implements metav1.TrustServer.
-func (s *Server) SetTrust(ctx context.Context, r *metav1.SetTrustRequest) (*metav1.TrustReply, error) {
-	t, want := s.o.Term(ctx), auth.Settings{EncryptData: r.EncryptData}
+func (ts *trustServer) SetTrust(ctx context.Context, r *metav1.SetTrustRequest) (*metav1.TrustReply, error) {
+	t, want := termOf(ctx), auth.Settings{EncryptData: r.EncryptData}
 	if r.Access != nil {
 		a, err := clusterview.Access(r.GetAccess())
 		if err == nil && a == auth.AccessClosed && t.Credentials.State().Access == auth.AccessMixed {
-			err = s.mayClose(ctx, &t, r.GetForce())
+			err = ts.mayClose(ctx, t, r.GetForce())
 		}
 		if err != nil {
 			return nil, err
 		}
 		want.Access = &a
 	}
-	if err := t.Credentials.SetTrust(ctx, want); err != nil && !t.Repeated(err) {
+	if err := t.Credentials.SetTrust(ctx, want); err != nil && !alreadyApplied(ctx, err) {
 		return nil, err
 	}
-	return s.ShowTrust(ctx, nil)
+	return ts.ShowTrust(ctx, nil)
 }
 
 // mayClose refuses to lock strangers out, and raises the level: a metaserver of the first release would let all in.
-func (s *Server) mayClose(ctx context.Context, t *Term, force bool) error {
+func (ts *trustServer) mayClose(ctx context.Context, t *activeTerm, force bool) error {
 	defer awaited.On(ctx, awaited.Named("daemons with certificates"))()
 	for until := time.Now().Add(uncertifiedWait); !force; {
-		all := s.uncertifiedCallers(t)
+		all := ts.uncertifiedCallers(t)
 		if len(all) == 0 {
 			break
 		}
@@ -104,16 +104,17 @@ func (s *Server) mayClose(ctx context.Context, t *Term, force bool) error {
 		}
 	}
 	if t.Level < level.Closed {
-		return s.o.Upgrade(metastore.WithRequest(ctx, "")) // the call has not made its change with that
+		_, err := ts.s.admin.FinishUpgrade(metastore.WithRequest(ctx, ""), nil) // the call has not made its change with that
+		return err
 	}
 	return nil
 }
 
 // RotateAuthority implements metav1.TrustServer.
-func (s *Server) RotateAuthority(ctx context.Context, r *metav1.RotateAuthorityRequest) (*metav1.TrustReply, error) {
-	t := s.o.Term(ctx)
-	if err := t.Credentials.Rotation.RotateAuthority(ctx, r.GetForce()); err != nil && !t.Repeated(err) {
+func (ts *trustServer) RotateAuthority(ctx context.Context, r *metav1.RotateAuthorityRequest) (*metav1.TrustReply, error) {
+	t := termOf(ctx)
+	if err := t.Credentials.Rotation.RotateAuthority(ctx, r.GetForce()); err != nil && !alreadyApplied(ctx, err) {
 		return nil, err
 	}
-	return s.ShowTrust(ctx, nil)
+	return ts.ShowTrust(ctx, nil)
 }

@@ -1,0 +1,123 @@
+package metarpc
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/catalog"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/placement"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/snapshots"
+	"github.com/ashlar-storage/ashlar/storage/layout"
+	"github.com/ashlar-storage/ashlar/storage/level"
+)
+
+// changedVolume answers a call with the volume that it has changed. After an earlier attempt has made the change, that is the volume
+// with the name.
+func (a *adminServer) changedVolume(ctx context.Context, id layout.VolumeID, name string, err error) (*metav1.Volume, error) {
+	if err != nil && (id != 0 || !alreadyApplied(ctx, err)) {
+		return nil, err
+	}
+	p := a.s.view(ctx)
+	i := slices.IndexFunc(p.Catalog.Volumes, func(v *catalog.VolumeRecord) bool { return !v.Deleting && (v.ID == id || id == 0 && v.Name == name) })
+	if i < 0 {
+		return nil, apierr.New(apierr.NotFound, "the change was made, and the volume was deleted or renamed since")
+	}
+	return p.Volume(p.Catalog.Volumes[i], termOf(ctx).Catalog.Attachments.Of(p.Catalog.Volumes[i].ID)), nil
+}
+
+// CloneVolume implements metav1.AdminServer.
+func (a *adminServer) CloneVolume(ctx context.Context, r *metav1.CloneVolumeRequest) (*metav1.Volume, error) {
+	t := termOf(ctx)
+	q := &snapshots.CloneRequest{Volume: r.GetVolume(), Snapshot: r.GetSnapshot(), Name: r.GetName(), Call: requestOf(ctx)}
+	if err := a.s.requireLevel(ctx, level.Clones, "clones", func() error { return t.Catalog.Clones.CheckClone(q) }); err != nil {
+		return nil, err
+	}
+	id, err := t.Catalog.Clones.Clone(ctx, q)
+	return a.changedVolume(ctx, id, q.Name, err)
+}
+
+// FlattenVolume implements metav1.AdminServer.
+func (a *adminServer) FlattenVolume(ctx context.Context, r *metav1.FlattenVolumeRequest) (*metav1.Volume, error) {
+	t := termOf(ctx)
+	_, err := t.Catalog.Clones.Flatten(ctx, r.GetName(), r.GetCancel())
+	return a.changedVolume(ctx, 0, r.GetName(), err)
+}
+
+// RollbackVolume implements metav1.AdminServer.
+func (a *adminServer) RollbackVolume(ctx context.Context, r *metav1.RollbackVolumeRequest) (*metav1.Volume, error) {
+	t := termOf(ctx)
+	q := &snapshots.RollbackRequest{Volume: r.GetName(), Snapshot: r.GetSnapshot(), KeepAs: r.GetKeepAs(), Call: requestOf(ctx)}
+	q.Unused = func(ctx context.Context, id layout.VolumeID) error {
+		if r.GetAttached() {
+			return nil
+		}
+		p := a.s.view(ctx)
+		return t.sessions.CheckUnused(ctx, p.Cluster.Gateways, q.Volume, p.Catalog.Mapped[id])
+	}
+	if err := a.s.requireLevel(ctx, level.Clones, "rollbacks", func() error { return t.Catalog.Clones.CheckRollback(q) }); err != nil {
+		return nil, err
+	}
+	id, err := t.Catalog.Clones.Rollback(ctx, q)
+	out, err := a.changedVolume(ctx, id, q.Volume, err)
+	if err != nil {
+		return nil, err
+	}
+	out.PendingGateways, err = t.Exports.Await(ctx, t.Topology, time.Now().Add(confirmMax/2))
+	return out, err
+}
+
+// VolumeSpec returns the volume that a request asks for.
+func VolumeSpec(r *metav1.CreateVolumeRequest, request string) catalog.VolumeSpec {
+	return catalog.VolumeSpec{
+		Name: r.GetName(), Pool: r.GetPool(), Request: request, Geometry: placement.Geometry{
+			Size: r.GetSize(), ChunkSize: r.GetChunkSize(), StripeUnit: r.GetStripeUnit(), StripeCount: r.GetStripeCount(), LogicalBlock: r.GetLogicalBlock(),
+		},
+	}
+}
+
+// BeginImport implements metav1.AdminServer.
+func (a *adminServer) BeginImport(ctx context.Context, r *metav1.CreateVolumeRequest) (*metav1.Volume, error) {
+	t := termOf(ctx)
+	q := VolumeSpec(r, requestOf(ctx))
+	if err := a.s.requireLevel(ctx, level.Clones, "imports", q.Check); err != nil {
+		return nil, err
+	}
+	q.Import = true
+	_, err := t.Catalog.Volumes.Create(ctx, q)
+	if err != nil {
+		return nil, err
+	}
+	return a.changedVolume(ctx, 0, q.Name, nil)
+}
+
+// WriteImport implements metav1.AdminServer.
+func (a *adminServer) WriteImport(ctx context.Context, r *metav1.WriteImportRequest) (*metav1.WriteImportReply, error) {
+	t, id := termOf(ctx), layout.VolumeID(r.GetVolumeId())
+	if err := a.noteWriter(ctx, id); err != nil {
+		return nil, err
+	}
+	var pieces []snapshots.ImportPiece
+	for _, p := range r.GetPieces() {
+		pieces = append(pieces, snapshots.ImportPiece{Offset: int64(p.GetOffset()), Data: p.GetData(), CRCs: p.GetCrcs()})
+	}
+	return &metav1.WriteImportReply{}, t.Catalog.Clones.Imports.Write(ctx, id, pieces)
+}
+
+// noteWriter gives each caller that writes into an import an audit entry, once an hour as for an export.
+func (a *adminServer) noteWriter(ctx context.Context, id layout.VolumeID) error {
+	t := termOf(ctx)
+	if err := t.Catalog.Clones.Imports.Write(ctx, id, nil); err != nil { // the volume is not being imported
+		return err
+	}
+	return a.readers.note(auditedReader{caller: metastore.CallerOf(ctx), volume: uint64(id)}, func() error { return t.Audit.Note(ctx) })
+}
+
+// FinishImport implements metav1.AdminServer.
+func (a *adminServer) FinishImport(ctx context.Context, r *metav1.FinishImportRequest) (*metav1.Volume, error) {
+	t, id := termOf(ctx), layout.VolumeID(r.GetVolumeId())
+	return a.changedVolume(ctx, id, "", t.Catalog.Clones.Imports.Finish(ctx, id))
+}

@@ -1,0 +1,54 @@
+package metarpc
+
+import (
+	"context"
+	"slices"
+
+	"google.golang.org/grpc"
+
+	"github.com/ashlar-storage/ashlar/metaserver/internal/auth"
+)
+
+// metaserverAddresses returns the addresses of the metaservers, this one first.
+func (s *Server) metaserverAddresses() []string {
+	out := []string{s.o.Address}
+	for _, c := range s.o.Candidates() {
+		if !slices.Contains(out, c.Address) {
+			out = append(out, c.Address)
+		}
+	}
+	return out
+}
+
+// standbyError answers a call outside of a term. A caller whose token can not be checked does not hear of hindrances.
+func (s *Server) standbyError(ctx context.Context, method string, request any) error {
+	switch sure, err := AdmitToStandby(ctx, s.o.Identity, method, request); {
+	case err != nil:
+		return err
+	case !sure && s.o.Blocker() != "":
+		return s.notActiveFor("ashlar cluster status tells the reason to root on its machine")
+	}
+	return s.notActive()
+}
+
+// outsideTerm serves a stream that needs no term.
+func (s *Server) outsideTerm(srv any, stream grpc.ServerStream, method string, next grpc.StreamHandler) error {
+	var c *auth.Credentials
+	if t := s.enter(); t != nil {
+		c = t.Credentials
+		t.calls.Done()
+	}
+	ctx, err := Admit(stream.Context(), s.o.Identity, c, method, nil)
+	if err != nil {
+		return err
+	}
+	return next(srv, &admitted{s.reauthorizing(stream, c, method), ctx})
+}
+
+// admitted is a stream with the context of its admission.
+type admitted struct {
+	grpc.ServerStream
+	ctx context.Context
+}
+
+func (a *admitted) Context() context.Context { return a.ctx }
