@@ -48,7 +48,7 @@ func TestOvertakenHeartbeat(t *testing.T) {
 	running, now := &topology.DirReport{Run: 12, Origin: 100, Position: 150}, time.Now()
 	d.Observe(running, now)
 	d.Observe(&topology.DirReport{Run: 11, Origin: 50, Position: 100}, now)
-	if err := d.Judge(topology.DirClaim{DirReport: running, Now: now}); err != nil {
+	if err := d.CheckClaim(topology.DirClaim{DirReport: running, Now: now}); err != nil {
 		t.Error(err)
 	}
 }

@@ -12,7 +12,7 @@ import (
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 )
 
-// anyMax is the volumeAnyMax of package catalog.
+// anyMax is the volumeWildcardMax of package catalog.
 const anyMax = 1024
 
 // TestManyNames lets a host use a volume that is open to all under ever new names: that ends at a limit, which those that are

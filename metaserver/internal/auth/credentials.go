@@ -198,7 +198,7 @@ func (c *Credentials) SetTrust(ctx context.Context, want Settings) error {
 	return c.update(ctx, func(x *metastore.Tx) error {
 		s := c.State().next(c.o.Now())
 		if s.Access == AccessOpen {
-			return ErrOpen
+			return errOpen
 		}
 		before := *s
 		if want.Access != nil {
@@ -229,9 +229,9 @@ func (c *Credentials) Bind(ctx context.Context, chunkserver uint64, machine stri
 	})
 }
 
-// CatchUp takes over the state on the disk of this machine if the records are older, as after a restore. So a closed
+// catchUp takes over the state on the disk of this machine if the records are older, as after a restore. So a closed
 // cluster stays closed, and removed machines stay out. If the key of an authority was lost, a rotation begins.
-func (c *Credentials) CatchUp(ctx context.Context, kept *State) error {
+func (c *Credentials) catchUp(ctx context.Context, kept *State) error {
 	return c.update(ctx, func(x *metastore.Tx) error {
 		old := c.State()
 		if kept.Revision <= old.Revision {
@@ -255,5 +255,5 @@ func (c *Credentials) CatchUp(ctx context.Context, kept *State) error {
 	})
 }
 
-// ErrOpen refuses a call that needs an authority.
-var ErrOpen = apierr.New(apierr.Precondition, "the cluster has no certificate authority yet: make it with ashlar cluster init, as root on the machine of a metaserver")
+// errOpen refuses a call that needs an authority.
+var errOpen = apierr.New(apierr.Precondition, "the cluster has no certificate authority yet: make it with ashlar cluster init, as root on the machine of a metaserver")

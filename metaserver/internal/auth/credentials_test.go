@@ -177,7 +177,7 @@ func TestCatchUp(t *testing.T) {
 	b := newBench(t)
 	kept := b.State().next(b.now.Add(trust.Life))
 	kept.Access, kept.Removed, kept.Authorities[0].Key = AccessClosed, []Removal{{ID: b.Find("c").ID}}, nil
-	b.must(b.CatchUp(t.Context(), kept))
+	b.must(b.catchUp(t.Context(), kept))
 	b.report(0, "a")
 	b.must(b.renew("a"))
 	if s := b.State(); s.Access != AccessClosed || s.Revision <= kept.Revision || len(s.Authorities) != 1 || b.Find("c") != nil {

@@ -59,7 +59,7 @@ type Followers struct {
 func (r *Followers) Follow(ctx context.Context, from *trust.Caller, p *Report) (leave bool, err error) {
 	c := r.c
 	if c.State().Access == AccessOpen {
-		return false, ErrOpen
+		return false, errOpen
 	}
 	if len(p.Daemon) > daemonMax || len(p.Authority) > sha256.Size || !r.note(from.ID, p) {
 		return false, apierr.New(apierr.Exhausted, "a machine has at most %d daemons, each with a name of at most %d bytes", daemonsMax, daemonMax)
@@ -153,8 +153,8 @@ func (r *Followers) clocks() (off []string, agree int) {
 	return off, agree
 }
 
-// ClockDisputed tells whether most machines disagree with the clock of this metaserver.
-func (r *Followers) ClockDisputed() bool {
+// clockDisputed tells whether most machines disagree with the clock of this metaserver.
+func (r *Followers) clockDisputed() bool {
 	off, agree := r.clocks()
 	return len(off) > agree
 }

@@ -45,7 +45,7 @@ func (c *Credentials) check(r *CertificateRequest) error {
 		return apierr.New(apierr.Precondition, "the clock of the machine shows %s, and that of the metaserver %s (UTC): set the wrong one, and try again",
 			r.Time.UTC().Format(time.DateTime), now.UTC().Format(time.DateTime))
 	}
-	if c.Followers.ClockDisputed() {
+	if c.Followers.clockDisputed() {
 		return apierr.New(apierr.Precondition, "the clock of the active metaserver shows %s (UTC), and most machines disagree: set the clock, and try again",
 			now.UTC().Format(time.DateTime))
 	}
@@ -108,7 +108,7 @@ func (c *Credentials) given(s *Signed, err error) (*Signed, error) {
 func (c *Credentials) signer(s *State) (*trust.Authority, error) {
 	switch {
 	case len(s.Authorities) == 0:
-		return nil, ErrOpen
+		return nil, errOpen
 	case c.o.Sealer == nil:
 		return nil, apierr.New(apierr.Precondition, "this metaserver has no seal-key-file, and can not sign certificates: give it the seal-key-file of the other metaservers")
 	}

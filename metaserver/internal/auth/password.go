@@ -110,7 +110,7 @@ func (us *Users) sealPasswords(ctx context.Context) error {
 
 // SetPassword gives a user a password. It ends the user's sign-ins, but for that with the token keep.
 func (us *Users) SetPassword(ctx context.Context, name, text, keep string) error {
-	hash, err := us.guard.Make(ctx, text)
+	hash, err := us.guard.hash(ctx, text)
 	if err != nil {
 		return err
 	}
@@ -139,7 +139,7 @@ func (us *Users) Reauthenticate(ctx context.Context, name, token, current string
 	if v, err := trust.ParseInvitation(current); err == nil && trust.SecretSum(v.Secret) == u.Token {
 		return nil
 	}
-	if right, err := us.guard.Check(ctx, name, current, u.hash(), now); right || err != nil {
+	if right, err := us.guard.check(ctx, name, current, u.hash(), now); right || err != nil {
 		return err
 	}
 	return apierr.New(apierr.Denied, "the current password is wrong: enter it again, or enter your token instead")

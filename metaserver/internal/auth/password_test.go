@@ -50,7 +50,7 @@ func TestPasswordsAcrossReleases(t *testing.T) {
 	if b.earlierRelease("anna", func(u *User) { u.SignIns = nil }); !b.signsIn("anna", firstPassword) || len(b.Users.Notes()) > 0 {
 		t.Errorf("after a sign-out at the earlier release: notes %q", b.Users.Notes())
 	}
-	hash, err := new(PasswordGuard).Make(t.Context(), secondPassword)
+	hash, err := new(passwordGuard).hash(t.Context(), secondPassword)
 	b.must(err)
 	b.earlierRelease("anna", func(u *User) { u.Unsealed = hash })
 	b.term(b.o)

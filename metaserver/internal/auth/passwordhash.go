@@ -16,7 +16,7 @@ import (
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 )
 
-// A PasswordGuard hashes the passwords of users with argon2id, and slows guessing down.
+// A passwordGuard hashes the passwords of users with argon2id, and slows guessing down.
 //
 // One hash is computed at a time, and few may wait. So sign-ins take a bounded share of a metaserver's memory and of one
 // processor. Failures are counted for each name, whether a user has it or not: answers do not show which users exist.
@@ -48,8 +48,8 @@ type PasswordHash struct {
 	Sum    []byte `json:"sum"`
 }
 
-// PasswordGuard makes and checks hashes. The zero value is ready. It is safe for use by several goroutines.
-type PasswordGuard struct {
+// passwordGuard makes and checks hashes. The zero value is ready. It is safe for use by several goroutines.
+type passwordGuard struct {
 	turn sync.Mutex // held while a hash is computed, and guards the fields below it
 	seed maphash.Seed
 	// failures is made at the first check.
@@ -73,7 +73,7 @@ func (f signInFailures) wait(now time.Time) time.Duration {
 }
 
 // enter waits for the turn.
-func (g *PasswordGuard) enter(ctx context.Context) (leave func(), err error) {
+func (g *passwordGuard) enter(ctx context.Context) (leave func(), err error) {
 	g.mu.Lock()
 	if g.waiting >= hashQueueMax {
 		g.mu.Unlock()
@@ -110,8 +110,8 @@ func (h *PasswordHash) matches(text string) bool {
 	return equal == 1
 }
 
-// Make returns the hash of a new password, in Unicode normalization form C.
-func (g *PasswordGuard) Make(ctx context.Context, text string) (*PasswordHash, error) {
+// hash returns the hash of a new password, in Unicode normalization form C.
+func (g *passwordGuard) hash(ctx context.Context, text string) (*PasswordHash, error) {
 	if text = norm.NFC.String(text[:min(len(text), typedMax)]); utf8.RuneCountInString(text) < passwordMin || len(text) > passwordMax {
 		return nil, apierr.New(apierr.Invalid, "a password has %d characters or more, and at most %d bytes", passwordMin, passwordMax)
 	}
@@ -126,9 +126,9 @@ func (g *PasswordGuard) Make(ctx context.Context, text string) (*PasswordHash, e
 	return h, nil
 }
 
-// Check tells whether text is the password with the hash. h is nil for a name without a password, and the check takes
+// check tells whether text is the password with the hash. h is nil for a name without a password, and the check takes
 // as long then.
-func (g *PasswordGuard) Check(ctx context.Context, name, text string, h *PasswordHash, now time.Time) (bool, error) {
+func (g *passwordGuard) check(ctx context.Context, name, text string, h *PasswordHash, now time.Time) (bool, error) {
 	leave, err := g.enter(ctx)
 	if err != nil {
 		return false, err

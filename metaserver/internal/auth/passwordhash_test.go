@@ -10,12 +10,12 @@ import (
 
 func TestGuard(t *testing.T) {
 	const right = "twelve words"
-	var g PasswordGuard
-	if _, err := g.Make(t.Context(), "äöüäöüäöüäö"); !apierr.Is(err, apierr.Invalid) {
+	var g passwordGuard
+	if _, err := g.hash(t.Context(), "äöüäöüäöüäö"); !apierr.Is(err, apierr.Invalid) {
 		t.Fatal("eleven characters:", err)
 	}
-	h, err := g.Make(t.Context(), right)
-	other, _ := g.Make(t.Context(), right)
+	h, err := g.hash(t.Context(), right)
+	other, _ := g.hash(t.Context(), right)
 	if err != nil || bytes.Equal(h.Sum, other.Sum) {
 		t.Fatal("no salt", err)
 	}
@@ -23,14 +23,14 @@ func TestGuard(t *testing.T) {
 	for name, h := range map[string]*PasswordHash{"anna": h, "no user": nil} {
 		g.failures = nil
 		for range freeFailures {
-			if ok, err := g.Check(t.Context(), name, "", h, now); ok || err != nil {
+			if ok, err := g.check(t.Context(), name, "", h, now); ok || err != nil {
 				t.Fatal(name, ok, err)
 			}
 		}
-		if ok, err := g.Check(t.Context(), name, right, h, now); ok || !apierr.Is(err, apierr.Exhausted) {
+		if ok, err := g.check(t.Context(), name, right, h, now); ok || !apierr.Is(err, apierr.Exhausted) {
 			t.Fatal(name, "is not slowed", ok, err)
 		}
-		if ok, err := g.Check(t.Context(), name, right, h, now.Add(time.Second)); ok != (h != nil) || err != nil {
+		if ok, err := g.check(t.Context(), name, right, h, now.Add(time.Second)); ok != (h != nil) || err != nil {
 			t.Fatal(name, "after the wait", ok, err)
 		}
 	}

@@ -90,7 +90,7 @@ func (c *Credentials) Start(ctx context.Context, kept *State, restored bool) err
 		}
 	}
 	for _, step := range []func(context.Context) error{
-		func(ctx context.Context) error { return c.CatchUp(ctx, kept) }, c.Users.sealPasswords, c.Users.track, c.grantGrace,
+		func(ctx context.Context) error { return c.catchUp(ctx, kept) }, c.Users.sealPasswords, c.Users.track, c.grantGrace,
 	} {
 		if err := step(ctx); err != nil {
 			return err

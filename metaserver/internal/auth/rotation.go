@@ -53,7 +53,7 @@ func (r *Rotation) RotateAuthority(ctx context.Context, force bool) error {
 		s := c.State().next(c.o.Now())
 		switch {
 		case s.Access == AccessOpen:
-			return ErrOpen
+			return errOpen
 		case c.o.Sealer == nil:
 			return ErrNoSealKey
 		}

@@ -65,7 +65,7 @@ func (us *Users) SignInByPassword(ctx context.Context, name, text string) (strin
 		return "", SignIn{}, errWrong
 	}
 	hash := us.Named(name).hash()
-	switch right, err := us.guard.Check(ctx, name, text, hash, us.c.o.Now()); {
+	switch right, err := us.guard.check(ctx, name, text, hash, us.c.o.Now()); {
 	case err != nil:
 		return "", SignIn{}, err
 	case !right:

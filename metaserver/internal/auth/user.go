@@ -36,7 +36,7 @@ type User struct {
 // Users has the users.
 type Users struct {
 	c     *Credentials
-	guard PasswordGuard
+	guard passwordGuard
 
 	mu struct {
 		*sync.RWMutex // the Writer's
@@ -54,7 +54,7 @@ func (us *Users) Create(ctx context.Context, name string, rank trust.Rank, life 
 	return us.put(ctx, name, func(old *User, n int) (*User, error) {
 		switch {
 		case len(us.c.State().Authorities) == 0:
-			return nil, ErrOpen
+			return nil, errOpen
 		case old != nil && !replace:
 			return nil, apierr.New(apierr.Exists, "there is a user %q: if the token is lost or has ended, add --replace, and the old token counts no more", name)
 		case old == nil && n >= usersMax:

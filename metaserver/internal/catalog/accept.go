@@ -65,10 +65,10 @@ func (vs *Volumes) confirmReasons(ctx context.Context) map[layout.VolumeID]Confi
 
 func (vs *Volumes) confirmReason(ctx context.Context, v *VolumeRecord) ConfirmReason {
 	reserved := vs.cat.Reservations.registered(v.ID)
-	copysets := v.Copysets()
+	copysets := v.copysets()
 	mrand.Shuffle(len(copysets), func(i, j int) { copysets[i], copysets[j] = copysets[j], copysets[i] })
 	for _, c := range copysets[:min(len(copysets), probeCopysets)] {
-		attempt, cancel := context.WithTimeout(ctx, RevokeTimeout)
+		attempt, cancel := context.WithTimeout(ctx, revokeTimeout)
 		has, err := vs.cat.o.Raiser.RaiseAccess(attempt, c, v.ID, v.Access)
 		cancel()
 		switch {
@@ -123,7 +123,7 @@ func (vs *Volumes) Accept(ctx context.Context, name string) (*VolumeRecord, erro
 		case old.ImportUnknown():
 			next = *vs.cat.Access.nextRights(old.ID)
 			next.Clone.Work = snapshots.Work{}
-			x.Apply(vs.cat.revoker.Wake)
+			x.Apply(vs.cat.revoker.wake)
 		default:
 			return nil
 		}

@@ -37,23 +37,23 @@ func newAccess(cat *Catalog) *Access {
 	return a
 }
 
-// Right returns the right of an initiator to use a volume, or the refusal. The caller holds the turn.
-func (a *Access) Right(volume layout.VolumeID, initiator string) (AccessRight, error) {
+// right returns the right of an initiator to use a volume, or the refusal. The caller holds the turn.
+func (a *Access) right(volume layout.VolumeID, initiator string) (accessRight, error) {
 	v, err := a.cat.Volumes.usable(volume)
 	if err != nil {
-		return AccessRight{}, err
+		return accessRight{}, err
 	}
 	if v.NeedsConfirmation != "" {
-		return AccessRight{}, apierr.New(apierr.Precondition, "volume %q has to be accepted first (ashlar volume accept %s)", v.Name, v.Name)
+		return accessRight{}, apierr.New(apierr.Precondition, "volume %q has to be accepted first (ashlar volume accept %s)", v.Name, v.Name)
 	}
 	by := a.cat.Targets.allowed(volume, initiator)
 	if initiator == reservation.SanitizeInitiator && a.cat.Reservations.sanitizes(volume) {
 		by = byName
 	}
 	if by == byNone {
-		return AccessRight{}, a.denied(v, initiator)
+		return accessRight{}, a.denied(v, initiator)
 	}
-	return AccessRight{Volume: v.Name, Access: v.Access, Any: by == byAny}, nil
+	return accessRight{Volume: v.Name, Access: v.Access, Any: by == byAny}, nil
 }
 
 // denied returns the refusal for an initiator that no target lets in.
@@ -108,7 +108,7 @@ func sizeOf(record any) int {
 // await waits, for RaiseWait at most, until the copysets of volumes were told, and returns the others. Run goes on
 // telling them in the background. An error means that the term is over.
 func (a *Access) await(ctx context.Context, volumes ...layout.VolumeID) ([]layout.CopysetID, error) {
-	a.cat.revoker.Wake()
+	a.cat.revoker.wake()
 	if a.cat.o.Raiser == nil {
 		return nil, nil
 	}
@@ -120,7 +120,7 @@ func (a *Access) await(ctx context.Context, volumes ...layout.VolumeID) ([]layou
 	defer awaited.On(ctx, func(context.Context) string {
 		return awaited.List("copyset", a.pendingCopysets(volumes), func(c layout.CopysetID) string { return strconv.FormatUint(uint64(c), 10) })
 	})()
-	a.cat.revoker.Await(ctx, volumes)
+	a.cat.revoker.await(ctx, volumes)
 	return a.pendingCopysets(volumes), nil
 }
 
@@ -137,9 +137,9 @@ func (a *Access) pendingCopysets(volumes []layout.VolumeID) []layout.CopysetID {
 	var out []layout.CopysetID
 	for _, id := range volumes {
 		if v := a.cat.Volumes.any(id); v != nil && later[id] {
-			out = append(out, v.Copysets()...)
+			out = append(out, v.copysets()...)
 		} else {
-			out = append(out, a.cat.revoker.PendingCopysets(id)...)
+			out = append(out, a.cat.revoker.pendingCopysets(id)...)
 		}
 	}
 	slices.Sort(out)
@@ -177,19 +177,19 @@ func (a *Access) recordAcks(ctx context.Context, v Revocation, copysets map[layo
 // forget adds the removal of a deleted volume to x. If one transaction does not hold all its attachments it removes
 // some and returns true, and has to be called again.
 func (a *Access) forget(x *metastore.Tx, v *VolumeRecord) (again bool) {
-	if a.cat.Attachments.Forget(x, v.ID, metastore.BatchMax-3) {
+	if a.cat.Attachments.forget(x, v.ID, metastore.BatchMax-3) {
 		a.cat.Volumes.put(x, v)
 		return true
 	}
 	a.cat.Volumes.forget(x, v.ID)
 	a.cat.Reservations.forget(x, v.ID)
-	x.Apply(func() { a.cat.revoker.Forget(v.ID) })
+	x.Apply(func() { a.cat.revoker.forget(v.ID) })
 	a.cat.o.Log.Info("volume deleted", zap.Uint64("volume", uint64(v.ID)), zap.String("name", v.Name))
 	return false
 }
 
 // Pending returns the volumes with copysets that do not know of lost access, by id.
-func (a *Access) Pending() []Revocation { return a.cat.revoker.Pending() }
+func (a *Access) Pending() []Revocation { return a.cat.revoker.pending() }
 
 // raiseTargets works off the lists of volumes (TargetRecord.Raise) that did not fit into earlier transactions. A
 // target that fails does not block others. The error is that of ctx or of a store that is of no more use.
@@ -206,7 +206,7 @@ func (a *Access) raiseTargets(ctx context.Context) error {
 			}
 			a.noteTarget(iqn, err)
 		}
-		a.cat.revoker.Wake()
+		a.cat.revoker.wake()
 	}
 	return nil
 }

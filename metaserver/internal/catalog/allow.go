@@ -13,14 +13,14 @@ import (
 
 // Allow adds an entry to a target's access list, or replaces the one with the same name.
 func (ts *Targets) Allow(ctx context.Context, iqn string, g Grant) (*TargetRecord, error) {
-	if err := g.Check(); err != nil {
+	if err := g.check(); err != nil {
 		return nil, err
 	}
 	if g.ChapSecret != "" && ts.secrets.Sealer == nil {
 		return nil, apierr.New(apierr.Precondition, "the metaserver has no key to seal CHAP secrets with: set seal-key-file in its configuration")
 	}
 	return ts.change(ctx, iqn, func(x *metastore.Tx, t *TargetRecord) (bool, error) {
-		if err := ts.secrets.CheckDistinct(&g, ts.grants); err != nil {
+		if err := ts.secrets.checkDistinct(&g, ts.grants); err != nil {
 			return false, err
 		}
 		for _, o := range t.Grants {
@@ -28,7 +28,7 @@ func (ts *Targets) Allow(ctx context.Context, iqn string, g Grant) (*TargetRecor
 				return false, apierr.New(apierr.Precondition, "target %s lets %s in, and the entry asks to be the only one: deny %s first", t.IQN, o.Name, o.Name)
 			}
 		}
-		rec := ts.secrets.Seal(t.IQN, &g)
+		rec := ts.secrets.seal(t.IQN, &g)
 		i, found := slices.BinarySearchFunc(t.Grants, g.Name, func(a SealedGrant, name string) int { return cmp.Compare(a.Name, name) })
 		list := slices.Clone(t.Grants)
 		switch {
@@ -52,7 +52,7 @@ func (ts *Targets) Allow(ctx context.Context, iqn string, g Grant) (*TargetRecor
 // Deny removes an entry from a target's access list and raises the access generation of the target's
 // volumes. It returns the copysets that do not know that yet.
 func (ts *Targets) Deny(ctx context.Context, iqn, initiator string) (*TargetRecord, []layout.CopysetID, error) {
-	if initiator != AnyInitiator {
+	if initiator != anyInitiator {
 		low, err := names.Initiator(initiator)
 		if err != nil {
 			return nil, nil, err
@@ -101,7 +101,7 @@ func (ts *Targets) allowed(volume layout.VolumeID, initiator string) admission {
 			switch g.Name {
 			case initiator:
 				return byName
-			case AnyInitiator:
+			case anyInitiator:
 				best = byAny
 			}
 		}

@@ -66,14 +66,14 @@ func (p *Attachments) Attach(
 
 // admit returns the attachment of an initiator to a volume. A new one has no epoch and is not in x, but a new id of
 // the initiator is.
-func (p *Attachments) admit(x *metastore.Tx, volume layout.VolumeID, initiator string) (*Attachment, AccessRight, error) {
+func (p *Attachments) admit(x *metastore.Tx, volume layout.VolumeID, initiator string) (*Attachment, accessRight, error) {
 	name := strings.ToLower(initiator)
 	if name == "" || len(name) > iscsiname.Max {
-		return nil, AccessRight{}, apierr.New(apierr.Invalid, "an initiator's name has 1 to %d bytes, this one has %d", iscsiname.Max, len(name))
+		return nil, accessRight{}, apierr.New(apierr.Invalid, "an initiator's name has 1 to %d bytes, this one has %d", iscsiname.Max, len(name))
 	}
-	right, err := p.cat.Access.Right(volume, name)
+	right, err := p.cat.Access.right(volume, name)
 	if err != nil {
-		return nil, AccessRight{}, err
+		return nil, accessRight{}, err
 	}
 	id, known := p.mu.initiators[name]
 	if old := p.mu.attachments[volume][id]; old != nil {
@@ -82,7 +82,7 @@ func (p *Attachments) admit(x *metastore.Tx, volume layout.VolumeID, initiator s
 		return &a, right, nil
 	}
 	if err := p.checkLimits(volume, name, right, known); err != nil {
-		return nil, AccessRight{}, err
+		return nil, accessRight{}, err
 	}
 	if !known {
 		id = p.cat.newInitiator(x)

@@ -23,7 +23,7 @@ const (
 
 // checkLimits returns the reason why a volume can not get another attachment, nil if it can. known: the initiator has an id
 // already. The caller holds the turn.
-func (p *Attachments) checkLimits(volume layout.VolumeID, initiator string, right AccessRight, known bool) error {
+func (p *Attachments) checkLimits(volume layout.VolumeID, initiator string, right accessRight, known bool) error {
 	remedy := "delete volumes that are not needed: initiators are forgotten with the volumes that they used"
 	pairs, ids := clusterAttachmentsMax, clusterInitiatorsMax
 	if right.Any {

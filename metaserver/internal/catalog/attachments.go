@@ -56,8 +56,8 @@ func attachmentKey(v layout.VolumeID, i layout.InitiatorID) string {
 	return fmt.Sprintf("%016x.%016x", uint64(v), uint64(i))
 }
 
-// AccessRight is the right of an initiator to use a volume.
-type AccessRight struct {
+// accessRight is the right of an initiator to use a volume.
+type accessRight struct {
 	// Volume is the volume's name.
 	Volume string
 	Access layout.AccessGeneration
@@ -80,8 +80,8 @@ type Attachments struct {
 	}
 }
 
-// OpenAttachments loads the attachments.
-func OpenAttachments(ctx context.Context, cat *Catalog) (*Attachments, error) {
+// openAttachments loads the attachments.
+func openAttachments(ctx context.Context, cat *Catalog) (*Attachments, error) {
 	p := &Attachments{cat: cat}
 	p.mu.RWMutex = &cat.w.RWMutex
 	p.mu.initiators = map[string]layout.InitiatorID{}
@@ -125,10 +125,10 @@ func (p *Attachments) put(x *metastore.Tx, a *Attachment) {
 	x.Apply(func() { p.setLocked(a) })
 }
 
-// Forget adds the removal of a volume's attachments to x. If x would get more than most changes, Forget removes some
+// forget adds the removal of a volume's attachments to x. If x would get more than most changes, forget removes some
 // attachments and returns true. No copyset accepts requests for the volume any more, so its fences are not needed. An
 // initiator without another attachment is forgotten too.
-func (p *Attachments) Forget(x *metastore.Tx, volume layout.VolumeID, most int) (more bool) {
+func (p *Attachments) forget(x *metastore.Tx, volume layout.VolumeID, most int) (more bool) {
 	for id, a := range p.mu.attachments[volume] {
 		if x.Len()+2 > most {
 			return true
@@ -154,8 +154,8 @@ func (p *Attachments) forgetLocked(a *Attachment) {
 	}
 }
 
-// Count returns the number of attachments of a volume. The caller holds the Writer's turn or lock.
-func (p *Attachments) Count(volume layout.VolumeID) int { return len(p.mu.attachments[volume]) }
+// count returns the number of attachments of a volume. The caller holds the Writer's turn or lock.
+func (p *Attachments) count(volume layout.VolumeID) int { return len(p.mu.attachments[volume]) }
 
 // Of returns the attachments of a volume that have an epoch, by name. The caller must not change them.
 func (p *Attachments) Of(volume layout.VolumeID) []*Attachment {

@@ -43,7 +43,7 @@ type Space interface {
 	Held(volume layout.VolumeID, in []layout.CopysetID) placement.DiskBytes
 }
 
-// Options configure a Namespace.
+// Options configure a Catalog.
 type Options struct {
 	Store *metastore.Store
 	Log   *zap.Logger
@@ -78,7 +78,7 @@ type ids struct {
 }
 
 // Catalog is the state of one term of the active metaserver. Each part has its own state, and reaches the other parts
-// by their methods. Namespace joins them. It is safe for use by several goroutines.
+// by their methods. Catalog joins them. It is safe for use by several goroutines.
 type Catalog struct {
 	Volumes      *Volumes
 	Trash        *Trash
@@ -94,12 +94,12 @@ type Catalog struct {
 	// w makes the changes of all parts: a change of one part excludes changes of the others.
 	w       *metastore.Writer
 	ids     *metastore.IDs[ids]
-	revoker *Revoker
+	revoker *revoker
 	// awaited has the snapshots from which a clone or a rollback is under way.
 	awaited snapshots.Uses
 }
 
-// Open loads the namespace.
+// Open loads the catalog.
 func Open(ctx context.Context, o Options) (*Catalog, error) {
 	if o.Now == nil {
 		o.Now = time.Now
@@ -116,7 +116,7 @@ func Open(ctx context.Context, o Options) (*Catalog, error) {
 	cat := &Catalog{o: o, w: metastore.NewWriter(o.Store, o.Changed), awaited: snapshots.Uses{}}
 	cat.Volumes, cat.Trash, cat.Targets, cat.Reservations, cat.Access = newVolumes(cat), newTrash(cat), newTargets(cat), newReservations(cat), newAccess(cat)
 	cat.Restores = newRestores(cat)
-	cat.revoker = NewRevoker(RevokerOptions{
+	cat.revoker = newRevoker(revokerOptions{
 		Log: o.Log, Raiser: o.Raiser, Retry: o.RaiseRetry, Now: o.Now, Next: cat.Access.raiseTargets, Acked: cat.Access.recordAcks,
 	})
 	var err error
@@ -137,7 +137,7 @@ func Open(ctx context.Context, o Options) (*Catalog, error) {
 			return nil, err
 		}
 	}
-	cat.Attachments, err = OpenAttachments(ctx, cat)
+	cat.Attachments, err = openAttachments(ctx, cat)
 	return cat, err
 }
 
@@ -149,6 +149,6 @@ func (cat *Catalog) newInitiator(x *metastore.Tx) layout.InitiatorID {
 }
 
 // Run tells copysets about lost access until ctx ends.
-func (cat *Catalog) Run(ctx context.Context) error { return cat.revoker.Run(ctx) }
+func (cat *Catalog) Run(ctx context.Context) error { return cat.revoker.run(ctx) }
 
 func key(id uint64) string { return fmt.Sprintf("%016x", id) }

@@ -56,7 +56,7 @@ func (c cloneVolumes) Put(x *metastore.Tx, id layout.VolumeID, change snapshots.
 	next := new(*c.cat.Volumes.any(id))
 	if change.Fence {
 		next = c.cat.Access.nextRights(id)
-		x.Apply(c.cat.revoker.Wake)
+		x.Apply(c.cat.revoker.wake)
 	}
 	if next.Clone = change.State; change.Size != 0 {
 		next.Size, next.DataEnd = change.Size, 0

@@ -40,8 +40,8 @@ func (p *Attachments) loadNumbers(ctx context.Context) error {
 	})
 }
 
-// RecoverAfterRestore raises the early numbers in x above all that were given, because the records are older than the cluster.
-func (p *Attachments) RecoverAfterRestore(x *metastore.Tx) {
+// recoverAfterRestore raises the early numbers in x above all that were given, because the records are older than the cluster.
+func (p *Attachments) recoverAfterRestore(x *metastore.Tx) {
 	bound := p.numbers.bound + restoreStep + mrand.Uint64N(restoreJitter)
 	x.Put(numberTable, "early", numbersRecord{Bound: bound})
 	x.Apply(func() { p.numbers = earlyNumbers{next: bound, bound: bound} })

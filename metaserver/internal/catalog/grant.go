@@ -12,8 +12,8 @@ import (
 // chapNameMax bounds the name of a CHAP user, in bytes.
 const chapNameMax = 255
 
-// AnyInitiator is the name of an access entry for every initiator.
-const AnyInitiator = "*"
+// anyInitiator is the name of an access entry for every initiator.
+const anyInitiator = "*"
 
 // SealedGrant is an entry of a target's access list, with its secrets sealed.
 type SealedGrant struct {
@@ -39,12 +39,12 @@ type Grant struct {
 	Alone bool
 }
 
-// Check checks g and folds its name.
-func (g *Grant) Check() error {
-	if g.Name != AnyInitiator && strings.Contains(g.Name, "*") {
+// check checks g and folds its name.
+func (g *Grant) check() error {
+	if g.Name != anyInitiator && strings.Contains(g.Name, "*") {
 		return apierr.New(apierr.Invalid, "%q is a pattern, and an entry is for one initiator: allow each by its name, or * for all", g.Name)
 	}
-	if g.Name != AnyInitiator {
+	if g.Name != anyInitiator {
 		low, err := names.Initiator(g.Name)
 		if err != nil {
 			return err
@@ -75,13 +75,13 @@ func (g *Grant) Check() error {
 	return cmp.Or(names.Printable("the CHAP user", g.ChapUser), names.Printable("the mutual CHAP user", g.MutualUser))
 }
 
-// GrantSealer seals and opens the CHAP secrets of access entries.
-type GrantSealer struct {
+// grantSealer seals and opens the CHAP secrets of access entries.
+type grantSealer struct {
 	Sealer *seal.Sealer // nil: there is no key
 }
 
-// Seal returns an access entry of the target iqn, with its secrets sealed.
-func (s GrantSealer) Seal(iqn string, g *Grant) SealedGrant {
+// seal returns an access entry of the target iqn, with its secrets sealed.
+func (s grantSealer) seal(iqn string, g *Grant) SealedGrant {
 	sealed := func(secret string, which seal.Which) []byte {
 		if secret == "" {
 			return nil
@@ -95,7 +95,7 @@ func (s GrantSealer) Seal(iqn string, g *Grant) SealedGrant {
 }
 
 // Is tells whether a sealed secret of an entry, which may be nil, equals secret. There must be a sealer.
-func (s GrantSealer) Is(secret, iqn string, o *SealedGrant, sealed []byte, which seal.Which) bool {
+func (s grantSealer) Is(secret, iqn string, o *SealedGrant, sealed []byte, which seal.Which) bool {
 	if sealed == nil {
 		return false
 	}
@@ -103,8 +103,8 @@ func (s GrantSealer) Is(secret, iqn string, o *SealedGrant, sealed []byte, which
 	return err == nil && open == secret
 }
 
-// Open returns an access entry with its secrets in the clear.
-func (s GrantSealer) Open(iqn string, g SealedGrant) (Grant, error) {
+// open returns an access entry with its secrets in the clear.
+func (s grantSealer) open(iqn string, g SealedGrant) (Grant, error) {
 	out := Grant{Name: g.Name, ChapUser: g.ChapUser, MutualUser: g.MutualUser}
 	for _, x := range []struct {
 		sealed []byte

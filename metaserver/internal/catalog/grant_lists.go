@@ -8,12 +8,12 @@ import (
 	"github.com/ashlar-storage/ashlar/metaserver/internal/seal"
 )
 
-// GrantLists are the access lists of all targets, by the name of the target.
-type GrantLists = iter.Seq2[string, []SealedGrant]
+// grantLists are the access lists of all targets, by the name of the target.
+type grantLists = iter.Seq2[string, []SealedGrant]
 
-// CheckDistinct refuses a secret that serves both initiators and targets as proof: an initiator that knows it could
+// checkDistinct refuses a secret that serves both initiators and targets as proof: an initiator that knows it could
 // answer for the target (RFC 7143 section 12.1.3).
-func (s GrantSealer) CheckDistinct(g *Grant, lists GrantLists) error {
+func (s grantSealer) checkDistinct(g *Grant, lists grantLists) error {
 	if s.Sealer == nil || g.ChapSecret == "" {
 		return nil
 	}
@@ -31,15 +31,15 @@ func (s GrantSealer) CheckDistinct(g *Grant, lists GrantLists) error {
 	return nil
 }
 
-// Lost tells whether the lists have secrets, and all of them are sealed with another key than the present one.
-func (s GrantSealer) Lost(lists GrantLists) bool {
+// lost tells whether the lists have secrets, and all of them are sealed with another key than the present one.
+func (s grantSealer) lost(lists grantLists) bool {
 	lost := false
 	for iqn, list := range lists {
 		for _, g := range list {
 			if g.ChapSecret == nil && g.MutualSecret == nil {
 				continue
 			}
-			if _, err := s.Open(iqn, g); !errors.Is(err, seal.ErrKey) {
+			if _, err := s.open(iqn, g); !errors.Is(err, seal.ErrKey) {
 				return false
 			}
 			lost = true

@@ -2,7 +2,7 @@ package catalog
 
 // OpenGrant returns an access entry with its secrets in the clear.
 func (ts *Targets) OpenGrant(iqn string, g SealedGrant) (Grant, error) {
-	return ts.secrets.Open(iqn, g)
+	return ts.secrets.open(iqn, g)
 }
 
 // grants yields the access list of each target. The caller holds a lock.
@@ -14,9 +14,9 @@ func (ts *Targets) grants(yield func(string, []SealedGrant) bool) {
 	}
 }
 
-// SecretsLost is GrantSealer.Lost for all targets.
+// SecretsLost is grantSealer.lost for all targets.
 func (ts *Targets) SecretsLost() bool {
 	ts.mu.RLock()
 	defer ts.mu.RUnlock()
-	return ts.secrets.Lost(ts.grants)
+	return ts.secrets.lost(ts.grants)
 }

@@ -41,7 +41,7 @@ func (rs *Restores) reconcile(ctx context.Context, id layout.VolumeID, s *survey
 	if old == nil || !old.reconciling() {
 		return nil
 	}
-	for _, c := range old.Copysets() {
+	for _, c := range old.copysets() {
 		if !s.replied[c] {
 			return fmt.Errorf("copyset %d is not on record, and no leader has reported it", c)
 		}
@@ -92,7 +92,7 @@ func (r *reconciliation) fence(ctx context.Context) error {
 		if in.Access >= r.old.Access {
 			continue
 		}
-		attempt, cancel := context.WithTimeout(ctx, RevokeTimeout)
+		attempt, cancel := context.WithTimeout(ctx, revokeTimeout)
 		_, err := r.cat.o.Raiser.RaiseAccess(attempt, c, r.old.ID, r.old.Access)
 		cancel()
 		if err != nil {
@@ -164,7 +164,7 @@ func (r *reconciliation) moved() bool { return !reflect.DeepEqual(r.old.Ranges, 
 
 // lacking returns the copysets of the new placement for which has is false.
 func (r *reconciliation) lacking(has func(layout.CopysetID) bool) []layout.CopysetID {
-	return slices.DeleteFunc(r.next.Copysets(), has)
+	return slices.DeleteFunc(r.next.copysets(), has)
 }
 
 // versions corrects the records of snapshots, and makes records for the versions that have none.
@@ -217,7 +217,7 @@ func (r *reconciliation) keptAnywhere(version uint64) bool {
 // attempt is retried with that one.
 func (r *reconciliation) place(s *snapshots.Record) {
 	s.Ranges = len(r.next.Ranges)
-	s.Absent = slices.DeleteFunc(slices.Concat(r.old.Copysets(), r.next.Copysets()), func(c layout.CopysetID) bool { return r.states.Has(c, s.Cut) })
+	s.Absent = slices.DeleteFunc(slices.Concat(r.old.copysets(), r.next.copysets()), func(c layout.CopysetID) bool { return r.states.Has(c, s.Cut) })
 	s.Absent = slices.Compact(slices.Sorted(slices.Values(s.Absent)))
 }
 
@@ -269,7 +269,7 @@ func (r *reconciliation) store(x *metastore.Tx) error {
 	next := *now
 	next.Size, next.DataEnd, next.Ranges, next.Clone = r.next.Size, r.next.DataEnd, r.next.Ranges, r.next.Clone
 	if next.Restore.end(); r.moved() {
-		next.Pending = next.Copysets()
+		next.Pending = next.copysets()
 	}
 	for _, in := range r.states {
 		r.cat.Snapshots.RecoverAfterRestore(x, in.Last+1)
@@ -283,7 +283,7 @@ func (r *reconciliation) store(x *metastore.Tx) error {
 		}
 	}
 	r.cat.Volumes.put(x, &next)
-	x.Apply(r.cat.revoker.Wake)
+	x.Apply(r.cat.revoker.wake)
 	if r.moved() || len(r.changed) > 0 || !reflect.DeepEqual(r.old.Clone, next.Clone) {
 		r.cat.o.Log.Warn("the metadata of a volume was corrected from its copysets", zap.String("volume", next.Name), zap.Bool("placement", r.moved()),
 			zap.Int("snapshots", len(r.changed)), zap.Int64("data_end", next.DataEnd), zap.String("work", string(next.Clone.Work.Kind)))

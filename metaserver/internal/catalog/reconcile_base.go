@@ -52,7 +52,7 @@ func unfinished(v *VolumeRecord, states snapshots.CopysetStates) bool {
 	w := &v.Clone.Work
 	last, _ := lastRebase(states)
 	ours := w.Kind == snapshots.WorkClone && last <= w.To.Number || w.Kind == snapshots.WorkRollback && last == w.To.Number
-	return ours && slices.ContainsFunc(v.Copysets(), func(c layout.CopysetID) bool { return states[c].Rebased < w.To.Number })
+	return ours && slices.ContainsFunc(v.copysets(), func(c layout.CopysetID) bool { return states[c].Rebased < w.To.Number })
 }
 
 // cloneLost reports whether the volume is an unfinished clone whose snapshot is gone.

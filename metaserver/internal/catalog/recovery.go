@@ -9,16 +9,16 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
-// RecoverAfterRestore raises the next free ids above all ids that nodes may have seen, because the records are older than the
+// recoverAfterRestore raises the next free ids above all ids that nodes may have seen, because the records are older than the
 // cluster. above is such a bound. It also raises all access generations. So copysets refuse delayed requests, and
 // gateways ask for new epochs (layout.AccessGeneration.Era). Each volume is marked for its reconciliation (Restores).
-// Settle runs before n is shared, and may be repeated.
+// It runs before cat is shared, and may be repeated.
 func (cat *Catalog) RecoverAfterRestore(ctx context.Context, above uint64) error {
 	err := cat.w.Update(ctx, func(x *metastore.Tx) error {
 		ids := cat.ids.In(x)
 		ids.Volume = max(ids.Volume, layout.VolumeID(above))
 		ids.Initiator = max(ids.Initiator, layout.InitiatorID(above))
-		cat.Attachments.RecoverAfterRestore(x)
+		cat.Attachments.recoverAfterRestore(x)
 		cat.Snapshots.RecoverAfterRestore(x, above)
 		return nil
 	})

@@ -22,14 +22,14 @@ const reservationInitiatorsMax = 64
 type reservationRecord struct {
 	Volume layout.VolumeID   `json:"volume"`
 	State  reservation.State `json:"state"`
-	AppliedRequests
+	appliedRequests
 }
 
 // with returns a record with a new state and the same requests. r may be nil.
 func (r *reservationRecord) with(volume layout.VolumeID, s *reservation.State) *reservationRecord {
 	next := &reservationRecord{Volume: volume, State: *s}
 	if r != nil {
-		next.AppliedRequests = r.AppliedRequests
+		next.appliedRequests = r.appliedRequests
 	}
 	return next
 }
@@ -67,7 +67,7 @@ func newReservations(cat *Catalog) *Reservations {
 // load reads the records, after those of the volumes. Copysets that are still to be told may have to learn of
 // reservations.
 func (rs *Reservations) load(ctx context.Context) error {
-	rs.cat.revoker.ReserveAll()
+	rs.cat.revoker.reserveAll()
 	return metastore.LoadAll(ctx, rs.cat.o.Store, reservationTable, func(_ string, v *reservationRecord) error {
 		rs.mu.records[v.Volume] = v
 		return nil
@@ -133,7 +133,7 @@ func (rs *Reservations) Reserve(
 		}
 		out = rs.of(v)
 		old := rs.mu.records[volume]
-		if old != nil && old.Has(request) {
+		if old != nil && old.has(request) {
 			return nil
 		}
 		res := out.State.Apply(r)
@@ -157,7 +157,7 @@ func (rs *Reservations) Reserve(
 			rs.cat.Volumes.put(x, v.raised())
 			out.Access++
 			if !reset {
-				x.Apply(func() { rs.cat.revoker.Reserve(volume) })
+				x.Apply(func() { rs.cat.revoker.reserve(volume) })
 			}
 		}
 		return nil
@@ -166,7 +166,7 @@ func (rs *Reservations) Reserve(
 	case err != nil:
 		return ReservationState{}, 0, err
 	case reset:
-		rs.cat.revoker.Wake()
+		rs.cat.revoker.wake()
 		return out, status, nil
 	case r.Action == reservation.NexusLost || r.Action == reservation.SanitizeReport:
 		return out, status, nil
@@ -180,7 +180,7 @@ func (rs *Reservations) Reserve(
 // Await waits until all copysets of a volume enforce its reservations. It waits for a copyset without a quorum as long
 // as ctx lives.
 func (rs *Reservations) Await(ctx context.Context, volume layout.VolumeID) error {
-	return rs.cat.revoker.AwaitReserved(ctx, volume)
+	return rs.cat.revoker.awaitReserved(ctx, volume)
 }
 
 // Withdraw cancels a request that has not taken effect. After Withdraw returns the request has taken effect or never
@@ -195,7 +195,7 @@ func (rs *Reservations) Withdraw(ctx context.Context, volume layout.VolumeID, by
 		}
 		out = rs.of(v)
 		old := rs.mu.records[volume]
-		if old != nil && old.Has(request) {
+		if old != nil && old.has(request) {
 			return nil
 		}
 		next := old.with(volume, out.State)

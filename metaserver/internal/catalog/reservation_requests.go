@@ -18,8 +18,8 @@ const (
 	lastRequestsMax = 2 * reservation.RegistrationsMax
 )
 
-// AppliedRequests is a part of the record of a volume's reservations.
-type AppliedRequests struct {
+// appliedRequests is a part of the record of a volume's reservations.
+type appliedRequests struct {
 	// Recent are the requests that changed something, all answered GOOD, and the withdrawn ones, oldest first.
 	// Requests with SanitizeReport are left out: there may be thousands, and their repetition changes nothing.
 	Recent []string `json:"answered,omitempty"`
@@ -35,14 +35,14 @@ type lastRequest struct {
 	Request string `json:"request"`
 }
 
-// Has tells whether a request has changed something before, or was withdrawn.
-func (r *AppliedRequests) Has(request string) bool {
+// has tells whether a request has changed something before, or was withdrawn.
+func (r *appliedRequests) has(request string) bool {
 	return slices.Contains(r.Recent, request) ||
 		slices.ContainsFunc(r.Last, func(l lastRequest) bool { return l.Request == request })
 }
 
 // Add adds a request of a nexus. The lists of the old record are copied, not changed.
-func (r *AppliedRequests) Add(by reservation.Nexus, request string) {
+func (r *appliedRequests) Add(by reservation.Nexus, request string) {
 	sum := sha256.Sum256(fmt.Appendf(nil, "%s %x %v %d %s", by.Initiator, by.ISID, by.AnyISID, by.Port, by.Target))
 	last := lastRequest{By: hex.EncodeToString(sum[:8]), Request: request}
 	r.Recent = append(slices.Clone(r.Recent[max(len(r.Recent)-recentRequestsMax+1, 0):]), request)

@@ -11,20 +11,20 @@ import (
 // is remembered is bounded.
 func TestAnswered(t *testing.T) {
 	a := reservation.Nexus{Initiator: "iqn.a", Port: 1}
-	r := &AppliedRequests{}
+	r := &appliedRequests{}
 	r.Add(a, "first")
 	r.Add(a, "last")
 	for i := range lastRequestsMax - 1 {
-		if before := i < recentRequestsMax-1; r.Has("first") != before || !r.Has("last") {
-			t.Fatalf("after %d others: the first is known: %v, the last: %v", i, r.Has("first"), r.Has("last"))
+		if before := i < recentRequestsMax-1; r.has("first") != before || !r.has("last") {
+			t.Fatalf("after %d others: the first is known: %v, the last: %v", i, r.has("first"), r.has("last"))
 		}
 		r.Add(reservation.Nexus{Initiator: fmt.Sprint("iqn.", i), Port: 1}, fmt.Sprint(i))
 	}
 	r.Add(reservation.Nexus{Initiator: "iqn.b", Port: 1}, "more")
-	if r.Has("last") || len(r.Last) != lastRequestsMax || len(r.Recent) != recentRequestsMax {
+	if r.has("last") || len(r.Last) != lastRequestsMax || len(r.Recent) != recentRequestsMax {
 		t.Errorf("%d and %d are remembered", len(r.Last), len(r.Recent))
 	}
-	if new(AppliedRequests).Has("last") {
+	if new(appliedRequests).has("last") {
 		t.Error("a volume without a record has answered")
 	}
 }

@@ -111,7 +111,7 @@ func (rs *Restores) safe(ctx context.Context) map[layout.VolumeID]bool {
 	defer cancel()
 	used, pools := map[layout.CopysetID]bool{}, map[string]bool{}
 	for v := range rs.cat.Volumes.all() {
-		for _, c := range v.Copysets() {
+		for _, c := range v.copysets() {
 			used[c] = true
 		}
 		if !pools[v.Pool] { // a rollback may have reached only copysets into which the volume has grown
@@ -142,13 +142,13 @@ func (rs *Restores) mayRollBack(v *VolumeRecord, states snapshots.CopysetStates)
 	last, _ := lastRebase(states)
 	return newest > last &&
 		!slices.ContainsFunc(rs.cat.Snapshots.Records(v.ID), func(r *snapshots.Record) bool { return r.Cut == newest }) &&
-		slices.ContainsFunc(v.Copysets(), func(c layout.CopysetID) bool { return states[c].Access > v.Access })
+		slices.ContainsFunc(v.copysets(), func(c layout.CopysetID) bool { return states[c].Access > v.Access })
 }
 
 // servable reports whether the copysets on record show that hosts get the right data with a restored record. They do not in
 // the middle of a rollback, or if the volume has grown and another restore may have placed its chunks elsewhere since.
 func servable(v *VolumeRecord, states snapshots.CopysetStates, failed map[layout.CopysetID]error) bool {
-	for _, c := range v.Copysets() {
+	for _, c := range v.copysets() {
 		if err := failed[c]; err != nil {
 			if errors.Is(err, snapshots.ErrOldChunkserver) {
 				continue // waiting would not help
@@ -168,7 +168,7 @@ func (rs *Restores) begin(old *VolumeRecord, above uint64, safe bool) *VolumeRec
 	next := *old
 	inspects := rs.cat.o.Replicas != nil
 	if old.Deleting {
-		if !inspects || old.Size == 0 || len(old.Pending) < len(old.Copysets()) {
+		if !inspects || old.Size == 0 || len(old.Pending) < len(old.copysets()) {
 			return old
 		}
 		// No copyset is known to have deleted it, and another restore may have brought it back. Reconciliation finds out.

@@ -15,21 +15,21 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
-// A Revoker tells copysets that access to volumes was taken away, until all of them know.
+// A revoker tells copysets that access to volumes was taken away, until all of them know.
 //
 // Each request to a copyset carries the access generation of its volume, and copysets refuse older generations. The
 // records have the generation of each volume, and the copysets that do not know it yet. The catalog passes them
-// on (Set), also after a change of the active metaserver. Run tells the copysets, many at a time. After each round it
+// on (set), also after a change of the active metaserver. run tells the copysets, many at a time. After each round it
 // reports the copysets that know (Options.Acked), and Access removes them from the record.
 //
-// A Revoker has a lock of its own. It is taken last: it calls no other part of the catalog under it.
+// A revoker has a lock of its own. It is taken last: it calls no other part of the catalog under it.
 
 // Limits of the messages to copysets.
 const (
 	// revokeVolumesMax is the number of volumes that are handled at once, revokeCopysetsMax the number of copysets of each.
 	revokeVolumesMax, revokeCopysetsMax = 16, 16
-	// RevokeTimeout bounds one attempt to tell one copyset.
-	RevokeTimeout = 3 * time.Second
+	// revokeTimeout bounds one attempt to tell one copyset.
+	revokeTimeout = 3 * time.Second
 	// revokeLateAfter is the delay after which the log and the cluster's status give the reason.
 	revokeLateAfter = 10 * time.Second
 )
@@ -56,8 +56,8 @@ type Revocation struct {
 	Late string
 }
 
-// RevokerOptions configure a Revoker.
-type RevokerOptions struct {
+// revokerOptions configure a revoker.
+type revokerOptions struct {
 	Log *zap.Logger
 	// Raiser may be nil: then no copyset is told.
 	Raiser Raiser
@@ -66,16 +66,16 @@ type RevokerOptions struct {
 	// Now is the clock.
 	Now func() time.Time
 	// Next is called before each round. It passes on volumes whose generation could not be raised before. Its error
-	// ends Run.
+	// ends run.
 	Next func(context.Context) error
 	// Acked stores that copysets know the access generation of v. It returns whether it has to be called again.
 	Acked func(ctx context.Context, v Revocation, copysets map[layout.CopysetID]bool) (again bool, err error)
 }
 
-// Revoker tells copysets about access that was taken away. It is safe for use by several goroutines.
-type Revoker struct {
-	o RevokerOptions
-	// kick wakes Run.
+// revoker tells copysets about access that was taken away. It is safe for use by several goroutines.
+type revoker struct {
+	o revokerOptions
+	// kick wakes run.
 	kick chan struct{}
 
 	mu struct {
@@ -95,7 +95,7 @@ type revocationState struct {
 	done chan struct{}
 	// stop ends the running round of messages, nil when none runs.
 	stop context.CancelFunc
-	// turn is the turn of Run in which the last round for the generation began, 0 before the first.
+	// turn is the turn of run in which the last round for the generation began, 0 before the first.
 	turn uint64
 	// since is when the volume got copysets to tell, as far as this metaserver knows. failure is the last error, and
 	// logged tells whether it was logged.
@@ -104,16 +104,16 @@ type revocationState struct {
 	logged  bool
 }
 
-// NewRevoker returns a Revoker without volumes.
-func NewRevoker(o RevokerOptions) *Revoker {
-	r := &Revoker{o: o, kick: make(chan struct{}, 1)}
+// newRevoker returns a revoker without volumes.
+func newRevoker(o revokerOptions) *revoker {
+	r := &revoker{o: o, kick: make(chan struct{}, 1)}
 	r.mu.raising = map[layout.VolumeID]*revocationState{}
 	return r
 }
 
-// Set takes over the record of a volume. A volume without copysets to tell is done, unless it is being deleted: then
-// its record goes first (Forget).
-func (r *Revoker) Set(v Revocation) {
+// set takes over the record of a volume. A volume without copysets to tell is done, unless it is being deleted: then
+// its record goes first (forget).
+func (r *revoker) set(v Revocation) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	s := r.mu.raising[v.ID]
@@ -132,8 +132,8 @@ func (r *Revoker) Set(v Revocation) {
 	}
 }
 
-// Forget removes a volume whose record is gone.
-func (r *Revoker) Forget(id layout.VolumeID) {
+// forget removes a volume whose record is gone.
+func (r *revoker) forget(id layout.VolumeID) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if s := r.mu.raising[id]; s != nil {
@@ -141,20 +141,20 @@ func (r *Revoker) Forget(id layout.VolumeID) {
 	}
 }
 
-func (r *Revoker) forgetLocked(s *revocationState) {
+func (r *revoker) forgetLocked(s *revocationState) {
 	close(s.done)
 	delete(r.mu.raising, s.volume.ID)
 }
 
-// Reserve records that the present generation of a volume enforces reservations. AwaitReserved waits for it.
-func (r *Revoker) Reserve(id layout.VolumeID) {
+// reserve records that the present generation of a volume enforces reservations. awaitReserved waits for it.
+func (r *revoker) reserve(id layout.VolumeID) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.mu.raising[id].reserved = true
 }
 
-// ReserveAll is Reserve for all volumes. A new term does not know which of them have changes of reservations.
-func (r *Revoker) ReserveAll() {
+// reserveAll is reserve for all volumes. A new term does not know which of them have changes of reservations.
+func (r *revoker) reserveAll() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for _, s := range r.mu.raising {
@@ -162,9 +162,9 @@ func (r *Revoker) ReserveAll() {
 	}
 }
 
-// AwaitReserved waits until all copysets of a volume enforce its reservations. It waits for a copyset without a
+// awaitReserved waits until all copysets of a volume enforce its reservations. It waits for a copyset without a
 // quorum as long as ctx lives. When that copyset is back it would take writes of a preempted host.
-func (r *Revoker) AwaitReserved(ctx context.Context, id layout.VolumeID) error {
+func (r *revoker) awaitReserved(ctx context.Context, id layout.VolumeID) error {
 	r.mu.Lock()
 	s := r.mu.raising[id]
 	owed := s != nil && s.reserved
@@ -172,7 +172,7 @@ func (r *Revoker) AwaitReserved(ctx context.Context, id layout.VolumeID) error {
 	if !owed || r.o.Raiser == nil {
 		return nil
 	}
-	r.Wake()
+	r.wake()
 	select {
 	case <-s.done:
 		return nil
@@ -181,8 +181,8 @@ func (r *Revoker) AwaitReserved(ctx context.Context, id layout.VolumeID) error {
 	}
 }
 
-// Await waits, as long as ctx lives, until the copysets of volumes were told.
-func (r *Revoker) Await(ctx context.Context, volumes []layout.VolumeID) {
+// await waits, as long as ctx lives, until the copysets of volumes were told.
+func (r *revoker) await(ctx context.Context, volumes []layout.VolumeID) {
 	for _, id := range volumes {
 		r.mu.Lock()
 		s := r.mu.raising[id]
@@ -197,8 +197,8 @@ func (r *Revoker) Await(ctx context.Context, volumes []layout.VolumeID) {
 	}
 }
 
-// PendingCopysets returns the copysets of a volume that are still to be told.
-func (r *Revoker) PendingCopysets(id layout.VolumeID) []layout.CopysetID {
+// pendingCopysets returns the copysets of a volume that are still to be told.
+func (r *revoker) pendingCopysets(id layout.VolumeID) []layout.CopysetID {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	s := r.mu.raising[id]
@@ -208,8 +208,8 @@ func (r *Revoker) PendingCopysets(id layout.VolumeID) []layout.CopysetID {
 	return slices.DeleteFunc(slices.Clone(s.volume.Copysets), func(c layout.CopysetID) bool { return s.acked[c] })
 }
 
-// Pending returns the volumes with copysets to tell, by id.
-func (r *Revoker) Pending() []Revocation {
+// pending returns the volumes with copysets to tell, by id.
+func (r *revoker) pending() []Revocation {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	var out []Revocation
@@ -224,16 +224,16 @@ func (r *Revoker) Pending() []Revocation {
 	return out
 }
 
-// Wake makes Run look for volumes at once.
-func (r *Revoker) Wake() {
+// wake makes run look for volumes at once.
+func (r *revoker) wake() {
 	select {
 	case r.kick <- struct{}{}:
 	default:
 	}
 }
 
-// Run tells copysets about lost access until ctx ends. It returns when all its goroutines have ended.
-func (r *Revoker) Run(ctx context.Context) error {
+// run tells copysets about lost access until ctx ends. It returns when all its goroutines have ended.
+func (r *revoker) run(ctx context.Context) error {
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	slots := make(chan struct{}, revokeVolumesMax)
@@ -259,7 +259,7 @@ func (r *Revoker) Run(ctx context.Context) error {
 // start begins a round for each volume with copysets to tell, once in a turn and as far as there are slots. Volumes
 // with a new generation go first, then the longest waiting ones. So many volumes with one copyset without a quorum do
 // not block others.
-func (r *Revoker) start(ctx context.Context, wg *sync.WaitGroup, slots chan struct{}, turn uint64) {
+func (r *revoker) start(ctx context.Context, wg *sync.WaitGroup, slots chan struct{}, turn uint64) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	ids := slices.SortedFunc(maps.Keys(r.mu.raising), func(a, b layout.VolumeID) int {
@@ -291,18 +291,18 @@ func (r *Revoker) start(ctx context.Context, wg *sync.WaitGroup, slots chan stru
 			}
 			r.mu.Unlock()
 			<-slots
-			r.Wake() // others may wait for the slot
+			r.wake() // others may wait for the slot
 		})
 	}
 }
 
 // notify asks each pending copyset of a volume once, and notes the successful ones in s.
-func (r *Revoker) notify(ctx context.Context, v Revocation, s *revocationState) {
+func (r *revoker) notify(ctx context.Context, v Revocation, s *revocationState) {
 	var g errgroup.Group
 	g.SetLimit(revokeCopysetsMax)
 	for _, c := range v.Copysets {
 		g.Go(func() error {
-			attempt, cancel := context.WithTimeout(ctx, RevokeTimeout)
+			attempt, cancel := context.WithTimeout(ctx, revokeTimeout)
 			defer cancel()
 			var err error
 			if v.Deleting {
@@ -328,7 +328,7 @@ func (r *Revoker) notify(ctx context.Context, v Revocation, s *revocationState) 
 }
 
 // markAcked stores which copysets know the access generation of v. It returns whether it has to be called again.
-func (r *Revoker) markAcked(ctx context.Context, v Revocation, s *revocationState) bool {
+func (r *revoker) markAcked(ctx context.Context, v Revocation, s *revocationState) bool {
 	r.mu.Lock()
 	told := maps.Clone(s.acked)
 	current := s.volume.Access == v.Access
@@ -344,7 +344,7 @@ func (r *Revoker) markAcked(ctx context.Context, v Revocation, s *revocationStat
 }
 
 // note records the error of a volume whose copysets can not be told. It logs the error once if that lasts.
-func (r *Revoker) note(v Revocation, s *revocationState, err error) {
+func (r *revoker) note(v Revocation, s *revocationState, err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if s.failure = err.Error(); !s.logged && r.o.Now().Sub(s.since) > revokeLateAfter {

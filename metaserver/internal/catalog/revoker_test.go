@@ -60,47 +60,47 @@ func (c *copysets) state() string {
 func TestRevoker(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := &copysets{silent: map[layout.CopysetID]bool{2: true}, has: map[layout.CopysetID]layout.AccessGeneration{}}
-		var r *Revoker
-		r = NewRevoker(RevokerOptions{
+		var r *revoker
+		r = newRevoker(revokerOptions{
 			Log: zap.NewNop(), Raiser: c, Retry: time.Second, Now: time.Now, Next: func(context.Context) error { return nil },
 			Acked: func(_ context.Context, v Revocation, told map[layout.CopysetID]bool) (bool, error) {
 				v.Copysets = slices.DeleteFunc(slices.Clone(v.Copysets), func(id layout.CopysetID) bool { return told[id] })
-				r.Set(v)
+				r.set(v)
 				return false, nil
 			},
 		})
 		ctx, cancel := context.WithCancel(t.Context())
 		var wg sync.WaitGroup
-		wg.Go(func() { _ = r.Run(ctx) })
+		wg.Go(func() { _ = r.run(ctx) })
 		defer wg.Wait()
 		defer cancel()
 
 		volume := Revocation{ID: 7, Name: "v", Access: 2, Copysets: []layout.CopysetID{1, 2, 3}}
-		r.Set(volume)
-		r.Reserve(7)
-		r.Wake()
+		r.set(volume)
+		r.reserve(7)
+		r.wake()
 		time.Sleep(time.Millisecond)
-		if got := r.PendingCopysets(7); !slices.Equal(got, []layout.CopysetID{2}) || c.state() != "map[1:2 3:2]" {
+		if got := r.pendingCopysets(7); !slices.Equal(got, []layout.CopysetID{2}) || c.state() != "map[1:2 3:2]" {
 			t.Errorf("still to be told: %v; the copysets have %s", got, c.state())
 		}
 		volume.Access = 3
-		r.Set(volume)
-		r.Wake()
+		r.set(volume)
+		r.wake()
 		time.Sleep(time.Millisecond) // less than the attempt that hangs
 		if c.state() != "map[1:3 3:3]" {
 			t.Errorf("after the next generation the copysets have %s", c.state())
 		}
-		bounded, end := context.WithTimeout(ctx, revokeLateAfter+RevokeTimeout)
+		bounded, end := context.WithTimeout(ctx, revokeLateAfter+revokeTimeout)
 		defer end()
-		if err := r.AwaitReserved(bounded, 7); !errors.Is(err, context.DeadlineExceeded) {
+		if err := r.awaitReserved(bounded, 7); !errors.Is(err, context.DeadlineExceeded) {
 			t.Errorf("the reservations are in force: %v", err)
 		}
-		if p := r.Pending(); len(p) != 1 || p[0].Late != "copyset 2: no quorum" {
+		if p := r.pending(); len(p) != 1 || p[0].Late != "copyset 2: no quorum" {
 			t.Errorf("pending: %+v", p)
 		}
 		c.answers(2)
-		if err := r.AwaitReserved(ctx, 7); err != nil || c.state() != "map[1:3 2:3 3:3]" || len(r.Pending()) != 0 {
-			t.Errorf("at the end: %v, %s, %+v", err, c.state(), r.Pending())
+		if err := r.awaitReserved(ctx, 7); err != nil || c.state() != "map[1:3 2:3 3:3]" || len(r.pending()) != 0 {
+			t.Errorf("at the end: %v, %s, %+v", err, c.state(), r.pending())
 		}
 	})
 }

@@ -56,7 +56,7 @@ func (s snapshotVolumes) Blocker(id layout.VolumeID, rollback bool) error {
 	if v.NeedsConfirmation == ConfirmDeleted {
 		return apierr.New(apierr.Precondition, "volume %q went for good after the records were saved, and its data are gone", v.Name)
 	}
-	if disk := s.cat.o.Space.FullDisk(v.Copysets()); disk != 0 {
+	if disk := s.cat.o.Space.FullDisk(v.copysets()); disk != 0 {
 		return apierr.New(apierr.Exhausted, "volume %q lies on chunkserver %d, whose disk is more than %d %% full. With another snapshot each write "+
 			"would need new space: delete snapshots or volumes, or add a disk (ashlar chunkserver list)", v.Name, disk, placement.FullShare)
 	}

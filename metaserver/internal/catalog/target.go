@@ -63,7 +63,7 @@ func (t *TargetRecord) clone() *TargetRecord {
 type Targets struct {
 	cat     *Catalog
 	lists   accessLists
-	secrets GrantSealer
+	secrets grantSealer
 
 	mu struct {
 		*sync.RWMutex // the Writer's
@@ -72,7 +72,7 @@ type Targets struct {
 }
 
 func newTargets(cat *Catalog) *Targets {
-	ts := &Targets{cat: cat, lists: accessLists{store: cat.o.Store, log: cat.o.Log}, secrets: GrantSealer{Sealer: cat.o.Sealer}}
+	ts := &Targets{cat: cat, lists: accessLists{store: cat.o.Store, log: cat.o.Log}, secrets: grantSealer{Sealer: cat.o.Sealer}}
 	ts.mu.RWMutex = &cat.w.RWMutex
 	ts.mu.targets = map[string]*TargetRecord{}
 	return ts

@@ -183,7 +183,7 @@ func (t *Trash) moveToTrash(x *metastore.Tx, v *VolumeRecord, request string) *V
 func (t *Trash) gone(v *VolumeRecord) *VolumeRecord {
 	next := *v
 	next.Trash, next.Deleting, next.Access = nil, true, layout.DeletedAccess
-	next.Pending = slices.Compact(slices.Sorted(slices.Values(append(v.Copysets(), t.cat.o.Space.Holding(v.ID)...))))
+	next.Pending = slices.Compact(slices.Sorted(slices.Values(append(v.copysets(), t.cat.o.Space.Holding(v.ID)...))))
 	t.leaving.Add(v.ID, t.cat.o.Space.Held(v.ID, next.Pending), t.cat.o.Now())
 	return &next
 }
@@ -349,7 +349,7 @@ func (t *Trash) empty(ctx context.Context) error {
 			t.cat.Volumes.put(x, t.gone(v))
 			return nil
 		})
-		t.cat.revoker.Wake()
+		t.cat.revoker.wake()
 	}
 	return err
 }
@@ -360,12 +360,12 @@ func (t *Trash) due() []*VolumeRecord {
 	var all []placement.TrashedVolume
 	for _, v := range t.oldest() {
 		if left := v.Trash.Until - t.clock(); !v.reconciling() && (left <= 0 || !v.Trash.Restored) {
-			all = append(all, placement.TrashedVolume{ID: v.ID, Left: left, Attachments: t.cat.Attachments.Count(v.ID)})
+			all = append(all, placement.TrashedVolume{ID: v.ID, Left: left, Attachments: t.cat.Attachments.count(v.ID)})
 		}
 	}
 	var out []*VolumeRecord
 	for _, id := range placement.DueForPurge(all, over, func(id layout.VolumeID) placement.DiskBytes {
-		return t.cat.o.Space.Held(id, t.mu.volumes[id].Copysets())
+		return t.cat.o.Space.Held(id, t.mu.volumes[id].copysets())
 	}) {
 		out = append(out, t.mu.volumes[id])
 	}

@@ -11,7 +11,7 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/reservation"
 )
 
-// View is the state of the namespace at one moment. The caller must not change the records in it.
+// View is the state of the catalog at one moment. The caller must not change the records in it.
 type View struct {
 	Volumes []*VolumeRecord // by name, those being deleted last
 	Trash   []*VolumeRecord // the next to be purged first
@@ -20,7 +20,7 @@ type View struct {
 	// Sanitizing holds the SANITIZEs that are under way or have failed.
 	Sanitizing map[layout.VolumeID]*reservation.Sanitize
 	Snapshots  map[layout.VolumeID]snapshots.Summary
-	// BaseNames has VOLUME@NAME of the bases of volumes, empty for a deleted one. WorkErrors is clones.Clones.Errors.
+	// BaseNames has VOLUME@NAME of the bases of volumes, empty for a deleted one. WorkErrors is snapshots.Clones.Errors.
 	BaseNames  map[layout.Base]string
 	WorkErrors map[layout.VolumeID]string
 	// ReconcileErrors has the volumes whose reconciliation cannot finish, each with the reason.

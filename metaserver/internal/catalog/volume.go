@@ -64,8 +64,8 @@ type VolumeRecord struct {
 	DataEnd int64 `json:"data_end,omitempty"`
 }
 
-// Copysets returns the copysets in which the volume may have chunks, each once, by id.
-func (v *VolumeRecord) Copysets() []layout.CopysetID { return v.layoutMap().Copysets() }
+// copysets returns the copysets in which the volume may have chunks, each once, by id.
+func (v *VolumeRecord) copysets() []layout.CopysetID { return v.layoutMap().Copysets() }
 
 // layoutMap returns the placement of the volume's chunks.
 func (v *VolumeRecord) layoutMap() *layout.Map {
@@ -78,7 +78,7 @@ func (v *VolumeRecord) layoutMap() *layout.Map {
 func (v *VolumeRecord) raised() *VolumeRecord {
 	next := *v
 	next.Access++
-	next.Pending = v.Copysets()
+	next.Pending = v.copysets()
 	return &next
 }
 
@@ -144,7 +144,7 @@ func (vs *Volumes) setLocked(v *VolumeRecord) {
 		}
 	}
 	vs.cat.Trash.setLocked(v)
-	vs.cat.revoker.Set(Revocation{ID: v.ID, Name: v.Name, Access: v.Access, Deleting: v.Deleting, Copysets: v.Pending})
+	vs.cat.revoker.set(Revocation{ID: v.ID, Name: v.Name, Access: v.Access, Deleting: v.Deleting, Copysets: v.Pending})
 }
 
 // forget adds the removal of a volume's record to x.
@@ -391,7 +391,7 @@ func (vs *Volumes) extend(v *VolumeRecord) error {
 	if err != nil {
 		return err
 	}
-	old := v.Copysets()
+	old := v.copysets()
 	v.Ranges = append(slices.Clone(v.Ranges), layout.Range{First: uint32(have), Chunks: uint32(want - have), Copysets: list})
 	if sizeOf(v.raised()) > metastore.BytesMax { // else access to the volume could not be taken away
 		return apierr.New(apierr.Exhausted, "volume %q was made larger so often that etcd does not hold the list of its places: make it larger in "+

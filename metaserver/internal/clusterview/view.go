@@ -26,7 +26,7 @@ type View struct {
 	grace time.Duration
 }
 
-// New returns a Picture. A metaserver that has been active for less than grace can not tell which nodes are down.
+// New returns a View. A metaserver that has been active for less than grace can not tell which nodes are down.
 func New(c *topology.View, n *catalog.View, grace time.Duration) *View {
 	p := &View{
 		Cluster: c, Catalog: n, grace: grace,

@@ -13,7 +13,7 @@ import (
 // so only if the candidate's key of that term has the instance of that process. So a note about another etcd, another
 // cluster or a term that has ended has no effect. nil: there is nothing left to do.
 func (e *Election) release(ctx context.Context, m *TermFile) error {
-	note, ok := m.Previous()
+	note, ok := m.previous()
 	if !ok || note.Prefix != e.o.Prefix || note.Instance == e.instance {
 		return nil
 	}

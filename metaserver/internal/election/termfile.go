@@ -139,9 +139,9 @@ func (l *TermFile) read() error {
 	return nil
 }
 
-// Previous returns the note of the previous process on the directory, which has certainly ended. ok is false without a
+// previous returns the note of the previous process on the directory, which has certainly ended. ok is false without a
 // trusted note.
-func (l *TermFile) Previous() (n TermNote, ok bool) { return l.former, l.known }
+func (l *TermFile) previous() (n TermNote, ok bool) { return l.former, l.known }
 
 // Store replaces the note in the file by n. After an error the file may have the old note, the new one or none.
 func (l *TermFile) Store(n TermNote) error {

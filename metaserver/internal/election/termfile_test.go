@@ -26,7 +26,7 @@ func open(t *testing.T, dir string) *TermFile {
 func TestNoteStays(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "made", "here")
 	f := open(t, dir)
-	if n, ok := f.Previous(); ok {
+	if n, ok := f.previous(); ok {
 		t.Errorf("a new directory has the note %v", n)
 	}
 	short := sample
@@ -39,7 +39,7 @@ func TestNoteStays(t *testing.T) {
 			t.Fatal(err)
 		}
 		f = open(t, dir)
-		if got, ok := f.Previous(); !ok || got != n {
+		if got, ok := f.previous(); !ok || got != n {
 			t.Errorf("got %v %v, want %v", got, ok, n)
 		}
 	}
@@ -118,7 +118,7 @@ func TestNotTrusted(t *testing.T) {
 			t.Fatal(err)
 		}
 		f := open(t, dir)
-		if _, ok := f.Previous(); ok != c.want {
+		if _, ok := f.previous(); ok != c.want {
 			t.Errorf("%s: trusted %v, want %v", c.what, ok, c.want)
 		}
 		f.Close()
@@ -129,7 +129,7 @@ func TestNotTrusted(t *testing.T) {
 	}
 	f = open(t, copied)
 	defer f.Close()
-	if n, ok := f.Previous(); ok {
+	if n, ok := f.previous(); ok {
 		t.Errorf("a copied directory has the note %v", n)
 	}
 }

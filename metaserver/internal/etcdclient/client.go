@@ -17,8 +17,8 @@ import (
 	"google.golang.org/grpc/codes"
 )
 
-// AttemptMax is the time without an answer after which another member is asked.
-const AttemptMax = time.Second
+// attemptMax is the time without an answer after which another member is asked.
+const attemptMax = time.Second
 
 // aloneMax bounds an attempt when there is no other member to ask.
 const aloneMax = 5 * time.Second
@@ -32,7 +32,7 @@ const attemptPause = 50 * time.Millisecond
 // connectPause bounds the pause between two attempts to connect to a member; by default it grows to two minutes.
 const connectPause = 500 * time.Millisecond
 
-// Client are the members of one etcd. They are safe for use by several goroutines.
+// Client sends calls to the members of one etcd. It is safe for use by several goroutines.
 type Client struct {
 	clients []*clientv3.Client
 	whole   *clientv3.Client
@@ -81,7 +81,7 @@ func (m *Client) connect(o *Options, endpoints ...string) (*clientv3.Client, err
 // Balanced returns a client that spreads its calls over the members. It is for the upkeep of etcd, which can wait.
 func (m *Client) Balanced() *clientv3.Client { return m.whole }
 
-// Of makes Members of one or more clients. Close closes them.
+// Of makes a Client of one or more clients. Close closes them.
 func Of(clients ...*clientv3.Client) *Client { return &Client{clients: clients} }
 
 // Close ends all connections.
@@ -101,7 +101,7 @@ func (m *Client) Current() *clientv3.Client { return m.at(m.turn.Load()) }
 
 func (m *Client) at(turn uint64) *clientv3.Client { return m.clients[turn%uint64(len(m.clients))] }
 
-// AttemptTimeout is the time for the attempts at one call. It begins with AttemptMax, and doubles whenever as many attempts
+// AttemptTimeout is the time for the attempts at one call. It begins with attemptMax, and doubles whenever as many attempts
 // as there are members have timed out. The zero value is for the first attempt.
 type AttemptTimeout struct{ late int }
 
@@ -110,7 +110,7 @@ func (m *Client) Timeout(p *AttemptTimeout) time.Duration {
 	if len(m.clients) == 1 {
 		return aloneMax
 	}
-	return AttemptMax << min(p.late/len(m.clients), doublingsMax)
+	return attemptMax << min(p.late/len(m.clients), doublingsMax)
 }
 
 // After counts an attempt that ended with err.
@@ -120,14 +120,14 @@ func (p *AttemptTimeout) After(err error) {
 	}
 }
 
-// Once calls f with the client of one member and a context that ends after most. After AttemptMax without an answer,
+// Once calls f with the client of one member and a context that ends after most. After attemptMax without an answer,
 // or after a passing error, the next call goes to another member.
 func (m *Client) Once(ctx context.Context, most time.Duration, f func(context.Context, *clientv3.Client) error) error {
 	turn := m.turn.Load()
 	next := func() { m.turn.CompareAndSwap(turn, turn+1) }
 	attempt, cancel := context.WithTimeout(ctx, most)
 	defer cancel()
-	silent := time.AfterFunc(AttemptMax, next)
+	silent := time.AfterFunc(attemptMax, next)
 	defer silent.Stop()
 	err := f(attempt, m.at(turn))
 	if transient(err) && ctx.Err() == nil {

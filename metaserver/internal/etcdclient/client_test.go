@@ -26,7 +26,7 @@ func hang(ctx context.Context) error {
 	return ctx.Err()
 }
 
-// TestHangingMember: a call that a member does not answer goes on to the next one after AttemptMax, and those after it go there at once.
+// TestHangingMember: a call that a member does not answer goes on to the next one after attemptMax, and those after it go there at once.
 func TestHangingMember(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m, list := three()
@@ -37,7 +37,7 @@ func TestHangingMember(t *testing.T) {
 			}
 			return nil
 		}
-		for i, most := range []time.Duration{AttemptMax + attemptPause, 0} {
+		for i, most := range []time.Duration{attemptMax + attemptPause, 0} {
 			began := time.Now()
 			if err := m.Do(t.Context(), ask); err != nil {
 				t.Error(err)
@@ -49,7 +49,7 @@ func TestHangingMember(t *testing.T) {
 	})
 }
 
-// TestPatientCall: a call that may take longer than AttemptMax keeps no other one at a member that hangs.
+// TestPatientCall: a call that may take longer than attemptMax keeps no other one at a member that hangs.
 func TestPatientCall(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m, list := three()
@@ -57,7 +57,7 @@ func TestPatientCall(t *testing.T) {
 		go func() {
 			done <- m.Once(t.Context(), time.Minute, func(ctx context.Context, _ *clientv3.Client) error { return hang(ctx) })
 		}()
-		time.Sleep(AttemptMax)
+		time.Sleep(attemptMax)
 		synctest.Wait()
 		if m.Current() != list[1] {
 			t.Error("the member that hangs is still asked")

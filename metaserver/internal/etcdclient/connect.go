@@ -27,7 +27,7 @@ import (
 type connection struct {
 	o        *Options
 	problem  *problem
-	machines *sync.Map // that of the Members
+	machines *sync.Map // that of the Client
 }
 
 func (c *connection) options(endpoint string) []grpc.DialOption {

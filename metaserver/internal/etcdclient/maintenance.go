@@ -35,8 +35,8 @@ const (
 	historyKept = 5 * time.Minute
 	// compactGrowth is the growth of the content, in bytes, after which all old versions are compacted at once.
 	compactGrowth = 32 << 20
-	// DefaultQuota is the default of etcd, in bytes, for members that do not tell theirs.
-	DefaultQuota = 2 << 30
+	// defaultQuota is the default of etcd, in bytes, for members that do not tell theirs.
+	defaultQuota = 2 << 30
 	// defragMax bounds the defragmentation of one member, which answers nothing meanwhile. defragPause is the least
 	// time between two rounds.
 	defragMax, defragPause = time.Minute, 10 * time.Minute
@@ -56,7 +56,7 @@ type MemberStatus struct {
 	Size, InUse, Quota int64
 	// Silent: it does not answer.
 	Silent bool
-	// QuotaGuessed: the member does not report its quota. Quota is DefaultQuota then, or Size while etcd is full.
+	// QuotaGuessed: the member does not report its quota. Quota is defaultQuota then, or Size while etcd is full.
 	QuotaGuessed bool
 	// Denied: etcd does not let the metaserver free space, and does not do enough by itself. It is the same for all members.
 	Denied bool
@@ -98,11 +98,11 @@ type revisionMark struct {
 	revision int64
 }
 
-// NewMaintainer makes an Upkeep that does nothing until Run. The client is borrowed, and may read key.
+// NewMaintainer makes a Maintainer that does nothing until Run. The client is borrowed, and may read key.
 func NewMaintainer(c maintenanceClient, endpoints []string, key string, log *zap.Logger) *Maintainer {
 	u := &Maintainer{c: c, key: key, log: log}
 	for _, e := range endpoints {
-		u.members = append(u.members, MemberStatus{Endpoint: e, Quota: DefaultQuota})
+		u.members = append(u.members, MemberStatus{Endpoint: e, Quota: defaultQuota})
 	}
 	return u
 }
@@ -155,7 +155,7 @@ func (u *Maintainer) poll(ctx context.Context) int64 {
 		}
 		m.missed, m.Silent = 0, false
 		m.Size, m.InUse = r.DbSize, r.DbSizeInUse
-		if m.Quota, m.QuotaGuessed = DefaultQuota, r.DbSizeQuota == 0; r.DbSizeQuota > 0 {
+		if m.Quota, m.QuotaGuessed = defaultQuota, r.DbSizeQuota == 0; r.DbSizeQuota > 0 {
 			m.Quota = r.DbSizeQuota
 		}
 		revision = max(revision, r.Header.GetRevision())

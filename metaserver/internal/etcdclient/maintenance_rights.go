@@ -48,7 +48,7 @@ func (u *Maintainer) gone(ctx context.Context, revision int64) bool {
 	return errors.Is(err, rpctypes.ErrCompacted)
 }
 
-// reportDenied sets Member.Denied. Automatic compaction does not help an etcd that is full.
+// reportDenied sets MemberStatus.Denied. Automatic compaction does not help an etcd that is full.
 func (u *Maintainer) reportDenied() {
 	u.mu.Lock()
 	defer u.mu.Unlock()

@@ -16,7 +16,7 @@ import (
 	"github.com/ashlar-storage/ashlar/scripts/freeport"
 )
 
-// start starts an etcd that takes quota bytes, and Upkeep for it.
+// start starts an etcd that takes quota bytes, and a Maintainer for it.
 func start(t *testing.T, quota int64) (*Maintainer, *clientv3.Client) {
 	t.Helper()
 	cfg := embed.NewConfig()

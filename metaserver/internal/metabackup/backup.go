@@ -11,7 +11,7 @@ import (
 // excludedTables are the tables that a backup leaves out. After a restore the hosts' paths get new numbers; the other tables
 // are about etcd itself.
 var excludedTables = map[string]bool{
-	"attachment": true, "initiator": true, "directory": true, HistoryTable: true, "election": true, blockedTable: true, "request": true,
+	"attachment": true, "initiator": true, "directory": true, historyTable: true, "election": true, blockedTable: true, "request": true,
 	restoreTable: true,
 }
 

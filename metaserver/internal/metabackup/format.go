@@ -20,8 +20,8 @@ import (
 //
 // Neither side keeps more than one line in memory.
 
-// Format is the version of the file that this package reads and writes.
-const Format = 1
+// format is the version of the file that this package reads and writes.
+const format = 1
 
 // fileMark is the value that identifies the first line.
 const fileMark = "records"
@@ -39,7 +39,7 @@ type Header struct {
 	// two files of a cluster.
 	Term     int64 `json:"term"`
 	Revision int64 `json:"revision"`
-	// Terms is the number of terms of active metaservers so far (package metabackup).
+	// Terms is the number of terms of active metaservers so far (see History).
 	Terms uint64 `json:"terms,omitempty"`
 	// Time is for display only.
 	Time time.Time `json:"time"`
@@ -65,5 +65,5 @@ func (e *DamagedError) Unwrap() error { return e.Err }
 type VersionError struct{ Found int }
 
 func (e *VersionError) Error() string {
-	return fmt.Sprintf("the backup has format %d and this release reads format %d: install the release that wrote it, or a newer one", e.Found, Format)
+	return fmt.Sprintf("the backup has format %d and this release reads format %d: install the release that wrote it, or a newer one", e.Found, format)
 }

@@ -29,15 +29,15 @@ import (
 // A history that was lost within a second of its last mark is not detected. Two numbers rise with each term for this
 // case: the least number of an epoch, which follows the wall clock, and the early numbers.
 
-// HistoryTable holds the records of this package; see keys.
-const HistoryTable = "history"
+// historyTable holds the records of this package; see keys.
+const historyTable = "history"
 
 // The keys in Table. A term has termPrefix and its number.
 const (
 	termPrefix = "term-"
 	numbersKey = "numbers"
-	// RecoveryKey is the key of an Unsettled.
-	RecoveryKey = "unsettled"
+	// recoveryKey is the key of a PendingRecovery.
+	recoveryKey = "unsettled"
 )
 
 const (
@@ -134,15 +134,15 @@ func OpenHistory(ctx context.Context, s *metastore.Store, now func() time.Time) 
 			return nil, err
 		}
 		h.recovery.Raised = true
-		b.Put(HistoryTable, RecoveryKey, h.recovery)
+		b.Put(historyTable, recoveryKey, h.recovery)
 	}
 	h.numbers.Least = max(h.numbers.Least+ticks, uint64(max(now().Sub(epochZero), 0)/(time.Second/ticks))+h.own.Number*termTicks)
-	b.Put(HistoryTable, termKey(h.own.Number), h.own)
-	b.Put(HistoryTable, numbersKey, h.numbers)
+	b.Put(historyTable, termKey(h.own.Number), h.own)
+	b.Put(historyTable, numbersKey, h.numbers)
 	for n := range h.terms {
 		if n+termsMax <= h.own.Number && b.Len() < metastore.BatchMax {
 			delete(h.terms, n)
-			b.Delete(HistoryTable, termKey(n))
+			b.Delete(historyTable, termKey(n))
 		}
 	}
 	h.terms[h.own.Number] = h.own
@@ -150,11 +150,11 @@ func OpenHistory(ctx context.Context, s *metastore.Store, now func() time.Time) 
 }
 
 func (h *History) load(ctx context.Context) error {
-	return h.store.Load(ctx, HistoryTable, func(key string, rec []byte) error {
+	return h.store.Load(ctx, historyTable, func(key string, rec []byte) error {
 		switch {
 		case key == numbersKey:
 			return metastore.Decode(rec, &h.numbers)
-		case key == RecoveryKey:
+		case key == recoveryKey:
 			h.recovery = &PendingRecovery{}
 			return metastore.Decode(rec, h.recovery)
 		case strings.HasPrefix(key, termPrefix):
@@ -219,7 +219,7 @@ func (h *History) SetCluster(id [16]byte) { h.cluster = id }
 // FinishRecovery records that all parts have settled.
 func (h *History) FinishRecovery(ctx context.Context) error {
 	var b metastore.Batch
-	b.Delete(HistoryTable, RecoveryKey)
+	b.Delete(historyTable, recoveryKey)
 	return h.store.Commit(ctx, &b)
 }
 
@@ -263,7 +263,7 @@ func (h *History) CheckAccess(ctx context.Context, v layout.VolumeID, seen, reco
 // lost makes the next term settle, and returns a *StaleError.
 func (h *History) lost(ctx context.Context, u PendingRecovery) error {
 	var b metastore.Batch
-	b.Put(HistoryTable, RecoveryKey, u)
+	b.Put(historyTable, recoveryKey, u)
 	if err := h.store.Commit(ctx, &b); err != nil {
 		return err // ErrFenced: another metaserver was elected, and the records are its own
 	}

@@ -47,7 +47,7 @@ func NewReader(r io.Reader) (*Reader, error) {
 	switch err := json.Unmarshal(line, &first); {
 	case err != nil || first.Mark != fileMark:
 		return nil, noBackup(&DamagedError{Err: err})
-	case first.Format != Format:
+	case first.Format != format:
 		return nil, &VersionError{Found: first.Format}
 	}
 	if err := json.Unmarshal(line, &b.header); err != nil {

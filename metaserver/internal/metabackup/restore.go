@@ -14,8 +14,8 @@ import (
 // A restore fills the tables in this order. No metaserver serves a cluster without an id, so an interrupted restore
 // is begun again.
 //
-//	Begin   the format, the record begunKey; all tables are emptied
-//	Fill    the records of the file; last the id of the cluster and the record RecoveryKey, and begunKey goes
+//	BeginRestore   the format, the record begunKey; all tables are emptied
+//	Restore        the records of the file; last the id of the cluster and the record recoveryKey, and begunKey goes
 
 // Tables and keys of a restore.
 const (
@@ -30,7 +30,7 @@ const (
 )
 
 // keptTables are the tables that a restore does not empty: they are about etcd itself.
-var keptTables = map[string]bool{"election": true, blockedTable: true, HistoryTable: true, "request": true, restoreTable: true}
+var keptTables = map[string]bool{"election": true, blockedTable: true, historyTable: true, "request": true, restoreTable: true}
 
 // inUseTables are the tables with a record in each cluster that is in use.
 var inUseTables = map[string]bool{"chunkserver": true, "copyset": true, "volume": true, "target": true, "trash": true}
@@ -56,7 +56,7 @@ func RestoreInterrupted(ctx context.Context, s *metastore.Store) (cut bool, err 
 	return cut, err
 }
 
-// BeginRestore prepares etcd for the records of a file. If etcd has the records of a cluster in use, Begin returns a
+// BeginRestore prepares etcd for the records of a file. If etcd has the records of a cluster in use, BeginRestore returns a
 // *InUseError and changes nothing.
 func BeginRestore(ctx context.Context, s *metastore.Store, h Header) error {
 	cut, err := RestoreInterrupted(ctx, s)
@@ -100,7 +100,7 @@ func Replaced(ctx context.Context, s *metastore.Store, cluster string) (yes bool
 	return yes, err
 }
 
-// Restore stores the records of a checked file, after Begin. term is the highest election revision that is known to have
+// Restore stores the records of a checked file, after BeginRestore. term is the highest election revision that is known to have
 // been in use. tell gets the number of stored records after each transaction.
 func Restore(ctx context.Context, s *metastore.Store, file io.Reader, term int64, tell func(done int)) error {
 	r, err := NewReader(file)
@@ -123,7 +123,7 @@ func Restore(ctx context.Context, s *metastore.Store, file io.Reader, term int64
 		}
 		switch {
 		case whole:
-			last.Put(HistoryTable, RecoveryKey, PendingRecovery{
+			last.Put(historyTable, recoveryKey, PendingRecovery{
 				Cause: "they were restored from a backup", Revision: max(term, r.Header().Term), Term: r.Header().Terms + termsScanMax,
 			})
 			last.Delete(restoreTable, begunKey)

@@ -55,7 +55,7 @@ func NewWriter(w io.Writer, h Header) (*Writer, error) {
 	if err != nil {
 		return nil, err
 	}
-	h.Mark, h.Format = fileMark, Format
+	h.Mark, h.Format = fileMark, format
 	first, err := json.Marshal(h)
 	if err != nil {
 		return nil, err

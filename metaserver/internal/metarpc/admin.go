@@ -26,7 +26,7 @@ func (s *Server) view(ctx context.Context) *clusterview.View {
 	return clusterview.New(t.Topology.View(), t.Catalog.View(), s.o.StartGrace)
 }
 
-// viewOf is picture for an answer about a few volumes. Its cost hardly grows with the number of the others.
+// viewOf is view for an answer about a few volumes. Its cost hardly grows with the number of the others.
 func (s *Server) viewOf(ctx context.Context, ids ...layout.VolumeID) *clusterview.View {
 	t := termOf(ctx)
 	return clusterview.New(t.Topology.View(), t.Catalog.ViewOf(ids...), s.o.StartGrace)
@@ -44,6 +44,6 @@ func confirmed(ctx context.Context, f func(*catalog.Catalog) error) ([]string, e
 	if err != nil && !apierr.Is(err, apierr.NotFound) {
 		return nil, err
 	}
-	pending, werr := t.Exports.Await(ctx, t.Topology, until)
+	pending, werr := t.Exports.await(ctx, t.Topology, until)
 	return pending, cmp.Or(err, werr)
 }

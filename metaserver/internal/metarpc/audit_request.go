@@ -24,9 +24,9 @@ const (
 	elementsMax = 2
 )
 
-// RequestDigest returns the hash that distinguishes a call from others with the same request name. It is stored in etcd, so
+// requestDigest returns the hash that distinguishes a call from others with the same request name. It is stored in etcd, so
 // secrets enter it only through an HMAC with key. Without a key they are left out.
-func RequestDigest(name, caller, method string, request any, key []byte) string {
+func requestDigest(name, caller, method string, request any, key []byte) string {
 	sum := sha256.New()
 	_, _ = fmt.Fprintf(sum, "%q %q %q ", name, caller, method) // a hash returns no errors
 	if m, ok := request.(proto.Message); ok {

@@ -27,7 +27,7 @@ func TestPaddingHidesNothing(t *testing.T) {
 // TestDigestOfSecrets: a digest does not let a reader of etcd test guesses of a password.
 func TestDigestOfSecrets(t *testing.T) {
 	digest := func(password string, key []byte) string {
-		return RequestDigest("name", "user anna", "SetPassword", &metav1.SetPasswordRequest{Name: "anna", Secret: password}, key)
+		return requestDigest("name", "user anna", "SetPassword", &metav1.SetPasswordRequest{Name: "anna", Secret: password}, key)
 	}
 	if digest("one", nil) != digest("two", nil) || digest("one", []byte("a")) == digest("one", []byte("b")) {
 		t.Error("a password enters the digest without the key")

@@ -15,14 +15,14 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/trust"
 )
 
-// Authorize refuses a call unless its caller has the right. c is nil outside of a term: no token counts then.
-func Authorize(ctx context.Context, id *trust.Identity, c *auth.Credentials, method string, request any) error {
-	_, err := authorize(ctx, id, c, claimOf(ctx, method, request))
+// authorize refuses a call unless its caller has the right. c is nil outside of a term: no token counts then.
+func authorize(ctx context.Context, id *trust.Identity, c *auth.Credentials, method string, request any) error {
+	_, err := checkClaim(ctx, id, c, claimOf(ctx, method, request))
 	return err
 }
 
-// authorize completes and checks a claim. It returns the caller as the audit log names it.
-func authorize(ctx context.Context, id *trust.Identity, c *auth.Credentials, claim *trust.Claim) (caller string, err error) {
+// checkClaim completes and checks a claim. It returns the caller as the audit log names it.
+func checkClaim(ctx context.Context, id *trust.Identity, c *auth.Credentials, claim *trust.Claim) (caller string, err error) {
 	caller = "anonymous"
 	if claim.Caller.Certified() {
 		caller = "machine " + claim.Caller.Name
@@ -43,11 +43,11 @@ func authorize(ctx context.Context, id *trust.Identity, c *auth.Credentials, cla
 	return caller, id.Check(claim)
 }
 
-// Admit is Authorize for a call that is about to be served. The context that it returns has the call's entry for the
+// admit is authorize for a call that is about to be served. The context that it returns has the call's entry for the
 // audit log.
-func Admit(ctx context.Context, id *trust.Identity, c *auth.Credentials, method string, request any) (context.Context, error) {
+func admit(ctx context.Context, id *trust.Identity, c *auth.Credentials, method string, request any) (context.Context, error) {
 	claim := claimOf(ctx, method, request)
-	caller, err := authorize(ctx, id, c, claim)
+	caller, err := checkClaim(ctx, id, c, claim)
 	if err != nil {
 		return nil, err
 	}
@@ -101,9 +101,9 @@ func signInSubject(ctx context.Context, users *auth.Users, r *metav1.SignInReque
 	return subject
 }
 
-// AdmitToStandby refuses a call to a standby of a closed cluster unless its caller may have the right. A standby can
+// admitToStandby refuses a call to a standby of a closed cluster unless its caller may have the right. A standby can
 // not check a token or secret, so sure is false for their callers.
-func AdmitToStandby(ctx context.Context, id *trust.Identity, method string, request any) (sure bool, err error) {
+func admitToStandby(ctx context.Context, id *trust.Identity, method string, request any) (sure bool, err error) {
 	switch claim := claimOf(ctx, method, request); {
 	case id.State().GetAccess() != metav1.Access_ACCESS_CLOSED:
 		return true, nil

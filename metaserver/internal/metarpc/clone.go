@@ -56,7 +56,7 @@ func (a *adminServer) RollbackVolume(ctx context.Context, r *metav1.RollbackVolu
 			return nil
 		}
 		p := a.s.view(ctx)
-		return t.sessions.CheckUnused(ctx, p.Cluster.Gateways, q.Volume, p.Catalog.Mapped[id])
+		return t.sessions.checkUnused(ctx, p.Cluster.Gateways, q.Volume, p.Catalog.Mapped[id])
 	}
 	if err := a.s.requireLevel(ctx, level.Clones, "rollbacks", func() error { return t.Catalog.Clones.CheckRollback(q) }); err != nil {
 		return nil, err
@@ -66,12 +66,12 @@ func (a *adminServer) RollbackVolume(ctx context.Context, r *metav1.RollbackVolu
 	if err != nil {
 		return nil, err
 	}
-	out.PendingGateways, err = t.Exports.Await(ctx, t.Topology, time.Now().Add(confirmMax/2))
+	out.PendingGateways, err = t.Exports.await(ctx, t.Topology, time.Now().Add(confirmMax/2))
 	return out, err
 }
 
-// VolumeSpec returns the volume that a request asks for.
-func VolumeSpec(r *metav1.CreateVolumeRequest, request string) catalog.VolumeSpec {
+// volumeSpec returns the volume that a request asks for.
+func volumeSpec(r *metav1.CreateVolumeRequest, request string) catalog.VolumeSpec {
 	return catalog.VolumeSpec{
 		Name: r.GetName(), Pool: r.GetPool(), Request: request, Geometry: placement.Geometry{
 			Size: r.GetSize(), ChunkSize: r.GetChunkSize(), StripeUnit: r.GetStripeUnit(), StripeCount: r.GetStripeCount(), LogicalBlock: r.GetLogicalBlock(),
@@ -82,7 +82,7 @@ func VolumeSpec(r *metav1.CreateVolumeRequest, request string) catalog.VolumeSpe
 // BeginImport implements metav1.AdminServer.
 func (a *adminServer) BeginImport(ctx context.Context, r *metav1.CreateVolumeRequest) (*metav1.Volume, error) {
 	t := termOf(ctx)
-	q := VolumeSpec(r, requestOf(ctx))
+	q := volumeSpec(r, requestOf(ctx))
 	if err := a.s.requireLevel(ctx, level.Clones, "imports", q.Check); err != nil {
 		return nil, err
 	}

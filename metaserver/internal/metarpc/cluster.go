@@ -17,7 +17,7 @@ func (a *adminServer) ClusterStatus(ctx context.Context, _ *metav1.ClusterStatus
 	t := termOf(ctx)
 	m := clusterview.Metaserver{
 		Version: a.s.o.Version, Level: t.Level, Candidates: a.s.o.Candidates(), Blocked: a.s.o.Blocked(ctx), EtcdProblem: t.EtcdProblem(),
-		Restored: t.History.Restored(), Address: a.s.o.Address, Lacks: a.s.names.Lacks, Scrubs: t.stats.Scrubs(),
+		Restored: t.History.Restored(), Address: a.s.o.Address, Lacks: a.s.names.Lacks, Scrubs: t.stats.lastScrubs(),
 	}
 	m.Etcd, m.EtcdFull = a.s.o.Etcd()
 	if t.Unreachable != nil {
@@ -43,11 +43,11 @@ func (s *Server) Status(ctx context.Context) *metav1.ClusterStatusReply {
 
 func (a *adminServer) ShowFigures(ctx context.Context, r *metav1.ShowFiguresRequest) (*metav1.ShowFiguresReply, error) {
 	t := termOf(ctx)
-	return t.stats.Show(t.Topology.View(), t.Catalog.View().Volumes, r.GetVolume())
+	return t.stats.show(t.Topology.View(), t.Catalog.View().Volumes, r.GetVolume())
 }
 
 func (a *adminServer) ListTasks(ctx context.Context, _ *metav1.ListTasksRequest) (*metav1.ListTasksReply, error) {
-	return clusterview.Tasks(a.s.view(ctx), termOf(ctx).stats.Scrubs()), nil
+	return clusterview.Tasks(a.s.view(ctx), termOf(ctx).stats.lastScrubs()), nil
 }
 
 func (a *adminServer) UpgradeStatus(ctx context.Context, _ *metav1.UpgradeStatusRequest) (*metav1.UpgradeStatusReply, error) {

@@ -19,8 +19,8 @@ const confirmLeast = 250 * time.Millisecond
 // confirmAgain is the time between two looks at which gateways are up; confirmations wake the wait at once.
 const confirmAgain = 200 * time.Millisecond
 
-// Confirmed records that a gateway serves by a revision. The caller has checked that the gateway exists.
-func (e *Exports) Confirmed(gateway uint64, revision int64) {
+// confirmed records that a gateway serves by a revision. The caller has checked that the gateway exists.
+func (e *Exports) confirmed(gateway uint64, revision int64) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	if revision > e.mu.confirmed[gateway] {
@@ -29,21 +29,21 @@ func (e *Exports) Confirmed(gateway uint64, revision int64) {
 	}
 }
 
-// newsLocked wakes the callers of Await.
+// newsLocked wakes the callers of await.
 func (e *Exports) newsLocked() {
 	close(e.mu.news)
 	e.mu.news = make(chan struct{})
 }
 
-// Await waits, at most until the given time, until every gateway that may be serving has confirmed the present
+// await waits, at most until the given time, until every gateway that may be serving has confirmed the present
 // records. It returns the names of the other gateways, each with the time of its last heartbeat. The error is that of
 // ctx.
-func (e *Exports) Await(ctx context.Context, t *topology.Topology, until time.Time) ([]string, error) {
-	return e.await(ctx, t.Gateways.MayServe, until)
+func (e *Exports) await(ctx context.Context, t *topology.Topology, until time.Time) ([]string, error) {
+	return e.awaitGateways(ctx, t.Gateways.MayServe, until)
 }
 
-// await is Await for the gateways that the function returns. They may change during the wait.
-func (e *Exports) await(ctx context.Context, who func() []topology.Serving, until time.Time) ([]string, error) {
+// awaitGateways is await for the gateways that the function returns. They may change during the wait.
+func (e *Exports) awaitGateways(ctx context.Context, who func() []topology.Serving, until time.Time) ([]string, error) {
 	bound := time.NewTimer(max(time.Until(until), confirmLeast))
 	defer bound.Stop()
 	again := time.NewTicker(confirmAgain)

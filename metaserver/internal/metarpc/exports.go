@@ -70,17 +70,17 @@ func (e *Exports) Changed() {
 	}
 }
 
-// Last returns the last set, nil before the first, and a channel that is closed at the next set. The set is shared
+// last returns the last set, nil before the first, and a channel that is closed at the next set. The set is shared
 // and must not be changed.
-func (e *Exports) Last() (*metav1.Exports, <-chan struct{}) {
+func (e *Exports) last() (*metav1.Exports, <-chan struct{}) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	return e.mu.last, e.mu.next
 }
 
-// Parts returns the last set, and the messages that turn the set sent into it. sent is nil for a gateway without a
+// parts returns the last set, and the messages that turn the set sent into it. sent is nil for a gateway without a
 // set.
-func (e *Exports) Parts(sent *metav1.Exports) (parts []*metav1.Exports, last *metav1.Exports) {
+func (e *Exports) parts(sent *metav1.Exports) (parts []*metav1.Exports, last *metav1.Exports) {
 	e.mu.Lock()
 	last, s := e.mu.last, e.mu.step
 	e.mu.Unlock()
@@ -107,7 +107,7 @@ func (e *Exports) Run(ctx context.Context, t *topology.Topology, cat *catalog.Ca
 		e.mu.Unlock()
 		x := e.build(t, cat)
 		x.Revision = revision + 1
-		last, _ := e.Last()
+		last, _ := e.last()
 		parts := exports.Parts(last, x)
 		e.mu.Lock()
 		if len(parts) > 0 {

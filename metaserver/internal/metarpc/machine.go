@@ -20,7 +20,7 @@ import (
 // certificateRequest reads the request for a certificate.
 func certificateRequest(ctx context.Context, r *metav1.CertificateRequest) *auth.CertificateRequest {
 	return &auth.CertificateRequest{
-		Name: r.GetName(), CSR: r.GetRequest(), Time: time.UnixMilli(r.GetTimeUnixMs()), From: CallerAddress(ctx), Remote: IsRemote(ctx),
+		Name: r.GetName(), CSR: r.GetRequest(), Time: time.UnixMilli(r.GetTimeUnixMs()), From: callerAddress(ctx), Remote: isRemote(ctx),
 	}
 }
 
@@ -65,7 +65,7 @@ func (t *activeTerm) initCluster(ctx context.Context, r *metav1.InitRequest) (*a
 	case !hmac.Equal(r.GetProof(), trust.RequestProof(key, r)):
 		return nil, apierr.New(apierr.Denied, "the caller does not have the key in the seal-key-file of the active metaserver: "+
 			"run ashlar cluster init as root on the machine of a metaserver, with its configuration")
-	case IsRemote(ctx) && t.Credentials.State().Access == auth.AccessClosed: // a removed metaserver has the key too
+	case isRemote(ctx) && t.Credentials.State().Access == auth.AccessClosed: // a removed metaserver has the key too
 		return nil, apierr.New(apierr.Denied, "the cluster is closed: run ashlar machine token on the machine of the active metaserver, "+
 			"and ashlar machine join here")
 	}

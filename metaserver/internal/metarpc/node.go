@@ -44,7 +44,7 @@ func (n *nodeServer) RegisterChunkserver(ctx context.Context, r *metav1.Register
 	reg := topology.Registration{
 		ID: layout.ChunkserverID(r.GetId()), Cluster: cluster, Address: r.GetAddress(), AdminAddress: r.GetAdminAddress(),
 		Pool: r.GetPool(), Zone: r.GetZone(), Server: r.GetServer(), Version: r.GetVersion(), Capacity: r.GetCapacity(),
-		Level: level.Told(r.GetLevel()), Remote: IsRemote(ctx), Newest: r.GetNewest(),
+		Level: level.Told(r.GetLevel()), Remote: isRemote(ctx), Newest: r.GetNewest(),
 		DirReport: topology.DirReport{
 			Run: r.GetRun(), Origin: r.GetLogOrigin(), Position: max(r.GetLogOrigin(), r.GetLogPosition()), OriginOnly: r.GetLogPosition() == 0,
 			Generation: r.GetGeneration(), From: remoteAddress(ctx),
@@ -71,7 +71,7 @@ func (n *nodeServer) RegisterChunkserver(ctx context.Context, r *metav1.Register
 
 // remoteAddress returns the address of the caller, empty for a loopback address.
 func remoteAddress(ctx context.Context) string {
-	from := CallerAddress(ctx)
+	from := callerAddress(ctx)
 	if ip := net.ParseIP(from); ip == nil || ip.IsLoopback() {
 		return ""
 	}
@@ -111,7 +111,7 @@ func (n *nodeServer) ChunkserverHeartbeat(ctx context.Context, r *metav1.Chunkse
 		return nil, err
 	}
 	t.Topology.ReportLinks(placement.Daemon{Chunkserver: b.ID}, clusterview.Links(r.GetLinks(), r.GetRun()))
-	t.stats.Chunkserver(b.ID, r.GetFigures(), r.GetScrub())
+	t.stats.chunkserver(b.ID, r.GetFigures(), r.GetScrub())
 	n.bind(ctx, b.ID)
 	out := &metav1.ChunkserverHeartbeatReply{
 		ElectionRevision: t.Topology.Revision(), IntervalMs: uint32(a.Interval.Milliseconds()), DiskSlow: a.Slow,
@@ -143,7 +143,7 @@ func (n *nodeServer) RegisterGateway(ctx context.Context, r *metav1.RegisterGate
 	t := termOf(ctx)
 	g, err := t.Topology.Gateways.Register(ctx, topology.GatewayRegistration{
 		Name: r.GetName(), Portals: r.GetPortals(), AdminAddress: r.GetAdminAddress(), Version: r.GetVersion(),
-		Level: level.Told(r.GetLevel()), From: CallerAddress(ctx),
+		Level: level.Told(r.GetLevel()), From: callerAddress(ctx),
 	})
 	if err != nil {
 		return nil, err
@@ -171,8 +171,8 @@ func (n *nodeServer) GatewayHeartbeat(ctx context.Context, r *metav1.GatewayHear
 		return &metav1.GatewayHeartbeatReply{}, t.Topology.Gateways.Leave(r.GetId())
 	}
 	interval, err := t.Topology.Gateways.Heartbeat(r.GetId(), wallTime(r.GetTimeUnixMs()), topology.GatewayHeartbeat{
-		Sessions: r.GetSessions(), Version: r.GetVersion(), Level: level.Told(r.GetLevel()), Refusing: r.GetRefusing(), From: CallerAddress(ctx),
-		Conflicts: NameConflicts(r.GetNameConflicts()),
+		Sessions: r.GetSessions(), Version: r.GetVersion(), Level: level.Told(r.GetLevel()), Refusing: r.GetRefusing(), From: callerAddress(ctx),
+		Conflicts: nameConflicts(r.GetNameConflicts()),
 	})
 	if err != nil {
 		return nil, err
@@ -180,8 +180,8 @@ func (n *nodeServer) GatewayHeartbeat(ctx context.Context, r *metav1.GatewayHear
 	if r.GetLinks() != nil {
 		t.Topology.ReportLinks(placement.Daemon{Gateway: r.GetId()}, clusterview.Links(r.GetLinks(), 0))
 	}
-	t.stats.Gateway(r.GetId(), r.GetTraffic())
-	t.Exports.Confirmed(r.GetId(), r.GetExportsRevision())
+	t.stats.gateway(r.GetId(), r.GetTraffic())
+	t.Exports.confirmed(r.GetId(), r.GetExportsRevision())
 	reply := &metav1.GatewayHeartbeatReply{IntervalMs: uint32(interval.Milliseconds()), History: t.History.Mark()}
 	if r.GetSpace() {
 		reply.Space = clusterview.Spaces(t.Topology.View(), t.Catalog.View().Volumes)
@@ -197,11 +197,11 @@ func (n *nodeServer) WatchExports(r *metav1.WatchExportsRequest, stream grpc.Ser
 	}
 	var sent *metav1.Exports
 	for {
-		e, next := t.Exports.Last()
+		e, next := t.Exports.last()
 		if e != nil && t.Valid() {
 			parts := []*metav1.Exports{e}
 			if r.GetDifferences() {
-				parts, sent = t.Exports.Parts(sent)
+				parts, sent = t.Exports.parts(sent)
 			}
 			for _, p := range parts {
 				if err := stream.Send(p); err != nil {

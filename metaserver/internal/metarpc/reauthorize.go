@@ -12,7 +12,7 @@ func (s *Server) reauthorizing(stream grpc.ServerStream, c *auth.Credentials, me
 	if !isAdminMethod(method) {
 		return stream
 	}
-	return &checkedStream{stream, func() error { return Authorize(stream.Context(), s.o.Identity, c, method, nil) }}
+	return &checkedStream{stream, func() error { return authorize(stream.Context(), s.o.Identity, c, method, nil) }}
 }
 
 // checkedStream passes a message on only if check succeeds.

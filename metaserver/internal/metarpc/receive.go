@@ -74,7 +74,7 @@ func (s *Server) screen(ctx context.Context, method string, empty any) error {
 		return s.standbyError(ctx, method, empty)
 	}
 	defer t.calls.Done()
-	return Authorize(ctx, s.o.Identity, t.Credentials, method, empty)
+	return authorize(ctx, s.o.Identity, t.Credentials, method, empty)
 }
 
 // messageReader is the part of gRPC's transport stream that reads messages. gRPC has one size limit for all methods

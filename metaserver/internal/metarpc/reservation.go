@@ -63,7 +63,7 @@ func (n *nodeServer) Reserve(ctx context.Context, m *metav1.ReserveRequest) (*me
 		// Each gateway answers MODE SENSE, and refuses commands during a SANITIZE, by its own exports. So the others
 		// have to know the change first.
 		known := func() []topology.Serving { return others(t.Topology, m.GetGateway()) }
-		if _, err := t.Exports.await(ctx, known, time.Now().Add(knownWait)); err != nil {
+		if _, err := t.Exports.awaitGateways(ctx, known, time.Now().Add(knownWait)); err != nil {
 			return nil, err
 		}
 	}
@@ -103,7 +103,7 @@ func (n *nodeServer) AwaitReset(ctx context.Context, m *metav1.AwaitResetRequest
 		raised, err = t.Catalog.Access.AwaitRaised(bounded, key.volume)
 		return err
 	})
-	pending, err := t.Exports.await(ctx, func() []topology.Serving {
+	pending, err := t.Exports.awaitGateways(ctx, func() []topology.Serving {
 		return t.resets.others(key, m.GetGateway(), t.Topology)
 	}, until)
 	err = cmp.Or(err, raising.Wait())

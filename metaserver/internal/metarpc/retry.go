@@ -43,7 +43,7 @@ func (t *activeTerm) beginCall(ctx context.Context, method string, request any) 
 	if caller == "" { // a call without an audit entry changes nothing
 		return ctx, endWaiting, nil
 	}
-	q := metastore.Request{Name: name, Digest: RequestDigest(name, caller, method, request, t.Credentials.SealKey())}
+	q := metastore.Request{Name: name, Digest: requestDigest(name, caller, method, request, t.Credentials.SealKey())}
 	ctx, id, endAttempt := t.Attempt(ctx, q)
 	return context.WithValue(ctx, namedCallKey{}, namedCall{q, id}), func() { endAttempt(); endWaiting() }, nil
 }

@@ -60,12 +60,12 @@ type Term struct {
 	Valid func() bool
 	// End ends the term.
 	End func()
-	// Attempt is metastore.Store.Attempt. Did reports whether a call has made its change, in this term or before.
+	// Attempt is metastore.Store.Attempt. Applied reports whether a call has made its change, in this term or before.
 	Attempt func(context.Context, metastore.Request) (in context.Context, id string, end func())
 	Applied func(metastore.Request) bool
 	// Ping waits until etcd has answered.
 	Ping func(context.Context) error
-	// Level is the level of the cluster. Raise stores a higher one, and the term has to end then.
+	// Level is the level of the cluster. RaiseLevel stores a higher one, and the term has to end then.
 	Level      level.Level
 	RaiseLevel func(context.Context, level.Level) error
 	// Unreachable returns the chunkservers that are up and can not be reached, each with the reason; nil: not checked.
@@ -89,7 +89,7 @@ type Options struct {
 	Address string
 	// Candidates returns the metaservers that take part in the election, the active one first.
 	Candidates func() []election.Candidate
-	// Blocker returns the reason why this metaserver can not be active, empty if it can. Hindered returns the other
+	// Blocker returns the reason why this metaserver can not be active, empty if it can. Blocked returns the other
 	// metaservers that recently could not. Both may be nil.
 	Blocker func() string
 	Blocked func(context.Context) []clusterview.Blocked
@@ -126,8 +126,8 @@ type activeTerm struct {
 	// see termStream.
 	calls sync.WaitGroup
 
-	sessions SessionTable
-	stats    StatsTable
+	sessions sessionTable
+	stats    statsTable
 	resets   *resets
 	waiting  callsInFlight
 	keepers  metabackup.Keepers
@@ -215,7 +215,7 @@ func (s *Server) Unary(ctx context.Context, req any, info *grpc.UnaryServerInfo,
 		return nil, s.standbyError(ctx, info.FullMethod, req)
 	}
 	defer t.calls.Done()
-	ctx, err := Admit(ctx, s.o.Identity, t.Credentials, info.FullMethod, req)
+	ctx, err := admit(ctx, s.o.Identity, t.Credentials, info.FullMethod, req)
 	if err != nil {
 		return nil, err
 	}
@@ -255,7 +255,7 @@ func (s *Server) Stream(srv any, stream grpc.ServerStream, info *grpc.StreamServ
 	if t == nil {
 		return s.standbyError(stream.Context(), info.FullMethod, nil)
 	}
-	ctx, err := Admit(stream.Context(), s.o.Identity, t.Credentials, info.FullMethod, nil)
+	ctx, err := admit(stream.Context(), s.o.Identity, t.Credentials, info.FullMethod, nil)
 	if err != nil {
 		t.calls.Done()
 		return err

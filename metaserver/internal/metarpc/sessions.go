@@ -14,12 +14,12 @@ func (n *nodeServer) ReportSessions(ctx context.Context, r *metav1.ReportSession
 	if name == "" {
 		return nil, apierr.New(apierr.NotFound, "gateway %d is not registered: register first", r.GetGateway())
 	}
-	return &metav1.ReportSessionsReply{}, t.sessions.Report(r.GetGateway(), name, r.GetSessions())
+	return &metav1.ReportSessionsReply{}, t.sessions.report(r.GetGateway(), name, r.GetSessions())
 }
 
 // ListSessions implements metav1.AdminServer.
 func (a *adminServer) ListSessions(ctx context.Context, r *metav1.ListSessionsRequest) (*metav1.ListSessionsReply, error) {
 	t := termOf(ctx)
-	list, err := t.sessions.List(t.Topology.View().Gateways, r)
+	list, err := t.sessions.list(t.Topology.View().Gateways, r)
 	return &metav1.ListSessionsReply{Sessions: list}, err
 }

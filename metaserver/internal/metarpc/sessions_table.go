@@ -11,14 +11,14 @@ import (
 	"github.com/ashlar-storage/ashlar/metaserver/internal/topology"
 )
 
-// A SessionTable keeps the iSCSI sessions that gateways have reported in one term. They are for people to read. One refusal
+// A sessionTable keeps the iSCSI sessions that gateways have reported in one term. They are for people to read. One refusal
 // depends on them: that of a rollback while hosts are logged in.
 
 // sessionsMax bounds the sessions in the report of one gateway.
 const sessionsMax = 4096
 
-// SessionTable has the last report of each gateway. Its zero value has none.
-type SessionTable struct {
+// sessionTable has the last report of each gateway. Its zero value has none.
+type sessionTable struct {
 	mu struct {
 		sync.Mutex
 		reports map[uint64]sessionReport
@@ -31,8 +31,8 @@ type sessionReport struct {
 	at   time.Time
 }
 
-// Report takes the report of a gateway, and keeps the list.
-func (t *SessionTable) Report(gateway uint64, name string, list []*metav1.Session) error {
+// report takes the report of a gateway, and keeps the list.
+func (t *sessionTable) report(gateway uint64, name string, list []*metav1.Session) error {
 	if len(list) > sessionsMax {
 		return apierr.New(apierr.Invalid, "%d sessions, the limit is %d", len(list), sessionsMax)
 	}
@@ -51,14 +51,14 @@ func (t *SessionTable) Report(gateway uint64, name string, list []*metav1.Sessio
 	return nil
 }
 
-func (t *SessionTable) of(gateway uint64) sessionReport {
+func (t *sessionTable) of(gateway uint64) sessionReport {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return t.mu.reports[gateway]
 }
 
-// List returns the sessions that a request asks for. A gateway that is down has none: its initiators use other paths.
-func (t *SessionTable) List(gateways []topology.Gateway, r *metav1.ListSessionsRequest) (out []*metav1.Session, err error) {
+// list returns the sessions that a request asks for. A gateway that is down has none: its initiators use other paths.
+func (t *sessionTable) list(gateways []topology.Gateway, r *metav1.ListSessionsRequest) (out []*metav1.Session, err error) {
 	known := func(g topology.Gateway) bool { return g.Name == r.GetGateway() }
 	if r.GetGateway() != "" && !slices.ContainsFunc(gateways, known) {
 		return nil, apierr.New(apierr.NotFound, "there is no gateway %q: see ashlar gateway list", r.GetGateway())

@@ -21,12 +21,12 @@ const (
 	namedMax = 3
 )
 
-// CheckUnused refuses the rollback of a volume unless every gateway reports, after the call began, that no host is logged in to a
+// checkUnused refuses the rollback of a volume unless every gateway reports, after the call began, that no host is logged in to a
 // target with one of the volume's LUNs ("IQN/LUN").
 //
 // A gateway that is down counts too. It may only have lost the metaservers and still serve, and otherwise its hosts keep
 // their caches while they wait for it.
-func (t *SessionTable) CheckUnused(ctx context.Context, gateways []topology.Gateway, volume string, luns []string) error {
+func (t *sessionTable) checkUnused(ctx context.Context, gateways []topology.Gateway, volume string, luns []string) error {
 	if len(luns) == 0 {
 		return ctx.Err()
 	}
@@ -62,7 +62,7 @@ func (t *SessionTable) CheckUnused(ctx context.Context, gateways []topology.Gate
 }
 
 // await waits for a report that arrives after began, and reports whether one did. It does not wait for a gateway that is down.
-func (t *SessionTable) await(ctx context.Context, g *topology.Gateway, began time.Time) (sessionReport, bool) {
+func (t *sessionTable) await(ctx context.Context, g *topology.Gateway, began time.Time) (sessionReport, bool) {
 	for {
 		r := t.of(g.ID)
 		if fresh := r.at.After(began); fresh || !g.MayServe || ctx.Err() != nil || time.Since(began) >= freshMax {

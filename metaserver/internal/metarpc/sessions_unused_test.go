@@ -32,10 +32,10 @@ func TestUnusedNeedsFreshReports(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				var table SessionTable
+				var table sessionTable
 				report := func(gateway uint64, after time.Duration, list []*metav1.Session) {
 					timer := time.AfterFunc(after, func() {
-						if err := table.Report(gateway, "gw", list); err != nil {
+						if err := table.report(gateway, "gw", list); err != nil {
 							t.Error(err)
 						}
 					})
@@ -51,7 +51,7 @@ func TestUnusedNeedsFreshReports(t *testing.T) {
 				if c.unmapped {
 					luns = nil
 				}
-				err := table.CheckUnused(t.Context(), []topology.Gateway{
+				err := table.checkUnused(t.Context(), []topology.Gateway{
 					{GatewayRecord: topology.GatewayRecord{ID: 1, Name: "gw-1"}, Up: true, MayServe: true},
 					{GatewayRecord: topology.GatewayRecord{ID: 2, Name: "gw 2"}, Up: !c.down, MayServe: !c.down},
 				}, "v", luns)

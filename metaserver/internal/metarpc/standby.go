@@ -22,7 +22,7 @@ func (s *Server) metaserverAddresses() []string {
 
 // standbyError answers a call outside of a term. A caller whose token can not be checked does not hear of hindrances.
 func (s *Server) standbyError(ctx context.Context, method string, request any) error {
-	switch sure, err := AdmitToStandby(ctx, s.o.Identity, method, request); {
+	switch sure, err := admitToStandby(ctx, s.o.Identity, method, request); {
 	case err != nil:
 		return err
 	case !sure && s.o.Blocker() != "":
@@ -38,7 +38,7 @@ func (s *Server) outsideTerm(srv any, stream grpc.ServerStream, method string, n
 		c = t.Credentials
 		t.calls.Done()
 	}
-	ctx, err := Admit(stream.Context(), s.o.Identity, c, method, nil)
+	ctx, err := admit(stream.Context(), s.o.Identity, c, method, nil)
 	if err != nil {
 		return err
 	}

@@ -15,14 +15,14 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
-// A StatsTable keeps the daemons' last reports about their operations and scrubs, in the memory of one term. They are
+// A statsTable keeps the daemons' last reports about their operations and scrubs, in the memory of one term. They are
 // for people: no decision depends on them.
 
 // statsTTL is the time for which a report counts.
 const statsTTL = 5 * time.Second
 
-// StatsTable has the last report of each daemon. The zero value has none. It is safe for use by several goroutines.
-type StatsTable struct {
+// statsTable has the last report of each daemon. The zero value has none. It is safe for use by several goroutines.
+type statsTable struct {
 	mu       sync.Mutex
 	gateways map[uint64]statsReport[*metav1.Traffic]
 	disks    map[layout.ChunkserverID]statsReport[*metav1.Figures]
@@ -42,8 +42,8 @@ func (r statsReport[T]) fresh() (said T) {
 	return r.value
 }
 
-// Gateway keeps the report of a gateway, which may be nil.
-func (t *StatsTable) Gateway(id uint64, traffic *metav1.Traffic) {
+// gateway keeps the report of a gateway, which may be nil.
+func (t *statsTable) gateway(id uint64, traffic *metav1.Traffic) {
 	if traffic.GetSpanMs() == 0 {
 		return
 	}
@@ -55,8 +55,8 @@ func (t *StatsTable) Gateway(id uint64, traffic *metav1.Traffic) {
 	t.gateways[id] = statsReport[*metav1.Traffic]{traffic, time.Now()}
 }
 
-// Chunkserver keeps the reports of a chunkserver, which may be nil.
-func (t *StatsTable) Chunkserver(id layout.ChunkserverID, disk *metav1.Figures, scrub *metav1.Scrubbing) {
+// chunkserver keeps the reports of a chunkserver, which may be nil.
+func (t *statsTable) chunkserver(id layout.ChunkserverID, disk *metav1.Figures, scrub *metav1.Scrubbing) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.disks == nil {
@@ -65,15 +65,15 @@ func (t *StatsTable) Chunkserver(id layout.ChunkserverID, disk *metav1.Figures, 
 	t.disks[id], t.scrubs[id] = statsReport[*metav1.Figures]{disk, time.Now()}, scrub
 }
 
-// Scrubs returns the last reports about scrubs. The caller must not change them.
-func (t *StatsTable) Scrubs() map[layout.ChunkserverID]*metav1.Scrubbing {
+// lastScrubs returns the last reports about scrubs. The caller must not change them.
+func (t *statsTable) lastScrubs() map[layout.ChunkserverID]*metav1.Scrubbing {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return maps.Clone(t.scrubs)
 }
 
-// Show answers ShowFigures. volume is a name, or empty.
-func (t *StatsTable) Show(cluster *topology.View, volumes []*catalog.VolumeRecord, volume string) (*metav1.ShowFiguresReply, error) {
+// show answers ShowFigures. volume is a name, or empty.
+func (t *statsTable) show(cluster *topology.View, volumes []*catalog.VolumeRecord, volume string) (*metav1.ShowFiguresReply, error) {
 	names, sums := map[uint64]string{}, map[uint64]*statsSum{}
 	for _, v := range volumes {
 		if !v.Deleting && (volume == "" || v.Name == volume) {
@@ -103,12 +103,12 @@ func (t *StatsTable) Show(cluster *topology.View, volumes []*catalog.VolumeRecor
 			}
 		}
 		if traffic != nil {
-			row.Figures = own.figures()
+			row.Figures = own.message()
 		}
 		out.Gateways = append(out.Gateways, row)
 	}
 	for id, s := range sums {
-		out.Volumes = append(out.Volumes, &metav1.NamedFigures{Id: id, Name: names[id], Figures: s.figures()})
+		out.Volumes = append(out.Volumes, &metav1.NamedFigures{Id: id, Name: names[id], Figures: s.message()})
 	}
 	slices.SortFunc(out.Volumes, busiestFirst)
 	for _, c := range cluster.Chunkservers {
@@ -116,7 +116,7 @@ func (t *StatsTable) Show(cluster *topology.View, volumes []*catalog.VolumeRecor
 			out.Disks = append(out.Disks, &metav1.NamedFigures{Id: uint64(c.ID), Name: c.Address, Figures: disks[c.ID].fresh(), Used: c.Used, Capacity: c.Capacity})
 		}
 	}
-	out.Total = total.figures()
+	out.Total = total.message()
 	return out, nil
 }
 
@@ -144,7 +144,7 @@ func (s *statsSum) add(v *metav1.VolumeTraffic, spanMs uint64) {
 	}
 }
 
-func (s *statsSum) figures() *metav1.Figures {
+func (s *statsSum) message() *metav1.Figures {
 	us := func(q float64) uint64 { return uint64(latency.Quantile(s.latencies[:], q).Microseconds()) }
 	return &metav1.Figures{
 		ReadsPerSecond: s.reads, WritesPerSecond: s.writes, ReadBytesPerSecond: s.read, WrittenBytesPerSecond: s.written,

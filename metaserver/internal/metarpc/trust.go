@@ -17,9 +17,9 @@ type trustServer struct {
 	s *Server
 }
 
-// IsRemote tells whether a call comes from another machine. Both ends of a connection within one machine have the
+// isRemote tells whether a call comes from another machine. Both ends of a connection within one machine have the
 // same address.
-func IsRemote(ctx context.Context) bool {
+func isRemote(ctx context.Context) bool {
 	p, ok := peer.FromContext(ctx)
 	if !ok {
 		return false
@@ -29,8 +29,8 @@ func IsRemote(ctx context.Context) bool {
 	return from != nil && own != nil && !from.IP.IsLoopback() && !from.IP.Equal(own.IP)
 }
 
-// CallerAddress returns the address of the caller, without port.
-func CallerAddress(ctx context.Context) string {
+// callerAddress returns the address of the caller, without port.
+func callerAddress(ctx context.Context) string {
 	p, ok := peer.FromContext(ctx)
 	if !ok {
 		return ""

@@ -21,11 +21,11 @@ func TestElsewhere(t *testing.T) {
 		{"fd00::2", "fd00::1", true},
 	} {
 		p := &peer.Peer{Addr: &net.TCPAddr{IP: net.ParseIP(c.from)}, LocalAddr: &net.TCPAddr{IP: net.ParseIP(c.own)}}
-		if got := IsRemote(peer.NewContext(t.Context(), p)); got != c.want {
+		if got := isRemote(peer.NewContext(t.Context(), p)); got != c.want {
 			t.Errorf("from %s to %s: %v", c.from, c.own, got)
 		}
 	}
-	if IsRemote(t.Context()) {
+	if isRemote(t.Context()) {
 		t.Error("a call without a connection comes from elsewhere")
 	}
 }

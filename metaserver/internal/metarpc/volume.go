@@ -17,7 +17,7 @@ func (a *adminServer) volumeMessage(ctx context.Context, v *catalog.VolumeRecord
 }
 
 func (a *adminServer) CreateVolume(ctx context.Context, r *metav1.CreateVolumeRequest) (*metav1.Volume, error) {
-	v, err := termOf(ctx).Catalog.Volumes.Create(ctx, VolumeSpec(r, requestOf(ctx)))
+	v, err := termOf(ctx).Catalog.Volumes.Create(ctx, volumeSpec(r, requestOf(ctx)))
 	if err != nil {
 		return nil, err
 	}

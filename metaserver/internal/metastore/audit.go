@@ -16,8 +16,8 @@ import (
 // The audit log has a record for each entry in auditTable, and its auditEnd under the same name in idsTable.
 const auditTable = "audit"
 
-// AuditLife is the age at which an entry of the audit log is deleted. Nothing deletes one earlier.
-const AuditLife = 90 * 24 * time.Hour
+// auditLife is the age at which an entry of the audit log is deleted. Nothing deletes one earlier.
+const auditLife = 90 * 24 * time.Hour
 
 // Entry is an entry of the audit log; metav1.AuditEntry explains the fields.
 type Entry struct {
@@ -207,7 +207,7 @@ func (a *Audit) count(ctx context.Context) error {
 	return err
 }
 
-// Expire deletes the entries that are older than AuditLife, from the oldest on.
+// Expire deletes the entries that are older than auditLife, from the oldest on.
 func (a *Audit) Expire(ctx context.Context, now time.Time) error {
 	if err := a.count(ctx); err != nil {
 		return err
@@ -216,7 +216,7 @@ func (a *Audit) Expire(ctx context.Context, now time.Time) error {
 		page, err := a.read(ctx, 0, a.last.Load())
 		var b Batch
 		for _, e := range page {
-			if b.Len() == BatchMax || now.Sub(time.UnixMilli(e.TimeUnixMs)) <= AuditLife {
+			if b.Len() == BatchMax || now.Sub(time.UnixMilli(e.TimeUnixMs)) <= auditLife {
 				break
 			}
 			b.Delete(auditTable, entryKey(e.Number))

@@ -57,7 +57,7 @@ func TestAuditBounds(t *testing.T) {
 		}
 	}
 	for n := range all {
-		note(AuditLife + time.Duration(old-n)*time.Minute - time.Second)
+		note(auditLife + time.Duration(old-n)*time.Minute - time.Second)
 	}
 	if got := entries(t, s, all); len(got) != all-1 || got[0] != all-1 || got[all-2] != 1 {
 		t.Errorf("below the last one: %v", got)

@@ -65,7 +65,7 @@ func Final(err error) bool { return errors.Is(err, ErrFenced) || errors.Is(err, 
 // Commit writes a batch. Once the transaction is sent Commit waits for the outcome, even if ctx ends: an unknown
 // outcome is worse than a late one. After ErrFenced and ErrUnknown the Store is of no more use. After a *RefusedError
 // etcd has refused this change, and the Store works as before. If ctx names a call (WithRequest) that has made its
-// change, the error is ErrAlreadyApplied. A *refuse.Error means that the audit log takes no entry of this caller.
+// change, the error is ErrAlreadyApplied. A *apierr.Error means that the audit log takes no entry of this caller.
 func (s *Store) Commit(ctx context.Context, b *Batch) error {
 	switch {
 	case b.err != nil:
@@ -213,7 +213,7 @@ func (t *transaction) resolve(ctx context.Context, refusal error) (bool, error) 
 		return true, t.outcome(r)
 	case etcdclient.Refused(err):
 		t.heard = time.Now()
-		_ = t.s.refused(err) // keeps the reason for Trouble
+		_ = t.s.refused(err) // keeps the reason for Problem
 	}
 	return false, nil
 }

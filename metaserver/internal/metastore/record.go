@@ -10,8 +10,8 @@ import (
 // encodingJSON is the first byte of a record that is JSON.
 const encodingJSON = 1
 
-// ErrEncoding is returned for a record in an encoding that this version does not know.
-var ErrEncoding = errors.New("unknown encoding of a record")
+// errEncoding is returned for a record in an encoding that this version does not know.
+var errEncoding = errors.New("unknown encoding of a record")
 
 // Encode returns the bytes of a record.
 func Encode(v any) ([]byte, error) {
@@ -25,7 +25,7 @@ func Encode(v any) ([]byte, error) {
 // Decode reads a record into v. Fields that v does not have are ignored.
 func Decode(record []byte, v any) error {
 	if len(record) == 0 || record[0] != encodingJSON {
-		return ErrEncoding
+		return errEncoding
 	}
 	if err := json.Unmarshal(record[1:], v); err != nil {
 		return fmt.Errorf("damaged record: %w", err)

@@ -27,7 +27,7 @@ type RefusedError struct {
 func (e *RefusedError) Error() string { return e.Text }
 func (e *RefusedError) Unwrap() error { return e.Err }
 
-// refused returns the error for a refusal, and stores it for Trouble if etcd refuses every change.
+// refused returns the error for a refusal, and stores it for Problem if etcd refuses every change.
 func (s *Store) refused(err error) error {
 	r := refusal(err)
 	if r.all {

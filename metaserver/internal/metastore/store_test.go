@@ -353,7 +353,7 @@ func TestRecord(t *testing.T) {
 		}
 	}
 	b[0] = 2
-	if err := Decode(b, &v); !errors.Is(err, ErrEncoding) {
+	if err := Decode(b, &v); !errors.Is(err, errEncoding) {
 		t.Errorf("another encoding: %v", err)
 	}
 	if err := Decode([]byte("\x01{\"name\":\"y\",\"later\":1}"), &v); err != nil || v.Name != "y" {

@@ -58,7 +58,7 @@ func (c *DigestComparison) Compare(members, voters []layout.PeerID) DigestChange
 			delete(c.disproved, id)
 		}
 	}
-	old, v := c.Verdict, CompareDigests(voters, digests)
+	old, v := c.Verdict, compareDigests(voters, digests)
 	if !v.Differ && len(c.disproved) > 0 {
 		return DigestsUnchanged // the others are equal, which is no news
 	}

@@ -6,7 +6,7 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
-// CompareDigests compares the digests of a copyset's replicas. It is pure: digests in, a verdict out.
+// compareDigests compares the digests of a copyset's replicas. It is pure: digests in, a verdict out.
 //
 //	peer 1  index 900  sum A ─┐
 //	peer 2  index 900  sum A ─┼─► the newest index that two members have a digest of ─► A has the majority: peer 3 is odd
@@ -35,8 +35,8 @@ type DigestVerdict struct {
 	Odd []layout.PeerID
 }
 
-// CompareDigests compares the digests of a copyset's members.
-func CompareDigests(voters []layout.PeerID, digests []Digest) DigestVerdict {
+// compareDigests compares the digests of a copyset's members.
+func compareDigests(voters []layout.PeerID, digests []Digest) DigestVerdict {
 	var v DigestVerdict
 	all := newestDigests(digests)
 	if len(all) < 2 {

@@ -55,7 +55,7 @@ func TestJudge(t *testing.T) {
 			DigestVerdict{9, ids(1, 2, 3), true, nil},
 		},
 	} {
-		if got := CompareDigests(x.voters, x.digests); !reflect.DeepEqual(got, x.want) {
+		if got := compareDigests(x.voters, x.digests); !reflect.DeepEqual(got, x.want) {
 			t.Errorf("%s: %+v, want %+v", x.name, got, x.want)
 		}
 	}

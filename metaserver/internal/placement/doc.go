@@ -13,7 +13,7 @@
 //	leaders.go         BalanceLeaders     one leader to move
 //	slow_disks.go      EvacuateLeaders    slow disks, and new leaders for their copysets
 //	links.go           Links              network faults, and the chunkservers that leaders should avoid
-//	digests.go         CompareDigests     replicas that differ from the majority
+//	digests.go         compareDigests     replicas that differ from the majority
 //	trash.go           DueForPurge        deleted volumes to purge: expired ones, and the oldest when space is short
 //	recover_map.go     RecoverMap         the chunk map of a volume after a metadata restore
 //

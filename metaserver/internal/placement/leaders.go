@@ -13,7 +13,7 @@ type LeaderMove struct {
 }
 
 // BalanceLeaders returns one leader to move, or none. The moves make the numbers of leaders in a pool differ by one at most
-// between chunkservers. A draining chunkserver should lead nothing. Evacuate handles slow and shunned chunkservers, and a
+// between chunkservers. A draining chunkserver should lead nothing. EvacuateLeaders handles slow and shunned chunkservers, and a
 // failed disk has no leader. avoid tells which copysets moved lately.
 func BalanceLeaders(c *Cluster, avoid func(layout.CopysetID) bool) (LeaderMove, bool) {
 	leads := map[layout.ChunkserverID]int{}

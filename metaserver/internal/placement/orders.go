@@ -68,19 +68,19 @@ type Order struct {
 	Action  Action
 	// Peer is the peer to make, to remove or to make leader.
 	Peer layout.PeerID
-	// Peers is the membership, for Found and Join.
+	// Peers is the membership, for ActionCreate and ActionJoin.
 	Peers []Peer
 	// Replaces is the ConfVersion from which Changes start.
 	Replaces uint64
 	Changes  []MemberChange
-	// Index, Format and Sum are the digest of the replica, for Distrust.
+	// Index, Format and Sum are the digest of the replica, for ActionDistrust.
 	Index  uint64
 	Format uint32
 	Sum    [16]byte
 }
 
-// CatchUpMax is the number of entries by which a learner may be behind when it is promoted.
-const CatchUpMax = 256
+// catchUpMax is the number of entries by which a learner may be behind when it is promoted.
+const catchUpMax = 256
 
 // The steps of an operation, in the order of the package comment.
 const (
@@ -119,7 +119,7 @@ func Step(s *CopysetState) (string, layout.ChunkserverID, Order) {
 	case op.Abort && !member:
 		// Advance ends the operation.
 		return StepTakeBack, 0, Order{}
-	case op.Same() && old && !s.Spare(op.OldPeer):
+	case op.Same() && old && !s.spare(op.OldPeer):
 		return StepWait, 0, Order{}
 	case op.Same() && old:
 		return s.leave(op, StepRemove, change(removeOld))
@@ -161,9 +161,9 @@ func (s *CopysetState) leave(op *Operation, step string, o Order) (string, layou
 	return StepTransfer, s.LeaderOn, Order{Copyset: s.Record.ID, Action: ActionTransfer, Peer: best.ID}
 }
 
-// Spare tells whether the copyset keeps serving when a voter is removed before another one is added: a majority of
+// spare tells whether the copyset keeps serving when a voter is removed before another one is added: a majority of
 // the other voters works and has the leader's log.
-func (s *CopysetState) Spare(old layout.PeerID) bool {
+func (s *CopysetState) spare(old layout.PeerID) bool {
 	if s.Leader == nil {
 		return false
 	}
@@ -173,7 +173,7 @@ func (s *CopysetState) Spare(old layout.PeerID) bool {
 			continue
 		}
 		others++
-		if rep := s.Reports[m.Chunkserver]; rep != nil && rep.Peer == m.ID && rep.Error == "" && m.Match+CatchUpMax >= s.Leader.Commit {
+		if rep := s.Reports[m.Chunkserver]; rep != nil && rep.Peer == m.ID && rep.Error == "" && m.Match+catchUpMax >= s.Leader.Commit {
 			ready++
 		}
 	}
@@ -194,10 +194,10 @@ func (s *CopysetState) has(cs layout.ChunkserverID, p layout.PeerID) bool {
 
 // caughtUp tells whether a learner has enough of the log to vote without delaying the others.
 func caughtUp(l *ReplicaReport, m Member) bool {
-	return m.Match > 0 && l.SnapshotPeer != m.ID && m.Match+CatchUpMax >= l.Commit
+	return m.Match > 0 && l.SnapshotPeer != m.ID && m.Match+catchUpMax >= l.Commit
 }
 
-// Orders appends to dst the orders of chunkserver cs about copyset s. transfer is the peer that Leaders chose to lead
+// Orders appends to dst the orders of chunkserver cs about copyset s. transfer is the peer that BalanceLeaders chose to lead
 // the copyset, 0 for none. The order for it waits until that peer can take over at once.
 func Orders(dst []Order, s *CopysetState, cs layout.ChunkserverID, transfer layout.PeerID) []Order {
 	r := s.Record
@@ -231,7 +231,7 @@ func StopDisproved(out []Order, st *CopysetState, on layout.ChunkserverID, diges
 	m, ok := st.Record.On(on)
 	rep := st.Reports[on]
 	d := digests.Disproved(m.ID)
-	if !ok || d.Index == 0 || rep == nil || rep.Peer != m.ID || rep.Error != "" || !st.Spare(m.ID) {
+	if !ok || d.Index == 0 || rep == nil || rep.Peer != m.ID || rep.Error != "" || !st.spare(m.ID) {
 		return out
 	}
 	return append(out, Order{Copyset: st.Record.ID, Action: ActionDistrust, Peer: m.ID, Index: d.Index, Format: d.Format, Sum: d.Sum})

@@ -19,14 +19,14 @@ func Replaceable(cl *Cluster, st *CopysetState, peer layout.PeerID, to layout.Ch
 	}
 	var err error
 	if to == 0 {
-		to, err = ChooseChunkserver(cl, st, peer, true)
+		to, err = chooseChunkserver(cl, st, peer, true)
 	} else {
-		err = Fits(cl, st, peer, to)
+		err = fits(cl, st, peer, to)
 	}
 	switch {
 	case err != nil:
 		return 0, apierr.New(apierr.Precondition, "peer %d of copyset %d can not be replaced: %v", peer, id, err)
-	case old.Chunkserver == to && !st.Spare(peer):
+	case old.Chunkserver == to && !st.spare(peer):
 		return 0, apierr.New(apierr.Precondition, "peer %d of copyset %d can only be replaced on its own chunkserver, which removes it first, and "+
 			"the others are too few without it: bring them up first, or add a chunkserver in a free zone", peer, id)
 	}

@@ -42,12 +42,12 @@ type Decision struct {
 	Why            string
 }
 
-// The errors of Choose.
+// The errors of chooseChunkserver.
 var (
-	// ErrNoTarget: no chunkserver can take the peer.
-	ErrNoTarget = errors.New("no chunkserver in a free zone can take the peer (up, not draining, with room and a good, quick disk)")
-	// ErrNoPeer: the peer is no member.
-	ErrNoPeer = errors.New("the peer is no member of the copyset")
+	// errNoTarget: no chunkserver can take the peer.
+	errNoTarget = errors.New("no chunkserver in a free zone can take the peer (up, not draining, with room and a good, quick disk)")
+	// errNoPeer: the peer is no member.
+	errNoPeer = errors.New("the peer is no member of the copyset")
 )
 
 // PlanReplacements returns the replacements to begin or give up now, in the order of the copysets, within the limits.
@@ -180,7 +180,7 @@ func (p *planner) begin(s *CopysetState, kind string, m Peer) {
 		return
 	}
 	to, err := p.choose(s, m, kind == KindRecover)
-	if err != nil || p.busy[to] >= p.l.PerServer || to == m.Chunkserver && !s.Spare(m.ID) {
+	if err != nil || p.busy[to] >= p.l.PerServer || to == m.Chunkserver && !s.spare(m.ID) {
 		return
 	}
 	p.add(s, kind, m, to)
@@ -198,24 +198,24 @@ func (p *planner) planned(id layout.CopysetID) bool {
 	return slices.ContainsFunc(p.out, func(d Decision) bool { return d.Copyset == id })
 }
 
-// ChooseChunkserver returns the chunkserver that best takes the peer old of a copyset: in a zone that none of the other members is
+// chooseChunkserver returns the chunkserver that best takes the peer old of a copyset: in a zone that none of the other members is
 // in, with the fewest copysets for its capacity. With same, the peer's own chunkserver is the last resort.
-func ChooseChunkserver(c *Cluster, s *CopysetState, old layout.PeerID, same bool) (layout.ChunkserverID, error) {
+func chooseChunkserver(c *Cluster, s *CopysetState, old layout.PeerID, same bool) (layout.ChunkserverID, error) {
 	m, ok := s.Record.Peer(old)
 	if !ok {
-		return 0, ErrNoPeer
+		return 0, errNoPeer
 	}
 	p := &planner{c: c, count: counts(c)}
 	return p.choose(s, m, same)
 }
 
-// Fits returns the reason why a chunkserver can not take the peer old of a copyset, nil when it can.
-func Fits(c *Cluster, s *CopysetState, old layout.PeerID, to layout.ChunkserverID) error {
+// fits returns the reason why a chunkserver can not take the peer old of a copyset, nil when it can.
+func fits(c *Cluster, s *CopysetState, old layout.PeerID, to layout.ChunkserverID) error {
 	m, ok := s.Record.Peer(old)
 	srv := c.Servers[to]
 	switch {
 	case !ok:
-		return ErrNoPeer
+		return errNoPeer
 	case srv == nil:
 		return fmt.Errorf("there is no chunkserver %d", to)
 	case srv.Pool != s.Record.Pool:
@@ -262,7 +262,7 @@ func (p *planner) choose(s *CopysetState, m Peer, same bool) (layout.Chunkserver
 	if srv := p.c.Servers[m.Chunkserver]; same && srv != nil && srv.usable() {
 		return srv.ID, nil
 	}
-	return 0, ErrNoTarget
+	return 0, errNoTarget
 }
 
 // load is the number of copysets of a chunkserver, relative to its capacity.
@@ -280,7 +280,7 @@ func (p *planner) balance() {
 		for _, s := range p.c.Copysets {
 			for _, m := range s.Record.Peers {
 				from := p.c.Servers[m.Chunkserver]
-				if from == nil || m.Role == Learner || !from.Up || from.Pool != to.Pool || !p.uneven(from, to) || Fits(p.c, s, m.ID, to.ID) != nil {
+				if from == nil || m.Role == Learner || !from.Up || from.Pool != to.Pool || !p.uneven(from, to) || fits(p.c, s, m.ID, to.ID) != nil {
 					continue
 				}
 				if voters, live := s.Voters(p.c); s.Record.Op == nil && s.Leader != nil && live == voters {

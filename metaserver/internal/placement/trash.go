@@ -6,8 +6,8 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
-// TrashMax bounds the volumes in the trash, and the attachments that are kept for them.
-const TrashMax = 10_000
+// trashMax bounds the volumes in the trash, and the attachments that are kept for them.
+const trashMax = 10_000
 
 const (
 	// purgingMax is the time for which space counts as coming back that copysets have not freed yet.
@@ -46,7 +46,7 @@ func DueForPurge(all []TrashedVolume, over DiskBytes, held func(layout.VolumeID)
 	}
 	var out []layout.VolumeID
 	for _, v := range all {
-		goes := v.Left <= 0 || volumes > TrashMax || attachments > TrashMax && v.Attachments > 0
+		goes := v.Left <= 0 || volumes > trashMax || attachments > trashMax && v.Attachments > 0
 		var on DiskBytes
 		if len(over) > 0 {
 			on = held(v.ID)

@@ -36,7 +36,7 @@ func TestDue(t *testing.T) {
 
 // TestBounds: the oldest volumes go when there are too many, or too many attachments are kept for them.
 func TestBounds(t *testing.T) {
-	all := make([]TrashedVolume, TrashMax+2)
+	all := make([]TrashedVolume, trashMax+2)
 	for i := range all {
 		all[i] = TrashedVolume{ID: layout.VolumeID(i), Left: 1}
 	}
@@ -45,7 +45,7 @@ func TestBounds(t *testing.T) {
 	}
 	all = all[2:]
 	for _, i := range []int{10, 20, 30} {
-		all[i].Attachments = TrashMax/2 - 1
+		all[i].Attachments = trashMax/2 - 1
 	}
 	if got := DueForPurge(all, nil, nil); !slices.Equal(got, []layout.VolumeID{12}) {
 		t.Errorf("of volumes with too many attachments %v go", got)

@@ -58,8 +58,8 @@ const hintSize = 4
 var (
 	// ErrKey: the secret was sealed with another key.
 	ErrKey = errors.New("the secret was sealed with another key: give every metaserver the same seal-key-file")
-	// ErrDamaged: the secret is damaged or was sealed for another place.
-	ErrDamaged = errors.New("the sealed secret is damaged")
+	// errDamaged: the secret is damaged or was sealed for another place.
+	errDamaged = errors.New("the sealed secret is damaged")
 )
 
 // Sealer encrypts CHAP secrets for the store. A sealed secret is
@@ -119,7 +119,7 @@ func (s *Sealer) Seal(secret, place string) []byte {
 func (s *Sealer) Open(sealed []byte, place string) (string, error) {
 	head := 1 + hintSize
 	if len(sealed) < head+s.aead.NonceSize() || sealed[0] != version {
-		return "", ErrDamaged
+		return "", errDamaged
 	}
 	if !bytes.Equal(sealed[1:head], s.hint[:]) {
 		return "", ErrKey
@@ -127,7 +127,7 @@ func (s *Sealer) Open(sealed []byte, place string) (string, error) {
 	nonce, rest := sealed[head:head+s.aead.NonceSize()], sealed[head+s.aead.NonceSize():]
 	secret, err := s.aead.Open(nil, nonce, rest, []byte(place))
 	if err != nil {
-		return "", ErrDamaged
+		return "", errDamaged
 	}
 	return string(secret), nil
 }

@@ -28,7 +28,7 @@ func TestSeal(t *testing.T) {
 	if got, err := s.Open(sealed, place); got != secret || err != nil {
 		t.Errorf("opened %q, %v", got, err)
 	}
-	if _, err := s.Open(sealed, place+"x"); !errors.Is(err, ErrDamaged) {
+	if _, err := s.Open(sealed, place+"x"); !errors.Is(err, errDamaged) {
 		t.Errorf("in another place: %v", err)
 	}
 	for i := range sealed {

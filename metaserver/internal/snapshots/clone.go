@@ -33,7 +33,7 @@ func (c *Clones) origin(volume, snapshot string, kind WorkKind) (*CloneVolume, O
 	if err != nil {
 		return nil, Origin{}, err
 	}
-	r, err := c.o.Snapshots.Ready(v.Volume, snapshot)
+	r, err := c.o.Snapshots.ready(v.Volume, snapshot)
 	if err != nil {
 		return nil, Origin{}, err
 	}

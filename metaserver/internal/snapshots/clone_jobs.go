@@ -134,7 +134,7 @@ func NewClones(o CloneOptions) *Clones {
 	return c
 }
 
-// Follow takes the new state of a volume; a deleted volume has the zero State. The caller holds the Writer's lock.
+// Follow takes the new state of a volume; a deleted volume has the zero CloneState. The caller holds the Writer's lock.
 func (c *Clones) Follow(id layout.VolumeID, s CloneState) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

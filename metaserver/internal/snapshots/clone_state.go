@@ -63,7 +63,7 @@ func OriginOf(volume string, r *Record) Origin {
 func (o *Origin) Placed(m *layout.Map) *layout.Map {
 	base := *m
 	base.Volume, base.Size, base.Ranges = o.Base().Volume, o.Size, m.Ranges[:o.Ranges]
-	return WithoutCopysets(&base, o.Absent)
+	return withoutCopysets(&base, o.Absent)
 }
 
 // Work is under way if it has a Kind.

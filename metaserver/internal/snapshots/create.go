@@ -79,11 +79,11 @@ func (c *creator) run(ctx context.Context) error {
 func (s *Snapshots) Check(q *CreateRequest) error {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
-	return s.Admit(q)
+	return s.admit(q)
 }
 
-// Admit is Check for a caller that holds the turn or the lock.
-func (s *Snapshots) Admit(q *CreateRequest) error {
+// admit is Check for a caller that holds the turn or the lock.
+func (s *Snapshots) admit(q *CreateRequest) error {
 	_, err := s.creator.admit(q)
 	return err
 }

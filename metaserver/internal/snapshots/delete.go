@@ -68,7 +68,7 @@ func (s *Snapshots) remove(ctx context.Context, volumes []string, name string, f
 // after the records were restored from older ones. It returns as Delete does.
 func (s *Snapshots) DeleteUnrecorded(ctx context.Context, id layout.VolumeID, cuts []uint64) ([]layout.CopysetID, error) {
 	var gone []*Record
-	for part := range slices.Chunk(cuts, VolumesMax) {
+	for part := range slices.Chunk(cuts, volumesMax) {
 		err := s.update(ctx, func(x *metastore.Tx) error {
 			v := s.o.Volumes.Get(id)
 			for _, n := range part {
@@ -264,7 +264,7 @@ func (d *deleter) round(ctx context.Context, n uint64, c *deletion) {
 
 // forget removes records, and tells whether that went well.
 func (d *deleter) forget(ctx context.Context, records []*Record) bool {
-	for part := range slices.Chunk(records, VolumesMax) {
+	for part := range slices.Chunk(records, volumesMax) {
 		err := d.s.update(ctx, func(x *metastore.Tx) error {
 			for _, r := range part {
 				d.s.forget(x, r)

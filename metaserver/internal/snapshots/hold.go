@@ -173,7 +173,7 @@ func (hs *Holds) expire(ctx context.Context) {
 		now := hs.s.o.Now()
 		for _, named := range hs.mu.all {
 			for _, h := range named {
-				if x.Len() < VolumesMax && h.expired(now) {
+				if x.Len() < volumesMax && h.expired(now) {
 					hs.forget(x, h)
 				}
 			}

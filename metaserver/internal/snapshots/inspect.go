@@ -32,7 +32,7 @@ type VersionState struct {
 	Kept bool
 }
 
-// CopysetStates has the state of one volume in each copyset that knows it. Other copysets have the zero State.
+// CopysetStates has the state of one volume in each copyset that knows it. Other copysets have the zero CopysetState.
 type CopysetStates map[layout.CopysetID]CopysetState
 
 // Has reports whether a copyset stores a version, even a deleted one that is still a base.
@@ -50,7 +50,7 @@ func (s CopysetStates) Numbers() []uint64 {
 	return slices.Sorted(maps.Keys(all))
 }
 
-// Inventory has the States of all volumes.
+// Inventory has the CopysetStates of all volumes.
 type Inventory map[layout.VolumeID]CopysetStates
 
 // Bases returns the bases of a version, the nearest first.

@@ -9,9 +9,9 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
-// WithoutCopysets returns a placement in which the absent copysets are replaced by another one of m. A version has no blocks in a
+// withoutCopysets returns a placement in which the absent copysets are replaced by another one of m. A version has no blocks in a
 // copyset that lacks it, and no blocks of a chunk in any copyset but the chunk's own. So the content stays the same.
-func WithoutCopysets(m *layout.Map, absent []layout.CopysetID) *layout.Map {
+func withoutCopysets(m *layout.Map, absent []layout.CopysetID) *layout.Map {
 	if len(absent) == 0 {
 		return m
 	}
@@ -51,7 +51,7 @@ func (s *Snapshots) Replace(ctx context.Context, records []*Record) error {
 		err := s.update(ctx, func(x *metastore.Tx) error {
 			next := *r
 			if other := s.find(r.Volume, r.Name); r.State != Deleting && other != nil && other.Cut != r.Cut {
-				next.Name = s.FreeName(r.Volume, r.Name)
+				next.Name = s.freeName(r.Volume, r.Name)
 			}
 			s.RecoverAfterRestore(x, r.Cut+1)
 			s.put(x, &next)
@@ -72,7 +72,7 @@ func (s *Snapshots) deletable(v *Volume, name string) (*Record, error) {
 	if r := s.find(v.Map.Volume, name); r != nil && r.State == Incomplete {
 		return r, nil
 	}
-	return s.Ready(v, name)
+	return s.ready(v, name)
 }
 
 // DeleteRecovered deletes the snapshots of a volume that were found in its copysets after a metadata restore. It returns as

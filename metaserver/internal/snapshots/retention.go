@@ -14,8 +14,8 @@ import (
 // A rule counts periods that have a snapshot, and does not look at the present time. So a clock that jumps, or weeks
 // without a snapshot, delete nothing by themselves.
 
-// RetainedMax bounds the sum of all rules. It leaves room for snapshots that are taken by hand.
-const RetainedMax = 200
+// retainedMax bounds the sum of all rules. It leaves room for snapshots that are taken by hand.
+const retainedMax = 200
 
 // retentionUnits are the letters of the rules, in their order: snapshots, hours, days, weeks, months.
 var retentionUnits = [...]string{"", "h", "d", "w", "mo"}
@@ -23,8 +23,8 @@ var retentionUnits = [...]string{"", "h", "d", "w", "mo"}
 // Retention has, for each unit, the number of the latest periods whose newest snapshot stays.
 type Retention [len(retentionUnits)]int
 
-// ParseRetention reads rules such as "10,24h,7d,4w,12mo".
-func ParseRetention(text string) (Retention, error) {
+// parseRetention reads rules such as "10,24h,7d,4w,12mo".
+func parseRetention(text string) (Retention, error) {
 	var k Retention
 	sum := 0
 	for rule := range strings.SplitSeq(text, ",") {
@@ -41,8 +41,8 @@ func ParseRetention(text string) (Retention, error) {
 		}
 		k[i], sum = int(n), sum+int(n)
 	}
-	if sum > RetainedMax {
-		return k, apierr.New(apierr.Exhausted, "%q keeps up to %d snapshots, and the limit of a schedule is %d: keep days or weeks instead", text, sum, RetainedMax)
+	if sum > retainedMax {
+		return k, apierr.New(apierr.Exhausted, "%q keeps up to %d snapshots, and the limit of a schedule is %d: keep days or weeks instead", text, sum, retainedMax)
 	}
 	return k, nil
 }
@@ -58,8 +58,8 @@ func (k Retention) String() string {
 	return strings.Join(rules, ",")
 }
 
-// Span returns about how far back the rules keep snapshots that are taken at an interval.
-func (k Retention) Span(every time.Duration) (most time.Duration) {
+// span returns about how far back the rules keep snapshots that are taken at an interval.
+func (k Retention) span(every time.Duration) (most time.Duration) {
 	const day = 24 * time.Hour
 	for u, length := range [len(retentionUnits)]time.Duration{0, time.Hour, day, 7 * day, 31 * day} {
 		most = max(most, time.Duration(k[u])*max(length, every))
@@ -67,9 +67,9 @@ func (k Retention) Span(every time.Duration) (most time.Duration) {
 	return most
 }
 
-// Retained tells which snapshots stay. taken has their times, in the order in which they were taken. The last one always
+// retained tells which snapshots stay. taken has their times, in the order in which they were taken. The last one always
 // stays. Days, weeks and months are those of the times' location, and a week begins on Monday.
-func (k Retention) Retained(taken []time.Time) []bool {
+func (k Retention) retained(taken []time.Time) []bool {
 	stay := make([]bool, len(taken))
 	var seen [len(retentionUnits)]map[int64]bool
 	for i, t := range slices.Backward(taken) {

@@ -12,7 +12,7 @@ func TestParse(t *testing.T) {
 		"": "no rule", "0": "no rule", "-1d": "no rule", "7": "7", "7 d": "no rule", "30m": "no rule", "1d,": "no rule", "99999999999h": "no rule",
 		"1d,2d": "two rules", "168h,33d": "limit of a schedule is 200",
 	} {
-		k, err := ParseRetention(text)
+		k, err := parseRetention(text)
 		if err == nil && k.String() != want || err != nil && (!strings.Contains(err.Error(), want) || !strings.Contains(want, " ")) {
 			t.Errorf("%q: %v, %v, want %s", text, k, err, want)
 		}
@@ -24,7 +24,7 @@ func after(k Retention, taken []time.Time, first time.Time, hours int) []time.Ti
 	for h := range hours {
 		all := append(taken, first.Add(time.Duration(h)*time.Hour)) //nolint:gocritic // taken is made anew
 		taken = nil
-		for i, stays := range k.Retained(all) {
+		for i, stays := range k.retained(all) {
 			if stays {
 				taken = append(taken, all[i])
 			}
@@ -41,7 +41,7 @@ func TestStay(t *testing.T) {
 		}
 		return s
 	}
-	k, _ := ParseRetention("2h,3d,3w,2mo")
+	k, _ := parseRetention("2h,3d,3w,2mo")
 	left := after(k, nil, monday, 45*24+3)
 	if got, want := text(left), "Nov30/23 Dec6/23 Dec13/23 Dec15/23 Dec16/23 Dec17/01 Dec17/02 "; got != want {
 		t.Errorf("%s, want %s", got, want)

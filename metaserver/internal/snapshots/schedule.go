@@ -135,7 +135,7 @@ func (cs *Schedules) put(x *metastore.Tx, c *Schedule) {
 		delete(cs.mu.failed, c.ID)
 		if cs.mu.all[c.ID] = c; len(c.Volumes) == 0 {
 			delete(cs.mu.all, c.ID)
-			if c.Calendar != nil { // a transaction has no room for the calendars of VolumesMax schedules
+			if c.Calendar != nil { // a transaction has no room for the calendars of volumesMax schedules
 				cs.orphans = append(cs.orphans, c.key())
 			}
 		}
@@ -161,7 +161,7 @@ func (p *ScheduleRequest) schedule() (c *Schedule, err error) {
 	case c.Every < everyMin || c.Every > everyMax:
 		err = apierr.New(apierr.Invalid, "a schedule can not take a snapshot every %v: give a time from a minute to a year", c.Every)
 	default:
-		c.Keep, err = ParseRetention(p.Keep)
+		c.Keep, err = parseRetention(p.Keep)
 	}
 	return c, err
 }
@@ -305,8 +305,8 @@ func (cs *Schedules) prune(ctx context.Context, id uint64) (err error) {
 	for more := true; more && err == nil; {
 		err = cs.s.update(ctx, func(x *metastore.Tx) error {
 			old := cs.expired(cs.mu.all[id])
-			more = len(old) > VolumesMax
-			for _, r := range old[:min(len(old), VolumesMax)] {
+			more = len(old) > volumesMax
+			for _, r := range old[:min(len(old), volumesMax)] {
 				cs.s.put(x, r.in(Deleting))
 			}
 			return nil

@@ -23,7 +23,7 @@ func (c *Schedule) unkept(records []*Record, later ...time.Time) (out []*Record)
 	for _, t := range later {
 		times = append(times, t.In(c.location()))
 	}
-	for i, stays := range c.Keep.Retained(times)[:len(own)] {
+	for i, stays := range c.Keep.retained(times)[:len(own)] {
 		if !stays {
 			out = append(out, own[i])
 		}
@@ -55,13 +55,13 @@ func (cs *Schedules) expired(c *Schedule) (out []*Record) {
 // its rules do not reach as far back as the present ones. lost are those among them that the present schedule of the volume does not
 // delete with its own next snapshot. The caller holds the turn.
 func (cs *Schedules) expiring(c *Schedule) (all, lost []string) {
-	now, reach := cs.s.o.Now(), c.Keep.Span(c.Every)
+	now, reach := cs.s.o.Now(), c.Keep.span(c.Every)
 	for _, id := range c.Volumes {
 		records := slices.DeleteFunc(slices.Clone(cs.s.of(id)), func(r *Record) bool { return r.State != Ready && r.State != Cutting })
 		next, shorter := c.unkept(records, c.Next(now)), true
 		var anyway []*Record
 		if old := cs.of(id); old != nil {
-			anyway, shorter = old.unkept(records, old.Next(now)), reach < old.Keep.Span(old.Every)
+			anyway, shorter = old.unkept(records, old.Next(now)), reach < old.Keep.span(old.Every)
 		}
 		for _, r := range records {
 			if beyond := shorter && r.Scheduled && now.Sub(time.UnixMilli(r.CreatedUnixMs)) > reach; !beyond && !slices.Contains(next, r) {

@@ -27,8 +27,8 @@ const (
 
 // Limits.
 const (
-	// VolumesMax is the most volumes of one cut.
-	VolumesMax = 64
+	// volumesMax is the most volumes of one cut.
+	volumesMax = 64
 	// perVolumeMax and clusterMax bound the snapshots of a volume and of all volumes.
 	perVolumeMax = 256
 	clusterMax   = 100_000
@@ -87,7 +87,7 @@ func (r *Record) in(s State) *Record {
 func (r *Record) Map(v *Volume) *layout.Map {
 	m := *v.Map
 	m.Size, m.Ranges = r.Size, m.Ranges[:min(r.Ranges, len(m.Ranges))]
-	return WithoutCopysets(&m, r.Absent)
+	return withoutCopysets(&m, r.Absent)
 }
 
 // Volume is a volume that is not deleted for good.
@@ -336,8 +336,8 @@ func (s *Snapshots) NameOf(b layout.Base) string {
 	return ""
 }
 
-// FreeName returns the wanted name for a snapshot of a volume, with a number if it is taken.
-func (s *Snapshots) FreeName(id layout.VolumeID, wanted string) string {
+// freeName returns the wanted name for a snapshot of a volume, with a number if it is taken.
+func (s *Snapshots) freeName(id layout.VolumeID, wanted string) string {
 	name := wanted
 	for n := 2; s.find(id, name) != nil; n++ {
 		name = fmt.Sprintf("%s-%d", wanted, n)
@@ -345,13 +345,13 @@ func (s *Snapshots) FreeName(id layout.VolumeID, wanted string) string {
 	return name
 }
 
-// named returns 1 to VolumesMax volumes, by id.
+// named returns 1 to volumesMax volumes, by id.
 func (s *Snapshots) named(names []string) ([]*Volume, error) {
 	switch {
 	case len(names) == 0:
 		return nil, apierr.New(apierr.Invalid, "the name of the volume is missing")
-	case len(names) > VolumesMax:
-		return nil, apierr.New(apierr.Exhausted, "%d volumes are named, and the limit of one snapshot is %d: make several groups", len(names), VolumesMax)
+	case len(names) > volumesMax:
+		return nil, apierr.New(apierr.Exhausted, "%d volumes are named, and the limit of one snapshot is %d: make several groups", len(names), volumesMax)
 	}
 	var out []*Volume
 	for i, name := range names {
@@ -368,8 +368,8 @@ func (s *Snapshots) named(names []string) ([]*Volume, error) {
 	return out, nil
 }
 
-// Ready returns the snapshot of a volume with a name, or the refusal.
-func (s *Snapshots) Ready(v *Volume, name string) (*Record, error) {
+// ready returns the snapshot of a volume with a name, or the refusal.
+func (s *Snapshots) ready(v *Volume, name string) (*Record, error) {
 	switch r := s.find(v.Map.Volume, name); {
 	case r == nil:
 		return nil, apierr.New(apierr.NotFound, "there is no snapshot %s@%s: see ashlar volume snapshot list %s", v.Name, name, v.Name)
@@ -418,7 +418,7 @@ func (s *Snapshots) Show(volume, name string) (v VolumeSnapshots, r *Record, tog
 	if v.Volume, err = s.o.Volumes.Named(volume); err != nil {
 		return v, nil, nil, err
 	}
-	if r, err = s.Ready(v.Volume, name); err != nil {
+	if r, err = s.ready(v.Volume, name); err != nil {
 		return v, nil, nil, err
 	}
 	v.Records = s.of(r.Volume)

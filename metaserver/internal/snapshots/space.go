@@ -25,9 +25,9 @@ const (
 // Space is the space of a version, in bytes of one copy.
 type Space struct{ Used, Unique uint64 }
 
-// Count returns the space of each version that the copysets of a volume have. m is the placement of the volume. A replica
+// count returns the space of each version that the copysets of a volume have. m is the placement of the volume. A replica
 // that lacks one of the known versions lags, and another one is asked.
-func (r *Replicas) Count(ctx context.Context, m *layout.Map, known []Version) (map[uint64]Space, error) {
+func (r *Replicas) count(ctx context.Context, m *layout.Map, known []Version) (map[uint64]Space, error) {
 	copysets, due := m.Copysets(), map[layout.CopysetID]uint64{}
 	for _, v := range known {
 		for _, c := range v.Map.Copysets() {
@@ -87,7 +87,7 @@ type SpaceCounter struct {
 	}
 }
 
-// NewSpaceCounter returns a Counter that counts while Run runs.
+// NewSpaceCounter returns a SpaceCounter that counts while Run runs.
 func NewSpaceCounter(r *Replicas) *SpaceCounter {
 	c := &SpaceCounter{replicas: r, start: make(chan func(context.Context))}
 	c.mu.last, c.mu.running = map[layout.VolumeID]SpaceCount{}, map[layout.VolumeID]chan struct{}{}
@@ -113,7 +113,7 @@ func (c *SpaceCounter) Run(ctx context.Context) error {
 	return ctx.Err()
 }
 
-// Count returns the space of a volume's versions; see Replicas.Count. It counts anew unless the last count is good: of
+// Count returns the space of a volume's versions; see Replicas.count. It counts anew unless the last count is good: of
 // the same versions, and not too old. When ctx ends first it returns the last count, and good is false.
 func (c *SpaceCounter) Count(ctx context.Context, m *layout.Map, known []Version) (last SpaceCount, good bool) {
 	var cuts []uint64
@@ -155,7 +155,7 @@ func (c *SpaceCounter) count(ctx context.Context, m *layout.Map, known []Version
 		return
 	}
 	began := time.Now()
-	space, err := c.replicas.Count(ctx, m, known)
+	space, err := c.replicas.count(ctx, m, known)
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	maps.DeleteFunc(c.mu.last, func(_ layout.VolumeID, old SpaceCount) bool { return time.Since(old.At) > 2*goodMax })

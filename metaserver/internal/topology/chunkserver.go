@@ -70,7 +70,7 @@ type server struct {
 	// dir is the data directory, kept the state of it that is stored.
 	dir      DataDir
 	kept     DirState
-	skew     ClockSkew
+	skew     clockSkew
 	revision int64
 	strays   int
 	// stopped is the last process that has reported its stop (DirReport.Run).
@@ -339,7 +339,7 @@ func (ss *Chunkservers) register(x *metastore.Tx, r *Registration) (layout.Chunk
 		if s.beat.IsZero() { // heartbeats leave the reserve out, and so tell less
 			s.capacity = r.Capacity
 		}
-		s.dir.Registered(&r.DirReport, ss.t.o.Now())
+		s.dir.registered(&r.DirReport, ss.t.o.Now())
 		ss.mu.uuids[r.UUID] = id
 		ss.t.planner.hurryLocked()
 	})
@@ -418,7 +418,7 @@ func (ss *Chunkservers) Heartbeat(ctx context.Context, b *Heartbeat) (HeartbeatR
 	if b.Stopping {
 		ss.stop(s, b.Run)
 	}
-	a := HeartbeatReply{Orders: ss.t.Copysets.orders(s), Slow: s.slow.Slow(), Copied: s.dir.Copied(b.Generation)}
+	a := HeartbeatReply{Orders: ss.t.Copysets.orders(s), Slow: s.slow.Slow(), Copied: s.dir.wasCopied(b.Generation)}
 	a.Interval = ss.interval(s, a.Orders)
 	ss.mu.Unlock()
 	if changed {
@@ -509,7 +509,7 @@ func (ss *Chunkservers) take(s *server, b *Heartbeat) bool {
 		s.diskError = b.DiskError[:min(len(b.DiskError), errorMax)]
 		ss.t.planner.hurryLocked()
 	}
-	s.skew.Add(b.Time, now)
+	s.skew.add(b.Time, now)
 	reported := make(map[layout.CopysetID]struct{}, len(b.Copysets))
 	s.strays = 0
 	for i := range b.Copysets {

@@ -7,7 +7,7 @@ import (
 
 func TestSkew(t *testing.T) {
 	now := time.Unix(1000, 0)
-	var s ClockSkew
+	var s clockSkew
 	for i, c := range []struct {
 		told time.Duration
 		want time.Duration
@@ -19,13 +19,13 @@ func TestSkew(t *testing.T) {
 		{time.Hour, time.Millisecond},
 		{time.Hour + time.Second, time.Hour},
 	} {
-		s.Add(now.Add(c.told), now)
-		if got := s.Value(); got != c.want {
+		s.add(now.Add(c.told), now)
+		if got := s.value(); got != c.want {
 			t.Errorf("after %d heartbeats: %v, want %v", i+1, got, c.want)
 		}
 	}
-	s.Add(time.Time{}, now)
-	if got := s.Value(); got != 0 {
+	s.add(time.Time{}, now)
+	if got := s.value(); got != 0 {
 		t.Errorf("a heartbeat without a time: %v", got)
 	}
 }

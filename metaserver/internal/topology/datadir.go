@@ -120,17 +120,17 @@ func (d *DataDir) Observe(tr *DirReport, now time.Time) {
 	}
 }
 
-// Registered makes a process the user of the directory.
-func (d *DataDir) Registered(tr *DirReport, now time.Time) {
+// registered makes a process the user of the directory.
+func (d *DataDir) registered(tr *DirReport, now time.Time) {
 	d.take(tr)
 	d.seen, d.rival = now, rival{}
 }
 
-// Newest accepts a directory that has not come as far as others: an administrator says that there is no newer one.
-func (d *DataDir) Newest() { d.Position, d.Generation = 0, 0 }
+// newest accepts a directory that has not come as far as others: an administrator says that there is no newer one.
+func (d *DataDir) newest() { d.Position, d.Generation = 0, 0 }
 
-// Copied tells whether a copy of the directory was refused, and the process has to raise its generation.
-func (d *DataDir) Copied(generation uint64) bool { return d.copied != 0 && generation <= d.copied }
+// wasCopied tells whether a copy of the directory was refused, and the process has to raise its generation.
+func (d *DataDir) wasCopied(generation uint64) bool { return d.copied != 0 && generation <= d.copied }
 
 // DirClaim is the claim of a process to be the chunkserver.
 type DirClaim struct {
@@ -144,8 +144,8 @@ type DirClaim struct {
 	DownAfter time.Duration
 }
 
-// Judge decides whether a process may use the directory. apierr.Precondition: not decided yet; apierr.Denied: it must not.
-func (d *DataDir) Judge(c DirClaim) error {
+// CheckClaim decides whether a process may use the directory. apierr.Precondition: not decided yet; apierr.Denied: it must not.
+func (d *DataDir) CheckClaim(c DirClaim) error {
 	if err := d.older(c.DirReport); err != nil {
 		return err
 	}

@@ -31,7 +31,7 @@ type knownGroup struct {
 // claim decides whether a process may use the directory of s. apierr.Precondition: not decided yet; apierr.Denied: it must
 // not. The caller holds the lock.
 func (ss *Chunkservers) claim(s *server, tr *DirReport, address string) error {
-	return s.dir.Judge(DirClaim{
+	return s.dir.CheckClaim(DirClaim{
 		DirReport: tr, Address: address, Recorded: s.rec.Address, Now: ss.t.o.Now(), Began: ss.t.began, DownAfter: ss.t.o.DownAfter,
 	})
 }
@@ -47,7 +47,7 @@ func (ss *Chunkservers) awaitClaim(ctx context.Context, r *Registration) error {
 		if s != nil && (r.ID == 0 || r.ID == s.rec.ID) { // else register refuses it, with the reason
 			if r.Newest {
 				ss.t.o.Log.Warn("an administrator says that this directory is the newest one", zap.Uint64("chunkserver", uint64(s.rec.ID)))
-				s.dir.Newest()
+				s.dir.newest()
 			}
 			err = ss.claim(s, &r.DirReport, r.Address)
 		}

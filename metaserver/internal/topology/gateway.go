@@ -43,7 +43,7 @@ type gateway struct {
 	up         bool
 	left       time.Time        // when the gateway announced its stop, zero once it has registered since
 	said       GatewayHeartbeat // last
-	skew       ClockSkew
+	skew       clockSkew
 }
 
 // Gateways has the gateways: their records, and the reports of their heartbeats.
@@ -218,7 +218,7 @@ func (gs *Gateways) Heartbeat(id uint64, at time.Time, said GatewayHeartbeat) (t
 	up := g.left.IsZero() || now.Sub(g.left) > gs.t.o.DownAfter
 	changed := up != g.up
 	g.beat, g.wall, g.up, g.said = now, now, up, said
-	g.skew.Add(at, now)
+	g.skew.add(at, now)
 	gs.mu.Unlock()
 	if changed {
 		gs.t.o.Changed()

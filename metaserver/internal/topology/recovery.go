@@ -19,7 +19,7 @@ const idStep = 256
 
 // RecoverAfterRestore raises the next free ids above every id that nodes may have seen, because the records are older than the
 // cluster. above is such a bound for copysets and peers. Operations end, because their new peers may have come and
-// gone; the leaders' reports tell the membership. Peers count as seen, so none is founded again. Settle runs before t
+// gone; the leaders' reports tell the membership. Peers count as seen, so none is founded again. It runs before t
 // is shared, and may be repeated.
 func (t *Topology) RecoverAfterRestore(ctx context.Context, above uint64) error {
 	err := t.w.Update(ctx, func(x *metastore.Tx) error {

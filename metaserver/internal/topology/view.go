@@ -127,14 +127,14 @@ func (t *Topology) View() *View {
 	for id, s := range t.Chunkservers.mu.servers {
 		v.Chunkservers = append(v.Chunkservers, Chunkserver{
 			ChunkserverRecord: *s.rec, Up: s.up, Heard: !s.beat.IsZero(), Last: s.wall, Version: s.version, Level: s.level,
-			Capacity: s.capacity, Used: s.used, DiskError: s.diskError, Slow: s.slow.Why, Disk: s.disk, Space: s.space, Skew: s.skew.Value(),
+			Capacity: s.capacity, Used: s.used, DiskError: s.diskError, Slow: s.slow.Why, Disk: s.disk, Space: s.space, Skew: s.skew.value(),
 			Copysets: members[id], Leaders: leaders[id], Strays: s.strays, Successor: cl.Servers[id].Successor, Silent: v.Links.Silent[id],
 		})
 	}
 	slices.SortFunc(v.Chunkservers, func(a, b Chunkserver) int { return cmp.Compare(a.ID, b.ID) })
 	for _, g := range t.Gateways.mu.gateways {
 		v.Gateways = append(v.Gateways, Gateway{
-			GatewayRecord: *g.rec, Up: g.up, MayServe: t.Gateways.mayServe(g, now), Last: g.wall, GatewayHeartbeat: g.said, Skew: g.skew.Value(),
+			GatewayRecord: *g.rec, Up: g.up, MayServe: t.Gateways.mayServe(g, now), Last: g.wall, GatewayHeartbeat: g.said, Skew: g.skew.value(),
 			CutOff: v.Links.CutOff[g.rec.ID],
 		})
 	}
