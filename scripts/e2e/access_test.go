@@ -29,7 +29,7 @@ func changed(t *testing.T, cl *cluster.Cluster, limit time.Duration, args ...str
 	t.Helper()
 	begin := time.Now()
 	text := admin(t, cl, append(args, "-o", "json")...)
-	took := time.Since(begin)
+	took := elapsed(begin)
 	t.Logf("%s: %v", strings.Join(args[:2], " "), took.Round(time.Millisecond))
 	if took > limit {
 		t.Errorf("%s took %v, limit %v", strings.Join(args, " "), took, limit)
@@ -44,7 +44,7 @@ func changed(t *testing.T, cl *cluster.Cluster, limit time.Duration, args ...str
 // at logs in at one gateway and asks for the capacity of a LUN.
 func at(t *testing.T, portal, target, name string, lun uint16) (*initiator.Session, uint64, error) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
+	ctx, cancel := context.WithTimeout(t.Context(), toolMax)
 	defer cancel()
 	s, err := initiator.Dial(ctx, initiator.Config{Portal: portal, Target: target, LUN: lun, Name: name})
 	if err != nil {
@@ -73,7 +73,7 @@ func TestAccessAtOnce(t *testing.T) {
 	}
 	admin(t, cl, "volume", "create", "at-once", "--size", "64MiB")
 	do("target", "create", target)
-	for round := range 3 {
+	for round := range sized(2, 3) {
 		do("target", "map", target, "--lun", "1", "--volume", "at-once")
 		do("target", "allow", target, "--initiator", host)
 		size := uint64(64+round) << 20
@@ -101,7 +101,9 @@ func TestAccessAtOnce(t *testing.T) {
 		}
 		do("target", "unmap", target, "--lun", "1")
 	}
-	silentGateway(t, cl, target, host)
+	if !testing.Short() {
+		silentGateway(t, cl, target, host)
+	}
 }
 
 // silentGateway stops a gateway: the command ends in time, names it, and the other one has the change. It has it too, soon
@@ -126,7 +128,7 @@ func silentGateway(t *testing.T, cl *cluster.Cluster, target, host string) {
 	s.Close()
 	must(t, cl.Signal("gateway-2", syscall.SIGCONT))
 	resumed = true
-	for begin := time.Now(); time.Since(begin) < 5*time.Second; time.Sleep(50 * time.Millisecond) {
+	for begin := time.Now(); elapsed(begin) < 5*time.Second; time.Sleep(50 * time.Millisecond) {
 		if s, _, err = at(t, cl.Portals[1], target, host, 2); err == nil {
 			s.Close()
 			return

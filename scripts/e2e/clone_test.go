@@ -176,15 +176,20 @@ func TestRollback(t *testing.T) {
 func TestFaultRollback(t *testing.T) {
 	cl := startCluster(t, cluster.Options{Volume: "demo=16MiB", Metaservers: 2, Gateways: 2})
 	v := bound(t, cl, "golden", imported(t, cl))
-	for i, victim := range []string{"metaserver", "gateway-2", "chunkserver-2"} {
+	for i, victim := range sized([]string{"chunkserver-2"}, []string{"metaserver", "gateway-2", "chunkserver-2"}) {
 		if victim == "metaserver" {
 			victim = metaserver(active(t, cl, takeOver))
 		}
 		old := v.take(fmt.Sprint("old", i))
 		var wg sync.WaitGroup
-		answered := 0
+		busy, answered := make(chan struct{}), 0
 		wg.Go(func() { // until the first command that is not GOOD
+			signal := sync.OnceFunc(func() { close(busy) })
+			defer signal()
 			for next := make([]byte, 4096); answered < len(old)/4096; answered++ {
+				if answered == 10 {
+					signal()
+				}
 				if next[0]++; v.s.Write(t.Context(), uint64(answered*8), 512, next) != nil {
 					return
 				}
@@ -192,7 +197,7 @@ func TestFaultRollback(t *testing.T) {
 				time.Sleep(2 * time.Millisecond)
 			}
 		})
-		time.Sleep(100 * time.Millisecond)
+		<-busy
 		killIn(t, cl, victim, "rollback", fmt.Sprint("volume rollback golden --attached --to old", i, " --keep-as lost", i))
 		wg.Wait()
 		lost := []byte(v.run(fmt.Sprint("volume export VOL@lost", i, " -")))
@@ -260,6 +265,7 @@ func catch(t *testing.T, cl *cluster.Cluster, state string, done chan error) boo
 
 // TestVMRollback: a Linux host finds its destroyed file system again after a rollback. In the second one its gateway is killed.
 func TestVMRollback(t *testing.T) {
+	long(t)
 	t.Parallel() // most of it is waiting
 	cl := startCluster(t, cluster.Options{Volume: "demo=16MiB"})
 	u := createUnit(t, cl, "64MiB")

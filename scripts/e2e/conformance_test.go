@@ -18,9 +18,14 @@ import (
 // conformanceMax bounds one test of iscsi-test-cu. Those of SANITIZE overwrite the whole medium up to three times, and one
 // of them sleeps for a minute.
 const (
-	conformanceMax = 30 * time.Second
-	sanitizeMax    = 180 * time.Second
+	conformanceMax = 2 * time.Minute
+	sanitizeMax    = 5 * time.Minute
 )
+
+// conformanceLong matches the tests that -short leaves out: those that mostly sleep, the slowest ones, and the
+// suites that repeat another suite with a different CDB size.
+var conformanceLong = regexp.MustCompile(`^(Sanitize|Read(6|12)|Write12|(Write)?Verify1[02]|Prefetch10|WriteSame10)\.` +
+	`|^(Reserve6\.(Target.*Reset|ITNexusLoss)|OrWrite\.Verify|GetLBAStatus\.UnmapSingle)$`)
 
 // verdict is how one test of the suite ended.
 type verdict string
@@ -52,7 +57,7 @@ func TestConformance(t *testing.T) {
 	var sanitize, rest []string
 	for _, name := range conformanceTests(t) {
 		switch {
-		case !filter.MatchString(name):
+		case !filter.MatchString(name), testing.Short() && conformanceLong.MatchString(name):
 		case u.cl != nil && strings.HasPrefix(name, "Sanitize."):
 			sanitize = append(sanitize, name)
 		default:

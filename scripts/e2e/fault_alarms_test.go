@@ -54,6 +54,7 @@ func (o absence) explains(a raised, at time.Time) bool {
 // TestFaultNoFalseAlarm stops, kills and hangs one daemon after the other under load, and holds each alarm against those
 // outages. "make soak-status" runs it for an hour.
 func TestFaultNoFalseAlarm(t *testing.T) {
+	long(t)
 	cl := startCluster(t, cluster.Options{Metaservers: 2, Gateways: 2, Env: []string{"ASHLAR_LOG_BYTES=268435456"}})
 	awaitHealthy(t, cl, time.Minute)
 	light := mixed

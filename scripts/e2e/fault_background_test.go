@@ -44,7 +44,7 @@ func (b *background) beside(phase string, least time.Duration, do func()) {
 	began := time.Now()
 	do()
 	time.Sleep(time.Until(began.Add(least)))
-	b.r.flow(500)
+	b.r.reach(500)
 	rep := b.r.check(phase, backgroundPause)
 	l := &rep.Latency
 	b.seen = append(b.seen, measured{phase, time.Since(began), l.Quantile(0.50), l.Quantile(0.99), l.Max()})
@@ -75,6 +75,7 @@ func (b *background) moved(limit time.Duration, wanted func(replicas int) bool, 
 // is much larger than the load. No operation fails or takes longer than backgroundPause. With E2E_QUIET=1 the volume is larger, and
 // p99 may be backgroundRatio times what it is without.
 func TestFaultBackground(t *testing.T) {
+	long(t)
 	quiet := os.Getenv("E2E_QUIET") != ""
 	size, least := 128<<20, time.Second
 	if quiet {
@@ -91,6 +92,7 @@ func TestFaultBackground(t *testing.T) {
 	cfg := mixed
 	cfg.Blocks = 32 << 20 / load.BlockLen
 	b := &background{t: t, cl: cl, r: startLoad(t, cl, cfg)}
+	b.r.wallClock = true // background work that saturates the disk is what this test looks for
 	time.Sleep(least)
 	b.beside("nothing", 3*least, func() {})
 	id := busiest(t, cl)

@@ -24,7 +24,7 @@ func TestFaultChunkserver(t *testing.T) {
 	}
 	awaitHealthy(t, cl, 30*time.Second)
 	r := startLoad(t, cl, mixed)
-	for _, role := range servers[:2] {
+	for _, role := range servers[:sized(1, 2)] {
 		r.check("before "+role, 0)
 		must(t, cl.Kill(role))
 		time.Sleep(seconds(t, 5))
@@ -35,14 +35,16 @@ func TestFaultChunkserver(t *testing.T) {
 		r.flow(50)
 		r.check("catch-up of "+role, chunkserverPause)
 	}
-	must(t, cl.Signal(servers[2], syscall.SIGSTOP))
-	time.Sleep(seconds(t, 6))
-	must(t, cl.Signal(servers[2], syscall.SIGCONT))
-	time.Sleep(time.Second)
-	r.check("SIGSTOP "+servers[2], chunkserverPause)
-	awaitCaughtUp(t, cl, 60*time.Second)
+	if !testing.Short() {
+		must(t, cl.Signal(servers[2], syscall.SIGSTOP))
+		time.Sleep(seconds(t, 6))
+		must(t, cl.Signal(servers[2], syscall.SIGCONT))
+		awaitCaughtUp(t, cl, 60*time.Second)
+		r.flow(50)
+		r.check("SIGSTOP "+servers[2], chunkserverPause)
+	}
 	r.stop()
-	r.verify("after three faults")
+	r.verify("after the faults")
 	if n := r.client.Reconnects(); n != 0 {
 		t.Errorf("the session ended %d times because a chunkserver did", n)
 	}

@@ -65,10 +65,9 @@ func killActive(t *testing.T, cl *cluster.Cluster, r *loaded) {
 func awaitOther(t *testing.T, cl *cluster.Cluster, was int) int {
 	t.Helper()
 	other := (was + 1) % len(cl.Meta)
-	deadline := time.Now().Add(takeOver)
 	var o object
 	var err error
-	for time.Now().Before(deadline) {
+	for began := time.Now(); elapsed(began) < takeOver; {
 		if o, err = status(t, cl, cl.Meta[other]); err == nil && activeOf(cl, o) == other {
 			return other
 		}
@@ -80,6 +79,7 @@ func awaitOther(t *testing.T, cl *cluster.Cluster, was int) int {
 
 // stopActive stops the active metaserver for longer than its lease: when it runs again it must step down.
 func stopActive(t *testing.T, cl *cluster.Cluster, r *loaded) {
+	long(t)
 	const stopped = 12 * time.Second
 	was := active(t, cl, takeOver)
 	must(t, cl.Signal(metaserver(was), syscall.SIGSTOP))
@@ -133,7 +133,7 @@ func stopEtcd(t *testing.T, cl *cluster.Cluster, r *loaded) {
 	for _, role := range roles {
 		must(t, cl.Signal(role, syscall.SIGSTOP))
 	}
-	start, away := time.Now(), seconds(t, 20)
+	start, away := time.Now(), seconds(t, sized(9, 20)) // longer than the metaserver's lease of 5 s
 	for _, at := range []time.Duration{away / 10, away / 2, away - time.Second} {
 		time.Sleep(time.Until(start.Add(at)))
 		if err := again(); err != nil {

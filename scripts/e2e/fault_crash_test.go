@@ -23,7 +23,7 @@ func TestFaultKillAll(t *testing.T) {
 	cl := startCluster(t, cluster.Options{})
 	r := startLoad(t, cl, mixed)
 	var longest, sum time.Duration
-	rounds := number(t, "E2E_ROUNDS", 4)
+	rounds := number(t, "E2E_ROUNDS", sized(2, 4))
 	for i := range rounds {
 		phase := fmt.Sprintf("round %d", i+1)
 		if i == 0 {
@@ -55,7 +55,8 @@ const gatewayPause = 8 * time.Second
 func TestFaultGateway(t *testing.T) {
 	cl := startCluster(t, cluster.Options{})
 	r := startLoad(t, cl, mixed)
-	for range 2 {
+	rounds := sized[int64](1, 2)
+	for range rounds {
 		time.Sleep(seconds(t, 1))
 		r.check("before", 0)
 		must(t, cl.Kill("gateway-1"))
@@ -64,14 +65,15 @@ func TestFaultGateway(t *testing.T) {
 		r.check("kill -9 gateway-1", gatewayPause)
 	}
 	r.stop()
-	r.verify("after two restarts of the gateway")
-	if n := r.client.Reconnects(); n < 2 {
-		t.Errorf("%d reconnects, want 2 or more: the gateway was not killed", n)
+	r.verify("after the restarts of the gateway")
+	if n := r.client.Reconnects(); n < rounds {
+		t.Errorf("%d reconnects, want %d or more: the gateway was not killed", n, rounds)
 	}
 }
 
 // TestFaultGatewayFailover kills one of two gateways for good: the initiator goes on at the other one.
 func TestFaultGatewayFailover(t *testing.T) {
+	long(t)
 	cl := startCluster(t, cluster.Options{Gateways: 2})
 	r := startLoad(t, cl, mixed)
 	time.Sleep(seconds(t, 1))
@@ -94,7 +96,8 @@ func TestFaultGatewayZombie(t *testing.T) {
 	r.client.SetTimeout(giveUp)
 	r.aborts = true
 	r.check("start", 0) // so that the commands which the first gateway is stopped with began after SetTimeout
-	for _, role := range []string{"gateway-1", "gateway-2", "gateway-1"} {
+	zombies := []string{"gateway-1", "gateway-2", "gateway-1"}[:sized(1, 3)]
+	for _, role := range zombies {
 		r.flow(50)
 		r.check("before", 0)
 		must(t, cl.Signal(role, syscall.SIGSTOP))
@@ -106,8 +109,8 @@ func TestFaultGatewayZombie(t *testing.T) {
 		r.check("SIGCONT "+role, giveUp+gatewayPause)
 	}
 	r.stop()
-	r.verify("after three zombies")
-	if n := r.client.Reconnects(); n < 3 {
-		t.Errorf("%d reconnects, want 3 or more", n)
+	r.verify("after the zombies")
+	if n := r.client.Reconnects(); n < int64(len(zombies)) {
+		t.Errorf("%d reconnects, want %d or more", n, len(zombies))
 	}
 }

@@ -101,6 +101,22 @@ func (d *damaged) put(file string, at int64, b []byte) {
 	must(d.t, errors.Join(err, f.Sync(), f.Close()))
 }
 
+// findFiles sets files by the current leader of the demo volume's first chunk.
+func (d *damaged) findFiles() {
+	d.t.Helper()
+	e, _ := placement(d.t, d.cl, "demo").Locate(0, layout.BlockSize)
+	where, set := places(d.t, d.cl), copysets(d.t, d.cl)[uint64(e.Copyset)]
+	d.files = nil
+	for _, p := range set.Peers {
+		file := filepath.Join(d.cl.Dir(), where[p.Chunkserver].role, "store", "blocks")
+		if p.Chunkserver == set.Leader {
+			d.files = slices.Insert(d.files, 0, file)
+		} else {
+			d.files = append(d.files, file)
+		}
+	}
+}
+
 // scrub has all chunkservers read everything and returns how many blocks they found damaged, repaired, and could not repair.
 func (d *damaged) scrub() (found, repaired, left int) {
 	d.t.Helper()
@@ -130,16 +146,7 @@ func TestFaultDamage(t *testing.T) {
 	s, err := c.Session(t.Context())
 	must(t, err)
 	d := &damaged{t: t, cl: cl, s: s, lb: c.LogicalBlock()}
-	e, _ := placement(t, cl, "demo").Locate(0, layout.BlockSize)
-	where, set := places(t, cl), copysets(t, cl)[uint64(e.Copyset)]
-	for _, p := range set.Peers {
-		file := filepath.Join(cl.Dir(), where[p.Chunkserver].role, "store", "blocks")
-		if p.Chunkserver == set.Leader {
-			d.files = slices.Insert(d.files, 0, file)
-		} else {
-			d.files = append(d.files, file)
-		}
-	}
+	d.findFiles()
 	const first, flip, wrong, lost, gone = 100, 110, 120, 130, 140 // blocks
 	old := noise()
 	d.write(lost, old)
@@ -148,6 +155,7 @@ func TestFaultDamage(t *testing.T) {
 	for b, content := range want {
 		d.write(b, content)
 	}
+	d.findFiles() // the leader may have moved since the start
 	at := d.settled(want[flip], want[wrong], want[lost], want[gone])
 	for i, f := range d.files[:2] {
 		d.put(f, at[i][0], flipped(want[flip]))
@@ -176,9 +184,9 @@ func TestFaultDamage(t *testing.T) {
 	if found != 6 || repaired != 3 || left != 3 { // the reads have mended the leader's
 		t.Errorf("first scrub: %d damaged, %d repaired, %d not repairable; want 6, 3, 3", found, repaired, left)
 	}
-	if all := strings.Join(problems(t, cl), "\n"); strings.Count(all, "has damaged blocks that no replica could repair: 1") != 3 {
-		t.Errorf("cluster status: %s", all)
-	}
+	eventually(t, "the status reports the block on each chunkserver", func() bool {
+		return strings.Count(strings.Join(problems(t, cl), "\n"), "has damaged blocks that no replica could repair: 1") == 3
+	})
 	want[gone] = noise()
 	d.write(gone, want[gone])
 	d.settled(want[gone])
@@ -190,7 +198,5 @@ func TestFaultDamage(t *testing.T) {
 			t.Errorf("block %d in the end: %v", b, err)
 		}
 	}
-	if now := fmt.Sprint(problems(t, cl)); strings.Contains(now, "damaged") {
-		t.Errorf("cluster status in the end: %s", now)
-	}
+	eventually(t, "the status reports no damage", func() bool { return !strings.Contains(fmt.Sprint(problems(t, cl)), "damaged") })
 }

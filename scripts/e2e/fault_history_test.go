@@ -169,6 +169,7 @@ func (h *history) add(client int, o *linearizability.Op) {
 // clients are hosts of their own, and half are one host, which uses both gateways at once. The history of every block
 // must be linearizable.
 func TestFaultHistory(t *testing.T) {
+	long(t)
 	cl := startCluster(t, cluster.Options{Gateways: 2})
 	h := newHistory()
 	ctx, cancel := context.WithCancel(t.Context())

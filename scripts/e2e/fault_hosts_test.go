@@ -130,7 +130,7 @@ func (s *succession) logout() {
 	for i := range blocks {
 		second.write(b, s.lba(i), 2)
 	}
-	for trial := range 12 {
+	for trial := range sized(4, 12) {
 		a := first.login(0, 1)
 		first.write(a, s.lba(0), 1) // its path is there: the next writes go out at once
 		s.start(a, 0xA0+byte(trial))
@@ -150,8 +150,9 @@ func (s *succession) abort() {
 		second.write(b, s.lba(i), 2)
 	}
 	var tags []uint32
-	time.AfterFunc(700*time.Millisecond, func() { _ = s.cl.Signal("chunkserver-1", syscall.SIGCONT) })
 	s.stopped(func() {
+		resume := time.AfterFunc(700*time.Millisecond, func() { _ = s.cl.Signal("chunkserver-1", syscall.SIGCONT) })
+		defer resume.Stop()
 		s.start(a, 0xA1)
 		time.Sleep(100 * time.Millisecond)
 		const abortTaskSet = 2
@@ -254,7 +255,12 @@ func (s *succession) lockAnswerLost() {
 		h.read("before", a, uint32(lba), 0)
 		_, err := a.Start(swapCDB(lba), 0, slices.Concat(free, held))
 		must(s.t, err)
-		time.Sleep(300 * time.Millisecond)
+		observer := s.host("observes")
+		seen := observer.login(0, 1)
+		eventually(s.t, "the lock is taken", func() bool {
+			return bytes.HasPrefix(observer.do(seen, staleCDB(0x28, uint32(lba)), staleLength, nil).Data, held)
+		})
+		seen.Close()
 		a.Close()
 		again := h.login(portal, 1)
 		must(s.t, s.swap(again, lba, free, held))

@@ -107,6 +107,7 @@ func (o *outage) start(roles ...string) {
 // TestFaultMajority: a whole zone is lost, which costs each copyset one replica: everything goes on. Then two chunkservers of
 // different zones are lost: what has both waits without an error, is named, and goes on when they are back; nothing else waits.
 func TestFaultMajority(t *testing.T) {
+	long(t)
 	o := newOutage(t)
 	all := []string{"waits", "same", "other"}
 	var zone []string
@@ -138,7 +139,7 @@ func TestFaultMajority(t *testing.T) {
 	began := time.Now()
 	o.start(o.down...)
 	o.loads["waits"].flow(1)
-	resumed := time.Since(began)
+	resumed := elapsed(began)
 	t.Logf("named after %v; I/O goes on %v after the start of what was lost", alarm.Round(100*time.Millisecond), resumed.Round(time.Millisecond))
 	if resumed > resumeMax {
 		t.Errorf("I/O goes on only after %v", resumed)

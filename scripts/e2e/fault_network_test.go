@@ -45,7 +45,7 @@ func inOwnNetwork(t *testing.T) bool {
 	if os.Geteuid() != 0 {
 		t.Skip("network namespaces need root")
 	}
-	cmd := exec.Command(os.Args[0], "-test.run", "^"+t.Name()+"$", "-test.v", "-test.timeout", "8m")
+	cmd := exec.Command(os.Args[0], "-test.run", "^"+t.Name()+"$", "-test.v", "-test.timeout", "8m", fmt.Sprint("-test.short=", testing.Short()))
 	cmd.Env, cmd.SysProcAttr = append(os.Environ(), "E2E_ROUTER=yes"), &syscall.SysProcAttr{Cloneflags: syscall.CLONE_NEWNET, Pdeathsig: syscall.SIGKILL}
 	out, err := cmd.CombinedOutput()
 	t.Log("\n| " + strings.ReplaceAll(string(out), "\n", "\n| "))
@@ -143,7 +143,7 @@ func (r *routed) ashlar(line string) (string, int) {
 func (r *routed) await(limit time.Duration, after string, texts ...string) (out string, exit int) {
 	r.t.Helper()
 	for began := time.Now(); ; time.Sleep(200 * time.Millisecond) {
-		asked := time.Since(began)
+		asked := elapsed(began)
 		out, exit = r.ashlar("cluster status --check --timeout 3s")
 		well := exit == 0 || strings.HasPrefix(out, "WARNING: disk-slow\n")
 		if len(texts) == 0 && well || len(texts) > 0 && !slices.ContainsFunc(texts, func(s string) bool { return !strings.Contains(out, s) }) {
@@ -204,19 +204,19 @@ func TestFaultNetwork(t *testing.T) {
 	}
 	flows("data port")
 	r.open()
-
-	for end := time.Now().Add(time.Minute); r.leaders() < 2; time.Sleep(200 * time.Millisecond) {
-		if time.Now().After(end) {
-			t.Fatal("chunkserver 3 does not get its share of leaders")
-		}
+	if testing.Short() {
+		io.stop()
+		io.verify("after the partition")
+		return
 	}
+
+	eventually(t, "chunkserver 3 has its share of leaders", func() bool { return r.leaders() >= 2 })
 	r.drop("ip saddr %s ip daddr %s", ip("g1"), ip("c3"))
 	r.await(truthMax, "g1 lost chunkserver 3", "Chunkserver 3 is up, but gateway g1 does not reach it")
 	flows("one pair") // each operation has ended, also those for the copysets that chunkserver 3 led
 	io.stop()
-	if io.verify("while g1 does not reach chunkserver 3"); r.leaders() != 0 {
-		t.Error("chunkserver 3 leads still")
-	}
+	io.verify("while g1 does not reach chunkserver 3")
+	eventually(t, "chunkserver 3 reports no leaders", func() bool { return r.leaders() == 0 })
 	io.begin((*load.Load).Run)
 	r.open()
 

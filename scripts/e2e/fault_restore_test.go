@@ -54,7 +54,7 @@ type restoreModel struct {
 // abandoned or one from the middle of an operation, and continues. No byte is wrong or lost, no work is stuck, and all space can be
 // freed. E2E_SEED is the first seed, and E2E_ROUNDS the number of clusters.
 func TestFaultRestoreModel(t *testing.T) {
-	const restores, steps = 4, 25
+	restores, steps := sized(1, 4), 25
 	first := number(t, "E2E_SEED", 1)
 	for seed := first; seed < first+number(t, "E2E_ROUNDS", 1); seed++ {
 		t.Run(fmt.Sprint("seed", seed), func(t *testing.T) {

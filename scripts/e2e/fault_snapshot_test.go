@@ -93,7 +93,7 @@ func TestFaultSnapshots(t *testing.T) {
 	must(t, err)
 	defer r.Close()
 	c := &cutting{t: t, cl: cl, r: r}
-	c.beside("no fault", func() []*ring.Snapshot { return c.take("calm", 8) })
+	c.beside("no fault", func() []*ring.Snapshot { return c.take("calm", sized(3, 8)) })
 	c.beside("a gateway hangs", func() []*ring.Snapshot {
 		time.Sleep(100 * time.Millisecond)
 		must(t, cl.Signal("gateway-2", syscall.SIGSTOP))
@@ -102,7 +102,24 @@ func TestFaultSnapshots(t *testing.T) {
 	})
 	c.kill("")
 	c.kill("chunkserver-1")
+	if !testing.Short() {
+		c.loseQuorumAndDrain()
+	}
+	c.check(c.taken)
+	for id := range copysets(t, cl) {
+		admin(t, cl, "copyset", "verify", fmt.Sprint(id))
+	}
+	admin(t, cl, "chunkserver", "scrub", "--all", "--wait")
+	r.Close()
+	must(t, cl.Stop())
+	for i := range 4 {
+		tool(t, time.Minute, underTest(t), "fsck", filepath.Join(cl.Dir(), fmt.Sprint("chunkserver-", i+1)))
+	}
+}
 
+// loseQuorumAndDrain reads and deletes snapshots without a quorum, and then has replicas rebuilt on other chunkservers.
+func (c *cutting) loseQuorumAndDrain() {
+	t, cl, r := c.t, c.cl, c.r
 	for _, role := range []string{"chunkserver-1", "chunkserver-2"} {
 		must(t, cl.Kill(role))
 	}
@@ -126,20 +143,11 @@ func TestFaultSnapshots(t *testing.T) {
 		return all[3].ID == 4 && all[3].Copysets == 0
 	})
 	awaitHealthy(t, cl, time.Minute)
-	c.check(c.taken)
-	for id := range copysets(t, cl) {
-		admin(t, cl, "copyset", "verify", fmt.Sprint(id))
-	}
-	admin(t, cl, "chunkserver", "scrub", "--all", "--wait")
-	r.Close()
-	must(t, cl.Stop())
-	for i := range 4 {
-		tool(t, time.Minute, underTest(t), "fsck", filepath.Join(cl.Dir(), fmt.Sprint("chunkserver-", i+1)))
-	}
 }
 
 // TestFaultSnapshotFillsDisk: a snapshot keeps unmapped data until the disks are full. It stays whole, a new one is refused, and its deletion gives room.
 func TestFaultSnapshotFillsDisk(t *testing.T) {
+	long(t)
 	const kept = 64 << 20 / pieceLen
 	cl := onSmallDisks(t)
 	v := &snapped{t: t, unit: createUnit(t, cl, "64MiB")}
@@ -164,15 +172,4 @@ func TestFaultSnapshotFillsDisk(t *testing.T) {
 	t.Logf("the snapshot is deleted: 16 MiB written after %v", f.until(16<<20/pieceLen, roomMax).Round(time.Millisecond))
 	f.verify("after the deletion")
 	old.verify("after the deletion")
-}
-
-// eventually waits until something has happened.
-func eventually(t *testing.T, event string, happened func() bool) {
-	t.Helper()
-	const limit = 3 * time.Minute
-	for began := time.Now(); !happened(); time.Sleep(200 * time.Millisecond) {
-		if time.Since(began) > limit {
-			t.Fatalf("not within %v: %s", limit, event)
-		}
-	}
 }

@@ -146,7 +146,7 @@ func (f *filler) refused(n int) (longest time.Duration) {
 		if err := f.put(s, lb, f.next); !isFull(err) {
 			f.t.Fatalf("write to a full disk: %v", err)
 		}
-		longest = max(longest, time.Since(began))
+		longest = max(longest, elapsed(began))
 	}
 	return longest
 }
@@ -272,6 +272,7 @@ func TestFaultFullDisk(t *testing.T) {
 // TestFaultVanishedDisk takes the file system of the chunkserver that leads the most away under load. It says so, others lead, and no
 // operation fails. Then the disk is replaced by an empty one: a new chunkserver comes up on it and takes the replicas.
 func TestFaultVanishedDisk(t *testing.T) {
+	long(t)
 	cl := onSmallDisks(t)
 	awaitHealthy(t, cl, 30*time.Second)
 	r := startLoad(t, cl, mixed)

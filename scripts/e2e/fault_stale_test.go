@@ -19,6 +19,7 @@ import (
 // first one goes on, it has no epoch yet, and must not take one for that write: not if the connection is closed by then, and
 // not if nobody is there any more who could close it.
 func TestFaultStaleFirstCommand(t *testing.T) {
+	long(t)
 	cl := startCluster(t, cluster.Options{Gateways: 2})
 	for name, closes := range map[string]bool{"closed": true, "silent": false} {
 		t.Run(name, func(t *testing.T) { staleFirstCommand(t, cl, "iqn.2026-11.dev.ashlar.test:stale-"+name, closes) })
@@ -39,7 +40,7 @@ func (s staleHost) login(portal int, isid byte) *wire.Host {
 	})
 	must(s.t, err)
 	s.t.Cleanup(h.Close)
-	h.LUN = wire.LUN(s.cl.LUN)
+	h.LUN, h.Timeout = wire.LUN(s.cl.LUN), toolMax
 	must(s.t, h.Ready())
 	return h
 }
@@ -97,7 +98,6 @@ func hang(t *testing.T, cl *cluster.Cluster) {
 	t.Helper()
 	must(t, cl.Signal("gateway-1", syscall.SIGSTOP))
 	t.Cleanup(func() { _ = cl.Signal("gateway-1", syscall.SIGCONT) })
-	time.Sleep(200 * time.Millisecond) // until all its threads have stopped
 }
 
 func staleFirstCommand(t *testing.T, cl *cluster.Cluster, name string, closes bool) {
@@ -132,6 +132,9 @@ func TestFaultStaleAfterReturn(t *testing.T) {
 	awaitHealthy(t, cl, 30*time.Second)
 	for name, closes := range map[string]bool{"closed": true, "silent": false} {
 		t.Run(name, func(t *testing.T) {
+			if closes {
+				long(t)
+			}
 			s := staleHost{t, cl, "iqn.2026-11.dev.ashlar.test:return-" + name}
 			first, second := s.login(0, 1), s.login(1, 1)
 			const here, there = 8 * chunks, 9 * chunks // in two copysets
@@ -160,6 +163,7 @@ func TestFaultStaleAfterReturn(t *testing.T) {
 // TestFaultStaleRegistration: a gateway hangs with a REGISTER in its socket, which the host gives up. When the gateway goes on, the
 // key must not be registered: the host may have been preempted meanwhile, and would get its access back.
 func TestFaultStaleRegistration(t *testing.T) {
+	long(t)
 	cl := startCluster(t, cluster.Options{Gateways: 2})
 	register := func(key uint64) (cdb, out []byte) {
 		const ignoringKey = 6

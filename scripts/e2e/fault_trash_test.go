@@ -22,6 +22,7 @@ func deletedNames(t *testing.T, list func(...string) string) (out []string) {
 // TestFaultTrash deletes a volume with data and brings it back: a host reads the same bytes from the same disk. Then it is deleted again, and makes
 // room when the disks are full.
 func TestFaultTrash(t *testing.T) {
+	long(t)
 	cl := onSmallDisks(t, "ASHLAR_TRASH_KEEP=24h")
 	run := func(args ...string) string { return admin(t, cl, args...) }
 	u := createUnit(t, cl, "128MiB")

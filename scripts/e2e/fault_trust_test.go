@@ -29,7 +29,7 @@ func TestFaultClosing(t *testing.T) {
 	r := f.serve()
 	step := func(name string) {
 		t.Helper()
-		r.flow(r.l.Done() + 200)
+		r.flow(200)
 		r.check(name, controlPause)
 	}
 	says(t, f.init(), `"access": "mixed"`)
@@ -37,7 +37,7 @@ func TestFaultClosing(t *testing.T) {
 	f.refused("script", "user create eve --role admin", "needs a certificate or token")
 	f.join("c3", "gateway") // its chunkserver goes on without a certificate
 	f.refused("m1", "cluster set access closed", "chunkserver 1", "chunkserver 3", "gateway g1", "metaserver "+f.daemons["m2/metaserver"].listen)
-	says(t, f.log("c3/chunkserver"), "lacks the role of this daemon")
+	f.logs("c3/chunkserver", "lacks the role of this daemon")
 	step("mixed")
 	f.joinAll()
 	f.user("anna", "admin")
@@ -86,10 +86,11 @@ func shifted(t *testing.T) string {
 // TestFaultCertificates: I/O goes on with clocks that are a year off, with thousands of new links, and without a
 // metaserver when renewals are due. One chunkserver is down meanwhile, so each write needs both others.
 func TestFaultCertificates(t *testing.T) {
+	long(t)
 	program := shifted(t)
 	f, r := closedFleet(t)
 	crowd(t, f.open("g1", trust.Gateway), f.daemons["c1/chunkserver"].listen, 4096)
-	r.flow(r.l.Done() + 50)
+	r.flow(50)
 	r.check("4,096 links", 0)
 
 	f.kill("c2/chunkserver")
@@ -98,11 +99,11 @@ func TestFaultCertificates(t *testing.T) {
 		t.Setenv("SHIFT", shift.String())
 		f.kill("c1/chunkserver")
 		f.start("c1/chunkserver")
-		r.flow(r.l.Done() + 200)
+		r.flow(200)
 		f.await("the status names the clock", func() bool { return strings.Contains(f.on("m1", "cluster status"), "The clock of machine c1") })
 		r.check("the clock of c1 is off by "+shift.String(), 0)
 	}
-	says(t, f.log("c1/chunkserver"), "set the wrong one")
+	f.logs("c1/chunkserver", "set the wrong one")
 	join := f.command("late", "machine join "+f.on("m1", "machine token --roles gateway"))
 	join.Path = program
 	out, _ := join.CombinedOutput()
@@ -116,7 +117,7 @@ func TestFaultCertificates(t *testing.T) {
 	f.kill("c1/chunkserver")
 	f.daemons["c1/chunkserver"].binary = underTest(t)
 	f.start("c1/chunkserver", "c2/chunkserver")
-	r.flow(r.l.Done() + 200)
+	r.flow(200)
 	r.check("renewals are due without a metaserver", 0)
 	f.start("m1/metaserver", "m2/metaserver")
 	for _, machine := range []string{"c1", "c2", "c3"} {
@@ -154,9 +155,10 @@ func crowd(t *testing.T, id *trust.Identity, address string, n int) {
 // TestFaultTrustInterrupted interrupts init, join and a rotation, and then loses etcd and the certificates of
 // two machines. The backup is from before a removal and the rotation.
 func TestFaultTrustInterrupted(t *testing.T) {
+	long(t)
 	f := newFleet(t)
 	// A command that is killed after the answer leaves the record without the files.
-	f.on("lost", "cluster init --name m1 --timeout 3s --seal-key-file "+f.path("seal.key"))
+	f.on("lost", "cluster init --name m1 --seal-key-file "+f.path("seal.key"))
 	f.init()
 	join := "machine join --name thief " + f.on("m1", "machine token --roles metaserver")
 	for _, missing := range [][]string{{"trust.json", "machine.pem", "seal.key"}, {"trust.json", "machine.pem"}, {"trust.json"}, nil, nil} {
@@ -213,7 +215,7 @@ func TestFaultTrustInterrupted(t *testing.T) {
 	f.await("a chunkserver without a certificate stops", func() bool { return strings.Contains(f.log("c1/chunkserver"), "the metaserver refuses it") })
 	f.await("root gets in again", func() bool { return f.command("m1", "user list").Run() == nil })
 	f.refused("script", "volume list", "needs a certificate or token")
-	r.flow(r.l.Done() + 50)
+	r.flow(50)
 	r.stop()
 	r.verify("at the end")
 }

@@ -176,6 +176,12 @@ func (f *fleet) await(event string, happened func() bool) {
 	}
 }
 
+// logs waits until a daemon has logged a text.
+func (f *fleet) logs(name, text string) {
+	f.t.Helper()
+	f.await(fmt.Sprintf("%s logs %q", name, text), func() bool { return strings.Contains(f.log(name), text) })
+}
+
 // command is a command of root on a machine. Each machine has its own contexts.
 func (f *fleet) command(machine, line string) *exec.Cmd {
 	cmd := exec.CommandContext(f.t.Context(), underTest(f.t), strings.Fields(line)...)

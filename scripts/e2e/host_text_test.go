@@ -14,6 +14,7 @@ import (
 // TestRollbackNeedsSessionReports: an alias in Latin-1 does not hide a host from the check of a rollback, and a dead gateway
 // blocks the rollback until it is removed.
 func TestRollbackNeedsSessionReports(t *testing.T) {
+	long(t)
 	const name = "iqn.2026-11.dev.ashlar.test:latin"
 	cl := startCluster(t, cluster.Options{Gateways: 2})
 	u := createUnit(t, cl, "16MiB")
@@ -41,6 +42,7 @@ func TestRollbackNeedsSessionReports(t *testing.T) {
 
 // TestTwoHostsWithOneName: the status names the initiator and both addresses when two hosts keep replacing each other's session.
 func TestTwoHostsWithOneName(t *testing.T) {
+	long(t)
 	const name = "iqn.2026-11.dev.ashlar.test:clone"
 	cl := startCluster(t, cluster.Options{})
 	for i := range byte(4) {

@@ -32,7 +32,7 @@ func TestInitiatorLoad(t *testing.T) {
 	}
 	l := load.New(c, cfg)
 	for range 3 {
-		ctx, cancel := context.WithTimeout(t.Context(), seconds(t, 2))
+		ctx, cancel := context.WithTimeout(t.Context(), seconds(t, sized(1, 2)))
 		l.RunUntilCut(ctx)
 		cancel()
 		if err := l.Verify(t.Context()); err != nil {
@@ -87,8 +87,8 @@ func TestInitiatorReinstatement(t *testing.T) {
 	}
 	select {
 	case <-first.Done():
-	case <-time.After(5 * time.Second):
-		t.Error("the first session is still open 5 s after the second login with its ISID")
+	case <-time.After(toolMax):
+		t.Error("the first session is still open after the second login with its ISID")
 	}
 }
 
@@ -171,10 +171,12 @@ func TestInitiatorLoadCatches(t *testing.T) {
 		}
 		return len(l.Report().Violations)
 	}
-	run := func() {
-		ctx, cancel := context.WithTimeout(t.Context(), 500*time.Millisecond)
-		defer cancel()
-		l.Run(ctx)
+	run := func() { // 2,000 writes miss a given one of the 64 blocks with a probability of 2e-14
+		r := &loaded{t: t, client: c, l: l}
+		r.begin((*load.Load).Run)
+		defer r.stop()
+		goal := l.Done() + 2000
+		eventually(t, "the load has written every block", func() bool { return l.Done() >= goal })
 	}
 	s, err := other.Session(t.Context())
 	if err != nil {

@@ -39,7 +39,16 @@ var common struct {
 }
 
 func TestMain(m *testing.M) {
+	stopProbe, err := stalls.watch()
+	if err != nil {
+		fmt.Fprintln(os.Stderr, "e2e: starting the stall probe:", err)
+		os.Exit(1)
+	}
 	code := m.Run()
+	if err := stopProbe(); err != nil {
+		fmt.Fprintln(os.Stderr, "e2e: stall probe:", err)
+		code = 1
+	}
 	if err := stopCommon(); err != nil {
 		fmt.Fprintln(os.Stderr, "e2e: stopping the shared cluster:", err)
 		code = 1
@@ -84,6 +93,34 @@ func skipForeign(t *testing.T) {
 	t.Helper()
 	if foreign() {
 		t.Skip("needs ashlar; the tests run against an oracle")
+	}
+}
+
+// long skips a test under -short. Another test of the same kind must remain.
+func long(t *testing.T) {
+	t.Helper()
+	if testing.Short() {
+		t.Skip("long test: run make test-long")
+	}
+}
+
+// sized returns short under -short, and full otherwise.
+func sized[T any](short, full T) T {
+	if testing.Short() {
+		return short
+	}
+	return full
+}
+
+// eventually waits until something has happened. Its limit only guards against a hang.
+func eventually(t *testing.T, event string, happened func() bool) {
+	t.Helper()
+	const limit = 3 * time.Minute
+	for began, pause := time.Now(), 10*time.Millisecond; !happened(); pause = min(2*pause, 200*time.Millisecond) {
+		if time.Since(began) > limit {
+			t.Fatalf("not within %v: %s", limit, event)
+		}
+		time.Sleep(pause)
 	}
 }
 

@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -50,6 +51,7 @@ func protected(err error) bool {
 // TestWriteProtectionIsForAllGateways sets SWP through one gateway while a host writes through another one: from the answer on
 // no write succeeds there. What was saved outlives a reset and the processes.
 func TestWriteProtectionIsForAllGateways(t *testing.T) {
+	long(t)
 	cl := startCluster(t, cluster.Options{Gateways: 2})
 	awaitHealthy(t, cl, 30*time.Second)
 	ctx, cancel := context.WithTimeout(t.Context(), 120*time.Second)
@@ -67,6 +69,7 @@ func TestWriteProtectionIsForAllGateways(t *testing.T) {
 	protect[2] = 0x08
 	for range 5 {
 		var wg sync.WaitGroup
+		var sent atomic.Int64
 		set := make(chan struct{})
 		for range 4 {
 			wg.Go(func() {
@@ -77,6 +80,7 @@ func TestWriteProtectionIsForAllGateways(t *testing.T) {
 						after = true
 					default:
 					}
+					sent.Add(1)
 					err := b.Write(ctx, 0, length, block)
 					switch {
 					case after && err == nil:
@@ -91,7 +95,7 @@ func TestWriteProtectionIsForAllGateways(t *testing.T) {
 				}
 			})
 		}
-		time.Sleep(50 * time.Millisecond)
+		eventually(t, "the host writes", func() bool { return sent.Load() > 20 })
 		selectControl(ctx, t, a, protect, 0)
 		close(set)
 		wg.Wait()

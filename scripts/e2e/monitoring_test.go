@@ -3,10 +3,13 @@
 package e2e
 
 import (
+	"context"
 	"encoding/json"
 	"fmt"
+	"io"
 	"net"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"regexp"
 	"slices"
@@ -82,11 +85,31 @@ func figures(t *testing.T, cl *cluster.Cluster) {
 	says(t, admin(t, cl, "top"), "IOPS", "VOLUME", "demo", "gateway-1", "DISK")
 	says(t, admin(t, cl, "volume", "stats", "demo"), "P99", "demo", "THROUGH", "gateway-1")
 	says(t, admin(t, cl, "cluster", "tasks"), "KIND")
-	// script gives the command a terminal.
-	out, _ := try(t, 20*time.Second, "script", "-qec", "timeout --foreground -s INT 3.5 "+underTest(t)+" top --meta "+cl.Meta[0], os.DevNull)
+	out := topAtTerminal(t, cl)
 	if strings.Count(out, "\x1b[H") < 2 || !strings.Contains(out, "demo") || !strings.HasSuffix(strings.TrimSpace(out), "\x1b[?1049l") {
 		t.Errorf("at a terminal: %q", out)
 	}
+}
+
+// topAtTerminal runs "ashlar top" at a terminal, types Ctrl-C after its second screen, and returns the output.
+func topAtTerminal(t *testing.T, cl *cluster.Cluster) (out string) {
+	ctx, cancel := context.WithTimeout(t.Context(), toolMax)
+	defer cancel()
+	cmd := exec.CommandContext(ctx, "script", "-qec", "exec "+underTest(t)+" top --meta "+cl.Meta[0], os.DevNull)
+	keys, err := cmd.StdinPipe()
+	must(t, err)
+	screen, err := cmd.StdoutPipe()
+	must(t, err)
+	must(t, cmd.Start())
+	defer cmd.Wait() //nolint:errcheck // the caller checks the output
+	for b := make([]byte, 4096); err == nil && (strings.Count(out, "\x1b[H") < 2 || !strings.Contains(out, "demo")); {
+		var n int
+		n, err = screen.Read(b)
+		out += string(b[:n])
+	}
+	_, _ = keys.Write([]byte{3})
+	rest, _ := io.ReadAll(screen)
+	return out + string(rest)
 }
 
 // dashboard returns the expressions of the dashboard, each with the labels of its legend behind a #.

@@ -30,11 +30,11 @@ func TestPathsAtOnce(t *testing.T) {
 	}
 	_, lb, err := paths[0].Capacity(ctx)
 	must(t, err)
-	h := newHistory()
+	h, length := newHistory(), sized(500*time.Millisecond, 2*time.Second)
 	worker := func(ctx context.Context, id int, path func(i int) *initiator.Session) int {
 		rnd := rand.New(rand.NewPCG(uint64(id), uint64(h.begin.UnixNano())))
 		for i := 0; ; i++ {
-			if ctx.Err() != nil {
+			if i > 0 && ctx.Err() != nil {
 				return i
 			}
 			o := &linearizability.Op{First: rnd.IntN(blocks) * stride / lb, N: 1, Value: h.value.Add(1), Call: int64(time.Since(h.begin))}
@@ -63,7 +63,7 @@ func TestPathsAtOnce(t *testing.T) {
 		{"by turns, one at a time", 1, func(_, i int) int { return i % 2 }},
 	} {
 		before := epochOf(t, cl, "at-once")
-		phase, end := context.WithTimeout(ctx, 2*time.Second)
+		phase, end := context.WithTimeout(ctx, length)
 		var wg sync.WaitGroup
 		done := make([]int, way.workers)
 		for w := range way.workers {
@@ -79,7 +79,7 @@ func TestPathsAtOnce(t *testing.T) {
 				t.Errorf("%s: nothing of worker %d was served", way.name, w)
 			}
 		}
-		t.Logf("%s: %d commands in 2 s, %d moves", way.name, all, epochOf(t, cl, "at-once")-before)
+		t.Logf("%s: %d commands in %v, %d moves", way.name, all, length, epochOf(t, cl, "at-once")-before)
 	}
 	for i, s := range paths {
 		select {

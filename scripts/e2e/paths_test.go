@@ -75,7 +75,7 @@ func awaitStatesChanged(ctx context.Context, t *testing.T, s *initiator.Session,
 			return
 		case err != nil:
 			t.Fatal(err)
-		case time.Since(began) > limit:
+		case elapsed(began) > limit:
 			t.Fatalf("not told within %v", limit)
 		}
 	}
@@ -85,6 +85,7 @@ func awaitStatesChanged(ctx context.Context, t *testing.T, s *initiator.Session,
 // optimized. One stops in order and comes back, then is killed: the hosts of the other one are told each time, in the first
 // case long before the metaserver would have noticed. A change of the metaserver is nothing that hosts hear of.
 func TestPathsAreToldOf(t *testing.T) {
+	long(t)
 	cl := startCluster(t, cluster.Options{Gateways: 2})
 	awaitHealthy(t, cl, 30*time.Second)
 	ctx, cancel := context.WithTimeout(t.Context(), 90*time.Second)

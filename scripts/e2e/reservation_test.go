@@ -113,7 +113,11 @@ func TestPreemptedWritesDoNotLand(t *testing.T) {
 			}
 		})
 	}
-	time.Sleep(500 * time.Millisecond)
+	eventually(t, "the first host writes", func() bool {
+		mu.Lock()
+		defer mu.Unlock()
+		return written >= blocks
+	})
 	must(t, cl.Signal("gateway-1", syscall.SIGSTOP))
 	defer cl.Signal("gateway-1", syscall.SIGCONT) //nolint:errcheck // it goes on below
 	start := time.Now()
@@ -134,9 +138,6 @@ func TestPreemptedWritesDoNotLand(t *testing.T) {
 		}
 	}
 	mu.Lock()
-	if written == 0 {
-		t.Error("the host that was preempted has written nothing before")
-	}
 	t.Logf("%d writes before, %d writers refused", written, refused)
 	mu.Unlock()
 	stop()

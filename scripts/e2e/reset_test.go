@@ -29,7 +29,8 @@ func TestResetIsForAllGateways(t *testing.T) {
 	awaitHealthy(t, cl, 30*time.Second)
 	ctx, cancel := context.WithTimeout(t.Context(), 60*time.Second)
 	defer cancel()
-	const rounds, writers = 10, 8
+	const writers = 8
+	rounds := sized(4, 10)
 	a, b := host(ctx, t, cl, cl.Portals[0], "resets"), host(ctx, t, cl, cl.Portals[1], "other-path")
 	_, length, err := b.Capacity(ctx)
 	must(t, err)
@@ -56,11 +57,13 @@ func TestResetIsForAllGateways(t *testing.T) {
 				}
 			})
 		}
-		time.Sleep(100 * time.Millisecond)
+		for w := range writers {
+			eventually(t, "each writer is running", func() bool { return answered[w].Load() > 1 })
+		}
 		began := time.Now()
 		must(t, a.ResetLUN(ctx))
-		longest = max(longest, time.Since(began))
-		after, done := context.WithTimeout(ctx, 5*time.Second)
+		longest = max(longest, elapsed(began))
+		after, done := context.WithTimeout(ctx, 15*time.Second)
 		if err := b.Write(after, 0, length, make([]byte, 4096)); !wasReset(err) {
 			t.Errorf("round %d: the first command after the reset: %v", round, err)
 		}
@@ -98,6 +101,7 @@ func TestResetIsForAllGateways(t *testing.T) {
 
 // TestMultipathIO runs what iscsi-test-cu knows of two paths over two gateways.
 func TestMultipathIO(t *testing.T) {
+	long(t)
 	cl := startCluster(t, cluster.Options{Gateways: 2})
 	awaitHealthy(t, cl, 30*time.Second)
 	u := createUnit(t, cl, "256MiB")
@@ -111,6 +115,7 @@ func TestMultipathIO(t *testing.T) {
 // TestResetDoesNotWaitForADeadGateway stops the other gateway. The reset is answered in time all the same, and a command that was
 // sent after it to the gateway that hung is answered when that goes on: with the unit attention of the reset.
 func TestResetDoesNotWaitForADeadGateway(t *testing.T) {
+	long(t)
 	cl := startCluster(t, cluster.Options{Gateways: 2})
 	awaitHealthy(t, cl, 30*time.Second)
 	ctx, cancel := context.WithTimeout(t.Context(), 60*time.Second)
@@ -123,7 +128,7 @@ func TestResetDoesNotWaitForADeadGateway(t *testing.T) {
 	defer cl.Signal("gateway-2", syscall.SIGCONT) //nolint:errcheck // it goes on below
 	began := time.Now()
 	must(t, a.ResetLUN(ctx))
-	if took := time.Since(began); took > 3*time.Second {
+	if took := elapsed(began); took > 3*time.Second {
 		t.Errorf("the reset took %v", took)
 	} else {
 		t.Logf("the reset took %v without the other gateway", took.Round(time.Millisecond))

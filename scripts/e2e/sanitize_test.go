@@ -26,6 +26,7 @@ func sanitizing(err error) bool {
 // gateway hangs, the other one goes on, and in the end all blocks have the pattern. When the first one wakes up it writes nothing
 // over what hosts have written since.
 func TestSanitizeIsTheClusters(t *testing.T) {
+	long(t)
 	t.Parallel() // most of it is waiting
 	cl := startCluster(t, cluster.Options{Gateways: 2})
 	awaitHealthy(t, cl, 30*time.Second)
@@ -63,7 +64,14 @@ func TestSanitizeIsTheClusters(t *testing.T) {
 			t.Errorf("%s through the other gateway: %v", name, err)
 		}
 	}
-	time.Sleep(2500 * time.Millisecond)
+	eventually(t, "an eighth is overwritten", func() bool {
+		sense, err := command(t, a, 252, nil, 0x03, 0, 0, 0, 252) // REQUEST SENSE
+		must(t, err)
+		if sense[2]&0x0F != 0x02 {
+			t.Fatalf("no SANITIZE in progress: % X", sense)
+		}
+		return binary.BigEndian.Uint16(sense[16:]) >= 1<<16/8
+	})
 	must(t, cl.Signal("gateway-1", syscall.SIGSTOP))
 	defer cl.Signal("gateway-1", syscall.SIGCONT) //nolint:errcheck // it goes on below
 	if out := admin(t, cl, "volume", "show", "scratch"); !strings.Contains(out, "overwrites 1 times") {

@@ -188,6 +188,7 @@ func TestSnapshots(t *testing.T) {
 
 // TestVMSnapshot takes a snapshot while a Linux host writes files. Its copy mounts, is clean, and has each file that was synced before the command.
 func TestVMSnapshot(t *testing.T) {
+	long(t)
 	t.Parallel() // most of it is waiting
 	const synced = 20
 	cl := startCluster(t, cluster.Options{Volume: "demo=16MiB"})

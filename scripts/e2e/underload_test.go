@@ -32,6 +32,8 @@ type loaded struct {
 	done   chan struct{}
 	// aborts allows aborted commands: where the path moves between gateways.
 	aborts bool
+	// wallClock counts stalls of the test machine against the limits: where the product may be their cause.
+	wallClock bool
 }
 
 // demo is a client of the cluster's demo unit.
@@ -71,20 +73,24 @@ func (r *loaded) stop() {
 	<-r.done
 }
 
-// flow waits until n operations have ended since the last report.
+// flow waits until n more operations have completed.
 func (r *loaded) flow(n int64) {
 	r.t.Helper()
-	for range 600 {
-		if r.l.Done() >= n {
-			return
+	r.reach(r.l.Done() + n)
+}
+
+// reach waits until n operations have completed since the last report.
+func (r *loaded) reach(n int64) {
+	r.t.Helper()
+	for began := time.Now(); r.l.Done() < n; time.Sleep(20 * time.Millisecond) {
+		if elapsed(began) > 30*time.Second {
+			r.t.Fatalf("the load does not flow: %d operations after 30 s, want %d", r.l.Done(), n)
 		}
-		time.Sleep(50 * time.Millisecond)
 	}
-	r.t.Fatalf("the load does not flow: %d operations in 30 s, want %d", r.l.Done(), n)
 }
 
 // check takes the report of a phase. No phase may have errors or violations; none of its operations may have
-// taken longer than limit.
+// taken longer than limit, not counting stalls of the test machine. A limit of 0 is none.
 func (r *loaded) check(phase string, limit time.Duration) load.Report {
 	r.t.Helper()
 	rep := r.l.Report()
@@ -98,11 +104,29 @@ func (r *loaded) check(phase string, limit time.Duration) load.Report {
 	for _, s := range rep.Violations {
 		r.t.Errorf("%s: violation: %s", phase, s)
 	}
-	if limit > 0 && rep.Latency.Max() > limit {
-		r.t.Errorf("%s: slowest operation took %v, began at %s; limit %v",
-			phase, rep.Latency.Max().Round(time.Millisecond), rep.SlowestAt.Format("15:04:05.000"), limit)
+	if limit > 0 {
+		r.checkPauses(phase, rep.Slow, limit)
 	}
 	return rep
+}
+
+func (r *loaded) checkPauses(phase string, slow []load.Span, limit time.Duration) {
+	r.t.Helper()
+	if limit < load.SlowMin {
+		r.t.Fatalf("%s: cannot check a limit below %v", phase, load.SlowMin)
+	}
+	for _, op := range slow {
+		took, stalled := op.End.Sub(op.Begin), stalls.between(op.Begin, op.End)
+		if took <= limit {
+			continue
+		}
+		report := r.t.Logf
+		if r.wallClock || took-stalled > limit {
+			report = r.t.Errorf
+		}
+		report("%s: the operation that began at %s took %v, of which the test machine stalled for %v; limit %v",
+			phase, op.Begin.Format("15:04:05.000"), took.Round(time.Millisecond), stalled.Round(time.Millisecond), limit)
+	}
 }
 
 // verify reads the whole region.
@@ -153,7 +177,7 @@ func awaitHealthy(t *testing.T, cl *cluster.Cluster, limit time.Duration) {
 	t.Helper()
 	start := time.Now()
 	var last object
-	for time.Since(start) < limit {
+	for elapsed(start) < limit {
 		o, err := status(t, cl, allMeta(cl))
 		if err == nil && o.field("healthy") == true {
 			t.Logf("healthy after %v", time.Since(start).Round(100*time.Millisecond))
@@ -288,7 +312,7 @@ func awaitProblem(t *testing.T, cl *cluster.Cluster, limit time.Duration, texts 
 		}) {
 			return time.Since(start)
 		}
-		if time.Since(start) > limit {
+		if elapsed(start) > limit {
 			t.Fatalf("no problem with %q after %v: %q", texts, limit, all)
 		}
 		time.Sleep(200 * time.Millisecond)
@@ -331,7 +355,7 @@ func active(t *testing.T, cl *cluster.Cluster, limit time.Duration) int {
 	start := time.Now()
 	var err error
 	var o object
-	for time.Since(start) < limit {
+	for elapsed(start) < limit {
 		if o, err = status(t, cl, allMeta(cl)); err == nil {
 			if n := activeOf(cl, o); n >= 0 {
 				return n

@@ -57,6 +57,7 @@ func matchAll(t *testing.T, name string, lines, patterns []string) {
 // defaults, with the settings of docs/hosts.md, and with all paths in one group (multibus), which has both gateways in use
 // at once. No write fails, nothing is lost, and the path comes back by itself.
 func TestVMMultipath(t *testing.T) {
+	long(t)
 	const target = "iqn.2026-11.dev.ashlar.test:multipath"
 	cl := startCluster(t, cluster.Options{Gateways: 2})
 	admin(t, cl, "volume", "create", "multipath", "--size", "128MiB")

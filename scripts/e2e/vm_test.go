@@ -84,11 +84,10 @@ func (c *console) Write(b []byte) (int, error) {
 	}
 }
 
-// TestVM attaches open-iscsi: a file system with files, fio with verify, discard; then the whole cluster is
-// stopped and started, and the files are still there.
+// TestVM attaches open-iscsi, makes a file system with files and runs fio with verify. After a restart of the whole
+// cluster the files are still there, and fstrim frees the space of deleted ones.
 func TestVM(t *testing.T) {
 	u := newUnit(t, "256MiB")
-	watch := watchAllocated(t, u)
 	out := guest(t, "basic.sh", u.portal, u.target, fmt.Sprint(u.lun))
 	if !strings.Contains(out, "sums") && !strings.Contains(out, "file1: OK") {
 		t.Errorf("no checksums in the output:\n%s", out)
@@ -97,35 +96,13 @@ func TestVM(t *testing.T) {
 		guest(t, "again.sh", u.portal, u.target, fmt.Sprint(u.lun))
 		return
 	}
-	most := watch()
-	awaitAllocated(t, u, func(n int64) bool { return n <= most-60<<20 },
-		fmt.Sprintf("60 MiB less than the most (%d) after fstrim of 88 MiB", most))
+	var most int64
+	awaitAllocated(t, u, func(n int64) bool { most = n; return n >= 104<<20 }, "the 104 MiB of the files, or more")
 	must(t, u.cl.Stop())
 	must(t, u.cl.Restart(t.Context()))
 	guest(t, "again.sh", u.portal, u.target, fmt.Sprint(u.lun))
-}
-
-// watchAllocated follows the allocated bytes of a volume; the returned function ends that and tells the most.
-func watchAllocated(t *testing.T, u unit) func() int64 {
-	if u.cl == nil {
-		return func() int64 { return 0 }
-	}
-	ctx, cancel := context.WithCancel(t.Context())
-	var wg sync.WaitGroup
-	var most int64
-	wg.Go(func() {
-		for ctx.Err() == nil {
-			if out, err := u.cl.Admin(ctx, "volume", "show", u.volume, "-o", "json"); err == nil {
-				most = max(most, allocatedOf(t, string(out)))
-			}
-			select {
-			case <-ctx.Done():
-			case <-time.After(500 * time.Millisecond):
-			}
-		}
-	})
-	t.Cleanup(func() { cancel(); wg.Wait() })
-	return func() int64 { cancel(); wg.Wait(); return most }
+	awaitAllocated(t, u, func(n int64) bool { return n <= most-60<<20 },
+		fmt.Sprintf("60 MiB less than the most (%d) after fstrim of 88 MiB", most))
 }
 
 // Secrets of the CHAP test: 12 to 16 bytes, one per direction.
@@ -136,6 +113,7 @@ const (
 
 // TestVMChap logs in with open-iscsi: one-way and mutual CHAP, and every wrong combination is refused.
 func TestVMChap(t *testing.T) {
+	long(t)
 	if os.Getenv("E2E_PORTAL") != "" {
 		t.Skip("needs a target whose secrets are known")
 	}
@@ -162,6 +140,7 @@ func TestVMChap(t *testing.T) {
 // TestVMMoved has open-iscsi in the middle of its I/O when its target is redirected to the other gateway: it is asked to log
 // out, logs in again, is sent on, and its I/O goes on.
 func TestVMMoved(t *testing.T) {
+	long(t)
 	t.Parallel() // most of it is waiting
 	const target = "iqn.2026-11.dev.ashlar.test:moved"
 	cl := startCluster(t, cluster.Options{Gateways: 2})
@@ -195,6 +174,7 @@ func TestVMMoved(t *testing.T) {
 // TestVMStopped has open-iscsi in the middle of its I/O when a LUN is mapped, its gateway is stopped and started again, and
 // another LUN is mapped. It sees the LUNs without looking for them, and its I/O goes on.
 func TestVMStopped(t *testing.T) {
+	long(t)
 	t.Parallel() // most of it is waiting
 	const target = "iqn.2026-11.dev.ashlar.test:stopped"
 	cl := startCluster(t, cluster.Options{})

@@ -245,6 +245,7 @@ var progressRE = regexp.MustCompile(`Progress indication: ([0-9.]+)% done`)
 
 // TestVMTools goes through the commands of sg3_utils over the kernel's initiator, and looks at what each of them says.
 func TestVMTools(t *testing.T) {
+	long(t)
 	t.Parallel() // most of it is waiting
 	skipForeign(t)
 	u := newUnit(t, "64MiB")

@@ -263,6 +263,7 @@ func users(b *tab) {
 
 // clusterFlow drains a chunkserver while the others hang for a moment, so that a move lasts.
 func clusterFlow(b *tab) {
+	long(b.t)
 	b.open("/cluster", "chunkserver 4", "gateway-2")
 	b.work(b.cl.Portals[0], b.cl.Target, hostName, light)
 	var drained struct{ Copysets int } // 12, or one more if the chunkserver has registered late
@@ -291,6 +292,7 @@ func clusterFlow(b *tab) {
 
 // noMetaserver: an open page says that it is old, a new one says why there is none, and both come back by themselves.
 func noMetaserver(b *tab) {
+	long(b.t)
 	b.open("/volumes", "demo")
 	must(b.t, b.cl.Kill("metaserver-1"))
 	b.see("This page is as of", "No metaserver answered")

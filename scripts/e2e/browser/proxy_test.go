@@ -18,6 +18,7 @@ import (
 
 // TestBelowPrefix uses the console below /ashlar/ of a proxy, and follows a link to it from another site.
 func TestBelowPrefix(t *testing.T) {
+	long(t)
 	b := newTab(t, cluster.Options{Args: []string{"--closed"}})
 	console, err := url.Parse(b.cl.Console())
 	must(t, err)

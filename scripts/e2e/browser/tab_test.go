@@ -37,6 +37,14 @@ func must(t *testing.T, err error) {
 	}
 }
 
+// long skips a test under -short.
+func long(t *testing.T) {
+	t.Helper()
+	if testing.Short() {
+		t.Skip("long test: run make test-long")
+	}
+}
+
 // newTab starts a cluster and a browser. An exception of a script or a breach of the pages' policy fails the test.
 func newTab(t *testing.T, opt cluster.Options) *tab {
 	axe, err := os.ReadFile("../../../bin/tools/axe.min.js")

@@ -1,11 +1,11 @@
-// Package cluster starts ashlar and, for comparison, Debian's tgtd on this machine, for the end-to-end tests and the
-// benchmark. It uses only the means of a user: the command line, the files in the data directory, signals.
+// Package cluster runs a local ashlar cluster, or Debian's tgtd for comparison, for the end-to-end tests and
+// benchmarks. It uses only what a user has: the command line, the files in the data directory, and signals.
 //
-//	DIR/run/ROLE-N.pid   pid of a daemon      roles as "ashlar dev --separate" names them
+//	DIR/run/ROLE-N.pid   PID of a daemon; roles are named as in "ashlar dev --separate"
 //	DIR/log/ROLE-N.log   its log
 //	DIR/dev.out          the output of "ashlar dev"
 //
-// Processes are stopped by pid, and only if this package started them. Every wait has a limit.
+// It stops processes by PID, and only those that it started. Every wait has a timeout.
 package cluster
 
 import (
@@ -28,7 +28,7 @@ import (
 	"github.com/ashlar-storage/ashlar/scripts/freeport"
 )
 
-// Limits of the waits.
+// Timeouts.
 const (
 	startMax = 60 * time.Second
 	stopMax  = 20 * time.Second
@@ -140,7 +140,7 @@ func (c *Cluster) Restart(ctx context.Context) error {
 	return c.parseURL(url)
 }
 
-// follow passes the first "ready" line on and copies everything to the log until the writer is gone.
+// follow sends the first "ready" line to ready, and copies all output to the log until the pipe is closed.
 func follow(r *os.File, logName string, ready chan<- string) {
 	defer r.Close()
 	log, err := os.OpenFile(logName, os.O_APPEND|os.O_WRONLY, 0o640)
@@ -262,7 +262,7 @@ func (c *Cluster) PIDs(prefix string) []int {
 	return out
 }
 
-// Signal sends a signal to a daemon.
+// Signal sends a signal to a daemon. After SIGSTOP it waits until all threads of the daemon have stopped.
 func (c *Cluster) Signal(role string, sig syscall.Signal) error {
 	pid, err := c.PID(role)
 	if err != nil {
@@ -270,6 +270,9 @@ func (c *Cluster) Signal(role string, sig syscall.Signal) error {
 	}
 	if err := syscall.Kill(pid, sig); err != nil {
 		return fmt.Errorf("%v to %s: %w", sig, role, err)
+	}
+	if sig == syscall.SIGSTOP {
+		return awaitStopped(pid, stopMax)
 	}
 	return nil
 }
@@ -306,8 +309,8 @@ func (c *Cluster) StartRole(ctx context.Context, role string) error {
 	return fmt.Errorf("dev start %s: no new pid in %s", role, filepath.Join(c.opt.Dir, "run", role+".pid"))
 }
 
-// KillAll sends SIGKILL to every process of the cluster at once and waits until they are gone. Pid files are
-// left as they are. "ashlar dev" comes last: its end would ask the daemons to stop.
+// KillAll sends SIGKILL to every process of the cluster and waits until they are gone. It leaves the PID files. "ashlar
+// dev" is killed last, because its exit would shut the daemons down gracefully.
 func (c *Cluster) KillAll() error {
 	pids := c.PIDs("")
 	if c.cmd != nil && c.cmd.Process != nil {
@@ -321,7 +324,7 @@ func (c *Cluster) KillAll() error {
 	return errors.Join(c.reap(), awaitGone(pids, stopMax))
 }
 
-// Stop ends the cluster with SIGTERM. If that takes too long, Stop kills all processes and returns an error.
+// Stop shuts the cluster down with SIGTERM. If that takes too long, it kills all processes and returns an error.
 func (c *Cluster) Stop() error {
 	if c.cmd == nil || c.cmd.Process == nil {
 		return nil
@@ -378,7 +381,7 @@ func (c *Cluster) admin(ctx context.Context, meta string, args ...string) ([]byt
 	return out, nil
 }
 
-// logMu keeps two dumps apart.
+// logMu keeps dumps from interleaving.
 var logMu sync.Mutex
 
 // DumpLogs writes the end of each log, for a failed test.

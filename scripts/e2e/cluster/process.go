@@ -6,13 +6,15 @@ import (
 	"fmt"
 	"net"
 	"os"
+	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
 )
 
-// Running tells whether a process exists and holds anything. A killed process is a zombie at once. It keeps its
-// sockets and locks until the last of its threads has left the kernel.
+// Running reports whether a process exists and may hold resources. A killed process becomes a zombie immediately, but
+// keeps its sockets and locks until its last thread has left the kernel.
 func Running(pid int) bool {
 	b, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
 	if err != nil {
@@ -26,7 +28,7 @@ func Running(pid int) bool {
 	return err == nil && len(threads) > 1
 }
 
-// CPU is the processor time that the processes have used so far, user and system, dead threads included.
+// CPU returns the user and system CPU time that the processes have used, including that of exited threads.
 func CPU(pids []int) (time.Duration, error) {
 	var ticks int64
 	for _, pid := range pids {
@@ -59,6 +61,25 @@ func awaitGone(pids []int, limit time.Duration) error {
 		}
 	}
 	return nil
+}
+
+// awaitStopped waits until every thread of a process is stopped or gone. A thread that is inside a system call such
+// as fsync stops only when the call returns.
+func awaitStopped(pid int, limit time.Duration) error {
+	running := func(stat string) bool {
+		b, _ := os.ReadFile(stat) // empty if the thread has exited
+		f := strings.Fields(string(b[bytes.LastIndexByte(b, ')')+1:]))
+		return len(f) > 0 && !strings.Contains("TtZX", f[0])
+	}
+	for deadline := time.Now().Add(limit); ; time.Sleep(time.Millisecond) {
+		threads, err := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/stat", pid))
+		if err != nil || !slices.ContainsFunc(threads, running) {
+			return err
+		}
+		if time.Now().After(deadline) {
+			return fmt.Errorf("pid %d has not stopped after %v", pid, limit)
+		}
+	}
 }
 
 // AwaitPort waits until a server listens at addr.

@@ -14,8 +14,8 @@ import (
 	"github.com/ashlar-storage/ashlar/scripts/freeport"
 )
 
-// TGT is Debian's tgtd with one file-backed logical unit: the differential oracle of the tests and the
-// yardstick of the benchmark.
+// TGT is Debian's tgtd with one file-backed logical unit: the reference target of the tests and the baseline of the
+// benchmarks.
 type TGT struct {
 	Portal string
 	Target string
@@ -27,7 +27,7 @@ type TGT struct {
 	exit    chan struct{}
 }
 
-// TGTOptions choose the storage and the access of tgtd.
+// TGTOptions configures the storage and authentication of tgtd.
 type TGTOptions struct {
 	Dir  string
 	Size int64
@@ -115,7 +115,7 @@ func (t *TGT) configure(ctx context.Context, opt TGTOptions, img string) error {
 // URL is the logical unit.
 func (t *TGT) URL() string { return fmt.Sprintf("iscsi://%s/%s/%d", t.Portal, t.Target, t.LUN) }
 
-// Stop ends tgtd. It refuses SIGTERM while it has a target, so it is killed.
+// Stop kills tgtd, which ignores SIGTERM while it has a target.
 func (t *TGT) Stop() error {
 	_ = syscall.Kill(t.PID, syscall.SIGKILL)
 	select {

@@ -63,9 +63,7 @@ func TestFaultDiskFails(t *testing.T) {
 				_, served := s.took(began, true)
 				return served == len(s.copysets())
 			})
-			if got := strings.Join(s.problems(), "\n"); !strings.Contains(got, "no other chunkserver in a free zone") {
-				t.Errorf("%s: %s", c.name, got)
-			}
+			s.awaitProblem("no other chunkserver in a free zone")
 			for _, cs := range s.copysets() {
 				if cs.GetOperation() != nil || len(cs.GetPeers()) != 3 {
 					t.Errorf("%s: %v", c.name, cs)
@@ -73,9 +71,7 @@ func TestFaultDiskFails(t *testing.T) {
 			}
 		} else {
 			eventually(t, c.name+": three replicas of everything on others", func() bool { return s.whole(failed...) })
-			if got := strings.Join(s.problems(), "\n"); !strings.Contains(got, "All its copysets have been moved") {
-				t.Errorf("%s: %s", c.name, got)
-			}
+			s.awaitProblem("All its copysets have been moved")
 		}
 		took := time.Since(began)
 		pause, later := s.between(f.refused, f.led), s.between(f.led, time.Now())
@@ -103,6 +99,7 @@ const noise = 20 * time.Millisecond
 // TestFaultDiskSlow: the disk of who leads the most takes 300 ms for each write and sync. Within ten seconds nothing is led there,
 // and the others are as quick as before. It leads nothing until it has been well for a while.
 func TestFaultDiskSlow(t *testing.T) {
+	long(t)
 	s := newSite(t, "diskslow", 3)
 	since := time.Now()
 	time.Sleep(sample)
@@ -139,6 +136,7 @@ func TestFaultDiskSlow(t *testing.T) {
 // TestFaultDiskStuck: nothing that changes the disk of who leads the most comes back. It tells so in its heartbeats, and others
 // lead within ten seconds. When it answers again, everything goes on.
 func TestFaultDiskStuck(t *testing.T) {
+	long(t)
 	s := newSite(t, "diskstuck", 3)
 	n := s.busiest()
 	release := make(chan struct{})
@@ -156,7 +154,10 @@ func TestFaultDiskStuck(t *testing.T) {
 	took := time.Since(began)
 	longest, _ := s.times(began, false)
 	then := time.Now()
-	time.Sleep(2 * time.Second)
+	eventually(t, "that every copyset serves, while the disk is stuck for 3 s", func() bool {
+		_, served := s.took(then, true)
+		return served == len(s.copysets()) && s.chunkserver(n.id).GetDisk().GetStalledMs() >= 3000
+	})
 	_, after := s.times(then, true)
 	c := s.chunkserver(n.id)
 	t.Logf("leads nothing after %v; the longest operation took %v; p99 %v with a stuck disk", took.Round(time.Millisecond), longest.Round(time.Millisecond), after)

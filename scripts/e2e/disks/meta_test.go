@@ -60,10 +60,18 @@ func startEtcd(t *testing.T) string {
 	return local.Host
 }
 
-// eventually polls until f is true.
+// long skips a test under -short.
+func long(t *testing.T) {
+	t.Helper()
+	if testing.Short() {
+		t.Skip("long test: run make test-long")
+	}
+}
+
+// eventually polls until f is true. Its limit only guards against a hang.
 func eventually(t *testing.T, what string, f func() bool) {
 	t.Helper()
-	for deadline := time.Now().Add(20 * time.Second); !f(); time.Sleep(20 * time.Millisecond) {
+	for deadline := time.Now().Add(time.Minute); !f(); time.Sleep(20 * time.Millisecond) {
 		if time.Now().After(deadline) {
 			t.Fatalf("not in time: %s", what)
 		}

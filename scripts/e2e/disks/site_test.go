@@ -224,6 +224,21 @@ func (s *site) problems() []string {
 	return r.GetProblems()
 }
 
+// awaitProblem waits until the status has a problem with a text.
+func (s *site) awaitProblem(text string) {
+	s.t.Helper()
+	var got string
+	defer func() {
+		if !strings.Contains(got, text) {
+			s.t.Logf("status: %s", got)
+		}
+	}()
+	eventually(s.t, "a problem with "+text, func() bool {
+		got = strings.Join(s.problems(), "\n")
+		return strings.Contains(got, text)
+	})
+}
+
 // busiest returns the chunkserver that leads the most.
 func (s *site) busiest() *siteNode {
 	var best uint64

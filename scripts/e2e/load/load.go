@@ -27,14 +27,21 @@ type Config struct {
 // findingsMax bounds the texts that a report keeps.
 const findingsMax = 20
 
+// SlowMin is the latency from which a Report lists an operation in Slow.
+const SlowMin = 500 * time.Millisecond
+
+// Span is the time from the first attempt of an operation to its completion.
+type Span struct{ Begin, End time.Time }
+
 // Report is the result of a load. Latencies are from the first attempt to the last, reconnects included.
 type Report struct {
 	Reads, Writes, Unmaps int64
-	Busy                  int64 // answers that asked for a repetition
-	Unknown               int64 // operations whose connection ended, or that the target gave up
-	Aborted               int64 // the latter of them
+	Busy                  int64 // responses that asked for a retry
+	Unknown               int64 // operations that lost their connection, or that the target aborted
+	Aborted               int64 // those of Unknown that the target aborted
 	Latency               Hist
 	SlowestAt             time.Time
+	Slow                  []Span   // operations that took SlowMin or longer
 	Errors                []string // SCSI errors: none is allowed
 	Violations            []string // blocks with wrong content: none is allowed
 }
@@ -69,7 +76,7 @@ type Load struct {
 	}
 }
 
-// New prepares a load over a region whose present content is all zero.
+// New prepares a load over a region that contains only zeros.
 func New(c *Client, cfg Config) *Load {
 	l := &Load{cfg: cfg, c: c}
 	l.mu.want = make([]uint64, cfg.Blocks)
@@ -87,15 +94,15 @@ func (l *Load) Report() Report {
 	return r
 }
 
-// Done is the number of operations that have ended since the last report.
+// Done returns the number of operations that have completed since the last report.
 func (l *Load) Done() int64 {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.mu.report.Reads + l.mu.report.Writes + l.mu.report.Unmaps
 }
 
-// Run loads the region until ctx ends, then waits for the operations in flight, at most CommandTimeout.
-// Operations that have not ended by then stay pending.
+// Run issues operations until ctx is done, then waits up to CommandTimeout for those in flight. Operations that have
+// not completed by then stay pending.
 func (l *Load) Run(ctx context.Context) {
 	hard, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	defer cancel()
@@ -108,8 +115,8 @@ func (l *Load) Run(ctx context.Context) {
 	wg.Wait()
 }
 
-// RunUntilCut is Run without grace: when ctx ends, operations in flight are given up and stay pending, and the
-// session is dropped.
+// RunUntilCut is Run without the grace period: when ctx is done, it abandons the operations in flight, which stay
+// pending, and drops the session.
 func (l *Load) RunUntilCut(ctx context.Context) {
 	var wg sync.WaitGroup
 	for i := range l.cfg.Depth {
@@ -119,7 +126,7 @@ func (l *Load) RunUntilCut(ctx context.Context) {
 	l.c.Close()
 }
 
-// worker issues operations one after the other until ctx ends; each may go on until hard ends.
+// worker issues operations one at a time until ctx is done. Each may continue until hard is done.
 func (l *Load) worker(ctx, hard context.Context, id uint64) {
 	rnd := rand.New(rand.NewPCG(l.cfg.Seed+l.version.Load(), id))
 	buf := make([]byte, l.cfg.MaxBlocks*BlockLen)
@@ -164,7 +171,7 @@ func (l *Load) take(rnd *rand.Rand) (op, bool) {
 	return op{}, false
 }
 
-// anyLocked tells whether a block of o is in use; the caller holds mu.
+// anyLocked reports whether a block of o is in use. The caller holds mu.
 func (l *Load) anyLocked(o op) bool {
 	for i := range uint64(o.n) {
 		if l.mu.locked[o.base+i] {
@@ -180,8 +187,8 @@ func (l *Load) lockLocked(o op, on bool) {
 	}
 }
 
-// complete executes o until it is acknowledged; false means that hard ended first. An attempt with an unknown
-// outcome is looked at, and the operation is done again with a version of its own.
+// complete executes o until it is acknowledged, and returns false if hard is done first. After an attempt with an
+// unknown outcome, it reads the blocks back and retries with a new version.
 func (l *Load) complete(hard context.Context, o op, buf []byte) bool {
 	for {
 		if o.kind == 'w' {
@@ -258,8 +265,8 @@ func (l *Load) checkLocked(i uint64, b []byte) {
 	}
 }
 
-// look reads the blocks of an operation with an unknown outcome. The versions that it finds count from then on; false
-// means that ctx ended first.
+// look reads back the blocks of an operation with an unknown outcome, and expects the versions that it finds from then
+// on. It returns false if ctx is done first.
 func (l *Load) look(ctx context.Context, o op, buf []byte) bool {
 	r := op{kind: 'r', base: o.base, n: o.n}
 	start := time.Now()
@@ -345,6 +352,9 @@ func (l *Load) count(o op, start time.Time) {
 	}
 	if d > r.Latency.Max() {
 		r.SlowestAt = start
+	}
+	if d >= SlowMin {
+		r.Slow = append(r.Slow, Span{start, start.Add(d)})
 	}
 	r.Latency.Add(d)
 }

@@ -1,5 +1,6 @@
 #!/bin/bash
-# again.sh PORTAL IQN LUN - the files that basic.sh left on the disk are there with their checksums.
+# again.sh PORTAL IQN LUN - the files that basic.sh left on the disk match their checksums, before and after the large ones
+# are deleted and trimmed.
 set -euo pipefail
 portal=$1 iqn=$2 lun=$3
 iscsiadm -m discovery -t sendtargets -p "$portal"
@@ -12,7 +13,16 @@ for _ in $(seq 100); do
 done
 [ -n "$d" ] || { echo "no disk for $iqn LUN $lun"; exit 1; }
 e2fsck -fn "$d"
+mount -o noatime "$d" /mnt
+(cd /mnt && sha256sum -c sums)
+rm /mnt/big /mnt/verify*
+sync
+fstrim -v /mnt
+umount /mnt
+blockdev --flushbufs "$d"
+e2fsck -fn "$d"
 mount -o ro,noatime "$d" /mnt
 (cd /mnt && sha256sum -c sums)
 umount /mnt
 iscsiadm -m node -T "$iqn" -p "$portal" --logout
+if dmesg | grep -E 'I/O error|Buffer I/O|EXT4-fs error|detected conn error'; then exit 1; fi

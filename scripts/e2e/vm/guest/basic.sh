@@ -1,5 +1,5 @@
 #!/bin/bash
-# basic.sh PORTAL IQN LUN - what a host does with a disk: discovery, login, ext4, files, fio, fstrim, logout.
+# basic.sh PORTAL IQN LUN - what a host does with a disk: discovery, login, ext4, files, fio, logout.
 set -euo pipefail
 portal=$1 iqn=$2 lun=$3
 step() { read -r up _ </proc/uptime; echo "--- [$up] $*"; }
@@ -35,13 +35,8 @@ sync
 step fio
 fio --name=verify --directory=/mnt --size=24m --rw=randwrite --bs=4k --iodepth=16 --ioengine=libaio --direct=1 \
   --verify=crc32c --verify_fatal=1 --end_fsync=1 | grep -E 'IOPS|err='
-step fstrim
+step "a large file"
 dd if=/dev/urandom of=/mnt/big bs=1M count=64 status=none
-sync
-sleep 2
-rm /mnt/big /mnt/verify*
-sync
-fstrim -v /mnt
 step fsck
 umount /mnt
 e2fsck -fn "$d"
