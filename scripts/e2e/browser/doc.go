@@ -1,5 +1,5 @@
-// Package browser tests the console in headless Chromium, against "ashlar dev". The tests have the build tag e2e.
+// Package browser tests the console in headless Chromium, against "ashlar dev". The tests need the build tag e2e.
 //
-// Each flow is done with the keyboard alone. Each page is checked by axe-core in light and dark colours, and has to fit
-// a phone. E2E_PICTURES=DIR keeps a picture of each page.
+// Each flow uses only the keyboard. axe-core checks each page for accessibility in light and dark mode, and each page
+// must fit a phone screen. E2E_PICTURES=DIR saves a screenshot of each page.
 package browser

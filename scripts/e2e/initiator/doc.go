@@ -1,7 +1,7 @@
-// Package initiator is a small iSCSI initiator for the project's own tests and measurements.
+// Package initiator is a small iSCSI initiator for the project's tests and benchmarks.
 //
-// It shares no code with the target, so that an error in a codec does not hide by being made twice. Its PDUs are
-// built and read here from RFC 7143 section 11, with constant offsets into a 48-byte header.
+// It shares no code with the target, so that a codec bug cannot cancel itself out. It encodes and decodes PDUs
+// directly from RFC 7143 section 11, with constant offsets into the 48-byte header.
 //
 //	byte 0     opcode, bit 6 = immediate delivery      bytes 16-19  initiator task tag (ITT)
 //	byte 1     flags of the opcode, bit 7 = F          bytes 20-47  by opcode: tags, CmdSN or StatSN,
@@ -9,7 +9,7 @@
 //	bytes 5-7  DataSegmentLength                       then         data, padded to 4 bytes
 //
 // A Session is one connection at error recovery level 0. Any number of goroutines may have commands in flight, within
-// the target's CmdSN window. It has immediate and unsolicited data, R2T and NOP. It has no digests and no
-// authentication: open-iscsi and libiscsi cover these. When the connection ends, every command in flight fails with
-// an error that wraps ErrClosed. Whether such a command took effect is unknown.
+// the target's CmdSN window. It supports immediate and unsolicited data, R2T and NOP, but no digests or
+// authentication: the tests with open-iscsi and libiscsi cover those. When the connection closes, every command in
+// flight fails with an error that wraps ErrClosed, and may or may not have taken effect.
 package initiator

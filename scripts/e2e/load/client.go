@@ -11,8 +11,7 @@ import (
 	"github.com/ashlar-storage/ashlar/scripts/e2e/initiator"
 )
 
-// Pauses between attempts, and how long one command may take before its session is given up (the default of
-// Linux is 30 s).
+// Delays between attempts, and how long a command may take before its session is dropped (Linux defaults to 30 s).
 const (
 	dialPauseMin   = 20 * time.Millisecond
 	dialPauseMax   = 500 * time.Millisecond
@@ -20,8 +19,7 @@ const (
 	CommandTimeout = 30 * time.Second
 )
 
-// Client keeps one session to a logical unit: it connects again, at the next portal of its list, when the
-// session ends.
+// Client maintains one session to a logical unit. When the session ends, it reconnects at the next portal of its list.
 type Client struct {
 	cfg        initiator.Config
 	portals    []string
@@ -45,8 +43,8 @@ func NewClient(cfg initiator.Config, portals ...string) *Client {
 	return c
 }
 
-// SetTimeout changes how long one command may take before its session is given up (CommandTimeout); it holds
-// from the next command on.
+// SetTimeout sets how long a command may take before its session is dropped, starting with the next command. The
+// default is CommandTimeout.
 func (c *Client) SetTimeout(d time.Duration) { c.timeout.Store(int64(d)) }
 
 // Reconnects counts the sessions after the first one.
@@ -111,7 +109,7 @@ func (c *Client) dialLocked(ctx context.Context) (*initiator.Session, error) {
 	return s, nil
 }
 
-// Capacity connects and tells the size of the logical unit in blocks of BlockLen.
+// Capacity connects and returns the size of the logical unit in blocks of BlockLen.
 func (c *Client) Capacity(ctx context.Context) (uint64, error) {
 	if _, err := c.Session(ctx); err != nil {
 		return 0, err
@@ -128,7 +126,7 @@ func (c *Client) LogicalBlock() int {
 	return c.mu.blockLen
 }
 
-// Use moves the client to one portal; the present session, if any, is closed.
+// Use restricts the client to one portal and closes the current session, if any.
 func (c *Client) Use(portal string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -152,8 +150,8 @@ func (c *Client) Close() {
 // errUnknown wraps the error of a command that may or may not have taken effect.
 var errUnknown = errors.New("outcome unknown")
 
-// try runs one command on the present session and repeats it while the target asks for that. Anything but
-// success means that a mutation's outcome is unknown.
+// try runs one command on the current session, and retries it while the target asks for that. After any error, the
+// outcome of a mutation is unknown.
 func (c *Client) try(ctx context.Context, busy *atomic.Int64, f func(context.Context, *initiator.Session, int) error) error {
 	s, err := c.Session(ctx)
 	if err != nil {

@@ -1,8 +1,8 @@
-// Package ring writes so that a snapshot shows whether it is of one instant.
+// Package ring is a write workload that shows whether a snapshot of several volumes is crash-consistent.
 //
-// A lane has value k go to slot k mod N, once value k-1 was answered. The slots are blocks, spread over the chunks of
-// several volumes, and so over copysets and gateways. If the highest value of a lane in a snapshot is m, each slot has its
-// last value up to m. Several lanes write side by side.
+// A lane writes value k to slot k mod N, after the write of k-1 was acknowledged. The slots are blocks spread over the
+// chunks of several volumes, and therefore over copysets and gateways. If a lane's highest value in a snapshot is m,
+// each slot must hold the last value up to m that was written to it. Several lanes write concurrently.
 package ring
 
 import (
@@ -22,7 +22,7 @@ import (
 	"github.com/ashlar-storage/ashlar/scripts/e2e/load"
 )
 
-// The form of the volumes. They have more chunks than a small cluster has copysets.
+// The geometry of the volumes. They have more chunks than a small cluster has copysets.
 const (
 	chunkSize = 1 << 20
 	chunks    = 256
@@ -32,17 +32,17 @@ const (
 	writeMax = time.Minute
 )
 
-// Ring is the lanes on some volumes.
+// Ring is a set of lanes that write to a set of volumes.
 type Ring struct {
 	// Volumes are the names of the volumes.
 	Volumes  []string
 	admin    metav1.AdminClient
 	sessions []*initiator.Session
-	// answered has the last answered value of each lane.
+	// answered holds the last acknowledged value of each lane.
 	answered []atomic.Uint64
 }
 
-// New makes volumes with a target each, and logs in to them at the gateways by turns.
+// New creates volumes with one target each, and logs in to them, alternating between the gateways.
 func New(ctx context.Context, cl *cluster.Cluster, admin metav1.AdminClient, name string, volumes, lanes int) (*Ring, error) {
 	r := &Ring{Volumes: make([]string, volumes), admin: admin, sessions: make([]*initiator.Session, volumes), answered: make([]atomic.Uint64, lanes)}
 	var g errgroup.Group
@@ -153,7 +153,7 @@ func (r *Ring) progress() []uint64 {
 	return out
 }
 
-// Snapshot is a snapshot of all volumes, with the last answered values before and after its command.
+// Snapshot is a snapshot of all volumes, with the last acknowledged values before and after it was taken.
 type Snapshot struct {
 	Name          string
 	taken         []*metav1.Snapshot
@@ -170,7 +170,7 @@ func (r *Ring) Take(ctx context.Context, name string) (*Snapshot, error) {
 	return s, err
 }
 
-// Check reads a snapshot. It has to be of one instant during its command.
+// Check reads a snapshot and verifies that it shows a single point in time during the call that took it.
 func (r *Ring) Check(ctx context.Context, s *Snapshot) error {
 	lanes, data := len(r.answered), make([][]byte, len(r.Volumes))
 	for _, m := range s.taken {
@@ -209,7 +209,7 @@ func (r *Ring) Check(ctx context.Context, s *Snapshot) error {
 	return nil
 }
 
-// stillness is for how long no write is answered before the volumes count as held.
+// stillness is how long no write must be acknowledged before the volumes count as held by a write barrier.
 const stillness = 100 * time.Millisecond
 
 // stopInCut stops the active metaserver with SIGSTOP at a moment when it holds the volumes. The ring runs, and the caller
@@ -255,7 +255,8 @@ func (r *Ring) cuts(ctx context.Context, stop <-chan struct{}, name string) (las
 	}
 }
 
-// Kill kills a daemon in the middle of a cut, while the ring runs. It returns the snapshots around that moment.
+// Kill kills a daemon during a snapshot's write barrier, while the ring runs. It returns the snapshots from around that
+// moment.
 func (r *Ring) Kill(ctx context.Context, cl *cluster.Cluster, metaserver, victim string) (around []*Snapshot, err error) {
 	stop := make(chan struct{})
 	g, ctx := errgroup.WithContext(ctx)

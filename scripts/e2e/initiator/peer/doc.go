@@ -1,6 +1,6 @@
-// Package peer has the tools of the checks in packages checks and hostile. A Peer is a wire.Host that ends the check
-// when the target breaks the protocol. A Target describes the target.
+// Package peer provides the helpers of packages checks and hostile. A Peer is a wire.Host that fails the check when
+// the target violates the protocol. A Target describes the target under test.
 //
-// A check is a named function of a Target. So one test runs it over a target in its own process. Another one runs it
-// over a cluster, or over any target that the environment names.
+// A check is a named function of a Target, so the same check runs against an in-process target, a cluster, or any
+// target named in the environment.
 package peer
