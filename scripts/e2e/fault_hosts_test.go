@@ -245,7 +245,7 @@ func (s *succession) lock() {
 	}
 }
 
-// lockAnswerLost: the connection of a COMPARE AND WRITE fails before its answer is read. It took effect, and its host repeats it, at the same
+// lockAnswerLost: the connection of a COMPARE AND WRITE fails before its answer is acknowledged. It took effect, and its host repeats it, at the same
 // gateway or at the other one. Nothing has changed the block since, so the repetition is GOOD, once.
 func (s *succession) lockAnswerLost() {
 	for portal, lba := range []uint16{9100, 9200} {
@@ -253,14 +253,8 @@ func (s *succession) lockAnswerLost() {
 		h := s.host(fmt.Sprint("repeats-", portal))
 		a := h.login(0, 1)
 		h.read("before", a, uint32(lba), 0)
-		_, err := a.Start(swapCDB(lba), 0, slices.Concat(free, held))
-		must(s.t, err)
-		observer := s.host("observes")
-		seen := observer.login(0, 1)
-		eventually(s.t, "the lock is taken", func() bool {
-			return bytes.HasPrefix(observer.do(seen, staleCDB(0x28, uint32(lba)), staleLength, nil).Data, held)
-		})
-		seen.Close()
+		// The host sends nothing that acknowledges the response, so the target cannot tell it from a lost one.
+		must(s.t, s.swap(a, lba, free, held))
 		a.Close()
 		again := h.login(portal, 1)
 		must(s.t, s.swap(again, lba, free, held))
