@@ -80,7 +80,7 @@ func (r *rig) term() {
 	r.Catalog, r.stop = cat, func() { cancel(); wg.Wait(); _ = c.Close() }
 }
 
-func (r *rig) Rooms(string) (rooms []placement.Candidate, known bool) {
+func (r *rig) Candidates(string) (rooms []placement.Candidate, known bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for id := range 1 + r.copysets {

@@ -25,7 +25,7 @@ type heldData struct {
 func (r *rig) Complete() bool                 { return true }
 func (r *rig) Versioned(layout.VolumeID) bool { return false }
 
-func (r *rig) Crowded() map[layout.ChunkserverID]placement.NearlyFullDisk {
+func (r *rig) NearlyFull() map[layout.ChunkserverID]placement.NearlyFullDisk {
 	return map[layout.ChunkserverID]placement.NearlyFullDisk{1: {Over: 1 << 30}}
 }
 
