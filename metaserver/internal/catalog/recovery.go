@@ -9,7 +9,7 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
-// recoverAfterRestore raises the next free ids above all ids that nodes may have seen, because the records are older than the
+// RecoverAfterRestore raises the next free ids above all ids that nodes may have seen, because the records are older than the
 // cluster. above is such a bound. It also raises all access generations. So copysets refuse delayed requests, and
 // gateways ask for new epochs (layout.AccessGeneration.Era). Each volume is marked for its reconciliation (Restores).
 // It runs before cat is shared, and may be repeated.
