@@ -97,7 +97,7 @@ func (f *fleet) strangers() []stranger {
 		{name: "in the clear", told: "certificate"},
 		{name: "no certificate", id: trust.Invited(gone), told: "certificate"},
 		{name: "another cluster", id: f.sign(other, trust.Machine{ID: "1", Name: "other", Roles: trust.Roles}, 0), told: "another cluster"},
-		{name: "expired", id: f.sign(f.authority(), trust.Machine{ID: "2", Name: "expired", Roles: trust.Roles}, 400*day), told: "certificate ended on"},
+		{name: "expired", id: f.sign(f.authority(), trust.Machine{ID: "2", Name: "expired", Roles: trust.Roles}, 400*day), told: "certificate expired on"},
 		{name: "removed", id: f.open("removed", trust.Metaserver), told: "was removed"},
 		{name: "gateway", id: gateway, machine: gateway.Machine(), told: "has [gateway]"},
 		{name: "chunkserver", id: chunkserver, machine: chunkserver.Machine(), told: "has [chunkserver]"},
@@ -125,7 +125,7 @@ func (f *fleet) wrongTokens() {
 	f.refused("viewer", "volume delete payroll", "operator or admin")
 	f.refused("viewer", "chunkserver scrub 1", "operator or admin")
 	says(f.t, f.on("viewer", "chunkserver show 1"), "Scrub:")
-	f.refused("expired", "volume list", "certificate ended on", "ashlar machine join")
+	f.refused("expired", "volume list", "certificate expired on", "ashlar machine join")
 	f.refused("m1", "user create viewer --role viewer", "lost", "--replace")
 	f.on("m1", "user create viewer --role viewer --replace")
 	f.refused("viewer", "volume list", "has another token", "ashlar user create")
@@ -194,7 +194,7 @@ func (v *visit) all(strangers []stranger) {
 	if v.t.Logf("%s: %d refusals", v.daemon, counted); counted < max(v.refused, len(strangers)) {
 		v.t.Errorf("%s has counted %d of %d refusals", v.daemon, counted, v.refused)
 	}
-	if !strings.Contains(v.f.log(v.daemon), "a caller is refused") {
+	if !strings.Contains(v.f.log(v.daemon), "refused a caller") {
 		v.t.Errorf("%s has logged no refusal", v.daemon)
 	}
 }

@@ -1,9 +1,10 @@
-// Package awaited names the things that a call waits for, so that its user sees them.
+// Package awaited tracks what a call is waiting for, so that it can be shown to the user.
 //
 //	caller   ctx, call := awaited.Watch(ctx) … call.Now(ctx, 0) ──► "etcd"
 //	callee   defer awaited.On(ctx, awaited.Named("etcd"))()
 //
-// Invariant: a thing is named from On until its end, and no longer. Under a context without Watch, On does nothing.
+// A wait is reported from the call to On until its end function is called. On does nothing if the context does not come
+// from Watch.
 package awaited
 
 import (
@@ -15,17 +16,17 @@ import (
 	"time"
 )
 
-// Name returns the name of a thing as the end of the sentence "waiting for …". It is empty when nothing is known. It
-// may ask other daemons, as long as ctx lives.
+// Name describes a wait by completing the sentence "waiting for …", or returns "" if nothing is known. It may query
+// other daemons until ctx is done.
 type Name func(ctx context.Context) string
 
-// Named is a fixed name.
+// Named returns a constant Name.
 func Named(name string) Name { return func(context.Context) string { return name } }
 
-// listedMax bounds the things that List names.
+// listedMax is the maximum number of items that List names.
 const listedMax = 5
 
-// List names several things of a kind: "gateway a", "gateways a, b". It is empty when there are none.
+// List formats items of one kind: "gateway a", "gateways a, b". It returns "" if there are none.
 func List[T any](kind string, things []T, name func(T) string) string {
 	if len(things) == 0 {
 		return ""
@@ -44,10 +45,10 @@ func List[T any](kind string, things []T, name func(T) string) string {
 	return text
 }
 
-// Call is a call that waits. It is safe for use by several goroutines.
+// Call tracks the waits of one call. It is safe for concurrent use.
 type Call struct {
 	mu     sync.Mutex
-	things []*thing // in the order in which they began
+	things []*thing // oldest first
 }
 
 type thing struct {
@@ -57,13 +58,13 @@ type thing struct {
 
 type callKey struct{}
 
-// Watch returns a context under which On reports to the Call.
+// Watch returns a context under which On reports to the returned Call.
 func Watch(ctx context.Context) (context.Context, *Call) {
 	c := &Call{}
 	return context.WithValue(ctx, callKey{}, c), c
 }
 
-// On notes that a thing is waited for until end is called.
+// On records a wait, which lasts until end is called.
 func On(ctx context.Context, name Name) (end func()) {
 	c, _ := ctx.Value(callKey{}).(*Call)
 	if c == nil {
@@ -82,7 +83,7 @@ func On(ctx context.Context, name Name) (end func()) {
 	}
 }
 
-// Now names the last thing that has been waited for at least so long. It is empty when there is none.
+// Now describes the most recent wait that has lasted at least the given duration, or returns "" if there is none.
 func (c *Call) Now(ctx context.Context, least time.Duration) string {
 	if t := c.last(time.Now().Add(-least)); t != nil {
 		return t.name(ctx)

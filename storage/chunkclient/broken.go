@@ -5,8 +5,8 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/stream"
 )
 
-// Broken returns the members of the directory's copysets that are not reached. It makes a link to each member that has
-// none, so that a fault shows before a request needs the link.
+// Broken returns the unreachable members of the directory's copysets. It connects to every member that has no link yet,
+// so that a fault is detected before a request needs the link.
 func (r *Router) Broken() map[layout.ChunkserverID]stream.Break {
 	members := map[layout.ChunkserverID]struct{}{}
 	r.mu.RLock()
@@ -24,7 +24,7 @@ func (r *Router) Broken() map[layout.ChunkserverID]stream.Break {
 		r.mu.RUnlock()
 		if l == nil {
 			if address != "" {
-				_, _ = r.connect(cs, address) // the next call looks at the link
+				_, _ = r.connect(cs, address) // the next call checks the link
 			}
 		} else if s, ok := l.Link.(*streamLink); ok {
 			if b := s.contact.Broken(); b != nil {

@@ -1,17 +1,16 @@
-// Package chunkclient sends requests to the leaders of copysets. It keeps one connection per chunkserver, on which
-// requests of all copysets travel in batches, and remembers the leader of each copyset.
+// Package chunkclient sends requests to the leaders of copysets. It keeps one connection per chunkserver, which carries
+// batched requests for all copysets, and caches the leader of each copyset.
 //
 //	Router.Do ── leader cache ──► link to chunkserver 3 ══ one stream, batches ══► api/chunk/v1
 //	    ▲                                                                             │
 //	    └────────── status: done, or "not leader, ask 5", or try again ◄──────────────┘
 //
-// The caller that starts a request encodes it, at the end of the batch that waits for the stream. Answers are read
-// where the stream received them. Package chunkwire is the codec. A request that is alone is written by its caller.
-// Otherwise the link lets the running goroutines start their requests first, so a batch has many requests when many are
-// started.
+// The goroutine that starts a request encodes it into the pending batch, using package chunkwire. Responses are parsed
+// in place in the stream's buffer. If no other request is in flight, the caller writes the batch itself. Otherwise the
+// link first lets runnable goroutines add their requests, so batches grow with the load.
 //
-// A request is repeated until it has an answer that repeating can not change, or its context ends. Repeating is safe:
-// a mutation carries a sequence number by which the copyset recognises it.
+// A request is retried until it gets a final response or its context is done. Retries are safe, because the copyset
+// recognizes a mutation by its sequence number.
 package chunkclient
 
 import (
@@ -23,14 +22,14 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
-// Call is one request on its way to one chunkserver.
+// Call is one request in flight to one chunkserver.
 type Call struct {
 	// Request's Data and CRCs are borrowed until Start returns.
 	Request chunkwire.Request
-	// Dst takes the data of a read; the link writes to it until the call is done or forgotten.
+	// Dst receives the data of a read. The link may write to it until the call is done or forgotten.
 	Dst      []byte
 	Response chunkwire.Result
-	// Err is set when there is no answer: the link broke, and whether the request took effect is not known.
+	// Err is set if there is no response: the link broke, and the request may or may not have taken effect.
 	Err error
 
 	done chan struct{}
@@ -38,7 +37,7 @@ type Call struct {
 	timer *time.Timer
 	mu    struct {
 		sync.Mutex
-		// over: finished or forgotten; Dst is not touched any more.
+		// over is set once the call is finished or forgotten. Dst is not touched after that.
 		over bool
 	}
 }
@@ -46,13 +45,14 @@ type Call struct {
 // NewCall returns an empty call.
 func NewCall() *Call { return &Call{done: make(chan struct{}, 1)} }
 
-// reset makes a call empty that is done, or was never started; one that was forgotten is left to the collector.
+// reset clears a call that is done or was never started. A forgotten call must be left to the garbage collector
+// instead.
 func (c *Call) reset() { *c = Call{done: c.done, timer: c.timer} }
 
-// Done tells, once, that Response or Err is set.
+// Done returns a channel that receives one value when Response or Err has been set.
 func (c *Call) Done() <-chan struct{} { return c.done }
 
-// within returns a channel that tells when d has passed. c.timer has to be stopped after it.
+// within returns a channel that fires after d. The caller must stop c.timer afterwards.
 func (c *Call) within(d time.Duration) <-chan time.Time {
 	if c.timer == nil {
 		c.timer = time.NewTimer(d)
@@ -62,8 +62,8 @@ func (c *Call) within(d time.Duration) <-chan time.Time {
 	return c.timer.C
 }
 
-// finish ends the call unless it is over already. fill runs while Dst still belongs to the call.
-// The caller may reuse c from the moment that Done tells, so that comes last.
+// finish completes the call unless it is already over. fill runs while Dst still belongs to the call. The caller may
+// reuse c as soon as Done fires, so that comes last.
 func (c *Call) finish(fill func(c *Call)) {
 	c.mu.Lock()
 	over := c.mu.over
@@ -77,7 +77,8 @@ func (c *Call) finish(fill func(c *Call)) {
 	}
 }
 
-// Finish ends the call with an answer, whose data it copies to Dst, or with err. It does nothing when the call is over.
+// Finish completes the call with a response, whose data it copies to Dst, or with err. It does nothing if the call is
+// already over.
 func (c *Call) Finish(data []byte, resp chunkwire.Result, err error) {
 	c.finish(func(c *Call) {
 		c.Response, c.Err = resp, err
@@ -85,8 +86,8 @@ func (c *Call) Finish(data []byte, resp chunkwire.Result, err error) {
 	})
 }
 
-// Forget ends the caller's interest: when it returns true the call's buffers are not touched any more and Done will
-// not tell; when it returns false the call had finished.
+// Forget abandons the call. If it returns true, the call's buffers are no longer touched and Done will not fire. If it
+// returns false, the call had already finished.
 func (c *Call) Forget() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -97,7 +98,7 @@ func (c *Call) Forget() bool {
 	return true
 }
 
-// fill fills the call from its answer. A read that answers other than it was asked is an error of the server.
+// fill copies a response into the call. Read data with the wrong length or checksum is an error.
 func (c *Call) fill(p *chunkwire.Response) {
 	c.Response = p.Result
 	if c.Request.Op != chunkwire.Read || p.Status != chunkwire.OK {
@@ -108,16 +109,16 @@ func (c *Call) fill(p *chunkwire.Response) {
 		return
 	}
 	if bad := layout.VerifyBlocks(p.Data, p.CRCs); bad >= 0 {
-		c.Err = fmt.Errorf("chunkclient: block %d of the answer does not match its CRC32C", bad)
+		c.Err = fmt.Errorf("chunkclient: block %d of the response does not match its CRC32C", bad)
 		return
 	}
 	copy(c.Dst, p.Data)
 }
 
-// Link is the way to one chunkserver.
+// Link is a connection to one chunkserver.
 type Link interface {
-	// Start sends the call's request; it does not block. The call ends by Done or Forget.
+	// Start sends the call's request without blocking. The call ends with Done or Forget.
 	Start(c *Call)
-	// Close ends all calls with ErrClosed.
+	// Close fails all calls with ErrClosed.
 	Close()
 }

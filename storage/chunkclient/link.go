@@ -13,28 +13,28 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/trust"
 )
 
-// ErrClosed is the error of calls on a link that was closed.
+// ErrClosed is returned for calls on a closed link.
 var ErrClosed = errors.New("chunkclient: the link is closed")
 
-// ErrStopped is the error of an attempt whose stop channel was closed.
+// ErrStopped is returned for an attempt whose stop channel was closed.
 var ErrStopped = errors.New("chunkclient: the attempt was stopped")
 
 const (
-	// payloadMax bounds a batch of responses, in bytes: the largest answer to a request, and many small ones.
+	// payloadMax limits a batch of responses, in bytes. It fits the largest response and many small ones.
 	payloadMax = 40 << 20
-	// batchBytes bounds a batch of several requests: more begin the next one.
+	// batchBytes limits a batch of several requests. Further requests start a new batch.
 	batchBytes = 64<<10 - 512
 	// batchRequests is how many requests go into one batch.
 	batchRequests = 256
-	// queuedMax bounds the requests that wait for the stream; over it a call ends with an error at once.
+	// queuedMax limits the requests waiting for the stream. Further calls fail immediately.
 	queuedMax = 16 << 10
-	// redialMin and redialMax bound the pause before a broken stream is made anew.
+	// redialMin and redialMax bound the backoff before reconnecting a broken stream.
 	redialMin, redialMax = 10 * time.Millisecond, 500 * time.Millisecond
 )
 
-// streamLink is a Link over a stream. The caller that starts a request encodes it, and writes it if no other is under
-// way. Otherwise the stream's goroutine writes all requests that have been started by then. Run's goroutine receives.
-// When the stream breaks, all calls in flight end with the error and the stream is made anew.
+// streamLink is a Link over a stream. The goroutine that starts a request encodes it, and writes it if no other is in
+// flight. Otherwise the stream's goroutine writes all requests started by then. The goroutine of run receives. When the
+// stream breaks, all calls in flight fail with its error and the link reconnects.
 type streamLink struct {
 	id      *trust.Identity
 	address string
@@ -48,27 +48,28 @@ type streamLink struct {
 	mu struct {
 		sync.Mutex
 		nextID uint64
-		// queue are the batches that wait for the stream; the last one takes more requests while they fit.
+		// queue holds the batches waiting for the stream. Requests are added to the last one while they fit.
 		queue  []batch
 		queued int // requests in queue
 		flight map[uint64]*Call
-		// down is the error that ends calls at once, nil while the stream works or is being made for the first time.
+		// down is the error with which calls fail immediately. It is nil while the stream is up, and during the first
+		// connection attempt.
 		down   error
 		closed bool
 	}
 
 	// Owned by the goroutine that calls Next.
 	taken []batch
-	next  int // of taken
+	next  int // index into taken
 }
 
-// batch is a message in the making.
+// batch is a message under construction.
 type batch struct {
 	frame    *stream.Frame
 	requests int
 }
 
-// dial makes a link. It connects without waiting; a chunkserver that is away is tried again.
+// dial creates a link. It connects in the background, and keeps retrying while the chunkserver is down.
 func (r *Router) dial(address string) (Link, error) {
 	h := stream.Hello{Purpose: stream.Chunk}
 	copy(h.Cluster[:], r.opts.Cluster)
@@ -92,7 +93,7 @@ func (l *streamLink) Start(c *Call) {
 	case l.mu.closed:
 		err = ErrClosed
 	case err == nil && l.mu.queued >= queuedMax:
-		err = errors.New("chunkclient: too many requests wait for the chunkserver")
+		err = errors.New("chunkclient: too many requests are queued for the chunkserver")
 	}
 	if err != nil {
 		l.mu.Unlock()
@@ -109,7 +110,7 @@ func (l *streamLink) Start(c *Call) {
 	first, alone := l.mu.queued == 1, len(l.mu.flight) == 1
 	l.mu.Unlock()
 	switch conn := l.conn.Load(); {
-	case conn == nil: // the stream takes the waiting batches when it stands
+	case conn == nil: // the queued batches are sent once the stream is up
 	case alone:
 		conn.Flush()
 	case first:
@@ -117,7 +118,7 @@ func (l *streamLink) Start(c *Call) {
 	}
 }
 
-// roomLocked returns the batch that takes the next n bytes.
+// roomLocked returns a batch with space for n more bytes.
 func (l *streamLink) roomLocked(n int) *batch {
 	if last := len(l.mu.queue) - 1; last >= 0 {
 		b := &l.mu.queue[last]
@@ -146,7 +147,7 @@ func (l *streamLink) Next() *stream.Frame {
 	return l.taken[l.next-1].frame
 }
 
-// take takes the queued batches.
+// take moves the queued batches to l.taken.
 func (l *streamLink) take() {
 	clear(l.taken)
 	l.mu.Lock()
@@ -159,7 +160,7 @@ func (l *streamLink) Close() {
 	<-l.stopped
 }
 
-// run keeps a stream up until ctx ends.
+// run keeps a stream connected until ctx is done.
 func (l *streamLink) run(ctx context.Context) {
 	defer close(l.stopped)
 	pause := redialMin
@@ -201,7 +202,7 @@ func (l *streamLink) session(ctx context.Context) error {
 	return err
 }
 
-// answered ends the call that p answers.
+// answered completes the call that p responds to.
 func (l *streamLink) answered(p *chunkwire.Response) {
 	l.mu.Lock()
 	c := l.mu.flight[p.ID]
@@ -212,7 +213,7 @@ func (l *streamLink) answered(p *chunkwire.Response) {
 	}
 }
 
-// fail ends all calls with err and lets new ones end with it until the next stream stands.
+// fail fails all calls with err, including new ones until the next stream is up.
 func (l *streamLink) fail(err error) {
 	l.mu.Lock()
 	flight := l.mu.flight

@@ -15,27 +15,27 @@ import (
 )
 
 const (
-	// backoffMin and backoffMax bound the pause before a request is tried again, doubled each time, with jitter.
+	// backoffMin and backoffMax bound the exponential, jittered backoff before a retry.
 	backoffMin, backoffMax = 2 * time.Millisecond, 200 * time.Millisecond
-	// hintsMax is how many "ask X" answers are followed without a pause.
+	// hintsMax is the number of leader hints that are followed without backoff.
 	hintsMax = 3
 )
 
 // Options tune a Router. The zero value of a field means its default.
 type Options struct {
-	// Attempt is how long one chunkserver has to answer before another one is asked; default 1.5 s.
+	// Attempt is how long to wait for one chunkserver's response before trying another. The default is 1.5 s.
 	Attempt time.Duration
-	// Cluster is the cluster's id; chunkservers of another cluster refuse us.
+	// Cluster is the cluster id. Chunkservers of other clusters refuse the connection.
 	Cluster []byte
-	// Identity shows this machine to the chunkservers; nil: streams are in the clear.
+	// Identity authenticates this machine to the chunkservers. If nil, streams do not use TLS.
 	Identity *trust.Identity
-	// Dial makes the link to a chunkserver's address; default is one over a stream. Tests replace it.
+	// Dial creates the link to a chunkserver's address. The default uses a stream. Tests replace it.
 	Dial func(address string) (Link, error)
-	// Below draws a duration below d, at which a pause varies; default is math/rand. Tests replace it.
+	// Below returns a random duration below d, for backoff jitter. The default uses math/rand. Tests replace it.
 	Below func(d time.Duration) time.Duration
 }
 
-// Directory says where copysets are.
+// Directory maps copysets to chunkservers, and those to addresses.
 type Directory struct {
 	// Members are the chunkservers that hold a voting peer of each copyset.
 	Members map[layout.CopysetID][]layout.ChunkserverID
@@ -46,7 +46,7 @@ type Directory struct {
 // Router sends requests to the leaders of copysets.
 type Router struct {
 	opts  Options
-	calls sync.Pool // of *Call, which are empty
+	calls sync.Pool // of cleared *Call
 	mu    struct {
 		sync.RWMutex
 		dir     Directory
@@ -61,7 +61,7 @@ type link struct {
 	address string
 }
 
-// NewRouter returns a router that knows no copyset yet.
+// NewRouter returns a router with an empty directory.
 func NewRouter(opts Options) *Router {
 	if opts.Attempt == 0 {
 		opts.Attempt = 1500 * time.Millisecond
@@ -78,7 +78,7 @@ func NewRouter(opts Options) *Router {
 	return r
 }
 
-// SetDirectory replaces the router's directory. It keeps d; the caller must not change it any more.
+// SetDirectory replaces the router's directory. It retains d, which the caller must not modify afterwards.
 func (r *Router) SetDirectory(d Directory) {
 	r.mu.Lock()
 	var old []*link
@@ -95,7 +95,7 @@ func (r *Router) SetDirectory(d Directory) {
 	}
 }
 
-// Close ends all calls.
+// Close closes all links, which fails all calls.
 func (r *Router) Close() {
 	r.mu.Lock()
 	links := r.mu.links
@@ -107,7 +107,8 @@ func (r *Router) Close() {
 	}
 }
 
-// route returns the link to the chunkserver to ask about a copyset: the leader if known, else the member behind past, or the first.
+// route returns the link to use for a copyset: to the leader if known, otherwise to the member after past, or the first
+// member.
 func (r *Router) route(id layout.CopysetID, past layout.ChunkserverID) (*link, layout.ChunkserverID, error) {
 	r.mu.RLock()
 	cs, known := r.mu.leaders[id]
@@ -125,15 +126,15 @@ func (r *Router) route(id layout.CopysetID, past layout.ChunkserverID) (*link, l
 	case l != nil:
 		return l, cs, nil
 	case cs == 0:
-		return nil, 0, fmt.Errorf("chunkclient: copyset %d is not known", id)
+		return nil, 0, fmt.Errorf("chunkclient: unknown copyset %d", id)
 	case address == "":
-		return nil, cs, fmt.Errorf("chunkclient: no address of chunkserver %d is known", cs)
+		return nil, cs, fmt.Errorf("chunkclient: no known address for chunkserver %d", cs)
 	}
 	l, err := r.connect(cs, address)
 	return l, cs, err
 }
 
-// connect makes the link to a chunkserver, or returns the link that another caller has made meanwhile.
+// connect creates the link to a chunkserver, or returns the one that another caller created concurrently.
 func (r *Router) connect(cs layout.ChunkserverID, address string) (*link, error) {
 	made, err := r.opts.Dial(address)
 	if err != nil {
@@ -154,7 +155,7 @@ func (r *Router) connect(cs layout.ChunkserverID, address string) (*link, error)
 	return l, nil
 }
 
-// setLeader remembers cs as the leader of id; 0 forgets a leader that was wrong.
+// setLeader caches cs as the leader of id. If cs is 0, it drops the cached leader if that is still was.
 func (r *Router) setLeader(id layout.CopysetID, was, cs layout.ChunkserverID) {
 	r.mu.RLock()
 	cur := r.mu.leaders[id]
@@ -171,22 +172,23 @@ func (r *Router) setLeader(id layout.CopysetID, was, cs layout.ChunkserverID) {
 	r.mu.Unlock()
 }
 
-// Attempt is a request on its way: the state of its repetitions.
+// Attempt holds the retry state of a request in flight.
 type Attempt struct {
 	router  *Router
 	call    *Call
 	cs      layout.ChunkserverID
-	past    layout.ChunkserverID // was of no help: another one is next
+	past    layout.ChunkserverID // the last chunkserver that failed; try another next
 	hints   int
 	backoff time.Duration
 	err     error
 	open    bool
 }
 
-// Open tells whether a request that was repeated may have taken effect, or may yet: it got no answer, or one that leaves it open.
+// Open reports whether an earlier try of the request may have taken effect, or still may, because it got no response or
+// an inconclusive one.
 func (a *Attempt) Open() bool { return a.open }
 
-// Begin sends req for the first time. dst takes the data of a read. End must follow.
+// Begin sends req for the first time. dst receives the data of a read. The caller must then call End.
 func (r *Router) Begin(a *Attempt, req *chunkwire.Request, dst []byte) {
 	*a = Attempt{router: r, backoff: backoffMin}
 	a.start(req, dst)
@@ -207,9 +209,10 @@ func (a *Attempt) start(req *chunkwire.Request, dst []byte) {
 	l.Start(a.call)
 }
 
-// End waits for the answer, repeating the request as often as it takes, and returns it. It returns an error when ctx
-// ended, stop was closed (ErrStopped) or the router was closed. Whether a mutation took effect is then not known.
-// again, if not nil, is called before each repetition. It updates the request, and its error ends the attempts.
+// End waits for a final response, retrying as often as needed. It returns an error if ctx is done, stop is closed
+// (ErrStopped) or the router is closed. A mutation may or may not have taken effect in those cases.
+//
+// If again is not nil, it is called before each retry to update the request. An error from it stops the retries.
 func (a *Attempt) End(ctx context.Context, stop <-chan struct{}, again func(*chunkwire.Request) error) (chunkwire.Result, error) {
 	for {
 		resp, answered, err := a.wait(ctx, stop)
@@ -232,14 +235,14 @@ func (a *Attempt) End(ctx context.Context, stop <-chan struct{}, again func(*chu
 	}
 }
 
-// Do is Begin and End.
+// Do calls Begin and End.
 func (r *Router) Do(ctx context.Context, req *chunkwire.Request, dst []byte) (chunkwire.Result, error) {
 	var a Attempt
 	r.Begin(&a, req, dst)
 	return a.End(ctx, nil, nil)
 }
 
-// wait waits for one answer. answered is false when the request has to be repeated.
+// wait waits for one response. answered is false if the request has to be retried.
 func (a *Attempt) wait(ctx context.Context, stop <-chan struct{}) (resp chunkwire.Result, answered bool, err error) {
 	c := a.call
 	if over, err := a.await(ctx, stop); !over {
@@ -257,7 +260,7 @@ func (a *Attempt) wait(ctx context.Context, stop <-chan struct{}) (resp chunkwir
 	return chunkwire.Result{}, false, nil
 }
 
-// await waits until the call is over, or gives it up: with an error for good, without one to try elsewhere.
+// await waits until the call is over, or abandons it: permanently if it returns an error, otherwise to retry elsewhere.
 func (a *Attempt) await(ctx context.Context, stop <-chan struct{}) (over bool, err error) {
 	c := a.call
 	select {
@@ -280,7 +283,7 @@ func (a *Attempt) await(ctx context.Context, stop <-chan struct{}) (over bool, e
 		<-c.done
 		return true, nil
 	}
-	// The forgotten call may still be in the link's hands: go on with a copy.
+	// The link may still hold the forgotten call, so continue with a copy.
 	a.call = &Call{Request: c.Request, Dst: c.Dst, done: make(chan struct{}, 1)}
 	if err == nil {
 		a.err, a.open = fmt.Errorf("chunkserver %d did not answer within %v", a.cs, a.router.opts.Attempt), true
@@ -296,7 +299,7 @@ func (r *Router) isClosed() bool {
 	return r.mu.closed
 }
 
-// judge decides whether an answer is final.
+// judge decides whether a response is final.
 func (a *Attempt) judge(c *Call) (chunkwire.Result, bool, error) {
 	id := c.Request.Copyset
 	switch c.Response.Status {

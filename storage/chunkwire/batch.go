@@ -11,7 +11,7 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/stream"
 )
 
-// Version is the version of api/chunk/v1 that is spoken.
+// Version is the version of api/chunk/v1 that this package implements.
 const Version = 1
 
 // Fields of Requests and of Responses.
@@ -20,7 +20,7 @@ const (
 	batchList    = 2
 )
 
-// Begin begins a batch in an empty frame. AppendTo of Request or Response adds to it.
+// Begin starts a batch in an empty frame. Request.AppendTo and Response.AppendTo add to it.
 func Begin(f *stream.Frame) { f.Buf = protofield.AppendVarint(f.Buf, batchVersion, Version) }
 
 // Fields of Fence.
@@ -59,7 +59,7 @@ func parseFence(to *layout.Fence, b []byte) error {
 	return nil
 }
 
-// appendCRCs appends the checksums of a field, which are packed unless the sender is a strange one.
+// appendCRCs appends the checksums in a field, which protobuf allows to be packed or not.
 func appendCRCs(crcs []uint32, f *protofield.Field) ([]uint32, error) {
 	switch f.Type {
 	case protowire.BytesType:
@@ -78,7 +78,7 @@ func appendCRCs(crcs []uint32, f *protofield.Field) ([]uint32, error) {
 // keepCRCs is how many checksums a batch keeps space for.
 const keepCRCs = 16 << 10
 
-// reuse returns the space of crcs, unless it is unusually large.
+// reuse returns crcs emptied for reuse, or nil if it is unusually large.
 func reuse(crcs []uint32) []uint32 {
 	if cap(crcs) > keepCRCs {
 		return nil

@@ -36,7 +36,7 @@ const (
 
 // Request is one operation within one chunk.
 type Request struct {
-	// ID names the request in its response. The link that sends a request sets the ID.
+	// ID matches the request to its response. It is set by the link that sends the request.
 	ID               uint64
 	Op               Op
 	Copyset          layout.CopysetID
@@ -48,9 +48,10 @@ type Request struct {
 	// Seq is 0 for a request that changes nothing.
 	Seq      layout.Seq
 	LowWater layout.Seq
-	// Data is borrowed: until AppendTo returns, or from the received bytes.
+	// Data is borrowed until AppendTo returns. In a parsed request it aliases the receive buffer.
 	Data []byte
-	// CRCs are the CRC32C of each whole block of Data, borrowed like Data. Parsed ones lie in their batch.
+	// CRCs are the CRC32C of each whole block of Data, borrowed like Data. In a parsed request they belong to the
+	// batch.
 	CRCs []uint32
 }
 
@@ -72,7 +73,8 @@ const (
 	requestCRCs             = 14
 )
 
-// RequestOverhead is more than a request takes in a batch besides Size, in bytes: version, ID, tag and length.
+// RequestOverhead is an upper bound on the bytes that a request needs in a batch beyond Size: version, ID, tag and
+// length.
 const RequestOverhead = 32
 
 // Size returns the length of the request's content without the ID, in bytes.
@@ -90,7 +92,7 @@ func (r *Request) Size() int {
 	return n
 }
 
-// exceptMin is the size, in bytes, from which on a frame's checksum leaves out the whole blocks of a write.
+// exceptMin is the minimum size, in bytes, at which a frame's checksum skips the whole blocks of a write.
 const exceptMin = 16 << 10
 
 // AppendTo appends the request to a batch; size is the result of Size.
@@ -182,15 +184,15 @@ const RequestsMax = 8192
 // ErrRequests means that a batch has more than RequestsMax requests.
 var ErrRequests = fmt.Errorf("more than %d requests in a batch", RequestsMax)
 
-// Requests is a received batch. It is used again for the next one.
+// Requests is a received batch. It can be reused for the next one.
 type Requests struct {
 	Version uint32
-	// List lies in the received bytes and in the batch.
+	// List aliases the receive buffer and the batch's own memory.
 	List []Request
 	crcs []uint32
 }
 
-// Parse parses a batch, which lies in b from now on.
+// Parse parses a batch. The result aliases b.
 func (t *Requests) Parse(b []byte) error {
 	t.Reset()
 	var f protofield.Field
@@ -215,7 +217,7 @@ func (t *Requests) Parse(b []byte) error {
 	return nil
 }
 
-// Reset forgets the batch and keeps its space, except that of unusually many checksums.
+// Reset empties the batch and keeps its memory, except for an unusually large checksum buffer.
 func (t *Requests) Reset() {
 	clear(t.List)
 	*t = Requests{List: t.List[:0], crcs: reuse(t.crcs)}

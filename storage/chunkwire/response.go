@@ -33,7 +33,7 @@ const (
 	StaleCut
 )
 
-// Result is the part of a response that outlives the received bytes.
+// Result is the part of a response that does not alias the receive buffer.
 type Result struct {
 	Status           Status
 	Leader           layout.ChunkserverID
@@ -44,15 +44,15 @@ type Result struct {
 	// Message is valid UTF-8.
 	Message string
 	Runs    []layout.Run
-	// Cut is the highest number of a cut that was used.
+	// Cut is the highest write barrier number used so far.
 	Cut uint64
 }
 
-// Response is the answer to a Request.
+// Response is the response to a Request.
 type Response struct {
 	ID uint64
 	Result
-	// Data must not change until the frame was sent. Parsed data lies in the received bytes.
+	// Data must not change until the frame has been sent. In a parsed response it aliases the receive buffer.
 	Data []byte
 	// CRCs are the CRC32C of each whole block of Data. Parsed ones are borrowed until the next response.
 	CRCs []uint32
@@ -73,7 +73,8 @@ const (
 	responseCut              = 11
 )
 
-// LendMin is the size, in bytes, from which on a response's data is sent without copying it; less is cheaper to copy.
+// LendMin is the minimum size, in bytes, at which a response's data is sent without copying. Smaller data is cheaper to
+// copy.
 const LendMin = 16 << 10
 
 // Size returns the length of the response's content, in bytes.
@@ -110,7 +111,7 @@ func (p *Response) AppendTo(f *stream.Frame) {
 		} else {
 			f.Buf = b
 			f.Lend(p.Data)
-			if len(p.Data) == len(p.CRCs)*layout.BlockSize { // the client compares them
+			if len(p.Data) == len(p.CRCs)*layout.BlockSize { // the client verifies them
 				f.Except(len(p.Data))
 			}
 		}
@@ -131,7 +132,7 @@ func (p *Response) AppendTo(f *stream.Frame) {
 	f.Buf = protofield.AppendVarint(b, responseCut, p.Cut)
 }
 
-// parse parses a response, and keeps only the space of its checksums.
+// parse parses a response into p, reusing only its checksum buffer.
 func (p *Response) parse(b []byte) error {
 	*p = Response{CRCs: reuse(p.CRCs)}
 	var message []byte
@@ -182,16 +183,16 @@ func (p *Response) number(num protowire.Number, v uint64) {
 	}
 }
 
-// Responses takes received batches.
+// Responses parses received batches.
 type Responses struct {
-	// Take takes each response, which is borrowed until Take returns.
+	// Take is called for each response, which is valid only until Take returns.
 	Take func(p *Response)
 	one  Response
 }
 
-// Parse takes a batch. The responses before a malformed one are taken.
+// Parse parses a batch. If a response is malformed, those before it have already been passed to Take.
 func (t *Responses) Parse(b []byte) error {
-	defer func() { t.one = Response{CRCs: t.one.CRCs} }() // nothing may point to b any more
+	defer func() { t.one = Response{CRCs: t.one.CRCs} }() // drop all references to b
 	var f protofield.Field
 	for len(b) > 0 {
 		var err error

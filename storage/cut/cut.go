@@ -1,23 +1,25 @@
-// Package cut takes one instant of several volumes in all their copysets: the cut of a snapshot. It is a write barrier
-// in the logs of the copysets, and gateways take no part. The package has the order of the steps. The metaserver sends
-// them, and so does the simulator.
+// Package cut implements the write barrier of a snapshot, which captures one instant of several volumes across all
+// their copysets. The barrier lives in the copysets' logs, and gateways take no part in it. This package defines the
+// order of the steps; the metaserver and the simulator send them.
 //
-//	WAKE to all ──► HOLD n to all ──all have answered──► KEEP n to all ──all holds had lasted──► version n is the snapshot
+//	WAKE to all ──► HOLD n to all ──all acknowledged───► KEEP n to all ──all holds had lasted──► version n is the snapshot
 //	    │                 │                                    │
 //	    ▼                 └──────────────► DROP n to all ◄─────┘
 //	no host has waited
 //
-// HOLD takes version n of the volumes, and holds them: the copyset refuses their mutations, and gateways repeat those.
-// KEEP lifts the hold, and its answer tells whether the hold has lasted. DROP ends version and hold, and refuses a HOLD
-// n that comes late. A leader ends a hold after HoldMax (ABANDON), because the sender may have died.
+// HOLD takes version n of the volumes and holds them: the copyset rejects their mutations, which gateways retry. KEEP
+// releases the hold, and its response reports whether the hold was still in force. DROP removes the version and the
+// hold, and makes the copyset reject a late HOLD n. A leader releases a hold after HoldMax (ABANDON), because the
+// sender may have died.
 //
 // # Proof
 //
-// Take a moment after the last answer to HOLD and before the first KEEP was sent. Every KEEP found its hold in force. So
-// at that moment every copyset was held, and its content was version n. The snapshot is the content of all volumes at
-// that instant. A write takes effect between its request and its answer. So the snapshot has every write that was
-// answered before the cut began. With a write it has every write that was answered, or read, before that one was sent.
-// No clock takes part in this: the times below only bound how long hosts wait.
+// Consider an instant after the last response to HOLD and before the first KEEP was sent. Every KEEP found its hold in
+// force, so at that instant every copyset was held and its content was version n. The snapshot is thus the content of
+// all volumes at that instant. A write takes effect between its request and its acknowledgement, so the snapshot
+// contains every write that was acknowledged before the barrier began. If it contains a write, it also contains every
+// write that was acknowledged, or read, before that one was sent. The argument uses no clock: the timeouts below only
+// bound how long hosts wait.
 package cut
 
 import (
@@ -29,38 +31,38 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
-// Step is a request to all copysets of a cut.
+// Step is a request to all copysets of a write barrier.
 type Step uint8
 
 // The steps.
 const (
-	// Wake changes nothing. It finds the leaders and wakes quiet copysets.
+	// Wake changes nothing. It finds the leaders and wakes quiesced copysets.
 	Wake Step = iota + 1
 	Hold
 	Keep
 	Drop
 )
 
-// The times of a cut.
+// Timeouts of the steps.
 const (
 	// wakeMax leaves time for an election.
 	wakeMax = 5 * time.Second
-	// answerMax bounds the wait for the answers to HOLD. Hosts wait meanwhile.
+	// answerMax bounds the wait for the responses to HOLD, during which hosts wait.
 	answerMax = time.Second
-	// HoldMax is the age at which a leader abandons a hold. A gateway repeats a write after 0.3 s at most, and needs two
-	// repetitions to go on. So a write waits 2 s at most.
+	// HoldMax is the age at which a leader abandons a hold. A gateway retries a write after at most 0.3 s and needs two
+	// retries to proceed, so a write waits at most 2 s.
 	HoldMax = 1400 * time.Millisecond
-	// keepMax bounds the wait for the answers to KEEP. A copyset that has answered keeps no host waiting.
+	// keepMax bounds the wait for the responses to KEEP. A copyset that has responded no longer blocks hosts.
 	keepMax = 5 * time.Second
-	// dropMax bounds the wait for the answers to DROP.
+	// dropMax bounds the wait for the responses to DROP.
 	dropMax = time.Second
 )
 
-// Sender sends a step to all copysets of a cut at once, and repeats it until it is answered. It returns nil when all
-// have agreed. It returns an error at the first refusal or after most, and does not wait for the others then.
+// Sender sends a step to all copysets concurrently, and retries until each responds. It returns nil once all have
+// succeeded. It returns an error on the first rejection or after the timeout most, without waiting for the others.
 type Sender func(ctx context.Context, s Step, most time.Duration) error
 
-// Error is the failure of a cut.
+// Error describes a failed write barrier.
 type Error struct {
 	Step Step
 	Err  error
@@ -69,8 +71,9 @@ type Error struct {
 func (e *Error) Error() string { return fmt.Sprintf("cut: step %d: %v", e.Step, e.Err) }
 func (e *Error) Unwrap() error { return e.Err }
 
-// Take makes a cut under a number that was never used. After an *Error the number is lost. Unless the step of the error
-// is Wake, the caller sends Drop until each copyset has answered. Take has tried that once.
+// Take runs a write barrier, whose number must never have been used. After an *Error the number cannot be reused, and
+// unless the failed step is Wake, the caller must send Drop until every copyset has responded. Take has already tried
+// that once.
 func Take(ctx context.Context, send Sender) error {
 	if err := send(ctx, Wake, wakeMax); err != nil {
 		return &Error{Wake, err}
@@ -82,11 +85,11 @@ func Take(ctx context.Context, send Sender) error {
 	if err == nil {
 		return nil
 	}
-	_ = send(ctx, Drop, dropMax) // the caller repeats it
+	_ = send(ctx, Drop, dropMax) // the caller retries
 	return &Error{step, err}
 }
 
-// Volumes encodes the volumes of a step, which ascend: 8 bytes each, little endian.
+// Volumes encodes the volumes of a step, 8 bytes each, little endian. ids must be in ascending order.
 func Volumes(ids []layout.VolumeID) (b []byte) {
 	for _, id := range ids {
 		b = binary.LittleEndian.AppendUint64(b, uint64(id))

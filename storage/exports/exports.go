@@ -1,12 +1,13 @@
-// Package exports sends the exports of gateways (targets, volumes and all that serves them) as differences, in messages
-// of bounded size.
+// Package exports sends what gateways export (targets, volumes and everything needed to serve them) as incremental
+// updates, in messages of bounded size.
 //
 //	metaserver   set 1 ──┐            ┌── set 2
 //	                     └── Parts ───┘
-//	                           │  messages with new and changed elements, and the names of removed ones
-//	gateway      Set.Add ◄─────┘  the whole again, with the last message
+//	                           │  messages with new and changed elements, and the keys of removed ones
+//	gateway      Set.Add ◄─────┘  the complete set, after the last message
 //
-// A set has several lists, in each of which a field names an element. An element is sent whole when anything in it has changed.
+// A set consists of several lists, each keyed by one field of its elements. An element is sent in full when anything in
+// it has changed.
 package exports
 
 import (
@@ -19,11 +20,11 @@ import (
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 )
 
-// PartBytes is the most that a message may have, in bytes. A message with a single element may be longer.
+// PartBytes is the maximum size of a message, in bytes. A message with a single element may be larger.
 const PartBytes = 1 << 20
 
-// Parts returns the messages that make now of old, which is nil for an empty set. It returns none if only the revision
-// differs.
+// Parts returns the messages that turn old into now. A nil old is the empty set. It returns no messages if only the
+// revision differs.
 func Parts(old, now *metav1.Exports) []*metav1.Exports {
 	p := &parts{revision: now.GetRevision(), cluster: now.GetClusterId()}
 	diff(p, old.GetTargets(), now.GetTargets(), (*metav1.Target).GetIqn, targets, goneTargets)
@@ -46,7 +47,7 @@ type parts struct {
 	revision int64
 	cluster  []byte
 	out      []*metav1.Exports
-	size     int // of the last one, bytes
+	size     int // of the last message, in bytes
 }
 
 func (p *parts) begin() *metav1.Exports {
@@ -55,7 +56,7 @@ func (p *parts) begin() *metav1.Exports {
 	return p.out[len(p.out)-1]
 }
 
-// room returns the message for the next size bytes.
+// room returns a message with space for size more bytes.
 func (p *parts) room(size int) *metav1.Exports {
 	if len(p.out) == 0 || p.size > 0 && p.size+size > PartBytes {
 		p.begin()
@@ -64,11 +65,10 @@ func (p *parts) room(size int) *metav1.Exports {
 	return p.out[len(p.out)-1]
 }
 
-// elementOverhead is the most that an element takes in a message besides its own bytes.
+// elementOverhead is the maximum encoding overhead of an element in a message, in bytes.
 const elementOverhead = 6
 
-// diff puts the new and changed elements of now into a list of the messages. The keys of elements that only old has go
-// into another list.
+// diff adds the new and changed elements of now to list, and the keys of the elements that are only in old to gone.
 func diff[K cmp.Ordered, T proto.Message](
 	p *parts, old, now []T, key func(T) K, list func(*metav1.Exports) *[]T, gone func(*metav1.ExportsGone) *[]K,
 ) {
@@ -108,8 +108,8 @@ type Set struct {
 	reservations map[uint64]*metav1.VolumeReservations
 }
 
-// Add takes in a message. With the last one of a revision it returns the whole set, else nil. The caller must not
-// change the elements. A message that is the whole set is returned as it is.
+// Add applies a message. It returns the complete set after the last message of a revision, and nil before. The caller
+// must not modify the elements. A message that is not incremental is returned as is.
 func (s *Set) Add(m *metav1.Exports) *metav1.Exports {
 	if !m.GetDifference() {
 		return m
@@ -143,7 +143,7 @@ func merge[K cmp.Ordered, T any](into *map[K]T, list []T, gone []K, key func(T) 
 	}
 }
 
-// sorted returns the elements by their keys.
+// sorted returns the elements in key order.
 func sorted[K cmp.Ordered, T any](m map[K]T) []T {
 	out := make([]T, 0, len(m))
 	for _, k := range slices.Sorted(maps.Keys(m)) {

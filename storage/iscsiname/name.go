@@ -48,7 +48,7 @@ func qualified(s string) bool {
 	return true
 }
 
-// isHex tells whether s is n hexadecimal digits in lower case.
+// isHex reports whether s consists of n lower-case hexadecimal digits.
 func isHex(s string, n int) bool {
 	return len(s) == n && strings.Trim(s, "0123456789abcdef") == ""
 }

@@ -1,7 +1,7 @@
-// Package latency has the buckets in which daemons count the times of operations.
+// Package latency defines the histogram buckets in which daemons count the latency of operations.
 //
-// There are four buckets for each doubling of the time, from 1 µs to 2^31 µs (36 minutes). So a quantile is at most a
-// quarter too high. Messages name buckets by their numbers, so the buckets never change.
+// There are four buckets per doubling, from 1 µs to 2^31 µs (36 minutes), so a quantile is overestimated by at most
+// 25 %. Messages refer to buckets by number, so the buckets must never change.
 package latency
 
 import (
@@ -10,28 +10,28 @@ import (
 )
 
 const (
-	// Steps is the number of buckets for a doubling.
+	// Steps is the number of buckets per doubling.
 	Steps = 4
-	// Buckets is the number of all buckets.
+	// Buckets is the total number of buckets.
 	Buckets = 32 * Steps
 )
 
-// Bucket returns the bucket of a time.
+// Bucket returns the bucket of a duration.
 func Bucket(d time.Duration) int {
 	us := uint64(max(d/time.Microsecond, 1))
 	octave := bits.Len64(us) - 1
-	step := (us << 2 >> octave) & (Steps - 1) // the two bits behind the first
+	step := (us << 2 >> octave) & (Steps - 1) // the two bits after the leading one
 	return min(octave*Steps+int(step), Buckets-1)
 }
 
-// Upper returns the time at which a bucket ends.
+// Upper returns the upper bound of bucket i.
 func Upper(i int) time.Duration {
 	octave, step := i/Steps, i%Steps
 	return time.Duration((uint64(Steps+step+1)<<octave)/Steps) * time.Microsecond
 }
 
-// Quantile returns the time that a share q of the operations did not exceed. Less than half an operation counts as
-// none, and gives 0.
+// Quantile returns the latency that a fraction q of the operations did not exceed. It returns 0 if the counts sum to
+// less than half an operation.
 func Quantile(counts []float64, q float64) time.Duration {
 	total := 0.0
 	for _, n := range counts {

@@ -15,8 +15,8 @@ func AppendCRCs(dst []uint32, p []byte, skip int) []uint32 {
 	return dst
 }
 
-// VerifyBlocks compares the blocks of p, a whole number of them, with their CRC32C. It returns the number of the first
-// block that differs, len(crcs) if their count does not fit, and -1 when all is well.
+// VerifyBlocks checks the whole blocks in p against their CRC32C. It returns the index of the first mismatch, len(crcs)
+// if the length of p does not match the number of checksums, and -1 if all blocks are intact.
 func VerifyBlocks(p []byte, crcs []uint32) int {
 	if len(p) != len(crcs)*BlockSize {
 		return len(crcs)
@@ -29,7 +29,7 @@ func VerifyBlocks(p []byte, crcs []uint32) int {
 	return -1
 }
 
-// JoinCRCs returns the CRC32C of blocks that follow each other from their own, without going over them.
+// JoinCRCs computes the CRC32C of consecutive blocks from their individual checksums, without reading the data.
 func JoinCRCs(crcs []uint32) uint32 {
 	var crc uint32
 	for _, c := range crcs {
@@ -43,7 +43,7 @@ func JoinCRCs(crcs []uint32) uint32 {
 var zeroes = zeroTables()
 
 func zeroTables() *[4][256]uint32 {
-	var bits [32]uint32 // the value of each bit after zero bytes, at first after one
+	var bits [32]uint32 // the value of each bit after n zero bytes, initially one
 	apply := func(v uint32) (sum uint32) {
 		for i := 0; v != 0; i, v = i+1, v>>1 {
 			sum ^= bits[i] & -(v & 1)

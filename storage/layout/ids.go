@@ -1,13 +1,13 @@
-// Package layout holds the identifiers, fencing numbers and the offset arithmetic that every part of ashlar shares. It
+// Package layout defines the identifiers, fencing numbers and offset arithmetic that all parts of ashlar share. It
 // imports only the standard library and does no I/O.
 //
-// A volume is a range of bytes cut into chunks of one size; chunk i lies in the copyset that Map.Locate computes:
+// A volume is a range of bytes divided into chunks of equal size. Map.Locate computes the copyset of each chunk:
 //
 //	volume   |---- chunk 0 ----|---- chunk 1 ----|---- chunk 2 ----|---- chunk 3 ----| ...
 //	range 0  copysets [7 3 9]:  7                 3                 9                 7
 //	range 1  (appended by a resize) has a list of its own
 //
-// A chunk is cut into blocks of BlockSize bytes, the unit of checksums and of allocation.
+// A chunk is divided into blocks of BlockSize bytes, the unit of checksums and of allocation.
 package layout
 
 import (
@@ -18,39 +18,39 @@ import (
 // BlockSize is the unit of allocation and of checksums, in bytes.
 const BlockSize = 4096
 
-// DefaultChunkSize is the size of a chunk unless a volume says otherwise, in bytes.
+// DefaultChunkSize is the default size of a chunk, in bytes.
 const DefaultChunkSize = 16 << 20
 
-// VolumeID names a volume for ever: it is never given to another one. Zero is no volume.
+// VolumeID identifies a volume. It is never reused, and zero means none.
 type VolumeID uint64
 
-// CopysetID names one raft group for ever. Zero is no copyset.
+// CopysetID identifies a raft group. It is never reused, and zero means none.
 type CopysetID uint64
 
-// ChunkserverID names a chunkserver, that is one process with one disk, for ever. Zero is no chunkserver.
+// ChunkserverID identifies a chunkserver: one process with one disk. It is never reused, and zero means none.
 type ChunkserverID uint64
 
-// PeerID names one incarnation of a copyset's member; it is the member's raft id. A member that lost its disk
-// comes back under a new PeerID. Zero is no peer.
+// PeerID identifies one incarnation of a copyset member, and is its raft id. A member that lost its disk returns under
+// a new PeerID. Zero means none.
 type PeerID uint64
 
-// InitiatorID is the number that the metaserver gave to an initiator's name (IQN, eui or naa). Zero is no initiator.
+// InitiatorID is the number that the metaserver assigned to an initiator name (iqn, eui or naa). Zero means none.
 type InitiatorID uint64
 
-// Epoch is the fencing number of one (volume, initiator). It changes whenever the initiator's path to the medium moves
-// to another gateway, and the highest one wins. Its low numberBits are a number, which the metaserver gives to one user
-// of the path and never again. The rest counts rounds. So a user with a number can issue epochs that no other user ever
-// issues (Above).
+// Epoch is the fencing number of one (volume, initiator). It changes whenever the initiator's path moves to another
+// gateway, and the highest epoch wins. Its low numberBits bits are a number that the metaserver assigns to one user of
+// the path and never reuses. The high bits count rounds. A user that has a number can therefore issue epochs that no
+// one else ever issues (see Above).
 type Epoch uint64
 
-// numberBits leaves 28 bits to the rounds. A path that moves 60 times a second has numbers for 18 years, and rounds for 100 days without
-// a metaserver.
+// numberBits leaves 28 bits for rounds. A path that moves 60 times a second has enough numbers for 18 years, and enough
+// rounds for 100 days without a metaserver.
 const numberBits = 36
 
 const numberMask Epoch = 1<<numberBits - 1
 
-// early is set in the numbers that are given to users before they have the path. Early numbers are counted by
-// themselves. An epoch is issued with the next of the other numbers, also by a metaserver that knows of no early ones.
+// early is set in the numbers that users get before they own the path. Early numbers have their own counter. The
+// metaserver issues epochs with the next regular number, which also works on a release that predates early numbers.
 const early Epoch = 1 << (numberBits - 1)
 
 // EarlyNumbers is how many early numbers there are.
@@ -68,14 +68,14 @@ func (e Epoch) Above(seen Epoch) Epoch {
 	return a
 }
 
-// Next returns the epoch that the metaserver issues after e, the last one that it has issued, and seen, which it was
-// told of. It is above both, and has a number that no epoch before had.
+// Next returns the epoch that the metaserver issues next, given the last one it issued (e) and one that was reported to
+// it (seen). The result is higher than both, and has a number that no earlier epoch had.
 func (e Epoch) Next(seen Epoch) Epoch {
 	return (max(e.counted(), seen.counted()) + 1).Above(max(e, seen))
 }
 
-// AtLeast returns e, or the lowest epoch above e with the given number if that of e is lower. So a metaserver whose records are older than the
-// cluster gives no number again.
+// AtLeast returns e or, if its number is lower than the given one, the lowest epoch above e with that number. This
+// keeps a metaserver with restored, older metadata from reusing a number.
 func (e Epoch) AtLeast(number uint64) Epoch {
 	if least := Epoch(number); e.counted() < least && least < early {
 		return least.Above(e)
@@ -91,19 +91,19 @@ func (e Epoch) counted() Epoch {
 	return e & numberMask
 }
 
-// Generation is the fencing number that a gateway raises itself below one Epoch: by an abort, a reset or the
-// reinstatement of a session.
+// Generation is the fencing number within one Epoch. The gateway increases it on an abort, a reset or a session
+// reinstatement.
 type Generation uint64
 
-// AccessGeneration is the fencing number of a volume's access rights. Each loss of access raises it: by a reservation,
-// an ACL, an unmapping or a deletion.
+// AccessGeneration is the fencing number of a volume's access rights. It increases whenever access is revoked: by a
+// reservation, an ACL change, an unmapping or a deletion.
 type AccessGeneration uint64
 
-// Era is a part of the generation that rises only when the cluster's records were restored from older ones. An
-// InitiatorID that was given in another era may have been forgotten.
+// Era returns the upper part of the generation, which increases only when older metadata is restored. An InitiatorID
+// that was assigned in another era may have been forgotten.
 func (a AccessGeneration) Era() uint64 { return uint64(a >> EraShift) }
 
-// EraShift leaves room for the generations of one era.
+// EraShift is the number of bits for the generations within one era.
 const EraShift = 32
 
 // DeletedAccess is the AccessGeneration of a deleted volume: no request can carry a higher one.
@@ -112,7 +112,7 @@ const DeletedAccess AccessGeneration = 1<<64 - 1
 // Seq numbers the mutations of one (volume, initiator, Epoch), from 1.
 type Seq uint64
 
-// ChunkID names a chunk: the index-th one of a volume.
+// ChunkID identifies a chunk by its volume and its index in that volume.
 type ChunkID struct {
 	Volume VolumeID
 	Index  uint32
@@ -124,7 +124,7 @@ func (c ChunkID) String() string { return fmt.Sprintf("%d/%d", c.Volume, c.Index
 type Run struct {
 	// Offset and Length are in bytes, within the chunk.
 	Offset, Length uint32
-	// Allocated says that the blocks hold data; blocks that are not allocated read as zeroes.
+	// Allocated reports whether the blocks hold data. Unallocated blocks read as zeroes.
 	Allocated bool
 }
 
@@ -167,12 +167,12 @@ func Numbers[ID ~uint64](ids []ID) []uint64 {
 	return out
 }
 
-// Base is a version of a volume. A clone, or a volume after a rollback, reads there the blocks that it has not changed.
-// The zero Base is none.
+// Base is the version of a volume from which a clone, or a volume after a rollback, inherits its unchanged blocks. The
+// zero value means no base.
 type Base struct {
 	Volume  VolumeID `json:"volume"`
 	Version uint64   `json:"version"`
 }
 
-// Is tells whether there is a base.
+// Is reports whether there is a base.
 func (b Base) Is() bool { return b.Version != 0 }

@@ -1,4 +1,4 @@
 package layout
 
-// ChunkserversMax is the most chunkservers that a cluster may have. Each of them keeps the addresses of all others.
+// ChunkserversMax is the maximum number of chunkservers in a cluster. Each one keeps the addresses of all others.
 const ChunkserversMax = 10000

@@ -12,13 +12,14 @@ type Range struct {
 	First uint32
 	// Chunks is the number of chunks in the range, at least 1.
 	Chunks uint32
-	// Copysets is the list, chosen when the range was made; chunk First+i lies in Copysets[i % len(Copysets)].
+	// Copysets is chosen when the range is created. Chunk First+i is stored in Copysets[i % len(Copysets)].
 	Copysets []CopysetID
 }
 
-// Map is the placement of a volume. Its invariants, which Validate checks: ChunkSize is a multiple of BlockSize;
-// StripeUnit divides ChunkSize; the ranges follow each other without a gap from chunk 0 and hold Size; every range
-// names at least one copyset. A Map is not changed after it was made: a resize makes a new one.
+// Map is the placement of a volume. It is immutable: a resize creates a new one. Validate checks its invariants:
+//   - ChunkSize is a multiple of BlockSize, and StripeUnit divides it.
+//   - The ranges are contiguous from chunk 0 and cover Size.
+//   - Every range has at least one copyset.
 type Map struct {
 	// Volume is the volume that the map places.
 	Volume VolumeID
@@ -29,7 +30,7 @@ type Map struct {
 	// StripeUnit is how many consecutive bytes stay in one chunk before the next chunk of the stripe, in bytes;
 	// equal to ChunkSize when the volume is not striped.
 	StripeUnit uint32
-	// StripeCount is the number of chunks that a stripe goes across, at least 1.
+	// StripeCount is the number of chunks that a stripe spans, at least 1.
 	StripeCount uint32
 	// Ranges is the placement of the chunks, in order.
 	Ranges []Range
@@ -96,7 +97,7 @@ func (m *Map) Copyset(index uint32) (CopysetID, bool) {
 	return 0, false
 }
 
-// Copysets returns the copysets in which the volume may have chunks, each once, by id.
+// Copysets returns the copysets in which the volume may have chunks, sorted and without duplicates.
 func (m *Map) Copysets() []CopysetID {
 	var out []CopysetID
 	for _, r := range m.Ranges {
@@ -106,15 +107,15 @@ func (m *Map) Copysets() []CopysetID {
 	return slices.Compact(out)
 }
 
-// Offset returns where a byte of a chunk lies in the volume. It is the inverse of Locate.
+// Offset returns the volume offset of a byte in a chunk. It is the inverse of Locate.
 func (m *Map) Offset(index, offset uint32) int64 {
 	unit, count := int64(m.StripeUnit), int64(m.StripeCount)
 	unitNo := int64(offset)/unit*count + int64(index)%count
 	return int64(index)/count*count*int64(m.ChunkSize) + unitNo*unit + int64(offset)%unit
 }
 
-// Locate returns the extent that starts at off, cut at the first border of a chunk or stripe unit and at length.
-// It returns false when off and length do not lie within the volume or length is not positive.
+// Locate returns the extent that starts at off and ends after length bytes or at the first chunk or stripe unit
+// boundary. It returns false if the range is not within the volume or length is not positive.
 func (m *Map) Locate(off, length int64) (Extent, bool) {
 	if off < 0 || length <= 0 || off >= m.Size || length > m.Size-off {
 		return Extent{}, false
@@ -137,8 +138,8 @@ func (m *Map) Locate(off, length int64) (Extent, bool) {
 	}, true
 }
 
-// Split appends to dst the extents that together are the length bytes at off, in the order of the volume's bytes.
-// It returns false, and dst as it was, when the range does not lie within the volume.
+// Split appends the extents that cover length bytes at off to dst, in volume order. If the range is not within the
+// volume, it returns dst unchanged and false.
 func (m *Map) Split(dst []Extent, off, length int64) ([]Extent, bool) {
 	out := dst
 	for length > 0 {

@@ -1,14 +1,14 @@
-// Package linearizability checks the answers that concurrent clients got from blocks. Each block is a register. The
-// answers are right if the operations have an order, each between its call and its return, that explains all of them.
-// Tests and simulations use the package, the product does not.
+// Package linearizability checks the results that concurrent clients got from a block device. Each block is a register.
+// A history is correct if the operations can be ordered, each between its call and its return, so as to explain all
+// results. Only tests and simulations use this package.
 //
 //	[call ─── write 7 to blocks 3+2 ─── return]
 //	         [call ─ read 2+4: 0 7 7 0 ─ return]                 right: the write took effect before the read
 //	                                  [call ─ read 3: 0 ─ return]  wrong: the block had 7 before
-//	   [call ─ compare 3 with 7, write 9 ─ … no answer              it takes effect before Return, or never
+//	   [call ─ compare 3 with 7, write 9 ─ … no response            it takes effect before Return, or never
 //
-// An operation on several blocks takes effect on all of them at once. A test gives each write a value of its own, and
-// puts that value into the bytes of the block. So a read tells which write it saw.
+// An operation on several blocks is atomic. A test gives each write a unique value and stores it in the block's bytes,
+// so a read reveals which write it saw.
 package linearizability
 
 import (
@@ -29,16 +29,16 @@ type Kind uint8
 const (
 	Read Kind = iota
 	Write
-	Unmap // the blocks have 0 afterwards
+	Unmap // sets the blocks to 0
 	CompareAndWrite
 )
 
 func (k Kind) String() string { return [...]string{"read", "write", "unmap", "compare and write"}[k] }
 
-// Forever is the Return of an operation without an answer that may take effect at any later time.
+// Forever is the Return of an operation that got no response and may take effect at any later time.
 const Forever = math.MaxInt64
 
-// Op is one operation of a history, on N blocks from First on.
+// Op is one operation of a history, on N blocks starting at First.
 type Op struct {
 	Kind     Kind
 	First, N int
@@ -46,12 +46,13 @@ type Op struct {
 	Value uint64
 	// Expect are the values that a compare and write compares with, Seen the values that a read saw: one for each block.
 	Expect, Seen []uint64
-	// Miscompare: a compare and write found another value. Differs is the number of equal blocks before that one.
+	// Miscompare is set if a compare and write found a different value. Differs is the number of equal blocks before
+	// the mismatch.
 	Miscompare bool
 	Differs    int
-	// Open: there is no answer. The operation takes effect before Return, or never.
+	// Open is set if there was no response. The operation takes effect before Return, or never.
 	Open bool
-	// Call and Return are the times of the request and of its answer, on one clock for all clients.
+	// Call and Return are the times of the request and its response, on a clock that all clients share.
 	Call, Return int64
 }
 
@@ -75,13 +76,13 @@ func (o *Op) String() string {
 
 // The errors of Check.
 var (
-	// ErrWrong means that no order of the operations explains the answers.
+	// ErrWrong means that no order of the operations explains the results.
 	ErrWrong = errors.New("the history is not linearizable")
-	// ErrUnchecked means that the time limit came first.
+	// ErrUnchecked means that the check ran out of time.
 	ErrUnchecked = errors.New("the history takes too long to check")
 )
 
-// Check returns nil if a history is linearizable. All blocks have 0 before it. limit bounds the time of the check.
+// Check returns nil if a history is linearizable. All blocks start at 0. limit bounds the duration of the check.
 func Check(history []*Op, limit time.Duration) error {
 	end := time.Now().Add(limit)
 	var unchecked error
@@ -101,13 +102,13 @@ func Check(history []*Op, limit time.Duration) error {
 	return unchecked
 }
 
-// part is a range of blocks, with the operations on it. No operation is on blocks of two parts.
+// part is a range of blocks and the operations on it. No operation spans two parts.
 type part struct {
 	first, end int
 	ops        []*Op
 }
 
-// split divides a history into the smallest parts. Each is linearizable or not by itself.
+// split divides a history into the smallest parts that can be checked independently.
 func split(history []*Op) (parts []*part) {
 	history = slices.Clone(history)
 	slices.SortStableFunc(history, func(a, b *Op) int { return cmp.Compare(a.First, b.First) })
@@ -124,7 +125,8 @@ func split(history []*Op) (parts []*part) {
 // content has the value of each block of a part.
 type content []uint64
 
-// contents are the possible contents. There are several while the effect of an operation without an answer is open.
+// contents are the possible contents. There are several while the effect of an operation without a response is
+// undecided.
 type contents []content
 
 func (cs contents) has(c content) bool {
@@ -158,7 +160,7 @@ func (p *part) model() porcupine.Model {
 	}
 }
 
-// next returns the possible contents after the operation; none if the operation can not have had its outcome.
+// next returns the possible contents after the operation, or none if its outcome is impossible.
 func (o *Op) next(cs contents, first int) (out contents) {
 	for _, c := range cs {
 		after, ok := o.step(c, first)
@@ -173,8 +175,8 @@ func (o *Op) next(cs contents, first int) (out contents) {
 	return out
 }
 
-// step applies the operation to the content of the blocks from first on. It does not change c. ok is false if the
-// operation can not have had its outcome.
+// step applies the operation to c, the content of the blocks starting at first, without modifying c. ok is false if the
+// operation's outcome is impossible.
 func (o *Op) step(c content, first int) (after content, ok bool) {
 	from := o.First - first
 	at := c[from : from+o.N]

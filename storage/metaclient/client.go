@@ -22,14 +22,14 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/trust"
 )
 
-// Protocol is the version of the control protocol that this package speaks.
+// Protocol is the version of the control protocol that this package implements.
 const Protocol = "1"
 
-// The metadata keys of each call.
+// The gRPC metadata keys of each call.
 const (
 	// ProtocolKey carries Protocol.
 	ProtocolKey = "ashlar-protocol"
-	// RequestKey carries 32 hexadecimal digits that name one call, however often it is sent.
+	// RequestKey carries 32 hexadecimal digits that identify a call across its retries.
 	RequestKey = "ashlar-request"
 )
 
@@ -38,15 +38,15 @@ const AdminTimeout = 15 * time.Second
 
 // Limits.
 const (
-	// addressesMax bounds the connections of a client: to the addresses of Dial and to others that metaservers named.
+	// addressesMax limits a client's addresses: those passed to Dial and those learned from metaservers.
 	addressesMax = 16
-	// hopsMax bounds how often in a row a call follows NotActive without a pause.
+	// hopsMax limits how many NotActive redirects in a row a call follows without backoff.
 	hopsMax = 3
-	// messageMax bounds a received message in bytes: the exports of a large cluster come in one.
+	// messageMax limits a received message, in bytes. It has to fit all exports of a large cluster.
 	messageMax = 64 << 20
 )
 
-// The pauses between two attempts of a call.
+// Bounds of the backoff between attempts of a call.
 const (
 	pauseMin = 50 * time.Millisecond
 	pauseMax = time.Second
@@ -55,48 +55,48 @@ const (
 // ErrNoAddress is returned by Dial when it is given nothing to connect to.
 var ErrNoAddress = errors.New("metaclient: no metaserver address given")
 
-// Options change how a Client works. The zero value is usable.
+// Options configure a Client. The zero value is usable.
 type Options struct {
-	// Log receives news of failovers, at debug and info level; nil: nothing is logged.
+	// Log receives failover events at debug and info level. If nil, nothing is logged.
 	Log *zap.Logger
-	// AttemptTimeout bounds one attempt of a call, so that a metaserver which hangs does not use up the whole of the
-	// call's time; 0: 4 s.
+	// AttemptTimeout bounds one attempt of a call, so that a hung metaserver does not use up the call's whole deadline.
+	// The default is 4 s.
 	AttemptTimeout time.Duration
-	// Identity shows the caller to the metaservers; nil: connections are in the clear.
+	// Identity authenticates the caller to the metaservers. If nil, connections do not use TLS.
 	Identity *trust.Identity
 	// DialOptions are added to those of every connection.
 	DialOptions []grpc.DialOption
 }
 
-// Client sends calls to the active metaserver. It is safe for use by several goroutines.
+// Client sends calls to the active metaserver. It is safe for concurrent use.
 type Client struct {
 	log      *zap.Logger
 	attempt  time.Duration
 	dial     []grpc.DialOption
 	distrust distrust
-	waits    chan struct{} // has a token for each call that waits for copysets
-	seeking  chan struct{} // has a token while a call looks for the active metaserver
+	waits    chan struct{} // semaphore for calls that wait for copysets
+	seeking  chan struct{} // held while a call searches for the active metaserver
 
 	mu struct {
 		sync.Mutex
-		// addresses are those of Dial, then others that metaservers named.
+		// addresses are those passed to Dial, followed by those learned from metaservers.
 		addresses []string
 		given     int
 		conns     map[string]*grpc.ClientConn
-		// current is the index of the address to ask first.
+		// current is the index of the address to try first.
 		current int
-		// active is the address that answered last as the active metaserver does, answer when.
+		// active is the address that last responded as the active metaserver, and answer is when.
 		active string
 		answer time.Time
-		// silent is an address at which a call had no answer since the time since.
+		// silent is an address that has not responded since the time in since.
 		silent string
 		since  time.Time
 		closed bool
 	}
 }
 
-// Dial makes a client of the metaservers at addresses (HOST:PORT each). It connects when first asked, so it fails
-// only for addresses that can not be right.
+// Dial returns a client of the metaservers at addresses, each HOST:PORT. It connects lazily, so it fails only if the
+// addresses are invalid.
 func Dial(addresses []string, o Options) (*Client, error) {
 	c := &Client{log: o.Log, attempt: o.AttemptTimeout, waits: make(chan struct{}, waitsMax), seeking: make(chan struct{}, 1)}
 	if c.log == nil {
@@ -133,7 +133,7 @@ func Dial(addresses []string, o Options) (*Client, error) {
 	return c, nil
 }
 
-// Close ends all connections; calls in flight fail with codes.Canceled.
+// Close closes all connections. Calls in flight fail with codes.Canceled.
 func (c *Client) Close() error {
 	c.mu.Lock()
 	conns := c.mu.conns
@@ -146,32 +146,33 @@ func (c *Client) Close() error {
 	return errors.Join(errs...)
 }
 
-// Admin returns the administration service. A call follows the active metaserver until it is answered or its context
-// ends; without a deadline it ends after AdminTimeout. A gRPC status error says which metaserver was asked last and why
-// it did not answer.
+// Admin returns the administration service. A call follows the active metaserver until it gets a response or its
+// context is done. Without a deadline it times out after AdminTimeout. The gRPC status error then says which metaserver
+// was tried last and why it did not respond.
 func (c *Client) Admin() metav1.AdminClient {
 	return metav1.NewAdminClient(c.Conn())
 }
 
-// Conn returns the connection below Admin, for a caller that passes the calls of others on.
+// Conn returns the connection underlying Admin, for proxies that forward other clients' calls.
 func (c *Client) Conn() grpc.ClientConnInterface {
 	return &follower{c: c, timeout: AdminTimeout, settle: true}
 }
 
-// Trust returns the service that has machines, users and the audit log. Its calls follow the active metaserver, see Admin.
+// Trust returns the service for machines, users and the audit log. Its calls follow the active metaserver, as for
+// Admin.
 func (c *Client) Trust() metav1.TrustClient {
 	return metav1.NewTrustClient(c.Conn())
 }
 
-// Scrub returns the service of the chunkservers, as the active metaserver passes it on. A chunkserver that does not
-// answer gives codes.Aborted.
+// Scrub returns the chunkservers' scrub service, forwarded by the active metaserver. A call fails with codes.Aborted if
+// the chunkserver does not respond.
 func (c *Client) Scrub() chunkv1.ScrubClient {
 	return chunkv1.NewScrubClient(&follower{c: c, timeout: AdminTimeout})
 }
 
-// Node returns the service of chunkservers and gateways. A call follows the active metaserver until it is answered or
-// its context ends; give it a deadline. WatchExports of this service is one stream that ends with the metaserver's
-// activity: see Client.WatchExports for one that goes on.
+// Node returns the service for chunkservers and gateways. A call follows the active metaserver until it gets a response
+// or its context is done, so give it a deadline. The service's WatchExports stream ends on failover;
+// Client.WatchExports reconnects.
 func (c *Client) Node() metav1.NodeClient {
 	return metav1.NewNodeClient(&follower{c: c})
 }
@@ -183,10 +184,10 @@ func (c *Client) Addresses() []string {
 	return slices.Clone(c.mu.addresses)
 }
 
-// errClosed ends the calls of a client that was closed.
+// errClosed is returned by calls on a closed client.
 var errClosed = status.Error(codes.Canceled, "metaclient: the client is closed")
 
-// conn returns the address to ask now and its connection.
+// conn returns the current address and its connection.
 func (c *Client) conn() (string, *grpc.ClientConn, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -216,7 +217,7 @@ func (c *Client) connToLocked(addr string) (*grpc.ClientConn, error) {
 	return conn, err
 }
 
-// next makes the address after addr the one to ask, unless another call did so already.
+// next advances from addr to the next address, unless another call already has.
 func (c *Client) next(addr string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -225,7 +226,7 @@ func (c *Client) next(addr string) {
 	}
 }
 
-// follow makes active the address to ask. It returns false when active is addr itself or can not be used.
+// follow makes active the current address. It returns false if active is addr itself or is unusable.
 func (c *Client) follow(addr, active string) bool {
 	if active == addr || !c.learn(active) {
 		return false
@@ -236,7 +237,7 @@ func (c *Client) follow(addr, active string) bool {
 	return true
 }
 
-// learn adds an address that a metaserver named. It returns false when it can not be used.
+// learn adds an address reported by a metaserver. It returns false if the address is unusable.
 func (c *Client) learn(addr string) bool {
 	if _, _, err := net.SplitHostPort(addr); err != nil {
 		return false
@@ -252,7 +253,7 @@ func (c *Client) learn(addr string) bool {
 	return true
 }
 
-// useLocked makes a known address the one to ask.
+// useLocked makes a known address the current one.
 func (c *Client) useLocked(addr string) {
 	if from := c.mu.addresses[c.mu.current]; from != addr {
 		c.log.Info("following the active metaserver", zap.String("from", from), zap.String("active", addr))
@@ -260,10 +261,11 @@ func (c *Client) useLocked(addr string) {
 	}
 }
 
-// WatchExports calls f with everything that gateways export, first at once and then after each change. It ends with
-// ctx, or with an error of f, which it returns. It reconnects to the active metaserver, also when other calls find that
-// while the one before hangs. It never calls f with a lower revision than before. f must not change its argument. Calls
-// of f do not overlap.
+// WatchExports calls f with everything that gateways export: immediately, and again after each change. It runs until
+// ctx is done or f fails, and returns that error. It reconnects to the active metaserver, also when the previous one
+// hangs and other calls discover its successor.
+//
+// Calls to f do not overlap, and their revisions never decrease. f must not modify its argument.
 func (c *Client) WatchExports(ctx context.Context, gateway uint64, f func(*metav1.Exports) error) error {
 	var seen int64
 	pause := pauseMin
@@ -287,12 +289,12 @@ func (c *Client) WatchExports(ctx context.Context, gateway uint64, f func(*metav
 	}
 }
 
-// stopError carries the error of a watcher's own function.
+// stopError wraps an error returned by the watcher's callback.
 type stopError struct{ err error }
 
 func (e *stopError) Error() string { return e.err.Error() }
 
-// watchOnce follows one stream to its end and says whether it brought anything.
+// watchOnce reads one stream to its end, and reports whether it received anything.
 func (c *Client) watchOnce(ctx context.Context, gateway uint64, seen *int64, f func(*metav1.Exports) error) (bool, error) {
 	addr, conn, err := c.conn()
 	if err != nil {
@@ -328,7 +330,7 @@ func (c *Client) watchOnce(ctx context.Context, gateway uint64, seen *int64, f f
 	}
 }
 
-// redirect chooses the address to ask after err came from addr.
+// redirect chooses the address to try after addr returned err.
 func (c *Client) redirect(addr string, err error) bool {
 	if c.follow(addr, activeOf(err)) {
 		return true

@@ -12,11 +12,11 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/trust"
 )
 
-// distrust keeps the reasons why the machines at addresses were not trusted. gRPC passes on only their text, inside its
+// distrust records, by address, why a machine was not trusted. gRPC would pass on only the error's text, wrapped in its
 // own.
 type distrust struct{ why sync.Map }
 
-// dialer connects to metaservers, and keeps the outcome.
+// dialer returns a function that connects to metaservers and records the outcome.
 func (d *distrust) dialer(id *trust.Identity) func(context.Context, string) (net.Conn, error) {
 	return func(ctx context.Context, address string) (net.Conn, error) {
 		c, err := id.Dial(ctx, &net.Dialer{}, address, trust.Metaserver)
@@ -36,8 +36,8 @@ func (d *distrust) dialer(id *trust.Identity) func(context.Context, string) (net
 	}
 }
 
-// explain replaces the error of an attempt that found no trusted machine at addr. If all addresses have a wrong
-// certificate, the call is not repeated.
+// explain replaces the error of an attempt that found no trusted machine at addr. If all addresses present a bad
+// certificate, the new error is not retryable.
 func (d *distrust) explain(err error, addr string, all func() []string) error {
 	why, ok := d.why.Load(addr)
 	if !ok || status.Code(err) != codes.Unavailable {

@@ -1,23 +1,23 @@
-// Package metaclient asks the metaservers. It is used by the gateway, the chunkserver and the command line.
+// Package metaclient is the metaserver client, used by the gateway, the chunkserver and the command line.
 //
-// Of several metaservers one is active and answers; a standby refuses with FAILED_PRECONDITION and a NotActive detail
-// that names the active one. A Client keeps one connection to each address that it was given or was told and remembers
-// which one answered last. It tries again until the call's context ends:
+// One metaserver is active. A standby rejects calls with FAILED_PRECONDITION and a NotActive detail that names the
+// active one. A Client keeps a connection to each address that it was given or has learned, and remembers which one
+// responded last. It retries until the call's context is done:
 //
-//	call ──► address that answered last ──► answer
-//	            │ NotActive{active}: ask that one          (at once, at most hopsMax times in a row)
-//	            │ NotActive{}, unavailable, no answer      (next address, after 50 ms … 1 s, with jitter)
-//	            └ any other error: returned as it is
+//	call ──► address that responded last ──► response
+//	            │ NotActive{active}: try that one          (immediately, at most hopsMax times in a row)
+//	            │ NotActive{}, unavailable, no response    (next address, after 50 ms … 1 s, with jitter)
+//	            └ any other error: returned as is
 //
-// A metaserver that hangs is left as soon as another one is active. A call that has waited for a second asks the others for that, twice a second.
-// When one of them answers, all that wait elsewhere, the stream of exports too, go there.
+// A hung metaserver is abandoned as soon as another one is active. A call that has waited for a second probes the
+// others twice a second. When one of them responds as active, all waiting calls and the exports stream move to it.
 //
-// Reservation commands may wait for copysets, as long as their callers do. They are asked again at the same address, until another one answers,
-// and leave room for the others on the connection.
+// Reservation calls may wait for copysets for as long as their callers do. They are retried at the same address until
+// another one responds, and their number is limited so that they do not starve other calls on the connection.
 //
-// A call can name the thing that it waits for: see package awaited. The metaserver that is asked names it. If that does
-// not answer, the client names the metaservers that do not answer, and why.
+// A call can report what it is waiting for (see package awaited). The current metaserver supplies the description. If
+// it does not respond, the client lists the unresponsive metaservers and the reasons.
 //
-// Every call carries the metadata "ashlar-protocol" (see Protocol) and "ashlar-request", a number of its own. The
-// number stays the same when the call is repeated. So a creation whose answer was lost is not refused as a second one.
+// Every call carries the gRPC metadata "ashlar-protocol" (see Protocol) and "ashlar-request", a unique id that is the
+// same for all retries. A retried creation whose response was lost is therefore not rejected as a duplicate.
 package metaclient

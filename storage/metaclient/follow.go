@@ -22,13 +22,13 @@ import (
 // follower is a grpc.ClientConnInterface that sends each call to the active metaserver.
 type follower struct {
 	c *Client
-	// timeout bounds a call without a deadline; 0: it is not bounded.
+	// timeout bounds a call that has no deadline. Zero means no bound.
 	timeout time.Duration
-	// settle: a repeated removal that finds nothing was done by the attempt before it.
+	// settle makes a retried removal succeed if it finds nothing, because the earlier attempt removed it.
 	settle bool
 }
 
-// Invoke sends one call until it is answered or ctx ends.
+// Invoke retries one call until it gets a response or ctx is done.
 func (f *follower) Invoke(ctx context.Context, method string, args, reply any, opts ...grpc.CallOption) error {
 	if _, bounded := ctx.Deadline(); !bounded && f.timeout > 0 {
 		var cancel context.CancelFunc
@@ -36,19 +36,19 @@ func (f *follower) Invoke(ctx context.Context, method string, args, reply any, o
 		defer cancel()
 	}
 	bare, request := ctx, newRequestID()
-	a := asking{c: f.c, request: request, said: map[string]string{}}
+	a := pendingCall{c: f.c, request: request, said: map[string]string{}}
 	defer awaited.On(ctx, a.text)()
 	ctx = outgoing(ctx, request)
 	begin := time.Now()
 	pause, hops, doubt := pauseMin, 0, false
-	var last error // of an attempt that the end of ctx did not cut short, and which tells more
+	var last error // the most informative error of an attempt that ctx did not cut short
 	var from string
 	for {
 		if err := passGates(ctx, opts); err != nil {
 			return err
 		}
 		addr, err := f.attempt(ctx, method, args, reply, opts)
-		if f.timeout > 0 { // a daemon goes on as without metaservers
+		if f.timeout > 0 { // a daemon instead continues as if the metaservers were down
 			err = f.c.distrust.explain(err, addr, f.c.Addresses)
 		}
 		a.answered(addr, err)
@@ -58,17 +58,17 @@ func (f *follower) Invoke(ctx context.Context, method string, args, reply any, o
 			return nil
 		case f.settle && doubt && code == codes.NotFound:
 			return f.settled(bare, args, reply, err)
-		case code == codes.Unauthenticated: // a standby may judge by an old state, so the next call asks another one
+		case code == codes.Unauthenticated: // a standby may have stale trust state, so the next call tries another one
 			f.c.next(addr)
 			return err
-		case !repeatable(ctx, err):
+		case !retryable(ctx, err):
 			return err
 		case ctx.Err() != nil && last != nil:
 			return expired(ctx, from, time.Since(begin), last)
 		case ctx.Err() != nil:
 			return expired(ctx, addr, time.Since(begin), err)
 		}
-		ended := code == codes.DeadlineExceeded || code == codes.Canceled // without an answer
+		ended := code == codes.DeadlineExceeded || code == codes.Canceled // without a response
 		if last == nil || !ended && (why(last) == "" || why(err) != "") {
 			from, last = addr, err
 		}
@@ -123,7 +123,7 @@ func (f *follower) attempt(ctx context.Context, method string, args, reply any, 
 	return addr, err
 }
 
-// NewStream opens a stream to the metaserver that is believed active; it is not repeated.
+// NewStream opens a stream to the metaserver that is believed to be active. It does not retry.
 func (f *follower) NewStream(ctx context.Context, desc *grpc.StreamDesc, method string, opts ...grpc.CallOption) (grpc.ClientStream, error) {
 	addr, conn, err := f.c.conn()
 	if err != nil {
@@ -136,7 +136,7 @@ func (f *follower) NewStream(ctx context.Context, desc *grpc.StreamDesc, method 
 	return s, err
 }
 
-// settled gives the answer of a removal that an earlier attempt of the same call made, though its answer was lost.
+// settled reconstructs the response of a removal that an earlier attempt made, but whose response was lost.
 func (f *follower) settled(ctx context.Context, args, reply any, found error) error {
 	var iqn string
 	switch r := args.(type) {
@@ -152,13 +152,13 @@ func (f *follower) settled(ctx context.Context, args, reply any, found error) er
 	return f.Invoke(ctx, metav1.Admin_ShowTarget_FullMethodName, &metav1.ShowTargetRequest{Iqn: iqn}, reply)
 }
 
-// repeatable tells whether another metaserver, or the same one later, may answer a call that failed with err.
-func repeatable(ctx context.Context, err error) bool {
+// retryable reports whether a call that failed with err may succeed on another metaserver, or on the same one later.
+func retryable(ctx context.Context, err error) bool {
 	switch status.Code(err) {
 	case codes.Unavailable:
 		return true
 	case codes.DeadlineExceeded, codes.Canceled:
-		// The attempt's own time, or the call's: the caller looks at ctx.
+		// Either the attempt or the whole call timed out. The caller checks ctx.
 		return !errors.Is(err, errClosed)
 	case codes.FailedPrecondition:
 		_, ok := notActive(err)
@@ -167,7 +167,7 @@ func repeatable(ctx context.Context, err error) bool {
 	return false
 }
 
-// notActive returns the detail with which a standby refuses.
+// notActive returns the detail of a standby's error.
 func notActive(err error) (*metav1.NotActive, bool) {
 	s, ok := status.FromError(err)
 	if !ok || s.Code() != codes.FailedPrecondition {
@@ -187,14 +187,14 @@ func activeOf(err error) string {
 	return n.GetActive()
 }
 
-// why returns the reason that keeps the metaserver that answered with err from being active, empty when none is known.
+// why returns what prevents the metaserver that returned err from becoming active, or "" if unknown.
 func why(err error) string {
 	n, _ := notActive(err)
 	return n.GetWhy()
 }
 
-// expired is the error of a call whose time ended before a metaserver answered it; last is why the last attempt failed. It has the NotActive of a
-// standby.
+// expired returns the error of a call whose context was done before a metaserver responded. last is the error of the
+// last attempt, whose NotActive detail is preserved.
 func expired(ctx context.Context, addr string, after time.Duration, last error) error {
 	code := codes.DeadlineExceeded
 	if ctx.Err() == context.Canceled {
@@ -215,14 +215,14 @@ func outgoing(ctx context.Context, request string) context.Context {
 	return metadata.AppendToOutgoingContext(ctx, ProtocolKey, Protocol, RequestKey, request)
 }
 
-// newRequestID names a call.
+// newRequestID returns a random id for a call.
 func newRequestID() string {
 	var b [16]byte
-	_, _ = rand.Read(b[:]) // crypto/rand.Read never fails: it ends the process instead
+	_, _ = rand.Read(b[:]) // crypto/rand.Read never fails: it crashes the process instead
 	return hex.EncodeToString(b[:])
 }
 
-// sleep waits for about d, between a half and the whole of it, or until ctx ends.
+// sleep waits for a random time between d/2 and d, or until ctx is done.
 func sleep(ctx context.Context, d time.Duration) error {
 	t := time.NewTimer(d/2 + mrand.N(d/2+1))
 	defer t.Stop()

@@ -7,7 +7,7 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// Gate returns a call option that calls pass before each attempt. An error of pass ends the call.
+// Gate returns a call option that calls pass before each attempt. An error from pass fails the call.
 func Gate(pass func(context.Context) error) grpc.CallOption { return gate{pass: pass} }
 
 type gate struct {
@@ -15,7 +15,7 @@ type gate struct {
 	pass func(context.Context) error
 }
 
-// passGates calls the gates among opts. If ctx ends at a gate, the error has the status code of that end.
+// passGates calls the gates in opts. If ctx is done at a gate, it returns the matching status error.
 func passGates(ctx context.Context, opts []grpc.CallOption) error {
 	for _, o := range opts {
 		g, ok := o.(gate)

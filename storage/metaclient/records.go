@@ -11,11 +11,11 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/recordcopy"
 )
 
-// fetchMax bounds the fetching of one copy.
+// fetchMax bounds the download of one backup.
 const fetchMax = 5 * time.Minute
 
-// FetchRecords keeps a copy of the newest file with the records of the cluster, if the metaserver has other ones than the newest copy. It returns
-// whether there is one more copy.
+// FetchRecords downloads the latest metadata backup into d, unless the newest copy there has the same content. It
+// reports whether it added a copy.
 func (c *Client) FetchRecords(ctx context.Context, d *recordcopy.Dir) (bool, error) {
 	ctx, cancel := context.WithTimeout(ctx, fetchMax)
 	defer cancel()
@@ -37,7 +37,7 @@ func (c *Client) FetchRecords(ctx context.Context, d *recordcopy.Dir) (bool, err
 	f := first.GetFile()
 	file := &recordcopy.File{Time: time.UnixMilli(f.GetTimeUnixMs()), Term: f.GetTerm(), Revision: f.GetRevision()}
 	if copy(file.Content[:], f.GetContent()) != len(file.Content) {
-		return false, fmt.Errorf("metaclient: a file has %d bytes of content", len(f.GetContent()))
+		return false, fmt.Errorf("metaclient: the backup's content hash has an invalid length of %d bytes", len(f.GetContent()))
 	}
 	err = d.Add(file, func(w io.Writer) error {
 		for size := uint64(0); ; {
@@ -46,7 +46,7 @@ func (c *Client) FetchRecords(ctx context.Context, d *recordcopy.Dir) (bool, err
 				return nil
 			}
 			if err != nil {
-				return fmt.Errorf("metaclient: %d of %d bytes came: %w", size, f.GetSize(), err)
+				return fmt.Errorf("metaclient: received %d of %d bytes: %w", size, f.GetSize(), err)
 			}
 			if _, err := w.Write(m.GetData()); err != nil {
 				return err

@@ -13,16 +13,16 @@ import (
 )
 
 const (
-	// seekAfter is how long a call waits for its answer before the other metaservers are asked whether one of them is active.
+	// seekAfter is how long a call waits for its response before probing the other metaservers for an active one.
 	seekAfter = time.Second
-	// seekEvery is how often they are asked then, and how long they have for it.
+	// seekEvery is the interval and the timeout of these probes.
 	seekEvery = 500 * time.Millisecond
 )
 
-// active tells whether an answer is one that only the active metaserver gives.
+// active reports whether only the active metaserver can have returned err.
 func active(err error) bool { return err == nil || status.Code(err) == codes.NotFound }
 
-// answered notes that the metaserver at addr has answered as the active one does.
+// answered records that the metaserver at addr has responded as the active one.
 func (c *Client) answered(addr string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -33,7 +33,7 @@ func (c *Client) answered(addr string) {
 	c.useLocked(addr)
 }
 
-// unanswered notes that a call at addr, sent at a given time, has ended without an answer.
+// unanswered records that a call to addr, sent at the given time, got no response.
 func (c *Client) unanswered(addr string, sent time.Time) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -42,7 +42,8 @@ func (c *Client) unanswered(addr string, sent time.Time) {
 	}
 }
 
-// patience is how long a call at addr waits before it looks for another metaserver: the calls before count.
+// patience returns how long a call to addr waits before probing other metaservers. Time that earlier calls spent
+// waiting counts.
 func (c *Client) patience(addr string) time.Duration {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -52,14 +53,15 @@ func (c *Client) patience(addr string) time.Duration {
 	return max(seekAfter-time.Since(c.mu.since), 0)
 }
 
-// elsewhere tells whether another metaserver than that at addr has answered last, and after a given time.
+// elsewhere reports whether the last response came from a metaserver other than addr, after the given time.
 func (c *Client) elsewhere(addr string, after time.Time) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.mu.active != addr && c.mu.answer.After(after)
 }
 
-// leave calls stop when another metaserver than that at addr answers. It returns then, or when ctx ends. Between two looks it calls look.
+// leave calls stop and returns once a metaserver other than addr responds. It also returns when ctx is done. It calls
+// look before each check.
 func (c *Client) leave(ctx context.Context, addr string, since time.Time, look func(), stop context.CancelFunc) {
 	tick := time.NewTicker(seekEvery)
 	defer tick.Stop()
@@ -77,8 +79,8 @@ func (c *Client) leave(ctx context.Context, addr string, since time.Time, look f
 	}
 }
 
-// seek asks all metaservers but that at addr whether they are active, unless another call does so. A standby refuses the question; the active
-// one knows no volume 0.
+// seek probes all metaservers except addr for an active one, unless another call is already doing so. The probe asks
+// about volume 0: a standby returns NotActive, and the active one NotFound.
 func (c *Client) seek(ctx context.Context, addr string) {
 	select {
 	case c.seeking <- struct{}{}:
@@ -86,7 +88,7 @@ func (c *Client) seek(ctx context.Context, addr string) {
 	default:
 		return
 	}
-	ctx = outgoing(metadata.NewOutgoingContext(ctx, nil), newRequestID()) // not in the name of the call that waits
+	ctx = outgoing(metadata.NewOutgoingContext(ctx, nil), newRequestID()) // without the request id of the waiting call
 	ctx, cancel := context.WithTimeout(ctx, seekEvery)
 	defer cancel()
 	var wg sync.WaitGroup

@@ -5,12 +5,12 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/reservation"
 )
 
-// waitsMax bounds the calls of a client that wait for copysets at a time. It is half of the calls that a metaserver takes
-// on one connection.
+// waitsMax limits a client's concurrent calls that wait for copysets. It is half of what a metaserver allows on one
+// connection.
 const waitsMax = 500
 
-// waits tells whether a call waits for copysets, by its request. The end of its time tells nothing about the metaserver.
-// The other calls, heartbeats among them, find out whether the metaserver hangs.
+// waits reports whether a request waits for copysets. A timeout of such a call says nothing about the metaserver. Other
+// calls, such as heartbeats, detect whether it hangs.
 func waits(request any) bool {
 	switch m := request.(type) {
 	case *metav1.ReserveRequest:

@@ -14,15 +14,15 @@ type Field struct {
 	Type protowire.Type
 	// Number is the value of a varint or of a fixed32 or fixed64.
 	Number uint64
-	// Bytes is the value of a field with a length; it lies in the input of Next.
+	// Bytes is the value of a length-delimited field. It aliases the input of Next.
 	Bytes []byte
 }
 
 // ErrField means that a field's number or type is not valid.
 var ErrField = errors.New("protofield: invalid field")
 
-// Next reads the first field of b into f and returns the bytes after it. A truncated field is io.ErrUnexpectedEOF. Of a
-// group only number and type are set.
+// Next reads the first field of b into f and returns the remaining bytes. It returns io.ErrUnexpectedEOF for a
+// truncated field. For a group, only Num and Type are set.
 func (f *Field) Next(b []byte) ([]byte, error) {
 	tag, b, err := varint(b)
 	if err != nil {
@@ -63,7 +63,7 @@ func (f *Field) Next(b []byte) ([]byte, error) {
 	return b[n:], nil
 }
 
-// Is tells whether the field has this number and type.
+// Is reports whether the field has this number and type.
 func (f *Field) Is(num protowire.Number, t protowire.Type) bool { return f.Num == num && f.Type == t }
 
 func varint(b []byte) (uint64, []byte, error) {
@@ -77,7 +77,7 @@ func varint(b []byte) (uint64, []byte, error) {
 	return v, b[n:], nil
 }
 
-// SizeVarint returns the size of field num, at most 15, with value v, which is left out when it is 0.
+// SizeVarint returns the encoded size of a varint field with a number of at most 15. A value of 0 is omitted.
 func SizeVarint(v uint64) int {
 	if v == 0 {
 		return 0
@@ -85,7 +85,7 @@ func SizeVarint(v uint64) int {
 	return 1 + protowire.SizeVarint(v)
 }
 
-// AppendVarint appends field num, at most 15, with value v, which is left out when it is 0.
+// AppendVarint appends field num, at most 15, with value v. A value of 0 is omitted.
 func AppendVarint(b []byte, num protowire.Number, v uint64) []byte {
 	if v == 0 {
 		return b
@@ -101,7 +101,7 @@ func AppendPrefix(b []byte, num protowire.Number, n int) []byte {
 	return protowire.AppendVarint(append(b, byte(num)<<3|byte(protowire.BytesType)), uint64(n))
 }
 
-// AppendFixed32s appends field num, at most 15, with the values packed; an empty list is left out.
+// AppendFixed32s appends field num, at most 15, with the values packed. An empty list is omitted.
 func AppendFixed32s(b []byte, num protowire.Number, values []uint32) []byte {
 	if len(values) == 0 {
 		return b

@@ -1,5 +1,9 @@
-// Package ram is a block store in memory, for measuring the speed of a target itself. An operation costs one copy and
-// never waits.
+// Package ram is an in-memory block store, for benchmarking an iSCSI target in isolation. An operation costs one copy
+// and never waits for I/O.
+//
+//	        lockSpan   lockSpan   lockSpan
+//	data  ├──────────┼──────────┼──────────┤ ...
+//	locks   locks[0]   locks[1]   locks[2]   ... wrapping around after lockCount
 //
 //	        lockSpan   lockSpan   lockSpan
 //	data  ├──────────┼──────────┼──────────┤ ...
@@ -18,17 +22,17 @@ const (
 	lockCount = 256
 )
 
-// ErrRange says that an operation goes beyond the end of the store.
+// ErrRange is returned for an operation that extends beyond the end of the store.
 var ErrRange = errors.New("ram: the range goes beyond the end of the disk")
 
-// Store is a block store in memory. Its methods may be called from any goroutine. An operation is atomic within each
-// range of lockSpan bytes.
+// Store is an in-memory block store. It is safe for concurrent use, and an operation is atomic within each range of
+// lockSpan bytes.
 type Store struct {
 	data  []byte
 	locks [lockCount]sync.RWMutex
 }
 
-// New makes a store of size bytes, all zero.
+// New returns a zeroed store of size bytes.
 func New(size int64) *Store { return &Store{data: make([]byte, size)} }
 
 // Size returns the length in bytes.
@@ -43,7 +47,7 @@ func (s *Store) ReadAt(p []byte, off int64) error {
 	})
 }
 
-// WriteAt stores p at off, or returns ErrRange. p is the caller's again afterwards.
+// WriteAt stores p at off, or returns ErrRange. It does not retain p.
 func (s *Store) WriteAt(p []byte, off int64) error {
 	return s.each(p, off, func(m *sync.RWMutex, p, at []byte) {
 		m.Lock()
@@ -52,8 +56,8 @@ func (s *Store) WriteAt(p []byte, off int64) error {
 	})
 }
 
-// Update calls f with the bytes from off to off+n, which f may change; nothing else reads or writes them meanwhile. They
-// do not cross a multiple of lockSpan, else the error is ErrRange.
+// Update calls f with exclusive access to the bytes from off to off+n, which f may modify. It returns ErrRange if they
+// cross a multiple of lockSpan.
 func (s *Store) Update(off, n int64, f func(b []byte)) error {
 	if off < 0 || n < 0 || off > s.Size()-n || off/lockSpan != (off+max(n, 1)-1)/lockSpan {
 		return ErrRange
@@ -80,7 +84,7 @@ func (s *Store) Zero(off, length int64) error {
 	return nil
 }
 
-// each calls f for the parts of p that have one lock, with the memory that they belong to.
+// each splits p at lock boundaries, and calls f with each part, its lock and the corresponding memory.
 func (s *Store) each(p []byte, off int64, f func(m *sync.RWMutex, p, at []byte)) error {
 	if off < 0 || off > s.Size()-int64(len(p)) {
 		return ErrRange

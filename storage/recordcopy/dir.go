@@ -14,22 +14,22 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/vfs"
 )
 
-// unfinished is the end of the name of a file that is being written.
+// unfinished is the suffix of a file that is being written.
 const unfinished = ".tmp"
 
-// Dir is a directory with copies. It is safe for use by several goroutines.
+// Dir is a directory of backup copies. It is safe for concurrent use.
 type Dir struct {
 	fs     vfs.FS
 	path   string
 	limits Limits
-	// begun counts the files that were begun, so that each has a name of its own until it is whole.
+	// begun counts the files started so far, to give each a unique temporary name.
 	begun atomic.Uint64
 
 	mu    sync.Mutex
 	files []File // newest first
 }
 
-// Open reads the names in a directory, which need not exist.
+// Open lists the copies in a directory, which need not exist.
 func Open(fsys vfs.FS, dir string, l Limits) (*Dir, error) {
 	d := &Dir{fs: fsys, path: dir, limits: l}
 	names, err := fsys.List(dir)
@@ -37,11 +37,11 @@ func Open(fsys vfs.FS, dir string, l Limits) (*Dir, error) {
 		return d, nil
 	}
 	if err != nil {
-		return nil, fmt.Errorf("copies of the records: %w", err)
+		return nil, fmt.Errorf("metadata backups: %w", err)
 	}
 	for _, n := range names {
 		if strings.HasPrefix(n, "records-") && strings.HasSuffix(n, unfinished) {
-			_ = fsys.Remove(path.Join(dir, n)) // it is tried again with the next start
+			_ = fsys.Remove(path.Join(dir, n)) // retried at the next start
 		}
 		f, ok := parse(n)
 		if !ok {
@@ -49,7 +49,7 @@ func Open(fsys vfs.FS, dir string, l Limits) (*Dir, error) {
 		}
 		info, err := fsys.Stat(path.Join(dir, n))
 		if err != nil {
-			return nil, fmt.Errorf("copies of the records: %w", err)
+			return nil, fmt.Errorf("metadata backups: %w", err)
 		}
 		f.Size = info.Size
 		d.files = append(d.files, f)
@@ -75,8 +75,8 @@ func (d *Dir) Files() []File {
 	return slices.Clone(d.files)
 }
 
-// Add keeps a copy durably, and removes the copies that the limits do not keep. write writes the content, and may
-// change f. After an error of write nothing is kept.
+// Add durably stores a copy, and removes those that the limits do not retain. write produces the content, and may
+// modify f. If it fails, nothing is stored.
 func (d *Dir) Add(f *File, write func(io.Writer) error) error {
 	if err := d.fs.MkdirAll(d.path); err != nil {
 		return err

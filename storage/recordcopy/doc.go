@@ -1,12 +1,12 @@
-// Package recordcopy keeps copies of the file with the metadata records of a cluster. Metaservers and chunkservers have
-// a directory of such copies:
+// Package recordcopy stores copies of the cluster's metadata backup. Metaservers and chunkservers each have a directory
+// of them:
 //
 //	records-20261222T101110Z-70-1234-0123456789abcdef.gz
-//	        time, UTC        │  │    └ content: two files with the same records have the same
-//	                         └──┴ term and revision: the higher ones are newer
+//	        time, UTC        │  │    └ content hash: equal for files with the same records
+//	                         └──┴ term and revision: higher is newer
 //
-// A file is written beside the others, synced and renamed, so each file with such a name is whole. Its format is that of
-// metaserver/internal/metabackup, which this package does not know.
+// A file is written under a temporary name, synced and renamed, so every file with such a name is complete. The
+// metaserver defines the file format, which is opaque to this package.
 //
-// Invariant: the newest copy is never removed but for a newer one.
+// Invariant: the newest copy is removed only in favor of a newer one.
 package recordcopy

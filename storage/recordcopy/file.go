@@ -10,10 +10,10 @@ import (
 	"time"
 )
 
-// Content tells copies with different records apart.
+// Content is a hash of the records in a copy.
 type Content [8]byte
 
-// File is a copy, as its name tells.
+// File describes a copy.
 type File struct {
 	Time           time.Time
 	Term, Revision int64
@@ -26,12 +26,12 @@ const timeForm = "20060102T150405Z"
 
 var nameForm = regexp.MustCompile(`^records-(\d{8}T\d{6}Z)-(\d{1,19})-(\d{1,19})-([0-9a-f]{16})\.gz$`)
 
-// Name is the file's name.
+// Name returns the file's name.
 func (f *File) Name() string {
 	return fmt.Sprintf("records-%s-%d-%d-%x.gz", f.Time.UTC().Format(timeForm), f.Term, f.Revision, f.Content[:])
 }
 
-// parse reads a name; ok is false for that of another file.
+// parse parses a file name. ok is false if it is not the name of a copy.
 func parse(name string) (f File, ok bool) {
 	m := nameForm.FindStringSubmatch(name)
 	if m == nil {
@@ -41,7 +41,7 @@ func parse(name string) (f File, ok bool) {
 	f.Time, errs[0] = time.Parse(timeForm, m[1])
 	f.Term, errs[1] = strconv.ParseInt(m[2], 10, 64)
 	f.Revision, errs[2] = strconv.ParseInt(m[3], 10, 64)
-	b, _ := hex.DecodeString(m[4]) // nameForm has its digits
+	b, _ := hex.DecodeString(m[4]) // validated by nameForm
 	copy(f.Content[:], b)
 	return f, errs == [3]error{}
 }
@@ -51,15 +51,16 @@ func newestFirst(a, b File) int {
 	return cmp.Or(cmp.Compare(b.Term, a.Term), cmp.Compare(b.Revision, a.Revision), b.Time.Compare(a.Time))
 }
 
-// Limits say which copies are kept besides the newest one.
+// Limits is the retention policy for copies other than the newest.
 type Limits struct {
-	// Hours and Days: the last copy of each of so many hours, and of so many days, in which there was one.
+	// Hours and Days are the numbers of hourly and daily copies to keep. The last copy of each hour or day is kept, and
+	// periods without a copy do not count.
 	Hours, Days int
-	// Bytes bounds all copies together.
+	// Bytes limits the total size of all copies.
 	Bytes int64
 }
 
-// restoreStep is the least by which terms rise when older records were restored.
+// restoreStep is the minimum increase of the term after a metadata restore.
 const restoreStep = 1 << 26
 
 // period is an hour or a day. Copies from before and after a restore are never in one period: the wrong file may have
@@ -69,7 +70,7 @@ type period struct {
 	begin    time.Time
 }
 
-// superfluous returns the copies that are to go. The files are ordered newest first.
+// superfluous returns the copies to remove. files must be sorted newest first.
 func (l Limits) superfluous(files []File) (out []File) {
 	var hours, days []period
 	var size int64

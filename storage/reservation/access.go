@@ -5,7 +5,7 @@ import "context"
 // accessKey is the context key of WithAccess.
 type accessKey struct{}
 
-// bound is a context that WithAccess made.
+// bound is a context created by WithAccess.
 type bound struct {
 	context.Context
 	access uint64
@@ -19,8 +19,8 @@ func (b *bound) Value(key any) any {
 	return b.Context.Value(key)
 }
 
-// WithAccess binds all work under the context to the access generation of the state that judged it. The store never
-// gets the work under a higher generation. It is refused instead, so that it is judged again. access is not 0.
+// WithAccess binds all I/O under the context to the access generation of the state that permitted it. The I/O is never
+// sent under a higher generation. It fails instead, so that the caller checks it again. access must not be 0.
 func WithAccess(ctx context.Context, access uint64) context.Context {
 	return &bound{ctx, access}
 }
@@ -33,9 +33,8 @@ func AccessOf(ctx context.Context) uint64 {
 	return 0
 }
 
-// Exempt frees a context that was bound, for work that no reservation of the logical unit stops.
+// Exempt unbinds a context, for I/O that no reservation of the logical unit can block.
 func Exempt(ctx context.Context) context.Context { return &bound{ctx, 0} }
 
-// Unbound returns the context as it was before WithAccess, for work on another logical unit. The state of that unit
-// judges the work.
+// Unbound unbinds a context, for I/O on another logical unit, which is checked against that unit's state.
 func Unbound(ctx context.Context) context.Context { return &bound{ctx, 0} }

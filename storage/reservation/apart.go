@@ -5,8 +5,8 @@ import (
 	"slices"
 )
 
-// Apart splits the registrations, because the release before takes none that differ only by their targets. It can take
-// the first ones. The holder of the reservation is among these.
+// Apart splits the registrations for older releases, which reject registrations that differ only in their target. Those
+// releases accept first, which includes the reservation holder.
 func (s *State) Apart() (first, others []Registration) {
 	for _, r := range s.Registrations {
 		last := len(first) - 1
@@ -23,7 +23,7 @@ func (s *State) Apart() (first, others []Registration) {
 	return first, others
 }
 
-// twins tells whether a and b differ by their target at most.
+// twins reports whether a and b are equal apart from their target.
 func twins(a, b Nexus) bool {
 	a.Target = ""
 	return a.Is(b)

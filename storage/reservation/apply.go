@@ -19,22 +19,21 @@ const (
 	// LegacyReserve and LegacyRelease are RESERVE and RELEASE of SPC-2.
 	LegacyReserve Action = 0x40
 	LegacyRelease Action = 0x41
-	// NexusLost ends the SPC-2 reservation of Nexus that came with version Since.
+	// NexusLost releases the SPC-2 reservation that Nexus made in version Since.
 	NexusLost Action = 0x42
-	// UnitReset ends any SPC-2 reservation that came with version Since or before. It tells the nexuses of other target
-	// ports than that of Nexus that the logical unit was reset. The mode pages get their saved values. Commands that
-	// those nexuses have under way must be refused from then on, so the result is Narrowed.
+	// UnitReset releases any SPC-2 reservation made in version Since or earlier, and reverts the mode pages to their
+	// saved values. It notifies the nexuses of all target ports except that of Nexus. Their commands in flight must be
+	// rejected from then on, so the result is Narrowed.
 	UnitReset Action = 0x43
 	// ModeSelect changes the settings of the Control mode page, and saves them with Save.
 	ModeSelect Action = 0x44
-	// SanitizeBegin begins a SANITIZE, and SanitizeExit clears a failed one. With SanitizeReport the gateway that has
-	// the claim reports its progress, and keeps the claim. With SanitizeClaim another gateway takes the claim.
+	// SanitizeBegin starts a SANITIZE, and SanitizeExit clears a failed one. With SanitizeReport the gateway that holds
+	// the claim reports its progress and keeps the claim. With SanitizeClaim another gateway takes it over.
 	SanitizeBegin  Action = 0x45
 	SanitizeExit   Action = 0x46
 	SanitizeReport Action = 0x47
 	SanitizeClaim  Action = 0x48
-	// Withdraw cancels another request, whose command was aborted, if that was not carried out yet. It does not change
-	// a State.
+	// Withdraw cancels the request of an aborted command, if it has not been applied yet. It does not change a State.
 	Withdraw Action = 0x49
 )
 
@@ -49,7 +48,7 @@ type Request struct {
 	Key, ServiceKey Key
 	// APTPL, AllPorts (ALL_TG_PT), SpecIPT and Unregister (UNREG) are the bits of the parameter list.
 	APTPL, AllPorts, SpecIPT, Unregister bool
-	// Initiators are the ports that SPEC_I_PT names; the target port is not looked at.
+	// Initiators are the ports that SPEC_I_PT names. Their target port is ignored.
 	Initiators []Nexus
 	// Destination is the nexus that REGISTER AND MOVE moves the reservation to.
 	Destination Nexus
@@ -58,14 +57,14 @@ type Request struct {
 	// Settings and Save are for ModeSelect.
 	Settings Settings
 	Save     bool
-	// Sanitize is for the actions of that name but SanitizeExit. SanitizeBegin sets the work to do; the others set ID,
+	// Sanitize is for the Sanitize actions except SanitizeExit. SanitizeBegin sets the work to do; the others set ID,
 	// Claim, Done and Failed.
 	Sanitize *Sanitize
 	// Ports are the relative target port identifiers of all target ports; the caller fills them in.
 	Ports []uint16
 }
 
-// Status is the answer to a request.
+// Status is the response to a request.
 type Status byte
 
 // Statuses.
@@ -85,12 +84,12 @@ type Result struct {
 	// State is the next state; the same as before unless Changed.
 	State  *State
 	Status Status
-	// Changed: the state has to be stored. Narrowed: some nexus may do less than before, or must not finish commands
-	// that it began.
+	// Changed means that the state has to be stored. Narrowed means that some nexus may do less than before, or must
+	// not finish commands that it has started.
 	Changed, Narrowed bool
 }
 
-// Apply judges a request. s is not changed.
+// Apply evaluates a request. It does not modify s.
 func (s *State) Apply(r *Request) Result {
 	next := *s
 	status := next.do(r)
@@ -106,18 +105,18 @@ func (s *State) Apply(r *Request) Result {
 	return Result{State: &next, Changed: true, Narrowed: r.outdates() || s.protects(&next) || s.narrows(&next)}
 }
 
-// outdates tells whether commands that began before a change must not be carried out, for all nexuses.
+// outdates reports whether the request invalidates the commands in flight of all nexuses.
 func (r *Request) outdates() bool {
 	return r.Action == PreemptAndAbort || r.Action == UnitReset || r.Action == SanitizeBegin || r.Action == SanitizeClaim
 }
 
-// equal compares all fields that a request can change, but the events, which come with other changes only.
+// equal compares all fields that a request can change, except the events, which only accompany other changes.
 func (s *State) equal(o *State) bool {
 	return s.Generation == o.Generation && s.Type == o.Type && s.Holder == o.Holder && s.APTPL == o.APTPL &&
 		s.Legacy == o.Legacy && s.Modes == o.Modes && s.Sanitize == o.Sanitize && slices.Equal(s.Registrations, o.Registrations)
 }
 
-// do changes s. Only the caller has s, but its slices are shared.
+// do applies r to s in place. s is private to the caller, but its slices are shared.
 func (s *State) do(r *Request) Status {
 	switch r.Action {
 	case LegacyReserve, LegacyRelease, NexusLost, UnitReset:
@@ -154,7 +153,7 @@ func (s *State) do(r *Request) Status {
 	return InvalidFieldInCDB
 }
 
-// legacy is the reservations of SPC-2 (SPC-2 7.21, 7.24).
+// legacy implements SPC-2 reservations (SPC-2 7.21, 7.24).
 func (s *State) legacy(r *Request) Status {
 	own := s.Legacy != nil && s.same(s.Legacy.Nexus, r.Nexus)
 	switch r.Action {
@@ -218,16 +217,15 @@ func (s *State) release(r *Request) Status {
 	return Good
 }
 
-// free ends the reservation. It tells the registrants that could use the medium under it, but for the one that ended
-// it.
+// free releases the reservation, and notifies the registrants that had access under it, except by.
 func (s *State) free(by Nexus) {
 	if s.Type.registrants() {
-		s.tell(ReservationsReleased, false, s.others(by))
+		s.notify(ReservationsReleased, false, s.others(by))
 	}
 	s.Type, s.Holder = 0, Nexus{}
 }
 
-// others returns the registered nexuses but one.
+// others returns all registered nexuses except by.
 func (s *State) others(by Nexus) []Nexus {
 	var out []Nexus
 	for _, r := range s.Registrations {
@@ -241,7 +239,7 @@ func (s *State) others(by Nexus) []Nexus {
 // clear is CLEAR (SPC-4 5.13.11.5).
 func (s *State) clear(r *Request) Status {
 	own := s.Registrations[s.find(r.Nexus)]
-	s.tell(ReservationsPreempted, false, s.others(own.Nexus))
+	s.notify(ReservationsPreempted, false, s.others(own.Nexus))
 	s.Registrations, s.Type, s.Holder = nil, 0, Nexus{}
 	s.Generation++
 	return Good
@@ -272,10 +270,10 @@ func (s *State) preempt(r *Request) Status {
 		return Conflict
 	}
 	s.remove(gone)
-	s.tell(RegistrationsPreempted, r.Action == PreemptAndAbort, told)
+	s.notify(RegistrationsPreempted, r.Action == PreemptAndAbort, told)
 	if takes {
 		if s.Type != r.Type {
-			s.tell(ReservationsReleased, false, s.others(own))
+			s.notify(ReservationsReleased, false, s.others(own))
 		}
 		s.establish(r.Type, own)
 	} else if s.Type.all() && len(s.Registrations) == 0 {
@@ -285,7 +283,7 @@ func (s *State) preempt(r *Request) Status {
 	return Good
 }
 
-// remove takes registrations away.
+// remove deletes registrations.
 func (s *State) remove(gone []Nexus) {
 	s.Registrations = slices.DeleteFunc(slices.Clone(s.Registrations), func(r Registration) bool {
 		return slices.Contains(gone, r.Nexus)

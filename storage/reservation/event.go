@@ -2,7 +2,7 @@ package reservation
 
 import "slices"
 
-// Attention is the unit attention that tells a nexus of a change (SPC-4 5.13.10, 5.13.11).
+// Attention is the unit attention that notifies a nexus of a change (SPC-4 5.13.10, 5.13.11).
 type Attention byte
 
 // Attentions, with their additional sense codes and qualifiers.
@@ -10,40 +10,39 @@ const (
 	ReservationsPreempted  Attention = 1 // 2A/03: another nexus cleared all registrations
 	ReservationsReleased   Attention = 2 // 2A/04
 	RegistrationsPreempted Attention = 3 // 2A/05
-	UnitWasReset           Attention = 4 // 29/03, in the place of all others
+	UnitWasReset           Attention = 4 // 29/03, replaces all others
 	ModesChanged           Attention = 5 // 2A/01
 )
 
-// Event tells nexuses of a change that another one made.
+// Event notifies nexuses of a change that another one made.
 type Event struct {
-	// Version is that of the state that came with the event.
+	// Version is the version of the state that introduced the event.
 	Version   uint64    `json:"version"`
 	Attention Attention `json:"attention"`
-	// Abort: the commands of the nexuses are over. A reset is stored without it. Only the process that has the commands
-	// knows which are older than the answer to the reset, so it sets Abort for itself (AbortResets).
+	// Abort means that the nexuses' commands are aborted. A reset is stored without it: only the process that holds the
+	// commands knows which ones predate the response to the reset, so it sets Abort in its own copy (AbortResets).
 	Abort   bool    `json:"abort,omitempty"`
 	Nexuses []Nexus `json:"nexuses,omitempty"`
-	// Everybody: the event is for all nexuses but By. Without By it is for all but the nexuses of the target port
-	// Except.
+	// Everybody selects all nexuses except By or, if By is unset, except those of the target port Except.
 	Everybody bool   `json:"everybody,omitempty"`
 	Except    uint16 `json:"except,omitempty"`
 	By        Nexus  `json:"by,omitzero"`
 }
 
-// Bounds of the events that are kept for gateways that have not heard of them.
+// Limits on the events that are kept for gateways that have not seen them yet.
 const (
 	eventsMax       = 32
 	eventNexusesMax = 2 * RegistrationsMax
 )
 
-// tell adds an event for some nexuses.
-func (s *State) tell(a Attention, abort bool, to []Nexus) {
+// notify adds an event for some nexuses.
+func (s *State) notify(a Attention, abort bool, to []Nexus) {
 	if len(to) > 0 {
 		s.add(Event{Attention: a, Abort: abort, Nexuses: to})
 	}
 }
 
-// add adds an event of the version that s is about to get. The oldest ones go when there are too many.
+// add adds an event for the version that s is about to get, and drops the oldest ones if there are too many.
 func (s *State) add(e Event) {
 	e.Version = s.Version + 1
 	events := append(append([]Event(nil), s.Events...), e)
@@ -77,7 +76,7 @@ func (s *State) Told(n Nexus, since uint64, f func(a Attention, abort bool)) {
 	}
 }
 
-// ResetSince returns the version of the last event after version since that tells the nexuses of a target port of a reset, 0 if
+// ResetSince returns the version of the last reset event after version since that applies to a target port, or 0 if
 // there is none.
 func (s *State) ResetSince(since uint64, port uint16) uint64 {
 	for _, e := range slices.Backward(s.Events) {
@@ -88,8 +87,8 @@ func (s *State) ResetSince(since uint64, port uint16) uint64 {
 	return 0
 }
 
-// AbortResets sets Abort of the events after version since that tell the nexuses of a target port of a reset. Only the
-// caller may have s yet.
+// AbortResets sets Abort in the reset events after version since that apply to a target port. It modifies s, which must
+// not be shared yet.
 func (s *State) AbortResets(since uint64, port uint16) {
 	for i := range s.Events {
 		if e := &s.Events[i]; e.Version > since && e.resets(port) {
@@ -98,7 +97,7 @@ func (s *State) AbortResets(since uint64, port uint16) {
 	}
 }
 
-// knows tells whether a nexus already knows of an event for everybody.
+// knows reports whether a nexus is exempt from an event for everybody.
 func (e *Event) knows(n Nexus) bool {
 	if e.By != (Nexus{}) {
 		return n.Is(e.By)
@@ -106,7 +105,7 @@ func (e *Event) knows(n Nexus) bool {
 	return n.Port == e.Except
 }
 
-// resets tells whether e tells the nexuses of a target port of a reset.
+// resets reports whether e is a reset that applies to a target port.
 func (e *Event) resets(port uint16) bool {
 	return e.Attention == UnitWasReset && e.Everybody && e.Except != port
 }

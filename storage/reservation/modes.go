@@ -9,13 +9,13 @@ const (
 	WriteProtect                         // SWP: the medium is write protected
 )
 
-// Modes are the settings of a logical unit, for all nexuses. A reset takes Now back to Saved.
+// Modes are the settings of a logical unit, shared by all nexuses. A reset reverts Now to Saved.
 type Modes struct {
 	Now   Settings `json:"now,omitempty"`
 	Saved Settings `json:"saved,omitempty"`
 }
 
-// selectModes is MODE SELECT (SPC-4 6.11). The other nexuses are told of a change.
+// selectModes is MODE SELECT (SPC-4 6.11). The other nexuses are notified of a change.
 func (s *State) selectModes(r *Request) Status {
 	if !s.Allows(r.Nexus, Write) {
 		return Conflict
@@ -30,7 +30,7 @@ func (s *State) selectModes(r *Request) Status {
 	return Good
 }
 
-// protects tells whether next protects the medium and s does not.
+// protects reports whether next is write protected and s is not.
 func (s *State) protects(next *State) bool {
 	return next.Modes.Now&^s.Modes.Now&WriteProtect != 0
 }

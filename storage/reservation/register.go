@@ -6,7 +6,7 @@ import "slices"
 func (s *State) register(r *Request) Status {
 	own := s.KeyOf(r.Nexus)
 	switch {
-	case own != r.Key: // also a key from a nexus that has none, and none from one that has
+	case own != r.Key: // includes a key from an unregistered nexus, and no key from a registered one
 		return Conflict
 	case own == 0 && r.ServiceKey == 0:
 		return Good
@@ -66,8 +66,8 @@ func at(n Nexus, port uint16) Nexus {
 	return n
 }
 
-// put registers a nexus, or with change set changes the key of a registered one. A registration without a target then
-// gets that of the nexus.
+// put registers a nexus. If it is already registered and change is set, put updates the key, and gives a registration
+// without a target that of the nexus.
 func (s *State) put(n Nexus, key Key, change bool) {
 	if i := s.find(n); i >= 0 {
 		if !change {
@@ -89,7 +89,7 @@ func (s *State) put(n Nexus, key Key, change bool) {
 	s.Registrations = slices.Insert(slices.Clone(s.Registrations), i, Registration{Nexus: n, Key: key})
 }
 
-// unregister takes a registration away, and its reservation with it (SPC-4 5.13.11.2.3).
+// unregister removes a registration, and its reservation with it (SPC-4 5.13.11.2.3).
 func (s *State) unregister(n Nexus) {
 	i := s.find(n)
 	if i < 0 {

@@ -1,35 +1,36 @@
 package reservation
 
-// SanitizeInitiator is the initiator name of gateways that reach the medium for a SANITIZE. It is no iSCSI name.
+// SanitizeInitiator is the initiator name under which gateways access the medium for a SANITIZE. It is not a valid
+// iSCSI name.
 const SanitizeInitiator = "sanitize"
 
-// Sanitize is a SANITIZE that is under way, or that has failed (SBC-4 4.11). It belongs to the logical unit. The gateway
-// that carries it out holds the claim, and records its progress from time to time, so that another gateway can go on.
+// Sanitize is a SANITIZE that is in progress or has failed (SBC-4 4.11). It belongs to the logical unit. The gateway
+// that executes it holds the claim and periodically records its progress, so that another gateway can resume it.
 type Sanitize struct {
 	// ID is the version of the state that the SANITIZE began with.
 	ID uint64 `json:"id"`
-	// Passes is how often the whole medium is overwritten; 0: it is unmapped. Each logical block gets Pattern, and
-	// every second time its inverse if Invert. Size is that of the medium, in bytes.
+	// Passes is how often the whole medium is overwritten; with 0 it is unmapped. Each logical block is filled with
+	// Pattern, inverted on every second pass if Invert is set. Size is the size of the medium in bytes.
 	Passes  uint8  `json:"passes,omitempty"`
 	Pattern []byte `json:"pattern,omitempty"`
 	Invert  bool   `json:"invert,omitempty"`
 	Size    int64  `json:"size"`
-	// Exit: EXIT FAILURE MODE is allowed after a failure (AUSE).
+	// Exit allows EXIT FAILURE MODE after a failure (AUSE).
 	Exit bool `json:"exit,omitempty"`
-	// Done is how many bytes surely are done, summed over all passes.
+	// Done is the number of bytes known to be done, summed over all passes.
 	Done   int64 `json:"done,omitempty"`
 	Failed bool  `json:"failed,omitempty"`
-	// Claim rises with each gateway that takes over. Port is the relative target port of the gateway that holds the
-	// claim. Beat counts the reports of that gateway.
+	// Claim increases each time a gateway takes over. Port is the relative target port of the gateway that holds the
+	// claim, and Beat counts its reports.
 	Claim uint64 `json:"claim"`
 	Port  uint16 `json:"port"`
 	Beat  uint64 `json:"beat,omitempty"`
 }
 
-// Total is how many bytes are to be done, summed over all passes.
+// Total returns the number of bytes to process, summed over all passes.
 func (z *Sanitize) Total() int64 { return int64(max(z.Passes, 1)) * z.Size }
 
-// Runs tells whether a SANITIZE is under way.
+// Runs reports whether a SANITIZE is in progress.
 func (z *Sanitize) Runs() bool { return z != nil && !z.Failed }
 
 // sanitize is SANITIZE (SBC-4 5.34), and the reports of gateways about one.

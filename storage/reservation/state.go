@@ -6,11 +6,11 @@ import (
 	"strings"
 )
 
-// RegistrationsMax bounds the registrations of a logical unit: 64 hosts with 8 paths each. One more is answered by
+// RegistrationsMax limits the registrations of a logical unit: 64 hosts with 8 paths each. Further ones fail with
 // INSUFFICIENT REGISTRATION RESOURCES.
 const RegistrationsMax = 512
 
-// ISID names a port of an iSCSI initiator together with its name (RFC 7143 section 4.4.3).
+// ISID identifies a port of an iSCSI initiator, together with the initiator's name (RFC 7143 section 4.4.3).
 type ISID [6]byte
 
 // Nexus is an I_T nexus: an initiator port and a target port, which is a target at a gateway.
@@ -18,15 +18,16 @@ type Nexus struct {
 	// Initiator is the initiator's name, folded to lower case.
 	Initiator string `json:"initiator"`
 	ISID      ISID   `json:"isid"`
-	// AnyISID: the registration is for all ports of the initiator, as a TransportID without an ISID asks for.
+	// AnyISID means that the registration covers all ports of the initiator, as requested by a TransportID without an
+	// ISID.
 	AnyISID bool `json:"any_isid,omitempty"`
-	// Target is the target's iSCSI name, folded to lower case; empty: any, see the package comment.
+	// Target is the target's iSCSI name, folded to lower case. Empty matches any target; see the package comment.
 	Target string `json:"target,omitempty"`
 	// Port is the relative target port identifier, 1..65535.
 	Port uint16 `json:"port"`
 }
 
-// Is tells whether n and o are one nexus, as far as their targets are known.
+// Is reports whether n and o are the same nexus. An empty target matches any.
 func (n Nexus) Is(o Nexus) bool {
 	if n.Target == "" || o.Target == "" {
 		n.Target, o.Target = "", ""
@@ -34,7 +35,7 @@ func (n Nexus) Is(o Nexus) bool {
 	return n == o
 }
 
-// compare orders nexuses. Nexuses that differ only by their targets are neighbours.
+// compare orders nexuses. Nexuses that differ only by their targets are adjacent.
 func (n Nexus) compare(o Nexus) int {
 	c := cmp.Or(strings.Compare(n.Initiator, o.Initiator), cmp.Compare(n.Port, o.Port), slices.Compare(n.ISID[:], o.ISID[:]))
 	switch {
@@ -64,7 +65,7 @@ const (
 	ExclusiveAccessAll         Type = 8
 )
 
-// Valid tells whether t is a type.
+// Valid reports whether t is a type.
 func (t Type) Valid() bool {
 	switch t {
 	case WriteExclusive, ExclusiveAccess, WriteExclusiveRegistrants, ExclusiveAccessRegistrants, WriteExclusiveAll, ExclusiveAccessAll:
@@ -73,13 +74,13 @@ func (t Type) Valid() bool {
 	return false
 }
 
-// all tells whether every registrant holds a reservation of type t.
+// all reports whether every registrant holds a reservation of type t.
 func (t Type) all() bool { return t == WriteExclusiveAll || t == ExclusiveAccessAll }
 
-// registrants tells whether a reservation of type t lets every registrant use the medium.
+// registrants reports whether a reservation of type t lets every registrant use the medium.
 func (t Type) registrants() bool { return t >= WriteExclusiveRegistrants }
 
-// exclusiveAccess tells whether a reservation of type t forbids reading too.
+// exclusiveAccess reports whether a reservation of type t forbids reading too.
 func (t Type) exclusiveAccess() bool {
 	return t == ExclusiveAccess || t == ExclusiveAccessRegistrants || t == ExclusiveAccessAll
 }
@@ -93,7 +94,7 @@ type Registration struct {
 // Legacy is a reservation of SPC-2.
 type Legacy struct {
 	Nexus
-	// Since is the version of the state that it came with.
+	// Since is the version of the state in which it was made.
 	Since uint64 `json:"since"`
 }
 
@@ -106,7 +107,7 @@ type Legacy struct {
 //   - A Legacy excludes registrations.
 //   - A Sanitize has a size, and a pattern if it overwrites.
 type State struct {
-	// Version rises with every change.
+	// Version increases with every change.
 	Version uint64 `json:"version"`
 	// Generation is PRGENERATION (SPC-4 6.15.2).
 	Generation    uint32         `json:"generation"`
@@ -114,25 +115,25 @@ type State struct {
 	// Type is that of the persistent reservation, 0 when there is none. Holder holds it, unless all registrants do.
 	Type   Type  `json:"type,omitempty"`
 	Holder Nexus `json:"holder,omitzero"`
-	// APTPL is the bit of the last registration.
+	// APTPL is the APTPL bit of the last registration.
 	APTPL bool `json:"aptpl,omitempty"`
-	// IgnoreISID: an initiator is known by its name alone, with any ISID.
+	// IgnoreISID means that an initiator is identified by its name alone, with any ISID.
 	IgnoreISID bool    `json:"ignore_isid,omitempty"`
 	Legacy     *Legacy `json:"legacy,omitempty"`
 	Modes      Modes   `json:"modes,omitzero"`
-	// Sanitize is the SANITIZE that is under way or has failed, nil when there is none. Immutable.
+	// Sanitize is the SANITIZE that is in progress or has failed, or nil. It is immutable.
 	Sanitize *Sanitize `json:"sanitize,omitempty"`
-	// Events are the last ones, oldest first.
+	// Events are the most recent events, oldest first.
 	Events []Event `json:"events,omitempty"`
 }
 
-// same tells whether a registration of a is also one for b.
+// same reports whether a registration of a also covers b.
 func (s *State) same(a, b Nexus) bool {
 	return a.Port == b.Port && a.Initiator == b.Initiator && (a.Target == b.Target || a.Target == "" || b.Target == "") && (s.IgnoreISID || a.AnyISID || a.ISID == b.ISID && !b.AnyISID)
 }
 
-// find returns the place of the registration of n, -1 if there is none. A registration with n's own ISID goes before
-// one for any. If several fit an n without a target, the holder's goes first.
+// find returns the index of n's registration, or -1. A registration with n's own ISID takes precedence over one for any
+// ISID. If n has no target and several match, the holder's takes precedence.
 func (s *State) find(n Nexus) int {
 	found := -1
 	for i := range s.Registrations {
@@ -154,7 +155,7 @@ func (s *State) KeyOf(n Nexus) Key {
 	return 0
 }
 
-// Holds tells whether a registration is that of a holder of the persistent reservation.
+// Holds reports whether a registration holds the persistent reservation.
 func (s *State) Holds(r Registration) bool {
 	return s.Type != 0 && (s.Type.all() || r.Nexus == s.Holder)
 }
@@ -178,7 +179,7 @@ const (
 	Free               // conflicts with nothing, as INQUIRY
 )
 
-// Allows tells whether a nexus may execute a command of a class (SPC-4 table 65).
+// Allows reports whether a nexus may execute a command of a class (SPC-4 table 65).
 func (s *State) Allows(n Nexus, c Class) bool {
 	switch {
 	case c == Free:
@@ -192,10 +193,10 @@ func (s *State) Allows(n Nexus, c Class) bool {
 	return i >= 0 && (s.Type.registrants() || s.Registrations[i].Nexus == s.Holder)
 }
 
-// Restricts tells whether Allows refuses some command of some nexus.
+// Restricts reports whether Allows refuses some command of some nexus.
 func (s *State) Restricts() bool { return s.Type != 0 || s.Legacy != nil }
 
-// narrows tells whether some nexus may do less under next than under s.
+// narrows reports whether some nexus may do less under next than under s.
 func (s *State) narrows(next *State) bool {
 	if !next.Restricts() {
 		return false
@@ -207,17 +208,17 @@ func (s *State) narrows(next *State) bool {
 		return true
 	}
 	return slices.ContainsFunc(s.Registrations, func(r Registration) bool {
-		if r.Target == "" { // it may have got a target, and does not count for the others any more
+		if r.Target == "" { // it may have gained a target, and then no longer covers the others
 			r.Target = noTarget
 		}
 		return less(r.Nexus)
 	})
 }
 
-// noTarget is the name of no target.
+// noTarget is a name that matches no real target.
 const noTarget = "*"
 
-// Valid tells whether the invariants of State hold.
+// Valid reports whether the invariants of State hold.
 func (s *State) Valid() bool {
 	if len(s.Registrations) > RegistrationsMax || s.Legacy != nil && (len(s.Registrations) > 0 || s.Type != 0) {
 		return false

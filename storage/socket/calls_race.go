@@ -4,8 +4,8 @@ package socket
 
 import "syscall"
 
-// These calls tell the race detector that data from a socket was put in before. Tests with both ends in one process
-// rely on that.
+// Unlike raw system calls, these tell the race detector that a write to a socket happens before the matching read.
+// Tests with both ends in one process rely on that.
 
 func read(fd uintptr, b []byte) (int, error) { return repeat(syscall.Read, fd, b) }
 

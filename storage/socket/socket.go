@@ -1,10 +1,10 @@
 //go:build linux
 
-// Package socket reads and writes sockets that do not block, for callers of net's RawConn.
+// Package socket reads and writes non-blocking sockets, for users of syscall.RawConn.
 //
-// A short transfer is a system call without notice to the Go scheduler (syscall.RawSyscall). It never waits, and the
-// notice costs about as much as the call. In a process that was idle, the notice also wakes up the runtime's monitor
-// thread each time. A long transfer gives the scheduler notice, so that other goroutines have the processor meanwhile.
+// Short transfers bypass the Go scheduler (syscall.RawSyscall). They never block, and notifying the scheduler costs
+// about as much as the system call itself. In an idle process it also wakes the runtime's monitor thread every time.
+// Long transfers do notify the scheduler, so that other goroutines can use the CPU meanwhile.
 package socket
 
 import (
@@ -13,11 +13,11 @@ import (
 	"unsafe"
 )
 
-// shortMax is the longest transfer that is a short one, in bytes.
+// shortMax is the maximum size of a short transfer, in bytes.
 const shortMax = 128 << 10
 
-// Read reads the bytes that are there, up to len(b). It returns syscall.EAGAIN when there are none yet, and io.EOF when
-// none will come any more.
+// Read reads up to len(b) available bytes. It returns syscall.EAGAIN if there are none yet, and io.EOF at the end of
+// the stream.
 func Read(fd uintptr, b []byte) (int, error) {
 	n, err := read(fd, b)
 	if n == 0 && err == nil && len(b) > 0 {
@@ -26,10 +26,10 @@ func Read(fd uintptr, b []byte) (int, error) {
 	return n, err
 }
 
-// Write writes as much of b as the socket takes. It returns syscall.EAGAIN when that is nothing.
+// Write writes as much of b as the socket accepts. It returns syscall.EAGAIN if the socket is full.
 func Write(fd uintptr, b []byte) (int, error) { return write(fd, b) }
 
-// Writev is Write of several pieces, at least one and at most 1024.
+// Writev is like Write for 1 to 1024 buffers.
 func Writev(fd uintptr, pieces []syscall.Iovec) (int, error) {
 	size := 0
 	for i := range pieces {
@@ -46,7 +46,7 @@ func writeNow(fd uintptr, b []byte) (int, error) {
 	return call(syscall.SYS_WRITE, fd, unsafe.Pointer(unsafe.SliceData(b)), len(b), len(b))
 }
 
-// call moves up to size bytes. It repeats a call that a signal interrupted.
+// call transfers up to size bytes. It retries if a signal interrupts the system call.
 func call(trap, fd uintptr, p unsafe.Pointer, length, size int) (int, error) {
 	for {
 		var n uintptr

@@ -19,63 +19,63 @@ import (
 )
 
 const (
-	// readSize is the size of the buffer that frames are read into, in bytes. A longer frame has its own buffer, which
-	// is kept for the next long frame up to keepMax.
+	// readSize is the size of the read buffer, in bytes. A longer frame gets its own buffer, which is reused for the
+	// next long frame if it is at most keepMax.
 	readSize = 128 << 10
 	keepMax  = 2<<20 + vfs.DirectAlign
-	// growMin is how much a long frame's buffer has at first, in bytes; it is doubled when that has come in.
+	// growMin is the initial size of a long frame's buffer, in bytes. The buffer doubles each time it fills.
 	growMin = 2 << 20
 )
 
-// ErrClosed is the error of a stream that was closed here.
+// ErrClosed is the error of a stream that was closed locally.
 var ErrClosed = errors.New("stream: the stream is closed")
 
-// errLate ends a stream whose batches may have waited for too long; see Service.LateMax.
-var errLate = errors.New("stream: what is in the socket may have waited for too long: send again")
+// errLate closes a stream whose batches may have been delayed for too long; see Service.LateMax.
+var errLate = errors.New("stream: data in the socket may have been delayed for too long: resend it")
 
-// errSilent ends a stream whose other end is silent.
+// errSilent closes a stream whose peer is silent.
 var errSilent = fmt.Errorf("stream: the other end was silent for %v", silentTicks*tick)
 
-// EndError is the error of a stream that the other end ended, with the reason that it gave.
+// EndError is the error of a stream that the peer closed, with the reason that it gave.
 type EndError struct{ Reason string }
 
 func (e *EndError) Error() string { return "stream: ended by the other end: " + e.Reason }
 
-// Conn is one end of a stream. Run serves it; Flush, Wake and Close are for any goroutine.
+// Conn is one end of a stream. Run serves it. Flush, Wake and Close may be called from any goroutine.
 type Conn struct {
-	// From is the chunkserver at the other end, if it is one and dialled.
+	// From is the id of the peer, if the peer is a chunkserver that dialed this end.
 	From layout.ChunkserverID
-	// Version is that of the protocol, on the side that dialled.
+	// Version is the negotiated protocol version. It is set on the dialing side.
 	Version uint8
 	// Gate checks the operations of a stream with the purpose Chunk, on the server's side.
 	Gate trust.Gate
 
 	closer io.Closer // closes nc
-	cipher *cipher   // nil: frames are in the clear
+	cipher *cipher   // nil if frames are not encrypted
 	nc     *net.TCPConn
 	raw    syscall.RawConn
-	max    int           // payload that is accepted, in bytes
-	late   time.Duration // the longest that a batch may have waited; 0: no limit
+	max    int           // maximum payload size, in bytes
+	late   time.Duration // maximum delay of a batch; 0 means no limit
 
 	// in is owned by recv.
 	in struct {
 		buf        []byte
-		start, end int // bytes that were read and not returned
+		start, end int // bytes that have been read but not returned
 		long       []byte
-		lies       bool   // the payload that was returned last is in long
-		apart      []span // space for the spans of a frame
+		lies       bool   // the last payload returned is in long
+		apart      []span // buffer for the spans of a frame
 		// step is readStep, for raw.Read. into is its buffer; n and err are its result.
 		step func(fd uintptr) bool
 		into []byte
 		n    int
 		err  error
 		// read is when the last read returned. gap is the time since the read before it, which emptied the socket. wait
-		// is the longest gap of the reads that brought the present frame.
+		// is the longest gap among the reads of the current frame.
 		read, gap, wait time.Duration
 	}
-	// reads is odd while recv waits for the other end.
+	// reads is odd while recv is waiting for the peer.
 	reads atomic.Uint64
-	// silent is the number of ticks for which the other end has been silent.
+	// silent is the number of ticks for which the peer has been silent.
 	silent atomic.Int32
 	ended  atomic.Pointer[error]
 	sender sender
@@ -93,21 +93,21 @@ func newConn(nc *net.TCPConn, limit int) (*Conn, error) {
 	return c, nil
 }
 
-// Close ends the stream at once. It may be called again.
+// Close closes the stream immediately. It is idempotent.
 func (c *Conn) Close() { c.fail(ErrClosed) }
 
-// fail ends the stream. The first error counts. If the other end is silent, the kernel also drops the unsent data. That
-// data would arrive when the network works again, long after its sender has given it up.
+// fail closes the stream, and keeps the first error. If the peer is silent, it also makes the kernel drop unsent data,
+// which would otherwise arrive when the network recovers, long after its sender gave up on it.
 func (c *Conn) fail(err error) {
 	if c.ended.CompareAndSwap(nil, &err) {
 		if errors.Is(err, errSilent) {
-			_ = c.nc.SetLinger(0) // of no effect on a socket that is broken
+			_ = c.nc.SetLinger(0) // fails only on a socket that is already broken
 		}
-		_ = c.closer.Close() // nothing is lost with it
+		_ = c.closer.Close() // the error is irrelevant
 	}
 }
 
-// failure returns the error that ended the stream, in place of err, which followed from it.
+// failure returns the error that closed the stream, if any, instead of its consequence err.
 func (c *Conn) failure(err error) error {
 	if e := c.ended.Load(); e != nil {
 		return *e
@@ -115,16 +115,16 @@ func (c *Conn) failure(err error) error {
 	return err
 }
 
-// Run calls take for each incoming batch and sends the batches of source. A batch is borrowed until take returns. Run
-// returns when ctx ends or the stream does, with the error of take or of the stream. That is *EndError when the other
-// end gave a reason, and io.EOF when it gave none. The stream is closed then, and source is not used any more.
+// Run calls take for each incoming batch, and sends the batches of source. A batch is valid only until take returns.
+// Run returns when ctx is done or the stream ends, with the error of take or of the stream: an *EndError if the peer
+// gave a reason, and io.EOF if it did not. By then the stream is closed and source is no longer used.
 //
-// When ctx ends no further batch is taken, and a take that waits returns the error of ctx. Then settle, if not nil,
-// waits for a bounded time until all taken batches are answered. Waiting batches are sent before the stream is closed,
-// and so is any other error of take.
+// When ctx is done, no further batch is delivered, and a blocked take should return the error of ctx. Then settle, if
+// not nil, is called to wait for a bounded time until all delivered batches have their responses. Pending batches, and
+// any other error of take, are sent before the stream is closed.
 func (c *Conn) Run(ctx context.Context, source Source, take func([]byte) error, settle func()) error {
 	sctx, cancel := context.WithCancelCause(context.Background())
-	defer context.AfterFunc(ctx, func() { _ = c.nc.SetReadDeadline(time.Unix(1, 0)) })() // recv returns
+	defer context.AfterFunc(ctx, func() { _ = c.nc.SetReadDeadline(time.Unix(1, 0)) })() // unblocks recv
 	sent := make(chan struct{})
 	go func() { // Run waits for it
 		defer close(sent)
@@ -157,8 +157,8 @@ func (c *Conn) takeAll(take func([]byte) error) error {
 	}
 }
 
-// recv returns the next batch, which is borrowed until the next call. Its error is final: one of Run's, or ErrFrame for
-// an invalid frame.
+// recv returns the next batch, which is valid until the next call. Any error is final: one of those described at Run,
+// or ErrFrame for an invalid frame.
 func (c *Conn) recv() ([]byte, error) {
 	for {
 		h, payload, err := c.next()
@@ -202,7 +202,7 @@ func (c *Conn) next() (h header, payload []byte, err error) {
 	return h, payload, err
 }
 
-// payload reads the n bytes after a header and compares their checksum.
+// payload reads the n bytes after a header and verifies their checksum.
 func (c *Conn) payload(h *header, n int) ([]byte, error) {
 	in := &c.in
 	table := spanSize * h.apart()
@@ -231,13 +231,13 @@ func (c *Conn) payload(h *header, n int) ([]byte, error) {
 	}
 	sum.apart = apart
 	if sum.add(b); sum.crc != le.Uint32(h[8:]) {
-		return nil, fmt.Errorf("%w: its checksum does not fit", ErrFrame)
+		return nil, fmt.Errorf("%w: checksum mismatch", ErrFrame)
 	}
 	return b, nil
 }
 
-// Keep leaves the batch to the running take for good, instead of until take returns. It returns false for a short
-// batch, which lies among others in a buffer that is used again.
+// Keep transfers ownership of the current batch to the running take. It returns false for a short batch, which shares a
+// reused buffer with others.
 func (c *Conn) Keep() bool {
 	if !c.in.lies {
 		return false
@@ -246,7 +246,7 @@ func (c *Conn) Keep() bool {
 	return true
 }
 
-// fill reads until the buffer has n bytes. It also takes further bytes that are there.
+// fill reads until the buffer holds at least n bytes.
 func (c *Conn) fill(n int) error {
 	in := &c.in
 	if in.buf == nil {
@@ -269,8 +269,8 @@ func (c *Conn) fill(n int) error {
 	return nil
 }
 
-// nextLong reads a payload that does not fit the buffer. It aligns the first blocks that the frame's checksum leaves
-// out, so that direct I/O can write them from there. Memory is taken as the payload comes in.
+// nextLong reads a payload that does not fit in the buffer. It aligns the first blocks that the frame's checksum skips,
+// so that direct I/O can write them in place. Memory is allocated as the payload arrives.
 func (c *Conn) nextLong(n int) ([]byte, error) {
 	in := &c.in
 	first := 0
@@ -330,8 +330,7 @@ func (c *Conn) readSocket(b []byte) (int, error) {
 	return max(in.n, 0), err
 }
 
-// readStep reads the bytes that are there. It returns false when there are none, and is called again when some have
-// come.
+// readStep reads the available bytes. It returns false if there are none, and is then called again when some arrive.
 func (c *Conn) readStep(fd uintptr) bool {
 	in := &c.in
 	in.n, in.err = socket.Read(fd, in.into)

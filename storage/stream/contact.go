@@ -10,37 +10,37 @@ import (
 	"time"
 )
 
-// doubtTicks is the number of silent ticks from which a stream that stands counts as broken.
+// doubtTicks is the number of silent ticks after which an established stream is reported as broken.
 const doubtTicks = 3
 
-// noAnswer is the cause for an end that is silent.
+// noAnswer is the cause reported for a silent peer.
 const noAnswer = "no answer"
 
-// Break describes a chunkserver that is not reached.
+// Break describes an unreachable chunkserver.
 type Break struct {
-	// For is the time without a sign of life.
+	// For is the time since it was last heard from.
 	For time.Duration
-	// Cause is for people.
+	// Cause is a human-readable reason.
 	Cause string
 }
 
-// Contact follows the streams that a daemon dials to one chunkserver, one after the other. The zero value has had none.
-// It is safe for use by several goroutines.
+// Contact tracks the successive streams that a daemon dials to one chunkserver. The zero value has had none. It is safe
+// for concurrent use.
 type Contact struct {
 	mu    sync.Mutex
 	conn  *Conn     // nil while there is none
-	since time.Time // the last sign of life, or the first question
+	since time.Time // when last heard from, or the first failed attempt
 	cause string
 }
 
-// Made notes that a stream stands.
+// Made records that a stream is established.
 func (c *Contact) Made(conn *Conn) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.conn = conn
 }
 
-// Lost notes that the stream has ended, or that none could be made.
+// Lost records that the stream has ended, or could not be established.
 func (c *Contact) Lost(err error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -52,7 +52,7 @@ func (c *Contact) Lost(err error) {
 	c.conn, c.cause = nil, Cause(err)
 }
 
-// Broken returns nil while the chunkserver shows signs of life.
+// Broken returns nil while the chunkserver is responsive.
 func (c *Contact) Broken() *Break {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -68,7 +68,7 @@ func (c *Contact) Broken() *Break {
 	return &Break{For: time.Since(c.since), Cause: c.cause}
 }
 
-// Cause returns the error of a stream or of Dial in a few words.
+// Cause summarizes an error of a stream or of Dial in a few words.
 func Cause(err error) string {
 	var refused *RefusedError
 	var op *net.OpError

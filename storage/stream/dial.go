@@ -10,13 +10,13 @@ import (
 )
 
 const (
-	// dialMax bounds the time until a connection stands, and answerMax the time until its hello is answered.
+	// dialMax bounds the TCP connect, and answerMax the wait for the response to the hello.
 	dialMax   = time.Second
 	answerMax = 2 * time.Second
 )
 
-// Dial begins a stream with the chunkserver at address, HOST:PORT, and accepts payloads of at most limit bytes. id may
-// be nil. The error is a *RefusedError when the server refuses the stream.
+// Dial opens a stream to the chunkserver at address, HOST:PORT, and accepts payloads of at most limit bytes. id may be
+// nil. The error is a *RefusedError if the server refuses the stream.
 func Dial(ctx context.Context, id *trust.Identity, address string, h Hello, limit int) (*Conn, error) {
 	begin, cancel := context.WithTimeout(ctx, dialMax+answerMax)
 	defer cancel()
@@ -27,15 +27,15 @@ func Dial(ctx context.Context, id *trust.Identity, address string, h Hello, limi
 	h.lowest, h.highest, h.flags = VersionMin, VersionMax, h.flags|wantedFlags(id, nc)
 	c, err := greet(ctx, nc, &h, limit)
 	if err != nil {
-		_ = nc.Close() // nothing is lost with it
+		_ = nc.Close() // the error is irrelevant
 	}
 	return c, err
 }
 
-// greet sends the hello and waits for the answer.
+// greet sends the hello and waits for the response.
 func greet(ctx context.Context, nc *trust.Conn, h *Hello, limit int) (*Conn, error) {
 	defer context.AfterFunc(ctx, func() { _ = nc.SetDeadline(time.Unix(1, 0)) })()
-	_ = nc.SetDeadline(time.Now().Add(answerMax)) // an error here comes again below
+	_ = nc.SetDeadline(time.Now().Add(answerMax)) // a failure shows up below
 	if ctx.Err() != nil {
 		return nil, context.Cause(ctx)
 	}

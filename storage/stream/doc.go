@@ -1,6 +1,6 @@
-// Package stream carries the batches of the data path between daemons. Clients send requests to chunkservers
-// (api/chunk/v1), and chunkservers send raft messages to each other (api/raft/v1). A stream is a TCP connection. The
-// end that dialled sends a hello, the server answers it, and frames follow in both directions.
+// Package stream carries the batches of the data path between daemons: requests from clients to chunkservers
+// (api/chunk/v1), and raft messages between chunkservers (api/raft/v1). A stream is a TCP connection. The dialing end
+// sends a hello, the server sends an answer, and frames follow in both directions.
 //
 //	hello    0 magic "ashlar/s"  8 length u16  10 lowest u8  11 highest u8  12 purpose u8  13 zero×3  16 flags u32  20 zero×4
 //	        24 cluster×16  40 from u64  48 to u64  56 … what newer versions add …  length-4 CRC32C u32 of all before
@@ -8,25 +8,25 @@
 //	frame    0 length u32 of all after the header  4 kind u8  5 spans u8  6 zero×2  8 CRC32C u32 of the 8 bytes before and
 //	        all after the header, less the spans  12 for each span its offset in the payload u32, its length u32  … payload
 //
-// Numbers are little endian. The length of hello and answer is that of the whole. The answer names the version of the
-// protocol: the highest that both ends know. An unknown flag is refused, by name; an unknown field behind the fields
-// above is ignored. So a newer peer can join, and marks with a flag any field that must not be ignored. A server has
-// one address for streams and for gRPC: HTTP/2 begins with "PRI * HT" instead of the magic.
+// Numbers are little endian. In hello and answer, length covers the whole message. The answer selects the highest
+// protocol version that both ends support. An unknown flag is refused and named in the error, while unknown trailing
+// fields are ignored. A newer peer can therefore connect, and uses a flag to mark any field that must not be ignored.
+// Streams and gRPC share one server address: HTTP/2 starts with "PRI * HT" instead of the magic.
 //
-// A frame is a batch of protobuf, which api/ documents. An empty frame shows that the sender is alive, and a last one
-// has the reason why the sender ends the stream. The frame's checksum leaves out only blocks that have their own, from
-// the gateway's edge to the disk. The place of a block, and raft's terms and indexes, would otherwise have nothing but
-// TCP's 16 bits.
+// A frame holds a protobuf batch, as documented in api/. An empty frame is a keepalive, and a final frame carries the
+// sender's reason for closing the stream. The frame's checksum skips only blocks that have their own end-to-end
+// checksum, from the gateway to the disk. Without it, the address of a block and raft's terms and indexes would be
+// protected only by TCP's 16 bits.
 //
-// A goroutine writes its own batch if that is short and no other goroutine is writing. It never waits for the socket:
-// the stream's own goroutine (Run) writes the rest. So a single answer costs no switch to another goroutine at either
-// end, and many answers that come together share one frame.
+// A goroutine writes its own batch if the batch is short and no other goroutine is writing. It never blocks on the
+// socket: the stream's goroutine (Run) writes the remainder. A single response thus costs no goroutine switch at either
+// end, while concurrent responses share one frame.
 //
-// One goroutine reads frames into one buffer and parses them in place. A long frame has its own buffer, which its
-// receiver can keep instead of copying it (Conn.Keep). The spans come before the payload, so that the receiver can
-// align the first blocks for direct I/O.
+// One goroutine reads frames into one buffer and parses them in place. A long frame gets its own buffer, which the
+// receiver can keep instead of copying it (Conn.Keep). The spans precede the payload, so that the receiver can align
+// the first blocks for direct I/O.
 //
-// Between machines with certificates a stream begins with TLS 1.3 (storage/trust), and hello and answer go through it.
-// The frames follow on the bare socket, unless the answer has flag 1. Then they go through TLS too. The hello asks for
-// that with the same flag.
+// Between machines with certificates, a stream starts with TLS 1.3 (storage/trust), which carries the hello and the
+// answer. Frames then use the bare socket, unless the answer has flag 1, in which case they use TLS too. The hello
+// requests that with the same flag.
 package stream

@@ -18,17 +18,17 @@ const (
 	kindEnd
 )
 
-// ErrFrame means that the incoming bytes are no frame: the stream can not be followed any more.
+// ErrFrame means that the incoming bytes are not a valid frame. The stream cannot continue.
 var ErrFrame = errors.New("stream: invalid frame")
 
-// Frame is a batch in the making. The zero value is not usable; NewFrame returns one.
+// Frame is a batch under construction. Use NewFrame; the zero value is not usable.
 type Frame struct {
-	// Buf is the encoding so far. It begins with space for the header, which callers leave alone; they append to Buf.
+	// Buf is the encoding so far. Callers append to it, and must not touch the space for the header at its start.
 	Buf []byte
-	// lent has the pieces that are sent from where they lie, in the order of the encoding.
+	// lent holds the pieces that are sent without copying, in encoding order.
 	lent []lent
 	size int // of lent, in bytes
-	// apart has the spans that the checksum leaves out, in the order of the encoding.
+	// apart holds the spans that the checksum skips, in encoding order.
 	apart []span
 	// head is space for a header with spans.
 	head []byte
@@ -37,7 +37,7 @@ type Frame struct {
 // span is a part of a payload, in bytes.
 type span struct{ at, n int }
 
-// apartMax is how many spans a frame can name. The checksum covers all further blocks.
+// apartMax is the maximum number of spans in a frame. The checksum covers any further blocks.
 const apartMax = 255
 
 // spanSize is the length of a span's encoding, in bytes.
@@ -58,10 +58,10 @@ func (f *Frame) Reset() {
 // Len returns the length of the payload, in bytes.
 func (f *Frame) Len() int { return len(f.Buf) - headerSize + f.size }
 
-// Room returns how many bytes can be appended to Buf without moving it.
+// Room returns how many bytes can be appended to Buf without reallocating it.
 func (f *Frame) Room() int { return cap(f.Buf) - len(f.Buf) }
 
-// Lend makes p the next piece of the encoding, without a copy. p must not change until the frame was sent.
+// Lend appends p to the encoding without copying it. p must not change until the frame has been sent.
 func (f *Frame) Lend(p []byte) {
 	if len(p) == 0 {
 		return
@@ -70,9 +70,8 @@ func (f *Frame) Lend(p []byte) {
 	f.size += len(p)
 }
 
-// Except leaves the last n bytes of the encoding out of the frame's checksum. They are blocks whose own checksums are
-// in the covered part. The receiver compares these before it uses the blocks, so the frame needs no second pass over
-// them.
+// Except excludes the last n bytes of the encoding from the frame's checksum, which saves a second pass over them. They
+// must be blocks whose own checksums are in the covered part, and which the receiver verifies before use.
 func (f *Frame) Except(n int) {
 	if n > 0 && len(f.apart) < apartMax {
 		f.apart = append(f.apart, span{f.Len() - n, n})
@@ -134,11 +133,11 @@ func (f *Frame) finish(kind byte, dst [][]byte) [][]byte {
 	return dst
 }
 
-// checksum sums up a payload whose pieces are added one after the other.
+// checksum computes the checksum of a payload piece by piece.
 type checksum struct {
 	crc   uint32
 	at    int    // of the next piece in the payload
-	apart []span // spans from there on that are left out
+	apart []span // remaining spans to skip
 }
 
 func (c *checksum) add(p []byte) {
@@ -185,11 +184,11 @@ func (h *header) check(limit int) (int, error) {
 	return int(n), nil
 }
 
-// kind returns the frame's kind, and apart the number of spans that its checksum leaves out.
+// kind returns the frame's kind, and apart the number of spans that its checksum skips.
 func (h *header) kind() byte { return h[4] }
 func (h *header) apart() int { return int(h[5]) }
 
-// spans decodes the spans that the checksum of a payload of n bytes leaves out, into space.
+// spans decodes the skipped spans of a payload of n bytes, reusing space.
 func spans(b []byte, n int, space []span) ([]span, error) {
 	space = space[:0]
 	for end := 0; len(b) > 0; b = b[spanSize:] {
@@ -203,7 +202,8 @@ func spans(b []byte, n int, space []span) ([]span, error) {
 	return space, nil
 }
 
-// The sizes of frames that are kept, as powers of two: 4 KiB to 4 MiB. A batch with 1 MiB of data is longer than that.
+// The sizes of pooled frames, as powers of two: 4 KiB to 4 MiB. A batch with 1 MiB of data is somewhat larger than 1
+// MiB.
 const (
 	tierMin = 12
 	tierMax = 22
@@ -211,7 +211,7 @@ const (
 
 var frames [tierMax - tierMin + 1]sync.Pool
 
-// NewFrame returns an empty frame with room for n bytes. Free takes it back.
+// NewFrame returns an empty frame with capacity for n bytes. Release it with Free.
 func NewFrame(n int) *Frame {
 	n += headerSize
 	tier := max(bits.Len(uint(n-1)), tierMin)
@@ -224,10 +224,10 @@ func NewFrame(n int) *Frame {
 	return &Frame{Buf: make([]byte, headerSize, 1<<tier)}
 }
 
-// Free gives the frame back for reuse. A frame above the largest size that is kept is left to the collector.
+// Free returns the frame to the pool. A frame that is too large for the pool is left to the garbage collector.
 func (f *Frame) Free() {
 	f.Reset()
-	if tier := bits.Len(uint(cap(f.Buf))) - 1; tier >= tierMin && tier <= tierMax { // the largest that it has room for
+	if tier := bits.Len(uint(cap(f.Buf))) - 1; tier >= tierMin && tier <= tierMax { // the largest tier that its capacity covers
 		frames[tier-tierMin].Put(f)
 	}
 }

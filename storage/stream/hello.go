@@ -10,8 +10,8 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
-// The versions of the protocol. Both have the same encoding; a chunkserver that speaks VersionExact knows exact compare
-// and writes (package copyset).
+// The protocol versions. Both have the same encoding. A chunkserver with VersionExact supports exactly-once compare and
+// writes (package copyset).
 const (
 	VersionMin   = 1
 	VersionExact = 2
@@ -36,25 +36,25 @@ type Code uint8
 // The codes of an answer.
 const (
 	Accepted Code = iota
-	// BadVersion: no version is known to both sides.
+	// BadVersion means that the two ends have no version in common.
 	BadVersion
-	// BadFlags: the hello has a flag that is not known.
+	// BadFlags means that the hello has an unknown flag.
 	BadFlags
-	// BadPurpose: no such streams are served here.
+	// BadPurpose means that the server does not serve this purpose.
 	BadPurpose
-	// BadCluster and BadChunkserver: the hello is for another cluster or chunkserver.
+	// BadCluster and BadChunkserver mean that the hello is for another cluster or chunkserver.
 	BadCluster
 	BadChunkserver
-	// NotReady: a later hello may be accepted.
+	// NotReady means that a later hello may be accepted.
 	NotReady
-	// Forbidden: the caller has no right to the stream.
+	// Forbidden means that the caller is not authorized.
 	Forbidden
 )
 
-// flagEncrypt in a hello asks for encrypted frames. In an answer it says that they are.
+// flagEncrypt requests encrypted frames in a hello, and confirms them in an answer.
 const flagEncrypt = 1
 
-// RefusedError is the answer of a server that does not take the stream.
+// RefusedError is returned when a server refuses a stream.
 type RefusedError struct {
 	Code   Code
 	Reason string
@@ -69,11 +69,11 @@ func Refuse(code Code, format string, args ...any) error {
 	return &RefusedError{code, fmt.Sprintf(format, args...)}
 }
 
-// Hello begins a stream. It names both ends and the purpose.
+// Hello opens a stream. It identifies both ends and the purpose.
 type Hello struct {
 	Purpose Purpose
 	Cluster [16]byte
-	// From is the chunkserver that dialled, 0 for a client. To is the chunkserver that the hello is for, 0 for any.
+	// From is the dialing chunkserver, or 0 for a client. To is the intended chunkserver, or 0 for any.
 	From, To layout.ChunkserverID
 
 	lowest, highest uint8
@@ -86,7 +86,7 @@ const (
 	helloSize  = 60
 	answerSize = 20
 	helloMax   = 1024
-	// prefixSize is the length of their beginning up to the length field, in bytes.
+	// prefixSize is the size of their magic and length fields, in bytes.
 	prefixSize = 10
 )
 
@@ -111,7 +111,7 @@ func (h *Hello) append(b []byte) []byte {
 // seal appends the checksum of a hello or answer.
 func seal(b []byte) []byte { return le.AppendUint32(b, crc32.Checksum(b, castagnoli)) }
 
-// parse parses a hello. Its error names the fault.
+// parse parses a hello.
 func (h *Hello) parse(b []byte) error {
 	if err := checkSealed(b, helloSize); err != nil {
 		return err
@@ -131,26 +131,26 @@ func checkSealed(b []byte, size int) error {
 	case string(b[:len(magic)]) != magic:
 		return fmt.Errorf("%w: magic %q", errHello, b[:len(magic)])
 	case crc32.Checksum(b[:len(b)-4], castagnoli) != le.Uint32(b[len(b)-4:]):
-		return fmt.Errorf("%w: its checksum does not fit", errHello)
+		return fmt.Errorf("%w: checksum mismatch", errHello)
 	}
 	return nil
 }
 
-var errHello = fmt.Errorf("stream: no hello of a stream")
+var errHello = fmt.Errorf("stream: invalid hello")
 
-// negotiate returns the version to speak. known are the flags that the hello may have.
+// negotiate returns the version to use. known are the flags that the hello may have.
 func (h *Hello) negotiate(known uint32) (uint8, error) {
 	version := min(h.highest, VersionMax)
 	switch {
 	case h.lowest > h.highest || version < max(h.lowest, VersionMin):
-		return 0, Refuse(BadVersion, "versions %d to %d, here are %d to %d", h.lowest, h.highest, VersionMin, VersionMax)
+		return 0, Refuse(BadVersion, "versions %d to %d were offered, but this server supports %d to %d", h.lowest, h.highest, VersionMin, VersionMax)
 	case h.flags&^known != 0:
-		return 0, Refuse(BadFlags, "flags %#x are not known here", h.flags)
+		return 0, Refuse(BadFlags, "unknown flags %#x", h.flags)
 	}
 	return version, nil
 }
 
-// answer is a server's answer to a hello.
+// answer is a server's response to a hello.
 type answer struct {
 	code    Code
 	version uint8
@@ -186,10 +186,10 @@ func (a *answer) err(known uint32) error {
 	return nil
 }
 
-// readable makes text of bytes from a peer.
+// readable converts bytes from a peer to valid UTF-8.
 func readable(b []byte) string { return strings.ToValidUTF8(string(b), "\uFFFD") }
 
-// readSealed reads a hello or an answer, of which the first prefixSize bytes may be known already.
+// readSealed reads a hello or an answer. known holds up to prefixSize bytes of it that were already read.
 func readSealed(r io.Reader, known []byte) ([]byte, error) {
 	b := append(make([]byte, 0, helloSize), known...)
 	if len(b) < prefixSize {

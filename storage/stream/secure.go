@@ -9,7 +9,7 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/trust"
 )
 
-// sealMax is how much is encrypted for one system call, in bytes. It stays in the processor's cache.
+// sealMax is how many bytes are encrypted per system call. It is small enough to stay in the CPU cache.
 const sealMax = 112 << 10
 
 // knownFlags returns the flags that hello and answer may have on a connection.
@@ -28,13 +28,13 @@ func wantedFlags(id *trust.Identity, nc *trust.Conn) uint32 {
 	return 0
 }
 
-// afterHello makes the stream of a connection whose hello was answered with flags.
+// afterHello creates the stream for a connection whose hello was accepted with flags.
 func afterHello(nc *trust.Conn, flags uint32, limit int) (*Conn, error) {
 	tcp, err := nc.Clear()
 	if err != nil {
 		return nil, fmt.Errorf("stream: %w", err)
 	}
-	_ = tcp.SetDeadline(time.Time{}) // an error here comes again in Run
+	_ = tcp.SetDeadline(time.Time{}) // a failure shows up in Run
 	c, err := newConn(tcp, limit)
 	if err != nil {
 		return nil, err
@@ -54,16 +54,16 @@ func (f readerFunc) Read(b []byte) (int, error) { return f(b) }
 // cipher encrypts the frames of a stream.
 type cipher struct {
 	tls *trust.Conn
-	// in has records from the socket; recv owns it.
+	// in buffers TLS records from the socket. It is owned by recv.
 	in *bufio.Reader
-	// out has the records for the first plain bytes of the sender's rest. The socket has taken the first sent bytes of
-	// out. The goroutine that writes owns these fields.
+	// out holds the TLS records for the first plain bytes of the sender's rest, and sent is how much of it the socket
+	// has accepted. These fields are owned by the writing goroutine.
 	out         []byte
 	plain, sent int
 }
 
-// write makes one system call for the first bytes of pieces. It returns their number once the socket has taken all
-// their records, and 0 before. The next call then has the same pieces.
+// write makes one system call for the first bytes of pieces. It returns their number once the socket has accepted all
+// their records. Until then it returns 0, and must be called again with the same pieces.
 func (c *cipher) write(fd uintptr, pieces [][]byte) (done int, err error) {
 	if c.sent == len(c.out) {
 		c.sent = 0

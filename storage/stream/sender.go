@@ -17,32 +17,32 @@ import (
 )
 
 const (
-	// tick is how often an idle end shows that it is alive.
+	// tick is the keepalive interval of an idle stream.
 	tick = 500 * time.Millisecond
-	// silentTicks is for how many ticks the other end may be silent.
+	// silentTicks is the number of ticks for which the peer may be silent.
 	silentTicks = 8
-	// hereMax is how much Flush writes itself, in bytes. Run writes the rest, on another processor.
+	// hereMax is how many bytes Flush writes itself. Run writes the rest, on another CPU.
 	hereMax = 64 << 10
-	// flushMax bounds the time for writing waiting batches when a stream ends.
+	// flushMax bounds the time for writing pending batches when a stream closes.
 	flushMax = 500 * time.Millisecond
-	// waitMax is how long Run waits for the socket before it looks at other things.
+	// waitMax is how long Run waits for the socket before it handles other events.
 	waitMax = 100 * time.Millisecond
 )
 
-// Source has the batches that a stream sends.
+// Source supplies the batches that a stream sends.
 type Source interface {
-	// Next returns the next batch, or nil when none waits. The frame and the pieces lent to it are the stream's until
-	// the next call. One goroutine at a time calls Next, which may be any that calls Flush.
+	// Next returns the next batch, or nil if none is pending. The stream owns the frame and its lent pieces until the
+	// next call. Calls do not overlap, but may come from any goroutine that calls Flush.
 	Next() *Frame
 }
 
-// The states of a sender say which goroutine writes.
+// A sender's state says which goroutine is writing.
 const (
-	// idle: none. A stream begins in it when Run has a source.
+	// idle: none. This is the initial state once Run has a source.
 	idle = iota
 	// busy: one goroutine, which owns the sender's fields.
 	busy
-	// again: the same, and more batches came since it began.
+	// again: like busy, but more batches have arrived since the writer started.
 	again
 	// left: none, until Run writes the rest.
 	left
@@ -53,18 +53,18 @@ type sender struct {
 	c     *Conn
 	state atomic.Uint32
 	bell  chan struct{}
-	// due asks for a sign of life; wrote tells that the stream was written to since the last tick.
+	// due requests a keepalive. wrote records that the stream was written to since the last tick.
 	due, wrote atomic.Bool
 
 	// Owned by the goroutine that made state busy.
 	source Source
 	rest   [][]byte // of the frame that is being written
-	pieces [][]byte // space for rest
+	pieces [][]byte // backing array of rest
 	alive  *Frame
 	step   func(fd uintptr) bool // write, for raw.Write
 	wait   bool                  // step waits for the socket
 	err    error
-	over   bool // Run has seized
+	over   bool // Run has called seize
 }
 
 func (s *sender) init(c *Conn) {
@@ -73,15 +73,15 @@ func (s *sender) init(c *Conn) {
 	s.state.Store(left) // no goroutine writes before Run
 }
 
-// Flush writes waiting batches, up to hereMax and as far as the socket takes them at once. Run writes the rest. If
-// another goroutine is writing, that one writes them.
+// Flush writes pending batches, up to hereMax bytes and as far as the socket accepts them without blocking. Run writes
+// the rest. If another goroutine is writing, it writes them instead.
 func (c *Conn) Flush() {
 	if c.sender.enter() {
 		c.sender.drain(hereMax, false)
 	}
 }
 
-// Wake has Run write the waiting batches, together with all that come until it does.
+// Wake makes Run write the pending batches, along with any that arrive before it does.
 func (c *Conn) Wake() { c.sender.ring() }
 
 func (s *sender) ring() {
@@ -91,7 +91,7 @@ func (s *sender) ring() {
 	}
 }
 
-// enter makes the caller the writer. If it returns false, another goroutine writes the waiting batches.
+// enter makes the caller the writer. If it returns false, another goroutine will write the pending batches.
 func (s *sender) enter() bool {
 	for {
 		switch s.state.Load() {
@@ -109,8 +109,8 @@ func (s *sender) enter() bool {
 	}
 }
 
-// drain writes until no batch waits; the caller has entered. Run writes the rest after more than most bytes, or when
-// the socket is full. With wait, drain waits up to waitMax for a full socket.
+// drain writes until no batch is pending. The caller must be the writer. It leaves the rest to Run after more than most
+// bytes, or if the socket is full. With wait, it waits up to waitMax for a full socket.
 func (s *sender) drain(most int, wait bool) {
 	for written := 0; ; {
 		for s.load() {
@@ -120,7 +120,7 @@ func (s *sender) drain(most int, wait bool) {
 			if written > most || !s.send() && !(wait && s.sendLater()) {
 				broken := s.err != nil
 				s.state.Store(left)
-				if !broken { // a broken stream needs Run only to end it, and take may still delay that
+				if !broken { // a broken stream needs Run only to close it, and take may still delay that
 					s.ring()
 				}
 				return
@@ -133,7 +133,7 @@ func (s *sender) drain(most int, wait bool) {
 	}
 }
 
-// load makes the next frame rest, unless bytes of the last one are left. It returns false when no frame waits.
+// load puts the next frame into rest, unless part of the previous one remains. It returns false if no frame is pending.
 func (s *sender) load() bool {
 	if len(s.rest) > 0 {
 		return true
@@ -150,7 +150,7 @@ func (s *sender) load() bool {
 	return true
 }
 
-// send writes rest. It returns false when the socket did not take all, or is broken.
+// send writes rest. It returns false if the socket is broken or did not accept everything.
 func (s *sender) send() bool {
 	if err := s.c.raw.Write(s.step); err != nil && s.err == nil && !errors.Is(err, os.ErrDeadlineExceeded) {
 		s.err = err
@@ -163,23 +163,23 @@ func (s *sender) send() bool {
 	return len(s.rest) == 0
 }
 
-// sendLater is send, but waits up to waitMax for the socket to take more.
+// sendLater is like send, but waits up to waitMax for the socket to become writable.
 func (s *sender) sendLater() bool {
 	if s.err != nil {
 		return false
 	}
 	s.wait = true
-	_ = s.c.nc.SetWriteDeadline(time.Now().Add(waitMax)) // an error here comes again in send
+	_ = s.c.nc.SetWriteDeadline(time.Now().Add(waitMax)) // a failure shows up in send
 	done := s.send()
 	_ = s.c.nc.SetWriteDeadline(time.Time{})
 	s.wait = false
 	return done
 }
 
-// iovMax is the most pieces that one system call takes.
+// iovMax is the maximum number of buffers in one system call.
 const iovMax = 1024
 
-// write writes as much of rest as the socket takes. It returns false to be called again when the socket takes more.
+// write writes as much of rest as the socket accepts. It returns false to be called again when the socket is writable.
 func (s *sender) write(fd uintptr) bool {
 	for len(s.rest) > 0 {
 		var n int
@@ -218,9 +218,9 @@ func (s *sender) advance(n int) {
 	}
 }
 
-// send sends the batches of source, when Flush or Wake ask for it, and signs of life, until ctx ends or the stream
-// breaks. When ctx ends, it sends the waiting batches, and then the cause if that is not context.Canceled. The stream
-// is closed then.
+// send sends keepalives, and the batches of source when Flush or Wake request it, until ctx is done or the stream
+// breaks. When ctx is done, it sends the pending batches, then the cause unless that is context.Canceled, and closes
+// the stream.
 func (c *Conn) send(ctx context.Context, source Source) {
 	s := &c.sender
 	s.source = source // no goroutine writes yet
@@ -236,8 +236,8 @@ func (c *Conn) send(ctx context.Context, source Source) {
 			s.finish(context.Cause(ctx))
 			return
 		case <-s.bell:
-			// Other goroutines that are about to send go first. This costs a look at the run queue when there are none.
-			// Otherwise it saves a frame, two system calls and the wake-ups behind them.
+			// Let other goroutines that are about to send go first. If there are none, this costs a check of the run
+			// queue. Otherwise it saves a frame, two system calls and the resulting wake-ups.
 			runtime.Gosched()
 			s.turn()
 		case <-timer.C:
@@ -257,18 +257,18 @@ func (c *Conn) send(ctx context.Context, source Source) {
 // ticks is the clock of all streams.
 var ticks = clock.New()
 
-// toTick is the time until the next tick, which is the same one for all streams of the process. So an idle process
-// wakes up once in a tick, and not once for each stream.
+// toTick returns the time until the next tick. Ticks are aligned across all streams, so that an idle process wakes up
+// once per tick and not once per stream.
 func toTick() time.Duration { return tick - ticks.Now()%tick }
 
-// watch detects a silent end by the counter of reads.
+// watch detects a silent peer from the read counter.
 type watch struct {
 	seen   uint64
 	silent int
 }
 
-// tick returns false when the same read has waited for more than silentTicks. It counts ticks, not time: a pause of
-// this process is not the other end's silence.
+// tick returns false once the same read has been blocked for more than silentTicks. It counts ticks rather than time,
+// so that a pause of this process is not mistaken for the peer's silence.
 func (w *watch) tick(reads uint64) bool {
 	if w.silent++; reads != w.seen || reads%2 == 0 {
 		w.seen, w.silent = reads, 0
@@ -276,14 +276,14 @@ func (w *watch) tick(reads uint64) bool {
 	return w.silent <= silentTicks
 }
 
-// turn writes the waiting batches, and the rest of the last frame.
+// turn writes the rest of the last frame, and the pending batches.
 func (s *sender) turn() {
 	if s.state.CompareAndSwap(left, busy) || s.enter() {
 		s.drain(math.MaxInt, true)
 	}
 }
 
-// seize makes Run the writer for good. A goroutine that flushes at the moment never waits, so seize is short.
+// seize makes Run the writer permanently. A concurrent Flush never blocks, so this is quick.
 func (s *sender) seize() {
 	for !s.over && !s.state.CompareAndSwap(left, busy) && !s.state.CompareAndSwap(idle, busy) {
 		runtime.Gosched()
@@ -291,7 +291,7 @@ func (s *sender) seize() {
 	s.over = true
 }
 
-// finish writes the waiting batches and the reason for the end; Run has seized.
+// finish writes the pending batches and the reason for closing. Run must have called seize.
 func (s *sender) finish(cause error) {
 	_ = s.c.nc.SetWriteDeadline(time.Now().Add(flushMax))
 	s.wait = true
@@ -308,5 +308,5 @@ func (s *sender) finish(cause error) {
 			return
 		}
 	}
-	_ = s.c.nc.CloseWrite() // the other end reads it all before it sees the end
+	_ = s.c.nc.CloseWrite() // the peer reads everything before it sees EOF
 }

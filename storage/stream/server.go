@@ -16,25 +16,25 @@ import (
 )
 
 const (
-	// helloWait bounds the time from a connection's begin to its hello.
+	// helloWait bounds the time from accepting a connection to its hello.
 	helloWait = 5 * time.Second
 	// strangersMax bounds the connections without a complete hello.
 	strangersMax = 1024
-	// acceptPause is the pause after the process had no room for another connection.
+	// acceptPause is the backoff after a temporary accept error, such as running out of file descriptors.
 	acceptPause = 50 * time.Millisecond
 )
 
 // Service handles the streams of one purpose.
 type Service struct {
-	// Max is the longest payload that is accepted, in bytes.
+	// Max is the maximum payload size, in bytes.
 	Max int
-	// LateMax, if not 0, bounds how long a batch may have waited on its way. Batches wait in the socket while this
-	// process does not run or read, or in a network that was interrupted. The stream ends instead of giving out a batch
-	// that may have waited longer. LateMax must be above 1 s, the most that two signs of life lie apart.
+	// LateMax, if not 0, limits how long a batch may have been delayed in transit: in the socket while this process was
+	// not running or reading, or in an interrupted network. The stream is closed rather than deliver a batch that may
+	// be older. LateMax must exceed 1 s, the longest gap between keepalives.
 	LateMax time.Duration
-	// Check may refuse a hello, with Refuse. It may be nil.
+	// Check may reject a hello by returning an error from Refuse. It may be nil.
 	Check func(*Hello) error
-	// Serve serves a stream until that ends, or ctx does. The stream is closed when it returns.
+	// Serve serves a stream until it ends or ctx is done. The stream is closed when Serve returns.
 	Serve func(ctx context.Context, c *Conn)
 }
 
@@ -45,20 +45,20 @@ type Config struct {
 	Self    layout.ChunkserverID
 	// Services has a service for each purpose that is served.
 	Services map[Purpose]Service
-	// Identity judges the callers; nil: all are taken, in the clear.
+	// Identity authenticates callers. If nil, all are accepted, without TLS.
 	Identity *trust.Identity
 	// Logger may be nil.
 	Logger *zap.Logger
 }
 
-// Server divides the connections of a listener. A connection that begins with a hello is a stream and goes to its
-// service. All others, such as gRPC, are accepted from Others.
+// Server demultiplexes the connections of a listener. A connection that starts with a hello is a stream and goes to its
+// service. All others, such as gRPC, can be accepted from Others.
 type Server struct {
 	cfg    Config
 	lis    net.Listener
 	others others
 	wg     sync.WaitGroup
-	// strangers has a place for each connection without a complete hello.
+	// strangers is a semaphore for the connections without a complete hello.
 	strangers chan struct{}
 }
 
@@ -73,16 +73,16 @@ func NewServer(lis net.Listener, cfg Config) *Server {
 	}
 }
 
-// Others returns the listener of all connections that are no streams.
+// Others returns a listener for all connections that are not streams.
 func (s *Server) Others() net.Listener { return &s.others }
 
-// Run serves until ctx ends or the listener fails. When it returns, all streams have ended.
+// Run serves until ctx is done or the listener fails. When it returns, all streams have ended.
 func (s *Server) Run(ctx context.Context) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer s.wg.Wait()
 	defer cancel()
 	defer s.others.Close()                                       //nolint:errcheck // it has no error
-	defer context.AfterFunc(ctx, func() { _ = s.lis.Close() })() // Accept returns
+	defer context.AfterFunc(ctx, func() { _ = s.lis.Close() })() // unblocks Accept
 	for {
 		nc, err := s.lis.Accept()
 		switch {
@@ -107,7 +107,7 @@ func (s *Server) Run(ctx context.Context) error {
 
 // meet reads a connection's hello and serves its stream.
 func (s *Server) meet(ctx context.Context, nc net.Conn) {
-	_ = nc.SetDeadline(time.Now().Add(helloWait)) // an error here comes again below
+	_ = nc.SetDeadline(time.Now().Add(helloWait)) // a failure shows up below
 	stop := context.AfterFunc(ctx, func() { _ = nc.SetDeadline(time.Unix(1, 0)) })
 	var c *Conn
 	var serve func(context.Context, *Conn)
@@ -156,7 +156,7 @@ func (s *Server) hello(ctx context.Context, nc *trust.Conn) (*Conn, func(context
 	}
 	var a answer
 	var service Service
-	gate, err := s.admit(&nc.Caller, &h) // first: the other refusals tell of the cluster
+	gate, err := s.admit(&nc.Caller, &h) // first, because the other errors reveal details of the cluster
 	if err == nil {
 		service, err = s.check(nc, &h, &a)
 	}
@@ -177,7 +177,7 @@ func (s *Server) hello(ctx context.Context, nc *trust.Conn) (*Conn, func(context
 	return c, service.Serve, nil
 }
 
-// admit refuses a caller without the right to a stream.
+// admit refuses a caller that is not authorized for the stream.
 func (s *Server) admit(c *trust.Caller, h *Hello) (gate trust.Gate, err error) {
 	if h.Purpose == Chunk {
 		gate, err = s.cfg.Identity.Gate(c)
@@ -210,7 +210,7 @@ func (s *Server) check(nc *trust.Conn, h *Hello, a *answer) (service Service, er
 	return service, nil
 }
 
-// others is the listener of all connections that are no streams.
+// others is the listener for all connections that are not streams.
 type others struct {
 	address net.Addr
 	conns   chan net.Conn
@@ -218,7 +218,7 @@ type others struct {
 	once    sync.Once
 }
 
-// give waits until the connection is accepted. It closes the connection if the listener or ctx ends first.
+// give waits until the connection is accepted. It closes the connection if the listener is closed or ctx is done first.
 func (o *others) give(ctx context.Context, c net.Conn) {
 	select {
 	case o.conns <- c:
@@ -239,7 +239,7 @@ func (o *others) Accept() (net.Conn, error) {
 	}
 }
 
-// Close ends Accept. Streams go on.
+// Close unblocks Accept. Streams are unaffected.
 func (o *others) Close() error {
 	o.once.Do(func() { close(o.closed) })
 	return nil

@@ -19,29 +19,31 @@ import (
 )
 
 const (
-	// Life is how long the certificate of a machine counts.
+	// Life is the validity period of a machine's certificate.
 	Life = 365 * 24 * time.Hour
-	// RenewAfter is its age at which the machine gets the next one.
+	// RenewAfter is the age at which a machine renews its certificate.
 	RenewAfter = 30 * 24 * time.Hour
-	// OverdueAfter is its age from which the machine does not judge expiry: its clock is wrong, or it was off for months.
+	// OverdueAfter is the certificate age from which a machine stops checking expiry, because its clock is wrong or it
+	// was off for months.
 	OverdueAfter = Life / 2
-	// authorityLife is how long an authority counts.
+	// authorityLife is the validity period of a certificate authority.
 	authorityLife = 20 * Life
-	// earlier is how long before its signature a certificate begins, for machines whose clocks are behind.
-	earlier = time.Hour
+	// backdate is how far a certificate is backdated, for machines whose clocks are behind.
+	backdate = time.Hour
 	// nameMax bounds the name of a machine, in bytes.
 	nameMax = 63
-	// domain ends the DNS names of certificates.
+	// domain is the suffix of the DNS names in certificates.
 	domain = ".ashlar"
 )
 
-// Authority signs the certificates of a cluster.
+// Authority is the certificate authority of a cluster.
 type Authority struct {
 	Certificate *x509.Certificate
 	key         crypto.Signer
 }
 
-// NewAuthority makes an authority of a cluster. Its predecessor signs its certificate; nil: the authority itself does.
+// NewAuthority creates a certificate authority for a cluster. Its certificate is signed by predecessor, or self-signed
+// if that is nil.
 func NewAuthority(cluster [16]byte, predecessor *Authority, now time.Time) (*Authority, error) {
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
@@ -49,7 +51,7 @@ func NewAuthority(cluster [16]byte, predecessor *Authority, now time.Time) (*Aut
 	}
 	t := &x509.Certificate{
 		SerialNumber: serial(), Subject: pkix.Name{CommonName: "ashlar " + hex.EncodeToString(cluster[:]), SerialNumber: NewID()},
-		NotBefore: now.Add(-earlier), NotAfter: now.Add(authorityLife),
+		NotBefore: now.Add(-backdate), NotAfter: now.Add(authorityLife),
 		KeyUsage: x509.KeyUsageCertSign, IsCA: true, BasicConstraintsValid: true,
 	}
 	signer := cmp.Or(predecessor, &Authority{t, key})
@@ -73,7 +75,7 @@ func OpenAuthority(certificate, key []byte) (*Authority, error) {
 	}
 	signer, ok := k.(crypto.Signer)
 	if !ok {
-		return nil, fmt.Errorf("trust: a key of type %T does not sign", k)
+		return nil, fmt.Errorf("trust: a key of type %T cannot sign", k)
 	}
 	return &Authority{c, signer}, nil
 }
@@ -81,31 +83,32 @@ func OpenAuthority(certificate, key []byte) (*Authority, error) {
 // Key returns the private key, to be sealed.
 func (a *Authority) Key() ([]byte, error) { return x509.MarshalPKCS8PrivateKey(a.key) }
 
-// Machine is a machine of the cluster, as its certificate shows it. The zero value is a caller without a certificate.
+// Machine is a machine of the cluster, as described by its certificate. The zero value is a caller without a
+// certificate.
 type Machine struct {
-	// ID never changes and is never given again. Name is for people.
+	// ID never changes and is never reused. Name is for display.
 	ID, Name string
 	Roles    []Role
 }
 
-// Has tells whether the machine has a role.
+// Has reports whether the machine has a role.
 func (m *Machine) Has(r Role) bool { return slices.Contains(m.Roles, r) }
 
-// NewID returns the id for another machine.
+// NewID returns a random machine id.
 func NewID() string { return hex.EncodeToString(random(8)) }
 
-// Sign makes the certificate (DER) of a machine for its request (PKCS #10, DER).
+// Sign issues a machine's certificate (DER) for its request (PKCS #10, DER).
 func (a *Authority) Sign(request []byte, m Machine, cluster [16]byte, now time.Time) ([]byte, error) {
 	r, err := x509.ParseCertificateRequest(request)
 	if err == nil {
 		err = r.CheckSignature()
 	}
 	if err != nil {
-		return nil, fmt.Errorf("trust: the request for a certificate is not valid: %w", err)
+		return nil, fmt.Errorf("trust: invalid certificate request: %w", err)
 	}
 	t := &x509.Certificate{
 		SerialNumber: serial(), Subject: pkix.Name{CommonName: m.Name, SerialNumber: m.ID},
-		NotBefore: now.Add(-earlier), NotAfter: now.Add(Life),
+		NotBefore: now.Add(-backdate), NotAfter: now.Add(Life),
 		KeyUsage: x509.KeyUsageDigitalSignature, ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth, x509.ExtKeyUsageServerAuth},
 		BasicConstraintsValid: true,
 	}
@@ -134,18 +137,18 @@ func machineOf(c *x509.Certificate) Machine {
 	return m
 }
 
-// CheckName refuses a name that a machine or user can not have.
+// CheckName validates the name of a machine or user.
 func CheckName(name string) error {
 	bad := func(r rune) bool {
 		return !(r >= 'a' && r <= 'z' || r >= 'A' && r <= 'Z' || r >= '0' && r <= '9' || strings.ContainsRune("._-@", r))
 	}
 	if name == "" || len(name) > nameMax || strings.ContainsFunc(name, bad) || strings.HasPrefix(name, "-") {
-		return fmt.Errorf("%q can not be a name: use at most %d letters, digits, '.', '_', '-' and '@'", name, nameMax)
+		return fmt.Errorf("%q is not a valid name: use at most %d letters, digits, '.', '_', '-' and '@'", name, nameMax)
 	}
 	return nil
 }
 
-// Sum is the SHA-256 of an authority's certificate, by which an invitation names the authority.
+// Sum returns the SHA-256 of an authority's certificate, which identifies the authority in an invitation.
 func Sum(certificate []byte) [sha256.Size]byte { return sha256.Sum256(certificate) }
 
 func serial() *big.Int { return new(big.Int).SetBytes(random(16)) }
@@ -156,17 +159,17 @@ func random(n int) []byte {
 	return b
 }
 
-// The reasons for which a certificate does not count. Their texts say the remedy.
+// The reasons for rejecting a certificate. Each message includes the remedy.
 var (
 	errForeign = errors.New("its certificate is from another cluster, or from an authority that was replaced: " +
 		"give the machine a new certificate with ashlar machine join")
 	errUnpinned = errors.New("it does not belong to the cluster of this token: correct the address, or get a new token from that cluster")
 	// ErrRemoved is the error of a removed machine.
-	ErrRemoved = errors.New("the machine was removed from the cluster: to take it back, give it a new certificate with ashlar machine join")
+	ErrRemoved = errors.New("the machine was removed from the cluster: to add it again, give it a new certificate with ashlar machine join")
 )
 
-// expiredError tells of a certificate that has ended, or of a wrong clock.
+// expiredError reports an expired certificate, or a wrong clock.
 func expiredError(c *x509.Certificate, now time.Time) error {
-	return fmt.Errorf("its certificate ended on %s, and the clock that judges it shows %s (UTC): set the clock if it is wrong, "+
-		"else give the machine a new certificate with ashlar machine join", c.NotAfter.UTC().Format(time.DateTime), now.UTC().Format(time.DateTime))
+	return fmt.Errorf("its certificate expired on %s, and the verifying machine's clock shows %s (UTC): correct the clock if it is wrong, "+
+		"otherwise give the machine a new certificate with ashlar machine join", c.NotAfter.UTC().Format(time.DateTime), now.UTC().Format(time.DateTime))
 }

@@ -15,19 +15,20 @@ import (
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 )
 
-// Claim is a caller's claim to a right.
+// Claim is a request to authorize a caller.
 type Claim struct {
 	Caller Caller
-	// Rank is that of the user whose token came with the call.
+	// Rank is the role of the user whose token came with the call.
 	Rank Rank
-	// Subject names the method or operation for people. Right is nil for one that the table lacks.
+	// Subject names the method or operation in messages. Right is nil if the permission table has no entry for it.
 	Subject string
 	Right   *Right
-	// Access is the one on record, which the active metaserver knows before its Identity does. The stricter one counts.
+	// Access is the access mode in the metadata, which the active metaserver knows before its Identity does. The
+	// stricter of the two applies.
 	Access metav1.Access
 }
 
-// Refusal is the answer to a caller without the right. It is a status of gRPC too.
+// Refusal is the error for an unauthorized caller. It is also a gRPC status.
 type Refusal struct {
 	code codes.Code
 	err  error
@@ -35,7 +36,7 @@ type Refusal struct {
 
 func (r *Refusal) Error() string { return r.err.Error() }
 
-// GRPCStatus returns the answer for a caller of gRPC.
+// GRPCStatus returns the status for a gRPC caller.
 func (r *Refusal) GRPCStatus() *status.Status {
 	s := status.New(r.code, r.Error())
 	if with, err := s.WithDetails(&metav1.Removed{}); err == nil && errors.Is(r.err, ErrRemoved) {
@@ -44,7 +45,7 @@ func (r *Refusal) GRPCStatus() *status.Status {
 	return s
 }
 
-// Unknown returns the refusal of a caller whose certificate or token does not count.
+// Unknown returns the Refusal for a caller whose certificate or token is not valid.
 func Unknown(format string, args ...any) error {
 	return &Refusal{codes.Unauthenticated, fmt.Errorf(format, args...)}
 }
@@ -53,7 +54,7 @@ func denied(format string, args ...any) error {
 	return &Refusal{codes.PermissionDenied, fmt.Errorf(format, args...)}
 }
 
-// Check returns a *Refusal unless the claim holds. It logs and counts a refusal.
+// Check returns a *Refusal unless the caller is authorized. It logs and counts refusals.
 func (i *Identity) Check(c *Claim) error {
 	if err := c.judge(max(c.Access, i.State().GetAccess())); err != nil {
 		return i.Refuse(&c.Caller, c.Subject, err)
@@ -65,7 +66,7 @@ func (c *Claim) judge(access metav1.Access) error {
 	r := c.Right
 	switch {
 	case r == nil:
-		return denied("%s has no row in the table of rights", c.Subject)
+		return denied("%s has no entry in the permission table", c.Subject)
 	case r.BySecret:
 		return nil
 	case c.Caller.Refused != nil:
@@ -79,14 +80,14 @@ func (c *Claim) judge(access metav1.Access) error {
 	case c.Caller.ID != "":
 		return denied("%s is for %v, and the machine %q has %v", c.Subject, r, c.Caller.Name, c.Caller.Roles)
 	case r.Least == NoRank:
-		return Unknown("%s is for %v, and the caller has shown no certificate: give its machine one with ashlar machine token and ashlar machine join",
+		return Unknown("%s is for %v, and the caller presented no certificate: give its machine one with ashlar machine token and ashlar machine join",
 			c.Subject, r)
 	}
 	return Unknown("%s needs a certificate or token in this cluster: run ashlar as root on the machine of a metaserver, "+
-		"or get a token there (ashlar user create) and keep it here (ashlar context add)", c.Subject)
+		"or get a token there (ashlar user create) and save it here (ashlar context add)", c.Subject)
 }
 
-// refusalsLogged bounds the refusals in the log of one minute. All are counted.
+// refusalsLogged limits the refusals that are logged per minute. All are counted.
 const refusalsLogged = 100
 
 // refusals counts refusals.
@@ -98,7 +99,7 @@ type refusals struct {
 	logged int
 }
 
-// add counts a refusal, and returns whether the log has room for it.
+// add counts a refusal, and reports whether it should be logged.
 func (r *refusals) add() bool {
 	r.total.Add(1)
 	r.mu.Lock()
@@ -113,7 +114,7 @@ func (r *refusals) add() bool {
 // Refuse logs and counts the refusal of a caller, and returns err.
 func (i *Identity) Refuse(c *Caller, subject string, err error) error {
 	if i != nil && i.refusals.add() {
-		i.log.Warn("a caller is refused", zap.String("from", c.Address), zap.String("call", subject), zap.Error(err))
+		i.log.Warn("refused a caller", zap.String("from", c.Address), zap.String("call", subject), zap.Error(err))
 	}
 	return err
 }
@@ -126,28 +127,29 @@ func (i *Identity) Refusals() uint64 {
 	return i.refusals.total.Load()
 }
 
-// CheckChunkserver refuses a stream of raft from a machine that the chunkserver is not on record for.
+// CheckChunkserver refuses a raft stream from a machine other than the one that the chunkserver is registered to.
 func (i *Identity) CheckChunkserver(c *Caller, id uint64) error {
-	const subject = "a stream of raft"
+	const subject = "a raft stream"
 	if err := i.Check(&Claim{Caller: *c, Subject: subject, Right: &chunkservers}); err != nil {
 		return err
 	}
 	k := i.now()
 	if own, ok := k.state.GetChunkservers()[id]; ok && own != c.ID && k.closed() {
-		return i.Refuse(c, subject, denied("chunkserver %d is on record for another machine than %q: a disk that has moved needs a metaserver", id, c.Name))
+		return i.Refuse(c, subject, denied("chunkserver %d is registered to a machine other than %q: a moved disk has to register with a metaserver first", id, c.Name))
 	}
 	return nil
 }
 
-// Gate checks the operations of one chunk stream. One goroutine uses it. The zero value allows all.
+// Gate authorizes the operations of one chunk stream. It is not safe for concurrent use. The zero value allows
+// everything.
 type Gate struct {
 	id     *Identity
 	caller Caller
-	// barred has a bit for each number of an operation that the caller may not send.
+	// barred has a bit set for each operation that the caller may not send.
 	barred uint64
 }
 
-// Gate returns the Gate for a chunk stream, or refuses a caller without any right there.
+// Gate returns the Gate for a chunk stream, or refuses a caller that may not use one at all.
 func (i *Identity) Gate(c *Caller) (Gate, error) {
 	g := Gate{id: i, caller: *c}
 	for op := range operations {
@@ -155,15 +157,15 @@ func (i *Identity) Gate(c *Caller) (Gate, error) {
 			g.barred |= 1 << op
 		}
 	}
-	return g, i.Check(&Claim{Caller: *c, Subject: "a stream of requests", Right: &gateways})
+	return g, i.Check(&Claim{Caller: *c, Subject: "a request stream", Right: &gateways})
 }
 
 func (g *Gate) claim(op chunkv1.Op) *Claim {
 	return &Claim{Caller: g.caller, Subject: op.String(), Right: Operation(op)}
 }
 
-// Check returns a *Refusal unless the caller may send the operation with a number of api/chunk/v1. An unknown number
-// passes, and the chunkserver answers that it is unknown.
+// Check returns a *Refusal unless the caller may send op, an operation of api/chunk/v1. Unknown operations pass, and
+// the chunkserver rejects them.
 func (g *Gate) Check(op uint32) error {
 	if g.barred>>op&1 == 0 {
 		return nil

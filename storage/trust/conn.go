@@ -16,37 +16,37 @@ import (
 )
 
 const (
-	// handshakeMax bounds the time for the handshake of TLS.
+	// handshakeMax bounds the TLS handshake.
 	handshakeMax = 5 * time.Second
-	// handshakeByte begins each connection with TLS.
+	// handshakeByte is the first byte of every TLS connection.
 	handshakeByte = 0x16
 )
 
 // Caller is the other end of a connection.
 type Caller struct {
 	Machine
-	// Address is that of the other end, without port.
+	// Address is the caller's address, without the port.
 	Address string
-	// Secure: the connection began with TLS. Without it there is no Machine.
+	// Secure means that the connection started with TLS. Otherwise Machine is zero.
 	Secure bool
-	// Refused is the reason why the certificate of the caller does not count, nil if it counts or if there is none.
+	// Refused is why the caller's certificate was rejected. It is nil if the certificate is valid or there is none.
 	Refused error
 }
 
-// Certified tells whether the caller has shown a certificate that counts.
+// Certified reports whether the caller has presented a valid certificate.
 func (c *Caller) Certified() bool { return c.ID != "" && c.Refused == nil }
 
-// Conn is a connection whose other end is known, as far as it shows itself. Close ends its use of the Identity.
+// Conn is a connection together with whatever identity its peer presented. Close unregisters it from the Identity.
 type Conn struct {
-	net.Conn // TLS or in the clear
+	net.Conn // TLS or plaintext
 	Caller   Caller
 
 	tcp     net.Conn // below TLS
-	records *records // nil in the clear
+	records *records // nil without TLS
 	id      *Identity
-	under   *known            // the state by which the connection was made
+	under   *known            // the state when the connection was made
 	peer    *x509.Certificate // nil: none
-	first   []byte            // bytes that were read before
+	first   []byte            // bytes that were read ahead
 	once    sync.Once
 	err     error
 }
@@ -56,7 +56,7 @@ func newConn(nc net.Conn, i *Identity, k *known) *Conn {
 	return &Conn{Conn: nc, Caller: Caller{Address: host}, tcp: nc, id: i, under: k}
 }
 
-// watched has the Identity end the connection when the state asks for that.
+// watched registers the connection with the Identity, which closes it when a new state requires that.
 func (c *Conn) watched() *Conn {
 	if c.id == nil {
 		return c
@@ -68,11 +68,11 @@ func (c *Conn) watched() *Conn {
 	return c
 }
 
-// tls returns the settings of both ends.
+// tls returns the TLS configuration that both ends share.
 func (k *known) tls() *tls.Config {
 	c := &tls.Config{
 		MinVersion:                  tls.VersionTLS13,
-		SessionTicketsDisabled:      true, // a ticket would come behind the answer to a hello
+		SessionTicketsDisabled:      true, // a ticket would arrive after the answer to a hello
 		DynamicRecordSizingDisabled: true,
 	}
 	if k.certificate != nil {
@@ -81,8 +81,8 @@ func (k *known) tls() *tls.Config {
 	return c
 }
 
-// Accept begins TLS if the caller does, and finds the machine of the caller by its certificate. It reads the first
-// byte, so the connection needs a deadline. The connection stays the caller's if Accept fails.
+// Accept performs a TLS handshake if the caller starts one, and identifies the caller's machine by its certificate. It
+// reads the first byte, so nc needs a deadline. It does not close nc on failure.
 func (i *Identity) Accept(nc net.Conn) (*Conn, error) {
 	first := make([]byte, 1)
 	if _, err := io.ReadFull(nc, first); err != nil {
@@ -96,13 +96,13 @@ func (i *Identity) Accept(nc net.Conn) (*Conn, error) {
 	case first[0] != handshakeByte:
 		c.first = first
 		return c.watched(), nil
-	case c.under.certificate == nil: // the caller goes on in the clear when the connection ends
-		return nil, errors.New("trust: the caller speaks TLS, and this machine has no certificate yet")
+	case c.under.certificate == nil: // the caller falls back to plaintext when the connection closes
+		return nil, errors.New("trust: the caller uses TLS, but this machine has no certificate yet")
 	}
 	c.records = &records{Conn: nc, from: io.MultiReader(bytes.NewReader(first), nc), answering: func() {}}
 	config := c.under.tls()
-	config.NextProtos = []string{"h2", "http/1.1"} // clients in other programs ask for them
-	config.ClientAuth = tls.RequestClientCert      // it is judged below, so that the refusal is a sentence and no alert of TLS
+	config.NextProtos = []string{"h2", "http/1.1"} // third-party clients require these
+	config.ClientAuth = tls.RequestClientCert      // verified below, so that the caller gets a message and not a TLS alert
 	config.GetConfigForClient = func(*tls.ClientHelloInfo) (_ *tls.Config, err error) {
 		c.records.answering, err = i.turns.take()
 		return nil, err
@@ -111,10 +111,10 @@ func (i *Identity) Accept(nc net.Conn) (*Conn, error) {
 	err := t.Handshake() //nolint:noctx // the deadline of the connection bounds it
 	c.records.answering()
 	switch {
-	case errors.Is(err, errCrowded), errors.Is(err, os.ErrDeadlineExceeded), broken(err): // the caller was not judged
+	case errors.Is(err, errTooManyHandshakes), errors.Is(err, os.ErrDeadlineExceeded), broken(err): // the caller was not checked
 		return nil, err
 	case err != nil:
-		return nil, i.Refuse(&c.Caller, "TLS", fmt.Errorf("trust: the handshake has failed: %w", err))
+		return nil, i.Refuse(&c.Caller, "TLS", fmt.Errorf("trust: handshake failed: %w", err))
 	}
 	c.Conn, c.Caller.Secure = t, true
 	if chain := t.ConnectionState().PeerCertificates; len(chain) > 0 {
@@ -124,8 +124,8 @@ func (i *Identity) Accept(nc net.Conn) (*Conn, error) {
 	return c.watched(), nil
 }
 
-// Dial connects to a machine with a role at address, HOST:PORT. It speaks TLS if the Identity knows an authority. Until
-// the cluster is closed, it goes on in the clear with a machine that can not.
+// Dial connects to a machine with the given role at address, HOST:PORT. It uses TLS if the Identity knows a certificate
+// authority. Unless the cluster is closed, it falls back to plaintext if the machine does not support TLS.
 func (i *Identity) Dial(ctx context.Context, d *net.Dialer, address string, role Role) (*Conn, error) {
 	i.refresh()
 	k := i.now()
@@ -141,19 +141,19 @@ func (i *Identity) Dial(ctx context.Context, d *net.Dialer, address string, role
 		if err == nil {
 			return c.watched(), nil
 		}
-		_ = nc.Close() // nothing is lost with it
+		_ = nc.Close() // the error is irrelevant
 		if k.closed() || !errors.Is(err, ErrNoTLS) {
 			return nil, err
 		}
 	}
 }
 
-// handshake begins TLS with a server.
+// handshake performs the client side of the TLS handshake.
 func (c *Conn) handshake(ctx context.Context, address string, role Role) error {
 	ctx, cancel := context.WithTimeout(ctx, handshakeMax)
 	defer cancel()
 	config := c.under.tls()
-	config.InsecureSkipVerify = true // VerifyConnection judges the certificate by the authorities of the cluster
+	config.InsecureSkipVerify = true // VerifyConnection checks the certificate against the cluster's authorities
 	config.VerifyConnection = func(s tls.ConnectionState) (err error) {
 		if c.Caller.Machine, err = c.under.judgeServer(s.PeerCertificates, clock(), role); err != nil {
 			return &CertificateError{address, c.Caller.Name, err}
@@ -177,29 +177,29 @@ func (c *Conn) handshake(ctx context.Context, address string, role Role) error {
 	return nil
 }
 
-// notTLS tells whether a handshake failed because the other end speaks no TLS.
+// notTLS reports whether a handshake failed because the peer does not use TLS.
 func notTLS(err error) bool { return errors.As(err, new(tls.RecordHeaderError)) || broken(err) }
 
-// broken tells whether the other end has ended a connection.
+// broken reports whether the peer has closed the connection.
 func broken(err error) bool {
 	return errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) || errors.Is(err, syscall.ECONNRESET) || errors.Is(err, syscall.EPIPE)
 }
 
-// ErrNoTLS marks the error of Dial in a closed cluster for an end that has no certificate.
-var ErrNoTLS = errors.New("speaks no TLS")
+// ErrNoTLS is wrapped in the error that Dial returns in a closed cluster for a peer without a certificate.
+var ErrNoTLS = errors.New("does not use TLS")
 
-// CertificateError tells that a server does not show the right certificate.
+// CertificateError reports that a server did not present an acceptable certificate.
 type CertificateError struct {
 	address, machine string
 	err              error
 }
 
 func (e *CertificateError) Error() string {
-	return fmt.Sprintf("the machine %q at %s can not be trusted: %v", e.machine, e.address, e.err)
+	return fmt.Sprintf("the machine %q at %s cannot be trusted: %v", e.machine, e.address, e.err)
 }
 func (e *CertificateError) Unwrap() error { return e.err }
 
-// Read returns the bytes that were read before first.
+// Read implements net.Conn. It first returns any bytes that were read ahead.
 func (c *Conn) Read(b []byte) (int, error) {
 	if len(c.first) > 0 {
 		n := copy(b, c.first)
@@ -209,14 +209,15 @@ func (c *Conn) Read(b []byte) (int, error) {
 	return c.Conn.Read(b)
 }
 
-// Unread has Read return b again, before everything else.
+// Unread pushes b back, so that Read returns it next.
 func (c *Conn) Unread(b []byte) { c.first = append(b[:len(b):len(b)], c.first...) }
 
-// Clear returns the connection below TLS. Both ends use it from now on, after all that was sent has been read. Close closes c as before.
+// Clear returns the TCP connection underneath TLS. Both ends may switch to it once everything sent over TLS has been
+// read. Keep using c.Close to close it.
 func (c *Conn) Clear() (*net.TCPConn, error) {
 	tcp, ok := c.tcp.(*net.TCPConn)
 	if !ok || len(c.first) > 0 {
-		return nil, errors.New("trust: the connection can not go on in the clear")
+		return nil, errors.New("trust: the connection cannot switch to plaintext")
 	}
 	return tcp, nil
 }

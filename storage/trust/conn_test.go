@@ -17,7 +17,7 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/trust/trusttest"
 )
 
-const patience = 10 * time.Second
+const patience = time.Minute
 
 // meeting is a connection with both ends, or the error of the end that dialled.
 type meeting struct {
@@ -101,7 +101,7 @@ func TestCallers(t *testing.T) {
 	if m := meet(t, good, nil, trust.Chunkserver); m.err != nil || m.dialled.Caller.Secure {
 		t.Errorf("a server without a certificate, in a cluster that is not closed: %+v", m)
 	}
-	if m := meet(t, good, server, trust.Metaserver); m.err == nil || !strings.Contains(m.err.Error(), "is no metaserver") {
+	if m := meet(t, good, server, trust.Metaserver); m.err == nil || !strings.Contains(m.err.Error(), "is not a metaserver") {
 		t.Errorf("a server with another role: %v", m.err)
 	}
 	if m := meet(t, other.Machine(t, trust.Gateway), server, trust.Chunkserver); m.err == nil {
@@ -109,7 +109,7 @@ func TestCallers(t *testing.T) {
 	}
 	old := open(c.Dir(t, time.Now().Add(-trust.Life-24*time.Hour), trust.Gateway))
 	if m := meet(t, old, server, trust.Chunkserver); m.err != nil || m.accepted.Caller.Refused == nil ||
-		!strings.Contains(m.accepted.Caller.Refused.Error(), "ended on") {
+		!strings.Contains(m.accepted.Caller.Refused.Error(), "expired on") {
 		t.Errorf("a caller whose certificate has ended: %+v", m)
 	}
 	early := open(c.Dir(t, time.Now().Add(300*24*time.Hour), trust.Gateway))
@@ -178,7 +178,7 @@ func TestLearn(t *testing.T) {
 // TestClosed: in a closed cluster a machine does not go on in the clear.
 func TestClosed(t *testing.T) {
 	c := trusttest.New(t, metav1.Access_ACCESS_CLOSED)
-	if m := meet(t, c.Machine(t, trust.Gateway), nil, trust.Chunkserver); m.err == nil || !strings.Contains(m.err.Error(), "speaks no TLS") {
+	if m := meet(t, c.Machine(t, trust.Gateway), nil, trust.Chunkserver); m.err == nil || !strings.Contains(m.err.Error(), "does not use TLS") {
 		t.Errorf("%+v", m)
 	}
 }

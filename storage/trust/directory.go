@@ -118,7 +118,7 @@ func (n *node) follow(link *node, depth int) (*node, error) {
 // mkdir creates a directory in n, with the owner of n.
 func (n *node) mkdir(name string, depth int) (*node, error) {
 	switch err := unix.Mkdirat(n.fd(), name, 0o755); {
-	case errors.Is(err, fs.ErrExist): // another process was faster
+	case errors.Is(err, fs.ErrExist): // another process created it first
 		return n.step(name, false, depth)
 	case err != nil:
 		return nil, &fs.PathError{Op: "mkdir", Path: filepath.Join(n.Name(), name), Err: err}
@@ -134,7 +134,7 @@ func (n *node) mkdir(name string, depth int) (*node, error) {
 	return dir, nil
 }
 
-// adopt gives a file that root has created the owner of the directory n.
+// adopt gives a file that root has created the same owner as the directory n.
 func (n *node) adopt(f *node) error {
 	if os.Geteuid() != 0 {
 		return nil

@@ -28,7 +28,7 @@ const (
 // DefaultDir is the directory that all daemons of a machine share, unless identity-dir names another one.
 const DefaultDir = "/var/lib/ashlar/identity"
 
-// stamps tell whether the files have changed.
+// stamps detect changes to the files.
 type stamps [2]struct {
 	time  time.Time
 	inode uint64
@@ -36,7 +36,7 @@ type stamps [2]struct {
 
 // stamp returns the stamps of the files, the zero value for a machine that has not joined.
 func stamp(dir string) (seen stamps, err error) {
-	if dir == DefaultDir { // another user's daemon of the first release may have made the directory above for itself
+	if dir == DefaultDir { // a first-release daemon of another user may have created the parent directory with private permissions
 		if _, err := os.Stat(dir); errors.Is(err, fs.ErrPermission) {
 			return seen, nil
 		}
@@ -47,7 +47,7 @@ func stamp(dir string) (seen stamps, err error) {
 		case errors.Is(err, fs.ErrNotExist):
 			return seen, nil
 		case err != nil:
-			return seen, fmt.Errorf("trust: %s: %w: let the user of the daemon read it, or set identity-dir", filepath.Join(dir, name), err)
+			return seen, fmt.Errorf("trust: %s: %w: let the daemon's user read it, or set identity-dir", filepath.Join(dir, name), err)
 		}
 		seen[n].time, seen[n].inode = time.Unix(s.Mtim.Unix()), s.Ino
 	}
@@ -87,15 +87,15 @@ func readState(from *node, path string) (*metav1.TrustState, error) {
 	return s, nil
 }
 
-// anew is the remedy for a lost certificate.
-const anew = "give the machine a new certificate with ashlar machine join. If no metaserver is active without this machine, " +
-	"empty its identity-dir but for seal.key, and start etcd and metaserver again"
+// rejoinHint is the remedy for a lost certificate.
+const rejoinHint = "give the machine a new certificate with ashlar machine join. If no metaserver is active without this machine, " +
+	"empty its identity-dir except for seal.key, and restart etcd and the metaserver"
 
 func damaged(path string, err error) error {
-	return fmt.Errorf("trust: %s is damaged (%w): %s", path, err, anew)
+	return fmt.Errorf("trust: %s is damaged (%w): %s", path, err, rejoinHint)
 }
 
-// SealKeyFile is the path of the key that a metaserver's machine got when it joined.
+// SealKeyFile returns the path of the seal key that a metaserver's machine received when it joined.
 func SealKeyFile(dir string) string { return filepath.Join(dir, sealFile) }
 
 // saveState writes a state, unless another daemon of the machine has written that one or a later one. The caller holds
@@ -111,7 +111,7 @@ func saveState(dir *node, s *metav1.TrustState) error {
 	return dir.write(stateFile, append(text, '\n'), 0o644)
 }
 
-// Writable makes the directory of an Identity if it is missing, and returns an error if its files can not be written.
+// Writable creates the directory of an Identity if it is missing, and returns an error if its files cannot be written.
 func Writable(dir string) error { return locked(dir, func(*node) error { return nil }) }
 
 // ReadFile reads a file in the directory of an Identity. It is safe for root even if another user owns that directory.

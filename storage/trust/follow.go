@@ -16,22 +16,22 @@ import (
 )
 
 const (
-	// FollowEvery is how often a daemon looks at its files, and asks the active metaserver for the state.
+	// FollowEvery is how often a daemon checks its files and polls the active metaserver for the state.
 	FollowEvery = time.Second
 	// followMax bounds one call.
 	followMax = 3 * time.Second
 	// renewPause is the time between two attempts to renew the certificate.
 	renewPause = 5 * time.Second
-	// refusedMax is the number of refusals after which the daemon of a removed machine stops. A machine that joins again
-	// loses its old id some time before it has the new files.
+	// refusedMax is the number of refusals after which the daemon of a removed machine exits. It is more than one
+	// because a machine that rejoins loses its old id some time before it has the new files.
 	refusedMax = 10
-	// warnEvery is the time between two warnings of a trouble that lasts.
+	// warnEvery is the interval between warnings about a persistent problem.
 	warnEvery = 10 * time.Minute
 )
 
-// Follow takes over changes of the files and of the cluster's state, and renews the certificate in time. daemon names
-// the caller (FollowRequest). Without a cluster only the files count. Follow returns nil when ctx ends, and ErrRemoved
-// when the daemon has to stop.
+// Follow applies changes to the files and to the cluster's state, and renews the certificate when it is due. daemon
+// identifies the caller (see FollowRequest). If cluster is nil, only the files are watched. Follow returns nil when ctx
+// is done, and ErrRemoved when the daemon has to exit.
 func (i *Identity) Follow(ctx context.Context, cluster metav1.TrustClient, daemon string) error {
 	if i.Dir() == "" {
 		return nil
@@ -40,7 +40,7 @@ func (i *Identity) Follow(ctx context.Context, cluster metav1.TrustClient, daemo
 	tick := time.NewTicker(FollowEvery)
 	defer tick.Stop()
 	for {
-		f.warn("the certificate of this machine can not be read: the daemon goes on as before", i.Reload())
+		f.warn("cannot read this machine's certificate: continuing with the previous state", i.Reload())
 		if cluster != nil && i.now().certificate != nil && f.turn(ctx) {
 			return ErrRemoved
 		}
@@ -57,14 +57,14 @@ type follower struct {
 	id      *Identity
 	cluster metav1.TrustClient
 	daemon  string
-	// refused counts the refusals of this machine as a removed one, since the last answer.
+	// refused counts the calls that were refused because this machine was removed, since the last successful one.
 	refused int
 	// tried is the time of the last attempt to renew.
 	tried  time.Time
 	warned map[string]time.Time
 }
 
-// turn asks for the state, and renews a stale certificate. It returns whether the machine was removed.
+// turn fetches the state, and renews a stale certificate. It reports whether the machine was removed.
 func (f *follower) turn(ctx context.Context) (removed bool) {
 	r, err := f.ask(ctx)
 	switch {
@@ -78,12 +78,12 @@ func (f *follower) turn(ctx context.Context) (removed bool) {
 		return r.GetLeave()
 	}
 	if status.Code(err) != codes.Unimplemented { // a metaserver of the first release
-		f.warn("no metaserver tells the cluster's trust: the daemon goes on as before", err)
+		f.warn("cannot fetch the trust state from a metaserver: continuing with the previous state", err)
 	}
-	f.warn("the cluster's trust is not kept on disk", f.id.Learn(r.GetTrust()))
+	f.warn("cannot save the trust state to disk", f.id.Learn(r.GetTrust()))
 	if err == nil && f.id.now().stale(clock()) && time.Since(f.tried) > renewPause {
 		f.tried = time.Now()
-		f.warn("the certificate of this machine can not be renewed yet", f.renew(ctx))
+		f.warn("cannot renew this machine's certificate yet", f.renew(ctx))
 	}
 	return false
 }
@@ -100,7 +100,7 @@ func (f *follower) ask(ctx context.Context) (*metav1.FollowReply, error) {
 	return securely(ctx, f.cluster.Follow, q)
 }
 
-// renew gets the next certificate, unless another daemon of the machine has done so.
+// renew renews the certificate, unless another daemon on the machine already has.
 func (f *follower) renew(ctx context.Context) error {
 	if err := f.id.Reload(); err != nil || !f.id.now().stale(clock()) {
 		return err
@@ -120,7 +120,7 @@ func (f *follower) renew(ctx context.Context) error {
 	return f.id.Reload()
 }
 
-// securely makes a call, and drops an answer that came in the clear.
+// securely makes a call, and discards a response that did not arrive over TLS.
 func securely[Q, R any](ctx context.Context, call func(context.Context, *Q, ...grpc.CallOption) (*R, error), q *Q) (*R, error) {
 	ctx, cancel := context.WithTimeout(ctx, followMax)
 	defer cancel()
@@ -132,12 +132,12 @@ func securely[Q, R any](ctx context.Context, call func(context.Context, *Q, ...g
 	return r, err
 }
 
-// isRemoval tells whether err is the refusal of a removed machine.
+// isRemoval reports whether err is the refusal of a removed machine.
 func isRemoval(err error) bool {
 	return slices.ContainsFunc(status.Convert(err).Details(), func(d any) bool { _, ok := d.(*metav1.Removed); return ok })
 }
 
-// warn logs a trouble when it begins, and then every warnEvery.
+// warn logs a problem when it first occurs, and then every warnEvery.
 func (f *follower) warn(text string, err error) {
 	key := text + status.Code(err).String()
 	if err != nil && time.Since(f.warned[key]) > warnEvery {

@@ -14,7 +14,7 @@ import (
 	"google.golang.org/grpc/peer"
 )
 
-// DialOptions have gRPC connect to machines with a role by Dial.
+// DialOptions returns options that make gRPC connect with Dial to machines with the given role.
 func (i *Identity) DialOptions(role Role) []grpc.DialOption {
 	o := []grpc.DialOption{
 		grpc.WithContextDialer(func(ctx context.Context, address string) (net.Conn, error) {
@@ -41,8 +41,8 @@ func (b bearer) GetRequestMetadata(context.Context, ...string) (map[string]strin
 }
 func (bearer) RequireTransportSecurity() bool { return true }
 
-// WithToken returns a context whose calls carry the secret of a user's token. Use it with an Identity of Invited only: others
-// may connect in the clear.
+// WithToken returns a context whose calls carry the secret of a user's token. Use it only with an Identity from
+// Invited, because others may connect without TLS.
 func WithToken(ctx context.Context, secret string) context.Context {
 	return metadata.AppendToOutgoingContext(ctx, tokenKey, tokenPrefix+secret)
 }
@@ -57,7 +57,7 @@ func TokenOf(ctx context.Context) string {
 	return token
 }
 
-// ServerOption has gRPC accept connections by Accept.
+// ServerOption returns an option that makes gRPC accept connections with Accept.
 func (i *Identity) ServerOption() grpc.ServerOption { return grpc.Creds(handshaker{i}) }
 
 // handshaker passes the Caller of a Conn to gRPC.
@@ -81,7 +81,7 @@ func info(c *Conn) credentials.AuthInfo {
 func (k handshaker) ClientHandshake(_ context.Context, _ string, nc net.Conn) (net.Conn, credentials.AuthInfo, error) {
 	c, ok := nc.(*Conn)
 	if !ok {
-		return nil, nil, errors.New("trust: a connection that Dial did not make")
+		return nil, nil, errors.New("trust: the connection was not created by Dial")
 	}
 	return c, info(c), nil
 }
@@ -90,10 +90,10 @@ func (k handshaker) ServerHandshake(nc net.Conn) (net.Conn, credentials.AuthInfo
 	if c, ok := nc.(*Conn); ok { // storage/stream has accepted it
 		return c, info(c), nil
 	}
-	_ = nc.SetDeadline(time.Now().Add(handshakeMax)) // an error here comes again in Accept
+	_ = nc.SetDeadline(time.Now().Add(handshakeMax)) // a failure shows up in Accept
 	c, err := k.id.Accept(nc)
 	if err != nil {
-		_ = nc.Close() // nothing is lost with it
+		_ = nc.Close() // the error is irrelevant
 		return nil, nil, err
 	}
 	_ = nc.SetDeadline(time.Time{})
@@ -116,7 +116,8 @@ func CallerOf(ctx context.Context) Caller {
 	return Caller{}
 }
 
-// Interceptors refuse calls whose callers do not have the right. They are for servers to which no users come.
+// Interceptors returns interceptors that refuse unauthorized calls. They do not check tokens, so they are for servers
+// that only machines call.
 func (i *Identity) Interceptors() []grpc.ServerOption {
 	check := func(ctx context.Context, method string) error {
 		return i.Check(&Claim{Caller: CallerOf(ctx), Subject: path.Base(method), Right: Method(method, nil)})

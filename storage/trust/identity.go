@@ -18,8 +18,8 @@ import (
 // clock is the wall clock of this machine.
 var clock = time.Now
 
-// Identity is the certificate of this machine, or the token of a user, together with the trust in others. A nil
-// Identity has none: all its connections are in the clear. It is safe for use by several goroutines.
+// Identity holds this machine's certificate or a user's token, and the state needed to verify peers. A nil Identity has
+// neither, and all its connections are plaintext. It is safe for concurrent use.
 type Identity struct {
 	dir   string
 	role  Role
@@ -32,8 +32,8 @@ type Identity struct {
 	conns    conns
 	refusals refusals
 
-	mu   sync.Mutex // changes of known and of the files
-	seen stamps     // of the files that known is from
+	mu   sync.Mutex // serializes changes to known and to the files
+	seen stamps     // of the files that known was read from
 }
 
 func newIdentity(k *known, log *zap.Logger) *Identity {
@@ -42,8 +42,8 @@ func newIdentity(k *known, log *zap.Logger) *Identity {
 	return i
 }
 
-// Open returns the Identity of a daemon with a role. Without the files there is no certificate, until Reload finds
-// them. A certificate without the role is not used. With an empty dir there never is a certificate.
+// Open returns the Identity of a daemon with the given role. If the files are missing, it has no certificate until
+// Reload finds them. A certificate without the role is not used. If dir is empty, Open returns a nil Identity.
 func Open(dir string, role Role, log *zap.Logger) (*Identity, error) {
 	if dir == "" {
 		return nil, nil //nolint:nilnil // a nil Identity is usable
@@ -53,8 +53,7 @@ func Open(dir string, role Role, log *zap.Logger) (*Identity, error) {
 	return i, i.Reload()
 }
 
-// Invited returns the Identity of a machine that has nothing but an invitation. It connects only to the cluster of the
-// invitation.
+// Invited returns the Identity of a machine that has only an invitation. It connects only to the invitation's cluster.
 func Invited(v *Invitation) *Identity {
 	return newIdentity(&known{state: &metav1.TrustState{Access: metav1.Access_ACCESS_CLOSED}, pin: &v.Authority}, nil)
 }
@@ -66,7 +65,7 @@ func User(v *Invitation) *Identity {
 	return i
 }
 
-// Met returns the SHA-256 of the cluster's present authority, nil before a user's first connection.
+// Met returns the SHA-256 of the cluster's current authority, or nil before a user's first connection.
 func (i *Identity) Met() *[sha256.Size]byte { return i.met.Load() }
 
 func (i *Identity) now() *known {
@@ -84,7 +83,7 @@ func (i *Identity) Dir() string {
 	return i.dir
 }
 
-// State returns the trust of the cluster as this machine knows it. Do not change it.
+// State returns the cluster's trust state as this machine knows it. The caller must not modify it.
 func (i *Identity) State() *metav1.TrustState { return i.now().state }
 
 // Machine returns this machine, the zero value without a certificate.
@@ -99,7 +98,7 @@ func (i *Identity) Holder() Machine {
 	return k.machine()
 }
 
-// Expires returns the end of this machine's certificate, the zero time without one.
+// Expires returns when this machine's certificate expires, or the zero time if it has none.
 func (i *Identity) Expires() time.Time {
 	if c := i.now().certificate; c != nil {
 		return c.Leaf.NotAfter
@@ -107,13 +106,13 @@ func (i *Identity) Expires() time.Time {
 	return time.Time{}
 }
 
-// Certified tells whether this machine has a certificate that the present state has not revoked.
+// Certified reports whether this machine has a certificate that the current state has not revoked.
 func (i *Identity) Certified() bool {
 	k := i.now()
 	return k.certificate != nil && !k.revoked(k.certificate.Leaf)
 }
 
-// Reload takes over the files if they have changed.
+// Reload reads the files again if they have changed.
 func (i *Identity) Reload() error {
 	if i.Dir() == "" {
 		return nil
@@ -123,8 +122,8 @@ func (i *Identity) Reload() error {
 	return i.reloadLocked()
 }
 
-// refresh is Reload before a connection begins: another program of this machine may have changed the files a moment
-// ago. It does not wait for a goroutine that uses the disk. Follow logs errors.
+// refresh reloads before a new connection, because another process on this machine may have just changed the files. It
+// does not wait for a goroutine that is using the disk. Errors are left for Follow to log.
 func (i *Identity) refresh() {
 	if i.Dir() != "" && i.mu.TryLock() {
 		defer i.mu.Unlock()
@@ -145,7 +144,7 @@ func (i *Identity) reloadLocked() error {
 	old := i.now()
 	switch m := k.machine(); {
 	case k.certificate == nil:
-		i.log.Warn("this machine has lost " + machineFile + ": " + anew)
+		i.log.Warn("this machine has lost " + machineFile + ": " + rejoinHint)
 	case !m.Has(i.role):
 		i.log.Warn("the certificate of this machine lacks the role of this daemon, and is not used: join the machine again, with a token that has the role",
 			zap.Any("role", i.role), zap.Any("roles", m.Roles))
@@ -159,13 +158,12 @@ func (i *Identity) reloadLocked() error {
 	return nil
 }
 
-// later tells whether a is a later state of the cluster of b.
+// later reports whether a is a later state of the same cluster as b.
 func later(a, b *metav1.TrustState) bool {
 	return a.GetRevision() > b.GetRevision() && bytes.Equal(a.GetClusterId(), b.GetClusterId())
 }
 
-// Learn takes over a later state of this machine's cluster, and keeps it on disk. The state counts even if the disk
-// fails.
+// Learn applies a later state of this machine's cluster, and saves it. The state takes effect even if saving fails.
 func (i *Identity) Learn(s *metav1.TrustState) error {
 	if i == nil {
 		return nil
@@ -185,16 +183,16 @@ func (i *Identity) Learn(s *metav1.TrustState) error {
 	return locked(i.dir, func(dir *node) error { return saveState(dir, s) })
 }
 
-// take makes k the present state, and ends the connections that k judges otherwise. The caller holds mu.
+// take makes k the current state, and closes the connections that k would treat differently. The caller holds mu.
 func (i *Identity) take(k *known) {
 	if old := i.known.Swap(k); old.state.GetRevision() != k.state.GetRevision() {
-		i.log.Info("the cluster's trust has changed", zap.Uint64("revision", k.state.GetRevision()), zap.Stringer("access", k.state.GetAccess()),
+		i.log.Info("the cluster's trust state has changed", zap.Uint64("revision", k.state.GetRevision()), zap.Stringer("access", k.state.GetAccess()),
 			zap.Int("authorities", len(k.authorities)), zap.Int("removed machines", len(k.state.GetRemoved())))
 	}
 	now := clock()
 	for _, c := range i.conns.all() {
 		if k.ends(c, now) {
-			_ = c.Close() // nothing is lost with it
+			_ = c.Close() // the error is irrelevant
 		}
 	}
 }

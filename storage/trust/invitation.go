@@ -9,8 +9,8 @@ import (
 	"strings"
 )
 
-// Invitation is a string for a machine or a user to join: the addresses of the metaservers, the authority to expect there, and a secret.
-// The command line calls it a token.
+// Invitation is what a machine or user needs to join: the addresses of the metaservers, the authority to expect there,
+// and a secret. The command line calls it a token.
 type Invitation struct {
 	Metaservers []string
 	// Authority is the SHA-256 of the authority's certificate.
@@ -18,17 +18,17 @@ type Invitation struct {
 	Secret    string
 }
 
-// invitationPrefix begins each invitation. Its number is the version of the form.
+// invitationPrefix starts every invitation. Its number is the format version.
 const invitationPrefix = "ashlar1."
 
-// String returns the invitation as people copy it: one word without characters that a shell changes.
+// String encodes the invitation as a single word that needs no shell quoting.
 func (v *Invitation) String() string {
 	text := strings.Join(append([]string{hex.EncodeToString(v.Authority[:]), v.Secret}, v.Metaservers...), " ")
 	sum := sha256.Sum256([]byte(text))
 	return invitationPrefix + base64.RawURLEncoding.EncodeToString(append([]byte(text), sum[:4]...))
 }
 
-// ParseInvitation reads an invitation. White space around it and line breaks in it are left out.
+// ParseInvitation parses an invitation, ignoring white space and line breaks.
 func ParseInvitation(s string) (*Invitation, error) {
 	s = strings.Join(strings.Fields(s), "")
 	rest, ok := strings.CutPrefix(s, invitationPrefix)
@@ -37,11 +37,11 @@ func ParseInvitation(s string) (*Invitation, error) {
 	}
 	b, err := base64.RawURLEncoding.DecodeString(rest)
 	if err != nil || len(b) < 4 {
-		return nil, errors.New("the token is not whole: copy all of it")
+		return nil, errors.New("the token is incomplete: copy all of it")
 	}
 	text, sum := b[:len(b)-4], sha256.Sum256(b[:len(b)-4])
 	if string(sum[:4]) != string(b[len(b)-4:]) {
-		return nil, errors.New("the token is not whole: copy all of it")
+		return nil, errors.New("the token is incomplete: copy all of it")
 	}
 	f := strings.Fields(string(text))
 	if len(f) < 3 {
@@ -59,7 +59,7 @@ func ParseInvitation(s string) (*Invitation, error) {
 // NewSecret returns a secret for an invitation. The cluster keeps only its SHA-256, see SecretSum.
 func NewSecret() string { return hex.EncodeToString(random(24)) }
 
-// SecretSum is the text under which a cluster knows a secret.
+// SecretSum returns the hash under which the cluster stores a secret.
 func SecretSum(secret string) string {
 	sum := sha256.Sum256([]byte(secret))
 	return hex.EncodeToString(sum[:])

@@ -12,14 +12,14 @@ import (
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 )
 
-// known is all that a machine or user knows at one moment. Nothing changes it.
+// known is an immutable snapshot of a machine's or user's trust state.
 type known struct {
 	state       *metav1.TrustState
 	certificate *tls.Certificate // nil: none
 	authorities []*x509.Certificate
 	// unused is the machine of a certificate on disk that lacks the role of this daemon.
 	unused Machine
-	// pin is the SHA-256 of the authority to expect, for a machine or user that has nothing but an invitation.
+	// pin is the SHA-256 of the expected authority, for a machine or user that has only an invitation.
 	pin *[sha256.Size]byte
 }
 
@@ -31,14 +31,14 @@ func newKnown(s *metav1.TrustState, certificate *tls.Certificate) (*known, error
 	for _, der := range s.GetAuthorities() {
 		c, err := x509.ParseCertificate(der)
 		if err != nil {
-			return nil, fmt.Errorf("trust: the certificate of an authority: %w", err)
+			return nil, fmt.Errorf("trust: parse the certificate of an authority: %w", err)
 		}
 		k.authorities = append(k.authorities, c)
 	}
 	return k, nil
 }
 
-// trusts tells whether there is an authority by which others can show themselves.
+// trusts reports whether there is an authority to verify peers against.
 func (k *known) trusts() bool { return len(k.authorities) > 0 || k.pin != nil }
 
 func (k *known) closed() bool { return k.state.GetAccess() == metav1.Access_ACCESS_CLOSED }
@@ -51,7 +51,8 @@ func (k *known) machine() Machine {
 	return machineOf(k.certificate.Leaf)
 }
 
-// issuer returns the authority that a certificate names, nil if that authority does not count. It checks no signature.
+// issuer returns the authority that a certificate names, or nil if that authority is not trusted. It checks no
+// signature.
 func (k *known) issuer(c *x509.Certificate) *x509.Certificate {
 	for _, a := range k.authorities {
 		if bytes.Equal(a.RawSubject, c.RawIssuer) {
@@ -61,16 +62,17 @@ func (k *known) issuer(c *x509.Certificate) *x509.Certificate {
 	return nil
 }
 
-// revoked tells whether the machine of a certificate was removed, or its authority replaced.
+// revoked reports whether the machine of a certificate was removed, or its authority replaced.
 func (k *known) revoked(c *x509.Certificate) bool {
 	return k.issuer(c) == nil || slices.Contains(k.state.GetRemoved(), c.Subject.SerialNumber)
 }
 
-// judge returns the machine that a certificate names, and the reason why it does not count, nil if it does.
+// judge returns the machine that a certificate names, and an error if the certificate is not valid.
 //
-// A certificate that is not in force yet counts: only a clock can be the cause. An ended one does not count, unless
-// the certificate of this machine looks old too. Machines renew them each month. So then the clock here is wrong, or
-// the metaservers were away for months. The state then gets a grace period, in which the others can still renew.
+// A certificate that is not yet valid is accepted, because only a wrong clock can cause that. An expired one is
+// rejected, unless this machine's own certificate looks old too. Certificates are renewed monthly, so in that case the
+// local clock is wrong or the metaservers were down for months. The state then gets a grace period in which the other
+// machines can still renew.
 func (k *known) judge(c *x509.Certificate, now time.Time) (Machine, error) {
 	m, a := machineOf(c), k.issuer(c)
 	sure := k.certificate == nil || now.Sub(k.certificate.Leaf.NotBefore) < OverdueAfter
@@ -91,7 +93,7 @@ func (k *known) inGrace(c *x509.Certificate, now time.Time) bool {
 	return g != nil && c.NotAfter.UnixMilli() > g.GetExpiredAfterUnixMs() && g.GetFromUnixMs() <= at && at < g.GetUntilUnixMs()
 }
 
-// judgeServer judges the certificates of the other end of a connection that was made to reach a role.
+// judgeServer verifies the certificate chain of a server that is expected to have the given role.
 func (k *known) judgeServer(chain []*x509.Certificate, now time.Time, role Role) (Machine, error) {
 	if len(chain) == 0 {
 		return Machine{}, errForeign
@@ -104,12 +106,12 @@ func (k *known) judgeServer(chain []*x509.Certificate, now time.Time, role Role)
 	}
 	m, err := k.judge(chain[0], now)
 	if err == nil && !m.Has(role) {
-		err = fmt.Errorf("it is no %s, its roles are %v: correct the address, or join that machine again with the role", role, m.Roles)
+		err = fmt.Errorf("it is not a %s, its roles are %v: correct the address, or join that machine again with the role", role, m.Roles)
 	}
 	return m, err
 }
 
-// descends tells whether the first authority of a lineage is the pinned one, or a successor of it.
+// descends reports whether the first authority of a lineage is the pinned one, or a successor of it.
 func descends(lineage []*x509.Certificate, pin [sha256.Size]byte) bool {
 	for n, a := range lineage {
 		if n > 0 && lineage[n-1].CheckSignatureFrom(a) != nil {
@@ -122,7 +124,8 @@ func descends(lineage []*x509.Certificate, pin [sha256.Size]byte) bool {
 	return false
 }
 
-// ends tells whether a connection from an earlier state has to end. Its users connect anew, and are judged by k.
+// ends reports whether a connection made under an earlier state has to be closed. Its users then reconnect and are
+// checked against k.
 func (k *known) ends(c *Conn, now time.Time) bool {
 	old := c.under
 	was, is := old.machine(), k.machine()
@@ -139,8 +142,8 @@ func (k *known) ends(c *Conn, now time.Time) bool {
 	return c.peer != nil && k.revoked(c.peer)
 }
 
-// stale tells whether the machine needs its next certificate. The present one is a month old, or from the future, or
-// from an authority that signs no more.
+// stale reports whether the machine's certificate needs renewing: it is a month old, dated in the future, or from an
+// authority that no longer signs.
 func (k *known) stale(now time.Time) bool {
 	if k.certificate == nil || len(k.authorities) == 0 {
 		return false

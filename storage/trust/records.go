@@ -6,22 +6,23 @@ import (
 	"sync"
 )
 
-// records lies between TLS and its socket. It gives TLS one record at a time. So no byte behind a record is lost when
-// the connection goes on in the clear.
+// records sits between TLS and its socket, and passes TLS one record at a time. TLS thus never reads ahead, and no
+// bytes are lost when the connection switches to plaintext.
 type records struct {
 	net.Conn
 	from io.Reader
 	head [5]byte
 	have int // bytes of head
 	left int // bytes of the record's payload
-	// spoke: the other end has sent a record of TLS.
+	// spoke is set once the peer has sent a TLS record.
 	spoke bool
 	// answering is called before each write to the socket; it may be nil.
 	answering func()
 
 	mu struct {
 		sync.Mutex
-		// detached: records are written to memory, and not to the socket. sealing: Seal waits for them there.
+		// detached means that records are written to out instead of the socket. sealing means that Seal is collecting
+		// them.
 		detached, sealing bool
 		out               []byte
 	}
@@ -62,7 +63,7 @@ func (r *records) Write(b []byte) (int, error) {
 	return len(b), nil
 }
 
-// swap replaces the memory that records are written to, and returns the memory before.
+// swap replaces the buffer that records are written to, and returns the previous one.
 func (r *records) swap(out []byte, sealing bool) []byte {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -71,15 +72,15 @@ func (r *records) swap(out []byte, sealing bool) []byte {
 	return out
 }
 
-// Detach leaves the socket of a secure connection to the caller. From now on Read decrypts the bytes of from, and Seal
-// takes the place of Write. TLS alone would make a system call for each 16 KiB.
+// Detach hands the socket of a TLS connection over to the caller. From then on, Read decrypts the bytes of from, and
+// Seal replaces Write. TLS on its own would make a system call for every 16 KiB.
 func (c *Conn) Detach(from io.Reader) {
 	c.records.from = from
 	c.records.swap(nil, false)
 }
 
-// Seal encrypts the first bytes of pieces, up to most, and appends the records to dst. It returns the number of bytes
-// that it took. One goroutine at a time calls it.
+// Seal encrypts up to most bytes from the start of pieces, and appends the records to dst. It returns the number of
+// bytes consumed. Calls must not overlap.
 func (c *Conn) Seal(dst []byte, pieces [][]byte, most int) (records []byte, took int, err error) {
 	c.records.swap(dst, true)
 	for _, p := range pieces {

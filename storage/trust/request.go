@@ -19,7 +19,7 @@ type Request struct {
 	key []byte // PKCS #8
 }
 
-// NewRequest makes a private key for a machine, and asks for its certificate.
+// NewRequest generates a private key and a certificate request for a machine.
 func NewRequest(name string) (*Request, error) {
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
@@ -44,8 +44,8 @@ type keptRequest struct {
 	Key        []byte `json:"key"`
 }
 
-// RequestFor is NewRequest for an invitation, which is good for one request. The request is kept in the directory of
-// the Identity, so a repeated join sends the same one.
+// RequestFor is like NewRequest for an invitation, which is valid for only one request. It stores the request in the
+// directory of the Identity, so that a retried join sends the same one.
 func RequestFor(v *Invitation, dir, name string) (*Request, error) {
 	r, err := NewRequest(name)
 	if err != nil {
@@ -65,10 +65,10 @@ func RequestFor(v *Invitation, dir, name string) (*Request, error) {
 	})
 }
 
-// Save writes the answer to a request into the directory of an Identity. Daemons find it within FollowEvery.
+// Save writes the reply to a request into the directory of an Identity. Daemons pick it up within FollowEvery.
 //
-// Daemons may run as another user than root. So root's files get the owner of the directory, and a new directory gets
-// the owner of the one above.
+// Daemons may run as a user other than root, so files that root writes get the owner of the directory, and a new
+// directory gets the owner of its parent.
 func (r *Request) Save(dir string, reply *metav1.JoinReply) error {
 	var text []byte
 	for _, der := range append([][]byte{reply.GetCertificate()}, reply.GetLineage()...) {
@@ -84,6 +84,6 @@ func (r *Request) Save(dir string, reply *metav1.JoinReply) error {
 		if err := dir.write(machineFile, text, 0o600); err != nil {
 			return err
 		}
-		return saveState(dir, reply.GetTrust()) // the last file: without it the others do not count
+		return saveState(dir, reply.GetTrust()) // last, because the other files are ignored without it
 	})
 }

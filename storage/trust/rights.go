@@ -23,7 +23,7 @@ const (
 // Roles are all roles.
 var Roles = []Role{Metaserver, Chunkserver, Gateway}
 
-// ParseRoles reads the names of roles.
+// ParseRoles parses role names.
 func ParseRoles(names []string) ([]Role, error) {
 	var roles []Role
 	for _, r := range Roles { // in this order, each once
@@ -33,7 +33,7 @@ func ParseRoles(names []string) ([]Role, error) {
 	}
 	for _, n := range names {
 		if !slices.Contains(Roles, Role(n)) {
-			return nil, fmt.Errorf("%q is no role: there are metaserver, chunkserver and gateway", n)
+			return nil, fmt.Errorf("%q is not a machine role: use metaserver, chunkserver or gateway", n)
 		}
 	}
 	if len(roles) == 0 {
@@ -42,7 +42,7 @@ func ParseRoles(names []string) ([]Role, error) {
 	return roles, nil
 }
 
-// Rank is the role of a user. A higher one may do all that a lower one may.
+// Rank is the role of a user. Each rank includes the permissions of the lower ones.
 type Rank uint8
 
 // The ranks.
@@ -58,23 +58,25 @@ var ranks = []string{"none", "viewer", "operator", "admin"}
 
 func (r Rank) String() string { return ranks[min(int(r), len(ranks)-1)] }
 
-// ParseRank reads the name of a rank.
+// ParseRank parses the name of a rank.
 func ParseRank(name string) (Rank, error) {
 	if i := slices.Index(ranks, name); i > int(NoRank) {
 		return Rank(i), nil
 	}
-	return NoRank, fmt.Errorf("%q is no role of a user: there are viewer, operator and admin", name)
+	return NoRank, fmt.Errorf("%q is not a user role: use viewer, operator or admin", name)
 }
 
-// Right names the callers of a method.
+// Right says who may call a method.
 type Right struct {
-	// Machines are the roles that may. A machine with the role metaserver may do everything, as its root has etcd.
+	// Machines are the permitted machine roles. The role metaserver may do everything, because root on such a machine
+	// has access to etcd anyway.
 	Machines []Role
-	// Least is the lowest rank of users that may; NoRank: users may not.
+	// Least is the lowest permitted user rank. NoRank excludes all users.
 	Least Rank
-	// BySecret: the method itself looks for a secret in the request.
+	// BySecret means that the method itself checks a secret in the request.
 	BySecret bool
-	// Always: the right counts in a mixed cluster too. Else a stranger could make a token there, and stay in.
+	// Always enforces the right in a mixed cluster too. Otherwise an anonymous caller could create a token and keep its
+	// access after the cluster is closed.
 	Always bool
 }
 
@@ -89,7 +91,7 @@ var (
 	metaservers          = Right{Machines: []Role{Metaserver}}
 )
 
-// methods has the right for each method of gRPC. A method without a line is refused.
+// methods is the permission table for gRPC methods. A method without an entry is refused.
 var methods = map[string]Right{
 	metav1.Admin_ListVolumes_FullMethodName:      view,
 	metav1.Admin_ShowVolume_FullMethodName:       view,
@@ -186,12 +188,12 @@ var methods = map[string]Right{
 	chunkv1.Versions_InspectCopyset_FullMethodName: metaservers,
 	chunkv1.Versions_ListChunks_FullMethodName:     metaservers,
 
-	// Metaservers pass these calls on to chunkservers. A request that starts work is for operators: see Method.
+	// Metaservers forward these calls to chunkservers. A request that starts work needs an operator: see Method.
 	chunkv1.Scrub_Scrub_FullMethodName:  view,
 	chunkv1.Scrub_Digest_FullMethodName: view,
 }
 
-// operations has the right for each operation of a chunk stream.
+// operations is the permission table for the operations of a chunk stream.
 var operations = map[chunkv1.Op]Right{
 	chunkv1.Op_OP_READ:              gateways,
 	chunkv1.Op_OP_WRITE:             gateways,
@@ -210,7 +212,7 @@ var operations = map[chunkv1.Op]Right{
 	chunkv1.Op_OP_FILL:              metaservers,
 }
 
-// Method returns the right for a request to a method of gRPC, nil for an unknown method. request may be nil.
+// Method returns the right needed for a request to a gRPC method, or nil for an unknown method. request may be nil.
 func Method(name string, request any) *Right {
 	r, ok := methods[name]
 	if !ok {
@@ -236,7 +238,7 @@ func Operation(op chunkv1.Op) *Right {
 // Etcd returns the right for a connection to the embedded etcd.
 func Etcd() *Right { return new(metaservers) }
 
-// Allows tells whether a machine or a user has the right.
+// Allows reports whether a machine or a user has the right.
 func (r *Right) Allows(m *Machine, rank Rank) bool {
 	return r.BySecret || m.Has(Metaserver) || slices.ContainsFunc(r.Machines, m.Has) || r.Least > NoRank && rank >= r.Least
 }

@@ -20,14 +20,14 @@ func ParseSealKey(file []byte) ([]byte, error) {
 	if len(file) == SealKeySize {
 		return file, nil
 	}
-	text := bytes.TrimSpace(bytes.TrimPrefix(file, []byte("\uFEFF"))) // editors write such a mark
+	text := bytes.TrimSpace(bytes.TrimPrefix(file, []byte("\uFEFF"))) // some editors write a byte order mark
 	if len(text) != hex.EncodedLen(SealKeySize) {
-		return nil, fmt.Errorf("a sealing key is %d bytes or %d hexadecimal digits (make one with: openssl rand -hex %d)",
+		return nil, fmt.Errorf("a seal key is %d bytes or %d hexadecimal digits (create one with: openssl rand -hex %d)",
 			SealKeySize, hex.EncodedLen(SealKeySize), SealKeySize)
 	}
 	key := make([]byte, SealKeySize)
 	if _, err := hex.Decode(key, text); err != nil {
-		return nil, errors.New("the sealing key has other characters than hexadecimal digits")
+		return nil, errors.New("the seal key contains characters that are not hexadecimal digits")
 	}
 	return key, nil
 }
@@ -40,13 +40,14 @@ func CheckSealKeyMode(path string) error {
 	return nil
 }
 
-// RequestProof shows that a request for the first certificate of a cluster comes from a holder of the seal key.
+// RequestProof returns the MAC that proves that a request for a cluster's first certificate comes from a holder of the
+// seal key.
 func RequestProof(sealKey []byte, r *metav1.InitRequest) []byte {
 	m := r.GetMachine()
 	return proof(sealKey, fmt.Appendf(nil, "request %q %x %d %q %t", m.GetName(), m.GetRequest(), m.GetTimeUnixMs(), r.GetRoles(), r.GetMixed()))
 }
 
-// ReplyProof shows the same of the answer.
+// ReplyProof is like RequestProof for the reply.
 func ReplyProof(sealKey []byte, r *metav1.JoinReply) []byte {
 	s := r.GetTrust()
 	return proof(sealKey, fmt.Appendf(nil, "reply %x %x %d %d %q", r.GetCertificate(), s.GetAuthorities(), s.GetRevision(), s.GetAccess(), s.GetRemoved()))

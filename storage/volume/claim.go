@@ -11,32 +11,32 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
-// claim is the handle's standing in one copyset. The handle's mutex guards all fields but asking.
+// claim is a handle's state for one copyset. The handle's mutex guards all fields except asking.
 type claim struct {
 	copyset layout.CopysetID
-	asking  chan struct{} // a token: its holder may have the copyset confirm an epoch
+	asking  chan struct{} // held while asking the copyset to confirm an epoch
 
-	// epoch is the last one that the copyset has confirmed, and since the first tenancy that began after that.
+	// epoch is the last epoch that the copyset has confirmed, and since is the first tenancy that began after that.
 	epoch layout.Epoch
 	since tenancy
 
 	window window
 
-	// open counts the pieces that have requests on their way. left is the highest fence of a request whose piece ended without its
-	// answer; zero: there is none.
+	// open counts the pieces with requests in flight. left is the highest fence of a request whose piece ended without
+	// a response, or zero.
 	open int
 	left layout.Fence
 
-	// fences are the calls of Fence that wait for the copyset to refuse older requests. cutting: a goroutine has that
-	// confirmed.
+	// fences are the calls to Fence that are waiting for the copyset to reject older requests. fencing is set while a
+	// goroutine is getting that confirmed.
 	fences  []*fence
-	cutting bool
+	fencing bool
 }
 
-// fence is one call of Fence.
+// fence is one call to Fence.
 type fence struct {
-	at   layout.Fence // requests below it are to be refused
-	left atomic.Int32 // copysets that have not confirmed it, and the call itself
+	at   layout.Fence // requests below it must be rejected
+	left atomic.Int32 // copysets that have not confirmed it, plus one for the call itself
 	done func()
 }
 
@@ -55,8 +55,8 @@ func (h *Handle) claimLocked(id layout.CopysetID) *claim {
 	return c
 }
 
-// settle ends a piece of the copyset. now is the handle's fence, which no request of the piece is above. The fence of
-// p.request may be older than that of a repetition.
+// settle ends a piece in the copyset. now is the handle's fence, which no request of the piece exceeds. The fence in
+// p.request is not used, because a retry may have had a newer one.
 func (c *claim) settle(p *piece, now layout.Fence) {
 	c.open--
 	if p.sent {
@@ -64,8 +64,8 @@ func (c *claim) settle(p *piece, now layout.Fence) {
 	}
 }
 
-// prove makes a piece ready to be sent. Its copyset confirms the epoch, and then the initiator shows that it wants the
-// operation.
+// prove prepares a piece for sending: first its copyset confirms the epoch, then a liveness check shows that the
+// initiator still wants the operation.
 func (o *operation) prove(ctx context.Context, p *piece) error {
 	if p.request.Seq != 0 {
 		if err := o.confirm(ctx, p.request.Copyset); err != nil {
@@ -75,7 +75,7 @@ func (o *operation) prove(ctx context.Context, p *piece) error {
 	return o.enter(ctx)
 }
 
-// confirm has a copyset confirm the present epoch, unless it has.
+// confirm makes a copyset confirm the current epoch, unless it already has.
 func (o *operation) confirm(ctx context.Context, id layout.CopysetID) error {
 	h := o.handle
 	known := func() (*claim, bool) {
@@ -110,16 +110,16 @@ func (o *operation) confirm(ctx context.Context, id layout.CopysetID) error {
 	return nil
 }
 
-// raise returns a request that changes nothing but the copyset's fence; it has no fence yet.
+// raise returns a request that only raises the copyset's fence. Its fence is not filled in yet.
 func (h *Handle) raise(id layout.CopysetID) chunkwire.Request {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	return chunkwire.Request{Op: chunkwire.Raise, Copyset: id, Chunk: layout.ChunkID{Volume: h.mu.placement.Volume}}
 }
 
-// certain returns err, the outcome of a piece, when that is for good. After a refusal that a copyset does not remember,
-// an earlier request of the piece may still be on its way. It could take effect after the initiator was told of a
-// failure.
+// certain returns err, the outcome of a piece, once that outcome is final. After a rejection that the copyset does not
+// remember, an earlier request of the piece may still be in flight, and could take effect after the failure was
+// reported to the initiator. certain fences it off first.
 func (h *Handle) certain(ctx context.Context, p *piece, resp *chunkwire.Result, err error) error {
 	remembered := resp.Status == chunkwire.OK || resp.Status == chunkwire.Miscompare || resp.Status == chunkwire.StaleFence ||
 		resp.Status == chunkwire.StaleAccess
@@ -143,10 +143,10 @@ func (h *Handle) certain(ctx context.Context, p *piece, resp *chunkwire.Result, 
 	}
 }
 
-// Fence raises the handle's generation. It calls done, if that is not nil, once, on any goroutine. By then no operation
-// whose context had ended before the call can take effect any more, whichever initiator writes next. This takes an
-// answer of each copyset that had a request on its way, so a copyset without a quorum delays done. Fence itself does
-// not wait.
+// Fence raises the handle's generation, and returns without waiting. If done is not nil, it is called once, on any
+// goroutine, when no operation whose context was done before the call can take effect any more, whichever initiator
+// writes next. That needs a response from every copyset with a request in flight, so a copyset without a quorum delays
+// done.
 func (h *Handle) Fence(done func()) {
 	h.mu.Lock()
 	var owing []*claim
@@ -160,26 +160,28 @@ func (h *Handle) Fence(done func()) {
 	f.release()
 }
 
-// fenceLocked raises the generation and has the claims' copysets confirm it. The caller releases it too, without the mutex.
+// fenceLocked raises the generation and makes the claims' copysets confirm it. The caller must release the result after
+// unlocking the mutex.
 func (h *Handle) fenceLocked(done func(), claims ...*claim) *fence {
 	h.mu.fence.Generation++
 	f := &fence{at: h.mu.fence, done: done}
 	f.left.Store(int32(len(claims)) + 1)
 	for _, c := range claims {
 		c.fences = append(c.fences, f)
-		if !c.cutting {
-			c.cutting = true
-			h.client.cuts.Go(func() { h.cut(c) })
+		if !c.fencing {
+			c.fencing = true
+			h.client.background.Go(func() { h.confirmFences(c) })
 		}
 	}
 	return f
 }
 
-// cutPause is the pause before a copyset is asked again after an answer that confirms nothing.
-const cutPause = time.Second
+// fenceRetryPause is the backoff after a response that does not confirm a fence.
+const fenceRetryPause = time.Second
 
-// cut has a copyset confirm the handle's fence until no call of Fence waits for it, or the client is closed.
-func (h *Handle) cut(c *claim) {
+// confirmFences makes a copyset confirm the handle's fence, until no call to Fence is waiting for it or the client is
+// closed.
+func (h *Handle) confirmFences(c *claim) {
 	var at layout.Fence
 	stamp := func(r *chunkwire.Request) error {
 		h.mu.Lock()
@@ -198,22 +200,22 @@ func (h *Handle) cut(c *claim) {
 		case errors.Is(err, chunkclient.ErrClosed):
 			return
 		case err == nil && (resp.Status == chunkwire.OK || resp.Status == chunkwire.StaleFence || resp.Status == chunkwire.StaleAccess):
-			h.confirmed(c, at) // each of these answers means that the copyset refuses older requests
+			h.confirmed(c, at) // each of these statuses means that the copyset rejects older requests
 		default:
-			time.Sleep(cutPause)
+			time.Sleep(fenceRetryPause)
 		}
 	}
 }
 
-// owed tells whether a call of Fence waits for the copyset; if none does, the goroutine that asks has to end.
+// owed reports whether a call to Fence is waiting for the copyset. If not, the calling goroutine must exit.
 func (h *Handle) owed(c *claim) bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	c.cutting = len(c.fences) > 0
-	return c.cutting
+	c.fencing = len(c.fences) > 0
+	return c.fencing
 }
 
-// confirmed notes that the copyset refuses all requests below at.
+// confirmed records that the copyset rejects all requests below at.
 func (h *Handle) confirmed(c *claim, at layout.Fence) {
 	h.mu.Lock()
 	if c.left.Compare(at) < 0 {
@@ -229,8 +231,8 @@ func (h *Handle) confirmed(c *claim, at layout.Fence) {
 	}
 }
 
-// Wait closes the client and waits for its goroutines. Their Doer has to be closed before.
+// Wait closes the client and waits for its goroutines. Close the Doer first.
 func (c *Client) Wait() {
-	c.silence.over.Store(true)
-	c.cuts.Wait()
+	c.outage.over.Store(true)
+	c.background.Wait()
 }

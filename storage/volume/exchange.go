@@ -9,16 +9,15 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
-// A compare and write that took effect keeps its number unsettled until the initiator has the answer. Its copyset
-// remembers the outcome as long. If the answer is lost with the path, the initiator may send the command again, which
-// then finds its own data on the medium. The copyset answers OK to that when nothing else has changed the sectors
-// meanwhile, and only under a later epoch. Under the same epoch it may be the command of a second user.
+// A successful compare and write keeps its sequence number unsettled until the initiator has the response, and its
+// copyset remembers the outcome for as long. If the response is lost with the path, the initiator may resend the
+// command, which then finds its own data on the medium. The copyset returns OK for it if nothing else has changed the
+// sectors, and only under a later epoch: under the same epoch the command may come from a second user.
 //
-// Each answer is acknowledged by itself, at once, and under the epoch that the path has by then. Until the copyset
-// knows, a second user of the host can be taken for the first one. That happens if it sends the same command over
-// another path.
+// Each response is acknowledged individually and immediately, under the path's epoch at that time. Until the copyset
+// learns of it, a second user on the host that sends the same command over another path can be mistaken for the first.
 
-// exchange is a compare and write whose answer the initiator may not have.
+// exchange is a compare and write whose response the initiator may not have received.
 type exchange struct {
 	initiator layout.InitiatorID
 	epoch     layout.Epoch
@@ -26,10 +25,10 @@ type exchange struct {
 	copyset   layout.CopysetID
 }
 
-// acknowledge has the copyset of e told that the initiator has the answer. It does not wait.
+// acknowledge notifies the copyset of e that the initiator has the response. It does not wait.
 func (h *Handle) acknowledge(e exchange) {
 	h.mu.Lock()
-	if at := slices.Index(h.mu.exchanges, e); at >= 0 { // else its number was settled
+	if at := slices.Index(h.mu.exchanges, e); at >= 0 { // otherwise its number is already settled
 		h.mu.exchanges = slices.Delete(h.mu.exchanges, at, at+1)
 		h.settleLocked(e.copyset, e.seq)
 	}
@@ -38,14 +37,15 @@ func (h *Handle) acknowledge(e exchange) {
 		Fence: layout.Fence{Epoch: e.epoch}, AccessGeneration: h.mu.access, Seq: e.seq,
 	}
 	h.mu.Unlock()
-	h.client.cuts.Go(func() {
+	h.client.background.Go(func() {
 		var a chunkclient.Attempt
 		h.client.doer.Begin(&a, &r, nil)
-		_, _ = a.End(context.Background(), h.lost, nil) // repeated until the copyset answers or the handle ends
+		_, _ = a.End(context.Background(), h.lost, nil) // retries until the copyset responds or the handle ends
 	})
 }
 
-// releaseLocked settles the numbers of all compare and writes of a copyset that were kept; 0: of all copysets.
+// releaseLocked settles the sequence numbers of all retained compare and writes in a copyset, or in all copysets if id
+// is 0.
 func (h *Handle) releaseLocked(id layout.CopysetID) {
 	h.mu.exchanges = slices.DeleteFunc(h.mu.exchanges, func(e exchange) bool {
 		if id != 0 && e.copyset != id {

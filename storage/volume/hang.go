@@ -9,33 +9,32 @@ import (
 )
 
 const (
-	// beatEvery is how often Watch looks at the clock. More than hangMin without a look is a hang.
+	// beatEvery is how often Watch reads the clock. A gap of more than hangMin counts as a hang.
 	beatEvery, hangMin = 100 * time.Millisecond, time.Second
 )
 
-// hangs counts how often the process hung: was stopped or suspended, or did not get to run. Meanwhile its initiators
-// may have given up their commands and gone elsewhere. Only the clock tells of a hang, so every sender looks at it
-// first.
+// hangs counts how often the process hung: was stopped, suspended or starved of CPU. Its initiators may have given up
+// on their commands and failed over in the meantime. Only the clock reveals a hang, so every sender checks it first.
 type hangs struct {
 	clock *clock.Clock
-	beat  atomic.Int64 // when Watch looked at the clock last; 0: Watch does not run
+	beat  atomic.Int64 // when Watch last read the clock; 0 if Watch is not running
 	seen  atomic.Uint64
 }
 
-// count returns how often the process hung until now.
+// count returns the number of hangs so far.
 func (g *hangs) count() uint64 {
 	if beat, now := g.beat.Load(), g.now(); beat != 0 && now-beat > int64(hangMin) {
-		g.seen.Add(1) // before the new beat, so that its readers find this. Counting a hang more than once does no harm
+		g.seen.Add(1) // before the new beat, so that its readers see this; counting a hang twice is harmless
 		g.beat.CompareAndSwap(beat, now)
 	}
 	return g.seen.Load()
 }
 
-// now is the time of the clock, in nanoseconds.
+// now returns the clock's time in nanoseconds.
 func (g *hangs) now() int64 { return int64(g.clock.Now()) }
 
-// look takes now, which Watch has just read from the clock, as the beat. It does not read the clock again: a hang
-// between the two readings would not be counted.
+// look stores now, which Watch has just read from the clock, as the beat. It must not read the clock again, or a hang
+// between the two readings would be missed.
 func (g *hangs) look(now int64) {
 	if beat := g.beat.Load(); beat != 0 && now-beat > int64(hangMin) {
 		g.seen.Add(1)
@@ -43,11 +42,11 @@ func (g *hangs) look(now int64) {
 	g.beat.Store(now)
 }
 
-// Hangs returns how often the process hung until now.
+// Hangs returns how often the process has hung so far.
 func (c *Client) Hangs() uint64 { return c.hangs.count() }
 
-// Watch has the client's handles notice that the process hung, until ctx ends: an operation that is not on its way by then has to
-// be proven anew. It returns the error of ctx.
+// Watch detects hangs of the process until ctx is done, and returns the error of ctx. After a hang, an operation that
+// has not been sent yet needs a new liveness check.
 func (c *Client) Watch(ctx context.Context) error {
 	tick := time.NewTicker(beatEvery)
 	defer tick.Stop()

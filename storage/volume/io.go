@@ -13,86 +13,89 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/reservation"
 )
 
-// Run is a run of bytes of the volume that is allocated or not.
+// Run is a range of the volume that is either entirely allocated or entirely unallocated.
 type Run struct {
 	Offset, Length int64
 	Allocated      bool
 }
 
-// piece is one extent of an operation on its way.
+// piece is one extent of an operation in progress.
 type piece struct {
 	attempt chunkclient.Attempt
 	request chunkwire.Request
-	// sent: a request is on its way. It is false before the first, and when the last one was refused and has to be sent anew.
+	// sent is set while a request is in flight. It is false before the first one, and after a rejection that requires
+	// resending.
 	sent bool
-	// done: the answer was OK.
+	// done is set if the response was OK.
 	done bool
-	// claim is that of its copyset. It is nil before the first request, and for reads.
+	// claim is the claim on the piece's copyset. It is nil before the first request, and for reads.
 	claim *claim
 	crcs  []uint32
-	// buf is a widened read. cut is the number of bytes in it before the range that was asked for.
-	cut uint32
-	buf []byte
-	dst []byte
+	// buf receives a read that was widened to whole blocks. skip is the offset of the requested range within it.
+	skip uint32
+	buf  []byte
+	dst  []byte
 }
 
-// exchange is a compare and write as its copyset remembers it.
+// exchange returns the compare and write as its copyset identifies it.
 func (p *piece) exchange() exchange {
 	r := &p.request
 	return exchange{r.Initiator, r.Fence.Epoch, r.Seq, r.Copyset}
 }
 
-// operation is one call of a Handle's method. It proves that the initiator wants it, sends its pieces, and repeats them
-// where that is right. It is reused.
+// operation is one call to a Handle's method. It checks that the initiator still wants it, sends its pieces, and
+// retries them where that is safe. Operations are pooled.
 type operation struct {
 	handle *Handle
-	// tenancy is the last one that the operation was proven for. wanted is when the initiator last showed that it wants
-	// the operation.
+	// tenancy is the last tenancy in which the operation passed a liveness check. wanted is when the initiator last
+	// showed that it wants the operation.
 	tenancy tenancy
 	wanted  wanted
-	charge  int64 // bytes that it has of Client.bytes
+	charge  int64 // bytes acquired from Client.bytes
 	extents []layout.Extent
 	pieces  []piece
 }
 
 var operations = sync.Pool{New: func() any { return &operation{} }}
 
-// operation returns an operation of the handle, to be released.
+// operation returns an operation for the handle. The caller must release it.
 func (h *Handle) operation() *operation {
 	o := operations.Get().(*operation)
 	o.handle = h
 	return o
 }
 
-// ReadAt fills p from off. len(p) and off are multiples of 512 bytes. A read is linearizable for each block, not for
-// all together.
+// ReadAt fills p from off. len(p) and off must be multiples of 512 bytes. A read is linearizable per block, not as a
+// whole.
 func (h *Handle) ReadAt(ctx context.Context, p []byte, off int64) error {
 	_, err := h.run(ctx, chunkwire.Read, p, off, int64(len(p)))
 	return err
 }
 
-// WriteAt writes p at off, multiples of 512 bytes. When it returns nil the data is on stable storage at a quorum of
-// replicas; a write within one chunk is never partly there.
+// WriteAt writes p at off. len(p) and off must be multiples of 512 bytes. When it returns nil, the data is on stable
+// storage on a quorum of replicas. A write within one chunk is atomic.
 func (h *Handle) WriteAt(ctx context.Context, p []byte, off int64) error {
 	_, err := h.run(ctx, chunkwire.Write, p, off, int64(len(p)))
 	return err
 }
 
-// Discard gives the whole blocks of the range back; they read as zeroes. Partial blocks at its ends keep their data.
+// Discard frees the whole blocks in the range, which then read as zeroes. Partial blocks at its ends keep their data.
 func (h *Handle) Discard(ctx context.Context, off, length int64) error {
 	_, err := h.run(ctx, chunkwire.Discard, nil, off, length)
 	return err
 }
 
-// WriteZeroes makes the range read as zeroes and gives its whole blocks back.
+// WriteZeroes makes the range read as zeroes, and frees its whole blocks.
 func (h *Handle) WriteZeroes(ctx context.Context, off, length int64) error {
 	_, err := h.run(ctx, chunkwire.WriteZeroes, nil, off, length)
 	return err
 }
 
-// CompareAndWrite writes write at off if the medium holds compare, atomically. Both have one length, and lie in one
-// chunk. A *MiscompareError says that the medium holds other data. Without an error, received is to be called with true
-// when the initiator has the answer, and with false when the answer may be lost. received does not wait.
+// CompareAndWrite atomically writes write at off if the medium holds compare. Both must have the same length and lie
+// within one chunk. It returns a *MiscompareError if the medium holds different data.
+//
+// On success, the caller must call received: with true once the initiator has the response, or with false if the
+// response may have been lost. received does not block.
 func (h *Handle) CompareAndWrite(ctx context.Context, compare, write []byte, off int64) (received func(bool), err error) {
 	both := make([]byte, 0, len(compare)+len(write))
 	both = append(append(both, compare...), write...)
@@ -106,17 +109,18 @@ func (h *Handle) CompareAndWrite(ctx context.Context, compare, write []byte, off
 		if answered {
 			h.acknowledge(e)
 		} else {
-			h.Doubt() // the initiator may repeat the command, which takes another epoch
+			h.Doubt() // the initiator may retry the command, which needs a new epoch
 		}
 	}, nil
 }
 
-// Allocation returns the runs of the range in order, allocated or not; neighbours differ.
+// Allocation returns the allocated and unallocated runs of the range, in order. Adjacent runs in the same state are
+// merged.
 func (h *Handle) Allocation(ctx context.Context, off, length int64) ([]Run, error) {
 	return h.run(ctx, chunkwire.Allocation, nil, off, length)
 }
 
-// run does one operation.
+// run executes one operation.
 func (h *Handle) run(ctx context.Context, op chunkwire.Op, data []byte, off, length int64) ([]Run, error) {
 	o := h.operation()
 	defer o.release()
@@ -150,7 +154,7 @@ func (o *operation) do(ctx context.Context, op chunkwire.Op, data []byte, off, l
 		return nil, fmt.Errorf("%w: %d bytes at %d of %d", ErrOutOfRange, length, off, placement.Size)
 	}
 	if op == chunkwire.CompareAndWrite && len(o.extents) != 1 {
-		return nil, fmt.Errorf("%w: a compare and write goes across chunks", ErrOutOfRange)
+		return nil, fmt.Errorf("%w: a compare and write spans chunks", ErrOutOfRange)
 	}
 	runs, err := o.runPieces(ctx, op, data, off)
 	if err == nil {
@@ -159,10 +163,10 @@ func (o *operation) do(ctx context.Context, op chunkwire.Op, data []byte, off, l
 	return runs, err
 }
 
-// piecesAtOnce bounds how many pieces of one operation are on their way; a large discard has many.
+// piecesAtOnce limits the pieces of one operation in flight. A large discard has many.
 const piecesAtOnce = 32
 
-// take waits until an operation of a handle may put more bytes on their way.
+// take waits until an operation of h may put more bytes in flight.
 func (c *Client) take(ctx context.Context, h *Handle, bytes int64) error {
 	if ctx.Err() == nil && c.bytes.TryAcquire(bytes) {
 		return nil
@@ -181,8 +185,8 @@ func (c *Client) take(ctx context.Context, h *Handle, bytes int64) error {
 	return nil
 }
 
-// free gives back the operation's share of the bytes on their way. An operation that waits for a leader, its initiator
-// or a number keeps no share. Otherwise the operations of one copyset without a quorum would hold up all volumes.
+// free releases the operation's share of the bytes in flight. An operation that is waiting for a leader, its initiator
+// or a sequence number holds no share. Otherwise one copyset without a quorum would stall all volumes.
 func (c *Client) free(o *operation) {
 	if o.charge > 0 {
 		c.bytes.Release(o.charge)
@@ -225,18 +229,18 @@ func (o *operation) runPieces(ctx context.Context, op chunkwire.Op, data []byte,
 	return runs, firstErr
 }
 
-// begin sends one piece, unless something has to be proven first; then finish does.
+// begin sends one piece. If it first needs an epoch confirmation or a liveness check, finish sends it instead.
 func (o *operation) begin(ctx context.Context, p *piece, op chunkwire.Op, e layout.Extent, part []byte) error {
 	h := o.handle
-	p.dst, p.buf, p.cut, p.sent, p.done, p.claim = nil, nil, 0, false, false, nil
+	p.dst, p.buf, p.skip, p.sent, p.done, p.claim = nil, nil, 0, false, false, nil
 	p.request = chunkwire.Request{Op: op, Copyset: e.Copyset, Chunk: e.Chunk, Offset: e.Offset, Length: e.Length}
 	switch op {
 	case chunkwire.Read:
 		p.dst, p.buf = part, part
 		// Whole blocks are read, so that their checksums can be verified here.
-		p.cut = e.Offset % layout.BlockSize
+		p.skip = e.Offset % layout.BlockSize
 		end := (e.Offset + e.Length + layout.BlockSize - 1) / layout.BlockSize * layout.BlockSize
-		p.request.Offset -= p.cut
+		p.request.Offset -= p.skip
 		p.request.Length = end - p.request.Offset
 		if p.request.Length != e.Length {
 			p.buf = make([]byte, p.request.Length)
@@ -262,7 +266,7 @@ func (o *operation) begin(ctx context.Context, p *piece, op chunkwire.Op, e layo
 	return nil
 }
 
-// send sends a piece of which no request is on its way.
+// send sends a piece that has no request in flight.
 func (o *operation) send(ctx context.Context, p *piece) error {
 	h := o.handle
 	if err := o.stamp(ctx, p, &p.request); err != nil {
@@ -273,8 +277,8 @@ func (o *operation) send(ctx context.Context, p *piece) error {
 	return nil
 }
 
-// stamp puts the handle's present fencing numbers into a request. An operation that was cancelled before Fence was
-// called gets none, so Fence reaches all of its requests. An operation that has to be proven gets errNotProven.
+// stamp puts the handle's current fencing numbers into a request. An operation that was canceled before a call to Fence
+// gets none, so Fence covers all its requests. It returns errNotProven if the operation has to go through prove first.
 func (o *operation) stamp(ctx context.Context, p *piece, r *chunkwire.Request) error {
 	h := o.handle
 	h.mu.Lock()
@@ -310,15 +314,15 @@ func (h *Handle) stampAccessLocked(ctx context.Context, r *chunkwire.Request) {
 	}
 }
 
-// repeat prepares a request that has to be sent again. A mutation stays in its epoch, also when that is over: only
-// there its number tells whether it was done. A read is sent anew in the next epoch.
-func (o *operation) repeat(ctx context.Context, p *piece, r *chunkwire.Request) error {
+// prepareRetry updates a request for a retry. A mutation stays in its epoch even if that has been superseded, because only
+// there does its sequence number show whether it took effect. A read is resent in the next epoch.
+func (o *operation) prepareRetry(ctx context.Context, p *piece, r *chunkwire.Request) error {
 	h := o.handle
 	if r.Seq == 0 {
 		return o.stamp(ctx, p, r)
 	}
 	for h.late(o.wanted) {
-		if err := o.show(ctx); err != nil {
+		if err := o.checkLiveness(ctx); err != nil {
 			return err
 		}
 	}
@@ -330,7 +334,7 @@ func (o *operation) repeat(ctx context.Context, p *piece, r *chunkwire.Request) 
 	case ctx.Err() != nil:
 		return context.Cause(ctx)
 	case r.AccessGeneration.Era() != h.mu.access.Era():
-		return nil // its initiator id may be forgotten, so a newer generation would let it pass later epochs of the same host
+		return nil // its initiator id may be forgotten, so a newer generation would let it bypass later epochs of the same host
 	case r.Fence.Epoch == h.mu.fence.Epoch:
 		r.Fence = h.mu.fence
 	}
@@ -347,7 +351,7 @@ func (h *Handle) settlePiece(p *piece) {
 	defer h.mu.Unlock()
 	if p.request.Op == chunkwire.CompareAndWrite && p.claim != nil && (p.sent || p.done) {
 		h.mu.exchanges = append(h.mu.exchanges, p.exchange())
-		if p.sent { // no answer will reach the initiator: it may repeat the command, which takes another epoch
+		if p.sent { // the initiator gets no response and may retry the command, which needs a new epoch
 			h.mu.doubts++
 		}
 	} else {
@@ -358,7 +362,7 @@ func (h *Handle) settlePiece(p *piece) {
 	}
 }
 
-// progress notes that an operation was done in a tenancy, for pace.
+// progress records, for pace, that an operation completed in a tenancy.
 func (h *Handle) progress(t tenancy) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -367,14 +371,14 @@ func (h *Handle) progress(t tenancy) {
 	}
 }
 
-// finish waits for one piece and judges its answer. It sends the piece again where that is right: under newer fencing
-// numbers, or in another tenancy, after the operation was proven in it.
+// finish waits for one piece and evaluates its response. It resends the piece where that is safe: under newer fencing
+// numbers, or in another tenancy after a new liveness check.
 func (o *operation) finish(ctx context.Context, p *piece) (chunkwire.Result, error) {
 	h := o.handle
 	defer h.settlePiece(p)
 	again := func(r *chunkwire.Request) error {
 		h.client.free(o)
-		return o.repeat(ctx, p, r)
+		return o.prepareRetry(ctx, p, r)
 	}
 	for {
 		if !p.sent {
@@ -402,7 +406,7 @@ func (o *operation) finish(ctx context.Context, p *piece) (chunkwire.Result, err
 	}
 }
 
-// cause returns the error that ended the handle, if it has ended, in place of err, which followed from it.
+// cause returns the error that ended the handle, if any, instead of its consequence err.
 func (h *Handle) cause(err error) error {
 	if dead := h.Err(); dead != nil {
 		return dead
@@ -410,17 +414,17 @@ func (h *Handle) cause(err error) error {
 	return err
 }
 
-// judge turns an answer into the piece's outcome, or says that the piece has to be sent again.
+// judge converts a response into the piece's outcome, or reports that the piece has to be resent.
 func (h *Handle) judge(ctx context.Context, p *piece, resp *chunkwire.Result) (again bool, err error) {
 	switch resp.Status {
 	case chunkwire.OK:
 		p.done = true
 		if p.request.Op == chunkwire.Read && len(p.buf) != len(p.dst) {
-			copy(p.dst, p.buf[p.cut:])
+			copy(p.dst, p.buf[p.skip:])
 		}
 		return false, nil
 	case chunkwire.StaleFence:
-		return h.outrun(ctx, p, resp.Fence)
+		return h.staleFence(ctx, p, resp.Fence)
 	case chunkwire.StaleAccess:
 		h.client.refused.note(p.request.Chunk.Volume, resp.AccessGeneration)
 		return h.awaitAccess(ctx, resp.AccessGeneration)
@@ -434,11 +438,11 @@ func (h *Handle) judge(ctx context.Context, p *piece, resp *chunkwire.Result) (a
 	return false, fmt.Errorf("volume: copyset %d refused (status %d): %s", p.request.Copyset, resp.Status, resp.Message)
 }
 
-// outrun handles a refusal for a stale fence. A newer generation of the same epoch was raised after the request had
-// been stamped. The refusal then holds for all requests of the piece, because the copyset knows the outcomes of its
-// epoch. A copyset with a newer epoch has forgotten the outcomes of ours. So a piece that was sent before and got no
-// answer may have been done.
-func (h *Handle) outrun(ctx context.Context, p *piece, seen layout.Fence) (again bool, err error) {
+// staleFence handles a rejection for a stale fence. If the generation was raised within the same epoch after the request
+// was stamped, the rejection covers all requests of the piece, because the copyset knows the outcomes of its epoch. A
+// copyset with a newer epoch has forgotten the outcomes of ours, so an earlier request that got no response may have
+// taken effect.
+func (h *Handle) staleFence(ctx context.Context, p *piece, seen layout.Fence) (again bool, err error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.overtakeLocked(&p.request, seen.Epoch)
@@ -453,9 +457,9 @@ func (h *Handle) outrun(ctx context.Context, p *piece, seen layout.Fence) (again
 	return ctx.Err() == nil, context.Cause(ctx)
 }
 
-// awaitAccess handles a refusal for an older access generation. An operation that its context binds to a generation
-// ends, to be judged again. Any other operation waits until the caller has judged the initiator's rights under the
-// newer one.
+// awaitAccess handles a rejection for a stale access generation. An operation whose context is bound to a generation
+// fails, so that its caller checks it again. Any other operation waits until the caller has confirmed the initiator's
+// access under the newer generation.
 func (h *Handle) awaitAccess(ctx context.Context, seen layout.AccessGeneration) (again bool, err error) {
 	if seen == layout.DeletedAccess {
 		h.Revoke(ErrAccessRevoked)
@@ -483,7 +487,8 @@ func (h *Handle) awaitAccess(ctx context.Context, seen layout.AccessGeneration) 
 	}
 }
 
-// appendRuns appends the runs of one extent, which starts at byte off of the volume, joining equal neighbours.
+// appendRuns appends the runs of one extent, which starts at byte off of the volume, and merges adjacent runs in the
+// same state.
 func appendRuns(dst []Run, runs []layout.Run, off int64, e layout.Extent) []Run {
 	for _, r := range runs {
 		at := off + int64(r.Offset) - int64(e.Offset)

@@ -6,20 +6,20 @@ import (
 	"sync"
 )
 
-// numbers are the handles that wait for a number. The client asks for one number at a time. So thousands of initiators
-// that come at once do not keep the attacher from questions that operations wait for.
+// numbers holds the handles that are waiting for an epoch number. The client requests one number at a time, so that
+// thousands of simultaneous logins do not delay the Attach calls that operations are waiting for.
 type numbers struct {
 	mu struct {
 		sync.Mutex
 		waiting []*Handle
-		// asking: a goroutine asks for them.
+		// asking is set while a goroutine is requesting numbers.
 		asking bool
 	}
 }
 
-// Prepare has the attacher asked for a number, from which the first operation can make its own epoch without an answer.
-// Prepare does not wait, and the path stays where it is. An operation that comes before the number asks for an epoch,
-// and waits for that.
+// Prepare requests a number in the background, from which the first operation can derive an epoch if the metaserver
+// does not respond. It does not wait, and does not move the path. An operation that starts before the number arrives
+// requests an epoch and waits for it.
 func (h *Handle) Prepare() {
 	n := &h.client.numbers
 	n.mu.Lock()
@@ -27,11 +27,11 @@ func (h *Handle) Prepare() {
 	n.mu.waiting = append(n.mu.waiting, h)
 	if !n.mu.asking {
 		n.mu.asking = true
-		h.client.cuts.Go(h.client.askNumbers)
+		h.client.background.Go(h.client.askNumbers)
 	}
 }
 
-// askNumbers asks until no handle waits, or the client is closed.
+// askNumbers requests numbers until no handle is waiting or the client is closed.
 func (c *Client) askNumbers() {
 	for h := c.nextWaiting(nil); h != nil; {
 		var again *Handle
@@ -42,16 +42,16 @@ func (c *Client) askNumbers() {
 	}
 }
 
-// nextWaiting returns the handle that has waited longest. again, if it is not nil, got no answer and waits anew. After
-// nil the goroutine that asks has to end.
+// nextWaiting returns the handle that has waited longest. again, if not nil, got no response and is requeued. If the
+// result is nil, the calling goroutine must exit.
 func (c *Client) nextWaiting(again *Handle) *Handle {
 	n := &c.numbers
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	if again != nil { // this may last: handles that have ended are not kept
+	if again != nil { // the outage may be long, so drop handles that have ended
 		n.mu.waiting = append(slices.DeleteFunc(n.mu.waiting, func(h *Handle) bool { return h.Err() != nil }), again)
 	}
-	if len(n.mu.waiting) == 0 || c.silence.over.Load() {
+	if len(n.mu.waiting) == 0 || c.outage.over.Load() {
 		n.mu.waiting, n.mu.asking = nil, false
 		return nil
 	}
@@ -61,7 +61,8 @@ func (c *Client) nextWaiting(again *Handle) *Handle {
 	return h
 }
 
-// number asks for the handle's number, unless it has an epoch or an operation asks for one. It returns false when there was no answer.
+// number requests the handle's number, unless it has an epoch or an operation is requesting one. It returns false if
+// there was no response.
 func (h *Handle) number() bool {
 	select {
 	case h.asking <- struct{}{}:
@@ -75,11 +76,11 @@ func (h *Handle) number() bool {
 	if !needs {
 		return true
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	ctx, cancel := context.WithTimeout(context.Background(), optionalTimeout)
 	defer cancel()
 	a, err := h.client.attacher.Number(ctx, volume, h.initiator)
 	if err != nil {
-		return ctx.Err() == nil // a refusal is an answer
+		return ctx.Err() == nil // a refusal counts as a response
 	}
 	h.mu.Lock()
 	defer h.mu.Unlock()

@@ -3,27 +3,26 @@ package volume
 import "time"
 
 const (
-	// paceYoung is the age below which a tenancy that is lost counts as short.
+	// paceYoung is the age below which a lost tenancy counts as short.
 	paceYoung = time.Second
-	// paceMin and paceMax bound the pause after a short tenancy. It is paceMin if an operation was done in the tenancy,
-	// and doubles otherwise.
+	// paceMin and paceMax bound the pause after a short tenancy. The pause is paceMin if an operation completed in the
+	// tenancy, and doubles otherwise.
 	paceMin, paceMax = 10 * time.Millisecond, 500 * time.Millisecond
 )
 
-// pace slows down a gateway that loses the path again and again. The gateway leaves the path to the other one for a
-// while, which can complete operations meanwhile. This also bounds the questions to the metaserver. A path that was
-// lost after a long tenancy is taken back at once.
+// pace makes a gateway back off when it keeps losing the path, so that the other gateway can complete operations. This
+// also limits the calls to the metaserver. A path that was lost after a long tenancy is taken back immediately.
 //
 // The handle's mutex guards it.
 type pace struct {
 	began time.Time // when the first request of the tenancy was sent; zero before
-	done  bool      // an operation was done in the tenancy
+	done  bool      // an operation completed in the tenancy
 
-	lasted, pause time.Duration // of the tenancy that was lost, and after it
-	until         time.Time     // the path is taken back no sooner
+	lasted, pause time.Duration // length of the lost tenancy, and the pause after it
+	until         time.Time     // earliest time to take the path back
 }
 
-// next begins another tenancy, send notes that a request is sent in it, end notes that it was overtaken.
+// next starts a new tenancy, send records that a request is sent in it, and end records that it was overtaken.
 func (p *pace) next() { p.began, p.done = time.Time{}, false }
 
 func (p *pace) send() {

@@ -7,7 +7,7 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
-// refused are the access generations by which copysets have refused requests with older ones.
+// refused holds the access generations with which copysets have rejected older requests.
 type refused struct {
 	mu   sync.Mutex
 	seen map[layout.VolumeID]layout.AccessGeneration
@@ -22,9 +22,9 @@ func (r *refused) note(id layout.VolumeID, seen layout.AccessGeneration) {
 	r.seen[id] = max(r.seen[id], seen)
 }
 
-// Refused returns the access generations by which copysets have refused requests, as far as they are above the present
-// ones of the volumes. It forgets the others. A metaserver stores a generation before it tells copysets. So a metaserver
-// with a lower one on record has lost records.
+// Refused returns the access generations with which copysets have rejected requests, where they are higher than the
+// volume's current one, and forgets the others. A metaserver stores a generation before it notifies copysets, so one
+// that has a lower generation has lost metadata.
 func (c *Client) Refused(present func(layout.VolumeID) layout.AccessGeneration) map[layout.VolumeID]layout.AccessGeneration {
 	c.refused.mu.Lock()
 	defer c.refused.mu.Unlock()

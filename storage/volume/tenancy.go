@@ -10,24 +10,25 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
-// Attacher asks the metaserver for epochs.
+// Attacher requests epochs from the metaserver.
 type Attacher interface {
-	// Attach returns the initiator's next epoch on a volume. had, if it is not 0, is an epoch that may still be the
-	// last one; if so, it is the answer. seen is the highest epoch that the caller knows of: the next one is above it.
+	// Attach returns the initiator's next epoch on a volume. If had is not 0 and is still the latest epoch, it returns
+	// had instead. seen is the highest epoch that the caller knows of; the next one is higher.
 	Attach(ctx context.Context, volume layout.VolumeID, initiator string, had, seen layout.Epoch) (Attachment, error)
-	// Number returns an epoch with a number that no other handle gets, and leaves the path where it is.
+	// Number returns an epoch with a number that no other handle gets, without moving the path.
 	Number(ctx context.Context, volume layout.VolumeID, initiator string) (Attachment, error)
 }
 
-// Attachment is an answer of the metaserver.
+// Attachment is the metaserver's response to Attach or Number.
 type Attachment struct {
 	Initiator layout.InitiatorID
 	Epoch     layout.Epoch
 	Access    layout.AccessGeneration
 }
 
-// Proof belongs to one epoch. Await waits until the initiator has shown that it wanted the command of ctx at some time
-// after the first call. By then the epoch had been issued. The error is the cause of ctx.
+// Proof is a liveness check of the initiator, for one epoch. Await waits until the initiator has shown that it wanted
+// the command of ctx at some time after the first call to Await, and thus after the epoch was issued. If ctx is done
+// first, it returns the cause.
 type Proof interface {
 	Await(ctx context.Context) error
 }
@@ -36,31 +37,32 @@ type Proof interface {
 type Move struct {
 	Volume    layout.VolumeID
 	Initiator string
-	// Lasted is the length of the tenancy before the move, and Pause how long the path was left to the other gateway.
+	// Lasted is how long this gateway held the path before losing it, and Pause how long it then left the path to the
+	// other gateway.
 	Lasted, Pause time.Duration
 }
 
-// tenancy counts the proofs that a handle has had; 0 is before the first. Each epoch begins one, and so does each hang
-// of the process and each copyset that confirms an epoch. An operation that was proven in a tenancy was wanted after
-// all these events.
+// tenancy numbers the periods that each need their own liveness check (Proof), starting at 1. A new one begins with
+// each epoch, each hang of the process, and each confirmation of an epoch by a copyset. An operation that passed the
+// check of a tenancy was still wanted after all these events.
 type tenancy uint64
 
-// lateAfter is for how long an operation counts as wanted after its initiator has shown it.
+// lateAfter is how long an operation counts as wanted after its initiator last showed that.
 const lateAfter = time.Second
 
-// errNotProven says that an operation has to be proven anew before it is sent. It stays within the package.
-var errNotProven = errors.New("volume: the operation has to be proven anew")
+// errNotProven means that an operation has to go through prove again before it is sent. It never leaves the package.
+var errNotProven = errors.New("volume: the operation needs a new liveness check")
 
-// Prove waits until the handle has an epoch, and the initiator has shown that it wants the command of ctx in it. Each
-// operation does so by itself; Prove is for a caller that does other work for the command.
+// Prove waits until the handle has an epoch, and the initiator has shown in that epoch that it wants the command of
+// ctx. Every operation does this itself; Prove is for callers that do other work for the command.
 func (h *Handle) Prove(ctx context.Context) error {
 	o := operation{handle: h, wanted: h.wantedNow()}
 	return o.enter(ctx)
 }
 
-// Doubt says that the handle has lost its user, so that another gateway could take the path unnoticed. The next
-// operation has the Attacher asked before it is sent. Doubt returns false when the handle has neither an epoch nor a
-// number.
+// Doubt marks the epoch as needing confirmation: the handle has lost its user, so another gateway could take the path
+// unnoticed. The next operation checks with the Attacher before it is sent. Doubt returns false if the handle has
+// ended, or has neither an epoch nor a number.
 func (h *Handle) Doubt() bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -68,19 +70,19 @@ func (h *Handle) Doubt() bool {
 	return h.mu.fence.Epoch != 0 && h.mu.dead == nil
 }
 
-// wanted is when an initiator has last shown that it wants an operation.
+// wanted records when an initiator last showed that it wants an operation.
 type wanted struct {
-	at    int64  // on the clock of hangs
-	hangs uint64 // until then
+	at    int64  // on hangs.clock
+	hangs uint64 // number of hangs until then
 }
 
-// wantedNow is for an operation that begins: its command has just come.
+// wantedNow returns the value for a new operation, whose command has just arrived.
 func (h *Handle) wantedNow() wanted {
 	g := &h.client.hangs
 	return wanted{g.now(), g.seen.Load()}
 }
 
-// late tells whether w is too long ago, or before a hang, to send or repeat a mutation.
+// late reports whether w is too old, or predates a hang, for a mutation to be sent or retried.
 func (h *Handle) late(w wanted) bool {
 	g := &h.client.hangs
 	return h.newProof != nil && (w.hangs != g.count() || g.now()-w.at > int64(lateAfter))
@@ -94,7 +96,7 @@ func (h *Handle) beginLocked() {
 	}
 }
 
-// usableLocked tells whether requests may be sent under the present epoch. After a hang that takes a new proof.
+// usableLocked reports whether requests may be sent under the current epoch. After a hang it starts a new tenancy.
 func (h *Handle) usableLocked() bool {
 	if n := h.client.hangs.count(); n != h.mu.hangs && h.mu.tenancy != 0 && h.newProof != nil {
 		h.beginLocked()
@@ -103,7 +105,7 @@ func (h *Handle) usableLocked() bool {
 	return h.mu.tenancy != 0 && !h.mu.overtaken && h.mu.sure == h.mu.doubts
 }
 
-// enter has the operation proven for the present tenancy.
+// enter waits until the operation has passed the liveness check of the current tenancy.
 func (o *operation) enter(ctx context.Context) error {
 	h := o.handle
 	for {
@@ -120,9 +122,9 @@ func (o *operation) enter(ctx context.Context) error {
 			}
 			continue
 		case h.late(o.wanted):
-			return o.show(ctx)
+			return o.checkLiveness(ctx)
 		case proof != nil:
-			if err := proof.Await(ctx); err != nil { // not earlier: the proof has to be later than the epoch
+			if err := proof.Await(ctx); err != nil { // not earlier: the check has to follow the epoch
 				return err
 			}
 		}
@@ -131,8 +133,8 @@ func (o *operation) enter(ctx context.Context) error {
 	}
 }
 
-// show waits until the initiator has shown anew that it wants the operation.
-func (o *operation) show(ctx context.Context) error {
+// checkLiveness waits for a fresh liveness check of the initiator.
+func (o *operation) checkLiveness(ctx context.Context) error {
 	h := o.handle
 	h.mu.Lock()
 	h.usableLocked()
@@ -145,9 +147,9 @@ func (o *operation) show(ctx context.Context) error {
 	return nil
 }
 
-// attach asks for the handle's first epoch, or for the one after an overtaken epoch. It also asks whether an epoch in
-// doubt is still the last one. It needs the answer only for the first epoch of a handle without a number. One operation
-// asks at a time, and the answer is for all. attach may have to be called again.
+// attach requests the handle's first epoch or the successor of an overtaken one, or checks whether an epoch in doubt is
+// still the latest. It needs a response only for the first epoch of a handle without a number. One operation calls at a
+// time, on behalf of all. attach may have to be called again.
 func (h *Handle) attach(ctx context.Context) error {
 	if ctx.Err() != nil {
 		return context.Cause(ctx)
@@ -174,20 +176,20 @@ func (h *Handle) attach(ctx context.Context) error {
 	} else if h.mu.tenancy != 0 {
 		had = own
 	}
-	// The initiator may repeat compare and writes, which their copysets recognise under a later epoch only.
+	// The initiator may retry compare and writes, which their copysets recognize only under a later epoch.
 	next := had == 0 || len(h.mu.exchanges) > 0
 	h.mu.Unlock()
 	if err := h.sleep(ctx, pause); err != nil {
 		return err
 	}
-	q := question{path{volume, h.initiator}, had, seen}
+	q := attachCall{path{volume, h.initiator}, had, seen}
 	if next {
 		q.had = 0
 	}
 	a, err := h.client.ask(ctx, q, own != 0)
-	if err == nil && had != 0 && a.Epoch == had && a.Initiator != id { // forgotten: this may be an epoch that it had before
+	if err == nil && had != 0 && a.Epoch == had && a.Initiator != id { // the metaserver has forgotten the id, so this may be a reused epoch
 		had, own = 0, 0
-		a, err = h.client.ask(ctx, question{path: q.path}, false)
+		a, err = h.client.ask(ctx, attachCall{path: q.path}, false)
 	}
 	switch {
 	case err == nil:
@@ -207,21 +209,22 @@ func (h *Handle) attach(ctx context.Context) error {
 	return h.Err()
 }
 
-// attached takes over an epoch. had and doubts are those of the question. It returns the move that this was, if any.
+// attached adopts an epoch. had and doubts are the values at the time of the call. It returns the move that this
+// completes, if any.
 func (h *Handle) attached(a Attachment, had layout.Epoch, doubts uint64) (move *Move) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	switch {
 	case h.mu.dead != nil:
 		return nil
-	case had != 0 && h.mu.doubts != doubts: // the question is older than the last doubt
+	case had != 0 && h.mu.doubts != doubts: // the call predates the last doubt
 		return nil
 	case had != 0 && a.Epoch == had:
-		h.mu.fence.Generation++ // requests that former users left on their way have no effect after this
+		h.mu.fence.Generation++ // fences off requests that former users left in flight
 		h.mu.sure = doubts
 		return nil
 	}
-	if a.Initiator == h.mu.id && a.Epoch <= h.mu.seen { // another one was seen meanwhile, or the metaserver is of an older release
+	if a.Initiator == h.mu.id && a.Epoch <= h.mu.seen { // another epoch was seen meanwhile, or the metaserver is an older release
 		a.Epoch = a.Epoch.Above(h.mu.seen)
 	}
 	if h.mu.overtaken {
@@ -237,7 +240,7 @@ func (h *Handle) attached(a Attachment, had layout.Epoch, doubts uint64) (move *
 	return move
 }
 
-// sleep waits for d, or until ctx or the handle ends.
+// sleep waits for d, or until ctx is done or the handle ends.
 func (h *Handle) sleep(ctx context.Context, d time.Duration) error {
 	if d <= 0 {
 		return nil
@@ -254,7 +257,7 @@ func (h *Handle) sleep(ctx context.Context, d time.Duration) error {
 	}
 }
 
-// overtakeLocked takes note that a copyset which refused r has seen another epoch.
+// overtakeLocked records that a copyset rejected r because it has seen another epoch.
 func (h *Handle) overtakeLocked(r *chunkwire.Request, seen layout.Epoch) {
 	if r.Initiator != h.mu.id || seen <= h.mu.fence.Epoch {
 		return

@@ -1,46 +1,49 @@
-// Package volume is the client of one volume for one initiator. It splits I/O at chunk borders, computes the blocks'
-// checksums, and routes requests to the copysets' leaders. It repeats requests without an answer, and carries the
-// fencing numbers.
+// Package volume is the client through which one initiator accesses one volume. It splits I/O at chunk boundaries,
+// computes block checksums, adds the fencing numbers, routes requests to the copysets' leaders, and retries those that
+// get no response.
 //
 //	Handle.WriteAt ─ split ─► extent ─ number (Seq), fence, CRC32C ─► chunkclient ─► copyset leader
 //	                    └───► extent ─ …
 //
 // # Epochs
 //
-// A Handle lives through epochs of its (volume, initiator). The first operation asks the Attacher for one. When a
-// copyset answers that it has seen a newer epoch, another gateway has the initiator's path. An operation that is still
-// wanted takes the path back:
+// A Handle goes through successive epochs of its (volume, initiator). The first operation requests one from the
+// Attacher. If a copyset reports a newer epoch, another gateway has taken the initiator's path. An operation that is
+// still wanted takes the path back:
 //
 //	no epoch ──first──► epoch ──a copyset has seen a newer one──► overtaken ──pause, Attach──► next epoch …
 //	                     ▲  └──the handle has no user──► in doubt ──Attach: still the last one, or not──┐
 //	                     └───────────────────────────────────────────────────────────────────────────────┘
 //
-// Only the first epoch needs an answer, unless the handle got a number before (Prepare). Without an answer the handle
-// goes on with an epoch that is in doubt. It issues the first epoch, and the one after an overtaken one, itself. For
-// that it uses its own number, which no other handle has (layout.Epoch).
+// Only the first epoch needs a response from the metaserver, and not even that one if the handle already has a number
+// (Prepare). Without a response, the handle keeps using an epoch that is in doubt, and issues the first epoch or the
+// successor of an overtaken one itself. It derives them from its own number, which no other handle has (layout.Epoch).
 //
 // # Why old writes never land on newer ones
 //
-//  1. A mutation is sent to a copyset under an epoch only after the copyset has confirmed the epoch (claim). After that the
-//     initiator must have shown that it wants the operation (Proof). It may have written through another gateway since it gave
-//     the operation up. Such a write was refused there, or has brought a newer epoch, which refuses this one.
-//  2. No mutation is sent or repeated later than lateAfter after the initiator has last shown that it wants the operation,
-//     nor after the process hung. An initiator that was switched off shows nothing.
-//  3. Fence tells when no operation that was cancelled before it can take effect any more, whichever initiator writes next.
-//     By then each copyset that owed an answer has given it, or has confirmed the next generation.
-//  4. An operation ends with an error of the store only when none of its requests can take effect any more.
-//  5. When an epoch ends, an operation goes on in the next one only with pieces that provably had no effect. Such a piece was
-//     not sent, or every request of it was refused. A piece with an answer is done. A piece that may have been done ends its
-//     operation with ErrStaleEpoch. A read may be repeated in any case.
+//  1. A mutation is sent to a copyset under an epoch only after the copyset has confirmed the epoch (claim), and a
+//     later liveness check (Proof) has shown that the initiator still wants the operation. The initiator may afterwards
+//     give up on the operation and write through another gateway. Such a write is either rejected there, or brings a
+//     newer epoch, which rejects this one.
+//  2. No mutation is sent or retried more than lateAfter after the initiator last showed that it wants the operation,
+//     or after the process hung. An initiator that was powered off fails the liveness check.
+//  3. Fence reports when no operation that was canceled before it can take effect any more, whichever initiator writes
+//     next. By then every copyset with an outstanding request has responded to it, or has confirmed the next
+//     generation.
+//  4. An operation fails with an error from the store only once none of its requests can take effect any more.
+//  5. When an epoch ends, an operation carries into the next one only those pieces that provably had no effect: they
+//     were not sent, or all their requests were rejected. An acknowledged piece is done. A piece that may have taken
+//     effect fails its operation with ErrStaleEpoch. A read can always be retried.
 //
-// Within an epoch the Handle raises its generation itself (Fence). Operations that are still wanted are repeated under
-// the new generation with their old sequence numbers, so they take effect once. Every copyset that has seen the new
-// generation refuses the cancelled ones.
+// Within an epoch, the Handle raises its generation itself (Fence). Operations that are still wanted are retried under
+// the new generation with their original sequence numbers, so they take effect once. Every copyset that has seen the
+// new generation rejects the canceled ones.
 //
-// # Exactness
+// # Exactly-once mutations
 //
-// Each mutation has a number of its own. A copyset remembers the outcomes of the numbers above the low-water mark, the
-// lowest number that is not settled here. At most windowSize numbers are unsettled. Numbers go on over the epochs.
+// Each mutation has its own sequence number. A copyset remembers the outcomes from the low-water mark on, which is the
+// lowest number that the handle has not settled. At most windowSize numbers are unsettled. Numbers continue across
+// epochs.
 package volume
 
 import (
@@ -58,23 +61,23 @@ import (
 )
 
 var (
-	// ErrStaleEpoch ends an operation that had requests on their way when the initiator's path moved to another
-	// gateway. They may have taken effect before. It also ends every later operation of a handle without a proof.
+	// ErrStaleEpoch fails an operation that had requests in flight when the initiator's path moved to another gateway.
+	// They may have taken effect before the move. On a handle without a Proof, all later operations fail with it too.
 	ErrStaleEpoch = errors.New("volume: the initiator's path moved to another gateway")
-	// ErrAccessRevoked ends every command of a handle after Revoke.
-	ErrAccessRevoked = errors.New("volume: the initiator's access was taken away")
-	// ErrAccessChanged ends a command that was judged by reservations which may have changed. The command changed and
-	// read nothing more, and its sender judges it again.
+	// ErrAccessRevoked means that the initiator no longer has access to the volume. See Revoke.
+	ErrAccessRevoked = errors.New("volume: the initiator's access was revoked")
+	// ErrAccessChanged fails a command that was checked against reservations that may since have changed. The command
+	// changes and reads nothing further, and its sender should check it again.
 	ErrAccessChanged = errors.New("volume: the volume's reservations have changed")
-	// ErrNoSpace says that the disks of a copyset are full.
+	// ErrNoSpace means that the disks of a copyset are full.
 	ErrNoSpace = errors.New("volume: no space left on the disks that hold this part of the volume")
-	// ErrMedium says that a block is damaged on all its replicas.
+	// ErrMedium means that a block is damaged on all its replicas.
 	ErrMedium = errors.New("volume: a block is damaged on all its replicas")
-	// ErrOutOfRange says that the range does not lie within the volume.
-	ErrOutOfRange = errors.New("volume: the range does not lie within the volume")
+	// ErrOutOfRange means that the range is not within the volume.
+	ErrOutOfRange = errors.New("volume: the range is outside the volume")
 )
 
-// MiscompareError is the outcome of CompareAndWrite when the medium holds other data.
+// MiscompareError is returned by CompareAndWrite if the medium holds different data.
 type MiscompareError struct {
 	// Offset is the first byte of the compared data that differs.
 	Offset int
@@ -92,25 +95,26 @@ type Doer interface {
 // sectorSize is the smallest unit of I/O, in bytes.
 const sectorSize = 512
 
-// Client opens handles. All of them share the bound on bytes in flight.
+// Client opens handles, which share one limit on the bytes in flight.
 type Client struct {
-	// Held gets the time for which the bound has held an operation back. It may be nil. Set it before the first Open.
+	// Held, if not nil, is called with the time for which that limit throttled an operation. Set it before the first
+	// Open.
 	Held func(layout.VolumeID, time.Duration)
 
-	doer     Doer
-	attacher Attacher
-	moved    func(Move)
-	hangs    hangs
-	bytes    *semaphore.Weighted
-	most     int64
-	cuts     sync.WaitGroup
-	silence  silence
-	numbers  numbers
-	refused  refused
+	doer       Doer
+	attacher   Attacher
+	moved      func(Move)
+	hangs      hangs
+	bytes      *semaphore.Weighted
+	most       int64
+	background sync.WaitGroup
+	outage     outage
+	numbers    numbers
+	refused    refused
 }
 
-// New returns a client; inFlight bounds the bytes of data on their way, at least 1. moved, if it is not nil, is called
-// for each move, by the operation that asked for the epoch.
+// New returns a client. inFlight limits the bytes of data in flight, and must be at least 1. If moved is not nil, it is
+// called for each Move, by the operation that requested the epoch.
 func New(doer Doer, attacher Attacher, inFlight int64, moved func(Move)) *Client {
 	if moved == nil {
 		moved = func(Move) {}
@@ -120,51 +124,51 @@ func New(doer Doer, attacher Attacher, inFlight int64, moved func(Move)) *Client
 	}
 }
 
-// Handle is the use of one volume by one initiator. Its methods may be called concurrently.
+// Handle gives one initiator access to one volume. It is safe for concurrent use.
 type Handle struct {
 	client    *Client
 	initiator string
 	newProof  func() Proof
-	asking    chan struct{} // a token: its holder may ask the attacher
+	asking    chan struct{} // held while calling the attacher
 	lost      chan struct{} // closed when no operation can succeed any more
 
 	mu struct {
 		sync.Mutex
 		placement *layout.Map
 
-		// Before the first tenancy fence has the number that the handle got (Prepare), or none.
+		// Before the first tenancy, fence holds the number from Prepare, if any.
 		id    layout.InitiatorID
 		fence layout.Fence
-		// tenancy is the present one, with its proof. A tenancy before first does not count: it is of another epoch, or
-		// from before a hang.
+		// tenancy is the current tenancy, and proof its liveness check. Tenancies before first are invalid: they belong
+		// to another epoch, or predate a hang.
 		tenancy, first tenancy
 		proof          Proof
-		// claims are those on the copysets that mutations were for.
+		// claims has an entry for each copyset that a mutation was addressed to.
 		claims map[layout.CopysetID]*claim
-		// overtaken: a copyset has seen a newer epoch. seen is the highest one that the handle knows of, its own at least. It is 0 before
-		// the first tenancy.
+		// overtaken is set if a copyset has seen a newer epoch. seen is the highest epoch that the handle knows of, at
+		// least its own, or 0 before the first tenancy.
 		overtaken bool
 		seen      layout.Epoch
-		// doubts counts the calls of Doubt, and sure is the count at which the epoch was known to be the last one.
+		// doubts counts the calls to Doubt, and sure is the count at which the epoch was last known to be the latest.
 		doubts, sure uint64
-		// hangs is the count of hangs at which first began.
+		// hangs is the number of hangs at the time when first began.
 		hangs uint64
 		pace  pace
 
 		access layout.AccessGeneration
-		// accessChanged is closed, and made anew, when access rises.
+		// accessChanged is closed and replaced when access increases.
 		accessChanged chan struct{}
-		// dead is the error that ends every command, nil while the handle is of use.
+		// dead is the error with which all commands fail, or nil while the handle is usable.
 		dead error
-		room *sync.Cond // in the windows of claims
-		// exchanges are the compare and writes of this epoch that have ended here and keep their numbers.
+		room *sync.Cond // signals free space in a claim's window
+		// exchanges are the finished compare and writes of this epoch whose sequence numbers are still unsettled.
 		exchanges []exchange
 	}
 }
 
-// Open returns a handle; it does no I/O. initiator is the initiator's name, access the volume's access generation as
-// far as the caller knows it. newProof makes the proof of each tenancy. Without newProof the handle ends with its first
-// epoch, because the initiator can not be asked whether it still wants an operation.
+// Open returns a handle, without doing any I/O. initiator is the initiator's name, and access is the volume's access
+// generation as far as the caller knows. newProof creates the liveness checks. If it is nil, the handle ends with its
+// first epoch, because there is no way to ask whether the initiator still wants an operation.
 func (c *Client) Open(placement *layout.Map, initiator string, access layout.AccessGeneration, newProof func() Proof) *Handle {
 	h := &Handle{
 		client: c, initiator: initiator, newProof: newProof, asking: make(chan struct{}, 1), lost: make(chan struct{}),
@@ -185,7 +189,7 @@ func (h *Handle) Err() error {
 	return h.mu.dead
 }
 
-// Revoke ends the handle: all its commands, also those under way, end with err.
+// Revoke ends the handle. All its commands, including those in flight, fail with err.
 func (h *Handle) Revoke(err error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -207,8 +211,8 @@ func (h *Handle) SetMap(m *layout.Map) {
 	h.mu.placement = m
 }
 
-// SetAccess tells the handle that its initiator may still use the volume under access generation a. A command that a
-// copyset refused for an older one is repeated under it, unless it is bound to one (reservation.WithAccess).
+// SetAccess tells the handle that its initiator may still use the volume under access generation a. Commands that a
+// copyset rejected for an older generation are retried under a, unless they are bound to one (reservation.WithAccess).
 func (h *Handle) SetAccess(a layout.AccessGeneration) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -218,7 +222,7 @@ func (h *Handle) SetAccess(a layout.AccessGeneration) {
 func (h *Handle) raiseAccessLocked(a layout.AccessGeneration) {
 	if a > h.mu.access {
 		if a.Era() != h.mu.access.Era() {
-			h.mu.doubts++ // the metaserver may give the path another initiator id, which cuts off no epochs of the old one
+			h.mu.doubts++ // the metaserver may assign a new initiator id, which does not fence the epochs of the old one
 		}
 		h.mu.access = a
 		close(h.mu.accessChanged)

@@ -6,13 +6,13 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
-// windowSize is how many sequence numbers of a copyset may be unsettled, counted from the lowest; a copyset keeps at most this many
-// outcomes for a handle. It is a multiple of 64.
+// windowSize is the maximum span of unsettled sequence numbers in a copyset, and thus the most outcomes that a copyset
+// keeps for a handle. It must be a multiple of 64.
 const windowSize = 4096
 
-// window gives out the sequence numbers of mutations in one copyset. next is the next number, and low, the low-water
-// mark, is the lowest that is unsettled. settled marks the settled numbers between them. Each copyset has its own
-// window, so that a copyset without an answer delays no other.
+// window allocates the sequence numbers of mutations in one copyset. next is the next number, and low, the low-water
+// mark, is the lowest unsettled one. settled is a bitmap of the settled numbers in between. Each copyset has its own
+// window, so that an unresponsive one does not delay the others.
 type window struct {
 	next    layout.Seq
 	low     layout.Seq
@@ -21,7 +21,7 @@ type window struct {
 
 func (w *window) full() bool { return w.next-w.low >= windowSize }
 
-// take gives out a number of a copyset for o; it waits while the copyset's window is full.
+// take allocates a sequence number in a copyset for o. It waits while the copyset's window is full.
 func (o *operation) take(ctx context.Context, id layout.CopysetID) (layout.Seq, error) {
 	h := o.handle
 	h.mu.Lock()
@@ -53,7 +53,7 @@ func (o *operation) take(ctx context.Context, id layout.CopysetID) (layout.Seq, 
 	return seq, nil
 }
 
-// settleLocked notes that no request will ask a copyset about seq again.
+// settleLocked records that seq will never be sent to the copyset again.
 func (h *Handle) settleLocked(id layout.CopysetID, seq layout.Seq) {
 	w := &h.claimLocked(id).window
 	full := w.full()

@@ -15,29 +15,29 @@ import (
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 )
 
-// Cluster is a metaserver with one of everything. It answers one call at a time. A test changes its fields between
-// calls.
+// Cluster is a fake metaserver with one object of each kind. It serves one call at a time. A test may change its fields
+// between calls.
 type Cluster struct {
 	constant
 	mu    sync.Mutex
 	asked []proto.Message
 
-	// Err is the answer to all calls; nil: they are answered.
+	// Err, if not nil, is returned by all calls.
 	Err error
-	// During is the operation in the next answers to ShowCopyset, one after the other.
+	// During holds the operations that successive ShowCopyset calls return.
 	During []*metav1.Operation
 	// Copysets is the number of copysets on a chunkserver that is drained.
 	Copysets uint32
-	// Gone: another administrator has ended the binding.
+	// Gone simulates that another administrator has removed the binding.
 	Gone bool
-	// Volume and Target are shown instead of the package's.
+	// Volume and Target, if set, are returned instead of the package-level variables.
 	Volume *metav1.Volume
 	Target *metav1.Target
-	// Trash has the deleted volumes; nil: the metaserver is of a release without trash.
+	// Trash holds the deleted volumes. If nil, the fake acts like a release without a trash.
 	Trash []*metav1.Volume
 }
 
-// constant has the answers that are always the same.
+// constant implements the calls with fixed responses.
 type constant struct {
 	metav1.UnimplementedAdminServer
 }
@@ -59,7 +59,7 @@ func (c *Cluster) intercept(ctx context.Context, req any, _ *grpc.UnaryServerInf
 	return next(ctx, req)
 }
 
-// Asked returns the requests of all calls, in their order.
+// Asked returns the requests of all calls, in order.
 func (c *Cluster) Asked() []proto.Message {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -16,8 +16,8 @@ import (
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 )
 
-// Serve serves a fake on a local address until the test ends, and returns the address. The fake implements Admin, Node
-// or both, and may be a chunkserver that is scrubbed as well.
+// Serve serves a fake on a loopback address until the test ends, and returns the address. The fake may implement any of
+// the Admin, Node and Scrub services.
 func Serve(t testing.TB, fake any, o ...grpc.ServerOption) (address string) {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
@@ -46,8 +46,7 @@ func Serve(t testing.TB, fake any, o ...grpc.ServerOption) (address string) {
 	return l.Addr().String()
 }
 
-// Standby returns the answer of a metaserver that is not active. active is the address of the active one, empty if
-// none is known.
+// Standby returns the error of a standby metaserver. active is the address of the active one, or "" if unknown.
 func Standby(active string) error {
 	st, err := status.New(codes.FailedPrecondition, "standby").WithDetails(&metav1.NotActive{Active: active})
 	if err != nil {

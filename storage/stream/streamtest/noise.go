@@ -9,11 +9,10 @@ import (
 	"testing"
 )
 
-// Noise is a proxy to a server that flips one bit in each direction: in the middle of the first place that looks like
-// Mark.
+// Noise is a proxy that flips one bit in each direction, in the middle of the first occurrence of Mark.
 type Noise struct {
 	Mark []byte
-	// There and Back tell whether the bit was flipped on the way to the server and back.
+	// There and Back report whether a bit was flipped on the way to and from the server.
 	There, Back atomic.Bool
 }
 
@@ -46,7 +45,7 @@ func (n *Noise) Listen(tb testing.TB, server string) string {
 	return lis.Addr().String()
 }
 
-// carry ends when either end does.
+// carry copies data until either end closes.
 func (n *Noise) carry(to, from net.Conn, done *atomic.Bool) {
 	defer func() { _ = to.Close() }()
 	b := make([]byte, 64<<10)

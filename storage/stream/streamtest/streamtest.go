@@ -1,4 +1,6 @@
-// Package streamtest has the other end of a stream, for tests of packages that use streams.
+// Package streamtest provides the other end of a stream, for tests of packages that use streams.
+//
+//	test ─► Peer.Send ─► Queue ─► stream ══ the code under test ══ stream ─► Peer.Recv ─► test
 //
 //	test ─► Peer.Send ─► Queue ─► stream ══ the code under test ══ stream ─► Peer.Recv ─► test
 package streamtest
@@ -28,7 +30,7 @@ type Queue struct {
 	frame   *stream.Frame
 }
 
-// Put queues a payload, which must not change any more.
+// Put queues a payload, which must not be modified afterwards.
 func (q *Queue) Put(payload []byte) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -61,7 +63,7 @@ type Peer struct {
 	stop  context.CancelFunc
 }
 
-// Dial begins a stream, which ends with the test.
+// Dial opens a stream that is closed when the test ends.
 func Dial(tb testing.TB, address string, h stream.Hello) *Peer {
 	tb.Helper()
 	return DialAs(tb, nil, address, h)
@@ -91,7 +93,7 @@ func DialAs(tb testing.TB, id *trust.Identity, address string, h stream.Hello) *
 	return p
 }
 
-// Send sends a batch, which must not change any more.
+// Send sends a batch, which must not be modified afterwards.
 func (p *Peer) Send(payload []byte) {
 	p.queue.Put(payload)
 	p.conn.Flush()
@@ -106,11 +108,11 @@ func (p *Peer) Recv() ([]byte, error) {
 		}
 		return b, nil
 	case <-time.After(wait):
-		return nil, errors.New("streamtest: nothing came")
+		return nil, errors.New("streamtest: timed out waiting for a batch")
 	}
 }
 
-// Close ends the stream.
+// Close closes the stream.
 func (p *Peer) Close() {
 	p.stop()
 	for range p.got { // until Run has returned

@@ -1,4 +1,4 @@
-// Package trusttest makes machines of a cluster for tests.
+// Package trusttest creates cluster machines for tests.
 package trusttest
 
 import (
@@ -11,7 +11,7 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/trust"
 )
 
-// Cluster is an authority with the state that its machines have at the beginning.
+// Cluster is a certificate authority and the initial state of its machines.
 type Cluster struct {
 	ID        [16]byte
 	Authority *trust.Authority
@@ -21,7 +21,7 @@ type Cluster struct {
 	machines int
 }
 
-// New makes a cluster with the given access.
+// New creates a cluster with the given access mode.
 func New(t testing.TB, access metav1.Access) *Cluster {
 	t.Helper()
 	c := &Cluster{}
@@ -34,10 +34,10 @@ func New(t testing.TB, access metav1.Access) *Cluster {
 	return c
 }
 
-// Closed makes a closed cluster.
+// Closed creates a closed cluster.
 func Closed(t testing.TB) *Cluster { return New(t, metav1.Access_ACCESS_CLOSED) }
 
-// Dir makes a machine whose certificate was signed at a time, and returns the directory of its Identity.
+// Dir creates a machine whose certificate was signed at the given time, and returns the directory of its Identity.
 func (c *Cluster) Dir(t testing.TB, at time.Time, roles ...trust.Role) string {
 	t.Helper()
 	c.machines++
@@ -57,7 +57,7 @@ func (c *Cluster) Dir(t testing.TB, at time.Time, roles ...trust.Role) string {
 	return dir
 }
 
-// Machine makes a machine and opens its Identity.
+// Machine creates a machine and opens its Identity.
 func (c *Cluster) Machine(t testing.TB, roles ...trust.Role) *trust.Identity {
 	t.Helper()
 	i, err := trust.Open(c.Dir(t, time.Now(), roles...), roles[0], nil)

@@ -15,21 +15,21 @@ import (
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 )
 
-// awaitedTimeout bounds the question to a metaserver for the thing that a call waits for.
+// awaitedTimeout bounds the ShowAwaited call to a metaserver.
 const awaitedTimeout = 400 * time.Millisecond
 
-// asking is a call that is under way. It names the thing that the call waits for.
-type asking struct {
+// pendingCall is a call in progress. It reports what the call is waiting for.
+type pendingCall struct {
 	c       *Client
 	request string
 
 	mu sync.Mutex
-	// said has the reasons of the metaservers that did not answer, by address.
+	// said holds the failure reason of each metaserver that did not respond, by address.
 	said map[string]string
 }
 
-// answered takes in the end of an attempt.
-func (a *asking) answered(addr string, err error) {
+// answered records the result of an attempt.
+func (a *pendingCall) answered(addr string, err error) {
 	if err == nil {
 		return
 	}
@@ -38,9 +38,9 @@ func (a *asking) answered(addr string, err error) {
 	a.said[addr] = reason(err)
 }
 
-// text names the thing that the call waits for, as told by the metaserver that is asked at the moment. If that does not
-// answer, text names the metaservers with their reasons.
-func (a *asking) text(ctx context.Context) string {
+// text describes what the call is waiting for, according to the current metaserver. If that one does not respond, it
+// lists the metaservers with their failure reasons.
+func (a *pendingCall) text(ctx context.Context) string {
 	ctx, cancel := context.WithTimeout(ctx, awaitedTimeout)
 	defer cancel()
 	r := &metav1.ShowAwaitedReply{}
@@ -51,7 +51,7 @@ func (a *asking) text(ctx context.Context) string {
 	switch {
 	case err == nil && r.GetAwaited() != "":
 		return r.GetAwaited() + " to answer"
-	case err == nil || status.Code(err) == codes.Unimplemented: // an older one
+	case err == nil || status.Code(err) == codes.Unimplemented: // an older release
 		return "the metaserver at " + addr + " to answer"
 	}
 	a.mu.Lock()
@@ -66,24 +66,24 @@ func (a *asking) text(ctx context.Context) string {
 	return "a metaserver: " + strings.Join(all, "; ")
 }
 
-// reason says why a metaserver did not answer, as the end of a sentence that begins with its name.
+// reason explains why a metaserver did not serve a call, as the rest of a sentence that starts with its name.
 func reason(err error) string {
 	if n, ok := notActive(err); ok {
 		if n.GetActive() != "" {
 			return fmt.Sprintf("is a standby, and the active one, %s, does not answer", n.GetActive())
 		}
 		if n.GetWhy() != "" {
-			return "can not be active: " + n.GetWhy()
+			return "cannot be active: " + n.GetWhy()
 		}
 		return "is a standby and knows of no active one (is etcd reachable?)"
 	}
 	return Unanswered(err)
 }
 
-// dialErrors are the kernel's and the resolver's words that help.
+// dialErrors are the kernel and resolver errors that are worth showing.
 var dialErrors = []string{"connection refused", "no such host", "no route to host", "network is unreachable"}
 
-// Unanswered says why a daemon did not answer, as the end of a sentence that begins with its name.
+// Unanswered explains why a daemon did not respond, as the rest of a sentence that starts with its name.
 func Unanswered(err error) string {
 	st := status.Convert(err)
 	if st.Code() == codes.Unavailable && !strings.HasPrefix(st.Message(), "connection error") {
