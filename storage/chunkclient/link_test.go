@@ -96,7 +96,7 @@ func TestReadOverStream(t *testing.T) {
 	address, _ := serve(t, e, "127.0.0.1:0")
 	r := routerTo(map[layout.ChunkserverID]string{1: address})
 	defer r.Close()
-	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
+	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
 	dst := make([]byte, layout.BlockSize)
 	resp, err := r.Do(ctx, &chunkwire.Request{Op: chunkwire.Read, Copyset: 1, Length: layout.BlockSize}, dst)
@@ -120,7 +120,7 @@ func TestDamagedAnswerIsNotReturned(t *testing.T) {
 	address, _ := serve(t, e, "127.0.0.1:0")
 	r := routerTo(map[layout.ChunkserverID]string{1: address})
 	defer r.Close()
-	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
+	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
 	dst := make([]byte, layout.BlockSize)
 	if _, err := r.Do(ctx, &chunkwire.Request{Op: chunkwire.Read, Copyset: 1, Length: layout.BlockSize}, dst); err != nil || !bytes.Equal(dst, block(5)) {
@@ -146,7 +146,7 @@ func TestFollowsTheLeader(t *testing.T) {
 	}
 	r := routerTo(addresses)
 	defer r.Close()
-	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
+	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
 	for range 10 {
 		if _, err := r.Do(ctx, &chunkwire.Request{Op: chunkwire.Write, Copyset: 1, Seq: 1}, nil); err != nil {
@@ -158,13 +158,22 @@ func TestFollowsTheLeader(t *testing.T) {
 	}
 }
 
+// count returns the number of requests received so far.
+func (e *echo) count() int {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	return len(e.seen)
+}
+
 // TestStoppedLeader: who has not answered is not the next one to be asked, wherever it is among the members.
 func TestStoppedLeader(t *testing.T) {
 	for stopped := range 3 {
 		addresses := map[layout.ChunkserverID]string{}
+		var asked atomic.Int32
 		for i := range 3 {
 			e := &echo{answer: func(*chunkv1.Request) *chunkv1.Response {
 				if i == stopped {
+					asked.Add(1)
 					return nil
 				}
 				return &chunkv1.Response{Status: chunkv1.Status_STATUS_OK}
@@ -173,13 +182,12 @@ func TestStoppedLeader(t *testing.T) {
 		}
 		r := routerTo(addresses)
 		r.setLeader(1, 0, layout.ChunkserverID(stopped+1))
-		ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
-		began := time.Now()
+		ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 		if _, err := r.Do(ctx, &chunkwire.Request{Op: chunkwire.Write, Copyset: 1, Seq: 1}, nil); err != nil {
 			t.Error(err)
 		}
-		if d := time.Since(began); d >= 2*r.opts.Attempt {
-			t.Errorf("chunkserver %d led and does not answer: done after %v, an attempt takes %v", stopped+1, d, r.opts.Attempt)
+		if n := asked.Load(); n > 1 {
+			t.Errorf("the unresponsive leader, chunkserver %d, was asked %d times", stopped+1, n)
 		}
 		cancel()
 		r.Close()
@@ -193,14 +201,16 @@ func TestServerComesBack(t *testing.T) {
 	address, stop := serve(t, silent, freeport.Address(t))
 	r := routerTo(map[layout.ChunkserverID]string{1: address})
 	defer r.Close()
-	ctx, cancel := context.WithTimeout(context.Background(), 20*time.Second)
+	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
 	result := make(chan error, 1)
 	go func() {
 		_, err := r.Do(ctx, &chunkwire.Request{Op: chunkwire.Write, Copyset: 1, Seq: 77, Data: block(1)}, nil)
 		result <- err
 	}()
-	time.Sleep(50 * time.Millisecond)
+	for silent.count() == 0 && ctx.Err() == nil {
+		time.Sleep(time.Millisecond)
+	}
 	stop()
 	good := &echo{answer: func(*chunkv1.Request) *chunkv1.Response { return &chunkv1.Response{Status: chunkv1.Status_STATUS_OK} }}
 	serve(t, good, address)

@@ -84,7 +84,7 @@ func TestSystem(t *testing.T) {
 	began := time.Now()
 	c := New()
 	first := c.Now()
-	for last := first; time.Since(began) < 5*fresh; {
+	for last, start := first, time.Now(); time.Since(start) < 5*fresh; {
 		now := c.Now()
 		if now < last {
 			t.Fatalf("%v after %v", now, last)

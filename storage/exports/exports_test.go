@@ -59,7 +59,11 @@ func TestParts(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 2))
 	var old *metav1.Exports
 	set, most := Set{}, 0
-	for round := range 6 {
+	rounds := 6
+	if testing.Short() {
+		rounds = 3
+	}
+	for round := range rounds {
 		n := 8000
 		if round%3 == 2 {
 			n = r.IntN(30) // nearly all is gone

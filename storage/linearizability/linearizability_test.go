@@ -151,7 +151,10 @@ func random(r *rand.Rand) (history []*Op) {
 func TestAgainstAllOrders(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 2))
 	right := 0
-	const histories = 5000
+	histories := 5000
+	if testing.Short() {
+		histories = 1000
+	}
 	for range histories {
 		history := random(r)
 		err, want := Check(history, time.Minute), explained(history, make(content, 3))

@@ -150,7 +150,7 @@ func client(t *testing.T, o Options, fakes ...*fake) *Client {
 // who asks and returns the address of the one that answered.
 func who(t *testing.T, c *Client) string {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	r, err := c.Admin().ListVolumes(ctx, &metav1.ListVolumesRequest{})
 	if err != nil {
@@ -178,6 +178,7 @@ func TestFollow(t *testing.T) {
 }
 
 func TestNobody(t *testing.T) {
+	t.Parallel()
 	a, b := serve(t), serve(t)
 	a.set("-")
 	b.set("-")
@@ -244,11 +245,10 @@ func TestWaiting(t *testing.T) {
 	}
 }
 
-// TestWaitsLeaveRoom: a metaserver takes a bounded number of calls on one connection. However many wait for copysets, others are answered,
-// and each of those that wait has its turn.
+// TestWaitsLeaveRoom: a metaserver takes a bounded number of calls on one connection. However many wait for copysets, others are answered.
 func TestWaitsLeaveRoom(t *testing.T) {
 	a := serve(t, grpc.MaxConcurrentStreams(waitsMax+1))
-	c := client(t, Options{}, a)
+	c := client(t, Options{AttemptTimeout: time.Hour}, a) // no attempt frees its stream by timing out
 	ctx, cancel := context.WithCancel(t.Context())
 	var wg sync.WaitGroup
 	defer wg.Wait()
@@ -256,20 +256,21 @@ func TestWaitsLeaveRoom(t *testing.T) {
 	for range 3 * waitsMax {
 		wg.Go(func() { _, _ = c.Node().Reserve(ctx, &metav1.ReserveRequest{}) })
 	}
-	for a.count() < waitsMax {
+	soon, stop := context.WithTimeout(ctx, time.Minute)
+	defer stop()
+	for a.count() < waitsMax && soon.Err() == nil {
 		time.Sleep(time.Millisecond)
 	}
 	for range 20 {
-		soon, stop := context.WithTimeout(ctx, 2*time.Second)
 		if _, err := c.Admin().ListVolumes(soon, &metav1.ListVolumesRequest{}); err != nil {
-			t.Error(err)
+			t.Fatal(err)
 		}
-		stop()
 	}
 }
 
 // TestReasonIsKept: when the time ends in the middle of an attempt the caller is told what the one before said.
 func TestReasonIsKept(t *testing.T) {
+	t.Parallel()
 	a, b := serve(t), serve(t)
 	a.set("-")
 	hang := make(chan struct{})
@@ -345,7 +346,7 @@ func TestWatch(t *testing.T) {
 	a.exports = []*metav1.Exports{{Revision: 1}, {Revision: 3}}
 	b.exports = []*metav1.Exports{{Revision: 2}, {Revision: 4}}
 	c := client(t, Options{}, a, b)
-	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	var got []int64
 	enough := errors.New("enough")
@@ -378,6 +379,7 @@ func TestWatch(t *testing.T) {
 
 // TestWatchLeaves: the active metaserver hangs, another one takes over, and the stream of exports goes there with the heartbeats.
 func TestWatchLeaves(t *testing.T) {
+	t.Parallel()
 	a, b := serve(t), serve(t)
 	hang := make(chan struct{})
 	defer close(hang)

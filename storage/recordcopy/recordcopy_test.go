@@ -38,7 +38,11 @@ func TestThin(t *testing.T) {
 	fs, limits := vfs.NewMem(), Limits{Hours: 24, Days: 30, Bytes: 1 << 20}
 	d := open(t, fs, limits)
 	n := int64(0)
-	for at40 := time.Duration(0); at40 < 40*24*time.Hour; at40 += 10 * time.Minute {
+	every := 10 * time.Minute
+	if testing.Short() {
+		every = 30 * time.Minute
+	}
+	for at40 := time.Duration(0); at40 < 40*24*time.Hour; at40 += every {
 		n++
 		add(t, d, at(at40, n), "x")
 	}

@@ -416,7 +416,11 @@ func check(t *testing.T, s *State, r Request) *State {
 
 func TestRandom(t *testing.T) {
 	rnd := rand.New(rand.NewPCG(1, 2))
-	for range 400 {
+	runs := 400
+	if testing.Short() {
+		runs = 100
+	}
+	for range runs {
 		s := &State{}
 		for range 60 {
 			b := make([]byte, 9)

@@ -20,7 +20,7 @@ import (
 )
 
 const (
-	patience = 10 * time.Second
+	patience = time.Minute // only guards against a hang
 	testMax  = 16 << 20
 )
 
@@ -145,8 +145,11 @@ func (r *running) end(t testing.TB, within time.Duration) error {
 
 func payload(n int) []byte {
 	b := make([]byte, n)
-	for i := range b {
+	for i := range min(n, 256) {
 		b[i] = byte(i*7 + n)
+	}
+	for i := 256; i < n; i *= 2 { // the pattern repeats, and copying it is far cheaper under the race detector
+		copy(b[i:], b[:i])
 	}
 	return b
 }
@@ -156,6 +159,9 @@ func TestFrames(t *testing.T) {
 	var sizes []int
 	for _, n := range []int{1, 4096, hereMax, readSize, growMin} {
 		for d := -2 * headerSize; d <= headerSize; d++ {
+			if testing.Short() && n == growMin && (d < -1 || d > 1) {
+				continue
+			}
 			sizes = append(sizes, max(n+d, 0))
 		}
 	}
@@ -327,6 +333,7 @@ func TestSettle(t *testing.T) {
 
 // TestBrokenWhileTaking: when a stream breaks while take waits, its goroutines rest until that is over.
 func TestBrokenWhileTaking(t *testing.T) {
+	t.Parallel()
 	a, b := pair(t)
 	taking, goOn := make(chan struct{}), make(chan struct{})
 	s := run(t, conn(t, a), func([]byte) error { close(taking); <-goOn; return nil })
@@ -584,6 +591,7 @@ func TestSilence(t *testing.T) {
 // TestSilenceDropsTheRest: the other end takes nothing, so the kernel holds what was written. When the stream has ended because of that,
 // nothing of it arrives any more.
 func TestSilenceDropsTheRest(t *testing.T) {
+	t.Parallel()
 	a, b := pair(t)
 	more := make([]byte, 64<<20) // than the sockets take
 	_ = a.SetWriteDeadline(time.Now().Add(time.Second))
@@ -599,8 +607,12 @@ func TestSilenceDropsTheRest(t *testing.T) {
 
 // TestLate: a batch that waited in the socket while its receiver did not read is not taken, and an idle stream goes on.
 func TestLate(t *testing.T) {
+	t.Parallel()
 	for name, size := range map[string]int{"short": 10, "taken by several reads": 4 * readSize} {
 		t.Run(name, func(t *testing.T) {
+			if testing.Short() && size < readSize {
+				t.Skip("long test: run make test-long")
+			}
 			t.Parallel()
 			a, b := pair(t)
 			from, to := run(t, conn(t, a), nil), conn(t, b)

@@ -86,7 +86,7 @@ func TestEncryption(t *testing.T) {
 				if !bytes.Equal(b, payload(n)) {
 					t.Fatalf("%v: %d bytes became %d others", wants, n, len(b))
 				}
-			case <-time.After(3 * patience):
+			case <-time.After(patience):
 				t.Fatalf("%v: no answer to %d bytes", wants, n)
 			}
 		}

@@ -43,93 +43,97 @@ func (f *fakeCluster) first() byte {
 // TestEpochIsConfirmedFirst: an initiator has used one gateway, the other one, and the first again, each in some copysets. A write is
 // stuck on its way from there, and the initiator goes on at the other gateway. The stuck write must not land on what it writes there.
 func TestEpochIsConfirmedFirst(t *testing.T) {
-	f := newFakeCluster(1, 3, 1)
-	g := newGate()
-	one, two, begun := twoGateways(t, f, g.proof)
-	ctx := within(t, 10*time.Second)
-	fill := func(b byte) []byte { return bytes.Repeat([]byte{b}, 4096) }
-	for i := range int64(2) {
-		must(t, one.WriteAt(ctx, fill(1), i*chunkSize))
-		must(t, two.WriteAt(ctx, fill(2), i*chunkSize))
-	}
-	must(t, one.WriteAt(ctx, fill(3), chunkSize)) // the first copyset has not heard of this epoch
-	release := f.held()
-	begun()
-	done := make(chan error, 1)
-	host, giveUp := context.WithCancel(ctx)
-	go func() { done <- one.WriteAt(host, fill(4), 0) }()
-	for len(begun()) == 0 {
-		time.Sleep(time.Millisecond)
-	}
-	g.close() // the link between the host and the first gateway fails
-	f.pass()
-	must(t, two.WriteAt(ctx, fill(5), 0))
-	release()
-	time.Sleep(20 * time.Millisecond)
-	giveUp()
-	// On a slow machine it was sent twice: then it may have been done before the other gateway's, or nobody knows.
-	if err := <-done; err != nil && !errors.Is(err, context.Canceled) && !errors.Is(err, volume.ErrStaleEpoch) {
-		t.Errorf("the stuck write: %v", err)
-	}
-	if got := f.first(); got != 5 {
-		t.Errorf("the medium has %d, the last write that was answered is 5", got)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		f := newFakeCluster(1, 3, 1)
+		g := newGate()
+		one, two, begun := twoGateways(t, f, g.proof)
+		ctx := within(t, 10*time.Second)
+		fill := func(b byte) []byte { return bytes.Repeat([]byte{b}, 4096) }
+		for i := range int64(2) {
+			must(t, one.WriteAt(ctx, fill(1), i*chunkSize))
+			must(t, two.WriteAt(ctx, fill(2), i*chunkSize))
+		}
+		must(t, one.WriteAt(ctx, fill(3), chunkSize)) // the first copyset has not heard of this epoch
+		release := f.held()
+		begun()
+		done := make(chan error, 1)
+		host, giveUp := context.WithCancel(ctx)
+		go func() { done <- one.WriteAt(host, fill(4), 0) }()
+		for len(begun()) == 0 {
+			time.Sleep(time.Millisecond)
+		}
+		g.close() // the link between the host and the first gateway fails
+		f.pass()
+		must(t, two.WriteAt(ctx, fill(5), 0))
+		release()
+		time.Sleep(20 * time.Millisecond)
+		giveUp()
+		// On a slow machine it was sent twice: then it may have been done before the other gateway's, or nobody knows.
+		if err := <-done; err != nil && !errors.Is(err, context.Canceled) && !errors.Is(err, volume.ErrStaleEpoch) {
+			t.Errorf("the stuck write: %v", err)
+		}
+		if got := f.first(); got != 5 {
+			t.Errorf("the medium has %d, the last write that was answered is 5", got)
+		}
+	})
 }
 
 // TestFenceWaits: a write was cancelled while it was on its way. The fence is done when the copyset refuses the write, which takes a
 // leader, and not before.
 func TestFenceWaits(t *testing.T) {
-	f := newFakeCluster(1, 3, 1)
-	one, _, begun := twoGateways(t, f, alwaysWanted)
-	ctx := within(t, 10*time.Second)
-	must(t, one.WriteAt(ctx, bytes.Repeat([]byte{1}, 4096), 0))
-	fence := func() chan struct{} {
-		done := make(chan struct{})
-		one.Fence(func() { close(done) })
-		return done
-	}
-	select {
-	case <-fence():
-	default:
-		t.Error("waits, and nothing is on its way")
-	}
-	release := f.held()
-	begun()
-	host, abort := context.WithCancel(ctx)
-	ended := make(chan error, 1)
-	go func() { ended <- one.WriteAt(host, bytes.Repeat([]byte{2}, 4096), 0) }()
-	for len(begun()) == 0 {
-		time.Sleep(time.Millisecond)
-	}
-	lead := func(id layout.ChunkserverID) {
-		f.Lock()
-		defer f.Unlock()
-		for s := range f.leaders {
-			f.leaders[s] = id
+	synctest.Test(t, func(t *testing.T) {
+		f := newFakeCluster(1, 3, 1)
+		one, _, begun := twoGateways(t, f, alwaysWanted)
+		ctx := within(t, 10*time.Second)
+		must(t, one.WriteAt(ctx, bytes.Repeat([]byte{1}, 4096), 0))
+		fence := func() chan struct{} {
+			done := make(chan struct{})
+			one.Fence(func() { close(done) })
+			return done
 		}
-	}
-	lead(99)
-	abort()
-	done := fence()
-	<-ended
-	again := fence() // when the write has ended here
-	select {
-	case <-done:
-		t.Error("done without a leader")
-	case <-again:
-		t.Error("done without a leader, the second time")
-	case <-time.After(50 * time.Millisecond):
-	}
-	lead(1)
-	<-done
-	<-again
-	release()
-	f.pass()
-	time.Sleep(20 * time.Millisecond)
-	if got := f.first(); got != 1 {
-		t.Errorf("the medium has %d: an aborted write has landed after its abort was done", got)
-	}
-	must(t, one.WriteAt(ctx, bytes.Repeat([]byte{3}, 4096), 0))
+		select {
+		case <-fence():
+		default:
+			t.Error("waits, and nothing is on its way")
+		}
+		release := f.held()
+		begun()
+		host, abort := context.WithCancel(ctx)
+		ended := make(chan error, 1)
+		go func() { ended <- one.WriteAt(host, bytes.Repeat([]byte{2}, 4096), 0) }()
+		for len(begun()) == 0 {
+			time.Sleep(time.Millisecond)
+		}
+		lead := func(id layout.ChunkserverID) {
+			f.Lock()
+			defer f.Unlock()
+			for s := range f.leaders {
+				f.leaders[s] = id
+			}
+		}
+		lead(99)
+		abort()
+		done := fence()
+		<-ended
+		again := fence() // when the write has ended here
+		select {
+		case <-done:
+			t.Error("done without a leader")
+		case <-again:
+			t.Error("done without a leader, the second time")
+		case <-time.After(50 * time.Millisecond):
+		}
+		lead(1)
+		<-done
+		<-again
+		release()
+		f.pass()
+		time.Sleep(20 * time.Millisecond)
+		if got := f.first(); got != 1 {
+			t.Errorf("the medium has %d: an aborted write has landed after its abort was done", got)
+		}
+		must(t, one.WriteAt(ctx, bytes.Repeat([]byte{3}, 4096), 0))
+	})
 }
 
 // TestLateIsProvenAnew: a host is switched off while there is no leader, for longer than its command counts as wanted. The write is not
@@ -217,34 +221,36 @@ func (l *raises) Start(c *chunkclient.Call) {
 // TestRepeatTakesAnotherEpoch: a compare and write was cancelled with its answer on the way. The next command is sent under another epoch,
 // where its copyset knows a repetition from the command of a second user.
 func TestRepeatTakesAnotherEpoch(t *testing.T) {
-	f := newFakeCluster(1, 3, 1)
-	one, _, begun := twoGateways(t, f, alwaysWanted)
-	ctx := within(t, 10*time.Second)
-	must(t, one.WriteAt(ctx, make([]byte, 4096), 0))
-	must(t, swap(ctx, one, make([]byte, 512), make([]byte, 512), 0))
-	f.Lock()
-	for s := range f.leaders {
-		f.leaders[s] = 99
-	}
-	f.Unlock()
-	begun()
-	host, lost := context.WithCancel(ctx)
-	ended := make(chan error, 1)
-	go func() { ended <- swap(host, one, make([]byte, 512), make([]byte, 512), 0) }()
-	for len(begun()) == 0 {
-		time.Sleep(time.Millisecond)
-	}
-	lost()
-	<-ended
-	f.Lock()
-	for s := range f.leaders {
-		f.leaders[s] = 1
-	}
-	f.Unlock()
-	must(t, swap(ctx, one, make([]byte, 512), make([]byte, 512), 0))
-	if got := begun(); len(got) != 1 || got[0].epoch != 2 {
-		t.Errorf("sent %+v", got)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		f := newFakeCluster(1, 3, 1)
+		one, _, begun := twoGateways(t, f, alwaysWanted)
+		ctx := within(t, 10*time.Second)
+		must(t, one.WriteAt(ctx, make([]byte, 4096), 0))
+		must(t, swap(ctx, one, make([]byte, 512), make([]byte, 512), 0))
+		f.Lock()
+		for s := range f.leaders {
+			f.leaders[s] = 99
+		}
+		f.Unlock()
+		begun()
+		host, lost := context.WithCancel(ctx)
+		ended := make(chan error, 1)
+		go func() { ended <- swap(host, one, make([]byte, 512), make([]byte, 512), 0) }()
+		for len(begun()) == 0 {
+			time.Sleep(time.Millisecond)
+		}
+		lost()
+		<-ended
+		f.Lock()
+		for s := range f.leaders {
+			f.leaders[s] = 1
+		}
+		f.Unlock()
+		must(t, swap(ctx, one, make([]byte, 512), make([]byte, 512), 0))
+		if got := begun(); len(got) != 1 || got[0].epoch != 2 {
+			t.Errorf("sent %+v", got)
+		}
+	})
 }
 
 // TestLostAnswerTakesAnotherEpoch: the answer to a compare and write is lost with its connection, and the host has another session at the same

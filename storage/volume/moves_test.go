@@ -8,6 +8,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/ashlar-storage/ashlar/storage/chunkclient"
@@ -216,42 +217,44 @@ func TestPieceThatMayBeDone(t *testing.T) {
 		{"read, no answer, refused", read, []*chunkwire.Result{lost, stale(2, 0), ok}, nil},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			s := &script{}
-			r := chunkclient.NewRouter(chunkclient.Options{
-				Attempt: 5 * time.Millisecond, Dial: func(string) (chunkclient.Link, error) { return s, nil },
+			synctest.Test(t, func(t *testing.T) {
+				s := &script{}
+				r := chunkclient.NewRouter(chunkclient.Options{
+					Attempt: 5 * time.Millisecond, Dial: func(string) (chunkclient.Link, error) { return s, nil },
+				})
+				defer r.Close()
+				r.SetDirectory(chunkclient.Directory{
+					Members:   map[layout.CopysetID][]layout.ChunkserverID{1: {1}, 2: {1}, 3: {1}},
+					Addresses: map[layout.ChunkserverID]string{1: "x"},
+				})
+				h := volume.New(r, &epochs{}, 1<<20, nil).Open(placement(false), "iqn.a", 0, alwaysWanted)
+				s.play = func(n int, _ *chunkwire.Request) *chunkwire.Result {
+					if n >= len(c.answers) {
+						return ok
+					}
+					if c.answers[n] != nil && c.answers[n].Fence.Generation == 1 {
+						go h.Fence(nil)
+						time.Sleep(2 * time.Millisecond)
+					}
+					if a := c.answers[n]; a == changed || a == restored {
+						go h.SetAccess(a.AccessGeneration)
+					}
+					return c.answers[n]
+				}
+				ctx := within(t, 10*time.Second)
+				if err := c.do(ctx, h); !errors.Is(err, c.want) {
+					t.Errorf("got %v, want %v", err, c.want)
+				}
+				if len(s.seen) != len(c.answers) {
+					t.Errorf("%d requests, want %d", len(s.seen), len(c.answers))
+				}
+				for i, r := range s.seen {
+					if r.Seq != s.seen[0].Seq || i > 0 && r.Fence.Compare(s.seen[i-1].Fence) < 0 {
+						t.Errorf("request %d has number %d and fence %v", i, r.Seq, r.Fence)
+					}
+				}
+				must(t, write(ctx, h))
 			})
-			defer r.Close()
-			r.SetDirectory(chunkclient.Directory{
-				Members:   map[layout.CopysetID][]layout.ChunkserverID{1: {1}, 2: {1}, 3: {1}},
-				Addresses: map[layout.ChunkserverID]string{1: "x"},
-			})
-			h := volume.New(r, &epochs{}, 1<<20, nil).Open(placement(false), "iqn.a", 0, alwaysWanted)
-			s.play = func(n int, _ *chunkwire.Request) *chunkwire.Result {
-				if n >= len(c.answers) {
-					return ok
-				}
-				if c.answers[n] != nil && c.answers[n].Fence.Generation == 1 {
-					go h.Fence(nil)
-					time.Sleep(2 * time.Millisecond)
-				}
-				if a := c.answers[n]; a == changed || a == restored {
-					go h.SetAccess(a.AccessGeneration)
-				}
-				return c.answers[n]
-			}
-			ctx := within(t, 10*time.Second)
-			if err := c.do(ctx, h); !errors.Is(err, c.want) {
-				t.Errorf("got %v, want %v", err, c.want)
-			}
-			if len(s.seen) != len(c.answers) {
-				t.Errorf("%d requests, want %d", len(s.seen), len(c.answers))
-			}
-			for i, r := range s.seen {
-				if r.Seq != s.seen[0].Seq || i > 0 && r.Fence.Compare(s.seen[i-1].Fence) < 0 {
-					t.Errorf("request %d has number %d and fence %v", i, r.Seq, r.Fence)
-				}
-			}
-			must(t, write(ctx, h))
 		})
 	}
 }
@@ -370,59 +373,61 @@ func (s *silent) Attach(ctx context.Context, v layout.VolumeID, initiator string
 // TestProvenAfterAHang: after a hang nothing is sent, nor repeated, before its initiator has shown that it still wants it, in the
 // same epoch.
 func TestProvenAfterAHang(t *testing.T) {
-	f := newFakeCluster(1, 3, 1)
-	g := newGate()
-	var mu sync.Mutex
-	var fences []layout.Fence
-	r := f.router()
-	c := volume.New(&tappedDoer{r, func(q *chunkwire.Request) {
-		if q.Op == chunkwire.Raise {
-			return
+	synctest.Test(t, func(t *testing.T) {
+		f := newFakeCluster(1, 3, 1)
+		g := newGate()
+		var mu sync.Mutex
+		var fences []layout.Fence
+		r := f.router()
+		c := volume.New(&tappedDoer{r, func(q *chunkwire.Request) {
+			if q.Op == chunkwire.Raise {
+				return
+			}
+			mu.Lock()
+			defer mu.Unlock()
+			fences = append(fences, q.Fence)
+		}}, f, 1<<20, nil)
+		defer f.end(r, c)
+		h := c.Open(placement(false), "iqn.a", 0, g.proof)
+		ctx := within(t, 10*time.Second)
+		block := make([]byte, 4096)
+		done := make(chan error, 2)
+		write := func(ctx context.Context, off int64) { done <- h.WriteAt(ctx, block, off) }
+		write(ctx, 0)
+		must(t, <-done)
+
+		lead := func(id layout.ChunkserverID) {
+			f.Lock()
+			defer f.Unlock()
+			for s := range f.leaders {
+				f.leaders[s] = id
+			}
 		}
+		lead(99) // so that it is repeated for a while
+		go write(ctx, 0)
+		time.Sleep(5 * time.Millisecond)
+		g.close()
+		c.Hang()
+		<-g.come // the one that is repeated
+		given, giveUp := context.WithCancel(ctx)
+		go write(given, 4096)
+		<-g.come
+		giveUp()
+		if err := <-done; !errors.Is(err, context.Canceled) {
+			t.Errorf("given up: %v", err)
+		}
+		lead(1)
+		select {
+		case err := <-done:
+			t.Fatalf("done before the answer: %v", err)
+		case <-time.After(30 * time.Millisecond):
+		}
+		g.open()
+		must(t, <-done)
 		mu.Lock()
 		defer mu.Unlock()
-		fences = append(fences, q.Fence)
-	}}, f, 1<<20, nil)
-	defer f.end(r, c)
-	h := c.Open(placement(false), "iqn.a", 0, g.proof)
-	ctx := within(t, 10*time.Second)
-	block := make([]byte, 4096)
-	done := make(chan error, 2)
-	write := func(ctx context.Context, off int64) { done <- h.WriteAt(ctx, block, off) }
-	write(ctx, 0)
-	must(t, <-done)
-
-	lead := func(id layout.ChunkserverID) {
-		f.Lock()
-		defer f.Unlock()
-		for s := range f.leaders {
-			f.leaders[s] = id
+		if len(fences) != 2 || fences[1] != fences[0] { // what is repeated is not begun
+			t.Errorf("begun under %v", fences)
 		}
-	}
-	lead(99) // so that it is repeated for a while
-	go write(ctx, 0)
-	time.Sleep(5 * time.Millisecond)
-	g.close()
-	c.Hang()
-	<-g.come // the one that is repeated
-	given, giveUp := context.WithCancel(ctx)
-	go write(given, 4096)
-	<-g.come
-	giveUp()
-	if err := <-done; !errors.Is(err, context.Canceled) {
-		t.Errorf("given up: %v", err)
-	}
-	lead(1)
-	select {
-	case err := <-done:
-		t.Fatalf("done before the answer: %v", err)
-	case <-time.After(30 * time.Millisecond):
-	}
-	g.open()
-	must(t, <-done)
-	mu.Lock()
-	defer mu.Unlock()
-	if len(fences) != 2 || fences[1] != fences[0] { // what is repeated is not begun
-		t.Errorf("begun under %v", fences)
-	}
+	})
 }

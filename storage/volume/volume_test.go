@@ -7,6 +7,7 @@ import (
 	"math/rand/v2"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"go.uber.org/goleak"
@@ -74,7 +75,11 @@ func modelWorker(t *testing.T, h *volume.Handle, w int, seed uint64) {
 	const part = volumeSize / 4
 	base := int64(w) * part
 	model := make([]byte, part)
-	for range 150 {
+	steps := 150
+	if testing.Short() {
+		steps = 25
+	}
+	for range steps {
 		off := rnd.Int64N(part/512) * 512
 		length := min((1+rnd.Int64N(256))*512, part-off)
 		p := make([]byte, length)
@@ -113,26 +118,28 @@ func modelWorker(t *testing.T, h *volume.Handle, w int, seed uint64) {
 // TestCompareAndWriteTakesEffectOnce counts to 200 through a lossy network: a repetition that took effect twice, or
 // whose first answer was lost, would show as a miscompare.
 func TestCompareAndWriteTakesEffectOnce(t *testing.T) {
-	f := newFakeCluster(7+seedBase(t), 3, 3)
-	f.faults = true
-	h, done := open(f, false)
-	defer done()
-	ctx, cancel := context.WithTimeout(context.Background(), 60*time.Second)
-	defer cancel()
-	old, next := make([]byte, 512), make([]byte, 512)
-	for i := range 200 {
-		next[0] = byte(i + 1)
-		if err := swap(ctx, h, old, next, 4096); err != nil {
-			t.Fatalf("step %d: %v", i, err)
+	synctest.Test(t, func(t *testing.T) {
+		f := newFakeCluster(7+seedBase(t), 3, 3)
+		f.faults = true
+		h, done := open(f, false)
+		defer done()
+		ctx, cancel := context.WithTimeout(context.Background(), 60*time.Second)
+		defer cancel()
+		old, next := make([]byte, 512), make([]byte, 512)
+		for i := range 200 {
+			next[0] = byte(i + 1)
+			if err := swap(ctx, h, old, next, 4096); err != nil {
+				t.Fatalf("step %d: %v", i, err)
+			}
+			copy(old, next)
 		}
-		copy(old, next)
-	}
-	next[0]++
-	next[3]++
-	var mis *volume.MiscompareError
-	if err := swap(ctx, h, next, next, 4096); !errors.As(err, &mis) || mis.Offset != 0 {
-		t.Fatalf("got %v, want a miscompare at 0", err)
-	}
+		next[0]++
+		next[3]++
+		var mis *volume.MiscompareError
+		if err := swap(ctx, h, next, next, 4096); !errors.As(err, &mis) || mis.Offset != 0 {
+			t.Fatalf("got %v, want a miscompare at 0", err)
+		}
+	})
 }
 
 // TestNewerEpochEndsAHandleWithoutProof: nobody can be asked whether its operations are still wanted.
@@ -168,126 +175,134 @@ func TestNewerEpochEndsAHandleWithoutProof(t *testing.T) {
 // TestAbortedWriteIsFenced cancels a write that the store has not applied yet, raises the generation, and touches the
 // copyset again: the late write must not take effect, and one that was not cancelled must.
 func TestAbortedWriteIsFenced(t *testing.T) {
-	f := newFakeCluster(1, 3, 3)
-	h, done := open(f, false)
-	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
-	defer cancel()
-	block := bytes.Repeat([]byte{1}, 4096)
-	must(t, h.WriteAt(ctx, block, 0))
-	hold := make(chan struct{})
-	f.Lock()
-	f.hold = hold
-	f.Unlock()
-	abort, stop := context.WithCancel(ctx)
-	var wg sync.WaitGroup
-	wg.Go(func() {
-		if err := h.WriteAt(abort, bytes.Repeat([]byte{2}, 4096), 0); !errors.Is(err, context.Canceled) {
-			t.Errorf("the aborted write: %v", err)
+	synctest.Test(t, func(t *testing.T) {
+		f := newFakeCluster(1, 3, 3)
+		h, done := open(f, false)
+		ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
+		defer cancel()
+		block := bytes.Repeat([]byte{1}, 4096)
+		must(t, h.WriteAt(ctx, block, 0))
+		hold := make(chan struct{})
+		f.Lock()
+		f.hold = hold
+		f.Unlock()
+		abort, stop := context.WithCancel(ctx)
+		var wg sync.WaitGroup
+		wg.Go(func() {
+			if err := h.WriteAt(abort, bytes.Repeat([]byte{2}, 4096), 0); !errors.Is(err, context.Canceled) {
+				t.Errorf("the aborted write: %v", err)
+			}
+		})
+		wg.Go(func() {
+			if err := h.WriteAt(ctx, bytes.Repeat([]byte{3}, 4096), 4096); err != nil {
+				t.Errorf("the other write: %v", err)
+			}
+		})
+		time.Sleep(5 * time.Millisecond)
+		stop()
+		h.Fence(nil)
+		must(t, h.ReadAt(ctx, block, 0))
+		f.Lock()
+		f.hold = nil
+		f.Unlock()
+		close(hold)
+		wg.Wait()
+		f.wg.Wait()
+		got := make([]byte, 8192)
+		must(t, h.ReadAt(ctx, got, 0))
+		if got[0] != 1 || got[4096] != 3 {
+			t.Fatalf("blocks hold %d and %d, want 1 and 3", got[0], got[4096])
 		}
+		done()
 	})
-	wg.Go(func() {
-		if err := h.WriteAt(ctx, bytes.Repeat([]byte{3}, 4096), 4096); err != nil {
-			t.Errorf("the other write: %v", err)
-		}
-	})
-	time.Sleep(5 * time.Millisecond)
-	stop()
-	h.Fence(nil)
-	must(t, h.ReadAt(ctx, block, 0))
-	f.Lock()
-	f.hold = nil
-	f.Unlock()
-	close(hold)
-	wg.Wait()
-	f.wg.Wait()
-	got := make([]byte, 8192)
-	must(t, h.ReadAt(ctx, got, 0))
-	if got[0] != 1 || got[4096] != 3 {
-		t.Fatalf("blocks hold %d and %d, want 1 and 3", got[0], got[4096])
-	}
-	done()
 }
 
 func TestAccessIsJudgedAgain(t *testing.T) {
-	f := newFakeCluster(1, 3, 3)
-	h, done := open(f, false)
-	defer done()
-	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
-	defer cancel()
-	f.access[1] = 5
-	result := make(chan error, 1)
-	go func() { result <- h.WriteAt(ctx, make([]byte, 4096), 0) }()
-	select {
-	case err := <-result:
-		t.Fatalf("done before access was judged: %v", err)
-	case <-time.After(20 * time.Millisecond):
-	}
-	h.SetAccess(5)
-	must(t, <-result)
-	f.Lock()
-	f.access[1] = 6
-	f.Unlock()
-	go func() { result <- h.WriteAt(ctx, make([]byte, 4096), 0) }()
-	time.Sleep(5 * time.Millisecond)
-	h.Revoke(volume.ErrAccessRevoked)
-	if err := <-result; !errors.Is(err, volume.ErrAccessRevoked) {
-		t.Fatalf("got %v, want ErrAccessRevoked", err)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		f := newFakeCluster(1, 3, 3)
+		h, done := open(f, false)
+		defer done()
+		ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
+		defer cancel()
+		f.access[1] = 5
+		result := make(chan error, 1)
+		go func() { result <- h.WriteAt(ctx, make([]byte, 4096), 0) }()
+		select {
+		case err := <-result:
+			t.Fatalf("done before access was judged: %v", err)
+		case <-time.After(20 * time.Millisecond):
+		}
+		h.SetAccess(5)
+		must(t, <-result)
+		f.Lock()
+		f.access[1] = 6
+		f.Unlock()
+		go func() { result <- h.WriteAt(ctx, make([]byte, 4096), 0) }()
+		time.Sleep(5 * time.Millisecond)
+		h.Revoke(volume.ErrAccessRevoked)
+		if err := <-result; !errors.Is(err, volume.ErrAccessRevoked) {
+			t.Fatalf("got %v, want ErrAccessRevoked", err)
+		}
+	})
 }
 
 // TestReservedVolume: what was judged by older reservations ends; what is not bound to them waits.
 func TestReservedVolume(t *testing.T) {
-	f := newFakeCluster(1, 3, 3)
-	h, done := open(f, false)
-	defer done()
-	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
-	defer cancel()
-	block := make([]byte, 4096)
-	must(t, h.WriteAt(ctx, block, 0))
-	h.SetAccess(5)
-	f.Lock()
-	f.access[1] = 5
-	f.Unlock()
-	must(t, h.WriteAt(reservation.WithAccess(ctx, 5), block, 0))
-	if err := h.WriteAt(reservation.WithAccess(ctx, 4), block, 0); !errors.Is(err, volume.ErrAccessChanged) {
-		t.Fatalf("bound to an older generation: %v", err)
-	}
-	f.Lock()
-	f.access[1] = 6
-	f.Unlock()
-	if err := h.WriteAt(reservation.WithAccess(ctx, 6), block, 0); !errors.Is(err, volume.ErrAccessChanged) {
-		t.Fatalf("bound to one that the initiator has not been judged for: %v", err)
-	}
-	result := make(chan error, 1)
-	h.SetAccess(6)
-	f.Lock()
-	f.access[1] = 7
-	f.Unlock()
-	go func() { result <- h.WriteAt(reservation.Exempt(reservation.WithAccess(ctx, 6)), block, 0) }()
-	time.Sleep(5 * time.Millisecond)
-	h.SetAccess(7)
-	must(t, <-result)
+	synctest.Test(t, func(t *testing.T) {
+		f := newFakeCluster(1, 3, 3)
+		h, done := open(f, false)
+		defer done()
+		ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
+		defer cancel()
+		block := make([]byte, 4096)
+		must(t, h.WriteAt(ctx, block, 0))
+		h.SetAccess(5)
+		f.Lock()
+		f.access[1] = 5
+		f.Unlock()
+		must(t, h.WriteAt(reservation.WithAccess(ctx, 5), block, 0))
+		if err := h.WriteAt(reservation.WithAccess(ctx, 4), block, 0); !errors.Is(err, volume.ErrAccessChanged) {
+			t.Fatalf("bound to an older generation: %v", err)
+		}
+		f.Lock()
+		f.access[1] = 6
+		f.Unlock()
+		if err := h.WriteAt(reservation.WithAccess(ctx, 6), block, 0); !errors.Is(err, volume.ErrAccessChanged) {
+			t.Fatalf("bound to one that the initiator has not been judged for: %v", err)
+		}
+		result := make(chan error, 1)
+		h.SetAccess(6)
+		f.Lock()
+		f.access[1] = 7
+		f.Unlock()
+		go func() { result <- h.WriteAt(reservation.Exempt(reservation.WithAccess(ctx, 6)), block, 0) }()
+		time.Sleep(5 * time.Millisecond)
+		h.SetAccess(7)
+		must(t, <-result)
+	})
 }
 
 func TestStallEndsWithTheContextOnly(t *testing.T) {
-	f := newFakeCluster(1, 3, 3)
-	h, done := open(f, false)
-	defer done()
-	must(t, h.WriteAt(context.Background(), make([]byte, 512), 0))
-	f.Lock()
-	for c := range f.leaders {
-		f.leaders[c] = 99 // nobody leads
-	}
-	f.Unlock()
-	ctx, cancel := context.WithTimeout(context.Background(), 300*time.Millisecond)
-	defer cancel()
-	began := time.Now()
-	if err := h.WriteAt(ctx, make([]byte, 512), 0); !errors.Is(err, context.DeadlineExceeded) {
-		t.Fatalf("got %v", err)
-	}
-	if took := time.Since(began); took < 300*time.Millisecond {
-		t.Fatalf("gave up after %v", took)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		f := newFakeCluster(1, 3, 3)
+		h, done := open(f, false)
+		defer done()
+		must(t, h.WriteAt(context.Background(), make([]byte, 512), 0))
+		f.Lock()
+		for c := range f.leaders {
+			f.leaders[c] = 99 // nobody leads
+		}
+		f.Unlock()
+		ctx, cancel := context.WithTimeout(context.Background(), 300*time.Millisecond)
+		defer cancel()
+		began := time.Now()
+		if err := h.WriteAt(ctx, make([]byte, 512), 0); !errors.Is(err, context.DeadlineExceeded) {
+			t.Fatalf("got %v", err)
+		}
+		if took := time.Since(began); took < 300*time.Millisecond {
+			t.Fatalf("gave up after %v", took)
+		}
+	})
 }
 
 func TestOutOfRange(t *testing.T) {
