@@ -52,7 +52,7 @@ func TestCheckFailures(t *testing.T) {
 		root.SetOut(out)
 		root.SetErr(io.Discard)
 		err := execute(t.Context(), root, strings.Fields("cluster "+c.line))
-		exit := &verb.Exit{Status: 1}
+		exit := &verb.ExitError{Status: 1}
 		errors.As(err, &exit)
 		if err == nil || exit.Status != c.exit || !strings.HasPrefix(out.String(), c.stdout) || c.stdout == "" && out.Len() > 0 {
 			t.Errorf("%s: exit status %d (%v) with %q, want %d with %q", c.line, exit.Status, err, out, c.exit, c.stdout)

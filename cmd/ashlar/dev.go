@@ -75,7 +75,7 @@ terminal is closed.`,
 				return err
 			}
 			if !o.separate {
-				_ = tuning.KeepFreed() // without it the cluster only takes more processor time
+				_ = tuning.KeepFreedMemory() // without it the cluster only takes more processor time
 			}
 			ctx, hurry, stop := untilEnd(cmd.Context())
 			defer stop()
@@ -132,7 +132,7 @@ func (o *devOptions) completeVolume() error {
 	if !devName.MatchString(name) {
 		return fmt.Errorf("--volume %q: the target is named after the volume, so it has letters, digits, '.' and '-' only", name)
 	}
-	n, err := size.Parse(text)
+	n, err := size.ParseSize(text)
 	if err != nil {
 		return fmt.Errorf("--volume: %w", err)
 	}

@@ -94,10 +94,10 @@ func (o *devOptions) room(free uint64, stderr io.Writer) error {
 	switch {
 	case free < need:
 		return fmt.Errorf("the disk of %s has %s free, and the cluster needs %s: free some room, or choose another --dir",
-			o.dir, size.Text(free), size.Text(need))
+			o.dir, size.Size(free), size.Size(need))
 	case free < writes:
 		fmt.Fprintf(stderr, "ashlar dev: the disk of %s has %s free: hosts can write again when it has more than %s\n",
-			o.dir, size.Text(free), size.Text(writes))
+			o.dir, size.Size(free), size.Size(writes))
 	}
 	return nil
 }

@@ -115,7 +115,7 @@ func plan(o *devOptions) ([]*instance, error) {
 		if err := i.cfg.Validate(); err != nil {
 			return nil, fmt.Errorf("%s: %w", i.name(), err)
 		}
-		text, err := settings.Marshal(i.cfg)
+		text, err := settings.MarshalConfig(i.cfg)
 		if err != nil {
 			return nil, err
 		}

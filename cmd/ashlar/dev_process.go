@@ -31,7 +31,7 @@ func daemonProcess(binary, dir, roleName string, number int) (*exec.Cmd, *os.Fil
 	cmd.Stdout, cmd.Stderr = out, out
 	// With the setting from the start a daemon need not begin anew (tuning.KeepFreed). After that the kernel would not end
 	// it with its parent.
-	cmd.Env = append(os.Environ(), "GODEBUG="+tuning.FreedSetting(os.Getenv("GODEBUG")))
+	cmd.Env = append(os.Environ(), "GODEBUG="+tuning.KeepFreedGODEBUG(os.Getenv("GODEBUG")))
 	if os.Getenv("GOMAXPROCS") == "" {
 		cmd.Env = append(cmd.Env, fmt.Sprintf("GOMAXPROCS=%d", processors(runtime.GOMAXPROCS(0), len(daemonsOf(dir)))))
 	}

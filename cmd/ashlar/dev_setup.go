@@ -124,7 +124,7 @@ func (e *exporter) volume(ctx context.Context) error {
 		if v.GetSize() < want {
 			way = fmt.Sprintf(" (ashlar volume resize %s --size %s --meta %s makes it larger)", name, e.sizeText(), e.opts.meta)
 		}
-		fmt.Fprintf(e.stderr, "ashlar dev: the volume %s is there already and has %s, not %s%s\n", name, size.Text(v.GetSize()), size.Text(want), way)
+		fmt.Fprintf(e.stderr, "ashlar dev: the volume %s is there already and has %s, not %s%s\n", name, size.Size(v.GetSize()), size.Size(want), way)
 	}
 	return nil
 }

@@ -40,17 +40,17 @@ func newFsck() *cobra.Command {
 			"(ashlar copyset replace-peer).",
 		Args: func(c *cobra.Command, args []string) error {
 			if err := cobra.ExactArgs(1)(c, args); err != nil {
-				return &verb.Exit{Status: exitUnchecked, Err: err}
+				return &verb.ExitError{Status: exitUnchecked, Err: err}
 			}
 			return nil
 		},
 		RunE: func(c *cobra.Command, args []string) error {
-			unchecked := func(err error) error { return &verb.Exit{Status: exitUnchecked, Err: err} }
+			unchecked := func(err error) error { return &verb.ExitError{Status: exitUnchecked, Err: err} }
 			if output != "table" && output != "json" {
 				return unchecked(fmt.Errorf("-o %q: choose table or json", output))
 			}
-			ctx, tell := waiting.Begin(c.Context(), c.OutOrStdout(), c.ErrOrStderr(), output == "json")
-			defer tell.End()
+			ctx, tell := waiting.StartStatus(c.Context(), c.OutOrStdout(), c.ErrOrStderr(), output == "json")
+			defer tell.Stop()
 			defer awaited.On(ctx, awaited.Named("the check of "+args[0]+" to end"))()
 			r, err := chunkserver.Fsck(ctx, filepath.Clean(args[0]), data && !noData, progressOn(tell))
 			if err != nil {
@@ -60,13 +60,13 @@ func newFsck() *cobra.Command {
 				return unchecked(err)
 			}
 			if r.Total > 0 {
-				return &verb.Exit{Status: exitFindings, Err: errors.New("the check found damage")}
+				return &verb.ExitError{Status: exitFindings, Err: errors.New("the check found damage")}
 			}
 			return nil
 		},
 	}
 	c.SetFlagErrorFunc(func(c *cobra.Command, err error) error {
-		return &verb.Exit{Status: exitUnchecked, Err: usage.Flag(c, err)}
+		return &verb.ExitError{Status: exitUnchecked, Err: usage.ExplainFlagError(c, err)}
 	})
 	c.ValidArgsFunction = func(*cobra.Command, []string, string) ([]string, cobra.ShellCompDirective) {
 		return nil, cobra.ShellCompDirectiveFilterDirs

@@ -23,7 +23,7 @@ func fsck(t *testing.T, args ...string) (out string, status int) {
 	root.SetErr(&stderr)
 	root.SetArgs(append([]string{"fsck"}, args...))
 	err := root.ExecuteContext(t.Context())
-	var exit *verb.Exit
+	var exit *verb.ExitError
 	switch {
 	case errors.As(err, &exit):
 		status = exit.Status

@@ -54,7 +54,7 @@ func run(args []string) int {
 		stop()
 	}()
 	if err := execute(ctx, newRoot(), args); err != nil {
-		exit := &verb.Exit{Status: 1, Err: err}
+		exit := &verb.ExitError{Status: 1, Err: err}
 		if errors.As(err, &exit); exit.Err != nil {
 			fmt.Fprintf(os.Stderr, "ashlar: %s\n", typed.EscapeLines(err.Error()))
 		}
@@ -128,6 +128,6 @@ func newRoot() *cobra.Command {
 	}
 	root.SetHelpCommandGroupID("run")
 	root.SetCompletionCommandGroupID("run")
-	usage.Explain(root)
+	usage.ExplainUsageErrors(root)
 	return root
 }

@@ -58,8 +58,8 @@ func newSelftest() *cobra.Command {
 			if (o.URL.User == "") != (o.URL.Secret == "") {
 				return errors.New("a CHAP user and its secret go together: give USER@ in the URL and --secret-file")
 			}
-			ctx, tell := waiting.Begin(c.Context(), c.OutOrStdout(), c.ErrOrStderr(), output == "json")
-			defer tell.End()
+			ctx, tell := waiting.StartStatus(c.Context(), c.OutOrStdout(), c.ErrOrStderr(), output == "json")
+			defer tell.Stop()
 			o.Began = func(check string) (end func()) {
 				return awaited.On(ctx, awaited.Named(fmt.Sprintf("%s to answer (%s)", o.URL.Portal, check)))
 			}
@@ -88,9 +88,9 @@ func newSelftest() *cobra.Command {
 
 // newCloneSelftest returns the command that tries snapshots, clones and rollbacks in a cluster.
 func newCloneSelftest() *cobra.Command {
-	c := verb.New("clones", "Try a snapshot, a clone, a rollback and a flatten in this cluster, as a host sees them", cobra.NoArgs,
+	c := verb.NewCommand("clones", "Try a snapshot, a clone, a rollback and a flatten in this cluster, as a host sees them", cobra.NoArgs,
 		func(ctx context.Context, s *verb.Session, _ []string) error {
-			r, err := clonetest.Run(ctx, s.Admin)
+			r, err := clonetest.RunCloneTest(ctx, s.Admin)
 			if r == nil {
 				return err
 			}
@@ -98,7 +98,7 @@ func newCloneSelftest() *cobra.Command {
 		})
 	c.Long = c.Short + ".\n\nIt makes two small volumes with a target each, logs in through a gateway, and removes them at its end.\n" +
 		"As the first clone of a cluster it finishes an upgrade. The exit status is 1 when a check failed."
-	verb.DefaultTimeout(c, time.Minute)
+	verb.SetDefaultTimeout(c, time.Minute)
 	return c
 }
 
@@ -117,7 +117,7 @@ func printReport(w io.Writer, r *selftest.Report, asJSON bool) error {
 	}
 	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
 	for _, x := range r.Results {
-		verb.Row(t, strings.ToUpper(string(x.Verdict)), x.Area, x.Check, x.Found)
+		verb.WriteRow(t, strings.ToUpper(string(x.Verdict)), x.Area, x.Check, x.Found)
 	}
 	if err := t.Flush(); err != nil {
 		return err

@@ -20,19 +20,19 @@ import (
 // Commands returns the commands machine, user and context.
 func Commands() []*cobra.Command {
 	return []*cobra.Command{
-		verb.Group("machine", "Give machines their certificates, list and remove them", machineToken(), machineJoin(), machineList(), machineRemove()),
-		verb.Group("user", "Give administrators their tokens, list and remove them", userCreate(), userList(), userPassword(), userRemove()),
-		verb.Group("context", "Keep your tokens for clusters, and choose a cluster", contextAdd(), contextList(), contextUse(), contextRemove()),
+		verb.NewGroup("machine", "Give machines their certificates, list and remove them", machineToken(), machineJoin(), machineList(), machineRemove()),
+		verb.NewGroup("user", "Give administrators their tokens, list and remove them", userCreate(), userList(), userPassword(), userRemove()),
+		verb.NewGroup("context", "Keep your tokens for clusters, and choose a cluster", contextAdd(), contextList(), contextUse(), contextRemove()),
 	}
 }
 
 // ClusterVerbs returns verbs of the command cluster.
 func ClusterVerbs() []*cobra.Command {
-	return []*cobra.Command{clusterInit(), clusterSettings(), clusterSet(), clusterRotate(), clusterAudit()}
+	return []*cobra.Command{clusterInit(), clusterSettings(), clusterSet(), clusterRotateCA(), clusterAudit()}
 }
 
-// date formats milliseconds since 1970.
-func date(unixMs int64) string {
+// utcTime formats milliseconds since 1970.
+func utcTime(unixMs int64) string {
 	if unixMs == 0 {
 		return "never"
 	}
@@ -50,7 +50,7 @@ func readToken(ctx context.Context, arg string, stdin io.Reader) (*trust.Invitat
 		if err != nil {
 			return nil, err
 		}
-		if arg, err = typed.Text(text); err != nil {
+		if arg, err = typed.DecodeText(text); err != nil {
 			return nil, fmt.Errorf("standard input %w", err)
 		}
 	}
@@ -66,31 +66,31 @@ type tokenOut struct {
 
 // printToken prints a token alone on stdout, so that a pipe can take it. The advice goes to stderr.
 func printToken(s *verb.Session, r *metav1.InviteReply, advice string) error {
-	defer s.Err.Note("%s The token is shown only now, and ends: %s.", advice, date(r.GetExpiresUnixMs()))
-	return s.Print(tokenOut{r.GetInvitation(), r.GetExpiresUnixMs()}, func(w io.Writer) { verb.Row(w, r.GetInvitation()) })
+	defer s.Err.Note("%s The token is shown only now, and ends: %s.", advice, utcTime(r.GetExpiresUnixMs()))
+	return s.Print(tokenOut{r.GetInvitation(), r.GetExpiresUnixMs()}, func(w io.Writer) { verb.WriteRow(w, r.GetInvitation()) })
 }
 
-// removedOut is the answer to a removal in JSON.
-type removedOut struct {
+// removedNameOut is the answer to a removal in JSON.
+type removedNameOut struct {
 	Removed string `json:"removed"`
 }
 
-func printRemoved(s *verb.Session, kind, name string) error {
-	return s.Print(removedOut{name}, func(w io.Writer) { verb.Row(w, fmt.Sprintf("%s %s is removed.", kind, name)) })
+func printRemovedName(s *verb.Session, kind, name string) error {
+	return s.Print(removedNameOut{name}, func(w io.Writer) { verb.WriteRow(w, fmt.Sprintf("%s %s is removed.", kind, name)) })
 }
 
-// pollEvery is the time between two questions of a command that waits.
-const pollEvery = 200 * time.Millisecond
+// trustPollEvery is the time between two questions of a command that waits.
+const trustPollEvery = 200 * time.Millisecond
 
-// poll calls done until it returns true or an error. done has to fail once ctx has ended.
-func poll(ctx context.Context, done func() (bool, error)) error {
+// pollUntil calls done until it returns true or an error. done has to fail once ctx has ended.
+func pollUntil(ctx context.Context, done func() (bool, error)) error {
 	for {
 		if ok, err := done(); ok || err != nil {
 			return err
 		}
 		select {
 		case <-ctx.Done():
-		case <-time.After(pollEvery):
+		case <-time.After(trustPollEvery):
 		}
 	}
 }

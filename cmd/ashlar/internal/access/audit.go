@@ -14,8 +14,8 @@ import (
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/verb"
 )
 
-// entryOut is an entry of the audit log in JSON.
-type entryOut struct {
+// auditEntryOut is an entry of the audit log in JSON.
+type auditEntryOut struct {
 	Number     uint64 `json:"number"`
 	TimeUnixMs int64  `json:"time_unix_ms"`
 	Caller     string `json:"caller"`
@@ -27,10 +27,10 @@ type entryOut struct {
 
 func clusterAudit() *cobra.Command {
 	q, since := &metav1.ListAuditRequest{}, ""
-	c := verb.New("audit", "List the latest changes with their callers, the newest last", cobra.NoArgs,
+	c := verb.NewCommand("audit", "List the latest changes with their callers, the newest last", cobra.NoArgs,
 		func(ctx context.Context, s *verb.Session, _ []string) error {
 			if since != "" {
-				d, err := verb.Span("since", since)
+				d, err := verb.ParseDurationFlag("since", since)
 				if err != nil {
 					return err
 				}
@@ -41,9 +41,9 @@ func clusterAudit() *cobra.Command {
 				return err
 			}
 			return s.Print(out, func(w io.Writer) {
-				verb.Row(w, "NUMBER", "TIME", "CALLER", "FROM", "CALL", "REQUEST")
+				verb.WriteRow(w, "NUMBER", "TIME", "CALLER", "FROM", "CALL", "REQUEST")
 				for _, e := range out {
-					verb.Row(w, e.Number, date(e.TimeUnixMs), e.Caller, e.Address, e.Call, e.Request)
+					verb.WriteRow(w, e.Number, utcTime(e.TimeUnixMs), e.Caller, e.Address, e.Call, e.Request)
 				}
 			})
 		})
@@ -54,15 +54,15 @@ func clusterAudit() *cobra.Command {
 }
 
 // readAudit reads entries page by page, and returns the oldest first.
-func readAudit(ctx context.Context, s *verb.Session, q *metav1.ListAuditRequest) ([]entryOut, error) {
-	out := []entryOut{}
+func readAudit(ctx context.Context, s *verb.Session, q *metav1.ListAuditRequest) ([]auditEntryOut, error) {
+	out := []auditEntryOut{}
 	for q.Limit = cmp.Or(q.GetLimit(), math.MaxUint32); q.GetLimit() > 0; {
 		r, err := s.Trust.ListAudit(ctx, q)
 		if err != nil {
 			return nil, err
 		}
 		for _, e := range r.GetEntries() {
-			out = append(out, entryOut{e.GetNumber(), e.GetTimeUnixMs(), e.GetCaller(), e.GetAddress(), e.GetCall(), e.GetRequest()})
+			out = append(out, auditEntryOut{e.GetNumber(), e.GetTimeUnixMs(), e.GetCaller(), e.GetAddress(), e.GetCall(), e.GetRequest()})
 			q.Limit--
 		}
 		if q.Before = r.GetNext(); q.GetBefore() == 0 {

@@ -24,14 +24,14 @@ type contextOut struct {
 
 func contextAdd() *cobra.Command {
 	var c *cobra.Command
-	c = verb.Local("add CONTEXT TOKEN", "Check a user's token (-: read it from standard input), and keep it under a name", cobra.ExactArgs(2),
+	c = verb.NewLocalCommand("add CONTEXT TOKEN", "Check a user's token (-: read it from standard input), and keep it under a name", cobra.ExactArgs(2),
 		func(ctx context.Context, s *verb.Session, args []string) error {
 			v, err := readToken(ctx, args[1], c.InOrStdin())
 			if err = cmp.Or(err, trust.CheckName(args[0])); err != nil {
 				return err
 			}
 			if c.Flag("meta").Changed {
-				v.Metaservers, _ = verb.Meta(c)
+				v.Metaservers, _ = verb.MetaAddresses(c)
 			}
 			if err := s.Connect(v.Metaservers, trust.User(v)); err != nil {
 				return err
@@ -39,7 +39,7 @@ func contextAdd() *cobra.Command {
 			if _, err := s.Trust.ShowTrust(ctx, &metav1.ShowTrustRequest{}); err != nil {
 				return err
 			}
-			return changeContexts(s, func(f *contexts.File) error {
+			return changeContexts(s, func(f *contexts.ContextFile) error {
 				if old, ok := f.Contexts[args[0]]; ok && !slices.ContainsFunc(old.Metaservers, func(a string) bool { return slices.Contains(v.Metaservers, a) }) {
 					return fmt.Errorf("the context %q is for the cluster at %s: choose another name, or remove it first", args[0], verb.List(old.Metaservers))
 				}
@@ -48,30 +48,30 @@ func contextAdd() *cobra.Command {
 				return nil
 			})
 		})
-	verb.MetaFlag(c)
+	verb.AddMetaFlag(c)
 	metaOfToken(c)
 	return c
 }
 
 func contextList() *cobra.Command {
-	return verb.Local("list", "List your contexts", cobra.NoArgs, func(_ context.Context, s *verb.Session, _ []string) error { return printContexts(s) })
+	return verb.NewLocalCommand("list", "List your contexts", cobra.NoArgs, func(_ context.Context, s *verb.Session, _ []string) error { return printContexts(s) })
 }
 
 func contextUse() *cobra.Command {
-	return verb.Local("use CONTEXT", "Choose the context of commands without --context and --meta", cobra.ExactArgs(1),
+	return verb.NewLocalCommand("use CONTEXT", "Choose the context of commands without --context and --meta", cobra.ExactArgs(1),
 		func(_ context.Context, s *verb.Session, args []string) error {
-			return changeContexts(s, func(f *contexts.File) error {
+			return changeContexts(s, func(f *contexts.ContextFile) error {
 				f.Current = args[0]
-				return f.Has(args[0])
+				return f.CheckExists(args[0])
 			})
 		})
 }
 
 func contextRemove() *cobra.Command {
-	return verb.Local("remove CONTEXT", "Forget a context; its token stays good until ashlar user remove", cobra.ExactArgs(1),
+	return verb.NewLocalCommand("remove CONTEXT", "Forget a context; its token stays good until ashlar user remove", cobra.ExactArgs(1),
 		func(_ context.Context, s *verb.Session, args []string) error {
-			return changeContexts(s, func(f *contexts.File) error {
-				err := f.Has(args[0])
+			return changeContexts(s, func(f *contexts.ContextFile) error {
+				err := f.CheckExists(args[0])
 				if delete(f.Contexts, args[0]); f.Current == args[0] {
 					f.Current = ""
 				}
@@ -81,15 +81,15 @@ func contextRemove() *cobra.Command {
 }
 
 // changeContexts changes the file, and prints the contexts.
-func changeContexts(s *verb.Session, change func(*contexts.File) error) error {
-	if err := contexts.Update(change); err != nil {
+func changeContexts(s *verb.Session, change func(*contexts.ContextFile) error) error {
+	if err := contexts.UpdateContexts(change); err != nil {
 		return err
 	}
 	return printContexts(s)
 }
 
 func printContexts(s *verb.Session) error {
-	f, err := contexts.Load()
+	f, err := contexts.LoadContexts()
 	if err != nil {
 		return err
 	}
@@ -98,9 +98,9 @@ func printContexts(s *verb.Session) error {
 		out = append(out, contextOut{name, name == f.Current, f.Contexts[name].Metaservers})
 	}
 	return s.Print(out, func(w io.Writer) {
-		verb.Row(w, "NAME", "CURRENT", "METASERVERS")
+		verb.WriteRow(w, "NAME", "CURRENT", "METASERVERS")
 		for _, c := range out {
-			verb.Row(w, c.Name, verb.Yes(c.Current), verb.List(c.Metaservers))
+			verb.WriteRow(w, c.Name, verb.YesNo(c.Current), verb.List(c.Metaservers))
 		}
 	})
 }

@@ -29,8 +29,8 @@ type Joiner struct {
 
 // flags adds the flags of a command that gets a certificate.
 func (j *Joiner) flags(c *cobra.Command) {
-	verb.MetaFlag(c)
-	verb.IdentityFlag(c)
+	verb.AddMetaFlag(c)
+	verb.AddIdentityFlag(c)
 	c.Flags().StringVar(&j.Name, "name", "", "`NAME` of this machine (default: that of its last certificate, or its host name)")
 	c.Flags().BoolVar(&j.Replace, "force", false, "replace a certificate of another cluster")
 }
@@ -114,13 +114,13 @@ type joinedOut struct {
 func (j *Joiner) print(s *verb.Session, r *metav1.JoinReply, next string) error {
 	o := joinedOut{newMachineOut(r.GetMachine()), hex.EncodeToString(r.GetTrust().GetClusterId()), accessName(r.GetTrust()), j.Dir, r.GetMetaservers()}
 	return s.Print(o, func(w io.Writer) {
-		verb.Field(w, "Cluster", o.ClusterID)
-		verb.Field(w, "Access", Explain(o.Access))
-		verb.Field(w, "Metaservers", verb.List(o.Metaservers))
-		verb.Field(w, "Machine", o.Name)
-		verb.Field(w, "Roles", verb.List(o.Roles))
-		verb.Field(w, "Certificate", o.IdentityDir+", renewed each month")
-		verb.Field(w, "Next", next)
+		verb.WriteField(w, "Cluster", o.ClusterID)
+		verb.WriteField(w, "Access", ExplainAccess(o.Access))
+		verb.WriteField(w, "Metaservers", verb.List(o.Metaservers))
+		verb.WriteField(w, "Machine", o.Name)
+		verb.WriteField(w, "Roles", verb.List(o.Roles))
+		verb.WriteField(w, "Certificate", o.IdentityDir+", renewed each month")
+		verb.WriteField(w, "Next", next)
 	})
 }
 
@@ -129,9 +129,9 @@ func clusterInit() *cobra.Command {
 	var j Joiner
 	var config, keyFile string
 	var mixed bool
-	c = verb.Local("init", "Make the cluster's certificate authority, and the certificate of this machine", cobra.NoArgs,
+	c = verb.NewLocalCommand("init", "Make the cluster's certificate authority, and the certificate of this machine", cobra.NoArgs,
 		func(ctx context.Context, s *verb.Session, _ []string) error {
-			addresses, given := verb.Meta(c)
+			addresses, given := verb.MetaAddresses(c)
 			j.Dir = c.Flag("identity-dir").Value.String()
 			if config != "" {
 				loaded, err := daemon.Metaserver.Load(config, c.Flags())
@@ -190,7 +190,7 @@ func (j *Joiner) initCommand(ctx context.Context, s *verb.Session, addresses []s
 func machineJoin() *cobra.Command {
 	var c *cobra.Command
 	var j Joiner
-	c = verb.Local("join TOKEN", "Get the certificate of this machine for a token (-: read it from standard input)", cobra.ExactArgs(1),
+	c = verb.NewLocalCommand("join TOKEN", "Get the certificate of this machine for a token (-: read it from standard input)", cobra.ExactArgs(1),
 		func(ctx context.Context, s *verb.Session, args []string) error {
 			j.Dir = c.Flag("identity-dir").Value.String()
 			v, err := readToken(ctx, args[0], c.InOrStdin())
@@ -198,7 +198,7 @@ func machineJoin() *cobra.Command {
 				return err
 			}
 			if c.Flag("meta").Changed {
-				v.Metaservers, _ = verb.Meta(c)
+				v.Metaservers, _ = verb.MetaAddresses(c)
 			}
 			if err := cmp.Or(j.prepare(), s.Connect(v.Metaservers, trust.Invited(v))); err != nil {
 				return err

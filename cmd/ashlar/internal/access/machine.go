@@ -35,8 +35,8 @@ func newMachineOut(m *metav1.Machine) machineOut {
 func machineToken() *cobra.Command {
 	var roles []string
 	var expires string
-	c := verb.New("token", "Make the token with which one machine joins", cobra.NoArgs, func(ctx context.Context, s *verb.Session, _ []string) error {
-		life, err := verb.Span("expires", expires)
+	c := verb.NewCommand("token", "Make the token with which one machine joins", cobra.NoArgs, func(ctx context.Context, s *verb.Session, _ []string) error {
+		life, err := verb.ParseDurationFlag("expires", expires)
 		if err != nil {
 			return err
 		}
@@ -51,12 +51,12 @@ func machineToken() *cobra.Command {
 	})
 	c.Flags().StringSliceVar(&roles, "roles", nil, "`ROLES` of all daemons of the machine, with commas: metaserver, chunkserver, gateway")
 	c.Flags().StringVar(&expires, "expires", "1h", "`TIME` for which the token is good")
-	verb.MustFlag(c, "roles")
+	verb.RequireFlag(c, "roles")
 	return c
 }
 
 func machineList() *cobra.Command {
-	return verb.New("list", "List the machines with their roles and daemons", cobra.NoArgs, func(ctx context.Context, s *verb.Session, _ []string) error {
+	return verb.NewCommand("list", "List the machines with their roles and daemons", cobra.NoArgs, func(ctx context.Context, s *verb.Session, _ []string) error {
 		r, err := s.Trust.ListMachines(ctx, &metav1.ListMachinesRequest{})
 		if err != nil {
 			return err
@@ -66,9 +66,9 @@ func machineList() *cobra.Command {
 			out = append(out, newMachineOut(m))
 		}
 		return s.Print(out, func(w io.Writer) {
-			verb.Row(w, "NAME", "ADDRESS", "ROLES", "CERTIFICATE ENDS", "DAEMONS")
+			verb.WriteRow(w, "NAME", "ADDRESS", "ROLES", "CERTIFICATE ENDS", "DAEMONS")
 			for _, m := range out {
-				verb.Row(w, m.Name, m.Address, strings.Join(m.Roles, ","), date(m.ExpiresUnixMs), verb.List(m.Daemons))
+				verb.WriteRow(w, m.Name, m.Address, strings.Join(m.Roles, ","), utcTime(m.ExpiresUnixMs), verb.List(m.Daemons))
 			}
 		})
 	})
@@ -76,12 +76,12 @@ func machineList() *cobra.Command {
 
 func machineRemove() *cobra.Command {
 	force := false
-	c := verb.New("remove MACHINE", "Remove a machine: its daemons stop, and its certificate counts no more", cobra.ExactArgs(1),
+	c := verb.NewCommand("remove MACHINE", "Remove a machine: its daemons stop, and its certificate counts no more", cobra.ExactArgs(1),
 		func(ctx context.Context, s *verb.Session, args []string) error {
 			return removeMachine(ctx, s, args[0], force)
 		})
 	c.Flags().BoolVar(&force, "force", false, "remove the machine although copysets lose their quorum")
-	verb.DefaultTimeout(c, time.Minute)
+	verb.SetDefaultTimeout(c, time.Minute)
 	return c
 }
 
@@ -100,14 +100,14 @@ func removeMachine(ctx context.Context, s *verb.Session, name string, force bool
 		s.Err.Note("These daemons stop: %s.", verb.List(m.GetDaemons()))
 	}
 	end := awaited.On(ctx, awaited.Named("the daemons of "+name+" to stop"))
-	err = poll(ctx, func() (bool, error) {
+	err = pollUntil(ctx, func() (bool, error) {
 		left, err := findMachine(ctx, s, m.GetId())
 		return left == nil, err
 	})
 	if end(); err != nil {
 		return err
 	}
-	r, err := confirmed(ctx, s)
+	r, err := awaitConfirmation(ctx, s)
 	if err != nil {
 		return err
 	}
@@ -117,7 +117,7 @@ func removeMachine(ctx context.Context, s *verb.Session, name string, force bool
 	if slices.Contains(m.GetRoles(), string(trust.Metaserver)) {
 		s.Err.Note("The machine had the seal key. If it is in the wrong hands, replace the keys: see docs/security.md.")
 	}
-	return printRemoved(s, "Machine", name)
+	return printRemovedName(s, "Machine", name)
 }
 
 // findMachine returns the machine with a name or id, nil without one.

@@ -24,8 +24,8 @@ func accessName(s *metav1.TrustState) string {
 	return strings.ToLower(strings.TrimPrefix(s.GetAccess().String(), "ACCESS_"))
 }
 
-// Explain returns the name of an access with its meaning.
-func Explain(access string) string {
+// ExplainAccess returns the name of an access with its meaning.
+func ExplainAccess(access string) string {
 	switch access {
 	case "open":
 		return "open to all callers (ashlar cluster init begins to close it)"
@@ -56,23 +56,23 @@ func printSettings(s *verb.Session, r *metav1.TrustReply, err error) error {
 		o.Authorities = append(o.Authorities, fmt.Sprintf("%x", trust.Sum(a)))
 	}
 	return s.Print(o, func(w io.Writer) {
-		verb.Field(w, "Access", Explain(o.Access))
-		verb.Field(w, "Encrypt data", map[bool]string{true: "on", false: "off"}[o.EncryptData])
-		verb.Field(w, "Authority", verb.List(o.Authorities))
+		verb.WriteField(w, "Access", ExplainAccess(o.Access))
+		verb.WriteField(w, "Encrypt data", map[bool]string{true: "on", false: "off"}[o.EncryptData])
+		verb.WriteField(w, "Authority", verb.List(o.Authorities))
 		if o.Rotation != "" {
-			verb.Field(w, "Rotation", o.Rotation)
+			verb.WriteField(w, "Rotation", o.Rotation)
 		}
 		for _, name := range o.Strangers {
-			verb.Field(w, "No certificate or token", name)
+			verb.WriteField(w, "No certificate or token", name)
 		}
 		if len(o.Unconfirmed) > 0 {
-			verb.Field(w, "Not confirmed by", verb.List(o.Unconfirmed))
+			verb.WriteField(w, "Not confirmed by", verb.List(o.Unconfirmed))
 		}
 	})
 }
 
 func clusterSettings() *cobra.Command {
-	return verb.New("settings", "Show whether the cluster is closed, and the callers that still lack a certificate or token", cobra.NoArgs,
+	return verb.NewCommand("settings", "Show whether the cluster is closed, and the callers that still lack a certificate or token", cobra.NoArgs,
 		func(ctx context.Context, s *verb.Session, _ []string) error {
 			r, err := s.Trust.ShowTrust(ctx, &metav1.ShowTrustRequest{})
 			return printSettings(s, r, err)
@@ -81,7 +81,7 @@ func clusterSettings() *cobra.Command {
 
 func clusterSet() *cobra.Command {
 	q := &metav1.SetTrustRequest{}
-	c := verb.New("set SETTING VALUE", "Change a setting: access mixed|closed, encrypt-data on|off", cobra.ExactArgs(2),
+	c := verb.NewCommand("set SETTING VALUE", "Change a setting: access mixed|closed, encrypt-data on|off", cobra.ExactArgs(2),
 		func(ctx context.Context, s *verb.Session, args []string) error {
 			switch setting := strings.Join(args, " "); setting {
 			case "access mixed":
@@ -102,19 +102,19 @@ func clusterSet() *cobra.Command {
 				defer s.Err.Note("Until a cluster is closed, anyone who reaches the embedded etcd can add users and machines: " +
 					"check ashlar user list and ashlar machine list.")
 			}
-			r, err := confirmed(ctx, s)
+			r, err := awaitConfirmation(ctx, s)
 			return printSettings(s, r, err)
 		})
 	c.Flags().BoolVar(&q.Force, "force", false, "close the cluster although that locks daemons or administrators out")
-	verb.DefaultTimeout(c, time.Minute)
+	verb.SetDefaultTimeout(c, time.Minute)
 	return c
 }
 
-// confirmed waits until all machines serve by the present state, for confirmMax at most. A note names the others.
-func confirmed(ctx context.Context, s *verb.Session) (r *metav1.TrustReply, err error) {
+// awaitConfirmation waits until all machines serve by the present state, for confirmMax at most. A note names the others.
+func awaitConfirmation(ctx context.Context, s *verb.Session) (r *metav1.TrustReply, err error) {
 	defer awaited.On(ctx, awaited.Named("all machines to confirm"))()
 	until := time.Now().Add(confirmMax)
-	err = poll(ctx, func() (bool, error) {
+	err = pollUntil(ctx, func() (bool, error) {
 		r, err = s.Trust.ShowTrust(ctx, &metav1.ShowTrustRequest{})
 		return len(r.GetUnconfirmed()) == 0 || time.Now().After(until), err
 	})
@@ -124,16 +124,16 @@ func confirmed(ctx context.Context, s *verb.Session) (r *metav1.TrustReply, err 
 	return r, err
 }
 
-func clusterRotate() *cobra.Command {
+func clusterRotateCA() *cobra.Command {
 	q := &metav1.RotateAuthorityRequest{}
-	c := verb.New("rotate-ca", "Replace the certificate authority and all certificates while I/O goes on", cobra.NoArgs,
+	c := verb.NewCommand("rotate-ca", "Replace the certificate authority and all certificates while I/O goes on", cobra.NoArgs,
 		func(ctx context.Context, s *verb.Session, _ []string) error {
 			r, err := s.Trust.RotateAuthority(ctx, q)
 			if err != nil {
 				return err
 			}
 			told := ""
-			err = poll(ctx, func() (bool, error) {
+			err = pollUntil(ctx, func() (bool, error) {
 				if now := r.GetRotation(); now != told {
 					told = now
 					s.Err.Note("%s", now)
@@ -145,7 +145,7 @@ func clusterRotate() *cobra.Command {
 				return fmt.Errorf("the rotation goes on in the background: %s.\nStart the daemons of these machines, or remove the machines, or add --force", told)
 			}
 			if err == nil {
-				r, err = confirmed(ctx, s)
+				r, err = awaitConfirmation(ctx, s)
 			}
 			return printSettings(s, r, err)
 		})
@@ -154,6 +154,6 @@ func clusterRotate() *cobra.Command {
 All machines learn to trust the new authority, then get new certificates. Then the old authority ends. Each step waits
 for all machines, also after this command has ended. A repeated command follows the rotation that is under way.`
 	c.Flags().BoolVar(&q.Force, "force", false, "do not wait for machines without a running daemon; they have to join again")
-	verb.DefaultTimeout(c, 2*time.Minute)
+	verb.SetDefaultTimeout(c, 2*time.Minute)
 	return c
 }

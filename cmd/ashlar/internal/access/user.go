@@ -26,9 +26,9 @@ type userOut struct {
 
 func userCreate() *cobra.Command {
 	q, expires := &metav1.CreateUserRequest{}, ""
-	c := verb.New("create USER", "Create a user, and print the token", cobra.ExactArgs(1), func(ctx context.Context, s *verb.Session, args []string) error {
+	c := verb.NewCommand("create USER", "Create a user, and print the token", cobra.ExactArgs(1), func(ctx context.Context, s *verb.Session, args []string) error {
 		if q.Name = args[0]; expires != "never" {
-			life, err := verb.Span("expires", expires)
+			life, err := verb.ParseDurationFlag("expires", expires)
 			if err != nil {
 				return fmt.Errorf("%w, or never", err)
 			}
@@ -43,12 +43,12 @@ func userCreate() *cobra.Command {
 	c.Flags().StringVar(&q.Role, "role", "", "`ROLE`: viewer (lists and status), operator (also volumes, targets, drains) or admin (everything)")
 	c.Flags().StringVar(&expires, "expires", "90d", "`TIME` for which the token is good, or never")
 	c.Flags().BoolVar(&q.Replace, "replace", false, "give an existing user a new token; the old one counts no more")
-	verb.MustFlag(c, "role")
+	verb.RequireFlag(c, "role")
 	return c
 }
 
 func userList() *cobra.Command {
-	return verb.New("list", "List the users with their roles", cobra.NoArgs, func(ctx context.Context, s *verb.Session, _ []string) error {
+	return verb.NewCommand("list", "List the users with their roles", cobra.NoArgs, func(ctx context.Context, s *verb.Session, _ []string) error {
 		r, err := s.Trust.ListUsers(ctx, &metav1.ListUsersRequest{})
 		if err != nil {
 			return err
@@ -65,9 +65,9 @@ func userList() *cobra.Command {
 			defer s.Err.Note("These users should change their passwords, whose hashes old backups may have unsealed: %s.", verb.List(exposed))
 		}
 		return s.Print(out, func(w io.Writer) {
-			verb.Row(w, "NAME", "ROLE", "CREATED", "TOKEN ENDS")
+			verb.WriteRow(w, "NAME", "ROLE", "CREATED", "TOKEN ENDS")
 			for _, u := range out {
-				verb.Row(w, u.Name, u.Role, date(u.CreatedUnixMs), date(u.ExpiresUnixMs))
+				verb.WriteRow(w, u.Name, u.Role, utcTime(u.CreatedUnixMs), utcTime(u.ExpiresUnixMs))
 			}
 		})
 	})
@@ -75,27 +75,27 @@ func userList() *cobra.Command {
 
 func userPassword() *cobra.Command {
 	var file string
-	c := verb.New("password USER --password-file FILE", "Give a user a password for the console", cobra.ExactArgs(1),
+	c := verb.NewCommand("password USER --password-file FILE", "Give a user a password for the console", cobra.ExactArgs(1),
 		func(ctx context.Context, s *verb.Session, args []string) error {
-			secret, err := typed.Secret(ctx, "--password-file", file)
+			secret, err := typed.ReadSecret(ctx, "--password-file", file)
 			if err != nil {
 				return err
 			}
 			if _, err := s.Trust.SetPassword(ctx, &metav1.SetPasswordRequest{Name: args[0], Secret: secret}); err != nil {
 				return err
 			}
-			return s.Print(map[string]string{"name": args[0]}, func(w io.Writer) { verb.Row(w, "User "+args[0]+" has a new password") })
+			return s.Print(map[string]string{"name": args[0]}, func(w io.Writer) { verb.WriteRow(w, "User "+args[0]+" has a new password") })
 		})
 	c.Flags().StringVar(&file, "password-file", "", "`FILE` with the password, 12 characters or more; - for stdin")
-	verb.MustFlag(c, "password-file")
+	verb.RequireFlag(c, "password-file")
 	return c
 }
 
 func userRemove() *cobra.Command {
-	return verb.New("remove USER", "Remove a user; the token ends at once", cobra.ExactArgs(1), func(ctx context.Context, s *verb.Session, args []string) error {
+	return verb.NewCommand("remove USER", "Remove a user; the token ends at once", cobra.ExactArgs(1), func(ctx context.Context, s *verb.Session, args []string) error {
 		if _, err := s.Trust.RemoveUser(ctx, &metav1.RemoveUserRequest{Name: args[0]}); err != nil {
 			return err
 		}
-		return printRemoved(s, "User", args[0])
+		return printRemovedName(s, "User", args[0])
 	})
 }

@@ -32,14 +32,14 @@ type Binding struct {
 	gateways, down []string
 }
 
-// Target returns the name of the target of a volume's bindings.
-func Target(v *metav1.Volume) string {
+// BindingTarget returns the name of the target of a volume's bindings.
+func BindingTarget(v *metav1.Volume) string {
 	return "iqn.2026-11.dev.ashlar:v." + hex.EncodeToString(v.GetNaa())
 }
 
-// Of describes the binding with an access entry.
-func Of(v *metav1.Volume, i *metav1.Initiator, gateways []*metav1.Gateway) *Binding {
-	b := &Binding{Volume: v.GetName(), Target: Target(v), Initiator: i.GetName(), ChapUser: i.GetChapUser(), Portals: []string{}}
+// NewBinding describes the binding with an access entry.
+func NewBinding(v *metav1.Volume, i *metav1.Initiator, gateways []*metav1.Gateway) *Binding {
+	b := &Binding{Volume: v.GetName(), Target: BindingTarget(v), Initiator: i.GetName(), ChapUser: i.GetChapUser(), Portals: []string{}}
 	for _, g := range gateways {
 		if !g.GetUp() {
 			b.down = append(b.down, g.GetName())
@@ -52,17 +52,17 @@ func Of(v *metav1.Volume, i *metav1.Initiator, gateways []*metav1.Gateway) *Bind
 	return b
 }
 
-// TakenError refuses a second host for a volume that is not shared.
-type TakenError struct{ Volume, Host string }
+// AlreadyBoundError refuses a second host for a volume that is not shared.
+type AlreadyBoundError struct{ Volume, Host string }
 
-func (e *TakenError) Error() string {
+func (e *AlreadyBoundError) Error() string {
 	return fmt.Sprintf("volume %s is bound to %s: end that first (ashlar volume unbind %[1]s), or give --shared if the hosts' file system is made for it",
 		e.Volume, e.Host)
 }
 
 // Bind makes the missing parts of a binding. So a repetition gives the same answer.
 func Bind(ctx context.Context, admin metav1.AdminClient, v *metav1.Volume, i *metav1.Initiator, shared bool) (*Binding, error) {
-	iqn := Target(v)
+	iqn := BindingTarget(v)
 	if _, err := admin.CreateTarget(ctx, &metav1.CreateTargetRequest{Iqn: iqn}); err != nil && status.Code(err) != codes.AlreadyExists {
 		return nil, err
 	}
@@ -72,7 +72,7 @@ func Bind(ctx context.Context, admin metav1.AdminClient, v *metav1.Volume, i *me
 	}
 	for _, has := range t.GetInitiators() {
 		if !shared && !strings.EqualFold(has.GetName(), i.GetName()) {
-			return nil, &TakenError{v.GetName(), has.GetName()}
+			return nil, &AlreadyBoundError{v.GetName(), has.GetName()}
 		}
 	}
 	if len(t.GetLuns()) == 0 {
@@ -88,13 +88,13 @@ func Bind(ctx context.Context, admin metav1.AdminClient, v *metav1.Volume, i *me
 	if err != nil {
 		return nil, err
 	}
-	b := Of(v, i, st.GetGateways())
+	b := NewBinding(v, i, st.GetGateways())
 	b.PendingGateways = t.GetPendingGateways()
 	return b, nil
 }
 
-// unlessGone returns err, or nil if the thing to remove is gone: another administrator may have been quicker.
-func unlessGone(err error) error {
+// ignoreNotFound returns err, or nil if the thing to remove is gone: another administrator may have been quicker.
+func ignoreNotFound(err error) error {
 	if status.Code(err) == codes.NotFound {
 		return nil
 	}
@@ -104,7 +104,7 @@ func unlessGone(err error) error {
 // Unbind ends the binding to one host, or to all if from is empty. It returns the hosts that still have the binding.
 // denied gets the answer to each denial.
 func Unbind(ctx context.Context, admin metav1.AdminClient, v *metav1.Volume, from string, denied func(*metav1.Target)) (left []string, err error) {
-	iqn := Target(v)
+	iqn := BindingTarget(v)
 	t, err := admin.ShowTarget(ctx, &metav1.ShowTargetRequest{Iqn: iqn})
 	if status.Code(err) == codes.NotFound {
 		return nil, fmt.Errorf("volume %s is bound to no host", v.GetName())
@@ -122,7 +122,7 @@ func Unbind(ctx context.Context, admin metav1.AdminClient, v *metav1.Volume, fro
 			continue
 		}
 		changed, err := admin.DenyInitiator(ctx, &metav1.DenyInitiatorRequest{Iqn: iqn, Initiator: i.GetName()})
-		if unlessGone(err) != nil {
+		if ignoreNotFound(err) != nil {
 			return nil, err
 		}
 		denied(changed)
@@ -131,10 +131,10 @@ func Unbind(ctx context.Context, admin metav1.AdminClient, v *metav1.Volume, fro
 		return left, nil
 	}
 	for _, l := range t.GetLuns() {
-		if _, err := admin.UnmapLUN(ctx, &metav1.UnmapLUNRequest{Iqn: iqn, Lun: l.GetLun()}); unlessGone(err) != nil {
+		if _, err := admin.UnmapLUN(ctx, &metav1.UnmapLUNRequest{Iqn: iqn, Lun: l.GetLun()}); ignoreNotFound(err) != nil {
 			return nil, err
 		}
 	}
 	_, err = admin.DeleteTarget(ctx, &metav1.DeleteTargetRequest{Iqn: iqn})
-	return nil, unlessGone(err)
+	return nil, ignoreNotFound(err)
 }

@@ -7,8 +7,8 @@ import (
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/typed"
 )
 
-// System is a kind of host.
-type System struct {
+// HostSystem is a kind of host.
+type HostSystem struct {
 	// Key is its name in flags and addresses.
 	Key, Name string
 	// Find is the command that shows the host's initiator name. It is empty if the name can be chosen freely.
@@ -21,34 +21,34 @@ type System struct {
 // esxiAdapter expands to the name of the software iSCSI adapter of an ESXi host.
 const esxiAdapter = "$(esxcli iscsi adapter list | awk '/iscsi_vmk/ {print $1}')"
 
-// Systems are the kinds of hosts that commands are known for.
-var Systems = []System{
+// HostSystems are the kinds of hosts that commands are known for.
+var HostSystems = []HostSystem{
 	{
-		Key: "linux", Name: "Linux", Find: "cat /etc/iscsi/initiatorname.iscsi", commands: linux,
+		Key: "linux", Name: "Linux", Find: "cat /etc/iscsi/initiatorname.iscsi", commands: linuxCommands,
 		run:       "Run the commands as root. In /etc/fstab, give the volume the option _netdev.",
 		multipath: "The host gets one disk for each portal: install multipath-tools, and use the device in /dev/mapper.",
 	},
 	{
-		Key: "windows", Name: "Windows", Find: "Start-Service MSiSCSI; (Get-InitiatorPort).NodeAddress", commands: windows,
+		Key: "windows", Name: "Windows", Find: "Start-Service MSiSCSI; (Get-InitiatorPort).NodeAddress", commands: windowsCommands,
 		run: "Run the commands in PowerShell as Administrator.",
 		multipath: "If Install-WindowsFeature asks for a restart, restart before you run the rest. " +
 			"Only Windows Server has MPIO: on other editions, skip the first two commands and connect to one portal.",
 	},
 	{
-		Key: "esxi", Name: "ESXi", Find: "esxcli iscsi adapter get --adapter=" + esxiAdapter, commands: esxi,
+		Key: "esxi", Name: "ESXi", Find: "esxcli iscsi adapter get --adapter=" + esxiAdapter, commands: esxiCommands,
 		run: "Run the commands in the ESXi Shell.",
 	},
 	{
-		Key: "qemu", Name: "QEMU", commands: qemu,
+		Key: "qemu", Name: "QEMU", commands: qemuCommands,
 		run:       "Add the options to those of your VM.",
 		multipath: "QEMU has no multipath, so the VM uses the first portal only.",
 	},
 }
 
-// Find returns the system with a key, nil if there is none. KVM is QEMU.
-func Find(key string) *System {
-	for i := range Systems {
-		if s := &Systems[i]; strings.EqualFold(key, s.Key) || strings.EqualFold(key, "kvm") && s.Key == "qemu" {
+// FindHostSystem returns the system with a key, nil if there is none. KVM is QEMU.
+func FindHostSystem(key string) *HostSystem {
+	for i := range HostSystems {
+		if s := &HostSystems[i]; strings.EqualFold(key, s.Key) || strings.EqualFold(key, "kvm") && s.Key == "qemu" {
 			return s
 		}
 	}
@@ -66,7 +66,7 @@ func (b *Binding) Remark() string {
 	if !b.printable() {
 		return "There are no commands, because the name of the host or of its CHAP user has invisible characters: bind the volume with another name."
 	}
-	portals, out := b.usable()
+	portals, out := b.usablePortals()
 	switch {
 	case len(b.Portals) == 0:
 		return "No gateway is up: the host can attach the volume when one is."
@@ -78,7 +78,7 @@ func (b *Binding) Remark() string {
 }
 
 // Advice returns the sentences on how to run the commands of a system, or an empty text if there are no commands.
-func (b *Binding) Advice(s *System) string {
+func (b *Binding) Advice(s *HostSystem) string {
 	if b.Commands(s) == nil {
 		return ""
 	}
@@ -86,15 +86,15 @@ func (b *Binding) Advice(s *System) string {
 	if b.ChapUser != "" {
 		out = append(out, "SECRET stands for the CHAP secret, in single quotes.")
 	}
-	if portals, _ := b.usable(); len(portals) > 1 && s.multipath != "" {
+	if portals, _ := b.usablePortals(); len(portals) > 1 && s.multipath != "" {
 		out = append(out, s.multipath)
 	}
 	return strings.Join(out, " ")
 }
 
 // Commands returns the commands with which a system attaches the volume. If there are none, Remark has the reason.
-func (b *Binding) Commands(s *System) []string {
-	portals, _ := b.usable()
+func (b *Binding) Commands(s *HostSystem) []string {
+	portals, _ := b.usablePortals()
 	if len(portals) == 0 || !b.printable() {
 		return nil
 	}
@@ -106,32 +106,32 @@ func (b *Binding) All() (out []string) {
 	if r := b.Remark(); r != "" {
 		out = []string{"", r}
 	}
-	for i := range Systems {
-		if s := &Systems[i]; b.Commands(s) != nil {
+	for i := range HostSystems {
+		if s := &HostSystems[i]; b.Commands(s) != nil {
 			out = slices.Concat(out, []string{"", s.Name + ":", "# " + b.Advice(s)}, b.Commands(s))
 		}
 	}
 	return out
 }
 
-// linux creates the node records itself. A discovery would need CHAP settings of its own, and would reset the records of the
+// linuxCommands creates the node records itself. A discovery would need CHAP settings of its own, and would reset the records of the
 // host's other volumes.
-func linux(b *Binding, portals []portal) (out []string) {
-	node := "iscsiadm -m node -T " + shell(b.Target)
+func linuxCommands(b *Binding, portals []portal) (out []string) {
+	node := "iscsiadm -m node -T " + quoteShell(b.Target)
 	for _, p := range portals {
-		out = append(out, node+" -p "+shell(p.String())+" -o new")
+		out = append(out, node+" -p "+quoteShell(p.String())+" -o new")
 	}
 	set := node + " -o update -n node."
 	out = append(out, set+"startup -v automatic")
 	if b.ChapUser != "" {
 		set += "session.auth."
-		out = append(out, set+"authmethod -v CHAP", set+"username -v "+shell(b.ChapUser), set+"password -v SECRET")
+		out = append(out, set+"authmethod -v CHAP", set+"username -v "+quoteShell(b.ChapUser), set+"password -v SECRET")
 	}
 	return append(out, node+" --login")
 }
 
-// windows gives CHAP to the discovery too: Windows connects only to a target that it has discovered.
-func windows(b *Binding, portals []portal) (out []string) {
+// windowsCommands gives CHAP to the discovery too: Windows connects only to a target that it has discovered.
+func windowsCommands(b *Binding, portals []portal) (out []string) {
 	chap, multipath := "", ""
 	if len(portals) > 1 {
 		out, multipath = []string{"Install-WindowsFeature Multipath-IO", "Enable-MSDSMAutomaticClaim -BusType iSCSI"}, " -IsMultipathEnabled $true"
@@ -139,39 +139,39 @@ func windows(b *Binding, portals []portal) (out []string) {
 	out = append(out, "Set-Service MSiSCSI -StartupType Automatic", "Start-Service MSiSCSI")
 	if b.ChapUser != "" {
 		out = append(out, "$secret = SECRET")
-		chap = " -AuthenticationType ONEWAYCHAP -ChapUsername " + powerShell(b.ChapUser) + " -ChapSecret $secret"
+		chap = " -AuthenticationType ONEWAYCHAP -ChapUsername " + quotePowerShell(b.ChapUser) + " -ChapSecret $secret"
 	}
 	for _, p := range portals {
-		at := " -TargetPortalAddress " + powerShell(p.host) + " -TargetPortalPortNumber " + p.port
+		at := " -TargetPortalAddress " + quotePowerShell(p.host) + " -TargetPortalPortNumber " + p.port
 		out = append(out, "New-IscsiTargetPortal"+at+chap,
-			"Connect-IscsiTarget -NodeAddress "+powerShell(b.Target)+at+" -IsPersistent $true"+multipath+chap)
+			"Connect-IscsiTarget -NodeAddress "+quotePowerShell(b.Target)+at+" -IsPersistent $true"+multipath+chap)
 	}
 	return out
 }
 
-// esxi adds static targets, each of which has CHAP settings of its own.
-func esxi(b *Binding, portals []portal) []string {
+// esxiCommands adds static targets, each of which has CHAP settings of its own.
+func esxiCommands(b *Binding, portals []portal) []string {
 	out := []string{"esxcli iscsi software set --enabled=true", "adapter=" + esxiAdapter}
 	if b.ChapUser != "" {
 		out = append(out, "secret=SECRET")
 	}
 	for _, p := range portals {
-		at := " --adapter=$adapter --address=" + shell(p.String()) + " --name=" + shell(b.Target)
+		at := " --adapter=$adapter --address=" + quoteShell(p.String()) + " --name=" + quoteShell(b.Target)
 		out = append(out, "esxcli iscsi adapter discovery statictarget add"+at)
 		if b.ChapUser != "" {
 			out = append(out, "esxcli iscsi adapter target portal auth chap set"+at+
-				" --direction=uni --level=required --authname="+shell(b.ChapUser)+` --secret="$secret"`)
+				" --direction=uni --level=required --authname="+quoteShell(b.ChapUser)+` --secret="$secret"`)
 		}
 	}
 	return append(out, "esxcli storage core adapter rescan --adapter=$adapter")
 }
 
-// qemu gives each value as an option of its own, since a URL cannot hold every name. The secret is in a file, so that it is not
+// qemuCommands gives each value as an option of its own, since a URL cannot hold every name. The secret is in a file, so that it is not
 // in the process list. QEMU takes the whole file as the secret, so it must not end with a newline.
-func qemu(b *Binding, portals []portal) []string {
+func qemuCommands(b *Binding, portals []portal) []string {
 	line := "qemu-system-x86_64 -drive if=virtio,format=raw,discard=unmap,file.driver=iscsi,file.transport=tcp" +
-		",file.portal=" + qemuValue(portals[0].String()) + ",file.target=" + qemuValue(b.Target) + ",file.lun=0"
-	initiator := ",file.initiator-name=" + qemuValue(b.Initiator)
+		",file.portal=" + quoteQEMU(portals[0].String()) + ",file.target=" + quoteQEMU(b.Target) + ",file.lun=0"
+	initiator := ",file.initiator-name=" + quoteQEMU(b.Initiator)
 	if b.Initiator == "*" { // any name will do, and QEMU has one
 		initiator = ""
 	}
@@ -181,9 +181,9 @@ func qemu(b *Binding, portals []portal) []string {
 	// The NAA at the end of the target's name keeps the secrets of several volumes apart.
 	id := "chap-" + b.Target[strings.LastIndexByte(b.Target, '.')+1:]
 	return []string{
-		"install -m 600 /dev/null " + shell(id),
-		"printf %s SECRET >" + shell(id),
-		line + ",file.user=" + qemuValue(b.ChapUser) + ",file.password-secret=" + qemuValue(id) + initiator +
-			" -object secret,id=" + qemuValue(id) + ",file=" + qemuValue(id),
+		"install -m 600 /dev/null " + quoteShell(id),
+		"printf %s SECRET >" + quoteShell(id),
+		line + ",file.user=" + quoteQEMU(b.ChapUser) + ",file.password-secret=" + quoteQEMU(id) + initiator +
+			" -object secret,id=" + quoteQEMU(id) + ",file=" + quoteQEMU(id),
 	}
 }

@@ -14,8 +14,8 @@ type portal struct{ host, port string }
 
 func (p portal) String() string { return net.JoinHostPort(p.host, p.port) }
 
-// usable returns the portals for the commands, and a sentence for each one that was replaced or left out.
-func (b *Binding) usable() (portals []portal, remarks []string) {
+// usablePortals returns the portals for the commands, and a sentence for each one that was replaced or left out.
+func (b *Binding) usablePortals() (portals []portal, remarks []string) {
 	wildcards := 0
 	for i, address := range b.Portals {
 		gateway := "the gateway"

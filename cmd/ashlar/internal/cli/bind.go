@@ -25,12 +25,12 @@ func volumeBind() *cobra.Command {
 			if (i.ChapUser == "") != (secretFile == "") {
 				return errors.New("a CHAP user and the file with its secret go together: give --chap-user and --chap-secret-file")
 			}
-			system := binding.Find(commands)
+			system := binding.FindHostSystem(commands)
 			if commands != "" && system == nil {
 				return fmt.Errorf("--commands %q: choose linux, windows, esxi or qemu", commands)
 			}
 			var err error
-			if i.ChapSecret, err = typed.Secret(ctx, "--chap-secret-file", secretFile); err != nil {
+			if i.ChapSecret, err = typed.ReadSecret(ctx, "--chap-secret-file", secretFile); err != nil {
 				return err
 			}
 			return s.bind(ctx, args[0], i, shared, system)
@@ -40,20 +40,20 @@ func volumeBind() *cobra.Command {
 	c.Flags().StringVar(&secretFile, "chap-secret-file", "", "`FILE` with the secret of this user, 12 to 16 bytes; - for stdin")
 	c.Flags().BoolVar(&shared, "shared", false, "allow several hosts, whose file system has to be made for shared disks")
 	c.Flags().StringVar(&commands, "commands", "", "print only the commands for this `SYSTEM`: linux, windows, esxi or qemu")
-	verb.MustFlag(c, "to")
+	verb.RequireFlag(c, "to")
 	return c
 }
 
-// bound tells whether a volume can not be deleted because it has a binding.
-func (s *session) bound(ctx context.Context, volume string) bool {
+// isBound tells whether a volume can not be deleted because it has a binding.
+func (s *session) isBound(ctx context.Context, volume string) bool {
 	v, err := s.Admin.ShowVolume(ctx, &metav1.ShowVolumeRequest{Name: volume})
-	return err == nil && slices.Contains(v.GetMappedTo(), binding.Target(v)+"/0")
+	return err == nil && slices.Contains(v.GetMappedTo(), binding.BindingTarget(v)+"/0")
 }
 
-// others warns of further targets through which hosts reach a bound volume.
-func (s *session) others(v *metav1.Volume) {
+// warnOtherTargets warns of further targets through which hosts reach a bound volume.
+func (s *session) warnOtherTargets(v *metav1.Volume) {
 	for _, m := range v.GetMappedTo() {
-		if !strings.HasPrefix(m, binding.Target(v)+"/") {
+		if !strings.HasPrefix(m, binding.BindingTarget(v)+"/") {
 			s.Err.Note("volume %s is also mapped as %s: hosts that use both destroy each other's data, unless their file system is made for it",
 				v.GetName(), m)
 		}
@@ -61,7 +61,7 @@ func (s *session) others(v *metav1.Volume) {
 }
 
 // bind makes a binding and prints it. With a system it prints the commands for that one only.
-func (s *session) bind(ctx context.Context, volume string, i *metav1.Initiator, shared bool, system *binding.System) error {
+func (s *session) bind(ctx context.Context, volume string, i *metav1.Initiator, shared bool, system *binding.HostSystem) error {
 	v, err := s.Admin.ShowVolume(ctx, &metav1.ShowVolumeRequest{Name: volume})
 	if err != nil {
 		return err
@@ -71,9 +71,9 @@ func (s *session) bind(ctx context.Context, volume string, i *metav1.Initiator, 
 		return err
 	}
 	if !shared {
-		s.others(v)
+		s.warnOtherTargets(v)
 	}
-	s.pending(b.PendingGateways)
+	s.warnPendingGateways(b.PendingGateways)
 	if system != nil && b.Remark() != "" {
 		s.Err.Note("%s", b.Remark())
 	}
@@ -85,13 +85,13 @@ func (s *session) bind(ctx context.Context, volume string, i *metav1.Initiator, 
 		if system != nil {
 			lines = b.Commands(system)
 		} else {
-			verb.Field(w, "Volume", b.Volume)
-			verb.Field(w, "Target", b.Target)
-			verb.Field(w, "LUN", b.LUN)
-			verb.Field(w, "Portals", verb.List(b.Portals))
+			verb.WriteField(w, "Volume", b.Volume)
+			verb.WriteField(w, "Target", b.Target)
+			verb.WriteField(w, "LUN", b.LUN)
+			verb.WriteField(w, "Portals", verb.List(b.Portals))
 		}
 		for _, l := range lines {
-			verb.Row(w, l)
+			verb.WriteRow(w, l)
 		}
 	})
 }
@@ -118,14 +118,14 @@ func (s *session) unbind(ctx context.Context, volume, from string) error {
 		return err
 	}
 	left, err := binding.Unbind(ctx, s.Admin, v, from, func(changed *metav1.Target) {
-		s.pending(changed.GetPendingGateways())
-		s.untold(changed.GetPendingCopysets(), "writes that were under way may still land there")
+		s.warnPendingGateways(changed.GetPendingGateways())
+		s.warnPendingCopysets(changed.GetPendingCopysets(), "writes that were under way may still land there")
 	})
 	switch {
 	case err != nil:
 		return err
 	case len(left) > 0:
-		return s.Print(unboundOut{volume, from, left}, func(w io.Writer) { verb.Field(w, "Still bound to", verb.List(left)) })
+		return s.Print(unboundOut{volume, from, left}, func(w io.Writer) { verb.WriteField(w, "Still bound to", verb.List(left)) })
 	}
-	return s.deleted("binding of volume", volume)
+	return s.printDeleted("binding of volume", volume)
 }

@@ -30,7 +30,7 @@ func run(t *testing.T, meta string, args ...string) (stdout, stderr string, err 
 	t.Helper()
 	root := &cobra.Command{Use: "ashlar", SilenceErrors: true, SilenceUsage: true}
 	root.AddCommand(Commands()...)
-	usage.Explain(root)
+	usage.ExplainUsageErrors(root)
 	var out, errs bytes.Buffer
 	root.SetOut(&out)
 	root.SetErr(&errs)
@@ -295,7 +295,7 @@ func TestErrors(t *testing.T) {
 // TestBinding: a volume that is bound says so when it is deleted, and when other targets have it too.
 func TestBinding(t *testing.T) {
 	f, meta := metatest.ServeCluster(t)
-	own := binding.Target(metatest.Volume)
+	own := binding.BindingTarget(metatest.Volume)
 	f.Volume = &metav1.Volume{Name: "v", Naa: metatest.Volume.GetNaa(), MappedTo: []string{own + "/0", "iqn.x/0"}}
 	f.Target = &metav1.Target{Iqn: own, Luns: []*metav1.LUN{{}}, Initiators: []*metav1.Initiator{{Name: "iqn.h"}}}
 	if _, _, err := run(t, meta, "volume", "delete", "v"); err == nil || err.Error() != "volume v is bound to a host: end that first (ashlar volume unbind v)" {

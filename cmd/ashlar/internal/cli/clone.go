@@ -20,8 +20,8 @@ import (
 const (
 	// workTimeout leaves time for a new level and the next metaserver.
 	workTimeout = time.Minute
-	// depthMax is the depth from which the snapshots of a volume can not be cloned.
-	depthMax = 8
+	// cloneDepthMax is the depth from which the snapshots of a volume can not be cloned.
+	cloneDepthMax = 8
 	// flattenPoll is the time between two looks at a flatten.
 	flattenPoll = 250 * time.Millisecond
 )
@@ -76,7 +76,7 @@ func (w *workOut) percent() uint64 {
 func (w *workOut) String() string {
 	text := w.Kind + ", begun " + verb.Age(w.StartedUnixMs)
 	if w.TotalBytes > 0 {
-		text += fmt.Sprintf(", at %s of %s (%d %%)", size.Text(w.DoneBytes), size.Text(w.TotalBytes), w.percent())
+		text += fmt.Sprintf(", at %s of %s (%d %%)", size.Size(w.DoneBytes), size.Size(w.TotalBytes), w.percent())
 	}
 	if w.Error != "" {
 		text += "; it waits: " + w.Error
@@ -84,17 +84,17 @@ func (w *workOut) String() string {
 	return text
 }
 
-// goesOn explains a call that has ended before its work.
-func (s *session) goesOn(err error, work, volume string) error {
+// explainUnfinished explains a call that has ended before its work.
+func (s *session) explainUnfinished(err error, work, volume string) error {
 	if code := status.Code(err); code == codes.DeadlineExceeded || code == codes.Canceled {
 		s.Err.Note("If the %s has begun, it goes on: see ashlar volume show %s", work, volume)
 	}
 	return err
 }
 
-// deep tells of a volume whose snapshots can not be cloned any more.
-func (s *session) deep(v *metav1.Volume) {
-	if n := v.GetBase().GetDepth(); n >= depthMax {
+// warnDepth tells of a volume whose snapshots can not be cloned any more.
+func (s *session) warnDepth(v *metav1.Volume) {
+	if n := v.GetBase().GetDepth(); n >= cloneDepthMax {
 		s.Err.Note("%s inherits through %d snapshots, so its own can not be cloned. To end that: ashlar volume flatten %s", v.GetName(), n, v.GetName())
 	}
 }
@@ -102,20 +102,20 @@ func (s *session) deep(v *metav1.Volume) {
 func volumeClone() *cobra.Command {
 	c := leaf("clone VOLUME@NAME NEW-NAME", "Make a volume with the content of a snapshot, at once and without copying", cobra.ExactArgs(2),
 		func(ctx context.Context, s *session, args []string) error {
-			volume, name, err := snapshot.NameOf(args[0])
+			volume, name, err := snapshot.ParseSnapshotName(args[0])
 			if err != nil {
 				return err
 			}
 			v, err := s.Admin.CloneVolume(ctx, &metav1.CloneVolumeRequest{Volume: volume, Snapshot: name, Name: args[1]})
 			if err != nil {
-				return s.goesOn(err, "clone", args[1])
+				return s.explainUnfinished(err, "clone", args[1])
 			}
-			s.deep(v)
-			return s.volume(v)
+			s.warnDepth(v)
+			return s.printVolume(v)
 		})
 	c.Long = c.Short + ".\n\nThe clone has an identity of its own, and takes space only for its changes. The snapshot and its volume may be deleted:\n" +
 		"their data stay for the clone. The first clone of a cluster finishes its upgrade."
-	verb.DefaultTimeout(c, workTimeout)
+	verb.SetDefaultTimeout(c, workTimeout)
 	return c
 }
 
@@ -131,13 +131,13 @@ func volumeRollback() *cobra.Command {
 			}
 			v, err := s.Admin.RollbackVolume(ctx, q)
 			if err != nil {
-				return s.goesOn(err, "rollback", q.GetName())
+				return s.explainUnfinished(err, "rollback", q.GetName())
 			}
-			s.deep(v)
-			s.pending(v.GetPendingGateways())
+			s.warnDepth(v)
+			s.warnPendingGateways(v.GetPendingGateways())
 			return s.Print(newVolumeOut(v), func(w io.Writer) {
-				verb.Row(w, fmt.Sprintf("volume %s rolled back to %s (%s)", v.GetName(), q.GetSnapshot(), size.Text(v.GetSize())))
-				verb.Row(w, fmt.Sprintf("To undo that: ashlar volume rollback %s --to %s", v.GetName(), v.GetBeforeRollback()))
+				verb.WriteRow(w, fmt.Sprintf("volume %s rolled back to %s (%s)", v.GetName(), q.GetSnapshot(), size.Size(v.GetSize())))
+				verb.WriteRow(w, fmt.Sprintf("To undo that: ashlar volume rollback %s --to %s", v.GetName(), v.GetBeforeRollback()))
 			})
 		})
 	c.Long = c.Short + ".\n\nThe volume keeps its identity, its LUNs and all its snapshots, and gets the size of the snapshot. No data is copied.\n" +
@@ -145,8 +145,8 @@ func volumeRollback() *cobra.Command {
 	c.Flags().StringVar(&q.Snapshot, "to", "", "`NAME` of the snapshot")
 	c.Flags().BoolVar(&q.Attached, "attached", false, "roll back although hosts are logged in; they have unmounted the volume")
 	c.Flags().StringVar(&q.KeepAs, "keep-as", "", "`NAME` for the snapshot of the present content (default: before-rollback-DATE-TIME)")
-	verb.MustFlag(c, "to")
-	verb.DefaultTimeout(c, workTimeout)
+	verb.RequireFlag(c, "to")
+	verb.SetDefaultTimeout(c, workTimeout)
 	return c
 }
 
@@ -155,28 +155,28 @@ func volumeFlatten() *cobra.Command {
 	c := leaf("flatten VOLUME", "Copy the inherited data into a clone or a rolled-back volume, in the background", cobra.ExactArgs(1),
 		func(ctx context.Context, s *session, args []string) error {
 			q.Name = args[0]
-			v, err := call(ctx, s, s.Admin.FlattenVolume, q)
+			v, err := callWithTimeout(ctx, s, s.Admin.FlattenVolume, q)
 			if err == nil && wait {
 				v, err = s.awaitFlatten(ctx, v)
 			}
 			if err != nil {
-				return s.goesOn(err, "flatten", q.GetName())
+				return s.explainUnfinished(err, "flatten", q.GetName())
 			}
 			return s.Print(newVolumeOut(v), func(w io.Writer) {
 				switch {
 				case v.GetWork() != nil:
-					verb.Row(w, fmt.Sprintf("volume %s is being flattened: see ashlar volume show %[1]s, or give --wait", v.GetName()))
+					verb.WriteRow(w, fmt.Sprintf("volume %s is being flattened: see ashlar volume show %[1]s, or give --wait", v.GetName()))
 				case v.GetBase() != nil:
-					verb.Row(w, fmt.Sprintf("the flatten of volume %s is cancelled; it still inherits from %s", v.GetName(), v.GetBase().GetName()))
+					verb.WriteRow(w, fmt.Sprintf("the flatten of volume %s is cancelled; it still inherits from %s", v.GetName(), v.GetBase().GetName()))
 				default:
-					verb.Row(w, fmt.Sprintf("volume %s has all its data itself", v.GetName()))
+					verb.WriteRow(w, fmt.Sprintf("volume %s has all its data itself", v.GetName()))
 				}
 			})
 		})
 	c.Long = c.Short + ".\n\nHosts go on meanwhile. Afterwards the volume needs its base no more. Its earlier snapshots still do."
 	c.Flags().BoolVar(&wait, "wait", false, "show the progress until the end")
 	c.Flags().BoolVar(&q.Cancel, "cancel", false, "end a flatten; the copied data stay")
-	verb.Lasting(c)
+	verb.MarkLongRunning(c)
 	return c
 }
 
@@ -188,7 +188,7 @@ func (s *session) awaitFlatten(ctx context.Context, v *metav1.Volume) (_ *metav1
 			told = time.Now()
 		}
 		time.Sleep(flattenPoll)
-		if v, err = call(ctx, s, s.Admin.ShowVolume, &metav1.ShowVolumeRequest{Name: v.GetName()}); err == nil && v.GetWork().GetKind() != "flatten" && v.GetBase() != nil {
+		if v, err = callWithTimeout(ctx, s, s.Admin.ShowVolume, &metav1.ShowVolumeRequest{Name: v.GetName()}); err == nil && v.GetWork().GetKind() != "flatten" && v.GetBase() != nil {
 			err = fmt.Errorf("the flatten of volume %s was cancelled, or a rollback has ended it", v.GetName())
 		}
 	}

@@ -58,7 +58,7 @@ func TestTextStaysText(t *testing.T) {
 
 // TestCompletionStaysText: a name that a shell could expand is not proposed.
 func TestCompletionStaysText(t *testing.T) {
-	out, err := typedLine(t, cobra.ShellCompRequestCmd, "gateway", "remove", "--meta", metatest.Serve(t, steeringCluster{}), "x")
+	out, err := runLine(t, cobra.ShellCompRequestCmd, "gateway", "remove", "--meta", metatest.Serve(t, steeringCluster{}), "x")
 	if err != nil || !strings.HasPrefix(out, "xy\n:4\n") {
 		t.Errorf("%q, %v", out, err)
 	}

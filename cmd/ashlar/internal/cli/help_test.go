@@ -12,12 +12,12 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/metaclient/metatest"
 )
 
-// typedLine runs a command line below a root, as the binary does.
-func typedLine(t *testing.T, line ...string) (string, error) {
+// runLine runs a command line below a root, as the binary does.
+func runLine(t *testing.T, line ...string) (string, error) {
 	t.Helper()
 	root := &cobra.Command{Use: "ashlar", SilenceErrors: true, SilenceUsage: true}
 	root.AddCommand(Commands()...)
-	usage.Explain(root)
+	usage.ExplainUsageErrors(root)
 	var out bytes.Buffer
 	root.SetOut(&out)
 	root.SetErr(&out)
@@ -35,7 +35,7 @@ func TestMissingArgument(t *testing.T) {
 		"volume delete a b":       `"b" is one argument too many: ashlar volume delete NAME`,
 		"volume list x":           `"x" is one argument too many: ashlar volume list`,
 	} {
-		if _, err := typedLine(t, strings.Fields(line)...); err == nil || strings.TrimSpace(err.Error()) != want {
+		if _, err := runLine(t, strings.Fields(line)...); err == nil || strings.TrimSpace(err.Error()) != want {
 			t.Errorf("%s: %v, want %s", line, err, want)
 		}
 	}
@@ -77,7 +77,7 @@ func TestComplete(t *testing.T) {
 	} {
 		words := strings.Fields(line)
 		args := append([]string{cobra.ShellCompRequestCmd, words[0], words[1], "--meta", address}, words[2:]...)
-		out, err := typedLine(t, append(args, "")...)
+		out, err := runLine(t, append(args, "")...)
 		if err != nil || !strings.HasPrefix(out, want) {
 			t.Errorf("%s<TAB>: %q, %v", line, out, err)
 		}
@@ -86,7 +86,7 @@ func TestComplete(t *testing.T) {
 			t.Errorf("%s<TAB> proposes files where none are meant, or none where they are: %q", line, out)
 		}
 	}
-	if out, err := typedLine(t, "volume", "ls", "--meta", address); err != nil || !strings.Contains(out, "NAME") {
+	if out, err := runLine(t, "volume", "ls", "--meta", address); err != nil || !strings.Contains(out, "NAME") {
 		t.Errorf("volume ls: %q, %v", out, err)
 	}
 }
@@ -99,7 +99,7 @@ func TestWhomItHits(t *testing.T) {
 		"target allow iqn.x --initiator iqn.h":   "CHAP is not asked for any more of: iqn.h\n",
 		"target allow iqn.x --initiator iqn.new": "",
 	} {
-		out, err := typedLine(t, append(strings.Fields(line), "--meta", address)...)
+		out, err := runLine(t, append(strings.Fields(line), "--meta", address)...)
 		if err != nil || !strings.Contains(out, want) || want == "" && strings.Contains(out, "CHAP is not") {
 			t.Errorf("%s: %q, %v", line, out, err)
 		}

@@ -29,14 +29,14 @@ const (
 	importBytes  = 2 << 20
 	importPieces = 256
 	importsAhead = 4
-	// importPatience outlasts a stall of the cluster, because an import that fails has to begin anew.
-	importPatience = 5 * time.Minute
+	// importStepTimeout outlasts a stall of the cluster, because an import that fails has to begin anew.
+	importStepTimeout = 5 * time.Minute
 	// progressEvery is the time between two lines of progress.
 	progressEvery = 2 * time.Second
 )
 
-// call makes one call of a lasting command.
-func call[Q, A, O any](ctx context.Context, s *session, method func(context.Context, Q, ...O) (A, error), q Q) (A, error) {
+// callWithTimeout makes one call of a lasting command.
+func callWithTimeout[Q, A, O any](ctx context.Context, s *session, method func(context.Context, Q, ...O) (A, error), q Q) (A, error) {
 	ctx, cancel := context.WithTimeout(ctx, s.Timeout)
 	defer cancel()
 	return method(ctx, q)
@@ -95,24 +95,24 @@ func (s *session) importVolume(ctx context.Context, q *metav1.CreateVolumeReques
 	case q.GetSize() == 0:
 		q.Size = uint64((im.Size + block - 1) / block * block)
 	case im.Size > 0 && uint64(im.Size) > q.GetSize():
-		return nil, fmt.Errorf("%s has %s, which is more than --size: leave that out", im.Name, size.Text(uint64(im.Size)))
+		return nil, fmt.Errorf("%s has %s, which is more than --size: leave that out", im.Name, size.Size(uint64(im.Size)))
 	}
-	v, err := call(ctx, s, s.Admin.BeginImport, q)
+	v, err := callWithTimeout(ctx, s, s.Admin.BeginImport, q)
 	if err != nil {
 		return nil, err
 	}
 	if !flags.Changed("timeout") {
-		s.Timeout = importPatience
+		s.Timeout = importStepTimeout
 	}
-	written, err := s.fill(ctx, v, im)
+	written, err := s.writeImage(ctx, v, im)
 	if err != nil {
-		s.discard(ctx, v)
+		s.discardImport(ctx, v)
 		return nil, err
 	}
 	if im.Size < 0 && uint64(im.At()) < v.GetSize() {
-		s.Err.Note("%s ended after %d bytes (%s): the rest of the volume reads as zeroes", im.Name, im.At(), size.Text(uint64(im.At())))
+		s.Err.Note("%s ended after %d bytes (%s): the rest of the volume reads as zeroes", im.Name, im.At(), size.Size(uint64(im.At())))
 	}
-	whole, err := call(ctx, s, s.Admin.FinishImport, &metav1.FinishImportRequest{VolumeId: v.GetId()})
+	whole, err := callWithTimeout(ctx, s, s.Admin.FinishImport, &metav1.FinishImportRequest{VolumeId: v.GetId()})
 	if err != nil { // the volume may be whole, and in use
 		s.Err.Note("All data are written. If ashlar volume show %s says preparing, delete the volume and import it again", v.GetName())
 		return nil, err
@@ -121,8 +121,8 @@ func (s *session) importVolume(ctx context.Context, q *metav1.CreateVolumeReques
 	return whole, nil
 }
 
-// discard deletes the volume of an import that has failed, unless another one has its name by now.
-func (s *session) discard(ctx context.Context, v *metav1.Volume) {
+// discardImport deletes the volume of an import that has failed, unless another one has its name by now.
+func (s *session) discardImport(ctx context.Context, v *metav1.Volume) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), discardMax)
 	defer cancel()
 	now, err := s.Admin.ShowVolume(ctx, &metav1.ShowVolumeRequest{Name: v.GetName()})
@@ -137,8 +137,8 @@ func (s *session) discard(ctx context.Context, v *metav1.Volume) {
 // discardMax bounds that deletion.
 const discardMax = 5 * time.Second
 
-// fill writes the data of an image, several pieces at a time, and tells the progress. It returns the bytes that it has written.
-func (s *session) fill(ctx context.Context, v *metav1.Volume, im *imagefile.Image) (int, error) {
+// writeImage writes the data of an image, several pieces at a time, and tells the progress. It returns the bytes that it has written.
+func (s *session) writeImage(ctx context.Context, v *metav1.Volume, im *imagefile.Image) (int, error) {
 	g, inner := errgroup.WithContext(ctx)
 	g.SetLimit(importsAhead)
 	began, written := time.Now(), 0
@@ -148,7 +148,7 @@ func (s *session) fill(ctx context.Context, v *metav1.Volume, im *imagefile.Imag
 		case errors.Is(err, io.EOF):
 			return written, g.Wait()
 		case err == nil && uint64(im.At()) > v.GetSize():
-			err = fmt.Errorf("%s has more than %s: give a larger --size", im.Name, size.Text(v.GetSize()))
+			err = fmt.Errorf("%s has more than %s: give a larger --size", im.Name, size.Size(v.GetSize()))
 		}
 		if err != nil {
 			_ = g.Wait() // the image's error is the cause
@@ -160,7 +160,7 @@ func (s *session) fill(ctx context.Context, v *metav1.Volume, im *imagefile.Imag
 				q.Pieces, written = append(q.Pieces, &metav1.ImportPiece{Offset: uint64(p.Offset), Data: p.Data, Crcs: layout.AppendCRCs(nil, p.Data, 0)}), written+len(p.Data)
 			}
 			g.Go(func() error {
-				_, err := call(inner, s, s.Admin.WriteImport, q)
+				_, err := callWithTimeout(inner, s, s.Admin.WriteImport, q)
 				return err
 			})
 		}
@@ -169,8 +169,8 @@ func (s *session) fill(ctx context.Context, v *metav1.Volume, im *imagefile.Imag
 			if im.Size > 0 {
 				all = uint64(im.Size)
 			}
-			s.Err.Note("at %s of %s (%.0f %%), %s written, %s/s", size.Text(uint64(im.At())), size.Text(all), 100*float64(im.At())/float64(all),
-				size.Text(uint64(written)), size.Text(uint64(float64(written)/now.Sub(began).Seconds())))
+			s.Err.Note("at %s of %s (%.0f %%), %s written, %s/s", size.Size(uint64(im.At())), size.Size(all), 100*float64(im.At())/float64(all),
+				size.Size(uint64(written)), size.Size(uint64(float64(written)/now.Sub(began).Seconds())))
 			told = now
 		}
 	}

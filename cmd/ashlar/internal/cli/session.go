@@ -74,11 +74,11 @@ func (s *sessionOut) from() string {
 func (s *sessionOut) depth() string { return fmt.Sprintf("%d/%d", s.InFlight, s.Window) }
 
 func sessionCommand() *cobra.Command {
-	return verb.Group("session", "Show the iSCSI sessions of initiators", sessionList())
+	return verb.NewGroup("session", "Show the iSCSI sessions of initiators", sessionList())
 }
 
-// sessions returns the sessions that match a request.
-func (s *session) sessions(ctx context.Context, r *metav1.ListSessionsRequest) ([]sessionOut, error) {
+// listSessions returns the sessions that match a request.
+func (s *session) listSessions(ctx context.Context, r *metav1.ListSessionsRequest) ([]sessionOut, error) {
 	reply, err := s.Admin.ListSessions(ctx, r)
 	if err != nil {
 		return nil, err
@@ -94,7 +94,7 @@ func sessionList() *cobra.Command {
 	r := &metav1.ListSessionsRequest{}
 	keys := false
 	c := leaf("list", "List the sessions, as the gateways saw them a few seconds ago", cobra.NoArgs, func(ctx context.Context, s *session, _ []string) error {
-		out, err := s.sessions(ctx, r)
+		out, err := s.listSessions(ctx, r)
 		if err != nil {
 			return err
 		}
@@ -104,12 +104,12 @@ func sessionList() *cobra.Command {
 			}
 		}
 		return s.Print(out, func(w io.Writer) {
-			verb.Row(w, "GATEWAY", "TSIH", "INITIATOR", "FROM", "TARGET", "SINCE", "DEPTH", "COMMANDS", "READ", "WRITTEN", "FAILED", "ABORTED")
+			verb.WriteRow(w, "GATEWAY", "TSIH", "INITIATOR", "FROM", "TARGET", "SINCE", "DEPTH", "COMMANDS", "READ", "WRITTEN", "FAILED", "ABORTED")
 			for _, o := range out {
-				verb.Row(w, o.Gateway, o.TSIH, o.Initiator, o.from(), verb.Dash(o.Target), verb.Age(o.SinceUnixMs), o.depth(), o.Commands,
-					size.Text(o.ReadBytes), size.Text(o.WriteBytes), o.Failed, o.Aborted)
+				verb.WriteRow(w, o.Gateway, o.TSIH, o.Initiator, o.from(), verb.OrDash(o.Target), verb.Age(o.SinceUnixMs), o.depth(), o.Commands,
+					size.Size(o.ReadBytes), size.Size(o.WriteBytes), o.Failed, o.Aborted)
 				if keys {
-					verb.Row(w, "", "", keysText(o.Keys))
+					verb.WriteRow(w, "", "", keysText(o.Keys))
 				}
 			}
 		})

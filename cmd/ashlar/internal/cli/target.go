@@ -73,12 +73,12 @@ func newTargetOut(t *metav1.Target) targetOut {
 }
 
 func targetCommand() *cobra.Command {
-	return verb.Group("target", "Create targets, map volumes into them, and set their access lists",
+	return verb.NewGroup("target", "Create targets, map volumes into them, and set their access lists",
 		targetCreate(), targetList(), targetShow(), targetDelete(), targetMap(), targetUnmap(), targetAllow(), targetDeny(), targetRedirect())
 }
 
-// target prints one target.
-func (s *session) target(t *metav1.Target, err error) error {
+// printTarget prints one target.
+func (s *session) printTarget(t *metav1.Target, err error) error {
 	if err != nil {
 		return err
 	}
@@ -86,52 +86,52 @@ func (s *session) target(t *metav1.Target, err error) error {
 }
 
 func (s *session) showTarget(o targetOut) error {
-	s.pending(o.PendingGateways)
-	s.untold(o.PendingCopysets, "writes that were under way may still land there")
+	s.warnPendingGateways(o.PendingGateways)
+	s.warnPendingCopysets(o.PendingCopysets, "writes that were under way may still land there")
 	return s.Print(o, func(w io.Writer) {
-		verb.Field(w, "IQN", o.IQN)
-		verb.Field(w, "Created", verb.Age(o.CreatedUnixMs))
+		verb.WriteField(w, "IQN", o.IQN)
+		verb.WriteField(w, "Created", verb.Age(o.CreatedUnixMs))
 		for _, l := range o.LUNs {
 			note := ""
 			if l.ReadOnly {
 				note = " (read-only)"
 			}
-			verb.Field(w, fmt.Sprintf("LUN %d", l.LUN), l.Volume+note)
+			verb.WriteField(w, fmt.Sprintf("LUN %d", l.LUN), l.Volume+note)
 		}
 		for _, i := range o.Initiators {
-			verb.Field(w, "Allowed", i.Name+auth(i))
+			verb.WriteField(w, "Allowed", i.Name+authText(i))
 		}
 		if len(o.Initiators) == 0 {
-			verb.Field(w, "Allowed", "no initiator: see ashlar target allow")
+			verb.WriteField(w, "Allowed", "no initiator: see ashlar target allow")
 		}
 		for _, r := range o.Redirects {
-			verb.Field(w, "Redirect", redirectText(r))
+			verb.WriteField(w, "Redirect", redirectText(r))
 		}
 		for _, i := range o.Sessions {
-			verb.Field(w, "Session", fmt.Sprintf("%s from %s at %s, %s, %d commands (%s in flight, %d failed, %d aborted), %s read, %s written",
+			verb.WriteField(w, "Session", fmt.Sprintf("%s from %s at %s, %s, %d commands (%s in flight, %d failed, %d aborted), %s read, %s written",
 				i.Initiator, i.from(), i.Gateway, verb.Age(i.SinceUnixMs), i.Commands, i.depth(), i.Failed, i.Aborted,
-				size.Text(i.ReadBytes), size.Text(i.WriteBytes)))
+				size.Size(i.ReadBytes), size.Size(i.WriteBytes)))
 		}
 	})
 }
 
-// pending reports gateways that have not confirmed a change. The change is in force everywhere else.
-func (s *session) pending(gateways []string) {
+// warnPendingGateways reports gateways that have not confirmed a change. The change is in force everywhere else.
+func (s *session) warnPendingGateways(gateways []string) {
 	for _, g := range gateways {
 		_, _ = fmt.Fprintf(s.Err, "gateway %s has not confirmed the change; it takes it over when it reaches a metaserver\n", g)
 	}
 }
 
-// untold reports copysets that do not know a change yet. meanwhile is the effect until they do.
-func (s *session) untold(copysets []uint64, meanwhile string) {
+// warnPendingCopysets reports copysets that do not know a change yet. meanwhile is the effect until they do.
+func (s *session) warnPendingCopysets(copysets []uint64, meanwhile string) {
 	if len(copysets) > 0 {
 		_, _ = fmt.Fprintf(s.Err, "copysets %d have not been told of the change; they are told when they have a quorum, and until then %s\n",
 			copysets, meanwhile)
 	}
 }
 
-// auth describes the authentication of an initiator.
-func auth(i initiatorOut) string {
+// authText describes the authentication of an initiator.
+func authText(i initiatorOut) string {
 	note := ""
 	if i.ChapRotating {
 		note = ", the old secret is valid as well"
@@ -147,7 +147,7 @@ func auth(i initiatorOut) string {
 
 func targetCreate() *cobra.Command {
 	return leaf("create IQN", "Create a target", cobra.ExactArgs(1), func(ctx context.Context, s *session, args []string) error {
-		return s.target(s.Admin.CreateTarget(ctx, &metav1.CreateTargetRequest{Iqn: args[0]}))
+		return s.printTarget(s.Admin.CreateTarget(ctx, &metav1.CreateTargetRequest{Iqn: args[0]}))
 	})
 }
 
@@ -162,9 +162,9 @@ func targetList() *cobra.Command {
 			out = append(out, newTargetOut(t))
 		}
 		return s.Print(out, func(w io.Writer) {
-			verb.Row(w, "IQN", "LUNS", "INITIATORS")
+			verb.WriteRow(w, "IQN", "LUNS", "INITIATORS")
 			for _, t := range out {
-				verb.Row(w, t.IQN, len(t.LUNs), len(t.Initiators))
+				verb.WriteRow(w, t.IQN, len(t.LUNs), len(t.Initiators))
 			}
 		})
 	})
@@ -177,7 +177,7 @@ func targetShow() *cobra.Command {
 			return err
 		}
 		o := newTargetOut(t)
-		o.Sessions, err = s.sessions(ctx, &metav1.ListSessionsRequest{Target: t.GetIqn()})
+		o.Sessions, err = s.listSessions(ctx, &metav1.ListSessionsRequest{Target: t.GetIqn()})
 		if err != nil && status.Code(err) != codes.Unimplemented { // an older metaserver
 			return err
 		}
@@ -191,8 +191,8 @@ func targetDelete() *cobra.Command {
 		if err != nil {
 			return err
 		}
-		s.pending(r.GetPendingGateways())
-		return s.deleted("target", args[0])
+		s.warnPendingGateways(r.GetPendingGateways())
+		return s.printDeleted("target", args[0])
 	})
 }
 
@@ -201,13 +201,13 @@ func targetMap() *cobra.Command {
 	c := leaf("map IQN --lun N --volume NAME", "Make a volume a LUN of a target", cobra.ExactArgs(1),
 		func(ctx context.Context, s *session, args []string) error {
 			q.Iqn = args[0]
-			return s.target(s.Admin.MapLUN(ctx, q))
+			return s.printTarget(s.Admin.MapLUN(ctx, q))
 		})
 	c.Flags().Uint32Var(&q.Lun, "lun", 0, "`LUN`, 0 to 255")
 	c.Flags().StringVar(&q.Volume, "volume", "", "`NAME` of the volume")
 	c.Flags().BoolVar(&q.ReadOnly, "read-only", false, "refuse writes")
-	verb.MustFlag(c, "lun")
-	verb.MustFlag(c, "volume")
+	verb.RequireFlag(c, "lun")
+	verb.RequireFlag(c, "volume")
 	return c
 }
 
@@ -216,15 +216,15 @@ func targetUnmap() *cobra.Command {
 	c := leaf("unmap IQN --lun N", "Take a volume out of a target", cobra.ExactArgs(1),
 		func(ctx context.Context, s *session, args []string) error {
 			q.Iqn = args[0]
-			hosts := s.users(ctx, q.GetIqn(), "")
+			hosts := s.loggedInHosts(ctx, q.GetIqn(), "")
 			t, err := s.Admin.UnmapLUN(ctx, q)
 			if err == nil {
-				s.hits(fmt.Sprintf("LUN %d is gone for hosts that are logged in", q.GetLun()), hosts)
+				s.warnAffectedHosts(fmt.Sprintf("LUN %d is gone for hosts that are logged in", q.GetLun()), hosts)
 			}
-			return s.target(t, err)
+			return s.printTarget(t, err)
 		})
 	c.Flags().Uint32Var(&q.Lun, "lun", 0, "`LUN`, 0 to 255")
-	verb.MustFlag(c, "lun")
+	verb.RequireFlag(c, "lun")
 	return c
 }
 
@@ -239,21 +239,21 @@ func targetAllow() *cobra.Command {
 					"and for mutual CHAP --mutual-user and --mutual-secret-file too")
 			}
 			var err error
-			if i.ChapSecret, err = typed.Secret(ctx, "--chap-secret-file", secretFile); err != nil {
+			if i.ChapSecret, err = typed.ReadSecret(ctx, "--chap-secret-file", secretFile); err != nil {
 				return err
 			}
-			if i.ChapOldSecret, err = typed.Secret(ctx, "--chap-old-secret-file", oldFile); err != nil {
+			if i.ChapOldSecret, err = typed.ReadSecret(ctx, "--chap-old-secret-file", oldFile); err != nil {
 				return err
 			}
-			if i.MutualSecret, err = typed.Secret(ctx, "--mutual-secret-file", mutualFile); err != nil {
+			if i.MutualSecret, err = typed.ReadSecret(ctx, "--mutual-secret-file", mutualFile); err != nil {
 				return err
 			}
-			open := i.GetChapUser() == "" && s.asksForCHAP(ctx, args[0], i.GetName())
+			open := i.GetChapUser() == "" && s.requiresCHAP(ctx, args[0], i.GetName())
 			t, err := s.Admin.AllowInitiator(ctx, &metav1.AllowInitiatorRequest{Iqn: args[0], Initiator: i, LongSecrets: long})
 			if err == nil && open {
-				s.hits("CHAP is not asked for any more of", []string{i.GetName()})
+				s.warnAffectedHosts("CHAP is not asked for any more of", []string{i.GetName()})
 			}
-			return s.target(t, err)
+			return s.printTarget(t, err)
 		})
 	c.Flags().StringVar(&i.Name, "initiator", "", "iSCSI `NAME` of the initiator, or * for any")
 	c.Flags().StringVar(&i.ChapUser, "chap-user", "", "`USER` with which the initiator proves itself")
@@ -262,20 +262,20 @@ func targetAllow() *cobra.Command {
 	c.Flags().BoolVar(&long, "long-secrets", false, "permit secrets of more than 16 bytes, which Windows does not take")
 	c.Flags().StringVar(&i.MutualUser, "mutual-user", "", "`USER` with which the target proves itself")
 	c.Flags().StringVar(&mutualFile, "mutual-secret-file", "", "`FILE` with the secret of the target, 12 to 16 bytes, not the one of the initiator")
-	verb.MustFlag(c, "initiator")
+	verb.RequireFlag(c, "initiator")
 	return c
 }
 
-// asksForCHAP tells whether the entry of an initiator requires CHAP.
-func (s *session) asksForCHAP(ctx context.Context, iqn, initiator string) bool {
+// requiresCHAP tells whether the entry of an initiator requires CHAP.
+func (s *session) requiresCHAP(ctx context.Context, iqn, initiator string) bool {
 	t, err := s.Admin.ShowTarget(ctx, &metav1.ShowTargetRequest{Iqn: iqn})
 	return err == nil && slices.ContainsFunc(t.GetInitiators(), func(i *metav1.Initiator) bool {
 		return strings.EqualFold(i.GetName(), initiator) && i.GetChapUser() != ""
 	})
 }
 
-// lets tells whether a target allows a host.
-func lets(t *metav1.Target, host string) bool {
+// allowsHost tells whether a target allows a host.
+func allowsHost(t *metav1.Target, host string) bool {
 	return slices.ContainsFunc(t.GetInitiators(), func(i *metav1.Initiator) bool { return i.GetName() == "*" || strings.EqualFold(i.GetName(), host) })
 }
 
@@ -284,15 +284,15 @@ func targetDeny() *cobra.Command {
 	c := leaf("deny IQN --initiator NAME", "Revoke an initiator's access to a target", cobra.ExactArgs(1),
 		func(ctx context.Context, s *session, args []string) error {
 			q.Iqn = args[0]
-			hosts := s.users(ctx, q.GetIqn(), q.GetInitiator())
+			hosts := s.loggedInHosts(ctx, q.GetIqn(), q.GetInitiator())
 			t, err := s.Admin.DenyInitiator(ctx, q)
 			if err == nil {
-				s.hits("cut off", slices.DeleteFunc(hosts, func(h string) bool { return lets(t, h) }))
+				s.warnAffectedHosts("cut off", slices.DeleteFunc(hosts, func(h string) bool { return allowsHost(t, h) }))
 			}
-			return s.target(t, err)
+			return s.printTarget(t, err)
 		})
 	c.Flags().StringVar(&q.Initiator, "initiator", "", "iSCSI `NAME` of the initiator, or * for the entry that lets any in")
-	verb.MustFlag(c, "initiator")
+	verb.RequireFlag(c, "initiator")
 	return c
 }
 
@@ -317,7 +317,7 @@ func targetRedirect() *cobra.Command {
 				return errors.New("say where initiators are sent with --to HOST:PORT, or end a redirect with --off")
 			}
 			q.Iqn = args[0]
-			return s.target(s.Admin.RedirectTarget(ctx, q))
+			return s.printTarget(s.Admin.RedirectTarget(ctx, q))
 		})
 	c.Flags().StringVar(&q.Redirect.Gateway, "gateway", "", "`NAME` of the gateway that redirects (default: each one but the gateway at --to)")
 	c.Flags().StringVar(&q.Redirect.Address, "to", "", "`HOST:PORT` of the portal that initiators are sent to")

@@ -29,38 +29,38 @@ func volumeDelete() *cobra.Command {
 	c := leaf("delete NAME", "Delete a volume without mappings; a deleted volume can come back for a while", cobra.ExactArgs(1),
 		func(ctx context.Context, s *session, args []string) error {
 			r, err := s.Admin.DeleteVolume(ctx, &metav1.DeleteVolumeRequest{Name: args[0], Now: now, WithSnapshots: snapshots})
-			if status.Code(err) == codes.FailedPrecondition && s.bound(ctx, args[0]) {
-				return &verb.Error{Text: fmt.Sprintf("volume %s is bound to a host: end that first (ashlar volume unbind %s)", args[0], args[0]), Cause: err}
+			if status.Code(err) == codes.FailedPrecondition && s.isBound(ctx, args[0]) {
+				return &verb.CallError{Text: fmt.Sprintf("volume %s is bound to a host: end that first (ashlar volume unbind %s)", args[0], args[0]), Cause: err}
 			}
 			if err != nil {
 				return err
 			}
-			return s.deletedVolume(args[0], r)
+			return s.printDeletedVolume(args[0], r)
 		})
 	c.Flags().BoolVar(&now, "now", false, "give the space back at once; the volume can not come back")
 	c.Flags().BoolVar(&snapshots, "with-snapshots", false, "delete its snapshots too; they come back with the volume")
 	return c
 }
 
-// deletedVolume prints that a volume was deleted, and how to restore it.
-func (s *session) deletedVolume(name string, r *metav1.DeleteVolumeReply) error {
+// printDeletedVolume prints that a volume was deleted, and how to restore it.
+func (s *session) printDeletedVolume(name string, r *metav1.DeleteVolumeReply) error {
 	meanwhile := "they keep the volume's space"
 	if r.GetUntilUnixMs() != 0 {
 		meanwhile = "writes that were under way may still land there"
 	}
-	s.untold(r.GetPendingCopysets(), meanwhile)
+	s.warnPendingCopysets(r.GetPendingCopysets(), meanwhile)
 	out := deletedVolumeOut{deletedOut{name}, r.GetId(), r.GetUntilUnixMs()}
-	if err := s.Print(out, func(w io.Writer) { verb.Row(w, "volume "+name+" deleted") }); err != nil {
+	if err := s.Print(out, func(w io.Writer) { verb.WriteRow(w, "volume "+name+" deleted") }); err != nil {
 		return err
 	}
 	if out.UntilUnixMs != 0 {
-		s.Err.Note("ashlar volume undelete %d brings it back until %s, unless a disk needs the space.", out.ID, clock(out.UntilUnixMs))
+		s.Err.Note("ashlar volume undelete %d brings it back until %s, unless a disk needs the space.", out.ID, localMinute(out.UntilUnixMs))
 	}
 	return nil
 }
 
-// clock formats a time in milliseconds since 1970 as local date and time.
-func clock(unixMs int64) string { return time.UnixMilli(unixMs).Format("2006-01-02 15:04") }
+// localMinute formats a time in milliseconds since 1970 as local date and time.
+func localMinute(unixMs int64) string { return time.UnixMilli(unixMs).Format("2006-01-02 15:04") }
 
 func volumeUndelete() *cobra.Command {
 	q := &metav1.UndeleteVolumeRequest{}
@@ -71,7 +71,7 @@ func volumeUndelete() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			if err := s.volume(v); err != nil {
+			if err := s.printVolume(v); err != nil {
 				return err
 			}
 			s.Err.Note("No host has access yet: see ashlar volume bind --help and ashlar target map --help.")
@@ -88,12 +88,12 @@ func volumePurge() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return s.deletedVolume(args[0], r)
+			return s.printDeletedVolume(args[0], r)
 		})
 }
 
-// deletedVolumes lists the volumes that can come back.
-func (s *session) deletedVolumes(ctx context.Context) error {
+// listDeletedVolumes lists the volumes that can come back.
+func (s *session) listDeletedVolumes(ctx context.Context) error {
 	r, err := s.Admin.ListVolumes(ctx, &metav1.ListVolumesRequest{Deleted: true})
 	if err != nil {
 		return err
@@ -106,9 +106,9 @@ func (s *session) deletedVolumes(ctx context.Context) error {
 		out = append(out, newVolumeOut(v))
 	}
 	return s.Print(out, func(w io.Writer) {
-		verb.Row(w, "NAME", "ID", "SIZE", "ALLOCATED", "DELETED", "UNTIL")
+		verb.WriteRow(w, "NAME", "ID", "SIZE", "ALLOCATED", "DELETED", "UNTIL")
 		for _, v := range out {
-			verb.Row(w, v.Name, v.ID, size.Text(v.SizeBytes), size.Text(v.AllocatedBytes), verb.Age(v.DeletedUnixMs), clock(v.UntilUnixMs))
+			verb.WriteRow(w, v.Name, v.ID, size.Size(v.SizeBytes), size.Size(v.AllocatedBytes), verb.Age(v.DeletedUnixMs), localMinute(v.UntilUnixMs))
 		}
 	})
 }

@@ -56,7 +56,7 @@ func TestTrash(t *testing.T) {
 	if out, _, err = run(t, meta, "volume", "delete", "v", "-o", "json"); err != nil || !strings.Contains(out, "\"deleted\": \"v\",\n  \"id\": 7,\n  \"until_unix_ms\": ") {
 		t.Errorf("in JSON: %v\n%s", err, out)
 	}
-	out, err = typedLine(t, cobra.ShellCompRequestCmd, "volume", "undelete", "--meta", meta, "")
+	out, err = runLine(t, cobra.ShellCompRequestCmd, "volume", "undelete", "--meta", meta, "")
 	if err != nil || !strings.HasPrefix(out, "v\t7\n8\tw\n9\tw\n:4") {
 		t.Errorf("undelete <TAB>: %v\n%s", err, out)
 	}

@@ -124,17 +124,17 @@ func sanitizeText(z *metav1.Sanitize) string {
 }
 
 func volumeCommand() *cobra.Command {
-	return verb.Group("volume", "Create, show, resize, clone, roll back and delete volumes, and take and export their snapshots", append(snapshot.Commands(),
+	return verb.NewGroup("volume", "Create, show, resize, clone, roll back and delete volumes, and take and export their snapshots", append(snapshot.Commands(),
 		volumeCreate(), volumeList(), volumeShow(), top.VolumeStats(), volumeResize(), volumeRename(), volumeAccept(), volumeDelete(), volumeUndelete(), volumePurge(),
 		volumeBind(), volumeUnbind(), volumeClone(), volumeRollback(), volumeFlatten())...)
 }
 
-// sizeNoted is the size below which a new volume is probably a mistake: no file system is that small.
-const sizeNoted = 1 << 20
+// smallVolumeSize is the size below which a new volume is probably a mistake: no file system is that small.
+const smallVolumeSize = 1 << 20
 
 func volumeCreate() *cobra.Command {
-	var bytes, chunk, stripe bytesFlag
-	block := bytesFlag(512)
+	var bytes, chunk, stripe sizeFlag
+	block := sizeFlag(512)
 	q := &metav1.CreateVolumeRequest{}
 	var image imagefile.Options
 	var c *cobra.Command
@@ -152,15 +152,15 @@ func volumeCreate() *cobra.Command {
 			case image.Format != "" || image.SHA256 != nil:
 				err = errors.New("--format and --sha256 describe an image: give --from too")
 			default:
-				v, err = call(ctx, s, s.Admin.CreateVolume, q)
+				v, err = callWithTimeout(ctx, s, s.Admin.CreateVolume, q)
 			}
 			if err != nil {
 				return err
 			}
-			if q.GetSize() < sizeNoted && image.From == "" {
+			if q.GetSize() < smallVolumeSize && image.From == "" {
 				s.Err.Note("the volume has %d bytes: a size without a unit, such as G, is in bytes", q.GetSize())
 			}
-			return s.volume(v)
+			return s.printVolume(v)
 		})
 	c.Flags().Var(&bytes, "size", "size, such as 10G or 1.5TiB (binary units; without one: bytes)")
 	c.Flags().Var(&block, "block-size", "logical block size, 512 or 4096")
@@ -168,7 +168,7 @@ func volumeCreate() *cobra.Command {
 	c.Flags().Var(&stripe, "stripe-unit", "bytes in one chunk before the next one of the stripe (default: the chunk size)")
 	c.Flags().Uint32Var(&q.StripeCount, "stripe-count", 1, "`NUMBER` of chunks in a stripe")
 	c.Flags().StringVar(&q.Pool, "pool", "", "pool `NAME` of chunkservers (default \"default\")")
-	verb.MustFlag(c, "size")
+	verb.RequireFlag(c, "size")
 	name := c.Args
 	c.Args = func(c *cobra.Command, args []string) error {
 		if c.Flag("from").Changed { // an image has a size of its own
@@ -177,50 +177,50 @@ func volumeCreate() *cobra.Command {
 		return name(c, args)
 	}
 	importFlags(c, &image)
-	verb.Lasting(c)
-	verb.DefaultTimeout(c, verb.Timeout)
+	verb.MarkLongRunning(c)
+	verb.SetDefaultTimeout(c, verb.CallTimeout)
 	return c
 }
 
-// volume prints one volume.
-func (s *session) volume(v *metav1.Volume) error {
+// printVolume prints one volume.
+func (s *session) printVolume(v *metav1.Volume) error {
 	o := newVolumeOut(v)
-	s.pending(o.PendingGateways)
+	s.warnPendingGateways(o.PendingGateways)
 	return s.Print(o, func(w io.Writer) {
-		verb.Field(w, "Name", o.Name)
-		verb.Field(w, "Id", o.ID)
-		verb.Field(w, "State", o.State)
-		verb.Field(w, "Size", size.Text(o.SizeBytes))
+		verb.WriteField(w, "Name", o.Name)
+		verb.WriteField(w, "Id", o.ID)
+		verb.WriteField(w, "State", o.State)
+		verb.WriteField(w, "Size", size.Size(o.SizeBytes))
 		if o.DataEndBytes > 0 {
-			verb.Field(w, "Data up to", size.Text(o.DataEndBytes)+", beyond the size: see ashlar cluster status")
+			verb.WriteField(w, "Data up to", size.Size(o.DataEndBytes)+", beyond the size: see ashlar cluster status")
 		}
-		verb.Field(w, "Allocated", size.Text(o.AllocatedBytes))
+		verb.WriteField(w, "Allocated", size.Size(o.AllocatedBytes))
 		if o.Snapshots > 0 || o.SnapshotBytes > 0 {
-			verb.Field(w, "Snapshots", fmt.Sprintf("%d, with %s besides", o.Snapshots, size.Text(o.SnapshotBytes)))
+			verb.WriteField(w, "Snapshots", fmt.Sprintf("%d, with %s besides", o.Snapshots, size.Size(o.SnapshotBytes)))
 		}
 		if o.Base != nil {
-			verb.Field(w, "Inherits from", o.Base)
+			verb.WriteField(w, "Inherits from", o.Base)
 		}
 		if o.Work != nil {
-			verb.Field(w, "Under way", o.Work)
+			verb.WriteField(w, "Under way", o.Work)
 		}
-		verb.Field(w, "Logical block", o.LogicalBlock)
-		verb.Field(w, "Chunk size", size.Text(uint64(o.ChunkSizeBytes)))
+		verb.WriteField(w, "Logical block", o.LogicalBlock)
+		verb.WriteField(w, "Chunk size", size.Size(uint64(o.ChunkSizeBytes)))
 		if o.StripeCount > 1 {
-			verb.Field(w, "Stripe", fmt.Sprintf("%s over %d chunks", size.Text(uint64(o.StripeUnitBytes)), o.StripeCount))
+			verb.WriteField(w, "Stripe", fmt.Sprintf("%s over %d chunks", size.Size(uint64(o.StripeUnitBytes)), o.StripeCount))
 		}
-		verb.Field(w, "NAA", o.NAA)
-		verb.Field(w, "Serial", o.Serial)
-		verb.Field(w, "Created", verb.Age(o.CreatedUnixMs))
-		verb.Field(w, "Mapped to", verb.List(o.MappedTo))
+		verb.WriteField(w, "NAA", o.NAA)
+		verb.WriteField(w, "Serial", o.Serial)
+		verb.WriteField(w, "Created", verb.Age(o.CreatedUnixMs))
+		verb.WriteField(w, "Mapped to", verb.List(o.MappedTo))
 		if o.Stalled != "" {
-			verb.Field(w, "Stalled", o.Stalled)
+			verb.WriteField(w, "Stalled", o.Stalled)
 		}
 		if o.Sanitize != "" {
-			verb.Field(w, "Sanitize", o.Sanitize)
+			verb.WriteField(w, "Sanitize", o.Sanitize)
 		}
 		for _, a := range o.Attachments {
-			verb.Field(w, "Attached", a.Initiator+" through "+a.Gateway+", "+verb.Age(a.SinceUnixMs))
+			verb.WriteField(w, "Attached", a.Initiator+" through "+a.Gateway+", "+verb.Age(a.SinceUnixMs))
 		}
 	})
 }
@@ -229,7 +229,7 @@ func volumeList() *cobra.Command {
 	deleted := false
 	c := leaf("list", "List the volumes", cobra.NoArgs, func(ctx context.Context, s *session, _ []string) error {
 		if deleted {
-			return s.deletedVolumes(ctx)
+			return s.listDeletedVolumes(ctx)
 		}
 		r, err := s.Admin.ListVolumes(ctx, &metav1.ListVolumesRequest{})
 		if err != nil {
@@ -240,7 +240,7 @@ func volumeList() *cobra.Command {
 			out = append(out, newVolumeOut(v))
 		}
 		return s.Print(out, func(w io.Writer) {
-			verb.Row(w, "NAME", "SIZE", "ALLOCATED", "STATE", "MAPPED TO")
+			verb.WriteRow(w, "NAME", "SIZE", "ALLOCATED", "STATE", "MAPPED TO")
 			for _, v := range out {
 				state := v.State
 				switch {
@@ -249,7 +249,7 @@ func volumeList() *cobra.Command {
 				case v.Work != nil && v.Work.TotalBytes > 0:
 					state = fmt.Sprintf("flattening, %d %%", v.Work.percent())
 				}
-				verb.Row(w, v.Name, size.Text(v.SizeBytes), size.Text(v.AllocatedBytes), state, verb.List(v.MappedTo))
+				verb.WriteRow(w, v.Name, size.Size(v.SizeBytes), size.Size(v.AllocatedBytes), state, verb.List(v.MappedTo))
 			}
 		})
 	})
@@ -263,22 +263,22 @@ func volumeShow() *cobra.Command {
 		if err != nil {
 			return err
 		}
-		return s.volume(v)
+		return s.printVolume(v)
 	})
 }
 
 func volumeResize() *cobra.Command {
-	var bytes bytesFlag
+	var bytes sizeFlag
 	c := leaf("resize NAME --size SIZE", "Make a volume larger", cobra.ExactArgs(1),
 		func(ctx context.Context, s *session, args []string) error {
 			v, err := s.Admin.ResizeVolume(ctx, &metav1.ResizeVolumeRequest{Name: args[0], Size: uint64(bytes)})
 			if err != nil {
 				return err
 			}
-			return s.volume(v)
+			return s.printVolume(v)
 		})
 	c.Flags().Var(&bytes, "size", "the new size, such as 10G or 1.5TiB (binary units; without one: bytes)")
-	verb.MustFlag(c, "size")
+	verb.RequireFlag(c, "size")
 	return c
 }
 
@@ -289,7 +289,7 @@ func volumeRename() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return s.volume(v)
+			return s.printVolume(v)
 		})
 }
 
@@ -300,7 +300,7 @@ func volumeAccept() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return s.volume(v)
+			return s.printVolume(v)
 		})
 	c.Long = "Give a volume to its hosts after a restore of the cluster's records.\n\n" +
 		"Hosts of a cluster (Windows Failover Cluster, for example) fence each other off by reservations. If that happened after the records were\n" +
@@ -315,7 +315,7 @@ type deletedOut struct {
 	Deleted string `json:"deleted"`
 }
 
-// deleted prints that something was deleted.
-func (s *session) deleted(what, name string) error {
-	return s.Print(deletedOut{name}, func(w io.Writer) { verb.Row(w, what+" "+name+" deleted") })
+// printDeleted prints that something was deleted.
+func (s *session) printDeleted(what, name string) error {
+	return s.Print(deletedOut{name}, func(w io.Writer) { verb.WriteRow(w, what+" "+name+" deleted") })
 }

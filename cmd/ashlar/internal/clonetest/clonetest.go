@@ -21,17 +21,17 @@ import (
 )
 
 const (
-	volumeBytes = 64 << 20
-	dataBytes   = 256 << 10
-	initiator   = "iqn.2026-11.dev.ashlar:selftest"
-	snapshot    = "first"
-	// waitMax bounds the wait for a gateway, and the removal of the volumes.
-	waitMax = 20 * time.Second
-	poll    = 50 * time.Millisecond
+	cloneTestVolumeBytes = 64 << 20
+	cloneTestDataBytes   = 256 << 10
+	cloneTestInitiator   = "iqn.2026-11.dev.ashlar:selftest"
+	cloneTestSnapshot    = "first"
+	// cloneTestWaitMax bounds the wait for a gateway, and the removal of the volumes.
+	cloneTestWaitMax = 20 * time.Second
+	cloneTestPoll    = 50 * time.Millisecond
 )
 
-// run is one run. The volume and its clone each have a target of their name.
-type run struct {
+// cloneTest is one run. The volume and its clone each have a target of their name.
+type cloneTest struct {
 	admin         metav1.AdminClient
 	volume, clone string
 	portal        string
@@ -41,23 +41,23 @@ type run struct {
 	first, changed []byte
 }
 
-// Run runs the checks, up to the first that fails. It removes its volumes and its targets in any case.
-func Run(ctx context.Context, admin metav1.AdminClient) (_ *selftest.Report, err error) {
+// RunCloneTest runs the checks, up to the first that fails. It removes its volumes and its targets in any case.
+func RunCloneTest(ctx context.Context, admin metav1.AdminClient) (_ *selftest.Report, err error) {
 	name := "selftest-" + strings.ToLower(rand.Text()[:8])
-	r := &run{admin: admin, volume: name, clone: name + "-clone"}
-	if r.portal, err = portalOf(ctx, admin); err != nil {
+	r := &cloneTest{admin: admin, volume: name, clone: name + "-clone"}
+	if r.portal, err = anyPortal(ctx, admin); err != nil {
 		return nil, err
 	}
 	defer func() { err = errors.Join(err, r.remove(ctx)) }()
 	if err := r.prepare(ctx); err != nil {
 		return nil, err
 	}
-	report := &selftest.Report{Profile: "clones", Portal: r.portal, Target: targetOf(name)}
+	report := &selftest.Report{Profile: "clones", Portal: r.portal, Target: cloneTestTarget(name)}
 	for _, c := range []struct {
 		area, title, want string
 		do                func(context.Context) error
 	}{
-		{"snapshot", "is taken while a host is logged in", "a snapshot", r.take},
+		{"snapshot", "is taken while a host is logged in", "a snapshot", r.takeSnapshot},
 		{"clone", "has the data of the snapshot, and its own identity", "the same bytes, another NAA", r.makeClone},
 		{"clone", "takes writes and unmaps that its volume does not see", "the new bytes only in the clone", r.changeClone},
 		{"rollback", "is refused while a host is logged in", "a refusal", r.refuse},
@@ -78,8 +78,8 @@ func Run(ctx context.Context, admin metav1.AdminClient) (_ *selftest.Report, err
 	return report, nil
 }
 
-// portalOf returns a portal of a gateway that is up.
-func portalOf(ctx context.Context, admin metav1.AdminClient) (string, error) {
+// anyPortal returns a portal of a gateway that is up.
+func anyPortal(ctx context.Context, admin metav1.AdminClient) (string, error) {
 	r, err := admin.ListGateways(ctx, &metav1.ListGatewaysRequest{})
 	for _, g := range r.GetGateways() {
 		if g.GetUp() && len(g.GetPortals()) > 0 {
@@ -92,41 +92,41 @@ func portalOf(ctx context.Context, admin metav1.AdminClient) (string, error) {
 	return "", err
 }
 
-func (r *run) prepare(ctx context.Context) error {
-	if _, err := r.admin.CreateVolume(ctx, &metav1.CreateVolumeRequest{Name: r.volume, Size: volumeBytes}); err != nil {
+func (r *cloneTest) prepare(ctx context.Context) error {
+	if _, err := r.admin.CreateVolume(ctx, &metav1.CreateVolumeRequest{Name: r.volume, Size: cloneTestVolumeBytes}); err != nil {
 		return err
 	}
 	return r.attach(ctx, 0, r.volume)
 }
 
-func targetOf(volume string) string { return "iqn.2026-11.dev.ashlar:" + volume }
+func cloneTestTarget(volume string) string { return "iqn.2026-11.dev.ashlar:" + volume }
 
 // attach exports a volume, and logs a host in to it.
-func (r *run) attach(ctx context.Context, host int, volume string) (err error) {
-	target := targetOf(volume)
+func (r *cloneTest) attach(ctx context.Context, host int, volume string) (err error) {
+	target := cloneTestTarget(volume)
 	if _, err := r.admin.CreateTarget(ctx, &metav1.CreateTargetRequest{Iqn: target}); err != nil {
 		return err
 	}
 	if _, err := r.admin.MapLUN(ctx, &metav1.MapLUNRequest{Iqn: target, Volume: volume}); err != nil {
 		return err
 	}
-	if _, err := r.admin.AllowInitiator(ctx, &metav1.AllowInitiatorRequest{Iqn: target, Initiator: &metav1.Initiator{Name: initiator}}); err != nil {
+	if _, err := r.admin.AllowInitiator(ctx, &metav1.AllowInitiatorRequest{Iqn: target, Initiator: &metav1.Initiator{Name: cloneTestInitiator}}); err != nil {
 		return err
 	}
-	r.hosts[host], err = probe.New(ctx, probe.Options{
-		URL: probe.URL{Portal: r.portal, Target: target}, Initiator: initiator, Writes: probe.All, Timeout: waitMax,
+	r.hosts[host], err = probe.NewProbe(ctx, probe.HostOptions{
+		URL: probe.URL{Portal: r.portal, Target: target}, Initiator: cloneTestInitiator, Writes: probe.AllBlocks, Timeout: cloneTestWaitMax,
 	})
 	return err
 }
 
-func random(n int) []byte {
+func randomBytes(n int) []byte {
 	b := make([]byte, n)
 	_, _ = rand.Read(b) // never fails: it ends the process instead
 	return b
 }
 
-// has compares a logical unit with its bytes.
-func (r *run) has(host int, want []byte) error {
+// compare compares a logical unit with its bytes.
+func (r *cloneTest) compare(host int, want []byte) error {
 	got, err := r.hosts[host].ReadAt(0, len(want))
 	if err == nil && !bytes.Equal(got, want) {
 		err = fmt.Errorf("volume %s has other bytes", []string{r.volume, r.clone}[host])
@@ -134,19 +134,19 @@ func (r *run) has(host int, want []byte) error {
 	return err
 }
 
-func (r *run) take(ctx context.Context) error {
-	r.first = random(dataBytes)
+func (r *cloneTest) takeSnapshot(ctx context.Context) error {
+	r.first = randomBytes(cloneTestDataBytes)
 	if err := r.hosts[0].WriteAt(0, r.first); err != nil {
 		return err
 	}
-	if _, err := r.admin.CreateSnapshot(ctx, &metav1.CreateSnapshotRequest{Volumes: []string{r.volume}, Name: snapshot}); err != nil {
+	if _, err := r.admin.CreateSnapshot(ctx, &metav1.CreateSnapshotRequest{Volumes: []string{r.volume}, Name: cloneTestSnapshot}); err != nil {
 		return err
 	}
-	return r.hosts[0].WriteAt(0, make([]byte, dataBytes))
+	return r.hosts[0].WriteAt(0, make([]byte, cloneTestDataBytes))
 }
 
-func (r *run) makeClone(ctx context.Context) error {
-	if _, err := r.admin.CloneVolume(ctx, &metav1.CloneVolumeRequest{Volume: r.volume, Snapshot: snapshot, Name: r.clone}); err != nil {
+func (r *cloneTest) makeClone(ctx context.Context) error {
+	if _, err := r.admin.CloneVolume(ctx, &metav1.CloneVolumeRequest{Volume: r.volume, Snapshot: cloneTestSnapshot, Name: r.clone}); err != nil {
 		return err
 	}
 	if err := r.attach(ctx, 1, r.clone); err != nil {
@@ -156,7 +156,7 @@ func (r *run) makeClone(ctx context.Context) error {
 	for i, h := range r.hosts {
 		all, err := h.Designators(h.Host)
 		if err == nil {
-			names[i], err = probe.Name(all)
+			names[i], err = probe.BestDesignator(all)
 		}
 		if err != nil {
 			return err
@@ -165,58 +165,58 @@ func (r *run) makeClone(ctx context.Context) error {
 	if names[0] == names[1] {
 		return fmt.Errorf("both have the name %s", names[0])
 	}
-	return r.has(1, r.first)
+	return r.compare(1, r.first)
 }
 
-func (r *run) changeClone(context.Context) error {
-	const writeSame16, unmap, part = 0x93, 0x08, dataBytes / 4
+func (r *cloneTest) changeClone(context.Context) error {
+	const writeSame16, unmap, part = 0x93, 0x08, cloneTestDataBytes / 4
 	h := r.hosts[1]
-	r.changed = slices.Concat(random(part), make([]byte, part), r.first[2*part:])
+	r.changed = slices.Concat(randomBytes(part), make([]byte, part), r.first[2*part:])
 	return errors.Join(
 		h.WriteAt(0, r.changed[:part]), h.Run(probe.RW16(writeSame16, unmap, h.At(part), uint32(part/h.BlockLen)), make([]byte, h.BlockLen)),
-		r.has(1, r.changed), r.has(0, make([]byte, dataBytes)))
+		r.compare(1, r.changed), r.compare(0, make([]byte, cloneTestDataBytes)))
 }
 
-func (r *run) refuse(ctx context.Context) error {
-	_, err := r.admin.RollbackVolume(ctx, &metav1.RollbackVolumeRequest{Name: r.volume, Snapshot: snapshot})
+func (r *cloneTest) refuse(ctx context.Context) error {
+	_, err := r.admin.RollbackVolume(ctx, &metav1.RollbackVolumeRequest{Name: r.volume, Snapshot: cloneTestSnapshot})
 	switch {
 	case err == nil:
 		return errors.New("it was done")
-	case strings.Contains(err.Error(), initiator):
+	case strings.Contains(err.Error(), cloneTestInitiator):
 		return nil
 	}
 	return err
 }
 
-func (r *run) rollBack(ctx context.Context) error {
+func (r *cloneTest) rollBack(ctx context.Context) error {
 	const unitAttention, mediumChanged = 0x06, 0x28
-	if _, err := r.admin.RollbackVolume(ctx, &metav1.RollbackVolumeRequest{Name: r.volume, Snapshot: snapshot, Attached: true}); err != nil {
+	if _, err := r.admin.RollbackVolume(ctx, &metav1.RollbackVolumeRequest{Name: r.volume, Snapshot: cloneTestSnapshot, Attached: true}); err != nil {
 		return err
 	}
 	if _, err := r.hosts[0].Sense(make([]byte, 6), 0, nil, unitAttention, mediumChanged); err != nil {
 		return fmt.Errorf("TEST UNIT READY: %w", err)
 	}
-	return r.has(0, r.first)
+	return r.compare(0, r.first)
 }
 
-func (r *run) flatten(ctx context.Context) error {
-	if _, err := r.admin.DeleteSnapshot(ctx, &metav1.DeleteSnapshotRequest{Volumes: []string{r.volume}, Name: snapshot}); err != nil {
+func (r *cloneTest) flatten(ctx context.Context) error {
+	if _, err := r.admin.DeleteSnapshot(ctx, &metav1.DeleteSnapshotRequest{Volumes: []string{r.volume}, Name: cloneTestSnapshot}); err != nil {
 		return err
 	}
 	v, err := r.admin.FlattenVolume(ctx, &metav1.FlattenVolumeRequest{Name: r.clone})
 	for err == nil && v.GetBase() != nil {
-		time.Sleep(poll)
+		time.Sleep(cloneTestPoll)
 		v, err = r.admin.ShowVolume(ctx, &metav1.ShowVolumeRequest{Name: r.clone})
 	}
 	if err != nil {
 		return err
 	}
-	return errors.Join(r.has(1, r.changed), r.has(0, r.first))
+	return errors.Join(r.compare(1, r.changed), r.compare(0, r.first))
 }
 
 // remove deletes the targets and the volumes, as far as they were made.
-func (r *run) remove(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), waitMax)
+func (r *cloneTest) remove(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), cloneTestWaitMax)
 	defer cancel()
 	var failed error
 	note := func(_ any, err error) {
@@ -228,8 +228,8 @@ func (r *run) remove(ctx context.Context) error {
 		if h := r.hosts[host]; h != nil {
 			h.Close()
 		}
-		note(r.admin.UnmapLUN(ctx, &metav1.UnmapLUNRequest{Iqn: targetOf(name)}))
-		note(r.admin.DeleteTarget(ctx, &metav1.DeleteTargetRequest{Iqn: targetOf(name)}))
+		note(r.admin.UnmapLUN(ctx, &metav1.UnmapLUNRequest{Iqn: cloneTestTarget(name)}))
+		note(r.admin.DeleteTarget(ctx, &metav1.DeleteTargetRequest{Iqn: cloneTestTarget(name)}))
 		note(r.admin.DeleteVolume(ctx, &metav1.DeleteVolumeRequest{Name: name, Now: true, WithSnapshots: true}))
 	}
 	return failed

@@ -23,78 +23,78 @@ import (
 // completeTimeout bounds the wait for names after the tabulator key.
 const completeTimeout = 2 * time.Second
 
-// services are the services that know names.
-type services struct {
+// completionClient are the services that know names.
+type completionClient struct {
 	metav1.AdminClient
 	metav1.TrustClient
 }
 
-// lister returns the possible values of an argument after args. A value may have a description behind a tabulator.
-type lister func(ctx context.Context, a services, args []string) ([]string, error)
+// completer returns the possible values of an argument after args. A value may have a description behind a tabulator.
+type completer func(ctx context.Context, a completionClient, args []string) ([]string, error)
 
-// known are the first arguments with values from the cluster, by the word in the usage line.
-var known = map[string]lister{
+// argCompleters are the first arguments with values from the cluster, by the word in the usage line.
+var argCompleters = map[string]completer{
 	"NAME": volumeNames, "IQN": targetNames, "GATEWAY": gatewayNames, "ID": chunkserverIDs, "COPYSET": copysetIDs,
-	"NAME|ID": deletedVolumes, "MACHINE": machineNames, "USER": userNames, "CONTEXT": contextNames,
+	"NAME|ID": deletedVolumeNames, "MACHINE": machineNames, "USER": userNames, "CONTEXT": contextNames,
 	"VOLUME": volumeNames, "[VOLUME]": volumeNames, "VOLUME[,VOLUME...]": volumeNames, "[VOLUME[,VOLUME...]]": volumeNames,
 	"VOLUME@NAME": snapshotNames, "VOLUME[,VOLUME...]@NAME": snapshotNames,
-	"SETTING": fixed("access", "encrypt-data"),
+	"SETTING": fixedValues("access", "encrypt-data"),
 }
 
-// knownFlags are the flags with such values, by command and name, or by name alone.
-var knownFlags = map[string]lister{
+// flagCompleters are the flags with such values, by command and name, or by name alone.
+var flagCompleters = map[string]completer{
 	"volume": volumeNames, "target": targetNames, "gateway": gatewayNames,
-	"deny initiator": initiatorNames, "unmap lun": luns, "unbind from": boundTo, "replace-peer peer": peerIDs, "replace-peer to": chunkserverIDs,
-	"diff from": snapshotsOf, "diff to": snapshotsOf, "rollback to": snapshotsOf, "create format": fixed("raw", "qcow2"),
-	"commands": fixed("linux", "windows", "esxi", "qemu"), "output": fixed("table", "json"), "context": contextNames,
-	"role": fixed("viewer", "operator", "admin"), "roles": fixed("metaserver", "chunkserver", "gateway"),
+	"deny initiator": initiatorNames, "unmap lun": lunNumbers, "unbind from": boundHosts, "replace-peer peer": peerIDs, "replace-peer to": chunkserverIDs,
+	"diff from": snapshotsOf, "diff to": snapshotsOf, "rollback to": snapshotsOf, "create format": fixedValues("raw", "qcow2"),
+	"commands": fixedValues("linux", "windows", "esxi", "qemu"), "output": fixedValues("table", "json"), "context": contextNames,
+	"role": fixedValues("viewer", "operator", "admin"), "roles": fixedValues("metaserver", "chunkserver", "gateway"),
 }
 
-func fixed(values ...string) lister {
-	return func(context.Context, services, []string) ([]string, error) { return slices.Clone(values), nil }
+func fixedValues(values ...string) completer {
+	return func(context.Context, completionClient, []string) ([]string, error) { return slices.Clone(values), nil }
 }
 
-func machineNames(ctx context.Context, a services, _ []string) ([]string, error) {
+func machineNames(ctx context.Context, a completionClient, _ []string) ([]string, error) {
 	r, err := a.ListMachines(ctx, &metav1.ListMachinesRequest{})
 	return collect(r.GetMachines(), (*metav1.Machine).GetName), err
 }
 
-func userNames(ctx context.Context, a services, _ []string) ([]string, error) {
+func userNames(ctx context.Context, a completionClient, _ []string) ([]string, error) {
 	r, err := a.ListUsers(ctx, &metav1.ListUsersRequest{})
 	return collect(r.GetUsers(), (*metav1.User).GetName), err
 }
 
-func contextNames(context.Context, services, []string) ([]string, error) {
-	f, err := contexts.Load()
+func contextNames(context.Context, completionClient, []string) ([]string, error) {
+	f, err := contexts.LoadContexts()
 	if err != nil {
 		return nil, err
 	}
 	return f.Names(), nil
 }
 
-func volumeNames(ctx context.Context, a services, _ []string) ([]string, error) {
+func volumeNames(ctx context.Context, a completionClient, _ []string) ([]string, error) {
 	r, err := a.ListVolumes(ctx, &metav1.ListVolumesRequest{})
 	return collect(r.GetVolumes(), (*metav1.Volume).GetName), err
 }
 
-func snapshotNames(ctx context.Context, a services, _ []string) ([]string, error) {
+func snapshotNames(ctx context.Context, a completionClient, _ []string) ([]string, error) {
 	r, err := a.ListSnapshots(ctx, &metav1.ListSnapshotsRequest{})
 	return collect(r.GetSnapshots(), func(s *metav1.Snapshot) string { return s.GetVolume() + "@" + s.GetName() }), err
 }
 
 // snapshotsOf returns the names of a volume's snapshots. A list of one volume would wait for their space.
-func snapshotsOf(ctx context.Context, a services, args []string) (names []string, err error) {
+func snapshotsOf(ctx context.Context, a completionClient, args []string) (names []string, err error) {
 	all, err := snapshotNames(ctx, a, nil)
 	for _, s := range all {
-		if name, ok := strings.CutPrefix(s, first(args)+"@"); ok {
+		if name, ok := strings.CutPrefix(s, firstArg(args)+"@"); ok {
 			names = append(names, name)
 		}
 	}
 	return names, err
 }
 
-// deletedVolumes returns the names of deleted volumes. Volumes with equal names are listed by id.
-func deletedVolumes(ctx context.Context, a services, _ []string) ([]string, error) {
+// deletedVolumeNames returns the names of deleted volumes. Volumes with equal names are listed by id.
+func deletedVolumeNames(ctx context.Context, a completionClient, _ []string) ([]string, error) {
 	r, err := a.ListVolumes(ctx, &metav1.ListVolumesRequest{Deleted: true})
 	same := map[string]int{}
 	for _, v := range r.GetVolumes() {
@@ -108,38 +108,38 @@ func deletedVolumes(ctx context.Context, a services, _ []string) ([]string, erro
 	}), err
 }
 
-func targetNames(ctx context.Context, a services, _ []string) ([]string, error) {
+func targetNames(ctx context.Context, a completionClient, _ []string) ([]string, error) {
 	r, err := a.ListTargets(ctx, &metav1.ListTargetsRequest{})
 	return collect(r.GetTargets(), (*metav1.Target).GetIqn), err
 }
 
-func gatewayNames(ctx context.Context, a services, _ []string) ([]string, error) {
+func gatewayNames(ctx context.Context, a completionClient, _ []string) ([]string, error) {
 	r, err := a.ListGateways(ctx, &metav1.ListGatewaysRequest{})
 	return collect(r.GetGateways(), (*metav1.Gateway).GetName), err
 }
 
-func chunkserverIDs(ctx context.Context, a services, _ []string) ([]string, error) {
+func chunkserverIDs(ctx context.Context, a completionClient, _ []string) ([]string, error) {
 	r, err := a.ListChunkservers(ctx, &metav1.ListChunkserversRequest{})
 	return collect(r.GetChunkservers(), func(c *metav1.Chunkserver) string { return fmt.Sprintf("%d\t%s", c.GetId(), c.GetAddress()) }), err
 }
 
-func copysetIDs(ctx context.Context, a services, _ []string) ([]string, error) {
+func copysetIDs(ctx context.Context, a completionClient, _ []string) ([]string, error) {
 	r, err := a.ListCopysets(ctx, &metav1.ListCopysetsRequest{})
 	return collect(r.GetCopysets(), func(c *metav1.Copyset) string { return strconv.FormatUint(c.GetId(), 10) }), err
 }
 
-func initiatorNames(ctx context.Context, a services, args []string) ([]string, error) {
-	t, err := a.ShowTarget(ctx, &metav1.ShowTargetRequest{Iqn: first(args)})
+func initiatorNames(ctx context.Context, a completionClient, args []string) ([]string, error) {
+	t, err := a.ShowTarget(ctx, &metav1.ShowTargetRequest{Iqn: firstArg(args)})
 	return collect(t.GetInitiators(), (*metav1.Initiator).GetName), err
 }
 
-func luns(ctx context.Context, a services, args []string) ([]string, error) {
-	t, err := a.ShowTarget(ctx, &metav1.ShowTargetRequest{Iqn: first(args)})
+func lunNumbers(ctx context.Context, a completionClient, args []string) ([]string, error) {
+	t, err := a.ShowTarget(ctx, &metav1.ShowTargetRequest{Iqn: firstArg(args)})
 	return collect(t.GetLuns(), func(l *metav1.LUN) string { return fmt.Sprintf("%d\t%s", l.GetLun(), l.GetVolume()) }), err
 }
 
-func boundTo(ctx context.Context, a services, args []string) ([]string, error) {
-	v, err := a.ShowVolume(ctx, &metav1.ShowVolumeRequest{Name: first(args)})
+func boundHosts(ctx context.Context, a completionClient, args []string) ([]string, error) {
+	v, err := a.ShowVolume(ctx, &metav1.ShowVolumeRequest{Name: firstArg(args)})
 	var out []string
 	for _, m := range v.GetMappedTo() {
 		iqn, _, _ := strings.Cut(m, "/")
@@ -152,8 +152,8 @@ func boundTo(ctx context.Context, a services, args []string) ([]string, error) {
 	return out, err
 }
 
-func peerIDs(ctx context.Context, a services, args []string) ([]string, error) {
-	id, err := strconv.ParseUint(first(args), 10, 64)
+func peerIDs(ctx context.Context, a completionClient, args []string) ([]string, error) {
+	id, err := strconv.ParseUint(firstArg(args), 10, 64)
 	if err != nil {
 		return nil, err
 	}
@@ -163,8 +163,8 @@ func peerIDs(ctx context.Context, a services, args []string) ([]string, error) {
 	}), err
 }
 
-// first returns the first argument, or an empty text.
-func first(args []string) string {
+// firstArg returns the first argument, or an empty text.
+func firstArg(args []string) string {
 	if len(args) == 0 {
 		return ""
 	}
@@ -182,18 +182,18 @@ func collect[T any](list []T, name func(T) string) []string {
 // Dial makes a client for the metaservers in the flags of a command.
 type Dial func(*cobra.Command) (*metaclient.Client, error)
 
-// Verb adds completion for the first argument and for the flags of a command, which must have all its flags by then.
+// AddCompletion adds completion for the first argument and for the flags of a command, which must have all its flags by then.
 // Only arguments and flags for files are completed with the files of the directory.
-func Verb(c *cobra.Command, dial Dial) {
+func AddCompletion(c *cobra.Command, dial Dial) {
 	c.ValidArgsFunction = cobra.NoFileCompletions
 	words := strings.Fields(c.Use)
 	if len(words) > 1 && words[1] == "FILE" {
 		c.ValidArgsFunction = nil
 	}
 	if len(words) > 1 && (words[0] != "create" || strings.HasPrefix(words[1], "VOLUME")) && words[0] != "add" {
-		l := known[words[1]]
+		l := argCompleters[words[1]]
 		if l == nil {
-			l = known[strings.SplitN(words[1], "|", 2)[0]]
+			l = argCompleters[strings.SplitN(words[1], "|", 2)[0]]
 		}
 		if l != nil {
 			c.ValidArgsFunction = func(c *cobra.Command, args []string, begun string) ([]string, cobra.ShellCompDirective) {
@@ -208,8 +208,8 @@ func Verb(c *cobra.Command, dial Dial) {
 		}
 	}
 	c.Flags().VisitAll(func(f *pflag.Flag) {
-		l := knownFlags[f.Name]
-		if own := knownFlags[c.Name()+" "+f.Name]; own != nil {
+		l := flagCompleters[f.Name]
+		if own := flagCompleters[c.Name()+" "+f.Name]; own != nil {
 			l = own
 		}
 		values := cobra.NoFileCompletions
@@ -225,11 +225,11 @@ func Verb(c *cobra.Command, dial Dial) {
 	})
 }
 
-// plainWord matches the names that are proposed. Hosts and daemons choose their own names, and the completion script of a shell
+// completableName matches the names that are proposed. Hosts and daemons choose their own names, and the completion script of a shell
 // may expand what it gets.
-var plainWord = regexp.MustCompile(`^[\pL\pN_.:@/+\-]+$`)
+var completableName = regexp.MustCompile(`^[\pL\pN_.:@/+\-]+$`)
 
-func (dial Dial) propose(c *cobra.Command, l lister, args []string, begun string) ([]string, cobra.ShellCompDirective) {
+func (dial Dial) propose(c *cobra.Command, l completer, args []string, begun string) ([]string, cobra.ShellCompDirective) {
 	client, err := dial(c)
 	if err != nil {
 		return nil, cobra.ShellCompDirectiveError
@@ -241,14 +241,14 @@ func (dial Dial) propose(c *cobra.Command, l lister, args []string, begun string
 	}
 	ctx, cancel := context.WithTimeout(parent, completeTimeout)
 	defer cancel()
-	all, err := l(ctx, services{client.Admin(), client.Trust()}, args)
+	all, err := l(ctx, completionClient{client.Admin(), client.Trust()}, args)
 	if err != nil {
 		return nil, cobra.ShellCompDirectiveError
 	}
 	out := all[:0]
 	for _, n := range all {
 		name, description, described := strings.Cut(n, "\t")
-		if strings.HasPrefix(name, begun) && plainWord.MatchString(name) {
+		if strings.HasPrefix(name, begun) && completableName.MatchString(name) {
 			if described {
 				name += "\t" + typed.Escape(description)
 			}

@@ -44,12 +44,12 @@ func (v *visit) disks(s *metav1.ClusterStatusReply, f *metav1.ShowFiguresReply) 
 	figures := byID(f.GetDisks())
 	for _, c := range s.GetChunkservers() {
 		d := disk{Chunkserver: c, Figures: figures[c.GetId()], Forecast: "no trend yet"}
-		d.Badge.Word, d.Badge.Severity = drawing.State(c, s.GetAlarms())
-		switch left, known := v.c.history.Full(c.GetId(), time.Now()); {
+		d.Badge.Word, d.Badge.Severity = drawing.ChunkserverState(c, s.GetAlarms())
+		switch left, known := v.c.history.TimeToFull(c.GetId(), time.Now()); {
 		case d.share() >= 1:
 			d.Forecast = "now"
 		case left > 0:
-			d.Forecast = "in " + top.Span(left)
+			d.Forecast = "in " + top.Duration(left)
 		case known:
 			d.Forecast = "not within a year"
 		}
@@ -102,7 +102,7 @@ func cluster(ctx context.Context, v *visit) (data, error) {
 		}
 		gateways = append(gateways, gateway{g, b, figures[g.GetId()]})
 	}
-	return data{"Status": s, "Picture": drawing.NewPicture(s, paths, moves), "Moves": tasks, "Disks": paged(v, v.disks(s, f)), "Gateways": gateways}, nil
+	return data{"Status": s, "Picture": drawing.NewDiagram(s, paths, moves), "Moves": tasks, "Disks": paged(v, v.disks(s, f)), "Gateways": gateways}, nil
 }
 
 func drain(ctx context.Context, v *visit) (string, error) {
@@ -115,8 +115,8 @@ func drain(ctx context.Context, v *visit) (string, error) {
 	return "/cluster?done=drain", err
 }
 
-// charts are the charts of one series.
-type charts struct {
+// chartSet are the charts of one series.
+type chartSet struct {
 	Charts []drawing.Chart
 	// Day: the charts cover a day. Other is the address of the other range.
 	Day   bool
@@ -126,13 +126,13 @@ type charts struct {
 }
 
 // charts returns the charts of a series. The caller has made a call that needs the rights of a viewer.
-func (v *visit) charts(kind string, id uint64) charts {
-	r, other := history.Minutes, "day"
+func (v *visit) charts(kind string, id uint64) chartSet {
+	r, other := history.LastMinutes, "day"
 	if v.Field("range") == "day" {
-		r, other = history.Day, "minutes"
+		r, other = history.LastDay, "minutes"
 	}
-	points := v.c.history.Series(history.Key{Kind: kind, ID: id}, r, time.Now())
-	return charts{drawing.Charts(points, r.Step()), r == history.Day, v.With("range", other), v.c.blind.Load()}
+	points := v.c.history.Series(history.SeriesKey{Kind: kind, ID: id}, r, time.Now())
+	return chartSet{drawing.NewCharts(points, r.Step()), r == history.LastDay, v.With("range", other), v.c.blind.Load()}
 }
 
 // chartsPage shows one gateway or disk.

@@ -19,12 +19,12 @@ import (
 // Command returns the command "console".
 func Command() *cobra.Command {
 	var o Options
-	c := verb.New("console", "Serve the web console, and the calls of administrators over HTTP", cobra.NoArgs,
+	c := verb.NewCommand("console", "Serve the web console, and the calls of administrators over HTTP", cobra.NoArgs,
 		func(ctx context.Context, s *verb.Session, _ []string) error {
 			if s.Console {
 				return errors.New("a console calls the metaservers: give --meta or --context")
 			}
-			s.Err.End() // the pages tell of a metaserver that does not answer
+			s.Err.Stop() // the pages tell of a metaserver that does not answer
 			o.Metaservers, o.Identity = s.Meta, s.Identity
 			console, err := Listen(o)
 			if errors.Is(err, syscall.EADDRINUSE) {
@@ -34,7 +34,7 @@ func Command() *cobra.Command {
 			}
 			return serve(ctx, s, console)
 		})
-	verb.Lasting(c)
+	verb.MarkLongRunning(c)
 	c.Long = c.Short + `.
 
 On a loopback address it speaks HTTP. On any other it speaks HTTPS, and visitors have to sign in. Each visitor has the rights of
@@ -45,7 +45,7 @@ Renewed certificate files are loaded within 5 seconds, or immediately after SIGH
 	f.StringVar(&o.Listen, "listen", "127.0.0.1:7490", "`HOST:PORT` for browsers and programs")
 	f.StringVar(&o.CertFile, "tls-cert", "", "`FILE` with the certificate for HTTPS (default: one that the console makes)")
 	f.StringVar(&o.KeyFile, "tls-key", "", "`FILE` with its private key")
-	f.StringVar(&o.Dir, "dir", filepath.Join(filepath.Dir(contexts.Path()), "console"), "`DIR` for the certificate that the console makes")
+	f.StringVar(&o.Dir, "dir", filepath.Join(filepath.Dir(contexts.ContextsPath()), "console"), "`DIR` for the certificate that the console makes")
 	f.BoolVar(&o.Anonymous, "anonymous", false, "off loopback too, let visitors in without a sign-in while the cluster is not closed")
 	for _, name := range []string{"output", "timeout", "api", "api-fingerprint", "token-file"} {
 		_ = f.MarkHidden(name) // they have no effect here

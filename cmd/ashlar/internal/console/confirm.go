@@ -12,12 +12,12 @@ import (
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/binding"
 )
 
-// losses are the changes that take data or a disk away, by the field "loss". Each asks for the name of the volume.
-var losses = changes{"delete": deleteVolume, "purge": purge, "rollback": rollback, "delete-snapshot": deleteSnapshot, "unbind": unbind}
+// destructiveActions are the changes that take data or a disk away, by the field "loss". Each asks for the name of the volume.
+var destructiveActions = actions{"delete": deleteVolume, "purge": purge, "rollback": rollback, "delete-snapshot": deleteSnapshot, "unbind": unbind}
 
-// loser returns the volume that a loss is about. A deleted volume goes by its id, because its name may not be unique.
-func (v *visit) loser(ctx context.Context) (*metav1.Volume, error) {
-	if losses[v.Field("loss")] == nil {
+// affectedVolume returns the volume that a loss is about. A deleted volume goes by its id, because its name may not be unique.
+func (v *visit) affectedVolume(ctx context.Context) (*metav1.Volume, error) {
+	if destructiveActions[v.Field("loss")] == nil {
 		return nil, status.Error(codes.NotFound, "there is no such page")
 	}
 	if v.Field("loss") != "purge" {
@@ -34,23 +34,23 @@ func (v *visit) loser(ctx context.Context) (*metav1.Volume, error) {
 }
 
 func confirmation(ctx context.Context, v *visit) (data, error) {
-	m, err := v.loser(ctx)
+	m, err := v.affectedVolume(ctx)
 	if err != nil {
 		return nil, err
 	}
 	r, err := v.admin.ListVolumes(ctx, &metav1.ListVolumesRequest{Deleted: true})
-	return data{"Volume": m, "Keep": keep(r)}, err
+	return data{"Volume": m, "Keep": trashRetention(r)}, err
 }
 
 func confirm(ctx context.Context, v *visit) (string, error) {
-	m, err := v.loser(ctx)
+	m, err := v.affectedVolume(ctx)
 	if err != nil {
 		return "", err
 	}
 	if v.r.PostForm.Get("typed") != m.GetName() {
 		return "", fmt.Errorf("nothing was changed: type the name of the volume, %s", m.GetName())
 	}
-	return losses[v.Field("loss")](ctx, v)
+	return destructiveActions[v.Field("loss")](ctx, v)
 }
 
 func deleteVolume(ctx context.Context, v *visit) (string, error) {

@@ -33,8 +33,8 @@ var files embed.FS
 // requestsMax bounds the requests that the console works on. So browsers can not use up a metaserver.
 const requestsMax = 32
 
-// policy allows no script and no style but the console's files, and no text that a script turns into markup.
-const policy = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; form-action 'self'; " +
+// contentSecurityPolicy allows no script and no style but the console's files, and no text that a script turns into markup.
+const contentSecurityPolicy = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; form-action 'self'; " +
 	"base-uri 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'; trusted-types 'none'"
 
 // Options configure a Console.
@@ -73,11 +73,11 @@ func Listen(o Options) (*Console, error) {
 		return nil, err
 	}
 	host, _, _ := net.SplitHostPort(o.Listen)
-	o.Anonymous = o.Anonymous || door.Loopback(host) && o.CertFile == ""
+	o.Anonymous = o.Anonymous || door.IsLoopback(host) && o.CertFile == ""
 	c := &Console{o: o, pages: parsePages(), turns: make(chan struct{}, requestsMax)}
 	c.blind.Store("")
 	var err error
-	if !door.Loopback(host) || o.CertFile != "" || o.KeyFile != "" {
+	if !door.IsLoopback(host) || o.CertFile != "" || o.KeyFile != "" {
 		if c.keys, err = o.certificate(host); err != nil {
 			return nil, err
 		}
@@ -115,7 +115,7 @@ func (c *Console) Run(ctx context.Context) error {
 	server := &http.Server{
 		Handler:           door.WithTimeout(c.guard(http.NewCrossOriginProtection().Handler(c.routes()))),
 		BaseContext:       func(net.Listener) context.Context { return ctx },
-		ReadHeaderTimeout: 10 * time.Second, ReadTimeout: 30 * time.Second, WriteTimeout: 2 * changePatience, IdleTimeout: time.Minute,
+		ReadHeaderTimeout: 10 * time.Second, ReadTimeout: 30 * time.Second, WriteTimeout: 2 * actionTimeout, IdleTimeout: time.Minute,
 		MaxHeaderBytes: 32 << 10,
 		ErrorLog:       zap.NewStdLog(zap.NewNop()), // each browser that doubts the certificate would make a line
 	}
@@ -141,10 +141,10 @@ func (c *Console) Run(ctx context.Context) error {
 
 // sample feeds the history until ctx ends.
 func (c *Console) sample(ctx context.Context) {
-	tick := time.NewTicker(history.Every)
+	tick := time.NewTicker(history.SampleEvery)
 	defer tick.Stop()
 	for now := time.Now(); ; {
-		ask, cancel := context.WithTimeout(ctx, history.Every)
+		ask, cancel := context.WithTimeout(ctx, history.SampleEvery)
 		r, err := c.own.Admin().ShowFigures(ask, &metav1.ShowFiguresRequest{})
 		switch status.Code(err) {
 		case codes.OK:
@@ -204,11 +204,11 @@ func (c *Console) connect(ctx context.Context, secret string) (context.Context, 
 func (c *Console) guard(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		for name, value := range map[string]string{
-			"Content-Security-Policy": policy, "X-Content-Type-Options": "nosniff", "Referrer-Policy": "same-origin", "Cache-Control": "no-store",
+			"Content-Security-Policy": contentSecurityPolicy, "X-Content-Type-Options": "nosniff", "Referrer-Policy": "same-origin", "Cache-Control": "no-store",
 		} {
 			w.Header().Set(name, value)
 		}
-		if c.keys == nil && !door.Loopback((&url.URL{Host: r.Host}).Hostname()) {
+		if c.keys == nil && !door.IsLoopback((&url.URL{Host: r.Host}).Hostname()) {
 			http.Error(w, "This console answers at "+c.URL()+" only. For other machines start it with --listen.", http.StatusMisdirectedRequest)
 			return
 		}
@@ -216,42 +216,42 @@ func (c *Console) guard(next http.Handler) http.Handler {
 		case c.turns <- struct{}{}:
 			defer func() { <-c.turns }()
 			next.ServeHTTP(w, r)
-		case <-time.After(lookPatience):
-			turnAway(w, r, status.Errorf(codes.Unavailable, "the console is working on %d requests: try again", requestsMax))
+		case <-time.After(pageTimeout):
+			rejectBusy(w, r, status.Errorf(codes.Unavailable, "the console is working on %d requests: try again", requestsMax))
 		case <-r.Context().Done():
-			turnAway(w, r, status.FromContextError(r.Context().Err()).Err())
+			rejectBusy(w, r, status.FromContextError(r.Context().Err()).Err())
 		}
 	})
 }
 
-// turnAway refuses a request that got no turn, in the form that its caller expects.
-func turnAway(w http.ResponseWriter, r *http.Request, err error) {
+// rejectBusy refuses a request that got no turn, in the form that its caller expects.
+func rejectBusy(w http.ResponseWriter, r *http.Request, err error) {
 	if door.IsCall(r) {
-		door.Refuse(w, err)
+		door.WriteError(w, err)
 		return
 	}
-	http.Error(w, sentence(err), door.Status(err))
+	http.Error(w, sentence(err), door.HTTPStatus(err))
 }
 
 func (c *Console) routes() http.Handler {
 	mux := http.NewServeMux()
 	for path, p := range map[string]page{
 		"/{$}":     {name: "overview", show: overview},
-		"/volumes": {name: "volumes", show: volumes, changes: changes{"create": createVolume}},
-		"/volume":  {name: "volume", show: volume, changes: changes{"resize": resize, "snapshot": snapshot, "clone": clone, "flatten": flatten}},
-		"/export":  {name: "export", show: export, changes: changes{"bind": bind}},
-		"/connect": {name: "connect", show: connection},
-		"/confirm": {name: "confirm", show: confirmation, changes: changes{"confirm": confirm}},
-		"/trash":   {name: "trash", show: trash, changes: changes{"undelete": undelete}},
+		"/volumes": {name: "volumes", show: volumes, changes: actions{"create": createVolume}},
+		"/volume":  {name: "volume", show: volume, changes: actions{"resize": resize, "snapshot": snapshot, "clone": clone, "flatten": flatten}},
+		"/export":  {name: "export", show: bindPage, changes: actions{"bind": bind}},
+		"/connect": {name: "connect", show: connectPage},
+		"/confirm": {name: "confirm", show: confirmation, changes: actions{"confirm": confirm}},
+		"/trash":   {name: "trash", show: trash, changes: actions{"undelete": undelete}},
 		"/hosts":   {name: "hosts", show: hostsPage},
-		"/cluster": {name: "cluster", show: cluster, changes: changes{"drain": drain}},
+		"/cluster": {name: "cluster", show: cluster, changes: actions{"drain": drain}},
 		"/charts":  {name: "charts", show: chartsPage},
-		"/work":    {name: "work", show: work},
-		"/users":   {name: "users", show: users, changes: changes{"create": createUser, "remove": removeUser}},
+		"/work":    {name: "work", show: tasksPage},
+		"/users":   {name: "users", show: users, changes: actions{"create": createUser, "remove": removeUser}},
 		"/audit":   {name: "audit", show: audit},
-		"/account": {name: "account", show: account, changes: changes{"password": setPassword, "sign-out": signOut}},
+		"/account": {name: "account", show: account, changes: actions{"password": setPassword, "sign-out": signOut}},
 		"/link":    {name: "link", show: link, public: true},
-		"/sign-in": {name: "sign-in", show: signInPage, changes: changes{"password": signIn, "token": signIn}, public: true},
+		"/sign-in": {name: "sign-in", show: signInPage, changes: actions{"password": signIn, "token": signIn}, public: true},
 	} {
 		mux.HandleFunc("GET "+path, c.serve(p))
 		if p.changes != nil {
@@ -261,7 +261,7 @@ func (c *Console) routes() http.Handler {
 	mux.HandleFunc("GET /", c.serve(page{name: "trouble", show: missing, public: true}))
 	mux.Handle("GET /static/{file}", http.FileServerFS(files))
 	mux.HandleFunc("GET /healthz", func(w http.ResponseWriter, _ *http.Request) { fmt.Fprintln(w, "ok") })
-	calls := door.Serve(c.connect)
+	calls := door.NewHandler(c.connect)
 	for _, service := range door.Services {
 		mux.Handle("POST /"+service+"/", calls)
 	}

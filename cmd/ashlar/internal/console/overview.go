@@ -12,10 +12,10 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/alarm"
 )
 
-// few bounds the rows of a table on the first page.
-const few = 5
+// overviewRows bounds the rows of a table on the first page.
+const overviewRows = 5
 
-func first[T any](all []T) []T { return all[:min(len(all), few)] }
+func first[T any](all []T) []T { return all[:min(len(all), overviewRows)] }
 
 // overview shows in this order: health, full disks, slow volumes and disks, attached hosts.
 func overview(ctx context.Context, v *visit) (data, error) {
@@ -109,7 +109,7 @@ func (v *visit) tasks(ctx context.Context) (out []top.Progress, err error) {
 	return out, err
 }
 
-func work(ctx context.Context, v *visit) (data, error) {
+func tasksPage(ctx context.Context, v *visit) (data, error) {
 	tasks, err := v.tasks(ctx)
 	return data{"Tasks": paged(v, tasks)}, err
 }

@@ -18,8 +18,8 @@ import (
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/verb"
 )
 
-// functions are for the templates.
-var functions = template.FuncMap{
+// templateFuncs are for the templates.
+var templateFuncs = template.FuncMap{
 	"address": address,
 	"capital": capital,
 	"join":    strings.Join,
@@ -32,7 +32,7 @@ var functions = template.FuncMap{
 	"percent": func(part, whole uint64) int { return int(float64(min(part, whole)) * 100 / float64(max(whole, 1))) },
 	"count":   top.Count,
 	"iops":    func(f *metav1.Figures) string { return top.Count(top.IOPS(f)) },
-	"bytes":   func(f *metav1.Figures) string { return top.Megabytes(top.Bytes(f)) },
+	"bytes":   func(f *metav1.Figures) string { return top.Megabytes(top.Throughput(f)) },
 	"latency": func(us uint64) string { return top.Latency(float64(us)) },
 	"state":   volumeState,
 }
@@ -42,7 +42,7 @@ var sections = map[string]string{"volume": "volumes", "export": "volumes", "conn
 
 // parsePages returns a template for each file in pages, with the layout and the shared parts.
 func parsePages() map[string]*template.Template {
-	frame := template.Must(template.New("").Funcs(functions).ParseFS(files, "pages/layout.html", "pages/parts.html"))
+	frame := template.Must(template.New("").Funcs(templateFuncs).ParseFS(files, "pages/layout.html", "pages/parts.html"))
 	names, _ := fs.Glob(files, "pages/*.html") // the pattern is right
 	out := map[string]*template.Template{}
 	for _, name := range names {
@@ -61,8 +61,8 @@ func capital(s string) string {
 	return string(unicode.ToUpper(first)) + s[n:]
 }
 
-// inForms puts the means of the pages for the flags that refusals of the metaserver name.
-var inForms = strings.NewReplacer(
+// flagsToForms puts the means of the pages for the flags that refusals of the metaserver name.
+var flagsToForms = strings.NewReplacer(
 	"give --attached", "choose “Hosts may stay logged in”",
 	"add --replace, and the old token counts no more", "remove the user and create it again",
 	"--long-secrets permits", "ashlar target allow --long-secrets permits",
@@ -70,12 +70,12 @@ var inForms = strings.NewReplacer(
 
 // sentence returns an error as a sentence.
 func sentence(err error) string {
-	return capital(strings.TrimSuffix(inForms.Replace(status.Convert(err).Message()), ".")) + "."
+	return capital(strings.TrimSuffix(flagsToForms.Replace(status.Convert(err).Message()), ".")) + "."
 }
 
 // sizeText is size.Text with a blank before the unit.
 func sizeText(n uint64) string {
-	s := size.Text(n)
+	s := size.Size(n)
 	if number := strings.TrimRightFunc(s, unicode.IsLetter); number != s {
 		return number + "\u00a0" + s[len(number):]
 	}

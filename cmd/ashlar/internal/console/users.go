@@ -19,7 +19,7 @@ func signInPage(_ context.Context, v *visit) (data, error) {
 
 // signIn exchanges a password or a user's token for a token that the cookie keeps.
 func signIn(ctx context.Context, v *visit) (string, error) {
-	ctx, cancel := context.WithTimeout(ctx, 2*lookPatience)
+	ctx, cancel := context.WithTimeout(ctx, 2*pageTimeout)
 	defer cancel()
 	client, err := v.c.trusted(ctx)
 	if err != nil {

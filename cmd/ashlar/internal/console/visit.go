@@ -17,8 +17,8 @@ import (
 )
 
 const (
-	// lookPatience bounds the calls for a page, and changePatience those for a change.
-	lookPatience, changePatience = 6 * time.Second, time.Minute
+	// pageTimeout bounds the calls for a page, and changePatience those for a change.
+	pageTimeout, actionTimeout = 6 * time.Second, time.Minute
 	// formMax bounds a form, in bytes, and publicFormMax one that is read without authentication.
 	formMax, publicFormMax = 64 << 10, 8 << 10
 	// rowsMax bounds the rows of a table. Further rows are on further pages.
@@ -31,7 +31,7 @@ type page struct {
 	name string
 	// show fetches the data for the template.
 	show    func(context.Context, *visit) (data, error)
-	changes changes
+	changes actions
 	// public: the page needs neither a user nor a metaserver.
 	public bool
 }
@@ -39,9 +39,9 @@ type page struct {
 // data are the values of a template.
 type data map[string]any
 
-// changes are the changes that the forms of a page ask for, by the field "do". A change returns the address to go on
+// actions are the changes that the forms of a page ask for, by the field "do". A change returns the address to go on
 // to. Without one the page is shown at once.
-type changes map[string]func(context.Context, *visit) (string, error)
+type actions map[string]func(context.Context, *visit) (string, error)
 
 // visit is one request for a page. Templates see the exported fields and methods.
 type visit struct {
@@ -67,7 +67,7 @@ type visit struct {
 func (v *visit) Field(name string) string { return strings.TrimSpace(v.r.Form.Get(name)) }
 
 // Done returns the sentence for the change before this page.
-func (v *visit) Done() string { return done[v.r.URL.Query().Get("done")] }
+func (v *visit) Done() string { return successMessages[v.r.URL.Query().Get("done")] }
 
 // Changes tells whether the visitor's role may change volumes. The metaserver judges each change all the same.
 func (v *visit) Changes() bool { return v.User.GetRole() != "viewer" }
@@ -80,8 +80,8 @@ func (v *visit) With(name string, value any) string {
 	return v.r.URL.Path + "?" + q.Encode()
 }
 
-// done has the sentences after changes. The address only names one, so a link can not put words into the page.
-var done = map[string]string{
+// successMessages has the sentences after changes. The address only names one, so a link can not put words into the page.
+var successMessages = map[string]string{
 	"created": "The volume is ready. Now let a host use it.", "resized": "The size is set. Hosts see a new size after a rescan of their disks.",
 	"snapshot": "The snapshot is taken.", "cloned": "The clone is ready.", "flatten": "The flatten has begun.",
 	"rollback": "The volume is rolled back. Its former content is in a new snapshot.", "delete-snapshot": "The snapshot is deleted.",
@@ -94,7 +94,7 @@ var done = map[string]string{
 // identify connects the visit to the metaservers, and finds its user.
 func (v *visit) identify(ctx context.Context) (context.Context, error) {
 	secret := v.secret()
-	ask, cancel := context.WithTimeout(ctx, lookPatience)
+	ask, cancel := context.WithTimeout(ctx, pageTimeout)
 	defer cancel()
 	ask, conn, err := v.c.connect(ask, secret)
 	if err != nil {
@@ -108,8 +108,8 @@ func (v *visit) identify(ctx context.Context) (context.Context, error) {
 	return ctx, err
 }
 
-// admit authenticates the visitor, and then reads the form. If it returns false, it has sent the response.
-func (v *visit) admit(p page) (context.Context, bool) {
+// authenticate authenticates the visitor, and then reads the form. If it returns false, it has sent the response.
+func (v *visit) authenticate(p page) (context.Context, bool) {
 	ctx, limit := v.r.Context(), int64(publicFormMax)
 	if !p.public {
 		if v.linked() {
@@ -121,14 +121,14 @@ func (v *visit) admit(p page) (context.Context, bool) {
 			v.toSignIn()
 			return ctx, false
 		} else if err != nil {
-			v.trouble(err)
+			v.renderError(err)
 			return ctx, false
 		}
 		limit = formMax
 	}
 	v.r.Body = http.MaxBytesReader(v.w, v.r.Body, limit)
 	if err := v.r.ParseForm(); err != nil {
-		v.trouble(status.Error(codes.InvalidArgument, "the form or the address is malformed or too long"))
+		v.renderError(status.Error(codes.InvalidArgument, "the form or the address is malformed or too long"))
 		return ctx, false
 	}
 	return ctx, true
@@ -138,13 +138,13 @@ func (v *visit) admit(p page) (context.Context, bool) {
 func (c *Console) serve(p page) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		v := &visit{c: c, w: w, r: r, Page: p.name}
-		ctx, ok := v.admit(p)
+		ctx, ok := v.authenticate(p)
 		if !ok {
 			return
 		}
 		code := http.StatusOK
 		if r.Method == http.MethodPost {
-			next, err := v.change(ctx, p.changes[v.r.PostForm.Get("do")])
+			next, err := v.runAction(ctx, p.changes[v.r.PostForm.Get("do")])
 			if err != nil {
 				v.Error, code = sentence(err), statusOf(err)
 			} else if next != "" {
@@ -152,11 +152,11 @@ func (c *Console) serve(p page) http.HandlerFunc {
 				return
 			}
 		}
-		ctx, cancel := context.WithTimeout(ctx, lookPatience)
+		ctx, cancel := context.WithTimeout(ctx, pageTimeout)
 		defer cancel()
 		var err error
 		if v.Data, err = p.show(ctx, v); err != nil {
-			v.trouble(err)
+			v.renderError(err)
 			return
 		}
 		if !p.public {
@@ -166,11 +166,11 @@ func (c *Console) serve(p page) http.HandlerFunc {
 	}
 }
 
-func (v *visit) change(ctx context.Context, f func(context.Context, *visit) (string, error)) (string, error) {
+func (v *visit) runAction(ctx context.Context, f func(context.Context, *visit) (string, error)) (string, error) {
 	if f == nil {
 		return "", status.Error(codes.InvalidArgument, "this page has no such form")
 	}
-	ctx, cancel := context.WithTimeout(ctx, changePatience)
+	ctx, cancel := context.WithTimeout(ctx, actionTimeout)
 	defer cancel()
 	return f(ctx, v)
 }
@@ -180,11 +180,11 @@ func statusOf(err error) int {
 	if _, ok := status.FromError(err); !ok {
 		return http.StatusBadRequest
 	}
-	return door.Status(err)
+	return door.HTTPStatus(err)
 }
 
-// trouble shows the reason why there is no page. The refusal of a change comes first.
-func (v *visit) trouble(err error) {
+// renderError shows the reason why there is no page. The refusal of a change comes first.
+func (v *visit) renderError(err error) {
 	code := status.Code(err)
 	v.Page, v.Error = "trouble", cmp.Or(v.Error, sentence(err))
 	v.Data = data{"Away": code == codes.Unavailable || code == codes.DeadlineExceeded, "Denied": code == codes.Unauthenticated || code == codes.PermissionDenied}

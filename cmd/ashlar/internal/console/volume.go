@@ -50,7 +50,7 @@ func (v *visit) accesses(ctx context.Context, m *metav1.Volume) (out []access, e
 			by[entry] = append(by[entry], h)
 		}
 		for _, i := range t.GetInitiators() {
-			out = append(out, access{i, iqn, iqn == binding.Target(m), by[i.GetName()]})
+			out = append(out, access{i, iqn, iqn == binding.BindingTarget(m), by[i.GetName()]})
 		}
 	}
 	return out, nil
@@ -86,7 +86,7 @@ func volume(ctx context.Context, v *visit) (data, error) {
 func schedule(all []*metav1.Schedule, m *metav1.Volume) string {
 	for _, c := range all {
 		if slices.Contains(c.GetVolumes(), m.GetName()) {
-			return fmt.Sprintf("A schedule takes a snapshot every %s, and keeps %s.", snapshotcli.Times(c), c.GetKeep())
+			return fmt.Sprintf("A schedule takes a snapshot every %s, and keeps %s.", snapshotcli.ScheduleText(c), c.GetKeep())
 		}
 	}
 	return ""
@@ -95,7 +95,7 @@ func schedule(all []*metav1.Schedule, m *metav1.Volume) string {
 // unmaps returns the commands that take a volume out of the targets other than that of its binding.
 func unmaps(m *metav1.Volume) (out []string) {
 	for _, mapping := range m.GetMappedTo() {
-		if iqn, lun := cutMapping(mapping); iqn != binding.Target(m) {
+		if iqn, lun := cutMapping(mapping); iqn != binding.BindingTarget(m) {
 			out = append(out, "ashlar target unmap "+iqn+" --lun "+lun)
 		}
 	}

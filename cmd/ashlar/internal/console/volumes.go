@@ -13,8 +13,8 @@ import (
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/top"
 )
 
-// listed is a volume in the table of all volumes.
-type listed struct {
+// volumeRow is a volume in the table of all volumes.
+type volumeRow struct {
 	*metav1.Volume
 	Figures *metav1.Figures
 	// Hosts are the names of the hosts that are logged in to its targets.
@@ -24,15 +24,15 @@ type listed struct {
 // order is a choice for the order of the volumes. The highest value comes first, and names decide between equal ones.
 type order struct {
 	Key, Name string
-	value     func(listed) float64
+	value     func(volumeRow) float64
 }
 
 var orders = []order{
-	{"name", "By name", func(listed) float64 { return 0 }},
-	{"size", "Largest first", func(l listed) float64 { return float64(l.GetSize()) }},
-	{"written", "Most written first", func(l listed) float64 { return float64(l.GetAllocated()) }},
-	{"iops", "Busiest first", func(l listed) float64 { return top.IOPS(l.Figures) }},
-	{"p99", "Slowest first", func(l listed) float64 { return slowness(l.Figures) }},
+	{"name", "By name", func(volumeRow) float64 { return 0 }},
+	{"size", "Largest first", func(l volumeRow) float64 { return float64(l.GetSize()) }},
+	{"written", "Most written first", func(l volumeRow) float64 { return float64(l.GetAllocated()) }},
+	{"iops", "Busiest first", func(l volumeRow) float64 { return top.IOPS(l.Figures) }},
+	{"p99", "Slowest first", func(l volumeRow) float64 { return slowness(l.Figures) }},
 }
 
 func volumes(ctx context.Context, v *visit) (data, error) {
@@ -48,21 +48,21 @@ func volumes(ctx context.Context, v *visit) (data, error) {
 	if err != nil {
 		return nil, err
 	}
-	var found []listed
+	var found []volumeRow
 	figures, part := byID(f.GetVolumes()), strings.ToLower(v.Field("find"))
 	for _, m := range r.GetVolumes() {
 		if strings.Contains(strings.ToLower(m.GetName()), part) {
-			found = append(found, listed{Volume: m, Figures: figures[m.GetId()]})
+			found = append(found, volumeRow{Volume: m, Figures: figures[m.GetId()]})
 		}
 	}
 	by := orders[max(slices.IndexFunc(orders, func(o order) bool { return o.Key == v.Field("order") }), 0)]
-	slices.SortStableFunc(found, func(a, b listed) int { return cmp.Compare(by.value(b), by.value(a)) })
+	slices.SortStableFunc(found, func(a, b volumeRow) int { return cmp.Compare(by.value(b), by.value(a)) })
 	page := paged(v, found)
 	addHosts(page.Rows, hosts)
 	return data{"Volumes": page, "Orders": orders}, nil
 }
 
-func addHosts(rows []listed, hosts []*host) {
+func addHosts(rows []volumeRow, hosts []*host) {
 	at := map[string][]string{} // by target
 	for _, h := range hosts {
 		for _, t := range h.Targets {
@@ -90,7 +90,7 @@ func (v *visit) size() (uint64, error) {
 	if text := v.Field("size"); strings.Trim(text, "0123456789.") == "" && len(text) < len("1048576") {
 		return 0, errors.New("write the size with a unit, such as 100G or 1.5T")
 	}
-	n, err := size.Parse(v.Field("size"))
+	n, err := size.ParseSize(v.Field("size"))
 	return uint64(n), err
 }
 
@@ -104,15 +104,15 @@ func createVolume(ctx context.Context, v *visit) (string, error) {
 
 func trash(ctx context.Context, v *visit) (data, error) {
 	r, err := v.admin.ListVolumes(ctx, &metav1.ListVolumesRequest{Deleted: true})
-	return data{"Volumes": paged(v, r.GetVolumes()), "Keep": keep(r)}, err
+	return data{"Volumes": paged(v, r.GetVolumes()), "Keep": trashRetention(r)}, err
 }
 
-// keep returns the time for which the trash keeps a volume, empty if it keeps none.
-func keep(r *metav1.ListVolumesReply) string {
+// trashRetention returns the time for which the trash keeps a volume, empty if it keeps none.
+func trashRetention(r *metav1.ListVolumesReply) string {
 	if r.GetTrashKeepMs() == 0 {
 		return ""
 	}
-	return top.Span(time.Duration(r.GetTrashKeepMs()) * time.Millisecond)
+	return top.Duration(time.Duration(r.GetTrashKeepMs()) * time.Millisecond)
 }
 
 func undelete(ctx context.Context, v *visit) (string, error) {

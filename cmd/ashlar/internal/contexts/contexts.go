@@ -21,8 +21,8 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/trust"
 )
 
-// Env names the environment variable that chooses a context.
-const Env = "ASHLAR_CONTEXT"
+// ContextEnv names the environment variable that chooses a context.
+const ContextEnv = "ASHLAR_CONTEXT"
 
 // Context is the way into one cluster.
 type Context struct {
@@ -34,8 +34,8 @@ type Context struct {
 	Unknown map[string]any `yaml:",inline"`
 }
 
-// File is the content of the file.
-type File struct {
+// ContextFile is the content of the file.
+type ContextFile struct {
 	// Current is the context of a command that names neither a context nor metaservers.
 	Current  string             `yaml:"current"`
 	Contexts map[string]Context `yaml:"contexts"`
@@ -43,8 +43,8 @@ type File struct {
 	Unknown map[string]any `yaml:",inline"`
 }
 
-// Path returns the path of the file, empty for a user without a home.
-func Path() string {
+// ContextsPath returns the path of the file, empty for a user without a home.
+func ContextsPath() string {
 	dir, err := os.UserConfigDir()
 	if err != nil {
 		return ""
@@ -52,11 +52,11 @@ func Path() string {
 	return filepath.Join(dir, "ashlar", "contexts.yaml")
 }
 
-// Load reads the file. A user without one has no contexts. That includes a service whose HOME is another user's.
-func Load() (*File, error) {
-	f := &File{}
-	if _, err := os.Stat(Path()); err == nil {
-		text, err := os.ReadFile(Path())
+// LoadContexts reads the file. A user without one has no contexts. That includes a service whose HOME is another user's.
+func LoadContexts() (*ContextFile, error) {
+	f := &ContextFile{}
+	if _, err := os.Stat(ContextsPath()); err == nil {
+		text, err := os.ReadFile(ContextsPath())
 		if err != nil {
 			return nil, err
 		}
@@ -70,16 +70,16 @@ func Load() (*File, error) {
 	return f, nil
 }
 
-// typeError matches an error of the YAML decoder, whose text may quote a token.
-var typeError = regexp.MustCompile(`line (\d+): (?:.* (already) defined|.* into (\[\]string|string)$)?`)
+// yamlTypeError matches an error of the YAML decoder, whose text may quote a token.
+var yamlTypeError = regexp.MustCompile(`line (\d+): (?:.* (already) defined|.* into (\[\]string|string)$)?`)
 
 // parse fills f. Its errors name the line, and never quote the file.
-func (f *File) parse(text []byte) error {
-	doc, err := settings.Parse(Path(), text)
+func (f *ContextFile) parse(text []byte) error {
+	doc, err := settings.ParseYAML(ContextsPath(), text)
 	if err != nil || doc.Root == nil {
 		return err
 	}
-	if err := doc.Invisible(); err != nil {
+	if err := doc.CheckInvisible(); err != nil {
 		return err
 	}
 	if err = doc.Root.Decode(f); err == nil {
@@ -89,35 +89,35 @@ func (f *File) parse(text []byte) error {
 	if all := new(yaml.TypeError); errors.As(err, &all) {
 		message = all.Errors[0]
 	}
-	switch m := typeError.FindStringSubmatch(message); {
+	switch m := yamlTypeError.FindStringSubmatch(message); {
 	case m == nil:
-		return fmt.Errorf("%s is not a list of contexts", Path())
+		return fmt.Errorf("%s is not a list of contexts", ContextsPath())
 	case m[2] != "":
-		return fmt.Errorf("%s:%s: the key appears twice", Path(), m[1])
+		return fmt.Errorf("%s:%s: the key appears twice", ContextsPath(), m[1])
 	case m[3] == "string":
-		return fmt.Errorf("%s:%s: one value is expected here", Path(), m[1])
+		return fmt.Errorf("%s:%s: one value is expected here", ContextsPath(), m[1])
 	case m[3] != "":
-		return fmt.Errorf("%s:%s: metaservers is a list: write [HOST:PORT, HOST:PORT]", Path(), m[1])
+		return fmt.Errorf("%s:%s: metaservers is a list: write [HOST:PORT, HOST:PORT]", ContextsPath(), m[1])
 	default:
-		return fmt.Errorf("%s:%s: KEY: VALUE is expected here, indented more than the key that it belongs to", Path(), m[1])
+		return fmt.Errorf("%s:%s: KEY: VALUE is expected here, indented more than the key that it belongs to", ContextsPath(), m[1])
 	}
 }
 
-// Update changes the file under a lock. Only its owner can read it.
-func Update(change func(*File) error) error {
-	if Path() == "" {
+// UpdateContexts changes the file under a lock. Only its owner can read it.
+func UpdateContexts(change func(*ContextFile) error) error {
+	if ContextsPath() == "" {
 		return errors.New("there is no place for contexts: set HOME or XDG_CONFIG_HOME")
 	}
-	if err := os.MkdirAll(filepath.Dir(Path()), 0o700); err != nil {
+	if err := os.MkdirAll(filepath.Dir(ContextsPath()), 0o700); err != nil {
 		return err
 	}
-	dir, err := os.Open(filepath.Dir(Path()))
+	dir, err := os.Open(filepath.Dir(ContextsPath()))
 	if err != nil {
 		return err
 	}
 	defer dir.Close()                           //nolint:errcheck // it gives the lock back
 	_ = unix.Flock(int(dir.Fd()), unix.LOCK_EX) // a home on NFS has no such lock
-	f, err := Load()
+	f, err := LoadContexts()
 	if err != nil {
 		return err
 	}
@@ -131,14 +131,14 @@ func Update(change func(*File) error) error {
 	if err := errors.Join(yaml.NewEncoder(next).Encode(f), next.Sync(), next.Close()); err != nil {
 		return errors.Join(err, os.Remove(next.Name()))
 	}
-	return cmp.Or(os.Rename(next.Name(), Path()), dir.Sync())
+	return cmp.Or(os.Rename(next.Name(), ContextsPath()), dir.Sync())
 }
 
 // Names returns the names of all contexts in order.
-func (f *File) Names() []string { return slices.Sorted(maps.Keys(f.Contexts)) }
+func (f *ContextFile) Names() []string { return slices.Sorted(maps.Keys(f.Contexts)) }
 
-// At returns the name of a context with one of the addresses, empty without one. The current context comes first.
-func (f *File) At(addresses []string) string {
+// ByAddress returns the name of a context with one of the addresses, empty without one. The current context comes first.
+func (f *ContextFile) ByAddress(addresses []string) string {
 	for _, name := range append([]string{f.Current}, f.Names()...) {
 		if slices.ContainsFunc(f.Contexts[name].Metaservers, func(a string) bool { return slices.Contains(addresses, a) }) {
 			return name
@@ -147,8 +147,8 @@ func (f *File) At(addresses []string) string {
 	return ""
 }
 
-// Has refuses an unknown name.
-func (f *File) Has(name string) error {
+// CheckExists refuses an unknown name.
+func (f *ContextFile) CheckExists(name string) error {
 	if _, ok := f.Contexts[name]; !ok {
 		return fmt.Errorf("there is no context %q: see ashlar context list", name)
 	}
@@ -156,8 +156,8 @@ func (f *File) Has(name string) error {
 }
 
 // Get returns a context in the form of the token that it was made from.
-func (f *File) Get(name string) (*trust.Invitation, error) {
-	if err := f.Has(name); err != nil {
+func (f *ContextFile) Get(name string) (*trust.Invitation, error) {
+	if err := f.CheckExists(name); err != nil {
 		return nil, err
 	}
 	c := f.Contexts[name]
@@ -172,12 +172,12 @@ func (f *File) Get(name string) (*trust.Invitation, error) {
 		missing = "token"
 	}
 	if missing != "" {
-		return nil, fmt.Errorf("the context %q in %s has no %s: correct the file, or make the context again with ashlar context add", name, Path(), missing)
+		return nil, fmt.Errorf("the context %q in %s has no %s: correct the file, or make the context again with ashlar context add", name, ContextsPath(), missing)
 	}
 	return &trust.Invitation{Metaservers: c.Metaservers, Authority: [sha256.Size]byte(sum), Secret: c.Token}, nil
 }
 
 // Set makes a context from a token.
-func (f *File) Set(name string, v *trust.Invitation) {
+func (f *ContextFile) Set(name string, v *trust.Invitation) {
 	f.Contexts[name] = Context{Metaservers: v.Metaservers, Authority: hex.EncodeToString(v.Authority[:]), Token: v.Secret}
 }

@@ -7,15 +7,15 @@ import (
 	"testing"
 )
 
-const sample = "current: a\ncontexts:\n  a:\n    metaservers: [127.0.0.1:7400]\n    authority: 00\n    token: secret\n"
+const sampleContexts = "current: a\ncontexts:\n  a:\n    metaservers: [127.0.0.1:7400]\n    authority: 00\n    token: secret\n"
 
-func write(t *testing.T, text string) {
+func writeContexts(t *testing.T, text string) {
 	t.Helper()
 	t.Setenv("XDG_CONFIG_HOME", t.TempDir())
-	if err := os.Mkdir(filepath.Dir(Path()), 0o700); err != nil {
+	if err := os.Mkdir(filepath.Dir(ContextsPath()), 0o700); err != nil {
 		t.Fatal(err)
 	}
-	if err := os.WriteFile(Path(), []byte(text), 0o600); err != nil {
+	if err := os.WriteFile(ContextsPath(), []byte(text), 0o600); err != nil {
 		t.Fatal(err)
 	}
 }
@@ -33,8 +33,8 @@ func TestErrorsNameTheLine(t *testing.T) {
 		{"authority", "token", ":6: the key appears twice"},
 		{"    token", "---\ntoken", ":6: a second document"},
 	} {
-		write(t, strings.Replace(sample, c.old, c.now, 1))
-		if _, err := Load(); err == nil || !strings.Contains(err.Error(), "contexts.yaml"+c.want) || strings.Contains(err.Error(), "secret") {
+		writeContexts(t, strings.Replace(sampleContexts, c.old, c.now, 1))
+		if _, err := LoadContexts(); err == nil || !strings.Contains(err.Error(), "contexts.yaml"+c.want) || strings.Contains(err.Error(), "secret") {
 			t.Errorf("%q: %v, want %s", c.now, err, c.want)
 		}
 	}
@@ -42,9 +42,9 @@ func TestErrorsNameTheLine(t *testing.T) {
 
 func TestUpdateKeepsMistypedKeys(t *testing.T) {
 	for _, key := range []string{"token", "contexts"} {
-		write(t, strings.Replace(sample, key, "typo", 1))
-		err := Update(func(*File) error { return nil })
-		if text, _ := os.ReadFile(Path()); err != nil || !strings.Contains(string(text), "secret") {
+		writeContexts(t, strings.Replace(sampleContexts, key, "typo", 1))
+		err := UpdateContexts(func(*ContextFile) error { return nil })
+		if text, _ := os.ReadFile(ContextsPath()); err != nil || !strings.Contains(string(text), "secret") {
 			t.Errorf("%s is mistyped: %v\n%s", key, err, text)
 		}
 	}

@@ -23,7 +23,7 @@ func TestCommittedFilesAreTheDefaults(t *testing.T) {
 		if err := yaml.Unmarshal(text, &file); err != nil {
 			t.Fatal(err)
 		}
-		all, err := settings.Marshal(r.Config())
+		all, err := settings.MarshalConfig(r.Config())
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -37,7 +37,7 @@ func TestCommittedFilesAreTheDefaults(t *testing.T) {
 			}
 		}
 		cfg := r.Config()
-		if _, err := settings.Load(cfg, path, nil); err != nil {
+		if _, err := settings.LoadConfig(cfg, path, nil); err != nil {
 			t.Fatal(err)
 		}
 		if !reflect.DeepEqual(cfg, r.Config()) {
@@ -52,7 +52,7 @@ func TestCommittedFilesAreTheDefaults(t *testing.T) {
 // TestEffectiveConfigurationCanBeLoaded: what --check-config prints is a configuration file.
 func TestEffectiveConfigurationCanBeLoaded(t *testing.T) {
 	for _, r := range Roles {
-		text, err := settings.Marshal(r.Config())
+		text, err := settings.MarshalConfig(r.Config())
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -61,7 +61,7 @@ func TestEffectiveConfigurationCanBeLoaded(t *testing.T) {
 			t.Fatal(err)
 		}
 		cfg := r.Config()
-		if _, err := settings.Load(cfg, path, nil); err != nil || !reflect.DeepEqual(cfg, r.Config()) {
+		if _, err := settings.LoadConfig(cfg, path, nil); err != nil || !reflect.DeepEqual(cfg, r.Config()) {
 			t.Errorf("%s: %v, %+v", r.Name, err, cfg)
 		}
 	}

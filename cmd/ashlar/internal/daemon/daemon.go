@@ -88,7 +88,7 @@ func (r Role) Load(file string, flags *pflag.FlagSet) (Config, error) {
 // check is Load, and also returns the probable mistakes with which the daemon can still run.
 func (r Role) check(file string, flags *pflag.FlagSet) (cfg Config, warnings []error, err error) {
 	cfg = r.Config()
-	places, warnings, err := settings.Check(cfg, file, flags)
+	places, warnings, err := settings.CheckConfig(cfg, file, flags)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -113,7 +113,7 @@ the file, flags over both. --check-config prints the effective configuration and
 				return errors.Join(append(warnings, err)...)
 			}
 			if check {
-				text, err := settings.Marshal(cfg)
+				text, err := settings.MarshalConfig(cfg)
 				if err != nil {
 					return err
 				}
@@ -128,7 +128,7 @@ the file, flags over both. --check-config prints the effective configuration and
 			for _, w := range warnings {
 				log.Warn("probable mistake in the configuration", zap.Error(w))
 			}
-			if err := tuning.KeepFreed(); err != nil {
+			if err := tuning.KeepFreedMemory(); err != nil {
 				log.Info("memory is given back at once, which costs processor time: set GODEBUG=madvdontneed=0", zap.Error(err))
 			}
 			return Run(cmd.Context(), r.Name, cfg, log)

@@ -84,12 +84,12 @@ const etcdStart = 30 * time.Second
 
 // Run implements daemon. When etcd gives up, Run returns the reason. Parts of etcd then run until the process ends.
 func (d *etcdDaemon) Run(ctx context.Context) error {
-	door, err := openEtcdDoor(d.cfg.Listen, d.cfg.Dir, d.id)
+	door, err := listenEtcdProxy(d.cfg.Listen, d.cfg.Dir, d.id)
 	if err != nil {
 		return fmt.Errorf("start on %s in %s: %w", d.cfg.Listen, d.cfg.Dir, err)
 	}
 	defer door.close()
-	gaveUp := make(lastWords, 1)
+	gaveUp := make(fatalHook, 1)
 	type result struct {
 		etcd *embed.Etcd
 		err  error
@@ -112,13 +112,13 @@ func (d *etcdDaemon) Run(ctx context.Context) error {
 	stop := door.serve()
 	err = d.serve(ctx, e, gaveUp)
 	stop()
-	if !errors.Is(err, errGaveUp) {
+	if !errors.Is(err, errEtcdFatal) {
 		e.Close()
 	}
 	return err
 }
 
-func (d *etcdDaemon) embedConfig(socket string, gaveUp lastWords) *embed.Config {
+func (d *etcdDaemon) embedConfig(socket string, gaveUp fatalHook) *embed.Config {
 	cfg := embed.NewConfig()
 	cfg.Name = "ashlar"
 	cfg.Dir = d.cfg.Dir
@@ -134,7 +134,7 @@ func (d *etcdDaemon) embedConfig(socket string, gaveUp lastWords) *embed.Config 
 }
 
 // serve waits until etcd or ctx ends.
-func (d *etcdDaemon) serve(ctx context.Context, e *embed.Etcd, gaveUp lastWords) error {
+func (d *etcdDaemon) serve(ctx context.Context, e *embed.Etcd, gaveUp fatalHook) error {
 	ready, late := e.Server.ReadyNotify(), time.After(etcdStart)
 	for {
 		select {
@@ -155,16 +155,16 @@ func (d *etcdDaemon) serve(ctx context.Context, e *embed.Etcd, gaveUp lastWords)
 	}
 }
 
-// errGaveUp marks the reason why etcd gave up.
-var errGaveUp = errors.New("etcd gave up")
+// errEtcdFatal marks the reason why etcd gave up.
+var errEtcdFatal = errors.New("etcd gave up")
 
-// lastWords receives the last message of an etcd that wants to end the process. All daemons of "ashlar dev" may run
+// fatalHook receives the last message of an etcd that wants to end the process. All daemons of "ashlar dev" may run
 // in that process.
-type lastWords chan error
+type fatalHook chan error
 
 // OnWrite implements zapcore.CheckWriteHook.
-func (w lastWords) OnWrite(entry *zapcore.CheckedEntry, fields []zap.Field) {
-	err := fmt.Errorf("%w: %s", errGaveUp, entry.Message)
+func (w fatalHook) OnWrite(entry *zapcore.CheckedEntry, fields []zap.Field) {
+	err := fmt.Errorf("%w: %s", errEtcdFatal, entry.Message)
 	for _, f := range fields {
 		if cause, ok := f.Interface.(error); ok && f.Type == zapcore.ErrorType {
 			err = fmt.Errorf("%w: %w", err, cause)

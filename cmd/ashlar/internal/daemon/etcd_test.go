@@ -33,14 +33,14 @@ func TestEtcdGivesUp(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := d.Run(t.Context()); !errors.Is(err, errGaveUp) || !strings.Contains(err.Error(), "file descriptor limit") {
+	if err := d.Run(t.Context()); !errors.Is(err, errEtcdFatal) || !strings.Contains(err.Error(), "file descriptor limit") {
 		t.Errorf("got %v", err)
 	}
 }
 
 // TestLastWords: the reason stays an error that can be told apart, and the first one counts.
 func TestLastWords(t *testing.T) {
-	w := make(lastWords, 1)
+	w := make(fatalHook, 1)
 	log := zap.NewNop().WithOptions(zap.WithFatalHook(w), zap.WithPanicHook(w))
 	for _, f := range []func(){
 		func() { log.Panic("failed to create WAL", zap.Error(unix.ENOSPC)) },

@@ -18,15 +18,15 @@ import (
 )
 
 const (
-	// doorWait bounds the time until a caller of etcd has shown itself.
-	doorWait = 5 * time.Second
-	// doorPause is the pause after a connection could not be accepted.
-	doorPause = 50 * time.Millisecond
+	// etcdHandshakeMax bounds the time until a caller of etcd has shown itself.
+	etcdHandshakeMax = 5 * time.Second
+	// acceptPause is the pause after a connection could not be accepted.
+	acceptPause = 50 * time.Millisecond
 )
 
-// etcdDoor listens for the embedded etcd, and passes the connections of callers with the right on to it. Etcd listens
+// etcdProxy listens for the embedded etcd, and passes the connections of callers with the right on to it. Etcd listens
 // on a socket in its directory only. Its own TLS would need a restart to begin, and knows no removed machines.
-type etcdDoor struct {
+type etcdProxy struct {
 	id       *trust.Identity
 	listener net.Listener
 	// dir has the socket, and is for this user alone. socket leads through its descriptor: the path of a socket has
@@ -35,7 +35,7 @@ type etcdDoor struct {
 	socket string
 }
 
-func openEtcdDoor(address, data string, id *trust.Identity) (*etcdDoor, error) {
+func listenEtcdProxy(address, data string, id *trust.Identity) (*etcdProxy, error) {
 	path := filepath.Join(data, "run")
 	if err := cmp.Or(os.MkdirAll(path, 0o700), os.Chmod(path, 0o700)); err != nil {
 		return nil, err
@@ -51,24 +51,24 @@ func openEtcdDoor(address, data string, id *trust.Identity) (*etcdDoor, error) {
 	if err != nil {
 		return nil, errors.Join(err, dir.Close())
 	}
-	return &etcdDoor{id: id, listener: l, dir: dir, socket: fmt.Sprintf("/proc/self/fd/%d/socket", dir.Fd())}, nil
+	return &etcdProxy{id: id, listener: l, dir: dir, socket: fmt.Sprintf("/proc/self/fd/%d/socket", dir.Fd())}, nil
 }
 
-func (d *etcdDoor) close() {
+func (d *etcdProxy) close() {
 	_ = d.listener.Close() // serve may have closed it
 	_ = d.dir.Close()
 }
 
 // serve begins to take connections. It returns the function that ends all of them, and waits for that.
-func (d *etcdDoor) serve() (stop func()) {
+func (d *etcdProxy) serve() (stop func()) {
 	ctx, cancel := context.WithCancel(context.Background())
 	var wg sync.WaitGroup
 	wg.Go(func() {
 		for ctx.Err() == nil {
 			if nc, err := d.listener.Accept(); err == nil {
-				wg.Go(func() { d.pass(ctx, nc) })
+				wg.Go(func() { d.forward(ctx, nc) })
 			} else {
-				time.Sleep(doorPause)
+				time.Sleep(acceptPause)
 			}
 		}
 	})
@@ -79,12 +79,12 @@ func (d *etcdDoor) serve() (stop func()) {
 	}
 }
 
-// pass joins a caller to etcd until one of them ends the connection.
-func (d *etcdDoor) pass(ctx context.Context, nc net.Conn) {
+// forward joins a caller to etcd until one of them ends the connection.
+func (d *etcdProxy) forward(ctx context.Context, nc net.Conn) {
 	ctx, end := context.WithCancel(ctx)
 	defer end()
 	context.AfterFunc(ctx, func() { _ = nc.Close() })
-	_ = nc.SetDeadline(time.Now().Add(doorWait)) // an error here comes again in Accept
+	_ = nc.SetDeadline(time.Now().Add(etcdHandshakeMax)) // an error here comes again in Accept
 	caller, err := d.id.Accept(nc)
 	if err != nil {
 		return

@@ -48,7 +48,7 @@ var Chunkserver = Role{
 
 // build implements Config.
 func (c *ChunkserverConfig) build(e env) (daemon, error) {
-	tuning.HugeHeap()
+	tuning.UseHugePages()
 	return chunkserver.New(c.Config, chunkserver.Options{
 		Log: e.log, Registry: e.registry, Identity: e.identity, Version: Version, AdminAddress: c.AdminListen,
 	})
@@ -71,7 +71,7 @@ var Gateway = Role{
 
 // build implements Config.
 func (c *GatewayConfig) build(e env) (daemon, error) {
-	tuning.HugeHeap()
+	tuning.UseHugePages()
 	return gateway.New(c.Config, gateway.Options{
 		Log: e.log, Registry: e.registry, Identity: e.identity, Version: Version, AdminAddress: c.AdminListen,
 	})

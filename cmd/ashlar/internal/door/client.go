@@ -34,14 +34,14 @@ func Fingerprint(certificate []byte) string {
 	return hex.EncodeToString(sum[:])
 }
 
-// Loopback tells whether a host, without a port, is this machine for certain.
-func Loopback(host string) bool {
+// IsLoopback tells whether a host, without a port, is this machine for certain.
+func IsLoopback(host string) bool {
 	a, err := netip.ParseAddr(host)
 	return strings.EqualFold(host, "localhost") || err == nil && a.Unmap().IsLoopback()
 }
 
-// errOther ends a connection to a server with another certificate.
-var errOther = errors.New("the certificate of the console has another fingerprint")
+// errFingerprint ends a connection to a server with another certificate.
+var errFingerprint = errors.New("the certificate of the console has another fingerprint")
 
 // Dial returns a client whose calls go to the console at address. token may be empty. With a fingerprint the console has
 // to show that certificate, else one that this machine trusts.
@@ -50,7 +50,7 @@ func Dial(address, token, fingerprint string) (*metaclient.Client, error) {
 	switch {
 	case err != nil || u.Host == "" || u.Scheme != "https" && u.Scheme != "http":
 		return nil, fmt.Errorf("%q is not the address of a console, such as https://console.example.com:7490", address)
-	case u.Scheme == "http" && !Loopback(u.Hostname()):
+	case u.Scheme == "http" && !IsLoopback(u.Hostname()):
 		return nil, fmt.Errorf("%s is on another machine: use https", address)
 	}
 	secure := &tls.Config{MinVersion: tls.VersionTLS12}
@@ -58,7 +58,7 @@ func Dial(address, token, fingerprint string) (*metaclient.Client, error) {
 		secure.InsecureSkipVerify = true // VerifyConnection does it
 		secure.VerifyConnection = func(s tls.ConnectionState) error {
 			if !strings.EqualFold(Fingerprint(s.PeerCertificates[0].Raw), strings.ReplaceAll(fingerprint, ":", "")) {
-				return errOther
+				return errFingerprint
 			}
 			return nil
 		}
@@ -120,10 +120,10 @@ func (c *client) post(ctx context.Context, method, name string, request, answer 
 	resp, err := c.http.Do(r)
 	if err == nil {
 		defer resp.Body.Close() //nolint:errcheck // it was read
-		body, err = io.ReadAll(io.LimitReader(resp.Body, answerMax))
+		body, err = io.ReadAll(io.LimitReader(resp.Body, responseMax))
 	}
 	switch {
-	case errors.Is(err, errOther), errors.As(err, new(*tls.CertificateVerificationError)):
+	case errors.Is(err, errFingerprint), errors.As(err, new(*tls.CertificateVerificationError)):
 		return status.Errorf(codes.PermissionDenied, "%v: the console prints its fingerprint when it starts, and --api-fingerprint takes it", errors.Unwrap(err))
 	case ctx.Err() != nil:
 		return status.FromContextError(ctx.Err()).Err()
@@ -132,14 +132,14 @@ func (c *client) post(ctx context.Context, method, name string, request, answer 
 	case resp.StatusCode == http.StatusOK && resp.Header.Get("Content-Type") == asProto:
 		return proto.Unmarshal(body, answer.(proto.Message))
 	}
-	return c.refusal(resp, body)
+	return c.responseError(resp, body)
 }
 
-// refusal returns the error for a response without a result. One without a Connect body usually comes from a proxy.
-func (c *client) refusal(resp *http.Response, body []byte) error {
-	var f failure
+// responseError returns the error for a response without a result. One without a Connect body usually comes from a proxy.
+func (c *client) responseError(resp *http.Response, body []byte) error {
+	var f errorBody
 	_ = json.Unmarshal(body, &f) // without a known code it is no console
-	for code, known := range failures {
+	for code, known := range httpErrors {
 		if known.name == f.Code {
 			return status.Error(code, f.Message)
 		}

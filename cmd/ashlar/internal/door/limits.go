@@ -21,14 +21,14 @@ import (
 
 const (
 	// requestMax bounds a request, importMax one of WriteImport, and answerMax a response, in bytes.
-	requestMax, importMax, answerMax = 64 << 10, 8 << 20, 64 << 20
+	requestMax, importMax, responseMax = 64 << 10, 8 << 20, 64 << 20
 	// valuesMax bounds the fields and list entries of a request. An empty entry takes 2 bytes on the wire and hundreds
 	// when it is decoded. The largest valid request, a WriteImport, counts about 5,200.
 	valuesMax = 8192
 	// dataMax bounds the volume data of all calls in progress, in bytes. A call holds several copies of its data.
 	dataMax = 32 << 20
-	// dataPatience bounds the wait for a share of dataMax.
-	dataPatience = 6 * time.Second
+	// dataWaitMax bounds the wait for a share of dataMax.
+	dataWaitMax = 6 * time.Second
 	// readMax is the most data that ReadSnapshot returns, in bytes.
 	readMax = 4 << 20
 	// timeoutMax bounds the time that a caller can ask for.
@@ -45,7 +45,7 @@ func WithTimeout(next http.Handler) http.Handler {
 		}
 		ms, err := strconv.ParseUint(text, 10, 64)
 		if err != nil || len(text) > 10 {
-			Refuse(w, status.Error(codes.InvalidArgument, "Connect-Timeout-Ms takes a number of milliseconds with at most 10 digits"))
+			WriteError(w, status.Error(codes.InvalidArgument, "Connect-Timeout-Ms takes a number of milliseconds with at most 10 digits"))
 			return
 		}
 		deadline := time.Now().Add(min(time.Duration(ms)*time.Millisecond, timeoutMax))
@@ -73,7 +73,7 @@ func dataOf(r *http.Request) int64 {
 
 // reserve takes n bytes of the budget for volume data.
 func reserve(ctx context.Context, budget *semaphore.Weighted, n int64) error {
-	wait, cancel := context.WithTimeout(ctx, dataPatience)
+	wait, cancel := context.WithTimeout(ctx, dataWaitMax)
 	defer cancel()
 	switch {
 	case budget.Acquire(wait, n) == nil:

@@ -52,14 +52,14 @@ var codecs = map[string]codec{
 // Services are the services that pass the door.
 var Services = []string{"ashlar.meta.v1.Admin", "ashlar.meta.v1.Trust", "ashlar.chunk.v1.Scrub"}
 
-// failure is the body of an answer that is not 200.
-type failure struct {
+// errorBody is the body of an answer that is not 200.
+type errorBody struct {
 	Code    string `json:"code"`
 	Message string `json:"message"`
 }
 
-// failures has the name and the status of HTTP for each code of gRPC.
-var failures = map[codes.Code]struct {
+// httpErrors has the name and the status of HTTP for each code of gRPC.
+var httpErrors = map[codes.Code]struct {
 	name   string
 	status int
 }{
@@ -71,25 +71,25 @@ var failures = map[codes.Code]struct {
 	codes.DataLoss: {"data_loss", 500}, codes.Unauthenticated: {"unauthenticated", 401},
 }
 
-// Status returns the status of HTTP for the error of a call.
-func Status(err error) int {
-	if f, ok := failures[status.Code(err)]; ok {
+// HTTPStatus returns the status of HTTP for the error of a call.
+func HTTPStatus(err error) int {
+	if f, ok := httpErrors[status.Code(err)]; ok {
 		return f.status
 	}
 	return http.StatusInternalServerError
 }
 
-// Connect returns the way to the metaservers for a caller. The secret of the token is empty without one.
-type Connect func(ctx context.Context, secret string) (context.Context, grpc.ClientConnInterface, error)
+// ConnectFunc returns the way to the metaservers for a caller. The secret of the token is empty without one.
+type ConnectFunc func(ctx context.Context, secret string) (context.Context, grpc.ClientConnInterface, error)
 
-// Refuse sends the error of a call.
-func Refuse(w http.ResponseWriter, err error) { refuseWith(w, Status(err), err) }
+// WriteError sends the error of a call.
+func WriteError(w http.ResponseWriter, err error) { writeErrorWith(w, HTTPStatus(err), err) }
 
-func refuseWith(w http.ResponseWriter, httpStatus int, err error) {
+func writeErrorWith(w http.ResponseWriter, httpStatus int, err error) {
 	st := status.Convert(err)
 	w.Header().Set("Content-Type", asJSON)
 	w.WriteHeader(httpStatus)
-	_ = json.NewEncoder(w).Encode(failure{failures[st.Code()].name, st.Message()}) // the caller is gone then
+	_ = json.NewEncoder(w).Encode(errorBody{httpErrors[st.Code()].name, st.Message()}) // the caller is gone then
 }
 
 // IsCall reports whether a request is for one of the Services.
@@ -99,37 +99,37 @@ func IsCall(r *http.Request) bool {
 }
 
 type server struct {
-	connect Connect
+	connect ConnectFunc
 	// budget has dataMax bytes.
 	budget *semaphore.Weighted
 }
 
-// Serve returns the handler for the paths below the Services.
-func Serve(connect Connect) http.Handler {
+// NewHandler returns the handler for the paths below the Services.
+func NewHandler(connect ConnectFunc) http.Handler {
 	return &server{connect: connect, budget: semaphore.NewWeighted(dataMax)}
 }
 
 func (s *server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	m, err := methodOf(r.URL.Path)
 	if err != nil {
-		Refuse(w, err)
+		WriteError(w, err)
 		return
 	}
 	form, _, _ := mime.ParseMediaType(r.Header.Get("Content-Type"))
 	c, known := codecs[form]
 	if !known {
 		w.Header().Set("Accept-Post", asJSON+", "+asProto)
-		refuseWith(w, http.StatusUnsupportedMediaType, status.Errorf(codes.InvalidArgument, "send the header Content-Type: %s or %s", asJSON, asProto))
+		writeErrorWith(w, http.StatusUnsupportedMediaType, status.Errorf(codes.InvalidArgument, "send the header Content-Type: %s or %s", asJSON, asProto))
 		return
 	}
 	if encoding := r.Header.Get("Content-Encoding"); encoding != "" && !strings.EqualFold(encoding, "identity") {
 		w.Header().Set("Accept-Encoding", "identity")
-		Refuse(w, status.Errorf(codes.Unimplemented, "Content-Encoding %.30q is not supported, only identity: send the request uncompressed", encoding))
+		WriteError(w, status.Errorf(codes.Unimplemented, "Content-Encoding %.30q is not supported, only identity: send the request uncompressed", encoding))
 		return
 	}
-	answer, err := s.pass(w, r, m, c)
+	answer, err := s.forward(w, r, m, c)
 	if err != nil {
-		Refuse(w, err)
+		WriteError(w, err)
 		return
 	}
 	w.Header().Set("Content-Type", form)
@@ -161,8 +161,8 @@ func secretOf(r *http.Request) (string, error) {
 	return token.Secret, nil
 }
 
-// admit has a metaserver authenticate the caller, and returns the connection for the call. It does not read the body.
-func (s *server) admit(r *http.Request) (context.Context, grpc.ClientConnInterface, error) {
+// authenticate has a metaserver authenticate the caller, and returns the connection for the call. It does not read the body.
+func (s *server) authenticate(r *http.Request) (context.Context, grpc.ClientConnInterface, error) {
 	secret, err := secretOf(r)
 	if err != nil {
 		return nil, nil, err
@@ -184,9 +184,9 @@ func (s *server) admit(r *http.Request) (context.Context, grpc.ClientConnInterfa
 	return ctx, conn, nil
 }
 
-// pass sends a call on to the metaservers, and returns the encoded response.
-func (s *server) pass(w http.ResponseWriter, r *http.Request, m protoreflect.MethodDescriptor, c codec) ([]byte, error) {
-	ctx, conn, err := s.admit(r)
+// forward sends a call on to the metaservers, and returns the encoded response.
+func (s *server) forward(w http.ResponseWriter, r *http.Request, m protoreflect.MethodDescriptor, c codec) ([]byte, error) {
+	ctx, conn, err := s.authenticate(r)
 	if err != nil {
 		return nil, err
 	}

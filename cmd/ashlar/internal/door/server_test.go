@@ -47,7 +47,7 @@ func (m *metaserver) Invoke(ctx context.Context, _ string, request, reply any, _
 }
 
 func (m *metaserver) handler() http.Handler {
-	return WithTimeout(Serve(func(ctx context.Context, _ string) (context.Context, grpc.ClientConnInterface, error) {
+	return WithTimeout(NewHandler(func(ctx context.Context, _ string) (context.Context, grpc.ClientConnInterface, error) {
 		return ctx, m, nil
 	}))
 }

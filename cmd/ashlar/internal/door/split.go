@@ -26,7 +26,7 @@ func (c *client) writeImport(ctx context.Context, name string, q *metav1.WriteIm
 		}
 		c.refusedBlocks.Store(int64(blocks))
 	}
-	head, tail := split(q, blocks/2)
+	head, tail := splitImport(q, blocks/2)
 	if err := c.writeImport(ctx, "", head, reply); err != nil {
 		return err
 	}
@@ -45,8 +45,8 @@ func blocksOf(q *metav1.WriteImportRequest) int {
 	return blocks
 }
 
-// split returns the first blocks of q, and the rest. Both borrow the data of q.
-func split(q *metav1.WriteImportRequest, blocks int) (head, tail *metav1.WriteImportRequest) {
+// splitImport returns the first blocks of q, and the rest. Both borrow the data of q.
+func splitImport(q *metav1.WriteImportRequest, blocks int) (head, tail *metav1.WriteImportRequest) {
 	head, tail = &metav1.WriteImportRequest{VolumeId: q.GetVolumeId()}, &metav1.WriteImportRequest{VolumeId: q.GetVolumeId()}
 	for _, p := range q.GetPieces() {
 		n := min(blocks, len(p.GetCrcs()))

@@ -45,7 +45,7 @@ func (im *Image) spool() error {
 			}
 		}
 		length += int64(n)
-		im.progress("saving %s: %s, %s saved", im.Name, im.source, size.Text(uint64(length)))
+		im.progress("saving %s: %s, %s saved", im.Name, im.source, size.Size(uint64(length)))
 	}
 	if err := f.Truncate(length); err != nil {
 		return writeError(err)

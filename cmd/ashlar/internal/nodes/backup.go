@@ -19,8 +19,8 @@ import (
 // backupWait is the default --timeout of backup and restore.
 const backupWait = 30 * time.Minute
 
-// tellEvery is the least time between two lines of progress.
-const tellEvery = 2 * time.Second
+// backupProgressEvery is the least time between two lines of progress.
+const backupProgressEvery = 2 * time.Second
 
 // backupOut describes a backup in JSON.
 type backupOut struct {
@@ -32,11 +32,11 @@ type backupOut struct {
 }
 
 func (o *backupOut) table(w io.Writer) {
-	verb.Field(w, "File", o.File)
-	verb.Field(w, "Size", size.Text(o.SizeBytes))
-	verb.Field(w, "Records", o.Records)
-	verb.Field(w, "Cluster", o.ClusterID)
-	verb.Field(w, "Time", time.UnixMilli(o.TimeUnixMs).Local().Format(time.DateTime))
+	verb.WriteField(w, "File", o.File)
+	verb.WriteField(w, "Size", size.Size(o.SizeBytes))
+	verb.WriteField(w, "Records", o.Records)
+	verb.WriteField(w, "Cluster", o.ClusterID)
+	verb.WriteField(w, "Time", time.UnixMilli(o.TimeUnixMs).Local().Format(time.DateTime))
 }
 
 func newBackupOut(name string, bytes uint64, f *metav1.BackupFile) *backupOut {
@@ -48,14 +48,14 @@ func clusterBackup() *cobra.Command {
 	c := leaf("backup FILE", "Write all records of the cluster to a file: volumes, targets, access lists (- for stdout)", cobra.ExactArgs(1),
 		func(ctx context.Context, s *session, args []string) error { return s.backup(ctx, args[0], force) })
 	c.Flags().BoolVar(&force, "force", false, "replace the file if there is one")
-	verb.DefaultTimeout(c, backupWait)
+	verb.SetDefaultTimeout(c, backupWait)
 	return c
 }
 
 // backup writes the file under a temporary name first, so a file with the final name is complete.
 func (s *session) backup(ctx context.Context, name string, force bool) error {
 	if name == "-" {
-		o, err := s.fetch(ctx, name, s.Out)
+		o, err := s.fetchBackup(ctx, name, s.Out)
 		if err == nil {
 			s.Err.Note("%d records of cluster %s", o.Records, o.ClusterID)
 		}
@@ -69,7 +69,7 @@ func (s *session) backup(ctx context.Context, name string, force bool) error {
 		return err
 	}
 	defer os.Remove(f.Name()) //nolint:errcheck // after a success the file has its final name
-	o, err := s.fetch(ctx, name, f)
+	o, err := s.fetchBackup(ctx, name, f)
 	if err == nil {
 		err = f.Sync()
 	}
@@ -83,8 +83,8 @@ func (s *session) backup(ctx context.Context, name string, force bool) error {
 	return s.Print(o, o.table)
 }
 
-// fetch writes a backup to w.
-func (s *session) fetch(ctx context.Context, name string, w io.Writer) (*backupOut, error) {
+// fetchBackup writes a backup to w.
+func (s *session) fetchBackup(ctx context.Context, name string, w io.Writer) (*backupOut, error) {
 	// A unary call finds the active metaserver; a stream does not.
 	if _, err := s.Admin.ListGateways(ctx, &metav1.ListGatewaysRequest{}); err != nil {
 		return nil, err
@@ -108,9 +108,9 @@ func (s *session) fetch(ctx context.Context, name string, w io.Writer) (*backupO
 		if _, err := w.Write(m.GetData()); err != nil {
 			return nil, err
 		}
-		if bytes += uint64(len(m.GetData())); time.Since(told) > tellEvery {
+		if bytes += uint64(len(m.GetData())); time.Since(told) > backupProgressEvery {
 			told = time.Now()
-			fmt.Fprintf(s.Err, "%s so far\n", size.Text(bytes))
+			fmt.Fprintf(s.Err, "%s so far\n", size.Size(bytes))
 		}
 	}
 }

@@ -37,9 +37,9 @@ func newAlarmsOut(all []*metav1.Alarm) []alarmOut {
 	return out
 }
 
-// damage takes the damage on disks from the chunkservers themselves. Their heartbeats may be a second old, and those of the
+// addDamage takes the damage on disks from the chunkservers themselves. Their heartbeats may be a second old, and those of the
 // first release do not tell it.
-func (o *statusOut) damage(scrubs map[uint64]*scrubOut) {
+func (o *statusOut) addDamage(scrubs map[uint64]*scrubOut) {
 	o.Alarms = slices.DeleteFunc(o.Alarms, func(a alarmOut) bool {
 		old := scrubs[a.Chunkserver] != nil && (a.ID == alarm.BlocksDamaged.ID || a.ID == alarm.IndexDamaged.ID)
 		if old {
@@ -62,8 +62,8 @@ func (o *statusOut) damage(scrubs map[uint64]*scrubOut) {
 	o.Healthy = len(o.Problems) == 0
 }
 
-// check prints the status for a monitoring system: a summary in the first line, then the problems.
-func (o *statusOut) check(s *session) error {
+// printCheck prints the status for a monitoring system: a summary in the first line, then the problems.
+func (o *statusOut) printCheck(s *session) error {
 	word, exit := "OK", 0
 	switch {
 	case o.CopysetsWithoutQuorum > 0 && len(o.Alarms) == 0, // a metaserver of the first release tells no alarms
@@ -87,11 +87,11 @@ func (o *statusOut) check(s *session) error {
 	}
 	err := s.Print(o, func(w io.Writer) {
 		for _, line := range append([]string{word + ": " + summary}, o.Problems...) {
-			verb.Row(w, line)
+			verb.WriteRow(w, line)
 		}
 	})
 	if err != nil || exit == 0 {
 		return err
 	}
-	return &verb.Exit{Status: exit}
+	return &verb.ExitError{Status: exit}
 }

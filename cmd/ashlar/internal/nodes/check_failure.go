@@ -17,7 +17,7 @@ import (
 // line args selected, and err its result. The result of any other command is returned unchanged.
 func CheckFailure(c *cobra.Command, args []string, err error) error {
 	group := c.CommandPath() == "ashlar cluster" // "status" is misspelled
-	if err == nil || errors.As(err, new(*verb.Exit)) || !group && c.CommandPath() != "ashlar cluster status" || !hasCheck(args) {
+	if err == nil || errors.As(err, new(*verb.ExitError)) || !group && c.CommandPath() != "ashlar cluster status" || !hasCheck(args) {
 		return err
 	}
 	word, exit := "UNKNOWN", checkUnknown
@@ -26,9 +26,9 @@ func CheckFailure(c *cobra.Command, args []string, err error) error {
 	}
 	if output := c.Flag("output"); output == nil || output.Value.String() != "json" {
 		reason, _, _ := strings.Cut(err.Error(), "\n")
-		verb.Row(c.OutOrStdout(), word+": "+reason)
+		verb.WriteRow(c.OutOrStdout(), word+": "+reason)
 	}
-	return &verb.Exit{Status: exit, Err: err}
+	return &verb.ExitError{Status: exit, Err: err}
 }
 
 // hasCheck reports whether a command line has --check. The parsed flag cannot tell, because parsing stops at the first mistake.

@@ -118,7 +118,7 @@ func newChunkserverOut(c *metav1.Chunkserver) chunkserverOut {
 }
 
 func chunkserverCommand() *cobra.Command {
-	return verb.Group("chunkserver", "Show chunkservers and move data off them", chunkserverList(), chunkserverShow(), chunkserverDrain(),
+	return verb.NewGroup("chunkserver", "Show chunkservers and move data off them", chunkserverList(), chunkserverShow(), chunkserverDrain(),
 		chunkserverRemove(), chunkserverScrub())
 }
 
@@ -133,9 +133,9 @@ func chunkserverList() *cobra.Command {
 			out = append(out, newChunkserverOut(c))
 		}
 		return s.Print(out, func(w io.Writer) {
-			verb.Row(w, "ID", "ADDRESS", "STATE", "POOL", "ZONE", "USED", "CAPACITY", "COPYSETS", "LEADERS", "DISK", "HEARTBEAT")
+			verb.WriteRow(w, "ID", "ADDRESS", "STATE", "POOL", "ZONE", "USED", "CAPACITY", "COPYSETS", "LEADERS", "DISK", "HEARTBEAT")
 			for _, c := range out {
-				verb.Row(w, c.ID, c.Address, c.state(), c.Pool, c.Zone, size.Text(c.UsedBytes), size.Text(c.CapacityBytes), c.Copysets, c.Leaders,
+				verb.WriteRow(w, c.ID, c.Address, c.state(), c.Pool, c.Zone, size.Size(c.UsedBytes), size.Size(c.CapacityBytes), c.Copysets, c.Leaders,
 					c.diskState(), verb.Age(c.LastHeartbeatUnixMs))
 			}
 		})
@@ -153,28 +153,28 @@ func parseID(what, s string) (uint64, error) {
 
 // table prints the chunkserver.
 func (c chunkserverOut) table(w io.Writer) {
-	verb.Field(w, "Id", c.ID)
-	verb.Field(w, "Address", c.Address)
-	verb.Field(w, "State", c.state())
-	verb.Field(w, "Pool", c.Pool)
-	verb.Field(w, "Zone", c.Zone)
-	verb.Field(w, "Server", c.Server)
-	verb.Field(w, "Version", verb.Dash(c.Version))
-	verb.Field(w, "Space", size.Text(c.UsedBytes)+" of "+size.Text(c.CapacityBytes)+" in use")
+	verb.WriteField(w, "Id", c.ID)
+	verb.WriteField(w, "Address", c.Address)
+	verb.WriteField(w, "State", c.state())
+	verb.WriteField(w, "Pool", c.Pool)
+	verb.WriteField(w, "Zone", c.Zone)
+	verb.WriteField(w, "Server", c.Server)
+	verb.WriteField(w, "Version", verb.OrDash(c.Version))
+	verb.WriteField(w, "Space", size.Size(c.UsedBytes)+" of "+size.Size(c.CapacityBytes)+" in use")
 	if c.Space != nil {
 		c.Space.table(w)
 	}
-	verb.Field(w, "Copysets", fmt.Sprintf("%d, leads %d", c.Copysets, c.Leaders))
-	verb.Field(w, "Heartbeat", verb.Age(c.LastHeartbeatUnixMs))
-	verb.Field(w, "Clock", fmt.Sprintf("%+d ms", c.ClockSkewMs))
-	verb.Field(w, "Metrics", verb.Dash(c.AdminAddress))
+	verb.WriteField(w, "Copysets", fmt.Sprintf("%d, leads %d", c.Copysets, c.Leaders))
+	verb.WriteField(w, "Heartbeat", verb.Age(c.LastHeartbeatUnixMs))
+	verb.WriteField(w, "Clock", fmt.Sprintf("%+d ms", c.ClockSkewMs))
+	verb.WriteField(w, "Metrics", verb.OrDash(c.AdminAddress))
 	switch {
 	case c.DiskError != "":
-		verb.Field(w, "Disk", "failed: "+c.DiskError)
+		verb.WriteField(w, "Disk", "failed: "+c.DiskError)
 	case c.DiskSlow != "":
-		verb.Field(w, "Disk", "slow: "+c.DiskSlow+"; "+c.Disk.text())
+		verb.WriteField(w, "Disk", "slow: "+c.DiskSlow+"; "+c.Disk.text())
 	default:
-		verb.Field(w, "Disk", c.Disk.text())
+		verb.WriteField(w, "Disk", c.Disk.text())
 	}
 }
 
@@ -197,7 +197,7 @@ func chunkserverShow() *cobra.Command {
 			return err
 		}
 		o := chunkserverShowOut{newChunkserverOut(r.GetChunkserver()), []copysetOut{}, nil}
-		o.Scrub = s.askScrubs(ctx, []*metav1.Chunkserver{r.GetChunkserver()})[o.ID]
+		o.Scrub = s.requestScrubs(ctx, []*metav1.Chunkserver{r.GetChunkserver()})[o.ID]
 		for _, c := range r.GetCopysets() {
 			o.CopysetList = append(o.CopysetList, newCopysetOut(c))
 		}
@@ -206,7 +206,7 @@ func chunkserverShow() *cobra.Command {
 			if o.Scrub != nil {
 				o.Scrub.table(w)
 			}
-			verb.Row(w)
+			verb.WriteRow(w)
 			copysetTable(w, o.CopysetList)
 		})
 	})
@@ -224,7 +224,7 @@ func chunkserverDrain() *cobra.Command {
 			if wait && q.GetCancel() {
 				return errors.New("--cancel ends the drain at once: leave --wait out")
 			}
-			ask, cancel := context.WithTimeout(ctx, verb.Timeout)
+			ask, cancel := context.WithTimeout(ctx, verb.CallTimeout)
 			defer cancel()
 			r, err := s.Admin.DrainChunkserver(ask, q)
 			if err != nil {
@@ -233,7 +233,7 @@ func chunkserverDrain() *cobra.Command {
 			switch {
 			case q.GetCancel():
 			case wait:
-				if r, err = s.drained(ctx, r); err != nil {
+				if r, err = s.awaitDrain(ctx, r); err != nil {
 					return err
 				}
 			case r.GetCopysets() > 0:
@@ -244,20 +244,20 @@ func chunkserverDrain() *cobra.Command {
 		})
 	c.Flags().BoolVar(&q.Cancel, "cancel", false, "end the drain")
 	c.Flags().BoolVar(&wait, "wait", false, "show the progress and wait for the end (then --timeout is 6h unless given)")
-	patient(c, &wait, waitDefault)
+	extendTimeoutForWait(c, &wait, waitDefault)
 	return c
 }
 
-// drainStill is the number of looks without progress after which a drain may be stuck, for lack of a free zone for example.
-const drainStill = 20
+// drainStallPolls is the number of looks without progress after which a drain may be stuck, for lack of a free zone for example.
+const drainStallPolls = 20
 
 // drainText describes the progress of a drain.
 func drainText(c *metav1.Chunkserver) string {
 	return fmt.Sprintf("chunkserver %d is being drained, %d copysets remain", c.GetId(), c.GetCopysets())
 }
 
-// drained follows a drain to its end and prints the progress on stderr.
-func (s *session) drained(ctx context.Context, c *metav1.Chunkserver) (*metav1.Chunkserver, error) {
+// awaitDrain follows a drain to its end and prints the progress on stderr.
+func (s *session) awaitDrain(ctx context.Context, c *metav1.Chunkserver) (*metav1.Chunkserver, error) {
 	tick := time.NewTicker(pollEvery)
 	defer tick.Stop()
 	still := 0
@@ -266,15 +266,15 @@ func (s *session) drained(ctx context.Context, c *metav1.Chunkserver) (*metav1.C
 			last, still = text, 0
 			_, _ = fmt.Fprintln(s.Err, text)
 		}
-		if still == drainStill {
-			s.Err.Note("nothing has moved for %v: ashlar cluster status says why", drainStill*pollEvery)
+		if still == drainStallPolls {
+			s.Err.Note("nothing has moved for %v: ashlar cluster status says why", drainStallPolls*pollEvery)
 		}
 		select {
 		case <-ctx.Done():
 			return nil, fmt.Errorf("%s, and it goes on: see ashlar cluster status: %w", last, ctx.Err())
 		case <-tick.C:
 		}
-		ask, cancel := context.WithTimeout(ctx, verb.Timeout)
+		ask, cancel := context.WithTimeout(ctx, verb.CallTimeout)
 		r, err := s.Admin.ShowChunkserver(ask, &metav1.ShowChunkserverRequest{Id: c.GetId()})
 		cancel()
 		if err != nil {
@@ -295,6 +295,6 @@ func chunkserverRemove() *cobra.Command {
 			if _, err := s.Admin.RemoveChunkserver(ctx, &metav1.RemoveChunkserverRequest{Id: id}); err != nil {
 				return err
 			}
-			return s.removed("chunkserver", args[0])
+			return s.printRemoved("chunkserver", args[0])
 		})
 }

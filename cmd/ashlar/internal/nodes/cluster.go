@@ -79,7 +79,7 @@ func newStatusOut(r *metav1.ClusterStatusReply) statusOut {
 
 func clusterCommand() *cobra.Command {
 	verbs := append(access.ClusterVerbs(), clusterStatus(), top.ClusterTasks(), clusterBackup(), clusterRestore(), clusterUpgrade())
-	return verb.Group("cluster", "Show the state of the cluster, close it, back its records up, finish an upgrade", verbs...)
+	return verb.NewGroup("cluster", "Show the state of the cluster, close it, back its records up, finish an upgrade", verbs...)
 }
 
 func clusterStatus() *cobra.Command {
@@ -91,8 +91,8 @@ func clusterStatus() *cobra.Command {
 				return err
 			}
 			o := newStatusOut(r)
-			if o.damage(s.askScrubs(ctx, r.GetChunkservers())); check {
-				return o.check(s)
+			if o.addDamage(s.requestScrubs(ctx, r.GetChunkservers())); check {
+				return o.printCheck(s)
 			}
 			return s.Print(o, func(w io.Writer) { o.table(w) })
 		})
@@ -105,38 +105,38 @@ func (o *statusOut) table(w io.Writer) {
 	if !o.Healthy {
 		health = fmt.Sprintf("problems: %d", len(o.Problems))
 	}
-	verb.Field(w, "Cluster", o.ClusterID)
-	verb.Field(w, "State", health)
-	verb.Field(w, "Version", o.Version)
-	verb.Field(w, "Access", access.Explain(o.Access))
-	verb.Field(w, "Volumes", fmt.Sprintf("%d, %s provisioned", o.Volumes, size.Text(o.ProvisionedBytes)))
-	verb.Field(w, "Space", fmt.Sprintf("%s of %s in use, all copies counted", size.Text(o.UsedBytes), size.Text(o.CapacityBytes)))
-	verb.Field(w, "Copysets", fmt.Sprintf("%d, %d degraded, %d without quorum", o.Copysets, o.CopysetsDegraded, o.CopysetsWithoutQuorum))
+	verb.WriteField(w, "Cluster", o.ClusterID)
+	verb.WriteField(w, "State", health)
+	verb.WriteField(w, "Version", o.Version)
+	verb.WriteField(w, "Access", access.ExplainAccess(o.Access))
+	verb.WriteField(w, "Volumes", fmt.Sprintf("%d, %s provisioned", o.Volumes, size.Size(o.ProvisionedBytes)))
+	verb.WriteField(w, "Space", fmt.Sprintf("%s of %s in use, all copies counted", size.Size(o.UsedBytes), size.Size(o.CapacityBytes)))
+	verb.WriteField(w, "Copysets", fmt.Sprintf("%d, %d degraded, %d without quorum", o.Copysets, o.CopysetsDegraded, o.CopysetsWithoutQuorum))
 	for _, m := range o.Metaservers {
 		state := "standby"
 		if m.Active {
 			state = "active"
 		}
-		verb.Field(w, "Metaserver "+m.Name, m.Address+", "+state)
+		verb.WriteField(w, "Metaserver "+m.Name, m.Address+", "+state)
 	}
 	for _, m := range o.Etcd {
-		state := fmt.Sprintf("%s of %s", size.Text(m.SizeBytes), size.Text(m.QuotaBytes))
+		state := fmt.Sprintf("%s of %s", size.Size(m.SizeBytes), size.Size(m.QuotaBytes))
 		if !m.Answers {
 			state = "does not answer"
 		}
-		verb.Field(w, "Etcd "+m.Endpoint, state)
+		verb.WriteField(w, "Etcd "+m.Endpoint, state)
 	}
 	for _, c := range o.Chunkservers {
-		verb.Field(w, fmt.Sprintf("Chunkserver %d", c.ID), fmt.Sprintf("%s, %s, zone %s, %s of %s in use", c.Address, c.state(), c.Zone,
-			size.Text(c.UsedBytes), size.Text(c.CapacityBytes)))
+		verb.WriteField(w, fmt.Sprintf("Chunkserver %d", c.ID), fmt.Sprintf("%s, %s, zone %s, %s of %s in use", c.Address, c.state(), c.Zone,
+			size.Size(c.UsedBytes), size.Size(c.CapacityBytes)))
 	}
 	for _, g := range o.Gateways {
-		verb.Field(w, "Gateway "+g.Name, fmt.Sprintf("%s, %s, %d sessions", verb.List(g.Portals), g.state(), g.Sessions))
+		verb.WriteField(w, "Gateway "+g.Name, fmt.Sprintf("%s, %s, %d sessions", verb.List(g.Portals), g.state(), g.Sessions))
 	}
 	for _, p := range o.Problems {
-		verb.Field(w, "Problem", p)
+		verb.WriteField(w, "Problem", p)
 	}
 	for _, n := range o.Notes {
-		verb.Field(w, "Note", n)
+		verb.WriteField(w, "Note", n)
 	}
 }

@@ -19,5 +19,5 @@ type session struct{ *verb.Session }
 
 // leaf makes a command that runs f with a connection.
 func leaf(use, short string, args cobra.PositionalArgs, f func(context.Context, *session, []string) error) *cobra.Command {
-	return verb.New(use, short, args, func(ctx context.Context, s *verb.Session, args []string) error { return f(ctx, &session{s}, args) })
+	return verb.NewCommand(use, short, args, func(ctx context.Context, s *verb.Session, args []string) error { return f(ctx, &session{s}, args) })
 }

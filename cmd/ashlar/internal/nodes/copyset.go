@@ -99,7 +99,7 @@ func newCopysetOut(c *metav1.Copyset) copysetOut {
 }
 
 func copysetCommand() *cobra.Command {
-	return verb.Group("copyset", "Show and compare copysets, and replace their peers", copysetList(), copysetShow(), copysetVerify(), copysetReplacePeer())
+	return verb.NewGroup("copyset", "Show and compare copysets, and replace their peers", copysetList(), copysetShow(), copysetVerify(), copysetReplacePeer())
 }
 
 func copysetList() *cobra.Command {
@@ -117,7 +117,7 @@ func copysetList() *cobra.Command {
 }
 
 func copysetTable(w io.Writer, list []copysetOut) {
-	verb.Row(w, "COPYSET", "POOL", "QUORUM", "LEADER", "PEERS (PEER@CHUNKSERVER)", "ALLOCATED", "OPERATION")
+	verb.WriteRow(w, "COPYSET", "POOL", "QUORUM", "LEADER", "PEERS (PEER@CHUNKSERVER)", "ALLOCATED", "OPERATION")
 	for _, c := range list {
 		var peers []string
 		for _, p := range c.Peers {
@@ -131,7 +131,7 @@ func copysetTable(w io.Writer, list []copysetOut) {
 		if c.Leader != 0 {
 			leader = fmt.Sprint(c.Leader)
 		}
-		verb.Row(w, c.ID, c.Pool, verb.Yes(c.Quorum), leader, strings.Join(peers, " "), size.Text(c.AllocatedBytes), op)
+		verb.WriteRow(w, c.ID, c.Pool, verb.YesNo(c.Quorum), leader, strings.Join(peers, " "), size.Size(c.AllocatedBytes), op)
 	}
 }
 
@@ -151,7 +151,7 @@ func (p peerOut) short() string {
 func (o *operationOut) text() string {
 	s := fmt.Sprintf("%s: peer %d by %d@%d: %s", o.Kind, o.OldPeer, o.NewPeer, o.NewChunkserver, o.Step)
 	if o.TotalBytes > 0 {
-		s += fmt.Sprintf(" (%s of %s)", size.Text(o.DoneBytes), size.Text(o.TotalBytes))
+		s += fmt.Sprintf(" (%s of %s)", size.Size(o.DoneBytes), size.Size(o.TotalBytes))
 	}
 	if o.Error != "" {
 		s += ", given up: " + o.Error
@@ -159,25 +159,25 @@ func (o *operationOut) text() string {
 	return s
 }
 
-// copyset prints one copyset.
-func (s *session) copyset(c *metav1.Copyset) error {
+// printCopyset prints one copyset.
+func (s *session) printCopyset(c *metav1.Copyset) error {
 	o := newCopysetOut(c)
 	return s.Print(o, func(w io.Writer) {
-		verb.Field(w, "Copyset", o.ID)
-		verb.Field(w, "Pool", o.Pool)
-		verb.Field(w, "Quorum", verb.Yes(o.Quorum))
-		verb.Field(w, "Leader", fmt.Sprintf("chunkserver %d, term %d", o.Leader, o.Term))
-		verb.Field(w, "Commit", o.Commit)
-		verb.Field(w, "Configuration", o.ConfVersion)
-		verb.Field(w, "Allocated", size.Text(o.AllocatedBytes))
+		verb.WriteField(w, "Copyset", o.ID)
+		verb.WriteField(w, "Pool", o.Pool)
+		verb.WriteField(w, "Quorum", verb.YesNo(o.Quorum))
+		verb.WriteField(w, "Leader", fmt.Sprintf("chunkserver %d, term %d", o.Leader, o.Term))
+		verb.WriteField(w, "Commit", o.Commit)
+		verb.WriteField(w, "Configuration", o.ConfVersion)
+		verb.WriteField(w, "Allocated", size.Size(o.AllocatedBytes))
 		for _, p := range o.Peers {
-			verb.Field(w, fmt.Sprintf("Peer %d", p.ID), fmt.Sprintf("chunkserver %d, %s, up: %s, has %d", p.Chunkserver, p.Role, verb.Yes(p.Up), p.Match))
+			verb.WriteField(w, fmt.Sprintf("Peer %d", p.ID), fmt.Sprintf("chunkserver %d, %s, up: %s, has %d", p.Chunkserver, p.Role, verb.YesNo(p.Up), p.Match))
 		}
 		if o.Comparison != nil {
-			verb.Field(w, "Compared", o.Comparison.text())
+			verb.WriteField(w, "Compared", o.Comparison.text())
 		}
 		if o.Operation != nil {
-			verb.Field(w, "Operation", o.Operation.text()+", started "+verb.Age(o.Operation.StartedUnixMs))
+			verb.WriteField(w, "Operation", o.Operation.text()+", started "+verb.Age(o.Operation.StartedUnixMs))
 		}
 	})
 }
@@ -192,7 +192,7 @@ func copysetShow() *cobra.Command {
 		if err != nil {
 			return err
 		}
-		return s.copyset(c)
+		return s.printCopyset(c)
 	})
 }
 
@@ -206,29 +206,29 @@ func copysetReplacePeer() *cobra.Command {
 				return err
 			}
 			// The call itself has the usual limit; only the wait for the copy is longer.
-			ask, cancel := context.WithTimeout(ctx, verb.Timeout)
+			ask, cancel := context.WithTimeout(ctx, verb.CallTimeout)
 			defer cancel()
 			r, err := s.Admin.ReplacePeer(ask, q)
 			if err != nil {
 				return err
 			}
 			if wait {
-				if r, err = s.replaced(ctx, r); err != nil {
+				if r, err = s.awaitReplacement(ctx, r); err != nil {
 					return err
 				}
 			}
-			return s.copyset(r)
+			return s.printCopyset(r)
 		})
 	c.Flags().Uint64Var(&q.Peer, "peer", 0, "`ID` of the peer to replace")
 	c.Flags().Uint64Var(&q.Chunkserver, "to", 0, "`ID` of the chunkserver for the new peer (default: the metaserver chooses)")
 	c.Flags().BoolVar(&wait, "wait", false, "show the progress and wait for the end (then --timeout is 6h unless given)")
-	verb.MustFlag(c, "peer")
-	patient(c, &wait, waitDefault)
+	verb.RequireFlag(c, "peer")
+	extendTimeoutForWait(c, &wait, waitDefault)
 	return c
 }
 
-// patient gives a command a longer default --timeout when it waits for the end of a change.
-func patient(c *cobra.Command, wait *bool, timeout time.Duration) {
+// extendTimeoutForWait gives a command a longer default --timeout when it waits for the end of a change.
+func extendTimeoutForWait(c *cobra.Command, wait *bool, timeout time.Duration) {
 	c.PreRunE = func(c *cobra.Command, _ []string) error {
 		if *wait && !c.Flags().Changed("timeout") {
 			return c.Flags().Set("timeout", timeout.String())
@@ -237,15 +237,15 @@ func patient(c *cobra.Command, wait *bool, timeout time.Duration) {
 	}
 }
 
-// replaced follows an operation to its end and prints the progress on stderr.
-func (s *session) replaced(ctx context.Context, c *metav1.Copyset) (*metav1.Copyset, error) {
+// awaitReplacement follows an operation to its end and prints the progress on stderr.
+func (s *session) awaitReplacement(ctx context.Context, c *metav1.Copyset) (*metav1.Copyset, error) {
 	peer, last := c.GetOperation().GetNewPeer(), ""
 	tick := time.NewTicker(pollEvery)
 	defer tick.Stop()
 	for {
 		op := c.GetOperation()
 		if op == nil || op.GetNewPeer() != peer {
-			return c, outcome(c, peer, last)
+			return c, replacementError(c, peer, last)
 		}
 		if text := newCopysetOut(c).Operation.text(); text != last {
 			last = text
@@ -256,7 +256,7 @@ func (s *session) replaced(ctx context.Context, c *metav1.Copyset) (*metav1.Copy
 			return nil, fmt.Errorf("the replacement is still going on (%s): see ashlar copyset show %d: %w", last, c.GetId(), ctx.Err())
 		case <-tick.C:
 		}
-		ask, cancel := context.WithTimeout(ctx, verb.Timeout)
+		ask, cancel := context.WithTimeout(ctx, verb.CallTimeout)
 		next, err := s.Admin.ShowCopyset(ask, &metav1.ShowCopysetRequest{Id: c.GetId()})
 		cancel()
 		if err != nil {
@@ -266,8 +266,8 @@ func (s *session) replaced(ctx context.Context, c *metav1.Copyset) (*metav1.Copy
 	}
 }
 
-// outcome returns an error unless the new peer of an ended operation is a member.
-func outcome(c *metav1.Copyset, peer uint64, last string) error {
+// replacementError returns an error unless the new peer of an ended operation is a member.
+func replacementError(c *metav1.Copyset, peer uint64, last string) error {
 	for _, p := range c.GetPeers() {
 		if p.GetId() == peer {
 			return nil

@@ -49,13 +49,13 @@ type removedOut struct {
 	Removed string `json:"removed"`
 }
 
-// removed prints that a daemon was removed from the records.
-func (s *session) removed(what, name string) error {
-	return s.Print(removedOut{name}, func(w io.Writer) { verb.Row(w, what+" "+name+" removed") })
+// printRemoved prints that a daemon was removed from the records.
+func (s *session) printRemoved(what, name string) error {
+	return s.Print(removedOut{name}, func(w io.Writer) { verb.WriteRow(w, what+" "+name+" removed") })
 }
 
 func gatewayCommand() *cobra.Command {
-	return verb.Group("gateway", "Show gateways, and remove dead ones from the records", gatewayList(), gatewayRemove())
+	return verb.NewGroup("gateway", "Show gateways, and remove dead ones from the records", gatewayList(), gatewayRemove())
 }
 
 func gatewayList() *cobra.Command {
@@ -69,9 +69,9 @@ func gatewayList() *cobra.Command {
 			out = append(out, newGatewayOut(g))
 		}
 		return s.Print(out, func(w io.Writer) {
-			verb.Row(w, "NAME", "PORTALS", "STATE", "SESSIONS", "VERSION", "HEARTBEAT")
+			verb.WriteRow(w, "NAME", "PORTALS", "STATE", "SESSIONS", "VERSION", "HEARTBEAT")
 			for _, g := range out {
-				verb.Row(w, g.Name, verb.List(g.Portals), g.state(), g.Sessions, verb.Dash(g.Version), verb.Age(g.LastHeartbeatUnixMs))
+				verb.WriteRow(w, g.Name, verb.List(g.Portals), g.state(), g.Sessions, verb.OrDash(g.Version), verb.Age(g.LastHeartbeatUnixMs))
 			}
 		})
 	})
@@ -82,6 +82,6 @@ func gatewayRemove() *cobra.Command {
 		if _, err := s.Admin.RemoveGateway(ctx, &metav1.RemoveGatewayRequest{Name: args[0]}); err != nil {
 			return err
 		}
-		return s.removed("gateway", args[0])
+		return s.printRemoved("gateway", args[0])
 	})
 }

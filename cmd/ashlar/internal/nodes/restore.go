@@ -20,10 +20,10 @@ import (
 )
 
 const (
-	// pieceBytes is the size of the pieces in which a file is sent.
-	pieceBytes = 256 << 10
-	// standBackMax bounds the time in which a metaserver finds that etcd has lost the records.
-	standBackMax = 30 * time.Second
+	// restorePieceBytes is the size of the pieces in which a file is sent.
+	restorePieceBytes = 256 << 10
+	// stepDownMax bounds the time in which a metaserver finds that etcd has lost the records.
+	stepDownMax = 30 * time.Second
 	// activeMax bounds the time until a metaserver serves the restored records.
 	activeMax = time.Minute
 )
@@ -33,7 +33,7 @@ func clusterRestore() *cobra.Command {
 	c := leaf("restore FILE", "Restore the records of the cluster from a backup, when etcd has lost them", cobra.ExactArgs(1),
 		func(ctx context.Context, s *session, args []string) error { return s.restore(ctx, args[0], older) })
 	c.Flags().BoolVar(&older, "older", false, "restore the file although the metaserver has a newer copy")
-	verb.DefaultTimeout(c, backupWait)
+	verb.SetDefaultTimeout(c, backupWait)
 	return c
 }
 
@@ -52,7 +52,7 @@ func (o *restoreOut) table(w io.Writer) {
 		o.Users.table(w)
 	}
 	for _, text := range o.Todo {
-		verb.Field(w, "To do", text)
+		verb.WriteField(w, "To do", text)
 	}
 }
 
@@ -60,7 +60,7 @@ func (o *restoreOut) table(w io.Writer) {
 func (s *session) restore(ctx context.Context, name string, older bool) error {
 	f, err := os.Open(name)
 	if errors.Is(err, fs.ErrNotExist) {
-		return &verb.Error{Text: "there is no file " + name + ": name a file of ashlar cluster backup, or a copy in DIR/records of a chunkserver", Cause: err}
+		return &verb.CallError{Text: "there is no file " + name + ": name a file of ashlar cluster backup, or a copy in DIR/records of a chunkserver", Cause: err}
 	}
 	if err != nil {
 		return err
@@ -70,25 +70,25 @@ func (s *session) restore(ctx context.Context, name string, older bool) error {
 	if err != nil {
 		return err
 	}
-	last, err := s.hand(ctx, f, older)
+	last, err := s.offerBackup(ctx, f, older)
 	if err != nil {
 		return err
 	}
 	o := &restoreOut{backupOut: newBackupOut(name, uint64(info.Size()), last.GetFile())}
-	if s.await(ctx) {
-		o.Users, o.Todo = s.restoredUsers(ctx), s.reconciled(ctx)
+	if s.awaitActive(ctx) {
+		o.Users, o.Todo = s.restoredUsers(ctx), s.awaitReconciled(ctx)
 	}
 	return s.Print(o, o.table)
 }
 
-// hand tries the metaservers by turns until one accepts the file. The refusal of an active one explains best why
+// offerBackup tries the metaservers by turns until one accepts the file. The refusal of an active one explains best why
 // there is nothing to restore.
-func (s *session) hand(ctx context.Context, f *os.File, older bool) (*metav1.RestoreReply, error) {
+func (s *session) offerBackup(ctx context.Context, f *os.File, older bool) (*metav1.RestoreReply, error) {
 	if s.Console {
 		return nil, door.ErrStream
 	}
 	addr, begun := s.Meta[0], time.Now()
-	var refusal *verb.Error // the last one before the timeout
+	var refusal *verb.CallError // the last one before the timeout
 	for i := 1; ; i++ {
 		last, err := s.restoreAt(ctx, addr, f, older)
 		if err == nil {
@@ -99,9 +99,9 @@ func (s *session) hand(ctx context.Context, f *os.File, older bool) (*metav1.Res
 			return nil, err
 		}
 		if refusal == nil || ctx.Err() == nil {
-			refusal = &verb.Error{Text: fmt.Sprintf("no metaserver takes the file; %s was asked last: %s", addr, status.Convert(err).Message()), Cause: err}
+			refusal = &verb.CallError{Text: fmt.Sprintf("no metaserver takes the file; %s was asked last: %s", addr, status.Convert(err).Message()), Cause: err}
 		}
-		if time.Since(begun) > standBackMax || ctx.Err() != nil {
+		if time.Since(begun) > stepDownMax || ctx.Err() != nil {
 			return nil, refusal
 		}
 		if active == "" || active == addr {
@@ -139,7 +139,7 @@ func (s *session) restoreAt(ctx context.Context, addr string, f *os.File, older 
 	if err != nil {
 		return nil, err
 	}
-	if err := send(stream.Send, f, older); err != nil {
+	if err := sendBackup(stream.Send, f, older); err != nil {
 		return nil, err
 	}
 	if err := stream.CloseSend(); err != nil {
@@ -153,18 +153,18 @@ func (s *session) restoreAt(ctx context.Context, addr string, f *os.File, older 
 		if err != nil {
 			return nil, err
 		}
-		if last = r; time.Since(told) > tellEvery {
+		if last = r; time.Since(told) > backupProgressEvery {
 			told = time.Now()
 			fmt.Fprintf(s.Err, "%d of %d records are stored\n", r.GetDone(), r.GetFile().GetRecords())
 		}
 	}
 }
 
-// send sends a file in pieces, an empty file too. It returns nil if the other side has ended the stream: the answer
+// sendBackup sends a file in pieces, an empty file too. It returns nil if the other side has ended the stream: the answer
 // has the reason.
-func send(f func(*metav1.RestoreRequest) error, file io.Reader, older bool) error {
+func sendBackup(f func(*metav1.RestoreRequest) error, file io.Reader, older bool) error {
 	for sent := false; ; sent = true {
-		piece := make([]byte, pieceBytes)
+		piece := make([]byte, restorePieceBytes)
 		n, err := io.ReadFull(file, piece)
 		if err != nil && !errors.Is(err, io.EOF) && !errors.Is(err, io.ErrUnexpectedEOF) {
 			return err
@@ -180,8 +180,8 @@ func send(f func(*metav1.RestoreRequest) error, file io.Reader, older bool) erro
 	}
 }
 
-// await waits until a metaserver serves the restored records, and reports whether one does.
-func (s *session) await(ctx context.Context) bool {
+// awaitActive waits until a metaserver serves the restored records, and reports whether one does.
+func (s *session) awaitActive(ctx context.Context) bool {
 	ctx, cancel := context.WithTimeout(ctx, activeMax)
 	defer cancel()
 	if _, err := s.Admin.ListGateways(ctx, &metav1.ListGatewaysRequest{}); err != nil {

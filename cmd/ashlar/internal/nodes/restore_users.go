@@ -18,14 +18,14 @@ type restoredUsersOut struct {
 }
 
 func (o *restoredUsersOut) table(w io.Writer) {
-	verb.Field(w, "Users that are back", verb.List(o.Kept))
+	verb.WriteField(w, "Users that are back", verb.List(o.Kept))
 	if len(o.Removed) > 0 {
-		verb.Field(w, "Users removed again", verb.List(o.Removed)+" (removed or given a new token after the backup)")
+		verb.WriteField(w, "Users removed again", verb.List(o.Removed)+" (removed or given a new token after the backup)")
 	}
 	if len(o.PasswordsRemoved) > 0 {
-		verb.Field(w, "Passwords removed", verb.List(o.PasswordsRemoved)+" (changed after the backup)")
+		verb.WriteField(w, "Passwords removed", verb.List(o.PasswordsRemoved)+" (changed after the backup)")
 	}
-	verb.Field(w, "Revoked", "all sign-ins and machine tokens")
+	verb.WriteField(w, "Revoked", "all sign-ins and machine tokens")
 }
 
 // restoredUsers asks what the restore did with the users.

@@ -20,9 +20,9 @@ const (
 // restoreAlarms are the alarms that a restore can leave for the administrator.
 var restoreAlarms = []string{alarm.VolumeUnreconciled.ID, alarm.VolumeTruncated.ID, alarm.ImportUnknown.ID, alarm.VolumeDoubted.ID, alarm.VolumeGone.ID}
 
-// reconciled waits until the restored volumes have been compared with their copysets, or that cannot finish. It returns what is
+// awaitReconciled waits until the restored volumes have been compared with their copysets, or that cannot finish. It returns what is
 // left to do for the administrator.
-func (s *session) reconciled(ctx context.Context) (todo []string) {
+func (s *session) awaitReconciled(ctx context.Context) (todo []string) {
 	ctx, cancel := context.WithTimeout(ctx, reconcileMax)
 	defer cancel()
 	for reported := time.Now(); ; {
@@ -42,7 +42,7 @@ func (s *session) reconciled(ctx context.Context) (todo []string) {
 		if left == 0 || stuck {
 			return todo
 		}
-		if time.Since(reported) > tellEvery {
+		if time.Since(reported) > backupProgressEvery {
 			reported = time.Now()
 			fmt.Fprintf(s.Err, "%d of %d volumes are compared with their copysets\n", total-left, total)
 		}

@@ -17,7 +17,7 @@ func run(t *testing.T, meta string, args ...string) (stdout, stderr string, err 
 	t.Helper()
 	root := &cobra.Command{Use: "ashlar", SilenceErrors: true, SilenceUsage: true}
 	root.AddCommand(Commands()...)
-	usage.Explain(root)
+	usage.ExplainUsageErrors(root)
 	var out, errs bytes.Buffer
 	root.SetOut(&out)
 	root.SetErr(&errs)

@@ -24,9 +24,9 @@ import (
 )
 
 const (
-	// scrubAsk bounds a request for a chunkserver's scrub. scrubGlance bounds it in commands with another purpose.
-	scrubAsk    = 5 * time.Second
-	scrubGlance = time.Second
+	// scrubRequestTimeout bounds a request for a chunkserver's scrub. scrubGlance bounds it in commands with another purpose.
+	scrubRequestTimeout = 5 * time.Second
+	scrubQuickTimeout   = time.Second
 	// scrubWait is the default --timeout of scrub --wait.
 	scrubWait = 7 * 24 * time.Hour
 	// scrubShown bounds the findings of each kind in a table; JSON has all.
@@ -36,22 +36,22 @@ const (
 
 // scrubOut is the scrub of a chunkserver in JSON.
 type scrubOut struct {
-	Chunkserver  uint64       `json:"chunkserver"`
-	Pass         uint64       `json:"pass"`
-	Running      bool         `json:"running"`
-	BeganUnixMs  int64        `json:"began_unix_ms"`
-	NextUnixMs   int64        `json:"next_unix_ms"`
-	Progress     tallyOut     `json:"progress"`
-	UsedBytes    uint64       `json:"used_bytes"`
-	RateBytes    uint64       `json:"rate_bytes"`
-	LastPass     uint64       `json:"last_pass"`
-	EndedUnixMs  int64        `json:"last_ended_unix_ms"`
-	Last         tallyOut     `json:"last"`
-	Findings     []findingOut `json:"findings"`
-	Unrepairable []findingOut `json:"unrepairable"`
+	Chunkserver  uint64         `json:"chunkserver"`
+	Pass         uint64         `json:"pass"`
+	Running      bool           `json:"running"`
+	BeganUnixMs  int64          `json:"began_unix_ms"`
+	NextUnixMs   int64          `json:"next_unix_ms"`
+	Progress     scrubCountsOut `json:"progress"`
+	UsedBytes    uint64         `json:"used_bytes"`
+	RateBytes    uint64         `json:"rate_bytes"`
+	LastPass     uint64         `json:"last_pass"`
+	EndedUnixMs  int64          `json:"last_ended_unix_ms"`
+	Last         scrubCountsOut `json:"last"`
+	Findings     []findingOut   `json:"findings"`
+	Unrepairable []findingOut   `json:"unrepairable"`
 }
 
-type tallyOut struct {
+type scrubCountsOut struct {
 	VerifiedBytes      uint64 `json:"verified_bytes"`
 	DamagedBlocks      uint64 `json:"damaged_blocks"`
 	RepairedBlocks     uint64 `json:"repaired_blocks"`
@@ -75,14 +75,14 @@ type findingOut struct {
 func newScrubOut(id uint64, r *chunkv1.ScrubReply) *scrubOut {
 	return &scrubOut{
 		Chunkserver: id, Pass: r.GetPass(), Running: r.GetRunning(), BeganUnixMs: r.GetBeganUnixMs(), NextUnixMs: r.GetNextUnixMs(),
-		Progress: newTallyOut(r.GetTally()), UsedBytes: r.GetUsed(), RateBytes: r.GetRate(),
-		LastPass: r.GetLastPass(), EndedUnixMs: r.GetEndedUnixMs(), Last: newTallyOut(r.GetLast()),
+		Progress: newScrubCountsOut(r.GetTally()), UsedBytes: r.GetUsed(), RateBytes: r.GetRate(),
+		LastPass: r.GetLastPass(), EndedUnixMs: r.GetEndedUnixMs(), Last: newScrubCountsOut(r.GetLast()),
 		Findings: newFindings(r.GetFindings()), Unrepairable: newFindings(r.GetUnrepairable()),
 	}
 }
 
-func newTallyOut(t *chunkv1.ScrubTally) tallyOut {
-	return tallyOut{
+func newScrubCountsOut(t *chunkv1.ScrubTally) scrubCountsOut {
+	return scrubCountsOut{
 		t.GetVerifiedBlocks() * blockBytes, t.GetDamagedBlocks(), t.GetRepairedBlocks(), t.GetUnrepairableBlocks(), t.GetSkippedChunks(),
 	}
 }
@@ -101,15 +101,15 @@ func newFindings(all []*chunkv1.ScrubFinding) []findingOut {
 // text describes the state of the scrub in a line.
 func (o *scrubOut) text() string {
 	if o.Running {
-		text := fmt.Sprintf("pass %d, %s of %s", o.Pass, size.Text(o.Progress.VerifiedBytes), size.Text(o.UsedBytes))
+		text := fmt.Sprintf("pass %d, %s of %s", o.Pass, size.Size(o.Progress.VerifiedBytes), size.Size(o.UsedBytes))
 		if o.RateBytes != 0 { // else the pass has only just begun
-			text += fmt.Sprintf(", at most %s/s", size.Text(o.RateBytes))
+			text += fmt.Sprintf(", at most %s/s", size.Size(o.RateBytes))
 		}
 		return text
 	}
 	text := "never"
 	if o.LastPass != 0 {
-		text = fmt.Sprintf("pass %d ended %s, %s verified", o.LastPass, verb.Age(o.EndedUnixMs), size.Text(o.Last.VerifiedBytes))
+		text = fmt.Sprintf("pass %d ended %s, %s verified", o.LastPass, verb.Age(o.EndedUnixMs), size.Size(o.Last.VerifiedBytes))
 	}
 	switch {
 	case o.Pass <= o.LastPass:
@@ -138,16 +138,16 @@ func (o *scrubOut) damage() string {
 
 // table prints the findings.
 func (o *scrubOut) table(w io.Writer) {
-	verb.Field(w, "Scrub", o.text())
-	verb.Field(w, "Blocks", o.damage())
+	verb.WriteField(w, "Scrub", o.text())
+	verb.WriteField(w, "Blocks", o.damage())
 	show := func(name string, all []findingOut) {
 		if len(all) == 0 {
 			return
 		}
-		verb.Row(w)
-		verb.Row(w, name, "COPYSET", "VOLUME", "CHUNK", "BLOCK", "FOUND", "PROBLEM", "NOT REPAIRED BECAUSE")
+		verb.WriteRow(w)
+		verb.WriteRow(w, name, "COPYSET", "VOLUME", "CHUNK", "BLOCK", "FOUND", "PROBLEM", "NOT REPAIRED BECAUSE")
 		for _, f := range all[max(0, len(all)-scrubShown):] {
-			verb.Row(w, "", f.Copyset, f.Volume, f.Chunk, f.Block, verb.Age(f.TimeUnixMs), f.Problem, verb.Dash(f.Error))
+			verb.WriteRow(w, "", f.Copyset, f.Volume, f.Chunk, f.Block, verb.Age(f.TimeUnixMs), f.Problem, verb.OrDash(f.Error))
 		}
 	}
 	show("UNREPAIRABLE", o.Unrepairable)
@@ -168,14 +168,14 @@ func (s *session) scrubService(address string) (chunkv1.ScrubClient, func(), err
 	return chunkv1.NewScrubClient(conn), func() { _ = conn.Close() }, nil
 }
 
-// askScrub sends a request for the scrub to a chunkserver.
-func (s *session) askScrub(ctx context.Context, id uint64, address string, start bool) (*scrubOut, error) {
+// requestScrub sends a request for the scrub to a chunkserver.
+func (s *session) requestScrub(ctx context.Context, id uint64, address string, start bool) (*scrubOut, error) {
 	service, end, err := s.scrubService(address)
 	if err != nil {
 		return nil, err
 	}
 	defer end()
-	ctx, cancel := context.WithTimeout(ctx, scrubAsk)
+	ctx, cancel := context.WithTimeout(ctx, scrubRequestTimeout)
 	defer cancel()
 	defer awaited.On(ctx, awaited.Named(fmt.Sprintf("chunkserver %d at %s to answer", id, address)))()
 	r, err := service.Scrub(ctx, &chunkv1.ScrubRequest{Chunkserver: id, Start: start})
@@ -199,12 +199,12 @@ func chunkserverError(id uint64, address, things string, err error) error {
 	default:
 		text += ": " + status.Convert(err).Message()
 	}
-	return &verb.Error{Text: text, Cause: err}
+	return &verb.CallError{Text: text, Cause: err}
 }
 
-// askScrubs asks all chunkservers that are up, at the same time, and returns the answers by id.
-func (s *session) askScrubs(ctx context.Context, all []*metav1.Chunkserver) map[uint64]*scrubOut {
-	ctx, cancel := context.WithTimeout(ctx, scrubGlance)
+// requestScrubs asks all chunkservers that are up, at the same time, and returns the answers by id.
+func (s *session) requestScrubs(ctx context.Context, all []*metav1.Chunkserver) map[uint64]*scrubOut {
+	ctx, cancel := context.WithTimeout(ctx, scrubQuickTimeout)
 	defer cancel()
 	var wg sync.WaitGroup
 	var mu sync.Mutex
@@ -214,7 +214,7 @@ func (s *session) askScrubs(ctx context.Context, all []*metav1.Chunkserver) map[
 			continue
 		}
 		wg.Go(func() {
-			if o, err := s.askScrub(ctx, c.GetId(), c.GetAddress(), false); err == nil {
+			if o, err := s.requestScrub(ctx, c.GetId(), c.GetAddress(), false); err == nil {
 				mu.Lock()
 				out[c.GetId()] = o
 				mu.Unlock()
@@ -245,7 +245,7 @@ func chunkserverScrub() *cobra.Command {
 			var errs []error
 			out := []*scrubOut{}
 			for _, t := range targets {
-				o, err := s.askScrub(ctx, t.GetId(), t.GetAddress(), true)
+				o, err := s.requestScrub(ctx, t.GetId(), t.GetAddress(), true)
 				if err != nil {
 					errs = append(errs, err)
 					continue
@@ -253,19 +253,19 @@ func chunkserverScrub() *cobra.Command {
 				out = append(out, o)
 			}
 			if wait {
-				errs = append(errs, s.scrubbed(ctx, targets, out))
+				errs = append(errs, s.awaitScrubs(ctx, targets, out))
 			}
 			return errors.Join(append(errs, s.printScrubs(out, all))...)
 		})
 	c.Flags().BoolVar(&all, "all", false, "all chunkservers that are up")
 	c.Flags().BoolVar(&wait, "wait", false, "show the progress and wait for the end (then --timeout is 168h unless given); fail if damage is left")
-	patient(c, &wait, scrubWait)
+	extendTimeoutForWait(c, &wait, scrubWait)
 	return c
 }
 
 // scrubTargets returns the chunkserver in args, or all that are up.
 func (s *session) scrubTargets(ctx context.Context, args []string) ([]*metav1.Chunkserver, error) {
-	ctx, cancel := context.WithTimeout(ctx, verb.Timeout)
+	ctx, cancel := context.WithTimeout(ctx, verb.CallTimeout)
 	defer cancel()
 	if len(args) == 1 {
 		id, err := parseID("chunkserver", args[0])
@@ -293,16 +293,16 @@ func (s *session) scrubTargets(ctx context.Context, args []string) ([]*metav1.Ch
 	return out, nil
 }
 
-// scrubbed follows passes to their ends and prints the progress on stderr. It replaces the entries of out by the
+// awaitScrubs follows passes to their ends and prints the progress on stderr. It replaces the entries of out by the
 // final states.
-func (s *session) scrubbed(ctx context.Context, targets []*metav1.Chunkserver, out []*scrubOut) error {
+func (s *session) awaitScrubs(ctx context.Context, targets []*metav1.Chunkserver, out []*scrubOut) error {
 	address := map[uint64]string{}
 	for _, t := range targets {
 		address[t.GetId()] = t.GetAddress()
 	}
 	var errs []error
 	for i, o := range out {
-		o, err := s.follow(ctx, o, address[o.Chunkserver])
+		o, err := s.awaitScrub(ctx, o, address[o.Chunkserver])
 		out[i] = o
 		switch {
 		case err != nil:
@@ -316,9 +316,9 @@ func (s *session) scrubbed(ctx context.Context, targets []*metav1.Chunkserver, o
 	return errors.Join(errs...)
 }
 
-// follow follows one pass to its end. A chunkserver that restarts before the pass begins has forgotten the request,
+// awaitScrub follows one pass to its end. A chunkserver that restarts before the pass begins has forgotten the request,
 // so follow repeats it.
-func (s *session) follow(ctx context.Context, o *scrubOut, address string) (*scrubOut, error) {
+func (s *session) awaitScrub(ctx context.Context, o *scrubOut, address string) (*scrubOut, error) {
 	tick := time.NewTicker(pollEvery)
 	defer tick.Stop()
 	idle := 0
@@ -329,7 +329,7 @@ func (s *session) follow(ctx context.Context, o *scrubOut, address string) (*scr
 		case <-tick.C:
 		}
 		again := idle > 1
-		now, err := s.askScrub(ctx, o.Chunkserver, address, again)
+		now, err := s.requestScrub(ctx, o.Chunkserver, address, again)
 		var text string
 		switch code := status.Code(err); {
 		case err == nil:
@@ -362,9 +362,9 @@ func (s *session) printScrubs(out []*scrubOut, all bool) error {
 	return s.Print(v, func(w io.Writer) {
 		for i, o := range out {
 			if i > 0 {
-				verb.Row(w)
+				verb.WriteRow(w)
 			}
-			verb.Field(w, "Chunkserver", o.Chunkserver)
+			verb.WriteField(w, "Chunkserver", o.Chunkserver)
 			o.table(w)
 		}
 	})

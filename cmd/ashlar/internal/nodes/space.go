@@ -49,7 +49,7 @@ func newDiskSpaceOut(d *metav1.DiskSpace) *diskSpaceOut {
 
 // table prints the space, without the parts that are usually 0.
 func (o *diskSpaceOut) table(w io.Writer) {
-	text := "content " + size.Text(o.ContentBytes)
+	text := "content " + size.Size(o.ContentBytes)
 	for _, x := range []struct {
 		name  string
 		bytes uint64
@@ -62,20 +62,20 @@ func (o *diskSpaceOut) table(w io.Writer) {
 		{"holes", o.HolesBytes},
 	} {
 		if x.bytes > 0 {
-			text += ", " + x.name + " " + size.Text(x.bytes)
+			text += ", " + x.name + " " + size.Size(x.bytes)
 		}
 	}
-	verb.Field(w, "Data file", size.Text(o.DataFileBytes)+": "+text)
-	verb.Field(w, "Other files", "raft log "+size.Text(o.RaftLogBytes)+", index "+size.Text(o.IndexBytes)+", reserved "+size.Text(o.ReservedBytes))
+	verb.WriteField(w, "Data file", size.Size(o.DataFileBytes)+": "+text)
+	verb.WriteField(w, "Other files", "raft log "+size.Size(o.RaftLogBytes)+", index "+size.Size(o.IndexBytes)+", reserved "+size.Size(o.ReservedBytes))
 	text = "not looked at yet"
 	if o.PiecesPerMiB > 0 {
 		text = fmt.Sprintf("1 MiB lies in %.1f pieces on average, %d chunks are scattered", o.PiecesPerMiB, o.ScatteredChunks)
 	}
 	if o.MovedBytes > 0 {
-		text += ", " + size.Text(o.MovedBytes) + " gathered"
+		text += ", " + size.Size(o.MovedBytes) + " gathered"
 	}
 	if o.GivenBackBytes > 0 {
-		text += ", " + size.Text(o.GivenBackBytes) + " given back"
+		text += ", " + size.Size(o.GivenBackBytes) + " given back"
 	}
-	verb.Field(w, "Layout", text)
+	verb.WriteField(w, "Layout", text)
 }

@@ -44,14 +44,14 @@ func newUpgradeOut(r *metav1.UpgradeStatusReply) upgradeOut {
 }
 
 func (o *upgradeOut) table(w io.Writer) {
-	verb.Field(w, "Cluster", "level "+fmt.Sprint(o.Level))
-	verb.Field(w, "Release", "level "+fmt.Sprint(o.NewestLevel))
+	verb.WriteField(w, "Cluster", "level "+fmt.Sprint(o.Level))
+	verb.WriteField(w, "Release", "level "+fmt.Sprint(o.NewestLevel))
 	for _, t := range o.Obstacles {
-		verb.Field(w, "In the way", t)
+		verb.WriteField(w, "In the way", t)
 	}
-	verb.Field(w, "Next", o.Next)
-	verb.Row(w)
-	verb.Row(w, "DAEMON", "NAME", "ADDRESS", "STATE", "VERSION", "LEVEL")
+	verb.WriteField(w, "Next", o.Next)
+	verb.WriteRow(w)
+	verb.WriteRow(w, "DAEMON", "NAME", "ADDRESS", "STATE", "VERSION", "LEVEL")
 	for _, d := range o.Daemons {
 		state, level := "down", "-"
 		if d.Up {
@@ -60,19 +60,19 @@ func (o *upgradeOut) table(w io.Writer) {
 		if d.Level > 0 {
 			level = fmt.Sprint(d.Level)
 		}
-		verb.Row(w, d.Kind, d.Name, verb.Dash(d.Address), state, verb.Dash(d.Version), level)
+		verb.WriteRow(w, d.Kind, d.Name, verb.OrDash(d.Address), state, verb.OrDash(d.Version), level)
 	}
 }
 
 func clusterUpgrade() *cobra.Command {
-	return verb.Group("upgrade", "Show how far an upgrade is, and finish it", upgradeStatus(), upgradeFinish())
+	return verb.NewGroup("upgrade", "Show how far an upgrade is, and finish it", upgradeStatus(), upgradeFinish())
 }
 
 func upgradeStatus() *cobra.Command {
 	return leaf("status", "List the daemons with their levels, the obstacles and the next step", cobra.NoArgs,
 		func(ctx context.Context, s *session, _ []string) error {
 			r, err := s.Admin.UpgradeStatus(ctx, &metav1.UpgradeStatusRequest{})
-			return s.upgrade(r, err)
+			return s.printUpgrade(r, err)
 		})
 }
 
@@ -80,12 +80,12 @@ func upgradeFinish() *cobra.Command {
 	return leaf("finish", "Let the cluster use the new release; after that no daemon can go back to the release before", cobra.NoArgs,
 		func(ctx context.Context, s *session, _ []string) error {
 			r, err := s.Admin.FinishUpgrade(ctx, &metav1.FinishUpgradeRequest{})
-			return s.upgrade(r, err)
+			return s.printUpgrade(r, err)
 		})
 }
 
-// upgrade prints the progress of an upgrade.
-func (s *session) upgrade(r *metav1.UpgradeStatusReply, err error) error {
+// printUpgrade prints the progress of an upgrade.
+func (s *session) printUpgrade(r *metav1.UpgradeStatusReply, err error) error {
 	if err != nil {
 		return err
 	}

@@ -32,8 +32,8 @@ const (
 	chunksShown = 20
 )
 
-// errDiffer says that replicas differ; the output has the places.
-var errDiffer = errors.New("the replicas differ: ashlar cluster status tells how they are mended")
+// errReplicasDiffer says that replicas differ; the output has the places.
+var errReplicasDiffer = errors.New("the replicas differ: ashlar cluster status tells how they are mended")
 
 // verifyOut is a comparison in JSON.
 type verifyOut struct {
@@ -46,7 +46,7 @@ type verifyOut struct {
 	NotCompared []string `json:"not_compared"`
 	// StateDiffers: the records of initiators and members in the replicas differ.
 	StateDiffers bool           `json:"state_differs"`
-	Chunks       []chunkDiffers `json:"chunks"`
+	Chunks       []chunkDiffOut `json:"chunks"`
 }
 
 type replicaOut struct {
@@ -58,14 +58,14 @@ type replicaOut struct {
 	TookUs      uint64 `json:"took_us"`
 }
 
-// chunkDiffers is a chunk that differs between replicas, with its state on each chunkserver.
-type chunkDiffers struct {
-	Volume  uint64      `json:"volume"`
-	Chunk   uint32      `json:"chunk"`
-	Replica []chunkHeld `json:"replicas"`
+// chunkDiffOut is a chunk that differs between replicas, with its state on each chunkserver.
+type chunkDiffOut struct {
+	Volume  uint64          `json:"volume"`
+	Chunk   uint32          `json:"chunk"`
+	Replica []chunkStateOut `json:"replicas"`
 }
 
-type chunkHeld struct {
+type chunkStateOut struct {
 	Chunkserver uint64 `json:"chunkserver"`
 	Blocks      uint32 `json:"blocks"`
 	Digest      string `json:"digest"`
@@ -78,7 +78,7 @@ func compareDigests(copyset uint64, all map[uint64]*chunkv1.DigestReply) *verify
 		index  uint64
 		format uint32
 	}
-	o := &verifyOut{Copyset: copyset, Equal: true, Replicas: []replicaOut{}, NotCompared: []string{}, Chunks: []chunkDiffers{}}
+	o := &verifyOut{Copyset: copyset, Equal: true, Replicas: []replicaOut{}, NotCompared: []string{}, Chunks: []chunkDiffOut{}}
 	count := map[place]int{}
 	var at place
 	for _, d := range all {
@@ -107,13 +107,13 @@ func compareDigests(copyset uint64, all map[uint64]*chunkv1.DigestReply) *verify
 		same[id] = d
 	}
 	if !o.Equal {
-		o.Chunks = differing(same)
+		o.Chunks = differingChunks(same)
 	}
 	return o
 }
 
-// differing returns the chunks that are not equal on all chunkservers.
-func differing(all map[uint64]*chunkv1.DigestReply) []chunkDiffers {
+// differingChunks returns the chunks that are not equal on all chunkservers.
+func differingChunks(all map[uint64]*chunkv1.DigestReply) []chunkDiffOut {
 	type chunk struct {
 		volume uint64
 		index  uint32
@@ -128,12 +128,12 @@ func differing(all map[uint64]*chunkv1.DigestReply) []chunkDiffers {
 			held[k][id] = c
 		}
 	}
-	out := []chunkDiffers{}
+	out := []chunkDiffOut{}
 	for k, by := range held {
-		d := chunkDiffers{Volume: k.volume, Chunk: k.index}
-		sums := map[chunkHeld]struct{}{}
+		d := chunkDiffOut{Volume: k.volume, Chunk: k.index}
+		sums := map[chunkStateOut]struct{}{}
 		for _, id := range slices.Sorted(maps.Keys(all)) {
-			h := chunkHeld{Blocks: by[id].GetBlocks(), Digest: fmt.Sprintf("%016x", by[id].GetSum())}
+			h := chunkStateOut{Blocks: by[id].GetBlocks(), Digest: fmt.Sprintf("%016x", by[id].GetSum())}
 			sums[h] = struct{}{}
 			h.Chunkserver = id
 			d.Replica = append(d.Replica, h)
@@ -142,15 +142,15 @@ func differing(all map[uint64]*chunkv1.DigestReply) []chunkDiffers {
 			out = append(out, d)
 		}
 	}
-	slices.SortFunc(out, func(a, b chunkDiffers) int {
+	slices.SortFunc(out, func(a, b chunkDiffOut) int {
 		return cmp.Or(cmp.Compare(a.Volume, b.Volume), cmp.Compare(a.Chunk, b.Chunk))
 	})
 	return out
 }
 
 func (o *verifyOut) table(w io.Writer) {
-	verb.Field(w, "Copyset", o.Copyset)
-	verb.Field(w, "Compared at", fmt.Sprintf("index %d", o.Index))
+	verb.WriteField(w, "Copyset", o.Copyset)
+	verb.WriteField(w, "Compared at", fmt.Sprintf("index %d", o.Index))
 	result := "the replicas hold the same"
 	switch {
 	case len(o.Replicas) < 2:
@@ -158,31 +158,31 @@ func (o *verifyOut) table(w io.Writer) {
 	case !o.Equal:
 		result = "THE REPLICAS DIFFER"
 	}
-	verb.Field(w, "Result", result)
+	verb.WriteField(w, "Result", result)
 	for _, r := range o.Replicas {
-		verb.Field(w, fmt.Sprintf("Peer %d", r.Peer), fmt.Sprintf("chunkserver %d, %s in %d chunks, digest %s, computed in %v",
-			r.Chunkserver, size.Text(r.Blocks*blockBytes), r.Chunks, r.Digest, time.Duration(r.TookUs)*time.Microsecond))
+		verb.WriteField(w, fmt.Sprintf("Peer %d", r.Peer), fmt.Sprintf("chunkserver %d, %s in %d chunks, digest %s, computed in %v",
+			r.Chunkserver, size.Size(r.Blocks*blockBytes), r.Chunks, r.Digest, time.Duration(r.TookUs)*time.Microsecond))
 	}
 	for _, n := range o.NotCompared {
-		verb.Field(w, "Not compared", n)
+		verb.WriteField(w, "Not compared", n)
 	}
 	if o.StateDiffers {
-		verb.Field(w, "State", "the fences of initiators, or the members, differ")
+		verb.WriteField(w, "State", "the fences of initiators, or the members, differ")
 	}
 	if len(o.Chunks) == 0 {
 		return
 	}
-	verb.Row(w)
-	verb.Row(w, "DIFFERING", "VOLUME", "CHUNK", "BLOCKS:DIGEST@CHUNKSERVER")
+	verb.WriteRow(w)
+	verb.WriteRow(w, "DIFFERING", "VOLUME", "CHUNK", "BLOCKS:DIGEST@CHUNKSERVER")
 	for _, c := range o.Chunks[:min(len(o.Chunks), chunksShown)] {
 		var all []string
 		for _, h := range c.Replica {
 			all = append(all, fmt.Sprintf("%d:%s@%d", h.Blocks, h.Digest, h.Chunkserver))
 		}
-		verb.Row(w, "", c.Volume, c.Chunk, strings.Join(all, " "))
+		verb.WriteRow(w, "", c.Volume, c.Chunk, strings.Join(all, " "))
 	}
 	if n := len(o.Chunks) - chunksShown; n > 0 {
-		verb.Row(w, "", fmt.Sprintf("and %d more", n))
+		verb.WriteRow(w, "", fmt.Sprintf("and %d more", n))
 	}
 }
 
@@ -203,7 +203,7 @@ func copysetVerify() *cobra.Command {
 			}
 			switch {
 			case !o.Equal:
-				return errDiffer
+				return errReplicasDiffer
 			case len(o.Replicas) < 2:
 				return errors.New("fewer than two replicas could be compared: start the chunkservers that are down")
 			}
@@ -213,9 +213,9 @@ func copysetVerify() *cobra.Command {
 	return c
 }
 
-// holders returns a copyset, the addresses of its chunkservers that are up, and a sentence for each of the others. With
+// replicaAddresses returns a copyset, the addresses of its chunkservers that are up, and a sentence for each of the others. With
 // former it returns the addresses of all chunkservers that are up.
-func (s *session) holders(ctx context.Context, id uint64, former bool) (c *metav1.Copyset, address map[uint64]string, missing []string, err error) {
+func (s *session) replicaAddresses(ctx context.Context, id uint64, former bool) (c *metav1.Copyset, address map[uint64]string, missing []string, err error) {
 	if c, err = s.Admin.ShowCopyset(ctx, &metav1.ShowCopysetRequest{Id: id}); err != nil {
 		return nil, nil, nil, err
 	}
@@ -245,7 +245,7 @@ func (s *session) verify(ctx context.Context, id uint64, last bool) (*verifyOut,
 			return nil, err
 		}
 	}
-	_, address, missing, err := s.holders(ctx, id, last)
+	_, address, missing, err := s.replicaAddresses(ctx, id, last)
 	if err != nil {
 		return nil, err
 	}
@@ -267,18 +267,18 @@ func (s *session) verify(ctx context.Context, id uint64, last bool) (*verifyOut,
 // startDigest asks the leader of a copyset for a comparison, and returns the index at which the replicas are
 // compared. During a change of the leader it waits a little for the next one.
 func (s *session) startDigest(ctx context.Context, id uint64) (uint64, error) {
-	wait, cancel := context.WithTimeout(ctx, scrubAsk)
+	wait, cancel := context.WithTimeout(ctx, scrubRequestTimeout)
 	defer cancel()
 	defer awaited.On(ctx, awaited.Named(fmt.Sprintf("a leader of copyset %d", id)))()
 	for {
-		c, address, _, err := s.holders(ctx, id, false) // anew: a metaserver that has just become active knows of no chunkserver that is up
+		c, address, _, err := s.replicaAddresses(ctx, id, false) // anew: a metaserver that has just become active knows of no chunkserver that is up
 		if err != nil {
 			return 0, err
 		}
 		err = fmt.Errorf("copyset %d has no leader, which has to ask its replicas: see ashlar cluster status", id)
 		if lead := c.GetLeader(); address[lead] != "" {
 			var d *chunkv1.DigestReply
-			if d, err = s.askDigest(ctx, lead, address[lead], id, true); err == nil {
+			if d, err = s.requestDigest(ctx, lead, address[lead], id, true); err == nil {
 				return d.GetAsked(), nil
 			}
 			switch status.Code(err) {
@@ -297,11 +297,11 @@ func (s *session) startDigest(ctx context.Context, id uint64) (uint64, error) {
 
 // awaitDigest asks a chunkserver until it has the digest of an index, or a later one; 0: the last one.
 func (s *session) awaitDigest(ctx context.Context, cs uint64, address string, copyset, index uint64) (*chunkv1.DigestReply, error) {
-	ctx, cancel := context.WithTimeout(ctx, scrubAsk)
+	ctx, cancel := context.WithTimeout(ctx, scrubRequestTimeout)
 	defer cancel()
 	defer awaited.On(ctx, awaited.Named(fmt.Sprintf("chunkserver %d to compute the digest of copyset %d", cs, copyset)))()
 	for {
-		d, err := s.askDigest(ctx, cs, address, copyset, false)
+		d, err := s.requestDigest(ctx, cs, address, copyset, false)
 		if err == nil && d.GetIndex() >= max(index, 1) {
 			return d, nil
 		}
@@ -310,14 +310,14 @@ func (s *session) awaitDigest(ctx context.Context, cs uint64, address string, co
 		}
 		select {
 		case <-ctx.Done():
-			return nil, fmt.Errorf("chunkserver %d: no digest of index %d within %v", cs, index, scrubAsk)
+			return nil, fmt.Errorf("chunkserver %d: no digest of index %d within %v", cs, index, scrubRequestTimeout)
 		case <-time.After(digestPoll):
 		}
 	}
 }
 
-// askDigest sends a request for a digest to a chunkserver.
-func (s *session) askDigest(ctx context.Context, cs uint64, address string, copyset uint64, start bool) (*chunkv1.DigestReply, error) {
+// requestDigest sends a request for a digest to a chunkserver.
+func (s *session) requestDigest(ctx context.Context, cs uint64, address string, copyset uint64, start bool) (*chunkv1.DigestReply, error) {
 	service, end, err := s.scrubService(address)
 	if err != nil {
 		return nil, err

@@ -107,7 +107,7 @@ func TestVerifyCommand(t *testing.T) {
 	f.odd = 3
 	out, _, err = run(t, f.address, "copyset", "verify", "7", "-o", "json")
 	var o verifyOut
-	if !errors.Is(err, errDiffer) || json.Unmarshal([]byte(out), &o) != nil {
+	if !errors.Is(err, errReplicasDiffer) || json.Unmarshal([]byte(out), &o) != nil {
 		t.Fatalf("%v\n%s", err, out)
 	}
 	if o.Equal || o.StateDiffers || len(o.Replicas) != 3 || len(o.Chunks) != 2 || o.Chunks[0].Chunk != 2 || o.Chunks[1].Volume != 6 {
@@ -117,13 +117,13 @@ func TestVerifyCommand(t *testing.T) {
 		t.Errorf("%+v", h)
 	}
 	out, _, err = run(t, f.address, "copyset", "verify", "7")
-	if !errors.Is(err, errDiffer) || !strings.Contains(out, "THE REPLICAS DIFFER") || !strings.Contains(out, "256:0000000000000003@3") {
+	if !errors.Is(err, errReplicasDiffer) || !strings.Contains(out, "THE REPLICAS DIFFER") || !strings.Contains(out, "256:0000000000000003@3") {
 		t.Errorf("%v\n%s", err, out)
 	}
 	// Of a replica that was replaced since, the last comparison still tells.
 	f.odd, f.started, f.down = 4, 0, 3
 	out, _, err = run(t, f.address, "copyset", "verify", "7", "--last")
-	if !errors.Is(err, errDiffer) || f.started != 0 || !strings.Contains(out, "chunkserver 3: it is down") || !strings.Contains(out, "@4") {
+	if !errors.Is(err, errReplicasDiffer) || f.started != 0 || !strings.Contains(out, "chunkserver 3: it is down") || !strings.Contains(out, "@4") {
 		t.Errorf("%v\n%s", err, out)
 	}
 	f.odd, f.down = 0, 2

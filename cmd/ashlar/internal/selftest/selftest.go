@@ -22,8 +22,8 @@ const (
 // Options configure a run.
 type Options struct {
 	Profile string // windows, esxi or linux
-	// Options are those of the host; a Timeout of 0 means 10 s.
-	probe.Options
+	// HostOptions are those of the host; a Timeout of 0 means 10 s.
+	probe.HostOptions
 	// Began, if set, is called at the begin of a check, and the returned function at its end.
 	Began func(check string) (end func())
 }
@@ -76,7 +76,7 @@ func Run(ctx context.Context, o Options) (*Report, error) {
 		o.Timeout = timeoutDefault
 	}
 	end := o.began("login")
-	p, err := probe.New(ctx, o.Options)
+	p, err := probe.NewProbe(ctx, o.HostOptions)
 	end()
 	if err != nil {
 		return nil, err
@@ -88,7 +88,7 @@ func Run(ctx context.Context, o Options) (*Report, error) {
 			return r, ctx.Err()
 		}
 		end := o.began(c.Area + ", " + c.Title)
-		r.Add(judge(p, c))
+		r.Add(runCheck(p, c))
 		end()
 	}
 	return r, nil
@@ -107,14 +107,14 @@ func (r *Report) Add(x Result) {
 	r.Results = append(r.Results, x)
 }
 
-// judge runs one check.
-func judge(p *probe.Probe, c probe.Check) Result {
+// runCheck runs one check.
+func runCheck(p *probe.Probe, c probe.Check) Result {
 	r := Result{Area: c.Area, Check: c.Title, Verdict: Pass, Expected: c.Want}
 	if c.Writes && p.Writes.Count == 0 {
 		r.Verdict, r.Found = Skip, "changes the logical unit: allow it with --allow-writes"
 		return r
 	}
-	if err := p.Fresh(); err != nil {
+	if err := p.EnsureSession(); err != nil {
 		r.Verdict, r.Found, r.Advice = Fail, err.Error(), "The target does not let this host in again: see its log."
 		return r
 	}
@@ -129,7 +129,7 @@ func judge(p *probe.Probe, c probe.Check) Result {
 // verdictOf returns the result of a check from its finding or error.
 func verdictOf(c probe.Check, found string, err error) Result {
 	r := Result{Area: c.Area, Check: c.Title, Verdict: Pass, Expected: c.Want, Found: found}
-	var s *probe.Skipped
+	var s *probe.SkipError
 	switch {
 	case errors.As(err, &s):
 		r.Verdict, r.Found = Skip, s.Why

@@ -44,13 +44,13 @@ func TestJudge(t *testing.T) {
 		writes bool
 		err    error
 		want   Verdict
-	}{{false, nil, Pass}, {false, errors.New("x"), Fail}, {false, probe.Skip("x"), Skip}} {
+	}{{false, nil, Pass}, {false, errors.New("x"), Fail}, {false, probe.Skipf("x"), Skip}} {
 		r := verdictOf(probe.Check{Want: "w", Advice: "a"}, "found", c.err)
 		if r.Verdict != c.want || (r.Advice != "") != (c.want == Fail) || r.Found == "" {
 			t.Errorf("%v: %+v", c.err, r)
 		}
 	}
-	if r := judge(&probe.Probe{}, probe.Check{Writes: true}); r.Verdict != Skip {
+	if r := runCheck(&probe.Probe{}, probe.Check{Writes: true}); r.Verdict != Skip {
 		t.Errorf("a check that writes, not allowed: %+v", r)
 	}
 }
@@ -82,7 +82,7 @@ func TestNoTarget(t *testing.T) {
 			t.Fatal(err)
 		}
 		r, err := Run(context.Background(), Options{
-			Profile: "linux", Options: probe.Options{URL: u, Initiator: "iqn.2026-11.dev:i", Timeout: 200 * time.Millisecond},
+			Profile: "linux", HostOptions: probe.HostOptions{URL: u, Initiator: "iqn.2026-11.dev:i", Timeout: 200 * time.Millisecond},
 		})
 		if err == nil {
 			t.Errorf("%+v", r)

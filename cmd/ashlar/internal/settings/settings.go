@@ -26,16 +26,16 @@ import (
 // envPrefix begins the names of environment variables: key "raft.tick" is ASHLAR_RAFT_TICK.
 const envPrefix = "ASHLAR"
 
-// tag is the struct tag that names a field's key.
-const tag = "yaml"
+// keyTag is the struct tag that names a field's key.
+const keyTag = "yaml"
 
 var envNames = strings.NewReplacer(".", "_", "-", "_")
 
-// Places has the place of each value in a configuration: "FILE:LINE", an environment variable or a flag.
-type Places map[string]string
+// Origins has the place of each value in a configuration: "FILE:LINE", an environment variable or a flag.
+type Origins map[string]string
 
 // Explain adds the place to an error about a value.
-func (p Places) Explain(err error) error {
+func (p Origins) Explain(err error) error {
 	var e *configs.Error
 	if !errors.As(err, &e) {
 		return err
@@ -46,29 +46,29 @@ func (p Places) Explain(err error) error {
 	return fmt.Errorf("configuration: key %q, which is not set: %s", e.Key, e.Why)
 }
 
-// Load fills cfg, a pointer to a daemon's configuration with its defaults. Values come from the file (if path is not
+// LoadConfig fills cfg, a pointer to a daemon's configuration with its defaults. Values come from the file (if path is not
 // empty), then the environment, then the given flags; later ones win. An unknown key or an invalid value is an error
 // with its place.
-func Load(cfg any, path string, flags *pflag.FlagSet) (Places, error) {
-	places, _, err := Check(cfg, path, flags)
+func LoadConfig(cfg any, path string, flags *pflag.FlagSet) (Origins, error) {
+	places, _, err := CheckConfig(cfg, path, flags)
 	return places, err
 }
 
-// Check is Load, and also returns the probable mistakes in the file with which a daemon can still run.
-func Check(cfg any, path string, flags *pflag.FlagSet) (places Places, warnings []error, err error) {
-	f := &file{path: path, places: Places{}, values: map[string]any{}}
+// CheckConfig is Load, and also returns the probable mistakes in the file with which a daemon can still run.
+func CheckConfig(cfg any, path string, flags *pflag.FlagSet) (places Origins, warnings []error, err error) {
+	f := &configFile{path: path, origins: Origins{}, values: map[string]any{}}
 	if err := f.load(cfg, flags); err != nil {
 		return nil, nil, err
 	}
-	return f.places, f.warnings, nil
+	return f.origins, f.warnings, nil
 }
 
-func (f *file) load(cfg any, flags *pflag.FlagSet) error {
+func (f *configFile) load(cfg any, flags *pflag.FlagSet) error {
 	known, err := toMap(cfg)
 	if err != nil {
 		return err
 	}
-	leaves, places := flatten("", known), f.places
+	leaves, places := flatten("", known), f.origins
 	v := viper.New()
 	v.SetEnvPrefix(envPrefix)
 	v.SetEnvKeyReplacer(envNames)
@@ -103,7 +103,7 @@ func (f *file) load(cfg any, flags *pflag.FlagSet) error {
 		if !ok {
 			continue // a default, or from the file
 		}
-		value, err := parse(key, text, want)
+		value, err := parseValue(key, text, want)
 		if err != nil {
 			errs = append(errs, places.Explain(configs.Errorf(key, "%v", err)))
 			continue
@@ -114,7 +114,7 @@ func (f *file) load(cfg any, flags *pflag.FlagSet) error {
 		return err
 	}
 	err = v.UnmarshalExact(cfg, func(c *mapstructure.DecoderConfig) {
-		c.TagName, c.ZeroFields, c.WeaklyTypedInput, c.DecodeHook = tag, true, false, nil
+		c.TagName, c.ZeroFields, c.WeaklyTypedInput, c.DecodeHook = keyTag, true, false, nil
 	})
 	if err != nil {
 		return fmt.Errorf("configuration: %w", err)
@@ -122,47 +122,47 @@ func (f *file) load(cfg any, flags *pflag.FlagSet) error {
 	return nil
 }
 
-// file is a configuration file while it is read.
-type file struct {
+// configFile is a configuration file while it is read.
+type configFile struct {
 	path     string
-	places   Places
+	origins  Origins
 	values   map[string]any // as viper wants them: by key, nested
 	warnings []error
 }
 
-// fileMax bounds a configuration file, in bytes.
-const fileMax = 1 << 20
+// configFileMax bounds a configuration file, in bytes.
+const configFileMax = 1 << 20
 
-func (f *file) read(known map[string]any) error {
+func (f *configFile) read(known map[string]any) error {
 	in, err := os.Open(f.path)
 	if err != nil {
 		return fmt.Errorf("configuration: %w", err)
 	}
 	defer in.Close() //nolint:errcheck // it was only read
-	text, err := io.ReadAll(io.LimitReader(in, fileMax+1))
+	text, err := io.ReadAll(io.LimitReader(in, configFileMax+1))
 	switch {
 	case err != nil:
 		return fmt.Errorf("configuration: %w", err)
-	case len(text) > fileMax:
+	case len(text) > configFileMax:
 		return fmt.Errorf("%s has more than 1 MiB: give a configuration file in YAML", f.path)
 	case len(bytes.Trim(text, "\ufeff \t\r\n")) == 0 && f.path != os.DevNull:
 		f.warnings = append(f.warnings, fmt.Errorf("%s is empty: write the settings into it, or leave out --config to use the defaults", f.path))
 	}
-	doc, err := Parse(f.path, text)
+	doc, err := ParseYAML(f.path, text)
 	if err != nil || doc.Root == nil {
 		return err
 	}
 	if err := f.mapping("", doc.Root, known, f.values); err != nil {
-		return errors.Join(doc.Invisible(), err)
+		return errors.Join(doc.CheckInvisible(), err)
 	}
-	if err := doc.Invisible(); err != nil { // it is a part of a value
+	if err := doc.CheckInvisible(); err != nil { // it is a part of a value
 		f.warnings = append(f.warnings, err)
 	}
 	return nil
 }
 
 // mapping reads the values of node, which is below the key prefix.
-func (f *file) mapping(prefix string, node *yaml.Node, known, into map[string]any) error {
+func (f *configFile) mapping(prefix string, node *yaml.Node, known, into map[string]any) error {
 	if node.Kind != yaml.MappingNode {
 		return fmt.Errorf("%s:%d: %s must be a mapping of keys to values, each as KEY: VALUE with a space after the colon", f.path, node.Line, orTop(prefix))
 	}
@@ -173,7 +173,7 @@ func (f *file) mapping(prefix string, node *yaml.Node, known, into map[string]an
 		name := strings.TrimPrefix(prefix+"."+key.Value, ".")
 		want, ok := known[key.Value]
 		if !ok {
-			errs = append(errs, fmt.Errorf("%s:%d: unknown key %q%s (known here: %s)", f.path, key.Line, name, similar(key.Value, known), names(known)))
+			errs = append(errs, fmt.Errorf("%s:%d: unknown key %q%s (known here: %s)", f.path, key.Line, name, suggestKey(key.Value, known), keyList(known)))
 			continue
 		}
 		if at := lines[key.Value]; at != 0 {
@@ -197,10 +197,10 @@ func (f *file) mapping(prefix string, node *yaml.Node, known, into map[string]an
 			}
 			continue // a key without a value keeps its default
 		}
-		f.places[name] = fmt.Sprintf("%s:%d", f.path, value.Line)
+		f.origins[name] = fmt.Sprintf("%s:%d", f.path, value.Line)
 		got, err := scalar(name, value, want)
 		if err != nil {
-			errs = append(errs, f.places.Explain(configs.Errorf(name, "%v", err)))
+			errs = append(errs, f.origins.Explain(configs.Errorf(name, "%v", err)))
 			continue
 		}
 		into[key.Value] = got
@@ -226,7 +226,7 @@ func scalar(key string, node *yaml.Node, want any) (any, error) {
 		}
 		return nil, errors.New("must be one value")
 	}
-	return parse(key, node.Value, want)
+	return parseValue(key, node.Value, want)
 }
 
 func orTop(prefix string) string {
@@ -236,8 +236,8 @@ func orTop(prefix string) string {
 	return fmt.Sprintf("key %q", prefix)
 }
 
-// Marshal returns a configuration as the text of its file; durations are written as text.
-func Marshal(cfg any) ([]byte, error) {
+// MarshalConfig returns a configuration as the text of its file; durations are written as text.
+func MarshalConfig(cfg any) ([]byte, error) {
 	m, err := toMap(cfg)
 	if err != nil {
 		return nil, err

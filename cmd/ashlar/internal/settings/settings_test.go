@@ -13,8 +13,8 @@ import (
 	"github.com/ashlar-storage/ashlar/configs"
 )
 
-// config has a field of each type.
-type config struct {
+// testConfig has a field of each type.
+type testConfig struct {
 	Zone   string        `yaml:"zone"`
 	List   []string      `yaml:"metaservers"`
 	Tick   time.Duration `yaml:"tick"`
@@ -29,13 +29,13 @@ type config struct {
 	} `yaml:"isns"`
 }
 
-func defaults() *config {
-	c := &config{Zone: "zone-1", List: []string{"127.0.0.1:7400"}, Tick: time.Second, N: 16, Bytes: 1 << 30, Small: 2, On: true, Share: 0.5, Level: "info"}
+func testDefaults() *testConfig {
+	c := &testConfig{Zone: "zone-1", List: []string{"127.0.0.1:7400"}, Tick: time.Second, N: 16, Bytes: 1 << 30, Small: 2, On: true, Share: 0.5, Level: "info"}
 	c.Nested.Server = "s"
 	return c
 }
 
-func write(t *testing.T, text string) string {
+func writeConfig(t *testing.T, text string) string {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "c.yaml")
 	if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
@@ -47,29 +47,29 @@ func write(t *testing.T, text string) string {
 // TestAsTyped: a text is what was typed, wherever it was, and a number what people read in it.
 func TestAsTyped(t *testing.T) {
 	for _, text := range []string{"1.10", "010", "007", "1e3", "true", "no", "0x1F", "2026-12-22", "~x", "1_0", "null-1", "12:30", ".5"} {
-		c := defaults()
-		if _, err := Load(c, write(t, "zone: "+text+"\nmetaservers: [ "+strings.ReplaceAll(text, ":", "")+" ]\n"), nil); err != nil || c.Zone != text {
+		c := testDefaults()
+		if _, err := LoadConfig(c, writeConfig(t, "zone: "+text+"\nmetaservers: [ "+strings.ReplaceAll(text, ":", "")+" ]\n"), nil); err != nil || c.Zone != text {
 			t.Errorf("zone: %s is %q in a file, %v", text, c.Zone, err)
 		}
 		if c.List[0] != strings.ReplaceAll(text, ":", "") {
 			t.Errorf("metaservers: [%s] is %q in a file", text, c.List)
 		}
 		t.Setenv("ASHLAR_ZONE", text)
-		if _, err := Load(c, "", nil); err != nil || c.Zone != text {
+		if _, err := LoadConfig(c, "", nil); err != nil || c.Zone != text {
 			t.Errorf("ASHLAR_ZONE=%s is %q, %v", text, c.Zone, err)
 		}
 		os.Unsetenv("ASHLAR_ZONE")
 	}
 	for text, want := range map[string]int{"12": 12, "1_000": 1000, "0x10": 16, "1e3": 1000, "4.0": 4, "0": 0, "-3": -3, `"7"`: 7} {
-		c := defaults()
-		if _, err := Load(c, write(t, "readers: "+text+"\n"), nil); err != nil || c.N != want {
+		c := testDefaults()
+		if _, err := LoadConfig(c, writeConfig(t, "readers: "+text+"\n"), nil); err != nil || c.N != want {
 			t.Errorf("readers: %s is %d, %v", text, c.N, err)
 		}
 	}
 }
 
 func TestOrderOfSources(t *testing.T) {
-	path := write(t, "zone: file\nisns:\n  server: file\ntick: 3s\nreaders: 3\nlog-level: file\n")
+	path := writeConfig(t, "zone: file\nisns:\n  server: file\ntick: 3s\nreaders: 3\nlog-level: file\n")
 	t.Setenv("ASHLAR_ISNS_SERVER", "environment")
 	t.Setenv("ASHLAR_TICK", "250ms")
 	t.Setenv("ASHLAR_LOG_LEVEL", "debug")
@@ -81,8 +81,8 @@ func TestOrderOfSources(t *testing.T) {
 	if err := flags.Parse([]string{"--log-level", "warn"}); err != nil {
 		t.Fatal(err)
 	}
-	got, want := defaults(), defaults()
-	places, err := Load(got, path, flags)
+	got, want := testDefaults(), testDefaults()
+	places, err := LoadConfig(got, path, flags)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -126,15 +126,15 @@ func TestRefused(t *testing.T) {
 		{"metaservers: [a\nzone: b\n", "c.yaml:1: something is not closed"},
 		{"zone: a\n---\nzone: b\n", "c.yaml:2: a second document begins here"},
 	} {
-		if _, err := Load(defaults(), write(t, c.text), nil); err == nil || !strings.Contains(err.Error(), c.want) {
+		if _, err := LoadConfig(testDefaults(), writeConfig(t, c.text), nil); err == nil || !strings.Contains(err.Error(), c.want) {
 			t.Errorf("%q: got %v, want %s", c.text, err, c.want)
 		}
 	}
-	if _, err := Load(defaults(), "/does/not/exist.yaml", nil); err == nil {
+	if _, err := LoadConfig(testDefaults(), "/does/not/exist.yaml", nil); err == nil {
 		t.Error("a missing file was accepted")
 	}
 	t.Setenv("ASHLAR_READERS", "")
-	if _, err := Load(defaults(), "", nil); err == nil || !strings.Contains(err.Error(), `environment variable ASHLAR_READERS: key "readers": "" is not`) {
+	if _, err := LoadConfig(testDefaults(), "", nil); err == nil || !strings.Contains(err.Error(), `environment variable ASHLAR_READERS: key "readers": "" is not`) {
 		t.Errorf("an empty number: %v", err)
 	}
 }
@@ -142,8 +142,8 @@ func TestRefused(t *testing.T) {
 // TestHarmless: these files say nothing, or the same in another way.
 func TestHarmless(t *testing.T) {
 	for _, text := range []string{"", "\n", "# nothing\n", "---\n", "zone:\n", "isns: {}\n", "\ufeffzone: zone-1\r\n"} {
-		got := defaults()
-		if _, err := Load(got, write(t, text), nil); err != nil || !reflect.DeepEqual(got, defaults()) {
+		got := testDefaults()
+		if _, err := LoadConfig(got, writeConfig(t, text), nil); err != nil || !reflect.DeepEqual(got, testDefaults()) {
 			t.Errorf("%q: %v, %+v", text, err, got)
 		}
 	}

@@ -19,8 +19,8 @@ import (
 )
 
 var (
-	// located separates the line number from an error of the YAML parser.
-	located = regexp.MustCompile(`^yaml: (?:line (\d+): )?(.*)$`)
+	// yamlErrorLine separates the line number from an error of the YAML parser.
+	yamlErrorLine = regexp.MustCompile(`^yaml: (?:line (\d+): )?(.*)$`)
 	// notSyntax matches the parts of a line in which any character is allowed: quoted text, comments, and the joiners of emoji
 	// and of scripts such as Persian.
 	notSyntax = regexp.MustCompile(`"[^"]*"|'[^']*'|(^|\s)#.*|[^[:ascii:]\pZ\pC][\x{200c}\x{200d}]`)
@@ -29,8 +29,8 @@ var (
 	gluedValue = regexp.MustCompile(`^\s*[a-z][a-z-]*(:[^\s]|\s*=)`)
 )
 
-// usual has messages of the parser, each with its usual cause.
-var usual = []struct{ says, means string }{
+// yamlErrorCauses has messages of the parser, each with its usual cause.
+var yamlErrorCauses = []struct{ says, means string }{
 	{"control characters are not allowed", "it has invisible characters: write the line anew"},
 	{"mapping values are not allowed", "a value with a colon in it stands in quotes, and keys of one level begin in the same column"},
 	{"cannot start any token", "a value that begins with a tab or with one of @ ` % stands in quotes, and lines are indented with blanks"},
@@ -40,27 +40,27 @@ var usual = []struct{ says, means string }{
 	{"anchor", "a value that begins with * or & needs quotes"},
 }
 
-// Document is a parsed YAML file.
-type Document struct {
+// YAMLDocument is a parsed YAML file.
+type YAMLDocument struct {
 	// Root is nil for a file without content.
 	Root  *yaml.Node
 	path  string
 	lines []string
 }
 
-// Parse parses a YAML file with one document, in UTF-8 or UTF-16. An error names the line and the cause. It never quotes the
+// ParseYAML parses a YAML file with one document, in UTF-8 or UTF-16. An error names the line and the cause. It never quotes the
 // file, which may contain secrets.
-func Parse(path string, content []byte) (*Document, error) {
-	text, err := typed.Text(content)
+func ParseYAML(path string, content []byte) (*YAMLDocument, error) {
+	text, err := typed.DecodeText(content)
 	if err != nil {
 		line := slices.IndexFunc(bytes.Split(content, []byte("\n")), func(l []byte) bool { return !utf8.Valid(l) })
 		return nil, fmt.Errorf("%s:%d: the file %w", path, max(line, 0)+1, err)
 	}
-	d := &Document{path: path, lines: strings.SplitAfter(strings.NewReplacer("\r\n", "\n", "\r", "\n").Replace(text), "\n")}
+	d := &YAMLDocument{path: path, lines: strings.SplitAfter(strings.NewReplacer("\r\n", "\n", "\r", "\n").Replace(text), "\n")}
 	docs, err := d.decode(len(d.lines))
 	switch {
 	case err != nil:
-		return nil, d.syntax(err)
+		return nil, d.syntaxError(err)
 	case len(docs) > 1:
 		return nil, fmt.Errorf("%s:%d: a second document begins here: a configuration is one", path, docs[1].Line)
 	case len(docs) == 1 && len(docs[0].Content) > 0 && docs[0].Content[0].Tag != "!!null":
@@ -70,7 +70,7 @@ func Parse(path string, content []byte) (*Document, error) {
 }
 
 // decode parses the first lines. It leaves out empty documents after the first one.
-func (d *Document) decode(lines int) (docs []*yaml.Node, err error) {
+func (d *YAMLDocument) decode(lines int) (docs []*yaml.Node, err error) {
 	for dec := yaml.NewDecoder(strings.NewReader(strings.Join(d.lines[:lines], ""))); ; {
 		doc := &yaml.Node{}
 		if err := dec.Decode(doc); errors.Is(err, io.EOF) {
@@ -84,9 +84,9 @@ func (d *Document) decode(lines int) (docs []*yaml.Node, err error) {
 	}
 }
 
-// splitError returns the line, 0 if there is none, and the message of an error of the parser.
-func splitError(err error) (line int, message string) {
-	m := located.FindStringSubmatch(fmt.Sprint(err))
+// splitYAMLError returns the line, 0 if there is none, and the message of an error of the parser.
+func splitYAMLError(err error) (line int, message string) {
+	m := yamlErrorLine.FindStringSubmatch(fmt.Sprint(err))
 	if m == nil {
 		return 0, "it is not valid YAML"
 	}
@@ -94,17 +94,17 @@ func splitError(err error) (line int, message string) {
 	return line, m[2]
 }
 
-// syntax explains an error of the parser. The parser often names no line, or the start of the enclosing block, so syntax looks for
+// syntaxError explains an error of the parser. The parser often names no line, or the start of the enclosing block, so syntax looks for
 // the first line from there on with which the error occurs.
-func (d *Document) syntax(err error) error {
-	line, message := splitError(err)
+func (d *YAMLDocument) syntaxError(err error) error {
+	line, message := splitYAMLError(err)
 	line = min(max(line, 1), len(d.lines))
 	line += sort.Search(len(d.lines)-line, func(i int) bool {
 		_, err := d.decode(line + i)
-		_, other := splitError(err)
+		_, other := splitYAMLError(err)
 		return err != nil && other == message
 	})
-	if err := d.invisible(line); err != nil {
+	if err := d.checkInvisible(line); err != nil {
 		return err
 	}
 	for i, l := range d.lines[:line] {
@@ -117,7 +117,7 @@ func (d *Document) syntax(err error) error {
 			return fmt.Errorf("%s:%d: a line needs the form KEY: VALUE, with a space after the colon", d.path, i+1)
 		}
 	}
-	for _, u := range usual {
+	for _, u := range yamlErrorCauses {
 		if strings.Contains(message, u.says) {
 			message = u.means
 			break
@@ -126,11 +126,11 @@ func (d *Document) syntax(err error) error {
 	return fmt.Errorf("%s:%d: %s", d.path, line, message)
 }
 
-// Invisible returns an error for the first character outside quotes and comments that looks like a space or like nothing, but is
+// CheckInvisible returns an error for the first character outside quotes and comments that looks like a space or like nothing, but is
 // text to YAML. Web pages and word processors add such characters.
-func (d *Document) Invisible() error { return d.invisible(len(d.lines)) }
+func (d *YAMLDocument) CheckInvisible() error { return d.checkInvisible(len(d.lines)) }
 
-func (d *Document) invisible(lines int) error {
+func (d *YAMLDocument) checkInvisible(lines int) error {
 	for i, l := range d.lines[:lines] {
 		for _, r := range notSyntax.ReplaceAllString(l, "") {
 			switch {

@@ -17,13 +17,13 @@ import (
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/typed"
 )
 
-// parse converts the text of a key to the type of want. Durations and sizes have the units of the command line.
-func parse(key, text string, want any) (any, error) {
+// parseValue converts the text of a key to the type of want. Durations and sizes have the units of the command line.
+func parseValue(key, text string, want any) (any, error) {
 	switch want.(type) {
 	case string:
 		return text, checkPath(key, text)
 	case time.Duration:
-		d, err := typed.Duration(strings.TrimSpace(text))
+		d, err := typed.ParseDuration(strings.TrimSpace(text))
 		if err != nil {
 			return nil, fmt.Errorf("%q is not a duration such as 500ms, 5s, 12h or 7d", text)
 		}
@@ -52,8 +52,8 @@ func parse(key, text string, want any) (any, error) {
 		return f, nil
 	}
 	n, err := whole(strings.TrimSpace(text))
-	if err != nil && strings.HasSuffix(key, "-bytes") && !padded.MatchString(strings.TrimSpace(text)) {
-		n, err = size.Parse(text)
+	if err != nil && strings.HasSuffix(key, "-bytes") && !zeroPadded.MatchString(strings.TrimSpace(text)) {
+		n, err = size.ParseSize(text)
 	}
 	if err != nil {
 		return nil, err
@@ -70,11 +70,11 @@ func parse(key, text string, want any) (any, error) {
 	return to.Interface(), nil
 }
 
-// padded is a number with leading zeros, which some programs read as octal.
-var padded = regexp.MustCompile(`^[+-]?0[0-9_]+$`)
+// zeroPadded is a number with leading zeros, which some programs read as octal.
+var zeroPadded = regexp.MustCompile(`^[+-]?0[0-9_]+$`)
 
 func whole(text string) (int64, error) {
-	if padded.MatchString(text) {
+	if zeroPadded.MatchString(text) {
 		return 0, fmt.Errorf("%q begins with a zero, which some read as octal: leave it out", text)
 	}
 	if n, err := strconv.ParseInt(text, 0, 64); err == nil {
@@ -86,11 +86,11 @@ func whole(text string) (int64, error) {
 	return 0, fmt.Errorf("%q is not a whole number", text)
 }
 
-// names lists the keys of m.
-func names(m map[string]any) string { return strings.Join(slices.Sorted(maps.Keys(m)), ", ") }
+// keyList lists the keys of m.
+func keyList(m map[string]any) string { return strings.Join(slices.Sorted(maps.Keys(m)), ", ") }
 
-// similar proposes the known key that is closest to an unknown one, if there is a close one.
-func similar(key string, known map[string]any) string {
+// suggestKey proposes the known key that is closest to an unknown one, if there is a close one.
+func suggestKey(key string, known map[string]any) string {
 	plain := func(s string) string { return strings.NewReplacer("-", "", "_", "").Replace(strings.ToLower(s)) }
 	for _, k := range slices.Sorted(maps.Keys(known)) {
 		if plain(k) == plain(key) || len(key) > 3 && (strings.HasPrefix(k, key) || strings.HasPrefix(key, k)) {
@@ -103,7 +103,7 @@ func similar(key string, known map[string]any) string {
 // toMap returns the keys and values of a configuration, nested as in its file.
 func toMap(cfg any) (map[string]any, error) {
 	out := map[string]any{}
-	dec, err := mapstructure.NewDecoder(&mapstructure.DecoderConfig{TagName: tag, Result: &out})
+	dec, err := mapstructure.NewDecoder(&mapstructure.DecoderConfig{TagName: keyTag, Result: &out})
 	if err != nil {
 		return nil, err
 	}

@@ -9,68 +9,68 @@ import (
 	"strings"
 )
 
-// Max is the largest size.
-const Max = 1<<63 - 1
+// SizeMax is the largest size.
+const SizeMax = 1<<63 - 1
 
-// units are binary, as in qemu-img and lvcreate.
-var units = []struct {
+// sizeUnits are binary, as in qemu-img and lvcreate.
+var sizeUnits = []struct {
 	letter string
 	bytes  uint64
 }{{"E", 1 << 60}, {"P", 1 << 50}, {"T", 1 << 40}, {"G", 1 << 30}, {"M", 1 << 20}, {"K", 1 << 10}}
 
-// form is a number, perhaps with a fraction, and a unit: the letter, and perhaps "i", "iB" or "B".
-var form = regexp.MustCompile(`^([0-9]+(?:\.[0-9]+)?)\s*(?:([KMGTPE])(I?B?)|(B))?$`)
+// sizeForm is a number, perhaps with a fraction, and a unit: the letter, and perhaps "i", "iB" or "B".
+var sizeForm = regexp.MustCompile(`^([0-9]+(?:\.[0-9]+)?)\s*(?:([KMGTPE])(I?B?)|(B))?$`)
 
-// grain is the multiple to which a size with a fraction is rounded up, in bytes: 0.1GiB is no whole number of blocks.
-const grain = 4096
+// sizeGrain is the multiple to which a size with a fraction is rounded up, in bytes: 0.1GiB is no whole number of blocks.
+const sizeGrain = 4096
 
-// Parse reads "10GiB", "10G", "10 gib", "1.5T" or a plain number of bytes. It refuses a unit such as "GB", which may
+// ParseSize reads "10GiB", "10G", "10 gib", "1.5T" or a plain number of bytes. It refuses a unit such as "GB", which may
 // mean 10^9 or 2^30 bytes.
-func Parse(text string) (int64, error) {
-	m := form.FindStringSubmatch(strings.ToUpper(strings.TrimSpace(text)))
-	if difference := strings.TrimLeft(text, "+-"); m == nil && difference != text && form.MatchString(strings.ToUpper(difference)) {
+func ParseSize(text string) (int64, error) {
+	m := sizeForm.FindStringSubmatch(strings.ToUpper(strings.TrimSpace(text)))
+	if difference := strings.TrimLeft(text, "+-"); m == nil && difference != text && sizeForm.MatchString(strings.ToUpper(difference)) {
 		return 0, fmt.Errorf("%q is not a size but a difference: write the whole size, such as 10G", text)
 	}
 	if m == nil {
 		return 0, fmt.Errorf("%q is not a size: write a number with K, M, G, T or P, such as 10G or 1.5TiB, or plain bytes", text)
 	}
 	digits, unit := m[1], uint64(1)
-	for i, u := range units {
+	for i, u := range sizeUnits {
 		if u.letter != m[2] {
 			continue
 		}
 		unit = u.bytes
 		if m[3] == "B" {
-			power := new(big.Int).Exp(big.NewInt(1000), big.NewInt(int64(len(units)-i)), nil)
+			power := new(big.Int).Exp(big.NewInt(1000), big.NewInt(int64(len(sizeUnits)-i)), nil)
 			return 0, fmt.Errorf("%q is ambiguous: write %s%siB for %s bytes, or %s", text, digits, u.letter,
-				times(digits, new(big.Int).SetUint64(unit)).FloatString(0), times(digits, power).FloatString(0))
+				multiply(digits, new(big.Int).SetUint64(unit)).FloatString(0), multiply(digits, power).FloatString(0))
 		}
 	}
-	n := times(digits, new(big.Int).SetUint64(unit))
+	n := multiply(digits, new(big.Int).SetUint64(unit))
 	if !n.IsInt() {
 		if unit == 1 {
 			return 0, fmt.Errorf("%q is not a whole number of bytes", text)
 		}
-		n.Quo(n, big.NewRat(grain, 1))
+		n.Quo(n, big.NewRat(sizeGrain, 1))
 		whole := new(big.Int).Quo(n.Num(), n.Denom())
-		n.SetInt(whole.Mul(whole.Add(whole, big.NewInt(1)), big.NewInt(grain)))
+		n.SetInt(whole.Mul(whole.Add(whole, big.NewInt(1)), big.NewInt(sizeGrain)))
 	}
-	if n.Cmp(new(big.Rat).SetInt64(Max)) > 0 {
+	if n.Cmp(new(big.Rat).SetInt64(SizeMax)) > 0 {
 		return 0, fmt.Errorf("%q is too large", text)
 	}
 	return n.Num().Int64(), nil
 }
 
-// times returns the decimal number digits, multiplied by unit.
-func times(digits string, unit *big.Int) *big.Rat {
+// multiply returns the decimal number digits, multiplied by unit.
+func multiply(digits string, unit *big.Int) *big.Rat {
 	n, _ := new(big.Rat).SetString(digits)
 	return n.Mul(n, new(big.Rat).SetInt(unit))
 }
 
-// Text formats a number of bytes in the largest unit in which it is at least 1. A number that is not whole gets one
+// Size formats a number of bytes in the largest unit in which it is at least 1. A number that is not whole gets one
 // decimal.
-func Text(n uint64) string {
-	for _, u := range units {
+func Size(n uint64) string {
+	for _, u := range sizeUnits {
 		switch {
 		case n < u.bytes:
 		case n%u.bytes == 0:

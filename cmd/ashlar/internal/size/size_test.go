@@ -26,7 +26,7 @@ func TestParse(t *testing.T) {
 		{"4294967296", 4 << 30, ""},
 		{"10b", 10, ""},
 		{"0", 0, ""},
-		{"9223372036854775807", Max, ""},
+		{"9223372036854775807", SizeMax, ""},
 		{"10GB", 0, "write 10GiB for 10737418240 bytes, or 10000000000"},
 		{"4kb", 0, "write 4KiB for 4096 bytes, or 4000"},
 		{"1.5", 0, "not a whole number of bytes"},
@@ -42,7 +42,7 @@ func TestParse(t *testing.T) {
 		{"8EiB", 0, "too large"},
 		{"18446744073709551616", 0, "too large"},
 	} {
-		got, err := Parse(c.in)
+		got, err := ParseSize(c.in)
 		switch {
 		case c.err == "" && (err != nil || got != c.want):
 			t.Errorf("%q: %d, %v", c.in, got, err)
@@ -56,7 +56,7 @@ func TestText(t *testing.T) {
 	for n, want := range map[uint64]string{
 		0: "0", 1023: "1023", 1024: "1KiB", 1536: "1.5KiB", 4 << 30: "4GiB", 5<<40 + 1: "5.0TiB", 1 << 50: "1PiB",
 	} {
-		if got := Text(n); got != want {
+		if got := Size(n); got != want {
 			t.Errorf("%d: %q, want %q", n, got, want)
 		}
 	}
@@ -67,7 +67,7 @@ func FuzzParse(f *testing.F) {
 		f.Add(s)
 	}
 	f.Fuzz(func(t *testing.T, s string) {
-		if n, err := Parse(s); err == nil && n < 0 {
+		if n, err := ParseSize(s); err == nil && n < 0 {
 			t.Errorf("%q is %d", s, n)
 		}
 	})

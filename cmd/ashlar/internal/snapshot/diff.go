@@ -15,18 +15,18 @@ import (
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/verb"
 )
 
-// change is a range of a volume, in bytes. data: the snapshot holds data there.
-type change struct {
+// changedRange is a range of a volume, in bytes. data: the snapshot holds data there.
+type changedRange struct {
 	offset, length int64
 	data           bool
 }
 
-func (c change) end() int64 { return c.offset + c.length }
+func (c changedRange) end() int64 { return c.offset + c.length }
 
-// changes returns the changes from a cut to a snapshot, in order, with neighbours joined. An error is the last item.
-func changes(ctx context.Context, s *verb.Session, from uint64, to *metav1.Snapshot) iter.Seq2[change, error] {
-	return func(yield func(change, error) bool) {
-		var last change
+// changedRanges returns the changes from a cut to a snapshot, in order, with neighbours joined. An error is the last item.
+func changedRanges(ctx context.Context, s *verb.Session, from uint64, to *metav1.Snapshot) iter.Seq2[changedRange, error] {
+	return func(yield func(changedRange, error) bool) {
+		var last changedRange
 		for q := (&metav1.DiffSnapshotsRequest{VolumeId: to.GetVolumeId(), From: from, To: to.GetCut()}); q.GetOffset() < to.GetSize(); {
 			call, cancel := context.WithTimeout(ctx, s.Timeout)
 			r, err := s.Admin.DiffSnapshots(call, q)
@@ -35,11 +35,11 @@ func changes(ctx context.Context, s *verb.Session, from uint64, to *metav1.Snaps
 				err = fmt.Errorf("the metaserver's comparison does not get beyond offset %d", q.GetOffset())
 			}
 			if err != nil {
-				yield(change{}, err)
+				yield(changedRange{}, err)
 				return
 			}
 			for _, m := range r.GetChanges() {
-				c := change{int64(m.GetOffset()), int64(m.GetLength()), m.GetData()}
+				c := changedRange{int64(m.GetOffset()), int64(m.GetLength()), m.GetData()}
 				if c.data == last.data && c.offset == last.end() {
 					last.length += c.length
 					continue
@@ -57,32 +57,32 @@ func changes(ctx context.Context, s *verb.Session, from uint64, to *metav1.Snaps
 	}
 }
 
-func diff() *cobra.Command {
+func volumeDiff() *cobra.Command {
 	var from, to string
-	c := verb.New("diff VOLUME --to SNAPSHOT", "List the ranges that were written or unmapped between two snapshots", cobra.ExactArgs(1),
+	c := verb.NewCommand("diff VOLUME --to SNAPSHOT", "List the ranges that were written or unmapped between two snapshots", cobra.ExactArgs(1),
 		func(ctx context.Context, s *verb.Session, args []string) error {
 			var older *metav1.Snapshot
-			newer, err := find(ctx, s, args[0], strings.TrimPrefix(to, args[0]+"@"))
+			newer, err := findSnapshot(ctx, s, args[0], strings.TrimPrefix(to, args[0]+"@"))
 			if err == nil && from != "" {
-				older, err = find(ctx, s, args[0], strings.TrimPrefix(from, args[0]+"@"))
+				older, err = findSnapshot(ctx, s, args[0], strings.TrimPrefix(from, args[0]+"@"))
 			}
 			if err != nil {
 				return err
 			}
 			w := bufio.NewWriter(s.Out)
-			return cmp.Or(printChanges(w, s.JSON, changes(ctx, s, older.GetCut(), newer)), w.Flush())
+			return cmp.Or(printChanges(w, s.JSON, changedRanges(ctx, s, older.GetCut(), newer)), w.Flush())
 		})
 	c.Long = c.Short + ".\n\nOffsets and lengths are in bytes. A range is \"data\" if the second snapshot holds data there, and \"zero\" if it was unmapped.\n" +
 		"A range that was written with the same bytes is listed too. No data is read."
 	c.Flags().StringVar(&from, "from", "", "`NAME` of the first snapshot (default: none, so all ranges with data are listed)")
 	c.Flags().StringVar(&to, "to", "", "`NAME` of the second snapshot")
-	verb.MustFlag(c, "to")
-	verb.Lasting(c)
+	verb.RequireFlag(c, "to")
+	verb.MarkLongRunning(c)
 	return c
 }
 
 // printChanges prints changes as they come, because there may be millions. After an error the JSON has no end.
-func printChanges(w io.Writer, json bool, all iter.Seq2[change, error]) error {
+func printChanges(w io.Writer, json bool, all iter.Seq2[changedRange, error]) error {
 	head, row, comma, tail := fmt.Sprintf("%-16s  %-16s  KIND\n", "OFFSET", "LENGTH"), "%-16d  %-16d  %s\n", "", ""
 	if json {
 		head, row, comma, tail = "[", "\n  {\"offset_bytes\": %d, \"length_bytes\": %d, \"kind\": %q}", ",", "\n]\n"

@@ -21,13 +21,13 @@ import (
 
 // Limits of an export.
 const (
-	// readRanges and readBytes bound one read, as the metaserver does.
-	readRanges = 256
-	readBytes  = 4 << 20
-	// gapMax is the longest hole that is read with the data around it, which is quicker than two reads.
-	gapMax = 64 << 10
-	// readsAhead is the number of reads that are under way.
-	readsAhead = 4
+	// exportReadRanges and readBytes bound one read, as the metaserver does.
+	exportReadRanges = 256
+	exportReadBytes  = 4 << 20
+	// exportGapMax is the longest hole that is read with the data around it, which is quicker than two reads.
+	exportGapMax = 64 << 10
+	// exportReadsAhead is the number of reads that are under way.
+	exportReadsAhead = 4
 	// progressEvery is the time between two lines of progress.
 	progressEvery = 2 * time.Second
 )
@@ -47,27 +47,27 @@ type exportOut struct {
 	ResumedBytes int64 `json:"resumed_bytes"`
 }
 
-// target takes the data of an export, in order.
-type target interface {
+// exportSink takes the data of an export, in order.
+type exportSink interface {
 	// put takes data that lie at an offset. The bytes since the last data are zeroes.
 	put(offset int64, data []byte) error
 	// end follows the last data.
 	end() error
 }
 
-func export() *cobra.Command {
+func volumeExport() *cobra.Command {
 	force := false
-	c := verb.New("export VOLUME@NAME FILE", "Copy a snapshot to a raw image file, or with - to standard output", cobra.ExactArgs(2),
+	c := verb.NewCommand("export VOLUME@NAME FILE", "Copy a snapshot to a raw image file, or with - to standard output", cobra.ExactArgs(2),
 		func(ctx context.Context, s *verb.Session, args []string) error {
-			volume, name, err := NameOf(args[0])
+			volume, name, err := ParseSnapshotName(args[0])
 			if err != nil {
 				return err
 			}
-			m, err := find(ctx, s, volume, name)
+			m, err := findSnapshot(ctx, s, volume, name)
 			if err != nil {
 				return err
 			}
-			release, err := hold(ctx, s, m)
+			release, err := holdSnapshot(ctx, s, m)
 			if err != nil {
 				return err
 			}
@@ -84,12 +84,12 @@ func export() *cobra.Command {
 			}
 			x.noteImport(ctx)
 			return s.Print(x.out, func(w io.Writer) {
-				verb.Row(w, fmt.Sprintf("snapshot %s exported: %s, of which %s were read", args[0], size.Text(m.GetSize()), size.Text(uint64(x.out.ReadBytes))))
+				verb.WriteRow(w, fmt.Sprintf("snapshot %s exported: %s, of which %s were read", args[0], size.Size(m.GetSize()), size.Size(uint64(x.out.ReadBytes))))
 			})
 		})
 	c.Long = exportHelp
 	c.Flags().BoolVar(&force, "force", false, "replace FILE, and begin anew if FILE.part does not fit")
-	verb.Lasting(c)
+	verb.MarkLongRunning(c)
 	return c
 }
 
@@ -106,46 +106,46 @@ func (x *exporter) toStream(ctx context.Context) error {
 			return errors.New("standard output is a terminal: give a file, or a pipe")
 		}
 	}
-	return x.copy(ctx, &stream{w: x.s.Out, size: int64(x.m.GetSize())})
+	return x.copy(ctx, &streamSink{w: x.s.Out, size: int64(x.m.GetSize())})
 }
 
 func (x *exporter) toFile(ctx context.Context, force bool) error {
-	f, err := openPart(ctx, x.out.File, x.m, force)
+	f, err := openPartFile(ctx, x.out.File, x.m, force)
 	if err != nil {
 		return err
 	}
 	defer f.close()
 	if x.out.ResumedBytes = f.mark.Done; f.mark.Done > 0 {
-		x.s.Err.Note("%s is intact: going on behind its first %s", f.name, size.Text(uint64(f.mark.Done)))
+		x.s.Err.Note("%s is intact: going on behind its first %s", f.name, size.Size(uint64(f.mark.Done)))
 	}
 	switch err = x.copy(ctx, f); {
 	case err == nil:
-	case f.mark.Done == 0, errors.Is(err, errDisorder): // the part may lack data, so it must not be resumed
+	case f.mark.Done == 0, errors.Is(err, errRangeOrder): // the part may lack data, so it must not be resumed
 		f.discard()
 	case f.save() == nil:
-		x.s.Err.Note("%s has the first %s: the same command goes on from there", f.name, size.Text(uint64(f.mark.Done)))
+		x.s.Err.Note("%s has the first %s: the same command goes on from there", f.name, size.Size(uint64(f.mark.Done)))
 	}
 	return err
 }
 
-// read is one call for data. data is set when done is closed, and nil if the call has failed.
-type read struct {
-	ranges []change
+// exportRead is one call for data. data is set when done is closed, and nil if the call has failed.
+type exportRead struct {
+	ranges []changedRange
 	done   chan struct{}
 	data   []byte
 }
 
 // copy reads the data from x.out.ResumedBytes on, several pieces at a time, and gives them to the target in order.
-func (x *exporter) copy(ctx context.Context, to target) error {
+func (x *exporter) copy(ctx context.Context, to exportSink) error {
 	g, ctx := errgroup.WithContext(ctx)
-	reads := make(chan *read, readsAhead-1)
+	reads := make(chan *exportRead, exportReadsAhead-1)
 	g.Go(func() error {
 		defer close(reads)
-		for ranges, err := range pieces(changes(ctx, x.s, 0, x.m), x.out.ResumedBytes) {
+		for ranges, err := range splitReads(changedRanges(ctx, x.s, 0, x.m), x.out.ResumedBytes) {
 			if err != nil {
 				return err
 			}
-			r := &read{ranges: ranges, done: make(chan struct{})}
+			r := &exportRead{ranges: ranges, done: make(chan struct{})}
 			select {
 			case reads <- r:
 			case <-ctx.Done():
@@ -162,22 +162,22 @@ func (x *exporter) copy(ctx context.Context, to target) error {
 	return to.end()
 }
 
-// errDisorder ends an export whose list of ranges cannot be right.
-var errDisorder = errors.New("the cluster lists ranges of the snapshot that overlap or are out of order, so the export would have wrong data. " +
+// errRangeOrder ends an export whose list of ranges cannot be right.
+var errRangeOrder = errors.New("the cluster lists ranges of the snapshot that overlap or are out of order, so the export would have wrong data. " +
 	"Upgrade the metaservers and export again, or clone the snapshot and copy the clone on a host")
 
-func disorder(offset, end int64) error {
-	return fmt.Errorf("%w (offset %d follows a range that ends at %d)", errDisorder, offset, end)
+func rangeOrderError(offset, end int64) error {
+	return fmt.Errorf("%w (offset %d follows a range that ends at %d)", errRangeOrder, offset, end)
 }
 
-// pieces cuts the ranges with data behind an offset into reads. It refuses ranges that overlap or do not ascend.
-func pieces(all iter.Seq2[change, error], from int64) iter.Seq2[[]change, error] {
-	return func(yield func([]change, error) bool) {
-		var ranges []change
-		room, end := int64(readBytes), int64(0)
+// splitReads cuts the ranges with data behind an offset into reads. It refuses ranges that overlap or do not ascend.
+func splitReads(all iter.Seq2[changedRange, error], from int64) iter.Seq2[[]changedRange, error] {
+	return func(yield func([]changedRange, error) bool) {
+		var ranges []changedRange
+		room, end := int64(exportReadBytes), int64(0)
 		for c, err := range all {
 			if err == nil && (c.offset < end || c.end() < c.offset) {
-				err = disorder(c.offset, end)
+				err = rangeOrderError(c.offset, end)
 			}
 			if err != nil {
 				yield(nil, err)
@@ -186,20 +186,20 @@ func pieces(all iter.Seq2[change, error], from int64) iter.Seq2[[]change, error]
 			end = c.end()
 			for at := max(c.offset, from); at < c.end(); {
 				k := len(ranges) - 1
-				if k >= 0 && at-ranges[k].end() <= gapMax && at-ranges[k].end() < room {
+				if k >= 0 && at-ranges[k].end() <= exportGapMax && at-ranges[k].end() < room {
 					at = ranges[k].end()
 				} else {
-					ranges, k = append(ranges, change{offset: at}), k+1
+					ranges, k = append(ranges, changedRange{offset: at}), k+1
 				}
 				n := min(c.end()-at, room)
 				ranges[k].length, at, room = ranges[k].length+n, at+n, room-n
-				if room > 0 && len(ranges) < readRanges {
+				if room > 0 && len(ranges) < exportReadRanges {
 					continue
 				}
 				if !yield(ranges, nil) {
 					return
 				}
-				ranges, room = nil, readBytes
+				ranges, room = nil, exportReadBytes
 			}
 		}
 		if len(ranges) > 0 {
@@ -209,7 +209,7 @@ func pieces(all iter.Seq2[change, error], from int64) iter.Seq2[[]change, error]
 }
 
 // fetch reads a piece, and compares it with the checksums of the store.
-func (x *exporter) fetch(ctx context.Context, r *read) error {
+func (x *exporter) fetch(ctx context.Context, r *exportRead) error {
 	defer close(r.done)
 	ctx, cancel := context.WithTimeout(ctx, x.s.Timeout)
 	defer cancel()
@@ -230,7 +230,7 @@ func (x *exporter) fetch(ctx context.Context, r *read) error {
 }
 
 // store gives the reads to the target, and tells the progress. It ends at a read that has failed.
-func (x *exporter) store(reads <-chan *read, to target) error {
+func (x *exporter) store(reads <-chan *exportRead, to exportSink) error {
 	began := time.Now()
 	told := began
 	for r := range reads {
@@ -245,25 +245,25 @@ func (x *exporter) store(reads <-chan *read, to target) error {
 		}
 		if now := time.Now(); now.Sub(told) >= progressEvery {
 			at, all := r.ranges[len(r.ranges)-1].end(), x.m.GetSize()
-			x.s.Err.Note("at %s of %s (%.0f %%), %s read, %s/s", size.Text(uint64(at)), size.Text(all), 100*float64(at)/float64(all),
-				size.Text(uint64(x.out.ReadBytes)), size.Text(uint64(float64(x.out.ReadBytes)/now.Sub(began).Seconds())))
+			x.s.Err.Note("at %s of %s (%.0f %%), %s read, %s/s", size.Size(uint64(at)), size.Size(all), 100*float64(at)/float64(all),
+				size.Size(uint64(x.out.ReadBytes)), size.Size(uint64(float64(x.out.ReadBytes)/now.Sub(began).Seconds())))
 			told = now
 		}
 	}
 	return nil
 }
 
-// stream is a target without holes.
-type stream struct {
+// streamSink is a target without holes.
+type streamSink struct {
 	w        io.Writer
 	at, size int64
 }
 
 var zeroes = make([]byte, 1<<20)
 
-func (s *stream) put(offset int64, data []byte) error {
+func (s *streamSink) put(offset int64, data []byte) error {
 	if offset < s.at {
-		return disorder(offset, s.at)
+		return rangeOrderError(offset, s.at)
 	}
 	for s.at < offset {
 		n, err := s.w.Write(zeroes[:min(offset-s.at, int64(len(zeroes)))])
@@ -276,4 +276,4 @@ func (s *stream) put(offset int64, data []byte) error {
 	return err
 }
 
-func (s *stream) end() error { return s.put(s.size, nil) }
+func (s *streamSink) end() error { return s.put(s.size, nil) }

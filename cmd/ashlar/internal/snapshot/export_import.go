@@ -9,15 +9,15 @@ import (
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 )
 
-// plainWord matches an argument that a shell takes literally.
-var plainWord = regexp.MustCompile(`^[\w./@:+-]+$`)
+// shellWord matches an argument that a shell takes literally.
+var shellWord = regexp.MustCompile(`^[\w./@:+-]+$`)
 
 // noteImport prints the command that imports the export as the same disk. A raw image records neither its format nor its block size.
 func (x *exporter) noteImport(ctx context.Context) {
 	from := x.out.File
 	if from == "-" {
 		from = fmt.Sprint("- --size ", x.m.GetSize())
-	} else if !plainWord.MatchString(from) {
+	} else if !shellWord.MatchString(from) {
 		from = "'" + strings.ReplaceAll(from, "'", `'\''`) + "'"
 	}
 	ctx, cancel := context.WithTimeout(ctx, progressEvery) // the export is complete, and does not wait long for a hint

@@ -20,10 +20,10 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
-const block = layout.BlockSize
+const exportBlock = layout.BlockSize
 
-// cluster has one snapshot. Blocks of zeroes are holes.
-type cluster struct {
+// exportFake has one snapshot. Blocks of zeroes are holes.
+type exportFake struct {
 	metav1.AdminClient
 	data []byte
 	cut  uint64
@@ -31,36 +31,36 @@ type cluster struct {
 	failAt, damageAt uint64
 }
 
-// newCluster returns 20 MiB and a sector: dense, then scattered, then thin.
-func newCluster() *cluster {
-	c := &cluster{data: make([]byte, 20<<20+512), cut: 1, failAt: 1 << 40, damageAt: 1 << 40}
+// newExportFake returns 20 MiB and a sector: dense, then scattered, then thin.
+func newExportFake() *exportFake {
+	c := &exportFake{data: make([]byte, 20<<20+512), cut: 1, failAt: 1 << 40, damageAt: 1 << 40}
 	rng := rand.NewChaCha8([32]byte{})
-	for at := 0; at < len(c.data); at += block {
-		if at < 9<<20 || at < 12<<20 && rng.Uint64()%3 == 0 || at%(40*block) == 0 {
-			_, _ = rng.Read(c.data[at:min(at+block, len(c.data))])
+	for at := 0; at < len(c.data); at += exportBlock {
+		if at < 9<<20 || at < 12<<20 && rng.Uint64()%3 == 0 || at%(40*exportBlock) == 0 {
+			_, _ = rng.Read(c.data[at:min(at+exportBlock, len(c.data))])
 		}
 	}
 	return c
 }
 
-func (c *cluster) DiffSnapshots(_ context.Context, q *metav1.DiffSnapshotsRequest, _ ...grpc.CallOption) (*metav1.DiffSnapshotsReply, error) {
+func (c *exportFake) DiffSnapshots(_ context.Context, q *metav1.DiffSnapshotsRequest, _ ...grpc.CallOption) (*metav1.DiffSnapshotsReply, error) {
 	out := &metav1.DiffSnapshotsReply{Next: min(q.GetOffset()+3<<20, uint64(len(c.data)))}
-	for at := q.GetOffset(); at < out.GetNext(); at += block {
-		if b := c.data[at:min(at+block, out.GetNext())]; !bytes.Equal(b, zeroes[:len(b)]) {
+	for at := q.GetOffset(); at < out.GetNext(); at += exportBlock {
+		if b := c.data[at:min(at+exportBlock, out.GetNext())]; !bytes.Equal(b, zeroes[:len(b)]) {
 			out.Changes = append(out.Changes, &metav1.Change{Offset: at, Length: uint64(len(b)), Data: true})
 		}
 	}
 	return out, nil
 }
 
-func (c *cluster) ReadSnapshot(_ context.Context, q *metav1.ReadSnapshotRequest, _ ...grpc.CallOption) (*metav1.ReadSnapshotReply, error) {
+func (c *exportFake) ReadSnapshot(_ context.Context, q *metav1.ReadSnapshotRequest, _ ...grpc.CallOption) (*metav1.ReadSnapshotReply, error) {
 	out := &metav1.ReadSnapshotReply{}
 	for _, r := range q.GetRanges() {
 		out.Data = append(out.Data, c.data[r.GetOffset():][:r.GetLength()]...)
-		out.Data = append(out.Data, zeroes[:-r.GetLength()%block]...)
+		out.Data = append(out.Data, zeroes[:-r.GetLength()%exportBlock]...)
 	}
 	first := q.GetRanges()[0].GetOffset()
-	if len(out.GetData()) > readBytes || len(q.GetRanges()) > readRanges || first >= c.failAt {
+	if len(out.GetData()) > exportReadBytes || len(q.GetRanges()) > exportReadRanges || first >= c.failAt {
 		return nil, errors.New("refused")
 	}
 	if out.Crcs = layout.AppendCRCs(nil, out.GetData(), 0); first >= c.damageAt {
@@ -69,24 +69,24 @@ func (c *cluster) ReadSnapshot(_ context.Context, q *metav1.ReadSnapshotRequest,
 	return out, nil
 }
 
-func (c *cluster) exporter(t *testing.T, file string) *exporter {
+func (c *exportFake) exporter(t *testing.T, file string) *exporter {
 	t.Helper()
-	_, tell := waiting.Begin(t.Context(), &bytes.Buffer{}, &bytes.Buffer{}, false)
-	t.Cleanup(tell.End)
+	_, tell := waiting.StartStatus(t.Context(), &bytes.Buffer{}, &bytes.Buffer{}, false)
+	t.Cleanup(tell.Stop)
 	return &exporter{
 		s: &verb.Session{Admin: c, Out: &bytes.Buffer{}, Err: tell, Timeout: time.Minute},
 		m: &metav1.Snapshot{Volume: "v", Serial: "1", Cut: c.cut, Size: uint64(len(c.data))}, out: exportOut{File: file},
 	}
 }
 
-func fails(t *testing.T, err error, text string) {
+func wantFailure(t *testing.T, err error, text string) {
 	t.Helper()
 	if err == nil || !strings.Contains(err.Error(), text) {
 		t.Fatalf("%v, want %q", err, text)
 	}
 }
 
-func has(t *testing.T, err error, file string, want []byte) {
+func wantContent(t *testing.T, err error, file string, want []byte) {
 	t.Helper()
 	got, _ := os.ReadFile(file)
 	if left, _ := filepath.Glob(file + ".*"); err != nil || !bytes.Equal(got, want) || len(left) > 0 {
@@ -95,7 +95,7 @@ func has(t *testing.T, err error, file string, want []byte) {
 }
 
 func TestStream(t *testing.T) {
-	c := newCluster()
+	c := newExportFake()
 	x := c.exporter(t, "-")
 	if err := x.toStream(t.Context()); err != nil || !bytes.Equal(x.s.Out.(*bytes.Buffer).Bytes(), c.data) || x.out.ReadBytes > 13<<20 {
 		t.Errorf("%+v: %v", x.out, err)
@@ -104,29 +104,29 @@ func TestStream(t *testing.T) {
 
 // TestResume: an export that fails has no file of the final name, and goes on behind the data that were verified. Bytes behind them do not count.
 func TestResume(t *testing.T) {
-	c, file := newCluster(), filepath.Join(t.TempDir(), "v.raw")
+	c, file := newExportFake(), filepath.Join(t.TempDir(), "v.raw")
 	c.failAt = 0
-	fails(t, c.exporter(t, file).toFile(t.Context(), false), "refused")
+	wantFailure(t, c.exporter(t, file).toFile(t.Context(), false), "refused")
 	if left, _ := filepath.Glob(file + "*"); len(left) > 0 {
 		t.Errorf("an export without progress has left %v", left)
 	}
 	c.failAt = 4 << 20
-	fails(t, c.exporter(t, file).toFile(t.Context(), false), "refused")
+	wantFailure(t, c.exporter(t, file).toFile(t.Context(), false), "refused")
 	c.failAt, c.damageAt = 1<<40, 8<<20
-	fails(t, c.exporter(t, file).toFile(t.Context(), false), "do not fit the checksums")
+	wantFailure(t, c.exporter(t, file).toFile(t.Context(), false), "do not fit the checksums")
 	if _, err := os.Stat(file); err == nil {
 		t.Error("the file is there")
 	}
-	scribble(t, file+".part", 19<<20+block)
+	scribble(t, file+".part", 19<<20+exportBlock)
 	c.damageAt = 1 << 40
 	x := c.exporter(t, file)
-	has(t, x.toFile(t.Context(), false), file, c.data)
+	wantContent(t, x.toFile(t.Context(), false), file, c.data)
 	if x.out.ResumedBytes != 8<<20 {
 		t.Errorf("%+v", x.out)
 	}
-	fails(t, c.exporter(t, file).toFile(t.Context(), false), "exists already")
-	fails(t, c.exporter(t, filepath.Dir(file)).toFile(t.Context(), true), "is a directory")
-	fails(t, c.exporter(t, os.DevNull).toFile(t.Context(), true), "no regular file")
+	wantFailure(t, c.exporter(t, file).toFile(t.Context(), false), "exists already")
+	wantFailure(t, c.exporter(t, filepath.Dir(file)).toFile(t.Context(), true), "is a directory")
+	wantFailure(t, c.exporter(t, os.DevNull).toFile(t.Context(), true), "no regular file")
 }
 
 func scribble(t *testing.T, file string, at int64) {
@@ -143,28 +143,28 @@ func scribble(t *testing.T, file string, at int64) {
 
 // TestStalePart: a part that does not fit is refused, and not a byte of it is left with --force.
 func TestStalePart(t *testing.T) {
-	for text, spoil := range map[string]func(c *cluster, part string){
-		"has changed since":     func(_ *cluster, part string) { scribble(t, part, 1<<20) },
-		"of another snapshot":   func(c *cluster, _ string) { c.cut++; clear(c.data[:2<<20]) },
-		"is not from an export": func(_ *cluster, part string) { _ = os.Remove(part + ".json") },
+	for text, spoil := range map[string]func(c *exportFake, part string){
+		"has changed since":     func(_ *exportFake, part string) { scribble(t, part, 1<<20) },
+		"of another snapshot":   func(c *exportFake, _ string) { c.cut++; clear(c.data[:2<<20]) },
+		"is not from an export": func(_ *exportFake, part string) { _ = os.Remove(part + ".json") },
 	} {
-		c, file := newCluster(), filepath.Join(t.TempDir(), "v.raw")
+		c, file := newExportFake(), filepath.Join(t.TempDir(), "v.raw")
 		c.failAt = 4 << 20
-		fails(t, c.exporter(t, file).toFile(t.Context(), false), "refused")
+		wantFailure(t, c.exporter(t, file).toFile(t.Context(), false), "refused")
 		c.failAt = 1 << 40
 		spoil(c, file+".part")
-		fails(t, c.exporter(t, file).toFile(t.Context(), false), text)
-		has(t, c.exporter(t, file).toFile(t.Context(), true), file, c.data)
+		wantFailure(t, c.exporter(t, file).toFile(t.Context(), false), text)
+		wantContent(t, c.exporter(t, file).toFile(t.Context(), true), file, c.data)
 	}
 }
 
 // TestChanges: neighbours of different pages are joined, and the JSON is a list also without any.
 func TestChanges(t *testing.T) {
-	for want, c := range map[int]*cluster{0: {data: make([]byte, 7<<20)}, 1: {data: bytes.Repeat([]byte{1}, 7<<20)}, 2: {data: append(append([]byte{1}, zeroes...), 1)}} {
+	for want, c := range map[int]*exportFake{0: {data: make([]byte, 7<<20)}, 1: {data: bytes.Repeat([]byte{1}, 7<<20)}, 2: {data: append(append([]byte{1}, zeroes...), 1)}} {
 		x := c.exporter(t, "")
 		var out bytes.Buffer
 		var got []map[string]any
-		if err := errors.Join(printChanges(&out, true, changes(t.Context(), x.s, 0, x.m)), json.Unmarshal(out.Bytes(), &got)); err != nil || got == nil || len(got) != want {
+		if err := errors.Join(printChanges(&out, true, changedRanges(t.Context(), x.s, 0, x.m)), json.Unmarshal(out.Bytes(), &got)); err != nil || got == nil || len(got) != want {
 			t.Errorf("%s: %v", &out, err)
 		}
 	}

@@ -16,26 +16,26 @@ import (
 )
 
 const (
-	// renewEvery is the time between two renewals of a hold, which lasts for 2 minutes.
-	renewEvery = 10 * time.Second
-	// releaseMax bounds the wait for a release. If that fails, the hold expires.
-	releaseMax = 5 * time.Second
+	// holdRenewEvery is the time between two renewals of a hold, which lasts for 2 minutes.
+	holdRenewEvery = 10 * time.Second
+	// holdReleaseMax bounds the wait for a release. If that fails, the hold expires.
+	holdReleaseMax = 5 * time.Second
 )
 
-// holder is a client whose reads name a hold.
-type holder struct {
+// holdingClient is a client whose reads name a hold.
+type holdingClient struct {
 	metav1.AdminClient
 	name string
 }
 
-func (h holder) ReadSnapshot(ctx context.Context, q *metav1.ReadSnapshotRequest, opts ...grpc.CallOption) (*metav1.ReadSnapshotReply, error) {
+func (h holdingClient) ReadSnapshot(ctx context.Context, q *metav1.ReadSnapshotRequest, opts ...grpc.CallOption) (*metav1.ReadSnapshotReply, error) {
 	q.Hold = h.name
 	return h.AdminClient.ReadSnapshot(ctx, q, opts...)
 }
 
-// hold keeps a snapshot from being deleted until release is called, also while the session reads nothing.
-func hold(ctx context.Context, s *verb.Session, m *metav1.Snapshot) (release func(), err error) {
-	end, err := lease(ctx, s, m)
+// holdSnapshot keeps a snapshot from being deleted until release is called, also while the session reads nothing.
+func holdSnapshot(ctx context.Context, s *verb.Session, m *metav1.Snapshot) (release func(), err error) {
+	end, err := keepHold(ctx, s, m)
 	if err != nil {
 		return nil, err
 	}
@@ -47,9 +47,9 @@ func hold(ctx context.Context, s *verb.Session, m *metav1.Snapshot) (release fun
 	}, nil
 }
 
-// lease takes a hold and renews it until release is called. An older metaserver takes its calls for reads of nothing.
-func lease(ctx context.Context, s *verb.Session, m *metav1.Snapshot) (release func(), err error) {
-	h := holder{s.Admin, rand.Text()}
+// keepHold takes a hold and renews it until release is called. An older metaserver takes its calls for reads of nothing.
+func keepHold(ctx context.Context, s *verb.Session, m *metav1.Snapshot) (release func(), err error) {
+	h := holdingClient{s.Admin, rand.Text()}
 	call := func(ctx context.Context, timeout time.Duration, release bool) error {
 		ctx, cancel := context.WithTimeout(ctx, timeout)
 		defer cancel()
@@ -63,20 +63,20 @@ func lease(ctx context.Context, s *verb.Session, m *metav1.Snapshot) (release fu
 	renewing, stop := context.WithCancel(ctx)
 	var wg sync.WaitGroup
 	wg.Go(func() {
-		tick := time.NewTicker(renewEvery)
+		tick := time.NewTicker(holdRenewEvery)
 		defer tick.Stop()
 		for {
 			select {
 			case <-renewing.Done():
 				return
 			case <-tick.C:
-				_ = call(renewing, renewEvery, false) // the export's own calls report a lasting failure
+				_ = call(renewing, holdRenewEvery, false) // the export's own calls report a lasting failure
 			}
 		}
 	})
 	return func() {
 		stop()
 		wg.Wait()
-		_ = call(context.WithoutCancel(ctx), releaseMax, true)
+		_ = call(context.WithoutCancel(ctx), holdReleaseMax, true)
 	}, nil
 }

@@ -39,7 +39,7 @@ func TestStalledExportRenewsItsHold(t *testing.T) {
 		s := &verb.Session{Admin: l, Timeout: time.Minute}
 		ctx, interrupt := context.WithCancel(t.Context())
 		defer interrupt()
-		release, err := lease(ctx, s, &metav1.Snapshot{VolumeId: 1, Cut: 2})
+		release, err := keepHold(ctx, s, &metav1.Snapshot{VolumeId: 1, Cut: 2})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -49,7 +49,7 @@ func TestStalledExportRenewsItsHold(t *testing.T) {
 		time.Sleep(time.Hour)
 		l.Lock()
 		for name, at := range l.last {
-			if name == "" || time.Since(at) > renewEvery {
+			if name == "" || time.Since(at) > holdRenewEvery {
 				t.Errorf("the hold %q was renewed %v ago", name, time.Since(at))
 			}
 		}

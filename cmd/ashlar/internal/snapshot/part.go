@@ -19,11 +19,11 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
-// saveEvery is the number of bytes after which the progress of an export is made durable.
-const saveEvery = 256 << 20
+// checkpointEvery is the number of bytes after which the progress of an export is made durable.
+const checkpointEvery = 256 << 20
 
-// mark is the content of FILE.part.json. FILE.part has the first Done bytes of the snapshot on disk.
-type mark struct {
+// checkpoint is the content of FILE.part.json. FILE.part has the first Done bytes of the snapshot on disk.
+type checkpoint struct {
 	Serial  string `json:"serial"`
 	Cut     uint64 `json:"cut"`
 	Created int64  `json:"created_unix_ms"`
@@ -33,7 +33,7 @@ type mark struct {
 }
 
 // add adds a block to the sum, unless it is zeroes. It tells which.
-func (m *mark) add(offset int64, block []byte) (data bool) {
+func (m *checkpoint) add(offset int64, block []byte) (data bool) {
 	if bytes.Equal(block, zeroes[:len(block)]) {
 		return false
 	}
@@ -42,17 +42,17 @@ func (m *mark) add(offset int64, block []byte) (data bool) {
 	return true
 }
 
-// part is the file of an export that is not whole yet. It is a target.
-type part struct {
+// partFile is the file of an export that is not whole yet. It is a target.
+type partFile struct {
 	f           *os.File
 	name, final string
 	size        int64
-	mark        mark
+	mark        checkpoint
 	unsaved     int64
 }
 
-// openPart opens FILE.part with the progress of an earlier command, or makes it.
-func openPart(ctx context.Context, file string, m *metav1.Snapshot, force bool) (*part, error) {
+// openPartFile opens FILE.part with the progress of an earlier command, or makes it.
+func openPartFile(ctx context.Context, file string, m *metav1.Snapshot, force bool) (*partFile, error) {
 	switch info, err := os.Stat(file); {
 	case errors.Is(err, fs.ErrNotExist):
 	case err != nil:
@@ -68,8 +68,8 @@ func openPart(ctx context.Context, file string, m *metav1.Snapshot, force bool) 
 	if err != nil {
 		return nil, err
 	}
-	p := &part{name: file + ".part", final: file, size: int64(m.GetSize())}
-	p.mark = mark{Serial: m.GetSerial(), Cut: m.GetCut(), Created: m.GetCreatedUnixMs()}
+	p := &partFile{name: file + ".part", final: file, size: int64(m.GetSize())}
+	p.mark = checkpoint{Serial: m.GetSerial(), Cut: m.GetCut(), Created: m.GetCreatedUnixMs()}
 	if p.f, err = os.OpenFile(p.name, os.O_RDWR|os.O_CREATE|syscall.O_NOFOLLOW, 0o600); err != nil {
 		return nil, fmt.Errorf("the file can not be made: %w", err)
 	}
@@ -93,7 +93,7 @@ func followLink(file string) (string, error) {
 }
 
 // begin takes the file, and leaves only the bytes in it that are known to be right.
-func (p *part) begin(ctx context.Context, force bool) error {
+func (p *partFile) begin(ctx context.Context, force bool) error {
 	if errors.Is(unix.Flock(int(p.f.Fd()), unix.LOCK_EX|unix.LOCK_NB), unix.EWOULDBLOCK) {
 		return fmt.Errorf("another export writes %s: wait for it, or choose another name", p.name)
 	}
@@ -112,12 +112,12 @@ func (p *part) begin(ctx context.Context, force bool) error {
 }
 
 // resume takes over the progress of an earlier command, after it has read the file back.
-func (p *part) resume(ctx context.Context) error {
+func (p *partFile) resume(ctx context.Context) error {
 	info, err := p.f.Stat()
 	if err != nil || info.Size() == 0 {
 		return err
 	}
-	var was mark
+	var was checkpoint
 	if text, err := os.ReadFile(p.name + ".json"); err != nil || json.Unmarshal(text, &was) != nil {
 		return errors.New("is not from an export")
 	}
@@ -149,9 +149,9 @@ func (p *part) resume(ctx context.Context) error {
 }
 
 // put writes the blocks that are not zeroes.
-func (p *part) put(offset int64, data []byte) error {
+func (p *partFile) put(offset int64, data []byte) error {
 	if offset < p.mark.Done {
-		return disorder(offset, p.mark.Done)
+		return rangeOrderError(offset, p.mark.Done)
 	}
 	next, from := p.mark, 0
 	for i := 0; i < len(data); i += layout.BlockSize {
@@ -168,14 +168,14 @@ func (p *part) put(offset int64, data []byte) error {
 		from = end
 	}
 	next.Done = offset + int64(len(data))
-	if p.mark, p.unsaved = next, p.unsaved+int64(len(data)); p.unsaved < saveEvery {
+	if p.mark, p.unsaved = next, p.unsaved+int64(len(data)); p.unsaved < checkpointEvery {
 		return nil
 	}
 	return p.save()
 }
 
 // save makes the progress durable: the data first.
-func (p *part) save() error {
+func (p *partFile) save() error {
 	text, err := json.Marshal(p.mark)
 	if err = errors.Join(err, p.f.Sync()); err != nil {
 		return err
@@ -193,7 +193,7 @@ func (p *part) save() error {
 }
 
 // end gives the file its name, durably.
-func (p *part) end() error {
+func (p *partFile) end() error {
 	if err := p.f.Sync(); err != nil {
 		return err
 	}
@@ -207,9 +207,9 @@ func (p *part) end() error {
 	return errors.Join(dir.Sync(), dir.Close(), os.Remove(p.name+".json"))
 }
 
-func (p *part) close() { _ = p.f.Close() } // end and save have synced the data
+func (p *partFile) close() { _ = p.f.Close() } // end and save have synced the data
 
 // discard removes the files of an export that has no progress. Files that stay do no harm.
-func (p *part) discard() {
+func (p *partFile) discard() {
 	_, _ = os.Remove(p.name), os.Remove(p.name+".json")
 }

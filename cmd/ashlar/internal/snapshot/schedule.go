@@ -46,12 +46,12 @@ command names them and changes nothing, unless you add --delete-snapshots.
 
 Weekly snapshots are taken on Monday, monthly ones on the first day of the month.`
 
-func schedule() *cobra.Command {
+func snapshotSchedule() *cobra.Command {
 	q, every, off := &metav1.SetScheduleRequest{}, "", false
-	c := verb.New("schedule [VOLUME[,VOLUME...]]", "Take snapshots at fixed times and delete the old ones, or list the schedules", cobra.MaximumNArgs(1),
+	c := verb.NewCommand("schedule [VOLUME[,VOLUME...]]", "Take snapshots at fixed times and delete the old ones, or list the schedules", cobra.MaximumNArgs(1),
 		func(ctx context.Context, s *verb.Session, args []string) (err error) {
 			if len(args) > 0 {
-				if q.Volumes, err = volumesOf(args[0]); err != nil {
+				if q.Volumes, err = parseVolumes(args[0]); err != nil {
 					return err
 				}
 			}
@@ -63,7 +63,7 @@ func schedule() *cobra.Command {
 			case off && set:
 				return errors.New("--off ends a schedule: give it without --every, --keep, --at, --time-zone and --delete-snapshots")
 			case off:
-				return endSchedule(ctx, s, q)
+				return removeSchedule(ctx, s, q)
 			case every == "" || q.GetKeep() == "":
 				return errors.New("a schedule needs both --every and --keep, such as --every 1h --keep 24h,7d")
 			}
@@ -79,7 +79,7 @@ func schedule() *cobra.Command {
 	c.Flags().StringVar(&q.Keep, "keep", "", "`RULES` for the snapshots that stay, such as 24h,7d,4w")
 	c.Flags().BoolVar(&q.DeleteSnapshots, "delete-snapshots", false, "let the new rules delete scheduled snapshots that are kept now")
 	c.Flags().BoolVar(&off, "off", false, "take the volumes out of their schedules; their snapshots stay")
-	verb.DefaultTimeout(c, createTimeout)
+	verb.SetDefaultTimeout(c, snapshotTimeout)
 	return c
 }
 
@@ -94,14 +94,14 @@ func parseEvery(text string) (seconds uint64, months uint32, err error) {
 	case unit == "mo":
 		return n * 30 * day, uint32(n), nil
 	}
-	span, err := verb.Span("every", text)
+	span, err := verb.ParseDurationFlag("every", text)
 	if err != nil {
 		return 0, 0, fmt.Errorf("--every %q: give a time with its unit, such as 15m, 1h, 1d, 1w or 1mo", text)
 	}
 	return uint64(span / time.Second), 0, nil
 }
 
-func endSchedule(ctx context.Context, s *verb.Session, q *metav1.SetScheduleRequest) error {
+func removeSchedule(ctx context.Context, s *verb.Session, q *metav1.SetScheduleRequest) error {
 	r, err := s.Admin.SetSchedule(ctx, q)
 	if err != nil {
 		return err
@@ -151,15 +151,15 @@ func noteReplaced(s *verb.Session, old *metav1.Schedule, volumes []string) {
 	if len(left) == 0 {
 		return
 	}
-	s.Err.Note("This replaces the schedule of %s (every %s, keep %s).", strings.Join(left, ","), Times(old), old.GetKeep())
+	s.Err.Note("This replaces the schedule of %s (every %s, keep %s).", strings.Join(left, ","), ScheduleText(old), old.GetKeep())
 	if len(stay) > 0 {
 		s.Err.Note("The old schedule continues for %s, no longer at one instant with %s.", strings.Join(stay, ","), strings.Join(left, ","))
 	}
 }
 
-// Times describes when a schedule runs, as the text after "every".
-func Times(c *metav1.Schedule) string {
-	text := verb.SpanText(c.GetEverySeconds())
+// ScheduleText describes when a schedule runs, as the text after "every".
+func ScheduleText(c *metav1.Schedule) string {
+	text := verb.Seconds(c.GetEverySeconds())
 	if c.GetEveryMonths() != 0 {
 		text = fmt.Sprint(c.GetEveryMonths(), "mo")
 	}
@@ -195,9 +195,9 @@ func printSchedules(s *verb.Session, r *metav1.ListSchedulesReply) error {
 		})
 	}
 	return s.Print(out, func(w io.Writer) {
-		verb.Row(w, "VOLUMES", "EVERY", "KEEP", "LAST", "NEXT", "ERROR")
+		verb.WriteRow(w, "VOLUMES", "EVERY", "KEEP", "LAST", "NEXT", "ERROR")
 		for i, c := range out {
-			verb.Row(w, strings.Join(c.Volumes, ","), Times(r.GetSchedules()[i]), c.Keep, clock(c.LastUnixMs), clock(c.NextUnixMs), verb.Dash(c.Error))
+			verb.WriteRow(w, strings.Join(c.Volumes, ","), ScheduleText(r.GetSchedules()[i]), c.Keep, localTime(c.LastUnixMs), localTime(c.NextUnixMs), verb.OrDash(c.Error))
 		}
 	})
 }

@@ -26,17 +26,17 @@ func TestParseEvery(t *testing.T) {
 	}
 }
 
-// scheduler has one schedule of db and log.
-type scheduler struct {
+// scheduleFake has one schedule of db and log.
+type scheduleFake struct {
 	metav1.AdminClient
 	extended, set bool
 }
 
-func (c *scheduler) ListSchedules(context.Context, *metav1.ListSchedulesRequest, ...grpc.CallOption) (*metav1.ListSchedulesReply, error) {
+func (c *scheduleFake) ListSchedules(context.Context, *metav1.ListSchedulesRequest, ...grpc.CallOption) (*metav1.ListSchedulesReply, error) {
 	return &metav1.ListSchedulesReply{Extended: c.extended, Schedules: []*metav1.Schedule{{Volumes: []string{"db", "log"}, EverySeconds: 60, Keep: "60"}}}, nil
 }
 
-func (c *scheduler) SetSchedule(context.Context, *metav1.SetScheduleRequest, ...grpc.CallOption) (*metav1.ListSchedulesReply, error) {
+func (c *scheduleFake) SetSchedule(context.Context, *metav1.SetScheduleRequest, ...grpc.CallOption) (*metav1.ListSchedulesReply, error) {
 	c.set = true
 	return &metav1.ListSchedulesReply{Expiring: []string{"db@old"}}, nil
 }
@@ -45,9 +45,9 @@ func (c *scheduler) SetSchedule(context.Context, *metav1.SetScheduleRequest, ...
 // metaserver that would ignore it.
 func TestSetScheduleSaysWhatChanges(t *testing.T) {
 	var out, notes bytes.Buffer
-	ctx, tell := waiting.Begin(t.Context(), &out, &notes, false)
-	defer tell.End()
-	c := &scheduler{}
+	ctx, tell := waiting.StartStatus(t.Context(), &out, &notes, false)
+	defer tell.Stop()
+	c := &scheduleFake{}
 	s := &verb.Session{Admin: c, Out: &out, Err: tell}
 	q := &metav1.SetScheduleRequest{Volumes: []string{"db"}, EverySeconds: 24 * 3600, TimeOfDay: "02:00", Keep: "7d"}
 	if err := setSchedule(ctx, s, q); err == nil || c.set {

@@ -18,9 +18,9 @@ import (
 
 // Commands returns the subcommands of "ashlar volume".
 func Commands() []*cobra.Command {
-	group := verb.Group("snapshot", "Take, list, schedule and delete snapshots", create(), list(), show(), remove(), schedule())
+	group := verb.NewGroup("snapshot", "Take, list, schedule and delete snapshots", snapshotCreate(), snapshotList(), snapshotShow(), snapshotDelete(), snapshotSchedule())
 	group.Aliases = []string{"snap", "snapshots"}
-	return []*cobra.Command{group, diff(), export()}
+	return []*cobra.Command{group, volumeDiff(), volumeExport()}
 }
 
 // snapshotOut is a snapshot in JSON.
@@ -43,7 +43,7 @@ type snapshotOut struct {
 	Clones []string `json:"clones,omitempty"`
 }
 
-func newOut(m *metav1.Snapshot) snapshotOut {
+func newSnapshotOut(m *metav1.Snapshot) snapshotOut {
 	o := snapshotOut{
 		Volume: m.GetVolume(), VolumeID: m.GetVolumeId(), Name: m.GetName(), Cut: m.GetCut(), SizeBytes: m.GetSize(),
 		State:         strings.ToLower(strings.TrimPrefix(m.GetState().String(), "SNAPSHOT_STATE_")),
@@ -61,19 +61,19 @@ func bytesText(n *uint64) string {
 	if n == nil {
 		return "-"
 	}
-	return size.Text(*n)
+	return size.Size(*n)
 }
 
-// clock formats a time in milliseconds since 1970 as local date and time.
-func clock(unixMs int64) string {
+// localTime formats a time in milliseconds since 1970 as local date and time.
+func localTime(unixMs int64) string {
 	if unixMs == 0 {
 		return "-"
 	}
 	return time.UnixMilli(unixMs).Format(time.DateTime)
 }
 
-// volumesOf reads VOLUME[,VOLUME…].
-func volumesOf(arg string) ([]string, error) {
+// parseVolumes reads VOLUME[,VOLUME…].
+func parseVolumes(arg string) ([]string, error) {
 	names := strings.Split(arg, ",")
 	for i := range names {
 		if names[i] = strings.TrimSpace(names[i]); names[i] == "" {
@@ -83,8 +83,8 @@ func volumesOf(arg string) ([]string, error) {
 	return names, nil
 }
 
-// NameOf reads VOLUME@NAME.
-func NameOf(arg string) (volume, name string, err error) {
+// ParseSnapshotName reads VOLUME@NAME.
+func ParseSnapshotName(arg string) (volume, name string, err error) {
 	volume, name, _ = strings.Cut(arg, "@")
 	if volume == "" || name == "" || strings.Contains(name, "@") {
 		return "", "", fmt.Errorf("%q names no snapshot: give VOLUME@NAME, as ashlar volume snapshot list shows it", arg)
@@ -92,19 +92,19 @@ func NameOf(arg string) (volume, name string, err error) {
 	return volume, name, nil
 }
 
-// find returns the snapshot with a name, without its space.
-func find(ctx context.Context, s *verb.Session, volume, name string) (*metav1.Snapshot, error) {
+// findSnapshot returns the snapshot with a name, without its space.
+func findSnapshot(ctx context.Context, s *verb.Session, volume, name string) (*metav1.Snapshot, error) {
 	ctx, cancel := context.WithTimeout(ctx, s.Timeout)
 	defer cancel()
 	return s.Admin.ShowSnapshot(ctx, &metav1.ShowSnapshotRequest{Volume: volume, Name: name, NoSpace: true})
 }
 
-// createTimeout leaves time for five cuts, or for a new level and the next metaserver.
-const createTimeout = time.Minute
+// snapshotTimeout leaves time for five cuts, or for a new level and the next metaserver.
+const snapshotTimeout = time.Minute
 
-func create() *cobra.Command {
+func snapshotCreate() *cobra.Command {
 	name := ""
-	c := verb.New("create VOLUME[,VOLUME...] --name NAME", "Take a snapshot of up to 64 volumes at one instant, while hosts write", cobra.ExactArgs(1),
+	c := verb.NewCommand("create VOLUME[,VOLUME...] --name NAME", "Take a snapshot of up to 64 volumes at one instant, while hosts write", cobra.ExactArgs(1),
 		func(ctx context.Context, s *verb.Session, args []string) error {
 			arg, at, named := strings.Cut(args[0], "@")
 			switch {
@@ -115,7 +115,7 @@ func create() *cobra.Command {
 			case name == "":
 				return errors.New("--name is missing: ashlar volume snapshot create VOLUME[,VOLUME...] --name NAME")
 			}
-			volumes, err := volumesOf(arg)
+			volumes, err := parseVolumes(arg)
 			if err != nil {
 				return err
 			}
@@ -123,33 +123,33 @@ func create() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			out := outs(r.GetSnapshots())
+			out := newSnapshotsOut(r.GetSnapshots())
 			return s.Print(out, func(w io.Writer) {
 				for i := range out {
-					verb.Row(w, "snapshot "+out[i].String()+" taken")
+					verb.WriteRow(w, "snapshot "+out[i].String()+" taken")
 				}
 			})
 		})
 	c.Long = c.Short + ".\n\nThe snapshot has the data that a power cut of all hosts at that instant would leave. No data is copied.\n" +
 		"The first snapshot of a cluster finishes its upgrade: after it no daemon can go back to a release without snapshots."
 	c.Flags().StringVar(&name, "name", "", "`NAME` of the snapshot, the same for each volume")
-	verb.DefaultTimeout(c, createTimeout)
+	verb.SetDefaultTimeout(c, snapshotTimeout)
 	return c
 }
 
-func outs(all []*metav1.Snapshot) []snapshotOut {
+func newSnapshotsOut(all []*metav1.Snapshot) []snapshotOut {
 	out := []snapshotOut{}
 	for _, m := range all {
-		out = append(out, newOut(m))
+		out = append(out, newSnapshotOut(m))
 	}
 	return out
 }
 
-const spaceHelp = "USED is the data in a snapshot. UNIQUE is the data that no other snapshot and not the volume has: a deletion frees it.\n" +
+const snapshotSpaceHelp = "USED is the data in a snapshot. UNIQUE is the data that no other snapshot and not the volume has: a deletion frees it.\n" +
 	"Both count one copy, and no data that the snapshot inherits. A snapshot that is a base frees its data with its last clone."
 
-func list() *cobra.Command {
-	c := verb.New("list [VOLUME]", "List the snapshots of a volume with their space, or those of all volumes", cobra.MaximumNArgs(1),
+func snapshotList() *cobra.Command {
+	c := verb.NewCommand("list [VOLUME]", "List the snapshots of a volume with their space, or those of all volumes", cobra.MaximumNArgs(1),
 		func(ctx context.Context, s *verb.Session, args []string) error {
 			r, err := s.Admin.ListSnapshots(ctx, &metav1.ListSnapshotsRequest{Volume: strings.Join(args, "")})
 			if err != nil {
@@ -158,23 +158,23 @@ func list() *cobra.Command {
 			if r.GetUncounted() != "" {
 				s.Err.Note("The space is not up to date: %s", r.GetUncounted())
 			}
-			out := outs(r.GetSnapshots())
+			out := newSnapshotsOut(r.GetSnapshots())
 			return s.Print(out, func(w io.Writer) {
 				columns := 4 + 2*len(args)
-				verb.Row(w, []any{"SNAPSHOT", "TAKEN", "STATE", "SIZE", "USED", "UNIQUE"}[:columns]...)
+				verb.WriteRow(w, []any{"SNAPSHOT", "TAKEN", "STATE", "SIZE", "USED", "UNIQUE"}[:columns]...)
 				for i := range out {
 					o := &out[i]
-					verb.Row(w, []any{o, clock(o.CreatedUnixMs), o.State, size.Text(o.SizeBytes), bytesText(o.UsedBytes), bytesText(o.UniqueBytes)}[:columns]...)
+					verb.WriteRow(w, []any{o, localTime(o.CreatedUnixMs), o.State, size.Size(o.SizeBytes), bytesText(o.UsedBytes), bytesText(o.UniqueBytes)}[:columns]...)
 				}
 			})
 		})
-	c.Long = c.Short + ".\n\n" + spaceHelp
+	c.Long = c.Short + ".\n\n" + snapshotSpaceHelp
 	return c
 }
 
-func show() *cobra.Command {
-	c := verb.New("show VOLUME@NAME", "Show a snapshot with its space", cobra.ExactArgs(1), func(ctx context.Context, s *verb.Session, args []string) error {
-		volume, name, err := NameOf(args[0])
+func snapshotShow() *cobra.Command {
+	c := verb.NewCommand("show VOLUME@NAME", "Show a snapshot with its space", cobra.ExactArgs(1), func(ctx context.Context, s *verb.Session, args []string) error {
+		volume, name, err := ParseSnapshotName(args[0])
 		if err != nil {
 			return err
 		}
@@ -182,44 +182,44 @@ func show() *cobra.Command {
 		if err != nil {
 			return err
 		}
-		o := newOut(m)
+		o := newSnapshotOut(m)
 		if o.UsedBytes == nil {
 			s.Err.Note("The space is not counted yet: see ashlar volume snapshot list %s", volume)
 		}
 		return s.Print(o, func(w io.Writer) {
-			verb.Field(w, "Snapshot", &o)
-			verb.Field(w, "State", o.State)
-			verb.Field(w, "Taken", clock(o.CreatedUnixMs)+", "+verb.Age(o.CreatedUnixMs))
-			verb.Field(w, "Together with", verb.List(o.Together))
-			verb.Field(w, "Base of", verb.List(o.Clones))
-			verb.Field(w, "Scheduled", verb.Yes(o.Scheduled))
-			verb.Field(w, "Size", size.Text(o.SizeBytes))
-			verb.Field(w, "Used", bytesText(o.UsedBytes))
-			verb.Field(w, "Unique", bytesText(o.UniqueBytes))
+			verb.WriteField(w, "Snapshot", &o)
+			verb.WriteField(w, "State", o.State)
+			verb.WriteField(w, "Taken", localTime(o.CreatedUnixMs)+", "+verb.Age(o.CreatedUnixMs))
+			verb.WriteField(w, "Together with", verb.List(o.Together))
+			verb.WriteField(w, "Base of", verb.List(o.Clones))
+			verb.WriteField(w, "Scheduled", verb.YesNo(o.Scheduled))
+			verb.WriteField(w, "Size", size.Size(o.SizeBytes))
+			verb.WriteField(w, "Used", bytesText(o.UsedBytes))
+			verb.WriteField(w, "Unique", bytesText(o.UniqueBytes))
 		})
 	})
-	c.Long = c.Short + ".\n\n" + spaceHelp
+	c.Long = c.Short + ".\n\n" + snapshotSpaceHelp
 	return c
 }
 
-// deletedOut is the answer to a deletion in JSON.
-type deletedOut struct {
+// deletedSnapshotsOut is the answer to a deletion in JSON.
+type deletedSnapshotsOut struct {
 	Deleted         string   `json:"deleted"`
 	PendingCopysets []uint64 `json:"pending_copysets"`
 }
 
-func remove() *cobra.Command {
+func snapshotDelete() *cobra.Command {
 	q := &metav1.DeleteSnapshotRequest{}
-	c := verb.New("delete VOLUME[,VOLUME...]@NAME", "Delete a snapshot for good; its space comes back in the background", cobra.ExactArgs(1),
+	c := verb.NewCommand("delete VOLUME[,VOLUME...]@NAME", "Delete a snapshot for good; its space comes back in the background", cobra.ExactArgs(1),
 		func(ctx context.Context, s *verb.Session, args []string) (err error) {
 			volumes, text := args[0], "snapshots of "+args[0]+" without a record"
 			if !q.GetUnrecorded() {
-				if volumes, q.Name, err = NameOf(args[0]); err != nil {
+				if volumes, q.Name, err = ParseSnapshotName(args[0]); err != nil {
 					return err
 				}
 				text = "snapshot " + args[0]
 			}
-			if q.Volumes, err = volumesOf(volumes); err != nil {
+			if q.Volumes, err = parseVolumes(volumes); err != nil {
 				return err
 			}
 			r, err := s.Admin.DeleteSnapshot(ctx, q)
@@ -229,7 +229,7 @@ func remove() *cobra.Command {
 			if n := len(r.GetPendingCopysets()); n > 0 {
 				s.Err.Note("%d copysets have not answered yet, and keep their space until they do: see ashlar cluster status", n)
 			}
-			return s.Print(deletedOut{args[0], verb.OrEmpty(r.GetPendingCopysets())}, func(w io.Writer) { verb.Row(w, text+" deleted") })
+			return s.Print(deletedSnapshotsOut{args[0], verb.OrEmpty(r.GetPendingCopysets())}, func(w io.Writer) { verb.WriteRow(w, text+" deleted") })
 		})
 	c.Flags().BoolVar(&q.Force, "force", false, "delete the snapshot although an export holds it; the export fails")
 	c.Flags().BoolVar(&q.Unrecorded, "unrecorded", false, "delete the snapshots of one VOLUME that were recovered after a metadata restore")

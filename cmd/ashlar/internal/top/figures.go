@@ -14,8 +14,8 @@ import (
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/verb"
 )
 
-// figuresOut has the last 2 s of a volume, a gateway or a disk in JSON.
-type figuresOut struct {
+// statsOut has the last 2 s of a volume, a gateway or a disk in JSON.
+type statsOut struct {
 	ID   uint64 `json:"id"`
 	Name string `json:"name"`
 	// Reported is false for a daemon that has sent no figures lately.
@@ -30,11 +30,11 @@ type figuresOut struct {
 	HeldMsPerSecond       float64 `json:"held_ms_per_second"`
 }
 
-func newFiguresOut(all []*metav1.NamedFigures) []figuresOut {
-	out := []figuresOut{}
+func newStatsOut(all []*metav1.NamedFigures) []statsOut {
+	out := []statsOut{}
 	for _, n := range all {
 		f := n.GetFigures()
-		out = append(out, figuresOut{
+		out = append(out, statsOut{
 			n.GetId(), n.GetName(), f != nil, f.GetReadsPerSecond(), f.GetWritesPerSecond(), f.GetReadBytesPerSecond(), f.GetWrittenBytesPerSecond(),
 			f.GetP50Us(), f.GetP99Us(), f.GetWaiting(), f.GetHeldMsPerSecond(),
 		})
@@ -42,38 +42,38 @@ func newFiguresOut(all []*metav1.NamedFigures) []figuresOut {
 	return out
 }
 
-// rows writes a table with at most most rows. kind heads the first column.
-func rows(w io.Writer, kind string, all []figuresOut, most int) {
-	verb.Row(w, kind, "R/s", "W/s", "R MB/s", "W MB/s", "P50", "P99", "WAITING", "HELD ms/s")
+// writeStats writes a table with at most most rows. kind heads the first column.
+func writeStats(w io.Writer, kind string, all []statsOut, most int) {
+	verb.WriteRow(w, kind, "R/s", "W/s", "R MB/s", "W MB/s", "P50", "P99", "WAITING", "HELD ms/s")
 	for _, f := range all[:min(len(all), most)] {
 		name, held := f.Name, Count(f.HeldMsPerSecond)
 		if kind == "DISK" {
 			name, held = fmt.Sprintf("%d %s", f.ID, f.Name), "-"
 		}
 		if !f.Reported {
-			verb.Row(w, name, "-", "-", "-", "-", "-", "-", "-", "-")
+			verb.WriteRow(w, name, "-", "-", "-", "-", "-", "-", "-", "-")
 			continue
 		}
-		verb.Row(w, name, Count(f.ReadsPerSecond), Count(f.WritesPerSecond), Megabytes(f.ReadBytesPerSecond), Megabytes(f.WrittenBytesPerSecond),
+		verb.WriteRow(w, name, Count(f.ReadsPerSecond), Count(f.WritesPerSecond), Megabytes(f.ReadBytesPerSecond), Megabytes(f.WrittenBytesPerSecond),
 			Latency(float64(f.P50Us)), Latency(float64(f.P99Us)), f.Waiting, held)
 	}
 	if len(all) > most {
-		verb.Row(w, fmt.Sprintf("and %d more", len(all)-most), "", "", "", "", "", "", "", "")
+		verb.WriteRow(w, fmt.Sprintf("and %d more", len(all)-most), "", "", "", "", "", "", "", "")
 	}
 }
 
-// gap writes an empty line that keeps the columns of two tables in line.
-func gap(w io.Writer) { verb.Row(w, "", "", "", "", "", "", "", "", "") }
+// writeStatsGap writes an empty line that keeps the columns of two tables in line.
+func writeStatsGap(w io.Writer) { verb.WriteRow(w, "", "", "", "", "", "", "", "", "") }
 
-// statsOut is one volume in JSON, with each gateway's share.
-type statsOut struct {
-	figuresOut
-	Gateways []figuresOut `json:"gateways"`
+// volumeStatsOut is one volume in JSON, with each gateway's share.
+type volumeStatsOut struct {
+	statsOut
+	Gateways []statsOut `json:"gateways"`
 }
 
 // VolumeStats returns the command "volume stats".
 func VolumeStats() *cobra.Command {
-	return verb.New("stats [VOLUME]", "Show IOPS, MB/s and latencies of the last 2 s, of one volume or of all that are in use", cobra.MaximumNArgs(1),
+	return verb.NewCommand("stats [VOLUME]", "Show IOPS, MB/s and latencies of the last 2 s, of one volume or of all that are in use", cobra.MaximumNArgs(1),
 		func(ctx context.Context, s *verb.Session, args []string) error {
 			q := &metav1.ShowFiguresRequest{}
 			if len(args) > 0 {
@@ -83,19 +83,19 @@ func VolumeStats() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			volumes := newFiguresOut(r.GetVolumes())
+			volumes := newStatsOut(r.GetVolumes())
 			if len(args) == 0 || len(volumes) != 1 {
 				return s.Print(volumes, func(w io.Writer) {
-					if rows(w, "VOLUME", volumes, len(volumes)); len(volumes) == 0 {
+					if writeStats(w, "VOLUME", volumes, len(volumes)); len(volumes) == 0 {
 						fmt.Fprintln(w, "no volume had an operation in the last 2 s")
 					}
 				})
 			}
-			o := statsOut{volumes[0], newFiguresOut(r.GetGateways())}
+			o := volumeStatsOut{volumes[0], newStatsOut(r.GetGateways())}
 			return s.Print(o, func(w io.Writer) {
-				rows(w, "VOLUME", volumes, 1)
-				gap(w)
-				rows(w, "THROUGH", o.Gateways, len(o.Gateways))
+				writeStats(w, "VOLUME", volumes, 1)
+				writeStatsGap(w)
+				writeStats(w, "THROUGH", o.Gateways, len(o.Gateways))
 			})
 		})
 }
@@ -114,7 +114,7 @@ type taskOut struct {
 
 // ClusterTasks returns the command "cluster tasks".
 func ClusterTasks() *cobra.Command {
-	return verb.New("tasks", "List long work with its progress: drains, moves, scrubs, flattens, imports", cobra.NoArgs,
+	return verb.NewCommand("tasks", "List long work with its progress: drains, moves, scrubs, flattens, imports", cobra.NoArgs,
 		func(ctx context.Context, s *verb.Session, _ []string) error {
 			r, err := s.Admin.ListTasks(ctx, &metav1.ListTasksRequest{})
 			if err != nil {
@@ -127,10 +127,10 @@ func ClusterTasks() *cobra.Command {
 				})
 			}
 			return s.Print(out, func(w io.Writer) {
-				verb.Row(w, "KIND", "SUBJECT", "DONE", "RATE", "TIME LEFT", "ERROR")
+				verb.WriteRow(w, "KIND", "SUBJECT", "DONE", "RATE", "TIME LEFT", "ERROR")
 				for _, t := range r.GetTasks() {
 					p := NewProgress(t, time.Now())
-					verb.Row(w, t.GetKind(), p.Title, p.Amount, p.Rate, p.Left, verb.Dash(t.GetError()))
+					verb.WriteRow(w, t.GetKind(), p.Title, p.Amount, p.Rate, p.Left, verb.OrDash(t.GetError()))
 				}
 			})
 		})

@@ -25,54 +25,54 @@ import (
 )
 
 const (
-	// refresh is the time between two screens. Gateways report as often. patience bounds the calls for one screen.
-	refresh, patience = 2 * time.Second, 4 * time.Second
-	// alarmsShown bounds the alarms on a screen.
-	alarmsShown = 3
+	// topRefresh is the time between two screens. Gateways report as often. patience bounds the calls for one screen.
+	topRefresh, topTimeout = 2 * time.Second, 4 * time.Second
+	// topAlarmsMax bounds the alarms on a screen.
+	topAlarmsMax = 3
 )
 
 // Sequences of the terminal: the second screen without a cursor, the way back, and the corner with the rest erased.
-const enter, leave, home, eraseLine, eraseRest = "\x1b[?1049h\x1b[?25l", "\x1b[?25h\x1b[?1049l", "\x1b[H", "\x1b[K", "\x1b[J"
+const ansiEnter, ansiLeave, ansiHome, ansiEraseLine, ansiEraseRest = "\x1b[?1049h\x1b[?25l", "\x1b[?25h\x1b[?1049l", "\x1b[H", "\x1b[K", "\x1b[J"
 
-// orders are the values of --sort.
-var orders = map[string]func(figuresOut) float64{
-	"iops":    func(f figuresOut) float64 { return f.ReadsPerSecond + f.WritesPerSecond },
-	"bytes":   func(f figuresOut) float64 { return f.ReadBytesPerSecond + f.WrittenBytesPerSecond },
-	"p99":     func(f figuresOut) float64 { return float64(f.P99Us) },
-	"waiting": func(f figuresOut) float64 { return float64(f.Waiting) },
+// topOrders are the values of --sort.
+var topOrders = map[string]func(statsOut) float64{
+	"iops":    func(f statsOut) float64 { return f.ReadsPerSecond + f.WritesPerSecond },
+	"bytes":   func(f statsOut) float64 { return f.ReadBytesPerSecond + f.WrittenBytesPerSecond },
+	"p99":     func(f statsOut) float64 { return float64(f.P99Us) },
+	"waiting": func(f statsOut) float64 { return float64(f.Waiting) },
 }
 
-// screen is the cluster at one moment.
-type screen struct {
-	Healthy  bool         `json:"healthy"`
-	Problems []string     `json:"problems"`
-	Volumes  []figuresOut `json:"volumes"`
-	Gateways []figuresOut `json:"gateways"`
-	Disks    []figuresOut `json:"disks"`
+// topScreen is the cluster at one moment.
+type topScreen struct {
+	Healthy  bool       `json:"healthy"`
+	Problems []string   `json:"problems"`
+	Volumes  []statsOut `json:"volumes"`
+	Gateways []statsOut `json:"gateways"`
+	Disks    []statsOut `json:"disks"`
 	summary  string
 }
 
-// Command returns the command "top".
-func Command() *cobra.Command {
+// TopCommand returns the command "top".
+func TopCommand() *cobra.Command {
 	var once bool
 	var sort string
-	c := verb.New("top", "Watch the busiest volumes, the gateways and the disks", cobra.NoArgs, func(ctx context.Context, s *verb.Session, _ []string) error {
-		order := orders[sort]
+	c := verb.NewCommand("top", "Watch the busiest volumes, the gateways and the disks", cobra.NoArgs, func(ctx context.Context, s *verb.Session, _ []string) error {
+		order := topOrders[sort]
 		if order == nil {
 			return fmt.Errorf("--sort %q: choose iops, bytes, p99 or waiting", sort)
 		}
-		first, err := look(ctx, s, order, s.Timeout)
+		first, err := fetchScreen(ctx, s, order, s.Timeout)
 		if err != nil {
 			return err
 		}
-		if _, terminal := window(s.Out); once || s.JSON || !terminal {
+		if _, terminal := terminalSize(s.Out); once || s.JSON || !terminal {
 			return s.Print(first, func(w io.Writer) { first.write(w, math.MaxInt) })
 		}
-		s.Err.End() // the screen tells of a metaserver that does not answer
-		return watch(ctx, s, first, order)
+		s.Err.Stop() // the screen tells of a metaserver that does not answer
+		return watchScreen(ctx, s, first, order)
 	})
-	verb.Lasting(c)
-	verb.DefaultTimeout(c, verb.Timeout)
+	verb.MarkLongRunning(c)
+	verb.SetDefaultTimeout(c, verb.CallTimeout)
 	c.Long = c.Short + ".\n\nAt a terminal the view refreshes every 2 s until Ctrl-C. Elsewhere it is printed once."
 	c.Example = "  ashlar top\n  ashlar top --sort p99 --once"
 	c.Flags().BoolVar(&once, "once", false, "print the view once")
@@ -80,7 +80,7 @@ func Command() *cobra.Command {
 	return c
 }
 
-func look(ctx context.Context, s *verb.Session, order func(figuresOut) float64, limit time.Duration) (*screen, error) {
+func fetchScreen(ctx context.Context, s *verb.Session, order func(statsOut) float64, limit time.Duration) (*topScreen, error) {
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
 	st, err := s.Admin.ClusterStatus(ctx, &metav1.ClusterStatusRequest{})
@@ -91,44 +91,44 @@ func look(ctx context.Context, s *verb.Session, order func(figuresOut) float64, 
 	if err != nil {
 		return nil, err
 	}
-	o := &screen{
+	o := &topScreen{
 		Healthy: st.GetHealthy(), Problems: verb.OrEmpty(st.GetProblems()),
-		Volumes: newFiguresOut(r.GetVolumes()), Gateways: newFiguresOut(r.GetGateways()), Disks: newFiguresOut(r.GetDisks()),
+		Volumes: newStatsOut(r.GetVolumes()), Gateways: newStatsOut(r.GetGateways()), Disks: newStatsOut(r.GetDisks()),
 	}
-	for _, list := range [][]figuresOut{o.Volumes, o.Gateways, o.Disks} {
-		slices.SortStableFunc(list, func(a, b figuresOut) int { return cmp.Compare(order(b), order(a)) })
+	for _, list := range [][]statsOut{o.Volumes, o.Gateways, o.Disks} {
+		slices.SortStableFunc(list, func(a, b statsOut) int { return cmp.Compare(order(b), order(a)) })
 	}
 	state := "healthy"
 	if !o.Healthy {
 		state = fmt.Sprintf("problems: %d", len(o.Problems))
 	}
 	o.summary = fmt.Sprintf("%s  %s | %s IOPS, %s MB/s, p99 %s | %s of %s in use", time.Now().Format(time.TimeOnly), state, Count(IOPS(r.GetTotal())),
-		Megabytes(Bytes(r.GetTotal())), Latency(float64(r.GetTotal().GetP99Us())), size.Text(st.GetUsed()), size.Text(st.GetCapacity()))
+		Megabytes(Throughput(r.GetTotal())), Latency(float64(r.GetTotal().GetP99Us())), size.Size(st.GetUsed()), size.Size(st.GetCapacity()))
 	return o, nil
 }
 
 // write writes the view in about lines lines. Gateways and disks take a quarter each at most.
-func (o *screen) write(w io.Writer, lines int) {
-	shown := o.Problems[:min(len(o.Problems), alarmsShown)]
+func (o *topScreen) write(w io.Writer, lines int) {
+	shown := o.Problems[:min(len(o.Problems), topAlarmsMax)]
 	for _, line := range append([]string{o.summary}, shown...) {
-		verb.Row(w, strings.ReplaceAll(line, "\t", " "))
+		verb.WriteRow(w, strings.ReplaceAll(line, "\t", " "))
 	}
 	const frames = 3 * 3 // a gap, a head and a count of the rest, for each table
 	room := max(lines-1-len(shown)-frames, 3)
 	gateways, disks := min(len(o.Gateways), max(room/4, 1)), min(len(o.Disks), max(room/4, 1))
-	gap(w)
-	rows(w, "VOLUME", o.Volumes, room-gateways-disks)
-	gap(w)
-	rows(w, "GATEWAY", o.Gateways, gateways)
-	gap(w)
-	rows(w, "DISK", o.Disks, max(disks, room-gateways-len(o.Volumes)))
+	writeStatsGap(w)
+	writeStats(w, "VOLUME", o.Volumes, room-gateways-disks)
+	writeStatsGap(w)
+	writeStats(w, "GATEWAY", o.Gateways, gateways)
+	writeStatsGap(w)
+	writeStats(w, "DISK", o.Disks, max(disks, room-gateways-len(o.Volumes)))
 }
 
-// watch draws the view until ctx ends.
-func watch(ctx context.Context, s *verb.Session, o *screen, order func(figuresOut) float64) error {
-	_, _ = io.WriteString(s.Out, enter)
-	defer io.WriteString(s.Out, leave) //nolint:errcheck // the terminal is gone then
-	tick := time.NewTicker(refresh)
+// watchScreen draws the view until ctx ends.
+func watchScreen(ctx context.Context, s *verb.Session, o *topScreen, order func(statsOut) float64) error {
+	_, _ = io.WriteString(s.Out, ansiEnter)
+	defer io.WriteString(s.Out, ansiLeave) //nolint:errcheck // the terminal is gone then
+	tick := time.NewTicker(topRefresh)
 	defer tick.Stop()
 	for {
 		if _, err := io.WriteString(s.Out, o.frame(s.Out)); err != nil {
@@ -139,14 +139,14 @@ func watch(ctx context.Context, s *verb.Session, o *screen, order func(figuresOu
 			return nil
 		case <-tick.C:
 		}
-		next, err := look(ctx, s, order, patience)
+		next, err := fetchScreen(ctx, s, order, topTimeout)
 		switch code := status.Code(err); {
 		case ctx.Err() != nil:
 			return nil
 		case err == nil:
 			o = next
 		case code == codes.DeadlineExceeded || code == codes.Unavailable:
-			o = &screen{summary: time.Now().Format(time.TimeOnly) + "  " + status.Convert(err).Message()}
+			o = &topScreen{summary: time.Now().Format(time.TimeOnly) + "  " + status.Convert(err).Message()}
 		default:
 			return err
 		}
@@ -154,8 +154,8 @@ func watch(ctx context.Context, s *verb.Session, o *screen, order func(figuresOu
 }
 
 // frame returns the view, cut to the size of the terminal. Texts of other daemons can not steer the terminal.
-func (o *screen) frame(terminal io.Writer) string {
-	win, _ := window(terminal)
+func (o *topScreen) frame(terminal io.Writer) string {
+	win, _ := terminalSize(terminal)
 	var text bytes.Buffer
 	w := tabwriter.NewWriter(&text, 0, 0, 2, ' ', 0)
 	o.write(w, int(win.Row))
@@ -164,13 +164,13 @@ func (o *screen) frame(terminal io.Writer) string {
 	lines = lines[:min(len(lines), int(win.Row))]
 	for i, l := range lines {
 		printable := slices.DeleteFunc([]rune(l), unicode.IsControl)
-		lines[i] = string(printable[:min(len(printable), int(win.Col)-1)]) + eraseLine
+		lines[i] = string(printable[:min(len(printable), int(win.Col)-1)]) + ansiEraseLine
 	}
-	return home + strings.Join(lines, "\r\n") + eraseRest
+	return ansiHome + strings.Join(lines, "\r\n") + ansiEraseRest
 }
 
-// window returns the size of a terminal, and whether w is one.
-func window(w io.Writer) (unix.Winsize, bool) {
+// terminalSize returns the size of a terminal, and whether w is one.
+func terminalSize(w io.Writer) (unix.Winsize, bool) {
 	if f, ok := w.(*os.File); ok {
 		if size, err := unix.IoctlGetWinsize(int(f.Fd()), unix.TIOCGWINSZ); err == nil {
 			return unix.Winsize{Row: cmp.Or(size.Row, 24), Col: cmp.Or(size.Col, 100)}, true

@@ -11,8 +11,8 @@ import (
 // IOPS returns the reads and writes in a second.
 func IOPS(f *metav1.Figures) float64 { return f.GetReadsPerSecond() + f.GetWritesPerSecond() }
 
-// Bytes returns the bytes that are read and written in a second.
-func Bytes(f *metav1.Figures) float64 {
+// Throughput returns the bytes that are read and written in a second.
+func Throughput(f *metav1.Figures) float64 {
 	return f.GetReadBytesPerSecond() + f.GetWrittenBytesPerSecond()
 }
 
@@ -50,8 +50,8 @@ func Latency(us float64) string {
 	return fmt.Sprintf("%.1f s", us/1e6)
 }
 
-// Span formats a time in its largest unit.
-func Span(d time.Duration) string {
+// Duration formats a time in its largest unit.
+func Duration(d time.Duration) string {
 	switch {
 	case d < 2*time.Minute:
 		return fmt.Sprintf("%d s", d.Round(time.Second)/time.Second)
@@ -83,13 +83,13 @@ func NewProgress(t *metav1.Task, now time.Time) Progress {
 		return p
 	}
 	drain := t.GetKind() == "drain"
-	p.Amount, p.Percent = size.Text(done)+" of "+size.Text(total), int(float64(done)*100/float64(total))
+	p.Amount, p.Percent = size.Size(done)+" of "+size.Size(total), int(float64(done)*100/float64(total))
 	if drain {
 		p.Amount = fmt.Sprintf("%d of %d copysets", done, total)
 	}
 	if age := now.Sub(time.UnixMilli(t.GetStartedUnixMs())); t.GetStartedUnixMs() != 0 && done > 0 && age >= time.Second {
 		rate := float64(done) / age.Seconds()
-		if p.Left = Span(time.Duration(min(float64(total-done)/rate, 1e9) * float64(time.Second))); !drain {
+		if p.Left = Duration(time.Duration(min(float64(total-done)/rate, 1e9) * float64(time.Second))); !drain {
 			p.Rate = Megabytes(rate) + " MB/s"
 		}
 	}

@@ -19,16 +19,16 @@ const (
 	// heapPiece is the size of one allocation for that, in bytes. The runtime clears recycled memory, and with it the
 	// whole allocation.
 	heapPiece = 4 << 20
-	// hugePages is the file with the kernel's setting for huge pages.
-	hugePages = "/sys/kernel/mm/transparent_hugepage/enabled"
+	// hugePagesFile is the file with the kernel's setting for huge pages.
+	hugePagesFile = "/sys/kernel/mm/transparent_hugepage/enabled"
 )
 
-// HugeHeap places the heap of a daemon in huge pages, if the kernel gives them on request. Then a payload is one
+// UseHugePages places the heap of a daemon in huge pages, if the kernel gives them on request. Then a payload is one
 // piece of memory for the disk, not one for each 4 KiB. A growing heap costs one page fault for each 2 MiB. The
 // runtime does not request huge pages, and does not announce growth. So HugeHeap makes the heap large once, without
 // touching the memory, and requests huge pages for all of it. Later allocations lie there.
-var HugeHeap = sync.OnceFunc(func() {
-	if !canAsk() {
+var UseHugePages = sync.OnceFunc(func() {
+	if !hugePagesAvailable() {
 		return
 	}
 	space := make([][]byte, heapSpace/heapPiece)
@@ -40,13 +40,13 @@ var HugeHeap = sync.OnceFunc(func() {
 	runtime.GC() // returns the space to the heap, and keeps it from delaying the next collection
 })
 
-// KeepFreed lets the process keep freed memory until the kernel needs it (MADV_FREE). By default the runtime returns
+// KeepFreedMemory lets the process keep freed memory until the kernel needs it (MADV_FREE). By default the runtime returns
 // it at once. Taking it again costs more than the writes that it was for, above all in a virtual machine, and breaks
 // up huge pages. The runtime reads this setting from the environment at its start. So the program executes itself
 // again, as the same process.
-func KeepFreed() error {
+func KeepFreedMemory() error {
 	have := os.Getenv("GODEBUG")
-	want := FreedSetting(have)
+	want := KeepFreedGODEBUG(have)
 	if want == have {
 		return nil
 	}
@@ -60,8 +60,8 @@ func KeepFreed() error {
 	return os.NewSyscallError("exec", unix.Exec(self, os.Args, os.Environ()))
 }
 
-// FreedSetting returns GODEBUG with the setting for KeepFreed. A setting by the user stays as it is.
-func FreedSetting(have string) string {
+// KeepFreedGODEBUG returns GODEBUG with the setting for KeepFreed. A setting by the user stays as it is.
+func KeepFreedGODEBUG(have string) string {
 	const setting = "madvdontneed="
 	if strings.Contains(have, setting) {
 		return have
@@ -69,9 +69,9 @@ func FreedSetting(have string) string {
 	return strings.TrimPrefix(have+","+setting+"0", ",")
 }
 
-// canAsk tells whether the kernel gives huge pages on request, and no limit counts address space.
-func canAsk() bool {
-	mode, err := os.ReadFile(hugePages)
+// hugePagesAvailable tells whether the kernel gives huge pages on request, and no limit counts address space.
+func hugePagesAvailable() bool {
+	mode, err := os.ReadFile(hugePagesFile)
 	if err != nil || !bytes.Contains(mode, []byte("[madvise]")) || debug.SetMemoryLimit(-1) != math.MaxInt64 {
 		return false
 	}

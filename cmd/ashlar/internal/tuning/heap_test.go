@@ -14,8 +14,8 @@ import (
 // inChild says that a test runs in a process of its own, which alone makes the process's heap.
 const inChild = "ASHLAR_TEST_CHILD"
 
-// again runs the test that calls it once more, in a process of its own, and returns what that prints.
-func again(t *testing.T, env ...string) (pid int, out string) {
+// rerunInChild runs the test that calls it once more, in a process of its own, and returns what that prints.
+func rerunInChild(t *testing.T, env ...string) (pid int, out string) {
 	t.Helper()
 	cmd := exec.CommandContext(t.Context(), os.Args[0], "-test.run=^"+t.Name()+"$")
 	cmd.Env = append(append(os.Environ(), inChild+"=1"), env...)
@@ -29,14 +29,14 @@ func again(t *testing.T, env ...string) (pid int, out string) {
 // TestHugeHeap: what is allocated after HugeHeap lies in huge pages, and the space for it costs no memory.
 func TestHugeHeap(t *testing.T) {
 	if os.Getenv(inChild) == "" {
-		if !canAsk() {
+		if !hugePagesAvailable() {
 			t.Skip("there are no huge pages for the asking here")
 		}
-		again(t)
+		rerunInChild(t)
 		return
 	}
 	before := memory(t, "Rss")
-	HugeHeap()
+	UseHugePages()
 	if grown := memory(t, "Rss") - before; grown > 4*heapPiece && !raceEnabled {
 		t.Errorf("%d MiB of memory were taken at once", grown>>20)
 	}
@@ -53,7 +53,7 @@ func TestHugeHeap(t *testing.T) {
 // TestKeepFreed: the program begins anew once, as the same process, and keeps what else was set.
 func TestKeepFreed(t *testing.T) {
 	if os.Getenv(inChild) != "" {
-		if err := KeepFreed(); err != nil {
+		if err := KeepFreedMemory(); err != nil {
 			t.Fatal(err)
 		}
 		fmt.Printf("%d %s\n", os.Getpid(), os.Getenv("GODEBUG"))
@@ -64,7 +64,7 @@ func TestKeepFreed(t *testing.T) {
 		{"gctrace=0", "gctrace=0,madvdontneed=0"},
 		{"madvdontneed=1", "madvdontneed=1"},
 	} {
-		pid, out := again(t, "GODEBUG="+c.have)
+		pid, out := rerunInChild(t, "GODEBUG="+c.have)
 		if want := fmt.Sprintf("%d %s\n", pid, c.want); !strings.HasPrefix(out, want) {
 			t.Errorf("GODEBUG=%s: %q, want %q", c.have, out, want)
 		}

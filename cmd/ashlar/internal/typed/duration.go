@@ -6,8 +6,8 @@ import (
 	"time"
 )
 
-// Duration parses what time.ParseDuration accepts, or a whole number of days such as 7d.
-func Duration(text string) (time.Duration, error) {
+// ParseDuration parses what time.ParseDuration accepts, or a whole number of days such as 7d.
+func ParseDuration(text string) (time.Duration, error) {
 	days, ok := strings.CutSuffix(text, "d")
 	if !ok {
 		return time.ParseDuration(text)

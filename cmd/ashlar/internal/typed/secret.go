@@ -12,9 +12,9 @@ import (
 // secretFileMax bounds a file with a secret, in bytes.
 const secretFileMax = 4096
 
-// Secret reads a secret from a file, "-" for stdin, without the line end; empty for no file. Secrets are not
+// ReadSecret reads a secret from a file, "-" for stdin, without the line end; empty for no file. Secrets are not
 // taken as arguments, because other users of the machine can see arguments.
-func Secret(ctx context.Context, flag, name string) (string, error) {
+func ReadSecret(ctx context.Context, flag, name string) (string, error) {
 	var from io.Reader
 	switch name {
 	case "":
@@ -34,7 +34,7 @@ func Secret(ctx context.Context, flag, name string) (string, error) {
 	if err != nil {
 		return "", fmt.Errorf("%s: %w", flag, err)
 	}
-	secret, err := Line(b)
+	secret, err := DecodeLine(b)
 	if err != nil {
 		return "", fmt.Errorf("%s: %s %w", flag, name, err)
 	}

@@ -12,10 +12,10 @@ import (
 	"unicode/utf8"
 )
 
-// Line returns the one line of a file, without its end. It accepts the byte-order mark and the UTF-16 of Notepad and
+// DecodeLine returns the one line of a file, without its end. It accepts the byte-order mark and the UTF-16 of Notepad and
 // PowerShell.
-func Line(file []byte) (string, error) {
-	text, err := Text(file)
+func DecodeLine(file []byte) (string, error) {
+	text, err := DecodeText(file)
 	if err != nil {
 		return "", err
 	}
@@ -26,23 +26,23 @@ func Line(file []byte) (string, error) {
 	if strings.ContainsAny(text, "\r\n") {
 		return "", errors.New("has more than one line")
 	}
-	return text, Check(text)
+	return text, CheckText(text)
 }
 
 var (
-	markUTF8    = []byte{0xEF, 0xBB, 0xBF}
-	markLittle  = []byte{0xFF, 0xFE}
-	markBig     = []byte{0xFE, 0xFF}
+	bomUTF8     = []byte{0xEF, 0xBB, 0xBF}
+	bomUTF16LE  = []byte{0xFF, 0xFE}
+	bomUTF16BE  = []byte{0xFE, 0xFF}
 	errEncoding = errors.New("is neither UTF-8 nor UTF-16: save it as UTF-8")
 )
 
-// Text returns the content of a file in UTF-8 or UTF-16, without a byte-order mark.
-func Text(b []byte) (string, error) {
+// DecodeText returns the content of a file in UTF-8 or UTF-16, without a byte-order mark.
+func DecodeText(b []byte) (string, error) {
 	var order binary.ByteOrder
 	switch {
-	case bytes.HasPrefix(b, markLittle):
+	case bytes.HasPrefix(b, bomUTF16LE):
 		b, order = b[2:], binary.LittleEndian
-	case bytes.HasPrefix(b, markBig):
+	case bytes.HasPrefix(b, bomUTF16BE):
 		b, order = b[2:], binary.BigEndian
 	case len(b) >= 2 && b[0] != 0 && b[1] == 0:
 		order = binary.LittleEndian
@@ -50,7 +50,7 @@ func Text(b []byte) (string, error) {
 		order = binary.BigEndian
 	}
 	if order == nil {
-		b = bytes.TrimPrefix(b, markUTF8)
+		b = bytes.TrimPrefix(b, bomUTF8)
 		if !utf8.Valid(b) {
 			return "", errEncoding
 		}
@@ -66,8 +66,8 @@ func Text(b []byte) (string, error) {
 	return string(utf16.Decode(units)), nil
 }
 
-// seen are characters that are a mistake at the ends of a text, each with its name.
-var seen = map[rune]string{
+// strayChars are characters that are a mistake at the ends of a text, each with its name.
+var strayChars = map[rune]string{
 	' ': "a blank", '\t': "a tab", '\n': "a line end", '\r': "a line end",
 	'"': "a quotation mark", '\'': "a quotation mark", '`': "a quotation mark",
 	'“': "a quotation mark", '”': "a quotation mark", '„': "a quotation mark", '‘': "a quotation mark", '’': "a quotation mark",
@@ -75,14 +75,14 @@ var seen = map[rune]string{
 	'\u00A0': "a no-break space", '\uFEFF': "a byte-order mark", '\u200B': "a zero-width space",
 }
 
-// Check refuses a text with characters that are a mistake: those in seen at its ends, and other invisible ones
+// CheckText refuses a text with characters that are a mistake: those in seen at its ends, and other invisible ones
 // anywhere. The error names the character.
-func Check(text string) error {
+func CheckText(text string) error {
 	if !utf8.ValidString(text) {
 		return errors.New("is no UTF-8 text")
 	}
 	for _, r := range text {
-		if r != ' ' && r != '\t' && (unicode.IsControl(r) || unicode.Is(unicode.Cf, r)) && seen[r] == "" {
+		if r != ' ' && r != '\t' && (unicode.IsControl(r) || unicode.Is(unicode.Cf, r)) && strayChars[r] == "" {
 			return fmt.Errorf("has an invisible character (%U): write it anew", r)
 		}
 	}
@@ -92,7 +92,7 @@ func Check(text string) error {
 		r    rune
 		verb string
 	}{{first, "begins"}, {last, "ends"}} {
-		name := seen[end.r]
+		name := strayChars[end.r]
 		if name == "" && unicode.IsSpace(end.r) {
 			name = fmt.Sprintf("a blank (%U)", end.r)
 		}

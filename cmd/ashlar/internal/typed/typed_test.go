@@ -29,7 +29,7 @@ func TestLine(t *testing.T) {
 		{"se\xFCcret", "", "neither UTF-8 nor UTF-16"},
 		{"\xFF\xFEs\x00e", "", "neither UTF-8 nor UTF-16"},
 	} {
-		got, err := Line([]byte(c.file))
+		got, err := DecodeLine([]byte(c.file))
 		switch {
 		case c.err == "" && (err != nil || got != c.want):
 			t.Errorf("%q: %q, %v", c.file, got, err)

@@ -8,18 +8,18 @@ import (
 	"github.com/spf13/cobra"
 )
 
-// nearMax bounds the proposed commands.
-const nearMax = 6
+// suggestionsMax bounds the proposed commands.
+const suggestionsMax = 6
 
-// unknown returns the error text for an unknown command after c, with similar commands.
-func unknown(c *cobra.Command, words []string) string {
-	near := below(c, words[0])
+// unknownCommand returns the error text for an unknown command after c, with similar commands.
+func unknownCommand(c *cobra.Command, words []string) string {
+	near := similarSubcommands(c, words[0])
 	if len(near) == 0 && !c.HasParent() {
-		near = swapped(c, words)
+		near = verbFirstCommands(c, words)
 	}
 	text := fmt.Sprintf("unknown command %q for %q", words[0], c.CommandPath())
 	if len(near) > 0 {
-		return text + ": did you mean " + strings.Join(near[:min(len(near), nearMax)], " or ") + "?"
+		return text + ": did you mean " + strings.Join(near[:min(len(near), suggestionsMax)], " or ") + "?"
 	}
 	var all []string
 	for _, v := range c.Commands() {
@@ -30,8 +30,8 @@ func unknown(c *cobra.Command, words []string) string {
 	return text + ": choose " + strings.Join(all, ", ")
 }
 
-// below returns the direct subcommands of c that a word may mean.
-func below(c *cobra.Command, word string) []string {
+// similarSubcommands returns the direct subcommands of c that a word may mean.
+func similarSubcommands(c *cobra.Command, word string) []string {
 	var out []string
 	for _, v := range c.Commands() {
 		if v.IsAvailableCommand() && (slices.Contains(v.SuggestFor, strings.ToLower(word)) || similar(word, v.Name())) {
@@ -41,9 +41,9 @@ func below(c *cobra.Command, word string) []string {
 	return out
 }
 
-// swapped returns commands for words that begin with the verb: "create volume vm-1", "status". It prefers commands in
+// verbFirstCommands returns commands for words that begin with the verb: "create volume vm-1", "status". It prefers commands in
 // the group that the second word names, then commands with exactly that verb.
-func swapped(root *cobra.Command, words []string) []string {
+func verbFirstCommands(root *cobra.Command, words []string) []string {
 	var grouped, named, all []string
 	for _, group := range root.Commands() {
 		for _, v := range group.Commands() {
@@ -74,11 +74,11 @@ func similar(typed, name string) bool {
 	if len(typed) < 2 {
 		return false
 	}
-	return strings.HasPrefix(name, typed) || distance(typed, name) <= min(2, len(name)/3)
+	return strings.HasPrefix(name, typed) || editDistance(typed, name) <= min(2, len(name)/3)
 }
 
-// distance returns the number of letters to insert, delete or replace to make b of a.
-func distance(a, b string) int {
+// editDistance returns the number of letters to insert, delete or replace to make b of a.
+func editDistance(a, b string) int {
 	row := make([]int, len(b)+1)
 	for j := range row {
 		row[j] = j

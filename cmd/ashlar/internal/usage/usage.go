@@ -16,20 +16,20 @@ import (
 	"github.com/spf13/pflag"
 )
 
-// wrongError is an error of cobra or pflag with a better text.
-type wrongError struct {
+// usageError is an error of cobra or pflag with a better text.
+type usageError struct {
 	text string
 	err  error
 }
 
-func (e *wrongError) Error() string { return e.text }
-func (e *wrongError) Unwrap() error { return e.err }
+func (e *usageError) Error() string { return e.text }
+func (e *usageError) Unwrap() error { return e.err }
 
-// Explain gives all commands below root better errors for wrong command lines.
-func Explain(root *cobra.Command) {
+// ExplainUsageErrors gives all commands below root better errors for wrong command lines.
+func ExplainUsageErrors(root *cobra.Command) {
 	if !root.HasParent() {
-		root.SetFlagErrorFunc(Flag)
-		help(root)
+		root.SetFlagErrorFunc(ExplainFlagError)
+		makeHelpStrict(root)
 	}
 	check := root.Args
 	switch {
@@ -39,40 +39,40 @@ func Explain(root *cobra.Command) {
 		}
 		root.Args = func(c *cobra.Command, given []string) error {
 			if err := check(c, given); err != nil {
-				return &wrongError{unknown(c, given), err}
+				return &usageError{unknownCommand(c, given), err}
 			}
 			return nil
 		}
 	case check != nil:
 		root.Args = func(c *cobra.Command, given []string) error {
 			if err := check(c, given); err != nil {
-				return &wrongError{arguments(c, given, err), err}
+				return &usageError{explainArguments(c, given, err), err}
 			}
 			if err := c.ValidateRequiredFlags(); err != nil {
 				if i := slices.IndexFunc(given, inQuotes); i >= 0 {
-					return &wrongError{fmt.Sprintf("%q is one argument: leave its quotation marks out", given[i]), err}
+					return &usageError{fmt.Sprintf("%q is one argument: leave its quotation marks out", given[i]), err}
 				}
 				verb, must := "is", missingFlags(c)
 				if len(must) > 1 {
 					verb = "are"
 				}
-				return &wrongError{fmt.Sprintf("%s %s missing: %s", strings.Join(must, " and "), verb, line(c)), err}
+				return &usageError{fmt.Sprintf("%s %s missing: %s", strings.Join(must, " and "), verb, usageLine(c)), err}
 			}
 			return nil
 		}
 	}
 	for _, c := range root.Commands() {
-		Explain(c)
+		ExplainUsageErrors(c)
 	}
 }
 
-// line returns the usage line of a command.
-func line(c *cobra.Command) string {
+// usageLine returns the usage line of a command.
+func usageLine(c *cobra.Command) string {
 	return strings.TrimSpace(c.CommandPath() + " " + strings.Join(strings.Fields(c.Use)[1:], " "))
 }
 
-// arguments returns the error text for a missing argument or one too many.
-func arguments(c *cobra.Command, given []string, err error) string {
+// explainArguments returns the error text for a missing argument or one too many.
+func explainArguments(c *cobra.Command, given []string, err error) string {
 	var names []string
 	for _, w := range strings.Fields(c.Use)[1:] {
 		if strings.HasPrefix(w, "-") || strings.HasPrefix(w, "[") {
@@ -90,12 +90,12 @@ func arguments(c *cobra.Command, given []string, err error) string {
 	}
 	switch {
 	case len(given) < len(names):
-		return fmt.Sprintf("%s is missing: %s", names[len(given)], line(c))
+		return fmt.Sprintf("%s is missing: %s", names[len(given)], usageLine(c))
 	case len(given) > len(names):
 		if must := missingFlags(c); len(must) == 1 && len(given) == len(names)+1 {
 			return fmt.Sprintf("%q is one argument too many: write %s %s", given[len(names)], must[0], given[len(names)])
 		}
-		return fmt.Sprintf("%q is one argument too many: %s", given[len(names)], line(c))
+		return fmt.Sprintf("%q is one argument too many: %s", given[len(names)], usageLine(c))
 	}
 	return err.Error()
 }
@@ -111,8 +111,8 @@ func missingFlags(c *cobra.Command) []string {
 	return names
 }
 
-// help makes "ashlar help" refuse an unknown command.
-func help(root *cobra.Command) {
+// makeHelpStrict makes "ashlar help" refuse an unknown command.
+func makeHelpStrict(root *cobra.Command) {
 	root.InitDefaultHelpCmd()
 	for _, h := range root.Commands() {
 		if h.Name() != "help" {
@@ -121,7 +121,7 @@ func help(root *cobra.Command) {
 		show := h.Run
 		h.Run, h.RunE = nil, func(c *cobra.Command, words []string) error {
 			if of, rest, err := root.Find(words); err == nil && len(rest) > 0 && of.HasSubCommands() {
-				return errors.New(unknown(of, rest))
+				return errors.New(unknownCommand(of, rest))
 			}
 			show(c, words)
 			return nil
@@ -129,19 +129,19 @@ func help(root *cobra.Command) {
 	}
 }
 
-// Flag explains the error of a flag.
-func Flag(c *cobra.Command, err error) error {
+// ExplainFlagError explains the error of a flag.
+func ExplainFlagError(c *cobra.Command, err error) error {
 	if c.HasSubCommands() && len(c.Flags().Args()) > 0 {
-		return &wrongError{unknown(c, c.Flags().Args()), err} // the flag belongs to the unknown subcommand
+		return &usageError{unknownCommand(c, c.Flags().Args()), err} // the flag belongs to the unknown subcommand
 	}
 	var none *pflag.NotExistError
 	var empty *pflag.ValueRequiredError
 	var invalid *pflag.InvalidValueError
 	switch {
 	case errors.As(err, &none):
-		return &wrongError{unknownFlag(c, none), err}
+		return &usageError{unknownFlag(c, none), err}
 	case errors.As(err, &empty):
-		return &wrongError{fmt.Sprintf("--%s needs a value: see %s --help", empty.GetFlag().Name, c.CommandPath()), err}
+		return &usageError{fmt.Sprintf("--%s needs a value: see %s --help", empty.GetFlag().Name, c.CommandPath()), err}
 	case errors.As(err, &invalid):
 		f, why := invalid.GetFlag(), errors.Unwrap(invalid).Error()
 		switch f.Value.Type() {
@@ -152,7 +152,7 @@ func Flag(c *cobra.Command, err error) error {
 		case "bool":
 			why = "it takes no value: write --" + f.Name + " or leave it out"
 		}
-		return &wrongError{fmt.Sprintf("--%s %q: %s", f.Name, invalid.GetValue(), why), err}
+		return &usageError{fmt.Sprintf("--%s %q: %s", f.Name, invalid.GetValue(), why), err}
 	}
 	return err
 }

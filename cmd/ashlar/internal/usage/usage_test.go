@@ -13,8 +13,8 @@ import (
 
 var errStrict = errors.New("strict")
 
-// tree is a program with a group of verbs, a daemon that has verbs, and a command with an error of its own.
-func tree() *cobra.Command {
+// usageTree is a program with a group of verbs, a daemon that has verbs, and a command with an error of its own.
+func usageTree() *cobra.Command {
 	does := func(*cobra.Command, []string) error { return nil }
 	root := &cobra.Command{Use: "prog", SilenceErrors: true, SilenceUsage: true, RunE: does}
 	create := &cobra.Command{Use: "create NAME --size SIZE", Args: cobra.ExactArgs(1), RunE: does, SuggestFor: []string{"add"}}
@@ -34,15 +34,15 @@ func tree() *cobra.Command {
 		return nil
 	}}
 	root.AddCommand(volume, daemon, strict)
-	Explain(root)
+	ExplainUsageErrors(root)
 	root.SetOut(io.Discard)
 	root.SetErr(io.Discard)
 	return root
 }
 
-func enter(t *testing.T, line string) error {
+func runUsageTree(t *testing.T, line string) error {
 	t.Helper()
-	root := tree()
+	root := usageTree()
 	words := strings.Fields(line)
 	for i, w := range words {
 		words[i] = strings.ReplaceAll(w, "_", " ")
@@ -79,7 +79,7 @@ func TestWrongLines(t *testing.T) {
 		"volume create v --timeout 5":       `--timeout "5": give a time with its unit, such as 15s, 2m or 1h`,
 		"volume create v --read-only=maybe": `--read-only "maybe": it takes no value: write --read-only or leave it out`,
 	} {
-		if err := enter(t, line); err == nil || err.Error() != want {
+		if err := runUsageTree(t, line); err == nil || err.Error() != want {
 			t.Errorf("%s\n got %v\nwant %s", line, err, want)
 		}
 	}
@@ -87,11 +87,11 @@ func TestWrongLines(t *testing.T) {
 
 // TestSameErrors: the error of the command is inside, so that the exit status stays.
 func TestSameErrors(t *testing.T) {
-	if err := enter(t, "strict"); !errors.Is(err, errStrict) || err.Error() != "DIR is missing: prog strict DIR" {
+	if err := runUsageTree(t, "strict"); !errors.Is(err, errStrict) || err.Error() != "DIR is missing: prog strict DIR" {
 		t.Errorf("got %v", err)
 	}
 	var none *pflag.NotExistError
-	if err := enter(t, "volume list --x"); !errors.As(err, &none) {
+	if err := runUsageTree(t, "volume list --x"); !errors.As(err, &none) {
 		t.Errorf("got %v", err)
 	}
 }
@@ -99,7 +99,7 @@ func TestSameErrors(t *testing.T) {
 // TestRightLines: lines that are right are taken as before.
 func TestRightLines(t *testing.T) {
 	for _, line := range []string{"", "volume", "daemon", "daemon list", "volume create v --size 5 -o json", "strict d", "help", "help volume create"} {
-		if err := enter(t, line); err != nil {
+		if err := runUsageTree(t, line); err != nil {
 			t.Errorf("%q: %v", line, err)
 		}
 	}

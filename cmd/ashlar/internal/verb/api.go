@@ -13,8 +13,8 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/trust"
 )
 
-// apiFlags adds the flags for the way through a console.
-func apiFlags(c *cobra.Command) {
+// addAPIFlags adds the flags for the way through a console.
+func addAPIFlags(c *cobra.Command) {
 	c.Flags().String("api", os.Getenv("ASHLAR_API"), "`URL` of a console to call instead of the metaservers (or ASHLAR_API)")
 	c.Flags().String("api-fingerprint", os.Getenv("ASHLAR_API_FINGERPRINT"), "`SHA256` of the console's certificate (or ASHLAR_API_FINGERPRINT)")
 	c.Flags().String("token-file", os.Getenv("ASHLAR_TOKEN_FILE"), "`FILE` with the token for --api (or ASHLAR_TOKEN_FILE)")
@@ -38,7 +38,7 @@ func dialAPI(c *cobra.Command) (*metaclient.Client, error) {
 		if err != nil {
 			return nil, fmt.Errorf("--token-file: %w", err)
 		}
-		text, err := typed.Text(content)
+		text, err := typed.DecodeText(content)
 		if err != nil {
 			return nil, fmt.Errorf("--token-file: %s %w", name, err)
 		}

@@ -28,18 +28,18 @@ type caller struct {
 	token   *trust.Invitation
 }
 
-// MetaFlag adds --meta to a command.
-func MetaFlag(c *cobra.Command) {
+// AddMetaFlag adds --meta to a command.
+func AddMetaFlag(c *cobra.Command) {
 	c.Flags().String("meta", cmp.Or(os.Getenv(MetaEnv), metaDefault), "addresses of the metaservers, `HOST:PORT[,...]` (or "+MetaEnv+")")
 }
 
-// Meta returns the addresses of --meta, and whether the user has given them.
-func Meta(c *cobra.Command) (addresses []string, given bool) {
+// MetaAddresses returns the addresses of --meta, and whether the user has given them.
+func MetaAddresses(c *cobra.Command) (addresses []string, given bool) {
 	return splitList(c.Flag("meta").Value.String()), c.Flag("meta").Changed || os.Getenv(MetaEnv) != ""
 }
 
-// IdentityFlag adds --identity-dir to a command.
-func IdentityFlag(c *cobra.Command) {
+// AddIdentityFlag adds --identity-dir to a command.
+func AddIdentityFlag(c *cobra.Command) {
 	dir, set := os.LookupEnv(identityEnv)
 	if !set {
 		dir = trust.DefaultDir
@@ -76,16 +76,16 @@ func callerOf(c *cobra.Command) (*caller, error) {
 
 // asUser takes the token of a context, if one applies.
 func (w *caller) asUser(c *cobra.Command) error {
-	file, err := contexts.Load()
+	file, err := contexts.LoadContexts()
 	if err != nil {
 		return err
 	}
-	addresses, given := Meta(c)
+	addresses, given := MetaAddresses(c)
 	switch {
 	case w.context != "":
 		given = c.Flag("meta").Changed // ASHLAR_META may be that of another cluster
 	case given:
-		w.context = file.At(addresses)
+		w.context = file.ByAddress(addresses)
 	default:
 		w.context = file.Current
 	}
@@ -101,13 +101,13 @@ func (w *caller) asUser(c *cobra.Command) error {
 	return nil
 }
 
-// keepAuthority stores the cluster's new authority in the context, after a rotation. The old one counts no more then.
-func (w *caller) keepAuthority() error {
+// saveAuthority stores the cluster's new authority in the context, after a rotation. The old one counts no more then.
+func (w *caller) saveAuthority() error {
 	if w.token == nil || w.id.Met() == nil || *w.id.Met() == w.token.Authority {
 		return nil
 	}
 	w.token.Authority = *w.id.Met()
-	return contexts.Update(func(f *contexts.File) error {
+	return contexts.UpdateContexts(func(f *contexts.ContextFile) error {
 		if f.Contexts[w.context].Token == w.token.Secret {
 			f.Set(w.context, w.token)
 		}
@@ -118,7 +118,7 @@ func (w *caller) keepAuthority() error {
 // dial makes a client for the cluster in the flags of a command.
 func dial(c *cobra.Command) (*metaclient.Client, error) {
 	if c.Flag("context") == nil { // the command has no cluster, and the client is not asked
-		return connect(metaDefault, nil)
+		return dialMeta(metaDefault, nil)
 	}
 	if client, err := dialAPI(c); err != nil || client != nil {
 		return client, err
@@ -127,5 +127,5 @@ func dial(c *cobra.Command) (*metaclient.Client, error) {
 	if err != nil {
 		return nil, err
 	}
-	return connect(w.meta, w.id)
+	return dialMeta(w.meta, w.id)
 }

@@ -29,11 +29,11 @@ const MetaEnv = "ASHLAR_META"
 // metaDefault is the default address of a metaserver.
 const metaDefault = "127.0.0.1:7400"
 
-// Timeout bounds a command with a single call.
-const Timeout = metaclient.AdminTimeout
+// CallTimeout bounds a command with a single call.
+const CallTimeout = metaclient.AdminTimeout
 
-// options are the flags of every command.
-type options struct {
+// commonFlags are the flags of every command.
+type commonFlags struct {
 	output  string
 	timeout time.Duration
 }
@@ -50,14 +50,14 @@ type Session struct {
 	// Console: the calls go through a console (--api), and Meta has its address.
 	Console bool
 	Out     io.Writer
-	Err     *waiting.Teller
+	Err     *waiting.StatusWriter
 	JSON    bool
 	// Timeout is the value of --timeout. A Lasting command bounds each of its calls by it.
 	Timeout time.Duration
 }
 
-// Group makes a command that only has subcommands.
-func Group(use, short string, leaves ...*cobra.Command) *cobra.Command {
+// NewGroup makes a command that only has subcommands.
+func NewGroup(use, short string, leaves ...*cobra.Command) *cobra.Command {
 	c := &cobra.Command{
 		Use: use, Short: short, Args: cobra.NoArgs, DisableFlagsInUseLine: true,
 		RunE: func(c *cobra.Command, _ []string) error { return c.Help() },
@@ -67,10 +67,10 @@ func Group(use, short string, leaves ...*cobra.Command) *cobra.Command {
 	return c
 }
 
-// New makes a command that runs f with a connection.
-func New(use, short string, args cobra.PositionalArgs, f func(context.Context, *Session, []string) error) *cobra.Command {
+// NewCommand makes a command that runs f with a connection.
+func NewCommand(use, short string, args cobra.PositionalArgs, f func(context.Context, *Session, []string) error) *cobra.Command {
 	var c *cobra.Command
-	c = Local(use, short, args, func(ctx context.Context, s *Session, args []string) error {
+	c = NewLocalCommand(use, short, args, func(ctx context.Context, s *Session, args []string) error {
 		if client, err := dialAPI(c); err != nil {
 			return err
 		} else if client != nil {
@@ -86,58 +86,58 @@ func New(use, short string, args cobra.PositionalArgs, f func(context.Context, *
 			return err
 		}
 		err = f(ctx, s, args)
-		if kept := w.keepAuthority(); kept != nil {
+		if kept := w.saveAuthority(); kept != nil {
 			s.Err.Note("The cluster has a new certificate authority, and the context does not keep it: %v", kept)
 		}
 		if w.token != nil && status.Code(err) == codes.Unauthenticated {
-			return &Error{fmt.Sprintf("%s\nThe token is that of the context %q. With --identity-dir DIR the certificate of this machine counts instead.",
+			return &CallError{fmt.Sprintf("%s\nThe token is that of the context %q. With --identity-dir DIR the certificate of this machine counts instead.",
 				status.Convert(err).Message(), w.context), err}
 		}
 		return err
 	})
-	MetaFlag(c)
-	IdentityFlag(c)
-	apiFlags(c)
-	c.Flags().String("context", os.Getenv(contexts.Env), "`NAME` of the cluster and token to use (or "+contexts.Env+")")
+	AddMetaFlag(c)
+	AddIdentityFlag(c)
+	addAPIFlags(c)
+	c.Flags().String("context", os.Getenv(contexts.ContextEnv), "`NAME` of the cluster and token to use (or "+contexts.ContextEnv+")")
 	return c
 }
 
-// Local makes a command that runs f without a connection. f may make one with Connect.
-func Local(use, short string, args cobra.PositionalArgs, f func(context.Context, *Session, []string) error) *cobra.Command {
-	o := &options{}
+// NewLocalCommand makes a command that runs f without a connection. f may make one with Connect.
+func NewLocalCommand(use, short string, args cobra.PositionalArgs, f func(context.Context, *Session, []string) error) *cobra.Command {
+	o := &commonFlags{}
 	c := &cobra.Command{
 		Use: use, Short: short, Args: args, Aliases: aliases[strings.Fields(use)[0]],
 		RunE: func(c *cobra.Command, args []string) error { return o.run(c, args, f) },
 	}
 	c.Flags().StringVarP(&o.output, "output", "o", "table", "`FORMAT`: table or json")
-	c.Flags().DurationVar(&o.timeout, "timeout", Timeout, "longest `TIME` to try, such as 15s or 2m")
+	c.Flags().DurationVar(&o.timeout, "timeout", CallTimeout, "longest `TIME` to try, such as 15s or 2m")
 	return c
 }
 
-func (o *options) run(c *cobra.Command, args []string, f func(context.Context, *Session, []string) error) error {
+func (o *commonFlags) run(c *cobra.Command, args []string, f func(context.Context, *Session, []string) error) error {
 	if o.output != "table" && o.output != "json" {
 		return fmt.Errorf("-o %q: choose table or json", o.output)
 	}
 	if o.timeout <= 0 {
 		return fmt.Errorf("--timeout %v: give a time such as 15s", o.timeout)
 	}
-	if err := check(c, args); err != nil {
+	if err := checkArgs(c, args); err != nil {
 		return err
 	}
 	ctx, cancel := context.WithTimeout(c.Context(), o.timeout)
 	defer cancel()
-	if c.Annotations[lasting] != "" {
+	if c.Annotations[longRunning] != "" {
 		ctx = c.Context()
 	}
-	ctx, tell := waiting.Begin(ctx, c.OutOrStdout(), c.ErrOrStderr(), o.output == "json")
-	defer tell.End()
+	ctx, tell := waiting.StartStatus(ctx, c.OutOrStdout(), c.ErrOrStderr(), o.output == "json")
+	defer tell.Stop()
 	s := &Session{Out: c.OutOrStdout(), Err: tell, JSON: o.output == "json", Timeout: o.timeout}
 	defer s.close()
 	err := f(ctx, s, args)
 	if code := status.Code(err); s.Console && (code == codes.DeadlineExceeded || code == codes.Unavailable) {
-		return &Error{fmt.Sprintf("%s\nDo the console at %s and its metaservers run? See --api.", status.Convert(err).Message(), s.Meta[0]), err}
+		return &CallError{fmt.Sprintf("%s\nDo the console at %s and its metaservers run? See --api.", status.Convert(err).Message(), s.Meta[0]), err}
 	}
-	return explain(err, strings.Join(s.Meta, ","))
+	return explainError(err, strings.Join(s.Meta, ","))
 }
 
 // Connect replaces the connection of the session. id may be nil.
@@ -146,7 +146,7 @@ func (s *Session) Connect(addresses []string, id *trust.Identity) error {
 }
 
 func (s *Session) connect(meta string, id *trust.Identity) error {
-	client, err := connect(meta, id)
+	client, err := dialMeta(meta, id)
 	if err != nil {
 		return err
 	}
@@ -165,8 +165,8 @@ func (s *Session) close() {
 	}
 }
 
-// connect makes a client for metaservers in the form of --meta.
-func connect(meta string, id *trust.Identity) (*metaclient.Client, error) {
+// dialMeta makes a client for metaservers in the form of --meta.
+func dialMeta(meta string, id *trust.Identity) (*metaclient.Client, error) {
 	client, err := metaclient.Dial(splitList(meta), metaclient.Options{Identity: id})
 	if err == nil {
 		return client, nil
@@ -176,33 +176,33 @@ func connect(meta string, id *trust.Identity) (*metaclient.Client, error) {
 	if !errors.As(err, &form) && !errors.Is(err, metaclient.ErrNoAddress) {
 		text = fmt.Sprintf("--meta %q: %v", meta, err)
 	}
-	return nil, &Error{text, err}
+	return nil, &CallError{text, err}
 }
 
-// telling are the flags whose absence means more than any value: all hosts, every gateway, no authentication. An
+// nonEmptyFlags are the flags whose absence means more than any value: all hosts, every gateway, no authentication. An
 // empty value comes from an unset shell variable, so it is refused.
-var telling = map[string]bool{
+var nonEmptyFlags = map[string]bool{
 	"unbind from": true, "diff from": true, "create from": true, "redirect gateway": true, "chap-user": true, "chap-secret-file": true, "chap-old-secret-file": true,
 	"context": true, "mutual-user": true, "mutual-secret-file": true,
 }
 
-// check refuses empty arguments and flags, and values with characters that are a mistake (typed.Check).
-func check(c *cobra.Command, args []string) error {
+// checkArgs refuses empty arguments and flags, and values with characters that are a mistake (typed.Check).
+func checkArgs(c *cobra.Command, args []string) error {
 	for _, a := range args {
 		if a == "" {
 			return fmt.Errorf("an argument is empty: %s", strings.TrimSuffix(c.UseLine(), " [flags]"))
 		}
-		if err := typed.Check(a); err != nil {
+		if err := typed.CheckText(a); err != nil {
 			return fmt.Errorf("%q %w", a, err)
 		}
 	}
 	var err error
 	c.Flags().Visit(func(f *pflag.Flag) {
 		text := f.Value.String()
-		why := typed.Check(text)
+		why := typed.CheckText(text)
 		switch {
 		case err != nil:
-		case text == "" && (telling[f.Name] || telling[c.Name()+" "+f.Name]):
+		case text == "" && (nonEmptyFlags[f.Name] || nonEmptyFlags[c.Name()+" "+f.Name]):
 			err = fmt.Errorf("--%s is empty: give a value, or leave it out", f.Name)
 		case why != nil && !strings.HasSuffix(f.Name, "-file") && c.Name()+" "+f.Name != "create from":
 			err = fmt.Errorf("--%s: %q %w", f.Name, text, why)
@@ -222,33 +222,33 @@ func splitList(s string) []string {
 	return out
 }
 
-// Error is an error of the cluster with its remedy, in the words of the metaserver.
-type Error struct {
+// CallError is an error of the cluster with its remedy, in the words of the metaserver.
+type CallError struct {
 	Text  string
 	Cause error
 }
 
-func (e *Error) Error() string { return e.Text }
-func (e *Error) Unwrap() error { return e.Cause }
+func (e *CallError) Error() string { return e.Text }
+func (e *CallError) Unwrap() error { return e.Cause }
 
-// Exit is an error with an exit status of its own. Without Err nothing more is printed.
-type Exit struct {
+// ExitError is an error with an exit status of its own. Without Err nothing more is printed.
+type ExitError struct {
 	Status int
 	Err    error
 }
 
-func (e *Exit) Error() string {
+func (e *ExitError) Error() string {
 	if e.Err == nil {
 		return fmt.Sprintf("exit status %d", e.Status)
 	}
 	return e.Err.Error()
 }
 
-func (e *Exit) Unwrap() error { return e.Err }
+func (e *ExitError) Unwrap() error { return e.Err }
 
-// explain turns the error of a call into a text for the administrator.
-func explain(err error, meta string) error {
-	var known *Error
+// explainError turns the error of a call into a text for the administrator.
+func explainError(err error, meta string) error {
+	var known *CallError
 	if err == nil || errors.As(err, &known) {
 		return err
 	}
@@ -259,47 +259,47 @@ func explain(err error, meta string) error {
 	switch st.Code() {
 	case codes.DeadlineExceeded, codes.Unavailable:
 		if len(st.Details()) > 0 { // a standby answered, so the address is right
-			return &Error{st.Message(), err}
+			return &CallError{st.Message(), err}
 		}
-		return &Error{fmt.Sprintf("%s\nAre the metaservers at %s the right ones and running? See --meta and %s.", st.Message(), meta, MetaEnv), err}
+		return &CallError{fmt.Sprintf("%s\nAre the metaservers at %s the right ones and running? See --meta and %s.", st.Message(), meta, MetaEnv), err}
 	case codes.Canceled:
-		return &Error{"interrupted", err}
+		return &CallError{"interrupted", err}
 	case codes.Unimplemented:
-		return &Error{"the metaserver does not know this command: it runs an older version, upgrade it", err}
+		return &CallError{"the metaserver does not know this command: it runs an older version, upgrade it", err}
 	case codes.Internal, codes.DataLoss:
-		return &Error{"the metaserver and this program do not understand each other: see whether both have the same version. It said: " + st.Message(), err}
+		return &CallError{"the metaserver and this program do not understand each other: see whether both have the same version. It said: " + st.Message(), err}
 	}
-	return &Error{st.Message(), err}
+	return &CallError{st.Message(), err}
 }
 
-// DefaultTimeout sets the default of a command's --timeout.
-func DefaultTimeout(c *cobra.Command, d time.Duration) {
+// SetDefaultTimeout sets the default of a command's --timeout.
+func SetDefaultTimeout(c *cobra.Command, d time.Duration) {
 	f := c.Flags().Lookup("timeout")
 	f.DefValue = d.String()
 	_ = f.Value.Set(f.DefValue) // a valid duration
 }
 
-// lasting is the annotation of Lasting.
-const lasting = "lasting"
+// longRunning is the annotation of Lasting.
+const longRunning = "lasting"
 
-// Lasting marks a command that takes as long as its work does. Its context has no deadline.
-func Lasting(c *cobra.Command) {
-	c.Annotations = map[string]string{lasting: "yes"}
-	DefaultTimeout(c, time.Minute)
+// MarkLongRunning marks a command that takes as long as its work does. Its context has no deadline.
+func MarkLongRunning(c *cobra.Command) {
+	c.Annotations = map[string]string{longRunning: "yes"}
+	SetDefaultTimeout(c, time.Minute)
 	c.Flags().Lookup("timeout").Usage = "longest `TIME` to try each step, such as 15s or 2m"
 }
 
-// Span reads the time in a flag, which may be in days.
-func Span(flag, text string) (time.Duration, error) {
-	d, err := typed.Duration(text)
+// ParseDurationFlag reads the time in a flag, which may be in days.
+func ParseDurationFlag(flag, text string) (time.Duration, error) {
+	d, err := typed.ParseDuration(text)
 	if err != nil || d < time.Second {
 		return 0, fmt.Errorf("--%s %q: give a time with its unit, such as 30m, 12h or 90d", flag, text)
 	}
 	return d, nil
 }
 
-// SpanText formats seconds in the largest unit of which they are a whole number.
-func SpanText(seconds uint64) string {
+// Seconds formats seconds in the largest unit of which they are a whole number.
+func Seconds(seconds uint64) string {
 	for _, u := range []struct {
 		name    string
 		seconds uint64
@@ -311,8 +311,8 @@ func SpanText(seconds uint64) string {
 	return fmt.Sprint(seconds, "s")
 }
 
-// MustFlag marks a flag as required.
-func MustFlag(c *cobra.Command, name string) {
+// RequireFlag marks a flag as required.
+func RequireFlag(c *cobra.Command, name string) {
 	if err := c.MarkFlagRequired(name); err != nil {
 		panic("verb: the command has no flag " + name)
 	}

@@ -9,8 +9,8 @@ import (
 // aliases are other names of commands.
 var aliases = map[string][]string{"list": {"ls"}, "rename": {"mv"}, "delete": {"rm", "remove"}, "remove": {"rm", "delete"}, "show": {"info"}}
 
-// meant has the words of other tools for each command. The help proposes the command for them.
-var meant = map[string][]string{
+// synonyms has the words of other tools for each command. The help proposes the command for them.
+var synonyms = map[string][]string{
 	"create": {"add", "new", "make", "import"},
 	"delete": {"destroy", "del", "erase"},
 	"remove": {"destroy", "del", "forget"},
@@ -94,7 +94,7 @@ var examples = map[string]string{
 // ease adds examples to the subcommands of a group, and lets the shell complete their arguments.
 func ease(group string, leaves []*cobra.Command) {
 	for _, l := range leaves {
-		l.Example, l.SuggestFor = examples[group+" "+l.Name()], meant[l.Name()]
-		complete.Verb(l, dial)
+		l.Example, l.SuggestFor = examples[group+" "+l.Name()], synonyms[l.Name()]
+		complete.AddCompletion(l, dial)
 	}
 }

@@ -34,8 +34,8 @@ func PrintJSON(w io.Writer, v any) error {
 	return err
 }
 
-// Row writes one line of a table. It escapes control characters, so a cell cannot add lines or columns.
-func Row(w io.Writer, cells ...any) {
+// WriteRow writes one line of a table. It escapes control characters, so a cell cannot add lines or columns.
+func WriteRow(w io.Writer, cells ...any) {
 	for i, c := range cells {
 		if i > 0 {
 			_, _ = io.WriteString(w, "\t")
@@ -45,11 +45,11 @@ func Row(w io.Writer, cells ...any) {
 	_, _ = io.WriteString(w, "\n")
 }
 
-// Field writes one line of a list of names and values.
-func Field(w io.Writer, name string, value any) { Row(w, name+":", value) }
+// WriteField writes one line of a list of names and values.
+func WriteField(w io.Writer, name string, value any) { WriteRow(w, name+":", value) }
 
-// Dash returns a dash for an empty text.
-func Dash(s string) string {
+// OrDash returns a dash for an empty text.
+func OrDash(s string) string {
 	if s == "" {
 		return "-"
 	}
@@ -57,7 +57,7 @@ func Dash(s string) string {
 }
 
 // List joins texts; it returns a dash for an empty list.
-func List(items []string) string { return Dash(strings.Join(items, ", ")) }
+func List(items []string) string { return OrDash(strings.Join(items, ", ")) }
 
 // Age formats the time since unixMs, in milliseconds since 1970.
 func Age(unixMs int64) string {
@@ -78,8 +78,8 @@ func Age(unixMs int64) string {
 	return fmt.Sprintf("%dd ago", int(d/(24*time.Hour)))
 }
 
-// Yes returns "yes" or "no".
-func Yes(b bool) string {
+// YesNo returns "yes" or "no".
+func YesNo(b bool) string {
 	if b {
 		return "yes"
 	}

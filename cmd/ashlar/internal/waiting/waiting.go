@@ -22,18 +22,18 @@ import (
 )
 
 const (
-	// patience is the silence after which a command names a thing. Finding its name takes up to 0.4 s, so the silence
+	// silenceMax is the silence after which a command names a thing. Finding its name takes up to 0.4 s, so the silence
 	// stays below 2 s.
-	patience = time.Second
-	// lookEvery is the time between two looks for another thing.
-	lookEvery = 200 * time.Millisecond
-	// settled is the age from which a thing is named. A younger one may be a step of something that takes longer.
-	settled = 200 * time.Millisecond
+	silenceMax = time.Second
+	// statusPoll is the time between two looks for another thing.
+	statusPoll = 200 * time.Millisecond
+	// waitAgeMin is the age from which a thing is named. A younger one may be a step of something that takes longer.
+	waitAgeMin = 200 * time.Millisecond
 )
 
-// Teller writes the lines of a command to stderr, and names the awaited thing after a long silence. It is safe for
+// StatusWriter writes the lines of a command to stderr, and names the awaited thing after a long silence. It is safe for
 // use by several goroutines.
-type Teller struct {
+type StatusWriter struct {
 	out  io.Writer
 	call *awaited.Call
 	stop context.CancelFunc
@@ -41,17 +41,17 @@ type Teller struct {
 	// quiet: a program reads JSON from stdout and stderr as one.
 	quiet bool
 
-	mu    sync.Mutex
-	spoke time.Time // the last line
-	said  string    // the last such name
+	mu          sync.Mutex
+	lastWrite   time.Time // the last line
+	lastWaiting string    // the last such name
 }
 
-// Begin returns the context for the work of a command, and the writer for its stderr. The caller has to call End.
-func Begin(ctx context.Context, stdout, stderr io.Writer, json bool) (context.Context, *Teller) {
+// StartStatus returns the context for the work of a command, and the writer for its stderr. The caller has to call End.
+func StartStatus(ctx context.Context, stdout, stderr io.Writer, json bool) (context.Context, *StatusWriter) {
 	ctx, call := awaited.Watch(ctx)
 	look, stop := context.WithCancel(ctx)
-	t := &Teller{out: stderr, call: call, stop: stop, done: make(chan struct{}), spoke: time.Now()}
-	if t.quiet = json && merged(stdout, stderr); t.quiet {
+	t := &StatusWriter{out: stderr, call: call, stop: stop, done: make(chan struct{}), lastWrite: time.Now()}
+	if t.quiet = json && sameOutput(stdout, stderr); t.quiet {
 		stop()
 	}
 	go func() {
@@ -61,17 +61,17 @@ func Begin(ctx context.Context, stdout, stderr io.Writer, json bool) (context.Co
 	return ctx, t
 }
 
-// End stops the Teller. It writes no name after that.
-func (t *Teller) End() {
+// Stop stops the Teller. It writes no name after that.
+func (t *StatusWriter) Stop() {
 	t.stop()
 	<-t.done
 }
 
 // Write writes to stderr, with control characters escaped.
-func (t *Teller) Write(p []byte) (int, error) {
+func (t *StatusWriter) Write(p []byte) (int, error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.spoke = time.Now()
+	t.lastWrite = time.Now()
 	if _, err := io.WriteString(t.out, typed.EscapeLines(string(p))); err != nil {
 		return 0, err
 	}
@@ -79,14 +79,14 @@ func (t *Teller) Write(p []byte) (int, error) {
 }
 
 // Note writes a line of advice for a person. The line is left out when a program reads stdout and stderr as one.
-func (t *Teller) Note(format string, args ...any) {
+func (t *StatusWriter) Note(format string, args ...any) {
 	if !t.quiet {
 		_, _ = fmt.Fprintf(t, format+"\n", args...)
 	}
 }
 
-func (t *Teller) run(ctx context.Context) {
-	look := time.NewTicker(lookEvery)
+func (t *StatusWriter) run(ctx context.Context) {
+	look := time.NewTicker(statusPoll)
 	defer look.Stop()
 	for {
 		select {
@@ -97,32 +97,32 @@ func (t *Teller) run(ctx context.Context) {
 		if !t.silent() {
 			continue
 		}
-		if text := t.call.Now(ctx, settled); text != "" && ctx.Err() == nil {
-			t.tell(text)
+		if text := t.call.Now(ctx, waitAgeMin); text != "" && ctx.Err() == nil {
+			t.printWaiting(text)
 		}
 	}
 }
 
 // silent tells whether the silence is long enough to name a thing.
-func (t *Teller) silent() bool {
+func (t *StatusWriter) silent() bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return time.Since(t.spoke) >= patience
+	return time.Since(t.lastWrite) >= silenceMax
 }
 
-// tell writes a line, unless it equals the last one.
-func (t *Teller) tell(text string) {
+// printWaiting writes a line, unless it equals the last one.
+func (t *StatusWriter) printWaiting(text string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if text == t.said {
+	if text == t.lastWaiting {
 		return
 	}
-	t.said, t.spoke = text, time.Now()
+	t.lastWaiting, t.lastWrite = text, time.Now()
 	_, _ = fmt.Fprintf(t.out, "waiting for %s\n", typed.Escape(text))
 }
 
-// merged tells whether a program reads stdout and stderr as one, as with "2>&1 | jq".
-func merged(stdout, stderr io.Writer) bool {
+// sameOutput tells whether a program reads stdout and stderr as one, as with "2>&1 | jq".
+func sameOutput(stdout, stderr io.Writer) bool {
 	out, ok := stdout.(*os.File)
 	if !ok {
 		return false

@@ -29,8 +29,8 @@ func (s *stamped) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// slow names a thing as late as a metaserver may.
-func slow(name string) awaited.Name {
+// slowName names a thing as late as a metaserver may.
+func slowName(name string) awaited.Name {
 	return func(context.Context) string {
 		time.Sleep(400 * time.Millisecond)
 		return name
@@ -41,15 +41,15 @@ func slow(name string) awaited.Name {
 func TestSilence(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := &stamped{began: time.Now()}
-		ctx, tell := Begin(t.Context(), io.Discard, w, true)
-		end := awaited.On(ctx, slow("a"))
+		ctx, tell := StartStatus(t.Context(), io.Discard, w, true)
+		end := awaited.On(ctx, slowName("a"))
 		time.Sleep(10 * time.Second)
 		end()
 		defer awaited.On(ctx, awaited.Named("b"))()
 		time.Sleep(10 * time.Second)
 		fmt.Fprintln(tell, "its own")
 		time.Sleep(10 * time.Second)
-		tell.End()
+		tell.Stop()
 		if want := "1 waiting for a\n10 waiting for b\n20 its own\n"; w.lines != want {
 			t.Errorf("got %s", w.lines)
 		}
@@ -60,14 +60,14 @@ func TestSilence(t *testing.T) {
 func TestQuick(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := &stamped{began: time.Now()}
-		ctx, tell := Begin(t.Context(), io.Discard, w, false)
+		ctx, tell := StartStatus(t.Context(), io.Discard, w, false)
 		for range 20 {
 			end := awaited.On(ctx, awaited.Named("a"))
 			time.Sleep(900 * time.Millisecond)
 			fmt.Fprintln(tell, "own")
 			end()
 		}
-		tell.End()
+		tell.Stop()
 		if n := bytes.Count([]byte(w.lines), []byte("waiting")); n != 0 {
 			t.Errorf("got %s", w.lines)
 		}
@@ -94,14 +94,14 @@ func TestMerged(t *testing.T) {
 		out, err io.Writer
 		want     bool
 	}{{one, one, true}, {one, other, false}, {terminal, terminal, false}, {one, io.Discard, false}} {
-		if got := merged(c.out, c.err); got != c.want {
+		if got := sameOutput(c.out, c.err); got != c.want {
 			t.Errorf("%v and %v: %v", c.out, c.err, got)
 		}
 	}
 	for _, json := range []bool{true, false} {
-		_, tell := Begin(t.Context(), one, one, json)
+		_, tell := StartStatus(t.Context(), one, one, json)
 		tell.Note("json %v", json)
-		tell.End()
+		tell.Stop()
 	}
 	if text, err := os.ReadFile(one.Name()); err != nil || string(text) != "json false\n" {
 		t.Errorf("%q, %v", text, err)

@@ -22,39 +22,39 @@ type Chart struct {
 	Title string
 	// Top is the value at the upper edge, and Span the time from the left edge to the right one. Half is half of that time.
 	Top, Span, Half string
-	Lines           [2]Line
+	Lines           [2]ChartLine
 }
 
-// Line is one series of a chart.
-type Line struct {
+// ChartLine is one series of a chart.
+type ChartLine struct {
 	Name, Now, Peak string
 	// Path and Area are paths of SVG.
 	Path, Area string
 }
 
-// Charts returns the charts for operations, bytes and latencies.
-func Charts(points []*history.Point, step time.Duration) []Chart {
+// NewCharts returns the charts for operations, bytes and latencies.
+func NewCharts(points []*history.Point, step time.Duration) []Chart {
 	bytes := func(n float64) string { return top.Megabytes(n) + " MB/s" }
 	return []Chart{
-		chart("IOPS", points, step, top.Count, 10, history.Reads, "read", "write"),
-		chart("Throughput", points, step, bytes, 1e6, history.ReadBytes, "read", "write"),
-		chart("Latency", points, step, top.Latency, 1e3, history.P50, "p50", "p99"),
+		newChart("IOPS", points, step, top.Count, 10, history.StatReads, "read", "write"),
+		newChart("Throughput", points, step, bytes, 1e6, history.StatReadBytes, "read", "write"),
+		newChart("Latency", points, step, top.Latency, 1e3, history.StatP50, "p50", "p99"),
 	}
 }
 
-// chart draws the values first and first+1 of the points. The upper edge is at least at floor.
-func chart(title string, points []*history.Point, step time.Duration, format func(float64) string, floor float64, first int, names ...string) Chart {
+// newChart draws the values first and first+1 of the points. The upper edge is at least at floor.
+func newChart(title string, points []*history.Point, step time.Duration, format func(float64) string, floor float64, first int, names ...string) Chart {
 	var peaks [2]float64
 	for _, p := range points {
 		if p != nil {
 			peaks = [2]float64{max(peaks[0], float64(p[first])), max(peaks[1], float64(p[first+1]))}
 		}
 	}
-	highest := round(max(floor, peaks[0], peaks[1]))
+	highest := roundUp(max(floor, peaks[0], peaks[1]))
 	steps := max(len(points)-1, stepsMin)
-	c := Chart{Title: title, Top: format(highest), Span: top.Span(time.Duration(steps) * step), Half: top.Span(time.Duration(steps) * step / 2)}
+	c := Chart{Title: title, Top: format(highest), Span: top.Duration(time.Duration(steps) * step), Half: top.Duration(time.Duration(steps) * step / 2)}
 	for i := range c.Lines {
-		l := Line{Name: names[i], Now: "-", Peak: format(peaks[i])}
+		l := ChartLine{Name: names[i], Now: "-", Peak: format(peaks[i])}
 		if n := len(points); n > 0 && points[n-1] != nil {
 			l.Now = format(float64(points[n-1][first+i]))
 		}
@@ -81,8 +81,8 @@ func chart(title string, points []*history.Point, step time.Duration, format fun
 	return c
 }
 
-// round returns the least round number that is not below v.
-func round(v float64) float64 {
+// roundUp returns the least round number that is not below v.
+func roundUp(v float64) float64 {
 	power := math.Pow(10, math.Floor(math.Log10(v)))
 	for _, f := range []float64{1, 1.5, 2, 3, 4, 6, 8} {
 		if v <= f*power {

@@ -12,16 +12,16 @@ import (
 // The measures of the picture, in the units of its SVG.
 const (
 	boxWidth, boxHeight, diskHeight = 190, 48, 62
-	column, rowGap, margin          = 250, 56, 12
+	columnWidth, rowGap, margin     = 250, 56, 12
 	zoneHead, diskGap               = 32, 10
-	// across bounds the boxes of a row, and down the chunkservers of a zone. The tables have all.
-	across, down = 6, 8
-	// nameMax bounds a name in a box, in characters.
-	nameMax = 22
+	// boxesPerRow bounds the boxes of a row, and down the chunkservers of a zone. The tables have all.
+	boxesPerRow, disksPerZone = 6, 8
+	// boxNameMax bounds a name in a box, in characters.
+	boxNameMax = 22
 )
 
-// Box is a host, a gateway, a zone or a chunkserver.
-type Box struct {
+// DiagramBox is a host, a gateway, a zone or a chunkserver.
+type DiagramBox struct {
 	X, Y, Width, Height int
 	// Name is short enough for the box, and Title is all of it.
 	Name, Title, Detail string
@@ -31,23 +31,23 @@ type Box struct {
 	Fill int
 }
 
-// Wire is a line between two boxes.
-type Wire struct {
+// DiagramLink is a line between two boxes.
+type DiagramLink struct {
 	Path, State string
 	// Label is at X, Y.
 	Label string
 	X, Y  int
 }
 
-// Picture shows hosts above gateways above zones.
-type Picture struct {
+// Diagram shows hosts above gateways above zones.
+type Diagram struct {
 	Width, Height int
-	Zones, Boxes  []Box
-	Wires, Moves  []Wire
+	Zones, Boxes  []DiagramBox
+	Wires, Moves  []DiagramLink
 }
 
-// NewPicture draws a cluster. hosts has the gateways of each host.
-func NewPicture(s *metav1.ClusterStatusReply, hosts map[string][]string, tasks []*metav1.Task) *Picture {
+// NewDiagram draws a cluster. hosts has the gateways of each host.
+func NewDiagram(s *metav1.ClusterStatusReply, hosts map[string][]string, tasks []*metav1.Task) *Diagram {
 	zones := map[string][]*metav1.Chunkserver{}
 	for _, c := range s.GetChunkservers() {
 		name := c.GetZone()
@@ -56,14 +56,14 @@ func NewPicture(s *metav1.ClusterStatusReply, hosts map[string][]string, tasks [
 		}
 		zones[name] = append(zones[name], c)
 	}
-	p := &Picture{Width: column * min(max(len(zones), len(hosts), len(s.GetGateways()), 3), across)}
+	p := &Diagram{Width: columnWidth * min(max(len(zones), len(hosts), len(s.GetGateways()), 3), boxesPerRow)}
 	names, y := slices.Sorted(maps.Keys(hosts)), margin
-	hostBoxes := p.row(len(names), &y, "hosts", func(i int, b *Box) {
-		b.Title, b.Detail = names[i], count(len(hosts[names[i]]), "path")
+	hostBoxes := p.row(len(names), &y, "hosts", func(i int, b *DiagramBox) {
+		b.Title, b.Detail = names[i], countText(len(hosts[names[i]]), "path")
 	})
-	gateways := p.row(len(s.GetGateways()), &y, "gateways", func(i int, b *Box) {
+	gateways := p.row(len(s.GetGateways()), &y, "gateways", func(i int, b *DiagramBox) {
 		g := s.GetGateways()[i]
-		b.Title, b.Detail = g.GetName(), "gateway, "+count(int(g.GetSessions()), "session")
+		b.Title, b.Detail = g.GetName(), "gateway, "+countText(int(g.GetSessions()), "session")
 		if !g.GetUp() {
 			b.Detail, b.State = "gateway, down", "critical"
 		} else if g.GetCutOff() {
@@ -74,47 +74,47 @@ func NewPicture(s *metav1.ClusterStatusReply, hosts map[string][]string, tasks [
 	for _, g := range gateways {
 		for _, h := range hostBoxes {
 			if slices.Contains(hosts[h.Title], g.Title) {
-				p.Wires = append(p.Wires, wire(h, g, ""))
+				p.Wires = append(p.Wires, newDiagramLink(h, g, ""))
 			}
 		}
 		for _, z := range p.Zones {
-			p.Wires = append(p.Wires, wire(g, z, g.State))
+			p.Wires = append(p.Wires, newDiagramLink(g, z, g.State))
 		}
 	}
 	p.moves(tasks, disks)
 	return p
 }
 
-func count(n int, thing string) string {
+func countText(n int, thing string) string {
 	if n != 1 {
 		thing += "s"
 	}
 	return fmt.Sprintf("%d %s", n, thing)
 }
 
-// short cuts a name at its begin, because names of hosts differ at their ends.
-func short(name string) string {
-	if r := []rune(name); len(r) > nameMax {
-		return "…" + string(r[len(r)-nameMax+1:])
+// shortName cuts a name at its begin, because names of hosts differ at their ends.
+func shortName(name string) string {
+	if r := []rune(name); len(r) > boxNameMax {
+		return "…" + string(r[len(r)-boxNameMax+1:])
 	}
 	return name
 }
 
 // left returns the left edge of box i of n in a row.
-func (p *Picture) left(i, n, width int) int {
-	return (p.Width-n*column)/2 + i*column + (column-width)/2
+func (p *Diagram) left(i, n, width int) int {
+	return (p.Width-n*columnWidth)/2 + i*columnWidth + (columnWidth-width)/2
 }
 
 // row adds a row of boxes at y, and moves y below it. The last box stands for all that do not fit.
-func (p *Picture) row(n int, y *int, kind string, describe func(int, *Box)) (out []Box) {
-	for i := range min(n, across) {
-		b := Box{X: p.left(i, min(n, across), boxWidth), Y: *y, Width: boxWidth, Height: boxHeight, Fill: -1}
-		if n > across && i == across-1 {
+func (p *Diagram) row(n int, y *int, kind string, describe func(int, *DiagramBox)) (out []DiagramBox) {
+	for i := range min(n, boxesPerRow) {
+		b := DiagramBox{X: p.left(i, min(n, boxesPerRow), boxWidth), Y: *y, Width: boxWidth, Height: boxHeight, Fill: -1}
+		if n > boxesPerRow && i == boxesPerRow-1 {
 			b.Title, b.Detail = fmt.Sprintf("%d more", n-i), kind
 		} else {
 			describe(i, &b)
 		}
-		b.Name = short(b.Title)
+		b.Name = shortName(b.Title)
 		out = append(out, b)
 	}
 	if n > 0 {
@@ -125,21 +125,21 @@ func (p *Picture) row(n int, y *int, kind string, describe func(int, *Box)) (out
 }
 
 // zones adds the zones at y, and returns the boxes of the chunkservers.
-func (p *Picture) zones(zones map[string][]*metav1.Chunkserver, y int, alarms []*metav1.Alarm) map[uint64]Box {
+func (p *Diagram) zones(zones map[string][]*metav1.Chunkserver, y int, alarms []*metav1.Alarm) map[uint64]DiagramBox {
 	const width = boxWidth + 2*diskGap
-	disks, n := map[uint64]Box{}, min(len(zones), across)
+	disks, n := map[uint64]DiagramBox{}, min(len(zones), boxesPerRow)
 	p.Height = y
 	for i, name := range slices.Sorted(maps.Keys(zones))[:n] {
-		shown := zones[name][:min(len(zones[name]), down)]
-		z := Box{X: p.left(i, n, width), Y: y, Width: width, Title: name, Name: short(name)}
-		if len(zones) > across && i == across-1 {
+		shown := zones[name][:min(len(zones[name]), disksPerZone)]
+		z := DiagramBox{X: p.left(i, n, width), Y: y, Width: width, Title: name, Name: shortName(name)}
+		if len(zones) > boxesPerRow && i == boxesPerRow-1 {
 			z.Name, shown = fmt.Sprintf("%d more zones", len(zones)-i), nil
-		} else if more := len(zones[name]) - down; more > 0 {
+		} else if more := len(zones[name]) - disksPerZone; more > 0 {
 			z.Detail = fmt.Sprintf("+%d", more)
 		}
 		z.Height = zoneHead + len(shown)*(diskHeight+diskGap)
 		for k, c := range shown {
-			b := disk(c, alarms)
+			b := diskBox(c, alarms)
 			b.X, b.Y = z.X+diskGap, y+zoneHead+k*(diskHeight+diskGap)
 			p.Boxes, disks[c.GetId()] = append(p.Boxes, b), b
 		}
@@ -148,8 +148,8 @@ func (p *Picture) zones(zones map[string][]*metav1.Chunkserver, y int, alarms []
 	return disks
 }
 
-// State returns the state of a chunkserver in a word, and "", "warning" or "critical".
-func State(c *metav1.Chunkserver, alarms []*metav1.Alarm) (word, severity string) {
+// ChunkserverState returns the state of a chunkserver in a word, and "", "warning" or "critical".
+func ChunkserverState(c *metav1.Chunkserver, alarms []*metav1.Alarm) (word, severity string) {
 	switch {
 	case c.GetSilent():
 		return "silent", "warning"
@@ -170,23 +170,23 @@ func State(c *metav1.Chunkserver, alarms []*metav1.Alarm) (word, severity string
 	return "up", ""
 }
 
-func disk(c *metav1.Chunkserver, alarms []*metav1.Alarm) Box {
+func diskBox(c *metav1.Chunkserver, alarms []*metav1.Alarm) DiagramBox {
 	const bar = boxWidth - 24
-	word, severity := State(c, alarms)
+	word, severity := ChunkserverState(c, alarms)
 	share := float64(min(c.GetUsed(), c.GetCapacity())) / float64(max(c.GetCapacity(), 1))
-	return Box{
+	return DiagramBox{
 		Width: boxWidth, Height: diskHeight, Name: fmt.Sprintf("chunkserver %d", c.GetId()), Title: c.GetAddress(), State: severity,
 		Detail: fmt.Sprintf("%s, %.0f %% full", word, share*100), Fill: int(share * bar),
 	}
 }
 
-func wire(from, to Box, state string) Wire {
+func newDiagramLink(from, to DiagramBox, state string) DiagramLink {
 	x0, y0, x1, y1 := from.X+from.Width/2, from.Y+from.Height, to.X+to.Width/2, to.Y
-	return Wire{Path: fmt.Sprintf("M%d,%d C%[1]d,%[3]d %[4]d,%[3]d %[4]d,%[5]d", x0, y0, (y0+y1)/2, x1, y1), State: state}
+	return DiagramLink{Path: fmt.Sprintf("M%d,%d C%[1]d,%[3]d %[4]d,%[3]d %[4]d,%[5]d", x0, y0, (y0+y1)/2, x1, y1), State: state}
 }
 
 // moves adds a line for each pair of chunkservers with replicas on their way. It runs below the zones.
-func (p *Picture) moves(tasks []*metav1.Task, disks map[uint64]Box) {
+func (p *Diagram) moves(tasks []*metav1.Task, disks map[uint64]DiagramBox) {
 	type pair struct{ from, to uint64 }
 	var pairs []pair
 	sums := map[pair][3]uint64{}
@@ -200,16 +200,16 @@ func (p *Picture) moves(tasks []*metav1.Task, disks map[uint64]Box) {
 		}
 		sums[k] = [3]uint64{sums[k][0] + 1, sums[k][1] + t.GetDone(), sums[k][2] + t.GetTotal()}
 	}
-	for i, k := range pairs[:min(len(pairs), across)] {
+	for i, k := range pairs[:min(len(pairs), boxesPerRow)] {
 		from, to, sum, y := disks[k.from], disks[k.to], sums[k], p.Height+18
 		x0, x1 := from.X+boxWidth+diskGap+5+2*i, to.X-diskGap-5-2*i
-		label := fmt.Sprintf("%d → %d: %s", k.from, k.to, count(int(sum[0]), "replica"))
+		label := fmt.Sprintf("%d → %d: %s", k.from, k.to, countText(int(sum[0]), "replica"))
 		if sum[2] > 0 {
-			label += ", " + size.Text(sum[1]) + " of " + size.Text(sum[2])
+			label += ", " + size.Size(sum[1]) + " of " + size.Size(sum[2])
 		}
-		p.Moves = append(p.Moves, Wire{
+		p.Moves = append(p.Moves, DiagramLink{
 			Path:  fmt.Sprintf("M%d,%d H%d V%d H%d V%d H%d", from.X+boxWidth, from.Y+diskHeight/2, x0, y, x1, to.Y+diskHeight/2, to.X),
-			Label: label, X: min(max((x0+x1)/2, column/2), p.Width-column/2), Y: y - 6,
+			Label: label, X: min(max((x0+x1)/2, columnWidth/2), p.Width-columnWidth/2), Y: y - 6,
 		})
 		p.Height = y + 8
 	}

@@ -13,55 +13,55 @@ import (
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 )
 
-// Every is the time between two samples.
-const Every = 2 * time.Second
+// SampleEvery is the time between two samples.
+const SampleEvery = 2 * time.Second
 
-// Range is the time that a chart covers.
-type Range int
+// TimeRange is the time that a chart covers.
+type TimeRange int
 
 // The ranges.
 const (
-	Minutes Range = iota
-	Day
+	LastMinutes TimeRange = iota
+	LastDay
 )
 
-// ranges has the length of a step and the number of steps for each Range.
-var ranges = [...]struct {
+// timeRanges has the length of a step and the number of steps for each Range.
+var timeRanges = [...]struct {
 	step  time.Duration
 	steps int
-}{Minutes: {Every, 300}, Day: {2 * time.Minute, 720}}
+}{LastMinutes: {SampleEvery, 300}, LastDay: {2 * time.Minute, 720}}
 
 // Step returns the time between two points.
-func (r Range) Step() time.Duration { return ranges[r].step }
+func (r TimeRange) Step() time.Duration { return timeRanges[r].step }
 
 const (
-	// volumesMax bounds the volumes with a history.
-	volumesMax = 2000
-	// fading is the weight of a sample in the mean by which volumes compete for a history: about 10 minutes count.
-	fading = 1.0 / 300
+	// historyVolumesMax bounds the volumes with a history.
+	historyVolumesMax = 2000
+	// activityWeight is the weight of a sample in the mean by which volumes compete for a history: about 10 minutes count.
+	activityWeight = 1.0 / 300
 	// A forecast needs trendMin of samples, and uses trendMax at most. It names no time beyond horizon.
-	trendMin, trendMax, horizon = 10 * time.Minute, 6 * time.Hour, 365 * 24 * time.Hour
+	trendMin, trendMax, forecastHorizon = 10 * time.Minute, 6 * time.Hour, 365 * 24 * time.Hour
 )
 
-// Key names a series. Kind is "cluster", "volume", "gateway" or "disk".
-type Key struct {
+// SeriesKey names a series. Kind is "cluster", "volume", "gateway" or "disk".
+type SeriesKey struct {
 	Kind string
 	ID   uint64
 }
 
 // The values of a Point. Rates are in a second, and the mean of a step. Latencies are in µs, and the highest of a step.
 const (
-	Reads = iota
-	Writes
-	ReadBytes
-	WrittenBytes
-	P50
-	P99
-	values
+	StatReads = iota
+	StatWrites
+	StatReadBytes
+	StatWrittenBytes
+	StatP50
+	StatP99
+	statCount
 )
 
 // Point is one step of a series.
-type Point [values]float32
+type Point [statCount]float32
 
 // ring has the last steps of a series. Steps that were passed over are zero.
 type ring[T any] struct {
@@ -89,7 +89,7 @@ func (r *ring[T]) get(step int) (v T) {
 }
 
 type series struct {
-	points [len(ranges)]ring[Point]
+	points [len(timeRanges)]ring[Point]
 	// busy is the mean of the operations in a second.
 	busy float64
 	// free has the free bytes of a disk, plus 1, at the end of each step of Day.
@@ -101,14 +101,14 @@ type series struct {
 type History struct {
 	mu     sync.Mutex
 	began  time.Time
-	series map[Key]*series
+	series map[SeriesKey]*series
 	// samples counts the samples of each step. Without any the step is a gap.
-	samples [len(ranges)]ring[int]
+	samples [len(timeRanges)]ring[int]
 }
 
 // step returns the step of a moment. Samples come at the middle of steps of Minutes, so a small delay leaves no gap.
-func (h *History) step(r Range, now time.Time) int {
-	return int((now.Sub(h.began) + Every/2) / ranges[r].step)
+func (h *History) step(r TimeRange, now time.Time) int {
+	return int((now.Sub(h.began) + SampleEvery/2) / timeRanges[r].step)
 }
 
 // Add takes a sample.
@@ -116,39 +116,39 @@ func (h *History) Add(f *metav1.ShowFiguresReply, now time.Time) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if h.series == nil {
-		h.began, h.series = now, map[Key]*series{}
+		h.began, h.series = now, map[SeriesKey]*series{}
 	}
-	for r := range ranges {
-		*h.samples[r].at(h.step(Range(r), now), ranges[r].steps)++
+	for r := range timeRanges {
+		*h.samples[r].at(h.step(TimeRange(r), now), timeRanges[r].steps)++
 	}
-	h.add(Key{Kind: "cluster"}, f.GetTotal(), now)
+	h.add(SeriesKey{Kind: "cluster"}, f.GetTotal(), now)
 	for _, g := range f.GetGateways() {
-		h.add(Key{"gateway", g.GetId()}, g.GetFigures(), now)
+		h.add(SeriesKey{"gateway", g.GetId()}, g.GetFigures(), now)
 	}
 	for _, d := range f.GetDisks() {
-		if s := h.add(Key{"disk", d.GetId()}, d.GetFigures(), now); d.GetFigures() != nil {
-			*s.free.at(h.step(Day, now), ranges[Day].steps) = float64(d.GetCapacity()-min(d.GetUsed(), d.GetCapacity())) + 1
+		if s := h.add(SeriesKey{"disk", d.GetId()}, d.GetFigures(), now); d.GetFigures() != nil {
+			*s.free.at(h.step(LastDay, now), timeRanges[LastDay].steps) = float64(d.GetCapacity()-min(d.GetUsed(), d.GetCapacity())) + 1
 		}
 	}
 	h.addVolumes(f.GetVolumes(), now)
-	maps.DeleteFunc(h.series, func(_ Key, s *series) bool { return now.Sub(s.seen) > 24*time.Hour })
+	maps.DeleteFunc(h.series, func(_ SeriesKey, s *series) bool { return now.Sub(s.seen) > 24*time.Hour })
 }
 
 // addVolumes takes the volumes, the busiest first. When the history is full, a volume takes the place of a quieter one.
 func (h *History) addVolumes(all []*metav1.NamedFigures, now time.Time) {
-	var kept []Key
+	var kept []SeriesKey
 	for k, s := range h.series {
 		if k.Kind == "volume" {
-			kept, s.busy = append(kept, k), s.busy*(1-fading)
+			kept, s.busy = append(kept, k), s.busy*(1-activityWeight)
 		}
 	}
-	slices.SortFunc(kept, func(a, b Key) int { return cmp.Compare(h.series[a].busy, h.series[b].busy) })
-	room := volumesMax - len(kept)
+	slices.SortFunc(kept, func(a, b SeriesKey) int { return cmp.Compare(h.series[a].busy, h.series[b].busy) })
+	room := historyVolumesMax - len(kept)
 	for _, v := range all {
-		k, busy := Key{"volume", v.GetId()}, v.GetFigures().GetReadsPerSecond()+v.GetFigures().GetWritesPerSecond()
+		k, busy := SeriesKey{"volume", v.GetId()}, v.GetFigures().GetReadsPerSecond()+v.GetFigures().GetWritesPerSecond()
 		switch {
 		case h.series[k] != nil:
-			h.add(k, v.GetFigures(), now).busy += busy * fading
+			h.add(k, v.GetFigures(), now).busy += busy * activityWeight
 			continue
 		case room > 0:
 			room--
@@ -162,24 +162,24 @@ func (h *History) addVolumes(all []*metav1.NamedFigures, now time.Time) {
 	}
 }
 
-func (h *History) add(k Key, f *metav1.Figures, now time.Time) *series {
+func (h *History) add(k SeriesKey, f *metav1.Figures, now time.Time) *series {
 	s := h.series[k]
 	if s == nil {
 		s = &series{}
 		h.series[k] = s
 	}
 	s.seen = now
-	for r := range ranges {
-		p := s.points[r].at(h.step(Range(r), now), ranges[r].steps)
-		p[Reads], p[Writes] = p[Reads]+float32(f.GetReadsPerSecond()), p[Writes]+float32(f.GetWritesPerSecond())
-		p[ReadBytes], p[WrittenBytes] = p[ReadBytes]+float32(f.GetReadBytesPerSecond()), p[WrittenBytes]+float32(f.GetWrittenBytesPerSecond())
-		p[P50], p[P99] = max(p[P50], float32(f.GetP50Us())), max(p[P99], float32(f.GetP99Us()))
+	for r := range timeRanges {
+		p := s.points[r].at(h.step(TimeRange(r), now), timeRanges[r].steps)
+		p[StatReads], p[StatWrites] = p[StatReads]+float32(f.GetReadsPerSecond()), p[StatWrites]+float32(f.GetWritesPerSecond())
+		p[StatReadBytes], p[StatWrittenBytes] = p[StatReadBytes]+float32(f.GetReadBytesPerSecond()), p[StatWrittenBytes]+float32(f.GetWrittenBytesPerSecond())
+		p[StatP50], p[StatP99] = max(p[StatP50], float32(f.GetP50Us())), max(p[StatP99], float32(f.GetP99Us()))
 	}
 	return s
 }
 
 // Series returns the points since the first sample, or those of the whole range, the oldest first. A gap is nil.
-func (h *History) Series(k Key, r Range, now time.Time) (out []*Point) {
+func (h *History) Series(k SeriesKey, r TimeRange, now time.Time) (out []*Point) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if h.series == nil {
@@ -189,13 +189,13 @@ func (h *History) Series(k Key, r Range, now time.Time) (out []*Point) {
 	if h.samples[r].get(last) == 0 { // its sample is still to come
 		last--
 	}
-	for step := max(last-ranges[r].steps+1, 0); step <= last; step++ {
+	for step := max(last-timeRanges[r].steps+1, 0); step <= last; step++ {
 		n, p := h.samples[r].get(step), s.points[r].get(step)
 		if n == 0 {
 			out = append(out, nil)
 			continue
 		}
-		for v := Reads; v < P50; v++ {
+		for v := StatReads; v < StatP50; v++ {
 			p[v] /= float32(n)
 		}
 		out = append(out, &p)
@@ -203,28 +203,28 @@ func (h *History) Series(k Key, r Range, now time.Time) (out []*Point) {
 	return out
 }
 
-// Full returns the time until a disk is full at the trend of the last hours. It is 0 for a disk that does not fill within
+// TimeToFull returns the time until a disk is full at the trend of the last hours. It is 0 for a disk that does not fill within
 // a year. known is false while there are too few samples.
-func (h *History) Full(disk uint64, now time.Time) (left time.Duration, known bool) {
+func (h *History) TimeToFull(disk uint64, now time.Time) (left time.Duration, known bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	s := h.series[Key{"disk", disk}]
+	s := h.series[SeriesKey{"disk", disk}]
 	if s == nil {
 		return 0, false
 	}
 	var n, sx, sy, sxx, sxy, free float64 // a line by least squares
-	last := h.step(Day, now)
-	for x := -int(trendMax / Day.Step()); x <= 0; x++ {
+	last := h.step(LastDay, now)
+	for x := -int(trendMax / LastDay.Step()); x <= 0; x++ {
 		if y := s.free.get(last + x); y > 0 {
 			n, sx, sy, sxx, sxy, free = n+1, sx+float64(x), sy+y, sxx+float64(x*x), sxy+float64(x)*y, y
 		}
 	}
-	if n <= float64(trendMin/Day.Step()) {
+	if n <= float64(trendMin/LastDay.Step()) {
 		return 0, false
 	}
 	loss := (sx*sy - n*sxy) / (n*sxx - sx*sx) // bytes in a step
-	if steps := free / loss; loss >= 1 && steps < float64(horizon/Day.Step()) {
-		return max(time.Duration(steps*float64(Day.Step())), time.Second), true
+	if steps := free / loss; loss >= 1 && steps < float64(forecastHorizon/LastDay.Step()) {
+		return max(time.Duration(steps*float64(LastDay.Step())), time.Second), true
 	}
 	return 0, true
 }

@@ -7,30 +7,30 @@ import (
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 )
 
-var start = time.Unix(1e9, 0)
+var historyStart = time.Unix(1e9, 0)
 
-func volume(id uint64, reads float64) *metav1.NamedFigures {
+func volumeStats(id uint64, reads float64) *metav1.NamedFigures {
 	return &metav1.NamedFigures{Id: id, Figures: &metav1.Figures{ReadsPerSecond: reads, P99Us: uint64(reads)}}
 }
 
 // TestSeries: an idle volume has zeroes, a time without samples is a gap, and a long step has the mean rate and the highest latency.
 func TestSeries(t *testing.T) {
 	var h History
-	for i, list := range [][]*metav1.NamedFigures{{volume(1, 10)}, {}, nil, {volume(1, 50)}} {
+	for i, list := range [][]*metav1.NamedFigures{{volumeStats(1, 10)}, {}, nil, {volumeStats(1, 50)}} {
 		if list != nil {
-			h.Add(&metav1.ShowFiguresReply{Volumes: list}, start.Add(time.Duration(i)*Every-time.Duration(i)*time.Millisecond))
+			h.Add(&metav1.ShowFiguresReply{Volumes: list}, historyStart.Add(time.Duration(i)*SampleEvery-time.Duration(i)*time.Millisecond))
 		}
 	}
-	now := start.Add(3 * Every)
-	if s := h.Series(Key{"volume", 1}, Minutes, now); len(s) != 4 || s[0][Reads] != 10 || s[1][Reads] != 0 || s[2] != nil || s[3][Reads] != 50 {
+	now := historyStart.Add(3 * SampleEvery)
+	if s := h.Series(SeriesKey{"volume", 1}, LastMinutes, now); len(s) != 4 || s[0][StatReads] != 10 || s[1][StatReads] != 0 || s[2] != nil || s[3][StatReads] != 50 {
 		t.Fatal(s)
 	}
-	if s := h.Series(Key{"volume", 1}, Day, now); len(s) != 1 || s[0][Reads] != 20 || s[0][P99] != 50 {
+	if s := h.Series(SeriesKey{"volume", 1}, LastDay, now); len(s) != 1 || s[0][StatReads] != 20 || s[0][StatP99] != 50 {
 		t.Fatal(s)
 	}
-	now = start.Add(10*time.Minute + 3*Every) // the same slot again
-	h.Add(&metav1.ShowFiguresReply{Volumes: []*metav1.NamedFigures{volume(1, 7)}}, now)
-	if s := h.Series(Key{"volume", 1}, Minutes, now); len(s) != 300 || s[0] != nil || s[299][Reads] != 7 {
+	now = historyStart.Add(10*time.Minute + 3*SampleEvery) // the same slot again
+	h.Add(&metav1.ShowFiguresReply{Volumes: []*metav1.NamedFigures{volumeStats(1, 7)}}, now)
+	if s := h.Series(SeriesKey{"volume", 1}, LastMinutes, now); len(s) != 300 || s[0] != nil || s[299][StatReads] != 7 {
 		t.Fatal(s)
 	}
 }
@@ -39,32 +39,32 @@ func TestSeries(t *testing.T) {
 func TestBusiest(t *testing.T) {
 	var h History
 	var all []*metav1.NamedFigures
-	for id := range uint64(volumesMax + 5) {
-		all = append(all, volume(id, float64(3000-id)))
+	for id := range uint64(historyVolumesMax + 5) {
+		all = append(all, volumeStats(id, float64(3000-id)))
 	}
-	h.Add(&metav1.ShowFiguresReply{Volumes: all}, start)
-	h.Add(&metav1.ShowFiguresReply{Volumes: append([]*metav1.NamedFigures{volume(9999, 1e5)}, all...)}, start.Add(Every))
-	if len(h.series) != volumesMax+1 || h.series[Key{"volume", 9999}] == nil || h.series[Key{"volume", volumesMax - 1}] != nil {
+	h.Add(&metav1.ShowFiguresReply{Volumes: all}, historyStart)
+	h.Add(&metav1.ShowFiguresReply{Volumes: append([]*metav1.NamedFigures{volumeStats(9999, 1e5)}, all...)}, historyStart.Add(SampleEvery))
+	if len(h.series) != historyVolumesMax+1 || h.series[SeriesKey{"volume", 9999}] == nil || h.series[SeriesKey{"volume", historyVolumesMax - 1}] != nil {
 		t.Fatal(len(h.series))
 	}
 }
 
 func TestFull(t *testing.T) {
 	var h History
-	now := start
+	now := historyStart
 	for minute := range uint64(60) {
-		now = start.Add(time.Duration(minute) * time.Minute)
+		now = historyStart.Add(time.Duration(minute) * time.Minute)
 		h.Add(&metav1.ShowFiguresReply{Disks: []*metav1.NamedFigures{
 			{Id: 1, Figures: &metav1.Figures{}, Capacity: 659 << 30, Used: minute << 30}, {Id: 2, Figures: &metav1.Figures{}, Capacity: 1 << 40, Used: 1 << 39},
 		}}, now)
-		if _, known := h.Full(1, now); known != (minute >= 10) {
+		if _, known := h.TimeToFull(1, now); known != (minute >= 10) {
 			t.Fatal(minute, known)
 		}
 	}
-	if left, _ := h.Full(1, now); left.Round(time.Minute) != 10*time.Hour {
+	if left, _ := h.TimeToFull(1, now); left.Round(time.Minute) != 10*time.Hour {
 		t.Error(left)
 	}
-	if left, known := h.Full(2, now); left != 0 || !known {
+	if left, known := h.TimeToFull(2, now); left != 0 || !known {
 		t.Error(left, known)
 	}
 }

@@ -41,7 +41,7 @@ func atomicChecks() map[string]probe.Check {
 func compareWrite(p *probe.Probe, h *wire.Host, off int, old, want byte) (wire.Result, error) {
 	cdb := probe.RW16(0x89, 0, p.At(off), 0)
 	cdb[13] = 1
-	return h.Do(cdb, 0, append(probe.Filled(p.BlockLen, old), probe.Filled(p.BlockLen, want)...))
+	return h.Do(cdb, 0, append(probe.FilledBytes(p.BlockLen, old), probe.FilledBytes(p.BlockLen, want)...))
 }
 
 // swap returns whether a compareWrite found the old value. Anything but success and a miscompare is an error.
@@ -55,11 +55,11 @@ func swap(p *probe.Probe, h *wire.Host, off int, old, want byte) (bool, error) {
 	case r.Status == wire.CheckCondition && r.Sense == wire.Sense{Key: 0x0e, ASC: 0x1d}:
 		return false, nil
 	}
-	return false, probe.Needed("COMPARE AND WRITE", r.Err())
+	return false, probe.MustSupport("COMPARE AND WRITE", r.Err())
 }
 
 func compareAndWrite(p *probe.Probe) (string, error) {
-	if err := p.WriteAt(0, probe.Filled(p.BlockLen, 1)); err != nil {
+	if err := p.WriteAt(0, probe.FilledBytes(p.BlockLen, 1)); err != nil {
 		return "", err
 	}
 	if won, err := swap(p, p.Host, 0, 1, 2); err != nil || !won {
@@ -82,7 +82,7 @@ func atsRace(p *probe.Probe) (string, error) {
 			return "", err
 		}
 	}
-	if err := p.WriteAt(0, probe.Filled(p.BlockLen, 0)); err != nil {
+	if err := p.WriteAt(0, probe.FilledBytes(p.BlockLen, 0)); err != nil {
 		return "", err
 	}
 	type outcome struct {
@@ -118,7 +118,7 @@ func atsRace(p *probe.Probe) (string, error) {
 
 // atsHeartbeat swaps a block 20 times a second while two paths write.
 func atsHeartbeat(p *probe.Probe) (string, error) {
-	if err := p.WriteAt(0, probe.Filled(p.BlockLen, 0)); err != nil {
+	if err := p.WriteAt(0, probe.FilledBytes(p.BlockLen, 0)); err != nil {
 		return "", err
 	}
 	var paths [2]*wire.Host
@@ -133,7 +133,7 @@ func atsHeartbeat(p *probe.Probe) (string, error) {
 	load := make(chan error, len(paths))
 	for n, h := range paths {
 		go func() {
-			data := probe.Filled(256<<10, 0x11)
+			data := probe.FilledBytes(256<<10, 0x11)
 			for time.Now().Before(stop) {
 				if err := probe.RunOn(h, probe.RW16(probe.OpWrite16, 0, p.At((n+1)<<20), uint32(len(data)/p.BlockLen)), data); err != nil {
 					load <- err

@@ -94,7 +94,7 @@ func TestHeartbeatWithoutSecondPath(t *testing.T) {
 	y := newYesMan(t, 2)
 	p := &probe.Probe{
 		Context: context.Background(), Blocks: 1 << 20, BlockLen: 512,
-		Options: probe.Options{
+		HostOptions: probe.HostOptions{
 			URL: probe.URL{Portal: y.l.Addr().String(), Target: "iqn.2026-11.dev:x"}, Initiator: "iqn.2026-11.dev:i",
 			Writes: probe.Range{Count: 1 << 20}, Timeout: 5 * time.Second,
 		},

@@ -57,7 +57,7 @@ func capacityChecks() map[string]probe.Check {
 				if err := p.Run(probe.RW10(0x35, 0, 0, 0), nil); err != nil {
 					return "", err
 				}
-				return "GOOD", probe.Optional("SYNCHRONIZE CACHE(16)", p.Run(probe.RW16(0x91, 0, 0, 0), nil))
+				return "GOOD", probe.SkipIfUnsupported("SYNCHRONIZE CACHE(16)", p.Run(probe.RW16(0x91, 0, 0, 0), nil))
 			},
 		},
 		"opcodes": {
@@ -146,17 +146,17 @@ func writeCache(p *probe.Probe) (string, error) {
 }
 
 func logProvisioning(p *probe.Probe) (string, error) {
-	thin, err := thin(p)
+	thin, err := isThin(p)
 	if err != nil {
 		return "", err
 	}
 	if !thin {
-		return "", probe.Skip("the unit is not thin")
+		return "", probe.Skipf("the unit is not thin")
 	}
 	b, err := p.Data([]byte{0x4d, 0, 0x4c, 0, 0, 0, 0, 0x10, 0, 0}, 4096)
 	switch {
 	case err != nil:
-		return "", probe.Needed("LOG SENSE", err)
+		return "", probe.MustSupport("LOG SENSE", err)
 	case len(b) < 4 || b[0] != 0x8c || b[1] != 0 || int(binary.BigEndian.Uint16(b[2:]))+4 != len(b) || (len(b)-4)%12 != 0:
 		return "", fmt.Errorf("header % x and %d bytes in all", b[:min(4, len(b))], len(b))
 	}
@@ -210,7 +210,7 @@ func ordinaryWrites(p *probe.Probe) (string, error) {
 		if len(cdb) == 10 && lba > 0xffffff00 {
 			continue
 		}
-		want := probe.Filled(n*p.BlockLen, byte(i+1))
+		want := probe.FilledBytes(n*p.BlockLen, byte(i+1))
 		if err := p.Run(cdb, want); err != nil {
 			return "", fmt.Errorf("command %02Xh, byte 1 %02x: %w", cdb[0], cdb[1], err)
 		}
@@ -227,7 +227,7 @@ func supportedOpcodes(p *probe.Probe) (string, error) {
 	binary.BigEndian.PutUint32(cdb[6:], 65536)
 	b, err := p.Data(cdb, 65536)
 	if err != nil {
-		return "", probe.Needed("the command", err)
+		return "", probe.MustSupport("the command", err)
 	}
 	if len(b) < 4 || int(binary.BigEndian.Uint32(b))+4 != len(b) {
 		return "", fmt.Errorf("%d bytes", len(b))

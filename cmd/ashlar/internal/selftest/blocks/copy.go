@@ -65,32 +65,32 @@ func extendedCopy(p *probe.Probe) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	id, err := probe.Name(ds)
+	id, err := probe.BestDesignator(ds)
 	if err != nil {
 		return "", err
 	}
 	digits, ok := strings.CutPrefix(id, "naa.")
 	if !ok {
-		return "", probe.Skip("no NAA designator to name the unit with")
+		return "", probe.Skipf("no NAA designator to name the unit with")
 	}
 	naa, err := hex.DecodeString(digits)
 	if err != nil {
 		return "", err
 	}
-	data := probe.Filled(copyBytes, 0x3c)
-	if err := errors.Join(p.WriteAt(0, data), p.WriteAt(copyBytes, probe.Filled(copyBytes, 0))); err != nil {
+	data := probe.FilledBytes(copyBytes, 0x3c)
+	if err := errors.Join(p.WriteAt(0, data), p.WriteAt(copyBytes, probe.FilledBytes(copyBytes, 0))); err != nil {
 		return "", err
 	}
 	list := copyList(p, naa, 0, copyBytes)
-	took, err := probe.Timed(func() error { return p.Run(probe.Service(0x83, 0, uint32(len(list))), list) })
+	took, err := probe.Timed(func() error { return p.Run(probe.ServiceCDB(0x83, 0, uint32(len(list))), list) })
 	if err != nil {
-		return "", probe.Needed("EXTENDED COPY", err)
+		return "", probe.MustSupport("EXTENDED COPY", err)
 	}
-	return fmt.Sprintf("1 MiB in %v", took.Round(time.Microsecond)), same(p, copyBytes, data)
+	return fmt.Sprintf("1 MiB in %v", took.Round(time.Microsecond)), expectData(p, copyBytes, data)
 }
 
-// same checks the data at an offset of the allowed range.
-func same(p *probe.Probe, off int, data []byte) error {
+// expectData checks the data at an offset of the allowed range.
+func expectData(p *probe.Probe, off int, data []byte) error {
 	b, err := p.ReadAt(off, len(data))
 	if err == nil && !bytes.Equal(b, data) {
 		err = errors.New("the copy differs from the source")
@@ -99,9 +99,9 @@ func same(p *probe.Probe, off int, data []byte) error {
 }
 
 func copyParameters(p *probe.Probe) (string, error) {
-	b, err := p.Data(probe.Service(0x84, 3, 4096), 4096)
+	b, err := p.Data(probe.ServiceCDB(0x84, 3, 4096), 4096)
 	if err != nil {
-		return "", probe.Needed("RECEIVE COPY RESULTS", err)
+		return "", probe.MustSupport("RECEIVE COPY RESULTS", err)
 	}
 	if len(b) < 44 || len(b) < 44+int(b[43]) {
 		return "", fmt.Errorf("%d bytes", len(b))
@@ -113,17 +113,17 @@ func copyParameters(p *probe.Probe) (string, error) {
 	return fmt.Sprintf("descriptor types % x, %d segments, %d bytes each", types, binary.BigEndian.Uint16(b[10:]), binary.BigEndian.Uint32(b[16:])), nil
 }
 
-// odx skips a check if the target does not report support for tokens.
-func odx(p *probe.Probe) error {
+// needODX skips a check if the target does not report support for tokens.
+func needODX(p *probe.Probe) error {
 	b, err := p.VPD(0)
 	if err == nil && !slices.Contains(b[4:], 0x8f) {
-		err = probe.Skip("page 8Fh is not listed: Windows copies through the host")
+		err = probe.Skipf("page 8Fh is not listed: Windows copies through the host")
 	}
 	return err
 }
 
 func odxPage(p *probe.Probe) (string, error) {
-	if err := odx(p); err != nil {
+	if err := needODX(p); err != nil {
 		return "", err
 	}
 	b, err := p.VPD(0x8f)
@@ -150,7 +150,7 @@ const listID = 0x0a51
 
 // tokenCDB returns the CDB of POPULATE TOKEN or WRITE USING TOKEN (SBC-4 5.8, 5.58).
 func tokenCDB(action byte, n int) []byte {
-	cdb := probe.Service(0x83, action, uint32(n))
+	cdb := probe.ServiceCDB(0x83, action, uint32(n))
 	binary.BigEndian.PutUint32(cdb[6:], listID)
 	return cdb
 }
@@ -165,7 +165,7 @@ func rangeOf(p *probe.Probe, off int) []byte {
 
 // tokenResult sends RECEIVE ROD TOKEN INFORMATION. It returns the copy status, and the token if there is one.
 func tokenResult(p *probe.Probe) (status byte, token []byte, err error) {
-	cdb := probe.Service(0x84, 7, 4096)
+	cdb := probe.ServiceCDB(0x84, 7, 4096)
 	binary.BigEndian.PutUint32(cdb[2:], listID)
 	b, err := p.Data(cdb, 4096)
 	if err != nil {
@@ -192,11 +192,11 @@ func useToken(p *probe.Probe, token []byte) error {
 }
 
 func odxCopy(p *probe.Probe) (string, error) {
-	if err := odx(p); err != nil {
+	if err := needODX(p); err != nil {
 		return "", err
 	}
-	data := probe.Filled(copyBytes, 0x6d)
-	if err := errors.Join(p.WriteAt(0, data), p.WriteAt(copyBytes, probe.Filled(copyBytes, 0))); err != nil {
+	data := probe.FilledBytes(copyBytes, 0x6d)
+	if err := errors.Join(p.WriteAt(0, data), p.WriteAt(copyBytes, probe.FilledBytes(copyBytes, 0))); err != nil {
 		return "", err
 	}
 	out := make([]byte, 16, 32)
@@ -232,14 +232,14 @@ func odxCopy(p *probe.Probe) (string, error) {
 	if err := step("WRITE USING TOKEN", func() error { return useToken(p, token) }); err != nil {
 		return "", err
 	}
-	return "1 MiB, the slowest command " + worst.Round(time.Microsecond).String(), same(p, copyBytes, data)
+	return "1 MiB, the slowest command " + worst.Round(time.Microsecond).String(), expectData(p, copyBytes, data)
 }
 
 func odxBadToken(p *probe.Probe) (string, error) {
-	if err := odx(p); err != nil {
+	if err := needODX(p); err != nil {
 		return "", err
 	}
-	err := useToken(p, probe.Filled(512, 0x5a))
+	err := useToken(p, probe.FilledBytes(512, 0x5a))
 	if err == nil || !strings.Contains(err.Error(), "05/23/") {
 		return "", fmt.Errorf("%w", probe.OrGood(err))
 	}

@@ -48,9 +48,9 @@ func provisionChecks() map[string]probe.Check {
 	}
 }
 
-// thin tells whether the unit reports LBPME.
-func thin(p *probe.Probe) (bool, error) {
-	b, err := p.Data(probe.Service(0x9e, 0x10, 32), 32)
+// isThin tells whether the unit reports LBPME.
+func isThin(p *probe.Probe) (bool, error) {
+	b, err := p.Data(probe.ServiceCDB(0x9e, 0x10, 32), 32)
 	if err != nil || len(b) < 32 {
 		return false, fmt.Errorf("READ CAPACITY(16): %d bytes: %w", len(b), probe.OrGood(err))
 	}
@@ -58,9 +58,9 @@ func thin(p *probe.Probe) (bool, error) {
 }
 
 func needThin(p *probe.Probe) error {
-	thin, err := thin(p)
+	thin, err := isThin(p)
 	if err == nil && !thin {
-		err = probe.Skip("the unit is not thin (LBPME is 0)")
+		err = probe.Skipf("the unit is not thin (LBPME is 0)")
 	}
 	return err
 }
@@ -73,7 +73,7 @@ func blockLimits(p *probe.Probe) (string, error) {
 	if len(b) != 64 {
 		return "", fmt.Errorf("%d bytes", len(b))
 	}
-	thin, err := thin(p)
+	thin, err := isThin(p)
 	if err != nil {
 		return "", err
 	}
@@ -119,7 +119,7 @@ func readZeroes(p *probe.Probe) (string, error) {
 	if err := needThin(p); err != nil {
 		return "", err
 	}
-	c, err := p.Data(probe.Service(0x9e, 0x10, 32), 32)
+	c, err := p.Data(probe.ServiceCDB(0x9e, 0x10, 32), 32)
 	if err != nil {
 		return "", err
 	}
@@ -144,8 +144,8 @@ func unmap(p *probe.Probe, h *wire.Host, off, n int) error {
 	return probe.RunOn(h, []byte{0x42, 0, 0, 0, 0, 0, 0, 0, byte(len(out)), 0}, out)
 }
 
-// zeroes checks that a part of the allowed range reads as zeroes.
-func zeroes(p *probe.Probe, off, n int) error {
+// expectZeroes checks that a part of the allowed range reads as zeroes.
+func expectZeroes(p *probe.Probe, off, n int) error {
 	b, err := p.ReadAt(off, n)
 	if err != nil {
 		return err
@@ -161,21 +161,21 @@ func unmapRead(p *probe.Probe) (string, error) {
 		return "", err
 	}
 	const n = 1 << 20
-	if err := p.WriteAt(0, probe.Filled(2*n, 0x77)[:n]); err != nil {
+	if err := p.WriteAt(0, probe.FilledBytes(2*n, 0x77)[:n]); err != nil {
 		return "", err
 	}
-	if err := p.WriteAt(n, probe.Filled(n, 0x77)); err != nil {
+	if err := p.WriteAt(n, probe.FilledBytes(n, 0x77)); err != nil {
 		return "", err
 	}
 	if err := unmap(p, p.Host, 0, 2*n); err != nil {
-		return "", probe.Needed("UNMAP", err)
+		return "", probe.MustSupport("UNMAP", err)
 	}
-	c, err := p.Data(probe.Service(0x9e, 0x10, 32), 32)
+	c, err := p.Data(probe.ServiceCDB(0x9e, 0x10, 32), 32)
 	if err != nil {
 		return "", err
 	}
 	if c[14]&0x40 != 0 {
-		if err := zeroes(p, 0, n); err != nil {
+		if err := expectZeroes(p, 0, n); err != nil {
 			return "", err
 		}
 	}
@@ -183,7 +183,7 @@ func unmapRead(p *probe.Probe) (string, error) {
 	binary.BigEndian.PutUint32(cdb[10:], 4096)
 	b, err := p.Data(cdb, 4096)
 	switch {
-	case probe.NotThere(err):
+	case probe.IsUnsupported(err):
 		return "GOOD; no GET LBA STATUS", nil
 	case err != nil:
 		return "", fmt.Errorf("GET LBA STATUS: %w", err)
@@ -214,7 +214,7 @@ func unmapLatency(p *probe.Probe) (string, error) {
 		done <- nil
 	}()
 	var took []time.Duration
-	data := probe.Filled(4096, 0x55)
+	data := probe.FilledBytes(4096, 0x55)
 	var failed error
 	for i := 0; time.Now().Before(stop) && failed == nil; i++ {
 		d, err := probe.Timed(func() error { return p.WriteAt(i%256*4096, data) })
@@ -224,7 +224,7 @@ func unmapLatency(p *probe.Probe) (string, error) {
 		failed = err
 	}
 	if failed != nil {
-		return "", probe.Needed("UNMAP or WRITE(16)", failed)
+		return "", probe.MustSupport("UNMAP or WRITE(16)", failed)
 	}
 	slices.Sort(took)
 	at, worst := took[len(took)*985/1000], took[len(took)-1]
@@ -237,27 +237,27 @@ func unmapLatency(p *probe.Probe) (string, error) {
 
 func writeSameZeroes(p *probe.Probe) (string, error) {
 	const n = 1 << 20
-	if err := p.WriteAt(0, probe.Filled(n, 0x33)); err != nil {
+	if err := p.WriteAt(0, probe.FilledBytes(n, 0x33)); err != nil {
 		return "", err
 	}
 	err := p.Run(probe.RW16(0x93, 0, p.At(0), uint32(n/p.BlockLen)), make([]byte, p.BlockLen))
 	if err != nil {
-		return "", probe.Needed("WRITE SAME(16)", err)
+		return "", probe.MustSupport("WRITE SAME(16)", err)
 	}
-	return "GOOD, zeroes", zeroes(p, 0, n)
+	return "GOOD, zeroes", expectZeroes(p, 0, n)
 }
 
 func writeSameUnmap(p *probe.Probe) (string, error) {
 	b, err := p.VPD(0xb2)
 	if err != nil || len(b) < 8 || b[5]&0x40 == 0 {
-		return "", probe.Skip("LBPWS is 0")
+		return "", probe.Skipf("LBPWS is 0")
 	}
 	const n = 1 << 20
-	if err := p.WriteAt(0, probe.Filled(n, 0x33)); err != nil {
+	if err := p.WriteAt(0, probe.FilledBytes(n, 0x33)); err != nil {
 		return "", err
 	}
 	if err := p.Run(probe.RW16(0x93, 0x08, p.At(0), uint32(n/p.BlockLen)), make([]byte, p.BlockLen)); err != nil {
-		return "", probe.Needed("WRITE SAME(16) with UNMAP", err)
+		return "", probe.MustSupport("WRITE SAME(16) with UNMAP", err)
 	}
-	return "GOOD, zeroes", zeroes(p, 0, n)
+	return "GOOD, zeroes", expectZeroes(p, 0, n)
 }

@@ -106,8 +106,8 @@ func parsePortGroups(d []byte, extended bool) ([]portGroup, error) {
 	return out, nil
 }
 
-// judgeGroups checks a report against the port through which it came.
-func judgeGroups(groups []portGroup, rel, tag uint16) (*portGroup, error) {
+// checkPortGroups checks a report against the port through which it came.
+func checkPortGroups(groups []portGroup, rel, tag uint16) (*portGroup, error) {
 	var own *portGroup
 	seen := map[uint16]bool{}
 	for i := range groups {
@@ -162,7 +162,7 @@ func targetPortGroups(p *probe.Probe) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	own, err := judgeGroups(groups, rel, tag)
+	own, err := checkPortGroups(groups, rel, tag)
 	if err != nil {
 		return "", err
 	}
@@ -172,12 +172,12 @@ func targetPortGroups(p *probe.Probe) (string, error) {
 	}
 	extended, err := portGroups(p.Host, true)
 	switch {
-	case probe.NotThere(err):
+	case probe.IsUnsupported(err):
 		return found + ", no extended header", nil
 	case err != nil:
 		return "", fmt.Errorf("extended header: %w", err)
 	}
-	if _, err := judgeGroups(extended, rel, tag); err != nil {
+	if _, err := checkPortGroups(extended, rel, tag); err != nil {
 		return "", fmt.Errorf("extended header: %w", err)
 	}
 	return found, nil
@@ -188,7 +188,7 @@ func orSkip(err error, why string) error {
 	if err != nil {
 		return err
 	}
-	return probe.Skip("%s", why)
+	return probe.Skipf("%s", why)
 }
 
 func setTargetPortGroups(p *probe.Probe) (string, error) {
@@ -202,7 +202,7 @@ func setTargetPortGroups(p *probe.Probe) (string, error) {
 	binary.BigEndian.PutUint32(cdb[6:], 64)
 	d, err := p.Data(cdb, 64)
 	switch {
-	case probe.NotThere(err): // an absent command is not reported
+	case probe.IsUnsupported(err): // an absent command is not reported
 	case err != nil || len(d) < 2:
 		return "", fmt.Errorf("REPORT SUPPORTED OPERATION CODES: %d bytes: %w", len(d), probe.OrGood(err))
 	case explicit != (d[1]&7 == 3):
@@ -221,7 +221,7 @@ func aluaPortals(p *probe.Probe) (string, error) {
 	if tpgs, err := tpgs(p); err != nil || tpgs == 0 {
 		return "", orSkip(err, "TPGS is 0: all paths are equal")
 	}
-	addresses, _, err := addresses(p)
+	addresses, _, err := discoverAddresses(p)
 	if err != nil {
 		return "", err
 	}
@@ -229,7 +229,7 @@ func aluaPortals(p *probe.Probe) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	id, err := probe.Name(first)
+	id, err := probe.BestDesignator(first)
 	if err != nil {
 		return "", err
 	}
@@ -257,7 +257,7 @@ func aluaPortals(p *probe.Probe) (string, error) {
 		for _, over := range []*wire.Host{h, p.Host} {
 			groups, err := portGroups(over, false)
 			if err == nil {
-				_, err = judgeGroups(groups, rel, group)
+				_, err = checkPortGroups(groups, rel, group)
 			}
 			if err != nil {
 				return "", fmt.Errorf("%s: %w", portal, err)
@@ -268,7 +268,7 @@ func aluaPortals(p *probe.Probe) (string, error) {
 		}
 	}
 	if len(ports) < 2 {
-		return "", probe.Skip("%d of %d portals can be reached, of %d portal groups", len(addresses)-away, len(addresses), len(ports))
+		return "", probe.Skipf("%d of %d portals can be reached, of %d portal groups", len(addresses)-away, len(addresses), len(ports))
 	}
 	found := fmt.Sprintf("%d portal groups, %s", len(ports), id)
 	if away > 0 {

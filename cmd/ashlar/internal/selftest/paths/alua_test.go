@@ -33,7 +33,7 @@ func TestPortGroups(t *testing.T) {
 				}
 			}
 		}
-		if own, err := judgeGroups(groups, 12, 2); err != nil || own.tag != 2 {
+		if own, err := checkPortGroups(groups, 12, 2); err != nil || own.tag != 2 {
 			t.Errorf("%+v, %v", own, err)
 		}
 	}
@@ -53,7 +53,7 @@ func TestPortGroups(t *testing.T) {
 		"a bad other one":  {{tag: 2, supported: 1, ports: []uint16{12}}, {tag: 3, state: 2, supported: 1, ports: []uint16{13}}},
 		"one port of many": {{tag: 1, supported: 1, ports: []uint16{12}}, {tag: 2, supported: 1, ports: []uint16{13}}},
 	} {
-		if own, err := judgeGroups(g, 12, 2); err == nil {
+		if own, err := checkPortGroups(g, 12, 2); err == nil {
 			t.Errorf("%s: %+v", name, own)
 		}
 	}

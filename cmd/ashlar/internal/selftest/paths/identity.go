@@ -121,7 +121,7 @@ func inquiryLUN0(p *probe.Probe) (string, error) {
 func lunAbsent(p *probe.Probe) (string, error) {
 	was := p.Host.LUN
 	defer func() { p.Host.LUN = was }()
-	luns, err := luns(p)
+	luns, err := listLUNs(p)
 	if err != nil {
 		return "", err
 	}
@@ -133,8 +133,8 @@ func lunAbsent(p *probe.Probe) (string, error) {
 	return p.Sense([]byte{probe.OpTestUnitReady, 0, 0, 0, 0, 0}, 0, nil, 5, 0x25)
 }
 
-// luns reads the list of LUNs.
-func luns(p *probe.Probe) ([]uint64, error) {
+// listLUNs reads the list of LUNs.
+func listLUNs(p *probe.Probe) ([]uint64, error) {
 	cdb := make([]byte, 12)
 	cdb[0] = 0xa0
 	binary.BigEndian.PutUint32(cdb[6:], 65536)
@@ -153,7 +153,7 @@ func luns(p *probe.Probe) ([]uint64, error) {
 }
 
 func reportLUNs(p *probe.Probe) (string, error) {
-	luns, err := luns(p)
+	luns, err := listLUNs(p)
 	if err != nil {
 		return "", err
 	}
@@ -197,7 +197,7 @@ func vpdDesignator(p *probe.Probe) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	return probe.Name(ds)
+	return probe.BestDesignator(ds)
 }
 
 func vpdPaths(p *probe.Probe) (string, error) {
@@ -211,7 +211,7 @@ func vpdPaths(p *probe.Probe) (string, error) {
 		if err != nil {
 			return "", err
 		}
-		if names[i], err = probe.Name(ds); err != nil {
+		if names[i], err = probe.BestDesignator(ds); err != nil {
 			return "", err
 		}
 	}

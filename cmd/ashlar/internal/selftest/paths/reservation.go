@@ -60,11 +60,11 @@ func prOut(h *wire.Host, action, kind byte, key, next uint64) error {
 	out := make([]byte, 24)
 	binary.BigEndian.PutUint64(out, key)
 	binary.BigEndian.PutUint64(out[8:], next)
-	return again(h, []byte{0x5f, action, kind, 0, 0, 0, 0, 0, 24, 0}, out)
+	return retryUnitAttention(h, []byte{0x5f, action, kind, 0, 0, 0, 0, 0, 24, 0}, out)
 }
 
-// again runs a command, and repeats it for each unit attention.
-func again(h *wire.Host, cdb, out []byte) error {
+// retryUnitAttention runs a command, and repeats it for each unit attention.
+func retryUnitAttention(h *wire.Host, cdb, out []byte) error {
 	var err error
 	for range 8 {
 		err = probe.RunOn(h, cdb, out)
@@ -78,7 +78,7 @@ func again(h *wire.Host, cdb, out []byte) error {
 
 // prIn returns the data of PERSISTENT RESERVE IN.
 func prIn(h *wire.Host, action byte) ([]byte, error) {
-	if err := h.Ready(); err != nil && !conflict(err) {
+	if err := h.Ready(); err != nil && !isConflict(err) {
 		return nil, err
 	}
 	b, err := probe.DataOf(h, []byte{0x5e, action, 0, 0, 0, 0, 0, 0x10, 0, 0}, 4096)
@@ -88,8 +88,8 @@ func prIn(h *wire.Host, action byte) ([]byte, error) {
 	return b, err
 }
 
-// conflict tells whether a command ended with RESERVATION CONFLICT.
-func conflict(err error) bool {
+// isConflict tells whether a command ended with RESERVATION CONFLICT.
+func isConflict(err error) bool {
 	var s *wire.StatusError
 	return errors.As(err, &s) && s.Status == wire.ReservationConflict
 }
@@ -110,16 +110,16 @@ func keysOf(h *wire.Host) ([]uint64, error) {
 func reserveIn(p *probe.Probe) (string, error) {
 	keys, err := keysOf(p.Host)
 	if err != nil {
-		return "", probe.Needed("READ KEYS", err)
+		return "", probe.MustSupport("READ KEYS", err)
 	}
 	held, err := prIn(p.Host, 1)
 	if err != nil {
-		return "", probe.Needed("READ RESERVATION", err)
+		return "", probe.MustSupport("READ RESERVATION", err)
 	}
 	found := fmt.Sprintf("%d keys, reserved: %v", len(keys), len(held) > 8)
 	b, err := prIn(p.Host, 2)
 	if err != nil {
-		return "", probe.Needed("REPORT CAPABILITIES", err)
+		return "", probe.MustSupport("REPORT CAPABILITIES", err)
 	}
 	if b[3]&0x80 != 0 {
 		found += fmt.Sprintf(", type mask %02x%02x", b[4], b[5])
@@ -127,8 +127,8 @@ func reserveIn(p *probe.Probe) (string, error) {
 	return found, nil
 }
 
-// clean removes the reservations of a run.
-func clean(hs ...*wire.Host) {
+// clearReservations removes the reservations of a run.
+func clearReservations(hs ...*wire.Host) {
 	for i, h := range hs {
 		for _, key := range []uint64{keyA, keyB} {
 			_ = prOut(h, prClear, 0, key, 0) // has no effect without a registration
@@ -137,9 +137,9 @@ func clean(hs ...*wire.Host) {
 	}
 }
 
-// hosts returns this host and another one. If no other host may log in, the second is another session of the same
+// twoHosts returns this host and another one. If no other host may log in, the second is another session of the same
 // name.
-func hosts(p *probe.Probe) (*wire.Host, *wire.Host, error) {
+func twoHosts(p *probe.Probe) (*wire.Host, *wire.Host, error) {
 	other, err := p.OpenOther()
 	if err != nil {
 		other, err = p.Open()
@@ -149,7 +149,7 @@ func hosts(p *probe.Probe) (*wire.Host, *wire.Host, error) {
 
 // blockWrite writes one block of the allowed range.
 func blockWrite(p *probe.Probe, h *wire.Host) error {
-	return again(h, probe.RW16(probe.OpWrite16, 0, p.At(0), 1), probe.Filled(p.BlockLen, 0x42))
+	return retryUnitAttention(h, probe.RW16(probe.OpWrite16, 0, p.At(0), 1), probe.FilledBytes(p.BlockLen, 0x42))
 }
 
 // stepper runs steps until one fails.
@@ -166,7 +166,7 @@ func (s *stepper) do(what string, f func() error) {
 // conflicts runs a step that must end with RESERVATION CONFLICT.
 func (s *stepper) conflicts(what string, f func() error) {
 	s.do(what, func() error {
-		if err := f(); !conflict(err) {
+		if err := f(); !isConflict(err) {
 			return fmt.Errorf("%w instead of RESERVATION CONFLICT", probe.OrGood(err))
 		}
 		return nil
@@ -174,14 +174,14 @@ func (s *stepper) conflicts(what string, f func() error) {
 }
 
 func reserveCluster(p *probe.Probe) (string, error) {
-	a, b, err := hosts(p)
+	a, b, err := twoHosts(p)
 	if err != nil {
 		return "", err
 	}
-	defer clean(a, b)
+	defer clearReservations(a, b)
 	const kind = 5 // write exclusive, registrants only
 	var s stepper
-	s.do("register", func() error { return probe.Needed("PERSISTENT RESERVE OUT", prOut(a, prIgnore, 0, 0, keyA)) })
+	s.do("register", func() error { return probe.MustSupport("PERSISTENT RESERVE OUT", prOut(a, prIgnore, 0, 0, keyA)) })
 	s.do("reserve", func() error { return prOut(a, prReserve, kind, keyA, 0) })
 	s.do("write of the owner", func() error { return blockWrite(p, a) })
 	s.conflicts("write of an unregistered host", func() error { return blockWrite(p, b) })
@@ -225,9 +225,9 @@ func reservePaths(p *probe.Probe) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	defer clean(p.Host, h)
+	defer clearReservations(p.Host, h)
 	var s stepper
-	s.do("first path", func() error { return probe.Needed("PERSISTENT RESERVE OUT", prOut(p.Host, prIgnore, 0, 0, keyA)) })
+	s.do("first path", func() error { return probe.MustSupport("PERSISTENT RESERVE OUT", prOut(p.Host, prIgnore, 0, 0, keyA)) })
 	s.do("second path", func() error { return prOut(h, prIgnore, 0, 0, keyA) })
 	s.do("keys", func() error {
 		keys, err := keysOf(h)
@@ -251,16 +251,16 @@ func reservePaths(p *probe.Probe) (string, error) {
 }
 
 func reserveReset(p *probe.Probe) (string, error) {
-	a, b, err := hosts(p)
+	a, b, err := twoHosts(p)
 	if err != nil {
 		return "", err
 	}
-	defer clean(a, b)
+	defer clearReservations(a, b)
 	var s stepper
-	s.do("register", func() error { return probe.Needed("PERSISTENT RESERVE OUT", prOut(a, prIgnore, 0, 0, keyA)) })
+	s.do("register", func() error { return probe.MustSupport("PERSISTENT RESERVE OUT", prOut(a, prIgnore, 0, 0, keyA)) })
 	s.do("reserve", func() error { return prOut(a, prReserve, 5, keyA, 0) })
 	s.do("reset by the other host", func() error {
-		answer, err := manage(b, wire.LogicalUnitReset, wire.Reserved, 0)
+		answer, err := taskManagement(b, wire.LogicalUnitReset, wire.Reserved, 0)
 		if err == nil && answer != wire.TMFComplete {
 			err = fmt.Errorf("response %d", answer)
 		}
@@ -272,9 +272,9 @@ func reserveReset(p *probe.Probe) (string, error) {
 }
 
 func reserveTypes(p *probe.Probe) (string, error) {
-	defer clean(p.Host)
+	defer clearReservations(p.Host)
 	var s stepper
-	s.do("register", func() error { return probe.Needed("PERSISTENT RESERVE OUT", prOut(p.Host, prIgnore, 0, 0, keyA)) })
+	s.do("register", func() error { return probe.MustSupport("PERSISTENT RESERVE OUT", prOut(p.Host, prIgnore, 0, 0, keyA)) })
 	for _, kind := range []byte{1, 3, 5, 6, 7, 8} {
 		s.do(fmt.Sprintf("reserve, type %d", kind), func() error { return prOut(p.Host, prReserve, kind, keyA, 0) })
 		s.do(fmt.Sprintf("write under type %d", kind), func() error { return blockWrite(p, p.Host) })
@@ -284,18 +284,18 @@ func reserveTypes(p *probe.Probe) (string, error) {
 }
 
 func reserve6(p *probe.Probe) (string, error) {
-	a, b, err := hosts(p)
+	a, b, err := twoHosts(p)
 	if err != nil {
 		return "", err
 	}
 	reserve, release := []byte{0x16, 0, 0, 0, 0, 0}, []byte{0x17, 0, 0, 0, 0, 0}
-	defer func() { _ = again(a, release, nil) }()
+	defer func() { _ = retryUnitAttention(a, release, nil) }()
 	var s stepper
-	s.do("reserve", func() error { return probe.Needed("RESERVE(6)", again(a, reserve, nil)) })
+	s.do("reserve", func() error { return probe.MustSupport("RESERVE(6)", retryUnitAttention(a, reserve, nil)) })
 	s.do("write of the owner", func() error { return blockWrite(p, a) })
 	s.conflicts("write of the other host", func() error { return blockWrite(p, b) })
-	s.conflicts("reserve of the other host", func() error { return again(b, reserve, nil) })
-	s.do("release", func() error { return again(a, release, nil) })
+	s.conflicts("reserve of the other host", func() error { return retryUnitAttention(b, reserve, nil) })
+	s.do("release", func() error { return retryUnitAttention(a, release, nil) })
 	s.do("write of the other host after the release", func() error { return blockWrite(p, b) })
 	return "as it should be", s.err
 }

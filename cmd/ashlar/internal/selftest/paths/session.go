@@ -41,11 +41,11 @@ func sessionChecks() map[string]probe.Check {
 		"ping": {Area: "iSCSI", Title: "NOP-Out", Want: "answered with its data in time", Advice: "The host takes the path for dead.", Run: ping},
 		"window": {
 			Area: "iSCSI", Title: "command window", Want: "32 commands or more, 128 for full speed",
-			Advice: "The queue depth of the host is cut down to the window.", Run: window,
+			Advice: "The queue depth of the host is cut down to the window.", Run: commandWindow,
 		},
 		"unknown command": {
 			Area: "iSCSI", Title: "unknown command", Want: "05/20/00 at once", Advice: "The host waits for its timeout, then resets the device.",
-			Run: func(p *probe.Probe) (string, error) { return p.Sense(probe.Service(0xff, 0, 0), 0, nil, 5, 0x20) },
+			Run: func(p *probe.Probe) (string, error) { return p.Sense(probe.ServiceCDB(0xff, 0, 0), 0, nil, 5, 0x20) },
 		},
 		"residual": {
 			Area: "iSCSI", Title: "residual counts", Want: "exact", Advice: "ESXi fails commands whose residual is wrong.", Run: residuals,
@@ -66,7 +66,7 @@ func sessionChecks() map[string]probe.Check {
 }
 
 func discovery(p *probe.Probe) (string, error) {
-	found, n, err := addresses(p)
+	found, n, err := discoverAddresses(p)
 	if err != nil {
 		return "", err
 	}
@@ -76,8 +76,8 @@ func discovery(p *probe.Probe) (string, error) {
 	return "at " + strings.Join(found, " "), nil
 }
 
-// addresses sends a discovery. It returns the addresses of the target, each HOST:PORT,TAG, and the number of targets.
-func addresses(p *probe.Probe) (found []string, targets int, err error) {
+// discoverAddresses sends a discovery. It returns the addresses of the target, each HOST:PORT,TAG, and the number of targets.
+func discoverAddresses(p *probe.Probe) (found []string, targets int, err error) {
 	c, err := wire.Dial(p.Context, p.URL.Portal)
 	if err != nil {
 		return nil, 0, err
@@ -130,8 +130,8 @@ func loginTime(p *probe.Probe) (string, error) {
 	return d.Round(time.Millisecond).String(), err
 }
 
-// reads logs in with changed keys and reads a block.
-func reads(p *probe.Probe, change ...string) error {
+// readWithKeys logs in with changed keys and reads a block.
+func readWithKeys(p *probe.Probe, change ...string) error {
 	h, err := p.Open(change...)
 	if err != nil {
 		return fmt.Errorf("%v: %w", change, err)
@@ -152,7 +152,7 @@ func digests(p *probe.Probe) (string, error) {
 				}
 				return s + ",None"
 			}
-			if err := reads(p, "HeaderDigest="+offer(hd), "DataDigest="+offer(dd)); err != nil {
+			if err := readWithKeys(p, "HeaderDigest="+offer(hd), "DataDigest="+offer(dd)); err != nil {
 				return "", err
 			}
 		}
@@ -163,7 +163,7 @@ func digests(p *probe.Probe) (string, error) {
 func dataModes(p *probe.Probe) (string, error) {
 	for _, r := range []string{"Yes", "No"} {
 		for _, i := range []string{"Yes", "No"} {
-			if err := reads(p, "InitialR2T="+r, "ImmediateData="+i); err != nil {
+			if err := readWithKeys(p, "InitialR2T="+r, "ImmediateData="+i); err != nil {
 				return "", err
 			}
 		}
@@ -172,7 +172,7 @@ func dataModes(p *probe.Probe) (string, error) {
 }
 
 func plainSession(p *probe.Probe) (string, error) {
-	return "accepted", reads(p, "ErrorRecoveryLevel=0", "MaxConnections=1", "HeaderDigest=None", "DataDigest=None",
+	return "accepted", readWithKeys(p, "ErrorRecoveryLevel=0", "MaxConnections=1", "HeaderDigest=None", "DataDigest=None",
 		"DefaultTime2Wait=0", "DefaultTime2Retain=0", "MaxBurstLength=262144", "FirstBurstLength=262144")
 }
 
@@ -237,7 +237,7 @@ func ping(p *probe.Probe) (string, error) {
 	return d.Round(time.Microsecond).String(), err
 }
 
-func window(p *probe.Probe) (string, error) {
+func commandWindow(p *probe.Probe) (string, error) {
 	n := int32(p.Host.MaxCmdSN-p.Host.CmdSN) + 1
 	if n < 32 {
 		return "", fmt.Errorf("%d commands", n)
@@ -269,8 +269,8 @@ func residuals(p *probe.Probe) (string, error) {
 	return "exact", nil
 }
 
-// manage sends a task management function for the logical unit and returns the response.
-func manage(h *wire.Host, function byte, ref, refCmdSN uint32) (byte, error) {
+// taskManagement sends a task management function for the logical unit and returns the response.
+func taskManagement(h *wire.Host, function byte, ref, refCmdSN uint32) (byte, error) {
 	req := wire.TMF(function, h.NextITT(), h.LUN, ref, refCmdSN)
 	if err := h.Request(req); err != nil {
 		return 0, err
@@ -302,7 +302,7 @@ func abortTask(p *probe.Probe) (string, error) {
 		return "", fmt.Errorf("opcode %#02x where R2T was expected: %w", r.Opcode(), probe.OrGood(err))
 	}
 	var answer byte
-	d, err := probe.Timed(func() error { answer, err = manage(h, wire.AbortTask, itt, sn); return err })
+	d, err := probe.Timed(func() error { answer, err = taskManagement(h, wire.AbortTask, itt, sn); return err })
 	switch {
 	case err != nil:
 		return "", err
@@ -322,7 +322,7 @@ func lunReset(p *probe.Probe) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	answer, err := manage(p.Host, wire.LogicalUnitReset, wire.Reserved, 0)
+	answer, err := taskManagement(p.Host, wire.LogicalUnitReset, wire.Reserved, 0)
 	if err != nil || answer != wire.TMFComplete {
 		return "", fmt.Errorf("response %d: %w", answer, probe.OrGood(err))
 	}

@@ -12,10 +12,10 @@ type Check struct {
 	Run         func(p *Probe) (found string, err error)
 }
 
-// Skipped is the error of a check that does not apply.
-type Skipped struct{ Why string }
+// SkipError is the error of a check that does not apply.
+type SkipError struct{ Why string }
 
-func (s *Skipped) Error() string { return s.Why }
+func (s *SkipError) Error() string { return s.Why }
 
-// Skip returns the error of a check that does not apply.
-func Skip(format string, args ...any) error { return &Skipped{fmt.Sprintf(format, args...)} }
+// Skipf returns the error of a check that does not apply.
+func Skipf(format string, args ...any) error { return &SkipError{fmt.Sprintf(format, args...)} }

@@ -56,8 +56,8 @@ func (p *Probe) Designators(h *wire.Host) ([]Designator, error) {
 	return out, nil
 }
 
-// Name returns the best designator of the logical unit, in the order of hosts: NAA, EUI-64, name string.
-func Name(ds []Designator) (string, error) {
+// BestDesignator returns the best designator of the logical unit, in the order of hosts: NAA, EUI-64, name string.
+func BestDesignator(ds []Designator) (string, error) {
 	for _, kind := range []byte{3, 2, 8} {
 		for _, d := range ds {
 			if d.Association != 0 || d.Kind != kind {

@@ -13,8 +13,8 @@ import (
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/initiator/wire"
 )
 
-// Options configure a Probe.
-type Options struct {
+// HostOptions configure a Probe.
+type HostOptions struct {
 	URL URL
 	// Initiator is the iSCSI name to log in with; other initiators of the run append to it.
 	Initiator string
@@ -30,7 +30,7 @@ type Range struct{ First, Count uint64 }
 
 // Probe is the host that the checks imitate.
 type Probe struct {
-	Options
+	HostOptions
 	Context context.Context //nolint:containedctx // one run, which is over when it is
 	Host    *wire.Host      // the session of most checks
 	isid    uint32
@@ -47,15 +47,15 @@ const writesMin = 4 << 20
 // ErrRangeSmall says that the allowed range is too small or not on the logical unit.
 var ErrRangeSmall = errors.New("the blocks to be written must lie on the logical unit and be 4 MiB or more")
 
-// New logs in and reads the size of the logical unit.
-func New(ctx context.Context, o Options) (*Probe, error) {
-	p := &Probe{Context: ctx, Options: o, isid: rand.Uint32() & 0xffffff}
+// NewProbe logs in and reads the size of the logical unit.
+func NewProbe(ctx context.Context, o HostOptions) (*Probe, error) {
+	p := &Probe{Context: ctx, HostOptions: o, isid: rand.Uint32() & 0xffffff}
 	h, err := p.Dial(o.Initiator, nil)
 	if err != nil {
 		return nil, fmt.Errorf("log in to %s at %s: %w%s", o.URL.Target, o.URL.Portal, err, loginAdvice(err))
 	}
 	p.Host = h
-	r, err := p.Do(Service(0x9e, 0x10, 32), 32, nil)
+	r, err := p.Do(ServiceCDB(0x9e, 0x10, 32), 32, nil)
 	if err == nil {
 		err = r.Err()
 	}
@@ -67,7 +67,7 @@ func New(ctx context.Context, o Options) (*Probe, error) {
 		return nil, fmt.Errorf("READ CAPACITY(16) of LUN %d: %w", o.URL.LUN, err)
 	}
 	p.Blocks, p.BlockLen = binary.BigEndian.Uint64(r.Data)+1, int(binary.BigEndian.Uint32(r.Data[8:]))
-	if p.Writes == All {
+	if p.Writes == AllBlocks {
 		p.Writes.Count = p.Blocks
 	}
 	w := p.Writes
@@ -144,8 +144,8 @@ func (p *Probe) openAs(name string, change ...string) (*wire.Host, error) {
 	return h, err
 }
 
-// Fresh ensures a working session for the next check: the last check may have lost it, or left unit attentions.
-func (p *Probe) Fresh() error {
+// EnsureSession ensures a working session for the next check: the last check may have lost it, or left unit attentions.
+func (p *Probe) EnsureSession() error {
 	if p.Host.Ready() == nil {
 		return nil
 	}
@@ -217,30 +217,30 @@ func (p *Probe) Sense(cdb []byte, in int, out []byte, key, asc byte) (string, er
 	return found, nil
 }
 
-// NotThere tells whether a command failed because the target does not support it.
-func NotThere(err error) bool {
+// IsUnsupported tells whether a command failed because the target does not support it.
+func IsUnsupported(err error) bool {
 	var s *wire.StatusError
 	return errors.As(err, &s) && s.Status == wire.CheckCondition && s.Sense.Key == 5 && (s.Sense.ASC == 0x20 || s.Sense.ASC == 0x24)
 }
 
-// Optional turns the error of an unsupported command into a skip.
-func Optional(what string, err error) error {
-	if NotThere(err) {
-		return Skip("%s is not supported (%v): the host does without", what, err)
+// SkipIfUnsupported turns the error of an unsupported command into a skip.
+func SkipIfUnsupported(what string, err error) error {
+	if IsUnsupported(err) {
+		return Skipf("%s is not supported (%v): the host does without", what, err)
 	}
 	return err
 }
 
-// Needed names the command in the error of an unsupported one.
-func Needed(what string, err error) error {
-	if NotThere(err) {
+// MustSupport names the command in the error of an unsupported one.
+func MustSupport(what string, err error) error {
+	if IsUnsupported(err) {
 		return fmt.Errorf("%s is not supported (%w)", what, err)
 	}
 	return err
 }
 
-// Service returns a CDB of 16 bytes with a service action, and an allocation length at byte 10.
-func Service(op, action byte, n uint32) []byte {
+// ServiceCDB returns a CDB of 16 bytes with a service action, and an allocation length at byte 10.
+func ServiceCDB(op, action byte, n uint32) []byte {
 	cdb := make([]byte, 16)
 	cdb[0], cdb[1] = op, action
 	binary.BigEndian.PutUint32(cdb[10:], n)
@@ -285,8 +285,8 @@ func (p *Probe) ReadAt(off, n int) ([]byte, error) {
 	return p.Data(RW16(OpRead16, 0, p.At(off), uint32(n/p.BlockLen)), n)
 }
 
-// Filled returns n bytes with one value.
-func Filled(n int, v byte) []byte {
+// FilledBytes returns n bytes with one value.
+func FilledBytes(n int, v byte) []byte {
 	b := make([]byte, n)
 	for i := range b {
 		b[i] = v

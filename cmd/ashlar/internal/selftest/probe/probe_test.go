@@ -30,7 +30,7 @@ func TestParseURL(t *testing.T) {
 }
 
 func TestParseRange(t *testing.T) {
-	for s, want := range map[string]Range{"": {}, "all": All, "0-8191": {0, 8192}, "100-100": {100, 1}} {
+	for s, want := range map[string]Range{"": {}, "all": AllBlocks, "0-8191": {0, 8192}, "100-100": {100, 1}} {
 		if got, err := ParseRange(s); err != nil || got != want {
 			t.Errorf("%q: %+v, %v", s, got, err)
 		}

@@ -61,8 +61,8 @@ func cutLast(s, sep string) (before, after string, ok bool) {
 // ErrRange says that a range has a form that ParseRange does not read.
 var ErrRange = errors.New("give FIRST-LAST, two logical block addresses, or all")
 
-// All is the range of the whole logical unit.
-var All = Range{Count: 1<<64 - 1}
+// AllBlocks is the range of the whole logical unit.
+var AllBlocks = Range{Count: 1<<64 - 1}
 
 // ParseRange reads "FIRST-LAST", "all", or an empty text.
 func ParseRange(s string) (Range, error) {
@@ -70,7 +70,7 @@ func ParseRange(s string) (Range, error) {
 	case "":
 		return Range{}, nil
 	case "all":
-		return All, nil
+		return AllBlocks, nil
 	}
 	a, b, ok := strings.Cut(s, "-")
 	first, err1 := strconv.ParseUint(a, 10, 64)
