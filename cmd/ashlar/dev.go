@@ -14,7 +14,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/daemon"
-	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/size"
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/format"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/tuning"
 	"github.com/ashlar-storage/ashlar/configs"
 )
@@ -132,7 +132,7 @@ func (o *devOptions) completeVolume() error {
 	if !devName.MatchString(name) {
 		return fmt.Errorf("--volume %q: the target is named after the volume, so it has letters, digits, '.' and '-' only", name)
 	}
-	n, err := size.ParseSize(text)
+	n, err := format.ParseSize(text)
 	if err != nil {
 		return fmt.Errorf("--volume: %w", err)
 	}

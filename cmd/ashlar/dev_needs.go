@@ -17,7 +17,7 @@ import (
 	"github.com/ashlar-storage/ashlar/chunkserver"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/daemon"
 
-	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/size"
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/format"
 )
 
 // The needs of a dev cluster are checked before it starts. A lack is reported in one sentence with the remedy.
@@ -94,10 +94,10 @@ func (o *devOptions) room(free uint64, stderr io.Writer) error {
 	switch {
 	case free < need:
 		return fmt.Errorf("the disk of %s has %s free, and the cluster needs %s: free some room, or choose another --dir",
-			o.dir, size.Size(free), size.Size(need))
+			o.dir, format.Size(free), format.Size(need))
 	case free < writes:
 		fmt.Fprintf(stderr, "ashlar dev: the disk of %s has %s free: hosts can write again when it has more than %s\n",
-			o.dir, size.Size(free), size.Size(writes))
+			o.dir, format.Size(free), format.Size(writes))
 	}
 	return nil
 }

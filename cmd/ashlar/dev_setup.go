@@ -13,7 +13,7 @@ import (
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/daemon"
-	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/size"
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/format"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/verb"
 )
 
@@ -124,7 +124,7 @@ func (e *exporter) volume(ctx context.Context) error {
 		if v.GetSize() < want {
 			way = fmt.Sprintf(" (ashlar volume resize %s --size %s --meta %s makes it larger)", name, e.sizeText(), e.opts.meta)
 		}
-		fmt.Fprintf(e.stderr, "ashlar dev: the volume %s is there already and has %s, not %s%s\n", name, size.Size(v.GetSize()), size.Size(want), way)
+		fmt.Fprintf(e.stderr, "ashlar dev: the volume %s is there already and has %s, not %s%s\n", name, format.Size(v.GetSize()), format.Size(want), way)
 	}
 	return nil
 }

@@ -35,8 +35,8 @@ import (
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/cli"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/console"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/daemon"
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/format"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/nodes"
-	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/typed"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/usage"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/verb"
 )
@@ -56,7 +56,7 @@ func run(args []string) int {
 	if err := execute(ctx, newRoot(), args); err != nil {
 		exit := &verb.ExitError{Status: 1, Err: err}
 		if errors.As(err, &exit); exit.Err != nil {
-			fmt.Fprintf(os.Stderr, "ashlar: %s\n", typed.EscapeLines(err.Error()))
+			fmt.Fprintf(os.Stderr, "ashlar: %s\n", format.EscapeLines(err.Error()))
 		}
 		return exit.Status
 	}

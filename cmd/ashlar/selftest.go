@@ -13,9 +13,9 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/clonetest"
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/format"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/selftest"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/selftest/probe"
-	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/typed"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/verb"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/waiting"
 	"github.com/ashlar-storage/ashlar/storage/awaited"
@@ -124,7 +124,7 @@ func printReport(w io.Writer, r *selftest.Report, asJSON bool) error {
 	}
 	for _, x := range r.Results {
 		if x.Verdict == selftest.Fail {
-			fmt.Fprintf(w, "\n%s, %s\n  expected: %s\n  found:    %s\n  %s\n", x.Area, x.Check, typed.Escape(x.Expected), typed.Escape(x.Found), x.Advice)
+			fmt.Fprintf(w, "\n%s, %s\n  expected: %s\n  found:    %s\n  %s\n", x.Area, x.Check, format.Escape(x.Expected), format.Escape(x.Found), x.Advice)
 		}
 	}
 	_, err := fmt.Fprintf(w, "\n%s: %d passed, %d failed, %d skipped\n", r.Profile, r.Passed, r.Failed, r.Skipped)

@@ -11,7 +11,7 @@ import (
 	"github.com/spf13/cobra"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
-	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/typed"
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/format"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/verb"
 	"github.com/ashlar-storage/ashlar/storage/awaited"
 	"github.com/ashlar-storage/ashlar/storage/trust"
@@ -50,7 +50,7 @@ func readToken(ctx context.Context, arg string, stdin io.Reader) (*trust.Invitat
 		if err != nil {
 			return nil, err
 		}
-		if arg, err = typed.DecodeText(text); err != nil {
+		if arg, err = format.DecodeText(text); err != nil {
 			return nil, fmt.Errorf("standard input %w", err)
 		}
 	}

@@ -11,6 +11,7 @@ import (
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/contexts"
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/format"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/verb"
 	"github.com/ashlar-storage/ashlar/storage/trust"
 )
@@ -41,7 +42,7 @@ func contextAdd() *cobra.Command {
 			}
 			return changeContexts(s, func(f *contexts.ContextFile) error {
 				if old, ok := f.Contexts[args[0]]; ok && !slices.ContainsFunc(old.Metaservers, func(a string) bool { return slices.Contains(v.Metaservers, a) }) {
-					return fmt.Errorf("the context %q is for the cluster at %s: choose another name, or remove it first", args[0], verb.List(old.Metaservers))
+					return fmt.Errorf("the context %q is for the cluster at %s: choose another name, or remove it first", args[0], format.List(old.Metaservers))
 				}
 				f.Set(args[0], v)
 				f.Current = cmp.Or(f.Current, args[0])
@@ -100,7 +101,7 @@ func printContexts(s *verb.Session) error {
 	return s.Print(out, func(w io.Writer) {
 		verb.WriteRow(w, "NAME", "CURRENT", "METASERVERS")
 		for _, c := range out {
-			verb.WriteRow(w, c.Name, verb.YesNo(c.Current), verb.List(c.Metaservers))
+			verb.WriteRow(w, c.Name, format.YesNo(c.Current), format.List(c.Metaservers))
 		}
 	})
 }

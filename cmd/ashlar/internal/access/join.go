@@ -15,6 +15,7 @@ import (
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/daemon"
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/format"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/verb"
 	"github.com/ashlar-storage/ashlar/storage/trust"
 )
@@ -116,9 +117,9 @@ func (j *Joiner) print(s *verb.Session, r *metav1.JoinReply, next string) error 
 	return s.Print(o, func(w io.Writer) {
 		verb.WriteField(w, "Cluster", o.ClusterID)
 		verb.WriteField(w, "Access", ExplainAccess(o.Access))
-		verb.WriteField(w, "Metaservers", verb.List(o.Metaservers))
+		verb.WriteField(w, "Metaservers", format.List(o.Metaservers))
 		verb.WriteField(w, "Machine", o.Name)
-		verb.WriteField(w, "Roles", verb.List(o.Roles))
+		verb.WriteField(w, "Roles", format.List(o.Roles))
 		verb.WriteField(w, "Certificate", o.IdentityDir+", renewed each month")
 		verb.WriteField(w, "Next", next)
 	})

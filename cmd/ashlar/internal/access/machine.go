@@ -11,6 +11,7 @@ import (
 	"github.com/spf13/cobra"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/format"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/verb"
 	"github.com/ashlar-storage/ashlar/storage/awaited"
 	"github.com/ashlar-storage/ashlar/storage/trust"
@@ -68,7 +69,7 @@ func machineList() *cobra.Command {
 		return s.Print(out, func(w io.Writer) {
 			verb.WriteRow(w, "NAME", "ADDRESS", "ROLES", "CERTIFICATE ENDS", "DAEMONS")
 			for _, m := range out {
-				verb.WriteRow(w, m.Name, m.Address, strings.Join(m.Roles, ","), utcTime(m.ExpiresUnixMs), verb.List(m.Daemons))
+				verb.WriteRow(w, m.Name, m.Address, strings.Join(m.Roles, ","), utcTime(m.ExpiresUnixMs), format.List(m.Daemons))
 			}
 		})
 	})
@@ -97,7 +98,7 @@ func removeMachine(ctx context.Context, s *verb.Session, name string, force bool
 		return err
 	}
 	if len(m.GetDaemons()) > 0 {
-		s.Err.Note("These daemons stop: %s.", verb.List(m.GetDaemons()))
+		s.Err.Note("These daemons stop: %s.", format.List(m.GetDaemons()))
 	}
 	end := awaited.On(ctx, awaited.Named("the daemons of "+name+" to stop"))
 	err = pollUntil(ctx, func() (bool, error) {

@@ -11,6 +11,7 @@ import (
 	"github.com/spf13/cobra"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/format"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/verb"
 	"github.com/ashlar-storage/ashlar/storage/awaited"
 	"github.com/ashlar-storage/ashlar/storage/trust"
@@ -58,7 +59,7 @@ func printSettings(s *verb.Session, r *metav1.TrustReply, err error) error {
 	return s.Print(o, func(w io.Writer) {
 		verb.WriteField(w, "Access", ExplainAccess(o.Access))
 		verb.WriteField(w, "Encrypt data", map[bool]string{true: "on", false: "off"}[o.EncryptData])
-		verb.WriteField(w, "Authority", verb.List(o.Authorities))
+		verb.WriteField(w, "Authority", format.List(o.Authorities))
 		if o.Rotation != "" {
 			verb.WriteField(w, "Rotation", o.Rotation)
 		}
@@ -66,7 +67,7 @@ func printSettings(s *verb.Session, r *metav1.TrustReply, err error) error {
 			verb.WriteField(w, "No certificate or token", name)
 		}
 		if len(o.Unconfirmed) > 0 {
-			verb.WriteField(w, "Not confirmed by", verb.List(o.Unconfirmed))
+			verb.WriteField(w, "Not confirmed by", format.List(o.Unconfirmed))
 		}
 	})
 }
@@ -119,7 +120,7 @@ func awaitConfirmation(ctx context.Context, s *verb.Session) (r *metav1.TrustRep
 		return len(r.GetUnconfirmed()) == 0 || time.Now().After(until), err
 	})
 	if late := r.GetUnconfirmed(); len(late) > 0 {
-		s.Err.Note("These machines go on as before until their daemons reach a metaserver: %s.", verb.List(late))
+		s.Err.Note("These machines go on as before until their daemons reach a metaserver: %s.", format.List(late))
 	}
 	return r, err
 }

@@ -8,7 +8,7 @@ import (
 	"github.com/spf13/cobra"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
-	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/typed"
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/format"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/verb"
 )
 
@@ -62,7 +62,7 @@ func userList() *cobra.Command {
 			}
 		}
 		if len(exposed) > 0 {
-			defer s.Err.Note("These users should change their passwords, whose hashes old backups may have unsealed: %s.", verb.List(exposed))
+			defer s.Err.Note("These users should change their passwords, whose hashes old backups may have unsealed: %s.", format.List(exposed))
 		}
 		return s.Print(out, func(w io.Writer) {
 			verb.WriteRow(w, "NAME", "ROLE", "CREATED", "TOKEN ENDS")
@@ -77,7 +77,7 @@ func userPassword() *cobra.Command {
 	var file string
 	c := verb.NewCommand("password USER --password-file FILE", "Give a user a password for the console", cobra.ExactArgs(1),
 		func(ctx context.Context, s *verb.Session, args []string) error {
-			secret, err := typed.ReadSecret(ctx, "--password-file", file)
+			secret, err := verb.ReadSecret(ctx, "--password-file", file)
 			if err != nil {
 				return err
 			}

@@ -4,7 +4,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/typed"
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/format"
 )
 
 // HostSystem is a kind of host.
@@ -58,7 +58,7 @@ func FindHostSystem(key string) *HostSystem {
 // printable reports whether the names in the commands have only visible characters. Quotation marks do not stop a control
 // character, because the terminal acts on it before the shell does. Earlier releases have stored such names.
 func (b *Binding) printable() bool {
-	return typed.Escape(b.ChapUser) == b.ChapUser && typed.Escape(b.Initiator) == b.Initiator
+	return format.Escape(b.ChapUser) == b.ChapUser && format.Escape(b.Initiator) == b.Initiator
 }
 
 // Remark returns the sentences that the reader of the commands needs on every system, or an empty text.
@@ -71,7 +71,7 @@ func (b *Binding) Remark() string {
 	case len(b.Portals) == 0:
 		return "No gateway is up: the host can attach the volume when one is."
 	case len(portals) > 0 && len(b.down) > 0:
-		out = append(out, "Gateways that are down are missing from the commands: "+typed.Escape(strings.Join(b.down, ", "))+
+		out = append(out, "Gateways that are down are missing from the commands: "+format.Escape(strings.Join(b.down, ", "))+
 			". When they are up, get the commands again to add their paths.")
 	}
 	return strings.Join(out, " ")

@@ -5,7 +5,7 @@ import (
 	"net"
 	"strings"
 
-	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/typed"
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/format"
 	"github.com/ashlar-storage/ashlar/configs"
 )
 
@@ -20,7 +20,7 @@ func (b *Binding) usablePortals() (portals []portal, remarks []string) {
 	for i, address := range b.Portals {
 		gateway := "the gateway"
 		if i < len(b.gateways) {
-			gateway = "gateway " + typed.Escape(b.gateways[i])
+			gateway = "gateway " + format.Escape(b.gateways[i])
 		}
 		if configs.Listen("portal", address) != nil { // earlier releases have stored any text
 			remarks = append(remarks, fmt.Sprintf("The portal %q is left out, because it is not an address: correct the configuration of %s.", address, gateway))

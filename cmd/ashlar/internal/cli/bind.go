@@ -12,7 +12,7 @@ import (
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/binding"
-	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/typed"
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/format"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/verb"
 )
 
@@ -30,7 +30,7 @@ func volumeBind() *cobra.Command {
 				return fmt.Errorf("--commands %q: choose linux, windows, esxi or qemu", commands)
 			}
 			var err error
-			if i.ChapSecret, err = typed.ReadSecret(ctx, "--chap-secret-file", secretFile); err != nil {
+			if i.ChapSecret, err = verb.ReadSecret(ctx, "--chap-secret-file", secretFile); err != nil {
 				return err
 			}
 			return s.bind(ctx, args[0], i, shared, system)
@@ -88,7 +88,7 @@ func (s *session) bind(ctx context.Context, volume string, i *metav1.Initiator, 
 			verb.WriteField(w, "Volume", b.Volume)
 			verb.WriteField(w, "Target", b.Target)
 			verb.WriteField(w, "LUN", b.LUN)
-			verb.WriteField(w, "Portals", verb.List(b.Portals))
+			verb.WriteField(w, "Portals", format.List(b.Portals))
 		}
 		for _, l := range lines {
 			verb.WriteRow(w, l)
@@ -125,7 +125,7 @@ func (s *session) unbind(ctx context.Context, volume, from string) error {
 	case err != nil:
 		return err
 	case len(left) > 0:
-		return s.Print(unboundOut{volume, from, left}, func(w io.Writer) { verb.WriteField(w, "Still bound to", verb.List(left)) })
+		return s.Print(unboundOut{volume, from, left}, func(w io.Writer) { verb.WriteField(w, "Still bound to", format.List(left)) })
 	}
 	return s.printDeleted("binding of volume", volume)
 }

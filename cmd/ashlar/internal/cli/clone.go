@@ -12,7 +12,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
-	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/size"
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/format"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/snapshot"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/verb"
 )
@@ -74,9 +74,9 @@ func (w *workOut) percent() uint64 {
 }
 
 func (w *workOut) String() string {
-	text := w.Kind + ", begun " + verb.Age(w.StartedUnixMs)
+	text := w.Kind + ", begun " + format.Age(w.StartedUnixMs)
 	if w.TotalBytes > 0 {
-		text += fmt.Sprintf(", at %s of %s (%d %%)", size.Size(w.DoneBytes), size.Size(w.TotalBytes), w.percent())
+		text += fmt.Sprintf(", at %s of %s (%d %%)", format.Size(w.DoneBytes), format.Size(w.TotalBytes), w.percent())
 	}
 	if w.Error != "" {
 		text += "; it waits: " + w.Error
@@ -136,7 +136,7 @@ func volumeRollback() *cobra.Command {
 			s.warnDepth(v)
 			s.warnPendingGateways(v.GetPendingGateways())
 			return s.Print(newVolumeOut(v), func(w io.Writer) {
-				verb.WriteRow(w, fmt.Sprintf("volume %s rolled back to %s (%s)", v.GetName(), q.GetSnapshot(), size.Size(v.GetSize())))
+				verb.WriteRow(w, fmt.Sprintf("volume %s rolled back to %s (%s)", v.GetName(), q.GetSnapshot(), format.Size(v.GetSize())))
 				verb.WriteRow(w, fmt.Sprintf("To undo that: ashlar volume rollback %s --to %s", v.GetName(), v.GetBeforeRollback()))
 			})
 		})

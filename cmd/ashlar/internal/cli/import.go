@@ -19,8 +19,8 @@ import (
 	"google.golang.org/grpc/status"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/format"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/imagefile"
-	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/size"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
@@ -95,7 +95,7 @@ func (s *session) importVolume(ctx context.Context, q *metav1.CreateVolumeReques
 	case q.GetSize() == 0:
 		q.Size = uint64((im.Size + block - 1) / block * block)
 	case im.Size > 0 && uint64(im.Size) > q.GetSize():
-		return nil, fmt.Errorf("%s has %s, which is more than --size: leave that out", im.Name, size.Size(uint64(im.Size)))
+		return nil, fmt.Errorf("%s has %s, which is more than --size: leave that out", im.Name, format.Size(uint64(im.Size)))
 	}
 	v, err := callWithTimeout(ctx, s, s.Admin.BeginImport, q)
 	if err != nil {
@@ -110,7 +110,7 @@ func (s *session) importVolume(ctx context.Context, q *metav1.CreateVolumeReques
 		return nil, err
 	}
 	if im.Size < 0 && uint64(im.At()) < v.GetSize() {
-		s.Err.Note("%s ended after %d bytes (%s): the rest of the volume reads as zeroes", im.Name, im.At(), size.Size(uint64(im.At())))
+		s.Err.Note("%s ended after %d bytes (%s): the rest of the volume reads as zeroes", im.Name, im.At(), format.Size(uint64(im.At())))
 	}
 	whole, err := callWithTimeout(ctx, s, s.Admin.FinishImport, &metav1.FinishImportRequest{VolumeId: v.GetId()})
 	if err != nil { // the volume may be whole, and in use
@@ -148,7 +148,7 @@ func (s *session) writeImage(ctx context.Context, v *metav1.Volume, im *imagefil
 		case errors.Is(err, io.EOF):
 			return written, g.Wait()
 		case err == nil && uint64(im.At()) > v.GetSize():
-			err = fmt.Errorf("%s has more than %s: give a larger --size", im.Name, size.Size(v.GetSize()))
+			err = fmt.Errorf("%s has more than %s: give a larger --size", im.Name, format.Size(v.GetSize()))
 		}
 		if err != nil {
 			_ = g.Wait() // the image's error is the cause
@@ -169,8 +169,8 @@ func (s *session) writeImage(ctx context.Context, v *metav1.Volume, im *imagefil
 			if im.Size > 0 {
 				all = uint64(im.Size)
 			}
-			s.Err.Note("at %s of %s (%.0f %%), %s written, %s/s", size.Size(uint64(im.At())), size.Size(all), 100*float64(im.At())/float64(all),
-				size.Size(uint64(written)), size.Size(uint64(float64(written)/now.Sub(began).Seconds())))
+			s.Err.Note("at %s of %s (%.0f %%), %s written, %s/s", format.Size(uint64(im.At())), format.Size(all), 100*float64(im.At())/float64(all),
+				format.Size(uint64(written)), format.Size(uint64(float64(written)/now.Sub(began).Seconds())))
 			told = now
 		}
 	}

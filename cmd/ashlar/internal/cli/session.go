@@ -12,7 +12,7 @@ import (
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 
-	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/size"
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/format"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/verb"
 )
 
@@ -67,7 +67,7 @@ func (s *sessionOut) from() string {
 	for _, c := range s.Connections {
 		out = append(out, c.Initiator)
 	}
-	return verb.List(out)
+	return format.List(out)
 }
 
 // depth returns the number of commands in flight and the size of the window.
@@ -106,8 +106,8 @@ func sessionList() *cobra.Command {
 		return s.Print(out, func(w io.Writer) {
 			verb.WriteRow(w, "GATEWAY", "TSIH", "INITIATOR", "FROM", "TARGET", "SINCE", "DEPTH", "COMMANDS", "READ", "WRITTEN", "FAILED", "ABORTED")
 			for _, o := range out {
-				verb.WriteRow(w, o.Gateway, o.TSIH, o.Initiator, o.from(), verb.OrDash(o.Target), verb.Age(o.SinceUnixMs), o.depth(), o.Commands,
-					size.Size(o.ReadBytes), size.Size(o.WriteBytes), o.Failed, o.Aborted)
+				verb.WriteRow(w, o.Gateway, o.TSIH, o.Initiator, o.from(), format.OrDash(o.Target), format.Age(o.SinceUnixMs), o.depth(), o.Commands,
+					format.Size(o.ReadBytes), format.Size(o.WriteBytes), o.Failed, o.Aborted)
 				if keys {
 					verb.WriteRow(w, "", "", keysText(o.Keys))
 				}

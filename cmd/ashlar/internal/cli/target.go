@@ -14,8 +14,7 @@ import (
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 
-	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/size"
-	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/typed"
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/format"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/verb"
 )
 
@@ -90,7 +89,7 @@ func (s *session) showTarget(o targetOut) error {
 	s.warnPendingCopysets(o.PendingCopysets, "writes that were under way may still land there")
 	return s.Print(o, func(w io.Writer) {
 		verb.WriteField(w, "IQN", o.IQN)
-		verb.WriteField(w, "Created", verb.Age(o.CreatedUnixMs))
+		verb.WriteField(w, "Created", format.Age(o.CreatedUnixMs))
 		for _, l := range o.LUNs {
 			note := ""
 			if l.ReadOnly {
@@ -109,8 +108,8 @@ func (s *session) showTarget(o targetOut) error {
 		}
 		for _, i := range o.Sessions {
 			verb.WriteField(w, "Session", fmt.Sprintf("%s from %s at %s, %s, %d commands (%s in flight, %d failed, %d aborted), %s read, %s written",
-				i.Initiator, i.from(), i.Gateway, verb.Age(i.SinceUnixMs), i.Commands, i.depth(), i.Failed, i.Aborted,
-				size.Size(i.ReadBytes), size.Size(i.WriteBytes)))
+				i.Initiator, i.from(), i.Gateway, format.Age(i.SinceUnixMs), i.Commands, i.depth(), i.Failed, i.Aborted,
+				format.Size(i.ReadBytes), format.Size(i.WriteBytes)))
 		}
 	})
 }
@@ -239,13 +238,13 @@ func targetAllow() *cobra.Command {
 					"and for mutual CHAP --mutual-user and --mutual-secret-file too")
 			}
 			var err error
-			if i.ChapSecret, err = typed.ReadSecret(ctx, "--chap-secret-file", secretFile); err != nil {
+			if i.ChapSecret, err = verb.ReadSecret(ctx, "--chap-secret-file", secretFile); err != nil {
 				return err
 			}
-			if i.ChapOldSecret, err = typed.ReadSecret(ctx, "--chap-old-secret-file", oldFile); err != nil {
+			if i.ChapOldSecret, err = verb.ReadSecret(ctx, "--chap-old-secret-file", oldFile); err != nil {
 				return err
 			}
-			if i.MutualSecret, err = typed.ReadSecret(ctx, "--mutual-secret-file", mutualFile); err != nil {
+			if i.MutualSecret, err = verb.ReadSecret(ctx, "--mutual-secret-file", mutualFile); err != nil {
 				return err
 			}
 			open := i.GetChapUser() == "" && s.requiresCHAP(ctx, args[0], i.GetName())

@@ -12,7 +12,7 @@ import (
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 
-	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/size"
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/format"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/verb"
 )
 
@@ -108,7 +108,7 @@ func (s *session) listDeletedVolumes(ctx context.Context) error {
 	return s.Print(out, func(w io.Writer) {
 		verb.WriteRow(w, "NAME", "ID", "SIZE", "ALLOCATED", "DELETED", "UNTIL")
 		for _, v := range out {
-			verb.WriteRow(w, v.Name, v.ID, size.Size(v.SizeBytes), size.Size(v.AllocatedBytes), verb.Age(v.DeletedUnixMs), localMinute(v.UntilUnixMs))
+			verb.WriteRow(w, v.Name, v.ID, format.Size(v.SizeBytes), format.Size(v.AllocatedBytes), format.Age(v.DeletedUnixMs), localMinute(v.UntilUnixMs))
 		}
 	})
 }

@@ -11,8 +11,8 @@ import (
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/format"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/imagefile"
-	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/size"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/snapshot"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/top"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/verb"
@@ -190,13 +190,13 @@ func (s *session) printVolume(v *metav1.Volume) error {
 		verb.WriteField(w, "Name", o.Name)
 		verb.WriteField(w, "Id", o.ID)
 		verb.WriteField(w, "State", o.State)
-		verb.WriteField(w, "Size", size.Size(o.SizeBytes))
+		verb.WriteField(w, "Size", format.Size(o.SizeBytes))
 		if o.DataEndBytes > 0 {
-			verb.WriteField(w, "Data up to", size.Size(o.DataEndBytes)+", beyond the size: see ashlar cluster status")
+			verb.WriteField(w, "Data up to", format.Size(o.DataEndBytes)+", beyond the size: see ashlar cluster status")
 		}
-		verb.WriteField(w, "Allocated", size.Size(o.AllocatedBytes))
+		verb.WriteField(w, "Allocated", format.Size(o.AllocatedBytes))
 		if o.Snapshots > 0 || o.SnapshotBytes > 0 {
-			verb.WriteField(w, "Snapshots", fmt.Sprintf("%d, with %s besides", o.Snapshots, size.Size(o.SnapshotBytes)))
+			verb.WriteField(w, "Snapshots", fmt.Sprintf("%d, with %s besides", o.Snapshots, format.Size(o.SnapshotBytes)))
 		}
 		if o.Base != nil {
 			verb.WriteField(w, "Inherits from", o.Base)
@@ -205,14 +205,14 @@ func (s *session) printVolume(v *metav1.Volume) error {
 			verb.WriteField(w, "Under way", o.Work)
 		}
 		verb.WriteField(w, "Logical block", o.LogicalBlock)
-		verb.WriteField(w, "Chunk size", size.Size(uint64(o.ChunkSizeBytes)))
+		verb.WriteField(w, "Chunk size", format.Size(uint64(o.ChunkSizeBytes)))
 		if o.StripeCount > 1 {
-			verb.WriteField(w, "Stripe", fmt.Sprintf("%s over %d chunks", size.Size(uint64(o.StripeUnitBytes)), o.StripeCount))
+			verb.WriteField(w, "Stripe", fmt.Sprintf("%s over %d chunks", format.Size(uint64(o.StripeUnitBytes)), o.StripeCount))
 		}
 		verb.WriteField(w, "NAA", o.NAA)
 		verb.WriteField(w, "Serial", o.Serial)
-		verb.WriteField(w, "Created", verb.Age(o.CreatedUnixMs))
-		verb.WriteField(w, "Mapped to", verb.List(o.MappedTo))
+		verb.WriteField(w, "Created", format.Age(o.CreatedUnixMs))
+		verb.WriteField(w, "Mapped to", format.List(o.MappedTo))
 		if o.Stalled != "" {
 			verb.WriteField(w, "Stalled", o.Stalled)
 		}
@@ -220,7 +220,7 @@ func (s *session) printVolume(v *metav1.Volume) error {
 			verb.WriteField(w, "Sanitize", o.Sanitize)
 		}
 		for _, a := range o.Attachments {
-			verb.WriteField(w, "Attached", a.Initiator+" through "+a.Gateway+", "+verb.Age(a.SinceUnixMs))
+			verb.WriteField(w, "Attached", a.Initiator+" through "+a.Gateway+", "+format.Age(a.SinceUnixMs))
 		}
 	})
 }
@@ -249,7 +249,7 @@ func volumeList() *cobra.Command {
 				case v.Work != nil && v.Work.TotalBytes > 0:
 					state = fmt.Sprintf("flattening, %d %%", v.Work.percent())
 				}
-				verb.WriteRow(w, v.Name, size.Size(v.SizeBytes), size.Size(v.AllocatedBytes), state, verb.List(v.MappedTo))
+				verb.WriteRow(w, v.Name, format.Size(v.SizeBytes), format.Size(v.AllocatedBytes), state, format.List(v.MappedTo))
 			}
 		})
 	})

@@ -16,7 +16,7 @@ import (
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/contexts"
-	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/typed"
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/format"
 	"github.com/ashlar-storage/ashlar/storage/metaclient"
 )
 
@@ -250,7 +250,7 @@ func (dial Dial) propose(c *cobra.Command, l completer, args []string, begun str
 		name, description, described := strings.Cut(n, "\t")
 		if strings.HasPrefix(name, begun) && completableName.MatchString(name) {
 			if described {
-				name += "\t" + typed.Escape(description)
+				name += "\t" + format.Escape(description)
 			}
 			out = append(out, name)
 		}

@@ -13,6 +13,7 @@ import (
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/console/drawing"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/console/history"
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/format"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/top"
 )
 
@@ -49,7 +50,7 @@ func (v *visit) disks(s *metav1.ClusterStatusReply, f *metav1.ShowFiguresReply) 
 		case d.share() >= 1:
 			d.Forecast = "now"
 		case left > 0:
-			d.Forecast = "in " + top.Duration(left)
+			d.Forecast = "in " + format.Duration(left)
 		case known:
 			d.Forecast = "not within a year"
 		}

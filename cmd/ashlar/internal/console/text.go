@@ -13,9 +13,8 @@ import (
 	"google.golang.org/grpc/status"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
-	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/size"
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/format"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/top"
-	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/verb"
 )
 
 // templateFuncs are for the templates.
@@ -25,15 +24,15 @@ var templateFuncs = template.FuncMap{
 	"join":    strings.Join,
 	"list":    func(all ...any) []any { return all },
 	"size":    sizeText,
-	"ago":     verb.Age,
+	"ago":     format.Age,
 	"date":    func(ms int64) string { return time.UnixMilli(ms).UTC().Format("2006-01-02 15:04 UTC") },
 	"moment":  func(ms int64) string { return time.UnixMilli(ms).UTC().Format(time.DateTime + " UTC") },
 	"section": func(page string) string { return sections[page] },
 	"percent": func(part, whole uint64) int { return int(float64(min(part, whole)) * 100 / float64(max(whole, 1))) },
-	"count":   top.Count,
-	"iops":    func(f *metav1.Figures) string { return top.Count(top.IOPS(f)) },
-	"bytes":   func(f *metav1.Figures) string { return top.Megabytes(top.Throughput(f)) },
-	"latency": func(us uint64) string { return top.Latency(float64(us)) },
+	"count":   format.Count,
+	"iops":    func(f *metav1.Figures) string { return format.Count(top.IOPS(f)) },
+	"bytes":   func(f *metav1.Figures) string { return format.Megabytes(top.Throughput(f)) },
+	"latency": func(us uint64) string { return format.Latency(float64(us)) },
 	"state":   volumeState,
 }
 
@@ -73,9 +72,9 @@ func sentence(err error) string {
 	return capital(strings.TrimSuffix(flagsToForms.Replace(status.Convert(err).Message()), ".")) + "."
 }
 
-// sizeText is size.Text with a blank before the unit.
+// sizeText is format.Text with a blank before the unit.
 func sizeText(n uint64) string {
-	s := size.Size(n)
+	s := format.Size(n)
 	if number := strings.TrimRightFunc(s, unicode.IsLetter); number != s {
 		return number + "\u00a0" + s[len(number):]
 	}

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
-	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/size"
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/format"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/top"
 )
 
@@ -90,7 +90,7 @@ func (v *visit) size() (uint64, error) {
 	if text := v.Field("size"); strings.Trim(text, "0123456789.") == "" && len(text) < len("1048576") {
 		return 0, errors.New("write the size with a unit, such as 100G or 1.5T")
 	}
-	n, err := size.ParseSize(v.Field("size"))
+	n, err := format.ParseSize(v.Field("size"))
 	return uint64(n), err
 }
 
@@ -112,7 +112,7 @@ func trashRetention(r *metav1.ListVolumesReply) string {
 	if r.GetTrashKeepMs() == 0 {
 		return ""
 	}
-	return top.Duration(time.Duration(r.GetTrashKeepMs()) * time.Millisecond)
+	return format.Duration(time.Duration(r.GetTrashKeepMs()) * time.Millisecond)
 }
 
 func undelete(ctx context.Context, v *visit) (string, error) {

@@ -17,7 +17,7 @@ import (
 	"go.yaml.in/yaml/v3"
 	"golang.org/x/sys/unix"
 
-	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/settings"
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/format"
 	"github.com/ashlar-storage/ashlar/storage/trust"
 )
 
@@ -75,7 +75,7 @@ var yamlTypeError = regexp.MustCompile(`line (\d+): (?:.* (already) defined|.* i
 
 // parse fills f. Its errors name the line, and never quote the file.
 func (f *ContextFile) parse(text []byte) error {
-	doc, err := settings.ParseYAML(ContextsPath(), text)
+	doc, err := format.ParseYAML(ContextsPath(), text)
 	if err != nil || doc.Root == nil {
 		return err
 	}

@@ -13,7 +13,7 @@ import (
 )
 
 // convert inspects an image, has qemu-img write it to a sparse temporary file, and makes that the innermost layer.
-func (im *Image) convert(ctx context.Context, f *format) error {
+func (im *Image) convert(ctx context.Context, f *imageFormat) error {
 	fixedVHD := f.name == "vhd" && !f.is(im.head) // it needs no conversion
 	if !fixedVHD && !f.is(im.head) {
 		return fmt.Errorf("%s is not a %s image: leave out --format", im.subject(), f.title)
@@ -48,7 +48,7 @@ func (im *Image) convert(ctx context.Context, f *format) error {
 }
 
 // writeRaw runs qemu-img convert.
-func (im *Image) writeRaw(ctx context.Context, f *format, input string) error {
+func (im *Image) writeRaw(ctx context.Context, f *imageFormat, input string) error {
 	out, err := im.temporary()
 	if err != nil {
 		return err

@@ -14,8 +14,8 @@ const Raw = "raw"
 // sector is the unit of most image formats, in bytes.
 const sector = 512
 
-// format is a disk format that qemu-img converts.
-type format struct {
+// imageFormat is a disk format that qemu-img converts.
+type imageFormat struct {
 	// name is the value of --format, and title the name in messages.
 	name, title string
 	// driver selects and configures the driver of qemu-img, as members of a JSON object.
@@ -25,7 +25,7 @@ type format struct {
 	inspect func(*inspector)
 }
 
-var formats = []format{
+var formats = []imageFormat{
 	{"qcow2", "qcow2", `"driver":"qcow2"`, isQcow2, inspectQcow2},
 	{"vmdk", "VMDK", `"driver":"vmdk"`, magic(0, vmdkMagic), inspectVMDK},
 	// By default qemu-img takes the size of many VHD images from their geometry, which drops the last sectors.
@@ -34,7 +34,7 @@ var formats = []format{
 	{"vdi", "VDI", `"driver":"vdi"`, magic(0x40, "\x7f\x10\xda\xbe"), inspectVDI},
 }
 
-func formatNamed(name string) *format {
+func formatNamed(name string) *imageFormat {
 	for i := range formats {
 		if formats[i].name == name {
 			return &formats[i]
@@ -44,7 +44,7 @@ func formatNamed(name string) *format {
 }
 
 // formatOf returns the format that the first bytes show, or nil.
-func formatOf(head []byte) *format {
+func formatOf(head []byte) *imageFormat {
 	for i := range formats {
 		if formats[i].is(head) {
 			return &formats[i]
@@ -158,7 +158,7 @@ func describe(head []byte) (kind, remedy string) {
 }
 
 // identify returns the format of the innermost layer, nil for raw.
-func (im *Image) identify() (*format, error) {
+func (im *Image) identify() (*imageFormat, error) {
 	kind, remedy := describe(im.head)
 	given, found := formatNamed(im.o.Format), formatOf(im.head)
 	if found == nil && remedy == "" && path.Ext(im.inner) == ".vhd" || im.isFixedVHD() { // a fixed VHD has only a footer

@@ -15,7 +15,7 @@ import (
 	"regexp"
 	"strings"
 
-	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/size"
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/format"
 )
 
 // password matches the password in a URL whose scheme is missing or mistyped.
@@ -125,7 +125,7 @@ func (s *source) Read(p []byte) (n int, err error) {
 // String describes the progress.
 func (s *source) String() string {
 	if s.total <= 0 {
-		return size.Size(uint64(s.read)) + " read"
+		return format.Size(uint64(s.read)) + " read"
 	}
-	return fmt.Sprintf("%s of %s read (%.0f %%)", size.Size(uint64(s.read)), size.Size(uint64(s.total)), 100*float64(s.read)/float64(s.total))
+	return fmt.Sprintf("%s of %s read (%.0f %%)", format.Size(uint64(s.read)), format.Size(uint64(s.total)), 100*float64(s.read)/float64(s.total))
 }

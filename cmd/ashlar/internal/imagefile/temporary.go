@@ -6,7 +6,7 @@ import (
 	"os"
 	"syscall"
 
-	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/size"
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/format"
 )
 
 // copyBytes is the buffer size for reading a whole layer.
@@ -45,7 +45,7 @@ func (im *Image) spool() error {
 			}
 		}
 		length += int64(n)
-		im.progress("saving %s: %s, %s saved", im.Name, im.source, size.Size(uint64(length)))
+		im.progress("saving %s: %s, %s saved", im.Name, im.source, format.Size(uint64(length)))
 	}
 	if err := f.Truncate(length); err != nil {
 		return writeError(err)

@@ -12,7 +12,7 @@ import (
 	"github.com/spf13/cobra"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
-	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/size"
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/format"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/verb"
 )
 
@@ -33,7 +33,7 @@ type backupOut struct {
 
 func (o *backupOut) table(w io.Writer) {
 	verb.WriteField(w, "File", o.File)
-	verb.WriteField(w, "Size", size.Size(o.SizeBytes))
+	verb.WriteField(w, "Size", format.Size(o.SizeBytes))
 	verb.WriteField(w, "Records", o.Records)
 	verb.WriteField(w, "Cluster", o.ClusterID)
 	verb.WriteField(w, "Time", time.UnixMilli(o.TimeUnixMs).Local().Format(time.DateTime))
@@ -110,7 +110,7 @@ func (s *session) fetchBackup(ctx context.Context, name string, w io.Writer) (*b
 		}
 		if bytes += uint64(len(m.GetData())); time.Since(told) > backupProgressEvery {
 			told = time.Now()
-			fmt.Fprintf(s.Err, "%s so far\n", size.Size(bytes))
+			fmt.Fprintf(s.Err, "%s so far\n", format.Size(bytes))
 		}
 	}
 }

@@ -12,7 +12,7 @@ import (
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 
-	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/size"
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/format"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/verb"
 )
 
@@ -135,8 +135,8 @@ func chunkserverList() *cobra.Command {
 		return s.Print(out, func(w io.Writer) {
 			verb.WriteRow(w, "ID", "ADDRESS", "STATE", "POOL", "ZONE", "USED", "CAPACITY", "COPYSETS", "LEADERS", "DISK", "HEARTBEAT")
 			for _, c := range out {
-				verb.WriteRow(w, c.ID, c.Address, c.state(), c.Pool, c.Zone, size.Size(c.UsedBytes), size.Size(c.CapacityBytes), c.Copysets, c.Leaders,
-					c.diskState(), verb.Age(c.LastHeartbeatUnixMs))
+				verb.WriteRow(w, c.ID, c.Address, c.state(), c.Pool, c.Zone, format.Size(c.UsedBytes), format.Size(c.CapacityBytes), c.Copysets, c.Leaders,
+					c.diskState(), format.Age(c.LastHeartbeatUnixMs))
 			}
 		})
 	})
@@ -159,15 +159,15 @@ func (c chunkserverOut) table(w io.Writer) {
 	verb.WriteField(w, "Pool", c.Pool)
 	verb.WriteField(w, "Zone", c.Zone)
 	verb.WriteField(w, "Server", c.Server)
-	verb.WriteField(w, "Version", verb.OrDash(c.Version))
-	verb.WriteField(w, "Space", size.Size(c.UsedBytes)+" of "+size.Size(c.CapacityBytes)+" in use")
+	verb.WriteField(w, "Version", format.OrDash(c.Version))
+	verb.WriteField(w, "Space", format.Size(c.UsedBytes)+" of "+format.Size(c.CapacityBytes)+" in use")
 	if c.Space != nil {
 		c.Space.table(w)
 	}
 	verb.WriteField(w, "Copysets", fmt.Sprintf("%d, leads %d", c.Copysets, c.Leaders))
-	verb.WriteField(w, "Heartbeat", verb.Age(c.LastHeartbeatUnixMs))
+	verb.WriteField(w, "Heartbeat", format.Age(c.LastHeartbeatUnixMs))
 	verb.WriteField(w, "Clock", fmt.Sprintf("%+d ms", c.ClockSkewMs))
-	verb.WriteField(w, "Metrics", verb.OrDash(c.AdminAddress))
+	verb.WriteField(w, "Metrics", format.OrDash(c.AdminAddress))
 	switch {
 	case c.DiskError != "":
 		verb.WriteField(w, "Disk", "failed: "+c.DiskError)

@@ -10,7 +10,7 @@ import (
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/access"
-	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/size"
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/format"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/top"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/verb"
 )
@@ -109,8 +109,8 @@ func (o *statusOut) table(w io.Writer) {
 	verb.WriteField(w, "State", health)
 	verb.WriteField(w, "Version", o.Version)
 	verb.WriteField(w, "Access", access.ExplainAccess(o.Access))
-	verb.WriteField(w, "Volumes", fmt.Sprintf("%d, %s provisioned", o.Volumes, size.Size(o.ProvisionedBytes)))
-	verb.WriteField(w, "Space", fmt.Sprintf("%s of %s in use, all copies counted", size.Size(o.UsedBytes), size.Size(o.CapacityBytes)))
+	verb.WriteField(w, "Volumes", fmt.Sprintf("%d, %s provisioned", o.Volumes, format.Size(o.ProvisionedBytes)))
+	verb.WriteField(w, "Space", fmt.Sprintf("%s of %s in use, all copies counted", format.Size(o.UsedBytes), format.Size(o.CapacityBytes)))
 	verb.WriteField(w, "Copysets", fmt.Sprintf("%d, %d degraded, %d without quorum", o.Copysets, o.CopysetsDegraded, o.CopysetsWithoutQuorum))
 	for _, m := range o.Metaservers {
 		state := "standby"
@@ -120,7 +120,7 @@ func (o *statusOut) table(w io.Writer) {
 		verb.WriteField(w, "Metaserver "+m.Name, m.Address+", "+state)
 	}
 	for _, m := range o.Etcd {
-		state := fmt.Sprintf("%s of %s", size.Size(m.SizeBytes), size.Size(m.QuotaBytes))
+		state := fmt.Sprintf("%s of %s", format.Size(m.SizeBytes), format.Size(m.QuotaBytes))
 		if !m.Answers {
 			state = "does not answer"
 		}
@@ -128,10 +128,10 @@ func (o *statusOut) table(w io.Writer) {
 	}
 	for _, c := range o.Chunkservers {
 		verb.WriteField(w, fmt.Sprintf("Chunkserver %d", c.ID), fmt.Sprintf("%s, %s, zone %s, %s of %s in use", c.Address, c.state(), c.Zone,
-			size.Size(c.UsedBytes), size.Size(c.CapacityBytes)))
+			format.Size(c.UsedBytes), format.Size(c.CapacityBytes)))
 	}
 	for _, g := range o.Gateways {
-		verb.WriteField(w, "Gateway "+g.Name, fmt.Sprintf("%s, %s, %d sessions", verb.List(g.Portals), g.state(), g.Sessions))
+		verb.WriteField(w, "Gateway "+g.Name, fmt.Sprintf("%s, %s, %d sessions", format.List(g.Portals), g.state(), g.Sessions))
 	}
 	for _, p := range o.Problems {
 		verb.WriteField(w, "Problem", p)

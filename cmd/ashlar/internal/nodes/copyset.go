@@ -12,7 +12,7 @@ import (
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 
-	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/size"
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/format"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/verb"
 )
 
@@ -131,7 +131,7 @@ func copysetTable(w io.Writer, list []copysetOut) {
 		if c.Leader != 0 {
 			leader = fmt.Sprint(c.Leader)
 		}
-		verb.WriteRow(w, c.ID, c.Pool, verb.YesNo(c.Quorum), leader, strings.Join(peers, " "), size.Size(c.AllocatedBytes), op)
+		verb.WriteRow(w, c.ID, c.Pool, format.YesNo(c.Quorum), leader, strings.Join(peers, " "), format.Size(c.AllocatedBytes), op)
 	}
 }
 
@@ -151,7 +151,7 @@ func (p peerOut) short() string {
 func (o *operationOut) text() string {
 	s := fmt.Sprintf("%s: peer %d by %d@%d: %s", o.Kind, o.OldPeer, o.NewPeer, o.NewChunkserver, o.Step)
 	if o.TotalBytes > 0 {
-		s += fmt.Sprintf(" (%s of %s)", size.Size(o.DoneBytes), size.Size(o.TotalBytes))
+		s += fmt.Sprintf(" (%s of %s)", format.Size(o.DoneBytes), format.Size(o.TotalBytes))
 	}
 	if o.Error != "" {
 		s += ", given up: " + o.Error
@@ -165,19 +165,19 @@ func (s *session) printCopyset(c *metav1.Copyset) error {
 	return s.Print(o, func(w io.Writer) {
 		verb.WriteField(w, "Copyset", o.ID)
 		verb.WriteField(w, "Pool", o.Pool)
-		verb.WriteField(w, "Quorum", verb.YesNo(o.Quorum))
+		verb.WriteField(w, "Quorum", format.YesNo(o.Quorum))
 		verb.WriteField(w, "Leader", fmt.Sprintf("chunkserver %d, term %d", o.Leader, o.Term))
 		verb.WriteField(w, "Commit", o.Commit)
 		verb.WriteField(w, "Configuration", o.ConfVersion)
-		verb.WriteField(w, "Allocated", size.Size(o.AllocatedBytes))
+		verb.WriteField(w, "Allocated", format.Size(o.AllocatedBytes))
 		for _, p := range o.Peers {
-			verb.WriteField(w, fmt.Sprintf("Peer %d", p.ID), fmt.Sprintf("chunkserver %d, %s, up: %s, has %d", p.Chunkserver, p.Role, verb.YesNo(p.Up), p.Match))
+			verb.WriteField(w, fmt.Sprintf("Peer %d", p.ID), fmt.Sprintf("chunkserver %d, %s, up: %s, has %d", p.Chunkserver, p.Role, format.YesNo(p.Up), p.Match))
 		}
 		if o.Comparison != nil {
 			verb.WriteField(w, "Compared", o.Comparison.text())
 		}
 		if o.Operation != nil {
-			verb.WriteField(w, "Operation", o.Operation.text()+", started "+verb.Age(o.Operation.StartedUnixMs))
+			verb.WriteField(w, "Operation", o.Operation.text()+", started "+format.Age(o.Operation.StartedUnixMs))
 		}
 	})
 }

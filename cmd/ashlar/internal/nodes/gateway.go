@@ -7,6 +7,7 @@ import (
 	"github.com/spf13/cobra"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/format"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/verb"
 )
 
@@ -71,7 +72,7 @@ func gatewayList() *cobra.Command {
 		return s.Print(out, func(w io.Writer) {
 			verb.WriteRow(w, "NAME", "PORTALS", "STATE", "SESSIONS", "VERSION", "HEARTBEAT")
 			for _, g := range out {
-				verb.WriteRow(w, g.Name, verb.List(g.Portals), g.state(), g.Sessions, verb.OrDash(g.Version), verb.Age(g.LastHeartbeatUnixMs))
+				verb.WriteRow(w, g.Name, format.List(g.Portals), g.state(), g.Sessions, format.OrDash(g.Version), format.Age(g.LastHeartbeatUnixMs))
 			}
 		})
 	})

@@ -7,6 +7,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/format"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/verb"
 )
 
@@ -18,12 +19,12 @@ type restoredUsersOut struct {
 }
 
 func (o *restoredUsersOut) table(w io.Writer) {
-	verb.WriteField(w, "Users that are back", verb.List(o.Kept))
+	verb.WriteField(w, "Users that are back", format.List(o.Kept))
 	if len(o.Removed) > 0 {
-		verb.WriteField(w, "Users removed again", verb.List(o.Removed)+" (removed or given a new token after the backup)")
+		verb.WriteField(w, "Users removed again", format.List(o.Removed)+" (removed or given a new token after the backup)")
 	}
 	if len(o.PasswordsRemoved) > 0 {
-		verb.WriteField(w, "Passwords removed", verb.List(o.PasswordsRemoved)+" (changed after the backup)")
+		verb.WriteField(w, "Passwords removed", format.List(o.PasswordsRemoved)+" (changed after the backup)")
 	}
 	verb.WriteField(w, "Revoked", "all sign-ins and machine tokens")
 }

@@ -17,7 +17,7 @@ import (
 	chunkv1 "github.com/ashlar-storage/ashlar/api/chunk/v1"
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 
-	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/size"
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/format"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/verb"
 	"github.com/ashlar-storage/ashlar/storage/awaited"
 	"github.com/ashlar-storage/ashlar/storage/metaclient"
@@ -101,15 +101,15 @@ func newFindings(all []*chunkv1.ScrubFinding) []findingOut {
 // text describes the state of the scrub in a line.
 func (o *scrubOut) text() string {
 	if o.Running {
-		text := fmt.Sprintf("pass %d, %s of %s", o.Pass, size.Size(o.Progress.VerifiedBytes), size.Size(o.UsedBytes))
+		text := fmt.Sprintf("pass %d, %s of %s", o.Pass, format.Size(o.Progress.VerifiedBytes), format.Size(o.UsedBytes))
 		if o.RateBytes != 0 { // else the pass has only just begun
-			text += fmt.Sprintf(", at most %s/s", size.Size(o.RateBytes))
+			text += fmt.Sprintf(", at most %s/s", format.Size(o.RateBytes))
 		}
 		return text
 	}
 	text := "never"
 	if o.LastPass != 0 {
-		text = fmt.Sprintf("pass %d ended %s, %s verified", o.LastPass, verb.Age(o.EndedUnixMs), size.Size(o.Last.VerifiedBytes))
+		text = fmt.Sprintf("pass %d ended %s, %s verified", o.LastPass, format.Age(o.EndedUnixMs), format.Size(o.Last.VerifiedBytes))
 	}
 	switch {
 	case o.Pass <= o.LastPass:
@@ -147,7 +147,7 @@ func (o *scrubOut) table(w io.Writer) {
 		verb.WriteRow(w)
 		verb.WriteRow(w, name, "COPYSET", "VOLUME", "CHUNK", "BLOCK", "FOUND", "PROBLEM", "NOT REPAIRED BECAUSE")
 		for _, f := range all[max(0, len(all)-scrubShown):] {
-			verb.WriteRow(w, "", f.Copyset, f.Volume, f.Chunk, f.Block, verb.Age(f.TimeUnixMs), f.Problem, verb.OrDash(f.Error))
+			verb.WriteRow(w, "", f.Copyset, f.Volume, f.Chunk, f.Block, format.Age(f.TimeUnixMs), f.Problem, format.OrDash(f.Error))
 		}
 	}
 	show("UNREPAIRABLE", o.Unrepairable)

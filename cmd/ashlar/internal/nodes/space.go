@@ -6,7 +6,7 @@ import (
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 
-	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/size"
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/format"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/verb"
 )
 
@@ -49,7 +49,7 @@ func newDiskSpaceOut(d *metav1.DiskSpace) *diskSpaceOut {
 
 // table prints the space, without the parts that are usually 0.
 func (o *diskSpaceOut) table(w io.Writer) {
-	text := "content " + size.Size(o.ContentBytes)
+	text := "content " + format.Size(o.ContentBytes)
 	for _, x := range []struct {
 		name  string
 		bytes uint64
@@ -62,20 +62,20 @@ func (o *diskSpaceOut) table(w io.Writer) {
 		{"holes", o.HolesBytes},
 	} {
 		if x.bytes > 0 {
-			text += ", " + x.name + " " + size.Size(x.bytes)
+			text += ", " + x.name + " " + format.Size(x.bytes)
 		}
 	}
-	verb.WriteField(w, "Data file", size.Size(o.DataFileBytes)+": "+text)
-	verb.WriteField(w, "Other files", "raft log "+size.Size(o.RaftLogBytes)+", index "+size.Size(o.IndexBytes)+", reserved "+size.Size(o.ReservedBytes))
+	verb.WriteField(w, "Data file", format.Size(o.DataFileBytes)+": "+text)
+	verb.WriteField(w, "Other files", "raft log "+format.Size(o.RaftLogBytes)+", index "+format.Size(o.IndexBytes)+", reserved "+format.Size(o.ReservedBytes))
 	text = "not looked at yet"
 	if o.PiecesPerMiB > 0 {
 		text = fmt.Sprintf("1 MiB lies in %.1f pieces on average, %d chunks are scattered", o.PiecesPerMiB, o.ScatteredChunks)
 	}
 	if o.MovedBytes > 0 {
-		text += ", " + size.Size(o.MovedBytes) + " gathered"
+		text += ", " + format.Size(o.MovedBytes) + " gathered"
 	}
 	if o.GivenBackBytes > 0 {
-		text += ", " + size.Size(o.GivenBackBytes) + " given back"
+		text += ", " + format.Size(o.GivenBackBytes) + " given back"
 	}
 	verb.WriteField(w, "Layout", text)
 }

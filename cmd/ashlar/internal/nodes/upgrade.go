@@ -8,6 +8,7 @@ import (
 	"github.com/spf13/cobra"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/format"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/verb"
 )
 
@@ -60,7 +61,7 @@ func (o *upgradeOut) table(w io.Writer) {
 		if d.Level > 0 {
 			level = fmt.Sprint(d.Level)
 		}
-		verb.WriteRow(w, d.Kind, d.Name, verb.OrDash(d.Address), state, verb.OrDash(d.Version), level)
+		verb.WriteRow(w, d.Kind, d.Name, format.OrDash(d.Address), state, format.OrDash(d.Version), level)
 	}
 }
 

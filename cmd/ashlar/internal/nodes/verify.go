@@ -18,7 +18,7 @@ import (
 
 	chunkv1 "github.com/ashlar-storage/ashlar/api/chunk/v1"
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
-	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/size"
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/format"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/verb"
 	"github.com/ashlar-storage/ashlar/storage/awaited"
 )
@@ -161,7 +161,7 @@ func (o *verifyOut) table(w io.Writer) {
 	verb.WriteField(w, "Result", result)
 	for _, r := range o.Replicas {
 		verb.WriteField(w, fmt.Sprintf("Peer %d", r.Peer), fmt.Sprintf("chunkserver %d, %s in %d chunks, digest %s, computed in %v",
-			r.Chunkserver, size.Size(r.Blocks*blockBytes), r.Chunks, r.Digest, time.Duration(r.TookUs)*time.Microsecond))
+			r.Chunkserver, format.Size(r.Blocks*blockBytes), r.Chunks, r.Digest, time.Duration(r.TookUs)*time.Microsecond))
 	}
 	for _, n := range o.NotCompared {
 		verb.WriteField(w, "Not compared", n)

@@ -20,6 +20,7 @@ import (
 	"github.com/spf13/viper"
 	"go.yaml.in/yaml/v3"
 
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/format"
 	"github.com/ashlar-storage/ashlar/configs"
 )
 
@@ -148,7 +149,7 @@ func (f *configFile) read(known map[string]any) error {
 	case len(bytes.Trim(text, "\ufeff \t\r\n")) == 0 && f.path != os.DevNull:
 		f.warnings = append(f.warnings, fmt.Errorf("%s is empty: write the settings into it, or leave out --config to use the defaults", f.path))
 	}
-	doc, err := ParseYAML(f.path, text)
+	doc, err := format.ParseYAML(f.path, text)
 	if err != nil || doc.Root == nil {
 		return err
 	}

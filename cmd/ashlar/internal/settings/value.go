@@ -13,8 +13,7 @@ import (
 
 	"github.com/go-viper/mapstructure/v2"
 
-	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/size"
-	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/typed"
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/format"
 )
 
 // parseValue converts the text of a key to the type of want. Durations and sizes have the units of the command line.
@@ -23,7 +22,7 @@ func parseValue(key, text string, want any) (any, error) {
 	case string:
 		return text, checkPath(key, text)
 	case time.Duration:
-		d, err := typed.ParseDuration(strings.TrimSpace(text))
+		d, err := format.ParseDuration(strings.TrimSpace(text))
 		if err != nil {
 			return nil, fmt.Errorf("%q is not a duration such as 500ms, 5s, 12h or 7d", text)
 		}
@@ -53,7 +52,7 @@ func parseValue(key, text string, want any) (any, error) {
 	}
 	n, err := whole(strings.TrimSpace(text))
 	if err != nil && strings.HasSuffix(key, "-bytes") && !zeroPadded.MatchString(strings.TrimSpace(text)) {
-		n, err = size.ParseSize(text)
+		n, err = format.ParseSize(text)
 	}
 	if err != nil {
 		return nil, err

@@ -14,7 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
-	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/size"
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/format"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/verb"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
@@ -84,7 +84,7 @@ func volumeExport() *cobra.Command {
 			}
 			x.noteImport(ctx)
 			return s.Print(x.out, func(w io.Writer) {
-				verb.WriteRow(w, fmt.Sprintf("snapshot %s exported: %s, of which %s were read", args[0], size.Size(m.GetSize()), size.Size(uint64(x.out.ReadBytes))))
+				verb.WriteRow(w, fmt.Sprintf("snapshot %s exported: %s, of which %s were read", args[0], format.Size(m.GetSize()), format.Size(uint64(x.out.ReadBytes))))
 			})
 		})
 	c.Long = exportHelp
@@ -116,14 +116,14 @@ func (x *exporter) toFile(ctx context.Context, force bool) error {
 	}
 	defer f.close()
 	if x.out.ResumedBytes = f.mark.Done; f.mark.Done > 0 {
-		x.s.Err.Note("%s is intact: going on behind its first %s", f.name, size.Size(uint64(f.mark.Done)))
+		x.s.Err.Note("%s is intact: going on behind its first %s", f.name, format.Size(uint64(f.mark.Done)))
 	}
 	switch err = x.copy(ctx, f); {
 	case err == nil:
 	case f.mark.Done == 0, errors.Is(err, errRangeOrder): // the part may lack data, so it must not be resumed
 		f.discard()
 	case f.save() == nil:
-		x.s.Err.Note("%s has the first %s: the same command goes on from there", f.name, size.Size(uint64(f.mark.Done)))
+		x.s.Err.Note("%s has the first %s: the same command goes on from there", f.name, format.Size(uint64(f.mark.Done)))
 	}
 	return err
 }
@@ -245,8 +245,8 @@ func (x *exporter) store(reads <-chan *exportRead, to exportSink) error {
 		}
 		if now := time.Now(); now.Sub(told) >= progressEvery {
 			at, all := r.ranges[len(r.ranges)-1].end(), x.m.GetSize()
-			x.s.Err.Note("at %s of %s (%.0f %%), %s read, %s/s", size.Size(uint64(at)), size.Size(all), 100*float64(at)/float64(all),
-				size.Size(uint64(x.out.ReadBytes)), size.Size(uint64(float64(x.out.ReadBytes)/now.Sub(began).Seconds())))
+			x.s.Err.Note("at %s of %s (%.0f %%), %s read, %s/s", format.Size(uint64(at)), format.Size(all), 100*float64(at)/float64(all),
+				format.Size(uint64(x.out.ReadBytes)), format.Size(uint64(float64(x.out.ReadBytes)/now.Sub(began).Seconds())))
 			told = now
 		}
 	}

@@ -13,6 +13,7 @@ import (
 	"github.com/spf13/cobra"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/format"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/verb"
 )
 
@@ -159,7 +160,7 @@ func noteReplaced(s *verb.Session, old *metav1.Schedule, volumes []string) {
 
 // ScheduleText describes when a schedule runs, as the text after "every".
 func ScheduleText(c *metav1.Schedule) string {
-	text := verb.Seconds(c.GetEverySeconds())
+	text := format.Seconds(c.GetEverySeconds())
 	if c.GetEveryMonths() != 0 {
 		text = fmt.Sprint(c.GetEveryMonths(), "mo")
 	}
@@ -197,7 +198,7 @@ func printSchedules(s *verb.Session, r *metav1.ListSchedulesReply) error {
 	return s.Print(out, func(w io.Writer) {
 		verb.WriteRow(w, "VOLUMES", "EVERY", "KEEP", "LAST", "NEXT", "ERROR")
 		for i, c := range out {
-			verb.WriteRow(w, strings.Join(c.Volumes, ","), ScheduleText(r.GetSchedules()[i]), c.Keep, localTime(c.LastUnixMs), localTime(c.NextUnixMs), verb.OrDash(c.Error))
+			verb.WriteRow(w, strings.Join(c.Volumes, ","), ScheduleText(r.GetSchedules()[i]), c.Keep, localTime(c.LastUnixMs), localTime(c.NextUnixMs), format.OrDash(c.Error))
 		}
 	})
 }

@@ -12,7 +12,7 @@ import (
 	"github.com/spf13/cobra"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
-	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/size"
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/format"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/verb"
 )
 
@@ -61,7 +61,7 @@ func bytesText(n *uint64) string {
 	if n == nil {
 		return "-"
 	}
-	return size.Size(*n)
+	return format.Size(*n)
 }
 
 // localTime formats a time in milliseconds since 1970 as local date and time.
@@ -164,7 +164,7 @@ func snapshotList() *cobra.Command {
 				verb.WriteRow(w, []any{"SNAPSHOT", "TAKEN", "STATE", "SIZE", "USED", "UNIQUE"}[:columns]...)
 				for i := range out {
 					o := &out[i]
-					verb.WriteRow(w, []any{o, localTime(o.CreatedUnixMs), o.State, size.Size(o.SizeBytes), bytesText(o.UsedBytes), bytesText(o.UniqueBytes)}[:columns]...)
+					verb.WriteRow(w, []any{o, localTime(o.CreatedUnixMs), o.State, format.Size(o.SizeBytes), bytesText(o.UsedBytes), bytesText(o.UniqueBytes)}[:columns]...)
 				}
 			})
 		})
@@ -189,11 +189,11 @@ func snapshotShow() *cobra.Command {
 		return s.Print(o, func(w io.Writer) {
 			verb.WriteField(w, "Snapshot", &o)
 			verb.WriteField(w, "State", o.State)
-			verb.WriteField(w, "Taken", localTime(o.CreatedUnixMs)+", "+verb.Age(o.CreatedUnixMs))
-			verb.WriteField(w, "Together with", verb.List(o.Together))
-			verb.WriteField(w, "Base of", verb.List(o.Clones))
-			verb.WriteField(w, "Scheduled", verb.YesNo(o.Scheduled))
-			verb.WriteField(w, "Size", size.Size(o.SizeBytes))
+			verb.WriteField(w, "Taken", localTime(o.CreatedUnixMs)+", "+format.Age(o.CreatedUnixMs))
+			verb.WriteField(w, "Together with", format.List(o.Together))
+			verb.WriteField(w, "Base of", format.List(o.Clones))
+			verb.WriteField(w, "Scheduled", format.YesNo(o.Scheduled))
+			verb.WriteField(w, "Size", format.Size(o.SizeBytes))
 			verb.WriteField(w, "Used", bytesText(o.UsedBytes))
 			verb.WriteField(w, "Unique", bytesText(o.UniqueBytes))
 		})

@@ -11,6 +11,7 @@ import (
 	"github.com/spf13/cobra"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/format"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/verb"
 )
 
@@ -46,7 +47,7 @@ func newStatsOut(all []*metav1.NamedFigures) []statsOut {
 func writeStats(w io.Writer, kind string, all []statsOut, most int) {
 	verb.WriteRow(w, kind, "R/s", "W/s", "R MB/s", "W MB/s", "P50", "P99", "WAITING", "HELD ms/s")
 	for _, f := range all[:min(len(all), most)] {
-		name, held := f.Name, Count(f.HeldMsPerSecond)
+		name, held := f.Name, format.Count(f.HeldMsPerSecond)
 		if kind == "DISK" {
 			name, held = fmt.Sprintf("%d %s", f.ID, f.Name), "-"
 		}
@@ -54,8 +55,8 @@ func writeStats(w io.Writer, kind string, all []statsOut, most int) {
 			verb.WriteRow(w, name, "-", "-", "-", "-", "-", "-", "-", "-")
 			continue
 		}
-		verb.WriteRow(w, name, Count(f.ReadsPerSecond), Count(f.WritesPerSecond), Megabytes(f.ReadBytesPerSecond), Megabytes(f.WrittenBytesPerSecond),
-			Latency(float64(f.P50Us)), Latency(float64(f.P99Us)), f.Waiting, held)
+		verb.WriteRow(w, name, format.Count(f.ReadsPerSecond), format.Count(f.WritesPerSecond), format.Megabytes(f.ReadBytesPerSecond), format.Megabytes(f.WrittenBytesPerSecond),
+			format.Latency(float64(f.P50Us)), format.Latency(float64(f.P99Us)), f.Waiting, held)
 	}
 	if len(all) > most {
 		verb.WriteRow(w, fmt.Sprintf("and %d more", len(all)-most), "", "", "", "", "", "", "", "")
@@ -130,7 +131,7 @@ func ClusterTasks() *cobra.Command {
 				verb.WriteRow(w, "KIND", "SUBJECT", "DONE", "RATE", "TIME LEFT", "ERROR")
 				for _, t := range r.GetTasks() {
 					p := NewProgress(t, time.Now())
-					verb.WriteRow(w, t.GetKind(), p.Title, p.Amount, p.Rate, p.Left, verb.OrDash(t.GetError()))
+					verb.WriteRow(w, t.GetKind(), p.Title, p.Amount, p.Rate, p.Left, format.OrDash(t.GetError()))
 				}
 			})
 		})

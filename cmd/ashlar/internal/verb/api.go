@@ -8,7 +8,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/door"
-	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/typed"
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/format"
 	"github.com/ashlar-storage/ashlar/storage/metaclient"
 	"github.com/ashlar-storage/ashlar/storage/trust"
 )
@@ -38,7 +38,7 @@ func dialAPI(c *cobra.Command) (*metaclient.Client, error) {
 		if err != nil {
 			return nil, fmt.Errorf("--token-file: %w", err)
 		}
-		text, err := typed.DecodeText(content)
+		text, err := format.DecodeText(content)
 		if err != nil {
 			return nil, fmt.Errorf("--token-file: %s %w", name, err)
 		}

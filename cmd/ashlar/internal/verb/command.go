@@ -17,7 +17,7 @@ import (
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/contexts"
-	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/typed"
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/format"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/waiting"
 	"github.com/ashlar-storage/ashlar/storage/metaclient"
 	"github.com/ashlar-storage/ashlar/storage/trust"
@@ -186,20 +186,20 @@ var nonEmptyFlags = map[string]bool{
 	"context": true, "mutual-user": true, "mutual-secret-file": true,
 }
 
-// checkArgs refuses empty arguments and flags, and values with characters that are a mistake (typed.Check).
+// checkArgs refuses empty arguments and flags, and values with characters that are a mistake (format.Check).
 func checkArgs(c *cobra.Command, args []string) error {
 	for _, a := range args {
 		if a == "" {
 			return fmt.Errorf("an argument is empty: %s", strings.TrimSuffix(c.UseLine(), " [flags]"))
 		}
-		if err := typed.CheckText(a); err != nil {
+		if err := format.CheckText(a); err != nil {
 			return fmt.Errorf("%q %w", a, err)
 		}
 	}
 	var err error
 	c.Flags().Visit(func(f *pflag.Flag) {
 		text := f.Value.String()
-		why := typed.CheckText(text)
+		why := format.CheckText(text)
 		switch {
 		case err != nil:
 		case text == "" && (nonEmptyFlags[f.Name] || nonEmptyFlags[c.Name()+" "+f.Name]):
@@ -291,24 +291,11 @@ func MarkLongRunning(c *cobra.Command) {
 
 // ParseDurationFlag reads the time in a flag, which may be in days.
 func ParseDurationFlag(flag, text string) (time.Duration, error) {
-	d, err := typed.ParseDuration(text)
+	d, err := format.ParseDuration(text)
 	if err != nil || d < time.Second {
 		return 0, fmt.Errorf("--%s %q: give a time with its unit, such as 30m, 12h or 90d", flag, text)
 	}
 	return d, nil
-}
-
-// Seconds formats seconds in the largest unit of which they are a whole number.
-func Seconds(seconds uint64) string {
-	for _, u := range []struct {
-		name    string
-		seconds uint64
-	}{{"d", 24 * 3600}, {"h", 3600}, {"m", 60}} {
-		if seconds%u.seconds == 0 {
-			return fmt.Sprint(seconds/u.seconds, u.name)
-		}
-	}
-	return fmt.Sprint(seconds, "s")
 }
 
 // RequireFlag marks a flag as required.

@@ -6,9 +6,8 @@ import (
 	"io"
 	"strings"
 	"text/tabwriter"
-	"time"
 
-	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/typed"
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/format"
 )
 
 // Print prints v as JSON, or runs table.
@@ -30,7 +29,7 @@ func PrintJSON(w io.Writer, v any) error {
 	if err := enc.Encode(v); err != nil {
 		return err
 	}
-	_, err := io.WriteString(w, typed.EscapeJSON(text.String()))
+	_, err := io.WriteString(w, format.EscapeJSON(text.String()))
 	return err
 }
 
@@ -40,51 +39,13 @@ func WriteRow(w io.Writer, cells ...any) {
 		if i > 0 {
 			_, _ = io.WriteString(w, "\t")
 		}
-		_, _ = io.WriteString(w, typed.Escape(fmt.Sprint(c)))
+		_, _ = io.WriteString(w, format.Escape(fmt.Sprint(c)))
 	}
 	_, _ = io.WriteString(w, "\n")
 }
 
 // WriteField writes one line of a list of names and values.
 func WriteField(w io.Writer, name string, value any) { WriteRow(w, name+":", value) }
-
-// OrDash returns a dash for an empty text.
-func OrDash(s string) string {
-	if s == "" {
-		return "-"
-	}
-	return s
-}
-
-// List joins texts; it returns a dash for an empty list.
-func List(items []string) string { return OrDash(strings.Join(items, ", ")) }
-
-// Age formats the time since unixMs, in milliseconds since 1970.
-func Age(unixMs int64) string {
-	if unixMs == 0 {
-		return "never"
-	}
-	d := time.Since(time.UnixMilli(unixMs))
-	switch {
-	case d < 0:
-		return "now"
-	case d < time.Minute:
-		return fmt.Sprintf("%ds ago", int(d/time.Second))
-	case d < time.Hour:
-		return fmt.Sprintf("%dm ago", int(d/time.Minute))
-	case d < 48*time.Hour:
-		return fmt.Sprintf("%dh ago", int(d/time.Hour))
-	}
-	return fmt.Sprintf("%dd ago", int(d/(24*time.Hour)))
-}
-
-// YesNo returns "yes" or "no".
-func YesNo(b bool) string {
-	if b {
-		return "yes"
-	}
-	return "no"
-}
 
 // OrEmpty returns an empty list for nil, so that JSON has [] and not null.
 func OrEmpty[T any](l []T) []T {

@@ -17,7 +17,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/typed"
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/format"
 	"github.com/ashlar-storage/ashlar/storage/awaited"
 )
 
@@ -72,7 +72,7 @@ func (t *StatusWriter) Write(p []byte) (int, error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.lastWrite = time.Now()
-	if _, err := io.WriteString(t.out, typed.EscapeLines(string(p))); err != nil {
+	if _, err := io.WriteString(t.out, format.EscapeLines(string(p))); err != nil {
 		return 0, err
 	}
 	return len(p), nil
@@ -118,7 +118,7 @@ func (t *StatusWriter) printWaiting(text string) {
 		return
 	}
 	t.lastWaiting, t.lastWrite = text, time.Now()
-	_, _ = fmt.Fprintf(t.out, "waiting for %s\n", typed.Escape(text))
+	_, _ = fmt.Fprintf(t.out, "waiting for %s\n", format.Escape(text))
 }
 
 // sameOutput tells whether a program reads stdout and stderr as one, as with "2>&1 | jq".

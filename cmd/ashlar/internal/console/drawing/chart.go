@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/console/history"
-	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/top"
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/format"
 )
 
 // The size of a chart in the units of its SVG, and the least number of steps that it shows.
@@ -34,16 +34,16 @@ type ChartLine struct {
 
 // NewCharts returns the charts for operations, bytes and latencies.
 func NewCharts(points []*history.Point, step time.Duration) []Chart {
-	bytes := func(n float64) string { return top.Megabytes(n) + " MB/s" }
+	bytes := func(n float64) string { return format.Megabytes(n) + " MB/s" }
 	return []Chart{
-		newChart("IOPS", points, step, top.Count, 10, history.StatReads, "read", "write"),
+		newChart("IOPS", points, step, format.Count, 10, history.StatReads, "read", "write"),
 		newChart("Throughput", points, step, bytes, 1e6, history.StatReadBytes, "read", "write"),
-		newChart("Latency", points, step, top.Latency, 1e3, history.StatP50, "p50", "p99"),
+		newChart("Latency", points, step, format.Latency, 1e3, history.StatP50, "p50", "p99"),
 	}
 }
 
 // newChart draws the values first and first+1 of the points. The upper edge is at least at floor.
-func newChart(title string, points []*history.Point, step time.Duration, format func(float64) string, floor float64, first int, names ...string) Chart {
+func newChart(title string, points []*history.Point, step time.Duration, label func(float64) string, floor float64, first int, names ...string) Chart {
 	var peaks [2]float64
 	for _, p := range points {
 		if p != nil {
@@ -52,11 +52,11 @@ func newChart(title string, points []*history.Point, step time.Duration, format 
 	}
 	highest := roundUp(max(floor, peaks[0], peaks[1]))
 	steps := max(len(points)-1, stepsMin)
-	c := Chart{Title: title, Top: format(highest), Span: top.Duration(time.Duration(steps) * step), Half: top.Duration(time.Duration(steps) * step / 2)}
+	c := Chart{Title: title, Top: label(highest), Span: format.Duration(time.Duration(steps) * step), Half: format.Duration(time.Duration(steps) * step / 2)}
 	for i := range c.Lines {
-		l := ChartLine{Name: names[i], Now: "-", Peak: format(peaks[i])}
+		l := ChartLine{Name: names[i], Now: "-", Peak: label(peaks[i])}
 		if n := len(points); n > 0 && points[n-1] != nil {
-			l.Now = format(float64(points[n-1][first+i]))
+			l.Now = label(float64(points[n-1][first+i]))
 		}
 		var path, area, run strings.Builder
 		from := 0.0

@@ -6,7 +6,7 @@ import (
 	"slices"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
-	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/size"
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/format"
 )
 
 // The measures of the picture, in the units of its SVG.
@@ -205,7 +205,7 @@ func (p *Diagram) moves(tasks []*metav1.Task, disks map[uint64]DiagramBox) {
 		x0, x1 := from.X+boxWidth+diskGap+5+2*i, to.X-diskGap-5-2*i
 		label := fmt.Sprintf("%d → %d: %s", k.from, k.to, countText(int(sum[0]), "replica"))
 		if sum[2] > 0 {
-			label += ", " + size.Size(sum[1]) + " of " + size.Size(sum[2])
+			label += ", " + format.Size(sum[1]) + " of " + format.Size(sum[2])
 		}
 		p.Moves = append(p.Moves, DiagramLink{
 			Path:  fmt.Sprintf("M%d,%d H%d V%d H%d V%d H%d", from.X+boxWidth, from.Y+diskHeight/2, x0, y, x1, to.Y+diskHeight/2, to.X),

@@ -1,4 +1,4 @@
-package typed
+package verb
 
 import (
 	"context"
@@ -6,6 +6,7 @@ import (
 	"io"
 	"os"
 
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/format"
 	"github.com/ashlar-storage/ashlar/storage/awaited"
 )
 
@@ -34,7 +35,7 @@ func ReadSecret(ctx context.Context, flag, name string) (string, error) {
 	if err != nil {
 		return "", fmt.Errorf("%s: %w", flag, err)
 	}
-	secret, err := DecodeLine(b)
+	secret, err := format.DecodeLine(b)
 	if err != nil {
 		return "", fmt.Errorf("%s: %s %w", flag, name, err)
 	}

@@ -1,5 +1,4 @@
-// Package size parses and formats numbers of bytes.
-package size
+package format
 
 import (
 	"fmt"

@@ -1,4 +1,4 @@
-package typed
+package format
 
 import (
 	"encoding/json"

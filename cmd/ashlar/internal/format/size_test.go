@@ -1,4 +1,4 @@
-package size
+package format
 
 import (
 	"strings"

@@ -1,5 +1,4 @@
-// Package typed reads text from files and arguments, with the additions of editors and word processors.
-package typed
+package format
 
 import (
 	"bytes"

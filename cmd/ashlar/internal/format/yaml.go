@@ -1,4 +1,4 @@
-package settings
+package format
 
 import (
 	"bytes"
@@ -14,8 +14,6 @@ import (
 	"unicode/utf8"
 
 	"go.yaml.in/yaml/v3"
-
-	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/typed"
 )
 
 var (
@@ -51,7 +49,7 @@ type YAMLDocument struct {
 // ParseYAML parses a YAML file with one document, in UTF-8 or UTF-16. An error names the line and the cause. It never quotes the
 // file, which may contain secrets.
 func ParseYAML(path string, content []byte) (*YAMLDocument, error) {
-	text, err := typed.DecodeText(content)
+	text, err := DecodeText(content)
 	if err != nil {
 		line := slices.IndexFunc(bytes.Split(content, []byte("\n")), func(l []byte) bool { return !utf8.Valid(l) })
 		return nil, fmt.Errorf("%s:%d: the file %w", path, max(line, 0)+1, err)
