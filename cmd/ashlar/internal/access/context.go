@@ -10,7 +10,7 @@ import (
 	"github.com/spf13/cobra"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
-	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/contexts"
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/adminapi"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/format"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/verb"
 	"github.com/ashlar-storage/ashlar/storage/trust"
@@ -40,7 +40,7 @@ func contextAdd() *cobra.Command {
 			if _, err := s.Trust.ShowTrust(ctx, &metav1.ShowTrustRequest{}); err != nil {
 				return err
 			}
-			return changeContexts(s, func(f *contexts.ContextFile) error {
+			return changeContexts(s, func(f *adminapi.ContextFile) error {
 				if old, ok := f.Contexts[args[0]]; ok && !slices.ContainsFunc(old.Metaservers, func(a string) bool { return slices.Contains(v.Metaservers, a) }) {
 					return fmt.Errorf("the context %q is for the cluster at %s: choose another name, or remove it first", args[0], format.List(old.Metaservers))
 				}
@@ -61,7 +61,7 @@ func contextList() *cobra.Command {
 func contextUse() *cobra.Command {
 	return verb.NewLocalCommand("use CONTEXT", "Choose the context of commands without --context and --meta", cobra.ExactArgs(1),
 		func(_ context.Context, s *verb.Session, args []string) error {
-			return changeContexts(s, func(f *contexts.ContextFile) error {
+			return changeContexts(s, func(f *adminapi.ContextFile) error {
 				f.Current = args[0]
 				return f.CheckExists(args[0])
 			})
@@ -71,7 +71,7 @@ func contextUse() *cobra.Command {
 func contextRemove() *cobra.Command {
 	return verb.NewLocalCommand("remove CONTEXT", "Forget a context; its token stays good until ashlar user remove", cobra.ExactArgs(1),
 		func(_ context.Context, s *verb.Session, args []string) error {
-			return changeContexts(s, func(f *contexts.ContextFile) error {
+			return changeContexts(s, func(f *adminapi.ContextFile) error {
 				err := f.CheckExists(args[0])
 				if delete(f.Contexts, args[0]); f.Current == args[0] {
 					f.Current = ""
@@ -82,15 +82,15 @@ func contextRemove() *cobra.Command {
 }
 
 // changeContexts changes the file, and prints the contexts.
-func changeContexts(s *verb.Session, change func(*contexts.ContextFile) error) error {
-	if err := contexts.UpdateContexts(change); err != nil {
+func changeContexts(s *verb.Session, change func(*adminapi.ContextFile) error) error {
+	if err := adminapi.UpdateContexts(change); err != nil {
 		return err
 	}
 	return printContexts(s)
 }
 
 func printContexts(s *verb.Session) error {
-	f, err := contexts.LoadContexts()
+	f, err := adminapi.LoadContexts()
 	if err != nil {
 		return err
 	}

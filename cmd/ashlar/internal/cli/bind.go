@@ -11,7 +11,7 @@ import (
 	"github.com/spf13/cobra"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
-	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/binding"
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/adminapi"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/format"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/verb"
 )
@@ -25,7 +25,7 @@ func volumeBind() *cobra.Command {
 			if (i.ChapUser == "") != (secretFile == "") {
 				return errors.New("a CHAP user and the file with its secret go together: give --chap-user and --chap-secret-file")
 			}
-			system := binding.FindHostSystem(commands)
+			system := adminapi.FindHostSystem(commands)
 			if commands != "" && system == nil {
 				return fmt.Errorf("--commands %q: choose linux, windows, esxi or qemu", commands)
 			}
@@ -47,13 +47,13 @@ func volumeBind() *cobra.Command {
 // isBound tells whether a volume can not be deleted because it has a binding.
 func (s *session) isBound(ctx context.Context, volume string) bool {
 	v, err := s.Admin.ShowVolume(ctx, &metav1.ShowVolumeRequest{Name: volume})
-	return err == nil && slices.Contains(v.GetMappedTo(), binding.BindingTarget(v)+"/0")
+	return err == nil && slices.Contains(v.GetMappedTo(), adminapi.BindingTarget(v)+"/0")
 }
 
 // warnOtherTargets warns of further targets through which hosts reach a bound volume.
 func (s *session) warnOtherTargets(v *metav1.Volume) {
 	for _, m := range v.GetMappedTo() {
-		if !strings.HasPrefix(m, binding.BindingTarget(v)+"/") {
+		if !strings.HasPrefix(m, adminapi.BindingTarget(v)+"/") {
 			s.Err.Note("volume %s is also mapped as %s: hosts that use both destroy each other's data, unless their file system is made for it",
 				v.GetName(), m)
 		}
@@ -61,12 +61,12 @@ func (s *session) warnOtherTargets(v *metav1.Volume) {
 }
 
 // bind makes a binding and prints it. With a system it prints the commands for that one only.
-func (s *session) bind(ctx context.Context, volume string, i *metav1.Initiator, shared bool, system *binding.HostSystem) error {
+func (s *session) bind(ctx context.Context, volume string, i *metav1.Initiator, shared bool, system *adminapi.HostSystem) error {
 	v, err := s.Admin.ShowVolume(ctx, &metav1.ShowVolumeRequest{Name: volume})
 	if err != nil {
 		return err
 	}
-	b, err := binding.Bind(ctx, s.Admin, v, i, shared)
+	b, err := adminapi.Bind(ctx, s.Admin, v, i, shared)
 	if err != nil {
 		return err
 	}
@@ -117,7 +117,7 @@ func (s *session) unbind(ctx context.Context, volume, from string) error {
 	if err != nil {
 		return err
 	}
-	left, err := binding.Unbind(ctx, s.Admin, v, from, func(changed *metav1.Target) {
+	left, err := adminapi.Unbind(ctx, s.Admin, v, from, func(changed *metav1.Target) {
 		s.warnPendingGateways(changed.GetPendingGateways())
 		s.warnPendingCopysets(changed.GetPendingCopysets(), "writes that were under way may still land there")
 	})

@@ -17,7 +17,7 @@ import (
 	"github.com/spf13/cobra"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
-	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/binding"
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/adminapi"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/usage"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/verb"
 	"github.com/ashlar-storage/ashlar/storage/metaclient/metatest"
@@ -295,7 +295,7 @@ func TestErrors(t *testing.T) {
 // TestBinding: a volume that is bound says so when it is deleted, and when other targets have it too.
 func TestBinding(t *testing.T) {
 	f, meta := metatest.ServeCluster(t)
-	own := binding.BindingTarget(metatest.Volume)
+	own := adminapi.BindingTarget(metatest.Volume)
 	f.Volume = &metav1.Volume{Name: "v", Naa: metatest.Volume.GetNaa(), MappedTo: []string{own + "/0", "iqn.x/0"}}
 	f.Target = &metav1.Target{Iqn: own, Luns: []*metav1.LUN{{}}, Initiators: []*metav1.Initiator{{Name: "iqn.h"}}}
 	if _, _, err := run(t, meta, "volume", "delete", "v"); err == nil || err.Error() != "volume v is bound to a host: end that first (ashlar volume unbind v)" {

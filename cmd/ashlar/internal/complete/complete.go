@@ -15,7 +15,7 @@ import (
 	"github.com/spf13/pflag"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
-	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/contexts"
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/adminapi"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/format"
 	"github.com/ashlar-storage/ashlar/storage/metaclient"
 )
@@ -65,7 +65,7 @@ func userNames(ctx context.Context, a completionClient, _ []string) ([]string, e
 }
 
 func contextNames(context.Context, completionClient, []string) ([]string, error) {
-	f, err := contexts.LoadContexts()
+	f, err := adminapi.LoadContexts()
 	if err != nil {
 		return nil, err
 	}

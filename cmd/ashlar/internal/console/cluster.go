@@ -11,10 +11,10 @@ import (
 	"google.golang.org/grpc/status"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/adminapi"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/console/drawing"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/console/history"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/format"
-	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/top"
 )
 
 // disk is a chunkserver in a table.
@@ -83,7 +83,7 @@ func cluster(ctx context.Context, v *visit) (data, error) {
 	if err != nil {
 		return nil, err
 	}
-	tasks = slices.DeleteFunc(tasks, func(p top.Progress) bool { return p.GetKind() != "move" })
+	tasks = slices.DeleteFunc(tasks, func(p adminapi.Progress) bool { return p.GetKind() != "move" })
 	var moves []*metav1.Task
 	for _, p := range tasks {
 		moves = append(moves, p.Task)

@@ -12,7 +12,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/contexts"
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/adminapi"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/verb"
 )
 
@@ -45,7 +45,7 @@ Renewed certificate files are loaded within 5 seconds, or immediately after SIGH
 	f.StringVar(&o.Listen, "listen", "127.0.0.1:7490", "`HOST:PORT` for browsers and programs")
 	f.StringVar(&o.CertFile, "tls-cert", "", "`FILE` with the certificate for HTTPS (default: one that the console makes)")
 	f.StringVar(&o.KeyFile, "tls-key", "", "`FILE` with its private key")
-	f.StringVar(&o.Dir, "dir", filepath.Join(filepath.Dir(contexts.ContextsPath()), "console"), "`DIR` for the certificate that the console makes")
+	f.StringVar(&o.Dir, "dir", filepath.Join(filepath.Dir(adminapi.ContextsPath()), "console"), "`DIR` for the certificate that the console makes")
 	f.BoolVar(&o.Anonymous, "anonymous", false, "off loopback too, let visitors in without a sign-in while the cluster is not closed")
 	for _, name := range []string{"output", "timeout", "api", "api-fingerprint", "token-file"} {
 		_ = f.MarkHidden(name) // they have no effect here

@@ -9,7 +9,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
-	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/binding"
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/adminapi"
 )
 
 // destructiveActions are the changes that take data or a disk away, by the field "loss". Each asks for the name of the volume.
@@ -84,7 +84,7 @@ func unbind(ctx context.Context, v *visit) (string, error) {
 		return "", err
 	}
 	outcome := "unbind"
-	_, err = binding.Unbind(ctx, v.admin, m, v.Field("host"), func(t *metav1.Target) {
+	_, err = adminapi.Unbind(ctx, v.admin, m, v.Field("host"), func(t *metav1.Target) {
 		if len(t.GetPendingCopysets()) > 0 {
 			outcome = "unbind-pending"
 		}

@@ -20,8 +20,8 @@ import (
 	"google.golang.org/grpc/status"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/adminapi"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/console/history"
-	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/door"
 	"github.com/ashlar-storage/ashlar/configs"
 	"github.com/ashlar-storage/ashlar/storage/metaclient"
 	"github.com/ashlar-storage/ashlar/storage/trust"
@@ -73,11 +73,11 @@ func Listen(o Options) (*Console, error) {
 		return nil, err
 	}
 	host, _, _ := net.SplitHostPort(o.Listen)
-	o.Anonymous = o.Anonymous || door.IsLoopback(host) && o.CertFile == ""
+	o.Anonymous = o.Anonymous || adminapi.IsLoopback(host) && o.CertFile == ""
 	c := &Console{o: o, pages: parsePages(), turns: make(chan struct{}, requestsMax)}
 	c.blind.Store("")
 	var err error
-	if !door.IsLoopback(host) || o.CertFile != "" || o.KeyFile != "" {
+	if !adminapi.IsLoopback(host) || o.CertFile != "" || o.KeyFile != "" {
 		if c.keys, err = o.certificate(host); err != nil {
 			return nil, err
 		}
@@ -113,7 +113,7 @@ func (c *Console) URL() string {
 func (c *Console) Run(ctx context.Context) error {
 	ctx, cancel := context.WithCancel(ctx)
 	server := &http.Server{
-		Handler:           door.WithTimeout(c.guard(http.NewCrossOriginProtection().Handler(c.routes()))),
+		Handler:           adminapi.WithTimeout(c.guard(http.NewCrossOriginProtection().Handler(c.routes()))),
 		BaseContext:       func(net.Listener) context.Context { return ctx },
 		ReadHeaderTimeout: 10 * time.Second, ReadTimeout: 30 * time.Second, WriteTimeout: 2 * actionTimeout, IdleTimeout: time.Minute,
 		MaxHeaderBytes: 32 << 10,
@@ -184,7 +184,7 @@ func (c *Console) trusted(ctx context.Context) (*metaclient.Client, error) {
 	return c.signed.Load(), err
 }
 
-// connect is door.Connect.
+// connect is adminapi.Connect.
 func (c *Console) connect(ctx context.Context, secret string) (context.Context, grpc.ClientConnInterface, error) {
 	if secret == "" && c.o.Anonymous {
 		return ctx, c.open.Conn(), nil
@@ -208,7 +208,7 @@ func (c *Console) guard(next http.Handler) http.Handler {
 		} {
 			w.Header().Set(name, value)
 		}
-		if c.keys == nil && !door.IsLoopback((&url.URL{Host: r.Host}).Hostname()) {
+		if c.keys == nil && !adminapi.IsLoopback((&url.URL{Host: r.Host}).Hostname()) {
 			http.Error(w, "This console answers at "+c.URL()+" only. For other machines start it with --listen.", http.StatusMisdirectedRequest)
 			return
 		}
@@ -226,11 +226,11 @@ func (c *Console) guard(next http.Handler) http.Handler {
 
 // rejectBusy refuses a request that got no turn, in the form that its caller expects.
 func rejectBusy(w http.ResponseWriter, r *http.Request, err error) {
-	if door.IsCall(r) {
-		door.WriteError(w, err)
+	if adminapi.IsCall(r) {
+		adminapi.WriteError(w, err)
 		return
 	}
-	http.Error(w, sentence(err), door.HTTPStatus(err))
+	http.Error(w, sentence(err), adminapi.HTTPStatus(err))
 }
 
 func (c *Console) routes() http.Handler {
@@ -261,8 +261,8 @@ func (c *Console) routes() http.Handler {
 	mux.HandleFunc("GET /", c.serve(page{name: "trouble", show: missing, public: true}))
 	mux.Handle("GET /static/{file}", http.FileServerFS(files))
 	mux.HandleFunc("GET /healthz", func(w http.ResponseWriter, _ *http.Request) { fmt.Fprintln(w, "ok") })
-	calls := door.NewHandler(c.connect)
-	for _, service := range door.Services {
+	calls := adminapi.NewHandler(c.connect)
+	for _, service := range adminapi.Services {
 		mux.Handle("POST /"+service+"/", calls)
 	}
 	return mux

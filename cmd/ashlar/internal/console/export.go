@@ -12,16 +12,16 @@ import (
 	"google.golang.org/grpc/status"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
-	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/binding"
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/adminapi"
 )
 
-func (v *visit) system() *binding.HostSystem {
-	return cmp.Or(binding.FindHostSystem(v.Field("system")), &binding.HostSystems[0])
+func (v *visit) system() *adminapi.HostSystem {
+	return cmp.Or(adminapi.FindHostSystem(v.Field("system")), &adminapi.HostSystems[0])
 }
 
 func bindPage(ctx context.Context, v *visit) (data, error) {
 	m, err := v.volume(ctx)
-	return data{"Volume": m, "Systems": binding.HostSystems, "System": v.system()}, err
+	return data{"Volume": m, "Systems": adminapi.HostSystems, "System": v.system()}, err
 }
 
 func bind(ctx context.Context, v *visit) (string, error) {
@@ -31,13 +31,13 @@ func bind(ctx context.Context, v *visit) (string, error) {
 	}
 	// People paste the whole line of /etc/iscsi/initiatorname.iscsi.
 	i := &metav1.Initiator{Name: strings.TrimPrefix(v.Field("host"), "InitiatorName="), ChapUser: v.Field("chap-user"), ChapSecret: v.r.PostForm.Get("chap-secret")}
-	shared, own := v.Field("shared") != "", binding.BindingTarget(m)+"/0"
+	shared, own := v.Field("shared") != "", adminapi.BindingTarget(m)+"/0"
 	if at := slices.IndexFunc(m.GetMappedTo(), func(lun string) bool { return lun != own }); at >= 0 && !shared {
 		return "", fmt.Errorf("hosts reach the volume as %s already. Two hosts destroy each other's data, unless their file system is made for it: "+
 			"then choose “Share the volume”", m.GetMappedTo()[at])
 	}
-	_, err = binding.Bind(ctx, v.admin, m, i, shared)
-	var taken *binding.AlreadyBoundError
+	_, err = adminapi.Bind(ctx, v.admin, m, i, shared)
+	var taken *adminapi.AlreadyBoundError
 	switch {
 	case errors.As(err, &taken):
 		return "", fmt.Errorf("the volume is exported to %s. Disconnect that host first, or choose “Share the volume” if the file system is made for it", taken.Host)
@@ -49,8 +49,8 @@ func bind(ctx context.Context, v *visit) (string, error) {
 
 // undoBind takes back the target of a binding whose host was refused, unless another host has got in meanwhile.
 func (v *visit) undoBind(ctx context.Context, m *metav1.Volume) {
-	if t, err := v.admin.ShowTarget(ctx, &metav1.ShowTargetRequest{Iqn: binding.BindingTarget(m)}); err == nil && len(t.GetInitiators()) == 0 {
-		_, _ = binding.Unbind(ctx, v.admin, m, "", func(*metav1.Target) {}) // the next export uses a target that stays
+	if t, err := v.admin.ShowTarget(ctx, &metav1.ShowTargetRequest{Iqn: adminapi.BindingTarget(m)}); err == nil && len(t.GetInitiators()) == 0 {
+		_, _ = adminapi.Unbind(ctx, v.admin, m, "", func(*metav1.Target) {}) // the next export uses a target that stays
 	}
 }
 
@@ -69,7 +69,7 @@ func connectPage(ctx context.Context, v *visit) (data, error) {
 		return nil, status.Errorf(codes.NotFound, "volume %s is not exported to this host", m.GetName())
 	}
 	r, err := v.admin.ListGateways(ctx, &metav1.ListGatewaysRequest{})
-	b := binding.NewBinding(m, accesses[at].Initiator, r.GetGateways())
+	b := adminapi.NewBinding(m, accesses[at].Initiator, r.GetGateways())
 	var through []string
 	for _, h := range accesses[at].Hosts {
 		for _, g := range h.Gateways {
@@ -77,7 +77,7 @@ func connectPage(ctx context.Context, v *visit) (data, error) {
 		}
 	}
 	return data{
-		"Binding": b, "Systems": binding.HostSystems, "System": v.system(), "Commands": strings.Join(b.Commands(v.system()), "\n"),
+		"Binding": b, "Systems": adminapi.HostSystems, "System": v.system(), "Commands": strings.Join(b.Commands(v.system()), "\n"),
 		"Through": through, "Gateways": len(r.GetGateways()),
 	}, err
 }

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
-	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/top"
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/adminapi"
 	"github.com/ashlar-storage/ashlar/storage/alarm"
 )
 
@@ -89,7 +89,7 @@ func countIf[T any](all []T, f func(T) bool) (n int) {
 
 // slowness is the p99. It is infinite if all operations wait.
 func slowness(f *metav1.Figures) float64 {
-	if f.GetWaiting() > 0 && top.IOPS(f) == 0 {
+	if f.GetWaiting() > 0 && adminapi.IOPS(f) == 0 {
 		return math.Inf(1)
 	}
 	return float64(f.GetP99Us())
@@ -101,10 +101,10 @@ func slowest(all []*metav1.NamedFigures) []*metav1.NamedFigures {
 	}))
 }
 
-func (v *visit) tasks(ctx context.Context) (out []top.Progress, err error) {
+func (v *visit) tasks(ctx context.Context) (out []adminapi.Progress, err error) {
 	r, err := v.admin.ListTasks(ctx, &metav1.ListTasksRequest{})
 	for _, t := range r.GetTasks() {
-		out = append(out, top.NewProgress(t, time.Now()))
+		out = append(out, adminapi.NewProgress(t, time.Now()))
 	}
 	return out, err
 }

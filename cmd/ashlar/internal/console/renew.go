@@ -10,7 +10,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/door"
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/adminapi"
 )
 
 // renewEvery is the interval at which the certificate files are read again.
@@ -34,7 +34,7 @@ func (p *keyPair) load() (bool, error) {
 
 func (p *keyPair) get(*tls.ClientHelloInfo) (*tls.Certificate, error) { return p.current.Load(), nil }
 
-func (p *keyPair) fingerprint() string { return door.Fingerprint(p.current.Load().Certificate[0]) }
+func (p *keyPair) fingerprint() string { return adminapi.Fingerprint(p.current.Load().Certificate[0]) }
 
 // follow loads the files periodically and at each signal from now, until ctx is done. It logs each change, and each error once.
 func (p *keyPair) follow(ctx context.Context, now <-chan os.Signal, log func(format string, args ...any)) {

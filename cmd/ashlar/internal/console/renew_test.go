@@ -14,7 +14,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/door"
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/adminapi"
 	"github.com/ashlar-storage/ashlar/storage/metaclient/metatest"
 )
 
@@ -81,7 +81,7 @@ func TestHangupReloadsCertificate(t *testing.T) {
 	conn, err := (&tls.Dialer{Config: &tls.Config{InsecureSkipVerify: true}}).DialContext(ctx, "tcp", strings.Trim(strings.TrimPrefix(url, "https:"), "/"))
 	check(t, err)
 	defer conn.Close()
-	if shown := door.Fingerprint(conn.(*tls.Conn).ConnectionState().PeerCertificates[0].Raw); shown != renewed || shown == old {
+	if shown := adminapi.Fingerprint(conn.(*tls.Conn).ConnectionState().PeerCertificates[0].Raw); shown != renewed || shown == old {
 		t.Errorf("the console shows %s, and printed %s and then %s", shown, old, renewed)
 	}
 }

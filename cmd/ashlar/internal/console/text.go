@@ -13,8 +13,8 @@ import (
 	"google.golang.org/grpc/status"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/adminapi"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/format"
-	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/top"
 )
 
 // templateFuncs are for the templates.
@@ -30,8 +30,8 @@ var templateFuncs = template.FuncMap{
 	"section": func(page string) string { return sections[page] },
 	"percent": func(part, whole uint64) int { return int(float64(min(part, whole)) * 100 / float64(max(whole, 1))) },
 	"count":   format.Count,
-	"iops":    func(f *metav1.Figures) string { return format.Count(top.IOPS(f)) },
-	"bytes":   func(f *metav1.Figures) string { return format.Megabytes(top.Throughput(f)) },
+	"iops":    func(f *metav1.Figures) string { return format.Count(adminapi.IOPS(f)) },
+	"bytes":   func(f *metav1.Figures) string { return format.Megabytes(adminapi.Throughput(f)) },
 	"latency": func(us uint64) string { return format.Latency(float64(us)) },
 	"state":   volumeState,
 }

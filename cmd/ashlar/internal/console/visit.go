@@ -13,7 +13,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
-	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/door"
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/adminapi"
 )
 
 const (
@@ -180,7 +180,7 @@ func statusOf(err error) int {
 	if _, ok := status.FromError(err); !ok {
 		return http.StatusBadRequest
 	}
-	return door.HTTPStatus(err)
+	return adminapi.HTTPStatus(err)
 }
 
 // renderError shows the reason why there is no page. The refusal of a change comes first.

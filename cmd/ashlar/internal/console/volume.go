@@ -6,7 +6,7 @@ import (
 	"slices"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
-	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/binding"
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/adminapi"
 	snapshotcli "github.com/ashlar-storage/ashlar/cmd/ashlar/internal/snapshot"
 )
 
@@ -50,7 +50,7 @@ func (v *visit) accesses(ctx context.Context, m *metav1.Volume) (out []access, e
 			by[entry] = append(by[entry], h)
 		}
 		for _, i := range t.GetInitiators() {
-			out = append(out, access{i, iqn, iqn == binding.BindingTarget(m), by[i.GetName()]})
+			out = append(out, access{i, iqn, iqn == adminapi.BindingTarget(m), by[i.GetName()]})
 		}
 	}
 	return out, nil
@@ -95,7 +95,7 @@ func schedule(all []*metav1.Schedule, m *metav1.Volume) string {
 // unmaps returns the commands that take a volume out of the targets other than that of its binding.
 func unmaps(m *metav1.Volume) (out []string) {
 	for _, mapping := range m.GetMappedTo() {
-		if iqn, lun := cutMapping(mapping); iqn != binding.BindingTarget(m) {
+		if iqn, lun := cutMapping(mapping); iqn != adminapi.BindingTarget(m) {
 			out = append(out, "ashlar target unmap "+iqn+" --lun "+lun)
 		}
 	}

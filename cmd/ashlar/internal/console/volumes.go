@@ -9,8 +9,8 @@ import (
 	"time"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/adminapi"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/format"
-	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/top"
 )
 
 // volumeRow is a volume in the table of all volumes.
@@ -31,7 +31,7 @@ var orders = []order{
 	{"name", "By name", func(volumeRow) float64 { return 0 }},
 	{"size", "Largest first", func(l volumeRow) float64 { return float64(l.GetSize()) }},
 	{"written", "Most written first", func(l volumeRow) float64 { return float64(l.GetAllocated()) }},
-	{"iops", "Busiest first", func(l volumeRow) float64 { return top.IOPS(l.Figures) }},
+	{"iops", "Busiest first", func(l volumeRow) float64 { return adminapi.IOPS(l.Figures) }},
 	{"p99", "Slowest first", func(l volumeRow) float64 { return slowness(l.Figures) }},
 }
 

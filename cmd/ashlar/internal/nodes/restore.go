@@ -14,7 +14,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
-	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/door"
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/adminapi"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/verb"
 	"github.com/ashlar-storage/ashlar/storage/metaclient"
 )
@@ -85,7 +85,7 @@ func (s *session) restore(ctx context.Context, name string, older bool) error {
 // there is nothing to restore.
 func (s *session) offerBackup(ctx context.Context, f *os.File, older bool) (*metav1.RestoreReply, error) {
 	if s.Console {
-		return nil, door.ErrStream
+		return nil, adminapi.ErrStream
 	}
 	addr, begun := s.Meta[0], time.Now()
 	var refusal *verb.CallError // the last one before the timeout

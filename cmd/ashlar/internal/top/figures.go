@@ -11,6 +11,7 @@ import (
 	"github.com/spf13/cobra"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/adminapi"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/format"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/verb"
 )
@@ -130,7 +131,7 @@ func ClusterTasks() *cobra.Command {
 			return s.Print(out, func(w io.Writer) {
 				verb.WriteRow(w, "KIND", "SUBJECT", "DONE", "RATE", "TIME LEFT", "ERROR")
 				for _, t := range r.GetTasks() {
-					p := NewProgress(t, time.Now())
+					p := adminapi.NewProgress(t, time.Now())
 					verb.WriteRow(w, t.GetKind(), p.Title, p.Amount, p.Rate, p.Left, format.OrDash(t.GetError()))
 				}
 			})

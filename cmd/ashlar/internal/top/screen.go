@@ -20,6 +20,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/adminapi"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/format"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/verb"
 )
@@ -102,8 +103,8 @@ func fetchScreen(ctx context.Context, s *verb.Session, order func(statsOut) floa
 	if !o.Healthy {
 		state = fmt.Sprintf("problems: %d", len(o.Problems))
 	}
-	o.summary = fmt.Sprintf("%s  %s | %s IOPS, %s MB/s, p99 %s | %s of %s in use", time.Now().Format(time.TimeOnly), state, format.Count(IOPS(r.GetTotal())),
-		format.Megabytes(Throughput(r.GetTotal())), format.Latency(float64(r.GetTotal().GetP99Us())), format.Size(st.GetUsed()), format.Size(st.GetCapacity()))
+	o.summary = fmt.Sprintf("%s  %s | %s IOPS, %s MB/s, p99 %s | %s of %s in use", time.Now().Format(time.TimeOnly), state, format.Count(adminapi.IOPS(r.GetTotal())),
+		format.Megabytes(adminapi.Throughput(r.GetTotal())), format.Latency(float64(r.GetTotal().GetP99Us())), format.Size(st.GetUsed()), format.Size(st.GetCapacity()))
 	return o, nil
 }
 

@@ -7,7 +7,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/door"
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/adminapi"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/format"
 	"github.com/ashlar-storage/ashlar/storage/metaclient"
 	"github.com/ashlar-storage/ashlar/storage/trust"
@@ -48,7 +48,7 @@ func dialAPI(c *cobra.Command) (*metaclient.Client, error) {
 		}
 		token = v.String()
 	}
-	client, err := door.Dial(api.Value.String(), token, c.Flag("api-fingerprint").Value.String())
+	client, err := adminapi.Dial(api.Value.String(), token, c.Flag("api-fingerprint").Value.String())
 	if err != nil {
 		return nil, fmt.Errorf("--api: %w", err)
 	}

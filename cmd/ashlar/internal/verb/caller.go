@@ -9,7 +9,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/contexts"
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/adminapi"
 	"github.com/ashlar-storage/ashlar/storage/metaclient"
 	"github.com/ashlar-storage/ashlar/storage/trust"
 )
@@ -76,7 +76,7 @@ func callerOf(c *cobra.Command) (*caller, error) {
 
 // asUser takes the token of a context, if one applies.
 func (w *caller) asUser(c *cobra.Command) error {
-	file, err := contexts.LoadContexts()
+	file, err := adminapi.LoadContexts()
 	if err != nil {
 		return err
 	}
@@ -107,7 +107,7 @@ func (w *caller) saveAuthority() error {
 		return nil
 	}
 	w.token.Authority = *w.id.Met()
-	return contexts.UpdateContexts(func(f *contexts.ContextFile) error {
+	return adminapi.UpdateContexts(func(f *adminapi.ContextFile) error {
 		if f.Contexts[w.context].Token == w.token.Secret {
 			f.Set(w.context, w.token)
 		}

@@ -16,7 +16,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
-	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/contexts"
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/adminapi"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/format"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/waiting"
 	"github.com/ashlar-storage/ashlar/storage/metaclient"
@@ -98,7 +98,7 @@ func NewCommand(use, short string, args cobra.PositionalArgs, f func(context.Con
 	AddMetaFlag(c)
 	AddIdentityFlag(c)
 	addAPIFlags(c)
-	c.Flags().String("context", os.Getenv(contexts.ContextEnv), "`NAME` of the cluster and token to use (or "+contexts.ContextEnv+")")
+	c.Flags().String("context", os.Getenv(adminapi.ContextEnv), "`NAME` of the cluster and token to use (or "+adminapi.ContextEnv+")")
 	return c
 }
 

@@ -1,10 +1,14 @@
-package binding
+package adminapi
 
 import (
+	"fmt"
+	"net"
+	"regexp"
 	"slices"
 	"strings"
 
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/format"
+	"github.com/ashlar-storage/ashlar/configs"
 )
 
 // HostSystem is a kind of host.
@@ -187,3 +191,54 @@ func qemuCommands(b *Binding, portals []portal) []string {
 			" -object secret,id=" + quoteQEMU(id) + ",file=" + quoteQEMU(id),
 	}
 }
+
+// portal is an address in the commands. port has only digits.
+type portal struct{ host, port string }
+
+func (p portal) String() string { return net.JoinHostPort(p.host, p.port) }
+
+// usablePortals returns the portals for the commands, and a sentence for each one that was replaced or left out.
+func (b *Binding) usablePortals() (portals []portal, remarks []string) {
+	wildcards := 0
+	for i, address := range b.Portals {
+		gateway := "the gateway"
+		if i < len(b.gateways) {
+			gateway = "gateway " + format.Escape(b.gateways[i])
+		}
+		if configs.Listen("portal", address) != nil { // earlier releases have stored any text
+			remarks = append(remarks, fmt.Sprintf("The portal %q is left out, because it is not an address: correct the configuration of %s.", address, gateway))
+			continue
+		}
+		host, port, _ := net.SplitHostPort(address)
+		host, _, _ = strings.Cut(host, "%") // the zone is an interface of the gateway, not of the host
+		if configs.Wildcard(address) {
+			wildcards++
+			host = "GATEWAY"
+			if wildcards > 1 {
+				host += fmt.Sprint(wildcards)
+			}
+			remarks = append(remarks, fmt.Sprintf("%s stands for an address at which the host reaches %s.", host, gateway))
+		}
+		portals = append(portals, portal{host, port})
+	}
+	return portals, remarks
+}
+
+var shellWord = regexp.MustCompile(`^[A-Za-z0-9_.:@/\-]+$`)
+
+// quoteShell returns a text as one word of a POSIX shell, in quotation marks only if it needs them.
+func quoteShell(text string) string {
+	if shellWord.MatchString(text) {
+		return text
+	}
+	return "'" + strings.ReplaceAll(text, "'", `'\''`) + "'"
+}
+
+// powerShellQuotes doubles the quotation marks inside a string. PowerShell ends a string at typographic marks too.
+var powerShellQuotes = strings.NewReplacer("'", "''", "‘", "‘‘", "’", "’’", "‚", "‚‚", "‛", "‛‛")
+
+// quotePowerShell returns a text as a string of PowerShell. Without quotation marks, "-Verbose", "@args" and "1kb" are not strings.
+func quotePowerShell(text string) string { return "'" + powerShellQuotes.Replace(text) + "'" }
+
+// quoteQEMU returns a text as the value of an option of QEMU on the command line of a shell. A single comma would end the value.
+func quoteQEMU(text string) string { return quoteShell(strings.ReplaceAll(text, ",", ",,")) }

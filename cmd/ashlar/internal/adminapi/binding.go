@@ -1,8 +1,4 @@
-// Package binding lets a host use a volume, for the command line and the console.
-//
-// A binding has a target of its own, in which the volume is LUN 0, and an access entry for the host. The target is named
-// after the volume's NAA, which stays when the volume is renamed.
-package binding
+package adminapi
 
 import (
 	"context"

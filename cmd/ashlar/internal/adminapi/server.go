@@ -1,11 +1,4 @@
-// Package door carries the calls of administrators over HTTP, in the unary form of the Connect protocol.
-//
-//	POST /ashlar.meta.v1.Admin/METHOD      the request as application/json or application/proto
-//	Authorization: Bearer TOKEN            the token of "ashlar user create"
-//
-// The answer has the same form, or a status other than 200 and {"code": …, "message": …}. Serve is the console's end, and
-// Dial that of the command line. Streams and the calls of daemons do not pass.
-package door
+package adminapi
 
 import (
 	"context"

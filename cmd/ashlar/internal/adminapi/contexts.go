@@ -1,6 +1,4 @@
-// Package contexts keeps the clusters that a user administers, in ~/.config/ashlar/contexts.yaml. A context has the
-// addresses of a cluster's metaservers, its certificate authority, and the user's token.
-package contexts
+package adminapi
 
 import (
 	"cmp"

@@ -1,4 +1,4 @@
-package door
+package adminapi
 
 import (
 	"bytes"

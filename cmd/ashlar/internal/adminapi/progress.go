@@ -1,4 +1,4 @@
-package top
+package adminapi
 
 import (
 	"fmt"
@@ -7,14 +7,6 @@ import (
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/format"
 )
-
-// IOPS returns the reads and writes in a second.
-func IOPS(f *metav1.Figures) float64 { return f.GetReadsPerSecond() + f.GetWritesPerSecond() }
-
-// Throughput returns the bytes that are read and written in a second.
-func Throughput(f *metav1.Figures) float64 {
-	return f.GetReadBytesPerSecond() + f.GetWrittenBytesPerSecond()
-}
 
 // Progress is a task in words. A text is a dash where the value is not known.
 type Progress struct {
