@@ -15,7 +15,6 @@ import (
 
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/daemon"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/format"
-	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/tuning"
 	"github.com/ashlar-storage/ashlar/configs"
 )
 
@@ -75,7 +74,7 @@ terminal is closed.`,
 				return err
 			}
 			if !o.separate {
-				_ = tuning.KeepFreedMemory() // without it the cluster only takes more processor time
+				_ = daemon.KeepFreedMemory() // without it the cluster only takes more processor time
 			}
 			ctx, hurry, stop := untilEnd(cmd.Context())
 			defer stop()

@@ -13,8 +13,6 @@ import (
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/daemon"
 	"github.com/ashlar-storage/ashlar/gateway"
 	"github.com/ashlar-storage/ashlar/metaserver"
-
-	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/settings"
 )
 
 // The ports of a dev cluster, from the meta port on; docs/install.md has the table.
@@ -115,7 +113,7 @@ func plan(o *devOptions) ([]*instance, error) {
 		if err := i.cfg.Validate(); err != nil {
 			return nil, fmt.Errorf("%s: %w", i.name(), err)
 		}
-		text, err := settings.MarshalConfig(i.cfg)
+		text, err := daemon.MarshalConfig(i.cfg)
 		if err != nil {
 			return nil, err
 		}

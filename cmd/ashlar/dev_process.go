@@ -15,7 +15,6 @@ import (
 	"time"
 
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/daemon"
-	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/tuning"
 )
 
 // daemonProcess returns the command of a daemon whose configuration is in dir, and its log. The caller closes the log
@@ -29,9 +28,9 @@ func daemonProcess(binary, dir, roleName string, number int) (*exec.Cmd, *os.Fil
 	//nolint:noctx // the caller's stop order ends a daemon, by signals; "dev start" leaves it running
 	cmd := exec.Command(binary, roleName, "--config", filepath.Join(dir, "conf", name+".yaml"))
 	cmd.Stdout, cmd.Stderr = out, out
-	// With the setting from the start a daemon need not begin anew (tuning.KeepFreed). After that the kernel would not end
+	// With the setting from the start a daemon need not begin anew (daemon.KeepFreed). After that the kernel would not end
 	// it with its parent.
-	cmd.Env = append(os.Environ(), "GODEBUG="+tuning.KeepFreedGODEBUG(os.Getenv("GODEBUG")))
+	cmd.Env = append(os.Environ(), "GODEBUG="+daemon.KeepFreedGODEBUG(os.Getenv("GODEBUG")))
 	if os.Getenv("GOMAXPROCS") == "" {
 		cmd.Env = append(cmd.Env, fmt.Sprintf("GOMAXPROCS=%d", processors(runtime.GOMAXPROCS(0), len(daemonsOf(dir)))))
 	}

@@ -7,8 +7,6 @@ import (
 	"testing"
 
 	"go.yaml.in/yaml/v3"
-
-	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/settings"
 )
 
 // TestCommittedFilesAreTheDefaults: each file of configs/ names every key and sets it to its default.
@@ -23,7 +21,7 @@ func TestCommittedFilesAreTheDefaults(t *testing.T) {
 		if err := yaml.Unmarshal(text, &file); err != nil {
 			t.Fatal(err)
 		}
-		all, err := settings.MarshalConfig(r.Config())
+		all, err := MarshalConfig(r.Config())
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -37,7 +35,7 @@ func TestCommittedFilesAreTheDefaults(t *testing.T) {
 			}
 		}
 		cfg := r.Config()
-		if _, err := settings.LoadConfig(cfg, path, nil); err != nil {
+		if _, err := LoadConfig(cfg, path, nil); err != nil {
 			t.Fatal(err)
 		}
 		if !reflect.DeepEqual(cfg, r.Config()) {
@@ -52,7 +50,7 @@ func TestCommittedFilesAreTheDefaults(t *testing.T) {
 // TestEffectiveConfigurationCanBeLoaded: what --check-config prints is a configuration file.
 func TestEffectiveConfigurationCanBeLoaded(t *testing.T) {
 	for _, r := range Roles {
-		text, err := settings.MarshalConfig(r.Config())
+		text, err := MarshalConfig(r.Config())
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -61,7 +59,7 @@ func TestEffectiveConfigurationCanBeLoaded(t *testing.T) {
 			t.Fatal(err)
 		}
 		cfg := r.Config()
-		if _, err := settings.LoadConfig(cfg, path, nil); err != nil || !reflect.DeepEqual(cfg, r.Config()) {
+		if _, err := LoadConfig(cfg, path, nil); err != nil || !reflect.DeepEqual(cfg, r.Config()) {
 			t.Errorf("%s: %v, %+v", r.Name, err, cfg)
 		}
 	}

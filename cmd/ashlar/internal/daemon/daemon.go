@@ -1,5 +1,3 @@
-// Package daemon runs one daemon of a cluster as a process: its configuration, its log and its HTTP endpoint for
-// metrics and health. Roles lists the kinds of daemons.
 package daemon
 
 import (
@@ -15,8 +13,6 @@ import (
 	"go.uber.org/zap"
 	"golang.org/x/sync/errgroup"
 
-	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/settings"
-	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/tuning"
 	"github.com/ashlar-storage/ashlar/configs"
 	"github.com/ashlar-storage/ashlar/storage/trust"
 )
@@ -88,7 +84,7 @@ func (r Role) Load(file string, flags *pflag.FlagSet) (Config, error) {
 // check is Load, and also returns the probable mistakes with which the daemon can still run.
 func (r Role) check(file string, flags *pflag.FlagSet) (cfg Config, warnings []error, err error) {
 	cfg = r.Config()
-	places, warnings, err := settings.CheckConfig(cfg, file, flags)
+	places, warnings, err := CheckConfig(cfg, file, flags)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -113,7 +109,7 @@ the file, flags over both. --check-config prints the effective configuration and
 				return errors.Join(append(warnings, err)...)
 			}
 			if check {
-				text, err := settings.MarshalConfig(cfg)
+				text, err := MarshalConfig(cfg)
 				if err != nil {
 					return err
 				}
@@ -128,7 +124,7 @@ the file, flags over both. --check-config prints the effective configuration and
 			for _, w := range warnings {
 				log.Warn("probable mistake in the configuration", zap.Error(w))
 			}
-			if err := tuning.KeepFreedMemory(); err != nil {
+			if err := KeepFreedMemory(); err != nil {
 				log.Info("memory is given back at once, which costs processor time: set GODEBUG=madvdontneed=0", zap.Error(err))
 			}
 			return Run(cmd.Context(), r.Name, cfg, log)
@@ -144,7 +140,7 @@ the file, flags over both. --check-config prints the effective configuration and
 // Run builds and runs one daemon with its admin endpoint until ctx ends.
 func Run(ctx context.Context, name string, cfg Config, log *zap.Logger) error {
 	log.Info("starting", zap.String("role", name), zap.String("version", Version), zap.Int("pid", os.Getpid()))
-	if err := tuning.RelaxMonitor(); err != nil {
+	if err := RelaxMonitor(); err != nil {
 		log.Info("the runtime's monitor thread is left as it is, which costs processor time: allow CAP_SYS_NICE", zap.Error(err))
 	}
 	identity, err := trust.Open(cfg.Base().IdentityDir, cfg.member().role, log)

@@ -2,7 +2,6 @@ package daemon
 
 import (
 	"github.com/ashlar-storage/ashlar/chunkserver"
-	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/tuning"
 	"github.com/ashlar-storage/ashlar/gateway"
 	"github.com/ashlar-storage/ashlar/metaserver"
 	"github.com/ashlar-storage/ashlar/storage/trust"
@@ -48,7 +47,7 @@ var Chunkserver = Role{
 
 // build implements Config.
 func (c *ChunkserverConfig) build(e env) (daemon, error) {
-	tuning.UseHugePages()
+	UseHugePages()
 	return chunkserver.New(c.Config, chunkserver.Options{
 		Log: e.log, Registry: e.registry, Identity: e.identity, Version: Version, AdminAddress: c.AdminListen,
 	})
@@ -71,7 +70,7 @@ var Gateway = Role{
 
 // build implements Config.
 func (c *GatewayConfig) build(e env) (daemon, error) {
-	tuning.UseHugePages()
+	UseHugePages()
 	return gateway.New(c.Config, gateway.Options{
 		Log: e.log, Registry: e.registry, Identity: e.identity, Version: Version, AdminAddress: c.AdminListen,
 	})

@@ -1,5 +1,5 @@
 //go:build !race
 
-package tuning
+package daemon
 
 const raceEnabled = false

@@ -1,10 +1,4 @@
-// Package settings fills the configuration of a daemon from its file, the environment and the command line.
-//
-//	defaults ── FILE ── ASHLAR_KEY ── --key ──► text, as it was typed ──► the type of the field
-//
-// Each value is read from the text as typed: a zone 1.10 is not the number 1.1, and 010 is not 8. Places has the
-// place of each value, so that a later error can name it.
-package settings
+package daemon
 
 import (
 	"bytes"
