@@ -12,7 +12,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
-	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/verb"
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/cli"
 	"github.com/ashlar-storage/ashlar/storage/metaclient/metatest"
 )
 
@@ -52,7 +52,7 @@ func TestCheckFailures(t *testing.T) {
 		root.SetOut(out)
 		root.SetErr(io.Discard)
 		err := execute(t.Context(), root, strings.Fields("cluster "+c.line))
-		exit := &verb.ExitError{Status: 1}
+		exit := &cli.ExitError{Status: 1}
 		errors.As(err, &exit)
 		if err == nil || exit.Status != c.exit || !strings.HasPrefix(out.String(), c.stdout) || c.stdout == "" && out.Len() > 0 {
 			t.Errorf("%s: exit status %d (%v) with %q, want %d with %q", c.line, exit.Status, err, out, c.exit, c.stdout)

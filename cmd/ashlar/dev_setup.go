@@ -12,9 +12,9 @@ import (
 	"google.golang.org/grpc/status"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/cli"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/daemon"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/format"
-	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/verb"
 )
 
 // devTarget returns the name of the target that exports a dev cluster's volume. Names of targets have no capitals.
@@ -271,7 +271,7 @@ func unlessExists(err error) error {
 func suggest(o *devOptions, stderr io.Writer) {
 	where := ""
 	if o.meta != devMeta {
-		where = fmt.Sprintf(", after export %s=%s", verb.MetaEnv, strings.Join(o.metaAddresses(), ","))
+		where = fmt.Sprintf(", after export %s=%s", cli.MetaEnv, strings.Join(o.metaAddresses(), ","))
 	}
 	fmt.Fprintf(stderr, `ashlar dev: to try snapshots and clones in another terminal%s:
   ashlar volume snapshot create %[2]s --name first

@@ -7,7 +7,7 @@ import (
 	"path/filepath"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
-	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/access"
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/cli"
 	"github.com/ashlar-storage/ashlar/storage/metaclient"
 	"github.com/ashlar-storage/ashlar/storage/trust"
 )
@@ -37,7 +37,7 @@ func certify(ctx context.Context, o *devOptions, stderr io.Writer) error {
 		return err
 	}
 	defer client.Close() //nolint:errcheck // nothing is lost
-	j := access.Joiner{Name: "dev", Dir: o.identityDir()}
+	j := cli.Joiner{Name: "dev", Dir: o.identityDir()}
 	switch _, err = j.Init(ctx, client.Trust(), o.sealKeyFile(), !o.closed); {
 	case err == nil:
 	case o.closed || ctx.Err() != nil:

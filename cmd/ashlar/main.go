@@ -33,12 +33,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/cli"
-	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/console"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/daemon"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/format"
-	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/nodes"
-	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/usage"
-	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/verb"
 )
 
 func main() {
@@ -54,7 +50,7 @@ func run(args []string) int {
 		stop()
 	}()
 	if err := execute(ctx, newRoot(), args); err != nil {
-		exit := &verb.ExitError{Status: 1, Err: err}
+		exit := &cli.ExitError{Status: 1, Err: err}
 		if errors.As(err, &exit); exit.Err != nil {
 			fmt.Fprintf(os.Stderr, "ashlar: %s\n", format.EscapeLines(err.Error()))
 		}
@@ -67,7 +63,7 @@ func run(args []string) int {
 func execute(ctx context.Context, root *cobra.Command, args []string) error {
 	root.SetArgs(args)
 	c, err := root.ExecuteContextC(ctx)
-	return nodes.CheckFailure(c, args, err)
+	return cli.CheckFailure(c, args, err)
 }
 
 // isTerminal tells whether f is a terminal.
@@ -101,7 +97,7 @@ func newRoot() *cobra.Command {
 		Use: "version", Short: "Print the version", Args: cobra.NoArgs,
 		Run: func(c *cobra.Command, _ []string) { fmt.Fprintln(c.OutOrStdout(), "ashlar version "+daemon.Version) },
 	})
-	root.AddCommand(newDev(), newSelftest(), newFsck(), console.Command())
+	root.AddCommand(newDev(), cli.SelftestCommand(), cli.FsckCommand(), cli.ConsoleCommand())
 	daemons := map[string]*cobra.Command{}
 	for _, r := range daemon.Roles {
 		daemons[r.Name] = daemon.Command(r)
@@ -128,6 +124,6 @@ func newRoot() *cobra.Command {
 	}
 	root.SetHelpCommandGroupID("run")
 	root.SetCompletionCommandGroupID("run")
-	usage.ExplainUsageErrors(root)
+	cli.ExplainUsageErrors(root)
 	return root
 }

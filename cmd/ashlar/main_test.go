@@ -41,7 +41,7 @@ func TestRoot(t *testing.T) {
 			t.Errorf("%s: %v, want %s", line, err, want)
 		}
 	}
-	for line, want := range map[string]int{"fsck": exitUnchecked, "fsck --bogus": exitUnchecked, "volume bogus": 1, "version": 0} {
+	for line, want := range map[string]int{"fsck": 2, "fsck --bogus": 2, "volume bogus": 1, "version": 0} {
 		if got := run(strings.Fields(line)); got != want {
 			t.Errorf("%s: exit status %d, want %d", line, got, want)
 		}

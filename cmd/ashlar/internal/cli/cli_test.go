@@ -18,8 +18,6 @@ import (
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/adminapi"
-	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/usage"
-	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/verb"
 	"github.com/ashlar-storage/ashlar/storage/metaclient/metatest"
 )
 
@@ -30,7 +28,7 @@ func run(t *testing.T, meta string, args ...string) (stdout, stderr string, err 
 	t.Helper()
 	root := &cobra.Command{Use: "ashlar", SilenceErrors: true, SilenceUsage: true}
 	root.AddCommand(Commands()...)
-	usage.ExplainUsageErrors(root)
+	ExplainUsageErrors(root)
 	var out, errs bytes.Buffer
 	root.SetOut(&out)
 	root.SetErr(&errs)
@@ -366,7 +364,7 @@ func leaves(c *cobra.Command) []*cobra.Command {
 
 // TestLeaves: the verbs work below a command that brings nothing.
 func TestLeaves(t *testing.T) {
-	t.Setenv(verb.MetaEnv, "m:1,m:2")
+	t.Setenv(MetaEnv, "m:1,m:2")
 	for _, c := range Commands() {
 		for _, leaf := range leaves(c) {
 			if c.Name() == "context" || leaf.CommandPath() == "machine join" { // they need no cluster, or their token names it

@@ -8,7 +8,6 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
-	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/usage"
 	"github.com/ashlar-storage/ashlar/storage/metaclient/metatest"
 )
 
@@ -17,7 +16,7 @@ func runLine(t *testing.T, line ...string) (string, error) {
 	t.Helper()
 	root := &cobra.Command{Use: "ashlar", SilenceErrors: true, SilenceUsage: true}
 	root.AddCommand(Commands()...)
-	usage.ExplainUsageErrors(root)
+	ExplainUsageErrors(root)
 	var out bytes.Buffer
 	root.SetOut(&out)
 	root.SetErr(&out)

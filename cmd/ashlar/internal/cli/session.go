@@ -13,7 +13,6 @@ import (
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/format"
-	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/verb"
 )
 
 // sessionOut is an iSCSI session in JSON.
@@ -74,11 +73,11 @@ func (s *sessionOut) from() string {
 func (s *sessionOut) depth() string { return fmt.Sprintf("%d/%d", s.InFlight, s.Window) }
 
 func sessionCommand() *cobra.Command {
-	return verb.NewGroup("session", "Show the iSCSI sessions of initiators", sessionList())
+	return NewGroup("session", "Show the iSCSI sessions of initiators", sessionList())
 }
 
 // listSessions returns the sessions that match a request.
-func (s *session) listSessions(ctx context.Context, r *metav1.ListSessionsRequest) ([]sessionOut, error) {
+func (s *Session) listSessions(ctx context.Context, r *metav1.ListSessionsRequest) ([]sessionOut, error) {
 	reply, err := s.Admin.ListSessions(ctx, r)
 	if err != nil {
 		return nil, err
@@ -93,7 +92,7 @@ func (s *session) listSessions(ctx context.Context, r *metav1.ListSessionsReques
 func sessionList() *cobra.Command {
 	r := &metav1.ListSessionsRequest{}
 	keys := false
-	c := leaf("list", "List the sessions, as the gateways saw them a few seconds ago", cobra.NoArgs, func(ctx context.Context, s *session, _ []string) error {
+	c := NewCommand("list", "List the sessions, as the gateways saw them a few seconds ago", cobra.NoArgs, func(ctx context.Context, s *Session, _ []string) error {
 		out, err := s.listSessions(ctx, r)
 		if err != nil {
 			return err
@@ -104,12 +103,12 @@ func sessionList() *cobra.Command {
 			}
 		}
 		return s.Print(out, func(w io.Writer) {
-			verb.WriteRow(w, "GATEWAY", "TSIH", "INITIATOR", "FROM", "TARGET", "SINCE", "DEPTH", "COMMANDS", "READ", "WRITTEN", "FAILED", "ABORTED")
+			WriteRow(w, "GATEWAY", "TSIH", "INITIATOR", "FROM", "TARGET", "SINCE", "DEPTH", "COMMANDS", "READ", "WRITTEN", "FAILED", "ABORTED")
 			for _, o := range out {
-				verb.WriteRow(w, o.Gateway, o.TSIH, o.Initiator, o.from(), format.OrDash(o.Target), format.Age(o.SinceUnixMs), o.depth(), o.Commands,
+				WriteRow(w, o.Gateway, o.TSIH, o.Initiator, o.from(), format.OrDash(o.Target), format.Age(o.SinceUnixMs), o.depth(), o.Commands,
 					format.Size(o.ReadBytes), format.Size(o.WriteBytes), o.Failed, o.Aborted)
 				if keys {
-					verb.WriteRow(w, "", "", keysText(o.Keys))
+					WriteRow(w, "", "", keysText(o.Keys))
 				}
 			}
 		})

@@ -15,7 +15,6 @@ import (
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/format"
-	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/verb"
 )
 
 // targetOut is a target in JSON.
@@ -72,42 +71,42 @@ func newTargetOut(t *metav1.Target) targetOut {
 }
 
 func targetCommand() *cobra.Command {
-	return verb.NewGroup("target", "Create targets, map volumes into them, and set their access lists",
+	return NewGroup("target", "Create targets, map volumes into them, and set their access lists",
 		targetCreate(), targetList(), targetShow(), targetDelete(), targetMap(), targetUnmap(), targetAllow(), targetDeny(), targetRedirect())
 }
 
 // printTarget prints one target.
-func (s *session) printTarget(t *metav1.Target, err error) error {
+func (s *Session) printTarget(t *metav1.Target, err error) error {
 	if err != nil {
 		return err
 	}
 	return s.showTarget(newTargetOut(t))
 }
 
-func (s *session) showTarget(o targetOut) error {
+func (s *Session) showTarget(o targetOut) error {
 	s.warnPendingGateways(o.PendingGateways)
 	s.warnPendingCopysets(o.PendingCopysets, "writes that were under way may still land there")
 	return s.Print(o, func(w io.Writer) {
-		verb.WriteField(w, "IQN", o.IQN)
-		verb.WriteField(w, "Created", format.Age(o.CreatedUnixMs))
+		WriteField(w, "IQN", o.IQN)
+		WriteField(w, "Created", format.Age(o.CreatedUnixMs))
 		for _, l := range o.LUNs {
 			note := ""
 			if l.ReadOnly {
 				note = " (read-only)"
 			}
-			verb.WriteField(w, fmt.Sprintf("LUN %d", l.LUN), l.Volume+note)
+			WriteField(w, fmt.Sprintf("LUN %d", l.LUN), l.Volume+note)
 		}
 		for _, i := range o.Initiators {
-			verb.WriteField(w, "Allowed", i.Name+authText(i))
+			WriteField(w, "Allowed", i.Name+authText(i))
 		}
 		if len(o.Initiators) == 0 {
-			verb.WriteField(w, "Allowed", "no initiator: see ashlar target allow")
+			WriteField(w, "Allowed", "no initiator: see ashlar target allow")
 		}
 		for _, r := range o.Redirects {
-			verb.WriteField(w, "Redirect", redirectText(r))
+			WriteField(w, "Redirect", redirectText(r))
 		}
 		for _, i := range o.Sessions {
-			verb.WriteField(w, "Session", fmt.Sprintf("%s from %s at %s, %s, %d commands (%s in flight, %d failed, %d aborted), %s read, %s written",
+			WriteField(w, "Session", fmt.Sprintf("%s from %s at %s, %s, %d commands (%s in flight, %d failed, %d aborted), %s read, %s written",
 				i.Initiator, i.from(), i.Gateway, format.Age(i.SinceUnixMs), i.Commands, i.depth(), i.Failed, i.Aborted,
 				format.Size(i.ReadBytes), format.Size(i.WriteBytes)))
 		}
@@ -115,14 +114,14 @@ func (s *session) showTarget(o targetOut) error {
 }
 
 // warnPendingGateways reports gateways that have not confirmed a change. The change is in force everywhere else.
-func (s *session) warnPendingGateways(gateways []string) {
+func (s *Session) warnPendingGateways(gateways []string) {
 	for _, g := range gateways {
 		_, _ = fmt.Fprintf(s.Err, "gateway %s has not confirmed the change; it takes it over when it reaches a metaserver\n", g)
 	}
 }
 
 // warnPendingCopysets reports copysets that do not know a change yet. meanwhile is the effect until they do.
-func (s *session) warnPendingCopysets(copysets []uint64, meanwhile string) {
+func (s *Session) warnPendingCopysets(copysets []uint64, meanwhile string) {
 	if len(copysets) > 0 {
 		_, _ = fmt.Fprintf(s.Err, "copysets %d have not been told of the change; they are told when they have a quorum, and until then %s\n",
 			copysets, meanwhile)
@@ -145,13 +144,15 @@ func authText(i initiatorOut) string {
 }
 
 func targetCreate() *cobra.Command {
-	return leaf("create IQN", "Create a target", cobra.ExactArgs(1), func(ctx context.Context, s *session, args []string) error {
+	c := NewCommand("create IQN", "Create a target", cobra.ExactArgs(1), func(ctx context.Context, s *Session, args []string) error {
 		return s.printTarget(s.Admin.CreateTarget(ctx, &metav1.CreateTargetRequest{Iqn: args[0]}))
 	})
+	c.Example = "  ashlar target create iqn.2026-12.com.example:vm-1"
+	return c
 }
 
 func targetList() *cobra.Command {
-	return leaf("list", "List the targets", cobra.NoArgs, func(ctx context.Context, s *session, _ []string) error {
+	return NewCommand("list", "List the targets", cobra.NoArgs, func(ctx context.Context, s *Session, _ []string) error {
 		r, err := s.Admin.ListTargets(ctx, &metav1.ListTargetsRequest{})
 		if err != nil {
 			return err
@@ -161,16 +162,16 @@ func targetList() *cobra.Command {
 			out = append(out, newTargetOut(t))
 		}
 		return s.Print(out, func(w io.Writer) {
-			verb.WriteRow(w, "IQN", "LUNS", "INITIATORS")
+			WriteRow(w, "IQN", "LUNS", "INITIATORS")
 			for _, t := range out {
-				verb.WriteRow(w, t.IQN, len(t.LUNs), len(t.Initiators))
+				WriteRow(w, t.IQN, len(t.LUNs), len(t.Initiators))
 			}
 		})
 	})
 }
 
 func targetShow() *cobra.Command {
-	return leaf("show IQN", "Show a target and its sessions", cobra.ExactArgs(1), func(ctx context.Context, s *session, args []string) error {
+	return NewCommand("show IQN", "Show a target and its sessions", cobra.ExactArgs(1), func(ctx context.Context, s *Session, args []string) error {
 		t, err := s.Admin.ShowTarget(ctx, &metav1.ShowTargetRequest{Iqn: args[0]})
 		if err != nil {
 			return err
@@ -185,7 +186,7 @@ func targetShow() *cobra.Command {
 }
 
 func targetDelete() *cobra.Command {
-	return leaf("delete IQN", "Delete a target without LUNs", cobra.ExactArgs(1), func(ctx context.Context, s *session, args []string) error {
+	c := NewCommand("delete IQN", "Delete a target without LUNs", cobra.ExactArgs(1), func(ctx context.Context, s *Session, args []string) error {
 		r, err := s.Admin.DeleteTarget(ctx, &metav1.DeleteTargetRequest{Iqn: args[0]})
 		if err != nil {
 			return err
@@ -193,27 +194,30 @@ func targetDelete() *cobra.Command {
 		s.warnPendingGateways(r.GetPendingGateways())
 		return s.printDeleted("target", args[0])
 	})
+	c.Example = "  ashlar target delete iqn.2026-12.com.example:vm-1"
+	return c
 }
 
 func targetMap() *cobra.Command {
 	q := &metav1.MapLUNRequest{}
-	c := leaf("map IQN --lun N --volume NAME", "Make a volume a LUN of a target", cobra.ExactArgs(1),
-		func(ctx context.Context, s *session, args []string) error {
+	c := NewCommand("map IQN --lun N --volume NAME", "Make a volume a LUN of a target", cobra.ExactArgs(1),
+		func(ctx context.Context, s *Session, args []string) error {
 			q.Iqn = args[0]
 			return s.printTarget(s.Admin.MapLUN(ctx, q))
 		})
+	c.Example = "  ashlar target map iqn.2026-12.com.example:vm-1 --lun 0 --volume vm-1"
 	c.Flags().Uint32Var(&q.Lun, "lun", 0, "`LUN`, 0 to 255")
 	c.Flags().StringVar(&q.Volume, "volume", "", "`NAME` of the volume")
 	c.Flags().BoolVar(&q.ReadOnly, "read-only", false, "refuse writes")
-	verb.RequireFlag(c, "lun")
-	verb.RequireFlag(c, "volume")
+	RequireFlag(c, "lun")
+	RequireFlag(c, "volume")
 	return c
 }
 
 func targetUnmap() *cobra.Command {
 	q := &metav1.UnmapLUNRequest{}
-	c := leaf("unmap IQN --lun N", "Take a volume out of a target", cobra.ExactArgs(1),
-		func(ctx context.Context, s *session, args []string) error {
+	c := NewCommand("unmap IQN --lun N", "Take a volume out of a target", cobra.ExactArgs(1),
+		func(ctx context.Context, s *Session, args []string) error {
 			q.Iqn = args[0]
 			hosts := s.loggedInHosts(ctx, q.GetIqn(), "")
 			t, err := s.Admin.UnmapLUN(ctx, q)
@@ -222,8 +226,9 @@ func targetUnmap() *cobra.Command {
 			}
 			return s.printTarget(t, err)
 		})
+	c.Example = "  ashlar target unmap iqn.2026-12.com.example:vm-1 --lun 0"
 	c.Flags().Uint32Var(&q.Lun, "lun", 0, "`LUN`, 0 to 255")
-	verb.RequireFlag(c, "lun")
+	RequireFlag(c, "lun")
 	return c
 }
 
@@ -231,20 +236,20 @@ func targetAllow() *cobra.Command {
 	i := &metav1.Initiator{}
 	var secretFile, oldFile, mutualFile string
 	var long bool
-	c := leaf("allow IQN --initiator NAME", "Give an initiator access to a target, in place of its former access", cobra.ExactArgs(1),
-		func(ctx context.Context, s *session, args []string) error {
+	c := NewCommand("allow IQN --initiator NAME", "Give an initiator access to a target, in place of its former access", cobra.ExactArgs(1),
+		func(ctx context.Context, s *Session, args []string) error {
 			if (i.ChapUser == "") != (secretFile == "") || (i.MutualUser == "") != (mutualFile == "") {
 				return errors.New("a CHAP user and the file with its secret go together: give --chap-user and --chap-secret-file, " +
 					"and for mutual CHAP --mutual-user and --mutual-secret-file too")
 			}
 			var err error
-			if i.ChapSecret, err = verb.ReadSecret(ctx, "--chap-secret-file", secretFile); err != nil {
+			if i.ChapSecret, err = ReadSecret(ctx, "--chap-secret-file", secretFile); err != nil {
 				return err
 			}
-			if i.ChapOldSecret, err = verb.ReadSecret(ctx, "--chap-old-secret-file", oldFile); err != nil {
+			if i.ChapOldSecret, err = ReadSecret(ctx, "--chap-old-secret-file", oldFile); err != nil {
 				return err
 			}
-			if i.MutualSecret, err = verb.ReadSecret(ctx, "--mutual-secret-file", mutualFile); err != nil {
+			if i.MutualSecret, err = ReadSecret(ctx, "--mutual-secret-file", mutualFile); err != nil {
 				return err
 			}
 			open := i.GetChapUser() == "" && s.requiresCHAP(ctx, args[0], i.GetName())
@@ -254,6 +259,8 @@ func targetAllow() *cobra.Command {
 			}
 			return s.printTarget(t, err)
 		})
+	c.Example = "  ashlar target allow iqn.2026-12.com.example:vm-1 --initiator iqn.1991-05.com.microsoft:host-1\n" +
+		"  ashlar target allow iqn.2026-12.com.example:vm-1 --initiator '*' --chap-user vm-1 --chap-secret-file secret.txt"
 	c.Flags().StringVar(&i.Name, "initiator", "", "iSCSI `NAME` of the initiator, or * for any")
 	c.Flags().StringVar(&i.ChapUser, "chap-user", "", "`USER` with which the initiator proves itself")
 	c.Flags().StringVar(&secretFile, "chap-secret-file", "", "`FILE` with the secret of this user, 12 to 16 bytes; - for stdin")
@@ -261,12 +268,12 @@ func targetAllow() *cobra.Command {
 	c.Flags().BoolVar(&long, "long-secrets", false, "permit secrets of more than 16 bytes, which Windows does not take")
 	c.Flags().StringVar(&i.MutualUser, "mutual-user", "", "`USER` with which the target proves itself")
 	c.Flags().StringVar(&mutualFile, "mutual-secret-file", "", "`FILE` with the secret of the target, 12 to 16 bytes, not the one of the initiator")
-	verb.RequireFlag(c, "initiator")
+	RequireFlag(c, "initiator")
 	return c
 }
 
 // requiresCHAP tells whether the entry of an initiator requires CHAP.
-func (s *session) requiresCHAP(ctx context.Context, iqn, initiator string) bool {
+func (s *Session) requiresCHAP(ctx context.Context, iqn, initiator string) bool {
 	t, err := s.Admin.ShowTarget(ctx, &metav1.ShowTargetRequest{Iqn: iqn})
 	return err == nil && slices.ContainsFunc(t.GetInitiators(), func(i *metav1.Initiator) bool {
 		return strings.EqualFold(i.GetName(), initiator) && i.GetChapUser() != ""
@@ -280,8 +287,8 @@ func allowsHost(t *metav1.Target, host string) bool {
 
 func targetDeny() *cobra.Command {
 	q := &metav1.DenyInitiatorRequest{}
-	c := leaf("deny IQN --initiator NAME", "Revoke an initiator's access to a target", cobra.ExactArgs(1),
-		func(ctx context.Context, s *session, args []string) error {
+	c := NewCommand("deny IQN --initiator NAME", "Revoke an initiator's access to a target", cobra.ExactArgs(1),
+		func(ctx context.Context, s *Session, args []string) error {
 			q.Iqn = args[0]
 			hosts := s.loggedInHosts(ctx, q.GetIqn(), q.GetInitiator())
 			t, err := s.Admin.DenyInitiator(ctx, q)
@@ -290,8 +297,9 @@ func targetDeny() *cobra.Command {
 			}
 			return s.printTarget(t, err)
 		})
+	c.Example = "  ashlar target deny iqn.2026-12.com.example:vm-1 --initiator iqn.1991-05.com.microsoft:host-1"
 	c.Flags().StringVar(&q.Initiator, "initiator", "", "iSCSI `NAME` of the initiator, or * for the entry that lets any in")
-	verb.RequireFlag(c, "initiator")
+	RequireFlag(c, "initiator")
 	return c
 }
 
@@ -310,17 +318,53 @@ func redirectText(r redirectOut) string {
 func targetRedirect() *cobra.Command {
 	q := &metav1.RedirectTargetRequest{Redirect: &metav1.Redirect{}}
 	off := false
-	c := leaf("redirect IQN --to HOST:PORT | --off", "Send the initiators of a target to another gateway when they log in", cobra.ExactArgs(1),
-		func(ctx context.Context, s *session, args []string) error {
+	c := NewCommand("redirect IQN --to HOST:PORT | --off", "Send the initiators of a target to another gateway when they log in", cobra.ExactArgs(1),
+		func(ctx context.Context, s *Session, args []string) error {
 			if off == (q.Redirect.GetAddress() != "") {
 				return errors.New("say where initiators are sent with --to HOST:PORT, or end a redirect with --off")
 			}
 			q.Iqn = args[0]
 			return s.printTarget(s.Admin.RedirectTarget(ctx, q))
 		})
+	c.Example = "  ashlar target redirect iqn.2026-12.com.example:vm-1 --to 10.0.0.2:3260"
 	c.Flags().StringVar(&q.Redirect.Gateway, "gateway", "", "`NAME` of the gateway that redirects (default: each one but the gateway at --to)")
 	c.Flags().StringVar(&q.Redirect.Address, "to", "", "`HOST:PORT` of the portal that initiators are sent to")
 	c.Flags().BoolVar(&q.Redirect.Permanent, "permanent", false, "have initiators remember the redirect")
 	c.Flags().BoolVar(&off, "off", false, "end the redirect")
 	return c
+}
+
+// hostsShown bounds the named hosts.
+const hostsShown = 10
+
+// loggedInHosts returns the hosts that are logged in to a target. An initiator that is not empty or "*" selects one of them.
+// Without an answer users returns none: the change itself matters more.
+func (s *Session) loggedInHosts(ctx context.Context, target, initiator string) []string {
+	if initiator == "*" {
+		initiator = ""
+	}
+	list, err := s.listSessions(ctx, &metav1.ListSessionsRequest{Target: target, Initiator: initiator})
+	if err != nil {
+		return nil
+	}
+	var out []string
+	for _, o := range list {
+		if !slices.Contains(out, o.Initiator) {
+			out = append(out, o.Initiator)
+		}
+	}
+	slices.Sort(out)
+	return out
+}
+
+// warnAffectedHosts names the hosts that a change has taken something from.
+func (s *Session) warnAffectedHosts(what string, hosts []string) {
+	if len(hosts) == 0 {
+		return
+	}
+	more := ""
+	if n := len(hosts) - hostsShown; n > 0 {
+		hosts, more = hosts[:hostsShown], fmt.Sprintf(" and %d more", n)
+	}
+	_, _ = fmt.Fprintf(s.Err, "%s: %s%s\n", what, strings.Join(hosts, ", "), more)
 }

@@ -10,12 +10,8 @@ import (
 	"github.com/spf13/cobra"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
-
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/format"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/imagefile"
-	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/snapshot"
-	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/top"
-	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/verb"
 )
 
 // volumeOut is a volume in JSON.
@@ -74,7 +70,7 @@ func newVolumeOut(v *metav1.Volume) volumeOut {
 		ID: v.GetId(), Name: v.GetName(), State: "active", SizeBytes: v.GetSize(), AllocatedBytes: v.GetAllocated(),
 		LogicalBlock: v.GetLogicalBlock(), ChunkSizeBytes: v.GetChunkSize(), StripeUnitBytes: v.GetStripeUnit(),
 		StripeCount: v.GetStripeCount(), NAA: hex.EncodeToString(v.GetNaa()), Serial: v.GetSerial(),
-		AccessGeneration: v.GetAccessGeneration(), CreatedUnixMs: v.GetCreatedUnixMs(), MappedTo: verb.OrEmpty(v.GetMappedTo()),
+		AccessGeneration: v.GetAccessGeneration(), CreatedUnixMs: v.GetCreatedUnixMs(), MappedTo: OrEmpty(v.GetMappedTo()),
 		Stalled: v.GetStalled(), Sanitize: sanitizeText(v.GetSanitize()), Ranges: []rangeOut{}, Attachments: []attachmentOut{},
 		Snapshots: v.GetSnapshots(), SnapshotBytes: v.GetSnapshotBytes(),
 		Base: newBaseOut(v.GetBase()), Work: newWorkOut(v.GetWork()), BeforeRollback: v.GetBeforeRollback(),
@@ -96,7 +92,7 @@ func newVolumeOut(v *metav1.Volume) volumeOut {
 		out.State = "reconciling"
 	}
 	for _, r := range v.GetRanges() {
-		out.Ranges = append(out.Ranges, rangeOut{r.GetFirst(), r.GetChunks(), verb.OrEmpty(r.GetCopysets())})
+		out.Ranges = append(out.Ranges, rangeOut{r.GetFirst(), r.GetChunks(), OrEmpty(r.GetCopysets())})
 	}
 	for _, a := range v.GetAttachments() {
 		out.Attachments = append(out.Attachments, attachmentOut{
@@ -124,9 +120,9 @@ func sanitizeText(z *metav1.Sanitize) string {
 }
 
 func volumeCommand() *cobra.Command {
-	return verb.NewGroup("volume", "Create, show, resize, clone, roll back and delete volumes, and take and export their snapshots", append(snapshot.Commands(),
-		volumeCreate(), volumeList(), volumeShow(), top.VolumeStats(), volumeResize(), volumeRename(), volumeAccept(), volumeDelete(), volumeUndelete(), volumePurge(),
-		volumeBind(), volumeUnbind(), volumeClone(), volumeRollback(), volumeFlatten())...)
+	return NewGroup("volume", "Create, show, resize, clone, roll back and delete volumes, and take and export their snapshots",
+		volumeCreate(), volumeList(), volumeShow(), VolumeStats(), volumeResize(), volumeRename(), volumeAccept(), volumeDelete(), volumeUndelete(), volumePurge(),
+		volumeBind(), volumeUnbind(), volumeClone(), volumeRollback(), volumeFlatten(), snapshotCommand(), volumeDiff(), volumeExport())
 }
 
 // smallVolumeSize is the size below which a new volume is probably a mistake: no file system is that small.
@@ -138,8 +134,8 @@ func volumeCreate() *cobra.Command {
 	q := &metav1.CreateVolumeRequest{}
 	var image imagefile.Options
 	var c *cobra.Command
-	c = leaf("create NAME --size SIZE", "Create a volume, empty or from an image; it uses space only for its data", cobra.ExactArgs(1),
-		func(ctx context.Context, s *session, args []string) (err error) {
+	c = NewCommand("create NAME --size SIZE", "Create a volume, empty or from an image; it uses space only for its data", cobra.ExactArgs(1),
+		func(ctx context.Context, s *Session, args []string) (err error) {
 			const most = 1<<32 - 1
 			if chunk > most || stripe > most || block > most {
 				return errors.New("--chunk-size and --stripe-unit: at most 256MiB; --block-size: 512 or 4096")
@@ -162,13 +158,14 @@ func volumeCreate() *cobra.Command {
 			}
 			return s.printVolume(v)
 		})
+	c.Example = "  ashlar volume create vm-1 --size 100G\n  ashlar volume create golden --from debian.qcow2"
 	c.Flags().Var(&bytes, "size", "size, such as 10G or 1.5TiB (binary units; without one: bytes)")
 	c.Flags().Var(&block, "block-size", "logical block size, 512 or 4096")
 	c.Flags().Var(&chunk, "chunk-size", "chunk size, a power of two (default 16MiB)")
 	c.Flags().Var(&stripe, "stripe-unit", "bytes in one chunk before the next one of the stripe (default: the chunk size)")
 	c.Flags().Uint32Var(&q.StripeCount, "stripe-count", 1, "`NUMBER` of chunks in a stripe")
 	c.Flags().StringVar(&q.Pool, "pool", "", "pool `NAME` of chunkservers (default \"default\")")
-	verb.RequireFlag(c, "size")
+	RequireFlag(c, "size")
 	name := c.Args
 	c.Args = func(c *cobra.Command, args []string) error {
 		if c.Flag("from").Changed { // an image has a size of its own
@@ -177,57 +174,57 @@ func volumeCreate() *cobra.Command {
 		return name(c, args)
 	}
 	importFlags(c, &image)
-	verb.MarkLongRunning(c)
-	verb.SetDefaultTimeout(c, verb.CallTimeout)
+	MarkLongRunning(c)
+	SetDefaultTimeout(c, CallTimeout)
 	return c
 }
 
 // printVolume prints one volume.
-func (s *session) printVolume(v *metav1.Volume) error {
+func (s *Session) printVolume(v *metav1.Volume) error {
 	o := newVolumeOut(v)
 	s.warnPendingGateways(o.PendingGateways)
 	return s.Print(o, func(w io.Writer) {
-		verb.WriteField(w, "Name", o.Name)
-		verb.WriteField(w, "Id", o.ID)
-		verb.WriteField(w, "State", o.State)
-		verb.WriteField(w, "Size", format.Size(o.SizeBytes))
+		WriteField(w, "Name", o.Name)
+		WriteField(w, "Id", o.ID)
+		WriteField(w, "State", o.State)
+		WriteField(w, "Size", format.Size(o.SizeBytes))
 		if o.DataEndBytes > 0 {
-			verb.WriteField(w, "Data up to", format.Size(o.DataEndBytes)+", beyond the size: see ashlar cluster status")
+			WriteField(w, "Data up to", format.Size(o.DataEndBytes)+", beyond the size: see ashlar cluster status")
 		}
-		verb.WriteField(w, "Allocated", format.Size(o.AllocatedBytes))
+		WriteField(w, "Allocated", format.Size(o.AllocatedBytes))
 		if o.Snapshots > 0 || o.SnapshotBytes > 0 {
-			verb.WriteField(w, "Snapshots", fmt.Sprintf("%d, with %s besides", o.Snapshots, format.Size(o.SnapshotBytes)))
+			WriteField(w, "Snapshots", fmt.Sprintf("%d, with %s besides", o.Snapshots, format.Size(o.SnapshotBytes)))
 		}
 		if o.Base != nil {
-			verb.WriteField(w, "Inherits from", o.Base)
+			WriteField(w, "Inherits from", o.Base)
 		}
 		if o.Work != nil {
-			verb.WriteField(w, "Under way", o.Work)
+			WriteField(w, "Under way", o.Work)
 		}
-		verb.WriteField(w, "Logical block", o.LogicalBlock)
-		verb.WriteField(w, "Chunk size", format.Size(uint64(o.ChunkSizeBytes)))
+		WriteField(w, "Logical block", o.LogicalBlock)
+		WriteField(w, "Chunk size", format.Size(uint64(o.ChunkSizeBytes)))
 		if o.StripeCount > 1 {
-			verb.WriteField(w, "Stripe", fmt.Sprintf("%s over %d chunks", format.Size(uint64(o.StripeUnitBytes)), o.StripeCount))
+			WriteField(w, "Stripe", fmt.Sprintf("%s over %d chunks", format.Size(uint64(o.StripeUnitBytes)), o.StripeCount))
 		}
-		verb.WriteField(w, "NAA", o.NAA)
-		verb.WriteField(w, "Serial", o.Serial)
-		verb.WriteField(w, "Created", format.Age(o.CreatedUnixMs))
-		verb.WriteField(w, "Mapped to", format.List(o.MappedTo))
+		WriteField(w, "NAA", o.NAA)
+		WriteField(w, "Serial", o.Serial)
+		WriteField(w, "Created", format.Age(o.CreatedUnixMs))
+		WriteField(w, "Mapped to", format.List(o.MappedTo))
 		if o.Stalled != "" {
-			verb.WriteField(w, "Stalled", o.Stalled)
+			WriteField(w, "Stalled", o.Stalled)
 		}
 		if o.Sanitize != "" {
-			verb.WriteField(w, "Sanitize", o.Sanitize)
+			WriteField(w, "Sanitize", o.Sanitize)
 		}
 		for _, a := range o.Attachments {
-			verb.WriteField(w, "Attached", a.Initiator+" through "+a.Gateway+", "+format.Age(a.SinceUnixMs))
+			WriteField(w, "Attached", a.Initiator+" through "+a.Gateway+", "+format.Age(a.SinceUnixMs))
 		}
 	})
 }
 
 func volumeList() *cobra.Command {
 	deleted := false
-	c := leaf("list", "List the volumes", cobra.NoArgs, func(ctx context.Context, s *session, _ []string) error {
+	c := NewCommand("list", "List the volumes", cobra.NoArgs, func(ctx context.Context, s *Session, _ []string) error {
 		if deleted {
 			return s.listDeletedVolumes(ctx)
 		}
@@ -240,7 +237,7 @@ func volumeList() *cobra.Command {
 			out = append(out, newVolumeOut(v))
 		}
 		return s.Print(out, func(w io.Writer) {
-			verb.WriteRow(w, "NAME", "SIZE", "ALLOCATED", "STATE", "MAPPED TO")
+			WriteRow(w, "NAME", "SIZE", "ALLOCATED", "STATE", "MAPPED TO")
 			for _, v := range out {
 				state := v.State
 				switch {
@@ -249,7 +246,7 @@ func volumeList() *cobra.Command {
 				case v.Work != nil && v.Work.TotalBytes > 0:
 					state = fmt.Sprintf("flattening, %d %%", v.Work.percent())
 				}
-				verb.WriteRow(w, v.Name, format.Size(v.SizeBytes), format.Size(v.AllocatedBytes), state, format.List(v.MappedTo))
+				WriteRow(w, v.Name, format.Size(v.SizeBytes), format.Size(v.AllocatedBytes), state, format.List(v.MappedTo))
 			}
 		})
 	})
@@ -258,7 +255,7 @@ func volumeList() *cobra.Command {
 }
 
 func volumeShow() *cobra.Command {
-	return leaf("show NAME", "Show a volume", cobra.ExactArgs(1), func(ctx context.Context, s *session, args []string) error {
+	return NewCommand("show NAME", "Show a volume", cobra.ExactArgs(1), func(ctx context.Context, s *Session, args []string) error {
 		v, err := s.Admin.ShowVolume(ctx, &metav1.ShowVolumeRequest{Name: args[0]})
 		if err != nil {
 			return err
@@ -269,33 +266,36 @@ func volumeShow() *cobra.Command {
 
 func volumeResize() *cobra.Command {
 	var bytes sizeFlag
-	c := leaf("resize NAME --size SIZE", "Make a volume larger", cobra.ExactArgs(1),
-		func(ctx context.Context, s *session, args []string) error {
+	c := NewCommand("resize NAME --size SIZE", "Make a volume larger", cobra.ExactArgs(1),
+		func(ctx context.Context, s *Session, args []string) error {
 			v, err := s.Admin.ResizeVolume(ctx, &metav1.ResizeVolumeRequest{Name: args[0], Size: uint64(bytes)})
 			if err != nil {
 				return err
 			}
 			return s.printVolume(v)
 		})
+	c.Example = "  ashlar volume resize vm-1 --size 1.5T"
 	c.Flags().Var(&bytes, "size", "the new size, such as 10G or 1.5TiB (binary units; without one: bytes)")
-	verb.RequireFlag(c, "size")
+	RequireFlag(c, "size")
 	return c
 }
 
 func volumeRename() *cobra.Command {
-	return leaf("rename NAME NEW-NAME", "Give a volume another name; hosts go on and see no difference", cobra.ExactArgs(2),
-		func(ctx context.Context, s *session, args []string) error {
+	c := NewCommand("rename NAME NEW-NAME", "Give a volume another name; hosts go on and see no difference", cobra.ExactArgs(2),
+		func(ctx context.Context, s *Session, args []string) error {
 			v, err := s.Admin.RenameVolume(ctx, &metav1.RenameVolumeRequest{Name: args[0], NewName: args[1]})
 			if err != nil {
 				return err
 			}
 			return s.printVolume(v)
 		})
+	c.Example = "  ashlar volume rename vm-1 web-1"
+	return c
 }
 
 func volumeAccept() *cobra.Command {
-	c := leaf("accept NAME", "Give a volume to its hosts after a restore of the cluster's records", cobra.ExactArgs(1),
-		func(ctx context.Context, s *session, args []string) error {
+	c := NewCommand("accept NAME", "Give a volume to its hosts after a restore of the cluster's records", cobra.ExactArgs(1),
+		func(ctx context.Context, s *Session, args []string) error {
 			v, err := s.Admin.AcceptVolume(ctx, &metav1.AcceptVolumeRequest{Name: args[0]})
 			if err != nil {
 				return err
@@ -307,15 +307,6 @@ func volumeAccept() *cobra.Command {
 		"saved, both may write now. So no host gets the volume before you have seen that only one side runs.\n\n" +
 		"The command also finishes an import that was under way at the time of the backup, and skips a comparison of the volume with its\n" +
 		"copysets that cannot finish. ashlar cluster status names the volumes that need it, and why."
+	c.Example = "  ashlar volume accept shared-1"
 	return c
-}
-
-// deletedOut is the answer to a deletion in JSON.
-type deletedOut struct {
-	Deleted string `json:"deleted"`
-}
-
-// printDeleted prints that something was deleted.
-func (s *session) printDeleted(what, name string) error {
-	return s.Print(deletedOut{name}, func(w io.Writer) { verb.WriteRow(w, what+" "+name+" deleted") })
 }

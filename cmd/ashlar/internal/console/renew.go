@@ -61,3 +61,17 @@ func (p *keyPair) follow(ctx context.Context, now <-chan os.Signal, log func(for
 		}
 	}
 }
+
+// Fingerprint returns the SHA-256 of the console's certificate, or "" if the console serves plain HTTP.
+func (c *Console) Fingerprint() string {
+	if c.keys == nil {
+		return ""
+	}
+	return c.keys.fingerprint()
+}
+
+// ReloadCertificate reloads the certificate files periodically and on each signal from now, until ctx is done. The
+// console must serve HTTPS.
+func (c *Console) ReloadCertificate(ctx context.Context, now <-chan os.Signal, log func(string, ...any)) {
+	c.keys.follow(ctx, now, log)
+}

@@ -1,21 +1,12 @@
 package console
 
 import (
-	"bufio"
-	"context"
-	"crypto/tls"
-	"io"
 	"os"
 	"path/filepath"
 	"strings"
-	"sync"
-	"syscall"
 	"testing"
 	"testing/synctest"
 	"time"
-
-	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/adminapi"
-	"github.com/ashlar-storage/ashlar/storage/metaclient/metatest"
 )
 
 func check(t *testing.T, err error) {
@@ -52,36 +43,4 @@ func TestCertificateFollowsFiles(t *testing.T) {
 			t.Errorf("a renewed pair: fingerprint %s, was %s; %d lines", p.fingerprint(), old, len(lines))
 		}
 	})
-}
-
-func TestHangupReloadsCertificate(t *testing.T) {
-	file := filepath.Join(t.TempDir(), "console.pem")
-	check(t, makeCertificate(file, "old"))
-	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-	out, in := io.Pipe()
-	var wg sync.WaitGroup
-	defer wg.Wait()
-	defer cancel()
-	c := Command()
-	c.SetArgs([]string{"--listen", "127.0.0.1:0", "--meta", metatest.Serve(t, nil), "--tls-cert", file, "--tls-key", file})
-	c.SetOut(in)
-	c.SetErr(in)
-	wg.Go(func() { in.CloseWithError(c.ExecuteContext(ctx)) })
-	lines := bufio.NewScanner(out)
-	lastWord := func() string {
-		if !lines.Scan() {
-			t.Fatal("the console has exited: ", lines.Err())
-		}
-		return lines.Text()[strings.LastIndex(lines.Text(), " ")+1:]
-	}
-	url, old := lastWord(), lastWord()
-	check(t, makeCertificate(file, "new"))
-	check(t, syscall.Kill(os.Getpid(), syscall.SIGHUP))
-	renewed := lastWord()
-	conn, err := (&tls.Dialer{Config: &tls.Config{InsecureSkipVerify: true}}).DialContext(ctx, "tcp", strings.Trim(strings.TrimPrefix(url, "https:"), "/"))
-	check(t, err)
-	defer conn.Close()
-	if shown := adminapi.Fingerprint(conn.(*tls.Conn).ConnectionState().PeerCertificates[0].Raw); shown != renewed || shown == old {
-		t.Errorf("the console shows %s, and printed %s and then %s", shown, old, renewed)
-	}
 }

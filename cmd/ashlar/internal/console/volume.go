@@ -7,7 +7,6 @@ import (
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/adminapi"
-	snapshotcli "github.com/ashlar-storage/ashlar/cmd/ashlar/internal/snapshot"
 )
 
 func (v *visit) volume(ctx context.Context) (*metav1.Volume, error) {
@@ -86,7 +85,7 @@ func volume(ctx context.Context, v *visit) (data, error) {
 func schedule(all []*metav1.Schedule, m *metav1.Volume) string {
 	for _, c := range all {
 		if slices.Contains(c.GetVolumes(), m.GetName()) {
-			return fmt.Sprintf("A schedule takes a snapshot every %s, and keeps %s.", snapshotcli.ScheduleText(c), c.GetKeep())
+			return fmt.Sprintf("A schedule takes a snapshot every %s, and keeps %s.", adminapi.ScheduleText(c), c.GetKeep())
 		}
 	}
 	return ""

@@ -1,0 +1,372 @@
+package cli
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"strconv"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/format"
+)
+
+// chunkserverOut is a chunkserver in JSON.
+type chunkserverOut struct {
+	ID      uint64 `json:"id"`
+	Address string `json:"address"`
+	State   string `json:"state"`
+	// Silent: the state is down, because no heartbeats come, but the chunkserver serves.
+	Silent        bool   `json:"silent"`
+	Pool          string `json:"pool"`
+	Zone          string `json:"zone"`
+	Server        string `json:"server"`
+	Version       string `json:"version"`
+	CapacityBytes uint64 `json:"capacity_bytes"`
+	UsedBytes     uint64 `json:"used_bytes"`
+	Copysets      uint32 `json:"copysets"`
+	Leaders       uint32 `json:"leaders"`
+	DiskError     string `json:"disk_error"`
+	// DiskSlow is the reason why no copyset has its leader here, empty without one.
+	DiskSlow string  `json:"disk_slow"`
+	Disk     diskOut `json:"disk"`
+	// Space is null until the chunkserver has told it.
+	Space               *diskSpaceOut `json:"space"`
+	ClockSkewMs         int64         `json:"clock_skew_ms"`
+	LastHeartbeatUnixMs int64         `json:"last_heartbeat_unix_ms"`
+	AdminAddress        string        `json:"admin_address"`
+}
+
+// diskOut has the latencies of a disk over the last seconds, in JSON; 0 without operations.
+type diskOut struct {
+	LogSyncs       uint64 `json:"log_syncs"`
+	LogSyncP50Us   uint64 `json:"log_sync_p50_us"`
+	LogSyncP99Us   uint64 `json:"log_sync_p99_us"`
+	LogSyncUsualUs uint64 `json:"log_sync_usual_us"`
+	Reads          uint64 `json:"reads"`
+	ReadP50Us      uint64 `json:"read_p50_us"`
+	ReadP99Us      uint64 `json:"read_p99_us"`
+	StalledMs      uint64 `json:"stalled_ms"`
+	UsageAgeMs     uint64 `json:"usage_age_ms"`
+}
+
+func newDiskOut(d *metav1.DiskHealth) diskOut {
+	return diskOut{
+		LogSyncs: d.GetLogSyncs(), LogSyncP50Us: d.GetLogSyncP50Us(), LogSyncP99Us: d.GetLogSyncP99Us(), LogSyncUsualUs: d.GetLogSyncUsualUs(),
+		Reads: d.GetReads(), ReadP50Us: d.GetReadP50Us(), ReadP99Us: d.GetReadP99Us(),
+		StalledMs: d.GetStalledMs(), UsageAgeMs: d.GetUsageAgeMs(),
+	}
+}
+
+// text describes the disk in a line.
+func (d diskOut) text() string {
+	ms := func(us uint64) string { return fmt.Sprintf("%.1f", float64(us)/1000) }
+	out := "no writes lately"
+	if d.LogSyncs > 0 {
+		out = fmt.Sprintf("log syncs take %s ms (p99 %s, usually %s)", ms(d.LogSyncP50Us), ms(d.LogSyncP99Us), ms(d.LogSyncUsualUs))
+	}
+	if d.Reads > 0 {
+		out += fmt.Sprintf(", reads %s ms (p99 %s)", ms(d.ReadP50Us), ms(d.ReadP99Us))
+	}
+	if d.StalledMs > 0 {
+		out += fmt.Sprintf("; it has not answered for %s s", ms(d.StalledMs))
+	}
+	return out
+}
+
+// state describes the chunkserver in a word.
+func (c chunkserverOut) state() string {
+	if c.Silent {
+		return "silent"
+	}
+	return c.State
+}
+
+// diskState describes the disk in a word.
+func (c chunkserverOut) diskState() string {
+	switch {
+	case c.DiskError != "":
+		return "failed"
+	case c.DiskSlow != "":
+		return "slow"
+	}
+	return "ok"
+}
+
+func newChunkserverOut(c *metav1.Chunkserver) chunkserverOut {
+	out := chunkserverOut{
+		ID: c.GetId(), Address: c.GetAddress(), State: "unknown", Pool: c.GetPool(), Zone: c.GetZone(), Server: c.GetServer(),
+		Version: c.GetVersion(), CapacityBytes: c.GetCapacity(), UsedBytes: c.GetUsed(), Copysets: c.GetCopysets(),
+		Leaders: c.GetLeaders(), DiskError: c.GetDiskError(), ClockSkewMs: c.GetClockSkewMs(),
+		LastHeartbeatUnixMs: c.GetLastHeartbeatUnixMs(), AdminAddress: c.GetAdminAddress(),
+		DiskSlow: c.GetDiskSlow(), Disk: newDiskOut(c.GetDisk()), Space: newDiskSpaceOut(c.GetSpace()), Silent: c.GetSilent(),
+	}
+	switch c.GetState() {
+	case metav1.ChunkserverState_CHUNKSERVER_STATE_UP:
+		out.State = "up"
+	case metav1.ChunkserverState_CHUNKSERVER_STATE_DOWN:
+		out.State = "down"
+	case metav1.ChunkserverState_CHUNKSERVER_STATE_DRAINING:
+		out.State = "draining"
+	}
+	return out
+}
+
+func chunkserverCommand() *cobra.Command {
+	return NewGroup("chunkserver", "Show chunkservers and move data off them", chunkserverList(), chunkserverShow(), chunkserverDrain(),
+		chunkserverRemove(), chunkserverScrub())
+}
+
+func chunkserverList() *cobra.Command {
+	return NewCommand("list", "List the chunkservers", cobra.NoArgs, func(ctx context.Context, s *Session, _ []string) error {
+		r, err := s.Admin.ListChunkservers(ctx, &metav1.ListChunkserversRequest{})
+		if err != nil {
+			return err
+		}
+		out := []chunkserverOut{}
+		for _, c := range r.GetChunkservers() {
+			out = append(out, newChunkserverOut(c))
+		}
+		return s.Print(out, func(w io.Writer) {
+			WriteRow(w, "ID", "ADDRESS", "STATE", "POOL", "ZONE", "USED", "CAPACITY", "COPYSETS", "LEADERS", "DISK", "HEARTBEAT")
+			for _, c := range out {
+				WriteRow(w, c.ID, c.Address, c.state(), c.Pool, c.Zone, format.Size(c.UsedBytes), format.Size(c.CapacityBytes), c.Copysets, c.Leaders,
+					c.diskState(), format.Age(c.LastHeartbeatUnixMs))
+			}
+		})
+	})
+}
+
+// parseID reads the id of a chunkserver or copyset.
+func parseID(what, s string) (uint64, error) {
+	id, err := strconv.ParseUint(s, 10, 64)
+	if err != nil || id == 0 {
+		return 0, fmt.Errorf("%q is not the id of a %s: it is a number, see ashlar %s list", s, what, what)
+	}
+	return id, nil
+}
+
+// table prints the chunkserver.
+func (c chunkserverOut) table(w io.Writer) {
+	WriteField(w, "Id", c.ID)
+	WriteField(w, "Address", c.Address)
+	WriteField(w, "State", c.state())
+	WriteField(w, "Pool", c.Pool)
+	WriteField(w, "Zone", c.Zone)
+	WriteField(w, "Server", c.Server)
+	WriteField(w, "Version", format.OrDash(c.Version))
+	WriteField(w, "Space", format.Size(c.UsedBytes)+" of "+format.Size(c.CapacityBytes)+" in use")
+	if c.Space != nil {
+		c.Space.table(w)
+	}
+	WriteField(w, "Copysets", fmt.Sprintf("%d, leads %d", c.Copysets, c.Leaders))
+	WriteField(w, "Heartbeat", format.Age(c.LastHeartbeatUnixMs))
+	WriteField(w, "Clock", fmt.Sprintf("%+d ms", c.ClockSkewMs))
+	WriteField(w, "Metrics", format.OrDash(c.AdminAddress))
+	switch {
+	case c.DiskError != "":
+		WriteField(w, "Disk", "failed: "+c.DiskError)
+	case c.DiskSlow != "":
+		WriteField(w, "Disk", "slow: "+c.DiskSlow+"; "+c.Disk.text())
+	default:
+		WriteField(w, "Disk", c.Disk.text())
+	}
+}
+
+// chunkserverShowOut is a chunkserver with its copysets in JSON.
+type chunkserverShowOut struct {
+	chunkserverOut
+	CopysetList []copysetOut `json:"copyset_list"`
+	// Scrub is null when the chunkserver does not answer.
+	Scrub *scrubOut `json:"scrub"`
+}
+
+func chunkserverShow() *cobra.Command {
+	return NewCommand("show ID", "Show a chunkserver and its copysets", cobra.ExactArgs(1), func(ctx context.Context, s *Session, args []string) error {
+		id, err := parseID("chunkserver", args[0])
+		if err != nil {
+			return err
+		}
+		r, err := s.Admin.ShowChunkserver(ctx, &metav1.ShowChunkserverRequest{Id: id})
+		if err != nil {
+			return err
+		}
+		o := chunkserverShowOut{newChunkserverOut(r.GetChunkserver()), []copysetOut{}, nil}
+		o.Scrub = s.requestScrubs(ctx, []*metav1.Chunkserver{r.GetChunkserver()})[o.ID]
+		for _, c := range r.GetCopysets() {
+			o.CopysetList = append(o.CopysetList, newCopysetOut(c))
+		}
+		return s.Print(o, func(w io.Writer) {
+			o.table(w)
+			if o.Scrub != nil {
+				o.Scrub.table(w)
+			}
+			WriteRow(w)
+			copysetTable(w, o.CopysetList)
+		})
+	})
+}
+
+func chunkserverDrain() *cobra.Command {
+	q := &metav1.DrainChunkserverRequest{}
+	var wait bool
+	c := NewCommand("drain ID", "Move all data off a chunkserver, in the background", cobra.ExactArgs(1),
+		func(ctx context.Context, s *Session, args []string) error {
+			var err error
+			if q.Id, err = parseID("chunkserver", args[0]); err != nil {
+				return err
+			}
+			if wait && q.GetCancel() {
+				return errors.New("--cancel ends the drain at once: leave --wait out")
+			}
+			ask, cancel := context.WithTimeout(ctx, CallTimeout)
+			defer cancel()
+			r, err := s.Admin.DrainChunkserver(ask, q)
+			if err != nil {
+				return err
+			}
+			switch {
+			case q.GetCancel():
+			case wait:
+				if r, err = s.awaitDrain(ctx, r); err != nil {
+					return err
+				}
+			case r.GetCopysets() > 0:
+				s.Err.Note("%s: see ashlar cluster status, or wait with --wait", drainText(r))
+			}
+			o := newChunkserverOut(r)
+			return s.Print(o, o.table)
+		})
+	c.Example = "  ashlar chunkserver drain 3\n  ashlar chunkserver drain 3 --cancel"
+	c.Flags().BoolVar(&q.Cancel, "cancel", false, "end the drain")
+	c.Flags().BoolVar(&wait, "wait", false, "show the progress and wait for the end (then --timeout is 6h unless given)")
+	extendTimeoutForWait(c, &wait, waitDefault)
+	return c
+}
+
+// drainStallPolls is the number of looks without progress after which a drain may be stuck, for lack of a free zone for example.
+const drainStallPolls = 20
+
+// drainText describes the progress of a drain.
+func drainText(c *metav1.Chunkserver) string {
+	return fmt.Sprintf("chunkserver %d is being drained, %d copysets remain", c.GetId(), c.GetCopysets())
+}
+
+// awaitDrain follows a drain to its end and prints the progress on stderr.
+func (s *Session) awaitDrain(ctx context.Context, c *metav1.Chunkserver) (*metav1.Chunkserver, error) {
+	tick := time.NewTicker(pollEvery)
+	defer tick.Stop()
+	still := 0
+	for last := ""; c.GetCopysets() > 0; still++ {
+		if text := drainText(c); text != last {
+			last, still = text, 0
+			_, _ = fmt.Fprintln(s.Err, text)
+		}
+		if still == drainStallPolls {
+			s.Err.Note("nothing has moved for %v: ashlar cluster status says why", drainStallPolls*pollEvery)
+		}
+		select {
+		case <-ctx.Done():
+			return nil, fmt.Errorf("%s, and it goes on: see ashlar cluster status: %w", last, ctx.Err())
+		case <-tick.C:
+		}
+		ask, cancel := context.WithTimeout(ctx, CallTimeout)
+		r, err := s.Admin.ShowChunkserver(ask, &metav1.ShowChunkserverRequest{Id: c.GetId()})
+		cancel()
+		if err != nil {
+			return nil, err
+		}
+		c = r.GetChunkserver()
+	}
+	return c, nil
+}
+
+func chunkserverRemove() *cobra.Command {
+	c := NewCommand("remove ID", "Forget a chunkserver that is down for good and was drained", cobra.ExactArgs(1),
+		func(ctx context.Context, s *Session, args []string) error {
+			id, err := parseID("chunkserver", args[0])
+			if err != nil {
+				return err
+			}
+			if _, err := s.Admin.RemoveChunkserver(ctx, &metav1.RemoveChunkserverRequest{Id: id}); err != nil {
+				return err
+			}
+			return s.printRemoved("chunkserver", args[0])
+		})
+	c.Example = "  ashlar chunkserver remove 3"
+	return c
+}
+
+// diskSpaceOut is the use of a chunkserver's disk in JSON; metav1.DiskSpace explains the fields.
+type diskSpaceOut struct {
+	DataFileBytes    uint64 `json:"data_file_bytes"`
+	ContentBytes     uint64 `json:"content_bytes"`
+	VersionsBytes    uint64 `json:"versions_bytes"`
+	IncomingBytes    uint64 `json:"incoming_bytes"`
+	LoggedBytes      uint64 `json:"logged_bytes"`
+	ReclaimableBytes uint64 `json:"reclaimable_bytes"`
+	SpareBytes       uint64 `json:"spare_bytes"`
+	HolesBytes       uint64 `json:"holes_bytes"`
+	RaftLogBytes     uint64 `json:"raft_log_bytes"`
+	IndexBytes       uint64 `json:"index_bytes"`
+	ReservedBytes    uint64 `json:"reserved_bytes"`
+	// PiecesPerMiB is 0 before the first survey.
+	PiecesPerMiB    float64 `json:"pieces_per_mib"`
+	ScatteredChunks uint64  `json:"scattered_chunks"`
+	MovedBytes      uint64  `json:"moved_bytes"`
+	GivenBackBytes  uint64  `json:"given_back_bytes"`
+}
+
+// newDiskSpaceOut returns nil when the chunkserver has not told its space.
+func newDiskSpaceOut(d *metav1.DiskSpace) *diskSpaceOut {
+	if d == nil {
+		return nil
+	}
+	o := &diskSpaceOut{
+		DataFileBytes: d.GetDataFile(), ContentBytes: d.GetContent(), VersionsBytes: d.GetVersions(), IncomingBytes: d.GetIncoming(),
+		LoggedBytes: d.GetLogged(), ReclaimableBytes: d.GetReclaimable(), SpareBytes: d.GetSpare(), HolesBytes: d.GetHoles(),
+		RaftLogBytes: d.GetRaftLog(), IndexBytes: d.GetIndex(), ReservedBytes: d.GetReserved(),
+		ScatteredChunks: d.GetScatteredChunks(), MovedBytes: d.GetMoved(), GivenBackBytes: d.GetGivenBack(),
+	}
+	if n := d.GetBlocks(); n > 0 {
+		o.PiecesPerMiB = float64(d.GetPieces()) * (1 << 20) / blockBytes / float64(n)
+	}
+	return o
+}
+
+// table prints the space, without the parts that are usually 0.
+func (o *diskSpaceOut) table(w io.Writer) {
+	text := "content " + format.Size(o.ContentBytes)
+	for _, x := range []struct {
+		name  string
+		bytes uint64
+	}{
+		{"versions", o.VersionsBytes},
+		{"incoming", o.IncomingBytes},
+		{"logged", o.LoggedBytes},
+		{"reclaimable", o.ReclaimableBytes},
+		{"spare", o.SpareBytes},
+		{"holes", o.HolesBytes},
+	} {
+		if x.bytes > 0 {
+			text += ", " + x.name + " " + format.Size(x.bytes)
+		}
+	}
+	WriteField(w, "Data file", format.Size(o.DataFileBytes)+": "+text)
+	WriteField(w, "Other files", "raft log "+format.Size(o.RaftLogBytes)+", index "+format.Size(o.IndexBytes)+", reserved "+format.Size(o.ReservedBytes))
+	text = "not looked at yet"
+	if o.PiecesPerMiB > 0 {
+		text = fmt.Sprintf("1 MiB lies in %.1f pieces on average, %d chunks are scattered", o.PiecesPerMiB, o.ScatteredChunks)
+	}
+	if o.MovedBytes > 0 {
+		text += ", " + format.Size(o.MovedBytes) + " gathered"
+	}
+	if o.GivenBackBytes > 0 {
+		text += ", " + format.Size(o.GivenBackBytes) + " given back"
+	}
+	WriteField(w, "Layout", text)
+}

@@ -1,0 +1,371 @@
+package cli
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"sync"
+	"time"
+
+	"github.com/spf13/cobra"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/credentials/insecure"
+	"google.golang.org/grpc/status"
+
+	chunkv1 "github.com/ashlar-storage/ashlar/api/chunk/v1"
+	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/format"
+	"github.com/ashlar-storage/ashlar/storage/awaited"
+	"github.com/ashlar-storage/ashlar/storage/metaclient"
+)
+
+const (
+	// scrubRequestTimeout bounds a request for a chunkserver's scrub. scrubGlance bounds it in commands with another purpose.
+	scrubRequestTimeout = 5 * time.Second
+	scrubQuickTimeout   = time.Second
+	// scrubWait is the default --timeout of scrub --wait.
+	scrubWait = 7 * 24 * time.Hour
+	// scrubShown bounds the findings of each kind in a table; JSON has all.
+	scrubShown = 20
+	blockBytes = 4096
+)
+
+// scrubOut is the scrub of a chunkserver in JSON.
+type scrubOut struct {
+	Chunkserver  uint64         `json:"chunkserver"`
+	Pass         uint64         `json:"pass"`
+	Running      bool           `json:"running"`
+	BeganUnixMs  int64          `json:"began_unix_ms"`
+	NextUnixMs   int64          `json:"next_unix_ms"`
+	Progress     scrubCountsOut `json:"progress"`
+	UsedBytes    uint64         `json:"used_bytes"`
+	RateBytes    uint64         `json:"rate_bytes"`
+	LastPass     uint64         `json:"last_pass"`
+	EndedUnixMs  int64          `json:"last_ended_unix_ms"`
+	Last         scrubCountsOut `json:"last"`
+	Findings     []findingOut   `json:"findings"`
+	Unrepairable []findingOut   `json:"unrepairable"`
+}
+
+type scrubCountsOut struct {
+	VerifiedBytes      uint64 `json:"verified_bytes"`
+	DamagedBlocks      uint64 `json:"damaged_blocks"`
+	RepairedBlocks     uint64 `json:"repaired_blocks"`
+	UnrepairableBlocks uint64 `json:"unrepairable_blocks"`
+	SkippedChunks      uint64 `json:"skipped_chunks"`
+}
+
+type findingOut struct {
+	Copyset    uint64 `json:"copyset"`
+	Volume     uint64 `json:"volume"`
+	Chunk      uint32 `json:"chunk"`
+	Block      uint32 `json:"block"`
+	TimeUnixMs int64  `json:"time_unix_ms"`
+	Repaired   bool   `json:"repaired"`
+	Problem    string `json:"problem"`
+	Error      string `json:"error"`
+	// Version is a version of the volume that has the block, 0 for the present content.
+	Version uint64 `json:"version"`
+}
+
+func newScrubOut(id uint64, r *chunkv1.ScrubReply) *scrubOut {
+	return &scrubOut{
+		Chunkserver: id, Pass: r.GetPass(), Running: r.GetRunning(), BeganUnixMs: r.GetBeganUnixMs(), NextUnixMs: r.GetNextUnixMs(),
+		Progress: newScrubCountsOut(r.GetTally()), UsedBytes: r.GetUsed(), RateBytes: r.GetRate(),
+		LastPass: r.GetLastPass(), EndedUnixMs: r.GetEndedUnixMs(), Last: newScrubCountsOut(r.GetLast()),
+		Findings: newFindings(r.GetFindings()), Unrepairable: newFindings(r.GetUnrepairable()),
+	}
+}
+
+func newScrubCountsOut(t *chunkv1.ScrubTally) scrubCountsOut {
+	return scrubCountsOut{
+		t.GetVerifiedBlocks() * blockBytes, t.GetDamagedBlocks(), t.GetRepairedBlocks(), t.GetUnrepairableBlocks(), t.GetSkippedChunks(),
+	}
+}
+
+func newFindings(all []*chunkv1.ScrubFinding) []findingOut {
+	out := []findingOut{}
+	for _, f := range all {
+		out = append(out, findingOut{
+			f.GetCopyset(), f.GetVolume(), f.GetChunk(), f.GetBlock(), f.GetTimeUnixMs(), f.GetRepaired(), f.GetProblem(), f.GetError(),
+			f.GetContentVersion(),
+		})
+	}
+	return out
+}
+
+// text describes the state of the scrub in a line.
+func (o *scrubOut) text() string {
+	if o.Running {
+		text := fmt.Sprintf("pass %d, %s of %s", o.Pass, format.Size(o.Progress.VerifiedBytes), format.Size(o.UsedBytes))
+		if o.RateBytes != 0 { // else the pass has only just begun
+			text += fmt.Sprintf(", at most %s/s", format.Size(o.RateBytes))
+		}
+		return text
+	}
+	text := "never"
+	if o.LastPass != 0 {
+		text = fmt.Sprintf("pass %d ended %s, %s verified", o.LastPass, format.Age(o.EndedUnixMs), format.Size(o.Last.VerifiedBytes))
+	}
+	switch {
+	case o.Pass <= o.LastPass:
+		return text
+	case o.LastPass == 0:
+		return fmt.Sprintf("pass %d begins", o.Pass)
+	}
+	return fmt.Sprintf("pass %d begins; %s", o.Pass, text)
+}
+
+// damage summarises the findings in a line.
+func (o *scrubOut) damage() string {
+	t := o.Last
+	if o.Running {
+		t = o.Progress
+	}
+	text := fmt.Sprintf("%d damaged, %d repaired", t.DamagedBlocks, t.RepairedBlocks)
+	if t.SkippedChunks > 0 {
+		text += fmt.Sprintf(", %d chunks not readable", t.SkippedChunks)
+	}
+	if n := len(o.Unrepairable); n > 0 {
+		text += fmt.Sprintf(", %d NOT REPAIRABLE so far", n)
+	}
+	return text
+}
+
+// table prints the findings.
+func (o *scrubOut) table(w io.Writer) {
+	WriteField(w, "Scrub", o.text())
+	WriteField(w, "Blocks", o.damage())
+	show := func(name string, all []findingOut) {
+		if len(all) == 0 {
+			return
+		}
+		WriteRow(w)
+		WriteRow(w, name, "COPYSET", "VOLUME", "CHUNK", "BLOCK", "FOUND", "PROBLEM", "NOT REPAIRED BECAUSE")
+		for _, f := range all[max(0, len(all)-scrubShown):] {
+			WriteRow(w, "", f.Copyset, f.Volume, f.Chunk, f.Block, format.Age(f.TimeUnixMs), f.Problem, format.OrDash(f.Error))
+		}
+	}
+	show("UNREPAIRABLE", o.Unrepairable)
+	show("FINDINGS", o.Findings)
+}
+
+// scrubService returns the service of the chunkserver at address, and a function that ends its use. A caller with a
+// certificate or token goes through the metaserver. Other callers connect, as a cluster of the first release needs it.
+func (s *Session) scrubService(address string) (chunkv1.ScrubClient, func(), error) {
+	if s.Identity != nil || s.Console {
+		return s.Client.Scrub(), func() {}, nil
+	}
+	conn, err := grpc.NewClient("passthrough:///"+address, grpc.WithTransportCredentials(insecure.NewCredentials()),
+		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(digestBytesMax)))
+	if err != nil {
+		return nil, nil, err
+	}
+	return chunkv1.NewScrubClient(conn), func() { _ = conn.Close() }, nil
+}
+
+// requestScrub sends a request for the scrub to a chunkserver.
+func (s *Session) requestScrub(ctx context.Context, id uint64, address string, start bool) (*scrubOut, error) {
+	service, end, err := s.scrubService(address)
+	if err != nil {
+		return nil, err
+	}
+	defer end()
+	ctx, cancel := context.WithTimeout(ctx, scrubRequestTimeout)
+	defer cancel()
+	defer awaited.On(ctx, awaited.Named(fmt.Sprintf("chunkserver %d at %s to answer", id, address)))()
+	r, err := service.Scrub(ctx, &chunkv1.ScrubRequest{Chunkserver: id, Start: start})
+	if err != nil {
+		return nil, chunkserverError(id, address, "scrubs", err)
+	}
+	return newScrubOut(id, r), nil
+}
+
+// chunkserverError returns the error of a request to the chunkserver itself. things are the subject of the request,
+// which an older release may not know.
+func chunkserverError(id uint64, address, things string, err error) error {
+	text := fmt.Sprintf("chunkserver %d at %s", id, address)
+	switch status.Code(err) {
+	case codes.Unimplemented:
+		text += " does not know " + things + ": it runs an older version, upgrade it"
+	case codes.DeadlineExceeded, codes.Unavailable:
+		text += " " + metaclient.Unanswered(err)
+	case codes.Aborted: // the metaserver has passed the request on
+		text += " " + status.Convert(err).Message()
+	default:
+		text += ": " + status.Convert(err).Message()
+	}
+	return &CallError{Text: text, Cause: err}
+}
+
+// requestScrubs asks all chunkservers that are up, at the same time, and returns the answers by id.
+func (s *Session) requestScrubs(ctx context.Context, all []*metav1.Chunkserver) map[uint64]*scrubOut {
+	ctx, cancel := context.WithTimeout(ctx, scrubQuickTimeout)
+	defer cancel()
+	var wg sync.WaitGroup
+	var mu sync.Mutex
+	out := map[uint64]*scrubOut{}
+	for _, c := range all {
+		if c.GetState() == metav1.ChunkserverState_CHUNKSERVER_STATE_DOWN || c.GetAddress() == "" {
+			continue
+		}
+		wg.Go(func() {
+			if o, err := s.requestScrub(ctx, c.GetId(), c.GetAddress(), false); err == nil {
+				mu.Lock()
+				out[c.GetId()] = o
+				mu.Unlock()
+			}
+		})
+	}
+	wg.Wait()
+	return out
+}
+
+// The errors of scrub --wait when damage is left. The output has the places.
+var (
+	errUnrepairable = errors.New("there are blocks that no replica could repair: start the chunkservers that are down and scrub again")
+	errSkipped      = errors.New("there are chunks that could not be read: the index of that chunkserver is damaged, replace it with ashlar chunkserver drain")
+)
+
+func chunkserverScrub() *cobra.Command {
+	var all, wait bool
+	c := NewCommand("scrub ID|--all", "Read all blocks of a chunkserver now, and repair damaged ones", cobra.MaximumNArgs(1),
+		func(ctx context.Context, s *Session, args []string) error {
+			if all == (len(args) == 1) {
+				return errors.New("give the id of a chunkserver, or --all")
+			}
+			targets, err := s.scrubTargets(ctx, args)
+			if err != nil {
+				return err
+			}
+			var errs []error
+			out := []*scrubOut{}
+			for _, t := range targets {
+				o, err := s.requestScrub(ctx, t.GetId(), t.GetAddress(), true)
+				if err != nil {
+					errs = append(errs, err)
+					continue
+				}
+				out = append(out, o)
+			}
+			if wait {
+				errs = append(errs, s.awaitScrubs(ctx, targets, out))
+			}
+			return errors.Join(append(errs, s.printScrubs(out, all))...)
+		})
+	c.Example = "  ashlar chunkserver scrub --all"
+	c.Flags().BoolVar(&all, "all", false, "all chunkservers that are up")
+	c.Flags().BoolVar(&wait, "wait", false, "show the progress and wait for the end (then --timeout is 168h unless given); fail if damage is left")
+	extendTimeoutForWait(c, &wait, scrubWait)
+	return c
+}
+
+// scrubTargets returns the chunkserver in args, or all that are up.
+func (s *Session) scrubTargets(ctx context.Context, args []string) ([]*metav1.Chunkserver, error) {
+	ctx, cancel := context.WithTimeout(ctx, CallTimeout)
+	defer cancel()
+	if len(args) == 1 {
+		id, err := parseID("chunkserver", args[0])
+		if err != nil {
+			return nil, err
+		}
+		r, err := s.Admin.ShowChunkserver(ctx, &metav1.ShowChunkserverRequest{Id: id})
+		if err != nil {
+			return nil, err
+		}
+		return []*metav1.Chunkserver{r.GetChunkserver()}, nil
+	}
+	r, err := s.Admin.ListChunkservers(ctx, &metav1.ListChunkserversRequest{})
+	if err != nil {
+		return nil, err
+	}
+	var out []*metav1.Chunkserver
+	for _, c := range r.GetChunkservers() {
+		if c.GetState() == metav1.ChunkserverState_CHUNKSERVER_STATE_DOWN {
+			fmt.Fprintf(s.Err, "chunkserver %d is down and left out\n", c.GetId())
+			continue
+		}
+		out = append(out, c)
+	}
+	return out, nil
+}
+
+// awaitScrubs follows passes to their ends and prints the progress on stderr. It replaces the entries of out by the
+// final states.
+func (s *Session) awaitScrubs(ctx context.Context, targets []*metav1.Chunkserver, out []*scrubOut) error {
+	address := map[uint64]string{}
+	for _, t := range targets {
+		address[t.GetId()] = t.GetAddress()
+	}
+	var errs []error
+	for i, o := range out {
+		o, err := s.awaitScrub(ctx, o, address[o.Chunkserver])
+		out[i] = o
+		switch {
+		case err != nil:
+			errs = append(errs, err)
+		case len(o.Unrepairable) > 0:
+			errs = append(errs, errUnrepairable)
+		case o.Last.SkippedChunks > 0:
+			errs = append(errs, errSkipped)
+		}
+	}
+	return errors.Join(errs...)
+}
+
+// awaitScrub follows one pass to its end. A chunkserver that restarts before the pass begins has forgotten the request,
+// so follow repeats it.
+func (s *Session) awaitScrub(ctx context.Context, o *scrubOut, address string) (*scrubOut, error) {
+	tick := time.NewTicker(pollEvery)
+	defer tick.Stop()
+	idle := 0
+	for pass, last := o.Pass, ""; o.LastPass < pass; {
+		select {
+		case <-ctx.Done():
+			return o, fmt.Errorf("chunkserver %d is still being scrubbed: see ashlar chunkserver show %d: %w", o.Chunkserver, o.Chunkserver, ctx.Err())
+		case <-tick.C:
+		}
+		again := idle > 1
+		now, err := s.requestScrub(ctx, o.Chunkserver, address, again)
+		var text string
+		switch code := status.Code(err); {
+		case err == nil:
+			o, text = now, fmt.Sprintf("chunkserver %d: %s, %s", now.Chunkserver, now.text(), now.damage())
+			if idle++; o.Running || again {
+				idle = 0
+			}
+		case code == codes.FailedPrecondition || code == codes.Unimplemented:
+			return o, err
+		default:
+			text = err.Error() // the chunkserver may come back
+		}
+		if text != last {
+			last = text
+			fmt.Fprintln(s.Err, text)
+		}
+	}
+	return o, nil
+}
+
+// printScrubs prints scrubs; with all, JSON is an array.
+func (s *Session) printScrubs(out []*scrubOut, all bool) error {
+	if !all && s.JSON && len(out) == 0 {
+		return nil // the error has the reason
+	}
+	var v any = out
+	if !all && len(out) == 1 {
+		v = out[0]
+	}
+	return s.Print(v, func(w io.Writer) {
+		for i, o := range out {
+			if i > 0 {
+				WriteRow(w)
+			}
+			WriteField(w, "Chunkserver", o.Chunkserver)
+			o.table(w)
+		}
+	})
+}

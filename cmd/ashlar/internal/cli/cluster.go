@@ -1,0 +1,180 @@
+package cli
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"io"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/adminapi"
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/format"
+)
+
+// statusOut is the state of the cluster in JSON.
+type statusOut struct {
+	ClusterID             string           `json:"cluster_id"`
+	Version               string           `json:"version"`
+	Level                 uint32           `json:"level"`
+	Access                string           `json:"access"`
+	Healthy               bool             `json:"healthy"`
+	Problems              []string         `json:"problems"`
+	Alarms                []alarmOut       `json:"alarms"`
+	Notes                 []string         `json:"notes"`
+	Volumes               uint32           `json:"volumes"`
+	ProvisionedBytes      uint64           `json:"provisioned_bytes"`
+	CapacityBytes         uint64           `json:"capacity_bytes"`
+	UsedBytes             uint64           `json:"used_bytes"`
+	Copysets              uint32           `json:"copysets"`
+	CopysetsWithoutQuorum uint32           `json:"copysets_without_quorum"`
+	CopysetsDegraded      uint32           `json:"copysets_degraded"`
+	Metaservers           []metaserverOut  `json:"metaservers"`
+	Chunkservers          []chunkserverOut `json:"chunkservers"`
+	Gateways              []gatewayOut     `json:"gateways"`
+	Etcd                  []etcdOut        `json:"etcd"`
+}
+
+type etcdOut struct {
+	Endpoint   string `json:"endpoint"`
+	Answers    bool   `json:"answers"`
+	SizeBytes  uint64 `json:"size_bytes"`
+	InUseBytes uint64 `json:"in_use_bytes"`
+	QuotaBytes uint64 `json:"quota_bytes"`
+}
+
+type metaserverOut struct {
+	Name        string `json:"name"`
+	Address     string `json:"address"`
+	Active      bool   `json:"active"`
+	Version     string `json:"version"`
+	SinceUnixMs int64  `json:"since_unix_ms"`
+}
+
+func newStatusOut(r *metav1.ClusterStatusReply) statusOut {
+	out := statusOut{
+		ClusterID: r.GetClusterId(), Version: r.GetVersion(), Level: r.GetLevel(), Healthy: r.GetHealthy(), Problems: OrEmpty(r.GetProblems()),
+		Notes: OrEmpty(r.GetNotes()), Volumes: r.GetVolumes(), ProvisionedBytes: r.GetProvisioned(), CapacityBytes: r.GetCapacity(),
+		UsedBytes: r.GetUsed(), Copysets: r.GetCopysets(), CopysetsWithoutQuorum: r.GetCopysetsWithoutQuorum(),
+		CopysetsDegraded: r.GetCopysetsDegraded(), Metaservers: []metaserverOut{}, Chunkservers: []chunkserverOut{}, Gateways: []gatewayOut{},
+		Alarms: newAlarmsOut(r.GetAlarms()), Etcd: []etcdOut{}, Access: cmp.Or(r.GetAccess(), "open"),
+	}
+	for _, m := range r.GetEtcd() {
+		out.Etcd = append(out.Etcd, etcdOut{m.GetEndpoint(), m.GetAnswers(), m.GetSize(), m.GetInUse(), m.GetQuota()})
+	}
+	for _, m := range r.GetMetaservers() {
+		out.Metaservers = append(out.Metaservers, metaserverOut{m.GetName(), m.GetAddress(), m.GetActive(), m.GetVersion(), m.GetSinceUnixMs()})
+	}
+	for _, c := range r.GetChunkservers() {
+		out.Chunkservers = append(out.Chunkservers, newChunkserverOut(c))
+	}
+	for _, g := range r.GetGateways() {
+		out.Gateways = append(out.Gateways, newGatewayOut(g))
+	}
+	return out
+}
+
+func clusterCommand() *cobra.Command {
+	return NewGroup("cluster", "Show the state of the cluster, close it, back its records up, finish an upgrade",
+		clusterInit(), clusterSettings(), clusterSet(), clusterRotateCA(), clusterAudit(),
+		clusterStatus(), ClusterTasks(), clusterBackup(), clusterRestore(), clusterUpgrade())
+}
+
+func clusterStatus() *cobra.Command {
+	var check bool
+	c := NewCommand("status", "Show whether the cluster is well, with a remedy for each problem", cobra.NoArgs,
+		func(ctx context.Context, s *Session, _ []string) error {
+			r, err := s.Admin.ClusterStatus(ctx, &metav1.ClusterStatusRequest{})
+			if err != nil {
+				return err
+			}
+			o := newStatusOut(r)
+			if o.addDamage(s.requestScrubs(ctx, r.GetChunkservers())); check {
+				return o.printCheck(s)
+			}
+			return s.Print(o, func(w io.Writer) { o.table(w) })
+		})
+	c.Flags().BoolVar(&check, "check", false, "for monitoring: exit with 0 (healthy), 1 (warning), 2 (critical or no response) or 3 (check failed)")
+	return c
+}
+
+func (o *statusOut) table(w io.Writer) {
+	health := "healthy"
+	if !o.Healthy {
+		health = fmt.Sprintf("problems: %d", len(o.Problems))
+	}
+	WriteField(w, "Cluster", o.ClusterID)
+	WriteField(w, "State", health)
+	WriteField(w, "Version", o.Version)
+	WriteField(w, "Access", ExplainAccess(o.Access))
+	WriteField(w, "Volumes", fmt.Sprintf("%d, %s provisioned", o.Volumes, format.Size(o.ProvisionedBytes)))
+	WriteField(w, "Space", fmt.Sprintf("%s of %s in use, all copies counted", format.Size(o.UsedBytes), format.Size(o.CapacityBytes)))
+	WriteField(w, "Copysets", fmt.Sprintf("%d, %d degraded, %d without quorum", o.Copysets, o.CopysetsDegraded, o.CopysetsWithoutQuorum))
+	for _, m := range o.Metaservers {
+		state := "standby"
+		if m.Active {
+			state = "active"
+		}
+		WriteField(w, "Metaserver "+m.Name, m.Address+", "+state)
+	}
+	for _, m := range o.Etcd {
+		state := fmt.Sprintf("%s of %s", format.Size(m.SizeBytes), format.Size(m.QuotaBytes))
+		if !m.Answers {
+			state = "does not answer"
+		}
+		WriteField(w, "Etcd "+m.Endpoint, state)
+	}
+	for _, c := range o.Chunkservers {
+		WriteField(w, fmt.Sprintf("Chunkserver %d", c.ID), fmt.Sprintf("%s, %s, zone %s, %s of %s in use", c.Address, c.state(), c.Zone,
+			format.Size(c.UsedBytes), format.Size(c.CapacityBytes)))
+	}
+	for _, g := range o.Gateways {
+		WriteField(w, "Gateway "+g.Name, fmt.Sprintf("%s, %s, %d sessions", format.List(g.Portals), g.state(), g.Sessions))
+	}
+	for _, p := range o.Problems {
+		WriteField(w, "Problem", p)
+	}
+	for _, n := range o.Notes {
+		WriteField(w, "Note", n)
+	}
+}
+
+// taskOut is long work in JSON.
+type taskOut struct {
+	Kind            string `json:"kind"`
+	Subject         string `json:"subject"`
+	Done            uint64 `json:"done"`
+	Total           uint64 `json:"total"`
+	StartedUnixMs   int64  `json:"started_unix_ms"`
+	Error           string `json:"error"`
+	FromChunkserver uint64 `json:"from_chunkserver"`
+	ToChunkserver   uint64 `json:"to_chunkserver"`
+}
+
+// ClusterTasks returns the command "cluster tasks".
+func ClusterTasks() *cobra.Command {
+	c := NewCommand("tasks", "List long work with its progress: drains, moves, scrubs, flattens, imports", cobra.NoArgs,
+		func(ctx context.Context, s *Session, _ []string) error {
+			r, err := s.Admin.ListTasks(ctx, &metav1.ListTasksRequest{})
+			if err != nil {
+				return err
+			}
+			out := []taskOut{}
+			for _, t := range r.GetTasks() {
+				out = append(out, taskOut{
+					t.GetKind(), t.GetSubject(), t.GetDone(), t.GetTotal(), t.GetStartedUnixMs(), t.GetError(), t.GetFromChunkserver(), t.GetToChunkserver(),
+				})
+			}
+			return s.Print(out, func(w io.Writer) {
+				WriteRow(w, "KIND", "SUBJECT", "DONE", "RATE", "TIME LEFT", "ERROR")
+				for _, t := range r.GetTasks() {
+					p := adminapi.NewProgress(t, time.Now())
+					WriteRow(w, t.GetKind(), p.Title, p.Amount, p.Rate, p.Left, format.OrDash(t.GetError()))
+				}
+			})
+		})
+	c.Example = "  ashlar cluster tasks"
+	return c
+}

@@ -1,0 +1,77 @@
+package cli
+
+import (
+	"cmp"
+	"context"
+	"io"
+	"math"
+	"slices"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+)
+
+// auditEntryOut is an entry of the audit log in JSON.
+type auditEntryOut struct {
+	Number     uint64 `json:"number"`
+	TimeUnixMs int64  `json:"time_unix_ms"`
+	Caller     string `json:"caller"`
+	Address    string `json:"address"`
+	Call       string `json:"call"`
+	// Request is a text with JSON. A long one is cut.
+	Request string `json:"request"`
+}
+
+func clusterAudit() *cobra.Command {
+	q, since := &metav1.ListAuditRequest{}, ""
+	c := NewCommand("audit", "List the latest changes with their callers, the newest last", cobra.NoArgs,
+		func(ctx context.Context, s *Session, _ []string) error {
+			if since != "" {
+				d, err := ParseDurationFlag("since", since)
+				if err != nil {
+					return err
+				}
+				q.SinceUnixMs = time.Now().Add(-d).UnixMilli()
+			}
+			out, err := readAudit(ctx, s, q)
+			if err != nil {
+				return err
+			}
+			return s.Print(out, func(w io.Writer) {
+				WriteRow(w, "NUMBER", "TIME", "CALLER", "FROM", "CALL", "REQUEST")
+				for _, e := range out {
+					WriteRow(w, e.Number, utcTime(e.TimeUnixMs), e.Caller, e.Address, e.Call, e.Request)
+				}
+			})
+		})
+	c.Example = "  ashlar cluster audit --since 7d --by anna"
+	c.Flags().Uint32Var(&q.Limit, "limit", 100, "largest `NUMBER` of entries; 0: all")
+	c.Flags().StringVar(&since, "since", "", "only entries of the last `TIME`, such as 12h or 7d")
+	c.Flags().StringVar(&q.Caller, "by", "", "only entries of the user or machine with this `NAME`")
+	return c
+}
+
+// readAudit reads entries page by page, and returns the oldest first.
+func readAudit(ctx context.Context, s *Session, q *metav1.ListAuditRequest) ([]auditEntryOut, error) {
+	out := []auditEntryOut{}
+	for q.Limit = cmp.Or(q.GetLimit(), math.MaxUint32); q.GetLimit() > 0; {
+		r, err := s.Trust.ListAudit(ctx, q)
+		if err != nil {
+			return nil, err
+		}
+		for _, e := range r.GetEntries() {
+			out = append(out, auditEntryOut{e.GetNumber(), e.GetTimeUnixMs(), e.GetCaller(), e.GetAddress(), e.GetCall(), e.GetRequest()})
+			q.Limit--
+		}
+		if q.Before = r.GetNext(); q.GetBefore() == 0 {
+			break
+		}
+	}
+	if q.GetLimit() == 0 {
+		s.Err.Note("These are the last %d entries: --limit 0 lists all.", len(out))
+	}
+	slices.Reverse(out)
+	return out, nil
+}

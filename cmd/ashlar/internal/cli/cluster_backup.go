@@ -1,0 +1,113 @@
+package cli
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/format"
+)
+
+// backupWait is the default --timeout of backup and restore.
+const backupWait = 30 * time.Minute
+
+// backupOut describes a backup in JSON.
+type backupOut struct {
+	File       string `json:"file"`
+	SizeBytes  uint64 `json:"size_bytes"`
+	Records    uint64 `json:"records"`
+	ClusterID  string `json:"cluster_id"`
+	TimeUnixMs int64  `json:"time_unix_ms"`
+}
+
+func (o *backupOut) table(w io.Writer) {
+	WriteField(w, "File", o.File)
+	WriteField(w, "Size", format.Size(o.SizeBytes))
+	WriteField(w, "Records", o.Records)
+	WriteField(w, "Cluster", o.ClusterID)
+	WriteField(w, "Time", time.UnixMilli(o.TimeUnixMs).Local().Format(time.DateTime))
+}
+
+func newBackupOut(name string, bytes uint64, f *metav1.BackupFile) *backupOut {
+	return &backupOut{File: name, SizeBytes: bytes, Records: f.GetRecords(), ClusterID: f.GetClusterId(), TimeUnixMs: f.GetTimeUnixMs()}
+}
+
+func clusterBackup() *cobra.Command {
+	force := false
+	c := NewCommand("backup FILE", "Write all records of the cluster to a file: volumes, targets, access lists (- for stdout)", cobra.ExactArgs(1),
+		func(ctx context.Context, s *Session, args []string) error { return s.backup(ctx, args[0], force) })
+	c.Example = "  ashlar cluster backup records-$(date +%F).gz"
+	c.Flags().BoolVar(&force, "force", false, "replace the file if there is one")
+	SetDefaultTimeout(c, backupWait)
+	return c
+}
+
+// backup writes the file under a temporary name first, so a file with the final name is complete.
+func (s *Session) backup(ctx context.Context, name string, force bool) error {
+	if name == "-" {
+		o, err := s.fetchBackup(ctx, name, s.Out)
+		if err == nil {
+			s.Err.Note("%d records of cluster %s", o.Records, o.ClusterID)
+		}
+		return err
+	}
+	if info, err := os.Stat(name); err == nil && (!force || !info.Mode().IsRegular()) {
+		return fmt.Errorf("%s exists: give another name, or --force to replace a file", name)
+	}
+	f, err := os.CreateTemp(filepath.Dir(name), filepath.Base(name)+".*.tmp") // only its owner may read it
+	if err != nil {
+		return err
+	}
+	defer os.Remove(f.Name()) //nolint:errcheck // after a success the file has its final name
+	o, err := s.fetchBackup(ctx, name, f)
+	if err == nil {
+		err = f.Sync()
+	}
+	if err = errors.Join(err, f.Close()); err != nil {
+		return err
+	}
+	if err := os.Rename(f.Name(), name); err != nil {
+		return err
+	}
+	s.Err.Note("Keep the seal-key-file of the metaservers as well, at another place: the secrets of CHAP are sealed with it.")
+	return s.Print(o, o.table)
+}
+
+// fetchBackup writes a backup to w.
+func (s *Session) fetchBackup(ctx context.Context, name string, w io.Writer) (*backupOut, error) {
+	// A unary call finds the active metaserver; a stream does not.
+	if _, err := s.Admin.ListGateways(ctx, &metav1.ListGatewaysRequest{}); err != nil {
+		return nil, err
+	}
+	stream, err := s.Admin.Backup(ctx, &metav1.BackupRequest{})
+	if err != nil {
+		return nil, err
+	}
+	var bytes uint64
+	for told := time.Now(); ; {
+		m, err := stream.Recv()
+		if errors.Is(err, io.EOF) {
+			err = errors.New("the metaserver has not sent all: try again")
+		}
+		if err != nil {
+			return nil, err
+		}
+		if m.GetFile() != nil {
+			return newBackupOut(name, bytes, m.GetFile()), nil
+		}
+		if _, err := w.Write(m.GetData()); err != nil {
+			return nil, err
+		}
+		if bytes += uint64(len(m.GetData())); time.Since(told) > progressEvery {
+			told = time.Now()
+			fmt.Fprintf(s.Err, "%s so far\n", format.Size(bytes))
+		}
+	}
+}

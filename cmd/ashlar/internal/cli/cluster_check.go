@@ -1,0 +1,133 @@
+package cli
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/spf13/cobra"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/storage/alarm"
+)
+
+// The exit statuses of "cluster status --check", as monitoring systems expect them.
+const (
+	checkWarning  = 1
+	checkCritical = 2
+	checkUnknown  = 3
+)
+
+// alarmOut is a problem in JSON.
+type alarmOut struct {
+	ID       string `json:"id"`
+	Severity string `json:"severity"`
+	Title    string `json:"title"`
+	Text     string `json:"text"`
+	Remedy   string `json:"remedy"`
+	// Chunkserver is 0 unless the alarm is about one.
+	Chunkserver uint64 `json:"chunkserver"`
+}
+
+func newAlarmsOut(all []*metav1.Alarm) []alarmOut {
+	out := []alarmOut{}
+	for _, a := range all {
+		out = append(out, alarmOut{a.GetId(), a.GetSeverity(), a.GetTitle(), a.GetText(), a.GetRemedy(), a.GetChunkserver()})
+	}
+	return out
+}
+
+// addDamage takes the damage on disks from the chunkservers themselves. Their heartbeats may be a second old, and those of the
+// first release do not tell it.
+func (o *statusOut) addDamage(scrubs map[uint64]*scrubOut) {
+	o.Alarms = slices.DeleteFunc(o.Alarms, func(a alarmOut) bool {
+		old := scrubs[a.Chunkserver] != nil && (a.ID == alarm.BlocksDamaged.ID || a.ID == alarm.IndexDamaged.ID)
+		if old {
+			o.Problems = slices.DeleteFunc(o.Problems, func(p string) bool { return p == a.Text+" "+a.Remedy })
+		}
+		return old
+	})
+	for _, c := range o.Chunkservers {
+		add := func(a alarm.Alarm) {
+			o.Problems = append(o.Problems, a.String())
+			o.Alarms = append(o.Alarms, alarmOut{a.Kind.ID, string(a.Kind.Severity), a.Kind.Title, a.Text(), a.Remedy(), c.ID})
+		}
+		if s := scrubs[c.ID]; s != nil && len(s.Unrepairable) > 0 {
+			add(alarm.BlocksDamaged.Raise(alarm.With{"chunkserver": c.ID, "count": len(s.Unrepairable)}))
+		}
+		if s := scrubs[c.ID]; s != nil && s.Last.SkippedChunks > 0 {
+			add(alarm.IndexDamaged.Raise(alarm.With{"chunkserver": c.ID, "count": s.Last.SkippedChunks}))
+		}
+	}
+	o.Healthy = len(o.Problems) == 0
+}
+
+// printCheck prints the status for a monitoring system: a summary in the first line, then the problems.
+func (o *statusOut) printCheck(s *Session) error {
+	word, exit := "OK", 0
+	switch {
+	case o.CopysetsWithoutQuorum > 0 && len(o.Alarms) == 0, // a metaserver of the first release tells no alarms
+		slices.ContainsFunc(o.Alarms, func(a alarmOut) bool { return a.Severity == string(alarm.Critical) }):
+		word, exit = "CRITICAL", checkCritical
+	case !o.Healthy:
+		word, exit = "WARNING", checkWarning
+	}
+	var ids []string
+	for _, a := range o.Alarms {
+		if !slices.Contains(ids, a.ID) {
+			ids = append(ids, a.ID)
+		}
+	}
+	summary := strings.Join(ids, ", ")
+	switch {
+	case o.Healthy:
+		summary = "the cluster is healthy"
+	case summary == "":
+		summary = fmt.Sprintf("problems: %d", len(o.Problems))
+	}
+	err := s.Print(o, func(w io.Writer) {
+		for _, line := range append([]string{word + ": " + summary}, o.Problems...) {
+			WriteRow(w, line)
+		}
+	})
+	if err != nil || exit == 0 {
+		return err
+	}
+	return &ExitError{Status: exit}
+}
+
+// CheckFailure reports a failed "cluster status --check" as monitoring systems expect: the reason is the first line on
+// stdout, a cluster that does not respond is CRITICAL, and anything else is UNKNOWN. c is the command that the command
+// line args selected, and err its result. The result of any other command is returned unchanged.
+func CheckFailure(c *cobra.Command, args []string, err error) error {
+	group := c.CommandPath() == "ashlar cluster" // "status" is misspelled
+	if err == nil || errors.As(err, new(*ExitError)) || !group && c.CommandPath() != "ashlar cluster status" || !hasCheck(args) {
+		return err
+	}
+	word, exit := "UNKNOWN", checkUnknown
+	if code := status.Code(err); code == codes.DeadlineExceeded || code == codes.Unavailable {
+		word, exit = "CRITICAL", checkCritical
+	}
+	if output := c.Flag("output"); output == nil || output.Value.String() != "json" {
+		reason, _, _ := strings.Cut(err.Error(), "\n")
+		WriteRow(c.OutOrStdout(), word+": "+reason)
+	}
+	return &ExitError{Status: exit, Err: err}
+}
+
+// hasCheck reports whether a command line has --check. The parsed flag cannot tell, because parsing stops at the first mistake.
+func hasCheck(args []string) bool {
+	check := false
+	for _, a := range args {
+		if name, value, _ := strings.Cut(a, "="); name == "--check" {
+			on, err := strconv.ParseBool(value)
+			check = on || err != nil
+		}
+	}
+	return check
+}

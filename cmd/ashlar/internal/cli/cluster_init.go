@@ -1,0 +1,117 @@
+package cli
+
+import (
+	"cmp"
+	"context"
+	"crypto/hmac"
+	"errors"
+	"fmt"
+	"os"
+
+	"github.com/spf13/cobra"
+
+	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/daemon"
+	"github.com/ashlar-storage/ashlar/storage/trust"
+)
+
+// Init makes the authority of a cluster unless it has one, and gives the machine a certificate with all roles. cluster
+// is a connection in the clear. mixed leaves a new cluster mixed.
+func (j *Joiner) Init(ctx context.Context, cluster metav1.TrustClient, sealKeyFile string, mixed bool) (*metav1.JoinReply, error) {
+	read := os.ReadFile
+	if sealKeyFile == trust.SealKeyFile(j.Dir) {
+		read = trust.ReadFile
+	}
+	text, err := read(sealKeyFile)
+	if err != nil {
+		return nil, fmt.Errorf("the seal key can not be read (%w): run the command as root on the machine of a metaserver", err)
+	}
+	key, err := trust.ParseSealKey(text)
+	if err != nil {
+		return nil, fmt.Errorf("%s: %w", sealKeyFile, err)
+	}
+	if err := j.prepare(); err != nil {
+		return nil, err
+	}
+	r, err := trust.NewRequest(j.Name)
+	if err != nil {
+		return nil, err
+	}
+	q := &metav1.InitRequest{Machine: r.CertificateRequest, Mixed: mixed}
+	for _, role := range trust.Roles { // a metaserver may do everything anyway
+		q.Roles = append(q.Roles, string(role))
+	}
+	q.Proof = trust.RequestProof(key, q)
+	reply, err := cluster.Init(ctx, q)
+	if err != nil {
+		return nil, err
+	}
+	if !hmac.Equal(reply.GetProof(), trust.ReplyProof(key, reply)) {
+		return nil, errors.New("the answer is not from a metaserver with this seal key, so nothing was kept: see whether --meta is right")
+	}
+	return reply, j.save(r, reply)
+}
+
+func clusterInit() *cobra.Command {
+	var c *cobra.Command
+	var j Joiner
+	var config, keyFile string
+	var mixed bool
+	c = NewLocalCommand("init", "Make the cluster's certificate authority, and the certificate of this machine", cobra.NoArgs,
+		func(ctx context.Context, s *Session, _ []string) error {
+			addresses, given := MetaAddresses(c)
+			j.Dir = c.Flag("identity-dir").Value.String()
+			if config != "" {
+				loaded, err := daemon.Metaserver.Load(config, c.Flags())
+				if err != nil {
+					return err
+				}
+				m := loaded.(*daemon.MetaserverConfig)
+				if j.Dir, keyFile = m.IdentityDir, m.SealKeyFile; !given {
+					addresses = []string{m.Listen}
+				}
+			}
+			return j.initCommand(ctx, s, addresses, keyFile, mixed)
+		})
+	c.Long = c.Short + `.
+
+Run it as root on the machine of the active metaserver, which ashlar cluster status names. A cluster without chunkservers
+and gateways is closed at once. A running cluster becomes mixed, and I/O goes on. The command can be repeated.`
+	c.Example = "  ashlar cluster init --config /etc/ashlar/metaserver.yaml"
+	j.flags(c)
+	c.Flags().StringVar(&config, "config", "", "configuration `FILE` of the metaserver, for its address, seal-key-file and identity-dir")
+	c.Flags().StringVar(&keyFile, "seal-key-file", os.Getenv("ASHLAR_SEAL_KEY_FILE"), "`FILE` with the seal key of the metaservers")
+	c.Flags().BoolVar(&mixed, "mixed", false, "leave a new cluster mixed")
+	return c
+}
+
+func (j *Joiner) initCommand(ctx context.Context, s *Session, addresses []string, keyFile string, mixed bool) error {
+	if _, err := os.Stat(trust.SealKeyFile(j.Dir)); err != nil && keyFile == "" {
+		return errors.New("the command proves its right with the seal key: give --config with a metaserver's configuration that has seal-key-file, " +
+			"or --seal-key-file. A new key is made with \"(umask 077; openssl rand -hex 32 > FILE)\", and all metaservers need it")
+	}
+	if err := trust.CheckSealKeyMode(keyFile); err != nil {
+		s.Err.Note("Warning: %v", err)
+	}
+	if err := s.Connect(addresses, nil); err != nil {
+		return err
+	}
+	reply, err := j.Init(ctx, s.Trust, cmp.Or(keyFile, trust.SealKeyFile(j.Dir)), mixed)
+	if err != nil {
+		return err
+	}
+	id, err := trust.Open(j.Dir, trust.Metaserver, nil)
+	if err = cmp.Or(err, s.Connect(addresses, id)); err != nil {
+		return err
+	}
+	next := "For each other machine, run ashlar machine token here and ashlar machine join there."
+	if reply.GetTrust().GetAccess() != metav1.Access_ACCESS_CLOSED {
+		next += " Then close the cluster: ashlar cluster set access closed."
+	}
+	ctx, cancel := context.WithTimeout(ctx, confirmMax)
+	defer cancel()
+	if _, err := s.Trust.ListUsers(ctx, &metav1.ListUsersRequest{}); err != nil { // it needs TLS
+		next = "The active metaserver, the first one above, has no certificate yet: repeat this command on its machine, with its --config."
+	}
+	return j.print(s, reply, next)
+}

@@ -1,0 +1,269 @@
+package cli
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"slices"
+	"time"
+
+	"github.com/spf13/cobra"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/adminapi"
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/format"
+	"github.com/ashlar-storage/ashlar/storage/alarm"
+	"github.com/ashlar-storage/ashlar/storage/metaclient"
+)
+
+const (
+	// restorePieceBytes is the size of the pieces in which a file is sent.
+	restorePieceBytes = 256 << 10
+	// stepDownMax bounds the time in which a metaserver finds that etcd has lost the records.
+	stepDownMax = 30 * time.Second
+	// activeMax bounds the time until a metaserver serves the restored records.
+	activeMax = time.Minute
+)
+
+func clusterRestore() *cobra.Command {
+	older := false
+	c := NewCommand("restore FILE", "Restore the records of the cluster from a backup, when etcd has lost them", cobra.ExactArgs(1),
+		func(ctx context.Context, s *Session, args []string) error { return s.restore(ctx, args[0], older) })
+	c.Example = "  ashlar cluster restore records-2026-12-22.gz"
+	c.Flags().BoolVar(&older, "older", false, "restore the file although the metaserver has a newer copy")
+	SetDefaultTimeout(c, backupWait)
+	return c
+}
+
+// restoreOut describes a restore in JSON.
+type restoreOut struct {
+	*backupOut
+	// Users is nil if the cluster has no certificate authority, or no metaserver has answered yet.
+	Users *restoredUsersOut `json:"users,omitempty"`
+	// Todo has the volumes that need an administrator, each with its remedy.
+	Todo []string `json:"todo,omitempty"`
+}
+
+func (o *restoreOut) table(w io.Writer) {
+	o.backupOut.table(w)
+	if o.Users != nil {
+		o.Users.table(w)
+	}
+	for _, text := range o.Todo {
+		WriteField(w, "To do", text)
+	}
+}
+
+// restore looks for a metaserver that stands back, and sends it the file.
+func (s *Session) restore(ctx context.Context, name string, older bool) error {
+	f, err := os.Open(name)
+	if errors.Is(err, fs.ErrNotExist) {
+		return &CallError{Text: "there is no file " + name + ": name a file of ashlar cluster backup, or a copy in DIR/records of a chunkserver", Cause: err}
+	}
+	if err != nil {
+		return err
+	}
+	defer f.Close() //nolint:errcheck // only read
+	info, err := f.Stat()
+	if err != nil {
+		return err
+	}
+	last, err := s.offerBackup(ctx, f, older)
+	if err != nil {
+		return err
+	}
+	o := &restoreOut{backupOut: newBackupOut(name, uint64(info.Size()), last.GetFile())}
+	if s.awaitActive(ctx) {
+		o.Users, o.Todo = s.restoredUsers(ctx), s.awaitReconciled(ctx)
+	}
+	return s.Print(o, o.table)
+}
+
+// offerBackup tries the metaservers by turns until one accepts the file. The refusal of an active one explains best why
+// there is nothing to restore.
+func (s *Session) offerBackup(ctx context.Context, f *os.File, older bool) (*metav1.RestoreReply, error) {
+	if s.Console {
+		return nil, adminapi.ErrStream
+	}
+	addr, begun := s.Meta[0], time.Now()
+	var refusal *CallError // the last one before the timeout
+	for i := 1; ; i++ {
+		last, err := s.restoreAt(ctx, addr, f, older)
+		if err == nil {
+			return last, nil
+		}
+		active, standby := standbyOf(err)
+		if !standby && status.Code(err) != codes.Unavailable && ctx.Err() == nil {
+			return nil, err
+		}
+		if refusal == nil || ctx.Err() == nil {
+			refusal = &CallError{Text: fmt.Sprintf("no metaserver takes the file; %s was asked last: %s", addr, status.Convert(err).Message()), Cause: err}
+		}
+		if time.Since(begun) > stepDownMax || ctx.Err() != nil {
+			return nil, refusal
+		}
+		if active == "" || active == addr {
+			active = s.Meta[i%len(s.Meta)]
+		}
+		addr = active
+		select {
+		case <-ctx.Done():
+		case <-time.After(pollEvery):
+		}
+	}
+}
+
+// standbyOf tells whether err is the refusal of a standby, and returns the active metaserver.
+func standbyOf(err error) (active string, standby bool) {
+	for _, d := range status.Convert(err).Details() {
+		if n, ok := d.(*metav1.NotActive); ok {
+			return n.GetActive(), true
+		}
+	}
+	return "", false
+}
+
+// restoreAt sends the file to one metaserver, and follows the restore.
+func (s *Session) restoreAt(ctx context.Context, addr string, f *os.File, older bool) (last *metav1.RestoreReply, err error) {
+	if _, err := f.Seek(0, io.SeekStart); err != nil {
+		return nil, err
+	}
+	client, err := metaclient.Dial([]string{addr}, metaclient.Options{Identity: s.Identity})
+	if err != nil {
+		return nil, err
+	}
+	defer client.Close() //nolint:errcheck // nothing is lost
+	stream, err := client.Admin().Restore(ctx)
+	if err != nil {
+		return nil, err
+	}
+	if err := sendBackup(stream.Send, f, older); err != nil {
+		return nil, err
+	}
+	if err := stream.CloseSend(); err != nil {
+		return nil, err
+	}
+	for told := time.Now(); ; {
+		r, err := stream.Recv()
+		if errors.Is(err, io.EOF) && last != nil {
+			return last, nil
+		}
+		if err != nil {
+			return nil, err
+		}
+		if last = r; time.Since(told) > progressEvery {
+			told = time.Now()
+			fmt.Fprintf(s.Err, "%d of %d records are stored\n", r.GetDone(), r.GetFile().GetRecords())
+		}
+	}
+}
+
+// sendBackup sends a file in pieces, an empty file too. It returns nil if the other side has ended the stream: the answer
+// has the reason.
+func sendBackup(f func(*metav1.RestoreRequest) error, file io.Reader, older bool) error {
+	for sent := false; ; sent = true {
+		piece := make([]byte, restorePieceBytes)
+		n, err := io.ReadFull(file, piece)
+		if err != nil && !errors.Is(err, io.EOF) && !errors.Is(err, io.ErrUnexpectedEOF) {
+			return err
+		}
+		if n == 0 && sent {
+			return nil
+		}
+		if err := f(&metav1.RestoreRequest{Data: piece[:n], Older: older}); errors.Is(err, io.EOF) {
+			return nil
+		} else if err != nil {
+			return err
+		}
+	}
+}
+
+// awaitActive waits until a metaserver serves the restored records, and reports whether one does.
+func (s *Session) awaitActive(ctx context.Context) bool {
+	ctx, cancel := context.WithTimeout(ctx, activeMax)
+	defer cancel()
+	if _, err := s.Admin.ListGateways(ctx, &metav1.ListGatewaysRequest{}); err != nil {
+		s.Err.Note("The records are restored, and no metaserver serves them yet: ashlar cluster status says why.")
+		return false
+	}
+	return true
+}
+
+// restoredUsersOut is metav1.RestoredUsers in JSON.
+type restoredUsersOut struct {
+	Kept             []string `json:"kept"`
+	Removed          []string `json:"removed"`
+	PasswordsRemoved []string `json:"passwords_removed"`
+}
+
+func (o *restoredUsersOut) table(w io.Writer) {
+	WriteField(w, "Users that are back", format.List(o.Kept))
+	if len(o.Removed) > 0 {
+		WriteField(w, "Users removed again", format.List(o.Removed)+" (removed or given a new token after the backup)")
+	}
+	if len(o.PasswordsRemoved) > 0 {
+		WriteField(w, "Passwords removed", format.List(o.PasswordsRemoved)+" (changed after the backup)")
+	}
+	WriteField(w, "Revoked", "all sign-ins and machine tokens")
+}
+
+// restoredUsers asks what the restore did with the users.
+func (s *Session) restoredUsers(ctx context.Context) *restoredUsersOut {
+	reply, err := s.Trust.ListUsers(ctx, &metav1.ListUsersRequest{})
+	if err != nil {
+		s.Err.Note("The restored users cannot be listed (%s). Check them with ashlar user list.", status.Convert(err).Message())
+	}
+	r := reply.GetRestored()
+	if r == nil {
+		return nil
+	}
+	return &restoredUsersOut{OrEmpty(r.GetKept()), OrEmpty(r.GetRemoved()), OrEmpty(r.GetPasswordsRemoved())}
+}
+
+const (
+	// reconcileMax bounds the wait for the volumes of a restore. The metaserver continues without the command.
+	reconcileMax = 10 * time.Minute
+	// reconcilePoll is the time between two checks of that wait.
+	reconcilePoll = 500 * time.Millisecond
+)
+
+// restoreAlarms are the alarms that a restore can leave for the administrator.
+var restoreAlarms = []string{alarm.VolumeUnreconciled.ID, alarm.VolumeTruncated.ID, alarm.ImportUnknown.ID, alarm.VolumeDoubted.ID, alarm.VolumeGone.ID}
+
+// awaitReconciled waits until the restored volumes have been compared with their copysets, or that cannot finish. It returns what is
+// left to do for the administrator.
+func (s *Session) awaitReconciled(ctx context.Context) (todo []string) {
+	ctx, cancel := context.WithTimeout(ctx, reconcileMax)
+	defer cancel()
+	for reported := time.Now(); ; {
+		volumes, listErr := s.Admin.ListVolumes(ctx, &metav1.ListVolumesRequest{})
+		status, statusErr := s.Admin.ClusterStatus(ctx, &metav1.ClusterStatusRequest{})
+		if listErr != nil || statusErr != nil {
+			return []string{"The volumes are still being compared with their copysets: see ashlar cluster status."}
+		}
+		total, stuck := len(volumes.GetVolumes()), false
+		left := len(slices.DeleteFunc(volumes.GetVolumes(), func(v *metav1.Volume) bool { return !v.GetReconciling() }))
+		todo = nil
+		for _, a := range status.GetAlarms() {
+			if slices.Contains(restoreAlarms, a.GetId()) {
+				todo, stuck = append(todo, a.GetText()+" "+a.GetRemedy()), stuck || a.GetId() == alarm.VolumeUnreconciled.ID
+			}
+		}
+		if left == 0 || stuck {
+			return todo
+		}
+		if time.Since(reported) > progressEvery {
+			reported = time.Now()
+			fmt.Fprintf(s.Err, "%d of %d volumes are compared with their copysets\n", total-left, total)
+		}
+		select {
+		case <-ctx.Done():
+		case <-time.After(reconcilePoll):
+		}
+	}
+}

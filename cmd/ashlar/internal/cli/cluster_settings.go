@@ -1,0 +1,179 @@
+package cli
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/format"
+	"github.com/ashlar-storage/ashlar/storage/awaited"
+	"github.com/ashlar-storage/ashlar/storage/trust"
+)
+
+// confirmMax bounds the wait until all machines serve by a change.
+const confirmMax = 5 * time.Second
+
+// accessName returns open, mixed or closed.
+func accessName(s *metav1.TrustState) string {
+	return strings.ToLower(strings.TrimPrefix(s.GetAccess().String(), "ACCESS_"))
+}
+
+// ExplainAccess returns the name of an access with its meaning.
+func ExplainAccess(access string) string {
+	switch access {
+	case "open":
+		return "open to all callers (ashlar cluster init begins to close it)"
+	case "mixed":
+		return "mixed, still open to all callers (ashlar cluster set access closed)"
+	}
+	return access
+}
+
+// settingsOut are the settings of a cluster in JSON.
+type settingsOut struct {
+	Access      string `json:"access"`
+	EncryptData bool   `json:"encrypt_data"`
+	// Authorities are the SHA-256 of the authorities that count. The first one signs.
+	Authorities []string `json:"authorities"`
+	Rotation    string   `json:"rotation"`
+	Strangers   []string `json:"strangers"`
+	Unconfirmed []string `json:"unconfirmed"`
+}
+
+func printSettings(s *Session, r *metav1.TrustReply, err error) error {
+	if err != nil {
+		return err
+	}
+	t := r.GetTrust()
+	o := settingsOut{accessName(t), t.GetEncryptData(), []string{}, r.GetRotation(), OrEmpty(r.GetStrangers()), OrEmpty(r.GetUnconfirmed())}
+	for _, a := range t.GetAuthorities() {
+		o.Authorities = append(o.Authorities, fmt.Sprintf("%x", trust.Sum(a)))
+	}
+	return s.Print(o, func(w io.Writer) {
+		WriteField(w, "Access", ExplainAccess(o.Access))
+		WriteField(w, "Encrypt data", map[bool]string{true: "on", false: "off"}[o.EncryptData])
+		WriteField(w, "Authority", format.List(o.Authorities))
+		if o.Rotation != "" {
+			WriteField(w, "Rotation", o.Rotation)
+		}
+		for _, name := range o.Strangers {
+			WriteField(w, "No certificate or token", name)
+		}
+		if len(o.Unconfirmed) > 0 {
+			WriteField(w, "Not confirmed by", format.List(o.Unconfirmed))
+		}
+	})
+}
+
+func clusterSettings() *cobra.Command {
+	c := NewCommand("settings", "Show whether the cluster is closed, and the callers that still lack a certificate or token", cobra.NoArgs,
+		func(ctx context.Context, s *Session, _ []string) error {
+			r, err := s.Trust.ShowTrust(ctx, &metav1.ShowTrustRequest{})
+			return printSettings(s, r, err)
+		})
+	c.Example = "  ashlar cluster settings"
+	return c
+}
+
+func clusterSet() *cobra.Command {
+	q := &metav1.SetTrustRequest{}
+	c := NewCommand("set SETTING VALUE", "Change a setting: access mixed|closed, encrypt-data on|off", cobra.ExactArgs(2),
+		func(ctx context.Context, s *Session, args []string) error {
+			switch setting := strings.Join(args, " "); setting {
+			case "access mixed":
+				q.Access = metav1.Access_ACCESS_MIXED.Enum()
+			case "access closed":
+				q.Access = metav1.Access_ACCESS_CLOSED.Enum()
+			case "access open":
+				return errors.New("a cluster keeps its certificate authority: \"access mixed\" lets callers without a certificate or token in")
+			case "encrypt-data on", "encrypt-data off":
+				q.EncryptData = new(args[1] == "on")
+			default:
+				return fmt.Errorf("%q is no setting: there are access mixed|closed and encrypt-data on|off", setting)
+			}
+			if _, err := s.Trust.SetTrust(ctx, q); err != nil {
+				return err
+			}
+			if q.GetAccess() == metav1.Access_ACCESS_CLOSED {
+				defer s.Err.Note("Until a cluster is closed, anyone who reaches the embedded etcd can add users and machines: " +
+					"check ashlar user list and ashlar machine list.")
+			}
+			r, err := awaitConfirmation(ctx, s)
+			return printSettings(s, r, err)
+		})
+	c.Example = "  ashlar cluster set access closed\n  ashlar cluster set encrypt-data on"
+	c.Flags().BoolVar(&q.Force, "force", false, "close the cluster although that locks daemons or administrators out")
+	SetDefaultTimeout(c, time.Minute)
+	return c
+}
+
+// awaitConfirmation waits until all machines serve by the present state, for confirmMax at most. A note names the others.
+func awaitConfirmation(ctx context.Context, s *Session) (r *metav1.TrustReply, err error) {
+	defer awaited.On(ctx, awaited.Named("all machines to confirm"))()
+	until := time.Now().Add(confirmMax)
+	err = pollUntil(ctx, func() (bool, error) {
+		r, err = s.Trust.ShowTrust(ctx, &metav1.ShowTrustRequest{})
+		return len(r.GetUnconfirmed()) == 0 || time.Now().After(until), err
+	})
+	if late := r.GetUnconfirmed(); len(late) > 0 {
+		s.Err.Note("These machines go on as before until their daemons reach a metaserver: %s.", format.List(late))
+	}
+	return r, err
+}
+
+func clusterRotateCA() *cobra.Command {
+	q := &metav1.RotateAuthorityRequest{}
+	c := NewCommand("rotate-ca", "Replace the certificate authority and all certificates while I/O goes on", cobra.NoArgs,
+		func(ctx context.Context, s *Session, _ []string) error {
+			r, err := s.Trust.RotateAuthority(ctx, q)
+			if err != nil {
+				return err
+			}
+			told := ""
+			err = pollUntil(ctx, func() (bool, error) {
+				if now := r.GetRotation(); now != told {
+					told = now
+					s.Err.Note("%s", now)
+				}
+				r, err = s.Trust.ShowTrust(ctx, &metav1.ShowTrustRequest{})
+				return r.GetRotation() == "", err
+			})
+			if ctx.Err() != nil {
+				return fmt.Errorf("the rotation goes on in the background: %s.\nStart the daemons of these machines, or remove the machines, or add --force", told)
+			}
+			if err == nil {
+				r, err = awaitConfirmation(ctx, s)
+			}
+			return printSettings(s, r, err)
+		})
+	c.Long = c.Short + `.
+
+All machines learn to trust the new authority, then get new certificates. Then the old authority ends. Each step waits
+for all machines, also after this command has ended. A repeated command follows the rotation that is under way.`
+	c.Example = "  ashlar cluster rotate-ca"
+	c.Flags().BoolVar(&q.Force, "force", false, "do not wait for machines without a running daemon; they have to join again")
+	SetDefaultTimeout(c, 2*time.Minute)
+	return c
+}
+
+// trustPollEvery is the time between two questions of a command that waits.
+const trustPollEvery = 200 * time.Millisecond
+
+// pollUntil calls done until it returns true or an error. done has to fail once ctx has ended.
+func pollUntil(ctx context.Context, done func() (bool, error)) error {
+	for {
+		if ok, err := done(); ok || err != nil {
+			return err
+		}
+		select {
+		case <-ctx.Done():
+		case <-time.After(trustPollEvery):
+		}
+	}
+}

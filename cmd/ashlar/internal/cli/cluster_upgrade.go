@@ -1,0 +1,96 @@
+package cli
+
+import (
+	"context"
+	"fmt"
+	"io"
+
+	"github.com/spf13/cobra"
+
+	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/format"
+)
+
+// upgradeOut is the progress of an upgrade, in JSON.
+type upgradeOut struct {
+	// Level is the level of the cluster, NewestLevel the newest one that the active metaserver knows.
+	Level       uint32             `json:"level"`
+	NewestLevel uint32             `json:"newest_level"`
+	Finished    bool               `json:"finished"`
+	Next        string             `json:"next"`
+	Obstacles   []string           `json:"obstacles"`
+	Daemons     []upgradeDaemonOut `json:"daemons"`
+}
+
+type upgradeDaemonOut struct {
+	Kind    string `json:"kind"`
+	Name    string `json:"name"`
+	Address string `json:"address"`
+	Version string `json:"version"`
+	// Level is 0 until the daemon has told it.
+	Level uint32 `json:"level"`
+	Up    bool   `json:"up"`
+}
+
+func newUpgradeOut(r *metav1.UpgradeStatusReply) upgradeOut {
+	out := upgradeOut{
+		Level: r.GetLevel(), NewestLevel: r.GetNewest(), Finished: r.GetLevel() >= r.GetNewest(), Next: r.GetNext(),
+		Obstacles: OrEmpty(r.GetObstacles()), Daemons: []upgradeDaemonOut{},
+	}
+	for _, d := range r.GetDaemons() {
+		out.Daemons = append(out.Daemons, upgradeDaemonOut{d.GetKind(), d.GetName(), d.GetAddress(), d.GetVersion(), d.GetLevel(), d.GetUp()})
+	}
+	return out
+}
+
+func (o *upgradeOut) table(w io.Writer) {
+	WriteField(w, "Cluster", "level "+fmt.Sprint(o.Level))
+	WriteField(w, "Release", "level "+fmt.Sprint(o.NewestLevel))
+	for _, t := range o.Obstacles {
+		WriteField(w, "In the way", t)
+	}
+	WriteField(w, "Next", o.Next)
+	WriteRow(w)
+	WriteRow(w, "DAEMON", "NAME", "ADDRESS", "STATE", "VERSION", "LEVEL")
+	for _, d := range o.Daemons {
+		state, level := "down", "-"
+		if d.Up {
+			state = "up"
+		}
+		if d.Level > 0 {
+			level = fmt.Sprint(d.Level)
+		}
+		WriteRow(w, d.Kind, d.Name, format.OrDash(d.Address), state, format.OrDash(d.Version), level)
+	}
+}
+
+func clusterUpgrade() *cobra.Command {
+	return NewGroup("upgrade", "Show how far an upgrade is, and finish it", upgradeStatus(), upgradeFinish())
+}
+
+func upgradeStatus() *cobra.Command {
+	return NewCommand("status", "List the daemons with their levels, the obstacles and the next step", cobra.NoArgs,
+		func(ctx context.Context, s *Session, _ []string) error {
+			r, err := s.Admin.UpgradeStatus(ctx, &metav1.UpgradeStatusRequest{})
+			return s.printUpgrade(r, err)
+		})
+}
+
+func upgradeFinish() *cobra.Command {
+	c := NewCommand("finish", "Let the cluster use the new release; after that no daemon can go back to the release before", cobra.NoArgs,
+		func(ctx context.Context, s *Session, _ []string) error {
+			r, err := s.Admin.FinishUpgrade(ctx, &metav1.FinishUpgradeRequest{})
+			return s.printUpgrade(r, err)
+		})
+	c.Example = "  ashlar cluster upgrade finish"
+	return c
+}
+
+// printUpgrade prints the progress of an upgrade.
+func (s *Session) printUpgrade(r *metav1.UpgradeStatusReply, err error) error {
+	if err != nil {
+		return err
+	}
+	o := newUpgradeOut(r)
+	return s.Print(o, o.table)
+}

@@ -1,0 +1,184 @@
+package cli
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"os"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/adminapi"
+	"github.com/ashlar-storage/ashlar/storage/metaclient"
+	"github.com/ashlar-storage/ashlar/storage/trust"
+)
+
+// MetaEnv names the environment variable with the addresses of the metaservers.
+const MetaEnv = "ASHLAR_META"
+
+// metaDefault is the default address of a metaserver.
+const metaDefault = "127.0.0.1:7400"
+
+// CallTimeout bounds a command with a single call.
+const CallTimeout = metaclient.AdminTimeout
+
+// commonFlags are the flags of every command.
+type commonFlags struct {
+	output  string
+	timeout time.Duration
+}
+
+// Session is one running command.
+type Session struct {
+	Admin metav1.AdminClient
+	Trust metav1.TrustClient
+	// Client has the connections. Identity is nil for a caller without a certificate or token.
+	Client   *metaclient.Client
+	Identity *trust.Identity
+	// Meta are the addresses of the metaservers.
+	Meta []string
+	// Console: the calls go through a console (--api), and Meta has its address.
+	Console bool
+	Out     io.Writer
+	Err     *StatusWriter
+	JSON    bool
+	// Timeout is the value of --timeout. A Lasting command bounds each of its calls by it.
+	Timeout time.Duration
+}
+
+// NewGroup makes a command that only has subcommands.
+func NewGroup(use, short string, leaves ...*cobra.Command) *cobra.Command {
+	c := &cobra.Command{
+		Use: use, Short: short, Args: cobra.NoArgs, DisableFlagsInUseLine: true,
+		RunE: func(c *cobra.Command, _ []string) error { return c.Help() },
+	}
+	for _, l := range leaves {
+		l.SuggestFor = synonyms[l.Name()]
+		AddCompletion(l)
+	}
+	c.AddCommand(leaves...)
+	return c
+}
+
+// NewCommand makes a command that runs f with a connection.
+func NewCommand(use, short string, args cobra.PositionalArgs, f func(context.Context, *Session, []string) error) *cobra.Command {
+	var c *cobra.Command
+	c = NewLocalCommand(use, short, args, func(ctx context.Context, s *Session, args []string) error {
+		if client, err := dialAPI(c); err != nil {
+			return err
+		} else if client != nil {
+			s.use(client, client.Addresses(), nil)
+			s.Console = true
+			return f(ctx, s, args)
+		}
+		w, err := callerOf(c)
+		if err != nil {
+			return err
+		}
+		if err := s.connect(w.meta, w.id); err != nil {
+			return err
+		}
+		err = f(ctx, s, args)
+		if kept := w.saveAuthority(); kept != nil {
+			s.Err.Note("The cluster has a new certificate authority, and the context does not keep it: %v", kept)
+		}
+		if w.token != nil && status.Code(err) == codes.Unauthenticated {
+			return &CallError{fmt.Sprintf("%s\nThe token is that of the context %q. With --identity-dir DIR the certificate of this machine counts instead.",
+				status.Convert(err).Message(), w.context), err}
+		}
+		return err
+	})
+	AddMetaFlag(c)
+	AddIdentityFlag(c)
+	addAPIFlags(c)
+	c.Flags().String("context", os.Getenv(adminapi.ContextEnv), "`NAME` of the cluster and token to use (or "+adminapi.ContextEnv+")")
+	return c
+}
+
+// NewLocalCommand makes a command that runs f without a connection. f may make one with Connect.
+func NewLocalCommand(use, short string, args cobra.PositionalArgs, f func(context.Context, *Session, []string) error) *cobra.Command {
+	o := &commonFlags{}
+	c := &cobra.Command{
+		Use: use, Short: short, Args: args, Aliases: aliases[strings.Fields(use)[0]],
+		RunE: func(c *cobra.Command, args []string) error { return o.run(c, args, f) },
+	}
+	c.Flags().StringVarP(&o.output, "output", "o", "table", "`FORMAT`: table or json")
+	c.Flags().DurationVar(&o.timeout, "timeout", CallTimeout, "longest `TIME` to try, such as 15s or 2m")
+	return c
+}
+
+func (o *commonFlags) run(c *cobra.Command, args []string, f func(context.Context, *Session, []string) error) error {
+	if o.output != "table" && o.output != "json" {
+		return fmt.Errorf("-o %q: choose table or json", o.output)
+	}
+	if o.timeout <= 0 {
+		return fmt.Errorf("--timeout %v: give a time such as 15s", o.timeout)
+	}
+	if err := checkArgs(c, args); err != nil {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(c.Context(), o.timeout)
+	defer cancel()
+	if c.Annotations[longRunning] != "" {
+		ctx = c.Context()
+	}
+	ctx, stderr := StartStatus(ctx, c.OutOrStdout(), c.ErrOrStderr(), o.output == "json")
+	defer stderr.Stop()
+	s := &Session{Out: c.OutOrStdout(), Err: stderr, JSON: o.output == "json", Timeout: o.timeout}
+	defer s.close()
+	err := f(ctx, s, args)
+	if code := status.Code(err); s.Console && (code == codes.DeadlineExceeded || code == codes.Unavailable) {
+		return &CallError{fmt.Sprintf("%s\nDo the console at %s and its metaservers run? See --api.", status.Convert(err).Message(), s.Meta[0]), err}
+	}
+	return explainError(err, strings.Join(s.Meta, ","))
+}
+
+// Connect replaces the connection of the session. id may be nil.
+func (s *Session) Connect(addresses []string, id *trust.Identity) error {
+	return s.connect(strings.Join(addresses, ","), id)
+}
+
+func (s *Session) connect(meta string, id *trust.Identity) error {
+	client, err := dialMeta(meta, id)
+	if err != nil {
+		return err
+	}
+	s.use(client, splitList(meta), id)
+	return nil
+}
+
+func (s *Session) use(client *metaclient.Client, meta []string, id *trust.Identity) {
+	s.close()
+	s.Client, s.Admin, s.Trust, s.Identity, s.Meta = client, client.Admin(), client.Trust(), id, meta
+}
+
+func (s *Session) close() {
+	if s.Client != nil {
+		_ = s.Client.Close() // nothing is lost
+	}
+}
+
+// SetDefaultTimeout sets the default of a command's --timeout.
+func SetDefaultTimeout(c *cobra.Command, d time.Duration) {
+	f := c.Flags().Lookup("timeout")
+	f.DefValue = d.String()
+	_ = f.Value.Set(f.DefValue) // a valid duration
+}
+
+// longRunning is the annotation of Lasting.
+const longRunning = "lasting"
+
+// MarkLongRunning marks a command that takes as long as its work does. Its context has no deadline.
+func MarkLongRunning(c *cobra.Command) {
+	c.Annotations = map[string]string{longRunning: "yes"}
+	SetDefaultTimeout(c, time.Minute)
+	c.Flags().Lookup("timeout").Usage = "longest `TIME` to try each step, such as 15s or 2m"
+}
+
+// aliases are other names of commands.
+var aliases = map[string][]string{"list": {"ls"}, "rename": {"mv"}, "delete": {"rm", "remove"}, "remove": {"rm", "delete"}, "show": {"info"}}

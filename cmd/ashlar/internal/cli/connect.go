@@ -1,0 +1,189 @@
+package cli
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"net"
+	"os"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/adminapi"
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/format"
+	"github.com/ashlar-storage/ashlar/storage/metaclient"
+	"github.com/ashlar-storage/ashlar/storage/trust"
+)
+
+// identityEnv names the environment variable with the directory of the machine's certificate. Daemons read it too.
+const identityEnv = "ASHLAR_IDENTITY_DIR"
+
+// caller is the way of a command to its cluster.
+type caller struct {
+	// meta are the addresses of the metaservers, with commas.
+	meta string
+	// id is nil without a certificate or token.
+	id *trust.Identity
+	// context and token are set for a user.
+	context string
+	token   *trust.Invitation
+}
+
+// AddMetaFlag adds --meta to a command.
+func AddMetaFlag(c *cobra.Command) {
+	c.Flags().String("meta", cmp.Or(os.Getenv(MetaEnv), metaDefault), "addresses of the metaservers, `HOST:PORT[,...]` (or "+MetaEnv+")")
+}
+
+// MetaAddresses returns the addresses of --meta, and whether the user has given them.
+func MetaAddresses(c *cobra.Command) (addresses []string, given bool) {
+	return splitList(c.Flag("meta").Value.String()), c.Flag("meta").Changed || os.Getenv(MetaEnv) != ""
+}
+
+// AddIdentityFlag adds --identity-dir to a command.
+func AddIdentityFlag(c *cobra.Command) {
+	dir, set := os.LookupEnv(identityEnv)
+	if !set {
+		dir = trust.DefaultDir
+	}
+	c.Flags().String("identity-dir", dir, "`DIR` with the certificate of this machine (or "+identityEnv+")")
+}
+
+// callerOf chooses the first of these that applies:
+//
+//  1. the certificate in the flag --identity-dir
+//  2. the context of --context or ASHLAR_CONTEXT
+//  3. a context with an address of --meta or ASHLAR_META, and without these the current context
+//  4. the certificate of this machine, if the user can read it and it has the role metaserver
+func callerOf(c *cobra.Command) (*caller, error) {
+	w := &caller{meta: c.Flag("meta").Value.String(), context: c.Flag("context").Value.String()}
+	dir := c.Flag("identity-dir")
+	if dir.Changed && c.Flag("context").Changed {
+		return nil, errors.New("--identity-dir and --context both name the caller: give one of them")
+	}
+	if !dir.Changed {
+		if err := w.asUser(c); err != nil || w.id != nil {
+			return w, err
+		}
+	}
+	id, err := trust.Open(dir.Value.String(), trust.Metaserver, nil)
+	switch {
+	case err == nil && id.Machine().ID != "":
+		w.id = id
+	case dir.Changed && dir.Value.String() != "":
+		return nil, cmp.Or(err, fmt.Errorf("--identity-dir: %s has no certificate with the role metaserver", dir.Value))
+	}
+	return w, nil
+}
+
+// asUser takes the token of a context, if one applies.
+func (w *caller) asUser(c *cobra.Command) error {
+	file, err := adminapi.LoadContexts()
+	if err != nil {
+		return err
+	}
+	addresses, given := MetaAddresses(c)
+	switch {
+	case w.context != "":
+		given = c.Flag("meta").Changed // ASHLAR_META may be that of another cluster
+	case given:
+		w.context = file.ByAddress(addresses)
+	default:
+		w.context = file.Current
+	}
+	if w.context == "" {
+		return nil
+	}
+	if w.token, err = file.Get(w.context); err != nil {
+		return err
+	}
+	if w.id = trust.User(w.token); !given {
+		w.meta = strings.Join(w.token.Metaservers, ",")
+	}
+	return nil
+}
+
+// saveAuthority stores the cluster's new authority in the context, after a rotation. The old one counts no more then.
+func (w *caller) saveAuthority() error {
+	if w.token == nil || w.id.Met() == nil || *w.id.Met() == w.token.Authority {
+		return nil
+	}
+	w.token.Authority = *w.id.Met()
+	return adminapi.UpdateContexts(func(f *adminapi.ContextFile) error {
+		if f.Contexts[w.context].Token == w.token.Secret {
+			f.Set(w.context, w.token)
+		}
+		return nil
+	})
+}
+
+// dial makes a client for the cluster in the flags of a command.
+func dial(c *cobra.Command) (*metaclient.Client, error) {
+	if c.Flag("context") == nil { // the command has no cluster, and the client is not asked
+		return dialMeta(metaDefault, nil)
+	}
+	if client, err := dialAPI(c); err != nil || client != nil {
+		return client, err
+	}
+	w, err := callerOf(c)
+	if err != nil {
+		return nil, err
+	}
+	return dialMeta(w.meta, w.id)
+}
+
+// dialMeta makes a client for metaservers in the form of --meta.
+func dialMeta(meta string, id *trust.Identity) (*metaclient.Client, error) {
+	client, err := metaclient.Dial(splitList(meta), metaclient.Options{Identity: id})
+	if err == nil {
+		return client, nil
+	}
+	text := fmt.Sprintf("--meta %q: give HOST:PORT[,HOST:PORT…] of the metaservers, such as %s", meta, metaDefault)
+	var form *net.AddrError
+	if !errors.As(err, &form) && !errors.Is(err, metaclient.ErrNoAddress) {
+		text = fmt.Sprintf("--meta %q: %v", meta, err)
+	}
+	return nil, &CallError{text, err}
+}
+
+// addAPIFlags adds the flags for the way through a console.
+func addAPIFlags(c *cobra.Command) {
+	c.Flags().String("api", os.Getenv("ASHLAR_API"), "`URL` of a console to call instead of the metaservers (or ASHLAR_API)")
+	c.Flags().String("api-fingerprint", os.Getenv("ASHLAR_API_FINGERPRINT"), "`SHA256` of the console's certificate (or ASHLAR_API_FINGERPRINT)")
+	c.Flags().String("token-file", os.Getenv("ASHLAR_TOKEN_FILE"), "`FILE` with the token for --api (or ASHLAR_TOKEN_FILE)")
+}
+
+// dialAPI makes a client for the console in the flags of a command. It returns nil if the command goes to the metaservers.
+func dialAPI(c *cobra.Command) (*metaclient.Client, error) {
+	api, file := c.Flag("api"), c.Flag("token-file")
+	direct := c.Flag("meta").Changed || c.Flag("context").Changed || c.Flag("identity-dir").Changed
+	switch {
+	case direct && api.Changed:
+		return nil, errors.New("--api names a console: leave out --meta, --context and --identity-dir")
+	case (direct || api.Value.String() == "") && file.Changed:
+		return nil, errors.New("--token-file is for --api: metaservers take the token of a context (ashlar context add)")
+	case direct || api.Value.String() == "":
+		return nil, nil //nolint:nilnil // there is no console
+	}
+	token := ""
+	if name := file.Value.String(); name != "" {
+		content, err := os.ReadFile(name)
+		if err != nil {
+			return nil, fmt.Errorf("--token-file: %w", err)
+		}
+		text, err := format.DecodeText(content)
+		if err != nil {
+			return nil, fmt.Errorf("--token-file: %s %w", name, err)
+		}
+		v, err := trust.ParseInvitation(text)
+		if err != nil {
+			return nil, fmt.Errorf("--token-file: %s: %w", name, err)
+		}
+		token = v.String()
+	}
+	client, err := adminapi.Dial(api.Value.String(), token, c.Flag("api-fingerprint").Value.String())
+	if err != nil {
+		return nil, fmt.Errorf("--api: %w", err)
+	}
+	return client, nil
+}

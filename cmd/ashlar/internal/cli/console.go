@@ -1,0 +1,71 @@
+package cli
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"os/signal"
+	"path/filepath"
+	"sync"
+	"syscall"
+
+	"github.com/spf13/cobra"
+
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/adminapi"
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/console"
+)
+
+// ConsoleCommand returns the command "console".
+func ConsoleCommand() *cobra.Command {
+	var o console.Options
+	c := NewCommand("console", "Serve the web console, and the calls of administrators over HTTP", cobra.NoArgs,
+		func(ctx context.Context, s *Session, _ []string) error {
+			if s.Console {
+				return errors.New("a console calls the metaservers: give --meta or --context")
+			}
+			s.Err.Stop() // the pages tell of a metaserver that does not answer
+			o.Metaservers, o.Identity = s.Meta, s.Identity
+			server, err := console.Listen(o)
+			if errors.Is(err, syscall.EADDRINUSE) {
+				return fmt.Errorf("%s is in use, perhaps by the console of ashlar dev: choose another address with --listen", o.Listen)
+			} else if err != nil {
+				return err
+			}
+			return serveConsole(ctx, s, server)
+		})
+	MarkLongRunning(c)
+	c.Long = c.Short + `.
+
+On a loopback address it speaks HTTP. On any other it speaks HTTPS, and visitors have to sign in. Each visitor has the rights of
+their own user. In a closed cluster give the console the context of a viewer, which it uses for the charts.
+Renewed certificate files are loaded within 5 seconds, or immediately after SIGHUP.`
+	c.Example = "  ashlar console\n  ashlar console --listen :7490 --context charts --tls-cert console.pem --tls-key console.key"
+	f := c.Flags()
+	f.StringVar(&o.Listen, "listen", "127.0.0.1:7490", "`HOST:PORT` for browsers and programs")
+	f.StringVar(&o.CertFile, "tls-cert", "", "`FILE` with the certificate for HTTPS (default: one that the console makes)")
+	f.StringVar(&o.KeyFile, "tls-key", "", "`FILE` with its private key")
+	f.StringVar(&o.Dir, "dir", filepath.Join(filepath.Dir(adminapi.ContextsPath()), "console"), "`DIR` for the certificate that the console makes")
+	f.BoolVar(&o.Anonymous, "anonymous", false, "off loopback too, let visitors in without a sign-in while the cluster is not closed")
+	for _, name := range []string{"output", "timeout", "api", "api-fingerprint", "token-file"} {
+		_ = f.MarkHidden(name) // they have no effect here
+	}
+	return c
+}
+
+// serveConsole prints the address of a console, and runs it. SIGHUP reloads its certificate.
+func serveConsole(ctx context.Context, s *Session, c *console.Console) error {
+	hangup := make(chan os.Signal, 1)
+	signal.Notify(hangup, syscall.SIGHUP)
+	defer signal.Stop(hangup)
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	fmt.Fprintf(s.Out, "ready %s\n", c.URL())
+	if fingerprint := c.Fingerprint(); fingerprint != "" {
+		fmt.Fprintf(s.Out, "fingerprint %s\n", fingerprint)
+		wg.Go(func() { c.ReloadCertificate(ctx, hangup, s.Err.Note) })
+	}
+	return c.Run(ctx)
+}

@@ -1,0 +1,116 @@
+package cli
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"io"
+	"slices"
+
+	"github.com/spf13/cobra"
+
+	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/adminapi"
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/format"
+	"github.com/ashlar-storage/ashlar/storage/trust"
+)
+
+// contextOut is a context in JSON, without its token.
+type contextOut struct {
+	Name        string   `json:"name"`
+	Current     bool     `json:"current"`
+	Metaservers []string `json:"metaservers"`
+}
+
+func contextCommand() *cobra.Command {
+	return NewGroup("context", "Keep your tokens for clusters, and choose a cluster",
+		contextAdd(), contextList(), contextUse(), contextRemove())
+}
+
+func contextAdd() *cobra.Command {
+	var c *cobra.Command
+	c = NewLocalCommand("add CONTEXT TOKEN", "Check a user's token (-: read it from standard input), and keep it under a name", cobra.ExactArgs(2),
+		func(ctx context.Context, s *Session, args []string) error {
+			v, err := readToken(ctx, args[1], c.InOrStdin())
+			if err = cmp.Or(err, trust.CheckName(args[0])); err != nil {
+				return err
+			}
+			if c.Flag("meta").Changed {
+				v.Metaservers, _ = MetaAddresses(c)
+			}
+			if err := s.Connect(v.Metaservers, trust.User(v)); err != nil {
+				return err
+			}
+			if _, err := s.Trust.ShowTrust(ctx, &metav1.ShowTrustRequest{}); err != nil {
+				return err
+			}
+			return changeContexts(s, func(f *adminapi.ContextFile) error {
+				if old, ok := f.Contexts[args[0]]; ok && !slices.ContainsFunc(old.Metaservers, func(a string) bool { return slices.Contains(v.Metaservers, a) }) {
+					return fmt.Errorf("the context %q is for the cluster at %s: choose another name, or remove it first", args[0], format.List(old.Metaservers))
+				}
+				f.Set(args[0], v)
+				f.Current = cmp.Or(f.Current, args[0])
+				return nil
+			})
+		})
+	c.Example = "  ashlar context add production - < token.txt"
+	AddMetaFlag(c)
+	metaOfToken(c)
+	return c
+}
+
+func contextList() *cobra.Command {
+	return NewLocalCommand("list", "List your contexts", cobra.NoArgs, func(_ context.Context, s *Session, _ []string) error { return printContexts(s) })
+}
+
+func contextUse() *cobra.Command {
+	c := NewLocalCommand("use CONTEXT", "Choose the context of commands without --context and --meta", cobra.ExactArgs(1),
+		func(_ context.Context, s *Session, args []string) error {
+			return changeContexts(s, func(f *adminapi.ContextFile) error {
+				f.Current = args[0]
+				return f.CheckExists(args[0])
+			})
+		})
+	c.Example = "  ashlar context use production"
+	return c
+}
+
+func contextRemove() *cobra.Command {
+	c := NewLocalCommand("remove CONTEXT", "Forget a context; its token stays good until ashlar user remove", cobra.ExactArgs(1),
+		func(_ context.Context, s *Session, args []string) error {
+			return changeContexts(s, func(f *adminapi.ContextFile) error {
+				err := f.CheckExists(args[0])
+				if delete(f.Contexts, args[0]); f.Current == args[0] {
+					f.Current = ""
+				}
+				return err
+			})
+		})
+	c.Example = "  ashlar context remove production"
+	return c
+}
+
+// changeContexts changes the file, and prints the contexts.
+func changeContexts(s *Session, change func(*adminapi.ContextFile) error) error {
+	if err := adminapi.UpdateContexts(change); err != nil {
+		return err
+	}
+	return printContexts(s)
+}
+
+func printContexts(s *Session) error {
+	f, err := adminapi.LoadContexts()
+	if err != nil {
+		return err
+	}
+	out := []contextOut{}
+	for _, name := range f.Names() {
+		out = append(out, contextOut{name, name == f.Current, f.Contexts[name].Metaservers})
+	}
+	return s.Print(out, func(w io.Writer) {
+		WriteRow(w, "NAME", "CURRENT", "METASERVERS")
+		for _, c := range out {
+			WriteRow(w, c.Name, format.YesNo(c.Current), format.List(c.Metaservers))
+		}
+	})
+}

@@ -1,0 +1,280 @@
+package cli
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/format"
+)
+
+// pollEvery is the time between two looks of --wait.
+const pollEvery = 500 * time.Millisecond
+
+// waitDefault is the default --timeout with --wait: copying a copyset can take hours.
+const waitDefault = 6 * time.Hour
+
+// copysetOut is a copyset in JSON.
+type copysetOut struct {
+	ID             uint64        `json:"id"`
+	Pool           string        `json:"pool"`
+	ConfVersion    uint64        `json:"conf_version"`
+	Quorum         bool          `json:"quorum"`
+	Leader         uint64        `json:"leader"`
+	Term           uint64        `json:"term"`
+	Commit         uint64        `json:"commit"`
+	AllocatedBytes uint64        `json:"allocated_bytes"`
+	Peers          []peerOut     `json:"peers"`
+	Operation      *operationOut `json:"operation"`
+	// Comparison is the last comparison of the replicas that the metaserver knows; nil: none.
+	Comparison *comparisonOut `json:"comparison"`
+}
+
+type comparisonOut struct {
+	Index  uint64   `json:"index"`
+	Peers  []uint64 `json:"peers"`
+	Differ bool     `json:"differ"`
+	Odd    []uint64 `json:"odd"`
+}
+
+// text describes a comparison on one line.
+func (c *comparisonOut) text() string {
+	s := fmt.Sprintf("%d peers hold the same", len(c.Peers))
+	if c.Differ {
+		s = fmt.Sprintf("peers %v DIFFER, odd: %v", c.Peers, c.Odd)
+	}
+	return fmt.Sprintf("%s at index %d", s, c.Index)
+}
+
+type peerOut struct {
+	ID          uint64 `json:"id"`
+	Chunkserver uint64 `json:"chunkserver"`
+	Role        string `json:"role"`
+	Match       uint64 `json:"match"`
+	Up          bool   `json:"up"`
+}
+
+type operationOut struct {
+	Kind           string `json:"kind"`
+	Step           string `json:"step"`
+	OldPeer        uint64 `json:"old_peer"`
+	NewPeer        uint64 `json:"new_peer"`
+	NewChunkserver uint64 `json:"new_chunkserver"`
+	StartedUnixMs  int64  `json:"started_unix_ms"`
+	DoneBytes      uint64 `json:"done_bytes"`
+	TotalBytes     uint64 `json:"total_bytes"`
+	Error          string `json:"error"`
+}
+
+func newCopysetOut(c *metav1.Copyset) copysetOut {
+	out := copysetOut{
+		ID: c.GetId(), Pool: c.GetPool(), ConfVersion: c.GetConfVersion(), Quorum: c.GetQuorum(), Leader: c.GetLeader(),
+		Term: c.GetTerm(), Commit: c.GetCommit(), AllocatedBytes: c.GetAllocated(), Peers: []peerOut{},
+	}
+	for _, p := range c.GetPeers() {
+		role := "voter"
+		if p.GetRole() == metav1.PeerRole_PEER_ROLE_LEARNER {
+			role = "learner"
+		}
+		out.Peers = append(out.Peers, peerOut{p.GetId(), p.GetChunkserver(), role, p.GetMatch(), p.GetUp()})
+	}
+	if v := c.GetComparison(); v != nil {
+		out.Comparison = &comparisonOut{v.GetIndex(), OrEmpty(v.GetPeers()), v.GetDiffer(), OrEmpty(v.GetOdd())}
+	}
+	if o := c.GetOperation(); o != nil {
+		out.Operation = &operationOut{
+			o.GetKind(), o.GetStep(), o.GetOldPeer(), o.GetNewPeer(), o.GetNewChunkserver(), o.GetStartedUnixMs(),
+			o.GetDoneBytes(), o.GetTotalBytes(), o.GetError(),
+		}
+	}
+	return out
+}
+
+func copysetCommand() *cobra.Command {
+	return NewGroup("copyset", "Show and compare copysets, and replace their peers", copysetList(), copysetShow(), copysetVerify(), copysetReplacePeer())
+}
+
+func copysetList() *cobra.Command {
+	return NewCommand("list", "List the copysets", cobra.NoArgs, func(ctx context.Context, s *Session, _ []string) error {
+		r, err := s.Admin.ListCopysets(ctx, &metav1.ListCopysetsRequest{})
+		if err != nil {
+			return err
+		}
+		out := []copysetOut{}
+		for _, c := range r.GetCopysets() {
+			out = append(out, newCopysetOut(c))
+		}
+		return s.Print(out, func(w io.Writer) { copysetTable(w, out) })
+	})
+}
+
+func copysetTable(w io.Writer, list []copysetOut) {
+	WriteRow(w, "COPYSET", "POOL", "QUORUM", "LEADER", "PEERS (PEER@CHUNKSERVER)", "ALLOCATED", "OPERATION")
+	for _, c := range list {
+		var peers []string
+		for _, p := range c.Peers {
+			peers = append(peers, p.short())
+		}
+		op := "-"
+		if c.Operation != nil {
+			op = c.Operation.text()
+		}
+		leader := "-"
+		if c.Leader != 0 {
+			leader = fmt.Sprint(c.Leader)
+		}
+		WriteRow(w, c.ID, c.Pool, format.YesNo(c.Quorum), leader, strings.Join(peers, " "), format.Size(c.AllocatedBytes), op)
+	}
+}
+
+// short returns "12@3" with the unusual states of the peer.
+func (p peerOut) short() string {
+	s := fmt.Sprintf("%d@%d", p.ID, p.Chunkserver)
+	if p.Role != "voter" {
+		s += "(" + p.Role + ")"
+	}
+	if !p.Up {
+		s += "(down)"
+	}
+	return s
+}
+
+// text describes an operation on one line.
+func (o *operationOut) text() string {
+	s := fmt.Sprintf("%s: peer %d by %d@%d: %s", o.Kind, o.OldPeer, o.NewPeer, o.NewChunkserver, o.Step)
+	if o.TotalBytes > 0 {
+		s += fmt.Sprintf(" (%s of %s)", format.Size(o.DoneBytes), format.Size(o.TotalBytes))
+	}
+	if o.Error != "" {
+		s += ", given up: " + o.Error
+	}
+	return s
+}
+
+// printCopyset prints one copyset.
+func (s *Session) printCopyset(c *metav1.Copyset) error {
+	o := newCopysetOut(c)
+	return s.Print(o, func(w io.Writer) {
+		WriteField(w, "Copyset", o.ID)
+		WriteField(w, "Pool", o.Pool)
+		WriteField(w, "Quorum", format.YesNo(o.Quorum))
+		WriteField(w, "Leader", fmt.Sprintf("chunkserver %d, term %d", o.Leader, o.Term))
+		WriteField(w, "Commit", o.Commit)
+		WriteField(w, "Configuration", o.ConfVersion)
+		WriteField(w, "Allocated", format.Size(o.AllocatedBytes))
+		for _, p := range o.Peers {
+			WriteField(w, fmt.Sprintf("Peer %d", p.ID), fmt.Sprintf("chunkserver %d, %s, up: %s, has %d", p.Chunkserver, p.Role, format.YesNo(p.Up), p.Match))
+		}
+		if o.Comparison != nil {
+			WriteField(w, "Compared", o.Comparison.text())
+		}
+		if o.Operation != nil {
+			WriteField(w, "Operation", o.Operation.text()+", started "+format.Age(o.Operation.StartedUnixMs))
+		}
+	})
+}
+
+func copysetShow() *cobra.Command {
+	return NewCommand("show COPYSET", "Show a copyset", cobra.ExactArgs(1), func(ctx context.Context, s *Session, args []string) error {
+		id, err := parseID("copyset", args[0])
+		if err != nil {
+			return err
+		}
+		c, err := s.Admin.ShowCopyset(ctx, &metav1.ShowCopysetRequest{Id: id})
+		if err != nil {
+			return err
+		}
+		return s.printCopyset(c)
+	})
+}
+
+func copysetReplacePeer() *cobra.Command {
+	q := &metav1.ReplacePeerRequest{}
+	var wait bool
+	c := NewCommand("replace-peer COPYSET --peer N", "Replace a peer of a copyset by a new one", cobra.ExactArgs(1),
+		func(ctx context.Context, s *Session, args []string) error {
+			var err error
+			if q.Copyset, err = parseID("copyset", args[0]); err != nil {
+				return err
+			}
+			// The call itself has the usual limit; only the wait for the copy is longer.
+			ask, cancel := context.WithTimeout(ctx, CallTimeout)
+			defer cancel()
+			r, err := s.Admin.ReplacePeer(ask, q)
+			if err != nil {
+				return err
+			}
+			if wait {
+				if r, err = s.awaitReplacement(ctx, r); err != nil {
+					return err
+				}
+			}
+			return s.printCopyset(r)
+		})
+	c.Example = "  ashlar copyset replace-peer 7 --peer 21"
+	c.Flags().Uint64Var(&q.Peer, "peer", 0, "`ID` of the peer to replace")
+	c.Flags().Uint64Var(&q.Chunkserver, "to", 0, "`ID` of the chunkserver for the new peer (default: the metaserver chooses)")
+	c.Flags().BoolVar(&wait, "wait", false, "show the progress and wait for the end (then --timeout is 6h unless given)")
+	RequireFlag(c, "peer")
+	extendTimeoutForWait(c, &wait, waitDefault)
+	return c
+}
+
+// extendTimeoutForWait gives a command a longer default --timeout when it waits for the end of a change.
+func extendTimeoutForWait(c *cobra.Command, wait *bool, timeout time.Duration) {
+	c.PreRunE = func(c *cobra.Command, _ []string) error {
+		if *wait && !c.Flags().Changed("timeout") {
+			return c.Flags().Set("timeout", timeout.String())
+		}
+		return nil
+	}
+}
+
+// awaitReplacement follows an operation to its end and prints the progress on stderr.
+func (s *Session) awaitReplacement(ctx context.Context, c *metav1.Copyset) (*metav1.Copyset, error) {
+	peer, last := c.GetOperation().GetNewPeer(), ""
+	tick := time.NewTicker(pollEvery)
+	defer tick.Stop()
+	for {
+		op := c.GetOperation()
+		if op == nil || op.GetNewPeer() != peer {
+			return c, replacementError(c, peer, last)
+		}
+		if text := newCopysetOut(c).Operation.text(); text != last {
+			last = text
+			fmt.Fprintln(s.Err, text)
+		}
+		select {
+		case <-ctx.Done():
+			return nil, fmt.Errorf("the replacement is still going on (%s): see ashlar copyset show %d: %w", last, c.GetId(), ctx.Err())
+		case <-tick.C:
+		}
+		ask, cancel := context.WithTimeout(ctx, CallTimeout)
+		next, err := s.Admin.ShowCopyset(ask, &metav1.ShowCopysetRequest{Id: c.GetId()})
+		cancel()
+		if err != nil {
+			return nil, err
+		}
+		c = next
+	}
+}
+
+// replacementError returns an error unless the new peer of an ended operation is a member.
+func replacementError(c *metav1.Copyset, peer uint64, last string) error {
+	for _, p := range c.GetPeers() {
+		if p.GetId() == peer {
+			return nil
+		}
+	}
+	if peer == 0 {
+		return errors.New("the replacement ended before it could be seen: see ashlar copyset show")
+	}
+	return fmt.Errorf("the replacement was given up (%s): see ashlar cluster status", last)
+}

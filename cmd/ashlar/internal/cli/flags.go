@@ -1,0 +1,122 @@
+package cli
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"os"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/format"
+	"github.com/ashlar-storage/ashlar/storage/awaited"
+)
+
+// sizeFlag is a flag whose value is a number of bytes.
+type sizeFlag uint64
+
+// Set, String and Type implement pflag.Value.
+func (z *sizeFlag) Set(s string) error {
+	n, err := format.ParseSize(s)
+	*z = sizeFlag(n)
+	return err
+}
+
+func (z *sizeFlag) String() string { return format.Size(uint64(*z)) }
+
+// Type names the value in the help text.
+func (z *sizeFlag) Type() string { return "SIZE" }
+
+// nonEmptyFlags are the flags whose absence means more than any value: all hosts, every gateway, no authentication. An
+// empty value comes from an unset shell variable, so it is refused.
+var nonEmptyFlags = map[string]bool{
+	"unbind from": true, "diff from": true, "create from": true, "redirect gateway": true, "chap-user": true, "chap-secret-file": true, "chap-old-secret-file": true,
+	"context": true, "mutual-user": true, "mutual-secret-file": true,
+}
+
+// checkArgs refuses empty arguments and flags, and values with characters that are a mistake (format.Check).
+func checkArgs(c *cobra.Command, args []string) error {
+	for _, a := range args {
+		if a == "" {
+			return fmt.Errorf("an argument is empty: %s", strings.TrimSuffix(c.UseLine(), " [flags]"))
+		}
+		if err := format.CheckText(a); err != nil {
+			return fmt.Errorf("%q %w", a, err)
+		}
+	}
+	var err error
+	c.Flags().Visit(func(f *pflag.Flag) {
+		text := f.Value.String()
+		why := format.CheckText(text)
+		switch {
+		case err != nil:
+		case text == "" && (nonEmptyFlags[f.Name] || nonEmptyFlags[c.Name()+" "+f.Name]):
+			err = fmt.Errorf("--%s is empty: give a value, or leave it out", f.Name)
+		case why != nil && !strings.HasSuffix(f.Name, "-file") && c.Name()+" "+f.Name != "create from":
+			err = fmt.Errorf("--%s: %q %w", f.Name, text, why)
+		}
+	})
+	return err
+}
+
+// splitList splits a list at commas and leaves empty parts out.
+func splitList(s string) []string {
+	var out []string
+	for _, p := range strings.Split(s, ",") {
+		if p = strings.TrimSpace(p); p != "" {
+			out = append(out, p)
+		}
+	}
+	return out
+}
+
+// ParseDurationFlag reads the time in a flag, which may be in days.
+func ParseDurationFlag(flag, text string) (time.Duration, error) {
+	d, err := format.ParseDuration(text)
+	if err != nil || d < time.Second {
+		return 0, fmt.Errorf("--%s %q: give a time with its unit, such as 30m, 12h or 90d", flag, text)
+	}
+	return d, nil
+}
+
+// RequireFlag marks a flag as required.
+func RequireFlag(c *cobra.Command, name string) {
+	if err := c.MarkFlagRequired(name); err != nil {
+		panic("cli: the command has no flag " + name)
+	}
+}
+
+// secretFileMax bounds a file with a secret, in bytes.
+const secretFileMax = 4096
+
+// ReadSecret reads a secret from a file, "-" for stdin, without the line end; empty for no file. Secrets are not
+// taken as arguments, because other users of the machine can see arguments.
+func ReadSecret(ctx context.Context, flag, name string) (string, error) {
+	var from io.Reader
+	switch name {
+	case "":
+		return "", nil
+	case "-":
+		from = os.Stdin
+		defer awaited.On(ctx, awaited.Named("a secret on stdin ("+flag+" -)"))()
+	default:
+		f, err := os.Open(name)
+		if err != nil {
+			return "", fmt.Errorf("%s: %w", flag, err)
+		}
+		defer f.Close() //nolint:errcheck // only read
+		from = f
+	}
+	b, err := io.ReadAll(io.LimitReader(from, secretFileMax))
+	if err != nil {
+		return "", fmt.Errorf("%s: %w", flag, err)
+	}
+	secret, err := format.DecodeLine(b)
+	if err != nil {
+		return "", fmt.Errorf("%s: %s %w", flag, name, err)
+	}
+	return secret, nil
+}

@@ -1,0 +1,79 @@
+package cli
+
+import (
+	"context"
+	"io"
+
+	"github.com/spf13/cobra"
+
+	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/format"
+)
+
+// gatewayOut is a gateway in JSON.
+type gatewayOut struct {
+	ID                  uint64   `json:"id"`
+	Name                string   `json:"name"`
+	Up                  bool     `json:"up"`
+	Portals             []string `json:"portals"`
+	TPGT                uint32   `json:"tpgt"`
+	RelativePort        uint32   `json:"relative_port"`
+	Version             string   `json:"version"`
+	Sessions            uint32   `json:"sessions"`
+	LastHeartbeatUnixMs int64    `json:"last_heartbeat_unix_ms"`
+	ClockSkewMs         int64    `json:"clock_skew_ms"`
+	AdminAddress        string   `json:"admin_address"`
+	CutOff              bool     `json:"cut_off"`
+}
+
+func newGatewayOut(g *metav1.Gateway) gatewayOut {
+	return gatewayOut{
+		g.GetId(), g.GetName(), g.GetUp(), OrEmpty(g.GetPortals()), g.GetTpgt(), g.GetRelativePort(), g.GetVersion(), g.GetSessions(),
+		g.GetLastHeartbeatUnixMs(), g.GetClockSkewMs(), g.GetAdminAddress(), g.GetCutOff(),
+	}
+}
+
+// state describes the gateway in a word or two.
+func (g *gatewayOut) state() string {
+	switch {
+	case g.Up && g.CutOff:
+		return "cut off"
+	case g.Up:
+		return "up"
+	}
+	return "down"
+}
+
+func gatewayCommand() *cobra.Command {
+	return NewGroup("gateway", "Show gateways, and remove dead ones from the records", gatewayList(), gatewayRemove())
+}
+
+func gatewayList() *cobra.Command {
+	return NewCommand("list", "List the gateways", cobra.NoArgs, func(ctx context.Context, s *Session, _ []string) error {
+		r, err := s.Admin.ListGateways(ctx, &metav1.ListGatewaysRequest{})
+		if err != nil {
+			return err
+		}
+		out := []gatewayOut{}
+		for _, g := range r.GetGateways() {
+			out = append(out, newGatewayOut(g))
+		}
+		return s.Print(out, func(w io.Writer) {
+			WriteRow(w, "NAME", "PORTALS", "STATE", "SESSIONS", "VERSION", "HEARTBEAT")
+			for _, g := range out {
+				WriteRow(w, g.Name, format.List(g.Portals), g.state(), g.Sessions, format.OrDash(g.Version), format.Age(g.LastHeartbeatUnixMs))
+			}
+		})
+	})
+}
+
+func gatewayRemove() *cobra.Command {
+	c := NewCommand("remove GATEWAY", "Forget a gateway that is down for good", cobra.ExactArgs(1), func(ctx context.Context, s *Session, args []string) error {
+		if _, err := s.Admin.RemoveGateway(ctx, &metav1.RemoveGatewayRequest{Name: args[0]}); err != nil {
+			return err
+		}
+		return s.printRemoved("gateway", args[0])
+	})
+	c.Example = "  ashlar gateway remove gateway-2"
+	return c
+}

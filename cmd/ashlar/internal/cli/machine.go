@@ -1,0 +1,139 @@
+package cli
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/format"
+	"github.com/ashlar-storage/ashlar/storage/awaited"
+	"github.com/ashlar-storage/ashlar/storage/trust"
+)
+
+// machineOut is a machine in JSON.
+type machineOut struct {
+	ID            string   `json:"id"`
+	Name          string   `json:"name"`
+	Address       string   `json:"address"`
+	Roles         []string `json:"roles"`
+	Daemons       []string `json:"daemons"`
+	Leaving       bool     `json:"leaving"`
+	JoinedUnixMs  int64    `json:"joined_unix_ms"`
+	ExpiresUnixMs int64    `json:"expires_unix_ms"`
+}
+
+func newMachineOut(m *metav1.Machine) machineOut {
+	return machineOut{m.GetId(), m.GetName(), m.GetAddress(), m.GetRoles(), OrEmpty(m.GetDaemons()), m.GetLeaving(), m.GetJoinedUnixMs(), m.GetExpiresUnixMs()}
+}
+
+func machineCommand() *cobra.Command {
+	return NewGroup("machine", "Give machines their certificates, list and remove them",
+		machineToken(), machineJoin(), machineList(), machineRemove())
+}
+
+func machineToken() *cobra.Command {
+	var roles []string
+	var expires string
+	c := NewCommand("token", "Make the token with which one machine joins", cobra.NoArgs, func(ctx context.Context, s *Session, _ []string) error {
+		life, err := ParseDurationFlag("expires", expires)
+		if err != nil {
+			return err
+		}
+		for n := range roles {
+			roles[n] = strings.TrimSpace(roles[n])
+		}
+		r, err := s.Trust.InviteMachine(ctx, &metav1.InviteMachineRequest{Roles: roles, ValidSeconds: uint64(life.Seconds())})
+		if err != nil {
+			return err
+		}
+		return printToken(s, r, "As root on the new machine, run \"ashlar machine join -\", paste the token, and press Ctrl-D.")
+	})
+	c.Example = "  ashlar machine token --roles chunkserver,gateway"
+	c.Flags().StringSliceVar(&roles, "roles", nil, "`ROLES` of all daemons of the machine, with commas: metaserver, chunkserver, gateway")
+	c.Flags().StringVar(&expires, "expires", "1h", "`TIME` for which the token is good")
+	RequireFlag(c, "roles")
+	return c
+}
+
+func machineList() *cobra.Command {
+	return NewCommand("list", "List the machines with their roles and daemons", cobra.NoArgs, func(ctx context.Context, s *Session, _ []string) error {
+		r, err := s.Trust.ListMachines(ctx, &metav1.ListMachinesRequest{})
+		if err != nil {
+			return err
+		}
+		out := []machineOut{}
+		for _, m := range r.GetMachines() {
+			out = append(out, newMachineOut(m))
+		}
+		return s.Print(out, func(w io.Writer) {
+			WriteRow(w, "NAME", "ADDRESS", "ROLES", "CERTIFICATE ENDS", "DAEMONS")
+			for _, m := range out {
+				WriteRow(w, m.Name, m.Address, strings.Join(m.Roles, ","), utcTime(m.ExpiresUnixMs), format.List(m.Daemons))
+			}
+		})
+	})
+}
+
+func machineRemove() *cobra.Command {
+	force := false
+	c := NewCommand("remove MACHINE", "Remove a machine: its daemons stop, and its certificate counts no more", cobra.ExactArgs(1),
+		func(ctx context.Context, s *Session, args []string) error {
+			return removeMachine(ctx, s, args[0], force)
+		})
+	c.Example = "  ashlar machine remove machine-21"
+	c.Flags().BoolVar(&force, "force", false, "remove the machine although copysets lose their quorum")
+	SetDefaultTimeout(c, time.Minute)
+	return c
+}
+
+func removeMachine(ctx context.Context, s *Session, name string, force bool) error {
+	m, err := findMachine(ctx, s, name)
+	if err != nil {
+		return err
+	}
+	if m != nil && m.GetId() == s.Identity.Machine().ID {
+		return fmt.Errorf("this command shows the certificate of %s: run it on the machine of another metaserver, or with a token", m.GetName())
+	}
+	if _, err := s.Trust.RemoveMachine(ctx, &metav1.RemoveMachineRequest{Name: name, Force: force}); err != nil {
+		return err
+	}
+	if len(m.GetDaemons()) > 0 {
+		s.Err.Note("These daemons stop: %s.", format.List(m.GetDaemons()))
+	}
+	end := awaited.On(ctx, awaited.Named("the daemons of "+name+" to stop"))
+	err = pollUntil(ctx, func() (bool, error) {
+		left, err := findMachine(ctx, s, m.GetId())
+		return left == nil, err
+	})
+	if end(); err != nil {
+		return err
+	}
+	r, err := awaitConfirmation(ctx, s)
+	if err != nil {
+		return err
+	}
+	if r.GetTrust().GetAccess() != metav1.Access_ACCESS_CLOSED {
+		s.Err.Note("The cluster is not closed, so the machine can still call it without its certificate.")
+	}
+	if slices.Contains(m.GetRoles(), string(trust.Metaserver)) {
+		s.Err.Note("The machine had the seal key. If it is in the wrong hands, replace the keys: see docs/security.md.")
+	}
+	return printRemovedName(s, "Machine", name)
+}
+
+// findMachine returns the machine with a name or id, nil without one.
+func findMachine(ctx context.Context, s *Session, name string) (*metav1.Machine, error) {
+	r, err := s.Trust.ListMachines(ctx, &metav1.ListMachinesRequest{})
+	for _, m := range r.GetMachines() {
+		if m.GetName() == name || m.GetId() == name {
+			return m, nil
+		}
+	}
+	return nil, err
+}

@@ -1,0 +1,127 @@
+package cli
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"encoding/hex"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+
+	"github.com/spf13/cobra"
+
+	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/format"
+	"github.com/ashlar-storage/ashlar/storage/trust"
+)
+
+// Joiner is a machine that gets its first certificate.
+type Joiner struct {
+	// Name is the name of the machine, Dir its identity-dir.
+	Name, Dir string
+	// Replace lets the certificate take the place of another cluster's.
+	Replace bool
+}
+
+// flags adds the flags of a command that gets a certificate.
+func (j *Joiner) flags(c *cobra.Command) {
+	AddMetaFlag(c)
+	AddIdentityFlag(c)
+	c.Flags().StringVar(&j.Name, "name", "", "`NAME` of this machine (default: that of its last certificate, or its host name)")
+	c.Flags().BoolVar(&j.Replace, "force", false, "replace a certificate of another cluster")
+}
+
+// prepare finds mistakes before the cluster is asked.
+func (j *Joiner) prepare() error {
+	for _, role := range trust.Roles {
+		old, _ := trust.Open(j.Dir, role, nil) // damaged files are replaced
+		j.Name = cmp.Or(j.Name, old.Machine().Name)
+	}
+	if j.Name == "" {
+		j.Name, _ = os.Hostname() // an empty name is refused below
+	}
+	if err := trust.CheckName(j.Name); err != nil {
+		return fmt.Errorf("%w: name this machine with --name", err)
+	}
+	if j.Dir == "" {
+		return errors.New("identity-dir is empty: name a directory for the certificate")
+	}
+	if err := trust.Writable(j.Dir); err != nil {
+		return fmt.Errorf("the certificate can not be kept (%w): run the command as root, or name the identity-dir of the daemons with --identity-dir", err)
+	}
+	return nil
+}
+
+// save keeps the certificate.
+func (j *Joiner) save(r *trust.Request, reply *metav1.JoinReply) error {
+	old, _ := trust.Open(j.Dir, trust.Metaserver, nil) // damaged files are replaced
+	if had := old.State().GetClusterId(); len(had) > 0 && !bytes.Equal(had, reply.GetTrust().GetClusterId()) && !j.Replace {
+		return fmt.Errorf("%s has a certificate of the cluster %x: repeat the command with another --identity-dir, or with --force to replace it", j.Dir, had)
+	}
+	return r.Save(j.Dir, reply)
+}
+
+// joinedOut is a machine with a new certificate, in JSON.
+type joinedOut struct {
+	machineOut
+	ClusterID   string   `json:"cluster_id"`
+	Access      string   `json:"access"`
+	IdentityDir string   `json:"identity_dir"`
+	Metaservers []string `json:"metaservers"`
+}
+
+func (j *Joiner) print(s *Session, r *metav1.JoinReply, next string) error {
+	o := joinedOut{newMachineOut(r.GetMachine()), hex.EncodeToString(r.GetTrust().GetClusterId()), accessName(r.GetTrust()), j.Dir, r.GetMetaservers()}
+	return s.Print(o, func(w io.Writer) {
+		WriteField(w, "Cluster", o.ClusterID)
+		WriteField(w, "Access", ExplainAccess(o.Access))
+		WriteField(w, "Metaservers", format.List(o.Metaservers))
+		WriteField(w, "Machine", o.Name)
+		WriteField(w, "Roles", format.List(o.Roles))
+		WriteField(w, "Certificate", o.IdentityDir+", renewed each month")
+		WriteField(w, "Next", next)
+	})
+}
+
+func machineJoin() *cobra.Command {
+	var c *cobra.Command
+	var j Joiner
+	c = NewLocalCommand("join TOKEN", "Get the certificate of this machine for a token (-: read it from standard input)", cobra.ExactArgs(1),
+		func(ctx context.Context, s *Session, args []string) error {
+			j.Dir = c.Flag("identity-dir").Value.String()
+			v, err := readToken(ctx, args[0], c.InOrStdin())
+			if err != nil {
+				return err
+			}
+			if c.Flag("meta").Changed {
+				v.Metaservers, _ = MetaAddresses(c)
+			}
+			if err := cmp.Or(j.prepare(), s.Connect(v.Metaservers, trust.Invited(v))); err != nil {
+				return err
+			}
+			r, err := trust.RequestFor(v, j.Dir, j.Name)
+			if err != nil {
+				return err
+			}
+			reply, err := s.Trust.Join(ctx, &metav1.JoinRequest{Machine: r.CertificateRequest, Secret: v.Secret})
+			if err != nil {
+				return err
+			}
+			if err := j.save(r, reply); err != nil {
+				return err
+			}
+			return j.print(s, reply, "Running daemons take the certificate by themselves. Start the others.")
+		})
+	c.Example = "  ashlar machine join - < token.txt\n  ashlar machine token --roles gateway | ssh root@machine-31 ashlar machine join -"
+	j.flags(c)
+	metaOfToken(c)
+	return c
+}
+
+// metaOfToken corrects the help of --meta for a command whose token has the addresses.
+func metaOfToken(c *cobra.Command) {
+	f := c.Flag("meta")
+	f.DefValue, f.Usage = "", "other addresses of the metaservers than in the token, `HOST:PORT[,...]`"
+}

@@ -1,0 +1,112 @@
+package cli
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"strings"
+	"text/tabwriter"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/format"
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/selftest"
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/selftest/probe"
+	"github.com/ashlar-storage/ashlar/storage/awaited"
+)
+
+// errSelftest says that a target did not pass; the report has the reasons.
+var errSelftest = errors.New("checks failed")
+
+// SelftestCommand returns the command that checks an iSCSI target as a host does.
+func SelftestCommand() *cobra.Command {
+	var o selftest.Options
+	var output, writes, secretFile string
+	c := &cobra.Command{
+		Use:   "selftest windows|esxi|linux iscsi://[USER@]HOST[:PORT]/TARGET/LUN",
+		Short: "Look at an iSCSI target, any target, as a host of this kind does before it relies on it",
+		Long: "Logs in as the host would, goes through the checks that its vendor publishes, and prints the result of\n" +
+			"each with the remedy. Without --allow-writes nothing of the logical unit is changed. With it the given blocks are\n" +
+			"OVERWRITTEN, reservations are taken and cleared, and the logical unit is reset: use a unit without other users.\n" +
+			"The exit status is 1 when a check failed.",
+		Args: cobra.ExactArgs(2),
+		RunE: func(c *cobra.Command, args []string) error {
+			if output != "table" && output != "json" {
+				return fmt.Errorf("-o %q: choose table or json", output)
+			}
+			var err error
+			o.Profile = args[0]
+			if o.URL, err = probe.ParseURL(args[1]); err != nil {
+				return err
+			}
+			if o.Writes, err = probe.ParseRange(writes); err != nil {
+				return fmt.Errorf("--allow-writes: %w", err)
+			}
+			if secretFile != "" {
+				b, err := os.ReadFile(secretFile)
+				if err != nil {
+					return fmt.Errorf("--secret-file: %w", err)
+				}
+				o.URL.Secret = strings.TrimRight(string(b), "\r\n")
+			}
+			if (o.URL.User == "") != (o.URL.Secret == "") {
+				return errors.New("a CHAP user and its secret go together: give USER@ in the URL and --secret-file")
+			}
+			ctx, stderr := StartStatus(c.Context(), c.OutOrStdout(), c.ErrOrStderr(), output == "json")
+			defer stderr.Stop()
+			o.Began = func(check string) (end func()) {
+				return awaited.On(ctx, awaited.Named(fmt.Sprintf("%s to answer (%s)", o.URL.Portal, check)))
+			}
+			r, err := selftest.Run(ctx, o)
+			if err != nil {
+				return err
+			}
+			return finishSelftest(c.OutOrStdout(), r, output == "json")
+		},
+	}
+	c.AddCommand(selftestClones())
+	c.ValidArgsFunction = func(_ *cobra.Command, args []string, _ string) ([]string, cobra.ShellCompDirective) {
+		if len(args) > 0 {
+			return nil, cobra.ShellCompDirectiveNoFileComp
+		}
+		return []string{"windows", "esxi", "linux"}, cobra.ShellCompDirectiveNoFileComp
+	}
+	f := c.Flags()
+	f.StringVar(&writes, "allow-writes", "", "blocks that may be overwritten: `FIRST-LAST`, 4 MiB or more, or all")
+	f.StringVar(&o.Initiator, "initiator", "iqn.2026-11.dev.ashlar:selftest", "iSCSI `NAME` to log in with; a second host appends .other")
+	f.StringVar(&secretFile, "secret-file", "", "`FILE` with the CHAP secret of the user in the URL")
+	f.DurationVar(&o.Timeout, "timeout", 10*time.Second, "longest `TIME` to wait for an answer, such as 10s")
+	f.StringVarP(&output, "output", "o", "table", "`FORMAT`: table or json")
+	return c
+}
+
+// finishSelftest prints a report, and returns an error if a check has failed.
+func finishSelftest(w io.Writer, r *selftest.Report, asJSON bool) error {
+	if err := printSelftestReport(w, r, asJSON); err != nil || r.Failed == 0 {
+		return err
+	}
+	return fmt.Errorf("%d of %d %w", r.Failed, len(r.Results), errSelftest)
+}
+
+// printSelftestReport prints a report as JSON, or as a list in which each failure has its remedy.
+func printSelftestReport(w io.Writer, r *selftest.Report, asJSON bool) error {
+	if asJSON {
+		return PrintJSON(w, r)
+	}
+	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
+	for _, x := range r.Results {
+		WriteRow(t, strings.ToUpper(string(x.Verdict)), x.Area, x.Check, x.Found)
+	}
+	if err := t.Flush(); err != nil {
+		return err
+	}
+	for _, x := range r.Results {
+		if x.Verdict == selftest.Fail {
+			fmt.Fprintf(w, "\n%s, %s\n  expected: %s\n  found:    %s\n  %s\n", x.Area, x.Check, format.Escape(x.Expected), format.Escape(x.Found), x.Advice)
+		}
+	}
+	_, err := fmt.Fprintf(w, "\n%s: %d passed, %d failed, %d skipped\n", r.Profile, r.Passed, r.Failed, r.Skipped)
+	return err
+}

@@ -1,0 +1,229 @@
+package cli
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/format"
+)
+
+// snapshotCommand returns the command "volume snapshot".
+func snapshotCommand() *cobra.Command {
+	group := NewGroup("snapshot", "Take, list, schedule and delete snapshots", snapshotCreate(), snapshotList(), snapshotShow(), snapshotDelete(), snapshotSchedule())
+	group.Aliases = []string{"snap", "snapshots"}
+	return group
+}
+
+// snapshotOut is a snapshot in JSON.
+type snapshotOut struct {
+	Volume        string `json:"volume"`
+	VolumeID      uint64 `json:"volume_id"`
+	Name          string `json:"name"`
+	Cut           uint64 `json:"cut"`
+	State         string `json:"state"`
+	SizeBytes     uint64 `json:"size_bytes"`
+	CreatedUnixMs int64  `json:"created_unix_ms"`
+	Scheduled     bool   `json:"scheduled"`
+	// The space is null while it is not counted.
+	UsedBytes     *uint64 `json:"used_bytes"`
+	UniqueBytes   *uint64 `json:"unique_bytes"`
+	CountedUnixMs *int64  `json:"counted_unix_ms"`
+	// Together is left out of lists.
+	Together []string `json:"together,omitempty"`
+	// Clones are the volumes that inherit from it; they are left out of lists too.
+	Clones []string `json:"clones,omitempty"`
+}
+
+func newSnapshotOut(m *metav1.Snapshot) snapshotOut {
+	o := snapshotOut{
+		Volume: m.GetVolume(), VolumeID: m.GetVolumeId(), Name: m.GetName(), Cut: m.GetCut(), SizeBytes: m.GetSize(),
+		State:         strings.ToLower(strings.TrimPrefix(m.GetState().String(), "SNAPSHOT_STATE_")),
+		CreatedUnixMs: m.GetCreatedUnixMs(), Scheduled: m.GetScheduled(), Together: m.GetTogether(), Clones: m.GetClones(),
+	}
+	if s := m.GetSpace(); s != nil {
+		o.UsedBytes, o.UniqueBytes, o.CountedUnixMs = &s.Used, &s.Unique, &s.CountedUnixMs
+	}
+	return o
+}
+
+func (o *snapshotOut) String() string { return o.Volume + "@" + o.Name }
+
+func bytesText(n *uint64) string {
+	if n == nil {
+		return "-"
+	}
+	return format.Size(*n)
+}
+
+// parseVolumes reads VOLUME[,VOLUME…].
+func parseVolumes(arg string) ([]string, error) {
+	names := strings.Split(arg, ",")
+	for i := range names {
+		if names[i] = strings.TrimSpace(names[i]); names[i] == "" {
+			return nil, fmt.Errorf("%q has an empty name: give volumes with commas, such as db,log", arg)
+		}
+	}
+	return names, nil
+}
+
+// ParseSnapshotName reads VOLUME@NAME.
+func ParseSnapshotName(arg string) (volume, name string, err error) {
+	volume, name, _ = strings.Cut(arg, "@")
+	if volume == "" || name == "" || strings.Contains(name, "@") {
+		return "", "", fmt.Errorf("%q names no snapshot: give VOLUME@NAME, as ashlar volume snapshot list shows it", arg)
+	}
+	return volume, name, nil
+}
+
+// findSnapshot returns the snapshot with a name, without its space.
+func findSnapshot(ctx context.Context, s *Session, volume, name string) (*metav1.Snapshot, error) {
+	ctx, cancel := context.WithTimeout(ctx, s.Timeout)
+	defer cancel()
+	return s.Admin.ShowSnapshot(ctx, &metav1.ShowSnapshotRequest{Volume: volume, Name: name, NoSpace: true})
+}
+
+// snapshotTimeout leaves time for five cuts, or for a new level and the next metaserver.
+const snapshotTimeout = time.Minute
+
+func snapshotCreate() *cobra.Command {
+	name := ""
+	c := NewCommand("create VOLUME[,VOLUME...] --name NAME", "Take a snapshot of up to 64 volumes at one instant, while hosts write", cobra.ExactArgs(1),
+		func(ctx context.Context, s *Session, args []string) error {
+			arg, at, named := strings.Cut(args[0], "@")
+			switch {
+			case named && name != "" && name != at:
+				return fmt.Errorf("the snapshot has two names, %q and %q: give one", at, name)
+			case named:
+				name = at
+			case name == "":
+				return errors.New("--name is missing: ashlar volume snapshot create VOLUME[,VOLUME...] --name NAME")
+			}
+			volumes, err := parseVolumes(arg)
+			if err != nil {
+				return err
+			}
+			r, err := s.Admin.CreateSnapshot(ctx, &metav1.CreateSnapshotRequest{Volumes: volumes, Name: name})
+			if err != nil {
+				return err
+			}
+			out := newSnapshotsOut(r.GetSnapshots())
+			return s.Print(out, func(w io.Writer) {
+				for i := range out {
+					WriteRow(w, "snapshot "+out[i].String()+" taken")
+				}
+			})
+		})
+	c.Long = c.Short + ".\n\nThe snapshot has the data that a power cut of all hosts at that instant would leave. No data is copied.\n" +
+		"The first snapshot of a cluster finishes its upgrade: after it no daemon can go back to a release without snapshots."
+	c.Example = "  ashlar volume snapshot create vm-1 --name before-upgrade\n  ashlar volume snapshot create db,db-log --name monday"
+	c.Flags().StringVar(&name, "name", "", "`NAME` of the snapshot, the same for each volume")
+	SetDefaultTimeout(c, snapshotTimeout)
+	return c
+}
+
+func newSnapshotsOut(all []*metav1.Snapshot) []snapshotOut {
+	out := []snapshotOut{}
+	for _, m := range all {
+		out = append(out, newSnapshotOut(m))
+	}
+	return out
+}
+
+const snapshotSpaceHelp = "USED is the data in a snapshot. UNIQUE is the data that no other snapshot and not the volume has: a deletion frees it.\n" +
+	"Both count one copy, and no data that the snapshot inherits. A snapshot that is a base frees its data with its last clone."
+
+func snapshotList() *cobra.Command {
+	c := NewCommand("list [VOLUME]", "List the snapshots of a volume with their space, or those of all volumes", cobra.MaximumNArgs(1),
+		func(ctx context.Context, s *Session, args []string) error {
+			r, err := s.Admin.ListSnapshots(ctx, &metav1.ListSnapshotsRequest{Volume: strings.Join(args, "")})
+			if err != nil {
+				return err
+			}
+			if r.GetUncounted() != "" {
+				s.Err.Note("The space is not up to date: %s", r.GetUncounted())
+			}
+			out := newSnapshotsOut(r.GetSnapshots())
+			return s.Print(out, func(w io.Writer) {
+				columns := 4 + 2*len(args)
+				WriteRow(w, []any{"SNAPSHOT", "TAKEN", "STATE", "SIZE", "USED", "UNIQUE"}[:columns]...)
+				for i := range out {
+					o := &out[i]
+					WriteRow(w, []any{o, localTime(o.CreatedUnixMs), o.State, format.Size(o.SizeBytes), bytesText(o.UsedBytes), bytesText(o.UniqueBytes)}[:columns]...)
+				}
+			})
+		})
+	c.Long = c.Short + ".\n\n" + snapshotSpaceHelp
+	return c
+}
+
+func snapshotShow() *cobra.Command {
+	c := NewCommand("show VOLUME@NAME", "Show a snapshot with its space", cobra.ExactArgs(1), func(ctx context.Context, s *Session, args []string) error {
+		volume, name, err := ParseSnapshotName(args[0])
+		if err != nil {
+			return err
+		}
+		m, err := s.Admin.ShowSnapshot(ctx, &metav1.ShowSnapshotRequest{Volume: volume, Name: name})
+		if err != nil {
+			return err
+		}
+		o := newSnapshotOut(m)
+		if o.UsedBytes == nil {
+			s.Err.Note("The space is not counted yet: see ashlar volume snapshot list %s", volume)
+		}
+		return s.Print(o, func(w io.Writer) {
+			WriteField(w, "Snapshot", &o)
+			WriteField(w, "State", o.State)
+			WriteField(w, "Taken", localTime(o.CreatedUnixMs)+", "+format.Age(o.CreatedUnixMs))
+			WriteField(w, "Together with", format.List(o.Together))
+			WriteField(w, "Base of", format.List(o.Clones))
+			WriteField(w, "Scheduled", format.YesNo(o.Scheduled))
+			WriteField(w, "Size", format.Size(o.SizeBytes))
+			WriteField(w, "Used", bytesText(o.UsedBytes))
+			WriteField(w, "Unique", bytesText(o.UniqueBytes))
+		})
+	})
+	c.Long = c.Short + ".\n\n" + snapshotSpaceHelp
+	return c
+}
+
+// deletedSnapshotsOut is the answer to a deletion in JSON.
+type deletedSnapshotsOut struct {
+	Deleted         string   `json:"deleted"`
+	PendingCopysets []uint64 `json:"pending_copysets"`
+}
+
+func snapshotDelete() *cobra.Command {
+	q := &metav1.DeleteSnapshotRequest{}
+	c := NewCommand("delete VOLUME[,VOLUME...]@NAME", "Delete a snapshot for good; its space comes back in the background", cobra.ExactArgs(1),
+		func(ctx context.Context, s *Session, args []string) (err error) {
+			volumes, text := args[0], "snapshots of "+args[0]+" without a record"
+			if !q.GetUnrecorded() {
+				if volumes, q.Name, err = ParseSnapshotName(args[0]); err != nil {
+					return err
+				}
+				text = "snapshot " + args[0]
+			}
+			if q.Volumes, err = parseVolumes(volumes); err != nil {
+				return err
+			}
+			r, err := s.Admin.DeleteSnapshot(ctx, q)
+			if err != nil {
+				return err
+			}
+			if n := len(r.GetPendingCopysets()); n > 0 {
+				s.Err.Note("%d copysets have not answered yet, and keep their space until they do: see ashlar cluster status", n)
+			}
+			return s.Print(deletedSnapshotsOut{args[0], OrEmpty(r.GetPendingCopysets())}, func(w io.Writer) { WriteRow(w, text+" deleted") })
+		})
+	c.Example = "  ashlar volume snapshot delete vm-1@before-upgrade\n  ashlar volume snapshot delete db,db-log@monday"
+	c.Flags().BoolVar(&q.Force, "force", false, "delete the snapshot although an export holds it; the export fails")
+	c.Flags().BoolVar(&q.Unrecorded, "unrecorded", false, "delete the snapshots of one VOLUME that were recovered after a metadata restore")
+	return c
+}

@@ -1,0 +1,194 @@
+package cli
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/adminapi"
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/format"
+)
+
+// scheduleOut is a schedule in JSON.
+type scheduleOut struct {
+	Volumes      []string `json:"volumes"`
+	EverySeconds uint64   `json:"every_seconds"`
+	Keep         string   `json:"keep"`
+	LastUnixMs   int64    `json:"last_unix_ms"`
+	NextUnixMs   int64    `json:"next_unix_ms"`
+	Error        string   `json:"error"`
+	// EveryMonths overrides EverySeconds. TimeOfDay and TimeZone are empty for a schedule at multiples of EverySeconds in UTC.
+	EveryMonths uint32 `json:"every_months"`
+	TimeOfDay   string `json:"time_of_day"`
+	TimeZone    string `json:"time_zone"`
+	// Expiring names the existing snapshots that a new schedule will delete.
+	Expiring []string `json:"expiring,omitempty"`
+}
+
+const scheduleHelp = `Take snapshots of volumes together at fixed times, and delete the old ones. Without flags: list the schedules.
+
+--keep has rules with commas. A snapshot stays if any rule keeps it:
+
+  10     the last 10 snapshots
+  24h    the newest snapshot of each of the last 24 hours that have one
+  7d     the same for days; 4w for weeks, 12mo for months (in --time-zone)
+
+A schedule deletes only snapshots that a schedule has taken, and never the last one. A volume has one schedule at most: a new one
+replaces the old one, and its rules apply to the snapshots of the old one too. If that would delete snapshots that are kept now, the
+command names them and changes nothing, unless you add --delete-snapshots.
+
+Weekly snapshots are taken on Monday, monthly ones on the first day of the month.`
+
+func snapshotSchedule() *cobra.Command {
+	q, every, off := &metav1.SetScheduleRequest{}, "", false
+	c := NewCommand("schedule [VOLUME[,VOLUME...]]", "Take snapshots at fixed times and delete the old ones, or list the schedules", cobra.MaximumNArgs(1),
+		func(ctx context.Context, s *Session, args []string) (err error) {
+			if len(args) > 0 {
+				if q.Volumes, err = parseVolumes(args[0]); err != nil {
+					return err
+				}
+			}
+			switch set := every+q.GetKeep()+q.GetTimeOfDay()+q.GetTimeZone() != "" || q.GetDeleteSnapshots(); {
+			case !set && !off:
+				return listSchedules(ctx, s, q.GetVolumes())
+			case len(args) == 0:
+				return errors.New("VOLUME is missing: ashlar volume snapshot schedule VOLUME[,VOLUME...] --every 1h --keep 24h,7d")
+			case off && set:
+				return errors.New("--off ends a schedule: give it without --every, --keep, --at, --time-zone and --delete-snapshots")
+			case off:
+				return removeSchedule(ctx, s, q)
+			case every == "" || q.GetKeep() == "":
+				return errors.New("a schedule needs both --every and --keep, such as --every 1h --keep 24h,7d")
+			}
+			if q.EverySeconds, q.EveryMonths, err = parseEvery(every); err != nil {
+				return err
+			}
+			return setSchedule(ctx, s, q)
+		})
+	c.Long = scheduleHelp
+	c.Example = "  ashlar volume snapshot schedule db,db-log --every 1h --keep 24h,7d,4w\n  ashlar volume snapshot schedule db,db-log --off\n" +
+		"  ashlar volume snapshot schedule"
+	c.Flags().StringVar(&every, "every", "", "`TIME` between two snapshots, such as 15m, 1h, 1d, 1w or 1mo")
+	c.Flags().StringVar(&q.TimeOfDay, "at", "", "time of day, `HH:MM`, if --every is whole days, weeks or months (default 00:00)")
+	c.Flags().StringVar(&q.TimeZone, "time-zone", "", "`ZONE` of --at and of the days in --keep, such as America/Los_Angeles (default UTC)")
+	c.Flags().StringVar(&q.Keep, "keep", "", "`RULES` for the snapshots that stay, such as 24h,7d,4w")
+	c.Flags().BoolVar(&q.DeleteSnapshots, "delete-snapshots", false, "let the new rules delete scheduled snapshots that are kept now")
+	c.Flags().BoolVar(&off, "off", false, "take the volumes out of their schedules; their snapshots stay")
+	SetDefaultTimeout(c, snapshotTimeout)
+	return c
+}
+
+// parseEvery reads --every. For months it returns both results, with 30 days to a month.
+func parseEvery(text string) (seconds uint64, months uint32, err error) {
+	const day = 24 * 3600
+	unit := strings.TrimLeft(text, "0123456789")
+	switch n, err := strconv.ParseUint(strings.TrimSuffix(text, unit), 10, 15); {
+	case err != nil || n == 0:
+	case unit == "w":
+		return n * 7 * day, 0, nil
+	case unit == "mo":
+		return n * 30 * day, uint32(n), nil
+	}
+	span, err := ParseDurationFlag("every", text)
+	if err != nil {
+		return 0, 0, fmt.Errorf("--every %q: give a time with its unit, such as 15m, 1h, 1d, 1w or 1mo", text)
+	}
+	return uint64(span / time.Second), 0, nil
+}
+
+func removeSchedule(ctx context.Context, s *Session, q *metav1.SetScheduleRequest) error {
+	r, err := s.Admin.SetSchedule(ctx, q)
+	if err != nil {
+		return err
+	}
+	if s.JSON {
+		return printSchedules(s, r)
+	}
+	_, err = fmt.Fprintf(s.Out, "no schedule takes snapshots of %s any more; the snapshots stay\n", strings.Join(q.GetVolumes(), ","))
+	return err
+}
+
+// setSchedule sets a schedule, and says what it replaces and deletes.
+func setSchedule(ctx context.Context, s *Session, q *metav1.SetScheduleRequest) error {
+	before, err := s.Admin.ListSchedules(ctx, &metav1.ListSchedulesRequest{})
+	if err != nil {
+		return err
+	}
+	if !before.GetExtended() {
+		if q.GetEveryMonths() != 0 || q.GetTimeOfDay()+q.GetTimeZone() != "" {
+			return errors.New("the active metaserver runs an older release, which has no months, --at or --time-zone: upgrade the metaservers first")
+		}
+		s.Err.Note("The active metaserver runs an older release: it will delete the scheduled snapshots that --keep %s does not keep, without naming them.", q.GetKeep())
+	}
+	r, err := s.Admin.SetSchedule(ctx, q)
+	if err != nil {
+		return err
+	}
+	for _, old := range before.GetSchedules() {
+		noteReplaced(s, old, q.GetVolumes())
+	}
+	if names := r.GetExpiring(); len(names) > 0 {
+		s.Err.Note("The schedule will delete these snapshots (%d):\n  %s", len(names), strings.Join(names, "\n  "))
+	}
+	return printSchedules(s, r)
+}
+
+// noteReplaced says which of the volumes have left an old schedule, and which others stay in it.
+func noteReplaced(s *Session, old *metav1.Schedule, volumes []string) {
+	var left, stay []string
+	for _, v := range old.GetVolumes() {
+		if slices.Contains(volumes, v) {
+			left = append(left, v)
+		} else {
+			stay = append(stay, v)
+		}
+	}
+	if len(left) == 0 {
+		return
+	}
+	s.Err.Note("This replaces the schedule of %s (every %s, keep %s).", strings.Join(left, ","), adminapi.ScheduleText(old), old.GetKeep())
+	if len(stay) > 0 {
+		s.Err.Note("The old schedule continues for %s, no longer at one instant with %s.", strings.Join(stay, ","), strings.Join(left, ","))
+	}
+}
+
+// listSchedules prints the schedules that have one of the volumes, or all.
+func listSchedules(ctx context.Context, s *Session, volumes []string) error {
+	for _, v := range volumes { // a name that is misspelt must not look like a volume without a schedule
+		if _, err := s.Admin.ShowVolume(ctx, &metav1.ShowVolumeRequest{Name: v}); err != nil {
+			return err
+		}
+	}
+	r, err := s.Admin.ListSchedules(ctx, &metav1.ListSchedulesRequest{})
+	if err != nil {
+		return err
+	}
+	r.Schedules = slices.DeleteFunc(r.GetSchedules(), func(c *metav1.Schedule) bool {
+		return len(volumes) > 0 && !slices.ContainsFunc(c.GetVolumes(), func(v string) bool { return slices.Contains(volumes, v) })
+	})
+	return printSchedules(s, r)
+}
+
+func printSchedules(s *Session, r *metav1.ListSchedulesReply) error {
+	out := []scheduleOut{}
+	for _, c := range r.GetSchedules() {
+		out = append(out, scheduleOut{
+			c.GetVolumes(), c.GetEverySeconds(), c.GetKeep(), c.GetLastUnixMs(), c.GetNextUnixMs(), c.GetError(),
+			c.GetEveryMonths(), c.GetTimeOfDay(), c.GetTimeZone(), r.GetExpiring(),
+		})
+	}
+	return s.Print(out, func(w io.Writer) {
+		WriteRow(w, "VOLUMES", "EVERY", "KEEP", "LAST", "NEXT", "ERROR")
+		for i, c := range out {
+			WriteRow(w, strings.Join(c.Volumes, ","), adminapi.ScheduleText(r.GetSchedules()[i]), c.Keep, localTime(c.LastUnixMs), localTime(c.NextUnixMs), format.OrDash(c.Error))
+		}
+	})
+}

@@ -1,0 +1,43 @@
+package cli
+
+import (
+	"context"
+	"fmt"
+	"io"
+
+	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/format"
+	"github.com/ashlar-storage/ashlar/storage/awaited"
+	"github.com/ashlar-storage/ashlar/storage/trust"
+)
+
+// tokenMax bounds a token on standard input, in bytes.
+const tokenMax = 64 << 10
+
+// readToken reads the token in an argument, or for "-" on standard input.
+func readToken(ctx context.Context, arg string, stdin io.Reader) (*trust.Invitation, error) {
+	if arg == "-" {
+		defer awaited.On(ctx, awaited.Named("the token on standard input"))()
+		text, err := io.ReadAll(io.LimitReader(stdin, tokenMax))
+		if err != nil {
+			return nil, err
+		}
+		if arg, err = format.DecodeText(text); err != nil {
+			return nil, fmt.Errorf("standard input %w", err)
+		}
+	}
+	return trust.ParseInvitation(arg)
+}
+
+// tokenOut is a new token in JSON.
+type tokenOut struct {
+	Token string `json:"token"`
+	// ExpiresUnixMs is 0 for a token without an end.
+	ExpiresUnixMs int64 `json:"expires_unix_ms"`
+}
+
+// printToken prints a token alone on stdout, so that a pipe can take it. The advice goes to stderr.
+func printToken(s *Session, r *metav1.InviteReply, advice string) error {
+	defer s.Err.Note("%s The token is shown only now, and ends: %s.", advice, utcTime(r.GetExpiresUnixMs()))
+	return s.Print(tokenOut{r.GetInvitation(), r.GetExpiresUnixMs()}, func(w io.Writer) { WriteRow(w, r.GetInvitation()) })
+}

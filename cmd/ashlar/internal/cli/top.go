@@ -1,0 +1,180 @@
+package cli
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"fmt"
+	"io"
+	"math"
+	"os"
+	"slices"
+	"strings"
+	"text/tabwriter"
+	"time"
+	"unicode"
+
+	"github.com/spf13/cobra"
+	"golang.org/x/sys/unix"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/adminapi"
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/format"
+)
+
+const (
+	// topRefresh is the time between two screens. Gateways report as often. patience bounds the calls for one screen.
+	topRefresh, topTimeout = 2 * time.Second, 4 * time.Second
+	// topAlarmsMax bounds the alarms on a screen.
+	topAlarmsMax = 3
+)
+
+// Sequences of the terminal: the second screen without a cursor, the way back, and the corner with the rest erased.
+const ansiEnter, ansiLeave, ansiHome, ansiEraseLine, ansiEraseRest = "\x1b[?1049h\x1b[?25l", "\x1b[?25h\x1b[?1049l", "\x1b[H", "\x1b[K", "\x1b[J"
+
+// topOrders are the values of --sort.
+var topOrders = map[string]func(statsOut) float64{
+	"iops":    func(f statsOut) float64 { return f.ReadsPerSecond + f.WritesPerSecond },
+	"bytes":   func(f statsOut) float64 { return f.ReadBytesPerSecond + f.WrittenBytesPerSecond },
+	"p99":     func(f statsOut) float64 { return float64(f.P99Us) },
+	"waiting": func(f statsOut) float64 { return float64(f.Waiting) },
+}
+
+// topScreen is the cluster at one moment.
+type topScreen struct {
+	Healthy  bool       `json:"healthy"`
+	Problems []string   `json:"problems"`
+	Volumes  []statsOut `json:"volumes"`
+	Gateways []statsOut `json:"gateways"`
+	Disks    []statsOut `json:"disks"`
+	summary  string
+}
+
+// TopCommand returns the command "top".
+func TopCommand() *cobra.Command {
+	var once bool
+	var sort string
+	c := NewCommand("top", "Watch the busiest volumes, the gateways and the disks", cobra.NoArgs, func(ctx context.Context, s *Session, _ []string) error {
+		order := topOrders[sort]
+		if order == nil {
+			return fmt.Errorf("--sort %q: choose iops, bytes, p99 or waiting", sort)
+		}
+		first, err := fetchScreen(ctx, s, order, s.Timeout)
+		if err != nil {
+			return err
+		}
+		if _, terminal := terminalSize(s.Out); once || s.JSON || !terminal {
+			return s.Print(first, func(w io.Writer) { first.write(w, math.MaxInt) })
+		}
+		s.Err.Stop() // the screen tells of a metaserver that does not answer
+		return watchScreen(ctx, s, first, order)
+	})
+	MarkLongRunning(c)
+	SetDefaultTimeout(c, CallTimeout)
+	c.Long = c.Short + ".\n\nAt a terminal the view refreshes every 2 s until Ctrl-C. Elsewhere it is printed once."
+	c.Example = "  ashlar top\n  ashlar top --sort p99 --once"
+	c.Flags().BoolVar(&once, "once", false, "print the view once")
+	c.Flags().StringVar(&sort, "sort", "iops", "`ORDER` of the rows: iops, bytes, p99 or waiting")
+	return c
+}
+
+func fetchScreen(ctx context.Context, s *Session, order func(statsOut) float64, limit time.Duration) (*topScreen, error) {
+	ctx, cancel := context.WithTimeout(ctx, limit)
+	defer cancel()
+	st, err := s.Admin.ClusterStatus(ctx, &metav1.ClusterStatusRequest{})
+	if err != nil {
+		return nil, err
+	}
+	r, err := s.Admin.ShowFigures(ctx, &metav1.ShowFiguresRequest{})
+	if err != nil {
+		return nil, err
+	}
+	o := &topScreen{
+		Healthy: st.GetHealthy(), Problems: OrEmpty(st.GetProblems()),
+		Volumes: newStatsOut(r.GetVolumes()), Gateways: newStatsOut(r.GetGateways()), Disks: newStatsOut(r.GetDisks()),
+	}
+	for _, list := range [][]statsOut{o.Volumes, o.Gateways, o.Disks} {
+		slices.SortStableFunc(list, func(a, b statsOut) int { return cmp.Compare(order(b), order(a)) })
+	}
+	state := "healthy"
+	if !o.Healthy {
+		state = fmt.Sprintf("problems: %d", len(o.Problems))
+	}
+	o.summary = fmt.Sprintf("%s  %s | %s IOPS, %s MB/s, p99 %s | %s of %s in use", time.Now().Format(time.TimeOnly), state, format.Count(adminapi.IOPS(r.GetTotal())),
+		format.Megabytes(adminapi.Throughput(r.GetTotal())), format.Latency(float64(r.GetTotal().GetP99Us())), format.Size(st.GetUsed()), format.Size(st.GetCapacity()))
+	return o, nil
+}
+
+// write writes the view in about lines lines. Gateways and disks take a quarter each at most.
+func (o *topScreen) write(w io.Writer, lines int) {
+	shown := o.Problems[:min(len(o.Problems), topAlarmsMax)]
+	for _, line := range append([]string{o.summary}, shown...) {
+		WriteRow(w, strings.ReplaceAll(line, "\t", " "))
+	}
+	const frames = 3 * 3 // a gap, a head and a count of the rest, for each table
+	room := max(lines-1-len(shown)-frames, 3)
+	gateways, disks := min(len(o.Gateways), max(room/4, 1)), min(len(o.Disks), max(room/4, 1))
+	writeStatsGap(w)
+	writeStats(w, "VOLUME", o.Volumes, room-gateways-disks)
+	writeStatsGap(w)
+	writeStats(w, "GATEWAY", o.Gateways, gateways)
+	writeStatsGap(w)
+	writeStats(w, "DISK", o.Disks, max(disks, room-gateways-len(o.Volumes)))
+}
+
+// watchScreen draws the view until ctx ends.
+func watchScreen(ctx context.Context, s *Session, o *topScreen, order func(statsOut) float64) error {
+	_, _ = io.WriteString(s.Out, ansiEnter)
+	defer io.WriteString(s.Out, ansiLeave) //nolint:errcheck // the terminal is gone then
+	tick := time.NewTicker(topRefresh)
+	defer tick.Stop()
+	for {
+		if _, err := io.WriteString(s.Out, o.frame(s.Out)); err != nil {
+			return err
+		}
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-tick.C:
+		}
+		next, err := fetchScreen(ctx, s, order, topTimeout)
+		switch code := status.Code(err); {
+		case ctx.Err() != nil:
+			return nil
+		case err == nil:
+			o = next
+		case code == codes.DeadlineExceeded || code == codes.Unavailable:
+			o = &topScreen{summary: time.Now().Format(time.TimeOnly) + "  " + status.Convert(err).Message()}
+		default:
+			return err
+		}
+	}
+}
+
+// frame returns the view, cut to the size of the terminal. Texts of other daemons can not steer the terminal.
+func (o *topScreen) frame(terminal io.Writer) string {
+	win, _ := terminalSize(terminal)
+	var text bytes.Buffer
+	w := tabwriter.NewWriter(&text, 0, 0, 2, ' ', 0)
+	o.write(w, int(win.Row))
+	_ = w.Flush() // to memory
+	lines := strings.Split(strings.TrimRight(text.String(), "\n"), "\n")
+	lines = lines[:min(len(lines), int(win.Row))]
+	for i, l := range lines {
+		printable := slices.DeleteFunc([]rune(l), unicode.IsControl)
+		lines[i] = string(printable[:min(len(printable), int(win.Col)-1)]) + ansiEraseLine
+	}
+	return ansiHome + strings.Join(lines, "\r\n") + ansiEraseRest
+}
+
+// terminalSize returns the size of a terminal, and whether w is one.
+func terminalSize(w io.Writer) (unix.Winsize, bool) {
+	if f, ok := w.(*os.File); ok {
+		if size, err := unix.IoctlGetWinsize(int(f.Fd()), unix.TIOCGWINSZ); err == nil {
+			return unix.Winsize{Row: cmp.Or(size.Row, 24), Col: cmp.Or(size.Col, 100)}, true
+		}
+	}
+	return unix.Winsize{Row: 24, Col: 100}, false
+}

@@ -1,0 +1,109 @@
+package cli
+
+import (
+	"context"
+	"fmt"
+	"io"
+
+	"github.com/spf13/cobra"
+
+	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/format"
+)
+
+// userOut is a user in JSON.
+type userOut struct {
+	Name          string `json:"name"`
+	Role          string `json:"role"`
+	CreatedUnixMs int64  `json:"created_unix_ms"`
+	// ExpiresUnixMs is 0 for a token without an end.
+	ExpiresUnixMs int64 `json:"expires_unix_ms"`
+	HasPassword   bool  `json:"has_password"`
+	// PasswordExposed: old backups may have the unsealed hash of the password.
+	PasswordExposed bool `json:"password_exposed"`
+}
+
+func userCommand() *cobra.Command {
+	return NewGroup("user", "Give administrators their tokens, list and remove them",
+		userCreate(), userList(), userPassword(), userRemove())
+}
+
+func userCreate() *cobra.Command {
+	q, expires := &metav1.CreateUserRequest{}, ""
+	c := NewCommand("create USER", "Create a user, and print the token", cobra.ExactArgs(1), func(ctx context.Context, s *Session, args []string) error {
+		if q.Name = args[0]; expires != "never" {
+			life, err := ParseDurationFlag("expires", expires)
+			if err != nil {
+				return fmt.Errorf("%w, or never", err)
+			}
+			q.ValidSeconds = uint64(life.Seconds())
+		}
+		r, err := s.Trust.CreateUser(ctx, q)
+		if err != nil {
+			return err
+		}
+		return printToken(s, r, "The user runs \"ashlar context add NAME -\", pastes the token, and presses Ctrl-D.")
+	})
+	c.Example = "  ashlar user create anna --role operator --expires 30d"
+	c.Flags().StringVar(&q.Role, "role", "", "`ROLE`: viewer (lists and status), operator (also volumes, targets, drains) or admin (everything)")
+	c.Flags().StringVar(&expires, "expires", "90d", "`TIME` for which the token is good, or never")
+	c.Flags().BoolVar(&q.Replace, "replace", false, "give an existing user a new token; the old one counts no more")
+	RequireFlag(c, "role")
+	return c
+}
+
+func userList() *cobra.Command {
+	return NewCommand("list", "List the users with their roles", cobra.NoArgs, func(ctx context.Context, s *Session, _ []string) error {
+		r, err := s.Trust.ListUsers(ctx, &metav1.ListUsersRequest{})
+		if err != nil {
+			return err
+		}
+		out := []userOut{}
+		var exposed []string
+		for _, u := range r.GetUsers() {
+			out = append(out, userOut{u.GetName(), u.GetRole(), u.GetCreatedUnixMs(), u.GetExpiresUnixMs(), u.GetHasPassword(), u.GetPasswordExposed()})
+			if u.GetPasswordExposed() {
+				exposed = append(exposed, u.GetName())
+			}
+		}
+		if len(exposed) > 0 {
+			defer s.Err.Note("These users should change their passwords, whose hashes old backups may have unsealed: %s.", format.List(exposed))
+		}
+		return s.Print(out, func(w io.Writer) {
+			WriteRow(w, "NAME", "ROLE", "CREATED", "TOKEN ENDS")
+			for _, u := range out {
+				WriteRow(w, u.Name, u.Role, utcTime(u.CreatedUnixMs), utcTime(u.ExpiresUnixMs))
+			}
+		})
+	})
+}
+
+func userPassword() *cobra.Command {
+	var file string
+	c := NewCommand("password USER --password-file FILE", "Give a user a password for the console", cobra.ExactArgs(1),
+		func(ctx context.Context, s *Session, args []string) error {
+			secret, err := ReadSecret(ctx, "--password-file", file)
+			if err != nil {
+				return err
+			}
+			if _, err := s.Trust.SetPassword(ctx, &metav1.SetPasswordRequest{Name: args[0], Secret: secret}); err != nil {
+				return err
+			}
+			return s.Print(map[string]string{"name": args[0]}, func(w io.Writer) { WriteRow(w, "User "+args[0]+" has a new password") })
+		})
+	c.Example = "  ashlar user password anna --password-file password.txt"
+	c.Flags().StringVar(&file, "password-file", "", "`FILE` with the password, 12 characters or more; - for stdin")
+	RequireFlag(c, "password-file")
+	return c
+}
+
+func userRemove() *cobra.Command {
+	c := NewCommand("remove USER", "Remove a user; the token ends at once", cobra.ExactArgs(1), func(ctx context.Context, s *Session, args []string) error {
+		if _, err := s.Trust.RemoveUser(ctx, &metav1.RemoveUserRequest{Name: args[0]}); err != nil {
+			return err
+		}
+		return printRemovedName(s, "User", args[0])
+	})
+	c.Example = "  ashlar user remove anna"
+	return c
+}

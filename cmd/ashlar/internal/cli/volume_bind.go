@@ -1,0 +1,132 @@
+package cli
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/adminapi"
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/format"
+)
+
+func volumeBind() *cobra.Command {
+	i := &metav1.Initiator{}
+	var secretFile, commands string
+	var shared bool
+	c := NewCommand("bind NAME --to INITIATOR", "Let a host use a volume, and show the commands for the host", cobra.ExactArgs(1),
+		func(ctx context.Context, s *Session, args []string) error {
+			if (i.ChapUser == "") != (secretFile == "") {
+				return errors.New("a CHAP user and the file with its secret go together: give --chap-user and --chap-secret-file")
+			}
+			system := adminapi.FindHostSystem(commands)
+			if commands != "" && system == nil {
+				return fmt.Errorf("--commands %q: choose linux, windows, esxi or qemu", commands)
+			}
+			var err error
+			if i.ChapSecret, err = ReadSecret(ctx, "--chap-secret-file", secretFile); err != nil {
+				return err
+			}
+			return s.bind(ctx, args[0], i, shared, system)
+		})
+	c.Example = "  ashlar volume bind vm-1 --to iqn.1991-05.com.microsoft:host-1"
+	c.Flags().StringVar(&i.Name, "to", "", "iSCSI `NAME` of the host")
+	c.Flags().StringVar(&i.ChapUser, "chap-user", "", "`USER` with which the host proves itself")
+	c.Flags().StringVar(&secretFile, "chap-secret-file", "", "`FILE` with the secret of this user, 12 to 16 bytes; - for stdin")
+	c.Flags().BoolVar(&shared, "shared", false, "allow several hosts, whose file system has to be made for shared disks")
+	c.Flags().StringVar(&commands, "commands", "", "print only the commands for this `SYSTEM`: linux, windows, esxi or qemu")
+	RequireFlag(c, "to")
+	return c
+}
+
+// isBound tells whether a volume can not be deleted because it has a binding.
+func (s *Session) isBound(ctx context.Context, volume string) bool {
+	v, err := s.Admin.ShowVolume(ctx, &metav1.ShowVolumeRequest{Name: volume})
+	return err == nil && slices.Contains(v.GetMappedTo(), adminapi.BindingTarget(v)+"/0")
+}
+
+// warnOtherTargets warns of further targets through which hosts reach a bound volume.
+func (s *Session) warnOtherTargets(v *metav1.Volume) {
+	for _, m := range v.GetMappedTo() {
+		if !strings.HasPrefix(m, adminapi.BindingTarget(v)+"/") {
+			s.Err.Note("volume %s is also mapped as %s: hosts that use both destroy each other's data, unless their file system is made for it",
+				v.GetName(), m)
+		}
+	}
+}
+
+// bind makes a binding and prints it. With a system it prints the commands for that one only.
+func (s *Session) bind(ctx context.Context, volume string, i *metav1.Initiator, shared bool, system *adminapi.HostSystem) error {
+	v, err := s.Admin.ShowVolume(ctx, &metav1.ShowVolumeRequest{Name: volume})
+	if err != nil {
+		return err
+	}
+	b, err := adminapi.Bind(ctx, s.Admin, v, i, shared)
+	if err != nil {
+		return err
+	}
+	if !shared {
+		s.warnOtherTargets(v)
+	}
+	s.warnPendingGateways(b.PendingGateways)
+	if system != nil && b.Remark() != "" {
+		s.Err.Note("%s", b.Remark())
+	}
+	if system != nil && b.Advice(system) != "" {
+		s.Err.Note("%s", b.Advice(system))
+	}
+	return s.Print(b, func(w io.Writer) {
+		lines := b.All()
+		if system != nil {
+			lines = b.Commands(system)
+		} else {
+			WriteField(w, "Volume", b.Volume)
+			WriteField(w, "Target", b.Target)
+			WriteField(w, "LUN", b.LUN)
+			WriteField(w, "Portals", format.List(b.Portals))
+		}
+		for _, l := range lines {
+			WriteRow(w, l)
+		}
+	})
+}
+
+func volumeUnbind() *cobra.Command {
+	var from string
+	c := NewCommand("unbind NAME", "End the binding of a volume to one host, or to all", cobra.ExactArgs(1),
+		func(ctx context.Context, s *Session, args []string) error { return s.unbind(ctx, args[0], from) })
+	c.Example = "  ashlar volume unbind vm-1"
+	c.Flags().StringVar(&from, "from", "", "iSCSI `NAME` of the host (default: all hosts)")
+	return c
+}
+
+// unboundOut is the answer to the end of a binding for one of several hosts, in JSON.
+type unboundOut struct {
+	Volume  string `json:"volume"`
+	Unbound string `json:"unbound"`
+	// Initiators are the hosts that still have the binding.
+	Initiators []string `json:"initiators"`
+}
+
+func (s *Session) unbind(ctx context.Context, volume, from string) error {
+	v, err := s.Admin.ShowVolume(ctx, &metav1.ShowVolumeRequest{Name: volume})
+	if err != nil {
+		return err
+	}
+	left, err := adminapi.Unbind(ctx, s.Admin, v, from, func(changed *metav1.Target) {
+		s.warnPendingGateways(changed.GetPendingGateways())
+		s.warnPendingCopysets(changed.GetPendingCopysets(), "writes that were under way may still land there")
+	})
+	switch {
+	case err != nil:
+		return err
+	case len(left) > 0:
+		return s.Print(unboundOut{volume, from, left}, func(w io.Writer) { WriteField(w, "Still bound to", format.List(left)) })
+	}
+	return s.printDeleted("binding of volume", volume)
+}

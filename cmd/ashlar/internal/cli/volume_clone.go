@@ -1,0 +1,197 @@
+package cli
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/format"
+)
+
+const (
+	// workTimeout leaves time for a new level and the next metaserver.
+	workTimeout = time.Minute
+	// cloneDepthMax is the depth from which the snapshots of a volume can not be cloned.
+	cloneDepthMax = 8
+	// flattenPoll is the time between two looks at a flatten.
+	flattenPoll = 250 * time.Millisecond
+)
+
+// baseOut is the base of a volume in JSON.
+type baseOut struct {
+	Snapshot string `json:"snapshot"`
+	VolumeID uint64 `json:"volume_id"`
+	Cut      uint64 `json:"cut"`
+	Deleted  bool   `json:"deleted"`
+	Depth    uint32 `json:"depth"`
+}
+
+func newBaseOut(b *metav1.Base) *baseOut {
+	if b == nil {
+		return nil
+	}
+	return &baseOut{b.GetName(), b.GetVolumeId(), b.GetCut(), b.GetDeleted(), b.GetDepth()}
+}
+
+func (b *baseOut) String() string {
+	text := b.Snapshot
+	if b.Deleted {
+		text += " (deleted; its data stay until the volume is flattened)"
+	}
+	if b.Depth > 1 {
+		text += fmt.Sprintf(", depth %d", b.Depth)
+	}
+	return text
+}
+
+// workOut is the work on a volume in JSON.
+type workOut struct {
+	Kind          string `json:"kind"`
+	DoneBytes     uint64 `json:"done_bytes"`
+	TotalBytes    uint64 `json:"total_bytes"`
+	StartedUnixMs int64  `json:"started_unix_ms"`
+	Error         string `json:"error"`
+}
+
+func newWorkOut(w *metav1.Work) *workOut {
+	if w == nil {
+		return nil
+	}
+	return &workOut{w.GetKind(), w.GetDone(), w.GetTotal(), w.GetStartedUnixMs(), w.GetError()}
+}
+
+func (w *workOut) percent() uint64 {
+	return uint64(100 * float64(w.DoneBytes) / float64(max(w.TotalBytes, 1)))
+}
+
+func (w *workOut) String() string {
+	text := w.Kind + ", begun " + format.Age(w.StartedUnixMs)
+	if w.TotalBytes > 0 {
+		text += fmt.Sprintf(", at %s of %s (%d %%)", format.Size(w.DoneBytes), format.Size(w.TotalBytes), w.percent())
+	}
+	if w.Error != "" {
+		text += "; it waits: " + w.Error
+	}
+	return text
+}
+
+// explainUnfinished explains a call that has ended before its work.
+func (s *Session) explainUnfinished(err error, work, volume string) error {
+	if code := status.Code(err); code == codes.DeadlineExceeded || code == codes.Canceled {
+		s.Err.Note("If the %s has begun, it goes on: see ashlar volume show %s", work, volume)
+	}
+	return err
+}
+
+// warnDepth tells of a volume whose snapshots can not be cloned any more.
+func (s *Session) warnDepth(v *metav1.Volume) {
+	if n := v.GetBase().GetDepth(); n >= cloneDepthMax {
+		s.Err.Note("%s inherits through %d snapshots, so its own can not be cloned. To end that: ashlar volume flatten %s", v.GetName(), n, v.GetName())
+	}
+}
+
+func volumeClone() *cobra.Command {
+	c := NewCommand("clone VOLUME@NAME NEW-NAME", "Make a volume with the content of a snapshot, at once and without copying", cobra.ExactArgs(2),
+		func(ctx context.Context, s *Session, args []string) error {
+			volume, name, err := ParseSnapshotName(args[0])
+			if err != nil {
+				return err
+			}
+			v, err := s.Admin.CloneVolume(ctx, &metav1.CloneVolumeRequest{Volume: volume, Snapshot: name, Name: args[1]})
+			if err != nil {
+				return s.explainUnfinished(err, "clone", args[1])
+			}
+			s.warnDepth(v)
+			return s.printVolume(v)
+		})
+	c.Long = c.Short + ".\n\nThe clone has an identity of its own, and takes space only for its changes. The snapshot and its volume may be deleted:\n" +
+		"their data stay for the clone. The first clone of a cluster finishes its upgrade."
+	c.Example = "  ashlar volume clone golden@v1 vm-1"
+	SetDefaultTimeout(c, workTimeout)
+	return c
+}
+
+func volumeRollback() *cobra.Command {
+	q := &metav1.RollbackVolumeRequest{}
+	c := NewCommand("rollback VOLUME --to SNAPSHOT", "Give a volume the content of one of its snapshots; the present content is kept as another", cobra.ExactArgs(1),
+		func(ctx context.Context, s *Session, args []string) error {
+			if q.Name = args[0]; strings.Contains(q.GetName(), "@") {
+				return fmt.Errorf("give the snapshot with --to: ashlar volume rollback %s", strings.Replace(q.GetName(), "@", " --to ", 1))
+			}
+			if q.Snapshot = strings.TrimPrefix(q.GetSnapshot(), q.GetName()+"@"); strings.Contains(q.GetSnapshot(), "@") {
+				return fmt.Errorf("--to %s is no snapshot of %s. To use that of another volume, clone it (ashlar volume clone)", q.GetSnapshot(), q.GetName())
+			}
+			v, err := s.Admin.RollbackVolume(ctx, q)
+			if err != nil {
+				return s.explainUnfinished(err, "rollback", q.GetName())
+			}
+			s.warnDepth(v)
+			s.warnPendingGateways(v.GetPendingGateways())
+			return s.Print(newVolumeOut(v), func(w io.Writer) {
+				WriteRow(w, fmt.Sprintf("volume %s rolled back to %s (%s)", v.GetName(), q.GetSnapshot(), format.Size(v.GetSize())))
+				WriteRow(w, fmt.Sprintf("To undo that: ashlar volume rollback %s --to %s", v.GetName(), v.GetBeforeRollback()))
+			})
+		})
+	c.Long = c.Short + ".\n\nThe volume keeps its identity, its LUNs and all its snapshots, and gets the size of the snapshot. No data is copied.\n" +
+		"No host may have it mounted: a host's cache would damage the old content. docs/hosts.md has the steps for each host."
+	c.Example = "  ashlar volume rollback vm-1 --to before-upgrade"
+	c.Flags().StringVar(&q.Snapshot, "to", "", "`NAME` of the snapshot")
+	c.Flags().BoolVar(&q.Attached, "attached", false, "roll back although hosts are logged in; they have unmounted the volume")
+	c.Flags().StringVar(&q.KeepAs, "keep-as", "", "`NAME` for the snapshot of the present content (default: before-rollback-DATE-TIME)")
+	RequireFlag(c, "to")
+	SetDefaultTimeout(c, workTimeout)
+	return c
+}
+
+func volumeFlatten() *cobra.Command {
+	q, wait := &metav1.FlattenVolumeRequest{}, false
+	c := NewCommand("flatten VOLUME", "Copy the inherited data into a clone or a rolled-back volume, in the background", cobra.ExactArgs(1),
+		func(ctx context.Context, s *Session, args []string) error {
+			q.Name = args[0]
+			v, err := callWithTimeout(ctx, s, s.Admin.FlattenVolume, q)
+			if err == nil && wait {
+				v, err = s.awaitFlatten(ctx, v)
+			}
+			if err != nil {
+				return s.explainUnfinished(err, "flatten", q.GetName())
+			}
+			return s.Print(newVolumeOut(v), func(w io.Writer) {
+				switch {
+				case v.GetWork() != nil:
+					WriteRow(w, fmt.Sprintf("volume %s is being flattened: see ashlar volume show %[1]s, or give --wait", v.GetName()))
+				case v.GetBase() != nil:
+					WriteRow(w, fmt.Sprintf("the flatten of volume %s is cancelled; it still inherits from %s", v.GetName(), v.GetBase().GetName()))
+				default:
+					WriteRow(w, fmt.Sprintf("volume %s has all its data itself", v.GetName()))
+				}
+			})
+		})
+	c.Long = c.Short + ".\n\nHosts go on meanwhile. Afterwards the volume needs its base no more. Its earlier snapshots still do."
+	c.Example = "  ashlar volume flatten vm-1 --wait"
+	c.Flags().BoolVar(&wait, "wait", false, "show the progress until the end")
+	c.Flags().BoolVar(&q.Cancel, "cancel", false, "end a flatten; the copied data stay")
+	MarkLongRunning(c)
+	return c
+}
+
+// awaitFlatten tells the progress of a flatten until it has ended.
+func (s *Session) awaitFlatten(ctx context.Context, v *metav1.Volume) (_ *metav1.Volume, err error) {
+	for told := time.Now(); err == nil && v.GetWork().GetKind() == "flatten"; {
+		if time.Since(told) >= progressEvery-2*flattenPoll {
+			s.Err.Note("%v", newWorkOut(v.GetWork()))
+			told = time.Now()
+		}
+		time.Sleep(flattenPoll)
+		if v, err = callWithTimeout(ctx, s, s.Admin.ShowVolume, &metav1.ShowVolumeRequest{Name: v.GetName()}); err == nil && v.GetWork().GetKind() != "flatten" && v.GetBase() != nil {
+			err = fmt.Errorf("the flatten of volume %s was cancelled, or a rollback has ended it", v.GetName())
+		}
+	}
+	return v, err
+}

@@ -1,0 +1,108 @@
+package cli
+
+import (
+	"bufio"
+	"cmp"
+	"context"
+	"fmt"
+	"io"
+	"iter"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+)
+
+// changedRange is a range of a volume, in bytes. data: the snapshot holds data there.
+type changedRange struct {
+	offset, length int64
+	data           bool
+}
+
+func (c changedRange) end() int64 { return c.offset + c.length }
+
+// changedRanges returns the changes from a cut to a snapshot, in order, with neighbours joined. An error is the last item.
+func changedRanges(ctx context.Context, s *Session, from uint64, to *metav1.Snapshot) iter.Seq2[changedRange, error] {
+	return func(yield func(changedRange, error) bool) {
+		var last changedRange
+		for q := (&metav1.DiffSnapshotsRequest{VolumeId: to.GetVolumeId(), From: from, To: to.GetCut()}); q.GetOffset() < to.GetSize(); {
+			call, cancel := context.WithTimeout(ctx, s.Timeout)
+			r, err := s.Admin.DiffSnapshots(call, q)
+			cancel()
+			if err == nil && r.GetNext() <= q.GetOffset() {
+				err = fmt.Errorf("the metaserver's comparison does not get beyond offset %d", q.GetOffset())
+			}
+			if err != nil {
+				yield(changedRange{}, err)
+				return
+			}
+			for _, m := range r.GetChanges() {
+				c := changedRange{int64(m.GetOffset()), int64(m.GetLength()), m.GetData()}
+				if c.data == last.data && c.offset == last.end() {
+					last.length += c.length
+					continue
+				}
+				if last.length > 0 && !yield(last, nil) {
+					return
+				}
+				last = c
+			}
+			q.Offset = r.GetNext()
+		}
+		if last.length > 0 {
+			yield(last, nil)
+		}
+	}
+}
+
+func volumeDiff() *cobra.Command {
+	var from, to string
+	c := NewCommand("diff VOLUME --to SNAPSHOT", "List the ranges that were written or unmapped between two snapshots", cobra.ExactArgs(1),
+		func(ctx context.Context, s *Session, args []string) error {
+			var older *metav1.Snapshot
+			newer, err := findSnapshot(ctx, s, args[0], strings.TrimPrefix(to, args[0]+"@"))
+			if err == nil && from != "" {
+				older, err = findSnapshot(ctx, s, args[0], strings.TrimPrefix(from, args[0]+"@"))
+			}
+			if err != nil {
+				return err
+			}
+			w := bufio.NewWriter(s.Out)
+			return cmp.Or(printChanges(w, s.JSON, changedRanges(ctx, s, older.GetCut(), newer)), w.Flush())
+		})
+	c.Long = c.Short + ".\n\nOffsets and lengths are in bytes. A range is \"data\" if the second snapshot holds data there, and \"zero\" if it was unmapped.\n" +
+		"A range that was written with the same bytes is listed too. No data is read."
+	c.Example = "  ashlar volume diff vm-1 --from monday --to tuesday"
+	c.Flags().StringVar(&from, "from", "", "`NAME` of the first snapshot (default: none, so all ranges with data are listed)")
+	c.Flags().StringVar(&to, "to", "", "`NAME` of the second snapshot")
+	RequireFlag(c, "to")
+	MarkLongRunning(c)
+	return c
+}
+
+// printChanges prints changes as they come, because there may be millions. After an error the JSON has no end.
+func printChanges(w io.Writer, json bool, all iter.Seq2[changedRange, error]) error {
+	head, row, comma, tail := fmt.Sprintf("%-16s  %-16s  KIND\n", "OFFSET", "LENGTH"), "%-16d  %-16d  %s\n", "", ""
+	if json {
+		head, row, comma, tail = "[", "\n  {\"offset_bytes\": %d, \"length_bytes\": %d, \"kind\": %q}", ",", "\n]\n"
+	}
+	for c, err := range all {
+		if err != nil {
+			return err
+		}
+		kind := "zero"
+		if c.data {
+			kind = "data"
+		}
+		if _, err := fmt.Fprintf(w, head+row, c.offset, c.length, kind); err != nil {
+			return err
+		}
+		head = comma
+	}
+	if head == comma {
+		head = ""
+	}
+	_, err := io.WriteString(w, head+tail)
+	return err
+}

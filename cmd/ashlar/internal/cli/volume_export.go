@@ -1,0 +1,298 @@
+package cli
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"iter"
+	"os"
+	"regexp"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+	"golang.org/x/sync/errgroup"
+	"golang.org/x/sys/unix"
+
+	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/format"
+	"github.com/ashlar-storage/ashlar/storage/layout"
+)
+
+const (
+	// exportReadRanges and readBytes bound one read, as the metaserver does.
+	exportReadRanges = 256
+	exportReadBytes  = 4 << 20
+	// exportGapMax is the longest hole that is read with the data around it, which is quicker than two reads.
+	exportGapMax = 64 << 10
+	// exportReadsAhead is the number of reads that are under way.
+	exportReadsAhead = 4
+)
+
+const exportHelp = `Copy a snapshot to a raw image file, or with - to standard output.
+
+The file is sparse. Each block is compared with the checksum that the store has kept since a host wrote it. The copy is FILE.part
+until it is whole. If the command is interrupted, the same command goes on where it ended. Chunkservers let hosts go first.`
+
+// exportOut is the result of an export in JSON.
+type exportOut struct {
+	Snapshot  string `json:"snapshot"`
+	File      string `json:"file"`
+	SizeBytes uint64 `json:"size_bytes"`
+	// ReadBytes were read from the cluster by this command. ResumedBytes is the offset at which it began.
+	ReadBytes    int64 `json:"read_bytes"`
+	ResumedBytes int64 `json:"resumed_bytes"`
+}
+
+// exportSink takes the data of an export, in order.
+type exportSink interface {
+	// put takes data that lie at an offset. The bytes since the last data are zeroes.
+	put(offset int64, data []byte) error
+	// end follows the last data.
+	end() error
+}
+
+func volumeExport() *cobra.Command {
+	force := false
+	c := NewCommand("export VOLUME@NAME FILE", "Copy a snapshot to a raw image file, or with - to standard output", cobra.ExactArgs(2),
+		func(ctx context.Context, s *Session, args []string) error {
+			volume, name, err := ParseSnapshotName(args[0])
+			if err != nil {
+				return err
+			}
+			m, err := findSnapshot(ctx, s, volume, name)
+			if err != nil {
+				return err
+			}
+			release, err := holdSnapshot(ctx, s, m)
+			if err != nil {
+				return err
+			}
+			defer release()
+			x := &exporter{s: s, m: m, out: exportOut{Snapshot: args[0], File: args[1], SizeBytes: m.GetSize()}}
+			if args[1] == "-" {
+				err = x.toStream(ctx)
+				s.Out = s.Err
+			} else {
+				err = x.toFile(ctx, force)
+			}
+			if err != nil {
+				return err
+			}
+			x.noteImport(ctx)
+			return s.Print(x.out, func(w io.Writer) {
+				WriteRow(w, fmt.Sprintf("snapshot %s exported: %s, of which %s were read", args[0], format.Size(m.GetSize()), format.Size(uint64(x.out.ReadBytes))))
+			})
+		})
+	c.Long = exportHelp
+	c.Example = "  ashlar volume export vm-1@monday vm-1.raw\n  ashlar volume export vm-1@monday - | zstd > vm-1.raw.zst"
+	c.Flags().BoolVar(&force, "force", false, "replace FILE, and begin anew if FILE.part does not fit")
+	MarkLongRunning(c)
+	return c
+}
+
+// exporter copies one snapshot.
+type exporter struct {
+	s   *Session
+	m   *metav1.Snapshot
+	out exportOut
+}
+
+func (x *exporter) toStream(ctx context.Context) error {
+	if f, ok := x.s.Out.(*os.File); ok {
+		if _, err := unix.IoctlGetTermios(int(f.Fd()), unix.TCGETS); err == nil {
+			return errors.New("standard output is a terminal: give a file, or a pipe")
+		}
+	}
+	return x.copy(ctx, &streamSink{w: x.s.Out, size: int64(x.m.GetSize())})
+}
+
+func (x *exporter) toFile(ctx context.Context, force bool) error {
+	f, err := openPartFile(ctx, x.out.File, x.m, force)
+	if err != nil {
+		return err
+	}
+	defer f.close()
+	if x.out.ResumedBytes = f.mark.Done; f.mark.Done > 0 {
+		x.s.Err.Note("%s is intact: going on behind its first %s", f.name, format.Size(uint64(f.mark.Done)))
+	}
+	switch err = x.copy(ctx, f); {
+	case err == nil:
+	case f.mark.Done == 0, errors.Is(err, errRangeOrder): // the part may lack data, so it must not be resumed
+		f.discard()
+	case f.save() == nil:
+		x.s.Err.Note("%s has the first %s: the same command goes on from there", f.name, format.Size(uint64(f.mark.Done)))
+	}
+	return err
+}
+
+// exportRead is one call for data. data is set when done is closed, and nil if the call has failed.
+type exportRead struct {
+	ranges []changedRange
+	done   chan struct{}
+	data   []byte
+}
+
+// copy reads the data from x.out.ResumedBytes on, several pieces at a time, and gives them to the target in order.
+func (x *exporter) copy(ctx context.Context, to exportSink) error {
+	g, ctx := errgroup.WithContext(ctx)
+	reads := make(chan *exportRead, exportReadsAhead-1)
+	g.Go(func() error {
+		defer close(reads)
+		for ranges, err := range splitReads(changedRanges(ctx, x.s, 0, x.m), x.out.ResumedBytes) {
+			if err != nil {
+				return err
+			}
+			r := &exportRead{ranges: ranges, done: make(chan struct{})}
+			select {
+			case reads <- r:
+			case <-ctx.Done():
+				return ctx.Err()
+			}
+			g.Go(func() error { return x.fetch(ctx, r) })
+		}
+		return nil
+	})
+	g.Go(func() error { return x.store(reads, to) })
+	if err := g.Wait(); err != nil {
+		return err
+	}
+	return to.end()
+}
+
+// errRangeOrder ends an export whose list of ranges cannot be right.
+var errRangeOrder = errors.New("the cluster lists ranges of the snapshot that overlap or are out of order, so the export would have wrong data. " +
+	"Upgrade the metaservers and export again, or clone the snapshot and copy the clone on a host")
+
+func rangeOrderError(offset, end int64) error {
+	return fmt.Errorf("%w (offset %d follows a range that ends at %d)", errRangeOrder, offset, end)
+}
+
+// splitReads cuts the ranges with data behind an offset into reads. It refuses ranges that overlap or do not ascend.
+func splitReads(all iter.Seq2[changedRange, error], from int64) iter.Seq2[[]changedRange, error] {
+	return func(yield func([]changedRange, error) bool) {
+		var ranges []changedRange
+		room, end := int64(exportReadBytes), int64(0)
+		for c, err := range all {
+			if err == nil && (c.offset < end || c.end() < c.offset) {
+				err = rangeOrderError(c.offset, end)
+			}
+			if err != nil {
+				yield(nil, err)
+				return
+			}
+			end = c.end()
+			for at := max(c.offset, from); at < c.end(); {
+				k := len(ranges) - 1
+				if k >= 0 && at-ranges[k].end() <= exportGapMax && at-ranges[k].end() < room {
+					at = ranges[k].end()
+				} else {
+					ranges, k = append(ranges, changedRange{offset: at}), k+1
+				}
+				n := min(c.end()-at, room)
+				ranges[k].length, at, room = ranges[k].length+n, at+n, room-n
+				if room > 0 && len(ranges) < exportReadRanges {
+					continue
+				}
+				if !yield(ranges, nil) {
+					return
+				}
+				ranges, room = nil, exportReadBytes
+			}
+		}
+		if len(ranges) > 0 {
+			yield(ranges, nil)
+		}
+	}
+}
+
+// fetch reads a piece, and compares it with the checksums of the store.
+func (x *exporter) fetch(ctx context.Context, r *exportRead) error {
+	defer close(r.done)
+	ctx, cancel := context.WithTimeout(ctx, x.s.Timeout)
+	defer cancel()
+	q, want := &metav1.ReadSnapshotRequest{VolumeId: x.m.GetVolumeId(), Cut: x.m.GetCut()}, 0
+	for _, c := range r.ranges {
+		q.Ranges = append(q.Ranges, &metav1.Change{Offset: uint64(c.offset), Length: uint64(c.length)})
+		want += int(c.length+layout.BlockSize-1) / layout.BlockSize
+	}
+	a, err := x.s.Admin.ReadSnapshot(ctx, q)
+	if err != nil {
+		return err
+	}
+	if len(a.GetData()) != want*layout.BlockSize || len(a.GetCrcs()) != want || layout.VerifyBlocks(a.GetData(), a.GetCrcs()) >= 0 {
+		return fmt.Errorf("the data behind offset %d were damaged on their way here: they do not fit the checksums of the store", r.ranges[0].offset)
+	}
+	r.data = a.GetData()
+	return nil
+}
+
+// store gives the reads to the target, and tells the progress. It ends at a read that has failed.
+func (x *exporter) store(reads <-chan *exportRead, to exportSink) error {
+	began := time.Now()
+	told := began
+	for r := range reads {
+		if <-r.done; r.data == nil {
+			return nil // the read has the error
+		}
+		for _, c := range r.ranges { // only the last range of a snapshot can end within a block
+			if err := to.put(c.offset, r.data[:c.length]); err != nil {
+				return err
+			}
+			r.data, x.out.ReadBytes = r.data[c.length:], x.out.ReadBytes+c.length
+		}
+		if now := time.Now(); now.Sub(told) >= progressEvery {
+			at, all := r.ranges[len(r.ranges)-1].end(), x.m.GetSize()
+			x.s.Err.Note("at %s of %s (%.0f %%), %s read, %s/s", format.Size(uint64(at)), format.Size(all), 100*float64(at)/float64(all),
+				format.Size(uint64(x.out.ReadBytes)), format.Size(uint64(float64(x.out.ReadBytes)/now.Sub(began).Seconds())))
+			told = now
+		}
+	}
+	return nil
+}
+
+// streamSink is a target without holes.
+type streamSink struct {
+	w        io.Writer
+	at, size int64
+}
+
+var zeroes = make([]byte, 1<<20)
+
+func (s *streamSink) put(offset int64, data []byte) error {
+	if offset < s.at {
+		return rangeOrderError(offset, s.at)
+	}
+	for s.at < offset {
+		n, err := s.w.Write(zeroes[:min(offset-s.at, int64(len(zeroes)))])
+		if s.at += int64(n); err != nil {
+			return err
+		}
+	}
+	n, err := s.w.Write(data)
+	s.at += int64(n)
+	return err
+}
+
+func (s *streamSink) end() error { return s.put(s.size, nil) }
+
+// shellWord matches an argument that a shell takes literally.
+var shellWord = regexp.MustCompile(`^[\w./@:+-]+$`)
+
+// noteImport prints the command that imports the export as the same disk. A raw image records neither its format nor its block size.
+func (x *exporter) noteImport(ctx context.Context) {
+	from := x.out.File
+	if from == "-" {
+		from = fmt.Sprint("- --size ", x.m.GetSize())
+	} else if !shellWord.MatchString(from) {
+		from = "'" + strings.ReplaceAll(from, "'", `'\''`) + "'"
+	}
+	ctx, cancel := context.WithTimeout(ctx, progressEvery) // the export is complete, and does not wait long for a hint
+	defer cancel()
+	block := "BLOCK-SIZE-OF-THE-VOLUME"
+	if v, err := x.s.Admin.ShowVolume(ctx, &metav1.ShowVolumeRequest{Name: x.m.GetVolume()}); err == nil && v.GetId() == x.m.GetVolumeId() {
+		block = fmt.Sprint(v.GetLogicalBlock())
+	}
+	x.s.Err.Note("To import it: ashlar volume create %.50s-copy --from %s --format raw --block-size %s", x.m.GetVolume(), from, block)
+}

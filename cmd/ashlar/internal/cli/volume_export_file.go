@@ -1,0 +1,215 @@
+package cli
+
+import (
+	"bytes"
+	"context"
+	"encoding/binary"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"hash/crc32"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"syscall"
+
+	"golang.org/x/sys/unix"
+
+	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/storage/layout"
+)
+
+// checkpointEvery is the number of bytes after which the progress of an export is made durable.
+const checkpointEvery = 256 << 20
+
+// checkpoint is the content of FILE.part.json. FILE.part has the first Done bytes of the snapshot on disk.
+type checkpoint struct {
+	Serial  string `json:"serial"`
+	Cut     uint64 `json:"cut"`
+	Created int64  `json:"created_unix_ms"`
+	Done    int64  `json:"done_bytes"`
+	// Sum is the CRC32C of offset and CRC32C of each block below Done that is not zeroes.
+	Sum uint32 `json:"sum"`
+}
+
+// add adds a block to the sum, unless it is zeroes. It tells which.
+func (m *checkpoint) add(offset int64, block []byte) (data bool) {
+	if bytes.Equal(block, zeroes[:len(block)]) {
+		return false
+	}
+	le := binary.LittleEndian
+	m.Sum = crc32.Update(m.Sum, crc32.MakeTable(crc32.Castagnoli), le.AppendUint32(le.AppendUint64(nil, uint64(offset)), layout.CRC(block)))
+	return true
+}
+
+// partFile is the file of an export that is not whole yet. It is a target.
+type partFile struct {
+	f           *os.File
+	name, final string
+	size        int64
+	mark        checkpoint
+	unsaved     int64
+}
+
+// openPartFile opens FILE.part with the progress of an earlier command, or makes it.
+func openPartFile(ctx context.Context, file string, m *metav1.Snapshot, force bool) (*partFile, error) {
+	switch info, err := os.Stat(file); {
+	case errors.Is(err, fs.ErrNotExist):
+	case err != nil:
+		return nil, err
+	case info.IsDir():
+		return nil, fmt.Errorf("%s is a directory: give the name of a file, such as %s", file, filepath.Join(file, m.GetVolume()+".raw"))
+	case !info.Mode().IsRegular():
+		return nil, fmt.Errorf("%s is no regular file: export to - and redirect the output there", file)
+	case !force:
+		return nil, fmt.Errorf("%s exists already: choose another name, or replace it with --force", file)
+	}
+	file, err := followLink(file)
+	if err != nil {
+		return nil, err
+	}
+	p := &partFile{name: file + ".part", final: file, size: int64(m.GetSize())}
+	p.mark = checkpoint{Serial: m.GetSerial(), Cut: m.GetCut(), Created: m.GetCreatedUnixMs()}
+	if p.f, err = os.OpenFile(p.name, os.O_RDWR|os.O_CREATE|syscall.O_NOFOLLOW, 0o600); err != nil {
+		return nil, fmt.Errorf("the file can not be made: %w", err)
+	}
+	if err = p.begin(ctx, force); err != nil {
+		p.close()
+		return nil, err
+	}
+	return p, nil
+}
+
+// followLink returns the file that a symbolic link points to, and any other name unchanged. A rename would replace the link itself.
+func followLink(file string) (string, error) {
+	if info, _ := os.Lstat(file); info == nil || info.Mode()&fs.ModeSymlink == 0 {
+		return file, nil
+	}
+	target, err := filepath.EvalSymlinks(file)
+	if err != nil {
+		return "", fmt.Errorf("%s is a symbolic link that leads to no file (%w): give the name of the file itself", file, err)
+	}
+	return target, nil
+}
+
+// begin takes the file, and leaves only the bytes in it that are known to be right.
+func (p *partFile) begin(ctx context.Context, force bool) error {
+	if errors.Is(unix.Flock(int(p.f.Fd()), unix.LOCK_EX|unix.LOCK_NB), unix.EWOULDBLOCK) {
+		return fmt.Errorf("another export writes %s: wait for it, or choose another name", p.name)
+	}
+	if err := p.resume(ctx); ctx.Err() != nil {
+		return ctx.Err()
+	} else if err != nil && !force {
+		return fmt.Errorf("%s %w: remove it, or begin anew with --force", p.name, err)
+	}
+	if err := p.save(); err != nil {
+		return err
+	}
+	if err := errors.Join(p.f.Truncate(p.mark.Done), p.f.Truncate(p.size)); err != nil {
+		return fmt.Errorf("the file system takes no file of %d bytes: %w", p.size, err)
+	}
+	return nil
+}
+
+// resume takes over the progress of an earlier command, after it has read the file back.
+func (p *partFile) resume(ctx context.Context) error {
+	info, err := p.f.Stat()
+	if err != nil || info.Size() == 0 {
+		return err
+	}
+	var was checkpoint
+	if text, err := os.ReadFile(p.name + ".json"); err != nil || json.Unmarshal(text, &was) != nil {
+		return errors.New("is not from an export")
+	}
+	if was.Serial != p.mark.Serial || was.Cut != p.mark.Cut || was.Created != p.mark.Created {
+		return errors.New("is from the export of another snapshot")
+	}
+	is, buf := p.mark, make([]byte, len(zeroes))
+	for at := int64(0); at < was.Done && ctx.Err() == nil; {
+		switch next, err := p.f.Seek(at, unix.SEEK_DATA); {
+		case errors.Is(err, unix.ENXIO):
+			at = was.Done
+		case err == nil:
+			at = min(next/layout.BlockSize*layout.BlockSize, was.Done)
+		}
+		b := buf[:min(int64(len(buf)), was.Done-at)]
+		if _, err := p.f.ReadAt(b, at); err != nil {
+			return fmt.Errorf("can not be read (%w)", err)
+		}
+		for i := 0; i < len(b); i += layout.BlockSize {
+			is.add(at+int64(i), b[i:min(i+layout.BlockSize, len(b))])
+		}
+		at += int64(len(b))
+	}
+	if is.Done = was.Done; is != was || was.Done < 0 || was.Done > p.size {
+		return errors.New("has changed since it was written")
+	}
+	p.mark = was
+	return nil
+}
+
+// put writes the blocks that are not zeroes.
+func (p *partFile) put(offset int64, data []byte) error {
+	if offset < p.mark.Done {
+		return rangeOrderError(offset, p.mark.Done)
+	}
+	next, from := p.mark, 0
+	for i := 0; i < len(data); i += layout.BlockSize {
+		end := min(i+layout.BlockSize, len(data))
+		stop := end
+		if !next.add(offset+int64(i), data[i:end]) {
+			stop = i
+		} else if end < len(data) {
+			continue
+		}
+		if _, err := p.f.WriteAt(data[from:stop], offset+int64(from)); err != nil {
+			return err
+		}
+		from = end
+	}
+	next.Done = offset + int64(len(data))
+	if p.mark, p.unsaved = next, p.unsaved+int64(len(data)); p.unsaved < checkpointEvery {
+		return nil
+	}
+	return p.save()
+}
+
+// save makes the progress durable: the data first.
+func (p *partFile) save() error {
+	text, err := json.Marshal(p.mark)
+	if err = errors.Join(err, p.f.Sync()); err != nil {
+		return err
+	}
+	p.unsaved = 0
+	f, err := os.OpenFile(p.name+".new", os.O_WRONLY|os.O_CREATE|os.O_TRUNC|syscall.O_NOFOLLOW, 0o600)
+	if err != nil {
+		return err
+	}
+	_, err = f.Write(text)
+	if err = errors.Join(err, f.Sync(), f.Close()); err != nil {
+		return errors.Join(err, os.Remove(f.Name()))
+	}
+	return os.Rename(f.Name(), p.name+".json")
+}
+
+// end gives the file its name, durably.
+func (p *partFile) end() error {
+	if err := p.f.Sync(); err != nil {
+		return err
+	}
+	if err := os.Rename(p.name, p.final); err != nil {
+		return err
+	}
+	dir, err := os.Open(filepath.Dir(p.final))
+	if err != nil {
+		return err
+	}
+	return errors.Join(dir.Sync(), dir.Close(), os.Remove(p.name+".json"))
+}
+
+func (p *partFile) close() { _ = p.f.Close() } // end and save have synced the data
+
+// discard removes the files of an export that has no progress. Files that stay do no harm.
+func (p *partFile) discard() {
+	_, _ = os.Remove(p.name), os.Remove(p.name+".json")
+}

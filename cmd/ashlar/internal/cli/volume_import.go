@@ -1,0 +1,176 @@
+package cli
+
+import (
+	"cmp"
+	"context"
+	"crypto/sha256"
+	"encoding/hex"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+	"golang.org/x/sync/errgroup"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/format"
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/imagefile"
+	"github.com/ashlar-storage/ashlar/storage/layout"
+)
+
+const (
+	// importBytes and importPieces bound one call of an import. importsAhead calls are under way.
+	importBytes  = 2 << 20
+	importPieces = 256
+	importsAhead = 4
+	// importStepTimeout outlasts a stall of the cluster, because an import that fails has to begin anew.
+	importStepTimeout = 5 * time.Minute
+)
+
+// callWithTimeout makes one call of a lasting command.
+func callWithTimeout[Q, A, O any](ctx context.Context, s *Session, method func(context.Context, Q, ...O) (A, error), q Q) (A, error) {
+	ctx, cancel := context.WithTimeout(ctx, s.Timeout)
+	defer cancel()
+	return method(ctx, q)
+}
+
+// sha256Flag is a flag whose value is a SHA-256 checksum.
+type sha256Flag []byte
+
+// Set and String implement pflag.Value.
+func (f *sha256Flag) Set(text string) error {
+	sum, err := hex.DecodeString(strings.TrimPrefix(strings.ToLower(strings.TrimSpace(text)), "sha256:"))
+	if err != nil || len(sum) != sha256.Size {
+		return errors.New("give the 64 hexadecimal digits that sha256sum prints, without the file name")
+	}
+	*f = sum
+	return nil
+}
+
+func (f *sha256Flag) String() string { return hex.EncodeToString(*f) }
+
+// Type implements pflag.Value.
+func (f *sha256Flag) Type() string { return "sha256" }
+
+// importFlags adds the flags that describe an image.
+func importFlags(c *cobra.Command, o *imagefile.Options) {
+	c.Flags().StringVar(&o.From, "from", "", "fill the volume from an image: `FILE|URL`, or - for standard input; it may be compressed, or in a tar or OVA file")
+	c.Flags().StringVar(&o.Format, "format", "", "`FORMAT` of the image: raw, or with qemu-img qcow2, vmdk, vhd, vhdx or vdi (default: detected)")
+	c.Flags().Var((*sha256Flag)(&o.SHA256), "sha256", "expected SHA-256 `CHECKSUM` of the image as downloaded, before it is unpacked")
+}
+
+// chooseBlockSize makes the logical block size that of the image's GPT, unless it was given.
+func (s *Session) chooseBlockSize(q *metav1.CreateVolumeRequest, im *imagefile.Image, given bool) {
+	switch block := uint32(im.BlockSize()); {
+	case block == 0 || block == q.GetLogicalBlock():
+	case given:
+		s.Err.Note("The partition table of %s is for --block-size %d: hosts will not find it with blocks of %d bytes", im.Name, block, q.GetLogicalBlock())
+	default:
+		q.LogicalBlock = block
+		s.Err.Note("The partition table of %s is for blocks of %d bytes: using --block-size %d", im.Name, block, block)
+	}
+}
+
+// importVolume makes a volume with the content of an image. After a failure it deletes the volume. Without --timeout, each
+// step after the first has importPatience.
+func (s *Session) importVolume(ctx context.Context, q *metav1.CreateVolumeRequest, o imagefile.Options, flags *pflag.FlagSet) (*metav1.Volume, error) {
+	o.Idle, o.Note, o.ProgressEvery, o.Sized = s.Timeout, s.Err.Note, progressEvery, q.GetSize() > 0
+	im, err := imagefile.Open(ctx, o)
+	if err != nil {
+		return nil, err
+	}
+	defer im.Close()
+	s.chooseBlockSize(q, im, flags.Changed("block-size"))
+	switch block := int64(max(q.GetLogicalBlock(), 1)); {
+	case q.GetSize() == 0 && im.Size < 0:
+		return nil, fmt.Errorf("%s does not tell its size: give --size", im.Name)
+	case q.GetSize() == 0:
+		q.Size = uint64((im.Size + block - 1) / block * block)
+	case im.Size > 0 && uint64(im.Size) > q.GetSize():
+		return nil, fmt.Errorf("%s has %s, which is more than --size: leave that out", im.Name, format.Size(uint64(im.Size)))
+	}
+	v, err := callWithTimeout(ctx, s, s.Admin.BeginImport, q)
+	if err != nil {
+		return nil, err
+	}
+	if !flags.Changed("timeout") {
+		s.Timeout = importStepTimeout
+	}
+	written, err := s.writeImage(ctx, v, im)
+	if err != nil {
+		s.discardImport(ctx, v)
+		return nil, err
+	}
+	if im.Size < 0 && uint64(im.At()) < v.GetSize() {
+		s.Err.Note("%s ended after %d bytes (%s): the rest of the volume reads as zeroes", im.Name, im.At(), format.Size(uint64(im.At())))
+	}
+	whole, err := callWithTimeout(ctx, s, s.Admin.FinishImport, &metav1.FinishImportRequest{VolumeId: v.GetId()})
+	if err != nil { // the volume may be whole, and in use
+		s.Err.Note("All data are written. If ashlar volume show %s says preparing, delete the volume and import it again", v.GetName())
+		return nil, err
+	}
+	whole.Allocated = uint64(written) // the metaserver learns it with the next heartbeats
+	return whole, nil
+}
+
+// discardImport deletes the volume of an import that has failed, unless another one has its name by now.
+func (s *Session) discardImport(ctx context.Context, v *metav1.Volume) {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), discardMax)
+	defer cancel()
+	now, err := s.Admin.ShowVolume(ctx, &metav1.ShowVolumeRequest{Name: v.GetName()})
+	if err == nil && now.GetId() == v.GetId() {
+		_, err = s.Admin.DeleteVolume(ctx, &metav1.DeleteVolumeRequest{Name: v.GetName(), Now: true})
+	}
+	if err != nil && status.Code(err) != codes.NotFound {
+		s.Err.Note("The unfinished volume stays: ashlar volume delete %s", v.GetName())
+	}
+}
+
+// discardMax bounds that deletion.
+const discardMax = 5 * time.Second
+
+// writeImage writes the data of an image, several pieces at a time, and tells the progress. It returns the bytes that it has written.
+func (s *Session) writeImage(ctx context.Context, v *metav1.Volume, im *imagefile.Image) (int, error) {
+	g, inner := errgroup.WithContext(ctx)
+	g.SetLimit(importsAhead)
+	began, written := time.Now(), 0
+	for told := began; inner.Err() == nil; {
+		pieces, err := im.Next(importBytes)
+		switch {
+		case errors.Is(err, io.EOF):
+			return written, g.Wait()
+		case err == nil && uint64(im.At()) > v.GetSize():
+			err = fmt.Errorf("%s has more than %s: give a larger --size", im.Name, format.Size(v.GetSize()))
+		}
+		if err != nil {
+			_ = g.Wait() // the image's error is the cause
+			return 0, err
+		}
+		for part := range slices.Chunk(pieces, importPieces) {
+			q := &metav1.WriteImportRequest{VolumeId: v.GetId()}
+			for _, p := range part {
+				q.Pieces, written = append(q.Pieces, &metav1.ImportPiece{Offset: uint64(p.Offset), Data: p.Data, Crcs: layout.AppendCRCs(nil, p.Data, 0)}), written+len(p.Data)
+			}
+			g.Go(func() error {
+				_, err := callWithTimeout(inner, s, s.Admin.WriteImport, q)
+				return err
+			})
+		}
+		if now := time.Now(); now.Sub(told) >= progressEvery {
+			all := v.GetSize()
+			if im.Size > 0 {
+				all = uint64(im.Size)
+			}
+			s.Err.Note("at %s of %s (%.0f %%), %s written, %s/s", format.Size(uint64(im.At())), format.Size(all), 100*float64(im.At())/float64(all),
+				format.Size(uint64(written)), format.Size(uint64(float64(written)/now.Sub(began).Seconds())))
+			told = now
+		}
+	}
+	return written, cmp.Or(g.Wait(), ctx.Err())
+}

@@ -1,0 +1,100 @@
+package cli
+
+import (
+	"context"
+	"fmt"
+	"io"
+
+	"github.com/spf13/cobra"
+
+	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/format"
+)
+
+// statsOut has the last 2 s of a volume, a gateway or a disk in JSON.
+type statsOut struct {
+	ID   uint64 `json:"id"`
+	Name string `json:"name"`
+	// Reported is false for a daemon that has sent no figures lately.
+	Reported              bool    `json:"reported"`
+	ReadsPerSecond        float64 `json:"reads_per_second"`
+	WritesPerSecond       float64 `json:"writes_per_second"`
+	ReadBytesPerSecond    float64 `json:"read_bytes_per_second"`
+	WrittenBytesPerSecond float64 `json:"written_bytes_per_second"`
+	P50Us                 uint64  `json:"p50_us"`
+	P99Us                 uint64  `json:"p99_us"`
+	Waiting               uint64  `json:"waiting"`
+	HeldMsPerSecond       float64 `json:"held_ms_per_second"`
+}
+
+func newStatsOut(all []*metav1.NamedFigures) []statsOut {
+	out := []statsOut{}
+	for _, n := range all {
+		f := n.GetFigures()
+		out = append(out, statsOut{
+			n.GetId(), n.GetName(), f != nil, f.GetReadsPerSecond(), f.GetWritesPerSecond(), f.GetReadBytesPerSecond(), f.GetWrittenBytesPerSecond(),
+			f.GetP50Us(), f.GetP99Us(), f.GetWaiting(), f.GetHeldMsPerSecond(),
+		})
+	}
+	return out
+}
+
+// writeStats writes a table with at most most rows. kind heads the first column.
+func writeStats(w io.Writer, kind string, all []statsOut, most int) {
+	WriteRow(w, kind, "R/s", "W/s", "R MB/s", "W MB/s", "P50", "P99", "WAITING", "HELD ms/s")
+	for _, f := range all[:min(len(all), most)] {
+		name, held := f.Name, format.Count(f.HeldMsPerSecond)
+		if kind == "DISK" {
+			name, held = fmt.Sprintf("%d %s", f.ID, f.Name), "-"
+		}
+		if !f.Reported {
+			WriteRow(w, name, "-", "-", "-", "-", "-", "-", "-", "-")
+			continue
+		}
+		WriteRow(w, name, format.Count(f.ReadsPerSecond), format.Count(f.WritesPerSecond), format.Megabytes(f.ReadBytesPerSecond), format.Megabytes(f.WrittenBytesPerSecond),
+			format.Latency(float64(f.P50Us)), format.Latency(float64(f.P99Us)), f.Waiting, held)
+	}
+	if len(all) > most {
+		WriteRow(w, fmt.Sprintf("and %d more", len(all)-most), "", "", "", "", "", "", "", "")
+	}
+}
+
+// writeStatsGap writes an empty line that keeps the columns of two tables in line.
+func writeStatsGap(w io.Writer) { WriteRow(w, "", "", "", "", "", "", "", "", "") }
+
+// volumeStatsOut is one volume in JSON, with each gateway's share.
+type volumeStatsOut struct {
+	statsOut
+	Gateways []statsOut `json:"gateways"`
+}
+
+// VolumeStats returns the command "volume stats".
+func VolumeStats() *cobra.Command {
+	c := NewCommand("stats [VOLUME]", "Show IOPS, MB/s and latencies of the last 2 s, of one volume or of all that are in use", cobra.MaximumNArgs(1),
+		func(ctx context.Context, s *Session, args []string) error {
+			q := &metav1.ShowFiguresRequest{}
+			if len(args) > 0 {
+				q.Volume = args[0]
+			}
+			r, err := s.Admin.ShowFigures(ctx, q)
+			if err != nil {
+				return err
+			}
+			volumes := newStatsOut(r.GetVolumes())
+			if len(args) == 0 || len(volumes) != 1 {
+				return s.Print(volumes, func(w io.Writer) {
+					if writeStats(w, "VOLUME", volumes, len(volumes)); len(volumes) == 0 {
+						fmt.Fprintln(w, "no volume had an operation in the last 2 s")
+					}
+				})
+			}
+			o := volumeStatsOut{volumes[0], newStatsOut(r.GetGateways())}
+			return s.Print(o, func(w io.Writer) {
+				writeStats(w, "VOLUME", volumes, 1)
+				writeStatsGap(w)
+				writeStats(w, "THROUGH", o.Gateways, len(o.Gateways))
+			})
+		})
+	c.Example = "  ashlar volume stats\n  ashlar volume stats vm-1"
+	return c
+}

@@ -1,0 +1,112 @@
+package cli
+
+import (
+	"context"
+	"fmt"
+	"io"
+
+	"github.com/spf13/cobra"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/format"
+)
+
+// deletedVolumeOut is the answer to the deletion of a volume in JSON.
+type deletedVolumeOut struct {
+	deletedOut
+	// ID and UntilUnixMs are set if the volume can come back.
+	ID          uint64 `json:"id,omitempty"`
+	UntilUnixMs int64  `json:"until_unix_ms,omitempty"`
+}
+
+func volumeDelete() *cobra.Command {
+	now, snapshots := false, false
+	c := NewCommand("delete NAME", "Delete a volume without mappings; a deleted volume can come back for a while", cobra.ExactArgs(1),
+		func(ctx context.Context, s *Session, args []string) error {
+			r, err := s.Admin.DeleteVolume(ctx, &metav1.DeleteVolumeRequest{Name: args[0], Now: now, WithSnapshots: snapshots})
+			if status.Code(err) == codes.FailedPrecondition && s.isBound(ctx, args[0]) {
+				return &CallError{Text: fmt.Sprintf("volume %s is bound to a host: end that first (ashlar volume unbind %s)", args[0], args[0]), Cause: err}
+			}
+			if err != nil {
+				return err
+			}
+			return s.printDeletedVolume(args[0], r)
+		})
+	c.Example = "  ashlar volume delete vm-1\n  ashlar volume delete vm-1 --now"
+	c.Flags().BoolVar(&now, "now", false, "give the space back at once; the volume can not come back")
+	c.Flags().BoolVar(&snapshots, "with-snapshots", false, "delete its snapshots too; they come back with the volume")
+	return c
+}
+
+// printDeletedVolume prints that a volume was deleted, and how to restore it.
+func (s *Session) printDeletedVolume(name string, r *metav1.DeleteVolumeReply) error {
+	meanwhile := "they keep the volume's space"
+	if r.GetUntilUnixMs() != 0 {
+		meanwhile = "writes that were under way may still land there"
+	}
+	s.warnPendingCopysets(r.GetPendingCopysets(), meanwhile)
+	out := deletedVolumeOut{deletedOut{name}, r.GetId(), r.GetUntilUnixMs()}
+	if err := s.Print(out, func(w io.Writer) { WriteRow(w, "volume "+name+" deleted") }); err != nil {
+		return err
+	}
+	if out.UntilUnixMs != 0 {
+		s.Err.Note("ashlar volume undelete %d brings it back until %s, unless a disk needs the space.", out.ID, localMinute(out.UntilUnixMs))
+	}
+	return nil
+}
+
+func volumeUndelete() *cobra.Command {
+	q := &metav1.UndeleteVolumeRequest{}
+	c := NewCommand("undelete NAME|ID", "Bring a deleted volume back with its data, NAA and serial number", cobra.ExactArgs(1),
+		func(ctx context.Context, s *Session, args []string) error {
+			q.Volume = args[0]
+			v, err := s.Admin.UndeleteVolume(ctx, q)
+			if err != nil {
+				return err
+			}
+			if err := s.printVolume(v); err != nil {
+				return err
+			}
+			s.Err.Note("No host has access yet: see ashlar volume bind --help and ashlar target map --help.")
+			return nil
+		})
+	c.Example = "  ashlar volume undelete vm-1\n  ashlar volume undelete 17 --as vm-1-old"
+	c.Flags().StringVar(&q.NewName, "as", "", "another `NAME` for the volume")
+	return c
+}
+
+func volumePurge() *cobra.Command {
+	c := NewCommand("purge NAME|ID", "Give the space of a deleted volume back at once; the volume can not come back", cobra.ExactArgs(1),
+		func(ctx context.Context, s *Session, args []string) error {
+			r, err := s.Admin.DeleteVolume(ctx, &metav1.DeleteVolumeRequest{Deleted: args[0]})
+			if err != nil {
+				return err
+			}
+			return s.printDeletedVolume(args[0], r)
+		})
+	c.Example = "  ashlar volume purge vm-1"
+	return c
+}
+
+// listDeletedVolumes lists the volumes that can come back.
+func (s *Session) listDeletedVolumes(ctx context.Context) error {
+	r, err := s.Admin.ListVolumes(ctx, &metav1.ListVolumesRequest{Deleted: true})
+	if err != nil {
+		return err
+	}
+	out := []volumeOut{}
+	for _, v := range r.GetVolumes() {
+		if v.GetDeletedUnixMs() == 0 { // a metaserver of an earlier release lists the volumes in use
+			return status.Error(codes.Unimplemented, "")
+		}
+		out = append(out, newVolumeOut(v))
+	}
+	return s.Print(out, func(w io.Writer) {
+		WriteRow(w, "NAME", "ID", "SIZE", "ALLOCATED", "DELETED", "UNTIL")
+		for _, v := range out {
+			WriteRow(w, v.Name, v.ID, format.Size(v.SizeBytes), format.Size(v.AllocatedBytes), format.Age(v.DeletedUnixMs), localMinute(v.UntilUnixMs))
+		}
+	})
+}
