@@ -156,6 +156,10 @@ var table = []rule{
 		why: "the initiator shares no code with the target",
 	},
 	{
+		from: "cmd/ashlar/internal/console", ban: []string{module + "/cmd/ashlar/internal/cli", "github.com/spf13/cobra"},
+		why: "the console imports no CLI code",
+	},
+	{
 		from: "cmd/ashlar/internal/selftest/...", inside: []string{"cmd/ashlar/initiator/...", "cmd/ashlar/internal/selftest/..."}, only: "std",
 		why: "selftest knows no target",
 	},

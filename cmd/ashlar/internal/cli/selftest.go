@@ -13,7 +13,6 @@ import (
 
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/format"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/selftest"
-	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/selftest/probe"
 	"github.com/ashlar-storage/ashlar/storage/awaited"
 )
 
@@ -38,10 +37,10 @@ func SelftestCommand() *cobra.Command {
 			}
 			var err error
 			o.Profile = args[0]
-			if o.URL, err = probe.ParseURL(args[1]); err != nil {
+			if o.URL, err = selftest.ParseURL(args[1]); err != nil {
 				return err
 			}
-			if o.Writes, err = probe.ParseRange(writes); err != nil {
+			if o.Writes, err = selftest.ParseRange(writes); err != nil {
 				return fmt.Errorf("--allow-writes: %w", err)
 			}
 			if secretFile != "" {

@@ -16,7 +16,6 @@ import (
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/selftest"
-	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/selftest/probe"
 )
 
 // selftestClones returns the command that tries snapshots, clones and rollbacks in a cluster.
@@ -51,7 +50,7 @@ type cloneTest struct {
 	volume, clone string
 	portal        string
 	// hosts are logged in to the volume and to the clone.
-	hosts [2]*probe.Probe
+	hosts [2]*selftest.Probe
 	// first is the content of the snapshot, and changed that of the clone.
 	first, changed []byte
 }
@@ -129,8 +128,8 @@ func (r *cloneTest) attach(ctx context.Context, host int, volume string) (err er
 	if _, err := r.admin.AllowInitiator(ctx, &metav1.AllowInitiatorRequest{Iqn: target, Initiator: &metav1.Initiator{Name: cloneTestInitiator}}); err != nil {
 		return err
 	}
-	r.hosts[host], err = probe.NewProbe(ctx, probe.HostOptions{
-		URL: probe.URL{Portal: r.portal, Target: target}, Initiator: cloneTestInitiator, Writes: probe.AllBlocks, Timeout: cloneTestWaitMax,
+	r.hosts[host], err = selftest.NewProbe(ctx, selftest.HostOptions{
+		URL: selftest.URL{Portal: r.portal, Target: target}, Initiator: cloneTestInitiator, Writes: selftest.AllBlocks, Timeout: cloneTestWaitMax,
 	})
 	return err
 }
@@ -172,7 +171,7 @@ func (r *cloneTest) makeClone(ctx context.Context) error {
 	for i, h := range r.hosts {
 		all, err := h.Designators(h.Host)
 		if err == nil {
-			names[i], err = probe.BestDesignator(all)
+			names[i], err = selftest.BestDesignator(all)
 		}
 		if err != nil {
 			return err
@@ -189,7 +188,7 @@ func (r *cloneTest) changeClone(context.Context) error {
 	h := r.hosts[1]
 	r.changed = slices.Concat(randomBytes(part), make([]byte, part), r.first[2*part:])
 	return errors.Join(
-		h.WriteAt(0, r.changed[:part]), h.Run(probe.RW16(writeSame16, unmap, h.At(part), uint32(part/h.BlockLen)), make([]byte, h.BlockLen)),
+		h.WriteAt(0, r.changed[:part]), h.Run(selftest.RW16(writeSame16, unmap, h.At(part), uint32(part/h.BlockLen)), make([]byte, h.BlockLen)),
 		r.compare(1, r.changed), r.compare(0, make([]byte, cloneTestDataBytes)))
 }
 

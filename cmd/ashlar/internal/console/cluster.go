@@ -12,8 +12,6 @@ import (
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/adminapi"
-	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/console/drawing"
-	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/console/history"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/format"
 )
 
@@ -45,7 +43,7 @@ func (v *visit) disks(s *metav1.ClusterStatusReply, f *metav1.ShowFiguresReply) 
 	figures := byID(f.GetDisks())
 	for _, c := range s.GetChunkservers() {
 		d := disk{Chunkserver: c, Figures: figures[c.GetId()], Forecast: "no trend yet"}
-		d.Badge.Word, d.Badge.Severity = drawing.ChunkserverState(c, s.GetAlarms())
+		d.Badge.Word, d.Badge.Severity = ChunkserverState(c, s.GetAlarms())
 		switch left, known := v.c.history.TimeToFull(c.GetId(), time.Now()); {
 		case d.share() >= 1:
 			d.Forecast = "now"
@@ -103,7 +101,7 @@ func cluster(ctx context.Context, v *visit) (data, error) {
 		}
 		gateways = append(gateways, gateway{g, b, figures[g.GetId()]})
 	}
-	return data{"Status": s, "Picture": drawing.NewDiagram(s, paths, moves), "Moves": tasks, "Disks": paged(v, v.disks(s, f)), "Gateways": gateways}, nil
+	return data{"Status": s, "Picture": NewDiagram(s, paths, moves), "Moves": tasks, "Disks": paged(v, v.disks(s, f)), "Gateways": gateways}, nil
 }
 
 func drain(ctx context.Context, v *visit) (string, error) {
@@ -118,7 +116,7 @@ func drain(ctx context.Context, v *visit) (string, error) {
 
 // chartSet are the charts of one series.
 type chartSet struct {
-	Charts []drawing.Chart
+	Charts []Chart
 	// Day: the charts cover a day. Other is the address of the other range.
 	Day   bool
 	Other string
@@ -128,12 +126,12 @@ type chartSet struct {
 
 // charts returns the charts of a series. The caller has made a call that needs the rights of a viewer.
 func (v *visit) charts(kind string, id uint64) chartSet {
-	r, other := history.LastMinutes, "day"
+	r, other := LastMinutes, "day"
 	if v.Field("range") == "day" {
-		r, other = history.LastDay, "minutes"
+		r, other = LastDay, "minutes"
 	}
-	points := v.c.history.Series(history.SeriesKey{Kind: kind, ID: id}, r, time.Now())
-	return chartSet{drawing.NewCharts(points, r.Step()), r == history.LastDay, v.With("range", other), v.c.blind.Load()}
+	points := v.c.history.Series(SeriesKey{Kind: kind, ID: id}, r, time.Now())
+	return chartSet{NewCharts(points, r.Step()), r == LastDay, v.With("range", other), v.c.blind.Load()}
 }
 
 // chartsPage shows one gateway or disk.

@@ -21,7 +21,6 @@ import (
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/adminapi"
-	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/console/history"
 	"github.com/ashlar-storage/ashlar/configs"
 	"github.com/ashlar-storage/ashlar/storage/metaclient"
 	"github.com/ashlar-storage/ashlar/storage/trust"
@@ -57,7 +56,7 @@ type Console struct {
 	// keys is nil with HTTP.
 	keys    *keyPair
 	pages   map[string]*template.Template
-	history history.History
+	history History
 	turns   chan struct{}
 	// own has the console's credentials, and open has none. signed carries the tokens of visitors, and is nil until the
 	// cluster's authority is known.
@@ -141,10 +140,10 @@ func (c *Console) Run(ctx context.Context) error {
 
 // sample feeds the history until ctx ends.
 func (c *Console) sample(ctx context.Context) {
-	tick := time.NewTicker(history.SampleEvery)
+	tick := time.NewTicker(SampleEvery)
 	defer tick.Stop()
 	for now := time.Now(); ; {
-		ask, cancel := context.WithTimeout(ctx, history.SampleEvery)
+		ask, cancel := context.WithTimeout(ctx, SampleEvery)
 		r, err := c.own.Admin().ShowFigures(ask, &metav1.ShowFiguresRequest{})
 		switch status.Code(err) {
 		case codes.OK:

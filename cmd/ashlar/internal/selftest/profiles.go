@@ -3,10 +3,6 @@ package selftest
 import (
 	"fmt"
 	"maps"
-
-	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/selftest/blocks"
-	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/selftest/paths"
-	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/selftest/probe"
 )
 
 // everyHost are the checks for all hosts, in order.
@@ -34,10 +30,11 @@ var byHost = map[string][]string{
 }
 
 // allChecks returns all checks, by name.
-func allChecks() map[string]probe.Check {
-	all := map[string]probe.Check{}
-	for _, m := range []map[string]probe.Check{
-		paths.Checks(), blocks.Checks(),
+func allChecks() map[string]Check {
+	all := map[string]Check{}
+	for _, m := range []map[string]Check{
+		sessionChecks(), identityChecks(), aluaChecks(), reservationChecks(),
+		capacityChecks(), provisionChecks(), atomicChecks(), copyChecks(),
 	} {
 		maps.Copy(all, m)
 	}
@@ -45,13 +42,13 @@ func allChecks() map[string]probe.Check {
 }
 
 // profile returns the checks of a host, nil if it is unknown.
-func profile(host string) []probe.Check {
+func profile(host string) []Check {
 	more, ok := byHost[host]
 	if !ok {
 		return nil
 	}
 	all := allChecks()
-	out := make([]probe.Check, 0, len(everyHost)+len(more))
+	out := make([]Check, 0, len(everyHost)+len(more))
 	for _, n := range append(everyHost[:len(everyHost):len(everyHost)], more...) {
 		c, ok := all[n]
 		if !ok {

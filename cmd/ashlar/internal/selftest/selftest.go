@@ -5,8 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"time"
-
-	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/selftest/probe"
 )
 
 // Verdict is the outcome of a check.
@@ -23,7 +21,7 @@ const (
 type Options struct {
 	Profile string // windows, esxi or linux
 	// HostOptions are those of the host; a Timeout of 0 means 10 s.
-	probe.HostOptions
+	HostOptions
 	// Began, if set, is called at the begin of a check, and the returned function at its end.
 	Began func(check string) (end func())
 }
@@ -76,7 +74,7 @@ func Run(ctx context.Context, o Options) (*Report, error) {
 		o.Timeout = timeoutDefault
 	}
 	end := o.began("login")
-	p, err := probe.NewProbe(ctx, o.HostOptions)
+	p, err := NewProbe(ctx, o.HostOptions)
 	end()
 	if err != nil {
 		return nil, err
@@ -108,7 +106,7 @@ func (r *Report) Add(x Result) {
 }
 
 // runCheck runs one check.
-func runCheck(p *probe.Probe, c probe.Check) Result {
+func runCheck(p *Probe, c Check) Result {
 	r := Result{Area: c.Area, Check: c.Title, Verdict: Pass, Expected: c.Want}
 	if c.Writes && p.Writes.Count == 0 {
 		r.Verdict, r.Found = Skip, "changes the logical unit: allow it with --allow-writes"
@@ -127,9 +125,9 @@ func runCheck(p *probe.Probe, c probe.Check) Result {
 }
 
 // verdictOf returns the result of a check from its finding or error.
-func verdictOf(c probe.Check, found string, err error) Result {
+func verdictOf(c Check, found string, err error) Result {
 	r := Result{Area: c.Area, Check: c.Title, Verdict: Pass, Expected: c.Want, Found: found}
-	var s *probe.SkipError
+	var s *SkipError
 	switch {
 	case errors.As(err, &s):
 		r.Verdict, r.Found = Skip, s.Why
@@ -138,3 +136,21 @@ func verdictOf(c probe.Check, found string, err error) Result {
 	}
 	return r
 }
+
+// Check is one test of the target. Run returns the finding; an error is a failure, unless it is
+// a Skipped.
+type Check struct {
+	Area, Title string
+	Want        string // the expectation of the host
+	Advice      string // the consequence or the remedy of a failure
+	Writes      bool   // changes data or state of the logical unit
+	Run         func(p *Probe) (found string, err error)
+}
+
+// SkipError is the error of a check that does not apply.
+type SkipError struct{ Why string }
+
+func (s *SkipError) Error() string { return s.Why }
+
+// Skipf returns the error of a check that does not apply.
+func Skipf(format string, args ...any) error { return &SkipError{fmt.Sprintf(format, args...)} }

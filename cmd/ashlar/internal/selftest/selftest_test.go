@@ -6,8 +6,6 @@ import (
 	"net"
 	"testing"
 	"time"
-
-	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/selftest/probe"
 )
 
 // TestProfiles finds checks without words, and those that no host makes.
@@ -44,13 +42,13 @@ func TestJudge(t *testing.T) {
 		writes bool
 		err    error
 		want   Verdict
-	}{{false, nil, Pass}, {false, errors.New("x"), Fail}, {false, probe.Skipf("x"), Skip}} {
-		r := verdictOf(probe.Check{Want: "w", Advice: "a"}, "found", c.err)
+	}{{false, nil, Pass}, {false, errors.New("x"), Fail}, {false, Skipf("x"), Skip}} {
+		r := verdictOf(Check{Want: "w", Advice: "a"}, "found", c.err)
 		if r.Verdict != c.want || (r.Advice != "") != (c.want == Fail) || r.Found == "" {
 			t.Errorf("%v: %+v", c.err, r)
 		}
 	}
-	if r := runCheck(&probe.Probe{}, probe.Check{Writes: true}); r.Verdict != Skip {
+	if r := runCheck(&Probe{}, Check{Writes: true}); r.Verdict != Skip {
 		t.Errorf("a check that writes, not allowed: %+v", r)
 	}
 }
@@ -77,12 +75,12 @@ func TestNoTarget(t *testing.T) {
 				}
 			}
 		}()
-		u, err := probe.ParseURL("iscsi://" + l.Addr().String() + "/iqn.2026-11.dev:x/0")
+		u, err := ParseURL("iscsi://" + l.Addr().String() + "/iqn.2026-11.dev:x/0")
 		if err != nil {
 			t.Fatal(err)
 		}
 		r, err := Run(context.Background(), Options{
-			Profile: "linux", HostOptions: probe.HostOptions{URL: u, Initiator: "iqn.2026-11.dev:i", Timeout: 200 * time.Millisecond},
+			Profile: "linux", HostOptions: HostOptions{URL: u, Initiator: "iqn.2026-11.dev:i", Timeout: 200 * time.Millisecond},
 		})
 		if err == nil {
 			t.Errorf("%+v", r)

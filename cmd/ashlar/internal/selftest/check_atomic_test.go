@@ -1,4 +1,4 @@
-package blocks
+package selftest
 
 import (
 	"context"
@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/initiator/wire"
-	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/selftest/probe"
 )
 
 // yesMan is a target that answers each command with GOOD, and notes the CDB's first byte by connection. It lets in as
@@ -92,11 +91,11 @@ func (y *yesMan) serve(n int, c net.Conn) {
 // TestHeartbeatWithoutSecondPath: nothing is written over the first path when there is no second one.
 func TestHeartbeatWithoutSecondPath(t *testing.T) {
 	y := newYesMan(t, 2)
-	p := &probe.Probe{
+	p := &Probe{
 		Context: context.Background(), Blocks: 1 << 20, BlockLen: 512,
-		HostOptions: probe.HostOptions{
-			URL: probe.URL{Portal: y.l.Addr().String(), Target: "iqn.2026-11.dev:x"}, Initiator: "iqn.2026-11.dev:i",
-			Writes: probe.Range{Count: 1 << 20}, Timeout: 5 * time.Second,
+		HostOptions: HostOptions{
+			URL: URL{Portal: y.l.Addr().String(), Target: "iqn.2026-11.dev:x"}, Initiator: "iqn.2026-11.dev:i",
+			Writes: Range{Count: 1 << 20}, Timeout: 5 * time.Second,
 		},
 	}
 	var err error

@@ -1,4 +1,4 @@
-package paths
+package selftest
 
 import (
 	"errors"
@@ -7,12 +7,11 @@ import (
 	"time"
 
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/initiator/wire"
-	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/selftest/probe"
 )
 
 // sessionChecks check the iSCSI session.
-func sessionChecks() map[string]probe.Check {
-	return map[string]probe.Check{
+func sessionChecks() map[string]Check {
+	return map[string]Check{
 		"discovery": {
 			Area: "iSCSI", Title: "discovery", Want: "SendTargets lists the target with an address",
 			Advice: "Administrators add the portal and expect the target to appear. Allow this initiator, or discovery without CHAP.", Run: discovery,
@@ -45,7 +44,7 @@ func sessionChecks() map[string]probe.Check {
 		},
 		"unknown command": {
 			Area: "iSCSI", Title: "unknown command", Want: "05/20/00 at once", Advice: "The host waits for its timeout, then resets the device.",
-			Run: func(p *probe.Probe) (string, error) { return p.Sense(probe.ServiceCDB(0xff, 0, 0), 0, nil, 5, 0x20) },
+			Run: func(p *Probe) (string, error) { return p.Sense(ServiceCDB(0xff, 0, 0), 0, nil, 5, 0x20) },
 		},
 		"residual": {
 			Area: "iSCSI", Title: "residual counts", Want: "exact", Advice: "ESXi fails commands whose residual is wrong.", Run: residuals,
@@ -60,12 +59,12 @@ func sessionChecks() map[string]probe.Check {
 		},
 		"start stop": {
 			Area: "SCSI", Title: "START STOP UNIT, start", Want: "GOOD; the path stays", Advice: "Path software starts units before it uses a path.",
-			Run: func(p *probe.Probe) (string, error) { return "GOOD", p.Run([]byte{0x1b, 0, 0, 0, 1, 0}, nil) },
+			Run: func(p *Probe) (string, error) { return "GOOD", p.Run([]byte{0x1b, 0, 0, 0, 1, 0}, nil) },
 		},
 	}
 }
 
-func discovery(p *probe.Probe) (string, error) {
+func discovery(p *Probe) (string, error) {
 	found, n, err := discoverAddresses(p)
 	if err != nil {
 		return "", err
@@ -77,7 +76,7 @@ func discovery(p *probe.Probe) (string, error) {
 }
 
 // discoverAddresses sends a discovery. It returns the addresses of the target, each HOST:PORT,TAG, and the number of targets.
-func discoverAddresses(p *probe.Probe) (found []string, targets int, err error) {
+func discoverAddresses(p *Probe) (found []string, targets int, err error) {
 	c, err := wire.Dial(p.Context, p.URL.Portal)
 	if err != nil {
 		return nil, 0, err
@@ -96,7 +95,7 @@ func discoverAddresses(p *probe.Probe) (found []string, targets int, err error) 
 	for range 1024 {
 		r, err := h.Next()
 		if err != nil || r.Opcode() != wire.OpTextRsp {
-			return nil, 0, fmt.Errorf("opcode %#02x: %w", r.Opcode(), probe.OrGood(err))
+			return nil, 0, fmt.Errorf("opcode %#02x: %w", r.Opcode(), OrGood(err))
 		}
 		text = append(text, r.Data...)
 		if r.Flags()&wire.Final != 0 {
@@ -122,8 +121,8 @@ func discoverAddresses(p *probe.Probe) (found []string, targets int, err error) 
 	return found, targets, nil
 }
 
-func loginTime(p *probe.Probe) (string, error) {
-	d, err := probe.Timed(func() error { _, err := p.Open(); return err })
+func loginTime(p *Probe) (string, error) {
+	d, err := Timed(func() error { _, err := p.Open(); return err })
 	if err == nil && d > 5*time.Second {
 		err = fmt.Errorf("%v", d)
 	}
@@ -131,19 +130,19 @@ func loginTime(p *probe.Probe) (string, error) {
 }
 
 // readWithKeys logs in with changed keys and reads a block.
-func readWithKeys(p *probe.Probe, change ...string) error {
+func readWithKeys(p *Probe, change ...string) error {
 	h, err := p.Open(change...)
 	if err != nil {
 		return fmt.Errorf("%v: %w", change, err)
 	}
-	_, err = probe.DataOf(h, probe.RW16(probe.OpRead16, 0, 0, 1), p.BlockLen)
+	_, err = DataOf(h, RW16(OpRead16, 0, 0, 1), p.BlockLen)
 	if err != nil {
 		return fmt.Errorf("%v: %w", change, err)
 	}
 	return nil
 }
 
-func digests(p *probe.Probe) (string, error) {
+func digests(p *Probe) (string, error) {
 	for _, hd := range []string{"None", "CRC32C"} {
 		for _, dd := range []string{"None", "CRC32C"} {
 			offer := func(s string) string {
@@ -160,7 +159,7 @@ func digests(p *probe.Probe) (string, error) {
 	return "4 combinations", nil
 }
 
-func dataModes(p *probe.Probe) (string, error) {
+func dataModes(p *Probe) (string, error) {
 	for _, r := range []string{"Yes", "No"} {
 		for _, i := range []string{"Yes", "No"} {
 			if err := readWithKeys(p, "InitialR2T="+r, "ImmediateData="+i); err != nil {
@@ -171,12 +170,12 @@ func dataModes(p *probe.Probe) (string, error) {
 	return "4 combinations", nil
 }
 
-func plainSession(p *probe.Probe) (string, error) {
+func plainSession(p *Probe) (string, error) {
 	return "accepted", readWithKeys(p, "ErrorRecoveryLevel=0", "MaxConnections=1", "HeaderDigest=None", "DataDigest=None",
 		"DefaultTime2Wait=0", "DefaultTime2Retain=0", "MaxBurstLength=262144", "FirstBurstLength=262144")
 }
 
-func manySessions(p *probe.Probe) (string, error) {
+func manySessions(p *Probe) (string, error) {
 	seen := map[uint16]bool{}
 	for range 8 {
 		h, err := p.Open()
@@ -196,7 +195,7 @@ func manySessions(p *probe.Probe) (string, error) {
 	return "8 sessions", nil
 }
 
-func relogin(p *probe.Probe) (string, error) {
+func relogin(p *Probe) (string, error) {
 	old, err := p.Open()
 	if err != nil {
 		return "", err
@@ -223,8 +222,8 @@ func relogin(p *probe.Probe) (string, error) {
 	}
 }
 
-func ping(p *probe.Probe) (string, error) {
-	d, err := probe.Timed(func() error {
+func ping(p *Probe) (string, error) {
+	d, err := Timed(func() error {
 		if err := p.Host.Request(wire.NopOut(p.Host.NextITT(), wire.Reserved, []byte("are you there?"))); err != nil {
 			return err
 		}
@@ -237,7 +236,7 @@ func ping(p *probe.Probe) (string, error) {
 	return d.Round(time.Microsecond).String(), err
 }
 
-func commandWindow(p *probe.Probe) (string, error) {
+func commandWindow(p *Probe) (string, error) {
 	n := int32(p.Host.MaxCmdSN-p.Host.CmdSN) + 1
 	if n < 32 {
 		return "", fmt.Errorf("%d commands", n)
@@ -245,15 +244,15 @@ func commandWindow(p *probe.Probe) (string, error) {
 	return fmt.Sprintf("%d commands", n), nil
 }
 
-func residuals(p *probe.Probe) (string, error) {
+func residuals(p *Probe) (string, error) {
 	for _, c := range []struct {
 		cdb      []byte
 		in, want int
 	}{
 		{[]byte{0x12, 0, 0, 0, 36, 0}, 255, 219},
-		{probe.RW16(probe.OpRead16, 0, 0, 1), 2 * p.BlockLen, p.BlockLen},
-		{probe.RW16(probe.OpRead16, 0, 0, 2), p.BlockLen, -p.BlockLen},
-		{[]byte{probe.OpTestUnitReady, 0, 0, 0, 0, 0}, 512, 512},
+		{RW16(OpRead16, 0, 0, 1), 2 * p.BlockLen, p.BlockLen},
+		{RW16(OpRead16, 0, 0, 2), p.BlockLen, -p.BlockLen},
+		{[]byte{OpTestUnitReady, 0, 0, 0, 0, 0}, 512, 512},
 	} {
 		r, err := p.Do(c.cdb, c.in, nil)
 		if err == nil {
@@ -288,21 +287,21 @@ func taskManagement(h *wire.Host, function byte, ref, refCmdSN uint32) (byte, er
 }
 
 // abortTask aborts a write while the target waits for its data.
-func abortTask(p *probe.Probe) (string, error) {
+func abortTask(p *Probe) (string, error) {
 	h, err := p.Open("InitialR2T=Yes", "ImmediateData=No")
 	if err != nil {
 		return "", err
 	}
 	sn := h.CmdSN
-	itt, err := h.Start(probe.RW16(probe.OpWrite16, 0, p.At(0), 1), 0, make([]byte, p.BlockLen))
+	itt, err := h.Start(RW16(OpWrite16, 0, p.At(0), 1), 0, make([]byte, p.BlockLen))
 	if err != nil {
 		return "", err
 	}
 	if r, err := h.Next(); err != nil || r.Opcode() != wire.OpR2T {
-		return "", fmt.Errorf("opcode %#02x where R2T was expected: %w", r.Opcode(), probe.OrGood(err))
+		return "", fmt.Errorf("opcode %#02x where R2T was expected: %w", r.Opcode(), OrGood(err))
 	}
 	var answer byte
-	d, err := probe.Timed(func() error { answer, err = taskManagement(h, wire.AbortTask, itt, sn); return err })
+	d, err := Timed(func() error { answer, err = taskManagement(h, wire.AbortTask, itt, sn); return err })
 	switch {
 	case err != nil:
 		return "", err
@@ -314,7 +313,7 @@ func abortTask(p *probe.Probe) (string, error) {
 	return "complete in " + d.Round(time.Microsecond).String(), h.Ready()
 }
 
-func lunReset(p *probe.Probe) (string, error) {
+func lunReset(p *Probe) (string, error) {
 	other, err := p.OpenOther()
 	if err != nil {
 		other, err = p.Open()
@@ -324,7 +323,7 @@ func lunReset(p *probe.Probe) (string, error) {
 	}
 	answer, err := taskManagement(p.Host, wire.LogicalUnitReset, wire.Reserved, 0)
 	if err != nil || answer != wire.TMFComplete {
-		return "", fmt.Errorf("response %d: %w", answer, probe.OrGood(err))
+		return "", fmt.Errorf("response %d: %w", answer, OrGood(err))
 	}
 	for i, h := range []*wire.Host{p.Host, other} {
 		r, err := h.Do(make([]byte, 6), 0, nil)
@@ -332,7 +331,7 @@ func lunReset(p *probe.Probe) (string, error) {
 			return "", err
 		}
 		if r.Sense.Key != 6 || r.Sense.ASC != 0x29 {
-			return "", fmt.Errorf("session %d finds %w", i+1, probe.OrGood(r.Err()))
+			return "", fmt.Errorf("session %d finds %w", i+1, OrGood(r.Err()))
 		}
 	}
 	return "complete, 06/29 for both sessions", nil

@@ -1,4 +1,4 @@
-package blocks
+package selftest
 
 import (
 	"bytes"
@@ -9,13 +9,11 @@ import (
 	"slices"
 	"strings"
 	"time"
-
-	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/selftest/probe"
 )
 
 // copyChecks check copies that the target makes itself.
-func copyChecks() map[string]probe.Check {
-	return map[string]probe.Check{
+func copyChecks() map[string]Check {
+	return map[string]Check{
 		"xcopy": {
 			Area: "copy", Title: "EXTENDED COPY of 1 MiB within the unit", Want: "GOOD, the data are there",
 			Advice: "Clones and migrations go through the host.", Writes: true, Run: extendedCopy,
@@ -43,7 +41,7 @@ func copyChecks() map[string]probe.Check {
 const copyBytes = 1 << 20
 
 // copyList is the parameter list of EXTENDED COPY (LID1) within one logical unit (SPC-4 6.4.3, 6.4.6.2).
-func copyList(p *probe.Probe, naa []byte, from, to int) []byte {
+func copyList(p *Probe, naa []byte, from, to int) []byte {
 	cscd := make([]byte, 32)
 	cscd[0], cscd[4], cscd[5], cscd[7] = 0xe4, 1, 3, byte(len(naa))
 	copy(cscd[8:28], naa)
@@ -60,37 +58,37 @@ func copyList(p *probe.Probe, naa []byte, from, to int) []byte {
 	return slices.Concat(head, cscd, seg)
 }
 
-func extendedCopy(p *probe.Probe) (string, error) {
+func extendedCopy(p *Probe) (string, error) {
 	ds, err := p.Designators(p.Host)
 	if err != nil {
 		return "", err
 	}
-	id, err := probe.BestDesignator(ds)
+	id, err := BestDesignator(ds)
 	if err != nil {
 		return "", err
 	}
 	digits, ok := strings.CutPrefix(id, "naa.")
 	if !ok {
-		return "", probe.Skipf("no NAA designator to name the unit with")
+		return "", Skipf("no NAA designator to name the unit with")
 	}
 	naa, err := hex.DecodeString(digits)
 	if err != nil {
 		return "", err
 	}
-	data := probe.FilledBytes(copyBytes, 0x3c)
-	if err := errors.Join(p.WriteAt(0, data), p.WriteAt(copyBytes, probe.FilledBytes(copyBytes, 0))); err != nil {
+	data := FilledBytes(copyBytes, 0x3c)
+	if err := errors.Join(p.WriteAt(0, data), p.WriteAt(copyBytes, FilledBytes(copyBytes, 0))); err != nil {
 		return "", err
 	}
 	list := copyList(p, naa, 0, copyBytes)
-	took, err := probe.Timed(func() error { return p.Run(probe.ServiceCDB(0x83, 0, uint32(len(list))), list) })
+	took, err := Timed(func() error { return p.Run(ServiceCDB(0x83, 0, uint32(len(list))), list) })
 	if err != nil {
-		return "", probe.MustSupport("EXTENDED COPY", err)
+		return "", MustSupport("EXTENDED COPY", err)
 	}
 	return fmt.Sprintf("1 MiB in %v", took.Round(time.Microsecond)), expectData(p, copyBytes, data)
 }
 
 // expectData checks the data at an offset of the allowed range.
-func expectData(p *probe.Probe, off int, data []byte) error {
+func expectData(p *Probe, off int, data []byte) error {
 	b, err := p.ReadAt(off, len(data))
 	if err == nil && !bytes.Equal(b, data) {
 		err = errors.New("the copy differs from the source")
@@ -98,10 +96,10 @@ func expectData(p *probe.Probe, off int, data []byte) error {
 	return err
 }
 
-func copyParameters(p *probe.Probe) (string, error) {
-	b, err := p.Data(probe.ServiceCDB(0x84, 3, 4096), 4096)
+func copyParameters(p *Probe) (string, error) {
+	b, err := p.Data(ServiceCDB(0x84, 3, 4096), 4096)
 	if err != nil {
-		return "", probe.MustSupport("RECEIVE COPY RESULTS", err)
+		return "", MustSupport("RECEIVE COPY RESULTS", err)
 	}
 	if len(b) < 44 || len(b) < 44+int(b[43]) {
 		return "", fmt.Errorf("%d bytes", len(b))
@@ -114,15 +112,15 @@ func copyParameters(p *probe.Probe) (string, error) {
 }
 
 // needODX skips a check if the target does not report support for tokens.
-func needODX(p *probe.Probe) error {
+func needODX(p *Probe) error {
 	b, err := p.VPD(0)
 	if err == nil && !slices.Contains(b[4:], 0x8f) {
-		err = probe.Skipf("page 8Fh is not listed: Windows copies through the host")
+		err = Skipf("page 8Fh is not listed: Windows copies through the host")
 	}
 	return err
 }
 
-func odxPage(p *probe.Probe) (string, error) {
+func odxPage(p *Probe) (string, error) {
 	if err := needODX(p); err != nil {
 		return "", err
 	}
@@ -150,13 +148,13 @@ const listID = 0x0a51
 
 // tokenCDB returns the CDB of POPULATE TOKEN or WRITE USING TOKEN (SBC-4 5.8, 5.58).
 func tokenCDB(action byte, n int) []byte {
-	cdb := probe.ServiceCDB(0x83, action, uint32(n))
+	cdb := ServiceCDB(0x83, action, uint32(n))
 	binary.BigEndian.PutUint32(cdb[6:], listID)
 	return cdb
 }
 
 // rangeOf returns a block device range descriptor.
-func rangeOf(p *probe.Probe, off int) []byte {
+func rangeOf(p *Probe, off int) []byte {
 	d := make([]byte, 16)
 	binary.BigEndian.PutUint64(d, p.At(off))
 	binary.BigEndian.PutUint32(d[8:], uint32(copyBytes/p.BlockLen))
@@ -164,8 +162,8 @@ func rangeOf(p *probe.Probe, off int) []byte {
 }
 
 // tokenResult sends RECEIVE ROD TOKEN INFORMATION. It returns the copy status, and the token if there is one.
-func tokenResult(p *probe.Probe) (status byte, token []byte, err error) {
-	cdb := probe.ServiceCDB(0x84, 7, 4096)
+func tokenResult(p *Probe) (status byte, token []byte, err error) {
+	cdb := ServiceCDB(0x84, 7, 4096)
 	binary.BigEndian.PutUint32(cdb[2:], listID)
 	b, err := p.Data(cdb, 4096)
 	if err != nil {
@@ -182,7 +180,7 @@ func tokenResult(p *probe.Probe) (status byte, token []byte, err error) {
 }
 
 // useToken sends WRITE USING TOKEN for the second MiB of the allowed range.
-func useToken(p *probe.Probe, token []byte) error {
+func useToken(p *Probe, token []byte) error {
 	out := make([]byte, 536, 536+16)
 	copy(out[16:], token)
 	binary.BigEndian.PutUint16(out[534:], 16)
@@ -191,12 +189,12 @@ func useToken(p *probe.Probe, token []byte) error {
 	return p.Run(tokenCDB(0x11, len(out)), out)
 }
 
-func odxCopy(p *probe.Probe) (string, error) {
+func odxCopy(p *Probe) (string, error) {
 	if err := needODX(p); err != nil {
 		return "", err
 	}
-	data := probe.FilledBytes(copyBytes, 0x6d)
-	if err := errors.Join(p.WriteAt(0, data), p.WriteAt(copyBytes, probe.FilledBytes(copyBytes, 0))); err != nil {
+	data := FilledBytes(copyBytes, 0x6d)
+	if err := errors.Join(p.WriteAt(0, data), p.WriteAt(copyBytes, FilledBytes(copyBytes, 0))); err != nil {
 		return "", err
 	}
 	out := make([]byte, 16, 32)
@@ -205,7 +203,7 @@ func odxCopy(p *probe.Probe) (string, error) {
 	binary.BigEndian.PutUint16(out, uint16(len(out)-2))
 	var worst time.Duration
 	step := func(what string, f func() error) error {
-		d, err := probe.Timed(f)
+		d, err := Timed(f)
 		if worst = max(worst, d); err == nil && d > 4*time.Second {
 			err = fmt.Errorf("took %v", d)
 		}
@@ -235,13 +233,13 @@ func odxCopy(p *probe.Probe) (string, error) {
 	return "1 MiB, the slowest command " + worst.Round(time.Microsecond).String(), expectData(p, copyBytes, data)
 }
 
-func odxBadToken(p *probe.Probe) (string, error) {
+func odxBadToken(p *Probe) (string, error) {
 	if err := needODX(p); err != nil {
 		return "", err
 	}
-	err := useToken(p, probe.FilledBytes(512, 0x5a))
+	err := useToken(p, FilledBytes(512, 0x5a))
 	if err == nil || !strings.Contains(err.Error(), "05/23/") {
-		return "", fmt.Errorf("%w", probe.OrGood(err))
+		return "", fmt.Errorf("%w", OrGood(err))
 	}
 	return err.Error(), nil
 }

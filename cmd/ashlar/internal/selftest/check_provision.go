@@ -1,4 +1,4 @@
-package blocks
+package selftest
 
 import (
 	"bytes"
@@ -8,12 +8,11 @@ import (
 	"time"
 
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/initiator/wire"
-	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/selftest/probe"
 )
 
 // provisionChecks check thin provisioning.
-func provisionChecks() map[string]probe.Check {
-	return map[string]probe.Check{
+func provisionChecks() map[string]Check {
+	return map[string]Check{
 		"vpd b0": {
 			Area: "VPD", Title: "page B0h, block limits", Want: "length 3Ch; on thin units UNMAP with count, descriptors and granularity",
 			Advice: "The host splits I/O badly, and does not send UNMAP.", Run: blockLimits,
@@ -49,23 +48,23 @@ func provisionChecks() map[string]probe.Check {
 }
 
 // isThin tells whether the unit reports LBPME.
-func isThin(p *probe.Probe) (bool, error) {
-	b, err := p.Data(probe.ServiceCDB(0x9e, 0x10, 32), 32)
+func isThin(p *Probe) (bool, error) {
+	b, err := p.Data(ServiceCDB(0x9e, 0x10, 32), 32)
 	if err != nil || len(b) < 32 {
-		return false, fmt.Errorf("READ CAPACITY(16): %d bytes: %w", len(b), probe.OrGood(err))
+		return false, fmt.Errorf("READ CAPACITY(16): %d bytes: %w", len(b), OrGood(err))
 	}
 	return b[14]&0x80 != 0, nil
 }
 
-func needThin(p *probe.Probe) error {
+func needThin(p *Probe) error {
 	thin, err := isThin(p)
 	if err == nil && !thin {
-		err = probe.Skipf("the unit is not thin (LBPME is 0)")
+		err = Skipf("the unit is not thin (LBPME is 0)")
 	}
 	return err
 }
 
-func blockLimits(p *probe.Probe) (string, error) {
+func blockLimits(p *Probe) (string, error) {
 	b, err := p.VPD(0xb0)
 	if err != nil {
 		return "", err
@@ -86,13 +85,13 @@ func blockLimits(p *probe.Probe) (string, error) {
 		binary.BigEndian.Uint32(b[8:]), count, descriptors, grain, b[32]>>7, b[5]), nil
 }
 
-func granularity(p *probe.Probe) (string, error) {
+func granularity(p *Probe) (string, error) {
 	if err := needThin(p); err != nil {
 		return "", err
 	}
 	b, err := p.VPD(0xb0)
 	if err != nil || len(b) < 32 {
-		return "", fmt.Errorf("%d bytes: %w", len(b), probe.OrGood(err))
+		return "", fmt.Errorf("%d bytes: %w", len(b), OrGood(err))
 	}
 	n := uint64(binary.BigEndian.Uint32(b[28:])) * uint64(p.BlockLen)
 	if n == 0 || n > 1<<20 {
@@ -101,7 +100,7 @@ func granularity(p *probe.Probe) (string, error) {
 	return fmt.Sprintf("%d bytes", n), nil
 }
 
-func provisioningPage(p *probe.Probe) (string, error) {
+func provisioningPage(p *Probe) (string, error) {
 	if err := needThin(p); err != nil {
 		return "", err
 	}
@@ -115,17 +114,17 @@ func provisioningPage(p *probe.Probe) (string, error) {
 	return fmt.Sprintf("LBPU=1, LBPWS=%d, LBPRZ=%d, threshold exponent %d, thin", b[5]>>6&1, b[5]>>2&7, b[4]), nil
 }
 
-func readZeroes(p *probe.Probe) (string, error) {
+func readZeroes(p *Probe) (string, error) {
 	if err := needThin(p); err != nil {
 		return "", err
 	}
-	c, err := p.Data(probe.ServiceCDB(0x9e, 0x10, 32), 32)
+	c, err := p.Data(ServiceCDB(0x9e, 0x10, 32), 32)
 	if err != nil {
 		return "", err
 	}
 	b, err := p.VPD(0xb2)
 	if err != nil || len(b) < 8 {
-		return "", fmt.Errorf("page B2h: %w", probe.OrGood(err))
+		return "", fmt.Errorf("page B2h: %w", OrGood(err))
 	}
 	x, y := c[14]>>6&1, b[5]>>2&1
 	if x != y {
@@ -135,17 +134,17 @@ func readZeroes(p *probe.Probe) (string, error) {
 }
 
 // unmap sends UNMAP for n bytes at off of the allowed range.
-func unmap(p *probe.Probe, h *wire.Host, off, n int) error {
+func unmap(p *Probe, h *wire.Host, off, n int) error {
 	out := make([]byte, 24)
 	binary.BigEndian.PutUint16(out, 22)
 	binary.BigEndian.PutUint16(out[2:], 16)
 	binary.BigEndian.PutUint64(out[8:], p.At(off))
 	binary.BigEndian.PutUint32(out[16:], uint32(n/p.BlockLen))
-	return probe.RunOn(h, []byte{0x42, 0, 0, 0, 0, 0, 0, 0, byte(len(out)), 0}, out)
+	return RunOn(h, []byte{0x42, 0, 0, 0, 0, 0, 0, 0, byte(len(out)), 0}, out)
 }
 
 // expectZeroes checks that a part of the allowed range reads as zeroes.
-func expectZeroes(p *probe.Probe, off, n int) error {
+func expectZeroes(p *Probe, off, n int) error {
 	b, err := p.ReadAt(off, n)
 	if err != nil {
 		return err
@@ -156,21 +155,21 @@ func expectZeroes(p *probe.Probe, off, n int) error {
 	return nil
 }
 
-func unmapRead(p *probe.Probe) (string, error) {
+func unmapRead(p *Probe) (string, error) {
 	if err := needThin(p); err != nil {
 		return "", err
 	}
 	const n = 1 << 20
-	if err := p.WriteAt(0, probe.FilledBytes(2*n, 0x77)[:n]); err != nil {
+	if err := p.WriteAt(0, FilledBytes(2*n, 0x77)[:n]); err != nil {
 		return "", err
 	}
-	if err := p.WriteAt(n, probe.FilledBytes(n, 0x77)); err != nil {
+	if err := p.WriteAt(n, FilledBytes(n, 0x77)); err != nil {
 		return "", err
 	}
 	if err := unmap(p, p.Host, 0, 2*n); err != nil {
-		return "", probe.MustSupport("UNMAP", err)
+		return "", MustSupport("UNMAP", err)
 	}
-	c, err := p.Data(probe.ServiceCDB(0x9e, 0x10, 32), 32)
+	c, err := p.Data(ServiceCDB(0x9e, 0x10, 32), 32)
 	if err != nil {
 		return "", err
 	}
@@ -179,11 +178,11 @@ func unmapRead(p *probe.Probe) (string, error) {
 			return "", err
 		}
 	}
-	cdb := probe.RW16(0x9e, 0x12, p.At(n/2), 0)
+	cdb := RW16(0x9e, 0x12, p.At(n/2), 0)
 	binary.BigEndian.PutUint32(cdb[10:], 4096)
 	b, err := p.Data(cdb, 4096)
 	switch {
-	case probe.IsUnsupported(err):
+	case IsUnsupported(err):
 		return "GOOD; no GET LBA STATUS", nil
 	case err != nil:
 		return "", fmt.Errorf("GET LBA STATUS: %w", err)
@@ -194,7 +193,7 @@ func unmapRead(p *probe.Probe) (string, error) {
 }
 
 // unmapLatency writes on one path while another path unmaps.
-func unmapLatency(p *probe.Probe) (string, error) {
+func unmapLatency(p *Probe) (string, error) {
 	if err := needThin(p); err != nil {
 		return "", err
 	}
@@ -214,17 +213,17 @@ func unmapLatency(p *probe.Probe) (string, error) {
 		done <- nil
 	}()
 	var took []time.Duration
-	data := probe.FilledBytes(4096, 0x55)
+	data := FilledBytes(4096, 0x55)
 	var failed error
 	for i := 0; time.Now().Before(stop) && failed == nil; i++ {
-		d, err := probe.Timed(func() error { return p.WriteAt(i%256*4096, data) })
+		d, err := Timed(func() error { return p.WriteAt(i%256*4096, data) })
 		took, failed = append(took, d), err
 	}
 	if err := <-done; failed == nil {
 		failed = err
 	}
 	if failed != nil {
-		return "", probe.MustSupport("UNMAP or WRITE(16)", failed)
+		return "", MustSupport("UNMAP or WRITE(16)", failed)
 	}
 	slices.Sort(took)
 	at, worst := took[len(took)*985/1000], took[len(took)-1]
@@ -235,29 +234,29 @@ func unmapLatency(p *probe.Probe) (string, error) {
 	return found, nil
 }
 
-func writeSameZeroes(p *probe.Probe) (string, error) {
+func writeSameZeroes(p *Probe) (string, error) {
 	const n = 1 << 20
-	if err := p.WriteAt(0, probe.FilledBytes(n, 0x33)); err != nil {
+	if err := p.WriteAt(0, FilledBytes(n, 0x33)); err != nil {
 		return "", err
 	}
-	err := p.Run(probe.RW16(0x93, 0, p.At(0), uint32(n/p.BlockLen)), make([]byte, p.BlockLen))
+	err := p.Run(RW16(0x93, 0, p.At(0), uint32(n/p.BlockLen)), make([]byte, p.BlockLen))
 	if err != nil {
-		return "", probe.MustSupport("WRITE SAME(16)", err)
+		return "", MustSupport("WRITE SAME(16)", err)
 	}
 	return "GOOD, zeroes", expectZeroes(p, 0, n)
 }
 
-func writeSameUnmap(p *probe.Probe) (string, error) {
+func writeSameUnmap(p *Probe) (string, error) {
 	b, err := p.VPD(0xb2)
 	if err != nil || len(b) < 8 || b[5]&0x40 == 0 {
-		return "", probe.Skipf("LBPWS is 0")
+		return "", Skipf("LBPWS is 0")
 	}
 	const n = 1 << 20
-	if err := p.WriteAt(0, probe.FilledBytes(n, 0x33)); err != nil {
+	if err := p.WriteAt(0, FilledBytes(n, 0x33)); err != nil {
 		return "", err
 	}
-	if err := p.Run(probe.RW16(0x93, 0x08, p.At(0), uint32(n/p.BlockLen)), make([]byte, p.BlockLen)); err != nil {
-		return "", probe.MustSupport("WRITE SAME(16) with UNMAP", err)
+	if err := p.Run(RW16(0x93, 0x08, p.At(0), uint32(n/p.BlockLen)), make([]byte, p.BlockLen)); err != nil {
+		return "", MustSupport("WRITE SAME(16) with UNMAP", err)
 	}
 	return "GOOD, zeroes", expectZeroes(p, 0, n)
 }

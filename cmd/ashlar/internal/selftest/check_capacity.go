@@ -1,16 +1,14 @@
-package blocks
+package selftest
 
 import (
 	"bytes"
 	"encoding/binary"
 	"fmt"
-
-	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/selftest/probe"
 )
 
 // capacityChecks check the size, mode and log pages, and ordinary I/O.
-func capacityChecks() map[string]probe.Check {
-	return map[string]probe.Check{
+func capacityChecks() map[string]Check {
+	return map[string]Check{
 		"capacity": {
 			Area: "capacity", Title: "READ CAPACITY(10) and (16)", Want: "they agree; (10) has FFFFFFFFh when the unit is larger",
 			Advice: "The host uses the wrong size.", Run: capacities,
@@ -29,7 +27,7 @@ func capacityChecks() map[string]probe.Check {
 		},
 		"request sense": {
 			Area: "SCSI", Title: "REQUEST SENSE", Want: "no sense", Advice: "Path software polls with it.",
-			Run: func(p *probe.Probe) (string, error) {
+			Run: func(p *Probe) (string, error) {
 				b, err := p.Data([]byte{0x03, 0, 0, 0, 18, 0}, 18)
 				if err == nil && (len(b) < 14 || b[0]&0x7f != 0x70 && b[0]&0x7f != 0x72) {
 					err = fmt.Errorf("% x", b)
@@ -43,8 +41,8 @@ func capacityChecks() map[string]probe.Check {
 		},
 		"beyond": {
 			Area: "SCSI", Title: "READ(16) behind the end", Want: "05/21/00", Advice: "The host takes it for a broken disk.",
-			Run: func(p *probe.Probe) (string, error) {
-				return p.Sense(probe.RW16(probe.OpRead16, 0, p.Blocks, 1), p.BlockLen, nil, 5, 0x21)
+			Run: func(p *Probe) (string, error) {
+				return p.Sense(RW16(OpRead16, 0, p.Blocks, 1), p.BlockLen, nil, 5, 0x21)
 			},
 		},
 		"writes": {
@@ -53,11 +51,11 @@ func capacityChecks() map[string]probe.Check {
 		},
 		"sync": {
 			Area: "SCSI", Title: "SYNCHRONIZE CACHE(10) and (16)", Want: "GOOD", Advice: "File systems flush with it.",
-			Run: func(p *probe.Probe) (string, error) {
-				if err := p.Run(probe.RW10(0x35, 0, 0, 0), nil); err != nil {
+			Run: func(p *Probe) (string, error) {
+				if err := p.Run(RW10(0x35, 0, 0, 0), nil); err != nil {
 					return "", err
 				}
-				return "GOOD", probe.SkipIfUnsupported("SYNCHRONIZE CACHE(16)", p.Run(probe.RW16(0x91, 0, 0, 0), nil))
+				return "GOOD", SkipIfUnsupported("SYNCHRONIZE CACHE(16)", p.Run(RW16(0x91, 0, 0, 0), nil))
 			},
 		},
 		"opcodes": {
@@ -67,12 +65,12 @@ func capacityChecks() map[string]probe.Check {
 	}
 }
 
-func capacities(p *probe.Probe) (string, error) {
+func capacities(p *Probe) (string, error) {
 	cdb := make([]byte, 10)
 	cdb[0] = 0x25
 	b, err := p.Data(cdb, 8)
 	if err != nil || len(b) != 8 {
-		return "", fmt.Errorf("READ CAPACITY(10): %d bytes: %w", len(b), probe.OrGood(err))
+		return "", fmt.Errorf("READ CAPACITY(10): %d bytes: %w", len(b), OrGood(err))
 	}
 	last, length := uint64(binary.BigEndian.Uint32(b)), int(binary.BigEndian.Uint32(b[4:]))
 	if want := min(p.Blocks-1, 0xffffffff); last != want || length != p.BlockLen {
@@ -83,7 +81,7 @@ func capacities(p *probe.Probe) (string, error) {
 
 // modeSense reads a mode page without block descriptors. It returns the data behind the header, and byte 2 of the
 // header.
-func modeSense(p *probe.Probe, page byte) (pages []byte, device byte, err error) {
+func modeSense(p *Probe, page byte) (pages []byte, device byte, err error) {
 	b, err := p.Data([]byte{0x1a, 0x08, page, 0, 255, 0}, 255)
 	switch {
 	case err != nil:
@@ -94,10 +92,10 @@ func modeSense(p *probe.Probe, page byte) (pages []byte, device byte, err error)
 	return b[4:], b[2], nil
 }
 
-func modeCheck(title string, page byte, length int) probe.Check {
-	return probe.Check{
+func modeCheck(title string, page byte, length int) Check {
+	return Check{
 		Area: "mode", Title: title, Want: "without block descriptors (DBD), the lengths fit", Advice: "The host reads cache and control bits from it.",
-		Run: func(p *probe.Probe) (string, error) {
+		Run: func(p *Probe) (string, error) {
 			b, _, err := modeSense(p, page)
 			if err != nil {
 				return "", err
@@ -128,12 +126,12 @@ func modeCheck(title string, page byte, length int) probe.Check {
 	}
 }
 
-func writeCache(p *probe.Probe) (string, error) {
+func writeCache(p *Probe) (string, error) {
 	b, device, err := modeSense(p, 0x08)
 	if err != nil || len(b) < 3 {
-		return "", fmt.Errorf("caching page of %d bytes: %w", len(b), probe.OrGood(err))
+		return "", fmt.Errorf("caching page of %d bytes: %w", len(b), OrGood(err))
 	}
-	if err := p.Run(probe.RW10(0x35, 0, 0, 0), nil); err != nil {
+	if err := p.Run(RW10(0x35, 0, 0, 0), nil); err != nil {
 		return "", fmt.Errorf("SYNCHRONIZE CACHE: %w", err)
 	}
 	if b[2]&4 == 0 {
@@ -145,18 +143,18 @@ func writeCache(p *probe.Probe) (string, error) {
 	return "a write cache, with FUA", nil
 }
 
-func logProvisioning(p *probe.Probe) (string, error) {
+func logProvisioning(p *Probe) (string, error) {
 	thin, err := isThin(p)
 	if err != nil {
 		return "", err
 	}
 	if !thin {
-		return "", probe.Skipf("the unit is not thin")
+		return "", Skipf("the unit is not thin")
 	}
 	b, err := p.Data([]byte{0x4d, 0, 0x4c, 0, 0, 0, 0, 0x10, 0, 0}, 4096)
 	switch {
 	case err != nil:
-		return "", probe.MustSupport("LOG SENSE", err)
+		return "", MustSupport("LOG SENSE", err)
 	case len(b) < 4 || b[0] != 0x8c || b[1] != 0 || int(binary.BigEndian.Uint16(b[2:]))+4 != len(b) || (len(b)-4)%12 != 0:
 		return "", fmt.Errorf("header % x and %d bytes in all", b[:min(4, len(b))], len(b))
 	}
@@ -173,15 +171,15 @@ func logProvisioning(p *probe.Probe) (string, error) {
 	return fmt.Sprintf("%d parameters", n), nil
 }
 
-func ordinaryReads(p *probe.Probe) (string, error) {
+func ordinaryReads(p *Probe) (string, error) {
 	for _, lba := range []uint64{0, p.Blocks - 1} {
-		for _, op := range []byte{probe.OpRead16, 0x8f} {
+		for _, op := range []byte{OpRead16, 0x8f} {
 			in := p.BlockLen
 			if op == 0x8f {
 				in = 0
 			}
-			if b, err := p.Data(probe.RW16(op, 0, lba, 1), in); err != nil || len(b) != in {
-				return "", fmt.Errorf("command %02Xh at %d: %d bytes: %w", op, lba, len(b), probe.OrGood(err))
+			if b, err := p.Data(RW16(op, 0, lba, 1), in); err != nil || len(b) != in {
+				return "", fmt.Errorf("command %02Xh at %d: %d bytes: %w", op, lba, len(b), OrGood(err))
 			}
 		}
 		if lba > 0xffffffff {
@@ -192,42 +190,42 @@ func ordinaryReads(p *probe.Probe) (string, error) {
 			if op == 0x2f {
 				in = 0
 			}
-			if b, err := p.Data(probe.RW10(op, 0, uint32(lba), 1), in); err != nil || len(b) != in {
-				return "", fmt.Errorf("command %02Xh at %d: %d bytes: %w", op, lba, len(b), probe.OrGood(err))
+			if b, err := p.Data(RW10(op, 0, uint32(lba), 1), in); err != nil || len(b) != in {
+				return "", fmt.Errorf("command %02Xh at %d: %d bytes: %w", op, lba, len(b), OrGood(err))
 			}
 		}
 	}
 	return "GOOD", nil
 }
 
-func ordinaryWrites(p *probe.Probe) (string, error) {
+func ordinaryWrites(p *Probe) (string, error) {
 	n := 8
 	lba := p.At(0)
 	for i, cdb := range [][]byte{
-		probe.RW16(probe.OpWrite16, 0, lba, uint32(n)), probe.RW16(probe.OpWrite16, 0x08, lba, uint32(n)),
-		probe.RW10(0x2a, 0, uint32(lba), uint16(n)), probe.RW10(0x2a, 0x08, uint32(lba), uint16(n)), probe.RW10(0x2e, 0, uint32(lba), uint16(n)),
+		RW16(OpWrite16, 0, lba, uint32(n)), RW16(OpWrite16, 0x08, lba, uint32(n)),
+		RW10(0x2a, 0, uint32(lba), uint16(n)), RW10(0x2a, 0x08, uint32(lba), uint16(n)), RW10(0x2e, 0, uint32(lba), uint16(n)),
 	} {
 		if len(cdb) == 10 && lba > 0xffffff00 {
 			continue
 		}
-		want := probe.FilledBytes(n*p.BlockLen, byte(i+1))
+		want := FilledBytes(n*p.BlockLen, byte(i+1))
 		if err := p.Run(cdb, want); err != nil {
 			return "", fmt.Errorf("command %02Xh, byte 1 %02x: %w", cdb[0], cdb[1], err)
 		}
 		if got, err := p.ReadAt(0, len(want)); err != nil || !bytes.Equal(got, want) {
-			return "", fmt.Errorf("after command %02Xh other data is read: %w", cdb[0], probe.OrGood(err))
+			return "", fmt.Errorf("after command %02Xh other data is read: %w", cdb[0], OrGood(err))
 		}
 	}
 	return "GOOD", nil
 }
 
-func supportedOpcodes(p *probe.Probe) (string, error) {
+func supportedOpcodes(p *Probe) (string, error) {
 	cdb := make([]byte, 12)
 	cdb[0], cdb[1] = 0xa3, 0x0c
 	binary.BigEndian.PutUint32(cdb[6:], 65536)
 	b, err := p.Data(cdb, 65536)
 	if err != nil {
-		return "", probe.MustSupport("the command", err)
+		return "", MustSupport("the command", err)
 	}
 	if len(b) < 4 || int(binary.BigEndian.Uint32(b))+4 != len(b) {
 		return "", fmt.Errorf("%d bytes", len(b))
@@ -241,7 +239,7 @@ func supportedOpcodes(p *probe.Probe) (string, error) {
 		}
 		d = d[min(size, len(d)):]
 	}
-	if !seen[probe.OpRead16] || !seen[probe.OpWrite16] {
+	if !seen[OpRead16] || !seen[OpWrite16] {
 		return "", fmt.Errorf("%d commands, without READ(16) or WRITE(16)", n)
 	}
 	return fmt.Sprintf("%d commands", n), nil

@@ -1,4 +1,4 @@
-package blocks
+package selftest
 
 import (
 	"errors"
@@ -6,22 +6,21 @@ import (
 	"time"
 
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/initiator/wire"
-	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/selftest/probe"
 )
 
 // atomicChecks check COMPARE AND WRITE, which ESXi calls ATS.
-func atomicChecks() map[string]probe.Check {
-	return map[string]probe.Check{
+func atomicChecks() map[string]Check {
+	return map[string]Check{
 		"ats": {
 			Area: "ATS", Title: "COMPARE AND WRITE", Want: "writes when equal; else 0E/1D/00 and writes nothing",
 			Advice: "VMFS locks the whole datastore by reservations instead, and heartbeats fail.", Writes: true, Run: compareAndWrite,
 		},
 		"ats limit": {
 			Area: "ATS", Title: "page B0h, maximum compare and write length", Want: "1 block or more", Advice: "ESXi does not use ATS.",
-			Run: func(p *probe.Probe) (string, error) {
+			Run: func(p *Probe) (string, error) {
 				b, err := p.VPD(0xb0)
 				if err != nil || len(b) < 6 || b[5] == 0 {
-					return "", fmt.Errorf("0 blocks: %w", probe.OrGood(err))
+					return "", fmt.Errorf("0 blocks: %w", OrGood(err))
 				}
 				return fmt.Sprintf("%d blocks", b[5]), nil
 			},
@@ -38,14 +37,14 @@ func atomicChecks() map[string]probe.Check {
 }
 
 // compareWrite sends COMPARE AND WRITE for one block of the allowed range.
-func compareWrite(p *probe.Probe, h *wire.Host, off int, old, want byte) (wire.Result, error) {
-	cdb := probe.RW16(0x89, 0, p.At(off), 0)
+func compareWrite(p *Probe, h *wire.Host, off int, old, want byte) (wire.Result, error) {
+	cdb := RW16(0x89, 0, p.At(off), 0)
 	cdb[13] = 1
-	return h.Do(cdb, 0, append(probe.FilledBytes(p.BlockLen, old), probe.FilledBytes(p.BlockLen, want)...))
+	return h.Do(cdb, 0, append(FilledBytes(p.BlockLen, old), FilledBytes(p.BlockLen, want)...))
 }
 
 // swap returns whether a compareWrite found the old value. Anything but success and a miscompare is an error.
-func swap(p *probe.Probe, h *wire.Host, off int, old, want byte) (bool, error) {
+func swap(p *Probe, h *wire.Host, off int, old, want byte) (bool, error) {
 	r, err := compareWrite(p, h, off, old, want)
 	switch {
 	case err != nil:
@@ -55,34 +54,34 @@ func swap(p *probe.Probe, h *wire.Host, off int, old, want byte) (bool, error) {
 	case r.Status == wire.CheckCondition && r.Sense == wire.Sense{Key: 0x0e, ASC: 0x1d}:
 		return false, nil
 	}
-	return false, probe.MustSupport("COMPARE AND WRITE", r.Err())
+	return false, MustSupport("COMPARE AND WRITE", r.Err())
 }
 
-func compareAndWrite(p *probe.Probe) (string, error) {
-	if err := p.WriteAt(0, probe.FilledBytes(p.BlockLen, 1)); err != nil {
+func compareAndWrite(p *Probe) (string, error) {
+	if err := p.WriteAt(0, FilledBytes(p.BlockLen, 1)); err != nil {
 		return "", err
 	}
 	if won, err := swap(p, p.Host, 0, 1, 2); err != nil || !won {
-		return "", fmt.Errorf("equal data miscompares: %w", probe.OrGood(err))
+		return "", fmt.Errorf("equal data miscompares: %w", OrGood(err))
 	}
 	if won, err := swap(p, p.Host, 0, 1, 3); err != nil || won {
-		return "", fmt.Errorf("other data compares as equal: %w", probe.OrGood(err))
+		return "", fmt.Errorf("other data compares as equal: %w", OrGood(err))
 	}
 	b, err := p.ReadAt(0, p.BlockLen)
 	if err != nil || b[0] != 2 || b[len(b)-1] != 2 {
-		return "", fmt.Errorf("the block holds something else: %w", probe.OrGood(err))
+		return "", fmt.Errorf("the block holds something else: %w", OrGood(err))
 	}
 	return "wrote when equal, 0E/1D/00 when not", nil
 }
 
-func atsRace(p *probe.Probe) (string, error) {
+func atsRace(p *Probe) (string, error) {
 	other, err := p.OpenOther()
 	if err != nil {
 		if other, err = p.Open(); err != nil {
 			return "", err
 		}
 	}
-	if err := p.WriteAt(0, probe.FilledBytes(p.BlockLen, 0)); err != nil {
+	if err := p.WriteAt(0, FilledBytes(p.BlockLen, 0)); err != nil {
 		return "", err
 	}
 	type outcome struct {
@@ -117,8 +116,8 @@ func atsRace(p *probe.Probe) (string, error) {
 }
 
 // atsHeartbeat swaps a block 20 times a second while two paths write.
-func atsHeartbeat(p *probe.Probe) (string, error) {
-	if err := p.WriteAt(0, probe.FilledBytes(p.BlockLen, 0)); err != nil {
+func atsHeartbeat(p *Probe) (string, error) {
+	if err := p.WriteAt(0, FilledBytes(p.BlockLen, 0)); err != nil {
 		return "", err
 	}
 	var paths [2]*wire.Host
@@ -133,9 +132,9 @@ func atsHeartbeat(p *probe.Probe) (string, error) {
 	load := make(chan error, len(paths))
 	for n, h := range paths {
 		go func() {
-			data := probe.FilledBytes(256<<10, 0x11)
+			data := FilledBytes(256<<10, 0x11)
 			for time.Now().Before(stop) {
-				if err := probe.RunOn(h, probe.RW16(probe.OpWrite16, 0, p.At((n+1)<<20), uint32(len(data)/p.BlockLen)), data); err != nil {
+				if err := RunOn(h, RW16(OpWrite16, 0, p.At((n+1)<<20), uint32(len(data)/p.BlockLen)), data); err != nil {
 					load <- err
 					return
 				}
@@ -148,7 +147,7 @@ func atsHeartbeat(p *probe.Probe) (string, error) {
 	v, beats := byte(0), 0
 	for time.Now().Before(stop) && failed == nil {
 		won := false
-		d, err := probe.Timed(func() (err error) { won, err = swap(p, p.Host, 0, v, v+1); return err })
+		d, err := Timed(func() (err error) { won, err = swap(p, p.Host, 0, v, v+1); return err })
 		if failed = err; err == nil && !won {
 			failed = fmt.Errorf("beat %d miscompares although nobody else wrote", beats)
 		}

@@ -1,4 +1,4 @@
-package paths
+package selftest
 
 import (
 	"bytes"
@@ -8,12 +8,11 @@ import (
 	"strings"
 
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/initiator/wire"
-	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/selftest/probe"
 )
 
 // identityChecks check the names of the logical unit.
-func identityChecks() map[string]probe.Check {
-	return map[string]probe.Check{
+func identityChecks() map[string]Check {
+	return map[string]Check{
 		"inquiry": {
 			Area: "INQUIRY", Title: "standard data", Want: "a connected disk, VERSION 4 or more, response data format 2, printable names",
 			Advice: "The host does not take the device for a disk that it can use.", Run: inquiryStandard,
@@ -68,7 +67,7 @@ func printable(b []byte) bool {
 	return !slices.ContainsFunc(b, func(c byte) bool { return c < 0x20 || c > 0x7e })
 }
 
-func inquiryStandard(p *probe.Probe) (string, error) {
+func inquiryStandard(p *Probe) (string, error) {
 	b, err := p.Inquiry(p.Host, -1, 96)
 	switch {
 	case err != nil:
@@ -87,7 +86,7 @@ func inquiryStandard(p *probe.Probe) (string, error) {
 	return fmt.Sprintf("VERSION %d, %q", b[2], strings.Join(strings.Fields(string(b[8:36])), " ")), nil
 }
 
-func inquiryDescriptor(p *probe.Probe) (string, error) {
+func inquiryDescriptor(p *Probe) (string, error) {
 	b, err := p.Inquiry(p.Host, -1, 96)
 	if err != nil {
 		return "", err
@@ -104,7 +103,7 @@ func inquiryDescriptor(p *probe.Probe) (string, error) {
 	return strings.Join(found, " "), nil
 }
 
-func inquiryLUN0(p *probe.Probe) (string, error) {
+func inquiryLUN0(p *Probe) (string, error) {
 	was := p.Host.LUN
 	p.Host.LUN = 0
 	defer func() { p.Host.LUN = was }()
@@ -118,7 +117,7 @@ func inquiryLUN0(p *probe.Probe) (string, error) {
 	return fmt.Sprintf("peripheral qualifier %d, type %02Xh", b[0]>>5, b[0]&0x1f), nil
 }
 
-func lunAbsent(p *probe.Probe) (string, error) {
+func lunAbsent(p *Probe) (string, error) {
 	was := p.Host.LUN
 	defer func() { p.Host.LUN = was }()
 	luns, err := listLUNs(p)
@@ -130,11 +129,11 @@ func lunAbsent(p *probe.Probe) (string, error) {
 		n--
 	}
 	p.Host.LUN = wire.LUN(n)
-	return p.Sense([]byte{probe.OpTestUnitReady, 0, 0, 0, 0, 0}, 0, nil, 5, 0x25)
+	return p.Sense([]byte{OpTestUnitReady, 0, 0, 0, 0, 0}, 0, nil, 5, 0x25)
 }
 
 // listLUNs reads the list of LUNs.
-func listLUNs(p *probe.Probe) ([]uint64, error) {
+func listLUNs(p *Probe) ([]uint64, error) {
 	cdb := make([]byte, 12)
 	cdb[0] = 0xa0
 	binary.BigEndian.PutUint32(cdb[6:], 65536)
@@ -152,7 +151,7 @@ func listLUNs(p *probe.Probe) ([]uint64, error) {
 	return out, nil
 }
 
-func reportLUNs(p *probe.Probe) (string, error) {
+func reportLUNs(p *Probe) (string, error) {
 	luns, err := listLUNs(p)
 	if err != nil {
 		return "", err
@@ -163,7 +162,7 @@ func reportLUNs(p *probe.Probe) (string, error) {
 	return fmt.Sprintf("%d LUNs", len(luns)), nil
 }
 
-func vpdList(p *probe.Probe) (string, error) {
+func vpdList(p *Probe) (string, error) {
 	b, err := p.VPD(0)
 	if err != nil {
 		return "", err
@@ -180,7 +179,7 @@ func vpdList(p *probe.Probe) (string, error) {
 	return fmt.Sprintf("pages % x", pages), nil
 }
 
-func vpdSerial(p *probe.Probe) (string, error) {
+func vpdSerial(p *Probe) (string, error) {
 	b, err := p.VPD(0x80)
 	if err != nil {
 		return "", err
@@ -192,15 +191,15 @@ func vpdSerial(p *probe.Probe) (string, error) {
 	return s, nil
 }
 
-func vpdDesignator(p *probe.Probe) (string, error) {
+func vpdDesignator(p *Probe) (string, error) {
 	ds, err := p.Designators(p.Host)
 	if err != nil {
 		return "", err
 	}
-	return probe.BestDesignator(ds)
+	return BestDesignator(ds)
 }
 
-func vpdPaths(p *probe.Probe) (string, error) {
+func vpdPaths(p *Probe) (string, error) {
 	h, err := p.Open()
 	if err != nil {
 		return "", err
@@ -211,7 +210,7 @@ func vpdPaths(p *probe.Probe) (string, error) {
 		if err != nil {
 			return "", err
 		}
-		if names[i], err = probe.BestDesignator(ds); err != nil {
+		if names[i], err = BestDesignator(ds); err != nil {
 			return "", err
 		}
 	}
@@ -221,7 +220,7 @@ func vpdPaths(p *probe.Probe) (string, error) {
 	return names[0], nil
 }
 
-func vpdPort(p *probe.Probe) (string, error) {
+func vpdPort(p *Probe) (string, error) {
 	ds, err := p.Designators(p.Host)
 	if err != nil {
 		return "", err
@@ -237,7 +236,7 @@ func vpdPort(p *probe.Probe) (string, error) {
 	return fmt.Sprintf("port %d, group %d", rel, group), nil
 }
 
-func vpdCharacteristics(p *probe.Probe) (string, error) {
+func vpdCharacteristics(p *Probe) (string, error) {
 	b, err := p.VPD(0xb1)
 	if err != nil {
 		return "", err
@@ -248,10 +247,10 @@ func vpdCharacteristics(p *probe.Probe) (string, error) {
 	return fmt.Sprintf("medium rotation rate %d", binary.BigEndian.Uint16(b[4:])), nil
 }
 
-func inquiryProduct(p *probe.Probe) (string, error) {
+func inquiryProduct(p *Probe) (string, error) {
 	b, err := p.Inquiry(p.Host, -1, 36)
 	if err != nil || len(b) < 32 {
-		return "", fmt.Errorf("%d bytes: %w", len(b), probe.OrGood(err))
+		return "", fmt.Errorf("%d bytes: %w", len(b), OrGood(err))
 	}
 	if bytes.Contains(b[16:24], []byte(" ")) {
 		return "", fmt.Errorf("%q", b[16:32])

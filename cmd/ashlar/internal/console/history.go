@@ -1,7 +1,4 @@
-// Package history keeps the figures of a cluster in the console's memory: 10 minutes by 2 s, and a day by 2 minutes.
-//
-// It has all gateways and disks, and the 2,000 busiest volumes. A series takes 24 KiB. It has no clock.
-package history
+package console
 
 import (
 	"cmp"
@@ -97,7 +94,10 @@ type series struct {
 	seen time.Time
 }
 
-// History is safe for use by several goroutines. The zero value is empty.
+// History keeps the statistics of a cluster in memory: 10 minutes in steps of 2 s, and a day in steps of 2 minutes. It
+// covers all gateways and disks, and the 2,000 busiest volumes. A series takes 24 KiB. History does not read the clock.
+//
+// It is safe for concurrent use. The zero value is empty.
 type History struct {
 	mu     sync.Mutex
 	began  time.Time

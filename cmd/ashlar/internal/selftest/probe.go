@@ -1,6 +1,4 @@
-// Package probe is the host that the checks of a target imitate: its sessions, its commands, and the blocks that it may
-// write.
-package probe
+package selftest
 
 import (
 	"context"

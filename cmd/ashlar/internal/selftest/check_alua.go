@@ -1,4 +1,4 @@
-package paths
+package selftest
 
 import (
 	"encoding/binary"
@@ -7,12 +7,11 @@ import (
 	"strings"
 
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/initiator/wire"
-	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/selftest/probe"
 )
 
 // aluaChecks check the paths to the logical unit and the target's report of them (asymmetric logical unit access).
-func aluaChecks() map[string]probe.Check {
-	return map[string]probe.Check{
+func aluaChecks() map[string]Check {
+	return map[string]Check{
 		"rtpg": {
 			Area: "ALUA", Title: "REPORT TARGET PORT GROUPS",
 			Want:   "if TPGS is not 0: the group and the port of page 83h, active; each port once; states that the group says it can have",
@@ -51,7 +50,7 @@ func (g *portGroup) supports() bool {
 }
 
 // tpgs returns the field TPGS of INQUIRY data.
-func tpgs(p *probe.Probe) (byte, error) {
+func tpgs(p *Probe) (byte, error) {
 	b, err := p.Inquiry(p.Host, -1, 36)
 	if err == nil && len(b) < 36 {
 		err = fmt.Errorf("INQUIRY of %d bytes", len(b))
@@ -70,7 +69,7 @@ func portGroups(h *wire.Host, extended bool) ([]portGroup, error) {
 		cdb[1] |= 0x20
 	}
 	binary.BigEndian.PutUint32(cdb[6:], 4096)
-	d, err := probe.DataOf(h, cdb, 4096)
+	d, err := DataOf(h, cdb, 4096)
 	if err != nil {
 		return nil, err
 	}
@@ -135,7 +134,7 @@ func checkPortGroups(groups []portGroup, rel, tag uint16) (*portGroup, error) {
 }
 
 // ownPort returns the relative port and the group of page 83h; 0 for a missing one.
-func ownPort(ds []probe.Designator) (rel, group uint16) {
+func ownPort(ds []Designator) (rel, group uint16) {
 	for _, d := range ds {
 		if d.Association == 1 && len(d.ID) == 4 {
 			switch d.Kind {
@@ -149,7 +148,7 @@ func ownPort(ds []probe.Designator) (rel, group uint16) {
 	return rel, group
 }
 
-func targetPortGroups(p *probe.Probe) (string, error) {
+func targetPortGroups(p *Probe) (string, error) {
 	if tpgs, err := tpgs(p); err != nil || tpgs == 0 {
 		return "", orSkip(err, "TPGS is 0: all paths are equal")
 	}
@@ -172,7 +171,7 @@ func targetPortGroups(p *probe.Probe) (string, error) {
 	}
 	extended, err := portGroups(p.Host, true)
 	switch {
-	case probe.IsUnsupported(err):
+	case IsUnsupported(err):
 		return found + ", no extended header", nil
 	case err != nil:
 		return "", fmt.Errorf("extended header: %w", err)
@@ -188,10 +187,10 @@ func orSkip(err error, why string) error {
 	if err != nil {
 		return err
 	}
-	return probe.Skipf("%s", why)
+	return Skipf("%s", why)
 }
 
-func setTargetPortGroups(p *probe.Probe) (string, error) {
+func setTargetPortGroups(p *Probe) (string, error) {
 	tpgs, err := tpgs(p)
 	if err != nil || tpgs == 0 {
 		return "", orSkip(err, "TPGS is 0: all paths are equal")
@@ -202,9 +201,9 @@ func setTargetPortGroups(p *probe.Probe) (string, error) {
 	binary.BigEndian.PutUint32(cdb[6:], 64)
 	d, err := p.Data(cdb, 64)
 	switch {
-	case probe.IsUnsupported(err): // an absent command is not reported
+	case IsUnsupported(err): // an absent command is not reported
 	case err != nil || len(d) < 2:
-		return "", fmt.Errorf("REPORT SUPPORTED OPERATION CODES: %d bytes: %w", len(d), probe.OrGood(err))
+		return "", fmt.Errorf("REPORT SUPPORTED OPERATION CODES: %d bytes: %w", len(d), OrGood(err))
 	case explicit != (d[1]&7 == 3):
 		return "", fmt.Errorf("TPGS %d, but reported with SUPPORT %d", tpgs, d[1]&7)
 	}
@@ -217,7 +216,7 @@ func setTargetPortGroups(p *probe.Probe) (string, error) {
 // portalsMax bounds the portals that the check tries.
 const portalsMax = 16
 
-func aluaPortals(p *probe.Probe) (string, error) {
+func aluaPortals(p *Probe) (string, error) {
 	if tpgs, err := tpgs(p); err != nil || tpgs == 0 {
 		return "", orSkip(err, "TPGS is 0: all paths are equal")
 	}
@@ -229,7 +228,7 @@ func aluaPortals(p *probe.Probe) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	id, err := probe.BestDesignator(first)
+	id, err := BestDesignator(first)
 	if err != nil {
 		return "", err
 	}
@@ -268,7 +267,7 @@ func aluaPortals(p *probe.Probe) (string, error) {
 		}
 	}
 	if len(ports) < 2 {
-		return "", probe.Skipf("%d of %d portals can be reached, of %d portal groups", len(addresses)-away, len(addresses), len(ports))
+		return "", Skipf("%d of %d portals can be reached, of %d portal groups", len(addresses)-away, len(addresses), len(ports))
 	}
 	found := fmt.Sprintf("%d portal groups, %s", len(ports), id)
 	if away > 0 {
@@ -293,7 +292,7 @@ func (m tagPorts) add(tag string, port uint16) error {
 }
 
 // ofUnit formats the designators of the logical unit, which must be equal on every path.
-func ofUnit(ds []probe.Designator) string {
+func ofUnit(ds []Designator) string {
 	var out []string
 	for _, d := range ds {
 		if d.Association == 0 {

@@ -1,5 +1,4 @@
-// Package drawing computes the geometry of the console's charts and of its picture of the cluster. Templates turn it into SVG.
-package drawing
+package console
 
 import (
 	"fmt"
@@ -7,7 +6,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/console/history"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/format"
 )
 
@@ -33,17 +31,17 @@ type ChartLine struct {
 }
 
 // NewCharts returns the charts for operations, bytes and latencies.
-func NewCharts(points []*history.Point, step time.Duration) []Chart {
+func NewCharts(points []*Point, step time.Duration) []Chart {
 	bytes := func(n float64) string { return format.Megabytes(n) + " MB/s" }
 	return []Chart{
-		newChart("IOPS", points, step, format.Count, 10, history.StatReads, "read", "write"),
-		newChart("Throughput", points, step, bytes, 1e6, history.StatReadBytes, "read", "write"),
-		newChart("Latency", points, step, format.Latency, 1e3, history.StatP50, "p50", "p99"),
+		newChart("IOPS", points, step, format.Count, 10, StatReads, "read", "write"),
+		newChart("Throughput", points, step, bytes, 1e6, StatReadBytes, "read", "write"),
+		newChart("Latency", points, step, format.Latency, 1e3, StatP50, "p50", "p99"),
 	}
 }
 
 // newChart draws the values first and first+1 of the points. The upper edge is at least at floor.
-func newChart(title string, points []*history.Point, step time.Duration, label func(float64) string, floor float64, first int, names ...string) Chart {
+func newChart(title string, points []*Point, step time.Duration, label func(float64) string, floor float64, first int, names ...string) Chart {
 	var peaks [2]float64
 	for _, p := range points {
 		if p != nil {
