@@ -4,6 +4,7 @@ import (
 	"bufio"
 	"context"
 	"errors"
+	"fmt"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -14,6 +15,8 @@ import (
 	"time"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/dev"
+	"github.com/ashlar-storage/ashlar/scripts/freeport"
 	"github.com/ashlar-storage/ashlar/scripts/kept"
 	"github.com/ashlar-storage/ashlar/storage/level"
 	"github.com/ashlar-storage/ashlar/storage/trust"
@@ -185,6 +188,29 @@ func keptFirst(t *testing.T) {
 		s, err := c.Admin.ShowSnapshot(ctx, &metav1.ShowSnapshotRequest{Volume: v.GetName(), Name: first.GetName()})
 		if err != nil || v.GetAllocated() > 0 && s.GetSpace() != nil && s.GetSpace().GetUsed() == 0 {
 			t.Errorf("%v, %v", s, err)
+		}
+	}
+}
+
+// devAt returns the arguments of a small "ashlar dev" on ports of its own.
+func devAt(t *testing.T, dir string) []string {
+	t.Helper()
+	port, err := freeport.Find(dev.PortSpan + 1)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return []string{
+		"dev", "--separate", "--dir", dir, "--volume", "demo=64MiB",
+		"--meta", fmt.Sprintf("127.0.0.1:%d", port), "--portal", fmt.Sprintf("127.0.0.1:%d", port+dev.PortSpan),
+	}
+}
+
+// await waits up to a minute for a condition.
+func await(t *testing.T, what string, holds func() bool) {
+	t.Helper()
+	for deadline := time.Now().Add(time.Minute); !holds(); time.Sleep(50 * time.Millisecond) {
+		if time.Now().After(deadline) {
+			t.Fatalf("not within a minute: %s", what)
 		}
 	}
 }

@@ -9,16 +9,16 @@
 //	ashlar selftest windows|esxi|linux URL       checks a target as such a host does
 //	ashlar fsck DIR                              checks the disk of a stopped chunkserver
 //
-// This package has the root command, signals, and "ashlar dev". The other commands have packages of their own:
+// This package only wires the commands together and handles signals. The rest is in:
 //
-//	internal/daemon    a daemon as a process: configuration, log, metrics and health
-//	internal/cli       volumes, targets and sessions
-//	internal/nodes     the cluster, chunkservers, gateways and copysets
-//	internal/access    machines, users, contexts, and the verbs that close a cluster
-//	internal/top       figures and long work
-//	internal/console   the pages for browsers; internal/door has the calls over HTTP
-//	internal/selftest  the checks of a target
-//	internal/verb      the flags and the output that all administrative commands share
+//	internal/cli        the administrative commands, one file per noun; console, selftest and fsck
+//	internal/daemon     a daemon as a process: configuration, log, metrics and health
+//	internal/dev        a whole cluster on one machine
+//	internal/console    the web console
+//	internal/adminapi   the HTTP API, contexts and bindings, shared by cli and console
+//	internal/format     parsing and formatting of sizes, durations and text
+//	internal/imagefile  the disk image formats that a volume can be created from
+//	internal/selftest   the checks of an iSCSI target
 package main
 
 import (
@@ -34,6 +34,7 @@ import (
 
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/cli"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/daemon"
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/dev"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/format"
 )
 
@@ -97,7 +98,7 @@ func newRoot() *cobra.Command {
 		Use: "version", Short: "Print the version", Args: cobra.NoArgs,
 		Run: func(c *cobra.Command, _ []string) { fmt.Fprintln(c.OutOrStdout(), "ashlar version "+daemon.Version) },
 	})
-	root.AddCommand(newDev(), cli.SelftestCommand(), cli.FsckCommand(), cli.ConsoleCommand())
+	root.AddCommand(dev.Command(), cli.SelftestCommand(), cli.FsckCommand(), cli.ConsoleCommand())
 	daemons := map[string]*cobra.Command{}
 	for _, r := range daemon.Roles {
 		daemons[r.Name] = daemon.Command(r)

@@ -2,6 +2,9 @@ package main
 
 import (
 	"bytes"
+	"context"
+	"os"
+	"os/exec"
 	"strings"
 	"testing"
 
@@ -50,4 +53,21 @@ func TestRoot(t *testing.T) {
 	if want := "This runs a gateway until Ctrl-C. For administration give a verb: ashlar gateway list|remove."; err != nil || runs(gateway) != want {
 		t.Errorf("%v: %s", err, runs(gateway))
 	}
+}
+
+// asProgram says that the test binary is to be ashlar itself.
+const asProgram = "ASHLAR_TEST_PROGRAM"
+
+func TestMain(m *testing.M) {
+	if os.Getenv(asProgram) != "" {
+		os.Exit(run(os.Args[1:]))
+	}
+	os.Exit(m.Run())
+}
+
+// program returns a command that runs ashlar.
+func program(ctx context.Context, args ...string) *exec.Cmd {
+	cmd := exec.CommandContext(ctx, os.Args[0], args...)
+	cmd.Env = append(os.Environ(), asProgram+"=1")
+	return cmd
 }

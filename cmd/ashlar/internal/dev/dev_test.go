@@ -1,4 +1,4 @@
-package main
+package dev
 
 import (
 	"bytes"
@@ -14,36 +14,22 @@ import (
 	"testing"
 	"time"
 
+	"github.com/spf13/cobra"
+
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/daemon"
 	"github.com/ashlar-storage/ashlar/scripts/freeport"
 )
-
-// asProgram says that the test binary is to be ashlar itself.
-const asProgram = "ASHLAR_TEST_PROGRAM"
-
-func TestMain(m *testing.M) {
-	if os.Getenv(asProgram) != "" {
-		os.Exit(run(os.Args[1:]))
-	}
-	os.Exit(m.Run())
-}
-
-// program returns a command that runs ashlar.
-func program(ctx context.Context, args ...string) *exec.Cmd {
-	cmd := exec.CommandContext(ctx, os.Args[0], args...)
-	cmd.Env = append(os.Environ(), asProgram+"=1")
-	return cmd
-}
 
 // devAt returns the arguments of a small "ashlar dev" on ports of its own.
 func devAt(t *testing.T, dir string) []string {
 	t.Helper()
-	port, err := freeport.Find(devPortSpan + 1)
+	port, err := freeport.Find(PortSpan + 1)
 	if err != nil {
 		t.Fatal(err)
 	}
 	return []string{
 		"dev", "--separate", "--dir", dir, "--volume", "demo=64MiB",
-		"--meta", fmt.Sprintf("127.0.0.1:%d", port), "--portal", fmt.Sprintf("127.0.0.1:%d", port+devPortSpan),
+		"--meta", fmt.Sprintf("127.0.0.1:%d", port), "--portal", fmt.Sprintf("127.0.0.1:%d", port+PortSpan),
 	}
 }
 
@@ -140,4 +126,37 @@ func TestFromHere(t *testing.T) {
 			t.Errorf("%s: %s, want %s", address, got, want)
 		}
 	}
+}
+
+// asProgram makes the test binary run its arguments as a command line.
+const asProgram = "ASHLAR_TEST_PROGRAM"
+
+func TestMain(m *testing.M) {
+	if os.Getenv(asProgram) != "" {
+		os.Exit(runProgram())
+	}
+	os.Exit(m.Run())
+}
+
+// runProgram stands in for ashlar: it has the command dev, and the daemons that dev starts from its own executable.
+func runProgram() int {
+	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
+	defer stop()
+	root := &cobra.Command{Use: "ashlar", SilenceErrors: true, SilenceUsage: true}
+	root.AddCommand(Command())
+	for _, r := range daemon.Roles {
+		root.AddCommand(daemon.Command(r))
+	}
+	if err := root.ExecuteContext(ctx); err != nil {
+		fmt.Fprintln(os.Stderr, "ashlar:", err)
+		return 1
+	}
+	return 0
+}
+
+// program returns a command that runs runProgram.
+func program(ctx context.Context, args ...string) *exec.Cmd {
+	cmd := exec.CommandContext(ctx, os.Args[0], args...)
+	cmd.Env = append(os.Environ(), asProgram+"=1")
+	return cmd
 }

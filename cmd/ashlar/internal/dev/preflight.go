@@ -1,4 +1,4 @@
-package main
+package dev
 
 import (
 	"context"
@@ -152,7 +152,7 @@ func portsFree(ctx context.Context, instances []*instance, wait time.Duration) e
 			return c.refused(err)
 		case both:
 			return fmt.Errorf("%s and %s would listen on the same port: choose a --portal that is not among the %d ports from --meta on",
-				other, c, devPortSpan)
+				other, c, PortSpan)
 		default:
 			taken = append(taken, c)
 		}

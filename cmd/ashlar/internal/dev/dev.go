@@ -1,4 +1,4 @@
-package main
+package dev
 
 import (
 	"cmp"
@@ -44,13 +44,14 @@ type devOptions struct {
 // devMeta is the default address of the first metaserver.
 const devMeta = "127.0.0.1:7400"
 
-// devPortSpan is the number of ports that a dev cluster uses, from the meta port on: see ports in dev_plan.go.
-const devPortSpan = 100
+// PortSpan is the number of ports that a dev cluster uses, from the meta port on: see ports in plan.go.
+const PortSpan = 100
 
 // devBlock is the logical block size of the volume, in bytes.
 const devBlock = 512
 
-func newDev() *cobra.Command {
+// Command returns the command "dev".
+func Command() *cobra.Command {
 	o := &devOptions{}
 	cmd := &cobra.Command{
 		Use:   "dev",
@@ -165,7 +166,7 @@ func (o *devOptions) checkAddresses() error {
 	if _, err := addPort(o.portal, o.gateways-1); err != nil {
 		return fmt.Errorf("--portal: %w", err)
 	}
-	if _, err := addPort(o.meta, devPortSpan-1); err != nil {
+	if _, err := addPort(o.meta, PortSpan-1); err != nil {
 		return fmt.Errorf("--meta: %w", err)
 	}
 	if configs.Wildcard(o.meta) {
