@@ -20,7 +20,7 @@ import (
 )
 
 const (
-	// requestMax bounds a request, importMax one of WriteImport, and answerMax a response, in bytes.
+	// requestMax bounds a request, importMax one of WriteImport, and responseMax a response, in bytes.
 	requestMax, importMax, responseMax = 64 << 10, 8 << 20, 64 << 20
 	// valuesMax bounds the fields and list entries of a request. An empty entry takes 2 bytes on the wire and hundreds
 	// when it is decoded. The largest valid request, a WriteImport, counts about 5,200.

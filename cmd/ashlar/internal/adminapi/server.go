@@ -42,7 +42,7 @@ var codecs = map[string]codec{
 	asProto: {proto.Unmarshal, proto.Marshal, protoValues},
 }
 
-// Services are the services that pass the door.
+// Services are the services that the HTTP API forwards.
 var Services = []string{"ashlar.meta.v1.Admin", "ashlar.meta.v1.Trust", "ashlar.chunk.v1.Scrub"}
 
 // errorBody is the body of an answer that is not 200.

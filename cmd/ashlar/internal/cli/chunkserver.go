@@ -117,12 +117,12 @@ func newChunkserverOut(c *metav1.Chunkserver) chunkserverOut {
 }
 
 func chunkserverCommand() *cobra.Command {
-	return NewGroup("chunkserver", "Show chunkservers and move data off them", chunkserverList(), chunkserverShow(), chunkserverDrain(),
+	return newGroup("chunkserver", "Show chunkservers and move data off them", chunkserverList(), chunkserverShow(), chunkserverDrain(),
 		chunkserverRemove(), chunkserverScrub())
 }
 
 func chunkserverList() *cobra.Command {
-	return NewCommand("list", "List the chunkservers", cobra.NoArgs, func(ctx context.Context, s *Session, _ []string) error {
+	return newCommand("list", "List the chunkservers", cobra.NoArgs, func(ctx context.Context, s *session, _ []string) error {
 		r, err := s.Admin.ListChunkservers(ctx, &metav1.ListChunkserversRequest{})
 		if err != nil {
 			return err
@@ -132,9 +132,9 @@ func chunkserverList() *cobra.Command {
 			out = append(out, newChunkserverOut(c))
 		}
 		return s.Print(out, func(w io.Writer) {
-			WriteRow(w, "ID", "ADDRESS", "STATE", "POOL", "ZONE", "USED", "CAPACITY", "COPYSETS", "LEADERS", "DISK", "HEARTBEAT")
+			writeRow(w, "ID", "ADDRESS", "STATE", "POOL", "ZONE", "USED", "CAPACITY", "COPYSETS", "LEADERS", "DISK", "HEARTBEAT")
 			for _, c := range out {
-				WriteRow(w, c.ID, c.Address, c.state(), c.Pool, c.Zone, format.Size(c.UsedBytes), format.Size(c.CapacityBytes), c.Copysets, c.Leaders,
+				writeRow(w, c.ID, c.Address, c.state(), c.Pool, c.Zone, format.Size(c.UsedBytes), format.Size(c.CapacityBytes), c.Copysets, c.Leaders,
 					c.diskState(), format.Age(c.LastHeartbeatUnixMs))
 			}
 		})
@@ -152,28 +152,28 @@ func parseID(what, s string) (uint64, error) {
 
 // table prints the chunkserver.
 func (c chunkserverOut) table(w io.Writer) {
-	WriteField(w, "Id", c.ID)
-	WriteField(w, "Address", c.Address)
-	WriteField(w, "State", c.state())
-	WriteField(w, "Pool", c.Pool)
-	WriteField(w, "Zone", c.Zone)
-	WriteField(w, "Server", c.Server)
-	WriteField(w, "Version", format.OrDash(c.Version))
-	WriteField(w, "Space", format.Size(c.UsedBytes)+" of "+format.Size(c.CapacityBytes)+" in use")
+	writeField(w, "Id", c.ID)
+	writeField(w, "Address", c.Address)
+	writeField(w, "State", c.state())
+	writeField(w, "Pool", c.Pool)
+	writeField(w, "Zone", c.Zone)
+	writeField(w, "Server", c.Server)
+	writeField(w, "Version", format.OrDash(c.Version))
+	writeField(w, "Space", format.Size(c.UsedBytes)+" of "+format.Size(c.CapacityBytes)+" in use")
 	if c.Space != nil {
 		c.Space.table(w)
 	}
-	WriteField(w, "Copysets", fmt.Sprintf("%d, leads %d", c.Copysets, c.Leaders))
-	WriteField(w, "Heartbeat", format.Age(c.LastHeartbeatUnixMs))
-	WriteField(w, "Clock", fmt.Sprintf("%+d ms", c.ClockSkewMs))
-	WriteField(w, "Metrics", format.OrDash(c.AdminAddress))
+	writeField(w, "Copysets", fmt.Sprintf("%d, leads %d", c.Copysets, c.Leaders))
+	writeField(w, "Heartbeat", format.Age(c.LastHeartbeatUnixMs))
+	writeField(w, "Clock", fmt.Sprintf("%+d ms", c.ClockSkewMs))
+	writeField(w, "Metrics", format.OrDash(c.AdminAddress))
 	switch {
 	case c.DiskError != "":
-		WriteField(w, "Disk", "failed: "+c.DiskError)
+		writeField(w, "Disk", "failed: "+c.DiskError)
 	case c.DiskSlow != "":
-		WriteField(w, "Disk", "slow: "+c.DiskSlow+"; "+c.Disk.text())
+		writeField(w, "Disk", "slow: "+c.DiskSlow+"; "+c.Disk.text())
 	default:
-		WriteField(w, "Disk", c.Disk.text())
+		writeField(w, "Disk", c.Disk.text())
 	}
 }
 
@@ -186,7 +186,7 @@ type chunkserverShowOut struct {
 }
 
 func chunkserverShow() *cobra.Command {
-	return NewCommand("show ID", "Show a chunkserver and its copysets", cobra.ExactArgs(1), func(ctx context.Context, s *Session, args []string) error {
+	return newCommand("show ID", "Show a chunkserver and its copysets", cobra.ExactArgs(1), func(ctx context.Context, s *session, args []string) error {
 		id, err := parseID("chunkserver", args[0])
 		if err != nil {
 			return err
@@ -205,7 +205,7 @@ func chunkserverShow() *cobra.Command {
 			if o.Scrub != nil {
 				o.Scrub.table(w)
 			}
-			WriteRow(w)
+			writeRow(w)
 			copysetTable(w, o.CopysetList)
 		})
 	})
@@ -214,8 +214,8 @@ func chunkserverShow() *cobra.Command {
 func chunkserverDrain() *cobra.Command {
 	q := &metav1.DrainChunkserverRequest{}
 	var wait bool
-	c := NewCommand("drain ID", "Move all data off a chunkserver, in the background", cobra.ExactArgs(1),
-		func(ctx context.Context, s *Session, args []string) error {
+	c := newCommand("drain ID", "Move all data off a chunkserver, in the background", cobra.ExactArgs(1),
+		func(ctx context.Context, s *session, args []string) error {
 			var err error
 			if q.Id, err = parseID("chunkserver", args[0]); err != nil {
 				return err
@@ -223,7 +223,7 @@ func chunkserverDrain() *cobra.Command {
 			if wait && q.GetCancel() {
 				return errors.New("--cancel ends the drain at once: leave --wait out")
 			}
-			ask, cancel := context.WithTimeout(ctx, CallTimeout)
+			ask, cancel := context.WithTimeout(ctx, callTimeout)
 			defer cancel()
 			r, err := s.Admin.DrainChunkserver(ask, q)
 			if err != nil {
@@ -257,7 +257,7 @@ func drainText(c *metav1.Chunkserver) string {
 }
 
 // awaitDrain follows a drain to its end and prints the progress on stderr.
-func (s *Session) awaitDrain(ctx context.Context, c *metav1.Chunkserver) (*metav1.Chunkserver, error) {
+func (s *session) awaitDrain(ctx context.Context, c *metav1.Chunkserver) (*metav1.Chunkserver, error) {
 	tick := time.NewTicker(pollEvery)
 	defer tick.Stop()
 	still := 0
@@ -274,7 +274,7 @@ func (s *Session) awaitDrain(ctx context.Context, c *metav1.Chunkserver) (*metav
 			return nil, fmt.Errorf("%s, and it goes on: see ashlar cluster status: %w", last, ctx.Err())
 		case <-tick.C:
 		}
-		ask, cancel := context.WithTimeout(ctx, CallTimeout)
+		ask, cancel := context.WithTimeout(ctx, callTimeout)
 		r, err := s.Admin.ShowChunkserver(ask, &metav1.ShowChunkserverRequest{Id: c.GetId()})
 		cancel()
 		if err != nil {
@@ -286,8 +286,8 @@ func (s *Session) awaitDrain(ctx context.Context, c *metav1.Chunkserver) (*metav
 }
 
 func chunkserverRemove() *cobra.Command {
-	c := NewCommand("remove ID", "Forget a chunkserver that is down for good and was drained", cobra.ExactArgs(1),
-		func(ctx context.Context, s *Session, args []string) error {
+	c := newCommand("remove ID", "Forget a chunkserver that is down for good and was drained", cobra.ExactArgs(1),
+		func(ctx context.Context, s *session, args []string) error {
 			id, err := parseID("chunkserver", args[0])
 			if err != nil {
 				return err
@@ -356,8 +356,8 @@ func (o *diskSpaceOut) table(w io.Writer) {
 			text += ", " + x.name + " " + format.Size(x.bytes)
 		}
 	}
-	WriteField(w, "Data file", format.Size(o.DataFileBytes)+": "+text)
-	WriteField(w, "Other files", "raft log "+format.Size(o.RaftLogBytes)+", index "+format.Size(o.IndexBytes)+", reserved "+format.Size(o.ReservedBytes))
+	writeField(w, "Data file", format.Size(o.DataFileBytes)+": "+text)
+	writeField(w, "Other files", "raft log "+format.Size(o.RaftLogBytes)+", index "+format.Size(o.IndexBytes)+", reserved "+format.Size(o.ReservedBytes))
 	text = "not looked at yet"
 	if o.PiecesPerMiB > 0 {
 		text = fmt.Sprintf("1 MiB lies in %.1f pieces on average, %d chunks are scattered", o.PiecesPerMiB, o.ScatteredChunks)
@@ -368,5 +368,5 @@ func (o *diskSpaceOut) table(w io.Writer) {
 	if o.GivenBackBytes > 0 {
 		text += ", " + format.Size(o.GivenBackBytes) + " given back"
 	}
-	WriteField(w, "Layout", text)
+	writeField(w, "Layout", text)
 }

@@ -23,7 +23,7 @@ import (
 )
 
 const (
-	// scrubRequestTimeout bounds a request for a chunkserver's scrub. scrubGlance bounds it in commands with another purpose.
+	// scrubRequestTimeout bounds a request for a chunkserver's scrub. scrubQuickTimeout bounds it in commands with another purpose.
 	scrubRequestTimeout = 5 * time.Second
 	scrubQuickTimeout   = time.Second
 	// scrubWait is the default --timeout of scrub --wait.
@@ -137,16 +137,16 @@ func (o *scrubOut) damage() string {
 
 // table prints the findings.
 func (o *scrubOut) table(w io.Writer) {
-	WriteField(w, "Scrub", o.text())
-	WriteField(w, "Blocks", o.damage())
+	writeField(w, "Scrub", o.text())
+	writeField(w, "Blocks", o.damage())
 	show := func(name string, all []findingOut) {
 		if len(all) == 0 {
 			return
 		}
-		WriteRow(w)
-		WriteRow(w, name, "COPYSET", "VOLUME", "CHUNK", "BLOCK", "FOUND", "PROBLEM", "NOT REPAIRED BECAUSE")
+		writeRow(w)
+		writeRow(w, name, "COPYSET", "VOLUME", "CHUNK", "BLOCK", "FOUND", "PROBLEM", "NOT REPAIRED BECAUSE")
 		for _, f := range all[max(0, len(all)-scrubShown):] {
-			WriteRow(w, "", f.Copyset, f.Volume, f.Chunk, f.Block, format.Age(f.TimeUnixMs), f.Problem, format.OrDash(f.Error))
+			writeRow(w, "", f.Copyset, f.Volume, f.Chunk, f.Block, format.Age(f.TimeUnixMs), f.Problem, format.OrDash(f.Error))
 		}
 	}
 	show("UNREPAIRABLE", o.Unrepairable)
@@ -155,7 +155,7 @@ func (o *scrubOut) table(w io.Writer) {
 
 // scrubService returns the service of the chunkserver at address, and a function that ends its use. A caller with a
 // certificate or token goes through the metaserver. Other callers connect, as a cluster of the first release needs it.
-func (s *Session) scrubService(address string) (chunkv1.ScrubClient, func(), error) {
+func (s *session) scrubService(address string) (chunkv1.ScrubClient, func(), error) {
 	if s.Identity != nil || s.Console {
 		return s.Client.Scrub(), func() {}, nil
 	}
@@ -168,7 +168,7 @@ func (s *Session) scrubService(address string) (chunkv1.ScrubClient, func(), err
 }
 
 // requestScrub sends a request for the scrub to a chunkserver.
-func (s *Session) requestScrub(ctx context.Context, id uint64, address string, start bool) (*scrubOut, error) {
+func (s *session) requestScrub(ctx context.Context, id uint64, address string, start bool) (*scrubOut, error) {
 	service, end, err := s.scrubService(address)
 	if err != nil {
 		return nil, err
@@ -198,11 +198,11 @@ func chunkserverError(id uint64, address, things string, err error) error {
 	default:
 		text += ": " + status.Convert(err).Message()
 	}
-	return &CallError{Text: text, Cause: err}
+	return &callError{Text: text, Cause: err}
 }
 
 // requestScrubs asks all chunkservers that are up, at the same time, and returns the answers by id.
-func (s *Session) requestScrubs(ctx context.Context, all []*metav1.Chunkserver) map[uint64]*scrubOut {
+func (s *session) requestScrubs(ctx context.Context, all []*metav1.Chunkserver) map[uint64]*scrubOut {
 	ctx, cancel := context.WithTimeout(ctx, scrubQuickTimeout)
 	defer cancel()
 	var wg sync.WaitGroup
@@ -232,8 +232,8 @@ var (
 
 func chunkserverScrub() *cobra.Command {
 	var all, wait bool
-	c := NewCommand("scrub ID|--all", "Read all blocks of a chunkserver now, and repair damaged ones", cobra.MaximumNArgs(1),
-		func(ctx context.Context, s *Session, args []string) error {
+	c := newCommand("scrub ID|--all", "Read all blocks of a chunkserver now, and repair damaged ones", cobra.MaximumNArgs(1),
+		func(ctx context.Context, s *session, args []string) error {
 			if all == (len(args) == 1) {
 				return errors.New("give the id of a chunkserver, or --all")
 			}
@@ -264,8 +264,8 @@ func chunkserverScrub() *cobra.Command {
 }
 
 // scrubTargets returns the chunkserver in args, or all that are up.
-func (s *Session) scrubTargets(ctx context.Context, args []string) ([]*metav1.Chunkserver, error) {
-	ctx, cancel := context.WithTimeout(ctx, CallTimeout)
+func (s *session) scrubTargets(ctx context.Context, args []string) ([]*metav1.Chunkserver, error) {
+	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
 	if len(args) == 1 {
 		id, err := parseID("chunkserver", args[0])
@@ -295,7 +295,7 @@ func (s *Session) scrubTargets(ctx context.Context, args []string) ([]*metav1.Ch
 
 // awaitScrubs follows passes to their ends and prints the progress on stderr. It replaces the entries of out by the
 // final states.
-func (s *Session) awaitScrubs(ctx context.Context, targets []*metav1.Chunkserver, out []*scrubOut) error {
+func (s *session) awaitScrubs(ctx context.Context, targets []*metav1.Chunkserver, out []*scrubOut) error {
 	address := map[uint64]string{}
 	for _, t := range targets {
 		address[t.GetId()] = t.GetAddress()
@@ -317,8 +317,8 @@ func (s *Session) awaitScrubs(ctx context.Context, targets []*metav1.Chunkserver
 }
 
 // awaitScrub follows one pass to its end. A chunkserver that restarts before the pass begins has forgotten the request,
-// so follow repeats it.
-func (s *Session) awaitScrub(ctx context.Context, o *scrubOut, address string) (*scrubOut, error) {
+// so awaitScrub repeats it.
+func (s *session) awaitScrub(ctx context.Context, o *scrubOut, address string) (*scrubOut, error) {
 	tick := time.NewTicker(pollEvery)
 	defer tick.Stop()
 	idle := 0
@@ -351,7 +351,7 @@ func (s *Session) awaitScrub(ctx context.Context, o *scrubOut, address string) (
 }
 
 // printScrubs prints scrubs; with all, JSON is an array.
-func (s *Session) printScrubs(out []*scrubOut, all bool) error {
+func (s *session) printScrubs(out []*scrubOut, all bool) error {
 	if !all && s.JSON && len(out) == 0 {
 		return nil // the error has the reason
 	}
@@ -362,9 +362,9 @@ func (s *Session) printScrubs(out []*scrubOut, all bool) error {
 	return s.Print(v, func(w io.Writer) {
 		for i, o := range out {
 			if i > 0 {
-				WriteRow(w)
+				writeRow(w)
 			}
-			WriteField(w, "Chunkserver", o.Chunkserver)
+			writeField(w, "Chunkserver", o.Chunkserver)
 			o.table(w)
 		}
 	})

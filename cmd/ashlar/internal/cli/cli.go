@@ -30,7 +30,7 @@ import "github.com/spf13/cobra"
 // command.
 func Commands() []*cobra.Command {
 	return []*cobra.Command{
-		volumeCommand(), targetCommand(), sessionCommand(), TopCommand(),
+		volumeCommand(), targetCommand(), sessionCommand(), topCommand(),
 		clusterCommand(), chunkserverCommand(), gatewayCommand(), copysetCommand(),
 		machineCommand(), userCommand(), contextCommand(),
 	}

@@ -55,8 +55,8 @@ type metaserverOut struct {
 
 func newStatusOut(r *metav1.ClusterStatusReply) statusOut {
 	out := statusOut{
-		ClusterID: r.GetClusterId(), Version: r.GetVersion(), Level: r.GetLevel(), Healthy: r.GetHealthy(), Problems: OrEmpty(r.GetProblems()),
-		Notes: OrEmpty(r.GetNotes()), Volumes: r.GetVolumes(), ProvisionedBytes: r.GetProvisioned(), CapacityBytes: r.GetCapacity(),
+		ClusterID: r.GetClusterId(), Version: r.GetVersion(), Level: r.GetLevel(), Healthy: r.GetHealthy(), Problems: orEmpty(r.GetProblems()),
+		Notes: orEmpty(r.GetNotes()), Volumes: r.GetVolumes(), ProvisionedBytes: r.GetProvisioned(), CapacityBytes: r.GetCapacity(),
 		UsedBytes: r.GetUsed(), Copysets: r.GetCopysets(), CopysetsWithoutQuorum: r.GetCopysetsWithoutQuorum(),
 		CopysetsDegraded: r.GetCopysetsDegraded(), Metaservers: []metaserverOut{}, Chunkservers: []chunkserverOut{}, Gateways: []gatewayOut{},
 		Alarms: newAlarmsOut(r.GetAlarms()), Etcd: []etcdOut{}, Access: cmp.Or(r.GetAccess(), "open"),
@@ -77,15 +77,15 @@ func newStatusOut(r *metav1.ClusterStatusReply) statusOut {
 }
 
 func clusterCommand() *cobra.Command {
-	return NewGroup("cluster", "Show the state of the cluster, close it, back its records up, finish an upgrade",
+	return newGroup("cluster", "Show the state of the cluster, close it, back its records up, finish an upgrade",
 		clusterInit(), clusterSettings(), clusterSet(), clusterRotateCA(), clusterAudit(),
-		clusterStatus(), ClusterTasks(), clusterBackup(), clusterRestore(), clusterUpgrade())
+		clusterStatus(), clusterTasks(), clusterBackup(), clusterRestore(), clusterUpgrade())
 }
 
 func clusterStatus() *cobra.Command {
 	var check bool
-	c := NewCommand("status", "Show whether the cluster is well, with a remedy for each problem", cobra.NoArgs,
-		func(ctx context.Context, s *Session, _ []string) error {
+	c := newCommand("status", "Show whether the cluster is well, with a remedy for each problem", cobra.NoArgs,
+		func(ctx context.Context, s *session, _ []string) error {
 			r, err := s.Admin.ClusterStatus(ctx, &metav1.ClusterStatusRequest{})
 			if err != nil {
 				return err
@@ -105,39 +105,39 @@ func (o *statusOut) table(w io.Writer) {
 	if !o.Healthy {
 		health = fmt.Sprintf("problems: %d", len(o.Problems))
 	}
-	WriteField(w, "Cluster", o.ClusterID)
-	WriteField(w, "State", health)
-	WriteField(w, "Version", o.Version)
-	WriteField(w, "Access", ExplainAccess(o.Access))
-	WriteField(w, "Volumes", fmt.Sprintf("%d, %s provisioned", o.Volumes, format.Size(o.ProvisionedBytes)))
-	WriteField(w, "Space", fmt.Sprintf("%s of %s in use, all copies counted", format.Size(o.UsedBytes), format.Size(o.CapacityBytes)))
-	WriteField(w, "Copysets", fmt.Sprintf("%d, %d degraded, %d without quorum", o.Copysets, o.CopysetsDegraded, o.CopysetsWithoutQuorum))
+	writeField(w, "Cluster", o.ClusterID)
+	writeField(w, "State", health)
+	writeField(w, "Version", o.Version)
+	writeField(w, "Access", explainAccess(o.Access))
+	writeField(w, "Volumes", fmt.Sprintf("%d, %s provisioned", o.Volumes, format.Size(o.ProvisionedBytes)))
+	writeField(w, "Space", fmt.Sprintf("%s of %s in use, all copies counted", format.Size(o.UsedBytes), format.Size(o.CapacityBytes)))
+	writeField(w, "Copysets", fmt.Sprintf("%d, %d degraded, %d without quorum", o.Copysets, o.CopysetsDegraded, o.CopysetsWithoutQuorum))
 	for _, m := range o.Metaservers {
 		state := "standby"
 		if m.Active {
 			state = "active"
 		}
-		WriteField(w, "Metaserver "+m.Name, m.Address+", "+state)
+		writeField(w, "Metaserver "+m.Name, m.Address+", "+state)
 	}
 	for _, m := range o.Etcd {
 		state := fmt.Sprintf("%s of %s", format.Size(m.SizeBytes), format.Size(m.QuotaBytes))
 		if !m.Answers {
 			state = "does not answer"
 		}
-		WriteField(w, "Etcd "+m.Endpoint, state)
+		writeField(w, "Etcd "+m.Endpoint, state)
 	}
 	for _, c := range o.Chunkservers {
-		WriteField(w, fmt.Sprintf("Chunkserver %d", c.ID), fmt.Sprintf("%s, %s, zone %s, %s of %s in use", c.Address, c.state(), c.Zone,
+		writeField(w, fmt.Sprintf("Chunkserver %d", c.ID), fmt.Sprintf("%s, %s, zone %s, %s of %s in use", c.Address, c.state(), c.Zone,
 			format.Size(c.UsedBytes), format.Size(c.CapacityBytes)))
 	}
 	for _, g := range o.Gateways {
-		WriteField(w, "Gateway "+g.Name, fmt.Sprintf("%s, %s, %d sessions", format.List(g.Portals), g.state(), g.Sessions))
+		writeField(w, "Gateway "+g.Name, fmt.Sprintf("%s, %s, %d sessions", format.List(g.Portals), g.state(), g.Sessions))
 	}
 	for _, p := range o.Problems {
-		WriteField(w, "Problem", p)
+		writeField(w, "Problem", p)
 	}
 	for _, n := range o.Notes {
-		WriteField(w, "Note", n)
+		writeField(w, "Note", n)
 	}
 }
 
@@ -153,10 +153,10 @@ type taskOut struct {
 	ToChunkserver   uint64 `json:"to_chunkserver"`
 }
 
-// ClusterTasks returns the command "cluster tasks".
-func ClusterTasks() *cobra.Command {
-	c := NewCommand("tasks", "List long work with its progress: drains, moves, scrubs, flattens, imports", cobra.NoArgs,
-		func(ctx context.Context, s *Session, _ []string) error {
+// clusterTasks returns the command "cluster tasks".
+func clusterTasks() *cobra.Command {
+	c := newCommand("tasks", "List long work with its progress: drains, moves, scrubs, flattens, imports", cobra.NoArgs,
+		func(ctx context.Context, s *session, _ []string) error {
 			r, err := s.Admin.ListTasks(ctx, &metav1.ListTasksRequest{})
 			if err != nil {
 				return err
@@ -168,10 +168,10 @@ func ClusterTasks() *cobra.Command {
 				})
 			}
 			return s.Print(out, func(w io.Writer) {
-				WriteRow(w, "KIND", "SUBJECT", "DONE", "RATE", "TIME LEFT", "ERROR")
+				writeRow(w, "KIND", "SUBJECT", "DONE", "RATE", "TIME LEFT", "ERROR")
 				for _, t := range r.GetTasks() {
 					p := adminapi.NewProgress(t, time.Now())
-					WriteRow(w, t.GetKind(), p.Title, p.Amount, p.Rate, p.Left, format.OrDash(t.GetError()))
+					writeRow(w, t.GetKind(), p.Title, p.Amount, p.Rate, p.Left, format.OrDash(t.GetError()))
 				}
 			})
 		})

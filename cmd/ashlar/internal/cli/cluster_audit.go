@@ -26,10 +26,10 @@ type auditEntryOut struct {
 
 func clusterAudit() *cobra.Command {
 	q, since := &metav1.ListAuditRequest{}, ""
-	c := NewCommand("audit", "List the latest changes with their callers, the newest last", cobra.NoArgs,
-		func(ctx context.Context, s *Session, _ []string) error {
+	c := newCommand("audit", "List the latest changes with their callers, the newest last", cobra.NoArgs,
+		func(ctx context.Context, s *session, _ []string) error {
 			if since != "" {
-				d, err := ParseDurationFlag("since", since)
+				d, err := parseDurationFlag("since", since)
 				if err != nil {
 					return err
 				}
@@ -40,9 +40,9 @@ func clusterAudit() *cobra.Command {
 				return err
 			}
 			return s.Print(out, func(w io.Writer) {
-				WriteRow(w, "NUMBER", "TIME", "CALLER", "FROM", "CALL", "REQUEST")
+				writeRow(w, "NUMBER", "TIME", "CALLER", "FROM", "CALL", "REQUEST")
 				for _, e := range out {
-					WriteRow(w, e.Number, utcTime(e.TimeUnixMs), e.Caller, e.Address, e.Call, e.Request)
+					writeRow(w, e.Number, utcTime(e.TimeUnixMs), e.Caller, e.Address, e.Call, e.Request)
 				}
 			})
 		})
@@ -54,7 +54,7 @@ func clusterAudit() *cobra.Command {
 }
 
 // readAudit reads entries page by page, and returns the oldest first.
-func readAudit(ctx context.Context, s *Session, q *metav1.ListAuditRequest) ([]auditEntryOut, error) {
+func readAudit(ctx context.Context, s *session, q *metav1.ListAuditRequest) ([]auditEntryOut, error) {
 	out := []auditEntryOut{}
 	for q.Limit = cmp.Or(q.GetLimit(), math.MaxUint32); q.GetLimit() > 0; {
 		r, err := s.Trust.ListAudit(ctx, q)

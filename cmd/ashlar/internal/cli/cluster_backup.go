@@ -28,11 +28,11 @@ type backupOut struct {
 }
 
 func (o *backupOut) table(w io.Writer) {
-	WriteField(w, "File", o.File)
-	WriteField(w, "Size", format.Size(o.SizeBytes))
-	WriteField(w, "Records", o.Records)
-	WriteField(w, "Cluster", o.ClusterID)
-	WriteField(w, "Time", time.UnixMilli(o.TimeUnixMs).Local().Format(time.DateTime))
+	writeField(w, "File", o.File)
+	writeField(w, "Size", format.Size(o.SizeBytes))
+	writeField(w, "Records", o.Records)
+	writeField(w, "Cluster", o.ClusterID)
+	writeField(w, "Time", time.UnixMilli(o.TimeUnixMs).Local().Format(time.DateTime))
 }
 
 func newBackupOut(name string, bytes uint64, f *metav1.BackupFile) *backupOut {
@@ -41,16 +41,16 @@ func newBackupOut(name string, bytes uint64, f *metav1.BackupFile) *backupOut {
 
 func clusterBackup() *cobra.Command {
 	force := false
-	c := NewCommand("backup FILE", "Write all records of the cluster to a file: volumes, targets, access lists (- for stdout)", cobra.ExactArgs(1),
-		func(ctx context.Context, s *Session, args []string) error { return s.backup(ctx, args[0], force) })
+	c := newCommand("backup FILE", "Write all records of the cluster to a file: volumes, targets, access lists (- for stdout)", cobra.ExactArgs(1),
+		func(ctx context.Context, s *session, args []string) error { return s.backup(ctx, args[0], force) })
 	c.Example = "  ashlar cluster backup records-$(date +%F).gz"
 	c.Flags().BoolVar(&force, "force", false, "replace the file if there is one")
-	SetDefaultTimeout(c, backupWait)
+	setDefaultTimeout(c, backupWait)
 	return c
 }
 
 // backup writes the file under a temporary name first, so a file with the final name is complete.
-func (s *Session) backup(ctx context.Context, name string, force bool) error {
+func (s *session) backup(ctx context.Context, name string, force bool) error {
 	if name == "-" {
 		o, err := s.fetchBackup(ctx, name, s.Out)
 		if err == nil {
@@ -81,7 +81,7 @@ func (s *Session) backup(ctx context.Context, name string, force bool) error {
 }
 
 // fetchBackup writes a backup to w.
-func (s *Session) fetchBackup(ctx context.Context, name string, w io.Writer) (*backupOut, error) {
+func (s *session) fetchBackup(ctx context.Context, name string, w io.Writer) (*backupOut, error) {
 	// A unary call finds the active metaserver; a stream does not.
 	if _, err := s.Admin.ListGateways(ctx, &metav1.ListGatewaysRequest{}); err != nil {
 		return nil, err

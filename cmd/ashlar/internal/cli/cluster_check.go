@@ -68,7 +68,7 @@ func (o *statusOut) addDamage(scrubs map[uint64]*scrubOut) {
 }
 
 // printCheck prints the status for a monitoring system: a summary in the first line, then the problems.
-func (o *statusOut) printCheck(s *Session) error {
+func (o *statusOut) printCheck(s *session) error {
 	word, exit := "OK", 0
 	switch {
 	case o.CopysetsWithoutQuorum > 0 && len(o.Alarms) == 0, // a metaserver of the first release tells no alarms
@@ -92,7 +92,7 @@ func (o *statusOut) printCheck(s *Session) error {
 	}
 	err := s.Print(o, func(w io.Writer) {
 		for _, line := range append([]string{word + ": " + summary}, o.Problems...) {
-			WriteRow(w, line)
+			writeRow(w, line)
 		}
 	})
 	if err != nil || exit == 0 {
@@ -115,7 +115,7 @@ func CheckFailure(c *cobra.Command, args []string, err error) error {
 	}
 	if output := c.Flag("output"); output == nil || output.Value.String() != "json" {
 		reason, _, _ := strings.Cut(err.Error(), "\n")
-		WriteRow(c.OutOrStdout(), word+": "+reason)
+		writeRow(c.OutOrStdout(), word+": "+reason)
 	}
 	return &ExitError{Status: exit, Err: err}
 }

@@ -57,9 +57,9 @@ func clusterInit() *cobra.Command {
 	var j Joiner
 	var config, keyFile string
 	var mixed bool
-	c = NewLocalCommand("init", "Make the cluster's certificate authority, and the certificate of this machine", cobra.NoArgs,
-		func(ctx context.Context, s *Session, _ []string) error {
-			addresses, given := MetaAddresses(c)
+	c = newLocalCommand("init", "Make the cluster's certificate authority, and the certificate of this machine", cobra.NoArgs,
+		func(ctx context.Context, s *session, _ []string) error {
+			addresses, given := metaAddresses(c)
 			j.Dir = c.Flag("identity-dir").Value.String()
 			if config != "" {
 				loaded, err := daemon.Metaserver.Load(config, c.Flags())
@@ -78,14 +78,14 @@ func clusterInit() *cobra.Command {
 Run it as root on the machine of the active metaserver, which ashlar cluster status names. A cluster without chunkservers
 and gateways is closed at once. A running cluster becomes mixed, and I/O goes on. The command can be repeated.`
 	c.Example = "  ashlar cluster init --config /etc/ashlar/metaserver.yaml"
-	j.flags(c)
+	j.addFlags(c)
 	c.Flags().StringVar(&config, "config", "", "configuration `FILE` of the metaserver, for its address, seal-key-file and identity-dir")
 	c.Flags().StringVar(&keyFile, "seal-key-file", os.Getenv("ASHLAR_SEAL_KEY_FILE"), "`FILE` with the seal key of the metaservers")
 	c.Flags().BoolVar(&mixed, "mixed", false, "leave a new cluster mixed")
 	return c
 }
 
-func (j *Joiner) initCommand(ctx context.Context, s *Session, addresses []string, keyFile string, mixed bool) error {
+func (j *Joiner) initCommand(ctx context.Context, s *session, addresses []string, keyFile string, mixed bool) error {
 	if _, err := os.Stat(trust.SealKeyFile(j.Dir)); err != nil && keyFile == "" {
 		return errors.New("the command proves its right with the seal key: give --config with a metaserver's configuration that has seal-key-file, " +
 			"or --seal-key-file. A new key is made with \"(umask 077; openssl rand -hex 32 > FILE)\", and all metaservers need it")

@@ -32,11 +32,11 @@ const (
 
 func clusterRestore() *cobra.Command {
 	older := false
-	c := NewCommand("restore FILE", "Restore the records of the cluster from a backup, when etcd has lost them", cobra.ExactArgs(1),
-		func(ctx context.Context, s *Session, args []string) error { return s.restore(ctx, args[0], older) })
+	c := newCommand("restore FILE", "Restore the records of the cluster from a backup, when etcd has lost them", cobra.ExactArgs(1),
+		func(ctx context.Context, s *session, args []string) error { return s.restore(ctx, args[0], older) })
 	c.Example = "  ashlar cluster restore records-2026-12-22.gz"
 	c.Flags().BoolVar(&older, "older", false, "restore the file although the metaserver has a newer copy")
-	SetDefaultTimeout(c, backupWait)
+	setDefaultTimeout(c, backupWait)
 	return c
 }
 
@@ -55,15 +55,15 @@ func (o *restoreOut) table(w io.Writer) {
 		o.Users.table(w)
 	}
 	for _, text := range o.Todo {
-		WriteField(w, "To do", text)
+		writeField(w, "To do", text)
 	}
 }
 
 // restore looks for a metaserver that stands back, and sends it the file.
-func (s *Session) restore(ctx context.Context, name string, older bool) error {
+func (s *session) restore(ctx context.Context, name string, older bool) error {
 	f, err := os.Open(name)
 	if errors.Is(err, fs.ErrNotExist) {
-		return &CallError{Text: "there is no file " + name + ": name a file of ashlar cluster backup, or a copy in DIR/records of a chunkserver", Cause: err}
+		return &callError{Text: "there is no file " + name + ": name a file of ashlar cluster backup, or a copy in DIR/records of a chunkserver", Cause: err}
 	}
 	if err != nil {
 		return err
@@ -86,12 +86,12 @@ func (s *Session) restore(ctx context.Context, name string, older bool) error {
 
 // offerBackup tries the metaservers by turns until one accepts the file. The refusal of an active one explains best why
 // there is nothing to restore.
-func (s *Session) offerBackup(ctx context.Context, f *os.File, older bool) (*metav1.RestoreReply, error) {
+func (s *session) offerBackup(ctx context.Context, f *os.File, older bool) (*metav1.RestoreReply, error) {
 	if s.Console {
 		return nil, adminapi.ErrStream
 	}
 	addr, begun := s.Meta[0], time.Now()
-	var refusal *CallError // the last one before the timeout
+	var refusal *callError // the last one before the timeout
 	for i := 1; ; i++ {
 		last, err := s.restoreAt(ctx, addr, f, older)
 		if err == nil {
@@ -102,7 +102,7 @@ func (s *Session) offerBackup(ctx context.Context, f *os.File, older bool) (*met
 			return nil, err
 		}
 		if refusal == nil || ctx.Err() == nil {
-			refusal = &CallError{Text: fmt.Sprintf("no metaserver takes the file; %s was asked last: %s", addr, status.Convert(err).Message()), Cause: err}
+			refusal = &callError{Text: fmt.Sprintf("no metaserver takes the file; %s was asked last: %s", addr, status.Convert(err).Message()), Cause: err}
 		}
 		if time.Since(begun) > stepDownMax || ctx.Err() != nil {
 			return nil, refusal
@@ -129,7 +129,7 @@ func standbyOf(err error) (active string, standby bool) {
 }
 
 // restoreAt sends the file to one metaserver, and follows the restore.
-func (s *Session) restoreAt(ctx context.Context, addr string, f *os.File, older bool) (last *metav1.RestoreReply, err error) {
+func (s *session) restoreAt(ctx context.Context, addr string, f *os.File, older bool) (last *metav1.RestoreReply, err error) {
 	if _, err := f.Seek(0, io.SeekStart); err != nil {
 		return nil, err
 	}
@@ -184,7 +184,7 @@ func sendBackup(f func(*metav1.RestoreRequest) error, file io.Reader, older bool
 }
 
 // awaitActive waits until a metaserver serves the restored records, and reports whether one does.
-func (s *Session) awaitActive(ctx context.Context) bool {
+func (s *session) awaitActive(ctx context.Context) bool {
 	ctx, cancel := context.WithTimeout(ctx, activeMax)
 	defer cancel()
 	if _, err := s.Admin.ListGateways(ctx, &metav1.ListGatewaysRequest{}); err != nil {
@@ -202,18 +202,18 @@ type restoredUsersOut struct {
 }
 
 func (o *restoredUsersOut) table(w io.Writer) {
-	WriteField(w, "Users that are back", format.List(o.Kept))
+	writeField(w, "Users that are back", format.List(o.Kept))
 	if len(o.Removed) > 0 {
-		WriteField(w, "Users removed again", format.List(o.Removed)+" (removed or given a new token after the backup)")
+		writeField(w, "Users removed again", format.List(o.Removed)+" (removed or given a new token after the backup)")
 	}
 	if len(o.PasswordsRemoved) > 0 {
-		WriteField(w, "Passwords removed", format.List(o.PasswordsRemoved)+" (changed after the backup)")
+		writeField(w, "Passwords removed", format.List(o.PasswordsRemoved)+" (changed after the backup)")
 	}
-	WriteField(w, "Revoked", "all sign-ins and machine tokens")
+	writeField(w, "Revoked", "all sign-ins and machine tokens")
 }
 
 // restoredUsers asks what the restore did with the users.
-func (s *Session) restoredUsers(ctx context.Context) *restoredUsersOut {
+func (s *session) restoredUsers(ctx context.Context) *restoredUsersOut {
 	reply, err := s.Trust.ListUsers(ctx, &metav1.ListUsersRequest{})
 	if err != nil {
 		s.Err.Note("The restored users cannot be listed (%s). Check them with ashlar user list.", status.Convert(err).Message())
@@ -222,7 +222,7 @@ func (s *Session) restoredUsers(ctx context.Context) *restoredUsersOut {
 	if r == nil {
 		return nil
 	}
-	return &restoredUsersOut{OrEmpty(r.GetKept()), OrEmpty(r.GetRemoved()), OrEmpty(r.GetPasswordsRemoved())}
+	return &restoredUsersOut{orEmpty(r.GetKept()), orEmpty(r.GetRemoved()), orEmpty(r.GetPasswordsRemoved())}
 }
 
 const (
@@ -237,7 +237,7 @@ var restoreAlarms = []string{alarm.VolumeUnreconciled.ID, alarm.VolumeTruncated.
 
 // awaitReconciled waits until the restored volumes have been compared with their copysets, or that cannot finish. It returns what is
 // left to do for the administrator.
-func (s *Session) awaitReconciled(ctx context.Context) (todo []string) {
+func (s *session) awaitReconciled(ctx context.Context) (todo []string) {
 	ctx, cancel := context.WithTimeout(ctx, reconcileMax)
 	defer cancel()
 	for reported := time.Now(); ; {

@@ -24,8 +24,8 @@ func accessName(s *metav1.TrustState) string {
 	return strings.ToLower(strings.TrimPrefix(s.GetAccess().String(), "ACCESS_"))
 }
 
-// ExplainAccess returns the name of an access with its meaning.
-func ExplainAccess(access string) string {
+// explainAccess returns the name of an access with its meaning.
+func explainAccess(access string) string {
 	switch access {
 	case "open":
 		return "open to all callers (ashlar cluster init begins to close it)"
@@ -46,34 +46,34 @@ type settingsOut struct {
 	Unconfirmed []string `json:"unconfirmed"`
 }
 
-func printSettings(s *Session, r *metav1.TrustReply, err error) error {
+func printSettings(s *session, r *metav1.TrustReply, err error) error {
 	if err != nil {
 		return err
 	}
 	t := r.GetTrust()
-	o := settingsOut{accessName(t), t.GetEncryptData(), []string{}, r.GetRotation(), OrEmpty(r.GetStrangers()), OrEmpty(r.GetUnconfirmed())}
+	o := settingsOut{accessName(t), t.GetEncryptData(), []string{}, r.GetRotation(), orEmpty(r.GetStrangers()), orEmpty(r.GetUnconfirmed())}
 	for _, a := range t.GetAuthorities() {
 		o.Authorities = append(o.Authorities, fmt.Sprintf("%x", trust.Sum(a)))
 	}
 	return s.Print(o, func(w io.Writer) {
-		WriteField(w, "Access", ExplainAccess(o.Access))
-		WriteField(w, "Encrypt data", map[bool]string{true: "on", false: "off"}[o.EncryptData])
-		WriteField(w, "Authority", format.List(o.Authorities))
+		writeField(w, "Access", explainAccess(o.Access))
+		writeField(w, "Encrypt data", map[bool]string{true: "on", false: "off"}[o.EncryptData])
+		writeField(w, "Authority", format.List(o.Authorities))
 		if o.Rotation != "" {
-			WriteField(w, "Rotation", o.Rotation)
+			writeField(w, "Rotation", o.Rotation)
 		}
 		for _, name := range o.Strangers {
-			WriteField(w, "No certificate or token", name)
+			writeField(w, "No certificate or token", name)
 		}
 		if len(o.Unconfirmed) > 0 {
-			WriteField(w, "Not confirmed by", format.List(o.Unconfirmed))
+			writeField(w, "Not confirmed by", format.List(o.Unconfirmed))
 		}
 	})
 }
 
 func clusterSettings() *cobra.Command {
-	c := NewCommand("settings", "Show whether the cluster is closed, and the callers that still lack a certificate or token", cobra.NoArgs,
-		func(ctx context.Context, s *Session, _ []string) error {
+	c := newCommand("settings", "Show whether the cluster is closed, and the callers that still lack a certificate or token", cobra.NoArgs,
+		func(ctx context.Context, s *session, _ []string) error {
 			r, err := s.Trust.ShowTrust(ctx, &metav1.ShowTrustRequest{})
 			return printSettings(s, r, err)
 		})
@@ -83,8 +83,8 @@ func clusterSettings() *cobra.Command {
 
 func clusterSet() *cobra.Command {
 	q := &metav1.SetTrustRequest{}
-	c := NewCommand("set SETTING VALUE", "Change a setting: access mixed|closed, encrypt-data on|off", cobra.ExactArgs(2),
-		func(ctx context.Context, s *Session, args []string) error {
+	c := newCommand("set SETTING VALUE", "Change a setting: access mixed|closed, encrypt-data on|off", cobra.ExactArgs(2),
+		func(ctx context.Context, s *session, args []string) error {
 			switch setting := strings.Join(args, " "); setting {
 			case "access mixed":
 				q.Access = metav1.Access_ACCESS_MIXED.Enum()
@@ -109,12 +109,12 @@ func clusterSet() *cobra.Command {
 		})
 	c.Example = "  ashlar cluster set access closed\n  ashlar cluster set encrypt-data on"
 	c.Flags().BoolVar(&q.Force, "force", false, "close the cluster although that locks daemons or administrators out")
-	SetDefaultTimeout(c, time.Minute)
+	setDefaultTimeout(c, time.Minute)
 	return c
 }
 
 // awaitConfirmation waits until all machines serve by the present state, for confirmMax at most. A note names the others.
-func awaitConfirmation(ctx context.Context, s *Session) (r *metav1.TrustReply, err error) {
+func awaitConfirmation(ctx context.Context, s *session) (r *metav1.TrustReply, err error) {
 	defer awaited.On(ctx, awaited.Named("all machines to confirm"))()
 	until := time.Now().Add(confirmMax)
 	err = pollUntil(ctx, func() (bool, error) {
@@ -129,8 +129,8 @@ func awaitConfirmation(ctx context.Context, s *Session) (r *metav1.TrustReply, e
 
 func clusterRotateCA() *cobra.Command {
 	q := &metav1.RotateAuthorityRequest{}
-	c := NewCommand("rotate-ca", "Replace the certificate authority and all certificates while I/O goes on", cobra.NoArgs,
-		func(ctx context.Context, s *Session, _ []string) error {
+	c := newCommand("rotate-ca", "Replace the certificate authority and all certificates while I/O goes on", cobra.NoArgs,
+		func(ctx context.Context, s *session, _ []string) error {
 			r, err := s.Trust.RotateAuthority(ctx, q)
 			if err != nil {
 				return err
@@ -158,7 +158,7 @@ All machines learn to trust the new authority, then get new certificates. Then t
 for all machines, also after this command has ended. A repeated command follows the rotation that is under way.`
 	c.Example = "  ashlar cluster rotate-ca"
 	c.Flags().BoolVar(&q.Force, "force", false, "do not wait for machines without a running daemon; they have to join again")
-	SetDefaultTimeout(c, 2*time.Minute)
+	setDefaultTimeout(c, 2*time.Minute)
 	return c
 }
 

@@ -35,7 +35,7 @@ type upgradeDaemonOut struct {
 func newUpgradeOut(r *metav1.UpgradeStatusReply) upgradeOut {
 	out := upgradeOut{
 		Level: r.GetLevel(), NewestLevel: r.GetNewest(), Finished: r.GetLevel() >= r.GetNewest(), Next: r.GetNext(),
-		Obstacles: OrEmpty(r.GetObstacles()), Daemons: []upgradeDaemonOut{},
+		Obstacles: orEmpty(r.GetObstacles()), Daemons: []upgradeDaemonOut{},
 	}
 	for _, d := range r.GetDaemons() {
 		out.Daemons = append(out.Daemons, upgradeDaemonOut{d.GetKind(), d.GetName(), d.GetAddress(), d.GetVersion(), d.GetLevel(), d.GetUp()})
@@ -44,14 +44,14 @@ func newUpgradeOut(r *metav1.UpgradeStatusReply) upgradeOut {
 }
 
 func (o *upgradeOut) table(w io.Writer) {
-	WriteField(w, "Cluster", "level "+fmt.Sprint(o.Level))
-	WriteField(w, "Release", "level "+fmt.Sprint(o.NewestLevel))
+	writeField(w, "Cluster", "level "+fmt.Sprint(o.Level))
+	writeField(w, "Release", "level "+fmt.Sprint(o.NewestLevel))
 	for _, t := range o.Obstacles {
-		WriteField(w, "In the way", t)
+		writeField(w, "In the way", t)
 	}
-	WriteField(w, "Next", o.Next)
-	WriteRow(w)
-	WriteRow(w, "DAEMON", "NAME", "ADDRESS", "STATE", "VERSION", "LEVEL")
+	writeField(w, "Next", o.Next)
+	writeRow(w)
+	writeRow(w, "DAEMON", "NAME", "ADDRESS", "STATE", "VERSION", "LEVEL")
 	for _, d := range o.Daemons {
 		state, level := "down", "-"
 		if d.Up {
@@ -60,25 +60,25 @@ func (o *upgradeOut) table(w io.Writer) {
 		if d.Level > 0 {
 			level = fmt.Sprint(d.Level)
 		}
-		WriteRow(w, d.Kind, d.Name, format.OrDash(d.Address), state, format.OrDash(d.Version), level)
+		writeRow(w, d.Kind, d.Name, format.OrDash(d.Address), state, format.OrDash(d.Version), level)
 	}
 }
 
 func clusterUpgrade() *cobra.Command {
-	return NewGroup("upgrade", "Show how far an upgrade is, and finish it", upgradeStatus(), upgradeFinish())
+	return newGroup("upgrade", "Show how far an upgrade is, and finish it", upgradeStatus(), upgradeFinish())
 }
 
 func upgradeStatus() *cobra.Command {
-	return NewCommand("status", "List the daemons with their levels, the obstacles and the next step", cobra.NoArgs,
-		func(ctx context.Context, s *Session, _ []string) error {
+	return newCommand("status", "List the daemons with their levels, the obstacles and the next step", cobra.NoArgs,
+		func(ctx context.Context, s *session, _ []string) error {
 			r, err := s.Admin.UpgradeStatus(ctx, &metav1.UpgradeStatusRequest{})
 			return s.printUpgrade(r, err)
 		})
 }
 
 func upgradeFinish() *cobra.Command {
-	c := NewCommand("finish", "Let the cluster use the new release; after that no daemon can go back to the release before", cobra.NoArgs,
-		func(ctx context.Context, s *Session, _ []string) error {
+	c := newCommand("finish", "Let the cluster use the new release; after that no daemon can go back to the release before", cobra.NoArgs,
+		func(ctx context.Context, s *session, _ []string) error {
 			r, err := s.Admin.FinishUpgrade(ctx, &metav1.FinishUpgradeRequest{})
 			return s.printUpgrade(r, err)
 		})
@@ -87,7 +87,7 @@ func upgradeFinish() *cobra.Command {
 }
 
 // printUpgrade prints the progress of an upgrade.
-func (s *Session) printUpgrade(r *metav1.UpgradeStatusReply, err error) error {
+func (s *session) printUpgrade(r *metav1.UpgradeStatusReply, err error) error {
 	if err != nil {
 		return err
 	}

@@ -18,14 +18,8 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/trust"
 )
 
-// MetaEnv names the environment variable with the addresses of the metaservers.
-const MetaEnv = "ASHLAR_META"
-
-// metaDefault is the default address of a metaserver.
-const metaDefault = "127.0.0.1:7400"
-
-// CallTimeout bounds a command with a single call.
-const CallTimeout = metaclient.AdminTimeout
+// callTimeout bounds a command with a single call.
+const callTimeout = metaclient.AdminTimeout
 
 // commonFlags are the flags of every command.
 type commonFlags struct {
@@ -33,8 +27,8 @@ type commonFlags struct {
 	timeout time.Duration
 }
 
-// Session is one running command.
-type Session struct {
+// session is one running command.
+type session struct {
 	Admin metav1.AdminClient
 	Trust metav1.TrustClient
 	// Client has the connections. Identity is nil for a caller without a certificate or token.
@@ -45,30 +39,30 @@ type Session struct {
 	// Console: the calls go through a console (--api), and Meta has its address.
 	Console bool
 	Out     io.Writer
-	Err     *StatusWriter
+	Err     *statusWriter
 	JSON    bool
-	// Timeout is the value of --timeout. A Lasting command bounds each of its calls by it.
+	// Timeout is the value of --timeout. A long-running command bounds each of its calls by it.
 	Timeout time.Duration
 }
 
-// NewGroup makes a command that only has subcommands.
-func NewGroup(use, short string, leaves ...*cobra.Command) *cobra.Command {
+// newGroup makes a command that only has subcommands.
+func newGroup(use, short string, leaves ...*cobra.Command) *cobra.Command {
 	c := &cobra.Command{
 		Use: use, Short: short, Args: cobra.NoArgs, DisableFlagsInUseLine: true,
 		RunE: func(c *cobra.Command, _ []string) error { return c.Help() },
 	}
 	for _, l := range leaves {
 		l.SuggestFor = synonyms[l.Name()]
-		AddCompletion(l)
+		addCompletion(l)
 	}
 	c.AddCommand(leaves...)
 	return c
 }
 
-// NewCommand makes a command that runs f with a connection.
-func NewCommand(use, short string, args cobra.PositionalArgs, f func(context.Context, *Session, []string) error) *cobra.Command {
+// newCommand makes a command that runs f with a connection.
+func newCommand(use, short string, args cobra.PositionalArgs, f func(context.Context, *session, []string) error) *cobra.Command {
 	var c *cobra.Command
-	c = NewLocalCommand(use, short, args, func(ctx context.Context, s *Session, args []string) error {
+	c = newLocalCommand(use, short, args, func(ctx context.Context, s *session, args []string) error {
 		if client, err := dialAPI(c); err != nil {
 			return err
 		} else if client != nil {
@@ -88,31 +82,31 @@ func NewCommand(use, short string, args cobra.PositionalArgs, f func(context.Con
 			s.Err.Note("The cluster has a new certificate authority, and the context does not keep it: %v", kept)
 		}
 		if w.token != nil && status.Code(err) == codes.Unauthenticated {
-			return &CallError{fmt.Sprintf("%s\nThe token is that of the context %q. With --identity-dir DIR the certificate of this machine counts instead.",
+			return &callError{fmt.Sprintf("%s\nThe token is that of the context %q. With --identity-dir DIR the certificate of this machine counts instead.",
 				status.Convert(err).Message(), w.context), err}
 		}
 		return err
 	})
-	AddMetaFlag(c)
-	AddIdentityFlag(c)
+	addMetaFlag(c)
+	addIdentityFlag(c)
 	addAPIFlags(c)
 	c.Flags().String("context", os.Getenv(adminapi.ContextEnv), "`NAME` of the cluster and token to use (or "+adminapi.ContextEnv+")")
 	return c
 }
 
-// NewLocalCommand makes a command that runs f without a connection. f may make one with Connect.
-func NewLocalCommand(use, short string, args cobra.PositionalArgs, f func(context.Context, *Session, []string) error) *cobra.Command {
+// newLocalCommand makes a command that runs f without a connection. f may make one with Connect.
+func newLocalCommand(use, short string, args cobra.PositionalArgs, f func(context.Context, *session, []string) error) *cobra.Command {
 	o := &commonFlags{}
 	c := &cobra.Command{
 		Use: use, Short: short, Args: args, Aliases: aliases[strings.Fields(use)[0]],
 		RunE: func(c *cobra.Command, args []string) error { return o.run(c, args, f) },
 	}
 	c.Flags().StringVarP(&o.output, "output", "o", "table", "`FORMAT`: table or json")
-	c.Flags().DurationVar(&o.timeout, "timeout", CallTimeout, "longest `TIME` to try, such as 15s or 2m")
+	c.Flags().DurationVar(&o.timeout, "timeout", callTimeout, "longest `TIME` to try, such as 15s or 2m")
 	return c
 }
 
-func (o *commonFlags) run(c *cobra.Command, args []string, f func(context.Context, *Session, []string) error) error {
+func (o *commonFlags) run(c *cobra.Command, args []string, f func(context.Context, *session, []string) error) error {
 	if o.output != "table" && o.output != "json" {
 		return fmt.Errorf("-o %q: choose table or json", o.output)
 	}
@@ -127,23 +121,23 @@ func (o *commonFlags) run(c *cobra.Command, args []string, f func(context.Contex
 	if c.Annotations[longRunning] != "" {
 		ctx = c.Context()
 	}
-	ctx, stderr := StartStatus(ctx, c.OutOrStdout(), c.ErrOrStderr(), o.output == "json")
+	ctx, stderr := startStatus(ctx, c.OutOrStdout(), c.ErrOrStderr(), o.output == "json")
 	defer stderr.Stop()
-	s := &Session{Out: c.OutOrStdout(), Err: stderr, JSON: o.output == "json", Timeout: o.timeout}
+	s := &session{Out: c.OutOrStdout(), Err: stderr, JSON: o.output == "json", Timeout: o.timeout}
 	defer s.close()
 	err := f(ctx, s, args)
 	if code := status.Code(err); s.Console && (code == codes.DeadlineExceeded || code == codes.Unavailable) {
-		return &CallError{fmt.Sprintf("%s\nDo the console at %s and its metaservers run? See --api.", status.Convert(err).Message(), s.Meta[0]), err}
+		return &callError{fmt.Sprintf("%s\nDo the console at %s and its metaservers run? See --api.", status.Convert(err).Message(), s.Meta[0]), err}
 	}
 	return explainError(err, strings.Join(s.Meta, ","))
 }
 
 // Connect replaces the connection of the session. id may be nil.
-func (s *Session) Connect(addresses []string, id *trust.Identity) error {
+func (s *session) Connect(addresses []string, id *trust.Identity) error {
 	return s.connect(strings.Join(addresses, ","), id)
 }
 
-func (s *Session) connect(meta string, id *trust.Identity) error {
+func (s *session) connect(meta string, id *trust.Identity) error {
 	client, err := dialMeta(meta, id)
 	if err != nil {
 		return err
@@ -152,31 +146,31 @@ func (s *Session) connect(meta string, id *trust.Identity) error {
 	return nil
 }
 
-func (s *Session) use(client *metaclient.Client, meta []string, id *trust.Identity) {
+func (s *session) use(client *metaclient.Client, meta []string, id *trust.Identity) {
 	s.close()
 	s.Client, s.Admin, s.Trust, s.Identity, s.Meta = client, client.Admin(), client.Trust(), id, meta
 }
 
-func (s *Session) close() {
+func (s *session) close() {
 	if s.Client != nil {
 		_ = s.Client.Close() // nothing is lost
 	}
 }
 
-// SetDefaultTimeout sets the default of a command's --timeout.
-func SetDefaultTimeout(c *cobra.Command, d time.Duration) {
+// setDefaultTimeout sets the default of a command's --timeout.
+func setDefaultTimeout(c *cobra.Command, d time.Duration) {
 	f := c.Flags().Lookup("timeout")
 	f.DefValue = d.String()
 	_ = f.Value.Set(f.DefValue) // a valid duration
 }
 
-// longRunning is the annotation of Lasting.
-const longRunning = "lasting"
+// longRunning is the annotation of markLongRunning.
+const longRunning = "long-running"
 
-// MarkLongRunning marks a command that takes as long as its work does. Its context has no deadline.
-func MarkLongRunning(c *cobra.Command) {
+// markLongRunning marks a command that takes as long as its work does. Its context has no deadline.
+func markLongRunning(c *cobra.Command) {
 	c.Annotations = map[string]string{longRunning: "yes"}
-	SetDefaultTimeout(c, time.Minute)
+	setDefaultTimeout(c, time.Minute)
 	c.Flags().Lookup("timeout").Usage = "longest `TIME` to try each step, such as 15s or 2m"
 }
 

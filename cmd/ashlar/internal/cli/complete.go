@@ -176,9 +176,9 @@ func collect[T any](list []T, name func(T) string) []string {
 	return out
 }
 
-// AddCompletion adds completion for the first argument and for the flags of a command, which must have all its flags by then.
+// addCompletion adds completion for the first argument and for the flags of a command, which must have all its flags by then.
 // Only arguments and flags for files are completed with the files of the directory.
-func AddCompletion(c *cobra.Command) {
+func addCompletion(c *cobra.Command) {
 	c.ValidArgsFunction = cobra.NoFileCompletions
 	words := strings.Fields(c.Use)
 	if len(words) > 1 && words[1] == "FILE" {

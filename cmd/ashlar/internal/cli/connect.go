@@ -30,18 +30,18 @@ type caller struct {
 	token   *trust.Invitation
 }
 
-// AddMetaFlag adds --meta to a command.
-func AddMetaFlag(c *cobra.Command) {
+// addMetaFlag adds --meta to a command.
+func addMetaFlag(c *cobra.Command) {
 	c.Flags().String("meta", cmp.Or(os.Getenv(MetaEnv), metaDefault), "addresses of the metaservers, `HOST:PORT[,...]` (or "+MetaEnv+")")
 }
 
-// MetaAddresses returns the addresses of --meta, and whether the user has given them.
-func MetaAddresses(c *cobra.Command) (addresses []string, given bool) {
+// metaAddresses returns the addresses of --meta, and whether the user has given them.
+func metaAddresses(c *cobra.Command) (addresses []string, given bool) {
 	return splitList(c.Flag("meta").Value.String()), c.Flag("meta").Changed || os.Getenv(MetaEnv) != ""
 }
 
-// AddIdentityFlag adds --identity-dir to a command.
-func AddIdentityFlag(c *cobra.Command) {
+// addIdentityFlag adds --identity-dir to a command.
+func addIdentityFlag(c *cobra.Command) {
 	dir, set := os.LookupEnv(identityEnv)
 	if !set {
 		dir = trust.DefaultDir
@@ -82,7 +82,7 @@ func (w *caller) asUser(c *cobra.Command) error {
 	if err != nil {
 		return err
 	}
-	addresses, given := MetaAddresses(c)
+	addresses, given := metaAddresses(c)
 	switch {
 	case w.context != "":
 		given = c.Flag("meta").Changed // ASHLAR_META may be that of another cluster
@@ -143,7 +143,7 @@ func dialMeta(meta string, id *trust.Identity) (*metaclient.Client, error) {
 	if !errors.As(err, &form) && !errors.Is(err, metaclient.ErrNoAddress) {
 		text = fmt.Sprintf("--meta %q: %v", meta, err)
 	}
-	return nil, &CallError{text, err}
+	return nil, &callError{text, err}
 }
 
 // addAPIFlags adds the flags for the way through a console.
@@ -187,3 +187,9 @@ func dialAPI(c *cobra.Command) (*metaclient.Client, error) {
 	}
 	return client, nil
 }
+
+// MetaEnv names the environment variable with the addresses of the metaservers.
+const MetaEnv = "ASHLAR_META"
+
+// metaDefault is the default address of a metaserver.
+const metaDefault = "127.0.0.1:7400"

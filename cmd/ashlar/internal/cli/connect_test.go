@@ -50,7 +50,7 @@ func TestCaller(t *testing.T) {
 				flags = append(flags, word)
 			}
 		}
-		c := NewCommand("list", "", nil, nil)
+		c := newCommand("list", "", nil, nil)
 		if err := c.ParseFlags(flags); err != nil {
 			t.Fatal(err)
 		}

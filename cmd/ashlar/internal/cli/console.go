@@ -19,8 +19,8 @@ import (
 // ConsoleCommand returns the command "console".
 func ConsoleCommand() *cobra.Command {
 	var o console.Options
-	c := NewCommand("console", "Serve the web console, and the calls of administrators over HTTP", cobra.NoArgs,
-		func(ctx context.Context, s *Session, _ []string) error {
+	c := newCommand("console", "Serve the web console, and the calls of administrators over HTTP", cobra.NoArgs,
+		func(ctx context.Context, s *session, _ []string) error {
 			if s.Console {
 				return errors.New("a console calls the metaservers: give --meta or --context")
 			}
@@ -34,7 +34,7 @@ func ConsoleCommand() *cobra.Command {
 			}
 			return serveConsole(ctx, s, server)
 		})
-	MarkLongRunning(c)
+	markLongRunning(c)
 	c.Long = c.Short + `.
 
 On a loopback address it speaks HTTP. On any other it speaks HTTPS, and visitors have to sign in. Each visitor has the rights of
@@ -54,7 +54,7 @@ Renewed certificate files are loaded within 5 seconds, or immediately after SIGH
 }
 
 // serveConsole prints the address of a console, and runs it. SIGHUP reloads its certificate.
-func serveConsole(ctx context.Context, s *Session, c *console.Console) error {
+func serveConsole(ctx context.Context, s *session, c *console.Console) error {
 	hangup := make(chan os.Signal, 1)
 	signal.Notify(hangup, syscall.SIGHUP)
 	defer signal.Stop(hangup)

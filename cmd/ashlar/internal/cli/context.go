@@ -23,20 +23,20 @@ type contextOut struct {
 }
 
 func contextCommand() *cobra.Command {
-	return NewGroup("context", "Keep your tokens for clusters, and choose a cluster",
+	return newGroup("context", "Keep your tokens for clusters, and choose a cluster",
 		contextAdd(), contextList(), contextUse(), contextRemove())
 }
 
 func contextAdd() *cobra.Command {
 	var c *cobra.Command
-	c = NewLocalCommand("add CONTEXT TOKEN", "Check a user's token (-: read it from standard input), and keep it under a name", cobra.ExactArgs(2),
-		func(ctx context.Context, s *Session, args []string) error {
+	c = newLocalCommand("add CONTEXT TOKEN", "Check a user's token (-: read it from standard input), and keep it under a name", cobra.ExactArgs(2),
+		func(ctx context.Context, s *session, args []string) error {
 			v, err := readToken(ctx, args[1], c.InOrStdin())
 			if err = cmp.Or(err, trust.CheckName(args[0])); err != nil {
 				return err
 			}
 			if c.Flag("meta").Changed {
-				v.Metaservers, _ = MetaAddresses(c)
+				v.Metaservers, _ = metaAddresses(c)
 			}
 			if err := s.Connect(v.Metaservers, trust.User(v)); err != nil {
 				return err
@@ -54,18 +54,18 @@ func contextAdd() *cobra.Command {
 			})
 		})
 	c.Example = "  ashlar context add production - < token.txt"
-	AddMetaFlag(c)
+	addMetaFlag(c)
 	metaOfToken(c)
 	return c
 }
 
 func contextList() *cobra.Command {
-	return NewLocalCommand("list", "List your contexts", cobra.NoArgs, func(_ context.Context, s *Session, _ []string) error { return printContexts(s) })
+	return newLocalCommand("list", "List your contexts", cobra.NoArgs, func(_ context.Context, s *session, _ []string) error { return printContexts(s) })
 }
 
 func contextUse() *cobra.Command {
-	c := NewLocalCommand("use CONTEXT", "Choose the context of commands without --context and --meta", cobra.ExactArgs(1),
-		func(_ context.Context, s *Session, args []string) error {
+	c := newLocalCommand("use CONTEXT", "Choose the context of commands without --context and --meta", cobra.ExactArgs(1),
+		func(_ context.Context, s *session, args []string) error {
 			return changeContexts(s, func(f *adminapi.ContextFile) error {
 				f.Current = args[0]
 				return f.CheckExists(args[0])
@@ -76,8 +76,8 @@ func contextUse() *cobra.Command {
 }
 
 func contextRemove() *cobra.Command {
-	c := NewLocalCommand("remove CONTEXT", "Forget a context; its token stays good until ashlar user remove", cobra.ExactArgs(1),
-		func(_ context.Context, s *Session, args []string) error {
+	c := newLocalCommand("remove CONTEXT", "Forget a context; its token stays good until ashlar user remove", cobra.ExactArgs(1),
+		func(_ context.Context, s *session, args []string) error {
 			return changeContexts(s, func(f *adminapi.ContextFile) error {
 				err := f.CheckExists(args[0])
 				if delete(f.Contexts, args[0]); f.Current == args[0] {
@@ -91,14 +91,14 @@ func contextRemove() *cobra.Command {
 }
 
 // changeContexts changes the file, and prints the contexts.
-func changeContexts(s *Session, change func(*adminapi.ContextFile) error) error {
+func changeContexts(s *session, change func(*adminapi.ContextFile) error) error {
 	if err := adminapi.UpdateContexts(change); err != nil {
 		return err
 	}
 	return printContexts(s)
 }
 
-func printContexts(s *Session) error {
+func printContexts(s *session) error {
 	f, err := adminapi.LoadContexts()
 	if err != nil {
 		return err
@@ -108,9 +108,9 @@ func printContexts(s *Session) error {
 		out = append(out, contextOut{name, name == f.Current, f.Contexts[name].Metaservers})
 	}
 	return s.Print(out, func(w io.Writer) {
-		WriteRow(w, "NAME", "CURRENT", "METASERVERS")
+		writeRow(w, "NAME", "CURRENT", "METASERVERS")
 		for _, c := range out {
-			WriteRow(w, c.Name, format.YesNo(c.Current), format.List(c.Metaservers))
+			writeRow(w, c.Name, format.YesNo(c.Current), format.List(c.Metaservers))
 		}
 	})
 }

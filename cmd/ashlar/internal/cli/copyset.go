@@ -86,7 +86,7 @@ func newCopysetOut(c *metav1.Copyset) copysetOut {
 		out.Peers = append(out.Peers, peerOut{p.GetId(), p.GetChunkserver(), role, p.GetMatch(), p.GetUp()})
 	}
 	if v := c.GetComparison(); v != nil {
-		out.Comparison = &comparisonOut{v.GetIndex(), OrEmpty(v.GetPeers()), v.GetDiffer(), OrEmpty(v.GetOdd())}
+		out.Comparison = &comparisonOut{v.GetIndex(), orEmpty(v.GetPeers()), v.GetDiffer(), orEmpty(v.GetOdd())}
 	}
 	if o := c.GetOperation(); o != nil {
 		out.Operation = &operationOut{
@@ -98,11 +98,11 @@ func newCopysetOut(c *metav1.Copyset) copysetOut {
 }
 
 func copysetCommand() *cobra.Command {
-	return NewGroup("copyset", "Show and compare copysets, and replace their peers", copysetList(), copysetShow(), copysetVerify(), copysetReplacePeer())
+	return newGroup("copyset", "Show and compare copysets, and replace their peers", copysetList(), copysetShow(), copysetVerify(), copysetReplacePeer())
 }
 
 func copysetList() *cobra.Command {
-	return NewCommand("list", "List the copysets", cobra.NoArgs, func(ctx context.Context, s *Session, _ []string) error {
+	return newCommand("list", "List the copysets", cobra.NoArgs, func(ctx context.Context, s *session, _ []string) error {
 		r, err := s.Admin.ListCopysets(ctx, &metav1.ListCopysetsRequest{})
 		if err != nil {
 			return err
@@ -116,7 +116,7 @@ func copysetList() *cobra.Command {
 }
 
 func copysetTable(w io.Writer, list []copysetOut) {
-	WriteRow(w, "COPYSET", "POOL", "QUORUM", "LEADER", "PEERS (PEER@CHUNKSERVER)", "ALLOCATED", "OPERATION")
+	writeRow(w, "COPYSET", "POOL", "QUORUM", "LEADER", "PEERS (PEER@CHUNKSERVER)", "ALLOCATED", "OPERATION")
 	for _, c := range list {
 		var peers []string
 		for _, p := range c.Peers {
@@ -130,7 +130,7 @@ func copysetTable(w io.Writer, list []copysetOut) {
 		if c.Leader != 0 {
 			leader = fmt.Sprint(c.Leader)
 		}
-		WriteRow(w, c.ID, c.Pool, format.YesNo(c.Quorum), leader, strings.Join(peers, " "), format.Size(c.AllocatedBytes), op)
+		writeRow(w, c.ID, c.Pool, format.YesNo(c.Quorum), leader, strings.Join(peers, " "), format.Size(c.AllocatedBytes), op)
 	}
 }
 
@@ -159,30 +159,30 @@ func (o *operationOut) text() string {
 }
 
 // printCopyset prints one copyset.
-func (s *Session) printCopyset(c *metav1.Copyset) error {
+func (s *session) printCopyset(c *metav1.Copyset) error {
 	o := newCopysetOut(c)
 	return s.Print(o, func(w io.Writer) {
-		WriteField(w, "Copyset", o.ID)
-		WriteField(w, "Pool", o.Pool)
-		WriteField(w, "Quorum", format.YesNo(o.Quorum))
-		WriteField(w, "Leader", fmt.Sprintf("chunkserver %d, term %d", o.Leader, o.Term))
-		WriteField(w, "Commit", o.Commit)
-		WriteField(w, "Configuration", o.ConfVersion)
-		WriteField(w, "Allocated", format.Size(o.AllocatedBytes))
+		writeField(w, "Copyset", o.ID)
+		writeField(w, "Pool", o.Pool)
+		writeField(w, "Quorum", format.YesNo(o.Quorum))
+		writeField(w, "Leader", fmt.Sprintf("chunkserver %d, term %d", o.Leader, o.Term))
+		writeField(w, "Commit", o.Commit)
+		writeField(w, "Configuration", o.ConfVersion)
+		writeField(w, "Allocated", format.Size(o.AllocatedBytes))
 		for _, p := range o.Peers {
-			WriteField(w, fmt.Sprintf("Peer %d", p.ID), fmt.Sprintf("chunkserver %d, %s, up: %s, has %d", p.Chunkserver, p.Role, format.YesNo(p.Up), p.Match))
+			writeField(w, fmt.Sprintf("Peer %d", p.ID), fmt.Sprintf("chunkserver %d, %s, up: %s, has %d", p.Chunkserver, p.Role, format.YesNo(p.Up), p.Match))
 		}
 		if o.Comparison != nil {
-			WriteField(w, "Compared", o.Comparison.text())
+			writeField(w, "Compared", o.Comparison.text())
 		}
 		if o.Operation != nil {
-			WriteField(w, "Operation", o.Operation.text()+", started "+format.Age(o.Operation.StartedUnixMs))
+			writeField(w, "Operation", o.Operation.text()+", started "+format.Age(o.Operation.StartedUnixMs))
 		}
 	})
 }
 
 func copysetShow() *cobra.Command {
-	return NewCommand("show COPYSET", "Show a copyset", cobra.ExactArgs(1), func(ctx context.Context, s *Session, args []string) error {
+	return newCommand("show COPYSET", "Show a copyset", cobra.ExactArgs(1), func(ctx context.Context, s *session, args []string) error {
 		id, err := parseID("copyset", args[0])
 		if err != nil {
 			return err
@@ -198,14 +198,14 @@ func copysetShow() *cobra.Command {
 func copysetReplacePeer() *cobra.Command {
 	q := &metav1.ReplacePeerRequest{}
 	var wait bool
-	c := NewCommand("replace-peer COPYSET --peer N", "Replace a peer of a copyset by a new one", cobra.ExactArgs(1),
-		func(ctx context.Context, s *Session, args []string) error {
+	c := newCommand("replace-peer COPYSET --peer N", "Replace a peer of a copyset by a new one", cobra.ExactArgs(1),
+		func(ctx context.Context, s *session, args []string) error {
 			var err error
 			if q.Copyset, err = parseID("copyset", args[0]); err != nil {
 				return err
 			}
 			// The call itself has the usual limit; only the wait for the copy is longer.
-			ask, cancel := context.WithTimeout(ctx, CallTimeout)
+			ask, cancel := context.WithTimeout(ctx, callTimeout)
 			defer cancel()
 			r, err := s.Admin.ReplacePeer(ask, q)
 			if err != nil {
@@ -222,7 +222,7 @@ func copysetReplacePeer() *cobra.Command {
 	c.Flags().Uint64Var(&q.Peer, "peer", 0, "`ID` of the peer to replace")
 	c.Flags().Uint64Var(&q.Chunkserver, "to", 0, "`ID` of the chunkserver for the new peer (default: the metaserver chooses)")
 	c.Flags().BoolVar(&wait, "wait", false, "show the progress and wait for the end (then --timeout is 6h unless given)")
-	RequireFlag(c, "peer")
+	requireFlag(c, "peer")
 	extendTimeoutForWait(c, &wait, waitDefault)
 	return c
 }
@@ -238,7 +238,7 @@ func extendTimeoutForWait(c *cobra.Command, wait *bool, timeout time.Duration) {
 }
 
 // awaitReplacement follows an operation to its end and prints the progress on stderr.
-func (s *Session) awaitReplacement(ctx context.Context, c *metav1.Copyset) (*metav1.Copyset, error) {
+func (s *session) awaitReplacement(ctx context.Context, c *metav1.Copyset) (*metav1.Copyset, error) {
 	peer, last := c.GetOperation().GetNewPeer(), ""
 	tick := time.NewTicker(pollEvery)
 	defer tick.Stop()
@@ -256,7 +256,7 @@ func (s *Session) awaitReplacement(ctx context.Context, c *metav1.Copyset) (*met
 			return nil, fmt.Errorf("the replacement is still going on (%s): see ashlar copyset show %d: %w", last, c.GetId(), ctx.Err())
 		case <-tick.C:
 		}
-		ask, cancel := context.WithTimeout(ctx, CallTimeout)
+		ask, cancel := context.WithTimeout(ctx, callTimeout)
 		next, err := s.Admin.ShowCopyset(ask, &metav1.ShowCopysetRequest{Id: c.GetId()})
 		cancel()
 		if err != nil {

@@ -148,8 +148,8 @@ func differingChunks(all map[uint64]*chunkv1.DigestReply) []chunkDiffOut {
 }
 
 func (o *verifyOut) table(w io.Writer) {
-	WriteField(w, "Copyset", o.Copyset)
-	WriteField(w, "Compared at", fmt.Sprintf("index %d", o.Index))
+	writeField(w, "Copyset", o.Copyset)
+	writeField(w, "Compared at", fmt.Sprintf("index %d", o.Index))
 	result := "the replicas hold the same"
 	switch {
 	case len(o.Replicas) < 2:
@@ -157,38 +157,38 @@ func (o *verifyOut) table(w io.Writer) {
 	case !o.Equal:
 		result = "THE REPLICAS DIFFER"
 	}
-	WriteField(w, "Result", result)
+	writeField(w, "Result", result)
 	for _, r := range o.Replicas {
-		WriteField(w, fmt.Sprintf("Peer %d", r.Peer), fmt.Sprintf("chunkserver %d, %s in %d chunks, digest %s, computed in %v",
+		writeField(w, fmt.Sprintf("Peer %d", r.Peer), fmt.Sprintf("chunkserver %d, %s in %d chunks, digest %s, computed in %v",
 			r.Chunkserver, format.Size(r.Blocks*blockBytes), r.Chunks, r.Digest, time.Duration(r.TookUs)*time.Microsecond))
 	}
 	for _, n := range o.NotCompared {
-		WriteField(w, "Not compared", n)
+		writeField(w, "Not compared", n)
 	}
 	if o.StateDiffers {
-		WriteField(w, "State", "the fences of initiators, or the members, differ")
+		writeField(w, "State", "the fences of initiators, or the members, differ")
 	}
 	if len(o.Chunks) == 0 {
 		return
 	}
-	WriteRow(w)
-	WriteRow(w, "DIFFERING", "VOLUME", "CHUNK", "BLOCKS:DIGEST@CHUNKSERVER")
+	writeRow(w)
+	writeRow(w, "DIFFERING", "VOLUME", "CHUNK", "BLOCKS:DIGEST@CHUNKSERVER")
 	for _, c := range o.Chunks[:min(len(o.Chunks), chunksShown)] {
 		var all []string
 		for _, h := range c.Replica {
 			all = append(all, fmt.Sprintf("%d:%s@%d", h.Blocks, h.Digest, h.Chunkserver))
 		}
-		WriteRow(w, "", c.Volume, c.Chunk, strings.Join(all, " "))
+		writeRow(w, "", c.Volume, c.Chunk, strings.Join(all, " "))
 	}
 	if n := len(o.Chunks) - chunksShown; n > 0 {
-		WriteRow(w, "", fmt.Sprintf("and %d more", n))
+		writeRow(w, "", fmt.Sprintf("and %d more", n))
 	}
 }
 
 func copysetVerify() *cobra.Command {
 	var last bool
-	c := NewCommand("verify COPYSET", "Compare the replicas of a copyset at one place of its log", cobra.ExactArgs(1),
-		func(ctx context.Context, s *Session, args []string) error {
+	c := newCommand("verify COPYSET", "Compare the replicas of a copyset at one place of its log", cobra.ExactArgs(1),
+		func(ctx context.Context, s *session, args []string) error {
 			id, err := parseID("copyset", args[0])
 			if err != nil {
 				return err
@@ -214,7 +214,7 @@ func copysetVerify() *cobra.Command {
 
 // replicaAddresses returns a copyset, the addresses of its chunkservers that are up, and a sentence for each of the others. With
 // former it returns the addresses of all chunkservers that are up.
-func (s *Session) replicaAddresses(ctx context.Context, id uint64, former bool) (c *metav1.Copyset, address map[uint64]string, missing []string, err error) {
+func (s *session) replicaAddresses(ctx context.Context, id uint64, former bool) (c *metav1.Copyset, address map[uint64]string, missing []string, err error) {
 	if c, err = s.Admin.ShowCopyset(ctx, &metav1.ShowCopysetRequest{Id: id}); err != nil {
 		return nil, nil, nil, err
 	}
@@ -236,7 +236,7 @@ func (s *Session) replicaAddresses(ctx context.Context, id uint64, former bool) 
 }
 
 // verify compares the replicas of a copyset now, or shows the last comparison.
-func (s *Session) verify(ctx context.Context, id uint64, last bool) (*verifyOut, error) {
+func (s *session) verify(ctx context.Context, id uint64, last bool) (*verifyOut, error) {
 	var index uint64
 	var err error
 	if !last {
@@ -265,7 +265,7 @@ func (s *Session) verify(ctx context.Context, id uint64, last bool) (*verifyOut,
 
 // startDigest asks the leader of a copyset for a comparison, and returns the index at which the replicas are
 // compared. During a change of the leader it waits a little for the next one.
-func (s *Session) startDigest(ctx context.Context, id uint64) (uint64, error) {
+func (s *session) startDigest(ctx context.Context, id uint64) (uint64, error) {
 	wait, cancel := context.WithTimeout(ctx, scrubRequestTimeout)
 	defer cancel()
 	defer awaited.On(ctx, awaited.Named(fmt.Sprintf("a leader of copyset %d", id)))()
@@ -295,7 +295,7 @@ func (s *Session) startDigest(ctx context.Context, id uint64) (uint64, error) {
 }
 
 // awaitDigest asks a chunkserver until it has the digest of an index, or a later one; 0: the last one.
-func (s *Session) awaitDigest(ctx context.Context, cs uint64, address string, copyset, index uint64) (*chunkv1.DigestReply, error) {
+func (s *session) awaitDigest(ctx context.Context, cs uint64, address string, copyset, index uint64) (*chunkv1.DigestReply, error) {
 	ctx, cancel := context.WithTimeout(ctx, scrubRequestTimeout)
 	defer cancel()
 	defer awaited.On(ctx, awaited.Named(fmt.Sprintf("chunkserver %d to compute the digest of copyset %d", cs, copyset)))()
@@ -316,7 +316,7 @@ func (s *Session) awaitDigest(ctx context.Context, cs uint64, address string, co
 }
 
 // requestDigest sends a request for a digest to a chunkserver.
-func (s *Session) requestDigest(ctx context.Context, cs uint64, address string, copyset uint64, start bool) (*chunkv1.DigestReply, error) {
+func (s *session) requestDigest(ctx context.Context, cs uint64, address string, copyset uint64, start bool) (*chunkv1.DigestReply, error) {
 	service, end, err := s.scrubService(address)
 	if err != nil {
 		return nil, err

@@ -8,14 +8,14 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// CallError is an error of the cluster with its remedy, in the words of the metaserver.
-type CallError struct {
+// callError is an error of the cluster with its remedy, in the words of the metaserver.
+type callError struct {
 	Text  string
 	Cause error
 }
 
-func (e *CallError) Error() string { return e.Text }
-func (e *CallError) Unwrap() error { return e.Cause }
+func (e *callError) Error() string { return e.Text }
+func (e *callError) Unwrap() error { return e.Cause }
 
 // ExitError is an error with an exit status of its own. Without Err nothing more is printed.
 type ExitError struct {
@@ -34,7 +34,7 @@ func (e *ExitError) Unwrap() error { return e.Err }
 
 // explainError turns the error of a call into a text for the administrator.
 func explainError(err error, meta string) error {
-	var known *CallError
+	var known *callError
 	if err == nil || errors.As(err, &known) {
 		return err
 	}
@@ -45,15 +45,15 @@ func explainError(err error, meta string) error {
 	switch st.Code() {
 	case codes.DeadlineExceeded, codes.Unavailable:
 		if len(st.Details()) > 0 { // a standby answered, so the address is right
-			return &CallError{st.Message(), err}
+			return &callError{st.Message(), err}
 		}
-		return &CallError{fmt.Sprintf("%s\nAre the metaservers at %s the right ones and running? See --meta and %s.", st.Message(), meta, MetaEnv), err}
+		return &callError{fmt.Sprintf("%s\nAre the metaservers at %s the right ones and running? See --meta and %s.", st.Message(), meta, MetaEnv), err}
 	case codes.Canceled:
-		return &CallError{"interrupted", err}
+		return &callError{"interrupted", err}
 	case codes.Unimplemented:
-		return &CallError{"the metaserver does not know this command: it runs an older version, upgrade it", err}
+		return &callError{"the metaserver does not know this command: it runs an older version, upgrade it", err}
 	case codes.Internal, codes.DataLoss:
-		return &CallError{"the metaserver and this program do not understand each other: see whether both have the same version. It said: " + st.Message(), err}
+		return &callError{"the metaserver and this program do not understand each other: see whether both have the same version. It said: " + st.Message(), err}
 	}
-	return &CallError{st.Message(), err}
+	return &callError{st.Message(), err}
 }

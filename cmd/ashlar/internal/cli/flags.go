@@ -73,8 +73,8 @@ func splitList(s string) []string {
 	return out
 }
 
-// ParseDurationFlag reads the time in a flag, which may be in days.
-func ParseDurationFlag(flag, text string) (time.Duration, error) {
+// parseDurationFlag reads the time in a flag, which may be in days.
+func parseDurationFlag(flag, text string) (time.Duration, error) {
 	d, err := format.ParseDuration(text)
 	if err != nil || d < time.Second {
 		return 0, fmt.Errorf("--%s %q: give a time with its unit, such as 30m, 12h or 90d", flag, text)
@@ -82,8 +82,8 @@ func ParseDurationFlag(flag, text string) (time.Duration, error) {
 	return d, nil
 }
 
-// RequireFlag marks a flag as required.
-func RequireFlag(c *cobra.Command, name string) {
+// requireFlag marks a flag as required.
+func requireFlag(c *cobra.Command, name string) {
 	if err := c.MarkFlagRequired(name); err != nil {
 		panic("cli: the command has no flag " + name)
 	}
@@ -92,9 +92,9 @@ func RequireFlag(c *cobra.Command, name string) {
 // secretFileMax bounds a file with a secret, in bytes.
 const secretFileMax = 4096
 
-// ReadSecret reads a secret from a file, "-" for stdin, without the line end; empty for no file. Secrets are not
+// readSecret reads a secret from a file, "-" for stdin, without the line end; empty for no file. Secrets are not
 // taken as arguments, because other users of the machine can see arguments.
-func ReadSecret(ctx context.Context, flag, name string) (string, error) {
+func readSecret(ctx context.Context, flag, name string) (string, error) {
 	var from io.Reader
 	switch name {
 	case "":

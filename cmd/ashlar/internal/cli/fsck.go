@@ -46,7 +46,7 @@ func FsckCommand() *cobra.Command {
 			if output != "table" && output != "json" {
 				return unchecked(fmt.Errorf("-o %q: choose table or json", output))
 			}
-			ctx, stderr := StartStatus(c.Context(), c.OutOrStdout(), c.ErrOrStderr(), output == "json")
+			ctx, stderr := startStatus(c.Context(), c.OutOrStdout(), c.ErrOrStderr(), output == "json")
 			defer stderr.Stop()
 			defer awaited.On(ctx, awaited.Named("the check of "+args[0]+" to end"))()
 			r, err := chunkserver.Fsck(ctx, filepath.Clean(args[0]), data && !noData, fsckProgress(stderr))
@@ -63,7 +63,7 @@ func FsckCommand() *cobra.Command {
 		},
 	}
 	c.SetFlagErrorFunc(func(c *cobra.Command, err error) error {
-		return &ExitError{Status: fsckUnchecked, Err: ExplainFlagError(c, err)}
+		return &ExitError{Status: fsckUnchecked, Err: explainFlagError(c, err)}
 	})
 	c.ValidArgsFunction = func(*cobra.Command, []string, string) ([]string, cobra.ShellCompDirective) {
 		return nil, cobra.ShellCompDirectiveFilterDirs

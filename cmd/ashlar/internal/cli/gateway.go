@@ -28,7 +28,7 @@ type gatewayOut struct {
 
 func newGatewayOut(g *metav1.Gateway) gatewayOut {
 	return gatewayOut{
-		g.GetId(), g.GetName(), g.GetUp(), OrEmpty(g.GetPortals()), g.GetTpgt(), g.GetRelativePort(), g.GetVersion(), g.GetSessions(),
+		g.GetId(), g.GetName(), g.GetUp(), orEmpty(g.GetPortals()), g.GetTpgt(), g.GetRelativePort(), g.GetVersion(), g.GetSessions(),
 		g.GetLastHeartbeatUnixMs(), g.GetClockSkewMs(), g.GetAdminAddress(), g.GetCutOff(),
 	}
 }
@@ -45,11 +45,11 @@ func (g *gatewayOut) state() string {
 }
 
 func gatewayCommand() *cobra.Command {
-	return NewGroup("gateway", "Show gateways, and remove dead ones from the records", gatewayList(), gatewayRemove())
+	return newGroup("gateway", "Show gateways, and remove dead ones from the records", gatewayList(), gatewayRemove())
 }
 
 func gatewayList() *cobra.Command {
-	return NewCommand("list", "List the gateways", cobra.NoArgs, func(ctx context.Context, s *Session, _ []string) error {
+	return newCommand("list", "List the gateways", cobra.NoArgs, func(ctx context.Context, s *session, _ []string) error {
 		r, err := s.Admin.ListGateways(ctx, &metav1.ListGatewaysRequest{})
 		if err != nil {
 			return err
@@ -59,16 +59,16 @@ func gatewayList() *cobra.Command {
 			out = append(out, newGatewayOut(g))
 		}
 		return s.Print(out, func(w io.Writer) {
-			WriteRow(w, "NAME", "PORTALS", "STATE", "SESSIONS", "VERSION", "HEARTBEAT")
+			writeRow(w, "NAME", "PORTALS", "STATE", "SESSIONS", "VERSION", "HEARTBEAT")
 			for _, g := range out {
-				WriteRow(w, g.Name, format.List(g.Portals), g.state(), g.Sessions, format.OrDash(g.Version), format.Age(g.LastHeartbeatUnixMs))
+				writeRow(w, g.Name, format.List(g.Portals), g.state(), g.Sessions, format.OrDash(g.Version), format.Age(g.LastHeartbeatUnixMs))
 			}
 		})
 	})
 }
 
 func gatewayRemove() *cobra.Command {
-	c := NewCommand("remove GATEWAY", "Forget a gateway that is down for good", cobra.ExactArgs(1), func(ctx context.Context, s *Session, args []string) error {
+	c := newCommand("remove GATEWAY", "Forget a gateway that is down for good", cobra.ExactArgs(1), func(ctx context.Context, s *session, args []string) error {
 		if _, err := s.Admin.RemoveGateway(ctx, &metav1.RemoveGatewayRequest{Name: args[0]}); err != nil {
 			return err
 		}

@@ -29,19 +29,19 @@ type machineOut struct {
 }
 
 func newMachineOut(m *metav1.Machine) machineOut {
-	return machineOut{m.GetId(), m.GetName(), m.GetAddress(), m.GetRoles(), OrEmpty(m.GetDaemons()), m.GetLeaving(), m.GetJoinedUnixMs(), m.GetExpiresUnixMs()}
+	return machineOut{m.GetId(), m.GetName(), m.GetAddress(), m.GetRoles(), orEmpty(m.GetDaemons()), m.GetLeaving(), m.GetJoinedUnixMs(), m.GetExpiresUnixMs()}
 }
 
 func machineCommand() *cobra.Command {
-	return NewGroup("machine", "Give machines their certificates, list and remove them",
+	return newGroup("machine", "Give machines their certificates, list and remove them",
 		machineToken(), machineJoin(), machineList(), machineRemove())
 }
 
 func machineToken() *cobra.Command {
 	var roles []string
 	var expires string
-	c := NewCommand("token", "Make the token with which one machine joins", cobra.NoArgs, func(ctx context.Context, s *Session, _ []string) error {
-		life, err := ParseDurationFlag("expires", expires)
+	c := newCommand("token", "Make the token with which one machine joins", cobra.NoArgs, func(ctx context.Context, s *session, _ []string) error {
+		life, err := parseDurationFlag("expires", expires)
 		if err != nil {
 			return err
 		}
@@ -57,12 +57,12 @@ func machineToken() *cobra.Command {
 	c.Example = "  ashlar machine token --roles chunkserver,gateway"
 	c.Flags().StringSliceVar(&roles, "roles", nil, "`ROLES` of all daemons of the machine, with commas: metaserver, chunkserver, gateway")
 	c.Flags().StringVar(&expires, "expires", "1h", "`TIME` for which the token is good")
-	RequireFlag(c, "roles")
+	requireFlag(c, "roles")
 	return c
 }
 
 func machineList() *cobra.Command {
-	return NewCommand("list", "List the machines with their roles and daemons", cobra.NoArgs, func(ctx context.Context, s *Session, _ []string) error {
+	return newCommand("list", "List the machines with their roles and daemons", cobra.NoArgs, func(ctx context.Context, s *session, _ []string) error {
 		r, err := s.Trust.ListMachines(ctx, &metav1.ListMachinesRequest{})
 		if err != nil {
 			return err
@@ -72,9 +72,9 @@ func machineList() *cobra.Command {
 			out = append(out, newMachineOut(m))
 		}
 		return s.Print(out, func(w io.Writer) {
-			WriteRow(w, "NAME", "ADDRESS", "ROLES", "CERTIFICATE ENDS", "DAEMONS")
+			writeRow(w, "NAME", "ADDRESS", "ROLES", "CERTIFICATE ENDS", "DAEMONS")
 			for _, m := range out {
-				WriteRow(w, m.Name, m.Address, strings.Join(m.Roles, ","), utcTime(m.ExpiresUnixMs), format.List(m.Daemons))
+				writeRow(w, m.Name, m.Address, strings.Join(m.Roles, ","), utcTime(m.ExpiresUnixMs), format.List(m.Daemons))
 			}
 		})
 	})
@@ -82,17 +82,17 @@ func machineList() *cobra.Command {
 
 func machineRemove() *cobra.Command {
 	force := false
-	c := NewCommand("remove MACHINE", "Remove a machine: its daemons stop, and its certificate counts no more", cobra.ExactArgs(1),
-		func(ctx context.Context, s *Session, args []string) error {
+	c := newCommand("remove MACHINE", "Remove a machine: its daemons stop, and its certificate counts no more", cobra.ExactArgs(1),
+		func(ctx context.Context, s *session, args []string) error {
 			return removeMachine(ctx, s, args[0], force)
 		})
 	c.Example = "  ashlar machine remove machine-21"
 	c.Flags().BoolVar(&force, "force", false, "remove the machine although copysets lose their quorum")
-	SetDefaultTimeout(c, time.Minute)
+	setDefaultTimeout(c, time.Minute)
 	return c
 }
 
-func removeMachine(ctx context.Context, s *Session, name string, force bool) error {
+func removeMachine(ctx context.Context, s *session, name string, force bool) error {
 	m, err := findMachine(ctx, s, name)
 	if err != nil {
 		return err
@@ -128,7 +128,7 @@ func removeMachine(ctx context.Context, s *Session, name string, force bool) err
 }
 
 // findMachine returns the machine with a name or id, nil without one.
-func findMachine(ctx context.Context, s *Session, name string) (*metav1.Machine, error) {
+func findMachine(ctx context.Context, s *session, name string) (*metav1.Machine, error) {
 	r, err := s.Trust.ListMachines(ctx, &metav1.ListMachinesRequest{})
 	for _, m := range r.GetMachines() {
 		if m.GetName() == name || m.GetId() == name {

@@ -25,10 +25,10 @@ type Joiner struct {
 	Replace bool
 }
 
-// flags adds the flags of a command that gets a certificate.
-func (j *Joiner) flags(c *cobra.Command) {
-	AddMetaFlag(c)
-	AddIdentityFlag(c)
+// addFlags adds the flags of a command that gets a certificate.
+func (j *Joiner) addFlags(c *cobra.Command) {
+	addMetaFlag(c)
+	addIdentityFlag(c)
 	c.Flags().StringVar(&j.Name, "name", "", "`NAME` of this machine (default: that of its last certificate, or its host name)")
 	c.Flags().BoolVar(&j.Replace, "force", false, "replace a certificate of another cluster")
 }
@@ -72,31 +72,31 @@ type joinedOut struct {
 	Metaservers []string `json:"metaservers"`
 }
 
-func (j *Joiner) print(s *Session, r *metav1.JoinReply, next string) error {
+func (j *Joiner) print(s *session, r *metav1.JoinReply, next string) error {
 	o := joinedOut{newMachineOut(r.GetMachine()), hex.EncodeToString(r.GetTrust().GetClusterId()), accessName(r.GetTrust()), j.Dir, r.GetMetaservers()}
 	return s.Print(o, func(w io.Writer) {
-		WriteField(w, "Cluster", o.ClusterID)
-		WriteField(w, "Access", ExplainAccess(o.Access))
-		WriteField(w, "Metaservers", format.List(o.Metaservers))
-		WriteField(w, "Machine", o.Name)
-		WriteField(w, "Roles", format.List(o.Roles))
-		WriteField(w, "Certificate", o.IdentityDir+", renewed each month")
-		WriteField(w, "Next", next)
+		writeField(w, "Cluster", o.ClusterID)
+		writeField(w, "Access", explainAccess(o.Access))
+		writeField(w, "Metaservers", format.List(o.Metaservers))
+		writeField(w, "Machine", o.Name)
+		writeField(w, "Roles", format.List(o.Roles))
+		writeField(w, "Certificate", o.IdentityDir+", renewed each month")
+		writeField(w, "Next", next)
 	})
 }
 
 func machineJoin() *cobra.Command {
 	var c *cobra.Command
 	var j Joiner
-	c = NewLocalCommand("join TOKEN", "Get the certificate of this machine for a token (-: read it from standard input)", cobra.ExactArgs(1),
-		func(ctx context.Context, s *Session, args []string) error {
+	c = newLocalCommand("join TOKEN", "Get the certificate of this machine for a token (-: read it from standard input)", cobra.ExactArgs(1),
+		func(ctx context.Context, s *session, args []string) error {
 			j.Dir = c.Flag("identity-dir").Value.String()
 			v, err := readToken(ctx, args[0], c.InOrStdin())
 			if err != nil {
 				return err
 			}
 			if c.Flag("meta").Changed {
-				v.Metaservers, _ = MetaAddresses(c)
+				v.Metaservers, _ = metaAddresses(c)
 			}
 			if err := cmp.Or(j.prepare(), s.Connect(v.Metaservers, trust.Invited(v))); err != nil {
 				return err
@@ -115,7 +115,7 @@ func machineJoin() *cobra.Command {
 			return j.print(s, reply, "Running daemons take the certificate by themselves. Start the others.")
 		})
 	c.Example = "  ashlar machine join - < token.txt\n  ashlar machine token --roles gateway | ssh root@machine-31 ashlar machine join -"
-	j.flags(c)
+	j.addFlags(c)
 	metaOfToken(c)
 	return c
 }

@@ -12,17 +12,17 @@ import (
 )
 
 // Print prints v as JSON, or runs table.
-func (s *Session) Print(v any, table func(io.Writer)) error {
+func (s *session) Print(v any, table func(io.Writer)) error {
 	if s.JSON {
-		return PrintJSON(s.Out, v)
+		return printJSON(s.Out, v)
 	}
 	w := tabwriter.NewWriter(s.Out, 0, 0, 2, ' ', 0)
 	table(w)
 	return w.Flush()
 }
 
-// PrintJSON prints v as JSON without control characters.
-func PrintJSON(w io.Writer, v any) error {
+// printJSON prints v as JSON without control characters.
+func printJSON(w io.Writer, v any) error {
 	var text strings.Builder
 	enc := json.NewEncoder(&text)
 	enc.SetEscapeHTML(false)
@@ -34,8 +34,8 @@ func PrintJSON(w io.Writer, v any) error {
 	return err
 }
 
-// WriteRow writes one line of a table. It escapes control characters, so a cell cannot add lines or columns.
-func WriteRow(w io.Writer, cells ...any) {
+// writeRow writes one line of a table. It escapes control characters, so a cell cannot add lines or columns.
+func writeRow(w io.Writer, cells ...any) {
 	for i, c := range cells {
 		if i > 0 {
 			_, _ = io.WriteString(w, "\t")
@@ -45,11 +45,11 @@ func WriteRow(w io.Writer, cells ...any) {
 	_, _ = io.WriteString(w, "\n")
 }
 
-// WriteField writes one line of a list of names and values.
-func WriteField(w io.Writer, name string, value any) { WriteRow(w, name+":", value) }
+// writeField writes one line of a list of names and values.
+func writeField(w io.Writer, name string, value any) { writeRow(w, name+":", value) }
 
-// OrEmpty returns an empty list for nil, so that JSON has [] and not null.
-func OrEmpty[T any](l []T) []T {
+// orEmpty returns an empty list for nil, so that JSON has [] and not null.
+func orEmpty[T any](l []T) []T {
 	if l == nil {
 		return []T{}
 	}
@@ -81,12 +81,12 @@ type removedOut struct {
 }
 
 // printRemoved prints that a daemon was removed from the records.
-func (s *Session) printRemoved(what, name string) error {
-	return s.Print(removedOut{name}, func(w io.Writer) { WriteRow(w, what+" "+name+" removed") })
+func (s *session) printRemoved(what, name string) error {
+	return s.Print(removedOut{name}, func(w io.Writer) { writeRow(w, what+" "+name+" removed") })
 }
 
-func printRemovedName(s *Session, kind, name string) error {
-	return s.Print(removedOut{name}, func(w io.Writer) { WriteRow(w, fmt.Sprintf("%s %s is removed.", kind, name)) })
+func printRemovedName(s *session, kind, name string) error {
+	return s.Print(removedOut{name}, func(w io.Writer) { writeRow(w, fmt.Sprintf("%s %s is removed.", kind, name)) })
 }
 
 // deletedOut is the answer to a deletion in JSON.
@@ -95,6 +95,6 @@ type deletedOut struct {
 }
 
 // printDeleted prints that something was deleted.
-func (s *Session) printDeleted(what, name string) error {
-	return s.Print(deletedOut{name}, func(w io.Writer) { WriteRow(w, what+" "+name+" deleted") })
+func (s *session) printDeleted(what, name string) error {
+	return s.Print(deletedOut{name}, func(w io.Writer) { writeRow(w, what+" "+name+" deleted") })
 }

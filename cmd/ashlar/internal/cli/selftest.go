@@ -53,7 +53,7 @@ func SelftestCommand() *cobra.Command {
 			if (o.URL.User == "") != (o.URL.Secret == "") {
 				return errors.New("a CHAP user and its secret go together: give USER@ in the URL and --secret-file")
 			}
-			ctx, stderr := StartStatus(c.Context(), c.OutOrStdout(), c.ErrOrStderr(), output == "json")
+			ctx, stderr := startStatus(c.Context(), c.OutOrStdout(), c.ErrOrStderr(), output == "json")
 			defer stderr.Stop()
 			o.Began = func(check string) (end func()) {
 				return awaited.On(ctx, awaited.Named(fmt.Sprintf("%s to answer (%s)", o.URL.Portal, check)))
@@ -92,11 +92,11 @@ func finishSelftest(w io.Writer, r *selftest.Report, asJSON bool) error {
 // printSelftestReport prints a report as JSON, or as a list in which each failure has its remedy.
 func printSelftestReport(w io.Writer, r *selftest.Report, asJSON bool) error {
 	if asJSON {
-		return PrintJSON(w, r)
+		return printJSON(w, r)
 	}
 	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
 	for _, x := range r.Results {
-		WriteRow(t, strings.ToUpper(string(x.Verdict)), x.Area, x.Check, x.Found)
+		writeRow(t, strings.ToUpper(string(x.Verdict)), x.Area, x.Check, x.Found)
 	}
 	if err := t.Flush(); err != nil {
 		return err

@@ -20,9 +20,9 @@ import (
 
 // selftestClones returns the command that tries snapshots, clones and rollbacks in a cluster.
 func selftestClones() *cobra.Command {
-	c := NewCommand("clones", "Try a snapshot, a clone, a rollback and a flatten in this cluster, as a host sees them", cobra.NoArgs,
-		func(ctx context.Context, s *Session, _ []string) error {
-			r, err := RunCloneTest(ctx, s.Admin)
+	c := newCommand("clones", "Try a snapshot, a clone, a rollback and a flatten in this cluster, as a host sees them", cobra.NoArgs,
+		func(ctx context.Context, s *session, _ []string) error {
+			r, err := runCloneTest(ctx, s.Admin)
 			if r == nil {
 				return err
 			}
@@ -30,7 +30,7 @@ func selftestClones() *cobra.Command {
 		})
 	c.Long = c.Short + ".\n\nIt makes two small volumes with a target each, logs in through a gateway, and removes them at its end.\n" +
 		"As the first clone of a cluster it finishes an upgrade. The exit status is 1 when a check failed."
-	SetDefaultTimeout(c, time.Minute)
+	setDefaultTimeout(c, time.Minute)
 	return c
 }
 
@@ -55,9 +55,9 @@ type cloneTest struct {
 	first, changed []byte
 }
 
-// RunCloneTest goes through a snapshot, a clone, a rollback and a flatten on volumes of its own, and checks each result
+// runCloneTest goes through a snapshot, a clone, a rollback and a flatten on volumes of its own, and checks each result
 // as a host sees it. It stops at the first check that fails, and always removes its volumes and targets.
-func RunCloneTest(ctx context.Context, admin metav1.AdminClient) (_ *selftest.Report, err error) {
+func runCloneTest(ctx context.Context, admin metav1.AdminClient) (_ *selftest.Report, err error) {
 	name := "selftest-" + strings.ToLower(rand.Text()[:8])
 	r := &cloneTest{admin: admin, volume: name, clone: name + "-clone"}
 	if r.portal, err = anyPortal(ctx, admin); err != nil {

@@ -73,11 +73,11 @@ func (s *sessionOut) from() string {
 func (s *sessionOut) depth() string { return fmt.Sprintf("%d/%d", s.InFlight, s.Window) }
 
 func sessionCommand() *cobra.Command {
-	return NewGroup("session", "Show the iSCSI sessions of initiators", sessionList())
+	return newGroup("session", "Show the iSCSI sessions of initiators", sessionList())
 }
 
 // listSessions returns the sessions that match a request.
-func (s *Session) listSessions(ctx context.Context, r *metav1.ListSessionsRequest) ([]sessionOut, error) {
+func (s *session) listSessions(ctx context.Context, r *metav1.ListSessionsRequest) ([]sessionOut, error) {
 	reply, err := s.Admin.ListSessions(ctx, r)
 	if err != nil {
 		return nil, err
@@ -92,7 +92,7 @@ func (s *Session) listSessions(ctx context.Context, r *metav1.ListSessionsReques
 func sessionList() *cobra.Command {
 	r := &metav1.ListSessionsRequest{}
 	keys := false
-	c := NewCommand("list", "List the sessions, as the gateways saw them a few seconds ago", cobra.NoArgs, func(ctx context.Context, s *Session, _ []string) error {
+	c := newCommand("list", "List the sessions, as the gateways saw them a few seconds ago", cobra.NoArgs, func(ctx context.Context, s *session, _ []string) error {
 		out, err := s.listSessions(ctx, r)
 		if err != nil {
 			return err
@@ -103,12 +103,12 @@ func sessionList() *cobra.Command {
 			}
 		}
 		return s.Print(out, func(w io.Writer) {
-			WriteRow(w, "GATEWAY", "TSIH", "INITIATOR", "FROM", "TARGET", "SINCE", "DEPTH", "COMMANDS", "READ", "WRITTEN", "FAILED", "ABORTED")
+			writeRow(w, "GATEWAY", "TSIH", "INITIATOR", "FROM", "TARGET", "SINCE", "DEPTH", "COMMANDS", "READ", "WRITTEN", "FAILED", "ABORTED")
 			for _, o := range out {
-				WriteRow(w, o.Gateway, o.TSIH, o.Initiator, o.from(), format.OrDash(o.Target), format.Age(o.SinceUnixMs), o.depth(), o.Commands,
+				writeRow(w, o.Gateway, o.TSIH, o.Initiator, o.from(), format.OrDash(o.Target), format.Age(o.SinceUnixMs), o.depth(), o.Commands,
 					format.Size(o.ReadBytes), format.Size(o.WriteBytes), o.Failed, o.Aborted)
 				if keys {
-					WriteRow(w, "", "", keysText(o.Keys))
+					writeRow(w, "", "", keysText(o.Keys))
 				}
 			}
 		})

@@ -16,7 +16,7 @@ import (
 
 // snapshotCommand returns the command "volume snapshot".
 func snapshotCommand() *cobra.Command {
-	group := NewGroup("snapshot", "Take, list, schedule and delete snapshots", snapshotCreate(), snapshotList(), snapshotShow(), snapshotDelete(), snapshotSchedule())
+	group := newGroup("snapshot", "Take, list, schedule and delete snapshots", snapshotCreate(), snapshotList(), snapshotShow(), snapshotDelete(), snapshotSchedule())
 	group.Aliases = []string{"snap", "snapshots"}
 	return group
 }
@@ -73,8 +73,8 @@ func parseVolumes(arg string) ([]string, error) {
 	return names, nil
 }
 
-// ParseSnapshotName reads VOLUME@NAME.
-func ParseSnapshotName(arg string) (volume, name string, err error) {
+// parseSnapshotName reads VOLUME@NAME.
+func parseSnapshotName(arg string) (volume, name string, err error) {
 	volume, name, _ = strings.Cut(arg, "@")
 	if volume == "" || name == "" || strings.Contains(name, "@") {
 		return "", "", fmt.Errorf("%q names no snapshot: give VOLUME@NAME, as ashlar volume snapshot list shows it", arg)
@@ -83,7 +83,7 @@ func ParseSnapshotName(arg string) (volume, name string, err error) {
 }
 
 // findSnapshot returns the snapshot with a name, without its space.
-func findSnapshot(ctx context.Context, s *Session, volume, name string) (*metav1.Snapshot, error) {
+func findSnapshot(ctx context.Context, s *session, volume, name string) (*metav1.Snapshot, error) {
 	ctx, cancel := context.WithTimeout(ctx, s.Timeout)
 	defer cancel()
 	return s.Admin.ShowSnapshot(ctx, &metav1.ShowSnapshotRequest{Volume: volume, Name: name, NoSpace: true})
@@ -94,8 +94,8 @@ const snapshotTimeout = time.Minute
 
 func snapshotCreate() *cobra.Command {
 	name := ""
-	c := NewCommand("create VOLUME[,VOLUME...] --name NAME", "Take a snapshot of up to 64 volumes at one instant, while hosts write", cobra.ExactArgs(1),
-		func(ctx context.Context, s *Session, args []string) error {
+	c := newCommand("create VOLUME[,VOLUME...] --name NAME", "Take a snapshot of up to 64 volumes at one instant, while hosts write", cobra.ExactArgs(1),
+		func(ctx context.Context, s *session, args []string) error {
 			arg, at, named := strings.Cut(args[0], "@")
 			switch {
 			case named && name != "" && name != at:
@@ -116,7 +116,7 @@ func snapshotCreate() *cobra.Command {
 			out := newSnapshotsOut(r.GetSnapshots())
 			return s.Print(out, func(w io.Writer) {
 				for i := range out {
-					WriteRow(w, "snapshot "+out[i].String()+" taken")
+					writeRow(w, "snapshot "+out[i].String()+" taken")
 				}
 			})
 		})
@@ -124,7 +124,7 @@ func snapshotCreate() *cobra.Command {
 		"The first snapshot of a cluster finishes its upgrade: after it no daemon can go back to a release without snapshots."
 	c.Example = "  ashlar volume snapshot create vm-1 --name before-upgrade\n  ashlar volume snapshot create db,db-log --name monday"
 	c.Flags().StringVar(&name, "name", "", "`NAME` of the snapshot, the same for each volume")
-	SetDefaultTimeout(c, snapshotTimeout)
+	setDefaultTimeout(c, snapshotTimeout)
 	return c
 }
 
@@ -140,8 +140,8 @@ const snapshotSpaceHelp = "USED is the data in a snapshot. UNIQUE is the data th
 	"Both count one copy, and no data that the snapshot inherits. A snapshot that is a base frees its data with its last clone."
 
 func snapshotList() *cobra.Command {
-	c := NewCommand("list [VOLUME]", "List the snapshots of a volume with their space, or those of all volumes", cobra.MaximumNArgs(1),
-		func(ctx context.Context, s *Session, args []string) error {
+	c := newCommand("list [VOLUME]", "List the snapshots of a volume with their space, or those of all volumes", cobra.MaximumNArgs(1),
+		func(ctx context.Context, s *session, args []string) error {
 			r, err := s.Admin.ListSnapshots(ctx, &metav1.ListSnapshotsRequest{Volume: strings.Join(args, "")})
 			if err != nil {
 				return err
@@ -152,10 +152,10 @@ func snapshotList() *cobra.Command {
 			out := newSnapshotsOut(r.GetSnapshots())
 			return s.Print(out, func(w io.Writer) {
 				columns := 4 + 2*len(args)
-				WriteRow(w, []any{"SNAPSHOT", "TAKEN", "STATE", "SIZE", "USED", "UNIQUE"}[:columns]...)
+				writeRow(w, []any{"SNAPSHOT", "TAKEN", "STATE", "SIZE", "USED", "UNIQUE"}[:columns]...)
 				for i := range out {
 					o := &out[i]
-					WriteRow(w, []any{o, localTime(o.CreatedUnixMs), o.State, format.Size(o.SizeBytes), bytesText(o.UsedBytes), bytesText(o.UniqueBytes)}[:columns]...)
+					writeRow(w, []any{o, localTime(o.CreatedUnixMs), o.State, format.Size(o.SizeBytes), bytesText(o.UsedBytes), bytesText(o.UniqueBytes)}[:columns]...)
 				}
 			})
 		})
@@ -164,8 +164,8 @@ func snapshotList() *cobra.Command {
 }
 
 func snapshotShow() *cobra.Command {
-	c := NewCommand("show VOLUME@NAME", "Show a snapshot with its space", cobra.ExactArgs(1), func(ctx context.Context, s *Session, args []string) error {
-		volume, name, err := ParseSnapshotName(args[0])
+	c := newCommand("show VOLUME@NAME", "Show a snapshot with its space", cobra.ExactArgs(1), func(ctx context.Context, s *session, args []string) error {
+		volume, name, err := parseSnapshotName(args[0])
 		if err != nil {
 			return err
 		}
@@ -178,15 +178,15 @@ func snapshotShow() *cobra.Command {
 			s.Err.Note("The space is not counted yet: see ashlar volume snapshot list %s", volume)
 		}
 		return s.Print(o, func(w io.Writer) {
-			WriteField(w, "Snapshot", &o)
-			WriteField(w, "State", o.State)
-			WriteField(w, "Taken", localTime(o.CreatedUnixMs)+", "+format.Age(o.CreatedUnixMs))
-			WriteField(w, "Together with", format.List(o.Together))
-			WriteField(w, "Base of", format.List(o.Clones))
-			WriteField(w, "Scheduled", format.YesNo(o.Scheduled))
-			WriteField(w, "Size", format.Size(o.SizeBytes))
-			WriteField(w, "Used", bytesText(o.UsedBytes))
-			WriteField(w, "Unique", bytesText(o.UniqueBytes))
+			writeField(w, "Snapshot", &o)
+			writeField(w, "State", o.State)
+			writeField(w, "Taken", localTime(o.CreatedUnixMs)+", "+format.Age(o.CreatedUnixMs))
+			writeField(w, "Together with", format.List(o.Together))
+			writeField(w, "Base of", format.List(o.Clones))
+			writeField(w, "Scheduled", format.YesNo(o.Scheduled))
+			writeField(w, "Size", format.Size(o.SizeBytes))
+			writeField(w, "Used", bytesText(o.UsedBytes))
+			writeField(w, "Unique", bytesText(o.UniqueBytes))
 		})
 	})
 	c.Long = c.Short + ".\n\n" + snapshotSpaceHelp
@@ -201,11 +201,11 @@ type deletedSnapshotsOut struct {
 
 func snapshotDelete() *cobra.Command {
 	q := &metav1.DeleteSnapshotRequest{}
-	c := NewCommand("delete VOLUME[,VOLUME...]@NAME", "Delete a snapshot for good; its space comes back in the background", cobra.ExactArgs(1),
-		func(ctx context.Context, s *Session, args []string) (err error) {
+	c := newCommand("delete VOLUME[,VOLUME...]@NAME", "Delete a snapshot for good; its space comes back in the background", cobra.ExactArgs(1),
+		func(ctx context.Context, s *session, args []string) (err error) {
 			volumes, text := args[0], "snapshots of "+args[0]+" without a record"
 			if !q.GetUnrecorded() {
-				if volumes, q.Name, err = ParseSnapshotName(args[0]); err != nil {
+				if volumes, q.Name, err = parseSnapshotName(args[0]); err != nil {
 					return err
 				}
 				text = "snapshot " + args[0]
@@ -220,7 +220,7 @@ func snapshotDelete() *cobra.Command {
 			if n := len(r.GetPendingCopysets()); n > 0 {
 				s.Err.Note("%d copysets have not answered yet, and keep their space until they do: see ashlar cluster status", n)
 			}
-			return s.Print(deletedSnapshotsOut{args[0], OrEmpty(r.GetPendingCopysets())}, func(w io.Writer) { WriteRow(w, text+" deleted") })
+			return s.Print(deletedSnapshotsOut{args[0], orEmpty(r.GetPendingCopysets())}, func(w io.Writer) { writeRow(w, text+" deleted") })
 		})
 	c.Example = "  ashlar volume snapshot delete vm-1@before-upgrade\n  ashlar volume snapshot delete db,db-log@monday"
 	c.Flags().BoolVar(&q.Force, "force", false, "delete the snapshot although an export holds it; the export fails")

@@ -33,7 +33,7 @@ func (h holdingClient) ReadSnapshot(ctx context.Context, q *metav1.ReadSnapshotR
 }
 
 // holdSnapshot keeps a snapshot from being deleted until release is called, also while the session reads nothing.
-func holdSnapshot(ctx context.Context, s *Session, m *metav1.Snapshot) (release func(), err error) {
+func holdSnapshot(ctx context.Context, s *session, m *metav1.Snapshot) (release func(), err error) {
 	end, err := keepHold(ctx, s, m)
 	if err != nil {
 		return nil, err
@@ -47,7 +47,7 @@ func holdSnapshot(ctx context.Context, s *Session, m *metav1.Snapshot) (release 
 }
 
 // keepHold takes a hold and renews it until release is called. An older metaserver takes its calls for reads of nothing.
-func keepHold(ctx context.Context, s *Session, m *metav1.Snapshot) (release func(), err error) {
+func keepHold(ctx context.Context, s *session, m *metav1.Snapshot) (release func(), err error) {
 	h := holdingClient{s.Admin, rand.Text()}
 	call := func(ctx context.Context, timeout time.Duration, release bool) error {
 		ctx, cancel := context.WithTimeout(ctx, timeout)

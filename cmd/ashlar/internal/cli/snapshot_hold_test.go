@@ -35,7 +35,7 @@ func (l *holdLog) ReadSnapshot(ctx context.Context, q *metav1.ReadSnapshotReques
 func TestStalledExportRenewsItsHold(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := &holdLog{last: map[string]time.Time{}}
-		s := &Session{Admin: l, Timeout: time.Minute}
+		s := &session{Admin: l, Timeout: time.Minute}
 		ctx, interrupt := context.WithCancel(t.Context())
 		defer interrupt()
 		release, err := keepHold(ctx, s, &metav1.Snapshot{VolumeId: 1, Cut: 2})

@@ -49,8 +49,8 @@ Weekly snapshots are taken on Monday, monthly ones on the first day of the month
 
 func snapshotSchedule() *cobra.Command {
 	q, every, off := &metav1.SetScheduleRequest{}, "", false
-	c := NewCommand("schedule [VOLUME[,VOLUME...]]", "Take snapshots at fixed times and delete the old ones, or list the schedules", cobra.MaximumNArgs(1),
-		func(ctx context.Context, s *Session, args []string) (err error) {
+	c := newCommand("schedule [VOLUME[,VOLUME...]]", "Take snapshots at fixed times and delete the old ones, or list the schedules", cobra.MaximumNArgs(1),
+		func(ctx context.Context, s *session, args []string) (err error) {
 			if len(args) > 0 {
 				if q.Volumes, err = parseVolumes(args[0]); err != nil {
 					return err
@@ -82,7 +82,7 @@ func snapshotSchedule() *cobra.Command {
 	c.Flags().StringVar(&q.Keep, "keep", "", "`RULES` for the snapshots that stay, such as 24h,7d,4w")
 	c.Flags().BoolVar(&q.DeleteSnapshots, "delete-snapshots", false, "let the new rules delete scheduled snapshots that are kept now")
 	c.Flags().BoolVar(&off, "off", false, "take the volumes out of their schedules; their snapshots stay")
-	SetDefaultTimeout(c, snapshotTimeout)
+	setDefaultTimeout(c, snapshotTimeout)
 	return c
 }
 
@@ -97,14 +97,14 @@ func parseEvery(text string) (seconds uint64, months uint32, err error) {
 	case unit == "mo":
 		return n * 30 * day, uint32(n), nil
 	}
-	span, err := ParseDurationFlag("every", text)
+	span, err := parseDurationFlag("every", text)
 	if err != nil {
 		return 0, 0, fmt.Errorf("--every %q: give a time with its unit, such as 15m, 1h, 1d, 1w or 1mo", text)
 	}
 	return uint64(span / time.Second), 0, nil
 }
 
-func removeSchedule(ctx context.Context, s *Session, q *metav1.SetScheduleRequest) error {
+func removeSchedule(ctx context.Context, s *session, q *metav1.SetScheduleRequest) error {
 	r, err := s.Admin.SetSchedule(ctx, q)
 	if err != nil {
 		return err
@@ -117,7 +117,7 @@ func removeSchedule(ctx context.Context, s *Session, q *metav1.SetScheduleReques
 }
 
 // setSchedule sets a schedule, and says what it replaces and deletes.
-func setSchedule(ctx context.Context, s *Session, q *metav1.SetScheduleRequest) error {
+func setSchedule(ctx context.Context, s *session, q *metav1.SetScheduleRequest) error {
 	before, err := s.Admin.ListSchedules(ctx, &metav1.ListSchedulesRequest{})
 	if err != nil {
 		return err
@@ -142,7 +142,7 @@ func setSchedule(ctx context.Context, s *Session, q *metav1.SetScheduleRequest) 
 }
 
 // noteReplaced says which of the volumes have left an old schedule, and which others stay in it.
-func noteReplaced(s *Session, old *metav1.Schedule, volumes []string) {
+func noteReplaced(s *session, old *metav1.Schedule, volumes []string) {
 	var left, stay []string
 	for _, v := range old.GetVolumes() {
 		if slices.Contains(volumes, v) {
@@ -161,7 +161,7 @@ func noteReplaced(s *Session, old *metav1.Schedule, volumes []string) {
 }
 
 // listSchedules prints the schedules that have one of the volumes, or all.
-func listSchedules(ctx context.Context, s *Session, volumes []string) error {
+func listSchedules(ctx context.Context, s *session, volumes []string) error {
 	for _, v := range volumes { // a name that is misspelt must not look like a volume without a schedule
 		if _, err := s.Admin.ShowVolume(ctx, &metav1.ShowVolumeRequest{Name: v}); err != nil {
 			return err
@@ -177,7 +177,7 @@ func listSchedules(ctx context.Context, s *Session, volumes []string) error {
 	return printSchedules(s, r)
 }
 
-func printSchedules(s *Session, r *metav1.ListSchedulesReply) error {
+func printSchedules(s *session, r *metav1.ListSchedulesReply) error {
 	out := []scheduleOut{}
 	for _, c := range r.GetSchedules() {
 		out = append(out, scheduleOut{
@@ -186,9 +186,9 @@ func printSchedules(s *Session, r *metav1.ListSchedulesReply) error {
 		})
 	}
 	return s.Print(out, func(w io.Writer) {
-		WriteRow(w, "VOLUMES", "EVERY", "KEEP", "LAST", "NEXT", "ERROR")
+		writeRow(w, "VOLUMES", "EVERY", "KEEP", "LAST", "NEXT", "ERROR")
 		for i, c := range out {
-			WriteRow(w, strings.Join(c.Volumes, ","), adminapi.ScheduleText(r.GetSchedules()[i]), c.Keep, localTime(c.LastUnixMs), localTime(c.NextUnixMs), format.OrDash(c.Error))
+			writeRow(w, strings.Join(c.Volumes, ","), adminapi.ScheduleText(r.GetSchedules()[i]), c.Keep, localTime(c.LastUnixMs), localTime(c.NextUnixMs), format.OrDash(c.Error))
 		}
 	})
 }

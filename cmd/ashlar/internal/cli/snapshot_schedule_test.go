@@ -43,10 +43,10 @@ func (c *scheduleFake) SetSchedule(context.Context, *metav1.SetScheduleRequest, 
 // metaserver that would ignore it.
 func TestSetScheduleSaysWhatChanges(t *testing.T) {
 	var out, notes bytes.Buffer
-	ctx, stderr := StartStatus(t.Context(), &out, &notes, false)
+	ctx, stderr := startStatus(t.Context(), &out, &notes, false)
 	defer stderr.Stop()
 	c := &scheduleFake{}
-	s := &Session{Admin: c, Out: &out, Err: stderr}
+	s := &session{Admin: c, Out: &out, Err: stderr}
 	q := &metav1.SetScheduleRequest{Volumes: []string{"db"}, EverySeconds: 24 * 3600, TimeOfDay: "02:00", Keep: "7d"}
 	if err := setSchedule(ctx, s, q); err == nil || c.set {
 		t.Errorf("an older metaserver has got a time of day: %v", err)

@@ -71,42 +71,42 @@ func newTargetOut(t *metav1.Target) targetOut {
 }
 
 func targetCommand() *cobra.Command {
-	return NewGroup("target", "Create targets, map volumes into them, and set their access lists",
+	return newGroup("target", "Create targets, map volumes into them, and set their access lists",
 		targetCreate(), targetList(), targetShow(), targetDelete(), targetMap(), targetUnmap(), targetAllow(), targetDeny(), targetRedirect())
 }
 
 // printTarget prints one target.
-func (s *Session) printTarget(t *metav1.Target, err error) error {
+func (s *session) printTarget(t *metav1.Target, err error) error {
 	if err != nil {
 		return err
 	}
 	return s.showTarget(newTargetOut(t))
 }
 
-func (s *Session) showTarget(o targetOut) error {
+func (s *session) showTarget(o targetOut) error {
 	s.warnPendingGateways(o.PendingGateways)
 	s.warnPendingCopysets(o.PendingCopysets, "writes that were under way may still land there")
 	return s.Print(o, func(w io.Writer) {
-		WriteField(w, "IQN", o.IQN)
-		WriteField(w, "Created", format.Age(o.CreatedUnixMs))
+		writeField(w, "IQN", o.IQN)
+		writeField(w, "Created", format.Age(o.CreatedUnixMs))
 		for _, l := range o.LUNs {
 			note := ""
 			if l.ReadOnly {
 				note = " (read-only)"
 			}
-			WriteField(w, fmt.Sprintf("LUN %d", l.LUN), l.Volume+note)
+			writeField(w, fmt.Sprintf("LUN %d", l.LUN), l.Volume+note)
 		}
 		for _, i := range o.Initiators {
-			WriteField(w, "Allowed", i.Name+authText(i))
+			writeField(w, "Allowed", i.Name+authText(i))
 		}
 		if len(o.Initiators) == 0 {
-			WriteField(w, "Allowed", "no initiator: see ashlar target allow")
+			writeField(w, "Allowed", "no initiator: see ashlar target allow")
 		}
 		for _, r := range o.Redirects {
-			WriteField(w, "Redirect", redirectText(r))
+			writeField(w, "Redirect", redirectText(r))
 		}
 		for _, i := range o.Sessions {
-			WriteField(w, "Session", fmt.Sprintf("%s from %s at %s, %s, %d commands (%s in flight, %d failed, %d aborted), %s read, %s written",
+			writeField(w, "Session", fmt.Sprintf("%s from %s at %s, %s, %d commands (%s in flight, %d failed, %d aborted), %s read, %s written",
 				i.Initiator, i.from(), i.Gateway, format.Age(i.SinceUnixMs), i.Commands, i.depth(), i.Failed, i.Aborted,
 				format.Size(i.ReadBytes), format.Size(i.WriteBytes)))
 		}
@@ -114,14 +114,14 @@ func (s *Session) showTarget(o targetOut) error {
 }
 
 // warnPendingGateways reports gateways that have not confirmed a change. The change is in force everywhere else.
-func (s *Session) warnPendingGateways(gateways []string) {
+func (s *session) warnPendingGateways(gateways []string) {
 	for _, g := range gateways {
 		_, _ = fmt.Fprintf(s.Err, "gateway %s has not confirmed the change; it takes it over when it reaches a metaserver\n", g)
 	}
 }
 
 // warnPendingCopysets reports copysets that do not know a change yet. meanwhile is the effect until they do.
-func (s *Session) warnPendingCopysets(copysets []uint64, meanwhile string) {
+func (s *session) warnPendingCopysets(copysets []uint64, meanwhile string) {
 	if len(copysets) > 0 {
 		_, _ = fmt.Fprintf(s.Err, "copysets %d have not been told of the change; they are told when they have a quorum, and until then %s\n",
 			copysets, meanwhile)
@@ -144,7 +144,7 @@ func authText(i initiatorOut) string {
 }
 
 func targetCreate() *cobra.Command {
-	c := NewCommand("create IQN", "Create a target", cobra.ExactArgs(1), func(ctx context.Context, s *Session, args []string) error {
+	c := newCommand("create IQN", "Create a target", cobra.ExactArgs(1), func(ctx context.Context, s *session, args []string) error {
 		return s.printTarget(s.Admin.CreateTarget(ctx, &metav1.CreateTargetRequest{Iqn: args[0]}))
 	})
 	c.Example = "  ashlar target create iqn.2026-12.com.example:vm-1"
@@ -152,7 +152,7 @@ func targetCreate() *cobra.Command {
 }
 
 func targetList() *cobra.Command {
-	return NewCommand("list", "List the targets", cobra.NoArgs, func(ctx context.Context, s *Session, _ []string) error {
+	return newCommand("list", "List the targets", cobra.NoArgs, func(ctx context.Context, s *session, _ []string) error {
 		r, err := s.Admin.ListTargets(ctx, &metav1.ListTargetsRequest{})
 		if err != nil {
 			return err
@@ -162,16 +162,16 @@ func targetList() *cobra.Command {
 			out = append(out, newTargetOut(t))
 		}
 		return s.Print(out, func(w io.Writer) {
-			WriteRow(w, "IQN", "LUNS", "INITIATORS")
+			writeRow(w, "IQN", "LUNS", "INITIATORS")
 			for _, t := range out {
-				WriteRow(w, t.IQN, len(t.LUNs), len(t.Initiators))
+				writeRow(w, t.IQN, len(t.LUNs), len(t.Initiators))
 			}
 		})
 	})
 }
 
 func targetShow() *cobra.Command {
-	return NewCommand("show IQN", "Show a target and its sessions", cobra.ExactArgs(1), func(ctx context.Context, s *Session, args []string) error {
+	return newCommand("show IQN", "Show a target and its sessions", cobra.ExactArgs(1), func(ctx context.Context, s *session, args []string) error {
 		t, err := s.Admin.ShowTarget(ctx, &metav1.ShowTargetRequest{Iqn: args[0]})
 		if err != nil {
 			return err
@@ -186,7 +186,7 @@ func targetShow() *cobra.Command {
 }
 
 func targetDelete() *cobra.Command {
-	c := NewCommand("delete IQN", "Delete a target without LUNs", cobra.ExactArgs(1), func(ctx context.Context, s *Session, args []string) error {
+	c := newCommand("delete IQN", "Delete a target without LUNs", cobra.ExactArgs(1), func(ctx context.Context, s *session, args []string) error {
 		r, err := s.Admin.DeleteTarget(ctx, &metav1.DeleteTargetRequest{Iqn: args[0]})
 		if err != nil {
 			return err
@@ -200,8 +200,8 @@ func targetDelete() *cobra.Command {
 
 func targetMap() *cobra.Command {
 	q := &metav1.MapLUNRequest{}
-	c := NewCommand("map IQN --lun N --volume NAME", "Make a volume a LUN of a target", cobra.ExactArgs(1),
-		func(ctx context.Context, s *Session, args []string) error {
+	c := newCommand("map IQN --lun N --volume NAME", "Make a volume a LUN of a target", cobra.ExactArgs(1),
+		func(ctx context.Context, s *session, args []string) error {
 			q.Iqn = args[0]
 			return s.printTarget(s.Admin.MapLUN(ctx, q))
 		})
@@ -209,15 +209,15 @@ func targetMap() *cobra.Command {
 	c.Flags().Uint32Var(&q.Lun, "lun", 0, "`LUN`, 0 to 255")
 	c.Flags().StringVar(&q.Volume, "volume", "", "`NAME` of the volume")
 	c.Flags().BoolVar(&q.ReadOnly, "read-only", false, "refuse writes")
-	RequireFlag(c, "lun")
-	RequireFlag(c, "volume")
+	requireFlag(c, "lun")
+	requireFlag(c, "volume")
 	return c
 }
 
 func targetUnmap() *cobra.Command {
 	q := &metav1.UnmapLUNRequest{}
-	c := NewCommand("unmap IQN --lun N", "Take a volume out of a target", cobra.ExactArgs(1),
-		func(ctx context.Context, s *Session, args []string) error {
+	c := newCommand("unmap IQN --lun N", "Take a volume out of a target", cobra.ExactArgs(1),
+		func(ctx context.Context, s *session, args []string) error {
 			q.Iqn = args[0]
 			hosts := s.loggedInHosts(ctx, q.GetIqn(), "")
 			t, err := s.Admin.UnmapLUN(ctx, q)
@@ -228,7 +228,7 @@ func targetUnmap() *cobra.Command {
 		})
 	c.Example = "  ashlar target unmap iqn.2026-12.com.example:vm-1 --lun 0"
 	c.Flags().Uint32Var(&q.Lun, "lun", 0, "`LUN`, 0 to 255")
-	RequireFlag(c, "lun")
+	requireFlag(c, "lun")
 	return c
 }
 
@@ -236,20 +236,20 @@ func targetAllow() *cobra.Command {
 	i := &metav1.Initiator{}
 	var secretFile, oldFile, mutualFile string
 	var long bool
-	c := NewCommand("allow IQN --initiator NAME", "Give an initiator access to a target, in place of its former access", cobra.ExactArgs(1),
-		func(ctx context.Context, s *Session, args []string) error {
+	c := newCommand("allow IQN --initiator NAME", "Give an initiator access to a target, in place of its former access", cobra.ExactArgs(1),
+		func(ctx context.Context, s *session, args []string) error {
 			if (i.ChapUser == "") != (secretFile == "") || (i.MutualUser == "") != (mutualFile == "") {
 				return errors.New("a CHAP user and the file with its secret go together: give --chap-user and --chap-secret-file, " +
 					"and for mutual CHAP --mutual-user and --mutual-secret-file too")
 			}
 			var err error
-			if i.ChapSecret, err = ReadSecret(ctx, "--chap-secret-file", secretFile); err != nil {
+			if i.ChapSecret, err = readSecret(ctx, "--chap-secret-file", secretFile); err != nil {
 				return err
 			}
-			if i.ChapOldSecret, err = ReadSecret(ctx, "--chap-old-secret-file", oldFile); err != nil {
+			if i.ChapOldSecret, err = readSecret(ctx, "--chap-old-secret-file", oldFile); err != nil {
 				return err
 			}
-			if i.MutualSecret, err = ReadSecret(ctx, "--mutual-secret-file", mutualFile); err != nil {
+			if i.MutualSecret, err = readSecret(ctx, "--mutual-secret-file", mutualFile); err != nil {
 				return err
 			}
 			open := i.GetChapUser() == "" && s.requiresCHAP(ctx, args[0], i.GetName())
@@ -268,12 +268,12 @@ func targetAllow() *cobra.Command {
 	c.Flags().BoolVar(&long, "long-secrets", false, "permit secrets of more than 16 bytes, which Windows does not take")
 	c.Flags().StringVar(&i.MutualUser, "mutual-user", "", "`USER` with which the target proves itself")
 	c.Flags().StringVar(&mutualFile, "mutual-secret-file", "", "`FILE` with the secret of the target, 12 to 16 bytes, not the one of the initiator")
-	RequireFlag(c, "initiator")
+	requireFlag(c, "initiator")
 	return c
 }
 
 // requiresCHAP tells whether the entry of an initiator requires CHAP.
-func (s *Session) requiresCHAP(ctx context.Context, iqn, initiator string) bool {
+func (s *session) requiresCHAP(ctx context.Context, iqn, initiator string) bool {
 	t, err := s.Admin.ShowTarget(ctx, &metav1.ShowTargetRequest{Iqn: iqn})
 	return err == nil && slices.ContainsFunc(t.GetInitiators(), func(i *metav1.Initiator) bool {
 		return strings.EqualFold(i.GetName(), initiator) && i.GetChapUser() != ""
@@ -287,8 +287,8 @@ func allowsHost(t *metav1.Target, host string) bool {
 
 func targetDeny() *cobra.Command {
 	q := &metav1.DenyInitiatorRequest{}
-	c := NewCommand("deny IQN --initiator NAME", "Revoke an initiator's access to a target", cobra.ExactArgs(1),
-		func(ctx context.Context, s *Session, args []string) error {
+	c := newCommand("deny IQN --initiator NAME", "Revoke an initiator's access to a target", cobra.ExactArgs(1),
+		func(ctx context.Context, s *session, args []string) error {
 			q.Iqn = args[0]
 			hosts := s.loggedInHosts(ctx, q.GetIqn(), q.GetInitiator())
 			t, err := s.Admin.DenyInitiator(ctx, q)
@@ -299,7 +299,7 @@ func targetDeny() *cobra.Command {
 		})
 	c.Example = "  ashlar target deny iqn.2026-12.com.example:vm-1 --initiator iqn.1991-05.com.microsoft:host-1"
 	c.Flags().StringVar(&q.Initiator, "initiator", "", "iSCSI `NAME` of the initiator, or * for the entry that lets any in")
-	RequireFlag(c, "initiator")
+	requireFlag(c, "initiator")
 	return c
 }
 
@@ -318,8 +318,8 @@ func redirectText(r redirectOut) string {
 func targetRedirect() *cobra.Command {
 	q := &metav1.RedirectTargetRequest{Redirect: &metav1.Redirect{}}
 	off := false
-	c := NewCommand("redirect IQN --to HOST:PORT | --off", "Send the initiators of a target to another gateway when they log in", cobra.ExactArgs(1),
-		func(ctx context.Context, s *Session, args []string) error {
+	c := newCommand("redirect IQN --to HOST:PORT | --off", "Send the initiators of a target to another gateway when they log in", cobra.ExactArgs(1),
+		func(ctx context.Context, s *session, args []string) error {
 			if off == (q.Redirect.GetAddress() != "") {
 				return errors.New("say where initiators are sent with --to HOST:PORT, or end a redirect with --off")
 			}
@@ -338,8 +338,8 @@ func targetRedirect() *cobra.Command {
 const hostsShown = 10
 
 // loggedInHosts returns the hosts that are logged in to a target. An initiator that is not empty or "*" selects one of them.
-// Without an answer users returns none: the change itself matters more.
-func (s *Session) loggedInHosts(ctx context.Context, target, initiator string) []string {
+// Without an answer it returns none: the change itself matters more.
+func (s *session) loggedInHosts(ctx context.Context, target, initiator string) []string {
 	if initiator == "*" {
 		initiator = ""
 	}
@@ -358,7 +358,7 @@ func (s *Session) loggedInHosts(ctx context.Context, target, initiator string) [
 }
 
 // warnAffectedHosts names the hosts that a change has taken something from.
-func (s *Session) warnAffectedHosts(what string, hosts []string) {
+func (s *session) warnAffectedHosts(what string, hosts []string) {
 	if len(hosts) == 0 {
 		return
 	}

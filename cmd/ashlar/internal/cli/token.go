@@ -37,7 +37,7 @@ type tokenOut struct {
 }
 
 // printToken prints a token alone on stdout, so that a pipe can take it. The advice goes to stderr.
-func printToken(s *Session, r *metav1.InviteReply, advice string) error {
+func printToken(s *session, r *metav1.InviteReply, advice string) error {
 	defer s.Err.Note("%s The token is shown only now, and ends: %s.", advice, utcTime(r.GetExpiresUnixMs()))
-	return s.Print(tokenOut{r.GetInvitation(), r.GetExpiresUnixMs()}, func(w io.Writer) { WriteRow(w, r.GetInvitation()) })
+	return s.Print(tokenOut{r.GetInvitation(), r.GetExpiresUnixMs()}, func(w io.Writer) { writeRow(w, r.GetInvitation()) })
 }

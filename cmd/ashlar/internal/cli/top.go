@@ -52,11 +52,11 @@ type topScreen struct {
 	summary  string
 }
 
-// TopCommand returns the command "top".
-func TopCommand() *cobra.Command {
+// topCommand returns the command "top".
+func topCommand() *cobra.Command {
 	var once bool
 	var sort string
-	c := NewCommand("top", "Watch the busiest volumes, the gateways and the disks", cobra.NoArgs, func(ctx context.Context, s *Session, _ []string) error {
+	c := newCommand("top", "Watch the busiest volumes, the gateways and the disks", cobra.NoArgs, func(ctx context.Context, s *session, _ []string) error {
 		order := topOrders[sort]
 		if order == nil {
 			return fmt.Errorf("--sort %q: choose iops, bytes, p99 or waiting", sort)
@@ -71,8 +71,8 @@ func TopCommand() *cobra.Command {
 		s.Err.Stop() // the screen tells of a metaserver that does not answer
 		return watchScreen(ctx, s, first, order)
 	})
-	MarkLongRunning(c)
-	SetDefaultTimeout(c, CallTimeout)
+	markLongRunning(c)
+	setDefaultTimeout(c, callTimeout)
 	c.Long = c.Short + ".\n\nAt a terminal the view refreshes every 2 s until Ctrl-C. Elsewhere it is printed once."
 	c.Example = "  ashlar top\n  ashlar top --sort p99 --once"
 	c.Flags().BoolVar(&once, "once", false, "print the view once")
@@ -80,7 +80,7 @@ func TopCommand() *cobra.Command {
 	return c
 }
 
-func fetchScreen(ctx context.Context, s *Session, order func(statsOut) float64, limit time.Duration) (*topScreen, error) {
+func fetchScreen(ctx context.Context, s *session, order func(statsOut) float64, limit time.Duration) (*topScreen, error) {
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
 	st, err := s.Admin.ClusterStatus(ctx, &metav1.ClusterStatusRequest{})
@@ -92,7 +92,7 @@ func fetchScreen(ctx context.Context, s *Session, order func(statsOut) float64, 
 		return nil, err
 	}
 	o := &topScreen{
-		Healthy: st.GetHealthy(), Problems: OrEmpty(st.GetProblems()),
+		Healthy: st.GetHealthy(), Problems: orEmpty(st.GetProblems()),
 		Volumes: newStatsOut(r.GetVolumes()), Gateways: newStatsOut(r.GetGateways()), Disks: newStatsOut(r.GetDisks()),
 	}
 	for _, list := range [][]statsOut{o.Volumes, o.Gateways, o.Disks} {
@@ -111,7 +111,7 @@ func fetchScreen(ctx context.Context, s *Session, order func(statsOut) float64, 
 func (o *topScreen) write(w io.Writer, lines int) {
 	shown := o.Problems[:min(len(o.Problems), topAlarmsMax)]
 	for _, line := range append([]string{o.summary}, shown...) {
-		WriteRow(w, strings.ReplaceAll(line, "\t", " "))
+		writeRow(w, strings.ReplaceAll(line, "\t", " "))
 	}
 	const frames = 3 * 3 // a gap, a head and a count of the rest, for each table
 	room := max(lines-1-len(shown)-frames, 3)
@@ -125,7 +125,7 @@ func (o *topScreen) write(w io.Writer, lines int) {
 }
 
 // watchScreen draws the view until ctx ends.
-func watchScreen(ctx context.Context, s *Session, o *topScreen, order func(statsOut) float64) error {
+func watchScreen(ctx context.Context, s *session, o *topScreen, order func(statsOut) float64) error {
 	_, _ = io.WriteString(s.Out, ansiEnter)
 	defer io.WriteString(s.Out, ansiLeave) //nolint:errcheck // the terminal is gone then
 	tick := time.NewTicker(topRefresh)

@@ -25,7 +25,7 @@ func (e *usageError) Unwrap() error { return e.err }
 // Invariant: cobra alone decides whether a command line is accepted. The error that is shown wraps cobra's.
 func ExplainUsageErrors(root *cobra.Command) {
 	if !root.HasParent() {
-		root.SetFlagErrorFunc(ExplainFlagError)
+		root.SetFlagErrorFunc(explainFlagError)
 		makeHelpStrict(root)
 	}
 	check := root.Args
@@ -126,8 +126,8 @@ func makeHelpStrict(root *cobra.Command) {
 	}
 }
 
-// ExplainFlagError explains the error of a flag.
-func ExplainFlagError(c *cobra.Command, err error) error {
+// explainFlagError explains the error of a flag.
+func explainFlagError(c *cobra.Command, err error) error {
 	if c.HasSubCommands() && len(c.Flags().Args()) > 0 {
 		return &usageError{unknownCommand(c, c.Flags().Args()), err} // the flag belongs to the unknown subcommand
 	}

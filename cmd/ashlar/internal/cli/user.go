@@ -24,15 +24,15 @@ type userOut struct {
 }
 
 func userCommand() *cobra.Command {
-	return NewGroup("user", "Give administrators their tokens, list and remove them",
+	return newGroup("user", "Give administrators their tokens, list and remove them",
 		userCreate(), userList(), userPassword(), userRemove())
 }
 
 func userCreate() *cobra.Command {
 	q, expires := &metav1.CreateUserRequest{}, ""
-	c := NewCommand("create USER", "Create a user, and print the token", cobra.ExactArgs(1), func(ctx context.Context, s *Session, args []string) error {
+	c := newCommand("create USER", "Create a user, and print the token", cobra.ExactArgs(1), func(ctx context.Context, s *session, args []string) error {
 		if q.Name = args[0]; expires != "never" {
-			life, err := ParseDurationFlag("expires", expires)
+			life, err := parseDurationFlag("expires", expires)
 			if err != nil {
 				return fmt.Errorf("%w, or never", err)
 			}
@@ -48,12 +48,12 @@ func userCreate() *cobra.Command {
 	c.Flags().StringVar(&q.Role, "role", "", "`ROLE`: viewer (lists and status), operator (also volumes, targets, drains) or admin (everything)")
 	c.Flags().StringVar(&expires, "expires", "90d", "`TIME` for which the token is good, or never")
 	c.Flags().BoolVar(&q.Replace, "replace", false, "give an existing user a new token; the old one counts no more")
-	RequireFlag(c, "role")
+	requireFlag(c, "role")
 	return c
 }
 
 func userList() *cobra.Command {
-	return NewCommand("list", "List the users with their roles", cobra.NoArgs, func(ctx context.Context, s *Session, _ []string) error {
+	return newCommand("list", "List the users with their roles", cobra.NoArgs, func(ctx context.Context, s *session, _ []string) error {
 		r, err := s.Trust.ListUsers(ctx, &metav1.ListUsersRequest{})
 		if err != nil {
 			return err
@@ -70,9 +70,9 @@ func userList() *cobra.Command {
 			defer s.Err.Note("These users should change their passwords, whose hashes old backups may have unsealed: %s.", format.List(exposed))
 		}
 		return s.Print(out, func(w io.Writer) {
-			WriteRow(w, "NAME", "ROLE", "CREATED", "TOKEN ENDS")
+			writeRow(w, "NAME", "ROLE", "CREATED", "TOKEN ENDS")
 			for _, u := range out {
-				WriteRow(w, u.Name, u.Role, utcTime(u.CreatedUnixMs), utcTime(u.ExpiresUnixMs))
+				writeRow(w, u.Name, u.Role, utcTime(u.CreatedUnixMs), utcTime(u.ExpiresUnixMs))
 			}
 		})
 	})
@@ -80,25 +80,25 @@ func userList() *cobra.Command {
 
 func userPassword() *cobra.Command {
 	var file string
-	c := NewCommand("password USER --password-file FILE", "Give a user a password for the console", cobra.ExactArgs(1),
-		func(ctx context.Context, s *Session, args []string) error {
-			secret, err := ReadSecret(ctx, "--password-file", file)
+	c := newCommand("password USER --password-file FILE", "Give a user a password for the console", cobra.ExactArgs(1),
+		func(ctx context.Context, s *session, args []string) error {
+			secret, err := readSecret(ctx, "--password-file", file)
 			if err != nil {
 				return err
 			}
 			if _, err := s.Trust.SetPassword(ctx, &metav1.SetPasswordRequest{Name: args[0], Secret: secret}); err != nil {
 				return err
 			}
-			return s.Print(map[string]string{"name": args[0]}, func(w io.Writer) { WriteRow(w, "User "+args[0]+" has a new password") })
+			return s.Print(map[string]string{"name": args[0]}, func(w io.Writer) { writeRow(w, "User "+args[0]+" has a new password") })
 		})
 	c.Example = "  ashlar user password anna --password-file password.txt"
 	c.Flags().StringVar(&file, "password-file", "", "`FILE` with the password, 12 characters or more; - for stdin")
-	RequireFlag(c, "password-file")
+	requireFlag(c, "password-file")
 	return c
 }
 
 func userRemove() *cobra.Command {
-	c := NewCommand("remove USER", "Remove a user; the token ends at once", cobra.ExactArgs(1), func(ctx context.Context, s *Session, args []string) error {
+	c := newCommand("remove USER", "Remove a user; the token ends at once", cobra.ExactArgs(1), func(ctx context.Context, s *session, args []string) error {
 		if _, err := s.Trust.RemoveUser(ctx, &metav1.RemoveUserRequest{Name: args[0]}); err != nil {
 			return err
 		}

@@ -70,7 +70,7 @@ func newVolumeOut(v *metav1.Volume) volumeOut {
 		ID: v.GetId(), Name: v.GetName(), State: "active", SizeBytes: v.GetSize(), AllocatedBytes: v.GetAllocated(),
 		LogicalBlock: v.GetLogicalBlock(), ChunkSizeBytes: v.GetChunkSize(), StripeUnitBytes: v.GetStripeUnit(),
 		StripeCount: v.GetStripeCount(), NAA: hex.EncodeToString(v.GetNaa()), Serial: v.GetSerial(),
-		AccessGeneration: v.GetAccessGeneration(), CreatedUnixMs: v.GetCreatedUnixMs(), MappedTo: OrEmpty(v.GetMappedTo()),
+		AccessGeneration: v.GetAccessGeneration(), CreatedUnixMs: v.GetCreatedUnixMs(), MappedTo: orEmpty(v.GetMappedTo()),
 		Stalled: v.GetStalled(), Sanitize: sanitizeText(v.GetSanitize()), Ranges: []rangeOut{}, Attachments: []attachmentOut{},
 		Snapshots: v.GetSnapshots(), SnapshotBytes: v.GetSnapshotBytes(),
 		Base: newBaseOut(v.GetBase()), Work: newWorkOut(v.GetWork()), BeforeRollback: v.GetBeforeRollback(),
@@ -92,7 +92,7 @@ func newVolumeOut(v *metav1.Volume) volumeOut {
 		out.State = "reconciling"
 	}
 	for _, r := range v.GetRanges() {
-		out.Ranges = append(out.Ranges, rangeOut{r.GetFirst(), r.GetChunks(), OrEmpty(r.GetCopysets())})
+		out.Ranges = append(out.Ranges, rangeOut{r.GetFirst(), r.GetChunks(), orEmpty(r.GetCopysets())})
 	}
 	for _, a := range v.GetAttachments() {
 		out.Attachments = append(out.Attachments, attachmentOut{
@@ -120,8 +120,8 @@ func sanitizeText(z *metav1.Sanitize) string {
 }
 
 func volumeCommand() *cobra.Command {
-	return NewGroup("volume", "Create, show, resize, clone, roll back and delete volumes, and take and export their snapshots",
-		volumeCreate(), volumeList(), volumeShow(), VolumeStats(), volumeResize(), volumeRename(), volumeAccept(), volumeDelete(), volumeUndelete(), volumePurge(),
+	return newGroup("volume", "Create, show, resize, clone, roll back and delete volumes, and take and export their snapshots",
+		volumeCreate(), volumeList(), volumeShow(), volumeStats(), volumeResize(), volumeRename(), volumeAccept(), volumeDelete(), volumeUndelete(), volumePurge(),
 		volumeBind(), volumeUnbind(), volumeClone(), volumeRollback(), volumeFlatten(), snapshotCommand(), volumeDiff(), volumeExport())
 }
 
@@ -134,8 +134,8 @@ func volumeCreate() *cobra.Command {
 	q := &metav1.CreateVolumeRequest{}
 	var image imagefile.Options
 	var c *cobra.Command
-	c = NewCommand("create NAME --size SIZE", "Create a volume, empty or from an image; it uses space only for its data", cobra.ExactArgs(1),
-		func(ctx context.Context, s *Session, args []string) (err error) {
+	c = newCommand("create NAME --size SIZE", "Create a volume, empty or from an image; it uses space only for its data", cobra.ExactArgs(1),
+		func(ctx context.Context, s *session, args []string) (err error) {
 			const most = 1<<32 - 1
 			if chunk > most || stripe > most || block > most {
 				return errors.New("--chunk-size and --stripe-unit: at most 256MiB; --block-size: 512 or 4096")
@@ -165,7 +165,7 @@ func volumeCreate() *cobra.Command {
 	c.Flags().Var(&stripe, "stripe-unit", "bytes in one chunk before the next one of the stripe (default: the chunk size)")
 	c.Flags().Uint32Var(&q.StripeCount, "stripe-count", 1, "`NUMBER` of chunks in a stripe")
 	c.Flags().StringVar(&q.Pool, "pool", "", "pool `NAME` of chunkservers (default \"default\")")
-	RequireFlag(c, "size")
+	requireFlag(c, "size")
 	name := c.Args
 	c.Args = func(c *cobra.Command, args []string) error {
 		if c.Flag("from").Changed { // an image has a size of its own
@@ -174,57 +174,57 @@ func volumeCreate() *cobra.Command {
 		return name(c, args)
 	}
 	importFlags(c, &image)
-	MarkLongRunning(c)
-	SetDefaultTimeout(c, CallTimeout)
+	markLongRunning(c)
+	setDefaultTimeout(c, callTimeout)
 	return c
 }
 
 // printVolume prints one volume.
-func (s *Session) printVolume(v *metav1.Volume) error {
+func (s *session) printVolume(v *metav1.Volume) error {
 	o := newVolumeOut(v)
 	s.warnPendingGateways(o.PendingGateways)
 	return s.Print(o, func(w io.Writer) {
-		WriteField(w, "Name", o.Name)
-		WriteField(w, "Id", o.ID)
-		WriteField(w, "State", o.State)
-		WriteField(w, "Size", format.Size(o.SizeBytes))
+		writeField(w, "Name", o.Name)
+		writeField(w, "Id", o.ID)
+		writeField(w, "State", o.State)
+		writeField(w, "Size", format.Size(o.SizeBytes))
 		if o.DataEndBytes > 0 {
-			WriteField(w, "Data up to", format.Size(o.DataEndBytes)+", beyond the size: see ashlar cluster status")
+			writeField(w, "Data up to", format.Size(o.DataEndBytes)+", beyond the size: see ashlar cluster status")
 		}
-		WriteField(w, "Allocated", format.Size(o.AllocatedBytes))
+		writeField(w, "Allocated", format.Size(o.AllocatedBytes))
 		if o.Snapshots > 0 || o.SnapshotBytes > 0 {
-			WriteField(w, "Snapshots", fmt.Sprintf("%d, with %s besides", o.Snapshots, format.Size(o.SnapshotBytes)))
+			writeField(w, "Snapshots", fmt.Sprintf("%d, with %s besides", o.Snapshots, format.Size(o.SnapshotBytes)))
 		}
 		if o.Base != nil {
-			WriteField(w, "Inherits from", o.Base)
+			writeField(w, "Inherits from", o.Base)
 		}
 		if o.Work != nil {
-			WriteField(w, "Under way", o.Work)
+			writeField(w, "Under way", o.Work)
 		}
-		WriteField(w, "Logical block", o.LogicalBlock)
-		WriteField(w, "Chunk size", format.Size(uint64(o.ChunkSizeBytes)))
+		writeField(w, "Logical block", o.LogicalBlock)
+		writeField(w, "Chunk size", format.Size(uint64(o.ChunkSizeBytes)))
 		if o.StripeCount > 1 {
-			WriteField(w, "Stripe", fmt.Sprintf("%s over %d chunks", format.Size(uint64(o.StripeUnitBytes)), o.StripeCount))
+			writeField(w, "Stripe", fmt.Sprintf("%s over %d chunks", format.Size(uint64(o.StripeUnitBytes)), o.StripeCount))
 		}
-		WriteField(w, "NAA", o.NAA)
-		WriteField(w, "Serial", o.Serial)
-		WriteField(w, "Created", format.Age(o.CreatedUnixMs))
-		WriteField(w, "Mapped to", format.List(o.MappedTo))
+		writeField(w, "NAA", o.NAA)
+		writeField(w, "Serial", o.Serial)
+		writeField(w, "Created", format.Age(o.CreatedUnixMs))
+		writeField(w, "Mapped to", format.List(o.MappedTo))
 		if o.Stalled != "" {
-			WriteField(w, "Stalled", o.Stalled)
+			writeField(w, "Stalled", o.Stalled)
 		}
 		if o.Sanitize != "" {
-			WriteField(w, "Sanitize", o.Sanitize)
+			writeField(w, "Sanitize", o.Sanitize)
 		}
 		for _, a := range o.Attachments {
-			WriteField(w, "Attached", a.Initiator+" through "+a.Gateway+", "+format.Age(a.SinceUnixMs))
+			writeField(w, "Attached", a.Initiator+" through "+a.Gateway+", "+format.Age(a.SinceUnixMs))
 		}
 	})
 }
 
 func volumeList() *cobra.Command {
 	deleted := false
-	c := NewCommand("list", "List the volumes", cobra.NoArgs, func(ctx context.Context, s *Session, _ []string) error {
+	c := newCommand("list", "List the volumes", cobra.NoArgs, func(ctx context.Context, s *session, _ []string) error {
 		if deleted {
 			return s.listDeletedVolumes(ctx)
 		}
@@ -237,7 +237,7 @@ func volumeList() *cobra.Command {
 			out = append(out, newVolumeOut(v))
 		}
 		return s.Print(out, func(w io.Writer) {
-			WriteRow(w, "NAME", "SIZE", "ALLOCATED", "STATE", "MAPPED TO")
+			writeRow(w, "NAME", "SIZE", "ALLOCATED", "STATE", "MAPPED TO")
 			for _, v := range out {
 				state := v.State
 				switch {
@@ -246,7 +246,7 @@ func volumeList() *cobra.Command {
 				case v.Work != nil && v.Work.TotalBytes > 0:
 					state = fmt.Sprintf("flattening, %d %%", v.Work.percent())
 				}
-				WriteRow(w, v.Name, format.Size(v.SizeBytes), format.Size(v.AllocatedBytes), state, format.List(v.MappedTo))
+				writeRow(w, v.Name, format.Size(v.SizeBytes), format.Size(v.AllocatedBytes), state, format.List(v.MappedTo))
 			}
 		})
 	})
@@ -255,7 +255,7 @@ func volumeList() *cobra.Command {
 }
 
 func volumeShow() *cobra.Command {
-	return NewCommand("show NAME", "Show a volume", cobra.ExactArgs(1), func(ctx context.Context, s *Session, args []string) error {
+	return newCommand("show NAME", "Show a volume", cobra.ExactArgs(1), func(ctx context.Context, s *session, args []string) error {
 		v, err := s.Admin.ShowVolume(ctx, &metav1.ShowVolumeRequest{Name: args[0]})
 		if err != nil {
 			return err
@@ -266,8 +266,8 @@ func volumeShow() *cobra.Command {
 
 func volumeResize() *cobra.Command {
 	var bytes sizeFlag
-	c := NewCommand("resize NAME --size SIZE", "Make a volume larger", cobra.ExactArgs(1),
-		func(ctx context.Context, s *Session, args []string) error {
+	c := newCommand("resize NAME --size SIZE", "Make a volume larger", cobra.ExactArgs(1),
+		func(ctx context.Context, s *session, args []string) error {
 			v, err := s.Admin.ResizeVolume(ctx, &metav1.ResizeVolumeRequest{Name: args[0], Size: uint64(bytes)})
 			if err != nil {
 				return err
@@ -276,13 +276,13 @@ func volumeResize() *cobra.Command {
 		})
 	c.Example = "  ashlar volume resize vm-1 --size 1.5T"
 	c.Flags().Var(&bytes, "size", "the new size, such as 10G or 1.5TiB (binary units; without one: bytes)")
-	RequireFlag(c, "size")
+	requireFlag(c, "size")
 	return c
 }
 
 func volumeRename() *cobra.Command {
-	c := NewCommand("rename NAME NEW-NAME", "Give a volume another name; hosts go on and see no difference", cobra.ExactArgs(2),
-		func(ctx context.Context, s *Session, args []string) error {
+	c := newCommand("rename NAME NEW-NAME", "Give a volume another name; hosts go on and see no difference", cobra.ExactArgs(2),
+		func(ctx context.Context, s *session, args []string) error {
 			v, err := s.Admin.RenameVolume(ctx, &metav1.RenameVolumeRequest{Name: args[0], NewName: args[1]})
 			if err != nil {
 				return err
@@ -294,8 +294,8 @@ func volumeRename() *cobra.Command {
 }
 
 func volumeAccept() *cobra.Command {
-	c := NewCommand("accept NAME", "Give a volume to its hosts after a restore of the cluster's records", cobra.ExactArgs(1),
-		func(ctx context.Context, s *Session, args []string) error {
+	c := newCommand("accept NAME", "Give a volume to its hosts after a restore of the cluster's records", cobra.ExactArgs(1),
+		func(ctx context.Context, s *session, args []string) error {
 			v, err := s.Admin.AcceptVolume(ctx, &metav1.AcceptVolumeRequest{Name: args[0]})
 			if err != nil {
 				return err

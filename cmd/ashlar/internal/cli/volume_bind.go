@@ -19,8 +19,8 @@ func volumeBind() *cobra.Command {
 	i := &metav1.Initiator{}
 	var secretFile, commands string
 	var shared bool
-	c := NewCommand("bind NAME --to INITIATOR", "Let a host use a volume, and show the commands for the host", cobra.ExactArgs(1),
-		func(ctx context.Context, s *Session, args []string) error {
+	c := newCommand("bind NAME --to INITIATOR", "Let a host use a volume, and show the commands for the host", cobra.ExactArgs(1),
+		func(ctx context.Context, s *session, args []string) error {
 			if (i.ChapUser == "") != (secretFile == "") {
 				return errors.New("a CHAP user and the file with its secret go together: give --chap-user and --chap-secret-file")
 			}
@@ -29,7 +29,7 @@ func volumeBind() *cobra.Command {
 				return fmt.Errorf("--commands %q: choose linux, windows, esxi or qemu", commands)
 			}
 			var err error
-			if i.ChapSecret, err = ReadSecret(ctx, "--chap-secret-file", secretFile); err != nil {
+			if i.ChapSecret, err = readSecret(ctx, "--chap-secret-file", secretFile); err != nil {
 				return err
 			}
 			return s.bind(ctx, args[0], i, shared, system)
@@ -40,18 +40,18 @@ func volumeBind() *cobra.Command {
 	c.Flags().StringVar(&secretFile, "chap-secret-file", "", "`FILE` with the secret of this user, 12 to 16 bytes; - for stdin")
 	c.Flags().BoolVar(&shared, "shared", false, "allow several hosts, whose file system has to be made for shared disks")
 	c.Flags().StringVar(&commands, "commands", "", "print only the commands for this `SYSTEM`: linux, windows, esxi or qemu")
-	RequireFlag(c, "to")
+	requireFlag(c, "to")
 	return c
 }
 
 // isBound tells whether a volume can not be deleted because it has a binding.
-func (s *Session) isBound(ctx context.Context, volume string) bool {
+func (s *session) isBound(ctx context.Context, volume string) bool {
 	v, err := s.Admin.ShowVolume(ctx, &metav1.ShowVolumeRequest{Name: volume})
 	return err == nil && slices.Contains(v.GetMappedTo(), adminapi.BindingTarget(v)+"/0")
 }
 
 // warnOtherTargets warns of further targets through which hosts reach a bound volume.
-func (s *Session) warnOtherTargets(v *metav1.Volume) {
+func (s *session) warnOtherTargets(v *metav1.Volume) {
 	for _, m := range v.GetMappedTo() {
 		if !strings.HasPrefix(m, adminapi.BindingTarget(v)+"/") {
 			s.Err.Note("volume %s is also mapped as %s: hosts that use both destroy each other's data, unless their file system is made for it",
@@ -61,7 +61,7 @@ func (s *Session) warnOtherTargets(v *metav1.Volume) {
 }
 
 // bind makes a binding and prints it. With a system it prints the commands for that one only.
-func (s *Session) bind(ctx context.Context, volume string, i *metav1.Initiator, shared bool, system *adminapi.HostSystem) error {
+func (s *session) bind(ctx context.Context, volume string, i *metav1.Initiator, shared bool, system *adminapi.HostSystem) error {
 	v, err := s.Admin.ShowVolume(ctx, &metav1.ShowVolumeRequest{Name: volume})
 	if err != nil {
 		return err
@@ -85,21 +85,21 @@ func (s *Session) bind(ctx context.Context, volume string, i *metav1.Initiator, 
 		if system != nil {
 			lines = b.Commands(system)
 		} else {
-			WriteField(w, "Volume", b.Volume)
-			WriteField(w, "Target", b.Target)
-			WriteField(w, "LUN", b.LUN)
-			WriteField(w, "Portals", format.List(b.Portals))
+			writeField(w, "Volume", b.Volume)
+			writeField(w, "Target", b.Target)
+			writeField(w, "LUN", b.LUN)
+			writeField(w, "Portals", format.List(b.Portals))
 		}
 		for _, l := range lines {
-			WriteRow(w, l)
+			writeRow(w, l)
 		}
 	})
 }
 
 func volumeUnbind() *cobra.Command {
 	var from string
-	c := NewCommand("unbind NAME", "End the binding of a volume to one host, or to all", cobra.ExactArgs(1),
-		func(ctx context.Context, s *Session, args []string) error { return s.unbind(ctx, args[0], from) })
+	c := newCommand("unbind NAME", "End the binding of a volume to one host, or to all", cobra.ExactArgs(1),
+		func(ctx context.Context, s *session, args []string) error { return s.unbind(ctx, args[0], from) })
 	c.Example = "  ashlar volume unbind vm-1"
 	c.Flags().StringVar(&from, "from", "", "iSCSI `NAME` of the host (default: all hosts)")
 	return c
@@ -113,7 +113,7 @@ type unboundOut struct {
 	Initiators []string `json:"initiators"`
 }
 
-func (s *Session) unbind(ctx context.Context, volume, from string) error {
+func (s *session) unbind(ctx context.Context, volume, from string) error {
 	v, err := s.Admin.ShowVolume(ctx, &metav1.ShowVolumeRequest{Name: volume})
 	if err != nil {
 		return err
@@ -126,7 +126,7 @@ func (s *Session) unbind(ctx context.Context, volume, from string) error {
 	case err != nil:
 		return err
 	case len(left) > 0:
-		return s.Print(unboundOut{volume, from, left}, func(w io.Writer) { WriteField(w, "Still bound to", format.List(left)) })
+		return s.Print(unboundOut{volume, from, left}, func(w io.Writer) { writeField(w, "Still bound to", format.List(left)) })
 	}
 	return s.printDeleted("binding of volume", volume)
 }

@@ -83,7 +83,7 @@ func (w *workOut) String() string {
 }
 
 // explainUnfinished explains a call that has ended before its work.
-func (s *Session) explainUnfinished(err error, work, volume string) error {
+func (s *session) explainUnfinished(err error, work, volume string) error {
 	if code := status.Code(err); code == codes.DeadlineExceeded || code == codes.Canceled {
 		s.Err.Note("If the %s has begun, it goes on: see ashlar volume show %s", work, volume)
 	}
@@ -91,16 +91,16 @@ func (s *Session) explainUnfinished(err error, work, volume string) error {
 }
 
 // warnDepth tells of a volume whose snapshots can not be cloned any more.
-func (s *Session) warnDepth(v *metav1.Volume) {
+func (s *session) warnDepth(v *metav1.Volume) {
 	if n := v.GetBase().GetDepth(); n >= cloneDepthMax {
 		s.Err.Note("%s inherits through %d snapshots, so its own can not be cloned. To end that: ashlar volume flatten %s", v.GetName(), n, v.GetName())
 	}
 }
 
 func volumeClone() *cobra.Command {
-	c := NewCommand("clone VOLUME@NAME NEW-NAME", "Make a volume with the content of a snapshot, at once and without copying", cobra.ExactArgs(2),
-		func(ctx context.Context, s *Session, args []string) error {
-			volume, name, err := ParseSnapshotName(args[0])
+	c := newCommand("clone VOLUME@NAME NEW-NAME", "Make a volume with the content of a snapshot, at once and without copying", cobra.ExactArgs(2),
+		func(ctx context.Context, s *session, args []string) error {
+			volume, name, err := parseSnapshotName(args[0])
 			if err != nil {
 				return err
 			}
@@ -114,14 +114,14 @@ func volumeClone() *cobra.Command {
 	c.Long = c.Short + ".\n\nThe clone has an identity of its own, and takes space only for its changes. The snapshot and its volume may be deleted:\n" +
 		"their data stay for the clone. The first clone of a cluster finishes its upgrade."
 	c.Example = "  ashlar volume clone golden@v1 vm-1"
-	SetDefaultTimeout(c, workTimeout)
+	setDefaultTimeout(c, workTimeout)
 	return c
 }
 
 func volumeRollback() *cobra.Command {
 	q := &metav1.RollbackVolumeRequest{}
-	c := NewCommand("rollback VOLUME --to SNAPSHOT", "Give a volume the content of one of its snapshots; the present content is kept as another", cobra.ExactArgs(1),
-		func(ctx context.Context, s *Session, args []string) error {
+	c := newCommand("rollback VOLUME --to SNAPSHOT", "Give a volume the content of one of its snapshots; the present content is kept as another", cobra.ExactArgs(1),
+		func(ctx context.Context, s *session, args []string) error {
 			if q.Name = args[0]; strings.Contains(q.GetName(), "@") {
 				return fmt.Errorf("give the snapshot with --to: ashlar volume rollback %s", strings.Replace(q.GetName(), "@", " --to ", 1))
 			}
@@ -135,8 +135,8 @@ func volumeRollback() *cobra.Command {
 			s.warnDepth(v)
 			s.warnPendingGateways(v.GetPendingGateways())
 			return s.Print(newVolumeOut(v), func(w io.Writer) {
-				WriteRow(w, fmt.Sprintf("volume %s rolled back to %s (%s)", v.GetName(), q.GetSnapshot(), format.Size(v.GetSize())))
-				WriteRow(w, fmt.Sprintf("To undo that: ashlar volume rollback %s --to %s", v.GetName(), v.GetBeforeRollback()))
+				writeRow(w, fmt.Sprintf("volume %s rolled back to %s (%s)", v.GetName(), q.GetSnapshot(), format.Size(v.GetSize())))
+				writeRow(w, fmt.Sprintf("To undo that: ashlar volume rollback %s --to %s", v.GetName(), v.GetBeforeRollback()))
 			})
 		})
 	c.Long = c.Short + ".\n\nThe volume keeps its identity, its LUNs and all its snapshots, and gets the size of the snapshot. No data is copied.\n" +
@@ -145,15 +145,15 @@ func volumeRollback() *cobra.Command {
 	c.Flags().StringVar(&q.Snapshot, "to", "", "`NAME` of the snapshot")
 	c.Flags().BoolVar(&q.Attached, "attached", false, "roll back although hosts are logged in; they have unmounted the volume")
 	c.Flags().StringVar(&q.KeepAs, "keep-as", "", "`NAME` for the snapshot of the present content (default: before-rollback-DATE-TIME)")
-	RequireFlag(c, "to")
-	SetDefaultTimeout(c, workTimeout)
+	requireFlag(c, "to")
+	setDefaultTimeout(c, workTimeout)
 	return c
 }
 
 func volumeFlatten() *cobra.Command {
 	q, wait := &metav1.FlattenVolumeRequest{}, false
-	c := NewCommand("flatten VOLUME", "Copy the inherited data into a clone or a rolled-back volume, in the background", cobra.ExactArgs(1),
-		func(ctx context.Context, s *Session, args []string) error {
+	c := newCommand("flatten VOLUME", "Copy the inherited data into a clone or a rolled-back volume, in the background", cobra.ExactArgs(1),
+		func(ctx context.Context, s *session, args []string) error {
 			q.Name = args[0]
 			v, err := callWithTimeout(ctx, s, s.Admin.FlattenVolume, q)
 			if err == nil && wait {
@@ -165,11 +165,11 @@ func volumeFlatten() *cobra.Command {
 			return s.Print(newVolumeOut(v), func(w io.Writer) {
 				switch {
 				case v.GetWork() != nil:
-					WriteRow(w, fmt.Sprintf("volume %s is being flattened: see ashlar volume show %[1]s, or give --wait", v.GetName()))
+					writeRow(w, fmt.Sprintf("volume %s is being flattened: see ashlar volume show %[1]s, or give --wait", v.GetName()))
 				case v.GetBase() != nil:
-					WriteRow(w, fmt.Sprintf("the flatten of volume %s is cancelled; it still inherits from %s", v.GetName(), v.GetBase().GetName()))
+					writeRow(w, fmt.Sprintf("the flatten of volume %s is cancelled; it still inherits from %s", v.GetName(), v.GetBase().GetName()))
 				default:
-					WriteRow(w, fmt.Sprintf("volume %s has all its data itself", v.GetName()))
+					writeRow(w, fmt.Sprintf("volume %s has all its data itself", v.GetName()))
 				}
 			})
 		})
@@ -177,12 +177,12 @@ func volumeFlatten() *cobra.Command {
 	c.Example = "  ashlar volume flatten vm-1 --wait"
 	c.Flags().BoolVar(&wait, "wait", false, "show the progress until the end")
 	c.Flags().BoolVar(&q.Cancel, "cancel", false, "end a flatten; the copied data stay")
-	MarkLongRunning(c)
+	markLongRunning(c)
 	return c
 }
 
 // awaitFlatten tells the progress of a flatten until it has ended.
-func (s *Session) awaitFlatten(ctx context.Context, v *metav1.Volume) (_ *metav1.Volume, err error) {
+func (s *session) awaitFlatten(ctx context.Context, v *metav1.Volume) (_ *metav1.Volume, err error) {
 	for told := time.Now(); err == nil && v.GetWork().GetKind() == "flatten"; {
 		if time.Since(told) >= progressEvery-2*flattenPoll {
 			s.Err.Note("%v", newWorkOut(v.GetWork()))

@@ -23,7 +23,7 @@ type changedRange struct {
 func (c changedRange) end() int64 { return c.offset + c.length }
 
 // changedRanges returns the changes from a cut to a snapshot, in order, with neighbours joined. An error is the last item.
-func changedRanges(ctx context.Context, s *Session, from uint64, to *metav1.Snapshot) iter.Seq2[changedRange, error] {
+func changedRanges(ctx context.Context, s *session, from uint64, to *metav1.Snapshot) iter.Seq2[changedRange, error] {
 	return func(yield func(changedRange, error) bool) {
 		var last changedRange
 		for q := (&metav1.DiffSnapshotsRequest{VolumeId: to.GetVolumeId(), From: from, To: to.GetCut()}); q.GetOffset() < to.GetSize(); {
@@ -58,8 +58,8 @@ func changedRanges(ctx context.Context, s *Session, from uint64, to *metav1.Snap
 
 func volumeDiff() *cobra.Command {
 	var from, to string
-	c := NewCommand("diff VOLUME --to SNAPSHOT", "List the ranges that were written or unmapped between two snapshots", cobra.ExactArgs(1),
-		func(ctx context.Context, s *Session, args []string) error {
+	c := newCommand("diff VOLUME --to SNAPSHOT", "List the ranges that were written or unmapped between two snapshots", cobra.ExactArgs(1),
+		func(ctx context.Context, s *session, args []string) error {
 			var older *metav1.Snapshot
 			newer, err := findSnapshot(ctx, s, args[0], strings.TrimPrefix(to, args[0]+"@"))
 			if err == nil && from != "" {
@@ -76,8 +76,8 @@ func volumeDiff() *cobra.Command {
 	c.Example = "  ashlar volume diff vm-1 --from monday --to tuesday"
 	c.Flags().StringVar(&from, "from", "", "`NAME` of the first snapshot (default: none, so all ranges with data are listed)")
 	c.Flags().StringVar(&to, "to", "", "`NAME` of the second snapshot")
-	RequireFlag(c, "to")
-	MarkLongRunning(c)
+	requireFlag(c, "to")
+	markLongRunning(c)
 	return c
 }
 

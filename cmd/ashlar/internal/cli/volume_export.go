@@ -21,7 +21,7 @@ import (
 )
 
 const (
-	// exportReadRanges and readBytes bound one read, as the metaserver does.
+	// exportReadRanges and exportReadBytes bound one read, as the metaserver does.
 	exportReadRanges = 256
 	exportReadBytes  = 4 << 20
 	// exportGapMax is the longest hole that is read with the data around it, which is quicker than two reads.
@@ -55,9 +55,9 @@ type exportSink interface {
 
 func volumeExport() *cobra.Command {
 	force := false
-	c := NewCommand("export VOLUME@NAME FILE", "Copy a snapshot to a raw image file, or with - to standard output", cobra.ExactArgs(2),
-		func(ctx context.Context, s *Session, args []string) error {
-			volume, name, err := ParseSnapshotName(args[0])
+	c := newCommand("export VOLUME@NAME FILE", "Copy a snapshot to a raw image file, or with - to standard output", cobra.ExactArgs(2),
+		func(ctx context.Context, s *session, args []string) error {
+			volume, name, err := parseSnapshotName(args[0])
 			if err != nil {
 				return err
 			}
@@ -82,19 +82,19 @@ func volumeExport() *cobra.Command {
 			}
 			x.noteImport(ctx)
 			return s.Print(x.out, func(w io.Writer) {
-				WriteRow(w, fmt.Sprintf("snapshot %s exported: %s, of which %s were read", args[0], format.Size(m.GetSize()), format.Size(uint64(x.out.ReadBytes))))
+				writeRow(w, fmt.Sprintf("snapshot %s exported: %s, of which %s were read", args[0], format.Size(m.GetSize()), format.Size(uint64(x.out.ReadBytes))))
 			})
 		})
 	c.Long = exportHelp
 	c.Example = "  ashlar volume export vm-1@monday vm-1.raw\n  ashlar volume export vm-1@monday - | zstd > vm-1.raw.zst"
 	c.Flags().BoolVar(&force, "force", false, "replace FILE, and begin anew if FILE.part does not fit")
-	MarkLongRunning(c)
+	markLongRunning(c)
 	return c
 }
 
 // exporter copies one snapshot.
 type exporter struct {
-	s   *Session
+	s   *session
 	m   *metav1.Snapshot
 	out exportOut
 }
@@ -252,7 +252,7 @@ func (x *exporter) store(reads <-chan *exportRead, to exportSink) error {
 	return nil
 }
 
-// streamSink is a target without holes.
+// streamSink is an exportSink without holes.
 type streamSink struct {
 	w        io.Writer
 	at, size int64

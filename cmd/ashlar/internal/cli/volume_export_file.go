@@ -42,7 +42,7 @@ func (m *checkpoint) add(offset int64, block []byte) (data bool) {
 	return true
 }
 
-// partFile is the file of an export that is not whole yet. It is a target.
+// partFile is the file of an export that is not whole yet. It is an exportSink.
 type partFile struct {
 	f           *os.File
 	name, final string

@@ -70,10 +70,10 @@ func (c *exportFake) ReadSnapshot(_ context.Context, q *metav1.ReadSnapshotReque
 
 func (c *exportFake) exporter(t *testing.T, file string) *exporter {
 	t.Helper()
-	_, stderr := StartStatus(t.Context(), &bytes.Buffer{}, &bytes.Buffer{}, false)
+	_, stderr := startStatus(t.Context(), &bytes.Buffer{}, &bytes.Buffer{}, false)
 	t.Cleanup(stderr.Stop)
 	return &exporter{
-		s: &Session{Admin: c, Out: &bytes.Buffer{}, Err: stderr, Timeout: time.Minute},
+		s: &session{Admin: c, Out: &bytes.Buffer{}, Err: stderr, Timeout: time.Minute},
 		m: &metav1.Snapshot{Volume: "v", Serial: "1", Cut: c.cut, Size: uint64(len(c.data))}, out: exportOut{File: file},
 	}
 }

@@ -34,7 +34,7 @@ const (
 )
 
 // callWithTimeout makes one call of a lasting command.
-func callWithTimeout[Q, A, O any](ctx context.Context, s *Session, method func(context.Context, Q, ...O) (A, error), q Q) (A, error) {
+func callWithTimeout[Q, A, O any](ctx context.Context, s *session, method func(context.Context, Q, ...O) (A, error), q Q) (A, error) {
 	ctx, cancel := context.WithTimeout(ctx, s.Timeout)
 	defer cancel()
 	return method(ctx, q)
@@ -66,7 +66,7 @@ func importFlags(c *cobra.Command, o *imagefile.Options) {
 }
 
 // chooseBlockSize makes the logical block size that of the image's GPT, unless it was given.
-func (s *Session) chooseBlockSize(q *metav1.CreateVolumeRequest, im *imagefile.Image, given bool) {
+func (s *session) chooseBlockSize(q *metav1.CreateVolumeRequest, im *imagefile.Image, given bool) {
 	switch block := uint32(im.BlockSize()); {
 	case block == 0 || block == q.GetLogicalBlock():
 	case given:
@@ -78,8 +78,8 @@ func (s *Session) chooseBlockSize(q *metav1.CreateVolumeRequest, im *imagefile.I
 }
 
 // importVolume makes a volume with the content of an image. After a failure it deletes the volume. Without --timeout, each
-// step after the first has importPatience.
-func (s *Session) importVolume(ctx context.Context, q *metav1.CreateVolumeRequest, o imagefile.Options, flags *pflag.FlagSet) (*metav1.Volume, error) {
+// step after the first has importStepTimeout.
+func (s *session) importVolume(ctx context.Context, q *metav1.CreateVolumeRequest, o imagefile.Options, flags *pflag.FlagSet) (*metav1.Volume, error) {
 	o.Idle, o.Note, o.ProgressEvery, o.Sized = s.Timeout, s.Err.Note, progressEvery, q.GetSize() > 0
 	im, err := imagefile.Open(ctx, o)
 	if err != nil {
@@ -120,7 +120,7 @@ func (s *Session) importVolume(ctx context.Context, q *metav1.CreateVolumeReques
 }
 
 // discardImport deletes the volume of an import that has failed, unless another one has its name by now.
-func (s *Session) discardImport(ctx context.Context, v *metav1.Volume) {
+func (s *session) discardImport(ctx context.Context, v *metav1.Volume) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), discardMax)
 	defer cancel()
 	now, err := s.Admin.ShowVolume(ctx, &metav1.ShowVolumeRequest{Name: v.GetName()})
@@ -136,7 +136,7 @@ func (s *Session) discardImport(ctx context.Context, v *metav1.Volume) {
 const discardMax = 5 * time.Second
 
 // writeImage writes the data of an image, several pieces at a time, and tells the progress. It returns the bytes that it has written.
-func (s *Session) writeImage(ctx context.Context, v *metav1.Volume, im *imagefile.Image) (int, error) {
+func (s *session) writeImage(ctx context.Context, v *metav1.Volume, im *imagefile.Image) (int, error) {
 	g, inner := errgroup.WithContext(ctx)
 	g.SetLimit(importsAhead)
 	began, written := time.Now(), 0

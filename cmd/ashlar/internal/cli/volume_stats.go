@@ -41,26 +41,26 @@ func newStatsOut(all []*metav1.NamedFigures) []statsOut {
 
 // writeStats writes a table with at most most rows. kind heads the first column.
 func writeStats(w io.Writer, kind string, all []statsOut, most int) {
-	WriteRow(w, kind, "R/s", "W/s", "R MB/s", "W MB/s", "P50", "P99", "WAITING", "HELD ms/s")
+	writeRow(w, kind, "R/s", "W/s", "R MB/s", "W MB/s", "P50", "P99", "WAITING", "HELD ms/s")
 	for _, f := range all[:min(len(all), most)] {
 		name, held := f.Name, format.Count(f.HeldMsPerSecond)
 		if kind == "DISK" {
 			name, held = fmt.Sprintf("%d %s", f.ID, f.Name), "-"
 		}
 		if !f.Reported {
-			WriteRow(w, name, "-", "-", "-", "-", "-", "-", "-", "-")
+			writeRow(w, name, "-", "-", "-", "-", "-", "-", "-", "-")
 			continue
 		}
-		WriteRow(w, name, format.Count(f.ReadsPerSecond), format.Count(f.WritesPerSecond), format.Megabytes(f.ReadBytesPerSecond), format.Megabytes(f.WrittenBytesPerSecond),
+		writeRow(w, name, format.Count(f.ReadsPerSecond), format.Count(f.WritesPerSecond), format.Megabytes(f.ReadBytesPerSecond), format.Megabytes(f.WrittenBytesPerSecond),
 			format.Latency(float64(f.P50Us)), format.Latency(float64(f.P99Us)), f.Waiting, held)
 	}
 	if len(all) > most {
-		WriteRow(w, fmt.Sprintf("and %d more", len(all)-most), "", "", "", "", "", "", "", "")
+		writeRow(w, fmt.Sprintf("and %d more", len(all)-most), "", "", "", "", "", "", "", "")
 	}
 }
 
 // writeStatsGap writes an empty line that keeps the columns of two tables in line.
-func writeStatsGap(w io.Writer) { WriteRow(w, "", "", "", "", "", "", "", "", "") }
+func writeStatsGap(w io.Writer) { writeRow(w, "", "", "", "", "", "", "", "", "") }
 
 // volumeStatsOut is one volume in JSON, with each gateway's share.
 type volumeStatsOut struct {
@@ -68,10 +68,10 @@ type volumeStatsOut struct {
 	Gateways []statsOut `json:"gateways"`
 }
 
-// VolumeStats returns the command "volume stats".
-func VolumeStats() *cobra.Command {
-	c := NewCommand("stats [VOLUME]", "Show IOPS, MB/s and latencies of the last 2 s, of one volume or of all that are in use", cobra.MaximumNArgs(1),
-		func(ctx context.Context, s *Session, args []string) error {
+// volumeStats returns the command "volume stats".
+func volumeStats() *cobra.Command {
+	c := newCommand("stats [VOLUME]", "Show IOPS, MB/s and latencies of the last 2 s, of one volume or of all that are in use", cobra.MaximumNArgs(1),
+		func(ctx context.Context, s *session, args []string) error {
 			q := &metav1.ShowFiguresRequest{}
 			if len(args) > 0 {
 				q.Volume = args[0]

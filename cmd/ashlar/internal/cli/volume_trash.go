@@ -23,11 +23,11 @@ type deletedVolumeOut struct {
 
 func volumeDelete() *cobra.Command {
 	now, snapshots := false, false
-	c := NewCommand("delete NAME", "Delete a volume without mappings; a deleted volume can come back for a while", cobra.ExactArgs(1),
-		func(ctx context.Context, s *Session, args []string) error {
+	c := newCommand("delete NAME", "Delete a volume without mappings; a deleted volume can come back for a while", cobra.ExactArgs(1),
+		func(ctx context.Context, s *session, args []string) error {
 			r, err := s.Admin.DeleteVolume(ctx, &metav1.DeleteVolumeRequest{Name: args[0], Now: now, WithSnapshots: snapshots})
 			if status.Code(err) == codes.FailedPrecondition && s.isBound(ctx, args[0]) {
-				return &CallError{Text: fmt.Sprintf("volume %s is bound to a host: end that first (ashlar volume unbind %s)", args[0], args[0]), Cause: err}
+				return &callError{Text: fmt.Sprintf("volume %s is bound to a host: end that first (ashlar volume unbind %s)", args[0], args[0]), Cause: err}
 			}
 			if err != nil {
 				return err
@@ -41,14 +41,14 @@ func volumeDelete() *cobra.Command {
 }
 
 // printDeletedVolume prints that a volume was deleted, and how to restore it.
-func (s *Session) printDeletedVolume(name string, r *metav1.DeleteVolumeReply) error {
+func (s *session) printDeletedVolume(name string, r *metav1.DeleteVolumeReply) error {
 	meanwhile := "they keep the volume's space"
 	if r.GetUntilUnixMs() != 0 {
 		meanwhile = "writes that were under way may still land there"
 	}
 	s.warnPendingCopysets(r.GetPendingCopysets(), meanwhile)
 	out := deletedVolumeOut{deletedOut{name}, r.GetId(), r.GetUntilUnixMs()}
-	if err := s.Print(out, func(w io.Writer) { WriteRow(w, "volume "+name+" deleted") }); err != nil {
+	if err := s.Print(out, func(w io.Writer) { writeRow(w, "volume "+name+" deleted") }); err != nil {
 		return err
 	}
 	if out.UntilUnixMs != 0 {
@@ -59,8 +59,8 @@ func (s *Session) printDeletedVolume(name string, r *metav1.DeleteVolumeReply) e
 
 func volumeUndelete() *cobra.Command {
 	q := &metav1.UndeleteVolumeRequest{}
-	c := NewCommand("undelete NAME|ID", "Bring a deleted volume back with its data, NAA and serial number", cobra.ExactArgs(1),
-		func(ctx context.Context, s *Session, args []string) error {
+	c := newCommand("undelete NAME|ID", "Bring a deleted volume back with its data, NAA and serial number", cobra.ExactArgs(1),
+		func(ctx context.Context, s *session, args []string) error {
 			q.Volume = args[0]
 			v, err := s.Admin.UndeleteVolume(ctx, q)
 			if err != nil {
@@ -78,8 +78,8 @@ func volumeUndelete() *cobra.Command {
 }
 
 func volumePurge() *cobra.Command {
-	c := NewCommand("purge NAME|ID", "Give the space of a deleted volume back at once; the volume can not come back", cobra.ExactArgs(1),
-		func(ctx context.Context, s *Session, args []string) error {
+	c := newCommand("purge NAME|ID", "Give the space of a deleted volume back at once; the volume can not come back", cobra.ExactArgs(1),
+		func(ctx context.Context, s *session, args []string) error {
 			r, err := s.Admin.DeleteVolume(ctx, &metav1.DeleteVolumeRequest{Deleted: args[0]})
 			if err != nil {
 				return err
@@ -91,7 +91,7 @@ func volumePurge() *cobra.Command {
 }
 
 // listDeletedVolumes lists the volumes that can come back.
-func (s *Session) listDeletedVolumes(ctx context.Context) error {
+func (s *session) listDeletedVolumes(ctx context.Context) error {
 	r, err := s.Admin.ListVolumes(ctx, &metav1.ListVolumesRequest{Deleted: true})
 	if err != nil {
 		return err
@@ -104,9 +104,9 @@ func (s *Session) listDeletedVolumes(ctx context.Context) error {
 		out = append(out, newVolumeOut(v))
 	}
 	return s.Print(out, func(w io.Writer) {
-		WriteRow(w, "NAME", "ID", "SIZE", "ALLOCATED", "DELETED", "UNTIL")
+		writeRow(w, "NAME", "ID", "SIZE", "ALLOCATED", "DELETED", "UNTIL")
 		for _, v := range out {
-			WriteRow(w, v.Name, v.ID, format.Size(v.SizeBytes), format.Size(v.AllocatedBytes), format.Age(v.DeletedUnixMs), localMinute(v.UntilUnixMs))
+			writeRow(w, v.Name, v.ID, format.Size(v.SizeBytes), format.Size(v.AllocatedBytes), format.Age(v.DeletedUnixMs), localMinute(v.UntilUnixMs))
 		}
 	})
 }

@@ -25,7 +25,7 @@ const (
 	waitAgeMin = 200 * time.Millisecond
 )
 
-// StatusWriter writes the lines of a command to stderr, and names the awaited thing after a long silence. It is safe for
+// statusWriter writes the lines of a command to stderr, and names the awaited thing after a long silence. It is safe for
 // use by several goroutines.
 //
 // Code reports what it waits for with awaited.On; storage/metaclient does so for each call.
@@ -33,7 +33,7 @@ const (
 // Invariant: a command that has been silent for 2 s has said what it is waiting for. It says so once, and again when
 // that changes. These lines never go to stdout, and are omitted when a program reads JSON from stdout and stderr
 // combined.
-type StatusWriter struct {
+type statusWriter struct {
 	out  io.Writer
 	call *awaited.Call
 	stop context.CancelFunc
@@ -46,11 +46,11 @@ type StatusWriter struct {
 	lastWaiting string    // the last such name
 }
 
-// StartStatus returns the context for the work of a command, and the writer for its stderr. The caller has to call End.
-func StartStatus(ctx context.Context, stdout, stderr io.Writer, json bool) (context.Context, *StatusWriter) {
+// startStatus returns the context for the work of a command, and the writer for its stderr. The caller has to call Stop.
+func startStatus(ctx context.Context, stdout, stderr io.Writer, json bool) (context.Context, *statusWriter) {
 	ctx, call := awaited.Watch(ctx)
 	look, stop := context.WithCancel(ctx)
-	t := &StatusWriter{out: stderr, call: call, stop: stop, done: make(chan struct{}), lastWrite: time.Now()}
+	t := &statusWriter{out: stderr, call: call, stop: stop, done: make(chan struct{}), lastWrite: time.Now()}
 	if t.quiet = json && sameOutput(stdout, stderr); t.quiet {
 		stop()
 	}
@@ -61,14 +61,14 @@ func StartStatus(ctx context.Context, stdout, stderr io.Writer, json bool) (cont
 	return ctx, t
 }
 
-// Stop stops the Teller. It writes no name after that.
-func (t *StatusWriter) Stop() {
+// Stop stops the statusWriter. It writes no name after that.
+func (t *statusWriter) Stop() {
 	t.stop()
 	<-t.done
 }
 
 // Write writes to stderr, with control characters escaped.
-func (t *StatusWriter) Write(p []byte) (int, error) {
+func (t *statusWriter) Write(p []byte) (int, error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.lastWrite = time.Now()
@@ -79,13 +79,13 @@ func (t *StatusWriter) Write(p []byte) (int, error) {
 }
 
 // Note writes a line of advice for a person. The line is left out when a program reads stdout and stderr as one.
-func (t *StatusWriter) Note(format string, args ...any) {
+func (t *statusWriter) Note(format string, args ...any) {
 	if !t.quiet {
 		_, _ = fmt.Fprintf(t, format+"\n", args...)
 	}
 }
 
-func (t *StatusWriter) run(ctx context.Context) {
+func (t *statusWriter) run(ctx context.Context) {
 	look := time.NewTicker(statusPoll)
 	defer look.Stop()
 	for {
@@ -104,14 +104,14 @@ func (t *StatusWriter) run(ctx context.Context) {
 }
 
 // silent tells whether the silence is long enough to name a thing.
-func (t *StatusWriter) silent() bool {
+func (t *statusWriter) silent() bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return time.Since(t.lastWrite) >= silenceMax
 }
 
 // printWaiting writes a line, unless it equals the last one.
-func (t *StatusWriter) printWaiting(text string) {
+func (t *statusWriter) printWaiting(text string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if text == t.lastWaiting {

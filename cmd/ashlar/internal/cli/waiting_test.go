@@ -41,7 +41,7 @@ func slowName(name string) awaited.Name {
 func TestSilence(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := &stamped{began: time.Now()}
-		ctx, tell := StartStatus(t.Context(), io.Discard, w, true)
+		ctx, tell := startStatus(t.Context(), io.Discard, w, true)
 		end := awaited.On(ctx, slowName("a"))
 		time.Sleep(10 * time.Second)
 		end()
@@ -60,7 +60,7 @@ func TestSilence(t *testing.T) {
 func TestQuick(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := &stamped{began: time.Now()}
-		ctx, tell := StartStatus(t.Context(), io.Discard, w, false)
+		ctx, tell := startStatus(t.Context(), io.Discard, w, false)
 		for range 20 {
 			end := awaited.On(ctx, awaited.Named("a"))
 			time.Sleep(900 * time.Millisecond)
@@ -99,7 +99,7 @@ func TestMerged(t *testing.T) {
 		}
 	}
 	for _, json := range []bool{true, false} {
-		_, tell := StartStatus(t.Context(), one, one, json)
+		_, tell := startStatus(t.Context(), one, one, json)
 		tell.Note("json %v", json)
 		tell.Stop()
 	}

@@ -15,33 +15,33 @@ const (
 	stepsMin                = 30
 )
 
-// Chart has two lines over time.
-type Chart struct {
+// chart has two lines over time.
+type chart struct {
 	Title string
 	// Top is the value at the upper edge, and Span the time from the left edge to the right one. Half is half of that time.
 	Top, Span, Half string
-	Lines           [2]ChartLine
+	Lines           [2]chartLine
 }
 
-// ChartLine is one series of a chart.
-type ChartLine struct {
+// chartLine is one series of a chart.
+type chartLine struct {
 	Name, Now, Peak string
 	// Path and Area are paths of SVG.
 	Path, Area string
 }
 
-// NewCharts returns the charts for operations, bytes and latencies.
-func NewCharts(points []*Point, step time.Duration) []Chart {
+// newCharts returns the charts for operations, bytes and latencies.
+func newCharts(points []*point, step time.Duration) []chart {
 	bytes := func(n float64) string { return format.Megabytes(n) + " MB/s" }
-	return []Chart{
-		newChart("IOPS", points, step, format.Count, 10, StatReads, "read", "write"),
-		newChart("Throughput", points, step, bytes, 1e6, StatReadBytes, "read", "write"),
-		newChart("Latency", points, step, format.Latency, 1e3, StatP50, "p50", "p99"),
+	return []chart{
+		newChart("IOPS", points, step, format.Count, 10, statReads, "read", "write"),
+		newChart("Throughput", points, step, bytes, 1e6, statReadBytes, "read", "write"),
+		newChart("Latency", points, step, format.Latency, 1e3, statP50, "p50", "p99"),
 	}
 }
 
 // newChart draws the values first and first+1 of the points. The upper edge is at least at floor.
-func newChart(title string, points []*Point, step time.Duration, label func(float64) string, floor float64, first int, names ...string) Chart {
+func newChart(title string, points []*point, step time.Duration, label func(float64) string, floor float64, first int, names ...string) chart {
 	var peaks [2]float64
 	for _, p := range points {
 		if p != nil {
@@ -50,9 +50,9 @@ func newChart(title string, points []*Point, step time.Duration, label func(floa
 	}
 	highest := roundUp(max(floor, peaks[0], peaks[1]))
 	steps := max(len(points)-1, stepsMin)
-	c := Chart{Title: title, Top: label(highest), Span: format.Duration(time.Duration(steps) * step), Half: format.Duration(time.Duration(steps) * step / 2)}
+	c := chart{Title: title, Top: label(highest), Span: format.Duration(time.Duration(steps) * step), Half: format.Duration(time.Duration(steps) * step / 2)}
 	for i := range c.Lines {
-		l := ChartLine{Name: names[i], Now: "-", Peak: label(peaks[i])}
+		l := chartLine{Name: names[i], Now: "-", Peak: label(peaks[i])}
 		if n := len(points); n > 0 && points[n-1] != nil {
 			l.Now = label(float64(points[n-1][first+i]))
 		}

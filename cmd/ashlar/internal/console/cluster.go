@@ -43,7 +43,7 @@ func (v *visit) disks(s *metav1.ClusterStatusReply, f *metav1.ShowFiguresReply) 
 	figures := byID(f.GetDisks())
 	for _, c := range s.GetChunkservers() {
 		d := disk{Chunkserver: c, Figures: figures[c.GetId()], Forecast: "no trend yet"}
-		d.Badge.Word, d.Badge.Severity = ChunkserverState(c, s.GetAlarms())
+		d.Badge.Word, d.Badge.Severity = chunkserverState(c, s.GetAlarms())
 		switch left, known := v.c.history.TimeToFull(c.GetId(), time.Now()); {
 		case d.share() >= 1:
 			d.Forecast = "now"
@@ -101,7 +101,7 @@ func cluster(ctx context.Context, v *visit) (data, error) {
 		}
 		gateways = append(gateways, gateway{g, b, figures[g.GetId()]})
 	}
-	return data{"Status": s, "Picture": NewDiagram(s, paths, moves), "Moves": tasks, "Disks": paged(v, v.disks(s, f)), "Gateways": gateways}, nil
+	return data{"Status": s, "Picture": newDiagram(s, paths, moves), "Moves": tasks, "Disks": paged(v, v.disks(s, f)), "Gateways": gateways}, nil
 }
 
 func drain(ctx context.Context, v *visit) (string, error) {
@@ -116,7 +116,7 @@ func drain(ctx context.Context, v *visit) (string, error) {
 
 // chartSet are the charts of one series.
 type chartSet struct {
-	Charts []Chart
+	Charts []chart
 	// Day: the charts cover a day. Other is the address of the other range.
 	Day   bool
 	Other string
@@ -126,12 +126,12 @@ type chartSet struct {
 
 // charts returns the charts of a series. The caller has made a call that needs the rights of a viewer.
 func (v *visit) charts(kind string, id uint64) chartSet {
-	r, other := LastMinutes, "day"
+	r, other := lastMinutes, "day"
 	if v.Field("range") == "day" {
-		r, other = LastDay, "minutes"
+		r, other = lastDay, "minutes"
 	}
-	points := v.c.history.Series(SeriesKey{Kind: kind, ID: id}, r, time.Now())
-	return chartSet{NewCharts(points, r.Step()), r == LastDay, v.With("range", other), v.c.blind.Load()}
+	points := v.c.history.Series(seriesKey{Kind: kind, ID: id}, r, time.Now())
+	return chartSet{newCharts(points, r.Step()), r == lastDay, v.With("range", other), v.c.blind.Load()}
 }
 
 // chartsPage shows one gateway or disk.

@@ -56,7 +56,7 @@ type Console struct {
 	// keys is nil with HTTP.
 	keys    *keyPair
 	pages   map[string]*template.Template
-	history History
+	history statsHistory
 	turns   chan struct{}
 	// own has the console's credentials, and open has none. signed carries the tokens of visitors, and is nil until the
 	// cluster's authority is known.
@@ -140,10 +140,10 @@ func (c *Console) Run(ctx context.Context) error {
 
 // sample feeds the history until ctx ends.
 func (c *Console) sample(ctx context.Context) {
-	tick := time.NewTicker(SampleEvery)
+	tick := time.NewTicker(sampleEvery)
 	defer tick.Stop()
 	for now := time.Now(); ; {
-		ask, cancel := context.WithTimeout(ctx, SampleEvery)
+		ask, cancel := context.WithTimeout(ctx, sampleEvery)
 		r, err := c.own.Admin().ShowFigures(ask, &metav1.ShowFiguresRequest{})
 		switch status.Code(err) {
 		case codes.OK:
@@ -183,7 +183,7 @@ func (c *Console) trusted(ctx context.Context) (*metaclient.Client, error) {
 	return c.signed.Load(), err
 }
 
-// connect is adminapi.Connect.
+// connect is an adminapi.ConnectFunc.
 func (c *Console) connect(ctx context.Context, secret string) (context.Context, grpc.ClientConnInterface, error) {
 	if secret == "" && c.o.Anonymous {
 		return ctx, c.open.Conn(), nil
@@ -236,24 +236,24 @@ func (c *Console) routes() http.Handler {
 	mux := http.NewServeMux()
 	for path, p := range map[string]page{
 		"/{$}":     {name: "overview", show: overview},
-		"/volumes": {name: "volumes", show: volumes, changes: actions{"create": createVolume}},
-		"/volume":  {name: "volume", show: volume, changes: actions{"resize": resize, "snapshot": snapshot, "clone": clone, "flatten": flatten}},
-		"/export":  {name: "export", show: bindPage, changes: actions{"bind": bind}},
+		"/volumes": {name: "volumes", show: volumes, actions: actions{"create": createVolume}},
+		"/volume":  {name: "volume", show: volume, actions: actions{"resize": resize, "snapshot": snapshot, "clone": clone, "flatten": flatten}},
+		"/export":  {name: "export", show: bindPage, actions: actions{"bind": bind}},
 		"/connect": {name: "connect", show: connectPage},
-		"/confirm": {name: "confirm", show: confirmation, changes: actions{"confirm": confirm}},
-		"/trash":   {name: "trash", show: trash, changes: actions{"undelete": undelete}},
+		"/confirm": {name: "confirm", show: confirmation, actions: actions{"confirm": confirm}},
+		"/trash":   {name: "trash", show: trash, actions: actions{"undelete": undelete}},
 		"/hosts":   {name: "hosts", show: hostsPage},
-		"/cluster": {name: "cluster", show: cluster, changes: actions{"drain": drain}},
+		"/cluster": {name: "cluster", show: cluster, actions: actions{"drain": drain}},
 		"/charts":  {name: "charts", show: chartsPage},
 		"/work":    {name: "work", show: tasksPage},
-		"/users":   {name: "users", show: users, changes: actions{"create": createUser, "remove": removeUser}},
+		"/users":   {name: "users", show: users, actions: actions{"create": createUser, "remove": removeUser}},
 		"/audit":   {name: "audit", show: audit},
-		"/account": {name: "account", show: account, changes: actions{"password": setPassword, "sign-out": signOut}},
+		"/account": {name: "account", show: account, actions: actions{"password": setPassword, "sign-out": signOut}},
 		"/link":    {name: "link", show: link, public: true},
-		"/sign-in": {name: "sign-in", show: signInPage, changes: actions{"password": signIn, "token": signIn}, public: true},
+		"/sign-in": {name: "sign-in", show: signInPage, actions: actions{"password": signIn, "token": signIn}, public: true},
 	} {
 		mux.HandleFunc("GET "+path, c.serve(p))
-		if p.changes != nil {
+		if p.actions != nil {
 			mux.HandleFunc("POST "+path, c.serve(p))
 		}
 	}

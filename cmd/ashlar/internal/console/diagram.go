@@ -20,8 +20,8 @@ const (
 	boxNameMax = 22
 )
 
-// DiagramBox is a host, a gateway, a zone or a chunkserver.
-type DiagramBox struct {
+// diagramBox is a host, a gateway, a zone or a chunkserver.
+type diagramBox struct {
 	X, Y, Width, Height int
 	// Name is short enough for the box, and Title is all of it.
 	Name, Title, Detail string
@@ -31,23 +31,23 @@ type DiagramBox struct {
 	Fill int
 }
 
-// DiagramLink is a line between two boxes.
-type DiagramLink struct {
+// diagramLink is a line between two boxes.
+type diagramLink struct {
 	Path, State string
 	// Label is at X, Y.
 	Label string
 	X, Y  int
 }
 
-// Diagram shows hosts above gateways above zones.
-type Diagram struct {
+// diagram shows hosts above gateways above zones.
+type diagram struct {
 	Width, Height int
-	Zones, Boxes  []DiagramBox
-	Wires, Moves  []DiagramLink
+	Zones, Boxes  []diagramBox
+	Wires, Moves  []diagramLink
 }
 
-// NewDiagram draws a cluster. hosts has the gateways of each host.
-func NewDiagram(s *metav1.ClusterStatusReply, hosts map[string][]string, tasks []*metav1.Task) *Diagram {
+// newDiagram draws a cluster. hosts has the gateways of each host.
+func newDiagram(s *metav1.ClusterStatusReply, hosts map[string][]string, tasks []*metav1.Task) *diagram {
 	zones := map[string][]*metav1.Chunkserver{}
 	for _, c := range s.GetChunkservers() {
 		name := c.GetZone()
@@ -56,12 +56,12 @@ func NewDiagram(s *metav1.ClusterStatusReply, hosts map[string][]string, tasks [
 		}
 		zones[name] = append(zones[name], c)
 	}
-	p := &Diagram{Width: columnWidth * min(max(len(zones), len(hosts), len(s.GetGateways()), 3), boxesPerRow)}
+	p := &diagram{Width: columnWidth * min(max(len(zones), len(hosts), len(s.GetGateways()), 3), boxesPerRow)}
 	names, y := slices.Sorted(maps.Keys(hosts)), margin
-	hostBoxes := p.row(len(names), &y, "hosts", func(i int, b *DiagramBox) {
+	hostBoxes := p.row(len(names), &y, "hosts", func(i int, b *diagramBox) {
 		b.Title, b.Detail = names[i], countText(len(hosts[names[i]]), "path")
 	})
-	gateways := p.row(len(s.GetGateways()), &y, "gateways", func(i int, b *DiagramBox) {
+	gateways := p.row(len(s.GetGateways()), &y, "gateways", func(i int, b *diagramBox) {
 		g := s.GetGateways()[i]
 		b.Title, b.Detail = g.GetName(), "gateway, "+countText(int(g.GetSessions()), "session")
 		if !g.GetUp() {
@@ -101,14 +101,14 @@ func shortName(name string) string {
 }
 
 // left returns the left edge of box i of n in a row.
-func (p *Diagram) left(i, n, width int) int {
+func (p *diagram) left(i, n, width int) int {
 	return (p.Width-n*columnWidth)/2 + i*columnWidth + (columnWidth-width)/2
 }
 
 // row adds a row of boxes at y, and moves y below it. The last box stands for all that do not fit.
-func (p *Diagram) row(n int, y *int, kind string, describe func(int, *DiagramBox)) (out []DiagramBox) {
+func (p *diagram) row(n int, y *int, kind string, describe func(int, *diagramBox)) (out []diagramBox) {
 	for i := range min(n, boxesPerRow) {
-		b := DiagramBox{X: p.left(i, min(n, boxesPerRow), boxWidth), Y: *y, Width: boxWidth, Height: boxHeight, Fill: -1}
+		b := diagramBox{X: p.left(i, min(n, boxesPerRow), boxWidth), Y: *y, Width: boxWidth, Height: boxHeight, Fill: -1}
 		if n > boxesPerRow && i == boxesPerRow-1 {
 			b.Title, b.Detail = fmt.Sprintf("%d more", n-i), kind
 		} else {
@@ -125,13 +125,13 @@ func (p *Diagram) row(n int, y *int, kind string, describe func(int, *DiagramBox
 }
 
 // zones adds the zones at y, and returns the boxes of the chunkservers.
-func (p *Diagram) zones(zones map[string][]*metav1.Chunkserver, y int, alarms []*metav1.Alarm) map[uint64]DiagramBox {
+func (p *diagram) zones(zones map[string][]*metav1.Chunkserver, y int, alarms []*metav1.Alarm) map[uint64]diagramBox {
 	const width = boxWidth + 2*diskGap
-	disks, n := map[uint64]DiagramBox{}, min(len(zones), boxesPerRow)
+	disks, n := map[uint64]diagramBox{}, min(len(zones), boxesPerRow)
 	p.Height = y
 	for i, name := range slices.Sorted(maps.Keys(zones))[:n] {
 		shown := zones[name][:min(len(zones[name]), disksPerZone)]
-		z := DiagramBox{X: p.left(i, n, width), Y: y, Width: width, Title: name, Name: shortName(name)}
+		z := diagramBox{X: p.left(i, n, width), Y: y, Width: width, Title: name, Name: shortName(name)}
 		if len(zones) > boxesPerRow && i == boxesPerRow-1 {
 			z.Name, shown = fmt.Sprintf("%d more zones", len(zones)-i), nil
 		} else if more := len(zones[name]) - disksPerZone; more > 0 {
@@ -148,8 +148,8 @@ func (p *Diagram) zones(zones map[string][]*metav1.Chunkserver, y int, alarms []
 	return disks
 }
 
-// ChunkserverState returns the state of a chunkserver in a word, and "", "warning" or "critical".
-func ChunkserverState(c *metav1.Chunkserver, alarms []*metav1.Alarm) (word, severity string) {
+// chunkserverState returns the state of a chunkserver in a word, and "", "warning" or "critical".
+func chunkserverState(c *metav1.Chunkserver, alarms []*metav1.Alarm) (word, severity string) {
 	switch {
 	case c.GetSilent():
 		return "silent", "warning"
@@ -170,23 +170,23 @@ func ChunkserverState(c *metav1.Chunkserver, alarms []*metav1.Alarm) (word, seve
 	return "up", ""
 }
 
-func diskBox(c *metav1.Chunkserver, alarms []*metav1.Alarm) DiagramBox {
+func diskBox(c *metav1.Chunkserver, alarms []*metav1.Alarm) diagramBox {
 	const bar = boxWidth - 24
-	word, severity := ChunkserverState(c, alarms)
+	word, severity := chunkserverState(c, alarms)
 	share := float64(min(c.GetUsed(), c.GetCapacity())) / float64(max(c.GetCapacity(), 1))
-	return DiagramBox{
+	return diagramBox{
 		Width: boxWidth, Height: diskHeight, Name: fmt.Sprintf("chunkserver %d", c.GetId()), Title: c.GetAddress(), State: severity,
 		Detail: fmt.Sprintf("%s, %.0f %% full", word, share*100), Fill: int(share * bar),
 	}
 }
 
-func newDiagramLink(from, to DiagramBox, state string) DiagramLink {
+func newDiagramLink(from, to diagramBox, state string) diagramLink {
 	x0, y0, x1, y1 := from.X+from.Width/2, from.Y+from.Height, to.X+to.Width/2, to.Y
-	return DiagramLink{Path: fmt.Sprintf("M%d,%d C%[1]d,%[3]d %[4]d,%[3]d %[4]d,%[5]d", x0, y0, (y0+y1)/2, x1, y1), State: state}
+	return diagramLink{Path: fmt.Sprintf("M%d,%d C%[1]d,%[3]d %[4]d,%[3]d %[4]d,%[5]d", x0, y0, (y0+y1)/2, x1, y1), State: state}
 }
 
 // moves adds a line for each pair of chunkservers with replicas on their way. It runs below the zones.
-func (p *Diagram) moves(tasks []*metav1.Task, disks map[uint64]DiagramBox) {
+func (p *diagram) moves(tasks []*metav1.Task, disks map[uint64]diagramBox) {
 	type pair struct{ from, to uint64 }
 	var pairs []pair
 	sums := map[pair][3]uint64{}
@@ -207,7 +207,7 @@ func (p *Diagram) moves(tasks []*metav1.Task, disks map[uint64]DiagramBox) {
 		if sum[2] > 0 {
 			label += ", " + format.Size(sum[1]) + " of " + format.Size(sum[2])
 		}
-		p.Moves = append(p.Moves, DiagramLink{
+		p.Moves = append(p.Moves, diagramLink{
 			Path:  fmt.Sprintf("M%d,%d H%d V%d H%d V%d H%d", from.X+boxWidth, from.Y+diskHeight/2, x0, y, x1, to.Y+diskHeight/2, to.X),
 			Label: label, X: min(max((x0+x1)/2, columnWidth/2), p.Width-columnWidth/2), Y: y - 6,
 		})

@@ -10,26 +10,26 @@ import (
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 )
 
-// SampleEvery is the time between two samples.
-const SampleEvery = 2 * time.Second
+// sampleEvery is the time between two samples.
+const sampleEvery = 2 * time.Second
 
-// TimeRange is the time that a chart covers.
-type TimeRange int
+// timeRange is the time that a chart covers.
+type timeRange int
 
 // The ranges.
 const (
-	LastMinutes TimeRange = iota
-	LastDay
+	lastMinutes timeRange = iota
+	lastDay
 )
 
-// timeRanges has the length of a step and the number of steps for each Range.
+// timeRanges has the length of a step and the number of steps for each timeRange.
 var timeRanges = [...]struct {
 	step  time.Duration
 	steps int
-}{LastMinutes: {SampleEvery, 300}, LastDay: {2 * time.Minute, 720}}
+}{lastMinutes: {sampleEvery, 300}, lastDay: {2 * time.Minute, 720}}
 
 // Step returns the time between two points.
-func (r TimeRange) Step() time.Duration { return timeRanges[r].step }
+func (r timeRange) Step() time.Duration { return timeRanges[r].step }
 
 const (
 	// historyVolumesMax bounds the volumes with a history.
@@ -40,25 +40,25 @@ const (
 	trendMin, trendMax, forecastHorizon = 10 * time.Minute, 6 * time.Hour, 365 * 24 * time.Hour
 )
 
-// SeriesKey names a series. Kind is "cluster", "volume", "gateway" or "disk".
-type SeriesKey struct {
+// seriesKey names a series. Kind is "cluster", "volume", "gateway" or "disk".
+type seriesKey struct {
 	Kind string
 	ID   uint64
 }
 
-// The values of a Point. Rates are in a second, and the mean of a step. Latencies are in µs, and the highest of a step.
+// The values of a point. Rates are in a second, and the mean of a step. Latencies are in µs, and the highest of a step.
 const (
-	StatReads = iota
-	StatWrites
-	StatReadBytes
-	StatWrittenBytes
-	StatP50
-	StatP99
+	statReads = iota
+	statWrites
+	statReadBytes
+	statWrittenBytes
+	statP50
+	statP99
 	statCount
 )
 
-// Point is one step of a series.
-type Point [statCount]float32
+// point is one step of a series.
+type point [statCount]float32
 
 // ring has the last steps of a series. Steps that were passed over are zero.
 type ring[T any] struct {
@@ -86,7 +86,7 @@ func (r *ring[T]) get(step int) (v T) {
 }
 
 type series struct {
-	points [len(timeRanges)]ring[Point]
+	points [len(timeRanges)]ring[point]
 	// busy is the mean of the operations in a second.
 	busy float64
 	// free has the free bytes of a disk, plus 1, at the end of each step of Day.
@@ -94,58 +94,58 @@ type series struct {
 	seen time.Time
 }
 
-// History keeps the statistics of a cluster in memory: 10 minutes in steps of 2 s, and a day in steps of 2 minutes. It
-// covers all gateways and disks, and the 2,000 busiest volumes. A series takes 24 KiB. History does not read the clock.
+// statsHistory keeps the statistics of a cluster in memory: 10 minutes in steps of 2 s, and a day in steps of 2 minutes. It
+// covers all gateways and disks, and the 2,000 busiest volumes. A series takes 24 KiB. It does not read the clock.
 //
 // It is safe for concurrent use. The zero value is empty.
-type History struct {
+type statsHistory struct {
 	mu     sync.Mutex
 	began  time.Time
-	series map[SeriesKey]*series
+	series map[seriesKey]*series
 	// samples counts the samples of each step. Without any the step is a gap.
 	samples [len(timeRanges)]ring[int]
 }
 
-// step returns the step of a moment. Samples come at the middle of steps of Minutes, so a small delay leaves no gap.
-func (h *History) step(r TimeRange, now time.Time) int {
-	return int((now.Sub(h.began) + SampleEvery/2) / timeRanges[r].step)
+// step returns the step of a moment. Samples come at the middle of steps of lastMinutes, so a small delay leaves no gap.
+func (h *statsHistory) step(r timeRange, now time.Time) int {
+	return int((now.Sub(h.began) + sampleEvery/2) / timeRanges[r].step)
 }
 
 // Add takes a sample.
-func (h *History) Add(f *metav1.ShowFiguresReply, now time.Time) {
+func (h *statsHistory) Add(f *metav1.ShowFiguresReply, now time.Time) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if h.series == nil {
-		h.began, h.series = now, map[SeriesKey]*series{}
+		h.began, h.series = now, map[seriesKey]*series{}
 	}
 	for r := range timeRanges {
-		*h.samples[r].at(h.step(TimeRange(r), now), timeRanges[r].steps)++
+		*h.samples[r].at(h.step(timeRange(r), now), timeRanges[r].steps)++
 	}
-	h.add(SeriesKey{Kind: "cluster"}, f.GetTotal(), now)
+	h.add(seriesKey{Kind: "cluster"}, f.GetTotal(), now)
 	for _, g := range f.GetGateways() {
-		h.add(SeriesKey{"gateway", g.GetId()}, g.GetFigures(), now)
+		h.add(seriesKey{"gateway", g.GetId()}, g.GetFigures(), now)
 	}
 	for _, d := range f.GetDisks() {
-		if s := h.add(SeriesKey{"disk", d.GetId()}, d.GetFigures(), now); d.GetFigures() != nil {
-			*s.free.at(h.step(LastDay, now), timeRanges[LastDay].steps) = float64(d.GetCapacity()-min(d.GetUsed(), d.GetCapacity())) + 1
+		if s := h.add(seriesKey{"disk", d.GetId()}, d.GetFigures(), now); d.GetFigures() != nil {
+			*s.free.at(h.step(lastDay, now), timeRanges[lastDay].steps) = float64(d.GetCapacity()-min(d.GetUsed(), d.GetCapacity())) + 1
 		}
 	}
 	h.addVolumes(f.GetVolumes(), now)
-	maps.DeleteFunc(h.series, func(_ SeriesKey, s *series) bool { return now.Sub(s.seen) > 24*time.Hour })
+	maps.DeleteFunc(h.series, func(_ seriesKey, s *series) bool { return now.Sub(s.seen) > 24*time.Hour })
 }
 
 // addVolumes takes the volumes, the busiest first. When the history is full, a volume takes the place of a quieter one.
-func (h *History) addVolumes(all []*metav1.NamedFigures, now time.Time) {
-	var kept []SeriesKey
+func (h *statsHistory) addVolumes(all []*metav1.NamedFigures, now time.Time) {
+	var kept []seriesKey
 	for k, s := range h.series {
 		if k.Kind == "volume" {
 			kept, s.busy = append(kept, k), s.busy*(1-activityWeight)
 		}
 	}
-	slices.SortFunc(kept, func(a, b SeriesKey) int { return cmp.Compare(h.series[a].busy, h.series[b].busy) })
+	slices.SortFunc(kept, func(a, b seriesKey) int { return cmp.Compare(h.series[a].busy, h.series[b].busy) })
 	room := historyVolumesMax - len(kept)
 	for _, v := range all {
-		k, busy := SeriesKey{"volume", v.GetId()}, v.GetFigures().GetReadsPerSecond()+v.GetFigures().GetWritesPerSecond()
+		k, busy := seriesKey{"volume", v.GetId()}, v.GetFigures().GetReadsPerSecond()+v.GetFigures().GetWritesPerSecond()
 		switch {
 		case h.series[k] != nil:
 			h.add(k, v.GetFigures(), now).busy += busy * activityWeight
@@ -162,7 +162,7 @@ func (h *History) addVolumes(all []*metav1.NamedFigures, now time.Time) {
 	}
 }
 
-func (h *History) add(k SeriesKey, f *metav1.Figures, now time.Time) *series {
+func (h *statsHistory) add(k seriesKey, f *metav1.Figures, now time.Time) *series {
 	s := h.series[k]
 	if s == nil {
 		s = &series{}
@@ -170,16 +170,16 @@ func (h *History) add(k SeriesKey, f *metav1.Figures, now time.Time) *series {
 	}
 	s.seen = now
 	for r := range timeRanges {
-		p := s.points[r].at(h.step(TimeRange(r), now), timeRanges[r].steps)
-		p[StatReads], p[StatWrites] = p[StatReads]+float32(f.GetReadsPerSecond()), p[StatWrites]+float32(f.GetWritesPerSecond())
-		p[StatReadBytes], p[StatWrittenBytes] = p[StatReadBytes]+float32(f.GetReadBytesPerSecond()), p[StatWrittenBytes]+float32(f.GetWrittenBytesPerSecond())
-		p[StatP50], p[StatP99] = max(p[StatP50], float32(f.GetP50Us())), max(p[StatP99], float32(f.GetP99Us()))
+		p := s.points[r].at(h.step(timeRange(r), now), timeRanges[r].steps)
+		p[statReads], p[statWrites] = p[statReads]+float32(f.GetReadsPerSecond()), p[statWrites]+float32(f.GetWritesPerSecond())
+		p[statReadBytes], p[statWrittenBytes] = p[statReadBytes]+float32(f.GetReadBytesPerSecond()), p[statWrittenBytes]+float32(f.GetWrittenBytesPerSecond())
+		p[statP50], p[statP99] = max(p[statP50], float32(f.GetP50Us())), max(p[statP99], float32(f.GetP99Us()))
 	}
 	return s
 }
 
 // Series returns the points since the first sample, or those of the whole range, the oldest first. A gap is nil.
-func (h *History) Series(k SeriesKey, r TimeRange, now time.Time) (out []*Point) {
+func (h *statsHistory) Series(k seriesKey, r timeRange, now time.Time) (out []*point) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if h.series == nil {
@@ -195,7 +195,7 @@ func (h *History) Series(k SeriesKey, r TimeRange, now time.Time) (out []*Point)
 			out = append(out, nil)
 			continue
 		}
-		for v := StatReads; v < StatP50; v++ {
+		for v := statReads; v < statP50; v++ {
 			p[v] /= float32(n)
 		}
 		out = append(out, &p)
@@ -205,26 +205,26 @@ func (h *History) Series(k SeriesKey, r TimeRange, now time.Time) (out []*Point)
 
 // TimeToFull returns the time until a disk is full at the trend of the last hours. It is 0 for a disk that does not fill within
 // a year. known is false while there are too few samples.
-func (h *History) TimeToFull(disk uint64, now time.Time) (left time.Duration, known bool) {
+func (h *statsHistory) TimeToFull(disk uint64, now time.Time) (left time.Duration, known bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	s := h.series[SeriesKey{"disk", disk}]
+	s := h.series[seriesKey{"disk", disk}]
 	if s == nil {
 		return 0, false
 	}
 	var n, sx, sy, sxx, sxy, free float64 // a line by least squares
-	last := h.step(LastDay, now)
-	for x := -int(trendMax / LastDay.Step()); x <= 0; x++ {
+	last := h.step(lastDay, now)
+	for x := -int(trendMax / lastDay.Step()); x <= 0; x++ {
 		if y := s.free.get(last + x); y > 0 {
 			n, sx, sy, sxx, sxy, free = n+1, sx+float64(x), sy+y, sxx+float64(x*x), sxy+float64(x)*y, y
 		}
 	}
-	if n <= float64(trendMin/LastDay.Step()) {
+	if n <= float64(trendMin/lastDay.Step()) {
 		return 0, false
 	}
 	loss := (sx*sy - n*sxy) / (n*sxx - sx*sx) // bytes in a step
-	if steps := free / loss; loss >= 1 && steps < float64(forecastHorizon/LastDay.Step()) {
-		return max(time.Duration(steps*float64(LastDay.Step())), time.Second), true
+	if steps := free / loss; loss >= 1 && steps < float64(forecastHorizon/lastDay.Step()) {
+		return max(time.Duration(steps*float64(lastDay.Step())), time.Second), true
 	}
 	return 0, true
 }

@@ -72,7 +72,7 @@ func sentence(err error) string {
 	return capital(strings.TrimSuffix(flagsToForms.Replace(status.Convert(err).Message()), ".")) + "."
 }
 
-// sizeText is format.Text with a blank before the unit.
+// sizeText is format.Size with a blank before the unit.
 func sizeText(n uint64) string {
 	s := format.Size(n)
 	if number := strings.TrimRightFunc(s, unicode.IsLetter); number != s {

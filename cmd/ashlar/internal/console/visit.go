@@ -17,7 +17,7 @@ import (
 )
 
 const (
-	// pageTimeout bounds the calls for a page, and changePatience those for a change.
+	// pageTimeout bounds the calls for a page, and actionTimeout those for a change.
 	pageTimeout, actionTimeout = 6 * time.Second, time.Minute
 	// formMax bounds a form, in bytes, and publicFormMax one that is read without authentication.
 	formMax, publicFormMax = 64 << 10, 8 << 10
@@ -31,7 +31,7 @@ type page struct {
 	name string
 	// show fetches the data for the template.
 	show    func(context.Context, *visit) (data, error)
-	changes actions
+	actions actions
 	// public: the page needs neither a user nor a metaserver.
 	public bool
 }
@@ -144,7 +144,7 @@ func (c *Console) serve(p page) http.HandlerFunc {
 		}
 		code := http.StatusOK
 		if r.Method == http.MethodPost {
-			next, err := v.runAction(ctx, p.changes[v.r.PostForm.Get("do")])
+			next, err := v.runAction(ctx, p.actions[v.r.PostForm.Get("do")])
 			if err != nil {
 				v.Error, code = sentence(err), statusOf(err)
 			} else if next != "" {

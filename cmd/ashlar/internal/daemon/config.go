@@ -26,11 +26,11 @@ const keyTag = "yaml"
 
 var envNames = strings.NewReplacer(".", "_", "-", "_")
 
-// Origins has the place of each value in a configuration: "FILE:LINE", an environment variable or a flag.
-type Origins map[string]string
+// valueOrigins has the place of each value in a configuration: "FILE:LINE", an environment variable or a flag.
+type valueOrigins map[string]string
 
 // Explain adds the place to an error about a value.
-func (p Origins) Explain(err error) error {
+func (p valueOrigins) Explain(err error) error {
 	var e *configs.Error
 	if !errors.As(err, &e) {
 		return err
@@ -41,17 +41,17 @@ func (p Origins) Explain(err error) error {
 	return fmt.Errorf("configuration: key %q, which is not set: %s", e.Key, e.Why)
 }
 
-// LoadConfig fills cfg, a pointer to a daemon's configuration with its defaults. Values come from the file (if path is not
+// loadConfig fills cfg, a pointer to a daemon's configuration with its defaults. Values come from the file (if path is not
 // empty), then the environment, then the given flags; later ones win. An unknown key or an invalid value is an error
 // with its place.
-func LoadConfig(cfg any, path string, flags *pflag.FlagSet) (Origins, error) {
-	places, _, err := CheckConfig(cfg, path, flags)
+func loadConfig(cfg any, path string, flags *pflag.FlagSet) (valueOrigins, error) {
+	places, _, err := checkConfig(cfg, path, flags)
 	return places, err
 }
 
-// CheckConfig is Load, and also returns the probable mistakes in the file with which a daemon can still run.
-func CheckConfig(cfg any, path string, flags *pflag.FlagSet) (places Origins, warnings []error, err error) {
-	f := &configFile{path: path, origins: Origins{}, values: map[string]any{}}
+// checkConfig is loadConfig, and also returns the probable mistakes in the file with which a daemon can still run.
+func checkConfig(cfg any, path string, flags *pflag.FlagSet) (places valueOrigins, warnings []error, err error) {
+	f := &configFile{path: path, origins: valueOrigins{}, values: map[string]any{}}
 	if err := f.load(cfg, flags); err != nil {
 		return nil, nil, err
 	}
@@ -120,7 +120,7 @@ func (f *configFile) load(cfg any, flags *pflag.FlagSet) error {
 // configFile is a configuration file while it is read.
 type configFile struct {
 	path     string
-	origins  Origins
+	origins  valueOrigins
 	values   map[string]any // as viper wants them: by key, nested
 	warnings []error
 }

@@ -48,21 +48,21 @@ func writeConfig(t *testing.T, text string) string {
 func TestAsTyped(t *testing.T) {
 	for _, text := range []string{"1.10", "010", "007", "1e3", "true", "no", "0x1F", "2026-12-22", "~x", "1_0", "null-1", "12:30", ".5"} {
 		c := testDefaults()
-		if _, err := LoadConfig(c, writeConfig(t, "zone: "+text+"\nmetaservers: [ "+strings.ReplaceAll(text, ":", "")+" ]\n"), nil); err != nil || c.Zone != text {
+		if _, err := loadConfig(c, writeConfig(t, "zone: "+text+"\nmetaservers: [ "+strings.ReplaceAll(text, ":", "")+" ]\n"), nil); err != nil || c.Zone != text {
 			t.Errorf("zone: %s is %q in a file, %v", text, c.Zone, err)
 		}
 		if c.List[0] != strings.ReplaceAll(text, ":", "") {
 			t.Errorf("metaservers: [%s] is %q in a file", text, c.List)
 		}
 		t.Setenv("ASHLAR_ZONE", text)
-		if _, err := LoadConfig(c, "", nil); err != nil || c.Zone != text {
+		if _, err := loadConfig(c, "", nil); err != nil || c.Zone != text {
 			t.Errorf("ASHLAR_ZONE=%s is %q, %v", text, c.Zone, err)
 		}
 		os.Unsetenv("ASHLAR_ZONE")
 	}
 	for text, want := range map[string]int{"12": 12, "1_000": 1000, "0x10": 16, "1e3": 1000, "4.0": 4, "0": 0, "-3": -3, `"7"`: 7} {
 		c := testDefaults()
-		if _, err := LoadConfig(c, writeConfig(t, "readers: "+text+"\n"), nil); err != nil || c.N != want {
+		if _, err := loadConfig(c, writeConfig(t, "readers: "+text+"\n"), nil); err != nil || c.N != want {
 			t.Errorf("readers: %s is %d, %v", text, c.N, err)
 		}
 	}
@@ -82,7 +82,7 @@ func TestOrderOfSources(t *testing.T) {
 		t.Fatal(err)
 	}
 	got, want := testDefaults(), testDefaults()
-	places, err := LoadConfig(got, path, flags)
+	places, err := loadConfig(got, path, flags)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -126,15 +126,15 @@ func TestRefused(t *testing.T) {
 		{"metaservers: [a\nzone: b\n", "c.yaml:1: something is not closed"},
 		{"zone: a\n---\nzone: b\n", "c.yaml:2: a second document begins here"},
 	} {
-		if _, err := LoadConfig(testDefaults(), writeConfig(t, c.text), nil); err == nil || !strings.Contains(err.Error(), c.want) {
+		if _, err := loadConfig(testDefaults(), writeConfig(t, c.text), nil); err == nil || !strings.Contains(err.Error(), c.want) {
 			t.Errorf("%q: got %v, want %s", c.text, err, c.want)
 		}
 	}
-	if _, err := LoadConfig(testDefaults(), "/does/not/exist.yaml", nil); err == nil {
+	if _, err := loadConfig(testDefaults(), "/does/not/exist.yaml", nil); err == nil {
 		t.Error("a missing file was accepted")
 	}
 	t.Setenv("ASHLAR_READERS", "")
-	if _, err := LoadConfig(testDefaults(), "", nil); err == nil || !strings.Contains(err.Error(), `environment variable ASHLAR_READERS: key "readers": "" is not`) {
+	if _, err := loadConfig(testDefaults(), "", nil); err == nil || !strings.Contains(err.Error(), `environment variable ASHLAR_READERS: key "readers": "" is not`) {
 		t.Errorf("an empty number: %v", err)
 	}
 }
@@ -143,7 +143,7 @@ func TestRefused(t *testing.T) {
 func TestHarmless(t *testing.T) {
 	for _, text := range []string{"", "\n", "# nothing\n", "---\n", "zone:\n", "isns: {}\n", "\ufeffzone: zone-1\r\n"} {
 		got := testDefaults()
-		if _, err := LoadConfig(got, writeConfig(t, text), nil); err != nil || !reflect.DeepEqual(got, testDefaults()) {
+		if _, err := loadConfig(got, writeConfig(t, text), nil); err != nil || !reflect.DeepEqual(got, testDefaults()) {
 			t.Errorf("%q: %v, %+v", text, err, got)
 		}
 	}

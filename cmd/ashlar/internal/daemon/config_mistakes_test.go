@@ -11,13 +11,13 @@ import (
 func TestUnits(t *testing.T) {
 	for text, want := range map[string]int64{"2T": 2 << 40, "10 GiB": 10 << 30, "1.5g": 3 << 29, "1e9": 1e9, "4096": 4096} {
 		c := testDefaults()
-		if _, err := LoadConfig(c, writeConfig(t, "tick: 7d\nlog-bytes: "+text), nil); err != nil || c.Bytes != want || c.Tick != 7*24*time.Hour {
+		if _, err := loadConfig(c, writeConfig(t, "tick: 7d\nlog-bytes: "+text), nil); err != nil || c.Bytes != want || c.Tick != 7*24*time.Hour {
 			t.Errorf("%s: %d, %v, %v", text, c.Bytes, c.Tick, err)
 		}
 	}
 	t.Setenv("ASHLAR_LOG_BYTES", "3M")
 	c := testDefaults()
-	if _, err := LoadConfig(c, "", nil); err != nil || c.Bytes != 3<<20 {
+	if _, err := loadConfig(c, "", nil); err != nil || c.Bytes != 3<<20 {
 		t.Errorf("from the environment: %d, %v", c.Bytes, err)
 	}
 }
@@ -40,11 +40,11 @@ func TestCauseAndLine(t *testing.T) {
 		"tick: 1s\nzone: *a\n":                      ":2: a value that begins with *",
 		"tick: 1s\nisns:\n   server: a\n zone: b\n": ":4: something is not closed, or the line is indented",
 	} {
-		if _, err := LoadConfig(testDefaults(), writeConfig(t, text), nil); err == nil || !strings.Contains(strings.Split(err.Error(), "\n")[0], want) {
+		if _, err := loadConfig(testDefaults(), writeConfig(t, text), nil); err == nil || !strings.Contains(strings.Split(err.Error(), "\n")[0], want) {
 			t.Errorf("%q: %v, want %s", text, err, want)
 		}
 	}
-	if _, err := LoadConfig(testDefaults(), "/dev/zero", nil); err == nil || !strings.Contains(err.Error(), "more than 1 MiB") {
+	if _, err := loadConfig(testDefaults(), "/dev/zero", nil); err == nil || !strings.Contains(err.Error(), "more than 1 MiB") {
 		t.Errorf("a device as the file: %v", err)
 	}
 }
@@ -53,7 +53,7 @@ func TestCauseAndLine(t *testing.T) {
 func TestNoFalseAlarm(t *testing.T) {
 	for _, text := range []string{"isns:\n  # server: a\n", "zone: \u0645\u06cc\u200c\u0634\n", "zone: 'a\u00a0b' # c\u00a0d\n"} {
 		c := testDefaults()
-		if _, warnings, err := CheckConfig(c, writeConfig(t, text), nil); err != nil || len(warnings) > 0 || c.Nested.Server != "s" {
+		if _, warnings, err := checkConfig(c, writeConfig(t, text), nil); err != nil || len(warnings) > 0 || c.Nested.Server != "s" {
 			t.Errorf("%q: %v, %v", text, warnings, err)
 		}
 	}

@@ -35,7 +35,7 @@ func TestCommittedFilesAreTheDefaults(t *testing.T) {
 			}
 		}
 		cfg := r.Config()
-		if _, err := LoadConfig(cfg, path, nil); err != nil {
+		if _, err := loadConfig(cfg, path, nil); err != nil {
 			t.Fatal(err)
 		}
 		if !reflect.DeepEqual(cfg, r.Config()) {
@@ -59,7 +59,7 @@ func TestEffectiveConfigurationCanBeLoaded(t *testing.T) {
 			t.Fatal(err)
 		}
 		cfg := r.Config()
-		if _, err := LoadConfig(cfg, path, nil); err != nil || !reflect.DeepEqual(cfg, r.Config()) {
+		if _, err := loadConfig(cfg, path, nil); err != nil || !reflect.DeepEqual(cfg, r.Config()) {
 			t.Errorf("%s: %v, %+v", r.Name, err, cfg)
 		}
 	}

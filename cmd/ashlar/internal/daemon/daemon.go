@@ -84,7 +84,7 @@ func (r Role) Load(file string, flags *pflag.FlagSet) (Config, error) {
 // check is Load, and also returns the probable mistakes with which the daemon can still run.
 func (r Role) check(file string, flags *pflag.FlagSet) (cfg Config, warnings []error, err error) {
 	cfg = r.Config()
-	places, warnings, err := CheckConfig(cfg, file, flags)
+	places, warnings, err := checkConfig(cfg, file, flags)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -140,7 +140,7 @@ the file, flags over both. --check-config prints the effective configuration and
 // Run builds and runs one daemon with its admin endpoint until ctx ends.
 func Run(ctx context.Context, name string, cfg Config, log *zap.Logger) error {
 	log.Info("starting", zap.String("role", name), zap.String("version", Version), zap.Int("pid", os.Getpid()))
-	if err := RelaxMonitor(); err != nil {
+	if err := relaxMonitor(); err != nil {
 		log.Info("the runtime's monitor thread is left as it is, which costs processor time: allow CAP_SYS_NICE", zap.Error(err))
 	}
 	identity, err := trust.Open(cfg.Base().IdentityDir, cfg.member().role, log)

@@ -47,7 +47,7 @@ var Chunkserver = Role{
 
 // build implements Config.
 func (c *ChunkserverConfig) build(e env) (daemon, error) {
-	UseHugePages()
+	useHugePages()
 	return chunkserver.New(c.Config, chunkserver.Options{
 		Log: e.log, Registry: e.registry, Identity: e.identity, Version: Version, AdminAddress: c.AdminListen,
 	})
@@ -70,7 +70,7 @@ var Gateway = Role{
 
 // build implements Config.
 func (c *GatewayConfig) build(e env) (daemon, error) {
-	UseHugePages()
+	useHugePages()
 	return gateway.New(c.Config, gateway.Options{
 		Log: e.log, Registry: e.registry, Identity: e.identity, Version: Version, AdminAddress: c.AdminListen,
 	})

@@ -27,11 +27,11 @@ const (
 	hugePagesFile = "/sys/kernel/mm/transparent_hugepage/enabled"
 )
 
-// UseHugePages places the heap of a daemon in huge pages, if the kernel gives them on request. Then a payload is one
+// useHugePages places the heap of a daemon in huge pages, if the kernel gives them on request. Then a payload is one
 // piece of memory for the disk, not one for each 4 KiB. A growing heap costs one page fault for each 2 MiB. The
-// runtime does not request huge pages, and does not announce growth. So HugeHeap makes the heap large once, without
+// runtime does not request huge pages, and does not announce growth. So useHugePages makes the heap large once, without
 // touching the memory, and requests huge pages for all of it. Later allocations lie there.
-var UseHugePages = sync.OnceFunc(func() {
+var useHugePages = sync.OnceFunc(func() {
 	if !hugePagesAvailable() {
 		return
 	}
@@ -64,7 +64,7 @@ func KeepFreedMemory() error {
 	return os.NewSyscallError("exec", unix.Exec(self, os.Args, os.Environ()))
 }
 
-// KeepFreedGODEBUG returns GODEBUG with the setting for KeepFreed. A setting by the user stays as it is.
+// KeepFreedGODEBUG returns GODEBUG with the setting for KeepFreedMemory. A setting by the user stays as it is.
 func KeepFreedGODEBUG(have string) string {
 	const setting = "madvdontneed="
 	if strings.Contains(have, setting) {
@@ -87,12 +87,12 @@ func hugePagesAvailable() bool {
 // monitorPause is the timer slack of the runtime's monitor thread: it may wake up later by this much.
 const monitorPause = 2 * time.Millisecond
 
-// RelaxMonitor lets the monitor thread of the Go runtime sleep longer. By default it begins with 20 µs whenever the
+// relaxMonitor lets the monitor thread of the Go runtime sleep longer. By default it begins with 20 µs whenever the
 // process was idle for a moment, which happens thousands of times a second in a daemon. That took up to a third of
 // the processor time of a small write. The delay does no harm here. The monitor stops goroutines only after 10 ms,
 // and calls that wait for a disk do not need it (storage/vfs). Threads that the monitor starts inherit the slack, so
-// a timer may fire that much later too. RelaxMonitor needs CAP_SYS_NICE.
-var RelaxMonitor = sync.OnceValue(func() error {
+// a timer may fire that much later too. relaxMonitor needs CAP_SYS_NICE.
+var relaxMonitor = sync.OnceValue(func() error {
 	tid, err := monitorThread()
 	if err != nil {
 		return err

@@ -27,7 +27,7 @@ func rerunInChild(t *testing.T, env ...string) (pid int, out string) {
 	return cmd.Process.Pid, string(b)
 }
 
-// TestHugeHeap: what is allocated after HugeHeap lies in huge pages, and the space for it costs no memory.
+// TestHugeHeap: what is allocated after useHugePages lies in huge pages, and the space for it costs no memory.
 func TestHugeHeap(t *testing.T) {
 	if os.Getenv(inChild) == "" {
 		if !hugePagesAvailable() {
@@ -37,7 +37,7 @@ func TestHugeHeap(t *testing.T) {
 		return
 	}
 	before := memory(t, "Rss")
-	UseHugePages()
+	useHugePages()
 	if grown := memory(t, "Rss") - before; grown > 4*heapPiece && !raceEnabled {
 		t.Errorf("%d MiB of memory were taken at once", grown>>20)
 	}
@@ -103,7 +103,7 @@ func TestMonitorThread(t *testing.T) {
 	if n := sleeps(t, tid) - before; n < fewest {
 		t.Errorf("thread %d slept %d times in 200 ms, the monitor would have %d times and more", tid, n, fewest)
 	}
-	if err := RelaxMonitor(); err != nil {
+	if err := relaxMonitor(); err != nil {
 		t.Skip("not allowed here: ", err)
 	}
 	slack, err := os.ReadFile(fmt.Sprintf("/proc/%d/timerslack_ns", tid))

@@ -18,8 +18,8 @@ import (
 	"github.com/ashlar-storage/ashlar/configs"
 )
 
-// devOptions are the flags of "ashlar dev".
-type devOptions struct {
+// options are the flags of "ashlar dev".
+type options struct {
 	dir          string
 	portal       string
 	meta         string
@@ -41,18 +41,18 @@ type devOptions struct {
 	binary     string
 }
 
-// devMeta is the default address of the first metaserver.
-const devMeta = "127.0.0.1:7400"
+// defaultMeta is the default address of the first metaserver.
+const defaultMeta = "127.0.0.1:7400"
 
 // PortSpan is the number of ports that a dev cluster uses, from the meta port on: see ports in plan.go.
 const PortSpan = 100
 
-// devBlock is the logical block size of the volume, in bytes.
-const devBlock = 512
+// volumeBlockSize is the logical block size of the volume, in bytes.
+const volumeBlockSize = 512
 
 // Command returns the command "dev".
 func Command() *cobra.Command {
-	o := &devOptions{}
+	o := &options{}
 	cmd := &cobra.Command{
 		Use:   "dev",
 		Short: "Run a whole cluster on this machine and export a volume",
@@ -77,14 +77,14 @@ terminal is closed.`,
 			if !o.separate {
 				_ = daemon.KeepFreedMemory() // without it the cluster only takes more processor time
 			}
-			ctx, hurry, stop := untilEnd(cmd.Context())
+			ctx, hurry, stop := notifyShutdown(cmd.Context())
 			defer stop()
-			return runDev(ctx, hurry, o, cmd.OutOrStdout(), cmd.ErrOrStderr())
+			return runCluster(ctx, hurry, o, cmd.OutOrStdout(), cmd.ErrOrStderr())
 		},
 	}
 	f := cmd.Flags()
 	f.StringVar(&o.portal, "portal", "127.0.0.1:3260", "address of the first gateway's iSCSI portal")
-	f.StringVar(&o.meta, "meta", devMeta, "address of the first metaserver")
+	f.StringVar(&o.meta, "meta", defaultMeta, "address of the first metaserver")
 	f.IntVar(&o.metaservers, "metaservers", 1, "number of metaservers")
 	f.IntVar(&o.chunkservers, "chunkservers", 3, "number of chunkservers, at least 3")
 	f.IntVar(&o.zones, "zones", 0, "number of zones that the chunkservers are in by turns, at least 3 (default: each in its own)")
@@ -96,15 +96,15 @@ terminal is closed.`,
 	f.BoolVar(&o.closed, "closed", false, "close the cluster: commands need its certificate or a token")
 	f.StringVar(&o.logLevel, "log-level", "info", "debug, info, warn or error")
 	cmd.PersistentFlags().StringVar(&o.dir, "dir", "./ashlar-data", "directory of all data, logs and pids")
-	cmd.AddCommand(newDevStart(&o.dir))
+	cmd.AddCommand(startCommand(&o.dir))
 	return cmd
 }
 
-// devName is the form of a volume's name that can end the name of a target.
-var devName = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9.-]{0,99}$`)
+// volumeNameForm is the form of a volume's name that can end the name of a target.
+var volumeNameForm = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9.-]{0,99}$`)
 
 // complete checks the options and derives the other fields.
-func (o *devOptions) complete() error {
+func (o *options) complete() error {
 	if o.dir == "" {
 		return errors.New("--dir is empty: name a directory")
 	}
@@ -124,26 +124,26 @@ func (o *devOptions) complete() error {
 	return cmp.Or(o.completeVolume(), o.completeNumbers(), o.checkAddresses())
 }
 
-func (o *devOptions) completeVolume() error {
+func (o *options) completeVolume() error {
 	name, text, ok := strings.Cut(o.volume, "=")
 	if !ok || name == "" {
 		return fmt.Errorf("--volume %q: write NAME=SIZE, such as demo=4GiB", o.volume)
 	}
-	if !devName.MatchString(name) {
+	if !volumeNameForm.MatchString(name) {
 		return fmt.Errorf("--volume %q: the target is named after the volume, so it has letters, digits, '.' and '-' only", name)
 	}
 	n, err := format.ParseSize(text)
 	if err != nil {
 		return fmt.Errorf("--volume: %w", err)
 	}
-	if n <= 0 || n%devBlock != 0 {
-		return fmt.Errorf("--volume %s: a volume has a multiple of %d bytes: write a unit, such as %s=4GiB", o.volume, devBlock, name)
+	if n <= 0 || n%volumeBlockSize != 0 {
+		return fmt.Errorf("--volume %s: a volume has a multiple of %d bytes: write a unit, such as %s=4GiB", o.volume, volumeBlockSize, name)
 	}
 	o.volumeName, o.volumeSize = name, n
 	return nil
 }
 
-func (o *devOptions) completeNumbers() error {
+func (o *options) completeNumbers() error {
 	for _, c := range []struct {
 		flag     string
 		n, least int
@@ -162,7 +162,7 @@ func (o *devOptions) completeNumbers() error {
 	return nil
 }
 
-func (o *devOptions) checkAddresses() error {
+func (o *options) checkAddresses() error {
 	if _, err := addPort(o.portal, o.gateways-1); err != nil {
 		return fmt.Errorf("--portal: %w", err)
 	}
@@ -170,7 +170,7 @@ func (o *devOptions) checkAddresses() error {
 		return fmt.Errorf("--meta: %w", err)
 	}
 	if configs.Wildcard(o.meta) {
-		return fmt.Errorf("--meta %s: the daemons reach each other there, so it needs one address, such as %s", o.meta, fromHere(o.meta))
+		return fmt.Errorf("--meta %s: the daemons reach each other there, so it needs one address, such as %s", o.meta, localAddress(o.meta))
 	}
 	for _, address := range o.etcd {
 		if err := configs.Endpoint("--etcd", address); err != nil {
@@ -202,8 +202,8 @@ func mustAddPort(address string, n int) string {
 	return a
 }
 
-// fromHere returns an address at which programs on this machine reach a daemon that listens on address.
-func fromHere(address string) string {
+// localAddress returns an address at which programs on this machine reach a daemon that listens on address.
+func localAddress(address string) string {
 	host, port, err := net.SplitHostPort(address)
 	if err != nil || !configs.Wildcard(address) {
 		return address

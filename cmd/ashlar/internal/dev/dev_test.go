@@ -64,9 +64,9 @@ func names(all []*instance) []string {
 // await waits until something is so.
 func await(t *testing.T, what string, so func() bool) {
 	t.Helper()
-	for deadline := time.Now().Add(devReady); !so(); time.Sleep(devPoll) {
+	for deadline := time.Now().Add(readyTimeout); !so(); time.Sleep(pollEvery) {
 		if time.Now().After(deadline) {
-			t.Fatalf("not within %v: %s", devReady, what)
+			t.Fatalf("not within %v: %s", readyTimeout, what)
 		}
 	}
 }
@@ -93,7 +93,7 @@ func TestDevEndsItsDaemons(t *testing.T) {
 	}
 	stuck.Stop()
 	if left := alive(dir); len(left) > 0 {
-		t.Fatal(leftOver(dir, left))
+		t.Fatal(leftoverMessage(dir, left))
 	}
 
 	dev = startDev(t, dir, args, "metaserver-1")
@@ -108,7 +108,7 @@ func TestDevEndsItsDaemons(t *testing.T) {
 			t.Fatalf("%v: %s", err, out)
 		}
 	}
-	text := leftOver(dir, alive(dir))
+	text := leftoverMessage(dir, alive(dir))
 	_, kill, _ := strings.Cut(text, "end them with ")
 	if out, err := exec.CommandContext(t.Context(), "sh", "-c", kill).CombinedOutput(); err != nil || !strings.Contains(text, "(chunkserver-1, gateway-1)") {
 		t.Errorf("%s: %v, %s", text, err, out)
@@ -122,7 +122,7 @@ func TestFromHere(t *testing.T) {
 		":3260": "127.0.0.1:3260", "0.0.0.0:3260": "127.0.0.1:3260", "[::]:3260": "[::1]:3260",
 		"192.0.2.10:3260": "192.0.2.10:3260", "[2001:db8::1]:3260": "[2001:db8::1]:3260", "localhost:3260": "localhost:3260",
 	} {
-		if got := fromHere(address); got != want {
+		if got := localAddress(address); got != want {
 			t.Errorf("%s: %s, want %s", address, got, want)
 		}
 	}

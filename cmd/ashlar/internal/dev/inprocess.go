@@ -11,7 +11,7 @@ import (
 
 // inProcess runs the daemons of a dev cluster as parts of this process.
 type inProcess struct {
-	opts    *devOptions
+	opts    *options
 	hurry   <-chan struct{}
 	running map[*instance]*part
 	endings chan endedInstance
@@ -23,7 +23,7 @@ type part struct {
 	err    error
 }
 
-func newInProcess(o *devOptions, hurry <-chan struct{}) *inProcess {
+func newInProcess(o *options, hurry <-chan struct{}) *inProcess {
 	return &inProcess{opts: o, hurry: hurry, running: map[*instance]*part{}, endings: make(chan endedInstance, 64)}
 }
 
@@ -61,8 +61,8 @@ func (r *inProcess) stop(inst *instance) error {
 		return nil
 	case <-r.hurry:
 		return nil // the daemon ends with this process
-	case <-time.After(devStop):
-		return fmt.Errorf("%s did not stop within %v", inst.name(), devStop)
+	case <-time.After(stopTimeout):
+		return fmt.Errorf("%s did not stop within %v", inst.name(), stopTimeout)
 	}
 }
 

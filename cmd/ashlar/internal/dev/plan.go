@@ -27,9 +27,9 @@ const (
 	portConsole          = 90
 )
 
-// devCopysets is the number of copysets of a chunkserver in a dev cluster. With fewer copysets each sync serves more
+// copysetsPerChunkserver is the number of copysets of a chunkserver in a dev cluster. With fewer copysets each sync serves more
 // writes, which suits a machine with few cores.
-const devCopysets = 12
+const copysetsPerChunkserver = 12
 
 // instance is one daemon of a dev cluster.
 type instance struct {
@@ -64,7 +64,7 @@ func (i *instance) addresses() []string {
 }
 
 // metaAddresses returns the addresses of the metaservers.
-func (o *devOptions) metaAddresses() []string {
+func (o *options) metaAddresses() []string {
 	var out []string
 	for n := range o.metaservers {
 		out = append(out, mustAddPort(o.meta, n))
@@ -73,7 +73,7 @@ func (o *devOptions) metaAddresses() []string {
 }
 
 // etcdAddresses returns the addresses of etcd.
-func (o *devOptions) etcdAddresses() []string {
+func (o *options) etcdAddresses() []string {
 	if len(o.etcd) > 0 {
 		return o.etcd
 	}
@@ -82,7 +82,7 @@ func (o *devOptions) etcdAddresses() []string {
 
 // plan chooses the daemons of the cluster and writes their configuration files. It returns the daemons in the order
 // of their start.
-func plan(o *devOptions) ([]*instance, error) {
+func plan(o *options) ([]*instance, error) {
 	seal := o.sealKeyFile()
 	if err := makeSealKey(seal); err != nil {
 		return nil, err
@@ -124,17 +124,17 @@ func plan(o *devOptions) ([]*instance, error) {
 	return all, nil
 }
 
-func (o *devOptions) metaserver(n int, seal string) metaserver.Config {
+func (o *options) metaserver(n int, seal string) metaserver.Config {
 	c := metaserver.Default()
 	c.Name, c.Listen, c.Etcd, c.SealKeyFile = fmt.Sprintf("metaserver-%d", n+1), mustAddPort(o.meta, n), o.etcdAddresses(), seal
 	c.Dir = filepath.Join(o.dir, fmt.Sprintf("metaserver-%d", n+1))
-	c.CopysetsPerChunkserver = devCopysets
+	c.CopysetsPerChunkserver = copysetsPerChunkserver
 	c.CopysetSettle = time.Second
 	c.TrashKeep = 0 // all daemons share the disk of a machine with other uses for it
 	return c
 }
 
-func (o *devOptions) chunkserver(n int) chunkserver.Config {
+func (o *options) chunkserver(n int) chunkserver.Config {
 	c := chunkserver.Default()
 	c.Dir = filepath.Join(o.dir, fmt.Sprintf("chunkserver-%d", n+1))
 	c.Listen, c.Metaservers = mustAddPort(o.meta, portChunkserver+n), o.metaAddresses()

@@ -9,8 +9,8 @@ import (
 )
 
 func TestDevOptions(t *testing.T) {
-	good := func() *devOptions {
-		return &devOptions{
+	good := func() *options {
+		return &options{
 			dir: "d", portal: "127.0.0.1:3260", meta: "127.0.0.1:7400", metaservers: 2, chunkservers: 3, gateways: 2,
 			volume: "demo=4GiB", logLevel: "info",
 		}
@@ -22,21 +22,21 @@ func TestDevOptions(t *testing.T) {
 	if o.volumeName != "demo" || o.volumeSize != 4<<30 || !reflect.DeepEqual(o.metaAddresses(), []string{"127.0.0.1:7400", "127.0.0.1:7401"}) {
 		t.Fatalf("%+v", o)
 	}
-	for want, change := range map[string]func(*devOptions){
-		"--volume":       func(o *devOptions) { o.volume = "demo" },
-		"--volume: ":     func(o *devOptions) { o.volume = "demo=4GB" },
-		"--volume \"my":  func(o *devOptions) { o.volume = "my_vol=4GiB" },
-		"--chunkservers": func(o *devOptions) { o.chunkservers = 2 },
-		"--gateways":     func(o *devOptions) { o.gateways = 0 },
-		"--zones":        func(o *devOptions) { o.zones = 4 },
-		"--portal":       func(o *devOptions) { o.portal = "3260" },
-		"--meta":         func(o *devOptions) { o.meta = "127.0.0.1:65500" },
-		"--restart":      func(o *devOptions) { o.restart = true },
-		"--log-level":    func(o *devOptions) { o.logLevel = "loud" },
-		"--dir":          func(o *devOptions) { o.dir = "" },
-		"--etcd":         func(o *devOptions) { o.etcd = []string{"here"} },
-		"demo=4GiB":      func(o *devOptions) { o.volume = "demo=4" },
-		"127.0.0.1:7400": func(o *devOptions) { o.meta = ":7400" },
+	for want, change := range map[string]func(*options){
+		"--volume":       func(o *options) { o.volume = "demo" },
+		"--volume: ":     func(o *options) { o.volume = "demo=4GB" },
+		"--volume \"my":  func(o *options) { o.volume = "my_vol=4GiB" },
+		"--chunkservers": func(o *options) { o.chunkservers = 2 },
+		"--gateways":     func(o *options) { o.gateways = 0 },
+		"--zones":        func(o *options) { o.zones = 4 },
+		"--portal":       func(o *options) { o.portal = "3260" },
+		"--meta":         func(o *options) { o.meta = "127.0.0.1:65500" },
+		"--restart":      func(o *options) { o.restart = true },
+		"--log-level":    func(o *options) { o.logLevel = "loud" },
+		"--dir":          func(o *options) { o.dir = "" },
+		"--etcd":         func(o *options) { o.etcd = []string{"here"} },
+		"demo=4GiB":      func(o *options) { o.volume = "demo=4" },
+		"127.0.0.1:7400": func(o *options) { o.meta = ":7400" },
 	} {
 		o := good()
 		change(o)
@@ -47,7 +47,7 @@ func TestDevOptions(t *testing.T) {
 }
 
 func TestPlanHasNoPortTwice(t *testing.T) {
-	o := &devOptions{
+	o := &options{
 		dir: t.TempDir(), portal: "127.0.0.1:3260", meta: "127.0.0.1:7400", metaservers: 9, chunkservers: 20, gateways: 9,
 		volume: "demo=4GiB", logLevel: "info",
 	}

@@ -26,12 +26,12 @@ const (
 	// filesSpare is the number of open files for hosts, which need two or three each, and for etcd, which refuses to
 	// start with fewer than 150.
 	filesSpare = 256
-	// roomEtcd and roomChunkserver are the sizes of the files of a new daemon, in bytes.
-	roomEtcd, roomChunkserver = 128 << 20, 336 << 20
-	// roomMargin is the space that a chunkserver keeps free beyond its reserve, in bytes.
-	roomMargin = 256 << 20
-	// roomLeast is the space that the daemons of a cluster need without any data of hosts, in bytes.
-	roomLeast = 192 << 20
+	// spaceEtcd and spaceChunkserver are the sizes of the files of a new daemon, in bytes.
+	spaceEtcd, spaceChunkserver = 128 << 20, 336 << 20
+	// spaceMargin is the space that a chunkserver keeps free beyond its reserve, in bytes.
+	spaceMargin = 256 << 20
+	// spaceMin is the space that the daemons of a cluster need without any data of hosts, in bytes.
+	spaceMin = 192 << 20
 	// portsWait bounds the time after which a killed process has released its ports.
 	portsWait = 5 * time.Second
 )
@@ -48,21 +48,21 @@ func remedy(err error) string {
 }
 
 // fresh tells whether the cluster's directory has no data yet.
-func (o *devOptions) fresh() bool {
+func (o *options) fresh() bool {
 	return !exists((&instance{role: daemon.Chunkserver, number: 1}).dataDir(o.dir))
 }
 
 // filesNeeded returns the number of open files that a process of the cluster needs. Each two chunkservers have
 // connections with each other.
-func (o *devOptions) filesNeeded() uint64 {
+func (o *options) filesNeeded() uint64 {
 	if o.separate {
 		return filesSpare
 	}
 	return uint64(4*o.chunkservers*o.chunkservers + 16*o.chunkservers + 16*(o.gateways+o.metaservers) + filesSpare)
 }
 
-// enoughFiles refuses a limit of open files that the cluster would soon reach.
-func enoughFiles(o *devOptions) error {
+// checkOpenFiles refuses a limit of open files that the cluster would soon reach.
+func checkOpenFiles(o *options) error {
 	var limit unix.Rlimit
 	if err := unix.Getrlimit(unix.RLIMIT_NOFILE, &limit); err != nil {
 		return nil //nolint:nilerr // a lack is reported when it occurs
@@ -73,23 +73,23 @@ func enoughFiles(o *devOptions) error {
 	return nil
 }
 
-// enoughRoom refuses a disk on which the cluster can not start, and warns of one on which hosts can not write.
-func enoughRoom(o *devOptions, stderr io.Writer) error {
+// checkFreeSpace refuses a disk on which the cluster can not start, and warns of one on which hosts can not write.
+func checkFreeSpace(o *options, stderr io.Writer) error {
 	var disk unix.Statfs_t
 	if err := unix.Statfs(o.dir, &disk); err != nil {
 		return nil //nolint:nilerr // a lack is reported when it occurs
 	}
-	return o.room(disk.Bavail*uint64(disk.Bsize), stderr)
+	return o.checkSpace(disk.Bavail*uint64(disk.Bsize), stderr)
 }
 
-// room checks the free space of the disk, in bytes.
-func (o *devOptions) room(free uint64, stderr io.Writer) error {
-	writes := uint64(chunkserver.Default().Reserve) + roomMargin
-	need := uint64(roomLeast)
+// checkSpace checks the free space of the disk, in bytes.
+func (o *options) checkSpace(free uint64, stderr io.Writer) error {
+	writes := uint64(chunkserver.Default().Reserve) + spaceMargin
+	need := uint64(spaceMin)
 	if _, ok := os.LookupEnv("ASHLAR_RESERVE_BYTES"); ok && o.separate {
 		writes = 0 // the variable is for a small disk
 	} else if o.fresh() {
-		need = writes + roomEtcd + uint64(o.chunkservers)*roomChunkserver
+		need = writes + spaceEtcd + uint64(o.chunkservers)*spaceChunkserver
 	}
 	switch {
 	case free < need:
@@ -103,41 +103,41 @@ func (o *devOptions) room(free uint64, stderr io.Writer) error {
 }
 
 // portsWait returns the time to wait for ports: an earlier run of the cluster may have been killed just before.
-func (o *devOptions) portsWait() time.Duration {
+func (o *options) portsWait() time.Duration {
 	if o.fresh() {
 		return 0
 	}
 	return portsWait
 }
 
-// claim is an address on which a daemon has to listen.
-type claim struct{ address, daemon, flag string }
+// listenAddress is an address on which a daemon has to listen.
+type listenAddress struct{ address, daemon, flag string }
 
-func (c claim) String() string { return c.address + " (" + c.daemon + ")" }
+func (c listenAddress) String() string { return c.address + " (" + c.daemon + ")" }
 
-// claims returns the addresses of daemons, the best known to the user first.
-func claims(instances []*instance) []claim {
-	var out []claim
+// listenAddresses returns the addresses of daemons, the best known to the user first.
+func listenAddresses(instances []*instance) []listenAddress {
+	var out []listenAddress
 	for _, inst := range instances {
 		for _, address := range inst.addresses() {
-			c := claim{address, inst.name(), "--meta"}
+			c := listenAddress{address, inst.name(), "--meta"}
 			if g, ok := inst.cfg.(*daemon.GatewayConfig); ok && slices.Contains(g.Portals, address) {
 				c.flag = "--portal"
 			}
 			out = append(out, c)
 		}
 	}
-	slices.SortStableFunc(out, func(a, b claim) int { return strings.Compare(b.flag, a.flag) })
+	slices.SortStableFunc(out, func(a, b listenAddress) int { return strings.Compare(b.flag, a.flag) })
 	return out
 }
 
-// portsFree reports all addresses on which another program listens. Its answers would be taken for those of our
+// checkPorts reports all addresses on which another program listens. Its answers would be taken for those of our
 // daemons.
-func portsFree(ctx context.Context, instances []*instance, wait time.Duration) error {
+func checkPorts(ctx context.Context, instances []*instance, wait time.Duration) error {
 	deadline := time.Now().Add(wait)
-	var taken []claim
-	ours := map[string]claim{}
-	for _, c := range claims(instances) {
+	var taken []listenAddress
+	ours := map[string]listenAddress{}
+	for _, c := range listenAddresses(instances) {
 		l, err := listenBy(ctx, c.address, deadline)
 		if err == nil {
 			// The listener stays open until all are checked, so that two of our daemons do not get the same address.
@@ -170,13 +170,13 @@ func listenBy(ctx context.Context, address string, deadline time.Time) (net.List
 		select {
 		case <-ctx.Done():
 			return nil, ctx.Err()
-		case <-time.After(devPoll):
+		case <-time.After(pollEvery):
 		}
 	}
 }
 
 // refused returns the error for an address on which no program can listen here.
-func (c claim) refused(err error) error {
+func (c listenAddress) refused(err error) error {
 	switch {
 	case errors.Is(err, syscall.EADDRNOTAVAIL):
 		return fmt.Errorf("%s is no address of this machine: choose another %s", c.address, c.flag)
@@ -186,10 +186,10 @@ func (c claim) refused(err error) error {
 	return fmt.Errorf("%s can not be used: %w (choose another %s)", c, err, c.flag)
 }
 
-// takenMost is the number of occupied addresses that the error names.
-const takenMost = 3
+// inUseShown is the number of occupied addresses that the error names.
+const inUseShown = 3
 
-func inUse(taken []claim) error {
+func inUse(taken []listenAddress) error {
 	if len(taken) == 0 {
 		return nil
 	}
@@ -199,8 +199,8 @@ func inUse(taken []claim) error {
 			flags = append(flags, c.flag)
 		}
 	}
-	if more := len(names) - takenMost; more > 0 {
-		names = append(names[:takenMost], fmt.Sprintf("%d more", more))
+	if more := len(names) - inUseShown; more > 0 {
+		names = append(names[:inUseShown], fmt.Sprintf("%d more", more))
 	}
 	return fmt.Errorf("another program listens on %s: stop it, or choose another %s", strings.Join(names, ", "), strings.Join(flags, " and "))
 }

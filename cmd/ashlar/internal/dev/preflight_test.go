@@ -46,12 +46,12 @@ func TestRoom(t *testing.T) {
 		{true, 1000 * mib, false, true},
 		{true, 100 * mib, true, false},
 	} {
-		o := &devOptions{dir: t.TempDir(), chunkservers: 3}
+		o := &options{dir: t.TempDir(), chunkservers: 3}
 		if c.data {
 			write(t, filepath.Join(o.dir, "chunkserver-1"), "")
 		}
 		var told bytes.Buffer
-		err := o.room(c.free, &told)
+		err := o.checkSpace(c.free, &told)
 		if (err != nil) != c.refused || (told.Len() > 0) != c.told {
 			t.Errorf("%+v: %v, told %q", c, err, &told)
 		}
@@ -62,9 +62,9 @@ func TestRoom(t *testing.T) {
 func TestRoomOfASmallDisk(t *testing.T) {
 	t.Setenv("ASHLAR_RESERVE_BYTES", "100663296")
 	for _, separate := range []bool{false, true} {
-		o := &devOptions{dir: t.TempDir(), chunkservers: 3, separate: separate}
+		o := &options{dir: t.TempDir(), chunkservers: 3, separate: separate}
 		var told bytes.Buffer
-		if err := o.room(1<<30, &told); (err == nil) != separate || told.Len() > 0 {
+		if err := o.checkSpace(1<<30, &told); (err == nil) != separate || told.Len() > 0 {
 			t.Errorf("separate %t: %v, told %q", separate, err, &told)
 		}
 	}
@@ -108,21 +108,21 @@ func TestOccupiedPortIsNamed(t *testing.T) {
 		{portal, admin, []string{portal, admin, "--portal and --meta"}},
 		{free, free, []string{"same port", "--portal"}},
 	} {
-		err := portsFree(t.Context(), []*instance{gatewayAt(c.portal, c.admin)}, 0)
+		err := checkPorts(t.Context(), []*instance{gatewayAt(c.portal, c.admin)}, 0)
 		for _, want := range c.want {
 			if err == nil || !strings.Contains(err.Error(), want) {
 				t.Errorf("portal %s, admin %s: %v, want %q", c.portal, c.admin, err, want)
 			}
 		}
 	}
-	if err := portsFree(t.Context(), []*instance{gatewayAt(free, freeport.Address(t))}, 0); err != nil {
+	if err := checkPorts(t.Context(), []*instance{gatewayAt(free, freeport.Address(t))}, 0); err != nil {
 		t.Error(err)
 	}
 }
 
 // TestRefusedAddress: an address at which nobody can listen is refused in words.
 func TestRefusedAddress(t *testing.T) {
-	c := claim{"192.0.2.10:860", "gateway-1", "--portal"}
+	c := listenAddress{"192.0.2.10:860", "gateway-1", "--portal"}
 	for err, want := range map[error]string{
 		syscall.EADDRNOTAVAIL: "192.0.2.10:860 is no address of this machine: choose another --portal",
 		syscall.EACCES:        "for root only", errors.New("no such host"): "no such host",

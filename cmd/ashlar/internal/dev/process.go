@@ -28,7 +28,7 @@ func daemonProcess(binary, dir, roleName string, number int) (*exec.Cmd, *os.Fil
 	//nolint:noctx // the caller's stop order ends a daemon, by signals; "dev start" leaves it running
 	cmd := exec.Command(binary, roleName, "--config", filepath.Join(dir, "conf", name+".yaml"))
 	cmd.Stdout, cmd.Stderr = out, out
-	// With the setting from the start a daemon need not begin anew (daemon.KeepFreed). After that the kernel would not end
+	// With the setting from the start a daemon need not begin anew (daemon.KeepFreedMemory). After that the kernel would not end
 	// it with its parent.
 	cmd.Env = append(os.Environ(), "GODEBUG="+daemon.KeepFreedGODEBUG(os.Getenv("GODEBUG")))
 	if os.Getenv("GOMAXPROCS") == "" {
@@ -84,8 +84,8 @@ func (i *instance) launch(cmd *exec.Cmd, dir string) error {
 	return nil
 }
 
-// end stops the instance's process, if it runs. It kills the process when that takes too long or hurry is closed.
-func (i *instance) end(dir string, hurry <-chan struct{}) error {
+// stop stops the instance's process, if it runs. It kills the process when that takes too long or hurry is closed.
+func (i *instance) stop(dir string, hurry <-chan struct{}) error {
 	pid, alive := i.running(dir)
 	if !alive {
 		return nil
@@ -95,7 +95,7 @@ func (i *instance) end(dir string, hurry <-chan struct{}) error {
 	}
 	// A suspended process acts on the signal only after SIGCONT.
 	_ = syscall.Kill(pid, syscall.SIGCONT)
-	late := time.After(devStop)
+	late := time.After(stopTimeout)
 	for {
 		if _, alive = i.running(dir); !alive {
 			return os.Remove(i.pidFile(dir))
@@ -105,8 +105,8 @@ func (i *instance) end(dir string, hurry <-chan struct{}) error {
 			return syscall.Kill(pid, syscall.SIGKILL)
 		case <-late:
 			_ = syscall.Kill(pid, syscall.SIGKILL)
-			return fmt.Errorf("%s did not stop within %v and was killed", i.name(), devStop)
-		case <-time.After(devPoll / 5):
+			return fmt.Errorf("%s did not stop within %v and was killed", i.name(), stopTimeout)
+		case <-time.After(pollEvery / 5):
 		}
 	}
 }
@@ -116,7 +116,7 @@ func alive(dir string) []*instance {
 	files, _ := filepath.Glob(filepath.Join(dir, "run", "*-*.pid"))
 	var out []*instance
 	for _, f := range files {
-		inst, err := named(strings.TrimSuffix(filepath.Base(f), ".pid"))
+		inst, err := instanceNamed(strings.TrimSuffix(filepath.Base(f), ".pid"))
 		if err != nil {
 			continue
 		}
@@ -127,8 +127,8 @@ func alive(dir string) []*instance {
 	return out
 }
 
-// named returns the instance with a name such as "chunkserver-1", without its configuration.
-func named(name string) (*instance, error) {
+// instanceNamed returns the instance with a name such as "chunkserver-1", without its configuration.
+func instanceNamed(name string) (*instance, error) {
 	roleName, number, _ := strings.Cut(name, "-")
 	n, err := strconv.Atoi(number)
 	return &instance{role: daemon.Role{Name: roleName}, number: n}, err
@@ -144,23 +144,23 @@ func awaitGone(ctx context.Context, dir string, stderr io.Writer) error {
 			return nil
 		}
 		waited := time.Since(began)
-		if waited > devStop {
-			return errors.New(leftOver(dir, left))
+		if waited > stopTimeout {
+			return errors.New(leftoverMessage(dir, left))
 		}
-		if waited > devQuiet && !told {
+		if waited > reportAfter && !told {
 			told = true
-			fmt.Fprintf(stderr, "ashlar dev: waits: %s\n", leftOver(dir, left))
+			fmt.Fprintf(stderr, "ashlar dev: waits: %s\n", leftoverMessage(dir, left))
 		}
 		select {
 		case <-ctx.Done():
 			return ctx.Err()
-		case <-time.After(devPoll):
+		case <-time.After(pollEvery):
 		}
 	}
 }
 
-// leftOver returns an error text with the names of daemons and the command that kills them. A kill loses no data.
-func leftOver(dir string, left []*instance) string {
+// leftoverMessage returns an error text with the names of daemons and the command that kills them. A kill loses no data.
+func leftoverMessage(dir string, left []*instance) string {
 	var names, pids []string
 	for _, inst := range left {
 		pid, _ := inst.running(dir)

@@ -12,7 +12,7 @@ import (
 // TestStartsAtOnce: of several starts of one daemon one succeeds, and the pid file names its process.
 func TestStartsAtOnce(t *testing.T) {
 	dir := t.TempDir()
-	inst, err := named("chunkserver-1")
+	inst, err := instanceNamed("chunkserver-1")
 	if err = errors.Join(err, os.Mkdir(filepath.Join(dir, "run"), 0o700)); err != nil {
 		t.Fatal(err)
 	}

@@ -6,23 +6,28 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
+	"net"
 	"net/http"
 	"os"
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/console"
+	"github.com/ashlar-storage/ashlar/storage/trust"
 )
 
 const (
-	// devReady bounds the time until each daemon is ready, and until the cluster serves.
-	devReady = 60 * time.Second
-	// devStop bounds the time that a daemon has to stop before it is killed.
-	devStop = 20 * time.Second
-	// devPoll is the time between two checks of readiness.
-	devPoll = 50 * time.Millisecond
+	// readyTimeout bounds the time until each daemon is ready, and until the cluster serves.
+	readyTimeout = 60 * time.Second
+	// stopTimeout bounds the time that a daemon has to stop before it is killed.
+	stopTimeout = 20 * time.Second
+	// pollEvery is the time between two checks of readiness.
+	pollEvery = 50 * time.Millisecond
 )
 
 // runner starts and stops the daemons of a dev cluster: in this process or as processes of their own.
@@ -41,10 +46,10 @@ type endedInstance struct {
 	fatal bool
 }
 
-// runDev runs a cluster until ctx ends. No daemon outlives runDev: the daemons are stopped in order, and killed once
+// runCluster runs a cluster until ctx ends. No daemon outlives runCluster: the daemons are stopped in order, and killed once
 // hurry is closed.
-func runDev(ctx context.Context, hurry <-chan struct{}, o *devOptions, stdout, stderr io.Writer) (err error) {
-	if err := enoughFiles(o); err != nil {
+func runCluster(ctx context.Context, hurry <-chan struct{}, o *options, stdout, stderr io.Writer) (err error) {
+	if err := checkOpenFiles(o); err != nil {
 		return err
 	}
 	unlock, err := lockDir(o.dir, o.separate)
@@ -55,14 +60,14 @@ func runDev(ctx context.Context, hurry <-chan struct{}, o *devOptions, stdout, s
 	if err := awaitGone(ctx, o.dir, stderr); err != nil {
 		return err
 	}
-	if err := enoughRoom(o, stderr); err != nil {
+	if err := checkFreeSpace(o, stderr); err != nil {
 		return err
 	}
 	instances, err := plan(o)
 	if err != nil {
 		return err
 	}
-	if err := portsFree(ctx, instances, o.portsWait()); err != nil {
+	if err := checkPorts(ctx, instances, o.portsWait()); err != nil {
 		return err
 	}
 	var r runner
@@ -82,9 +87,9 @@ func runDev(ctx context.Context, hurry <-chan struct{}, o *devOptions, stdout, s
 		return err
 	}
 	suggest(o, stderr)
-	defer showing(ctx, o, stderr)()
-	fmt.Fprintf(stdout, "ready iscsi://%s/%s/%d\n", fromHere(o.portal), devTarget(o.volumeName), lun)
-	defer retiring(ctx, o, stderr)()
+	defer startConsole(ctx, o, stderr)()
+	fmt.Fprintf(stdout, "ready iscsi://%s/%s/%d\n", localAddress(o.portal), targetName(o.volumeName), lun)
+	defer startGatewayCleanup(ctx, o, stderr)()
 	for {
 		select {
 		case <-ctx.Done():
@@ -107,7 +112,7 @@ func stopAll(dir string, r runner, instances []*instance, hurry <-chan struct{})
 	var errs []error
 	for _, inst := range alive(dir) {
 		if !slices.ContainsFunc(instances, func(i *instance) bool { return i.name() == inst.name() }) {
-			errs = append(errs, inst.end(dir, hurry))
+			errs = append(errs, inst.stop(dir, hurry))
 		}
 	}
 	for _, inst := range slices.Backward(instances) {
@@ -121,20 +126,20 @@ func stopAll(dir string, r runner, instances []*instance, hurry <-chan struct{})
 	}
 }
 
-func endedError(o *devOptions, e endedInstance) error {
+func endedError(o *options, e endedInstance) error {
 	return fmt.Errorf("%s ended: %w%s (see %s)", e.inst.name(), e.err, remedy(e.err), e.inst.logFile(o.dir))
 }
 
 // startCluster starts the daemons in order, each kind once the previous one is ready, and sets up the volume. It
 // returns the LUN of the volume.
-func startCluster(ctx context.Context, o *devOptions, r runner, instances []*instance, stderr io.Writer) (lun uint32, err error) {
-	ctx, cancel := context.WithTimeoutCause(ctx, devReady, fmt.Errorf("the cluster did not get ready within %v; see the logs in %s", devReady, filepath.Join(o.dir, "log")))
+func startCluster(ctx context.Context, o *options, r runner, instances []*instance, stderr io.Writer) (lun uint32, err error) {
+	ctx, cancel := context.WithTimeoutCause(ctx, readyTimeout, fmt.Errorf("the cluster did not get ready within %v; see the logs in %s", readyTimeout, filepath.Join(o.dir, "log")))
 	defer cancel()
-	tell := newTeller(stderr)
+	tell := newWaitReporter(stderr)
 	for _, kind := range []string{"etcd", "metaserver", "chunkserver", "gateway"} {
 		switch kind {
 		case "chunkserver":
-			err = certify(ctx, o, stderr)
+			err = initAuthority(ctx, o, stderr)
 		case "gateway":
 			lun, err = setUp(ctx, o, tell)
 		}
@@ -168,7 +173,7 @@ func startCluster(ctx context.Context, o *devOptions, r runner, instances []*ins
 }
 
 // awaitReady waits until an instance answers on /readyz. It tells the user the reason of a long wait.
-func awaitReady(ctx context.Context, o *devOptions, r runner, inst *instance, tell *teller) error {
+func awaitReady(ctx context.Context, o *options, r runner, inst *instance, tell *waitReporter) error {
 	last := errors.New("it does not answer")
 	began := time.Now()
 	for {
@@ -177,25 +182,25 @@ func awaitReady(ctx context.Context, o *devOptions, r runner, inst *instance, te
 		} else if answers {
 			last = why
 		}
-		if time.Since(began) > devQuiet {
-			tell.waits(inst.name() + ": " + last.Error())
+		if time.Since(began) > reportAfter {
+			tell.report(inst.name() + ": " + last.Error())
 		}
 		select {
 		case <-ctx.Done():
 			return fmt.Errorf("%s is not ready: %w; %w", inst.name(), last, context.Cause(ctx))
 		case e := <-r.ended():
 			return endedError(o, e)
-		case <-time.After(devPoll):
+		case <-time.After(pollEvery):
 		}
 	}
 }
 
-// readyMax bounds one question to a daemon whether it is ready.
-const readyMax = time.Second
+// readyProbeTimeout bounds one question to a daemon whether it is ready.
+const readyProbeTimeout = time.Second
 
 // ready asks an instance on /readyz. It returns whether the instance answers, and why it is not ready.
 func (i *instance) ready(ctx context.Context) (answers bool, why error) {
-	ctx, cancel := context.WithTimeout(ctx, readyMax)
+	ctx, cancel := context.WithTimeout(ctx, readyProbeTimeout)
 	defer cancel()
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+i.cfg.Base().AdminListen+"/readyz", http.NoBody)
 	if err != nil {
@@ -213,15 +218,17 @@ func (i *instance) ready(ctx context.Context) (answers bool, why error) {
 	return true, nil
 }
 
-// teller prints each thing that the cluster waits for once.
-type teller struct {
+// waitReporter prints each thing that the cluster waits for once.
+type waitReporter struct {
 	to   io.Writer
 	told map[string]bool
 }
 
-func newTeller(to io.Writer) *teller { return &teller{to: to, told: map[string]bool{}} }
+func newWaitReporter(to io.Writer) *waitReporter {
+	return &waitReporter{to: to, told: map[string]bool{}}
+}
 
-func (t *teller) waits(text string) {
+func (t *waitReporter) report(text string) {
 	if !t.told[text] {
 		t.told[text] = true
 		fmt.Fprintf(t.to, "ashlar dev: waits: %s\n", text)
@@ -285,4 +292,31 @@ func openDir(dir string) (*os.File, error) {
 		}
 	}
 	return os.OpenFile(filepath.Join(dir, "LOCK"), os.O_CREATE|os.O_RDWR, 0o600)
+}
+
+// startConsole starts the console of a dev cluster on loopback, and prints its address. It returns a function that ends the
+// console and waits for it. The cluster runs without a console too.
+func startConsole(ctx context.Context, o *options, stderr io.Writer) (end func()) {
+	_, port, _ := net.SplitHostPort(mustAddPort(o.meta, portConsole))
+	id, err := trust.Open(o.identityDir(), trust.Metaserver, nil)
+	var c *console.Console
+	if err == nil {
+		c, err = console.Listen(console.Options{Listen: net.JoinHostPort("127.0.0.1", port), Metaservers: o.metaAddresses(), Identity: id})
+	}
+	if err != nil {
+		fmt.Fprintf(stderr, "ashlar dev: there is no console: %v\n", err)
+		return func() {}
+	}
+	fmt.Fprintf(stderr, "ashlar dev: console %s\n", c.URL())
+	ctx, cancel := context.WithCancel(ctx)
+	var wg sync.WaitGroup
+	wg.Go(func() {
+		if err := c.Run(ctx); err != nil {
+			fmt.Fprintf(stderr, "ashlar dev: the console has ended: %v\n", err)
+		}
+	})
+	return func() {
+		cancel()
+		wg.Wait()
+	}
 }

@@ -14,7 +14,7 @@ const restartPause = time.Second
 
 // separate runs the daemons of a dev cluster as processes.
 type separate struct {
-	opts    *devOptions
+	opts    *options
 	hurry   <-chan struct{}
 	stderr  io.Writer
 	endings chan endedInstance
@@ -32,7 +32,7 @@ type separate struct {
 	}
 }
 
-func newSeparate(o *devOptions, hurry <-chan struct{}, stderr io.Writer) *separate {
+func newSeparate(o *options, hurry <-chan struct{}, stderr io.Writer) *separate {
 	r := &separate{
 		opts: o, hurry: hurry, stderr: stderr,
 		endings: make(chan endedInstance, 64), spawn: make(chan func()), stopping: make(chan struct{}),
@@ -116,7 +116,7 @@ func (r *separate) stop(inst *instance) error {
 	}
 	r.mu.Unlock()
 	r.mu.starts.Wait() // an instance that is being started has no pid file yet
-	return inst.end(r.opts.dir, r.hurry)
+	return inst.stop(r.opts.dir, r.hurry)
 }
 
 func (r *separate) ended() <-chan endedInstance { return r.endings }

@@ -17,35 +17,35 @@ import (
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/format"
 )
 
-// devTarget returns the name of the target that exports a dev cluster's volume. Names of targets have no capitals.
-func devTarget(volume string) string { return "iqn.2026-11.dev.ashlar:" + strings.ToLower(volume) }
+// targetName returns the name of the target that exports a dev cluster's volume. Names of targets have no capitals.
+func targetName(volume string) string { return "iqn.2026-11.dev.ashlar:" + strings.ToLower(volume) }
 
 const (
-	// devQuiet is the time for which a step is repeated before the user is told the reason.
-	devQuiet = 5 * time.Second
-	// devNoRoom is the time after which a lack of room is reported: chunkservers that have just started have not told
+	// reportAfter is the time for which a step is repeated before the user is told the reason.
+	reportAfter = 5 * time.Second
+	// reportNoSpaceAfter is the time after which a lack of room is reported: chunkservers that have just started have not told
 	// their space yet.
-	devNoRoom = 10 * time.Second
+	reportNoSpaceAfter = 10 * time.Second
 )
 
 // setUp waits until the store serves, and creates and exports the volume unless that was done before. It returns the
 // volume's LUN for the ready line.
-func setUp(ctx context.Context, o *devOptions, tell *teller) (lun uint32, err error) {
+func setUp(ctx context.Context, o *options, tell *waitReporter) (lun uint32, err error) {
 	client, err := o.dial()
 	if err != nil {
 		return 0, err
 	}
 	defer client.Close() //nolint:errcheck // nothing is lost
-	e := &exporter{admin: client.Admin(), opts: o, stderr: tell.to}
+	e := &volumeSetup{admin: client.Admin(), opts: o, stderr: tell.to}
 	waits := func(err error) {
-		tell.waits(err.Error())
+		tell.report(err.Error())
 		st, err := e.admin.ClusterStatus(ctx, &metav1.ClusterStatusRequest{})
 		if err != nil {
 			return // the step says the same
 		}
 		for _, problem := range st.GetProblems() {
 			if !o.isOwnGateway(problem) {
-				tell.waits(problem)
+				tell.report(problem)
 			}
 		}
 	}
@@ -53,7 +53,7 @@ func setUp(ctx context.Context, o *devOptions, tell *teller) (lun uint32, err er
 		func(ctx context.Context) error { return o.allStarted(copysetsServe(ctx, e.admin, o.chunkservers)) }, e.volume, e.target, e.lun, e.access,
 		func(ctx context.Context) error { return closeCluster(ctx, client.Trust(), o, tell.to) },
 	} {
-		if err := untilDone(ctx, waits, func(ctx context.Context) error { return inWords(step(ctx)) }); err != nil {
+		if err := retryUntilReady(ctx, waits, func(ctx context.Context) error { return messageOnly(step(ctx)) }); err != nil {
 			return 0, fmt.Errorf("set the volume %s up: %w", o.volumeName, err)
 		}
 	}
@@ -61,7 +61,7 @@ func setUp(ctx context.Context, o *devOptions, tell *teller) (lun uint32, err er
 }
 
 // awaitPaths waits until each gateway knows the others. Before that, a host would be told only a part of its paths.
-func awaitPaths(ctx context.Context, o *devOptions) error {
+func awaitPaths(ctx context.Context, o *options) error {
 	if o.gateways == 1 {
 		return nil
 	}
@@ -71,13 +71,13 @@ func awaitPaths(ctx context.Context, o *devOptions) error {
 	}
 	defer client.Close() //nolint:errcheck // nothing is lost
 	if _, err := client.Admin().ListGateways(ctx, &metav1.ListGatewaysRequest{Settled: true}); err != nil {
-		return fmt.Errorf("wait for the gateways: %w", inWords(err))
+		return fmt.Errorf("wait for the gateways: %w", messageOnly(err))
 	}
 	return nil
 }
 
 // isOwnGateway tells whether a problem is about a gateway of this cluster that is down: gateways start last.
-func (o *devOptions) isOwnGateway(problem string) bool {
+func (o *options) isOwnGateway(problem string) bool {
 	for n := range o.gateways {
 		if strings.HasPrefix(problem, "Gateway "+gatewayName(n)+" ") {
 			return true
@@ -87,7 +87,7 @@ func (o *devOptions) isOwnGateway(problem string) bool {
 }
 
 // allStarted adds a likely cause to err, if an earlier run had more chunkservers.
-func (o *devOptions) allStarted(err error) error {
+func (o *options) allStarted(err error) error {
 	had := o.chunkservers
 	for exists((&instance{role: daemon.Chunkserver, number: had + 1}).dataDir(o.dir)) {
 		had++
@@ -98,16 +98,16 @@ func (o *devOptions) allStarted(err error) error {
 	return fmt.Errorf("%w; the data in %s is that of %d chunkservers, and %d were started: use --chunkservers %d", err, o.dir, had, o.chunkservers, had)
 }
 
-// exporter creates and exports the volume in steps. Each step can be repeated.
-type exporter struct {
+// volumeSetup creates and exports the volume in steps. Each step can be repeated.
+type volumeSetup struct {
 	admin  metav1.AdminClient
-	opts   *devOptions
+	opts   *options
 	stderr io.Writer
 	at     uint32 // the LUN, set by lun
 }
 
 // volume creates the volume, unless it exists. It warns if the existing volume has another size.
-func (e *exporter) volume(ctx context.Context) error {
+func (e *volumeSetup) volume(ctx context.Context) error {
 	name, want := e.opts.volumeName, uint64(e.opts.volumeSize)
 	v, err := e.admin.ShowVolume(ctx, &metav1.ShowVolumeRequest{Name: name})
 	switch {
@@ -131,7 +131,7 @@ func (e *exporter) volume(ctx context.Context) error {
 
 // otherSpelling refuses a new volume whose name differs from an existing one only in capitals: they would share a
 // target.
-func (e *exporter) otherSpelling(ctx context.Context) error {
+func (e *volumeSetup) otherSpelling(ctx context.Context) error {
 	list, err := e.admin.ListVolumes(ctx, &metav1.ListVolumesRequest{})
 	if err != nil {
 		return err
@@ -146,19 +146,19 @@ func (e *exporter) otherSpelling(ctx context.Context) error {
 }
 
 // sizeText returns the size as the user wrote it.
-func (e *exporter) sizeText() string {
+func (e *volumeSetup) sizeText() string {
 	_, text, _ := strings.Cut(e.opts.volume, "=")
 	return text
 }
 
-func (e *exporter) target(ctx context.Context) error {
-	_, err := e.admin.CreateTarget(ctx, &metav1.CreateTargetRequest{Iqn: devTarget(e.opts.volumeName)})
+func (e *volumeSetup) target(ctx context.Context) error {
+	_, err := e.admin.CreateTarget(ctx, &metav1.CreateTargetRequest{Iqn: targetName(e.opts.volumeName)})
 	return unlessExists(err)
 }
 
 // lun finds the volume in its target, or maps it at the first free LUN.
-func (e *exporter) lun(ctx context.Context) error {
-	t, err := e.admin.ShowTarget(ctx, &metav1.ShowTargetRequest{Iqn: devTarget(e.opts.volumeName)})
+func (e *volumeSetup) lun(ctx context.Context) error {
+	t, err := e.admin.ShowTarget(ctx, &metav1.ShowTargetRequest{Iqn: targetName(e.opts.volumeName)})
 	if err != nil {
 		return err
 	}
@@ -179,8 +179,8 @@ func (e *exporter) lun(ctx context.Context) error {
 }
 
 // access allows every initiator, unless the target has access entries already.
-func (e *exporter) access(ctx context.Context) error {
-	t, err := e.admin.ShowTarget(ctx, &metav1.ShowTargetRequest{Iqn: devTarget(e.opts.volumeName)})
+func (e *volumeSetup) access(ctx context.Context) error {
+	t, err := e.admin.ShowTarget(ctx, &metav1.ShowTargetRequest{Iqn: targetName(e.opts.volumeName)})
 	if err != nil || len(t.GetInitiators()) > 0 {
 		return err
 	}
@@ -188,21 +188,21 @@ func (e *exporter) access(ctx context.Context) error {
 	return err
 }
 
-// answer is an error of the metaserver that shows only the message.
-type answer struct{ err error }
+// statusError is an error of the metaserver that shows only the message.
+type statusError struct{ err error }
 
-func (a *answer) Error() string { return status.Convert(a.err).Message() }
-func (a *answer) Unwrap() error { return a.err }
+func (a *statusError) Error() string { return status.Convert(a.err).Message() }
+func (a *statusError) Unwrap() error { return a.err }
 
-func inWords(err error) error {
+func messageOnly(err error) error {
 	if err == nil {
 		return nil
 	}
-	return &answer{err}
+	return &statusError{err}
 }
 
-// untilDone repeats a step while the cluster is not ready for it. After a while it calls waits with each error.
-func untilDone(ctx context.Context, waits func(error), step func(context.Context) error) error {
+// retryUntilReady repeats a step while the cluster is not ready for it. After a while it calls waits with each error.
+func retryUntilReady(ctx context.Context, waits func(error), step func(context.Context) error) error {
 	began := time.Now()
 	for {
 		err := step(ctx)
@@ -213,19 +213,19 @@ func untilDone(ctx context.Context, waits func(error), step func(context.Context
 		switch status.Code(err) {
 		case codes.Unavailable, codes.FailedPrecondition, codes.Unknown, codes.DeadlineExceeded:
 		case codes.ResourceExhausted:
-			if waited > devNoRoom {
+			if waited > reportNoSpaceAfter {
 				return err
 			}
 		default:
 			return err
 		}
-		if waited > devQuiet {
+		if waited > reportAfter {
 			waits(err)
 		}
 		select {
 		case <-ctx.Done():
 			return fmt.Errorf("%w (%w)", err, context.Cause(ctx))
-		case <-time.After(2 * devPoll):
+		case <-time.After(2 * pollEvery):
 		}
 	}
 }
@@ -268,9 +268,9 @@ func unlessExists(err error) error {
 }
 
 // suggest names commands to try with the volume.
-func suggest(o *devOptions, stderr io.Writer) {
+func suggest(o *options, stderr io.Writer) {
 	where := ""
-	if o.meta != devMeta {
+	if o.meta != defaultMeta {
 		where = fmt.Sprintf(", after export %s=%s", cli.MetaEnv, strings.Join(o.metaAddresses(), ","))
 	}
 	fmt.Fprintf(stderr, `ashlar dev: to try snapshots and clones in another terminal%s:

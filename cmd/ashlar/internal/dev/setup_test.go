@@ -41,11 +41,11 @@ func TestUntilDone(t *testing.T) {
 	} {
 		t.Run(x.what, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				ctx, cancel := context.WithTimeout(t.Context(), devReady)
+				ctx, cancel := context.WithTimeout(t.Context(), readyTimeout)
 				defer cancel()
 				told := false
 				began := time.Now()
-				err := untilDone(ctx, func(err error) { told = told || errors.Is(err, x.err) }, func(context.Context) error {
+				err := retryUntilReady(ctx, func(err error) { told = told || errors.Is(err, x.err) }, func(context.Context) error {
 					if time.Since(began) >= x.until {
 						return nil
 					}
@@ -54,7 +54,7 @@ func TestUntilDone(t *testing.T) {
 				if !errors.Is(err, x.want) || told != x.told {
 					t.Errorf("%v, told %t; want %v, %t", err, told, x.want, x.told)
 				}
-				if took := time.Since(began); x.want == noRoom && took > 2*devNoRoom {
+				if took := time.Since(began); x.want == noRoom && took > 2*reportNoSpaceAfter {
 					t.Errorf("told after %v", took)
 				}
 			})
@@ -149,14 +149,14 @@ func TestVolumeThatIsThere(t *testing.T) {
 		{"Demo=1GiB", true, "", "--volume demo=1GiB"},
 		{"other=1GiB", true, "", ""},
 	} {
-		o := &devOptions{dir: "d", portal: "127.0.0.1:3260", meta: "127.0.0.1:7400", metaservers: 1, chunkservers: 3, gateways: 1, logLevel: "info"}
+		o := &options{dir: "d", portal: "127.0.0.1:3260", meta: "127.0.0.1:7400", metaservers: 1, chunkservers: 3, gateways: 1, logLevel: "info"}
 		o.volume, o.volumeGiven = c.ask, c.given
 		if err := o.complete(); err != nil {
 			t.Fatal(err)
 		}
 		var told strings.Builder
 		cluster := &withVolumes{volumes: []*metav1.Volume{{Name: "demo", Size: 1 << 30}}}
-		err := (&exporter{admin: cluster, opts: o, stderr: &told}).volume(t.Context())
+		err := (&volumeSetup{admin: cluster, opts: o, stderr: &told}).volume(t.Context())
 		if (err != nil) != (c.refused != "") || err != nil && !strings.Contains(err.Error(), c.refused) {
 			t.Errorf("%s: %v, want %q", c.ask, err, c.refused)
 		}
@@ -181,7 +181,7 @@ func TestReadyLineNamesTheVolume(t *testing.T) {
 		{[]*metav1.LUN{{Lun: 0, Volume: "db"}, {Lun: 1, Volume: "Demo"}, {Lun: 3, Volume: "x"}}, 2},
 	} {
 		cluster := &withVolumes{luns: c.has}
-		e := &exporter{admin: cluster, opts: &devOptions{volumeName: "demo"}}
+		e := &volumeSetup{admin: cluster, opts: &options{volumeName: "demo"}}
 		for range 2 { // a step may be repeated
 			if err := e.lun(t.Context()); err != nil {
 				t.Fatal(err)
@@ -195,7 +195,7 @@ func TestReadyLineNamesTheVolume(t *testing.T) {
 
 // TestFewerChunkservers: when the store does not serve because chunkservers of an earlier run were not started, that is said.
 func TestFewerChunkservers(t *testing.T) {
-	o := &devOptions{dir: t.TempDir(), chunkservers: 3}
+	o := &options{dir: t.TempDir(), chunkservers: 3}
 	noLeader := errors.New("copyset 14 has no leader yet")
 	for n := 1; n <= 5; n++ {
 		if err := o.allStarted(noLeader); !errors.Is(err, noLeader) || strings.Contains(err.Error(), "--chunkservers 4") != (n == 5) {
@@ -212,7 +212,7 @@ func TestFewerChunkservers(t *testing.T) {
 
 // TestOwnGatewayIsNoProblem: gateways start last, so nobody is told to remove them while the store starts.
 func TestOwnGatewayIsNoProblem(t *testing.T) {
-	o := &devOptions{gateways: 2}
+	o := &options{gateways: 2}
 	for problem, want := range map[string]bool{
 		"Gateway gateway-2 (127.0.0.1:3261) is down": true, "Gateway gateway-20 (127.0.0.1:3279) is down": false, "The disk is full": false,
 	} {

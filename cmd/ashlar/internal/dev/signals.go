@@ -8,13 +8,13 @@ import (
 	"time"
 )
 
-// endAgain is the time after the first interrupt from which a second one counts: some programs send each twice.
-const endAgain = 250 * time.Millisecond
+// secondInterruptAfter is the time after the first interrupt from which a second one counts: some programs send each twice.
+const secondInterruptAfter = 250 * time.Millisecond
 
-// untilEnd returns a context that ends with ctx, at an interrupt and when the terminal is closed. A second interrupt
+// notifyShutdown returns a context that ends with ctx, at an interrupt and when the terminal is closed. A second interrupt
 // closes hurry, so that the daemons are killed. The third one ends the process. A closed terminal sends its signal
 // more than once, so that signal never closes hurry.
-func untilEnd(ctx context.Context) (_ context.Context, hurry <-chan struct{}, stop func()) {
+func notifyShutdown(ctx context.Context) (_ context.Context, hurry <-chan struct{}, stop func()) {
 	ctx, cancel := context.WithCancel(ctx)
 	signals := make(chan os.Signal, 8)
 	// The reader of our output may end early, as "head" does. SIGPIPE is ignored, so that the cluster goes on.
@@ -36,7 +36,7 @@ func untilEnd(ctx context.Context) (_ context.Context, hurry <-chan struct{}, st
 			case s == syscall.SIGHUP || killing:
 			case first.IsZero():
 				first = time.Now()
-			case time.Since(first) > endAgain:
+			case time.Since(first) > secondInterruptAfter:
 				killing = true
 				close(kill)
 				signal.Reset(os.Interrupt, syscall.SIGTERM)

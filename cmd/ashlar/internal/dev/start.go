@@ -16,8 +16,8 @@ import (
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/daemon"
 )
 
-// newDevStart returns "ashlar dev start".
-func newDevStart(dir *string) *cobra.Command {
+// startCommand returns "ashlar dev start".
+func startCommand(dir *string) *cobra.Command {
 	return &cobra.Command{
 		Use:   "start ROLE-N",
 		Short: "Start a daemon of a cluster that runs with --separate again",
@@ -30,7 +30,7 @@ func newDevStart(dir *string) *cobra.Command {
 			if len(args) == 0 {
 				return fmt.Errorf("name the daemon to start: %s has %s", abs, strings.Join(daemonsOf(abs), ", "))
 			}
-			pid, err := devStart(cmd.Context(), abs, args[0])
+			pid, err := startDaemon(cmd.Context(), abs, args[0])
 			if err == nil {
 				fmt.Fprintf(cmd.OutOrStdout(), "%s runs as process %d\n", args[0], pid)
 			}
@@ -48,9 +48,9 @@ const (
 	startSettle = time.Second
 )
 
-// devStart starts one daemon, detached from this process, and waits until it runs.
-func devStart(ctx context.Context, dir, name string) (pid int, err error) {
-	inst, err := named(name)
+// startDaemon starts one daemon, detached from this process, and waits until it runs.
+func startDaemon(ctx context.Context, dir, name string) (pid int, err error) {
+	inst, err := instanceNamed(name)
 	if err != nil || !exists(inst.configFile(dir)) {
 		return 0, fmt.Errorf("%s has no daemon %q; it has %s", dir, name, strings.Join(daemonsOf(dir), ", "))
 	}
@@ -117,7 +117,7 @@ func (i *instance) awaitStart(ctx context.Context, dir string, pid int, logged i
 		select {
 		case <-ctx.Done():
 			return ctx.Err()
-		case <-time.After(devPoll):
+		case <-time.After(pollEvery):
 		}
 	}
 	return nil

@@ -13,12 +13,12 @@ import (
 )
 
 // identityDir is the directory with the certificate that all daemons of a dev cluster share.
-func (o *devOptions) identityDir() string { return filepath.Join(o.dir, "identity") }
+func (o *options) identityDir() string { return filepath.Join(o.dir, "identity") }
 
-func (o *devOptions) sealKeyFile() string { return filepath.Join(o.dir, "seal.key") }
+func (o *options) sealKeyFile() string { return filepath.Join(o.dir, "seal.key") }
 
 // dial makes a client that shows the certificate of the cluster's machine, if there is one.
-func (o *devOptions) dial() (*metaclient.Client, error) {
+func (o *options) dial() (*metaclient.Client, error) {
 	id, err := trust.Open(o.identityDir(), trust.Metaserver, nil)
 	if err != nil {
 		return nil, err
@@ -26,9 +26,9 @@ func (o *devOptions) dial() (*metaclient.Client, error) {
 	return metaclient.Dial(o.metaAddresses(), metaclient.Options{Identity: id})
 }
 
-// certify gives the cluster an authority and its daemons a certificate, unless an earlier run did. Without --closed
+// initAuthority gives the cluster an authority and its daemons a certificate, unless an earlier run did. Without --closed
 // the cluster also runs without them.
-func certify(ctx context.Context, o *devOptions, stderr io.Writer) error {
+func initAuthority(ctx context.Context, o *options, stderr io.Writer) error {
 	if id, err := trust.Open(o.identityDir(), trust.Metaserver, nil); err != nil || id.Certified() {
 		return err
 	}
@@ -41,15 +41,15 @@ func certify(ctx context.Context, o *devOptions, stderr io.Writer) error {
 	switch _, err = j.Init(ctx, client.Trust(), o.sealKeyFile(), !o.closed); {
 	case err == nil:
 	case o.closed || ctx.Err() != nil:
-		return fmt.Errorf("make the certificate authority: %w", inWords(err))
+		return fmt.Errorf("make the certificate authority: %w", messageOnly(err))
 	default:
-		fmt.Fprintf(stderr, "ashlar dev: the daemons run without TLS: %v\n", inWords(err))
+		fmt.Fprintf(stderr, "ashlar dev: the daemons run without TLS: %v\n", messageOnly(err))
 	}
 	return nil
 }
 
 // closeCluster closes the cluster for --closed. It tells the way into a closed one.
-func closeCluster(ctx context.Context, cluster metav1.TrustClient, o *devOptions, stderr io.Writer) error {
+func closeCluster(ctx context.Context, cluster metav1.TrustClient, o *options, stderr io.Writer) error {
 	r, err := cluster.ShowTrust(ctx, &metav1.ShowTrustRequest{})
 	if err == nil && o.closed {
 		r, err = cluster.SetTrust(ctx, &metav1.SetTrustRequest{Access: metav1.Access_ACCESS_CLOSED.Enum(), Force: true})

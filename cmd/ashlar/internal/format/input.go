@@ -74,7 +74,7 @@ var strayChars = map[rune]string{
 	'\u00A0': "a no-break space", '\uFEFF': "a byte-order mark", '\u200B': "a zero-width space",
 }
 
-// CheckText refuses a text with characters that are a mistake: those in seen at its ends, and other invisible ones
+// CheckText refuses a text with characters that are a mistake: those in strayChars at its ends, and other invisible ones
 // anywhere. The error names the character.
 func CheckText(text string) error {
 	if !utf8.ValidString(text) {

@@ -8,8 +8,8 @@ import (
 	"strings"
 )
 
-// SizeMax is the largest size.
-const SizeMax = 1<<63 - 1
+// sizeMax is the largest size.
+const sizeMax = 1<<63 - 1
 
 // sizeUnits are binary, as in qemu-img and lvcreate.
 var sizeUnits = []struct {
@@ -54,7 +54,7 @@ func ParseSize(text string) (int64, error) {
 		whole := new(big.Int).Quo(n.Num(), n.Denom())
 		n.SetInt(whole.Mul(whole.Add(whole, big.NewInt(1)), big.NewInt(sizeGrain)))
 	}
-	if n.Cmp(new(big.Rat).SetInt64(SizeMax)) > 0 {
+	if n.Cmp(new(big.Rat).SetInt64(sizeMax)) > 0 {
 		return 0, fmt.Errorf("%q is too large", text)
 	}
 	return n.Num().Int64(), nil

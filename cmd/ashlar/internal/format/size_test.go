@@ -26,7 +26,7 @@ func TestParse(t *testing.T) {
 		{"4294967296", 4 << 30, ""},
 		{"10b", 10, ""},
 		{"0", 0, ""},
-		{"9223372036854775807", SizeMax, ""},
+		{"9223372036854775807", sizeMax, ""},
 		{"10GB", 0, "write 10GiB for 10737418240 bytes, or 10000000000"},
 		{"4kb", 0, "write 4KiB for 4096 bytes, or 4000"},
 		{"1.5", 0, "not a whole number of bytes"},

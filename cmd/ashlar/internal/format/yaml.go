@@ -92,7 +92,7 @@ func splitYAMLError(err error) (line int, message string) {
 	return line, m[2]
 }
 
-// syntaxError explains an error of the parser. The parser often names no line, or the start of the enclosing block, so syntax looks for
+// syntaxError explains an error of the parser. The parser often names no line, or the start of the enclosing block, so syntaxError looks for
 // the first line from there on with which the error occurs.
 func (d *YAMLDocument) syntaxError(err error) error {
 	line, message := splitYAMLError(err)

@@ -54,7 +54,7 @@ func (im *Image) writeRaw(ctx context.Context, f *imageFormat, input string) err
 		return err
 	}
 	im.o.Note("%s is a %s image: converting it in %s (TMPDIR)", im.subject(), f.title, os.TempDir())
-	said, err := im.qemuImg(ctx, percentWriter{im}, []*os.File{im.file, out}, "convert", "-p", "-O", Raw, input, "/dev/fd/4")
+	said, err := im.qemuImg(ctx, percentWriter{im}, []*os.File{im.file, out}, "convert", "-p", "-O", formatRaw, input, "/dev/fd/4")
 	switch {
 	case ctx.Err() != nil:
 		return ctx.Err()

@@ -8,8 +8,8 @@ import (
 	"strings"
 )
 
-// Raw is the format of a disk that is stored as it is.
-const Raw = "raw"
+// formatRaw is the format of a disk that is stored as it is.
+const formatRaw = "raw"
 
 // sector is the unit of most image formats, in bytes.
 const sector = 512
@@ -119,7 +119,7 @@ func isMarkup(head []byte) bool {
 // verbatim reports whether the option or the file name says that the innermost layer is a raw disk. A guest can write anything to
 // its disk, so the content must not overrule that.
 func (im *Image) verbatim() bool {
-	return im.o.Format == Raw || im.o.Format == "" && path.Ext(im.inner) == ".raw"
+	return im.o.Format == formatRaw || im.o.Format == "" && path.Ext(im.inner) == ".raw"
 }
 
 // asRaw says how to import the innermost layer as it is.
@@ -167,7 +167,7 @@ func (im *Image) identify() (*imageFormat, error) {
 	switch {
 	case im.textType && isText(im.head):
 		return nil, fmt.Errorf("%s is a web page or another document: %s", im.Name, wrongLink)
-	case im.o.Format == Raw:
+	case im.o.Format == formatRaw:
 		if kind != "" {
 			im.o.Note("%s seems to be %s, but --format raw copies it as it is", im.subject(), kind)
 		}

@@ -268,9 +268,9 @@ func TestRawStaysRaw(t *testing.T) {
 		w.disk = w.bytes(name)
 		w.sh("cp " + name + " v.raw; gzip -1f <v.raw >v.raw.gz; tar -czf v.tgz v.raw")
 		for _, from := range []string{name, "v.raw", "v.raw.gz", "v.tgz"} {
-			w.gives(Options{From: w.path(from), Format: Raw})
+			w.gives(Options{From: w.path(from), Format: formatRaw})
 		}
-		w.gives(Options{From: "-", Stdin: bytes.NewReader(w.disk), Format: Raw})
+		w.gives(Options{From: "-", Stdin: bytes.NewReader(w.disk), Format: formatRaw})
 		if name != "vhd" {
 			refuses(t, Options{From: w.path("v.raw")}, "give --format raw")
 		}
@@ -312,7 +312,7 @@ func TestTruncatedRaw(t *testing.T) {
 		w.disk = b[:len(b)-sector]
 		refuses(t, Options{From: w.write("cut", w.disk)}, "is truncated")
 		refuses(t, Options{From: "-", Stdin: bytes.NewReader(w.disk)}, "is truncated")
-		w.gives(Options{From: w.path("cut"), Format: Raw})
+		w.gives(Options{From: w.path("cut"), Format: formatRaw})
 	}
 }
 
@@ -327,10 +327,10 @@ func TestHTTPHeaders(t *testing.T) {
 	defer server.Close()
 	at, sum := server.URL+"/disk.raw?file=", sha256.Sum256(w.bytes("gz"))
 	w.gives(Options{From: at + "disk.raw"})
-	w.gives(Options{From: at + "gz&encoding=gzip", Format: Raw, SHA256: sum[:]})
+	w.gives(Options{From: at + "gz&encoding=gzip", Format: formatRaw, SHA256: sum[:]})
 	w.gives(Options{From: at + "gz.zst&encoding=x-gzip,zstd"})
 	refuses(t, Options{From: at + "gz&encoding=br"}, "Content-Encoding")
-	refuses(t, Options{From: at + "page", Format: Raw}, "a web page")
+	refuses(t, Options{From: at + "page", Format: formatRaw}, "a web page")
 }
 
 func TestPasswordInURL(t *testing.T) {
@@ -350,7 +350,7 @@ func TestPasswordInURL(t *testing.T) {
 }
 
 func TestSizeOfSource(t *testing.T) {
-	im, err := Open(t.Context(), Options{From: "/dev/urandom", Format: Raw, Note: t.Logf})
+	im, err := Open(t.Context(), Options{From: "/dev/urandom", Format: formatRaw, Note: t.Logf})
 	must(t, err)
 	defer im.Close()
 	if pieces, err := im.Next(4096); im.Size != -1 || len(pieces) != 1 {

@@ -32,7 +32,7 @@ type Options struct {
 	// From is a path, - for Stdin, or a URL with http or https.
 	From  string
 	Stdin io.Reader
-	// Format is the format of the disk, or empty to detect it. With Raw the content decides nothing: a layer is only unpacked
+	// Format is the format of the disk, or empty to detect it. With formatRaw the content decides nothing: a layer is only unpacked
 	// if the file name announces it.
 	Format string
 	// SHA256 is the expected checksum of the source before any unpacking, or nil.
@@ -77,7 +77,7 @@ type Image struct {
 
 // Open opens an image. A format other than raw is converted into a temporary file first.
 func Open(ctx context.Context, o Options) (*Image, error) {
-	if o.Format != "" && o.Format != Raw && formatNamed(o.Format) == nil {
+	if o.Format != "" && o.Format != formatRaw && formatNamed(o.Format) == nil {
 		return nil, fmt.Errorf("--format %q: choose raw, qcow2, vmdk, vhd, vhdx or vdi, or leave it out. Compression and tar are always detected", o.Format)
 	}
 	im := &Image{o: o, Size: -1, reported: time.Now()}

@@ -108,7 +108,7 @@ func TestRefusals(t *testing.T) {
 			t.Errorf("%s: %v, want %q", from, err, want)
 		}
 	}
-	if got, _, err := read(t, Options{From: file("raw", "QFI\xfb"), Format: Raw}); err != nil || string(got) != "QFI\xfb" {
+	if got, _, err := read(t, Options{From: file("raw", "QFI\xfb"), Format: formatRaw}); err != nil || string(got) != "QFI\xfb" {
 		t.Errorf("--format raw: %q, %v", got, err)
 	}
 	t.Setenv("PATH", dir)

@@ -10,8 +10,8 @@ import (
 )
 
 // aluaChecks check the paths to the logical unit and the target's report of them (asymmetric logical unit access).
-func aluaChecks() map[string]Check {
-	return map[string]Check{
+func aluaChecks() map[string]targetCheck {
+	return map[string]targetCheck{
 		"rtpg": {
 			Area: "ALUA", Title: "REPORT TARGET PORT GROUPS",
 			Want:   "if TPGS is not 0: the group and the port of page 83h, active; each port once; states that the group says it can have",
@@ -69,7 +69,7 @@ func portGroups(h *wire.Host, extended bool) ([]portGroup, error) {
 		cdb[1] |= 0x20
 	}
 	binary.BigEndian.PutUint32(cdb[6:], 4096)
-	d, err := DataOf(h, cdb, 4096)
+	d, err := dataOf(h, cdb, 4096)
 	if err != nil {
 		return nil, err
 	}
@@ -171,7 +171,7 @@ func targetPortGroups(p *Probe) (string, error) {
 	}
 	extended, err := portGroups(p.Host, true)
 	switch {
-	case IsUnsupported(err):
+	case isUnsupported(err):
 		return found + ", no extended header", nil
 	case err != nil:
 		return "", fmt.Errorf("extended header: %w", err)
@@ -187,7 +187,7 @@ func orSkip(err error, why string) error {
 	if err != nil {
 		return err
 	}
-	return Skipf("%s", why)
+	return skipf("%s", why)
 }
 
 func setTargetPortGroups(p *Probe) (string, error) {
@@ -201,9 +201,9 @@ func setTargetPortGroups(p *Probe) (string, error) {
 	binary.BigEndian.PutUint32(cdb[6:], 64)
 	d, err := p.Data(cdb, 64)
 	switch {
-	case IsUnsupported(err): // an absent command is not reported
+	case isUnsupported(err): // an absent command is not reported
 	case err != nil || len(d) < 2:
-		return "", fmt.Errorf("REPORT SUPPORTED OPERATION CODES: %d bytes: %w", len(d), OrGood(err))
+		return "", fmt.Errorf("REPORT SUPPORTED OPERATION CODES: %d bytes: %w", len(d), orGood(err))
 	case explicit != (d[1]&7 == 3):
 		return "", fmt.Errorf("TPGS %d, but reported with SUPPORT %d", tpgs, d[1]&7)
 	}
@@ -267,7 +267,7 @@ func aluaPortals(p *Probe) (string, error) {
 		}
 	}
 	if len(ports) < 2 {
-		return "", Skipf("%d of %d portals can be reached, of %d portal groups", len(addresses)-away, len(addresses), len(ports))
+		return "", skipf("%d of %d portals can be reached, of %d portal groups", len(addresses)-away, len(addresses), len(ports))
 	}
 	found := fmt.Sprintf("%d portal groups, %s", len(ports), id)
 	if away > 0 {

@@ -9,8 +9,8 @@ import (
 )
 
 // atomicChecks check COMPARE AND WRITE, which ESXi calls ATS.
-func atomicChecks() map[string]Check {
-	return map[string]Check{
+func atomicChecks() map[string]targetCheck {
+	return map[string]targetCheck{
 		"ats": {
 			Area: "ATS", Title: "COMPARE AND WRITE", Want: "writes when equal; else 0E/1D/00 and writes nothing",
 			Advice: "VMFS locks the whole datastore by reservations instead, and heartbeats fail.", Writes: true, Run: compareAndWrite,
@@ -20,7 +20,7 @@ func atomicChecks() map[string]Check {
 			Run: func(p *Probe) (string, error) {
 				b, err := p.VPD(0xb0)
 				if err != nil || len(b) < 6 || b[5] == 0 {
-					return "", fmt.Errorf("0 blocks: %w", OrGood(err))
+					return "", fmt.Errorf("0 blocks: %w", orGood(err))
 				}
 				return fmt.Sprintf("%d blocks", b[5]), nil
 			},
@@ -40,7 +40,7 @@ func atomicChecks() map[string]Check {
 func compareWrite(p *Probe, h *wire.Host, off int, old, want byte) (wire.Result, error) {
 	cdb := RW16(0x89, 0, p.At(off), 0)
 	cdb[13] = 1
-	return h.Do(cdb, 0, append(FilledBytes(p.BlockLen, old), FilledBytes(p.BlockLen, want)...))
+	return h.Do(cdb, 0, append(filledBytes(p.BlockLen, old), filledBytes(p.BlockLen, want)...))
 }
 
 // swap returns whether a compareWrite found the old value. Anything but success and a miscompare is an error.
@@ -54,22 +54,22 @@ func swap(p *Probe, h *wire.Host, off int, old, want byte) (bool, error) {
 	case r.Status == wire.CheckCondition && r.Sense == wire.Sense{Key: 0x0e, ASC: 0x1d}:
 		return false, nil
 	}
-	return false, MustSupport("COMPARE AND WRITE", r.Err())
+	return false, mustSupport("COMPARE AND WRITE", r.Err())
 }
 
 func compareAndWrite(p *Probe) (string, error) {
-	if err := p.WriteAt(0, FilledBytes(p.BlockLen, 1)); err != nil {
+	if err := p.WriteAt(0, filledBytes(p.BlockLen, 1)); err != nil {
 		return "", err
 	}
 	if won, err := swap(p, p.Host, 0, 1, 2); err != nil || !won {
-		return "", fmt.Errorf("equal data miscompares: %w", OrGood(err))
+		return "", fmt.Errorf("equal data miscompares: %w", orGood(err))
 	}
 	if won, err := swap(p, p.Host, 0, 1, 3); err != nil || won {
-		return "", fmt.Errorf("other data compares as equal: %w", OrGood(err))
+		return "", fmt.Errorf("other data compares as equal: %w", orGood(err))
 	}
 	b, err := p.ReadAt(0, p.BlockLen)
 	if err != nil || b[0] != 2 || b[len(b)-1] != 2 {
-		return "", fmt.Errorf("the block holds something else: %w", OrGood(err))
+		return "", fmt.Errorf("the block holds something else: %w", orGood(err))
 	}
 	return "wrote when equal, 0E/1D/00 when not", nil
 }
@@ -81,7 +81,7 @@ func atsRace(p *Probe) (string, error) {
 			return "", err
 		}
 	}
-	if err := p.WriteAt(0, FilledBytes(p.BlockLen, 0)); err != nil {
+	if err := p.WriteAt(0, filledBytes(p.BlockLen, 0)); err != nil {
 		return "", err
 	}
 	type outcome struct {
@@ -117,7 +117,7 @@ func atsRace(p *Probe) (string, error) {
 
 // atsHeartbeat swaps a block 20 times a second while two paths write.
 func atsHeartbeat(p *Probe) (string, error) {
-	if err := p.WriteAt(0, FilledBytes(p.BlockLen, 0)); err != nil {
+	if err := p.WriteAt(0, filledBytes(p.BlockLen, 0)); err != nil {
 		return "", err
 	}
 	var paths [2]*wire.Host
@@ -132,9 +132,9 @@ func atsHeartbeat(p *Probe) (string, error) {
 	load := make(chan error, len(paths))
 	for n, h := range paths {
 		go func() {
-			data := FilledBytes(256<<10, 0x11)
+			data := filledBytes(256<<10, 0x11)
 			for time.Now().Before(stop) {
-				if err := RunOn(h, RW16(OpWrite16, 0, p.At((n+1)<<20), uint32(len(data)/p.BlockLen)), data); err != nil {
+				if err := runOn(h, RW16(opWrite16, 0, p.At((n+1)<<20), uint32(len(data)/p.BlockLen)), data); err != nil {
 					load <- err
 					return
 				}
@@ -147,7 +147,7 @@ func atsHeartbeat(p *Probe) (string, error) {
 	v, beats := byte(0), 0
 	for time.Now().Before(stop) && failed == nil {
 		won := false
-		d, err := Timed(func() (err error) { won, err = swap(p, p.Host, 0, v, v+1); return err })
+		d, err := timed(func() (err error) { won, err = swap(p, p.Host, 0, v, v+1); return err })
 		if failed = err; err == nil && !won {
 			failed = fmt.Errorf("beat %d miscompares although nobody else wrote", beats)
 		}

@@ -7,8 +7,8 @@ import (
 )
 
 // capacityChecks check the size, mode and log pages, and ordinary I/O.
-func capacityChecks() map[string]Check {
-	return map[string]Check{
+func capacityChecks() map[string]targetCheck {
+	return map[string]targetCheck{
 		"capacity": {
 			Area: "capacity", Title: "READ CAPACITY(10) and (16)", Want: "they agree; (10) has FFFFFFFFh when the unit is larger",
 			Advice: "The host uses the wrong size.", Run: capacities,
@@ -42,7 +42,7 @@ func capacityChecks() map[string]Check {
 		"beyond": {
 			Area: "SCSI", Title: "READ(16) behind the end", Want: "05/21/00", Advice: "The host takes it for a broken disk.",
 			Run: func(p *Probe) (string, error) {
-				return p.Sense(RW16(OpRead16, 0, p.Blocks, 1), p.BlockLen, nil, 5, 0x21)
+				return p.Sense(RW16(opRead16, 0, p.Blocks, 1), p.BlockLen, nil, 5, 0x21)
 			},
 		},
 		"writes": {
@@ -52,10 +52,10 @@ func capacityChecks() map[string]Check {
 		"sync": {
 			Area: "SCSI", Title: "SYNCHRONIZE CACHE(10) and (16)", Want: "GOOD", Advice: "File systems flush with it.",
 			Run: func(p *Probe) (string, error) {
-				if err := p.Run(RW10(0x35, 0, 0, 0), nil); err != nil {
+				if err := p.Run(rw10(0x35, 0, 0, 0), nil); err != nil {
 					return "", err
 				}
-				return "GOOD", SkipIfUnsupported("SYNCHRONIZE CACHE(16)", p.Run(RW16(0x91, 0, 0, 0), nil))
+				return "GOOD", skipIfUnsupported("SYNCHRONIZE CACHE(16)", p.Run(RW16(0x91, 0, 0, 0), nil))
 			},
 		},
 		"opcodes": {
@@ -70,7 +70,7 @@ func capacities(p *Probe) (string, error) {
 	cdb[0] = 0x25
 	b, err := p.Data(cdb, 8)
 	if err != nil || len(b) != 8 {
-		return "", fmt.Errorf("READ CAPACITY(10): %d bytes: %w", len(b), OrGood(err))
+		return "", fmt.Errorf("READ CAPACITY(10): %d bytes: %w", len(b), orGood(err))
 	}
 	last, length := uint64(binary.BigEndian.Uint32(b)), int(binary.BigEndian.Uint32(b[4:]))
 	if want := min(p.Blocks-1, 0xffffffff); last != want || length != p.BlockLen {
@@ -92,8 +92,8 @@ func modeSense(p *Probe, page byte) (pages []byte, device byte, err error) {
 	return b[4:], b[2], nil
 }
 
-func modeCheck(title string, page byte, length int) Check {
-	return Check{
+func modeCheck(title string, page byte, length int) targetCheck {
+	return targetCheck{
 		Area: "mode", Title: title, Want: "without block descriptors (DBD), the lengths fit", Advice: "The host reads cache and control bits from it.",
 		Run: func(p *Probe) (string, error) {
 			b, _, err := modeSense(p, page)
@@ -129,9 +129,9 @@ func modeCheck(title string, page byte, length int) Check {
 func writeCache(p *Probe) (string, error) {
 	b, device, err := modeSense(p, 0x08)
 	if err != nil || len(b) < 3 {
-		return "", fmt.Errorf("caching page of %d bytes: %w", len(b), OrGood(err))
+		return "", fmt.Errorf("caching page of %d bytes: %w", len(b), orGood(err))
 	}
-	if err := p.Run(RW10(0x35, 0, 0, 0), nil); err != nil {
+	if err := p.Run(rw10(0x35, 0, 0, 0), nil); err != nil {
 		return "", fmt.Errorf("SYNCHRONIZE CACHE: %w", err)
 	}
 	if b[2]&4 == 0 {
@@ -149,12 +149,12 @@ func logProvisioning(p *Probe) (string, error) {
 		return "", err
 	}
 	if !thin {
-		return "", Skipf("the unit is not thin")
+		return "", skipf("the unit is not thin")
 	}
 	b, err := p.Data([]byte{0x4d, 0, 0x4c, 0, 0, 0, 0, 0x10, 0, 0}, 4096)
 	switch {
 	case err != nil:
-		return "", MustSupport("LOG SENSE", err)
+		return "", mustSupport("LOG SENSE", err)
 	case len(b) < 4 || b[0] != 0x8c || b[1] != 0 || int(binary.BigEndian.Uint16(b[2:]))+4 != len(b) || (len(b)-4)%12 != 0:
 		return "", fmt.Errorf("header % x and %d bytes in all", b[:min(4, len(b))], len(b))
 	}
@@ -173,13 +173,13 @@ func logProvisioning(p *Probe) (string, error) {
 
 func ordinaryReads(p *Probe) (string, error) {
 	for _, lba := range []uint64{0, p.Blocks - 1} {
-		for _, op := range []byte{OpRead16, 0x8f} {
+		for _, op := range []byte{opRead16, 0x8f} {
 			in := p.BlockLen
 			if op == 0x8f {
 				in = 0
 			}
 			if b, err := p.Data(RW16(op, 0, lba, 1), in); err != nil || len(b) != in {
-				return "", fmt.Errorf("command %02Xh at %d: %d bytes: %w", op, lba, len(b), OrGood(err))
+				return "", fmt.Errorf("command %02Xh at %d: %d bytes: %w", op, lba, len(b), orGood(err))
 			}
 		}
 		if lba > 0xffffffff {
@@ -190,8 +190,8 @@ func ordinaryReads(p *Probe) (string, error) {
 			if op == 0x2f {
 				in = 0
 			}
-			if b, err := p.Data(RW10(op, 0, uint32(lba), 1), in); err != nil || len(b) != in {
-				return "", fmt.Errorf("command %02Xh at %d: %d bytes: %w", op, lba, len(b), OrGood(err))
+			if b, err := p.Data(rw10(op, 0, uint32(lba), 1), in); err != nil || len(b) != in {
+				return "", fmt.Errorf("command %02Xh at %d: %d bytes: %w", op, lba, len(b), orGood(err))
 			}
 		}
 	}
@@ -202,18 +202,18 @@ func ordinaryWrites(p *Probe) (string, error) {
 	n := 8
 	lba := p.At(0)
 	for i, cdb := range [][]byte{
-		RW16(OpWrite16, 0, lba, uint32(n)), RW16(OpWrite16, 0x08, lba, uint32(n)),
-		RW10(0x2a, 0, uint32(lba), uint16(n)), RW10(0x2a, 0x08, uint32(lba), uint16(n)), RW10(0x2e, 0, uint32(lba), uint16(n)),
+		RW16(opWrite16, 0, lba, uint32(n)), RW16(opWrite16, 0x08, lba, uint32(n)),
+		rw10(0x2a, 0, uint32(lba), uint16(n)), rw10(0x2a, 0x08, uint32(lba), uint16(n)), rw10(0x2e, 0, uint32(lba), uint16(n)),
 	} {
 		if len(cdb) == 10 && lba > 0xffffff00 {
 			continue
 		}
-		want := FilledBytes(n*p.BlockLen, byte(i+1))
+		want := filledBytes(n*p.BlockLen, byte(i+1))
 		if err := p.Run(cdb, want); err != nil {
 			return "", fmt.Errorf("command %02Xh, byte 1 %02x: %w", cdb[0], cdb[1], err)
 		}
 		if got, err := p.ReadAt(0, len(want)); err != nil || !bytes.Equal(got, want) {
-			return "", fmt.Errorf("after command %02Xh other data is read: %w", cdb[0], OrGood(err))
+			return "", fmt.Errorf("after command %02Xh other data is read: %w", cdb[0], orGood(err))
 		}
 	}
 	return "GOOD", nil
@@ -225,7 +225,7 @@ func supportedOpcodes(p *Probe) (string, error) {
 	binary.BigEndian.PutUint32(cdb[6:], 65536)
 	b, err := p.Data(cdb, 65536)
 	if err != nil {
-		return "", MustSupport("the command", err)
+		return "", mustSupport("the command", err)
 	}
 	if len(b) < 4 || int(binary.BigEndian.Uint32(b))+4 != len(b) {
 		return "", fmt.Errorf("%d bytes", len(b))
@@ -239,7 +239,7 @@ func supportedOpcodes(p *Probe) (string, error) {
 		}
 		d = d[min(size, len(d)):]
 	}
-	if !seen[OpRead16] || !seen[OpWrite16] {
+	if !seen[opRead16] || !seen[opWrite16] {
 		return "", fmt.Errorf("%d commands, without READ(16) or WRITE(16)", n)
 	}
 	return fmt.Sprintf("%d commands", n), nil

@@ -12,8 +12,8 @@ import (
 )
 
 // copyChecks check copies that the target makes itself.
-func copyChecks() map[string]Check {
-	return map[string]Check{
+func copyChecks() map[string]targetCheck {
+	return map[string]targetCheck{
 		"xcopy": {
 			Area: "copy", Title: "EXTENDED COPY of 1 MiB within the unit", Want: "GOOD, the data are there",
 			Advice: "Clones and migrations go through the host.", Writes: true, Run: extendedCopy,
@@ -69,20 +69,20 @@ func extendedCopy(p *Probe) (string, error) {
 	}
 	digits, ok := strings.CutPrefix(id, "naa.")
 	if !ok {
-		return "", Skipf("no NAA designator to name the unit with")
+		return "", skipf("no NAA designator to name the unit with")
 	}
 	naa, err := hex.DecodeString(digits)
 	if err != nil {
 		return "", err
 	}
-	data := FilledBytes(copyBytes, 0x3c)
-	if err := errors.Join(p.WriteAt(0, data), p.WriteAt(copyBytes, FilledBytes(copyBytes, 0))); err != nil {
+	data := filledBytes(copyBytes, 0x3c)
+	if err := errors.Join(p.WriteAt(0, data), p.WriteAt(copyBytes, filledBytes(copyBytes, 0))); err != nil {
 		return "", err
 	}
 	list := copyList(p, naa, 0, copyBytes)
-	took, err := Timed(func() error { return p.Run(ServiceCDB(0x83, 0, uint32(len(list))), list) })
+	took, err := timed(func() error { return p.Run(serviceCDB(0x83, 0, uint32(len(list))), list) })
 	if err != nil {
-		return "", MustSupport("EXTENDED COPY", err)
+		return "", mustSupport("EXTENDED COPY", err)
 	}
 	return fmt.Sprintf("1 MiB in %v", took.Round(time.Microsecond)), expectData(p, copyBytes, data)
 }
@@ -97,9 +97,9 @@ func expectData(p *Probe, off int, data []byte) error {
 }
 
 func copyParameters(p *Probe) (string, error) {
-	b, err := p.Data(ServiceCDB(0x84, 3, 4096), 4096)
+	b, err := p.Data(serviceCDB(0x84, 3, 4096), 4096)
 	if err != nil {
-		return "", MustSupport("RECEIVE COPY RESULTS", err)
+		return "", mustSupport("RECEIVE COPY RESULTS", err)
 	}
 	if len(b) < 44 || len(b) < 44+int(b[43]) {
 		return "", fmt.Errorf("%d bytes", len(b))
@@ -115,7 +115,7 @@ func copyParameters(p *Probe) (string, error) {
 func needODX(p *Probe) error {
 	b, err := p.VPD(0)
 	if err == nil && !slices.Contains(b[4:], 0x8f) {
-		err = Skipf("page 8Fh is not listed: Windows copies through the host")
+		err = skipf("page 8Fh is not listed: Windows copies through the host")
 	}
 	return err
 }
@@ -148,7 +148,7 @@ const listID = 0x0a51
 
 // tokenCDB returns the CDB of POPULATE TOKEN or WRITE USING TOKEN (SBC-4 5.8, 5.58).
 func tokenCDB(action byte, n int) []byte {
-	cdb := ServiceCDB(0x83, action, uint32(n))
+	cdb := serviceCDB(0x83, action, uint32(n))
 	binary.BigEndian.PutUint32(cdb[6:], listID)
 	return cdb
 }
@@ -163,7 +163,7 @@ func rangeOf(p *Probe, off int) []byte {
 
 // tokenResult sends RECEIVE ROD TOKEN INFORMATION. It returns the copy status, and the token if there is one.
 func tokenResult(p *Probe) (status byte, token []byte, err error) {
-	cdb := ServiceCDB(0x84, 7, 4096)
+	cdb := serviceCDB(0x84, 7, 4096)
 	binary.BigEndian.PutUint32(cdb[2:], listID)
 	b, err := p.Data(cdb, 4096)
 	if err != nil {
@@ -193,8 +193,8 @@ func odxCopy(p *Probe) (string, error) {
 	if err := needODX(p); err != nil {
 		return "", err
 	}
-	data := FilledBytes(copyBytes, 0x6d)
-	if err := errors.Join(p.WriteAt(0, data), p.WriteAt(copyBytes, FilledBytes(copyBytes, 0))); err != nil {
+	data := filledBytes(copyBytes, 0x6d)
+	if err := errors.Join(p.WriteAt(0, data), p.WriteAt(copyBytes, filledBytes(copyBytes, 0))); err != nil {
 		return "", err
 	}
 	out := make([]byte, 16, 32)
@@ -203,7 +203,7 @@ func odxCopy(p *Probe) (string, error) {
 	binary.BigEndian.PutUint16(out, uint16(len(out)-2))
 	var worst time.Duration
 	step := func(what string, f func() error) error {
-		d, err := Timed(f)
+		d, err := timed(f)
 		if worst = max(worst, d); err == nil && d > 4*time.Second {
 			err = fmt.Errorf("took %v", d)
 		}
@@ -237,9 +237,9 @@ func odxBadToken(p *Probe) (string, error) {
 	if err := needODX(p); err != nil {
 		return "", err
 	}
-	err := useToken(p, FilledBytes(512, 0x5a))
+	err := useToken(p, filledBytes(512, 0x5a))
 	if err == nil || !strings.Contains(err.Error(), "05/23/") {
-		return "", fmt.Errorf("%w", OrGood(err))
+		return "", fmt.Errorf("%w", orGood(err))
 	}
 	return err.Error(), nil
 }

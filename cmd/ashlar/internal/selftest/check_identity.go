@@ -11,8 +11,8 @@ import (
 )
 
 // identityChecks check the names of the logical unit.
-func identityChecks() map[string]Check {
-	return map[string]Check{
+func identityChecks() map[string]targetCheck {
+	return map[string]targetCheck{
 		"inquiry": {
 			Area: "INQUIRY", Title: "standard data", Want: "a connected disk, VERSION 4 or more, response data format 2, printable names",
 			Advice: "The host does not take the device for a disk that it can use.", Run: inquiryStandard,
@@ -129,7 +129,7 @@ func lunAbsent(p *Probe) (string, error) {
 		n--
 	}
 	p.Host.LUN = wire.LUN(n)
-	return p.Sense([]byte{OpTestUnitReady, 0, 0, 0, 0, 0}, 0, nil, 5, 0x25)
+	return p.Sense([]byte{opTestUnitReady, 0, 0, 0, 0, 0}, 0, nil, 5, 0x25)
 }
 
 // listLUNs reads the list of LUNs.
@@ -250,7 +250,7 @@ func vpdCharacteristics(p *Probe) (string, error) {
 func inquiryProduct(p *Probe) (string, error) {
 	b, err := p.Inquiry(p.Host, -1, 36)
 	if err != nil || len(b) < 32 {
-		return "", fmt.Errorf("%d bytes: %w", len(b), OrGood(err))
+		return "", fmt.Errorf("%d bytes: %w", len(b), orGood(err))
 	}
 	if bytes.Contains(b[16:24], []byte(" ")) {
 		return "", fmt.Errorf("%q", b[16:32])

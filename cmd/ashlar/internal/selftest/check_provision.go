@@ -11,8 +11,8 @@ import (
 )
 
 // provisionChecks check thin provisioning.
-func provisionChecks() map[string]Check {
-	return map[string]Check{
+func provisionChecks() map[string]targetCheck {
+	return map[string]targetCheck{
 		"vpd b0": {
 			Area: "VPD", Title: "page B0h, block limits", Want: "length 3Ch; on thin units UNMAP with count, descriptors and granularity",
 			Advice: "The host splits I/O badly, and does not send UNMAP.", Run: blockLimits,
@@ -49,9 +49,9 @@ func provisionChecks() map[string]Check {
 
 // isThin tells whether the unit reports LBPME.
 func isThin(p *Probe) (bool, error) {
-	b, err := p.Data(ServiceCDB(0x9e, 0x10, 32), 32)
+	b, err := p.Data(serviceCDB(0x9e, 0x10, 32), 32)
 	if err != nil || len(b) < 32 {
-		return false, fmt.Errorf("READ CAPACITY(16): %d bytes: %w", len(b), OrGood(err))
+		return false, fmt.Errorf("READ CAPACITY(16): %d bytes: %w", len(b), orGood(err))
 	}
 	return b[14]&0x80 != 0, nil
 }
@@ -59,7 +59,7 @@ func isThin(p *Probe) (bool, error) {
 func needThin(p *Probe) error {
 	thin, err := isThin(p)
 	if err == nil && !thin {
-		err = Skipf("the unit is not thin (LBPME is 0)")
+		err = skipf("the unit is not thin (LBPME is 0)")
 	}
 	return err
 }
@@ -91,7 +91,7 @@ func granularity(p *Probe) (string, error) {
 	}
 	b, err := p.VPD(0xb0)
 	if err != nil || len(b) < 32 {
-		return "", fmt.Errorf("%d bytes: %w", len(b), OrGood(err))
+		return "", fmt.Errorf("%d bytes: %w", len(b), orGood(err))
 	}
 	n := uint64(binary.BigEndian.Uint32(b[28:])) * uint64(p.BlockLen)
 	if n == 0 || n > 1<<20 {
@@ -118,13 +118,13 @@ func readZeroes(p *Probe) (string, error) {
 	if err := needThin(p); err != nil {
 		return "", err
 	}
-	c, err := p.Data(ServiceCDB(0x9e, 0x10, 32), 32)
+	c, err := p.Data(serviceCDB(0x9e, 0x10, 32), 32)
 	if err != nil {
 		return "", err
 	}
 	b, err := p.VPD(0xb2)
 	if err != nil || len(b) < 8 {
-		return "", fmt.Errorf("page B2h: %w", OrGood(err))
+		return "", fmt.Errorf("page B2h: %w", orGood(err))
 	}
 	x, y := c[14]>>6&1, b[5]>>2&1
 	if x != y {
@@ -140,7 +140,7 @@ func unmap(p *Probe, h *wire.Host, off, n int) error {
 	binary.BigEndian.PutUint16(out[2:], 16)
 	binary.BigEndian.PutUint64(out[8:], p.At(off))
 	binary.BigEndian.PutUint32(out[16:], uint32(n/p.BlockLen))
-	return RunOn(h, []byte{0x42, 0, 0, 0, 0, 0, 0, 0, byte(len(out)), 0}, out)
+	return runOn(h, []byte{0x42, 0, 0, 0, 0, 0, 0, 0, byte(len(out)), 0}, out)
 }
 
 // expectZeroes checks that a part of the allowed range reads as zeroes.
@@ -160,16 +160,16 @@ func unmapRead(p *Probe) (string, error) {
 		return "", err
 	}
 	const n = 1 << 20
-	if err := p.WriteAt(0, FilledBytes(2*n, 0x77)[:n]); err != nil {
+	if err := p.WriteAt(0, filledBytes(2*n, 0x77)[:n]); err != nil {
 		return "", err
 	}
-	if err := p.WriteAt(n, FilledBytes(n, 0x77)); err != nil {
+	if err := p.WriteAt(n, filledBytes(n, 0x77)); err != nil {
 		return "", err
 	}
 	if err := unmap(p, p.Host, 0, 2*n); err != nil {
-		return "", MustSupport("UNMAP", err)
+		return "", mustSupport("UNMAP", err)
 	}
-	c, err := p.Data(ServiceCDB(0x9e, 0x10, 32), 32)
+	c, err := p.Data(serviceCDB(0x9e, 0x10, 32), 32)
 	if err != nil {
 		return "", err
 	}
@@ -182,7 +182,7 @@ func unmapRead(p *Probe) (string, error) {
 	binary.BigEndian.PutUint32(cdb[10:], 4096)
 	b, err := p.Data(cdb, 4096)
 	switch {
-	case IsUnsupported(err):
+	case isUnsupported(err):
 		return "GOOD; no GET LBA STATUS", nil
 	case err != nil:
 		return "", fmt.Errorf("GET LBA STATUS: %w", err)
@@ -213,17 +213,17 @@ func unmapLatency(p *Probe) (string, error) {
 		done <- nil
 	}()
 	var took []time.Duration
-	data := FilledBytes(4096, 0x55)
+	data := filledBytes(4096, 0x55)
 	var failed error
 	for i := 0; time.Now().Before(stop) && failed == nil; i++ {
-		d, err := Timed(func() error { return p.WriteAt(i%256*4096, data) })
+		d, err := timed(func() error { return p.WriteAt(i%256*4096, data) })
 		took, failed = append(took, d), err
 	}
 	if err := <-done; failed == nil {
 		failed = err
 	}
 	if failed != nil {
-		return "", MustSupport("UNMAP or WRITE(16)", failed)
+		return "", mustSupport("UNMAP or WRITE(16)", failed)
 	}
 	slices.Sort(took)
 	at, worst := took[len(took)*985/1000], took[len(took)-1]
@@ -236,12 +236,12 @@ func unmapLatency(p *Probe) (string, error) {
 
 func writeSameZeroes(p *Probe) (string, error) {
 	const n = 1 << 20
-	if err := p.WriteAt(0, FilledBytes(n, 0x33)); err != nil {
+	if err := p.WriteAt(0, filledBytes(n, 0x33)); err != nil {
 		return "", err
 	}
 	err := p.Run(RW16(0x93, 0, p.At(0), uint32(n/p.BlockLen)), make([]byte, p.BlockLen))
 	if err != nil {
-		return "", MustSupport("WRITE SAME(16)", err)
+		return "", mustSupport("WRITE SAME(16)", err)
 	}
 	return "GOOD, zeroes", expectZeroes(p, 0, n)
 }
@@ -249,14 +249,14 @@ func writeSameZeroes(p *Probe) (string, error) {
 func writeSameUnmap(p *Probe) (string, error) {
 	b, err := p.VPD(0xb2)
 	if err != nil || len(b) < 8 || b[5]&0x40 == 0 {
-		return "", Skipf("LBPWS is 0")
+		return "", skipf("LBPWS is 0")
 	}
 	const n = 1 << 20
-	if err := p.WriteAt(0, FilledBytes(n, 0x33)); err != nil {
+	if err := p.WriteAt(0, filledBytes(n, 0x33)); err != nil {
 		return "", err
 	}
 	if err := p.Run(RW16(0x93, 0x08, p.At(0), uint32(n/p.BlockLen)), make([]byte, p.BlockLen)); err != nil {
-		return "", MustSupport("WRITE SAME(16) with UNMAP", err)
+		return "", mustSupport("WRITE SAME(16) with UNMAP", err)
 	}
 	return "GOOD, zeroes", expectZeroes(p, 0, n)
 }

@@ -9,8 +9,8 @@ import (
 )
 
 // reservationChecks check reservations between two hosts.
-func reservationChecks() map[string]Check {
-	return map[string]Check{
+func reservationChecks() map[string]targetCheck {
+	return map[string]targetCheck{
 		"pr in": {
 			Area: "PR", Title: "READ KEYS, READ RESERVATION, REPORT CAPABILITIES", Want: "answered",
 			Advice: "Clusters need persistent reservations.", Run: reserveIn,
@@ -66,7 +66,7 @@ func prOut(h *wire.Host, action, kind byte, key, next uint64) error {
 func retryUnitAttention(h *wire.Host, cdb, out []byte) error {
 	var err error
 	for range 8 {
-		err = RunOn(h, cdb, out)
+		err = runOn(h, cdb, out)
 		var s *wire.StatusError
 		if !errors.As(err, &s) || s.Sense.Key != 6 {
 			return err
@@ -80,7 +80,7 @@ func prIn(h *wire.Host, action byte) ([]byte, error) {
 	if err := h.Ready(); err != nil && !isConflict(err) {
 		return nil, err
 	}
-	b, err := DataOf(h, []byte{0x5e, action, 0, 0, 0, 0, 0, 0x10, 0, 0}, 4096)
+	b, err := dataOf(h, []byte{0x5e, action, 0, 0, 0, 0, 0, 0x10, 0, 0}, 4096)
 	if err == nil && len(b) < 8 {
 		err = fmt.Errorf("%d bytes", len(b))
 	}
@@ -109,16 +109,16 @@ func keysOf(h *wire.Host) ([]uint64, error) {
 func reserveIn(p *Probe) (string, error) {
 	keys, err := keysOf(p.Host)
 	if err != nil {
-		return "", MustSupport("READ KEYS", err)
+		return "", mustSupport("READ KEYS", err)
 	}
 	held, err := prIn(p.Host, 1)
 	if err != nil {
-		return "", MustSupport("READ RESERVATION", err)
+		return "", mustSupport("READ RESERVATION", err)
 	}
 	found := fmt.Sprintf("%d keys, reserved: %v", len(keys), len(held) > 8)
 	b, err := prIn(p.Host, 2)
 	if err != nil {
-		return "", MustSupport("REPORT CAPABILITIES", err)
+		return "", mustSupport("REPORT CAPABILITIES", err)
 	}
 	if b[3]&0x80 != 0 {
 		found += fmt.Sprintf(", type mask %02x%02x", b[4], b[5])
@@ -148,7 +148,7 @@ func twoHosts(p *Probe) (*wire.Host, *wire.Host, error) {
 
 // blockWrite writes one block of the allowed range.
 func blockWrite(p *Probe, h *wire.Host) error {
-	return retryUnitAttention(h, RW16(OpWrite16, 0, p.At(0), 1), FilledBytes(p.BlockLen, 0x42))
+	return retryUnitAttention(h, RW16(opWrite16, 0, p.At(0), 1), filledBytes(p.BlockLen, 0x42))
 }
 
 // stepper runs steps until one fails.
@@ -166,7 +166,7 @@ func (s *stepper) do(what string, f func() error) {
 func (s *stepper) conflicts(what string, f func() error) {
 	s.do(what, func() error {
 		if err := f(); !isConflict(err) {
-			return fmt.Errorf("%w instead of RESERVATION CONFLICT", OrGood(err))
+			return fmt.Errorf("%w instead of RESERVATION CONFLICT", orGood(err))
 		}
 		return nil
 	})
@@ -180,12 +180,12 @@ func reserveCluster(p *Probe) (string, error) {
 	defer clearReservations(a, b)
 	const kind = 5 // write exclusive, registrants only
 	var s stepper
-	s.do("register", func() error { return MustSupport("PERSISTENT RESERVE OUT", prOut(a, prIgnore, 0, 0, keyA)) })
+	s.do("register", func() error { return mustSupport("PERSISTENT RESERVE OUT", prOut(a, prIgnore, 0, 0, keyA)) })
 	s.do("reserve", func() error { return prOut(a, prReserve, kind, keyA, 0) })
 	s.do("write of the owner", func() error { return blockWrite(p, a) })
 	s.conflicts("write of an unregistered host", func() error { return blockWrite(p, b) })
 	s.do("read of an unregistered host", func() error {
-		_, err := DataOf(b, RW16(OpRead16, 0, p.At(0), 1), p.BlockLen)
+		_, err := dataOf(b, RW16(opRead16, 0, p.At(0), 1), p.BlockLen)
 		return err
 	})
 	s.conflicts("reserve without registration", func() error { return prOut(b, prReserve, kind, keyB, 0) })
@@ -200,7 +200,7 @@ func reserveCluster(p *Probe) (string, error) {
 	s.do("clear", func() error { return prOut(b, prClear, 0, keyB, 0) })
 	s.do("keys after the clear", func() error {
 		if keys, err := keysOf(a); err != nil || len(keys) != 0 {
-			return fmt.Errorf("%d keys: %w", len(keys), OrGood(err))
+			return fmt.Errorf("%d keys: %w", len(keys), orGood(err))
 		}
 		return nil
 	})
@@ -226,7 +226,7 @@ func reservePaths(p *Probe) (string, error) {
 	}
 	defer clearReservations(p.Host, h)
 	var s stepper
-	s.do("first path", func() error { return MustSupport("PERSISTENT RESERVE OUT", prOut(p.Host, prIgnore, 0, 0, keyA)) })
+	s.do("first path", func() error { return mustSupport("PERSISTENT RESERVE OUT", prOut(p.Host, prIgnore, 0, 0, keyA)) })
 	s.do("second path", func() error { return prOut(h, prIgnore, 0, 0, keyA) })
 	s.do("keys", func() error {
 		keys, err := keysOf(h)
@@ -256,7 +256,7 @@ func reserveReset(p *Probe) (string, error) {
 	}
 	defer clearReservations(a, b)
 	var s stepper
-	s.do("register", func() error { return MustSupport("PERSISTENT RESERVE OUT", prOut(a, prIgnore, 0, 0, keyA)) })
+	s.do("register", func() error { return mustSupport("PERSISTENT RESERVE OUT", prOut(a, prIgnore, 0, 0, keyA)) })
 	s.do("reserve", func() error { return prOut(a, prReserve, 5, keyA, 0) })
 	s.do("reset by the other host", func() error {
 		answer, err := taskManagement(b, wire.LogicalUnitReset, wire.Reserved, 0)
@@ -273,7 +273,7 @@ func reserveReset(p *Probe) (string, error) {
 func reserveTypes(p *Probe) (string, error) {
 	defer clearReservations(p.Host)
 	var s stepper
-	s.do("register", func() error { return MustSupport("PERSISTENT RESERVE OUT", prOut(p.Host, prIgnore, 0, 0, keyA)) })
+	s.do("register", func() error { return mustSupport("PERSISTENT RESERVE OUT", prOut(p.Host, prIgnore, 0, 0, keyA)) })
 	for _, kind := range []byte{1, 3, 5, 6, 7, 8} {
 		s.do(fmt.Sprintf("reserve, type %d", kind), func() error { return prOut(p.Host, prReserve, kind, keyA, 0) })
 		s.do(fmt.Sprintf("write under type %d", kind), func() error { return blockWrite(p, p.Host) })
@@ -290,7 +290,7 @@ func reserve6(p *Probe) (string, error) {
 	reserve, release := []byte{0x16, 0, 0, 0, 0, 0}, []byte{0x17, 0, 0, 0, 0, 0}
 	defer func() { _ = retryUnitAttention(a, release, nil) }()
 	var s stepper
-	s.do("reserve", func() error { return MustSupport("RESERVE(6)", retryUnitAttention(a, reserve, nil)) })
+	s.do("reserve", func() error { return mustSupport("RESERVE(6)", retryUnitAttention(a, reserve, nil)) })
 	s.do("write of the owner", func() error { return blockWrite(p, a) })
 	s.conflicts("write of the other host", func() error { return blockWrite(p, b) })
 	s.conflicts("reserve of the other host", func() error { return retryUnitAttention(b, reserve, nil) })

@@ -10,8 +10,8 @@ import (
 )
 
 // sessionChecks check the iSCSI session.
-func sessionChecks() map[string]Check {
-	return map[string]Check{
+func sessionChecks() map[string]targetCheck {
+	return map[string]targetCheck{
 		"discovery": {
 			Area: "iSCSI", Title: "discovery", Want: "SendTargets lists the target with an address",
 			Advice: "Administrators add the portal and expect the target to appear. Allow this initiator, or discovery without CHAP.", Run: discovery,
@@ -44,7 +44,7 @@ func sessionChecks() map[string]Check {
 		},
 		"unknown command": {
 			Area: "iSCSI", Title: "unknown command", Want: "05/20/00 at once", Advice: "The host waits for its timeout, then resets the device.",
-			Run: func(p *Probe) (string, error) { return p.Sense(ServiceCDB(0xff, 0, 0), 0, nil, 5, 0x20) },
+			Run: func(p *Probe) (string, error) { return p.Sense(serviceCDB(0xff, 0, 0), 0, nil, 5, 0x20) },
 		},
 		"residual": {
 			Area: "iSCSI", Title: "residual counts", Want: "exact", Advice: "ESXi fails commands whose residual is wrong.", Run: residuals,
@@ -95,7 +95,7 @@ func discoverAddresses(p *Probe) (found []string, targets int, err error) {
 	for range 1024 {
 		r, err := h.Next()
 		if err != nil || r.Opcode() != wire.OpTextRsp {
-			return nil, 0, fmt.Errorf("opcode %#02x: %w", r.Opcode(), OrGood(err))
+			return nil, 0, fmt.Errorf("opcode %#02x: %w", r.Opcode(), orGood(err))
 		}
 		text = append(text, r.Data...)
 		if r.Flags()&wire.Final != 0 {
@@ -122,7 +122,7 @@ func discoverAddresses(p *Probe) (found []string, targets int, err error) {
 }
 
 func loginTime(p *Probe) (string, error) {
-	d, err := Timed(func() error { _, err := p.Open(); return err })
+	d, err := timed(func() error { _, err := p.Open(); return err })
 	if err == nil && d > 5*time.Second {
 		err = fmt.Errorf("%v", d)
 	}
@@ -135,7 +135,7 @@ func readWithKeys(p *Probe, change ...string) error {
 	if err != nil {
 		return fmt.Errorf("%v: %w", change, err)
 	}
-	_, err = DataOf(h, RW16(OpRead16, 0, 0, 1), p.BlockLen)
+	_, err = dataOf(h, RW16(opRead16, 0, 0, 1), p.BlockLen)
 	if err != nil {
 		return fmt.Errorf("%v: %w", change, err)
 	}
@@ -223,7 +223,7 @@ func relogin(p *Probe) (string, error) {
 }
 
 func ping(p *Probe) (string, error) {
-	d, err := Timed(func() error {
+	d, err := timed(func() error {
 		if err := p.Host.Request(wire.NopOut(p.Host.NextITT(), wire.Reserved, []byte("are you there?"))); err != nil {
 			return err
 		}
@@ -250,9 +250,9 @@ func residuals(p *Probe) (string, error) {
 		in, want int
 	}{
 		{[]byte{0x12, 0, 0, 0, 36, 0}, 255, 219},
-		{RW16(OpRead16, 0, 0, 1), 2 * p.BlockLen, p.BlockLen},
-		{RW16(OpRead16, 0, 0, 2), p.BlockLen, -p.BlockLen},
-		{[]byte{OpTestUnitReady, 0, 0, 0, 0, 0}, 512, 512},
+		{RW16(opRead16, 0, 0, 1), 2 * p.BlockLen, p.BlockLen},
+		{RW16(opRead16, 0, 0, 2), p.BlockLen, -p.BlockLen},
+		{[]byte{opTestUnitReady, 0, 0, 0, 0, 0}, 512, 512},
 	} {
 		r, err := p.Do(c.cdb, c.in, nil)
 		if err == nil {
@@ -293,15 +293,15 @@ func abortTask(p *Probe) (string, error) {
 		return "", err
 	}
 	sn := h.CmdSN
-	itt, err := h.Start(RW16(OpWrite16, 0, p.At(0), 1), 0, make([]byte, p.BlockLen))
+	itt, err := h.Start(RW16(opWrite16, 0, p.At(0), 1), 0, make([]byte, p.BlockLen))
 	if err != nil {
 		return "", err
 	}
 	if r, err := h.Next(); err != nil || r.Opcode() != wire.OpR2T {
-		return "", fmt.Errorf("opcode %#02x where R2T was expected: %w", r.Opcode(), OrGood(err))
+		return "", fmt.Errorf("opcode %#02x where R2T was expected: %w", r.Opcode(), orGood(err))
 	}
 	var answer byte
-	d, err := Timed(func() error { answer, err = taskManagement(h, wire.AbortTask, itt, sn); return err })
+	d, err := timed(func() error { answer, err = taskManagement(h, wire.AbortTask, itt, sn); return err })
 	switch {
 	case err != nil:
 		return "", err
@@ -323,7 +323,7 @@ func lunReset(p *Probe) (string, error) {
 	}
 	answer, err := taskManagement(p.Host, wire.LogicalUnitReset, wire.Reserved, 0)
 	if err != nil || answer != wire.TMFComplete {
-		return "", fmt.Errorf("response %d: %w", answer, OrGood(err))
+		return "", fmt.Errorf("response %d: %w", answer, orGood(err))
 	}
 	for i, h := range []*wire.Host{p.Host, other} {
 		r, err := h.Do(make([]byte, 6), 0, nil)
@@ -331,7 +331,7 @@ func lunReset(p *Probe) (string, error) {
 			return "", err
 		}
 		if r.Sense.Key != 6 || r.Sense.ASC != 0x29 {
-			return "", fmt.Errorf("session %d finds %w", i+1, OrGood(r.Err()))
+			return "", fmt.Errorf("session %d finds %w", i+1, orGood(r.Err()))
 		}
 	}
 	return "complete, 06/29 for both sessions", nil

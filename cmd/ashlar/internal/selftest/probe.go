@@ -42,8 +42,8 @@ type Probe struct {
 // writesMin is the smallest allowed range, in bytes.
 const writesMin = 4 << 20
 
-// ErrRangeSmall says that the allowed range is too small or not on the logical unit.
-var ErrRangeSmall = errors.New("the blocks to be written must lie on the logical unit and be 4 MiB or more")
+// errRangeSmall says that the allowed range is too small or not on the logical unit.
+var errRangeSmall = errors.New("the blocks to be written must lie on the logical unit and be 4 MiB or more")
 
 // NewProbe logs in and reads the size of the logical unit.
 func NewProbe(ctx context.Context, o HostOptions) (*Probe, error) {
@@ -53,7 +53,7 @@ func NewProbe(ctx context.Context, o HostOptions) (*Probe, error) {
 		return nil, fmt.Errorf("log in to %s at %s: %w%s", o.URL.Target, o.URL.Portal, err, loginAdvice(err))
 	}
 	p.Host = h
-	r, err := p.Do(ServiceCDB(0x9e, 0x10, 32), 32, nil)
+	r, err := p.Do(serviceCDB(0x9e, 0x10, 32), 32, nil)
 	if err == nil {
 		err = r.Err()
 	}
@@ -71,7 +71,7 @@ func NewProbe(ctx context.Context, o HostOptions) (*Probe, error) {
 	w := p.Writes
 	if w.Count != 0 && (p.BlockLen == 0 || w.First >= p.Blocks || w.Count > p.Blocks-w.First || w.Count < writesMin/uint64(p.BlockLen)) {
 		h.Close()
-		return nil, fmt.Errorf("blocks %d to %d of %d: %w", w.First, w.First+w.Count-1, p.Blocks, ErrRangeSmall)
+		return nil, fmt.Errorf("blocks %d to %d of %d: %w", w.First, w.First+w.Count-1, p.Blocks, errRangeSmall)
 	}
 	return p, nil
 }
@@ -176,10 +176,10 @@ func (p *Probe) Do(cdb []byte, in int, out []byte) (wire.Result, error) {
 }
 
 // Data runs a command that must succeed and returns its data.
-func (p *Probe) Data(cdb []byte, in int) ([]byte, error) { return DataOf(p.Host, cdb, in) }
+func (p *Probe) Data(cdb []byte, in int) ([]byte, error) { return dataOf(p.Host, cdb, in) }
 
-// DataOf is Data for another session.
-func DataOf(h *wire.Host, cdb []byte, in int) ([]byte, error) {
+// dataOf is Data for another session.
+func dataOf(h *wire.Host, cdb []byte, in int) ([]byte, error) {
 	r, err := h.Do(cdb, in, nil)
 	if err == nil {
 		err = r.Err()
@@ -188,10 +188,10 @@ func DataOf(h *wire.Host, cdb []byte, in int) ([]byte, error) {
 }
 
 // Run runs a command without data-in that must succeed.
-func (p *Probe) Run(cdb []byte, out []byte) error { return RunOn(p.Host, cdb, out) }
+func (p *Probe) Run(cdb []byte, out []byte) error { return runOn(p.Host, cdb, out) }
 
-// RunOn is Run for another session.
-func RunOn(h *wire.Host, cdb []byte, out []byte) error {
+// runOn is Run for another session.
+func runOn(h *wire.Host, cdb []byte, out []byte) error {
 	r, err := h.Do(cdb, 0, out)
 	if err == nil {
 		err = r.Err()
@@ -215,30 +215,30 @@ func (p *Probe) Sense(cdb []byte, in int, out []byte, key, asc byte) (string, er
 	return found, nil
 }
 
-// IsUnsupported tells whether a command failed because the target does not support it.
-func IsUnsupported(err error) bool {
+// isUnsupported tells whether a command failed because the target does not support it.
+func isUnsupported(err error) bool {
 	var s *wire.StatusError
 	return errors.As(err, &s) && s.Status == wire.CheckCondition && s.Sense.Key == 5 && (s.Sense.ASC == 0x20 || s.Sense.ASC == 0x24)
 }
 
-// SkipIfUnsupported turns the error of an unsupported command into a skip.
-func SkipIfUnsupported(what string, err error) error {
-	if IsUnsupported(err) {
-		return Skipf("%s is not supported (%v): the host does without", what, err)
+// skipIfUnsupported turns the error of an unsupported command into a skip.
+func skipIfUnsupported(what string, err error) error {
+	if isUnsupported(err) {
+		return skipf("%s is not supported (%v): the host does without", what, err)
 	}
 	return err
 }
 
-// MustSupport names the command in the error of an unsupported one.
-func MustSupport(what string, err error) error {
-	if IsUnsupported(err) {
+// mustSupport names the command in the error of an unsupported one.
+func mustSupport(what string, err error) error {
+	if isUnsupported(err) {
 		return fmt.Errorf("%s is not supported (%w)", what, err)
 	}
 	return err
 }
 
-// ServiceCDB returns a CDB of 16 bytes with a service action, and an allocation length at byte 10.
-func ServiceCDB(op, action byte, n uint32) []byte {
+// serviceCDB returns a CDB of 16 bytes with a service action, and an allocation length at byte 10.
+func serviceCDB(op, action byte, n uint32) []byte {
 	cdb := make([]byte, 16)
 	cdb[0], cdb[1] = op, action
 	binary.BigEndian.PutUint32(cdb[10:], n)
@@ -254,8 +254,8 @@ func RW16(op, flags byte, lba uint64, n uint32) []byte {
 	return cdb
 }
 
-// RW10 returns a CDB of 10 bytes with an LBA and a length in blocks.
-func RW10(op, flags byte, lba uint32, n uint16) []byte {
+// rw10 returns a CDB of 10 bytes with an LBA and a length in blocks.
+func rw10(op, flags byte, lba uint32, n uint16) []byte {
 	cdb := make([]byte, 10)
 	cdb[0], cdb[1] = op, flags
 	binary.BigEndian.PutUint32(cdb[2:], lba)
@@ -265,9 +265,9 @@ func RW10(op, flags byte, lba uint32, n uint16) []byte {
 
 // Operation codes.
 const (
-	OpTestUnitReady = 0x00
-	OpRead16        = 0x88
-	OpWrite16       = 0x8a
+	opTestUnitReady = 0x00
+	opRead16        = 0x88
+	opWrite16       = 0x8a
 )
 
 // At returns the LBA at an offset in the allowed range, in bytes, for offsets below writesMin.
@@ -275,16 +275,16 @@ func (p *Probe) At(bytes int) uint64 { return p.Writes.First + uint64(bytes/p.Bl
 
 // WriteAt stores whole blocks in the allowed range.
 func (p *Probe) WriteAt(off int, data []byte) error {
-	return p.Run(RW16(OpWrite16, 0, p.At(off), uint32(len(data)/p.BlockLen)), data)
+	return p.Run(RW16(opWrite16, 0, p.At(off), uint32(len(data)/p.BlockLen)), data)
 }
 
 // ReadAt reads n bytes from the allowed range.
 func (p *Probe) ReadAt(off, n int) ([]byte, error) {
-	return p.Data(RW16(OpRead16, 0, p.At(off), uint32(n/p.BlockLen)), n)
+	return p.Data(RW16(opRead16, 0, p.At(off), uint32(n/p.BlockLen)), n)
 }
 
-// FilledBytes returns n bytes with one value.
-func FilledBytes(n int, v byte) []byte {
+// filledBytes returns n bytes with one value.
+func filledBytes(n int, v byte) []byte {
 	b := make([]byte, n)
 	for i := range b {
 		b[i] = v
@@ -292,15 +292,15 @@ func FilledBytes(n int, v byte) []byte {
 	return b
 }
 
-// Timed runs f and returns its duration.
-func Timed(f func() error) (time.Duration, error) {
+// timed runs f and returns its duration.
+func timed(f func() error) (time.Duration, error) {
 	began := time.Now()
 	err := f()
 	return time.Since(began), err
 }
 
-// OrGood returns err, or an error "GOOD" for a command that should have failed.
-func OrGood(err error) error {
+// orGood returns err, or an error "GOOD" for a command that should have failed.
+func orGood(err error) error {
 	if err == nil {
 		return errGood
 	}

@@ -16,7 +16,7 @@ func (p *Probe) Inquiry(h *wire.Host, page int, n int) ([]byte, error) {
 	if page >= 0 {
 		cdb[1], cdb[2] = 1, byte(page)
 	}
-	return DataOf(h, cdb, n)
+	return dataOf(h, cdb, n)
 }
 
 // VPD reads a page and checks its header.

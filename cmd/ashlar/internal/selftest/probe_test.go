@@ -23,7 +23,7 @@ func TestParseURL(t *testing.T) {
 		}
 	}
 	for _, s := range []string{"", "host/iqn/0", "iscsi://host/iqn", "iscsi://host/iqn/", "iscsi:///iqn/0", "iscsi://host//0", "iscsi://host/iqn/16384", "iscsi://host/iqn/-1", "iscsi://h/i/0/1"} {
-		if u, err := ParseURL(s); !errors.Is(err, ErrURL) {
+		if u, err := ParseURL(s); !errors.Is(err, errURL) {
 			t.Errorf("%s: %+v, %v", s, u, err)
 		}
 	}
@@ -36,7 +36,7 @@ func TestParseRange(t *testing.T) {
 		}
 	}
 	for _, s := range []string{"0", "5-4", "-", "a-b", "0-", "-1", "0-1-2", "everything"} {
-		if got, err := ParseRange(s); !errors.Is(err, ErrRange) {
+		if got, err := ParseRange(s); !errors.Is(err, errRange) {
 			t.Errorf("%q: %+v, %v", s, got, err)
 		}
 	}

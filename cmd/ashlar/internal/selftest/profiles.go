@@ -30,9 +30,9 @@ var byHost = map[string][]string{
 }
 
 // allChecks returns all checks, by name.
-func allChecks() map[string]Check {
-	all := map[string]Check{}
-	for _, m := range []map[string]Check{
+func allChecks() map[string]targetCheck {
+	all := map[string]targetCheck{}
+	for _, m := range []map[string]targetCheck{
 		sessionChecks(), identityChecks(), aluaChecks(), reservationChecks(),
 		capacityChecks(), provisionChecks(), atomicChecks(), copyChecks(),
 	} {
@@ -42,13 +42,13 @@ func allChecks() map[string]Check {
 }
 
 // profile returns the checks of a host, nil if it is unknown.
-func profile(host string) []Check {
+func profile(host string) []targetCheck {
 	more, ok := byHost[host]
 	if !ok {
 		return nil
 	}
 	all := allChecks()
-	out := make([]Check, 0, len(everyHost)+len(more))
+	out := make([]targetCheck, 0, len(everyHost)+len(more))
 	for _, n := range append(everyHost[:len(everyHost):len(everyHost)], more...) {
 		c, ok := all[n]
 		if !ok {

@@ -61,14 +61,14 @@ type Report struct {
 	Results []Result `json:"results"`
 }
 
-// ErrProfile says that a profile is unknown.
-var ErrProfile = errors.New("the host is windows, esxi or linux")
+// errProfile says that a profile is unknown.
+var errProfile = errors.New("the host is windows, esxi or linux")
 
 // Run runs the checks of a profile. It returns an error if no check could run, for example after a refused login.
 func Run(ctx context.Context, o Options) (*Report, error) {
 	list := profile(o.Profile)
 	if list == nil {
-		return nil, fmt.Errorf("%q: %w", o.Profile, ErrProfile)
+		return nil, fmt.Errorf("%q: %w", o.Profile, errProfile)
 	}
 	if o.Timeout == 0 {
 		o.Timeout = timeoutDefault
@@ -106,7 +106,7 @@ func (r *Report) Add(x Result) {
 }
 
 // runCheck runs one check.
-func runCheck(p *Probe, c Check) Result {
+func runCheck(p *Probe, c targetCheck) Result {
 	r := Result{Area: c.Area, Check: c.Title, Verdict: Pass, Expected: c.Want}
 	if c.Writes && p.Writes.Count == 0 {
 		r.Verdict, r.Found = Skip, "changes the logical unit: allow it with --allow-writes"
@@ -125,9 +125,9 @@ func runCheck(p *Probe, c Check) Result {
 }
 
 // verdictOf returns the result of a check from its finding or error.
-func verdictOf(c Check, found string, err error) Result {
+func verdictOf(c targetCheck, found string, err error) Result {
 	r := Result{Area: c.Area, Check: c.Title, Verdict: Pass, Expected: c.Want, Found: found}
-	var s *SkipError
+	var s *skipError
 	switch {
 	case errors.As(err, &s):
 		r.Verdict, r.Found = Skip, s.Why
@@ -137,9 +137,9 @@ func verdictOf(c Check, found string, err error) Result {
 	return r
 }
 
-// Check is one test of the target. Run returns the finding; an error is a failure, unless it is
+// targetCheck is one test of the target. Run returns the finding; an error is a failure, unless it is
 // a Skipped.
-type Check struct {
+type targetCheck struct {
 	Area, Title string
 	Want        string // the expectation of the host
 	Advice      string // the consequence or the remedy of a failure
@@ -147,10 +147,10 @@ type Check struct {
 	Run         func(p *Probe) (found string, err error)
 }
 
-// SkipError is the error of a check that does not apply.
-type SkipError struct{ Why string }
+// skipError is the error of a check that does not apply.
+type skipError struct{ Why string }
 
-func (s *SkipError) Error() string { return s.Why }
+func (s *skipError) Error() string { return s.Why }
 
-// Skipf returns the error of a check that does not apply.
-func Skipf(format string, args ...any) error { return &SkipError{fmt.Sprintf(format, args...)} }
+// skipf returns the error of a check that does not apply.
+func skipf(format string, args ...any) error { return &skipError{fmt.Sprintf(format, args...)} }

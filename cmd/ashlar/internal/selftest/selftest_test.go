@@ -42,13 +42,13 @@ func TestJudge(t *testing.T) {
 		writes bool
 		err    error
 		want   Verdict
-	}{{false, nil, Pass}, {false, errors.New("x"), Fail}, {false, Skipf("x"), Skip}} {
-		r := verdictOf(Check{Want: "w", Advice: "a"}, "found", c.err)
+	}{{false, nil, Pass}, {false, errors.New("x"), Fail}, {false, skipf("x"), Skip}} {
+		r := verdictOf(targetCheck{Want: "w", Advice: "a"}, "found", c.err)
 		if r.Verdict != c.want || (r.Advice != "") != (c.want == Fail) || r.Found == "" {
 			t.Errorf("%v: %+v", c.err, r)
 		}
 	}
-	if r := runCheck(&Probe{}, Check{Writes: true}); r.Verdict != Skip {
+	if r := runCheck(&Probe{}, targetCheck{Writes: true}); r.Verdict != Skip {
 		t.Errorf("a check that writes, not allowed: %+v", r)
 	}
 }
@@ -90,7 +90,7 @@ func TestNoTarget(t *testing.T) {
 			c.Close()
 		}
 	}
-	if _, err := Run(context.Background(), Options{Profile: "beos"}); !errors.Is(err, ErrProfile) {
+	if _, err := Run(context.Background(), Options{Profile: "beos"}); !errors.Is(err, errProfile) {
 		t.Error(err)
 	}
 }

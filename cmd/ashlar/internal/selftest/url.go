@@ -19,23 +19,23 @@ type URL struct {
 // portDefault is the port of iSCSI targets.
 const portDefault = "3260"
 
-// ErrURL says that a URL has a form that ParseURL does not read.
-var ErrURL = errors.New("give iscsi://[USER[%SECRET]@]HOST[:PORT]/TARGET/LUN")
+// errURL says that a URL has a form that ParseURL does not read.
+var errURL = errors.New("give iscsi://[USER[%SECRET]@]HOST[:PORT]/TARGET/LUN")
 
 // ParseURL reads the form of libiscsi and QEMU. An IPv6 address stands in brackets.
 func ParseURL(s string) (URL, error) {
 	rest, ok := strings.CutPrefix(s, "iscsi://")
 	if !ok {
-		return URL{}, fmt.Errorf("%q: %w", s, ErrURL)
+		return URL{}, fmt.Errorf("%q: %w", s, errURL)
 	}
 	parts := strings.Split(rest, "/")
 	if len(parts) != 3 || parts[0] == "" || parts[1] == "" {
-		return URL{}, fmt.Errorf("%q: %w", s, ErrURL)
+		return URL{}, fmt.Errorf("%q: %w", s, errURL)
 	}
 	u := URL{Target: parts[1]}
 	lun, err := strconv.ParseUint(parts[2], 10, 14)
 	if err != nil {
-		return URL{}, fmt.Errorf("%q: LUN %q is not 0..16383: %w", s, parts[2], ErrURL)
+		return URL{}, fmt.Errorf("%q: LUN %q is not 0..16383: %w", s, parts[2], errURL)
 	}
 	u.LUN = uint16(lun)
 	host := parts[0]
@@ -58,8 +58,8 @@ func cutLast(s, sep string) (before, after string, ok bool) {
 	return s[:i], s[i+len(sep):], true
 }
 
-// ErrRange says that a range has a form that ParseRange does not read.
-var ErrRange = errors.New("give FIRST-LAST, two logical block addresses, or all")
+// errRange says that a range has a form that ParseRange does not read.
+var errRange = errors.New("give FIRST-LAST, two logical block addresses, or all")
 
 // AllBlocks is the range of the whole logical unit.
 var AllBlocks = Range{Count: 1<<64 - 1}
@@ -76,7 +76,7 @@ func ParseRange(s string) (Range, error) {
 	first, err1 := strconv.ParseUint(a, 10, 64)
 	last, err2 := strconv.ParseUint(b, 10, 64)
 	if !ok || err1 != nil || err2 != nil || last < first {
-		return Range{}, fmt.Errorf("%q: %w", s, ErrRange)
+		return Range{}, fmt.Errorf("%q: %w", s, errRange)
 	}
 	return Range{First: first, Count: last - first + 1}, nil
 }

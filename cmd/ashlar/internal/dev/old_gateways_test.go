@@ -33,7 +33,7 @@ func (c *withGateways) RemoveGateway(_ context.Context, r *metav1.RemoveGatewayR
 
 // TestRetireGateways: gateways that an earlier run had go off the records; those of this run and of others stay.
 func TestRetireGateways(t *testing.T) {
-	o := &devOptions{dir: t.TempDir(), gateways: 1}
+	o := &options{dir: t.TempDir(), gateways: 1}
 	if err := os.Mkdir(filepath.Join(o.dir, "conf"), 0o700); err != nil {
 		t.Fatal(err)
 	}
@@ -41,7 +41,7 @@ func TestRetireGateways(t *testing.T) {
 		write(t, filepath.Join(o.dir, "conf", name+".yaml"), "")
 	}
 	c := &withGateways{names: []string{"gateway-1", "gateway-2", "gateway-3", "other"}}
-	if err := retireGateways(t.Context(), c, o); err != nil {
+	if err := removeOldGateways(t.Context(), c, o); err != nil {
 		t.Fatal(err)
 	}
 	if want := []string{"gateway-1", "gateway-3", "other"}; !slices.Equal(c.names, want) {

@@ -10,12 +10,12 @@ import (
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 )
 
-// retiring starts retire in the background. It returns a function that ends retire and waits for it.
-func retiring(ctx context.Context, o *devOptions, stderr io.Writer) (end func()) {
+// startGatewayCleanup starts cleanUpGateways in the background. It returns a function that ends it and waits for it.
+func startGatewayCleanup(ctx context.Context, o *options, stderr io.Writer) (end func()) {
 	ctx, cancel := context.WithCancel(ctx)
 	var wg sync.WaitGroup
 	wg.Go(func() {
-		if err := retire(ctx, o); err != nil && ctx.Err() == nil {
+		if err := cleanUpGateways(ctx, o); err != nil && ctx.Err() == nil {
 			fmt.Fprintf(stderr, "ashlar dev: a gateway of an earlier run is still on record (see ashlar gateway list): %v\n", err)
 		}
 	})
@@ -25,20 +25,20 @@ func retiring(ctx context.Context, o *devOptions, stderr io.Writer) (end func())
 	}
 }
 
-// retire removes the gateways of an earlier run from the records, unless this run has them too. A metaserver refuses
-// that until it knows that they are down. So retire repeats it, for devReady at most.
-func retire(ctx context.Context, o *devOptions) error {
-	ctx, cancel := context.WithTimeout(ctx, devReady)
+// cleanUpGateways removes the gateways of an earlier run from the records, unless this run has them too. A metaserver refuses
+// that until it knows that they are down. So cleanUpGateways repeats it, for readyTimeout at most.
+func cleanUpGateways(ctx context.Context, o *options) error {
+	ctx, cancel := context.WithTimeout(ctx, readyTimeout)
 	defer cancel()
 	client, err := o.dial()
 	if err != nil {
 		return err
 	}
 	defer client.Close() //nolint:errcheck // nothing is lost
-	return untilDone(ctx, func(error) {}, func(ctx context.Context) error { return retireGateways(ctx, client.Admin(), o) })
+	return retryUntilReady(ctx, func(error) {}, func(ctx context.Context) error { return removeOldGateways(ctx, client.Admin(), o) })
 }
 
-func retireGateways(ctx context.Context, admin metav1.AdminClient, o *devOptions) error {
+func removeOldGateways(ctx context.Context, admin metav1.AdminClient, o *options) error {
 	current := map[string]bool{}
 	for n := range o.gateways {
 		current[gatewayName(n)] = true
