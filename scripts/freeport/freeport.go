@@ -10,7 +10,9 @@ import (
 	"errors"
 	"math/rand/v2"
 	"net"
+	"runtime"
 	"strconv"
+	"sync"
 	"sync/atomic"
 	"testing"
 )
@@ -29,12 +31,46 @@ var (
 func Find(n int) (int, error) {
 	for range (high - low) / n {
 		before := int(looked.Add(int64(n))) - n
-		if p := low + (start+before)%(high-low); p+n <= high && free(p, n) {
+		if p := low + (start+before)%(high-low); p+n <= high && claim(p, n) && free(p, n) {
 			return p, nil
 		}
 	}
 	return 0, errors.New("no free ports")
 }
+
+// blockLen is the number of ports that a process claims at a time.
+const blockLen = 100
+
+// claims holds a listener for each block of ports that this process has claimed, by block number.
+var claims struct {
+	sync.Mutex
+	blocks map[int]net.Listener
+}
+
+// claim reserves the blocks of n ports from p on for this process, and reports whether it could. Otherwise another
+// test process could take a port before its server starts, or while the server restarts.
+//
+// A claim is an abstract Unix socket. Like a port, it belongs to the network namespace and is released on exit.
+func claim(p, n int) bool {
+	claims.Lock()
+	defer claims.Unlock()
+	if claims.blocks == nil {
+		claims.blocks = map[int]net.Listener{}
+	}
+	for block := p / blockLen; block <= (p+n-1)/blockLen && runtime.GOOS == "linux"; block++ {
+		if claims.blocks[block] != nil {
+			continue
+		}
+		l, err := net.Listen("unix", claimName(block))
+		if err != nil {
+			return false
+		}
+		claims.blocks[block] = l
+	}
+	return true
+}
+
+func claimName(block int) string { return "@ashlar-freeport-" + strconv.Itoa(block) }
 
 func free(p, n int) bool {
 	for i := range n {

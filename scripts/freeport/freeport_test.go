@@ -27,3 +27,18 @@ func TestFind(t *testing.T) {
 		}
 	}
 }
+
+// TestFindSkipsClaimedPorts: a block that another process has claimed is skipped, although nothing listens on its ports.
+func TestFindSkipsClaimedPorts(t *testing.T) {
+	taken := (low + (start+int(looked.Load())+2*blockLen)%(high-low)) / blockLen
+	l, err := net.Listen("unix", claimName(taken))
+	if err != nil {
+		t.Skip(err)
+	}
+	defer l.Close() //nolint:errcheck // a test
+	for range 4 * blockLen {
+		if p, err := Find(1); err != nil || p/blockLen == taken {
+			t.Fatalf("port %d, with block %d claimed: %v", p, taken, err)
+		}
+	}
+}
