@@ -8,22 +8,24 @@ import (
 
 // Config is the configuration of a gateway.
 type Config struct {
-	// Name identifies the gateway until it is removed; its target portal group tag and relative port identifier are tied to it.
+	// Name identifies the gateway until it is removed. Its target portal group tag and relative port identifier are
+	// tied to the name.
 	Name string `yaml:"name"`
-	// Portals are the HOST:PORT that initiators connect to, and that SendTargets announces; IPv6 in brackets. A portal on all
-	// addresses of the machine is announced as the address that the host came to, and only by this gateway.
+	// Portals are the HOST:PORT addresses that initiators connect to and SendTargets announces, with IPv6 addresses in
+	// brackets. A wildcard portal is announced only by this gateway, as the address that the host connected to.
 	Portals []string `yaml:"portals"`
-	// Advertise are the HOST:PORT to announce instead of Portals, if hosts reach the gateway at other addresses.
+	// Advertise lists HOST:PORT addresses to announce instead of Portals, if hosts reach the gateway at other
+	// addresses.
 	Advertise []string `yaml:"advertise"`
-	// Metaservers are the HOST:PORT of all metaservers.
+	// Metaservers lists the HOST:PORT addresses of all metaservers.
 	Metaservers []string `yaml:"metaservers"`
-	// InFlight bounds the bytes of data on their way to and from the store, for all volumes together.
+	// InFlight limits the bytes in flight to and from the store, across all volumes.
 	InFlight int64 `yaml:"in-flight-bytes"`
-	// ISNS names the iSNS server with which targets are registered; none by default.
+	// ISNS configures the registration of targets with an iSNS server. It is off by default.
 	ISNS ISNSConfig `yaml:"isns"`
 }
 
-// Default returns the configuration of a gateway without a configuration file.
+// Default returns the configuration that applies without a configuration file.
 func Default() Config {
 	return Config{
 		Name:        "gateway-1",
@@ -35,17 +37,17 @@ func Default() Config {
 	}
 }
 
-// Validate reports the first value that can not be used, naming its key.
+// Validate returns an error that names the key of the first invalid value.
 func (c *Config) Validate() error {
 	switch {
 	case c.Name == "":
-		return configs.Errorf("name", "a gateway needs a name of its own")
+		return configs.Errorf("name", "a gateway needs a unique name")
 	case len(c.Portals) == 0:
-		return configs.Errorf("portals", "at least one HOST:PORT is needed")
+		return configs.Errorf("portals", "at least one HOST:PORT is required")
 	case len(c.Metaservers) == 0:
-		return configs.Errorf("metaservers", "at least one HOST:PORT is needed")
+		return configs.Errorf("metaservers", "at least one HOST:PORT is required")
 	case c.InFlight < 16<<20:
-		return configs.Errorf("in-flight-bytes", "%d is less than 16 MiB, one command's data", c.InFlight)
+		return configs.Errorf("in-flight-bytes", "%d is less than 16 MiB, the data of one command", c.InFlight)
 	}
 	if err := c.ISNS.validate(); err != nil {
 		return err

@@ -16,14 +16,14 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
-// exports are the volumes and targets that a gateway serves, in the types of its parts.
+// exports are the volumes and targets that a gateway serves, converted to the types of its components.
 type exports struct {
 	revision  int64
 	cluster   []byte
 	directory chunkclient.Directory
 	volumes   map[layout.VolumeID]volumes.State
 	targets   target.Config
-	// allowed holds the initiators that may use each volume; target.AnyInitiator stands for all.
+	// allowed holds the initiators that may use each volume. target.AnyInitiator matches all.
 	allowed map[layout.VolumeID]map[string]bool
 }
 
@@ -32,7 +32,7 @@ func (e *exports) allows(id layout.VolumeID, initiator string) bool {
 	return e.allowed[id][initiator] || e.allowed[id][target.AnyInitiator]
 }
 
-// newExports checks and translates the metaserver's message to the gateway self.
+// newExports validates and converts the exports for the gateway with the id self.
 func newExports(m *metav1.Exports, self uint64) (*exports, error) {
 	e := &exports{
 		revision: m.GetRevision(), cluster: m.GetClusterId(),
@@ -76,7 +76,7 @@ func newExports(m *metav1.Exports, self uint64) (*exports, error) {
 		}
 		e.targets.Gateways = append(e.targets.Gateways, target.Gateway{
 			ID: g.GetId(), Port: target.Port{Group: uint16(g.GetTpgt()), RelativeID: uint16(g.GetRelativePort())},
-			Up: g.GetUp() || g.GetId() == self && !g.GetCutOff(), // an initiator that gets this list has reached this gateway
+			Up: g.GetUp() || g.GetId() == self && !g.GetCutOff(), // an initiator that receives this list has reached this gateway
 		})
 	}
 	e.targets.Portals = append(e.targets.Portals, down...)
@@ -128,17 +128,17 @@ func newMap(v *metav1.Volume) *layout.Map {
 	return m
 }
 
-// productRevision is the product revision level that hosts see; it is the version of the SCSI behaviour, not of a release.
+// productRevision is the product revision level that hosts see. It versions the SCSI behaviour, not the release.
 const productRevision = "0001"
 
-// atomicBlocks is the most that WRITE ATOMIC writes, in logical blocks, unless the stripe unit is shorter.
+// atomicBlocks is the maximum length of a WRITE ATOMIC in logical blocks, unless the stripe unit is shorter.
 const atomicBlocks = 256
 
 func newUnit(v *metav1.Volume) lu.Config {
 	u := lu.Config{
 		Identity: vpd.Identity{
 			Serial: v.GetSerial(), Vendor: vpd.DefaultVendor, Revision: productRevision,
-			// ESXi wants the first eight bytes to be the volume's own.
+			// ESXi expects the first eight bytes to be unique to the volume.
 			Product: fmt.Sprintf("%08X VOL", uint32(v.GetId())),
 		},
 		Capacity: int64(v.GetSize()), BlockLength: int(v.GetLogicalBlock()), Limits: lu.DefaultLimits(),
@@ -172,8 +172,8 @@ func (e *exports) newTarget(t *metav1.Target) target.Target {
 	return out
 }
 
-// newAuth returns the credentials that an initiator must present. An initiator with only a user or only a secret
-// can not log in. No metaserver sends such an entry.
+// newAuth returns the credentials that an initiator must present. An entry with only a user or only a secret admits
+// nobody; the metaserver never sends one.
 func newAuth(i *metav1.Initiator) login.Auth {
 	var a login.Auth
 	if i.GetChapUser() != "" || i.GetChapSecret() != "" {

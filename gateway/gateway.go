@@ -1,15 +1,15 @@
-// Package gateway is the composition root of the iSCSI gateway: it joins the target engine to the store.
+// Package gateway implements the iSCSI gateway daemon. It connects the iSCSI target to the block store.
 //
 //	initiators ══ portal ─ session ─ scsi ──► backend ──► storage/volume ──► chunkservers
 //	                 ▲                           ▲
 //	              target ◄──── exports ──────────┘◄── WatchExports ── metaserver
 //
-// A gateway registers with the metaserver, which assigns its target portal group tag and relative port identifier.
-// It waits for the first exports, and then listens. From then on it serves by the last exports: without a
-// metaserver, changes and attachments stop, but I/O goes on.
+// A gateway registers with the metaserver, which assigns its target portal group tag and relative port identifier. It
+// starts listening when it has received the exports: the targets, LUNs and access lists. From then on it serves the
+// latest exports it has, so I/O continues without a metaserver, although configuration changes and attachments stop.
 //
-//	gateway.go               start, exports, heartbeats, stop
-//	exports.go redirect.go   the metaserver's exports in the types of the parts
+//	gateway.go               startup, export updates, heartbeats, shutdown
+//	exports.go redirect.go   conversion of the metaserver's exports
 //	sessions.go reports.go   reports on sessions, links and traffic
 //	metrics.go               metrics
 //	isns.go                  registration of the targets with an iSNS server
@@ -42,12 +42,12 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// Options are the parts of a gateway that its process provides.
+// Options are the dependencies that the process provides to a gateway.
 type Options struct {
 	Log *zap.Logger
-	// Registry takes the metrics; nil: there are none.
+	// Registry receives the metrics. If nil, none are exported.
 	Registry prometheus.Registerer
-	// Identity has the certificate of this machine; nil: connections are in the clear.
+	// Identity holds this machine's certificate. If nil, connections are not encrypted.
 	Identity *trust.Identity
 	// Version and AdminAddress are reported to the cluster.
 	Version, AdminAddress string
@@ -61,38 +61,39 @@ type Gateway struct {
 	volumes  *volumes.Volumes
 	registry *target.Registry
 	portal   atomic.Pointer[portal.Portal]
-	// id is the gateway's number from the metaserver.
+	// id is assigned by the metaserver.
 	id atomic.Uint64
-	// applied is the revision of the exports in use; taken holds a token when it rose.
-	applied atomic.Int64
-	taken   chan struct{}
-	// moved holds the redirect addresses of targets, by name. Only watch uses it.
+	// applied is the revision of the exports in use. exportsApplied is signaled when it changes.
+	applied        atomic.Int64
+	exportsApplied chan struct{}
+	// moved holds the redirect address of each target, by name. Only watch uses it.
 	moved map[string]string
-	// isns registers the exports with an iSNS server; nil: registration is off.
+	// isns registers the exports with an iSNS server. It is nil if registration is off.
 	isns *registrar
 }
 
 const (
-	// registerTimeout bounds one attempt to register, registerPause is between two.
+	// registerTimeout limits one registration attempt, and registerPause separates two attempts.
 	registerTimeout, registerPause = 5 * time.Second, 500 * time.Millisecond
-	// nameTimeout is how long the gateway waits for its name to be free: a killed gateway counts as up for some seconds.
+	// nameTimeout is how long the gateway waits for its name to become free. A killed gateway counts as up for a few
+	// seconds.
 	nameTimeout = 15 * time.Second
-	// beat is the time between heartbeats.
-	beat = time.Second
-	// leaveTimeout bounds the attempt to tell the cluster that the gateway stops.
+	// heartbeatInterval is the time between heartbeats.
+	heartbeatInterval = time.Second
+	// leaveTimeout limits the attempt to notify the cluster of a shutdown.
 	leaveTimeout = 500 * time.Millisecond
-	// drainTimeout bounds the logout of the initiators when the gateway stops, closeTimeout the rest.
+	// During shutdown, drainTimeout limits the wait for initiators to log out, and closeTimeout the remaining steps.
 	drainTimeout, closeTimeout = 2 * time.Second, 5 * time.Second
-	// sessions bounds the session table, and sessionsPerInitiator the sessions of one initiator.
+	// sessions limits the size of the session table, and sessionsPerInitiator the sessions of one initiator.
 	sessions, sessionsPerInitiator = 4096, 512
 )
 
-// New checks the configuration; nothing runs before Run.
+// New validates the configuration and returns a Gateway. Nothing is started until Run.
 func New(cfg Config, o Options) (*Gateway, error) {
 	if err := cfg.Validate(); err != nil {
 		return nil, err
 	}
-	g := &Gateway{cfg: cfg, opts: o, log: o.Log, taken: make(chan struct{}, 1)}
+	g := &Gateway{cfg: cfg, opts: o, log: o.Log, exportsApplied: make(chan struct{}, 1)}
 	if g.log == nil {
 		g.log = zap.NewNop()
 	}
@@ -104,13 +105,13 @@ func New(cfg Config, o Options) (*Gateway, error) {
 	return g, nil
 }
 
-// Ready returns nil when initiators are served.
+// Ready returns nil once the gateway is serving initiators.
 func (g *Gateway) Ready() error {
 	switch {
 	case g.id.Load() == 0:
-		return errors.New("the gateway is not registered: no metaserver has answered")
+		return errors.New("the gateway is not registered: no metaserver has responded")
 	case g.portal.Load() == nil:
-		return errors.New("the gateway waits for its exports from a metaserver")
+		return errors.New("the gateway is waiting for its exports from a metaserver")
 	}
 	return nil
 }
@@ -122,7 +123,7 @@ func (g *Gateway) Run(ctx context.Context) error {
 		return err
 	}
 	defer meta.Close()                                  //nolint:errcheck // nothing is lost
-	if err := portal.Probe(g.cfg.Portals); err != nil { // a gateway that can not listen takes no name
+	if err := portal.Probe(g.cfg.Portals); err != nil { // do not claim a name if listening would fail
 		return err
 	}
 	reg, err := g.register(ctx, meta.Node())
@@ -165,10 +166,10 @@ func (g *Gateway) Run(ctx context.Context) error {
 	return err
 }
 
-// register repeats until a metaserver has answered.
+// register registers the gateway, retrying until a metaserver accepts it.
 func (g *Gateway) register(ctx context.Context, node metav1.NodeClient) (*metav1.RegisterGatewayReply, error) {
 	began := time.Now()
-	for told := ""; ; {
+	for logged := ""; ; {
 		attempt, cancel := context.WithTimeout(ctx, registerTimeout)
 		reply, err := node.RegisterGateway(attempt, &metav1.RegisterGatewayRequest{
 			Name: g.cfg.Name, Portals: g.cfg.advertised(), AdminAddress: g.opts.AdminAddress, Version: g.opts.Version, Level: uint32(level.Newest),
@@ -180,8 +181,8 @@ func (g *Gateway) register(ctx context.Context, node metav1.NodeClient) (*metav1
 		if status.Code(err) == codes.AlreadyExists && time.Since(began) > nameTimeout {
 			return nil, fmt.Errorf("the gateway is not registered: %s", status.Convert(err).Message())
 		}
-		if text := status.Convert(err).Message(); text != told { // the error changes if a metaserver appears and refuses the gateway
-			told = text
+		if text := status.Convert(err).Message(); text != logged { // the error changes if a metaserver appears and rejects the gateway
+			logged = text
 			g.log.Info("waiting to be registered", zap.Error(err))
 		}
 		select {
@@ -192,38 +193,38 @@ func (g *Gateway) register(ctx context.Context, node metav1.NodeClient) (*metav1
 	}
 }
 
-// watch applies the first exports and each change of them.
+// watch applies the initial exports and every later update.
 func (g *Gateway) watch(ctx context.Context, meta *metaclient.Client, router *chunkclient.Router, cluster []byte, first chan<- struct{}) error {
 	return meta.WatchExports(ctx, g.id.Load(), func(m *metav1.Exports) error {
 		if id := m.GetClusterId(); len(id) > 0 && !bytes.Equal(id, cluster) {
-			g.log.Error("a metaserver answers for another cluster, going on with the exports before: see whether etcd has lost its records",
+			g.log.Error("a metaserver sent exports of another cluster, keeping the previous exports: check whether etcd has lost the metadata",
 				zap.String("cluster", hex.EncodeToString(cluster)), zap.String("other", hex.EncodeToString(id)))
 			return nil
 		}
 		e, err := newExports(m, g.id.Load())
 		if err != nil {
-			g.log.Error("exports can not be used, going on with the ones before", zap.Error(err))
+			g.log.Error("invalid exports, keeping the previous ones", zap.Error(err))
 			return nil
 		}
 		router.SetDirectory(e.directory)
 		g.volumes.Update(e.volumes, e.allows)
 		switch err := g.registry.Apply(e.targets); {
 		case errors.Is(err, target.ErrShrink):
-			g.log.Error("a part of the exports can not be used", zap.Error(err))
+			g.log.Error("cannot apply part of the exports", zap.Error(err))
 		case err != nil:
-			g.log.Error("exports can not be used, going on with the ones before", zap.Error(err))
+			g.log.Error("invalid exports, keeping the previous ones", zap.Error(err))
 			return nil
 		}
-		// After the mappings: see backend.Reservations.
-		g.volumes.Judge(ctx, e.targets.Reservations)
+		// Reservations are set after the mappings; see backend.Reservations.
+		g.volumes.CheckResets(ctx, e.targets.Reservations)
 		g.registry.SetReservations(e.targets.Reservations)
-		g.volumes.Exported(e.targets.Reservations, g.registry.HasNexus)
+		g.volumes.ExportsApplied(e.targets.Reservations, g.registry.HasNexus)
 		g.log.Debug("exports", zap.Int64("revision", e.revision), zap.Int("targets", len(e.targets.Targets)))
 		g.move(e.targets.Targets)
 		g.isns.set(m)
 		g.applied.Store(e.revision)
 		select {
-		case g.taken <- struct{}{}:
+		case g.exportsApplied <- struct{}{}:
 		default:
 		}
 		if first != nil {
@@ -234,19 +235,19 @@ func (g *Gateway) watch(ctx context.Context, meta *metaclient.Client, router *ch
 	})
 }
 
-// heartbeat tells the metaserver that the gateway lives. It reports newly applied exports at once, because
-// administrators wait for that.
+// heartbeat sends heartbeats to the metaserver. It reports newly applied exports immediately, because administrative
+// commands wait for that.
 func (g *Gateway) heartbeat(ctx context.Context, node metav1.NodeClient, router *chunkclient.Router) error {
 	reports := reports{router: router, meters: &g.volumes.Meters, metaservers: g.cfg.Metaservers, counted: time.Now()}
-	tick := time.NewTicker(beat)
+	tick := time.NewTicker(heartbeatInterval)
 	defer tick.Stop()
 	var asked time.Time
 	var askedFor int64
 	unknown := false
-	var history []byte // the latest position in the metaserver's records
+	var history []byte // the latest known position in the metadata history
 	for {
 		applied := g.applied.Load()
-		askSpace := time.Since(asked) >= spaceEvery || applied != askedFor // hosts read the figures of a new volume at once
+		askSpace := time.Since(asked) >= spaceEvery || applied != askedFor // hosts read the space statistics of a new volume immediately
 		attempt, cancel := context.WithTimeout(ctx, registerTimeout)
 		reply, err := node.GatewayHeartbeat(attempt, &metav1.GatewayHeartbeatRequest{
 			Id: g.id.Load(), TimeUnixMs: time.Now().UnixMilli(), Sessions: uint32(g.stats().Sessions), Version: g.opts.Version, Level: uint32(level.Newest),
@@ -256,7 +257,7 @@ func (g *Gateway) heartbeat(ctx context.Context, node metav1.NodeClient, router 
 		cancel()
 		gone := status.Code(err) == codes.NotFound
 		if gone && !unknown {
-			g.log.Warn("the cluster has no record of this gateway, which serves by its last exports: start it again", zap.Error(err))
+			g.log.Warn("the cluster has no record of this gateway, which keeps serving its last exports: restart it", zap.Error(err))
 		}
 		unknown = gone
 		if mark := reply.GetHistory(); len(mark) > 0 {
@@ -267,23 +268,23 @@ func (g *Gateway) heartbeat(ctx context.Context, node metav1.NodeClient, router 
 			g.log.Debug("heartbeat", zap.Error(err))
 		case askSpace:
 			asked, askedFor = time.Now(), applied
-			g.tellSpace(reply.GetSpace())
+			g.applySpace(reply.GetSpace())
 		}
 		select {
 		case <-tick.C:
-		case <-g.taken:
+		case <-g.exportsApplied:
 		case <-ctx.Done():
 			return ctx.Err()
 		}
 	}
 }
 
-// spaceEvery is the time between two requests for the space of the volumes.
+// spaceEvery is the interval between requests for the space usage of the volumes.
 const spaceEvery = 10 * time.Second
 
-// tellSpace applies the metaserver's report on space. If a volume has crossed the soft threshold since the last
-// report, its hosts get the unit attention 38/07.
-func (g *Gateway) tellSpace(reply []*metav1.VolumeSpace) {
+// applySpace applies the metaserver's space report. If a volume has crossed the soft threshold since the previous
+// report, its hosts get unit attention 38/07.
+func (g *Gateway) applySpace(reply []*metav1.VolumeSpace) {
 	for _, id := range g.volumes.SetSpace(reply) {
 		if u := g.registry.Unit(uint64(id)); u != nil {
 			u.Attention(sense.AttentionSpaceThreshold, nil)
@@ -291,13 +292,13 @@ func (g *Gateway) tellSpace(reply []*metav1.VolumeSpace) {
 	}
 }
 
-// leave tells the cluster that the gateway stops, so that the other gateways report the lost paths to hosts at
-// once. It gives up after leaveTimeout; the missing heartbeats then have the same effect.
+// leave notifies the cluster of the shutdown, so that the other gateways immediately report the lost paths to hosts. It
+// gives up after leaveTimeout; the missing heartbeats then have the same effect.
 func (g *Gateway) leave(ctx context.Context, node metav1.NodeClient) {
 	attempt, cancel := context.WithTimeout(context.WithoutCancel(ctx), leaveTimeout)
 	defer cancel()
 	if _, err := node.GatewayHeartbeat(attempt, &metav1.GatewayHeartbeatRequest{Id: g.id.Load(), Leaving: true}); err != nil {
-		g.log.Info("the cluster was not told that the gateway stops", zap.Error(err))
+		g.log.Info("cannot notify the cluster of the shutdown", zap.Error(err))
 	}
 }
 
@@ -311,7 +312,7 @@ func (g *Gateway) serve(ctx context.Context, node metav1.NodeClient, reg *metav1
 		return err
 	}
 	g.portal.Store(p)
-	g.log.Info("gateway serves", zap.Strings("portals", g.cfg.Portals), zap.Uint32("tpgt", reg.GetTpgt()))
+	g.log.Info("gateway is serving", zap.Strings("portals", g.cfg.Portals), zap.Uint32("tpgt", reg.GetTpgt()))
 	running := make(chan error, 1)
 	go func() { running <- p.Run(context.WithoutCancel(ctx)) }()
 	select {
@@ -338,7 +339,7 @@ func (g *Gateway) stats() portal.Stats {
 	return portal.Stats{}
 }
 
-// refusing returns the limit at which hosts are refused, empty if none is.
+// refusing returns the limit that is causing hosts to be refused, or "" if there is none.
 func (g *Gateway) refusing() string {
 	if p := g.portal.Load(); p != nil {
 		return p.Refusing()

@@ -21,18 +21,18 @@ import (
 	"github.com/ashlar-storage/ashlar/configs"
 )
 
-// ISNSConfig configures the registration of targets with an iSNS server (RFC 4171), by which hosts discover them.
+// ISNSConfig configures the registration of targets with an iSNS server (RFC 4171), which hosts use for discovery.
 type ISNSConfig struct {
-	// Server is the HOST:PORT of an iSNS server; empty: nothing is registered.
+	// Server is the HOST:PORT of the iSNS server. If empty, nothing is registered.
 	Server string `yaml:"server"`
-	// Entity is the Entity Identifier of the cluster, the same on all of its gateways; empty: one is derived from
-	// the cluster's id.
+	// Entity is the cluster's Entity Identifier, which must be the same on all gateways. If empty, it is derived from
+	// the cluster id.
 	Entity string `yaml:"entity"`
-	// Interval is the time between two registrations. The server forgets the cluster after three intervals without one.
+	// Interval is the time between registrations. A registration expires after three intervals.
 	Interval time.Duration `yaml:"interval"`
 }
 
-// validate reports the first value that can not be used, naming its key.
+// validate returns an error that names the key of the first invalid value.
 func (c *ISNSConfig) validate() error {
 	if c.Server == "" {
 		return nil
@@ -41,7 +41,7 @@ func (c *ISNSConfig) validate() error {
 		return err
 	}
 	if n := len(c.Entity); n != 0 && n < 3 || n > 255 {
-		return configs.Errorf("isns.entity", "%d bytes, an Entity Identifier has 3 to 255", n)
+		return configs.Errorf("isns.entity", "%d bytes, an Entity Identifier must have 3 to 255", n)
 	}
 	if c.Interval < isnsIntervalMin || c.Interval > 24*time.Hour {
 		return configs.Errorf("isns.interval", "%v, must be %v to 24h", c.Interval, isnsIntervalMin)
@@ -51,14 +51,15 @@ func (c *ISNSConfig) validate() error {
 
 const (
 	isnsIntervalMin = 10 * time.Second
-	// isnsTimeout bounds a connection to the server with all requests of one registration; isnsStop bounds the last connection.
+	// isnsTimeout limits one registration, from connecting to the last reply. isnsStop limits the deregistration at
+	// shutdown.
 	isnsTimeout, isnsStop = 10 * time.Second, 2 * time.Second
-	// isnsRetry is the pause after a registration that failed.
+	// isnsRetry is the delay after a failed registration.
 	isnsRetry = 10 * time.Second
 )
 
 // registrar keeps the cluster registered with an iSNS server. Every gateway registers the whole cluster, because an
-// iSCSI name belongs to one entity only.
+// iSCSI name can belong to only one entity.
 type registrar struct {
 	cfg  ISNSConfig
 	log  *zap.Logger
@@ -67,12 +68,12 @@ type registrar struct {
 	changed chan struct{} // cap 1
 	mu      struct {
 		sync.Mutex
-		exports *metav1.Exports // the last one; not written
+		exports *metav1.Exports // the latest exports; read-only
 	}
 
-	// Of run.
-	known  *isns.Registration // the registration on the server; nil: not known
-	failed bool               // the last registration failed, and that was logged
+	// Owned by run.
+	known  *isns.Registration // the registration on the server, or nil if unknown
+	failed bool               // the last registration failed, and the failure was logged
 	period time.Duration      // how long the server keeps the registration
 	id     uint16             // of the last transaction
 }
@@ -84,7 +85,7 @@ func newRegistrar(cfg ISNSConfig, self uint64, cluster []byte, log *zap.Logger) 
 	return &registrar{cfg: cfg, log: log.With(zap.String("isns", cfg.Server)), self: self, changed: make(chan struct{}, 1)}
 }
 
-// set passes on new exports, and returns at once. It does nothing if r is nil, which means that registration is off.
+// set passes new exports to run without blocking. It does nothing if r is nil, which means that registration is off.
 func (r *registrar) set(m *metav1.Exports) {
 	if r == nil {
 		return
@@ -98,7 +99,8 @@ func (r *registrar) set(m *metav1.Exports) {
 	}
 }
 
-// run registers until ctx ends. Then it removes this gateway's portals, or the whole registration if no other gateway is up.
+// run renews the registration until ctx ends. It then deregisters this gateway's portals, or the whole entity if no
+// other gateway is up.
 func (r *registrar) run(ctx context.Context) error {
 	timer := time.NewTimer(r.cfg.Interval)
 	defer timer.Stop()
@@ -115,9 +117,9 @@ func (r *registrar) run(ctx context.Context) error {
 		attempt, cancel := context.WithTimeout(ctx, isnsTimeout)
 		err := r.sync(attempt)
 		cancel()
-		r.tell(ctx, err)
+		r.logResult(ctx, err)
 		next := r.cfg.Interval
-		if r.period > 0 { // the server expects registrations more often
+		if r.period > 0 { // the server may expect more frequent registrations
 			next = min(next, max(r.period/3, time.Second))
 		}
 		if err != nil {
@@ -127,12 +129,12 @@ func (r *registrar) run(ctx context.Context) error {
 	}
 }
 
-// tell logs when registrations begin to fail, and when they work again.
-func (r *registrar) tell(ctx context.Context, err error) {
+// logResult logs when registrations start to fail and when they recover.
+func (r *registrar) logResult(ctx context.Context, err error) {
 	switch {
 	case ctx.Err() != nil:
 	case err != nil && !r.failed:
-		r.log.Warn("targets can not be registered", zap.Error(err))
+		r.log.Warn("cannot register targets", zap.Error(err))
 	case err == nil && r.failed:
 		r.log.Info("targets are registered again")
 	}
@@ -163,7 +165,7 @@ func (r *registrar) sync(ctx context.Context) error {
 	if refused, ok := errors.AsType[*isns.StatusError](err); ok {
 		// The server has lost the source, or the source belongs to another entity. Replace the registration in two steps.
 		r.known = nil
-		r.log.Debug("registering anew", zap.Stringer("refused", refused.Status))
+		r.log.Debug("registering again", zap.Stringer("refused", refused.Status))
 		if err = r.send(ctx, want.Register("", false)); err == nil {
 			err = r.send(ctx, want.Register("", true))
 		}
@@ -174,7 +176,7 @@ func (r *registrar) sync(ctx context.Context) error {
 	return err
 }
 
-// leave removes the part of the registration that ends with this gateway.
+// leave removes the part of the registration that depends on this gateway.
 func (r *registrar) leave(ctx context.Context) {
 	if r.known == nil {
 		return
@@ -188,12 +190,12 @@ func (r *registrar) leave(ctx context.Context) {
 		q = want.DeregisterPortals(r.known.Targets[0], own)
 	}
 	if err := r.send(ctx, []isns.Request{q}); err != nil {
-		r.log.Info("the registration was not taken back", zap.Error(err))
+		r.log.Info("cannot deregister", zap.Error(err))
 	}
 }
 
-// wanted returns the registration to make, nil before the first exports. own are this gateway's portals in it;
-// others says whether there are further ones. Portals of gateways that are down are left out.
+// wanted returns the desired registration, or nil before the first exports. own are this gateway's portals, and others
+// reports whether there are more. Portals of gateways that are down are omitted.
 func (r *registrar) wanted(ctx context.Context) (want *isns.Registration, own []isns.Portal, others bool) {
 	r.mu.Lock()
 	m := r.mu.exports
@@ -252,7 +254,7 @@ func resolve(ctx context.Context, address string) []isns.Portal {
 	return out
 }
 
-// send connects, sends requests and waits for the reply to each. It stops at the first refusal.
+// send connects and sends the requests one by one, waiting for each reply. It stops at the first error status.
 func (r *registrar) send(ctx context.Context, requests []isns.Request) error {
 	var d net.Dialer
 	nc, err := d.DialContext(ctx, "tcp", r.cfg.Server)
@@ -264,7 +266,7 @@ func (r *registrar) send(ctx context.Context, requests []isns.Request) error {
 	defer stop()
 	for i := range requests {
 		r.id++
-		reply, err := ask(nc, &requests[i], r.id)
+		reply, err := roundTrip(nc, &requests[i], r.id)
 		if err != nil {
 			return err
 		}
@@ -278,8 +280,8 @@ func (r *registrar) send(ctx context.Context, requests []isns.Request) error {
 	return nil
 }
 
-// ask sends one request and reads the reply. It keeps at most ReplyMax bytes of the reply, even if the server announces more.
-func ask(nc io.ReadWriter, q *isns.Request, id uint16) (*isns.Reply, error) {
+// roundTrip sends one request and reads the reply. It keeps at most ReplyMax bytes, even if the server announces more.
+func roundTrip(nc io.ReadWriter, q *isns.Request, id uint16) (*isns.Reply, error) {
 	if _, err := nc.Write(q.Append(nil, id)); err != nil {
 		return nil, err
 	}

@@ -13,35 +13,35 @@ import (
 type collector struct{ g *Gateway }
 
 var (
-	descSessions = prometheus.NewDesc("ashlar_gateway_sessions", "Sessions now.", nil, nil)
-	descConns    = prometheus.NewDesc("ashlar_gateway_connections", "Connections now.", nil, nil)
-	descMemory   = prometheus.NewDesc("ashlar_gateway_memory_bytes", "Data of commands in memory now.", nil, nil)
-	descCommands = prometheus.NewDesc("ashlar_gateway_commands_total", "SCSI commands.", nil, nil)
-	descBytes    = prometheus.NewDesc("ashlar_gateway_bytes_total", "Bytes of data moved for commands.", []string{"direction"}, nil)
-	descLogins   = prometheus.NewDesc("ashlar_gateway_logins_total", "Logins that ended.", []string{"result"}, nil)
-	descAuth     = prometheus.NewDesc("ashlar_gateway_authentications_refused_total", "CHAP that failed, and CHAP that was not begun because too much had failed.", []string{"why"}, nil)
-	descRefused  = prometheus.NewDesc("ashlar_gateway_refused_connections_total", "Connections refused at a limit.", nil, nil)
-	descErrors   = prometheus.NewDesc("ashlar_gateway_protocol_errors_total", "Connections closed because the peer broke the protocol.", nil, nil)
-	descPanics   = prometheus.NewDesc("ashlar_gateway_panics_total", "Connections closed because of a defect; the log has the place.", nil, nil)
-	descFailed   = prometheus.NewDesc("ashlar_gateway_failed_commands_total", "Commands that ended with another status than GOOD.", nil, nil)
-	descRejected = prometheus.NewDesc("ashlar_gateway_rejected_requests_total", "Requests that were answered with an iSCSI Reject.", nil, nil)
-	descMoves    = prometheus.NewDesc("ashlar_gateway_moves_total", "Times that an initiator's path to a volume came back from another gateway.", nil, nil)
-	descAborted  = prometheus.NewDesc("ashlar_gateway_aborted_commands_total", "Commands that were aborted.", nil, nil)
+	descSessions = prometheus.NewDesc("ashlar_gateway_sessions", "Number of open sessions.", nil, nil)
+	descConns    = prometheus.NewDesc("ashlar_gateway_connections", "Number of open connections.", nil, nil)
+	descMemory   = prometheus.NewDesc("ashlar_gateway_memory_bytes", "Bytes of memory that sessions have reserved or are using for command data.", nil, nil)
+	descCommands = prometheus.NewDesc("ashlar_gateway_commands_total", "Number of SCSI commands received.", nil, nil)
+	descBytes    = prometheus.NewDesc("ashlar_gateway_bytes_total", "Bytes of command data transferred, by direction.", []string{"direction"}, nil)
+	descLogins   = prometheus.NewDesc("ashlar_gateway_logins_total", "Number of finished logins, by result.", []string{"result"}, nil)
+	descAuth     = prometheus.NewDesc("ashlar_gateway_authentications_refused_total", "Number of CHAP authentications that failed, or were held off after too many failures.", []string{"why"}, nil)
+	descRefused  = prometheus.NewDesc("ashlar_gateway_refused_connections_total", "Number of connections refused because a limit was reached.", nil, nil)
+	descErrors   = prometheus.NewDesc("ashlar_gateway_protocol_errors_total", "Number of connections closed because of a protocol violation.", nil, nil)
+	descPanics   = prometheus.NewDesc("ashlar_gateway_panics_total", "Number of connections closed because of a panic. The log has the stack trace.", nil, nil)
+	descFailed   = prometheus.NewDesc("ashlar_gateway_failed_commands_total", "Number of commands that ended with a status other than GOOD.", nil, nil)
+	descRejected = prometheus.NewDesc("ashlar_gateway_rejected_requests_total", "Number of requests that received an iSCSI Reject.", nil, nil)
+	descMoves    = prometheus.NewDesc("ashlar_gateway_moves_total", "Number of times that an initiator's path to a volume moved back from another gateway.", nil, nil)
+	descAborted  = prometheus.NewDesc("ashlar_gateway_aborted_commands_total", "Number of aborted commands.", nil, nil)
 )
 
-// The metrics of each volume that has had an operation at this gateway. The label is the id of the volume: everybody
-// may read the metrics, and a name may tell secrets.
+// Metrics of each volume that has had I/O on this gateway. The label is the volume's id, because anyone can read the
+// metrics and a name may be confidential.
 var (
-	descOperations = prometheus.NewDesc("ashlar_gateway_volume_operations_total", "Reads and writes of a volume.", []string{"volume", "direction"}, nil)
-	descMoved      = prometheus.NewDesc("ashlar_gateway_volume_bytes_total", "Bytes of those.", []string{"volume", "direction"}, nil)
-	descLatency    = prometheus.NewDesc("ashlar_gateway_volume_latency_seconds", "Time that the store took for those.", []string{"volume"}, nil)
-	descWaiting    = prometheus.NewDesc("ashlar_gateway_volume_waiting_operations", "Reads and writes under way.", []string{"volume"}, nil)
-	descHeld       = prometheus.NewDesc("ashlar_gateway_volume_held_seconds_total", "Time for which the bound on bytes in flight held operations back.", []string{"volume"}, nil)
+	descOperations = prometheus.NewDesc("ashlar_gateway_volume_operations_total", "Number of reads and writes of a volume.", []string{"volume", "direction"}, nil)
+	descMoved      = prometheus.NewDesc("ashlar_gateway_volume_bytes_total", "Bytes read from and written to a volume.", []string{"volume", "direction"}, nil)
+	descLatency    = prometheus.NewDesc("ashlar_gateway_volume_latency_seconds", "Latency of the store for the reads and writes of a volume.", []string{"volume"}, nil)
+	descWaiting    = prometheus.NewDesc("ashlar_gateway_volume_waiting_operations", "Number of reads and writes of a volume in flight.", []string{"volume"}, nil)
+	descHeld       = prometheus.NewDesc("ashlar_gateway_volume_held_seconds_total", "Time that the operations of a volume were throttled by the limit on bytes in flight.", []string{"volume"}, nil)
 )
 
-var descAllLatency = prometheus.NewDesc("ashlar_gateway_latency_seconds", "Time that the store took for the reads and writes of all volumes.", nil, nil)
+var descAllLatency = prometheus.NewDesc("ashlar_gateway_latency_seconds", "Latency of the store for the reads and writes of all volumes.", nil, nil)
 
-// The latency histograms cover 64 µs to 17 s. That of the gateway has four buckets for each doubling. That of a volume has
+// The latency histograms cover 64 µs to 17 s. The gateway's histogram has four buckets per doubling. A volume's has
 // one, because there may be thousands of volumes.
 const (
 	bucketFirst, bucketLast               = 6*latency.Steps - 1, 24*latency.Steps - 1
@@ -105,7 +105,7 @@ func (c *collector) Collect(ch chan<- prometheus.Metric) {
 	count(descRefused, s.Refused)
 	count(descErrors, s.ProtocolErrors)
 	count(descPanics, s.Panics)
-	if c.g.portal.Load() != nil { // there are volumes
+	if c.g.portal.Load() != nil { // g.volumes is set
 		count(descMoves, c.g.volumes.Moves())
 		c.volumes(ch)
 	}

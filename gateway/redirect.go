@@ -10,8 +10,8 @@ import (
 	"github.com/ashlar-storage/ashlar/gateway/internal/iscsi/target"
 )
 
-// newRedirect returns the address to which the gateway here sends the initiators of a target, nil for none. A redirect for this
-// gateway takes precedence over one for all gateways. The gateway that a redirect points to serves the target.
+// newRedirect returns the address to which the gateway here redirects a target's initiators, or nil. A redirect for
+// this gateway takes precedence over one for all gateways. The gateway that a redirect points to serves the target.
 func newRedirect(redirects []*metav1.Redirect, here *metav1.Gateway) *login.Redirect {
 	var found *metav1.Redirect
 	for _, r := range redirects {
@@ -25,8 +25,8 @@ func newRedirect(redirects []*metav1.Redirect, here *metav1.Gateway) *login.Redi
 	return &login.Redirect{Permanent: found.GetPermanent(), Address: found.GetAddress()}
 }
 
-// move asks initiators to log out from the targets of next that are newly redirected. They log in again and learn
-// the new address. Calls of move do not overlap; each gets the next exports.
+// move asks initiators to log out of the targets in next that are newly redirected, so that they log in again and learn
+// the new address. It is called with successive exports, never concurrently.
 func (g *Gateway) move(next []target.Target) {
 	moved, names := movedTargets(g.moved, next)
 	g.moved = moved
@@ -34,7 +34,7 @@ func (g *Gateway) move(next []target.Target) {
 	if len(names) == 0 || p == nil {
 		return
 	}
-	g.log.Info("initiators are asked to leave targets that are redirected", zap.Strings("targets", names), zap.Int("sessions", p.Move(names)))
+	g.log.Info("asking initiators to log out of redirected targets", zap.Strings("targets", names), zap.Int("sessions", p.Move(names)))
 }
 
 // movedTargets returns the redirect address of each redirected target, and the names of the targets whose address is new.

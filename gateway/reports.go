@@ -11,13 +11,13 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
-// trafficEvery is the least time between two reports of the traffic. It is a little less than two heartbeats.
-const trafficEvery = 2*beat - beat/10
+// trafficEvery is the minimum interval between traffic reports: slightly less than two heartbeats.
+const trafficEvery = 2*heartbeatInterval - heartbeatInterval/10
 
-// linksEvery is the least time between two looks at the links. Heartbeats may follow each other closely.
-const linksEvery = beat / 4
+// linksEvery is the minimum interval between checks of the links. Heartbeats may come in quick succession.
+const linksEvery = heartbeatInterval / 4
 
-// reports makes the parts of a heartbeat about links and traffic. Only the goroutine of the heartbeats uses it.
+// reports builds the link and traffic reports of a heartbeat. Only the heartbeat goroutine uses it.
 type reports struct {
 	router      *chunkclient.Router
 	meters      *qos.Meters
@@ -27,7 +27,7 @@ type reports struct {
 	counts          map[layout.VolumeID]*qos.Counts
 }
 
-// links returns the chunkservers that the gateway does not reach, nil if a look is not due.
+// links returns the chunkservers that the gateway cannot reach, or nil if no check is due.
 func (r *reports) links() *metav1.Links {
 	if time.Since(r.looked) < linksEvery {
 		return nil
@@ -42,7 +42,7 @@ func (r *reports) links() *metav1.Links {
 	return out
 }
 
-// traffic returns the operations since the last report, nil if no report is due.
+// traffic returns the operations since the last report, or nil if no report is due.
 func (r *reports) traffic() *metav1.Traffic {
 	span := time.Since(r.counted)
 	if span < trafficEvery {
@@ -74,7 +74,7 @@ func volumeTraffic(id layout.VolumeID, c *qos.Counts) *metav1.VolumeTraffic {
 	}
 }
 
-// nameConflicts returns the initiator names that two hosts compete for.
+// nameConflicts returns the initiator names that two hosts are using at the same time.
 func (g *Gateway) nameConflicts() (out []*metav1.NameConflict) {
 	if p := g.portal.Load(); p != nil {
 		for _, c := range p.Conflicts() {

@@ -13,18 +13,19 @@ import (
 	"github.com/ashlar-storage/ashlar/gateway/internal/iscsi/portal"
 )
 
-// Sessions are reported to the metaserver every second. More than sessionsFew are reported less often, unless their number has changed.
+// Sessions are reported to the metaserver every second. With more than sessionsFew sessions, reports are less frequent
+// unless the count changes.
 const (
 	sessionsFew    = 64
 	reportEvery    = time.Second
 	reportEveryFew = 5 * time.Second
 )
 
-// reportFailuresMax is the number of consecutive failed reports at which the gateway logs a warning. Fewer fail during a
-// failover of the metaservers.
+// reportFailuresMax is the number of consecutive failed reports at which the gateway logs a warning. A metaserver
+// failover causes fewer.
 const reportFailuresMax = 10
 
-// reportFailures counts consecutive failed reports of the sessions.
+// reportFailures counts consecutive failed session reports.
 type reportFailures int
 
 // note logs the result of a report.
@@ -40,7 +41,7 @@ func (n *reportFailures) note(log *zap.Logger, err error) {
 		log.Warn("cannot report the sessions: session lists are outdated, and rollbacks are refused", zap.Error(err))
 		return
 	}
-	log.Debug("report of the sessions", zap.Error(err))
+	log.Debug("session report failed", zap.Error(err))
 }
 
 // reportSessions reports the sessions to the metaserver until ctx ends.
@@ -64,7 +65,7 @@ func (g *Gateway) reportSessions(ctx context.Context, node metav1.NodeClient) er
 	}
 }
 
-// newSessions translates sessions for the metaserver.
+// newSessions converts sessions to API messages.
 func newSessions(list []portal.SessionInfo) []*metav1.Session {
 	out := make([]*metav1.Session, 0, len(list))
 	for i := range list {
@@ -110,7 +111,7 @@ func keysOf(p *login.Params) map[string]string {
 		"ErrorRecoveryLevel":  number(uint32(p.ErrorRecoveryLevel)),
 		"TaskReporting":       p.TaskReporting.String(),
 		"iSCSIProtocolLevel":  number(uint32(p.ISCSIProtocolLevel)),
-		// Of the first connection: the longest data segment that the initiator accepts.
+		// The longest data segment that the initiator accepts on the first connection.
 		"MaxRecvDataSegmentLength": number(p.InitiatorMaxRecvDataSegmentLength),
 	}
 }

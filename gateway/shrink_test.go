@@ -100,7 +100,7 @@ func TestSmallerVolume(t *testing.T) {
 	meta := &exporter{confirmed: make(chan int64, 1), sets: []*metav1.Exports{
 		volume(2<<30, "a"), volume(1<<30, "a"), volume(1<<30, "a", "b"),
 	}}
-	servesWithOneError(t, meta, "can not shrink")
+	servesWithOneError(t, meta, "cannot shrink")
 }
 
 // servesWithOneError waits until a gateway serves by the third set of exports, and looks at the error that it has logged.

@@ -10,7 +10,7 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/ram"
 )
 
-// backend is a store as a backend.Backend that answers at once.
+// ramBackend adapts an in-memory store to backend.Backend. It never blocks.
 type ramBackend struct{ store *ram.Store }
 
 // Read implements backend.Backend.
@@ -21,10 +21,10 @@ func (m ramBackend) Write(_ context.Context, p []byte, off int64) error {
 	return m.store.WriteAt(p, off)
 }
 
-// TryRead implements backend.Prompt.
+// TryRead implements backend.NonBlocking.
 func (m ramBackend) TryRead(p []byte, off int64) (bool, error) { return true, m.store.ReadAt(p, off) }
 
-// TryWrite implements backend.Prompt.
+// TryWrite implements backend.NonBlocking.
 func (m ramBackend) TryWrite(p []byte, off int64) (bool, error) { return true, m.store.WriteAt(p, off) }
 
 // Unmap implements backend.Backend.
@@ -47,13 +47,13 @@ func (m ramBackend) CompareAndWrite(_ context.Context, off int64, compare, write
 	return mismatch, err
 }
 
-// Allocated implements backend.Backend: everything is.
+// Allocated implements backend.Backend. Every block counts as allocated.
 func (ramBackend) Allocated(_ context.Context, _, length int64) (bool, int64, error) {
 	return true, length, nil
 }
 
-// slow is a backend whose reads and writes take a while, and which never has an answer at hand. It counts them as
-// the gateway does.
+// slow adds latency to the reads and writes of a backend and hides its backend.NonBlocking methods. It meters them as the
+// gateway does.
 type slow struct {
 	backend.Backend
 	latency time.Duration

@@ -1,9 +1,9 @@
-// Command ramtarget runs the gateway's iSCSI engine (portal, session, scsi) over memory instead of the replicated
-// store, to measure the engine alone. "make bench-engine" starts it. It is not part of the product.
+// Command ramtarget runs the gateway's iSCSI engine (portal, session, scsi) on memory instead of the replicated store,
+// to benchmark the engine alone. "make bench-engine" starts it. It is not part of the product.
 //
 //	go run ./gateway/ramtarget -listen 127.0.0.1:3260 -mib 256
 //
-// When it serves it prints "ready iscsi://HOST:PORT/IQN/0" on stdout. SIGTERM and SIGINT end it.
+// Once listening, it prints "ready iscsi://HOST:PORT/IQN/0" on stdout. It exits on SIGTERM or SIGINT.
 package main
 
 import (
@@ -45,8 +45,8 @@ func run(ctx context.Context, args []string) (err error) {
 	f := flag.NewFlagSet("ramtarget", flag.ContinueOnError)
 	listen := f.String("listen", "127.0.0.1:3260", "HOST:PORT of the portal")
 	mib := f.Int64("mib", 256, "size of the logical unit in MiB")
-	latency := f.Duration("latency", 0, "time that an operation of the backend takes; 0: it answers at once")
-	prompt := f.Bool("prompt", true, "the backend tells that it answers at once")
+	latency := f.Duration("latency", 0, "latency of each backend operation")
+	prompt := f.Bool("prompt", true, "use the non-blocking fast path of the backend")
 	profile := f.String("cpuprofile", "", "file for a CPU profile of the whole run")
 	if err := f.Parse(args); err != nil {
 		return err
@@ -81,7 +81,7 @@ func run(ctx context.Context, args []string) (err error) {
 	return p.Run(ctx)
 }
 
-// exports is one target with one logical unit that everybody may use.
+// exports returns one target with one logical unit that any initiator may use.
 func exports(addr string, size int64) target.Config {
 	return target.Config{
 		Portals: []target.Portal{{Address: addr, Group: 1}},
@@ -98,7 +98,7 @@ func exports(addr string, size int64) target.Config {
 	}
 }
 
-// backends has one backend for everybody. There is nothing to fence: an operation is over when its command ends.
+// backends gives all initiators the same backend. There is nothing to fence, because no operation outlives its command.
 type backends struct{ m backend.Backend }
 
 func (m backends) Open(uint64, string) backend.Backend { return m.m }

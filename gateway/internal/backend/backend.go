@@ -1,8 +1,11 @@
-// Package backend is the border between SCSI and the store: a volume as one initiator reaches it. It knows no command.
+// Package backend defines the interface between the gateway's front ends and the store: one initiator's access to one
+// volume. It is independent of transports and of individual commands.
 //
-//	backend.go               Backend, which every volume has, and its errors
-//	optional.go              interfaces that a Backend may have besides
-//	compare.go fill.go or.go operations that combine several calls of a Backend
+//	backend.go                the Backend interface and its errors
+//	optional.go               further interfaces that a Backend may implement
+//	proof.go                  how a Backend reaches the initiator: liveness checks and receipts
+//	compare.go fill.go or.go  operations composed of several Backend calls
+//	sense.go                  SCSI status and sense codes for the errors
 package backend
 
 import (
@@ -15,48 +18,47 @@ import (
 // GRANULARITY of the Block Limits VPD page.
 const Block = 4096
 
-// Backend is one volume as one initiator reaches it. Offsets and lengths are bytes, are never
-// negative and never pass the capacity that the logical unit was given; a length is never zero. Only Unmap promises
-// alignment. All methods are called from many goroutines at the same time and may block; they return soon after
-// ctx is done. Buffers are borrowed until the method returns.
+// Backend is one initiator's access to one volume. Offsets and lengths are in bytes, never negative and never beyond
+// the capacity of the logical unit, and a length is never zero. Only Unmap is guaranteed aligned arguments. All methods
+// are called concurrently and may block, but return soon after ctx is done. Buffers are borrowed until the method
+// returns.
 //
-// Errors are compared with errors.Is to the errors below. Any other error becomes HARDWARE ERROR, INTERNAL TARGET
+// Errors are matched with errors.Is against the errors below. Any other error becomes HARDWARE ERROR, INTERNAL TARGET
 // FAILURE. An error after ctx is done ends the command without a status.
 type Backend interface {
 	// Read fills p from off. Bytes that were never written, or were unmapped, are zero.
 	Read(ctx context.Context, p []byte, off int64) error
 
-	// Write stores p at off; the bytes are on stable storage when it returns nil. A write of a part of a
-	// Block keeps the rest of it, also against concurrent writes of that rest. One unit of
-	// Limits.MaxAtomic is written whole or not at all.
+	// Write stores p at off. The data is on stable storage when it returns nil. A write to part of a Block preserves
+	// the rest, even against concurrent writes to it. One unit of lu.Limits.MaxAtomic is written atomically.
 	Write(ctx context.Context, p []byte, off int64) error
 
 	// Unmap deallocates; off and length are multiples of Block. The range reads as zeroes afterwards.
 	Unmap(ctx context.Context, off, length int64) error
 
-	// CompareAndWrite atomically compares the volume at off with compare and, when equal, replaces it with write,
-	// which has the same length; neither goes beyond one Block. It returns -1 when it wrote and else the index of the
-	// first byte that differs, having written nothing. An outcome is exact also when the operation was retried below.
+	// CompareAndWrite atomically compares the volume at off with compare and, if they are equal, replaces it with
+	// write, which has the same length. Neither extends beyond one Block. It returns -1 if it wrote, and otherwise the
+	// index of the first byte that differs. The outcome is exact even if the operation was retried internally.
 	CompareAndWrite(ctx context.Context, off int64, compare, write []byte) (mismatch int, err error)
 
-	// Allocated reports whether the byte at off lies in an allocated Block. run is the number of bytes from off
-	// with the same answer, at most length and at least one.
+	// Allocated reports whether the byte at off lies in an allocated Block. run is the number of bytes from off in the
+	// same state, at least one and at most length.
 	Allocated(ctx context.Context, off, length int64) (allocated bool, run int64, err error)
 }
 
 // Errors of a Backend, with their sense data.
 var (
-	// ErrStaleEpoch: the initiator's path moved to another gateway. The operation may have been done before, as a
-	// whole or in part; it will not be done later. It becomes ABORTED COMMAND, COMMANDS CLEARED BY DEVICE SERVER
-	// (0B/2F/02). This sense code ends the command without blaming the volume, and the initiator can repeat the
-	// command on any path. NOT READY or ILLEGAL REQUEST would fail the path or the device instead.
+	// ErrStaleEpoch: the initiator's path moved to another gateway. The operation may already have taken effect, fully
+	// or partly, but will not do so later. It becomes ABORTED COMMAND, COMMANDS CLEARED BY DEVICE SERVER (0B/2F/02),
+	// which lets the initiator retry on any path. NOT READY or ILLEGAL REQUEST would fail the path or the device
+	// instead.
 	ErrStaleEpoch = errors.New("scsi: the path moved to another gateway")
 
 	// ErrNoSpace: no space is left to allocate. DATA PROTECT, SPACE ALLOCATION FAILED WRITE PROTECT (07/27/07).
 	ErrNoSpace = errors.New("scsi: no space left for the volume")
 
-	// ErrMedium: the data are lost. MEDIUM ERROR, UNRECOVERED READ ERROR (03/11/00) or, for a write, WRITE ERROR
-	// (03/0C/00). A *Error also names the place.
+	// ErrMedium: the data is lost. MEDIUM ERROR, UNRECOVERED READ ERROR (03/11/00) or, for a write, WRITE ERROR
+	// (03/0C/00). An *Error also gives the offset.
 	ErrMedium = errors.New("scsi: medium error")
 
 	// ErrReservationConflict: a reservation forbids the operation. Status RESERVATION CONFLICT, no sense data.
@@ -65,8 +67,8 @@ var (
 	// ErrBusy: the operation had no effect, and may succeed later. Status BUSY, no sense data.
 	ErrBusy = errors.New("scsi: busy")
 
-	// ErrAccessRevoked: the initiator's right to the volume was taken away.
-	// ILLEGAL REQUEST, ACCESS DENIED - NO ACCESS RIGHTS (05/20/02).
+	// ErrAccessRevoked: the initiator's access to the volume was revoked. ILLEGAL REQUEST, ACCESS DENIED - NO ACCESS
+	// RIGHTS (05/20/02).
 	ErrAccessRevoked = errors.New("scsi: access to the volume was revoked")
 
 	// ErrGone: the volume was deleted. ILLEGAL REQUEST, LOGICAL UNIT NOT SUPPORTED (05/25/00).
@@ -79,10 +81,10 @@ var (
 	ErrSnapshots = errors.New("scsi: volume has snapshots")
 
 	// ErrRollback: the volume is being rolled back, or was since a copy began. NOT READY, BECOMING READY (02/04/01).
-	ErrRollback = errors.New("scsi: volume is rolled back")
+	ErrRollback = errors.New("scsi: volume is being rolled back")
 
-	// ErrAccessChanged: the operation was judged by possibly outdated reservations. The operation had no effect; the
-	// command is judged again and begins anew.
+	// ErrAccessChanged: the operation was checked against reservations that may be outdated, and had no effect. The
+	// command is checked again and restarted.
 	ErrAccessChanged = errors.New("scsi: reservations may have changed")
 )
 

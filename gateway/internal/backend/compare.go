@@ -8,8 +8,8 @@ import (
 // Compare reads length bytes at off in pieces, and compares them with expect, which is repeated. It returns the
 // offset from off of the first byte that differs, else -1. An empty expect matches everything.
 func Compare(ctx context.Context, b Backend, buffers *Buffers, off, length int64, expect []byte) (at int64, err error) {
-	buf := buffers.take()
-	defer buffers.give(buf)
+	buf := buffers.get()
+	defer buffers.put(buf)
 	for done := int64(0); done < length; {
 		p := (*buf)[:min(length-done, bufferSize)]
 		if err := b.Read(ctx, p, off+done); err != nil {

@@ -2,8 +2,8 @@ package backend
 
 import "sync/atomic"
 
-// After returns a function that is to be called n times, at least once, on any goroutine. The last call calls done.
-func After(n int, done func()) func() {
+// Countdown returns a function that must be called n times, n >= 1, on any goroutines. The last call calls done.
+func Countdown(n int, done func()) func() {
 	var left atomic.Int32
 	left.Store(int32(n))
 	return func() {

@@ -5,14 +5,14 @@ import (
 	"sync"
 )
 
-// bufferSize is the length of the buffers for work on a Backend, in bytes.
+// bufferSize is the length of a scratch buffer, in bytes.
 const bufferSize = 1 << 20
 
-// Buffers are shared by the operations on one logical unit. The zero value is ready.
+// Buffers is a pool of scratch buffers for the operations on one logical unit. The zero value is ready to use.
 type Buffers struct{ pool sync.Pool }
 
-// take borrows a buffer of bufferSize bytes; give takes it back.
-func (b *Buffers) take() *[]byte {
+// get returns a buffer of bufferSize bytes. Return it with put.
+func (b *Buffers) get() *[]byte {
 	if p, _ := b.pool.Get().(*[]byte); p != nil {
 		return p
 	}
@@ -20,15 +20,15 @@ func (b *Buffers) take() *[]byte {
 	return &p
 }
 
-func (b *Buffers) give(p *[]byte) { b.pool.Put(p) }
+func (b *Buffers) put(p *[]byte) { b.pool.Put(p) }
 
-// Fill writes pattern, whose length divides Block, over and over from off for length bytes.
+// Fill fills length bytes at off with copies of pattern, whose length divides Block.
 func Fill(ctx context.Context, b Backend, buffers *Buffers, off, length int64, pattern []byte) error {
 	if length == 0 {
 		return nil
 	}
-	buf := buffers.take()
-	defer buffers.give(buf)
+	buf := buffers.get()
+	defer buffers.put(buf)
 	most := min(length, bufferSize)
 	p := (*buf)[:most]
 	for n := copy(p, pattern); n < len(p); {
@@ -63,5 +63,5 @@ func Deallocate(ctx context.Context, b Backend, buffers *Buffers, off, length in
 	return Fill(ctx, b, buffers, last, end-last, Zeroes[:])
 }
 
-// Zeroes is one logical block of the longest kind. It is never written.
+// Zeroes is a zeroed logical block of the largest size. It must not be modified.
 var Zeroes [Block]byte

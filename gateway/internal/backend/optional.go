@@ -7,78 +7,78 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/reservation"
 )
 
-// Prompt is an optional interface of a Backend that often has the answer at hand, such as memory or a cache. READ
-// and WRITE are then tried on the goroutine that received them, without waking another one.
+// NonBlocking is implemented by a Backend that can often complete I/O without waiting, such as memory or a cache. READ
+// and WRITE are then attempted on the goroutine that received them, without waking another one.
 //
-// Both methods return at once. done is false, and nothing happened, if they would have to wait for anything but the
-// processor. Otherwise err is the error that Read or Write of Backend would return.
-type Prompt interface {
+// Both methods return immediately. If they would have to wait for anything but the CPU, they do nothing and done is
+// false. Otherwise err is what Backend.Read or Backend.Write would return.
+type NonBlocking interface {
 	TryRead(p []byte, off int64) (done bool, err error)
 	TryWrite(p []byte, off int64) (done bool, err error)
 }
 
 // SpaceReporter is a Backend that knows the space of its thinly provisioned volume.
 type SpaceReporter interface {
-	// Space returns the bytes allocated to the volume, and the bytes that the shared pool still has for it. A
-	// negative value is unknown. Space begins no I/O and returns soon after ctx is done.
+	// Space returns the bytes allocated to the volume, and the bytes that the shared pool still has for it. A negative
+	// value means unknown. Space starts no I/O and returns soon after ctx is done.
 	Space(ctx context.Context) (used, available int64)
 }
 
-// Fencer is a Backend that can be fenced. Once done is called, no write can take effect whose context had ended
-// before Fence. done is called once, on any goroutine, perhaps before Fence returns. Fence does not block. A
-// Backend that is no Fencer has no writes that outlive their context.
+// Fencer is a Backend that can be fenced. Once done is called, no write whose context had ended before the call of
+// Fence can take effect. done is called once, on any goroutine, possibly before Fence returns. Fence does not block. A
+// Backend that is not a Fencer has no writes that outlive their context.
 type Fencer interface{ Fence(done func()) }
 
-// Sanitizer is a Backend that can make its whole volume unreadable. The operation belongs to the volume. It goes on
-// regardless of the command that started it, of the session, and of other backends of the volume.
+// Sanitizer is a Backend that can erase its whole volume. The operation belongs to the volume: it continues regardless
+// of the command that started it, the session, and other backends of the volume.
 type Sanitizer interface {
-	// Sanitizing returns the state of the volume. Every command calls it, so it returns at once.
+	// Sanitizing returns the state of the volume. Every command calls it, so it must not block.
 	Sanitizing() sanitize.Status
 
-	// Sanitize begins the operation o on the size bytes of the volume; done is closed when the operation has ended.
-	// ErrSanitizing says that an earlier operation still runs. ctx is the command's: it bounds the preparation.
+	// Sanitize starts the operation o on the size bytes of the volume. done is closed when it has ended. ErrSanitizing
+	// means that an earlier operation is still running. ctx is the command's, and limits only the preparation.
 	Sanitize(ctx context.Context, by reservation.Nexus, o sanitize.Order, size int64) (done <-chan struct{}, err error)
 
 	// ExitSanitize makes the volume usable again after Sanitizing reported a failure.
 	ExitSanitize(ctx context.Context, by reservation.Nexus) error
 }
 
-// Reserver is a Backend whose logical unit can be reserved. The
-// reservations belong to the logical unit, across all processes that serve it. Reserve and Reservations pass new
-// reservations to lu.Unit.SetReservations before they return.
+// Reserver is a Backend whose logical unit can be reserved. The reservations belong to the logical unit, across all
+// processes that serve it. Reserve and Reservations pass new reservations to lu.Unit.SetReservations before they
+// return.
 type Reserver interface {
-	// Reserve requests a change, which is in force when Reserve returns: the Backend then refuses access that the
-	// change took away. Ports of the request need not be set. The error is ErrAccessRevoked, ErrBusy, or that of ctx.
+	// Reserve requests a change, which is in effect when it returns: the Backend then rejects any access that the
+	// change revoked. The request's Ports need not be set. The error is ErrAccessRevoked, ErrBusy, or that of ctx.
 	Reserve(ctx context.Context, r *reservation.Request) (reservation.Status, error)
 
 	// Reservations returns the reservations that were in force at some time during the call. The error is
 	// ErrAccessRevoked, ErrBusy, or that of ctx.
 	Reservations(ctx context.Context) (*Reservations, error)
 
-	// Refresh reads the reservations and their mappings anew, unless newer ones than seen are already known. It
-	// returns soon, even if they can not be read. The error is ErrAccessRevoked, or nil.
+	// Refresh rereads the reservations and their mappings, unless newer ones than seen are already known. It returns
+	// soon even if they cannot be read. The error is ErrAccessRevoked or nil.
 	Refresh(ctx context.Context, seen *Reservations) error
 
 	// EndLegacy ends the SPC-2 reservation of a nexus (NexusLost). It does not block. Until the reservation has
 	// ended, Reserve and Reservations of this process wait for the same logical unit.
 	EndLegacy(r *reservation.Request)
 
-	// Reset tells other processes that the logical unit was reset (UnitReset). It calls done when no earlier
-	// command can take effect any more, through any process. done is called once, on any goroutine, perhaps before
-	// the return; it is not called if that is not known in time. Reset does not block; Reserve and Reservations
-	// wait as for EndLegacy.
+	// Reset notifies other processes that the logical unit was reset (UnitReset). It calls done when no earlier command
+	// can still take effect through any process. done is called once, on any goroutine, possibly before the return, or
+	// never if that is not known in time. Reset does not block. Reserve and Reservations wait for it as they do for
+	// EndLegacy.
 	Reset(r *reservation.Request, done func())
 }
 
-// Reservations are the reservations of a logical unit, with the access generation that belongs to them. Immutable.
+// Reservations are the reservations of a logical unit with their access generation. They are immutable.
 //
-// A command is bound to the access generation known here, and judged by the mapping too. So the mapping must be at
-// least as new as the generation. A caller with new mappings sets them first, and then their reservations. A
-// command reads the reservations first, and then the mapping.
+// A command is bound to this access generation, and is also checked against the mapping, so the mapping must be at
+// least as new as the generation. A writer therefore sets new mappings before their reservations, and a command reads
+// the reservations before the mapping.
 type Reservations struct {
 	Access uint64
-	// Rights is the last access generation that rose because of mappings, if those mappings did not come with it;
-	// else 0.
+	// Rights is the last access generation that was raised by a mapping change, if those mappings did not come with it,
+	// and otherwise 0.
 	Rights uint64
 	State  *reservation.State
 }

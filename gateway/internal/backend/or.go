@@ -10,8 +10,8 @@ import (
 // Or sets the bits of data at off. It uses CompareAndWrites of at most one Block each, so a concurrent write
 // through another path is never lost. A block that has all the bits already is not written.
 func Or(ctx context.Context, b Backend, buffers *Buffers, off int64, data []byte) error {
-	buf := buffers.take()
-	defer buffers.give(buf)
+	buf := buffers.get()
+	defer buffers.put(buf)
 	for len(data) > 0 {
 		// Pieces end where a Block does.
 		n := min(int64(len(data)), bufferSize-off%Block)
@@ -23,15 +23,15 @@ func Or(ctx context.Context, b Backend, buffers *Buffers, off int64, data []byte
 	return nil
 }
 
-// orWorkers bounds the CompareAndWrites of one Or that are on their way at once.
+// orWorkers limits the concurrent CompareAndWrites of one Or.
 const orWorkers = 16
 
-// or sets the bits of data on the volume at off. was is a buffer for the present content, as long as data.
+// or sets the bits of data on the volume at off. was is a buffer for the current content, as long as data.
 func or(ctx context.Context, b Backend, was, data []byte, off int64) error {
 	if err := b.Read(ctx, was, off); err != nil {
 		return err
 	}
-	// Block i of the volume from where off lies; the first and the last may be cut.
+	// Blocks are numbered from the one that contains off. The first and the last may be partial.
 	begin := off &^ (Block - 1)
 	blocks := (off + int64(len(data)) - begin + Block - 1) / Block
 	var next atomic.Int64

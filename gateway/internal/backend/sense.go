@@ -7,7 +7,7 @@ import (
 	"github.com/ashlar-storage/ashlar/gateway/internal/scsi/sense"
 )
 
-// codes has the errors that stand for one sense code.
+// codes lists the errors that map to a single sense code.
 var codes = []struct {
 	err  error
 	code sense.Code
@@ -21,8 +21,8 @@ var codes = []struct {
 	{ErrGone, sense.LogicalUnitNotSupported},
 }
 
-// SenseOf returns the sense code of an error. It returns NoSense if the answer depends on the command, and for an
-// unknown error.
+// SenseOf returns the sense code for an error. It returns NoSense if the code depends on the command or the error is
+// unknown.
 func SenseOf(err error) sense.Code {
 	for _, c := range codes {
 		if errors.Is(err, c.err) {

@@ -1,5 +1,4 @@
-// Package bufferpool lends buffers for the data of all sessions of a gateway, up to a limit. A borrowed buffer is a
-// loan, and counts its references.
+// Package bufferpool provides reference-counted data buffers to all sessions of a gateway, within one memory limit.
 package bufferpool
 
 import (
@@ -10,34 +9,34 @@ import (
 	"sync/atomic"
 )
 
-// Size classes of lent buffers: powers of two from SizeMin to SizeMax.
+// Buffer size classes: the powers of two from SizeMin to SizeMax.
 const (
 	minShift = 12 // 4 KiB
 	maxShift = 24 // 16 MiB
 	classes  = maxShift - minShift + 1
 
-	// SizeMin is the smallest buffer that a Pool lends, in bytes.
+	// SizeMin is the size of the smallest buffer, in bytes.
 	SizeMin = 1 << minShift
-	// SizeMax is the largest one.
+	// SizeMax is the size of the largest buffer, in bytes.
 	SizeMax = 1 << maxShift
 )
 
-// Pool is the memory for the data of all sessions of a gateway. It bounds lent buffers, not free ones: the
-// garbage collector reclaims unused buffers.
+// Pool is the memory for the data of all sessions of a gateway. It limits the buffers in use. Free buffers are left to
+// the garbage collector.
 //
-// The limit has two parts. Three quarters can be reserved for sessions: for unsolicited data, and for as much read
-// data. LendReserved draws on that reservation and never fails. Each session begins with a small place (see
-// Expect) and extends its reservation while it needs more.
+// Up to three quarters of the limit can be reserved by sessions, for unsolicited data and for the same amount of read
+// data. AcquireReserved draws on a reservation and never fails. Each session starts with a small base reservation (see
+// ReserveBases) and extends it as needed.
 //
-// The unreserved rest is for loans that the gateway can postpone, before it solicits data (R2T) or reads more of a
-// backend. There Lend fails at the limit, and Await queues for returned memory, first come, first served.
+// The unreserved memory is shared. It serves allocations that the gateway can postpone, before it solicits data (R2T)
+// or reads from a backend. TryAcquire fails at the limit, and Await queues for memory in FIFO order.
 //
-// Safe for concurrent use. A loan that is not at the limit takes no lock.
+// A Pool is safe for concurrent use. Below the limit, acquiring a buffer takes no lock.
 type Pool struct {
 	limit    int64
-	used     atomic.Int64 // reserved + lent with Lend, in bytes
-	reserved atomic.Int64 // of used, at most reservable
-	places   places
+	used     atomic.Int64 // reserved bytes plus shared bytes in use
+	reserved atomic.Int64 // the reserved part of used, at most reservable
+	bases    bases
 	free     [classes]sync.Pool
 
 	waiting atomic.Int32 // len(mu.queue), readable without the lock
@@ -47,23 +46,23 @@ type Pool struct {
 	}
 }
 
-// ErrLimit says that a reservation does not fit into the remaining memory.
+// ErrLimit means that a reservation does not fit in the remaining memory.
 var ErrLimit = errors.New("the gateway has no memory for another session")
 
-// New returns a pool that lends at most limit bytes at a time, counted in whole size classes.
+// New returns a pool that hands out at most limit bytes at a time, counted in whole size classes.
 func New(limit int64) *Pool {
 	p := &Pool{limit: limit}
-	p.places.spare = p.rest()
+	p.bases.spare = p.unreserved()
 	return p
 }
 
-// Used returns the bytes reserved by sessions and lent at this moment, and the limit.
+// Used returns the bytes that sessions have reserved or acquired, and the limit.
 func (p *Pool) Used() (used, limit int64) { return p.used.Load() - p.unused(), p.limit }
 
-// Free returns the bytes that are neither reserved nor lent.
+// Free returns the bytes that are neither reserved nor acquired.
 func (p *Pool) Free() int64 { return p.limit - p.used.Load() }
 
-// Waiting returns the number of sessions that queue for memory.
+// Waiting returns the number of sessions that are waiting for memory.
 func (p *Pool) Waiting() int { return int(p.waiting.Load()) }
 
 // classOf returns the size class for n bytes, 1 to SizeMax.
@@ -74,10 +73,10 @@ func classOf(n int) int {
 	return bits.Len(uint(n-1)) - minShift
 }
 
-// Size returns the bytes of a buffer for n bytes.
+// Size returns the size of the buffer that holds n bytes.
 func Size(n int) int64 { return 1 << (classOf(n) + minShift) }
 
-// charge takes n bytes from the limit and reports whether they were there.
+// charge counts n bytes against the limit and reports whether they fit.
 func (p *Pool) charge(n int64) bool {
 	if p.used.Add(n) <= p.limit {
 		return true
@@ -86,8 +85,8 @@ func (p *Pool) charge(n int64) bool {
 	return false
 }
 
-// Refund gives back n lent bytes and serves the queue of waiters. A Buffer calls it by itself. Other callers use
-// it for buffers whose holders are gone.
+// Refund returns n bytes of shared memory and serves the waiters. Buffer.Release calls it. Other callers use it for
+// buffers whose holders are gone.
 func (p *Pool) Refund(n int64) {
 	p.used.Add(-n)
 	if p.waiting.Load() > 0 {
@@ -95,8 +94,8 @@ func (p *Pool) Refund(n int64) {
 	}
 }
 
-// Reserve sets n bytes aside, or returns ErrLimit. A quarter of the limit can not be reserved: it is kept for
-// loans, so that existing sessions can go on.
+// Reserve reserves n bytes or returns ErrLimit. A quarter of the limit cannot be reserved. It stays shared, so that
+// existing sessions can make progress.
 func (p *Pool) Reserve(n int64) error {
 	if p.reserved.Add(n) > p.reservable() || !p.charge(n) {
 		p.reserved.Add(-n)
@@ -105,28 +104,28 @@ func (p *Pool) Reserve(n int64) error {
 	return nil
 }
 
-// Unreserve gives back n reserved bytes.
+// Unreserve releases n reserved bytes.
 func (p *Pool) Unreserve(n int64) {
 	p.reserved.Add(-n)
 	p.Refund(n)
 }
 
-// Lend returns a buffer of n bytes, 1 to SizeMax, with one reference. It returns nil if the limit is reached or
-// other sessions wait. The buffer still holds the bytes of its last user.
-func (p *Pool) Lend(n int) *Buffer {
+// TryAcquire returns a shared buffer of n bytes, 1 to SizeMax, with one reference. It returns nil if the limit is
+// reached or other sessions are waiting. The buffer is not zeroed.
+func (p *Pool) TryAcquire(n int) *Buffer {
 	if p.waiting.Load() > 0 || !p.charge(Size(n)) {
 		return nil
 	}
 	return p.take(n, true)
 }
 
-// LendReserved is Lend for memory that the caller reserved; it counts against no limit here.
-func (p *Pool) LendReserved(n int) *Buffer { return p.take(n, false) }
+// AcquireReserved is like TryAcquire for memory that the caller has reserved. It checks no limit and never fails.
+func (p *Pool) AcquireReserved(n int) *Buffer { return p.take(n, false) }
 
-// take gets a buffer from the class or makes one.
+// take reuses a buffer of the size class, or allocates one.
 func (p *Pool) take(n int, charged bool) *Buffer {
 	if n < 1 || n > SizeMax {
-		panic(fmt.Sprintf("bufferpool: loan of %d bytes", n))
+		panic(fmt.Sprintf("bufferpool: invalid buffer size %d", n))
 	}
 	c := classOf(n)
 	b, _ := p.free[c].Get().(*Buffer)
@@ -136,15 +135,15 @@ func (p *Pool) take(n int, charged bool) *Buffer {
 	b.charged = charged
 	b.len = n
 	if !b.refs.CompareAndSwap(0, 1) {
-		panic("bufferpool: lent buffer that is in use")
+		panic("bufferpool: acquired a buffer that is in use")
 	}
 	return b
 }
 
-// Waiter is one session's place in the queue for memory. Its zero value with Wake set is ready for use.
+// Waiter is a session's entry in the queue for memory. The zero value is ready to use once Wake is set.
 type Waiter struct {
-	// Wake is called once when the memory is there. It runs on the goroutine that gave memory back, under no lock of
-	// the pool; it must not block and must not call into a Session.
+	// Wake is called once when the memory has been granted. It runs on the goroutine that released memory, with no lock
+	// of the pool held. It must not block or call into a Session.
 	Wake func()
 
 	need   int
@@ -161,8 +160,8 @@ const (
 	waiterGranted
 )
 
-// Await queues w for n bytes. Once available, the bytes are kept for w and Wake is called, perhaps before Await
-// returns.
+// Await queues w for n bytes. Once they are available they are set aside for w and Wake is called, possibly before
+// Await returns.
 func (p *Pool) Await(w *Waiter, n int) {
 	p.mu.Lock()
 	if w.state != waiterIdle {
@@ -176,7 +175,7 @@ func (p *Pool) Await(w *Waiter, n int) {
 	p.serve()
 }
 
-// Granted returns the buffer that w waited for, or nil if it is not there yet.
+// Granted returns the buffer that w was waiting for, or nil if it has not been granted yet.
 func (p *Pool) Granted(w *Waiter) *Buffer {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -187,7 +186,7 @@ func (p *Pool) Granted(w *Waiter) *Buffer {
 	return p.take(w.need, true)
 }
 
-// Withdraw ends the wait of w and gives back memory that w was granted. It does nothing if w does not wait.
+// Withdraw cancels the wait of w and releases any memory that it was granted. It does nothing if w is not waiting.
 func (p *Pool) Withdraw(w *Waiter) {
 	p.mu.Lock()
 	was := w.state
@@ -225,8 +224,8 @@ func (p *Pool) serve() {
 	}
 }
 
-// Buffer is lent memory with a reference count. Every holder of a reference may read it. Only one party may write
-// at a time: the connection's reader while data comes in, or the task's executor while a backend is read.
+// Buffer is reference-counted memory from a Pool. Any holder of a reference may read it. There is one writer at a time:
+// the connection's reader while data arrives, or the task's goroutine during a backend read.
 type Buffer struct {
 	refs    atomic.Int32
 	pool    *Pool
@@ -236,13 +235,13 @@ type Buffer struct {
 	mem     []byte
 }
 
-// Bytes returns the lent bytes. They are valid until the caller's reference is released.
+// Bytes returns the buffer's content, which is valid until the caller releases its reference.
 func (b *Buffer) Bytes() []byte { return b.mem[:b.len:b.len] }
 
-// Len returns the number of lent bytes.
+// Len returns the length of Bytes.
 func (b *Buffer) Len() int { return b.len }
 
-// Charged returns the bytes for which the buffer counts against the limit: none if they were reserved.
+// Charged returns the bytes of shared memory that the buffer uses: 0 if it comes from a reservation.
 func (b *Buffer) Charged() int64 {
 	if b.charged {
 		return int64(len(b.mem))
@@ -258,7 +257,8 @@ func (b *Buffer) Retain() *Buffer {
 	return b
 }
 
-// Release drops a reference; the last one gives the memory back. It panics if there is none. Of a nil Buffer it does nothing.
+// Release drops a reference, and the last one frees the buffer. It panics if there is none, and does nothing if b is
+// nil.
 func (b *Buffer) Release() {
 	if b == nil {
 		return

@@ -18,7 +18,7 @@ func TestReservationsLeaveRoomForLoans(t *testing.T) {
 	if err := p.Reserve(1); !errors.Is(err, ErrLimit) {
 		t.Fatalf("more than three quarters are reserved: %v", err)
 	}
-	b := p.Lend(256 << 10)
+	b := p.TryAcquire(256 << 10)
 	if b == nil {
 		t.Fatal("the last quarter can not be lent")
 	}
@@ -33,11 +33,11 @@ func TestReservationsLeaveRoomForLoans(t *testing.T) {
 func TestPlaces(t *testing.T) {
 	const place, expected = 4 << 10, 20
 	p := New(1 << 20)
-	p.Expect(expected, place)
+	p.ReserveBases(expected, place)
 	if used, _ := p.Used(); used != 0 {
 		t.Errorf("%d bytes are used by nobody", used)
 	}
-	if !p.Roomy(0) || p.Roomy(512<<10) {
+	if !p.HasHeadroom(0) || p.HasHeadroom(512<<10) {
 		t.Error("half of the room is pending, or nothing is")
 	}
 	var extended int64
@@ -46,30 +46,30 @@ func TestPlaces(t *testing.T) {
 			extended += n
 		}
 	}
-	if p.Roomy(0) {
+	if p.HasHeadroom(0) {
 		t.Errorf("there is room beside %d bytes", extended)
 	}
 	var lent []*Buffer
-	for b := p.Lend(SizeMin); b != nil; b = p.Lend(SizeMin) {
+	for b := p.TryAcquire(SizeMin); b != nil; b = p.TryAcquire(SizeMin) {
 		lent = append(lent, b)
 	}
 	for i := range expected {
-		if n, err := p.Enter(); err != nil || n != place {
+		if n, err := p.AcquireBase(); err != nil || n != place {
 			t.Fatalf("session %d: %d bytes, %v", i, n, err)
 		}
 	}
-	if _, err := p.Enter(); !errors.Is(err, ErrLimit) {
+	if _, err := p.AcquireBase(); !errors.Is(err, ErrLimit) {
 		t.Errorf("a session more than expected, without memory: %v", err)
 	}
 	for _, b := range lent {
 		b.Release()
 	}
 	p.Unreserve(extended)
-	if _, err := p.Enter(); err != nil {
+	if _, err := p.AcquireBase(); err != nil {
 		t.Errorf("a session more than expected: %v", err)
 	}
 	for range expected + 1 {
-		p.Leave()
+		p.ReleaseBase()
 	}
 	if used, _ := p.Used(); used != 0 {
 		t.Errorf("%d bytes are left", used)
@@ -81,18 +81,18 @@ func TestPoolLimits(t *testing.T) {
 	if err := p.Reserve(512 << 10); err != nil {
 		t.Fatal(err)
 	}
-	a := p.Lend(256<<10 - 5)
-	b := p.Lend(256 << 10)
+	a := p.TryAcquire(256<<10 - 5)
+	b := p.TryAcquire(256 << 10)
 	if a == nil || b == nil || a.Len() != 256<<10-5 {
 		t.Fatal("loans within the limit fail")
 	}
-	if p.Lend(1) != nil {
+	if p.TryAcquire(1) != nil {
 		t.Fatal("a loan beyond the limit succeeds")
 	}
 	if err := p.Reserve(1); !errors.Is(err, ErrLimit) {
 		t.Fatalf("reservation beyond the limit: %v", err)
 	}
-	r := p.LendReserved(4096) // paid already
+	r := p.AcquireReserved(4096) // paid already
 	r.Release()
 	woken := 0
 	w, v := Waiter{Wake: func() { woken++ }}, Waiter{Wake: func() { woken += 10 }}
@@ -105,7 +105,7 @@ func TestPoolLimits(t *testing.T) {
 	if woken != 1 {
 		t.Fatalf("woken %d", woken)
 	}
-	if p.Lend(1) != nil {
+	if p.TryAcquire(1) != nil {
 		t.Fatal("a loan overtakes one that waits")
 	}
 	g := p.Granted(&w)
@@ -126,7 +126,7 @@ func TestPoolLimits(t *testing.T) {
 
 func TestPoolCounts(t *testing.T) {
 	p := New(1 << 20)
-	b := p.Lend(100)
+	b := p.TryAcquire(100)
 	b.Bytes()[0] = 1
 	b.Retain()
 	b.Release()
@@ -135,10 +135,10 @@ func TestPoolCounts(t *testing.T) {
 		t.Error("a free buffer is not poisoned")
 	}
 	for name, f := range map[string]func(){
-		"release": func() { c := New(1 << 20).Lend(1); c.Release(); c.Release() },
-		"retain":  func() { c := New(1 << 20).Lend(1); c.Release(); c.Retain() },
-		"size":    func() { p.LendReserved(SizeMax + 1) },
-		"zero":    func() { p.LendReserved(0) },
+		"release": func() { c := New(1 << 20).TryAcquire(1); c.Release(); c.Release() },
+		"retain":  func() { c := New(1 << 20).TryAcquire(1); c.Release(); c.Retain() },
+		"size":    func() { p.AcquireReserved(SizeMax + 1) },
+		"zero":    func() { p.AcquireReserved(0) },
 	} {
 		func() {
 			defer func() {
@@ -173,7 +173,7 @@ func TestPoolConcurrent(t *testing.T) {
 			w := Waiter{Wake: func() { wake <- struct{}{} }}
 			for i := range 300 {
 				n := 4096 << (i % 4)
-				b := p.Lend(n)
+				b := p.TryAcquire(n)
 				if b == nil {
 					p.Await(&w, n)
 					<-wake

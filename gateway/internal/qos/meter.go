@@ -1,7 +1,7 @@
-// Package qos counts the operations of volumes at a gateway.
+// Package qos meters the I/O of each volume on a gateway.
 //
-// An operation reads the clock twice and adds to four counters, without a lock. The counters only rise, so each reader
-// takes differences of its own.
+// An operation reads the clock twice and updates four counters, without a lock. The counters only increase, so each
+// reader computes its own differences.
 package qos
 
 import (
@@ -13,7 +13,7 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
-// Direction tells reads from operations that change a volume.
+// Direction distinguishes reads from operations that modify a volume.
 type Direction int
 
 // The directions.
@@ -22,7 +22,7 @@ const (
 	Write
 )
 
-// start is the begin of the meters' clock. The time since then takes one look at the monotonic clock.
+// start is the origin of the meters' clock. time.Since(start) reads only the monotonic clock.
 var start = time.Now()
 
 // Meter counts the operations of one volume.
@@ -47,13 +47,13 @@ func (m *Meter) End(began time.Duration, d Direction, bytes int) {
 	m.ended[d][latency.Bucket(took)].Add(1)
 }
 
-// Held adds the time for which an operation was held back.
+// Held adds the time for which an operation was throttled.
 func (m *Meter) Held(d time.Duration) { m.held.Add(int64(d)) }
 
-// Counts is the content of a Meter.
+// Counts is a snapshot of a Meter.
 type Counts struct {
 	Operations, Bytes [2]uint64 // by Direction
-	// Waiting is the number of operations under way.
+	// Waiting is the number of operations in flight.
 	Waiting    uint64
 	Took, Held time.Duration
 	Latencies  [latency.Buckets]uint64
@@ -77,7 +77,7 @@ func (m *Meter) counts() *Counts {
 	return c
 }
 
-// Since returns the counts of the time since before, which may be nil.
+// Since returns the difference between c and before, which may be nil.
 func (c Counts) Since(before *Counts) Counts {
 	if before == nil || before.Took > c.Took { // the volume has a new Meter
 		return c
@@ -93,7 +93,7 @@ func (c Counts) Since(before *Counts) Counts {
 	return c
 }
 
-// Meters has a Meter for each volume that a host has opened. The zero value has none.
+// Meters holds a Meter for each volume that a host has opened. The zero value is empty.
 type Meters struct {
 	mu  sync.Mutex
 	all map[layout.VolumeID]*Meter
@@ -114,7 +114,7 @@ func (ms *Meters) Of(id layout.VolumeID) *Meter {
 	return ms.all[id]
 }
 
-// Keep forgets the volumes that are not exported any more.
+// Keep removes the volumes that are no longer exported.
 func (ms *Meters) Keep(exported func(layout.VolumeID) bool) {
 	ms.mu.Lock()
 	defer ms.mu.Unlock()
@@ -139,7 +139,7 @@ func (ms *Meters) Counts() map[layout.VolumeID]*Counts {
 	return out
 }
 
-// Total returns Took and Latencies of all volumes together. It includes forgotten volumes, so it never falls.
+// Total returns Took and Latencies summed over all volumes. It includes removed volumes, so it never decreases.
 func (ms *Meters) Total() *Counts {
 	ms.mu.Lock()
 	defer ms.mu.Unlock()

@@ -2,9 +2,9 @@ package scsi
 
 import "github.com/ashlar-storage/ashlar/gateway/internal/scsi/sense"
 
-// executeAbsent answers a command to an unmapped LUN (SAM-5 5.11). INQUIRY reports the peripheral qualifier, and
-// REPORT LUNS is answered at LUN 0. REQUEST SENSE returns LOGICAL UNIT NOT SUPPORTED as data. All other commands
-// end with that sense code.
+// executeAbsent handles a command to an unmapped LUN (SAM-5 5.11). INQUIRY reports the peripheral qualifier, and REPORT
+// LUNS works at LUN 0. REQUEST SENSE returns LOGICAL UNIT NOT SUPPORTED as data. All other commands fail with that
+// sense code.
 func (n *Nexus) executeAbsent(c *Command) {
 	op, _ := allOperations.find(c.CDB)
 	if op == nil || len(c.CDB) < len(op.usage) || op.traits&ignoreUA == 0 {

@@ -28,15 +28,15 @@ func extent10(c *Command) extent { return extent{uint64(c.u32(2)), uint64(c.u16(
 func extent12(c *Command) extent { return extent{uint64(c.u32(2)), uint64(c.u32(6)), 6} }
 func extent16(c *Command) extent { return extent{c.u64(2), uint64(c.u32(10)), 10} }
 
-// blockDevice is the blocks of a logical unit as one initiator reaches them. Commands that read or write use it.
+// blockDevice is one initiator's access to the blocks of a logical unit. Commands that read or write use it.
 type blockDevice struct {
 	unit    *lu.Unit
 	backend backend.Backend
-	// prompt is backend, nil if backend is no Prompt.
-	prompt backend.Prompt
+	// nonBlocking is backend, or nil if it does not implement that interface.
+	nonBlocking backend.NonBlocking
 }
 
-// within checks that e lies in the logical unit, and ends c if not. An empty extent may begin right behind the last
+// within checks that e lies within the logical unit, and ends c if not. An empty extent may start just past the last
 // block.
 func (b *blockDevice) within(c *Command, e extent) bool {
 	total := b.unit.Blocks()

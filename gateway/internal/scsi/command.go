@@ -9,8 +9,8 @@ import (
 	"github.com/ashlar-storage/ashlar/gateway/internal/scsi/thirdparty"
 )
 
-// Command is one SCSI command and, after Nexus.Execute, its outcome. It is meant to be reused: Reset, fill in the
-// first part, Execute. A Command belongs to one goroutine at a time.
+// Command is one SCSI command and, after Nexus.Execute, its outcome. It is meant to be reused: call Reset, fill in the
+// input fields, call Execute. A Command is owned by one goroutine at a time.
 type Command struct {
 	// LUN is the command's logical unit number as on the wire.
 	LUN sam.LUN
@@ -21,16 +21,15 @@ type Command struct {
 	// DataOut holds all data that the initiator sent, at most its expected transfer length. Borrowed until Execute
 	// returns.
 	//
-	// A WRITE or WRITE AND VERIFY may find less data than its CDB announces. If DataOut is a whole number of
-	// logical blocks, the command writes these and ends with GOOD. Otherwise it writes nothing and answers ILLEGAL
-	// REQUEST, INVALID FIELD IN COMMAND INFORMATION UNIT (05/0E/03).
+	// A WRITE or WRITE AND VERIFY may have less data than its CDB announces. If DataOut is a whole number of logical
+	// blocks, the command writes those and ends with GOOD. Otherwise it writes nothing and fails with ILLEGAL REQUEST,
+	// INVALID FIELD IN COMMAND INFORMATION UNIT (05/0E/03).
 	//
-	// That is also the answer of other commands with missing data: those with a parameter list, WRITE SAME, COMPARE
-	// AND WRITE, and VERIFY. Bytes beyond the length in the CDB are ignored, except by WRITE SAME and COMPARE AND
-	// WRITE.
+	// Other commands with missing data fail the same way: those with a parameter list, WRITE SAME, COMPARE AND WRITE,
+	// and VERIFY. Bytes beyond the length in the CDB are ignored, except by WRITE SAME and COMPARE AND WRITE.
 	DataOut []byte
 
-	// MaxDataIn is the most data-in that the initiator takes, in bytes: its expected transfer length, or 0 when it
+	// MaxDataIn is the amount of data-in that the initiator accepts, in bytes: its expected transfer length, or 0 if it
 	// did not announce data-in. A READ reads no more than this from the Backend.
 	MaxDataIn int
 
@@ -45,10 +44,10 @@ type Command struct {
 	// Alloc and belongs to the caller.
 	DataIn []byte
 
-	// Transfer is the number of bytes that the command would have moved for an initiator that expects as much as
-	// the CDB asks. With the initiator's expected transfer length E the residual is: Transfer > E overflow of
-	// Transfer-E, Transfer < E underflow of E-Transfer. Data-in counts only when it was sent, data-out also when
-	// the command failed after its CDB was accepted.
+	// Transfer is the number of bytes that the command would have moved if the initiator expected as much as the CDB
+	// specifies. With the expected transfer length E, the residual is an overflow of Transfer-E if Transfer > E, and an
+	// underflow of E-Transfer if Transfer < E. Data-in counts only if it was sent. Data-out also counts if the command
+	// failed after its CDB was accepted.
 	Transfer uint64
 
 	unit     *lu.Unit   // the logical unit of LUN, from Execute on
@@ -56,9 +55,9 @@ type Command struct {
 	senseLen int
 	sense    [sense.Max]byte
 	aborted  error
-	again    bool   // judged by reservations that may have changed: the command begins anew
-	buffer   []byte // the buffer from Alloc, for a command that begins anew
-	// attention is the unit attention that the outcome reports, NoSense if it reports none. It has left its queue.
+	again    bool   // the reservations may have changed since they were checked: restart the command
+	buffer   []byte // the buffer from Alloc, kept for a restart
+	// attention is the unit attention that the outcome reports, or NoSense. It has been removed from its queue.
 	attention sense.Code
 	running   thirdparty.Running
 	small     [replyInline]byte
@@ -77,8 +76,8 @@ func (c *Command) Reset() {
 	c.Alloc = alloc
 }
 
-// Sense returns the sense data of CHECK CONDITION, at most SenseMax bytes, and nil for any other status. It is a
-// part of c, valid until c is used again.
+// Sense returns the sense data of a CHECK CONDITION, at most sense.Max bytes, or nil for any other status. It points
+// into c and is valid until c is reused.
 func (c *Command) Sense() []byte {
 	if c.senseLen == 0 {
 		return nil
@@ -94,8 +93,7 @@ func (c *Command) SenseCode() sense.Code {
 	return sense.CodeOf(c.sense[:c.senseLen])
 }
 
-// Fail makes CHECK CONDITION with fixed format sense data the outcome. It is for failures of the transport, which
-// the caller finds before Execute.
+// Fail sets the outcome to CHECK CONDITION with fixed format sense data. It is for failures that the transport detects.
 func (c *Command) Fail(code sense.Code) {
 	c.clearResult()
 	c.check(sense.Data{Code: code}, false)
@@ -135,8 +133,8 @@ func (c *Command) alloc(n int) []byte {
 	return c.buffer[:n]
 }
 
-// reply ends the command with data, cut to the CDB's allocation length and to MaxDataIn (SPC-4 4.2.5.6). data is
-// copied.
+// reply ends the command with a copy of data, truncated to the CDB's allocation length and to MaxDataIn (SPC-4
+// 4.2.5.6).
 func (c *Command) reply(data []byte, allocation uint64) {
 	if c.CDB[0] == opRequestSense {
 		c.noteAttention(sense.CodeOf(data))

@@ -22,7 +22,7 @@ func (c *Command) refuse(code sense.Code, field sense.Field) {
 
 // failBackend ends c because the Backend returned err. When ctx is done, c has no status.
 func (c *Command) failBackend(ctx context.Context, err error, writing bool) {
-	if c.trial == trialLater { // Try takes c back
+	if c.trial == trialLater { // Try resets c
 		return
 	}
 	if done := ctx.Err(); done != nil {

@@ -8,11 +8,11 @@ import (
 	"github.com/ashlar-storage/ashlar/gateway/internal/scsi/sense"
 )
 
-// lbaStatusMax bounds the descriptors of one answer, and so the calls to the Backend. The initiator continues from
+// lbaStatusMax limits the descriptors in one response, and thus the calls to the Backend. The initiator continues from
 // the end of the last descriptor.
 const lbaStatusMax = 128
 
-// lbaStatusReach bounds the bytes that one answer describes.
+// lbaStatusReach limits the bytes that one response describes.
 const lbaStatusReach = 1 << 30
 
 // getLBAStatus is GET LBA STATUS (SBC-3 5.5):
@@ -50,9 +50,9 @@ func getLBAStatus(ctx context.Context, a *attachment, c *Command) {
 	c.reply(p, allocation)
 }
 
-// lbaRun returns the number of logical blocks from lba on, and before end, that share one state, at least one. A
-// logical block is never in two backend.Blocks. So only a fault of the Backend could return a broken block,
-// which is rounded up.
+// lbaRun returns the number of consecutive logical blocks from lba, and before end, that have the same state: at least
+// one. A logical block never spans two backend.Blocks, so only a faulty Backend could return a partial block, which is
+// rounded up.
 func (b *blockDevice) lbaRun(ctx context.Context, lba, end uint64) (mapped bool, blocks uint64, err error) {
 	length := int64((end - lba) << b.unit.Shift())
 	mapped, run, err := b.backend.Allocated(ctx, int64(lba<<b.unit.Shift()), length)

@@ -21,8 +21,8 @@ func inquiry(_ context.Context, a *attachment, c *Command) {
 	}
 }
 
-// inquiryAbsent answers INQUIRY at a LUN without a logical unit. Such a LUN has no VPD pages. It returns the wrong
-// field of the CDB, if there is one.
+// inquiryAbsent handles INQUIRY at a LUN without a logical unit. Such a LUN has no VPD pages. It returns the invalid
+// field of the CDB, if any.
 func (n *Nexus) inquiryAbsent(c *Command, zero bool) (field sense.Field, bad bool) {
 	if c.CDB[1]&0x01 != 0 {
 		return sense.InCDB(1, 0), true

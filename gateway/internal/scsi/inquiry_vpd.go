@@ -14,7 +14,7 @@ var vpdPages = [...]byte{
 	vpd.PageThirdParty, vpd.PageBlockLimits, vpd.PageBlockCharacteristics, vpd.PageProvisioning,
 }
 
-// inquiryVPD answers INQUIRY with EVPD.
+// inquiryVPD handles INQUIRY with EVPD.
 func (a *attachment) inquiryVPD(c *Command, page byte, allocation uint64) {
 	id := a.unit.Config().Identity
 	p := vpd.Begin(c.small[:0], page)
@@ -44,9 +44,8 @@ func (a *attachment) inquiryVPD(c *Command, page byte, allocation uint64) {
 	c.reply(vpd.End(p), allocation)
 }
 
-// thresholdSet is log2 of the bytes of one threshold set resource (SBC-3 6.5.4). In this unit the remaining space
-// is counted when AttentionSpaceThreshold is established. The thresholds belong to the pool; an initiator can not
-// set them.
+// thresholdSet is log2 of the bytes of one threshold set resource (SBC-3 6.5.4), the unit in which space is reported
+// for AttentionSpaceThreshold. The thresholds belong to the pool, and an initiator cannot set them.
 const thresholdSet = 24
 
 // blockLimits returns the values of the Block Limits page. backend.Block is both the physical block and the

@@ -43,18 +43,7 @@ func (b *blockDevice) space(ctx context.Context) logSpace {
 	}
 }
 
-// Package logpage makes the log pages of a disk (SPC-4 7.3, SBC-4 6.4). It has no state.
-//
-//	page       DS(7)=1 SPF(6) CODE | SUBPAGE | LENGTH(2) | parameters
-//	parameter  CODE(2) | CONTROL=03h: a binary list, never saved | LENGTH | value
-//
-//	00     supported pages             00/FF  supported pages and subpages
-//	0C     logical block provisioning  0D     temperature
-//	2F     informational exceptions    nn/FF  the subpages of page nn
-//
-// A parameter of page 0C is a RESOURCE COUNT(4) in threshold sets, then SCOPE: 1 the logical unit's own, 2 shared.
-
-// Page codes.
+// Log page codes.
 const (
 	logSupported    = 0x00
 	logProvisioning = 0x0C
@@ -87,10 +76,9 @@ const (
 	scopeShared    = 0x02
 )
 
-// logFault names the wrong field of the CDB.
+// logFault identifies the invalid field of a LOG SENSE CDB.
 type logFault int
 
-// Faults.
 const (
 	logOK         logFault = iota
 	logBadPage             // PAGE CODE
@@ -98,7 +86,17 @@ const (
 	logBadPointer          // PARAMETER POINTER is beyond the last parameter
 )
 
-// appendLogPage appends a page with its parameters from pointer on.
+// appendLogPage appends a log page (SPC-4 7.3, SBC-4 6.4) with its parameters from pointer on.
+//
+//	page       DS(7)=1 SPF(6) CODE | SUBPAGE | LENGTH(2) | parameters
+//	parameter  CODE(2) | CONTROL=03h: a binary list, never saved | LENGTH | value
+//
+//	00     supported pages             00/FF  supported pages and subpages
+//	0C     logical block provisioning  0D     temperature
+//	2F     informational exceptions    nn/FF  the subpages of page nn
+//
+// A parameter of page 0C is a RESOURCE COUNT(4) in threshold sets, then SCOPE: 1 dedicated to the logical unit, 2
+// shared.
 func appendLogPage(p []byte, code, subpage byte, pointer uint16, space logSpace) ([]byte, logFault) {
 	if !isLogPage(code) {
 		return p, logBadPage
@@ -136,7 +134,8 @@ func isLogPage(code byte) bool {
 	return false
 }
 
-// appendLogSubpages lists (page, subpage) of one page, or with Supported of all. FFh is a subpage of every page.
+// appendLogSubpages lists (page, subpage) for one page, or for all pages if code is logSupported. FFh is a subpage of
+// every page.
 func appendLogSubpages(p []byte, code byte) []byte {
 	for _, c := range logPageCodes {
 		if code == logSupported || code == c {

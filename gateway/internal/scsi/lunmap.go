@@ -10,14 +10,14 @@ import (
 	"github.com/ashlar-storage/ashlar/gateway/internal/scsi/sam"
 )
 
-// Mapping puts a logical unit at a LUN.
+// Mapping maps a logical unit to a LUN.
 type Mapping struct {
 	LUN      uint16          // 0..LUNMax
 	Unit     *lu.Unit        // shared by all mappings of the volume
-	Backend  backend.Backend // the volume as this initiator reaches it; a comparable value, e.g. a pointer
-	ReadOnly bool            // writes answer 07/27/00
-	// Groups are the target port groups that lead to the logical unit, also through other gateways, with their
-	// states, by tag. If there are none, the nexus' own group is active/optimized. Not changed afterwards.
+	Backend  backend.Backend // this initiator's access to the volume; a comparable value, e.g. a pointer
+	ReadOnly bool            // writes fail with 07/27/00
+	// Groups are the target port groups of the logical unit, including those of other gateways, sorted by tag. If there
+	// are none, the nexus' own group is active/optimized. The slice must not be modified.
 	Groups []PortGroup
 }
 
@@ -30,7 +30,7 @@ type LUNMap struct {
 	}
 }
 
-// NewLUNMap makes a map; it may be empty.
+// NewLUNMap returns a map with the given mappings, which may be none.
 func NewLUNMap(mappings ...Mapping) (*LUNMap, error) {
 	sorted, err := sortMappings(mappings)
 	if err != nil {
@@ -42,13 +42,12 @@ func NewLUNMap(mappings ...Mapping) (*LUNMap, error) {
 	return m, nil
 }
 
-// Update replaces all mappings. Running commands go on, unless the Backend refuses them and they are judged again.
-// The caller aborts the commands of removed LUNs. Every nexus gets unit attentions on the logical units that it
-// keeps:
+// Update replaces all mappings. Running commands continue, unless the Backend rejects them and they are checked again.
+// The caller aborts the commands of removed LUNs. Every nexus gets unit attentions on the logical units that it keeps:
 //
 //   - REPORTED LUNS DATA HAS CHANGED (3F/0E), if the set of LUNs or the logical unit at a LUN changed;
 //   - MODE PARAMETERS CHANGED (2A/01), if the LUN became read-only or writable;
-//   - ASYMMETRIC ACCESS STATE CHANGED (2A/06), if a target port group came, went or changed its state;
+//   - ASYMMETRIC ACCESS STATE CHANGED (2A/06), if a target port group was added, removed or changed its state;
 //   - INQUIRY DATA HAS CHANGED (3F/03), if MULTIP changed with the groups.
 func (m *LUNMap) Update(mappings ...Mapping) error {
 	sorted, err := sortMappings(mappings)
@@ -77,7 +76,7 @@ func sortMappings(mappings []Mapping) ([]Mapping, error) {
 	for i, m := range sorted {
 		switch {
 		case m.LUN > sam.LUNMax:
-			return nil, fmt.Errorf("scsi: LUN %d is more than %d", m.LUN, sam.LUNMax)
+			return nil, fmt.Errorf("scsi: LUN %d exceeds %d", m.LUN, sam.LUNMax)
 		case m.Unit == nil || m.Backend == nil:
 			return nil, fmt.Errorf("scsi: LUN %d has no logical unit or no backend", m.LUN)
 		case i > 0 && sorted[i-1].LUN == m.LUN:

@@ -22,7 +22,7 @@ func modeSelect10(ctx context.Context, a *attachment, c *Command) {
 	a.modeSelect(ctx, c, int(c.u16(7)), true)
 }
 
-// modeSelect judges a parameter list of n bytes; ten marks a list of MODE SELECT(10).
+// modeSelect applies a parameter list of n bytes. ten is true for MODE SELECT(10).
 func (a *attachment) modeSelect(ctx context.Context, c *Command, n int, ten bool) {
 	modes, header := a.unit.Modes(), a.modeHeader()
 	reserver, ok := a.backend.(backend.Reserver)
@@ -57,7 +57,7 @@ func (a *attachment) modeSelect(ctx context.Context, c *Command, n int, ten bool
 			Nexus: a.nexus.config.Reservation, Action: reservation.ModeSelect, Settings: next, Save: sp,
 		})
 	case fault == nil:
-	case fault.Cut:
+	case fault.Truncated:
 		c.fail(sense.Data{Code: sense.ParameterListLengthError})
 	default:
 		c.refuse(sense.InvalidFieldInParameters, sense.InData(fault.At, fault.Bit))

@@ -18,7 +18,7 @@ import (
 type NexusConfig struct {
 	InitiatorPort string // port name, e.g. "iqn.1993-08.org.debian:01:abc,i,0x00023d000001"
 	InitiatorName string // device name, e.g. "iqn.1993-08.org.debian:01:abc"
-	// Reservation is the name of the nexus in reservations.
+	// Reservation identifies the nexus in reservations.
 	Reservation reservation.Nexus
 
 	TargetPort vpd.Port
@@ -30,7 +30,7 @@ type NexusConfig struct {
 	// TaskManagement has the functions of the transport, for REPORT SUPPORTED TASK MANAGEMENT FUNCTIONS.
 	TaskManagement sam.TaskManagement
 
-	// Copies is the copy manager of the gateway; nil: there is none, and third-party copies answer 05/55/03.
+	// Copies is the gateway's copy manager. If nil, third-party copies fail with 05/55/03.
 	Copies *thirdparty.Manager
 
 	// Aborted, if not nil, is called when another nexus resets a logical unit of this one. The commands of this
@@ -39,15 +39,14 @@ type NexusConfig struct {
 	Aborted func(lun sam.LUN, done func())
 }
 
-// Nexus is one I_T nexus: an initiator port that is logged in to a target port. Its methods may be called from any
-// goroutine.
+// Nexus is one I_T nexus: an initiator port that is logged in to a target port. It is safe for concurrent use.
 type Nexus struct {
 	config NexusConfig
 	peer   lu.Peer
 	luns   *LUNMap
 	view   atomic.Pointer[view] // replaced whole, under luns.mu
-	// operations are all commands, for REPORT SUPPORTED OPERATION CODES: the table itself can not refer to the
-	// table.
+	// operations is allOperations, for REPORT SUPPORTED OPERATION CODES. A direct reference from the table's own entry
+	// would be an initialization cycle.
 	operations *operationList
 }
 
@@ -61,7 +60,7 @@ type view struct {
 type listener struct {
 	lu.Listener
 	nexus   *Nexus
-	permit  atomic.Pointer[permit] // the nexus' rights under the reservations, as last judged
+	permit  atomic.Pointer[permit] // the nexus' cached rights under the reservations
 	results thirdparty.Results
 }
 
@@ -75,7 +74,7 @@ type attachment struct {
 	sanitizer backend.Sanitizer
 }
 
-// NewNexus joins a session to the logical units of luns. Close ends it.
+// NewNexus connects a session to the logical units of luns. Close disconnects it.
 func NewNexus(config NexusConfig, luns *LUNMap) *Nexus {
 	n := &Nexus{config: config, luns: luns, operations: allOperations}
 	n.peer = lu.Peer{Reservation: config.Reservation, Aborted: config.Aborted}
@@ -88,8 +87,8 @@ func NewNexus(config NexusConfig, luns *LUNMap) *Nexus {
 	return n
 }
 
-// Close ends the nexus: its unit attentions are gone and every LUN is absent. Commands that still run are not
-// awaited.
+// Close ends the nexus: its unit attentions are discarded and every LUN becomes absent. It does not wait for running
+// commands.
 func (n *Nexus) Close() {
 	n.luns.mu.Lock()
 	defer n.luns.mu.Unlock()
@@ -120,13 +119,11 @@ func (n *Nexus) Unit(lun sam.LUN) (unit *lu.Unit, backend backend.Backend, ok bo
 	return a.unit, a.backend, true
 }
 
-// ResetLogicalUnit performs a LOGICAL UNIT RESET on the device server. All nexuses get the unit attention 29/03,
-// and the other ones are told through Aborted. Nexuses of other processes are told too. The caller ends its own
-// commands first.
+// ResetLogicalUnit performs a LOGICAL UNIT RESET on the device server. All nexuses get unit attention 29/03, and the
+// others are notified through Aborted, as are the nexuses of other processes. The caller ends its own commands first.
 //
-// done is called once, on any goroutine, perhaps before the return, when none of the earlier commands can take
-// effect any more. It is not called if that remains unknown, or if lun is absent; in the latter case the return
-// value is false.
+// done is called once, on any goroutine, possibly before the return, when no earlier command can still take effect. It
+// is not called if that remains unknown, or if lun is absent, in which case the result is false.
 func (n *Nexus) ResetLogicalUnit(lun sam.LUN, done func()) bool {
 	a := n.lookup(lun)
 	if a == nil {
@@ -142,10 +139,10 @@ func (n *Nexus) ResetTarget(done func()) {
 }
 
 func (n *Nexus) reset(all []*attachment, code sense.Code, done func()) {
-	one := backend.After(2*len(all)+1, done)
+	one := backend.Countdown(2*len(all)+1, done)
 	for _, a := range all {
 		a.unit.Reset(&n.peer, code, one)
-		a.tellReset(one)
+		a.broadcastReset(one)
 	}
 	one()
 }
@@ -191,7 +188,7 @@ func (n *Nexus) remap(mappings []Mapping) {
 	}
 }
 
-// build makes the view of mappings, and keeps the listeners of unchanged logical units.
+// build builds the view of mappings, keeping the listeners of unchanged logical units.
 func (n *Nexus) build(mappings []Mapping, old *view) *view {
 	v := &view{
 		byLUN:  make(map[uint16]*attachment, len(mappings)),
@@ -199,7 +196,7 @@ func (n *Nexus) build(mappings []Mapping, old *view) *view {
 	}
 	for _, m := range mappings {
 		a := &attachment{blockDevice: blockDevice{unit: m.Unit, backend: m.Backend}, readOnly: m.ReadOnly, groups: m.Groups}
-		a.prompt, _ = m.Backend.(backend.Prompt)
+		a.nonBlocking, _ = m.Backend.(backend.NonBlocking)
 		a.sanitizer, _ = m.Backend.(backend.Sanitizer)
 		if len(a.groups) == 0 {
 			port := n.config.TargetPort
@@ -221,9 +218,9 @@ func (n *Nexus) build(mappings []Mapping, old *view) *view {
 	return v
 }
 
-// Execute runs c to its end in the calling goroutine and fills in its outcome. It returns nil if c has a Status. It
-// returns ctx's error if ctx ended first, or ErrReset: the command is then aborted, and no status may be sent. An
-// aborted command reports nothing, so its unit attention waits for the next command.
+// Execute runs c to completion on the calling goroutine and fills in its outcome. It returns nil if c has a Status. If
+// it returns the error of ctx or ErrReset, the command was aborted and no status may be sent. An aborted command
+// reports nothing, so its unit attention stays pending for the next command.
 func (n *Nexus) Execute(ctx context.Context, c *Command) error {
 	c.buffer = nil
 	c.clearResult()

@@ -12,12 +12,12 @@ import (
 type operation struct {
 	name string
 
-	// usage is the CDB usage data (SPC-4 6.35.3): the operation code, the service action if there is one, and a one
-	// for each supported bit. It is as long as the CDB; the last byte is CONTROL. A CDB with any other bit set is
-	// answered with 05/24/00. So an unsupported option needs no code: it is left out here.
+	// usage is the CDB usage data (SPC-4 6.35.3): the operation code, the service action if there is one, and a one for
+	// each supported bit. It is as long as the CDB; the last byte is CONTROL. A CDB with any other bit set fails with
+	// 05/24/00, so an unsupported option needs no code: it is just left out here.
 	usage []byte
 
-	// action says that byte 1 (bits 4..0) of usage is a service action.
+	// action is set if byte 1 (bits 4..0) of usage is a service action.
 	action bool
 
 	// ignored are obsolete bits of CDB byte 1 (FUA_NV, RARC, the LUN of SCSI-2) that some initiators still set.
@@ -71,7 +71,7 @@ const (
 
 // Class is the result of Classify.
 type Class struct {
-	// Blocking is set when the command may block in the Backend. Without it Execute answers at once, from memory.
+	// Blocking is set if the command may block in the Backend. Otherwise Execute serves it immediately from memory.
 	Blocking bool
 
 	// Writes is set when the command may change a volume or the reservations, so that its abort has to be fenced.
@@ -82,7 +82,7 @@ type Class struct {
 	Direction Direction
 }
 
-// Classify judges a command by its CDB alone. It is cheap, and never fails: an unknown CDB has the zero Class.
+// Classify classifies a command by its CDB alone. It is cheap and never fails: an unknown CDB has the zero Class.
 func Classify(cdb []byte) Class {
 	if len(cdb) == 0 {
 		return Class{}
@@ -112,7 +112,7 @@ func Name(cdb []byte) string {
 	return ""
 }
 
-// admit makes the checks that all commands share. It returns nil if a check ended the command.
+// admit does the checks that all commands share. It returns nil if a check ended the command.
 func (a *attachment) admit(c *Command) *operation {
 	op, known := allOperations.find(c.CDB)
 	switch {
@@ -151,13 +151,13 @@ func (a *attachment) admit(c *Command) *operation {
 	return op
 }
 
-// ready judges a command by rollbacks and by the state of a SANITIZE, and ends c if the command can not run.
+// ready checks a command against rollbacks and the state of a SANITIZE, and ends c if it cannot run.
 func (a *attachment) ready(c *Command, op *operation) bool {
 	if op.traits&(whileErased|ignoreUA) != 0 {
 		return true
 	}
-	if code := a.unit.Refusal(c.content); code != sense.NoSense {
-		a.Attentions.Drop(code) // it is told now
+	if code := a.unit.CheckContent(c.content); code != sense.NoSense {
+		a.Attentions.Drop(code) // it is reported now
 		c.fail(sense.Data{Code: code})
 		return false
 	}

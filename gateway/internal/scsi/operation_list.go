@@ -6,7 +6,7 @@ import (
 	"github.com/ashlar-storage/ashlar/gateway/internal/scsi/sense"
 )
 
-// operationList finds the commands of a table by their CDBs. It is immutable.
+// operationList is a table of operations, indexed by CDB. It is immutable.
 type operationList struct {
 	all     []operation
 	entries [256]*opcodeEntry
@@ -18,8 +18,7 @@ type opcodeEntry struct {
 	actions *[serviceActionMask + 1]*operation
 }
 
-// newOperationList indexes all; command returns the reported form of each. A table that contradicts itself is a programming
-// error.
+// newOperationList indexes all. It panics if two operations have the same code.
 func newOperationList(all []operation) *operationList {
 	x := &operationList{all: all}
 	for i := range all {
@@ -95,9 +94,8 @@ func (e *opcodeEntry) find(action uint16, anyAction bool) *operation {
 	return e.actions[action]
 }
 
-// BadBit returns the first set bit of cdb that c does not support, as byte and bit, 7 the most significant. ignored
-// are bits of byte 1 that may be set all the same. The last byte, CONTROL, is not judged. cdb is at least as long
-// as Usage.
+// badBit returns the first set bit of cdb that o neither supports nor ignores. The last byte, CONTROL, is not checked.
+// cdb must be at least as long as o.usage.
 func (o *operation) badBit(cdb []byte) (field sense.Field, bad bool) {
 	last := len(o.usage) - 1
 	wrong := cdb[1] &^ (o.usage[1] | o.ignored)

@@ -10,10 +10,10 @@ const (
 
 // Recommended command timeouts, seconds.
 const (
-	timeoutShort = 10 // answered from memory
+	timeoutShort = 10 // served from memory
 	timeoutStore = 60 // waits for the replicas
 
-	timeoutSanitize = 24 * 60 * 60 // goes over the whole volume
+	timeoutSanitize = 24 * 60 * 60 // covers the whole volume
 )
 
 // Bits of CDB byte 1 that are ignored; see operation.ignored.

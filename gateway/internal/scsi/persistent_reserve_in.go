@@ -28,7 +28,7 @@ func readFullStatus(ctx context.Context, a *attachment, c *Command) {
 	a.persistentReserveIn(ctx, c, encodeFullStatus)
 }
 
-// persistentReserveIn answers with the current reservations, encoded by data. They include changes through other
+// persistentReserveIn returns the current reservations, encoded by data. They include changes made through other
 // gateways.
 func (a *attachment) persistentReserveIn(ctx context.Context, c *Command, data func(*reservation.State) []byte) {
 	reserver, ok := a.backend.(backend.Reserver)
@@ -48,7 +48,7 @@ func (a *attachment) persistentReserveIn(ctx context.Context, c *Command, data f
 	c.reply(data(now.State), uint64(c.u16(7)))
 }
 
-// prInHeader is PRGENERATION and ADDITIONAL LENGTH, which ends patches.
+// prInHeader appends PRGENERATION and ADDITIONAL LENGTH, which prInFinish fills in.
 func prInHeader(p []byte, s *reservation.State) []byte {
 	p = binary.BigEndian.AppendUint32(p, s.Generation)
 	return append(p, 0, 0, 0, 0)
@@ -85,8 +85,8 @@ const (
 	atpC  = 0x04 // ALL_TG_PT is supported
 	ptplC = 0x01 // persistence through a loss of power is supported
 	tmv   = 0x80 // the type mask is valid
-	// allowCommands 011b: TEST UNIT READY is for everybody; MODE SENSE, REPORT SUPPORTED OPERATION CODES and their like
-	// are, under a write exclusive reservation.
+	// allowCommands 011b: TEST UNIT READY is allowed for everybody, and MODE SENSE, REPORT SUPPORTED OPERATION CODES
+	// and similar commands are allowed under a write exclusive reservation.
 	allowCommands = 0x30
 	ptplA         = 0x01 // persistence is active
 

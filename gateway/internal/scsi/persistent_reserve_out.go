@@ -40,7 +40,7 @@ func persistentReserveOut(ctx context.Context, a *attachment, c *Command) {
 	a.reserve(ctx, c, reserver, r)
 }
 
-// parameterError returns the sense code for an error of package prwire.
+// parameterError returns the sense code for an error of parsePROut.
 func parameterError(err error) sense.Code {
 	switch {
 	case errors.Is(err, errPROutLength):
@@ -75,30 +75,7 @@ func (a *attachment) reserve(ctx context.Context, c *Command, reserver backend.R
 	}
 }
 
-// Package prwire is the wire format of PERSISTENT RESERVE IN and OUT (SPC-4 6.15, 6.16) and of the TransportIDs of iSCSI
-// (SPC-4 7.6.4.6). It is only a codec: package storage/reservation gives the fields their meaning.
-//
-// The parameter list of PERSISTENT RESERVE OUT, but for REGISTER AND MOVE:
-//
-//	0  RESERVATION KEY(8) | 8  SERVICE ACTION RESERVATION KEY(8) | 16 obsolete(4)
-//	20 SPEC_I_PT(3) ALL_TG_PT(2) APTPL(0) | 21 reserved | 22 obsolete(2)
-//	24 LENGTH(4) | 28 TransportIDs                         with SPEC_I_PT only
-//
-// and that of REGISTER AND MOVE:
-//
-//	0  RESERVATION KEY(8) | 8  SERVICE ACTION RESERVATION KEY(8) | 16 reserved
-//	17 UNREG(1) APTPL(0) | 18 RELATIVE TARGET PORT IDENTIFIER(2) | 20 LENGTH(4) | 24 TransportID
-//
-// A TransportID of iSCSI, padded with zeroes to a multiple of 4 and of at least 24 bytes:
-//
-//	0  FORMAT(7..6) PROTOCOL IDENTIFIER(3..0) = 5 | 1 reserved | 2 ADDITIONAL LENGTH(2) | 4 name 00 …
-//
-// where name is that of an initiator device (format 00b) or of a port: "NAME,i,0x" and 12 hexadecimal digits (format 01b).
-//
-// Data from an initiator is bounded before it is parsed: a name by nameMax, a list by TransportIDsMax, and each by
-// the received bytes.
-
-// Limits of a parameter list.
+// Limits of a PERSISTENT RESERVE OUT parameter list.
 const (
 	// prOutLength is the length of a parameter list without TransportIDs, in bytes.
 	prOutLength = 24
@@ -110,13 +87,28 @@ const (
 
 // Errors of a parameter list, with their sense codes.
 var (
-	errPROutLength         = errors.New("prwire: parameter list length")           // 05/1A/00
-	errPROutField          = errors.New("prwire: field of the parameter list")     // 05/26/00
-	errTooManyTransportIDs = errors.New("prwire: too many TransportIDs in a list") // 05/55/04
+	errPROutLength         = errors.New("scsi: invalid parameter list length")       // 05/1A/00
+	errPROutField          = errors.New("scsi: invalid field in the parameter list") // 05/26/00
+	errTooManyTransportIDs = errors.New("scsi: too many TransportIDs in a list")     // 05/55/04
 )
 
-// parsePROut takes the parameter list of PERSISTENT RESERVE OUT into r, which has Nexus, Action, Scope and Type. p is exactly
-// as long as the CDB says, and borrowed.
+// parsePROut decodes the parameter list of PERSISTENT RESERVE OUT into r, whose Nexus, Action, Scope and Type are
+// already set. p has exactly the length in the CDB and is not retained. Package storage/reservation gives the fields
+// their meaning.
+//
+// For all service actions except REGISTER AND MOVE, the list is:
+//
+//	0  RESERVATION KEY(8) | 8  SERVICE ACTION RESERVATION KEY(8) | 16 obsolete(4)
+//	20 SPEC_I_PT(3) ALL_TG_PT(2) APTPL(0) | 21 reserved | 22 obsolete(2)
+//	24 LENGTH(4) | 28 TransportIDs                         with SPEC_I_PT only
+//
+// For REGISTER AND MOVE:
+//
+//	0  RESERVATION KEY(8) | 8  SERVICE ACTION RESERVATION KEY(8) | 16 reserved
+//	17 UNREG(1) APTPL(0) | 18 RELATIVE TARGET PORT IDENTIFIER(2) | 20 LENGTH(4) | 24 TransportID
+//
+// Input is bounded before it is parsed: a name by iscsiNameMax, a list by transportIDsMax, and both by the bytes
+// received.
 func parsePROut(p []byte, r *reservation.Request) error {
 	if len(p) < prOutLength || len(p) > prOutMax {
 		return errPROutLength
@@ -136,7 +128,7 @@ func parsePROut(p []byte, r *reservation.Request) error {
 	return nil
 }
 
-// parseInitiators takes the TransportIDs of SPEC_I_PT.
+// parseInitiators decodes the TransportIDs of SPEC_I_PT.
 func parseInitiators(p []byte, r *reservation.Request) error {
 	if len(p) < prOutLength+4 || uint64(binary.BigEndian.Uint32(p[prOutLength:])) != uint64(len(p)-prOutLength-4) {
 		return errPROutLength

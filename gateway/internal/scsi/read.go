@@ -10,7 +10,7 @@ func read10(ctx context.Context, a *attachment, c *Command) { a.read(ctx, c, ext
 func read12(ctx context.Context, a *attachment, c *Command) { a.read(ctx, c, extent12(c)) }
 func read16(ctx context.Context, a *attachment, c *Command) { a.read(ctx, c, extent16(c)) }
 
-// read reads e straight into the caller's buffer, but no more than the initiator takes.
+// read reads e directly into the caller's buffer, up to what the initiator accepts.
 func (b *blockDevice) read(ctx context.Context, c *Command, e extent) {
 	if !b.transferable(c, e) {
 		return

@@ -10,11 +10,11 @@ import (
 // READ DEFECT DATA(10), READ DEFECT DATA(12) (SBC-3 5.17, 5.18). A replicated volume has neither a primary nor a
 // grown defect list: both are empty in every format.
 
-// defectFormats is the number of DEFECT LIST FORMAT values that the standard gives a meaning; the last two are the
-// vendor's and reserved.
+// defectFormats is the number of DEFECT LIST FORMAT values that the standard defines. The other two are vendor-specific
+// and reserved.
 const defectFormats = 6
 
-// readDefectData10 answers reserved, PLISTV(4) GLISTV(3) FORMAT(2..0), LENGTH(2).
+// readDefectData10 returns: reserved, PLISTV(4) GLISTV(3) FORMAT(2..0), LENGTH(2).
 func readDefectData10(_ context.Context, a *attachment, c *Command) {
 	if c.CDB[2]&7 >= defectFormats {
 		c.refuse(sense.InvalidFieldInCDB, sense.InCDB(2, 2))
@@ -23,8 +23,8 @@ func readDefectData10(_ context.Context, a *attachment, c *Command) {
 	c.reply(append(c.small[:0], 0, c.CDB[2]&0x1F, 0, 0), uint64(c.u16(7)))
 }
 
-// readDefectData12 answers reserved, PLISTV(4) GLISTV(3) FORMAT(2..0), GENERATION CODE(2), LENGTH(4). Only the
-// ADDRESS DESCRIPTOR INDEX 0 is valid.
+// readDefectData12 returns: reserved, PLISTV(4) GLISTV(3) FORMAT(2..0), GENERATION CODE(2), LENGTH(4). Only ADDRESS
+// DESCRIPTOR INDEX 0 is valid.
 func readDefectData12(_ context.Context, a *attachment, c *Command) {
 	switch {
 	case c.CDB[1]&7 >= defectFormats:

@@ -15,12 +15,12 @@ func reportLUNs(_ context.Context, a *attachment, c *Command) {
 	}
 }
 
-// reportLUNsHeader is the length of the list header. The least allowed allocation length is twice that.
+// reportLUNsHeader is the length of the list header. The minimum allocation length is twice that.
 const reportLUNsHeader = 8
 
-// replyLUNs answers REPORT LUNS. SELECT REPORT 00h and 02h list every mapped LUN. 01h lists the well known logical
-// units, of which there are none. replyLUNs clears REPORTED LUNS DATA HAS CHANGED on all of them. It returns the
-// wrong field of the CDB, if there is one.
+// replyLUNs handles REPORT LUNS. SELECT REPORT 00h and 02h list every mapped LUN and clear REPORTED LUNS DATA HAS
+// CHANGED on all of them. 01h lists the well known logical units, of which there are none. It returns the invalid field
+// of the CDB, if any.
 func (n *Nexus) replyLUNs(c *Command) (field sense.Field, bad bool) {
 	selectReport, allocation := c.CDB[2], c.u32(6)
 	if selectReport > 2 {

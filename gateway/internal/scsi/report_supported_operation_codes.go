@@ -7,8 +7,14 @@ import (
 	"github.com/ashlar-storage/ashlar/gateway/internal/scsi/sense"
 )
 
-// reportSupportedOperationCodes is REPORT SUPPORTED OPERATION CODES (SPC-4 6.35), made from the command table. RCTD
-// adds a command timeouts descriptor to each command.
+// reportSupportedOperationCodes is REPORT SUPPORTED OPERATION CODES (SPC-4 6.35), generated from the command table.
+// RCTD adds a command timeouts descriptor to each command.
+//
+//	all commands  LENGTH(4) { OPCODE  0  SERVICE ACTION(2)  0  CTDP(1) SERVACTV(0)  CDB LENGTH(2)  [timeouts(12)] }...
+//	one command   0  CTDP(7) SUPPORT(2..0)  CDB SIZE(2)  CDB USAGE DATA  [timeouts(12)]
+//	timeouts      000A  0  COMMAND SPECIFIC  NOMINAL(4)  RECOMMENDED(4)
+//
+// NOMINAL COMMAND PROCESSING TIMEOUT is not reported. RECOMMENDED COMMAND TIMEOUT is in seconds.
 func reportSupportedOperationCodes(_ context.Context, a *attachment, c *Command) {
 	rctd, option, opcode, action := c.CDB[2]&0x80 != 0, c.CDB[2]&7, c.CDB[3], c.u16(4)
 	p, ok := a.nexus.operations.appendReport(c.small[:0], option, opcode, action, rctd)
@@ -18,14 +24,6 @@ func reportSupportedOperationCodes(_ context.Context, a *attachment, c *Command)
 	}
 	c.reply(p, uint64(c.u32(6)))
 }
-
-// Package opcodes encodes the data of REPORT SUPPORTED OPERATION CODES (SPC-4 6.35). It has no state.
-//
-//	all commands  LENGTH(4) { OPCODE  0  SERVICE ACTION(2)  0  CTDP(1) SERVACTV(0)  CDB LENGTH(2)  [timeouts(12)] }...
-//	one command   0  CTDP(7) SUPPORT(2..0)  CDB SIZE(2)  CDB USAGE DATA  [timeouts(12)]
-//	timeouts      000A  0  COMMAND SPECIFIC  NOMINAL(4)  RECOMMENDED(4)
-//
-// NOMINAL COMMAND PROCESSING TIMEOUT is not told, RECOMMENDED COMMAND TIMEOUT is in seconds.
 
 // Values of REPORTING OPTIONS (SPC-4 6.35.1).
 const (

@@ -10,7 +10,7 @@ import (
 // taskReportLength is the length of the data with REPD, in bytes.
 const taskReportLength = 16
 
-// reportSupportedTaskManagementFunctions is REPORT SUPPORTED TASK MANAGEMENT FUNCTIONS (SPC-4 6.36). It answers 4
+// reportSupportedTaskManagementFunctions is REPORT SUPPORTED TASK MANAGEMENT FUNCTIONS (SPC-4 6.36). It returns 4
 // bytes, or 16 with REPD, without timeouts.
 func reportSupportedTaskManagementFunctions(_ context.Context, a *attachment, c *Command) {
 	allocation := c.u32(6)

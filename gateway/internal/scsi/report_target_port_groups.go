@@ -8,7 +8,7 @@ import (
 )
 
 // reportTargetPortGroups is REPORT TARGET PORT GROUPS (SPC-4 6.37), with or without the extended header. The states
-// come with the mapping. A host can not set them, so there is no SET TARGET PORT GROUPS.
+// come with the mapping. A host cannot set them, so there is no SET TARGET PORT GROUPS.
 func reportTargetPortGroups(_ context.Context, a *attachment, c *Command) {
 	format := c.CDB[1] >> 5
 	if format > portGroupsExtended {
@@ -24,21 +24,14 @@ const tpgsImplicit = 1
 // multiPort reports whether the logical unit has more than one target port.
 func (a *attachment) multiPort() bool { return len(a.groups) > 1 }
 
-// Package alua encodes the data of REPORT TARGET PORT GROUPS (SPC-4 6.37). It has no state.
-//
-//	length only   LENGTH(4) { group }...
-//	extended      LENGTH(4) FORMAT(6..4)=001b  IMPLICIT TRANSITION TIME  0(2) { group }...
-//	group         PREF(7) STATE(3..0)  supported states  GROUP(2)  0  STATUS CODE  vendor  PORT COUNT { 0(2) PORT(2) }...
-//
-// A group here has one port. LENGTH counts the bytes behind it, the time is in seconds.
-
-// AccessState is an asymmetric access state (SPC-4 5.15.2.4). There is no state of transition: a state changes at once.
+// AccessState is an asymmetric access state (SPC-4 5.15.2.4). There is no transitioning state, because states change
+// instantly.
 type AccessState byte
 
 // The states.
 const (
 	ActiveOptimized    AccessState = 0x0 // active/optimized: the path to use
-	ActiveNonOptimized AccessState = 0x1 // active/non-optimized: does all the same
+	ActiveNonOptimized AccessState = 0x1 // active/non-optimized: serves the same commands
 	Unavailable        AccessState = 0x3 // takes no commands for the volume
 )
 
@@ -51,8 +44,8 @@ const (
 	portGroupsExtended   = 1
 )
 
-// transitionTime is how long a host waits for a change of states that it sees under way, in seconds. With 0 a host
-// uses a default of its own (Linux: 60 s).
+// transitionTime is how long a host waits for a state change in progress, in seconds. With 0, a host uses its own
+// default (Linux: 60 s).
 const transitionTime = 10
 
 // PortGroup is one target port group with its one port.
@@ -62,7 +55,13 @@ type PortGroup struct {
 	State AccessState
 }
 
-// appendPortGroups appends the data for groups in a format, LengthOnly or Extended.
+// appendPortGroups appends the parameter data of REPORT TARGET PORT GROUPS in the given format:
+//
+//	length only   LENGTH(4) { group }...
+//	extended      LENGTH(4) FORMAT(6..4)=001b  IMPLICIT TRANSITION TIME  0(2) { group }...
+//	group         PREF(7) STATE(3..0)  supported states  GROUP(2)  0  STATUS CODE  vendor  PORT COUNT { 0(2) PORT(2) }...
+//
+// Each group has one port. LENGTH counts the bytes after it, and the time is in seconds.
 func appendPortGroups(p []byte, groups []PortGroup, format byte) []byte {
 	start := len(p)
 	p = append(p, 0, 0, 0, 0)

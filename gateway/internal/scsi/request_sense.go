@@ -7,9 +7,9 @@ import (
 	"github.com/ashlar-storage/ashlar/gateway/internal/scsi/sense"
 )
 
-// requestSense is REQUEST SENSE (SPC-4 6.39). Each CHECK CONDITION carries its own sense data. So this command
-// reports the oldest unit attention and clears it, or else the progress of a SANITIZE, or else NOT READY during a rollback, or else NO SENSE. DESC
-// selects the descriptor format.
+// requestSense is REQUEST SENSE (SPC-4 6.39). Each CHECK CONDITION carries its own sense data, so this command reports
+// the first of: the oldest unit attention, which it clears; the progress of a SANITIZE; NOT READY during a rollback; NO
+// SENSE. DESC selects the descriptor format.
 func requestSense(_ context.Context, a *attachment, c *Command) {
 	if code, ok := a.Attentions.Take(); ok {
 		c.replySense(sense.Data{Code: code})
@@ -21,7 +21,7 @@ func requestSense(_ context.Context, a *attachment, c *Command) {
 			return
 		}
 	}
-	c.replySense(sense.Data{Code: a.unit.Refusal(a.unit.Content())})
+	c.replySense(sense.Data{Code: a.unit.CheckContent(a.unit.Content())})
 }
 
 // replySense sends d as data-in, in the format that the CDB's DESC bit selects.

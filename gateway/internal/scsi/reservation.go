@@ -10,15 +10,17 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/reservation"
 )
 
-// ErrReset is the outcome of a command that another process's reset of the logical unit aborted: it gets no status.
+// ErrReset is returned for a command that was aborted by a logical unit reset through another process. The command gets
+// no status.
 var ErrReset = errors.New("scsi: the logical unit was reset through another process")
 
-// permits judges a command by the known reservations, and returns them as seen; nil before SetReservations.
+// permits checks a command against the known reservations, which it returns as seen. They are nil before
+// SetReservations.
 func (a *attachment) permits(op *operation, c *Command) (seen *backend.Reservations, ok bool) {
 	return a.allows(reservationClass(c.CDB, op.traits&writes != 0))
 }
 
-// allows judges commands of a class.
+// allows is like permits for a class of commands.
 func (a *attachment) allows(class reservation.Class) (seen *backend.Reservations, ok bool) {
 	seen = a.unit.Reservations()
 	if seen == nil || !seen.State.Restricts() {
@@ -41,15 +43,16 @@ func (a *attachment) current() *attachment {
 	return now
 }
 
-// perform runs an admitted command if the reservations and the mapping allow it. Before it refuses a command that
-// uses the Backend, it reads the reservations anew, because they may have been released through another gateway.
+// perform runs an admitted command if the reservations and the mapping allow it. Before it rejects a command that uses
+// the Backend, it refreshes the reservations, because they may have been released through another gateway.
 //
-// The command is bound to the state by which it was judged, even if nothing was reserved: a reservation may have
-// been made since. If the Backend refuses the command for that reason, it is judged again, by the new state.
+// The command is bound to the state that it was checked against, even if nothing was reserved, because a reservation
+// may have been made since. If the Backend rejects the command for that reason, it is checked again against the new
+// state.
 func (a *attachment) perform(ctx context.Context, op *operation, c *Command) {
 	for asked := false; ; {
 		seen, ok := a.permits(op, c)
-		now := a.current() // after the reservations: see Reservations
+		now := a.current() // after the reservations; see backend.Reservations
 		if now == nil {
 			a.nexus.executeAbsent(c)
 			return
@@ -68,7 +71,7 @@ func (a *attachment) perform(ctx context.Context, op *operation, c *Command) {
 			c.Status = sam.StatusReservationConflict
 			return
 		}
-		if !a.ready(c, op) || op.traits&writes != 0 && !a.writable(c) { // as in the seen state, or later
+		if !a.ready(c, op) || op.traits&writes != 0 && !a.writable(c) { // at least as new as seen
 			return
 		}
 		bound := ctx
@@ -87,16 +90,16 @@ func (a *attachment) perform(ctx context.Context, op *operation, c *Command) {
 			c.failBackend(ctx, err, false)
 			return
 		}
-		if a.overtaken(c, seen) {
+		if a.interrupted(c, seen) {
 			return
 		}
 	}
 }
 
-// overtaken ends a command that must not begin anew. Since the command was judged by seen, another process has
-// reset the logical unit, or preempted the nexus and aborted its commands. If the command surely preceded the
-// answer to a reset, it is aborted. Otherwise it may have been sent after the answer, so it reports the event.
-func (a *attachment) overtaken(c *Command, seen *backend.Reservations) bool {
+// interrupted ends a command that must not restart because, since it was checked against seen, another process has
+// reset the logical unit, or preempted the nexus and aborted its commands. If the command is certain to have preceded
+// the response to a reset, it is aborted. Otherwise it may have been sent after that response, so it reports the event.
+func (a *attachment) interrupted(c *Command, seen *backend.Reservations) bool {
 	now := a.unit.Reservations()
 	if seen == nil || now == seen {
 		return false

@@ -2,8 +2,9 @@ package scsi
 
 import "github.com/ashlar-storage/ashlar/storage/reservation"
 
-// Package conflict classifies commands for reservations. It follows the tables of conflicts in SPC-4 (table 65) and
-// SBC-3 (table 13), by operation code and service action.
+// reservationClass returns the class of a supported command with a complete CDB, following the conflict tables of SPC-4
+// (table 65) and SBC-3 (table 13). A command that is not listed is Write if it writes to the volume, and otherwise
+// Read.
 //
 //	           a nexus that is neither holder nor registered    registered, types 5 to 8
 //	class      write exclusive      exclusive access            (holders may do everything)
@@ -11,15 +12,12 @@ import "github.com/ashlar-storage/ashlar/storage/reservation"
 //	Query      +                    +                           +
 //	Read       +                    conflict                    +
 //	Write      conflict             conflict                    +
-
-// reservationClass returns the class of a supported command with a complete CDB. A command outside the lists is Write if it
-// writes to the volume, else Read.
 func reservationClass(cdb []byte, writes bool) reservation.Class {
 	action := cdb[1] & 0x1F
 	switch cdb[0] {
 	case 0x03, 0x12, 0x25, 0x4D, 0xA0: // REQUEST SENSE, INQUIRY, READ CAPACITY(10), LOG SENSE, REPORT LUNS
 		return reservation.Free
-	case 0x16, 0x17, 0x56, 0x57, 0x5F: // RESERVE, RELEASE, PERSISTENT RESERVE OUT: judged by the state itself
+	case 0x16, 0x17, 0x56, 0x57, 0x5F: // RESERVE, RELEASE, PERSISTENT RESERVE OUT: the state machine decides
 		return reservation.Free
 	case 0x00, 0x5E: // TEST UNIT READY, PERSISTENT RESERVE IN
 		return reservation.Query

@@ -8,8 +8,8 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/reservation"
 )
 
-// RESERVE and RELEASE of SPC-2 (7.21, 7.24), for the whole logical unit. Third parties, extents and long identifiers, long
-// obsolete, are refused by the table.
+// RESERVE and RELEASE of SPC-2 (7.21, 7.24), for the whole logical unit. The table rejects the long-obsolete third
+// parties, extents and long identifiers.
 
 func reserveUnit(ctx context.Context, a *attachment, c *Command) {
 	a.legacy(ctx, c, reservation.LegacyReserve)
@@ -45,9 +45,9 @@ func (a *attachment) endLegacy() {
 	}
 }
 
-// tellReset tells other processes, which have nexuses of their own, of a reset of the logical unit. done is as for
-// Reserver.Reset. The reset ends any SPC-2 reservation.
-func (a *attachment) tellReset(done func()) {
+// broadcastReset notifies other processes, which have their own nexuses, of a logical unit reset. done is as for
+// backend.Reserver.Reset. The reset ends any SPC-2 reservation.
+func (a *attachment) broadcastReset(done func()) {
 	r, ok := a.backend.(backend.Reserver)
 	now := a.unit.Reservations()
 	if !ok || now == nil {

@@ -76,8 +76,8 @@ func sanitizeExitFailure(ctx context.Context, a *attachment, c *Command) {
 	}
 }
 
-// sanitized judges a command by the state of the volume's last SANITIZE, and ends c if the command can not run.
-// After a failure another SANITIZE may run.
+// sanitized checks a command against the state of the volume's last SANITIZE, and ends c if it cannot run. After a
+// failure, another SANITIZE may run.
 func (a *attachment) sanitized(c *Command, op *operation) bool {
 	if a.sanitizer == nil {
 		return true
@@ -93,7 +93,7 @@ func (a *attachment) sanitized(c *Command, op *operation) bool {
 	return false
 }
 
-// sanitizeSense returns the sense data for a command that can not run because of s, which is not Idle.
+// sanitizeSense returns the sense data for a command that cannot run because of s, which is not Idle.
 func sanitizeSense(s sanitize.Status) sense.Data {
 	if s.State == sanitize.Failed {
 		return sense.Data{Code: sense.SanitizeFailed}

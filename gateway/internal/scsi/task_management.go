@@ -1,7 +1,6 @@
 package scsi
 
-// The parts of task management functions for the device server, SAM-5 section 7. The transport handles the
-// commands.
+// The device server's part of the task management functions (SAM-5 section 7). The transport aborts the commands.
 
 import (
 	"github.com/ashlar-storage/ashlar/gateway/internal/scsi/sam"
@@ -18,9 +17,9 @@ func (n *Nexus) PendingAttention(lun sam.LUN) (code sense.Code, waiting int) {
 	return sense.NoSense, 0
 }
 
-// Untold reverts the outcome of a command that was aborted after Execute had ended, so that the initiator never
-// learns of it. If the command reported a unit attention, that condition waits for the next command.
-func (n *Nexus) Untold(c *Command) {
+// RestoreAttention is called for a command that was aborted after Execute returned, so that the initiator never sees
+// its outcome. If the outcome reported a unit attention, that condition becomes pending again.
+func (n *Nexus) RestoreAttention(c *Command) {
 	code := c.attention
 	c.attention = sense.NoSense
 	if a := n.lookup(c.LUN); a != nil && code != sense.NoSense {
@@ -28,8 +27,8 @@ func (n *Nexus) Untold(c *Command) {
 	}
 }
 
-// ResetNexus performs an I_T NEXUS RESET on the device server. Every logical unit of the nexus has the unit
-// attention 29/07 for it, and no other. Other nexuses are not affected. The caller ends its commands first.
+// ResetNexus performs an I_T NEXUS RESET on the device server. On every logical unit, unit attention 29/07 replaces the
+// nexus' pending ones. Other nexuses are not affected. The caller ends its commands first.
 func (n *Nexus) ResetNexus() {
 	for _, a := range n.view.Load().sorted {
 		a.Attentions.Reset(sense.AttentionNexusLoss)

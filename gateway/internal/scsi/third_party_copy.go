@@ -15,13 +15,13 @@ import (
 
 // Shared code of EXTENDED COPY, POPULATE TOKEN and WRITE USING TOKEN. Package thirdparty does the work.
 
-// FenceElsewhere fences the command's writes to other logical units than its own, such as those of EXTENDED COPY.
-// It calls done as a Fencer does. Call it after the context of Execute was ended, from any goroutine, while
-// Execute runs or after it.
+// FenceElsewhere fences the command's writes to logical units other than its own, such as those of EXTENDED COPY. It
+// calls done as a backend.Fencer does. Call it from any goroutine after canceling the context of Execute, whether or
+// not Execute has returned.
 func (c *Command) FenceElsewhere(done func()) { c.running.Fence(done) }
 
-// copyBackend adapts the Backend of an attachment to package thirdparty. Each access is judged like a command of its
-// own. The reservations and the SANITIZE state of this logical unit count, not those of the one that received the
+// copyBackend adapts the Backend of an attachment to package thirdparty. Each access is checked like a command of its
+// own, against the reservations and the SANITIZE state of this logical unit rather than the one that received the
 // command.
 type copyBackend struct {
 	a *attachment
@@ -30,19 +30,19 @@ type copyBackend struct {
 }
 
 func (m copyBackend) Read(ctx context.Context, p []byte, off int64) error {
-	return m.judged(ctx, reservation.Read, func(ctx context.Context) error { return m.a.backend.Read(ctx, p, off) })
+	return m.checked(ctx, reservation.Read, func(ctx context.Context) error { return m.a.backend.Read(ctx, p, off) })
 }
 
 func (m copyBackend) Write(ctx context.Context, p []byte, off int64) error {
-	return m.judged(ctx, reservation.Write, func(ctx context.Context) error { return m.a.backend.Write(ctx, p, off) })
+	return m.checked(ctx, reservation.Write, func(ctx context.Context) error { return m.a.backend.Write(ctx, p, off) })
 }
 
 func (m copyBackend) Zero(ctx context.Context, off, length int64) error {
-	return m.judged(ctx, reservation.Write, func(ctx context.Context) error { return m.a.deallocate(ctx, off, length) })
+	return m.checked(ctx, reservation.Write, func(ctx context.Context) error { return m.a.deallocate(ctx, off, length) })
 }
 
 func (m copyBackend) Allocated(ctx context.Context, off, length int64) (allocated bool, run int64, err error) {
-	err = m.judged(ctx, reservation.Read, func(ctx context.Context) error {
+	err = m.checked(ctx, reservation.Read, func(ctx context.Context) error {
 		var err error
 		allocated, run, err = m.a.backend.Allocated(ctx, off, length)
 		return err
@@ -50,22 +50,22 @@ func (m copyBackend) Allocated(ctx context.Context, off, length int64) (allocate
 	return allocated, run, err
 }
 
-// protectedError says that a volume became write-protected, with the code of attachment.protection.
+// protectedError reports that a volume became write-protected, with the code from attachment.protection.
 type protectedError struct{ code sense.Code }
 
 func (protectedError) Error() string { return "scsi: write protected" }
 
-// judged makes one access, if the reservations and the mapping allow it, bound to their state; see
-// attachment.perform. The SANITIZE state and the write protection are read after that state. So they are as in that
-// state, or later.
-func (m copyBackend) judged(ctx context.Context, class reservation.Class, access func(context.Context) error) error {
+// checked performs one access if the reservations and the mapping allow it, bound to their state; see
+// attachment.perform. The SANITIZE state and the write protection are read after that state, so they are at least as
+// new.
+func (m copyBackend) checked(ctx context.Context, class reservation.Class, access func(context.Context) error) error {
 	reserver, _ := m.a.backend.(backend.Reserver)
 	for asked := false; ; {
 		seen, ok := m.a.allows(class)
 		if s := m.a.sanitizer; s != nil && s.Sanitizing().State != sanitize.Idle {
 			return backend.ErrSanitizing
 		}
-		if m.a.unit.Refusal(m.content) != sense.NoSense {
+		if m.a.unit.CheckContent(m.content) != sense.NoSense {
 			return backend.ErrRollback
 		}
 		now := m.a.current()

@@ -20,13 +20,18 @@ const (
 	transportHeader, additionalMin = 4, 20
 	// iscsiNameMax is the longest iSCSI name, in bytes (RFC 7143 section 4.2.7.2).
 	iscsiNameMax = 223
-	// isidMark stands between the name and the ISID of a port.
+	// isidMark separates the name and the ISID of a port.
 	isidMark = ",i,0x"
 	// additionalMax is the longest ADDITIONAL LENGTH: a port's name with its zero, padded.
 	additionalMax = (iscsiNameMax + len(isidMark) + 12 + 1 + 3) &^ 3
 )
 
-// appendTransportID appends the TransportID of n's initiator port, or of its initiator device if n is for any port of it.
+// appendTransportID appends the iSCSI TransportID (SPC-4 7.6.4.6) of n's initiator port, or of its initiator device if
+// n matches any port. It is padded with zeroes to a multiple of 4 and at least 24 bytes:
+//
+//	0  FORMAT(7..6) PROTOCOL IDENTIFIER(3..0) = 5 | 1 reserved | 2 ADDITIONAL LENGTH(2) | 4 name 00 …
+//
+// name is that of an initiator device (format 00b) or of a port: "NAME,i,0x" and 12 hexadecimal digits (format 01b).
 func appendTransportID(p []byte, n reservation.Nexus) []byte {
 	start := len(p)
 	format := byte(formatPort)

@@ -7,8 +7,8 @@ import (
 	"github.com/ashlar-storage/ashlar/gateway/internal/scsi/sense"
 )
 
-// unmap is UNMAP (SBC-3 5.28). All descriptors are checked before the first one is carried out. Unmapped ranges
-// read as zeroes.
+// unmap is UNMAP (SBC-3 5.28). All descriptors are validated before the first one is executed. Unmapped ranges read as
+// zeroes.
 func unmap(ctx context.Context, a *attachment, c *Command) {
 	n := int(c.u16(7))
 	if n == 0 {
@@ -48,8 +48,8 @@ const (
 //	0 UNMAP DATA LENGTH(2)  2 BLOCK DESCRIPTOR DATA LENGTH(2)  4 reserved(4)  8 { LBA(8) BLOCKS(4) reserved(4) }...
 type unmapList []byte
 
-// parseUnmapList takes the descriptors from a parameter list of at least Header bytes. An incomplete one at
-// the end is ignored, as the standard says.
+// parseUnmapList returns the descriptors of a parameter list of at least unmapHeader bytes. An incomplete one at the
+// end is ignored, as the standard requires.
 func parseUnmapList(list []byte) unmapList {
 	n := min(int(binary.BigEndian.Uint16(list[2:])), len(list)-unmapHeader)
 	return unmapList(list[unmapHeader : unmapHeader+n-n%unmapDescriptorLength])
@@ -60,8 +60,8 @@ func (l unmapList) at(i int) extent {
 	return extent{lba: binary.BigEndian.Uint64(d), blocks: uint64(binary.BigEndian.Uint32(d[8:]))}
 }
 
-// check judges all descriptors. most bounds the sum of their blocks, and capacity is that of the logical unit. For a
-// wrong list it returns the sense code, and the byte of the parameter list where the wrong field begins.
+// check validates all descriptors. most limits the sum of their blocks, and capacity is that of the logical unit. For
+// an invalid list it returns the sense code and the offset of the invalid field in the parameter list.
 func (l unmapList) check(descriptors int, most, capacity uint64) (at int, code sense.Code) {
 	count := len(l) / unmapDescriptorLength
 	if count > descriptors {
@@ -80,8 +80,8 @@ func (l unmapList) check(descriptors int, most, capacity uint64) (at int, code s
 	return 0, sense.NoSense
 }
 
-// runs calls do for the runs of the list in its order until do returns false. Adjacent descriptors are one run. So
-// logical blocks that are shorter than the unit of allocation free that unit also when they come one by one.
+// runs calls do for each run of the list, in order, until do returns false. Adjacent descriptors are merged into one
+// run, so that logical blocks smaller than the allocation unit free that unit even when they are listed one by one.
 func (l unmapList) runs(do func(extent) bool) {
 	var run extent
 	for i := range len(l) / unmapDescriptorLength {

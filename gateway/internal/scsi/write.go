@@ -6,8 +6,8 @@ import (
 	"github.com/ashlar-storage/ashlar/gateway/internal/scsi/sense"
 )
 
-// WRITE(6), WRITE(10), WRITE(12), WRITE(16) (SBC-3 5.33 to 5.36). GOOD means that the data are on stable storage,
-// so DPO and FUA are accepted and change nothing.
+// WRITE(6), WRITE(10), WRITE(12), WRITE(16) (SBC-3 5.33 to 5.36). GOOD means that the data is on stable storage, so DPO
+// and FUA are accepted and change nothing.
 
 func write6(ctx context.Context, a *attachment, c *Command)  { a.write(ctx, c, extent6(c)) }
 func write10(ctx context.Context, a *attachment, c *Command) { a.write(ctx, c, extent10(c)) }

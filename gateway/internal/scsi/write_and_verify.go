@@ -20,8 +20,8 @@ func writeAndVerify16(ctx context.Context, a *attachment, c *Command) {
 	a.writeAndVerify(ctx, c, extent16(c))
 }
 
-// writeAndVerify writes, then reads the written blocks back. With BYTCHK 0 they must be readable, with 1 equal.
-// Other values are not for this command.
+// writeAndVerify writes the blocks and reads them back. With BYTCHK 0 they must be readable, and with 1 equal. Other
+// values are invalid for this command.
 func (b *blockDevice) writeAndVerify(ctx context.Context, c *Command, e extent) {
 	mode := c.bytchk()
 	if mode > bytchkCompare {

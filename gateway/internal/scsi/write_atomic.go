@@ -7,9 +7,9 @@ import (
 )
 
 // writeAtomic16 is WRITE ATOMIC(16) (SBC-4 5.45), which writes all of its data or nothing. Limits.MaxAtomic is the
-// longest transfer, the alignment and the granularity. So a transfer is exactly one unit, which the store writes at
-// once and which never crosses a chunk. The table refuses ATOMIC BOUNDARY, which would allow several units.
-// Incomplete data is not written.
+// maximum length, the alignment and the granularity, so a transfer is exactly one unit, which never crosses a chunk and
+// which the store writes atomically. The table rejects ATOMIC BOUNDARY, which would allow several units. Incomplete
+// data is not written.
 func writeAtomic16(ctx context.Context, a *attachment, c *Command) {
 	e := extent{lba: c.u64(2), blocks: uint64(c.u16(12)), length: 12}
 	if !a.within(c, e) || e.blocks == 0 {

@@ -12,17 +12,17 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// attacher asks the active metaserver for epochs.
+// attacher requests epochs from the active metaserver.
 type attacher struct {
 	node    metav1.NodeClient
 	gateway func() uint64
 }
 
-// attachAttempt bounds one request; the command that waits for the answer repeats the request as long as it lives.
+// attachAttempt limits one request. The waiting command retries until it ends.
 const attachAttempt = 10 * time.Second
 
-// Attach implements volume.Attacher. It returns volume.ErrAccessRevoked if the metaserver refuses the initiator:
-// its entry is gone, or too many names have used the volume.
+// Attach implements volume.Attacher. It returns volume.ErrAccessRevoked if the metaserver rejects the initiator because
+// its access list entry is gone or too many names have used the volume.
 func (a *attacher) Attach(ctx context.Context, id layout.VolumeID, initiator string, had, seen layout.Epoch) (volume.Attachment, error) {
 	for {
 		attempt, cancel := context.WithTimeout(ctx, attachAttempt)
@@ -46,7 +46,7 @@ func (a *attacher) Attach(ctx context.Context, id layout.VolumeID, initiator str
 	}
 }
 
-// Number implements volume.Attacher. A metaserver of an earlier release does not know the call and refuses it.
+// Number implements volume.Attacher. Metaservers of earlier releases do not implement the call and reject it.
 func (a *attacher) Number(ctx context.Context, id layout.VolumeID, initiator string) (volume.Attachment, error) {
 	reply, err := a.node.Number(ctx, &metav1.NumberRequest{Gateway: a.gateway(), Volume: uint64(id), Initiator: initiator})
 	return volume.Attachment{Initiator: layout.InitiatorID(reply.GetInitiatorId()), Epoch: layout.Epoch(reply.GetEpoch())}, err

@@ -13,36 +13,36 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/volume"
 )
 
-// volumeBackend is a volume as one initiator reaches it: the backend of a logical unit for all sessions of that initiator.
-// Its volume.Handle manages the initiator's path through tenancies: see package volume.
+// volumeBackend is one initiator's access to a volume, shared by all its sessions. Its volume.Handle manages the
+// initiator's path and epochs; see package volume.
 //
-// A command is served under an epoch only if its initiator has proven, while that epoch was there, that it still
-// wants the command (backend.Proof). So a command that waited in a socket of a hung gateway, and was given up, does
-// not take the path back.
+// A command is served under an epoch only if its initiator has shown, after the epoch was issued, that it still wants
+// the command (backend.Proof). An abandoned command that sat in the socket of a hung gateway therefore cannot take the
+// path back.
 type volumeBackend struct {
 	owner *backends
 	backendKey
-	// erasure and meter belong to the volume; all backends of the volume share them.
-	erasure *erasure
-	meter   *qos.Meter
+	// sanitize and meter are shared by all backends of the volume.
+	sanitize *sanitizeState
+	meter    *qos.Meter
 
-	// uses counts the users of the backend. At 0, place is its element of backends.unused, if it is kept. Both are
-	// guarded by owner.mu.
+	// uses is the reference count. While it is 0 and the backend is cached, place is its element in backends.unused.
+	// Both are guarded by owner.mu.
 	uses  int
 	place *list.Element
 
-	// refreshing is a token; its holder may read the reservations anew.
+	// refreshing is a semaphore that admits one refresh of the reservations at a time.
 	refreshing chan struct{}
 
 	mu struct {
 		sync.Mutex
 		access layout.AccessGeneration
-		// refreshes counts the refreshes of the reservations that were begun.
+		// refreshes counts the refreshes that have started.
 		refreshes uint64
-		// handle is nil once the backend has left the table.
+		// handle is nil once the backend has been removed from the table.
 		handle *volume.Handle
-		// over is the error of every command once the backend has left the table, nil before.
-		over error
+		// closeErr is the error of every command once the backend has been removed from the table, and nil before.
+		closeErr error
 	}
 }
 
@@ -52,11 +52,11 @@ var (
 	_ backend.Reserver = (*volumeBackend)(nil)
 )
 
-// open returns the handle.
+// open returns the handle, or the error that the backend was closed with.
 func (b *volumeBackend) open() (*volume.Handle, error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	return b.mu.handle, b.mu.over
+	return b.mu.handle, b.mu.closeErr
 }
 
 // Read implements backend.Backend.
@@ -68,13 +68,13 @@ func (b *volumeBackend) Read(ctx context.Context, p []byte, off int64) error {
 	defer b.meter.End(b.meter.Begin(), qos.Read, len(p))
 	whole := len(p) &^ (sector - 1)
 	if err := h.ReadAt(ctx, p[:whole], off); err != nil || whole == len(p) {
-		return outcome(err, off)
+		return backendError(err, off)
 	}
-	// The initiator takes less than a sector of the rest.
+	// The initiator asked for only part of the last sector.
 	var last [sector]byte
 	off += int64(whole)
 	if err := h.ReadAt(ctx, last[:], off); err != nil {
-		return outcome(err, off)
+		return backendError(err, off)
 	}
 	copy(p[whole:], last[:])
 	return nil
@@ -90,7 +90,7 @@ func (b *volumeBackend) Write(ctx context.Context, p []byte, off int64) error {
 		return err
 	}
 	defer b.meter.End(b.meter.Begin(), qos.Write, len(p))
-	return outcome(h.WriteAt(ctx, p, off), off)
+	return backendError(h.WriteAt(ctx, p, off), off)
 }
 
 // Unmap implements backend.Backend.
@@ -100,7 +100,7 @@ func (b *volumeBackend) Unmap(ctx context.Context, off, length int64) error {
 		return err
 	}
 	defer b.meter.End(b.meter.Begin(), qos.Write, 0)
-	return outcome(h.Discard(ctx, off, length), off)
+	return backendError(h.Discard(ctx, off, length), off)
 }
 
 // CompareAndWrite implements backend.Backend.
@@ -118,11 +118,12 @@ func (b *volumeBackend) CompareAndWrite(ctx context.Context, off int64, compare,
 	if errors.As(err, &mis) {
 		return mis.Offset, nil
 	}
-	return -1, outcome(err, off)
+	return -1, backendError(err, off)
 }
 
-// allocationStep is the length of the first request of Allocated, in bytes: one chunk of the default size. Each next request is
-// twice as long, up to allocationStepMax. So neither many short runs nor one long run cost many needless requests to chunks.
+// allocationStep is the length of the first request of Allocated, in bytes: one chunk of the default size. Each further
+// request is twice as long, up to allocationStepMax, which keeps the number of chunk requests low both for many short
+// runs and for one long run.
 const (
 	allocationStep    = layout.DefaultChunkSize
 	allocationStepMax = 64 * allocationStep
@@ -140,10 +141,10 @@ func (b *volumeBackend) Allocated(ctx context.Context, off, length int64) (bool,
 		n := min(step, length-run)
 		runs, err := h.Allocation(ctx, off+run, n)
 		if err != nil {
-			return false, 0, outcome(err, off+run)
+			return false, 0, backendError(err, off+run)
 		}
 		if len(runs) == 0 {
-			return false, 0, fmt.Errorf("volumes: no allocation of %d bytes at %d", n, off+run)
+			return false, 0, fmt.Errorf("volumes: no allocation status for %d bytes at %d", n, off+run)
 		}
 		if run == 0 {
 			allocated = runs[0].Allocated
@@ -158,8 +159,8 @@ func (b *volumeBackend) Allocated(ctx context.Context, off, length int64) (bool,
 	return allocated, run, nil
 }
 
-// outcome translates an error of the store into an error that package scsi has sense data for.
-func outcome(err error, off int64) error {
+// backendError converts an error of the store to one of package backend, which maps to sense data.
+func backendError(err error, off int64) error {
 	switch {
 	case err == nil:
 		return nil
@@ -182,7 +183,7 @@ func (b *volumeBackend) Fence(done func()) {
 	b.mu.Lock()
 	h := b.mu.handle
 	b.mu.Unlock()
-	one := backend.After(2, done)
+	one := backend.Countdown(2, done)
 	b.owner.reserver.inflight.Fence(b.backendKey, one)
 	if h == nil {
 		one()
@@ -191,30 +192,31 @@ func (b *volumeBackend) Fence(done func()) {
 	h.Fence(b.owner.fences.begin(b.volume, one)) // calls it with no lock held
 }
 
-// update applies a changed placement, and the access generation of the reservations.
+// update applies a new placement and the access generation of the reservations.
 func (b *volumeBackend) update(v State) {
 	b.mu.Lock()
 	if b.mu.handle != nil {
 		b.mu.handle.SetMap(v.Placement)
 	}
 	b.mu.Unlock()
-	b.judged(v.Reservations)
+	b.adoptAccess(v.Reservations)
 }
 
-// rest is called when the last session has ended. It reports whether the handle has an epoch, or a number, for the initiator to
-// return to. The epoch is in doubt from now on: this gateway would not notice if another one took the path.
-func (b *volumeBackend) rest() bool {
+// idle is called when the last session has ended. It reports whether the handle has an epoch or an epoch number that a
+// returning initiator can reuse. The epoch needs confirmation from now on, because this gateway would not notice if
+// another one took the path.
+func (b *volumeBackend) idle() bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return b.mu.handle != nil && b.mu.handle.Doubt()
 }
 
-// end fails all commands from now on, including those under way. The handle fails them with cause, and later
-// commands fail with over, the equivalent in package scsi.
-func (b *volumeBackend) end(cause, over error) {
+// close fails all running and future commands. The handle fails running commands with cause. Later ones fail with
+// closeErr, its equivalent in package backend.
+func (b *volumeBackend) close(cause, closeErr error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	b.mu.over = over
+	b.mu.closeErr = closeErr
 	if b.mu.handle != nil {
 		b.mu.handle.Revoke(cause)
 		b.mu.handle = nil

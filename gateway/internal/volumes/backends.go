@@ -15,17 +15,17 @@ import (
 	"go.uber.org/zap"
 )
 
-// backendKey names a backend.
+// backendKey identifies a backend.
 type backendKey struct {
 	volume    layout.VolumeID
 	initiator string
 }
 
-// backends is the table of backends, one per volume and initiator. It holds all backends that sessions use. It also keeps
-// some unused ones that have a tenancy, or a number for one, so that a returning initiator goes on with its epoch.
+// backends is the table of backends, one per volume and initiator. Besides those that sessions are using, it caches
+// unused ones that have an epoch or an epoch number, so that a returning initiator keeps its epoch.
 //
-//	Open ──► in use ── last Release ──► unused, at most unusedMax ── one more ──► dropped
-//	            ▲                          │          (a backend without an epoch or a number is dropped at once)
+//	Open ──► in use ── last Release ──► unused, at most unusedMax ── evicted ──► dropped
+//	            ▲                          │          (a backend without an epoch or a number is dropped immediately)
 //	            └────────── Open ──────────┘
 //
 // Lock order: backends.mu, volumeBackend.mu, then the lock of a volume.Handle.
@@ -33,61 +33,61 @@ type backends struct {
 	client *volume.Client
 	// reserver changes and reads reservations.
 	reserver *reserver
-	// unusedMax bounds the backends that no session uses.
+	// unusedMax limits the cached backends that no session uses.
 	unusedMax int
 	// moves counts the paths that came back from other gateways.
 	moves moves
-	// newProof makes the proof of a tenancy.
+	// newProof returns the liveness check for a new epoch.
 	newProof func() volume.Proof
-	// awake is the proof of commands that need no epoch.
-	awake awakeProof
-	// erasures carries out the SANITIZE commands.
-	erasures *erasures
-	fences   fences
-	// Meters count the operations of hosts.
+	// hangProof is the liveness check for commands that need no epoch.
+	hangProof hangProof
+	// sanitizer runs the SANITIZE commands.
+	sanitizer *sanitizer
+	fences    fences
+	// Meters count host I/O.
 	Meters qos.Meters
-	// space is the metaserver's last report on the volumes; nil before the first.
+	// space is the metaserver's latest space report, or nil before the first.
 	space atomic.Pointer[map[layout.VolumeID]volumeSpace]
 
 	mu struct {
 		sync.Mutex
 		volumes map[layout.VolumeID]State
 		open    map[backendKey]*volumeBackend
-		// unused are the *volumeBackend of open that no session uses, the most recently used at the end.
+		// unused lists the *volumeBackend entries of open that no session uses, most recently used last.
 		unused list.List
 	}
 }
 
-// unusedMax is the number of backends without a session that a gateway keeps, as many as it may have sessions. Each
-// has about 2 KiB.
+// unusedMax is the number of unused backends that a gateway caches. It equals the session limit. Each takes about 2
+// KiB.
 const unusedMax = 4096
 
-// State is an exported volume.
+// State describes an exported volume.
 type State struct {
 	Placement *layout.Map
 	// Reservations include the access generation.
 	Reservations *backend.Reservations
 }
 
-// newBackends makes a table without exports. inFlight bounds the bytes of data on their way, at least 1.
+// newBackends returns an empty table. inFlight limits the bytes in flight and must be at least 1.
 func newBackends(doer volume.Doer, attacher volume.Attacher, inFlight int64) *backends {
-	bs := &backends{unusedMax: unusedMax, erasures: newErasures(), newProof: func() volume.Proof { return new(backend.Proof) }}
-	bs.moves.log, bs.awake.proof = zap.NewNop(), &backend.Proof{Arrival: true}
+	bs := &backends{unusedMax: unusedMax, sanitizer: newSanitizer(), newProof: func() volume.Proof { return new(backend.Proof) }}
+	bs.moves.log, bs.hangProof.proof = zap.NewNop(), &backend.Proof{Arrival: true}
 	bs.client = volume.New(doer, attacher, inFlight, bs.moves.note)
 	bs.client.Held = func(id layout.VolumeID, d time.Duration) { bs.Meters.Of(id).Held(d) }
-	bs.erasures.open = bs.openForAll
+	bs.sanitizer.open = bs.openForSanitize
 	bs.mu.volumes = map[layout.VolumeID]State{}
 	bs.mu.open = map[backendKey]*volumeBackend{}
 	return bs
 }
 
-// Open implements target.Backends. The registry asks only for volumes that were exported to bs before.
+// Open implements target.Backends. The registry opens only volumes that were passed to Update before.
 func (bs *backends) Open(id uint64, initiator string) backend.Backend {
 	return bs.open(layout.VolumeID(id), initiator)
 }
 
-// open returns the backend of a volume for an initiator, nil if the volume is not exported. The backend stays in the
-// table until Release was called as often as open, or the initiator loses its access.
+// open returns an initiator's backend for a volume, or nil if the volume is not exported. The backend stays in the
+// table until each open has been matched by a Release, or the initiator loses access.
 func (bs *backends) open(id layout.VolumeID, initiator string) *volumeBackend {
 	bs.mu.Lock()
 	defer bs.mu.Unlock()
@@ -98,7 +98,7 @@ func (bs *backends) open(id layout.VolumeID, initiator string) *volumeBackend {
 		if !ok {
 			return nil
 		}
-		m = &volumeBackend{owner: bs, backendKey: key, erasure: bs.erasures.of(id), meter: bs.Meters.Of(id), refreshing: make(chan struct{}, 1)}
+		m = &volumeBackend{owner: bs, backendKey: key, sanitize: bs.sanitizer.of(id), meter: bs.Meters.Of(id), refreshing: make(chan struct{}, 1)}
 		m.mu.access = layout.AccessGeneration(v.Reservations.Access)
 		m.mu.handle = bs.client.Open(v.Placement, initiator, m.mu.access, bs.newProof)
 		m.mu.handle.Prepare()
@@ -112,8 +112,8 @@ func (bs *backends) open(id layout.VolumeID, initiator string) *volumeBackend {
 	return m
 }
 
-// openForAll returns a handle for the gateways' own access to a volume, nil if the volume is not exported.
-func (bs *backends) openForAll(id layout.VolumeID, access layout.AccessGeneration) *volume.Handle {
+// openForSanitize returns a handle for the gateways' own access to a volume, or nil if the volume is not exported.
+func (bs *backends) openForSanitize(id layout.VolumeID, access layout.AccessGeneration) *volume.Handle {
 	bs.mu.Lock()
 	defer bs.mu.Unlock()
 	v, ok := bs.mu.volumes[id]
@@ -123,8 +123,8 @@ func (bs *backends) openForAll(id layout.VolumeID, access layout.AccessGeneratio
 	return bs.client.Open(v.Placement, reservation.SanitizeInitiator, access, nil)
 }
 
-// Release implements target.Backends: it ends one use of released. After the last one the commands of all sessions
-// that used it are cancelled.
+// Release implements target.Backends. It drops one reference. By the time the last one is dropped, the commands of all
+// sessions that used the backend have been canceled.
 func (bs *backends) Release(released backend.Backend) {
 	m, _ := released.(*volumeBackend)
 	if m == nil {
@@ -138,7 +138,7 @@ func (bs *backends) Release(released backend.Backend) {
 		panic("volumes: a backend was released more often than opened")
 	case m.uses > 0 || bs.mu.open[m.backendKey] != m:
 		return
-	case !m.rest():
+	case !m.idle():
 		bs.dropLocked(m, volume.ErrStaleEpoch, backend.ErrStaleEpoch)
 		return
 	}
@@ -149,17 +149,17 @@ func (bs *backends) Release(released backend.Backend) {
 	}
 }
 
-// dropLocked removes m from the table and ends it; see backend.end.
-func (bs *backends) dropLocked(m *volumeBackend, cause, over error) {
+// dropLocked removes m from the table and closes it.
+func (bs *backends) dropLocked(m *volumeBackend, cause, closeErr error) {
 	delete(bs.mu.open, m.backendKey)
 	if m.place != nil {
 		bs.mu.unused.Remove(m.place)
 		m.place = nil
 	}
-	m.end(cause, over)
+	m.close(cause, closeErr)
 }
 
-// Abort implements target.Backends: it fences the cancelled commands of an initiator on a volume.
+// Abort implements target.Backends. It fences an initiator's canceled commands on a volume.
 func (bs *backends) Abort(id uint64, initiator string, done func()) {
 	key := backendKey{layout.VolumeID(id), initiator}
 	bs.mu.Lock()
@@ -172,7 +172,8 @@ func (bs *backends) Abort(id uint64, initiator string, done func()) {
 	}
 }
 
-// access returns the access generation under which this gateway serves a volume, or the highest possible one if it does not.
+// access returns the access generation under which this gateway serves a volume, or the maximum if it does not serve
+// it.
 func (bs *backends) access(id layout.VolumeID) layout.AccessGeneration {
 	bs.mu.Lock()
 	defer bs.mu.Unlock()
@@ -182,7 +183,7 @@ func (bs *backends) access(id layout.VolumeID) layout.AccessGeneration {
 	return layout.DeletedAccess
 }
 
-// Refused returns the access generations for the heartbeat: see volume.Client.Refused.
+// Refused returns the access generations to report in a heartbeat; see volume.Client.Refused.
 func (bs *backends) Refused() []*metav1.Refused {
 	var out []*metav1.Refused
 	for id, seen := range bs.client.Refused(bs.access) {
@@ -193,17 +194,17 @@ func (bs *backends) Refused() []*metav1.Refused {
 	return out
 }
 
-// refusedMax bounds the list of one heartbeat.
+// refusedMax limits the length of that list in one heartbeat.
 const refusedMax = 100
 
-// Update applies new exports. allowed reports whether an initiator may still use a volume. The logical units get their
-// new mappings after it; Judge and Exported follow.
+// Update applies new exports. allowed reports whether an initiator may still use a volume. Afterwards the caller
+// updates the mappings of the logical units, then calls CheckResets and ExportsApplied.
 func (bs *backends) Update(volumes map[layout.VolumeID]State, allowed func(layout.VolumeID, string) bool) {
 	bs.mu.Lock()
 	defer bs.mu.Unlock()
 	bs.mu.volumes = volumes
 	exported := func(id layout.VolumeID) bool { _, ok := volumes[id]; return ok }
-	bs.erasures.keep(exported)
+	bs.sanitizer.keep(exported)
 	bs.Meters.Keep(exported)
 	for key, m := range bs.mu.open {
 		v, ok := volumes[key.volume]

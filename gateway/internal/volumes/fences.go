@@ -6,18 +6,18 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
-// fences are the unfinished fences of each volume. A fence is done when the copysets have answered its handle. If a
-// copyset has no quorum, the fence is done when a reset of the logical unit has made all earlier commands
-// ineffective. The zero value has none.
+// fences tracks the unfinished fences of each volume. A fence completes when the copysets have responded to its handle.
+// If a copyset has no quorum, it completes when a logical unit reset has invalidated all earlier commands. The zero
+// value is empty.
 type fences struct {
 	mu   sync.Mutex
 	open map[layout.VolumeID]map[*fence]struct{}
 }
 
-// fence is one fence, with the function to call when it is done.
+// fence is an unfinished fence with its completion callback.
 type fence struct{ done func() }
 
-// begin adds a fence and returns the function that ends it. The end calls done.
+// begin adds a fence. The returned function completes it and calls done.
 func (s *fences) begin(id layout.VolumeID, done func()) (end func()) {
 	f := &fence{done}
 	s.mu.Lock()
@@ -45,7 +45,7 @@ func (s *fences) end(id layout.VolumeID, f *fence) {
 	}
 }
 
-// of returns a function that ends the fences which the volume has now.
+// of returns a function that completes the volume's current fences.
 func (s *fences) of(id layout.VolumeID) (end func()) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -7,26 +7,26 @@ import (
 	"github.com/ashlar-storage/ashlar/gateway/internal/backend"
 )
 
-// inflightChange is a change of reservations that a host has requested, and that may still take effect.
+// inflightChange is a reservation change that a host has requested and that may still take effect.
 type inflightChange struct {
 	of backendKey
-	// over returns the reason why the command has ended, nil before.
-	over func() error
-	// waits are called when the change has taken effect, or never will.
+	// ctxErr returns the error of the command's context, which is nil until the command ends.
+	ctxErr func() error
+	// waits are called when the change has taken effect or never will.
 	waits []func()
 }
 
 // inflightChanges lets an abort wait for the changes that may still take effect. The zero value is empty.
 //
-//	Begin ──► sent ──► answered, or withdrawn ──► End
-//	            └─ aborted: Fence waits ───────────┘
+//	Begin ──► sent ──► acknowledged or withdrawn ──► End
+//	            └─ aborted: Fence waits ──────────────┘
 type inflightChanges struct {
 	mu  sync.Mutex
 	all map[backendKey]map[*inflightChange]struct{}
 }
 
-// Begin adds the change of a command that ends with ctx. If ctx has ended, Begin returns its cause: no Fence would
-// wait for the change.
+// Begin registers a change for the command of ctx. If ctx has already ended, it returns the cause, because no Fence
+// would wait for the change.
 func (s *inflightChanges) Begin(ctx context.Context, of backendKey) (*inflightChange, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -39,7 +39,7 @@ func (s *inflightChanges) Begin(ctx context.Context, of backendKey) (*inflightCh
 	if s.all[of] == nil {
 		s.all[of] = map[*inflightChange]struct{}{}
 	}
-	w := &inflightChange{of: of, over: ctx.Err}
+	w := &inflightChange{of: of, ctxErr: ctx.Err}
 	s.all[of][w] = struct{}{}
 	return w, nil
 }
@@ -58,16 +58,16 @@ func (s *inflightChanges) End(w *inflightChange) {
 	}
 }
 
-// Fence calls done, once, when no change whose command had ended before the call can take effect any more.
+// Fence calls done once, when no change whose command ended before the call can still take effect.
 func (s *inflightChanges) Fence(of backendKey, done func()) {
 	s.mu.Lock()
 	var ended []*inflightChange
 	for w := range s.all[of] {
-		if w.over() != nil {
+		if w.ctxErr() != nil {
 			ended = append(ended, w)
 		}
 	}
-	one := backend.After(len(ended)+1, done)
+	one := backend.Countdown(len(ended)+1, done)
 	for _, w := range ended {
 		w.waits = append(w.waits, one)
 	}

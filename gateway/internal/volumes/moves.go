@@ -9,11 +9,11 @@ import (
 	"go.uber.org/zap"
 )
 
-// movesLogEvery is the shortest time between two log lines about paths that came back from other gateways.
+// movesLogEvery is the minimum interval between log lines about paths that came back from other gateways.
 const movesLogEvery = 10 * time.Second
 
-// moves counts and logs the initiators' paths that came back from other gateways. Each log line describes one move
-// and gives the number of moves since the line before.
+// moves counts and logs the paths that came back from other gateways. Each log line describes one move and gives the
+// number of moves since the previous line.
 type moves struct {
 	log   *zap.Logger
 	total atomic.Uint64

@@ -180,16 +180,16 @@ func TestWakesUp(t *testing.T) {
 // does not end with the path of its initiator.
 func TestSanitizeIsProven(t *testing.T) {
 	f, _, one, two := twoGateways(t)
-	defer one.erasures.stop()
+	defer one.sanitizer.stop()
 	r := &record{store: f, state: &reservation.State{}, gateways: []*backends{one}}
-	one.erasures.change, one.erasures.rate, one.erasures.every = r.change, 100<<20, time.Millisecond
+	one.sanitizer.change, one.sanitizer.rate, one.sanitizer.every = r.change, 100<<20, time.Millisecond
 	made, _ := proofs(one)
 	m := one.open(testVolume, testHost)
 	order := sanitize.Order{Passes: 31, Block: make([]byte, 512)}
 	given, giveUp := context.WithCancel(t.Context())
 	results := make(chan error, 1)
 	go func() {
-		_, err := m.Sanitize(given, sanitizer, order, 1<<20)
+		_, err := m.Sanitize(given, sanitizeNexus, order, 1<<20)
 		results <- err
 	}()
 	p := <-made
@@ -199,7 +199,7 @@ func TestSanitizeIsProven(t *testing.T) {
 		t.Fatalf("given up: %v, %+v, %d requests", err, m.Sanitizing(), f.served())
 	}
 	close(p.answer)
-	done, err := m.Sanitize(t.Context(), sanitizer, order, 1<<20)
+	done, err := m.Sanitize(t.Context(), sanitizeNexus, order, 1<<20)
 	must(t, err)
 	two.Update(testVolumes(f.access), func(layout.VolumeID, string) bool { return true })
 	must(t, stay(two))

@@ -21,83 +21,84 @@ import (
 )
 
 const (
-	// refreshTimeout bounds how long a command waits for a refresh of the reservations. After that the command is
-	// judged by the known ones.
+	// refreshTimeout limits how long a command waits for a refresh of the reservations. After that it is checked
+	// against the cached ones.
 	refreshTimeout = time.Second
-	// readPatience bounds the wait of a PERSISTENT RESERVE IN, and that of a change before it is sent. A host aborts a command
-	// that takes too long. If the abort fails it resets the logical unit, and that ends the reads and writes of all hosts.
-	readPatience = 10 * time.Second
-	// endsMax bounds the ends of SPC-2 reservations that wait for the metaserver. Further ends are dropped, and a
-	// reset has to end those reservations.
-	endsMax = 4096
-	// retryPause is the time between two attempts to reach the metaserver.
+	// readTimeout limits the wait of a PERSISTENT RESERVE IN, and of a change before it is sent. A host aborts a
+	// command that takes too long. If the abort fails, it resets the logical unit, which ends the I/O of all hosts.
+	readTimeout = 10 * time.Second
+	// queueMax limits the requests queued for the metaserver. Further ones are dropped, and it then takes a reset to
+	// end the SPC-2 reservations that they would have released.
+	queueMax = 4096
+	// retryPause is the delay between attempts to reach the metaserver.
 	retryPause = 500 * time.Millisecond
-	// requestLen is the length of the name of a request, in bytes.
+	// requestLen is the length of a request id, in bytes.
 	requestLen = 16
 )
 
-// reserver asks the active metaserver for changes of reservations.
+// reserver sends reservation changes to the active metaserver.
 type reserver struct {
 	node    metav1.NodeClient
 	gateway func() uint64
 	log     *zap.Logger
-	// unit returns the logical unit of a volume, nil if there is none; port returns the relative target port of this gateway.
+	// unit returns the logical unit of a volume, or nil. port returns this gateway's relative target port.
 	unit func(layout.VolumeID) *lu.Unit
 	port func() uint16
-	// access returns the access generation under which a volume is served. fences holds the fences that a reset ends.
+	// access returns the access generation under which a volume is served. fences holds the fences that a reset
+	// completes.
 	access func(layout.VolumeID) layout.AccessGeneration
 	fences *fences
-	// erasures learn of a change before the logical unit does.
-	erasures *erasures
-	kick     chan struct{}
-	inflight inflightChanges
+	// sanitizer is notified of a change before the logical unit is.
+	sanitizer *sanitizer
+	kick      chan struct{}
+	inflight  inflightChanges
 
 	mu struct {
 		sync.Mutex
-		// exported is closed and replaced each time that exports were applied.
+		// exported is closed and replaced whenever exports have been applied.
 		exported chan struct{}
-		// ends are the ends that the metaserver has not confirmed, oldest first, and count is their number. sending
-		// holds the volumes whose ends are being sent.
-		ends    map[layout.VolumeID][]*end
+		// queue holds each volume's unconfirmed requests, oldest first, and count is their total. sending marks the
+		// volumes whose queues are being sent.
+		queue   map[layout.VolumeID][]*queuedRequest
 		count   int
 		sending map[layout.VolumeID]bool
 	}
 }
 
-// end is a message that the metaserver must get: the end of an SPC-2 reservation, a reset of a logical unit, or the
-// withdrawal of a request. All attempts carry one name, so that the metaserver acts once.
-type end struct {
+// queuedRequest is a request that must reach the metaserver: the release of an SPC-2 reservation, a logical unit reset,
+// or the withdrawal of another request. All attempts carry the same id, so that it takes effect once.
+type queuedRequest struct {
 	message *metav1.ReserveRequest
-	// begun: the message may be on its way. off is closed when the end has left the queue.
-	begun bool
-	off   chan struct{}
-	// then, if not nil, is called when the end has left the queue.
+	// begun is set once the message may be in flight. dequeued is closed when the request leaves the queue.
+	begun    bool
+	dequeued chan struct{}
+	// then, if not nil, is called when the request leaves the queue.
 	then func()
-	// answers are called when a reset may be answered; asked is the time of the first request for it.
-	answers []func()
-	asked   time.Time
+	// onComplete is called when a reset is complete. requestedAt is when the reset was first requested.
+	onComplete  []func()
+	requestedAt time.Time
 }
 
 func newReserver(node metav1.NodeClient, gateway func() uint64, log *zap.Logger) *reserver {
 	r := &reserver{node: node, gateway: gateway, log: log, kick: make(chan struct{}, 1)}
 	r.unit = func(layout.VolumeID) *lu.Unit { return nil }
-	r.port, r.erasures = func() uint16 { return 0 }, newErasures()
+	r.port, r.sanitizer = func() uint16 { return 0 }, newSanitizer()
 	r.mu.exported = make(chan struct{})
 	r.access, r.fences = func(layout.VolumeID) layout.AccessGeneration { return layout.DeletedAccess }, &fences{}
-	r.mu.ends, r.mu.sending = map[layout.VolumeID][]*end{}, map[layout.VolumeID]bool{}
+	r.mu.queue, r.mu.sending = map[layout.VolumeID][]*queuedRequest{}, map[layout.VolumeID]bool{}
 	return r
 }
 
-// run sends the ends until ctx ends. The ends of one volume are sent in order, those of different volumes in parallel.
+// run sends the queued requests until ctx ends: in order for each volume, and in parallel across volumes.
 func (r *reserver) run(ctx context.Context) error {
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	for {
 		r.mu.Lock()
-		for id := range r.mu.ends {
+		for id := range r.mu.queue {
 			if !r.mu.sending[id] {
 				r.mu.sending[id] = true
-				wg.Go(func() { r.sendEnds(ctx, id, &wg) })
+				wg.Go(func() { r.sendQueued(ctx, id, &wg) })
 			}
 		}
 		r.mu.Unlock()
@@ -109,11 +110,11 @@ func (r *reserver) run(ctx context.Context) error {
 	}
 }
 
-// sendEnds sends the ends of a volume until there are none, or ctx ends. Follow-up work runs in wg.
-func (r *reserver) sendEnds(ctx context.Context, id layout.VolumeID, wg *sync.WaitGroup) {
+// sendQueued sends a volume's requests until its queue is empty or ctx ends. Follow-up work runs in wg.
+func (r *reserver) sendQueued(ctx context.Context, id layout.VolumeID, wg *sync.WaitGroup) {
 	for {
 		r.mu.Lock()
-		list := r.mu.ends[id]
+		list := r.mu.queue[id]
 		if len(list) == 0 || ctx.Err() != nil {
 			delete(r.mu.sending, id)
 			r.mu.Unlock()
@@ -122,7 +123,7 @@ func (r *reserver) sendEnds(ctx context.Context, id layout.VolumeID, wg *sync.Wa
 		e := list[0]
 		e.begun = true
 		r.mu.Unlock()
-		if e.answers != nil {
+		if e.onComplete != nil {
 			r.sendReset(ctx, e, wg)
 		} else {
 			r.persist(ctx, e.message)
@@ -133,41 +134,41 @@ func (r *reserver) sendEnds(ctx context.Context, id layout.VolumeID, wg *sync.Wa
 	}
 }
 
-// remove removes e, the first end, from the queue.
-func (r *reserver) remove(id layout.VolumeID, e *end) {
+// remove removes e from the head of the queue.
+func (r *reserver) remove(id layout.VolumeID, e *queuedRequest) {
 	r.mu.Lock()
-	r.mu.ends[id] = r.mu.ends[id][1:]
+	r.mu.queue[id] = r.mu.queue[id][1:]
 	r.mu.count--
-	if len(r.mu.ends[id]) == 0 {
-		delete(r.mu.ends, id)
+	if len(r.mu.queue[id]) == 0 {
+		delete(r.mu.queue, id)
 	}
 	r.mu.Unlock()
-	close(e.off)
+	close(e.dequeued)
 	if e.then != nil {
 		e.then()
 	}
 }
 
-// persist sends an end until the metaserver accepts or refuses it, or ctx ends. An end that will always be refused
-// is given up, because it would block all later ones.
+// persist retries a request until the metaserver accepts or rejects it, or ctx ends. A request that fails permanently
+// is dropped, because it would block all later ones.
 func (r *reserver) persist(ctx context.Context, m *metav1.ReserveRequest) {
 	for ctx.Err() == nil {
 		_, _, err := r.send(ctx, m)
 		switch {
 		case err == nil || errors.Is(err, backend.ErrAccessRevoked):
 			return
-		case refusedForGood(err):
-			r.log.Warn("the end of a reservation is refused and given up", zap.Uint64("volume", m.GetVolume()),
+		case isPermanent(err):
+			r.log.Warn("the metaserver rejected a queued reservation request, dropping it", zap.Uint64("volume", m.GetVolume()),
 				zap.String("initiator", m.GetNexus().GetInitiator()), zap.Uint32("action", m.GetAction()), zap.Error(err))
 			return
 		}
-		r.log.Debug("end of a reservation", zap.Uint64("volume", m.GetVolume()), zap.Error(err))
+		r.log.Debug("queued reservation request failed", zap.Uint64("volume", m.GetVolume()), zap.Error(err))
 		_ = sleep(ctx, retryPause)
 	}
 }
 
-// refusedForGood reports whether a failed call would fail at every repetition.
-func refusedForGood(err error) bool {
+// isPermanent reports whether every retry of a failed call would also fail.
+func isPermanent(err error) bool {
 	switch status.Code(err) {
 	case codes.InvalidArgument, codes.PermissionDenied, codes.ResourceExhausted, codes.Unimplemented:
 		return true
@@ -175,22 +176,22 @@ func refusedForGood(err error) bool {
 	return false
 }
 
-// end queues the end of an SPC-2 reservation for the metaserver. It does not block.
-func (r *reserver) end(id layout.VolumeID, q *reservation.Request) {
+// releaseLegacy queues the release of an SPC-2 reservation. It does not block.
+func (r *reserver) releaseLegacy(id layout.VolumeID, q *reservation.Request) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.queueLocked(id, &end{message: r.message(id, q)})
+	r.queueLocked(id, &queuedRequest{message: r.message(id, q)})
 }
 
-// queueLocked appends e to the queue, unless the queue is full. A withdrawal always has a place. A change begins only when the
-// queue of its volume is empty. So there are at most as many withdrawals as commands that ran at once.
-func (r *reserver) queueLocked(id layout.VolumeID, e *end) {
-	if r.mu.count >= endsMax && e.then == nil {
-		r.log.Warn("too many ends of reservations wait for the metaserver", zap.Uint64("volume", uint64(id)))
+// queueLocked appends e to the queue unless the queue is full. Withdrawals are always accepted. A change starts only
+// when its volume's queue is empty, so their number is bounded by the number of concurrent commands.
+func (r *reserver) queueLocked(id layout.VolumeID, e *queuedRequest) {
+	if r.mu.count >= queueMax && e.then == nil {
+		r.log.Warn("too many reservation requests are queued for the metaserver, dropping one", zap.Uint64("volume", uint64(id)))
 		return
 	}
-	e.off = make(chan struct{})
-	r.mu.ends[id] = append(r.mu.ends[id], e)
+	e.dequeued = make(chan struct{})
+	r.mu.queue[id] = append(r.mu.queue[id], e)
 	r.mu.count++
 	select {
 	case r.kick <- struct{}{}:
@@ -198,23 +199,23 @@ func (r *reserver) queueLocked(id layout.VolumeID, e *end) {
 	}
 }
 
-// flush waits until the queued ends of a volume were sent.
+// flush waits until the requests now queued for a volume have been sent.
 func (r *reserver) flush(ctx context.Context, id layout.VolumeID) error {
 	r.mu.Lock()
-	list := r.mu.ends[id]
+	list := r.mu.queue[id]
 	r.mu.Unlock()
 	if len(list) == 0 {
 		return nil
 	}
 	select {
-	case <-list[len(list)-1].off:
+	case <-list[len(list)-1].dequeued:
 		return nil
 	case <-ctx.Done():
 		return context.Cause(ctx)
 	}
 }
 
-// change requests a change, after the queued ends, and returns the resulting reservations.
+// change requests a change after the queued requests, and returns the resulting reservations.
 func (r *reserver) change(ctx context.Context, id layout.VolumeID, q *reservation.Request) (reservation.Status, *backend.Reservations, error) {
 	return r.changeWith(ctx, id, q)
 }
@@ -230,7 +231,7 @@ func (r *reserver) changeWith(ctx context.Context, id layout.VolumeID, q *reserv
 	}
 	m := r.message(id, q)
 	st, now, err := r.send(ctx, m, opts...)
-	if err != nil && ctx.Err() != nil { // the request may be on its way
+	if err != nil && ctx.Err() != nil { // the request may be in flight
 		r.withdraw(m, func() { r.inflight.End(w) })
 	} else {
 		r.inflight.End(w)
@@ -238,28 +239,29 @@ func (r *reserver) changeWith(ctx context.Context, id layout.VolumeID, q *reserv
 	return st, now, err
 }
 
-// withdraw tells the metaserver not to carry out m. It calls then when m has taken effect or never will. It does not block. A
-// metaserver of the previous release does not know the call; then is called as soon as it has answered.
+// withdraw asks the metaserver not to execute m, and calls then when m has taken effect or never will. It does not
+// block. A metaserver of the previous release does not support withdrawals; then is called as soon as it responds.
 func (r *reserver) withdraw(m *metav1.ReserveRequest, then func()) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.queueLocked(layout.VolumeID(m.GetVolume()), &end{then: then, message: &metav1.ReserveRequest{
+	r.queueLocked(layout.VolumeID(m.GetVolume()), &queuedRequest{then: then, message: &metav1.ReserveRequest{
 		Gateway: m.GetGateway(), Volume: m.GetVolume(), Nexus: m.GetNexus(), Action: uint32(reservation.Withdraw), Request: m.GetRequest(),
 	}})
 }
 
-// message makes the message of a request, with a unique name.
+// message builds the message for a request, with a unique id.
 func (r *reserver) message(id layout.VolumeID, q *reservation.Request) *metav1.ReserveRequest {
 	m := reserveRequest(q)
 	m.Gateway, m.Volume, m.Request = r.gateway(), uint64(id), make([]byte, requestLen)
-	_, _ = rand.Read(m.Request) // never fails: it ends the process instead
+	_, _ = rand.Read(m.Request) // never returns an error: it crashes the process instead
 	return m
 }
 
-// send requests a change until there is an answer or ctx ends. All attempts carry one name, so that the change is made once.
+// send retries a change until there is a response or ctx ends. All attempts carry the same id, so that it takes effect
+// once.
 func (r *reserver) send(ctx context.Context, m *metav1.ReserveRequest, opts ...grpc.CallOption) (reservation.Status, *backend.Reservations, error) {
 	var reply *metav1.ReserveReply
-	err := r.ask(ctx, func(ctx context.Context) (err error) {
+	err := r.retry(ctx, func(ctx context.Context) (err error) {
 		reply, err = r.node.Reserve(ctx, m, opts...)
 		return err
 	})
@@ -270,7 +272,7 @@ func (r *reserver) send(ctx context.Context, m *metav1.ReserveRequest, opts ...g
 	if err != nil {
 		return 0, nil, err
 	}
-	r.learn(ctx, layout.VolumeID(m.GetVolume()), now)
+	r.apply(ctx, layout.VolumeID(m.GetVolume()), now)
 	return reservation.Status(reply.GetStatus()), now, nil
 }
 
@@ -281,7 +283,7 @@ func (r *reserver) read(ctx context.Context, q *metav1.ShowReservationsRequest) 
 		return nil, err
 	}
 	var reply *metav1.VolumeReservations
-	err := r.ask(ctx, func(ctx context.Context) (err error) {
+	err := r.retry(ctx, func(ctx context.Context) (err error) {
 		reply, err = r.node.ShowReservations(ctx, q)
 		return err
 	})
@@ -292,20 +294,20 @@ func (r *reserver) read(ctx context.Context, q *metav1.ShowReservationsRequest) 
 	if err != nil {
 		return nil, err
 	}
-	r.learn(ctx, id, now)
+	r.apply(ctx, id, now)
 	return now, nil
 }
 
-// learn passes new reservations to the logical unit.
-func (r *reserver) learn(ctx context.Context, id layout.VolumeID, now *backend.Reservations) {
-	r.erasures.learn(id, now.State)
+// apply passes new reservations to the logical unit.
+func (r *reserver) apply(ctx context.Context, id layout.VolumeID, now *backend.Reservations) {
+	r.sanitizer.apply(id, now.State)
 	if u := r.unit(id); u != nil {
-		r.judge(ctx, id, u, now)
+		r.checkReset(ctx, id, u, now)
 		u.SetReservations(now)
 	}
 }
 
-// known returns the reservations by which commands for a volume are judged, nil if the volume is not exported.
+// known returns the reservations that a volume's commands are checked against, or nil if it is not exported.
 func (r *reserver) known(id layout.VolumeID) *backend.Reservations {
 	if u := r.unit(id); u != nil {
 		return u.Reservations()
@@ -313,7 +315,7 @@ func (r *reserver) known(id layout.VolumeID) *backend.Reservations {
 	return nil
 }
 
-// setExported signals that exports were applied.
+// setExported signals that exports have been applied.
 func (r *reserver) setExported() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -321,8 +323,8 @@ func (r *reserver) setExported() {
 	r.mu.exported = make(chan struct{})
 }
 
-// awaitExports waits until commands for a volume can be bound to an access generation, or ctx ends. A generation
-// that rose because of mappings arrives with the exports.
+// awaitExports waits until a volume's commands can be bound to an access generation, or ctx ends. A generation that was
+// raised by a mapping change arrives with the exports.
 func (r *reserver) awaitExports(ctx context.Context, id layout.VolumeID, access uint64) {
 	for {
 		r.mu.Lock()
@@ -339,8 +341,8 @@ func (r *reserver) awaitExports(ctx context.Context, id layout.VolumeID, access 
 	}
 }
 
-// ask repeats an unanswered call as long as ctx lives.
-func (r *reserver) ask(ctx context.Context, call func(context.Context) error) error {
+// retry retries a call that gets no response, until ctx ends.
+func (r *reserver) retry(ctx context.Context, call func(context.Context) error) error {
 	for {
 		attempt, cancel := context.WithTimeout(ctx, attachAttempt)
 		err := call(attempt)
@@ -365,10 +367,11 @@ func (r *reserver) ask(ctx context.Context, call func(context.Context) error) er
 	}
 }
 
-// Reserve implements backend.Reserver. The change is sent, and repeated, only while its initiator is proven to want it.
+// Reserve implements backend.Reserver. The change is sent and retried only while its initiator passes the liveness
+// check.
 //
-// A change that was sent may be stored at any later time, so its command can not end without an answer. Reserve therefore
-// sends the change only after the metaserver and etcd have answered a question. Until then the command can end with BUSY.
+// Once sent, a change may be stored at any later time, so its command cannot end without a response. Reserve therefore
+// first checks with a read that the metaserver and etcd are responding. Until then the command can end with BUSY.
 func (b *volumeBackend) Reserve(ctx context.Context, q *reservation.Request) (reservation.Status, error) {
 	if _, err := b.readOrBusy(ctx, &metav1.ShowReservationsRequest{BeforeChange: true}); err != nil {
 		return 0, err
@@ -377,7 +380,7 @@ func (b *volumeBackend) Reserve(ctx context.Context, q *reservation.Request) (re
 	if err != nil {
 		return 0, err
 	}
-	b.judged(now)
+	b.adoptAccess(now)
 	return st, nil
 }
 
@@ -386,26 +389,26 @@ func (b *volumeBackend) Reservations(ctx context.Context) (*backend.Reservations
 	return b.readOrBusy(ctx, &metav1.ShowReservationsRequest{InForce: true})
 }
 
-// readOrBusy is read, and ends with backend.ErrBusy after readPatience.
+// readOrBusy is like read, but fails with backend.ErrBusy after readTimeout.
 func (b *volumeBackend) readOrBusy(ctx context.Context, q *metav1.ShowReservationsRequest) (*backend.Reservations, error) {
-	ask, cancel := context.WithTimeoutCause(ctx, readPatience, backend.ErrBusy)
+	ask, cancel := context.WithTimeoutCause(ctx, readTimeout, backend.ErrBusy)
 	defer cancel()
 	return b.read(ask, q)
 }
 
-// read reads the reservations. It sets the volume and the initiator of q.
+// read fetches the reservations. It sets the volume and the initiator in q.
 func (b *volumeBackend) read(ctx context.Context, q *metav1.ShowReservationsRequest) (*backend.Reservations, error) {
 	q.Volume, q.Initiator = uint64(b.volume), b.initiator
 	now, err := b.owner.reserver.read(ctx, q)
 	if err != nil {
 		return nil, err
 	}
-	b.judged(now)
+	b.adoptAccess(now)
 	return now, nil
 }
 
-// Refresh implements backend.Reserver. One command reads at a time. Its result, or its failure, serves all commands
-// that were waiting when it began.
+// Refresh implements backend.Reserver. Only one command reads at a time. Its result, or its failure, applies to all
+// commands that were waiting when it started.
 func (b *volumeBackend) Refresh(ctx context.Context, seen *backend.Reservations) error {
 	b.mu.Lock()
 	began := b.mu.refreshes
@@ -433,7 +436,7 @@ func (b *volumeBackend) Refresh(ctx context.Context, seen *backend.Reservations)
 	case errors.Is(err, backend.ErrAccessRevoked):
 		return backend.ErrAccessRevoked
 	case err != nil:
-		<-ask.Done() // the command is judged by the known reservations, and may be repeated at once
+		<-ask.Done() // the command is checked against the cached reservations and may be retried immediately
 	default:
 		b.owner.reserver.awaitExports(ask, b.volume, now.Access)
 	}
@@ -446,11 +449,13 @@ func (b *volumeBackend) Reset(q *reservation.Request, done func()) {
 }
 
 // EndLegacy implements backend.Reserver.
-func (b *volumeBackend) EndLegacy(q *reservation.Request) { b.owner.reserver.end(b.volume, q) }
+func (b *volumeBackend) EndLegacy(q *reservation.Request) {
+	b.owner.reserver.releaseLegacy(b.volume, q)
+}
 
-// judged adopts the access generation of reservations under which the metaserver still admits the initiator. Each
-// command stays bound to the generation by which it was judged, which may be an earlier one.
-func (b *volumeBackend) judged(now *backend.Reservations) {
+// adoptAccess adopts the access generation of reservations under which the metaserver still admits the initiator. Each
+// command stays bound to the generation that it was checked under, which may be older.
+func (b *volumeBackend) adoptAccess(now *backend.Reservations) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.mu.access = max(b.mu.access, layout.AccessGeneration(now.Access))

@@ -16,11 +16,11 @@ import (
 func TestAbortsWaitForChanges(t *testing.T) {
 	for name, ask := range map[string]func(ctx context.Context, m *volumeBackend) error{
 		"PREEMPT": func(ctx context.Context, m *volumeBackend) error {
-			_, err := m.Reserve(ctx, &reservation.Request{Nexus: sanitizer, Action: reservation.Preempt})
+			_, err := m.Reserve(ctx, &reservation.Request{Nexus: sanitizeNexus, Action: reservation.Preempt})
 			return err
 		},
 		"SANITIZE": func(ctx context.Context, m *volumeBackend) error {
-			_, err := m.Sanitize(ctx, sanitizer, sanitize.Order{Passes: 1, Block: make([]byte, 512)}, 1<<20)
+			_, err := m.Sanitize(ctx, sanitizeNexus, sanitize.Order{Passes: 1, Block: make([]byte, 512)}, 1<<20)
 			return err
 		},
 	} {
@@ -28,15 +28,15 @@ func TestAbortsWaitForChanges(t *testing.T) {
 			f, r := newFakeMeta(3)
 			f.lose, f.late = 1<<30, true
 			bs := testBackends(t, newFakeStore())
-			bs.reserver, bs.erasures.change = r, r.change
-			m := bs.open(testVolume, sanitizer.Initiator)
+			bs.reserver, bs.sanitizer.change = r, r.change
+			m := bs.open(testVolume, sanitizeNexus.Initiator)
 			ctx, abort := context.WithCancel(t.Context())
 			ended := make(chan error, 1)
 			go func() { ended <- ask(ctx, m) }()
 			soon(t, "a request", func() bool { return len(f.sent()) > 0 })
 			fence := func() <-chan struct{} {
 				done := make(chan struct{})
-				bs.Abort(uint64(testVolume), sanitizer.Initiator, func() { close(done) })
+				bs.Abort(uint64(testVolume), sanitizeNexus.Initiator, func() { close(done) })
 				return done
 			}
 			awaitDone(t, fence()) // the command is still wanted

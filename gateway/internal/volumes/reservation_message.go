@@ -8,7 +8,7 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/reservation"
 )
 
-// reserveRequest makes the message of a request, without gateway, volume and name.
+// reserveRequest converts a request to a message, without gateway, volume and request id.
 func reserveRequest(q *reservation.Request) *metav1.ReserveRequest {
 	m := &metav1.ReserveRequest{
 		Nexus: nexusMessage(q.Nexus), Action: uint32(q.Action), Scope: uint32(q.Scope), Type: uint32(q.Type), Key: uint64(q.Key),
@@ -52,7 +52,7 @@ func newRegistrations(list []*metav1.Registration) []reservation.Registration {
 	return out
 }
 
-// newReservations checks and translates the metaserver's message.
+// newReservations validates and converts the metaserver's message.
 func newReservations(m *metav1.VolumeReservations) (*backend.Reservations, error) {
 	s := &reservation.State{
 		Version: m.GetVersion(), Generation: m.GetGeneration(), Type: reservation.Type(m.GetType()), APTPL: m.GetAptpl(),
@@ -72,7 +72,7 @@ func newReservations(m *metav1.VolumeReservations) (*backend.Reservations, error
 			Everybody: e.GetEverybody(), Except: uint16(e.GetExceptPort()),
 		}
 		if ev.Attention < reservation.ReservationsPreempted || ev.Attention > reservation.ModesChanged {
-			continue // of a later version
+			continue // from a later release
 		}
 		if e.GetBy() != nil {
 			ev.By = newNexus(e.GetBy())
@@ -90,7 +90,7 @@ func newReservations(m *metav1.VolumeReservations) (*backend.Reservations, error
 		}
 	}
 	if !s.Valid() {
-		return nil, fmt.Errorf("volumes: the reservations of volume %d contradict themselves", m.GetVolume())
+		return nil, fmt.Errorf("volumes: the reservations of volume %d are inconsistent", m.GetVolume())
 	}
 	rights := m.GetRightsGeneration()
 	if rights == 0 { // a metaserver of the previous release does not send it
@@ -99,8 +99,8 @@ func newReservations(m *metav1.VolumeReservations) (*backend.Reservations, error
 	return &backend.Reservations{Access: m.GetAccessGeneration(), Rights: rights, State: s}, nil
 }
 
-// ReservationsOf returns the reservations of an exported volume; m is nil if it never had any. The access
-// generation comes from the exports, because their access lists belong to that generation.
+// ReservationsOf returns the reservations of an exported volume. m is nil if it never had any. The access generation is
+// taken from the exports, because their access lists belong to that generation.
 func ReservationsOf(v *metav1.Volume, m *metav1.VolumeReservations) (*backend.Reservations, error) {
 	now := &backend.Reservations{State: &reservation.State{}}
 	if m != nil {

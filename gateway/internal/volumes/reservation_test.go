@@ -143,7 +143,7 @@ func TestReserveIsRepeatedUnderOneName(t *testing.T) {
 func TestEndsGoFirst(t *testing.T) {
 	f, r := newFakeMeta(3)
 	f.lose = 1
-	r.end(testVolume, &reservation.Request{Action: reservation.NexusLost, Since: 5})
+	r.releaseLegacy(testVolume, &reservation.Request{Action: reservation.NexusLost, Since: 5})
 	r.reset(testVolume, &reservation.Request{Action: reservation.UnitReset, Since: 6}, func() {})
 	runs(t, r)
 	if _, _, err := r.change(t.Context(), testVolume, &reservation.Request{Action: reservation.LegacyReserve}); err != nil {
@@ -163,8 +163,8 @@ func TestEndsGoFirst(t *testing.T) {
 func TestEndThatIsRefused(t *testing.T) {
 	f, r := newFakeMeta(3)
 	f.wrong = "iqn.wrong"
-	r.end(testVolume, &reservation.Request{Action: reservation.NexusLost, Nexus: reservation.Nexus{Initiator: "iqn.wrong", Port: 1}})
-	r.end(testVolume, &reservation.Request{Action: reservation.NexusLost, Since: 8})
+	r.releaseLegacy(testVolume, &reservation.Request{Action: reservation.NexusLost, Nexus: reservation.Nexus{Initiator: "iqn.wrong", Port: 1}})
+	r.releaseLegacy(testVolume, &reservation.Request{Action: reservation.NexusLost, Since: 8})
 	runs(t, r)
 	if _, _, err := r.change(t.Context(), testVolume, &reservation.Request{Action: reservation.LegacyReserve}); err != nil {
 		t.Fatal(err)
@@ -175,7 +175,7 @@ func TestEndThatIsRefused(t *testing.T) {
 	f.mu.Lock()
 	f.lose = 1 << 30
 	f.mu.Unlock()
-	r.end(testVolume, &reservation.Request{Action: reservation.NexusLost, Since: 9})
+	r.releaseLegacy(testVolume, &reservation.Request{Action: reservation.NexusLost, Since: 9})
 	ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
 	defer cancel()
 	if err := r.flush(ctx, testVolume); err == nil {
@@ -203,7 +203,7 @@ func TestRefresh(t *testing.T) {
 	}
 	f.deny = true // not asked: more than first is known by now
 	must(t, m.Refresh(t.Context(), first))
-	m.judged(first)
+	m.adoptAccess(first)
 	if m.mu.access != 3 {
 		t.Fatal("an older generation was taken over")
 	}
@@ -222,7 +222,7 @@ func TestReadEndsBusy(t *testing.T) {
 		m, _ := reservedBackend(t, r, 2)
 		f.lose = 1 << 30
 		began := time.Now()
-		if _, err := m.Reservations(t.Context()); backend.StatusOf(err) != sam.StatusBusy || time.Since(began) != readPatience {
+		if _, err := m.Reservations(t.Context()); backend.StatusOf(err) != sam.StatusBusy || time.Since(began) != readTimeout {
 			t.Fatal(err, time.Since(began))
 		}
 		f.lose = 3
@@ -238,7 +238,7 @@ func TestChangeEndsBusy(t *testing.T) {
 		m, _ := reservedBackend(t, r, 2)
 		f.lose = 1 << 30
 		began, q := time.Now(), &reservation.Request{Action: reservation.Register}
-		if _, err := m.Reserve(t.Context(), q); backend.StatusOf(err) != sam.StatusBusy || time.Since(began) != readPatience || len(f.got) > 0 {
+		if _, err := m.Reserve(t.Context(), q); backend.StatusOf(err) != sam.StatusBusy || time.Since(began) != readTimeout || len(f.got) > 0 {
 			t.Fatal(err, time.Since(began), f.got)
 		}
 		f.lose = 3

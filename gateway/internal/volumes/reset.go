@@ -14,36 +14,36 @@ import (
 	"golang.org/x/sync/errgroup"
 )
 
-// A reset of a logical unit reaches the sessions of all gateways:
+// A logical unit reset reaches the sessions of all gateways:
 //
-//	host ── LOGICAL UNIT RESET ──► this gateway: its own sessions at once
+//	host ── LOGICAL UNIT RESET ──► this gateway: its own sessions immediately
 //	                                  │ Reserve ──► metaserver: stored, with the next access generation
 //	                                  │ AwaitReset      │ raised in the copysets    │ exports
 //	                                  │                 │                           ▼
 //	                                  │                 │      another gateway: ResetAwaited? aborts, fences, confirms
-//	host ◄── complete ────────────────┴◄── all have ────┴───────────────────────────┘
+//	host ◄── complete ────────────────┴◄── all done ────┴───────────────────────────┘
 //
-// Another gateway aborts its commands only while the answer surely waits for it; see package metarpc of the metaserver. A
-// gateway that learns of the reset later leaves its commands alone. The copysets refuse the commands from before the reset.
-// These end with the unit attention of the reset (scsi.attachment.overtaken), as a later command would.
+// Another gateway aborts its commands only while the response is certain to be waiting for it; see the metaserver's
+// package metarpc. A gateway that learns of the reset later leaves its commands alone. The copysets reject those from
+// before the reset, and they end with the reset's unit attention (scsi.attachment.overtaken), as a later command would.
 //
-// The reset is complete when no earlier command can take effect any more. Either the copysets refuse such commands by their
-// access generation, or every gateway serves under the new one. In the second case, the next request to a copyset makes it
-// refuse older ones. If neither is known within resetMax, the session engine answers that the reset was not done.
+// The reset is complete when no earlier command can still take effect: either the copysets reject such commands by
+// their access generation, or every gateway serves under the new generation. In the second case, the next request to a
+// copyset makes it reject older ones. If neither is known within resetMax, the session responds that the reset failed.
 const (
-	// resetMax bounds the time of a reset. The answer of the engine comes later, after pending.Ticks.
+	// resetMax limits the duration of a reset. The session's own timeout, session.FenceTicks, is longer.
 	resetMax = 9 * time.Second
-	// resetPromise is how long the answer waits at least after the metaserver has accepted the reset, unless
+	// resetPromise is the minimum time that the response is held after the metaserver has accepted the reset, unless
 	// AwaitReset has returned. The metaserver relies on it, with a margin.
 	resetPromise = 1500 * time.Millisecond
-	// resetAsk bounds the time in which a gateway finds out whether the answer to a reset waits for it.
-	resetAsk = time.Second
-	// judgeMax bounds the resets that are asked about at once: a target reset is one reset per logical unit.
-	judgeMax = 16
+	// resetCheckTimeout limits the query whether the response to a reset is waiting for this gateway.
+	resetCheckTimeout = time.Second
+	// resetChecksMax limits the number of such queries in flight. A target reset is one reset per logical unit.
+	resetChecksMax = 16
 )
 
-// reset tells the other gateways of a reset, and calls done once if the reset is complete in time. A reset that
-// arrives while another one is queued is sent with it. It does not block.
+// reset notifies the other gateways of a reset, and calls done once if it completes in time. A reset that arrives while
+// another is queued is merged with it. reset does not block.
 func (r *reserver) reset(id layout.VolumeID, q *reservation.Request, done func()) {
 	fenced := r.fences.of(id)
 	answer := func() {
@@ -52,20 +52,20 @@ func (r *reserver) reset(id layout.VolumeID, q *reservation.Request, done func()
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	for _, e := range r.mu.ends[id] {
-		if len(e.answers) > 0 && !e.begun {
+	for _, e := range r.mu.queue[id] {
+		if len(e.onComplete) > 0 && !e.begun {
 			e.message.Since = max(e.message.GetSince(), q.Since)
-			e.answers = append(e.answers, answer)
+			e.onComplete = append(e.onComplete, answer)
 			return
 		}
 	}
-	r.queueLocked(id, &end{message: r.message(id, q), answers: []func(){answer}, asked: time.Now()})
+	r.queueLocked(id, &queuedRequest{message: r.message(id, q), onComplete: []func(){answer}, requestedAt: time.Now()})
 }
 
-// sendReset sends a reset, and answers it when it is complete. Without a metaserver the reset is sent once there is
-// one again. Other gateways then abort nothing for it, because no answer waits.
-func (r *reserver) sendReset(ctx context.Context, e *end, wg *sync.WaitGroup) {
-	attempt, cancel := context.WithDeadline(ctx, e.asked.Add(resetMax-resetPromise))
+// sendReset sends a reset and runs its callbacks when it is complete. If there is no metaserver, the reset is sent when
+// one returns. Other gateways then abort nothing, because no response is waiting.
+func (r *reserver) sendReset(ctx context.Context, e *queuedRequest, wg *sync.WaitGroup) {
+	attempt, cancel := context.WithDeadline(ctx, e.requestedAt.Add(resetMax-resetPromise))
 	_, now, err := r.send(attempt, e.message)
 	late := attempt.Err() != nil
 	cancel()
@@ -75,7 +75,7 @@ func (r *reserver) sendReset(ctx context.Context, e *end, wg *sync.WaitGroup) {
 	case !late:
 		wg.Go(func() {
 			if r.awaitReset(ctx, e, now) {
-				for _, f := range e.answers { // the list is complete once the end was begun
+				for _, f := range e.onComplete { // the list no longer changes once begun is set
 					f()
 				}
 			}
@@ -83,9 +83,9 @@ func (r *reserver) sendReset(ctx context.Context, e *end, wg *sync.WaitGroup) {
 	}
 }
 
-// awaitReset waits until the reset that led to now is complete. It returns false if that takes too long.
-func (r *reserver) awaitReset(ctx context.Context, e *end, now *backend.Reservations) bool {
-	ctx, cancel := context.WithDeadline(ctx, e.asked.Add(resetMax))
+// awaitReset waits until the reset that produced now is complete. It returns false on timeout.
+func (r *reserver) awaitReset(ctx context.Context, e *queuedRequest, now *backend.Reservations) bool {
+	ctx, cancel := context.WithDeadline(ctx, e.requestedAt.Add(resetMax))
 	defer cancel()
 	id := layout.VolumeID(e.message.GetVolume())
 	log := r.log.With(zap.Uint64("volume", uint64(id)))
@@ -97,26 +97,28 @@ func (r *reserver) awaitReset(ctx context.Context, e *end, now *backend.Reservat
 		}
 		switch {
 		case err == nil && reply.GetRaised() && len(late) > 0:
-			log.Warn("a reset was answered before all gateways have acted on it", zap.Strings("gateways", late))
+			log.Warn("a reset was acknowledged before all gateways had applied it", zap.Strings("gateways", late))
 			return true
 		case err == nil && (reply.GetRaised() || len(late) == 0 && r.serves(id, now.Access)):
 			return true
 		}
 		if sleep(ctx, retryPause) != nil {
-			log.Warn("a reset is not complete: copysets do not answer, and gateways have not acted on it", zap.Strings("gateways", late))
+			log.Warn("a reset timed out: copysets are not responding, and gateways have not applied it", zap.Strings("gateways", late))
 			return false
 		}
 	}
 }
 
-// serves reports whether all further requests of this gateway for a volume carry at least the given access generation.
+// serves reports whether all further requests of this gateway for a volume will carry at least the given access
+// generation.
 func (r *reserver) serves(id layout.VolumeID, access uint64) bool {
 	known := r.known(id)
 	return (known == nil || known.Access >= access) && uint64(r.access(id)) >= access
 }
 
-// news returns the version of the last reset in now that u does not know, or 0. since is the version that u knows.
-func (r *reserver) news(u *lu.Unit, now *backend.Reservations) (version, since uint64) {
+// unseenReset returns the version of the latest reset in now that u has not seen, or 0. since is the version that u
+// knows.
+func (r *reserver) unseenReset(u *lu.Unit, now *backend.Reservations) (version, since uint64) {
 	if known := u.Reservations(); known != nil {
 		since = known.State.Version
 		version = now.State.ResetSince(since, r.port())
@@ -124,14 +126,14 @@ func (r *reserver) news(u *lu.Unit, now *backend.Reservations) (version, since u
 	return version, since
 }
 
-// judge finds out whether the resets in now end the commands that u has from this gateway's sessions.
-func (r *reserver) judge(ctx context.Context, id layout.VolumeID, u *lu.Unit, now *backend.Reservations) {
-	version, since := r.news(u, now)
+// checkReset determines whether the resets in now abort this gateway's commands on u.
+func (r *reserver) checkReset(ctx context.Context, id layout.VolumeID, u *lu.Unit, now *backend.Reservations) {
+	version, since := r.unseenReset(u, now)
 	if version == 0 {
 		return
 	}
 	asked := time.Now()
-	ctx, cancel := context.WithTimeout(ctx, resetAsk)
+	ctx, cancel := context.WithTimeout(ctx, resetCheckTimeout)
 	defer cancel()
 	reply, err := r.node.ResetAwaited(ctx, &metav1.ResetAwaitedRequest{Gateway: r.gateway(), Volume: uint64(id), Version: version})
 	if left := time.Duration(reply.GetLeftMs()) * time.Millisecond; err == nil && time.Since(asked) < left {
@@ -139,21 +141,21 @@ func (r *reserver) judge(ctx context.Context, id layout.VolumeID, u *lu.Unit, no
 	}
 }
 
-// judgeAll passes the reservations of new exports to erasures, and judges their new resets. A judgement holds for
-// the moment only. So each judged logical unit learns at once, and does not wait for the answers about others.
-func (r *reserver) judgeAll(ctx context.Context, all map[uint64]*backend.Reservations) {
+// checkResets passes the reservations of new exports to the sanitizer and checks their new resets. The result of a
+// check is valid only briefly, so each logical unit is updated immediately, without waiting for the other checks.
+func (r *reserver) checkResets(ctx context.Context, all map[uint64]*backend.Reservations) {
 	var asking errgroup.Group
-	asking.SetLimit(judgeMax)
+	asking.SetLimit(resetChecksMax)
 	for n, now := range all {
 		id := layout.VolumeID(n)
-		r.erasures.learn(id, now.State)
+		r.sanitizer.apply(id, now.State)
 		u := r.unit(id)
 		if u == nil {
 			continue
 		}
-		if version, _ := r.news(u, now); version != 0 {
+		if version, _ := r.unseenReset(u, now); version != 0 {
 			asking.Go(func() error {
-				r.judge(ctx, id, u, now)
+				r.checkReset(ctx, id, u, now)
 				u.SetReservations(now)
 				return nil
 			})

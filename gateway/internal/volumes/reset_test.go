@@ -149,7 +149,7 @@ func TestResetBehindOthers(t *testing.T) {
 		f, r := newFakeMeta(3)
 		f.lose, f.awaitReply = 1<<30, &metav1.AwaitResetReply{Raised: true}
 		runs(t, r)
-		r.end(testVolume, &reservation.Request{Action: reservation.NexusLost, Since: 5})
+		r.releaseLegacy(testVolume, &reservation.Request{Action: reservation.NexusLost, Since: 5})
 		var answered atomic.Int32
 		for range 2 {
 			r.reset(testVolume, &reservation.Request{Action: reservation.UnitReset}, func() { answered.Add(1) })
@@ -182,8 +182,8 @@ func TestResetsOfTwoUnits(t *testing.T) {
 		r.unit = func(id layout.VolumeID) *lu.Unit { return units[id] }
 		r.port = func() uint16 { return 2 }
 		began := time.Now()
-		go r.judgeAll(t.Context(), all)
-		for i, want := range []time.Duration{f.asking, resetAsk} {
+		go r.checkResets(t.Context(), all)
+		for i, want := range []time.Duration{f.asking, resetCheckTimeout} {
 			id := testVolume + layout.VolumeID(i)
 			time.Sleep(want - time.Since(began))
 			synctest.Wait()
@@ -219,7 +219,7 @@ func TestResetElsewhere(t *testing.T) {
 				r.port = func() uint16 { return c.port }
 				nexus := reservation.Nexus{Initiator: "iqn.a", Port: 1}
 				next := new(reservation.State).Apply(&reservation.Request{Action: reservation.UnitReset, Nexus: nexus}).State
-				r.judgeAll(t.Context(), map[uint64]*backend.Reservations{uint64(testVolume): {Access: 4, State: next}})
+				r.checkResets(t.Context(), map[uint64]*backend.Reservations{uint64(testVolume): {Access: 4, State: next}})
 				if next.Events[0].Abort != c.abort {
 					t.Errorf("abort is %v", next.Events[0].Abort)
 				}

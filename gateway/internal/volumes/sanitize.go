@@ -17,48 +17,50 @@ import (
 
 // Limits of a SANITIZE.
 const (
-	// overwriteRate bounds an overwrite, in bytes a second: hosts of other volumes use the same disks.
+	// overwriteRate limits an overwrite, in bytes per second, because other volumes share the disks.
 	overwriteRate = 32 << 20
 	// overwritePiece and erasePiece are the bytes that one step overwrites or erases.
 	overwritePiece, erasePiece = 1 << 20, 64 << 20
-	// recordEvery is the time between two records of the progress, which also renew the claim.
+	// recordEvery is the interval between progress records, which also renew the claim.
 	recordEvery = 4 * time.Second
 	// claimAfter is how long a claim may go without renewal before another gateway takes it.
 	claimAfter = 15 * time.Second
-	// claimTick is the time between two checks for such claims.
+	// claimTick is the interval between checks for expired claims.
 	claimTick = time.Second
 )
 
-// erasure is the SANITIZE of one volume as this gateway knows it. The metaserver keeps the record
-// (reservation.Sanitize). Every gateway refuses commands according to it, and one gateway carries the SANITIZE out.
+// sanitizeState is this gateway's view of one volume's SANITIZE. The metaserver stores the record
+// (reservation.Sanitize). Every gateway rejects commands according to it, and the one that holds the claim does the
+// work.
 //
-//	SANITIZE ──► SanitizeBegin stored, access generation raised ──► carried out here, recorded every recordEvery ──► nothing left
+//	SANITIZE ──► SanitizeBegin stored, access generation raised ──► runs here, recorded every recordEvery ──► done
 //	                                                                    │ not renewed for claimAfter, or restarted
-//	                                                                    └──► SanitizeClaim: another gateway goes on
+//	                                                                    └──► SanitizeClaim: another gateway resumes
 //
-// The gateway at work is bound to the access generation of its claim. A new claim raises the generation, so that the copysets
-// refuse late writes of the previous gateway, however long it hung. No such write reaches the volume once it is in use again.
-type erasure struct {
+// The working gateway is bound to the access generation of its claim. A new claim raises the generation, so the
+// copysets reject late writes of the previous gateway, however long it hung. No such write reaches the volume once it
+// is in use again.
+type sanitizeState struct {
 	volume layout.VolumeID
-	// status is the state by which commands are judged.
+	// status is the state that commands are checked against.
 	status atomic.Pointer[sanitize.Status]
 
 	mu struct {
 		sync.Mutex
 		version uint64
 		now     *reservation.Sanitize
-		// heard is the time of the last known renewal of the claim.
-		heard time.Time
-		// ended is closed unless the SANITIZE in now runs.
+		// renewed is when the claim was last seen to be renewed.
+		renewed time.Time
+		// ended is open only while the SANITIZE in now is running.
 		ended chan struct{}
-		// here: this process begins, claims or carries out the SANITIZE.
+		// here is set while this process is starting, claiming or running the SANITIZE.
 		here bool
 	}
 }
 
-// erasures carries out the SANITIZEs of a gateway, each in a goroutine of its own. The goroutine ends with its
-// work, with the claim, or when stop is called.
-type erasures struct {
+// sanitizer runs a gateway's SANITIZE operations, each in its own goroutine. The goroutine exits when the work is done,
+// the claim is lost, or stop is called.
+type sanitizer struct {
 	ctx    context.Context //nolint:containedctx // of the goroutines, which outlive the commands that began them
 	cancel context.CancelFunc
 	wg     sync.WaitGroup
@@ -66,35 +68,35 @@ type erasures struct {
 	every  time.Duration // recordEvery
 	after  time.Duration // claimAfter
 	log    *zap.Logger
-	// change requests a change of the record; port returns the relative target port of this gateway.
+	// change requests a change of the record. port returns this gateway's relative target port.
 	change func(context.Context, layout.VolumeID, *reservation.Request) (reservation.Status, *backend.Reservations, error)
 	port   func() uint16
-	// open opens the volume for the gateways' own access; nil: it is not exported.
+	// open opens a volume for the gateways' own access. It returns nil if the volume is not exported.
 	open func(layout.VolumeID, layout.AccessGeneration) *volume.Handle
 
 	mu  sync.Mutex
-	all map[layout.VolumeID]*erasure
+	all map[layout.VolumeID]*sanitizeState
 }
 
-func newErasures() *erasures {
-	s := &erasures{rate: overwriteRate, every: recordEvery, after: claimAfter, log: zap.NewNop(), port: func() uint16 { return 0 }, all: map[layout.VolumeID]*erasure{}}
+func newSanitizer() *sanitizer {
+	s := &sanitizer{rate: overwriteRate, every: recordEvery, after: claimAfter, log: zap.NewNop(), port: func() uint16 { return 0 }, all: map[layout.VolumeID]*sanitizeState{}}
 	s.ctx, s.cancel = context.WithCancel(context.Background())
 	return s
 }
 
-// stop interrupts the running SANITIZEs and waits for their goroutines. No SANITIZE may be begun afterwards.
-func (s *erasures) stop() {
+// stop interrupts the running operations and waits for their goroutines. None may be started afterwards.
+func (s *sanitizer) stop() {
 	s.cancel()
 	s.wg.Wait()
 }
 
-// of returns the erasure of a volume.
-func (s *erasures) of(id layout.VolumeID) *erasure {
+// of returns the state of a volume, creating it if needed.
+func (s *sanitizer) of(id layout.VolumeID) *sanitizeState {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	e := s.all[id]
 	if e == nil {
-		e = &erasure{volume: id}
+		e = &sanitizeState{volume: id}
 		e.status.Store(&sanitize.Status{})
 		e.mu.ended = make(chan struct{})
 		close(e.mu.ended)
@@ -104,7 +106,7 @@ func (s *erasures) of(id layout.VolumeID) *erasure {
 }
 
 // keep drops the volumes that are no longer exported.
-func (s *erasures) keep(exported func(layout.VolumeID) bool) {
+func (s *sanitizer) keep(exported func(layout.VolumeID) bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for id := range s.all {
@@ -114,21 +116,21 @@ func (s *erasures) keep(exported func(layout.VolumeID) bool) {
 	}
 }
 
-// learn applies the reservation state of a volume. Call it before the logical unit learns the state, so that a
-// command which sees the reservations also sees the SANITIZE.
-func (s *erasures) learn(id layout.VolumeID, state *reservation.State) {
+// apply applies a volume's reservation state. Call it before updating the logical unit, so that a command that sees the
+// reservations also sees the SANITIZE.
+func (s *sanitizer) apply(id layout.VolumeID, state *reservation.State) {
 	if state.Sanitize != nil || s.known(id) {
-		s.of(id).learn(state)
+		s.of(id).apply(state)
 	}
 }
 
-func (s *erasures) known(id layout.VolumeID) bool {
+func (s *sanitizer) known(id layout.VolumeID) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.all[id] != nil
 }
 
-func (e *erasure) learn(state *reservation.State) {
+func (e *sanitizeState) apply(state *reservation.State) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	if state.Version <= e.mu.version {
@@ -136,10 +138,10 @@ func (e *erasure) learn(state *reservation.State) {
 	}
 	old, now := e.mu.now, state.Sanitize
 	if now != nil && (old == nil || now.ID != old.ID || now.Claim != old.Claim || now.Beat != old.Beat) {
-		e.mu.heard = time.Now()
+		e.mu.renewed = time.Now()
 	}
 	e.mu.version, e.mu.now = state.Version, now
-	e.status.Store(statusOf(now)) // before ended is closed: the next command must find the new status
+	e.status.Store(statusOf(now)) // before ended is closed: the next command must see the new status
 	if old.Runs() && !(now.Runs() && now.ID == old.ID) {
 		close(e.mu.ended)
 	}
@@ -148,7 +150,7 @@ func (e *erasure) learn(state *reservation.State) {
 	}
 }
 
-// statusOf translates z into the status that hosts see.
+// statusOf converts z to the status that hosts see.
 func statusOf(z *reservation.Sanitize) *sanitize.Status {
 	switch {
 	case z == nil:
@@ -161,8 +163,8 @@ func statusOf(z *reservation.Sanitize) *sanitize.Status {
 	}
 }
 
-// enter reserves the SANITIZE of the volume for one goroutine of this process. It returns false if another one has it.
-func (e *erasure) enter() bool {
+// enter reserves the volume's SANITIZE for one goroutine of this process. It returns false if another one has it.
+func (e *sanitizeState) enter() bool {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	if e.mu.here {
@@ -172,7 +174,7 @@ func (e *erasure) enter() bool {
 	return true
 }
 
-func (e *erasure) leave() {
+func (e *sanitizeState) leave() {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	e.mu.here = false
@@ -181,29 +183,29 @@ func (e *erasure) leave() {
 var _ backend.Sanitizer = (*volumeBackend)(nil)
 
 // Sanitizing implements backend.Sanitizer.
-func (b *volumeBackend) Sanitizing() sanitize.Status { return *b.erasure.status.Load() }
+func (b *volumeBackend) Sanitizing() sanitize.Status { return *b.sanitize.status.Load() }
 
 // ExitSanitize implements backend.Sanitizer.
 func (b *volumeBackend) ExitSanitize(ctx context.Context, by reservation.Nexus) error {
 	q := &reservation.Request{Nexus: by, Action: reservation.SanitizeExit}
-	_, err := b.owner.erasures.ask(ctx, b.volume, q)
+	_, err := b.owner.sanitizer.submit(ctx, b.volume, q)
 	return err
 }
 
-// Sanitize implements backend.Sanitizer. The initiator proves that it still wants the command before the SANITIZE begins.
+// Sanitize implements backend.Sanitizer. The initiator must pass a liveness check before the operation starts.
 func (b *volumeBackend) Sanitize(ctx context.Context, by reservation.Nexus, o sanitize.Order, size int64) (<-chan struct{}, error) {
 	h, err := b.open()
 	if err != nil {
 		return nil, err
 	}
 	if err := h.Prove(ctx); err != nil {
-		return nil, outcome(err, 0)
+		return nil, backendError(err, 0)
 	}
-	e, s := b.erasure, b.owner.erasures
+	e, s := b.sanitize, b.owner.sanitizer
 	if s.ctx.Err() != nil || !e.enter() {
 		return nil, backend.ErrSanitizing
 	}
-	now, err := s.ask(ctx, b.volume, &reservation.Request{
+	now, err := s.submit(ctx, b.volume, &reservation.Request{
 		Nexus: by, Action: reservation.SanitizeBegin,
 		Sanitize: &reservation.Sanitize{Passes: uint8(o.Passes), Pattern: o.Block, Invert: o.Invert, Exit: o.Exit, Size: size},
 	})
@@ -212,8 +214,8 @@ func (b *volumeBackend) Sanitize(ctx context.Context, by reservation.Nexus, o sa
 	e.mu.Unlock()
 	switch {
 	case err == nil:
-		s.carry(e, now)
-	case errors.Is(err, errTaken): // another gateway carries the SANITIZE out, or has done so
+		s.start(e, now)
+	case errors.Is(err, errClaimLost): // another gateway is running the SANITIZE, or has finished it
 		e.leave()
 	default:
 		e.leave()
@@ -222,11 +224,12 @@ func (b *volumeBackend) Sanitize(ctx context.Context, by reservation.Nexus, o sa
 	return ended, nil
 }
 
-// errTaken says that a change was made, but another gateway has the claim by now, or the SANITIZE has ended.
-var errTaken = errors.New("volumes: another gateway carries out the SANITIZE")
+// errClaimLost means that a change was made, but another gateway now holds the claim or the SANITIZE has ended.
+var errClaimLost = errors.New("volumes: another gateway is running the SANITIZE")
 
-// ask requests a change of the record and returns the result. The error is one of package scsi, errTaken, or that of ctx.
-func (s *erasures) ask(ctx context.Context, id layout.VolumeID, q *reservation.Request) (*backend.Reservations, error) {
+// submit requests a change of the record and returns the result. The error is one of package backend, errClaimLost, or
+// that of ctx.
+func (s *sanitizer) submit(ctx context.Context, id layout.VolumeID, q *reservation.Request) (*backend.Reservations, error) {
 	st, now, err := s.change(ctx, id, q)
 	switch {
 	case err != nil:
@@ -237,16 +240,16 @@ func (s *erasures) ask(ctx context.Context, id layout.VolumeID, q *reservation.R
 		return nil, backend.ErrSnapshots
 	case st != reservation.Good && q.Action != reservation.SanitizeReport:
 		return nil, backend.ErrReservationConflict
-	case !mine(q, now.State.Sanitize):
-		return nil, errTaken
+	case !holdsClaim(q, now.State.Sanitize):
+		return nil, errClaimLost
 	}
 	return now, nil
 }
 
-// mine reports whether this gateway has the claim that q asked for or was made under. z is the record after the
-// answer to q. The status of the answer does not tell. After a lost answer, a repetition returns GOOD with the
-// record of that moment, and the repetition of a last report returns a conflict.
-func mine(q *reservation.Request, z *reservation.Sanitize) bool {
+// holdsClaim reports whether this gateway holds the claim that q requested or was made under. z is the record in the
+// response to q. The response's status is not enough: after a lost response, a retry returns GOOD with the current
+// record, and the retry of a final report returns a conflict.
+func holdsClaim(q *reservation.Request, z *reservation.Sanitize) bool {
 	switch q.Action {
 	case reservation.SanitizeBegin:
 		return z.Runs() && z.Claim == 1 && z.Port == q.Nexus.Port
@@ -261,8 +264,8 @@ func mine(q *reservation.Request, z *reservation.Sanitize) bool {
 	return true
 }
 
-// run takes over the SANITIZEs without an active gateway, until ctx ends.
-func (s *erasures) run(ctx context.Context) error {
+// run takes over abandoned operations until ctx ends.
+func (s *sanitizer) run(ctx context.Context) error {
 	tick := time.NewTicker(claimTick)
 	defer tick.Stop()
 	for {
@@ -272,7 +275,7 @@ func (s *erasures) run(ctx context.Context) error {
 		case <-tick.C:
 		}
 		s.mu.Lock()
-		var idle []*erasure
+		var idle []*sanitizeState
 		for _, e := range s.all {
 			idle = append(idle, e)
 		}
@@ -283,53 +286,52 @@ func (s *erasures) run(ctx context.Context) error {
 	}
 }
 
-// claim takes over the SANITIZE of a volume if its claim was not renewed for too long. It also does so if the claim
-// is from before a restart of this gateway.
-func (s *erasures) claim(ctx context.Context, e *erasure) {
+// claim takes over a volume's SANITIZE if its claim has expired or was held by this gateway before a restart.
+func (s *sanitizer) claim(ctx context.Context, e *sanitizeState) {
 	e.mu.Lock()
 	z := e.mu.now
-	due := z.Runs() && !e.mu.here && (z.Port == s.port() || time.Since(e.mu.heard) > s.after)
+	due := z.Runs() && !e.mu.here && (z.Port == s.port() || time.Since(e.mu.renewed) > s.after)
 	e.mu.Unlock()
 	if !due || !e.enter() {
 		return
 	}
 	ctx, cancel := context.WithTimeout(ctx, claimAfter)
 	defer cancel()
-	now, err := s.ask(ctx, e.volume, s.request(reservation.SanitizeClaim, z))
+	now, err := s.submit(ctx, e.volume, s.request(reservation.SanitizeClaim, z))
 	if err != nil {
 		e.leave()
-		s.log.Debug("sanitize not taken over", zap.Uint64("volume", uint64(e.volume)), zap.Error(err))
+		s.log.Debug("cannot take over sanitize", zap.Uint64("volume", uint64(e.volume)), zap.Error(err))
 		return
 	}
-	s.log.Info("sanitize goes on here", zap.Uint64("volume", uint64(e.volume)), zap.Int64("done", z.Done), zap.Int64("of", z.Total()))
-	s.carry(e, now)
+	s.log.Info("resuming sanitize on this gateway", zap.Uint64("volume", uint64(e.volume)), zap.Int64("done", z.Done), zap.Int64("of", z.Total()))
+	s.start(e, now)
 }
 
-// request makes a request of the gateways about z.
-func (s *erasures) request(a reservation.Action, z *reservation.Sanitize) *reservation.Request {
+// request builds a request about z in the gateways' name.
+func (s *sanitizer) request(a reservation.Action, z *reservation.Sanitize) *reservation.Request {
 	return &reservation.Request{
 		Nexus: reservation.Nexus{Initiator: gatewayName, Port: s.port()}, Action: a, Sanitize: z,
 	}
 }
 
-// gatewayName stands for a gateway where a request has to name an initiator.
+// gatewayName is the initiator name in requests that a gateway makes on its own behalf.
 const gatewayName = "iqn.2026-11.dev.ashlar:gateway"
 
-// carry carries out the SANITIZE in now, whose claim this gateway has, and then leaves e.
-func (s *erasures) carry(e *erasure, now *backend.Reservations) {
+// start runs the SANITIZE in now, whose claim this gateway holds, in a new goroutine, which then leaves e.
+func (s *sanitizer) start(e *sanitizeState, now *backend.Reservations) {
 	s.wg.Go(func() {
 		defer e.leave()
-		w := &eraser{s: s, e: e, z: *now.State.Sanitize, access: now.Access, reported: time.Now()}
+		w := &sanitizeWorker{s: s, e: e, z: *now.State.Sanitize, access: now.Access, reported: time.Now()}
 		err := w.run(reservation.Exempt(s.ctx))
 		if err == nil {
-			s.log.Info("sanitize ended", zap.Uint64("volume", uint64(e.volume)))
+			s.log.Info("sanitize finished", zap.Uint64("volume", uint64(e.volume)))
 		} else {
-			s.log.Warn("sanitize ended here", zap.Uint64("volume", uint64(e.volume)), zap.Error(err))
+			s.log.Warn("sanitize stopped on this gateway", zap.Uint64("volume", uint64(e.volume)), zap.Error(err))
 		}
 	})
 }
 
-// sleep waits for d, less if ctx ends.
+// sleep waits for d or until ctx ends.
 func sleep(ctx context.Context, d time.Duration) error {
 	if d <= 0 {
 		return ctx.Err()
@@ -344,5 +346,5 @@ func sleep(ctx context.Context, d time.Duration) error {
 	}
 }
 
-// errUnexported says that the volume is no longer exported. A gateway that exports it again continues the SANITIZE.
+// errUnexported means that the volume is no longer exported. A gateway that exports it again resumes the SANITIZE.
 var errUnexported = errors.New("volumes: the volume is not exported")

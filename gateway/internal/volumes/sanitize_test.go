@@ -32,9 +32,9 @@ func (r *record) gateway(t *testing.T) *backends {
 	t.Helper()
 	port := uint16(len(r.gateways) + 1)
 	bs := backendsOf(t, r.store, fakeNode{r.store, uint64(port)})
-	bs.erasures.rate, bs.erasures.every = 1<<40, 10*time.Millisecond
-	bs.erasures.change, bs.erasures.port = r.change, func() uint16 { return port }
-	t.Cleanup(bs.erasures.stop)
+	bs.sanitizer.rate, bs.sanitizer.every = 1<<40, 10*time.Millisecond
+	bs.sanitizer.change, bs.sanitizer.port = r.change, func() uint16 { return port }
+	t.Cleanup(bs.sanitizer.stop)
 	r.gateways = append(r.gateways, bs)
 	return bs
 }
@@ -61,7 +61,7 @@ func (r *record) change(
 	access := r.store.access
 	r.store.mu.Unlock()
 	for _, bs := range r.gateways {
-		bs.erasures.learn(id, r.state)
+		bs.sanitizer.apply(id, r.state)
 	}
 	return res.Status, &backend.Reservations{Access: uint64(access), State: r.state}, nil
 }
@@ -70,7 +70,7 @@ func (r *record) change(
 // what is on record when meanwhile has returned.
 func (r *record) loses(bs *backends, a reservation.Action, meanwhile func()) {
 	var lost atomic.Bool
-	bs.erasures.change = func(ctx context.Context, id layout.VolumeID, q *reservation.Request) (reservation.Status, *backend.Reservations, error) {
+	bs.sanitizer.change = func(ctx context.Context, id layout.VolumeID, q *reservation.Request) (reservation.Status, *backend.Reservations, error) {
 		st, now, err := r.change(ctx, id, q)
 		if q.Action != a || err != nil || st != reservation.Good || lost.Swap(true) {
 			return st, now, err
@@ -125,12 +125,12 @@ func (f *fakeStore) hold(keep func(*chunkclient.Call) bool) {
 // begin begins an overwrite of size bytes.
 func begin(t *testing.T, m *volumeBackend, passes int, size int64) <-chan struct{} {
 	t.Helper()
-	done, err := m.Sanitize(t.Context(), sanitizer, sanitize.Order{Passes: passes, Block: make([]byte, 512), Exit: true}, size)
+	done, err := m.Sanitize(t.Context(), sanitizeNexus, sanitize.Order{Passes: passes, Block: make([]byte, 512), Exit: true}, size)
 	must(t, err)
 	return done
 }
 
-var sanitizer = reservation.Nexus{Initiator: "iqn.a", Port: 1}
+var sanitizeNexus = reservation.Nexus{Initiator: "iqn.a", Port: 1}
 
 // awaitDone waits for the end of a SANITIZE.
 func awaitDone(t *testing.T, done <-chan struct{}) {
@@ -157,7 +157,7 @@ func soon(t *testing.T, what string, holds func() bool) {
 func TestSanitizeGoesOverAllOfIt(t *testing.T) {
 	r := newRecord()
 	bs, elsewhere := r.gateway(t), r.gateway(t)
-	bs.erasures.every = 0 // each piece is recorded
+	bs.sanitizer.every = 0 // each piece is recorded
 	m, other := bs.open(testVolume, "iqn.a"), elsewhere.open(testVolume, "iqn.b")
 	const size = 1<<20 - 512
 	awaitDone(t, begin(t, m, 3, size))
@@ -165,12 +165,12 @@ func TestSanitizeGoesOverAllOfIt(t *testing.T) {
 		t.Fatalf("%d bytes, %+v", bytes, r.sanitize())
 	}
 	soon(t, "the other gateway does not see the end", func() bool { return other.Sanitizing().State == sanitize.Idle })
-	bs.erasures.wg.Wait()
+	bs.sanitizer.wg.Wait()
 	if r.conflicts > 0 {
 		t.Errorf("%d requests of it were refused", r.conflicts)
 	}
 	r.store.requests = nil
-	done, err := other.Sanitize(t.Context(), sanitizer, sanitize.Order{}, size)
+	done, err := other.Sanitize(t.Context(), sanitizeNexus, sanitize.Order{}, size)
 	must(t, err)
 	awaitDone(t, done)
 	if q := r.store.requests; len(q) != 2 || q[0].Op != chunkwire.Discard || q[0].Length != 1<<20-4096 ||
@@ -183,7 +183,7 @@ func TestSanitizeGoesOverAllOfIt(t *testing.T) {
 func TestSanitizeOutlivesItsSession(t *testing.T) {
 	r := newRecord()
 	bs, elsewhere := r.gateway(t), r.gateway(t)
-	bs.erasures.rate = 1 // never gets on after the first piece
+	bs.sanitizer.rate = 1 // never gets on after the first piece
 	m, other := bs.open(testVolume, "iqn.a"), elsewhere.open(testVolume, "iqn.b")
 	begin(t, m, 2, 1<<20)
 	bs.Release(m)
@@ -191,17 +191,17 @@ func TestSanitizeOutlivesItsSession(t *testing.T) {
 	if s := other.Sanitizing(); s.State != sanitize.Running || s.Progress != 32768 {
 		t.Fatalf("%+v", s)
 	}
-	if _, err := other.Sanitize(t.Context(), sanitizer, sanitize.Order{}, 1<<20); !errors.Is(err, backend.ErrSanitizing) {
+	if _, err := other.Sanitize(t.Context(), sanitizeNexus, sanitize.Order{}, 1<<20); !errors.Is(err, backend.ErrSanitizing) {
 		t.Fatal(err)
 	}
-	if err := other.ExitSanitize(t.Context(), sanitizer); !errors.Is(err, backend.ErrSanitizing) { // is for failures
+	if err := other.ExitSanitize(t.Context(), sanitizeNexus); !errors.Is(err, backend.ErrSanitizing) { // is for failures
 		t.Fatal(err)
 	}
-	bs.erasures.stop()
+	bs.sanitizer.stop()
 	if r.sanitize() == nil || other.Sanitizing().State != sanitize.Running {
 		t.Fatal("a gateway that stops ends it")
 	}
-	if _, err := m.Sanitize(t.Context(), sanitizer, sanitize.Order{}, 1<<20); err == nil {
+	if _, err := m.Sanitize(t.Context(), sanitizeNexus, sanitize.Order{}, 1<<20); err == nil {
 		t.Fatal("a stopped gateway begins one")
 	}
 }
@@ -210,9 +210,9 @@ func TestSanitizeOutlivesItsSession(t *testing.T) {
 func (r *record) takes(t *testing.T, bs *backends, claim uint64) {
 	t.Helper()
 	soon(t, "it is not taken over", func() bool {
-		bs.erasures.claim(t.Context(), bs.erasures.of(testVolume))
+		bs.sanitizer.claim(t.Context(), bs.sanitizer.of(testVolume))
 		z := r.sanitize()
-		return z == nil || z.Claim == claim && z.Port == bs.erasures.port()
+		return z == nil || z.Claim == claim && z.Port == bs.sanitizer.port()
 	})
 }
 
@@ -224,15 +224,15 @@ func TestSanitizeOfALostAnswer(t *testing.T) {
 		t.Helper()
 		r = newRecord()
 		one, two = r.gateway(t), r.gateway(t)
-		two.erasures.after = 0
+		two.sanitizer.after = 0
 		return r, one, two
 	}
 	t.Run("begin, the other one is at it", func(t *testing.T) {
 		r, one, two := setup(t)
-		two.erasures.rate = 1
+		two.sanitizer.rate = 1
 		r.loses(one, reservation.SanitizeBegin, func() { r.takes(t, two, 2) })
 		done := begin(t, one.open(testVolume, "iqn.a"), passes, size)
-		one.erasures.wg.Wait() // nothing runs here
+		one.sanitizer.wg.Wait() // nothing runs here
 		select {
 		case <-done:
 			t.Error("the end is told while it runs")
@@ -249,18 +249,18 @@ func TestSanitizeOfALostAnswer(t *testing.T) {
 			soon(t, "it does not end", func() bool { return r.sanitize() == nil })
 		})
 		awaitDone(t, begin(t, one.open(testVolume, "iqn.a"), passes, size))
-		one.erasures.wg.Wait()
+		one.sanitizer.wg.Wait()
 		if bytes, _ := r.store.written(); bytes != passes*size {
 			t.Errorf("%d bytes", bytes)
 		}
 	})
 	t.Run("report", func(t *testing.T) {
 		r, one, two := setup(t)
-		one.erasures.every = 0
+		one.sanitizer.every = 0
 		goOn := delayed(two)
 		r.loses(one, reservation.SanitizeReport, func() { r.takes(t, two, 2) })
 		done := begin(t, one.open(testVolume, "iqn.a"), passes, size)
-		one.erasures.wg.Wait()
+		one.sanitizer.wg.Wait()
 		if bytes, _ := r.store.written(); bytes != size {
 			t.Errorf("%d bytes before the other one has begun", bytes)
 		}
@@ -270,12 +270,12 @@ func TestSanitizeOfALostAnswer(t *testing.T) {
 	t.Run("claim", func(t *testing.T) {
 		r, one, two := setup(t)
 		three := r.gateway(t)
-		one.erasures.rate, three.erasures.rate, three.erasures.after = 1, 1, 0
+		one.sanitizer.rate, three.sanitizer.rate, three.sanitizer.after = 1, 1, 0
 		begin(t, one.open(testVolume, "iqn.a"), passes, size)
-		one.erasures.stop()
+		one.sanitizer.stop()
 		r.loses(two, reservation.SanitizeClaim, func() { r.takes(t, three, 3) })
-		two.erasures.claim(t.Context(), two.erasures.of(testVolume))
-		two.erasures.wg.Wait()
+		two.sanitizer.claim(t.Context(), two.sanitizer.of(testVolume))
+		two.sanitizer.wg.Wait()
 		if z := r.sanitize(); z == nil || z.Claim != 3 || z.Port != 3 {
 			t.Errorf("%+v", z)
 		}
@@ -284,8 +284,8 @@ func TestSanitizeOfALostAnswer(t *testing.T) {
 
 // delayed has a gateway reach the backend for a SANITIZE only when goOn is called: no copyset hears of its epoch before.
 func delayed(bs *backends) (goOn func()) {
-	open, gate := bs.erasures.open, make(chan struct{})
-	bs.erasures.open = func(id layout.VolumeID, access layout.AccessGeneration) *volume.Handle {
+	open, gate := bs.sanitizer.open, make(chan struct{})
+	bs.sanitizer.open = func(id layout.VolumeID, access layout.AccessGeneration) *volume.Handle {
 		<-gate
 		return open(id, access)
 	}
@@ -297,18 +297,18 @@ func TestSanitizeIsTakenOver(t *testing.T) {
 	r := newRecord()
 	one, two := r.gateway(t), r.gateway(t)
 	const passes, size = 5, 1 << 20
-	one.erasures.rate = 1
+	one.sanitizer.rate = 1
 	done := begin(t, one.open(testVolume, "iqn.a"), passes, size)
 	soon(t, "the first pass is not recorded", func() bool { return r.sanitize().Done == size })
-	two.erasures.claim(t.Context(), two.erasures.of(testVolume))
+	two.sanitizer.claim(t.Context(), two.sanitizer.of(testVolume))
 	if r.sanitize().Claim != 1 {
 		t.Fatal("a claim that is renewed was taken")
 	}
-	two.erasures.after = 0
+	two.sanitizer.after = 0
 	r.takes(t, two, 2)
 	awaitDone(t, done)
-	one.erasures.wg.Wait() // was told
-	two.erasures.wg.Wait()
+	one.sanitizer.wg.Wait() // was told
+	two.sanitizer.wg.Wait()
 	bytes, epochs := r.store.written()
 	if r.sanitize() != nil || bytes != passes*size || epochs[0] != 1 || epochs[1] != 2 || epochs[passes-1] != 2 {
 		t.Errorf("%+v, %d bytes under %v", r.sanitize(), bytes, epochs)
@@ -321,7 +321,7 @@ func TestSanitizeOfOneThatHung(t *testing.T) {
 	for _, ended := range []bool{false, true} {
 		r := newRecord()
 		one, two := r.gateway(t), r.gateway(t)
-		two.erasures.after = 0
+		two.sanitizer.after = 0
 		goOn := delayed(two)
 		stuck := make(chan *chunkclient.Call, 1)
 		r.store.hold(func(c *chunkclient.Call) bool {
@@ -339,12 +339,12 @@ func TestSanitizeOfOneThatHung(t *testing.T) {
 		if ended {
 			goOn()
 			awaitDone(t, done)
-			two.erasures.wg.Wait()
+			two.sanitizer.wg.Wait()
 		}
 		before, _ := r.store.written()
 		r.store.hold(nil)
 		r.store.Start(<-stuck)
-		one.erasures.wg.Wait()
+		one.sanitizer.wg.Wait()
 		if after, _ := r.store.written(); after != before {
 			t.Errorf("ended %v: %d bytes were written by the one that had hung", ended, after-before)
 		}
@@ -359,18 +359,18 @@ func TestSanitizeOfOneThatHung(t *testing.T) {
 func TestSanitizeGoesOnAfterARestart(t *testing.T) {
 	r := newRecord()
 	one := r.gateway(t)
-	one.erasures.rate, one.erasures.every = 1, time.Hour
+	one.sanitizer.rate, one.sanitizer.every = 1, time.Hour
 	begin(t, one.open(testVolume, "iqn.a"), 2, 1<<20)
 	soon(t, "nothing is written", func() bool { bytes, _ := r.store.written(); return bytes > 0 })
-	one.erasures.stop()
+	one.sanitizer.stop()
 	r.gateways = nil
 	again := r.gateway(t)
-	again.erasures.learn(testVolume, r.state)
+	again.sanitizer.apply(testVolume, r.state)
 	ctx, cancel := context.WithCancel(t.Context())
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	defer cancel()
-	wg.Go(func() { _ = again.erasures.run(ctx) })
+	wg.Go(func() { _ = again.sanitizer.run(ctx) })
 	soon(t, "it does not go on", func() bool { return r.sanitize() == nil })
 	if bytes, _ := r.store.written(); bytes != 3<<20 {
 		t.Errorf("%d bytes", bytes)
@@ -381,7 +381,7 @@ func TestSanitizeGoesOnAfterARestart(t *testing.T) {
 func TestSanitizeUnderReservations(t *testing.T) {
 	r := newRecord()
 	bs := r.gateway(t)
-	bs.erasures.rate = 8 << 20
+	bs.sanitizer.rate = 8 << 20
 	done := begin(t, bs.open(testVolume, "iqn.a"), 4, 1<<20)
 	soon(t, "nothing is written", func() bool { bytes, _ := r.store.written(); return bytes > 0 })
 	if _, _, err := r.change(t.Context(), testVolume, &reservation.Request{Action: reservation.UnitReset}); err != nil {
@@ -406,13 +406,13 @@ func TestSanitizeFails(t *testing.T) {
 			t.Fatalf("%+v", s)
 		}
 	}
-	bs.erasures.wg.Wait()
-	bs.erasures.after = 0
-	bs.erasures.claim(t.Context(), bs.erasures.of(testVolume))
+	bs.sanitizer.wg.Wait()
+	bs.sanitizer.after = 0
+	bs.sanitizer.claim(t.Context(), bs.sanitizer.of(testVolume))
 	if r.sanitize().Claim != 1 {
 		t.Fatal("one that has failed was taken over")
 	}
-	must(t, other.ExitSanitize(t.Context(), sanitizer))
+	must(t, other.ExitSanitize(t.Context(), sanitizeNexus))
 	for _, m := range []*volumeBackend{m, other} {
 		if s := m.Sanitizing(); s.State != sanitize.Idle {
 			t.Fatalf("%+v", s)

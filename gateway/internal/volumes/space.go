@@ -8,7 +8,7 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
-// volumeSpace is the used and the available space of a volume, in bytes; low: the soft threshold is crossed.
+// volumeSpace is a volume's used and available space, in bytes. low is set beyond the soft threshold.
 type volumeSpace struct {
 	used, available int64
 	low             bool
@@ -26,8 +26,8 @@ func (b *volumeBackend) Space(context.Context) (used, available int64) {
 	return -1, -1
 }
 
-// SetSpace stores a report on the volumes. It returns the volumes that are low on space and were not before. A
-// volume missing from the report keeps its previous values.
+// SetSpace stores a space report and returns the volumes that have become low on space. A volume that is missing from
+// the report keeps its previous values.
 func (bs *backends) SetSpace(reply []*metav1.VolumeSpace) (crossed []layout.VolumeID) {
 	var before map[layout.VolumeID]volumeSpace
 	if p := bs.space.Load(); p != nil {

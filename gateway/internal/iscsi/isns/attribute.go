@@ -43,8 +43,8 @@ func (a Attribute) Uint32() (uint32, bool) {
 	return binary.BigEndian.Uint32(a.Value), true
 }
 
-// AttributesMax bounds the attributes of one reply.
-const AttributesMax = 1 << 14
+// attributesMax bounds the attributes of one reply.
+const attributesMax = 1 << 14
 
 // parseAttributes parses attributes up to the end of b, which is borrowed.
 func parseAttributes(b []byte) ([]Attribute, error) {
@@ -56,10 +56,10 @@ func parseAttributes(b []byte) ([]Attribute, error) {
 		tag, n := Tag(binary.BigEndian.Uint32(b)), binary.BigEndian.Uint32(b[4:])
 		b = b[8:]
 		if n%4 != 0 || uint64(n) > uint64(len(b)) {
-			return nil, formatErrorf("attribute %d says that it has %d bytes, %d are left", tag, n, len(b))
+			return nil, formatErrorf("attribute %d has a length of %d bytes, but only %d are left", tag, n, len(b))
 		}
-		if len(out) == AttributesMax {
-			return nil, formatErrorf("more than %d attributes", AttributesMax)
+		if len(out) == attributesMax {
+			return nil, formatErrorf("more than %d attributes", attributesMax)
 		}
 		out = append(out, Attribute{tag, b[:n:n]})
 		b = b[n:]

@@ -53,7 +53,7 @@ func TestRegisterBytes(t *testing.T) {
 // TestRegisterSizes registers as much as a cluster can have: no request is longer than a PDU, all have the entity, only the
 // first replaces, and every target is in one of them with all portals.
 func TestRegisterSizes(t *testing.T) {
-	for _, c := range []struct{ portals, targets int }{{1, 1}, {1, 10_000}, {PortalsMax + 10, 300}, {64, 1000}} {
+	for _, c := range []struct{ portals, targets int }{{1, 1}, {1, 10_000}, {portalsMax + 10, 300}, {64, 1000}} {
 		r := Registration{Entity: strings.Repeat("e", 255), Period: 60}
 		for i := range c.portals {
 			r.Portals = append(r.Portals, Portal{v4(10, 0, byte(i>>8), byte(i)), 3260, uint16(i + 1)})
@@ -65,7 +65,7 @@ func TestRegisterSizes(t *testing.T) {
 		r.Sort()
 		nodes, groups := 0, 0
 		for i, q := range r.Register("", true) {
-			if len(q.Payload) > PayloadMax || len(q.Payload)%4 != 0 || q.Replace != (i == 0) || q.Function != DevAttrReg {
+			if len(q.Payload) > payloadMax || len(q.Payload)%4 != 0 || q.Replace != (i == 0) || q.Function != DevAttrReg {
 				t.Fatalf("%+v: request %d of %d bytes, replace %v", c, i, len(q.Payload), q.Replace)
 			}
 			attributes, err := parseAttributes(q.Payload)
@@ -84,7 +84,7 @@ func TestRegisterSizes(t *testing.T) {
 				}
 			}
 		}
-		if nodes != c.targets || groups != c.targets*min(c.portals, PortalsMax) {
+		if nodes != c.targets || groups != c.targets*min(c.portals, portalsMax) {
 			t.Errorf("%+v: %d nodes, %d groups", c, nodes, groups)
 		}
 	}
@@ -203,8 +203,8 @@ func TestMalformedReplies(t *testing.T) {
 		"half an attribute":            reply(goodReply[:8], 100),
 		"empty PDU that is not last":   {0, 1, 0x80, 1, 0, 0, 0x44, 0, 0, 5, 0, 0},
 		"the same PDU twice":           append(reply(goodReply, 8)[:20], reply(goodReply, 8)[:20]...),
-		"more attributes than allowed": reply(append([]byte{0, 0, 0, 0}, make([]byte, 8*(AttributesMax+1))...), PayloadMax),
-		"longer than allowed":          reply(make([]byte, ReplyMax+4), PayloadMax),
+		"more attributes than allowed": reply(append([]byte{0, 0, 0, 0}, make([]byte, 8*(attributesMax+1))...), payloadMax),
+		"longer than allowed":          reply(make([]byte, ReplyMax+4), payloadMax),
 	} {
 		got, err := read(stream)
 		var format *FormatError

@@ -29,8 +29,8 @@ const (
 	version = 1
 	// HeaderLen is the length of a PDU's header, in bytes.
 	HeaderLen = 12
-	// PayloadMax is the longest payload of a PDU, in bytes: 16 bits, a multiple of 4.
-	PayloadMax = 1<<16 - 4
+	// payloadMax is the longest payload of a PDU, in bytes: 16 bits, a multiple of 4.
+	payloadMax = 1<<16 - 4
 	// ReplyMax bounds a reply over all of its PDUs, in bytes.
 	ReplyMax = 1 << 20
 )
@@ -54,7 +54,7 @@ func (r *Request) Append(b []byte, id uint16) []byte {
 	return append(b, r.Payload...)
 }
 
-// Reply is a server's answer.
+// Reply is a server's response.
 type Reply struct {
 	Status     Status
 	Attributes []Attribute // borrowed from the Reader
@@ -99,10 +99,12 @@ func (s Status) String() string {
 	return fmt.Sprintf("status %d", uint32(s))
 }
 
-// StatusError is the refusal of a request by the server.
+// StatusError reports that the server rejected a request.
 type StatusError struct{ Status Status }
 
-func (e *StatusError) Error() string { return "iSNS: the server refuses: " + e.Status.String() }
+func (e *StatusError) Error() string {
+	return "iSNS: the server rejected the request: " + e.Status.String()
+}
 
 // Reader assembles the PDUs of one reply.
 type Reader struct {
@@ -117,8 +119,8 @@ type Reader struct {
 // NewReader returns a reader for the reply to a request.
 func NewReader(f Function, id uint16) *Reader { return &Reader{function: f | replyBit, id: id} }
 
-// Header takes the header of the next PDU and returns the length of its payload, at most PayloadMax bytes. An error
-// is a *FormatError; the connection can not be used any more.
+// Header takes the header of the next PDU and returns the length of its payload, at most payloadMax bytes. An error is
+// a *FormatError, after which the connection cannot be used.
 func (r *Reader) Header(h *[HeaderLen]byte) (int, error) {
 	field := func(i int) uint16 { return binary.BigEndian.Uint16(h[2*i:]) }
 	n, flags := int(field(2)), field(3)
@@ -126,11 +128,11 @@ func (r *Reader) Header(h *[HeaderLen]byte) (int, error) {
 	case field(0) != version:
 		return 0, formatErrorf("version %d", field(0))
 	case Function(field(1)) != r.function:
-		return 0, formatErrorf("function %#04x where %#04x is due", field(1), uint16(r.function))
+		return 0, formatErrorf("function %#04x, expected %#04x", field(1), uint16(r.function))
 	case field(4) != r.id:
-		return 0, formatErrorf("transaction %d where %d is due", field(4), r.id)
+		return 0, formatErrorf("transaction %d, expected %d", field(4), r.id)
 	case field(5) != r.next:
-		return 0, formatErrorf("PDU %d where %d is due", field(5), r.next)
+		return 0, formatErrorf("PDU %d, expected %d", field(5), r.next)
 	case flags&flagServer == 0:
 		return 0, formatErrorf("flags %#04x: not from a server", flags)
 	case (flags&flagFirst != 0) != (r.next == 0):

@@ -18,17 +18,17 @@ type Registration struct {
 	Entity string
 	// Period is how long the server keeps the registration without a message from a gateway, in seconds; not 0.
 	Period uint32
-	// Portals, at most PortalsMax; the rest is left out.
+	// Portals beyond portalsMax are omitted.
 	Portals []Portal
 	// Targets are iSCSI names in lower case.
 	Targets []string
 }
 
 const (
-	// PortalsMax bounds the registered portals, so that all portals of one target fit a request.
-	PortalsMax = 512
-	// requestMax is about how long the payload of a request gets, in bytes; one target with its groups may go beyond it.
-	requestMax = PayloadMax - PortalsMax*groupLen - 512
+	// portalsMax bounds the registered portals, so that all portals of one target fit a request.
+	portalsMax = 512
+	// requestMax is the approximate limit on a request's payload, in bytes. One target with its groups may exceed it.
+	requestMax = payloadMax - portalsMax*groupLen - 512
 	// groupLen is the length of a group tag with its portal.
 	groupLen = 12 + 24 + 12
 )
@@ -38,21 +38,21 @@ func (r *Registration) Equal(o *Registration) bool {
 	return r.Entity == o.Entity && r.Period == o.Period && slices.Equal(r.Portals, o.Portals) && slices.Equal(r.Targets, o.Targets)
 }
 
-// Sort puts r into the normal form for Equal, without repetitions.
+// Sort sorts and deduplicates r, as Equal requires.
 func (r *Registration) Sort() {
 	slices.SortFunc(r.Portals, func(a, b Portal) int {
 		return cmp.Or(slices.Compare(a.Address[:], b.Address[:]), cmp.Compare(a.Port, b.Port), cmp.Compare(a.Group, b.Group))
 	})
 	// A portal that two gateways claim has one tag only.
 	r.Portals = slices.CompactFunc(r.Portals, func(a, b Portal) bool { return a.Address == b.Address && a.Port == b.Port })
-	r.Portals = r.Portals[:min(len(r.Portals), PortalsMax)]
+	r.Portals = r.Portals[:min(len(r.Portals), portalsMax)]
 	slices.Sort(r.Targets)
 	r.Targets = slices.Compact(r.Targets)
 }
 
-// Register returns the requests that register r, to be sent one after the other; none if r has no target or no
-// portal. With replace, the server drops the entity's objects that are not in r. source is a target that is already
-// registered with the entity; empty: the first of r.
+// Register returns the requests that register r, to be sent in order, or none if r has no target or no portal. With
+// replace, the server drops the entity's objects that are not in r. source is a target that is already registered with
+// the entity; if empty, the first target of r is used.
 func (r *Registration) Register(source string, replace bool) []Request {
 	if len(r.Targets) == 0 || len(r.Portals) == 0 {
 		return nil
@@ -82,7 +82,7 @@ func (r *Registration) Register(source string, replace bool) []Request {
 	return append(out, q)
 }
 
-// head returns the common beginning of all registrations.
+// head returns the common prefix of all registration requests.
 func (r *Registration) head(source string) []byte {
 	b := appendText(nil, TagISCSIName, source)
 	b = appendText(b, TagEntityIdentifier, r.Entity)
@@ -103,7 +103,7 @@ func (r *Registration) Deregister(source string) Request {
 func (r *Registration) DeregisterPortals(source string, portals []Portal) Request {
 	b := appendText(nil, TagISCSIName, source)
 	b = appendBytes(b, TagDelimiter, nil)
-	for _, p := range portals[:min(len(portals), PortalsMax)] {
+	for _, p := range portals[:min(len(portals), portalsMax)] {
 		b = appendBytes(b, TagPortalAddress, p.Address[:])
 		b = appendUint32(b, TagPortalPort, uint32(p.Port))
 	}

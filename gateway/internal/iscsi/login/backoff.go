@@ -7,41 +7,25 @@ import (
 	"time"
 )
 
-// Package backoff holds off initiators that fail to authenticate again and again. It has no clock: the caller
-// passes the time.
-//
-// Each failure counts for the address that it came from, and for the initiator name. A number of failures is free.
-// Each further one doubles the time for which the next login is refused:
-//
-//	failures   free   free+1   free+2   free+3   …
-//	wait       0      Base     2·Base   4·Base   … Max
-//
-// An attacker must not lock out a host by failing under its name, or from behind the same address translation:
-//
-//   - the wait of a name applies only to addresses that have failures too;
-//   - a pair (address, name) that succeeded is trusted: only its own failures count for it.
-//
-// All three tables are bounded; the least recently used entry is dropped first.
-
-// BackoffConfig sets the limits and waits of a Table.
+// BackoffConfig sets the limits and delays of a Backoff.
 type BackoffConfig struct {
-	// AddressFree and NameFree are the failures of an address, and of an initiator name, that cause no wait; at
-	// least 1.
+	// AddressFree and NameFree are the numbers of failures of an address and of an initiator name that cause no delay.
+	// Both are at least 1.
 	AddressFree, NameFree int
-	// Base is the first wait, and Max the longest.
+	// Base is the first delay, and Max the longest.
 	Base, Max time.Duration
-	// Forget is how long an entry counts after its last failure, and how long trust lasts.
+	// Forget is how long an entry is kept after its last failure, and how long trust lasts.
 	Forget time.Duration
 	// Entries bounds each of the three tables.
 	Entries int
 }
 
-// DefaultBackoff returns a configuration that an administrator who mistypes a secret does not notice.
+// DefaultBackoff returns a configuration that is lenient enough for an administrator who mistypes a secret.
 func DefaultBackoff() BackoffConfig {
 	return BackoffConfig{AddressFree: 32, NameFree: 8, Base: time.Second, Max: time.Minute, Forget: time.Hour, Entries: 4096}
 }
 
-// Validate reports the first value that can not be used.
+// Validate returns an error for the first invalid value.
 func (c *BackoffConfig) Validate() error {
 	for _, f := range []struct {
 		name      string
@@ -55,7 +39,7 @@ func (c *BackoffConfig) Validate() error {
 		{"Entries", int64(c.Entries), 1, 1 << 20},
 	} {
 		if f.v < f.lo || f.v > f.hi {
-			return fmt.Errorf("backoff: %s is %d, must be %d to %d", f.name, f.v, f.lo, f.hi)
+			return fmt.Errorf("login: backoff %s is %d, must be %d to %d", f.name, f.v, f.lo, f.hi)
 		}
 	}
 	return nil
@@ -64,7 +48,21 @@ func (c *BackoffConfig) Validate() error {
 // origin is an initiator name and the address that it was used from.
 type origin struct{ address, name string }
 
-// Backoff counts failures. Its methods may be called from any goroutine.
+// Backoff delays initiators that repeatedly fail to authenticate. The caller passes the time. It is safe for concurrent
+// use.
+//
+// Each failure counts against its source address and against the initiator name. The first few failures are free. Each
+// further one doubles the time for which logins are refused:
+//
+//	failures   free   free+1   free+2   free+3   …
+//	delay      0      Base     2·Base   4·Base   … Max
+//
+// An attacker must not be able to lock out a host by failing under its name, or from behind the same NAT:
+//
+//   - A name's delay applies only to addresses that have failures themselves.
+//   - A pair (address, name) that has succeeded is trusted: only its own failures count against it.
+//
+// All three tables are bounded and evict the least recently used entry.
 type Backoff struct {
 	cfg BackoffConfig
 	mu  struct {
@@ -74,7 +72,7 @@ type Backoff struct {
 	}
 }
 
-// NewBackoff returns an empty table; cfg must be valid.
+// NewBackoff returns an empty Backoff. cfg must be valid.
 func NewBackoff(cfg BackoffConfig) *Backoff {
 	t := &Backoff{cfg: cfg}
 	t.mu.addresses = newFailureTable[string](cfg.Entries)
@@ -83,7 +81,7 @@ func NewBackoff(cfg BackoffConfig) *Backoff {
 	return t
 }
 
-// Wait returns how long logins under an initiator name from an address are still to be refused; 0: not at all.
+// Wait returns how much longer logins with this name from this address should be refused, or 0.
 func (t *Backoff) Wait(now time.Time, address, name string) time.Duration {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -154,11 +152,11 @@ func (e *failureCount) fail(now time.Time) {
 	e.last = now
 }
 
-// failureTable is a table that keeps the most recently used entries.
+// failureTable is an LRU table of failure counts.
 type failureTable[K comparable] struct {
 	limit int
 	at    map[K]*list.Element
-	order *list.List // of *keyed[K]; the one touched last is in front
+	order *list.List // of *failureEntry[K], most recently used first
 }
 
 type failureEntry[K comparable] struct {
@@ -170,7 +168,7 @@ func newFailureTable[K comparable](limit int) *failureTable[K] {
 	return &failureTable[K]{limit: limit, at: map[K]*list.Element{}, order: list.New()}
 }
 
-// find returns the entry of a key, nil if there is none or it is older than forget.
+// find returns the entry for a key, or nil if there is none or it is older than forget.
 func (r *failureTable[K]) find(key K, now time.Time, forget time.Duration) *failureCount {
 	el := r.at[key]
 	if el == nil {
@@ -184,7 +182,7 @@ func (r *failureTable[K]) find(key K, now time.Time, forget time.Duration) *fail
 	return &k.failureCount
 }
 
-// touch returns the entry of a key, a new one if there is none, and puts it in front.
+// touch returns the entry for a key, creating it if needed, and marks it as most recently used.
 func (r *failureTable[K]) touch(key K, now time.Time, forget time.Duration) *failureCount {
 	if r.find(key, now, forget) == nil {
 		if len(r.at) >= r.limit {

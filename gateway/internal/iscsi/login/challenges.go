@@ -5,13 +5,13 @@ import (
 	"sync"
 )
 
-// challengesKept is the number of challenges that Challenges remembers: more than there can be logins under way.
+// challengesKept is the number of challenges that Challenges remembers. It exceeds the limit on concurrent logins.
 const challengesKept = 8192
 
-// Challenges remembers the latest CHAP challenges of a target, over all of its connections. An initiator that sends
-// one of them as its own tries a reflection attack: one connection is to answer for another (RFC 7143 section
-// 9.2.1). A repeated challenge reveals a random generator that can not be trusted. It may be used from any
-// goroutine.
+// Challenges remembers a target's latest CHAP challenges across all its connections. An initiator that sends one of
+// them as its own is attempting a reflection attack, in which one connection computes the response for another (RFC
+// 7143 section 9.2.1). A challenge that is generated twice reveals a broken random number generator. Challenges is safe
+// for concurrent use.
 type Challenges struct {
 	mu    sync.Mutex
 	ring  [challengesKept]challengeSum
@@ -21,7 +21,7 @@ type Challenges struct {
 
 type challengeSum [16]byte
 
-// NewChallenges returns a memory without challenges.
+// NewChallenges returns an empty Challenges.
 func NewChallenges() *Challenges { return &Challenges{known: map[challengeSum]struct{}{}} }
 
 func sumOf(challenge []byte) challengeSum {
@@ -29,8 +29,8 @@ func sumOf(challenge []byte) challengeSum {
 	return challengeSum(sum[:len(challengeSum{})])
 }
 
-// made records a new challenge. It returns false if the challenge was made before. A nil c remembers nothing.
-func (c *Challenges) made(challenge []byte) bool {
+// add records a new challenge. It returns false if the challenge is a duplicate. A nil c remembers nothing.
+func (c *Challenges) add(challenge []byte) bool {
 	if c == nil {
 		return true
 	}

@@ -17,13 +17,13 @@ import (
 
 // Limits of CHAP.
 const (
-	// MaxSecrets is the number of secrets of one user that may be valid at a time.
-	MaxSecrets = 2
-	// challengeLenMin is the shortest challenge that the target makes, in bytes.
+	// maxSecrets is the number of secrets of one user that may be valid at a time.
+	maxSecrets = 2
+	// challengeLenMin is the minimum length of the target's challenges, in bytes.
 	challengeLenMin = 16
 )
 
-// CHAPAlgorithm is a hash of CHAP by its number in CHAP_A.
+// CHAPAlgorithm is a CHAP hash function, identified by its number in CHAP_A.
 type CHAPAlgorithm uint8
 
 // The algorithms, RFC 7143 section 12.1.3 and the IANA registry.
@@ -60,7 +60,7 @@ func CHAPResponse(a CHAPAlgorithm, id uint8, secret Secret, challenge []byte) []
 	return h.Sum(nil)
 }
 
-// chap is one run of CHAP. It is made when CHAP_A arrived.
+// chap is one CHAP exchange. It is created when CHAP_A arrives.
 type chap struct {
 	algorithm CHAPAlgorithm
 	id        uint8
@@ -68,8 +68,8 @@ type chap struct {
 	all       *Challenges // of all connections; may be nil
 }
 
-// startCHAP picks the first algorithm of the initiator's list that is allowed and makes a challenge as long as the
-// algorithm's hash.
+// startCHAP picks the first allowed algorithm in the initiator's list and generates a challenge of the length of its
+// hash.
 func startCHAP(list string, cfg *Config, rand io.Reader) (*chap, error) {
 	for item := range strings.SplitSeq(list, ",") {
 		n, ok := parseNumber(item, 0, 255)
@@ -82,8 +82,8 @@ func startCHAP(list string, cfg *Config, rand io.Reader) (*chap, error) {
 			return nil, failf(StatusTargetError, "no random bytes: %v", err)
 		}
 		c.id, c.challenge = random[0], random[1:]
-		if !c.all.made(c.challenge) {
-			return nil, failf(StatusTargetError, "the random generator made a challenge twice")
+		if !c.all.add(c.challenge) {
+			return nil, failf(StatusTargetError, "the random number generator repeated a challenge")
 		}
 		return c, nil
 	}
@@ -99,14 +99,14 @@ func (c *chap) offer() []Pair {
 	}
 }
 
-// verified is a proof that was found correct.
+// verified is the result of a successful verification.
 type verified struct {
-	auth     *Auth // the entry that asks for this proof
+	auth     *Auth // the entry whose credentials matched
 	proof    Proof
 	response []byte
 }
 
-// verify checks name and response of the initiator against all of auths. Its duration depends only on the number of
+// verify checks the initiator's name and response against all of auths. Its duration depends only on the number of
 // auths.
 func (c *chap) verify(auths []Auth, name, value string) (verified, error) {
 	size := c.algorithm.newHash().Size()
@@ -138,21 +138,21 @@ func (c *chap) verify(auths []Auth, name, value string) (verified, error) {
 	return verified{}, failf(StatusAuthenticationFailure, "wrong secret of CHAP user %q", name)
 }
 
-// answer proves the target to the initiator. theirs is the response that verify returned.
-func (c *chap) answer(auth *Auth, theirs []byte, idValue, challengeValue string) ([]Pair, error) {
+// respond authenticates the target to the initiator. theirs is the response that verify returned.
+func (c *chap) respond(auth *Auth, theirs []byte, idValue, challengeValue string) ([]Pair, error) {
 	if auth.Mutual == nil {
-		return nil, failf(StatusAuthenticationFailure, "the initiator asks for mutual CHAP, which the access list has no credentials for")
+		return nil, failf(StatusAuthenticationFailure, "the initiator requests mutual CHAP, but the access list has no credentials for it")
 	}
 	id, ok := parseNumber(idValue, 0, 255)
 	if !ok {
 		return nil, failf(StatusAuthenticationFailure, "CHAP_I=%q is not a number up to 255", idValue)
 	}
-	challenge, err := decodeBinary(challengeValue, MaxBinaryLen)
+	challenge, err := decodeBinary(challengeValue, maxBinaryLen)
 	if err != nil {
 		return nil, failf(StatusAuthenticationFailure, "CHAP_C: %v", err)
 	}
 	if bytes.Equal(challenge, c.challenge) || c.all.has(challenge) {
-		return nil, failf(StatusAuthenticationFailure, "the initiator reflects a challenge of the target")
+		return nil, failf(StatusAuthenticationFailure, "the initiator reflected one of the target's challenges")
 	}
 	for _, s := range auth.Initiator.Secrets {
 		if subtle.ConstantTimeCompare(s, auth.Mutual.Secret) == 1 {

@@ -7,10 +7,10 @@ import (
 )
 
 const (
-	// MaxBinaryLen is the longest binary value that is accepted, in bytes, RFC 7143 section 12.1.3.
-	MaxBinaryLen = 1024
+	// maxBinaryLen is the longest binary value that is accepted, in bytes, RFC 7143 section 12.1.3.
+	maxBinaryLen = 1024
 	// maxBinaryTextLen is the longest text of such a value: "0x" and two digits per byte.
-	maxBinaryTextLen = 2 + 2*MaxBinaryLen
+	maxBinaryTextLen = 2 + 2*maxBinaryLen
 )
 
 // decodeBinary decodes a binary value, "0x" and hexadecimal digits or "0b" and base64 (RFC 7143 section 6.1), of 1 to
@@ -31,7 +31,7 @@ func decodeBinary(value string, maxLen int) ([]byte, error) {
 		}
 		return b, nil
 	case 'b', 'B':
-		// The decoder skips line ends, so those must be refused here.
+		// The decoder skips line endings, so they must be rejected here.
 		if len(digits) > base64.StdEncoding.EncodedLen(maxLen) || strings.ContainsAny(digits, "\r\n") {
 			return nil, textErrorf("%d base64 characters", len(digits))
 		}
@@ -44,5 +44,5 @@ func decodeBinary(value string, maxLen int) ([]byte, error) {
 	return nil, textErrorf("a binary value without 0x or 0b")
 }
 
-// encodeBinary encodes b as hexadecimal digits, which every initiator reads.
+// encodeBinary encodes b in hexadecimal, which every initiator understands.
 func encodeBinary(b []byte) string { return "0x" + hex.EncodeToString(b) }

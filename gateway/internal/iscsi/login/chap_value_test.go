@@ -38,8 +38,8 @@ func TestDecodeBinary(t *testing.T) {
 		{"decimal", "0d12", 4, -1},
 		{"zero", "0", 4, -1},
 		{"empty", "", 4, -1},
-		{"largest hex", "0x" + strings.Repeat("ab", MaxBinaryLen), MaxBinaryLen, MaxBinaryLen},
-		{"largest base64", b64(MaxBinaryLen), MaxBinaryLen, MaxBinaryLen},
+		{"largest hex", "0x" + strings.Repeat("ab", maxBinaryLen), maxBinaryLen, maxBinaryLen},
+		{"largest base64", b64(maxBinaryLen), maxBinaryLen, maxBinaryLen},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			got, err := decodeBinary(c.in, c.max)

@@ -8,8 +8,8 @@ import (
 
 // Ranges of the numeric keys, RFC 7143 section 13.
 const (
-	// DefaultMaxRecvDataSegmentLength is the largest data segment until another one is declared, in bytes. It holds
-	// during the whole login phase, in both directions.
+	// DefaultMaxRecvDataSegmentLength is the largest data segment, in bytes, until another limit is declared. It
+	// applies in both directions throughout the login phase.
 	DefaultMaxRecvDataSegmentLength = 8192
 
 	lengthMin   = 512
@@ -21,7 +21,7 @@ const (
 	windowLimit = 1 << 16
 )
 
-// Config has the values that a target accepts and offers in every login. It is read only after NewLogin.
+// Config holds the values that a target accepts and offers in every login. It must not be modified after NewLogin.
 type Config struct {
 	// HeaderDigests and DataDigests are the acceptable digests; the initiator's order decides among them.
 	HeaderDigests, DataDigests []Digest
@@ -42,12 +42,13 @@ type Config struct {
 	ErrorRecoveryLevel       uint8  // 0 to 2; the smaller of both sides
 	ISCSIProtocolLevel       uint8  // 0 to 31; the smaller of both sides
 
-	// CommandWindow is the number of commands that a new session may have under way, 1 to 65536. MaxCmdSN of the
+	// CommandWindow is the number of commands that a new session may have outstanding, 1 to 65536. MaxCmdSN in the
 	// login responses is ExpCmdSN + CommandWindow - 1.
 	CommandWindow uint32
-	// Challenges remembers the challenges of all connections; nil: only those of the same connection are recognized.
+	// Challenges remembers the challenges of all connections. If nil, only those of the same connection are recognized.
 	Challenges *Challenges
-	// Rand makes CHAP identifiers and challenges; it must be a cryptographic generator. Nil is crypto/rand.Reader.
+	// Rand generates CHAP identifiers and challenges. It must be cryptographically secure. If nil, crypto/rand.Reader
+	// is used.
 	Rand io.Reader
 }
 
@@ -74,7 +75,7 @@ func DefaultConfig() Config {
 	}
 }
 
-// Validate reports the first field that is out of its range.
+// Validate returns an error for the first field that is out of range.
 func (c *Config) Validate() error {
 	for _, f := range []struct {
 		name      string
@@ -96,7 +97,7 @@ func (c *Config) Validate() error {
 		}
 	}
 	if len(c.HeaderDigests) == 0 || len(c.DataDigests) == 0 || len(c.TaskReporting) == 0 {
-		return fmt.Errorf("login: HeaderDigests, DataDigests and TaskReporting must each allow something")
+		return fmt.Errorf("login: HeaderDigests, DataDigests and TaskReporting must not be empty")
 	}
 	for _, a := range c.CHAPAlgorithms {
 		if !slices.Contains(chapAlgorithms, a) {

@@ -29,10 +29,10 @@ var hostileText = []struct {
 }{
 	{"CVE-2013-2850 unknown key of 64 bytes", []byte(strings.Repeat("k", 64) + "=1\x00"), false, false, false},
 	{"CVE-2013-2850 unknown key of 8 KiB", []byte(strings.Repeat("k", 8190) + "=\x00"), false, false, false},
-	{"CVE-2013-2850 longest unknown key, largest value", []byte(strings.Repeat("k", MaxKeyLen) + "=" + strings.Repeat("v", MaxValueLen) + "\x00"), false, false, true},
+	{"CVE-2013-2850 longest unknown key, largest value", []byte(strings.Repeat("k", maxKeyLen) + "=" + strings.Repeat("v", MaxValueLen) + "\x00"), false, false, true},
 	{"CVE-2026-63887 2048 tiny keys", bytes.Repeat([]byte("a=\x00"), 2048), false, false, false},
-	{"CVE-2026-63887 as many tiny keys as are allowed", bytes.Repeat([]byte("a=\x00"), MaxTextKeys), false, false, true},
-	{"CVE-2026-63887 as many of the longest keys as are allowed", bytes.Repeat([]byte(strings.Repeat("k", MaxKeyLen)+"=\x00"), MaxTextKeys), false, false, true},
+	{"CVE-2026-63887 as many tiny keys as are allowed", bytes.Repeat([]byte("a=\x00"), maxTextKeys), false, false, true},
+	{"CVE-2026-63887 as many of the longest keys as are allowed", bytes.Repeat([]byte(strings.Repeat("k", maxKeyLen)+"=\x00"), maxTextKeys), false, false, true},
 	{"CVE-2026-90011 unterminated key", []byte("X-abc"), false, false, false},
 	{"CVE-2026-90011 unterminated value", []byte("X-abc=1"), false, false, false},
 	{"CVE-2026-90011 unterminated after others", []byte("X-abc=1\x00X-d=2"), false, false, false},
@@ -52,7 +52,7 @@ func TestHostileTextInLogin(t *testing.T) {
 			req := h.req
 			req.CSG, req.Continue, req.Data = oper, c.more, c.data
 			var resp pdu.LoginResponse
-			for range MaxLoginRequests + 1 {
+			for range maxLoginRequests + 1 {
 				if resp = h.send(req); h.err != nil || !c.repeat {
 					break
 				}
@@ -77,7 +77,7 @@ func TestHostileTextInFullFeaturePhase(t *testing.T) {
 			req := &pdu.TextRequest{Final: !c.more, Continue: c.more, ITT: 1, TTT: pdu.ReservedTag, Data: c.data}
 			var reply TextReply
 			var err error
-			for range MaxTextParts + 1 {
+			for range maxTextParts + 1 {
 				if reply, err = x.Receive(req, 5); err != nil || !c.repeat {
 					break
 				}

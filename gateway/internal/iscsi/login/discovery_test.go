@@ -200,7 +200,7 @@ func TestChallenges(t *testing.T) {
 	name := func(i int) []byte { return fmt.Appendf(nil, "challenge %d", i) }
 	const n = challengesKept + 10
 	for i := range n {
-		if !c.made(name(i)) || c.made(name(i)) {
+		if !c.add(name(i)) || c.add(name(i)) {
 			t.Fatalf("challenge %d", i)
 		}
 	}

@@ -1,14 +1,14 @@
-// Package login implements the target's side of the iSCSI login phase of one connection (RFC 7143 section 6.3). It
-// also has the text negotiation (sections 6.1, 6.2 and 13) of the login and the full feature phase. It does no I/O:
-// it receives and returns PDUs, and has no goroutine, socket, file or clock. Its Env answers questions about
-// targets and sessions. The caller limits the time and the number of logins.
+// Package login implements the target side of the iSCSI login phase (RFC 7143 section 6.3), text negotiation during
+// login and in full feature phase (sections 6.1, 6.2 and 13), and the backoff after failed authentications. It takes
+// and returns PDUs, and has no goroutine, socket, file or clock. An Env supplies information about targets and
+// sessions. The caller limits the duration and the number of logins.
 //
-// The data segment of a login or text PDU is a list of pairs, each ended by a zero byte. With the C bit set, the
-// list goes on in the next PDU; it may be cut anywhere:
+// The data segment of a login or text PDU is a list of pairs, each terminated by a zero byte. If the C bit is set, the
+// list continues in the next PDU; it may be split anywhere:
 //
 //	InitiatorName=iqn.1994-05.com.example:host<0>SessionType=Normal<0>AuthMethod=CHAP,None<0>
 //
-// The stages (CSG is the current one, NSG with T=1 asks to move; the target agrees by T=1):
+// The stages (CSG is the current one; the initiator requests NSG with T=1, and the target agrees with T=1):
 //
 //	               T, NSG=1                         T, NSG=3
 //	first ---> SecurityNegotiation (0) ---> LoginOperationalNegotiation (1) ---> FullFeaturePhase (3)
@@ -25,5 +25,5 @@
 //	initiator -> CHAP_N=<user> CHAP_R=<response> [CHAP_I=<id> CHAP_C=<challenge>]
 //	target    <- [CHAP_N=<user> CHAP_R=<response>]
 //
-// The constants in text.go and chap.go bound the memory that a peer can make this package use.
+// The constants in text.go and chap.go limit the memory that a peer can make this package use.
 package login

@@ -2,46 +2,45 @@ package login
 
 import "github.com/ashlar-storage/ashlar/gateway/internal/iscsi/pdu"
 
-// Env is the environment of a login. Every method answers at once from memory. Names are validated and in lower
-// case.
+// Env is the environment of a login. Its methods must not block. Names are validated and in lower case.
 type Env interface {
 	// LookupTarget returns the properties of target for initiator.
 	LookupTarget(initiator, target string) TargetInfo
 	// LookupDiscovery returns whether and how initiator may open a discovery session.
 	LookupDiscovery(initiator string) DiscoveryInfo
-	// Permit is called before CHAP begins. An error holds off an initiator that has failed too often. A
+	// Permit is called before CHAP starts. It returns an error for an initiator that has failed too often. A
 	// *StatusError ends the login with its status, any other error with StatusTargetError.
 	Permit(initiator string) error
-	// Authenticated reports the result of a permitted CHAP, if the initiator sent all the keys that CHAP needs.
+	// Authenticated reports the result of a permitted CHAP exchange, if the initiator sent all required keys.
 	Authenticated(initiator string, ok bool)
-	// Admit decides on the session when the rest of the login has succeeded, just before the final response. A
-	// *StatusError ends the login with its status, any other error with StatusTargetError. If the login reinstates
-	// a session (same initiator, ISID and portal group), Admit only notes that. The caller of Receive then holds
-	// the final response back until the old session is closed.
+	// Admit decides on the session once the rest of the login has succeeded, just before the final response. A
+	// *StatusError ends the login with its status, any other error with StatusTargetError. If the login reinstates a
+	// session (same initiator, ISID and portal group), Admit only records that. The caller of Receive then holds back
+	// the final response until the old session is closed.
 	Admit(a Admission) (Grant, error)
 }
 
-// TargetInfo has the properties of a target for a login.
+// TargetInfo describes a target for a login.
 type TargetInfo struct {
 	Exists      bool // else the login ends with StatusNotFound
 	Allowed     bool // for this initiator, else StatusAuthorizationFailure
 	Unavailable bool // for now: StatusServiceUnavailable
 	// Redirect sends the initiator elsewhere, if not nil.
 	Redirect       *Redirect
-	PortalGroupTag uint16 // of the portal that the connection came to
+	PortalGroupTag uint16 // of the portal at which the connection arrived
 	Alias          string // TargetAlias, up to MaxValueLen bytes; empty is none
 	Auth           Auth
 }
 
-// DiscoveryInfo has the conditions for a discovery session. The session lists the targets that the initiator may
-// use with its Proof.
+// DiscoveryInfo holds the conditions for a discovery session. The session lists the targets that the initiator may use
+// with its Proof.
 type DiscoveryInfo struct {
 	Allowed bool   // else StatusAuthorizationFailure
-	Open    bool   // no proof is needed
-	Auths   []Auth // the accepted proofs; each has an Initiator; at most MaxDiscoveryAuths
+	Open    bool   // no authentication is required
+	Auths   []Auth // the accepted credentials; each has an Initiator; at most MaxDiscoveryAuths
 }
 
-// MaxDiscoveryAuths bounds the different proofs that one initiator may give in a discovery session.
+// MaxDiscoveryAuths limits the different credentials that one initiator may use for a discovery session.
 const MaxDiscoveryAuths = 64
 
 // Redirect is the new address of a target.
@@ -50,19 +49,19 @@ type Redirect struct {
 	Address   string // in the form of TargetAddress: "host:port", IPv6 in brackets
 }
 
-// Auth has the credentials for the authentication of an initiator, and for that of the target if the initiator
+// Auth holds the credentials that authenticate an initiator, and those that authenticate the target if the initiator
 // requests it.
 type Auth struct {
-	// Initiator are the credentials that the initiator must prove by CHAP; nil: no authentication is needed.
+	// Initiator holds the credentials that the initiator must present with CHAP. If nil, no authentication is required.
 	Initiator *Credentials
-	// Mutual are the credentials of the target; nil refuses an initiator that requests mutual CHAP.
+	// Mutual holds the target's credentials. If nil, an initiator that requests mutual CHAP is rejected.
 	Mutual *MutualCredentials
 }
 
 // Credentials are a CHAP user's name and its valid secrets.
 type Credentials struct {
 	User string
-	// Secrets has one element, or two (MaxSecrets) while a secret is being replaced. Borrowed, not written.
+	// Secrets has one element, or two (maxSecrets) while a secret is being rotated. It is borrowed and never modified.
 	Secrets []Secret
 }
 
@@ -72,7 +71,7 @@ type MutualCredentials struct {
 	Secret Secret // borrowed, not written
 }
 
-// Secret is a CHAP secret. It does not print itself.
+// Secret is a CHAP secret. It is redacted when formatted.
 type Secret []byte
 
 // String hides the secret.
@@ -88,13 +87,13 @@ type Admission struct {
 	TargetName     string // empty for discovery
 	PortalGroupTag uint16
 	ISID           pdu.ISID
-	TSIH           pdu.TSIH // 0: a new session; else a further or replaced connection of that one
+	TSIH           pdu.TSIH // 0 for a new session; otherwise the session in which a connection is added or replaced
 	CID            pdu.CID
 	CmdSN          pdu.CmdSN // the first that the session will carry, if it is new
-	Params         Params    // a further connection negotiates only the digests and MaxRecvDataSegmentLengths
+	Params         Params    // an additional connection negotiates only the digests and MaxRecvDataSegmentLengths
 }
 
-// Grant is the answer to an Admission.
+// Grant is the result of a successful Admission.
 type Grant struct {
 	TSIH pdu.TSIH // never 0; equal to the Admission's if that was not 0
 	// ExpCmdSN and MaxCmdSN are the numbers of the existing session that the connection joins. They are ignored for
@@ -102,7 +101,7 @@ type Grant struct {
 	ExpCmdSN, MaxCmdSN pdu.CmdSN
 }
 
-// Result is a login that succeeded.
+// Result describes a successful login.
 type Result struct {
 	Type           SessionType
 	InitiatorName  string
@@ -110,7 +109,7 @@ type Result struct {
 	TargetName     string // empty for discovery
 	PortalGroupTag uint16
 	User           string // the CHAP user; empty if there was no authentication
-	Proof          Proof  // the credentials that the user has proven
+	Proof          Proof  // the credentials that the user authenticated with
 	ISID           pdu.ISID
 	TSIH           pdu.TSIH
 	CID            pdu.CID

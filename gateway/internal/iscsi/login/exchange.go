@@ -11,7 +11,7 @@ import (
 // valueAll is the value of SendTargets that asks for all targets.
 const valueAll = "All"
 
-// TargetRecord is one target in an answer to SendTargets.
+// TargetRecord is one target in a SendTargets response.
 type TargetRecord struct {
 	Name string
 	// Addresses are in the form of TargetAddress, with the portal group tag: "10.0.0.1:3260,1".
@@ -20,14 +20,14 @@ type TargetRecord struct {
 	Auth Auth
 }
 
-// TargetLister lists the targets that an initiator may see. It answers at once from memory.
+// TargetLister lists the targets that an initiator may see. It must not block.
 type TargetLister interface {
-	// Targets returns the target of that name, or all if name is empty, as far as initiator may see them.
+	// Targets returns the named target, or all targets if name is empty, omitting those that initiator may not see.
 	Targets(initiator, name string) []TargetRecord
 }
 
-// Exchange is the text negotiation of one connection in full feature phase, RFC 7143 sections 6.4 and 11.10: one
-// exchange at a time, any number one after the other. It is not safe for concurrent use.
+// Exchange handles the text negotiation of one connection in full feature phase (RFC 7143 sections 6.4 and 11.10), one
+// exchange at a time. It is not safe for concurrent use.
 type Exchange struct {
 	lister    TargetLister
 	kind      SessionType
@@ -39,10 +39,10 @@ type Exchange struct {
 	active bool
 	itt    pdu.ITT
 	ttt    pdu.TTT // of the last response; reserved if nothing is expected
-	text   TextReader
+	text   textReader
 	keys   *negotiation
-	out    *TextWriter
-	rest   []TargetRecord // targets of an answer to SendTargets that are not in out yet: there may be thousands
+	out    *textWriter
+	rest   []TargetRecord // targets of a SendTargets response that are not in out yet; there may be thousands
 }
 
 // NewExchange returns the text negotiation that follows the login r.
@@ -55,15 +55,15 @@ func NewExchange(r *Result, lister TargetLister) *Exchange {
 
 // TextReply is the outcome of a Text Request.
 type TextReply struct {
-	// Response is complete but for its TargetSNs. Its Data belongs to the caller.
+	// Response is complete except for its TargetSNs. The caller owns its Data.
 	Response pdu.TextResponse
 	// InitiatorMaxRecvDataSegmentLength is the value that the exchange declared, valid from now on; 0 if none.
 	InitiatorMaxRecvDataSegmentLength uint32
 }
 
-// Receive takes the next Text Request. ttt is a tag that is not in use on the session; the response has it if it
-// expects another request. req.Data is not kept. An error is a *pdu.FormatError to be answered with a Reject; the
-// exchange is then over.
+// Receive handles the next Text Request. ttt is a tag that is unused in the session; the response carries it if another
+// request is expected. req.Data is not retained. An error is a *pdu.FormatError that calls for a Reject, and ends the
+// exchange.
 func (x *Exchange) Receive(req *pdu.TextRequest, ttt pdu.TTT) (TextReply, error) {
 	reply, err := x.step(req, ttt)
 	if err == nil {
@@ -79,17 +79,17 @@ func (x *Exchange) Receive(req *pdu.TextRequest, ttt pdu.TTT) (TextReply, error)
 
 func (x *Exchange) reset() {
 	x.active, x.ttt = false, pdu.ReservedTag
-	x.text, x.keys, x.out, x.rest = TextReader{}, nil, nil, nil
+	x.text, x.keys, x.out, x.rest = textReader{}, nil, nil, nil
 }
 
 func (x *Exchange) step(req *pdu.TextRequest, ttt pdu.TTT) (TextReply, error) {
 	if req.TTT.IsReserved() { // a new exchange; a previous one is dropped
 		x.reset()
 		x.active, x.itt = true, req.ITT
-		x.keys, x.out = newNegotiation(&Config{}), NewTextWriter(2*MaxTextLen)
+		x.keys, x.out = newNegotiation(&Config{}), newTextWriter(2*MaxTextLen)
 		x.keys.params.InitiatorMaxRecvDataSegmentLength = 0 // nothing declared yet
 	} else if !x.active || req.TTT != x.ttt || req.ITT != x.itt {
-		return TextReply{}, &pdu.FormatError{Reason: pdu.RejectInvalidPDUField, Detail: "Text Request with a TTT or ITT that is not expected"}
+		return TextReply{}, &pdu.FormatError{Reason: pdu.RejectInvalidPDUField, Detail: "Text Request with an unexpected TTT or ITT"}
 	}
 	switch {
 	case req.Final && req.Continue:
@@ -128,7 +128,8 @@ func (x *Exchange) respond(req *pdu.TextRequest, ttt pdu.TTT) TextReply {
 	return r
 }
 
-// answer answers the pairs of a complete list. In this phase little can be negotiated; the rest is rejected. The targets come last.
+// answer responds to the pairs of a complete list. Few keys can be negotiated in this phase, and the others are
+// rejected. Targets come last.
 func (x *Exchange) answer(pairs []Pair) error {
 	for _, p := range pairs {
 		use, known := keyUses[p.Key]
@@ -157,9 +158,9 @@ func (x *Exchange) answer(pairs []Pair) error {
 	return nil
 }
 
-// sendTargets answers SendTargets, RFC 7143 appendix C. The value may be All in a discovery session, empty (the
-// session's own target) in a normal one, and a target's name in both. A discovery session lists only targets that
-// accept the proof of its login. It returns false if the value is to be rejected.
+// sendTargets handles SendTargets (RFC 7143 appendix C). The value may be All in a discovery session, empty (the
+// session's own target) in a normal one, or a target name in either. A discovery session lists only the targets that
+// accept the credentials of its login. It returns false if the value should be rejected.
 func (x *Exchange) sendTargets(value string) bool {
 	name := ""
 	switch {

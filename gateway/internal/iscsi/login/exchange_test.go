@@ -228,9 +228,9 @@ func TestExchangeErrors(t *testing.T) {
 func TestEmptyTextForEver(t *testing.T) {
 	x := newExchange(SessionDiscovery, 8192, testLister(1))
 	req := &pdu.TextRequest{Continue: true, ITT: 1, TTT: pdu.ReservedTag}
-	for i := range MaxTextParts + 1 {
+	for i := range maxTextParts + 1 {
 		_, err := x.Receive(req, 4)
-		if (err != nil) != (i == MaxTextParts) {
+		if (err != nil) != (i == maxTextParts) {
 			t.Fatalf("request %d: %v", i, err)
 		}
 		req.TTT = 4

@@ -21,7 +21,7 @@ func FuzzTextKeys(f *testing.F) {
 	}
 	f.Fuzz(func(t *testing.T, data []byte, cut uint16) {
 		pairs, err := ParseText(data)
-		var r TextReader
+		var r textReader
 		at := int(cut) % (len(data) + 1)
 		_, err1 := r.Add(data[:at], true)
 		split, err2 := r.Add(data[at:], false)
@@ -29,13 +29,13 @@ func FuzzTextKeys(f *testing.F) {
 			t.Fatalf("whole %q, %v; cut at %d %q, %v", pairs, err, at, split, errors.Join(err1, err2))
 		}
 		if err != nil {
-			var te *TextError
+			var te *textError
 			if !errors.As(err, &te) {
 				t.Fatalf("error without answer: %v", err)
 			}
 			return
 		}
-		w := NewTextWriter(MaxTextLen)
+		w := newTextWriter(MaxTextLen)
 		for _, p := range pairs {
 			if err := w.Add(p.Key, p.Value); err != nil {
 				t.Fatal(err)
@@ -57,7 +57,7 @@ func checkNegotiation(t *testing.T, pairs []Pair) {
 	if err != nil {
 		return
 	}
-	w := NewTextWriter(MaxTextLen)
+	w := newTextWriter(MaxTextLen)
 	for _, p := range answers {
 		if err := w.Add(p.Key, p.Value); err != nil || strings.ContainsRune(p.Value, 0) {
 			t.Fatalf("answer %q: %v", p, err)
@@ -84,7 +84,7 @@ func FuzzCHAPValue(f *testing.F) {
 		f.Add(s, uint16(16))
 	}
 	f.Fuzz(func(t *testing.T, s string, limit uint16) {
-		maxLen := int(limit) % (MaxBinaryLen + 1)
+		maxLen := int(limit) % (maxBinaryLen + 1)
 		b, err := decodeBinary(s, maxLen)
 		if err != nil {
 			return

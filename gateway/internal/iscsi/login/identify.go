@@ -45,7 +45,7 @@ func (l *Login) identity(given map[string]string) error {
 		return failf(StatusMissingParameter, "InitiatorName is missing")
 	}
 	if l.initiator, ok = iscsiname.Fold(name); !ok {
-		return failf(StatusInitiatorError, "InitiatorName=%q is no iSCSI name", name)
+		return failf(StatusInitiatorError, "InitiatorName=%q is not an iSCSI name", name)
 	}
 	switch kind, ok := given[keySessionType]; {
 	case !ok, kind == SessionNormal.String():
@@ -60,7 +60,7 @@ func (l *Login) identity(given map[string]string) error {
 		return failf(StatusMissingParameter, "TargetName is missing")
 	}
 	if l.target, ok = iscsiname.Fold(name); !ok {
-		return failf(StatusNotFound, "TargetName=%q is no iSCSI name", name)
+		return failf(StatusNotFound, "TargetName=%q is not an iSCSI name", name)
 	}
 	return nil
 }
@@ -68,7 +68,7 @@ func (l *Login) identity(given map[string]string) error {
 func (l *Login) findDiscovery() error {
 	info := l.env.LookupDiscovery(l.initiator)
 	if !info.Allowed {
-		return failf(StatusAuthorizationFailure, "%s is in the access list of no target", l.initiator)
+		return failf(StatusAuthorizationFailure, "%s is not in the access list of any target", l.initiator)
 	}
 	l.security.open, l.security.auths = info.Open, info.Auths
 	return nil
@@ -80,7 +80,7 @@ func (l *Login) findTarget() ([]Pair, error) {
 	info := l.env.LookupTarget(l.initiator, l.target)
 	switch {
 	case !info.Exists:
-		return nil, failf(StatusNotFound, "%s asks for %s, which does not exist", l.initiator, l.target)
+		return nil, failf(StatusNotFound, "%s requested %s, which does not exist", l.initiator, l.target)
 	case !info.Allowed:
 		return nil, failf(StatusAuthorizationFailure, "%s is not in the access list of %s: allow it with 'ashlar target allow'", l.initiator, l.target)
 	case info.Redirect != nil:

@@ -8,8 +8,8 @@ import (
 	"github.com/ashlar-storage/ashlar/gateway/internal/iscsi/pdu"
 )
 
-// MaxLoginRequests bounds the Login Requests of one login phase.
-const MaxLoginRequests = 64
+// maxLoginRequests bounds the Login Requests of one login phase.
+const maxLoginRequests = 64
 
 // ErrOver is returned by Receive after the login has succeeded or failed.
 var ErrOver = errors.New("login: the login phase is over")
@@ -27,8 +27,8 @@ type Login struct {
 	requests int
 	first    pdu.LoginRequest // the first request, without its Data
 	stage    pdu.LoginStage
-	text     TextReader
-	out      *TextWriter // text to send; limited to MaxTextLen
+	text     textReader
+	out      *textWriter // text to send; limited to MaxTextLen
 	statSN   pdu.StatSN  // of the next response
 
 	identified bool
@@ -43,7 +43,7 @@ type Login struct {
 
 // NewLogin returns the login phase of a connection on which nothing was received. cfg must be valid (Config.Validate).
 func NewLogin(cfg Config, env Env) *Login {
-	l := &Login{cfg: cfg, env: env, rand: cfg.Rand, out: NewTextWriter(MaxTextLen)}
+	l := &Login{cfg: cfg, env: env, rand: cfg.Rand, out: newTextWriter(MaxTextLen)}
 	if l.rand == nil {
 		l.rand = rand.Reader
 	}
@@ -51,12 +51,12 @@ func NewLogin(cfg Config, env Env) *Login {
 	return l
 }
 
-// Receive handles the next Login Request and returns the response to send. req.Data is not kept; the Data of the
-// response belongs to the caller.
+// Receive handles the next Login Request and returns the response to send. req.Data is not retained, and the caller
+// owns the Data of the response.
 //
-// When the login succeeds, done is not nil and the response is the final one: full feature phase begins after it.
-// When the login fails, err is a *StatusError with the same status as the response. Send the response, and close
-// the connection. Afterwards Receive returns ErrOver and no response.
+// When the login succeeds, done is not nil and the response is the final one, after which full feature phase begins.
+// When it fails, err is a *StatusError with the same status as the response; send the response and close the
+// connection. After either, Receive returns ErrOver and no response.
 func (l *Login) Receive(req pdu.LoginRequest) (out []pdu.LoginResponse, done *Result, err error) {
 	if l.over {
 		return nil, nil, ErrOver
@@ -73,10 +73,10 @@ func (l *Login) Receive(req pdu.LoginRequest) (out []pdu.LoginResponse, done *Re
 	return []pdu.LoginResponse{resp}, done, nil
 }
 
-// asStatusError finds the answer to an error. A text error is the initiator's fault, any other the target's.
+// asStatusError maps an error to a login status. A text error is the initiator's fault, and any other the target's.
 func asStatusError(err error) *StatusError {
 	var status *StatusError
-	var text *TextError
+	var text *textError
 	switch {
 	case errors.As(err, &status):
 		return status
@@ -125,20 +125,20 @@ func (l *Login) checkHeader(req *pdu.LoginRequest) error {
 	}
 	f := &l.first
 	switch {
-	case l.requests > MaxLoginRequests:
-		return failf(StatusInitiatorError, "the login takes more than %d requests", MaxLoginRequests)
+	case l.requests > maxLoginRequests:
+		return failf(StatusInitiatorError, "the login takes more than %d requests", maxLoginRequests)
 	case req.VersionMin > pdu.Version:
-		return failf(StatusUnsupportedVersion, "the initiator offers the versions %d to %d", req.VersionMin, req.VersionMax)
+		return failf(StatusUnsupportedVersion, "the initiator offers versions %d to %d", req.VersionMin, req.VersionMax)
 	case req.ISID.Type() == pdu.ISIDReserved:
 		return failf(StatusInitiatorError, "ISID %v has a reserved format", req.ISID)
 	case req.CSG != pdu.StageSecurity && req.CSG != pdu.StageOperational:
-		return failf(StatusInitiatorError, "CSG is %v, which is no stage of a login", req.CSG)
+		return failf(StatusInitiatorError, "CSG is %v, which is not a login stage", req.CSG)
 	case req.CSG != l.stage:
 		return failf(StatusInitiatorError, "CSG is %v, but the login is in %v", req.CSG, l.stage)
 	case req.Transit && req.Continue:
 		return failf(StatusInitiatorError, "a request has both the T and the C bit")
 	case req.Transit && (req.NSG <= req.CSG || req.NSG != pdu.StageOperational && req.NSG != pdu.StageFullFeature):
-		return failf(StatusInitiatorError, "the initiator can not go from the stage %v to %v", req.CSG, req.NSG)
+		return failf(StatusInitiatorError, "the initiator cannot go from stage %v to %v", req.CSG, req.NSG)
 	case req.ISID != f.ISID || req.TSIH != f.TSIH || req.CID != f.CID || req.ITT != f.ITT:
 		return failf(StatusInitiatorError, "the initiator changed ISID, TSIH, CID or ITT during the login")
 	case req.VersionMin != f.VersionMin || req.VersionMax != f.VersionMax:
@@ -173,7 +173,7 @@ func (l *Login) process(req *pdu.LoginRequest, pairs []Pair) ([]Pair, error) {
 	return append(out, answers...), nil
 }
 
-// processSecurity handles the pairs of SecurityNegotiation. Beside the security keys, this stage accepts only
+// processSecurity handles the pairs of SecurityNegotiation. Apart from the security keys, this stage accepts only
 // declarations.
 func (l *Login) processSecurity(req *pdu.LoginRequest, pairs []Pair) ([]Pair, error) {
 	var out []Pair
@@ -249,7 +249,7 @@ func (l *Login) response(req *pdu.LoginRequest) pdu.LoginResponse {
 	return resp
 }
 
-// admit requests the session and makes the result.
+// admit requests the session and builds the result.
 func (l *Login) admit() (*Result, error) {
 	params, err := l.keys.finish()
 	if err != nil {

@@ -143,7 +143,7 @@ func (h *host) say(csg, nsg pdu.LoginStage, kv ...string) pdu.LoginResponse {
 func (h *host) response(secret string) string {
 	a, err1 := strconv.Atoi(h.last[keyCHAPA])
 	id, err2 := strconv.Atoi(h.last[keyCHAPI])
-	c, err3 := decodeBinary(h.last[keyCHAPC], MaxBinaryLen)
+	c, err3 := decodeBinary(h.last[keyCHAPC], maxBinaryLen)
 	if err := errors.Join(err1, err2, err3); err != nil {
 		h.t.Fatal(err)
 	}
@@ -227,7 +227,7 @@ func transcriptSend(h *host, d *datadriven.TestData) string {
 			line = key + "=" + h.response(secret)
 		}
 		if key, secret, ok := strings.Cut(line, "=$resp64:"); ok {
-			b, err := decodeBinary(h.response(secret), MaxBinaryLen)
+			b, err := decodeBinary(h.response(secret), maxBinaryLen)
 			if err != nil {
 				h.t.Fatal(err)
 			}
@@ -534,7 +534,7 @@ func TestCHAPRefusals(t *testing.T) {
 		{"CHAP_C of 1025 bytes", mutual, func(h *host) []string { return both(h, ask[0], "CHAP_C=0x"+strings.Repeat("ab", 1025)) }, StatusInitiatorError},
 		{"reflected challenge", mutual, func(h *host) []string { return both(h, "CHAP_I=1", "CHAP_C="+h.last[keyCHAPC]) }, StatusAuthenticationFailure},
 		{"reflected challenge in base64", mutual, func(h *host) []string {
-			c, _ := decodeBinary(h.last[keyCHAPC], MaxBinaryLen)
+			c, _ := decodeBinary(h.last[keyCHAPC], maxBinaryLen)
 			return both(h, "CHAP_I=1", "CHAP_C=0b"+base64.StdEncoding.EncodeToString(c))
 		}, StatusAuthenticationFailure},
 		{"both directions with one secret", sameSecret, func(h *host) []string { return both(h, ask...) }, StatusAuthenticationFailure},
@@ -587,7 +587,7 @@ func TestIdentityAgain(t *testing.T) {
 func TestEqualResponses(t *testing.T) {
 	c := &chap{algorithm: CHAPMD5, id: 1, challenge: []byte("target challenge")}
 	theirs := CHAPResponse(CHAPMD5, 9, Secret(ourSecret), []byte("their challenge"))
-	_, err := c.answer(&mutual, theirs, "9", encodeBinary([]byte("their challenge")))
+	_, err := c.respond(&mutual, theirs, "9", encodeBinary([]byte("their challenge")))
 	var se *StatusError
 	if !errors.As(err, &se) || se.Status != StatusAuthenticationFailure {
 		t.Errorf("%v", err)

@@ -11,7 +11,7 @@ import (
 type negotiation struct {
 	cfg       *Config
 	discovery bool // keys that only a normal session has are answered with Irrelevant
-	joined    bool // a further connection of a session: keys that only the first may negotiate are answered with Reject
+	joined    bool // an additional connection of a session: leading-only keys are answered with Reject
 	params    Params
 	alias     string          // InitiatorAlias
 	seen      map[string]bool // the understood keys that the initiator sent; at most len(keyUses)
@@ -23,7 +23,7 @@ func newNegotiation(cfg *Config) *negotiation {
 	return &negotiation{cfg: cfg, params: Default(), seen: map[string]bool{}}
 }
 
-// once records that a key was sent and refuses it the second time, RFC 7143 section 6.3.
+// once records that a key was sent and rejects a duplicate (RFC 7143 section 6.3).
 func (n *negotiation) once(key string) error {
 	if n.seen[key] {
 		return failf(StatusInitiatorError, "%s is sent more than once", key)
@@ -55,7 +55,7 @@ func (n *negotiation) operational(pairs []Pair) ([]Pair, error) {
 	return out, nil
 }
 
-// answerFirstBurst stands for an answer that is computed once the whole list is known.
+// answerFirstBurst is a placeholder for an answer that is computed once the whole list is known.
 const answerFirstBurst = "\x00"
 
 // answer returns the value with which to answer a pair, empty for none.
@@ -83,9 +83,9 @@ func (n *negotiation) answer(p Pair) (string, error) {
 	case use&useIdentity != 0:
 		return "", failf(StatusInitiatorError, "%s comes after the first request", p.Key)
 	case use&useFullFeature != 0:
-		// A Reject of a declaration would stand beside the target's own one of the same key.
+		// A Reject of a declaration would collide with the target's own declaration of the same key.
 		if answer := n.declared(p); answer != "" {
-			return "", failf(StatusInitiatorError, "%s=%q is not a value of this key", p.Key, p.Value)
+			return "", failf(StatusInitiatorError, "%s=%q is not a valid value", p.Key, p.Value)
 		}
 		return "", nil
 	case n.discovery && use&useNormal != 0:
@@ -96,7 +96,7 @@ func (n *negotiation) answer(p Pair) (string, error) {
 	return n.negotiate(p), nil
 }
 
-// declared stores a declaration. Only a wrong one gets an answer.
+// declared stores a declaration. Only an invalid one gets an answer.
 func (n *negotiation) declared(p Pair) string {
 	switch p.Key {
 	case keyInitiatorAlias:

@@ -52,11 +52,11 @@ func (t SessionType) String() string {
 	return "Normal"
 }
 
-// Params are the operational parameters that hold after a login, RFC 7143 section 13. Lengths are in bytes. A field
-// that has the name of a key holds its negotiated value.
+// Params are the operational parameters in effect after a login (RFC 7143 section 13). Lengths are in bytes. A field
+// that is named after a key holds its negotiated value.
 //
-// Invariants after a login: 512 <= FirstBurstLength <= MaxBurstLength < 2^24; both MaxRecvDataSegmentLengths are 512
-// to 2^24-1; MaxConnections and MaxOutstandingR2T are at least 1.
+// Invariants after a login: 512 <= FirstBurstLength <= MaxBurstLength < 2^24; both MaxRecvDataSegmentLengths are 512 to
+// 2^24-1; MaxConnections and MaxOutstandingR2T are at least 1.
 type Params struct {
 	HeaderDigest   Digest
 	DataDigest     Digest
@@ -79,7 +79,7 @@ type Params struct {
 	ISCSIProtocolLevel                uint8 // 1 is RFC 7143, 2 adds RFC 7144
 }
 
-// Default returns the values of RFC 7143 section 13, which hold for every key that is not negotiated.
+// Default returns the defaults of RFC 7143 section 13, which apply to every key that is not negotiated.
 func Default() Params {
 	return Params{
 		HeaderDigest:                      DigestNone,

@@ -6,8 +6,8 @@ import (
 	"encoding/binary"
 )
 
-// Proof identifies the credentials that an initiator has proven by CHAP: a user's name and one of its secrets. It
-// does not hold the secret. The zero value proves nothing.
+// Proof is a fingerprint of the credentials with which an initiator passed CHAP: a user name and one of its secrets. It
+// does not contain the secret. The zero value means that there was no authentication.
 type Proof struct {
 	given bool
 	sum   [sha256.Size]byte // of the length of the name (8 bytes), the name and the secret
@@ -21,7 +21,7 @@ func newProof(user string, secret Secret) Proof {
 	return Proof{given: true, sum: [sha256.Size]byte(h.Sum(nil))}
 }
 
-// Satisfies reports whether p is a proof that a accepts.
+// Satisfies reports whether a accepts the credentials of p.
 func (p Proof) Satisfies(a Auth) bool {
 	if a.Initiator == nil {
 		return true

@@ -11,7 +11,7 @@ type authStep uint8
 const (
 	awaitAuthMethod authStep = iota
 	awaitCHAPA               // the initiator's list of algorithms
-	awaitCHAPN               // name and response, and perhaps a challenge
+	awaitCHAPN               // name and response, and optionally a challenge
 	authDone
 )
 
@@ -32,7 +32,7 @@ type security struct {
 // securityKeys are the values of the security keys of one list.
 type securityKeys map[string]string
 
-// only returns an error unless k has all of the needed keys, and no others but the optional ones.
+// only returns an error unless k has all the needed keys and no others except the optional ones.
 func (k securityKeys) only(needed string, optional ...string) error {
 	for key := range strings.SplitSeq(needed, " ") {
 		if _, ok := k[key]; !ok {
@@ -45,7 +45,7 @@ func (k securityKeys) only(needed string, optional ...string) error {
 			allowed = allowed || key == o
 		}
 		if !allowed {
-			return failf(StatusInitiatorError, "%s comes out of order", key)
+			return failf(StatusInitiatorError, "%s is out of order", key)
 		}
 	}
 	return nil
@@ -110,13 +110,13 @@ func (s *security) chooseMethod(keys securityKeys, transit bool) ([]Pair, error)
 	if s.open {
 		want = valueNone
 	}
-	return nil, failf(StatusAuthenticationFailure, "AuthMethod=%q where %s is needed", offered, want)
+	return nil, failf(StatusAuthenticationFailure, "AuthMethod=%q, but %s is required", offered, want)
 }
 
 // withoutMethod handles an initiator that sends no AuthMethod, for which the default is None.
 func (s *security) withoutMethod() error {
 	if !s.open {
-		return failf(StatusAuthenticationFailure, "the initiator must authenticate and does not")
+		return failf(StatusAuthenticationFailure, "the initiator did not authenticate, but must")
 	}
 	s.step = authDone
 	return nil
@@ -134,7 +134,7 @@ func (s *security) finishCHAP(keys securityKeys) ([]Pair, error) {
 	var out []Pair
 	found, err := s.chap.verify(s.auths, keys[keyCHAPN], keys[keyCHAPR])
 	if err == nil && hasID {
-		out, err = s.chap.answer(found.auth, found.response, id, challenge)
+		out, err = s.chap.respond(found.auth, found.response, id, challenge)
 	}
 	s.env.Authenticated(s.initiator, err == nil)
 	if err != nil {

@@ -62,7 +62,7 @@ func (s Status) String() string {
 	case StatusMissingParameter:
 		return "missing parameter"
 	case StatusCannotIncludeInSession:
-		return "can not include in session"
+		return "cannot include in session"
 	case StatusSessionTypeUnsupported:
 		return "session type not supported"
 	case StatusSessionDoesNotExist:
@@ -79,8 +79,8 @@ func (s Status) String() string {
 	return fmt.Sprintf("login status %#04x", uint16(s))
 }
 
-// StatusError is the failure or redirection of a login. Status is the answer to the initiator. Detail is for the
-// log of the target. It is never sent, because it may reveal whether the user or the secret was wrong.
+// StatusError is the failure or redirection of a login. Status is sent to the initiator. Detail is only for the
+// target's log, because it may reveal whether the user or the secret was wrong.
 type StatusError struct {
 	Status Status
 	Detail string
@@ -95,8 +95,8 @@ func failf(s Status, format string, args ...any) *StatusError {
 	return &StatusError{Status: s, Detail: fmt.Sprintf(format, args...)}
 }
 
-// Reject returns the response to req that ends a login with e. Close the connection after it was sent. The portal
-// uses Reject for decisions before or instead of Receive, for example StatusOutOfResources.
+// Reject returns the response to req that ends a login with e. Close the connection after sending it. The portal uses
+// Reject for failures that it detects itself, such as StatusOutOfResources.
 func Reject(req *pdu.LoginRequest, e *StatusError) pdu.LoginResponse {
 	resp := pdu.LoginResponse{
 		CSG:          req.CSG,

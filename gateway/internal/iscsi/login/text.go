@@ -7,43 +7,43 @@ import (
 
 // Limits of text, in both directions.
 const (
-	// MaxKeyLen is the longest key, in bytes, RFC 7143 section 6.1.
-	MaxKeyLen = 63
+	// maxKeyLen is the longest key, in bytes, RFC 7143 section 6.1.
+	maxKeyLen = 63
 	// MaxValueLen is the longest simple value, that is value or element of a list, in bytes; section 6.1. The binary
 	// values of CHAP may be longer, see maxBinaryTextLen.
 	MaxValueLen = 255
 	// MaxTextLen bounds the text of one list of pairs, in bytes, over all PDUs that carry it.
 	MaxTextLen = 8192
-	// MaxTextKeys bounds the pairs of one list. Even if all are unknown keys of MaxKeyLen, the answer fits MaxTextLen.
-	MaxTextKeys = 100
-	// MaxTextParts bounds the PDUs that carry one list, empty ones included.
-	MaxTextParts = 32
+	// maxTextKeys bounds the pairs of one list. Even if all are unknown keys of maxKeyLen, the answer fits MaxTextLen.
+	maxTextKeys = 100
+	// maxTextParts bounds the PDUs that carry one list, empty ones included.
+	maxTextParts = 32
 )
 
 // Pair is one key=value.
 type Pair struct{ Key, Value string }
 
-// TextError says that a text breaks the rules of RFC 7143 section 6.1 or a limit.
-type TextError struct{ Detail string }
+// textError reports text that violates RFC 7143 section 6.1 or exceeds a limit.
+type textError struct{ Detail string }
 
-func (e *TextError) Error() string { return "iSCSI text: " + e.Detail }
+func (e *textError) Error() string { return "iSCSI text: " + e.Detail }
 
-func textErrorf(format string, args ...any) *TextError {
-	return &TextError{fmt.Sprintf(format, args...)}
+func textErrorf(format string, args ...any) *textError {
+	return &textError{fmt.Sprintf(format, args...)}
 }
 
-// TextReader puts together a list of pairs that arrives in one or more PDUs. The zero value is ready.
-type TextReader struct {
+// textReader reassembles a list of pairs that arrives in one or more PDUs. The zero value is ready to use.
+type textReader struct {
 	part  []byte // owned; the parts received with the C bit so far
 	parts int
 }
 
-// Add takes the data segment of one PDU; more is its C bit. It returns the pairs once the list is complete, and nil
-// before. data is not kept. After an error the reader must not be used.
-func (r *TextReader) Add(data []byte, more bool) ([]Pair, error) {
+// Add adds the data segment of one PDU; more is its C bit. It returns the pairs once the list is complete, and nil
+// before. data is not retained. The reader must not be used after an error.
+func (r *textReader) Add(data []byte, more bool) ([]Pair, error) {
 	r.parts++
-	if r.parts > MaxTextParts {
-		return nil, textErrorf("in more than %d PDUs", MaxTextParts)
+	if r.parts > maxTextParts {
+		return nil, textErrorf("in more than %d PDUs", maxTextParts)
 	}
 	if len(r.part)+len(data) > MaxTextLen {
 		return nil, textErrorf("longer than %d bytes", MaxTextLen)
@@ -56,14 +56,14 @@ func (r *TextReader) Add(data []byte, more bool) ([]Pair, error) {
 	if len(r.part) > 0 {
 		whole = append(r.part, data...)
 	}
-	*r = TextReader{}
+	*r = textReader{}
 	return ParseText(whole)
 }
 
-// InProgress reports whether a list was begun and is not complete.
-func (r *TextReader) InProgress() bool { return r.parts > 0 }
+// InProgress reports whether a list has been started but not completed.
+func (r *textReader) InProgress() bool { return r.parts > 0 }
 
-// ParseText parses a complete list of pairs. data is not kept. Empty strings between the pairs are skipped.
+// ParseText parses a complete list of pairs. data is not retained. Empty strings between pairs are skipped.
 func ParseText(data []byte) ([]Pair, error) {
 	if len(data) > MaxTextLen {
 		return nil, textErrorf("longer than %d bytes", MaxTextLen)
@@ -78,8 +78,8 @@ func ParseText(data []byte) ([]Pair, error) {
 		if item == "" {
 			continue
 		}
-		if len(pairs) == MaxTextKeys {
-			return nil, textErrorf("more than %d keys", MaxTextKeys)
+		if len(pairs) == maxTextKeys {
+			return nil, textErrorf("more than %d keys", maxTextKeys)
 		}
 		key, value, ok := strings.Cut(item, "=")
 		if !ok {
@@ -94,7 +94,7 @@ func ParseText(data []byte) ([]Pair, error) {
 }
 
 func checkPair(key, value string) error {
-	if key == "" || len(key) > MaxKeyLen {
+	if key == "" || len(key) > maxKeyLen {
 		return textErrorf("a key of %d bytes", len(key))
 	}
 	for i := range len(key) {
@@ -141,17 +141,17 @@ func appendPair(dst []byte, key, value string) []byte {
 	return append(dst, 0)
 }
 
-// TextWriter holds the pairs of an answer and hands them out in pieces of a PDU's size.
-type TextWriter struct {
+// textWriter buffers the pairs of a response and returns them in PDU-sized pieces.
+type textWriter struct {
 	buf   []byte // owned until Next handed it out
 	limit int
 }
 
-// NewTextWriter returns a writer that holds up to limit bytes.
-func NewTextWriter(limit int) *TextWriter { return &TextWriter{limit: limit} }
+// newTextWriter returns a writer that holds up to limit bytes.
+func newTextWriter(limit int) *textWriter { return &textWriter{limit: limit} }
 
-// Add appends a pair, or returns a *TextError and appends nothing if the limit would be exceeded.
-func (w *TextWriter) Add(key, value string) error {
+// Add appends a pair, or returns a *textError and appends nothing if the limit would be exceeded.
+func (w *textWriter) Add(key, value string) error {
 	if len(w.buf)+len(key)+len(value)+2 > w.limit {
 		return textErrorf("answer longer than %d bytes", w.limit)
 	}
@@ -160,13 +160,13 @@ func (w *TextWriter) Add(key, value string) error {
 }
 
 // append is Add without a limit.
-func (w *TextWriter) append(key, value string) { w.buf = appendPair(w.buf, key, value) }
+func (w *textWriter) append(key, value string) { w.buf = appendPair(w.buf, key, value) }
 
 // Len returns the number of bytes that are not sent yet.
-func (w *TextWriter) Len() int { return len(w.buf) }
+func (w *textWriter) Len() int { return len(w.buf) }
 
-// Next returns the next at most size bytes, owned by the caller, and whether more follow, which is the C bit.
-func (w *TextWriter) Next(size int) (data []byte, more bool) {
+// Next returns up to size bytes, which the caller owns, and whether more follow (the C bit).
+func (w *textWriter) Next(size int) (data []byte, more bool) {
 	if len(w.buf) <= size {
 		data, w.buf = w.buf, nil
 		return data, false

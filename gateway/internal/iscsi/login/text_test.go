@@ -26,7 +26,7 @@ func textOf(kv ...string) []byte {
 
 func TestParseText(t *testing.T) {
 	long := strings.Repeat("v", MaxValueLen)
-	key63 := strings.Repeat("k", MaxKeyLen)
+	key63 := strings.Repeat("k", maxKeyLen)
 	for _, c := range []struct {
 		name string
 		in   string
@@ -52,8 +52,8 @@ func TestParseText(t *testing.T) {
 		{"list with a value too long", "A=x," + long + "v\x00", nil},
 		{"CHAP_R of 1024 bytes", "CHAP_R=0x" + strings.Repeat("ab", 1024) + "\x00", pairsOf("CHAP_R=0x" + strings.Repeat("ab", 1024))},
 		{"CHAP_R of 1025 bytes", "CHAP_R=0x" + strings.Repeat("ab", 1025) + "\x00", nil},
-		{"most keys", strings.Repeat("A=b\x00", MaxTextKeys), slices.Repeat(pairsOf("A=b"), MaxTextKeys)},
-		{"one key too many", strings.Repeat("A=b\x00", MaxTextKeys+1), nil},
+		{"most keys", strings.Repeat("A=b\x00", maxTextKeys), slices.Repeat(pairsOf("A=b"), maxTextKeys)},
+		{"one key too many", strings.Repeat("A=b\x00", maxTextKeys+1), nil},
 		{"2048 tiny keys", strings.Repeat("A=\x00", 2048), nil},
 		{"zeros of the largest size", strings.Repeat("\x00", MaxTextLen), []Pair{}},
 		{"too long", strings.Repeat("\x00", MaxTextLen+1), nil},
@@ -61,7 +61,7 @@ func TestParseText(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			got, err := ParseText([]byte(c.in))
 			if c.want == nil {
-				var te *TextError
+				var te *textError
 				if !errors.As(err, &te) {
 					t.Fatalf("got %v, %v; want a TextError", got, err)
 				}
@@ -78,7 +78,7 @@ func TestParseText(t *testing.T) {
 func TestTextReaderCuts(t *testing.T) {
 	want := pairsOf("InitiatorName=iqn.2001-04.com.example:a", "AuthMethod=CHAP,None", "A=")
 	text := textOf("InitiatorName=iqn.2001-04.com.example:a", "AuthMethod=CHAP,None", "A=")
-	var r TextReader
+	var r textReader
 	for i := range len(text) + 1 {
 		for j := i; j <= len(text); j++ {
 			for k, part := range [][]byte{text[:i], text[i:j]} {
@@ -102,13 +102,13 @@ func TestTextReaderCuts(t *testing.T) {
 }
 
 func TestTextReaderLimits(t *testing.T) {
-	var r TextReader
-	for i := range MaxTextParts + 1 {
-		if _, err := r.Add(nil, true); (err == nil) != (i < MaxTextParts) {
+	var r textReader
+	for i := range maxTextParts + 1 {
+		if _, err := r.Add(nil, true); (err == nil) != (i < maxTextParts) {
 			t.Fatalf("empty part %d: %v", i, err)
 		}
 	}
-	r = TextReader{}
+	r = textReader{}
 	if _, err := r.Add(make([]byte, MaxTextLen), true); err != nil {
 		t.Fatal(err)
 	}
@@ -121,11 +121,11 @@ func TestTextReaderLimits(t *testing.T) {
 }
 
 func TestTextWriter(t *testing.T) {
-	w := NewTextWriter(20)
+	w := newTextWriter(20)
 	if err := errors.Join(w.Add("A", "12345"), w.Add("B", "")); err != nil {
 		t.Fatal(err)
 	}
-	var te *TextError
+	var te *textError
 	if err := w.Add("C", "123456789"); !errors.As(err, &te) || w.Len() != 11 {
 		t.Fatalf("%v, %d bytes", err, w.Len())
 	}
@@ -148,11 +148,11 @@ func TestTextWriter(t *testing.T) {
 	}
 }
 
-// TestAnswersFit proves what MaxTextKeys promises: no list of unknown keys has an answer beyond MaxTextLen.
+// TestAnswersFit proves what maxTextKeys promises: no list of unknown keys has an answer beyond MaxTextLen.
 func TestAnswersFit(t *testing.T) {
 	var in []string
-	for i := range MaxTextKeys {
-		in = append(in, fmt.Sprintf("X-%0*d=", MaxKeyLen-2, i))
+	for i := range maxTextKeys {
+		in = append(in, fmt.Sprintf("X-%0*d=", maxKeyLen-2, i))
 	}
 	text := textOf(in...)
 	if len(text) > MaxTextLen {
@@ -167,7 +167,7 @@ func TestAnswersFit(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	w := NewTextWriter(MaxTextLen)
+	w := newTextWriter(MaxTextLen)
 	out = append(out, Pair{keyTargetPortalGroupTag, "65535"}, Pair{keyTargetAlias, strings.Repeat("a", MaxValueLen)},
 		Pair{keyMaxRecvDataSegmentLength, "16777215"})
 	for _, p := range out {

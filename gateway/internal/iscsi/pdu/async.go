@@ -16,7 +16,7 @@ const (
 	AsyncVendor          AsyncEvent = 255
 )
 
-// AsyncMessage tells the initiator of an event, RFC 7143 section 11.9.
+// AsyncMessage notifies the initiator of an event, RFC 7143 section 11.9.
 type AsyncMessage struct {
 	LUN LUN // of AsyncSCSI and AsyncTasksTerminated
 	TargetSNs
@@ -28,7 +28,7 @@ type AsyncMessage struct {
 	Data   []byte // borrowed
 }
 
-// ParseAsyncMessage parses an Asynchronous Message. data is kept.
+// ParseAsyncMessage parses an Asynchronous Message. The result refers to data.
 func ParseAsyncMessage(h *Header, ahs, data []byte) (AsyncMessage, error) {
 	if err := h.expect(OpAsyncMessage, ahs, data); err != nil {
 		return AsyncMessage{}, err

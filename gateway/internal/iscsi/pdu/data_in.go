@@ -11,7 +11,7 @@ type DataIn struct {
 	Final bool // end of a sequence; set if HasStatus
 	// Acknowledge asks for a DataACK SNACK; only at ErrorRecoveryLevel > 0. TTT and LUN are then valid.
 	Acknowledge bool
-	// HasStatus (S) says that Status, Residual and StatSN are valid.
+	// HasStatus (S) is set if Status, Residual and StatSN are valid.
 	HasStatus bool
 	Status    uint8 // SCSI status
 	LUN       LUN   // valid iff TTT is not reserved
@@ -24,7 +24,7 @@ type DataIn struct {
 	Data         []byte // borrowed
 }
 
-// ParseDataIn parses a Data-In. data is kept.
+// ParseDataIn parses a Data-In. The result refers to data.
 func ParseDataIn(h *Header, ahs, data []byte) (DataIn, error) {
 	if err := h.expect(OpDataIn, ahs, data); err != nil {
 		return DataIn{}, err

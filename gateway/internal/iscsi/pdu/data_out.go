@@ -13,7 +13,7 @@ type DataOut struct {
 	Data         []byte // borrowed
 }
 
-// ParseDataOut parses a Data-Out. data is kept.
+// ParseDataOut parses a Data-Out. The result refers to data.
 func ParseDataOut(h *Header, ahs, data []byte) (DataOut, error) {
 	if err := h.expect(OpDataOut, ahs, data); err != nil {
 		return DataOut{}, err

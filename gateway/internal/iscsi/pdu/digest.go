@@ -28,13 +28,13 @@ func (d Digest) check(wire []byte, header bool) error {
 	return nil
 }
 
-// PadLen returns how many zero bytes follow a data segment of n bytes, 0 to 3.
-func PadLen(n int) int { return -n & 3 }
+// padLen returns how many zero bytes follow a data segment of n bytes, 0 to 3.
+func padLen(n int) int { return -n & 3 }
 
 var zeroPad [3]byte
 
-// Padding returns the zero bytes that follow a data segment of n bytes. The slice is shared and must not be written.
-func Padding(n int) []byte { return zeroPad[:PadLen(n):PadLen(n)] }
+// padding returns the zero bytes that follow a data segment of n bytes. The slice is shared and must not be written.
+func padding(n int) []byte { return zeroPad[:padLen(n):padLen(n)] }
 
 // AppendHeaderDigest appends the digest of hdr, which is one BHS with its AHS as AppendHeader wrote them.
 func AppendHeaderDigest(dst, hdr []byte) []byte { return Digest(0).Update(hdr).Append(dst) }
@@ -46,7 +46,7 @@ func AppendTrailer(dst []byte, withDigest bool, data ...[]byte) []byte {
 	for _, part := range data {
 		n += len(part)
 	}
-	pad := Padding(n)
+	pad := padding(n)
 	dst = append(dst, pad...)
 	if !withDigest || n == 0 {
 		return dst

@@ -25,12 +25,12 @@
 //	  40 | *                                       | *                                |
 //	     +-----------------------------------------+----------------------------------+
 //
-// Receiving has three steps, so that a peer alone can not cause an allocation. Read 48 bytes into a Header. Layout
+// Receiving has three steps, so that a peer alone cannot cause an allocation. Read 48 bytes into a Header. Layout
 // returns the length of each following part, or refuses the PDU. Read those parts and pass them to the digest
 // checks and to the ParseXxx of the opcode.
 //
 // Sending is split likewise. AppendHeader writes the BHS (and AHS), the data segment is sent from its own buffer,
-// and Digest and Padding make the parts around it.
+// and AppendHeaderDigest and AppendTrailer make the parts around it.
 //
 // Byte slices in PDU structs are borrowed: ParseXxx keeps references into the ahs and data it was given, and they are
 // valid exactly as long as those. No function here keeps a slice after it returned, except in the value it returns.

@@ -48,8 +48,8 @@ func (r RejectReason) String() string {
 	return fmt.Sprintf("reason %#02x", uint8(r))
 }
 
-// FormatError says that a PDU breaks the layout rules of RFC 7143 section 11 or a negotiated limit. Reason is the
-// reason code for a Reject; section 7.7 then has the connection closed at ErrorRecoveryLevel 0.
+// FormatError reports a PDU that violates the layout rules of RFC 7143 section 11 or a negotiated limit. Reason is the
+// reason code for a Reject. At ErrorRecoveryLevel 0, section 7.7 then requires closing the connection.
 type FormatError struct {
 	Reason RejectReason
 	Detail string
@@ -61,8 +61,8 @@ func formatErrorf(r RejectReason, format string, args ...any) *FormatError {
 	return &FormatError{Reason: r, Detail: fmt.Sprintf(format, args...)}
 }
 
-// DigestError says that a digest does not match. A bad header digest ends the connection, because the lengths in the
-// header can not be believed; a bad data digest is answered with a Reject (RFC 7143 section 7.8).
+// DigestError reports a digest mismatch. A bad header digest ends the connection, because the lengths in the header
+// cannot be trusted. A bad data digest gets a Reject (RFC 7143 section 7.8).
 type DigestError struct {
 	Header    bool // the header digest; false: the data digest
 	Got, Want uint32

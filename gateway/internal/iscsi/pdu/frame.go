@@ -5,11 +5,11 @@ type Limits struct {
 	// MaxData is the largest data segment, in bytes without padding: the receiver's own MaxRecvDataSegmentLength,
 	// which is 8192 during login.
 	MaxData int
-	// HeaderDigest and DataDigest say whether CRC32C was negotiated; never during login.
+	// HeaderDigest and DataDigest are set if CRC32C was negotiated. They are never set during login.
 	HeaderDigest, DataDigest bool
 }
 
-// FrameSize says how many bytes of each part follow a BHS.
+// FrameSize holds the lengths of the parts that follow a BHS, in bytes.
 type FrameSize struct {
 	AHS          int // 0 to MaxAHSLen
 	HeaderDigest int // 0 or DigestLen
@@ -29,7 +29,7 @@ func Layout(h *Header, lim Limits) (FrameSize, error) {
 	if s.Data > lim.MaxData {
 		return FrameSize{}, formatErrorf(RejectProtocolError, "%v: data segment of %d bytes, the limit is %d", h.Opcode(), s.Data, lim.MaxData)
 	}
-	s.Pad = PadLen(s.Data)
+	s.Pad = padLen(s.Data)
 	if lim.HeaderDigest {
 		s.HeaderDigest = DigestLen
 	}
@@ -49,7 +49,7 @@ func (s FrameSize) DataRest() int { return s.Data + s.Pad + s.DataDigest }
 func (s FrameSize) Total() int { return s.HeaderRest() + s.DataRest() }
 
 // CheckHeader takes the HeaderRest bytes that follow h, checks the header digest if there is one, and returns the AHS,
-// which is part of rest. The error is a *DigestError, or a *FormatError if rest has not the right length.
+// a subslice of rest. The error is a *DigestError, or a *FormatError if rest has the wrong length.
 func (s FrameSize) CheckHeader(h *Header, rest []byte) (ahs []byte, err error) {
 	if len(rest) != s.HeaderRest() {
 		return nil, formatErrorf(RejectInvalidPDUField, "%d bytes after the BHS, expected %d", len(rest), s.HeaderRest())
@@ -72,7 +72,8 @@ func (s FrameSize) CheckData(rest []byte) (data []byte, err error) {
 	return rest[:s.Data:s.Data], s.CheckSplitData(rest[:s.Data], rest[s.Data:])
 }
 
-// CheckSplitData is CheckData for data that was read into another buffer than the Pad+DataDigest bytes behind it.
+// CheckSplitData is like CheckData for data that was read into a different buffer than the Pad+DataDigest bytes after
+// it.
 func (s FrameSize) CheckSplitData(data, trailer []byte) error {
 	if len(data) != s.Data || len(trailer) != s.Pad+s.DataDigest {
 		return formatErrorf(RejectInvalidPDUField, "data segment of %d+%d bytes, expected %d+%d",

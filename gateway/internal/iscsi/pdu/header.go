@@ -8,10 +8,10 @@ import (
 const (
 	// BHSLen is the length of the basic header segment, in bytes.
 	BHSLen = 48
-	// MaxAHSLen is the most that TotalAHSLength can announce, in bytes.
+	// MaxAHSLen is the largest length that TotalAHSLength can encode, in bytes.
 	MaxAHSLen = 255 * 4
-	// MaxDataSegmentLen is the most that DataSegmentLength can announce, in bytes.
-	MaxDataSegmentLen = 1<<24 - 1
+	// maxDataSegmentLen is the largest length that DataSegmentLength can encode, in bytes.
+	maxDataSegmentLen = 1<<24 - 1
 )
 
 // Bits of the first two bytes that several PDUs share.
@@ -38,7 +38,7 @@ func (h *Header) Final() bool { return h[1]&flagFinal != 0 }
 // AHSLen returns the length of all additional header segments, 0 to MaxAHSLen bytes.
 func (h *Header) AHSLen() int { return int(h[4]) * 4 }
 
-// DataSegmentLen returns the length of the data segment without padding, 0 to MaxDataSegmentLen bytes.
+// DataSegmentLen returns the length of the data segment without padding, 0 to maxDataSegmentLen bytes.
 func (h *Header) DataSegmentLen() int { return int(h[5])<<16 | int(h[6])<<8 | int(h[7]) }
 
 // LUN returns bytes 8 to 15. They are a LUN except in login, logout, SCSI Response and TMF Response PDUs.
@@ -92,11 +92,10 @@ func (h *Header) putTargetSNs(s TargetSNs) {
 	h.put32(32, uint32(s.MaxCmdSN))
 }
 
-// appendBHS appends a zeroed BHS with opcode, byte 1, and length fields set, and returns it for the remaining
-// fields. It panics if dataLen does not fit the field. The caller cuts data to the negotiated length, which always
-// fits.
+// appendBHS appends a zeroed BHS with the opcode, byte 1 and the length fields set, and returns it for the remaining
+// fields. It panics if dataLen does not fit the field. Callers split data at the negotiated length, which always fits.
 func appendBHS(dst []byte, op Opcode, flags byte, dataLen int) ([]byte, *Header) {
-	if dataLen < 0 || dataLen > MaxDataSegmentLen {
+	if dataLen < 0 || dataLen > maxDataSegmentLen {
 		panic(fmt.Sprintf("pdu: data segment of %d bytes", dataLen))
 	}
 	at := len(dst)
@@ -108,9 +107,9 @@ func appendBHS(dst []byte, op Opcode, flags byte, dataLen int) ([]byte, *Header)
 	return dst, h
 }
 
-// expect makes the checks that every ParseXxx needs: the expected opcode, a data slice as long as the header says,
-// and no AHS. Lengths that disagree are the caller's mistake. They come from bytes of a peer, so the result is an
-// error as well.
+// expect does the checks that every ParseXxx needs: the expected opcode, a data slice of the length in the header, and
+// no AHS. A length mismatch is the caller's mistake, but the lengths come from a peer, so it returns an error instead
+// of panicking.
 func (h *Header) expect(op Opcode, ahs, data []byte) error {
 	if h.Opcode() != op {
 		return formatErrorf(RejectProtocolError, "%v where %v was expected", h.Opcode(), op)
@@ -138,7 +137,7 @@ func (h *Header) expectNoData(op Opcode, ahs, data []byte) error {
 	return nil
 }
 
-// expectITT refuses the reserved tag where a task must be named.
+// expectITT rejects the reserved tag in a PDU that must identify a task.
 func (h *Header) expectITT() error {
 	if h.ITT().IsReserved() {
 		return formatErrorf(RejectInvalidPDUField, "%v with the reserved Initiator Task Tag", h.Opcode())

@@ -36,7 +36,7 @@ const (
 // rules of stages to the login phase; see package login.
 type LoginRequest struct {
 	Transit    bool // T
-	Continue   bool // C: the text goes on in the next request
+	Continue   bool // C: the text continues in the next request
 	CSG, NSG   LoginStage
 	VersionMax uint8
 	VersionMin uint8
@@ -48,7 +48,7 @@ type LoginRequest struct {
 	Data []byte // borrowed; text
 }
 
-// ParseLoginRequest parses a Login Request. data is kept.
+// ParseLoginRequest parses a Login Request. The result refers to data.
 func ParseLoginRequest(h *Header, ahs, data []byte) (LoginRequest, error) {
 	if err := h.expect(OpLoginRequest, ahs, data); err != nil {
 		return LoginRequest{}, err
@@ -92,7 +92,7 @@ func loginFlags(transit, cont bool, csg, nsg LoginStage) byte {
 // LoginResponse is RFC 7143 section 11.13. StatSN, ExpCmdSN and MaxCmdSN are valid iff StatusClass is 0.
 type LoginResponse struct {
 	Transit       bool // T
-	Continue      bool // C: the text goes on in the next response
+	Continue      bool // C: the text continues in the next response
 	CSG, NSG      LoginStage
 	VersionMax    uint8
 	VersionActive uint8
@@ -105,7 +105,7 @@ type LoginResponse struct {
 	Data         []byte // borrowed; text
 }
 
-// ParseLoginResponse parses a Login Response. data is kept.
+// ParseLoginResponse parses a Login Response. The result refers to data.
 func ParseLoginResponse(h *Header, ahs, data []byte) (LoginResponse, error) {
 	if err := h.expect(OpLoginResponse, ahs, data); err != nil {
 		return LoginResponse{}, err

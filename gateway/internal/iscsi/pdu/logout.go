@@ -46,7 +46,7 @@ func (p *LogoutRequest) AppendHeader(dst []byte, dataLen int) []byte {
 	return dst
 }
 
-// LogoutResult answers a Logout Request, RFC 7143 section 11.15.1.
+// LogoutResult is the response code of a Logout Response, RFC 7143 section 11.15.1.
 type LogoutResult uint8
 
 // The results.

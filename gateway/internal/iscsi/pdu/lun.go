@@ -6,8 +6,8 @@ import (
 	"strconv"
 )
 
-// MaxLUNNumber is the largest number that a single-level LUN of the flat format can hold.
-const MaxLUNNumber = 1<<14 - 1
+// maxLUNNumber is the largest number that a single-level LUN of the flat format can hold.
+const maxLUNNumber = 1<<14 - 1
 
 // LUN is a logical unit number as it is on the wire, SAM-5 section 4.7. Single-level LUNs use the first two bytes:
 //
@@ -15,12 +15,12 @@ const MaxLUNNumber = 1<<14 - 1
 //	flat space addressing          01LL LLLL  LLLL LLLL   LUN 0..16383
 type LUN [8]byte
 
-// LUNOf returns the LUN for number n: peripheral format up to 255, flat above. It panics if n > MaxLUNNumber.
+// LUNOf returns the LUN for number n: peripheral format up to 255, flat above. It panics if n > maxLUNNumber.
 func LUNOf(n uint16) LUN {
 	switch {
 	case n < 256:
 		return LUN{1: byte(n)}
-	case n <= MaxLUNNumber:
+	case n <= maxLUNNumber:
 		return LUN{0: 0x40 | byte(n>>8), 1: byte(n)}
 	}
 	panic(fmt.Sprintf("pdu: LUN %d", n))

@@ -1,7 +1,7 @@
 package pdu
 
-// NOPOut is a ping from the initiator or its answer to a NOPIn, RFC 7143 section 11.18. ITT is reserved if no answer
-// is wanted, and then Immediate is set; TTT is reserved unless it answers a NOPIn.
+// NOPOut is a ping from the initiator or its reply to a NOPIn, RFC 7143 section 11.18. If no reply is wanted, ITT is
+// reserved and Immediate is set. TTT is reserved unless it replies to a NOPIn.
 type NOPOut struct {
 	Immediate bool
 	LUN       LUN
@@ -11,7 +11,7 @@ type NOPOut struct {
 	Data []byte // borrowed; ping data to be returned
 }
 
-// ParseNOPOut parses a NOP-Out. data is kept.
+// ParseNOPOut parses a NOP-Out. The result refers to data.
 func ParseNOPOut(h *Header, ahs, data []byte) (NOPOut, error) {
 	if err := h.expect(OpNOPOut, ahs, data); err != nil {
 		return NOPOut{}, err
@@ -31,9 +31,9 @@ func (p *NOPOut) AppendHeader(dst []byte, dataLen int) []byte {
 	return dst
 }
 
-// NOPIn is the target's answer to a NOPOut or a ping of its own, RFC 7143 section 11.19. In an answer TTT is
-// reserved. In a ping ITT is reserved, and StatSN is the next one and is not advanced. A ping that requests an
-// answer has a TTT and a valid LUN; else TTT is reserved.
+// NOPIn is the target's reply to a NOPOut or its own ping, RFC 7143 section 11.19. In a reply, TTT is reserved. In a
+// ping, ITT is reserved, and StatSN is the next one and is not advanced. A ping that requests a reply has a TTT and a
+// valid LUN; otherwise TTT is reserved.
 type NOPIn struct {
 	LUN LUN
 	ITT ITT
@@ -42,7 +42,7 @@ type NOPIn struct {
 	Data []byte // borrowed; ping data returned
 }
 
-// ParseNOPIn parses a NOP-In. data is kept.
+// ParseNOPIn parses a NOP-In. The result refers to data.
 func ParseNOPIn(h *Header, ahs, data []byte) (NOPIn, error) {
 	if err := h.expect(OpNOPIn, ahs, data); err != nil {
 		return NOPIn{}, err

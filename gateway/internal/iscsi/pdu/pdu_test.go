@@ -367,7 +367,7 @@ func TestLayout(t *testing.T) {
 		h[5], h[6], h[7] = byte(n>>16), byte(n>>8), byte(n)
 		return h
 	}
-	both := Limits{MaxData: MaxDataSegmentLen, HeaderDigest: true, DataDigest: true}
+	both := Limits{MaxData: maxDataSegmentLen, HeaderDigest: true, DataDigest: true}
 	for _, c := range []struct {
 		name   string
 		h      *Header
@@ -380,10 +380,10 @@ func TestLayout(t *testing.T) {
 		{"no data, no data digest", head(OpNOPOut, 0, 0), both, FrameSize{HeaderDigest: 4}, 4, 0},
 		{"padding", head(OpDataOut, 0, 5), Limits{MaxData: 5}, FrameSize{Data: 5, Pad: 3}, 8, 0},
 		{"no padding", head(OpDataOut, 0, 8), both, FrameSize{HeaderDigest: 4, Data: 8, DataDigest: 4}, 16, 0},
-		{"largest", head(OpDataOut, 0, MaxDataSegmentLen), both, FrameSize{HeaderDigest: 4, Data: 1<<24 - 1, Pad: 1, DataDigest: 4}, 1<<24 + 8, 0},
+		{"largest", head(OpDataOut, 0, maxDataSegmentLen), both, FrameSize{HeaderDigest: 4, Data: 1<<24 - 1, Pad: 1, DataDigest: 4}, 1<<24 + 8, 0},
 		{"largest AHS", head(OpSCSICommand, 255, 1), Limits{MaxData: 1}, FrameSize{AHS: 1020, Data: 1, Pad: 3}, 1024, 0},
 		{"one byte more than agreed", head(OpDataOut, 0, 8193), Limits{MaxData: 8192}, FrameSize{}, 0, RejectProtocolError},
-		{"16 MiB before login", head(OpLoginRequest, 0, MaxDataSegmentLen), Limits{MaxData: 8192}, FrameSize{}, 0, RejectProtocolError},
+		{"16 MiB before login", head(OpLoginRequest, 0, maxDataSegmentLen), Limits{MaxData: 8192}, FrameSize{}, 0, RejectProtocolError},
 		{"AHS where none may be", head(OpLoginRequest, 1, 0), Limits{MaxData: 8192}, FrameSize{}, 0, RejectInvalidPDUField},
 		{"unknown opcode", head(0x1f, 0, 4), Limits{MaxData: 4}, FrameSize{Data: 4}, 4, 0},
 	} {
@@ -601,7 +601,7 @@ func TestLUN(t *testing.T) {
 			t.Errorf("%x: %d, %v, %q; want %d, %v, %q", c.lun[:], n, ok, c.lun, c.n, c.ok, c.text)
 		}
 	}
-	for n := uint16(0); n <= MaxLUNNumber; n++ {
+	for n := uint16(0); n <= maxLUNNumber; n++ {
 		if got, ok := LUNOf(n).Number(); !ok || got != n {
 			t.Fatalf("LUN %d became %d, %v", n, got, ok)
 		}
@@ -679,10 +679,10 @@ func TestCDB(t *testing.T) {
 
 func TestPanics(t *testing.T) {
 	for name, f := range map[string]func(){
-		"data too long":          func() { (&NOPIn{}).AppendHeader(nil, MaxDataSegmentLen+1) },
+		"data too long":          func() { (&NOPIn{}).AppendHeader(nil, maxDataSegmentLen+1) },
 		"negative data":          func() { (&NOPIn{}).AppendHeader(nil, -1) },
 		"data where none may be": func() { (&R2T{}).AppendHeader(nil, 1) },
-		"LUN":                    func() { LUNOf(MaxLUNNumber + 1) },
+		"LUN":                    func() { LUNOf(maxLUNNumber + 1) },
 		"CDB":                    func() { (&SCSICommand{ExtendedCDB: make([]byte, MaxCDBLen)}).AppendHeader(nil, 0) },
 		"sense":                  func() { AppendSenseData(nil, make([]byte, 1<<16)) },
 	} {

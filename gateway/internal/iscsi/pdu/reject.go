@@ -1,6 +1,6 @@
 package pdu
 
-// Reject tells the initiator that a PDU was not accepted, RFC 7143 section 11.17. Its data segment is the header of
+// Reject notifies the initiator that a PDU was not accepted, RFC 7143 section 11.17. Its data segment is the header of
 // that PDU.
 type Reject struct {
 	Reason RejectReason
@@ -12,7 +12,7 @@ type Reject struct {
 // RejectOf returns a Reject of the PDU with header h. Its Data is h itself, borrowed.
 func RejectOf(h *Header, reason RejectReason) Reject { return Reject{Reason: reason, Data: h[:]} }
 
-// ParseReject parses a Reject. data is kept.
+// ParseReject parses a Reject. The result refers to data.
 func ParseReject(h *Header, ahs, data []byte) (Reject, error) {
 	if err := h.expect(OpReject, ahs, data); err != nil {
 		return Reject{}, err

@@ -20,7 +20,7 @@ type Residual struct {
 }
 
 // ResidualOf returns the residual of a command that expected to transfer expected bytes and had actual bytes to
-// transfer. An overflow that does not fit 32 bits is reported as the most that does.
+// transfer. An overflow is capped at 32 bits.
 func ResidualOf(expected uint32, actual uint64) Residual {
 	switch e := uint64(expected); {
 	case actual < e:

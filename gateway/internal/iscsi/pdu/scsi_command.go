@@ -3,7 +3,7 @@ package pdu
 import "encoding/binary"
 
 const (
-	// MaxCDBLen is the longest CDB that is accepted, in bytes: the most that a variable-length CDB can say (SPC-5).
+	// MaxCDBLen is the longest CDB that is accepted, in bytes: the maximum of a variable-length CDB (SPC-5).
 	MaxCDBLen = 260
 	// baseCDBLen is how much of the CDB is in the BHS.
 	baseCDBLen = 16
@@ -52,9 +52,9 @@ type SCSICommand struct {
 	ExpectedDataTransferLength uint32
 	InitiatorSNs
 	CDB [baseCDBLen]byte
-	// ExtendedCDB is the part behind the first 16 bytes of a longer CDB, up to MaxCDBLen-16 bytes. Borrowed.
+	// ExtendedCDB is the rest of a CDB that is longer than 16 bytes, up to MaxCDBLen-16 bytes. Borrowed.
 	ExtendedCDB []byte
-	// Bidirectional says that BidiReadLength, in bytes, is valid; Read and Write are then set.
+	// Bidirectional is set if BidiReadLength, in bytes, is valid. Read and Write are then set too.
 	Bidirectional  bool
 	BidiReadLength uint32
 	Data           []byte // borrowed; immediate data
@@ -96,7 +96,7 @@ func ParseSCSICommand(h *Header, ahs, data []byte) (SCSICommand, error) {
 	return p, nil
 }
 
-// parseAHS reads the additional header segments. Each turn consumes at least 4 bytes.
+// parseAHS parses the additional header segments. Each iteration consumes at least 4 bytes.
 func (p *SCSICommand) parseAHS(ahs []byte) error {
 	for len(ahs) > 0 {
 		if len(ahs) < ahsHeaderLen+1 {
@@ -104,7 +104,7 @@ func (p *SCSICommand) parseAHS(ahs []byte) error {
 		}
 		n, typ := int(binary.BigEndian.Uint16(ahs)), ahs[2]&maskAHSType
 		size := ahsHeaderLen + n
-		size += PadLen(size)
+		size += padLen(size)
 		if n < 1 || size > len(ahs) {
 			return formatErrorf(RejectInvalidPDUField, "AHSLength %d with %d bytes left", n, len(ahs))
 		}
@@ -150,7 +150,7 @@ func (p *SCSICommand) AppendHeader(dst []byte, dataLen int) []byte {
 		dst = binary.BigEndian.AppendUint16(dst, uint16(n+1))
 		dst = append(dst, ahsTypeCDB, 0)
 		dst = append(dst, p.ExtendedCDB...)
-		dst = append(dst, Padding(n)...)
+		dst = append(dst, padding(n)...)
 	}
 	if p.Bidirectional {
 		dst = binary.BigEndian.AppendUint16(dst, bidiAHSLen)

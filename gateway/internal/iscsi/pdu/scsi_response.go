@@ -35,7 +35,7 @@ type SCSIResponse struct {
 	Data         []byte   // borrowed
 }
 
-// ParseSCSIResponse parses a SCSI Response. data is kept.
+// ParseSCSIResponse parses a SCSI Response. The result refers to data.
 func ParseSCSIResponse(h *Header, ahs, data []byte) (SCSIResponse, error) {
 	if err := h.expect(OpSCSIResponse, ahs, data); err != nil {
 		return SCSIResponse{}, err
@@ -80,7 +80,7 @@ func (p *SCSIResponse) AppendHeader(dst []byte, dataLen int) []byte {
 // and the sense data. It panics if sense exceeds 65535 bytes; sense data is at most 252 (SPC-5).
 func AppendSenseData(dst, sense []byte) []byte {
 	if len(sense) > 0xffff {
-		panic("pdu: sense data longer than SenseLength can say")
+		panic("pdu: sense data too long for SenseLength")
 	}
 	dst = binary.BigEndian.AppendUint16(dst, uint16(len(sense)))
 	return append(dst, sense...)

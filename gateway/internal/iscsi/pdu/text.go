@@ -5,7 +5,7 @@ package pdu
 type TextRequest struct {
 	Immediate bool
 	Final     bool // F: nothing more to send
-	Continue  bool // C: the text goes on in the next request; never with Final
+	Continue  bool // C: the text continues in the next request; never with Final
 	LUN       LUN  // repeats the response's if TTT is not reserved
 	ITT       ITT
 	TTT       TTT
@@ -13,7 +13,7 @@ type TextRequest struct {
 	Data []byte // borrowed; text
 }
 
-// ParseTextRequest parses a Text Request. data is kept.
+// ParseTextRequest parses a Text Request. The result refers to data.
 func ParseTextRequest(h *Header, ahs, data []byte) (TextRequest, error) {
 	if err := h.expect(OpTextRequest, ahs, data); err != nil {
 		return TextRequest{}, err
@@ -42,7 +42,7 @@ func (p *TextRequest) AppendHeader(dst []byte, dataLen int) []byte {
 // TextResponse is RFC 7143 section 11.11. TTT is reserved iff Final.
 type TextResponse struct {
 	Final    bool
-	Continue bool // C: the text goes on in the next response; never with Final
+	Continue bool // C: the text continues in the next response; never with Final
 	LUN      LUN
 	ITT      ITT
 	TTT      TTT
@@ -50,7 +50,7 @@ type TextResponse struct {
 	Data []byte // borrowed; text
 }
 
-// ParseTextResponse parses a Text Response. data is kept.
+// ParseTextResponse parses a Text Response. The result refers to data.
 func ParseTextResponse(h *Header, ahs, data []byte) (TextResponse, error) {
 	if err := h.expect(OpTextResponse, ahs, data); err != nil {
 		return TextResponse{}, err

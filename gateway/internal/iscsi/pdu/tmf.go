@@ -51,8 +51,8 @@ func (f TMFFunction) String() string {
 	return fmt.Sprintf("function %d", uint8(f))
 }
 
-// Ends reports whether the function ends tasks.
-func (f TMFFunction) Ends() bool {
+// AbortsTasks reports whether the function aborts tasks.
+func (f TMFFunction) AbortsTasks() bool {
 	switch f {
 	case TMFAbortTask, TMFAbortTaskSet, TMFClearTaskSet, TMFLogicalUnitReset, TMFTargetWarmReset, TMFTargetColdReset, TMFITNexusReset:
 		return true
@@ -72,8 +72,8 @@ func (f TMFFunction) HasLUN() bool {
 // maskFunction is the function in byte 1.
 const maskFunction = 0x7f
 
-// TMFRequest asks for a task management function, RFC 7143 section 11.5. Function may be one that is not defined; the
-// answer is then TMFNotSupported.
+// TMFRequest requests a task management function, RFC 7143 section 11.5. Function may be undefined, in which case the
+// response is TMFNotSupported.
 type TMFRequest struct {
 	Immediate bool
 	Function  TMFFunction
@@ -127,7 +127,7 @@ const (
 	TMFRejected             TMFResult = 255
 )
 
-// TMFResponse answers a TMFRequest, RFC 7143 section 11.6.
+// TMFResponse is the response to a TMFRequest, RFC 7143 section 11.6.
 type TMFResponse struct {
 	Result TMFResult
 	// AdditionalInfo is the additional response information of QUERY ASYNCHRONOUS EVENT, RFC 7144 section 4.2.

@@ -13,7 +13,7 @@ import (
 
 // Config is the configuration of a Portal.
 type Config struct {
-	// Addresses are the HOST:PORT to listen on; HOST may be empty for all, PORT 0 for any.
+	// Addresses are the HOST:PORT addresses to listen on. An empty HOST means all interfaces, and PORT 0 any free port.
 	Addresses []string
 	// Port is the target port of all addresses.
 	Port target.Port
@@ -23,7 +23,7 @@ type Config struct {
 
 	// Window is the number of commands that a session may have outstanding.
 	Window int
-	// Sessions is the number of sessions that always find room in MemoryMax. They take at most 3/8 of it.
+	// Sessions is the number of sessions for which memory is guaranteed. They take at most 3/8 of MemoryMax.
 	Sessions int
 	// MemoryMax bounds the data of all sessions in memory, in bytes. Three quarters of MemoryMax may be reserved
 	// for unsolicited data. SessionMemoryMax bounds the other data of one session.
@@ -32,34 +32,35 @@ type Config struct {
 	// ConnsMax bounds all connections, and ConnsPerAddressMax the connections of one IP address. LoginsMax and
 	// LoginsPerAddressMax bound the connections that have not finished their login.
 	ConnsMax, ConnsPerAddressMax, LoginsMax, LoginsPerAddressMax int
-	// Backoff holds off initiators that fail to authenticate.
+	// Backoff delays initiators that repeatedly fail to authenticate.
 	Backoff login.BackoffConfig
 
-	// AnnounceLUNs sends an Async Message to an initiator as soon as its set of LUNs changes. Linux then rescans
-	// its host. Other initiators ignore the message and find the unit attention.
+	// AnnounceLUNs sends an Async Message to an initiator as soon as its set of LUNs changes. Linux then rescans its
+	// host. Other initiators ignore the message and get the unit attention.
 	AnnounceLUNs bool
 
 	// LoginTimeout bounds the login phase of a connection.
 	LoginTimeout time.Duration
-	// PingInterval is the silence on a connection after which the initiator is pinged; 0 turns pings off.
-	// PingTimeout is the time for the answer. It is longer than a minute, because hosts are paused and programs
-	// sleep that long, and a lost session loses its unit attentions.
+	// PingInterval is the idle time after which a connection is pinged; 0 turns pings off. PingTimeout is the time
+	// allowed for the reply. It exceeds a minute because hosts get paused and programs sleep for that long, and a lost
+	// session loses its unit attentions.
 	PingInterval, PingTimeout time.Duration
-	// SendTimeout bounds one write to a connection: by then the peer must have taken all of its bytes.
+	// SendTimeout limits one write to a connection. The peer must accept all its bytes within this time.
 	SendTimeout time.Duration
 	// FinishTimeout bounds the wait for commands in flight when the portal is drained.
 	FinishTimeout time.Duration
 	// FenceTimeout bounds the wait for the fences of aborted writes. A session without a connection waits that
 	// long, and so does the login of a connection that replaces another.
 	FenceTimeout time.Duration
-	// ReplaceTimeout bounds the wait for an old session to end when its initiator logs in again. It is longer than FenceTimeout.
+	// ReplaceTimeout limits the wait for an old session to end when its initiator logs in again. It is longer than
+	// FenceTimeout.
 	ReplaceTimeout time.Duration
 }
 
 // Default returns a configuration that suits all common initiators.
 func Default() Config {
 	l := login.DefaultConfig()
-	l.FirstBurstLength = 64 << 10 // each command of a window reserves as much
+	l.FirstBurstLength = 64 << 10 // reserved for each command of the window
 	l.MaxConnections = 4
 	l.TaskReporting = []login.TaskReporting{
 		login.TaskReportingRFC3720, login.TaskReportingResponseFence, login.TaskReportingFastAbort,
@@ -89,7 +90,7 @@ func Default() Config {
 	}
 }
 
-// Validate reports the first value that can not be used.
+// Validate returns an error for the first invalid value.
 func (c *Config) Validate() error {
 	if len(c.Addresses) == 0 {
 		return fmt.Errorf("portal: no address to listen on")

@@ -14,8 +14,8 @@ import (
 )
 
 const (
-	// takeoversMin is the number of takeovers of one session that makes a conflict. A host that moves to another address and
-	// back causes two.
+	// takeoversMin is the number of takeovers of one session that counts as a conflict. A host that moves to another
+	// address and back causes two.
 	takeoversMin = 3
 	// takeoverFor is how long the takeovers of a session are remembered after the last one.
 	takeoverFor = time.Minute
@@ -45,13 +45,14 @@ type takeover struct {
 	last  time.Time
 }
 
-// takeovers counts the logins that replaced a session from another address. Its zero value is ready.
+// takeovers counts the logins that replaced a session from another address. The zero value is ready to use.
 type takeovers struct {
 	mu       sync.Mutex
 	sessions map[sessionName]takeover
 }
 
-// note counts the login l from the address by, which replaces a session from the address of. It reports whether that starts a conflict.
+// note records the login l from the address by, which replaces a session from the address of. It reports whether this
+// starts a conflict.
 func (t *takeovers) note(l *login.Result, of, by string, now time.Time) bool {
 	if of == by {
 		return false

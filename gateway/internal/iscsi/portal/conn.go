@@ -28,14 +28,14 @@ type conn struct {
 
 	inLogin bool // guarded by Portal.mu
 
-	// Of the full feature phase.
+	// State of the full feature phase.
 	r      *runner
 	login  *login.Result
 	engine *session.Conn
 	writer
 	locked bool  // the reader holds runner.mu
-	owes   bool  // the engine has PDUs for the connection that the reader has neither sent nor left to the writer
-	pinged int64 // when the last ping was asked for, since the epoch; guarded by runner.mu
+	unsent bool  // the engine has PDUs for the connection that the reader has neither sent nor left to the writer
+	pinged int64 // when the last ping was requested, since epoch; guarded by runner.mu
 	why    atomic.Pointer[error]
 	todo   session.Effects
 }
@@ -51,13 +51,13 @@ func newConn(p *Portal, nc *net.TCPConn, host string) *conn {
 	return c
 }
 
-// errRefused says that the engine wants the connection closed after its last PDU: a Logout Response, or a Reject.
-var errRefused = errors.New("portal: the initiator has logged out, or its last PDU was refused")
+// errRefused means that the engine wants the connection closed after its last PDU, a Logout Response or a Reject.
+var errRefused = errors.New("portal: the initiator logged out, or its last PDU was rejected")
 
-// serve is the life of the connection. It returns when all goroutines that it owns have.
+// serve runs the connection. It returns after all goroutines that it owns have exited.
 func (c *conn) serve() {
 	defer func() { _ = c.nc.Close() }()
-	r, err := c.enter()
+	r, err := c.logIn()
 	c.p.loginOver(c)
 	if err != nil {
 		c.p.counters.loginsFailed.Add(1)
@@ -68,15 +68,15 @@ func (c *conn) serve() {
 		return
 	}
 	c.p.counters.loginsDone.Add(1)
-	c.log.Info("logged in", zap.String("initiator", r.place.Initiator()), zap.String("target", r.place.Target()))
+	c.log.Info("logged in", zap.String("initiator", r.entry.Initiator()), zap.String("target", r.entry.Target()))
 	go c.write()
 	err = c.readGuarded()
 	c.leave(err)
 	c.log.Info("logged out", zap.NamedError("why", c.reason(err)))
 }
 
-// enter is the login phase, RFC 7143 section 6.3. It returns the session, to which the connection was added.
-func (c *conn) enter() (r *runner, err error) {
+// logIn runs the login phase (RFC 7143 section 6.3) and returns the session to which the connection was added.
+func (c *conn) logIn() (r *runner, err error) {
 	env := newLoginEnv(c)
 	defer func() {
 		if v := recover(); v != nil {
@@ -116,7 +116,7 @@ func (c *conn) enter() (r *runner, err error) {
 			err = werr
 		}
 		if done != nil && err == nil {
-			err = c.nc.SetDeadline(time.Time{}) // fails if the session is closed again already
+			err = c.nc.SetDeadline(time.Time{}) // fails if the session has already been closed
 		}
 		if err != nil || done != nil {
 			return r, err
@@ -124,8 +124,8 @@ func (c *conn) enter() (r *runner, err error) {
 	}
 }
 
-// undo reverts a login that failed after all. It removes the connection from r or, if there is no r, the place from
-// the session table. A session that has begun ends with its last connection, and other connections may remain.
+// undo reverts a login that failed late. It removes the connection from r or, if r is nil, the entry from the session
+// table. A session that has started ends with its last connection, and it may have others.
 func (c *conn) undo(r *runner, place *target.Session) {
 	switch {
 	case r != nil:
@@ -135,7 +135,7 @@ func (c *conn) undo(r *runner, place *target.Session) {
 	}
 }
 
-// asStatus makes the answer to a login that the session table admitted and that failed afterwards.
+// asStatus returns the login status for an error that occurred after the session table admitted the login.
 func asStatus(err error) *login.StatusError {
 	if s, ok := errors.AsType[*login.StatusError](err); ok {
 		return s
@@ -176,7 +176,7 @@ func (c *conn) writeLogin(responses []pdu.LoginResponse) error {
 	return err
 }
 
-// readGuarded is the reader. A panic ends the session, whose state can not be trusted any more.
+// readGuarded runs the reader. A panic ends the session, whose state can no longer be trusted.
 func (c *conn) readGuarded() (err error) {
 	defer func() {
 		if v := recover(); v != nil {
@@ -199,18 +199,18 @@ func (c *conn) lock() {
 // unlock releases the engine's mutex and carries out the engine's effects.
 func (c *conn) unlock() {
 	c.pause()
-	if c.owes {
-		c.owes = false
+	if c.unsent {
+		c.unsent = false
 		c.signal()
 	}
 }
 
-// pause is unlock, except that sending is left to settle: there may be more to read first.
+// pause is like unlock, but leaves sending to flush, because there may be more to read first.
 func (c *conn) pause() {
 	if !c.r.broken {
 		c.r.engine.Effects(&c.todo)
 		if i := slices.Index(c.todo.Write, c.engine); i >= 0 {
-			c.owes = true
+			c.unsent = true
 			c.todo.Write = slices.Delete(c.todo.Write, i, i+1)
 		}
 	}
@@ -219,23 +219,23 @@ func (c *conn) pause() {
 	c.r.do(&c.todo)
 }
 
-// settle is called without the mutex when there is nothing to read.
-func (c *conn) settle() {
-	if c.owes {
-		c.owes = false
+// flush sends the unsent PDUs. It is called without the mutex when there is nothing to read.
+func (c *conn) flush() {
+	if c.unsent {
+		c.unsent = false
 		c.send()
 	}
 }
 
-// read takes PDUs until the connection ends. The mutex is held from the first PDU that is buffered to the last.
+// read processes PDUs until the connection ends. It holds the mutex across all PDUs that are already buffered.
 func (c *conn) read() error {
-	c.in.idle = c.settle
+	c.in.idle = c.flush
 	for {
 		if !c.in.ready() && c.locked {
 			waiting := c.engine.Waiting()
 			c.pause()
-			if waiting >= someMax {
-				c.settle()
+			if waiting >= directMax {
+				c.flush()
 			}
 		}
 		err := c.in.header()
@@ -259,7 +259,7 @@ func (c *conn) read() error {
 	}
 }
 
-// receive takes the PDU whose header was just read.
+// receive processes the PDU whose header was just read.
 func (c *conn) receive() error {
 	h := &c.in.head
 	place, err := c.engine.Claim(h)
@@ -291,7 +291,7 @@ func (c *conn) receive() error {
 	return nil
 }
 
-// refuse has the initiator told about err, if it broke a rule, and returns err.
+// refuse reports err to the initiator if it is a protocol violation, and returns err.
 func (c *conn) refuse(err error) error {
 	_, format := errors.AsType[*pdu.FormatError](err)
 	_, digest := errors.AsType[*pdu.DigestError](err)
@@ -302,7 +302,7 @@ func (c *conn) refuse(err error) error {
 	return err
 }
 
-// decongest waits until less waits to be sent.
+// decongest waits until the send queue is no longer full.
 func (c *conn) decongest() error {
 	for c.engine.Congested() {
 		c.unlock()
@@ -317,7 +317,7 @@ func (c *conn) decongest() error {
 	return nil
 }
 
-// Bounds of the end of a connection on which the last word is the target's.
+// Limits on draining a connection that the target closes.
 const (
 	lingerTime  = time.Second
 	lingerBytes = 16 << 20
@@ -333,10 +333,10 @@ func (c *conn) leave(err error) {
 		r.locked("lost", c.engine.Lost)
 	}
 	if ne, ok := errors.AsType[net.Error](err); ok && ne.Timeout() {
-		<-c.gone // the writer has closed its side, and the initiator had its time
+		<-c.gone // the writer has closed its side, and the linger time is over
 	} else if flush {
-		// The writer sends the waiting PDUs and closes its side. The initiator may still be sending. Its data is
-		// discarded for a while, because a reset would destroy the last answer.
+		// The writer sends the queued PDUs and closes its side. The initiator may still be sending. Discard its data
+		// for a while, because a TCP reset would destroy the last response.
 		<-c.gone
 		_ = c.nc.SetReadDeadline(time.Now().Add(lingerTime))
 		_, _ = io.CopyN(io.Discard, c.nc, lingerBytes)

@@ -45,7 +45,7 @@ func TestCrowd(t *testing.T) {
 	}
 	small := 0
 	for _, s := range p.Sessions() {
-		if s.Login.Params.FirstBurstLength == session.BurstCrowded {
+		if s.Login.Params.FirstBurstLength == session.BurstLowMemory {
 			small++
 		}
 	}
@@ -54,7 +54,7 @@ func TestCrowd(t *testing.T) {
 	}
 	for _, i := range all {
 		wg.Go(func() {
-			const size = 4 * session.BurstCrowded
+			const size = 4 * session.BurstLowMemory
 			i.rw(0x28, 0, size, nil)
 			for n := 0; n < size; {
 				n += len(i.must(pdu.OpDataIn).data)

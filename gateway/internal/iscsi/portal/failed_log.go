@@ -5,20 +5,20 @@ import (
 	"time"
 )
 
-// failedLogMax bounds the failed logins that are logged in a second. Any host that can connect can cause one.
+// failedLogMax limits the failed logins that are logged per second. Any host that can connect can cause one.
 const failedLogMax = 10
 
-// failedLog decides which failed logins are logged.
+// failedLog rate-limits the logging of failed logins.
 type failedLog struct {
 	mu struct {
 		sync.Mutex
 		second int64 // since 1970
-		logged int   // in it
+		logged int   // in that second
 		hidden uint64
 	}
 }
 
-// pass reports whether to log a failed login, and how many were not logged since the last logged one.
+// pass reports whether to log a failed login, and how many were suppressed since the last one logged.
 func (f *failedLog) pass(now time.Time) (hidden uint64, ok bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()

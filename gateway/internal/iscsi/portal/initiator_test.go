@@ -120,8 +120,8 @@ func (i *initiator) read() (a answer, err error) {
 	return a, err
 }
 
-// news tells whether a PDU says nothing but which commands may be sent.
-func (a *answer) news() bool {
+// lunsChanged tells whether a PDU says nothing but which commands may be sent.
+func (a *answer) lunsChanged() bool {
 	return a.Opcode() == pdu.OpNOPIn && a.ITT().IsReserved() && a.TTT().IsReserved()
 }
 
@@ -129,7 +129,7 @@ func (a *answer) news() bool {
 func (i *initiator) must(op pdu.Opcode) answer {
 	i.t.Helper()
 	a, err := i.read()
-	for err == nil && a.news() && op != pdu.OpNOPIn {
+	for err == nil && a.lunsChanged() && op != pdu.OpNOPIn {
 		a, err = i.read()
 	}
 	if err != nil {

@@ -13,39 +13,39 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/socket"
 )
 
-// inputSize is the size of a connection's read buffer, in bytes. One read takes in as many PDUs as fit.
+// inputSize is the size of a connection's read buffer, in bytes. One read fetches as many PDUs as fit.
 const inputSize = 64 << 10
 
-// input reads PDUs from a socket in large pieces. A data segment that is not buffered completely is read straight
-// into its destination.
+// input reads PDUs from a socket in large batches. A data segment that is not fully buffered is read directly into its
+// destination.
 //
-// idle, if set, is called on the reader's goroutine when the socket is empty, before the reader waits. All that the
-// peer sent in one go was then taken, so the answers can leave in one go, too.
+// idle, if set, is called on the reader's goroutine when the socket is empty, before it blocks. By then the peer's
+// whole batch has been processed, so the responses can go out as one batch too.
 type input struct {
 	raw      syscall.RawConn
-	unusable error // why there is no raw
+	unusable error // why raw is nil
 	idle     func()
 
 	limits pdu.Limits
 	buf    []byte
-	r, w   int // buf[r:w] was read and not used
+	r, w   int // buf[r:w] has been read but not consumed
 
 	head  pdu.Header
 	size  pdu.FrameSize
 	ahs   []byte
 	extra [pdu.MaxAHSLen]byte // the AHS, kept while buf moves
 
-	// Of the read that is under way.
+	// State of the current read.
 	into []byte
 	got  int
 	err  error
 	try  func(fd uintptr) bool // tryRead, kept so that a read allocates nothing
 
-	last     atomic.Int64 // time of the last read that brought bytes, since the portal's epoch
+	last     atomic.Int64 // time of the last successful read, since epoch
 	counters *counters
 }
 
-// epoch is the zero of all times here, so that a time fits an atomic. Only differences are used.
+// epoch is the origin of this package's timestamps, so that they fit in an atomic. Only differences are used.
 var epoch = time.Now()
 
 func sinceEpoch() int64 { return int64(time.Since(epoch)) }
@@ -57,7 +57,7 @@ func newInput(nc *net.TCPConn, c *counters) *input {
 	return in
 }
 
-// buffered returns the number of bytes that can be had without a read.
+// buffered returns the number of bytes available without a read.
 func (in *input) buffered() int { return in.w - in.r }
 
 // fill reads until n bytes are buffered, at most inputSize.
@@ -160,7 +160,7 @@ func (in *input) header() error {
 // dataReady reports whether the whole data segment is buffered.
 func (in *input) dataReady() bool { return in.buffered() >= in.size.DataRest() }
 
-// data puts the data segment into dst, which is as long, and checks its digest.
+// data reads the data segment into dst, which has the same length, and checks its digest.
 func (in *input) data(dst []byte) error {
 	if in.size.DataRest() == 0 {
 		return nil
@@ -186,7 +186,7 @@ func (in *input) data(dst []byte) error {
 	return err
 }
 
-// discard throws the data segment away. Its digest is not checked.
+// discard skips the data segment without checking its digest.
 func (in *input) discard() error {
 	for left := in.size.DataRest(); left > 0; {
 		if in.buffered() == 0 {
@@ -201,7 +201,7 @@ func (in *input) discard() error {
 	return nil
 }
 
-// unexpected says that the connection ended within a PDU.
+// unexpected converts an EOF in the middle of a PDU to io.ErrUnexpectedEOF.
 func unexpected(err error) error {
 	if errors.Is(err, io.EOF) {
 		return fmt.Errorf("within a PDU: %w", io.ErrUnexpectedEOF)

@@ -11,16 +11,16 @@ import (
 	"github.com/ashlar-storage/ashlar/gateway/internal/scsi/sense"
 )
 
-// keeper handles the events of a session that no PDU causes: posted requests and the passing of time.
+// keeper does a session's housekeeping: it handles posted requests and timers, the events that no PDU triggers.
 type keeper struct {
 	r      *runner
 	kick   chan struct{} // cap 1: there is something in posted
 	over   chan struct{} // closed when the session has ended
 	kept   chan struct{} // closed when the keeper has returned
-	dropBy time.Time     // when a session that was dropped is ended; zero if it was not; guarded by runner.mu
+	dropBy time.Time     // deadline for ending a dropped session, or zero; guarded by runner.mu
 }
 
-// keepTick is how often the keeper looks at the clock; timeouts are late by as much.
+// keepTick is the keeper's timer interval. Timeouts may fire late by this much.
 const keepTick = 250 * time.Millisecond
 
 // run is the keeper's goroutine. A panic ends the session.
@@ -49,8 +49,8 @@ func (k *keeper) run() {
 // handlePosted carries out the posted requests.
 func (k *keeper) handlePosted() {
 	k.r.posted.Lock()
-	end, memory, gone, news := k.r.posted.close, k.r.posted.memory, k.r.posted.gone, k.r.posted.news
-	k.r.posted.memory, k.r.posted.gone, k.r.posted.news = false, nil, nil
+	end, memory, gone, lunsChanged := k.r.posted.close, k.r.posted.memory, k.r.posted.gone, k.r.posted.lunsChanged
+	k.r.posted.memory, k.r.posted.gone, k.r.posted.lunsChanged = false, nil, nil
 	k.r.posted.Unlock()
 	var conns []*conn
 	k.r.locked("keeper", func() {
@@ -59,14 +59,14 @@ func (k *keeper) handlePosted() {
 			k.r.engine.RemoveUnit(lun)
 		}
 		if memory {
-			k.r.engine.Memory()
+			k.r.engine.Poll()
 		}
-		if news != nil && end == nil {
-			k.r.engine.Report(*news, sense.AttentionLUNsChanged)
+		if lunsChanged != nil && end == nil {
+			k.r.engine.Report(*lunsChanged, sense.AttentionLUNsChanged)
 		}
 		switch {
 		case end == nil:
-		case told(end):
+		case announcesDrop(end):
 			k.r.engine.Drop()
 			if k.dropBy.IsZero() {
 				k.dropBy = time.Now().Add(dropGrace)
@@ -81,12 +81,12 @@ func (k *keeper) handlePosted() {
 	}
 }
 
-// dropGrace is the time that an initiator has to read the message that its session is dropped.
+// dropGrace is the time that an initiator has to read the message that its session is being dropped.
 const dropGrace = time.Second
 
-// told reports whether the initiator is told that its session is dropped for the reason why. An end that others
-// wait for is not announced.
-func told(why error) bool {
+// announcesDrop reports whether the initiator is notified when its session is dropped for the reason why. It is not if
+// others are waiting for the session to end.
+func announcesDrop(why error) bool {
 	return errors.Is(why, errClosing) || errors.Is(why, target.ErrDenied) || errors.Is(why, target.ErrRemoved) ||
 		errors.Is(why, target.ErrReset)
 }
@@ -112,13 +112,13 @@ func (k *keeper) checkTime() {
 	}
 }
 
-// checkTime pings a silent initiator, and drops one that does not answer or does not take its data. While a write
-// waits for the initiator to take bytes, silence is no sign: only SendTimeout counts.
+// checkTime pings an idle initiator, and drops one that does not reply or does not read its data. While a write is
+// blocked on the initiator, silence means nothing and only SendTimeout applies.
 func (c *conn) checkTime() {
 	cfg, now := &c.p.cfg, sinceEpoch()
 	if since := c.out.since.Load(); since != 0 {
 		if now-since > int64(cfg.SendTimeout) {
-			c.kill(&c.p.counters.sendTimeouts, fmt.Errorf("portal: the initiator has taken no data for %v", cfg.SendTimeout))
+			c.kill(&c.p.counters.sendTimeouts, fmt.Errorf("portal: the initiator has not read any data for %v", cfg.SendTimeout))
 		}
 		return
 	}
@@ -137,12 +137,12 @@ func (c *conn) checkTime() {
 		}
 	})
 	if silent {
-		c.kill(&c.p.counters.pingTimeouts, fmt.Errorf("portal: the initiator has not answered a ping for %v", cfg.PingTimeout))
+		c.kill(&c.p.counters.pingTimeouts, fmt.Errorf("portal: the initiator has not responded to a ping for %v", cfg.PingTimeout))
 	}
 }
 
-// kill ends the connection for the reason why and counts it once: the keeper may check again before the reader has
-// noticed.
+// kill closes the connection for the reason why. It counts the connection only once, because the keeper may check again
+// before the reader has noticed.
 func (c *conn) kill(count *atomic.Uint64, why error) {
 	if c.why.CompareAndSwap(nil, &why) {
 		count.Add(1)

@@ -47,7 +47,7 @@ func (d *disk) prompt() bool {
 	return mode == always || mode == everyOther && d.tries.Add(1)%2 == 0
 }
 
-// TryRead implements backend.Prompt.
+// TryRead implements backend.NonBlocking.
 func (d *disk) TryRead(p []byte, off int64) (bool, error) {
 	if !d.prompt() {
 		return false, nil
@@ -55,7 +55,7 @@ func (d *disk) TryRead(p []byte, off int64) (bool, error) {
 	return true, d.Read(context.Background(), p, off)
 }
 
-// TryWrite implements backend.Prompt.
+// TryWrite implements backend.NonBlocking.
 func (d *disk) TryWrite(p []byte, off int64) (bool, error) {
 	if !d.prompt() {
 		return false, nil

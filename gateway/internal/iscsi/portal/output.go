@@ -13,31 +13,31 @@ import (
 )
 
 const (
-	// batchMax is the most PDUs of one writev.
+	// batchMax is the maximum number of PDUs in one writev.
 	batchMax = 64
-	// batchBytes is about the most data of one writev.
+	// batchBytes is the approximate limit on the data in one writev.
 	batchBytes = 1 << 20
-	// inlineMax is the longest data segment that is copied behind its header. Longer ones are sent from their own
+	// inlineMax is the longest data segment that is copied after its header. Longer ones are sent from their own
 	// buffer.
 	inlineMax = 1024
-	// partsMax is the most parts of one writev: the data of each PDU, and the parts before, between and behind
-	// them.
+	// partsMax is the maximum number of parts in one writev: the data of each PDU, and the parts before, between and
+	// after them.
 	partsMax = 2*batchMax + 1
-	// someBytes is about the most data that the reader, or a worker, sends by itself.
-	someBytes = 256 << 10
-	// someMax is how many PDUs may wait before the reader sends them although there is more to read.
-	someMax = 32
-	// perPDU is the room that one PDU takes in the arena: header, digest, copied data, padding, digest.
+	// directBytes is the approximate limit on the data that the reader or a worker sends itself.
+	directBytes = 256 << 10
+	// directMax is the number of queued PDUs at which the reader sends even though there is more to read.
+	directMax = 32
+	// perPDU is the space that one PDU takes in the arena: header, digest, copied data, padding, digest.
 	perPDU = pdu.BHSLen + pdu.DigestLen + inlineMax + 3 + pdu.DigestLen
 )
 
-// output writes PDUs to a socket, many at a time. It belongs to the holder of mu. The reader or a worker holds mu
-// to send as much as the socket takes at once. The writer holds mu to send the rest, for as long as that takes.
+// output writes PDUs to a socket in batches. It is owned by the holder of mu. The reader or a worker holds mu to send
+// what the socket takes without blocking. The writer holds it to send the rest, for as long as that takes.
 type output struct {
 	mu           sync.Mutex
 	nc           *net.TCPConn
 	raw          syscall.RawConn
-	unusable     error // why there is no raw
+	unusable     error // why raw is nil
 	headerDigest bool
 	dataDigest   bool
 
@@ -48,11 +48,11 @@ type output struct {
 	rest  [][]byte // the tail of parts that was left to the writer
 	bufs  net.Buffers
 	iov   []syscall.Iovec
-	wrote int                   // bytes of the try that is under way
+	wrote int                   // bytes written by the current try
 	try   func(fd uintptr) bool // tryWrite, kept so that a write allocates nothing
 	todo  session.Effects
 
-	// since is when the write that is under way began, since the epoch; 0 if there is none.
+	// since is the start of the current write, since epoch, or 0 if there is none.
 	since    atomic.Int64
 	counters *counters
 }
@@ -72,7 +72,7 @@ func newOutput(nc *net.TCPConn, c *counters) *output {
 
 // send writes o.pdus, waiting for the socket as long as it takes, and releases them.
 func (o *output) send() error {
-	o.gather()
+	o.assemble()
 	return o.finish(o.parts)
 }
 
@@ -88,10 +88,10 @@ func (o *output) finish(parts [][]byte) error {
 	return err
 }
 
-// sendSome writes as much of o.pdus as the socket takes at once. If that was all, it releases o.pdus and returns
-// true. Otherwise rest holds the remaining parts for the writer, which also finds the error of a broken socket.
+// sendSome writes as much of o.pdus as the socket takes without blocking. If that was everything, it releases o.pdus
+// and returns true. Otherwise it leaves the remaining parts in rest for the writer, which also detects a broken socket.
 func (o *output) sendSome() (all bool) {
-	o.gather()
+	o.assemble()
 	o.rest = o.parts
 	o.wrote = 0
 	if o.unusable == nil {
@@ -111,7 +111,7 @@ func (o *output) sendSome() (all bool) {
 	return true
 }
 
-// tryWrite is one writev of o.parts. It never has the caller wait.
+// tryWrite does one non-blocking writev of o.parts.
 func (o *output) tryWrite(fd uintptr) bool {
 	o.iov = o.iov[:0]
 	for _, p := range o.parts {
@@ -119,7 +119,7 @@ func (o *output) tryWrite(fd uintptr) bool {
 		v.SetLen(len(p))
 		o.iov = append(o.iov, v)
 	}
-	o.wrote, _ = socket.Writev(fd, o.iov) // the writer finds the error
+	o.wrote, _ = socket.Writev(fd, o.iov) // the writer will get the error
 	clear(o.iov)
 	return true
 }
@@ -142,11 +142,11 @@ func (o *output) release() {
 	o.parts, o.rest = o.parts[:0], nil
 }
 
-// gather lays the PDUs out in parts. Headers, trailers and short data go into the arena, and adjacent bytes there
-// form one part.
-func (o *output) gather() {
+// assemble lays out the PDUs in parts. Headers, trailers and short data go into the arena, where adjacent bytes form
+// one part.
+func (o *output) assemble() {
 	o.arena, o.parts = o.arena[:0], o.parts[:0]
-	from := 0 // of the arena part that is being made
+	from := 0 // start of the current arena part
 	for i := range o.pdus {
 		p := &o.pdus[i]
 		at := len(o.arena)

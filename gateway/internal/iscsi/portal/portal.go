@@ -59,7 +59,7 @@ func New(cfg Config, registry *target.Registry, log *zap.Logger) (*Portal, error
 		cfg: cfg, registry: registry, pool: bufferpool.New(cfg.MemoryMax), log: log, stopped: make(chan struct{}),
 		backoff: login.NewBackoff(cfg.Backoff),
 	}
-	p.pool.Expect(cfg.Sessions, session.PlaceBytes)
+	p.pool.ReserveBases(cfg.Sessions, session.BaseBytes)
 	p.mu.conns = map[*conn]struct{}{}
 	p.mu.hosts = map[string]hostCount{}
 	p.mu.runners = map[*runner]struct{}{}
@@ -78,14 +78,14 @@ func listen(address string) (net.Listener, error) {
 	l, err := net.Listen("tcp", address)
 	switch {
 	case errors.Is(err, syscall.EADDRINUSE):
-		return nil, fmt.Errorf("portal: %s is in use: another iSCSI target listens there, stop it or choose another address: %w", address, err)
+		return nil, fmt.Errorf("portal: %s is in use: another iSCSI target is listening there, stop it or choose another address: %w", address, err)
 	case err != nil:
-		return nil, fmt.Errorf("portal: can not listen on %s: %w", address, err)
+		return nil, fmt.Errorf("portal: cannot listen on %s: %w", address, err)
 	}
 	return l, nil
 }
 
-// Probe returns an error unless a portal could listen on all of these addresses now.
+// Probe checks that a portal could listen on all the addresses right now.
 func Probe(addresses []string) error {
 	for _, a := range addresses {
 		l, err := listen(a)
@@ -107,7 +107,7 @@ func (p *Portal) Addrs() []net.Addr {
 }
 
 // Run accepts connections until ctx is done or Close is called. It then closes all connections and waits for their
-// goroutines. The error is of a listener.
+// goroutines. It returns the first error of a listener.
 func (p *Portal) Run(ctx context.Context) error {
 	errs := make(chan error, len(p.listeners))
 	for _, l := range p.listeners {
@@ -121,13 +121,13 @@ func (p *Portal) Run(ctx context.Context) error {
 			p.shut()
 		}
 	}
-	<-p.stopped // Drain closes the listeners, and the sessions go on
+	<-p.stopped // Drain closes the listeners, but the sessions continue
 	stop()
 	p.served.Wait()
 	return first
 }
 
-// acceptPause is the wait after an error of accept that may pass, such as too many open files.
+// acceptPause is the delay after a temporary accept error, such as too many open files.
 const acceptPause = 50 * time.Millisecond
 
 // accept serves the connections that arrive at l until l is closed.
@@ -140,7 +140,7 @@ func (p *Portal) accept(l net.Listener) error {
 				return nil
 			case errors.Is(err, syscall.EMFILE), errors.Is(err, syscall.ENFILE), errors.Is(err, syscall.ENOBUFS),
 				errors.Is(err, syscall.ENOMEM), errors.Is(err, syscall.ECONNABORTED):
-				p.log.Warn("can not accept a connection", zap.Error(err))
+				p.log.Warn("cannot accept a connection", zap.Error(err))
 				time.Sleep(acceptPause)
 				continue
 			}
@@ -191,15 +191,15 @@ func (p *Portal) admit(nc *net.TCPConn) *conn {
 	return c
 }
 
-// loginConfig returns the parameters for the login of the next connection. While memory is plenty, its session may
-// send 64 KiB of unsolicited data with a write. Each login under way counts as one such session.
+// loginConfig returns the login parameters for the next connection. While memory is plentiful, its session may send 64
+// KiB of unsolicited data per write. Each login in progress counts as one such session.
 func (p *Portal) loginConfig() login.Config {
 	cfg := p.cfg.Login
 	p.mu.Lock()
 	logins := p.mu.logins
 	p.mu.Unlock()
-	if !p.pool.Roomy(int64(logins) * session.BurstBytes(cfg.FirstBurstLength)) {
-		cfg.FirstBurstLength = min(cfg.FirstBurstLength, session.BurstCrowded)
+	if !p.pool.HasHeadroom(int64(logins) * session.BurstBytes(cfg.FirstBurstLength)) {
+		cfg.FirstBurstLength = min(cfg.FirstBurstLength, session.BurstLowMemory)
 	}
 	return cfg
 }
@@ -211,7 +211,7 @@ func hostOf(nc *net.TCPConn) string {
 	return nc.RemoteAddr().String()
 }
 
-// loginOver counts a connection as logged in, or given up. It may be called twice.
+// loginOver records that a connection's login has succeeded or failed. It is idempotent.
 func (p *Portal) loginOver(c *conn) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -224,7 +224,7 @@ func (p *Portal) loginOver(c *conn) {
 	}
 }
 
-// forget takes a connection out of the counts.
+// forget removes a connection from the counts.
 func (p *Portal) forget(c *conn) {
 	p.loginOver(c)
 	p.mu.Lock()
@@ -238,7 +238,7 @@ func (p *Portal) forget(c *conn) {
 	}
 }
 
-// keep adds a session, or returns false when the portal is drained or closing.
+// keep adds a session. It returns false if the portal is draining or closing.
 func (p *Portal) keep(r *runner) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -249,19 +249,19 @@ func (p *Portal) keep(r *runner) bool {
 	return true
 }
 
-// drop takes a session out.
+// drop removes a session.
 func (p *Portal) drop(r *runner) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	delete(p.mu.runners, r)
 }
 
-// runnerOf returns the session at place, or nil.
+// runnerOf returns the runner of a session table entry, or nil.
 func (p *Portal) runnerOf(place *target.Session) *runner {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for r := range p.mu.runners {
-		if r.place == place {
+		if r.entry == place {
 			return r
 		}
 	}
@@ -278,8 +278,8 @@ func (p *Portal) runners() []*runner {
 	return out
 }
 
-// errClosing says that the gateway stops.
-var errClosing = errors.New("portal: the gateway stops")
+// errClosing means that the gateway is shutting down.
+var errClosing = errors.New("portal: the gateway is shutting down")
 
 func (p *Portal) closeListeners() {
 	for _, l := range p.listeners {
@@ -287,7 +287,7 @@ func (p *Portal) closeListeners() {
 	}
 }
 
-// shut closes the listeners, all sessions, and all connections that have none. It does not wait.
+// shut closes the listeners, all sessions, and the connections that are still logging in. It does not wait.
 func (p *Portal) shut() {
 	p.closeListeners()
 	p.mu.Lock()
@@ -310,9 +310,9 @@ func (p *Portal) shut() {
 	}
 }
 
-// Drain prepares the end. It stops accepting and asks all initiators to log out before ctx is done. The remaining
-// sessions then get no further command executed. Their commands in flight have FinishTimeout to be finished and
-// answered. Call Close afterwards: it tells the remaining initiators that their sessions are dropped.
+// Drain starts a graceful shutdown. It stops accepting connections and asks all initiators to log out before ctx is
+// done. The remaining sessions then execute no new commands, and those in flight have FinishTimeout to complete. Call
+// Close afterwards, which notifies the remaining initiators that their sessions are dropped.
 func (p *Portal) Drain(ctx context.Context) {
 	p.closeListeners()
 	p.mu.Lock()
@@ -336,7 +336,7 @@ func (p *Portal) Drain(ctx context.Context) {
 	p.await(finish, (*runner).busy)
 }
 
-// await waits until is returns false for every session. It returns false if ctx is done before.
+// await waits until is returns false for every session. It returns false if ctx is done first.
 func (p *Portal) await(ctx context.Context, is func(*runner) bool) bool {
 	tick := time.NewTicker(drainTick)
 	defer tick.Stop()
@@ -350,11 +350,11 @@ func (p *Portal) await(ctx context.Context, is func(*runner) bool) bool {
 	return true
 }
 
-// drainTick is how often Drain looks whether all have left.
+// drainTick is the polling interval of Drain.
 const drainTick = 20 * time.Millisecond
 
-// Close closes the listeners, sessions and connections, and waits for their goroutines until ctx is done. The error
-// gives the number of connections left then; their writes are fenced.
+// Close closes the listeners, sessions and connections, and waits for their goroutines until ctx is done. On timeout,
+// the error gives the number of remaining connections. Their writes are fenced.
 func (p *Portal) Close(ctx context.Context) error {
 	p.shut()
 	done := make(chan struct{})

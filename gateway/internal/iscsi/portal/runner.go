@@ -25,7 +25,7 @@ type unitReset struct {
 // runner runs one session: its engine, its keeper and its workers.
 type runner struct {
 	p     *Portal
-	place *target.Session
+	entry *target.Session
 	login *login.Result // of the first connection
 	host  string        // IP address of the first connection
 	since time.Time
@@ -33,8 +33,8 @@ type runner struct {
 
 	mu     sync.Mutex // the engine's mutex; guards the fields up to fences, and the engines of conns
 	engine *session.Session
-	broken bool    // the engine panicked and is not asked for more
-	conns  []*conn // connections with a goroutine that is not done
+	broken bool    // the engine panicked and is no longer used
+	conns  []*conn // connections whose goroutines are still running
 	// fences are the fences of the ended session. Each is closed when it is done.
 	fences []<-chan struct{}
 
@@ -47,18 +47,18 @@ type runner struct {
 		sync.Mutex
 		workers map[*worker]struct{}
 
-		close  error
-		aborts []unitReset
-		gone   []sam.LUN
-		memory bool
-		news   *sam.LUN // the LUN inventory changed, and this one stays
+		close       error
+		aborts      []unitReset
+		gone        []sam.LUN
+		memory      bool
+		lunsChanged *sam.LUN // the LUN inventory changed; the LUN to name in the notification
 	}
 }
 
 var _ target.Control = (*runner)(nil)
 
-// enterSession makes the session that a login was admitted for, or adds the connection to the session that the
-// login named.
+// enterSession creates the session that a login was admitted for, or adds the connection to the session that the login
+// named.
 func (c *conn) enterSession(env *target.Env, done *login.Result) (*runner, error) {
 	if place := env.Joined(); place != nil {
 		return c.join(place, done)
@@ -66,7 +66,7 @@ func (c *conn) enterSession(env *target.Env, done *login.Result) (*runner, error
 	return c.begin(env.Admitted(), done)
 }
 
-// begin makes a session, after the one that it replaces has ended.
+// begin creates a session, after the one that it replaces has ended.
 func (c *conn) begin(place *target.Session, done *login.Result) (*runner, error) {
 	if old := place.Replaced(); old != nil {
 		c.noteTakeover(c.p.runnerOf(old), done)
@@ -78,7 +78,7 @@ func (c *conn) begin(place *target.Session, done *login.Result) (*runner, error)
 		}
 	}
 	r := &runner{
-		p: c.p, place: place, login: done, host: c.host, since: time.Now(), log: c.p.log.With(zap.Uint16("session", uint16(place.TSIH()))),
+		p: c.p, entry: place, login: done, host: c.host, since: time.Now(), log: c.p.log.With(zap.Uint16("session", uint16(place.TSIH()))),
 	}
 	r.keeper = keeper{r: r, kick: make(chan struct{}, 1), over: make(chan struct{}), kept: make(chan struct{})}
 	r.workers.r, r.workers.work, r.workers.quit = r, make(chan *session.Task, idleMax), make(chan struct{})
@@ -94,17 +94,18 @@ func (c *conn) begin(place *target.Session, done *login.Result) (*runner, error)
 	return r, nil
 }
 
-// open makes the engine. The table knows the session from Attach on, and waits for the mutex if it asks for something.
+// open creates the engine. From Attach on the table can call into the runner, and such calls wait for the mutex if they
+// need the engine.
 func (r *runner) open(c *conn, done *login.Result) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	nexus, err := r.place.Attach(r)
+	nexus, err := r.entry.Attach(r)
 	if err != nil {
 		return err
 	}
 	engine, err := session.New(session.Config{
 		Login: done, Window: c.p.cfg.Window, Bytes: c.p.cfg.SessionMemoryMax, Pool: c.p.pool, Nexus: nexus,
-		Env: r.place, Targets: c.p.registry.At(c.localHost(), c.p.cfg.Port.Group), Wake: r.memory, Resets: &r.resets,
+		Env: r.entry, Targets: c.p.registry.At(c.localHost(), c.p.cfg.Port.Group), Wake: r.wake, Resets: &r.resets,
 		Marks: &c.p.marks, Prove: r.prove,
 	})
 	if err != nil {
@@ -118,7 +119,7 @@ func (r *runner) open(c *conn, done *login.Result) error {
 	return nil
 }
 
-// join adds the connection to the session at place, in which it may take the place of another.
+// join adds the connection to an existing session, possibly replacing another connection.
 func (c *conn) join(place *target.Session, done *login.Result) (*runner, error) {
 	r := c.p.runnerOf(place)
 	if r == nil {
@@ -159,7 +160,7 @@ func (c *conn) attach(r *runner, done *login.Result) error {
 	return nil
 }
 
-// abandon takes out a connection that was lost before its login was answered.
+// abandon removes a connection that was lost before its Login Response was sent.
 func (r *runner) abandon(c *conn) {
 	r.locked("lost", c.engine.Lost)
 	r.connLeft(c)
@@ -174,13 +175,13 @@ func (r *runner) Close(why error) {
 	})
 }
 
-// AbortUnit implements target.Control. Running tasks are cancelled at once. The keeper tells the engine, because
-// the caller holds the mutex of another session.
+// AbortUnit implements target.Control. It cancels running tasks immediately, but leaves it to the keeper to notify the
+// engine, because the caller holds another session's mutex.
 func (r *runner) AbortUnit(lun sam.LUN, done func()) {
 	u, one := unitReset{lun, r.resets.Add(1)}, done
 	r.post(func() {
 		r.posted.aborts = append(r.posted.aborts, u)
-		one = backend.After(len(r.posted.workers)+1, done)
+		one = backend.Countdown(len(r.posted.workers)+1, done)
 		for w := range r.posted.workers {
 			w.interrupt(u, one)
 		}
@@ -196,11 +197,11 @@ func (r *runner) RemoveUnit(lun sam.LUN) {
 // LUNsChanged implements target.Control.
 func (r *runner) LUNsChanged(lun sam.LUN) {
 	if r.p.cfg.AnnounceLUNs {
-		r.post(func() { r.posted.news = &lun })
+		r.post(func() { r.posted.lunsChanged = &lun })
 	}
 }
 
-// Numbers implements target.Control. It returns zeros for a session that did not begin.
+// Numbers implements target.Control. It returns zeros for a session that failed to start.
 func (r *runner) Numbers() (exp, last pdu.CmdSN) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -210,7 +211,8 @@ func (r *runner) Numbers() (exp, last pdu.CmdSN) {
 	return r.engine.Numbers()
 }
 
-// prove is session.Config.Prove. In a broken session the command is cancelled and waits for nothing else.
+// prove implements session.Config.Prove. In a broken session it returns nil, and the command waits only for its
+// cancellation.
 func (r *runner) prove(e *session.Conn, m backend.Mark) (answered <-chan struct{}) {
 	r.locked("proof", func() {
 		if c, _ := e.Owner.(*conn); c != nil && !e.Pinging() {
@@ -221,10 +223,10 @@ func (r *runner) prove(e *session.Conn, m backend.Mark) (answered <-chan struct{
 	return answered
 }
 
-// memory is session.Config.Wake.
-func (r *runner) memory() { r.post(func() { r.posted.memory = true }) }
+// wake implements session.Config.Wake.
+func (r *runner) wake() { r.post(func() { r.posted.memory = true }) }
 
-// post changes the posted requests with f, and has the keeper look.
+// post updates the posted requests with f and wakes the keeper.
 func (r *runner) post(f func()) {
 	r.posted.Lock()
 	f()
@@ -252,7 +254,7 @@ func (r *runner) requestLogout(seconds uint16) {
 	r.locked("logout", func() { r.engine.RequestLogout(seconds) })
 }
 
-// quiesce lets no further command in.
+// quiesce stops the execution of new commands.
 func (r *runner) quiesce() { r.locked("quiesce", r.engine.Quiesce) }
 
 // busy reports whether commands are in flight.
@@ -261,11 +263,11 @@ func (r *runner) busy() (is bool) {
 	return is
 }
 
-// present is true of each session that has not ended.
+// present is true for every session that has not ended.
 func (*runner) present() bool { return true }
 
 // locked calls f with the engine's mutex held, unless the engine is broken, and carries out the engine's effects. A
-// panic ends the session; where is for the log.
+// panic ends the session and is logged with where.
 func (r *runner) locked(where string, f func()) {
 	r.mu.Lock()
 	defer func() {
@@ -304,8 +306,7 @@ func (r *runner) do(e *session.Effects) {
 	e.Start, e.Write = e.Start[:0], e.Write[:0]
 }
 
-// breakLocked ends a session whose engine panicked. The engine's state can not be trusted, so the engine is only
-// asked to end.
+// breakLocked ends a session whose engine panicked. The engine's state cannot be trusted, so it is only asked to end.
 func (r *runner) breakLocked(locked bool) {
 	if !locked {
 		r.mu.Lock()
@@ -321,8 +322,8 @@ func (r *runner) breakLocked(locked bool) {
 	}
 }
 
-// endLocked ends the engine. If that panics, the engine's tasks are cancelled and fenced without it. The session
-// then ends as fast and as safely as any other.
+// endLocked ends the engine. If that panics, its tasks are canceled and fenced without it, so the session ends as
+// quickly and safely as any other.
 func (r *runner) endLocked() {
 	defer func() {
 		if v := recover(); v != nil {
@@ -331,15 +332,15 @@ func (r *runner) endLocked() {
 			r.engine.Cancel()
 			fenced := make(chan struct{})
 			r.fences = append(r.fences, fenced)
-			r.place.AbortAll(func() { close(fenced) })
+			r.entry.AbortAll(func() { close(fenced) })
 		}
 	}()
 	r.engine.End()
 	r.fences = append(r.fences, r.engine.Fences()...)
 }
 
-// awaitFences waits for the fences, FenceTimeout at most: one copyset that does not answer must not keep an
-// initiator from all others. A gateway that stops does not wait.
+// awaitFences waits for the fences for at most FenceTimeout, because one unresponsive copyset must not cut an initiator
+// off from all others. It does not wait during shutdown.
 func (p *Portal) awaitFences(log *zap.Logger, fences []<-chan struct{}) {
 	late := time.NewTimer(p.cfg.FenceTimeout)
 	defer late.Stop()
@@ -349,14 +350,14 @@ func (p *Portal) awaitFences(log *zap.Logger, fences []<-chan struct{}) {
 		case <-p.stopped:
 			return
 		case <-late.C:
-			log.Warn("writes that were aborted may still take effect: the store does not answer")
+			log.Warn("aborted writes may still take effect: the store is not responding")
 			return
 		}
 	}
 }
 
-// connLeft removes a connection that is gone. With the last one the session ends. Its place in the table is freed
-// first, because a new login may wait for it; the workers may take long and come last.
+// connLeft removes a closed connection. The last one ends the session. The table entry is freed first, because a new
+// login may be waiting for it. The workers may take long and come last.
 func (r *runner) connLeft(c *conn) {
 	r.mu.Lock()
 	r.conns = slices.DeleteFunc(r.conns, func(o *conn) bool { return o == c })
@@ -370,16 +371,16 @@ func (r *runner) connLeft(c *conn) {
 		return
 	}
 	r.p.awaitFences(r.log, fences)
-	r.place.End()
+	r.entry.End()
 	close(r.keeper.over)
 	<-r.keeper.kept
-	r.settle()
+	r.stopWorkers()
 	r.p.counters.end(r.engine.Stats())
 	r.p.drop(r)
 }
 
-// abortUnits tells the engine of the posted resets. The caller holds the mutex from before they are taken, so the
-// engine knows of a reset before a task that it ended completes.
+// abortUnits passes the posted resets to the engine. The caller holds the mutex throughout, so the engine knows of a
+// reset before any task that it interrupted completes.
 func (r *runner) abortUnits() {
 	r.posted.Lock()
 	aborts := r.posted.aborts

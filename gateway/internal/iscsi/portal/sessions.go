@@ -7,25 +7,25 @@ import (
 	"github.com/ashlar-storage/ashlar/gateway/internal/iscsi/session"
 )
 
-// SessionInfo is a session as an administrator sees it.
+// SessionInfo describes a session for administrators.
 type SessionInfo struct {
 	// Login is the result of the first connection's login. It is shared and read-only.
 	Login *login.Result
 	Since time.Time
 	Conns []ConnInfo
-	// InFlight commands of at most Window.
+	// InFlight is the number of commands in flight, and Window its limit.
 	InFlight, Window int
 	Stats            session.Stats
 }
 
-// ConnInfo is a connection of a session.
+// ConnInfo describes a connection of a session.
 type ConnInfo struct {
-	Login *login.Result // its own
+	Login *login.Result // this connection's own login
 	// Initiator and Portal are the addresses of both ends.
 	Initiator, Portal string
 }
 
-// Sessions returns the sessions that live now, in no order.
+// Sessions returns the current sessions, in no particular order.
 func (p *Portal) Sessions() []SessionInfo {
 	runners := p.runners()
 	out := make([]SessionInfo, 0, len(runners))

@@ -7,7 +7,7 @@ import (
 	"github.com/ashlar-storage/ashlar/gateway/internal/iscsi/session"
 )
 
-// Stats are counts since the portal began, unless a field is marked as current.
+// Stats are cumulative since the portal started, unless a field is marked as current.
 type Stats struct {
 	Conns, Logins, Sessions    int // current: connections, connections in login, sessions
 	MemoryUsed, MemoryMax      int64
@@ -26,7 +26,7 @@ type Stats struct {
 	Session                    session.Stats
 }
 
-// counters are the Stats that are counted as they happen.
+// counters are the Stats that are updated as events happen.
 type counters struct {
 	accepted, refused, loginsDone, loginsFailed, loginTimeouts atomic.Uint64
 	pingTimeouts, sendTimeouts, protocolErrors, panics         atomic.Uint64
@@ -35,7 +35,7 @@ type counters struct {
 
 	mu struct {
 		sync.Mutex
-		ended session.Stats // of sessions that are over
+		ended session.Stats // totals of ended sessions
 	}
 }
 

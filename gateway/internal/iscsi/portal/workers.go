@@ -10,14 +10,14 @@ import (
 	"go.uber.org/zap"
 )
 
-// idleMax is the most workers of a session that wait for a task.
+// idleMax is the maximum number of idle workers of a session.
 const idleMax = 64
 
 // workers run the tasks of a session.
 type workers struct {
 	r       *runner
-	work    chan *session.Task // never closed: a task may be on its way to it
-	quit    chan struct{}      // closed when no more tasks come
+	work    chan *session.Task // never closed, because a send may be in progress
+	quit    chan struct{}      // closed when there will be no more tasks
 	idle    atomic.Int32
 	running sync.WaitGroup
 }
@@ -30,10 +30,10 @@ type worker struct {
 	}
 }
 
-// start runs a task on a worker that waits, or on a new one.
+// start runs a task on an idle worker, or on a new one.
 func (a *workers) start(t *session.Task) {
 	if a.idle.Add(-1) >= 0 {
-		a.work <- t // has room: each worker that was counted as idle takes one
+		a.work <- t // does not block: each worker counted as idle receives one task
 		return
 	}
 	a.idle.Add(1)
@@ -43,11 +43,11 @@ func (a *workers) start(t *session.Task) {
 	a.r.posted.workers[w] = struct{}{}
 	a.r.posted.Unlock()
 	a.running.Add(1)
-	go a.labor(w, t)
+	go a.loop(w, t)
 }
 
-// labor is the life of a worker. It ends when enough others wait, or with the session.
-func (a *workers) labor(w *worker, t *session.Task) {
+// loop is a worker's goroutine. It exits when enough other workers are idle, or when the session ends.
+func (a *workers) loop(w *worker, t *session.Task) {
 	defer a.running.Done()
 	defer func() {
 		a.r.posted.Lock()
@@ -73,7 +73,7 @@ func (a *workers) labor(w *worker, t *session.Task) {
 	}
 }
 
-// begin lets AbortUnit reach t. It also applies earlier resets that the engine does not know yet.
+// begin makes t visible to AbortUnit. It also applies earlier resets that the engine has not seen yet.
 func (a *workers) begin(w *worker, t *session.Task) {
 	w.mu.Lock()
 	w.mu.task = t
@@ -88,14 +88,14 @@ func (a *workers) begin(w *worker, t *session.Task) {
 	}
 }
 
-// finish is called when the task has run, before it is given back.
+// finish is called after the task has run, before it is returned to the engine.
 func (w *worker) finish() {
 	w.mu.Lock()
 	w.mu.task = nil
 	w.mu.Unlock()
 }
 
-// interrupt cancels the task that runs, if the reset u ends it. done is as for Task.Interrupt.
+// interrupt cancels the running task if the reset u affects it. done is as for Task.Interrupt.
 func (w *worker) interrupt(u unitReset, done func()) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -132,8 +132,8 @@ func (a *workers) run(t *session.Task) {
 	t.Run()
 }
 
-// complete gives a task back to the engine. If no other task runs, no other status will soon be ready to share the
-// write. The worker then sends the status by itself and does not wake the writer.
+// complete returns a task to the engine. If no other task is running, no other status will be ready soon to share the
+// write, so the worker sends the status itself instead of waking the writer.
 func (a *workers) complete(t *session.Task, todo *session.Effects) {
 	a.r.mu.Lock()
 	locked := true
@@ -148,7 +148,7 @@ func (a *workers) complete(t *session.Task, todo *session.Effects) {
 		if t.Precedes(a.r.resets.Load()) {
 			a.r.abortUnits()
 		}
-		c := t.Conn() // has sent a command, so its login was answered
+		c := t.Conn() // it has sent a command, so its login is complete
 		a.r.engine.Complete(t)
 		a.r.engine.Effects(todo)
 		if a.r.engine.Running() == 0 && len(todo.Write) == 1 && todo.Write[0] == c {
@@ -164,23 +164,23 @@ func (a *workers) complete(t *session.Task, todo *session.Effects) {
 	}
 }
 
-// settleTick is how often settle looks whether tasks have ended.
-const settleTick = 5 * time.Millisecond
+// stopWorkersTick is the polling interval of stopWorkers.
+const stopWorkersTick = 5 * time.Millisecond
 
-// settle waits for the tasks that were cancelled, and for the workers.
-func (r *runner) settle() {
+// stopWorkers waits for the canceled tasks and then for the workers.
+func (r *runner) stopWorkers() {
 	for first := true; ; first = false {
 		r.mu.Lock()
 		n := r.engine.Running()
 		broken := r.broken
 		r.mu.Unlock()
-		if n == 0 || broken { // tasks never come back to an engine that is broken
+		if n == 0 || broken { // tasks never return to a broken engine
 			break
 		}
 		if first {
 			r.log.Debug("waiting for cancelled tasks", zap.Int("tasks", n))
 		}
-		time.Sleep(settleTick)
+		time.Sleep(stopWorkersTick)
 	}
 	close(r.workers.quit)
 	r.workers.running.Wait()

@@ -2,7 +2,7 @@ package portal
 
 import "time"
 
-// writer sends the engine's PDUs for a connection. Its goroutine sends the bytes that the socket did not take at once.
+// writer sends the engine's PDUs on a connection. Its goroutine sends what the socket did not take immediately.
 type writer struct {
 	conn *conn
 	out  *output
@@ -12,21 +12,20 @@ type writer struct {
 	more bool          // the last take left something; guarded by out.mu
 }
 
-// send sends the engine's PDUs for the connection, as far as the socket takes them at once. The writer sends the
-// rest.
+// send sends as many of the engine's PDUs as the socket takes without blocking, and leaves the rest to the writer.
 func (w *writer) send() {
 	if !w.out.mu.TryLock() || !w.sendSome() {
 		w.signal()
 	}
 }
 
-// sendSome sends a batch and reports whether nothing is left to do for the writer. It gives out.mu back.
+// sendSome sends a batch and reports whether nothing is left for the writer. It releases out.mu.
 func (w *writer) sendSome() bool {
 	defer w.out.mu.Unlock()
 	if w.out.dead || len(w.out.rest) > 0 {
 		return false
 	}
-	closed, dropped := w.take(someBytes)
+	closed, dropped := w.take(directBytes)
 	sent := len(w.out.pdus) == 0 || w.out.sendSome()
 	return sent && !w.more && !closed && !dropped
 }
@@ -55,7 +54,7 @@ func (w *writer) write() {
 		case dropped:
 			_ = w.conn.nc.Close()
 			return
-		case closed: // the reader may not know, if it was another connection that ended this one
+		case closed: // the reader may not know, if another connection ended this one
 			_ = w.conn.nc.CloseWrite()
 			_ = w.conn.nc.SetReadDeadline(time.Now().Add(lingerTime))
 			return
@@ -97,8 +96,8 @@ func (w *writer) await() {
 	}
 }
 
-// take gets a batch of about bytes from the engine and reports whether the connection is to be closed when there is none,
-// and whether at once. The caller holds out.mu.
+// take gets a batch of about the given size from the engine. closed reports whether the connection should be closed
+// once the queue is empty, and dropped whether it should be closed immediately. The caller holds out.mu.
 func (w *writer) take(bytes int) (closed, dropped bool) {
 	r := w.conn.r
 	r.mu.Lock()
@@ -125,7 +124,7 @@ func (w *writer) take(bytes int) (closed, dropped bool) {
 	return closed, dropped
 }
 
-// signal has the writer look.
+// signal wakes the writer.
 func (w *writer) signal() {
 	select {
 	case w.wake <- struct{}{}:

@@ -26,8 +26,8 @@ func (s *Session) RequestLogout(seconds uint16) {
 	}
 }
 
-// Report tells the initiator of a unit attention at once (event 0). The initiator's next command reports the
-// condition again. lun is one of the logical units that have it.
+// Report notifies the initiator of a unit attention immediately (event 0). Its next command reports the condition
+// again. lun is one of the logical units that have it.
 func (s *Session) Report(lun sam.LUN, code sense.Code) {
 	var c scsi.Command
 	c.Fail(code)
@@ -41,17 +41,16 @@ func (s *Session) Report(lun sam.LUN, code sense.Code) {
 	}
 }
 
-// Quiesce stops the execution of further SCSI commands, because the target is about to end the session. A new
-// command counts as received and has no other effect. The window does not advance. Tasks in flight go on, see Busy.
-func (s *Session) Quiesce() { s.quiet, s.window.frozen = true, true }
+// Quiesce stops executing new SCSI commands, because the target is about to end the session. A new command counts as
+// received and has no other effect. The window does not advance. Tasks in flight continue; see Busy.
+func (s *Session) Quiesce() { s.quiesced, s.window.frozen = true, true }
 
-// Busy returns the number of live tasks. A task lives until its status was taken, or until it has ended without
-// one.
+// Busy returns the number of live tasks. A task is live until its status has been taken for sending, or it has ended
+// without one.
 func (s *Session) Busy() int { return max(len(s.tasks.byTag), s.tasks.running) }
 
-// Drop ends the session as End does, but tells the initiator first (event 3). Each connection is to be closed once
-// its queued PDUs, such as the statuses of finished tasks, are sent. The owner calls End if a connection takes too
-// long.
+// Drop is like End, but notifies the initiator first (event 3). Each connection should be closed once its queued PDUs,
+// such as the statuses of finished tasks, have been sent. The owner calls End if that takes too long.
 func (s *Session) Drop() {
 	if s.ended {
 		return
@@ -60,7 +59,7 @@ func (s *Session) Drop() {
 	s.manager.abortWhere(func(t *Task) bool { return t.stage != stageSending })
 	for _, c := range s.conns {
 		if !c.closing {
-			c.enqueueAsync(pdu.AsyncMessage{Event: pdu.AsyncDropSession}) // the initiator may log in again, here or elsewhere, at once
+			c.enqueueAsync(pdu.AsyncMessage{Event: pdu.AsyncDropSession}) // the initiator may log in again immediately, here or elsewhere
 		}
 		c.close()
 	}

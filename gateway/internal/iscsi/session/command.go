@@ -9,9 +9,9 @@ import (
 	"github.com/ashlar-storage/ashlar/gateway/internal/scsi/sam"
 )
 
-// claimCommand checks the immediate data of a SCSI Command and borrows a buffer. The buffer holds all of the
-// command's data if it is the command's turn and memory is free. Otherwise it holds the unsolicited data, and comes
-// from the session's reservation.
+// claimCommand validates the immediate data of a SCSI Command and acquires a buffer. If the command is next in CmdSN
+// order and memory is free, the buffer is large enough for all its data. Otherwise it holds only the unsolicited data
+// and comes from the session's reservation.
 func (c *Conn) claimCommand(h *pdu.Header) (Place, error) {
 	s := c.s
 	n := h.DataSegmentLen()
@@ -42,10 +42,10 @@ func (c *Conn) claimCommand(h *pdu.Header) (Place, error) {
 	}
 	pl := Place{n: n}
 	if h.Immediate() || h.CmdSN() == s.window.exp {
-		pl.buf = s.memory.borrow(nil, int(min(edtl, bufferpool.SizeMax)))
+		pl.buf = s.memory.acquire(nil, int(min(edtl, bufferpool.SizeMax)))
 	}
 	if pl.buf == nil {
-		pl.buf = s.cfg.Pool.LendReserved(int(min(edtl, uint32(first))))
+		pl.buf = s.cfg.Pool.AcquireReserved(int(min(edtl, uint32(first))))
 	}
 	return pl, nil
 }
@@ -53,7 +53,7 @@ func (c *Conn) claimCommand(h *pdu.Header) (Place, error) {
 // flagWrite is the W bit of a SCSI Command, byte 1.
 const flagWrite = 0x20
 
-// receiveCommand makes a task of a completely received SCSI Command. The task gets the buffer of pl.
+// receiveCommand creates the task for a fully received SCSI Command. The task takes over the buffer of pl.
 func (c *Conn) receiveCommand(h *pdu.Header, ahs []byte, pl Place) (*Task, error) {
 	p, err := pdu.ParseSCSICommand(h, ahs, pl.Bytes())
 	if err != nil {
@@ -84,8 +84,8 @@ func (c *Conn) receiveCommand(h *pdu.Header, ahs []byte, pl Place) (*Task, error
 	return t, nil
 }
 
-// claimDataOut checks a Data-Out against the state of its task and returns the place for the data. Data of an
-// unknown task is discarded: the task was aborted while the data was on its way.
+// claimDataOut checks a Data-Out against the state of its task and returns the destination of the data. Data for an
+// unknown task is discarded: the task was aborted while the data was in flight.
 func (c *Conn) claimDataOut(h *pdu.Header) (Place, error) {
 	s, n := c.s, h.DataSegmentLen()
 	if h.ITT().IsReserved() {
@@ -96,14 +96,14 @@ func (c *Conn) claimDataOut(h *pdu.Header) (Place, error) {
 		s.stats.Dropped++
 		return Place{discard: true, n: n}, nil
 	}
-	bare := *h // its data are not here yet
+	bare := *h // its data has not been read yet
 	bare[5], bare[6], bare[7] = 0, 0, 0
 	p, err := pdu.ParseDataOut(&bare, nil, nil)
 	if err != nil {
 		return Place{}, err
 	}
 	if t.conn != c {
-		return Place{}, protocolError("Data-Out on another connection than its command")
+		return Place{}, protocolError("Data-Out on a different connection than its command")
 	}
 	spoiled := t.out.isSpoiled()
 	buf, err := t.out.claim(&p, n, min(t.edtl, s.params.FirstBurstLength))
@@ -116,11 +116,11 @@ func (c *Conn) claimDataOut(h *pdu.Header) (Place, error) {
 	return Place{task: t, life: t.life, n: n, at: int(p.BufferOffset), buf: buf, discard: t.out.isSpoiled()}, nil
 }
 
-// receiveDataOut counts the data that was read into the place from claimDataOut.
+// receiveDataOut accounts for the data that was read into the Place from claimDataOut.
 func receiveDataOut(h *pdu.Header, pl Place) {
 	pl.Release()
 	t := pl.task
-	if t == nil || t.life != pl.life || t.aborted { // aborted, perhaps meanwhile
+	if t == nil || t.life != pl.life || t.aborted { // possibly aborted since the claim
 		return
 	}
 	t.s.stats.WriteBytes += uint64(t.out.receive(h.TTT(), h.Final(), pl.n))

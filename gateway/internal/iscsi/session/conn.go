@@ -11,7 +11,7 @@ import (
 
 // Conn is one connection of a Session. Its methods are called with the session's mutex held.
 type Conn struct {
-	// Owner belongs to the owner of the socket, which sets it once, before anything is received.
+	// Owner is for the owner of the socket, which sets it once, before anything is received.
 	Owner any
 
 	s *Session
@@ -19,26 +19,26 @@ type Conn struct {
 	pinger
 	cid     pdu.CID
 	closing bool              // accepts no more PDUs; to be closed when out is empty
-	leaving bool              // the answer to its logout waits
-	fences  []<-chan struct{} // of the session as it began
+	leaving bool              // its Logout Response is waiting for fences
+	fences  []<-chan struct{} // the session's fences when the connection was added
 	text    *login.Exchange
 }
 
-// Place is the destination of a PDU's data segment. It holds a reference to the memory until it is given to
-// Receive, or released.
+// Place is the destination of a PDU's data segment. It holds a reference to the buffer until it is passed to Receive or
+// released.
 type Place struct {
 	buf     *bufferpool.Buffer
 	at, n   int
-	discard bool             // the data segment is thrown away
-	refuse  pdu.RejectReason // the request is answered with this Reject, in its turn
-	task    *Task            // of a Data-Out
-	life    uint32           // ... at this use
+	discard bool             // the data segment is discarded
+	refuse  pdu.RejectReason // the request gets this Reject when its turn comes
+	task    *Task            // the task of a Data-Out
+	life    uint32           // task.life at the time of the claim
 }
 
-// Discard reports that the data segment is to be read and thrown away.
+// Discard reports whether the data segment should be read and discarded.
 func (p *Place) Discard() bool { return p.discard }
 
-// Bytes returns the memory for the data segment, as long as the segment without padding; nil if Discard.
+// Bytes returns the memory for the data segment, without padding. It returns nil if Discard is true.
 func (p *Place) Bytes() []byte {
 	if p.buf == nil {
 		return nil
@@ -46,7 +46,7 @@ func (p *Place) Bytes() []byte {
 	return p.buf.Bytes()[p.at : p.at+p.n : p.at+p.n]
 }
 
-// Release gives the memory back.
+// Release drops the reference to the buffer.
 func (p *Place) Release() {
 	p.buf.Release()
 	p.buf = nil
@@ -56,8 +56,9 @@ func protocolError(format string, args ...any) error {
 	return &pdu.FormatError{Reason: pdu.RejectProtocolError, Detail: fmt.Sprintf(format, args...)}
 }
 
-// Claim returns the place for the data segment of the PDU with header h, before the segment is read. pdu.Layout has
-// checked the lengths in h against the negotiated limits. Pass an error to Refuse; the connection can not go on.
+// Claim returns the destination for the data segment of the PDU with header h, before the segment is read. pdu.Layout
+// must have checked the lengths in h against the negotiated limits. An error is fatal to the connection; pass it to
+// Refuse.
 func (c *Conn) Claim(h *pdu.Header) (Place, error) {
 	n := h.DataSegmentLen()
 	switch op := h.Opcode(); {
@@ -74,14 +75,14 @@ func (c *Conn) Claim(h *pdu.Header) (Place, error) {
 	case op != pdu.OpNOPOut && op != pdu.OpTextRequest:
 		return Place{discard: true, n: n}, nil
 	}
-	if b := c.s.cfg.Pool.Lend(n); b != nil { // not from the session's share, which its commands may have used up
+	if b := c.s.cfg.Pool.TryAcquire(n); b != nil { // not from the session's share, which its commands may have used up
 		return Place{buf: b, n: n}, nil
 	}
 	return Place{discard: true, n: n, refuse: pdu.RejectLongOperation}, nil
 }
 
-// Receive handles one PDU whose data, if any, is in pl. It takes ownership of pl; h and ahs are borrowed. On an
-// error the connection was refused, and Refuse has already answered the PDU.
+// Receive handles one PDU whose data, if any, is in pl. It takes ownership of pl and does not retain h or ahs. If it
+// returns an error, it has already called Refuse.
 func (c *Conn) Receive(h *pdu.Header, ahs []byte, pl Place) error {
 	if c.closing {
 		pl.Release()
@@ -115,8 +116,8 @@ func (c *Conn) receive(h *pdu.Header, ahs []byte, pl Place) error {
 	return c.receiveRequest(h, ahs, pl)
 }
 
-// receiveRequest handles a PDU that has a CmdSN. It performs the request in its turn, keeps it until then, or drops
-// it.
+// receiveRequest handles a PDU that has a CmdSN. It performs the request if it is next in order, holds it until then,
+// or drops it.
 func (c *Conn) receiveRequest(h *pdu.Header, ahs []byte, pl Place) error {
 	s := c.s
 	sn := h.CmdSN()
@@ -128,7 +129,7 @@ func (c *Conn) receiveRequest(h *pdu.Header, ahs []byte, pl Place) error {
 	r := held{conn: c, head: *h, place: pl}
 	switch {
 	case h.Opcode() != pdu.OpSCSICommand, s.discovery, pl.refuse != 0, pl.discard:
-	case s.quiet:
+	case s.quiesced:
 		pl.Release()
 		r.place, r.skip = Place{}, true
 	default:
@@ -177,7 +178,7 @@ func (c *Conn) immediate(r held) error {
 	return err
 }
 
-// catchUp performs the requests that waited for the request just performed.
+// catchUp performs the requests that were waiting for the one just performed.
 func (s *Session) catchUp() error {
 	for !s.ended {
 		if s.window.due() {
@@ -205,7 +206,7 @@ func (s *Session) catchUp() error {
 	return nil
 }
 
-// perform executes a request in its turn.
+// perform executes a request whose turn has come.
 func (c *Conn) perform(r held) error {
 	op := r.head.Opcode()
 	switch {
@@ -237,8 +238,8 @@ func (c *Conn) perform(r held) error {
 	}
 }
 
-// Refuse answers the PDU with header h with a Reject for err, and has the connection closed after it. err is of
-// package pdu. A header digest error gets no answer, because the header can not be trusted (RFC 7143 section 7.8).
+// Refuse responds to the PDU with header h with a Reject for err, an error of package pdu, and then closes the
+// connection. A header digest error gets no response, because the header cannot be trusted (RFC 7143 section 7.8).
 func (c *Conn) Refuse(h *pdu.Header, err error) {
 	if c.closing {
 		return
@@ -261,23 +262,23 @@ func rejectReason(err error) (reason pdu.RejectReason, answer bool) {
 	return pdu.RejectProtocolError, true
 }
 
-// close stops accepting PDUs, and has the connection closed when its send queue is empty.
+// close stops accepting PDUs. The connection is closed once its send queue is empty.
 func (c *Conn) close() {
 	c.closing = true
-	c.forgo()
+	c.dropWaiting()
 	c.flag()
-	c.s.fences.stir(c.s.conns)
+	c.s.fences.update(c.s.conns)
 }
 
-// forgo drops the connection's requests that wait for their turn. They leave gaps in the CmdSNs, which the
-// initiator fills on another connection (RFC 7143 section 4.2.2.1).
-func (c *Conn) forgo() {
+// dropWaiting drops the connection's requests that are waiting for their turn. They leave gaps in the CmdSN sequence,
+// which the initiator fills on another connection (RFC 7143 section 4.2.2.1).
+func (c *Conn) dropWaiting() {
 	s := c.s
 	s.window.forget(c)
 	s.manager.abortWhere(func(t *Task) bool { return t.conn == c && t.stage == stageOrder })
 }
 
-// drop has the connection closed at once. Its tasks were aborted.
+// drop marks the connection to be closed immediately. Its tasks must have been aborted.
 func (c *Conn) drop() {
 	if c.lost {
 		return
@@ -303,7 +304,7 @@ func (c *Conn) Lost() {
 	}
 }
 
-// remove takes the connection out of the session, which ends with its last one.
+// remove removes the connection from the session, and ends the session if it was the last one.
 func (c *Conn) remove() {
 	c.detach()
 	if s := c.s; len(s.conns) == 0 && !s.ended {
@@ -311,10 +312,10 @@ func (c *Conn) remove() {
 	}
 }
 
-// detach aborts the connection's tasks and takes it out of the session.
+// detach aborts the connection's tasks and removes it from the session.
 func (c *Conn) detach() {
 	s := c.s
-	c.forgo()
+	c.dropWaiting()
 	s.manager.abortWhere(func(t *Task) bool { return t.conn == c })
 	c.drop()
 	kept := s.conns[:0]
@@ -325,21 +326,21 @@ func (c *Conn) detach() {
 	}
 	clear(s.conns[len(kept):])
 	s.conns = kept
-	s.fences.stir(s.conns)
+	s.fences.update(s.conns)
 }
 
-// Closed reports that everything was taken and the connection is to be closed.
+// Closed reports whether all PDUs have been taken and the connection should be closed.
 func (c *Conn) Closed() bool { return c.closing && !c.leaving && len(c.out) == 0 }
 
 // Fences returns the fences that the login of this connection waits for. Each channel is closed when aborted writes
 // of the replaced connection, or of one lost earlier, can no longer take effect.
 func (c *Conn) Fences() []<-chan struct{} { return c.fences }
 
-// Closing reports that the connection accepts no more PDUs.
+// Closing reports whether the connection has stopped accepting PDUs.
 func (c *Conn) Closing() bool { return c.closing }
 
-// Dropped reports that the connection is not part of the session any more and is to be closed at once.
+// Dropped reports whether the connection has left the session and should be closed immediately.
 func (c *Conn) Dropped() bool { return c.lost }
 
-// CID returns the connection's number.
+// CID returns the connection ID.
 func (c *Conn) CID() pdu.CID { return c.cid }

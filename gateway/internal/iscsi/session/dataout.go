@@ -5,14 +5,13 @@ import (
 	"github.com/ashlar-storage/ashlar/gateway/internal/iscsi/pdu"
 )
 
-// Package dataout receives the data that an initiator sends for a command (RFC 7143 sections 11.7 and 11.8).
+// dataOut receives the data that the initiator sends for one command (RFC 7143 sections 11.7 and 11.8).
 //
 //	SCSI Command ── immediate data ──► Data-Out, unsolicited ──► R2T ──► Data-Out, solicited ──► R2T ──► …
 //	                0                  up to FirstBurstLength            MaxBurstLength at most
 //
-// DataPDUInOrder and DataSequenceInOrder are always Yes, so the data arrives in one run from offset 0.
-
-// dataOut is the data of one command. The zero value has no data.
+// DataPDUInOrder and DataSequenceInOrder are always Yes, so the data arrives contiguously from offset 0. The zero value
+// has no data.
 type dataOut struct {
 	buf         *bufferpool.Buffer // nil: none yet
 	received    uint32             // bytes, from offset 0
@@ -22,25 +21,25 @@ type dataOut struct {
 	want        uint32 // end of the data that will be solicited
 	r2tSN       pdu.R2TSN
 	open        []r2tSequence // solicited sequences, oldest first
-	// spoiled: a Data-Out was missing or out of order. Further data is thrown away. The command fails once every
-	// solicited sequence has ended (RFC 7143 sections 7.8 and 7.9).
+	// spoiled is set when a Data-Out was missing or out of order. Further data is discarded, and the command fails once
+	// every solicited sequence has ended (RFC 7143 sections 7.8 and 7.9).
 	spoiled bool
 }
 
 // r2tSequence is one solicited sequence.
 type r2tSequence struct {
 	ttt    pdu.TTT
-	end    uint32 // offset behind it
+	end    uint32 // offset just past the sequence
 	dataSN pdu.DataSN
 }
 
-// begin starts a transfer with n bytes of immediate data in buf, which may be nil. unsolicited says that an
+// begin starts a transfer with n bytes of immediate data in buf, which may be nil. unsolicited is true if an
 // unsolicited sequence follows.
 func (t *dataOut) begin(buf *bufferpool.Buffer, n int, unsolicited bool) {
 	t.buf, t.received, t.unsolicited = buf, uint32(n), unsolicited
 }
 
-// release gives the buffer back. The data is no longer needed.
+// release releases the buffer once the data is no longer needed.
 func (t *dataOut) release() {
 	t.buf.Release()
 	t.buf = nil
@@ -52,7 +51,7 @@ func (t *dataOut) end() {
 	*t = dataOut{open: t.open[:0]}
 }
 
-// setWanted says how much data the command needs, in bytes. Data that does not arrive unsolicited is to be solicited.
+// setWanted sets the number of bytes that the command needs. What does not arrive unsolicited will be solicited.
 func (t *dataOut) setWanted(n uint32) { t.want = max(n, t.received) }
 
 // wanted returns the bytes that the command needs.
@@ -66,7 +65,7 @@ func (t *dataOut) data() []byte {
 	return t.buf.Bytes()[:min(int(t.received), t.buf.Len())]
 }
 
-// complete reports whether no more data will come. Data of a spoiled transfer is not to be used.
+// complete reports whether no more data will arrive. The data of a spoiled transfer must not be used.
 func (t *dataOut) complete() bool {
 	if t.spoiled {
 		return !t.sending()
@@ -98,8 +97,8 @@ func (t *dataOut) move(b *bufferpool.Buffer) {
 // r2ts returns the number of R2Ts that were sent.
 func (t *dataOut) r2ts() uint32 { return uint32(t.r2tSN) }
 
-// solicit returns the next R2T, without its LUN and task tag. ok is false if no more data is needed, or if most R2Ts
-// are outstanding. The caller has given t a buffer for all data.
+// solicit returns the next R2T, without its LUN and task tag. ok is false if no more data is needed or the limit of
+// most outstanding R2Ts is reached. t must have a buffer for all its data.
 func (t *dataOut) solicit(most int, maxBurst uint32, tags *transferTags) (r pdu.R2T, ok bool) {
 	t.asked = max(t.asked, t.received)
 	if len(t.open) >= most || t.asked >= t.want {
@@ -113,16 +112,16 @@ func (t *dataOut) solicit(most int, maxBurst uint32, tags *transferTags) (r pdu.
 	return r, true
 }
 
-// abandon has tags recognize the data that was solicited and may still arrive.
+// abandon records the open sequences in tags, so that their data is recognized if it still arrives.
 func (t *dataOut) abandon(tags *transferTags) {
 	for _, s := range t.open {
 		tags.abandon(s.ttt)
 	}
 }
 
-// claim judges a Data-Out whose n bytes of data have not been read yet. first is the most unsolicited data that the
-// command may have. The data belongs at p.BufferOffset of buf, which has another reference. A nil buf says that the
-// data is to be thrown away. An error breaks a rule, and the connection can not go on.
+// claim validates a Data-Out whose n bytes of data have not been read yet. first is the command's limit for unsolicited
+// data. The data belongs at p.BufferOffset of buf, to which the caller gets a new reference. If buf is nil, the data
+// should be discarded. An error is a protocol violation and fatal to the connection.
 func (t *dataOut) claim(p *pdu.DataOut, n int, first uint32) (buf *bufferpool.Buffer, err error) {
 	limit, sn, err := t.sequence(p.TTT, first)
 	if err != nil {
@@ -157,8 +156,8 @@ func (t *dataOut) sequence(ttt pdu.TTT, first uint32) (limit uint64, sn pdu.Data
 	return uint64(t.open[0].end), t.open[0].dataSN, nil
 }
 
-// receive counts the n bytes of a Data-Out that were read as Claim had said. It returns the bytes that the transfer
-// has gained.
+// receive accounts for the n bytes of a Data-Out that were read after claim. It returns the number of bytes added to
+// the transfer.
 func (t *dataOut) receive(ttt pdu.TTT, final bool, n int) (gained int) {
 	if !t.spoiled {
 		gained = n
@@ -178,20 +177,19 @@ func (t *dataOut) receive(ttt pdu.TTT, final bool, n int) (gained int) {
 	return gained
 }
 
-// abandonedMax bounds the transfers that Tags remembers; the oldest is forgotten first.
+// abandonedMax limits the abandoned transfers that transferTags remembers. The oldest is evicted first.
 const abandonedMax = 1024
 
-// transferTags gives each transfer of a session its Target Transfer Tag. It remembers the solicited transfers of aborted
-// commands: the initiator may still send their data, or stop (RFC 7143 sections 4.2.3.3 and 4.2.3.4). The task's tag
-// may be in use for another command by then, so the data is recognized by its Target Transfer Tag. The zero value is
-// ready.
+// transferTags assigns the Target Transfer Tags of a session. It remembers the solicited transfers of aborted commands,
+// because the initiator may or may not still send their data (RFC 7143 sections 4.2.3.3 and 4.2.3.4). The task tag may
+// have been reused by then, so such data is recognized by its Target Transfer Tag. The zero value is ready to use.
 type transferTags struct {
 	last      pdu.TTT
 	abandoned map[pdu.TTT]struct{}
 	order     []pdu.TTT // of abandoned, oldest first; may contain transfers that have ended
 }
 
-// next returns a tag that no transfer has.
+// next returns an unused tag.
 func (t *transferTags) next() pdu.TTT {
 	t.last++
 	for t.last.IsReserved() || t.isAbandoned(t.last) {
@@ -212,7 +210,7 @@ func (t *transferTags) abandon(ttt pdu.TTT) {
 	t.order = append(t.order, ttt)
 }
 
-// late reports whether a Data-Out is of an aborted command. The last of its sequence ends the transfer.
+// late reports whether a Data-Out belongs to an aborted command. The final one of its sequence frees the tag.
 func (t *transferTags) late(ttt pdu.TTT, final bool) bool {
 	late := t.isAbandoned(ttt)
 	if late && final {

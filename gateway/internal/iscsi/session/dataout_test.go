@@ -36,7 +36,7 @@ func TestDataOut(t *testing.T) {
 	const size = firstBurst + maxBurst + 512
 	pool, tags := bufferpool.New(1<<20), transferTags{}
 	var x dataOut
-	x.begin(pool.Lend(firstBurst), 512, true)
+	x.begin(pool.TryAcquire(firstBurst), 512, true)
 	x.setWanted(size)
 	if x.complete() || !x.announced() || !x.sending() {
 		t.Fatal("does not wait for announced data")
@@ -50,7 +50,7 @@ func TestDataOut(t *testing.T) {
 	if x.announced() || x.fits() || x.complete() {
 		t.Fatal("does not need room for the rest")
 	}
-	x.move(pool.Lend(size))
+	x.move(pool.TryAcquire(size))
 	for i, want := range []uint32{maxBurst, 512} {
 		r, ok := x.solicit(1, maxBurst, &tags)
 		if !ok || r.R2TSN != pdu.R2TSN(i) || r.BufferOffset != uint32(firstBurst+maxBurst*i) || r.DesiredDataTransferLength != want {
@@ -99,7 +99,7 @@ func TestWrongDataOut(t *testing.T) {
 			var tags transferTags
 			x.begin(nil, 0, false)
 			x.setWanted(maxBurst)
-			x.move(bufferpool.New(1 << 20).Lend(maxBurst))
+			x.move(bufferpool.New(1 << 20).TryAcquire(maxBurst))
 			if r, ok := x.solicit(8, maxBurst, &tags); !ok || r.TTT != 1 {
 				t.Fatalf("%+v", r)
 			}

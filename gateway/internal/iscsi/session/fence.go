@@ -7,17 +7,16 @@ import (
 	"github.com/ashlar-storage/ashlar/gateway/internal/iscsi/pdu"
 )
 
-// fence keeps one response of a session with several connections in order with the others, if TaskReporting
-// requires that (RFC 7143 section 4.2.2.3.3). The response is sent after the initiator has acknowledged everything
-// queued earlier on the other connections. PDUs queued later there are sent after the initiator has acknowledged
-// the response.
+// responseFence orders one response against those on the session's other connections, if TaskReporting requires it (RFC
+// 7143 section 4.2.2.3.3). The response is sent after the initiator has acknowledged everything queued earlier on the
+// other connections. PDUs queued there later are sent after it has acknowledged the response.
 //
 //	connection of the response   ... | response, NOP-In | ...
 //	another one                  ... NOP-In | barrier   | ...
 //
-// The NOP-Ins ask for an answer, which acknowledges the earlier PDUs. Fences are queued in the same order on all
-// connections, so they never wait for each other.
-type fence struct {
+// The NOP-Ins request a reply, which acknowledges the earlier PDUs. Fences are queued in the same order on all
+// connections, so they cannot deadlock.
+type responseFence struct {
 	conn *Conn   // of the response
 	rest []*Conn // connections that have a barrier
 	sent bool
@@ -26,28 +25,29 @@ type fence struct {
 	done bool
 }
 
-// fenceTicks is the number of ticks after which a fence is lifted without the acknowledgement.
-const fenceTicks = 8
+// responseFenceTicks is the number of ticks after which a response fence is lifted without the acknowledgement.
+const responseFenceTicks = 8
 
-// responseFences are the fences of a session that are not done, oldest first.
-type responseFences []*fence
+// responseFences are the unfinished response fences of a session, oldest first.
+type responseFences []*responseFence
 
-// tick advances the time. If one connection is dead, its initiator acknowledges nothing there. The answer to a task
-// management function then comes after at most 2 s.
+// tick advances the time. An initiator acknowledges nothing on a dead connection, so the response to a task management
+// function is sent after at most 2 s regardless.
 func (l responseFences) tick() {
 	for _, f := range l {
-		if f.age++; f.age >= fenceTicks {
+		if f.age++; f.age >= responseFenceTicks {
 			f.done = true
 		}
 	}
 }
 
-// stir updates the fences after an acknowledgement or the loss of a connection. conns are those of the session.
-func (l *responseFences) stir(conns []*Conn) {
+// update reevaluates the fences after an acknowledgement or the loss of a connection. conns are the session's
+// connections.
+func (l *responseFences) update(conns []*Conn) {
 	if len(*l) == 0 {
 		return
 	}
-	*l = slices.DeleteFunc(*l, func(f *fence) bool {
+	*l = slices.DeleteFunc(*l, func(f *responseFence) bool {
 		f.done = f.done || f.conn.closing || f.sent && f.sn.Less(f.conn.acked)
 		return f.done
 	})
@@ -61,7 +61,7 @@ func (l *responseFences) stir(conns []*Conn) {
 // enqueueFenced queues a response with a fence, if one is needed.
 func (q *sendQueue) enqueueFenced(i item) {
 	s := q.s
-	f := &fence{conn: q.conn}
+	f := &responseFence{conn: q.conn}
 	if s.params.TaskReporting != login.TaskReportingRFC3720 && !q.conn.closing {
 		for _, o := range s.conns {
 			if o != q.conn && !o.closing {
@@ -92,7 +92,7 @@ func (q *sendQueue) holds(i *item) bool {
 	case f == nil || f.done:
 		return false
 	case f.conn == q.conn:
-		return q.cut.sent == 0 && !f.open()
+		return q.cursor.sent == 0 && !f.open()
 	case !i.reached:
 		i.reached = true
 		f.conn.flag()
@@ -101,7 +101,7 @@ func (q *sendQueue) holds(i *item) bool {
 }
 
 // open reports whether everything before the barriers was sent and acknowledged.
-func (f *fence) open() bool {
+func (f *responseFence) open() bool {
 	for _, o := range f.rest {
 		if o.closing {
 			continue
@@ -113,8 +113,8 @@ func (f *fence) open() bool {
 	return true
 }
 
-// pass notes that the response of f was sent on q as the last one.
-func (q *sendQueue) pass(f *fence) {
+// pass records that the response of f was the last PDU sent on q.
+func (q *sendQueue) pass(f *responseFence) {
 	if f != nil && f.conn == q.conn {
 		f.sent, f.sn = true, q.statSN-1
 	}

@@ -265,7 +265,7 @@ func (p *peer) settle() {
 		}
 		if p.woken {
 			p.woken = false
-			p.s.Memory()
+			p.s.Poll()
 		}
 	}
 }

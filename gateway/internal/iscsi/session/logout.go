@@ -27,7 +27,7 @@ func (c *Conn) receiveLogout(h *pdu.Header) error {
 			c.respondLogout(p.ITT, pdu.LogoutNoSuchCID)
 		case c:
 			s.manager.abortWhere(func(t *Task) bool { return t.conn == c })
-			c.leave(p.ITT, s.manager.pending.all()) // earlier aborted tasks may have been of this connection
+			c.leave(p.ITT, s.manager.pending.all()) // tasks aborted earlier may have belonged to this connection
 		default:
 			o.remove()
 			s.manager.pending.respond(s.manager.pending.all(), func(fenced bool) {
@@ -42,8 +42,8 @@ func (c *Conn) receiveLogout(h *pdu.Header) error {
 	return nil
 }
 
-// leave closes the connection with the answer to its logout, which waits for fences. Until then the connection
-// stays open and accepts nothing.
+// leave closes the connection with its Logout Response, which waits for fences. Until then the connection stays open
+// but accepts nothing.
 func (c *Conn) leave(itt pdu.ITT, fences []*pendingOp) {
 	c.leaving = true
 	c.close()
@@ -53,8 +53,7 @@ func (c *Conn) leave(itt pdu.ITT, fences []*pendingOp) {
 	})
 }
 
-// logoutResult returns the result of a completed logout. fenced is false if the fences of the ended tasks took too
-// long.
+// logoutResult returns the result of a logout. fenced is false if the fences of the aborted tasks timed out.
 func logoutResult(fenced bool) pdu.LogoutResult {
 	if fenced {
 		return pdu.LogoutClosed

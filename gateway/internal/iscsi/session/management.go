@@ -38,16 +38,16 @@ func scopeOf(h *pdu.Header) scope {
 	return scopeTask
 }
 
-// taskManager ends commands before their time, and fences the Backends to which they were writing. An answer that
-// tells the initiator of the end waits for the fences.
+// taskManager aborts commands and fences the backends that they were writing to. A response that reports the abort
+// waits for the fences.
 type taskManager struct {
 	s       *Session
-	pending pendingSet // fences, and the answers that wait for them
+	pending pendingSet // fences, and the responses that wait for them
 }
 
-// receive performs a task management function from c, RFC 7143 section 11.5. The session goes on at once. The answer
-// waits until no write of the ended tasks can take effect. It does not wait for solicited data: many initiators
-// stop sending it after such a request. Late data is thrown away (see dataout.Tags).
+// receive performs a task management function from c (RFC 7143 section 11.5). The session continues immediately, and
+// the response waits until no write of the aborted tasks can take effect. It does not wait for solicited data, because
+// many initiators stop sending it after such a request. Late data is discarded; see transferTags.
 func (m *taskManager) receive(c *Conn, h *pdu.Header) error {
 	p, err := pdu.ParseTMFRequest(h, nil, nil)
 	if err != nil {
@@ -58,19 +58,19 @@ func (m *taskManager) receive(c *Conn, h *pdu.Header) error {
 		if !fenced {
 			r.Result = pdu.TMFRejected
 		}
-		m.answer(c, p.Function, r, many)
+		m.respond(c, p.Function, r, many)
 	})
 	return nil
 }
 
-// manage performs a function and returns the waits that must end before its answer r.
+// manage performs a function and returns the operations that its response r must wait for.
 func (m *taskManager) manage(c *Conn, p *pdu.TMFRequest, r *pdu.TMFResponse) []*pendingOp {
 	s := m.s
 	lun := sam.LUN(binary.BigEndian.Uint64(p.LUN[:]))
 	switch f := p.Function; {
 	case f == pdu.TMFTaskReassign:
 		r.Result = pdu.TMFReassignNotSupported
-	case f.Ends() && m.pending.full():
+	case f.AbortsTasks() && m.pending.full():
 		r.Result = pdu.TMFRejected
 	case f == pdu.TMFTargetWarmReset, f == pdu.TMFTargetColdReset:
 		m.terminate(c, anyTask)
@@ -89,7 +89,7 @@ func (m *taskManager) manage(c *Conn, p *pdu.TMFRequest, r *pdu.TMFResponse) []*
 	return nil
 }
 
-// supports reports whether the session supports f, a function about a logical unit.
+// supports reports whether the session supports f, a function that addresses a logical unit.
 func (m *taskManager) supports(f pdu.TMFFunction) bool {
 	switch f {
 	case pdu.TMFAbortTask, pdu.TMFAbortTaskSet, pdu.TMFClearTaskSet, pdu.TMFLogicalUnitReset:
@@ -100,7 +100,8 @@ func (m *taskManager) supports(f pdu.TMFFunction) bool {
 	return false
 }
 
-// manageUnit performs a function on lun, which is present. It returns the waits that must end before its answer r.
+// manageUnit performs a function on lun, which must be present. It returns the operations that its response r must wait
+// for.
 func (m *taskManager) manageUnit(c *Conn, p *pdu.TMFRequest, lun sam.LUN, r *pdu.TMFResponse) []*pendingOp {
 	s := m.s
 	number, _ := lun.Number()
@@ -118,7 +119,7 @@ func (m *taskManager) manageUnit(c *Conn, p *pdu.TMFRequest, lun sam.LUN, r *pdu
 		if there {
 			return append(m.pending.ofUnit(number), reset)
 		}
-		r.Result = pdu.TMFNoSuchLUN // lun was unmapped meanwhile
+		r.Result = pdu.TMFNoSuchLUN // lun was unmapped in the meantime
 	case pdu.TMFQueryTask:
 		if t := s.tasks.byTag[p.ReferencedTaskTag]; t != nil && t.lun == p.LUN {
 			r.Result = pdu.TMFSucceeded
@@ -135,9 +136,9 @@ func (m *taskManager) manageUnit(c *Conn, p *pdu.TMFRequest, lun sam.LUN, r *pdu
 	return nil
 }
 
-// abortTask is ABORT TASK on a logical unit. If the task is unknown and its command is still to arrive, the
-// function is complete: the command counts as received and will do nothing (RFC 7143 section 11.5.1). Otherwise the
-// task may have been aborted before, with a fence that has not ended.
+// abortTask implements ABORT TASK. If the task is unknown and its command has yet to arrive, the function is complete:
+// the command counts as received and will be ignored (RFC 7143 section 11.5.1). Otherwise an unknown task may have been
+// aborted earlier, with a fence that is still unfinished.
 func (m *taskManager) abortTask(p *pdu.TMFRequest, unit uint16, r *pdu.TMFResponse) []*pendingOp {
 	s := m.s
 	if t := s.tasks.byTag[p.ReferencedTaskTag]; t != nil && t.lun == p.LUN {
@@ -155,16 +156,15 @@ func (m *taskManager) abortTask(p *pdu.TMFRequest, unit uint16, r *pdu.TMFRespon
 	return nil
 }
 
-// skip goes on behind commands that count as received.
+// skip advances past commands that count as received.
 func (m *taskManager) skip() {
 	if m.s.window.skips() {
-		_ = m.s.catchUp() // errors belong to the connections whose requests were waiting, and were answered there
+		_ = m.s.catchUp() // errors belong to the connections whose requests were waiting, and were reported there
 	}
 }
 
-// answer queues the answer of a function, unless the connection is closing. A cold reset closes the sessions
-// after it.
-func (m *taskManager) answer(c *Conn, f pdu.TMFFunction, r pdu.TMFResponse, many bool) {
+// respond queues the response to a function, unless the connection is closing. A cold reset then closes the sessions.
+func (m *taskManager) respond(c *Conn, f pdu.TMFFunction, r pdu.TMFResponse, many bool) {
 	if c.closing {
 		return
 	}
@@ -177,8 +177,8 @@ func (m *taskManager) answer(c *Conn, f pdu.TMFFunction, r pdu.TMFResponse, many
 	}
 }
 
-// respondTMF answers a function. many says that the function may have ended tasks of other connections; earlier
-// responses there must precede the answer.
+// respondTMF queues the response to a function. If many is set, the function may have aborted tasks of other
+// connections, and earlier responses there must precede it.
 func (q *sendQueue) respondTMF(r pdu.TMFResponse, many bool) {
 	i := item{stat: statAdvance}
 	r.AppendHeader(i.head[:0], 0)
@@ -189,19 +189,18 @@ func (q *sendQueue) respondTMF(r pdu.TMFResponse, many bool) {
 	}
 }
 
-// terminate aborts many tasks at once. With TaskReporting=FastAbort the initiator is told of this on each
-// connection that has one of the tasks (RFC 7143 section 4.2.3.4). asked is excepted: the request for the abort
-// came on it.
+// terminate aborts all matching tasks. With TaskReporting=FastAbort the initiator is notified on each connection that
+// has one of them (RFC 7143 section 4.2.3.4), except on asked, which carried the request.
 func (m *taskManager) terminate(asked *Conn, match func(*Task) bool) {
 	if m.s.params.TaskReporting == login.TaskReportingFastAbort {
-		m.tellTerminated(asked, match)
+		m.notifyTerminated(asked, match)
 	}
 	m.abortWhere(match)
 }
 
-// tellTerminated tells the initiator that the matching tasks are about to be aborted (event 5). It sends one
-// message per logical unit on each connection with such a task, except on but.
-func (m *taskManager) tellTerminated(but *Conn, match func(*Task) bool) {
+// notifyTerminated notifies the initiator that the matching tasks are about to be aborted (event 5). It sends one
+// message per logical unit on each connection that has such a task, except on but.
+func (m *taskManager) notifyTerminated(but *Conn, match func(*Task) bool) {
 	for _, c := range m.s.conns {
 		if c == but || c.closing {
 			continue
@@ -231,7 +230,7 @@ func (m *taskManager) abortWhere(match func(*Task) bool) []*pendingOp {
 		}
 		n++
 		if t.stage == stageRunning {
-			t.cancel() // before the fence, which covers only writes cancelled by then
+			t.cancel() // before the fence, which covers only writes that are already canceled
 			fences = append(fences, m.fence(t.cmd.LUN, t.cmd.FenceElsewhere))
 			if t.class.Writes && !slices.Contains(written, t.cmd.LUN) {
 				written = append(written, t.cmd.LUN)
@@ -254,7 +253,7 @@ func (m *taskManager) abortWhere(match func(*Task) bool) []*pendingOp {
 	return fences
 }
 
-// fence begins a fence of commands that were sent to lun.
+// fence starts a fence for commands that were sent to lun.
 func (m *taskManager) fence(lun sam.LUN, begin func(done func())) *pendingOp {
 	number, _ := lun.Number()
 	return m.pending.fence(number, begin)
@@ -266,16 +265,17 @@ func (m *taskManager) fenceUnit(lun sam.LUN) *pendingOp {
 	return m.fence(lun, func(done func()) { m.s.cfg.Env.Abort(lun, done) })
 }
 
-// AbortUnit aborts the session's tasks on lun that precede a reset by another nexus, the one that raised
-// Config.Resets to reset. It may come late: the initiator may know of the reset, and have sent new commands.
+// AbortUnit aborts the session's tasks on lun that arrived before a reset by another nexus, namely the reset that
+// raised Config.Resets to reset. The call may come late, when the initiator already knows of the reset and has sent new
+// commands.
 func (s *Session) AbortUnit(lun sam.LUN, reset uint32) {
 	match := on(lun)
 	s.manager.terminate(nil, func(t *Task) bool { return t.Precedes(reset) && match(t) })
 	s.wasReset = true
 }
 
-// RemoveUnit ends the session's tasks on lun, which is no longer mapped. Running tasks are fenced and end with
-// LOGICAL UNIT NOT SUPPORTED, unless they were done. The other tasks find the logical unit missing when they run.
+// RemoveUnit ends the session's tasks on lun, which is no longer mapped. Running tasks are fenced and fail with LOGICAL
+// UNIT NOT SUPPORTED unless they have already finished. The others find the logical unit missing when they run.
 func (s *Session) RemoveUnit(lun sam.LUN) {
 	match, fence := on(lun), false
 	for _, t := range s.tasks.byTag {

@@ -6,69 +6,70 @@ import (
 	"github.com/ashlar-storage/ashlar/gateway/internal/bufferpool"
 )
 
-// BurstCrowded is the FirstBurstLength that a gateway with many sessions gives to new ones, in bytes. Places have
-// slots of that size.
-const BurstCrowded = 8 << 10
+// BurstLowMemory is the FirstBurstLength, in bytes, that new sessions get while the gateway is short of memory. The
+// base reservation has slots of this size.
+const BurstLowMemory = 8 << 10
 
-// PlaceBytes is the reservation that every session gets from a gateway, see bufferpool.Pool.Expect.
-const PlaceBytes = (WindowMin + immediateMax) * BurstCrowded
+// BaseBytes is the base reservation of every session; see bufferpool.Pool.ReserveBases.
+const BaseBytes = (WindowMin + immediateMax) * BurstLowMemory
 
-// BurstBytes returns the bytes that a session with a given FirstBurstLength reserves beyond its place when it
-// begins.
+// BurstBytes returns the bytes that a new session with the given FirstBurstLength reserves beyond BaseBytes.
 func BurstBytes(firstBurst uint32) int64 {
-	return max(0, (WindowMin+immediateMax)*bufferpool.Size(int(firstBurst))-PlaceBytes)
+	return max(0, (WindowMin+immediateMax)*bufferpool.Size(int(firstBurst))-BaseBytes)
 }
 
-// memory is the part of the gateway's buffer pool that a session has: a reservation with a slot for each command of
-// the window, and loans for commands that need more. Tasks queue for loans, first come first served.
+// memory is a session's share of the gateway's buffer pool: a reservation with one slot per command of the window, and
+// shared buffers for commands that need more. Tasks wait for shared buffers in FIFO order.
 //
-// Invariants: 1. There is a slot for each command that the initiator has sent or may send. 2. A task that waits for
-// other tasks, in the order of CmdSN or in its task set, has no loan. So every task with a loan can finish, and
-// returns the memory to the queue.
+// Invariants:
+//
+//  1. There is a slot for each command that the initiator has sent or may send.
+//  2. A task that waits for other tasks, by CmdSN or in its task set, holds no shared buffer. Every task that holds
+//     one can therefore finish and free it.
 type memory struct {
-	pool *bufferpool.Pool
-	slot int   // bytes that one command may take from the reservation
-	most int64 // bound of bytes
+	pool  *bufferpool.Pool
+	slot  int   // bytes that one command may take from the reservation
+	limit int64 // limit for bytes
 
-	entered bool  // has a place in the pool
-	more    int64 // reserved bytes beyond the place
+	entered bool  // holds a base reservation
+	extra   int64 // reserved bytes beyond the base reservation
 	slots   int   // for commands of the window
 
-	bytes   int64 // on loan for tasks that live
+	bytes   int64 // shared memory held by live tasks
 	queue   []*Task
 	waiter  bufferpool.Waiter
 	waiting bool // waiter is in the queue of the pool
-	closed  bool // no task gets memory any more
+	closed  bool // no more memory is granted
 }
 
-// reserve sets slots aside: for the whole window while there is plenty of memory, else for the smallest one.
+// reserve reserves slots for the whole window if memory is plentiful, and otherwise for the minimum window.
 func (m *memory) reserve(window int) error {
-	place, err := m.pool.Enter()
+	place, err := m.pool.AcquireBase()
 	if err != nil {
 		return err
 	}
 	more := max(0, int64(WindowMin+immediateMax)*int64(m.slot)-place)
 	if err := m.pool.Reserve(more); err != nil {
-		m.pool.Leave()
+		m.pool.ReleaseBase()
 		return err
 	}
-	m.entered, m.more, m.slots = true, more, WindowMin
-	if m.pool.Roomy(int64(window-WindowMin) * int64(m.slot)) {
+	m.entered, m.extra, m.slots = true, more, WindowMin
+	if m.pool.HasHeadroom(int64(window-WindowMin) * int64(m.slot)) {
 		m.grow(window)
 	}
 	return nil
 }
 
-// unreserve gives the reservation back.
+// unreserve releases the reservation.
 func (m *memory) unreserve() {
 	if m.entered {
-		m.pool.Unreserve(m.more)
-		m.pool.Leave()
-		m.entered, m.more, m.slots = false, 0, 0
+		m.pool.Unreserve(m.extra)
+		m.pool.ReleaseBase()
+		m.entered, m.extra, m.slots = false, 0, 0
 	}
 }
 
-// grow reserves slots for so many commands, and reports whether they are there.
+// grow extends the reservation to the given number of slots and reports whether it succeeded.
 func (m *memory) grow(slots int) bool {
 	n := int64(slots-m.slots) * int64(m.slot)
 	if n <= 0 {
@@ -77,65 +78,67 @@ func (m *memory) grow(slots int) bool {
 	if !m.pool.Extend(n) {
 		return false
 	}
-	m.more += n
+	m.extra += n
 	m.slots = slots
 	return true
 }
 
-// shrink gives back the slots beyond so many commands.
+// shrink reduces the reservation to the given number of slots.
 func (m *memory) shrink(slots int) {
 	if n := int64(m.slots-slots) * int64(m.slot); n > 0 {
 		m.pool.Unreserve(n)
-		m.more -= n
+		m.extra -= n
 		m.slots = slots
 	}
 }
 
-// fair reports whether the session may borrow size bytes more. It may always have one buffer. Beyond that, it may
-// have at most the configured bytes, and at most a fraction of the memory left then. Initiators that neither take
-// their data nor send solicited data thus leave most of the memory to others, however many they are.
+// fair reports whether the session may take size more bytes of shared memory. It may always hold one buffer. Beyond
+// that it is limited to the configured maximum and to a fraction of the memory that would remain free. Initiators that
+// neither read their data nor send solicited data thus leave most of the memory to others, however many of them there
+// are.
 func (m *memory) fair(size int64) bool {
 	has := m.bytes + size
-	return has == size || has <= m.most && has <= (m.pool.Free()-size)/shares
+	return has == size || has <= m.limit && has <= (m.pool.Free()-size)/shares
 }
 
-// shares is the least ratio of free memory to the memory of a session that borrows more than one buffer.
+// shares is the minimum ratio of free memory to the memory of a session that holds more than one buffer.
 const shares = 8
 
-// borrow returns a buffer of n bytes for the data of t. It uses the slot of the reservation if that is large enough,
-// else common memory that is free now and for which no task is queued. t may be nil: see charge.
-func (m *memory) borrow(t *Task, n int) *bufferpool.Buffer {
+// acquire returns a buffer of n bytes for the data of t, or nil. It uses the task's slot if that is large enough, and
+// otherwise shared memory that is free and that no task is waiting for. t may be nil; see charge.
+func (m *memory) acquire(t *Task, n int) *bufferpool.Buffer {
 	if n <= m.slot {
-		return m.pool.LendReserved(n)
+		return m.pool.AcquireReserved(n)
 	}
 	size := bufferpool.Size(n)
 	if len(m.queue) > 0 || !m.fair(size) {
 		return nil
 	}
-	b := m.pool.Lend(n)
+	b := m.pool.TryAcquire(n)
 	if b != nil && t != nil {
 		m.charge(t, size)
 	}
 	return b
 }
 
-// charge counts a loan for t.
+// charge accounts size bytes of shared memory to t.
 func (m *memory) charge(t *Task, size int64) {
-	t.loan += size
+	t.shared += size
 	m.bytes += size
 }
 
-// settle ends the loan of t, whose buffer goes back to the pool by itself.
-func (m *memory) settle(t *Task) {
-	m.bytes -= t.loan
-	t.loan = 0
+// uncharge reverses charge. The buffer itself returns to the pool when its last reference is released.
+func (m *memory) uncharge(t *Task) {
+	m.bytes -= t.shared
+	t.shared = 0
 }
 
-// cede ends the loan of t, because an earlier task may need the memory. The unsolicited data of t fits the slot.
-func (m *memory) cede(t *Task) {
-	if t.loan > 0 {
-		t.out.move(m.pool.LendReserved(m.slot))
-		m.settle(t)
+// yield gives up the shared buffer of t, because an earlier task may need the memory. The unsolicited data of t fits
+// its slot.
+func (m *memory) yield(t *Task) {
+	if t.shared > 0 {
+		t.out.move(m.pool.AcquireReserved(m.slot))
+		m.uncharge(t)
 		m.pump()
 	}
 }
@@ -147,11 +150,11 @@ func (m *memory) await(t *Task, need int) {
 	m.pump()
 }
 
-// pump gives memory to the queued tasks, as far as there is some.
+// pump grants memory to the queued tasks for as long as there is some.
 func (m *memory) pump() {
 	for len(m.queue) > 0 && !m.closed {
 		t := m.queue[0]
-		if t.aborted { // and its turn to be ended comes
+		if t.aborted { // it is about to be retired
 			m.forget(t)
 			continue
 		}
@@ -170,10 +173,10 @@ func (m *memory) pump() {
 	}
 }
 
-// take returns a buffer of need bytes, or nil after it queued for it.
+// take returns a buffer of need bytes, or joins the pool's queue and returns nil.
 func (m *memory) take(need int) *bufferpool.Buffer {
 	if !m.waiting {
-		if b := m.pool.Lend(need); b != nil {
+		if b := m.pool.TryAcquire(need); b != nil {
 			return b
 		}
 		m.waiting = true
@@ -186,7 +189,7 @@ func (m *memory) take(need int) *bufferpool.Buffer {
 	return b
 }
 
-// forget takes t out of the queue.
+// forget removes t from the queue.
 func (m *memory) forget(t *Task) {
 	i := slices.Index(m.queue, t)
 	if i < 0 {
@@ -198,7 +201,7 @@ func (m *memory) forget(t *Task) {
 	}
 }
 
-// withdraw ends the wait in the pool's queue.
+// withdraw leaves the pool's queue.
 func (m *memory) withdraw() {
 	if m.waiting {
 		m.waiting = false
@@ -206,14 +209,14 @@ func (m *memory) withdraw() {
 	}
 }
 
-// close ends the queue: the session is over.
+// close stops granting memory when the session ends.
 func (m *memory) close() {
 	m.closed = true
 	m.withdraw()
 }
 
-// forfeit gives up the loans of tasks that were lost because the engine panicked. Their buffers are not used again,
-// because other goroutines may still hold them.
+// forfeit returns the memory of tasks that were lost in a panic of the engine. Their buffers are not reused, because
+// other goroutines may still hold them.
 func (m *memory) forfeit() {
 	if m.bytes > 0 {
 		m.pool.Refund(m.bytes)

@@ -5,33 +5,23 @@ import (
 	"sync/atomic"
 )
 
-// Package pending holds back the responses of a session until they are true. A response may depend on events
-// outside the session: the end of a fence, or a reset that other processes must learn of.
-//
-//	Fence, Begin ─► Wait ── ends, on any goroutine ─► Wake ─► Look ─┐
-//	                                                                ├─► answer given: its waits have ended
-//	                                 Tick, Ticks times ─────────────┴─► answer given: its waits may not have ended
-//
-// A fence goes on after its answer was given without it. Later answers about the same logical unit wait for the
-// fence too.
-
 const (
-	// FenceTicks is the number of ticks after which an answer is given although one of its waits has not ended.
+	// FenceTicks is the number of ticks after which a response is sent even if an operation that it waits for is
+	// unfinished.
 	FenceTicks = 40
-	// pendingResponsesMax bounds the answers that wait, fencesMax the fences that have not ended.
+	// pendingResponsesMax limits the waiting responses, and fencesMax the unfinished fences.
 	pendingResponsesMax, fencesMax = 16, 1024
 )
 
-// pendingOp is the wait for one event outside the session.
+// pendingOp is an operation outside the session that a response may wait for.
 type pendingOp struct {
-	unit  uint16 // of a fence: the logical unit
+	unit  uint16 // for a fence, its logical unit
 	since uint32 // the tick at which it began
 	done  chan struct{}
-	waker atomic.Pointer[waker] // nil: the end wakes no session
+	waker atomic.Pointer[waker] // nil: completion wakes no session
 }
 
-// waker is the only reference from a Wait to its Set, because a Wait may far outlive the Set. It is nil once the
-// session has left.
+// waker is the only reference from a pendingOp to its pendingSet, which it may long outlive. It is cleared by detach.
 type waker struct{ atomic.Pointer[func()] }
 
 func (w *pendingOp) end() {
@@ -43,7 +33,7 @@ func (w *pendingOp) end() {
 	}
 }
 
-// doneChannels returns one channel for each of waits, which is closed when that wait has ended.
+// doneChannels returns, for each of waits, a channel that is closed when it completes.
 func doneChannels(waits []*pendingOp) []<-chan struct{} {
 	var out []<-chan struct{}
 	for _, w := range waits {
@@ -61,10 +51,19 @@ func (w *pendingOp) isDone() bool {
 	}
 }
 
-// pendingSet holds the waits and held-back answers of a session. Its methods are called with the session's mutex held. The
-// zero value with Wake set is ready.
+// pendingSet holds back a session's responses until what they report is true. A response may depend on operations
+// outside the session: a fence, or a reset that other processes must learn of.
+//
+//	fence, begin ─► pendingOp ── completes ─► wake ─► poll ─┐
+//	                                                        ├─► response sent: its operations are complete
+//	                      tick, FenceTicks times ───────────┴─► response sent: they may be unfinished
+//
+// A fence keeps running after its response has timed out, and later responses about the same logical unit wait for it
+// too.
+//
+// The methods are called with the session's mutex held. The zero value is ready to use once wake is set.
 type pendingSet struct {
-	// wake is called, on any goroutine, when Look is to be called.
+	// wake is called, on any goroutine, when poll should be called.
 	wake func()
 
 	waker     *waker
@@ -76,11 +75,11 @@ type pendingSet struct {
 type deferredResponse struct {
 	waits []*pendingOp
 	since uint32
-	send  func(so bool)
+	send  func(complete bool)
 }
 
-// begin calls f, which begins an operation and calls done when the operation has ended. done is called once, on any
-// goroutine, perhaps before f returns.
+// begin calls f, which starts an operation and calls done when it completes. done is called once, on any goroutine,
+// possibly before f returns.
 func (s *pendingSet) begin(f func(done func())) *pendingOp {
 	w := &pendingOp{since: s.now, done: make(chan struct{})}
 	f(w.end)
@@ -88,11 +87,11 @@ func (s *pendingSet) begin(f func(done func())) *pendingOp {
 		s.waker = &waker{}
 		s.waker.Store(&s.wake)
 	}
-	w.waker.Store(s.waker) // not before: an operation that has already ended needs no wake-up
+	w.waker.Store(s.waker) // not earlier: an operation that has already completed needs no wake-up
 	return w
 }
 
-// fence is Begin for the fence of a logical unit's commands.
+// fence is begin for the fence of a logical unit's commands.
 func (s *pendingSet) fence(unit uint16, f func(done func())) *pendingOp {
 	w := s.begin(f)
 	w.unit = unit
@@ -102,33 +101,33 @@ func (s *pendingSet) fence(unit uint16, f func(done func())) *pendingOp {
 	return w
 }
 
-// waiting returns the number of answers that wait.
+// waiting returns the number of waiting responses.
 func (s *pendingSet) waiting() int { return len(s.responses) }
 
-// full reports whether the Set can take no more answers.
+// full reports whether the set can take no more responses.
 func (s *pendingSet) full() bool {
 	return len(s.responses) >= pendingResponsesMax || len(s.fences) >= fencesMax
 }
 
-// all returns the fences that have not ended.
+// all returns the unfinished fences.
 func (s *pendingSet) all() []*pendingOp { return slices.Clone(s.fences) }
 
-// ofUnit returns the fences of a logical unit that have not ended.
+// ofUnit returns the unfinished fences of a logical unit.
 func (s *pendingSet) ofUnit(unit uint16) []*pendingOp {
 	return slices.DeleteFunc(s.all(), func(w *pendingOp) bool { return w.unit != unit })
 }
 
-// recent returns the fences that have not ended and that an answer could still wait for.
+// recent returns the unfinished fences that are younger than FenceTicks.
 func (s *pendingSet) recent() []*pendingOp {
 	return slices.DeleteFunc(s.all(), func(w *pendingOp) bool { return s.now-w.since >= FenceTicks })
 }
 
-// respond calls give once. The argument is true when all of waits have ended, perhaps at once, and false if that
-// takes Ticks ticks.
-func (s *pendingSet) respond(waits []*pendingOp, give func(so bool)) {
-	a := deferredResponse{waits, s.now, give}
+// respond calls send once: with true when all of waits have completed, possibly immediately, or with false after
+// FenceTicks ticks.
+func (s *pendingSet) respond(waits []*pendingOp, send func(complete bool)) {
+	a := deferredResponse{waits, s.now, send}
 	if a.ready() {
-		give(true)
+		send(true)
 		return
 	}
 	s.responses = append(s.responses, a)
@@ -138,7 +137,7 @@ func (a *deferredResponse) ready() bool {
 	return !slices.ContainsFunc(a.waits, func(w *pendingOp) bool { return !w.isDone() })
 }
 
-// poll gives the answers that are due.
+// poll sends the responses that are due.
 func (s *pendingSet) poll() {
 	s.fences = slices.DeleteFunc(s.fences, (*pendingOp).isDone)
 	var due []deferredResponse
@@ -160,8 +159,7 @@ func (s *pendingSet) tick() {
 	s.poll()
 }
 
-// detach is called when the session has ended and can not be woken. Waits that have not ended then keep no reference
-// to it.
+// detach is called when the session has ended and cannot be woken. Unfinished operations then keep no reference to it.
 func (s *pendingSet) detach() {
 	if s.waker != nil {
 		s.waker.Store(nil)

@@ -8,19 +8,19 @@ import (
 	"github.com/ashlar-storage/ashlar/gateway/internal/iscsi/pdu"
 )
 
-// pinger asks the initiator for signs of life on a connection: to keep the connection, to prove commands (see
-// backend.Proof), and to learn that a status has arrived (see backend.OnReceipt).
+// pinger pings the initiator on one connection: as a keepalive, as a liveness check for commands (see backend.Proof),
+// and to learn that a status has arrived (see backend.OnReceipt).
 type pinger struct {
 	conn     *Conn
-	ping     pdu.TTT       // of the NOP-In that was not answered yet, or reserved
+	ping     pdu.TTT       // tag of the outstanding NOP-In, or reserved
 	pinged   backend.Mark  // when it was queued
-	asked    int           // a ping waits for pingQuiet: 1 and the ticks since; 0: none does
-	still    []*Task       // tasks whose R2Ts were held back for the ping; they may have ended
-	answered chan struct{} // closed when the ping is answered; nil: no command waits for that
+	asked    int           // 0 if no ping is waiting in pingWhenIdle, else 1 plus the ticks it has waited
+	heldBack []*Task       // tasks whose R2Ts were held back for the ping; they may have ended
+	answered chan struct{} // closed when the reply arrives; nil if no command is waiting for it
 	proven   atomic.Uint64 // see provenAt
 }
 
-// nopIn makes a NOP-In of the target's own: a ping if ttt is not reserved, else an update of the window.
+// nopIn builds an unsolicited NOP-In: a ping, or a window update if ttt is reserved.
 func nopIn(ttt pdu.TTT) pdu.Header {
 	var h pdu.Header
 	p := pdu.NOPIn{ITT: pdu.ReservedTag, TTT: ttt}
@@ -28,8 +28,8 @@ func nopIn(ttt pdu.TTT) pdu.Header {
 	return h
 }
 
-// Ping queues a NOP-In that asks for an answer. It does nothing while another one has not been answered, or when the
-// connection is closing.
+// Ping queues a NOP-In that requests a reply. It does nothing if another one is outstanding or the connection is
+// closing.
 func (p *pinger) Ping() {
 	if p.conn.closing || !p.ping.IsReserved() {
 		return
@@ -38,10 +38,10 @@ func (p *pinger) Ping() {
 	p.conn.enqueueHeader(nopIn(p.ping), statNext)
 }
 
-// Pinging reports that a NOP-In of Ping waits for its answer.
+// Pinging reports whether a ping is outstanding.
 func (p *pinger) Pinging() bool { return !p.ping.IsReserved() }
 
-// pong is called with the answer to the ping.
+// pong handles the reply to the ping.
 func (p *pinger) pong() {
 	p.ping = pdu.ReservedTag
 	p.proven.Store(uint64(p.pinged))
@@ -51,12 +51,13 @@ func (p *pinger) pong() {
 	}
 }
 
-// provenAt returns the latest moment at or after which the initiator has answered on this connection. It may be
-// called without the mutex.
+// provenAt returns the latest mark at or after which the initiator is known to have responded on this connection. It
+// may be called without the mutex.
 func (p *pinger) provenAt() backend.Mark { return backend.Mark(p.proven.Load()) }
 
-// Prove pings the initiator until provenAt is at or after m. The channel is closed when this ping, or the one
-// before, is answered; the caller then calls Prove again. On a closing connection the channel is never closed.
+// Prove pings the initiator so that provenAt reaches m. The channel is closed when this ping, or an earlier outstanding
+// one, gets its reply; the caller then checks provenAt and calls Prove again if needed. On a closing connection the
+// channel is never closed.
 func (p *pinger) Prove(m backend.Mark) <-chan struct{} {
 	if p.provenAt() >= m {
 		done := make(chan struct{})
@@ -64,52 +65,53 @@ func (p *pinger) Prove(m backend.Mark) <-chan struct{} {
 		return done
 	}
 	p.asked = max(p.asked, 1)
-	p.pingQuiet()
+	p.pingWhenIdle()
 	if p.answered == nil {
 		p.answered = make(chan struct{})
 	}
 	return p.answered
 }
 
-// pingQuiet sends the ping of Prove as soon as no write of the connection is about to send data. Common initiators
-// (libiscsi before 1.20, and so QEMU) drop the connection if they must answer while Data-Out PDUs are queued.
-// holdBack delays further R2Ts meanwhile. Unsolicited data may have no end, so the ping is sent after pingTicks in
-// any case.
-func (p *pinger) pingQuiet() {
+// pingWhenIdle sends the ping of Prove as soon as no write on the connection is about to send data. Common initiators
+// (libiscsi before 1.20, and therefore QEMU) drop the connection if they have to reply while Data-Out PDUs are queued.
+// holdBack delays further R2Ts in the meantime. Unsolicited data may never stop, so the ping is sent after pingTicks
+// regardless.
+func (p *pinger) pingWhenIdle() {
 	if p.asked == 0 || p.asked <= pingTicks && p.sending() {
 		return
 	}
 	p.asked = 0
 	p.Ping()
-	for _, t := range p.still {
-		if t.conn == p.conn { // also if t is in use for another command by now
+	for _, t := range p.heldBack {
+		if t.conn == p.conn { // even if t has been reused for another command
 			t.advance()
 		}
 	}
-	clear(p.still)
-	p.still = p.still[:0]
+	clear(p.heldBack)
+	p.heldBack = p.heldBack[:0]
 }
 
-// holdBack reports whether a ping waits until the initiator has no data to send. The R2Ts of t are then held back.
+// holdBack reports whether a ping is waiting for the initiator to finish sending data. If so, the R2Ts of t are held
+// back.
 func (p *pinger) holdBack(t *Task) bool {
 	if p.asked == 0 {
 		return false
 	}
-	if !slices.Contains(p.still, t) {
-		p.still = append(p.still, t)
+	if !slices.Contains(p.heldBack, t) {
+		p.heldBack = append(p.heldBack, t)
 	}
 	return true
 }
 
-// pingTicks is the number of ticks after which a ping is sent although data is about to be sent: 2 s.
+// pingTicks is the number of ticks (2 s) after which a ping is sent even though data is still expected.
 const pingTicks = 8
 
-// pingReceipts pings the initiator after a status whose receipt is to be reported, because its next command may be
-// long in coming. The ping waits while a write of the connection is about to send data (see pingQuiet). The data
-// does not wait for the ping.
+// pingReceipts pings the initiator after a status with a receipt callback, because its next command may be a long time
+// coming. The ping waits while a write on the connection is about to send data (see pingWhenIdle), but the data does
+// not wait for the ping.
 func (p *pinger) pingReceipts() {
-	if p.conn.unheard && !p.Pinging() && !p.sending() {
-		p.conn.unheard = false
+	if p.conn.needPing && !p.Pinging() && !p.sending() {
+		p.conn.needPing = false
 		p.Ping()
 	}
 }
@@ -119,7 +121,7 @@ func (p *pinger) sending() bool {
 	return p.conn.s.tasks.any(func(t *Task) bool { return t.conn == p.conn && t.stage <= stageData && t.out.sending() })
 }
 
-// receiveNOP answers a NOP-Out, or takes it as the answer to a ping. It takes pl over.
+// receiveNOP responds to a NOP-Out, or treats it as the reply to a ping. It takes ownership of pl.
 func (c *Conn) receiveNOP(h *pdu.Header, pl Place) error {
 	p, err := pdu.ParseNOPOut(h, nil, pl.Bytes())
 	if err != nil {
@@ -131,7 +133,7 @@ func (c *Conn) receiveNOP(h *pdu.Header, pl Place) error {
 		if !p.TTT.IsReserved() && p.TTT == c.ping {
 			c.pong()
 		}
-		return nil // no answer is wanted
+		return nil // no response was requested
 	}
 	data := p.Data
 	if len(data) > c.maxSend { // RFC 7143 section 11.18.4

@@ -97,7 +97,7 @@ func TestRandom(t *testing.T) {
 			if rapid.Bool().Draw(rt, "take") {
 				see()
 			}
-			if len(p.conns) > 1 && rapid.IntRange(0, 15).Draw(rt, "again") == 0 && !p.s.Ended() && !p.s.quiet {
+			if len(p.conns) > 1 && rapid.IntRange(0, 15).Draw(rt, "again") == 0 && !p.s.Ended() && !p.s.quiesced {
 				if n, err := p.s.AddConn(result(o, c.cid)); err == nil { // a connection that there is, or was
 					p.conns, i.stat[n] = append(p.conns, n), firstStat
 				}
@@ -288,7 +288,7 @@ func TestPoolWaitAcrossSessions(t *testing.T) {
 	o := defaults()
 	o.memory, o.window = 17<<20, 16
 	p := newPeer(t, o)
-	big := p.pool.Lend(bufferpool.SizeMax)
+	big := p.pool.TryAcquire(bufferpool.SizeMax)
 	p.hold = true
 	h := pdu.SCSICommand{
 		Final: true, Read: true, ITT: 1, ExpectedDataTransferLength: 4 << 20, CDB: rw10(0x28, 0, 8192),
@@ -345,7 +345,7 @@ func TestSlowTakers(t *testing.T) {
 	}
 	var rest []*bufferpool.Buffer
 	for n := bufferpool.SizeMax; n >= bufferpool.SizeMin; n /= 2 {
-		for b := o.pool.Lend(n); b != nil; b = o.pool.Lend(n) {
+		for b := o.pool.TryAcquire(n); b != nil; b = o.pool.TryAcquire(n) {
 			rest = append(rest, b)
 		}
 	}
@@ -374,7 +374,7 @@ func TestWindow(t *testing.T) {
 		first.over(t)
 	}
 	var early int64 // is taken when the session begins
-	for o.pool.Roomy(0) && o.pool.Extend(64<<10) {
+	for o.pool.HasHeadroom(0) && o.pool.Extend(64<<10) {
 		early += 64 << 10
 	}
 	p := newPeer(t, o)

@@ -10,23 +10,22 @@ import (
 	"github.com/ashlar-storage/ashlar/gateway/internal/scsi/sense"
 )
 
-// sendQueue has the PDUs of a connection that wait to be sent. Take cuts data-in into PDUs, and gives each PDU its
-// serial numbers in the order of the wire.
+// sendQueue holds a connection's outgoing PDUs. Take splits data-in into PDUs and assigns serial numbers in wire order.
 type sendQueue struct {
 	s       *Session
 	conn    *Conn
 	maxSend int // the initiator's MaxRecvDataSegmentLength, bytes
 
-	out     []item // queued for Take
-	cut     cut    // how far the task at the head of out was sent
+	out     []item       // queued for Take
+	cursor  dataInCursor // progress of the task at the head of out
 	statSN  pdu.StatSN
-	acked   pdu.StatSN // the initiator has every response before it
-	told    pdu.CmdSN  // the last MaxCmdSN sent
+	acked   pdu.StatSN // the initiator has acknowledged every response before it
+	sentMax pdu.CmdSN  // the last MaxCmdSN sent
 	flagged bool       // is in Effects.Write
 	lost    bool       // takes no more PDUs: the connection is no longer part of the session
 
-	receipts []receipt // responses with a receipt to report, by StatSN
-	unheard  bool      // a response was added to receipts since the last ping
+	receipts []receipt // responses with a receipt callback, by StatSN
+	needPing bool      // a response was added to receipts since the last ping
 }
 
 // statMode is the meaning of the StatSN field of a queued PDU.
@@ -39,23 +38,23 @@ const (
 
 // item is an entry of the send queue: the status of a task with its data-in, one PDU, or the barrier of a fence.
 type item struct {
-	fence   *fence // the fence of the response, or of a barrier
-	reached bool   // everything before the barrier was taken
+	fence   *responseFence // the fence of the response, or of a barrier
+	reached bool           // everything before the barrier was taken
 	task    *Task
 	head    pdu.Header // without serial numbers
 	stat    statMode
 	data    []byte
-	buf     *bufferpool.Buffer // holds data, if it is borrowed
+	buf     *bufferpool.Buffer // holds data, if it is from the pool
 }
 
-// cut is how far the data-in of the task at the head of a queue was cut into PDUs.
-type cut struct {
+// dataInCursor is the position in the data-in of the task at the head of a queue.
+type dataInCursor struct {
 	sent   int // bytes
 	burst  int // bytes since the last F bit
 	dataSN pdu.DataSN
 }
 
-// senseInline is the room for SenseLength and sense data.
+// senseInline is the space for SenseLength and the sense data.
 const senseInline = 2 + sense.Max
 
 // PDU is one PDU to send.
@@ -64,7 +63,7 @@ type PDU struct {
 	Header pdu.Header
 
 	data   []byte
-	buf    *bufferpool.Buffer // a reference, if data are borrowed
+	buf    *bufferpool.Buffer // a reference, if data is from the pool
 	inline [senseInline]byte
 	small  uint8 // bytes of inline that are the data
 }
@@ -77,14 +76,14 @@ func (p *PDU) Data() []byte {
 	return p.data
 }
 
-// Release gives the data back. It is called once, after the PDU was sent or given up, and may be called without the
-// session's mutex.
+// Release releases the data. Call it once, after the PDU has been sent or dropped. The session's mutex need not be
+// held.
 func (p *PDU) Release() {
 	p.buf.Release()
 	p.buf, p.data, p.small = nil, nil, 0
 }
 
-// acknowledge notes that the initiator has all responses before sn.
+// acknowledge records that the initiator has received all responses before sn.
 func (q *sendQueue) acknowledge(sn pdu.StatSN) {
 	if !q.acked.Less(sn) || !sn.LessEq(q.statSN) {
 		return // old, or not sent yet
@@ -96,16 +95,17 @@ func (q *sendQueue) acknowledge(sn pdu.StatSN) {
 		n++
 	}
 	q.receipts = slices.Delete(q.receipts, 0, n)
-	q.s.fences.stir(q.s.conns)
+	q.s.fences.update(q.s.conns)
 }
 
-// Acknowledged returns the StatSN before which the initiator has all responses, and the next StatSN to be given.
+// Acknowledged returns the StatSN before which the initiator has acknowledged all responses, and the next StatSN to
+// assign.
 func (q *sendQueue) Acknowledged() (acked, next pdu.StatSN) { return q.acked, q.statSN }
 
-// Congested reports that the send queue is full. The owner then stops reading from the connection.
+// Congested reports whether the send queue is full. The owner then stops reading from the connection.
 func (q *sendQueue) Congested() bool { return len(q.out) >= queueMax }
 
-// Waiting returns the length of the send queue. A command whose answer is not cut into PDUs yet counts as one.
+// Waiting returns the length of the send queue. A response that has not been split into PDUs yet counts as one.
 func (q *sendQueue) Waiting() int { return len(q.out) }
 
 // enqueue appends i to the send queue.
@@ -126,7 +126,7 @@ func (q *sendQueue) enqueueStatus(t *Task) {
 	} else {
 		q.enqueue(item{task: t})
 	}
-	q.unheard = q.unheard || len(t.onReceipt) > 0
+	q.needPing = q.needPing || len(t.onReceipt) > 0
 }
 
 func (q *sendQueue) enqueueHeader(h pdu.Header, stat statMode) { q.enqueue(item{head: h, stat: stat}) }
@@ -139,7 +139,7 @@ func (q *sendQueue) flag() {
 	}
 }
 
-// discard ends an item that is not sent.
+// discard releases an item that will not be sent.
 func (q *sendQueue) discard(i item) {
 	i.buf.Release()
 	if i.task != nil {
@@ -159,10 +159,10 @@ func (q *sendQueue) Take(dst []PDU, maxBytes int) []PDU {
 			t := i.task
 			*i = item{}
 			n++
-			q.cut = cut{}
+			q.cursor = dataInCursor{}
 			if f != nil { // its response will not be sent
 				f.done = true
-				q.s.fences.stir(q.s.conns)
+				q.s.fences.update(q.s.conns)
 			}
 			t.retire() // may queue a NOP-In, which moves q.out
 			continue
@@ -200,34 +200,34 @@ func (q *sendQueue) stamp(p *PDU, mode statMode) {
 	if mode == statAdvance {
 		q.statSN = q.statSN.Next()
 	}
-	q.told = sns.MaxCmdSN
+	q.sentMax = sns.MaxCmdSN
 	stampSNs(&p.Header, sns)
 }
 
-// takeStatus cuts the next PDU of t, and reports whether it was the last. The last Data-In carries the status if that is
+// takeStatus builds the next PDU of t and reports whether it was the last. The last Data-In carries the status if it is
 // a good one (RFC 7143 section 11.7.4).
 func (q *sendQueue) takeStatus(t *Task, p *PDU) (done bool) {
-	left := len(t.cmd.DataIn) - q.cut.sent
-	n := min(left, q.maxSend, q.s.maxBurst-q.cut.burst)
+	left := len(t.cmd.DataIn) - q.cursor.sent
+	n := min(left, q.maxSend, q.s.maxBurst-q.cursor.burst)
 	last := n == left
 	if n == 0 {
 		q.takeResponse(t, p)
 		return true
 	}
 	d := pdu.DataIn{
-		ITT: t.itt, TTT: pdu.ReservedTag, DataSN: q.cut.dataSN, BufferOffset: uint32(q.cut.sent),
-		Final: last || q.cut.burst+n == q.s.maxBurst,
+		ITT: t.itt, TTT: pdu.ReservedTag, DataSN: q.cursor.dataSN, BufferOffset: uint32(q.cursor.sent),
+		Final: last || q.cursor.burst+n == q.s.maxBurst,
 	}
-	p.data = t.cmd.DataIn[q.cut.sent : q.cut.sent+n : q.cut.sent+n]
+	p.data = t.cmd.DataIn[q.cursor.sent : q.cursor.sent+n : q.cursor.sent+n]
 	if t.in != nil {
 		p.buf = t.in.Retain()
 	}
 	q.s.stats.ReadBytes += uint64(n)
-	q.cut.sent += n
-	q.cut.burst += n
-	q.cut.dataSN = q.cut.dataSN.Next()
+	q.cursor.sent += n
+	q.cursor.burst += n
+	q.cursor.dataSN = q.cursor.dataSN.Next()
 	if d.Final {
-		q.cut.burst = 0
+		q.cursor.burst = 0
 	}
 	if !last || !collapses(t) {
 		d.AppendHeader(p.Header[:0], n)
@@ -248,22 +248,22 @@ func collapses(t *Task) bool {
 // stampData fills in the serial numbers of a Data-In without status, whose StatSN is reserved.
 func (q *sendQueue) stampData(p *PDU) {
 	sns := pdu.TargetSNs{ExpCmdSN: q.s.window.exp, MaxCmdSN: q.s.window.max}
-	q.told = sns.MaxCmdSN
+	q.sentMax = sns.MaxCmdSN
 	stampSNs(&p.Header, sns)
 }
 
-// takeResponse makes the SCSI Response of t.
+// takeResponse builds the SCSI Response of t.
 func (q *sendQueue) takeResponse(t *Task, p *PDU) {
 	if t.cmd.Status != sam.StatusGood && t.cmd.Status != sam.StatusConditionMet {
 		q.s.stats.Failed++
 	}
 	r := pdu.SCSIResponse{
 		Response: pdu.ResponseCompleted, Status: uint8(t.cmd.Status), ITT: t.itt, Residual: t.residual(),
-		ExpDataSN: q.cut.dataSN + pdu.DataSN(t.out.r2ts()),
+		ExpDataSN: q.cursor.dataSN + pdu.DataSN(t.out.r2ts()),
 	}
 	if t.bidi {
 		r.Residual = pdu.ResidualOf(t.edtl, 0)
-		r.BidiResidual = pdu.ResidualOf(t.bidiLen, uint64(q.cut.sent))
+		r.BidiResidual = pdu.ResidualOf(t.bidiLen, uint64(q.cursor.sent))
 	}
 	if sense := t.cmd.Sense(); sense != nil {
 		p.small = uint8(len(pdu.AppendSenseData(p.inline[:0], sense)))
@@ -272,13 +272,13 @@ func (q *sendQueue) takeResponse(t *Task, p *PDU) {
 	q.retireSent(t, p)
 }
 
-// retireSent ends t with p as its last PDU, and gives p its serial numbers after the window was moved on.
+// retireSent ends t with p as its last PDU. It assigns the serial numbers of p after the window has advanced.
 func (q *sendQueue) retireSent(t *Task, p *PDU) {
-	if len(t.onReceipt) > 0 && len(q.receipts) < receiptsMax { // else the receipt is not reported: no outcome is forgotten too early
+	if len(t.onReceipt) > 0 && len(q.receipts) < receiptsMax { // otherwise the receipt goes unreported, so no outcome is forgotten too early
 		q.receipts = append(q.receipts, receipt{q.statSN, t.onReceipt})
 	}
 	t.onReceipt = nil
-	q.cut = cut{}
+	q.cursor = dataInCursor{}
 	t.recycle()
 	q.stamp(p, statAdvance)
 }

@@ -14,86 +14,86 @@ import (
 	"github.com/ashlar-storage/ashlar/gateway/internal/scsi/sam"
 )
 
-// Limits of a session that no configuration changes.
+// Fixed limits of a session.
 const (
-	// WindowMax is the most commands that a session may have outstanding.
+	// WindowMax is the maximum number of outstanding commands of a session.
 	WindowMax = 1024
-	// WindowMin is the window that a session begins with while memory is short.
+	// WindowMin is the initial window of a session while memory is short.
 	WindowMin = 16
-	// immediateMax bounds the SCSI commands for immediate delivery, which have no place in the window.
+	// immediateMax limits the SCSI commands for immediate delivery, which do not count against the window.
 	immediateMax = 8
 	// ConnMax bounds the connections of one session, even if more were negotiated.
 	ConnMax = 8
 	// r2tMax bounds the R2Ts outstanding for one command, even if more were negotiated.
 	r2tMax = 8
-	// deferredMax bounds the task management functions that wait for commands before them.
+	// deferredMax limits the task management functions that wait for earlier commands.
 	deferredMax = 8
-	// receiptsMax bounds the responses of a connection with a receipt to report.
+	// receiptsMax limits a connection's unacknowledged responses with a receipt callback.
 	receiptsMax = 2 * WindowMax
-	// queueMax is the number of PDUs waiting on a connection from which on it is congested.
+	// queueMax is the send queue length at which a connection is congested.
 	queueMax = 512
 )
 
-// Env is the gateway as a session sees it. Its methods are called with the session's mutex held. They return at
-// once and do not call into a Session.
+// Env is a session's interface to the gateway. Its methods are called with the session's mutex held. They must not
+// block or call into a Session.
 type Env interface {
-	// Abort raises the fencing generation of the session's initiator on the backend behind lun. It calls done when
-	// no cancelled write of that initiator can take effect there any more, even if other initiators write next.
-	// done is called once, on any goroutine, perhaps before Abort returns.
+	// Abort raises the fencing generation of the session's initiator on the backend of lun. It calls done when no
+	// canceled write of that initiator can still take effect there, even if other initiators write next. done is called
+	// once, on any goroutine, possibly before Abort returns.
 	Abort(lun sam.LUN, done func())
 
-	// ColdReset ends all sessions of the target, this one after its response was sent.
+	// ColdReset ends all sessions of the target. This one ends after its response has been sent.
 	ColdReset()
 }
 
 // Config describes a session.
 type Config struct {
-	// Login is the login of the first connection. A discovery session has SendTargets, NOP and logout only, and no Nexus.
+	// Login is the login result of the first connection. A discovery session supports only SendTargets, NOP and logout,
+	// and has no Nexus.
 	Login *login.Result
 
-	Window int   // most commands outstanding, WindowMin..WindowMax; a session begins with WindowMin while memory is short
-	Bytes  int64 // most bytes borrowed at a time beyond the reservation, at least bufferpool.SizeMax
+	Window int   // maximum outstanding commands, WindowMin..WindowMax; a session starts at WindowMin while memory is short
+	Bytes  int64 // maximum shared memory held beyond the reservation, at least bufferpool.SizeMax
 
 	Pool  *bufferpool.Pool
 	Nexus *scsi.Nexus
 	Env   Env
-	// Targets answers SendTargets.
+	// Targets serves SendTargets.
 	Targets login.TargetLister
 
-	// Resets counts the resets of logical units by other sessions. It is raised on any goroutine, before the
-	// AbortUnit call for the reset. Each command records the count on arrival, so that a reset does not end later
-	// commands. Nil: there are no such resets.
+	// Resets counts the logical unit resets by other sessions. It is incremented on any goroutine, before the
+	// corresponding AbortUnit call. Each command records the count on arrival, so that a reset does not abort later
+	// commands. Nil means that there are no such resets.
 	Resets *atomic.Uint32
 
-	// Marks orders the proofs of the initiators of all sessions of the gateway; see Proof. Nil: the session has a
-	// Marks of its own.
+	// Marks orders the liveness checks of all sessions of the gateway; see backend.Proof. If nil, the session uses its
+	// own.
 	Marks *backend.Marks
-	// Prove is called by Proof.Await, on the goroutine of a task. It calls Conn.Prove with the mutex held, carries
-	// out the Effects after that, and returns the channel of Conn.Prove. Nil: no command of the session uses a
-	// Proof.
+	// Prove is called by Task.AwaitProof on the task's goroutine. It must call Conn.Prove with the mutex held, carry
+	// out the resulting Effects, and return the channel. It may be nil if no command uses a backend.Proof.
 	Prove func(*Conn, backend.Mark) <-chan struct{}
 
-	// Wake is called when memory was granted to the session, or a fence or reset has ended. The owner then calls
-	// Memory. Wake is called on any goroutine, must not block and must not call into the Session.
+	// Wake is called when the session has been granted memory, or a fence or reset has completed. The owner then calls
+	// Poll. Wake runs on any goroutine and must not block or call into the Session.
 	Wake func()
 }
 
 // Stats are the counters of a session since its start.
 type Stats struct {
 	Commands   uint64 // SCSI commands accepted
-	Failed     uint64 // ... that ended with another status than GOOD and CONDITION MET
+	Failed     uint64 // ... that ended with a status other than GOOD or CONDITION MET
 	ReadBytes  uint64 // data-in queued to be sent, bytes
 	WriteBytes uint64 // data-out received, bytes
 	R2Ts       uint64
 	Aborted    uint64 // tasks that ended without a status
 	Fenced     uint64 // raised fencing generations
-	Rejected   uint64 // PDUs answered with Reject
-	Dropped    uint64 // commands outside the window, repeated, or data of tasks that are gone
+	Rejected   uint64 // PDUs that got a Reject
+	Dropped    uint64 // commands that were outside the window or duplicates, and data for unknown tasks
 	Spoiled    uint64 // writes that failed because a Data-Out was missing or out of order
 	MemoryWait uint64 // tasks that had to wait for memory
 }
 
-// Session is one I_T nexus in full feature phase. See the package comment for the rules of concurrency.
+// Session is one I_T nexus in full feature phase. The package comment has the concurrency rules.
 type Session struct {
 	cfg Config
 	// Frequently used parts of the login.
@@ -108,16 +108,16 @@ type Session struct {
 	tasks   tasks
 	manager taskManager
 	fences  responseFences
-	// wasReset gives the next status a fence: the status reports a reset by another nexus.
+	// wasReset puts a response fence on the next status, which reports a reset by another nexus.
 	wasReset bool
 
-	effects Effects
-	ctx     context.Context
-	cancel  context.CancelFunc
-	ended   bool
-	quiet   bool // see Quiesce
-	stats   Stats
-	ticks   atomic.Uint32
+	effects  Effects
+	ctx      context.Context
+	cancel   context.CancelFunc
+	ended    bool
+	quiesced bool // see Quiesce
+	stats    Stats
+	ticks    atomic.Uint32
 }
 
 // Effects are the actions that a Session requests after inputs. The owner carries them out after it has released
@@ -125,17 +125,18 @@ type Session struct {
 type Effects struct {
 	// Start are tasks to run. Call Run on each, on a goroutine of its own, and then Complete.
 	Start []*Task
-	// Write are connections that may have PDUs to Take, or are to be closed; see Conn.Take.
+	// Write lists the connections that may have PDUs to send or should be closed; see Conn.Take.
 	Write []*Conn
 }
 
-// New makes a session without connections. It fails with bufferpool.ErrLimit when the pool has no room for it.
+// New returns a session without connections. It fails with bufferpool.ErrLimit if the pool cannot reserve memory for
+// it.
 func New(cfg Config) (*Session, error) {
 	if cfg.Window < WindowMin || cfg.Window > WindowMax {
-		return nil, fmt.Errorf("session: window of %d commands is not %d..%d", cfg.Window, WindowMin, WindowMax)
+		return nil, fmt.Errorf("session: window of %d commands is outside %d..%d", cfg.Window, WindowMin, WindowMax)
 	}
 	if cfg.Bytes < bufferpool.SizeMax {
-		return nil, fmt.Errorf("session: %d bytes for loans are less than the largest buffer", cfg.Bytes)
+		return nil, fmt.Errorf("session: memory limit of %d bytes is less than the largest buffer", cfg.Bytes)
 	}
 	discovery := cfg.Login.Type == login.SessionDiscovery
 	if !discovery && cfg.Nexus == nil {
@@ -154,7 +155,7 @@ func New(cfg Config) (*Session, error) {
 		maxBurst:  int(cfg.Login.Params.MaxBurstLength),
 
 		tasks:  tasks{byTag: make(map[pdu.ITT]*Task), sets: make(map[sam.LUN]*taskSet)},
-		memory: memory{pool: cfg.Pool, most: cfg.Bytes, slot: bufferpool.SizeMin},
+		memory: memory{pool: cfg.Pool, limit: cfg.Bytes, slot: bufferpool.SizeMin},
 	}
 	s.manager.s = s
 	if discovery {
@@ -174,8 +175,8 @@ func New(cfg Config) (*Session, error) {
 // Numbers returns the next CmdSN that the session expects and the last that may be sent.
 func (s *Session) Numbers() (exp, last pdu.CmdSN) { return s.window.exp, s.window.max }
 
-// Window returns the number of commands that the session may have outstanding. While memory is short the window
-// begins small, and grows when the initiator uses all of it.
+// Window returns the number of commands that the session may have outstanding. While memory is short, the window starts
+// small and grows when the initiator fills it.
 func (s *Session) Window() int { return s.window.size }
 
 // Stats returns the counters.
@@ -184,7 +185,7 @@ func (s *Session) Stats() Stats { return s.stats }
 // Effects moves the requested actions into e, and reuses the slices of e.
 func (s *Session) Effects(e *Effects) {
 	for _, c := range s.conns {
-		c.pingQuiet()
+		c.pingWhenIdle()
 		c.pingReceipts()
 	}
 	e.Start, s.effects.Start = s.effects.Start, e.Start[:0]
@@ -196,18 +197,18 @@ func (s *Session) Effects(e *Effects) {
 
 // Errors of AddConn.
 var (
-	// ErrConns says that the session has as many connections as were negotiated.
-	ErrConns = errors.New("session: all connections that were negotiated are in use")
-	// ErrEnded says that the session is over, or about to be.
+	// ErrConns means that the session already has the negotiated number of connections.
+	ErrConns = errors.New("session: all negotiated connections are in use")
+	// ErrEnded means that the session has ended or is about to.
 	ErrEnded = errors.New("session: the session has ended")
 )
 
-// AddConn adds the connection that has finished the login r. r must not have promised a higher MaxCmdSN than the
-// session has given by now; a window of WindowMin at login is always right. A new connection replaces one of the
-// same CID: the old one is dropped, and its tasks are aborted (RFC 7143 section 6.3.4). Answer the login when the
-// Fences of the new connection are done.
+// AddConn adds the connection that has completed the login r. r must not have promised a higher MaxCmdSN than the
+// session has by now; a login window of WindowMin is always safe. A new connection replaces one with the same CID,
+// which is dropped and has its tasks aborted (RFC 7143 section 6.3.4). Send the Login Response when the new
+// connection's Fences are done.
 func (s *Session) AddConn(r *login.Result) (*Conn, error) {
-	if s.ended || s.quiet {
+	if s.ended || s.quiesced {
 		return nil, ErrEnded
 	}
 	old := find(s.conns, r.CID)
@@ -221,28 +222,27 @@ func (s *Session) AddConn(r *login.Result) (*Conn, error) {
 		s: s, cid: r.CID, fences: s.Fences(), text: login.NewExchange(r, s.cfg.Targets),
 		sendQueue: sendQueue{
 			s: s, maxSend: int(r.Params.InitiatorMaxRecvDataSegmentLength),
-			statSN: r.StatSN, acked: r.StatSN, told: r.MaxCmdSN,
+			statSN: r.StatSN, acked: r.StatSN, sentMax: r.MaxCmdSN,
 		},
 	}
 	c.sendQueue.conn, c.pinger.conn, c.ping = c, c, pdu.ReservedTag
-	c.proven.Store(uint64(s.cfg.Marks.Now())) // its PDUs will be sent after its login was answered
+	c.proven.Store(uint64(s.cfg.Marks.Now())) // its PDUs will be sent after the Login Response
 	s.conns = append(s.conns, c)
 	return c, nil
 }
 
-// Ended reports that the session has lost its last connection, or was ended. Tasks may still run, see Running.
+// Ended reports whether the session has lost its last connection or was ended. Tasks may still be running; see Running.
 func (s *Session) Ended() bool { return s.ended }
 
 // Fences returns the fences of an ended session. Each channel is closed when the fenced writes can no longer take
-// effect. The next login of the same name is answered then. Fences that an answer has already waited for in vain
-// are left out.
+// effect. The next login with the same name waits for them. Fences that have already timed out are omitted.
 func (s *Session) Fences() []<-chan struct{} { return doneChannels(s.manager.pending.recent()) }
 
-// Running returns the number of tasks given out with Effects.Start and not yet passed to Complete.
+// Running returns the number of tasks handed out in Effects.Start and not yet passed to Complete.
 func (s *Session) Running() int { return s.tasks.running }
 
-// End ends the session at once. All tasks are aborted and fenced, queued PDUs are dropped, and every connection is
-// to be closed. Running tasks must still be passed to Complete.
+// End ends the session immediately. All tasks are aborted and fenced, queued PDUs are dropped, and every connection
+// should be closed. Running tasks must still be passed to Complete.
 func (s *Session) End() {
 	if s.ended {
 		return
@@ -260,22 +260,21 @@ func (s *Session) finish() {
 	s.window.clear()
 	s.memory.close()
 	s.cancel()
-	s.settle()
+	s.releaseIfIdle()
 }
 
-// settle gives the reservation back when no task can use it any more.
-func (s *Session) settle() {
+// releaseIfIdle releases the reservation once no task can use it.
+func (s *Session) releaseIfIdle() {
 	if s.ended && s.tasks.running == 0 {
 		s.memory.unreserve()
 	}
 }
 
-// Cancel ends the contexts of all tasks. It is for an engine that panicked, whose End may have missed some.
+// Cancel cancels the contexts of all tasks. It is for use after a panic, when End may have missed some.
 func (s *Session) Cancel() { s.cancel() }
 
-// Forfeit returns the memory of tasks that were lost because the engine panicked, and the reservation. Their
-// buffers are not used again, because other goroutines may still hold them. A fence that is not done keeps no
-// reference to the session.
+// Forfeit returns the reservation, and the memory of tasks that were lost in a panic. Their buffers are not reused,
+// because other goroutines may still hold them. Unfinished fences drop their reference to the session.
 func (s *Session) Forfeit() {
 	s.memory.forfeit()
 	s.manager.pending.detach()
@@ -284,20 +283,20 @@ func (s *Session) Forfeit() {
 // Complete takes back a task whose Run has returned.
 func (s *Session) Complete(t *Task) {
 	if t.stage != stageRunning {
-		panic("session: completed a task that does not run")
+		panic("session: completed a task that is not running")
 	}
 	s.tasks.running--
 	t.executed()
-	s.settle()
+	s.releaseIfIdle()
 }
 
-// Memory handles the Wake of the session: memory was granted, or a fence or reset has ended.
-func (s *Session) Memory() {
+// Poll handles a call of Config.Wake: memory was granted, or a fence or reset has completed.
+func (s *Session) Poll() {
 	s.memory.pump()
 	s.manager.pending.poll()
 }
 
-// Tick advances the time; it is called four times per second.
+// Tick advances the time. Call it four times per second.
 func (s *Session) Tick() {
 	s.ticks.Add(1)
 	s.fences.tick()
@@ -306,23 +305,23 @@ func (s *Session) Tick() {
 	}
 	s.manager.pending.tick()
 	s.window.narrow(&s.memory)
-	s.fences.stir(s.conns)
+	s.fences.update(s.conns)
 }
 
-// announce sends a NOP-In without a ping if the window is open and the initiator believes that it is closed.
+// announce sends a window update if the window is open but the initiator believes it to be closed.
 func (s *Session) announce() {
 	if s.ended || len(s.conns) == 0 || s.window.max.Less(s.window.exp) {
 		return
 	}
 	for _, c := range s.conns {
-		if !c.told.Less(s.window.exp) {
+		if !c.sentMax.Less(s.window.exp) {
 			return
 		}
 	}
 	for _, c := range s.conns {
 		if !c.closing && !c.Congested() {
 			c.enqueueHeader(nopIn(pdu.ReservedTag), statNext)
-			c.told = s.window.max
+			c.sentMax = s.window.max
 			return
 		}
 	}

@@ -12,7 +12,7 @@ import (
 	"github.com/ashlar-storage/ashlar/gateway/internal/scsi/sense"
 )
 
-// stage is the progress of a task. It only grows until the task is recycled.
+// stage is the progress of a task. It only advances until the task is recycled.
 type stage uint8
 
 const (
@@ -20,7 +20,7 @@ const (
 	stageData                 // waits for data, or for memory for data
 	stageReady                // has its data; waits in the task set
 	stageMemory               // waits for memory for data-in
-	stageRunning              // given out with Effects.Start
+	stageRunning              // handed out in Effects.Start
 	stageSending              // its status is queued
 	stageGone                 // has ended
 )
@@ -47,29 +47,29 @@ type Task struct {
 	lun       pdu.LUN
 	class     scsi.Class
 
-	wanted atomic.Uint32 // Session.ticks when the task had all its data, or at the last proof (see backend.Proof)
+	wanted atomic.Uint32 // Session.ticks when the task had all its data, or at its last liveness check
 
 	entered bool // is in set
 	waits   bool // ... and may not run yet
 	aborted bool // ends without a status
 	removed bool // its logical unit is no longer mapped
-	counted bool // has a place in the window
+	counted bool // counts against the window
 
-	out  dataOut            // from the initiator
-	in   *bufferpool.Buffer // of the data to the initiator; nil if there is none, or if the data is not borrowed
-	need int                // bytes that the task waits for in the memory queue
-	loan int64              // bytes that the task has from the pool beyond its slot
+	out    dataOut            // from the initiator
+	in     *bufferpool.Buffer // data to the initiator; nil if there is none or it is not from the pool
+	need   int                // bytes that the task waits for in the memory queue
+	shared int64              // bytes of shared memory that the task holds beyond its slot
 
 	cdb       [pdu.MaxCDBLen]byte
 	cmd       scsi.Command
-	ctx       context.Context // for Execute; used by many commands until one is aborted
+	ctx       context.Context // for Execute; reused across commands until one is aborted
 	cancel    context.CancelFunc
 	err       error // of Execute
 	onReceipt receiptFuncs
 }
 
-// Run executes the command, and blocks as long as the backend does. Call it once for each time that the task is in
-// Effects.Start, without the session's mutex. Session.Complete follows.
+// Run executes the command and blocks for as long as the backend does. Call it without the session's mutex, once for
+// each time that the task appears in Effects.Start, and then call Session.Complete.
 func (t *Task) Run() {
 	// Do not execute an aborted command: it would consume the unit attention of the reset that aborted it.
 	if t.err = t.ctx.Err(); t.err == nil {
@@ -80,8 +80,8 @@ func (t *Task) Run() {
 // Conn returns the connection of the command; nil after Complete.
 func (t *Task) Conn() *Conn { return t.conn }
 
-// ErrBroken is for Fail: a fault in the gateway interrupted the command.
-var ErrBroken = errors.New("session: a fault of the gateway interrupted the command")
+// ErrBroken is passed to Fail when an internal error of the gateway interrupted the command.
+var ErrBroken = errors.New("session: an internal error interrupted the command")
 
 // Fail records that Run panicked. Call Complete afterwards, as after a normal return.
 func (t *Task) Fail(err error) { t.err = err }
@@ -89,26 +89,26 @@ func (t *Task) Fail(err error) { t.err = err }
 // On reports whether the command is for lun. It may be called without the mutex between Effects.Start and Complete.
 func (t *Task) On(lun sam.LUN) bool { return on(lun)(t) }
 
-// Precedes reports whether the command arrived before the reset that raised Config.Resets to reset. It may be
-// called at the same times as On.
+// Precedes reports whether the command arrived before the reset that raised Config.Resets to reset. Like On, it may be
+// called without the mutex.
 func (t *Task) Precedes(reset uint32) bool { return int32(t.resets-reset) < 0 }
 
-// Interrupt cancels the command of a running task ahead of AbortUnit, because the fence of a reset must follow the
-// cancellation. It may be called without the mutex. Call AbortUnit for the same reset before Complete. done is
-// called, as by Env.Abort, when the command's writes to other logical units can no longer take effect.
+// Interrupt cancels a running task ahead of AbortUnit, because the fence of a reset must follow the cancellation. It
+// may be called without the mutex. Call AbortUnit for the same reset before Complete. done is called, as in Env.Abort,
+// when the command's writes to other logical units can no longer take effect.
 func (t *Task) Interrupt(done func()) {
 	t.cancel()
 	t.cmd.FenceElsewhere(done)
 }
 
-// recycle releases all resources of t. The status of t was taken, or t was aborted and is not running.
+// recycle releases all resources of t. Either its status has been taken, or it was aborted and is not running.
 func (t *Task) recycle() {
 	if t.stage == stageGone {
 		panic("session: task ended twice")
 	}
 	s := t.s
 	s.tasks.forget(t)
-	s.memory.settle(t)
+	s.memory.uncharge(t)
 	if t.counted {
 		s.window.leave()
 	}
@@ -132,13 +132,13 @@ func (t *Task) recycle() {
 	s.memory.pump()
 }
 
-// alloc is scsi.Command.Alloc. A running task belongs to the goroutine that runs it, so alloc may use in.
+// alloc implements scsi.Command.Alloc. A running task is owned by the goroutine that runs it, so alloc may use t.in.
 func (t *Task) alloc(n int) []byte {
 	if t.in == nil {
 		if n > t.s.memory.slot {
-			return make([]byte, n) // a long list out of memory, such as REPORT LUNS
+			return make([]byte, n) // a long list built from memory, such as REPORT LUNS
 		}
-		t.in = t.s.cfg.Pool.LendReserved(n)
+		t.in = t.s.cfg.Pool.AcquireReserved(n)
 	}
 	if n > t.in.Len() {
 		return make([]byte, n)
@@ -146,7 +146,7 @@ func (t *Task) alloc(n int) []byte {
 	return t.in.Bytes()[:n]
 }
 
-// enter puts t, whose turn it is, into its task set and begins to collect its data.
+// enter adds t, whose turn has come, to its task set and starts collecting its data.
 func (t *Task) enter() {
 	s := t.s
 	t.stage = stageData
@@ -162,7 +162,7 @@ func (t *Task) enter() {
 	t.collect()
 }
 
-// collect begins to gather the data of t in its turn. Data that is not sent unsolicited is solicited.
+// collect starts receiving the data of t, soliciting what is not sent unsolicited.
 func (t *Task) collect() {
 	if !t.write || t.edtl == 0 {
 		t.ready()
@@ -176,21 +176,21 @@ func (t *Task) collect() {
 	t.advance()
 }
 
-// advance takes the next step for t after its turn came or data arrived.
+// advance takes the next step for t after its turn has come or data has arrived.
 func (t *Task) advance() {
 	m := &t.s.memory
 	switch {
 	case t.stage != stageData:
 	case t.out.complete():
 		t.ready()
-	case t.out.announced() || t.out.isSpoiled(): // data comes without an R2T, or is thrown away
+	case t.out.announced() || t.out.isSpoiled(): // data arrives without an R2T, or is discarded
 	case t.waits && t.out.wanted() > m.slot: // its data is solicited when it may run
-		m.cede(t)
+		m.yield(t)
 	case t.need > 0: // waits for memory
 	case t.out.fits():
 		t.solicit()
 	default:
-		if b := m.borrow(t, t.out.wanted()); b != nil {
+		if b := m.acquire(t, t.out.wanted()); b != nil {
 			t.granted(b)
 		} else {
 			t.await(t.out.wanted())
@@ -204,7 +204,7 @@ func (t *Task) await(need int) {
 	t.s.memory.await(t, need)
 }
 
-// granted is called with the memory that t needs to go on.
+// granted is called with the memory that t was waiting for.
 func (t *Task) granted(b *bufferpool.Buffer) {
 	if t.stage == stageMemory {
 		t.in = b
@@ -257,7 +257,7 @@ func (t *Task) ready() {
 	}
 	if t.read && t.class.Direction == scsi.DirectionIn && t.in == nil && t.readLen() > 0 {
 		n := int(min(t.readLen(), bufferpool.SizeMax))
-		if t.in = s.memory.borrow(t, n); t.in == nil {
+		if t.in = s.memory.acquire(t, n); t.in == nil {
 			t.stage = stageMemory
 			t.await(n)
 			return
@@ -273,11 +273,11 @@ func (t *Task) ready() {
 	t.start()
 }
 
-// tryMax is the longest transfer that is tried with the mutex held, in bytes. A longer copy takes so much time that
-// it is worth a goroutine, even if the answer is at hand.
+// tryMax is the longest transfer, in bytes, that is attempted with the mutex held. Copying more takes long enough to
+// justify a goroutine even if the backend would not block.
 const tryMax = 64 << 10
 
-// readLen returns the data-in that the initiator takes, in bytes.
+// readLen returns the number of data-in bytes that the initiator accepts.
 func (t *Task) readLen() uint32 {
 	switch {
 	case t.bidi:
@@ -294,7 +294,7 @@ func (t *Task) prepare() {
 	t.cmd.DataOut = t.out.data()
 }
 
-// start gives t to the owner with Effects.Start.
+// start hands t to the owner in Effects.Start.
 func (t *Task) start() {
 	t.prepare()
 	t.stage = stageRunning
@@ -306,7 +306,7 @@ func (t *Task) start() {
 func (t *Task) executed() {
 	s := t.s
 	if t.aborted || errors.Is(t.err, scsi.ErrReset) {
-		s.cfg.Nexus.Untold(&t.cmd)
+		s.cfg.Nexus.RestoreAttention(&t.cmd)
 		t.leave()
 		t.retire()
 		return
@@ -315,11 +315,11 @@ func (t *Task) executed() {
 	case t.err != nil && t.removed:
 		t.cmd.Fail(sense.LogicalUnitNotSupported)
 	case t.err != nil:
-		// Run panicked, or Execute gave up although its context was not cancelled, which is a bug of the Backend.
+		// Run panicked, or Execute gave up although its context was not canceled, which is a bug in the Backend.
 		t.cmd.Fail(sense.InternalTargetFailure)
 	}
 	t.stage = stageSending
-	t.out.release() // the data-out is used up; data-in has a buffer of its own
+	t.out.release() // the data-out has been consumed; data-in has its own buffer
 	t.conn.enqueueStatus(t)
 	t.leave()
 }
@@ -340,7 +340,7 @@ func (t *Task) leave() {
 	}
 }
 
-// retire recycles t, which ended without a status, and tells the initiator if that opened a closed window.
+// retire recycles t, which ended without a status, and notifies the initiator if that reopened the window.
 func (t *Task) retire() {
 	s := t.s
 	s.stats.Aborted++
@@ -358,7 +358,7 @@ func (t *Task) abort() {
 		t.cancel()
 		t.leave()
 	case stageSending: // Take skips it
-		s.cfg.Nexus.Untold(&t.cmd)
+		s.cfg.Nexus.RestoreAttention(&t.cmd)
 	case stageOrder:
 		if _, waits := s.window.held[t.cmdSN]; waits {
 			s.window.held[t.cmdSN] = held{skip: true}

@@ -8,12 +8,12 @@ import (
 	"github.com/ashlar-storage/ashlar/gateway/internal/scsi/sam"
 )
 
-// tasks are the commands of a session that live, by task tag and in their task sets.
+// tasks indexes a session's live commands by task tag and by task set.
 type tasks struct {
 	byTag     map[pdu.ITT]*Task
 	sets      map[sam.LUN]*taskSet
 	free      *Task // recycled tasks
-	running   int   // tasks given out with Effects.Start and not yet passed to Complete
+	running   int   // tasks handed out in Effects.Start and not yet passed to Complete
 	immediate int   // SCSI commands for immediate delivery
 }
 
@@ -35,7 +35,7 @@ func (a *tasks) add(c *Conn) *Task {
 	return t
 }
 
-// forget frees the tag of t: another command may use it.
+// forget frees the tag of t for another command.
 func (a *tasks) forget(t *Task) {
 	if a.byTag[t.itt] == t {
 		delete(a.byTag, t.itt)
@@ -52,8 +52,8 @@ func (a *tasks) any(match func(*Task) bool) bool {
 	return false
 }
 
-// set returns the task set of lun. Empty sets of unmapped LUNs are dropped again. So there are at most as many sets
-// as tasks plus mapped logical units.
+// set returns the task set of lun. Empty sets are dropped when there are many, so commands for unmapped LUNs cannot
+// grow the map without limit.
 func (a *tasks) set(lun sam.LUN) *taskSet {
 	u := a.sets[lun]
 	if u == nil {

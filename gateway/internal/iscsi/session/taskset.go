@@ -6,9 +6,9 @@ import (
 	"github.com/ashlar-storage/ashlar/gateway/internal/iscsi/pdu"
 )
 
-// taskSet is this session's task set of one logical unit (SAM-5 section 8). Task sets of different sessions do not
-// order each other. A task enters in its CmdSN turn. It may run at once unless its attribute, or an older ORDERED
-// task, makes it wait.
+// taskSet is this session's task set for one logical unit (SAM-5 section 8). Tasks of different sessions are not
+// ordered against each other. A task enters in CmdSN order and may run immediately, unless its attribute or an older
+// ORDERED task makes it wait.
 type taskSet struct {
 	enabled   int     // tasks that entered, do not wait, and have not ended
 	exclusive *Task   // the ORDERED task among them; then enabled counts only it and HEAD OF QUEUE tasks

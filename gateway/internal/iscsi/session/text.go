@@ -5,7 +5,7 @@ import (
 	"github.com/ashlar-storage/ashlar/gateway/internal/iscsi/pdu"
 )
 
-// receiveText takes a Text Request, RFC 7143 section 11.10. It takes pl over.
+// receiveText handles a Text Request (RFC 7143 section 11.10). It takes ownership of pl.
 func (c *Conn) receiveText(h *pdu.Header, pl Place) error {
 	defer pl.Release()
 	p, err := pdu.ParseTextRequest(h, nil, pl.Bytes())

@@ -6,21 +6,24 @@ import (
 	"github.com/ashlar-storage/ashlar/gateway/internal/iscsi/pdu"
 )
 
-// window is the command window of a session, RFC 7143 section 4.2.2.1. It puts the requests of all connections in
-// one order, by CmdSN, and says how many commands the initiator may send.
+// window is the command window of a session (RFC 7143 section 4.2.2.1). It orders the requests of all connections by
+// CmdSN and determines how many commands the initiator may send.
 //
-// Invariants: 1. exp and max never go back. 2. The session's memory has a slot for each promised command. 3. Held
-// requests have a CmdSN in exp+1..max.
+// Invariants:
+//
+//  1. exp and max never decrease.
+//  2. The session's memory has a slot for each promised command.
+//  3. Held requests have a CmdSN in exp+1..max.
 type window struct {
 	exp    pdu.CmdSN // the next command
 	max    pdu.CmdSN // the last one that may be sent
 	size   int       // commands that may be outstanding
-	most   int       // the configured size
-	frozen bool      // max stays where it is
+	limit  int       // the configured size
+	frozen bool      // max does not advance
 	active int       // non-immediate commands that were accepted and not yet recycled
-	peak   int       // the most of active since the last tick
+	peak   int       // maximum of active since the last tick
 	held   map[pdu.CmdSN]held
-	// deferred are task management functions that wait for commands before them.
+	// deferred are task management functions that wait for earlier commands.
 	deferred []held
 }
 
@@ -28,18 +31,18 @@ type window struct {
 type held struct {
 	conn  *Conn
 	head  pdu.Header
-	place Place // data of a request that is no SCSI command
+	place Place // data of a request other than a SCSI command
 	task  *Task // a SCSI command; nil if it was aborted while it waited
 	skip  bool  // counts as received and does nothing
 }
 
 func (w *window) start(exp pdu.CmdSN, size, most int) {
-	w.exp, w.size, w.most = exp, size, most
+	w.exp, w.size, w.limit = exp, size, most
 	w.max = exp.Add(uint32(size)) - 1
 	w.held = make(map[pdu.CmdSN]held)
 }
 
-// advance raises MaxCmdSN as far as the window allows. MaxCmdSN never goes back.
+// advance raises MaxCmdSN as far as the window allows. It never lowers it.
 func (w *window) advance() {
 	if w.frozen {
 		return
@@ -53,8 +56,8 @@ func (w *window) advance() {
 // promised returns the number of commands that are active or that the initiator may still send.
 func (w *window) promised() int { return w.active + int(w.max.Sub(w.exp)) + 1 }
 
-// admits reports whether a request with number sn is to be performed or kept. Repeated requests and requests
-// outside the window are dropped.
+// admits reports whether the request with CmdSN sn should be performed or held. Duplicates and requests outside the
+// window are dropped.
 func (w *window) admits(sn pdu.CmdSN) bool {
 	if !sn.InWindow(w.exp, w.max) {
 		return false
@@ -63,10 +66,10 @@ func (w *window) admits(sn pdu.CmdSN) bool {
 	return !dup
 }
 
-// next counts the request whose turn it is.
+// next advances past the current request.
 func (w *window) next() { w.exp = w.exp.Next() }
 
-// pop returns the held request whose turn it is now.
+// pop returns the held request that is next in order, if any.
 func (w *window) pop() (held, bool) {
 	if len(w.held) == 0 {
 		return held{}, false
@@ -91,8 +94,8 @@ func (w *window) popDeferred() held {
 	return r
 }
 
-// plug counts all commands before sn as received, and they do nothing when they arrive. sn is in the window or just
-// behind it.
+// plug counts all commands before sn as received, so that they are ignored when they arrive. sn is in the window or
+// just past it.
 func (w *window) plug(sn pdu.CmdSN) {
 	for at := w.exp; at.Less(sn); at = at.Next() {
 		if _, ok := w.held[at]; !ok {
@@ -104,7 +107,7 @@ func (w *window) plug(sn pdu.CmdSN) {
 // skips reports whether the next command counts as received.
 func (w *window) skips() bool { return w.held[w.exp].skip }
 
-// forget drops the requests of c that wait.
+// forget drops the waiting requests of c.
 func (w *window) forget(c *Conn) {
 	for sn, h := range w.held {
 		if h.conn == c {
@@ -138,7 +141,7 @@ func (w *window) leave() {
 
 // widen doubles the window, which is full, as far as the configuration and the memory allow.
 func (w *window) widen(m *memory) bool {
-	to := min(2*w.size, w.most)
+	to := min(2*w.size, w.limit)
 	if to <= w.size || !m.grow(to) {
 		return false
 	}
@@ -147,13 +150,13 @@ func (w *window) widen(m *memory) bool {
 	return true
 }
 
-// narrow is called with each tick. While memory is short, it halves a window of which the initiator uses less than
-// a quarter. It returns slots once the initiator can not use them any more. That takes some commands, because
-// MaxCmdSN does not go back.
+// narrow is called on each tick. While memory is short, it halves a window of which the initiator uses less than a
+// quarter. It releases slots once the initiator can no longer use them, which takes a few commands because MaxCmdSN
+// never decreases.
 func (w *window) narrow(m *memory) {
 	peak := w.peak
 	w.peak = w.active
-	if w.size > WindowMin && 4*peak < w.size && !m.pool.Roomy(0) {
+	if w.size > WindowMin && 4*peak < w.size && !m.pool.HasHeadroom(0) {
 		w.size = max(w.size/2, WindowMin)
 	}
 	m.shrink(max(w.size, w.promised()))

@@ -10,7 +10,7 @@ import (
 // newWindow makes a window of WindowMin commands that may grow to most, with the memory for it.
 func newWindow(t *testing.T, most int, pool *bufferpool.Pool) (*window, *memory) {
 	t.Helper()
-	m := &memory{pool: pool, most: 1 << 20, slot: bufferpool.SizeMin}
+	m := &memory{pool: pool, limit: 1 << 20, slot: bufferpool.SizeMin}
 	if err := m.reserve(WindowMin); err != nil {
 		t.Fatal(err)
 	}

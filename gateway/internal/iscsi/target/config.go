@@ -14,17 +14,16 @@ import (
 // AnyInitiator is the Initiator of an Access for all initiators without an entry of their own.
 const AnyInitiator = "*"
 
-// Config is the complete export configuration of a gateway. Apply replaces the previous one with it. It is not
-// changed afterwards.
+// Config is the complete export configuration of a gateway. It must not be modified after it has been passed to Apply.
 type Config struct {
 	// Portals are the portals of all gateways, for SendTargets.
 	Portals []Portal
-	// Gateways are all gateways, by target port group tag. They are reported to initiators as paths. If there are
-	// none, an initiator only learns of the port that it used.
+	// Gateways are all gateways, sorted by target portal group tag. They are reported to initiators as paths. If there
+	// are none, an initiator only learns of the port that it used.
 	Gateways []Gateway
 	// Volumes are the logical units by volume ID.
 	Volumes map[uint64]lu.Config
-	// Reservations are the reservations of the volumes; a volume may have none here.
+	// Reservations are the reservations by volume ID. A volume need not have an entry.
 	Reservations map[uint64]*backend.Reservations
 	Targets      []Target
 }
@@ -43,20 +42,20 @@ type Target struct {
 	// Access lists the initiators that may log in. An entry with the initiator's own name takes precedence over
 	// AnyInitiator.
 	Access []Access
-	// Redirect is the address for initiators that log in; nil: this gateway serves the target.
+	// Redirect is where logins are redirected. If nil, this gateway serves the target.
 	Redirect *login.Redirect
 	// Elsewhere are the IDs of the gateways that redirect initiators to another portal.
 	Elsewhere []uint64
 }
 
-// LUN puts a volume at a logical unit number.
+// LUN maps a volume to a logical unit number.
 type LUN struct {
 	Number   uint16 // 0..sam.LUNMax
 	Volume   uint64 // a key of Config.Volumes
 	ReadOnly bool
 }
 
-// Access is the right of one initiator, or of any, to use a target.
+// Access is an access list entry: it permits one initiator, or any, to use a target.
 type Access struct {
 	Initiator string // iSCSI name, or AnyInitiator
 	// Auth is the required authentication of initiator and target. Its zero value requires none.
@@ -83,18 +82,18 @@ func (t *target) find(initiator string) (login.Auth, bool) {
 	return a, ok
 }
 
-// view is a Config prepared for lookups, immutable.
+// view is an immutable Config prepared for lookups.
 type view struct {
 	portals  []Portal
 	gateways []Gateway
 	targets  map[string]*target
 	sorted   []*target // by name
 	volumes  map[uint64]lu.Config
-	// reservations are the first reservations of new logical units.
+	// reservations are the initial reservations of new logical units.
 	reservations map[uint64]*backend.Reservations
 }
 
-// newView checks c.
+// newView validates and indexes c.
 func newView(c Config) (*view, error) {
 	s := &view{
 		portals:  append([]Portal(nil), c.Portals...),
@@ -135,10 +134,10 @@ func (v *view) newTarget(c *Target) (*target, error) {
 	seen := map[uint16]bool{}
 	for _, l := range c.LUNs {
 		if _, ok := v.volumes[l.Volume]; !ok {
-			return nil, fmt.Errorf("target: LUN %d of %s leads to volume %d, which is not exported", l.Number, name, l.Volume)
+			return nil, fmt.Errorf("target: LUN %d of %s maps volume %d, which is not exported", l.Number, name, l.Volume)
 		}
 		if l.Number > sam.LUNMax || seen[l.Number] {
-			return nil, fmt.Errorf("target: LUN %d of %s is mapped twice, or is more than %d", l.Number, name, sam.LUNMax)
+			return nil, fmt.Errorf("target: LUN %d of %s is mapped twice or exceeds %d", l.Number, name, sam.LUNMax)
 		}
 		seen[l.Number] = true
 		t.luns = append(t.luns, l)

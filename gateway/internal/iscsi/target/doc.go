@@ -1,5 +1,5 @@
-// Package target manages the exports of a gateway: targets, their logical units, the initiators that may use them
-// with their secrets, and the sessions. It owns no socket and runs no goroutine.
+// Package target manages a gateway's exports and sessions: targets, their logical units, their access lists with CHAP
+// secrets, and the session table. It owns no socket and starts no goroutine.
 //
 //	Apply(Config) ──► view (immutable, swapped whole) ◄── LookupTarget, Targets: every login and SendTargets
 //	      │                 │
@@ -8,9 +8,9 @@
 //	      ▼
 //	session table: TSIH ─► Session ─► scsi.Nexus ─► scsi.LUNMap   one map per (target, initiator)
 //
-// A login uses an Env, which ends with a Session in the table. The portal then attaches a Control, through which
-// the table closes the session. It does so in four cases: the initiator logs in again under the same name
-// (reinstatement), loses its access, the target is removed, or the target is reset.
+// A login uses an Env and results in a Session in the table. The portal then attaches a Control, through which the
+// table closes the session when the initiator logs in again under the same name (reinstatement) or loses access, or
+// when the target is removed or reset.
 //
-// Lock order: Registry.mu is taken before the locks of package scsi and never while a Control is called.
+// Lock order: Registry.mu is taken before the locks of package scsi, and is never held while a Control is called.
 package target

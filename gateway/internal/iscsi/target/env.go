@@ -15,8 +15,8 @@ type Port struct {
 	RelativeID uint16 // relative target port identifier, 1..65535
 }
 
-// Env is the environment of one login. It implements the part of login.Env about the exports and the session table.
-// The portal implements the part about failed authentications.
+// Env implements the part of login.Env that concerns the exports and the session table, for one login. The portal
+// implements the part that concerns failed authentications.
 type Env struct {
 	r        *Registry
 	port     Port
@@ -27,10 +27,10 @@ type Env struct {
 // NewEnv returns the environment of a login on a connection that arrived at port.
 func (r *Registry) NewEnv(port Port) *Env { return &Env{r: r, port: port} }
 
-// Admitted returns the session that the login made, or nil. It belongs to the caller, which ends it.
+// Admitted returns the session that the login created, or nil. The caller owns it and must end it.
 func (e *Env) Admitted() *Session { return e.admitted }
 
-// Joined returns the existing session to which the login adds a connection, or nil. It belongs to its own owner.
+// Joined returns the existing session to which the login adds a connection, or nil. The caller does not own it.
 func (e *Env) Joined() *Session { return e.joined }
 
 // LookupTarget implements login.Env.
@@ -48,8 +48,8 @@ func (e *Env) LookupTarget(initiator, name string) login.TargetInfo {
 	}
 }
 
-// LookupDiscovery implements login.Env. An initiator may discover if it may use a target, and may give the proof of
-// any such target. The session will list the targets that accept this proof.
+// LookupDiscovery implements login.Env. An initiator may run discovery if it may use a target, and may authenticate
+// with the credentials of any such target. The session lists only the targets that accept those credentials.
 func (e *Env) LookupDiscovery(initiator string) login.DiscoveryInfo {
 	var info login.DiscoveryInfo
 	for _, t := range e.r.now.Load().sorted {
@@ -59,7 +59,7 @@ func (e *Env) LookupDiscovery(initiator string) login.DiscoveryInfo {
 			continue
 		case auth.Initiator == nil:
 			info.Open = true
-		case len(info.Auths) < login.MaxDiscoveryAuths && !slices.ContainsFunc(info.Auths, sameProof(auth)):
+		case len(info.Auths) < login.MaxDiscoveryAuths && !slices.ContainsFunc(info.Auths, sameCredentials(auth)):
 			info.Auths = append(info.Auths, auth)
 		}
 		info.Allowed = true
@@ -67,15 +67,15 @@ func (e *Env) LookupDiscovery(initiator string) login.DiscoveryInfo {
 	return info
 }
 
-// sameProof compares the proofs that are required of the initiator.
-func sameProof(a login.Auth) func(login.Auth) bool {
+// sameCredentials returns a predicate that compares the initiator credentials of an Auth with those of a.
+func sameCredentials(a login.Auth) func(login.Auth) bool {
 	return func(b login.Auth) bool {
 		return a.Initiator.User == b.Initiator.User && slices.EqualFunc(a.Initiator.Secrets, b.Initiator.Secrets,
 			func(x, y login.Secret) bool { return bytes.Equal(x, y) })
 	}
 }
 
-// Admit implements login.Env: it finds a place for the session in the table.
+// Admit implements login.Env. It adds the session to the table, or finds the one to join.
 func (e *Env) Admit(a login.Admission) (login.Grant, error) {
 	if a.TSIH != 0 {
 		return e.join(a)
@@ -105,7 +105,7 @@ func (e *Env) join(a login.Admission) (login.Grant, error) {
 	}
 	control := s.control()
 	if control == nil {
-		return login.Grant{}, refuse(login.StatusSessionDoesNotExist, "the session with TSIH %d begins or ends: log in again", a.TSIH)
+		return login.Grant{}, refuse(login.StatusSessionDoesNotExist, "the session with TSIH %d is starting or ending: log in again", a.TSIH)
 	}
 	e.joined = s
 	g := login.Grant{TSIH: s.tsih}
@@ -113,8 +113,8 @@ func (e *Env) join(a login.Admission) (login.Grant, error) {
 	return g, nil
 }
 
-// add makes a session. The new session replaces one of the same name in the table, and Replaced returns the old
-// one. Close the old session before the login is answered.
+// add creates a session. It replaces a session with the same name in the table, which Replaced then returns. Close that
+// session before sending the Login Response.
 func (r *Registry) add(a login.Admission, port Port) (*Session, error) {
 	s := &Session{
 		r: r, kind: a.Type, initiator: a.InitiatorName, target: a.TargetName, isid: a.ISID, port: port,
@@ -123,7 +123,7 @@ func (r *Registry) add(a login.Admission, port Port) (*Session, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if s.kind == login.SessionNormal {
-		if why := s.judge(r.now.Load()); why != nil { // the configuration changed since LookupTarget
+		if why := s.checkAccess(r.now.Load()); why != nil { // the configuration changed since LookupTarget
 			return nil, refuse(login.StatusAuthorizationFailure, "%v", why)
 		}
 		s.replaced = r.mu.nexuses[s.nexusKey()]
@@ -151,7 +151,7 @@ func (r *Registry) add(a login.Admission, port Port) (*Session, error) {
 	return s, nil
 }
 
-// newTSIHLocked returns the next unused TSIH after the last one given.
+// newTSIHLocked returns the next unused TSIH after the last one assigned.
 func (r *Registry) newTSIHLocked() (pdu.TSIH, bool) {
 	for range 1 << 16 {
 		r.mu.lastTSIH++

@@ -15,9 +15,9 @@ type Lister struct {
 	group uint16
 }
 
-// At returns the Lister for a connection that arrived at host and belongs to the portal group group. host is an IP
-// address, IPv6 in brackets. A portal that listens on all addresses of its machine has no address to announce. This
-// gateway's own such portals are listed under host, and those of other gateways are left out.
+// At returns the Lister for a connection in the given portal group that arrived at host, an IP address with IPv6 in
+// brackets. A wildcard portal has no address to announce, so this gateway's wildcard portals are listed under host and
+// those of other gateways are omitted.
 func (r *Registry) At(host string, group uint16) *Lister { return &Lister{r, host, group} }
 
 // Targets implements login.TargetLister.
@@ -35,9 +35,9 @@ func (l *Lister) Targets(initiator, name string) []login.TargetRecord {
 	return out
 }
 
-// reachable returns the form of an address ("host:port,group") for this connection, empty if it is to be left out.
+// reachable returns an address ("host:port,group") as it is announced on this connection, or "" to omit it.
 func (l *Lister) reachable(address string) string {
-	if zone := strings.IndexByte(address, '%'); zone >= 0 { // the zone of a link-local address is a name of this machine only
+	if zone := strings.IndexByte(address, '%'); zone >= 0 { // the zone of a link-local address is meaningful only on this machine
 		if end := strings.IndexByte(address[zone:], ']'); end > 0 {
 			address = address[:zone] + address[zone+end:]
 		}

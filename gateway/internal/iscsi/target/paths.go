@@ -7,24 +7,24 @@ import (
 	"github.com/ashlar-storage/ashlar/gateway/internal/scsi"
 )
 
-// Gateway is one gateway of the cluster as a path of hosts.
+// Gateway is one of the cluster's gateways, as a path for hosts.
 type Gateway struct {
 	ID   uint64
 	Port Port
-	// Up says that the gateway serves, as far as the cluster knows.
+	// Up is true if the gateway is serving, as far as the cluster knows.
 	Up bool
 }
 
-// groups returns the gateways as an initiator's paths to a target. One is active/optimized, the other running ones
+// groups returns an initiator's paths to a target, one per gateway. One is active/optimized, the other running gateways
 // are active/non-optimized, and the rest are unavailable.
 //
-// An initiator has one path to a volume at a time (its epoch). Each move to another gateway takes some milliseconds, in
-// which the commands wait. So hosts must not spread their commands over gateways. All volumes of a host are best served
-// by one gateway, which also copies between them without a move.
+// An initiator has one path to a volume at a time (its epoch). Each move to another gateway stalls commands for a few
+// milliseconds, so hosts must not spread their commands across gateways. All volumes of a host are best served by one
+// gateway, which can then also copy between them without a move.
 //
-// The gateway is chosen by rendezvous hashing of the initiator's name. So hosts spread over the gateways, and all
-// gateways give the same answer. When a gateway fails or returns, only its own hosts move. A gateway that redirects
-// the initiators of the target is chosen only if all gateways do.
+// The gateway is chosen by rendezvous hashing of the initiator's name. This spreads hosts across the gateways, all
+// gateways make the same choice, and when one fails or returns only its own hosts move. A gateway that redirects the
+// target's initiators is chosen only if all gateways do.
 func (v *view) groups(t *target, initiator string) []scsi.PortGroup {
 	out := make([]scsi.PortGroup, len(v.gateways))
 	host := fnv.New64a()

@@ -19,19 +19,19 @@ import (
 	"github.com/ashlar-storage/ashlar/gateway/internal/scsi/thirdparty"
 )
 
-// Backends opens the backends of volumes. Its methods return at once and do not call into this package. They are called
-// with the lock of the registry or of a session held.
+// Backends opens the backends of volumes. Its methods must not block or call into this package. They are called with
+// the lock of the registry or of a session held.
 type Backends interface {
-	// Open returns an initiator's backend of a volume and counts one more use of it. The value stays the same as
-	// long as the backend is in use.
+	// Open returns an initiator's backend for a volume and adds a reference to it. It returns the same value for as
+	// long as the backend is referenced.
 	Open(volume uint64, initiator string) backend.Backend
 
-	// Release ends one use of a backend from Open. After the last one the initiator's sessions no longer reach the
-	// volume, and all their commands were cancelled.
+	// Release drops a reference from Open. By the time the last one is dropped, the initiator's sessions can no longer
+	// reach the volume and all their commands have been canceled.
 	Release(b backend.Backend)
 
-	// Abort raises the generation of (volume, initiator). It calls done when the initiator's cancelled commands
-	// there can no longer take effect. done is called once, on any goroutine, perhaps before Abort returns.
+	// Abort raises the generation of (volume, initiator). It calls done when the initiator's canceled commands on the
+	// volume can no longer take effect. done is called once, on any goroutine, possibly before Abort returns.
 	Abort(volume uint64, initiator string, done func())
 }
 
@@ -41,8 +41,7 @@ type Limits struct {
 	SessionsPerInitiator int // of one initiator name, at least 1
 }
 
-// Registry holds the exports of one gateway and the sessions that use them. Its methods may be called from any
-// goroutine.
+// Registry holds a gateway's exports and the sessions that use them. It is safe for concurrent use.
 type Registry struct {
 	backends Backends
 	limits   Limits
@@ -60,11 +59,10 @@ type Registry struct {
 	}
 }
 
-// mapKey names a LUN map.
+// mapKey identifies a LUN map.
 type mapKey struct{ target, initiator string }
 
-// sharedMap is a LUN map and the number of sessions that use it. It counts as one use of the backend of each
-// mapping.
+// sharedMap is a LUN map and the number of sessions that use it. It holds one reference to the backend of each mapping.
 type sharedMap struct {
 	luns *scsi.LUNMap
 	uses int
@@ -92,19 +90,19 @@ func (v *view) sort() {
 // Reasons for which the registry closes sessions.
 var (
 	ErrReinstated = errors.New("target: the initiator logged in again")
-	ErrDenied     = errors.New("target: the initiator may not use the target any more")
+	ErrDenied     = errors.New("target: the initiator's access to the target was revoked")
 	ErrRemoved    = errors.New("target: the target was removed")
 	ErrReset      = errors.New("target: the target was reset")
 )
 
-// Apply replaces the exports with c. Logins see c from now on, and live sessions learn of the changes:
+// Apply replaces the exports with c. New logins see c, and existing sessions are notified of the changes:
 //
-//   - New and lost LUNs cause the unit attention 3F/0E, and tasks on lost LUNs end.
-//   - Grown volumes cause 2A/09, rollbacks 28/00, and gateways that went or came 2A/06.
+//   - Added and removed LUNs cause unit attention 3F/0E, and tasks on removed LUNs end.
+//   - Grown volumes cause 2A/09, rollbacks 28/00, and gateways that go down or come up 2A/06.
 //   - Sessions are closed if c does not have their target or does not allow their initiator.
 //
-// After an error nothing has changed, with one exception. An ErrShrink says that only the new size of a volume was
-// not applied. It is returned once for each new size.
+// If Apply returns an error, nothing has changed, with one exception: ErrShrink means that everything but the new size
+// of a volume was applied. It is returned once for each new size.
 func (r *Registry) Apply(c Config) error {
 	next, err := newView(c)
 	if err != nil {
@@ -123,7 +121,7 @@ func (r *Registry) Apply(c Config) error {
 		todo = append(todo, r.remapLocked(key, m, next)...)
 	}
 	for _, s := range r.mu.sessions {
-		if why := s.judge(next); why != nil {
+		if why := s.checkAccess(next); why != nil {
 			todo = append(todo, func() { s.Close(why) })
 		}
 	}
@@ -134,10 +132,10 @@ func (r *Registry) Apply(c Config) error {
 	return shrunk
 }
 
-// ErrShrink says that the new size of a volume is smaller than its size in use.
-var ErrShrink = errors.New("target: a volume can not shrink")
+// ErrShrink means that a volume's new size is smaller than the size in use.
+var ErrShrink = errors.New("target: a volume cannot shrink")
 
-// updateUnitsLocked makes the logical units that are new in next or have changed properties.
+// updateUnitsLocked creates the logical units that are new in next or whose properties have changed.
 func (r *Registry) updateUnitsLocked(old, next *view) error {
 	made := map[uint64]*lu.Unit{}
 	for id, c := range next.volumes {
@@ -188,12 +186,12 @@ func (r *Registry) resizeLocked(old, next *view) error {
 	return errors.Join(errs...)
 }
 
-// remapLocked updates a LUN map to next. It returns the notifications for the sessions that use it, about lost LUNs
-// and about the change as such.
+// remapLocked updates a LUN map to next. It returns the notifications for the sessions that use the map: one for each
+// removed LUN, and one for the inventory change.
 func (r *Registry) remapLocked(key mapKey, m *sharedMap, next *view) []func() {
 	before := m.luns.Mappings()
 	if err := m.luns.Update(r.mappingsLocked(key, next)...); err != nil {
-		panic(fmt.Sprintf("target: checked LUNs do not fit: %v", err))
+		panic(fmt.Sprintf("target: validated LUNs are invalid: %v", err))
 	}
 	after := m.luns.Mappings()
 	now := map[uint16]*lu.Unit{}
@@ -209,9 +207,9 @@ func (r *Registry) remapLocked(key mapKey, m *sharedMap, next *view) []func() {
 			lost = append(lost, sam.FlatLUN(was.LUN))
 		}
 	}
-	told := slices.Concat(kept, lost) // the initiator knows the first of them; if none was kept, a new one is named
+	named := slices.Concat(kept, lost) // the initiator knows the first of these; if none was kept, a new one is named
 	if len(kept) == 0 && len(after) > 0 {
-		told = []sam.LUN{sam.FlatLUN(after[0].LUN)}
+		named = []sam.LUN{sam.FlatLUN(after[0].LUN)}
 	}
 	changed := len(lost) > 0 || len(after) > len(kept)
 	var todo []func()
@@ -223,7 +221,7 @@ func (r *Registry) remapLocked(key mapKey, m *sharedMap, next *view) []func() {
 			todo = append(todo, func() { s.removeUnit(lun) })
 		}
 		if changed {
-			todo = append(todo, func() { s.lunsChanged(told[0]) })
+			todo = append(todo, func() { s.lunsChanged(named[0]) })
 		}
 	}
 	return todo
@@ -249,8 +247,8 @@ func (r *Registry) mappingsLocked(key mapKey, s *view) []scsi.Mapping {
 	return out
 }
 
-// Targets implements login.TargetLister. It returns the target of that name, or all if name is empty, if initiator
-// may use them. Each has the portals of all gateways.
+// Targets implements login.TargetLister. Of the targets that initiator may use, it returns the named one, or all if
+// name is empty. Each lists the portals of all gateways.
 func (r *Registry) Targets(initiator, name string) []login.TargetRecord {
 	s := r.now.Load()
 	var out []login.TargetRecord
@@ -278,7 +276,7 @@ func (r *Registry) Unit(volume uint64) *lu.Unit {
 	return r.mu.units[volume]
 }
 
-// Sessions returns the current sessions, in no order.
+// Sessions returns the current sessions, in no particular order.
 func (r *Registry) Sessions() []*Session {
 	r.mu.Lock()
 	defer r.mu.Unlock()

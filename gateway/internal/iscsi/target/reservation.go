@@ -5,7 +5,7 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/reservation"
 )
 
-// reservationNexus returns the name of the session in reservations.
+// reservationNexus returns the session's identity in reservations.
 func (s *Session) reservationNexus() reservation.Nexus {
 	return reservation.Nexus{Initiator: s.initiator, ISID: reservation.ISID(s.isid), Target: s.target, Port: s.port.RelativeID}
 }

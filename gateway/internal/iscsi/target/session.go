@@ -13,26 +13,25 @@ import (
 	"github.com/ashlar-storage/ashlar/gateway/internal/scsi/vpd"
 )
 
-// Control gives the registry access to the connections and tasks of a session. Its methods return at once and do
-// not call into this package.
+// Control gives the registry access to a session's connections and tasks. Its methods must not block or call into this
+// package.
 type Control interface {
-	// Close ends the session soon: tasks are aborted and fenced, connections closed. why is for the log.
+	// Close ends the session asynchronously: tasks are aborted and fenced, and connections closed. why is logged.
 	Close(why error)
-	// AbortUnit aborts the session's tasks on lun, because another session reset the logical unit. The tasks are
-	// cancelled when it returns, and end soon. done is called once, on any goroutine, when their writes to other
-	// logical units can no longer take effect.
+	// AbortUnit aborts the session's tasks on lun because another session reset the logical unit. The tasks are
+	// canceled by the time it returns, and end soon after. done is called once, on any goroutine, when their writes to
+	// other logical units can no longer take effect.
 	AbortUnit(lun sam.LUN, done func())
-	// RemoveUnit ends the session's tasks on lun soon, because it is no longer mapped.
+	// RemoveUnit asynchronously ends the session's tasks on lun, which is no longer mapped.
 	RemoveUnit(lun sam.LUN)
-	// LUNsChanged tells the session that its initiator's set of LUNs has changed; lun is one of the new or of the
-	// old set.
+	// LUNsChanged notifies the session that its initiator's set of LUNs has changed. lun is in the old or the new set.
 	LUNsChanged(lun sam.LUN)
-	// Numbers returns the session's ExpCmdSN and MaxCmdSN, for the login of a further connection. It may wait for
+	// Numbers returns the session's ExpCmdSN and MaxCmdSN, for the login of an additional connection. It may wait for
 	// the session's mutex, but not for a backend or a peer.
 	Numbers() (exp, last pdu.CmdSN)
 }
 
-// Session is a place in the session table, from the admission of a login to End. It implements session.Env.
+// Session is an entry in the session table, from the admission of a login until End. It implements session.Env.
 type Session struct {
 	r         *Registry
 	kind      login.SessionType
@@ -54,7 +53,7 @@ type Session struct {
 	}
 }
 
-// nexusKey is the name of an I_T nexus: initiator port and target port, RFC 7143 section 4.4.3.
+// nexusKey identifies an I_T nexus by initiator port and target port (RFC 7143 section 4.4.3).
 type nexusKey struct {
 	initiator string
 	isid      pdu.ISID
@@ -74,18 +73,18 @@ func (s *Session) Initiator() string { return s.initiator }
 // Target returns the target's name, empty for a discovery session.
 func (s *Session) Target() string { return s.target }
 
-// Discovery reports that the session is a discovery session.
+// Discovery reports whether this is a discovery session.
 func (s *Session) Discovery() bool { return s.kind == login.SessionDiscovery }
 
-// Replaced returns the session that this one replaces, or nil. The caller closes the old session and waits for its
-// Done before it answers the login. So no write of the old session takes effect after one of the new session.
+// Replaced returns the session that this one replaces, or nil. The caller closes the old session and waits for its Done
+// before sending the Login Response, so that no write of the old session takes effect after one of the new session.
 func (s *Session) Replaced() *Session { return s.replaced }
 
-// Done is closed when the session has ended and none of its writes can take effect any more.
+// Done is closed when the session has ended and none of its writes can still take effect.
 func (s *Session) Done() <-chan struct{} { return s.done }
 
-// Attach joins the session to its logical units and gives the registry the Control to close it. It fails if the
-// session was closed already. A discovery session has no nexus.
+// Attach connects the session to its logical units and registers the Control that closes it. It fails if the session
+// has already been closed. For a discovery session the nexus is nil.
 func (s *Session) Attach(control Control) (*scsi.Nexus, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -131,7 +130,7 @@ func (s *Session) taskManagement() sam.TaskManagement {
 // protocolISCSI is the protocol identifier of iSCSI (SPC-4 table 444).
 const protocolISCSI = 5
 
-// useMap returns the LUN map of a target and an initiator, and counts one more use of it.
+// useMap returns the LUN map for a target and an initiator, and adds a reference to it.
 func (r *Registry) useMap(key mapKey) *scsi.LUNMap {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -139,7 +138,7 @@ func (r *Registry) useMap(key mapKey) *scsi.LUNMap {
 	if m == nil {
 		luns, err := scsi.NewLUNMap(r.mappingsLocked(key, r.now.Load())...)
 		if err != nil {
-			panic(fmt.Sprintf("target: checked LUNs do not fit: %v", err))
+			panic(fmt.Sprintf("target: validated LUNs are invalid: %v", err))
 		}
 		m = &sharedMap{luns: luns}
 		r.mu.maps[key] = m
@@ -148,7 +147,7 @@ func (r *Registry) useMap(key mapKey) *scsi.LUNMap {
 	return m.luns
 }
 
-// Close requests the end of the session for the reason why. It returns at once; see Done.
+// Close asks the session to end for the reason why. It does not wait; see Done.
 func (s *Session) Close(why error) {
 	s.mu.Lock()
 	control := s.mu.control
@@ -161,8 +160,8 @@ func (s *Session) Close(why error) {
 	}
 }
 
-// End removes the session from the table. Call it once all tasks are aborted and their fences are done or given up,
-// or if the login failed. Further calls have no effect.
+// End removes the session from the table. Call it once all tasks are aborted and their fences have completed or timed
+// out, or if the login failed. It is idempotent.
 func (s *Session) End() {
 	s.mu.Lock()
 	if s.mu.ended {
@@ -197,8 +196,8 @@ func (s *Session) End() {
 	close(s.done)
 }
 
-// judge returns the reason why the configuration c does not allow the session, or nil.
-func (s *Session) judge(c *view) error {
+// checkAccess returns the reason why the configuration c does not allow the session, or nil.
+func (s *Session) checkAccess(c *view) error {
 	if s.Discovery() {
 		return nil
 	}
@@ -233,11 +232,11 @@ func (s *Session) lunsChanged(lun sam.LUN) {
 	}
 }
 
-// wasReset is scsi.NexusConfig.Aborted: another nexus reset the logical unit. This session's commands in flight are
-// cancelled and then fenced, so that none takes effect after the reset was answered. The initiator repeats the
-// commands that it still wants, under the new generation.
+// wasReset implements scsi.NexusConfig.Aborted: another nexus has reset the logical unit. This session's commands in
+// flight are canceled and then fenced, so that none takes effect after the reset is acknowledged. The initiator retries
+// those that it still wants, under the new generation.
 func (s *Session) wasReset(lun sam.LUN, done func()) {
-	one := backend.After(2, done)
+	one := backend.Countdown(2, done)
 	if c := s.control(); c != nil {
 		c.AbortUnit(lun, one)
 	} else {
@@ -277,7 +276,7 @@ func (s *Session) AbortAll(done func()) {
 	if t := s.r.now.Load().targets[s.target]; t != nil {
 		luns = t.luns
 	}
-	one := backend.After(len(luns)+1, done)
+	one := backend.Countdown(len(luns)+1, done)
 	for _, l := range luns {
 		s.r.backends.Abort(l.Volume, s.initiator, one)
 	}

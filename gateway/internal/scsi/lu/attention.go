@@ -7,21 +7,22 @@ import (
 	"github.com/ashlar-storage/ashlar/gateway/internal/scsi/sense"
 )
 
-// Package attention is the queue of unit attention conditions of one I_T_L nexus (SAM-5 5.14).
+// powerOn makes an initiator reexamine everything: POWER ON, RESET, OR BUS DEVICE RESET OCCURRED.
+const powerOn sense.Code = 0x062900
+
+// attentionsMax limits the pending conditions. Duplicates are kept once, and an overflow replaces them all with
+// powerOn.
+const attentionsMax = 8
+
+// AttentionQueue holds the pending unit attention conditions of one I_T_L nexus (SAM-5 5.14), oldest first.
 //
 //	Add ──► [ oldest … newest ] ──► Take ──► the outcome of a command
 //	            ▲                       │
 //	            └─────── Restore ───────┘   (the command was aborted before it reported the condition)
-
-// powerOn makes an initiator examine everything again: POWER ON, RESET, OR BUS DEVICE RESET OCCURRED.
-const powerOn sense.Code = 0x062900
-
-// attentionsMax bounds the conditions that wait. Equal ones are kept once; one more than the bound replaces them all by powerOn.
-const attentionsMax = 8
-
-// AttentionQueue holds the conditions that wait, oldest first. The zero value is empty. Its methods may be called from any goroutine.
+//
+// The zero value is empty. It is safe for concurrent use.
 type AttentionQueue struct {
-	pending atomic.Bool // lets the data path look without the lock
+	pending atomic.Bool // lets the data path check without the lock
 	mu      struct {
 		sync.Mutex
 		codes [attentionsMax]sense.Code
@@ -29,7 +30,7 @@ type AttentionQueue struct {
 	}
 }
 
-// Add appends code unless it waits already.
+// Add appends code unless it is already pending.
 func (q *AttentionQueue) Add(code sense.Code) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -55,7 +56,7 @@ func (q *AttentionQueue) Reset(code sense.Code) {
 	q.pending.Store(true)
 }
 
-// Take removes the oldest condition and returns it; ok is false when none waits.
+// Take removes and returns the oldest condition. ok is false if none is pending.
 func (q *AttentionQueue) Take() (code sense.Code, ok bool) {
 	if !q.pending.Load() {
 		return 0, false
@@ -95,7 +96,7 @@ func (q *AttentionQueue) Restore(code sense.Code) {
 // ascReset is the additional sense code of everything that resets: power on, the resets, I_T nexus loss.
 const ascReset = 0x29
 
-// Drop removes code if it waits.
+// Drop removes code if it is pending.
 func (q *AttentionQueue) Drop(code sense.Code) {
 	if !q.pending.Load() {
 		return
@@ -113,7 +114,7 @@ func (q *AttentionQueue) Drop(code sense.Code) {
 	q.pending.Store(kept > 0)
 }
 
-// Peek returns the oldest condition, which stays, and how many wait.
+// Peek returns the oldest condition without removing it, and the number of pending ones.
 func (q *AttentionQueue) Peek() (code sense.Code, waiting int) {
 	if !q.pending.Load() {
 		return 0, 0

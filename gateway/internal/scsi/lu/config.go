@@ -1,12 +1,13 @@
-// Package lu implements the logical unit: one volume as a SCSI device, with the state that all its nexuses share.
-// It does not know any command.
+// Package lu implements the logical unit: one volume as a SCSI device, with the state that all its nexuses share. It is
+// independent of individual commands.
 //
-//	config.go       identity, size, limits of one command
+//	config.go       identity, size, per-command limits
 //	unit.go         capacity
 //	content.go      rollbacks
-//	listener.go     the nexuses that see it, their notifications, reset
+//	listener.go     the nexuses that see the unit, their notifications, reset
+//	attention.go    the queue of unit attentions
 //	modes.go        the settings of MODE SELECT
-//	reservation.go  the reservations that this gateway knows
+//	reservation.go  this gateway's copy of the reservations
 package lu
 
 import (
@@ -19,13 +20,13 @@ import (
 
 // Limits bound one command; the Block Limits VPD page announces them. All are bytes except where noted.
 type Limits struct {
-	MaxTransfer         int64 // longest READ, WRITE, VERIFY; a longer one answers 05/24/00
+	MaxTransfer         int64 // longest READ, WRITE, VERIFY; a longer one fails with 05/24/00
 	OptimalTransfer     int64 // longest one without a penalty
 	MaxUnmap            int64 // sum of all descriptors of one UNMAP
 	MaxUnmapDescriptors int   // descriptors of one UNMAP, 1..4095
 	MaxWriteSame        int64 // longest WRITE SAME
-	// MaxAtomic is the most that one WRITE ATOMIC writes, a power of two, or 0 if the command is not supported. The
-	// Backend writes each aligned run of that many bytes as one operation, done whole or not at all.
+	// MaxAtomic is the maximum length of a WRITE ATOMIC: a power of two, or 0 if the command is not supported. The
+	// Backend writes each aligned run of that many bytes atomically.
 	MaxAtomic int64
 }
 
@@ -60,7 +61,7 @@ type Config struct {
 	DescriptorSense bool
 }
 
-// Validate reports the first field that can not be served.
+// Validate returns an error for the first invalid field.
 func (c Config) Validate() error {
 	id := c.Identity
 	switch {

@@ -7,9 +7,9 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/reservation"
 )
 
-// Peer is an I_T nexus, as its logical units know it.
+// Peer is an I_T nexus from the point of view of its logical units.
 type Peer struct {
-	// Reservation is the name of the nexus in reservations.
+	// Reservation identifies the nexus in reservations.
 	Reservation reservation.Nexus
 
 	// Aborted, if not nil, is called when another nexus aborted this one's commands at lun. It must not block and
@@ -25,7 +25,7 @@ type Listener struct {
 	Attentions AttentionQueue
 }
 
-// aborted tells the nexus that its commands were aborted.
+// aborted notifies the nexus that its commands were aborted.
 func (l *Listener) aborted(done func()) {
 	if f := l.Peer.Aborted; f != nil {
 		f(sam.FlatLUN(l.LUN), done)
@@ -41,7 +41,7 @@ func (u *Unit) Attach(l *Listener) {
 	u.mu.listeners[l] = struct{}{}
 }
 
-// Detach ends Attach.
+// Detach reverses Attach.
 func (u *Unit) Detach(l *Listener) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
@@ -69,7 +69,7 @@ func (u *Unit) Attention(code sense.Code, except *Peer) {
 // Reset is a logical unit reset (SAM-5 6.3.3), requested by the nexus by. The mode pages return to their default
 // values. Every nexus gets the unit attention code and loses all earlier ones. The commands of the other nexuses
 // are aborted, and copies that write to this logical unit end. done is called once, on any goroutine, when none of
-// those commands and copies can take effect any more.
+// those commands and copies can still take effect.
 func (u *Unit) Reset(by *Peer, code sense.Code, done func()) {
 	u.mu.Lock()
 	u.resetModes()
@@ -81,7 +81,7 @@ func (u *Unit) Reset(by *Peer, code sense.Code, done func()) {
 		}
 	}
 	u.mu.Unlock()
-	one := backend.After(len(others)+1, done)
+	one := backend.Countdown(len(others)+1, done)
 	u.Copies.Reset(one)
 	for _, l := range others {
 		l.aborted(one)

@@ -19,7 +19,7 @@ func (u *Unit) Modes() mode.Unit {
 	return m
 }
 
-// SelectModes applies a parameter list of MODE SELECT from the nexus by, and tells the other nexuses if a setting
+// SelectModes applies a MODE SELECT parameter list from the nexus by, and notifies the other nexuses if a setting
 // changed; see mode.Unit.SelectList. It is for a logical unit that only this process serves.
 func (u *Unit) SelectModes(by *Peer, m mode.Header, list []byte, ten bool) *mode.Fault {
 	u.mu.Lock()

@@ -12,13 +12,12 @@ import (
 	"github.com/ashlar-storage/ashlar/gateway/internal/scsi/vpd"
 )
 
-// Unit is one volume as a SCSI device, shared by all nexuses of this process that see it. Its methods may be called
-// from any goroutine.
+// Unit is one volume as a SCSI device, shared by all nexuses of this process that see it. It is safe for concurrent
+// use.
 //
-// Lock order: scsi.LUNMap.mu, then Unit.mu, then the lock of an attention.Queue. None is held during I/O or a
-// callback.
+// Lock order: scsi.LUNMap.mu, then Unit.mu, then the lock of an AttentionQueue. None is held during I/O or a callback.
 type Unit struct {
-	// Buffers are the buffers for work on the Backends.
+	// Buffers are scratch buffers for operations on the unit's Backends.
 	Buffers backend.Buffers
 	// Copies are the copies that write to this logical unit on behalf of others.
 	Copies thirdparty.Copies
@@ -36,7 +35,7 @@ type Unit struct {
 	}
 }
 
-// New checks config and makes the logical unit.
+// New validates config and returns the logical unit.
 func New(config Config) (*Unit, error) {
 	if err := config.Validate(); err != nil {
 		return nil, err
@@ -55,7 +54,7 @@ func (u *Unit) Config() *Config { return &u.config }
 // Identity returns the identity that the logical unit reports.
 func (u *Unit) Identity() vpd.Identity { return u.config.Identity }
 
-// BlockLength returns the logical block length in bytes, Shift its log2.
+// BlockLength returns the logical block length in bytes.
 func (u *Unit) BlockLength() int { return 1 << u.shift }
 
 // Shift returns log2 of the logical block length in bytes.
@@ -64,11 +63,11 @@ func (u *Unit) Shift() uint { return u.shift }
 // Blocks returns the capacity in logical blocks.
 func (u *Unit) Blocks() uint64 { return u.blocks.Load() }
 
-// SetCapacity changes the capacity, in bytes, while the logical unit is in use. Every nexus gets the unit attention
-// 2A/09. The Backends must already reach that far. The capacity may only grow; an unchanged one has no effect.
+// SetCapacity changes the capacity, in bytes, while the logical unit is in use. Every nexus gets unit attention 2A/09.
+// The Backends must already have that size. The capacity may only grow, and an unchanged one has no effect.
 func (u *Unit) SetCapacity(bytes int64) error { return u.setCapacity(bytes, false) }
 
-// ForceCapacity is SetCapacity for a capacity that may be smaller than the present one.
+// ForceCapacity is like SetCapacity, but may shrink the logical unit.
 func (u *Unit) ForceCapacity(bytes int64) error { return u.setCapacity(bytes, true) }
 
 func (u *Unit) setCapacity(bytes int64, mayShrink bool) error {
@@ -80,7 +79,7 @@ func (u *Unit) setCapacity(bytes int64, mayShrink bool) error {
 	defer u.mu.Unlock()
 	switch now := u.blocks.Load(); {
 	case next < now && !mayShrink:
-		return fmt.Errorf("scsi: capacity can not shrink from %d to %d blocks", now, next)
+		return fmt.Errorf("scsi: capacity cannot shrink from %d to %d blocks", now, next)
 	case next == now:
 		return nil
 	}

@@ -33,7 +33,7 @@ func (h Header) Begin6(p []byte, dbd bool) []byte {
 	return p
 }
 
-// End6 writes the length of the answer p into its header.
+// End6 writes the length of the response p into its header.
 func End6(p []byte) []byte {
 	p[0] = byte(len(p) - 1)
 	return p
@@ -55,14 +55,14 @@ func (h Header) Begin10(p []byte, dbd, long bool) []byte {
 	return p
 }
 
-// End10 writes the length of the answer p into its header.
+// End10 writes the length of the response p into its header.
 func End10(p []byte) []byte {
 	binary.BigEndian.PutUint16(p, uint16(len(p)-2))
 	return p
 }
 
 // appendDescriptor appends the short (8 bytes) or long (16 bytes) LBA mode parameter block descriptor (SBC-3 6.4.2). A
-// capacity that the short one can not hold is FFFFFFFFh.
+// capacity that the short one cannot hold is FFFFFFFFh.
 func (h Header) appendDescriptor(p []byte, long bool) []byte {
 	if long {
 		p = binary.BigEndian.AppendUint64(p, h.Blocks)
@@ -81,14 +81,14 @@ func (h Header) Pages(list []byte, ten bool) (at int, fault *Fault) {
 		header = header10
 	}
 	if len(list) < header {
-		return 0, &Fault{Cut: true}
+		return 0, &Fault{Truncated: true}
 	}
 	descriptor, long := int(list[3]), false
 	if ten {
 		descriptor, long = int(binary.BigEndian.Uint16(list[6:])), list[4]&0x01 != 0
 	}
 	if at = header + descriptor; at > len(list) {
-		return 0, &Fault{Cut: true}
+		return 0, &Fault{Truncated: true}
 	}
 	if !h.same(list[header:at], long) {
 		return 0, &Fault{At: header, Bit: -1}
@@ -116,7 +116,7 @@ func (h Header) same(d []byte, long bool) bool {
 	return length == uint64(h.Length) && (blocks == 0 || blocks == all || blocks == h.Blocks)
 }
 
-// SelectList judges a whole parameter list of MODE SELECT, as Pages and Select do. A Fault points into the list.
+// SelectList validates a whole MODE SELECT parameter list with Pages and Select. A Fault points into the list.
 func (u Unit) SelectList(m Header, list []byte, ten bool) (reservation.Settings, *Fault) {
 	at, fault := m.Pages(list, ten)
 	if fault != nil {

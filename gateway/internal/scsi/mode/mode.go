@@ -45,7 +45,7 @@ const (
 // Unit has the values of a logical unit for its mode pages.
 type Unit struct {
 	Now, Default, Saved reservation.Settings
-	// Saves: settings can be saved.
+	// Saves is set if the settings can be saved.
 	Saves    bool
 	SenseMax byte // longest sense data, in bytes
 }
@@ -55,11 +55,11 @@ type page struct {
 	code, subpage byte
 	length        int // with its header
 	fill          func(u Unit, s reservation.Settings, p []byte)
-	// settings are the places of the changeable bits.
+	// settings are the positions of the changeable bits.
 	settings []setting
 }
 
-// setting is the place of a changeable bit in its page.
+// setting is the position of a changeable bit in its page.
 type setting struct {
 	at   int
 	bit  byte

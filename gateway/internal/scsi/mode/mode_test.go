@@ -28,7 +28,7 @@ func TestSelectTakesWhatSenseGives(t *testing.T) {
 		whole[n] = true
 	}
 	for n := range all {
-		if _, fault := unit.Select(all[:n]); (fault == nil) != whole[n] || fault != nil && !fault.Cut {
+		if _, fault := unit.Select(all[:n]); (fault == nil) != whole[n] || fault != nil && !fault.Truncated {
 			t.Errorf("%d bytes: %+v", n, fault)
 		}
 	}
@@ -47,7 +47,7 @@ func TestSelectChangesWhatIsChangeable(t *testing.T) {
 					if fault != nil || got == unit.Now {
 						t.Errorf("page %02X/%02X byte %d bit %02X: %v, %+v", g.code, g.subpage, at, bit, got, fault)
 					}
-				} else if fault == nil || fault.At != at || fault.Cut {
+				} else if fault == nil || fault.At != at || fault.Truncated {
 					t.Errorf("page %02X/%02X byte %d bit %02X: %v, %+v", g.code, g.subpage, at, bit, got, fault)
 				}
 				page[at] ^= bit
@@ -78,7 +78,7 @@ func FuzzSelect(f *testing.F) {
 	f.Add([]byte{0x0A, 0x0A, 0x24})
 	f.Fuzz(func(t *testing.T, list []byte) {
 		got, fault := unit.Select(list)
-		if fault != nil && !fault.Cut && (fault.At < 0 || fault.At >= len(list)) {
+		if fault != nil && !fault.Truncated && (fault.At < 0 || fault.At >= len(list)) {
 			t.Fatalf("%+v of %d bytes", fault, len(list))
 		}
 		if fault == nil && got&^(reservation.DescriptorSense|reservation.WriteProtect) != 0 {

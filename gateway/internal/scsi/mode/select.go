@@ -8,10 +8,10 @@ import (
 
 // Fault is an error in a list of pages.
 type Fault struct {
-	// Cut: the list ends within a page. At and Bit are then undefined.
-	Cut bool
-	// At is the offset in the list of the field with an impossible value. Bit is its most significant bit, -1 if it
-	// is a whole byte or more.
+	// Truncated is set if the list ends within a page. At and Bit are then undefined.
+	Truncated bool
+	// At is the offset of the invalid field in the list. Bit is its most significant bit, or -1 if it consists of whole
+	// bytes.
 	At, Bit int
 }
 
@@ -57,7 +57,7 @@ func find(list []byte, at int) (*page, *Fault) {
 	p := list[at:]
 	short := p[0]&0x40 == 0
 	if len(p) < 2 || !short && len(p) < 4 {
-		return nil, &Fault{Cut: true}
+		return nil, &Fault{Truncated: true}
 	}
 	code, subpage, length, where := p[0]&0x3F, byte(0), int(p[1])+2, 1
 	if !short {
@@ -72,7 +72,7 @@ func find(list []byte, at int) (*page, *Fault) {
 		case length != g.length:
 			return nil, &Fault{At: at + where, Bit: 7}
 		case len(p) < length:
-			return nil, &Fault{Cut: true}
+			return nil, &Fault{Truncated: true}
 		}
 		return g, nil
 	}

@@ -1,5 +1,5 @@
-// Package sam has the values of the SCSI architecture (SAM-5) that commands and transports share: logical unit numbers, status
-// codes and task management functions.
+// Package sam defines the values of the SCSI architecture (SAM-5) that commands and transports share: logical unit
+// numbers, status codes and task management functions.
 package sam
 
 import "fmt"

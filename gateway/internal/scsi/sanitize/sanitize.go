@@ -29,9 +29,9 @@ type Order struct {
 	Passes int
 	// Block is the content of every logical block after an overwrite; nil for an erase.
 	Block []byte
-	// Invert: each pass writes the inverse of the pass before.
+	// Invert makes each pass write the inverse of the previous one.
 	Invert bool
-	// Exit: after a failure EXIT FAILURE MODE is allowed (AUSE).
+	// Exit allows EXIT FAILURE MODE after a failure (AUSE).
 	Exit bool
 }
 
@@ -89,13 +89,13 @@ const (
 // Status is the SANITIZE status of a volume.
 type Status struct {
 	State State
-	// Progress is the finished part while Running, in 65536th.
+	// Progress is the completed fraction while Running, in units of 1/65536.
 	Progress uint16
-	// Exit: EXIT FAILURE MODE is allowed after Failed.
+	// Exit is set if EXIT FAILURE MODE is allowed after Failed.
 	Exit bool
 }
 
-// ProgressOf returns the ratio of done to total, in 65536th; at most 65535.
+// ProgressOf returns done/total in units of 1/65536, at most 65535.
 func ProgressOf(done, total uint64) uint16 {
 	if done >= total {
 		return 65535

@@ -1,6 +1,6 @@
 package sense
 
-// The sense codes that the device server answers.
+// The sense codes that the device server returns.
 const (
 	NoSense                         Code = 0x000000
 	UnrecoveredReadError            Code = 0x031100

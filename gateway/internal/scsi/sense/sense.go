@@ -39,7 +39,7 @@ func (c Code) String() string {
 	return fmt.Sprintf("%02X/%02X/%02X", c.Key(), c.ASC(), c.ASCQ())
 }
 
-// CodeOf returns the code within sense data of either format, of which there are at least 14 or 8 bytes.
+// CodeOf returns the code in sense data, which must have at least 14 bytes in fixed format or 8 in descriptor format.
 func CodeOf(data []byte) Code {
 	if data[0]&0x7F == 0x72 {
 		return New(data[1], data[2], data[3])
@@ -47,7 +47,7 @@ func CodeOf(data []byte) Code {
 	return New(data[2], data[12], data[13])
 }
 
-// Max is the longest sense data that this package makes, in bytes.
+// Max is the length of the longest sense data that this package produces, in bytes.
 const Max = 28
 
 // specific is the kind of the sense key specific bytes.
@@ -80,7 +80,7 @@ func InData(at, bit int) Field {
 // InSegment points into the segment descriptor at which EXTENDED COPY failed (SPC-4 4.5.2.4.5).
 func InSegment(at int) Field { return Field{kind: segment, at: uint16(at), bit: -1} }
 
-// Progress encodes the finished part of an operation, in 65536th.
+// Progress encodes the completed fraction of an operation, in units of 1/65536.
 func Progress(done uint16) Field { return Field{kind: progress, at: done} }
 
 // put writes the three SKS bytes.
@@ -107,8 +107,8 @@ type Data struct {
 	HasInfo bool
 	Field   Field
 
-	// Specific is COMMAND-SPECIFIC INFORMATION: of COPY ABORTED the number of the segment descriptor. It does not go
-	// with INFORMATION.
+	// Specific is COMMAND-SPECIFIC INFORMATION: for COPY ABORTED, the number of the segment descriptor. It cannot be
+	// combined with INFORMATION.
 	Specific    uint64
 	HasSpecific bool
 }

@@ -1,9 +1,9 @@
-// Package vpd makes INQUIRY data: the standard data (SPC-4 6.6.2) and the vital product data pages (SPC-4 7.8,
-// SBC-4 6.6). It has no state. Each page is
+// Package vpd encodes INQUIRY data: the standard data (SPC-4 6.6.2) and the vital product data pages (SPC-4 7.8, SBC-4
+// 6.6). It has no state. Each page is
 //
-//	0 qualifier and device type  1 PAGE CODE  2 PAGE LENGTH(2)  4 the page's own
+//	0 qualifier and device type  1 PAGE CODE  2 PAGE LENGTH(2)  4 page-specific data
 //
-// and a page's length counts the bytes behind the header. Multi-byte integers are big-endian.
+// where the length counts the bytes after the header. Multi-byte integers are big-endian.
 package vpd
 
 import "encoding/binary"
@@ -39,7 +39,7 @@ var versionDescriptors = [...]uint16{
 	0x04C0, // SBC-3
 }
 
-// Inquiry has the fields of the standard INQUIRY data beside the identity.
+// Inquiry holds the fields of the standard INQUIRY data other than the identity.
 type Inquiry struct {
 	Peripheral byte // Disk, Nothing or Absent
 	TPGS       byte // asymmetric access: 0 none, 1 implicit, 2 explicit, 3 both
@@ -76,7 +76,7 @@ func (i Inquiry) Append(p []byte, id Identity) []byte {
 	return p
 }
 
-// padded copies s to field, cut or filled up with spaces (SPC-4 4.3.1).
+// padded copies s to field, truncated or padded with spaces (SPC-4 4.3.1).
 func padded(field []byte, s string) {
 	for i := copy(field, s); i < len(field); i++ {
 		field[i] = ' '

@@ -15,7 +15,7 @@ const (
 	PageProvisioning         = 0xB2 // Logical Block Provisioning
 )
 
-// Begin appends the header of a page of a disk; End completes it when the page's own bytes are there.
+// Begin appends the header of a disk's page. Call End after appending the page's data.
 func Begin(p []byte, page byte) []byte { return append(p, Disk, page, 0, 0) }
 
 // End writes the length of the page that p consists of.

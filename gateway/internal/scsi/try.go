@@ -14,18 +14,18 @@ const (
 	trialLater       // the command would have to wait
 )
 
-// errLater ends a trial that would have to wait. It never leaves Try.
-var errLater = errors.New("scsi: not at once")
+// errWouldBlock ends a trial that would have to wait. It never leaves Try.
+var errWouldBlock = errors.New("scsi: operation would block")
 
-// Try is Execute for a command that can be answered at once: a READ or WRITE of a prompt Backend, or a command that
-// fails before it reaches the Backend. If only Execute can answer, Try returns false and leaves c unchanged. It also
-// returns false while there is a reservation. Try never waits, and its effects can not be aborted.
+// Try is a non-blocking Execute for a READ or WRITE on a backend.NonBlocking, including one that fails before it
+// reaches the Backend. If the command needs Execute, Try returns false and leaves c unchanged. It also returns false
+// while there is a reservation. Its effects cannot be aborted.
 func (n *Nexus) Try(c *Command) bool {
 	if len(c.CDB) == 0 {
 		return false
 	}
 	a := n.lookup(c.LUN)
-	if a == nil || a.prompt == nil || !tries(c.CDB[0]) {
+	if a == nil || a.nonBlocking == nil || !tries(c.CDB[0]) {
 		return false
 	}
 	c.buffer = nil
@@ -62,7 +62,7 @@ func (b *blockDevice) readBackend(ctx context.Context, c *Command, p []byte, off
 	if c.trial == trialNone {
 		return b.backend.Read(ctx, p, off)
 	}
-	done, err := b.prompt.TryRead(p, off)
+	done, err := b.nonBlocking.TryRead(p, off)
 	return c.tried(done, err)
 }
 
@@ -71,15 +71,15 @@ func (b *blockDevice) writeBackend(ctx context.Context, c *Command, p []byte, of
 	if c.trial == trialNone {
 		return b.backend.Write(ctx, p, off)
 	}
-	done, err := b.prompt.TryWrite(p, off)
+	done, err := b.nonBlocking.TryWrite(p, off)
 	return c.tried(done, err)
 }
 
-// tried notes whether c has to be executed by Execute.
+// tried records whether c has to be left to Execute.
 func (c *Command) tried(done bool, err error) error {
 	if !done {
 		c.trial = trialLater
-		return errLater
+		return errWouldBlock
 	}
 	return err
 }

@@ -12,20 +12,20 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/volume"
 )
 
-// eraser carries out one SANITIZE as long as this gateway has the claim. Only one goroutine uses an eraser.
-type eraser struct {
-	s *erasures
-	e *erasure
-	// z is the work; its Done counts the finished bytes.
+// sanitizeWorker runs one SANITIZE for as long as this gateway holds the claim. It is used by a single goroutine.
+type sanitizeWorker struct {
+	s *sanitizer
+	e *sanitizeState
+	// z is the operation. z.Done counts the finished bytes.
 	z        reservation.Sanitize
 	access   uint64
 	reported time.Time
 	handle   *volume.Handle
 }
 
-// run continues the SANITIZE to its end. Nil: the end is recorded. A fault of the backend is recorded as the failure
-// of the SANITIZE. After any other error, a gateway may take over the claim.
-func (w *eraser) run(ctx context.Context) error {
+// run continues the SANITIZE and returns nil once its completion is recorded. An error of the store is recorded as the
+// failure of the SANITIZE. After any other error, a gateway may take over the claim.
+func (w *sanitizeWorker) run(ctx context.Context) error {
 	defer w.release()
 	begun, from := time.Now(), w.z.Done
 	var buf []byte
@@ -42,7 +42,7 @@ func (w *eraser) run(ctx context.Context) error {
 		case ctx.Err() != nil:
 			return context.Cause(ctx)
 		case errors.Is(err, volume.ErrAccessChanged), errors.Is(err, volume.ErrStaleEpoch), errors.Is(err, volume.ErrAccessRevoked):
-			w.release() // the gateway with the claim reaches the backend; report checks the claim
+			w.release() // only the claim holder may reopen the volume; report checks the claim
 			if err := sleep(ctx, retryPause); err != nil {
 				return err
 			}
@@ -55,7 +55,7 @@ func (w *eraser) run(ctx context.Context) error {
 		if w.z.Done += n; w.z.Done >= w.z.Total() {
 			break
 		}
-		w.tell()
+		w.publishProgress()
 		if err != nil || time.Since(w.reported) >= w.s.every {
 			if err := w.report(ctx); err != nil {
 				return err
@@ -63,7 +63,7 @@ func (w *eraser) run(ctx context.Context) error {
 		}
 		if buf != nil {
 			due := begun.Add(time.Duration(float64(w.z.Done-from) / float64(w.s.rate) * float64(time.Second)))
-			if err := w.rest(ctx, due); err != nil {
+			if err := w.throttle(ctx, due); err != nil {
 				return err
 			}
 		}
@@ -71,8 +71,8 @@ func (w *eraser) run(ctx context.Context) error {
 	return w.report(ctx)
 }
 
-// piece sanitizes the next piece and returns its length in bytes, 0 with an error.
-func (w *eraser) piece(ctx context.Context, buf []byte) (int64, error) {
+// piece sanitizes the next piece and returns its length in bytes, or 0 with an error.
+func (w *sanitizeWorker) piece(ctx context.Context, buf []byte) (int64, error) {
 	if w.handle == nil {
 		if w.handle = w.s.open(w.e.volume, layout.AccessGeneration(w.access)); w.handle == nil {
 			return 0, errUnexported
@@ -88,7 +88,7 @@ func (w *eraser) piece(ctx context.Context, buf []byte) (int64, error) {
 	case off < whole:
 		n = min(whole-off, erasePiece)
 		err = w.handle.Discard(ctx, off, n)
-	default: // the rest that is shorter than a block
+	default: // a tail shorter than a block
 		err = w.handle.WriteAt(ctx, make([]byte, n), off)
 	}
 	if err != nil {
@@ -97,8 +97,8 @@ func (w *eraser) piece(ctx context.Context, buf []byte) (int64, error) {
 	return n, nil
 }
 
-// tell shows the progress to the commands of this gateway before it is recorded.
-func (w *eraser) tell() {
+// publishProgress makes the progress visible to this gateway's commands before it is recorded.
+func (w *sanitizeWorker) publishProgress() {
 	w.e.mu.Lock()
 	defer w.e.mu.Unlock()
 	if now := w.e.mu.now; now.Runs() && now.ID == w.z.ID && now.Claim == w.z.Claim {
@@ -106,11 +106,11 @@ func (w *eraser) tell() {
 	}
 }
 
-// report records the progress and learns the access generation. The error is errTaken if another gateway has the
-// claim, or that of ctx.
-func (w *eraser) report(ctx context.Context) error {
+// report records the progress and updates the access generation. It returns errClaimLost if another gateway holds the
+// claim, or the error of ctx.
+func (w *sanitizeWorker) report(ctx context.Context) error {
 	z := w.z
-	now, err := w.s.ask(ctx, w.e.volume, w.s.request(reservation.SanitizeReport, &z))
+	now, err := w.s.submit(ctx, w.e.volume, w.s.request(reservation.SanitizeReport, &z))
 	if err != nil {
 		return err
 	}
@@ -121,8 +121,8 @@ func (w *eraser) report(ctx context.Context) error {
 	return nil
 }
 
-// rest waits until due, and renews the claim meanwhile.
-func (w *eraser) rest(ctx context.Context, due time.Time) error {
+// throttle waits until due, renewing the claim in the meantime.
+func (w *sanitizeWorker) throttle(ctx context.Context, due time.Time) error {
 	for {
 		left := time.Until(due)
 		if left <= 0 {
@@ -139,8 +139,8 @@ func (w *eraser) rest(ctx context.Context, due time.Time) error {
 	}
 }
 
-// release gives the handle up.
-func (w *eraser) release() {
+// release closes the handle.
+func (w *sanitizeWorker) release() {
 	if w.handle != nil {
 		w.handle.Revoke(volume.ErrStaleEpoch)
 		w.handle = nil

@@ -11,32 +11,31 @@ import (
 	"github.com/ashlar-storage/ashlar/gateway/internal/iscsi/target"
 )
 
-// loginEnv is the environment of one connection's login: the target registry and the record of failed
-// authentications.
+// loginEnv implements login.Env for one connection, from the target registry and the table of failed authentications.
 type loginEnv struct {
 	*target.Env
 	p     *Portal
-	from  string // the key of hosts that are held off together, see guardKey
-	local string // the address that the connection came to, in the form of TargetAddress
+	from  string // the key under which the peer's failures are counted; see backoffKey
+	local string // the connection's local address, formatted as in TargetAddress
 }
 
 func newLoginEnv(c *conn) *loginEnv {
 	return &loginEnv{
 		Env: c.p.registry.NewEnv(c.p.cfg.Port), p: c.p,
-		from: guardKey(c.host), local: c.nc.LocalAddr().String(),
+		from: backoffKey(c.host), local: c.nc.LocalAddr().String(),
 	}
 }
 
-// moveSeconds is the time that an initiator has to log out of a target that moved. A session that stays is left
+// moveSeconds is the time that an initiator is given to log out of a redirected target. A session that stays is left
 // alone.
 const moveSeconds = 30
 
-// Move asks the initiators of targets to log out (asynchronous message 1), so that they log in again and learn where the
-// targets moved. It returns how many sessions that is.
+// Move asks the initiators of targets to log out (asynchronous message 1), so that they log in again and are
+// redirected. It returns the number of sessions asked.
 func (p *Portal) Move(targets []string) int {
 	asked := 0
 	for _, r := range p.runners() {
-		if slices.Contains(targets, r.place.Target()) {
+		if slices.Contains(targets, r.entry.Target()) {
 			r.requestLogout(moveSeconds)
 			asked++
 		}
@@ -44,7 +43,7 @@ func (p *Portal) Move(targets []string) int {
 	return asked
 }
 
-// localHost returns the address that the connection came to, as TargetAddress has it.
+// localHost returns the connection's local IP address, formatted as in TargetAddress.
 func (c *conn) localHost() string {
 	a, ok := c.nc.LocalAddr().(*net.TCPAddr)
 	switch {
@@ -74,7 +73,7 @@ func (e *loginEnv) Permit(initiator string) error {
 	e.p.counters.heldOff.Add(1)
 	return &login.StatusError{
 		Status: login.StatusServiceUnavailable,
-		Detail: fmt.Sprintf("%s from %s has failed CHAP too often, and can try again in %v", initiator, e.from, wait.Round(time.Second)),
+		Detail: fmt.Sprintf("%s from %s has failed CHAP too often, and can retry in %v", initiator, e.from, wait.Round(time.Second)),
 	}
 }
 
@@ -88,16 +87,16 @@ func (e *loginEnv) Authenticated(initiator string, ok bool) {
 	e.p.backoff.Failed(time.Now(), e.from, initiator)
 }
 
-// guardPrefix is how many bits of an IPv6 address name a network in which one host can take any address.
-const guardPrefix = 64
+// backoffPrefix is the length of the IPv6 prefix within which one host can use any address.
+const backoffPrefix = 64
 
-// guardKey returns the key under which the failures of a host are counted: its IPv4 address, or its IPv6 network.
-func guardKey(host string) string {
+// backoffKey returns the key under which a host's failures are counted: its IPv4 address or its IPv6 network.
+func backoffKey(host string) string {
 	ip, err := netip.ParseAddr(host)
 	if err != nil || ip.Unmap().Is4() {
 		return host
 	}
-	network, err := ip.WithZone("").Prefix(guardPrefix)
+	network, err := ip.WithZone("").Prefix(backoffPrefix)
 	if err != nil {
 		return host
 	}

@@ -208,7 +208,7 @@ func TestGuardKey(t *testing.T) {
 		"10.0.0.1": "10.0.0.1", "::ffff:10.0.0.1": "::ffff:10.0.0.1", "fd00:1:2:3:4::5": "fd00:1:2:3::/64",
 		"fe80::1%eth0": "fe80::/64", "pipe": "pipe",
 	} {
-		if got := guardKey(host); got != want {
+		if got := backoffKey(host); got != want {
 			t.Errorf("%s: %s, want %s", host, got, want)
 		}
 	}
