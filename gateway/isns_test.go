@@ -216,9 +216,13 @@ func TestRegistrationPeriod(t *testing.T) {
 	r, _ := startRegistrar(t, s.addr, nil)
 	r.set(isnsExports("iqn.2026-11.com.example:a"))
 	since := time.Now()
-	s.waitFor(t, 3)
-	if d := time.Since(since); d < 1500*time.Millisecond {
-		t.Errorf("three registrations within %v", d)
+	n := 3
+	if testing.Short() {
+		n = 2
+	}
+	s.waitFor(t, n)
+	if d := time.Since(since); d < time.Duration(n-1)*750*time.Millisecond {
+		t.Errorf("%d registrations within %v", n, d)
 	}
 }
 

@@ -86,6 +86,9 @@ func TestAbortOfAReservation(t *testing.T) {
 		"RESERVE, slow":                     {[]byte{0x16, 0, 0, 0, 0, 0}, nil, true, wire.TMFComplete, 5 * time.Second},
 	} {
 		t.Run(name, func(t *testing.T) {
+			if testing.Short() && !c.answers { // waits 10 s for the fence; package session tests that timeout in ticks
+				t.Skip("long test: run make test-long")
+			}
 			t.Parallel()
 			var meta slowMeta
 			h, itt, sn := reservingHost(t, &meta, c.cdb, c.data)

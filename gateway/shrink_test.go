@@ -108,7 +108,7 @@ func servesWithOneError(t *testing.T, meta *exporter, text string) {
 	t.Helper()
 	core, logged := observer.New(zapcore.ErrorLevel)
 	g, stop := runGateway(t, meta, zap.New(core))
-	for deadline := time.Now().Add(10 * time.Second); g.applied.Load() < 3; time.Sleep(10 * time.Millisecond) {
+	for deadline := time.Now().Add(30 * time.Second); g.applied.Load() < 3; time.Sleep(10 * time.Millisecond) {
 		if time.Now().After(deadline) {
 			t.Errorf("the gateway serves by revision %d of 3: %v", g.applied.Load(), logged.All())
 			break

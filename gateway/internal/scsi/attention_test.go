@@ -107,7 +107,11 @@ func TestAttentionOfAReusedCommand(t *testing.T) {
 func TestAttentionIsToldOnce(t *testing.T) {
 	r := disk512(t)
 	cdb := fromHex(t, cdbTestUnitReady)
-	for range 2000 {
+	rounds := 2000
+	if testing.Short() {
+		rounds = 400
+	}
+	for range rounds {
 		ctx, cancel := context.WithCancel(t.Context())
 		var told atomic.Int64
 		var wg sync.WaitGroup

@@ -209,7 +209,11 @@ func TestReportLUNsAndChange(t *testing.T) {
 	r := disk512(t)
 	zero := Mapping{Unit: r.unit, Backend: r.mem}
 	maps := [2][]Mapping{{zero}, {zero, {LUN: 1, Unit: r.unit, Backend: r.mem}}}
-	for i := range 20000 {
+	rounds := 20000
+	if testing.Short() {
+		rounds = 2000
+	}
+	for i := range rounds {
 		next := maps[(i+1)%2]
 		var list []byte
 		var wg sync.WaitGroup

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/ashlar-storage/ashlar/gateway/internal/backend"
@@ -214,27 +215,29 @@ func TestPathMoves(t *testing.T) {
 // TestAccessTakenAway: the backend of an initiator that lost its right fails for good, others go on under the new
 // generation.
 func TestAccessTakenAway(t *testing.T) {
-	f := newFakeStore()
-	bs := testBackends(t, f)
-	denied, kept := bs.open(testVolume, "iqn.a"), bs.open(testVolume, "iqn.b")
-	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
-	defer cancel()
-	block := make([]byte, 512)
-	must(t, denied.Write(ctx, block, 0))
-	f.mu.Lock()
-	f.access = 1
-	f.mu.Unlock()
-	results := make(chan error, 2)
-	go func() { results <- denied.Write(ctx, block, 0) }()
-	time.Sleep(10 * time.Millisecond)
-	bs.Update(testVolumes(1), func(_ layout.VolumeID, initiator string) bool { return initiator == "iqn.b" })
-	if err := <-results; !errors.Is(err, backend.ErrAccessRevoked) {
-		t.Fatalf("got %v, want ErrAccessRevoked", err)
-	}
-	must(t, kept.Write(ctx, block, 0))
-	if again := bs.open(testVolume, "iqn.a"); again == denied {
-		t.Fatal("the revoked backend is handed out again")
-	}
+	synctest.Test(t, func(t *testing.T) {
+		f := newFakeStore()
+		bs := testBackends(t, f)
+		denied, kept := bs.open(testVolume, "iqn.a"), bs.open(testVolume, "iqn.b")
+		ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
+		defer cancel()
+		block := make([]byte, 512)
+		must(t, denied.Write(ctx, block, 0))
+		f.mu.Lock()
+		f.access = 1
+		f.mu.Unlock()
+		results := make(chan error, 2)
+		go func() { results <- denied.Write(ctx, block, 0) }()
+		synctest.Wait()
+		bs.Update(testVolumes(1), func(_ layout.VolumeID, initiator string) bool { return initiator == "iqn.b" })
+		if err := <-results; !errors.Is(err, backend.ErrAccessRevoked) {
+			t.Fatalf("got %v, want ErrAccessRevoked", err)
+		}
+		must(t, kept.Write(ctx, block, 0))
+		if again := bs.open(testVolume, "iqn.a"); again == denied {
+			t.Fatal("the revoked backend is handed out again")
+		}
+	})
 }
 
 // TestReadOfAPartOfASector: an initiator may expect less than the CDB asks for, also not a whole sector.

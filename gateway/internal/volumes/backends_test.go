@@ -81,7 +81,11 @@ func (bs *backends) tally() (all, unused int) {
 // TestManyInitiators has hosts with 10,000 names log in, write and log out, several at a time: what is left of them is
 // bounded, and the backend of a host that stays is never dropped.
 func TestManyInitiators(t *testing.T) {
-	const names, workers, bound = 10_000, 8, 64
+	const workers, bound = 8, 64
+	names := 10_000
+	if testing.Short() {
+		names = 1000
+	}
 	f := newFakeStore()
 	bs := testBackends(t, f)
 	bs.unusedMax = bound

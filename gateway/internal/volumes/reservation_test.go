@@ -117,45 +117,49 @@ func (f *fakeMeta) sent() []*metav1.ReserveRequest {
 }
 
 func TestReserveIsRepeatedUnderOneName(t *testing.T) {
-	f, r := newFakeMeta(3)
-	f.lose = 1
-	unit := newTestUnit(t)
-	r.unit = func(layout.VolumeID) *lu.Unit { return unit }
-	n := reservation.Nexus{Initiator: "iqn.a", ISID: reservation.ISID{1}, Port: 2}
-	q := &reservation.Request{Nexus: n, Action: reservation.RegisterAndMove, Destination: reservation.Nexus{Initiator: "iqn.b", AnyISID: true, Port: 3}}
-	if _, now, err := r.change(t.Context(), testVolume, q); err != nil || now.Access != 3 || unit.Reservations() != now {
-		t.Fatal(now, err)
-	}
-	if len(f.got) != 2 || !proto.Equal(f.got[0], f.got[1]) || len(f.got[0].GetRequest()) != 16 {
-		t.Fatalf("sent %v", f.got)
-	}
-	m := f.got[0]
-	if newNexus(m.GetNexus()) != n || newNexus(m.GetDestination()) != q.Destination || m.GetGateway() != 7 {
-		t.Fatalf("sent %v", m)
-	}
-	f.deny = true
-	if _, _, err := r.change(t.Context(), testVolume, q); !errors.Is(err, backend.ErrAccessRevoked) {
-		t.Fatal(err)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		f, r := newFakeMeta(3)
+		f.lose = 1
+		unit := newTestUnit(t)
+		r.unit = func(layout.VolumeID) *lu.Unit { return unit }
+		n := reservation.Nexus{Initiator: "iqn.a", ISID: reservation.ISID{1}, Port: 2}
+		q := &reservation.Request{Nexus: n, Action: reservation.RegisterAndMove, Destination: reservation.Nexus{Initiator: "iqn.b", AnyISID: true, Port: 3}}
+		if _, now, err := r.change(t.Context(), testVolume, q); err != nil || now.Access != 3 || unit.Reservations() != now {
+			t.Fatal(now, err)
+		}
+		if len(f.got) != 2 || !proto.Equal(f.got[0], f.got[1]) || len(f.got[0].GetRequest()) != 16 {
+			t.Fatalf("sent %v", f.got)
+		}
+		m := f.got[0]
+		if newNexus(m.GetNexus()) != n || newNexus(m.GetDestination()) != q.Destination || m.GetGateway() != 7 {
+			t.Fatalf("sent %v", m)
+		}
+		f.deny = true
+		if _, _, err := r.change(t.Context(), testVolume, q); !errors.Is(err, backend.ErrAccessRevoked) {
+			t.Fatal(err)
+		}
+	})
 }
 
 // TestEndsGoFirst: what ended a reservation of SPC-2 is told before anything else about the volume.
 func TestEndsGoFirst(t *testing.T) {
-	f, r := newFakeMeta(3)
-	f.lose = 1
-	r.releaseLegacy(testVolume, &reservation.Request{Action: reservation.NexusLost, Since: 5})
-	r.reset(testVolume, &reservation.Request{Action: reservation.UnitReset, Since: 6}, func() {})
-	runs(t, r)
-	if _, _, err := r.change(t.Context(), testVolume, &reservation.Request{Action: reservation.LegacyReserve}); err != nil {
-		t.Fatal(err)
-	}
-	got := f.sent()
-	if len(got) != 4 || got[1].GetSince() != 5 || got[2].GetSince() != 6 || got[3].GetAction() != uint32(reservation.LegacyReserve) {
-		t.Fatalf("sent %v", got)
-	}
-	if !proto.Equal(got[0], got[1]) || len(got[0].GetRequest()) != requestLen || bytes.Equal(got[1].GetRequest(), got[2].GetRequest()) {
-		t.Fatalf("the names are wrong: %v", got)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		f, r := newFakeMeta(3)
+		f.lose = 1
+		r.releaseLegacy(testVolume, &reservation.Request{Action: reservation.NexusLost, Since: 5})
+		r.reset(testVolume, &reservation.Request{Action: reservation.UnitReset, Since: 6}, func() {})
+		runs(t, r)
+		if _, _, err := r.change(t.Context(), testVolume, &reservation.Request{Action: reservation.LegacyReserve}); err != nil {
+			t.Fatal(err)
+		}
+		got := f.sent()
+		if len(got) != 4 || got[1].GetSince() != 5 || got[2].GetSince() != 6 || got[3].GetAction() != uint32(reservation.LegacyReserve) {
+			t.Fatalf("sent %v", got)
+		}
+		if !proto.Equal(got[0], got[1]) || len(got[0].GetRequest()) != requestLen || bytes.Equal(got[1].GetRequest(), got[2].GetRequest()) {
+			t.Fatalf("the names are wrong: %v", got)
+		}
+	})
 }
 
 // TestEndThatIsRefused: an end that the metaserver never takes does not keep what comes after it waiting. One that has no answer
@@ -315,17 +319,19 @@ func TestReservationMessages(t *testing.T) {
 // TestRefreshIsShared: of many commands that wait for a metaserver which does not answer, no two wait one after the other for
 // long.
 func TestRefreshIsShared(t *testing.T) {
-	f, r := newFakeMeta(3)
-	f.lose = 1 << 30
-	m, unit := reservedBackend(t, r, 3)
-	seen := unit.Reservations()
-	began := time.Now()
-	var wg sync.WaitGroup
-	for range 32 {
-		wg.Go(func() { must(t, m.Refresh(t.Context(), seen)) })
-	}
-	wg.Wait()
-	if took := time.Since(began); took > 3*refreshTimeout {
-		t.Errorf("32 commands waited %v", took)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		f, r := newFakeMeta(3)
+		f.lose = 1 << 30
+		m, unit := reservedBackend(t, r, 3)
+		seen := unit.Reservations()
+		began := time.Now()
+		var wg sync.WaitGroup
+		for range 32 {
+			wg.Go(func() { must(t, m.Refresh(t.Context(), seen)) })
+		}
+		wg.Wait()
+		if took := time.Since(began); took > 3*refreshTimeout {
+			t.Errorf("32 commands waited %v", took)
+		}
+	})
 }

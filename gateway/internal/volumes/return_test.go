@@ -103,48 +103,50 @@ func TestReturn(t *testing.T) {
 // TestReturnWithoutMetaserver: a host that comes back waits for a metaserver that does not answer, but not for long. Then the
 // epoch that it had is used; if that one is refused because the path has moved, the gateway issues the next one.
 func TestReturnWithoutMetaserver(t *testing.T) {
-	for _, away := range []bool{false, true} {
-		f, node, one, two := twoGateways(t)
-		node.answer = func(ctx context.Context, _ layout.Epoch) (volume.Attachment, error) {
-			select {
-			case <-ctx.Done():
+	synctest.Test(t, func(t *testing.T) {
+		for _, away := range []bool{false, true} {
+			f, node, one, two := twoGateways(t)
+			node.answer = func(ctx context.Context, _ layout.Epoch) (volume.Attachment, error) {
+				select {
+				case <-ctx.Done():
+					return volume.Attachment{}, ctx.Err()
+				case <-time.After(20 * time.Millisecond):
+					return volume.Attachment{}, context.DeadlineExceeded
+				}
+			}
+			must(t, stay(one))
+			if away {
+				must(t, stay(two))
+				node.deaf = true
+			}
+			m := one.open(testVolume, testHost)
+			impatient, cancel := context.WithCancel(context.Background())
+			answer := node.answer
+			node.answer = func(ctx context.Context, _ layout.Epoch) (volume.Attachment, error) {
+				cancel() // while it is waited for
+				<-ctx.Done()
 				return volume.Attachment{}, ctx.Err()
-			case <-time.After(20 * time.Millisecond):
-				return volume.Attachment{}, context.DeadlineExceeded
+			}
+			if err := m.Write(impatient, make([]byte, 512), 0); !errors.Is(err, context.Canceled) {
+				t.Errorf("a command that was given up: %v", err)
+			}
+			node.answer = answer
+			results := make(chan error, 4)
+			for range cap(results) {
+				go func() { results <- m.Write(context.Background(), make([]byte, 512), 0) }()
+			}
+			want := layout.Fence{Epoch: 1, Generation: 1}
+			if away {
+				want = layout.Fence{Epoch: layout.Epoch(1).Above(2)}
+			}
+			for range cap(results) {
+				must(t, <-results)
+			}
+			if last := f.last(); last.Fence != want || node.asked.Load() != 2 {
+				t.Errorf("away %v: %v, asked %d times", away, last.Fence, node.asked.Load())
 			}
 		}
-		must(t, stay(one))
-		if away {
-			must(t, stay(two))
-			node.deaf = true
-		}
-		m := one.open(testVolume, testHost)
-		impatient, cancel := context.WithCancel(context.Background())
-		answer := node.answer
-		node.answer = func(ctx context.Context, _ layout.Epoch) (volume.Attachment, error) {
-			cancel() // while it is waited for
-			<-ctx.Done()
-			return volume.Attachment{}, ctx.Err()
-		}
-		if err := m.Write(impatient, make([]byte, 512), 0); !errors.Is(err, context.Canceled) {
-			t.Errorf("a command that was given up: %v", err)
-		}
-		node.answer = answer
-		results := make(chan error, 4)
-		for range cap(results) {
-			go func() { results <- m.Write(context.Background(), make([]byte, 512), 0) }()
-		}
-		want := layout.Fence{Epoch: 1, Generation: 1}
-		if away {
-			want = layout.Fence{Epoch: layout.Epoch(1).Above(2)}
-		}
-		for range cap(results) {
-			must(t, <-results)
-		}
-		if last := f.last(); last.Fence != want || node.asked.Load() != 2 {
-			t.Errorf("away %v: %v, asked %d times", away, last.Fence, node.asked.Load())
-		}
-	}
+	})
 }
 
 // TestFirstUseWithoutMetaserver: a host that is logged in at two gateways, and has used one of them, goes on at the other one when no

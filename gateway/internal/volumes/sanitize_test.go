@@ -6,6 +6,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/ashlar-storage/ashlar/gateway/internal/backend"
@@ -145,7 +146,7 @@ func awaitDone(t *testing.T, done <-chan struct{}) {
 // soon waits until what holds.
 func soon(t *testing.T, what string, holds func() bool) {
 	t.Helper()
-	for deadline := time.Now().Add(10 * time.Second); !holds(); time.Sleep(time.Millisecond) {
+	for deadline := time.Now().Add(30 * time.Second); !holds(); time.Sleep(time.Millisecond) {
 		if time.Now().After(deadline) {
 			t.Fatal(what)
 		}
@@ -318,63 +319,67 @@ func TestSanitizeIsTakenOver(t *testing.T) {
 // TestSanitizeOfOneThatHung: what a gateway had under way when its claim was taken is refused, before the one that took it writes
 // anything (by the access generation alone then) and when that has ended.
 func TestSanitizeOfOneThatHung(t *testing.T) {
-	for _, ended := range []bool{false, true} {
-		r := newRecord()
-		one, two := r.gateway(t), r.gateway(t)
-		two.sanitizer.after = 0
-		goOn := delayed(two)
-		stuck := make(chan *chunkclient.Call, 1)
-		r.store.hold(func(c *chunkclient.Call) bool {
-			select {
-			case stuck <- c:
-				return true
-			default:
-				return false // of two
+	synctest.Test(t, func(t *testing.T) {
+		for _, ended := range []bool{false, true} {
+			r := newRecord()
+			one, two := r.gateway(t), r.gateway(t)
+			two.sanitizer.after = 0
+			goOn := delayed(two)
+			stuck := make(chan *chunkclient.Call, 1)
+			r.store.hold(func(c *chunkclient.Call) bool {
+				select {
+				case stuck <- c:
+					return true
+				default:
+					return false // of two
+				}
+			})
+			const size = 1 << 20
+			done := begin(t, one.open(testVolume, "iqn.a"), 1, size)
+			soon(t, "nothing is on its way", func() bool { return len(stuck) == 1 })
+			r.takes(t, two, 2)
+			if ended {
+				goOn()
+				awaitDone(t, done)
+				two.sanitizer.wg.Wait()
 			}
-		})
-		const size = 1 << 20
-		done := begin(t, one.open(testVolume, "iqn.a"), 1, size)
-		soon(t, "nothing is on its way", func() bool { return len(stuck) == 1 })
-		r.takes(t, two, 2)
-		if ended {
-			goOn()
-			awaitDone(t, done)
-			two.sanitizer.wg.Wait()
+			before, _ := r.store.written()
+			r.store.hold(nil)
+			r.store.Start(<-stuck)
+			one.sanitizer.wg.Wait()
+			if after, _ := r.store.written(); after != before {
+				t.Errorf("ended %v: %d bytes were written by the one that had hung", ended, after-before)
+			}
+			if !ended {
+				goOn()
+				awaitDone(t, done)
+			}
 		}
-		before, _ := r.store.written()
-		r.store.hold(nil)
-		r.store.Start(<-stuck)
-		one.sanitizer.wg.Wait()
-		if after, _ := r.store.written(); after != before {
-			t.Errorf("ended %v: %d bytes were written by the one that had hung", ended, after-before)
-		}
-		if !ended {
-			goOn()
-			awaitDone(t, done)
-		}
-	}
+	})
 }
 
 // TestSanitizeGoesOnAfterARestart: a gateway that finds its own claim takes it anew, and does what was not recorded again.
 func TestSanitizeGoesOnAfterARestart(t *testing.T) {
-	r := newRecord()
-	one := r.gateway(t)
-	one.sanitizer.rate, one.sanitizer.every = 1, time.Hour
-	begin(t, one.open(testVolume, "iqn.a"), 2, 1<<20)
-	soon(t, "nothing is written", func() bool { bytes, _ := r.store.written(); return bytes > 0 })
-	one.sanitizer.stop()
-	r.gateways = nil
-	again := r.gateway(t)
-	again.sanitizer.apply(testVolume, r.state)
-	ctx, cancel := context.WithCancel(t.Context())
-	var wg sync.WaitGroup
-	defer wg.Wait()
-	defer cancel()
-	wg.Go(func() { _ = again.sanitizer.run(ctx) })
-	soon(t, "it does not go on", func() bool { return r.sanitize() == nil })
-	if bytes, _ := r.store.written(); bytes != 3<<20 {
-		t.Errorf("%d bytes", bytes)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		r := newRecord()
+		one := r.gateway(t)
+		one.sanitizer.rate, one.sanitizer.every = 1, time.Hour
+		begin(t, one.open(testVolume, "iqn.a"), 2, 1<<20)
+		soon(t, "nothing is written", func() bool { bytes, _ := r.store.written(); return bytes > 0 })
+		one.sanitizer.stop()
+		r.gateways = nil
+		again := r.gateway(t)
+		again.sanitizer.apply(testVolume, r.state)
+		ctx, cancel := context.WithCancel(t.Context())
+		var wg sync.WaitGroup
+		defer wg.Wait()
+		defer cancel()
+		wg.Go(func() { _ = again.sanitizer.run(ctx) })
+		soon(t, "it does not go on", func() bool { return r.sanitize() == nil })
+		if bytes, _ := r.store.written(); bytes != 3<<20 {
+			t.Errorf("%d bytes", bytes)
+		}
+	})
 }
 
 // TestSanitizeUnderReservations: it goes on when the access generation rises for another reason.

@@ -155,6 +155,9 @@ func TestChecks(t *testing.T) {
 			continue
 		}
 		t.Run(name, func(t *testing.T) {
+			if testing.Short() && c.Title == "login that never comes" { // TestHostileLoginLengths has a shorter login timeout
+				t.Skip("long test: run make test-long")
+			}
 			began := rounds.Load()
 			c.Run(t, g)
 			if p.Stats().Panics != 0 {

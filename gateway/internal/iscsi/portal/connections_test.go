@@ -65,8 +65,9 @@ func TestConnections(t *testing.T) {
 	sn, data := a.cmdSN, random(512)
 	b.cmdSN = sn + 1
 	b.attr = pdu.AttrOrdered
+	read := p.Stats().BytesIn
 	b.rw(0x28, 0, 512, nil) // comes before the write that is before it
-	time.Sleep(10 * time.Millisecond)
+	eventually(t, "the read arrives", func() bool { return p.Stats().BytesIn >= read+pdu.BHSLen })
 	a.rw(0x2a, 0, 512, data)
 	a.must(pdu.OpSCSIResponse)
 	if got := b.readData(); !bytes.Equal(got, data) {

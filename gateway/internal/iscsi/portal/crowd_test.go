@@ -14,7 +14,7 @@ import (
 // need more memory than its place has.
 func TestCrowd(t *testing.T) {
 	sessions := 2000
-	if race {
+	if race || testing.Short() {
 		sessions = 400 // the race detector has room for 8,128 goroutines, and takes its time
 	}
 	cfg := Default()

@@ -197,9 +197,7 @@ func (i *initiator) widen(d *disk) {
 	for n := range uint32(window) { // the disk is for writers of different bytes
 		i.rw(0x2a, n, 512, make([]byte, 512))
 	}
-	for calls := d.calls.Load(); int(calls) < window; calls = d.calls.Load() {
-		time.Sleep(time.Millisecond)
-	}
+	eventually(i.t, "the writes reach the disk", func() bool { return int(d.calls.Load()) >= window })
 	d.hold.Store(nil)
 	close(gate)
 	for range window {

@@ -124,6 +124,9 @@ func TestBackoff(t *testing.T) {
 	if st := p.Stats(); st.AuthFailed != 3 || st.HeldOff != 1 {
 		t.Errorf("%d failed, %d held off", st.AuthFailed, st.HeldOff)
 	}
+	if testing.Short() {
+		return // package login tests the end of the delay without waiting
+	}
 	time.Sleep(time.Until(since.Add(4100 * time.Millisecond)))
 	if s := dial(t, p).prove(testInitiator, guardSecret); s != login.StatusSuccess {
 		t.Errorf("when the time is over: %v", s)

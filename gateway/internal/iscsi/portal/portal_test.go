@@ -38,13 +38,11 @@ func testServer(t testing.TB, change func(*Config)) (*Portal, *target.Registry, 
 // eventually waits until f is true.
 func eventually(t testing.TB, what string, f func() bool) {
 	t.Helper()
-	for range 1000 {
-		if f() {
-			return
+	for deadline := time.Now().Add(30 * time.Second); !f(); time.Sleep(2 * time.Millisecond) {
+		if time.Now().After(deadline) {
+			t.Fatalf("%s: never", what)
 		}
-		time.Sleep(10 * time.Millisecond)
 	}
-	t.Fatalf("%s: never", what)
 }
 
 func random(n int) []byte {
@@ -542,8 +540,11 @@ func TestDrainFinishes(t *testing.T) {
 			if a := i.must(pdu.OpAsyncMessage); a.Header[36] != byte(pdu.AsyncLogout) {
 				t.Errorf("event %d", a.Header[36])
 			}
-			<-ctx.Done()
-			time.Sleep(50 * time.Millisecond)
+			eventually(t, "the session is quiesced", func() (is bool) {
+				r := p.runners()[0]
+				r.locked("test", func() { is = r.engine.Quiesced() })
+				return is
+			})
 			i.rw(0x2a, 8, 512, random(512)) // too late
 			if !stalled {
 				close(gate)

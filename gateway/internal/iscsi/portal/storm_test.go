@@ -17,11 +17,15 @@ func TestStorm(t *testing.T) {
 		c.MemoryMax, c.SessionMemoryMax = 80<<20, 16<<20
 		c.PingInterval = 0 // these initiators answer no ping, and may wait long for their turn on a busy machine
 	})
+	lives := 4
+	if testing.Short() {
+		lives = 2 // one ends with a lost connection, and one with a logout
+	}
 	var all sync.WaitGroup
 	for n := range 4 {
 		all.Go(func() {
 			rnd := rand.New(rand.NewPCG(uint64(n), 1))
-			for life := range 4 {
+			for life := range lives {
 				i := dial(t, p)
 				if err := i.login(fmt.Sprint(testInitiator, n), 1); err != nil {
 					t.Error(err)

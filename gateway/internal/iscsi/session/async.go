@@ -45,6 +45,9 @@ func (s *Session) Report(lun sam.LUN, code sense.Code) {
 // received and has no other effect. The window does not advance. Tasks in flight continue; see Busy.
 func (s *Session) Quiesce() { s.quiesced, s.window.frozen = true, true }
 
+// Quiesced reports whether Quiesce has been called.
+func (s *Session) Quiesced() bool { return s.quiesced }
+
 // Busy returns the number of live tasks. A task is live until its status has been taken for sending, or it has ended
 // without one.
 func (s *Session) Busy() int { return max(len(s.tasks.byTag), s.tasks.running) }
