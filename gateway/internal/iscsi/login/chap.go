@@ -15,13 +15,8 @@ import (
 	"strings"
 )
 
-// Limits of CHAP.
-const (
-	// maxSecrets is the number of secrets of one user that may be valid at a time.
-	maxSecrets = 2
-	// challengeLenMin is the minimum length of the target's challenges, in bytes.
-	challengeLenMin = 16
-)
+// challengeLenMin is the minimum length of the target's challenges, in bytes.
+const challengeLenMin = 16
 
 // CHAPAlgorithm is a CHAP hash function, identified by its number in CHAP_A.
 type CHAPAlgorithm uint8

@@ -25,5 +25,5 @@
 //	initiator -> CHAP_N=<user> CHAP_R=<response> [CHAP_I=<id> CHAP_C=<challenge>]
 //	target    <- [CHAP_N=<user> CHAP_R=<response>]
 //
-// The constants in text.go and chap.go limit the memory that a peer can make this package use.
+// The constants in text.go and chap_value.go limit the memory that a peer can make this package use.
 package login

@@ -61,7 +61,7 @@ type Auth struct {
 // Credentials are a CHAP user's name and its valid secrets.
 type Credentials struct {
 	User string
-	// Secrets has one element, or two (maxSecrets) while a secret is being rotated. It is borrowed and never modified.
+	// Secrets has one element, or two while a secret is being rotated. It is borrowed and never modified.
 	Secrets []Secret
 }
 
