@@ -9,10 +9,11 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
-// Rebase replaces the content of a volume by that of a base, or by none. That makes a clone of a new volume, and rolls back
-// an old one. The cost does not depend on the size of either. The versions of the volume stay. The old content becomes
-// the dropped version n, which is a number as for Take, and above that of the base. ErrNoVersion when the base is not
-// there. The owner keeps the base while a content or a version has it. For the owner.
+// Rebase replaces the content of a volume with that of base, or with nothing. On a new volume this creates a clone; on
+// an existing one it is a rollback. The cost does not depend on the size of either. The volume keeps its versions. The
+// old content becomes the dropped version n, which must be valid for Take and greater than the base's version. Rebase
+// returns ErrNoVersion if the base does not exist. The owner must keep the base as long as any content or version
+// inherits from it. Owner only.
 func (h History) Rebase(v layout.VolumeID, n uint64, base layout.Base) error {
 	if err := h.makeRoom(v); err != nil {
 		return err
@@ -20,12 +21,12 @@ func (h History) Rebase(v layout.VolumeID, n uint64, base layout.Base) error {
 	return h.c.content.Rebase(v, n, base)
 }
 
-// Detach ends the base of a volume's content. Blocks that are still inherited become zeroes. Earlier versions keep their
-// bases. For the owner.
+// Detach removes the base of a volume's content. Blocks that are still inherited become zeroes. Earlier versions keep
+// their bases. Owner only.
 func (h History) Detach(v layout.VolumeID) { h.c.content.Detach(v) }
 
-// Fill copies the inherited blocks of a range, so that the volume has them itself. The content stays the same, also after an
-// error, when only some may be copied. off and length are multiples of the block size. For the owner.
+// Fill copies the inherited blocks of a range into the volume itself. The content does not change, even after an error,
+// which may leave only some blocks copied. off and length must be multiples of the block size. Owner only.
 func (h History) Fill(ch layout.ChunkID, off, length uint32) error {
 	if length == 0 || (off|length)%layout.BlockSize != 0 || uint64(off)+uint64(length) > extent.ChunkMax {
 		return fmt.Errorf("%w: %d bytes at %d", ErrRange, length, off)
@@ -54,7 +55,7 @@ func (h History) Fill(ch layout.ChunkID, off, length uint32) error {
 	return nil
 }
 
-// Bases returns the bases of version n of a volume, or of its content if n is 0, the nearest first. For the owner.
+// Bases returns the bases of version n of a volume, or of its current content if n is 0, nearest first. Owner only.
 func (h History) Bases(v layout.VolumeID, n uint64) (all []layout.Base) {
 	for b := (layout.Base{Volume: v, Version: cmp.Or(n, extent.Now)}); ; all = append(all, b) {
 		live, _ := h.c.content.Versions(b.Volume)
@@ -64,14 +65,14 @@ func (h History) Bases(v layout.VolumeID, n uint64) (all []layout.Base) {
 	}
 }
 
-// Inherits reports whether a volume reads the data of a block from its base. For the owner.
+// Inherits reports whether a volume reads the data of a block from its base. Owner only.
 func (h History) Inherits(ch layout.ChunkID, block uint32) (bool, error) {
 	mask, err := h.inherited(ch, block, 1)
 	return mask != 0, err
 }
 
-// inherited returns the blocks with data that a volume reads from its base, among n blocks of one leaf. Bit 0 is block
-// first. For the owner.
+// inherited returns a mask of the allocated blocks that a volume reads from its base, among n blocks of one leaf. Bit 0
+// is block first. Owner only.
 func (h History) inherited(ch layout.ChunkID, first, n uint32) (mask uint64, err error) {
 	var ents [extent.LeafBlocks]extent.Entry
 	slot, err := h.c.content.Lookup(ch, first, ents[:n])

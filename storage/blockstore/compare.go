@@ -13,24 +13,25 @@ import (
 
 // Versions are compared by their extent maps, in steps of whole chunks. No block is read.
 
-// Limits of a step. It ends with the chunk in which it reaches one of them.
+// Limits of a step. A step ends after the chunk in which it reaches one of them.
 const (
 	stepLeaves = 1024
 	stepRuns   = 4096
 )
 
-// NoChunk is the next chunk when a volume has none left.
+// NoChunk is returned as the next chunk when a volume has no more chunks.
 const NoChunk = ^uint32(0)
 
-// Change is a run of blocks that differ between two versions. Run.Allocated tells whether the second version has them.
+// Change is a run of blocks that differ between two versions. Run.Allocated reports whether the second version has
+// them.
 type Change struct {
 	Chunk uint32
 	layout.Run
 }
 
-// Diff returns the blocks that differ between the versions from and to, in order, inherited ones too. Version 0 has no
-// blocks. A block that was written again with the same bytes differs too. The step begins with the chunk first, and does not
-// end before the chunk least. next is the chunk to go on with.
+// Diff returns the blocks that differ between versions from and to, in order, including inherited blocks. Version 0 has
+// no blocks. A block that was overwritten with the same bytes also counts as different. One call covers a step that
+// starts at chunk first and does not end before chunk least. next is the chunk at which to continue.
 func (h History) Diff(from, to uint64, first layout.ChunkID, least uint32) (changes []Change, next uint32, err error) {
 	err = h.c.content.ReadMaps(func(m content.Moment) func() error {
 		a, errFrom := m.Bases(layout.Base{Volume: first.Volume, Version: from})
@@ -65,7 +66,7 @@ type layer struct {
 	version uint64
 }
 
-// layersOf returns the layers of a version from a chunk on.
+// layersOf returns the layers of a version, starting at chunk first.
 func layersOf(m content.Moment, bases []layout.Base, first uint32) (all []layer) {
 	for _, b := range bases {
 		all = append(all, layer{m.Walk(layout.ChunkID{Volume: b.Volume, Index: first}), b.Version})
@@ -73,7 +74,7 @@ func layersOf(m content.Moment, bases []layout.Base, first uint32) (all []layer)
 	return all
 }
 
-// diffLayers is a step of Diff for versions with bases. It ends where the first layer ends.
+// diffLayers is one step of Diff for versions with bases. It ends at the earliest chunk at which any layer's step ends.
 func diffLayers(from, to []layer, least uint32) (changes []Change, next uint32, err error) {
 	next = NoChunk
 	places := map[extent.LeafID]*[2]extent.Leaf{}
@@ -100,7 +101,7 @@ func diffLayers(from, to []layer, least uint32) (changes []Change, next uint32, 
 	return changes, next, nil
 }
 
-// appendChanges appends the changed blocks of a place, and joins neighbours.
+// appendChanges appends the changed blocks of a place, merging adjacent runs.
 func appendChanges(to []Change, place extent.LeafID, changed, allocated uint64) []Change {
 	for ; changed != 0; changed &= changed - 1 {
 		i := uint32(bits.TrailingZeros64(changed))
@@ -114,11 +115,11 @@ func appendChanges(to []Change, place extent.LeafID, changed, allocated uint64) 
 	return to
 }
 
-// Count counts the blocks of a version.
+// Count holds the block counts of a version.
 type Count = extent.Count
 
-// Count counts the blocks of each version of a volume, without inherited ones, in one step from the chunk first on. next is
-// the chunk to go on with.
+// Count counts the blocks of each version of a volume, excluding inherited ones, for one step that starts at chunk
+// first. next is the chunk at which to continue.
 func (h History) Count(first layout.ChunkID) (counts []Count, next uint32, err error) {
 	err = h.c.content.ReadMaps(func(m content.Moment) func() error {
 		live, w := m.Live(first.Volume), m.Walk(first)
@@ -137,7 +138,7 @@ func (h History) Count(first layout.ChunkID) (counts []Count, next uint32, err e
 	return counts, next, err
 }
 
-// step gives the places of one step to fn, which returns whether it has room for another chunk.
+// step passes the places of one step to fn, which reports whether it can take another chunk.
 func step(w *content.Walk, least uint32, fn func(extent.Chain) bool) (next uint32, err error) {
 	next = NoChunk
 	chunk, leaves, room := NoChunk, 0, true

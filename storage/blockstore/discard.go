@@ -5,8 +5,8 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
-// Discard gives back the blocks that lie wholly in the range, which then read as zeroes; others keep their data. off
-// and length are multiples of 512 bytes. For the owner.
+// Discard deallocates the blocks that are entirely within the range, which then read as zeroes. Partly covered blocks
+// keep their data. off and length must be multiples of 512 bytes. Owner only.
 func (c *Copyset) Discard(ch layout.ChunkID, off, length uint32) error {
 	sp, err := extent.NewSpan(off, int(length))
 	if err != nil {
@@ -22,8 +22,8 @@ func (c *Copyset) Discard(ch layout.ChunkID, off, length uint32) error {
 	return c.content.Remap(ch, sp.First+from, n, nil, false)
 }
 
-// WriteZeroes makes the range read as zeroes. It gives whole blocks back and writes partial ones like Write. off and
-// length are multiples of 512 bytes. For the owner.
+// WriteZeroes makes the range read as zeroes. It deallocates whole blocks and writes partial ones like Write. off and
+// length must be multiples of 512 bytes. Owner only.
 func (c *Copyset) WriteZeroes(ch layout.ChunkID, off, length uint32) error {
 	sp, err := extent.NewSpan(off, int(length))
 	if err != nil {
@@ -53,12 +53,12 @@ func (c *Copyset) WriteZeroes(ch layout.ChunkID, off, length uint32) error {
 		err = c.content.Remap(ch, sp.First, sp.N, ents, true)
 	}
 	if err != nil {
-		c.s.file.TakeBack(taken)
+		c.s.file.Unallocate(taken)
 	}
 	return err
 }
 
-// zeroPart writes block i of a span anew with zeroes in the range; a block that is not allocated stays so.
+// zeroPart rewrites block i of a span with the covered part zeroed. An unallocated block stays unallocated.
 func (c *Copyset) zeroPart(ch layout.ChunkID, sp extent.Span, i uint32) (extent.Entry, error) {
 	var ent [1]extent.Entry
 	slot, err := c.content.Lookup(ch, sp.First+i, ent[:])
@@ -84,13 +84,13 @@ func (c *Copyset) zeroPart(ch layout.ChunkID, sp extent.Span, i uint32) (extent.
 	if err != nil {
 		return extent.Entry{}, err
 	}
-	// A single block is deferred even if the bound is reached.
+	// A single block is deferred even if the limit has been reached.
 	c.s.file.Defer(runs[0].Start, e.Head[:], c.content.Seq())
 	return extent.Entry{Addr: runs[0].Start, CRC: e.HeadCRC}, nil
 }
 
-// DeleteVolume gives back all blocks of the volume in this copyset, those of its versions too. It costs little, however
-// large the volume is: its blocks are looked up later (content.Trash). For the owner.
+// DeleteVolume frees all blocks of the volume in this copyset, including those of its versions. It is cheap for any
+// volume size, because the blocks are looked up later. Owner only.
 func (c *Copyset) DeleteVolume(v layout.VolumeID) error {
 	if err := c.s.ready(); err != nil {
 		return err

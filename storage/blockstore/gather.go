@@ -10,34 +10,34 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
-// Blocks that were overwritten in small pieces lie scattered in the data file. Gathering copies a stretch of a chunk to
-// blocks that lie together, and moves the extent map there:
+// Small overwrites fragment a chunk in the data file. Defragmentation copies a range of a chunk, called a stretch, to
+// contiguous blocks and points the extent map to them:
 //
 //	Gather, any caller          Exchange, by the owner         a checkpoint
-//	pin, read, verify, write ─► is each block still the one ─► the new place is durable,
+//	pin, read, verify, write ─► is each block still the one ─► the new location is durable;
 //	to new blocks               that was copied? move it       only now are the old blocks free
 //
-// A crash before the checkpoint leaves the index, and the blocks that it points to, as they were. The copies have the
-// same bytes and checksums, so replicas still compare as equal. A block moves for all versions that share it. It stays
-// where it is if the raft log has it too, or if it changed since the last checkpoint.
+// A crash before the checkpoint leaves the index and the blocks that it points to unchanged. The copies have the same
+// bytes and checksums, so replicas still compare as equal. A block moves for all versions that share it. It does not
+// move if the raft log also holds it, or if it changed since the last checkpoint.
 
 const (
-	// stretchLeaves is how much of a chunk is gathered at a time: 1 MiB, as much as an area of the data file.
+	// stretchLeaves is how much of a chunk is defragmented at a time: 1 MiB, the size of an allocation area.
 	stretchLeaves = 4
 	stretchBlocks = stretchLeaves * extent.LeafBlocks
-	// gatherMin is by how many pieces a stretch has to become less, so that it is worth to be copied.
+	// gatherMin is the minimum number of fragments that copying a stretch must save.
 	gatherMin = 8
 )
 
-// Scatter tells how the blocks of a chunk lie in the data file.
+// Scatter describes the fragmentation of a chunk in the data file.
 type Scatter struct {
 	extent.Fragments
-	// Changes is another number after each change of the chunk's map.
+	// Changes differs after each change to the chunk's extent map.
 	Changes uint64
 }
 
-// Scatter returns how the blocks of a chunk lie. It reads extent maps and leaves their cache as it is. A chunk that is not there
-// has no blocks.
+// Scatter returns the fragmentation of a chunk. It reads extent maps without affecting their cache. A chunk that does
+// not exist has no blocks.
 func (c *Copyset) Scatter(id layout.ChunkID) (Scatter, error) {
 	x := Scatter{Changes: c.content.Changes(id)}
 	for leaf := uint32(0); ; leaf++ {
@@ -55,31 +55,32 @@ func (c *Copyset) Scatter(id layout.ChunkID) (Scatter, error) {
 	}
 }
 
-// Gathered is a stretch of a chunk whose blocks were copied. It is for Copyset.Exchange, or Drop: the first of them ends it.
+// Gathered is a stretch of a chunk whose blocks were copied for defragmentation. It must be passed to Copyset.Exchange
+// or dropped; only the first of these has an effect.
 type Gathered struct {
 	c     *Copyset
 	chunk layout.ChunkID
 	ended atomic.Bool
-	// from are the blocks that were copied, in the order of the chunk, to where the copies are, in the same order.
+	// from lists the copied blocks in chunk order, and to holds the copies in the same order.
 	from []disk.Placed
 	to   Blocks
 	pins content.Pins
 }
 
-// Bytes returns how much was copied.
+// Bytes returns the number of bytes copied.
 func (g *Gathered) Bytes() int64 { return int64(len(g.from)) * layout.BlockSize }
 
-// Gather copies the scattered blocks of a stretch of a chunk. The stretch begins at block first, a multiple of 256, or
-// is the first one behind it that has blocks. g is nil when the stretch lies well enough, or no free space could hold
-// its blocks together. next is the block to go on with, 0 when nothing is left of the chunk. *ChecksumError when a
-// block is damaged, *IOError and *PoisonedError leave everything as it is.
+// Gather copies the fragmented blocks of a stretch of a chunk to contiguous blocks. The stretch starts at block first,
+// a multiple of 256, or is the next one that has blocks. g is nil if the stretch is not fragmented enough, or if there
+// is no contiguous free space for it. next is the block at which to continue, or 0 at the end of the chunk. After
+// *ChecksumError (a damaged block), *IOError or *PoisonedError, nothing has changed.
 func (c *Copyset) Gather(id layout.ChunkID, first uint32) (g *Gathered, next uint32, err error) {
 	if err := c.s.ready(); err != nil {
 		return nil, 0, err
 	}
 	g = &Gathered{c: c, chunk: id}
-	all, next, err := g.look(first)
-	if err == nil && g.worth(all) {
+	all, next, err := g.scan(first)
+	if err == nil && g.worthCopying(all) {
 		err = g.copy()
 	} else {
 		g.from = nil
@@ -91,11 +92,11 @@ func (c *Copyset) Gather(id layout.ChunkID, first uint32) (g *Gathered, next uin
 	return g, next, nil
 }
 
-// look pins the stretch and returns its blocks; g.from gets those of them that can be moved.
-func (g *Gathered) look(first uint32) (all []disk.Placed, next uint32, err error) {
+// scan pins the stretch and returns its blocks. It adds those that can be moved to g.from.
+func (g *Gathered) scan(first uint32) (all []disk.Placed, next uint32, err error) {
 	c := g.c
 	durable := c.content.Durable()
-	end := uint32(0) // of the stretch, once its first leaf was found
+	end := uint32(0) // of the stretch; set when its first leaf is found
 	for leaf := first / extent.LeafBlocks; ; leaf++ {
 		l, at, slot, err := c.content.Peek(g.chunk, leaf)
 		if l == nil || err != nil {
@@ -122,8 +123,8 @@ func (g *Gathered) look(first uint32) (all []disk.Placed, next uint32, err error
 	}
 }
 
-// worth tells whether gathering leaves the stretch in few pieces: at most half as many, and at least gatherMin fewer.
-func (g *Gathered) worth(all []disk.Placed) bool {
+// worthCopying reports whether copying would at least halve the number of fragments and save at least gatherMin.
+func (g *Gathered) worthCopying(all []disk.Placed) bool {
 	const elsewhere = Addr(1) << 60
 	var now, then extent.Fragments
 	moved := 0
@@ -139,16 +140,16 @@ func (g *Gathered) worth(all []disk.Placed) bool {
 	return now.Pieces-then.Pieces >= gatherMin && 2*then.Pieces <= now.Pieces
 }
 
-// copy copies the blocks to where they lie together. Without such a place it forgets them.
+// copy copies the blocks to contiguous free space. If there is none, it clears g.from.
 func (g *Gathered) copy() error {
 	file := g.c.s.file
-	to, ok := file.AllocateTogether(uint32(len(g.from)))
+	to, ok := file.AllocateContiguous(uint32(len(g.from)))
 	if !ok {
 		g.from = nil
 		return nil
 	}
 	if err := file.Copy(g.c.ID(), g.chunk, g.from, to.Start); err != nil {
-		file.TakeBack([]Blocks{to})
+		file.Unallocate([]Blocks{to})
 		g.from = nil
 		return err
 	}
@@ -159,21 +160,21 @@ func (g *Gathered) copy() error {
 
 func (g *Gathered) unpin() { g.c.content.UnpinAll(&g.pins) }
 
-// Drop gives the copies back, unless the Gathered has ended.
+// Drop frees the copies, unless g was already exchanged or dropped.
 func (g *Gathered) Drop() {
 	if g.ended.Swap(true) {
 		return
 	}
 	g.c.s.incoming.Add(-int64(len(g.from)))
 	g.unpin()
-	g.c.s.file.TakeBack([]Blocks{g.to})
+	g.c.s.file.Unallocate([]Blocks{g.to})
 }
 
-// Exchange puts the copies in the place of the gathered blocks, as far as the chunk still has these, and returns how
-// many were exchanged. For the owner.
+// Exchange replaces the gathered blocks that the chunk still references with their copies, and returns how many it
+// replaced. Owner only.
 func (c *Copyset) Exchange(g *Gathered) (blocks int, err error) {
 	if g.c != c {
-		return 0, fmt.Errorf("%w: gathered in another copyset", ErrRange)
+		return 0, fmt.Errorf("%w: the Gathered belongs to another copyset", ErrRange)
 	}
 	if g.ended.Swap(true) {
 		return 0, nil
@@ -193,6 +194,6 @@ func (c *Copyset) Exchange(g *Gathered) (blocks int, err error) {
 			back = extent.AppendRun(back, to+Addr(i), 1)
 		}
 	}
-	c.s.file.TakeBack(back)
+	c.s.file.Unallocate(back)
 	return blocks, err
 }

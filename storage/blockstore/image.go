@@ -13,23 +13,23 @@ import (
 // BlockRun is a run of consecutive blocks of a chunk in an image. Its slices are valid until the next call.
 type BlockRun = image.Run
 
-// Difference is a block in which a version of an image differs from the next newer one.
+// Difference is a block in which a version in an image differs from the next newer one.
 type Difference = image.Difference
 
-// FrameMax is the most that one frame of an image stream can be long, in bytes.
+// FrameMax is the maximum length of one frame of an image stream, in bytes.
 const FrameMax = image.FrameMax
 
-// Image is a consistent copy of a copyset's content at its applied index.
+// Image is a consistent view of a copyset's content at its applied index: the data of a raft snapshot.
 type Image struct {
 	*image.Reader
 	s *Store
-	// hold keeps the blocks that the copyset's next checkpoint and later ones free.
+	// hold prevents the reuse of blocks that the copyset's next and later checkpoints free.
 	hold *content.Hold
 }
 
-// Image returns a consistent image of the content, with the applied index and state. No block is copied; blocks of the
-// image are not reused until Close, so an image is not to be kept longer than the transfer that it serves. The image owns
-// state from now on. For the owner; the image is used by one goroutine at a time, whichever.
+// Image returns a consistent image of the content, with the applied index and state. No block is copied. The image's
+// blocks are not reused until Close, so it should be closed as soon as its transfer ends. The image takes ownership of
+// state. Owner only; the returned image may be used by any one goroutine at a time.
 func (c *Copyset) Image(state []byte) (*Image, error) {
 	im := &Image{s: c.s}
 	src, hold, err := c.content.Image(state, im.Close)
@@ -38,38 +38,39 @@ func (c *Copyset) Image(state []byte) (*Image, error) {
 	}
 	im.hold = hold
 	if im.Reader, err = image.New(src); err != nil {
-		im.letGo()
+		im.release()
 		return nil, err
 	}
 	return im, nil
 }
 
-// Close lets the image's blocks go. It may be called more than once.
+// Close releases the image's blocks. It may be called more than once.
 func (im *Image) Close() {
 	im.Reader.Close()
-	im.letGo()
+	im.release()
 }
 
-// letGo gives the blocks back that waited for the image.
-func (im *Image) letGo() {
+// release frees the blocks that were waiting for the image.
+func (im *Image) release() {
 	if im.s.freed.Release(im.hold) {
 		im.s.reclaim()
 	}
 }
 
-// Installer replaces a copyset's content by that of an image that comes in as a stream. It is used by one goroutine at a
-// time. The leaves go into the index as those of a new incarnation, which nothing refers to before Finish.
+// Installer replaces a copyset's content with an image that arrives as a stream. It is not safe for concurrent use. The
+// leaves are written to the index under a new incarnation, which nothing refers to before Finish.
 type Installer struct {
 	s      *Store
 	id     layout.CopysetID
 	stream *image.Receiver
-	// done: Finish or Abort was called; it changes under commitMu.
+	// done is set, under commitMu, by Finish or Abort.
 	done atomic.Bool
-	// kept: a crash may put the image in place yet, so its blocks stay as they are until the store is opened again.
+	// kept means that the image may still take effect after a crash, so its blocks must not be reused until the store
+	// is reopened.
 	kept bool
 }
 
-// NewInstaller begins to replace the content of a copyset, which need not exist.
+// NewInstaller starts replacing the content of a copyset, which need not exist.
 func (s *Store) NewInstaller(id layout.CopysetID) (*Installer, error) {
 	if err := s.ready(); err != nil {
 		return nil, err
@@ -80,7 +81,7 @@ func (s *Store) NewInstaller(id layout.CopysetID) (*Installer, error) {
 	return &Installer{s: s, id: id, stream: image.Receive(id, s.newIncarnation(), s.file, s.index, incoming{s}, s.cache.NewMap())}, nil
 }
 
-// incoming is the space for the blocks of images that are not installed yet.
+// incoming allocates and counts the blocks of images that are not installed yet.
 type incoming struct{ s *Store }
 
 // Ready implements image.Space.
@@ -96,11 +97,11 @@ func (i incoming) Take(n uint32, runs []extent.Run) ([]extent.Run, error) {
 }
 
 // errDone means that Finish or Abort was called.
-var errDone = &ImageError{What: "the installer is done"}
+var errDone = &ImageError{What: "the installer was already finished or aborted"}
 
-// Write takes the next bytes of the stream, cut anywhere. It verifies every frame and every block and writes the
-// blocks to free space of the disk. After an error (*ImageError, *VersionError, ErrNoSpace, *IOError, *PoisonedError)
-// only Abort is left.
+// Write consumes the next bytes of the stream, which may be split anywhere. It verifies every frame and block, and
+// writes the blocks to free space on the disk. After an error (*ImageError, *VersionError, ErrNoSpace, *IOError,
+// *PoisonedError) only Abort may be called.
 func (in *Installer) Write(p []byte) (int, error) {
 	if in.done.Load() {
 		return 0, errDone
@@ -108,19 +109,18 @@ func (in *Installer) Write(p []byte) (int, error) {
 	return in.stream.Write(p)
 }
 
-// whole returns nil when the stream has come to its end and all of it is good. Otherwise it returns *ImageError, or the
-// error of Write.
-func (in *Installer) whole() error {
+// complete returns nil if the stream has ended and is valid. Otherwise it returns *ImageError or the error from Write.
+func (in *Installer) complete() error {
 	if in.done.Load() {
 		return errDone
 	}
-	return in.stream.Whole()
+	return in.stream.Complete()
 }
 
-// Sync makes the blocks of a whole image durable. So Finish, which keeps the copyset's owner and its requests waiting,
-// has little left to do. *ImageError when the stream did not end. A failure of the disk poisons the store.
+// Sync makes the blocks of a complete image durable. That leaves little work for Finish, which blocks the copyset's
+// owner and its requests. It returns *ImageError if the stream is incomplete. A disk failure poisons the store.
 func (in *Installer) Sync() error {
-	if err := in.whole(); err != nil {
+	if err := in.complete(); err != nil {
 		return err
 	}
 	if err := in.s.ready(); err != nil {
@@ -132,21 +132,23 @@ func (in *Installer) Sync() error {
 	return nil
 }
 
-// Finish replaces the copyset's content, applied index and state by those of the image, durably and at once, and frees
-// the old content. It makes the copyset when that does not exist. *ImageError when the stream did not end. Older
-// Frozens are obsolete. The copyset's owner calls Finish, or any caller if there is no owner. On an error the old
-// content stays and Abort is left. A failure of the disk poisons the store, unless the index has no room (ErrNoSpace).
+// Finish atomically and durably replaces the copyset's content, applied index and state with those of the image, and
+// frees the old content. Older Frozens become obsolete. It creates the copyset if necessary. The copyset's owner must
+// call it, if there is one.
+//
+// Finish returns *ImageError if the stream is incomplete. After an error the old content remains and only Abort may be
+// called. A disk failure poisons the store, unless the index is out of space (ErrNoSpace).
 func (in *Installer) Finish() (*Copyset, error) {
 	s := in.s
 	s.commitMu.Lock()
 	defer s.commitMu.Unlock()
-	if err := in.whole(); err != nil {
+	if err := in.complete(); err != nil {
 		return nil, err
 	}
 	if err := s.ready(); err != nil {
 		return nil, err
 	}
-	old, _ := s.Copyset(in.id) // nil when it does not exist
+	old, _ := s.Copyset(in.id) // nil if it does not exist
 	var was *content.Trash
 	if old != nil {
 		var err error
@@ -174,14 +176,14 @@ func (in *Installer) Finish() (*Copyset, error) {
 	return c, in.stream.Close()
 }
 
-// commit makes the new incarnation that of the copyset, durably. The old leaves stay in the index for readers, until
-// the copyset is replaced in memory too.
+// commit durably switches the copyset to the new incarnation. The old leaves stay in the index for readers until the
+// copyset is also replaced in memory.
 func (in *Installer) commit() error {
 	s := in.s
 	if err := in.Sync(); err != nil {
 		return err
 	}
-	if err := s.index.Room(); err != nil {
+	if err := s.index.CheckSpace(); err != nil {
 		return err
 	}
 	err := s.setRecord(in.id, in.stream.Record)
@@ -189,8 +191,8 @@ func (in *Installer) commit() error {
 	return err
 }
 
-// Abort gives the installer's blocks back, and waits for the disk. After Finish it does nothing, at once; it waits for one that is
-// under way.
+// Abort frees the installer's blocks, and may block on the disk. It waits for a Finish in progress. After a successful
+// Finish it returns immediately.
 func (in *Installer) Abort() {
 	if in.done.Load() {
 		return
@@ -203,19 +205,19 @@ func (in *Installer) Abort() {
 	in.done.Store(true)
 	_ = in.stream.Close()
 	if in.s.ready() != nil {
-		return // nothing is allocated any more, and Open finds the blocks free
+		return // nothing more is allocated, and Open will find the blocks free
 	}
 	if in.kept {
 		in.forget()
 		return
 	}
 	if in.s.forgetLeaves(in.stream.Record.Incarnation) {
-		in.s.file.TakeBack(in.stream.Taken)
+		in.s.file.Unallocate(in.stream.Taken)
 		in.forget()
 	}
 }
 
-// forget lets the blocks go that were taken.
+// forget stops counting the image's blocks as incoming.
 func (in *Installer) forget() {
 	in.s.incoming.Add(-int64(extent.CountBlocks(in.stream.Taken)))
 	in.stream.Taken = nil

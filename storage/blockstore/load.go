@@ -16,7 +16,7 @@ type found struct {
 	leaves extentmap.Map
 }
 
-// loader reads the index of a store that is opened.
+// loader reads the index when a store is opened.
 type loader struct {
 	s *Store
 	// live are the copysets, by incarnation.
@@ -49,7 +49,7 @@ func (l *loader) records() error {
 	})
 }
 
-// leaves reads all leaves, and takes their blocks.
+// leaves reads all leaves and marks their blocks as in use.
 func (l *loader) leaves() error {
 	var runs []extent.Run
 	var places extent.Lineage
@@ -78,10 +78,10 @@ func (l *loader) versions() error {
 	})
 }
 
-// dropOrphans deletes the leaves and versions of incarnations that no copyset record names.
+// dropOrphans deletes the leaves and versions of incarnations that no copyset record refers to.
 func (l *loader) dropOrphans() error {
 	b := l.s.index.DB.NewBatch()
-	defer b.Close() //nolint:errcheck // it has no error to tell
+	defer b.Close() //nolint:errcheck // Close cannot fail here
 	for _, kind := range []byte{extent.KeyLeaf, extent.KeyVolume} {
 		err := l.s.index.EachIncarnation(kind, func(incarnation uint64) error {
 			l.s.mu.incarnation = max(l.s.mu.incarnation, incarnation)

@@ -600,7 +600,7 @@ func (h *harness) gather(id layout.CopysetID) {
 		}
 		// As Gather does, whether it is any use or not.
 		g := &Gathered{c: h.copyset(id), chunk: h.randChunk()}
-		_, _, err := g.look(0)
+		_, _, err := g.scan(0)
 		h.fail(err)
 		if len(g.from) > 0 {
 			h.fail(g.copy())

@@ -7,10 +7,10 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
-// Move writes a block of version n to a new place in the data file, for all versions and clones that share it. So a
-// repair leaves a sector that stays bad. data is the block from a peer; *ChecksumError if it does not match the block's
-// checksum. As with gathering, the content does not change, and the next checkpoint makes the new place durable. On an
-// error nothing is changed. For the owner.
+// Move writes a block of version n to a new address in the data file, for all versions and clones that share it. A
+// repair uses it to get off a permanently bad sector. data is the block from a peer; Move returns *ChecksumError if it
+// does not match the block's checksum. As with defragmentation, the content does not change, and the next checkpoint
+// makes the new address durable. After an error nothing has changed. Owner only.
 func (h History) Move(n uint64, ch layout.ChunkID, off uint32, data []byte) error {
 	if off%layout.BlockSize != 0 || len(data) != layout.BlockSize {
 		return fmt.Errorf("%w: %d bytes at %d", ErrRange, len(data), off)
@@ -31,7 +31,7 @@ func (h History) Move(n uint64, ch layout.ChunkID, off uint32, data []byte) erro
 	return h.move(n, ch, block, ent[0].Addr, data)
 }
 
-// move is Move for the block at from, which version n has or inherits; 0 is the present content.
+// move is Move for the block at from, which version n has or inherits. Version 0 is the current content.
 func (h History) move(n uint64, ch layout.ChunkID, block uint32, from Addr, data []byte) error {
 	s := h.c.s
 	if err := s.ready(); err != nil {
@@ -48,7 +48,7 @@ func (h History) move(n uint64, ch layout.ChunkID, block uint32, from Addr, data
 		}
 	}
 	if !moved {
-		s.file.TakeBack(runs)
+		s.file.Unallocate(runs)
 	}
 	return err
 }

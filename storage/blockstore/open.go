@@ -17,10 +17,10 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/vfs"
 )
 
-// Open opens the store in dir, and makes one there when dir does not exist or is empty. It refuses a directory of
-// another cluster or chunkserver (*ForeignError) or of a newer format (*VersionError). It also refuses one that is in
-// use (*LockedError) or damaged (*CorruptError). A refused directory is not touched. Open reads the whole index once.
-// fs holds all files but the index, which is in Options.IndexFS under dir/index.
+// Open opens the store in dir, or creates one if dir is missing or empty. It rejects a directory that belongs to
+// another cluster or chunkserver (*ForeignError), has an unsupported format (*VersionError), is in use (*LockedError)
+// or is damaged (*CorruptError), and does not modify it. Open reads the whole index once. All files are in fs, except
+// for the index, which is under dir/index in Options.IndexFS.
 func Open(fs vfs.FS, dir string, id Identity, opts Options) (*Store, error) {
 	if err := opts.Validate(); err != nil {
 		return nil, err
@@ -46,7 +46,7 @@ func Open(fs vfs.FS, dir string, id Identity, opts Options) (*Store, error) {
 	return s, nil
 }
 
-// setDefaults fills the fields whose zero value has a meaning.
+// setDefaults replaces zero values with the defaults.
 func setDefaults(o *Options) {
 	d := DefaultOptions()
 	o.GrowStep = cmp.Or(o.GrowStep, d.GrowStep)
@@ -75,7 +75,7 @@ func newStore(fs vfs.FS, dir string, opts Options, lock io.Closer) *Store {
 	return s
 }
 
-// open makes or opens the files; the lock is held.
+// open creates or opens the files. The directory must be locked.
 func (s *Store) open(fs vfs.FS, dir string, id Identity) error {
 	// The last holder of the lock may have changed the header since it was read without the lock.
 	i, ok, err := disk.ReadHeader(fs, dir, id)
@@ -89,12 +89,12 @@ func (s *Store) open(fs vfs.FS, dir string, id Identity) error {
 	} else if err := s.openFiles(dir, i.Store); err != nil {
 		return err
 	}
-	s.file.FindLongest()
+	s.file.ProbeMaxSize()
 	l := loader{s: s, live: make(map[uint64]*found)}
 	return l.load()
 }
 
-// format makes the files of an empty store. After a crash within, it starts over.
+// format creates the files of an empty store. If a crash interrupts it, the next Open starts over.
 func (s *Store) format(fs vfs.FS, dir string, id Identity) (disk.Header, error) {
 	i := disk.Header{Owner: id, State: disk.StateFormatting}
 	if _, err := io.ReadFull(s.opts.Random, i.Store[:]); err != nil {
@@ -115,7 +115,7 @@ func (s *Store) format(fs vfs.FS, dir string, id Identity) (disk.Header, error) 
 	}
 	s.index = x
 	b := x.DB.NewBatch()
-	defer b.Close() //nolint:errcheck // it has no error to tell
+	defer b.Close() //nolint:errcheck // Close cannot fail here
 	if err := b.Set(extent.StoreKey(), append([]byte{extent.StoreRecordVersion}, i.Store[:]...), nil); err != nil {
 		return i, &IOError{Op: "index", Err: err}
 	}
@@ -151,7 +151,7 @@ func (s *Store) openFiles(dir string, store [16]byte) error {
 	case v[0] != extent.StoreRecordVersion:
 		return &VersionError{What: "index", Have: uint32(v[0]), Knows: extent.StoreRecordVersion}
 	case len(v) != extent.StoreRecordLen || [16]byte(v[1:]) != store:
-		return &CorruptError{What: "index: it is of another store"}
+		return &CorruptError{What: "index: belongs to another store"}
 	}
 	return nil
 }

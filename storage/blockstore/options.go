@@ -11,35 +11,34 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
-// Options configure a Store. DefaultOptions gives the values for production. Each field says the meaning of its zero
-// value.
+// Options configures a Store. DefaultOptions returns the production values. Each field documents its zero value.
 type Options struct {
-	// Capacity is the most that the data file may grow to, in bytes. 0: as far as the file system has space. It is never more than
-	// the file system lets a file hold.
+	// Capacity is the maximum size of the data file, in bytes. It is capped at the file system's maximum file size. 0:
+	// limited only by the file system's free space.
 	Capacity int64
-	// Reserve is the free space, in bytes, that writes leave alone: it is kept for the index, the raft log and the
-	// blocks that checkpoints need to give space back. 0: no reserve.
+	// Reserve is the free space that writes may not use, in bytes. It is kept for the index, the raft log, and the
+	// blocks that checkpoints need in order to free space. 0: no reserve.
 	Reserve int64
-	// GrowStep is by how much the data file grows at a time, in bytes. 0: the default.
+	// GrowStep is the increment by which the data file grows, in bytes. 0: the default.
 	GrowStep int64
 	// CacheSize bounds the clean leaves kept in memory, in bytes. 0: the default.
 	CacheSize int64
 	// IndexCacheSize bounds Pebble's block cache, in bytes. 0: the default.
 	IndexCacheSize int64
-	// DeferBelow is the length, in bytes, below which a write stays in memory until the next checkpoint. The checkpoint
-	// brings all such writes to the data file at once. 0: the default. Negative: none does.
+	// DeferBelow is the size in bytes below which a write stays in memory until the next checkpoint, which writes all
+	// such writes to the data file together. 0: the default. Negative: no write is deferred.
 	DeferBelow int
-	// DeferredBytes is the memory of such writes at which a checkpoint is asked for (Store.Pressure), in bytes. At twice
-	// that writes go to the data file at once. 0: the default.
+	// DeferredBytes is the memory use of deferred writes at which the store asks for a checkpoint (Store.Pressure), in
+	// bytes. At twice that, writes go to the data file immediately. 0: the default.
 	DeferredBytes int64
-	// FlushWriters is how many writes of a checkpoint, or of entries of the raft log, are under way at a time; with 1 the store has no
-	// goroutines but Pebble's. 0: the default.
+	// FlushWriters is the number of concurrent writes for a checkpoint or for raft log entries. With 1, the store
+	// starts no goroutines other than Pebble's. 0: the default.
 	FlushWriters int
 	// IndexFS is the file system of the index. nil: the operating system's.
 	IndexFS pebblevfs.FS
-	// Random gives the store's own identifier when it is created. nil: crypto/rand.
+	// Random is the source of a new store's identifier. nil: crypto/rand.
 	Random io.Reader
-	// Logger gets the few events of the store: growth, poisoning. nil: none.
+	// Logger receives the store's few log messages, such as poisoning. nil: no logging.
 	Logger *zap.Logger
 }
 
@@ -60,11 +59,11 @@ const (
 	// GrowStepMin and GrowStepMax bound GrowStep.
 	GrowStepMin = 1 << 20
 	GrowStepMax = 64 << 30
-	// StateMax is the most that a copyset's state may be, in bytes.
+	// StateMax is the maximum size of a copyset's state, in bytes.
 	StateMax = image.StateMax
 )
 
-// DefaultOptions returns the options that are meant for production.
+// DefaultOptions returns the options for production.
 func DefaultOptions() Options {
 	return Options{
 		Reserve: DefaultReserve, GrowStep: DefaultGrowStep, CacheSize: DefaultCacheSize,
@@ -72,13 +71,13 @@ func DefaultOptions() Options {
 	}
 }
 
-// Validate reports the first field that is out of its range.
+// Validate returns an error for the first field that is out of range.
 func (o *Options) Validate() error {
 	switch {
 	case o.Capacity < 0 || o.Capacity > 0 && o.Capacity < 2*layout.BlockSize:
-		return fmt.Errorf("blockstore: Options.Capacity is %d bytes, the least is %d", o.Capacity, 2*layout.BlockSize)
+		return fmt.Errorf("blockstore: Options.Capacity is %d bytes, the minimum is %d", o.Capacity, 2*layout.BlockSize)
 	case o.Reserve < 0 || o.Capacity > 0 && o.Reserve >= o.Capacity:
-		return fmt.Errorf("blockstore: Options.Reserve is %d bytes, Options.Capacity %d", o.Reserve, o.Capacity)
+		return fmt.Errorf("blockstore: Options.Reserve %d is negative or not below Options.Capacity %d", o.Reserve, o.Capacity)
 	case o.GrowStep != 0 && (o.GrowStep < GrowStepMin || o.GrowStep > GrowStepMax):
 		return fmt.Errorf("blockstore: Options.GrowStep %d is not in [%d, %d]", o.GrowStep, GrowStepMin, int64(GrowStepMax))
 	case o.DeferredBytes < 0:

@@ -81,7 +81,7 @@ func TestConcurrent(t *testing.T) {
 func collect(t *testing.T, c *Copyset, copies chan *Gathered, count *atomic.Int64, stop <-chan struct{}) {
 	for {
 		g := &Gathered{c: c, chunk: chunk0}
-		all, _, err := g.look(0)
+		all, _, err := g.scan(0)
 		if g.from = all; err == nil && len(all) > 0 {
 			err = g.copy()
 		}

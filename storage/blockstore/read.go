@@ -5,12 +5,12 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
-// fewBlocks is the number of blocks up to which a read needs no memory from the heap.
+// fewBlocks is the number of blocks up to which a read does not allocate.
 const fewBlocks = 9
 
-// Read fills dst with the bytes at off, both multiples of 512 bytes, each block verified; blocks that are not
-// allocated are zeroes. It appends the CRC32C of each block that lies wholly in the range to crcs and returns that. On
-// *ChecksumError, and any other error, dst holds nothing of use.
+// Read fills dst with the bytes at off, verifying each block. off and len(dst) must be multiples of 512 bytes.
+// Unallocated blocks read as zeroes. Read appends the CRC32C of each fully covered block to crcs and returns the
+// result. After any error, including *ChecksumError, the content of dst is undefined.
 func (c *Copyset) Read(ch layout.ChunkID, off uint32, dst []byte, crcs []uint32) ([]uint32, error) {
 	sp, err := extent.NewSpan(off, len(dst))
 	if err != nil {
@@ -38,7 +38,7 @@ func (c *Copyset) Read(ch layout.ChunkID, off uint32, dst []byte, crcs []uint32)
 	return appendCRCs(crcs, ents[from:from+n]), nil
 }
 
-// appendCRCs appends the checksums of the entries' blocks; a block that is not allocated has that of zeroes.
+// appendCRCs appends the checksums of the entries' blocks. An unallocated block has the checksum of zeroes.
 func appendCRCs(crcs []uint32, ents []extent.Entry) []uint32 {
 	for _, e := range ents {
 		if e.Addr == 0 {
@@ -49,8 +49,8 @@ func appendCRCs(crcs []uint32, ents []extent.Entry) []uint32 {
 	return crcs
 }
 
-// Allocated appends to runs which blocks of the range are allocated, as adjacent runs that alternate and cover the
-// range, and returns that. off and length are multiples of 512 bytes.
+// Allocated appends the allocation status of the range to runs, as alternating allocated and unallocated runs that
+// cover it, and returns the result. off and length must be multiples of 512 bytes.
 func (c *Copyset) Allocated(ch layout.ChunkID, off, length uint32, runs []layout.Run) ([]layout.Run, error) {
 	sp, err := extent.NewSpan(off, int(length))
 	if err != nil {

@@ -7,8 +7,8 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/extent"
 )
 
-// reclaim frees the blocks that no reader, image or hold needs any more. Of deleted content it frees one portion; more
-// says that the next call will find others.
+// reclaim frees the blocks that no reader or image needs any more. It frees one batch of deleted content; more reports
+// whether the next call will find another.
 func (s *Store) reclaim() (more bool) {
 	looked := false
 	s.freed.Run(func(f *content.Freed) {
@@ -26,12 +26,12 @@ func (s *Store) reclaim() (more bool) {
 	return more
 }
 
-// sweep frees a portion of deleted content. It returns false after the last.
+// sweep frees a batch of deleted content. It returns false after the last.
 func (s *Store) sweep(t *content.Trash) bool {
 	runs, more, err := t.Next()
 	s.file.Release(extent.JoinRuns(runs), true)
 	if err != nil {
-		s.opts.Logger.Error("blocks of deleted content stay in use until the next start", zap.Error(err))
+		s.opts.Logger.Error("cannot free the blocks of deleted content until the next restart", zap.Error(err))
 	}
 	if !more {
 		t.Close()

@@ -7,7 +7,7 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
-// The names of places in the data file, which the raft log keeps.
+// Locations in the data file, which the raft log stores.
 type (
 	// Addr is the number of a block in the data file.
 	Addr = extent.Addr
@@ -15,9 +15,9 @@ type (
 	Blocks = extent.Run
 )
 
-// StoreBlocks writes data, whole blocks, to freshly allocated ones, which belong to an entry of the raft log until
-// ReleaseBlocks; SyncBlocks makes them durable. On an error (ErrNoSpace, *IOError, *PoisonedError, ErrRange) nothing is
-// changed. data is borrowed.
+// StoreBlocks writes data, which must be whole blocks, to newly allocated blocks that belong to a raft log entry until
+// ReleaseBlocks. SyncBlocks makes them durable. After an error (ErrNoSpace, *IOError, *PoisonedError, ErrRange) nothing
+// has changed. data is borrowed.
 func (s *Store) StoreBlocks(data []byte) ([]Blocks, error) {
 	all, err := s.StoreSeveral([][]byte{data})
 	if err != nil {
@@ -26,8 +26,8 @@ func (s *Store) StoreBlocks(data []byte) ([]Blocks, error) {
 	return all[0], nil
 }
 
-// StoreSeveral is StoreBlocks for several entries, of which it writes some at a time (Options.FlushWriters). After an error none is
-// stored.
+// StoreSeveral is like StoreBlocks for several entries, which it writes concurrently (Options.FlushWriters). After an
+// error none is stored.
 func (s *Store) StoreSeveral(entries [][]byte) (all [][]Blocks, err error) {
 	if err := s.ready(); err != nil {
 		return nil, err
@@ -35,7 +35,7 @@ func (s *Store) StoreSeveral(entries [][]byte) (all [][]Blocks, err error) {
 	defer func() {
 		if err != nil {
 			for _, runs := range all {
-				s.file.TakeBack(runs)
+				s.file.Unallocate(runs)
 			}
 			all = nil
 		}
@@ -50,7 +50,7 @@ func (s *Store) StoreSeveral(entries [][]byte) (all [][]Blocks, err error) {
 		}
 		all = append(all, runs)
 	}
-	if err = s.file.SideBySide(len(entries), func(i int) error { return s.file.WriteRuns(all[i], entries[i]) }); err != nil {
+	if err = s.file.Parallel(len(entries), func(i int) error { return s.file.WriteRuns(all[i], entries[i]) }); err != nil {
 		return all, err
 	}
 	for _, runs := range all {
@@ -70,7 +70,7 @@ func (s *Store) SyncBlocks() error {
 	return nil
 }
 
-// LoadBlocks reads blocks of an entry of the raft log back. They are not verified: the log has the checksum.
+// LoadBlocks reads the blocks of a raft log entry. It does not verify them, because the log has the checksum.
 func (s *Store) LoadBlocks(runs []Blocks, data []byte) error {
 	for _, r := range runs {
 		n := int(r.N) * layout.BlockSize
@@ -85,22 +85,23 @@ func (s *Store) LoadBlocks(runs []Blocks, data []byte) error {
 	return nil
 }
 
-// HoldBlocks names the blocks that an entry in the raft log holds, after Open and before any other call. It panics when
-// blocks may have been given out: by a write, or by Usage, which finds out which of them have disk space. *CorruptError
-// when the blocks can not be the entry's: log and store do not belong together.
+// HoldBlocks declares the blocks that a raft log entry holds. It must be called after Open and before any other method.
+// It panics if blocks may already have been allocated by a write, or classified as holes by Usage. It returns
+// *CorruptError if the blocks cannot be the entry's, which means that the log and the store do not belong together.
 func (s *Store) HoldBlocks(runs []Blocks) error {
 	if !s.file.Hold(runs) {
-		return &CorruptError{What: "a log entry has blocks that are not in the data file, or are another entry's"}
+		return &CorruptError{What: "a log entry has blocks that are outside the data file or belong to another entry"}
 	}
 	return nil
 }
 
-// ReleaseBlocks tells that the entry of the raft log that held the blocks is gone, durably. Blocks that the content does
-// not have, and no checkpoint, reader or image holds, are free then.
+// ReleaseBlocks releases the blocks of a raft log entry whose removal is durable. Blocks that the content does not
+// reference, and that no checkpoint, reader or image holds, become free.
 func (s *Store) ReleaseBlocks(runs []Blocks) { s.file.Unlog(runs) }
 
-// Adopt is Write of whole blocks whose data is in the file already: StoreBlocks wrote it to runs, in order, and the log
-// entry still is there. Nothing is copied. When the blocks are not the log's alone, it is just Write. For the owner.
+// Adopt is like Write for whole blocks whose data is already in the file: StoreBlocks wrote it to runs, in order, and
+// the log entry still exists. Nothing is copied. If the log is not the blocks' only owner, Adopt falls back to Write.
+// Owner only.
 func (c *Copyset) Adopt(ch layout.ChunkID, off uint32, data []byte, crcs []uint32, runs []Blocks) error {
 	sp, err := extent.NewSpan(off, len(data))
 	if err != nil {

@@ -8,26 +8,27 @@ import (
 // VolumeSpace is the space of a volume, in bytes.
 type VolumeSpace = extentmap.VolumeSpace
 
-// Space divides the data file by use, in bytes. While no call changes the store,
+// Space breaks down the data file by use, in bytes. While the store is idle,
 //
 //	File = one block (the header) + Content and Versions of all Volumes + Incoming + Logged + Reclaimable + Spare + Holes
 type Space struct {
-	// File is the length of the data file. It has disk space behind it but for Holes.
+	// File is the length of the data file. All of it except Holes has disk space allocated.
 	File int64
 	// Volumes is the space of each volume that has any.
 	Volumes map[layout.VolumeID]VolumeSpace
-	// Incoming is the space of images that are not installed yet, and of gathered blocks that were not exchanged.
+	// Incoming is the space of images that are not installed yet, and of defragmentation copies that are not exchanged
+	// yet.
 	Incoming int64
 	// Logged is the space that only the raft log holds: large payloads of entries that were not applied, or were
 	// overwritten since.
 	Logged int64
 	// Reclaimable is the space of freed blocks that wait for a checkpoint, a reader or an image.
 	Reclaimable int64
-	// Spare and Holes are free. Index is the length of the index, which is not in File.
+	// Spare and Holes are free space. Index is the size of the index, which is not part of File.
 	Spare, Holes, Index int64
 }
 
-// Space returns the space of the data file, byte by byte; Usage is cheaper.
+// Space returns an exact breakdown of the data file. Usage is cheaper.
 func (s *Store) Space() Space {
 	n := s.file.Counts()
 	u := Space{
@@ -41,8 +42,8 @@ func (s *Store) Space() Space {
 	return u
 }
 
-// GiveBack gives disk space that the data file has to spare back to the file system: empty areas of 1 MiB, as long as the free blocks
-// are more than twice those in use. It returns how much that was, in bytes.
+// GiveBack returns the data file's surplus disk space to the file system. It deallocates empty 1 MiB areas as long as
+// there are more than twice as many free blocks as blocks in use, and returns the number of bytes deallocated.
 func (s *Store) GiveBack() int64 {
 	if s.ready() != nil {
 		return 0

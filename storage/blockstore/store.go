@@ -15,7 +15,7 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
-// Store is the data of one disk. Its methods may be called from any goroutine.
+// Store is the block store of one disk. It is safe for concurrent use.
 type Store struct {
 	opts   Options
 	lock   io.Closer
@@ -23,22 +23,22 @@ type Store struct {
 	index  *disk.Index
 	poison *disk.Poison
 	freed  content.FreeQueue // freed blocks that wait for readers and images
-	bin    content.TrashBin  // deleted content whose blocks are to be found
+	bin    content.TrashBin  // deleted content whose blocks have yet to be found
 	cache  *content.Cache
-	// incoming counts the blocks of installers and of gathered stretches.
+	// incoming counts the blocks of installers and of defragmentation copies.
 	incoming atomic.Int64
-	// pressure has a token when deferred writes want a checkpoint.
+	// pressure is signaled when deferred writes need a checkpoint.
 	pressure chan struct{}
 	buffers  sync.Pool // of *[BlockSize]byte
-	entries  sync.Pool // of *[]entry
+	entries  sync.Pool // of *[]extent.Entry
 
-	// commitMu lets one checkpoint, creation, removal or end of an installation at a time change the index.
+	// commitMu serializes the index changes of checkpoints, creations, removals and installations.
 	commitMu sync.Mutex
 
 	mu struct {
 		sync.RWMutex
 		copysets map[layout.CopysetID]*Copyset
-		// incarnation is the last one that was given out.
+		// incarnation is the last one that was assigned.
 		incarnation uint64
 	}
 	closed atomic.Bool
@@ -46,39 +46,39 @@ type Store struct {
 
 // Usage is the space of a disk, in bytes.
 type Usage struct {
-	// Capacity is the most that the store can hold. With Options.Capacity 0 it follows the file system's free space, up
-	// to the largest file.
+	// Capacity is the most that the store can hold. If Options.Capacity is 0, it follows the file system's free space,
+	// up to the maximum file size.
 	Capacity int64
-	// Used is the space of the blocks that the copysets' content and its versions occupy, or that images bring, and of the header.
+	// Used is the space taken by the copysets' content and versions, incoming images and the header.
 	Used int64
-	// Free is the space that can still be allocated, the reserve included: Capacity less Used and PendingFree.
+	// Free is the space that can still be allocated, including the reserve: Capacity minus Used and PendingFree.
 	Free int64
 	// PendingFree is the space of freed blocks that wait for a checkpoint, a reader, an image or the raft log. Blocks
 	// that the log holds for entries that were not applied count too.
 	PendingFree int64
-	// Reserve is the part of Free that writes leave alone.
+	// Reserve is the part of Free that writes may not use.
 	Reserve int64
 	// Overlay is the memory of the changes that are not durable yet; a checkpoint releases it.
 	Overlay int64
-	// Deferred is the memory of the writes that the next checkpoints bring to the data file.
+	// Deferred is the memory of the writes that the next checkpoints will write to the data file.
 	Deferred int64
-	// Cache is the memory of the extent maps that are at hand, the overlay's included.
+	// Cache is the memory of all extent maps in memory, including the overlay.
 	Cache int64
-	// Trash tells that blocks of deleted content are still to be found. Each call of Store.Usage finds some.
+	// Trash reports whether blocks of deleted content have yet to be found. Each call of Store.Usage finds some.
 	Trash bool
 }
 
-// Err returns *PoisonedError when the store is poisoned, or nil. A poisoned store only reads.
+// Err returns *PoisonedError if the store is poisoned, and otherwise nil. A poisoned store is read-only.
 func (s *Store) Err() error { return s.poison.Err() }
 
-// Poisoned is closed when the store is poisoned.
+// Poisoned returns a channel that is closed when the store is poisoned.
 func (s *Store) Poisoned() <-chan struct{} { return s.poison.Done() }
 
-// Pressure receives a value when the writes that are only in memory have reached Options.DeferredBytes: a checkpoint is
-// wanted soon. It never blocks the store.
+// Pressure returns a channel that receives a value when the deferred writes reach Options.DeferredBytes and a
+// checkpoint should follow soon. The store never blocks on it.
 func (s *Store) Pressure() <-chan struct{} { return s.pressure }
 
-// Copysets returns the copysets in the store, by number.
+// Copysets returns the copysets in the store, in ascending order.
 func (s *Store) Copysets() []layout.CopysetID {
 	s.mu.RLock()
 	ids := make([]layout.CopysetID, 0, len(s.mu.copysets))
@@ -100,7 +100,7 @@ func (s *Store) Copyset(id layout.CopysetID) (*Copyset, error) {
 	return nil, fmt.Errorf("%w: %d", ErrNotFound, id)
 }
 
-// all returns the contents of the copysets in no order.
+// all returns the contents of the copysets in no particular order.
 func (s *Store) all() []*content.Content {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
@@ -111,7 +111,7 @@ func (s *Store) all() []*content.Content {
 	return all
 }
 
-// ready returns why the store can not be changed, or nil.
+// ready returns an error if the store cannot be modified.
 func (s *Store) ready() error {
 	if s.closed.Load() {
 		return ErrClosed
@@ -119,7 +119,7 @@ func (s *Store) ready() error {
 	return s.poison.Err()
 }
 
-// newIncarnation gives out the number of a new life of a copyset's content.
+// newIncarnation returns an unused incarnation number.
 func (s *Store) newIncarnation() uint64 {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -127,8 +127,8 @@ func (s *Store) newIncarnation() uint64 {
 	return s.mu.incarnation
 }
 
-// Create makes an empty copyset, durably: when it returns, it is there after a crash. ErrExists when it is there. A
-// failure poisons the store, unless the index had no room before (ErrNoSpace).
+// Create durably creates an empty copyset. It returns ErrExists if the copyset exists. A failure poisons the store,
+// unless the index is out of space (ErrNoSpace).
 func (s *Store) Create(id layout.CopysetID) (*Copyset, error) {
 	s.commitMu.Lock()
 	defer s.commitMu.Unlock()
@@ -148,10 +148,10 @@ func (s *Store) Create(id layout.CopysetID) (*Copyset, error) {
 	return s.add(id, r, s.cache.NewMap()), nil
 }
 
-// setRecord makes r the state of a copyset in the index, durably. See disk.Index.Change for the errors.
+// setRecord durably stores r as the copyset's record in the index. See disk.Index.Change for the errors.
 func (s *Store) setRecord(id layout.CopysetID, r extent.Record) error {
 	b := s.index.DB.NewBatch()
-	defer b.Close() //nolint:errcheck // it has no error to tell
+	defer b.Close() //nolint:errcheck // Close cannot fail here
 	key := extent.AppendCopysetKey(nil, id)
 	if err := b.Set(key, r.AppendTo(nil), nil); err != nil {
 		return &IOError{Op: "index", Err: err}
@@ -159,7 +159,7 @@ func (s *Store) setRecord(id layout.CopysetID, r extent.Record) error {
 	return s.index.Change(key, b)
 }
 
-// add adds a copyset that the index has, in the state r. m knows its leaves and versions.
+// add registers a copyset that is in the index, with the state r and the extent map m.
 func (s *Store) add(id layout.CopysetID, r extent.Record, m extentmap.Map) *Copyset {
 	shared := content.Parts{File: s.file, Index: s.index, Freed: &s.freed, Bin: &s.bin, Cache: s.cache}
 	c := &Copyset{s, content.New(shared, id, r, m)}
@@ -169,8 +169,9 @@ func (s *Store) add(id layout.CopysetID, r extent.Record, m extentmap.Map) *Copy
 	return c
 }
 
-// Remove removes a copyset with all its data, durably. The owner must have stopped; readers get ErrRemoved. Images stay
-// readable, and keep the blocks, until they are closed. A failure poisons the store, unless the index has no room (ErrNoSpace).
+// Remove durably removes a copyset and all its data. The owner must have stopped; readers get ErrRemoved. Open images
+// stay readable and keep their blocks until they are closed. A failure poisons the store, unless the index is out of
+// space (ErrNoSpace).
 func (s *Store) Remove(id layout.CopysetID) error {
 	s.commitMu.Lock()
 	defer s.commitMu.Unlock()
@@ -186,7 +187,7 @@ func (s *Store) Remove(id layout.CopysetID) error {
 		return err
 	}
 	b := s.index.DB.NewBatch()
-	defer b.Close() //nolint:errcheck // it has no error to tell
+	defer b.Close() //nolint:errcheck // Close cannot fail here
 	if err := b.Delete(extent.AppendCopysetKey(nil, id), nil); err != nil {
 		old.Close()
 		return &IOError{Op: "index", Err: err}
@@ -204,12 +205,12 @@ func (s *Store) Remove(id layout.CopysetID) error {
 	return nil
 }
 
-// forgetLeaves deletes the leaves and versions of an incarnation that no copyset has, in memory neither: a reader would
-// take missing leaves for holes. It returns false when they are not deleted; the store is poisoned then. The deletion
-// is not durable: after a crash Open repeats it.
+// forgetLeaves deletes the leaves and versions of an incarnation. No copyset may still use it, even in memory, because
+// a reader would mistake missing leaves for holes. If the deletion fails, the store is poisoned and it returns false.
+// The deletion is not durable: after a crash, Open redoes it.
 func (s *Store) forgetLeaves(incarnation uint64) bool {
 	b := s.index.DB.NewBatch()
-	defer b.Close() //nolint:errcheck // it has no error to tell
+	defer b.Close() //nolint:errcheck // Close cannot fail here
 	if err := disk.DeleteIncarnation(b, incarnation); err != nil {
 		_ = s.poison.Set(err)
 		return false
@@ -231,8 +232,8 @@ func (s *Store) Usage() Usage {
 	return u
 }
 
-// Close ends all use of the store. Changes that no checkpoint has made durable are lost, as in a crash. Open images are
-// closed. No other call may be in progress.
+// Close closes the store and all open images. Changes that no checkpoint has made durable are lost, as in a crash. No
+// other call may be in progress.
 func (s *Store) Close() error {
 	s.commitMu.Lock()
 	defer s.commitMu.Unlock()
@@ -253,7 +254,7 @@ func (s *Store) closeFiles() error {
 	return errors.Join(err, s.file.Close(), s.lock.Close())
 }
 
-// fullBlock returns a buffer of one block, to be given back with putBlock.
+// fullBlock returns a buffer of one block, to be returned with putBlock.
 func (s *Store) fullBlock() *[layout.BlockSize]byte { return s.buffers.Get().(*[layout.BlockSize]byte) }
 
 func (s *Store) putBlock(b *[layout.BlockSize]byte) { s.buffers.Put(b) }

@@ -12,11 +12,12 @@ import (
 // StoredChunk is a chunk in which a volume or one of its versions has blocks. Inherited blocks do not count.
 type StoredChunk struct {
 	Index uint32
-	// End is the offset after the last block of the present content, in bytes; 0 if only versions have blocks.
+	// End is the byte offset after the last block of the current content, or 0 if only versions have blocks.
 	End uint32
 }
 
-// Chunks lists the stored chunks of a volume, in one step from the chunk first on. next is the chunk to continue with, or NoChunk.
+// Chunks lists the stored chunks of a volume, for one step that starts at chunk first. next is the chunk at which to
+// continue, or NoChunk.
 func (h History) Chunks(first layout.ChunkID) (chunks []StoredChunk, next uint32, err error) {
 	err = h.c.content.ReadMaps(func(m content.Moment) func() error {
 		live, w := m.Live(first.Volume), m.Walk(first)

@@ -11,7 +11,7 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
-// lookedMax is at how many leaves one VerifyVersions looks, most of which are the content's.
+// lookedMax bounds the leaves that one VerifyVersions visits, most of which belong to the current content.
 const lookedMax = 4096
 
 // verifyMax is the most that one Verify reads, in bytes.
@@ -19,17 +19,17 @@ const verifyMax = disk.ScanMax * layout.BlockSize
 
 // Verified is the result of Verify.
 type Verified struct {
-	// Next is the block of the chunk to go on with; 0 when nothing is left of it.
+	// Next is the block at which to continue, or 0 at the end of the chunk.
 	Next uint32
 	// Blocks is how many blocks were read.
 	Blocks int
-	// Damaged are those of them that do not fit their checksums, or can not be read.
+	// Damaged lists the blocks that fail their checksum or cannot be read.
 	Damaged []*ChecksumError
 }
 
-// Verify reads the allocated blocks of a chunk from block first on, at most verifyMax bytes of them, and compares them
-// with their checksums. It reads the disk, not the page cache, in the order of the file, and changes neither that cache
-// nor the one of extent maps. Damage is no error. A chunk that is not there (any more) has no blocks.
+// Verify reads up to 1 MiB of a chunk's allocated blocks, starting at block first, and compares them with their
+// checksums. It reads from the disk in file order, and affects neither the page cache nor the cache of extent maps.
+// Damage is reported in the result, not as an error. A chunk that does not exist has no blocks.
 func (c *Copyset) Verify(id layout.ChunkID, first uint32) (Verified, error) {
 	var v Verified
 	var pins content.Pins
@@ -59,15 +59,15 @@ func (c *Copyset) Verify(id layout.ChunkID, first uint32) (Verified, error) {
 	return v, nil
 }
 
-// VersionLeaf names 64 blocks of a chunk as versions of its volume have them. The zero VersionLeaf is before all others.
+// VersionLeaf identifies 64 blocks of a chunk in a version of its volume. The zero value sorts before all others.
 type VersionLeaf = extent.LeafID
 
-// VersionLeafOf returns the leaf in which VerifyVersions met a damaged block.
+// VersionLeafOf returns the leaf in which VerifyVersions found a damaged block.
 func VersionLeafOf(e *ChecksumError) VersionLeaf {
 	return VersionLeaf{Chunk: e.Chunk, Index: e.Block / extent.LeafBlocks, Version: e.Version}
 }
 
-// holder returns the name under which a live version has a leaf. ok is false for a leaf of the present content, one that
+// holder returns the ID under which a live version has a leaf. ok is false for a leaf of the current content, one that
 // only dropped versions have, and one without blocks of its own.
 func holder(live extent.Versions, k extent.Link) (id VersionLeaf, ok bool) {
 	if id = k.ID; id.Version != 0 && !live.Has(id.Version) {
@@ -76,9 +76,9 @@ func holder(live extent.Versions, k extent.Link) (id VersionLeaf, ok bool) {
 	return id, id.Version > k.Leaf.Born && k.Leaf.Own() != 0
 }
 
-// VerifyVersions is Verify of the blocks that only versions have, of all volumes, from a leaf on. next is the leaf to
-// go on with, the zero one when nothing is left; Verified.Next has no meaning. Changes after the last checkpoint, and
-// the leaves of dropped versions, are left to the next time.
+// VerifyVersions is like Verify for the blocks that only versions reference, in all volumes, starting at leaf from.
+// next is the leaf at which to continue, or the zero value at the end; Verified.Next is unused. Changes since the last
+// checkpoint and the leaves of dropped versions are left for a later pass.
 func (c *Copyset) VerifyVersions(from VersionLeaf) (v Verified, next VersionLeaf, err error) {
 	volumes, inc, slot, err := c.content.PinVersions(from.Chunk.Volume)
 	if err != nil {

@@ -12,13 +12,13 @@ import (
 )
 
 const (
-	// VersionsMax is the most versions that a volume may have in a copyset.
+	// VersionsMax is the maximum number of versions of a volume in a copyset.
 	VersionsMax = extent.VersionsMax
-	// SweepLeaves is the number of leaves for one step of History.Sweep that keeps the owner for a few milliseconds.
+	// SweepLeaves is a step size for History.Sweep that occupies the owner for a few milliseconds.
 	SweepLeaves = 1024
 )
 
-// History has the versions of a copyset's volumes.
+// History manages the versions of a copyset's volumes.
 type History struct {
 	c *Copyset
 }
@@ -26,9 +26,10 @@ type History struct {
 // History returns the versions of the copyset.
 func (c *Copyset) History() History { return History{c} }
 
-// Take makes the volume's present content in this copyset its version n. n is above all earlier versions, dropped ones
-// too (ErrRange). The cost does not depend on the volume's size: the version shares the blocks of the content, and later
-// writes go elsewhere anyway. The version is durable with the next checkpoint. For the owner.
+// Take records the volume's current content in this copyset as version n. It returns ErrRange unless n is greater than
+// all earlier versions, including dropped ones. The cost does not depend on the volume's size: the version shares the
+// content's blocks, and later writes go to new blocks anyway. The version becomes durable with the next checkpoint.
+// Owner only.
 func (h History) Take(v layout.VolumeID, n uint64) error {
 	if err := h.makeRoom(v); err != nil {
 		return err
@@ -36,7 +37,7 @@ func (h History) Take(v layout.VolumeID, n uint64) error {
 	return h.c.content.TakeVersion(v, n)
 }
 
-// makeRoom sweeps dropped versions until the volume can have another one, or has no dropped ones.
+// makeRoom sweeps dropped versions until the volume can take another version or has no dropped ones left.
 func (h History) makeRoom(v layout.VolumeID) error {
 	for {
 		if live, all := h.c.content.Versions(v); len(live.Numbers) == len(all.Numbers) || len(all.Numbers) < VersionsMax {
@@ -57,19 +58,20 @@ func (h History) Of(v layout.VolumeID) []uint64 {
 // Kept describes the versions of a volume.
 type Kept = content.Kept
 
-// Kept returns the volumes that have versions or a base; nil if there is none.
+// Kept returns the volumes that have versions or a base, or nil if there are none.
 func (h History) Kept() map[layout.VolumeID]Kept { return h.c.content.Kept() }
 
-// Drop ends a version of the volume at once, and leaves its blocks to Sweep. ErrNoVersion when it is not there. The
-// store does not keep that a version is dropped. After Open or an image a version that was not swept is there again,
-// with any content, and the owner has to drop it again. The owner drops no version that is a base. For the owner.
+// Drop immediately drops a version of the volume, and leaves its blocks to Sweep. It returns ErrNoVersion if the
+// version does not exist. The drop is not persisted: after Open or an installed image, a version that was not
+// completely swept reappears with undefined content, and the owner must drop it again. The owner must not drop a
+// version that is a base. Owner only.
 func (h History) Drop(v layout.VolumeID, n uint64) error { return h.c.content.DropVersion(v, n) }
 
 // Unswept returns the volumes that have dropped versions, ascending.
 func (h History) Unswept() []layout.VolumeID { return h.c.content.Unswept() }
 
-// Sweep does one step of the deletion of a volume's dropped versions, in which it looks at about so many leaves. It
-// frees the blocks that neither the content nor another version has. For the owner.
+// Sweep performs one step of deleting a volume's dropped versions, visiting about the given number of leaves. It frees
+// the blocks that neither the current content nor another version references. Owner only.
 func (h History) Sweep(v layout.VolumeID, leaves int) error {
 	if err := h.c.s.ready(); err != nil {
 		return err
@@ -77,7 +79,8 @@ func (h History) Sweep(v layout.VolumeID, leaves int) error {
 	return h.c.content.SweepVersions(v, leaves)
 }
 
-// Read is Copyset.Read of a version of the chunk's volume; ErrNoVersion when it is not there, or was dropped meanwhile.
+// Read is like Copyset.Read for version n of the chunk's volume. It returns ErrNoVersion if the version does not exist
+// or is dropped concurrently.
 func (h History) Read(n uint64, ch layout.ChunkID, off uint32, dst []byte, crcs []uint32) ([]uint32, error) {
 	sp, err := extent.NewSpan(off, len(dst))
 	if err != nil {
@@ -99,8 +102,9 @@ func (h History) Read(n uint64, ch layout.ChunkID, off uint32, dst []byte, crcs 
 	return appendCRCs(crcs, ents[from:from+whole]), nil
 }
 
-// Repair is Copyset.Repair of a block as version n has it. It writes the right bytes in place, for all owners of the
-// block; Move then takes it off a sector that may stay bad. ErrNoVersion when the version is gone. Any goroutine may call it.
+// Repair is like Copyset.Repair for a block of version n. It writes the correct bytes in place, for all owners of the
+// block; Move can then take the block off a sector that may stay bad. It returns ErrNoVersion if the version no longer
+// exists. Any goroutine may call it.
 func (h History) Repair(n uint64, ch layout.ChunkID, off uint32, data []byte) error {
 	if off%layout.BlockSize != 0 || len(data) != layout.BlockSize {
 		return fmt.Errorf("%w: %d bytes at %d", ErrRange, len(data), off)

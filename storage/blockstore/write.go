@@ -8,15 +8,18 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
-// fewRuns is the number of runs up to which a write needs no memory from the heap.
+// fewRuns is the number of runs up to which a write does not allocate.
 const fewRuns = 4
 
-// Write writes data at off, both multiples of 512 bytes. crcs holds the CRC32C of each block that lies wholly in the
-// range, in order, and is trusted: it was verified where the data came from the network. nil crcs are computed here. A
-// block that is only partly in the range is read, verified (*ChecksumError), merged and gets a new checksum. Readers
-// see all or nothing of it. A small write (Options.DeferBelow) goes to memory and to the file at the next checkpoint;
-// so only larger writes meet a file that can not be written. On any error (ErrNoSpace, *IOError, *PoisonedError,
-// ErrRange) nothing is changed. data is borrowed until Write returns. For the owner.
+// Write writes data at off. off and len(data) must be multiples of 512 bytes. Readers see either all of the write or
+// none of it. data is borrowed until Write returns. Owner only.
+//
+// crcs holds the CRC32C of each fully covered block, in order. They are trusted, because they were verified when the
+// data arrived from the network. If crcs is nil, Write computes them. A partly covered block is read, verified
+// (*ChecksumError) and merged, and gets a new checksum.
+//
+// A small write (Options.DeferBelow) stays in memory until the next checkpoint, so only larger writes can fail because
+// the file is not writable. After any error (ErrNoSpace, *IOError, *PoisonedError, ErrRange) nothing has changed.
 func (c *Copyset) Write(ch layout.ChunkID, off uint32, data []byte, crcs []uint32) error {
 	sp, err := extent.NewSpan(off, len(data))
 	if err != nil {
@@ -39,11 +42,11 @@ func (c *Copyset) Write(ch layout.ChunkID, off uint32, data []byte, crcs []uint3
 	if err != nil {
 		return err
 	}
-	late := len(data) < c.s.opts.DeferBelow && c.s.defers()
-	if late {
+	deferred := len(data) < c.s.opts.DeferBelow && c.s.canDefer()
+	if deferred {
 		c.deferSpan(sp, runs, data, &e)
 	} else if err := c.s.file.WriteSpan(sp, runs, data, &e); err != nil {
-		c.s.file.TakeBack(runs)
+		c.s.file.Unallocate(runs)
 		return err
 	}
 	var fewE [fewBlocks]extent.Entry
@@ -62,15 +65,16 @@ func (c *Copyset) Write(ch layout.ChunkID, off uint32, data []byte, crcs []uint3
 			ents = append(ents, extent.Entry{Addr: r.Start + extent.Addr(k), CRC: sp.CRC(i, data, crcs, &e)})
 		}
 	}
-	if err := c.content.Remap(ch, sp.First, sp.N, ents, late); err != nil {
-		c.s.file.TakeBack(runs)
+	if err := c.content.Remap(ch, sp.First, sp.N, ents, deferred); err != nil {
+		c.s.file.Unallocate(runs)
 		return err
 	}
 	return nil
 }
 
-// defers reports whether there is room for another deferred write, and asks for a checkpoint when there is little.
-func (s *Store) defers() bool {
+// canDefer reports whether another write may be deferred, and asks for a checkpoint when deferred writes use too much
+// memory.
+func (s *Store) canDefer() bool {
 	have := s.file.Deferred()
 	if have >= s.opts.DeferredBytes {
 		select {
@@ -93,7 +97,7 @@ func (c *Copyset) deferSpan(sp extent.Span, runs []extent.Run, data []byte, e *e
 	}
 }
 
-// allocate takes n blocks. If there are too few, it first reclaims freed blocks.
+// allocate allocates n blocks. If there are too few, it reclaims freed blocks and retries.
 func (s *Store) allocate(n uint32, runs []extent.Run) ([]extent.Run, error) {
 	out, err := s.file.Allocate(n, runs)
 	if errors.Is(err, ErrNoSpace) {
@@ -103,7 +107,7 @@ func (s *Store) allocate(n uint32, runs []extent.Run) ([]extent.Run, error) {
 	return out, err
 }
 
-// putEdges gives the buffers of e back.
+// putEdges returns the buffers of e to the pool.
 func (s *Store) putEdges(e *extent.Edges) {
 	if e.Head != nil {
 		s.putBlock(e.Head)
@@ -113,8 +117,8 @@ func (s *Store) putEdges(e *extent.Edges) {
 	}
 }
 
-// merge fills e with the partial blocks at the ends of the span. It reads and verifies their present bytes, and
-// replaces the part in the range by data.
+// merge fills e with the partial blocks at the ends of the span. It reads and verifies their current bytes, and
+// replaces the covered part with data.
 func (c *Copyset) merge(ch layout.ChunkID, sp extent.Span, data []byte, e *extent.Edges) (err error) {
 	if !sp.Whole(0) {
 		e.Head, e.HeadCRC, err = c.mergeBlock(ch, sp, 0, data)
@@ -145,9 +149,9 @@ func (c *Copyset) mergeBlock(ch layout.ChunkID, sp extent.Span, i uint32, data [
 	return b, extent.Checksum(b[:]), nil
 }
 
-// Repair replaces a damaged block by data, the same block from a peer. If data does not fit the block's checksum, it
-// changes nothing and returns *ChecksumError. A block that is not allocated stays so. off is a multiple of the block
-// size. For the owner.
+// Repair replaces a damaged block with data, the same block from a peer. If data does not match the block's checksum,
+// it changes nothing and returns *ChecksumError. An unallocated block stays unallocated. off must be a multiple of the
+// block size. Owner only.
 func (c *Copyset) Repair(ch layout.ChunkID, off uint32, data []byte) error {
 	if off%layout.BlockSize != 0 || len(data) != layout.BlockSize {
 		return fmt.Errorf("%w: %d bytes at %d", ErrRange, len(data), off)
@@ -170,13 +174,14 @@ func (c *Copyset) Repair(ch layout.ChunkID, off uint32, data []byte) error {
 	if err != nil {
 		return err
 	}
-	// The raft log or an image may have the damaged block too, so it gets the right bytes. If the disk refuses, they go
-	// without.
+	// The raft log or an image may also reference the damaged block, so repair it in place too. If that write fails,
+	// they keep the damaged block.
 	inPlace := c.s.file.Write(ent[0].Addr, data)
 	if !inherited {
 		return c.Write(ch, off, data, []uint32{crc})
 	}
-	// A copy of its own would make this replica differ from the others. On a full disk the block stays where it is.
+	// Giving the volume its own copy would make this replica differ from the others. On a full disk the block stays
+	// where it is.
 	if err := c.History().move(0, ch, block, ent[0].Addr, data); err != nil && inPlace != nil {
 		return err
 	}

@@ -12,23 +12,22 @@ import (
 // bufferKept is the largest write buffer that is kept for the next Append, in bytes.
 const bufferKept = 8 << 20
 
-// step is one Update as the log will write it.
+// step is one Update in the form in which the log writes it.
 type step struct {
 	g *Group
-	// state is the group's state behind the step.
+	// state is the group's state after the step.
 	state groupState
 	// entries are appended.
 	entries []*raftpb.Entry
-	// refs has the place of the tail of each entry that was sideloaded; it is nil when none was.
+	// refs has the location of each sideloaded entry's tail. It is nil if no entry was sideloaded.
 	refs []*codec.Tail
-	// The records that are written besides the entries, in the order of the fields but with the entries before
-	// the last one.
+	// The records to write besides the entries. The order on disk is remove, reset, entries, save.
 	remove, reset, save bool
 }
 
 // stage is the state of a group after the steps planned so far.
 type stage struct {
-	round   uint64 // Log.round of the Append that it belongs to
+	round   uint64 // Log.round of the Append it belongs to
 	state   groupState
 	last    uint64
 	removed bool
@@ -36,20 +35,22 @@ type stage struct {
 	intact uint64
 }
 
-// plan is the sum of the steps.
+// plan summarizes the steps of one Append.
 type plan struct {
 	size    int // of the batch in bytes
 	sync    bool
-	reserve bool // it has no entries and may use the last spare
+	reserve bool // the batch has no entries, so it may use the last spare
 	entries uint64
-	// unsynced is the error that kept sideloaded payloads from being durable.
+	// unsynced is the error that prevented sideloaded payloads from becoming durable.
 	unsynced error
 }
 
-// Append writes all updates as one batch: one write for each MiB, and one sync. If any of the updates needed it (see Update.MustSync), all
-// of them are durable after nil, and so are all earlier writes. After a crash a batch that was not answered is there as a whole or not at
-// all. *UpdateError and *NoSpaceError mean that nothing happened and the log still works; ErrClosed that it is closed; any other error is a
-// *FailedError.
+// Append writes all updates as one batch, with one write per MiB and one sync. If any update requires a sync (see
+// Update.MustSync), then after a nil return all updates and all earlier writes are durable. After a crash, an
+// unacknowledged batch is either complete or absent.
+//
+// *UpdateError and *NoSpaceError mean that nothing was written and the log is still usable. ErrClosed means that the
+// log is closed. Any other error is a *FailedError.
 func (l *Log) Append(updates []Update) error {
 	l.w.Lock()
 	defer l.w.Unlock()
@@ -74,7 +75,7 @@ func (l *Log) Append(updates []Update) error {
 	if p.unsynced != nil {
 		return l.fail("sync sideloaded entries", p.unsynced)
 	}
-	if err := l.room(int64(p.size), p.reserve); err != nil {
+	if err := l.ensureSpace(int64(p.size), p.reserve); err != nil {
 		return err
 	}
 	l.begin()
@@ -91,7 +92,7 @@ func (l *Log) Append(updates []Update) error {
 	return nil
 }
 
-// forgetSteps drops the references of the steps, and a buffer that is too large to keep.
+// forgetSteps drops the references held by the steps, and the write buffer if it is too large to keep.
 func (l *Log) forgetSteps() {
 	clear(l.steps)
 	l.steps = l.steps[:0]
@@ -152,7 +153,7 @@ func (l *Log) planOne(u *Update, p *plan) error {
 		next := codec.HardState{Term: hs.GetTerm(), Vote: hs.GetVote(), Commit: hs.GetCommit()}
 		old := st.state.hs
 		p.sync = p.sync || next.Term != old.Term || next.Vote != old.Vote
-		s.save = next != old && !s.reset // a reset record holds it too
+		s.save = next != old && !s.reset // a reset record includes the state
 		st.state.hs = next
 	}
 	if u.TruncateTo > st.state.trunc {
@@ -170,7 +171,7 @@ func (l *Log) planOne(u *Update, p *plan) error {
 	return nil
 }
 
-// staged returns the group of an update, which it makes if there is none, with a stage of this Append.
+// staged returns the update's group, creating it if necessary, with its stage initialized for this Append.
 func (l *Log) staged(u *Update) (g *Group, isNew bool) {
 	g, ok := l.Group(u.Copyset)
 	if !ok {
@@ -190,7 +191,7 @@ func (l *Log) staged(u *Update) (g *Group, isNew bool) {
 
 func (l *Log) planRemove(g *Group, isNew bool, u *Update, p *plan) error {
 	if len(u.Entries) > 0 || u.HardState != nil || u.Reset != nil || u.TruncateTo != 0 {
-		return refuse(u, "a removal with other changes")
+		return refuse(u, "a removal cannot be combined with other changes")
 	}
 	if isNew {
 		delete(l.fresh, u.Copyset)
@@ -216,12 +217,12 @@ func checkEntries(u *Update, st *stage) error {
 	}
 	first, term := u.Entries[0].GetIndex(), u.Entries[0].GetTerm()
 	if first <= trunc || first > last+1 {
-		return refuse(u, "entries from %d on, the log has (%d, %d]", first, trunc, last)
+		return refuse(u, "entries start at %d, but the log has (%d, %d]", first, trunc, last)
 	}
 	for i, e := range u.Entries {
 		switch {
 		case e.GetIndex() != first+uint64(i):
-			return refuse(u, "entry %d where %d is due", e.GetIndex(), first+uint64(i))
+			return refuse(u, "got entry %d, expected %d", e.GetIndex(), first+uint64(i))
 		case e.GetTerm() < term:
 			return refuse(u, "entry %d has term %d after term %d", e.GetIndex(), e.GetTerm(), term)
 		case len(e.GetData()) > MaxEntryBytes:
@@ -291,7 +292,7 @@ func (l *Log) encode(s *step) {
 	}
 }
 
-// publish lets the groups show the steps, whose records start at off in the active segment.
+// publish makes the steps visible to readers of the groups. Their records start at off in the active segment.
 func (l *Log) publish(off uint32) {
 	seg := l.active
 	for i := range l.steps {

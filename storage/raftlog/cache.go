@@ -7,14 +7,14 @@ import (
 )
 
 const (
-	// entryOverhead is the memory that a cached entry takes besides its payload, in bytes.
+	// entryOverhead is the memory that a cached entry uses in addition to its payload, in bytes.
 	entryOverhead = 160
-	// ringSlack is how many stale references the cache's queue may hold besides as many as there are entries.
+	// ringSlack is the number of references that the cache's queue may hold beyond twice the number of cached entries.
 	ringSlack = 1024
 )
 
-// cache bounds the entries that groups keep in memory. It is a queue of references in the order of appending; the
-// entries themselves hang on the groups' slots. Only the log writer uses it, but for the two counters.
+// cache bounds the entries that groups keep in memory. It is a queue of references in append order; the entries
+// themselves are in the groups' slots. Except for the two counters, only the log writer uses it.
 type cache struct {
 	limit int64
 	bytes atomic.Int64
@@ -26,7 +26,7 @@ type cache struct {
 	dropped []Extent
 }
 
-// cacheRef names an entry by its place: if the slot of index lies elsewhere now, the reference is stale.
+// cacheRef identifies an entry by its location. It is stale if the slot for index now points elsewhere.
 type cacheRef struct {
 	group *Group
 	index uint64
@@ -36,7 +36,8 @@ type cacheRef struct {
 
 func entryCharge(payload int) int64 { return int64(payload) + entryOverhead }
 
-// admit counts an entry in and tells whether the slot may keep it. evict must follow once no group is locked.
+// admit charges an entry to the cache and reports whether the slot may keep it. The caller must call evict once no
+// group is locked.
 func (c *cache) admit(g *Group, e *raftpb.Entry, s *slot) bool {
 	charge := entryCharge(s.full())
 	if charge > c.limit {
@@ -48,7 +49,7 @@ func (c *cache) admit(g *Group, e *raftpb.Entry, s *slot) bool {
 	return true
 }
 
-// forget counts the entry of a slot out.
+// forget removes a slot's entry from the cache.
 func (c *cache) forget(s *slot) {
 	if s.entry != nil {
 		s.entry = nil
@@ -57,7 +58,7 @@ func (c *cache) forget(s *slot) {
 	}
 }
 
-// evict drops the oldest entries until the rest is within the limit, and stale references before they add up.
+// evict drops the oldest entries until the cache is within its limit, and prunes stale references.
 func (c *cache) evict() {
 	for c.head < len(c.queue) && c.bytes.Load() > c.limit {
 		r := c.queue[c.head]
@@ -82,7 +83,7 @@ func (c *cache) evict() {
 	}
 }
 
-// slotOfLocked returns the slot that r names, nil if r is stale.
+// slotOfLocked returns the slot that r refers to, or nil if r is stale.
 func (g *Group) slotOfLocked(r cacheRef) *slot {
 	if r.index <= g.mu.trunc || r.index > g.lastLocked() {
 		return nil

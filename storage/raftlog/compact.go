@@ -8,35 +8,35 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/raftlog/internal/codec"
 )
 
-// moveShare is the part of a segment's size that live entries may have for Compact to move them: one in moveShare.
+// Compact moves the live entries of a segment only if they take up at most 1/moveShare of the segment size.
 const moveShare = 4
 
 // Compaction is the result of one Compact.
 type Compaction struct {
-	// Freed is the number of segments given back.
+	// Freed is the number of segments freed.
 	Freed int
-	// Moved is how many bytes of live records were written again.
+	// Moved is the size of the live records that were rewritten, in bytes.
 	Moved int64
-	// Pinning are the copysets whose entries keep the oldest segment, if no segment could be freed: a checkpoint of
-	// them and the Update.TruncateTo behind it will free it.
+	// Pinning lists the copysets whose entries pin the oldest segment, if no segment could be freed. A checkpoint of
+	// these copysets followed by Update.TruncateTo frees it.
 	Pinning []layout.CopysetID
-	// Damaged tells of an entry that can not be read back, and so not be moved; its copyset is in Pinning then: once the entry
-	// is cut off, the segment is freed like any other. nil: there is none.
+	// Damaged, if not nil, describes an entry that cannot be read back and therefore cannot be moved. Its copyset is in
+	// Pinning. Once the entry is truncated, the segment is freed like any other.
 	Damaged *CorruptError
-	// More tells that another call may free more at once.
+	// More reports whether another call may immediately free more.
 	More bool
 }
 
-// relocation has the live records that are written again so that the oldest segments can be freed.
+// relocation holds the live records to rewrite so that the oldest segments can be freed.
 type relocation struct {
-	floor   uint64 // the first segment that stays
-	empty   uint64 // the first that stays if nothing is moved
+	floor   uint64 // the first segment to keep
+	empty   uint64 // the first segment to keep if nothing is moved
 	states  []*Group
 	entries []movedEntry
 	size    int // of the batch in bytes
 }
 
-// movedEntry is an entry on its way to a new place.
+// movedEntry is an entry that is being relocated.
 type movedEntry struct {
 	g     *Group
 	index uint64
@@ -44,14 +44,15 @@ type movedEntry struct {
 	to    uint32
 }
 
-// Compact frees the oldest segments while nothing, or little, in them is still needed. It writes the needed records again at the end of the
-// log, of one segment at most per call. See the package comment. It is cheap when there is nothing to do. An entry that can not be read
-// back is no failure of the log: it keeps its segment (Compaction.Damaged). Errors are those of Append.
+// Compact frees the oldest segments as long as they hold few or no live records. It rewrites the live records at the
+// end of the log, from at most one segment per call; see the package comment. It is cheap when there is nothing to do.
+// An entry that cannot be read back does not fail the log, but pins its segment (Compaction.Damaged). The errors are
+// those of Append.
 func (l *Log) Compact() (Compaction, error) { return l.compact(false) }
 
-// CompactPinned is Compact for a log that stays longer than wanted although the copysets that pin it were told. For example, the peer of
-// one has stopped, and its log is not truncated any more. CompactPinned writes live entries again in any number, also repeatedly, unless
-// more than half of the log is live: then that would have no end.
+// CompactPinned is like Compact, for a log that stays too long although the pinning copysets were asked to truncate,
+// for example because a peer has stopped. It rewrites any amount of live entries, including ones that were moved
+// before, unless more than half of the log is live, in which case the rewriting would never end.
 func (l *Log) CompactPinned() (Compaction, error) { return l.compact(true) }
 
 func (l *Log) compact(pinned bool) (Compaction, error) {
@@ -61,13 +62,13 @@ func (l *Log) compact(pinned bool) (Compaction, error) {
 		return Compaction{}, err
 	}
 	l.round++
-	if err := l.buryZombies(); err != nil {
+	if err := l.recycleRetired(); err != nil {
 		return Compaction{}, err
 	}
-	if pinning, err := l.leave(); pinning != nil || err != nil {
+	if pinning, err := l.rotateEarly(); pinning != nil || err != nil {
 		return Compaction{Pinning: pinning}, err
 	}
-	rel, out := l.survey(pinned && l.mostlyDead())
+	rel, out := l.planCompaction(pinned && l.mostlyDead())
 	if rel.floor == l.floor {
 		return out, nil
 	}
@@ -88,9 +89,10 @@ func (l *Log) compact(pinned bool) (Compaction, error) {
 	return out, err
 }
 
-// leave begins the next segment early, so that the only one can be freed. It does so when the last entries found no room, and would find
-// some there. If the old segment has too much to be moved, the copysets that pin it are returned.
-func (l *Log) leave() (pinning []layout.CopysetID, err error) {
+// rotateEarly starts the next segment so that the only segment can be freed. It does so if the last entries were
+// rejected for lack of space and would fit in the new segment. If the old segment has too much live data to move, it
+// returns the copysets that pin it.
+func (l *Log) rotateEarly() (pinning []layout.CopysetID, err error) {
 	if l.wanted == 0 || len(l.segments()) > 1 || l.off+l.wanted+sealBytes <= l.active.size {
 		return nil, nil
 	}
@@ -106,7 +108,7 @@ func (l *Log) leave() (pinning []layout.CopysetID, err error) {
 	return nil, l.startSegment(0, true)
 }
 
-// mostlyDead tells whether at most half of the log is live.
+// mostlyDead reports whether at most half of the log is live.
 func (l *Log) mostlyDead() bool {
 	live, size := int64(0), int64(0)
 	for _, s := range l.segments() {
@@ -115,8 +117,9 @@ func (l *Log) mostlyDead() bool {
 	return 2*live <= size
 }
 
-// survey decides which segments can be freed and which records have to be moved for that. With all, every live record may be moved.
-func (l *Log) survey(all bool) (relocation, Compaction) {
+// planCompaction decides which segments can be freed and which records must be moved first. If all is set, any live
+// record may be moved.
+func (l *Log) planCompaction(all bool) (relocation, Compaction) {
 	rel := relocation{floor: l.floor, empty: l.floor, size: codec.BatchHeader}
 	var out Compaction
 	segs := l.segments()
@@ -155,8 +158,8 @@ func (l *Log) survey(all bool) (relocation, Compaction) {
 	return rel, out
 }
 
-// liveIn returns the live records in the oldest segment s. It returns the owners of its entries as pinning instead, if
-// these have more than limit bytes, or if one was moved before and again is false.
+// liveIn returns the live records in the oldest segment s. If its entries exceed limit bytes, or if one was moved
+// before and again is false, it returns their copysets as pinning instead.
 func liveIn(s *segment, groups []*Group, limit int64, again bool) (states []*Group, entries []movedEntry, pinning []layout.CopysetID) {
 	var owners []layout.CopysetID
 	total, movable := int64(0), true
@@ -167,7 +170,7 @@ func liveIn(s *segment, groups []*Group, limit int64, again bool) (states []*Gro
 		}
 		before := len(entries)
 		for i := range g.mu.slots {
-			// The moved entries are at the front, and the others ascend by segment.
+			// Moved entries come first; the rest are in ascending segment order.
 			sl := g.mu.slots[i]
 			if sl.seg != s {
 				if sl.moved() {
@@ -190,10 +193,10 @@ func liveIn(s *segment, groups []*Group, limit int64, again bool) (states []*Gro
 	return states, entries, nil
 }
 
-// move writes the relocation as one batch that carries the new floor, syncs it and shows the new places. When an entry can not be
-// read back nothing is changed.
+// move writes the relocation as one batch that carries the new floor, syncs it and publishes the new locations. If an
+// entry cannot be read back, nothing is changed.
 func (l *Log) move(rel *relocation) (damaged *CorruptError, err error) {
-	if err := l.room(int64(rel.size), true); err != nil {
+	if err := l.ensureSpace(int64(rel.size), true); err != nil {
 		return nil, err
 	}
 	l.begin()
@@ -229,14 +232,15 @@ func (l *Log) move(rel *relocation) (damaged *CorruptError, err error) {
 		g.setState(st, false, &l.cache)
 	}
 	for i := range rel.entries {
-		rel.entries[i].settle(l.active, &l.cache)
+		rel.entries[i].publish(l.active, &l.cache)
 	}
 	l.forgetSteps()
 	return nil, nil
 }
 
-// settle shows the entry in its new place. It leaves the cache, whose queue knows the old one.
-func (e *movedEntry) settle(seg *segment, c *cache) {
+// publish points the entry's slot to its new location. It evicts the entry, because the cache's queue refers to the old
+// one.
+func (e *movedEntry) publish(seg *segment, c *cache) {
 	e.g.mu.Lock()
 	defer e.g.mu.Unlock()
 	s := &e.g.mu.slots[e.index-e.g.mu.trunc-1]

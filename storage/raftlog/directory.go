@@ -20,17 +20,17 @@ const (
 	distrustedName = "DISTRUSTED"
 )
 
-// sparesKept is how many times Options.Spares freed segments are kept at most: a log that has been long will be long again,
-// and to write over a file costs half of making one.
+// Up to sparesKept times Options.Spares freed segments are kept as spares. A log that has grown long is likely to do so
+// again, and overwriting a file costs half as much as creating one.
 const sparesKept = 4
 
-// directory has the files of a log: segments, and spares that wait to become segments. It knows nothing of their batches.
+// directory manages the files of a log: segments and spares. It knows nothing about batches.
 type directory struct {
 	fs   vfs.FS
 	dir  string
 	opts Options
 	lock io.Closer
-	// names is the directory, open for its syncs: when they are due there may be no file descriptor left.
+	// names is the directory, kept open for syncing, because no file descriptor may be available when a sync is due.
 	names vfs.Dir
 	pool  *sparePool
 	// failed is set once, by the log writer.
@@ -41,7 +41,7 @@ type directory struct {
 
 func (d *directory) path(name string) string { return path.Join(d.dir, name) }
 
-// usable returns the error that the log is in.
+// usable returns an error if the log has failed or is closed.
 func (d *directory) usable() error {
 	if f := d.failed.Load(); f != nil {
 		return f
@@ -52,7 +52,7 @@ func (d *directory) usable() error {
 	return nil
 }
 
-// fail poisons the log, leaves a note for the next Open and returns the error.
+// fail marks the log as failed, leaves a marker for the next Open and returns the error.
 func (d *directory) fail(op string, err error) error {
 	f := &FailedError{Op: op, Err: err}
 	d.failed.Store(f)
@@ -60,11 +60,11 @@ func (d *directory) fail(op string, err error) error {
 	return f
 }
 
-// distrust notes on the disk that the log must not be opened again. A disk that fails may refuse this too, so a caller that keeps state
-// elsewhere should note it there.
+// distrust records on disk that the log must not be opened again. A failing disk may reject this write too, so a caller
+// that keeps state elsewhere should also record it there.
 func (d *directory) distrust(cause error) {
 	made, err := writeMarker(d.fs, d.path(distrustedName), cause)
-	if !made { // the name alone says it, and needs neither a descriptor nor space
+	if !made { // the name alone is enough, and a rename needs neither a descriptor nor space
 		if sp, ok := d.pool.take(true); ok {
 			err = d.fs.Rename(d.path(sp.name), d.path(distrustedName))
 		}
@@ -74,32 +74,36 @@ func (d *directory) distrust(cause error) {
 	}
 }
 
-// passes tells whether an operation on a name failed for a reason that may pass, and that says nothing about the disk.
-func passes(err error) bool { return vfs.IsNoSpace(err) || vfs.IsShortage(err) }
+// isTransient reports whether a directory operation failed for a temporary reason that does not indicate a disk
+// failure.
+func isTransient(err error) bool { return vfs.IsNoSpace(err) || vfs.IsShortage(err) }
 
-// refuse returns the error of a step that changed nothing in the log: *NoSpaceError if the same may succeed later, else the log fails.
+// refuse returns the error for a step that did not change the log: *NoSpaceError if a retry may succeed. Otherwise it
+// fails the log.
 func (d *directory) refuse(op string, err error) error {
-	if passes(err) {
+	if isTransient(err) {
 		return &NoSpaceError{Err: err}
 	}
 	return d.fail(op, err)
 }
 
-// PrepareSpare makes one zero-filled spare segment if there are fewer than Options.Spares and reports whether it did. Any goroutine may
-// call it; it keeps the cost of a new file out of Append. Errors: *NoSpaceError, *FailedError of a log that failed earlier, ErrClosed, or
-// an error of the file system, which does not harm the log.
+// PrepareSpare creates one zero-filled spare segment if there are fewer than Options.Spares, and reports whether it
+// did. It keeps the cost of creating files out of Append and may be called from any goroutine. It returns
+// *NoSpaceError, the *FailedError of an earlier failure, ErrClosed, or a file system error, which does not affect the
+// log.
 func (d *directory) PrepareSpare() (bool, error) {
 	if err := d.usable(); err != nil {
 		return false, err
 	}
 	made, err := d.pool.prepare(d.opts.SegmentSize, d.opts.Spares)
-	if passes(err) {
+	if isTransient(err) {
 		return false, &NoSpaceError{Err: err}
 	}
 	return made, err
 }
 
-// obtainSpare returns a file of at least size bytes that can become a segment. A large one may take the room of spares.
+// obtainSpare returns a file of at least size bytes that can become a segment. It may delete spares to make space for
+// an oversized file.
 func (d *directory) obtainSpare(size int64, reserve bool) (spareFile, error) {
 	if size == d.opts.SegmentSize {
 		if sp, ok := d.pool.take(reserve); ok {
@@ -122,29 +126,30 @@ func (d *directory) obtainSpare(size int64, reserve bool) (spareFile, error) {
 	}
 }
 
-// giveBack takes back a file that did not become a segment.
-func (d *directory) giveBack(sp spareFile) {
+// returnSpare takes back a file that did not become a segment.
+func (d *directory) returnSpare(sp spareFile) {
 	if sp.size == d.opts.SegmentSize {
 		d.pool.put(sp)
 		return
 	}
-	_ = d.fs.Remove(d.path(sp.name)) // else the next Open does
+	_ = d.fs.Remove(d.path(sp.name)) // otherwise the next Open removes it
 }
 
-// keepReserve makes sure that there is a spare. Without one a log that is full could not even take the truncation that makes room.
+// keepReserve ensures that a spare exists. Without one, a full log could not even record the truncation that frees
+// space.
 func (d *directory) keepReserve() error {
 	if n, _ := d.pool.count(); n > 0 {
 		return nil
 	}
 	sp, err := d.pool.create(d.opts.SegmentSize, false)
 	if err != nil {
-		return d.refuse("make a spare", err)
+		return d.refuse("create a spare", err)
 	}
 	d.pool.put(sp)
 	return nil
 }
 
-// reserveSpare makes a spare if there is none. A full disk is no error.
+// reserveSpare creates a spare if there is none. A full disk is not an error.
 func (d *directory) reserveSpare() error {
 	if n, _ := d.pool.count(); n > 0 {
 		return nil
@@ -157,8 +162,9 @@ func (d *directory) reserveSpare() error {
 	return err
 }
 
-// bury removes a segment or, if spares are wanted beyond the pending ones, renames it to one, and closes it.
-func (d *directory) bury(s *segment, pending int) (sp spareFile, err error) {
+// recycle renames a segment to a spare, or removes it if there are enough spares including the pending ones, and closes
+// it.
+func (d *directory) recycle(s *segment, pending int) (sp spareFile, err error) {
 	if n, _ := d.pool.count(); s.size != d.opts.SegmentSize || n+pending >= sparesKept*d.opts.Spares {
 		err = d.fs.Remove(d.path(s.name()))
 	} else {
@@ -171,13 +177,13 @@ func (d *directory) bury(s *segment, pending int) (sp spareFile, err error) {
 	return sp, s.file.Close()
 }
 
-// listing has the files in the directory.
+// listing describes the files in the directory.
 type listing struct {
 	segments []uint64 // ascending
 	spares   []string
 }
 
-func (d *directory) look() (listing, error) {
+func (d *directory) list() (listing, error) {
 	var found listing
 	names, err := d.fs.List(d.dir)
 	if err != nil {
@@ -199,7 +205,7 @@ func (d *directory) look() (listing, error) {
 	return found, nil
 }
 
-// readDistrust returns the *FailedError that an earlier run noted.
+// readDistrust returns the *FailedError that an earlier run recorded.
 func (d *directory) readDistrust() error {
 	cause, err := readMarker(d.fs, d.path(distrustedName))
 	if err != nil {
@@ -208,7 +214,7 @@ func (d *directory) readDistrust() error {
 	return &FailedError{Op: "an earlier run", Err: cause}
 }
 
-// restorer finds the header of a segment whose own is damaged.
+// restorer recovers a damaged segment header from its copy.
 type restorer func(number uint64, f vfs.File) (codec.Segment, bool)
 
 // loadHeader opens segment number and checks its header. The caller closes the file, which is nil after an error.
@@ -250,7 +256,7 @@ func (d *directory) checkHeader(number uint64, f vfs.File, restore restorer) (co
 	return h, nil
 }
 
-// checkObsolete refuses a segment below the floor that is not this log's; its content does not matter.
+// checkObsolete rejects a segment below the floor that belongs to another log. Its content does not matter.
 func (d *directory) checkObsolete(number uint64) error {
 	_, f, err := d.loadHeader(number, nil)
 	var corrupt *CorruptError

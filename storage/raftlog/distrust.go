@@ -10,13 +10,15 @@ import (
 )
 
 const (
-	// markerBytesMax is how much of the reason is read, in bytes.
+	// markerBytesMax is how much of the marker file is read, in bytes.
 	markerBytesMax = 512
-	// markerPrefix begins every reason.
+	// markerPrefix is the prefix of every valid cause.
 	markerPrefix = "raftlog:"
 )
 
-// writeMarker writes the note; the directory is to be synced. made tells that there is a file of that name, with or without the reason.
+// writeMarker writes the file that prevents the log from being opened again. Its name alone has that effect; its one
+// line gives the cause. made reports whether the file exists, with or without the cause. The caller syncs the
+// directory.
 func writeMarker(fs vfs.FS, name string, cause error) (made bool, err error) {
 	f, err := fs.Open(name, vfs.CreateMissing)
 	if err != nil {
@@ -28,7 +30,7 @@ func writeMarker(fs vfs.FS, name string, cause error) (made bool, err error) {
 	return true, errors.Join(err, f.Close())
 }
 
-// readMarker returns the reason that was noted; err is why the file can not be read.
+// readMarker returns the cause recorded in the marker file, or err if the file cannot be read.
 func readMarker(fs vfs.FS, name string) (cause, err error) {
 	text := make([]byte, markerBytesMax)
 	f, err := fs.Open(name, vfs.ReadOnly)
@@ -44,7 +46,7 @@ func readMarker(fs vfs.FS, name string) (cause, err error) {
 	}
 	line := bytes.TrimSpace(text[:n])
 	if !bytes.HasPrefix(line, []byte(markerPrefix)) {
-		return errors.New("the cause could not be noted"), nil
+		return errors.New("the cause could not be recorded"), nil
 	}
 	return fmt.Errorf("%q", line), nil
 }

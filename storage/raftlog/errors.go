@@ -12,24 +12,24 @@ import (
 var ErrClosed = errors.New("raftlog: the log is closed")
 
 // ErrNoLog is returned by Open when Options.MustExist is set and there is no segment.
-var ErrNoLog = errors.New("raftlog: there is no log")
+var ErrNoLog = errors.New("raftlog: the log does not exist")
 
 // ErrNoGroup is returned by the methods of a Group whose copyset was removed.
 var ErrNoGroup = errors.New("raftlog: the copyset was removed")
 
-// The errors of a segment's content.
+// Errors about the content of a segment.
 type (
-	// CorruptError tells that the log holds damage that no crash explains. From Open it means that the damage may concern any copyset.
+	// CorruptError reports damage that a crash cannot explain. When Open returns it, the damage may affect any copyset.
 	CorruptError = codec.CorruptError
-	// ForeignError tells that a segment belongs to another log.
+	// ForeignError reports that a segment belongs to another log.
 	ForeignError = codec.ForeignError
-	// VersionError tells that the log was written by a newer release.
+	// VersionError reports that the log was written by a newer release.
 	VersionError = codec.VersionError
 )
 
-// FailedError tells that a write or sync of the log failed. The content of the disk is unknown from then on, so the log takes no more:
-// every later Append, Compact and PrepareSpare returns the same error. So does, as far as the disk still let the log write it down, a later
-// Open: the peers of this log must not vote again under their ids.
+// FailedError reports that a write or sync of the log failed. The content of the disk is unknown from then on, so every
+// later Append, Compact and PrepareSpare returns the same error. So does a later Open, if the failure could still be
+// recorded on disk. The peers in this log must not vote again under their ids.
 type FailedError struct {
 	// Op names the step that failed.
 	Op string
@@ -42,27 +42,27 @@ func (e *FailedError) Error() string { return fmt.Sprintf("raftlog: failed: %s: 
 // Unwrap returns the cause.
 func (e *FailedError) Unwrap() error { return e.Err }
 
-// NoSpaceError tells that an Append needed a new segment and can not have one now. The disk has no room for it, or the process has no
-// file descriptor (vfs.IsShortage). Nothing was written and the log still works. An Append without entries (a truncation, a vote, a
-// removal) and Compact have a reserve of room, which entries leave alone.
+// NoSpaceError reports that an Append needed a new segment and could not get one, because the disk is full or the
+// process is out of file descriptors (vfs.IsShortage). Nothing was written and the log is still usable. Compact and an
+// Append without entries (a truncation, vote or removal) can use a reserve that is not available to entries.
 type NoSpaceError struct {
-	// Err is the cause, syscall.ENOSPC among others.
+	// Err is the cause, such as syscall.ENOSPC.
 	Err error
 }
 
 func (e *NoSpaceError) Error() string {
-	return fmt.Sprintf("raftlog: no segment can be had now: %v", e.Err)
+	return fmt.Sprintf("raftlog: cannot allocate a segment: %v", e.Err)
 }
 
 // Unwrap returns the cause.
 func (e *NoSpaceError) Unwrap() error { return e.Err }
 
-// UpdateError tells that an Update breaks a rule of Append. Nothing of the whole Append was written and the log still
-// works; the caller has a bug and should stop the copyset.
+// UpdateError reports that an Update violates a rule of Append. No part of the Append was written and the log is still
+// usable. The caller has a bug and should stop the copyset.
 type UpdateError struct {
-	// Copyset is the update's.
+	// Copyset is the copyset of the update.
 	Copyset layout.CopysetID
-	// Reason says which rule.
+	// Reason describes the violation.
 	Reason string
 }
 

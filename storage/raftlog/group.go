@@ -13,9 +13,10 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/raftlog/internal/codec"
 )
 
-// Group is the log of one copyset. Its methods have the meaning and the errors of those of raft.Storage. The caller adds the configuration
-// and the snapshot, which a Storage needs too. All methods may be called concurrently with each other and with Append. They show the state
-// that was durable (or written, see Update.MustSync) when the last Append returned nil, also after the log has failed.
+// Group is the log of one copyset. Its methods have the semantics and errors of raft.Storage; the caller adds the
+// configuration and the snapshot, which a Storage also needs. All methods may be called concurrently with each other
+// and with Append. They return the state that was durable (or only written, see Update.MustSync) when the last Append
+// returned nil, even after the log has failed.
 type Group struct {
 	id  layout.CopysetID
 	log *Log
@@ -26,11 +27,11 @@ type Group struct {
 		groupState
 		// slots[i] is entry trunc+1+i.
 		slots []slot
-		// cut is how many slots were cut off the front of the array that slots lies in.
+		// cut is the number of truncated slots at the front of the backing array of slots.
 		cut int
 	}
 
-	// stage is the group's state after the Append under way. Only the log writer uses it.
+	// stage is the group's state after the Append in progress. Only the log writer uses it.
 	stage stage
 }
 
@@ -42,20 +43,20 @@ type groupState struct {
 	home *segment
 }
 
-// slot is the place of one entry.
+// slot is the location of one entry.
 type slot struct {
 	term uint64
 	seg  *segment
 	// entry is the entry if it is in the cache.
 	entry *raftpb.Entry
 	off   uint32
-	// size is the length of the record's payload, and movedBit.
+	// size is the length of the record's payload, combined with movedBit.
 	size uint32
-	// side is where the tail of a sideloaded entry is, else nil.
+	// side locates the tail of a sideloaded entry. It is nil for other entries.
 	side *codec.Tail
 }
 
-// movedBit in slot.size tells an entry that Compact wrote again.
+// movedBit in slot.size marks an entry that Compact has rewritten.
 const movedBit = 1 << 31
 
 func (s *slot) length() int { return int(s.size &^ movedBit) }
@@ -70,7 +71,7 @@ func (s *slot) full() int {
 func (s *slot) moved() bool { return s.size&movedBit != 0 }
 func (s *slot) bytes() int  { return codec.RecordSize(s.length()) }
 
-// wireSize is the length of the entry's protobuf encoding, by which raft counts.
+// wireSize returns the length of the entry's protobuf encoding, which raft's size limits refer to.
 func (s *slot) wireSize(index uint64) uint64 {
 	const typeField = 2
 	n := 1 + varintSize(s.term) + 1 + varintSize(index) + typeField
@@ -118,7 +119,8 @@ func (g *Group) LastIndex() (uint64, error) {
 
 func (g *Group) lastLocked() uint64 { return g.mu.trunc + uint64(len(g.mu.slots)) }
 
-// Term returns the term of entry i, from FirstIndex()-1 on: raft.ErrCompacted below, raft.ErrUnavailable above.
+// Term returns the term of entry i. It returns raft.ErrCompacted below FirstIndex()-1 and raft.ErrUnavailable above
+// LastIndex().
 func (g *Group) Term(i uint64) (uint64, error) {
 	g.mu.RLock()
 	defer g.mu.RUnlock()
@@ -135,15 +137,15 @@ func (g *Group) Term(i uint64) (uint64, error) {
 	return g.mu.slots[i-g.mu.trunc-1].term, nil
 }
 
-// Entries returns the entries [lo, hi), as many as fit in maxSize bytes of their protobuf encoding but at least one.
-// The caller owns the slice; the entries are shared and must not be changed. Errors: raft.ErrCompacted,
-// raft.ErrUnavailable, ErrNoGroup, *CorruptError, which an entry that can not be read is too, or fs.ErrClosed.
+// Entries returns the entries in [lo, hi) whose protobuf encodings fit in maxSize bytes, but at least one. The caller
+// owns the slice; the entries are shared and must not be modified. It returns raft.ErrCompacted, raft.ErrUnavailable,
+// ErrNoGroup, *CorruptError (also for an I/O error while reading an entry) or fs.ErrClosed.
 func (g *Group) Entries(lo, hi, maxSize uint64) ([]*raftpb.Entry, error) {
 	return g.entries(lo, hi, maxSize, true)
 }
 
-// Heads is Entries for a caller that takes one entry after the other. Sideloaded entries that are not in memory come without their tails,
-// which Whole reads.
+// Heads is like Entries, for a caller that processes one entry at a time. Sideloaded entries that are not cached are
+// returned without their tails; use Whole to read those.
 func (g *Group) Heads(lo, hi, maxSize uint64) ([]*raftpb.Entry, error) {
 	return g.entries(lo, hi, maxSize, false)
 }
@@ -163,14 +165,14 @@ func (g *Group) entries(lo, hi, maxSize uint64, whole bool) ([]*raftpb.Entry, er
 	return entries, nil
 }
 
-// absentee is an entry that has to be read from its segment, of which it holds a reader's reference.
-type absentee struct {
+// cacheMiss is an entry that must be read from its segment. It holds a reader's reference to the segment.
+type cacheMiss struct {
 	slot
 	index uint64
 }
 
-// collect returns the cached entries of [lo, hi), with nil for each absent one, and the absent ones.
-func (g *Group) collect(lo, hi, maxSize uint64) ([]*raftpb.Entry, []absentee, error) {
+// collect returns the cached entries in [lo, hi), with nil for each uncached one, and the cache misses.
+func (g *Group) collect(lo, hi, maxSize uint64) ([]*raftpb.Entry, []cacheMiss, error) {
 	g.mu.RLock()
 	defer g.mu.RUnlock()
 	switch {
@@ -195,27 +197,27 @@ func (g *Group) collect(lo, hi, maxSize uint64) ([]*raftpb.Entry, []absentee, er
 		n++
 	}
 	entries := make([]*raftpb.Entry, n)
-	var absent []absentee
+	var absent []cacheMiss
 	if missing > 0 {
-		absent = make([]absentee, 0, missing)
+		absent = make([]cacheMiss, 0, missing)
 	}
 	for i := range entries {
 		if entries[i] = slots[i].entry; entries[i] == nil {
 			slots[i].seg.readers.Add(1)
-			absent = append(absent, absentee{slot: slots[i], index: lo + uint64(i)})
+			absent = append(absent, cacheMiss{slot: slots[i], index: lo + uint64(i)})
 		}
 	}
 	return entries, absent, nil
 }
 
-// storedEntry lets one allocation hold an entry and the numbers that it points to.
+// storedEntry holds an entry and the numbers it points to in one allocation.
 type storedEntry struct {
 	raftpb.Entry
 	term, index uint64
 	typ         raftpb.EntryType
 }
 
-// readRecord reads the record of an entry back and checks that it is the one.
+// readRecord reads an entry's record and verifies that it is the expected one.
 func readRecord(id layout.CopysetID, index uint64, s slot) ([]byte, codec.Record, error) {
 	buf := make([]byte, codec.RecordHeader+s.length())
 	if _, err := s.seg.file.ReadAt(buf, int64(s.off)); err != nil {
@@ -233,7 +235,7 @@ func (s *slot) corrupt(id layout.CopysetID, reason string) error {
 	return &CorruptError{Segment: s.seg.name(), Offset: int64(s.off), Copyset: id, Reason: reason}
 }
 
-// unreadable returns the error of a read as damage, unless the log is closed.
+// unreadable converts a read error to a *CorruptError, unless the log is closed.
 func (s *slot) unreadable(id layout.CopysetID, err error) error {
 	if errors.Is(err, iofs.ErrClosed) {
 		return err
@@ -271,9 +273,9 @@ func (g *Group) readEntry(index uint64, s *slot, whole bool) (*raftpb.Entry, err
 	return &e.Entry, nil
 }
 
-// The methods below are the log writer's. Each takes the lock for a moment.
+// Only the log writer calls the methods below. Each holds the lock briefly.
 
-// setState takes over a new state, which lies in segment st.home; restart drops all entries first.
+// setState installs a new state, whose record is in segment st.home. If restart is set, it first drops all entries.
 func (g *Group) setState(st groupState, restart bool, c *cache) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -302,7 +304,7 @@ func (g *Group) cutFrontLocked(n int, c *cache) {
 	}
 }
 
-// dropLocked counts slots out that are about to go.
+// dropLocked removes slots from the accounting of the segments and the cache, and clears them.
 func (g *Group) dropLocked(slots []slot, c *cache) {
 	for i := range slots {
 		s := &slots[i]
@@ -332,8 +334,8 @@ func (g *Group) remove(c *cache) {
 	g.mu.removed = true
 }
 
-// extend replaces the entries from that of the step on by the step's, whose records follow each other in seg from off on. It
-// returns the offset behind them.
+// extend appends the step's entries, replacing any existing entries from their first index on. Their records are
+// consecutive in seg, starting at off. It returns the offset after the last one.
 func (g *Group) extend(st *step, seg *segment, off uint32, c *cache) uint32 {
 	entries := st.entries
 	g.mu.Lock()

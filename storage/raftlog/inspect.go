@@ -9,26 +9,27 @@ import (
 
 // Inspected is the content of a log.
 type Inspected struct {
-	// Segments is how many segments recovery needs. All their records were verified.
+	// Segments is the number of segments that recovery needs. All their records were verified.
 	Segments int
-	// Damaged are the damaged records and headers, as Log.Damaged returns them.
+	// Damaged lists the damaged records and headers, like Log.Damaged.
 	Damaged []*CorruptError
-	// Groups are the logs of the copysets, in no order.
+	// Groups are the logs of the copysets, in no particular order.
 	Groups []InspectedGroup
 }
 
 // InspectedGroup is the log of one copyset.
 type InspectedGroup struct {
 	Copyset layout.CopysetID
-	// Behind is the index behind which the entries start, Last that of the last one, or Behind.
+	// Behind is the truncation point: the entries start after it. Last is the index of the last entry, or Behind if
+	// there is none.
 	Behind, Last uint64
-	// Commit is that of the last hard state.
+	// Commit is the commit index of the last hard state.
 	Commit uint64
-	// Side are the sideloaded entries, ascending.
+	// Side lists the sideloaded entries in ascending order.
 	Side []InspectedSide
 }
 
-// InspectedSide is where the tail of a sideloaded entry is.
+// InspectedSide locates the tail of a sideloaded entry.
 type InspectedSide struct {
 	Index   uint64
 	Extents []Extent
@@ -37,12 +38,12 @@ type InspectedSide struct {
 	CRC   uint32
 }
 
-// Inspect reads the log in dir as Open does: it verifies every record and that the batches and segments continue each other. It changes
-// nothing and takes no lock: no process may have the log open. Its errors are those of Open, and ErrNoLog.
+// Inspect reads the log in dir like Open: it verifies every record and the chain of batches and segments. It changes
+// nothing and takes no lock, so no process may have the log open. It returns the errors of Open, or ErrNoLog.
 func Inspect(fs vfs.FS, dir string, identity [16]byte) (in *Inspected, err error) {
 	l := newLog(fs, dir, Options{Identity: identity}.withDefaults())
 	defer func() { err = errors.Join(err, l.release()) }()
-	d, err := l.look()
+	d, err := l.list()
 	if err != nil {
 		return nil, err
 	}

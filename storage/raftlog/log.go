@@ -10,8 +10,8 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/raftlog/internal/codec"
 )
 
-// Log is the log of one disk. All methods may be called from any goroutine at any time; Append, Compact and Close wait for each other. It
-// has no goroutines of its own.
+// Log is the write-ahead log of one disk. It is safe for concurrent use; Append, Compact and Close are serialized. It
+// starts no goroutines.
 type Log struct {
 	// w is held by the log writer: Append, Compact and Close. It guards the fields of writer, those below, and every Group.stage.
 	w sync.Mutex
@@ -19,9 +19,9 @@ type Log struct {
 
 	closed  bool
 	scratch []byte // the payload of a sideloaded entry's record
-	steps   []step // the updates under way
+	steps   []step // the updates in progress
 	fresh   map[layout.CopysetID]*Group
-	round   uint64 // counts Appends, to tell whether a Group.stage is of this one
+	round   uint64 // counts Appends, to detect a stale Group.stage
 	cache   cache
 	side    Sidecar        // nil: none
 	tails   []droppedTails // ascending by seq
@@ -42,8 +42,8 @@ type Log struct {
 	}
 }
 
-// Damaged returns the damaged records and headers that Open has found, at most 1000. Such an entry does not read back, if it is still
-// needed. The payload of the last state of a copyset takes its log with it: there is no Group.
+// Damaged returns the damaged records and headers that Open found, at most 1000. A damaged entry cannot be read back,
+// if it is still needed. If the payload of a copyset's last state is damaged, its log is lost and it has no Group.
 func (l *Log) Damaged() []*CorruptError { return l.damaged }
 
 // Group returns the log of one copyset.
@@ -66,7 +66,7 @@ func (l *Log) Copysets() []layout.CopysetID {
 	return ids
 }
 
-// groups returns all groups, by copyset.
+// groups returns all groups, sorted by copyset.
 func (l *Log) groups() []*Group {
 	l.mu.RLock()
 	defer l.mu.RUnlock()
@@ -85,43 +85,42 @@ func (l *Log) groups() []*Group {
 
 // Usage is the state of a log.
 type Usage struct {
-	// Bytes is the disk space of all segments, spares among them.
+	// Bytes is the disk space of all segments and spares.
 	Bytes int64
-	// LiveBytes is how much of that is records still needed.
+	// LiveBytes is the size of the records that are still needed.
 	LiveBytes int64
-	// Segments is the number of segments in use, Spares that of the unused files.
+	// Segments is the number of segments in use, and Spares the number of unused files.
 	Segments, Spares int
-	// Oldest is the number of the oldest segment, Newest that of the one being written.
+	// Oldest is the number of the oldest segment, and Newest the number of the active one.
 	Oldest, Newest uint64
 	// Pinning are the copysets with entries in the oldest segment, ascending; empty if there is just one segment.
 	Pinning []layout.CopysetID
 	// Entries is the number of entries in all logs; CachedEntries and CachedBytes are those held in memory.
 	Entries, CachedEntries int
 	CachedBytes            int64
-	// Syncs is how often the log was synced since Open, Written how many entries it took.
+	// Syncs is the number of syncs since Open, and Written the number of entries appended.
 	Syncs, Written uint64
-	// Failed is the *FailedError that poisoned the log, or nil.
+	// Failed is the *FailedError if the log has failed, and otherwise nil.
 	Failed error
 }
 
-// Length returns how many segments there are, Syncs how many syncs there were, Bytes the disk space. Unlike Usage they cost
-// little, however many groups there are.
+// Length returns the number of segments. Unlike Usage, it is cheap regardless of the number of groups.
 func (l *Log) Length() int { return len(l.segments()) }
 
-// Syncs is that of Usage, as Length is.
+// Syncs returns Usage.Syncs without the cost of Usage.
 func (l *Log) Syncs() uint64 { return l.syncs.Load() }
 
-// Position returns how far the log has come: the seq of its last durable batch, 0 when there is none. It only rises, also over
-// a crash, and it is lower in an earlier copy of the directory if anything was written since.
+// Position returns the seq of the last durable batch, or 0 if there is none. It never decreases, even across a crash,
+// so an older copy of the directory has a lower position if anything was written since.
 func (l *Log) Position() uint64 { return l.position.Load() }
 
-// BatchBytes returns the size of the largest batch that fits in a segment of Options.SegmentSize. A full disk may have no room for a
-// larger one, however much of the log is freed.
+// BatchBytes returns the size of the largest batch that fits in a segment of Options.SegmentSize. A larger batch may
+// not fit on a full disk, however much of the log is freed.
 func (l *Log) BatchBytes() int {
 	return int(l.opts.SegmentSize) - codec.HeaderBlock - codec.BatchHeader - sealBytes
 }
 
-// Bytes is that of Usage, as Length is.
+// Bytes returns Usage.Bytes without the cost of Usage.
 func (l *Log) Bytes() (n int64) {
 	for _, s := range l.segments() {
 		n += s.size
@@ -158,7 +157,7 @@ func (l *Log) Usage() Usage {
 	return u
 }
 
-// usage returns the number of entries and whether one of them lies in the oldest segment.
+// usage returns the number of entries and whether one of them is in the oldest segment.
 func (g *Group) usage(oldest *segment) (entries int, pins bool) {
 	g.mu.RLock()
 	defer g.mu.RUnlock()
@@ -174,8 +173,8 @@ func (g *Group) usage(oldest *segment) (entries int, pins bool) {
 	return len(g.mu.slots), false
 }
 
-// Close syncs the batches that Append left unsynced, closes the files and releases the directory. Reads of entries that are not in memory
-// fail afterwards, and no PrepareSpare may be under way. The error of a failed log is returned too.
+// Close syncs any unsynced batches, closes the files and unlocks the directory. No PrepareSpare may be in progress.
+// Afterwards, reads of uncached entries fail. If the log has failed, Close also returns that error.
 func (l *Log) Close() error {
 	l.w.Lock()
 	defer l.w.Unlock()

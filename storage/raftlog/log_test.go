@@ -74,14 +74,14 @@ func TestRefusedUpdates(t *testing.T) {
 		{"the log has (4, 10]", []Update{{Copyset: 1, Entries: run(4, 5, 2, 1)}}},
 		{"the log has (0, 0]", []Update{{Copyset: 2, Entries: run(2, 3, 2, 1)}}},
 		{"the log has (7, 7]", []Update{{Copyset: 2, Reset: &ResetPoint{7, 7}, Entries: run(7, 9, 7, 1)}}},
-		{"entry 20 where 12 is due", []Update{{Copyset: 1, Entries: gap}}},
+		{"got entry 20, expected 12", []Update{{Copyset: 1, Entries: gap}}},
 		{"term 1 after term 2", []Update{{Copyset: 1, Entries: old}}},
 		{"has type 300", []Update{{Copyset: 1, Entries: []*raftpb.Entry{strange}}}},
 		{"no earlier Append wrote", []Update{{Copyset: 1, TruncateTo: 11}}},
 		{"no earlier Append wrote", []Update{{Copyset: 1, Entries: run(11, 12, 2, 1), TruncateTo: 11}}},
 		{"no earlier Append wrote", []Update{{Copyset: 1, Entries: run(8, 12, 3, 1)}, {Copyset: 1, TruncateTo: 8}}},
 		{"no earlier Append wrote", []Update{{Copyset: 1, Reset: &ResetPoint{5, 2}, TruncateTo: 6}}},
-		{"a removal with other changes", []Update{{Copyset: 1, Remove: true, TruncateTo: 5}}},
+		{"a removal cannot be combined with other changes", []Update{{Copyset: 1, Remove: true, TruncateTo: 5}}},
 		{"removes the copyset", []Update{{Copyset: 1, Remove: true}, {Copyset: 1, HardState: hard(3, 3, 3)}}},
 		{"larger than", []Update{{Copyset: 1, Entries: []*raftpb.Entry{huge(11, 40<<20)}}, {Copyset: 2, Entries: hugeRun(26, 40<<20)}}},
 		{"the limit is", []Update{{Copyset: 1, Entries: []*raftpb.Entry{huge(11, MaxEntryBytes+1)}}}},
@@ -352,8 +352,8 @@ func TestReaderHoldsSegment(t *testing.T) {
 	for _, a := range absent {
 		a.seg.readers.Add(-1)
 	}
-	if _, err := l.Compact(); err != nil || len(l.zombies) != 0 {
-		t.Fatalf("%d segments are still held, %v", len(l.zombies), err)
+	if _, err := l.Compact(); err != nil || len(l.retired) != 0 {
+		t.Fatalf("%d segments are still held, %v", len(l.retired), err)
 	}
 	mustClose(t, l)
 }

@@ -9,12 +9,12 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/vfs"
 )
 
-// seqJump is how far every Open lets the sequence of batches jump. No run leaves as many batches unsynced.
+// seqJump is the step by which every Open advances the batch sequence number. No run leaves that many batches unsynced.
 const seqJump = 1 << 32
 
-// Open recovers the log in dir, or makes a new one, and takes the directory's lock; vfs.ErrLocked tells that another process has it. It
-// returns *CorruptError, *ForeignError, *VersionError or *FailedError (of an earlier run), and changes no file, if the log is not one that
-// it can continue. Damaged lists the damage that it can continue with.
+// Open recovers the log in dir, or creates a new one, and locks the directory. It returns vfs.ErrLocked if another
+// process holds the lock. If the log is unusable, it returns *CorruptError, *ForeignError, *VersionError or the
+// *FailedError of an earlier run, without modifying any file. Log.Damaged lists the damage that Open tolerated.
 func Open(fs vfs.FS, dir string, opts Options) (*Log, error) {
 	if err := opts.Validate(); err != nil {
 		return nil, err
@@ -47,9 +47,9 @@ func newLog(fs vfs.FS, dir string, opts Options) *Log {
 	return l
 }
 
-// open recovers, and only then changes the directory.
+// open recovers the log, and modifies the directory only after that has succeeded.
 func (l *Log) open() error {
-	d, err := l.look()
+	d, err := l.list()
 	if err != nil {
 		return err
 	}
@@ -62,13 +62,13 @@ func (l *Log) open() error {
 			return err
 		}
 	}
-	if err := l.tidy(d); err != nil {
+	if err := l.removeObsolete(d); err != nil {
 		return err
 	}
 	if l.active == nil {
-		return l.found()
+		return l.create()
 	}
-	// The segments may have been read from the page cache only.
+	// What recovery read may have been only in the page cache.
 	if err := l.active.file.Sync(); err != nil {
 		return l.fail("sync "+l.active.name(), err)
 	}
@@ -83,15 +83,16 @@ func (l *Log) open() error {
 	if err := l.reserveSpare(); err != nil {
 		return err
 	}
-	return l.forget(r.lost)
+	return l.removeLost(r.lost)
 }
 
-// forget removes copysets whose state is lost, durably. Their other records must not join a log that begins anew under that name.
-func (l *Log) forget(lost []layout.CopysetID) error {
+// removeLost durably removes the copysets whose state is lost, so that their other records cannot become part of a new
+// log with the same id.
+func (l *Log) removeLost(lost []layout.CopysetID) error {
 	if len(lost) == 0 {
 		return nil
 	}
-	if err := l.room(int64(codec.BatchHeader+len(lost)*codec.RecordSize(0)), true); err != nil {
+	if err := l.ensureSpace(int64(codec.BatchHeader+len(lost)*codec.RecordSize(0)), true); err != nil {
 		return err
 	}
 	l.begin()
@@ -102,8 +103,8 @@ func (l *Log) forget(lost []layout.CopysetID) error {
 	return l.write(true)
 }
 
-// found makes the first segment. The directory itself is made durable too.
-func (l *Log) found() error {
+// create creates the first segment, and makes the directory itself durable.
+func (l *Log) create() error {
 	l.floor = 1
 	if err := vfs.SyncDir(l.fs, path.Dir(l.dir)); err != nil {
 		return err
@@ -121,8 +122,9 @@ func (l *Log) found() error {
 	return nil
 }
 
-// tidy removes the files that recovery does not need: segments below the floor, surplus or incomplete spares.
-func (l *Log) tidy(d listing) error {
+// removeObsolete removes the files that recovery does not need: segments below the floor, and surplus or incomplete
+// spares.
+func (l *Log) removeObsolete(d listing) error {
 	for _, number := range d.segments {
 		if number < l.floor {
 			if err := l.fs.Remove(l.path(segmentName(number))); err != nil {

@@ -11,11 +11,11 @@ import (
 const (
 	// MaxEntryBytes is the largest payload of one entry.
 	MaxEntryBytes = codec.MaxEntryBytes
-	// MaxBatchBytes is the most that one Append may write, with headers. A batch above the segment size gets a
-	// segment of its own size.
+	// MaxBatchBytes is the most that one Append may write, including headers. A batch that exceeds the segment size
+	// gets a larger segment.
 	MaxBatchBytes = 1 << 30
-	// EntryOverhead is the most that an entry takes in a batch besides its data, UpdateOverhead the most that an update takes besides its
-	// entries.
+	// EntryOverhead is the maximum space that an entry takes in a batch in addition to its data. UpdateOverhead is the
+	// maximum that an update takes in addition to its entries.
 	EntryOverhead  = codec.RecordHeader + codec.RecordAlign
 	UpdateOverhead = 2 * (codec.RecordHeader + codec.StatePayload)
 	// MinSegmentSize and MaxSegmentSize bound Options.SegmentSize.
@@ -27,17 +27,19 @@ const (
 
 // Options configures a log.
 type Options struct {
-	// Identity is the UUID of the log (of the chunkserver whose disk it is). Segments of another identity are
-	// refused. Required.
+	// Identity is the UUID of the log, which is that of the chunkserver that owns the disk. Segments with another
+	// identity are rejected. Required.
 	Identity [16]byte
 	// SegmentSize is the size of a segment file in bytes, rounded up to 4096. Zero: 64 MiB.
 	SegmentSize int64
 	// CacheBytes bounds the entries kept in memory, over all copysets, in bytes. Zero: 64 MiB. Negative: none.
 	CacheBytes int64
-	// Spares is how many unused segment files are kept ready; writing over a used file is the fastest way to append. Of
-	// segments that are freed up to four times as many are kept. Open makes at least one, which is also the reserve that NoSpaceError speaks of. Zero: 4.
+	// Spares is the number of unused segment files to keep ready, because overwriting a used file is the fastest way to
+	// append. Freed segments are kept up to four times this number. Open creates at least one spare, which is also the
+	// reserve described at NoSpaceError. Zero: 4.
 	Spares int
-	// MustExist makes Open fail with ErrNoLog instead of making a new log: for a chunkserver that has had one.
+	// MustExist makes Open fail with ErrNoLog instead of creating a new log. A chunkserver that has had a log before
+	// sets it.
 	MustExist bool
 }
 
@@ -62,7 +64,7 @@ func (o Options) withDefaults() Options {
 	return o
 }
 
-// Validate reports the first option that is out of its limits.
+// Validate returns an error for the first option that is out of range.
 func (o Options) Validate() error {
 	o = o.withDefaults()
 	switch {

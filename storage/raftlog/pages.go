@@ -11,13 +11,14 @@ import (
 const (
 	// pageSize is the length of a page, in bytes.
 	pageSize = vfs.DirectAlign
-	// pageWriteMax is the most that one write carries, in bytes.
+	// pageWriteMax is the largest size of one write, in bytes.
 	pageWriteMax = 1 << 20
-	// unreadMax bounds the pages of a file that a disk may refuse to read. With more it has failed.
+	// unreadMax bounds the unreadable pages in one file. With more, the disk is considered failed.
 	unreadMax = 64
 )
 
-// readPages fills b from the beginning of a file. Where the disk refuses to read a page there are zeros; unread are the offsets of these pages.
+// readPages fills b from the start of a file. Pages that the disk cannot read are zeroed, and their offsets returned in
+// unread.
 func readPages(f vfs.File, b []byte) (unread []int, err error) { return readRange(f, b, 0, nil) }
 
 func readRange(f vfs.File, b []byte, off int, unread []int) ([]int, error) {
@@ -31,7 +32,7 @@ func readRange(f vfs.File, b []byte, off int, unread []int) ([]int, error) {
 		clear(b)
 		return append(unread, off), nil
 	}
-	const parts = 64 // so a slow disk gives up three times for one bad page of a segment
+	const parts = 64 // so that one bad page in a segment costs only three failed reads, which can be slow
 	step := max(len(b)/parts&^(pageSize-1), pageSize)
 	for at := 0; at < len(b); at += step {
 		if unread, err = readRange(f, b[at:min(at+step, len(b))], off+at, unread); err != nil {
@@ -51,17 +52,17 @@ func readRange(f vfs.File, b []byte, off int, unread []int) ([]int, error) {
 //
 // The zero value has no file. A pageWriter is not safe for concurrent use.
 type pageWriter struct {
-	// file is the caller's, for writes that direct can not do. direct is nil where there is no direct I/O.
+	// file belongs to the caller and is used when direct I/O is unavailable, in which case direct is nil.
 	file, direct vfs.File
-	// page is where buf goes; its first fill bytes are in the file already.
+	// page is the file offset of buf. The first fill bytes of buf are already in the file.
 	page int64
 	fill int
 	buf  []byte
 }
 
-// open lets the writer go on at off in a file that the caller has open, and keeps open, under this name. The file must reach to the end of
-// the last page that is written. begun has the file's bytes between the beginning of off's page and off. Where direct I/O can not be had,
-// for lack of a file descriptor too, the writer does without.
+// open positions the writer at off in file, which the caller has opened under name and keeps open. The file must extend
+// to the end of the last page to be written. begun holds the file's bytes from the start of off's page up to off. If
+// direct I/O is unavailable, including for lack of a file descriptor, the writer uses file.
 func (w *pageWriter) open(fs vfs.FS, name string, file vfs.File, off int64, begun []byte) error {
 	direct, err := fs.Open(name, vfs.ReadWrite|vfs.Direct)
 	switch {
@@ -78,7 +79,7 @@ func (w *pageWriter) open(fs vfs.FS, name string, file vfs.File, off int64, begu
 	return err
 }
 
-// close ends the use of the file, which the caller closes.
+// close detaches the writer from its file, which the caller closes.
 func (w *pageWriter) close() (err error) {
 	if w.direct != nil {
 		err = w.direct.Close()
@@ -87,8 +88,8 @@ func (w *pageWriter) close() (err error) {
 	return err
 }
 
-// write appends p, and zeros to the end of its last page. With sync all of the file is durable when it returns nil. p is borrowed.
-// After an error the writer is to be closed.
+// write appends p, padded with zeros to a page boundary. If sync is set, the whole file is durable when it returns nil.
+// p is borrowed. After an error the writer must be closed.
 func (w *pageWriter) write(p []byte, sync bool) error {
 	w.grow(w.fill + len(p))
 	for len(p) > 0 {
@@ -107,7 +108,7 @@ func (w *pageWriter) write(p []byte, sync bool) error {
 	return nil
 }
 
-// grow makes room for n bytes in one write, or for as many as one carries. It keeps the bytes that are in the file already.
+// grow enlarges the buffer to n bytes, up to pageWriteMax. It preserves the bytes that are already in the file.
 func (w *pageWriter) grow(n int) {
 	if n = min(n, pageWriteMax); n <= len(w.buf) {
 		return
@@ -118,7 +119,7 @@ func (w *pageWriter) grow(n int) {
 	w.buf = buf
 }
 
-// writePages writes whole pages, and syncs if that is said.
+// writePages writes whole pages and optionally syncs.
 func (w *pageWriter) writePages(p []byte, sync bool) error {
 	write := func(f vfs.File) error {
 		if sync {
@@ -132,7 +133,7 @@ func (w *pageWriter) writePages(p []byte, sync bool) error {
 		if !errors.Is(err, syscall.EINVAL) {
 			return err
 		}
-		// The file system opens such files and then refuses to write.
+		// Some file systems accept O_DIRECT in open and then reject the write.
 		err = w.direct.Close()
 		if w.direct = nil; err != nil {
 			return err

@@ -10,37 +10,37 @@ import (
 )
 
 const (
-	// maxGroupHoles bounds the entries that are absent between two of a group during recovery.
+	// maxGroupHoles bounds the gap between two entries of a group during recovery.
 	maxGroupHoles = 1 << 24
-	// damagedMax bounds the damaged records that are told of.
+	// damagedMax bounds the number of damaged records that are reported.
 	damagedMax = 1000
 )
 
-// recovery reads a log. It changes nothing on the disk.
+// recovery reads a log. It changes nothing on disk.
 type recovery struct {
 	l      *Log
 	groups map[layout.CopysetID]*builder
 	buf    []byte // a whole segment
-	begun  []byte // the log's last page, as far as it is written
+	begun  []byte // the written part of the log's last page
 	// unread are the offsets of the pages of buf that could not be read.
 	unread []int
-	// restored has the headers that were put back from copies.
+	// restored has the headers that were restored from copies.
 	restored restored
 	// lost are the copysets whose last state is damaged.
 	lost []layout.CopysetID
 }
 
-// builder collects the log of one copyset while the segments are read, oldest first. Entries whose segment was freed
-// are absent until they come again as moved ones.
+// builder assembles the log of one copyset while the segments are read, oldest first. Entries whose segment was freed
+// are missing until their moved records are read.
 type builder struct {
 	state groupState
 	first uint64 // the index of slots[0]
 	slots []slot // with seg nil where the entry is absent
-	// lost is the damage to the payload of the state, nil if it is good.
+	// lost describes damage to the state's payload, or is nil.
 	lost *CorruptError
 }
 
-// run recovers from the segments with these numbers, ascending.
+// run recovers the log from the segments with the given numbers, which are in ascending order.
 func (r *recovery) run(numbers []uint64) error {
 	l := r.l
 	last := numbers[len(numbers)-1]
@@ -51,9 +51,9 @@ func (r *recovery) run(numbers []uint64) error {
 	lastBuf := r.buf
 	r.buf = nil
 	chain := codec.Begin(lastHead, lastSeg.seed, lastBuf)
-	tail, seen, err := r.judge(lastSeg, &chain)
+	tail, seen, err := r.findEnd(lastSeg, &chain)
 	if err == nil {
-		err = r.older(numbers, tail.Floor, lastHead)
+		err = r.replayOlder(numbers, tail.Floor, lastHead)
 	}
 	l.kept.segments = append(l.kept.segments, lastSeg)
 	if err != nil {
@@ -69,8 +69,8 @@ func (r *recovery) run(numbers []uint64) error {
 	return r.finish()
 }
 
-// older reads the segments from floor up to but not including the last, whose header is given.
-func (r *recovery) older(numbers []uint64, floor uint64, last codec.Segment) error {
+// replayOlder replays the segments from floor up to but not including the last, whose header is given.
+func (r *recovery) replayOlder(numbers []uint64, floor uint64, last codec.Segment) error {
 	l := r.l
 	numbers = numbers[:len(numbers)-1]
 	for len(numbers) > 0 && numbers[0] < floor {
@@ -91,15 +91,16 @@ func (r *recovery) older(numbers []uint64, floor uint64, last codec.Segment) err
 				return err
 			}
 		}
-		if err := r.whole(number, next); err != nil {
+		if err := r.replaySegment(number, next); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// whole reads a segment that is not the last, up to where next, the one behind it, says that it ends.
-func (r *recovery) whole(number uint64, next codec.Segment) error {
+// replaySegment replays a segment other than the last, up to the batch at which the header of the next segment says
+// that it ends.
+func (r *recovery) replaySegment(number uint64, next codec.Segment) error {
 	seg, head, err := r.load(number)
 	if err != nil {
 		return err
@@ -107,13 +108,13 @@ func (r *recovery) whole(number uint64, next codec.Segment) error {
 	r.l.kept.segments = append(r.l.kept.segments, seg)
 	r.l.copies.AddSegment(&head)
 	c := codec.Begin(head, seg.seed, r.buf)
-	c.Durable = next.Prev // else there were no segment behind it; later batches were torn, and dropped
+	c.Durable = next.Prev // synced before the next segment was started; later batches were torn and dropped
 	for {
 		if err := r.walk(seg, &c, r.apply); err != nil {
 			return err
 		}
 		if next.Number != number+1 || c.Seq == next.Prev {
-			return nil // older reports a missing segment
+			return nil // replayOlder reports a missing segment
 		}
 		if !r.restore(seg, &c) {
 			return &CorruptError{
@@ -141,8 +142,8 @@ func (r *recovery) load(number uint64) (*segment, codec.Segment, error) {
 	return &segment{number: number, size: int64(h.Size), seed: seed, file: f}, h, nil
 }
 
-// walk goes over the batches as far as they are good and continue each other, and gives their records to apply. A
-// record or batch that only a newer release understands is an error.
+// walk follows the chain of intact batches and passes their records to apply. A record or batch that only a newer
+// release understands is an error.
 func (r *recovery) walk(seg *segment, c *codec.Chain, apply func(seg *segment, off uint32, rec codec.Record, payload []byte) error) error {
 	for {
 		flags, ok := c.Next()
@@ -163,9 +164,10 @@ func (r *recovery) walk(seg *segment, c *codec.Chain, apply func(seg *segment, o
 	}
 }
 
-// judge finds the end of the log in its last segment, of which c is at the beginning. Behind it is a torn tail: no header says that any
-// of that was durable, and the disk reads it. It returns the walk up to there, and the highest sequence number met.
-func (r *recovery) judge(seg *segment, c *codec.Chain) (tail codec.Chain, seen uint64, err error) {
+// findEnd finds the end of the log in its last segment; c is at the start of that segment. What follows the end is a
+// torn tail: it is readable, and no header declares any of it durable. findEnd returns the chain advanced to the end,
+// and the highest sequence number seen.
+func (r *recovery) findEnd(seg *segment, c *codec.Chain) (tail codec.Chain, seen uint64, err error) {
 	unread := r.unread
 	seen, durable, at := c.Evidence()
 	c.Durable = durable
@@ -188,13 +190,13 @@ func (r *recovery) judge(seg *segment, c *codec.Chain) (tail codec.Chain, seen u
 			return tail, seen, nil
 		}
 		if !ok {
-			return tail, seen, corrupt("the disk does not read the end of the log, where the last votes may be")
+			return tail, seen, corrupt("cannot read the end of the log, which may hold the most recent votes")
 		}
 		c.Durable, tail.Durable = seq, seq // as far as is known
 	}
 }
 
-// apply takes one record over.
+// apply replays one record.
 func (r *recovery) apply(seg *segment, off uint32, rec codec.Record, payload []byte) error {
 	corrupt := func(format string, args ...any) error {
 		return &CorruptError{
@@ -212,17 +214,17 @@ func (r *recovery) apply(seg *segment, off uint32, rec codec.Record, payload []b
 	var damaged *CorruptError
 	if payload == nil {
 		damaged = &CorruptError{Segment: seg.name(), Offset: int64(off), Copyset: rec.Copyset, Reason: "the payload of a record is damaged"}
-		r.tell(damaged)
+		r.report(damaged)
 	} else if r.restored.records[recordAt{seg.number, off}] {
-		r.tell(&CorruptError{Segment: seg.name(), Offset: int64(off), Copyset: rec.Copyset, Reason: "the header of a record is damaged"})
+		r.report(&CorruptError{Segment: seg.name(), Offset: int64(off), Copyset: rec.Copyset, Reason: "the header of a record is damaged"})
 	}
 	switch rec.Type {
 	case codec.Entry, codec.Side:
 		s := slot{term: rec.Term, seg: seg, off: off, size: rec.Length}
-		if rec.Type == codec.Side && damaged == nil { // else it does not read back as either type
+		if rec.Type == codec.Side && damaged == nil { // a damaged record cannot be read back as either type
 			var ok bool
 			if s.side, _, ok = codec.ParseTail(payload); !ok {
-				return corrupt("the record of a sideloaded entry does not parse")
+				return corrupt("cannot parse the record of a sideloaded entry")
 			}
 		}
 		if rec.Flags&codec.Moved != 0 {
@@ -233,7 +235,7 @@ func (r *recovery) apply(seg *segment, off uint32, rec codec.Record, payload []b
 	case codec.State, codec.Reset:
 		hs, ok := codec.ParseHardState(payload)
 		if b.lost = damaged; !ok && damaged == nil {
-			return corrupt("a state of %d bytes", len(payload))
+			return corrupt("invalid state record of %d bytes", len(payload))
 		}
 		b.setState(groupState{hs: hs, trunc: rec.Index, truncTerm: rec.Term, home: seg}, rec.Type == codec.Reset)
 		return nil
@@ -262,7 +264,7 @@ func (b *builder) trim() {
 	b.first += n
 }
 
-// entry takes over an entry that replaces all from its index on.
+// entry replays an entry, which replaces all entries from its index on.
 func (b *builder) entry(index uint64, s slot, corrupt func(string, ...any) error) error {
 	if index < b.first {
 		b.slots = b.slots[:0]
@@ -276,7 +278,7 @@ func (b *builder) entry(index uint64, s slot, corrupt func(string, ...any) error
 	return nil
 }
 
-// moved takes over an entry that was written again: it fills its place and drops nothing.
+// moved replays a rewritten entry, which fills its slot and drops nothing.
 func (b *builder) moved(index uint64, s slot, corrupt func(string, ...any) error) error {
 	if index <= b.state.trunc {
 		return corrupt("moved entry %d is below the truncation point %d", index, b.state.trunc)
@@ -292,7 +294,7 @@ func (b *builder) moved(index uint64, s slot, corrupt func(string, ...any) error
 	return nil
 }
 
-// cover makes slots at least up to index, those in between absent.
+// cover extends slots to include index, marking the entries in between as missing.
 func (b *builder) cover(index uint64, corrupt func(string, ...any) error) error {
 	n := uint64(len(b.slots))
 	switch {
@@ -338,7 +340,7 @@ func (r *recovery) finish() error {
 		for i := range b.slots {
 			s := &b.slots[i]
 			if s.seg == nil {
-				return corrupt(fmt.Sprintf("entry %d is absent", b.first+uint64(i)))
+				return corrupt(fmt.Sprintf("entry %d is missing", b.first+uint64(i)))
 			}
 			s.seg.hold(s.bytes())
 		}

@@ -40,7 +40,7 @@ func FuzzWalk(f *testing.F) {
 		}
 		c := codec.Chain{Buf: b, Seed: l.active.seed}
 		r := newRecovery(newLog(fs, ".", Options{}))
-		tail, _, err := r.judge(l.active, &c)
+		tail, _, err := r.findEnd(l.active, &c)
 		if err == nil {
 			_ = r.walk(l.active, &c, r.apply)
 		}

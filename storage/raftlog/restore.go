@@ -6,17 +6,17 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/vfs"
 )
 
-// restoredMax bounds the batches whose headers are restored. With more the disk has failed.
+// restoredMax bounds the number of batches whose headers are restored. With more, the disk is considered failed.
 const restoredMax = 1000
 
-// restored has the headers that recovery has put back from copies, in memory only.
+// restored tracks the headers that recovery has restored from copies, in memory only.
 type restored struct {
-	// headers are those of segments.
+	// headers are the restored segment headers.
 	headers map[uint64]codec.Segment
-	// records are the offsets of the headers of records.
+	// records are the locations of the restored record headers.
 	records map[recordAt]bool
 	batches int
-	// copies are those of the headers of one segment.
+	// copies are the header copies found for segment.
 	copies  codec.Found
 	segment uint64
 }
@@ -26,21 +26,21 @@ type recordAt struct {
 	off     uint32
 }
 
-// newRecovery returns a recovery of l.
+// newRecovery returns a recovery for l.
 func newRecovery(l *Log) *recovery {
 	r := &recovery{l: l, groups: map[layout.CopysetID]*builder{}}
 	r.restored.headers, r.restored.records = map[uint64]codec.Segment{}, map[recordAt]bool{}
 	return r
 }
 
-// tell notes damage for Log.Damaged.
-func (r *recovery) tell(e *CorruptError) {
+// report records damage for Log.Damaged.
+func (r *recovery) report(e *CorruptError) {
 	if len(r.l.damaged) < damagedMax {
 		r.l.damaged = append(r.l.damaged, e)
 	}
 }
 
-// restore puts the headers back of the batch at which the chain breaks, and tells whether it goes on there.
+// restore restores the headers of the batch at which the chain breaks, and reports whether the chain now continues.
 func (r *recovery) restore(seg *segment, c *codec.Chain) bool {
 	d := &r.restored
 	if d.batches++; d.batches > restoredMax {
@@ -59,7 +59,7 @@ func (r *recovery) restore(seg *segment, c *codec.Chain) bool {
 	}
 	for _, off := range damaged {
 		if off == c.Off {
-			r.tell(&CorruptError{Segment: seg.name(), Offset: int64(off), Reason: "the header of a batch is damaged"})
+			r.report(&CorruptError{Segment: seg.name(), Offset: int64(off), Reason: "the header of a batch is damaged"})
 			continue
 		}
 		d.records[recordAt{seg.number, uint32(off)}] = true
@@ -67,7 +67,7 @@ func (r *recovery) restore(seg *segment, c *codec.Chain) bool {
 	return true
 }
 
-// peek returns the content of a segment, nil if there is none that can be read.
+// peek returns the content of a segment, or nil if it is missing or unreadable.
 func (r *recovery) peek(number uint64) []byte {
 	buf, unread := r.buf, r.unread
 	defer func() { r.buf, r.unread = buf, unread }()
@@ -89,7 +89,7 @@ func (r *recovery) header(number uint64) (codec.Segment, error) {
 	return h, f.Close()
 }
 
-// restoreHeader returns the header of a segment whose own is damaged, as the first batch has it.
+// restoreHeader returns the copy of a damaged segment header from the segment's first batch.
 func (r *recovery) restoreHeader(number uint64, f vfs.File) (codec.Segment, bool) {
 	if h, ok := r.restored.headers[number]; ok {
 		return h, true
@@ -107,7 +107,7 @@ func (r *recovery) restoreHeader(number uint64, f vfs.File) (codec.Segment, bool
 	h, ok := copies.Segment()
 	if ok {
 		r.restored.headers[number] = h
-		r.tell(&CorruptError{Segment: segmentName(number), Reason: "the header of the segment is damaged"})
+		r.report(&CorruptError{Segment: segmentName(number), Reason: "the header of the segment is damaged"})
 	}
 	return h, ok
 }

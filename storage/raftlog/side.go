@@ -15,27 +15,28 @@ import (
 // Extent is a run of blocks of the disk's data file.
 type Extent = codec.Extent
 
-// Sidecar keeps the tails of large entries, their payloads, where applying them wants them anyway, so that they are
-// written once. Tail, Store and Sync are called by Sideload, Release by the log writer, Load by any goroutine.
+// Sidecar stores the tails of large entries, their payloads, where they will stay once applied, so that they are
+// written only once. Sideload calls Tail, Store and Sync; the log writer calls Release; any goroutine may call Load.
 type Sidecar interface {
-	// Tail returns how many bytes at the end of the entry's data are to be kept by the sidecar, 0 for none, and their CRC32C. An entry may
-	// bring checksums from which that follows, so that the bytes need no second pass.
+	// Tail returns how many bytes at the end of the entry's data the sidecar should store (0 for none), and their
+	// CRC32C. The CRC may be derived from checksums in the entry, which saves a second pass over the bytes.
 	Tail(e *raftpb.Entry) (n int, crc uint32)
-	// Store writes tails, side by side where it can, and returns where each is; they need not be durable yet. After an error none is
-	// kept, and the entries go into the log as a whole.
+	// Store writes tails, in parallel if possible, and returns their locations. They need not be durable yet. After an
+	// error none is stored, and the entries are written to the log in full.
 	Store(tails [][]byte) ([][]Extent, error)
-	// Sync makes all that was stored durable. After an error the log fails.
+	// Sync makes all stored tails durable. An error fails the log.
 	Sync() error
 	// Load reads a tail back.
 	Load(extents []Extent, tail []byte) error
-	// Release tells that no entry of the log needs the extents any more, durably.
+	// Release is called when the removal of the entries that used the extents is durable.
 	Release(extents []Extent)
 }
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// Attach gives the log a sidecar, once, before the first Append. hold is called for the extents of each retained entry,
-// which must be kept from all other use until Release. A log with such entries must not be used without.
+// Attach sets the log's sidecar. Call it once, before the first Append. It calls hold with the extents of each retained
+// entry, which must not be used for anything else until Release. A log with sideloaded entries must not be used without
+// a sidecar.
 func (l *Log) Attach(s Sidecar, hold func([]Extent) error) error {
 	l.w.Lock()
 	defer l.w.Unlock()
@@ -59,8 +60,8 @@ func (l *Log) Attach(s Sidecar, hold func([]Extent) error) error {
 	return nil
 }
 
-// Extents returns where the tail of an entry is, nil when it is in the log. The entry must stay in the log while they
-// are used.
+// Extents returns the location of an entry's tail, or nil if the entry is not sideloaded. The entry must stay in the
+// log while the extents are in use.
 func (g *Group) Extents(index, term uint64) []Extent {
 	g.mu.RLock()
 	defer g.mu.RUnlock()
@@ -73,15 +74,16 @@ func (g *Group) Extents(index, term uint64) []Extent {
 	return nil
 }
 
-// sideloads is the state that Sideload keeps between two calls.
+// sideloads is the state that Sideload keeps between calls.
 type sideloads struct {
 	mu    sync.Mutex
 	tails [][]byte
 }
 
-// Sideload has the sidecar store the tails of the updates' entries, durably, so that an Append of the updates writes only where they are.
-// It runs beside Appends of other updates, and keeps none of them waiting. An entry that the sidecar has no room for stays whole; when its
-// sync fails, Append does. An update that is not appended after all is to be given to Unload.
+// Sideload stores the tails of the updates' entries durably in the sidecar, so that an Append of the updates writes
+// only their locations. It runs concurrently with Appends of other updates and does not block them. If the sidecar has
+// no space, the entries are written to the log in full. If its sync fails, the Append fails. An update that ends up not
+// being appended must be passed to Unload.
 func (l *Log) Sideload(updates []Update) {
 	if l.side == nil || l.failed.Load() != nil {
 		return
@@ -90,7 +92,7 @@ func (l *Log) Sideload(updates []Update) {
 	defer l.loads.mu.Unlock()
 	tails := l.loads.tails[:0]
 	for i := range updates {
-		tails = l.separate(&updates[i], tails)
+		tails = l.collectTails(&updates[i], tails)
 	}
 	l.loads.tails = tails
 	defer clear(tails)
@@ -116,8 +118,8 @@ func (l *Log) Sideload(updates []Update) {
 	}
 }
 
-// separate notes which entries of an update have a tail, and appends the tails.
-func (l *Log) separate(u *Update, tails [][]byte) [][]byte {
+// collectTails records which entries of an update have a tail, and appends these to tails.
+func (l *Log) collectTails(u *Update, tails [][]byte) [][]byte {
 	for k, e := range u.Entries {
 		n, crc := l.side.Tail(e)
 		if n <= 0 {
@@ -133,7 +135,7 @@ func (l *Log) separate(u *Update, tails [][]byte) [][]byte {
 	return tails
 }
 
-// Unload gives back the tails that Sideload stored of an update that was not appended and will not be.
+// Unload releases the tails that Sideload stored for an update that will not be appended.
 func (l *Log) Unload(u *Update) {
 	for _, r := range u.refs {
 		if r != nil {
@@ -143,13 +145,13 @@ func (l *Log) Unload(u *Update) {
 	u.refs = nil
 }
 
-// droppedTails are the extents of entries that batch seq, or one before, dropped.
+// droppedTails holds the extents of the entries that batch seq or an earlier one dropped.
 type droppedTails struct {
 	seq     uint64
 	extents []Extent
 }
 
-// releaseTails gives the extents back of entries whose drop is durable.
+// releaseTails releases the extents of entries whose removal is durable.
 func (l *Log) releaseTails() {
 	if len(l.cache.dropped) > 0 {
 		l.tails = append(l.tails, droppedTails{seq: l.seq, extents: l.cache.dropped})
@@ -171,8 +173,9 @@ func (s *slot) headOf(p []byte, id layout.CopysetID) ([]byte, error) {
 	return nil, s.corrupt(id, "a sideloaded entry does not read back as written")
 }
 
-// Whole returns the data of an entry that Heads returned, with its tail, and where that is, as Extents does. With the error of a tail that
-// is damaged or can not be read comes the data as far as it is there. raft.ErrCompacted, with none, when the log has the entry no more.
+// Whole returns the complete data of an entry that Heads returned, and the location of its tail, like Extents. If the
+// tail is damaged or unreadable, it returns the available data along with the error. If the entry is no longer in the
+// log, it returns raft.ErrCompacted and no data.
 func (g *Group) Whole(e *raftpb.Entry) ([]byte, []Extent, error) {
 	g.mu.RLock()
 	index := e.GetIndex()
@@ -192,7 +195,8 @@ func (g *Group) Whole(e *raftpb.Entry) ([]byte, []Extent, error) {
 	return data, s.side.Extents, err
 }
 
-// loadTail returns the data of a sideloaded entry, of which head is in the log; with an error of the tail too.
+// loadTail returns the data of a sideloaded entry, given the head that is stored in the log. It also returns the data
+// if the tail is damaged.
 func (l *Log) loadTail(g *Group, index uint64, s *slot, head []byte) ([]byte, error) {
 	side, r := l.sideLoad.Load(), s.side
 	if side == nil || len(head) != r.Size-r.Bytes {
@@ -206,14 +210,14 @@ func (l *Log) loadTail(g *Group, index uint64, s *slot, head []byte) ([]byte, er
 	} else if crc32.Checksum(data[len(head):], castagnoli) != r.CRC {
 		err = s.corrupt(g.id, "the payload of a sideloaded entry is damaged")
 	}
-	// While the entry is in the log its blocks are not used for anything else.
+	// The blocks were valid only if the entry is still in the log.
 	if !g.has(index, s) {
 		return nil, raft.ErrCompacted
 	}
 	return data, err
 }
 
-// has tells whether the entry still is where s says, or was only written again.
+// has reports whether the entry of s is still in the log, possibly moved.
 func (g *Group) has(index uint64, s *slot) bool {
 	g.mu.RLock()
 	defer g.mu.RUnlock()

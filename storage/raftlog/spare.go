@@ -13,7 +13,7 @@ import (
 )
 
 const (
-	// spareSuffix ends the name of a spare.
+	// spareSuffix is the file name suffix of spares.
 	spareSuffix = ".spare"
 	// fillBytes is the length of one write when a file is filled.
 	fillBytes = 1 << 20
@@ -21,9 +21,9 @@ const (
 	nameDigits = 16
 )
 
-// spareFile is a file that waits to become a segment.
+// spareFile is a file that is ready to become a segment.
 type spareFile struct {
-	// name is its name in the directory, Size its length in bytes.
+	// name is relative to the log's directory, and size is in bytes.
 	name string
 	size int64
 }
@@ -33,7 +33,7 @@ func numberedName(number uint64, suffix string) string {
 	return fmt.Sprintf("%0*x%s", nameDigits, number, suffix)
 }
 
-// parseNumberedName reads a name that Name made.
+// parseNumberedName is the inverse of numberedName.
 func parseNumberedName(name, suffix string) (number uint64, ok bool) {
 	hex, ok := strings.CutSuffix(name, suffix)
 	if !ok || len(hex) != nameDigits {
@@ -62,10 +62,10 @@ type sparePool struct {
 	}
 }
 
-// newSparePool returns the pool of a directory, without files.
+// newSparePool returns an empty pool for a directory.
 func newSparePool(fs vfs.FS, dir string) *sparePool { return &sparePool{fs: fs, dir: dir} }
 
-// markUsed notes that a name with that number is in use.
+// markUsed records that a name with this number is in use.
 func (p *sparePool) markUsed(number uint64) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -80,8 +80,8 @@ func (p *sparePool) nextName() string {
 	return numberedName(p.mu.next, spareSuffix)
 }
 
-// create makes a file of size bytes under a spare's name, which is not in the pool. fill writes and syncs it; else its blocks
-// are only reserved. After an error no file is left.
+// create creates a spare of size bytes without adding it to the pool. If fill is set, it writes zeros and syncs them;
+// otherwise it only preallocates the blocks. After an error no file is left.
 func (p *sparePool) create(size int64, fill bool) (spareFile, error) {
 	sp := spareFile{name: p.nextName(), size: size}
 	name := path.Join(p.dir, sp.name)
@@ -100,14 +100,14 @@ func (p *sparePool) create(size int64, fill bool) (spareFile, error) {
 		err = fillZero(p.fs, name, size)
 	}
 	if err != nil {
-		_ = p.fs.Remove(name) // the first error wins; the next Open removes a file that stays
+		_ = p.fs.Remove(name) // the first error wins; the next Open removes a leftover file
 		return spareFile{}, err
 	}
 	return sp, nil
 }
 
-// fillZero writes zeros to all of a file and syncs it. It passes by the page cache where the file system can: otherwise the zeros
-// would cost two copies and push useful pages out.
+// fillZero overwrites a file with zeros and syncs it. It uses direct I/O where possible, because the zeros would
+// otherwise be copied twice and evict useful pages from the page cache.
 func fillZero(fs vfs.FS, name string, size int64) error {
 	err := fillBy(fs, name, size, vfs.ReadWrite|vfs.Direct)
 	if errors.Is(err, syscall.EINVAL) { // no direct I/O here
@@ -134,8 +134,8 @@ func fillBy(fs vfs.FS, name string, size int64, flags vfs.OpenFlags) error {
 	return err
 }
 
-// prepare makes one filled spare of size bytes if there are fewer than limit, those being made included, and reports whether
-// it did.
+// prepare adds one zero-filled spare of size bytes if there are fewer than limit, counting those being created, and
+// reports whether it did.
 func (p *sparePool) prepare(size int64, limit int) (bool, error) {
 	if !p.begin(limit) {
 		return false, nil
@@ -151,7 +151,7 @@ func (p *sparePool) prepare(size int64, limit int) (bool, error) {
 	return true, nil
 }
 
-// begin claims a place for a spare about to be made.
+// begin reserves a place in the pool for a spare that is about to be created.
 func (p *sparePool) begin(limit int) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -162,14 +162,14 @@ func (p *sparePool) begin(limit int) bool {
 	return true
 }
 
-// put adds a file that has a spare's name.
+// put adds a file that already has a spare's name.
 func (p *sparePool) put(sp spareFile) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.mu.files = append(p.mu.files, sp)
 }
 
-// take gives a spare out; the last one only with reserve set.
+// take removes a spare from the pool. It takes the last one only if reserve is set.
 func (p *sparePool) take(reserve bool) (spareFile, bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -182,7 +182,7 @@ func (p *sparePool) take(reserve bool) (spareFile, bool) {
 	return sp, true
 }
 
-// count returns the number of spares, and their length together in bytes.
+// count returns the number of spares and their total size in bytes.
 func (p *sparePool) count() (files int, bytes int64) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

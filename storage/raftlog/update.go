@@ -7,37 +7,37 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/raftlog/internal/codec"
 )
 
-// ResetPoint is the position behind which a log begins anew: that of an image.
+// ResetPoint is the position after which a log restarts: that of a raft snapshot.
 type ResetPoint struct {
-	// Index and Term are those of the last entry that the image has.
+	// Index and Term identify the last entry included in the snapshot.
 	Index, Term uint64
 }
 
-// Update is the change of one Append in one copyset. Its parts take effect in the order Remove, Reset, Entries, HardState, TruncateTo. The
-// first Update that names a copyset creates it, with an empty log that starts at index 1.
+// Update is the change that one Append makes to one copyset. Its parts take effect in the order Remove, Reset, Entries,
+// HardState, TruncateTo. The first Update for a copyset creates it, with an empty log that starts at index 1.
 type Update struct {
-	// Copyset is the raft group. Not 0.
+	// Copyset is the raft group. It must not be 0.
 	Copyset layout.CopysetID
-	// HardState replaces the group's; nil leaves it unchanged. Borrowed during Append.
+	// HardState replaces the group's hard state; nil leaves it unchanged. It is borrowed during Append.
 	HardState *raftpb.HardState
-	// Entries are appended; their indexes rise by one, the first is at most LastIndex+1 and above the truncation point. Entries that the
-	// log has from that index on are replaced, they and all behind them. The entries and their Data stay referenced by the cache: they must
-	// not be changed or reused afterwards.
+	// Entries are appended. Their indexes must be consecutive, and the first must be above the truncation point and at
+	// most LastIndex+1. They replace all existing entries from that index on. The cache keeps references to the entries
+	// and their Data, so the caller must not modify or reuse them.
 	Entries []*raftpb.Entry
-	// Reset, if set, drops all entries and lets the log start behind an installed image.
+	// Reset, if set, drops all entries and restarts the log after an installed raft snapshot.
 	Reset *ResetPoint
-	// TruncateTo drops the entries up to and with this index. An earlier Append must have written it, and a durable
-	// checkpoint must cover it. At or below the truncation point it changes nothing.
+	// TruncateTo drops the entries up to and including this index. An earlier Append must have written that entry, and
+	// a durable checkpoint must cover it. A value at or below the truncation point has no effect.
 	TruncateTo uint64
-	// Remove forgets the copyset. The other fields must be empty, and no later Update of the same Append may name
-	// the copyset. Removing an unknown copyset changes nothing.
+	// Remove deletes the copyset's log. The other fields must be empty, and no later Update in the same Append may name
+	// the copyset. Removing an unknown copyset has no effect.
 	Remove bool
-	// MustSync makes the Append durable before it returns. Append syncs by itself for entries, a term, a vote, a Reset, a Remove and a new
-	// copyset; only a commit index alone and a truncation may wait for the next sync.
+	// MustSync makes the Append durable before it returns. Append always syncs for entries, a new term or vote, a
+	// Reset, a Remove and a new copyset. Only a commit index change and a truncation may wait for the next sync.
 	MustSync bool
 
-	// refs and unsynced are the results of Sideload. refs has the tail of each entry, nil for an entry without one, and is nil when no
-	// entry has a tail. unsynced is the error that kept the tails from being durable.
+	// refs and unsynced are the results of Sideload. refs has the tail of each entry, or nil for an entry without one;
+	// it is nil if no entry has a tail. unsynced is the error that prevented the tails from becoming durable.
 	refs     []*codec.Tail
 	unsynced error
 }

@@ -11,24 +11,24 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/vfs"
 )
 
-// writer writes batches to the end of the log: it makes the next segment when one is full, and gives back the oldest
-// ones. It knows no group. The log writer alone uses it, except for kept and position.
+// writer appends batches to the log, starts a new segment when one is full, and frees the oldest ones. It knows nothing
+// about groups. Except for kept and position, only the log writer uses it.
 type writer struct {
 	directory
 	active  *segment     // the one being written, the last of kept.segments
-	off     int64        // where in active the next batch goes
+	off     int64        // offset of the next batch in active
 	out     pageWriter   // of active, at off
 	seq     uint64       // of the last batch written
 	durable uint64       // the last batch that a sync has covered
 	nextSeq uint64       // lower bound of the next batch's seq
 	floor   uint64       // the lowest segment that recovery needs
-	sealed  bool         // the last batch written is that of seal
-	copies  codec.Copies // headers that are to be copied
-	wanted  int64        // the size of the last batch with entries if it found no room, else 0
+	sealed  bool         // the last batch written is a seal
+	copies  codec.Copies // headers waiting to be copied
+	wanted  int64        // the size of the last batch with entries if it did not fit, else 0
 	buf     []byte       // the batch under construction
-	// zombies are segments that left the log while they were being read.
-	zombies []*segment
-	// syncs counts syncs. position is durable, for goroutines other than the log writer.
+	// retired holds freed segments that have not been recycled yet, because they may still have readers.
+	retired []*segment
+	// syncs counts syncs. position mirrors durable for goroutines other than the log writer.
 	syncs, position atomic.Uint64
 
 	kept struct {
@@ -55,8 +55,8 @@ func (w *writer) record(typ codec.Type, id layout.CopysetID, index, term uint64)
 	return codec.Record{Type: typ, Batch: uint32(w.nextSeq), Copyset: id, Index: index, Term: term}
 }
 
-// write completes the batch in the buffer and writes it. With sync it makes all batches durable, in one go. It is never tried again
-// after an error.
+// write completes the batch in the buffer and writes it. If sync is set, the same call makes all batches durable. A
+// failed write is never retried.
 func (w *writer) write(sync bool) error {
 	w.copyHeaders()
 	records, digest := codec.Digest(w.buf)
@@ -78,14 +78,14 @@ func (w *writer) write(sync bool) error {
 	return nil
 }
 
-// copyHeaders appends copies of the headers that lie in earlier pages to the batch in the buffer, as far as the segment has room. They take none from
-// entries that wait for it.
+// copyHeaders appends copies of the headers in earlier pages to the batch in the buffer, as far as they fit in the
+// segment. It leaves the space that waiting entries need.
 func (w *writer) copyHeaders() {
 	room := int(w.active.size-w.off-w.wanted-sealBytes) - len(w.buf)
 	w.buf = w.copies.AppendTo(w.buf, w.active.number, int(w.off), room, w.nextSeq, w.active.seed)
 }
 
-// sync makes batches durable that were written without. It is never tried again after an error.
+// sync makes unsynced batches durable. A failed sync is never retried.
 func (w *writer) sync() error {
 	if w.durable == w.seq {
 		return nil
@@ -97,15 +97,16 @@ func (w *writer) sync() error {
 	return nil
 }
 
-// synced notes that all batches are durable.
+// synced records that all batches are durable.
 func (w *writer) synced() {
 	w.durable = w.seq
 	w.position.Store(w.seq)
 	w.syncs.Add(1)
 }
 
-// room makes sure that a batch of size bytes fits in the active segment. Only a batch without entries may use the reserve.
-func (w *writer) room(size int64, reserve bool) error {
+// ensureSpace ensures that a batch of size bytes fits in the active segment. Only a batch without entries may use the
+// reserve.
+func (w *writer) ensureSpace(size int64, reserve bool) error {
 	if !reserve {
 		w.wanted = size
 		if err := w.keepReserve(); err != nil {
@@ -126,17 +127,17 @@ func (w *writer) room(size int64, reserve bool) error {
 	return nil
 }
 
-// startSegment makes the segment that follows and lets the log write to it. Everything written before must be
-// durable. *NoSpaceError leaves the log as it was; other errors fail it.
+// startSegment creates the next segment and makes it the active one. All earlier writes must be durable. *NoSpaceError
+// leaves the log unchanged; other errors fail it.
 func (w *writer) startSegment(need int64, reserve bool) error {
 	size := max(w.opts.SegmentSize, (codec.HeaderBlock+need+sealBytes+codec.HeaderBlock-1)&^(codec.HeaderBlock-1))
 	sp, err := w.obtainSpare(size, reserve)
 	if err != nil {
-		return w.refuse("make a segment", err)
+		return w.refuse("create a segment", err)
 	}
 	f, err := w.fs.Open(w.path(sp.name), vfs.ReadWrite)
 	if err != nil {
-		w.giveBack(sp)
+		w.returnSpare(sp)
 		return w.refuse("open a spare", err)
 	}
 	s := &segment{number: 1, size: size, file: f}
@@ -147,7 +148,7 @@ func (w *writer) startSegment(need int64, reserve bool) error {
 	h := codec.Segment{
 		Version: codec.Version, Identity: w.opts.Identity, Number: s.number, Prev: w.seq, Floor: w.floor, Size: uint64(s.size),
 	}
-	if err := w.enroll(s, sp, &h); err != nil {
+	if err := w.initSegment(s, sp, &h); err != nil {
 		_ = f.Close() // the first error wins
 		return err
 	}
@@ -163,17 +164,17 @@ func (w *writer) startSegment(need int64, reserve bool) error {
 	return nil
 }
 
-// enroll writes the header of a segment to a spare, and gives it the segment's name.
-func (w *writer) enroll(s *segment, sp spareFile, h *codec.Segment) error {
+// initSegment writes a segment header to a spare and renames the spare to the segment's name.
+func (w *writer) initSegment(s *segment, sp spareFile, h *codec.Segment) error {
 	if _, err := s.file.WriteAt(h.AppendTo(nil), 0); err != nil {
-		w.giveBack(sp)
+		w.returnSpare(sp)
 		return w.refuse("write a segment's header", err)
 	}
 	if err := s.file.Sync(); err != nil {
 		return w.fail("sync a segment's header", err)
 	}
 	if err := w.fs.Rename(w.path(sp.name), w.path(s.name())); err != nil {
-		w.giveBack(sp)
+		w.returnSpare(sp)
 		return w.refuse("rename a spare", err)
 	}
 	if err := w.names.Sync(); err != nil {
@@ -182,33 +183,33 @@ func (w *writer) enroll(s *segment, sp spareFile, h *codec.Segment) error {
 	return nil
 }
 
-// free takes the segments below floor, which is durable, out of the log.
+// free removes the segments below floor from the log. floor must be durable.
 func (w *writer) free(floor uint64) (int, error) {
 	w.kept.Lock()
 	n := 0
 	for n < len(w.kept.segments) && w.kept.segments[n].number < floor {
 		n++
 	}
-	w.zombies = append(w.zombies, w.kept.segments[:n]...)
+	w.retired = append(w.retired, w.kept.segments[:n]...)
 	w.kept.segments = append([]*segment(nil), w.kept.segments[n:]...)
 	w.kept.Unlock()
-	return n, w.buryZombies()
+	return n, w.recycleRetired()
 }
 
-// buryZombies makes spares of the segments that left the log and are not being read any more. One whose name can not be changed at the
-// moment waits for the next call.
-func (w *writer) buryZombies() error {
-	if len(w.zombies) == 0 {
+// recycleRetired turns the retired segments that have no readers into spares. A segment that temporarily cannot be
+// renamed waits for the next call.
+func (w *writer) recycleRetired() error {
+	if len(w.retired) == 0 {
 		return nil
 	}
-	rest, freed := w.zombies[:0], []spareFile(nil)
-	for _, s := range w.zombies {
+	rest, freed := w.retired[:0], []spareFile(nil)
+	for _, s := range w.retired {
 		if s.readers.Load() > 0 {
 			rest = append(rest, s)
 			continue
 		}
-		sp, err := w.bury(s, len(freed))
-		if passes(err) {
+		sp, err := w.recycle(s, len(freed))
+		if isTransient(err) {
 			rest = append(rest, s)
 			continue
 		}
@@ -219,9 +220,9 @@ func (w *writer) buryZombies() error {
 			freed = append(freed, sp)
 		}
 	}
-	clear(w.zombies[len(rest):])
-	w.zombies = rest
-	// The old names must be gone for good before the files are used again.
+	clear(w.retired[len(rest):])
+	w.retired = rest
+	// The renames must be durable before the files are reused.
 	if err := w.names.Sync(); err != nil {
 		return w.fail("sync the directory", err)
 	}
@@ -231,12 +232,13 @@ func (w *writer) buryZombies() error {
 	return nil
 }
 
-// sealBytes is the room that each segment has left for the batch of seal, which is the last one if the log is closed.
+// sealBytes is the space that each segment reserves for the seal, the last batch of a closed log.
 const sealBytes = codec.BatchHeader
 
-// seal writes a batch behind the last one: it says that the others were durable, so damage to them will not be taken for a torn
-// tail. It lies in a page of its own, with copies of the headers before, so that no bad sector takes both. A segment without room for that is
-// followed by another one, or, on a full disk, has the batch right behind the last one. Only an earlier release may have left no room even for it.
+// seal appends a batch that declares all earlier batches durable, so that damage to them is not mistaken for a torn
+// tail. It goes in a page of its own, with copies of the preceding headers, so that one bad sector cannot destroy both.
+// If that does not fit in the segment, seal starts another one or, on a full disk, writes the batch directly after the
+// last one. Only an earlier release may have left no space even for that.
 func (w *writer) seal() error {
 	if f := w.failed.Load(); f != nil {
 		return f
@@ -247,7 +249,7 @@ func (w *writer) seal() error {
 	if w.sealed || w.seq == 0 {
 		return nil
 	}
-	if err := w.turnPage(); errors.As(err, new(*NoSpaceError)) {
+	if err := w.alignToPage(); errors.As(err, new(*NoSpaceError)) {
 		if w.off+codec.BatchHeader > w.active.size {
 			return nil
 		}
@@ -258,8 +260,8 @@ func (w *writer) seal() error {
 	return w.write(true)
 }
 
-// turnPage has the next batch begin a page.
-func (w *writer) turnPage() error {
+// alignToPage makes the next batch start at a page boundary.
+func (w *writer) alignToPage() error {
 	if w.off+2*pageSize+int64(w.copies.Bytes()) > w.active.size {
 		return w.startSegment(0, false)
 	}
@@ -278,7 +280,7 @@ func (w *writer) release() error {
 	for _, s := range w.segments() {
 		errs = append(errs, s.file.Close())
 	}
-	for _, s := range w.zombies {
+	for _, s := range w.retired {
 		errs = append(errs, s.file.Close())
 	}
 	if w.names != nil {

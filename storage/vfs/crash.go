@@ -5,10 +5,11 @@ import (
 	"slices"
 )
 
-// Crash returns the file system that a power cut at this moment might leave behind, as rng chooses: every synced byte
-// and name is there, and of the rest any subset, torn at SectorSize (see the package comment). With a nil rng
-// everything unsynced is lost. The receiver stays as it is, so goroutines that still use it do no harm, and it can
-// crash again in another way. Locks are not held in the new file system. The same state and seed give the same result.
+// Crash returns a file system that a power failure at this moment could leave behind. Every synced byte and name
+// survives; rng chooses a subset of the rest, with writes torn at SectorSize (see the package comment). With a nil rng,
+// all unsynced changes are lost. The receiver is not modified, so goroutines that still use it do no harm, and it can
+// be crashed again with another outcome. No locks are held in the new file system. The same state and seed give the
+// same result.
 func (m *Mem) Crash(rng *rand.Rand) *Mem {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
@@ -21,15 +22,15 @@ func (m *Mem) Crash(rng *rand.Rand) *Mem {
 	return c.out
 }
 
-// crashStyle is how the survivors of a run of changes are chosen.
+// crashStyle determines which of a sequence of changes survive.
 type crashStyle uint8
 
 const (
 	loseAll  crashStyle = iota // nothing survives
-	keepAll                    // everything does
-	prefix                     // the oldest changes survive, the one behind them is torn
+	keepAll                    // everything survives
+	prefix                     // the oldest changes survive, and the next one is torn
 	subset                     // each change survives as a whole or not
-	sectors                    // each sector of each change for itself
+	sectors                    // each sector of each change survives independently
 	styles   = 5
 	loseHalf = 2 // one in two changes, sectors or names is lost
 )
@@ -57,7 +58,8 @@ func (c *crasher) styleOfNext() crashStyle {
 	return c.pickStyle()
 }
 
-// survivors returns for n changes in order which of them survive. torn is the one, or -1, of which single sectors do.
+// survivors returns which of n consecutive changes survive. torn is the index of the change that survives only in part,
+// or -1.
 func (c *crasher) survivors(style crashStyle, n int) (keep []bool, torn int) {
 	keep, torn = make([]bool, n), -1
 	cut := n
@@ -80,8 +82,8 @@ func (c *crasher) survivors(style crashStyle, n int) (keep []bool, torn int) {
 	return keep, torn
 }
 
-// chooseTxs decides over the unsynced directory operations. One that survives takes the earlier ones on the same file
-// with it: a file is never seen under two names.
+// chooseTxs decides which unsynced directory operations survive. If one does, so do the earlier ones on the same file,
+// so a file never appears under two names.
 func (c *crasher) chooseTxs(txs []*memTx) {
 	c.kept = make(map[*memTx]bool, len(txs))
 	style := c.styleOfNext()
@@ -99,7 +101,7 @@ func (c *crasher) chooseTxs(txs []*memTx) {
 	}
 }
 
-// build returns the crashed form of n and of all below it.
+// build returns the state of n and its descendants after the crash.
 func (c *crasher) build(n *memNode) *memNode {
 	if made := c.made[n]; made != nil {
 		return made
@@ -162,7 +164,7 @@ func (c *crasher) crashData(d *memData) memData {
 	return out
 }
 
-// crashPage gives each sector of page i the content that it had after the last surviving change of it.
+// crashPage gives each sector of page i the content that it had after its last surviving change.
 func (c *crasher) crashPage(d, out *memData, i int64, keep []bool, sector func(change int32) bool) {
 	var p *page
 	for s := int64(0); s < memPage; s += SectorSize {
@@ -202,7 +204,7 @@ func (ch *memChange) replay(b []byte, at int64) {
 	}
 }
 
-// cut drops the bytes behind the size, which a file system never shows.
+// cut drops the bytes beyond the file size, which a file system never exposes.
 func (d *memData) cut() {
 	for i, p := range d.pages {
 		switch lo := i * memPage; {

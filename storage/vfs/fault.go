@@ -44,10 +44,10 @@ func (k OpKind) String() string {
 	return "unknown"
 }
 
-// Op is one operation that is about to be done.
+// Op describes an operation that is about to be performed.
 type Op struct {
 	Kind OpKind
-	// Path is the file's or directory's path; of a rename the old one.
+	// Path is the path of the file or directory. For a rename it is the old path.
 	Path string
 	// NewPath is the new path of a rename.
 	NewPath string
@@ -59,24 +59,24 @@ type Op struct {
 // Base returns the last element of the path.
 func (o Op) Base() string { return path.Base(o.Path) }
 
-// Fault changes the outcome of an operation. The zero Fault lets it pass.
+// Fault changes the outcome of an operation. The zero Fault has no effect.
 type Fault struct {
 	// Err makes the operation fail with this error, wrapped in an fs.PathError.
 	Err error
 	// Short is how many bytes of a failing WriteAt reach the file before the error.
 	Short int
-	// After does the operation in full and only then returns Err: the answer is lost, not the work.
+	// After performs the whole operation before returning Err, as if only the response were lost.
 	After bool
 	// Flip lists bits that are inverted in the data of a ReadAt or WriteAt, counted from the first bit of the
 	// operation's range; those beyond its end are ignored.
 	Flip []int64
 }
 
-// Injector decides over each operation. It is called before the operation, on the caller's goroutine, possibly
-// concurrently. It may block, which makes the disk slow or stuck, and may look at or crash the file system below.
+// Injector chooses the fault for each operation. It is called before the operation, on the caller's goroutine, possibly
+// concurrently. It may block to simulate a slow or stuck disk, and may inspect or crash the underlying file system.
 type Injector func(Op) Fault
 
-// NewFault returns a file system that asks inject before every operation on below.
+// NewFault returns a file system that calls inject before every operation on below.
 func NewFault(below FS, inject Injector) FS { return &faultFS{below: below, inject: inject} }
 
 type faultFS struct {
@@ -276,7 +276,7 @@ func (f *faultFile) PunchHole(off, length int64) error {
 	})
 }
 
-// Close always closes the file below: an injected error changes the answer only.
+// Close always closes the underlying file. An injected error changes only the result.
 func (f *faultFile) Close() error {
 	op := Op{Kind: OpClose, Path: f.name}
 	ft := f.fs.inject(op)

@@ -11,18 +11,18 @@ import (
 	"syscall"
 )
 
-// memCapacity is the size of a Mem unless SetCapacity says otherwise, in bytes.
+// memCapacity is the default size of a Mem, in bytes.
 const memCapacity = 1 << 40
 
-// Mem is a file system in memory that can crash. It knows which changes of every file and directory a Sync has made
-// durable, and Crash loses a choice of the rest. It is safe for concurrent use.
+// Mem is an in-memory file system that can simulate crashes. It tracks which changes to each file and directory have
+// been synced, and Crash discards a random subset of the rest. It is safe for concurrent use.
 type Mem struct {
 	mu struct {
 		sync.RWMutex
 		root *memNode
 		// txs are the directory operations that no Dir.Sync has covered yet, in order.
 		txs []*memTx
-		// used counts the pages that files with a name have allocated.
+		// used counts the pages allocated to files that are not unlinked.
 		used     int64
 		capacity int64
 	}
@@ -38,7 +38,7 @@ func NewMem() *Mem {
 	return m
 }
 
-// SetCapacity sets the size of the file system in bytes. Writes and preallocations beyond it are ENOSPC.
+// SetCapacity sets the size of the file system in bytes. Writes and preallocations beyond it fail with ENOSPC.
 func (m *Mem) SetCapacity(bytes int64) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -48,15 +48,15 @@ func (m *Mem) SetCapacity(bytes int64) {
 // memNode is a file or a directory. It is guarded by the mutex of its Mem.
 type memNode struct {
 	isDir bool
-	links int  // names that it has
+	links int  // link count
 	held  bool // Lock is held
 
-	// Of a directory: the names as seen, the names that are durable, and the changes between them in order.
+	// For a directory: the visible names, the durable names, and the changes between the two, in order.
 	children map[string]*memNode
 	durable  map[string]*memNode
 	pending  []memEffect
 
-	// Of a file.
+	// For a file.
 	memData
 }
 
@@ -88,7 +88,7 @@ func newMemDir() *memNode {
 
 func newMemFile() *memNode { return &memNode{memData: newMemData()} }
 
-// split cleans a path and cuts it into its elements; the root has none.
+// split cleans a path and splits it into its elements. The root has none.
 func split(name string) []string {
 	p := strings.TrimPrefix(path.Clean("/"+name), "/")
 	if p == "" {
@@ -311,7 +311,7 @@ func (m *Mem) Stat(name string) (Info, error) {
 	return Info{Size: n.size, Allocated: int64(len(n.pages)) * memPage, IsDir: n.isDir}, nil
 }
 
-// Lock implements FS. A Crash releases all locks of the file system that it yields.
+// Lock implements FS. No locks are held in the file system that Crash returns.
 func (m *Mem) Lock(name string) (io.Closer, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -363,7 +363,7 @@ type memDir struct {
 	node *memNode
 }
 
-// Sync makes the directory's changes durable. Of a rename between two directories it makes both halves durable.
+// Sync makes the directory's changes durable. For a rename between two directories, that includes both halves.
 func (d *memDir) Sync() error {
 	m := d.fs
 	m.mu.Lock()

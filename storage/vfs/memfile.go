@@ -9,8 +9,8 @@ import (
 const (
 	// memPage is the unit of allocation of a Mem, in bytes.
 	memPage = 4096
-	// memWriteback is how many bytes of unsynced writes a file keeps apart; above it the Mem writes all of them
-	// back, as a kernel may do at any time.
+	// memWriteback is how many bytes of unsynced writes a file may have. Above it the Mem writes all of them back, as a
+	// kernel may do at any time.
 	memWriteback = 64 << 20
 )
 
@@ -28,11 +28,12 @@ type memPages map[int64]*page
 type memChange struct {
 	off, end int64
 	data     []byte // nil: zeroed
-	size     int64  // of the file afterwards
+	size     int64  // file size after the change
 	resized  bool
 }
 
-// memData is the content of a file: as seen, as durable, and the changes between them in order.
+// memData is the content of a file: the visible content, the durable content, and the changes between the two, in
+// order.
 type memData struct {
 	pages memPages
 	size  int64
@@ -67,7 +68,7 @@ func (d *memData) sync() {
 	clear(d.touched)
 }
 
-// record notes a change that is about to be applied.
+// record logs a change that is about to be applied.
 func (d *memData) record(c memChange) {
 	c.resized = c.size != d.size
 	d.changes = append(d.changes, c)
@@ -77,7 +78,7 @@ func (d *memData) record(c memChange) {
 
 func (d *memData) touch(i int64) { d.touched[i] = append(d.touched[i], int32(len(d.changes)-1)) }
 
-// writable returns page i, made or copied so that it may be changed.
+// writable returns page i, allocated or copied so that it may be modified.
 func (d *memData) writable(i int64) *page {
 	p := d.pages[i]
 	if p == nil || p.frozen {
@@ -150,7 +151,7 @@ func (d *memData) read(p []byte, off int64) int {
 	return len(p)
 }
 
-// memFile is an open file of a Mem. All fields are set at opening; closed is guarded by the Mem's mutex.
+// memFile is an open file of a Mem. closed is guarded by the Mem's mutex; the other fields are immutable.
 type memFile struct {
 	fs     *Mem
 	node   *memNode
@@ -172,7 +173,8 @@ func (f *memFile) checkLocked(op string, write bool, off, length int64) error {
 	return nil
 }
 
-// change runs one change of the content and keeps account of the space; want are the bytes that may be allocated.
+// change applies one change to the content and accounts for the space. If alloc is set, the range must fit in the free
+// space.
 func (f *memFile) change(op string, off, length int64, alloc bool, run func(d *memData)) error {
 	f.fs.mu.Lock()
 	defer f.fs.mu.Unlock()

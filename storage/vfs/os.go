@@ -12,13 +12,13 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// filePerm and dirPerm are the modes of new files and directories: the owner's only, since they hold users' data.
+// filePerm and dirPerm are the modes of new files and directories. They hold user data, so only the owner has access.
 const (
 	filePerm = 0o600
 	dirPerm  = 0o700
 )
 
-// OS returns the file system of the machine.
+// OS returns the operating system's file system.
 func OS() FS { return osFS{} }
 
 type osFS struct{}
@@ -44,7 +44,7 @@ func (osFS) Open(name string, flags OpenFlags) (File, error) {
 	}
 	f, err := openOS(name, mode)
 	if err == nil && flags&Random != 0 {
-		// It is advice: without it reads are as right.
+		// Only a hint: reads are correct without it.
 		_ = f.control("fadvise", func(fd int) error { return unix.Fadvise(fd, 0, 0, unix.FADV_RANDOM) })
 	}
 	if err != nil {
@@ -111,7 +111,7 @@ func (osFS) Stat(name string) (Info, error) {
 }
 
 func (osFS) Lock(name string) (io.Closer, error) {
-	f, err := os.OpenFile(name, os.O_RDWR|os.O_CREATE|unix.O_CLOEXEC|unix.O_NOFOLLOW, filePerm) // root checks the disks of other users
+	f, err := os.OpenFile(name, os.O_RDWR|os.O_CREATE|unix.O_CLOEXEC|unix.O_NOFOLLOW, filePerm) // O_NOFOLLOW: root may check a directory that another user owns
 	if err != nil {
 		return nil, err
 	}
@@ -141,8 +141,8 @@ type osFile struct {
 	direct bool
 }
 
-// rawConn is the part of syscall.RawConn that osFile uses: it keeps the descriptor from being closed, and so from
-// being given to another file, during the call.
+// rawConn is the part of syscall.RawConn that osFile uses. It prevents the descriptor from being closed and reused
+// during the call.
 type rawConn interface {
 	Control(f func(fd uintptr)) error
 }
@@ -153,7 +153,7 @@ func (o *osFile) control(op string, call func(fd int) error) error {
 	if cerr := o.raw.Control(func(fd uintptr) {
 		err = retryEINTR(func() error { return call(int(fd)) })
 	}); cerr != nil {
-		err = iofs.ErrClosed // the one error that Control itself has
+		err = iofs.ErrClosed // the only way Control itself can fail
 	}
 	return pathError(op, o.f.Name(), err)
 }
@@ -175,7 +175,7 @@ func (o *osFile) WriteAt(p []byte, off int64) (int, error) {
 func (o *osFile) Truncate(size int64) error { return o.f.Truncate(size) }
 func (o *osFile) Close() error              { return o.f.Close() }
 
-// Sync calls fdatasync exactly once: an error, even EINTR, is the caller's.
+// Sync calls fdatasync exactly once and returns any error, even EINTR.
 func (o *osFile) Sync() error {
 	_, err := o.run("fdatasync", (*transfer).sync, nil, 0)
 	return err

@@ -1,5 +1,5 @@
-// Package vfs is the seam between ashlar's storage and the files below it. All operations of the raft log and the block
-// store on a disk go through FS and File. So tests can crash, fill and break the disk at any operation:
+// Package vfs is the file system interface of ashlar's storage. The raft log and the block store do all their disk
+// operations through FS and File, so tests can crash, fill or break the disk at any operation:
 //
 //	raftlog, blockstore
 //	        |
@@ -12,17 +12,18 @@
 //
 // # Durability
 //
-// The contract is the weakest that a POSIX file system keeps, and NewMem keeps no more:
+// The contract is the weakest one that a POSIX file system provides, and NewMem provides no more:
 //
-//   - the changes of WriteAt, Truncate, Preallocate and PunchHole are durable when a later File.Sync returned nil;
-//   - until then each 512-byte sector holds, after a crash, any of the contents that it had since the last Sync,
-//     independently of every other sector, and the size is any of the sizes since then;
-//   - Create, Remove, Rename and MkdirAll change the parent directory only; they are durable when a Dir.Sync of
-//     that directory returned nil. File.Sync does not sync the name of a new file;
-//   - a Rename is atomic: after a crash it happened or it did not.
+//   - The changes made by WriteAt, Truncate, Preallocate and PunchHole are durable once a later File.Sync has returned
+//     nil.
+//   - Until then, a crash leaves each 512-byte sector with any of the contents it had since the last Sync,
+//     independently of other sectors, and the file with any of the sizes it had since then.
+//   - Create, Remove, Rename and MkdirAll change only the parent directory. They are durable once a Dir.Sync of that
+//     directory has returned nil. File.Sync does not sync the name of a new file.
+//   - Rename is atomic: after a crash it either happened or did not.
 //
-// After Sync has returned an error nothing is known about the bytes written since the last good one; calling Sync
-// again proves nothing and must not be done.
+// After Sync fails, the state of the bytes written since the last successful Sync is unknown. Sync must not be retried,
+// because a later success proves nothing.
 package vfs
 
 import (
@@ -35,21 +36,22 @@ import (
 // SectorSize is the unit, in bytes, that a disk writes atomically; Mem tears writes at its multiples.
 const SectorSize = 512
 
-// ErrLocked is returned by FS.Lock when the lock is held already.
-var ErrLocked = errors.New("vfs: another process has the lock")
+// ErrLocked is returned by FS.Lock when the lock is already held.
+var ErrLocked = errors.New("vfs: locked by another process")
 
-// IsShortage reports whether an error of Create, Open, OpenDir, Remove or Rename tells that the process has no file descriptor left,
-// or the system no memory. Nothing was done then, and the disk has not failed. Of an error of File it says nothing.
+// IsShortage reports whether an error from Create, Open, OpenDir, Remove or Rename means that the process is out of
+// file descriptors or the system is out of memory. In that case the operation had no effect and the disk has not
+// failed. It is not meaningful for errors from File.
 func IsShortage(err error) bool {
 	return errors.Is(err, syscall.EMFILE) || errors.Is(err, syscall.ENFILE) || errors.Is(err, syscall.ENOMEM)
 }
 
-// IsNoSpace reports whether an error tells that the file system, or its user's quota, is full.
+// IsNoSpace reports whether err means that the file system is full or the user's quota is exhausted.
 func IsNoSpace(err error) bool {
 	return errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT)
 }
 
-// OpenFlags say how FS.Open opens a file.
+// OpenFlags control how FS.Open opens a file.
 type OpenFlags uint32
 
 const (
@@ -59,23 +61,24 @@ const (
 	ReadWrite OpenFlags = 1 << iota
 	// CreateMissing creates the file, empty, if there is none. It implies ReadWrite.
 	CreateMissing
-	// Direct lets reads and writes pass by the system's page cache (O_DIRECT). Offset, length and the address of the
-	// bytes must be multiples of DirectAlign, else the call is syscall.EINVAL. A file system that has no such thing
-	// refuses with syscall.EINVAL, at Open or at the first write: then the file is to be opened without. Other open
-	// files of the same name see the written bytes.
+	// Direct makes reads and writes bypass the page cache (O_DIRECT). The offset, length and buffer address must be
+	// multiples of DirectAlign, or the call fails with syscall.EINVAL. A file system without direct I/O returns
+	// syscall.EINVAL from Open or from the first write; the caller should then open the file without this flag. Other
+	// open handles of the same file see the written bytes.
 	Direct
-	// Random tells that reads will have no order, so that none is made larger than it is.
+	// Random declares that reads are not sequential, which disables readahead.
 	Random
 )
 
-// DirectAlign is the alignment, in bytes, that a file opened with Direct wants.
+// DirectAlign is the alignment that Direct requires, in bytes.
 const DirectAlign = 4096
 
 // Aligned returns n zero bytes whose address is a multiple of DirectAlign.
 func Aligned(n int) []byte { return AlignedAt(make([]byte, n+DirectAlign-1), n, 0) }
 
-// AlignedAt returns n bytes of space. The address of the byte at index at is a multiple of DirectAlign, so that the
-// bytes from there on can be written where they lie. It returns nil when space is less than n+DirectAlign-1 bytes long.
+// AlignedAt returns an n-byte slice of space in which the address of the byte at index at is a multiple of DirectAlign,
+// so that the bytes from there on can be written without a copy. It returns nil if space is shorter than
+// n+DirectAlign-1 bytes.
 func AlignedAt(space []byte, n, at int) []byte {
 	if len(space) < n+DirectAlign-1 {
 		return nil
@@ -84,7 +87,7 @@ func AlignedAt(space []byte, n, at int) []byte {
 	return space[skip : skip+n : skip+n]
 }
 
-// IsAligned reports whether Direct takes b at the offset.
+// IsAligned reports whether b and off meet the alignment that Direct requires.
 func IsAligned(b []byte, off int64) bool {
 	return off%DirectAlign == 0 && len(b)%DirectAlign == 0 && uintptr(unsafe.Pointer(unsafe.SliceData(b)))%DirectAlign == 0
 }
@@ -93,26 +96,26 @@ func IsAligned(b []byte, off int64) bool {
 // called concurrently. Errors wrap the cause: errors.Is finds fs.ErrNotExist, fs.ErrExist, syscall.ENOSPC and
 // syscall.EIO in them.
 type FS interface {
-	// Create makes a new, empty file open for reading and writing. An existing one is fs.ErrExist.
+	// Create creates an empty file and opens it for reading and writing. It returns fs.ErrExist if the file exists.
 	Create(name string) (File, error)
-	// Open opens an existing file, or a new one if flags say so.
+	// Open opens an existing file, or creates it if flags include CreateMissing.
 	Open(name string, flags OpenFlags) (File, error)
 	// OpenDir opens a directory in order to sync it.
 	OpenDir(name string) (Dir, error)
 	// Remove deletes a file or an empty directory. A file that is open stays readable until it is closed.
 	Remove(name string) error
-	// Rename gives a file another name, replacing a file that has it already.
+	// Rename renames a file, replacing any existing file at newname.
 	Rename(oldname, newname string) error
 	// List returns the sorted base names in a directory.
 	List(dir string) ([]string, error)
-	// MkdirAll makes a directory and its missing parents. It does not sync them.
+	// MkdirAll creates a directory and its missing parents. It does not sync them.
 	MkdirAll(dir string) error
 	// Stat describes a file or directory.
 	Stat(name string) (Info, error)
-	// Lock takes the exclusive lock of the file name, creating it if missing, until the closer is closed or the
-	// process ends. It returns ErrLocked at once when the lock is held.
+	// Lock takes an exclusive lock on the named file, creating it if necessary. The lock is held until the closer is
+	// closed or the process exits. If the lock is already held, Lock returns ErrLocked immediately.
 	Lock(name string) (io.Closer, error)
-	// Space tells how much room the file system that holds dir has.
+	// Space returns the size and free space of the file system that contains dir.
 	Space(dir string) (Space, error)
 }
 
@@ -132,14 +135,14 @@ type File interface {
 	// Preallocate reserves disk space for [off, off+length), whose unwritten bytes read as zero. The file grows to
 	// off+length if it is shorter, unless keepSize is set. ENOSPC leaves the size as it was.
 	Preallocate(off, length int64, keepSize bool) error
-	// PunchHole gives the disk space of [off, off+length) back; the range reads as zero. The size stays.
+	// PunchHole deallocates [off, off+length), which then reads as zeros. The size does not change.
 	PunchHole(off, length int64) error
 	// Close releases the file. It does not sync.
 	Close() error
 }
 
-// WriteSync writes all of p at off and then makes the file's data durable, as WriteAt and Sync do. A file that is no SyncWriter
-// has both called.
+// WriteSync writes all of p at off and then makes the file's data durable. If f is not a SyncWriter, it calls WriteAt
+// and Sync.
 func WriteSync(f File, p []byte, off int64) error {
 	if s, ok := f.(SyncWriter); ok {
 		return s.WriteSync(p, off)
@@ -150,15 +153,16 @@ func WriteSync(f File, p []byte, off int64) error {
 	return f.Sync()
 }
 
-// SyncWriter is a File of OS that waits for the disk once where WriteAt and Sync do twice.
+// SyncWriter is implemented by the files of OS. It combines WriteAt and Sync, so that the goroutine blocks once instead
+// of twice.
 type SyncWriter interface {
-	// WriteSync does the same as the function of that name.
+	// WriteSync is equivalent to the function WriteSync.
 	WriteSync(p []byte, off int64) error
 }
 
-// Prefetcher is a File of OS that can begin to read before ReadAt asks for it.
+// Prefetcher is implemented by the files of OS. It starts reading data before ReadAt needs it.
 type Prefetcher interface {
-	// Prefetch begins to read length bytes at off into the system's page cache. It does not wait for them.
+	// Prefetch starts reading length bytes at off into the page cache and does not wait for them.
 	Prefetch(off, length int64)
 }
 
@@ -176,11 +180,11 @@ type Info struct {
 	Size int64
 	// Allocated is the disk space that the file uses, in bytes.
 	Allocated int64
-	// IsDir tells a directory.
+	// IsDir reports whether the file is a directory.
 	IsDir bool
 }
 
-// Space is the room of a file system, in bytes.
+// Space describes the capacity of a file system, in bytes.
 type Space struct {
 	// Total is the size of the file system.
 	Total int64

@@ -12,15 +12,14 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// A system call keeps the processor (the runtime's P) of its goroutine until the runtime's monitor thread notices. That
-// looks every 20 µs or more while there is anything to notice. Calls that wait for a disk nearly always have to be
-// noticed, and a daemon with few processors does nothing else meanwhile. So those calls give their processor up at
-// once:
+// A goroutine in a system call keeps its processor (the runtime's P) until the runtime's monitor thread, which polls at
+// intervals of 20 µs or more, takes it away. Calls that wait for a disk nearly always take that long, and a daemon
+// with few processors does nothing else in the meantime. These calls therefore release their processor immediately:
 //
-//	Sync, WriteSync, WriteAt past the page cache   always
-//	ReadAt                                         only bytes that the page cache does not have, which RWF_NOWAIT tells
+//	Sync, WriteSync, WriteAt with direct I/O   always
+//	ReadAt                                     only for bytes that are not in the page cache, as RWF_NOWAIT shows
 //
-// Others reach the page cache only, or are rare. cmd/ashlar lets the monitor sleep longer, which relies on this.
+// Other calls reach only the page cache or are rare. cmd/ashlar relies on this when it lets the monitor sleep longer.
 
 // entersyscallblock tells the scheduler that the goroutine is about to wait in a system call. The runtime keeps it and
 // exitsyscall for packages like this one (go.dev/issue/67401).
@@ -31,7 +30,7 @@ func entersyscallblock()
 //go:linkname exitsyscall runtime.exitsyscall
 func exitsyscall()
 
-// An offset is one argument of a system call, which takes 64 bits.
+// An offset is passed as one system call argument, so uintptr must have 64 bits.
 const _ uintptr = 1 << 32
 
 // waitingCall makes a system call without a processor. Between the two calls of the runtime the stack must not grow.
@@ -63,7 +62,8 @@ func waitingWriteSync(fd, p, length, off uintptr) (n uintptr, synced bool, errno
 	return n, synced, errno
 }
 
-// transfer is one ReadAt, WriteAt, WriteSync or Sync of an osFile. It is kept for the next one, with call bound, so that none allocates.
+// transfer is one ReadAt, WriteAt, WriteSync or Sync of an osFile. Transfers are pooled with call already bound, so
+// these methods do not allocate.
 type transfer struct {
 	call func(fd uintptr)
 	do   func(*transfer, int)
@@ -87,7 +87,7 @@ func (o *osFile) run(op string, do func(*transfer, int), p []byte, off int64) (i
 	t := transfers.Get().(*transfer)
 	t.do, t.p, t.off, t.n, t.err = do, p, off, 0, nil
 	if cerr := o.raw.Control(t.call); cerr != nil {
-		t.err = iofs.ErrClosed // the one error that Control itself has
+		t.err = iofs.ErrClosed // the only way Control itself can fail
 	}
 	n, err := t.n, t.err
 	t.do, t.p = nil, nil
@@ -109,7 +109,7 @@ func (t *transfer) read(fd int) {
 func (t *transfer) readDirect(fd int)  { t.whole(unix.SYS_PREAD64, fd) }
 func (t *transfer) writeDirect(fd int) { t.whole(unix.SYS_PWRITE64, fd) }
 
-// whole goes on until all of p was moved, io.EOF, or an error.
+// whole continues until all of p is transferred, or until io.EOF or an error.
 func (t *transfer) whole(trap uintptr, fd int) {
 	for t.n < len(t.p) {
 		p := t.p[t.n:]

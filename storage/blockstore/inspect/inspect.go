@@ -1,6 +1,6 @@
-// Package inspect checks a block store that no process has open, and changes nothing. It checks that the index can be
-// read, and that it agrees with the data file about the blocks in use. It also compares every block with its checksum.
-// The package comments of internal/disk and internal/extent draw the formats.
+// Package inspect checks a block store offline, without modifying it. It verifies that the index is readable and agrees
+// with the data file about the blocks in use, and it compares every block with its checksum. No process may have the
+// store open. Packages internal/disk and internal/extent describe the formats.
 //
 //	Open ──► Walk (the index, block by block in memory) ──► Hold (the raft log's blocks) ──► Verify, Load (the data)
 package inspect
@@ -25,22 +25,22 @@ import (
 
 const (
 	indexCache = 16 << 20
-	// twiceMax bounds the blocks in use twice of which both owners are told.
+	// twiceMax bounds the number of doubly allocated blocks whose owners are reported.
 	twiceMax = 4096
 )
 
-// Finding is something that is wrong.
+// Finding describes one problem.
 type Finding struct {
-	// Copyset is 0 when it is not known or not one.
+	// Copyset is 0 if it is unknown or the problem is not specific to one.
 	Copyset layout.CopysetID
-	// Located says that Chunk, Block (its number within the chunk) and Addr (within the data file) tell where.
+	// Located reports whether Chunk, Block (within the chunk) and Addr (within the data file) are set.
 	Located bool
 	Chunk   layout.ChunkID
 	Block   uint32
 	Addr    uint64
-	// Version is the newest version of the volume that has the block, 0 for the content of now.
+	// Version is the newest version of the volume that has the block, or 0 for the current content.
 	Version uint64
-	// Data says that a block's bytes are wrong, not the index.
+	// Data reports whether the problem is in a block's bytes rather than in the index.
 	Data bool
 	Text string
 }
@@ -48,7 +48,7 @@ type Finding struct {
 // Copyset is a copyset in the index.
 type Copyset struct {
 	ID layout.CopysetID
-	// Index and Term are those of the last entry that is in the content, State is the opaque state of that moment.
+	// Index and Term identify the last entry applied to the content. State is the opaque state at that point.
 	Index, Term uint64
 	State       []byte
 	incarnation uint64
@@ -65,8 +65,9 @@ type Store struct {
 	blocks int64
 }
 
-// Open opens the store in dir, of any owner; indexFS nil is the operating system's. An error means that the rest can
-// not be inspected: it is one of blockstore.Open, or an I/O error. fsys should be one that refuses to write.
+// Open opens the store in dir, whoever owns it. fsys should be read-only. A nil indexFS means the operating system's
+// file system. An error means that inspection cannot continue; it is one of the errors of blockstore.Open, or an I/O
+// error.
 func Open(fsys vfs.FS, dir string, indexFS pebblevfs.FS) (*Store, error) {
 	header, err := disk.LoadHeader(fsys, dir)
 	if err != nil {
@@ -74,7 +75,7 @@ func Open(fsys vfs.FS, dir string, indexFS pebblevfs.FS) (*Store, error) {
 	}
 	s := &Store{live: map[uint64]*Copyset{}, header: header, file: disk.NewFile(fsys, dir, 0, 0, layout.BlockSize, 1)}
 	if s.header.State != disk.StateFormatted {
-		return nil, &extent.CorruptError{What: "IDENTITY: the store was never completely made"}
+		return nil, &extent.CorruptError{What: "IDENTITY: formatting of the store was never completed"}
 	}
 	if indexFS == nil {
 		indexFS = pebblevfs.Default
@@ -112,7 +113,7 @@ func (s *Store) Owner() (cluster [16]byte, chunkserver layout.ChunkserverID) {
 	return s.header.Owner.Cluster, s.header.Owner.Chunkserver
 }
 
-// Copysets returns the copysets that Walk met, in no order.
+// Copysets returns the copysets that Walk found, in no particular order.
 func (s *Store) Copysets() []*Copyset {
 	out := make([]*Copyset, 0, len(s.live))
 	for _, c := range s.live {
@@ -121,12 +122,12 @@ func (s *Store) Copysets() []*Copyset {
 	return out
 }
 
-// Blocks returns how many blocks the content that Walk met has, and its versions besides.
+// Blocks returns the number of blocks that Walk found, including those of versions.
 func (s *Store) Blocks() int64 { return s.blocks }
 
-// Walk reads the whole index and tells what is wrong with it: values that can not be read, blocks that are in use twice or lie
-// outside the data file. held says which copyset's entries in the raft log have a block: another's content must not. The error
-// is ctx's, or one that Prevents.
+// Walk reads the whole index and passes each problem to found: unreadable values, and blocks that are in use twice or
+// outside the data file. held maps the blocks of raft log entries to their copyset; another copyset's content must not
+// reference them. Walk returns only the error of ctx, or one for which Prevents is true.
 func (s *Store) Walk(ctx context.Context, held map[uint64]layout.CopysetID, found func(Finding)) error {
 	if err := s.records(found); err != nil {
 		return err
@@ -141,7 +142,7 @@ func (s *Store) Walk(ctx context.Context, held map[uint64]layout.CopysetID, foun
 		eachBlock(id, l, func(block uint32, e extent.Entry) {
 			at := Finding{Copyset: c.ID, Located: true, Chunk: id.Chunk, Block: block, Addr: uint64(e.Addr), Version: id.Version}
 			if other := held[at.Addr]; other != 0 && other != c.ID {
-				at.Text = fmt.Sprintf("an entry of copyset %d in the raft log has this block", other)
+				at.Text = fmt.Sprintf("the block is held by a raft log entry of copyset %d", other)
 				found(at)
 			}
 			switch {
@@ -168,15 +169,15 @@ func (s *Store) Walk(ctx context.Context, held map[uint64]layout.CopysetID, foun
 	})
 }
 
-// Prevents tells whether an error says nothing of the store, but that it can not be inspected. Either a newer release
-// wrote it, or this process may not open its files.
+// Prevents reports whether err prevents the inspection without indicating damage: a newer release wrote the store, or
+// this process cannot open its files.
 func Prevents(err error) bool {
 	return errors.As(err, new(*extent.VersionError)) || errors.Is(err, fs.ErrPermission) ||
 		errors.Is(err, syscall.EMFILE) || errors.Is(err, syscall.ENFILE) || errors.Is(err, syscall.ENOMEM)
 }
 
-// tell makes err a finding, unless it Prevents.
-func tell(err error, at Finding, found func(Finding)) error {
+// report turns err into a finding, or returns it if it prevents the inspection.
+func report(err error, at Finding, found func(Finding)) error {
 	if err == nil || Prevents(err) {
 		return err
 	}
@@ -185,10 +186,10 @@ func tell(err error, at Finding, found func(Finding)) error {
 	return nil
 }
 
-// records reads the store record and the copyset records. The error Prevents.
+// records reads the store record and the copyset records. It returns only errors that prevent the inspection.
 func (s *Store) records(found func(Finding)) error {
 	v, err := s.index.Value(extent.StoreKey())
-	if err := tell(err, Finding{}, found); err != nil {
+	if err := report(err, Finding{}, found); err != nil {
 		return err
 	}
 	switch {
@@ -196,18 +197,18 @@ func (s *Store) records(found func(Finding)) error {
 	case len(v) > 0 && v[0] > extent.StoreRecordVersion:
 		return &extent.VersionError{What: "index", Have: uint32(v[0]), Knows: extent.StoreRecordVersion}
 	case len(v) != extent.StoreRecordLen || [16]byte(v[1:]) != s.header.Store:
-		found(Finding{Text: "index: it is of another store, or has no store record"})
+		found(Finding{Text: "index: belongs to another store or has no store record"})
 	}
 	err = s.index.EachRecord(func(id layout.CopysetID, r extent.Record) error {
 		if c := s.live[r.Incarnation]; c != nil {
-			found(Finding{Copyset: id, Text: fmt.Sprintf("index: copyset %d has the same content", c.ID)})
+			found(Finding{Copyset: id, Text: fmt.Sprintf("index: shares its incarnation with copyset %d", c.ID)})
 			return nil
 		}
 		s.live[r.Incarnation] = &Copyset{ID: id, Index: r.Index, Term: r.Term, State: r.State, incarnation: r.Incarnation}
 		s.live[r.Incarnation].volumes = map[layout.VolumeID]extent.Versions{}
 		return nil
 	})
-	if err := tell(err, Finding{}, found); err != nil {
+	if err := report(err, Finding{}, found); err != nil {
 		return err
 	}
 	err = s.index.EachVersions(func(incarnation uint64, v layout.VolumeID, n extent.Versions) error {
@@ -223,25 +224,26 @@ func (s *Store) records(found func(Finding)) error {
 			}
 		}
 	}
-	return tell(err, Finding{}, found)
+	return report(err, Finding{}, found)
 }
 
-// lineage checks that there are the versions that a leaf speaks of.
+// lineage checks that the versions that a leaf refers to exist.
 func (c *Copyset) lineage(id extent.LeafID, l *extent.Leaf) error {
 	if n := c.volumes[id.Chunk.Volume]; l.Born > n.Last || id.Version != 0 && !n.Has(id.Version) {
-		return &extent.CorruptError{What: fmt.Sprintf("leaf %d of version %d, born after %d, but the volume has %v", id.Index, id.Version, l.Born, n.Numbers)}
+		return &extent.CorruptError{What: fmt.Sprintf("leaf %d of version %d was created after version %d, but the volume has versions %v", id.Index, id.Version, l.Born, n.Numbers)}
 	}
 	return nil
 }
 
-// eachLeaf calls fn for the leaves of all copysets, in the order of the index. A leaf that can not be read is found and
-// left out. Leaves that a crash left of unused content are left out. The error is ctx's, or one that Prevents.
+// eachLeaf calls fn for the leaves of all copysets, in index order. It reports and skips unreadable leaves, and skips
+// leaves of unused content that a crash left behind. It returns only the error of ctx, or one that prevents the
+// inspection.
 func (s *Store) eachLeaf(ctx context.Context, found func(Finding), fn func(c *Copyset, id extent.LeafID, l *extent.Leaf)) error {
 	it, err := s.index.DB.NewIter(&pebble.IterOptions{LowerBound: []byte{extent.KeyLeaf}, UpperBound: []byte{extent.KeyLeaf + 1}})
 	if err != nil {
-		return tell(err, Finding{Text: "index: "}, found)
+		return report(err, Finding{Text: "index: "}, found)
 	}
-	defer it.Close() //nolint:errcheck // its error was asked for
+	defer it.Close() //nolint:errcheck // Error is checked below
 	var l extent.Leaf
 	for ok := it.First(); ok; ok = it.Next() {
 		if err := ctx.Err(); err != nil {
@@ -257,7 +259,7 @@ func (s *Store) eachLeaf(ctx context.Context, found func(Finding), fn func(c *Co
 			if err := l.Parse(it.Value()); err != nil {
 				first := id.Index * extent.LeafBlocks
 				at := Finding{Copyset: c.ID, Text: fmt.Sprintf("chunk %v blocks %d to %d: ", id.Chunk, first, first+extent.LeafBlocks-1)}
-				if err := tell(err, at, found); err != nil {
+				if err := report(err, at, found); err != nil {
 					return err
 				}
 				continue
@@ -265,10 +267,10 @@ func (s *Store) eachLeaf(ctx context.Context, found func(Finding), fn func(c *Co
 			fn(c, id, &l)
 		}
 	}
-	return tell(it.Error(), Finding{Text: "index: what follows can not be read: "}, found)
+	return report(it.Error(), Finding{Text: "index: cannot read the remaining keys: "}, found)
 }
 
-// eachBlock calls fn for the blocks that the leaf owns, so for each block of a place once.
+// eachBlock calls fn for the blocks that the leaf owns, so that each block of a place is visited once.
 func eachBlock(id extent.LeafID, l *extent.Leaf, fn func(block uint32, e extent.Entry)) {
 	for m := l.Own(); m != 0; m &= m - 1 {
 		i := uint32(bits.TrailingZeros64(m))
@@ -276,8 +278,8 @@ func eachBlock(id extent.LeafID, l *extent.Leaf, fn func(block uint32, e extent.
 	}
 }
 
-// Hold tells, after Walk, that an entry of the raft log has blocks. It returns false when one of them is another entry's, or
-// not in the file.
+// Hold records that a raft log entry holds the blocks. Call it after Walk. It returns false if one of them belongs to
+// another entry or is outside the file.
 func (s *Store) Hold(start uint64, blocks uint32) bool {
 	return s.file.Hold([]extent.Run{{Start: extent.Addr(start), N: blocks}})
 }
@@ -285,7 +287,8 @@ func (s *Store) Hold(start uint64, blocks uint32) bool {
 // Load reads blocks of an entry of the raft log.
 func (s *Store) Load(start uint64, p []byte) error { return s.file.Read(extent.Addr(start), p) }
 
-// Verify reads all blocks that Walk met and compares them with their checksums. progress is told how many were read.
+// Verify reads all blocks that Walk found and compares them with their checksums. It calls progress with the number of
+// blocks in each batch that it reads.
 func (s *Store) Verify(ctx context.Context, progress func(blocks int), found func(Finding)) error {
 	var of *Copyset
 	var chunk layout.ChunkID
@@ -314,7 +317,7 @@ func (s *Store) Verify(ctx context.Context, progress func(blocks int), found fun
 			of, chunk, version = c, id.Chunk, id.Version
 		}
 		eachBlock(id, l, func(block uint32, e extent.Entry) {
-			if e.Addr < s.size { // else it was found before
+			if e.Addr < s.size { // otherwise Walk has reported it
 				batch = append(batch, disk.Placed{Block: block, Entry: e})
 			}
 		})

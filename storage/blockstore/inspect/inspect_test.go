@@ -214,7 +214,7 @@ func TestIndex(t *testing.T) {
 		l := s.leaf(1, 0, nil)
 		held := map[uint64]layout.CopysetID{uint64(l.Addr[1]): 1, uint64(l.Addr[2]): 2}
 		out, _ := s.check(held)
-		s.expect(out, fmt.Sprintf("copyset 1: 3/8 block 2 at %d: an entry of copyset 2 in the raft log has this block", l.Addr[2]))
+		s.expect(out, fmt.Sprintf("copyset 1: 3/8 block 2 at %d: the block is held by a raft log entry of copyset 2", l.Addr[2]))
 	})
 }
 
@@ -425,11 +425,11 @@ func TestVersions(t *testing.T) {
 	head := s.change(1, extent.LeafID{Chunk: chunk}, func(l *extent.Leaf) { l.Shared |= 2 })
 	out, _ = s.check(nil)
 	s.expect(out, fmt.Sprintf("copyset 1: 3/8 block 2 at %d of version 4: checksum mismatch", old.Addr[2]),
-		"copyset 1: chunk 3/8: blockstore: damaged: leaf: no older one has its block 1")
+		"copyset 1: chunk 3/8: blockstore: damaged: leaf: shared block 1 is missing from the previous leaf")
 	s.change(1, extent.LeafID{Chunk: chunk}, func(l *extent.Leaf) { l.Shared, l.Born = head.Shared, 5 })
 	out, _ = s.check(nil)
 	s.expect(out, fmt.Sprintf("copyset 1: 3/8 block 2 at %d of version 4: checksum mismatch", old.Addr[2]),
-		"copyset 1: chunk 3/8: blockstore: damaged: leaf 0 of version 0, born after 5, but the volume has [4]")
+		"copyset 1: chunk 3/8: blockstore: damaged: leaf 0 of version 0 was created after version 5, but the volume has versions [4]")
 }
 
 // TestHalfDeleted: a store that ended while the blocks of a deleted volume were being found has nothing wrong with it.

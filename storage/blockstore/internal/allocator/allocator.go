@@ -1,5 +1,5 @@
-// Package allocator knows which blocks of the data file are free, in memory only. It does no I/O: package disk gives it
-// the length of the file, and disk space for the holes.
+// Package allocator tracks the free blocks of the data file in memory. It does no I/O: package disk supplies the length
+// of the file and allocates disk space for the holes.
 //
 //	     ┌──────── Release ◄──────── Retire ─────────┐
 //	     ▼                                           │
@@ -7,7 +7,7 @@
 //	     ▲                                           │
 //	FillHole ◄── TakeHole ── hole ◄── ReleaseHole ───┘
 //
-// areas.go has the choice of the blocks, logged.go the blocks that the raft log has too.
+// areas.go chooses the blocks, and logged.go tracks the blocks that the raft log also holds.
 package allocator
 
 import (
@@ -19,15 +19,16 @@ import (
 
 const wordBlocks = 64
 
-// Allocator knows which blocks of the data file may be written. It is only memory: it is rebuilt at open. A block is in
-// one of four states: free (its bit is set), a hole (free, but without disk space behind it), in use, or freed and
-// waiting (pending). Invariant: blocks of the file = free + holes + allocated, where pending ones are allocated.
+// Allocator tracks which blocks of the data file may be written. It is not persistent and is rebuilt when the store is
+// opened. A block is in one of four states: free (its bit is set), hole (free, but without disk space), in use, or
+// pending (freed but not yet reusable). Invariant: blocks in the file = free + holes + allocated, where allocated
+// includes pending.
 type Allocator struct {
 	mu struct {
 		sync.Mutex
 		free  []uint64
 		areas []uint16 // see areas.go
-		// logged and orphans are as long as free, see logged.go.
+		// logged and orphans have the same length as free; see logged.go.
 		logged  []uint64
 		orphans marks
 		// blocks is the size of the data file, in blocks.
@@ -35,22 +36,22 @@ type Allocator struct {
 		// freeBlocks is the number of bits set, allocated the number of blocks in use or pending, the header included.
 		freeBlocks, allocated uint64
 		pending               uint64
-		// settled: free blocks may be given out, or be a hole, so it is too late for hold.
+		// settled means that free blocks may have been allocated or turned into holes, so it is too late for Hold.
 		settled bool
-		// next is the block from which on the area that holds it is filled, of each stream.
+		// next is the position of each stream in the area that it is filling.
 		next [streams]extent.Addr
-		// holes are free runs without disk space, holeBlocks their sum.
+		// holes are free runs without disk space, and holeBlocks is their total size.
 		holes      []extent.Run
 		holeBlocks uint64
 	}
-	// limit is how many blocks may be allocated: capacity less reserve. Guarded by mu.
+	// limit is the number of blocks that may be allocated: the capacity minus the reserve. Guarded by mu.
 	limit uint64
 }
 
-// Counts has the counters of the allocator, in blocks. The file is all but Logged together: that is a part of Pending.
+// Counts holds the allocator's counters, in blocks. File is the sum of Free, Holes, Used and Pending.
 type Counts struct {
-	// Free blocks have disk space behind them, Holes have not. Used blocks are in use, the header too. Pending blocks
-	// are freed and waiting; Logged counts the pending blocks that only the raft log has.
+	// Free blocks have disk space; Holes do not. Used includes the header. Pending blocks are freed but not yet
+	// reusable. Logged counts the pending blocks that only the raft log holds.
 	Free, Holes, Used, Pending, Logged int64
 	// File is the length of the file.
 	File int64
@@ -58,7 +59,7 @@ type Counts struct {
 	Limit uint64
 }
 
-// Settle ends the time of hold.
+// Settle ends the phase in which Hold may be called.
 func (a *Allocator) Settle() {
 	a.mu.Lock()
 	a.mu.settled = true
@@ -72,7 +73,7 @@ func (a *Allocator) SetLimit(n uint64) {
 	a.mu.Unlock()
 }
 
-// Extend makes the file's size known: the blocks from the old size on are free. n counts from the file's start.
+// Extend sets the file's size to n blocks. The added blocks are free.
 func (a *Allocator) Extend(n extent.Addr) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -85,7 +86,7 @@ func (a *Allocator) Extend(n extent.Addr) {
 	a.mu.freeBlocks += uint64(n - old)
 }
 
-// growBitmapLocked makes room for n blocks, none of the new ones free.
+// growBitmapLocked extends the bitmaps to n blocks, without marking the new ones free.
 func (a *Allocator) growBitmapLocked(n extent.Addr) {
 	words := int((n + wordBlocks - 1) / wordBlocks)
 	for len(a.mu.free) < words {
@@ -100,10 +101,10 @@ func (a *Allocator) growBitmapLocked(n extent.Addr) {
 	a.mu.blocks = n
 }
 
-// setLocked marks n blocks at b free in the bitmap; they were not.
+// setLocked marks n blocks at b as free in the bitmap. None of them may be free already.
 func (a *Allocator) setLocked(b extent.Addr, n uint64) { a.flipLocked(b, n, true) }
 
-// clearLocked marks n blocks at b not free in the bitmap; they were.
+// clearLocked marks n blocks at b as not free in the bitmap. All of them must be free.
 func (a *Allocator) clearLocked(b extent.Addr, n uint64) { a.flipLocked(b, n, false) }
 
 func (a *Allocator) flipLocked(b extent.Addr, n uint64, free bool) {
@@ -125,7 +126,7 @@ func (a *Allocator) flipLocked(b extent.Addr, n uint64, free bool) {
 	}
 }
 
-// Reserve marks n blocks at b in use, while the store is opened. It returns false when one of them is not free.
+// Reserve marks n blocks at b as in use, while the store is being opened. It returns false if one of them is not free.
 func (a *Allocator) Reserve(b extent.Addr, n uint32) bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -143,23 +144,23 @@ func (a *Allocator) Reserve(b extent.Addr, n uint32) bool {
 	return true
 }
 
-// Result is the result of take.
+// Result is the result of Take.
 type Result uint8
 
 const (
 	// Done means that the blocks were allocated.
 	Done Result = iota
-	// Grow means that there are not enough blocks with disk space behind them.
+	// Grow means that too few free blocks have disk space.
 	Grow
-	// Crowded means that there are enough blocks, but in small pieces.
-	Crowded
+	// Fragmented means that there are enough free blocks, but in small pieces.
+	Fragmented
 	// Full means that the limit is reached.
 	Full
 )
 
-// Take allocates n blocks, all or none, and appends them to runs, as few as the areas allow. When it would have to begin
-// a crowded area it takes nothing, unless the caller settles for that.
-func (a *Allocator) Take(n uint32, settle bool, runs []extent.Run) ([]extent.Run, Result) {
+// Take allocates n blocks, all or none, and appends them to runs, in as few runs as the areas allow. If it would have
+// to start a fragmented area, it allocates nothing unless force is set.
+func (a *Allocator) Take(n uint32, force bool, runs []extent.Run) ([]extent.Run, Result) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	switch {
@@ -167,8 +168,8 @@ func (a *Allocator) Take(n uint32, settle bool, runs []extent.Run) ([]extent.Run
 		return runs, Full
 	case a.mu.freeBlocks < uint64(n):
 		return runs, Grow
-	case !settle && a.crowdedLocked(StreamOf(n)):
-		return runs, Crowded
+	case !force && a.fragmentedLocked(StreamOf(n)):
+		return runs, Fragmented
 	}
 	for left := n; left > 0; {
 		b := a.nextInAreaLocked(StreamOf(n))
@@ -200,7 +201,7 @@ func (a *Allocator) nextFreeLocked(from, end extent.Addr) (extent.Addr, bool) {
 	return 0, false
 }
 
-// runLenLocked returns the number of free blocks at b, at most most.
+// runLenLocked returns the length of the free run at b, up to most.
 func (a *Allocator) runLenLocked(b extent.Addr, most uint32) uint32 {
 	var n uint32
 	for n < most && b < a.mu.blocks {
@@ -216,7 +217,7 @@ func (a *Allocator) runLenLocked(b extent.Addr, most uint32) uint32 {
 	return min(n, most)
 }
 
-// Release makes allocated blocks free. pending says that they were counted by retire.
+// Release frees allocated blocks. pending means that Retire has counted them.
 func (a *Allocator) Release(runs []extent.Run, pending bool) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -227,7 +228,7 @@ func (a *Allocator) Release(runs []extent.Run, pending bool) {
 	}
 }
 
-// ReleaseHole makes an allocated run free that has no disk space behind it any more.
+// ReleaseHole frees an allocated run whose disk space was deallocated.
 func (a *Allocator) ReleaseHole(r extent.Run) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -243,14 +244,14 @@ func (a *Allocator) uncountLocked(n uint64, pending bool) {
 	}
 }
 
-// Retire counts n blocks that are in use as freed and waiting.
+// Retire moves n blocks from in use to pending.
 func (a *Allocator) Retire(n uint64) {
 	a.mu.Lock()
 	a.mu.pending += n
 	a.mu.Unlock()
 }
 
-// TakeHole removes a hole of at most n blocks, to be given to fillHole or putHole.
+// TakeHole removes a hole of at most n blocks. The caller must pass it to FillHole or PutHole.
 func (a *Allocator) TakeHole(n uint32) (extent.Run, bool) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -268,7 +269,7 @@ func (a *Allocator) TakeHole(n uint32) (extent.Run, bool) {
 	return r, true
 }
 
-// FillHole makes a hole from takeHole, which has disk space now, free.
+// FillHole marks a hole from TakeHole as free, now that it has disk space.
 func (a *Allocator) FillHole(r extent.Run) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -277,16 +278,16 @@ func (a *Allocator) FillHole(r extent.Run) {
 	a.mu.holeBlocks -= uint64(r.N)
 }
 
-// PutHole takes a hole from takeHole back.
+// PutHole returns a hole from TakeHole.
 func (a *Allocator) PutHole(r extent.Run) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.mu.holes = append(a.mu.holes, r)
 }
 
-// DigHoles turns the free runs of at least least blocks into holes: at open it is not known which of them have disk
-// space behind them.
-func (a *Allocator) DigHoles(least uint32) {
+// MarkHoles turns all free runs of least blocks or more into holes. When the store is opened, it is unknown which of
+// them have disk space.
+func (a *Allocator) MarkHoles(least uint32) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	for from := extent.Addr(0); ; {

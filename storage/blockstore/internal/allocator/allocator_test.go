@@ -118,7 +118,7 @@ func TestAllocatorModel(t *testing.T) {
 				m.state = append(m.state, make([]byte, n-len(m.state))...)
 			}
 		}
-		a.DigHoles(100)
+		a.MarkHoles(100)
 		for i := 0; i < len(m.state); {
 			n := 0
 			for i+n < len(m.state) && m.state[i+n] == blockFree {

@@ -6,56 +6,57 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/extent"
 )
 
-// Blocks are given out area by area: the free blocks of one area, in their order, then those of the roomiest area that
-// is near. So blocks that are written in one stretch of time lie together, small random writes too. A checkpoint brings
-// them to the file as few large writes. Overwriting empties old areas again, the oldest most.
+// Blocks are allocated area by area: first the free blocks of one area in order, then those of the emptiest nearby
+// area. Blocks that are written at about the same time therefore end up close together, even for small random writes,
+// and a checkpoint can write them with a few large writes. Overwrites empty the old areas again, the oldest ones most.
 //
 //	file  │####│#··#│····│#·#·│·#··│      # in use   · free
 //	        full      ▲next     then the last: three of four are free
 //
-// Large payloads have a stream of their own, which takes emptier areas only: they are written and read at once, in as
-// many pieces as they lie in. Gathered blocks go to empty areas only. For them the file may grow more than for others,
-// because their old places become empty areas in the end. Surplus empty areas are given back (TakeSurplus).
+// Large payloads have their own stream, which uses only emptier areas, because they are written and read as a whole,
+// with one I/O per fragment. Defragmentation uses only empty areas. The file may grow more for it than for other
+// streams, because the old locations eventually become empty areas. Surplus empty areas are returned to the file system
+// (TakeSurplus).
 
 const (
-	// AreaBlocks is the size of an area: a multiple of wordBlocks, and its count of free blocks fits 16 bits.
+	// AreaBlocks is the size of an area. It is a multiple of wordBlocks and fits in 16 bits.
 	AreaBlocks = 256
-	// areasExamined is among how many areas the roomiest is looked for, so that the search costs the same in a large file.
+	// areasExamined bounds the search for the emptiest area, so that its cost does not grow with the file.
 	areasExamined = 4096
-	// manyBlocks is from how many blocks on an allocation belongs to the stream of large ones.
-	manyBlocks = 16
+	// largeBlocks is the smallest allocation that uses the Large stream.
+	largeBlocks = 16
 )
 
-// Stream is one of the streams in which blocks are given out.
+// Stream is a class of allocations that fills its own area.
 type Stream uint8
 
 const (
-	// Few is the stream of small allocations.
-	Few Stream = iota
-	// Many is the stream of large allocations.
-	Many
-	// Together is the stream of gathered blocks.
-	Together
+	// Small is the stream of small allocations.
+	Small Stream = iota
+	// Large is the stream of large allocations.
+	Large
+	// Defrag is the stream of blocks that are copied for defragmentation.
+	Defrag
 	streams
 )
 
 // StreamOf returns the stream of an allocation of n blocks.
 func StreamOf(n uint32) Stream {
-	if n >= manyBlocks {
-		return Many
+	if n >= largeBlocks {
+		return Large
 	}
-	return Few
+	return Small
 }
 
-// crowdedBelow is the number of free blocks below which it is not worth to begin an area if the file may grow. For Few, at
-// half, free runs are two blocks long on average; for Many, at seven eighths, eight blocks.
-var crowdedBelow = [streams]uint16{Few: AreaBlocks / 2, Many: AreaBlocks * 7 / 8, Together: AreaBlocks}
+// fragmentedBelow is the number of free blocks below which an area is not worth starting if the file can grow instead.
+// For Small, at one half, free runs average two blocks; for Large, at seven eighths, eight blocks.
+var fragmentedBelow = [streams]uint16{Small: AreaBlocks / 2, Large: AreaBlocks * 7 / 8, Defrag: AreaBlocks}
 
-// SpareOf is how many free blocks the file may have for each one in use, so that a stream need not begin a crowded area.
-// With two, a volume that was overwritten at random can be written anew from its start to its end in large pieces.
-var SpareOf = [streams]int64{Few: 1, Many: 2, Together: 4}
+// SpareOf is how many free blocks the file may have per block in use, so that a stream need not start a fragmented
+// area. With two, a volume that was overwritten at random can be rewritten sequentially in large runs.
+var SpareOf = [streams]int64{Small: 1, Large: 2, Defrag: 4}
 
-// areaEndLocked returns the first block behind the area of b.
+// areaEndLocked returns the first block after the area of b.
 func (a *Allocator) areaEndLocked(b extent.Addr) extent.Addr {
 	return min((b/AreaBlocks+1)*AreaBlocks, a.mu.blocks)
 }
@@ -69,36 +70,36 @@ func (a *Allocator) restLocked(s Stream) (extent.Addr, bool) {
 	return a.nextFreeLocked(next, a.areaEndLocked(next))
 }
 
-// nextInAreaLocked returns the next free block of the area that s is filling, and begins another one when it is full.
-// There is a free block.
+// nextInAreaLocked returns the next free block of the area that s is filling, or of another area if that one is full.
+// There must be a free block.
 func (a *Allocator) nextInAreaLocked(s Stream) extent.Addr {
 	if b, ok := a.restLocked(s); ok {
 		return b
 	}
-	start := extent.Addr(a.roomiestLocked(s)) * AreaBlocks
+	start := extent.Addr(a.emptiestLocked(s)) * AreaBlocks
 	b, _ := a.nextFreeLocked(start, a.areaEndLocked(start))
 	return b
 }
 
-// crowdedLocked tells whether the next block of s would begin an area that is crowded.
-func (a *Allocator) crowdedLocked(s Stream) bool {
-	if _, ok := a.restLocked(s); ok && s != Together {
+// fragmentedLocked reports whether the next block of s would start a fragmented area.
+func (a *Allocator) fragmentedLocked(s Stream) bool {
+	if _, ok := a.restLocked(s); ok && s != Defrag {
 		return false
 	}
-	return a.mu.areas[a.roomiestLocked(s)] < crowdedBelow[s]
+	return a.mu.areas[a.emptiestLocked(s)] < fragmentedBelow[s]
 }
 
-// TakeTogether allocates n blocks that follow each other, at most an area: of the area that was begun last, or of an empty one.
-// It returns false when there are none.
-func (a *Allocator) TakeTogether(n uint32) (extent.Run, bool) {
+// TakeContiguous allocates n contiguous blocks, at most one area, from the current Defrag area or an empty one. It
+// returns false if there are none.
+func (a *Allocator) TakeContiguous(n uint32) (extent.Run, bool) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if a.mu.allocated+uint64(n) > a.limit || a.mu.freeBlocks < uint64(n) {
 		return extent.Run{}, false
 	}
-	b, ok := a.restLocked(Together)
+	b, ok := a.restLocked(Defrag)
 	if !ok || a.runLenLocked(b, min(n, uint32(a.areaEndLocked(b)-b))) < n {
-		area := a.roomiestLocked(Together)
+		area := a.emptiestLocked(Defrag)
 		if b = extent.Addr(area) * AreaBlocks; a.mu.areas[area] < AreaBlocks || n > AreaBlocks {
 			return extent.Run{}, false
 		}
@@ -106,20 +107,20 @@ func (a *Allocator) TakeTogether(n uint32) (extent.Run, bool) {
 	a.clearLocked(b, uint64(n))
 	a.mu.freeBlocks -= uint64(n)
 	a.mu.allocated += uint64(n)
-	a.mu.next[Together] = b + extent.Addr(n)
+	a.mu.next[Defrag] = b + extent.Addr(n)
 	return extent.Run{Start: b, N: n}, true
 }
 
-// Crowded tells whether the next block of s would begin an area that is crowded.
-func (a *Allocator) Crowded(s Stream) bool {
+// Fragmented reports whether the next block of s would start a fragmented area.
+func (a *Allocator) Fragmented(s Stream) bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	return a.mu.freeBlocks == 0 || a.crowdedLocked(s)
+	return a.mu.freeBlocks == 0 || a.fragmentedLocked(s)
 }
 
-// roomiestLocked returns the area with the most free blocks among the next ones of s, the nearest of them. There is a free
-// block.
-func (a *Allocator) roomiestLocked(s Stream) int {
+// emptiestLocked returns the area with the most free blocks among those that follow the position of s, preferring the
+// nearest. There must be a free block.
+func (a *Allocator) emptiestLocked(s Stream) int {
 	n := len(a.mu.areas)
 	at := int((a.mu.next[s] + AreaBlocks - 1) / AreaBlocks)
 	var best int
@@ -142,15 +143,15 @@ func (a *Allocator) roomiestLocked(s Stream) int {
 	return best
 }
 
-// Begin lets the search of s for its next area begin at b.
+// Begin makes s start the search for its next area at b.
 func (a *Allocator) Begin(s Stream, b extent.Addr) {
 	a.mu.Lock()
 	a.mu.next[s] = (b + AreaBlocks - 1) / AreaBlocks * AreaBlocks
 	a.mu.Unlock()
 }
 
-// TakeSurplus takes up to most blocks that follow each other, whole empty areas, as freed ones that wait, the last of the file
-// before b. It returns false when there is no empty area.
+// TakeSurplus takes the last run of empty areas before b, up to most blocks, and marks it as pending. It returns false
+// if there is no empty area.
 func (a *Allocator) TakeSurplus(b extent.Addr, most uint64) (extent.Run, bool) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -173,7 +174,7 @@ func (a *Allocator) TakeSurplus(b extent.Addr, most uint64) (extent.Run, bool) {
 	return r, true
 }
 
-// Check counts the free blocks of each area anew, and returns an error when the count of one is wrong. For tests.
+// Check recounts the free blocks of each area and returns an error if a count is wrong. It is for tests.
 func Check(a *Allocator) error {
 	a.mu.Lock()
 	defer a.mu.Unlock()

@@ -18,14 +18,14 @@ func TestAreasCrowded(t *testing.T) {
 	a := &Allocator{limit: ^uint64(0)}
 	a.Extend(8 * AreaBlocks)
 	for b := extent.Addr(0); b < 8*AreaBlocks; b++ {
-		if b%AreaBlocks >= extent.Addr(crowdedBelow[Few])-1 {
+		if b%AreaBlocks >= extent.Addr(fragmentedBelow[Small])-1 {
 			a.Reserve(b, 1)
 		}
 	}
-	if runs, res := a.Take(1, false, nil); res != Crowded || len(runs) > 0 {
+	if runs, res := a.Take(1, false, nil); res != Fragmented || len(runs) > 0 {
 		t.Fatalf("%v %v", runs, res)
 	}
-	if !a.Crowded(Few) {
+	if !a.Fragmented(Small) {
 		t.Fatal("not crowded")
 	}
 	runs, res := a.Take(1, true, nil)
@@ -36,8 +36,8 @@ func TestAreasCrowded(t *testing.T) {
 		t.Fatalf("%v %v", runs, res)
 	}
 	checkAreas(t, a)
-	a.Release([]extent.Run{{Start: 5*AreaBlocks + extent.Addr(crowdedBelow[Few]), N: 20}}, false)
-	for range crowdedBelow[Few] {
+	a.Release([]extent.Run{{Start: 5*AreaBlocks + extent.Addr(fragmentedBelow[Small]), N: 20}}, false)
+	for range fragmentedBelow[Small] {
 		runs, _ = a.Take(1, true, nil)
 	}
 	if runs[0].Start/AreaBlocks != 5 {

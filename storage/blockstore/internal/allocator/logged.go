@@ -4,14 +4,14 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/extent"
 )
 
-// A block can have two owners: the index (or a change on its way there) and an entry of the raft log that was
-// sideloaded. logged has a bit for each block that an entry holds, orphans one for each of those that the index does not
-// have: not yet, or not any more. An orphan is counted as pending. A block is free when neither has it.
+// A block can have two owners: the index (or a change that has yet to reach it) and a sideloaded raft log entry. logged
+// has a bit for each block that an entry holds. orphans has one for each of those that the index does not reference,
+// either not yet or no longer. An orphan counts as pending. A block is free when it has neither owner.
 //
-//	log: Log ─► logged, orphan ──index: Adopt──► logged ──index: Release──► logged, orphan ──log: Unlog──► free
+//	log: Log ─► logged, orphan ──index: Adopt──► logged ──index: Leave──► logged, orphan ──log: Unlog──► free
 //	                 └──────────log: Unlog──► free    └─────log: Unlog──► in use (index)
 
-// marks has a bit for each block, and the number of bits that are set.
+// marks is a bitmap of blocks with a count of the bits that are set.
 type marks struct {
 	bits []uint64
 	n    uint64
@@ -36,7 +36,7 @@ func eachBlock(runs []extent.Run, fn func(b extent.Addr) bool) bool {
 	return true
 }
 
-// Log makes blocks that were just taken those of an entry.
+// Log assigns newly allocated blocks to a log entry.
 func (a *Allocator) Log(runs []extent.Run) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -48,13 +48,13 @@ func (a *Allocator) Log(runs []extent.Run) {
 	})
 }
 
-// Hold makes blocks those of an entry, at open, when the index has told which blocks it has. It returns false, and
-// changes nothing, when one of them is not in the file, or is another entry's. After settle it would come too late.
+// Hold assigns blocks to a log entry while the store is being opened, after the index's blocks were reserved. If one of
+// them is outside the file or belongs to another entry, it changes nothing and returns false. It panics after Settle.
 func (a *Allocator) Hold(runs []extent.Run) bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if a.mu.settled {
-		panic("blockstore: the log tells of its blocks when they may have been given out")
+		panic("blockstore: HoldBlocks called after blocks may have been allocated")
 	}
 	if !eachBlock(runs, func(b extent.Addr) bool { return b > 0 && b < a.mu.blocks && !bit(a.mu.logged, b) }) {
 		return false
@@ -73,7 +73,8 @@ func (a *Allocator) Hold(runs []extent.Run) bool {
 	return true
 }
 
-// Adopt gives orphans of the log to the index. It returns false, and changes nothing, when one of them is none.
+// Adopt makes the index an owner of orphans. If one of the blocks is not an orphan, it changes nothing and returns
+// false.
 func (a *Allocator) Adopt(runs []extent.Run) bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -88,7 +89,7 @@ func (a *Allocator) Adopt(runs []extent.Run) bool {
 	return true
 }
 
-// Disown undoes adopt.
+// Disown undoes Adopt.
 func (a *Allocator) Disown(runs []extent.Run) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -99,7 +100,7 @@ func (a *Allocator) Disown(runs []extent.Run) {
 	})
 }
 
-// Leave makes those of the index's freed blocks orphans that the log holds, and returns the others.
+// Leave takes blocks that the index has freed, turns those that the log holds into orphans, and returns the rest.
 func (a *Allocator) Leave(runs []extent.Run) []extent.Run {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -118,7 +119,7 @@ func (a *Allocator) Leave(runs []extent.Run) []extent.Run {
 	return rest
 }
 
-// Unlog ends an entry's hold on blocks; orphans become free.
+// Unlog releases an entry's hold on blocks. Orphans become free.
 func (a *Allocator) Unlog(runs []extent.Run) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -137,7 +138,7 @@ func (a *Allocator) Unlog(runs []extent.Run) {
 	})
 }
 
-// Logged tells whether an entry of the raft log holds a block.
+// Logged reports whether a raft log entry holds a block.
 func (a *Allocator) Logged(at extent.Addr) bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()

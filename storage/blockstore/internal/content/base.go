@@ -7,16 +7,16 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
-// Rebase replaces the content of a volume by that of a base, or by none. n is a number as for Take, and above the base's.
-// For the owner.
+// Rebase replaces the content of a volume with that of base, or with nothing. n must be valid for TakeVersion and
+// greater than the base's version. Owner only.
 func (c *Content) Rebase(v layout.VolumeID, n uint64, base layout.Base) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if err := c.takesLocked(v, n); err != nil {
+	if err := c.checkVersionLocked(v, n); err != nil {
 		return err
 	}
 	if base.Version >= n {
-		return fmt.Errorf("%w: version %d with the base %d", extent.ErrRange, n, base.Version)
+		return fmt.Errorf("%w: version %d is not above its base, version %d", extent.ErrRange, n, base.Version)
 	}
 	if _, err := c.basesLocked(base); err != nil {
 		return err
@@ -25,7 +25,7 @@ func (c *Content) Rebase(v layout.VolumeID, n uint64, base layout.Base) error {
 	return nil
 }
 
-// Detach ends the base of a volume's content. For the owner.
+// Detach removes the base of a volume's content. Owner only.
 func (c *Content) Detach(v layout.VolumeID) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -34,7 +34,7 @@ func (c *Content) Detach(v layout.VolumeID) {
 	}
 }
 
-// basesLocked returns a version and its bases, the nearest first, or the reason why one of them can not be read.
+// basesLocked returns a version and its bases, nearest first, or an error if one of them cannot be read.
 func (c *Content) basesLocked(b layout.Base) (all []layout.Base, err error) {
 	if c.mu.removed {
 		return nil, ErrRemoved
@@ -57,8 +57,8 @@ func (c *Content) stackLocked(b layout.Base, chunk, first, n uint32) (s viewStac
 	return s, err
 }
 
-// readBaseLocked returns a function that reads leaf i of a chunk of a base from the index. The leaf counts only if
-// Reshaped is still the same then.
+// readBaseLocked returns a function that reads leaf i of a chunk of a base from the index. The leaf is valid only if
+// Reshaped has not changed in the meantime.
 func (c *Content) readBaseLocked(base layout.Base, chunk, i uint32) func() (*extent.Leaf, error) {
 	s, err := c.stackLocked(base, chunk, i*extent.LeafBlocks, extent.LeafBlocks)
 	return func() (*extent.Leaf, error) {
@@ -69,8 +69,8 @@ func (c *Content) readBaseLocked(base layout.Base, chunk, i uint32) func() (*ext
 	}
 }
 
-// loadBaseLocked is readBaseLocked with a function that puts the leaf into memory, if it counts. The caller of that
-// function does not hold the lock.
+// loadBaseLocked is like readBaseLocked, but the returned function caches the leaf if it is still valid. It must be
+// called without the lock.
 func (c *Content) loadBaseLocked(base layout.Base, chunk, i uint32) func() error {
 	shape, read := c.mu.Reshaped, c.readBaseLocked(base, chunk, i)
 	return func() error {
@@ -88,8 +88,9 @@ func (c *Content) loadBaseLocked(base layout.Base, chunk, i uint32) func() error
 	}
 }
 
-// baseMasks returns the blocks that the base of a volume has, for each leaf of n blocks from first on; nil without a base. A change
-// that frees blocks has to zero only these. So an UNMAP of a whole clone stores no more leaves than its base has. For the owner.
+// baseMasks returns the allocated blocks of a volume's base, one mask for each leaf of the n blocks starting at first,
+// or nil if there is no base. A change that frees blocks has to mark only these as zeroed, so an UNMAP of a whole clone
+// stores no more leaves than its base has. Owner only.
 func (c *Content) baseMasks(id layout.ChunkID, first, n uint32) (masks []uint64, err error) {
 	for i := first / extent.LeafBlocks; i <= (first+n-1)/extent.LeafBlocks; i++ {
 		c.mu.RLock()

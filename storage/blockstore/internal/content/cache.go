@@ -8,25 +8,26 @@ import (
 )
 
 const (
-	// CacheMin is the least number of clean leaves for which there is room.
+	// CacheMin is the minimum capacity of the cache, in clean leaves.
 	CacheMin = 8
-	// chunksPerSweep bounds for how many chunks a copyset is locked at a time while leaves are evicted.
+	// chunksPerSweep bounds the chunks that eviction visits while it holds a copyset's lock.
 	chunksPerSweep = 64
 )
 
-// Cache bounds the leaves in memory of all contents of a store. Leaves in an overlay do not count and stay.
+// Cache bounds the leaves that all contents of a store keep in memory. Leaves in an overlay are neither counted nor
+// evicted.
 type Cache struct {
 	// budget is the number of clean leaves that may be in memory.
 	budget int64
-	// all returns the contents, in no order.
+	// all returns the contents, in no particular order.
 	all    func() []*Content
 	leaves extentmap.Counters
-	// mu lets one goroutine at a time evict; hand is where it goes on.
+	// mu lets one goroutine at a time evict. hand is the clock hand, where eviction resumes.
 	mu   sync.Mutex
 	hand int
 }
 
-// NewCache returns a cache of so many bytes for the contents that all returns.
+// NewCache returns a cache of the given size for the contents that all returns.
 func NewCache(bytes int64, all func() []*Content) *Cache {
 	return &Cache{budget: max(bytes/extent.LeafMemory, CacheMin), all: all}
 }
@@ -47,7 +48,7 @@ func (k *Cache) Trim() {
 	}
 	defer k.mu.Unlock()
 	all := k.all()
-	// Two rounds: the first may only find leaves that were used since the last.
+	// Two rounds, because the first may find only recently used leaves.
 	for range 2 * len(all) {
 		k.hand++
 		c := all[k.hand%len(all)]
@@ -62,8 +63,8 @@ func (k *Cache) Trim() {
 	}
 }
 
-// evict evicts the clean leaves of chunksPerSweep chunks that were not used since the last sweep. It returns where to
-// go on, or -1 at the end.
+// evict evicts the clean leaves of up to chunksPerSweep chunks that were not used since its last pass. It returns the
+// position at which to continue, or -1 at the end.
 func (c *Content) evict(at int) int {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -8,10 +8,11 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
-// Remap moves n blocks of a chunk, from first on, to the entries in ents, all at once; nil: to nowhere. The blocks where
-// they were are freed. late says that the content of the new blocks is deferred. On an error nothing is changed.
-func (c *Content) Remap(id layout.ChunkID, first, n uint32, ents []extent.Entry, late bool) error {
-	change := extentmap.Change{Chunk: id, First: first, N: n, Entries: ents, Late: late}
+// Remap atomically points n blocks of a chunk, starting at first, to the entries in ents, or deallocates them if ents
+// is nil. It frees their old blocks. deferred means that the data of the new blocks is not written yet. After an error
+// nothing has changed.
+func (c *Content) Remap(id layout.ChunkID, first, n uint32, ents []extent.Entry, deferred bool) error {
+	change := extentmap.Change{Chunk: id, First: first, N: n, Entries: ents, Deferred: deferred}
 	if ents == nil || slices.ContainsFunc(ents, func(e extent.Entry) bool { return e.Addr == 0 }) {
 		inherited, err := c.baseMasks(id, first, n)
 		if err != nil {
@@ -41,7 +42,7 @@ func (c *Content) Remap(id layout.ChunkID, first, n uint32, ents []extent.Entry,
 		c.mu.Lock()
 		c.mu.Load(id, missing, l)
 	}
-	if seq := c.mu.Seq; c.mu.imaged != seq { // no image has the changes of this checkpoint
+	if seq := c.mu.Seq; c.mu.imaged != seq { // no image includes the changes of this checkpoint
 		change.Superseded = func(a extent.Addr) { c.File.Supersede(a, seq) }
 	}
 	freed := c.mu.Switch(&change)
@@ -52,7 +53,7 @@ func (c *Content) Remap(id layout.ChunkID, first, n uint32, ents []extent.Entry,
 	return nil
 }
 
-// Seq returns the number of the checkpoint that will make changes of now durable. For the owner.
+// Seq returns the number of the checkpoint that will make the current changes durable. Owner only.
 func (c *Content) Seq() uint64 {
 	c.mu.RLock()
 	defer c.mu.RUnlock()
@@ -66,7 +67,7 @@ func (c *Content) Durable() uint64 {
 	return c.mu.durable
 }
 
-// DeleteVolume removes the volume with its versions. It finds no blocks: they become trash. For the owner.
+// DeleteVolume removes a volume and its versions. It leaves finding their blocks to a Trash. Owner only.
 func (c *Content) DeleteVolume(v layout.VolumeID) error {
 	c.mu.RLock()
 	blocks := uint64(c.mu.Map.Usage[v] + c.mu.Kept[v])
@@ -91,13 +92,13 @@ func (c *Content) DeleteVolume(v layout.VolumeID) error {
 	return nil
 }
 
-// Trash returns the leaves of a volume, or of all (nil), as they are now. For the owner.
+// Trash captures the current leaves of a volume, or of all volumes if v is nil. Owner only.
 func (c *Content) Trash(v *layout.VolumeID) (*Trash, error) {
 	c.mu.RLock()
 	inc := c.mu.record.Incarnation
 	changes := c.overlaysLocked().Changes(v)
 	c.mu.RUnlock()
-	// A checkpoint since then has moved leaves into the index that are in changes too, no others.
+	// A concurrent checkpoint can only have added leaves to the index that are also in changes.
 	from, to := extent.AppendIncarnationKey(nil, extent.KeyLeaf, inc), extent.AppendIncarnationKey(nil, extent.KeyLeaf, inc+1)
 	if v != nil {
 		from, to = extent.VolumeRange(inc, *v)

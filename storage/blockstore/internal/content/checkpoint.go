@@ -11,18 +11,18 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/image"
 )
 
-// Frozen is the part of a content's changes that one checkpoint makes durable.
+// Frozen is the set of a content's changes that one checkpoint makes durable.
 type Frozen struct {
 	c       *Content
 	overlay extentmap.Overlay
-	// Seq is the number of the checkpoint, Index and Term are those of the last applied entry.
+	// Seq is the number of the checkpoint. Index and Term identify the last applied entry.
 	Seq, Index, Term uint64
 	State            []byte
 	deleted          []*Trash
 }
 
-// Freeze takes the changes since the last Freeze, with the applied index and state. The Frozen owns state from now on.
-// For the owner.
+// Freeze captures the changes since the last Freeze, with the applied index and state. The Frozen takes ownership of
+// state. Owner only.
 func (c *Content) Freeze(state []byte) *Frozen {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -47,10 +47,10 @@ func (f *Frozen) Pending(last uint64) (parts []*Frozen) {
 	return parts
 }
 
-// Late returns the blocks whose content is to be written to the data file before AddTo.
-func (f *Frozen) Late() []extent.Run { return f.overlay.Late }
+// Deferred returns the blocks that must be written to the data file before AddTo.
+func (f *Frozen) Deferred() []extent.Run { return f.overlay.Deferred }
 
-// AddTo adds the changes to a batch of the index. No caller replaces or removes the content meanwhile.
+// AddTo adds the changes to an index batch. The content must not be replaced or removed concurrently.
 func (f *Frozen) AddTo(b *pebble.Batch) error {
 	r, _, _ := f.c.State()
 	r.Index, r.Term, r.State = f.Index, f.Term, f.State
@@ -60,7 +60,7 @@ func (f *Frozen) AddTo(b *pebble.Batch) error {
 	return b.Set(extent.AppendCopysetKey(nil, f.c.ID), r.AppendTo(nil), nil)
 }
 
-// Done makes known that the changes are durable.
+// Done records that the changes are durable.
 func (f *Frozen) Done() {
 	c := f.c
 	c.mu.Lock()
@@ -73,8 +73,8 @@ func (f *Frozen) Done() {
 	c.Freed.add(b)
 }
 
-// Image returns the content as it is, with the state of this moment, for a reader of images. The hold keeps its blocks
-// until FreeQueue.Release; end is called when the store closes before. For the owner.
+// Image captures the current content and state for an image.Reader. The hold keeps its blocks until FreeQueue.Release.
+// end is called if the store closes before that. Owner only.
 func (c *Content) Image(state []byte, end func()) (src image.Source, hold *Hold, err error) {
 	src = image.Source{Copyset: c.ID, State: state, File: c.File, Maps: c.Index}
 	c.mu.Lock()

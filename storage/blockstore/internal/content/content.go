@@ -15,15 +15,15 @@ import (
 type Parts struct {
 	File  *disk.File
 	Index *disk.Index
-	// Freed are freed blocks that wait for readers and images.
+	// Freed holds freed blocks that wait for readers and images.
 	Freed *FreeQueue
-	// Bin has the deleted contents whose blocks are still to be found.
+	// Bin holds deleted content whose blocks have yet to be found.
 	Bin   *TrashBin
 	Cache *Cache
 }
 
-// Content is the content of one copyset. One goroutine at a time, its owner, changes it. The methods say which of them
-// are the owner's. Any goroutine may call the others.
+// Content is the content of one copyset. Only one goroutine at a time, the owner, may modify it; the methods reserved
+// for it are marked "Owner only". Any goroutine may call the others.
 type Content struct {
 	Parts
 	ID layout.CopysetID
@@ -35,13 +35,13 @@ type Content struct {
 		removed bool
 		// record is the durable state, as of the last checkpoint.
 		record extent.Record
-		// index and term are those of the last applied entry.
+		// index and term identify the last applied entry.
 		index, term uint64
 		// Map is the content. Checkpoint Seq will make its overlay durable. frozen are the checkpoints before Seq that
 		// are not durable yet, and durable is the last one that is.
 		extentmap.Map
 		durable uint64
-		// imaged is the last seq in which an image was taken.
+		// imaged is the last Seq during which an image was taken.
 		imaged uint64
 		frozen []*Frozen
 		// deleted is the trash of the volumes that were deleted since the last Freeze.
@@ -49,7 +49,7 @@ type Content struct {
 	}
 }
 
-// New returns the content in the durable state r, whose leaves and versions m knows.
+// New returns a content with the durable state r and the extent map m.
 func New(p Parts, id layout.CopysetID, r extent.Record, m extentmap.Map) *Content {
 	c := &Content{Parts: p, ID: id}
 	c.mu.record = r
@@ -65,15 +65,15 @@ func (c *Content) State() (durable extent.Record, index, term uint64) {
 	return c.mu.record, c.mu.index, c.mu.term
 }
 
-// SetApplied sets the raft index and term up to which entries were applied. For the owner.
+// SetApplied sets the raft index and term of the last applied entry. Owner only.
 func (c *Content) SetApplied(index, term uint64) {
 	c.mu.Lock()
 	c.mu.index, c.mu.term = index, term
 	c.mu.Unlock()
 }
 
-// Usage returns the allocated bytes of each volume that has any in this copyset. Blocks that only versions have do not
-// count.
+// Usage returns the allocated bytes of each volume that has blocks in this copyset, excluding blocks that only versions
+// reference.
 func (c *Content) Usage() map[layout.VolumeID]int64 {
 	c.mu.RLock()
 	defer c.mu.RUnlock()
@@ -91,13 +91,13 @@ func (c *Content) AddSpace(to map[layout.VolumeID]extentmap.VolumeSpace) {
 	c.mu.AddSpace(to)
 }
 
-// Incarnation returns the number under which the index has the content.
+// Incarnation returns the number under which the content is stored in the index.
 func (c *Content) Incarnation() uint64 {
 	r, _, _ := c.State()
 	return r.Incarnation
 }
 
-// Chunks returns the chunks that have a block, by volume and index.
+// Chunks returns the chunks that have at least one block, sorted by volume and index.
 func (c *Content) Chunks() []layout.ChunkID {
 	c.mu.RLock()
 	ids := make([]layout.ChunkID, 0, len(c.mu.Chunks))
@@ -111,7 +111,7 @@ func (c *Content) Chunks() []layout.ChunkID {
 	return ids
 }
 
-// Changed tells whether the content has changes that no checkpoint has made durable.
+// Changed reports whether the content has changes that no checkpoint has made durable.
 func (c *Content) Changed() bool {
 	c.mu.RLock()
 	defer c.mu.RUnlock()

@@ -60,7 +60,7 @@ func settle(t *testing.T, c *Content) {
 	t.Helper()
 	f := c.Freeze(nil)
 	b := c.Index.DB.NewBatch()
-	defer b.Close() //nolint:errcheck // it has no error to tell
+	defer b.Close() //nolint:errcheck // Close cannot fail here
 	if err := errors.Join(f.AddTo(b), c.Index.Write(b)); err != nil {
 		t.Fatal(err)
 	}

@@ -8,17 +8,18 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
-// loadAttemptsMax is how often a reader tries to have all its leaves in memory before it loads them under the lock.
+// loadAttemptsMax is how many times a reader tries to get all its leaves into memory before it loads them under the
+// lock.
 const loadAttemptsMax = 8
 
-// absent names a leaf that a reader needs, and that is not in memory: one of the chunk itself, or one of its base.
+// absent identifies a leaf that a reader needs and that is not in memory, in the chunk itself or in its base.
 type absent struct {
 	leaf uint32
 	base layout.Base
 }
 
-// Lookup fills ents with the entries of consecutive blocks of a chunk, inherited ones too, all of one moment, and pins the
-// blocks: the caller must give the slot that is returned to Unpin when it has read them.
+// Lookup fills ents with a consistent view of the entries for consecutive blocks of a chunk, including inherited ones,
+// and pins the blocks. The caller must pass the returned slot to Unpin after reading them.
 func (c *Content) Lookup(id layout.ChunkID, first uint32, ents []extent.Entry) (slot int, err error) {
 	for range loadAttemptsMax + 2*(len(ents)/extent.LeafBlocks) {
 		c.mu.RLock()
@@ -48,8 +49,8 @@ func (c *Content) Lookup(id layout.ChunkID, first uint32, ents []extent.Entry) (
 	return c.lookupSlow(id, first, ents)
 }
 
-// lookupSlow is Lookup for a reader whose leaves were evicted or changed again and again: it reads the index under the
-// lock, which can not go wrong.
+// lookupSlow is Lookup for a reader whose leaves were repeatedly evicted or changed. It reads the index under the lock,
+// which guarantees progress.
 func (c *Content) lookupSlow(id layout.ChunkID, first uint32, ents []extent.Entry) (int, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -74,8 +75,8 @@ func (c *Content) lookupSlow(id layout.ChunkID, first uint32, ents []extent.Entr
 	}
 }
 
-// insert puts a leaf that was read from the index into memory, unless ch was changed since it had changes: then the
-// leaf may be an old one.
+// insert caches a leaf that was read from the index, unless ch.Changes no longer equals changes, in which case the leaf
+// may be stale.
 func (c *Content) insert(ch *extentmap.Chunk, changes uint64, i uint32, l *extent.Leaf) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -84,7 +85,7 @@ func (c *Content) insert(ch *extentmap.Chunk, changes uint64, i uint32, l *exten
 	}
 }
 
-// insertLocked puts a leaf that was read from the index into memory; nil when the index has none.
+// insertLocked caches a leaf that was read from the index. l is nil if the index has no such leaf.
 func (c *Content) insertLocked(ch *extentmap.Chunk, i uint32, l *extent.Leaf) {
 	if l == nil {
 		l = new(extent.Leaf)
@@ -93,7 +94,7 @@ func (c *Content) insertLocked(ch *extentmap.Chunk, i uint32, l *extent.Leaf) {
 	c.mu.SetLeaf(ch, i, l)
 }
 
-// fillLocked fills ents, pins the blocks and returns the slot. When a leaf is not in memory it returns -1 and the leaf.
+// fillLocked fills ents, pins the blocks and returns the slot. If a leaf is not in memory, it returns -1 and that leaf.
 func (c *Content) fillLocked(id layout.ChunkID, first uint32, ents []extent.Entry) (slot int, missing absent, err error) {
 	if c.mu.removed {
 		return -1, missing, ErrRemoved
@@ -138,11 +139,11 @@ func use(l *extent.Leaf) *extent.Leaf {
 	return l
 }
 
-// Peek returns a copy of the first leaf from leaf from on, and its number, and pins the blocks in the slot; nil when there
-// is none. The leaf has only the volume's own blocks, and may be empty. Unlike Lookup, Peek puts no leaf into memory: a scan
-// would push out the leaves in use.
+// Peek returns a copy of the first leaf at or after from, and its number, and pins its blocks in slot. It returns nil
+// if there is none. The leaf has only the volume's own blocks and may be empty. Unlike Lookup, Peek does not cache the
+// leaf, so that a scan does not evict the leaves in use.
 func (c *Content) Peek(id layout.ChunkID, from uint32) (l *extent.Leaf, at uint32, slot int, err error) {
-	var read *extent.Leaf // leaf at of chunk was, read from the index when it had seen changes
+	var read *extent.Leaf // leaf at of chunk was, read from the index when was.Changes equaled changes
 	var was *extentmap.Chunk
 	var changes uint64
 	for try := 0; ; try++ {
@@ -184,7 +185,7 @@ func (c *Content) Peek(id layout.ChunkID, from uint32) (l *extent.Leaf, at uint3
 	}
 }
 
-// Changes returns a number that is another one after each change of the chunk; 0 when the chunk has no blocks.
+// Changes returns a number that differs after each change to the chunk, or 0 if the chunk has no blocks.
 func (c *Content) Changes(id layout.ChunkID) uint64 {
 	c.mu.RLock()
 	defer c.mu.RUnlock()

@@ -7,8 +7,8 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
-// Move moves one block of a chunk to a copy of it, in the content and the versions of the chunk's volume that have it at
-// from. It reports whether any had. For the owner.
+// Move points one block of a chunk to its copy at to, in the current content and all versions of the chunk's volume
+// that have the block at from. It reports whether there were any. Owner only.
 func (c *Content) Move(ch layout.ChunkID, block uint32, from, to extent.Addr) (moved bool, err error) {
 	place, i := extent.LeafID{Chunk: ch, Index: block / extent.LeafBlocks}, block%extent.LeafBlocks
 	var chain extent.Chain

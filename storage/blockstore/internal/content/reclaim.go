@@ -6,19 +6,19 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/extent"
 )
 
-// Freed has the blocks that one checkpoint freed; the checkpoint is durable.
+// Freed holds the blocks that one durable checkpoint freed.
 type Freed struct {
 	owner *Content
-	// seq is the checkpoint. Holds that were taken before or during it have the blocks.
+	// seq is the checkpoint. Holds that were taken before or during it keep the blocks.
 	seq uint64
-	// epoch is the last one in which a reader of the blocks may have begun.
+	// epoch is the last epoch in which a reader of the blocks may have started.
 	epoch                  uint64
 	Overwritten, Discarded []extent.Run
-	// Deleted has deleted content whose blocks are still to be looked up.
+	// Deleted is deleted content whose blocks have yet to be found.
 	Deleted []*Trash
 }
 
-// Hold keeps the blocks that an owner frees.
+// Hold prevents the reuse of blocks that a content frees.
 type Hold struct {
 	owner *Content
 	seq   uint64
@@ -43,7 +43,7 @@ type FreeQueue struct {
 	}
 }
 
-// add takes freed blocks.
+// add queues freed blocks.
 func (q *FreeQueue) add(f Freed) {
 	if len(f.Overwritten) == 0 && len(f.Discarded) == 0 && len(f.Deleted) == 0 {
 		return
@@ -53,8 +53,8 @@ func (q *FreeQueue) add(f Freed) {
 	q.mu.Unlock()
 }
 
-// hold keeps the blocks that checkpoint seq of the owner and later ones free, until Release. CloseHolds calls end, which is
-// to call Release.
+// hold keeps the blocks that checkpoint seq of o and later ones free, until Release. CloseHolds calls end, which must
+// call Release.
 func (q *FreeQueue) hold(o *Content, seq uint64, end func()) *Hold {
 	h := &Hold{owner: o, seq: seq, end: end}
 	q.mu.Lock()
@@ -66,7 +66,7 @@ func (q *FreeQueue) hold(o *Content, seq uint64, end func()) *Hold {
 	return h
 }
 
-// Release ends a hold. It returns false when it had ended.
+// Release ends a hold. It returns false if the hold had already ended.
 func (q *FreeQueue) Release(h *Hold) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -75,7 +75,7 @@ func (q *FreeQueue) Release(h *Hold) bool {
 	return ok
 }
 
-// CloseHolds ends the holds that there are.
+// CloseHolds ends all holds.
 func (q *FreeQueue) CloseHolds() {
 	q.mu.Lock()
 	var all []*Hold
@@ -88,7 +88,7 @@ func (q *FreeQueue) CloseHolds() {
 	}
 }
 
-// held reports whether a hold has the blocks.
+// held reports whether a hold keeps the blocks.
 func (q *FreeQueue) held(f *Freed) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()

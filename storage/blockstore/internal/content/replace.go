@@ -5,15 +5,15 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/extentmap"
 )
 
-// readersDone reports whether all readers have ended that began in epoch or before.
+// readersDone reports whether all readers that started in epoch or earlier have finished.
 func (c *Content) readersDone(epoch uint64) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.drained(epoch)
 }
 
-// Replace puts the content in the durable state r, whose leaves and versions m knows, in place of the present one. old is
-// the present content. Without m the copyset is removed. The index has the change already. One caller at a time.
+// Replace replaces the content with the durable state r and the extent map m, or removes the copyset if m is nil. old
+// is the Trash of the current content. The index must already have the change. Calls must be serialized.
 func (c *Content) Replace(r extent.Record, m *extentmap.Map, old *Trash) {
 	c.mu.Lock()
 	b := Freed{owner: c, seq: c.mu.Seq, epoch: c.epoch, Deleted: append(c.mu.deleted, old)}

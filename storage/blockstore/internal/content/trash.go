@@ -13,14 +13,14 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/extentmap"
 )
 
-// A portion ends at leavesMax leaves, the maps of 1 GiB, or with the leaf that makes it runsMax runs.
+// A batch ends after trashLeavesMax leaves, which map 1 GiB, or after the leaf with which it reaches trashRunsMax runs.
 const (
 	trashLeavesMax = 4096
 	trashRunsMax   = 32 << 10
 )
 
-// errBatchFull ends a portion.
-var errBatchFull = errors.New("trash: enough")
+// errBatchFull ends a batch.
+var errBatchFull = errors.New("content: batch is full")
 
 // Trash is deleted content whose blocks have yet to be found. They are found in batches, because finding all of them in
 // one call would block the caller for seconds.
@@ -37,14 +37,14 @@ type Trash struct {
 	mu      sync.Mutex
 	snap    *pebble.Snapshot // nil: closed
 	changes extentmap.Changes
-	// newer are the leaves of changes whose blocks are still to be found, in order; it is made by the first Next.
+	// newer lists, in order, the leaves of changes whose blocks have yet to be found. The first Next builds it.
 	newer []extent.LeafID
 	begun bool
-	// from and to are the keys of the index's leaves that are still to be looked at.
+	// from and to are the key range of the index that has yet to be scanned.
 	from, to []byte
 }
 
-// Next returns a portion of the blocks; more says that there are others. An error is the index's.
+// Next returns the next batch of blocks, and whether there are more. An error comes from the index.
 func (t *Trash) Next() (runs []extent.Run, more bool, err error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -78,7 +78,7 @@ func (t *Trash) Next() (runs []extent.Run, more bool, err error) {
 	return runs, false, err
 }
 
-// begin puts the changed leaves in order, so that a run of a simulation can be repeated.
+// begin sorts the changed leaves, so that simulations are deterministic.
 func (t *Trash) begin() {
 	t.begun = true
 	for id, l := range t.changes.Leaves {
@@ -89,7 +89,7 @@ func (t *Trash) begin() {
 	slices.SortFunc(t.newer, extent.LeafID.Compare)
 }
 
-// Close lets go of the index. It may be called more than once.
+// Close releases the snapshot of the index. It may be called more than once.
 func (t *Trash) Close() {
 	t.bin.mu.Lock()
 	delete(t.bin.mu.all, t)
@@ -106,9 +106,9 @@ func (t *Trash) close() {
 	}
 }
 
-// TrashBin has all trash of a store. Its zero value is empty.
+// TrashBin tracks all Trash of a store. The zero value is empty.
 type TrashBin struct {
-	// Leaves is the number of leaves at which a portion ends; 0: leavesMax.
+	// Leaves is the number of leaves at which a batch ends. 0 means trashLeavesMax.
 	Leaves int
 	mu     struct {
 		sync.Mutex
@@ -116,8 +116,8 @@ type TrashBin struct {
 	}
 }
 
-// take makes trash of the index's present content with keys in [from, to), and of the changes besides. The leaves of
-// the changes must not change any more.
+// take returns a Trash for the index's current keys in [from, to) and for changes, whose leaves must no longer be
+// modified.
 func (b *TrashBin) take(x *disk.Index, from, to []byte, changes extentmap.Changes) (*Trash, error) {
 	snap, err := x.Snapshot()
 	if err != nil {

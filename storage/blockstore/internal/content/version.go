@@ -11,30 +11,30 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
-// TakeVersion makes the volume's present content its version n. n is above all earlier versions, dropped ones too
-// (extent.ErrRange). For the owner.
+// TakeVersion records the volume's current content as version n. It returns extent.ErrRange unless n is greater than
+// all earlier versions, including dropped ones. Owner only.
 func (c *Content) TakeVersion(v layout.VolumeID, n uint64) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	err := c.takesLocked(v, n)
+	err := c.checkVersionLocked(v, n)
 	if err == nil {
 		c.mu.TakeVersion(v, n)
 	}
 	return err
 }
 
-// takesLocked returns the reason why a volume can not get a version n, or nil.
-func (c *Content) takesLocked(v layout.VolumeID, n uint64) error {
+// checkVersionLocked returns an error if a volume cannot get a version n.
+func (c *Content) checkVersionLocked(v layout.VolumeID, n uint64) error {
 	if c.mu.removed {
 		return ErrRemoved
 	}
 	if have := c.mu.Versions[v]; n <= have.Last || n == extent.Now || len(have.Numbers) >= extent.VersionsMax {
-		return fmt.Errorf("%w: version %d of volume %d, which has %d up to %d", extent.ErrRange, n, v, len(have.Numbers), have.Last)
+		return fmt.Errorf("%w: cannot take version %d of volume %d, which has %d versions and last took version %d", extent.ErrRange, n, v, len(have.Numbers), have.Last)
 	}
 	return nil
 }
 
-// Versions returns the live versions of the volume, and all of them, with the dropped ones that are not swept yet.
+// Versions returns the live versions of a volume, and all of them, including dropped ones that are not swept yet.
 func (c *Content) Versions(v layout.VolumeID) (live, all extent.Versions) {
 	c.mu.RLock()
 	defer c.mu.RUnlock()
@@ -43,14 +43,14 @@ func (c *Content) Versions(v layout.VolumeID) (live, all extent.Versions) {
 
 // Kept describes the versions of a volume.
 type Kept struct {
-	// Versions is the number of live versions. Bytes is the space that only versions have, dropped ones too.
+	// Versions is the number of live versions. Bytes is the space that only versions use, including dropped ones.
 	Versions int
 	Bytes    int64
-	// Based: the present content has a base.
+	// Based reports whether the current content has a base.
 	Based bool
 }
 
-// Kept returns the volumes that have versions or a base; nil if there is none.
+// Kept returns the volumes that have versions or a base, or nil if there are none.
 func (c *Content) Kept() (all map[layout.VolumeID]Kept) {
 	c.mu.RLock()
 	defer c.mu.RUnlock()
@@ -66,7 +66,7 @@ func (c *Content) Kept() (all map[layout.VolumeID]Kept) {
 	return all
 }
 
-// DropVersion marks a version for Sweep. ErrNoVersion when it is not live. For the owner.
+// DropVersion marks a version for SweepVersions. It returns ErrNoVersion if the version is not live. Owner only.
 func (c *Content) DropVersion(v layout.VolumeID, n uint64) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -88,8 +88,8 @@ func (c *Content) Unswept() []layout.VolumeID {
 	return slices.Sorted(maps.Keys(c.mu.Dropping))
 }
 
-// SweepVersions does one step of the deletion of a volume's dropped versions, in which it looks at about so many leaves. For
-// the owner.
+// SweepVersions performs one step of deleting a volume's dropped versions, visiting about the given number of leaves.
+// Owner only.
 func (c *Content) SweepVersions(v layout.VolumeID, leaves int) error {
 	c.mu.RLock()
 	d := c.mu.Dropping[v]
@@ -122,29 +122,29 @@ func (c *Content) SweepVersions(v layout.VolumeID, leaves int) error {
 	return nil
 }
 
-// walk returns a walk from a place on. For the owner.
+// walk returns a walk that starts at a place. Owner only.
 func (c *Content) walk(from extent.LeafID) *Walk {
 	c.mu.RLock()
 	defer c.mu.RUnlock()
 	return newWalk(c.sourceLocked(from.Chunk.Volume), from)
 }
 
-// Moment gives the maps of one moment. It is valid only in the function that gets it.
+// Moment is a consistent view of the maps. It is valid only within the function that receives it.
 type Moment struct{ c *Content }
 
 // Live returns the live versions of a volume.
 func (m Moment) Live(v layout.VolumeID) extent.Versions { return m.c.mu.Live(v) }
 
-// Bases returns a version and its bases, the nearest first; ErrNoVersion when it is not there.
+// Bases returns a version and its bases, nearest first, or ErrNoVersion.
 func (m Moment) Bases(b layout.Base) ([]layout.Base, error) { return m.c.basesLocked(b) }
 
-// Walk returns a walk from a chunk on.
+// Walk returns a walk that starts at a chunk.
 func (m Moment) Walk(first layout.ChunkID) *Walk {
 	return newWalk(m.c.sourceLocked(first.Volume), extent.LeafID{Chunk: first})
 }
 
-// ReadMaps calls plan, which makes walks, and then the function that plan returns, which uses them. If a checkpoint has come
-// between, the result does not count, and Read calls both again.
+// ReadMaps calls plan, which creates walks, and then the function that plan returns, which uses them. If a checkpoint
+// intervenes, the result is invalid and ReadMaps calls both again.
 func (c *Content) ReadMaps(plan func(Moment) (read func() error)) error {
 	for attempt := 0; ; attempt++ {
 		c.mu.RLock()
@@ -154,7 +154,7 @@ func (c *Content) ReadMaps(plan func(Moment) (read func() error)) error {
 		}
 		seq, read := c.mu.Seq, plan(Moment{c})
 		if attempt == loadAttemptsMax {
-			defer c.mu.RUnlock() // so that nothing changes
+			defer c.mu.RUnlock() // the last attempt blocks all changes
 			return read()
 		}
 		c.mu.RUnlock()
@@ -164,9 +164,9 @@ func (c *Content) ReadMaps(plan func(Moment) (read func() error)) error {
 	}
 }
 
-// Relocate moves blocks of a chunk to copies of them, for the present content and all versions that share them. from
-// has the blocks in their order, and the copies lie in that order from to on. A block stays if the present content
-// has it no more. Relocate returns which blocks were moved. For the owner.
+// Relocate points blocks of a chunk to their copies, in the current content and all versions that share them. from
+// lists the blocks in order, and the copies are contiguous in that order, starting at to. A block that the current
+// content no longer has is skipped. Relocate reports which blocks were moved. Owner only.
 func (c *Content) Relocate(ch layout.ChunkID, from []disk.Placed, to extent.Addr) (moved []bool, err error) {
 	moved = make([]bool, len(from))
 	var chains []extent.Chain
@@ -208,7 +208,7 @@ func (c *Content) LookupVersion(n uint64, ch layout.ChunkID, first uint32, ents 
 			return 0, cmp.Or(err, noVersion(ch.Volume, n))
 		}
 		shape, slot := c.mu.Reshaped, c.pin()
-		locked := attempt == loadAttemptsMax // so that nothing changes
+		locked := attempt == loadAttemptsMax // the last attempt blocks all changes
 		if !locked {
 			c.mu.RUnlock()
 		}
@@ -227,15 +227,15 @@ func (c *Content) LookupVersion(n uint64, ch layout.ChunkID, first uint32, ents 
 	}
 }
 
-// sourceLocked returns the content as package version wants it.
+// sourceLocked returns the viewSource for a volume.
 func (c *Content) sourceLocked(v layout.VolumeID) *viewSource {
 	src := &viewSource{index: c.Index, incarnation: c.mu.record.Incarnation, versions: c.mu.Versions[v]}
 	src.overlays, src.void = c.overlaysLocked().Of(v)
 	return src
 }
 
-// PinVersions returns the volumes from first on with blocks that only versions have, and the incarnation under which the
-// index has them. It pins these blocks; the caller must give the slot to Unpin. Deleted volumes are left out.
+// PinVersions returns the volumes from first on that have blocks that only versions reference, and their incarnation in
+// the index. Deleted volumes are omitted. It pins these blocks; the caller must pass the slot to Unpin.
 func (c *Content) PinVersions(first layout.VolumeID) (volumes []layout.VolumeID, incarnation uint64, slot int, err error) {
 	c.mu.RLock()
 	defer c.mu.RUnlock()

@@ -9,16 +9,16 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
-// viewSource is a copyset's content. The copyset's lock guards all that its fields point to; callers of New and NewWalk hold
-// that lock.
+// viewSource is the content of one volume in a copyset. The copyset's lock guards everything that its fields point to;
+// callers of newView and newWalk hold that lock.
 type viewSource struct {
 	index       *disk.Index
 	incarnation uint64
-	// versions are those of the volume.
+	// versions are the volume's versions.
 	versions extent.Versions
 	// overlays are the changes that are not durable, oldest first.
 	overlays extentmap.Overlays
-	// void says that the volume was deleted: its leaves in the index do not count.
+	// void means that the volume was deleted, so its leaves in the index are obsolete.
 	void bool
 }
 
@@ -46,7 +46,7 @@ type view struct {
 	changed map[extent.LeafID]*extent.Leaf
 }
 
-// newView returns a view of n blocks of a chunk, from block first on, in a version that exists.
+// newView returns a view of n blocks of a chunk, starting at block first, in an existing version.
 func newView(src *viewSource, version uint64, chunk layout.ChunkID, first, n uint32) *view {
 	v := &view{
 		maps: src.index, incarnation: src.incarnation, void: src.void, chunk: chunk,
@@ -56,7 +56,7 @@ func newView(src *viewSource, version uint64, chunk layout.ChunkID, first, n uin
 		for i := first / extent.LeafBlocks; i <= (first+n-1)/extent.LeafBlocks; i++ {
 			id := extent.LeafID{Chunk: chunk, Index: i}
 			if l := o.Leaves[id]; l != nil {
-				v.changed[id] = l.Clone(l.Gen, l.Seq) // the owner goes on changing it
+				v.changed[id] = l.Clone(l.Gen, l.Seq) // the owner keeps modifying it
 			}
 			for _, id.Version = range v.versions {
 				if l := o.Leaves[id]; l != nil {
@@ -90,7 +90,7 @@ func (s viewStack) leaf(i uint32) (*extent.Leaf, error) {
 	return out, nil
 }
 
-// fill sets ents to the entries of the version from block first on.
+// fill sets ents to the version's entries, starting at block first.
 func (s viewStack) fill(first uint32, ents []extent.Entry) error {
 	for k := 0; k < len(ents); {
 		i, b := (first+uint32(k))/extent.LeafBlocks, (first+uint32(k))%extent.LeafBlocks
@@ -105,7 +105,7 @@ func (s viewStack) fill(first uint32, ents []extent.Entry) error {
 	return nil
 }
 
-// leaf returns the first leaf from id on of the same place that is not empty; nil when there is none. The head's is the last.
+// leaf returns the first non-empty leaf of the same place at or after id, or nil. The head's leaf is the last.
 func (v *view) leaf(id extent.LeafID) (extent.LeafID, *extent.Leaf, error) {
 	at, l, err := v.maps.FirstLeaf(v.incarnation, id, func(at extent.LeafID) bool { return v.void || v.changed[at] != nil || v.gone(at) })
 	if err != nil {
@@ -127,7 +127,7 @@ func (v *view) leaf(id extent.LeafID) (extent.LeafID, *extent.Leaf, error) {
 	return at, l, nil
 }
 
-// gone tells that a leaf in the index belongs to a deleted version; the deletion is not durable yet.
+// gone reports whether a leaf in the index belongs to a version whose deletion is not durable yet.
 func (v *view) gone(id extent.LeafID) bool {
 	_, there := slices.BinarySearch(v.versions, id.Version)
 	return id.Version != 0 && !there

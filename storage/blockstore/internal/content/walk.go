@@ -9,8 +9,9 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/extent"
 )
 
-// Walk goes through the places of a volume, with the leaves of all versions. Like a View it keeps the changes that were
-// not durable when it was made. Its chains are those of that moment unless a later change has reached the index.
+// Walk iterates over the places of a volume, with the leaves of all versions. Like a view, it keeps the changes that
+// were not durable when it was created. Its chains are those of that moment, unless a later change has reached the
+// index.
 type Walk struct {
 	maps        *disk.Index
 	incarnation uint64
@@ -21,7 +22,7 @@ type Walk struct {
 	changed []extent.Link
 }
 
-// newWalk returns a walk from a place on, to the end of its volume.
+// newWalk returns a walk from a place to the end of its volume.
 func newWalk(src *viewSource, place extent.LeafID) *Walk {
 	w := &Walk{maps: src.index, incarnation: src.incarnation, void: src.void, versions: src.versions, from: place}
 	w.from.Version = 1
@@ -30,7 +31,7 @@ func newWalk(src *viewSource, place extent.LeafID) *Walk {
 			continue
 		}
 		if id.Version == 0 {
-			l = l.Clone(l.Gen, l.Seq) // the owner goes on changing it
+			l = l.Clone(l.Gen, l.Seq) // the owner keeps modifying it
 		}
 		w.changed = append(w.changed, extent.Link{ID: id, Leaf: l})
 	}

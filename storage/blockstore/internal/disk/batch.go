@@ -9,7 +9,7 @@ import (
 
 // AddOverlay adds the changes of an incarnation to a batch.
 func AddOverlay(b *pebble.Batch, incarnation uint64, o *extentmap.Overlay) error {
-	for v := range o.Void { // before the leaves that the volume got afterwards
+	for v := range o.Void { // before any leaves that the volume got after its deletion
 		from, to := extent.VolumeRange(incarnation, v)
 		if err := b.DeleteRange(from, to, nil); err != nil {
 			return err

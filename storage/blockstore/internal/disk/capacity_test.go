@@ -16,7 +16,7 @@ func TestFindLongest(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer b.Close() //nolint:errcheck // a test's
-	b.FindLongest()
+	b.ProbeMaxSize()
 	if size, err := b.Size(); size != layout.BlockSize || err != nil {
 		t.Errorf("the file has %d bytes now: %v", size, err)
 	}

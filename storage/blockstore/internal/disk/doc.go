@@ -1,24 +1,25 @@
-// Package disk has the parts below the extent maps of a block store:
+// Package disk implements the files of a block store, below the extent maps:
 //
-//	File     the data file: raw reads and writes blocks, space gives them out (package allocator), late has those that a checkpoint will write
-//	Index    a Pebble store without a log of its own
-//	Header   the file that names the disk's owner
-//	Poison   the failure after which nothing may be written any more
+//	File     the data file: raw does the I/O, space allocates blocks (package allocator), deferredBlocks buffers small writes
+//	Index    a Pebble store without a write-ahead log
+//	Header   the file that identifies the disk's owner
+//	Poison   the failure after which nothing may be written
 //
 // The package comment of blockstore lists the locks.
 //
-// IDENTITY, written to IDENTITY.tmp, synced and renamed (integers are little endian):
+// IDENTITY is written to IDENTITY.tmp, synced and renamed (integers are little endian):
 //
 //	 0  8  magic "ashlarbs"
 //	 8  2  format version, 2: version 1 had no versions of volumes
-//	10  1  state: 1 formatting (the other files may be missing or half made), 2 formatted
+//	10  1  state: 1 formatting (the other files may be missing or incomplete), 2 formatted
 //	11  5  zero
 //	16 16  cluster
 //	32  8  chunkserver
 //	40 16  store: random, the same in the header of blocks and in the index
 //	56  4  CRC32C of bytes 0-55
 //
-// blocks: block n is at byte n × 4096. Block 0 is a header, so that the address 0 means "not allocated":
+// In the data file, blocks, block n is at byte n × 4096. Block 0 is a header, so that address 0 can mean "not
+// allocated":
 //
 //	 0  8  magic "ashlarbk"
 //	 8  2  format version, 1

@@ -6,14 +6,15 @@ import (
 )
 
 var (
-	// ErrNoSpace means that free space would fall below the reserve, that the file system is full, or that the process can open no file.
-	// Nothing was changed. Deletes, discards, checkpoints and reads answer it only for the last two.
+	// ErrNoSpace means that free space would fall below the reserve, that the file system is full, or that the process
+	// is out of file descriptors. Nothing was changed. Deletes, discards, checkpoints and reads return it only for the
+	// last two reasons.
 	ErrNoSpace = errors.New("blockstore: no space")
 	// ErrClosed means that the store was closed.
 	ErrClosed = errors.New("blockstore: the store is closed")
 )
 
-// ForeignError means that the directory belongs to another cluster or chunkserver. Nothing in it was touched.
+// ForeignError means that the directory belongs to another cluster or chunkserver. Nothing in it was modified.
 type ForeignError struct {
 	Dir        string
 	Have, Want Identity
@@ -24,9 +25,9 @@ func (e *ForeignError) Error() string {
 		e.Dir, e.Have.Cluster, e.Have.Chunkserver, e.Want.Cluster, e.Want.Chunkserver)
 }
 
-// IOError is a failed operation on the data file or the index. The operation changed nothing that can be seen.
+// IOError reports a failed operation on the data file or the index. The operation had no visible effect.
 type IOError struct {
-	// Op is the operation: write, grow, punch, index.
+	// Op is the operation, such as write, grow or index.
 	Op  string
 	Err error
 }
@@ -34,8 +35,8 @@ type IOError struct {
 func (e *IOError) Error() string { return fmt.Sprintf("blockstore: %s: %v", e.Op, e.Err) }
 func (e *IOError) Unwrap() error { return e.Err }
 
-// PoisonedError means that a sync, or a write of the index, failed earlier. The content of the disk is not known then,
-// so nothing is changed any more until the disk's peers were rebuilt. Reads still work, each verified.
+// PoisonedError means that an earlier sync or index write failed. The content of the disk is then unknown, so the store
+// rejects all changes and the disk's peers must be rebuilt. Reads still work and are verified.
 type PoisonedError struct {
 	// Err is the failure that poisoned the store.
 	Err error
@@ -44,7 +45,7 @@ type PoisonedError struct {
 func (e *PoisonedError) Error() string { return fmt.Sprintf("blockstore: poisoned: %v", e.Err) }
 func (e *PoisonedError) Unwrap() error { return e.Err }
 
-// LockedError means that another process, or another Store of this one, has the directory open.
+// LockedError means that another process, or another Store in this one, has the directory open.
 type LockedError struct {
 	Dir string
 	Err error

@@ -13,14 +13,14 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/vfs"
 )
 
-// File is the data file as a store uses it: space allocates, and blocks that are deferred are in memory until a flush.
+// File is the data file, with block allocation and the deferred blocks that stay in memory until Flush.
 type File struct {
 	space
-	late late
+	deferred deferredBlocks
 }
 
-// NewFile returns the data file in dir, to be formatted or opened; the sizes are in bytes. writers is how many writes of
-// a flush are under way at a time.
+// NewFile returns the data file in dir, which must then be formatted or opened. The sizes are in bytes. writers is the
+// number of concurrent writes in a flush.
 func NewFile(fs vfs.FS, dir string, capacity, reserve, growStep int64, writers int) *File {
 	b := &File{}
 	b.raw = raw{fs: fs, dir: dir, writers: writers}
@@ -32,7 +32,7 @@ func NewFile(fs vfs.FS, dir string, capacity, reserve, growStep int64, writers i
 	return b
 }
 
-// Open opens the data file, checks that it is store's, and makes its size known to the allocator, all blocks but the
+// Open opens the data file, checks that it belongs to store, and initializes the allocator with all blocks but the
 // header free.
 func (b *File) Open(store [16]byte) error {
 	f, err := b.fs.Open(path.Join(b.dir, BlocksName), vfs.ReadWrite|vfs.Random)
@@ -52,7 +52,7 @@ func (b *File) Open(store [16]byte) error {
 	case binary.LittleEndian.Uint32(h[32:]) != extent.Checksum(h[:32]):
 		return &extent.CorruptError{What: "blocks: the header is damaged"}
 	case [16]byte(h[16:32]) != store:
-		return &extent.CorruptError{What: "blocks: the file is of another store"}
+		return &extent.CorruptError{What: "blocks: the file belongs to another store"}
 	}
 	size, err := f.Size()
 	if err != nil {
@@ -68,7 +68,7 @@ func (b *File) Open(store [16]byte) error {
 	return nil
 }
 
-// damagedIf returns an error of opening a file as damage or as an I/O error.
+// damagedIf wraps an error from opening a file as corruption if damaged is set, and otherwise as an I/O error.
 func damagedIf(damaged bool, what string, err error) error {
 	if damaged {
 		return &extent.CorruptError{What: what, Err: err}
@@ -76,9 +76,9 @@ func damagedIf(damaged bool, what string, err error) error {
 	return &IOError{Op: "open", Err: err}
 }
 
-// Release makes freed blocks that waited free; give says that long runs go back to the file system.
+// Release frees pending blocks. If give is set, it returns the disk space of long runs to the file system.
 func (b *File) Release(runs []extent.Run, give bool) {
-	b.late.drop(runs)
+	b.deferred.drop(runs)
 	runs = b.alloc.Leave(runs)
 	if !give {
 		b.alloc.Release(runs, true)
@@ -93,14 +93,14 @@ func (b *File) Release(runs []extent.Run, give bool) {
 	}
 }
 
-// TakeBack makes blocks free that were allocated and that no index and no reader has seen.
-func (b *File) TakeBack(runs []extent.Run) {
-	b.late.drop(runs)
+// Unallocate frees allocated blocks that neither the index nor any reader has seen.
+func (b *File) Unallocate(runs []extent.Run) {
+	b.deferred.drop(runs)
 	b.alloc.Release(runs, false)
 }
 
-// Prefetch tells that n blocks from at on are about to be read, so that the disk reads the pieces of a scattered range side
-// by side. Of blocks that were not written yet the file has nothing to be read.
+// Prefetch announces a read of n blocks starting at at, so that the disk reads the fragments of a range in parallel. It
+// skips deferred blocks.
 func (b *File) Prefetch(at extent.Addr, n uint32) {
 	p, ok := b.f.(vfs.Prefetcher)
 	if !ok {
@@ -108,8 +108,8 @@ func (b *File) Prefetch(at extent.Addr, n uint32) {
 	}
 	for n > 0 {
 		here, absent := uint32(0), n
-		if b.late.bytes.Load() != 0 {
-			here, absent = b.late.span(at, n)
+		if b.deferred.bytes.Load() != 0 {
+			here, absent = b.deferred.span(at, n)
 		}
 		if absent > 0 {
 			p.Prefetch(int64(at+extent.Addr(here))*layout.BlockSize, int64(absent)*layout.BlockSize)
@@ -118,14 +118,14 @@ func (b *File) Prefetch(at extent.Addr, n uint32) {
 	}
 }
 
-// Read fills p with whole blocks. Its errors are the file's own.
+// Read fills p with whole blocks. It returns the file's errors unwrapped.
 func (b *File) Read(at extent.Addr, p []byte) error {
-	if b.late.bytes.Load() == 0 {
+	if b.deferred.bytes.Load() == 0 {
 		return b.readFile(at, p)
 	}
 	for len(p) > 0 {
-		// Absent blocks were written before, and stay where they are while the caller may read.
-		here, absent := b.late.read(at, p)
+		// Absent blocks are already in the file, and stay in place while the caller may read them.
+		here, absent := b.deferred.read(at, p)
 		p, at = p[here*layout.BlockSize:], at+extent.Addr(here)
 		if absent > 0 {
 			n := absent * layout.BlockSize

@@ -13,58 +13,60 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/vfs"
 )
 
-// The index copes with a full file system, or a process without free file descriptors, as follows:
+// The index handles a full file system, or a process that is out of file descriptors, as follows:
 //
-//   - A table that can not be written Pebble writes again by itself, until it can.
-//   - Pebble does not know its manifest any more after an error. So it never hears of this one: the write waits for room (manifestFS).
-//   - Pebble blocks writes beyond the amount that it can flush or merge, however long that lasts. So writers ask for Room first.
+//   - Pebble itself retries writing a table until it succeeds.
+//   - Pebble cannot recover from a failed manifest write, so it never sees this error: the write waits for free space
+//     (manifestFS).
+//   - Pebble blocks writes indefinitely while it cannot flush or compact, so writers call CheckSpace first.
 
-// passes tells an error of the index that may pass. Pebble writes a table again from the beginning, so it does not
+// isTransient reports whether an index error may be temporary. Pebble rewrites a table from the start, so it does not
 // matter which step failed.
-func passes(err error) bool { return isFull(err) || vfs.IsShortage(err) }
+func isTransient(err error) bool { return isFull(err) || vfs.IsShortage(err) }
 
-// WrapIndex wraps the error of a read of the index, for which Pebble may have to open a file.
+// WrapIndex wraps an error from reading the index, for which Pebble may have had to open a file.
 func WrapIndex(err error) error {
-	if passes(err) {
+	if isTransient(err) {
 		return fmt.Errorf("%w: index: %w", ErrNoSpace, err)
 	}
 	return &IOError{Op: "index", Err: err}
 }
 
-// fullPause is how long a write of the manifest waits before it is tried again.
+// fullPause is the delay before a manifest write is retried.
 const fullPause = 20 * time.Millisecond
 
-// fullness is the outcome of Pebble's last writes.
+// fullness tracks whether Pebble's most recent writes ran out of space.
 type fullness struct {
-	// flush is how the last flush ended, merge why the last compaction found the file system full, nil if it did not.
+	// flush is the outcome of the last flush. merge is the error of the last compaction if it ran out of space, and
+	// otherwise nil.
 	flush atomic.Pointer[flushEnd]
 	merge atomic.Pointer[error]
 	// opened is set while writes of the manifest may wait.
 	opened atomic.Bool
 }
 
-// flushEnd is how a flush ended; err: the file system was full. next is closed at the end of the next one.
+// flushEnd is the outcome of a flush. err is set if it ran out of space. next is closed when the next flush ends.
 type flushEnd struct {
 	err  error
 	next chan struct{}
 }
 
-// ended notes how a flush ended.
+// ended records the outcome of a flush.
 func (f *fullness) ended(err error) {
 	if old := f.flush.Swap(&flushEnd{err, make(chan struct{})}); old != nil {
 		close(old.next)
 	}
 }
 
-// listen notes the ends of flushes and compactions.
+// listen subscribes to the outcomes of flushes and compactions.
 func (f *fullness) listen(l *pebble.EventListener) {
 	l.FlushEnd = func(i pebble.FlushInfo) {
-		if i.Err == nil || passes(i.Err) {
+		if i.Err == nil || isTransient(i.Err) {
 			f.ended(i.Err)
 		}
 	}
 	l.CompactionEnd = func(i pebble.CompactionInfo) {
-		if i.Err != nil && passes(i.Err) {
+		if i.Err != nil && isTransient(i.Err) {
 			f.merge.Store(&i.Err)
 		} else {
 			f.merge.Store(nil)
@@ -72,9 +74,9 @@ func (f *fullness) listen(l *pebble.EventListener) {
 	}
 }
 
-// Room returns ErrNoSpace when the index can take no more before the file system has room. After a flush that had none it waits for the
-// next attempt.
-func (x *Index) Room() error {
+// CheckSpace returns ErrNoSpace if the index cannot accept writes until the file system has free space. If the last
+// flush ran out of space, it waits for the next attempt.
+func (x *Index) CheckSpace() error {
 	if last := x.full.flush.Load(); last.err != nil {
 		if err := x.await(nil, last); err != nil {
 			return err
@@ -86,12 +88,13 @@ func (x *Index) Room() error {
 	return nil
 }
 
-// await waits until done is closed, or a flush behind last has ended; only the latter if done is nil.
+// await waits until done is closed or a flush after last runs out of space. If done is nil, it waits for the next flush
+// to end.
 func (x *Index) await(done <-chan struct{}, last *flushEnd) error {
 	for {
 		select {
 		case <-done:
-			// A manifest that could not be synced looks like a flush that succeeded, but has poisoned the store before.
+			// A failed manifest sync looks like a successful flush, but has already poisoned the store.
 			return x.poison.Err()
 		case <-x.poison.Done():
 			return x.poison.Err()
@@ -107,20 +110,20 @@ func (x *Index) await(done <-chan struct{}, last *flushEnd) error {
 	}
 }
 
-// manifestFS has writes of the manifest, and of the file that names it, wait until there is room.
+// manifestFS makes writes of the manifest, and of the marker file that names it, wait for free space.
 type manifestFS struct {
 	pebblevfs.FS
 	full *fullness
 }
 
-// patiently repeats try while the file system is full.
-func (f *fullness) patiently(try func() error) error {
+// retryWhileFull retries try while the file system is full.
+func (f *fullness) retryWhileFull(try func() error) error {
 	for waited := false; ; waited = true {
 		err := try()
 		if err == nil && waited {
 			f.ended(nil)
 		}
-		if err == nil || !passes(err) || !f.opened.Load() {
+		if err == nil || !isTransient(err) || !f.opened.Load() {
 			return err
 		}
 		f.ended(err)
@@ -135,7 +138,7 @@ func (m manifestFS) Create(name string, c pebblevfs.DiskWriteCategory) (file peb
 	if !manifest && !strings.HasPrefix(base, "marker") {
 		return m.FS.Create(name, c)
 	}
-	err = m.full.patiently(func() (err error) {
+	err = m.full.retryWhileFull(func() (err error) {
 		file, err = m.FS.Create(name, c)
 		return err
 	})
@@ -152,7 +155,7 @@ type manifestFile struct {
 
 // Write implements pebblevfs.File.
 func (m *manifestFile) Write(p []byte) (n int, err error) {
-	err = m.full.patiently(func() error {
+	err = m.full.retryWhileFull(func() error {
 		k, err := m.File.Write(p[n:])
 		n += k
 		return err

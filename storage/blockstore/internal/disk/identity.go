@@ -12,11 +12,11 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/vfs"
 )
 
-// The names and values of a disk's own files.
+// The names and format constants of the store's own files.
 const (
-	// LockName is the name of the file that keeps others out.
+	// LockName is the name of the lock file.
 	LockName = "LOCK"
-	// identityName is the name of the file that says whose disk it is.
+	// identityName is the name of the file that identifies the disk's owner.
 	identityName = "IDENTITY"
 	identityTemp = "IDENTITY.tmp"
 	lostFound    = "lost+found" // in the root of an empty ext4 file system
@@ -29,9 +29,9 @@ const (
 	StateFormatted  = 2
 )
 
-// Identity says whose disk a directory is.
+// Identity identifies the owner of a directory.
 type Identity struct {
-	// Cluster names the cluster for ever.
+	// Cluster is the permanent ID of the cluster.
 	Cluster [16]byte
 	// Chunkserver is the chunkserver whose disk this is.
 	Chunkserver layout.ChunkserverID
@@ -59,9 +59,9 @@ func (i *Header) appendTo(b []byte) []byte {
 // parseIdentity decodes IDENTITY.
 func parseIdentity(b []byte) (Header, error) {
 	if len(b) < 10 || string(b[:8]) != identityMagic {
-		return Header{}, &extent.CorruptError{What: "IDENTITY: the file is not that of a block store"}
+		return Header{}, &extent.CorruptError{What: "IDENTITY: not a block store identity file"}
 	}
-	// A newer format may be longer and checked otherwise: say so before its checksum is looked at.
+	// A newer format may have another length or checksum, so check the version first.
 	if v := binary.LittleEndian.Uint16(b[8:]); v != identityVersion {
 		return Header{}, &extent.VersionError{What: "IDENTITY", Have: uint32(v), Knows: identityVersion}
 	}
@@ -72,13 +72,13 @@ func parseIdentity(b []byte) (Header, error) {
 	i.Owner.Cluster = [16]byte(b[16:32])
 	i.Owner.Chunkserver = layout.ChunkserverID(binary.LittleEndian.Uint64(b[32:]))
 	if i.State != StateFormatting && i.State != StateFormatted {
-		return Header{}, &extent.CorruptError{What: fmt.Sprintf("IDENTITY: state %d is not known", i.State)}
+		return Header{}, &extent.CorruptError{What: fmt.Sprintf("IDENTITY: unknown state %d", i.State)}
 	}
 	return i, nil
 }
 
-// ReadHeader reads IDENTITY and checks that it is want's. ok is false when there is none in a directory that is
-// missing or empty. It changes nothing.
+// ReadHeader reads IDENTITY and checks that its owner is want. ok is false if the directory is missing or empty. It
+// changes nothing.
 func ReadHeader(fsys vfs.FS, dir string, want Identity) (i Header, ok bool, err error) {
 	f, err := fsys.Open(path.Join(dir, identityName), vfs.ReadOnly)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -106,7 +106,8 @@ func ReadHeader(fsys vfs.FS, dir string, want Identity) (i Header, ok bool, err 
 	return i, true, nil
 }
 
-// checkEmpty reports the files in a directory without IDENTITY, other than leftovers of a crash before IDENTITY.
+// checkEmpty returns an error if a directory without IDENTITY has any files other than those left by a crash before
+// IDENTITY was written.
 func checkEmpty(fsys vfs.FS, dir string) error {
 	names, err := fsys.List(dir)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -117,13 +118,13 @@ func checkEmpty(fsys vfs.FS, dir string) error {
 	}
 	for _, n := range names {
 		if n != LockName && n != identityTemp && n != lostFound {
-			return &extent.CorruptError{What: fmt.Sprintf("%s holds %s but no IDENTITY", dir, n)}
+			return &extent.CorruptError{What: fmt.Sprintf("%s contains %s but no IDENTITY", dir, n)}
 		}
 	}
 	return nil
 }
 
-// WriteHeader replaces IDENTITY, durably.
+// WriteHeader durably replaces IDENTITY.
 func WriteHeader(fsys vfs.FS, dir string, i Header) error {
 	temp := path.Join(dir, identityTemp)
 	f, err := fsys.Open(temp, vfs.CreateMissing)
@@ -151,7 +152,7 @@ func WriteHeader(fsys vfs.FS, dir string, i Header) error {
 	return nil
 }
 
-// MakeDir makes a directory and its parents, durably.
+// MakeDir durably creates a directory and its parents.
 func MakeDir(fsys vfs.FS, dir string) error {
 	if _, err := fsys.Stat(dir); err == nil {
 		return nil

@@ -17,26 +17,31 @@ import (
 
 const (
 	indexName = "index"
-	// indexFormat is the format of Pebble's files. A higher one is a migration that an older program can not undo.
+	// indexFormat is the format of Pebble's files. Raising it is a migration that an older release cannot undo.
 	indexFormat = pebble.FormatTableFormatV6
-	// indexMemtable is the most that Pebble's memory table has, in bytes, and no more than its cache; a larger batch is flushed on
-	// its own.
+	// indexMemtable is the maximum size of Pebble's memtable, in bytes; it is also limited to the cache size. A larger
+	// batch is flushed on its own.
 	indexMemtable    = 16 << 20
 	indexMemtableMin = 256 << 10
-	// indexMemtables is at how many memory tables that wait for their flush Pebble stops its caller. That must not happen: see Room.
+	// indexMemtables is the number of unflushed memtables at which Pebble stalls writes. That must not happen; see
+	// CheckSpace.
 	indexMemtables = 64
-	// indexFlushes is how many flushes wait in level 0 before they are merged into the levels below, all of them at once: a leaf
-	// that checkpoint after checkpoint changed is then written once. indexFlushesMax stops checkpoints that are too fast for it.
+	// indexFlushes is the number of flushes that accumulate in level 0 before they are compacted together, so that a
+	// leaf that changes in every checkpoint is written to the lower levels only once. indexFlushesMax stalls
+	// checkpoints that outrun compaction.
 	indexFlushes    = 24
 	indexFlushesMax = 3 * indexFlushes
-	// indexBase is up to which size the index has only one level below level 0, in bytes: that of 100 GiB in small pieces. To
-	// merge level 0 takes as much again for a while, and a full disk has only the reserve for that (Options.Reserve).
+	// indexBase is the size up to which the index has only one level below level 0, in bytes. That is the index of 100
+	// GiB of fragmented data. Compacting level 0 temporarily needs as much space again, and a full disk has only the
+	// reserve for that (Options.Reserve).
 	indexBase = 256 << 20
-	// indexFilterBits is the bits per key of the filters of level 0, so that a leaf is looked for only where it is.
+	// indexFilterBits is the number of bits per key in the Bloom filters of level 0, which let a lookup skip tables
+	// that do not have the leaf.
 	indexFilterBits = 10
-	// indexCompactions is how many compactions go on at a time: the budget of the index is one core and one stream of the disk.
+	// indexCompactions is the number of concurrent compactions. The index's budget is one core and one stream of disk
+	// I/O.
 	indexCompactions = 1
-	// poisonedPause slows down Pebble, which repeats a failed flush for ever, in a store that does not use it any more.
+	// poisonedPause throttles Pebble, which retries a failed flush forever, even in a store that no longer uses it.
 	poisonedPause = 20 * time.Millisecond
 )
 
@@ -46,21 +51,21 @@ var errFound = errors.New("disk: found")
 // Index is the Pebble store.
 type Index struct {
 	DB *pebble.DB
-	// mu is held shared while the index is read by a method that may run into Close.
+	// mu is held shared during reads that may race with Close.
 	mu     sync.RWMutex
 	closed bool // guarded by mu
 	poison *Poison
 	full   fullness
 }
 
-// indexLogger takes Pebble's messages.
+// indexLogger is Pebble's logger.
 type indexLogger struct{ p *Poison }
 
 func (l indexLogger) Infof(string, ...any)  {}
 func (l indexLogger) Errorf(string, ...any) {}
 
-// Fatalf is called for an I/O error after which Pebble does not know its manifest, and for broken invariants. The first
-// poisons the store: Pebble goes on, but nothing that it does is called durable any more. The second panics.
+// Fatalf is called for an I/O error that leaves the state of the manifest unknown, and for broken invariants. The
+// former poisons the store: Pebble continues, but nothing that it does is reported as durable. The latter panics.
 func (l indexLogger) Fatalf(format string, args ...any) {
 	for _, a := range args {
 		if err, ok := a.(error); ok {
@@ -71,8 +76,8 @@ func (l indexLogger) Fatalf(format string, args ...any) {
 	panic("blockstore: index: " + fmt.Sprintf(format, args...))
 }
 
-// OpenIndex opens the Pebble store below dir. create makes a new one, in place of one that a crash may have left half
-// made.
+// OpenIndex opens the Pebble store under dir. If create is set, it creates a new one, replacing any incomplete one left
+// by a crash.
 func OpenIndex(dir string, fs pebblevfs.FS, cacheSize int64, create bool, p *Poison) (*Index, error) {
 	x := &Index{poison: p}
 	x.full.ended(nil)
@@ -103,12 +108,12 @@ func OpenIndex(dir string, fs pebblevfs.FS, cacheSize int64, create bool, p *Poi
 		},
 	}
 	x.full.listen(po.EventListener)
-	// Pebble's own scheduler wakes up ten times a second, to see whether more compactions may go on by now. Their number is fixed
-	// here, so the next one can begin when one has ended, and then it does.
+	// Pebble's default scheduler wakes up ten times a second to check whether more compactions are allowed. Their
+	// number is fixed here, so it is enough to start the next one when one ends.
 	po.Experimental.CompactionScheduler = pebble.NewConcurrencyLimitSchedulerWithNoPeriodicGrantingForTest()
 	po.Levels[0].FilterPolicy = bloom.FilterPolicy(indexFilterBits)
 	for i := range po.Levels[1:] {
-		po.Levels[1+i].FilterPolicy = pebble.NoFilterPolicy // a level has one file to look at
+		po.Levels[1+i].FilterPolicy = pebble.NoFilterPolicy // a lookup reads only one file per level
 	}
 	db, err := pebble.Open(dir, po)
 	switch {
@@ -123,16 +128,17 @@ func OpenIndex(dir string, fs pebblevfs.FS, cacheSize int64, create bool, p *Poi
 	return x, nil
 }
 
-// backgroundError hears of failed flushes and compactions. Room and file descriptors are waited for; anything else means that
-// the disk lost a write or a file of the index.
+// backgroundError handles failed flushes and compactions. A lack of space or file descriptors is waited out. Any other
+// error means that the disk lost a write or a file of the index.
 func (x *Index) backgroundError(err error) {
-	if !passes(err) {
+	if !isTransient(err) {
 		_ = x.poison.Set(fmt.Errorf("index: %w", err))
 	}
 	time.Sleep(poisonedPause)
 }
 
-// Commit applies a batch, after Room where it adds more than a few deletions. It is durable after Flush.
+// Commit applies a batch, which is durable after Flush. Call CheckSpace first, unless the batch has only a few
+// deletions.
 func (x *Index) Commit(b *pebble.Batch) error {
 	if err := x.DB.Apply(b, pebble.NoSync); err != nil {
 		return x.poison.Set(fmt.Errorf("index: %w", err))
@@ -140,7 +146,7 @@ func (x *Index) Commit(b *pebble.Batch) error {
 	return nil
 }
 
-// Flush makes all batches durable. ErrNoSpace: they are not yet, and may become so at any time.
+// Flush makes all batches durable. After ErrNoSpace they are not durable yet, but may become so at any time.
 func (x *Index) Flush() error {
 	last := x.full.flush.Load()
 	done, err := x.DB.AsyncFlush()
@@ -150,10 +156,10 @@ func (x *Index) Flush() error {
 	return x.await(done, last)
 }
 
-// Write makes a batch durable. ErrNoSpace: it was not tried, because the file system was full already. A batch that may become
-// durable later although it was reported as failed can not be undone, so any other failure poisons the store.
+// Write applies a batch and makes it durable. ErrNoSpace means that it was not applied, because the file system was
+// already full. Any other failure poisons the store, because the batch cannot be undone and might still become durable.
 func (x *Index) Write(b *pebble.Batch) error {
-	if err := x.Room(); err != nil {
+	if err := x.CheckSpace(); err != nil {
 		return err
 	}
 	if err := x.Commit(b); err != nil {
@@ -165,10 +171,11 @@ func (x *Index) Write(b *pebble.Batch) error {
 	return nil
 }
 
-// Change is Write for a batch that changes the value of one key, besides keys to which only that value leads. ErrNoSpace: the value is as it was.
-// Only a crash may still bring the change, until the next Flush: blocks that the batch names must not be used again before the store is opened.
+// Change is like Write, for a batch that changes the value of one key, plus keys that are reachable only through that
+// value. After ErrNoSpace the value is unchanged. Until the next Flush, however, the change may still take effect after
+// a crash, so the blocks that the batch refers to must not be reused before the store is reopened.
 func (x *Index) Change(key []byte, b *pebble.Batch) error {
-	if err := x.Room(); err != nil {
+	if err := x.CheckSpace(); err != nil {
 		return err
 	}
 	old, err := x.Value(key)
@@ -182,16 +189,16 @@ func (x *Index) Change(key []byte, b *pebble.Batch) error {
 		return err
 	}
 	undo := x.DB.NewBatch()
-	defer undo.Close() //nolint:errcheck // it has no error to tell
+	defer undo.Close() //nolint:errcheck // Close cannot fail here
 	if old == nil {
-		_ = undo.Delete(key, nil) // a batch in memory has no error to tell
+		_ = undo.Delete(key, nil) // cannot fail on an in-memory batch
 	} else {
 		_ = undo.Set(key, old, nil)
 	}
 	return errors.Join(err, x.Commit(undo))
 }
 
-// Size returns the length of the index's files, in bytes; 0 when it is closed.
+// Size returns the size of the index's files in bytes, or 0 if it is closed.
 func (x *Index) Size() int64 {
 	x.mu.RLock()
 	defer x.mu.RUnlock()
@@ -213,7 +220,7 @@ func (x *Index) Close() error {
 	return x.DB.Close()
 }
 
-// Leaf reads a leaf; nil when there is none.
+// Leaf reads a leaf. It returns nil if there is none.
 func (x *Index) Leaf(incarnation uint64, id extent.LeafID) (*extent.Leaf, error) {
 	x.mu.RLock()
 	defer x.mu.RUnlock()
@@ -228,7 +235,7 @@ func (x *Index) Leaf(incarnation uint64, id extent.LeafID) (*extent.Leaf, error)
 	if err != nil {
 		return nil, WrapIndex(err)
 	}
-	defer closer.Close() //nolint:errcheck // it has no error to tell
+	defer closer.Close() //nolint:errcheck // Close cannot fail here
 	l := new(extent.Leaf)
 	if err := l.Parse(v); err != nil {
 		return nil, err
@@ -236,14 +243,15 @@ func (x *Index) Leaf(incarnation uint64, id extent.LeafID) (*extent.Leaf, error)
 	return l, nil
 }
 
-// FirstLeaf reads the first leaf from id on of the same place for which skip is false; nil when there is none.
+// FirstLeaf reads the first leaf of the same place, at or after id, for which skip returns false. It returns nil if
+// there is none.
 func (x *Index) FirstLeaf(incarnation uint64, id extent.LeafID, skip func(extent.LeafID) bool) (at extent.LeafID, l *extent.Leaf, err error) {
 	from, last := extent.AppendLeafKey(nil, incarnation, id), extent.AppendLeafKey(nil, incarnation, id.Head())
 	err = x.EachLeaf(from, append(last, 0), func(_ uint64, i extent.LeafID, found *extent.Leaf) error {
 		if skip(i) {
 			return nil
 		}
-		at, l = i, found // it is not used again, this was the last
+		at, l = i, found // the iteration ends here, so found is not reused
 		return errFound
 	})
 	if errors.Is(err, errFound) {
@@ -252,7 +260,7 @@ func (x *Index) FirstLeaf(incarnation uint64, id extent.LeafID, skip func(extent
 	return at, l, err
 }
 
-// Snapshot returns a snapshot of the index as it is now.
+// Snapshot returns a snapshot of the index.
 func (x *Index) Snapshot() (*pebble.Snapshot, error) {
 	x.mu.RLock()
 	defer x.mu.RUnlock()
@@ -262,7 +270,7 @@ func (x *Index) Snapshot() (*pebble.Snapshot, error) {
 	return x.DB.NewSnapshot(), nil
 }
 
-// Value returns a copy of a key's value; nil when there is none.
+// Value returns a copy of a key's value, or nil if there is none.
 func (x *Index) Value(key []byte) ([]byte, error) {
 	v, closer, err := x.DB.Get(key)
 	if errors.Is(err, pebble.ErrNotFound) {
@@ -271,11 +279,11 @@ func (x *Index) Value(key []byte) ([]byte, error) {
 	if err != nil {
 		return nil, WrapIndex(err)
 	}
-	defer closer.Close() //nolint:errcheck // it has no error to tell
+	defer closer.Close() //nolint:errcheck // Close cannot fail here
 	return append([]byte{}, v...), nil
 }
 
-// EachLeaf is eachLeaf of the index, for methods that may run into Close.
+// EachLeaf is like the function EachLeaf, for callers that may race with Close.
 func (x *Index) EachLeaf(from, to []byte, fn func(incarnation uint64, id extent.LeafID, l *extent.Leaf) error) error {
 	x.mu.RLock()
 	defer x.mu.RUnlock()

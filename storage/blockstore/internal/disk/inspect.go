@@ -15,7 +15,7 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/vfs"
 )
 
-// LoadHeader reads IDENTITY, whosever it is. *extent.CorruptError when there is none.
+// LoadHeader reads IDENTITY, whoever the owner is. It returns *extent.CorruptError if there is none.
 func LoadHeader(fsys vfs.FS, dir string) (Header, error) {
 	i, ok, err := ReadHeader(fsys, dir, Identity{})
 	var foreign *ForeignError
@@ -28,8 +28,8 @@ func LoadHeader(fsys vfs.FS, dir string) (Header, error) {
 	return i, err
 }
 
-// readOnlyIndex is the file system of an index that is only read, which Pebble by itself locks all the same. The lock
-// does nothing: that of the whole directory keeps others out, or the directory can not be written to.
+// readOnlyIndex is the file system of an index that is opened read-only. Pebble locks even such an index, so Lock is a
+// no-op: either the lock on the whole directory keeps others out, or the directory is not writable.
 type readOnlyIndex struct{ pebblevfs.FS }
 
 func (readOnlyIndex) Lock(string) (io.Closer, error) { return io.NopCloser(nil), nil }
@@ -54,14 +54,14 @@ func (readOnlyIndex) RemoveAll(name string) error               { return refused
 func (readOnlyIndex) Rename(_, name string) error               { return refused("rename", name) }
 func (readOnlyIndex) MkdirAll(name string, _ os.FileMode) error { return refused("make", name) }
 
-// ReadIndex opens the Pebble store below dir to be read only. Nothing is changed there, and no lock is taken.
+// ReadIndex opens the Pebble store under dir read-only. It changes nothing and takes no lock.
 func ReadIndex(dir string, fs pebblevfs.FS, cacheSize int64) (*Index, error) {
 	x := &Index{poison: NewPoison(zap.NewNop())}
 	cache := pebble.NewCache(cacheSize)
 	defer cache.Unref()
 	db, err := pebble.Open(dir+"/"+indexName, &pebble.Options{
 		FS: readOnlyIndex{fs}, Cache: cache, DisableWAL: true, ErrorIfNotExists: true, ReadOnly: true, Logger: indexLogger{x.poison},
-		// A reader learns of it by an error; without a listener pebble would end the process.
+		// Readers get an error anyway; without a listener Pebble would exit the process.
 		EventListener: &pebble.EventListener{
 			BackgroundError: func(error) {},
 			DataCorruption:  func(pebble.DataCorruptionInfo) {},

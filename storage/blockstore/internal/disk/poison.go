@@ -14,7 +14,7 @@ type Poison struct {
 	log  *zap.Logger
 }
 
-// NewPoison returns one that is not set.
+// NewPoison returns a Poison that is not set.
 func NewPoison(log *zap.Logger) *Poison { return &Poison{ch: make(chan struct{}), log: log} }
 
 // Done returns a channel that is closed when the store is poisoned.

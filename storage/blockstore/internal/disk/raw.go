@@ -27,17 +27,18 @@ const (
 type raw struct {
 	fs      vfs.FS
 	dir     string
-	f       vfs.File // reads and syncs, and writes where direct is nil
+	f       vfs.File // for reads and syncs, and for writes if direct is nil
 	direct  atomic.Pointer[directFile]
 	opened  vfs.File // the file that Close closes besides f
 	writers int      // of a flush
 }
 
-// directFile is the data file opened for writes that pass by the page cache. A write through the page cache to a range
-// that lies there in large folios would write back the whole folios, many times the changed bytes.
+// directFile is the data file opened for direct I/O. A write through the page cache to a range that is cached in large
+// folios would write back the whole folios, many times the changed bytes.
 type directFile struct{ vfs.File }
 
-// isFull tells an error of a full file system, or of a file that can not be longer: the disk has not failed.
+// isFull reports whether err means that the file system is full or the file has reached its maximum size. Neither is a
+// disk failure.
 func isFull(err error) bool {
 	return vfs.IsNoSpace(err) || errors.Is(err, syscall.EFBIG)
 }
@@ -50,7 +51,7 @@ func WrapIO(op string, err error) error {
 	return &IOError{Op: op, Err: err}
 }
 
-// Format makes an empty data file with a header, synced.
+// Format creates and syncs an empty data file with a header.
 func (b *raw) Format(store [16]byte) (err error) {
 	f, err := b.fs.Open(path.Join(b.dir, BlocksName), vfs.CreateMissing)
 	if err != nil {
@@ -71,7 +72,7 @@ func (b *raw) Format(store [16]byte) (err error) {
 	return f.Sync()
 }
 
-// openDirect opens the file for direct writes, unless the file system has none.
+// openDirect opens the file for direct I/O, if the file system supports it.
 func (b *raw) openDirect() error {
 	d, err := b.fs.Open(path.Join(b.dir, BlocksName), vfs.ReadWrite|vfs.Direct)
 	switch {
@@ -108,7 +109,7 @@ func (b *raw) Sync() error {
 // Size returns the length of the file, in bytes.
 func (b *raw) Size() (int64, error) { return b.f.Size() }
 
-// Write writes whole blocks to the run's blocks from the first on. p is borrowed.
+// Write writes whole blocks, starting at block at. p is borrowed.
 func (b *raw) Write(at extent.Addr, p []byte) error {
 	if b.direct.Load() == nil || vfs.IsAligned(p, 0) {
 		return b.writeAligned(at, p)
@@ -170,7 +171,7 @@ func (b *raw) WriteSpan(sp extent.Span, runs []extent.Run, data []byte, e *exten
 	return nil
 }
 
-// writeAligned writes blocks whose memory is aligned, or any where there is no direct I/O.
+// writeAligned writes blocks from p, which must be aligned if direct I/O is in use.
 func (b *raw) writeAligned(at extent.Addr, p []byte) error {
 	off := int64(at) * layout.BlockSize
 	if d := b.direct.Load(); d != nil {
@@ -181,7 +182,7 @@ func (b *raw) writeAligned(at extent.Addr, p []byte) error {
 		if !errors.Is(err, syscall.EINVAL) {
 			return WrapIO("write", err)
 		}
-		b.direct.Store(nil) // the file system opens such files and then refuses to write
+		b.direct.Store(nil) // the file system accepted O_DIRECT in open but rejects the write
 	}
 	if _, err := b.f.WriteAt(p, off); err != nil {
 		return WrapIO("write", err)
@@ -200,7 +201,7 @@ func (b *raw) readFile(at extent.Addr, p []byte) error {
 	return err
 }
 
-// readDisk fills p, which is aligned, past the page cache if it can.
+// readDisk fills p, which must be aligned, bypassing the page cache if possible.
 func (b *raw) readDisk(at extent.Addr, p []byte) error {
 	d := b.direct.Load()
 	if d == nil {
@@ -218,9 +219,9 @@ func (b *raw) readDisk(at extent.Addr, p []byte) error {
 	return err
 }
 
-// SideBySide calls write for each i below n, on the caller's goroutine and as many others as there are writers, and returns when
-// all have ended. After an error no more are begun.
-func (b *raw) SideBySide(n int, write func(i int) error) error {
+// Parallel calls write for each i below n, on up to b.writers goroutines including the caller's, and waits for them.
+// After an error it starts no more calls.
+func (b *raw) Parallel(n int, write func(i int) error) error {
 	var next, failed atomic.Int64
 	errs := make([]error, max(1, min(b.writers, n)))
 	work := func(w int) {
@@ -248,11 +249,11 @@ func (b *raw) SideBySide(n int, write func(i int) error) error {
 	return nil
 }
 
-// buffers has the buffers for reuse, of all files: a process that opens one after the other needs no new ones.
+// buffers is shared by all files, so that a process that opens one after another does not allocate new ones.
 var buffers = sync.Pool{New: func() any {
 	p := vfs.Aligned(flushMax)
 	return &p
 }}
 
-// buffer returns flushMax aligned bytes, to be given back to buffers.
+// buffer returns an aligned buffer of flushMax bytes, to be returned to buffers.
 func buffer() *[]byte { return buffers.Get().(*[]byte) }

@@ -11,17 +11,17 @@ import (
 // ScanMax is the most that one Scan reads, in blocks.
 const ScanMax = flushMax / layout.BlockSize
 
-// Scan reads n blocks that follow each other and gives their bytes, which are borrowed, to fn. Unlike Read it passes by
-// the page cache where the file system lets it. So the bytes are those on the disk, and the cache keeps its content for
-// others. Blocks that were not written yet come from memory. An error is the file's own; fn is not called then.
+// Scan reads n contiguous blocks and passes their bytes, which are borrowed, to fn. Unlike Read, it bypasses the page
+// cache if the file system allows, so it sees what is on disk and evicts nothing. Deferred blocks come from memory. If
+// a read fails, Scan returns the file's error without calling fn.
 func (b *File) Scan(at extent.Addr, n int, fn func(p []byte)) error {
 	buf := buffer()
 	defer buffers.Put(buf)
 	all := (*buf)[:n*layout.BlockSize]
 	for p := all; len(p) > 0; {
 		here, absent := 0, len(p)/layout.BlockSize
-		if b.late.bytes.Load() > 0 {
-			here, absent = b.late.read(at, p)
+		if b.deferred.bytes.Load() > 0 {
+			here, absent = b.deferred.read(at, p)
 		}
 		p, at = p[here*layout.BlockSize:], at+extent.Addr(here)
 		if absent > 0 {
@@ -35,14 +35,14 @@ func (b *File) Scan(at extent.Addr, n int, fn func(p []byte)) error {
 	return nil
 }
 
-// Placed is a block of a chunk and where it is.
+// Placed is a block of a chunk with its location.
 type Placed struct {
 	Block uint32
 	extent.Entry
 }
 
-// Copy copies blocks of a chunk, verified, past the page cache, to as many from to on. *extent.ChecksumError names one that is
-// damaged, or can not be read. There are at most ScanMax of them.
+// Copy verifies up to ScanMax blocks of a chunk and copies them to contiguous blocks starting at to, bypassing the page
+// cache. It returns *extent.ChecksumError for a damaged or unreadable block.
 func (b *File) Copy(copyset layout.CopysetID, id layout.ChunkID, blocks []Placed, to extent.Addr) error {
 	buf := buffer()
 	defer buffers.Put(buf)
@@ -59,13 +59,13 @@ func (b *File) Copy(copyset layout.CopysetID, id layout.ChunkID, blocks []Placed
 	return b.writeAligned(to, (*buf)[:len(blocks)*layout.BlockSize])
 }
 
-// Compare reads blocks of a chunk past the page cache, in the order of the file, and leaves them in that order. It
-// returns the blocks that do not fit their checksums, or can not be read, by number.
+// Compare sorts blocks of a chunk into file order and reads them, bypassing the page cache. It returns those that fail
+// their checksum or cannot be read, sorted by block number.
 func (b *File) Compare(copyset layout.CopysetID, id layout.ChunkID, blocks []Placed) []*extent.ChecksumError {
 	return b.read(copyset, id, blocks, func(Placed, []byte) {})
 }
 
-// read is Compare that gives the blocks that are good, borrowed, to fn.
+// read is like Compare, and also passes each intact block, which is borrowed, to fn.
 func (b *File) read(copyset layout.CopysetID, id layout.ChunkID, blocks []Placed, fn func(x Placed, p []byte)) []*extent.ChecksumError {
 	slices.SortFunc(blocks, func(a, b Placed) int { return cmp.Compare(a.Addr, b.Addr) })
 	var bad []*extent.ChecksumError
@@ -91,7 +91,7 @@ func (b *File) read(copyset layout.CopysetID, id layout.ChunkID, blocks []Placed
 		if check(run) == nil {
 			continue
 		}
-		for i := range run { // which of them can not be read?
+		for i := range run { // find the unreadable ones
 			if err := check(run[i : i+1]); err != nil {
 				bad = append(bad, &extent.ChecksumError{Copyset: copyset, Chunk: id, Block: run[i].Block, Err: err})
 			}

@@ -16,72 +16,73 @@ import (
 )
 
 const (
-	// punchMin is the shortest run, in blocks, whose disk space is given back to the file system.
+	// punchMin is the shortest run whose disk space is returned to the file system, in blocks.
 	punchMin = 1 << 20 / layout.BlockSize
-	// spareShare bounds the free blocks that the file holds so that writes lie together: one in spareShare of the file
-	// system's free space.
+	// The free blocks that the file keeps to avoid fragmentation are limited to 1/spareShare of the file system's free
+	// space.
 	spareShare = 8
-	// tightBlocks is after how many blocks it is looked again whether a disk that was short, or refused, has room.
+	// tightBlocks is the number of blocks to allocate before checking again for free space, after the disk was nearly
+	// full or refused to grow the file.
 	tightBlocks = 64 << 20 / layout.BlockSize
 	// holesPerGrowth bounds the holes that are filled in one step of growth.
 	holesPerGrowth = 64
-	// surplusRuns bounds the runs that one GiveBack gives back.
+	// surplusRuns bounds the runs that one call of GiveBack deallocates.
 	surplusRuns = 1024
 )
 
-// space gives out the blocks of the data file. It lengthens the file when free blocks are short, and gives disk space
-// back to the file system.
+// space allocates the blocks of the data file. It grows the file when free blocks run low, and returns disk space to
+// the file system.
 type space struct {
 	raw
 	alloc    allocator.Allocator
-	capacity atomic.Int64 // blocks, 0: the file system's; see FindLongest
+	capacity atomic.Int64 // blocks, 0: the file system's; see ProbeMaxSize
 	reserve  int64        // bytes
 	growStep int64        // bytes
 	growMu   sync.Mutex
-	growing  atomic.Pointer[int64] // while disk space is being given to the file: the file system's free space before, in bytes
-	tight    atomic.Int64          // blocks to be allocated before spread looks again whether the disk is short
-	settle   sync.Once             // digs the holes
-	noPunch  bool                  // guarded by growMu: the file system can not punch holes
+	growing  atomic.Pointer[int64] // during fallocate: the file system's free space before it, in bytes
+	tight    atomic.Int64          // blocks to allocate before spread checks the free space again
+	settle   sync.Once             // runs markHoles
+	noPunch  bool                  // guarded by growMu: the file system cannot punch holes
 }
 
-// Allocate appends n free blocks to runs, growing the file as needed. It returns ErrNoSpace and no block when that would
-// touch the reserve.
+// Allocate allocates n blocks and appends them to runs, growing the file as needed. If that would use the reserve, it
+// allocates nothing and returns ErrNoSpace.
 func (b *space) Allocate(n uint32, runs []extent.Run) ([]extent.Run, error) {
-	b.settle.Do(b.digHoles)
-	for settle := false; ; {
-		out, res := b.alloc.Take(n, settle, runs)
+	b.settle.Do(b.markHoles)
+	for force := false; ; {
+		out, res := b.alloc.Take(n, force, runs)
 		switch res {
 		case allocator.Done:
 			return out, nil
 		case allocator.Full:
-			return runs, fmt.Errorf("%w: the capacity is in use", ErrNoSpace)
-		case allocator.Crowded:
+			return runs, fmt.Errorf("%w: the capacity is exhausted", ErrNoSpace)
+		case allocator.Fragmented:
 			b.spread(n, allocator.StreamOf(n))
-			settle = true
+			force = true
 		case allocator.Grow:
 			if err := b.grow(n); err != nil {
 				return runs, err
 			}
-			settle = true
+			force = true
 		}
 	}
 }
 
-// AllocateTogether takes n free blocks that follow each other, at most an area of 1 MiB, growing the file if need be. It returns
-// false when there are none.
-func (b *space) AllocateTogether(n uint32) (extent.Run, bool) {
-	b.settle.Do(b.digHoles)
-	r, ok := b.alloc.TakeTogether(n)
+// AllocateContiguous allocates n contiguous blocks, at most one area of 1 MiB, growing the file as needed. It returns
+// false if there are none.
+func (b *space) AllocateContiguous(n uint32) (extent.Run, bool) {
+	b.settle.Do(b.markHoles)
+	r, ok := b.alloc.TakeContiguous(n)
 	if !ok {
-		b.spread(n, allocator.Together)
-		r, ok = b.alloc.TakeTogether(n)
+		b.spread(n, allocator.Defrag)
+		r, ok = b.alloc.TakeContiguous(n)
 	}
 	return r, ok
 }
 
-// spread makes the file longer although it has free blocks, because they lie in small pieces. Blocks that are written
-// together would become many small writes there. It stops at as many free blocks as the stream of an allocation of n
-// blocks may have, and before the disk is short.
+// spread grows the file although it has free blocks, because they are so fragmented that a large write would become
+// many small ones. It stops when the file has as many free blocks as stream s allows, or before the disk gets nearly
+// full.
 func (b *space) spread(n uint32, s allocator.Stream) {
 	if b.tight.Load() > 0 && b.tight.Add(-int64(n)) > 0 {
 		return
@@ -89,7 +90,7 @@ func (b *space) spread(n uint32, s allocator.Stream) {
 	b.growMu.Lock()
 	defer b.growMu.Unlock()
 	c := b.alloc.Counts()
-	if c.Free >= allocator.SpareOf[s]*(c.Used+c.Pending) || !b.alloc.Crowded(s) {
+	if c.Free >= allocator.SpareOf[s]*(c.Used+c.Pending) || !b.alloc.Fragmented(s) {
 		return
 	}
 	space, err := b.fs.Space(b.dir)
@@ -97,7 +98,7 @@ func (b *space) spread(n uint32, s allocator.Stream) {
 		b.tight.Store(tightBlocks)
 		return
 	}
-	// A failure, of a quota for example, is no harm: the pieces will do.
+	// A failure, such as an exceeded quota, is harmless: the fragments can still be used.
 	_, ok, err := b.fillHole(b.growStep, s)
 	if err == nil && !ok {
 		err = b.extend(layout.BlockSize, b.growStep, s)
@@ -107,8 +108,9 @@ func (b *space) spread(n uint32, s allocator.Stream) {
 	}
 }
 
-// grows notes the free space until the function that it returns is called. The file system takes the space bit by bit,
-// which may last for seconds, and the allocator has it in the end: meanwhile Usage would miss it. growMu is held.
+// grows records the file system's free space until the returned function is called. The file system allocates space
+// gradually, which can take seconds, and the allocator counts it only at the end, so Usage would miss it in between.
+// growMu must be held.
 func (b *space) grows() (done func()) {
 	if space, err := b.fs.Space(b.dir); err == nil {
 		b.growing.Store(&space.Free)
@@ -116,7 +118,7 @@ func (b *space) grows() (done func()) {
 	return func() { b.growing.Store(nil) }
 }
 
-// fillHole gives a hole of at most most bytes disk space, where s goes on. growMu is held.
+// fillHole allocates disk space for a hole of up to most bytes, and makes s continue there. growMu must be held.
 func (b *space) fillHole(most int64, s allocator.Stream) (extent.Run, bool, error) {
 	r, ok := b.alloc.TakeHole(uint32(min(most/layout.BlockSize, 1<<30)))
 	if !ok {
@@ -132,7 +134,7 @@ func (b *space) fillHole(most int64, s allocator.Stream) (extent.Run, bool, erro
 	return r, true, nil
 }
 
-// grow makes at least n blocks free, unless another call did: it gives disk space to holes, and then to a longer file.
+// grow ensures that at least n blocks are free. It fills holes first, and then extends the file.
 func (b *space) grow(n uint32) error {
 	b.growMu.Lock()
 	defer b.growMu.Unlock()
@@ -149,7 +151,7 @@ func (b *space) grow(n uint32) error {
 	}
 	room := space.Free - b.reserve
 	if room < missing {
-		return fmt.Errorf("%w: the file system has %d bytes, the reserve is %d", ErrNoSpace, space.Free, b.reserve)
+		return fmt.Errorf("%w: the file system has %d bytes free, the reserve is %d", ErrNoSpace, space.Free, b.reserve)
 	}
 	step := min(max(b.growStep, missing), room) / layout.BlockSize * layout.BlockSize
 	for i := 0; step > 0 && (i < holesPerGrowth || need() > 0); i++ {
@@ -168,8 +170,8 @@ func (b *space) grow(n uint32) error {
 	return b.extend(missing, step, allocator.StreamOf(n))
 }
 
-// extend lengthens the file by step bytes, or by missing when the file system has not more, and s goes on there. growMu is
-// held.
+// extend extends the file by step bytes, or by as little as missing if space is short, and makes s continue there.
+// growMu must be held.
 func (b *space) extend(missing, step int64, s allocator.Stream) error {
 	size := b.alloc.Size()
 	most := int64(1) << 62
@@ -177,8 +179,8 @@ func (b *space) extend(missing, step int64, s allocator.Stream) error {
 		most = (c - int64(size)) * layout.BlockSize
 	}
 	if most < missing {
-		// The rest of the capacity is in freed blocks that wait.
-		return fmt.Errorf("%w: the capacity is in use", ErrNoSpace)
+		// The rest of the capacity is in pending blocks.
+		return fmt.Errorf("%w: the capacity is exhausted", ErrNoSpace)
 	}
 	step = min(max(step, missing), most) / layout.BlockSize * layout.BlockSize
 	defer b.grows()()
@@ -200,7 +202,7 @@ func (b *space) extend(missing, step int64, s allocator.Stream) error {
 	return nil
 }
 
-// punch gives a run's disk space back. It returns false when it could not: then the run keeps its space.
+// punch deallocates a run's disk space. If it returns false, the run keeps its space.
 func (b *space) punch(r extent.Run) bool {
 	b.growMu.Lock()
 	defer b.growMu.Unlock()
@@ -214,15 +216,15 @@ func (b *space) punch(r extent.Run) bool {
 	return err == nil
 }
 
-// GiveBack gives the disk space of empty areas back to the file system, from the end of the file on. It stops when the
-// free blocks are no more than the streams may have (spareOf), or than a step of growth. Deleted volumes and gathered
-// blocks leave such areas. GiveBack returns how many blocks it gave back.
+// GiveBack returns the disk space of empty areas, which deleted volumes and defragmentation leave behind, to the file
+// system, starting at the end of the file. It stops when the free blocks no longer exceed what the Large stream may
+// keep (allocator.SpareOf) or one step of growth. It returns the number of blocks deallocated.
 func (b *space) GiveBack() (blocks int64) {
-	b.settle.Do(b.digHoles)
+	b.settle.Do(b.markHoles)
 	at := b.alloc.Size()
 	for range surplusRuns {
 		c := b.alloc.Counts()
-		surplus := c.Free - max(allocator.SpareOf[allocator.Many]*(c.Used+c.Pending), b.growStep/layout.BlockSize)
+		surplus := c.Free - max(allocator.SpareOf[allocator.Large]*(c.Used+c.Pending), b.growStep/layout.BlockSize)
 		if surplus < allocator.AreaBlocks {
 			break
 		}
@@ -241,25 +243,26 @@ func (b *space) GiveBack() (blocks int64) {
 	return blocks
 }
 
-// Retire counts n blocks that are in use as freed and waiting for release.
+// Retire moves n blocks from in use to pending.
 func (b *space) Retire(n uint64) { b.alloc.Retire(n) }
 
-// ReserveRun marks a run in use, after open. It returns false when a block of it is in use already or not in the file.
+// ReserveRun marks a run as in use, after Open. It returns false if one of its blocks is already in use or outside the
+// file.
 func (b *space) ReserveRun(r extent.Run) bool { return b.alloc.Reserve(r.Start, r.N) }
 
-// digHoles makes the long free runs holes, after the last ReserveRun and Hold, unless the whole file has disk space: it
-// is not known which of them have. Only short runs are left then, in which large writes lie in many pieces until the
-// holes are filled.
-func (b *space) digHoles() {
+// markHoles runs after the last ReserveRun and Hold. If the file is sparse, it treats all long free runs as holes,
+// because it is unknown which of them have disk space. That leaves only short runs, so large writes are fragmented
+// until the holes are filled.
+func (b *space) markHoles() {
 	b.alloc.Settle()
 	if info, err := b.fs.Stat(path.Join(b.dir, BlocksName)); err != nil || info.Allocated < info.Size {
-		b.alloc.DigHoles(punchMin)
+		b.alloc.MarkHoles(punchMin)
 	}
 }
 
 // Usage returns the blocks in use and pending, and how much can still be allocated, the reserve included, in bytes.
 func (b *space) Usage() (n allocator.Counts, room int64) {
-	b.settle.Do(b.digHoles)
+	b.settle.Do(b.markHoles)
 	before := b.growing.Load()
 	n = b.alloc.Counts()
 	room = n.Free * layout.BlockSize
@@ -282,13 +285,14 @@ func (b *space) Usage() (n allocator.Counts, room int64) {
 // Counts returns the number of blocks in each state.
 func (b *space) Counts() allocator.Counts { return b.alloc.Counts() }
 
-// The store can hold as much as one file, even if the disk has more room: on ext4 with blocks of 4 KiB a file ends at
-// 16 TiB. Linux refuses anything behind that end with EFBIG, a hole too. So FindLongest asks without a change to the
-// file. A limit that holes do not show, such as that of the process (RLIMIT_FSIZE), is met when the file grows.
+// The store can hold only as much as one file, even on a larger disk: on ext4 with 4 KiB blocks a file ends at 16 TiB.
+// Linux rejects any operation beyond that with EFBIG, even punching a hole, which lets ProbeMaxSize find the limit
+// without changing the file. A limit that does not apply to holes, such as the process's RLIMIT_FSIZE, is discovered
+// when the file grows.
 
-// FindLongest lowers the capacity to the longest file that the file system allows, after Open and before the first
+// ProbeMaxSize lowers the capacity to the maximum file size of the file system. Call it after Open and before the first
 // Allocate.
-func (b *space) FindLongest() {
+func (b *space) ProbeMaxSize() {
 	refused := func(at int64) bool {
 		return errors.Is(b.f.PunchHole(at*layout.BlockSize, layout.BlockSize), syscall.EFBIG)
 	}
@@ -300,7 +304,7 @@ func (b *space) FindLongest() {
 	b.bound(size + int64(sort.Search(int(most-size), func(i int) bool { return refused(size + int64(i)) })))
 }
 
-// bound lowers the capacity to n blocks, of which writes leave the reserve alone.
+// bound lowers the capacity, which includes the reserve, to n blocks.
 func (b *space) bound(n int64) {
 	if c := b.capacity.Load(); c > 0 && c <= n {
 		return
@@ -309,21 +313,22 @@ func (b *space) bound(n int64) {
 	b.alloc.SetLimit(uint64(max(n-b.reserve/layout.BlockSize, 0)))
 }
 
-// Log makes blocks that Allocate gave those of an entry of the raft log, until Unlog.
+// Log assigns newly allocated blocks to a raft log entry, until Unlog.
 func (b *space) Log(runs []extent.Run) { b.alloc.Log(runs) }
 
-// Hold makes blocks those of an entry of the raft log, after Open and before the first Allocate or Usage. It returns false when
-// they can not be.
+// Hold assigns blocks to a raft log entry, after Open and before the first Allocate or Usage. It returns false if one
+// of them is outside the file or belongs to another entry.
 func (b *space) Hold(runs []extent.Run) bool { return b.alloc.Hold(runs) }
 
-// Adopt gives blocks that only the log has to the index too. It returns false when one of them is no such block.
+// Adopt makes the index a second owner of blocks that only the log holds. It returns false if one of them is not such a
+// block.
 func (b *space) Adopt(runs []extent.Run) bool { return b.alloc.Adopt(runs) }
 
 // Disown undoes Adopt.
 func (b *space) Disown(runs []extent.Run) { b.alloc.Disown(runs) }
 
-// Unlog ends the log's hold on blocks.
+// Unlog releases the log's hold on blocks.
 func (b *space) Unlog(runs []extent.Run) { b.alloc.Unlog(runs) }
 
-// Logged tells whether an entry of the raft log holds a block of the file.
+// Logged reports whether a raft log entry holds a block.
 func (b *space) Logged(at extent.Addr) bool { return b.alloc.Logged(at) }

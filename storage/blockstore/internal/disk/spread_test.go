@@ -36,7 +36,7 @@ func TestSpreadFailsOnce(t *testing.T) {
 	}
 	must(areas*allocator.AreaBlocks - 1)
 	for i := range extent.Addr(areas) {
-		b.TakeBack([]extent.Run{{Start: i*allocator.AreaBlocks + 1, N: spare}})
+		b.Unallocate([]extent.Run{{Start: i*allocator.AreaBlocks + 1, N: spare}})
 	}
 	size := b.alloc.Size()
 	refuse = true

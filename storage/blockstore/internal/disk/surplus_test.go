@@ -41,7 +41,7 @@ func TestGiveBack(t *testing.T) {
 		t.Errorf("of a full file %d blocks went back", n)
 	}
 	// All is free but block 5 of area 40 and the first eight areas.
-	b.TakeBack([]extent.Run{
+	b.Unallocate([]extent.Run{
 		{Start: 8 * allocator.AreaBlocks, N: 32*allocator.AreaBlocks + 5}, {Start: 40*allocator.AreaBlocks + 6, N: 24*allocator.AreaBlocks - 6},
 	})
 	had, before := b.Counts(), free()

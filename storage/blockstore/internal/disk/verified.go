@@ -5,10 +5,10 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
-// prefetchMin is the length of a read, in blocks, from which on its pieces are announced.
+// prefetchMin is the minimum length of a read whose fragments are prefetched, in blocks.
 const prefetchMin = 10
 
-// ReadSpan reads and verifies the blocks of a span, with one read per run of blocks that follow each other in the file.
+// ReadSpan reads and verifies the blocks of a span, with one read per contiguous run in the file.
 func (b *File) ReadSpan(id layout.CopysetID, ch layout.ChunkID, sp extent.Span, ents []extent.Entry, dst []byte) error {
 	b.prefetch(ents)
 	for i := uint32(0); i < sp.N; {
@@ -19,10 +19,10 @@ func (b *File) ReadSpan(id layout.CopysetID, ch layout.ChunkID, sp extent.Span, 
 			clear(dst[at : at+int(to-from)])
 			i++
 		case from != 0 || to != layout.BlockSize:
-			whole := b.late.block()
+			whole := b.deferred.block()
 			err := b.ReadVerified(id, ch, sp.First+i, ents[i:i+1], whole[:])
 			copy(dst[at:], whole[from:to])
-			b.late.free.Put(whole)
+			b.deferred.free.Put(whole)
 			if err != nil {
 				return err
 			}
@@ -41,7 +41,7 @@ func (b *File) ReadSpan(id layout.CopysetID, ch layout.ChunkID, sp extent.Span, 
 	return nil
 }
 
-// prefetch has the disk begin with all the runs of a long read that lies in several, for they are read one after the other.
+// prefetch starts reading all runs of a long, fragmented read, because ReadSpan reads them one at a time.
 func (b *File) prefetch(ents []extent.Entry) {
 	if len(ents) < prefetchMin {
 		return
@@ -60,15 +60,15 @@ func (b *File) prefetch(ents []extent.Entry) {
 	}
 }
 
-// ReadVerified reads and verifies whole blocks that follow each other in the file and, from block first, in the chunk.
-// *extent.ChecksumError names the first that is bad.
+// ReadVerified reads and verifies whole blocks that are contiguous both in the file and in the chunk, starting at block
+// first. It returns *extent.ChecksumError for the first bad one.
 func (b *File) ReadVerified(id layout.CopysetID, ch layout.ChunkID, first uint32, ents []extent.Entry, p []byte) error {
 	whole := b.Read(ents[0].Addr, p)
 	for i, e := range ents {
 		block := p[i*layout.BlockSize : (i+1)*layout.BlockSize]
 		err := whole
 		if err != nil && len(ents) > 1 {
-			// Which of the blocks can not be read? Reads may be repeated.
+			// Find the unreadable block. Reads are safe to retry.
 			err = b.Read(e.Addr, block)
 		}
 		if err != nil || extent.Checksum(block) != e.CRC {

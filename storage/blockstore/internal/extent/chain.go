@@ -2,21 +2,21 @@ package extent
 
 import "math/bits"
 
-// Now stands for the present content in the place of a version's number.
+// Now is the version number that stands for the current content.
 const Now = ^uint64(0)
 
-// Link is a leaf with its name.
+// Link is a leaf with its ID.
 type Link struct {
 	ID   LeafID
 	Leaf *Leaf
-	// Ended: the leaf is still stored as the head's, and belongs to the end in ID (Versions.Ends).
+	// Ended means that the leaf is still stored as the head's, but belongs to the end in ID (Versions.Ends).
 	Ended bool
 }
 
-// Chain has the leaves of one place that are not empty, the oldest first and the head's last. A Chain is not empty.
+// Chain holds the non-empty leaves of one place, oldest first and the head's last. A Chain is never empty.
 type Chain []Link
 
-// Place returns the name of the head's leaf, which need not exist.
+// Place returns the ID of the head's leaf, which need not exist.
 func (c Chain) Place() LeafID { return c[0].ID.Head() }
 
 // noBlocks is the leaf of a version that has no blocks at a place.
@@ -35,7 +35,7 @@ func (c Chain) At(n uint64) *Leaf {
 	return noBlocks
 }
 
-// Moved returns the blocks that have another address in the two leaves, or exist in only one.
+// Moved returns a mask of the blocks that have different addresses in the two leaves, or exist in only one.
 func Moved(a, b *Leaf) (mask uint64) {
 	for m := a.Allocated | b.Allocated; m != 0 && a != b; m &= m - 1 {
 		if i := bits.TrailingZeros64(m); a.Addr[i] != b.Addr[i] {
@@ -45,8 +45,8 @@ func Moved(a, b *Leaf) (mask uint64) {
 	return mask
 }
 
-// Differing returns the blocks that have another checksum in the two leaves, or are allocated or zeroed in only one.
-// Unlike Moved it is the same on all replicas.
+// Differing returns a mask of the blocks that have different checksums in the two leaves, or are allocated or zeroed in
+// only one. Unlike Moved, it gives the same result on all replicas.
 func Differing(a, b *Leaf) uint64 {
 	mask := a.Allocated ^ b.Allocated | (a.Zeroed ^ b.Zeroed)
 	for m := a.Allocated & b.Allocated; m != 0 && a != b; m &= m - 1 {
@@ -57,16 +57,16 @@ func Differing(a, b *Leaf) uint64 {
 	return mask
 }
 
-// Count counts the blocks of a version.
+// Count holds the block counts of a version.
 type Count struct {
 	Version uint64
-	// Used is the number of its blocks. Unique is the number of blocks that no other version and not the present
-	// content has.
+	// Used is the number of its blocks. Unique is the number of those that it shares neither with another version nor
+	// with the current content.
 	Used, Unique int64
 }
 
-// Count adds the blocks of this place to the counts of all versions that exist, ascending. Only neighbours share
-// blocks, so two comparisons find the unique ones.
+// Count adds the blocks of this place to counts, which must list all existing versions in ascending order. A shared
+// block is always shared with an adjacent version, so two comparisons find the unique ones.
 func (c Chain) Count(counts []Count) {
 	if len(counts) == 0 {
 		return
@@ -85,15 +85,15 @@ func (c Chain) Count(counts []Count) {
 	}
 }
 
-// Chains makes chains of leaves that come in the order of the index.
+// Chains groups leaves, which must arrive in index order, into chains.
 type Chains struct {
-	// Take gets each chain, and may keep it. After it has returned false it gets no more.
+	// Take is called with each chain, and may keep it. It is not called again after it returns false.
 	Take    func(Chain) bool
 	chain   Chain
 	stopped bool
 }
 
-// Add takes the next leaf, and keeps it. An empty leaf is left out.
+// Add adds the next leaf and retains it. An empty leaf is skipped.
 func (c *Chains) Add(k Link) {
 	if k.Leaf.Empty() || c.stopped {
 		return
@@ -104,7 +104,7 @@ func (c *Chains) Add(k Link) {
 	c.chain = append(c.chain, k)
 }
 
-// End passes the last chain on.
+// End passes the last chain to Take.
 func (c *Chains) End() {
 	if len(c.chain) > 0 && !c.stopped {
 		c.stopped = !c.Take(c.chain)
@@ -112,5 +112,5 @@ func (c *Chains) End() {
 	c.chain = nil
 }
 
-// Stopped tells whether Take has returned false.
+// Stopped reports whether Take has returned false.
 func (c *Chains) Stopped() bool { return c.stopped }

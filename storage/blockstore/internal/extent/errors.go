@@ -7,11 +7,11 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
-// ErrRange means an offset, a length or a number of checksums that the call does not allow.
-var ErrRange = errors.New("blockstore: range not allowed")
+// ErrRange means that an offset, a length or a number of checksums is invalid.
+var ErrRange = errors.New("blockstore: invalid range")
 
-// VersionError means that the directory, or a value in it, has a format that this program does not read: it was written by
-// a newer one, or by one so old that its format was given up. Nothing was touched.
+// VersionError means that the directory, or a value in it, has a format that this release cannot read: it was written
+// by a newer release, or by one whose format is no longer supported. Nothing was modified.
 type VersionError struct {
 	// What names the file or value.
 	What        string
@@ -20,16 +20,16 @@ type VersionError struct {
 
 func (e *VersionError) Error() string {
 	if e.Have < e.Knows {
-		return fmt.Sprintf("blockstore: %s has format %d of an earlier release, this program reads format %d only: run "+
-			"that release, or give the chunkserver an empty directory, and its peers are rebuilt from the others", e.What, e.Have, e.Knows)
+		return fmt.Sprintf("blockstore: %s has format %d from an earlier release, but this release reads only format %d: run "+
+			"the earlier release, or give the chunkserver an empty directory to rebuild its replicas from the others", e.What, e.Have, e.Knows)
 	}
-	return fmt.Sprintf("blockstore: %s has format %d, this program knows up to %d", e.What, e.Have, e.Knows)
+	return fmt.Sprintf("blockstore: %s has format %d, but this release supports only formats up to %d", e.What, e.Have, e.Knows)
 }
 
-// CorruptError means that something other than a block's data is damaged or missing: the store can not be opened or
-// that part of it not be used, and the peers on this disk have to be rebuilt.
+// CorruptError means that something other than block data is damaged or missing. The store cannot be opened, or the
+// affected part cannot be used, and the peers on this disk must be rebuilt.
 type CorruptError struct {
-	// What names the file or value, and its fault.
+	// What names the file or value and describes the damage.
 	What string
 	Err  error
 }
@@ -42,16 +42,17 @@ func (e *CorruptError) Error() string {
 }
 func (e *CorruptError) Unwrap() error { return e.Err }
 
-// ChecksumError means that a block's bytes differ from the written ones, or can not be read. Other blocks are not
-// affected; the block can be repaired from another peer (Copyset.Repair).
+// ChecksumError means that a block's bytes differ from those written, or cannot be read. Other blocks are not affected,
+// and the block can be repaired from another peer (Copyset.Repair).
 type ChecksumError struct {
 	Copyset layout.CopysetID
 	Chunk   layout.ChunkID
 	// Block is the number of the block within the chunk.
 	Block uint32
-	// Version is a version of the volume that has the block, which the content of now may have too; 0: that content was looked at.
+	// Version is a version of the volume that has the block, which the current content may share. It is 0 if the
+	// current content was read.
 	Version uint64
-	// Err is the I/O error when the block could not be read, else nil.
+	// Err is the I/O error if the block could not be read, and otherwise nil.
 	Err error
 }
 

@@ -1,16 +1,16 @@
 package extent
 
-// Fragments tells how blocks of a chunk lie in the data file. Its zero value is of no blocks.
+// Fragments measures the fragmentation of a chunk's blocks in the data file. The zero value has no blocks.
 type Fragments struct {
-	// Blocks is how many there are, Pieces in how many pieces they lie: blocks that follow each other in the chunk and
-	// in the file are one piece. Least is the least that Pieces can be, because of unallocated blocks between them.
+	// Blocks is the number of blocks, and Pieces the number of fragments: runs that are contiguous in both the chunk
+	// and the file. Least is the lowest possible value of Pieces, given the unallocated blocks in between.
 	Blocks, Pieces, Least int
-	// lastBlock and lastAddr are those of the block that was added last.
+	// lastBlock and lastAddr describe the most recently added block.
 	lastBlock uint32
 	lastAddr  Addr
 }
 
-// Add takes the next block of the chunk that is allocated; they come in order.
+// Add adds the chunk's next allocated block. Blocks must be added in order.
 func (p *Fragments) Add(block uint32, at Addr) {
 	switch {
 	case p.Blocks == 0 || p.lastBlock+1 != block:

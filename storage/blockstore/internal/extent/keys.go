@@ -37,13 +37,13 @@ func AppendCopysetKey(b []byte, id layout.CopysetID) []byte {
 	return binary.BigEndian.AppendUint64(append(b, KeyCopyset), uint64(id))
 }
 
-// AppendIncarnationKey appends the prefix of the keys of a kind (KeyLeaf, KeyVolume) of an incarnation; that of the next one is
-// the end of their range.
+// AppendIncarnationKey appends the prefix of an incarnation's keys of one kind (KeyLeaf, KeyVolume). The prefix of the
+// next incarnation is the end of their range.
 func AppendIncarnationKey(b []byte, kind byte, incarnation uint64) []byte {
 	return binary.BigEndian.AppendUint64(append(b, kind), incarnation)
 }
 
-// appendVolumeKey appends the prefix of the leaves of a volume; that of the next volume is the end of their range.
+// appendVolumeKey appends the prefix of a volume's leaves. The prefix of the next volume is the end of their range.
 func appendVolumeKey(b []byte, incarnation uint64, v layout.VolumeID) []byte {
 	return binary.BigEndian.AppendUint64(AppendIncarnationKey(b, KeyLeaf, incarnation), uint64(v))
 }
@@ -53,7 +53,7 @@ func AppendVersionsKey(b []byte, incarnation uint64, v layout.VolumeID) []byte {
 	return binary.BigEndian.AppendUint64(AppendIncarnationKey(b, KeyVolume, incarnation), uint64(v))
 }
 
-// ParseVersionsKey takes the key of a volume's versions apart.
+// ParseVersionsKey decodes the key of a volume's versions.
 func ParseVersionsKey(k []byte) (incarnation uint64, v layout.VolumeID, err error) {
 	if len(k) != 1+8+8 || k[0] != KeyVolume {
 		return 0, 0, &CorruptError{What: fmt.Sprintf("index: key %x is not valid", k)}
@@ -85,7 +85,7 @@ func AppendLeafKey(b []byte, incarnation uint64, id LeafID) []byte {
 	return binary.BigEndian.AppendUint64(b, id.Version-1) // so that the head, 0, comes last
 }
 
-// ParseLeafKey takes a leaf's key apart.
+// ParseLeafKey decodes a leaf's key.
 func ParseLeafKey(k []byte) (incarnation uint64, id LeafID, err error) {
 	if len(k) != LeafKeyLen || k[0] != KeyLeaf {
 		return 0, LeafID{}, &CorruptError{What: fmt.Sprintf("index: key %x is not valid", k)}
@@ -131,7 +131,7 @@ func ParseRecord(b []byte) (Record, error) {
 	return r, nil
 }
 
-// ParseCopysetKey takes the key of a copyset record apart; its length was checked.
+// ParseCopysetKey decodes the key of a copyset record. The caller must have checked its length.
 func ParseCopysetKey(k []byte) layout.CopysetID {
 	return layout.CopysetID(binary.BigEndian.Uint64(k[1:]))
 }

@@ -18,16 +18,15 @@ const (
 	LeafBlocks = 64
 	// leafVersion is the version of a leaf's encoding.
 	leafVersion = 2
-	// leafHeader is the length of a leaf's fixed part, leafHistory that of the part behind it with flagHistory.
+	// leafHeader is the length of a leaf's fixed part, and leafHistory the length that flagHistory adds.
 	leafHeader  = 10
 	leafHistory = 16
-	// flagHistory says that born and shared follow.
+	// flagHistory means that born and shared are present.
 	flagHistory = 1
-	// flagZeroed says that zeroed follows, with leafZeroed bytes.
+	// flagZeroed means that zeroed is present, with a length of leafZeroed bytes.
 	flagZeroed = 2
 	leafZeroed = 8
-	// LeafMemory is the memory of a leaf, in bytes, with its entry in the cache's ring or in the overlay's map,
-	// rounded.
+	// LeafMemory is the approximate memory use of a leaf in bytes, including its entry in the cache or the overlay.
 	LeafMemory = int64(unsafe.Sizeof(Leaf{})) + 96
 )
 
@@ -39,7 +38,7 @@ var ZeroCRC = Checksum(make([]byte, layout.BlockSize))
 // Checksum returns the CRC32C of b.
 func Checksum(b []byte) uint32 { return crc32.Checksum(b, castagnoli) }
 
-// UpdateChecksum returns the CRC32C of the bytes that crc is of, followed by b.
+// UpdateChecksum returns the result of adding b to the CRC32C crc.
 func UpdateChecksum(crc uint32, b []byte) uint32 { return crc32.Update(crc, castagnoli, b) }
 
 // Addr is the number of a block in the data file. 0 means "not allocated".
@@ -52,7 +51,7 @@ type Run struct {
 	N     uint32
 }
 
-// AppendRun appends n blocks at a to runs, joining them to the last run when they follow it.
+// AppendRun appends n blocks at a to runs, merging them with the last run if they are adjacent.
 func AppendRun(runs []Run, a Addr, n uint32) []Run {
 	if k := len(runs) - 1; k >= 0 && runs[k].Start+Addr(runs[k].N) == a && runs[k].N+n > n {
 		runs[k].N += n
@@ -79,9 +78,9 @@ func JoinRuns(runs []Run) []Run {
 	return out
 }
 
-// Entry is the place and the checksum of a block. Addr 0: not allocated, CRC has no meaning.
+// Entry is the address and checksum of a block. If Addr is 0, the block is not allocated and CRC is meaningless.
 type Entry struct {
-	// Addr is the block's place in the data file, CRC the CRC32C of its bytes.
+	// Addr is the block's address in the data file, and CRC the CRC32C of its bytes.
 	Addr Addr
 	CRC  uint32
 }
@@ -92,23 +91,25 @@ type Leaf struct {
 	// Addr and CRC are the blocks' entries.
 	Addr [LeafBlocks]Addr
 	CRC  [LeafBlocks]uint32
-	// Allocated has bit i set when Addr[i] is not 0, Shared when the next older leaf of the same place has the block too. So of
-	// all leaves that have a block the oldest owns it.
+	// Allocated has bit i set if Addr[i] is not 0. Shared has it set if the next older leaf of the same place also has
+	// the block. The oldest leaf that has a block owns it.
 	Allocated, Shared uint64
-	// Zeroed has the blocks that read as zeroes although the base of the volume has them. A block that is neither allocated nor
-	// zeroed is inherited from the base. So a missing leaf inherits all blocks, and a leaf with only zeroed blocks is kept.
+	// Zeroed marks the blocks that read as zeroes although the volume's base has them. A block that is neither
+	// allocated nor zeroed is inherited from the base, so a missing leaf inherits all blocks, and a leaf with only
+	// zeroed blocks must be kept.
 	Zeroed uint64
-	// Born is the last version of the volume that had been taken when the leaf was made: that and older ones do not have it.
+	// Born is the last version of the volume that had been taken when the leaf was created. That version and older ones
+	// do not have the leaf.
 	Born uint64
-	// Gen is the copyset's generation in which the leaf was made; 0 for one that was read from the index.
+	// Gen is the copyset's generation in which the leaf was created, or 0 if it was read from the index.
 	Gen uint64
-	// Seq is the checkpoint that makes the leaf durable; 0 for one that was read from the index.
+	// Seq is the checkpoint that makes the leaf durable, or 0 if it was read from the index.
 	Seq uint64
-	// Used is set by readers and cleared by the cache's hand.
+	// Used is set by readers and cleared by the cache's clock hand.
 	Used atomic.Bool
 }
 
-// Set changes block i. It returns the block's old place, and whether an older leaf has that too.
+// Set changes block i. It returns the block's old address, and whether an older leaf shares that block.
 func (l *Leaf) Set(i uint32, e Entry) (old Addr, shared bool) {
 	old, shared = l.Addr[i], l.Shared&(1<<i) != 0
 	l.Addr[i], l.CRC[i] = e.Addr, e.CRC
@@ -122,13 +123,14 @@ func (l *Leaf) Set(i uint32, e Entry) (old Addr, shared bool) {
 	return old, shared
 }
 
-// Empty tells whether the leaf says no more than a missing one.
+// Empty reports whether the leaf is equivalent to a missing one.
 func (l *Leaf) Empty() bool { return l.Allocated|l.Zeroed == 0 }
 
 // Inherited returns the blocks that a reader takes from the base.
 func (l *Leaf) Inherited() uint64 { return ^(l.Allocated | l.Zeroed) }
 
-// Inherit takes the inherited blocks from the leaf of the base. The result is for readers, and never goes to the index.
+// Inherit fills in the inherited blocks from the base's leaf. The result is for readers and is never written to the
+// index.
 func (l *Leaf) Inherit(base *Leaf) {
 	open := l.Inherited()
 	for m := open & base.Allocated; m != 0; m &= m - 1 {
@@ -156,7 +158,7 @@ func (l *Leaf) Clone(gen, seq uint64) *Leaf {
 	return c
 }
 
-// AppendRuns appends the addresses of those of the leaf's blocks that are in the mask to runs.
+// AppendRuns appends the addresses of the blocks in mask to runs.
 func (l *Leaf) AppendRuns(runs []Run, mask uint64) []Run {
 	for m := mask; m != 0; m &= m - 1 {
 		runs = AppendRun(runs, l.Addr[bits.TrailingZeros64(m)], 1)
@@ -164,7 +166,7 @@ func (l *Leaf) AppendRuns(runs []Run, mask uint64) []Run {
 	return runs
 }
 
-// AppendTo appends the leaf's encoding to b; the package comment draws it.
+// AppendTo appends the leaf's encoding to b; see the package comment.
 func (l *Leaf) AppendTo(b []byte) []byte {
 	flags := byte(0)
 	if l.Born != 0 || l.Shared != 0 {
@@ -213,7 +215,7 @@ func (l *Leaf) Parse(b []byte) error {
 		return err
 	}
 	if len(b) != 4*bits.OnesCount64(l.Allocated) {
-		return &CorruptError{What: fmt.Sprintf("leaf: %d bytes of checksums", len(b))}
+		return &CorruptError{What: fmt.Sprintf("leaf: the checksums have the wrong length (%d bytes)", len(b))}
 	}
 	for m := l.Allocated; m != 0; m &= m - 1 {
 		l.CRC[bits.TrailingZeros64(m)] = binary.LittleEndian.Uint32(b)
@@ -238,7 +240,7 @@ func (l *Leaf) parseHeader(b []byte) ([]byte, error) {
 			return nil, &CorruptError{What: "leaf: the value is too short"}
 		}
 		if l.Zeroed, b = binary.LittleEndian.Uint64(b), b[leafZeroed:]; l.Zeroed == 0 || l.Zeroed&l.Allocated != 0 {
-			return nil, &CorruptError{What: "leaf: its zeroed blocks are none, or allocated"}
+			return nil, &CorruptError{What: "leaf: the zeroed mask is empty or includes allocated blocks"}
 		}
 	}
 	if flags&flagHistory == 0 {
@@ -249,7 +251,7 @@ func (l *Leaf) parseHeader(b []byte) ([]byte, error) {
 	}
 	l.Born, l.Shared = binary.LittleEndian.Uint64(b), binary.LittleEndian.Uint64(b[8:])
 	if l.Shared&^l.Allocated != 0 {
-		return nil, &CorruptError{What: "leaf: it shares blocks that it does not have"}
+		return nil, &CorruptError{What: "leaf: the shared mask includes unallocated blocks"}
 	}
 	return b[leafHistory:], nil
 }
@@ -287,22 +289,22 @@ func (l *Leaf) parseRuns(b []byte) ([]byte, error) {
 	return b, nil
 }
 
-// LeafID names a leaf of a copyset.
+// LeafID identifies a leaf of a copyset.
 type LeafID struct {
 	// Chunk is the chunk, Index the leaf's number within it.
 	Chunk layout.ChunkID
 	Index uint32
-	// Version is the newest version that has the leaf; 0: the head, the content of now.
+	// Version is the newest version that has the leaf, or 0 for the head, the current content.
 	Version uint64
 }
 
-// Head returns the name of the head's leaf of the same place.
+// Head returns the ID of the head's leaf of the same place.
 func (a LeafID) Head() LeafID { return LeafID{Chunk: a.Chunk, Index: a.Index} }
 
 // Compare orders leaves as the index does: those of one place oldest first, the head's last.
 func (a LeafID) Compare(b LeafID) int {
 	return cmp.Or(
 		cmp.Compare(a.Chunk.Volume, b.Chunk.Volume), cmp.Compare(a.Chunk.Index, b.Chunk.Index), cmp.Compare(a.Index, b.Index),
-		cmp.Compare(a.Version-1, b.Version-1), // 0 is the last
+		cmp.Compare(a.Version-1, b.Version-1), // 0 sorts last
 	)
 }

@@ -9,7 +9,7 @@ import (
 const (
 	// sectorSize is the unit of offsets and lengths, in bytes.
 	sectorSize = 512
-	// ChunkMax is the most that a chunk can be long, in bytes: the reach of a 32-bit offset.
+	// ChunkMax is the maximum size of a chunk in bytes: the range of a 32-bit offset.
 	ChunkMax = 1 << 32
 )
 
@@ -34,7 +34,7 @@ func NewSpan(off uint32, length int) (Span, error) {
 	return sp, nil
 }
 
-// Part returns the part of block i of the span that is in the range: from, to within the block.
+// Part returns the covered part of block i of the span, as offsets within the block.
 func (sp Span) Part(i uint32) (from, to uint32) {
 	to = layout.BlockSize
 	if i == 0 {
@@ -52,7 +52,7 @@ func (sp Span) Whole(i uint32) bool {
 	return from == 0 && to == layout.BlockSize
 }
 
-// WholeBlocks returns the blocks of the span that are wholly in the range: n of them from the from-th.
+// WholeBlocks returns the index within the span of the first fully covered block, and the number of such blocks.
 func (sp Span) WholeBlocks() (from, n uint32) {
 	n = sp.N
 	if !sp.Whole(0) {
@@ -64,7 +64,7 @@ func (sp Span) WholeBlocks() (from, n uint32) {
 	return from, n
 }
 
-// At returns where block i of the span lies in the range's bytes; i must not be a block that starts before the range.
+// At returns the offset of block i of the span within the range. A partial first block is at offset 0.
 func (sp Span) At(i uint32) int {
 	if i == 0 {
 		return 0
@@ -72,7 +72,8 @@ func (sp Span) At(i uint32) int {
 	return int(i)*layout.BlockSize - int(sp.Head)
 }
 
-// Edges holds the new content of the partial blocks at the ends of a span that is written; nil where there is none.
+// Edges holds the new content of the partial blocks at the ends of a span that is being written. Head or Tail is nil if
+// that end is not partial.
 type Edges struct {
 	Head, Tail       *[layout.BlockSize]byte
 	HeadCRC, TailCRC uint32
@@ -90,8 +91,8 @@ func (sp Span) Block(i uint32, data []byte, e *Edges) []byte {
 	return data[at : at+layout.BlockSize]
 }
 
-// CRC returns the checksum of block i of a span to which data is written. crcs are those of the whole blocks; nil: they are
-// computed.
+// CRC returns the checksum of block i of a span to which data is written. crcs holds the checksums of the whole blocks;
+// if it is nil, they are computed.
 func (sp Span) CRC(i uint32, data []byte, crcs []uint32, e *Edges) uint32 {
 	switch {
 	case i == 0 && e.Head != nil:

@@ -11,9 +11,9 @@ import (
 )
 
 const (
-	// VersionsMax is the most versions that a volume may have in a copyset.
+	// VersionsMax is the maximum number of versions of a volume in a copyset.
 	VersionsMax = 1024
-	// versionsPlain is the version of the encoding of Versions without bases and ends, versionsBased that of all others.
+	// versionsPlain is the encoding version for Versions without bases and ends, and versionsBased for all others.
 	versionsPlain  = 1
 	versionsBased  = 2
 	versionsHeader = 2 + 8
@@ -22,17 +22,17 @@ const (
 	basedLen = 8 + baseLen + 1
 )
 
-// Versions are those of a volume in a copyset. The zero Versions has none. A Versions is never changed.
+// Versions lists the versions of a volume in a copyset. The zero value has none. A Versions is immutable.
 type Versions struct {
-	// Last is the last version that was ever taken, 0 for none. Numbers are the versions that exist, ascending. A
-	// version's number is above those of all before it.
+	// Last is the last version ever taken, or 0. Numbers lists the existing versions in ascending order. Version
+	// numbers only increase.
 	Last    uint64
 	Numbers []uint64
-	// Base is that of the present content, Bases has those of the versions that have one.
+	// Base is the base of the current content. Bases has the base of each version that has one.
 	Base  layout.Base
 	Bases map[uint64]layout.Base
-	// Ends are the versions at which a rollback has ended the content, ascending. A leaf of the head that was born before an end
-	// belongs to that end, and not to the present content. So a rollback changes no leaf.
+	// Ends lists, in ascending order, the versions at which a rollback ended the content. A head leaf that was born
+	// before an end belongs to that end and not to the current content, so a rollback changes no leaf.
 	Ends []uint64
 }
 
@@ -44,7 +44,7 @@ func (v Versions) BaseOf(n uint64) layout.Base {
 	return v.Bases[n]
 }
 
-// End returns the end that has a leaf of the head, 0 if the present content has the leaf.
+// End returns the end that a head leaf belongs to, or 0 if it belongs to the current content.
 func (v Versions) End(l *Leaf) uint64 {
 	for _, n := range v.Ends {
 		if l.Born < n {
@@ -54,7 +54,7 @@ func (v Versions) End(l *Leaf) uint64 {
 	return 0
 }
 
-// Link returns a leaf of the index, or of an overlay, under the name of the newest version that has it.
+// Link pairs a leaf from the index or an overlay with the ID of the newest version that has it.
 func (v Versions) Link(id LeafID, l *Leaf) Link {
 	if id.Version != 0 {
 		return Link{ID: id, Leaf: l}
@@ -63,7 +63,7 @@ func (v Versions) Link(id LeafID, l *Leaf) Link {
 	return Link{ID: id, Leaf: l, Ended: id.Version != 0}
 }
 
-// Newest returns the newest version that there is, 0 for none.
+// Newest returns the newest existing version, or 0.
 func (v Versions) Newest() uint64 {
 	if len(v.Numbers) == 0 {
 		return 0
@@ -71,7 +71,7 @@ func (v Versions) Newest() uint64 {
 	return v.Numbers[len(v.Numbers)-1]
 }
 
-// Has reports whether there is version n.
+// Has reports whether version n exists.
 func (v Versions) Has(n uint64) bool {
 	_, ok := slices.BinarySearch(v.Numbers, n)
 	return ok
@@ -121,10 +121,10 @@ func (v Versions) Drop(n uint64) Versions {
 	return v
 }
 
-// Plain tells whether releases without clones read the encoding.
+// Plain reports whether releases without clone support can read the encoding.
 func (v Versions) Plain() bool { return !v.Base.Is() && len(v.Bases)+len(v.Ends) == 0 }
 
-// AppendTo appends the encoding to b; the package comment draws it.
+// AppendTo appends the encoding to b; see the package comment.
 func (v Versions) AppendTo(b []byte) []byte {
 	le := binary.LittleEndian
 	if v.Plain() {
@@ -164,7 +164,7 @@ func ParseVersions(b []byte) (Versions, error) {
 		header, each = versionsHeader+baseLen, basedLen
 	}
 	if len(b) < header || (len(b)-header)%each != 0 {
-		return Versions{}, &CorruptError{What: fmt.Sprintf("versions: a value has %d bytes", len(b))}
+		return Versions{}, &CorruptError{What: fmt.Sprintf("versions: invalid length of %d bytes", len(b))}
 	}
 	v := Versions{Last: binary.LittleEndian.Uint64(b[2:])}
 	if based {
@@ -181,7 +181,7 @@ func ParseVersions(b []byte) (Versions, error) {
 		}
 		switch base := parseBase(b[8:]); {
 		case base.Version >= n: // so that no chain of bases has a loop
-			return Versions{}, &CorruptError{What: fmt.Sprintf("versions: version %d has the base %d", n, base.Version)}
+			return Versions{}, &CorruptError{What: fmt.Sprintf("versions: version %d is not above its base, version %d", n, base.Version)}
 		case base.Is():
 			v.Bases[n] = base
 		}
@@ -192,26 +192,27 @@ func ParseVersions(b []byte) (Versions, error) {
 	return v, nil
 }
 
-// Lineage checks that the leaves of one place, in the order of the index, fit each other. Its zero value has met none.
+// Lineage checks that the leaves of each place, in index order, are consistent with each other. The zero value is ready
+// to use.
 type Lineage struct {
 	inc uint64
 	id  LeafID
 	old *Leaf // the last leaf that was not a head's
 }
 
-// Next takes the next leaf of the index, which is borrowed. *CorruptError when it shares a block that the one before it does not
-// have, or has a version that can not have it.
+// Next checks the next leaf of the index, which is borrowed. It returns *CorruptError if the leaf shares a block that
+// its predecessor does not have, or belongs to a version that cannot have it.
 func (c *Lineage) Next(incarnation uint64, id LeafID, l *Leaf) error {
 	if c.old != nil && (c.inc != incarnation || c.id.Head() != id.Head()) {
 		c.old = nil
 	}
 	if id.Version != 0 && l.Born >= id.Version {
-		return &CorruptError{What: fmt.Sprintf("leaf: born after version %d, it is version %d's", l.Born, id.Version)}
+		return &CorruptError{What: fmt.Sprintf("leaf: created after version %d, but belongs to version %d", l.Born, id.Version)}
 	}
 	for m := l.Shared; m != 0; m &= m - 1 {
 		i := bits.TrailingZeros64(m)
 		if c.old == nil || c.old.Addr[i] != l.Addr[i] || c.old.CRC[i] != l.CRC[i] {
-			return &CorruptError{What: fmt.Sprintf("leaf: no older one has its block %d", i)}
+			return &CorruptError{What: fmt.Sprintf("leaf: shared block %d is missing from the previous leaf", i)}
 		}
 	}
 	if id.Version != 0 {

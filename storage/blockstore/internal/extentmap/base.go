@@ -5,14 +5,15 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
-// A volume may have a base: a version of another volume, or an earlier one of its own. The volume inherits each block that
-// its leaf has neither allocated nor zeroed. The base stays the owner of these blocks, and must not be dropped.
+// A volume may have a base: a version of another volume, or an earlier version of its own. The volume inherits each
+// block that its leaf has neither allocated nor zeroed. The base still owns these blocks and must not be dropped.
 //
-// Rebase takes the content as a version, marks that version as an end, and drops it. No leaf is touched: a leaf of the head that
-// was born before an end belongs to the end. The first change at its place, or the sweep, gives the leaf that name.
+// Rebase takes a version of the content, marks that version as an end, and drops it. No leaf is modified: a head leaf
+// that was born before an end belongs to the end. The first change at its place, or the sweep, stores the leaf under
+// the end's number.
 
-// Rebase replaces the content of a volume by that of a base, or by none. n is a number for a version, above all earlier
-// ones. The versions of the volume stay as they are.
+// Rebase replaces the content of a volume with that of base, or with nothing. n is a version number greater than all
+// earlier ones. The volume keeps its versions.
 func (m *Map) Rebase(v layout.VolumeID, n uint64, base layout.Base) {
 	m.reshape(v, func(now extent.Versions) extent.Versions { return now.Rebase(n, base) })
 	m.DropVersion(v, n)
@@ -20,7 +21,7 @@ func (m *Map) Rebase(v layout.VolumeID, n uint64, base layout.Base) {
 	delete(m.Usage, v)
 }
 
-// Detach ends the base of a volume's content: its inherited blocks are zeroes from now on. Versions keep their bases.
+// Detach removes the base of a volume's content, so its inherited blocks become zeroes. Versions keep their bases.
 func (m *Map) Detach(v layout.VolumeID) {
 	m.reshape(v, func(now extent.Versions) extent.Versions {
 		now.Base = layout.Base{}
@@ -28,8 +29,9 @@ func (m *Map) Detach(v layout.VolumeID) {
 	})
 }
 
-// settle stores a leaf of an end under its name, if it is still stored as the head's. It tells whether that was so.
-func (m *Map) settle(k extent.Link) bool {
+// rekey stores a leaf that belongs to an end under that end's number, if it is still stored as the head's, and reports
+// whether it was.
+func (m *Map) rekey(k extent.Link) bool {
 	if k.Ended {
 		m.addDirty(k.ID, k.Leaf)
 		m.addDirty(k.ID.Head(), new(extent.Leaf))

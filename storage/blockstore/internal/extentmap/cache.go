@@ -5,7 +5,7 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
-// Cache has the leaves of a map that are in memory.
+// Cache holds the leaves of a map that are in memory.
 type Cache struct {
 	// Cached lists the chunks that have a leaf in memory.
 	Cached []*Chunk
@@ -14,7 +14,7 @@ type Cache struct {
 	counters *Counters
 }
 
-// SetLeaf puts leaf i of ch, as it is in the index, into memory, or out of it (nil).
+// SetLeaf caches leaf i of ch, or evicts it if l is nil.
 func (c *Cache) SetLeaf(ch *Chunk, i uint32, l *extent.Leaf) {
 	old := ch.Leaf(i)
 	switch {
@@ -53,8 +53,8 @@ func (c *Cache) uncache(ch *Chunk) {
 	}
 }
 
-// Sweep drops clean leaves of at most n chunks from memory, from Cached[at] on. A leaf is dropped if the last durable
-// checkpoint has it and it was not used since the last sweep. Sweep returns where to go on, or -1 at the end.
+// Sweep evicts clean leaves of at most n chunks, starting at Cached[at]. A leaf is evicted if it is durable and was not
+// used since the last sweep. Sweep returns the position at which to continue, or -1 at the end.
 func (c *Cache) Sweep(at, n int, durable uint64) int {
 	for ; n > 0; n-- {
 		if at >= len(c.Cached) {
@@ -80,8 +80,8 @@ type baseChunk struct {
 	chunk uint32
 }
 
-// Bases has leaves of bases, each with the blocks that it inherits itself. So a reader needs one leaf at any depth, and all clones of
-// a version share it. The chunks are in Cache.Cached too, and are evicted like others.
+// Bases caches leaves of bases, each including the blocks that it inherits in turn. A reader thus needs one leaf at any
+// depth, and all clones of a version share it. The chunks are also in Cache.Cached, and are evicted like any other.
 type Bases map[baseChunk]*Chunk
 
 // Leaf returns leaf i of a chunk of a base, nil if it is not in memory.
@@ -101,7 +101,7 @@ func (c *Cache) SetBaseLeaf(base layout.Base, chunk, i uint32, l *extent.Leaf) {
 	c.SetLeaf(c.Bases[k], i, l)
 }
 
-// forgetBases takes chunks of bases out of memory.
+// forgetBases evicts the selected chunks of bases.
 func (c *Cache) forgetBases(which func(baseChunk) bool) {
 	for k, ch := range c.Bases {
 		if which(k) {

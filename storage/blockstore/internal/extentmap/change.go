@@ -5,8 +5,8 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
-// eachPart calls fn for the part of each leaf that lies in n blocks from first on: blocks [from, to) of leaf i, of which
-// the first is the k-th of the n.
+// eachPart calls fn for each leaf that overlaps the n blocks starting at first. The overlap is blocks [from, to) of
+// leaf i, and starts at the k-th of the n blocks.
 func eachPart(first, n uint32, fn func(i, from, to, k uint32) bool) {
 	for k := uint32(0); k < n; {
 		i, from := (first+k)/extent.LeafBlocks, (first+k)%extent.LeafBlocks
@@ -18,8 +18,8 @@ func eachPart(first, n uint32, fn func(i, from, to, k uint32) bool) {
 	}
 }
 
-// Prepare puts all leaves that Switch will change into the overlay. If a leaf is not in memory, Prepare returns that
-// leaf and false. The caller reads it from the index, gives it to Load, and calls Prepare again.
+// Prepare puts all leaves that Switch will change into the overlay. If a leaf is not in memory, it returns that leaf
+// and false. The caller then reads the leaf from the index, passes it to Load, and calls Prepare again.
 func (m *Map) Prepare(c *Change) (missing uint32, ok bool) {
 	ok = true
 	id, versions := c.Chunk, m.Live(c.Chunk.Volume)
@@ -31,7 +31,7 @@ func (m *Map) Prepare(c *Change) (missing uint32, ok bool) {
 			missing, ok = i, false
 			return false
 		}
-		if l != nil && versions.Last != 0 && m.settle(m.Versions[id.Volume].Link(extent.LeafID{Chunk: id, Index: i}, l)) {
+		if l != nil && versions.Last != 0 && m.rekey(m.Versions[id.Volume].Link(extent.LeafID{Chunk: id, Index: i}, l)) {
 			l = nil
 		}
 		switch {
@@ -45,7 +45,7 @@ func (m *Map) Prepare(c *Change) (missing uint32, ok bool) {
 			l.Born = versions.Last
 			m.setDirty(ch, i, l)
 		case l.Born < newest:
-			// The versions since Born share the leaf: it is set aside for them, and the head goes on with a copy.
+			// The versions since Born share the leaf. Set it aside for them; the head continues with a copy.
 			m.addDirty(extent.LeafID{Chunk: id, Index: i, Version: newest}, l)
 			l = l.Clone(m.Gen, m.Seq)
 			l.Born, l.Shared = versions.Last, l.Allocated
@@ -58,8 +58,8 @@ func (m *Map) Prepare(c *Change) (missing uint32, ok bool) {
 	return missing, ok
 }
 
-// Load takes leaf i of a chunk, which Prepare found missing, as read from the index. Only the owner changes a leaf, so
-// the leaf in the index is the chunk's.
+// Load adds leaf i of a chunk, which Prepare reported missing, as read from the index. Only the owner changes leaves,
+// so the leaf in the index is current.
 func (m *Map) Load(id layout.ChunkID, i uint32, l *extent.Leaf) {
 	ch := m.Chunks[id]
 	if ch == nil || ch.Leaf(i) != nil {
@@ -79,17 +79,17 @@ func allNowhere(ents []extent.Entry) bool {
 	return true
 }
 
-// Change gives N blocks of a chunk, from block First on, new places.
+// Change gives new addresses to N blocks of a chunk, starting at block First.
 type Change struct {
 	Chunk    layout.ChunkID
 	First, N uint32
-	// Entries are the new places of the blocks; nil: none.
+	// Entries are the new locations of the blocks. nil deallocates them.
 	Entries []extent.Entry
-	// Inherited has the blocks of the volume's base, for each leaf from that of First on. It may be nil if the volume has no base, or
-	// all blocks get a place.
+	// Inherited has the allocated blocks of the volume's base, one mask per leaf, starting with the leaf of First. It
+	// may be nil if the volume has no base or no block is deallocated.
 	Inherited []uint64
-	// Late says that the content of the new blocks is deferred.
-	Late bool
+	// Deferred means that the data of the new blocks is not written yet.
+	Deferred bool
 	// Superseded, if set, is called for each block that is freed.
 	Superseded func(extent.Addr)
 }
@@ -102,7 +102,7 @@ func (c *Change) inherited(i uint32) uint64 {
 	return c.Inherited[i-c.First/extent.LeafBlocks]
 }
 
-// Switch makes a change that Prepare has prepared, and returns how many blocks it freed.
+// Switch applies a change after Prepare, and returns the number of blocks freed.
 func (m *Map) Switch(c *Change) (freed uint64) {
 	var grown, kept int64
 	o := &m.Active
@@ -120,8 +120,8 @@ func (m *Map) Switch(c *Change) (freed uint64) {
 			old, shared := l.Set(b, e)
 			if e.Addr != 0 {
 				grown++
-				if c.Late {
-					o.Late = extent.AppendRun(o.Late, e.Addr, 1)
+				if c.Deferred {
+					o.Deferred = extent.AppendRun(o.Deferred, e.Addr, 1)
 				}
 			} else {
 				l.Zeroed |= inherited & (1 << b)
@@ -154,8 +154,8 @@ func (m *Map) Switch(c *Change) (freed uint64) {
 	return freed
 }
 
-// DropVolume removes all blocks and versions of the volume. Its time grows with the volume's chunks and with the
-// changes since the last checkpoint, but not with the volume's blocks.
+// DropVolume removes all blocks and versions of the volume. Its cost grows with the number of chunks and of changes
+// since the last checkpoint, but not with the number of blocks.
 func (m *Map) DropVolume(v layout.VolumeID) {
 	for id, ch := range m.Chunks {
 		if id.Volume != v {

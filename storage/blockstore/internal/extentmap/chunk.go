@@ -16,9 +16,9 @@ type Chunk struct {
 	present []uint64
 	// leaves holds those leaves that are in memory; it is nil when none is.
 	leaves []*extent.Leaf
-	// resident is the number of leaves in memory, slot the chunk's place in Map.Cached when it is not 0.
+	// resident is the number of leaves in memory. If it is not 0, slot is the chunk's index in Map.Cached.
 	resident, slot int
-	// Changes counts the changes of the map: a leaf that was read from the index is only used if none came between.
+	// Changes counts the changes to the map. A leaf that was read from the index is used only if no change intervened.
 	Changes uint64
 }
 
@@ -38,7 +38,7 @@ func (ch *Chunk) Leaf(i uint32) *extent.Leaf {
 	return nil
 }
 
-// Leaves returns the leaves by number, nil for a leaf that is not in memory. The slice is the chunk's.
+// Leaves returns the leaves by number, with nil for those that are not in memory. The slice is not a copy.
 func (ch *Chunk) Leaves() []*extent.Leaf { return ch.leaves }
 
 // Next returns the first leaf from leaf i on that is not empty.

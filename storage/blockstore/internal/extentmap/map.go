@@ -19,16 +19,16 @@ type Map struct {
 	Cache
 	// Chunks holds the chunks that have a block.
 	Chunks map[layout.ChunkID]*Chunk
-	// Usage is the number of allocated blocks of each volume that has any. Kept is the number of blocks that only
-	// versions of the volume have.
+	// Usage is the number of allocated blocks of each volume that has any. Kept is the number of blocks that only the
+	// volume's versions reference.
 	Usage, Kept map[layout.VolumeID]int64
 	// Versions has the versions of each volume that has or had any.
 	Versions map[layout.VolumeID]extent.Versions
-	// Dropping has the volumes with dropped versions. Reshaped counts the changes that give leaves of versions other
-	// names or addresses.
+	// Dropping has the volumes with dropped versions. Reshaped counts the changes to the IDs or addresses of the leaves
+	// of versions.
 	Dropping map[layout.VolumeID]*Dropping
 	Reshaped uint64
-	// Gen counts the times at which all leaves became immutable. Seq counts the checkpoints: checkpoint Seq will make
+	// Gen is incremented to make all existing leaves immutable. Seq counts the checkpoints: checkpoint Seq will make
 	// Active durable.
 	Gen, Seq uint64
 	Active   Overlay
@@ -42,13 +42,13 @@ type Overlay struct {
 	old    int64
 	// Versions holds the volumes whose versions changed; an entry whose Last is 0 is to be deleted.
 	Versions map[layout.VolumeID]extent.Versions
-	// Void holds the deleted volumes. Only Leaves and later overlays count for them.
+	// Void holds the deleted volumes. For these, only Leaves and later overlays are valid.
 	Void map[layout.VolumeID]struct{}
-	// Overwritten and Discarded are the blocks that the changes freed. Discarded blocks are given back to the file
-	// system.
+	// Overwritten and Discarded are the blocks that the changes freed. The disk space of discarded blocks is returned
+	// to the file system.
 	Overwritten, Discarded []extent.Run
-	// Late are the blocks whose content is to be written to the data file.
-	Late []extent.Run
+	// Deferred lists the blocks that have yet to be written to the data file.
+	Deferred []extent.Run
 }
 
 func newOverlay() Overlay {
@@ -68,7 +68,7 @@ func New(c *Counters) Map {
 	}
 }
 
-// Freeze takes the overlay: the leaves in it are immutable from now on.
+// Freeze returns the overlay and starts a new one. Its leaves are immutable from now on.
 func (m *Map) Freeze() Overlay {
 	o := m.Active
 	m.Active = newOverlay()
@@ -84,7 +84,7 @@ func (m *Map) Forget(o *Overlay) {
 	*o = Overlay{}
 }
 
-// Replace puts the chunks of n, or none (nil), in place of the map's. The changes in the overlay are lost.
+// Replace replaces the map's chunks with those of n, or with none if n is nil. The changes in the overlay are lost.
 func (m *Map) Replace(n *Map) {
 	for _, ch := range m.Cached {
 		m.counters.Resident.Add(-int64(ch.resident))
@@ -100,7 +100,7 @@ func (m *Map) Replace(n *Map) {
 	}
 }
 
-// Note adds a leaf of the index to the map's knowledge, after the versions of its volume.
+// Note accounts for a leaf that is in the index. The versions of its volume must already be set.
 func (m *Map) Note(id extent.LeafID, l *extent.Leaf) {
 	v := id.Chunk.Volume
 	if id.Version == 0 {
@@ -154,7 +154,7 @@ func (m *Map) AddSpace(to map[layout.VolumeID]VolumeSpace) {
 	}
 }
 
-// chunk returns the chunk, made if it is missing.
+// chunk returns a chunk, creating it if necessary.
 func (m *Map) chunk(id layout.ChunkID) *Chunk {
 	ch := m.Chunks[id]
 	if ch == nil {
@@ -177,13 +177,13 @@ func (m *Map) addDirty(id extent.LeafID, l *extent.Leaf) {
 	m.Active.Leaves[id] = l
 	more := int64(len(m.Active.Leaves) - n)
 	m.counters.Overlay.Add(more)
-	if id.Version != 0 { // it is in no chunk
+	if id.Version != 0 { // not counted by any chunk
 		m.Active.old += more
 		m.counters.Resident.Add(more)
 	}
 }
 
-// drop makes leaf i of ch an empty one; a chunk without leaves goes.
+// drop marks leaf i of ch as empty, and removes the chunk if it has no leaves left.
 func (m *Map) drop(ch *Chunk, i uint32) {
 	m.SetLeaf(ch, i, nil)
 	ch.Changes++

@@ -8,18 +8,18 @@ import (
 // Overlays are all overlays that are not in the index, oldest first.
 type Overlays []*Overlay
 
-// Changes has the changes that an index does not have yet.
+// Changes holds the changes that are not in the index yet.
 type Changes struct {
-	// Leaves are newer than those in the index; an empty one is not there.
+	// Leaves are newer than those in the index. An empty one is deleted.
 	Leaves map[extent.LeafID]*extent.Leaf
-	// Void are the deleted volumes, whose leaves in the index do not count.
+	// Void holds the deleted volumes, whose leaves in the index are obsolete.
 	Void map[layout.VolumeID]struct{}
 }
 
-// Changes returns the changes of a volume, or of all (nil).
+// Changes returns the changes of one volume, or of all volumes if only is nil.
 func (all Overlays) Changes(only *layout.VolumeID) Changes {
 	c := Changes{Leaves: make(map[extent.LeafID]*extent.Leaf), Void: make(map[layout.VolumeID]struct{})}
-	for i := len(all) - 1; i >= 0; i-- { // the newest counts
+	for i := len(all) - 1; i >= 0; i-- { // the newest wins
 		for id, l := range all[i].Leaves {
 			if only != nil && id.Chunk.Volume != *only {
 				continue
@@ -36,7 +36,7 @@ func (all Overlays) Changes(only *layout.VolumeID) Changes {
 	return c
 }
 
-// Of returns the overlays that count for a volume; void says that the index does not count.
+// Of returns the overlays that apply to a volume. void means that its leaves in the index are obsolete.
 func (all Overlays) Of(v layout.VolumeID) (layers Overlays, void bool) {
 	for i := len(all) - 1; i >= 0; i-- {
 		if _, void = all[i].Void[v]; void {

@@ -8,23 +8,24 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
-// The figure shows the leaves of one place, of a volume with the versions 3, 5 and 8. A leaf belongs to the versions
-// after its Born up to its own. The head's leaf belongs to the versions after its Born and to the present content.
+// The figure shows the leaves of one place, for a volume with versions 3, 5 and 8. A leaf belongs to the versions after
+// its Born, up to its own. The head's leaf belongs to the versions after its Born and to the current content.
 //
 //	version 3        version 5        version 8        now
 //	│ leaf of version 5, born 0      ││ head's, born 5           │
 //	  a b c d                           a b′c d     Shared: a c d
 //
-// A version is taken by noting its number. The first change of a leaf that it has sets the leaf aside under the newest
-// version. When a version is deleted, a leaf under its number goes if no older version has it. Otherwise the leaf moves
-// to the version before. So no references are counted: two neighbours show which leaf owns a block, and whether a
-// change frees it.
+// Taking a version only records its number. The first change to a leaf that it shares sets the leaf aside under the
+// newest version. When a version is deleted, a leaf under its number is removed if no older version has it, and
+// otherwise moves to the previous version. No reference counts are needed: two adjacent leaves show which one owns a
+// block, and whether a change frees it.
 //
-// A deletion has steps. Drop marks the version in memory, and no leaf is set aside for it from then on. Sweep takes its
-// leaves away, some places at a time, and forgets the number last. The chains are valid after each step, and only the
-// content of the dropped version is not. After a crash or an image the owner drops the version again.
+// Deletion is incremental. DropVersion marks the version in memory, and from then on no leaf is set aside for it.
+// SweepVersion removes its leaves, a few places at a time, and finally its number. The chains are valid after each
+// step; only the content of the dropped version is not. After a crash or an installed image, the owner drops the
+// version again.
 
-// Dropping is the state of a volume with dropped versions whose leaves are still there.
+// Dropping is the state of a volume with dropped versions whose leaves still exist.
 type Dropping struct {
 	// Live are the other versions.
 	Live extent.Versions
@@ -41,12 +42,12 @@ func (m *Map) Live(v layout.VolumeID) extent.Versions {
 	return m.Versions[v]
 }
 
-// TakeVersion makes the volume's present content version n, which is above all earlier ones.
+// TakeVersion records the volume's current content as version n, which must be greater than all earlier ones.
 func (m *Map) TakeVersion(v layout.VolumeID, n uint64) {
 	m.reshape(v, func(now extent.Versions) extent.Versions { return now.Take(n) })
 }
 
-// reshape changes the versions of a volume, and the live ones among them.
+// reshape applies change to a volume's versions and to its live versions.
 func (m *Map) reshape(v layout.VolumeID, change func(extent.Versions) extent.Versions) {
 	m.Versions[v] = change(m.Versions[v])
 	m.Active.Versions[v] = m.Versions[v]
@@ -66,13 +67,13 @@ func (m *Map) DropVersion(v layout.VolumeID, n uint64) {
 	m.Reshaped++
 }
 
-// SweepVersion takes the leaves of the version that is being swept out of chains. These are its next places. next is
-// the place behind them, nil if there is none. It returns how many blocks that freed.
+// SweepVersion removes the leaves of the version being swept from chains, which are its next places. next is the place
+// after them, or nil at the end. It returns the number of blocks freed.
 func (m *Map) SweepVersion(v layout.VolumeID, chains []extent.Chain, next *extent.LeafID) (freed uint64) {
 	d := m.Dropping[v]
 	before, gone := m.Versions[v].Before(d.Version), new(extent.Leaf)
 	for _, c := range chains {
-		m.settle(c[len(c)-1])
+		m.rekey(c[len(c)-1])
 		i := slices.IndexFunc(c, func(k extent.Link) bool { return k.ID.Version == d.Version })
 		id, l := c[i].ID, c[i].Leaf
 		m.addDirty(id, gone)
@@ -108,7 +109,7 @@ func (m *Map) SweepVersion(v layout.VolumeID, chains []extent.Chain, next *exten
 	return freed
 }
 
-// rewrite puts a copy in the place of a leaf, and returns the copy to be changed.
+// rewrite replaces a leaf with a copy, and returns the copy for modification.
 func (m *Map) rewrite(k extent.Link) *extent.Leaf {
 	l := k.Leaf.Clone(m.Gen, m.Seq)
 	if k.ID.Version != 0 {
@@ -119,8 +120,8 @@ func (m *Map) rewrite(k extent.Link) *extent.Leaf {
 	return l
 }
 
-// Relocate moves blocks of from, a leaf of the chain, to copies, in each leaf of the chain that has them. to has the address of
-// each copy, and 0 for the blocks that stay. The old places are freed.
+// Relocate points blocks of from, a leaf of the chain, to their copies, in each leaf of the chain that has them. to has
+// the address of each copy, and 0 for blocks that do not move. The old blocks are freed.
 func (m *Map) Relocate(c extent.Chain, from *extent.Leaf, to *[extent.LeafBlocks]extent.Addr) {
 	var mask uint64
 	for i, a := range to {
@@ -133,7 +134,7 @@ func (m *Map) Relocate(c extent.Chain, from *extent.Leaf, to *[extent.LeafBlocks
 	}
 	m.forgetBases(func(k baseChunk) bool { return k.chunk == c.Place().Chunk.Index })
 	m.Reshaped++
-	m.settle(c[len(c)-1])
+	m.rekey(c[len(c)-1])
 	for _, k := range c {
 		same := mask &^ extent.Moved(k.Leaf, from)
 		if same == 0 {

@@ -10,7 +10,7 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
-// Error means that an image stream is damaged, cut, or not for this copyset. Nothing was changed.
+// Error means that an image stream is damaged, truncated or for another copyset. Nothing was changed.
 type Error struct {
 	// What describes the fault.
 	What string
@@ -29,9 +29,9 @@ type Run struct {
 }
 
 const (
-	// StateMax is the most that a copyset's state may be, in bytes.
+	// StateMax is the maximum size of a copyset's state, in bytes.
 	StateMax = 256 << 20
-	// chunkBlocksMax is the most blocks that a chunk can have: the reach of a 32-bit offset.
+	// chunkBlocksMax is the maximum number of blocks in a chunk: the range of a 32-bit offset.
 	chunkBlocksMax = 1 << 32 / layout.BlockSize
 )
 
@@ -54,7 +54,7 @@ const (
 
 	imageMagic    = "ashlarim"
 	imageVersion  = 2
-	plainVersion  = 1 // of an image without versions, which earlier releases take too
+	plainVersion  = 1 // for an image without versions, which earlier releases also accept
 	imageHeader   = 48
 	blocksPayload = 24 // before the checksums
 	leafPayload   = 40
@@ -62,19 +62,19 @@ const (
 	// endPayload is the length of the payload of the last frame, in bytes.
 	endPayload = 8
 
-	// payloadMax is the most that a payload may be long: leafBlocks blocks.
+	// payloadMax is the maximum length of a payload: that of extent.LeafBlocks blocks.
 	payloadMax = blocksPayload + extent.LeafBlocks*(4+layout.BlockSize)
 
-	// FrameMax is the most that one frame of an image stream can be long, in bytes.
+	// FrameMax is the maximum length of one frame of an image stream, in bytes.
 	FrameMax = frameHeader + payloadMax
 )
 
-// BeginFrame appends the header of a frame, to be completed by End.
+// BeginFrame appends a frame header, to be completed by EndFrame.
 func BeginFrame(b []byte, kind byte) []byte {
 	return append(b, 0, 0, 0, 0, kind, 0, 0, 0, 0, 0, 0, 0)
 }
 
-// EndFrame completes the frame that is all of b; its last plain bytes are not in its checksum.
+// EndFrame completes the frame in b. Its last plain bytes are excluded from the checksum.
 func EndFrame(b []byte, plain int) []byte {
 	binary.LittleEndian.PutUint32(b, uint32(len(b)-frameHeader))
 	binary.LittleEndian.PutUint32(b[8:], frameCRC(b, plain))
@@ -87,7 +87,8 @@ func frameCRC(b []byte, plain int) uint32 {
 	return extent.UpdateChecksum(crc, b[frameHeader:len(b)-plain])
 }
 
-// AppendHeader appends the first frame of a stream to b, which is empty. plain says that no volume has or had versions.
+// AppendHeader appends the first frame of a stream to b, which must be empty. plain means that no volume has or had
+// versions.
 func AppendHeader(b []byte, id layout.CopysetID, index, term uint64, state int, plain bool) []byte {
 	version := uint16(imageVersion)
 	if plain {
@@ -104,7 +105,7 @@ func AppendHeader(b []byte, id layout.CopysetID, index, term uint64, state int, 
 	return EndFrame(b, 0)
 }
 
-// AppendBlocks appends a run of blocks to b, which is empty.
+// AppendBlocks appends a frame with a run of blocks to b, which must be empty.
 func AppendBlocks(b []byte, r Run) []byte {
 	b = BeginFrame(b, KindBlocks)
 	b = binary.LittleEndian.AppendUint64(b, uint64(r.Chunk.Volume))
@@ -118,7 +119,7 @@ func AppendBlocks(b []byte, r Run) []byte {
 	return EndFrame(append(b, r.Data...), len(r.Data))
 }
 
-// appendVersions appends the versions of a volume to b, which is empty.
+// appendVersions appends a frame with the versions of a volume to b, which must be empty.
 func appendVersions(b []byte, v layout.VolumeID, n extent.Versions) []byte {
 	b = binary.LittleEndian.AppendUint64(BeginFrame(b, KindVersions), uint64(v))
 	return EndFrame(n.AppendTo(b), 0)
@@ -127,7 +128,7 @@ func appendVersions(b []byte, v layout.VolumeID, n extent.Versions) []byte {
 // parseVersions decodes the payload of a frame of versions.
 func parseVersions(p []byte) (layout.VolumeID, extent.Versions, error) {
 	if len(p) < 8 {
-		return 0, extent.Versions{}, &Error{What: "a frame of versions is too short"}
+		return 0, extent.Versions{}, &Error{What: "a versions frame is too short"}
 	}
 	n, err := extent.ParseVersions(p[8:])
 	var damaged *extent.CorruptError
@@ -137,7 +138,7 @@ func parseVersions(p []byte) (layout.VolumeID, extent.Versions, error) {
 	return layout.VolumeID(binary.LittleEndian.Uint64(p)), n, err
 }
 
-// appendLeaf appends the begin of a leaf to b, which is empty.
+// appendLeaf appends the frame that starts a leaf to b, which must be empty.
 func appendLeaf(b []byte, id extent.LeafID, l *extent.Leaf) []byte {
 	b = binary.LittleEndian.AppendUint64(BeginFrame(b, KindLeaf), uint64(id.Chunk.Volume))
 	b = binary.LittleEndian.AppendUint32(b, id.Chunk.Index)
@@ -150,10 +151,11 @@ func appendLeaf(b []byte, id extent.LeafID, l *extent.Leaf) []byte {
 	return EndFrame(b, 0)
 }
 
-// parseLeaf decodes the payload of a frame that begins a leaf. shared are the blocks that it has of older, the leaf of before.
+// parseLeaf decodes the payload of a frame that starts a leaf. It takes the shared blocks from older, the previous
+// leaf, whose ID is before.
 func parseLeaf(p []byte, before extent.LeafID, older *extent.Leaf) (id extent.LeafID, l *extent.Leaf, err error) {
 	if len(p) != leafPayload && len(p) != leafPayload+8 {
-		return id, nil, &Error{What: "the frame of a leaf has the wrong length"}
+		return id, nil, &Error{What: "a leaf frame has the wrong length"}
 	}
 	id.Chunk = layout.ChunkID{Volume: layout.VolumeID(binary.LittleEndian.Uint64(p)), Index: binary.LittleEndian.Uint32(p[8:])}
 	id.Index, id.Version = binary.LittleEndian.Uint32(p[12:]), binary.LittleEndian.Uint64(p[16:])
@@ -161,7 +163,7 @@ func parseLeaf(p []byte, before extent.LeafID, older *extent.Leaf) (id extent.Le
 	l.Born = binary.LittleEndian.Uint64(p[24:])
 	shared := binary.LittleEndian.Uint64(p[32:])
 	if id.Index >= chunkBlocksMax/extent.LeafBlocks || shared != 0 && (older == nil || before.Head() != id.Head() || shared&^older.Allocated != 0) {
-		return id, nil, &Error{What: fmt.Sprintf("chunk %v leaf %d shares blocks that the leaf before does not have", id.Chunk, id.Index)}
+		return id, nil, &Error{What: fmt.Sprintf("chunk %v leaf %d shares blocks that the previous leaf does not have", id.Chunk, id.Index)}
 	}
 	for m := shared; m != 0; m &= m - 1 {
 		i := uint32(bits.TrailingZeros64(m))
@@ -176,7 +178,7 @@ func parseLeaf(p []byte, before extent.LeafID, older *extent.Leaf) (id extent.Le
 	return id, l, nil
 }
 
-// frameLen returns the length of the frame that begins with b, of which at least Header bytes are there.
+// frameLen returns the length of the frame at the start of b, which must have at least frameHeader bytes.
 func frameLen(b []byte) (int, error) {
 	n := binary.LittleEndian.Uint32(b)
 	if n > payloadMax {
@@ -194,7 +196,7 @@ func parseFrame(b []byte) (kind byte, payload []byte, err error) {
 	plain := 0
 	if kind == KindBlocks {
 		if len(payload) < blocksPayload {
-			return 0, nil, &Error{What: "a frame of blocks is too short"}
+			return 0, nil, &Error{What: "a blocks frame is too short"}
 		}
 		n := binary.LittleEndian.Uint32(payload[16:])
 		if n == 0 || n > extent.LeafBlocks || len(payload) != blocksPayload+int(n)*(4+layout.BlockSize) {
@@ -229,8 +231,8 @@ func parseHeader(p []byte) (id layout.CopysetID, r extent.Record, state uint64, 
 	return id, r, state, nil
 }
 
-// parseBlocks decodes the payload of a frame of blocks, whose length was checked, and verifies each block. crcs is space
-// for the checksums; Data is part of p.
+// parseBlocks decodes the payload of a blocks frame, whose length parseFrame has checked, and verifies each block. crcs
+// is a buffer for the checksums. The result's Data aliases p.
 func parseBlocks(p []byte, crcs []uint32) (Run, error) {
 	r := Run{
 		Chunk: layout.ChunkID{
@@ -241,7 +243,7 @@ func parseBlocks(p []byte, crcs []uint32) (Run, error) {
 	}
 	n := binary.LittleEndian.Uint32(p[16:])
 	if uint64(r.First)+uint64(n) > chunkBlocksMax || r.First/extent.LeafBlocks != (r.First+n-1)/extent.LeafBlocks {
-		return r, &Error{What: fmt.Sprintf("%d blocks from block %d on are not in one leaf", n, r.First)}
+		return r, &Error{What: fmt.Sprintf("%d blocks starting at block %d are not in one leaf", n, r.First)}
 	}
 	p = p[blocksPayload:]
 	r.Data = p[4*n:]

@@ -159,10 +159,10 @@ func FuzzReceive(f *testing.F) {
 		if err == nil && len(b) > FrameMax && !in.begun {
 			t.Fatal("more than a frame was kept")
 		}
-		if bytes.Equal(b, stream.Bytes()) && (err != nil || in.Whole() != nil || in.blocks != 2 || in.Record.Index != src.Index) {
-			t.Fatalf("a good stream: %v, %v, %d blocks", err, in.Whole(), in.blocks)
+		if bytes.Equal(b, stream.Bytes()) && (err != nil || in.Complete() != nil || in.blocks != 2 || in.Record.Index != src.Index) {
+			t.Fatalf("a good stream: %v, %v, %d blocks", err, in.Complete(), in.blocks)
 		}
-		src.File.TakeBack(in.Taken)
+		src.File.Unallocate(in.Taken)
 		if err := in.Close(); err != nil {
 			t.Fatal(err)
 		}

@@ -20,25 +20,25 @@ var ErrClosed = errors.New("blockstore: the image is closed")
 // Source is a frozen content.
 type Source struct {
 	Copyset layout.CopysetID
-	// Index and Term are those of the last applied entry, State the opaque state of that moment.
+	// Index and Term identify the last applied entry. State is the opaque state at that point.
 	Index, Term uint64
 	State       []byte
-	// Versions are those of each volume that has or had any. The map is never changed.
+	// Versions has the versions of each volume that has or had any. The map is immutable.
 	Versions map[layout.VolumeID]extent.Versions
-	// Changed holds the leaves that are not in the index as the content has them; empty ones are not in the content.
+	// Changed holds the leaves that are newer than the index. Empty ones are deleted.
 	Changed map[extent.LeafID]*extent.Leaf
-	// Void are the volumes of which nothing in the index counts: they were deleted.
+	// Void holds the deleted volumes, whose leaves in the index are obsolete.
 	Void map[layout.VolumeID]struct{}
-	// Incarnation is that of the leaves in the index.
+	// Incarnation is the incarnation of the leaves in the index.
 	Incarnation uint64
 	File        *disk.File
 	Maps        *disk.Index
 }
 
-// Reader reads an image. It is used by one goroutine at a time; Close may be called by any.
+// Reader reads an image. It is not safe for concurrent use, except that any goroutine may call Close.
 type Reader struct {
 	src Source
-	// all are the changed leaves of src, in order, and changed the rest of them that is still to be read.
+	// all has the changed leaves of src in order, and changed those that have yet to be read.
 	all, changed []changedLeaf
 
 	// mu is held while the image is read and while it is closed.
@@ -46,20 +46,19 @@ type Reader struct {
 	closed bool
 	snap   *pebble.Snapshot
 	it     *pebble.Iterator
-	// cur is the leaf that is being read and todo its blocks that were not yet. fromIndex is the space of a leaf that
-	// comes from the index.
+	// cur is the current leaf, and todo its unread blocks. fromIndex is the buffer for a leaf from the index.
 	cur       *extent.Leaf
 	curID     extent.LeafID
 	todo      uint64
 	fromIndex extent.Leaf
 	data      []byte
 	crcs      [extent.LeafBlocks]uint32
-	// stage is where the stream is, stated how much of the state is in it, blocks how many blocks are. untold are the
-	// volumes whose versions are not.
-	untold []layout.VolumeID
-	stage  stage
-	stated int
-	blocks uint64
+	// stage is the stream's current stage. stateSent counts the bytes of state sent, and blocks the blocks sent. unsent
+	// lists the volumes whose versions have yet to be sent.
+	unsent    []layout.VolumeID
+	stage     stage
+	stateSent int
+	blocks    uint64
 }
 
 type changedLeaf struct {
@@ -67,8 +66,8 @@ type changedLeaf struct {
 	l  *extent.Leaf
 }
 
-// New returns a reader of src. The snapshot of the index is taken now: a checkpoint since src.Changed was collected has moved leaves
-// into the index that are in src.Changed too, no others.
+// New returns a reader for src, and takes a snapshot of the index. A checkpoint since src.Changed was collected can
+// only have added leaves to the index that are also in src.Changed.
 func New(src Source) (*Reader, error) {
 	snap, err := src.Maps.Snapshot()
 	if err != nil {
@@ -93,7 +92,7 @@ func New(src Source) (*Reader, error) {
 	return r, nil
 }
 
-// Copyset returns the copyset that the image is of.
+// Copyset returns the image's copyset.
 func (r *Reader) Copyset() layout.CopysetID { return r.src.Copyset }
 
 // Applied returns the raft index and term of the image.
@@ -102,7 +101,7 @@ func (r *Reader) Applied() (index, term uint64) { return r.src.Index, r.src.Term
 // State returns the image's state. The caller must not change it.
 func (r *Reader) State() []byte { return r.src.State }
 
-// Close ends the reading, and waits for a call that is in progress. It may be called more than once.
+// Close closes the reader, waiting for any call in progress. It may be called more than once.
 func (r *Reader) Close() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -114,9 +113,9 @@ func (r *Reader) Close() {
 	_ = r.snap.Close()
 }
 
-// NextRun returns the next blocks of the image's content, without that of versions and bases, verified, at most 64 of one chunk, in the
-// order of volume, chunk and block; io.EOF after the last. On *extent.ChecksumError the bad block is skipped: the next call
-// goes on behind it.
+// NextRun returns the next verified blocks of the image's current content, excluding versions and bases. A run has at
+// most 64 blocks of one chunk. Runs are ordered by volume, chunk and block, and followed by io.EOF. After
+// *extent.ChecksumError, the next call continues after the bad block.
 func (r *Reader) NextRun() (Run, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -126,7 +125,7 @@ func (r *Reader) NextRun() (Run, error) {
 	return r.readNextLocked()
 }
 
-// NextSums is NextRun without Data: it reads the extent maps and no block.
+// NextSums is like NextRun without Data: it reads only the extent maps.
 func (r *Reader) NextSums() (Run, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -142,7 +141,7 @@ func (r *Reader) NextSums() (Run, error) {
 	}, nil
 }
 
-// nextOfHeadLocked goes to a leaf of the content of now that has blocks left, unless it is at one.
+// nextOfHeadLocked advances to a leaf of the current content that has unread blocks, unless it is already at one.
 func (r *Reader) nextOfHeadLocked() error {
 	if r.closed {
 		return ErrClosed
@@ -161,7 +160,7 @@ func (r *Reader) nextOfHeadLocked() error {
 // link returns the current leaf. The caller holds the lock.
 func (r *Reader) link() extent.Link { return r.src.Versions[r.curID.Chunk.Volume].Link(r.curID, r.cur) }
 
-// readNextLocked reads the next of the blocks of the current leaf that are left.
+// readNextLocked reads the next unread run of the current leaf.
 func (r *Reader) readNextLocked() (Run, error) {
 	if r.data == nil {
 		r.data = make([]byte, extent.LeafBlocks*layout.BlockSize)
@@ -179,8 +178,8 @@ func (r *Reader) readNextLocked() (Run, error) {
 	return run, nil
 }
 
-// readRunLocked reads blocks i to i+n of the current leaf, with one read for blocks that follow each other in the file.
-// It returns how many of them are good.
+// readRunLocked reads n blocks of the current leaf, starting at i, with one read per contiguous run in the file. It
+// returns the number of intact blocks before the first bad one.
 func (r *Reader) readRunLocked(run Run, i, n int) (good int, err error) {
 	var ents [extent.LeafBlocks]extent.Entry
 	for j := range n {
@@ -206,7 +205,7 @@ func (r *Reader) readRunLocked(run Run, i, n int) (good int, err error) {
 	return n, nil
 }
 
-// nextLeafLocked goes to the next leaf that is not empty.
+// nextLeafLocked advances to the next non-empty leaf.
 func (r *Reader) nextLeafLocked() error {
 	for {
 		var id extent.LeafID

@@ -12,28 +12,28 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
-// batchSize is the size of a batch of leaves that a receiver gives to the index, in bytes.
+// batchSize is the size at which a receiver commits a batch of leaves to the index, in bytes.
 const batchSize = 1 << 20
 
-// Space is where a receiver puts the blocks of an image.
+// Space allocates the blocks for a received image.
 type Space interface {
-	// Ready returns the error that keeps the store from being changed, or nil.
+	// Ready returns an error if the store cannot be modified.
 	Ready() error
-	// Take takes n free blocks, and appends them to runs.
+	// Take allocates n blocks and appends them to runs.
 	Take(n uint32, runs []extent.Run) ([]extent.Run, error)
 }
 
-// Receiver takes the stream of an image. The leaves go into the index as those of a new incarnation, which no copyset
-// has yet. It is used by one goroutine at a time.
+// Receiver consumes the stream of an image. It writes the leaves to the index under a new incarnation, which no copyset
+// refers to yet. It is not safe for concurrent use.
 type Receiver struct {
 	copyset layout.CopysetID
 	file    *disk.File
 	maps    *disk.Index
 	space   Space
-	// Record and Map are the content, when Whole returns nil.
+	// Record and Map are the content, once Complete returns nil.
 	Record extent.Record
 	Map    extentmap.Map
-	// Taken are the blocks that the image has.
+	// Taken lists the blocks allocated for the image.
 	Taken []extent.Run
 
 	// err is the error that ended the stream.
@@ -51,16 +51,16 @@ type Receiver struct {
 	crcs            [extent.LeafBlocks]uint32
 }
 
-// Receive returns a receiver for the image of a copyset. The blocks go to file, to places from space. The leaves go to
-// maps under a new incarnation, and m, an empty map, gets to know them.
+// Receive returns a receiver for the image of a copyset. It writes the blocks to file, at addresses from space, and the
+// leaves to maps under a new incarnation. It records the leaves in m, which must be empty.
 func Receive(copyset layout.CopysetID, incarnation uint64, file *disk.File, maps *disk.Index, space Space, m extentmap.Map) *Receiver {
 	return &Receiver{
 		copyset: copyset, file: file, maps: maps, space: space, Record: extent.Record{Incarnation: incarnation}, Map: m, batch: maps.DB.NewBatch(),
 	}
 }
 
-// Write takes the next bytes of the stream, cut anywhere. It verifies every frame and every block and writes the
-// blocks to free space of the disk. After an error the stream is of no use.
+// Write consumes the next bytes of the stream, which may be split anywhere. It verifies every frame and block, and
+// writes the blocks to free space on the disk. Errors are permanent.
 func (in *Receiver) Write(p []byte) (int, error) {
 	if in.err != nil {
 		return 0, in.err
@@ -71,22 +71,21 @@ func (in *Receiver) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// Whole returns nil when the stream has come to its end and all of it is good. Otherwise it returns *Error, or the
-// error of Write.
-func (in *Receiver) Whole() error {
+// Complete returns nil if the stream has ended and is valid. Otherwise it returns *Error or the error from Write.
+func (in *Receiver) Complete() error {
 	if in.err != nil {
 		return in.err
 	}
 	if !in.ended || in.splitter.partial() {
-		return &Error{What: "the stream did not end"}
+		return &Error{What: "the stream is incomplete"}
 	}
 	return nil
 }
 
-// Close gives the memory of the receiver back.
+// Close releases the receiver's memory.
 func (in *Receiver) Close() error { return in.batch.Close() }
 
-// handle takes one whole frame.
+// handle processes one complete frame.
 func (in *Receiver) handle(b []byte) error {
 	kind, p, err := parseFrame(b)
 	if err != nil {
@@ -94,7 +93,7 @@ func (in *Receiver) handle(b []byte) error {
 	}
 	switch {
 	case in.ended:
-		return &Error{What: "a frame follows the end"}
+		return &Error{What: "unexpected frame after the end of the stream"}
 	case !in.begun:
 		return in.header(kind, p)
 	case kind == KindState:
@@ -118,12 +117,12 @@ func (in *Receiver) handle(b []byte) error {
 		return in.put(r)
 	case kind == KindEnd:
 		if len(p) != endPayload || binary.LittleEndian.Uint64(p) != in.blocks {
-			return &Error{What: fmt.Sprintf("%d blocks came, the sender has counted others", in.blocks)}
+			return &Error{What: fmt.Sprintf("received %d blocks, which does not match the sender's count", in.blocks)}
 		}
 		in.ended = true
 		return in.endLeaf(true)
 	}
-	return &Error{What: fmt.Sprintf("a frame has kind %d, which is not known", kind)}
+	return &Error{What: fmt.Sprintf("unknown frame kind %d", kind)}
 }
 
 func (in *Receiver) header(kind byte, p []byte) error {
@@ -135,21 +134,21 @@ func (in *Receiver) header(kind byte, p []byte) error {
 		return err
 	}
 	if id != in.copyset {
-		return &Error{What: fmt.Sprintf("the image is of copyset %d, not %d", id, in.copyset)}
+		return &Error{What: fmt.Sprintf("the image is for copyset %d, not %d", id, in.copyset)}
 	}
 	in.begun, in.stateLen = true, state
 	in.Record.Index, in.Record.Term = r.Index, r.Term
 	return nil
 }
 
-// versions takes the versions of a volume.
+// versions processes the versions of a volume.
 func (in *Receiver) versions(p []byte) error {
 	v, n, err := parseVersions(p)
 	if err != nil {
 		return err
 	}
 	if in.leaf != nil || in.older != nil || in.Map.Versions[v].Last != 0 || n.Last == 0 {
-		return &Error{What: fmt.Sprintf("the versions of volume %d are out of place", v)}
+		return &Error{What: fmt.Sprintf("unexpected versions frame for volume %d", v)}
 	}
 	in.Map.Versions[v] = n
 	in.key = extent.AppendVersionsKey(in.key[:0], in.Record.Incarnation, v)
@@ -159,7 +158,7 @@ func (in *Receiver) versions(p []byte) error {
 	return nil
 }
 
-// begin begins a leaf.
+// begin starts a leaf.
 func (in *Receiver) begin(p []byte) error {
 	if err := in.endLeaf(false); err != nil {
 		return err
@@ -170,13 +169,13 @@ func (in *Receiver) begin(p []byte) error {
 	}
 	n := in.Map.Versions[id.Chunk.Volume]
 	if in.older != nil && in.olderID.Compare(id) >= 0 || l.Born > n.Last || id.Version != 0 && (l.Born >= id.Version || !n.Has(id.Version)) {
-		return &Error{What: fmt.Sprintf("chunk %v leaf %d of version %d born after %d", id.Chunk, id.Index, id.Version, l.Born)}
+		return &Error{What: fmt.Sprintf("unexpected leaf frame: chunk %v leaf %d of version %d, created after version %d", id.Chunk, id.Index, id.Version, l.Born)}
 	}
 	in.leaf, in.leafID = l, id
 	return nil
 }
 
-// put writes a run of blocks, which lies in one leaf and behind all blocks before it.
+// put writes a run of blocks, which must be within one leaf and after all earlier blocks.
 func (in *Receiver) put(r Run) error {
 	if err := in.space.Ready(); err != nil {
 		return err
@@ -218,7 +217,7 @@ func (in *Receiver) put(r Run) error {
 	return nil
 }
 
-// endLeaf gives the leaf that was filled to the index; flush says that the batch is to go there now.
+// endLeaf adds the current leaf to the batch. It commits the batch if that is full or flush is set.
 func (in *Receiver) endLeaf(flush bool) error {
 	if in.leaf != nil {
 		in.key = extent.AppendLeafKey(in.key[:0], in.Record.Incarnation, in.leafID)
@@ -238,7 +237,7 @@ func (in *Receiver) endLeaf(flush bool) error {
 	if err := in.space.Ready(); err != nil {
 		return err
 	}
-	if err := in.maps.Room(); err != nil {
+	if err := in.maps.CheckSpace(); err != nil {
 		return err
 	}
 	if err := in.maps.Commit(in.batch); err != nil {

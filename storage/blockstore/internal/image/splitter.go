@@ -1,15 +1,15 @@
 package image
 
-// frameSplitter cuts a stream that comes in pieces into its frames.
+// frameSplitter splits a byte stream into frames.
 type frameSplitter struct {
-	// buf holds the part of a frame that came in.
+	// buf holds the start of an incomplete frame.
 	buf []byte
 }
 
-// partial reports whether a frame has begun and not ended.
+// partial reports whether a frame is incomplete.
 func (c *frameSplitter) partial() bool { return len(c.buf) > 0 }
 
-// write takes the next bytes of the stream and gives each frame that they complete to handle, whose error ends it.
+// write consumes the next bytes of the stream and passes each completed frame to handle. It stops at the first error.
 func (c *frameSplitter) write(p []byte, handle func(b []byte) error) error {
 	for len(p) > 0 {
 		var err error
@@ -20,7 +20,7 @@ func (c *frameSplitter) write(p []byte, handle func(b []byte) error) error {
 	return nil
 }
 
-// take handles a frame that p completes, or keeps the part that is there. It returns the rest.
+// take handles a frame that p completes, or buffers an incomplete one. It returns the rest of p.
 func (c *frameSplitter) take(p []byte, handle func(b []byte) error) ([]byte, error) {
 	whole := p
 	if len(c.buf) > 0 || len(p) < frameHeader {

@@ -19,29 +19,29 @@ const (
 	stageDone
 )
 
-// Next returns the next frame of the image's stream in buf's space, which grows to at most Max bytes; io.EOF
-// after the last. An error, *extent.ChecksumError included, ends the stream; the receiver then aborts. Next and NextRun are
-// not used on the same image.
+// Next returns the next frame of the image's stream, or io.EOF after the last. It reuses buf, which grows to at most
+// FrameMax bytes. Any error, including *extent.ChecksumError, ends the stream, and the receiver then aborts. Next and
+// NextRun must not be used on the same image.
 func (r *Reader) Next(buf []byte) ([]byte, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	buf = buf[:0]
 	switch r.stage {
 	case stageHeader:
-		r.stage, r.untold = stageState, slices.Sorted(maps.Keys(r.src.Versions))
+		r.stage, r.unsent = stageState, slices.Sorted(maps.Keys(r.src.Versions))
 		return AppendHeader(buf, r.src.Copyset, r.src.Index, r.src.Term, len(r.src.State), len(r.src.Versions) == 0), nil
 	case stageState:
-		if rest := r.src.State[r.stated:]; len(rest) > 0 {
+		if rest := r.src.State[r.stateSent:]; len(rest) > 0 {
 			n := min(len(rest), payloadMax)
-			r.stated += n
+			r.stateSent += n
 			return EndFrame(append(BeginFrame(buf, KindState), rest[:n]...), 0), nil
 		}
 		r.stage = stageVersions
 		fallthrough
 	case stageVersions:
-		if len(r.untold) > 0 {
-			v := r.untold[0]
-			r.untold = r.untold[1:]
+		if len(r.unsent) > 0 {
+			v := r.unsent[0]
+			r.unsent = r.unsent[1:]
 			return appendVersions(buf, v, r.src.Versions[v]), nil
 		}
 		r.stage = stageBlocks

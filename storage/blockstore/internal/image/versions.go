@@ -10,22 +10,23 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
-// Difference is a block in which a version differs from the next newer one, or from the present content.
+// Difference is a block in which a version differs from the next newer one, or from the current content.
 type Difference struct {
 	Chunk   layout.ChunkID
 	Block   uint32
 	Version uint64
-	// Allocated tells whether the version has the block, and CRC is its checksum then.
+	// Allocated reports whether the version has the block. If so, CRC is its checksum.
 	Allocated bool
 	CRC       uint32
-	// Zeroed: the version does not inherit the block. Each such block of the present content is a difference of version 0.
+	// Zeroed means that the version does not inherit the block. Each such block of the current content is reported as a
+	// difference of version 0.
 	Zeroed bool
 }
 
-// Differences reads the extent maps from their begin, and calls fn for each difference of the given versions, which
-// ascend for each volume. It ends when fn returns false. The order is: chunk, 256 KiB of it, newest version first,
-// block. Other versions do not count, so replicas that have not swept equally far have the same differences. The Reader
-// is of no use afterwards.
+// Differences reads the extent maps from the start and calls fn for each difference of the given versions, until fn
+// returns false. Each volume's versions must be ascending. Differences are ordered by chunk, 256 KiB range, version
+// (newest first) and block. Other versions are ignored, so replicas report the same differences however far each has
+// swept. The Reader cannot be used afterwards.
 func (r *Reader) Differences(versions map[layout.VolumeID][]uint64, fn func(Difference) bool) error {
 	r.mu.Lock()
 	if !r.closed {

@@ -2,33 +2,35 @@ package codec
 
 import "hash/crc32"
 
-// Chain walks over the batches of one segment, as far as they are whole and continue each other. The header of a batch has a checksum of
-// its own, and a digest of the headers of its records. So damage to a payload is told from damage to the structure: the batch is whole,
-// but for that record.
+// Chain iterates over the batches of one segment as long as they are intact and each links to the previous one. A batch
+// header has its own checksum and a digest of its record headers. That distinguishes a damaged payload, which affects
+// only its record, from damage to the structure.
 type Chain struct {
-	// Buf is the segment, Seed that of its checksums.
+	// Buf is the segment, and Seed the seed of its checksums.
 	Buf  []byte
 	Seed uint32
-	// Off is behind the last good batch, whose Seq and Floor these are. They begin as the segment's header says.
+	// Off is the end of the last good batch; Seq and Floor are from that batch. They start with the values from the
+	// segment header.
 	Off        int
 	Seq, Floor uint64
-	// Durable is the highest Seq that is known to have been synced. In a later batch a damaged payload is a torn write, and ends the chain.
+	// Durable is the highest Seq known to be synced. In a later batch, a damaged payload is a torn write and ends the
+	// chain.
 	Durable uint64
 
 	batch Batch
-	at    int // where it lies
+	at    int // offset of batch
 	// damaged are the offsets of its records whose payload is damaged.
 	damaged []int
 }
 
-// Begin returns the walk over the batches of the segment in buf, with that header.
+// Begin returns a Chain at the start of the segment in buf, whose header is h.
 func Begin(h Segment, seed uint32, buf []byte) Chain {
 	return Chain{Buf: buf, Seed: seed, Off: HeaderBlock, Seq: h.Prev, Floor: h.Floor}
 }
 
-// Next goes on to the next batch and returns its flags; ok tells that there is one.
+// Next advances to the next batch and returns its flags. ok is false at the end of the chain.
 func (c *Chain) Next() (flags uint32, ok bool) {
-	h, ok := c.look()
+	h, ok := c.peek()
 	if !ok {
 		return 0, false
 	}
@@ -40,14 +42,15 @@ func (c *Chain) Next() (flags uint32, ok bool) {
 	return h.Flags, true
 }
 
-// look returns the header of the batch at c.Off if it continues the chain and all its headers are intact.
-func (c *Chain) look() (h Batch, ok bool) {
-	h, ok = whole(c.Buf, c.Off, c.Seed)
+// peek returns the header of the batch at c.Off if it continues the chain and all its headers are intact.
+func (c *Chain) peek() (h Batch, ok bool) {
+	h, ok = parseHeaders(c.Buf, c.Off, c.Seed)
 	return h, ok && h.Prev == c.Seq && h.Seq > c.Seq
 }
 
-// whole returns the header of the batch at off of a segment; ok tells that the headers of its records are intact.
-func whole(buf []byte, off int, seed uint32) (h Batch, ok bool) {
+// parseHeaders returns the header of the batch at off in a segment. ok reports whether it and all its record headers
+// are intact.
+func parseHeaders(buf []byte, off int, seed uint32) (h Batch, ok bool) {
 	h, ok = ParseBatch(buf, off, seed)
 	if !ok || h.Length < BatchHeader || uint64(h.Length) > uint64(len(buf)-off) {
 		return h, false
@@ -68,7 +71,7 @@ func whole(buf []byte, off int, seed uint32) (h Batch, ok bool) {
 	return h, n == h.Records && digest == h.Digest
 }
 
-// verify notes which payloads of the batch at c.Off are damaged.
+// verify records which payloads of the batch at c.Off are damaged.
 func (c *Chain) verify(h Batch) {
 	c.damaged = c.damaged[:0]
 	for at, end := c.Off+BatchHeader, c.Off+int(h.Length); at < end; {
@@ -80,7 +83,8 @@ func (c *Chain) verify(h Batch) {
 	}
 }
 
-// Sealed tells that the last good batch has no record but copies, and begins a page: it vouches for all before.
+// Sealed reports whether the last good batch is a seal: it starts a page and contains only header copies. A seal marks
+// all earlier batches as durable.
 func (c *Chain) Sealed() bool {
 	b := c.Buf[c.at:c.Off]
 	for at := BatchHeader; at < len(b); {
@@ -93,7 +97,7 @@ func (c *Chain) Sealed() bool {
 	return c.batch.Seq != 0 && c.at%pageSize == 0
 }
 
-// Note has copies know the last good batch of a segment as if it had just been written.
+// Note updates copies as if the last good batch of a segment had just been written.
 func (c *Chain) Note(segment uint64, copies *Copies) {
 	b := c.Buf[c.at:c.Off]
 	for at := BatchHeader; at < len(b); {
@@ -107,15 +111,15 @@ func (c *Chain) Note(segment uint64, copies *Copies) {
 	copies.AddBatch(segment, c.at, b)
 }
 
-// Torn tells whether a batch with whole headers continues the chain, and returns its Seq. length is the length of the batch there: a header
-// at least.
+// Torn reports whether a batch with intact headers continues the chain, and returns its Seq and length. The length is
+// at least that of a batch header.
 func (c *Chain) Torn() (seq uint64, length int, ok bool) {
-	h, ok := c.look()
+	h, ok := c.peek()
 	return h.Seq, max(int(h.Length), BatchHeader), ok
 }
 
-// Records calls fn for the records of the last good batch, in order, with their offsets in the segment, until it returns an error. payload is
-// nil when it is damaged.
+// Records calls fn for each record of the last good batch, in order, with its offset in the segment, until fn returns
+// an error. payload is nil if it is damaged.
 func (c *Chain) Records(fn func(off uint32, rec Record, payload []byte) error) error {
 	damaged := c.damaged
 	for at, end := c.at+BatchHeader, c.at+int(c.batch.Length); at < end; {
@@ -132,8 +136,8 @@ func (c *Chain) Records(fn func(off uint32, rec Record, payload []byte) error) e
 	return nil
 }
 
-// Evidence looks at the headers of all batches from c.Off on, whether they continue the chain or not. It returns the highest Seq, and the
-// highest Durable with the offset of a header that says so.
+// Evidence scans all batch headers from c.Off on, whether or not they continue the chain. It returns the highest Seq,
+// the highest Durable, and the offset of a header with that Durable.
 func (c *Chain) Evidence() (seen, durable uint64, says int) {
 	w := *c
 	note := func(h Batch, at int) {
@@ -142,7 +146,7 @@ func (c *Chain) Evidence() (seen, durable uint64, says int) {
 			durable, says = h.Durable, at
 		}
 	}
-	for h, ok := w.look(); ok; h, ok = w.look() {
+	for h, ok := w.peek(); ok; h, ok = w.peek() {
 		note(h, w.Off)
 		w.Off, w.Seq = w.Off+int(h.Length), h.Seq
 	}

@@ -1,16 +1,17 @@
-// Package codec is the format of the log's segments, and the walk over the batches in one.
+// Package codec encodes and decodes the segments of the log.
 //
-// All numbers are little endian, all checksums CRC32C. The checksums of batches and records start from a seed: the checksum of the log's
-// identity and the segment's number. So the bytes of another log, or of an earlier life of a reused file, never verify.
+// All numbers are little endian, and all checksums are CRC32C. The checksums of batches and records are seeded with the
+// checksum of the log's identity and the segment's number, so bytes from another log, or left over in a reused file,
+// never verify.
 //
 //	segment   | header, 4096 bytes | batch | batch | ... | zeros or stale bytes |
 //
 //	header    0 magic "ashlrlog"     8 version u32         12 crc u32 (of the other 60 bytes)
-//	(first    16 identity [16]       32 number u64         40 prev u64: last batch of the segment before
+//	(first    16 identity [16]       32 number u64         40 prev u64: last batch of the previous segment
 //	64 bytes) 48 floor u64           56 size u64           these 64 bytes mean the same in all versions
 //
 //	batch     0 magic u32            4 crc u32 (of 8..64)  8 length u32, this header included
-//	(64)      12 records u32         16 seq u64            24 prev u64: the batch before
+//	(64)      12 records u32         16 seq u64            24 prev u64: the previous batch
 //	          32 durable u64         40 floor u64          48 digest u32: checksum of all record headers
 //	          52 flags u32 (0)       56 offset u64: where in the segment the batch starts
 //
@@ -20,18 +21,18 @@
 //	          24 index u64           32 term u64           40 payload, padded with zeros to 8 bytes
 //
 //	type 1 entry     index, term and payload are the entry's
-//	type 2 state     the log starts behind index, of that term; payload: term u64, vote u64, commit u64
-//	type 3 reset     as state, and all entries before this record are gone
-//	type 4 remove    the copyset is gone. Of copyset 0, which does not exist: copies of headers of segment index, or nothing (index 0).
-//	                 Payload: the first 64 bytes of the segment, or the header of a batch and those of its records, one after the other
-//	type 5 side      index and term as type 1; the end of the data, its tail, is kept by the sidecar. Payload:
+//	type 2 state     the log starts after index, which has that term; payload: term u64, vote u64, commit u64
+//	type 3 reset     like state, and drops all entries before this record
+//	type 4 remove    removes the copyset. For copyset 0, which does not exist: copies of headers of segment index, or padding (index 0).
+//	                 Payload: a sequence of items, each the first 64 bytes of the segment, or a batch header followed by its record headers
+//	type 5 side      index and term as in type 1; the sidecar stores the end of the data, its tail. Payload:
 //	                 0 length of the tail u32      4 crc u32 of the tail   8 extents u32
 //	                 12 extents × (first block u64, blocks u32)            the rest: the data before the tail
 //
-// Version 2 has type 5; version 1 is read too.
+// Version 2 adds type 5. Version 1 can still be read.
 //
-// Other types and flags, of records and of batches, are for later versions: a release that meets one that it does not know refuses the log,
-// for any version of the segment.
+// Other record types, record flags and batch flags are reserved for later versions. A release that finds an unknown one
+// rejects the log, whatever the version of the segment.
 package codec
 
 import (
@@ -46,15 +47,15 @@ const (
 	Version = 2
 	// HeaderBlock is the length of a segment's header with its padding, in bytes; the first batch follows.
 	HeaderBlock = 4096
-	// HeaderBytes is how many of them mean something.
+	// HeaderBytes is the length of a segment's header without padding.
 	HeaderBytes = 64
 	// BatchHeader is the length of the header of a batch, in bytes.
 	BatchHeader = 64
-	// RecordHeader is that of a record.
+	// RecordHeader is the length of the header of a record, in bytes.
 	RecordHeader = 40
 	// StatePayload is the length of the payload of a state or reset, in bytes.
 	StatePayload = 24
-	// RecordAlign divides the length of each record, in bytes.
+	// RecordAlign is the alignment of records, in bytes.
 	RecordAlign = 8
 
 	segmentMagic = "ashlrlog"
@@ -73,7 +74,7 @@ const (
 	Side   Type = 5
 )
 
-// Moved is the flag of an entry that was written again.
+// Moved is the flag of an entry that compaction has rewritten.
 const Moved = 1
 
 var (
@@ -111,7 +112,7 @@ func headerCRC(p []byte) uint32 {
 	return crc32.Update(crc32.Checksum(p[:12], castagnoli), castagnoli, p[16:HeaderBytes])
 }
 
-// ParseSegment reads a segment's header; ok tells that its magic and checksum are good.
+// ParseSegment decodes a segment header. ok reports whether its magic and checksum are valid.
 func ParseSegment(p []byte) (h Segment, ok bool) {
 	if len(p) < HeaderBytes || string(p[:8]) != segmentMagic || le.Uint32(p[12:]) != headerCRC(p) {
 		return h, false
@@ -158,8 +159,8 @@ func (h *Batch) Put(p []byte, seed uint32) {
 	le.PutUint32(p[4:], crc32.Update(seed, castagnoli, p[8:BatchHeader]))
 }
 
-// ParseBatch reads the header of the batch at offset pos of the segment seg; ok tells that it is one, of this
-// segment and this place.
+// ParseBatch decodes the batch header at offset pos of the segment seg. ok reports whether it is a valid header for
+// this segment and offset.
 func ParseBatch(seg []byte, pos int, seed uint32) (h Batch, ok bool) {
 	if len(seg)-pos < BatchHeader || le.Uint32(seg[pos:]) != batchMagic {
 		return h, false
@@ -176,7 +177,7 @@ func ParseBatch(seg []byte, pos int, seed uint32) (h Batch, ok bool) {
 	return h, h.Offset == uint64(pos)
 }
 
-// Digest returns the number of records in a whole batch and the checksum of their headers.
+// Digest returns the number of records in a complete batch and the checksum of their headers.
 func Digest(b []byte) (records, digest uint32) {
 	for at := BatchHeader; at < len(b); {
 		digest = crc32.Update(digest, castagnoli, b[at:at+RecordHeader])
@@ -218,8 +219,8 @@ func (r *Record) Append(b []byte, payload []byte, seed uint32) []byte {
 	return append(b, pad[:at+RecordSize(len(payload))-len(b)]...)
 }
 
-// ParseRecord reads the record at the start of b and returns its payload, which aliases b; ok tells that it is whole
-// and its checksum is good.
+// ParseRecord decodes the record at the start of b and returns its payload, which aliases b. ok reports whether the
+// record is complete and its checksum is valid.
 func ParseRecord(b []byte, seed uint32) (r Record, payload []byte, ok bool) {
 	if len(b) < RecordHeader {
 		return r, nil, false
@@ -235,7 +236,7 @@ func ParseRecord(b []byte, seed uint32) (r Record, payload []byte, ok bool) {
 	return r, b[RecordHeader:end:end], true
 }
 
-// headerOf reads a record's header without a check.
+// headerOf decodes a record header without verifying it.
 func headerOf(b []byte) Record {
 	return Record{
 		Length: le.Uint32(b[4:]), Type: Type(b[8]), Entry: b[9], Flags: le.Uint16(b[10:]),

@@ -6,32 +6,32 @@ import (
 )
 
 const (
-	// pageSize is the most that a bad sector damages, in bytes.
+	// pageSize is the most that one bad sector can destroy, in bytes.
 	pageSize = 4096
-	// copiesMax bounds the headers that wait to be copied, in bytes. Beyond it they are forgotten.
+	// copiesMax bounds the size of the headers waiting to be copied, in bytes. Above it they are discarded.
 	copiesMax = 1 << 20
 )
 
-// Copies keeps headers until they can be copied to a page behind their own. Its zero value has none.
+// Copies buffers headers until they can be copied to a later page than their own. The zero value is empty.
 type Copies struct {
-	headers []byte // of the batches and segments in waiting, one after the other
+	headers []byte // of the waiting batches and segments, concatenated
 	waiting []waiting
 }
 
-// waiting is a batch, or a segment's header, that is not copied yet.
+// waiting is a batch or segment whose headers have not been copied yet.
 type waiting struct {
 	segment    uint64
-	start, end int // of the part of the segment that is to be copied: from the first of its headers to the end of the last
+	start, end int // segment offsets, from the start of its first header to the end of its last
 	size       int // of its headers
 }
 
-// AddSegment notes a segment's header.
+// AddSegment queues a segment header.
 func (c *Copies) AddSegment(h *Segment) {
 	c.headers = append(c.headers, h.AppendTo(nil)[:HeaderBytes]...)
 	c.add(waiting{segment: h.Number, end: HeaderBytes, size: HeaderBytes})
 }
 
-// AddBatch notes the headers of a whole batch, which lies at off in a segment.
+// AddBatch queues the headers of the complete batch b, which is at off in a segment.
 func (c *Copies) AddBatch(segment uint64, off int, b []byte) {
 	w := waiting{segment: segment, start: off, end: off + BatchHeader, size: BatchHeader}
 	c.headers = append(c.headers, b[:BatchHeader]...)
@@ -50,7 +50,8 @@ func (c *Copies) add(w waiting) {
 	c.waiting = append(c.waiting, w)
 }
 
-// ready returns how many of those in waiting, all of one segment, a batch at off in a segment can have copies of, and the size of their headers.
+// ready returns the number of waiting items, all from one segment, that a batch at off in a segment can carry copies
+// of, and the size of their headers.
 func (c *Copies) ready(segment uint64, off, room int) (n, size int) {
 	for _, w := range c.waiting {
 		if w.segment == segment && w.start/pageSize >= off/pageSize || w.segment != c.waiting[0].segment || RecordSize(size+w.size) > room {
@@ -61,7 +62,8 @@ func (c *Copies) ready(segment uint64, off, room int) (n, size int) {
 	return n, size
 }
 
-// copied forgets the first n in waiting, which a batch at off in a segment has copies of. The last one stays when it reaches into the same page.
+// copied dequeues the first n waiting items, which a batch at off in a segment has copies of. The last one stays queued
+// if it extends into that batch's page.
 func (c *Copies) copied(segment uint64, off, n, size int) {
 	if w := &c.waiting[n-1]; w.segment == segment && (w.end-1)/pageSize >= off/pageSize {
 		w.start = off
@@ -71,10 +73,11 @@ func (c *Copies) copied(segment uint64, off, n, size int) {
 	c.waiting = slices.Delete(c.waiting, 0, n)
 }
 
-// Bytes returns the size of the headers in waiting.
+// Bytes returns the size of the waiting headers.
 func (c *Copies) Bytes() int { return len(c.headers) }
 
-// AppendTo appends records with copies to b, the batch seq that is to lie at off in a segment, and forgets them. It takes at most room bytes.
+// AppendTo appends records with copies to b and dequeues them. b is batch seq, to be written at off in a segment. It
+// adds at most room bytes.
 func (c *Copies) AppendTo(b []byte, segment uint64, off, room int, seq uint64, seed uint32) []byte {
 	for {
 		n, size := c.ready(segment, off, room)
@@ -88,24 +91,24 @@ func (c *Copies) AppendTo(b []byte, segment uint64, off, room int, seq uint64, s
 	}
 }
 
-// Skip forgets the headers that a batch has copies of. The batch was read back, at off in a segment.
+// Skip dequeues the headers that a recovered batch at off in a segment has copies of.
 func (c *Copies) Skip(segment uint64, off int) {
 	for n, size := c.ready(segment, off, 2*copiesMax); n > 0; n, size = c.ready(segment, off, 2*copiesMax) {
 		c.copied(segment, off, n, size)
 	}
 }
 
-// Fill appends a record without meaning to b, the batch seq that is to lie at off, so that the batch ends where a page does.
+// Fill appends a padding record to b so that the batch ends at a page boundary. b is batch seq, to be written at off.
 func Fill(b []byte, off int, seq uint64, seed uint32) []byte {
 	r := Record{Type: Remove, Batch: uint32(seq)}
 	end := off + len(b) + RecordHeader
 	return r.Append(b, make([]byte, (end+pageSize-1)&^(pageSize-1)-end), seed)
 }
 
-// isCopy tells a record with copies, or one of Fill. Nothing is lost with it.
+// isCopy reports whether r holds header copies or padding. Losing such a record loses no data.
 func (r *Record) isCopy() bool { return r.Type == Remove && r.Copyset == 0 }
 
-// Found are copies of the headers of one segment: by the offset of the batch, 0 for that of the segment.
+// Found holds copies of the headers of one segment, keyed by batch offset. Key 0 is the segment header.
 type Found map[int]found
 
 type found struct {
@@ -113,11 +116,11 @@ type found struct {
 	headers []byte
 }
 
-// Search adds the copies of a segment's headers that the whole batches in buf have from off on; buf is a segment, seed that of its checksums. For
-// the same place the copy of the later batch counts.
+// Search adds the copies of a segment's headers that it finds in the intact batches of buf, starting at off. buf is a
+// segment, and seed the seed of its checksums. Of two copies for the same offset, the one from the later batch wins.
 func (f Found) Search(segment uint64, buf []byte, off int, seed uint32) {
 	for off+BatchHeader <= len(buf) {
-		h, ok := whole(buf, off, seed)
+		h, ok := parseHeaders(buf, off, seed)
 		if !ok {
 			off += RecordAlign
 			continue
@@ -134,7 +137,7 @@ func (f Found) Search(segment uint64, buf []byte, off int, seed uint32) {
 	}
 }
 
-// add takes over the payload of a record with copies.
+// add adds the copies in a record's payload.
 func (f Found) add(seq uint64, p []byte) {
 	for len(p) >= BatchHeader {
 		off, n := 0, HeaderBytes
@@ -151,16 +154,16 @@ func (f Found) add(seq uint64, p []byte) {
 	}
 }
 
-// Has tells whether there is a copy of the headers of the batch at off.
+// Has reports whether there is a copy of the headers of the batch at off.
 func (f Found) Has(off int) bool { return f[off].headers != nil }
 
 // Segment returns the segment's header.
 func (f Found) Segment() (Segment, bool) { return ParseSegment(f[0].headers) }
 
-// Restore puts the headers of the batch at c.Off back in their place in c.Buf. It returns the offsets of the headers that differed from the
-// copy; ok tells that the batch continues the chain, and did not before.
+// Restore overwrites the headers of the batch at c.Off in c.Buf with their copies. It returns the offsets of the
+// headers that differed. ok reports whether the batch now continues the chain and did not before.
 func (c *Chain) Restore(f Found) (damaged []int, ok bool) {
-	if _, ok := c.look(); ok {
+	if _, ok := c.peek(); ok {
 		return nil, false
 	}
 	x := f[c.Off].headers
@@ -176,6 +179,6 @@ func (c *Chain) Restore(f Found) (damaged []int, ok bool) {
 		}
 		x = x[n:]
 	}
-	_, ok = c.look()
+	_, ok = c.peek()
 	return damaged, ok
 }

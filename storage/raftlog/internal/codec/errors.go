@@ -6,15 +6,16 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
-// CorruptError tells that the log holds damage that no crash explains. Open returns it and touches nothing, if the damage may concern any
-// copyset; Entries returns it, and Compact tells it, for a record that no longer reads back as it was written. The copysets of the log, or
-// the one named, have lost state: their peers must not vote again under their ids.
+// CorruptError reports damage to the log that a crash cannot explain. If the damage may affect any copyset, Open
+// returns it without modifying anything. Entries returns it, and Compact reports it, for a record that no longer reads
+// back as written. The named copyset, or all copysets in the log, have lost state: their peers must not vote again
+// under their ids.
 type CorruptError struct {
 	// Segment is the file name of the segment, without its directory.
 	Segment string
-	// Offset is where in the segment the damage was met, in bytes.
+	// Offset is the byte offset of the damage in the segment.
 	Offset int64
-	// Copyset is the group whose record is damaged, 0 if it is not known or not one.
+	// Copyset is the group whose record is damaged, or 0 if that is unknown or the damage is not specific to one.
 	Copyset layout.CopysetID
 	// Reason describes the damage.
 	Reason string
@@ -27,7 +28,7 @@ func (e *CorruptError) Error() string {
 	return fmt.Sprintf("raftlog: corrupt: %s offset %d: %s", e.Segment, e.Offset, e.Reason)
 }
 
-// ForeignError tells that a segment belongs to another log: the directory or the disk is not the one expected.
+// ForeignError reports that a segment belongs to another log: the directory or the disk is not the expected one.
 type ForeignError struct {
 	// Segment is the file name of the segment.
 	Segment string
@@ -36,16 +37,16 @@ type ForeignError struct {
 }
 
 func (e *ForeignError) Error() string {
-	return fmt.Sprintf("raftlog: %s belongs to log %x, this is %x", e.Segment, e.Got, e.Want)
+	return fmt.Sprintf("raftlog: %s belongs to log %x, not to log %x", e.Segment, e.Got, e.Want)
 }
 
-// VersionError tells that the log was written by a newer release. Open touches nothing.
+// VersionError reports that the log was written by a newer release. Open modifies nothing.
 type VersionError struct {
 	// Segment is the file name of the segment.
 	Segment string
 	// Got is the version found, Max the highest that this release reads.
 	Got, Max uint32
-	// What names the thing that is versioned: "segment", "batch flags", "record type" or "record flags".
+	// What names the versioned item: "segment version", "batch flags", "record type" or "record flags".
 	What string
 }
 

@@ -14,14 +14,14 @@ const (
 
 // Extent is a run of blocks of the disk's data file.
 type Extent struct {
-	// Start is the number of the first block, Blocks how many there are.
+	// Start is the number of the first block, and Blocks the number of blocks.
 	Start  uint64
 	Blocks uint32
 }
 
-// Tail says where the end of a sideloaded entry's data is.
+// Tail locates the end of a sideloaded entry's data.
 type Tail struct {
-	// Size is the length of the whole data, Bytes that of the tail; CRC is the tail's checksum.
+	// Size is the length of the entry's data, Bytes the length of the tail, and CRC the tail's checksum.
 	Size, Bytes int
 	CRC         uint32
 	Extents     []Extent
@@ -42,7 +42,7 @@ func (t *Tail) AppendTo(b, data []byte) []byte {
 	return append(b, data[:t.Size-t.Bytes]...)
 }
 
-// ParseTail decodes the payload of a sideloaded entry's record. head, the data before the tail, lies in p.
+// ParseTail decodes the payload of a sideloaded entry's record. head is the data before the tail and aliases p.
 func ParseTail(p []byte) (t *Tail, head []byte, ok bool) {
 	if len(p) < sideHeader {
 		return nil, nil, false

@@ -1,6 +1,6 @@
 package codec
 
-// HardState is the payload of a state record: a hard state of raft by value.
+// HardState is the payload of a state record: raft's hard state as a plain value.
 type HardState struct{ Term, Vote, Commit uint64 }
 
 // Payload returns the encoding.

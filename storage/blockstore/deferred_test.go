@@ -211,7 +211,7 @@ func TestLargeWritesStayTogether(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		s.file.TakeBack(runs)
+		s.file.Unallocate(runs)
 		if u := s.Usage(); round == 0 && len(runs) > 16 {
 			t.Errorf("a large write has %d pieces, usage %+v", len(runs), u)
 		}
