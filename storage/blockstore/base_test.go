@@ -116,7 +116,7 @@ func (m *model) inherit(c *Copyset, ch layout.ChunkID, rng *rand.Rand) (err erro
 // TestBasesInSteps: clones, rollbacks and flattens come between writes, the steps of sweeps, gathering and restarts. A replica that
 // sweeps at once has the same digest. The scrub reads each block once, and in the end no space is lost.
 func TestBasesInSteps(t *testing.T) {
-	for seed := range uint64(8) {
+	for seed := range uint64(scaled(8, 1)) {
 		rng, d, m, twin := rand.New(rand.NewPCG(seed, 1)), newDisk(t), newModel(), newModel()
 		s := d.open(t)
 		c, quick := create(t, s, 1), create(t, newDisk(t).open(t), 1)
@@ -126,7 +126,7 @@ func TestBasesInSteps(t *testing.T) {
 				t.Fatalf("seed %d: %v", seed, err)
 			}
 		}
-		for step := range 250 {
+		for step := range scaled(250, 100) {
 			ch, roll := layout.ChunkID{Volume: layout.VolumeID(rng.IntN(modelVolumes)), Index: rng.Uint32N(modelChunks)}, rng.Uint64()
 			must(m.act(c, ch, roll), twin.act(quick, ch, roll), sweepAll(quick, ch.Volume))
 			switch k := rng.IntN(20); {
@@ -367,7 +367,7 @@ func TestClonesAreReadWhileBasesMove(t *testing.T) {
 	d := newDisk(t)
 	d.opts.CacheSize = 1
 	s := d.open(t)
-	const leaves = 24
+	leaves := scaled(24, 12) // more than the cache holds
 	c, data := create(t, s, 1), pattern(1, leaves*leafBytes)
 	for _, b := range rand.New(rand.NewPCG(1, 1)).Perm(len(data) / layout.BlockSize) {
 		mustWrite(t, c, golden, uint32(b*layout.BlockSize), data[b*layout.BlockSize:][:layout.BlockSize])

@@ -117,7 +117,7 @@ func differencesOf(t *testing.T, c *Copyset, versions []uint64) (all []Differenc
 // TestSweepInSteps: writes, new versions, gathering and restarts come between the steps of deletions. The live versions
 // keep their content. A second replica deletes at once and has the same differences. In the end no space is lost.
 func TestSweepInSteps(t *testing.T) {
-	for seed := range uint64(6) {
+	for seed := range uint64(scaled(6, 1)) {
 		rng, d, m := rand.New(rand.NewPCG(seed, 1)), newDisk(t), newModel()
 		s := d.open(t)
 		c, quick := create(t, s, 1), create(t, newDisk(t).open(t), 1)
@@ -127,7 +127,7 @@ func TestSweepInSteps(t *testing.T) {
 				t.Fatalf("seed %d: %v", seed, err)
 			}
 		}
-		for step := range 300 {
+		for step := range scaled(300, 150) {
 			ch := layout.ChunkID{Volume: 1, Index: rng.Uint32N(modelChunks)}
 			first := rng.IntN(modelBlocks)
 			off, n := first*layout.BlockSize, (1+rng.IntN(min(modelBlocks-first, 1+rng.IntN(80))))*layout.BlockSize

@@ -323,7 +323,7 @@ func TestGatherFull(t *testing.T) {
 func TestCrashGather(t *testing.T) {
 	step := 1
 	if raceEnabled {
-		step = 5
+		step = scaled(5, 11)
 	}
 	for at := 1; ; at += step {
 		h := newHarness(t, uint64(1000*4+at)*4) // small writes are deferred

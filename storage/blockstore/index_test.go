@@ -12,9 +12,8 @@ import (
 // growing, and what is gathered leaves it small.
 func TestIndexBounded(t *testing.T) {
 	const (
-		blocks      = 8192
-		checkpoints = 240
-		writes      = 256 // of a checkpoint: most leaves change
+		blocks = 8192
+		writes = 256 // of a checkpoint: most leaves change
 		// A checkpoint writes about 10 bytes per block of the volume, and after 24 of them the index merges: without that it would
 		// come to 2400. Gathered a block takes its checksum and a part of its leaf.
 		scatteredMax, gatheredMax = 256, 8 // bytes per block
@@ -33,7 +32,7 @@ func TestIndexBounded(t *testing.T) {
 	mustCommit(t, s, c.Freeze(nil))
 	rng := rand.New(rand.NewPCG(1, 4))
 	var most int64
-	for range checkpoints {
+	for range scaled(240, 60) { // checkpoints
 		for range writes {
 			ch, off := place(rng.IntN(blocks))
 			mustWrite(t, c, ch, off, p[:layout.BlockSize])
@@ -52,7 +51,7 @@ func TestIndexBounded(t *testing.T) {
 		t.Fatal(err)
 	}
 	n := s.Space().Index
-	for end := time.Now().Add(10 * time.Second); n > gatheredMax*blocks && time.Now().Before(end); n = s.Space().Index {
+	for end := time.Now().Add(time.Minute); n > gatheredMax*blocks && time.Now().Before(end); n = s.Space().Index {
 		time.Sleep(time.Millisecond) // files that are not needed any more are removed in the background
 	}
 	if n > gatheredMax*blocks {

@@ -412,6 +412,9 @@ func (h *harness) randRange() (off, n int) {
 	return off, n
 }
 
+// randData returns n random bytes. Like fillRandom, it is not checked by the race detector.
+//
+//go:norace
 func (h *harness) randData(n int) []byte {
 	p := make([]byte, n)
 	x := h.rng.Uint64()
@@ -860,8 +863,8 @@ type readerFunc func(p []byte) (int, error)
 func (f readerFunc) Read(p []byte) (int, error) { return f(p) }
 
 func TestModel(t *testing.T) {
-	exchanged := 0
-	for seed := range uint64(6) {
+	exchanged, seeds := 0, simScaled(6, 2)
+	for seed := range uint64(seeds) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			h := newHarness(t, seed)
 			for i := range 400 {
@@ -875,7 +878,7 @@ func TestModel(t *testing.T) {
 			exchanged += h.exchanged
 		})
 	}
-	if exchanged < 100 {
+	if exchanged < 100*seeds/6 {
 		t.Errorf("only %d blocks were gathered", exchanged)
 	}
 }
@@ -883,12 +886,12 @@ func TestModel(t *testing.T) {
 func TestCrash(t *testing.T) {
 	seeds := uint64(14)
 	if raceEnabled {
-		seeds = 4
+		seeds = uint64(scaled(4, 2))
 	}
 	for seed := range seeds {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			h := newHarness(t, 1000+seed)
-			for range 6 {
+			for range simScaled(6, 2) {
 				h.arm(1 + h.rng.IntN(300))
 				for i := 0; i < 300 && !h.hasCrashed(); i++ {
 					h.step()

@@ -40,7 +40,7 @@ func moveSome(c *Copyset, ch layout.ChunkID, rng *rand.Rand) (moved int, err err
 // TestMoveKeepsContentAndSpace: moves between clones, rollbacks, sweeps and restarts change no content and no digest, and
 // lose no space.
 func TestMoveKeepsContentAndSpace(t *testing.T) {
-	moved, seeds := 0, 4
+	moved, seeds, steps := 0, 4, simScaled(200, 80)
 	if raceEnabled { // make test-sim has them all
 		seeds = 1
 	}
@@ -54,7 +54,7 @@ func TestMoveKeepsContentAndSpace(t *testing.T) {
 				t.Fatalf("seed %d: %v", seed, err)
 			}
 		}
-		for step := range 200 {
+		for step := range steps {
 			ch, roll := layout.ChunkID{Volume: layout.VolumeID(rng.IntN(modelVolumes)), Index: rng.Uint32N(modelChunks)}, rng.Uint64()
 			must(m.act(c, ch, roll), twin.act(unmoved, ch, roll))
 			n, err := moveSome(c, ch, rng)
@@ -88,7 +88,7 @@ func TestMoveKeepsContentAndSpace(t *testing.T) {
 			t.Errorf("seed %d: %d bytes in use, want %d", seed, got, used)
 		}
 	}
-	if moved < 25*seeds {
+	if moved < seeds*steps/8 {
 		t.Errorf("only %d blocks were moved", moved)
 	}
 }

@@ -33,8 +33,8 @@ func TestConcurrent(t *testing.T) {
 		copysets = 3
 		rangeLen = 5*layout.BlockSize + 1024
 		ranges   = 40
-		writes   = 300
 	)
+	writes := scaled(300, 100)
 	var owners, others sync.WaitGroup
 	var all []*Copyset
 	var gathered, exchanged atomic.Int64

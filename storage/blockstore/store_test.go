@@ -66,11 +66,40 @@ func create(t testing.TB, s *Store, id layout.CopysetID) *Copyset {
 
 func pattern(seed uint64, n int) []byte {
 	b := make([]byte, n)
-	r := rand.New(rand.NewPCG(seed, 1))
-	for i := range b {
-		b[i] = byte(r.Uint32())
-	}
+	fillRandom(b, rand.NewPCG(seed, 1).Uint64()|1)
 	return b
+}
+
+// fillRandom fills b from a xorshift generator, whose state x must not be 0. Tests generate hundreds of MiB, and the
+// race detector would check each byte.
+//
+//go:norace
+func fillRandom(b []byte, x uint64) {
+	for i := range b {
+		if i%8 == 0 {
+			x ^= x << 13
+			x ^= x >> 7
+			x ^= x << 17
+		}
+		b[i] = byte(x >> (i % 8 * 8))
+	}
+}
+
+// scaled returns full, or short with -short.
+func scaled(full, short int) int {
+	if testing.Short() {
+		return short
+	}
+	return full
+}
+
+// simScaled is like scaled for the tests that make test-sim also runs. It returns short only under the race detector,
+// which makes them ten times slower.
+func simScaled(full, short int) int {
+	if raceEnabled {
+		return scaled(full, short)
+	}
+	return full
 }
 
 func blockCRCs(b []byte) []uint32 {

@@ -161,8 +161,8 @@ func TestVersionsAreBounded(t *testing.T) {
 func TestReadVersionWhileOthersGo(t *testing.T) {
 	s := newDisk(t).open(t)
 	c := create(t, s, 1)
-	const others = 2000
-	want := pattern(1, 16<<20)
+	others := uint64(scaled(2000, 300))
+	want := pattern(1, scaled(16<<20, 4<<20))
 	mustWrite(t, c, chunk0, 0, want)
 	if err := errors.Join(c.History().Take(1, 1), c.History().Take(1, 2)); err != nil {
 		t.Fatal(err)

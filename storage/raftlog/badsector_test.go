@@ -142,7 +142,7 @@ func (m model) check(t *testing.T, l *Log, entries map[place]bool, lost map[layo
 func TestBadSectors(t *testing.T) {
 	const sector = 512
 	opened, refusals, gone := 0, 0, 0
-	for seed := range uint64(12) {
+	for seed := range uint64(scaled(12, 4)) {
 		w := write(t, seed, seed%2 == 0)
 		names := segmentNames(t, w.fs)
 		for _, name := range names {

@@ -232,7 +232,7 @@ func TestOpenManyEntries(t *testing.T) {
 		}
 		return vfs.Fault{}
 	})
-	each := fillLog(t, fs, "log", 100_000)
+	each := fillLog(t, fs, "log", scaled(100_000, 25_000))
 	clear(read)
 	l, err := Open(fs, "log", benchOptions())
 	if err != nil {

@@ -26,7 +26,7 @@ type crashRun struct {
 // again and recovers again.
 func TestCrashEverywhere(t *testing.T) {
 	points, torn := 0, 0
-	for seed := range uint64(20) {
+	for seed := range uint64(simScaled(20, 2)) {
 		p, n := crashOnce(t, seed, seed%2 == 1)
 		points, torn = points+p, torn+n
 	}

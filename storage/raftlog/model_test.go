@@ -236,7 +236,7 @@ func randomUpdate(rng *rand.Rand, id layout.CopysetID, g, before *modelGroup) Up
 }
 
 func TestModel(t *testing.T) {
-	for seed := range uint64(60) {
+	for seed := range uint64(simScaled(60, 20)) {
 		rng := rand.New(rand.NewPCG(seed, 1))
 		fs := vfs.NewMem()
 		l := mustOpen(t, fs, testOptions())
@@ -324,4 +324,21 @@ func TestAgainstMemoryStorage(t *testing.T) {
 	if _, err := g.Entries(5, 11, 100); !errors.Is(err, raft.ErrUnavailable) {
 		t.Errorf("Entries beyond the end: %v", err)
 	}
+}
+
+// scaled returns full, or short with -short.
+func scaled(full, short int) int {
+	if testing.Short() {
+		return short
+	}
+	return full
+}
+
+// simScaled is like scaled for the tests that make test-sim also runs. It returns short only under the race detector,
+// which makes them ten times slower.
+func simScaled(full, short int) int {
+	if raceEnabled {
+		return scaled(full, short)
+	}
+	return full
 }

@@ -158,7 +158,7 @@ func heldBy(l *Log) (n int) {
 }
 
 func TestSideModel(t *testing.T) {
-	for seed := range uint64(30) {
+	for seed := range uint64(scaled(30, 10)) {
 		rng := rand.New(rand.NewPCG(seed, 5))
 		fs := vfs.NewMem()
 		l, side := openSide(t, fs)
