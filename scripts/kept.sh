@@ -26,7 +26,7 @@ for _ in $(seq 120); do grep -q '^ready' "$work/out" && break; kill -0 "$dev"; s
 kill -INT "$dev" && wait "$dev"
 dev=
 
-# Logs and settings name this machine. Spare segments of the raft log have no content, and are made anew.
+# Logs and settings name this machine. Spare segments of the raft log have no content, and are made again.
 rm -r "$work/data/conf" "$work/data/log" "$work/data/run"
 find "$work/data" -name '*.spare' -delete
 mv "$work/kept.json" "$work/data/"

@@ -4,7 +4,7 @@
 //
 // Targets, one running at a time:
 //
-//	ashlar     "ashlar dev --separate": three replicas, each synced before a write is answered
+//	ashlar     "ashlar dev --separate": three replicas, each synced before a write is acknowledged
 //	clear      the same without certificates
 //	encrypted  the same with encrypt-data on
 //	tgt-sync   tgtd on a local file, write cache off: fdatasync after each write, one copy
@@ -17,11 +17,11 @@
 // Workloads are named by access (s sequential, r random), direction, block size and queue depth. So rw4k-q32 is 4 KiB
 // random writes with 32 outstanding on one session. Each runs for -ramp and then -seconds. A round runs all workloads
 // of all targets, and the table has the median of the rounds. Every 4 KiB that is written carries its place, and
-// every read checks it. Latency is from handing the command to the initiator to its answer. CPU is user and system
+// every read checks it. Latency is from handing the command to the initiator to its response. CPU is user and system
 // time of the target's processes out of /proc/PID/stat, per completed command.
 //
 // -engine measures the last three with workloads of their own; "make bench-engine" builds their programs. A target
-// that dies has no figures for the remaining workloads, and the run goes on.
+// that dies has no results for the remaining workloads, and the run continues.
 //
 // The generator is this process. It is not the fastest; -load PROGRAM uses another one, which is called for each workload as
 //

@@ -51,7 +51,7 @@ func table(w io.Writer, opt options, all []result) error {
 	return tw.Flush()
 }
 
-// perCPUSecond is the number of commands for each second of the target's processor time.
+// perCPUSecond is the number of commands for each second of the target's CPU time.
 func (r result) perCPUSecond() float64 {
 	if r.CPUMicros == 0 {
 		return 0

@@ -106,7 +106,7 @@ func parseURL(s string) (initiator.Config, error) {
 	return initiator.Config{Portal: u.Host, Target: parts[0], LUN: uint16(lun), Name: initiatorName}, nil
 }
 
-// cpu is the processor time of each role so far.
+// cpu is the CPU time of each role so far.
 func (t target) cpu() (map[string]time.Duration, error) {
 	out := map[string]time.Duration{}
 	for role, pids := range t.pids {

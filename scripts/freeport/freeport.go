@@ -1,9 +1,8 @@
-// Package freeport finds ports for servers that tests start. It is for addresses that must be known before the server
-// listens, or must be the same after a restart.
+// Package freeport finds ports for the servers that tests start, when an address must be known before the server
+// listens or must survive a restart.
 //
-// A port that the kernel chose (":0") does not do for that. Once it is closed, any connection of any process may get
-// it as its local port. The ports of this package lie below Linux' range of local ports
-// (net.ipv4.ip_local_port_range, 32768 and up).
+// A port that the kernel chose (":0") is unsuitable: once it is closed, any outgoing connection may take it. This
+// package uses ports below Linux's ephemeral range (net.ipv4.ip_local_port_range, 32768 and up).
 package freeport
 
 import (

@@ -1,12 +1,12 @@
-// Package kept fills the clusters that lie in the repository as test data, and checks them. Earlier releases wrote them. A release that can not
-// open them can not follow the one before.
+// Package kept writes and verifies the clusters that the repository stores as compatibility fixtures. Earlier releases
+// wrote them, and every later release must open them.
 //
-//	scripts/kept.sh COMMIT FILE [--closed]   builds the release of a commit, runs a small cluster of it, fills it, and packs its directory
-//	Fill                                     has hosts and an administrator use the cluster
-//	Check                                    finds all of that again
+//	scripts/kept.sh COMMIT FILE [--closed]   builds a release, runs and fills a small cluster, and archives its directory
+//	Fill                                     uses the cluster as hosts and an administrator would
+//	Check                                    verifies everything that Fill stored
 //
-// Cluster uses only the features of the first release. Closed adds users, machines, snapshots, a schedule, clones, a rollback, the trash and a
-// metadata backup. The keys, tokens and passwords in the test data protect nothing else.
+// Cluster uses only the features of the first release. Closed adds users, machines, snapshots, a schedule, clones, a
+// rollback, the trash and a metadata backup. The keys, tokens and passwords in the fixtures protect nothing else.
 //
-// Data is of text that repeats, and zeros, so the directory packs well.
+// The data consists of repeated text and zeros, so it compresses well.
 package kept

@@ -1,19 +1,17 @@
-// Command layer runs one layer of the tests within a time budget, and sums the layers up at the end.
+// Command layer runs one layer of the tests within a time budget, or prints a summary of all layers.
 //
 //	layer -name unit -budget 8m -results FILE -- go test -json ARGS…
 //	layer -sum FILE
 //
-// The first form runs a command that prints the events of "go test -json" (one JSON object a line). The command has a
-// process group of its own, which is killed when the budget is spent. layer shows one line per package and the output
-// of failed tests, and appends its counts to FILE (one JSON object a line). It exits 0 when FILE could be written,
-// unless it was interrupted, so that the next layer runs too.
+// The first form runs a command that prints the events of "go test -json", in a process group that is killed when the
+// budget expires. It prints one line per package and the output of failed tests, and appends the counts to FILE as a
+// line of JSON. So that the next layer runs too, it exits 0 unless it was interrupted or could not write FILE.
 //
-// The second form prints a table and, as its last line, "N passed, N failed, N skipped". It exits 1 when anything
-// failed or nothing ran.
+// The second form prints a table and, as its last line, "N passed, N failed, N skipped". It exits 1 if anything failed
+// or nothing ran.
 //
-// Counted are top-level tests. A package without a failed test may fail all the same: it does not build, it panics
-// outside a test, or its time is over. Such a package counts as one failure, and so does a layer that ends without a
-// result.
+// Only top-level tests are counted. A package that does not build, panics outside a test or times out counts as one
+// failure, and so does a layer that ends without a result.
 package main
 
 import (
@@ -88,7 +86,7 @@ func runLayer(ctx context.Context, w io.Writer, name string, budget time.Duratio
 	if err := cmd.Start(); err != nil {
 		return counts{}, err
 	}
-	// A process that outlives SIGTERM could hold the pipe open for ever: kill the rest of the group.
+	// A process that outlives SIGTERM could hold the pipe open forever: kill the rest of the group.
 	kill := context.AfterFunc(ctx, func() {
 		time.Sleep(killGrace)
 		_ = syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL)

@@ -141,7 +141,7 @@ func pbFiles(t *testing.T, dir string) map[string]string {
 	return out
 }
 
-// TestGenerated makes the generated code anew in a temporary folder and compares it with the committed one.
+// TestGenerated makes the generated code again in a temporary folder and compares it with the committed one.
 func TestGenerated(t *testing.T) {
 	top := root(t)
 	if _, err := os.Stat(filepath.Join(top, "api")); errors.Is(err, fs.ErrNotExist) {

@@ -114,7 +114,7 @@ func checkLinks(pages map[string]string, exists func(string) bool) []string {
 	return out
 }
 
-// inTree tells whether the repository has a file or folder.
+// inTree reports whether the repository has a file or folder.
 func inTree(t *testing.T) func(string) bool {
 	top := root(t)
 	return func(name string) bool {

@@ -196,7 +196,7 @@ var apiImporters = []string{
 	"cmd/ashlar/...",
 }
 
-// isStd tells whether an import path is of the standard library: its first element has no dot.
+// isStd reports whether an import path is of the standard library: its first element has no dot.
 func isStd(p string) bool {
 	first, _, _ := strings.Cut(p, "/")
 	return !strings.Contains(first, ".")

@@ -21,7 +21,7 @@ var impure = map[string][]string{
 	"time": {"Now", "Since", "Until", "Sleep", "After", "AfterFunc", "NewTimer", "NewTicker", "Tick"},
 }
 
-// checkPurity finds clock calls, go statements and package-level math/rand in the pure packages.
+// checkPurity finds clock calls and go statements in the pure packages.
 func checkPurity(files []source) []string {
 	var out []string
 	for _, s := range files {

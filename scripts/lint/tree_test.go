@@ -180,12 +180,12 @@ func expect(t *testing.T, got []string, want ...string) {
 	}
 }
 
-// under tells whether dir is base or below it.
+// under reports whether dir is base or below it.
 func under(dir, base string) bool {
 	return dir == base || strings.HasPrefix(dir, base+"/")
 }
 
-// matches tells whether dir meets a pattern: an exact directory, or one that ends in "/..." for a subtree.
+// matches reports whether dir meets a pattern: an exact directory, or one that ends in "/..." for a subtree.
 func matches(dir, pattern string) bool {
 	if base, ok := strings.CutSuffix(pattern, "/..."); ok {
 		return under(dir, base)
@@ -193,7 +193,7 @@ func matches(dir, pattern string) bool {
 	return dir == pattern
 }
 
-// matchesAny tells whether dir meets one of the patterns.
+// matchesAny reports whether dir meets one of the patterns.
 func matchesAny(dir string, patterns []string) bool {
 	for _, p := range patterns {
 		if matches(dir, p) {

@@ -3,7 +3,7 @@
 //	go run ./scripts/bench/clones [flags]          make bench-clones ARGS="-gib 1"
 //
 // It starts "ashlar dev --separate", imports an image without zeroes, and clones its snapshot. Each clone gets random writes.
-// Then it measures 4 KiB at depth 32 by turns with volumes without a base: one clone, and all clones together. Reads are
+// Then it measures 4 KiB at depth 32 alternately with volumes without a base: one clone, and all clones together. Reads are
 // compared with the volume of the image, and writes with empty volumes. Each block has its number, which each read checks.
 package main
 

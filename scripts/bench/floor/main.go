@@ -5,9 +5,9 @@
 //	go run ./scripts/bench/floor [-n WRITES] [-dir DIR]
 //
 //	this process ─ 4 KiB ─► gateway ─► leader ─┬─► follower      each but the gateway writes two pages past the page cache to a
-//	             ◄─ 64 bytes ─       ◄─        └─► follower      file that has its blocks, and syncs, before it answers
+//	             ◄─ 64 bytes ─       ◄─        └─► follower      file that has its blocks, and syncs, before it responds
 //
-// It prints the processor time of each process per write, and the duration of a write. Any higher cost of a target is
+// It prints the CPU time of each process per write, and the duration of a write. Any higher cost of a target is
 // its own.
 package main
 
@@ -105,7 +105,7 @@ func measure(n int, dir string) (err error) {
 	return err
 }
 
-// serve answers the requests of one connection and prints the processor time that it took.
+// serve answers the requests of one connection and prints the CPU time that it took.
 func serve(role []string) error {
 	runtime.LockOSThread()
 	l, err := net.Listen("tcp", role[0])
@@ -158,7 +158,7 @@ func serve(role []string) error {
 	return nil
 }
 
-// used is the processor time of this process.
+// used is the CPU time of this process.
 func used() time.Duration {
 	var u syscall.Rusage
 	_ = syscall.Getrusage(syscall.RUSAGE_SELF, &u) // can not fail

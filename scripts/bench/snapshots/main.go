@@ -1,14 +1,14 @@
-// Command snapshots measures the pause of a cut and the cost of snapshots, on this machine.
+// Command snapshots measures the pause that a snapshot's write barrier causes and the cost of snapshots, on this machine.
 //
 //	go run ./scripts/bench/snapshots [flags]          make bench-snapshots ARGS="-volumes 1,16"
 //
 // It starts "ashlar dev --separate" with two gateways, two metaservers and three chunkservers.
 //
 // The pause: eight writers write 4 KiB at a time to volumes that lie in all copysets (package ring). For each number of
-// volumes there is a row without cuts, one with cuts, and one for a chunkserver and a metaserver that are killed during a
+// volumes there is a row without snapshots, one with snapshots, and one for a chunkserver and a metaserver that are killed during a
 // hold. Snapshots of each row are checked.
 //
-// The cost: random writes of 4 KiB at depth 32 to three volumes with 0, 1 and 24 snapshots, by turns. Then one of them is
+// The cost: random writes of 4 KiB at depth 32 to three volumes with 0, 1 and 24 snapshots, alternately. Then one of them is
 // exported.
 package main
 
