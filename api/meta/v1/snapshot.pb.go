@@ -971,7 +971,8 @@ type DiffSnapshotsRequest struct {
 	VolumeId uint64                 `protobuf:"varint,1,opt,name=volume_id,json=volumeId,proto3" json:"volume_id,omitempty"`
 	// from is 0 to compare with an empty volume.
 	From uint64 `protobuf:"varint,2,opt,name=from,proto3" json:"from,omitempty"`
-	To   uint64 `protobuf:"varint,3,opt,name=to,proto3" json:"to,omitempty"`
+	// to is the cut of the snapshot that is compared with from.
+	To uint64 `protobuf:"varint,3,opt,name=to,proto3" json:"to,omitempty"`
 	// offset is 0, or next from the previous reply.
 	Offset        uint64 `protobuf:"varint,4,opt,name=offset,proto3" json:"offset,omitempty"`
 	unknownFields protoimpl.UnknownFields

@@ -47,37 +47,83 @@ const (
 //
 // Trust manages who may access the cluster. A cluster without a certificate authority is open: any caller may do
 // anything.
+//
+// The errors that are common to the calls of the Admin service apply here too.
 type TrustClient interface {
 	// Init creates the certificate authority, and issues the first certificate to the caller's machine.
+	//
+	// Errors: PERMISSION_DENIED if the proof is wrong, or if the cluster is closed and the caller is on another machine.
+	// INVALID_ARGUMENT if the name, a role or the certificate request is invalid. ALREADY_EXISTS if another machine has
+	// the name. FAILED_PRECONDITION if the metaserver has no usable seal key, or if the clocks differ by more than an
+	// hour.
 	Init(ctx context.Context, in *InitRequest, opts ...grpc.CallOption) (*JoinReply, error)
 	// Join issues a machine its first certificate in exchange for an invitation.
+	//
+	// Errors: PERMISSION_DENIED without TLS, or if the invitation is unknown, used or expired. INVALID_ARGUMENT if the
+	// name or the certificate request is invalid. ALREADY_EXISTS if another machine has the name. FAILED_PRECONDITION if
+	// the metaserver has no usable seal key, or if the clocks differ by more than an hour. RESOURCE_EXHAUSTED if the
+	// cluster has reached its limit of machines.
 	Join(ctx context.Context, in *JoinRequest, opts ...grpc.CallOption) (*JoinReply, error)
 	// Renew issues a new certificate to a machine that presents its current one.
+	//
+	// Errors: PERMISSION_DENIED if the machine is unknown or being removed. INVALID_ARGUMENT if the certificate request
+	// is invalid. FAILED_PRECONDITION if the metaserver has no usable seal key, if the clocks differ by more than an
+	// hour, or if too few machines have confirmed the metaserver's clock.
 	Renew(ctx context.Context, in *RenewRequest, opts ...grpc.CallOption) (*JoinReply, error)
 	// Follow returns the latest TrustState to a daemon. Every daemon with a certificate calls it once a second.
+	//
+	// Errors: FAILED_PRECONDITION if the cluster is open. RESOURCE_EXHAUSTED if the machine has too many daemons or the
+	// daemon's name is too long.
 	Follow(ctx context.Context, in *FollowRequest, opts ...grpc.CallOption) (*FollowReply, error)
 	// ShowTrust returns the access settings, the certificate authorities and the progress of a rotation.
 	ShowTrust(ctx context.Context, in *ShowTrustRequest, opts ...grpc.CallOption) (*TrustReply, error)
 	// SetTrust changes the settings that are present in the request.
+	//
+	// Errors: INVALID_ARGUMENT if access is set to anything but mixed or closed. FAILED_PRECONDITION if the cluster is
+	// open, if closing it would lock out callers and force is not set, or if closing it needs a feature level that cannot
+	// be raised yet.
 	SetTrust(ctx context.Context, in *SetTrustRequest, opts ...grpc.CallOption) (*TrustReply, error)
 	// RotateAuthority starts the rotation to a new certificate authority, which continues in the background.
+	//
+	// Errors: FAILED_PRECONDITION if the cluster is open or the metaserver has no seal key.
 	RotateAuthority(ctx context.Context, in *RotateAuthorityRequest, opts ...grpc.CallOption) (*TrustReply, error)
 	// InviteMachine creates a single-use token with which a machine can join the cluster.
+	//
+	// Errors: INVALID_ARGUMENT if there is no role, a role is unknown, or valid_seconds exceeds 30 days.
+	// FAILED_PRECONDITION if the cluster is open or the metaserver has no usable seal key. RESOURCE_EXHAUSTED if there
+	// are too many unexpired invitations.
 	InviteMachine(ctx context.Context, in *InviteMachineRequest, opts ...grpc.CallOption) (*InviteReply, error)
 	// ListMachines lists the machines that have joined the cluster.
 	ListMachines(ctx context.Context, in *ListMachinesRequest, opts ...grpc.CallOption) (*ListMachinesReply, error)
 	// RemoveMachine stops a machine's daemons. Within 4 s its certificate is revoked and its connections are closed.
+	//
+	// Errors: NOT_FOUND if the machine does not exist. FAILED_PRECONDITION if it runs the active metaserver or the
+	// embedded etcd, or if copysets would lose their quorum and force is not set. RESOURCE_EXHAUSTED if too many machines
+	// were removed under the current certificate authority.
 	RemoveMachine(ctx context.Context, in *RemoveMachineRequest, opts ...grpc.CallOption) (*RemoveMachineReply, error)
 	// CreateUser creates a user and returns the user's token.
+	//
+	// Errors: INVALID_ARGUMENT if the name or the role is invalid. ALREADY_EXISTS if the user exists and replace is not
+	// set. FAILED_PRECONDITION if the cluster is open. RESOURCE_EXHAUSTED if the cluster has reached its limit of users.
 	CreateUser(ctx context.Context, in *CreateUserRequest, opts ...grpc.CallOption) (*InviteReply, error)
 	// ListUsers lists all users.
 	ListUsers(ctx context.Context, in *ListUsersRequest, opts ...grpc.CallOption) (*ListUsersReply, error)
 	// RemoveUser removes a user and revokes the user's tokens.
+	//
+	// Errors: NOT_FOUND if the user does not exist.
 	RemoveUser(ctx context.Context, in *RemoveUserRequest, opts ...grpc.CallOption) (*RemoveUserReply, error)
 	// SetPassword sets a user's console password, and signs out the user's other sessions. Only admins may name another
 	// user.
+	//
+	// Errors: PERMISSION_DENIED if the caller names another user and is not an admin, or if current_secret is required
+	// and is missing or wrong. NOT_FOUND if the user does not exist. INVALID_ARGUMENT if the password is too short or too
+	// long. FAILED_PRECONDITION if the metaserver has no seal key. RESOURCE_EXHAUSTED after repeated wrong passwords, or
+	// while too many passwords are being checked.
 	SetPassword(ctx context.Context, in *SetPasswordRequest, opts ...grpc.CallOption) (*SetPasswordReply, error)
 	// SignIn issues a browser token that is valid for 12 hours. It takes a name and a password, or the user's own token.
+	//
+	// Errors: UNAUTHENTICATED without TLS, if the name, password or token is wrong, or if the user has expired.
+	// RESOURCE_EXHAUSTED after repeated wrong passwords, or while too many passwords are being checked.
 	SignIn(ctx context.Context, in *SignInRequest, opts ...grpc.CallOption) (*SignInReply, error)
 	// SignOut revokes the caller's token, if SignIn issued it.
 	SignOut(ctx context.Context, in *SignOutRequest, opts ...grpc.CallOption) (*SignOutReply, error)
@@ -281,37 +327,83 @@ func (c *trustClient) ListAudit(ctx context.Context, in *ListAuditRequest, opts 
 //
 // Trust manages who may access the cluster. A cluster without a certificate authority is open: any caller may do
 // anything.
+//
+// The errors that are common to the calls of the Admin service apply here too.
 type TrustServer interface {
 	// Init creates the certificate authority, and issues the first certificate to the caller's machine.
+	//
+	// Errors: PERMISSION_DENIED if the proof is wrong, or if the cluster is closed and the caller is on another machine.
+	// INVALID_ARGUMENT if the name, a role or the certificate request is invalid. ALREADY_EXISTS if another machine has
+	// the name. FAILED_PRECONDITION if the metaserver has no usable seal key, or if the clocks differ by more than an
+	// hour.
 	Init(context.Context, *InitRequest) (*JoinReply, error)
 	// Join issues a machine its first certificate in exchange for an invitation.
+	//
+	// Errors: PERMISSION_DENIED without TLS, or if the invitation is unknown, used or expired. INVALID_ARGUMENT if the
+	// name or the certificate request is invalid. ALREADY_EXISTS if another machine has the name. FAILED_PRECONDITION if
+	// the metaserver has no usable seal key, or if the clocks differ by more than an hour. RESOURCE_EXHAUSTED if the
+	// cluster has reached its limit of machines.
 	Join(context.Context, *JoinRequest) (*JoinReply, error)
 	// Renew issues a new certificate to a machine that presents its current one.
+	//
+	// Errors: PERMISSION_DENIED if the machine is unknown or being removed. INVALID_ARGUMENT if the certificate request
+	// is invalid. FAILED_PRECONDITION if the metaserver has no usable seal key, if the clocks differ by more than an
+	// hour, or if too few machines have confirmed the metaserver's clock.
 	Renew(context.Context, *RenewRequest) (*JoinReply, error)
 	// Follow returns the latest TrustState to a daemon. Every daemon with a certificate calls it once a second.
+	//
+	// Errors: FAILED_PRECONDITION if the cluster is open. RESOURCE_EXHAUSTED if the machine has too many daemons or the
+	// daemon's name is too long.
 	Follow(context.Context, *FollowRequest) (*FollowReply, error)
 	// ShowTrust returns the access settings, the certificate authorities and the progress of a rotation.
 	ShowTrust(context.Context, *ShowTrustRequest) (*TrustReply, error)
 	// SetTrust changes the settings that are present in the request.
+	//
+	// Errors: INVALID_ARGUMENT if access is set to anything but mixed or closed. FAILED_PRECONDITION if the cluster is
+	// open, if closing it would lock out callers and force is not set, or if closing it needs a feature level that cannot
+	// be raised yet.
 	SetTrust(context.Context, *SetTrustRequest) (*TrustReply, error)
 	// RotateAuthority starts the rotation to a new certificate authority, which continues in the background.
+	//
+	// Errors: FAILED_PRECONDITION if the cluster is open or the metaserver has no seal key.
 	RotateAuthority(context.Context, *RotateAuthorityRequest) (*TrustReply, error)
 	// InviteMachine creates a single-use token with which a machine can join the cluster.
+	//
+	// Errors: INVALID_ARGUMENT if there is no role, a role is unknown, or valid_seconds exceeds 30 days.
+	// FAILED_PRECONDITION if the cluster is open or the metaserver has no usable seal key. RESOURCE_EXHAUSTED if there
+	// are too many unexpired invitations.
 	InviteMachine(context.Context, *InviteMachineRequest) (*InviteReply, error)
 	// ListMachines lists the machines that have joined the cluster.
 	ListMachines(context.Context, *ListMachinesRequest) (*ListMachinesReply, error)
 	// RemoveMachine stops a machine's daemons. Within 4 s its certificate is revoked and its connections are closed.
+	//
+	// Errors: NOT_FOUND if the machine does not exist. FAILED_PRECONDITION if it runs the active metaserver or the
+	// embedded etcd, or if copysets would lose their quorum and force is not set. RESOURCE_EXHAUSTED if too many machines
+	// were removed under the current certificate authority.
 	RemoveMachine(context.Context, *RemoveMachineRequest) (*RemoveMachineReply, error)
 	// CreateUser creates a user and returns the user's token.
+	//
+	// Errors: INVALID_ARGUMENT if the name or the role is invalid. ALREADY_EXISTS if the user exists and replace is not
+	// set. FAILED_PRECONDITION if the cluster is open. RESOURCE_EXHAUSTED if the cluster has reached its limit of users.
 	CreateUser(context.Context, *CreateUserRequest) (*InviteReply, error)
 	// ListUsers lists all users.
 	ListUsers(context.Context, *ListUsersRequest) (*ListUsersReply, error)
 	// RemoveUser removes a user and revokes the user's tokens.
+	//
+	// Errors: NOT_FOUND if the user does not exist.
 	RemoveUser(context.Context, *RemoveUserRequest) (*RemoveUserReply, error)
 	// SetPassword sets a user's console password, and signs out the user's other sessions. Only admins may name another
 	// user.
+	//
+	// Errors: PERMISSION_DENIED if the caller names another user and is not an admin, or if current_secret is required
+	// and is missing or wrong. NOT_FOUND if the user does not exist. INVALID_ARGUMENT if the password is too short or too
+	// long. FAILED_PRECONDITION if the metaserver has no seal key. RESOURCE_EXHAUSTED after repeated wrong passwords, or
+	// while too many passwords are being checked.
 	SetPassword(context.Context, *SetPasswordRequest) (*SetPasswordReply, error)
 	// SignIn issues a browser token that is valid for 12 hours. It takes a name and a password, or the user's own token.
+	//
+	// Errors: UNAUTHENTICATED without TLS, if the name, password or token is wrong, or if the user has expired.
+	// RESOURCE_EXHAUSTED after repeated wrong passwords, or while too many passwords are being checked.
 	SignIn(context.Context, *SignInRequest) (*SignInReply, error)
 	// SignOut revokes the caller's token, if SignIn issued it.
 	SignOut(context.Context, *SignOutRequest) (*SignOutReply, error)
