@@ -73,9 +73,12 @@ run: build ## build and run a whole cluster on this machine in the foreground (a
 gen: $(TOOLS)/protoc-gen-go $(TOOLS)/protoc-gen-go-grpc ## make the Go code of api/**/*.proto (needs protoc)
 	bash scripts/gen.sh
 
-.PHONY: alarms
-alarms: ## make docs/alarms.md and packaging/ashlar.rules.yml from the table in storage/alarm
-	$(GO) test -count=1 ./storage/alarm -rewrite
+# The tests that check the generated files also write them: see internal/reference.
+REFERENCE_PKGS = $(dir $(shell find . -path ./scripts/e2e/cache -prune -o -name reference_test.go -print))
+.PHONY: reference alarms
+reference: ## generate docs/reference and packaging/ashlar.rules.yml from the code
+	$(GO) test -vet=off -count=1 -tags $(TAGS) -run '^TestReference' $(REFERENCE_PKGS) -reference.write
+alarms: reference
 
 .PHONY: api
 api: ## store the Go API of a release, which later code has to keep (RELEASE=name; FROM=DIR with the source of an earlier one)

@@ -1,5 +1,5 @@
 // Package alarm defines all alarms (alerts) in one table. It supplies the messages of "ashlar cluster status", and
-// "make alarms" generates docs/alarms.md and the Prometheus rules from it.
+// "make reference" generates docs/reference/alarms.md and the Prometheus rules from it.
 package alarm
 
 import (

@@ -1,6 +1,6 @@
 package alarm
 
-// All lists every kind of alarm, in the order of docs/alarms.md.
+// All lists every kind of alarm, in the order of docs/reference/alarms.md.
 //
 // Each Remedy has to make sense next to the Title alone, because the manual and the Prometheus rules omit the Text.
 var All []*Kind
@@ -179,7 +179,7 @@ var (
 	GatewayRefuses = row(Kind{
 		ID: "gateway-refuses", Severity: Critical, Title: "A gateway is at a limit and refuses hosts",
 		Text:   "Gateway {gateway} refuses hosts because it has reached a limit: {limit}.",
-		Remedy: "Add a gateway, or log out hosts that do not need the affected one (docs/limits.md).",
+		Remedy: "Add a gateway, or log out hosts that do not need the affected one (docs/reference/limits.md).",
 	})
 	NameConflict = row(Kind{
 		ID: "initiator-name-conflict", Severity: Critical, Title: "Two hosts use the same initiator name",

@@ -24,7 +24,7 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
-// Alarm is a problem of the cluster. docs/alarms.md lists the ids.
+// Alarm is a problem of the cluster. docs/reference/alarms.md lists the ids.
 type Alarm struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Id    string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
