@@ -80,7 +80,7 @@ func TestFencedBeforeRestore(t *testing.T) {
 	id := fmt.Sprint(later)
 	note := func() bool {
 		notes := strings.Join(must(admin.ClusterStatus(ctx, &metav1.ClusterStatusRequest{}))(t).GetNotes(), "\n")
-		return strings.Contains(notes, "Volumes without a record hold 16.0 KiB in each copy: "+id)
+		return strings.Contains(notes, "Volumes that are not in the metadata hold 16.0 KiB per replica: "+id)
 	}
 	eventually(t, "the volume without a record is named", note)
 	must(admin.DeleteVolume(ctx, &metav1.DeleteVolumeRequest{Deleted: id}))(t)

@@ -164,7 +164,7 @@ func TestConfirmed(t *testing.T) {
 	two.setDeaf(true)
 	begin := time.Now()
 	tg := must(admin.UnmapLUN(ctx, &metav1.UnmapLUNRequest{Iqn: iqn, Lun: 0}))(t)
-	if p := tg.GetPendingGateways(); len(p) != 1 || !strings.HasPrefix(p[0], "two (last heard of ") || len(one.exports().GetTargets()[0].GetLuns()) != 0 {
+	if p := tg.GetPendingGateways(); len(p) != 1 || !strings.HasPrefix(p[0], "two (last seen ") || len(one.exports().GetTargets()[0].GetLuns()) != 0 {
 		t.Errorf("with a gateway that is deaf %q are named", p)
 	}
 	if took := time.Since(begin); took < 2*time.Second || took > 8*time.Second {
@@ -196,7 +196,7 @@ func TestConfirmedAfterFailover(t *testing.T) {
 	if len(one.exports().GetTargets()) != 1 {
 		t.Error("the change was answered before the living gateway had it")
 	}
-	if p := tg.GetPendingGateways(); len(p) > 1 || len(p) == 1 && !strings.HasPrefix(p[0], "two (not heard of") {
+	if p := tg.GetPendingGateways(); len(p) > 1 || len(p) == 1 && !strings.HasPrefix(p[0], "two (not seen") {
 		t.Errorf("%q are named", p)
 	}
 }

@@ -112,9 +112,9 @@ func TestCopyBesideTheOriginal(t *testing.T) {
 			if copied.Run != 0 {
 				copied.Run++
 			}
-			expect(t, "the copy", copied.tell(0), apierr.Precondition, "says that it is the same one")
+			expect(t, "the copy", copied.tell(0), apierr.Precondition, "claims to be the same one")
 			expect(t, "what the original had on its way", original.tell(0), 0, "")
-			expect(t, "the copy", copied.tell(0), apierr.Precondition, "says that it is the same one")
+			expect(t, "the copy", copied.tell(0), apierr.Precondition, "claims to be the same one")
 			for range 2 {
 				l.step(time.Second)
 				expect(t, "the original", original.tell(0), 0, "")
@@ -158,7 +158,7 @@ func TestNewestByWord(t *testing.T) {
 	lost := &tenant{l, at, topology.DirReport{Run: 11, Origin: 100, Generation: 5}}
 	expect(t, "before the disk lost something", lost.tell(150), 0, "")
 	older := &tenant{l, at, topology.DirReport{Run: 12, Origin: 120, Generation: 4}}
-	expect(t, "after", older.register(), apierr.Denied, "make the file NEWEST")
+	expect(t, "after", older.register(), apierr.Denied, "create the file NEWEST")
 	expect(t, "by an administrator's word", older.registerAs(true), 0, "")
 	expect(t, "its heartbeat", older.tell(130), 0, "")
 	l.step(time.Second)

@@ -66,11 +66,11 @@ func TestSetBackRevivesNoCredential(t *testing.T) {
 	d = restarted(t, d, id, func() { setBack(t, name, before) })
 	for _, token := range []*trust.Invitation{removed, replaced, cookie} {
 		_, err := dialAs(t, trust.User(token), d.address).Trust().ListUsers(ctx, &metav1.ListUsersRequest{})
-		wantCode(t, err, codes.Unauthenticated, "not known")
+		wantCode(t, err, codes.Unauthenticated, "unknown token")
 	}
 	machine.Metaservers = []string{d.address}
 	_, err := join(t, machine, must(trust.NewRequest("third"))(t))
-	wantCode(t, err, codes.PermissionDenied, "not known")
+	wantCode(t, err, codes.PermissionDenied, "unknown token")
 	c := dialAs(t, trust.User(anna), d.address)
 	_, err = c.Trust().SignIn(ctx, &metav1.SignInRequest{Name: "anna", Secret: oldPassword})
 	wantCode(t, err, codes.Unauthenticated, "wrong")

@@ -81,7 +81,7 @@ func TestRemoveGateway(t *testing.T) {
 	last := register("h")
 	refused(l.Topology, "i", apierr.NotFound, "there is no gateway")
 	refused(l.Topology, "h", apierr.Precondition, "is up")
-	refused(must(topology.Open(ctx, l.options))(t), "h", apierr.Precondition, "ask again in 6s")
+	refused(must(topology.Open(ctx, l.options))(t), "h", apierr.Precondition, "retry in 6s")
 	if err := l.Gateways.Leave(last.ID); err != nil {
 		t.Fatal(err)
 	}

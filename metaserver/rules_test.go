@@ -152,7 +152,7 @@ func TestRefusals(t *testing.T) {
 		}, codes.NotFound, "chunkserver 99"},
 		{"other cluster", register(ctx, w, &metav1.RegisterChunkserverRequest{
 			Level: known, Uuid: make([]byte, 16), ClusterId: []byte("0123456789abcdef"), Address: "a:1",
-		}), codes.InvalidArgument, "not all zero"},
+		}), codes.InvalidArgument, "nonzero 16-byte uuid"},
 		{"other cluster's disk", register(ctx, w, &metav1.RegisterChunkserverRequest{
 			Level: known, Uuid: []byte("0123456789abcdef"), ClusterId: []byte("0123456789abcdef"), Address: "a:1",
 		}), codes.PermissionDenied, "belongs to cluster 3031"},
@@ -165,7 +165,7 @@ func TestRefusals(t *testing.T) {
 		{"two at once", func() error {
 			_, err := w.client.Node().ChunkserverHeartbeat(ctx, &metav1.ChunkserverHeartbeatRequest{Level: known, Id: 1, Address: "a:1"})
 			return err
-		}, codes.FailedPrecondition, "says that it is the same one"},
+		}, codes.FailedPrecondition, "claims to be the same one"},
 		{"unknown chunkserver", func() error {
 			_, err := w.client.Node().ChunkserverHeartbeat(ctx, &metav1.ChunkserverHeartbeatRequest{Level: known, Id: 77})
 			return err
@@ -214,7 +214,7 @@ func TestRepeatedCall(t *testing.T) {
 	_, err = bare.ListTargets(t.Context(), &metav1.ListTargetsRequest{})
 	wantCode(t, err, codes.FailedPrecondition, "ashlar-protocol")
 	_, err = bare.ListTargets(metadata.AppendToOutgoingContext(t.Context(), metaclient.ProtocolKey, "7"), &metav1.ListTargetsRequest{})
-	wantCode(t, err, codes.FailedPrecondition, `speaks protocol "7"`)
+	wantCode(t, err, codes.FailedPrecondition, `uses protocol "7"`)
 }
 
 // TestAlone: of two administrators who let different hosts into a target for one alone, one wins.

@@ -161,12 +161,12 @@ func TestJoin(t *testing.T) {
 		t.Error("a request whose answer was lost made another machine")
 	}
 	_, err := join(t, v, must(trust.NewRequest("third"))(t))
-	wantCode(t, err, codes.PermissionDenied, "good for one machine")
+	wantCode(t, err, codes.PermissionDenied, "valid for one machine only")
 
 	late := invite(t, c, 1, "gateway")
 	time.Sleep(1100 * time.Millisecond)
 	_, err = join(t, late, must(trust.NewRequest("late"))(t))
-	wantCode(t, err, codes.PermissionDenied, "the token ended on")
+	wantCode(t, err, codes.PermissionDenied, "the token expired on")
 
 	off := must(trust.NewRequest("off"))(t)
 	off.TimeUnixMs -= (2 * time.Hour).Milliseconds()
@@ -174,7 +174,7 @@ func TestJoin(t *testing.T) {
 	wantCode(t, err, codes.FailedPrecondition, time.UnixMilli(off.GetTimeUnixMs()).UTC().Format(time.DateTime))
 
 	_, err = dial(t, d.address).Trust().Join(t.Context(), &metav1.JoinRequest{Machine: r.CertificateRequest, Secret: v.Secret})
-	wantCode(t, err, codes.PermissionDenied, "joins over TLS") // it would be in the clear
+	wantCode(t, err, codes.PermissionDenied, "must join over TLS") // it would be in the clear
 
 	o, odir := trusting(t, "join-other")
 	foreign := invite(t, found(t, o, odir), 0, "gateway")
@@ -254,7 +254,7 @@ func TestOwnChunkserver(t *testing.T) {
 		beat := &metav1.ChunkserverHeartbeatRequest{Id: q.GetId(), Address: q.GetAddress(), Level: known}
 		must(nodes[n].ChunkserverHeartbeat(t.Context(), beat))(t)
 		_, err := nodes[1-n].ChunkserverHeartbeat(t.Context(), beat)
-		wantCode(t, err, codes.NotFound, "on record for another machine")
+		wantCode(t, err, codes.NotFound, "registered to a machine other than")
 	}
 }
 

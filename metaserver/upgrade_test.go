@@ -71,10 +71,10 @@ func TestUpgrade(t *testing.T) {
 	has := func(list []string, text string) bool { return strings.Contains(strings.Join(list, "\n"), text) }
 
 	eventually(t, "the metaserver tells of older daemons", func() bool {
-		return has(status().GetObstacles(), "Chunkserver 1 (127.0.0.1:1) has an older release")
+		return has(status().GetObstacles(), "Chunkserver 1 (127.0.0.1:1) runs an older release")
 	})
 	_, err := admin.FinishUpgrade(ctx, &metav1.FinishUpgradeRequest{})
-	wantCode(t, err, codes.FailedPrecondition, "Gateway g (10.0.0.1:3260) has an older release")
+	wantCode(t, err, codes.FailedPrecondition, "Gateway g (10.0.0.1:3260) runs an older release")
 	wantCode(t, err, codes.FailedPrecondition, "Install the new release for chunkserver 1")
 	if s := status(); s.GetLevel() != 1 || s.GetNewest() != known || len(s.GetDaemons()) != 6 {
 		t.Errorf("%v", s)
@@ -95,15 +95,15 @@ func TestUpgrade(t *testing.T) {
 		t.Errorf("format %s", f)
 	}
 
-	const sentence = "The cluster is at level 4, and that is final. Install the release that the metaservers have, and start it again"
+	const sentence = "The cluster is at level 4, which cannot be lowered. Install the release that the metaservers run, and restart it"
 	_, err = node.RegisterChunkserver(ctx, &metav1.RegisterChunkserverRequest{Uuid: append(make([]byte, 15), 9), Address: "127.0.0.1:9", Version: "0.0.9"})
-	wantCode(t, err, codes.InvalidArgument, "the chunkserver at 127.0.0.1:9 has a release that is too old (version 0.0.9, level 1). "+sentence)
+	wantCode(t, err, codes.InvalidArgument, "the chunkserver at 127.0.0.1:9 runs a release that is too old (version 0.0.9, feature level 1). "+sentence)
 	_, err = node.ChunkserverHeartbeat(ctx, &metav1.ChunkserverHeartbeatRequest{Id: 1})
 	wantCode(t, err, codes.PermissionDenied, sentence) // its process ends
 	_, err = node.RegisterGateway(ctx, &metav1.RegisterGatewayRequest{Name: "old"})
-	wantCode(t, err, codes.InvalidArgument, "gateway old has a release that is too old")
+	wantCode(t, err, codes.InvalidArgument, "gateway old runs a release that is too old")
 	_, err = node.GatewayHeartbeat(ctx, &metav1.GatewayHeartbeatRequest{Id: gateway})
-	wantCode(t, err, codes.NotFound, "gateway g has a release that is too old")
+	wantCode(t, err, codes.NotFound, "gateway g runs a release that is too old")
 }
 
 // TestSnapshotRaises: the first snapshot raises the level, unless a daemon is older or the snapshot is refused anyway.
@@ -123,7 +123,7 @@ func TestSnapshotRaises(t *testing.T) {
 		return err == nil
 	})
 	_, err := admin.CreateSnapshot(ctx, &metav1.CreateSnapshotRequest{Volumes: []string{"v"}, Name: "s"})
-	wantCode(t, err, codes.FailedPrecondition, "Chunkserver 1 (127.0.0.1:1) has an older release")
+	wantCode(t, err, codes.FailedPrecondition, "Chunkserver 1 (127.0.0.1:1) runs an older release")
 	w.level.Store(known)
 	eventually(t, "nothing is in the way", func() bool {
 		return len(must(admin.UpgradeStatus(ctx, &metav1.UpgradeStatusRequest{}))(t).GetObstacles()) == 0
@@ -179,7 +179,7 @@ func TestUpgradeDown(t *testing.T) {
 		return err == nil && len(s.GetObstacles()) == 1 && strings.HasPrefix(s.GetObstacles()[0], "Chunkserver 3 (127.0.0.1:3) is down and has replicas.")
 	})
 	_, err := admin.FinishUpgrade(ctx, &metav1.FinishUpgradeRequest{})
-	wantCode(t, err, codes.FailedPrecondition, "Chunkserver 3 (127.0.0.1:3) is down and has replicas. Its release may be an older one.")
+	wantCode(t, err, codes.FailedPrecondition, "Chunkserver 3 (127.0.0.1:3) is down and has replicas. It may have an older release.")
 }
 
 // TestNewClusterLevel: a cluster that begins now has the newest level.

@@ -382,7 +382,7 @@ func (m *restoreModel) freeAll() {
 	for _, v := range m.list(true) {
 		m.run("volume purge %d", v.GetId())
 	}
-	unrecorded := regexp.MustCompile(`Volumes without a record hold [^:]*: ([\d, ]+\d|\d)`)
+	unrecorded := regexp.MustCompile(`Volumes that are not in the metadata hold [^:]*: ([\d, ]+\d|\d)`)
 	eventually(m.t, "all space is free", func() bool {
 		if ids := unrecorded.FindStringSubmatch(admin(m.t, m.cl, "cluster", "status")); ids != nil {
 			for id := range strings.SplitSeq(ids[1], ", ") {

@@ -103,11 +103,11 @@ func TestFaultCertificates(t *testing.T) {
 		f.await("the status names the clock", func() bool { return strings.Contains(f.on("m1", "cluster status"), "The clock of machine c1") })
 		r.check("the clock of c1 is off by "+shift.String(), 0)
 	}
-	f.logs("c1/chunkserver", "set the wrong one")
+	f.logs("c1/chunkserver", "correct the wrong clock")
 	join := f.command("late", "machine join "+f.on("m1", "machine token --roles gateway"))
 	join.Path = program
 	out, _ := join.CombinedOutput()
-	says(t, string(out), "the clock of the machine shows", "set the wrong one")
+	says(t, string(out), "the machine's clock shows", "correct the wrong clock")
 
 	a := f.authority()
 	f.kill("m1/metaserver", "m2/metaserver")
@@ -175,7 +175,7 @@ func TestFaultTrustInterrupted(t *testing.T) {
 	r := f.serve()
 	f.records()
 	f.on("m1", "machine remove thief")
-	f.refused("thief", join, "was used")
+	f.refused("thief", join, "was already used")
 
 	f.kill("g1/gateway") // the first step waits for it
 	f.refused("m1", "cluster rotate-ca --timeout 3s", "goes on in the background", "g1")

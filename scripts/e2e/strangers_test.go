@@ -102,7 +102,7 @@ func (f *fleet) strangers() []stranger {
 		{name: "gateway", id: gateway, machine: gateway.Machine(), told: "has [gateway]"},
 		{name: "chunkserver", id: chunkserver, machine: chunkserver.Machine(), told: "has [chunkserver]"},
 		{name: "ended token", id: trust.User(ended), told: "ashlar user create ended"},
-		{name: "removed user", id: trust.User(gone), told: "token is not known"},
+		{name: "removed user", id: trust.User(gone), told: "unknown token"},
 		{name: "viewer", id: trust.User(user(f.user("viewer", "viewer"))), rank: trust.Viewer, told: "role viewer"},
 		{name: "operator", id: trust.User(user(f.user("operator", "operator"))), rank: trust.Operator, told: "role operator"},
 	}
@@ -117,18 +117,18 @@ func (f *fleet) wrongTokens() {
 	must(f.t, err)
 	v.Authority[0]++
 	f.refused("x", "machine join --name x "+v.String(), "does not belong to the cluster of this token")
-	f.refused("x", "context add x "+token, "it is for a machine")
+	f.refused("x", "context add x "+token, "it is a machine token")
 	f.on("x", "machine join --name x "+token)
-	f.refused("y", "machine join --name y "+token, "was used", "ashlar machine token")
+	f.refused("y", "machine join --name y "+token, "was already used", "ashlar machine token")
 	<-end
-	f.refused("y", "machine join --name y "+late, "the token ended on", "ashlar machine token")
+	f.refused("y", "machine join --name y "+late, "the token expired on", "ashlar machine token")
 	f.refused("viewer", "volume delete payroll", "operator or admin")
 	f.refused("viewer", "chunkserver scrub 1", "operator or admin")
 	says(f.t, f.on("viewer", "chunkserver show 1"), "Scrub:")
 	f.refused("expired", "volume list", "certificate expired on", "ashlar machine join")
 	f.refused("m1", "user create viewer --role viewer", "lost", "--replace")
 	f.on("m1", "user create viewer --role viewer --replace")
-	f.refused("viewer", "volume list", "has another token", "ashlar user create")
+	f.refused("viewer", "volume list", "has a new token", "ashlar user create")
 	if n := refusals(f.t, f.daemons["m1/metaserver"]) - counted; n < 8 {
 		f.t.Errorf("%d of 8 refusals are counted", n)
 	}

@@ -138,7 +138,7 @@ func (c *Credentials) Run(ctx context.Context) error {
 			return err
 		}
 		if err != nil && !failing && ctx.Err() == nil {
-			c.o.Log.Warn("a change of the cluster's trust is not stored yet", zap.Error(err))
+			c.o.Log.Warn("cannot store a change to the cluster's credentials, retrying", zap.Error(err))
 		}
 		failing = err != nil
 	}
@@ -249,11 +249,11 @@ func (c *Credentials) catchUp(ctx context.Context, kept *State) error {
 				return err
 			}
 		}
-		c.o.Log.Warn("the records are older than the trust on this machine, which is taken over", zap.Bool("new authority", lost))
+		c.o.Log.Warn("the metadata is older than this machine's trust state: adopting the local state", zap.Bool("new authority", lost))
 		c.put(x, s)
 		return nil
 	})
 }
 
 // errOpen refuses a call that needs an authority.
-var errOpen = apierr.New(apierr.Precondition, "the cluster has no certificate authority yet: make it with ashlar cluster init, as root on the machine of a metaserver")
+var errOpen = apierr.New(apierr.Precondition, "the cluster has no certificate authority yet: run ashlar cluster init as root on a metaserver's machine")

@@ -62,7 +62,7 @@ func (r *Followers) Follow(ctx context.Context, from *trust.Caller, p *Report) (
 		return false, errOpen
 	}
 	if len(p.Daemon) > daemonMax || len(p.Authority) > sha256.Size || !r.note(from.ID, p) {
-		return false, apierr.New(apierr.Exhausted, "a machine has at most %d daemons, each with a name of at most %d bytes", daemonsMax, daemonMax)
+		return false, apierr.New(apierr.Exhausted, "a machine can have at most %d daemons, each with a name of at most %d bytes", daemonsMax, daemonMax)
 	}
 	m, ahead := c.Find(from.ID), p.Revision > c.State().Revision && !r.outrun.Load()
 	if m != nil && !ahead {
@@ -71,7 +71,7 @@ func (r *Followers) Follow(ctx context.Context, from *trust.Caller, p *Report) (
 	return false, c.update(ctx, func(x *metastore.Tx) error {
 		if ahead {
 			c.put(x, c.State().next(c.o.Now()))
-			c.o.Log.Warn("a daemon has a later trust than the records: repeat the removals and settings since the backup", zap.String("machine", from.Name))
+			c.o.Log.Warn("a daemon's trust state is newer than the metadata: redo the removals and setting changes made since the backup", zap.String("machine", from.Name))
 			x.Apply(func() { r.outrun.Store(true) })
 		}
 		if c.mu.machines[from.ID] == nil && !c.State().HasRemoved(from.ID) {

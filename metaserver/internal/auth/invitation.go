@@ -30,7 +30,7 @@ func (c *Credentials) InviteMachine(ctx context.Context, roles []trust.Role, lif
 		life = invitationLife
 	}
 	if life < 0 || life > invitationLifeMax {
-		return "", ends, apierr.New(apierr.Invalid, "the token of a machine is good for at most %d days", invitationLifeMax/(24*time.Hour))
+		return "", ends, apierr.New(apierr.Invalid, "a machine token can be valid for at most %d days", invitationLifeMax/(24*time.Hour))
 	}
 	secret, ends = trust.NewSecret(), c.o.Now().Add(life)
 	key := trust.SecretSum(secret)
@@ -39,7 +39,7 @@ func (c *Credentials) InviteMachine(ctx context.Context, roles []trust.Role, lif
 			return err
 		}
 		if open := c.forget(x); open >= invitationsMax {
-			return apierr.New(apierr.Exhausted, "there are %d tokens of machines that have not ended, which is the limit: wait for their end", open)
+			return apierr.New(apierr.Exhausted, "there are %d unexpired machine tokens, which is the limit: wait for some to expire", open)
 		}
 		v := &invitation{Roles: roles, ExpiresUnixMs: ends.UnixMilli()}
 		x.Put(invitationTable, key, v)
@@ -74,12 +74,12 @@ func (c *Credentials) uninvite(x *metastore.Tx) {
 func (c *Credentials) invited(key string, request []byte) (*invitation, error) {
 	switch v := c.mu.invitations[key]; {
 	case v == nil:
-		return nil, apierr.New(apierr.Denied, "the token is not known here: it has ended, or it is for a user or for another cluster. "+
+		return nil, apierr.New(apierr.Denied, "unknown token: it has expired, or it is for a user or for another cluster. "+
 			"Get a new one with ashlar machine token")
 	case v.Machine != "" && (!bytes.Equal(v.Request, request) || c.mu.machines[v.Machine] == nil):
-		return nil, apierr.New(apierr.Denied, "the token was used, and it is good for one machine: get a new one with ashlar machine token")
+		return nil, apierr.New(apierr.Denied, "the token was already used, and is valid for one machine only: get a new one with ashlar machine token")
 	case v.ExpiresUnixMs < c.o.Now().UnixMilli():
-		return nil, apierr.New(apierr.Denied, "the token ended on %s (UTC): get a new one with ashlar machine token", date(v.ExpiresUnixMs))
+		return nil, apierr.New(apierr.Denied, "the token expired on %s (UTC): get a new one with ashlar machine token", date(v.ExpiresUnixMs))
 	default:
 		return v, nil
 	}
@@ -124,7 +124,7 @@ func (c *Credentials) Join(ctx context.Context, r *CertificateRequest, secret st
 		return nil
 	})
 	if out, err = c.given(out, err); err == nil {
-		c.o.Log.Info("a machine has joined", zap.String("machine", r.Name), zap.String("id", out.Machine.ID), zap.Any("roles", out.Machine.Roles))
+		c.o.Log.Info("machine joined", zap.String("machine", r.Name), zap.String("id", out.Machine.ID), zap.Any("roles", out.Machine.Roles))
 	}
 	return out, err
 }

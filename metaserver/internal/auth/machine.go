@@ -42,11 +42,11 @@ type CertificateRequest struct {
 func (c *Credentials) check(r *CertificateRequest) error {
 	now := c.o.Now()
 	if d := now.Sub(r.Time); d.Abs() > clockMax {
-		return apierr.New(apierr.Precondition, "the clock of the machine shows %s, and that of the metaserver %s (UTC): set the wrong one, and try again",
+		return apierr.New(apierr.Precondition, "the machine's clock shows %s, but the metaserver's shows %s (UTC): correct the wrong clock and retry",
 			r.Time.UTC().Format(time.DateTime), now.UTC().Format(time.DateTime))
 	}
 	if c.Followers.clockDisputed() {
-		return apierr.New(apierr.Precondition, "the clock of the active metaserver shows %s (UTC), and most machines disagree: set the clock, and try again",
+		return apierr.New(apierr.Precondition, "the clock of the active metaserver shows %s (UTC), and most machines disagree: correct the clock and retry",
 			now.UTC().Format(time.DateTime))
 	}
 	if err := trust.CheckName(r.Name); err != nil {
@@ -110,12 +110,12 @@ func (c *Credentials) signer(s *State) (*trust.Authority, error) {
 	case len(s.Authorities) == 0:
 		return nil, errOpen
 	case c.o.Sealer == nil:
-		return nil, apierr.New(apierr.Precondition, "this metaserver has no seal-key-file, and can not sign certificates: give it the seal-key-file of the other metaservers")
+		return nil, apierr.New(apierr.Precondition, "this metaserver has no seal-key-file, so it cannot sign certificates: give it the seal-key-file of the other metaservers")
 	}
 	a := s.Authorities[0]
 	key, err := c.o.Sealer.Open(a.Key, seal.AuthorityPlace(a.Certificate))
 	if err != nil {
-		return nil, apierr.New(apierr.Precondition, "the key of the certificate authority can not be opened: %v. If the right key is lost, make a new authority: "+
+		return nil, apierr.New(apierr.Precondition, "cannot unseal the certificate authority's key: %v. If the seal key is lost, create a new authority: "+
 			"ashlar cluster rotate-ca", err)
 	}
 	return trust.OpenAuthority(a.Certificate, []byte(key))
@@ -157,7 +157,7 @@ func (c *Credentials) Init(ctx context.Context, r *CertificateRequest, roles []t
 		return err
 	})
 	if out, err = c.given(out, err); err == nil {
-		c.o.Log.Info("a machine has a certificate by the seal key", zap.String("machine", r.Name), zap.String("id", out.Machine.ID))
+		c.o.Log.Info("issued a certificate to a machine that has the seal key", zap.String("machine", r.Name), zap.String("id", out.Machine.ID))
 	}
 	return out, err
 }
@@ -183,7 +183,7 @@ func (c *Credentials) Recertify(ctx context.Context, r *CertificateRequest, id s
 
 // taken refuses the name of another machine.
 func taken(m *Machine) error {
-	return apierr.New(apierr.Exists, "there is a machine %s at %s: choose another name (--name), or remove that one first (ashlar machine remove %s)",
+	return apierr.New(apierr.Exists, "machine %s already exists at %s: choose another name (--name), or remove that machine first (ashlar machine remove %s)",
 		m.Name, m.From, m.Name)
 }
 
@@ -209,15 +209,15 @@ func (c *Credentials) Renew(ctx context.Context, r *CertificateRequest, m *trust
 		return nil, err
 	}
 	if !c.Followers.ClockConfirmed() {
-		return nil, apierr.New(apierr.Precondition, "too few machines have confirmed the clock of this metaserver yet: see ashlar cluster status if that lasts")
+		return nil, apierr.New(apierr.Precondition, "too few machines have confirmed the clock of this metaserver yet: see ashlar cluster status if this persists")
 	}
 	if c.graceDue(c.State()) != nil {
-		return nil, apierr.New(apierr.Precondition, "the grace period for expired certificates is not stored yet: see ashlar cluster status if that lasts")
+		return nil, apierr.New(apierr.Precondition, "the grace period for expired certificates is not stored yet: see ashlar cluster status if this persists")
 	}
 	err = c.update(ctx, func(x *metastore.Tx) error {
 		rec := c.mu.machines[m.ID]
 		if rec == nil || rec.Leaving {
-			return apierr.New(apierr.Denied, "the machine %s is not on record: give it a new certificate with ashlar machine join", m.Name)
+			return apierr.New(apierr.Denied, "machine %s is not registered: get a new certificate with ashlar machine join", m.Name)
 		}
 		out, err = c.sign(x, c.State(), *rec, r.CSR)
 		return err

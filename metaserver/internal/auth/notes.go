@@ -26,8 +26,8 @@ func (us *Users) Notes() (notes []string) {
 			"hashes, so change them. ashlar user list names the users.", exposed))
 	}
 	if unreadable > 0 {
-		notes = append(notes, fmt.Sprintf("Passwords that the seal key of the active metaserver does not open: %d. Give it the right seal-key-file, "+
-			"or let the users sign in with their tokens and set new passwords.", unreadable))
+		notes = append(notes, fmt.Sprintf("Passwords that the active metaserver cannot unseal: %d. Give it the correct seal-key-file, "+
+			"or have the users sign in with their tokens and set new passwords.", unreadable))
 	}
 	return notes
 }
@@ -42,7 +42,7 @@ func (us *Users) restoreNote(r *Restored) string {
 		text += " It brought back " + list(back) + ": check ashlar user list."
 	}
 	if len(r.Removed) > 0 {
-		text += " It removed " + list(r.Removed) + ", removed or given a new token after the backup."
+		text += " It removed " + list(r.Removed) + " (removed or given a new token after the backup)."
 	}
 	if len(r.PasswordsRemoved) > 0 {
 		text += " It removed the outdated password of " + list(r.PasswordsRemoved) + "."

@@ -72,7 +72,7 @@ func (us *Users) loadPasswords(ctx context.Context) error {
 // setHash gives a copy of a user a sealed password.
 func (us *Users) setHash(u *User, h *PasswordHash, exposed bool) error {
 	if us.c.o.Sealer == nil {
-		return apierr.New(apierr.Precondition, "this metaserver has no seal key, and cannot store a password: give it the seal-key-file of the other metaservers")
+		return apierr.New(apierr.Precondition, "this metaserver has no seal key, so it cannot store a password: give it the seal-key-file of the other metaservers")
 	}
 	text, err := json.Marshal(h)
 	if err != nil {

@@ -73,7 +73,7 @@ func TestPasswordsWithoutKey(t *testing.T) {
 	b.o.Sealer = b.sealer(2)
 	b.restart(&State{}, false)
 	_, _, err := b.Users.SignInByToken(t.Context(), token)
-	if notes := b.Users.Notes(); err != nil || b.signsIn("anna", firstPassword) || len(notes) != 1 || !strings.Contains(notes[0], "does not open: 1") {
+	if notes := b.Users.Notes(); err != nil || b.signsIn("anna", firstPassword) || len(notes) != 1 || !strings.Contains(notes[0], "cannot unseal: 1") {
 		t.Errorf("%v, %q", err, notes)
 	}
 	b.o.Sealer = nil

@@ -113,7 +113,7 @@ func (h *PasswordHash) matches(text string) bool {
 // hash returns the hash of a new password, in Unicode normalization form C.
 func (g *passwordGuard) hash(ctx context.Context, text string) (*PasswordHash, error) {
 	if text = norm.NFC.String(text[:min(len(text), typedMax)]); utf8.RuneCountInString(text) < passwordMin || len(text) > passwordMax {
-		return nil, apierr.New(apierr.Invalid, "a password has %d characters or more, and at most %d bytes", passwordMin, passwordMax)
+		return nil, apierr.New(apierr.Invalid, "a password must have at least %d characters and at most %d bytes", passwordMin, passwordMax)
 	}
 	leave, err := g.enter(ctx)
 	if err != nil {
@@ -142,7 +142,7 @@ func (g *passwordGuard) check(ctx context.Context, name, text string, h *Passwor
 		f.count = 0
 	}
 	if wait := f.wait(now); wait > 0 {
-		return false, apierr.New(apierr.Exhausted, "too many sign-ins with this name have failed: try again in %v, or sign in with a token",
+		return false, apierr.New(apierr.Exhausted, "too many failed sign-ins with this name: try again in %v, or sign in with a token",
 			wait.Truncate(time.Second)+time.Second)
 	}
 	if h == nil {

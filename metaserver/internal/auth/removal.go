@@ -35,7 +35,7 @@ func (rs *Removals) RemoveMachine(ctx context.Context, name string, check func(*
 			return apierr.New(apierr.NotFound, "there is no machine %q: see ashlar machine list", name)
 		}
 		if c.o.HasEtcd(m.ID) {
-			return apierr.New(apierr.Precondition, "ashlar etcd runs on %s, and no metaserver works without it: move the records to another etcd first", m.Name)
+			return apierr.New(apierr.Precondition, "ashlar etcd runs on %s, and no metaserver works without it: move the metadata to another etcd first", m.Name)
 		}
 		if err := check(m); err != nil {
 			return err
@@ -55,7 +55,7 @@ func (rs *Removals) revoke(x *metastore.Tx, id string) error {
 	s := rs.c.State().next(rs.c.o.Now())
 	if len(s.Removed) >= removedMax {
 		return apierr.New(apierr.Exhausted, "%d machines were removed under this certificate authority, which is the limit: "+
-			"make a new one (ashlar cluster rotate-ca)", removedMax)
+			"replace the authority (ashlar cluster rotate-ca)", removedMax)
 	}
 	if !s.HasRemoved(id) {
 		s.Removed = append(s.Removed, Removal{id, s.Revision})
@@ -82,7 +82,7 @@ func (rs *Removals) step(ctx context.Context) error {
 			return err
 		}
 		delete(rs.since, m.ID)
-		c.o.Log.Info("a machine was removed", zap.String("machine", m.Name), zap.String("id", m.ID))
+		c.o.Log.Info("machine removed", zap.String("machine", m.Name), zap.String("id", m.ID))
 	}
 	return nil
 }

@@ -36,8 +36,8 @@ func (c *Credentials) addAuthority(s, old *State) error {
 }
 
 // ErrNoSealKey refuses a call that makes an authority.
-var ErrNoSealKey = apierr.New(apierr.Precondition, "the metaservers have no seal-key-file, and the key of the certificate authority needs it: make the file with "+
-	"\"(umask 077; openssl rand -hex 32 > FILE)\", set seal-key-file to the same content for each metaserver, start them again, and repeat the command")
+var ErrNoSealKey = apierr.New(apierr.Precondition, "the metaservers have no seal-key-file, which is needed to protect the certificate authority's key: create the file with "+
+	"\"(umask 077; openssl rand -hex 32 > FILE)\", set seal-key-file to a copy of it on each metaserver, restart them, and retry")
 
 // Rotation replaces the authority. Each step is a State, so the next metaserver goes on from there.
 //
@@ -103,9 +103,9 @@ func (r *Rotation) Progress() string {
 	if len(s.Authorities) < 2 {
 		return ""
 	}
-	text := "step 1 of 2, the machines learn to trust the new authority"
+	text := "step 1 of 2, distributing the new authority to the machines"
 	if s.newest() == 0 {
-		text = "step 2 of 2, the machines get certificates of the new authority"
+		text = "step 2 of 2, renewing the machines' certificates"
 	}
 	if names := r.awaited(s); len(names) > 0 {
 		text += "; waiting for " + awaited.List("machine", names, func(name string) string { return name })

@@ -92,7 +92,7 @@ func (us *Users) signIn(ctx context.Context, name string, byToken bool, proven f
 		case !proven(u):
 			return errWrong
 		case u.ExpiresUnixMs != 0 && u.ExpiresUnixMs < now.UnixMilli():
-			return trust.Unknown("the account of %s ended on %s: an admin renews it with ashlar user create %s --role %s --replace", name, date(u.ExpiresUnixMs), name, u.Rank)
+			return trust.Unknown("the account of %s expired on %s: an admin can renew it with ashlar user create %s --role %s --replace", name, date(u.ExpiresUnixMs), name, u.Rank)
 		}
 		u.SignIns = append(slices.DeleteFunc(u.SignIns, func(s SignIn) bool { return s.ExpiresUnixMs < now.UnixMilli() }), s)
 		u.SignIns = u.SignIns[max(len(u.SignIns)-signInsMax, 0):]
@@ -102,7 +102,7 @@ func (us *Users) signIn(ctx context.Context, name string, byToken bool, proven f
 }
 
 // errNoSignIn ends a change that would leave the user as it is.
-var errNoSignIn = errors.New("the token is not that of a sign-in")
+var errNoSignIn = errors.New("not a sign-in token")
 
 // SignOut ends the sign-in with a token. For any other token it stores nothing, and so no audit entry.
 func (us *Users) SignOut(ctx context.Context, name, token string) error {

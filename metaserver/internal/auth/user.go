@@ -56,7 +56,7 @@ func (us *Users) Create(ctx context.Context, name string, rank trust.Rank, life 
 		case len(us.c.State().Authorities) == 0:
 			return nil, errOpen
 		case old != nil && !replace:
-			return nil, apierr.New(apierr.Exists, "there is a user %q: if the token is lost or has ended, add --replace, and the old token counts no more", name)
+			return nil, apierr.New(apierr.Exists, "user %q already exists: if the token is lost or has expired, add --replace, which revokes the old token", name)
 		case old == nil && n >= usersMax:
 			return nil, apierr.New(apierr.Exhausted, "there are %d users, which is the limit: remove some (ashlar user remove)", n)
 		}
@@ -137,7 +137,7 @@ func (us *Users) ends(x *metastore.Tx, u *User) {
 
 // Authenticate returns the name and the rank of the user with a token, or the refusal of the token.
 func (us *Users) Authenticate(token string) (string, trust.Rank, error) {
-	const remedy = "root on the machine of a metaserver makes a new one with ashlar user create"
+	const remedy = "root on a metaserver's machine can create a new one with ashlar user create"
 	sum, now := trust.SecretSum(token), us.c.o.Now().UnixMilli()
 	us.mu.RLock()
 	defer us.mu.RUnlock()
@@ -145,14 +145,14 @@ func (us *Users) Authenticate(token string) (string, trust.Rank, error) {
 		switch {
 		case !u.has(sum, now):
 		case u.ExpiresUnixMs != 0 && u.ExpiresUnixMs < now:
-			return "", trust.NoRank, trust.Unknown("the token of %s ended on %s, and the clock of the metaserver shows %s (UTC): %s %s --role %s --replace",
+			return "", trust.NoRank, trust.Unknown("the token of %s expired on %s, and the metaserver's clock shows %s (UTC): %s %s --role %s --replace",
 				u.Name, date(u.ExpiresUnixMs), date(now), remedy, u.Name, u.Rank)
 		default:
 			rank, err := trust.ParseRank(u.Rank)
 			return u.Name, rank, err
 		}
 	}
-	return "", trust.NoRank, trust.Unknown("the token is not known: its user was removed or has another token, or it is for a machine; %s", remedy)
+	return "", trust.NoRank, trust.Unknown("unknown token: its user was removed or has a new token, or it is a machine token; %s", remedy)
 }
 
 // Remove removes a user. The token counts no more.

@@ -49,7 +49,7 @@ func (p *View) clones(out *metav1.ClusterStatusReply) {
 		}
 	}
 	if held > 0 {
-		out.Notes = append(out.Notes, fmt.Sprintf("Clones need %s in each copy of volumes that are deleted. The space comes back when the last of these "+
-			"clones is deleted, or flattened and without older snapshots (ashlar volume flatten).", about(held)))
+		out.Notes = append(out.Notes, fmt.Sprintf("Clones still use %s per replica from deleted volumes. The space is freed once each of these "+
+			"clones is deleted, or is flattened and has no older snapshots (ashlar volume flatten).", about(held)))
 	}
 }

@@ -75,7 +75,7 @@ func (p *problems) copysetProblems() {
 		l := p.lag(c)
 		example := fmt.Sprintf("chunkserver %d is %d entries behind the leader on chunkserver %d", l.Chunkserver, l.Entries, c.LeaderOn)
 		if l.Entries == 0 {
-			example = fmt.Sprintf("chunkserver %d is not in touch with the leader on chunkserver %d", l.Chunkserver, c.LeaderOn)
+			example = fmt.Sprintf("chunkserver %d has lost contact with the leader on chunkserver %d", l.Chunkserver, c.LeaderOn)
 		}
 		p.raise(alarm.Lagging, alarm.With{"copysets": copysetsHave(ids[lagging]), "copyset": c.Record.ID, "example": example, "chunkservers": p.named(behind)})
 	}

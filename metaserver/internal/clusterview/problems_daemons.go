@@ -80,9 +80,9 @@ func retired(c topology.Chunkserver) bool {
 
 func lastHeard(last time.Time) string {
 	if last.IsZero() {
-		return "not heard of since this metaserver became active"
+		return "not seen since this metaserver became active"
 	}
-	return "last heard of " + last.UTC().Format(time.RFC3339)
+	return "last seen " + last.UTC().Format(time.RFC3339)
 }
 
 // gatewayProblems raises the alarms about gateways. unknown: a gateway that was never heard of may not know this metaserver.
@@ -152,12 +152,12 @@ func (p *problems) diskProblems() {
 // moving describes how far the copysets of a failed disk have moved to other disks.
 func (p *View) moving(c topology.Chunkserver) string {
 	if c.Copysets == 0 {
-		return "All its copysets have been moved to others"
+		return "All its replicas have moved to other chunkservers"
 	}
 	for _, op := range p.leaving(c) {
 		if !op.Same() {
-			return fmt.Sprintf("Its copysets are being moved to others, %d remain", c.Copysets)
+			return fmt.Sprintf("Its replicas are being rebuilt on other chunkservers (%d left)", c.Copysets)
 		}
 	}
-	return fmt.Sprintf("%d copysets lack a replica, and no other chunkserver in a free zone of pool %q can take them", c.Copysets, c.Pool)
+	return fmt.Sprintf("%d copysets are missing a replica, and no other chunkserver in a free zone of pool %q can take them", c.Copysets, c.Pool)
 }

@@ -59,9 +59,9 @@ func (p *problems) linkProblems() {
 		}
 	}
 	for _, g := range p.Cluster.Gateways {
-		effect := "I/O through this gateway waits for the copysets there"
+		effect := "I/O to those copysets through this gateway is stalled"
 		if g.CutOff {
-			effect = "Hosts are told to use the other gateways (ALUA), and a host without another path waits"
+			effect = "ALUA directs hosts to the other gateways, and a host without another path has to wait"
 		}
 		if len(missed[g.ID]) > 0 {
 			p.raise(alarm.GatewayCutOff, alarm.With{"gateway": g.Name, "chunkservers": p.named(missed[g.ID]), "effect": effect})

@@ -21,7 +21,7 @@ const (
 // Report reads the report about one copyset from a message.
 func Report(c *metav1.CopysetReport) (topology.CopysetReport, error) {
 	if len(c.GetPeers()) > peersMax || len(c.GetUsage()) > usageMax {
-		return topology.CopysetReport{}, apierr.New(apierr.Exhausted, "copyset %d: a report with %d peers and %d volumes, the limits are %d and %d",
+		return topology.CopysetReport{}, apierr.New(apierr.Exhausted, "copyset %d: the report has %d peers and %d volumes, but the limits are %d and %d",
 			c.GetCopyset(), len(c.GetPeers()), len(c.GetUsage()), peersMax, usageMax)
 	}
 	out := topology.CopysetReport{

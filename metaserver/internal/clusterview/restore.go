@@ -77,7 +77,7 @@ func (p *View) restoreNotes(out *metav1.ClusterStatusReply) {
 	note(recovered, "Snapshots taken after the metadata backup were recovered under new names, for %s (ashlar volume snapshot list VOLUME). "+
 		"To delete them: ashlar volume snapshot delete VOLUME --unrecorded")
 	note(trashed, "The restored metadata has these volumes in the trash: %s. They may have been in use since the backup, so a full disk "+
-		"does not purge them. Bring each back (ashlar volume undelete NAME), or free its space (ashlar volume purge NAME).")
+		"does not purge them. Undelete each one (ashlar volume undelete NAME), or free its space (ashlar volume purge NAME).")
 	if !until.IsZero() {
 		out.Notes = append(out.Notes, fmt.Sprintf("For another %s, schedules delete no snapshot from before the metadata restore. "+
 			"Check that their rules are still the ones that you want.", hours(time.Until(until))))

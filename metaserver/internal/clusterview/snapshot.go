@@ -58,8 +58,8 @@ func (p *View) snapshots(out *metav1.ClusterStatusReply) {
 		}
 	}
 	if len(unrecorded) > 0 {
-		out.Notes = append(out.Notes, fmt.Sprintf("Copysets have snapshots without a record, of %s. They were taken after the records were saved from which "+
-			"they were restored, and can not be read. Give their space back: ashlar volume snapshot delete VOLUME --unrecorded", few(unrecorded)))
+		out.Notes = append(out.Notes, fmt.Sprintf("Copysets hold snapshots of %s that are not in the metadata. They were taken after the "+
+			"metadata backup that was restored, and cannot be read. To free their space: ashlar volume snapshot delete VOLUME --unrecorded", few(unrecorded)))
 	}
 }
 

@@ -84,7 +84,7 @@ func (p *View) Status(cluster topology.ClusterID, cat *catalog.Catalog, m Metase
 	p.clones(out)
 	for _, c := range p.Cluster.Chunkservers {
 		if retired(c) && !p.young {
-			out.Notes = append(out.Notes, fmt.Sprintf("Chunkserver %d (%s) is down, and nothing is left on it: if it does not come back, remove it "+
+			out.Notes = append(out.Notes, fmt.Sprintf("Chunkserver %d (%s) is down and has no replicas left. If it is permanently gone, remove it "+
 				"(ashlar chunkserver remove %d).", c.ID, c.Address, c.ID))
 		}
 	}
@@ -95,8 +95,8 @@ func (p *View) Status(cluster topology.ClusterID, cat *catalog.Catalog, m Metase
 	}
 	out.Notes = append(out.Notes, p.upgradeNotes(m)...)
 	if len(out.Metaservers) < 2 {
-		out.Notes = append(out.Notes, "There is no standby metaserver: if this one ends, volumes can not be created or attached until it is "+
-			"started again; I/O goes on. Start a second metaserver for a quick take-over.")
+		out.Notes = append(out.Notes, "There is no standby metaserver. If this one stops, I/O continues, but volumes cannot be created or "+
+			"attached until it restarts. Start a second metaserver for fast failover.")
 	}
 	return out
 }

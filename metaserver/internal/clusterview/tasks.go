@@ -16,7 +16,7 @@ func Tasks(p *View, scrubs map[layout.ChunkserverID]*metav1.Scrubbing) *metav1.L
 			total := max(c.DrainCopysets, c.Copysets)
 			t := &metav1.Task{Kind: "drain", Subject: subject, Done: uint64(total - c.Copysets), Total: uint64(total), StartedUnixMs: c.DrainUnixMs}
 			if p.stuck(c) {
-				t.Error = "no other chunkserver in a free zone can take its replicas: add one, or end the drain"
+				t.Error = "no other chunkserver in a free zone can take its replicas: add a chunkserver, or cancel the drain"
 			}
 			out = append(out, t)
 		}
@@ -45,7 +45,7 @@ func Tasks(p *View, scrubs map[layout.ChunkserverID]*metav1.Scrubbing) *metav1.L
 		if z := p.Catalog.Sanitizing[v.ID]; z != nil {
 			t := &metav1.Task{Kind: "sanitize", Subject: "volume " + v.Name, Done: uint64(z.Done), Total: uint64(z.Total())}
 			if z.Failed {
-				t.Error = "it has failed, and waits for a host"
+				t.Error = "failed; waiting for a host"
 			}
 			out = append(out, t)
 		}

@@ -37,7 +37,7 @@ func (p *View) trash(out *metav1.ClusterStatusReply, cat *catalog.Catalog) {
 	}
 	out.DeletedVolumes = uint32(len(p.Catalog.Trash))
 	if out.DeletedBytes > 0 {
-		out.Notes = append(out.Notes, fmt.Sprintf("Deleted volumes hold %s in each copy. The space comes back within %s, or when a disk needs it "+
+		out.Notes = append(out.Notes, fmt.Sprintf("Deleted volumes hold %s per replica. The space is freed within %s, or when a disk needs it "+
 			"(ashlar volume list --deleted).", about(out.DeletedBytes), hours(left)))
 	}
 }
@@ -61,8 +61,8 @@ func (p *View) unrecorded(out *metav1.ClusterStatusReply) {
 		if n > listMax {
 			ids = append(ids[:listMax], fmt.Sprintf("and %d more", n-listMax))
 		}
-		out.Notes = append(out.Notes, fmt.Sprintf("Volumes without a record hold %s in each copy: %s. They were made after the records were saved from "+
-			"which they were restored, and can not be read. Give their space back: ashlar volume purge ID", about(bytes), strings.Join(ids, ", ")))
+		out.Notes = append(out.Notes, fmt.Sprintf("Volumes that are not in the metadata hold %s per replica: %s. They were created after the "+
+			"metadata backup that was restored, and cannot be read. To free their space: ashlar volume purge ID", about(bytes), strings.Join(ids, ", ")))
 	}
 }
 

@@ -27,7 +27,7 @@ func Access(a metav1.Access) (auth.Access, error) {
 		return auth.AccessClosed, nil
 	case metav1.Access_ACCESS_OPEN:
 	}
-	return 0, apierr.New(apierr.Invalid, "a cluster with a certificate authority is mixed or closed")
+	return 0, apierr.New(apierr.Invalid, "a cluster with a certificate authority must be mixed or closed")
 }
 
 // Trust returns the message with the state that each daemon of a cluster has to know.
@@ -95,7 +95,7 @@ func AddTrust(out *metav1.ClusterStatusReply, c *auth.Credentials, clearEtcd []s
 		out.Notes = append(out.Notes, "The certificate authority is being replaced: "+p+". See ashlar cluster rotate-ca --help.")
 	}
 	if access == auth.AccessClosed && len(clearEtcd) > 0 {
-		out.Notes = append(out.Notes, fmt.Sprintf("The cluster is closed, but etcd (%s) speaks no TLS. A caller of etcd can change all records: "+
+		out.Notes = append(out.Notes, fmt.Sprintf("The cluster is closed, but etcd (%s) does not use TLS. Any etcd client can change the metadata: "+
 			"see docs/security.md.", strings.Join(clearEtcd, ", ")))
 	}
 }

@@ -21,8 +21,8 @@ func (p *View) lateDaemons(m Metaserver) []late {
 	var out []late
 	older := func(name, address, version string, knows level.Level) {
 		out = append(out, late{
-			fmt.Sprintf("%s (%s) has an older release (version %s, level %d).", name, address, version, knows),
-			fmt.Sprintf("Install the new release for %s (%s), and start it again.", strings.ToLower(name[:1])+name[1:], address),
+			fmt.Sprintf("%s (%s) runs an older release (version %s, feature level %d).", name, address, version, knows),
+			fmt.Sprintf("Install the new release for %s (%s) and restart it.", strings.ToLower(name[:1])+name[1:], address),
 		})
 	}
 	for _, c := range m.Candidates {
@@ -37,7 +37,7 @@ func (p *View) lateDaemons(m Metaserver) []late {
 			older(fmt.Sprintf("Chunkserver %d", c.ID), c.Address, c.Version, c.Level)
 		case c.Copysets > 0:
 			out = append(out, late{
-				fmt.Sprintf("Chunkserver %d (%s) is down and has replicas. Its release may be an older one.", c.ID, c.Address),
+				fmt.Sprintf("Chunkserver %d (%s) is down and has replicas. It may have an older release.", c.ID, c.Address),
 				fmt.Sprintf("Start chunkserver %d (%s) with the new release. If its disk is lost, drain it (ashlar chunkserver drain %d).",
 					c.ID, c.Address, c.ID),
 			})
@@ -60,8 +60,8 @@ func (p *View) Upgrade(m Metaserver) *metav1.UpgradeStatusReply {
 	}
 	if p.young {
 		wait := (p.grace - p.Cluster.Age).Round(time.Second) + time.Second
-		out.Obstacles = []string{"This metaserver has just become active and has not heard of all daemons yet."}
-		out.Next = fmt.Sprintf("Ask again in %v.", wait)
+		out.Obstacles = []string{"This metaserver has just become active and has not heard from all daemons yet."}
+		out.Next = fmt.Sprintf("Retry in %v.", wait)
 		return out
 	}
 	all := p.lateDaemons(m)
@@ -70,7 +70,7 @@ func (p *View) Upgrade(m Metaserver) *metav1.UpgradeStatusReply {
 	}
 	switch {
 	case len(all) == 0:
-		out.Next = "All daemons have the new release. Finish the upgrade (ashlar cluster upgrade finish). After that no daemon can go back to the release before."
+		out.Next = "All daemons run the new release. Finish the upgrade (ashlar cluster upgrade finish). After that, no daemon can be downgraded."
 	case slices.ContainsFunc(p.Cluster.Copysets, func(c topology.Copyset) bool { return p.health(c) != whole }):
 		out.Next = "Wait until all copysets have all their replicas (ashlar cluster status). " + all[0].remedy
 	default:
@@ -109,9 +109,9 @@ func (p *View) upgradeNotes(m Metaserver) []string {
 	}
 	switch {
 	case m.Level < level.Newest:
-		return []string{fmt.Sprintf("The cluster is at level %d, and this metaserver knows level %d: see ashlar cluster upgrade status.", m.Level, level.Newest)}
+		return []string{fmt.Sprintf("The cluster is at feature level %d, and this metaserver supports level %d: see ashlar cluster upgrade status.", m.Level, level.Newest)}
 	case len(versions) > 1:
-		return []string{"The daemons have different versions: see ashlar cluster upgrade status."}
+		return []string{"The daemons run different versions: see ashlar cluster upgrade status."}
 	}
 	return nil
 }

@@ -136,7 +136,7 @@ func (p *View) stalled(v *catalog.VolumeRecord) string {
 
 func (p *View) whyStalled(id layout.CopysetID, c topology.Copyset, known bool) string {
 	if !known {
-		return fmt.Sprintf("copyset %d is not on record", id)
+		return fmt.Sprintf("copyset %d is not in the metadata", id)
 	}
 	if c.Live > c.Voters/2 {
 		return fmt.Sprintf("copyset %d has had no leader for %v", id, c.Leaderless.Round(time.Second))
@@ -151,7 +151,7 @@ func (p *View) dead(c topology.Copyset) string {
 		rep := c.Reports[m.Chunkserver]
 		switch s, ok := p.Servers[m.Chunkserver]; {
 		case !ok:
-			out = append(out, fmt.Sprintf("chunkserver %d is not on record", m.Chunkserver))
+			out = append(out, fmt.Sprintf("chunkserver %d is not in the metadata", m.Chunkserver))
 		case s.Silent:
 		case !s.Up:
 			out = append(out, fmt.Sprintf("chunkserver %d is down", m.Chunkserver))

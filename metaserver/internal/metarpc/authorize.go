@@ -32,7 +32,7 @@ func checkClaim(ctx context.Context, id *trust.Identity, c *auth.Credentials, cl
 	}
 	if token := tokenOf(ctx); token != "" {
 		if c == nil {
-			return "", id.Refuse(&claim.Caller, claim.Subject, trust.Unknown("a metaserver without records can not check a token: run ashlar as root on its machine"))
+			return "", id.Refuse(&claim.Caller, claim.Subject, trust.Unknown("a metaserver without metadata cannot check a token: run ashlar as root on its machine"))
 		}
 		name, rank, err := c.Users.Authenticate(token)
 		if err != nil {

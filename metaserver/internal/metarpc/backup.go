@@ -57,7 +57,7 @@ func (a *adminServer) Backup(_ *metav1.BackupRequest, stream grpc.ServerStreamin
 	w := bufio.NewWriterSize(pieces(func(p []byte) error { return stream.Send(&metav1.BackupReply{Data: p}) }), pieceBytes)
 	h, b, err := termOf(ctx).Backup(ctx, w)
 	if errors.Is(err, metastore.ErrCompacted) {
-		return status.Error(codes.Aborted, "the records have changed too much since the backup began: begin it again")
+		return status.Error(codes.Aborted, "the metadata has changed too much since the backup started: retry the backup")
 	}
 	if err == nil {
 		err = w.Flush()
@@ -114,7 +114,7 @@ func (n *nodeServer) FetchRecords(r *metav1.FetchRecordsRequest, stream grpc.Ser
 	}
 	file, err := os.Open(name)
 	if errors.Is(err, os.ErrNotExist) {
-		return status.Error(codes.Unavailable, "a newer copy has taken the place of this one: ask again")
+		return status.Error(codes.Unavailable, "a newer copy has replaced this one: retry")
 	}
 	if err != nil {
 		return err

@@ -24,7 +24,7 @@ func (a *adminServer) changedVolume(ctx context.Context, id layout.VolumeID, nam
 	p := a.s.view(ctx)
 	i := slices.IndexFunc(p.Catalog.Volumes, func(v *catalog.VolumeRecord) bool { return !v.Deleting && (v.ID == id || id == 0 && v.Name == name) })
 	if i < 0 {
-		return nil, apierr.New(apierr.NotFound, "the change was made, and the volume was deleted or renamed since")
+		return nil, apierr.New(apierr.NotFound, "the change was applied, but the volume has since been deleted or renamed")
 	}
 	return p.Volume(p.Catalog.Volumes[i], termOf(ctx).Catalog.Attachments.Of(p.Catalog.Volumes[i].ID)), nil
 }

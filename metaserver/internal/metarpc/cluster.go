@@ -63,7 +63,7 @@ func (a *adminServer) FinishUpgrade(ctx context.Context, _ *metav1.FinishUpgrade
 	case err != nil || t.Level >= level.Newest:
 		return r, err
 	case len(r.GetObstacles()) > 0:
-		return nil, apierr.New(apierr.Precondition, "the upgrade can not be finished yet. %s\n%s", strings.Join(r.GetObstacles(), " "), r.GetNext())
+		return nil, apierr.New(apierr.Precondition, "the upgrade cannot be finished yet. %s\n%s", strings.Join(r.GetObstacles(), " "), r.GetNext())
 	}
 	return nil, a.s.raiseLevel(ctx)
 }
@@ -74,7 +74,7 @@ func (s *Server) raiseLevel(ctx context.Context) error {
 	if err := t.RaiseLevel(ctx, level.Newest); err != nil && !alreadyApplied(ctx, err) {
 		return err
 	}
-	s.o.Log.Info("the cluster has a new level", zap.Uint32("level", uint32(level.Newest)))
+	s.o.Log.Info("feature level raised", zap.Uint32("level", uint32(level.Newest)))
 	t.End()
 	return metastore.ErrFenced
 }
@@ -90,7 +90,7 @@ func (s *Server) requireLevel(ctx context.Context, l level.Level, feature string
 		return err
 	}
 	if r := s.view(ctx).Upgrade(clusterview.Metaserver{Level: t.Level, Candidates: s.o.Candidates()}); len(r.GetObstacles()) > 0 {
-		return apierr.New(apierr.Precondition, "%s need the new release in all daemons. %s\n%s", feature, strings.Join(r.GetObstacles(), " "), r.GetNext())
+		return apierr.New(apierr.Precondition, "%s require the new release on all daemons. %s\n%s", feature, strings.Join(r.GetObstacles(), " "), r.GetNext())
 	}
 	return s.raiseLevel(metastore.WithRequest(ctx, "")) // the call has yet to make its own change
 }

@@ -73,9 +73,9 @@ func (e *Exports) awaitGateways(ctx context.Context, who func() []topology.Servi
 func unconfirmed(list []topology.Serving) []string {
 	var out []string
 	for _, g := range list {
-		heard := "not heard of since this metaserver became active"
+		heard := "not seen since this metaserver became active"
 		if g.Heard {
-			heard = fmt.Sprintf("last heard of %v ago", g.Silent.Round(100*time.Millisecond))
+			heard = fmt.Sprintf("last seen %v ago", g.Silent.Round(100*time.Millisecond))
 		}
 		out = append(out, fmt.Sprintf("%s (%s)", g.Name, heard))
 	}

@@ -198,7 +198,7 @@ func (e *Exports) target(p *clusterview.View, cat *catalog.Catalog, t *catalog.T
 		o, err := cat.Targets.OpenGrant(t.IQN, g)
 		if at := t.IQN + " " + g.Name; err != nil {
 			if !e.sealed[at] {
-				e.log.Error("an initiator is not exported because its secret can not be opened",
+				e.log.Error("an initiator is not exported because its secret cannot be unsealed",
 					zap.String("target", t.IQN), zap.String("initiator", g.Name), zap.Error(err))
 			}
 			e.sealed[at] = true

@@ -64,10 +64,10 @@ func (t *activeTerm) initCluster(ctx context.Context, r *metav1.InitRequest) (*a
 		return nil, auth.ErrNoSealKey
 	case !hmac.Equal(r.GetProof(), trust.RequestProof(key, r)):
 		return nil, apierr.New(apierr.Denied, "the caller does not have the key in the seal-key-file of the active metaserver: "+
-			"run ashlar cluster init as root on the machine of a metaserver, with its configuration")
+			"run ashlar cluster init as root on a metaserver's machine, with its configuration")
 	case isRemote(ctx) && t.Credentials.State().Access == auth.AccessClosed: // a removed metaserver has the key too
-		return nil, apierr.New(apierr.Denied, "the cluster is closed: run ashlar machine token on the machine of the active metaserver, "+
-			"and ashlar machine join here")
+		return nil, apierr.New(apierr.Denied, "the cluster is closed: run ashlar machine token on the active metaserver's machine, "+
+			"then ashlar machine join here")
 	}
 	roles, err := rolesOf(append(r.GetRoles(), string(trust.Metaserver)))
 	if err != nil {
@@ -83,7 +83,7 @@ func (t *activeTerm) initCluster(ctx context.Context, r *metav1.InitRequest) (*a
 // Join implements metav1.TrustServer.
 func (ts *trustServer) Join(ctx context.Context, r *metav1.JoinRequest) (*metav1.JoinReply, error) {
 	if !trust.CallerOf(ctx).Secure {
-		return ts.joinReply(ctx, nil, apierr.New(apierr.Denied, "a machine joins over TLS: use ashlar machine join"))
+		return ts.joinReply(ctx, nil, apierr.New(apierr.Denied, "a machine must join over TLS: use ashlar machine join"))
 	}
 	t := termOf(ctx)
 	m, err := t.Credentials.Join(ctx, certificateRequest(ctx, r.GetMachine()), r.GetSecret())
@@ -151,12 +151,12 @@ func (ts *trustServer) RemoveMachine(ctx context.Context, r *metav1.RemoveMachin
 	t := termOf(ctx)
 	err := t.Credentials.Removals.RemoveMachine(ctx, r.GetName(), func(m *auth.Machine) error {
 		if m.ID == ts.s.o.Identity.Machine().ID {
-			return apierr.New(apierr.Precondition, "the active metaserver runs on %s: stop that metaserver, so that one on another machine takes over, "+
-				"and repeat the command there", m.Name)
+			return apierr.New(apierr.Precondition, "the active metaserver runs on %s: stop it so that a metaserver on another machine takes over, "+
+				"then run the command there", m.Name)
 		}
 		if n := t.copysetsNeeding(m.ID); n > 0 && !r.GetForce() {
-			return apierr.New(apierr.Precondition, "%d copysets have no quorum without the chunkservers of %s, so I/O would wait: "+
-				"drain these first (ashlar chunkserver drain), or add --force", n, m.Name)
+			return apierr.New(apierr.Precondition, "%d copysets would have no quorum without the chunkservers of %s, and I/O would stall: "+
+				"drain those chunkservers first (ashlar chunkserver drain), or add --force", n, m.Name)
 		}
 		return nil
 	})

@@ -30,7 +30,7 @@ type nodeServer struct {
 func clusterID(b []byte) (topology.ClusterID, error) {
 	var id topology.ClusterID
 	if len(b) != 0 && len(b) != len(id) {
-		return id, apierr.New(apierr.Invalid, "a cluster id has %d bytes, not %d", len(id), len(b))
+		return id, apierr.New(apierr.Invalid, "a cluster id must have %d bytes, not %d", len(id), len(b))
 	}
 	copy(id[:], b)
 	return id, nil
@@ -51,7 +51,7 @@ func (n *nodeServer) RegisterChunkserver(ctx context.Context, r *metav1.Register
 		},
 	}
 	if len(r.GetUuid()) != len(reg.UUID) {
-		return nil, apierr.New(apierr.Invalid, "a chunkserver's uuid has %d bytes, not %d", len(reg.UUID), len(r.GetUuid()))
+		return nil, apierr.New(apierr.Invalid, "a chunkserver's uuid must have %d bytes, not %d", len(reg.UUID), len(r.GetUuid()))
 	}
 	copy(reg.UUID[:], r.GetUuid())
 	t := termOf(ctx)
@@ -250,12 +250,12 @@ func (n *nodeServer) ownChunkserver(ctx context.Context, id uint64) error {
 		return nil
 	}
 	return n.s.o.Identity.Refuse(&caller, "ChunkserverHeartbeat",
-		apierr.New(apierr.NotFound, "chunkserver %d is on record for another machine than %q: register first", id, caller.Name))
+		apierr.New(apierr.NotFound, "chunkserver %d is registered to a machine other than %q: register first", id, caller.Name))
 }
 
 // bind records the machine of a chunkserver. After a failure the next heartbeat does.
 func (n *nodeServer) bind(ctx context.Context, id layout.ChunkserverID) {
 	if err := termOf(ctx).Credentials.Bind(ctx, uint64(id), trust.CallerOf(ctx).ID); err != nil {
-		n.s.o.Log.Debug("the machine of a chunkserver is not on record yet", zap.Error(err))
+		n.s.o.Log.Debug("cannot store the machine of a chunkserver yet", zap.Error(err))
 	}
 }

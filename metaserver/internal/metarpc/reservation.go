@@ -123,10 +123,10 @@ func (n *nodeServer) ResetAwaited(ctx context.Context, m *metav1.ResetAwaitedReq
 // reserveRequest reads a reservation request from its message, without the target ports.
 func reserveRequest(m *metav1.ReserveRequest) (*reservation.Request, error) {
 	if len(m.GetRequest()) != requestLen {
-		return nil, apierr.New(apierr.Invalid, "the name of a reservation request has %d bytes, not %d", requestLen, len(m.GetRequest()))
+		return nil, apierr.New(apierr.Invalid, "the name of a reservation request must have %d bytes, not %d", requestLen, len(m.GetRequest()))
 	}
 	if m.GetAction() > 0xFF || m.GetScope() > 0xFF || m.GetType() > 0xFF || m.GetSettings() > 0xFF {
-		return nil, apierr.New(apierr.Invalid, "action, scope, type or settings of a reservation request are more than a byte")
+		return nil, apierr.New(apierr.Invalid, "the action, scope, type and settings of a reservation request must each fit in a byte")
 	}
 	r := &reservation.Request{
 		Action: reservation.Action(m.GetAction()), Scope: byte(m.GetScope()), Type: reservation.Type(m.GetType()),
@@ -162,10 +162,10 @@ func sanitize(m *metav1.Sanitize, a reservation.Action) (*reservation.Sanitize, 
 	case a != reservation.SanitizeBegin && a != reservation.SanitizeReport && a != reservation.SanitizeClaim:
 		return nil, nil
 	case m == nil:
-		return nil, apierr.New(apierr.Invalid, "the request about a SANITIZE does not say which")
+		return nil, apierr.New(apierr.Invalid, "the request does not specify a SANITIZE operation")
 	case a == reservation.SanitizeBegin && (m.GetSize() == 0 || m.GetSize() > math.MaxInt64/maxPasses || m.GetPasses() > maxPasses ||
 		len(m.GetPattern()) > patternMax || m.GetPasses() > 0 && len(m.GetPattern()) == 0):
-		return nil, apierr.New(apierr.Invalid, "a SANITIZE of %d bytes with %d passes of %d bytes can not be", m.GetSize(), m.GetPasses(),
+		return nil, apierr.New(apierr.Invalid, "invalid SANITIZE: %d bytes, %d passes, a pattern of %d bytes", m.GetSize(), m.GetPasses(),
 			len(m.GetPattern()))
 	}
 	return &reservation.Sanitize{
@@ -193,7 +193,7 @@ func nexus(m *metav1.Nexus) (reservation.Nexus, error) {
 		return x, apierr.New(apierr.Invalid, "%d is not a relative target port identifier", m.GetPort())
 	}
 	if !x.AnyISID && copy(x.ISID[:], m.GetIsid()) != len(m.GetIsid()) || !x.AnyISID && len(m.GetIsid()) != len(x.ISID) {
-		return x, apierr.New(apierr.Invalid, "an ISID has %d bytes, not %d", len(x.ISID), len(m.GetIsid()))
+		return x, apierr.New(apierr.Invalid, "an ISID must have %d bytes, not %d", len(x.ISID), len(m.GetIsid()))
 	}
 	return x, nil
 }

@@ -328,7 +328,7 @@ func checkProtocol(ctx context.Context) error {
 	case len(v) == 0:
 		return status.Errorf(codes.FailedPrecondition, "the call does not carry the metadata %q: send %q", protocolKey, protocol)
 	case v[0] != protocol:
-		return status.Errorf(codes.FailedPrecondition, "the caller speaks protocol %.20q, this metaserver %q: run versions that fit", v[0], protocol)
+		return status.Errorf(codes.FailedPrecondition, "the caller uses protocol %.20q, but this metaserver uses %q: run compatible versions", v[0], protocol)
 	}
 	return nil
 }
@@ -344,12 +344,12 @@ func (s *Server) notActiveFor(why string) error {
 	if c := s.o.Candidates(); len(c) > 0 && c[0].Address != s.o.Address {
 		active = c[0].Address
 	}
-	text := "this metaserver is not active, and none is known to be"
+	text := "this metaserver is not active, and knows of no active one"
 	if why != "" {
-		text = "this metaserver can not be active: " + why
+		text = "this metaserver cannot be active: " + why
 	}
 	if active != "" {
-		text = "this metaserver is not active, ask " + active
+		text = "this metaserver is not active: use " + active
 	}
 	st, err := status.New(codes.FailedPrecondition, text).WithDetails(&metav1.NotActive{Active: active, Why: why})
 	if err != nil {
@@ -367,13 +367,13 @@ func (s *Server) toStatus(t *activeTerm, method string, err error) error {
 	case errors.As(err, &r) && t.Valid(): // else the records behind the refusal may be old
 		return status.Error(kindCode(r.Kind), r.Text)
 	case errors.As(err, &lost):
-		s.o.Log.Warn("the term ends", zap.Error(err))
+		s.o.Log.Warn("stepping down", zap.Error(err))
 		t.End()
 		return s.notActive()
 	case r != nil, errors.Is(err, metastore.ErrFenced):
 		return s.notActive()
 	case errors.Is(err, metastore.ErrAlreadyApplied):
-		return status.Error(codes.Aborted, "the change was made, and its result has been removed since")
+		return status.Error(codes.Aborted, "the change was applied, but its result has since been removed")
 	case errors.Is(err, rpctypes.ErrNoSpace): // gateways and chunkservers ask again, as when etcd is away
 		code := codes.Unavailable
 		if isAdminMethod(method) {
@@ -383,7 +383,7 @@ func (s *Server) toStatus(t *activeTerm, method string, err error) error {
 	case errors.As(err, &refused) && isAdminMethod(method):
 		return status.Error(codes.ResourceExhausted, refused.Text)
 	case errors.Is(err, metastore.ErrUnknown):
-		return status.Error(codes.Unavailable, "etcd did not answer in time; whether the change was made is not known yet")
+		return status.Error(codes.Unavailable, "etcd did not respond in time; the change may or may not have been applied")
 	case t.ctx.Err() != nil:
 		return s.notActive()
 	case errors.Is(err, context.Canceled) || errors.Is(err, context.DeadlineExceeded):
@@ -392,7 +392,7 @@ func (s *Server) toStatus(t *activeTerm, method string, err error) error {
 	if st, ok := status.FromError(err); ok {
 		return st.Err()
 	}
-	s.o.Log.Error("a call failed", zap.String("method", method), zap.Error(err))
+	s.o.Log.Error("call failed", zap.String("method", method), zap.Error(err))
 	return status.Error(codes.Internal, err.Error())
 }
 

@@ -34,7 +34,7 @@ type sessionReport struct {
 // report takes the report of a gateway, and keeps the list.
 func (t *sessionTable) report(gateway uint64, name string, list []*metav1.Session) error {
 	if len(list) > sessionsMax {
-		return apierr.New(apierr.Invalid, "%d sessions, the limit is %d", len(list), sessionsMax)
+		return apierr.New(apierr.Invalid, "the report has %d sessions, but the limit is %d", len(list), sessionsMax)
 	}
 	for _, s := range list {
 		s.Gateway = name

@@ -57,8 +57,8 @@ func (t *sessionTable) checkUnused(ctx context.Context, gateways []topology.Gate
 	if len(hosts) > namedMax {
 		hosts = append(hosts[:namedMax], "more")
 	}
-	return apierr.New(apierr.Precondition, "hosts are logged in to volume %q: %s. Their caches would damage the old content. Log them out, or unmount "+
-		"the volume on each of them and give --attached", volume, strings.Join(hosts, ", "))
+	return apierr.New(apierr.Precondition, "hosts are logged in to volume %q: %s. Their caches would corrupt the restored data. Log them out, or unmount "+
+		"the volume on each of them and pass --attached", volume, strings.Join(hosts, ", "))
 }
 
 // await waits for a report that arrives after began, and reports whether one did. It does not wait for a gateway that is down.
@@ -74,7 +74,7 @@ func (t *sessionTable) await(ctx context.Context, g *topology.Gateway, began tim
 
 // unreported returns the refusal for a gateway without a fresh report.
 func unreported(g *topology.Gateway, volume string) error {
-	name, attached := names.Shell(g.Name), "Or unmount the volume on every host and give --attached"
+	name, attached := names.Shell(g.Name), "Or unmount the volume on every host and pass --attached"
 	if g.Up {
 		return apierr.New(apierr.Precondition, "gateway %s does not report its sessions, so hosts may be using volume %q through it. "+
 			"Retry, and restart the gateway if this persists. %s", name, volume, attached)

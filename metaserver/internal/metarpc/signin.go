@@ -20,7 +20,7 @@ func (t *activeTerm) callingUser(ctx context.Context) (name string, rank trust.R
 }
 
 // errPlaintext refuses a password that others may have read.
-var errPlaintext = trust.Unknown("a password is taken over TLS only: use a context, or the certificate of a metaserver's machine")
+var errPlaintext = trust.Unknown("passwords are accepted only over TLS: use a context, or the certificate of a metaserver's machine")
 
 // SetPassword implements metav1.TrustServer.
 func (ts *trustServer) SetPassword(ctx context.Context, r *metav1.SetPasswordRequest) (*metav1.SetPasswordReply, error) {
@@ -32,7 +32,7 @@ func (ts *trustServer) SetPassword(ctx context.Context, r *metav1.SetPasswordReq
 	case !caller.Secure:
 		return nil, errPlaintext
 	case name != r.GetName() && rank != trust.Admin && !caller.Has(trust.Metaserver):
-		return nil, ts.s.o.Identity.Refuse(&caller, "SetPassword", apierr.New(apierr.Denied, "only an admin sets the password of another user"))
+		return nil, ts.s.o.Identity.Refuse(&caller, "SetPassword", apierr.New(apierr.Denied, "only an admin can set another user's password"))
 	}
 	if name != "" {
 		switch err := t.Credentials.Users.Reauthenticate(ctx, name, tokenOf(ctx), r.GetCurrentSecret()); {

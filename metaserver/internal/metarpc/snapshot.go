@@ -61,9 +61,9 @@ func countSpace(ctx context.Context, counter *snapshots.SpaceCounter, v snapshot
 	case good:
 		return &c, ""
 	case c.Err != nil:
-		return nil, "the count goes on: ask again later"
+		return nil, "still counting: retry later"
 	default:
-		return &c, "the count goes on: ask again later"
+		return &c, "still counting: retry later"
 	}
 }
 
@@ -116,7 +116,7 @@ func (a *adminServer) DeleteSnapshot(ctx context.Context, r *metav1.DeleteSnapsh
 
 func (a *adminServer) deleteUnrecorded(ctx context.Context, r *metav1.DeleteSnapshotRequest) (*metav1.DeleteSnapshotReply, error) {
 	if len(r.GetVolumes()) != 1 || r.GetVolumes()[0] == "" || r.GetName() != "" {
-		return nil, apierr.New(apierr.Invalid, "versions without a record have no name, and are deleted for one volume at a time")
+		return nil, apierr.New(apierr.Invalid, "unrecorded snapshots have no name, and are deleted for one volume at a time")
 	}
 	t := termOf(ctx)
 	all, err := t.Catalog.Snapshots.List(r.GetVolumes()[0])

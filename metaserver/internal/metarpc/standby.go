@@ -26,7 +26,7 @@ func (s *Server) standbyError(ctx context.Context, method string, request any) e
 	case err != nil:
 		return err
 	case !sure && s.o.Blocker() != "":
-		return s.notActiveFor("ashlar cluster status tells the reason to root on its machine")
+		return s.notActiveFor("run ashlar cluster status as root on its machine to see why")
 	}
 	return s.notActive()
 }

@@ -94,7 +94,7 @@ func (ts *trustServer) mayClose(ctx context.Context, t *activeTerm, force bool) 
 			break
 		}
 		if time.Now().After(until) {
-			return apierr.New(apierr.Precondition, "a closed cluster would lock out these callers, which have shown no certificate or token:\n  %s\n"+
+			return apierr.New(apierr.Precondition, "a closed cluster would lock out these callers, which have presented no certificate or token:\n  %s\n"+
 				"Join their machines (ashlar machine token), and give administrators tokens (ashlar user create). Or add --force", strings.Join(all, "\n  "))
 		}
 		select {

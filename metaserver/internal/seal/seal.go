@@ -25,10 +25,10 @@ func Check(secret string, long bool) error {
 	switch n := len(secret); {
 	case n == 0:
 	case long && n > longSize:
-		return apierr.New(apierr.Invalid, "a long CHAP secret has at most %d bytes, this one has %d", longSize, n)
+		return apierr.New(apierr.Invalid, "a long CHAP secret must have at most %d bytes, but this one has %d", longSize, n)
 	case n < minSize || n > maxSize && !long:
-		return apierr.New(apierr.Invalid, "a CHAP secret has %d to %d bytes (fewer are too weak without IPsec, and Windows takes no more; "+
-			"--long-secrets permits up to %d), this one has %d", minSize, maxSize, longSize, n)
+		return apierr.New(apierr.Invalid, "a CHAP secret must have %d to %d bytes (fewer are too weak without IPsec, and Windows accepts no more; "+
+			"--long-secrets permits up to %d), but this one has %d", minSize, maxSize, longSize, n)
 	}
 	return nil
 }

@@ -201,17 +201,17 @@ type Registration struct {
 func (r *Registration) check(cluster ClusterID) error {
 	switch {
 	case r.UUID == [16]byte{}:
-		return apierr.New(apierr.Invalid, "a chunkserver registers with a uuid of 16 bytes that are not all zero")
+		return apierr.New(apierr.Invalid, "a chunkserver must register with a nonzero 16-byte uuid")
 	case r.Address == "":
-		return apierr.New(apierr.Invalid, "a chunkserver registers with the address at which others reach it")
+		return apierr.New(apierr.Invalid, "a chunkserver must register with the address at which others reach it")
 	case r.Cluster != ClusterID{} && r.Cluster != cluster:
-		return apierr.New(apierr.Denied, "the disk belongs to cluster %s, this is cluster %s: connect the chunkserver to its own metaservers. "+
+		return apierr.New(apierr.Denied, "the disk belongs to cluster %s, but this is cluster %s: connect the chunkserver to its own metaservers. "+
 			"If they have lost their metadata, keep the disk as it is and restore the metadata (ashlar cluster restore). "+
 			"To add a chunkserver to this cluster, use another directory", r.Cluster, cluster)
 	}
 	for _, f := range []string{r.Address, r.AdminAddress, r.Pool, r.Zone, r.Server, r.Version} {
 		if len(f) > nameMax {
-			return apierr.New(apierr.Invalid, "%.40q… has more than %d bytes: shorten it in the configuration of the chunkserver", f, nameMax)
+			return apierr.New(apierr.Invalid, "%.40q… is longer than %d bytes: shorten it in the chunkserver's configuration", f, nameMax)
 		}
 		// A chunkserver that has data is let in with the names that an earlier release has accepted.
 		if err := names.Printable("the chunkserver's setting", f); err != nil && r.ID == 0 {
@@ -276,10 +276,10 @@ func (r *Registration) identify(x *metastore.Tx, ss *Chunkservers) (layout.Chunk
 	ss.mu.RUnlock()
 	switch {
 	case removed:
-		return 0, apierr.New(apierr.Denied, "chunkserver %d was removed from the cluster, and others have taken its replicas over, so it must not serve: "+
-			"start it with an empty directory, and it gets a new id", r.ID)
+		return 0, apierr.New(apierr.Denied, "chunkserver %d was removed from the cluster, and its replicas were replaced, so it must not serve: "+
+			"start it with an empty directory to get a new id", r.ID)
 	case known && r.ID != 0 && r.ID != id:
-		return 0, apierr.New(apierr.Denied, "the disk says that it is chunkserver %d, but its uuid is that of chunkserver %d: "+
+		return 0, apierr.New(apierr.Denied, "the disk identifies itself as chunkserver %d, but its uuid belongs to chunkserver %d: "+
 			"one disk was copied over another", r.ID, id)
 	case !known && byID != nil:
 		return 0, apierr.New(apierr.Denied, "chunkserver %d is another disk. A metadata restore may have given its id twice, so keep this "+
@@ -288,7 +288,7 @@ func (r *Registration) identify(x *metastore.Tx, ss *Chunkservers) (layout.Chunk
 		return 0, apierr.New(apierr.Exhausted, "the cluster has %d chunkservers, which is the limit: remove those that are gone (ashlar chunkserver remove)", n)
 	case !known && r.ID != 0:
 		// Etcd may have been restored from a backup without it. Its data is worth more than the record.
-		ss.t.o.Log.Warn("a chunkserver with an id of this cluster that is not on record is taken back", zap.Uint64("chunkserver", uint64(r.ID)))
+		ss.t.o.Log.Warn("readmitting a chunkserver of this cluster that is not in the metadata", zap.Uint64("chunkserver", uint64(r.ID)))
 		id = r.ID
 		ids := ss.t.ids.In(x)
 		ids.Chunkserver = max(ids.Chunkserver, id+1)
@@ -321,8 +321,8 @@ func (ss *Chunkservers) register(x *metastore.Tx, r *Registration) (layout.Chunk
 		return 0, err
 	}
 	if r.Remote && names.Loopback(r.Address) && (old == nil || old.rec.Address != r.Address) {
-		return 0, apierr.New(apierr.Invalid, "advertise: needed because %s leads nowhere from other machines, and the metaserver is on one: say at "+
-			"which HOST:PORT others reach this chunkserver, and listen there", r.Address)
+		return 0, apierr.New(apierr.Invalid, "advertise: required because the metaserver is on another machine and cannot reach %s: set it to "+
+			"the HOST:PORT at which others reach this chunkserver, and listen there", r.Address)
 	}
 	if old == nil || *old.rec != *rec {
 		x.Put(chunkserverTable, key(uint64(id)), rec)
@@ -393,10 +393,10 @@ type HeartbeatReply struct {
 func (ss *Chunkservers) Heartbeat(ctx context.Context, b *Heartbeat) (HeartbeatReply, error) {
 	if b.Cluster != (ClusterID{}) && b.Cluster != ss.t.cluster {
 		ss.t.foreign.Store(&b.Cluster)
-		return HeartbeatReply{}, apierr.New(apierr.Precondition, "chunkserver %d belongs to cluster %s, this is cluster %s: connect the chunkserver to its own metaservers", b.ID, b.Cluster, ss.t.cluster)
+		return HeartbeatReply{}, apierr.New(apierr.Precondition, "chunkserver %d belongs to cluster %s, but this is cluster %s: connect the chunkserver to its own metaservers", b.ID, b.Cluster, ss.t.cluster)
 	}
 	if len(b.Copysets) > reportsMax {
-		return HeartbeatReply{}, apierr.New(apierr.Exhausted, "a heartbeat with %d copysets, the limit is %d", len(b.Copysets), reportsMax)
+		return HeartbeatReply{}, apierr.New(apierr.Exhausted, "the heartbeat has %d copysets, but the limit is %d", len(b.Copysets), reportsMax)
 	}
 	if err := ss.t.outdated(apierr.Denied, fmt.Sprintf("chunkserver %d", b.ID), b.Version, b.Level); err != nil {
 		return HeartbeatReply{}, err
@@ -464,7 +464,7 @@ func (ss *Chunkservers) moved(ctx context.Context, b *Heartbeat) error {
 	case err != nil || same:
 		return err
 	case len(b.Address) > nameMax || len(b.AdminAddress) > nameMax:
-		return apierr.New(apierr.Invalid, "the address of a chunkserver has at most %d bytes: shorten it in the configuration", nameMax)
+		return apierr.New(apierr.Invalid, "a chunkserver's address must have at most %d bytes: shorten it in the configuration", nameMax)
 	}
 	err = ss.t.w.Update(ctx, func(x *metastore.Tx) error {
 		ss.mu.RLock()

@@ -76,10 +76,10 @@ func (k *DirState) older(tr *DirReport) error {
 	default:
 		return nil
 	}
-	return apierr.New(apierr.Denied, "the directory of chunkserver %d is an older copy: its %s is behind that of which the cluster has heard. What the "+
-		"chunkserver has voted and stored since is missing in it, so it must not serve. Put the newest directory back, or start it with an "+
-		"empty one at the same address: what chunkserver %d had is then made anew. Only if others do not have that either, because their disks lost what "+
-		"they had stored: make the file NEWEST in the directory, and it is taken as it is", k.ID, what, k.ID)
+	return apierr.New(apierr.Denied, "the directory of chunkserver %d is an older copy: its %s is behind the last one reported to the cluster. "+
+		"It lacks the votes and data stored since then, so it must not serve. Put the newest directory back, or start with an "+
+		"empty one at the same address to rebuild the replicas of chunkserver %d. Only if the other chunkservers' disks have lost "+
+		"that data too, create the file NEWEST in the directory to have it accepted as it is", k.ID, what, k.ID)
 }
 
 // rival is a second process that claims to be the chunkserver, while the first one may run elsewhere.
@@ -164,10 +164,10 @@ func (d *DataDir) CheckClaim(c DirClaim) error {
 	if r.run == c.Run && r.address == c.Address && r.from == c.From {
 		if r.last = c.Now; r.heard >= 2 {
 			d.copied = d.Generation
-			return apierr.New(apierr.Denied, "chunkserver %d runs at %s, so the directory of the one at %s is a copy, and must not serve. Stop it. "+
-				"To have one more chunkserver there, start it with an empty directory", d.ID, c.Recorded, c.Address)
+			return apierr.New(apierr.Denied, "chunkserver %d runs at %s, so the directory of the one at %s is a copy and must not serve. Stop it. "+
+				"To add a chunkserver there, start it with an empty directory", d.ID, c.Recorded, c.Address)
 		}
 	}
-	return apierr.New(apierr.Precondition, "chunkserver %d was up at %s a moment ago, and %s says that it is the same one: if the first was moved, this one is taken "+
-		"%v after the other has stopped; if its directory was copied, stop one of them", d.ID, c.Recorded, c.Address, c.DownAfter)
+	return apierr.New(apierr.Precondition, "chunkserver %d was up at %s a moment ago, and %s claims to be the same one. If it was moved, the new process is accepted "+
+		"%v after the old one has stopped. If its directory was copied, stop one of them", d.ID, c.Recorded, c.Address, c.DownAfter)
 }

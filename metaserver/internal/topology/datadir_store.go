@@ -46,7 +46,7 @@ func (ss *Chunkservers) awaitClaim(ctx context.Context, r *Registration) error {
 		var err error
 		if s != nil && (r.ID == 0 || r.ID == s.rec.ID) { // else register refuses it, with the reason
 			if r.Newest {
-				ss.t.o.Log.Warn("an administrator says that this directory is the newest one", zap.Uint64("chunkserver", uint64(s.rec.ID)))
+				ss.t.o.Log.Warn("an administrator has marked this directory as the newest", zap.Uint64("chunkserver", uint64(s.rec.ID)))
 				s.dir.newest()
 			}
 			err = ss.claim(s, &r.DirReport, r.Address)

@@ -103,16 +103,16 @@ func (g *gateway) taken(r *GatewayRegistration) error {
 	if !g.up || g.said.From == r.From && slices.Equal(g.rec.Portals, r.Portals) {
 		return nil
 	}
-	return apierr.New(apierr.Exists, "a gateway named %s is up at %s: give this one a name of its own", r.Name, strings.Join(g.rec.Portals, ", "))
+	return apierr.New(apierr.Exists, "a gateway named %s is up at %s: give this one a different name", r.Name, strings.Join(g.rec.Portals, ", "))
 }
 
 // check refuses a registration that cannot be stored.
 func (r *GatewayRegistration) check() error {
 	switch {
 	case r.Name == "" || len(r.Name) > nameMax:
-		return apierr.New(apierr.Invalid, "a gateway registers with a name of 1 to %d bytes", nameMax)
+		return apierr.New(apierr.Invalid, "a gateway must register with a name of 1 to %d bytes", nameMax)
 	case len(r.Portals) > portalsMax:
-		return apierr.New(apierr.Invalid, "gateway %s has %d portals, the limit is %d: listen on fewer addresses", r.Name, len(r.Portals), portalsMax)
+		return apierr.New(apierr.Invalid, "gateway %s has %d portals, but the limit is %d: listen on fewer addresses", r.Name, len(r.Portals), portalsMax)
 	}
 	for _, p := range r.Portals {
 		if err := names.Portal(p); err != nil {
@@ -238,7 +238,7 @@ func (gs *Gateways) Leave(id uint64) error {
 	g.beat, g.wall, g.up, g.left = now, now, false, now
 	name := g.rec.Name
 	gs.mu.Unlock()
-	gs.t.o.Log.Info("gateway leaves", zap.String("gateway", name))
+	gs.t.o.Log.Info("gateway stopping", zap.String("gateway", name))
 	gs.t.o.Changed()
 	return nil
 }

@@ -13,6 +13,6 @@ func (t *Topology) outdated(kind apierr.Kind, name, version string, known level.
 	if version == "" {
 		version = "unknown"
 	}
-	return apierr.New(kind, "%s has a release that is too old (version %s, level %d). The cluster is at level %d, and that is final. "+
-		"Install the release that the metaservers have, and start it again", name, version, known, t.o.Level)
+	return apierr.New(kind, "%s runs a release that is too old (version %s, feature level %d). The cluster is at level %d, which cannot be lowered. "+
+		"Install the release that the metaservers run, and restart it", name, version, known, t.o.Level)
 }

@@ -104,7 +104,7 @@ func (p *planner) look() {
 		case after && !before:
 			p.t.o.Log.Warn("slow disk", zap.Uint64("chunkserver", uint64(id)), zap.String("why", s.slow.Why))
 		case before && !after:
-			p.t.o.Log.Info("the disk is well again", zap.Uint64("chunkserver", uint64(id)))
+			p.t.o.Log.Info("disk no longer slow", zap.Uint64("chunkserver", uint64(id)))
 		}
 	}
 	c.Servers = p.t.Chunkservers.states()
@@ -135,7 +135,7 @@ func (p *planner) arrange(ctx context.Context) error {
 			}
 		}
 		if len(sets) > 0 {
-			p.t.o.Log.Info("copysets made", zap.String("pool", pool), zap.Int("copysets", len(sets)))
+			p.t.o.Log.Info("copysets created", zap.String("pool", pool), zap.Int("copysets", len(sets)))
 			p.t.o.Changed()
 		}
 	}

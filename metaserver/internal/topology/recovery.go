@@ -131,7 +131,7 @@ func (cs *Copysets) takeBack(ctx context.Context) error {
 					ids.Peer = max(ids.Peer, p.ID+1)
 				}
 				cs.t.Copysets.put(x, next)
-				cs.t.o.Log.Warn("the leader of a copyset reports a membership that is not on record, which is taken over",
+				cs.t.o.Log.Warn("adopting a membership that a copyset's leader reports and the metadata lacks",
 					zap.Uint64("copyset", uint64(id)), zap.Bool("known", rec != nil), zap.Uint64("conf_version", next.ConfVersion))
 			}
 			return nil

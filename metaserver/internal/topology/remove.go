@@ -68,15 +68,15 @@ func (ss *Chunkservers) removable(s *server) error {
 	}
 	switch {
 	case peers > 0 && s.rec.Draining:
-		return apierr.New(apierr.Precondition, "%d copysets have a peer on chunkserver %d still: wait until it is drained (ashlar chunkserver drain %d --wait)",
+		return apierr.New(apierr.Precondition, "%d copysets still have a peer on chunkserver %d: wait until it is drained (ashlar chunkserver drain %d --wait)",
 			peers, id, id)
 	case peers > 0:
 		return apierr.New(apierr.Precondition, "%d copysets have a peer on chunkserver %d: drain it first: ashlar chunkserver drain %d", peers, id, id)
 	case moving != 0:
-		return apierr.New(apierr.Precondition, "copyset %d is replacing a peer from or to chunkserver %d: wait until that is done (ashlar copyset show %d)",
+		return apierr.New(apierr.Precondition, "copyset %d is moving a replica from or to chunkserver %d: wait for it to finish (ashlar copyset show %d)",
 			moving, id, moving)
 	case missing != 0:
-		return apierr.New(apierr.Precondition, "copyset %d may still need the replica on chunkserver %d, until all its replicas work and have stored that it left: "+
+		return apierr.New(apierr.Precondition, "copyset %d may still need the replica on chunkserver %d, until all its replicas are healthy and have persisted the membership change: "+
 			"start the chunkservers that are down, or wait half a minute (ashlar copyset show %d)", missing, id, missing)
 	}
 	return nil

@@ -31,10 +31,10 @@ func (cs *Copysets) ReplacePeer(ctx context.Context, id layout.CopysetID, peer l
 			case last.OldPeer == peer && (to == last.NewChunkserver || to == 0 && (!hangs || last != op)):
 				return nil
 			case !hangs || st.Record.Lacks():
-				return apierr.New(apierr.Precondition, "copyset %d is replacing peer %d already: wait until that is done (ashlar copyset show %d)",
+				return apierr.New(apierr.Precondition, "copyset %d is already replacing peer %d: wait for it to finish (ashlar copyset show %d)",
 					id, last.OldPeer, id)
 			}
-			why = "another replacement was asked for"
+			why = "another replacement was requested"
 		}
 		to, err := placement.Replaceable(cl, st.Without(), peer, to)
 		if err != nil {

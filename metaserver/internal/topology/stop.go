@@ -6,7 +6,7 @@ import "go.uber.org/zap"
 // a crash, so a rebuild does not begin sooner. The caller holds the lock.
 func (ss *Chunkservers) stop(s *server, run uint64) {
 	s.stopped = run
-	ss.t.o.Log.Info("chunkserver stops", zap.Uint64("chunkserver", uint64(s.rec.ID)))
+	ss.t.o.Log.Info("chunkserver stopping", zap.Uint64("chunkserver", uint64(s.rec.ID)))
 	ss.down(s)
 }
 

@@ -36,7 +36,7 @@ func (t *Topology) Run(ctx context.Context) error {
 			return err
 		case !failing:
 			failing = true
-			t.o.Log.Error("changes from reports can not be stored, trying again", zap.Error(err))
+			t.o.Log.Error("cannot store changes from heartbeats, retrying", zap.Error(err))
 		}
 	}
 }

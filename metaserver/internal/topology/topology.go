@@ -86,9 +86,9 @@ type ForeignError struct {
 
 func (e *ForeignError) Error() string {
 	if e.Found == (ClusterID{}) {
-		return fmt.Sprintf("etcd has no records of cluster %v", e.Want)
+		return fmt.Sprintf("etcd has no metadata for cluster %v", e.Want)
 	}
-	return fmt.Sprintf("etcd has the records of cluster %v and not those of cluster %v", e.Found, e.Want)
+	return fmt.Sprintf("etcd has the metadata of cluster %v, not of cluster %v", e.Found, e.Want)
 }
 
 // Topology is the state of one term of the active metaserver. Each part has its own state, and reaches the other parts
@@ -186,7 +186,7 @@ func (t *Topology) young(now time.Time) bool { return now.Sub(t.began) <= t.o.Do
 
 // tooYoung refuses a removal while the term is too young to tell which chunkservers are down.
 func (t *Topology) tooYoung(now time.Time) error {
-	return apierr.New(apierr.Precondition, "this metaserver has just become active and can not tell yet which chunkservers are down: ask again in %v",
+	return apierr.New(apierr.Precondition, "this metaserver has just become active and cannot tell yet which nodes are down: retry in %v",
 		(t.o.DownAfter-now.Sub(t.began)).Truncate(time.Second)+time.Second)
 }
 

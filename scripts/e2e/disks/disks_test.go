@@ -71,7 +71,7 @@ func TestFaultDiskFails(t *testing.T) {
 			}
 		} else {
 			eventually(t, c.name+": three replicas of everything on others", func() bool { return s.whole(failed...) })
-			s.awaitProblem("All its copysets have been moved")
+			s.awaitProblem("All its replicas have moved")
 		}
 		took := time.Since(began)
 		pause, later := s.between(f.refused, f.led), s.between(f.led, time.Now())

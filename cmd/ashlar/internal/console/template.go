@@ -62,8 +62,8 @@ func capital(s string) string {
 
 // flagsToForms puts the means of the pages for the flags that refusals of the metaserver name.
 var flagsToForms = strings.NewReplacer(
-	"give --attached", "choose “Hosts may stay logged in”",
-	"add --replace, and the old token counts no more", "remove the user and create it again",
+	"pass --attached", "choose “Hosts may stay logged in”",
+	"add --replace, which revokes the old token", "remove the user and create it again",
 	"--long-secrets permits", "ashlar target allow --long-secrets permits",
 )
 
