@@ -13,25 +13,26 @@ import (
 )
 
 const (
-	// anonymousTTL is for how long a stranger counts, and anonymousStep the time between two records of one.
+	// anonymousTTL is how long an anonymous caller is remembered. anonymousStep is the minimum time between two updates
+	// of its record.
 	anonymousTTL, anonymousStep = 24 * time.Hour, time.Hour
-	// anonymousMax bounds the strangers on record. The oldest one makes room.
+	// anonymousMax bounds the stored anonymous callers. At the limit the oldest is evicted.
 	anonymousMax = 100
 )
 
-// AnonymousCallers are the addresses from which administrators call a mixed cluster without a certificate or token. A closed
-// cluster would lock their scripts out.
+// AnonymousCallers tracks the addresses from which administrators call a mixed cluster without a certificate or token.
+// Closing the cluster would lock their scripts out.
 type AnonymousCallers struct {
 	c *Credentials
-	// last has the time of the last call on record, in milliseconds since 1970. The Writer's lock guards it.
+	// last has the stored time of each address's last call, in Unix milliseconds. The Writer's lock guards it.
 	last map[string]int64
 
 	mu sync.Mutex
-	// news has the calls that are not on record yet; 0: the address has shown a certificate or token since.
+	// news has the calls that are not stored yet. 0 means that the address has since presented a certificate or token.
 	news map[string]int64
 }
 
-// Observe notes the call of an administrator. It does not wait for etcd.
+// Observe records an administrator's call. It does not wait for etcd.
 func (ss *AnonymousCallers) Observe(address string, stranger bool) {
 	ss.mu.Lock()
 	defer ss.mu.Unlock()
@@ -49,7 +50,7 @@ func (ss *AnonymousCallers) unrecorded() map[string]int64 {
 	return maps.Clone(ss.news)
 }
 
-// step puts the news on record.
+// step stores the calls that are not stored yet.
 func (ss *AnonymousCallers) step(ctx context.Context) error {
 	for address, at := range ss.unrecorded() {
 		if err := ss.c.update(ctx, func(x *metastore.Tx) error { ss.record(x, address, at); return nil }); err != nil {
@@ -82,7 +83,7 @@ func (ss *AnonymousCallers) record(x *metastore.Tx, address string, at int64) {
 	}
 }
 
-// List names the strangers of the last day, in order.
+// List describes the anonymous callers of the last day, sorted.
 func (ss *AnonymousCallers) List() (out []string) {
 	news := ss.unrecorded()
 	ss.c.mu.RLock()

@@ -33,21 +33,22 @@ const (
 type Options struct {
 	Store *metastore.Store
 	Log   *zap.Logger
-	// Sealer seals the keys of authorities and the hashes of passwords; nil: neither can be made.
+	// Sealer seals authority keys and password hashes. If it is nil, neither can be created.
 	Sealer *seal.Sealer
 	// Cluster is the cluster's id.
 	Cluster [16]byte
 	// Changed is called after each change of the State. It must not block for long.
 	Changed func(*State)
-	// HasEtcd tells whether the embedded etcd runs on a machine. No metaserver works without its certificate.
+	// HasEtcd reports whether the embedded etcd runs on a machine. No metaserver can work without that machine's
+	// certificate.
 	HasEtcd func(machine string) bool
-	// CertificateEnd returns the expiry of this machine's certificate, the zero time without one. It may be nil.
+	// CertificateEnd returns when this machine's certificate expires, or the zero time if it has none. It may be nil.
 	CertificateEnd func() time.Time
-	// Now is the clock; nil: time.Now.
+	// Now is the clock. It defaults to time.Now.
 	Now func() time.Time
 }
 
-// Credentials are the records during one term of the active metaserver. They are safe for use by several goroutines.
+// Credentials holds the cluster's credentials during one term of the active metaserver. It is safe for concurrent use.
 type Credentials struct {
 	Users            *Users
 	Followers        *Followers
@@ -66,7 +67,7 @@ type Credentials struct {
 	}
 }
 
-// Open loads the records.
+// Open loads the credentials from the store.
 func Open(ctx context.Context, o Options) (*Credentials, error) {
 	if o.Now == nil {
 		o.Now = time.Now
@@ -120,10 +121,11 @@ func Open(ctx context.Context, o Options) (*Credentials, error) {
 	return c, err
 }
 
-// stepEvery is the time between two steps of rotations and removals.
+// stepEvery is the interval at which rotations and removals advance.
 const stepEvery = 500 * time.Millisecond
 
-// Run takes rotations and removals to their end, and puts strangers and grace periods on record, until ctx ends or the term does.
+// Run drives rotations and removals to completion, and stores anonymous callers and grace periods, until ctx is done or
+// the term ends.
 func (c *Credentials) Run(ctx context.Context) error {
 	tick := time.NewTicker(stepEvery)
 	defer tick.Stop()
@@ -144,7 +146,7 @@ func (c *Credentials) Run(ctx context.Context) error {
 	}
 }
 
-// SealKey returns the key for secrets in etcd, for another metaserver; nil without one.
+// SealKey returns the key that seals secrets in etcd, to pass to another metaserver. It returns nil if there is none.
 func (c *Credentials) SealKey() []byte {
 	if c.o.Sealer == nil {
 		return nil
@@ -152,14 +154,14 @@ func (c *Credentials) SealKey() []byte {
 	return c.o.Sealer.Key()
 }
 
-// State returns the present state.
+// State returns the current state.
 func (c *Credentials) State() *State {
 	c.mu.RLock()
 	defer c.mu.RUnlock()
 	return c.mu.state
 }
 
-// Machines returns all machines by name. Do not change them.
+// Machines returns all machines, sorted by name. The caller must not modify them.
 func (c *Credentials) Machines() []*Machine {
 	c.mu.RLock()
 	defer c.mu.RUnlock()
@@ -171,7 +173,7 @@ func (c *Credentials) Machines() []*Machine {
 	return out
 }
 
-// update is Writer.Update, and tells of a new State.
+// update calls Writer.Update, then Options.Changed if the State has changed.
 func (c *Credentials) update(ctx context.Context, f func(*metastore.Tx) error) error {
 	before := c.State()
 	err := c.w.Update(ctx, f)
@@ -187,7 +189,7 @@ func (c *Credentials) put(x *metastore.Tx, s *State) {
 	x.Apply(func() { c.mu.state = s })
 }
 
-// Settings are the settings of a State; nil: as before.
+// Settings are changes to a State. A nil field leaves its setting unchanged.
 type Settings struct {
 	Access      *Access
 	EncryptData *bool
@@ -214,7 +216,7 @@ func (c *Credentials) SetTrust(ctx context.Context, want Settings) error {
 	})
 }
 
-// Bind records the machine on which a chunkserver runs; empty: one without a certificate.
+// Bind records the machine on which a chunkserver runs. machine is empty if it has no certificate.
 func (c *Credentials) Bind(ctx context.Context, chunkserver uint64, machine string) error {
 	if s := c.State(); s.Chunkservers[chunkserver] == machine || s.Access == AccessOpen {
 		return nil
@@ -229,8 +231,8 @@ func (c *Credentials) Bind(ctx context.Context, chunkserver uint64, machine stri
 	})
 }
 
-// catchUp takes over the state on the disk of this machine if the records are older, as after a restore. So a closed
-// cluster stays closed, and removed machines stay out. If the key of an authority was lost, a rotation begins.
+// catchUp adopts the state on this machine's disk if the metadata is older, as after a restore. That keeps a closed
+// cluster closed and removed machines out. If an authority's key was lost, it starts a rotation.
 func (c *Credentials) catchUp(ctx context.Context, kept *State) error {
 	return c.update(ctx, func(x *metastore.Tx) error {
 		old := c.State()
@@ -255,5 +257,5 @@ func (c *Credentials) catchUp(ctx context.Context, kept *State) error {
 	})
 }
 
-// errOpen refuses a call that needs an authority.
+// errOpen rejects a call that needs a certificate authority.
 var errOpen = apierr.New(apierr.Precondition, "the cluster has no certificate authority yet: run ashlar cluster init as root on a metaserver's machine")

@@ -20,15 +20,15 @@ import (
 const (
 	// silentAfter is the time without a report after which a daemon counts as silent.
 	silentAfter = 10 * trust.FollowEvery
-	// completeAfter is the age of a term at which all running daemons have reported.
+	// completeAfter is how long after the start of a term all running daemons have reported.
 	completeAfter = 3 * trust.FollowEvery
-	// daemonsMax bounds the daemons of one machine, and daemonMax the name of one, in bytes.
+	// daemonsMax bounds the daemons of one machine. daemonMax bounds a daemon's name, in bytes.
 	daemonsMax, daemonMax = 1000, 300
-	// endsSoon is the rest of a certificate's life at which the missing renewal is a problem.
+	// endsSoon is the remaining lifetime below which an unrenewed certificate raises an alarm.
 	endsSoon = 60 * 24 * time.Hour
 )
 
-// Report is a daemon's report of its trust; metav1.FollowRequest explains the fields.
+// Report is a daemon's report of its trust state. See metav1.FollowRequest for the fields.
 type Report struct {
 	Daemon        string
 	Revision      uint64
@@ -37,25 +37,26 @@ type Report struct {
 	Time          time.Time
 }
 
-// report is a Report with the time of its arrival.
+// report is a Report with its arrival time.
 type report struct {
 	Report
 	at time.Time
 }
 
-// Followers has the last reports of the daemons in this term.
+// Followers holds each daemon's latest report in this term.
 type Followers struct {
 	c     *Credentials
 	began time.Time
-	// outrun: the revision was raised for a daemon that had a later one.
+	// outrun is set once the revision has been raised for a daemon that had a higher one.
 	outrun atomic.Bool
 
 	mu       sync.Mutex
-	machines map[string]map[string]report // by the id of the machine and the name of the daemon
+	machines map[string]map[string]report // by machine id and daemon name
 }
 
-// Follow takes the report of a daemon with a certificate, and returns whether its machine is being removed. After a
-// restore it puts a missing machine on record, and raises the revision for a daemon that would ignore the State.
+// Follow records the report of a daemon with a certificate, and reports whether its machine is being removed. After a
+// restore it registers a machine that the metadata lacks, and raises the revision if the daemon would otherwise ignore
+// the State.
 func (r *Followers) Follow(ctx context.Context, from *trust.Caller, p *Report) (leave bool, err error) {
 	c := r.c
 	if c.State().Access == AccessOpen {
@@ -84,7 +85,8 @@ func (r *Followers) Follow(ctx context.Context, from *trust.Caller, p *Report) (
 	})
 }
 
-// note keeps a report, and forgets the silent daemons of its machine. It returns false at the limit.
+// note keeps a report and forgets the silent daemons of its machine. It returns false if the machine has too many
+// daemons.
 func (r *Followers) note(machine string, p *Report) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -100,7 +102,7 @@ func (r *Followers) note(machine string, p *Report) bool {
 	return true
 }
 
-// Complete tells whether all running daemons had the time to report.
+// Complete reports whether all running daemons have had time to report.
 func (r *Followers) Complete() bool { return r.c.o.Now().Sub(r.began) >= completeAfter }
 
 // running returns the reports of a machine's daemons that are not silent.
@@ -111,7 +113,7 @@ func (r *Followers) running(machine string) []report {
 	return slices.DeleteFunc(slices.Collect(maps.Values(r.machines[machine])), func(d report) bool { return now.Sub(d.at) > silentAfter })
 }
 
-// Daemons returns the names of the daemons that run on a machine, in order.
+// Daemons returns the sorted names of the daemons that run on a machine.
 func (r *Followers) Daemons(machine string) (names []string) {
 	for _, d := range r.running(machine) {
 		names = append(names, d.Daemon)
@@ -120,8 +122,8 @@ func (r *Followers) Daemons(machine string) (names []string) {
 	return names
 }
 
-// behind returns the names of the machines with a daemon that is not done. silent adds the machines without a running
-// daemon. In a young term all of these may still report. The machine of etcd is never left out.
+// behind returns the names of the machines with a daemon that is not done. If silent is set, it includes machines
+// without a running daemon. It does so too early in a term, when they may still report, and always for etcd's machine.
 func (r *Followers) behind(silent bool, done func(*Report) bool) (names []string) {
 	silent = silent || r.c.o.Now().Sub(r.began) < silentAfter
 	for _, m := range r.c.Machines() {
@@ -133,13 +135,13 @@ func (r *Followers) behind(silent bool, done func(*Report) bool) (names []string
 	return names
 }
 
-// Unconfirmed returns the names of the machines that are not known to serve by the present State.
+// Unconfirmed returns the names of the machines that have not confirmed the current State.
 func (r *Followers) Unconfirmed() []string {
 	revision := r.c.State().Revision
 	return r.behind(true, func(p *Report) bool { return p.Revision >= revision })
 }
 
-// clocks returns the machines whose clocks are far from that of this metaserver, and the number of the other ones.
+// clocks returns the machines whose clocks are far from this metaserver's, and the number of those that agree with it.
 func (r *Followers) clocks() (off []string, agree int) {
 	for _, m := range r.c.Machines() {
 		switch all := r.running(m.ID); {
@@ -153,14 +155,15 @@ func (r *Followers) clocks() (off []string, agree int) {
 	return off, agree
 }
 
-// clockDisputed tells whether most machines disagree with the clock of this metaserver.
+// clockDisputed reports whether most machines disagree with this metaserver's clock.
 func (r *Followers) clockDisputed() bool {
 	off, agree := r.clocks()
 	return len(off) > agree
 }
 
-// ClockConfirmed tells whether more machines speak for the clock of this metaserver than against it. A silent machine
-// whose certificate looks ended speaks against it: after a power cut this metaserver may be up first.
+// ClockConfirmed reports whether more machines confirm this metaserver's clock than dispute it. A silent machine whose
+// certificate appears expired counts as disputing it, because after a power failure this metaserver may be the first
+// one up.
 func (r *Followers) ClockConfirmed() bool {
 	off, agree := r.clocks()
 	against := len(off)
@@ -172,7 +175,8 @@ func (r *Followers) ClockConfirmed() bool {
 	return r.Complete() && (against == 0 || against < agree)
 }
 
-// Problems returns an alarm for each machine that loses its certificate, or has lost it, and for an authority in its last year.
+// Problems returns the alarms about wrong clocks, certificates that expire soon or are no longer valid, and an
+// authority in its last year.
 func (r *Followers) Problems() (out []alarm.Alarm) {
 	now, s := r.c.o.Now(), r.c.State()
 	off, agree := r.clocks()
@@ -196,8 +200,8 @@ func (r *Followers) Problems() (out []alarm.Alarm) {
 	return out
 }
 
-// Uncertified reports whether a standby of a closed cluster has shown no certificate with the role metaserver, although
-// it had the time for that. A daemon reports only with a certificate that has its role.
+// Uncertified reports whether a standby of a closed cluster has had time to present a certificate with the role
+// metaserver, but has not. A daemon reports only with a certificate that has its role.
 func (r *Followers) Uncertified(address string, started time.Time) bool {
 	now := r.c.o.Now()
 	if r.c.State().Access != AccessClosed || now.Sub(r.began) < silentAfter || now.Sub(started).Abs() < silentAfter {

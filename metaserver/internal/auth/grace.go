@@ -14,9 +14,10 @@ import (
 const graceLife = 14 * 24 * time.Hour
 
 // Grace is a period in which all machines accept certificates that expired while the cluster was off, or because all
-// clocks jumped ahead. Without it the first machine to renew would refuse the others, which could then never renew.
+// clocks jumped ahead. Without it the first machine to renew would reject the others, which could then never renew.
 //
-// The period has a beginning too. So one that a wrong clock has granted does not apply once that clock is corrected.
+// The period also has a start time, so one that was granted under a wrong clock no longer applies once the clock is
+// corrected.
 type Grace struct {
 	// ExpiredAfterUnixMs is the last time at which the cluster is known to have run. Earlier expiries stay in force.
 	ExpiredAfterUnixMs int64 `json:"expired_after_unix_ms"`
@@ -28,7 +29,7 @@ func (g *Grace) active(now time.Time) bool {
 	return g != nil && g.FromUnixMs <= now.UnixMilli() && now.UnixMilli() < g.UntilUnixMs
 }
 
-// extend returns the time until which a certificate with an expiry is accepted.
+// extend returns until when a certificate with the given expiry is accepted.
 func (g *Grace) extend(expiresUnixMs int64, now time.Time) int64 {
 	if g.active(now) && expiresUnixMs > g.ExpiredAfterUnixMs {
 		return max(expiresUnixMs, g.UntilUnixMs)

@@ -15,16 +15,18 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/trust"
 )
 
-// invitation is the record of an invitation. A used one stays until its end, for repeated calls and for the reason of a refusal.
+// invitation is the record of a machine token. A used one is kept until it expires, to serve retries and to explain
+// rejections.
 type invitation struct {
 	Roles         []trust.Role `json:"roles"`
 	ExpiresUnixMs int64        `json:"expires_unix_ms"`
-	// Machine is the id of the machine that joined by it, and Request the SHA-256 of the request; empty: none.
+	// Machine is the id of the machine that joined with it, and Request the SHA-256 of its request. Both are empty
+	// until then.
 	Machine string `json:"machine,omitempty"`
 	Request []byte `json:"request,omitempty"`
 }
 
-// InviteMachine returns the secret for a machine to join with roles, and the time of its end.
+// InviteMachine returns a secret with which a machine can join with the given roles, and its expiry time.
 func (c *Credentials) InviteMachine(ctx context.Context, roles []trust.Role, life time.Duration) (secret string, ends time.Time, err error) {
 	if life == 0 {
 		life = invitationLife
@@ -48,7 +50,7 @@ func (c *Credentials) InviteMachine(ctx context.Context, roles []trust.Role, lif
 	})
 }
 
-// forget removes invitations that have ended, and returns the number of the others.
+// forget deletes expired invitations and returns the number of remaining ones.
 func (c *Credentials) forget(x *metastore.Tx) (left int) {
 	c.mu.RLock()
 	defer c.mu.RUnlock()
@@ -64,13 +66,14 @@ func (c *Credentials) forget(x *metastore.Tx) (left int) {
 	return left
 }
 
-// uninvite ends all invitations. The thief of a token or key may have made one.
+// uninvite revokes all invitations, because whoever stole a token or key may have created one.
 func (c *Credentials) uninvite(x *metastore.Tx) {
 	x.DeleteAll(invitationTable, "")
 	x.Apply(func() { clear(c.mu.invitations) })
 }
 
-// invited returns the invitation with a key, if it is good for a request with a sum. The caller holds the turn.
+// invited returns the invitation with the given key if it is valid for the request with the given hash. It must be
+// called inside an update.
 func (c *Credentials) invited(key string, request []byte) (*invitation, error) {
 	switch v := c.mu.invitations[key]; {
 	case v == nil:
@@ -87,8 +90,8 @@ func (c *Credentials) invited(key string, request []byte) (*invitation, error) {
 
 func date(unixMs int64) string { return time.UnixMilli(unixMs).UTC().Format(time.DateTime) }
 
-// Join gives a machine its first certificate for the secret of an invitation. The machine takes the place of one with
-// the same name and address, whose certificate counts no more.
+// Join issues a machine's first certificate in exchange for the secret of an invitation. The machine replaces one with
+// the same name and address, whose certificate is revoked.
 func (c *Credentials) Join(ctx context.Context, r *CertificateRequest, secret string) (out *Signed, err error) {
 	key, sum := trust.SecretSum(secret), sha256.Sum256(r.CSR)
 	err = c.update(ctx, func(x *metastore.Tx) error {
@@ -102,7 +105,7 @@ func (c *Credentials) Join(ctx context.Context, r *CertificateRequest, secret st
 			m = *c.mu.machines[v.Machine]
 		case old != nil && old.From != r.From:
 			return taken(old)
-		case old != nil && slices.Contains(old.Roles, trust.Metaserver): // it may be the one that answers
+		case old != nil && slices.Contains(old.Roles, trust.Metaserver): // it may be the one serving this call
 			return taken(old)
 		case old != nil:
 			if err := c.Removals.revoke(x, old.ID); err != nil {

@@ -19,23 +19,23 @@ import (
 const (
 	// machinesMax bounds the machines.
 	machinesMax = 10_000
-	// invitationsMax bounds the invitations that have not ended.
+	// invitationsMax bounds the unexpired invitations.
 	invitationsMax = 1000
-	// invitationLife is how long an invitation is good by default, invitationLifeMax the longest time.
+	// invitationLife is the default lifetime of an invitation, and invitationLifeMax the maximum.
 	invitationLife, invitationLifeMax = time.Hour, 30 * 24 * time.Hour
-	// clockMax is the largest difference between the clocks of a machine and of the metaserver at a signature.
+	// clockMax is the maximum clock skew between a machine and the metaserver when a certificate is signed.
 	clockMax = time.Hour
 )
 
-// CertificateRequest asks for the certificate of a machine.
+// CertificateRequest is a request for a machine certificate.
 type CertificateRequest struct {
 	Name string
 	// CSR is the request (PKCS #10, DER).
 	CSR []byte
-	// Time is the clock of the machine, From its address without port.
+	// Time is the machine's clock. From is its address, without the port.
 	Time time.Time
 	From string
-	// Remote: the machine is not that of the active metaserver.
+	// Remote is true unless the active metaserver runs on the machine.
 	Remote bool
 }
 
@@ -63,7 +63,7 @@ type Signed struct {
 	Machine *Machine
 }
 
-// sign makes the certificate of a machine, and stores its record.
+// sign issues a machine's certificate and stores the machine's record.
 func (c *Credentials) sign(x *metastore.Tx, s *State, m Machine, csr []byte) (*Signed, error) {
 	a, err := c.signer(s)
 	if err != nil {
@@ -92,8 +92,9 @@ func (c *Credentials) putMachine(x *metastore.Tx, m *Machine) {
 	x.Apply(func() { c.mu.machines[m.ID] = m })
 }
 
-// given is the end of a call that signs. If an earlier attempt of the call has stored the record, the certificate of this attempt is as good.
-// The caller chooses the name of its call, so only the record proves an earlier attempt.
+// given returns the result of a call that signs. If an earlier attempt of the call stored the record, this attempt's
+// certificate is equally valid. The caller chooses the request name, so only the record proves that there was an
+// earlier attempt.
 func (c *Credentials) given(s *Signed, err error) (*Signed, error) {
 	if s != nil && errors.Is(err, metastore.ErrAlreadyApplied) && c.Find(s.Machine.ID) != nil {
 		return s, nil
@@ -104,7 +105,7 @@ func (c *Credentials) given(s *Signed, err error) (*Signed, error) {
 	return s, nil
 }
 
-// signer opens the authority that signs.
+// signer unseals the signing authority.
 func (c *Credentials) signer(s *State) (*trust.Authority, error) {
 	switch {
 	case len(s.Authorities) == 0:
@@ -121,9 +122,9 @@ func (c *Credentials) signer(s *State) (*trust.Authority, error) {
 	return trust.OpenAuthority(a.Certificate, []byte(key))
 }
 
-// Init gives a certificate to a machine that has proved the seal key. In an open cluster it makes the authority first,
-// and sets access. The machine can repeat that, for a call may end before the machine has its certificate.
-// A cluster is closed only by a call from the machine of the active metaserver, which may come later.
+// Init issues a certificate to a machine that has proved that it has the seal key. In an open cluster it first creates
+// the authority and sets the access mode. The machine may retry, because a call can fail before the machine has its
+// certificate. Only a call from the active metaserver's machine closes the cluster, and that call may come later.
 func (c *Credentials) Init(ctx context.Context, r *CertificateRequest, roles []trust.Role, access Access) (out *Signed, err error) {
 	if err := c.check(r); err != nil {
 		return nil, err
@@ -162,7 +163,7 @@ func (c *Credentials) Init(ctx context.Context, r *CertificateRequest, roles []t
 	return out, err
 }
 
-// Recertify gives the machine of this metaserver a certificate with the role metaserver. A machine on record keeps its
+// Recertify issues a certificate with the role metaserver to this metaserver's machine. A registered machine keeps its
 // id, name and other roles, so its other daemons continue as before.
 func (c *Credentials) Recertify(ctx context.Context, r *CertificateRequest, id string) (out *Signed, err error) {
 	if c.Find(id) == nil {
@@ -181,13 +182,13 @@ func (c *Credentials) Recertify(ctx context.Context, r *CertificateRequest, id s
 	return c.given(out, err)
 }
 
-// taken refuses the name of another machine.
+// taken returns the error for a name that m already has.
 func taken(m *Machine) error {
 	return apierr.New(apierr.Exists, "machine %s already exists at %s: choose another name (--name), or remove that machine first (ashlar machine remove %s)",
 		m.Name, m.From, m.Name)
 }
 
-// Find returns the machine with an id or a name, or nil.
+// Find returns the machine with the given id or name, or nil.
 func (c *Credentials) Find(name string) *Machine {
 	c.mu.RLock()
 	defer c.mu.RUnlock()
@@ -202,7 +203,7 @@ func (c *Credentials) Find(name string) *Machine {
 	return nil
 }
 
-// Renew gives a machine its next certificate. m is the machine as its present certificate shows it.
+// Renew issues a machine's next certificate. m is the machine as its current certificate describes it.
 func (c *Credentials) Renew(ctx context.Context, r *CertificateRequest, m *trust.Machine) (out *Signed, err error) {
 	r.Name = m.Name
 	if err := c.check(r); err != nil {

@@ -7,7 +7,7 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/awaited"
 )
 
-// Notes returns the remarks on users for the cluster status.
+// Notes returns the notes about users for the cluster status.
 func (us *Users) Notes() (notes []string) {
 	if r := us.Restored(); r != nil {
 		notes = append(notes, us.restoreNote(r))

@@ -12,7 +12,7 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/trust"
 )
 
-// freshSignIn is the time for which a sign-in by token may set a password without further proof.
+// freshSignIn is how long after a sign-in by token a password can be set without further proof.
 const freshSignIn = 10 * time.Minute
 
 // userPassword is the password of a user. It has a record of its own: a metaserver of an earlier release drops unknown
@@ -20,18 +20,18 @@ const freshSignIn = 10 * time.Minute
 type userPassword struct {
 	// Token is User.Token. A record with another one is void: an earlier release has replaced or removed the user.
 	Token string `json:"token"`
-	// ID stands for the password in ValidIDs.
+	// ID identifies the password in ValidIDs.
 	ID uint64 `json:"id,string"`
 	// Sealed is the sealed JSON of the hash, nil while the hash is in User.Unsealed.
 	Sealed []byte `json:"sealed"`
-	// Exposed: the hash was once stored unsealed.
+	// Exposed is true if the hash was once stored unsealed.
 	Exposed bool `json:"exposed,omitempty"`
 
-	// hash is nil if the seal key does not open Sealed.
+	// hash is nil if Sealed cannot be unsealed.
 	hash *PasswordHash
 }
 
-// hash returns the hash of the password, nil without a usable one. u may be nil.
+// hash returns the password hash, or nil if there is no usable one. u may be nil.
 func (u *User) hash() *PasswordHash {
 	if u == nil || u.password == nil {
 		return nil
@@ -69,7 +69,7 @@ func (us *Users) loadPasswords(ctx context.Context) error {
 	})
 }
 
-// setHash gives a copy of a user a sealed password.
+// setHash seals h and sets it as the password of u, which must be a copy.
 func (us *Users) setHash(u *User, h *PasswordHash, exposed bool) error {
 	if us.c.o.Sealer == nil {
 		return apierr.New(apierr.Precondition, "this metaserver has no seal key, so it cannot store a password: give it the seal-key-file of the other metaservers")
@@ -108,7 +108,7 @@ func (us *Users) sealPasswords(ctx context.Context) error {
 	return nil
 }
 
-// SetPassword gives a user a password. It ends the user's sign-ins, but for that with the token keep.
+// SetPassword sets a user's password. It revokes the user's sign-ins, except the one whose token is keep.
 func (us *Users) SetPassword(ctx context.Context, name, text, keep string) error {
 	hash, err := us.guard.hash(ctx, text)
 	if err != nil {
@@ -120,8 +120,8 @@ func (us *Users) SetPassword(ctx context.Context, name, text, keep string) error
 	})
 }
 
-// Reauthenticate refuses a user who has shown nothing but the token of a sign-in. With a password of their choice, the
-// holder of a cookie could sign in forever. current is the user's password or own token, and may be empty.
+// Reauthenticate rejects a user who has presented only a sign-in token. Otherwise the holder of a cookie could choose a
+// password and sign in forever. current is the user's password or own token, and may be empty.
 func (us *Users) Reauthenticate(ctx context.Context, name, token, current string) error {
 	u, sum, now := us.Named(name), trust.SecretSum(token), us.c.o.Now()
 	if u == nil {

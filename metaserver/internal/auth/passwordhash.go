@@ -16,27 +16,23 @@ import (
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 )
 
-// A passwordGuard hashes the passwords of users with argon2id, and slows guessing down.
-//
-// One hash is computed at a time, and few may wait. So sign-ins take a bounded share of a metaserver's memory and of one
-// processor. Failures are counted for each name, whether a user has it or not: answers do not show which users exist.
-
 const (
 	// passwordMin is in characters, passwordMax in bytes.
 	passwordMin, passwordMax = 12, 1024
 	// typedMax bounds the bytes that are normalized. No form of a valid password is that long.
 	typedMax = 4 * passwordMax
-	// argonPasses and memory (KiB) are the costs of a new hash.
+	// argonPasses and argonMemory (KiB) are the cost parameters of a new hash.
 	argonPasses, argonMemory = 2, 19 << 10
 	saltBytes, sumBytes      = 16, 32
-	// hashQueueMax bounds the calls that wait for their turn.
+	// hashQueueMax bounds the calls that are waiting to compute a hash.
 	hashQueueMax = 16
-	// freeFailures is the number of failures without a wait. The wait then doubles from a second up to backoffMax.
+	// freeFailures is the number of failures before backoff starts. The delay then doubles from one second up to
+	// backoffMax.
 	freeFailures = 5
 	backoffMax   = time.Minute
-	// forgetAfter is the time after which failures count no more.
+	// forgetAfter is the time after which failures are forgotten.
 	forgetAfter = time.Hour
-	// failureSlots bounds the counters. Names share them, so no number of other names can push a count out.
+	// failureSlots is the number of failure counters. Names share them, so no number of other names can evict a count.
 	failureSlots = 4096
 )
 
@@ -48,11 +44,15 @@ type PasswordHash struct {
 	Sum    []byte `json:"sum"`
 }
 
-// passwordGuard makes and checks hashes. The zero value is ready. It is safe for use by several goroutines.
+// passwordGuard hashes and checks passwords with argon2id, and slows down guessing. The zero value is ready to use, and
+// it is safe for concurrent use.
+//
+// Only one hash is computed at a time and the queue is short, so sign-ins use bounded memory and at most one CPU.
+// Failures are counted per name whether or not the user exists, so responses do not reveal which users do.
 type passwordGuard struct {
 	turn sync.Mutex // held while a hash is computed, and guards the fields below it
 	seed maphash.Seed
-	// failures is made at the first check.
+	// failures is allocated by the first check.
 	failures []signInFailures
 
 	mu      sync.Mutex
@@ -64,7 +64,7 @@ type signInFailures struct {
 	last  time.Time
 }
 
-// wait returns the time until the next attempt is taken.
+// wait returns the time until the next attempt is allowed.
 func (f signInFailures) wait(now time.Time) time.Duration {
 	if f.count < freeFailures {
 		return 0
@@ -72,7 +72,7 @@ func (f signInFailures) wait(now time.Time) time.Duration {
 	return min(time.Second<<min(f.count-freeFailures, 8), backoffMax) - max(now.Sub(f.last), 0)
 }
 
-// enter waits for the turn.
+// enter waits for the caller's turn to compute a hash.
 func (g *passwordGuard) enter(ctx context.Context) (leave func(), err error) {
 	g.mu.Lock()
 	if g.waiting >= hashQueueMax {
@@ -121,13 +121,12 @@ func (g *passwordGuard) hash(ctx context.Context, text string) (*PasswordHash, e
 	}
 	defer leave()
 	h := &PasswordHash{Passes: argonPasses, Memory: argonMemory, Salt: make([]byte, saltBytes)}
-	_, _ = rand.Read(h.Salt) // crypto/rand.Read never fails: it ends the process instead
+	_, _ = rand.Read(h.Salt) // crypto/rand.Read never fails: it crashes the program instead
 	h.Sum = h.of(text)
 	return h, nil
 }
 
-// check tells whether text is the password with the hash. h is nil for a name without a password, and the check takes
-// as long then.
+// check reports whether text matches h. For a name without a password h is nil, and the check takes just as long.
 func (g *passwordGuard) check(ctx context.Context, name, text string, h *PasswordHash, now time.Time) (bool, error) {
 	leave, err := g.enter(ctx)
 	if err != nil {

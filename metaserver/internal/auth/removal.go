@@ -14,19 +14,20 @@ import (
 const (
 	// removedMax bounds the removals in the State.
 	removedMax = 10_000
-	// leaveTime is the time in which the daemons of a machine hear of its removal, and hand leaders and hosts over.
+	// leaveTime is the time that a machine's daemons have to learn of its removal and hand over their leaders and
+	// hosts.
 	leaveTime = 3 * time.Second
 )
 
 // Removals removes machines in two steps. First their daemons are told to stop, so that hosts notice no pause. After
-// leaveTime the certificate counts no more, whether the daemons have stopped or not.
+// leaveTime the certificate is revoked, whether or not the daemons have stopped.
 type Removals struct {
 	c *Credentials
-	// since has the time at which this term first saw a machine leave. Run owns it.
+	// since records when this term first saw that a machine is leaving. Only Run uses it.
 	since map[string]time.Time
 }
 
-// RemoveMachine begins the removal of a machine by its name or id. check may refuse the machine.
+// RemoveMachine starts removing the machine with the given name or id. check can veto the removal.
 func (rs *Removals) RemoveMachine(ctx context.Context, name string, check func(*Machine) error) error {
 	c := rs.c
 	return c.update(ctx, func(x *metastore.Tx) error {
@@ -50,7 +51,7 @@ func (rs *Removals) RemoveMachine(ctx context.Context, name string, check func(*
 	})
 }
 
-// revoke ends the certificates of a machine, and deletes its record.
+// revoke revokes a machine's certificates and deletes its record.
 func (rs *Removals) revoke(x *metastore.Tx, id string) error {
 	s := rs.c.State().next(rs.c.o.Now())
 	if len(s.Removed) >= removedMax {
@@ -67,8 +68,8 @@ func (rs *Removals) revoke(x *metastore.Tx, id string) error {
 	return nil
 }
 
-// step ends the removals whose time has come. It also deletes the records of removed machines that a restore has
-// brought back.
+// step completes the removals that are due. It also deletes the records of removed machines that a restore has brought
+// back.
 func (rs *Removals) step(ctx context.Context) error {
 	c, now := rs.c, rs.c.o.Now()
 	for _, m := range c.Machines() {

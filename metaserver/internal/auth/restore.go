@@ -15,24 +15,24 @@ import (
 const (
 	// usersPerBatch is the number of users that one transaction changes. Each has two records.
 	usersPerBatch = metastore.BatchMax/2 - 2
-	// restoredShown is the time for which the outcome of a restore is reported.
+	// restoredShown is how long the outcome of a restore is reported.
 	restoredShown = 7 * 24 * time.Hour
 )
 
-// ValidIDs has a number for each valid token and password of a user. A list of the valid ones, unlike one of the revoked
-// ones, stays small and covers a backup of any age. The numbers of users that a restore has lost stay, because a newer
-// backup may be restored next. It is never changed in place.
+// ValidIDs has an id for each valid user token and password. Unlike a revocation list, it stays small and covers a
+// backup of any age. The ids of users that a restore has lost are kept, because a newer backup may be restored next. It
+// is immutable.
 type ValidIDs struct {
 	IDs []uint64 `json:"ids"`
 }
 
-// credentialID derives the number of a token from its hash, or that of a password from its salt.
+// credentialID derives the id of a token from its hash, or the id of a password from its salt.
 func credentialID(b []byte) uint64 {
 	sum := sha256.Sum256(b)
 	return binary.BigEndian.Uint64(sum[:])
 }
 
-// ids returns the numbers of the user's token and password. u may be nil.
+// ids returns the ids of the user's token and password. u may be nil.
 func (u *User) ids() []uint64 {
 	switch {
 	case u == nil:
@@ -43,7 +43,7 @@ func (u *User) ids() []uint64 {
 	return []uint64{credentialID([]byte(u.Token)), u.password.ID}
 }
 
-// with returns a changed copy. v may be nil.
+// with returns a copy of v without the revoked ids and with the valid ones. v may be nil.
 func (v *ValidIDs) with(valid, revoked []uint64) *ValidIDs {
 	var ids []uint64
 	if v != nil {
@@ -57,7 +57,7 @@ func (v *ValidIDs) with(valid, revoked []uint64) *ValidIDs {
 // revoked reports whether a token or password is known to be revoked. v may be nil.
 func (v *ValidIDs) revoked(id uint64) bool { return v != nil && !slices.Contains(v.IDs, id) }
 
-// Restored is what a restore did with the users in the backup; metav1.RestoredUsers explains the lists.
+// Restored is what a restore did with the users in the backup. See metav1.RestoredUsers for the lists.
 type Restored struct {
 	TimeUnixMs       int64    `json:"time_unix_ms"`
 	Kept             []string `json:"kept,omitempty"`
@@ -65,7 +65,7 @@ type Restored struct {
 	PasswordsRemoved []string `json:"passwords_removed,omitempty"`
 }
 
-// Restored returns the outcome of a restore within the last week, or nil. Do not change it.
+// Restored returns the outcome of a restore within the last week, or nil. The caller must not modify it.
 func (us *Users) Restored() *Restored {
 	us.mu.RLock()
 	defer us.mu.RUnlock()
@@ -75,10 +75,11 @@ func (us *Users) Restored() *Restored {
 	return nil
 }
 
-// Start prepares the records for a term, before any call is served. kept is the State on the disk of this machine, the
-// zero value without one. restored is true if the metadata is known to be older than the cluster; a newer kept shows the same.
+// Start prepares the credentials for a term, before any call is served. kept is the State on this machine's disk, or
+// the zero value if there is none. restored is true if the metadata is known to be older than the cluster; a newer kept
+// implies the same.
 //
-// The State is stored last. So the next term repeats an interrupted Start.
+// The State is stored last, so the next term repeats an interrupted Start.
 func (c *Credentials) Start(ctx context.Context, kept *State, restored bool) error {
 	var valid *ValidIDs
 	if kept.Revision > c.State().Revision {

@@ -11,10 +11,10 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/trust"
 )
 
-// predecessorsMax bounds the lineage of an authority. A user's context that misses more rotations needs a new token.
+// predecessorsMax bounds the lineage of an authority. A user whose context misses more rotations needs a new token.
 const predecessorsMax = 8
 
-// addAuthority adds a new authority to s. The signer of old signs it, if its key can be opened.
+// addAuthority adds a new authority to s. The signer of old signs it, if its key can be unsealed.
 func (c *Credentials) addAuthority(s, old *State) error {
 	next := Authority{Revision: s.Revision}
 	predecessor, err := c.signer(old)
@@ -35,18 +35,23 @@ func (c *Credentials) addAuthority(s, old *State) error {
 	return nil
 }
 
-// ErrNoSealKey refuses a call that makes an authority.
+// ErrNoSealKey is returned when an authority has to be created and there is no seal key.
 var ErrNoSealKey = apierr.New(apierr.Precondition, "the metaservers have no seal-key-file, which is needed to protect the certificate authority's key: create the file with "+
 	"\"(umask 077; openssl rand -hex 32 > FILE)\", set seal-key-file to a copy of it on each metaserver, restart them, and retry")
 
-// Rotation replaces the authority. Each step is a State, so the next metaserver goes on from there.
+// Rotation replaces the certificate authority. Each step is stored as a State, so the next metaserver can resume it.
+//
+//	old, new   the new authority is distributed to all machines
+//	new, old   the new authority signs, and all machines renew their certificates
+//	new        connections with certificates of the old authority are closed
 //
 //	old, new   all machines learn to trust the new authority
 //	new, old   the new authority signs, and all machines renew their certificates
 //	new        connections with certificates of the old authority end
 type Rotation struct{ c *Credentials }
 
-// RotateAuthority begins a rotation, unless one is under way. With force the rotation does not wait for silent machines.
+// RotateAuthority starts a rotation, unless one is in progress. With force, the rotation does not wait for silent
+// machines.
 func (r *Rotation) RotateAuthority(ctx context.Context, force bool) error {
 	c := r.c
 	return c.update(ctx, func(x *metastore.Tx) error {
@@ -72,8 +77,8 @@ func (r *Rotation) RotateAuthority(ctx context.Context, force bool) error {
 	})
 }
 
-// Restart begins a rotation at its second step, if the key of the signer is lost. The other machines do not trust the
-// new authority, and have to join again.
+// Restart starts a rotation at its second step if the signer's key is lost. The other machines do not trust the new
+// authority and have to join again.
 func (r *Rotation) Restart(ctx context.Context) error {
 	c := r.c
 	return c.update(ctx, func(x *metastore.Tx) error {
@@ -97,7 +102,7 @@ func (r *Rotation) awaited(s *State) []string {
 	return r.c.Followers.behind(!s.Forced, func(p *Report) bool { return p.Revision >= a.Revision && (at > 0 || a.is(p.Authority)) })
 }
 
-// Progress tells in a sentence how far the rotation is, empty without one.
+// Progress describes the progress of the rotation, or returns "" if there is none.
 func (r *Rotation) Progress() string {
 	s := r.c.State()
 	if len(s.Authorities) < 2 {

@@ -12,34 +12,34 @@ import (
 )
 
 const (
-	// signInLife is the time for which the token of a sign-in lasts.
+	// signInLife is the lifetime of a sign-in token.
 	signInLife = 12 * time.Hour
-	// signInsMax bounds the sign-ins of a user. One more ends the oldest.
+	// signInsMax bounds the sign-ins of a user. One more revokes the oldest.
 	signInsMax = 16
 )
 
-// SignIn is a token that a browser has got for a user. It ends with the user's own token at the latest.
+// SignIn is a session token that a browser has obtained for a user. It never outlives the user's own token.
 type SignIn struct {
 	// Token is the SHA-256 of the token (trust.SecretSum).
 	Token         string `json:"token"`
 	ExpiresUnixMs int64  `json:"expires_unix_ms"`
-	// SignInByToken: the user has proved the own token, not the password.
+	// ByToken is true if the user signed in with their own token rather than a password.
 	ByToken bool `json:"by_token,omitempty"`
 }
 
-// has tells whether a token with this sum is the user's own, or that of a sign-in that has not ended.
+// has reports whether sum is the hash of the user's own token or of an unexpired sign-in token.
 func (u *User) has(sum string, now int64) bool {
 	return u.Token == sum || slices.ContainsFunc(u.SignIns, func(s SignIn) bool { return s.Token == sum && s.ExpiresUnixMs >= now })
 }
 
-// Named returns a user, nil if there is none. Do not change it.
+// Named returns the named user, or nil. The caller must not modify it.
 func (us *Users) Named(name string) *User {
 	us.mu.RLock()
 	defer us.mu.RUnlock()
 	return us.mu.users[name]
 }
 
-// change stores the user as f leaves a copy.
+// change applies f to a copy of the named user and stores the result.
 func (us *Users) change(ctx context.Context, name string, f func(*User) error) error {
 	return us.c.update(ctx, func(x *metastore.Tx) error {
 		old := us.Named(name)
@@ -56,7 +56,7 @@ func (us *Users) change(ctx context.Context, name string, f func(*User) error) e
 	})
 }
 
-// errWrong does not tell whether the name or the password is wrong.
+// errWrong does not reveal whether the name or the password is wrong.
 var errWrong = trust.Unknown("the name or the password is wrong")
 
 // SignInByPassword signs a user in by name and password.
@@ -74,7 +74,7 @@ func (us *Users) SignInByPassword(ctx context.Context, name, text string) (strin
 	return us.signIn(ctx, name, false, func(u *User) bool { return u.hash() == hash })
 }
 
-// SignInByToken signs a user in by the user's own token. The token of a sign-in makes no further one, or it would never end.
+// SignInByToken signs a user in with their own token. A sign-in token is not accepted, or it could be renewed forever.
 func (us *Users) SignInByToken(ctx context.Context, token string) (string, SignIn, error) {
 	name, _, err := us.Authenticate(token)
 	if err != nil {
@@ -83,7 +83,7 @@ func (us *Users) SignInByToken(ctx context.Context, token string) (string, SignI
 	return us.signIn(ctx, name, true, func(u *User) bool { return u.Token == trust.SecretSum(token) })
 }
 
-// signIn makes a token for a user. proven tells whether the proof holds for the user on record.
+// signIn creates a sign-in token for a user. proven reports whether the credential is still valid for the stored user.
 func (us *Users) signIn(ctx context.Context, name string, byToken bool, proven func(*User) bool) (string, SignIn, error) {
 	token, now := trust.NewSecret(), us.c.o.Now()
 	s := SignIn{Token: trust.SecretSum(token), ExpiresUnixMs: now.Add(signInLife).UnixMilli(), ByToken: byToken}
@@ -101,10 +101,10 @@ func (us *Users) signIn(ctx context.Context, name string, byToken bool, proven f
 	return token, s, err
 }
 
-// errNoSignIn ends a change that would leave the user as it is.
+// errNoSignIn aborts a change that would leave the user as it is.
 var errNoSignIn = errors.New("not a sign-in token")
 
-// SignOut ends the sign-in with a token. For any other token it stores nothing, and so no audit entry.
+// SignOut revokes the sign-in with the given token. For any other token it stores nothing, not even an audit entry.
 func (us *Users) SignOut(ctx context.Context, name, token string) error {
 	err := us.change(ctx, name, func(u *User) error {
 		i := slices.IndexFunc(u.SignIns, func(s SignIn) bool { return s.Token == trust.SecretSum(token) })

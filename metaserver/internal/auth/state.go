@@ -11,48 +11,50 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/trust"
 )
 
-// Access tells which callers a cluster takes.
+// Access determines which callers a cluster accepts.
 type Access uint8
 
 // The values of Access.
 const (
-	// AccessOpen: there is no authority, and all callers are taken.
+	// AccessOpen means that there is no certificate authority and all callers are accepted.
 	AccessOpen Access = iota
-	// AccessMixed: callers with and without a certificate or token are taken.
+	// AccessMixed accepts callers with or without a certificate or token.
 	AccessMixed
-	// AccessClosed: only callers with a certificate or token are taken.
+	// AccessClosed accepts only callers with a certificate or token.
 	AccessClosed
 )
 
 func (a Access) String() string { return []string{"open", "mixed", "closed"}[min(a, AccessClosed)] }
 
-// State is the part of the records that each daemon has to know, and the sealed keys. Nothing changes a State.
+// State is the trust state that every daemon has to know, plus the sealed keys. It is immutable.
 type State struct {
 	Revision    uint64 `json:"revision"`
 	Access      Access `json:"access"`
 	EncryptData bool   `json:"encrypt_data,omitempty"`
-	// Authorities are those that count. The first one signs.
+	// Authorities are the trusted certificate authorities. The first one signs.
 	Authorities []Authority `json:"authorities,omitempty"`
-	// Removed are the removed machines that may have a certificate of these authorities.
+	// Removed lists the removed machines that may have a certificate from one of these authorities.
 	Removed []Removal `json:"removed,omitempty"`
-	// Forced: the rotation under way does not wait for silent machines.
+	// Forced is true if the rotation in progress does not wait for silent machines.
 	Forced bool `json:"forced,omitempty"`
-	// Chunkservers has the id of the machine of each chunkserver that has shown a certificate.
+	// Chunkservers maps each chunkserver that has presented a certificate to the id of its machine.
 	Chunkservers map[uint64]string `json:"chunkservers,omitempty"`
-	// Valid identifies the valid tokens and passwords of users; nil: unknown, because an earlier release wrote the State.
+	// Valid identifies the users' valid tokens and passwords. It is nil if they are unknown because an earlier release
+	// wrote the State.
 	Valid *ValidIDs `json:"valid,omitempty"`
 	// Grace is the last grace period for expired certificates, nil if there was none.
 	Grace *Grace `json:"grace,omitempty"`
-	// ClosePending: the cluster is mixed only because cluster init did not run on the machine of the active metaserver.
+	// ClosePending is true if the cluster is mixed only because cluster init did not run on the active metaserver's
+	// machine.
 	ClosePending bool `json:"close_pending,omitempty"`
 }
 
-// Authority is an authority of the cluster.
+// Authority is a certificate authority of the cluster.
 type Authority struct {
-	// Certificate is DER. Key is the private key (PKCS #8), sealed for the place of the certificate.
+	// Certificate is DER-encoded. Key is the private key (PKCS #8), sealed for seal.AuthorityPlace(Certificate).
 	Certificate []byte `json:"certificate"`
 	Key         []byte `json:"key"`
-	// Revision is that of the first State with the authority.
+	// Revision is the revision of the first State with this authority.
 	Revision uint64 `json:"revision"`
 	// Predecessors are the certificates of earlier authorities, the newest first. Each has signed its successor.
 	Predecessors [][]byte `json:"predecessors,omitempty"`
@@ -61,11 +63,11 @@ type Authority struct {
 // Removal is a removed machine.
 type Removal struct {
 	ID string `json:"id"`
-	// Revision is that of the first State with the removal.
+	// Revision is the revision of the first State with this removal.
 	Revision uint64 `json:"revision"`
 }
 
-// next returns a copy for a change. Its revision is the time in milliseconds at least. So it lies above the revisions
+// next returns a copy to modify. Its revision is at least the Unix time in milliseconds, so it exceeds the revisions
 // that a restore has lost.
 func (s *State) next(now time.Time) *State {
 	n := *s
@@ -75,13 +77,13 @@ func (s *State) next(now time.Time) *State {
 	return &n
 }
 
-// HasRemoved tells whether the machine with an id was removed.
+// HasRemoved reports whether the machine with the given id was removed.
 func (s *State) HasRemoved(id string) bool {
 	return slices.ContainsFunc(s.Removed, func(r Removal) bool { return r.ID == id })
 }
 
-// Pin returns the SHA-256 of the authority that invitations name. During a rotation that is the old one: metaservers
-// with either certificate descend from it.
+// Pin returns the SHA-256 of the authority that invitations pin. During a rotation that is the old one, because a
+// metaserver's certificate chains to it whichever authority issued it.
 func (s *State) Pin() [sha256.Size]byte {
 	if a := s.Authorities[0]; len(s.Authorities) > 1 && s.newest() == 0 && len(a.Predecessors) > 0 {
 		return trust.Sum(a.Predecessors[0])
@@ -99,7 +101,7 @@ func (s *State) newest() (at int) {
 	return at
 }
 
-// authorityEnd returns the expiry of the newest authority, the zero time without one.
+// authorityEnd returns the expiry of the newest authority, or the zero time if there is none.
 func (s *State) authorityEnd() time.Time {
 	if len(s.Authorities) == 0 {
 		return time.Time{}
@@ -111,7 +113,7 @@ func (s *State) authorityEnd() time.Time {
 	return c.NotAfter
 }
 
-// is tells whether sum is the SHA-256 of the authority.
+// is reports whether sum is the SHA-256 of the authority's certificate.
 func (a *Authority) is(sum []byte) bool {
 	own := trust.Sum(a.Certificate)
 	return bytes.Equal(own[:], sum)
@@ -125,12 +127,12 @@ type Machine struct {
 	ID    string       `json:"id"`
 	Name  string       `json:"name"`
 	Roles []trust.Role `json:"roles"`
-	// From is the address from which the machine joined, without port.
+	// From is the address from which the machine joined, without the port.
 	From         string `json:"from"`
 	JoinedUnixMs int64  `json:"joined_unix_ms"`
-	// ExpiresUnixMs is the end of the last certificate, and Authority the SHA-256 of the authority that signed it.
+	// ExpiresUnixMs is the expiry of the latest certificate, and Authority the SHA-256 of the authority that signed it.
 	ExpiresUnixMs int64  `json:"expires_unix_ms"`
 	Authority     []byte `json:"authority"`
-	// Leaving: the machine is being removed, and its daemons are told to stop.
+	// Leaving is true while the machine is being removed and its daemons are told to stop.
 	Leaving bool `json:"leaving,omitempty"`
 }

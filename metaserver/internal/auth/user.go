@@ -23,17 +23,17 @@ type User struct {
 	// Token is the SHA-256 of the user's token (trust.SecretSum).
 	Token         string `json:"token"`
 	CreatedUnixMs int64  `json:"created_unix_ms"`
-	// ExpiresUnixMs is the end of the token; 0: none.
+	// ExpiresUnixMs is when the token expires, or 0 for never.
 	ExpiresUnixMs int64 `json:"expires_unix_ms,omitempty"`
 	// Unsealed is a password hash as earlier releases stored it. Start moves it to the password table.
 	Unsealed *PasswordHash `json:"password,omitempty"`
 	SignIns  []SignIn      `json:"sign_ins,omitempty"`
 
-	// password is nil for a user without one. A new token ends the password and the sign-ins.
+	// password is nil for a user without one. A new token revokes the password and the sign-ins.
 	password *userPassword
 }
 
-// Users has the users.
+// Users manages the cluster's users.
 type Users struct {
 	c     *Credentials
 	guard passwordGuard
@@ -45,8 +45,8 @@ type Users struct {
 	}
 }
 
-// Create adds a user, and returns the token. life is the time until its end; 0: without an end. replace
-// lets the user take the place of one with the name.
+// Create adds a user and returns their token, which expires after life, or never if life is 0. If replace is set, it
+// replaces an existing user with that name.
 func (us *Users) Create(ctx context.Context, name string, rank trust.Rank, life time.Duration, replace bool) (token string, u *User, err error) {
 	if err := trust.CheckName(name); err != nil {
 		return "", nil, apierr.New(apierr.Invalid, "%v", err)
@@ -68,7 +68,8 @@ func (us *Users) Create(ctx context.Context, name string, rank trust.Rank, life 
 	})
 }
 
-// ReissueToken gives another token to a user that has just been created, for the first token was lost with the answer.
+// ReissueToken issues a new token to a user who has just been created, because the first one was lost with the
+// response.
 func (us *Users) ReissueToken(ctx context.Context, name string) (token string, u *User, err error) {
 	return us.put(ctx, name, func(old *User, _ int) (*User, error) {
 		if old == nil {
@@ -80,7 +81,7 @@ func (us *Users) ReissueToken(ctx context.Context, name string) (token string, u
 	})
 }
 
-// put stores the user that f returns with a new token. f gets the user on record, and the number of users.
+// put stores the user that f returns, with a new token. f receives the stored user and the number of users.
 func (us *Users) put(ctx context.Context, name string, f func(*User, int) (*User, error)) (token string, u *User, err error) {
 	token = trust.NewSecret()
 	err = us.c.update(ctx, func(x *metastore.Tx) error {
@@ -128,14 +129,15 @@ func (us *Users) replace(x *metastore.Tx, old, u *User) {
 	}
 }
 
-// ends lets the invitations end with the token of an admin. u may be nil.
+// ends revokes all invitations if u, whose token is being revoked, is an admin. u may be nil.
 func (us *Users) ends(x *metastore.Tx, u *User) {
 	if u != nil && u.Rank == trust.Admin.String() {
 		us.c.uninvite(x)
 	}
 }
 
-// Authenticate returns the name and the rank of the user with a token, or the refusal of the token.
+// Authenticate returns the name and rank of the user with the given token, or an error that explains why it is
+// rejected.
 func (us *Users) Authenticate(token string) (string, trust.Rank, error) {
 	const remedy = "root on a metaserver's machine can create a new one with ashlar user create"
 	sum, now := trust.SecretSum(token), us.c.o.Now().UnixMilli()
@@ -155,7 +157,7 @@ func (us *Users) Authenticate(token string) (string, trust.Rank, error) {
 	return "", trust.NoRank, trust.Unknown("unknown token: its user was removed or has a new token, or it is a machine token; %s", remedy)
 }
 
-// Remove removes a user. The token counts no more.
+// Remove removes a user and revokes their token.
 func (us *Users) Remove(ctx context.Context, name string) error {
 	return us.c.update(ctx, func(x *metastore.Tx) error {
 		old := us.Named(name)
@@ -168,7 +170,7 @@ func (us *Users) Remove(ctx context.Context, name string) error {
 	})
 }
 
-// List returns all users by name. Do not change them.
+// List returns all users, sorted by name. The caller must not modify them.
 func (us *Users) List() []*User {
 	us.mu.RLock()
 	defer us.mu.RUnlock()

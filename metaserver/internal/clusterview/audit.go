@@ -6,7 +6,8 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/alarm"
 )
 
-// AddAudit adds an alarm to the status if a caller is close to its share of the audit log, which is the free space.
+// AddAudit adds an alarm to the status if a caller is close to its limit in the audit log, which is the log's free
+// space.
 func AddAudit(out *metav1.ClusterStatusReply, u metastore.AuditUsage) {
 	if 2*u.CallerTotal > u.Max-u.Total {
 		addAlarms(out, []alarm.Alarm{alarm.AuditFilling.Raise(alarm.With{

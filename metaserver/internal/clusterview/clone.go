@@ -10,7 +10,7 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
-// addClone adds the base and the work of a volume to its message.
+// addClone adds a volume's base and running task to its message.
 func (p *View) addClone(out *metav1.Volume, v *catalog.VolumeRecord) {
 	s := &v.Clone
 	if out.BeforeRollback = s.Before; v.Deleting {
@@ -30,7 +30,7 @@ func (p *View) addClone(out *metav1.Volume, v *catalog.VolumeRecord) {
 	}
 }
 
-// Clones names the volumes whose base is a version.
+// Clones returns the names of the volumes whose base is b.
 func Clones(names *catalog.View, b layout.Base) (out []string) {
 	for _, v := range names.Volumes {
 		if !v.Deleting && v.Clone.Origin.Base() == b {
@@ -40,7 +40,7 @@ func Clones(names *catalog.View, b layout.Base) (out []string) {
 	return out
 }
 
-// clones adds the space of deleted volumes that clones need to a cluster's status.
+// clones adds a note to the status about the space that clones still use from deleted volumes.
 func (p *View) clones(out *metav1.ClusterStatusReply) {
 	var held uint64
 	for id, s := range p.Catalog.Snapshots {

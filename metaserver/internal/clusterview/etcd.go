@@ -10,7 +10,8 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/alarm"
 )
 
-// AddEtcd adds what keeps the metaservers from maintaining etcd to the status: missing rights, and an unknown quota.
+// AddEtcd adds what prevents the metaservers from maintaining etcd to the status: missing permissions and an unknown
+// quota.
 func AddEtcd(out *metav1.ClusterStatusReply, members []etcdclient.MemberStatus) {
 	if slices.ContainsFunc(members, func(m etcdclient.MemberStatus) bool { return m.Denied }) {
 		addAlarms(out, []alarm.Alarm{alarm.EtcdDenied.Raise(alarm.With{})})

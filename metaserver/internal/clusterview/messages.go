@@ -9,7 +9,7 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/reservation"
 )
 
-// DiskHealth reads the latencies of a disk from a message, which may be nil.
+// DiskHealth decodes a disk's latencies from a message, which may be nil.
 func DiskHealth(d *metav1.DiskHealth) placement.Disk {
 	us := func(n uint64) time.Duration {
 		return time.Duration(min(n, uint64(time.Hour/time.Microsecond))) * time.Microsecond
@@ -22,7 +22,7 @@ func DiskHealth(d *metav1.DiskHealth) placement.Disk {
 	}
 }
 
-// diskMessage is the reverse of DiskHealth.
+// diskMessage is the inverse of DiskHealth.
 func diskMessage(d placement.Disk) *metav1.DiskHealth {
 	us := func(t time.Duration) uint64 { return uint64(t.Microseconds()) }
 	return &metav1.DiskHealth{
@@ -32,7 +32,7 @@ func diskMessage(d placement.Disk) *metav1.DiskHealth {
 	}
 }
 
-// DiskSpace reads the use of a disk from a message, which may be nil.
+// DiskSpace decodes a disk's space usage from a message, which may be nil.
 func DiskSpace(d *metav1.DiskSpace) topology.Space {
 	return topology.Space{
 		DataFile: d.GetDataFile(), Content: d.GetContent(), Versions: d.GetVersions(), Incoming: d.GetIncoming(), Logged: d.GetLogged(),
@@ -42,7 +42,7 @@ func DiskSpace(d *metav1.DiskSpace) topology.Space {
 	}
 }
 
-// spaceMessage is the reverse of DiskSpace, nil for a disk whose use was not told.
+// spaceMessage is the inverse of DiskSpace. It returns nil if the usage was not reported.
 func spaceMessage(s topology.Space) *metav1.DiskSpace {
 	if s == (topology.Space{}) {
 		return nil
@@ -55,7 +55,7 @@ func spaceMessage(s topology.Space) *metav1.DiskSpace {
 	}
 }
 
-// Role returns the message of a peer's role.
+// Role converts a peer's role to its API value.
 func Role(r placement.Role) metav1.PeerRole {
 	if r == placement.Learner {
 		return metav1.PeerRole_PEER_ROLE_LEARNER
@@ -63,7 +63,7 @@ func Role(r placement.Role) metav1.PeerRole {
 	return metav1.PeerRole_PEER_ROLE_VOTER
 }
 
-// Sanitize returns the message of a SANITIZE, nil if there is none.
+// Sanitize converts a SANITIZE operation to its API message. It returns nil if z is nil.
 func Sanitize(z *reservation.Sanitize) *metav1.Sanitize {
 	if z == nil {
 		return nil

@@ -5,7 +5,7 @@ import (
 	"github.com/ashlar-storage/ashlar/metaserver/internal/placement"
 )
 
-// Order returns the message of an order for a chunkserver.
+// Order converts an order for a chunkserver to its API message.
 func Order(o placement.Order) *metav1.Order {
 	out := &metav1.Order{Copyset: uint64(o.Copyset)}
 	switch o.Action {

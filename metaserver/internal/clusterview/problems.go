@@ -11,7 +11,7 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
-// The files problems_*.go decide which alarms are raised. Package storage/alarm has their sentences.
+// The files problems_*.go decide which alarms are raised. Package storage/alarm has their texts.
 
 // problems collects alarms.
 type problems struct {
@@ -56,7 +56,7 @@ func addAlarms(out *metav1.ClusterStatusReply, alarms []alarm.Alarm) {
 	out.Healthy = len(out.Problems) == 0
 }
 
-// etcdUrgent is the share of its quota from which the file of a member is reported, in percent.
+// etcdUrgent is the size of an etcd member's database, in percent of its quota, at which an alarm is raised.
 const etcdUrgent = 80
 
 // controlProblems raises the alarms about etcd and the other metaservers.
@@ -110,5 +110,5 @@ func one(n int, singular, plural string) string {
 	return plural
 }
 
-// capital begins a sentence with a text.
+// capital capitalizes the first letter of text.
 func capital(text string) string { return strings.ToUpper(text[:1]) + text[1:] }

@@ -17,18 +17,18 @@ type health int
 
 const (
 	whole health = iota
-	// lagging: all replicas work, and one is behind.
+	// lagging: all replicas are working, but one is behind.
 	lagging
-	// lacking: the copyset serves with fewer replicas than it should have.
+	// lacking: the copyset serves I/O with fewer replicas than it should have.
 	lacking
-	// stopped: the copyset does not serve, other than for the moment of an election.
+	// stopped: the copyset serves no I/O, and not just for the duration of an election.
 	stopped
 )
 
-// electing is the time without a leader after which a copyset is reported.
+// electing is how long a copyset may be without a leader before it is reported.
 const electing = 5 * time.Second
 
-// health judges a copyset. Replicas on silent chunkservers count as working, and one of them may lead.
+// health classifies a copyset. Replicas on silent chunkservers count as working, and one of them may be the leader.
 func (p *View) health(c topology.Copyset) health {
 	live := c.Live
 	for _, m := range c.Record.Peers {
@@ -37,7 +37,7 @@ func (p *View) health(c topology.Copyset) health {
 		}
 	}
 	switch {
-	case c.Age <= electing && len(p.volumes) > 0: // it starts beside the others; the first copysets of a cluster are waited for
+	case c.Age <= electing && len(p.volumes) > 0: // a new copyset is still starting; only a cluster's first copysets are waited for
 		return whole
 	case !c.Quorum && (live <= c.Voters/2 || live == c.Live && c.Leaderless > electing):
 		return stopped
@@ -88,7 +88,7 @@ func (p *problems) lag(c topology.Copyset) placement.Lag {
 	return p.Cluster.Links.Behind[c.Record.ID][0]
 }
 
-// moveProblems raises the alarms about replacements that wait for a chunkserver which is down.
+// moveProblems raises the alarms about replacements that are waiting for a chunkserver that is down.
 func (p *problems) moveProblems() {
 	waiting := map[layout.ChunkserverID][]layout.CopysetID{}
 	for _, c := range p.Cluster.Copysets {

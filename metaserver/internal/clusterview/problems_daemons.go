@@ -14,10 +14,10 @@ import (
 )
 
 const (
-	// skewMax bounds the difference between clocks. A greater one makes logs hard to read and certificates fail.
-	// Nothing else depends on it.
+	// skewMax is the clock skew above which an alarm is raised. More skew makes logs hard to read and certificates
+	// fail. Nothing else depends on it.
 	skewMax = 500 * time.Millisecond
-	// fullPercent: a disk beyond this gets no new copysets. fullUrgent: it will soon refuse writes.
+	// A disk that is fullPercent full gets no new copysets. At fullUrgent it will soon reject writes.
 	fullPercent, fullUrgent = placement.FullShare, 95
 )
 
@@ -57,7 +57,7 @@ func (p *problems) upProblems(c topology.Chunkserver) {
 	}
 }
 
-// stuck tells whether a drain has no way to go on. While other copysets change, it may only wait for its turn.
+// stuck reports whether a drain cannot proceed. While other copysets are changing, it may just be waiting for its turn.
 func (p *View) stuck(c topology.Chunkserver) bool {
 	return c.Draining && c.Copysets > 0 && !slices.ContainsFunc(p.Cluster.Copysets, func(s topology.Copyset) bool { return s.Record.Op != nil })
 }
@@ -72,8 +72,8 @@ func (p *View) leaving(c topology.Chunkserver) (out []*placement.Operation) {
 	return out
 }
 
-// retired tells whether a chunkserver is down on purpose. It was drained, or another one runs in its place, and no
-// copyset has a peer on it.
+// retired reports whether a chunkserver is intentionally down: it was drained or replaced, and no copyset has a peer on
+// it.
 func retired(c topology.Chunkserver) bool {
 	return !c.Up && c.Copysets == 0 && (c.Draining || c.Successor != 0)
 }
@@ -85,7 +85,8 @@ func lastHeard(last time.Time) string {
 	return "last seen " + last.UTC().Format(time.RFC3339)
 }
 
-// gatewayProblems raises the alarms about gateways. unknown: a gateway that was never heard of may not know this metaserver.
+// gatewayProblems raises the alarms about gateways. If unknown is set, a gateway that was never seen may not be
+// configured with this metaserver, so it is not reported as down.
 func (p *problems) gatewayProblems(unknown bool) {
 	down := 0
 	for _, g := range p.Cluster.Gateways {
@@ -120,7 +121,7 @@ func (p *problems) nameConflicts() {
 	}
 }
 
-// diskProblems raises the alarms about bad and full disks.
+// diskProblems raises the alarms about failed, slow, damaged and full disks.
 func (p *problems) diskProblems() {
 	for _, c := range p.Cluster.Chunkservers {
 		switch {
@@ -149,7 +150,7 @@ func (p *problems) diskProblems() {
 	}
 }
 
-// moving describes how far the copysets of a failed disk have moved to other disks.
+// moving describes the progress of rebuilding a failed disk's replicas on other disks.
 func (p *View) moving(c topology.Chunkserver) string {
 	if c.Copysets == 0 {
 		return "All its replicas have moved to other chunkservers"

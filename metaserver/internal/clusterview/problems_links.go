@@ -13,7 +13,7 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
-// named names daemons, such as "chunkservers 1, 2 and gateway g". more are further names for the end.
+// named formats daemons as "chunkservers 1, 2 and gateway g". The names in more are appended.
 func (p *View) named(all []placement.Daemon, more ...string) string {
 	var chunkservers, gateways, parts []string
 	order := func(a, b placement.Daemon) int {
@@ -35,7 +35,7 @@ func (p *View) named(all []placement.Daemon, more ...string) string {
 	return strings.Join(append(parts, more...), " and ")
 }
 
-// linkProblems raises the alarms about chunkservers that are up and are not reached.
+// linkProblems raises the alarms about chunkservers that are up but unreachable.
 func (p *problems) linkProblems() {
 	from, missed := map[layout.ChunkserverID][]placement.Daemon{}, map[uint64][]placement.Daemon{}
 	causes := map[layout.ChunkserverID]string{}
@@ -69,8 +69,8 @@ func (p *problems) linkProblems() {
 	}
 }
 
-// silenceProblems raises the alarms about daemons that do not reach a metaserver, or do not know one. It returns whether
-// silent chunkservers do not know the active one.
+// silenceProblems raises the alarms about daemons that cannot reach a metaserver or are not configured with it. It
+// reports whether any silent chunkserver is not configured with the active one.
 func (p *problems) silenceProblems() (unknown bool) {
 	lists, named := map[string][]placement.Daemon{}, map[placement.Daemon]bool{}
 	for d, list := range p.Cluster.Links.Lists {
@@ -105,7 +105,7 @@ func (p *problems) silenceProblems() (unknown bool) {
 	return unknown
 }
 
-// listProblems raises the alarms about one list that lacks one metaserver.
+// listProblems raises the alarms about a configured list of metaservers that lacks c.
 func (p *problems) listProblems(list string, c election.Candidate, heard, silent []placement.Daemon) {
 	have := func(all []placement.Daemon) string { return capital(p.named(all)) + one(len(all), " has", " have") }
 	if len(heard) > 0 {

@@ -12,10 +12,11 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
-// movesMany bounds the moves of a path in ten minutes. More moves point at two hosts with one name, or at a flapping link.
+// movesMany bounds how often a path may move in ten minutes. More moves suggest two hosts with one name, or a flapping
+// link.
 const movesMany = 10
 
-// volumeProblems raises the alarms about volumes that hosts do not get.
+// volumeProblems raises the alarms about volumes that hosts cannot access.
 func (p *problems) volumeProblems() {
 	p.restoreProblems()
 	waiting := 0
@@ -37,7 +38,7 @@ func (p *problems) volumeProblems() {
 	}
 }
 
-// pendingProblems raises the alarms about volumes with copysets that do not know of lost access yet.
+// pendingProblems raises the alarms about access revocations that have not reached all copysets yet.
 func (p *problems) pendingProblems(pending []catalog.Revocation) {
 	for _, v := range pending {
 		waiting := slices.DeleteFunc(slices.Clone(v.Copysets), func(id layout.CopysetID) bool {
@@ -55,8 +56,8 @@ func (p *problems) pendingProblems(pending []catalog.Revocation) {
 	}
 }
 
-// accessProblems raises the alarms about denials that are not told, paths that move too often, and volumes that were
-// used under too many names.
+// accessProblems raises the alarms about revocations that cannot be delivered, paths that move too often, and volumes
+// that were used under too many initiator names.
 func (p *problems) accessProblems(cat *catalog.Catalog) {
 	unraised := cat.Access.Unraised()
 	for _, iqn := range slices.Sorted(maps.Keys(unraised)) {
@@ -74,7 +75,7 @@ func (p *problems) accessProblems(cat *catalog.Catalog) {
 	}
 }
 
-// workProblems raises the alarms about schedules and about work on volumes that does not go on.
+// workProblems raises the alarms about failing snapshot schedules and stuck tasks on volumes.
 func (p *problems) workProblems(cat *catalog.Catalog) {
 	failing, stuck := 0, 0
 	for _, c := range cat.Snapshots.Schedules.List() {

@@ -14,11 +14,12 @@ import (
 const (
 	peersMax = 32
 	usageMax = 100_000
-	// linksMax bounds the links of a daemon, and metaserversMax its list. textMax bounds an address or a cause, in characters.
+	// linksMax bounds a daemon's links, and metaserversMax its list of metaservers. textMax bounds an address or a
+	// cause, in characters.
 	linksMax, metaserversMax, textMax = 10_000, 16, 255
 )
 
-// Report reads the report about one copyset from a message.
+// Report decodes the report about one copyset.
 func Report(c *metav1.CopysetReport) (topology.CopysetReport, error) {
 	if len(c.GetPeers()) > peersMax || len(c.GetUsage()) > usageMax {
 		return topology.CopysetReport{}, apierr.New(apierr.Exhausted, "copyset %d: the report has %d peers and %d volumes, but the limits are %d and %d",
@@ -55,7 +56,7 @@ func Report(c *metav1.CopysetReport) (topology.CopysetReport, error) {
 	return out, nil
 }
 
-// Links reads a daemon's report about its links from a message, which may be nil.
+// Links decodes a daemon's report about its links. m may be nil.
 func Links(m *metav1.Links, run uint64) placement.LinkReport {
 	out := placement.LinkReport{Run: run, Metaservers: Metaservers(m.GetMetaservers())}
 	for _, id := range first(m.GetReached(), linksMax) {
@@ -70,7 +71,7 @@ func Links(m *metav1.Links, run uint64) placement.LinkReport {
 	return out
 }
 
-// Metaservers reads a daemon's list of metaservers.
+// Metaservers truncates a daemon's list of metaservers, and each address in it, to the limits.
 func Metaservers(list []string) (out []string) {
 	for _, address := range first(list, metaserversMax) {
 		out = append(out, short(address))

@@ -16,7 +16,7 @@ var snapshotStates = map[snapshots.State]metav1.SnapshotState{
 	snapshots.Incomplete: metav1.SnapshotState_SNAPSHOT_STATE_INCOMPLETE,
 }
 
-// Snapshot returns the message of a snapshot. counted may be nil.
+// Snapshot converts a snapshot to its API message. counted may be nil.
 func Snapshot(v *snapshots.Volume, r *snapshots.Record, counted *snapshots.SpaceCount) *metav1.Snapshot {
 	out := &metav1.Snapshot{
 		Volume: v.Name, VolumeId: uint64(r.Volume), Serial: v.Serial, Name: r.Name, Cut: r.Cut, State: snapshotStates[r.State],
@@ -30,7 +30,7 @@ func Snapshot(v *snapshots.Volume, r *snapshots.Record, counted *snapshots.Space
 	return out
 }
 
-// Schedules returns the message of schedules.
+// Schedules converts snapshot schedules to their API message.
 func Schedules(all []snapshots.ScheduleInfo) *metav1.ListSchedulesReply {
 	out := &metav1.ListSchedulesReply{Extended: true}
 	for _, c := range all {
@@ -46,10 +46,10 @@ func Schedules(all []snapshots.ScheduleInfo) *metav1.ListSchedulesReply {
 	return out
 }
 
-// reportsLate is the time after a change of a volume's snapshots for which its copysets may report the versions of before.
+// reportsLate is how long copysets may keep reporting the old versions after a volume's snapshots have changed.
 const reportsLate = 15 * time.Second
 
-// snapshots adds versions without a record to a cluster's status.
+// snapshots adds a note to the status about snapshots that copysets hold and the metadata lacks.
 func (p *View) snapshots(out *metav1.ClusterStatusReply) {
 	var unrecorded []string
 	for _, v := range p.Catalog.Volumes {
@@ -63,7 +63,7 @@ func (p *View) snapshots(out *metav1.ClusterStatusReply) {
 	}
 }
 
-// few joins the first names.
+// few joins up to listMax names, and counts the rest.
 func few(names []string) string {
 	if len(names) > listMax {
 		return fmt.Sprintf("%s and %d more", strings.Join(names[:listMax], ", "), len(names)-listMax)

@@ -10,11 +10,11 @@ import (
 // disk is the disk of a chunkserver.
 type disk struct {
 	free uint64
-	full bool // beyond fullPercent
+	full bool // at least fullPercent full
 }
 
-// Spaces returns the used space of each volume, and the free space on its chunkservers. Each of these keeps one copy.
-// A volume is left out while the disk of one of its chunkservers is unknown.
+// Spaces returns each volume's used space and the free space on its chunkservers, both per replica. A volume is omitted
+// while the capacity of one of its chunkservers is unknown.
 func Spaces(cluster *topology.View, volumes []*catalog.VolumeRecord) []*metav1.VolumeSpace {
 	disks := map[layout.ChunkserverID]disk{}
 	for _, c := range cluster.Chunkservers {
@@ -41,7 +41,7 @@ func Spaces(cluster *topology.View, volumes []*catalog.VolumeRecord) []*metav1.V
 	return out
 }
 
-// spaceOf returns the free space for a volume, nil if it is unknown.
+// spaceOf returns the free space for a volume, or nil if it is unknown.
 func spaceOf(v *catalog.VolumeRecord, disks map[layout.ChunkserverID]disk, peers map[layout.CopysetID][]layout.ChunkserverID) *metav1.VolumeSpace {
 	s := &metav1.VolumeSpace{Volume: uint64(v.ID)}
 	copies, seen := 0, map[layout.ChunkserverID]bool{}

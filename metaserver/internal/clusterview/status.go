@@ -12,36 +12,36 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/level"
 )
 
-// Blocked is a metaserver that was elected and could not serve the records.
+// Blocked is a metaserver that was elected but could not serve the metadata.
 type Blocked struct {
 	Name string `json:"name"`
 	Why  string `json:"why"`
 }
 
-// Metaserver is the state of the active metaserver besides its records.
+// Metaserver is the state of the active metaserver other than the metadata.
 type Metaserver struct {
 	Version string
-	// Level is the level of the cluster.
+	// Level is the cluster's feature level.
 	Level      level.Level
 	Candidates []election.Candidate
 	Blocked    []Blocked
-	// Restored: the records were restored from older ones at some time.
+	// Restored is true if older metadata was ever restored.
 	Restored bool
-	// Etcd are the members of etcd; EtcdFull: it refuses every change.
+	// Etcd lists the etcd members. EtcdFull is true if etcd is full and rejects every change.
 	Etcd     []etcdclient.MemberStatus
 	EtcdFull bool
-	// Unreachable are the chunkservers that are up and can not be reached, each with the reason.
+	// Unreachable lists the chunkservers that are up but unreachable, with the reason for each.
 	Unreachable map[layout.ChunkserverID]string
-	// Address is that of this metaserver. Lacks tells whether no entry of a list leads to an address.
+	// Address is this metaserver's address. Lacks reports whether no entry of list resolves to address.
 	Address string
 	Lacks   func(list []string, address string) bool
 	// Scrubs are the chunkservers' reports about their scrubs.
 	Scrubs map[layout.ChunkserverID]*metav1.Scrubbing
-	// EtcdProblem is the reason why etcd takes no changes, empty if none is known.
+	// EtcdProblem is the reason why etcd rejects changes, or empty if none is known.
 	EtcdProblem string
 }
 
-// Status answers ClusterStatus.
+// Status builds the response to ClusterStatus.
 func (p *View) Status(cluster topology.ClusterID, cat *catalog.Catalog, m Metaserver) *metav1.ClusterStatusReply {
 	out := &metav1.ClusterStatusReply{
 		ClusterId: cluster.String(), Version: m.Version, Level: uint32(m.Level), Copysets: uint32(len(p.Cluster.Copysets)),

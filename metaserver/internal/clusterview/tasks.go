@@ -7,7 +7,7 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
-// Tasks answers ListTasks.
+// Tasks builds the response to ListTasks.
 func Tasks(p *View, scrubs map[layout.ChunkserverID]*metav1.Scrubbing) *metav1.ListTasksReply {
 	var out []*metav1.Task
 	for _, c := range p.Cluster.Chunkservers {

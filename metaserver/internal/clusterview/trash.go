@@ -12,12 +12,12 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
-// Until returns when a volume in the trash is purged, in milliseconds since 1970.
+// Until returns when a volume in the trash will be purged, in Unix milliseconds.
 func Until(cat *catalog.Catalog, v *catalog.VolumeRecord) int64 {
 	return time.Now().Add(cat.Trash.Left(v)).UnixMilli()
 }
 
-// Deleted returns the messages of the volumes in the trash.
+// Deleted returns the API messages of the volumes in the trash.
 func (p *View) Deleted(cat *catalog.Catalog) []*metav1.Volume {
 	var out []*metav1.Volume
 	for _, v := range p.Catalog.Trash {
@@ -28,7 +28,7 @@ func (p *View) Deleted(cat *catalog.Catalog) []*metav1.Volume {
 	return out
 }
 
-// trash adds the space of deleted volumes to a cluster's status, and the time until it is free.
+// trash adds the space of deleted volumes to the status, and the time until it is freed.
 func (p *View) trash(out *metav1.ClusterStatusReply, cat *catalog.Catalog) {
 	var left time.Duration
 	for _, v := range p.Catalog.Trash {
@@ -42,7 +42,7 @@ func (p *View) trash(out *metav1.ClusterStatusReply, cat *catalog.Catalog) {
 	}
 }
 
-// unrecorded adds volumes that have data and no record, because the records were restored from older ones.
+// unrecorded adds a note about volumes that have data but are not in the restored metadata.
 func (p *View) unrecorded(out *metav1.ClusterStatusReply) {
 	known := map[layout.VolumeID]bool{}
 	for _, v := range p.Catalog.Trash {
@@ -76,7 +76,7 @@ func about(bytes uint64) string {
 	return fmt.Sprintf("%.1f %s", n, units[unit])
 }
 
-// hours formats a time, rounded up, such as "23h" or "5m".
+// hours formats a duration, rounded up, such as "23h" or "5m".
 func hours(d time.Duration) string {
 	switch {
 	case d > time.Hour:

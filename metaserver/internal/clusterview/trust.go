@@ -12,13 +12,13 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/trust"
 )
 
-// accesses has the message of each Access.
+// accesses maps each access mode to its API value.
 var accesses = map[auth.Access]metav1.Access{
 	auth.AccessOpen: metav1.Access_ACCESS_OPEN, auth.AccessMixed: metav1.Access_ACCESS_MIXED,
 	auth.AccessClosed: metav1.Access_ACCESS_CLOSED,
 }
 
-// Access reads a value that a cluster with an authority can have.
+// Access decodes an access mode. It accepts only those of a cluster with a certificate authority.
 func Access(a metav1.Access) (auth.Access, error) {
 	switch a {
 	case metav1.Access_ACCESS_MIXED:
@@ -30,7 +30,7 @@ func Access(a metav1.Access) (auth.Access, error) {
 	return 0, apierr.New(apierr.Invalid, "a cluster with a certificate authority must be mixed or closed")
 }
 
-// Trust returns the message with the state that each daemon of a cluster has to know.
+// Trust converts the trust state to the message that every daemon receives.
 func Trust(cluster [16]byte, s *auth.State) *metav1.TrustState {
 	out := &metav1.TrustState{Revision: s.Revision, ClusterId: cluster[:], Access: accesses[s.Access], EncryptData: s.EncryptData}
 	out.Chunkservers = s.Chunkservers
@@ -49,7 +49,7 @@ func Trust(cluster [16]byte, s *auth.State) *metav1.TrustState {
 	return out
 }
 
-// TrustState is the reverse of Trust, without the keys of the authorities.
+// TrustState is the inverse of Trust. The result lacks the authorities' keys.
 func TrustState(m *metav1.TrustState) *auth.State {
 	s := &auth.State{Revision: m.GetRevision(), Access: auth.AccessMixed, EncryptData: m.GetEncryptData(), Chunkservers: m.GetChunkservers()}
 	if m.GetAccess() == metav1.Access_ACCESS_CLOSED {
@@ -70,16 +70,16 @@ func TrustState(m *metav1.TrustState) *auth.State {
 	return s
 }
 
-// AccessOf returns the message of an Access.
+// AccessOf converts an access mode to its API value.
 func AccessOf(a auth.Access) metav1.Access { return accesses[a] }
 
-// Joined returns the answer to a machine with a new certificate.
+// Joined builds the response to a machine that has been issued a certificate.
 func Joined(cluster [16]byte, s *auth.State, m *auth.Signed) *metav1.JoinReply {
 	return &metav1.JoinReply{Certificate: m.Certificate, Lineage: m.Lineage, Trust: Trust(cluster, s), Machine: Machine(m.Machine)}
 }
 
-// AddTrust adds the access of the cluster to its status, with problems and notes. clearEtcd are the members of etcd
-// that are reached without TLS.
+// AddTrust adds the cluster's access mode to its status, with the related alarms and notes. clearEtcd lists the etcd
+// members that are reached without TLS.
 func AddTrust(out *metav1.ClusterStatusReply, c *auth.Credentials, clearEtcd []string) {
 	access := c.State().Access
 	out.Access = access.String()
@@ -100,7 +100,7 @@ func AddTrust(out *metav1.ClusterStatusReply, c *auth.Credentials, clearEtcd []s
 	}
 }
 
-// Machine returns the message of a machine.
+// Machine converts a machine to its API message.
 func Machine(m *auth.Machine) *metav1.Machine {
 	return &metav1.Machine{
 		Id: m.ID, Name: m.Name, Roles: roles(m.Roles), JoinedUnixMs: m.JoinedUnixMs, ExpiresUnixMs: m.ExpiresUnixMs, Authority: m.Authority,
@@ -116,7 +116,7 @@ func roles(all []trust.Role) []string {
 	return out
 }
 
-// User returns the message of a user.
+// User converts a user to its API message.
 func User(u *auth.User) *metav1.User {
 	return &metav1.User{
 		Name: u.Name, Role: u.Rank, CreatedUnixMs: u.CreatedUnixMs, ExpiresUnixMs: u.ExpiresUnixMs,

@@ -12,11 +12,11 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/level"
 )
 
-// late is a daemon whose release is too old for the newest level.
+// late is a daemon whose release is too old for the newest feature level.
 type late struct{ why, remedy string }
 
-// lateDaemons returns the daemons that do not know the newest level, metaservers first. A chunkserver that is down
-// counts while it has replicas: it would come back with them.
+// lateDaemons returns the daemons that do not support the newest feature level, metaservers first. A chunkserver that
+// is down counts as long as it has replicas, because it would come back with them.
 func (p *View) lateDaemons(m Metaserver) []late {
 	var out []late
 	older := func(name, address, version string, knows level.Level) {
@@ -51,7 +51,7 @@ func (p *View) lateDaemons(m Metaserver) []late {
 	return out
 }
 
-// Upgrade returns the progress of the daemons towards the release of this metaserver.
+// Upgrade returns the progress of the upgrade to this metaserver's release.
 func (p *View) Upgrade(m Metaserver) *metav1.UpgradeStatusReply {
 	out := &metav1.UpgradeStatusReply{Level: uint32(m.Level), Newest: uint32(level.Newest), Daemons: p.daemons(m)}
 	if m.Level >= level.Newest {
@@ -99,7 +99,8 @@ func (p *View) daemons(m Metaserver) []*metav1.UpgradeDaemon {
 	return out
 }
 
-// upgradeNotes returns a note during an upgrade. Daemons of two releases work side by side, so this is no problem.
+// upgradeNotes returns a note during an upgrade. It is not an alarm, because daemons of two releases can run side by
+// side.
 func (p *View) upgradeNotes(m Metaserver) []string {
 	versions := map[string]bool{}
 	for _, d := range p.daemons(m) {

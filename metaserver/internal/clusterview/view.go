@@ -13,7 +13,7 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
-// View is the state of the cluster at one moment, from which messages are made.
+// View is the state of the cluster at one moment, from which API messages are built.
 type View struct {
 	Cluster  *topology.View
 	Catalog  *catalog.View
@@ -21,12 +21,12 @@ type View struct {
 	copysets map[layout.CopysetID]topology.Copyset
 	volumes  map[layout.VolumeID]*catalog.VolumeRecord
 	gateways map[uint64]string
-	// young: the metaserver became active too recently to tell whether a silent node is down.
+	// young is true if the metaserver became active too recently to tell whether a node without heartbeats is down.
 	young bool
 	grace time.Duration
 }
 
-// New returns a View. A metaserver that has been active for less than grace can not tell which nodes are down.
+// New returns a View. A metaserver that has been active for less than grace cannot tell which nodes are down.
 func New(c *topology.View, n *catalog.View, grace time.Duration) *View {
 	p := &View{
 		Cluster: c, Catalog: n, grace: grace,
@@ -52,7 +52,7 @@ func New(c *topology.View, n *catalog.View, grace time.Duration) *View {
 	return p
 }
 
-// Exported returns the message of a volume without the figures that change with every heartbeat.
+// Exported converts a volume to its API message, without the statistics that change with every heartbeat.
 func Exported(v *catalog.VolumeRecord) *metav1.Volume {
 	out := &metav1.Volume{
 		Id: uint64(v.ID), Name: v.Name, Size: uint64(v.Size), ChunkSize: v.ChunkSize, StripeUnit: v.StripeUnit,
@@ -82,7 +82,7 @@ func Exported(v *catalog.VolumeRecord) *metav1.Volume {
 	return out
 }
 
-// Volume returns the message of a volume for the administrator, with the given paths.
+// Volume converts a volume to the API message for administrators, with the given paths.
 func (p *View) Volume(v *catalog.VolumeRecord, paths []*catalog.Attachment) *metav1.Volume {
 	out := Exported(v)
 	out.Allocated = p.Cluster.Usage[v.ID]
@@ -105,10 +105,10 @@ func (p *View) Volume(v *catalog.VolumeRecord, paths []*catalog.Attachment) *met
 	return out
 }
 
-// listMax bounds the number of things that a sentence names.
+// listMax bounds the number of items that a message lists.
 const listMax = 5
 
-// stalled returns the reason why I/O to a part of a volume waits, empty if none does.
+// stalled returns why I/O to part of a volume is stalled, or "" if it is not.
 func (p *View) stalled(v *catalog.VolumeRecord) string {
 	if p.young || v.Deleting || v.Trash != nil {
 		return ""
@@ -144,7 +144,7 @@ func (p *View) whyStalled(id layout.CopysetID, c topology.Copyset, known bool) s
 	return fmt.Sprintf("copyset %d has no quorum (%s)", id, p.dead(c))
 }
 
-// dead names the chunkservers that cause the lack of replicas in a copyset.
+// dead describes why a copyset is missing replicas.
 func (p *View) dead(c topology.Copyset) string {
 	var out []string
 	for _, m := range c.Record.Peers {
@@ -168,7 +168,7 @@ func (p *View) dead(c topology.Copyset) string {
 	return strings.Join(out, ", ")
 }
 
-// Target returns the message of a target, without secrets.
+// Target converts a target to its API message, without secrets.
 func (p *View) Target(t *catalog.TargetRecord) *metav1.Target {
 	out := &metav1.Target{Iqn: t.IQN, CreatedUnixMs: t.CreatedUnixMs, Luns: p.LUNs(t), Redirects: Redirects(t)}
 	for _, g := range t.Grants {
@@ -179,7 +179,7 @@ func (p *View) Target(t *catalog.TargetRecord) *metav1.Target {
 	return out
 }
 
-// Redirects returns the messages of a target's redirects.
+// Redirects converts a target's redirects to API messages.
 func Redirects(t *catalog.TargetRecord) []*metav1.Redirect {
 	var out []*metav1.Redirect
 	for _, r := range t.Redirects {
@@ -188,7 +188,7 @@ func Redirects(t *catalog.TargetRecord) []*metav1.Redirect {
 	return out
 }
 
-// LUNs returns the messages of a target's LUNs.
+// LUNs converts a target's LUNs to API messages.
 func (p *View) LUNs(t *catalog.TargetRecord) []*metav1.LUN {
 	var out []*metav1.LUN
 	for _, l := range t.LUNs {
@@ -201,7 +201,7 @@ func (p *View) LUNs(t *catalog.TargetRecord) []*metav1.LUN {
 	return out
 }
 
-// Chunkserver returns the message of a chunkserver.
+// Chunkserver converts a chunkserver to its API message.
 func Chunkserver(c topology.Chunkserver) *metav1.Chunkserver {
 	out := &metav1.Chunkserver{
 		Id: uint64(c.ID), Address: c.Address, AdminAddress: c.AdminAddress, Pool: c.Pool, Zone: c.Zone, Server: c.Server,
@@ -221,7 +221,7 @@ func Chunkserver(c topology.Chunkserver) *metav1.Chunkserver {
 	return out
 }
 
-// Copyset returns the message of a copyset for the administrator.
+// Copyset converts a copyset to the API message for administrators.
 func (p *View) Copyset(c topology.Copyset) *metav1.Copyset {
 	out := &metav1.Copyset{
 		Id: uint64(c.Record.ID), Pool: c.Record.Pool, ConfVersion: c.Record.ConfVersion, Leader: uint64(c.LeaderOn),
@@ -243,7 +243,7 @@ func (p *View) Copyset(c topology.Copyset) *metav1.Copyset {
 		out.Comparison = &metav1.Comparison{Index: v.Index, Peers: layout.Numbers(v.Compared), Differ: v.Differ, Odd: layout.Numbers(v.Odd)}
 	}
 	if c.Record.Op != nil {
-		op := c.Record.Op.Last() // its first step is to take back the new peer of the replacement before
+		op := c.Record.Op.Last() // its first step is to remove the new peer of the previous replacement
 		out.Operation = &metav1.Operation{
 			Kind: op.Kind, Step: c.Step, OldPeer: uint64(op.OldPeer), NewPeer: uint64(op.NewPeer),
 			NewChunkserver: uint64(op.NewChunkserver), StartedUnixMs: op.StartedUnixMs, Error: op.Error,
@@ -255,7 +255,7 @@ func (p *View) Copyset(c topology.Copyset) *metav1.Copyset {
 	return out
 }
 
-// Gateway returns the message of a gateway.
+// Gateway converts a gateway to its API message.
 func Gateway(g topology.Gateway) *metav1.Gateway {
 	out := &metav1.Gateway{
 		Id: g.ID, Name: g.Name, Portals: slices.Clone(g.Portals), Tpgt: uint32(g.TPGT), RelativePort: uint32(g.RelativePort),

@@ -12,7 +12,7 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
-// adminServer serves the service Admin. Its methods are in one file for each kind of object.
+// adminServer serves the Admin service. Its methods are in one file per kind of object.
 type adminServer struct {
 	metav1.UnimplementedAdminServer
 	s *Server
@@ -20,21 +20,21 @@ type adminServer struct {
 	readers auditedReaders
 }
 
-// view returns the state from which the answers about volumes and targets are made.
+// view returns the cluster view from which responses about volumes and targets are built.
 func (s *Server) view(ctx context.Context) *clusterview.View {
 	t := termOf(ctx)
 	return clusterview.New(t.Topology.View(), t.Catalog.View(), s.o.StartGrace)
 }
 
-// viewOf is view for an answer about a few volumes. Its cost hardly grows with the number of the others.
+// viewOf is like view, for a response about a few volumes. Its cost hardly grows with the number of other volumes.
 func (s *Server) viewOf(ctx context.Context, ids ...layout.VolumeID) *clusterview.View {
 	t := termOf(ctx)
 	return clusterview.New(t.Topology.View(), t.Catalog.ViewOf(ids...), s.o.StartGrace)
 }
 
-// confirmed changes exports by f. It waits until all gateways use the change, and returns the gateways that do not. A
-// NotFound error of f may come from a removal by an earlier attempt whose answer was lost. So confirmed waits then
-// too.
+// confirmed calls f to change the exports, waits for all gateways to confirm the change, and returns those that have
+// not. It waits even if f returns NotFound, which may be due to a removal by an earlier attempt whose response was
+// lost.
 func confirmed(ctx context.Context, f func(*catalog.Catalog) error) ([]string, error) {
 	t, until := termOf(ctx), time.Now().Add(confirmMax)
 	err := f(t.Catalog)

@@ -11,7 +11,7 @@ import (
 )
 
 const (
-	// auditEntriesDefault and auditEntriesMax bound the entries of one answer.
+	// auditEntriesDefault and auditEntriesMax bound the entries of one response.
 	auditEntriesDefault, auditEntriesMax = 100, 1000
 	// auditReadMax bounds the entries that one call reads.
 	auditReadMax = 10_000

@@ -15,7 +15,7 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/trust"
 )
 
-// authorize refuses a call unless its caller has the right. c is nil outside of a term: no token counts then.
+// authorize rejects a call unless its caller has permission. c is nil outside a term, and no token is valid then.
 func authorize(ctx context.Context, id *trust.Identity, c *auth.Credentials, method string, request any) error {
 	_, err := checkClaim(ctx, id, c, claimOf(ctx, method, request))
 	return err
@@ -43,8 +43,7 @@ func checkClaim(ctx context.Context, id *trust.Identity, c *auth.Credentials, cl
 	return caller, id.Check(claim)
 }
 
-// admit is authorize for a call that is about to be served. The context that it returns has the call's entry for the
-// audit log.
+// admit is like authorize, for a call that is about to be served. The returned context carries the call's audit entry.
 func admit(ctx context.Context, id *trust.Identity, c *auth.Credentials, method string, request any) (context.Context, error) {
 	claim := claimOf(ctx, method, request)
 	caller, err := checkClaim(ctx, id, c, claim)
@@ -74,7 +73,7 @@ func entryOf(claim *trust.Claim, caller, method string, request any) *metastore.
 		if r, _ := request.(*metav1.SignInRequest); r.GetByToken() {
 			e.Request = requestText(&metav1.SignInRequest{ByToken: true}) // the call ignores the other fields
 		} else {
-			e.Caller = "user " + r.GetName() // the entry is stored only if the password is right
+			e.Caller = "user " + r.GetName() // the entry is stored only if the password is correct
 		}
 	case metav1.Trust_SetPassword_FullMethodName:
 		e.Throttled = !root && claim.Rank < trust.Admin
@@ -86,8 +85,8 @@ func entryOf(claim *trust.Claim, caller, method string, request any) *metastore.
 	return e
 }
 
-// signInSubject describes a failed sign-in for the log of the daemon. It leaves out a name that is no user's, which
-// may be a mistyped password. The address of the browser is only what the console reports.
+// signInSubject describes a failed sign-in for the daemon's log. It omits a name that belongs to no user, which may be
+// a mistyped password. The browser's address is only what the console reports.
 func signInSubject(ctx context.Context, users *auth.Users, r *metav1.SignInRequest) string {
 	subject := "SignIn"
 	if !r.GetByToken() && users.Named(r.GetName()) != nil {
@@ -101,8 +100,8 @@ func signInSubject(ctx context.Context, users *auth.Users, r *metav1.SignInReque
 	return subject
 }
 
-// admitToStandby refuses a call to a standby of a closed cluster unless its caller may have the right. A standby can
-// not check a token or secret, so sure is false for their callers.
+// admitToStandby rejects a call to a standby of a closed cluster unless its caller may have permission. A standby
+// cannot check a token or secret, so sure is false for callers that rely on one.
 func admitToStandby(ctx context.Context, id *trust.Identity, method string, request any) (sure bool, err error) {
 	switch claim := claimOf(ctx, method, request); {
 	case id.State().GetAccess() != metav1.Access_ACCESS_CLOSED:
@@ -118,7 +117,7 @@ func claimOf(ctx context.Context, method string, request any) *trust.Claim {
 	return &trust.Claim{Caller: trust.CallerOf(ctx), Subject: path.Base(method), Right: trust.Method(method, request)}
 }
 
-// tokenOf returns the token of a call. A token in the clear does not count.
+// tokenOf returns the token of a call. A token sent without TLS is ignored.
 func tokenOf(ctx context.Context) string {
 	if !trust.CallerOf(ctx).Secure {
 		return ""

@@ -24,22 +24,22 @@ const pieceBytes = 256 << 10
 // RestoreProgress is the progress of a restore.
 type RestoreProgress struct {
 	Header metabackup.Header
-	// Records is the number of records in the file, Done the number of stored ones.
+	// Records is the number of records in the file, and Done the number stored so far.
 	Records, Done int
 }
 
-// RestoreFunc takes a file, and returns when its records are stored. older allows a file that is older than a known copy.
-// tell gets the progress.
+// RestoreFunc restores a backup file and returns when its records are stored. older allows a file that is older than a
+// known copy. tell is called with the progress.
 type RestoreFunc func(ctx context.Context, file io.Reader, older bool, tell func(RestoreProgress)) error
 
-// headerMessage describes a file by its first line.
+// headerMessage converts the header of a backup file to its API message.
 func headerMessage(h metabackup.Header, records int) *metav1.BackupFile {
 	return &metav1.BackupFile{
 		ClusterId: h.Cluster, Cluster: h.Name, TimeUnixMs: h.Time.UnixMilli(), Term: h.Term, Revision: h.Revision, Records: uint64(records),
 	}
 }
 
-// pieces makes an io.Writer of a function.
+// pieces adapts a function to io.Writer.
 type pieces func([]byte) error
 
 func (f pieces) Write(p []byte) (int, error) {
@@ -68,7 +68,7 @@ func (a *adminServer) Backup(_ *metav1.BackupRequest, stream grpc.ServerStreamin
 	return stream.Send(&metav1.BackupReply{File: headerMessage(h, b.Count())})
 }
 
-// Restore is the only call that is served outside of a term: without records there is no term.
+// Restore is the only call that is served outside a term, because there is no term without metadata.
 func (a *adminServer) Restore(stream grpc.BidiStreamingServer[metav1.RestoreRequest, metav1.RestoreReply]) error {
 	first, err := stream.Recv()
 	if err != nil {
@@ -76,7 +76,7 @@ func (a *adminServer) Restore(stream grpc.BidiStreamingServer[metav1.RestoreRequ
 	}
 	file := &received{next: stream.Recv, rest: first.GetData()}
 	err = a.s.o.Restore(stream.Context(), file, first.GetOlder(), func(r RestoreProgress) {
-		_ = stream.Send(&metav1.RestoreReply{File: headerMessage(r.Header, r.Records), Done: uint64(r.Done)}) // the context ends with the caller
+		_ = stream.Send(&metav1.RestoreReply{File: headerMessage(r.Header, r.Records), Done: uint64(r.Done)}) // ctx is canceled if the caller is gone
 	})
 	var r *apierr.Error
 	if errors.As(err, &r) {
@@ -98,7 +98,7 @@ func (r *received) Read(p []byte) (int, error) {
 	for len(r.rest) == 0 {
 		m, err := r.next()
 		if err != nil {
-			return 0, err // io.EOF behind the last piece
+			return 0, err // io.EOF after the last piece
 		}
 		r.rest = m.GetData()
 	}

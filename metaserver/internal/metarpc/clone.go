@@ -15,8 +15,8 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/level"
 )
 
-// changedVolume answers a call with the volume that it has changed. After an earlier attempt has made the change, that is the volume
-// with the name.
+// changedVolume returns the volume that a call has changed. If an earlier attempt made the change, it looks the volume
+// up by name.
 func (a *adminServer) changedVolume(ctx context.Context, id layout.VolumeID, name string, err error) (*metav1.Volume, error) {
 	if err != nil && (id != 0 || !alreadyApplied(ctx, err)) {
 		return nil, err
@@ -70,7 +70,7 @@ func (a *adminServer) RollbackVolume(ctx context.Context, r *metav1.RollbackVolu
 	return out, err
 }
 
-// volumeSpec returns the volume that a request asks for.
+// volumeSpec returns the specification of the requested volume.
 func volumeSpec(r *metav1.CreateVolumeRequest, request string) catalog.VolumeSpec {
 	return catalog.VolumeSpec{
 		Name: r.GetName(), Pool: r.GetPool(), Request: request, Geometry: placement.Geometry{
@@ -107,7 +107,7 @@ func (a *adminServer) WriteImport(ctx context.Context, r *metav1.WriteImportRequ
 	return &metav1.WriteImportReply{}, t.Catalog.Clones.Imports.Write(ctx, id, pieces)
 }
 
-// noteWriter gives each caller that writes into an import an audit entry, once an hour as for an export.
+// noteWriter adds an audit entry for each caller that writes to an import, once an hour as for an export.
 func (a *adminServer) noteWriter(ctx context.Context, id layout.VolumeID) error {
 	t := termOf(ctx)
 	if err := t.Catalog.Clones.Imports.Write(ctx, id, nil); err != nil { // the volume is not being imported

@@ -30,14 +30,14 @@ func (a *adminServer) ClusterStatus(ctx context.Context, _ *metav1.ClusterStatus
 	return out, nil
 }
 
-// Status returns the status of the cluster for the metrics, nil outside of a term.
+// Status returns the cluster status for the metrics, or nil outside a term.
 func (s *Server) Status(ctx context.Context) *metav1.ClusterStatusReply {
 	t := s.enter()
 	if t == nil {
 		return nil
 	}
 	defer t.calls.Done()
-	out, _ := s.admin.ClusterStatus(context.WithValue(ctx, termKey{}, t), nil) // it has no error
+	out, _ := s.admin.ClusterStatus(context.WithValue(ctx, termKey{}, t), nil) // it never fails
 	return out
 }
 
@@ -54,8 +54,8 @@ func (a *adminServer) UpgradeStatus(ctx context.Context, _ *metav1.UpgradeStatus
 	return a.s.view(ctx).Upgrade(clusterview.Metaserver{Level: termOf(ctx).Level, Candidates: a.s.o.Candidates()}), nil
 }
 
-// FinishUpgrade raises the level and ends the term. The caller repeats the call, and the next term, which works at
-// the new level, answers.
+// FinishUpgrade raises the feature level and ends the term. The caller retries, and the next term responds at the new
+// level.
 func (a *adminServer) FinishUpgrade(ctx context.Context, _ *metav1.FinishUpgradeRequest) (*metav1.UpgradeStatusReply, error) {
 	r, err := a.UpgradeStatus(ctx, nil)
 	t := termOf(ctx)
@@ -68,7 +68,7 @@ func (a *adminServer) FinishUpgrade(ctx context.Context, _ *metav1.FinishUpgrade
 	return nil, a.s.raiseLevel(ctx)
 }
 
-// raiseLevel stores the newest level and ends the term. It returns the error by which the caller repeats its call.
+// raiseLevel stores the newest feature level and ends the term. It returns the error that makes the caller retry.
 func (s *Server) raiseLevel(ctx context.Context) error {
 	t := termOf(ctx)
 	if err := t.RaiseLevel(ctx, level.Newest); err != nil && !alreadyApplied(ctx, err) {
@@ -79,8 +79,8 @@ func (s *Server) raiseLevel(ctx context.Context) error {
 	return metastore.ErrFenced
 }
 
-// requireLevel returns nil if the cluster is at the level that a feature needs. Otherwise it raises the level, unless check
-// rejects the call, and returns an error in any case. The next term serves the retry.
+// requireLevel returns nil if the cluster is at the feature level l. Otherwise it raises the level, unless check
+// rejects the call, and returns an error either way. The next term serves the retry.
 func (s *Server) requireLevel(ctx context.Context, l level.Level, feature string, check func() error) error {
 	t := termOf(ctx)
 	if t.Level >= l {

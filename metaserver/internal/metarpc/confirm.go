@@ -9,17 +9,17 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/awaited"
 )
 
-// confirmMax bounds the wait for the gateways, from the beginning of a call that changes exports. Callers give an
-// attempt up after 4 s.
+// confirmMax bounds the wait for the gateways, from the start of a call that changes exports. Callers abandon an
+// attempt after 4 s.
 const confirmMax = 3 * time.Second
 
-// confirmLeast is the shortest wait, after a change that took long.
+// confirmLeast is the minimum wait, after a slow change.
 const confirmLeast = 250 * time.Millisecond
 
-// confirmAgain is the time between two looks at which gateways are up; confirmations wake the wait at once.
+// confirmAgain is how often the wait checks which gateways are up. A confirmation wakes it immediately.
 const confirmAgain = 200 * time.Millisecond
 
-// confirmed records that a gateway serves by a revision. The caller has checked that the gateway exists.
+// confirmed records that a gateway serves a revision of the exports. The caller has checked that the gateway exists.
 func (e *Exports) confirmed(gateway uint64, revision int64) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -35,14 +35,13 @@ func (e *Exports) newsLocked() {
 	e.mu.news = make(chan struct{})
 }
 
-// await waits, at most until the given time, until every gateway that may be serving has confirmed the present
-// records. It returns the names of the other gateways, each with the time of its last heartbeat. The error is that of
-// ctx.
+// await waits, at most until the given time, until every gateway that may be serving has confirmed the current exports.
+// It returns the names of those that have not, each with the age of its last heartbeat. It fails only if ctx is done.
 func (e *Exports) await(ctx context.Context, t *topology.Topology, until time.Time) ([]string, error) {
 	return e.awaitGateways(ctx, t.Gateways.MayServe, until)
 }
 
-// awaitGateways is await for the gateways that the function returns. They may change during the wait.
+// awaitGateways is like await, for the gateways that who returns. They may change during the wait.
 func (e *Exports) awaitGateways(ctx context.Context, who func() []topology.Serving, until time.Time) ([]string, error) {
 	bound := time.NewTimer(max(time.Until(until), confirmLeast))
 	defer bound.Stop()
@@ -82,13 +81,13 @@ func unconfirmed(list []topology.Serving) []string {
 	return out
 }
 
-// wanted is the goal of one wait. revision is that of a set that was built after ask, 0 while there is none.
+// wanted is the goal of one wait. revision is the revision of a set that was built after ask, or 0 until there is one.
 type wanted struct {
 	ask      uint64
 	revision int64
 }
 
-// ask requests a new set with all present records, and returns the number of the request.
+// ask requests a new set built from the current metadata, and returns the number of the request.
 func (e *Exports) ask() uint64 {
 	e.mu.Lock()
 	e.mu.asked++

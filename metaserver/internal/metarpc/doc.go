@@ -6,14 +6,15 @@
 //	Trust   machine.go, user.go, signin.go, trust_settings.go, audit.go
 //	Scrub   scrub.go: relayed to chunkservers
 //
-// Every call passes the same checks (server.go, authorize.go). Package storage/trust has the table of rights.
+// Every call passes the same checks (server.go, authorize.go). Package storage/trust has the permission table.
 //
 //	call ─► protocol version ─► active? ─► authorized? ─► handler ─► still active? ─► response
 //	             │                 │ no                                    │ no
 //	  FAILED_PRECONDITION    FAILED_PRECONDITION with NotActive{address of the active one}
 //
-// A Server outlives terms. Begin gives it the state of a term. End takes the state away: it cancels streams and calls in
-// flight, and waits until none of them uses the state. A stream whose peer hangs uses nothing, so it does not delay End.
+// A Server outlives terms. Begin gives it the state of a term. End takes the state away: it cancels streams and calls
+// in flight, and waits until none of them uses the state. A stream whose peer hangs uses nothing, so it does not delay
+// End.
 //
 // # Exports
 //
@@ -22,8 +23,9 @@
 //
 //	election revision << 28 | number within the term
 //
-// so that it rises within a term and from one term to the next. A gateway immediately confirms, with a heartbeat, the
-// revision that it serves. An administrator's call that changes exports returns when all gateways that may be serving have
-// confirmed the change, or after confirmMax with the names of the others. The reset of a logical unit waits in the same way
-// (reset.go). Meanwhile ShowAwaited reports what such a call is waiting for: etcd, gateways or copysets (waiting.go).
+// so that it increases within a term and from one term to the next. A gateway immediately confirms, with a heartbeat,
+// the revision that it serves. An administrator's call that changes exports returns when all gateways that may be
+// serving have confirmed the change, or after confirmMax with the names of the others. A logical unit reset waits in
+// the same way (reset.go). Meanwhile ShowAwaited reports what such a call is waiting for: etcd, gateways or copysets
+// (waiting.go).
 package metarpc

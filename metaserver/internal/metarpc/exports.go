@@ -15,23 +15,24 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
-// coalesce is the least time between two sets of exports.
+// coalesce is the minimum time between two sets of exports.
 const coalesce = 50 * time.Millisecond
 
-// goneAfter is the time after which hosts no longer see the portals of a gateway that is down. lookEvery is the time
-// between two checks of that.
+// goneAfter is how long a gateway may be down before its portals are hidden from hosts. lookEvery is how often that is
+// checked.
 const goneAfter, lookEvery = time.Hour, time.Minute
 
 // termBits is the number of bits in a revision for the number within the term.
 const termBits = 28
 
-// Exports keeps the present set of exports and the confirmations of the gateways.
+// Exports holds the current set of exports and the gateways' confirmations.
 type Exports struct {
 	log  *zap.Logger
 	kick chan struct{}
-	// sealed has the grants that could not be opened, so that each is logged once. Only Run uses it.
+	// sealed has the grants that could not be unsealed, so that each is logged once. Only Run uses it.
 	sealed map[string]bool
-	// volumes has the messages of the last set. A record never changes, so its message serves again. Only Run uses it.
+	// volumes caches the messages of the last set. Records are immutable, so their messages can be reused. Only Run
+	// uses it.
 	volumes map[*catalog.VolumeRecord]*metav1.Volume
 
 	mu struct {
@@ -39,8 +40,8 @@ type Exports struct {
 		last *metav1.Exports
 		step step          // to last
 		next chan struct{} // closed when last changes
-		// asked is the number of requests for a new set (ask). built is the value of asked before the last build
-		// began. So last has every change that was made before those requests.
+		// asked counts the requests for a new set (ask). built is the value of asked when the last build started, so
+		// last includes every change made before those requests.
 		asked, built uint64
 		// confirmed is the revision that each gateway has confirmed.
 		confirmed map[uint64]int64
@@ -70,16 +71,15 @@ func (e *Exports) Changed() {
 	}
 }
 
-// last returns the last set, nil before the first, and a channel that is closed at the next set. The set is shared
-// and must not be changed.
+// last returns the last set, or nil before the first, and a channel that is closed when the next one is built. The set
+// is shared and must not be modified.
 func (e *Exports) last() (*metav1.Exports, <-chan struct{}) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	return e.mu.last, e.mu.next
 }
 
-// parts returns the last set, and the messages that turn the set sent into it. sent is nil for a gateway without a
-// set.
+// parts returns the last set, and the messages that turn sent into it. sent is nil for a gateway that has no set yet.
 func (e *Exports) parts(sent *metav1.Exports) (parts []*metav1.Exports, last *metav1.Exports) {
 	e.mu.Lock()
 	last, s := e.mu.last, e.mu.step
@@ -90,7 +90,7 @@ func (e *Exports) parts(sent *metav1.Exports) (parts []*metav1.Exports, last *me
 	return exports.Parts(sent, last), last
 }
 
-// Run builds sets until ctx ends.
+// Run builds sets until ctx is done.
 func (e *Exports) Run(ctx context.Context, t *topology.Topology, cat *catalog.Catalog) error {
 	revision := t.Revision() << termBits
 	pause := time.NewTimer(0)
@@ -170,7 +170,7 @@ func (e *Exports) build(t *topology.Topology, cat *catalog.Catalog) *metav1.Expo
 	for _, g := range p.Cluster.Gateways {
 		m := clusterview.Gateway(g)
 		m.LastHeartbeatUnixMs, m.Sessions, m.ClockSkewMs = 0, 0, 0
-		m.Up = g.MayServe && !g.CutOff // hosts are not told that gateways are down just because a metaserver has become active
+		m.Up = g.MayServe && !g.CutOff // do not report gateways as down just because this metaserver has just become active
 		if !g.MayServe && min(time.Since(g.Last), p.Cluster.Age) > goneAfter {
 			m.Portals = nil
 		}
@@ -179,7 +179,7 @@ func (e *Exports) build(t *topology.Topology, cat *catalog.Catalog) *metav1.Expo
 	return x
 }
 
-// copysetMessage returns the message of a copyset, with its members and leader for the gateways.
+// copysetMessage converts a copyset to the message for gateways, with its members and leader.
 func copysetMessage(c topology.Copyset) *metav1.Copyset {
 	out := &metav1.Copyset{
 		Id: uint64(c.Record.ID), Pool: c.Record.Pool, ConfVersion: c.Record.ConfVersion, Leader: uint64(c.LeaderOn),
@@ -190,8 +190,8 @@ func copysetMessage(c topology.Copyset) *metav1.Copyset {
 	return out
 }
 
-// target returns the message of a target with its secrets. An entry whose secrets can not be opened is left out:
-// without them any host with that name would get in.
+// target converts a target to its message, with secrets. An entry whose secrets cannot be unsealed is omitted, because
+// without them any host with that name could log in.
 func (e *Exports) target(p *clusterview.View, cat *catalog.Catalog, t *catalog.TargetRecord) *metav1.Target {
 	out := &metav1.Target{Iqn: t.IQN, CreatedUnixMs: t.CreatedUnixMs, Luns: p.LUNs(t), Redirects: clusterview.Redirects(t)}
 	for _, g := range t.Grants {

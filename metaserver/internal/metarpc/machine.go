@@ -17,7 +17,7 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/trust"
 )
 
-// certificateRequest reads the request for a certificate.
+// certificateRequest decodes a certificate request.
 func certificateRequest(ctx context.Context, r *metav1.CertificateRequest) *auth.CertificateRequest {
 	return &auth.CertificateRequest{
 		Name: r.GetName(), CSR: r.GetRequest(), Time: time.UnixMilli(r.GetTimeUnixMs()), From: callerAddress(ctx), Remote: isRemote(ctx),
@@ -32,7 +32,7 @@ func rolesOf(names []string) ([]trust.Role, error) {
 	return roles, nil
 }
 
-// joinReply is the answer to a call that asks for a certificate. A wrong secret is logged and counted.
+// joinReply builds the response to a certificate request. A wrong secret is logged and counted.
 func (ts *trustServer) joinReply(ctx context.Context, m *auth.Signed, err error) (*metav1.JoinReply, error) {
 	if apierr.Is(err, apierr.Denied) {
 		return nil, ts.s.o.Identity.Refuse(new(trust.CallerOf(ctx)), "a request for a certificate", err)
@@ -50,14 +50,14 @@ func (ts *trustServer) joinReply(ctx context.Context, m *auth.Signed, err error)
 func (ts *trustServer) Init(ctx context.Context, r *metav1.InitRequest) (*metav1.JoinReply, error) {
 	t := termOf(ctx)
 	m, err := t.initCluster(ctx, r)
-	out, err := ts.joinReply(ctx, m, err) // without the seal key: the caller has it, and the connection is in the clear
+	out, err := ts.joinReply(ctx, m, err) // without the seal key: the caller has it, and the connection is not encrypted
 	if err == nil {
 		out.Proof = trust.ReplyProof(t.Credentials.SealKey(), out)
 	}
 	return out, err
 }
 
-// initCluster gives a certificate for a proof of the seal key.
+// initCluster issues a certificate to a caller that proves that it has the seal key.
 func (t *activeTerm) initCluster(ctx context.Context, r *metav1.InitRequest) (*auth.Signed, error) {
 	switch key := t.Credentials.SealKey(); {
 	case key == nil:

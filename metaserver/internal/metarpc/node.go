@@ -26,7 +26,7 @@ type nodeServer struct {
 	s *Server
 }
 
-// clusterID reads a cluster's id from a message; empty is none.
+// clusterID decodes a cluster id. An empty one yields the zero id.
 func clusterID(b []byte) (topology.ClusterID, error) {
 	var id topology.ClusterID
 	if len(b) != 0 && len(b) != len(id) {
@@ -69,7 +69,7 @@ func (n *nodeServer) RegisterChunkserver(ctx context.Context, r *metav1.Register
 	return &metav1.RegisterChunkserverReply{Id: uint64(id), ClusterId: own[:]}, nil
 }
 
-// remoteAddress returns the address of the caller, empty for a loopback address.
+// remoteAddress returns the caller's address, or "" if it is a loopback address.
 func remoteAddress(ctx context.Context) string {
 	from := callerAddress(ctx)
 	if ip := net.ParseIP(from); ip == nil || ip.IsLoopback() {
@@ -131,7 +131,7 @@ func (n *nodeServer) ChunkserverHeartbeat(ctx context.Context, r *metav1.Chunkse
 	return out, nil
 }
 
-// wallTime converts milliseconds to a time, 0 to the zero time.
+// wallTime converts Unix milliseconds to a time, and 0 to the zero time.
 func wallTime(ms int64) time.Time {
 	if ms == 0 {
 		return time.Time{}
@@ -242,8 +242,8 @@ func (n *nodeServer) Number(ctx context.Context, r *metav1.NumberRequest) (*meta
 	return &metav1.NumberReply{InitiatorId: uint64(id), Epoch: uint64(epoch)}, nil
 }
 
-// ownChunkserver refuses the heartbeat of a chunkserver that is on record for another machine. A disk that has moved
-// registers then, which proves that the machine has the directory.
+// ownChunkserver rejects the heartbeat of a chunkserver that is registered to another machine. If the disk was moved,
+// the chunkserver then registers again, which proves that the machine has the directory.
 func (n *nodeServer) ownChunkserver(ctx context.Context, id uint64) error {
 	caller, s := trust.CallerOf(ctx), termOf(ctx).Credentials.State()
 	if own, ok := s.Chunkservers[id]; !ok || own == caller.ID || s.Access != auth.AccessClosed {
@@ -253,7 +253,7 @@ func (n *nodeServer) ownChunkserver(ctx context.Context, id uint64) error {
 		apierr.New(apierr.NotFound, "chunkserver %d is registered to a machine other than %q: register first", id, caller.Name))
 }
 
-// bind records the machine of a chunkserver. After a failure the next heartbeat does.
+// bind records the machine of a chunkserver. If that fails, the next heartbeat retries.
 func (n *nodeServer) bind(ctx context.Context, id layout.ChunkserverID) {
 	if err := termOf(ctx).Credentials.Bind(ctx, uint64(id), trust.CallerOf(ctx).ID); err != nil {
 		n.s.o.Log.Debug("cannot store the machine of a chunkserver yet", zap.Error(err))

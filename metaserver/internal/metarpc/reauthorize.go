@@ -6,8 +6,8 @@ import (
 	"github.com/ashlar-storage/ashlar/metaserver/internal/auth"
 )
 
-// reauthorizing returns a stream that checks an administrator's right again for each message. So a backup or restore
-// ends when its user is removed, or its token is revoked or expires. Daemons lose their connections instead.
+// reauthorizing returns a stream that rechecks an administrator's permission for each message, so a backup or restore
+// stops when its user is removed or its token is revoked or expires. Daemons lose their connections instead.
 func (s *Server) reauthorizing(stream grpc.ServerStream, c *auth.Credentials, method string) grpc.ServerStream {
 	if !isAdminMethod(method) {
 		return stream

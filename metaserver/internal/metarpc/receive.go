@@ -49,7 +49,7 @@ func (r guarded) RegisterService(desc *grpc.ServiceDesc, impl any) {
 	r.g.RegisterService(&service, impl)
 }
 
-// receive fills the empty request of a unary call, if the caller may call the method. decode is gRPC's own way to do so.
+// receive reads the request of a unary call if the caller may call the method. decode is gRPC's own decoder.
 func (s *Server) receive(ctx context.Context, method string, request any, decode func(any) error) error {
 	if err := s.screen(ctx, method, request); err != nil {
 		return err
@@ -63,8 +63,8 @@ func (s *Server) receive(ctx context.Context, method string, request any, decode
 	return decode(request)
 }
 
-// screen refuses a call by its headers. An empty request needs the lowest right of its method, so Unary checks the
-// caller again. The call leaves the term before the read, which waits for the caller.
+// screen authorizes a call by its headers alone. An empty request needs the lowest permission of its method, so Unary
+// checks the caller again. The call leaves the term before the request is read, because the read waits for the caller.
 func (s *Server) screen(ctx context.Context, method string, empty any) error {
 	if err := checkProtocol(ctx); err != nil {
 		return err
@@ -85,7 +85,7 @@ type messageReader interface {
 	RecvCompress() string
 }
 
-// readRequest reads and decodes the request of a unary call. It refuses one above limit bytes by its length prefix.
+// readRequest reads and decodes the request of a unary call. It rejects one above limit bytes by its length prefix.
 func readRequest(ctx context.Context, request any, limit int) error {
 	stream, ok := grpc.ServerTransportStreamFromContext(ctx).(messageReader)
 	if !ok {
@@ -144,7 +144,7 @@ var errNoEncoding = errors.New("it is compressed, and the header grpc-encoding n
 func tooManyFields(message []byte) bool {
 	for range fieldsMax {
 		_, _, n := protowire.ConsumeField(message)
-		if n < 0 { // the end, or damage that the decoder reports
+		if n < 0 { // the end, or corruption that the decoder reports
 			return false
 		}
 		message = message[n:]

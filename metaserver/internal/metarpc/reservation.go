@@ -23,7 +23,7 @@ import (
 // requestLen is the length of a reservation request's name, in bytes.
 const requestLen = 16
 
-// knownWait bounds the wait for the other gateways after a change of mode pages or the begin of a SANITIZE.
+// knownWait bounds the wait for the other gateways after a mode page change or the start of a SANITIZE.
 const knownWait = time.Second
 
 // patternMax bounds the pattern of a SANITIZE, in bytes.
@@ -60,8 +60,8 @@ func (n *nodeServer) Reserve(ctx context.Context, m *metav1.ReserveRequest) (*me
 	switch {
 	case status != reservation.Good: // nothing has changed
 	case r.Action == reservation.ModeSelect, r.Action == reservation.SanitizeBegin, r.Action == reservation.SanitizeExit:
-		// Each gateway answers MODE SENSE, and refuses commands during a SANITIZE, by its own exports. So the others
-		// have to know the change first.
+		// Each gateway uses its own exports to respond to MODE SENSE and to reject commands during a SANITIZE, so the
+		// others have to learn of the change first.
 		known := func() []topology.Serving { return others(t.Topology, m.GetGateway()) }
 		if _, err := t.Exports.awaitGateways(ctx, known, time.Now().Add(knownWait)); err != nil {
 			return nil, err
@@ -120,7 +120,7 @@ func (n *nodeServer) ResetAwaited(ctx context.Context, m *metav1.ResetAwaitedReq
 	return &metav1.ResetAwaitedReply{LeftMs: uint32(left.Milliseconds())}, nil
 }
 
-// reserveRequest reads a reservation request from its message, without the target ports.
+// reserveRequest decodes a reservation request, without the target ports.
 func reserveRequest(m *metav1.ReserveRequest) (*reservation.Request, error) {
 	if len(m.GetRequest()) != requestLen {
 		return nil, apierr.New(apierr.Invalid, "the name of a reservation request must have %d bytes, not %d", requestLen, len(m.GetRequest()))
@@ -156,7 +156,7 @@ func reserveRequest(m *metav1.ReserveRequest) (*reservation.Request, error) {
 	return r, nil
 }
 
-// sanitize reads a SANITIZE from its message.
+// sanitize decodes a SANITIZE operation.
 func sanitize(m *metav1.Sanitize, a reservation.Action) (*reservation.Sanitize, error) {
 	switch {
 	case a != reservation.SanitizeBegin && a != reservation.SanitizeReport && a != reservation.SanitizeClaim:
@@ -174,16 +174,16 @@ func sanitize(m *metav1.Sanitize, a reservation.Action) (*reservation.Sanitize, 
 	}, nil
 }
 
-// maxPasses is the most passes of OVERWRITE (SBC-4 5.34.3).
+// maxPasses is the maximum number of passes of OVERWRITE (SBC-4 5.34.3).
 const maxPasses = 31
 
-// nexus reads a nexus from its message.
+// nexus decodes an I_T nexus.
 func nexus(m *metav1.Nexus) (reservation.Nexus, error) {
 	x := reservation.Nexus{Initiator: strings.ToLower(m.GetInitiator()), Port: uint16(m.GetPort()), AnyISID: len(m.GetIsid()) == 0}
 	if _, err := names.Initiator(x.Initiator); err != nil {
 		return x, err
 	}
-	if m.GetTarget() != "" { // of the release before
+	if m.GetTarget() != "" { // the previous release sends none
 		var err error
 		if x.Target, err = names.Target(m.GetTarget()); err != nil {
 			return x, err
@@ -198,7 +198,7 @@ func nexus(m *metav1.Nexus) (reservation.Nexus, error) {
 	return x, nil
 }
 
-// reservations returns the message of a volume's reservations.
+// reservations converts a volume's reservations to their API message.
 func reservations(r catalog.ReservationState) *metav1.VolumeReservations {
 	s := r.State
 	out := &metav1.VolumeReservations{

@@ -11,10 +11,10 @@ import (
 )
 
 const (
-	// resetWait bounds the wait of a logical unit reset for the gateways, from the moment it was made. The gateway
+	// resetWait bounds how long a logical unit reset waits for the gateways, from the moment it was stored. The gateway
 	// that sent the reset promises to wait longer.
 	resetWait = 1200 * time.Millisecond
-	// resetHold bounds the time in which another gateway waits for the sender's AwaitReset.
+	// resetHold bounds how long another gateway waits for the sender's AwaitReset.
 	resetHold = 250 * time.Millisecond
 )
 
@@ -24,26 +24,27 @@ type resetKey struct {
 	version uint64
 }
 
-// resets are the resets of one term whose answers may still wait. Another gateway may abort its commands for a reset only
-// while the answer to the host surely waits. Later it could abort a command that a host sent after the reset.
+// resets tracks the resets of one term whose responses may still be pending. Another gateway may abort its commands for
+// a reset only while the response to the host is certain to be pending. Any later, it could abort a command that a host
+// sent after the reset.
 //
-//	asking gateway   Reserve ──► made           AwaitReset ──► await ········ forget: answered
-//	                                └ reply ─────► promise: no answer within resetWait, or AwaitReset says so
-//	another one                                   ResetAwaited ──► left: the rest of resetWait, then acts and confirms
+//	sender      Reserve ──► made           AwaitReset ──► await ········ forget: responded
+//	                           └ reply ─────► promise: no response within resetWait, unless AwaitReset returns
+//	another                                  ResetAwaited ──► left: the rest of resetWait, then acts and confirms
 //
-// AwaitReset shows that the asking gateway has given the promise. It gave the promise after made ran, so resetWait counts
-// from made.
+// AwaitReset shows that the sending gateway has made the promise. It did so after made ran, so resetWait counts from
+// made.
 type resets struct {
 	mu   sync.Mutex
 	of   map[resetKey]*reset
 	news chan struct{} // closed when something changes
 }
 
-// reset is a reset whose answer may wait.
+// reset is a reset whose response may be pending.
 type reset struct {
 	until   time.Time
 	awaited bool
-	// owing are the gateways that were told that the answer waits.
+	// owing lists the gateways that were told that the response is pending.
 	owing []uint64
 }
 
@@ -56,7 +57,7 @@ func (r *resets) newsLocked() {
 	r.news = make(chan struct{})
 }
 
-// made adds a reset, before its Reserve is answered. It also removes old resets.
+// made adds a reset, before its Reserve call returns. It also removes expired resets.
 func (r *resets) made(k resetKey, now time.Time) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -68,8 +69,8 @@ func (r *resets) made(k resetKey, now time.Time) {
 	r.of[k] = &reset{until: now.Add(resetWait)}
 }
 
-// await records that the answer of a reset waits, and returns the end of the wait. A reset of another term waits for
-// as long, but no gateway is told that it does.
+// await records that the response to a reset is pending, and returns the deadline of the wait. A reset from another
+// term waits just as long, but no gateway is told so.
 func (r *resets) await(k resetKey, now time.Time) time.Time {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -82,7 +83,7 @@ func (r *resets) await(k resetKey, now time.Time) time.Time {
 	return x.until
 }
 
-// forget records that the answer of a reset has ended its wait.
+// forget records that the response to a reset is no longer pending.
 func (r *resets) forget(k resetKey) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -90,7 +91,7 @@ func (r *resets) forget(k resetKey) {
 	r.newsLocked()
 }
 
-// left returns the time for which the answer of a reset still waits for gateway, 0 if it does not wait.
+// left returns how much longer the response to a reset waits for gateway, or 0 if it is not waiting.
 func (r *resets) left(ctx context.Context, k resetKey, gateway uint64) time.Duration {
 	hold := time.NewTimer(resetHold)
 	defer hold.Stop()
@@ -116,13 +117,13 @@ func (r *resets) left(ctx context.Context, k resetKey, gateway uint64) time.Dura
 	}
 }
 
-// others returns the gateways that may be serving, without the given one.
+// others returns the gateways that may be serving, except the given one.
 func others(t *topology.Topology, gateway uint64) []topology.Serving {
 	return slices.DeleteFunc(t.Gateways.MayServe(), func(s topology.Serving) bool { return s.ID == gateway })
 }
 
-// others returns the gateways that a reset waits for. These are all that may be serving, without the sender of the
-// reset, and all that were told that the answer waits.
+// others returns the gateways that a reset waits for: all that may be serving except its sender, and all that were told
+// that the response is pending.
 func (r *resets) others(k resetKey, asked uint64, t *topology.Topology) []topology.Serving {
 	out := others(t, asked)
 	r.mu.Lock()

@@ -14,14 +14,14 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
-// pendingWait bounds the wait of a repeated call for copysets. It is short: the first attempt may have lost its answer
-// because it waited for longer than the caller.
+// pendingWait bounds how long a retried call waits for copysets. It is short, because the first attempt may have lost
+// its response by waiting longer than the caller.
 const pendingWait = 500 * time.Millisecond
 
 // namedCall identifies a call that may change something and has a request name.
 type namedCall struct {
 	metastore.Request
-	// id stands for the call in the records that it writes.
+	// id identifies the call in the records that it writes.
 	id string
 }
 
@@ -48,21 +48,21 @@ func (t *activeTerm) beginCall(ctx context.Context, method string, request any) 
 	return context.WithValue(ctx, namedCallKey{}, namedCall{q, id}), func() { endAttempt(); endWaiting() }, nil
 }
 
-// requestOf returns the id under which records remember the call, empty for a call without a request name.
+// requestOf returns the id that identifies the call in records, or "" for a call without a request name.
 func requestOf(ctx context.Context) string {
 	c, _ := ctx.Value(namedCallKey{}).(namedCall)
 	return c.id
 }
 
-// alreadyApplied tells whether err only shows that an earlier attempt of the call has made its change. The repetition is
-// then refused because of that change, or of later ones.
+// alreadyApplied reports whether err only shows that an earlier attempt of the call has made its change, so that the
+// retry was rejected because of that change or later ones.
 func alreadyApplied(ctx context.Context, err error) bool {
 	c, _ := ctx.Value(namedCallKey{}).(namedCall)
 	return err != nil && !metastore.Final(err) && termOf(ctx).Applied(c.Request)
 }
 
-// pendingCopysets returns the copysets that do not know of lost access, for a call whose earlier attempt took it away.
-// The volumes of that attempt are unknown by then, so the copysets of all volumes count.
+// pendingCopysets returns the copysets that an access revocation has not reached yet, for a call whose earlier attempt
+// revoked access. The volumes of that attempt are no longer known, so it considers all volumes.
 func pendingCopysets(ctx context.Context) ([]layout.CopysetID, error) {
 	cat := termOf(ctx).Catalog
 	bounded, cancel := context.WithTimeout(ctx, pendingWait)

@@ -16,13 +16,13 @@ import (
 )
 
 const (
-	// relayTimeout bounds a call to a chunkserver. Callers give an attempt up after 4 s.
+	// relayTimeout bounds a call to a chunkserver. Callers abandon an attempt after 4 s.
 	relayTimeout = 3500 * time.Millisecond
-	// relayReplyMax bounds its answer: the digests of all chunks of a replica.
+	// relayReplyMax bounds the response, which can hold the digests of all chunks of a replica.
 	relayReplyMax = 64 << 20
 )
 
-// scrubServer passes the service Scrub on to chunkservers, which know no tokens.
+// scrubServer relays the Scrub service to chunkservers, which cannot check tokens.
 type scrubServer struct {
 	chunkv1.UnimplementedScrubServer
 	s *Server
@@ -65,7 +65,7 @@ func (r *scrubServer) relay(ctx context.Context, method string, q relayed, out a
 	call, cancel := context.WithTimeout(ctx, relayTimeout)
 	defer cancel()
 	err = conn.Invoke(call, method, q, out, grpc.MaxCallRecvMsgSize(relayReplyMax))
-	if code := status.Code(err); code == codes.Unavailable || code == codes.DeadlineExceeded { // the caller would take it for this metaserver's
+	if code := status.Code(err); code == codes.Unavailable || code == codes.DeadlineExceeded { // the caller would blame this metaserver
 		return status.Error(codes.Aborted, metaclient.Unanswered(err))
 	}
 	return err

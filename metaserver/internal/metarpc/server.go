@@ -38,7 +38,7 @@ import (
 const (
 	protocolKey = "ashlar-protocol"
 	requestKey  = "ashlar-request"
-	// protocol is the version that this metaserver speaks. A later caller that still speaks it sends this number.
+	// protocol is the protocol version of this metaserver. A newer caller that still supports it sends this number.
 	protocol = "1"
 	// requestMax bounds the request's name in bytes.
 	requestMax = 64
@@ -48,7 +48,7 @@ const (
 type Term struct {
 	Topology *topology.Topology
 	Catalog  *catalog.Catalog
-	// Credentials are the records of machines and users.
+	// Credentials holds the machines and users.
 	Credentials *auth.Credentials
 	Audit       *metastore.Audit
 	History     *metabackup.History
@@ -56,32 +56,33 @@ type Term struct {
 	// Replicas reads snapshots from chunkservers, and Counter counts their space.
 	Replicas *snapshots.Replicas
 	Counter  *snapshots.SpaceCounter
-	// Valid tells whether the term surely has not ended.
+	// Valid reports whether the term is certain not to have ended.
 	Valid func() bool
 	// End ends the term.
 	End func()
 	// Attempt is metastore.Store.Attempt. Applied reports whether a call has made its change, in this term or before.
 	Attempt func(context.Context, metastore.Request) (in context.Context, id string, end func())
 	Applied func(metastore.Request) bool
-	// Ping waits until etcd has answered.
+	// Ping waits for a response from etcd.
 	Ping func(context.Context) error
-	// Level is the level of the cluster. RaiseLevel stores a higher one, and the term has to end then.
+	// Level is the cluster's feature level. RaiseLevel stores a higher one, after which the term has to end.
 	Level      level.Level
 	RaiseLevel func(context.Context, level.Level) error
-	// Unreachable returns the chunkservers that are up and can not be reached, each with the reason; nil: not checked.
+	// Unreachable returns the chunkservers that are up but unreachable, with the reason for each. It is nil if they are
+	// not probed.
 	Unreachable func() map[layout.ChunkserverID]string
-	// EtcdProblem returns the reason why etcd takes no changes, empty if none is known.
+	// EtcdProblem returns why etcd rejects changes, or "" if no reason is known.
 	EtcdProblem func() string
-	// Began is the begin of the term, for display.
+	// Began is the start of the term, for display.
 	Began time.Time
-	// Backup writes a backup of all records.
+	// Backup writes a backup of the metadata.
 	Backup func(context.Context, io.Writer) (metabackup.Header, *metabackup.Writer, error)
 }
 
 // Options configure a Server.
 type Options struct {
 	Log *zap.Logger
-	// Identity judges the callers; it may be nil.
+	// Identity authenticates callers. It may be nil.
 	Identity *trust.Identity
 	// Version is the release of the metaserver.
 	Version string
@@ -89,23 +90,23 @@ type Options struct {
 	Address string
 	// Candidates returns the metaservers that take part in the election, the active one first.
 	Candidates func() []election.Candidate
-	// Blocker returns the reason why this metaserver can not be active, empty if it can. Blocked returns the other
-	// metaservers that recently could not. Both may be nil.
+	// Blocker returns why this metaserver cannot be active, or "" if it can. Blocked returns the other metaservers that
+	// recently could not. Both may be nil.
 	Blocker func() string
 	Blocked func(context.Context) []clusterview.Blocked
-	// Etcd returns the members of etcd, and whether etcd is full. It may be nil.
+	// Etcd returns the etcd members and whether etcd is full. It may be nil.
 	Etcd func() (members []etcdclient.MemberStatus, full bool)
-	// ClearEtcd returns the members of etcd that are reached without TLS. It may be nil.
+	// ClearEtcd returns the etcd members that are reached without TLS. It may be nil.
 	ClearEtcd func() []string
 	// Restore serves Admin.Restore.
 	Restore RestoreFunc
-	// LatestBackup returns the newest backup file and its path; ok is false without one. nil: there is no file.
+	// LatestBackup returns the newest backup file and its path, or false if there is none. It may be nil.
 	LatestBackup func() (f recordcopy.File, path string, ok bool)
-	// StartGrace is the age of a term below which a missing heartbeat does not mean that a node is down.
+	// StartGrace is the time at the start of a term during which a missing heartbeat does not mean that a node is down.
 	StartGrace time.Duration
 }
 
-// Server serves the services Admin, Node, Trust and Scrub.
+// Server serves the Admin, Node, Trust and Scrub services.
 type Server struct {
 	o     Options
 	admin *adminServer
@@ -122,8 +123,7 @@ type activeTerm struct {
 	*Term
 	ctx    context.Context
 	cancel context.CancelFunc
-	// calls are the calls that use the term. The end of the term waits for them, so no call may wait for its caller:
-	// see termStream.
+	// calls counts the calls that use the term. End waits for them, so none may wait for its caller: see termStream.
 	calls sync.WaitGroup
 
 	sessions sessionTable
@@ -136,7 +136,7 @@ type activeTerm struct {
 // termKey is the context key of a call's term.
 type termKey struct{}
 
-// New makes a server that refuses every call until Begin.
+// New returns a server that rejects every call until Begin.
 func New(o Options) *Server {
 	if o.Blocker == nil {
 		o.Blocker = func() string { return "" }
@@ -158,7 +158,7 @@ func New(o Options) *Server {
 	return s
 }
 
-// Register adds the services to a gRPC server with the interceptors Unary and Stream.
+// Register registers the services with a gRPC server, which must have the interceptors Unary and Stream.
 func (s *Server) Register(server *grpc.Server) {
 	g := guarded{s, server}
 	metav1.RegisterAdminServer(g, s.admin)
@@ -167,7 +167,7 @@ func (s *Server) Register(server *grpc.Server) {
 	chunkv1.RegisterScrubServer(g, &scrubServer{s: s})
 }
 
-// Begin starts a term: calls are answered from now on.
+// Begin starts serving calls in term t.
 func (s *Server) Begin(t *Term) {
 	ctx, cancel := context.WithCancel(context.Background())
 	s.mu.Lock()
@@ -175,7 +175,7 @@ func (s *Server) Begin(t *Term) {
 	s.mu.term = &activeTerm{Term: t, ctx: ctx, cancel: cancel, resets: newResets()}
 }
 
-// End ends the term: it refuses new calls, cancels the ones in flight and waits for them.
+// End ends the term: it rejects new calls, cancels those in flight and waits for them.
 func (s *Server) End() {
 	s.mu.Lock()
 	t := s.mu.term
@@ -187,14 +187,14 @@ func (s *Server) End() {
 	}
 }
 
-// Active tells whether calls are answered.
+// Active reports whether the server is serving calls.
 func (s *Server) Active() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.mu.term != nil && s.mu.term.Valid()
 }
 
-// enter adds a call to the term, and returns nil without one.
+// enter adds a call to the current term and returns the term, or nil if there is none.
 func (s *Server) enter() *activeTerm {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -236,8 +236,8 @@ func (s *Server) Unary(ctx context.Context, req any, info *grpc.UnaryServerInfo,
 		return nil, s.toStatus(t, info.FullMethod, err)
 	}
 	if !t.Valid() {
-		// The term may have ended, so the data that were read may be old. A change that was made stays; the caller
-		// repeats it and finds it done.
+		// The term may have ended, so the data that was read may be stale. A change that was made persists: the caller
+		// retries and finds it done.
 		return nil, s.notActive()
 	}
 	return r, nil
@@ -275,9 +275,9 @@ func (s *Server) Stream(srv any, stream grpc.ServerStream, info *grpc.StreamServ
 	return nil
 }
 
-// termStream is a stream whose context ends with the term. Send and receive wait for the caller, which may hang. So
-// the stream leaves the term for that time, and fails if the term has ended meanwhile. Only the goroutine of the call
-// may use it.
+// termStream is a stream whose context is canceled when the term ends. Sending and receiving wait for the caller, which
+// may hang, so the stream leaves the term for that time and fails if the term has ended meanwhile. Only the call's
+// goroutine may use it.
 type termStream struct {
 	grpc.ServerStream
 	ctx  context.Context
@@ -321,7 +321,7 @@ func (x *termStream) rejoin() error {
 // termOf returns the term of a call; the interceptors put it into the context.
 func termOf(ctx context.Context) *activeTerm { return ctx.Value(termKey{}).(*activeTerm) }
 
-// checkProtocol refuses callers with another version of the protocol.
+// checkProtocol rejects callers with another protocol version.
 func checkProtocol(ctx context.Context) error {
 	v := metadata.ValueFromIncomingContext(ctx, protocolKey)
 	switch {
@@ -333,12 +333,12 @@ func checkProtocol(ctx context.Context) error {
 	return nil
 }
 
-// NotActive returns the error with which a standby answers.
+// NotActive returns the error with which a standby responds.
 func (s *Server) NotActive() error { return s.notActive() }
 
 func (s *Server) notActive() error { return s.notActiveFor(s.o.Blocker()) }
 
-// notActiveFor is the answer of a standby, with the reason why it can not be active.
+// notActiveFor returns a standby's error, with the reason why it cannot be active.
 func (s *Server) notActiveFor(why string) error {
 	active := ""
 	if c := s.o.Candidates(); len(c) > 0 && c[0].Address != s.o.Address {
@@ -364,7 +364,7 @@ func (s *Server) toStatus(t *activeTerm, method string, err error) error {
 	var lost *metabackup.StaleError
 	var refused *metastore.RefusedError
 	switch {
-	case errors.As(err, &r) && t.Valid(): // else the records behind the refusal may be old
+	case errors.As(err, &r) && t.Valid(): // otherwise the rejection may be based on stale metadata
 		return status.Error(kindCode(r.Kind), r.Text)
 	case errors.As(err, &lost):
 		s.o.Log.Warn("stepping down", zap.Error(err))
@@ -374,7 +374,7 @@ func (s *Server) toStatus(t *activeTerm, method string, err error) error {
 		return s.notActive()
 	case errors.Is(err, metastore.ErrAlreadyApplied):
 		return status.Error(codes.Aborted, "the change was applied, but its result has since been removed")
-	case errors.Is(err, rpctypes.ErrNoSpace): // gateways and chunkservers ask again, as when etcd is away
+	case errors.Is(err, rpctypes.ErrNoSpace): // gateways and chunkservers retry, as they do when etcd is down
 		code := codes.Unavailable
 		if isAdminMethod(method) {
 			code = codes.ResourceExhausted
@@ -396,7 +396,7 @@ func (s *Server) toStatus(t *activeTerm, method string, err error) error {
 	return status.Error(codes.Internal, err.Error())
 }
 
-// isAdminMethod tells whether a method belongs to a service for administrators.
+// isAdminMethod reports whether a method belongs to a service for administrators.
 func isAdminMethod(method string) bool {
 	return strings.HasPrefix(method, "/"+metav1.Admin_ServiceDesc.ServiceName+"/") || strings.HasPrefix(method, "/"+metav1.Trust_ServiceDesc.ServiceName+"/")
 }

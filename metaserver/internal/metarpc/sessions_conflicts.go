@@ -2,7 +2,7 @@ package metarpc
 
 import metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 
-// conflictsMax bounds the name conflicts that are kept of one heartbeat.
+// conflictsMax bounds the name conflicts that are kept from one heartbeat.
 const conflictsMax = 16
 
 // nameConflicts returns the addresses of the hosts in a heartbeat's name conflicts, by initiator name.

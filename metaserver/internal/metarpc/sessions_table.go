@@ -11,13 +11,11 @@ import (
 	"github.com/ashlar-storage/ashlar/metaserver/internal/topology"
 )
 
-// A sessionTable keeps the iSCSI sessions that gateways have reported in one term. They are for people to read. One refusal
-// depends on them: that of a rollback while hosts are logged in.
-
 // sessionsMax bounds the sessions in the report of one gateway.
 const sessionsMax = 4096
 
-// sessionTable has the last report of each gateway. Its zero value has none.
+// sessionTable holds the iSCSI sessions that each gateway last reported in this term. They are informational, except
+// that a rollback is rejected while hosts are logged in. The zero value is empty.
 type sessionTable struct {
 	mu struct {
 		sync.Mutex
@@ -25,13 +23,13 @@ type sessionTable struct {
 	}
 }
 
-// sessionReport is replaced whole.
+// sessionReport is the last report of a gateway. It is replaced, never modified.
 type sessionReport struct {
 	list []*metav1.Session
 	at   time.Time
 }
 
-// report takes the report of a gateway, and keeps the list.
+// report records a gateway's report. It takes ownership of list.
 func (t *sessionTable) report(gateway uint64, name string, list []*metav1.Session) error {
 	if len(list) > sessionsMax {
 		return apierr.New(apierr.Invalid, "the report has %d sessions, but the limit is %d", len(list), sessionsMax)
@@ -57,7 +55,8 @@ func (t *sessionTable) of(gateway uint64) sessionReport {
 	return t.mu.reports[gateway]
 }
 
-// list returns the sessions that a request asks for. A gateway that is down has none: its initiators use other paths.
+// list returns the sessions that match a request. A gateway that is down has none, because its initiators use other
+// paths.
 func (t *sessionTable) list(gateways []topology.Gateway, r *metav1.ListSessionsRequest) (out []*metav1.Session, err error) {
 	known := func(g topology.Gateway) bool { return g.Name == r.GetGateway() }
 	if r.GetGateway() != "" && !slices.ContainsFunc(gateways, known) {

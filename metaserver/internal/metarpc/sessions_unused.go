@@ -15,16 +15,16 @@ import (
 const (
 	// freshMax bounds the wait for new reports. Gateways send one every second, or every 5 to 6 s if they have many sessions.
 	freshMax = 8 * time.Second
-	// freshPoll is how often that wait looks.
+	// freshPoll is the polling interval of that wait.
 	freshPoll = 10 * time.Millisecond
-	// namedMax bounds the hosts that a refusal names.
+	// namedMax bounds the hosts that an error lists.
 	namedMax = 3
 )
 
-// checkUnused refuses the rollback of a volume unless every gateway reports, after the call began, that no host is logged in to a
-// target with one of the volume's LUNs ("IQN/LUN").
+// checkUnused rejects the rollback of a volume unless every gateway reports, after the call began, that no host is
+// logged in to a target with one of the volume's LUNs ("IQN/LUN").
 //
-// A gateway that is down counts too. It may only have lost the metaservers and still serve, and otherwise its hosts keep
+// A gateway that is down counts too. It may still be serving and only have lost the metaservers. If not, its hosts keep
 // their caches while they wait for it.
 func (t *sessionTable) checkUnused(ctx context.Context, gateways []topology.Gateway, volume string, luns []string) error {
 	if len(luns) == 0 {
@@ -72,7 +72,7 @@ func (t *sessionTable) await(ctx context.Context, g *topology.Gateway, began tim
 	}
 }
 
-// unreported returns the refusal for a gateway without a fresh report.
+// unreported returns the error for a gateway without a fresh report.
 func unreported(g *topology.Gateway, volume string) error {
 	name, attached := names.Shell(g.Name), "Or unmount the volume on every host and pass --attached"
 	if g.Up {

@@ -11,7 +11,7 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/trust"
 )
 
-// callingUser returns the user with the token of a call. The name is empty without one.
+// callingUser returns the user whose token the call carries. name is empty if there is no token.
 func (t *activeTerm) callingUser(ctx context.Context) (name string, rank trust.Rank, err error) {
 	if token := tokenOf(ctx); token != "" {
 		return t.Credentials.Users.Authenticate(token)
@@ -19,7 +19,7 @@ func (t *activeTerm) callingUser(ctx context.Context) (name string, rank trust.R
 	return "", trust.NoRank, nil
 }
 
-// errPlaintext refuses a password that others may have read.
+// errPlaintext rejects a password that others may have read.
 var errPlaintext = trust.Unknown("passwords are accepted only over TLS: use a context, or the certificate of a metaserver's machine")
 
 // SetPassword implements metav1.TrustServer.
@@ -48,7 +48,8 @@ func (ts *trustServer) SetPassword(ctx context.Context, r *metav1.SetPasswordReq
 	return &metav1.SetPasswordReply{}, nil
 }
 
-// SignIn implements metav1.TrustServer. A repetition makes another token, because the first one is lost with its answer.
+// SignIn implements metav1.TrustServer. A retry creates another token, because the first one was lost with its
+// response.
 func (ts *trustServer) SignIn(ctx context.Context, r *metav1.SignInRequest) (*metav1.SignInReply, error) {
 	users, caller := termOf(ctx).Credentials.Users, trust.CallerOf(ctx)
 	ctx = metastore.WithRequest(ctx, "")

@@ -15,7 +15,7 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/level"
 )
 
-// countWait bounds how long a call waits for the space of snapshots.
+// countWait bounds how long a call waits for the space of snapshots to be counted.
 const countWait = 3 * time.Second
 
 // CreateSnapshot implements metav1.AdminServer.
@@ -47,7 +47,7 @@ func readyVersions(v snapshots.VolumeSnapshots) (out []snapshots.Version) {
 	return out
 }
 
-// countSpace returns the space of a volume's snapshots, or the reason why it is absent or old.
+// countSpace returns the space of a volume's snapshots, and the reason if the count is missing or stale.
 func countSpace(ctx context.Context, counter *snapshots.SpaceCounter, v snapshots.VolumeSnapshots) (_ *snapshots.SpaceCount, uncounted string) {
 	known := readyVersions(v)
 	if len(known) == 0 {
@@ -130,7 +130,7 @@ func (a *adminServer) deleteUnrecorded(ctx context.Context, r *metav1.DeleteSnap
 	if err != nil {
 		return nil, err
 	}
-	counted, good := t.Counter.Count(ctx, all[0].Map, nil) // a repetition of the call waits for the same count
+	counted, good := t.Counter.Count(ctx, all[0].Map, nil) // a retry waits for the same count
 	switch {
 	case !good:
 		return nil, ctx.Err()

@@ -60,7 +60,7 @@ func (a *adminServer) ReadSnapshot(ctx context.Context, r *metav1.ReadSnapshotRe
 	return &metav1.ReadSnapshotReply{Data: data, Crcs: crcs}, err
 }
 
-// auditedReaderTTL is for how long one entry of the audit log stands for the reads of a caller.
+// auditedReaderTTL is how long one audit entry covers a caller's reads.
 const auditedReaderTTL = time.Hour
 
 // auditedReader is a caller that reads a snapshot.
@@ -69,15 +69,16 @@ type auditedReader struct {
 	volume, cut uint64
 }
 
-// auditedReaders has the readers that are in the audit log. An export has thousands of calls, and gets one entry.
+// auditedReaders tracks the readers that have an audit entry. An export makes thousands of calls, but gets one entry.
 type auditedReaders struct {
-	// storing is held while an entry is stored, because an export begins with several calls at once. Known readers do not wait for it.
+	// storing is held while an entry is stored, because an export starts with several concurrent calls. Known readers
+	// do not wait for it.
 	storing sync.Mutex
 	mu      sync.Mutex
 	noted   map[auditedReader]time.Time
 }
 
-// note calls store for the entry of a read, unless its reader has one.
+// note calls store to write an audit entry, unless r already has one.
 func (rs *auditedReaders) note(r auditedReader, store func() error) error {
 	if rs.known(r) {
 		return nil

@@ -20,7 +20,8 @@ func (s *Server) metaserverAddresses() []string {
 	return out
 }
 
-// standbyError answers a call outside of a term. A caller whose token can not be checked does not hear of hindrances.
+// standbyError returns the error for a call outside a term. It hides the blocker from a caller whose token cannot be
+// checked.
 func (s *Server) standbyError(ctx context.Context, method string, request any) error {
 	switch sure, err := admitToStandby(ctx, s.o.Identity, method, request); {
 	case err != nil:
@@ -45,7 +46,7 @@ func (s *Server) outsideTerm(srv any, stream grpc.ServerStream, method string, n
 	return next(srv, &admitted{s.reauthorizing(stream, c, method), ctx})
 }
 
-// admitted is a stream with the context of its admission.
+// admitted is a stream with the context that admit returned.
 type admitted struct {
 	grpc.ServerStream
 	ctx context.Context

@@ -15,13 +15,11 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
-// A statsTable keeps the daemons' last reports about their operations and scrubs, in the memory of one term. They are
-// for people: no decision depends on them.
-
-// statsTTL is the time for which a report counts.
+// statsTTL is how long a report is considered current.
 const statsTTL = 5 * time.Second
 
-// statsTable has the last report of each daemon. The zero value has none. It is safe for use by several goroutines.
+// statsTable holds each daemon's last report about its I/O and scrubs, in memory for one term. The reports are
+// informational: no decision depends on them. The zero value is empty, and it is safe for concurrent use.
 type statsTable struct {
 	mu       sync.Mutex
 	gateways map[uint64]statsReport[*metav1.Traffic]
@@ -34,7 +32,7 @@ type statsReport[T any] struct {
 	at    time.Time
 }
 
-// fresh returns the report, or the zero value if it is old.
+// fresh returns the report, or the zero value if it is stale.
 func (r statsReport[T]) fresh() (said T) {
 	if time.Since(r.at) > statsTTL {
 		return said
@@ -42,7 +40,7 @@ func (r statsReport[T]) fresh() (said T) {
 	return r.value
 }
 
-// gateway keeps the report of a gateway, which may be nil.
+// gateway records a gateway's report, which may be nil.
 func (t *statsTable) gateway(id uint64, traffic *metav1.Traffic) {
 	if traffic.GetSpanMs() == 0 {
 		return
@@ -55,7 +53,7 @@ func (t *statsTable) gateway(id uint64, traffic *metav1.Traffic) {
 	t.gateways[id] = statsReport[*metav1.Traffic]{traffic, time.Now()}
 }
 
-// chunkserver keeps the reports of a chunkserver, which may be nil.
+// chunkserver records a chunkserver's reports, which may be nil.
 func (t *statsTable) chunkserver(id layout.ChunkserverID, disk *metav1.Figures, scrub *metav1.Scrubbing) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -65,14 +63,14 @@ func (t *statsTable) chunkserver(id layout.ChunkserverID, disk *metav1.Figures, 
 	t.disks[id], t.scrubs[id] = statsReport[*metav1.Figures]{disk, time.Now()}, scrub
 }
 
-// lastScrubs returns the last reports about scrubs. The caller must not change them.
+// lastScrubs returns the last scrub reports. The caller must not modify them.
 func (t *statsTable) lastScrubs() map[layout.ChunkserverID]*metav1.Scrubbing {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return maps.Clone(t.scrubs)
 }
 
-// show answers ShowFigures. volume is a name, or empty.
+// show builds the response to ShowFigures for the named volume, or for all if volume is empty.
 func (t *statsTable) show(cluster *topology.View, volumes []*catalog.VolumeRecord, volume string) (*metav1.ShowFiguresReply, error) {
 	names, sums := map[uint64]string{}, map[uint64]*statsSum{}
 	for _, v := range volumes {
@@ -80,7 +78,7 @@ func (t *statsTable) show(cluster *topology.View, volumes []*catalog.VolumeRecor
 			names[uint64(v.ID)] = v.Name
 		}
 		if !v.Deleting && v.Name == volume {
-			sums[uint64(v.ID)] = &statsSum{} // it is listed without operations too
+			sums[uint64(v.ID)] = &statsSum{} // listed even if it has no I/O
 		}
 	}
 	if volume != "" && len(names) == 0 {
@@ -127,7 +125,7 @@ func busiestFirst(a, b *metav1.NamedFigures) int {
 	return cmp.Or(cmp.Compare(busy(b.GetFigures()), busy(a.GetFigures())), cmp.Compare(a.GetName(), b.GetName()))
 }
 
-// statsSum adds up reports that cover different times, as rates in a second.
+// statsSum adds up reports that cover different intervals, as rates per second.
 type statsSum struct {
 	reads, writes, read, written, heldUs float64
 	waiting                              uint64

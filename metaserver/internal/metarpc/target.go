@@ -36,8 +36,8 @@ func (a *adminServer) changeTarget(ctx context.Context, iqn string, f func(*cata
 	return out, nil
 }
 
-// revokeAccess is like change, for changes that take access away. Its answer also names the copysets that f returns,
-// which do not know that yet.
+// revokeAccess is like changeTarget, for changes that revoke access. The response also lists the copysets that f
+// returns, which the revocation has not reached yet.
 func (a *adminServer) revokeAccess(
 	ctx context.Context, iqn string, f func(*catalog.Catalog) (*catalog.TargetRecord, []layout.CopysetID, error),
 ) (*metav1.Target, error) {

@@ -11,13 +11,13 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/trust"
 )
 
-// trustServer serves the service Trust: machines, users, settings and the audit log.
+// trustServer serves the Trust service: machines, users, settings and the audit log.
 type trustServer struct {
 	metav1.UnimplementedTrustServer
 	s *Server
 }
 
-// isRemote tells whether a call comes from another machine. Both ends of a connection within one machine have the
+// isRemote reports whether a call comes from another machine. Both ends of a connection within one machine have the
 // same address.
 func isRemote(ctx context.Context) bool {
 	p, ok := peer.FromContext(ctx)
@@ -29,7 +29,7 @@ func isRemote(ctx context.Context) bool {
 	return from != nil && own != nil && !from.IP.IsLoopback() && !from.IP.Equal(own.IP)
 }
 
-// callerAddress returns the address of the caller, without port.
+// callerAddress returns the caller's address, without the port.
 func callerAddress(ctx context.Context) string {
 	p, ok := peer.FromContext(ctx)
 	if !ok {
@@ -42,16 +42,16 @@ func callerAddress(ctx context.Context) string {
 	return host
 }
 
-// trustState returns the state that each daemon has to know.
+// trustState returns the trust state that every daemon receives.
 func (t *activeTerm) trustState() *metav1.TrustState {
 	return clusterview.Trust(t.Topology.Cluster(), t.Credentials.State())
 }
 
-// invitation returns the string for a machine or user to join the cluster by a secret.
+// invitation encodes the token with which a machine or user joins the cluster.
 func (ts *trustServer) invitation(t *activeTerm, secret string) string {
 	v := trust.Invitation{Metaservers: ts.s.metaserverAddresses(), Secret: secret, Authority: t.Credentials.State().Pin()}
 	return v.String()
 }
 
-// validSecondsMax bounds a time in a request, in seconds: 100 years.
+// validSecondsMax bounds a lifetime in a request to 100 years, in seconds.
 const validSecondsMax = 100 * 365 * 24 * 3600

@@ -16,10 +16,10 @@ import (
 )
 
 const (
-	// uncertifiedWait is the time that daemons have to show a new certificate before a refusal names them. Callers give
-	// an attempt up after 4 s.
+	// uncertifiedWait is the time that daemons have to present a new certificate before an error lists them. Callers
+	// abandon an attempt after 4 s.
 	uncertifiedWait = 3 * time.Second
-	// uncertifiedPoll is the time between two looks meanwhile.
+	// uncertifiedPoll is the polling interval of that wait.
 	uncertifiedPoll = 100 * time.Millisecond
 )
 
@@ -31,7 +31,8 @@ func (ts *trustServer) ShowTrust(ctx context.Context, _ *metav1.ShowTrustRequest
 	}, nil
 }
 
-// uncertifiedCallers names the daemons and administrators of a mixed cluster that have shown no certificate or token.
+// uncertifiedCallers lists the daemons and administrators of a mixed cluster that have presented no certificate or
+// token.
 func (ts *trustServer) uncertifiedCallers(t *activeTerm) (out []string) {
 	state := t.Credentials.State()
 	if state.Access != auth.AccessMixed {
@@ -85,7 +86,8 @@ func (ts *trustServer) SetTrust(ctx context.Context, r *metav1.SetTrustRequest) 
 	return ts.ShowTrust(ctx, nil)
 }
 
-// mayClose refuses to lock strangers out, and raises the level: a metaserver of the first release would let all in.
+// mayClose returns an error if closing the cluster would lock out callers, unless force is set. It also raises the
+// feature level, because a metaserver of the first release would accept every caller.
 func (ts *trustServer) mayClose(ctx context.Context, t *activeTerm, force bool) error {
 	defer awaited.On(ctx, awaited.Named("daemons with certificates"))()
 	for until := time.Now().Add(uncertifiedWait); !force; {
@@ -104,7 +106,7 @@ func (ts *trustServer) mayClose(ctx context.Context, t *activeTerm, force bool) 
 		}
 	}
 	if t.Level < level.Closed {
-		_, err := ts.s.admin.FinishUpgrade(metastore.WithRequest(ctx, ""), nil) // the call has not made its change with that
+		_, err := ts.s.admin.FinishUpgrade(metastore.WithRequest(ctx, ""), nil) // the call has yet to make its own change
 		return err
 	}
 	return nil

@@ -11,7 +11,7 @@ import (
 // attachmentsListed bounds the attachments of each volume in a list of volumes.
 const attachmentsListed = 64
 
-// volumeMessage returns the message of a volume.
+// volumeMessage converts a volume to its API message.
 func (a *adminServer) volumeMessage(ctx context.Context, v *catalog.VolumeRecord) *metav1.Volume {
 	return a.s.viewOf(ctx, v.ID).Volume(v, termOf(ctx).Catalog.Attachments.Of(v.ID))
 }

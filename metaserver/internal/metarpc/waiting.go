@@ -8,7 +8,7 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/awaited"
 )
 
-// callsInFlight are the administrator's calls in flight of a term, by request name.
+// callsInFlight holds a term's administrative calls in flight, by request name.
 type callsInFlight struct {
 	mu    sync.Mutex
 	calls map[string]*awaited.Call

@@ -1,5 +1,6 @@
-// Package seal encrypts secrets for etcd: the CHAP secrets of hosts, the keys of certificate authorities, and password hashes.
-// A secret is sealed for one place, such as an entry of a target's access list, and opens nowhere else.
+// Package seal encrypts the secrets that are stored in etcd: CHAP secrets, the keys of certificate authorities, and
+// password hashes. A secret is sealed for one place, such as an entry of a target's access list, and cannot be opened
+// anywhere else.
 package seal
 
 import (
@@ -15,12 +16,12 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/trust"
 )
 
-// minSize and maxSize bound a CHAP secret, in bytes. RFC 7143 section 12.1.3 asks for 96 bits. Windows accepts 12 to
-// 16 bytes only, so a longer secret would lock out later hosts. An administrator has to ask for a longer one, up to
-// longSize.
+// minSize and maxSize bound a CHAP secret, in bytes. RFC 7143 section 12.1.3 requires 96 bits. Windows accepts only 12
+// to 16 bytes, so a longer secret would lock out Windows hosts that are added later. An administrator has to request a
+// longer one explicitly, up to longSize.
 const minSize, maxSize, longSize = 12, 16, 255
 
-// Check refuses a secret of a wrong length; an empty one means none.
+// Check validates the length of a CHAP secret. An empty secret means none, and is valid.
 func Check(secret string, long bool) error {
 	switch n := len(secret); {
 	case n == 0:
@@ -33,7 +34,7 @@ func Check(secret string, long bool) error {
 	return nil
 }
 
-// Which selects one of the secrets of an entry.
+// Which selects one of the secrets of an access list entry.
 type Which string
 
 // The secrets of an entry.
@@ -43,7 +44,7 @@ const (
 	Mutual  Which = "mutual"
 )
 
-// Place returns the name of a secret's place.
+// Place returns the place of a CHAP secret, for Seal and Open.
 func Place(target, initiator string, w Which) string {
 	return target + "\x00" + initiator + "\x00" + string(w)
 }
@@ -51,22 +52,22 @@ func Place(target, initiator string, w Which) string {
 // version is the first byte of a sealed secret.
 const version = 1
 
-// hintSize is the number of bytes of the key's hash in a sealed secret. They tell a wrong key from damage.
+// hintSize is the number of bytes of the key's hash in a sealed secret. They distinguish a wrong key from corruption.
 const hintSize = 4
 
 // The errors of Open.
 var (
-	// ErrKey: the secret was sealed with another key.
+	// ErrKey means that the secret was sealed with another key.
 	ErrKey = errors.New("the secret was sealed with another key: give every metaserver the same seal-key-file")
-	// errDamaged: the secret is damaged or was sealed for another place.
+	// errDamaged means that the secret is corrupt or was sealed for another place.
 	errDamaged = errors.New("the sealed secret is damaged")
 )
 
-// Sealer encrypts CHAP secrets for the store. A sealed secret is
+// Sealer encrypts secrets for the store. A sealed secret is
 //
 //	version:1 (1)  hint:4 (of SHA-256 of the key)  nonce:12  AES-256-GCM(secret) with its tag:16
 //
-// The tag also covers the place of the secret, so a sealed secret can not be moved to another entry.
+// The tag also covers the secret's place, so a sealed secret cannot be moved to another entry.
 type Sealer struct {
 	key  []byte
 	aead cipher.AEAD
@@ -94,23 +95,23 @@ func New(file []byte) (*Sealer, error) {
 	return s, nil
 }
 
-// AuthorityPlace returns the name of the place of the key of a certificate authority.
+// AuthorityPlace returns the place of a certificate authority's key.
 func AuthorityPlace(certificate []byte) string {
 	sum := sha256.Sum256(certificate)
 	return "authority\x00" + hex.EncodeToString(sum[:])
 }
 
-// PasswordPlace returns the name of the place of a user's password hash.
+// PasswordPlace returns the place of a user's password hash.
 func PasswordPlace(user string) string { return "password\x00" + user }
 
-// Key returns the key, for another metaserver.
+// Key returns a copy of the key, to pass to another metaserver.
 func (s *Sealer) Key() []byte { return bytes.Clone(s.key) }
 
 // Seal encrypts a secret for a place.
 func (s *Sealer) Seal(secret, place string) []byte {
 	out := append([]byte{version}, s.hint[:]...)
 	nonce := make([]byte, s.aead.NonceSize())
-	_, _ = rand.Read(nonce) // crypto/rand.Read never fails: it ends the process instead
+	_, _ = rand.Read(nonce) // crypto/rand.Read never fails: it crashes the program instead
 	out = append(out, nonce...)
 	return s.aead.Seal(out, nonce, []byte(secret), []byte(place))
 }

@@ -40,34 +40,34 @@ type ChunkserverRecord struct {
 	Server       string               `json:"server"`
 	Capacity     uint64               `json:"capacity"`
 	Draining     bool                 `json:"draining,omitempty"`
-	// DrainCopysets and DrainUnixMs are the copysets and the time at the begin of the drain; 0: not known.
+	// DrainCopysets and DrainUnixMs are the number of copysets and the time at the start of the drain, or 0 if unknown.
 	DrainCopysets int   `json:"drain_copysets,omitempty"`
 	DrainUnixMs   int64 `json:"drain_unix_ms,omitempty"`
-	// Generation is the least generation that the data directory has reached; see DirReport.
+	// Generation is a lower bound of the data directory's generation; see DirReport.
 	Generation uint64 `json:"generation,omitempty"`
 }
 
-// generationStep is the rise of the generation after which the record of a chunkserver is stored again. A metaserver
-// that has just become active knows only the stored one.
+// generationStep is how far the generation advances before a chunkserver's record is stored again. A metaserver that
+// has just become active knows only the stored value.
 const generationStep = 10
 
-// server is a chunkserver in memory.
+// server is the in-memory state of a chunkserver.
 type server struct {
 	rec *ChunkserverRecord
-	// copysets are the copysets of which the chunkserver has a replica, gets one or should give one back.
+	// copysets are those of which the chunkserver has a replica, is getting one, or should delete one.
 	copysets map[layout.CopysetID]struct{}
-	// beat is the time of the last heartbeat (zero: none in this term); wall is the same by the wall clock, for
-	// display.
+	// beat is the time of the last heartbeat, or zero if there was none in this term. wall is the same by the wall
+	// clock, for display.
 	beat, wall     time.Time
 	up             bool
 	version        string
-	level          level.Level // 0: not told in this term
+	level          level.Level // 0 until reported in this term
 	capacity, used uint64
 	diskError      string
 	disk           placement.Disk
 	space          Space
 	slow           placement.Slowness
-	// dir is the data directory, kept the state of it that is stored.
+	// dir is the data directory, and kept its stored state.
 	dir      DataDir
 	kept     DirState
 	skew     clockSkew
@@ -75,7 +75,7 @@ type server struct {
 	strays   int
 	// stopped is the last process that has reported its stop (DirReport.Run).
 	stopped uint64
-	// missing has the time since when a chunkserver has not reported a copyset that it should have.
+	// missing records since when the chunkserver has not reported each copyset that it should have.
 	missing map[layout.CopysetID]time.Time
 }
 
@@ -86,7 +86,7 @@ func newServer(rec *ChunkserverRecord) *server {
 	}
 }
 
-// Chunkservers has the chunkservers: their records, and the reports of their heartbeats.
+// Chunkservers holds the chunkservers' records and the state from their heartbeats.
 type Chunkservers struct {
 	t *Topology
 
@@ -113,7 +113,7 @@ func newChunkservers(t *Topology) *Chunkservers {
 	return ss
 }
 
-// load reads the records. The caller has not shared ss yet.
+// load reads the records. It runs before ss is shared.
 func (ss *Chunkservers) load(ctx context.Context) error {
 	store := ss.t.o.Store
 	err := metastore.LoadAll(ctx, store, chunkserverTable, func(_ string, v *ChunkserverRecord) error {
@@ -140,14 +140,14 @@ func (ss *Chunkservers) load(ctx context.Context) error {
 // get returns a chunkserver, or nil. The caller holds the lock.
 func (ss *Chunkservers) get(id layout.ChunkserverID) *server { return ss.mu.servers[id] }
 
-// forget removes a copyset that was never made. The caller holds the lock.
+// forget removes a copyset that was never created. The caller holds the lock.
 func (ss *Chunkservers) forget(copyset layout.CopysetID) {
 	for _, s := range ss.mu.servers {
 		delete(s.copysets, copyset)
 	}
 }
 
-// states returns the scheduler's view of the chunkservers. The caller holds the lock.
+// states returns the chunkservers as package placement sees them. The caller holds the lock.
 func (ss *Chunkservers) states() map[layout.ChunkserverID]*placement.Server {
 	out := make(map[layout.ChunkserverID]*placement.Server, len(ss.mu.servers))
 	for id, s := range ss.mu.servers {
@@ -156,7 +156,8 @@ func (ss *Chunkservers) states() map[layout.ChunkserverID]*placement.Server {
 	return out
 }
 
-// downs marks chunkservers without recent heartbeats as down. It returns whether one was. The caller holds the lock.
+// downs marks chunkservers without a recent heartbeat as down, and reports whether there were any. The caller holds the
+// lock.
 func (ss *Chunkservers) downs(now time.Time) (changed bool) {
 	for _, s := range ss.mu.servers {
 		if !s.up || now.Sub(s.beat) <= ss.t.o.DownAfter {
@@ -179,7 +180,7 @@ func (ss *Chunkservers) down(s *server) {
 	}
 }
 
-// Registration is the message of a chunkserver at its start.
+// Registration is the message that a chunkserver sends when it starts.
 type Registration struct {
 	// ID is 0 for a chunkserver without an id.
 	ID layout.ChunkserverID
@@ -192,9 +193,9 @@ type Registration struct {
 	Level                 level.Level
 	Capacity              uint64
 	DirReport
-	// Newest: an administrator confirms that no newer copy of the directory exists.
+	// Newest is true if an administrator confirms that no newer copy of the directory exists.
 	Newest bool
-	// Remote: the chunkserver runs on another machine than the metaserver.
+	// Remote is true if the chunkserver is not on the metaserver's machine.
 	Remote bool
 }
 
@@ -213,7 +214,7 @@ func (r *Registration) check(cluster ClusterID) error {
 		if len(f) > nameMax {
 			return apierr.New(apierr.Invalid, "%.40q… is longer than %d bytes: shorten it in the chunkserver's configuration", f, nameMax)
 		}
-		// A chunkserver that has data is let in with the names that an earlier release has accepted.
+		// A chunkserver that has data may keep the names that an earlier release accepted.
 		if err := names.Printable("the chunkserver's setting", f); err != nil && r.ID == 0 {
 			return err
 		}
@@ -221,7 +222,7 @@ func (r *Registration) check(cluster ClusterID) error {
 	return nil
 }
 
-// Register returns the id of a chunkserver: a new one, or the one on record for its uuid.
+// Register returns a chunkserver's id: the one stored for its uuid, or a new one.
 func (ss *Chunkservers) Register(ctx context.Context, r Registration) (layout.ChunkserverID, error) {
 	if err := r.check(ss.t.cluster); err != nil {
 		if apierr.Is(err, apierr.Denied) {
@@ -236,7 +237,7 @@ func (ss *Chunkservers) Register(ctx context.Context, r Registration) (layout.Ch
 		r.Pool = DefaultPool
 	}
 	if r.Server == "" {
-		// Chunkservers on one machine are not told apart by their ports.
+		// Chunkservers on one machine are one server, whatever their ports.
 		if r.Server, _, _ = net.SplitHostPort(r.Address); r.Server == "" {
 			r.Server = r.Address
 		}
@@ -263,7 +264,7 @@ func (ss *Chunkservers) Register(ctx context.Context, r Registration) (layout.Ch
 	return id, nil
 }
 
-// DefaultPool is the pool of chunkservers and volumes that name none.
+// DefaultPool is the pool of chunkservers and volumes that do not specify one.
 const DefaultPool = "default"
 
 // identify returns the id for a registration, a new one for a new disk.
@@ -287,7 +288,7 @@ func (r *Registration) identify(x *metastore.Tx, ss *Chunkservers) (layout.Chunk
 	case !known && n >= chunkserversMax:
 		return 0, apierr.New(apierr.Exhausted, "the cluster has %d chunkservers, which is the limit: remove those that are gone (ashlar chunkserver remove)", n)
 	case !known && r.ID != 0:
-		// Etcd may have been restored from a backup without it. Its data is worth more than the record.
+		// Etcd may have been restored from a backup that lacks it. Its data is worth more than the record.
 		ss.t.o.Log.Warn("readmitting a chunkserver of this cluster that is not in the metadata", zap.Uint64("chunkserver", uint64(r.ID)))
 		id = r.ID
 		ids := ss.t.ids.In(x)
@@ -336,7 +337,7 @@ func (ss *Chunkservers) register(x *metastore.Tx, r *Registration) (layout.Chunk
 			ss.t.Copysets.involve(s)
 		}
 		s.rec, s.version, s.level = rec, r.Version, r.Level
-		if s.beat.IsZero() { // heartbeats leave the reserve out, and so tell less
+		if s.beat.IsZero() { // heartbeats exclude the reserve, and so report less
 			s.capacity = r.Capacity
 		}
 		s.dir.registered(&r.DirReport, ss.t.o.Now())
@@ -353,7 +354,7 @@ type Heartbeat struct {
 	Address, AdminAddress string
 	Version               string
 	Level                 level.Level
-	// Time is the chunkserver's wall clock; zero: not told.
+	// Time is the chunkserver's wall clock, or zero if not reported.
 	Time           time.Time
 	Capacity, Used uint64
 	DiskError      string
@@ -363,7 +364,7 @@ type Heartbeat struct {
 	// Revision is the highest election revision that the chunkserver has persisted.
 	Revision int64
 	Copysets []CopysetReport
-	// Stopping: this is the last heartbeat of a process that stops in order.
+	// Stopping marks the last heartbeat of a process that is shutting down cleanly.
 	Stopping bool
 }
 
@@ -373,19 +374,20 @@ type CopysetReport struct {
 	placement.ReplicaReport
 	// Usage is the number of bytes that each volume has in the copyset. Only leaders send it.
 	Usage map[layout.VolumeID]uint64
-	// Kept has the volumes with versions. It comes with Usage.
+	// Kept has the volumes that have versions. It is sent with Usage.
 	Kept map[layout.VolumeID]placement.VersionUsage
-	// Digest is the last one of the replica; its Index is 0 when there is none.
+	// Digest is the replica's latest digest. Its Index is 0 if there is none.
 	Digest placement.Digest
 }
 
-// HeartbeatReply is the answer to a heartbeat: orders for the chunkserver, and the time until its next heartbeat.
+// HeartbeatReply is the response to a heartbeat: orders for the chunkserver, and the time until its next heartbeat.
 type HeartbeatReply struct {
 	Orders   []placement.Order
 	Interval time.Duration
-	// Slow: the disk is much slower than the other disks of the pool.
+	// Slow is true if the disk is much slower than the others in its pool.
 	Slow bool
-	// Copied: a copy of the directory was refused, so the chunkserver has to raise its generation at once.
+	// Copied is true if a copy of the directory was rejected, so the chunkserver has to raise its generation
+	// immediately.
 	Copied bool
 }
 
@@ -427,13 +429,13 @@ func (ss *Chunkservers) Heartbeat(ctx context.Context, b *Heartbeat) (HeartbeatR
 	return a, nil
 }
 
-// The times between heartbeats.
+// The heartbeat intervals.
 const (
 	beatCalm = time.Second
 	beatBusy = 200 * time.Millisecond
 )
 
-// interval returns the time until the next heartbeat. It is short while a change is under way.
+// interval returns the time until the next heartbeat. It is short while a change is in progress.
 func (ss *Chunkservers) interval(s *server, orders []placement.Order) time.Duration {
 	calm := min(beatCalm, ss.t.o.DownAfter/4)
 	if len(orders) > 0 || ss.t.Copysets.none() {
@@ -447,8 +449,8 @@ func (ss *Chunkservers) interval(s *server, orders []placement.Order) time.Durat
 	return calm
 }
 
-// moved refuses a heartbeat from a process that must not use the directory. Otherwise it stores a new address of the
-// chunkserver, and the generation for metaservers of releases that know no more.
+// moved rejects a heartbeat from a process that must not use the directory. Otherwise it stores the chunkserver's
+// address if that has changed, and its generation, which is all that metaservers of earlier releases check.
 func (ss *Chunkservers) moved(ctx context.Context, b *Heartbeat) error {
 	ss.mu.Lock()
 	s := ss.mu.servers[b.ID]
@@ -491,7 +493,7 @@ func (ss *Chunkservers) moved(ctx context.Context, b *Heartbeat) error {
 	return err
 }
 
-// take applies a heartbeat to the state in memory. It returns whether gateways need new exports.
+// take applies a heartbeat to the in-memory state, and reports whether gateways need new exports.
 func (ss *Chunkservers) take(s *server, b *Heartbeat) bool {
 	now := ss.t.o.Now()
 	changed := !s.up
@@ -551,7 +553,7 @@ func (ss *Chunkservers) state(s *server) *placement.Server {
 	return out
 }
 
-// Drain begins or cancels moving all replicas off a chunkserver.
+// Drain starts or cancels moving all replicas off a chunkserver.
 func (ss *Chunkservers) Drain(ctx context.Context, id layout.ChunkserverID, cancel bool) error {
 	err := ss.t.w.Update(ctx, func(x *metastore.Tx) error {
 		ss.mu.RLock()
@@ -578,7 +580,7 @@ func (ss *Chunkservers) Drain(ctx context.Context, id layout.ChunkserverID, canc
 	return err
 }
 
-// Addresses returns the addresses of all chunkservers on record.
+// Addresses returns the addresses of all registered chunkservers.
 func (ss *Chunkservers) Addresses() map[layout.ChunkserverID]string {
 	return addresses(ss, func(*server) bool { return true })
 }
@@ -588,7 +590,7 @@ func (ss *Chunkservers) Up() map[layout.ChunkserverID]string {
 	return addresses(ss, func(s *server) bool { return s.up })
 }
 
-// Overdue returns the addresses of the chunkservers whose heartbeat is late, also before they count as down.
+// Overdue returns the addresses of the chunkservers whose heartbeat is late, even if they do not count as down yet.
 func (ss *Chunkservers) Overdue() map[layout.ChunkserverID]string {
 	return addresses(ss, func(s *server) bool { return ss.t.o.Now().Sub(s.beat) > beatCalm*3/2 })
 }
@@ -605,7 +607,7 @@ func addresses(ss *Chunkservers, wanted func(*server) bool) map[layout.Chunkserv
 	return out
 }
 
-// Zone returns the zone of a chunkserver, empty when there is none.
+// Zone returns the zone of a chunkserver, or "" if there is no such chunkserver.
 func (ss *Chunkservers) Zone(id layout.ChunkserverID) string {
 	ss.mu.RLock()
 	defer ss.mu.RUnlock()

@@ -7,8 +7,8 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
-// compare compares the digests of the members, and logs a new difference. A lasting difference is logged once, at
-// however many indexes it is found.
+// compare compares the members' digests and logs a new difference. A persistent difference is logged once, however many
+// indexes it is found at.
 func (cs *Copysets) compare(c *copyset) {
 	var members, voters []layout.PeerID
 	for _, p := range c.rec.Peers {

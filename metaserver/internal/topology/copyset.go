@@ -14,30 +14,31 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
-// copyset is a copyset in memory.
+// copyset is the in-memory state of a copyset.
 type copyset struct {
 	rec     *placement.Copyset
 	reports map[layout.ChunkserverID]*placement.ReplicaReport
 	// usage is the usage that the last leader reported.
 	usage map[layout.VolumeID]uint64
 	kept  map[layout.VolumeID]placement.VersionUsage
-	// failing has the time since when a chunkserver has been reporting an error.
+	// failing records since when each chunkserver has been reporting an error.
 	failing map[layout.ChunkserverID]time.Time
-	// leader is the chunkserver that leads, 0 for none; leaderless is the time since when there is none.
+	// leader is the leader's chunkserver, or 0 if there is none. leaderless is when the copyset lost its leader.
 	leader     layout.ChunkserverID
 	leaderless time.Time
-	made       time.Time // zero if the record was founded when this term came to know it
+	made       time.Time // zero if the copyset was already founded when this term first saw it
 	digests    placement.DigestComparison
 }
 
-// Copysets has the copysets: their records, and the reports of their replicas.
+// Copysets holds the copysets' records and the reports of their replicas.
 type Copysets struct {
 	t *Topology
 
 	mu struct {
 		*sync.RWMutex // the Writer's
 		copysets      map[layout.CopysetID]*copyset
-		// found are the copysets whose leaders have reported, since the last Tick, a membership that is not on record.
+		// found has the copysets whose leaders have reported, since the last Tick, a membership that is not in the
+		// metadata.
 		found map[layout.CopysetID]finding
 		// volume is the highest volume id in the reports.
 		volume layout.VolumeID
@@ -57,7 +58,7 @@ func newCopysets(t *Topology) *Copysets {
 	return cs
 }
 
-// load reads the records, after those of the chunkservers. The caller has not shared cs yet.
+// load reads the records, after those of the chunkservers. It runs before cs is shared.
 func (cs *Copysets) load(ctx context.Context) error {
 	return metastore.LoadAll(ctx, cs.t.o.Store, copysetTable, func(_ string, v *placement.Copyset) error {
 		cs.set(v)
@@ -68,16 +69,16 @@ func (cs *Copysets) load(ctx context.Context) error {
 // get returns a copyset, or nil. The caller holds the lock.
 func (cs *Copysets) get(id layout.CopysetID) *copyset { return cs.mu.copysets[id] }
 
-// all returns the copysets. The caller holds the lock, and changes nothing.
+// all returns the copysets. The caller holds the lock and must not modify them.
 func (cs *Copysets) all() map[layout.CopysetID]*copyset { return cs.mu.copysets }
 
-// none tells whether there is no copyset. The caller holds the lock.
+// none reports whether there are no copysets. The caller holds the lock.
 func (cs *Copysets) none() bool { return len(cs.mu.copysets) == 0 }
 
-// look has the next Tick compare the record of a copyset with its reports. The caller holds the lock.
+// look makes the next Tick compare a copyset's record with its reports. The caller holds the lock.
 func (cs *Copysets) look(id layout.CopysetID) { cs.mu.dirty[id] = struct{}{} }
 
-// involve notes the copysets of a new chunkserver. The caller holds the lock.
+// involve fills in the copysets of a new chunkserver. The caller holds the lock.
 func (cs *Copysets) involve(s *server) {
 	for id, c := range cs.mu.copysets {
 		if slices.Contains(c.rec.Involved(), s.rec.ID) {
@@ -119,7 +120,7 @@ func (cs *Copysets) set(rec *placement.Copyset) {
 	cs.compare(c)
 }
 
-// report applies one report to the state in memory. It returns whether gateways need new exports.
+// report applies one report to the in-memory state, and reports whether gateways need new exports.
 func (cs *Copysets) report(s *server, r *CopysetReport) bool {
 	for id := range r.Usage {
 		cs.mu.volume = max(cs.mu.volume, id)
@@ -151,7 +152,7 @@ func (cs *Copysets) report(s *server, r *CopysetReport) bool {
 	return cs.lead(c)
 }
 
-// lead derives the leader from the reports. It returns whether the leader changed.
+// lead derives the leader from the reports, and reports whether it has changed.
 func (cs *Copysets) lead(c *copyset) bool {
 	var leader layout.ChunkserverID
 	var term uint64
@@ -170,11 +171,11 @@ func (cs *Copysets) lead(c *copyset) bool {
 	return true
 }
 
-// forGood is the time that a replica counts as failing when it can not recover.
+// forGood is how long a replica that cannot recover is considered to have been failing.
 const forGood = time.Hour
 
-// state returns the scheduler's view of a copyset. The duration of a reported state ends with the last
-// heartbeat: silence proves nothing.
+// state returns a copyset as package placement sees it. The duration of a reported condition is measured up to the last
+// heartbeat, because silence proves nothing.
 func (cs *Copysets) state(c *copyset) *placement.CopysetState {
 	st := &placement.CopysetState{
 		Record:  c.rec,
@@ -204,7 +205,7 @@ func (cs *Copysets) state(c *copyset) *placement.CopysetState {
 	return st
 }
 
-// advance stores the changes of copysets that the reports show.
+// advance stores the changes to copysets that the reports show.
 func (cs *Copysets) advance(ctx context.Context) error {
 	cs.mu.Lock()
 	dirty := slices.Sorted(maps.Keys(cs.mu.dirty))
@@ -246,7 +247,7 @@ func (cs *Copysets) ended(st *placement.CopysetState, next *placement.Copyset) {
 	}
 }
 
-// Members returns the records of all copysets, in no order. The caller must not change them.
+// Members returns the records of all copysets, in no particular order. The caller must not modify them.
 func (cs *Copysets) Members() []*placement.Copyset {
 	cs.mu.RLock()
 	defer cs.mu.RUnlock()

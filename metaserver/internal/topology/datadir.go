@@ -7,36 +7,26 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
-// A DataDir decides which process may use the data directory of a chunkserver. It has no clock.
-//
-// A chunkserver is a data directory and the one process that uses it. A directory can be copied:
-//
-//   - An older copy lacks votes and entries that the chunkserver has answered for. Its raft log shows that: each process
-//     tells the position where its log began (Origin) and the present one (Position). The next process has to begin at
-//     the last position that was heard, or later.
-//   - An equal copy may take the place of the original, as a directory does that was moved; but never while the original
-//     runs. A process at another place is accepted when the present one has been silent for DownAfter. It is refused as
-//     soon as the present one is heard again.
-
-// DirReport is the progress of a chunkserver's directory, as its process tells it.
+// DirReport is the progress of a chunkserver's data directory, as its process reports it.
 type DirReport struct {
-	// Run is a random number of the process. 0: the release tells neither Run nor the positions.
+	// Run is a random number that identifies the process. It is 0 for releases that report neither Run nor the
+	// positions.
 	Run uint64
-	// Origin is the position of the raft log at the start of the process, or at an earlier start if no metaserver has
-	// accepted the directory since. Position is the present one.
+	// Origin is the position of the raft log when the process started, or at an earlier start if no metaserver has
+	// accepted the directory since. Position is the current position.
 	Origin, Position uint64
-	// OriginOnly: the present position is not reported, and Position is Origin. Earlier releases register so, also a
-	// process that has written since its start. Its next heartbeat has the position.
+	// OriginOnly is true if the current position is not reported, and Position equals Origin. Earlier releases register
+	// this way, even if the process has written since it started. Its next heartbeat has the position.
 	OriginOnly bool
-	// Generation rises with each start and each minute. 0: not told.
+	// Generation increases with each start and every minute. It is 0 if not reported.
 	Generation uint64
-	// From is the machine of the process. It is empty when the machine is unknown: each metaserver sees another
-	// address of its own machine.
+	// From is the address of the process's machine. It is empty if the machine is unknown: each metaserver sees its own
+	// machine under a different address than the others do.
 	From string
 }
 
-// DirState is the last state heard of a directory. Run is its process, From the machine of the process. It is a part of a
-// record in etcd.
+// DirState is the last reported state of a directory. Run identifies its process, and From that process's machine. It
+// is part of a record in etcd.
 type DirState struct {
 	ID         layout.ChunkserverID `json:"id"`
 	Run        uint64               `json:"run,omitempty"`
@@ -45,8 +35,9 @@ type DirState struct {
 	From       string               `json:"from,omitempty"`
 }
 
-// take applies the trace of the process that uses the directory. A trace that was overtaken since it was judged is
-// ignored: it would put a process that has exited in the place of the running one, which would then count as a copy.
+// take applies a report of the process that uses the directory. A report that has been superseded since it was checked
+// is ignored: it would replace the running process with one that has exited, and the running one would then count as a
+// copy.
 func (k *DirState) take(tr *DirReport) {
 	if k.older(tr) != nil {
 		return
@@ -58,11 +49,11 @@ func (k *DirState) take(tr *DirReport) {
 	}
 }
 
-// older refuses a directory that is behind the last known state: it lacks votes and entries that the chunkserver has
-// answered for.
+// older rejects a directory that is behind the last known state: it lacks votes and entries that the chunkserver has
+// acknowledged.
 func (k *DirState) older(tr *DirReport) error {
 	at := tr.Origin
-	if tr.Run == k.Run { // else the machine was set back together with the process
+	if tr.Run == k.Run { // catches a machine that was rolled back together with the process
 		at = tr.Position
 	}
 	var what string
@@ -82,13 +73,13 @@ func (k *DirState) older(tr *DirReport) error {
 		"that data too, create the file NEWEST in the directory to have it accepted as it is", k.ID, what, k.ID)
 }
 
-// rival is a second process that claims to be the chunkserver, while the first one may run elsewhere.
+// rival is a second process that claims to be the chunkserver while the first may be running elsewhere.
 type rival struct {
 	run           uint64
 	address, from string
 	last          time.Time
-	// heard counts heartbeats of the first process since the rival came. They are heardGap apart, so a heartbeat sent
-	// before the process ended counts once.
+	// heard counts the first process's heartbeats since the rival appeared. They have to be heardGap apart, so those
+	// that were in flight when it exited count only once.
 	heard   int
 	heardAt time.Time
 }
@@ -99,18 +90,28 @@ const (
 	rivalMax = 3 * time.Second
 )
 
-// DataDir is the data directory of one chunkserver, as far as the cluster has heard of it.
+// DataDir decides which process may use the data directory of a chunkserver, based on what the cluster has been told
+// about it. It does not read the clock.
+//
+// A chunkserver is a data directory and the one process that uses it, but a directory can be copied:
+//
+//   - An older copy lacks votes and entries that the chunkserver has acknowledged. Its raft log shows that: each
+//     process reports the position at which its log started (Origin) and the current one (Position). The next process
+//     has to start at the last reported position, or later.
+//   - An identical copy may replace the original, just like a directory that was moved, but never while the original is
+//     running. A process at another location is accepted once the current one has been silent for DownAfter, and
+//     rejected as soon as the current one is heard from again.
 type DataDir struct {
 	DirState
-	// seen is when the process was last heard in this term.
+	// seen is when the process was last heard from in this term.
 	seen  time.Time
 	rival rival
-	// copied is the generation at which a copy of the directory was refused, 0: none. The next generation makes the
-	// copy an older one.
+	// copied is the generation at which a copy of the directory was rejected, or 0. The next generation makes that copy
+	// an older one.
 	copied uint64
 }
 
-// Observe applies a sign of life of the process that uses the directory.
+// Observe applies a heartbeat of the process that uses the directory.
 func (d *DataDir) Observe(tr *DirReport, now time.Time) {
 	d.take(tr)
 	d.seen = now
@@ -126,25 +127,27 @@ func (d *DataDir) registered(tr *DirReport, now time.Time) {
 	d.seen, d.rival = now, rival{}
 }
 
-// newest accepts a directory that has not come as far as others: an administrator says that there is no newer one.
+// newest forgets the known progress, so that an older directory is accepted. An administrator has confirmed that there
+// is no newer one.
 func (d *DataDir) newest() { d.Position, d.Generation = 0, 0 }
 
-// wasCopied tells whether a copy of the directory was refused, and the process has to raise its generation.
+// wasCopied reports whether a copy of the directory was rejected and the process has yet to raise its generation.
 func (d *DataDir) wasCopied(generation uint64) bool { return d.copied != 0 && generation <= d.copied }
 
-// DirClaim is the claim of a process to be the chunkserver.
+// DirClaim is a process's claim to be the chunkserver.
 type DirClaim struct {
 	*DirReport
-	// Address is that of the process, Recorded that of the chunkserver on record.
+	// Address is the process's address, and Recorded the one stored for the chunkserver.
 	Address, Recorded string
 	Now               time.Time
-	// Began is the begin of the metaserver's term.
+	// Began is the start of the metaserver's term.
 	Began time.Time
-	// DownAfter is the silence after which a chunkserver is down.
+	// DownAfter is the time without a heartbeat after which a chunkserver is down.
 	DownAfter time.Duration
 }
 
-// CheckClaim decides whether a process may use the directory. apierr.Precondition: not decided yet; apierr.Denied: it must not.
+// CheckClaim decides whether a process may use the directory. It returns an apierr.Denied error if it must not, and an
+// apierr.Precondition error while that is undecided.
 func (d *DataDir) CheckClaim(c DirClaim) error {
 	if err := d.older(c.DirReport); err != nil {
 		return err

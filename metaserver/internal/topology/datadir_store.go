@@ -13,30 +13,29 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
-// directoryTable has the last known state of the directories, in groups: that state changes with every heartbeat
-// during writes. It is stored every keepEvery if it changed, so the next active metaserver knows it too.
+// directoryTable has the last known state of the directories. It is stored in groups, because it changes with every
+// heartbeat during writes. Changes are stored every keepEvery, so that the next active metaserver knows them too.
 const (
 	directoryTable = "directory"
 	directoryGroup = 100
 	keepEvery      = 500 * time.Millisecond
 )
 
-// claimMax bounds the wait of a registration for the decision whether the chunkserver runs elsewhere.
+// claimMax bounds how long a registration waits to learn whether the chunkserver is running elsewhere.
 const claimMax = 2500 * time.Millisecond
 
 type knownGroup struct {
 	Known []DirState `json:"known"`
 }
 
-// claim decides whether a process may use the directory of s. apierr.Precondition: not decided yet; apierr.Denied: it must
-// not. The caller holds the lock.
+// claim calls DataDir.CheckClaim for the directory of s. The caller holds the lock.
 func (ss *Chunkservers) claim(s *server, tr *DirReport, address string) error {
 	return s.dir.CheckClaim(DirClaim{
 		DirReport: tr, Address: address, Recorded: s.rec.Address, Now: ss.t.o.Now(), Began: ss.t.began, DownAfter: ss.t.o.DownAfter,
 	})
 }
 
-// awaitClaim waits, for claimMax at most, until it is decided whether a registering process may use the directory.
+// awaitClaim waits up to claimMax for the decision whether a registering process may use the directory.
 func (ss *Chunkservers) awaitClaim(ctx context.Context, r *Registration) error {
 	end := time.NewTimer(claimMax)
 	defer end.Stop()
@@ -44,7 +43,7 @@ func (ss *Chunkservers) awaitClaim(ctx context.Context, r *Registration) error {
 		ss.mu.Lock()
 		s := ss.mu.servers[ss.mu.uuids[r.UUID]]
 		var err error
-		if s != nil && (r.ID == 0 || r.ID == s.rec.ID) { // else register refuses it, with the reason
+		if s != nil && (r.ID == 0 || r.ID == s.rec.ID) { // otherwise register rejects it, with the reason
 			if r.Newest {
 				ss.t.o.Log.Warn("an administrator has marked this directory as the newest", zap.Uint64("chunkserver", uint64(s.rec.ID)))
 				s.dir.newest()
@@ -65,7 +64,7 @@ func (ss *Chunkservers) awaitClaim(ctx context.Context, r *Registration) error {
 	}
 }
 
-// loadDirectory takes over the state that an earlier metaserver stored. The caller has not shared t yet.
+// loadDirectory loads the state that an earlier metaserver stored. It runs before ss is shared.
 func (ss *Chunkservers) loadDirectory(g *knownGroup) {
 	for _, k := range g.Known {
 		if s := ss.mu.servers[k.ID]; s != nil {

@@ -1,24 +1,25 @@
-// Package topology tracks the nodes of the cluster and their health: chunkservers (pool → zone → server → chunkserver),
-// copysets and gateways. A copyset is a raft group with a replica on each of several chunkservers. Records are stored in etcd;
-// the reports of heartbeats are in memory only. Each part is a type with its own state and records:
+// Package topology tracks the nodes of the cluster and their health: chunkservers (pool → zone → server →
+// chunkserver), copysets and gateways. A copyset is a raft group with a replica on each of several chunkservers.
+// Records are stored in etcd; the reports in heartbeats are kept in memory only. Each part is a type with its own state
+// and records:
 //
 //	Chunkservers   table "chunkserver"  key ID      ChunkserverRecord
 //	               table "directory"    key ID/100  the last known states of 100 data directories
-//	               table "removal"      key ID      removal, of a chunkserver that was removed
+//	               table "removal"      key ID      tombstone of a removed chunkserver
 //	Copysets       table "copyset"      key ID      placement.Copyset
 //	Gateways       table "gateway"      key ID      GatewayRecord
-//	planner        no table                         starts the changes of copysets that package placement decides on
+//	planner        no table                         starts the changes to copysets that package placement decides on
 //
-// The table "cluster" holds the cluster's 16-byte id under the key "id"; it is created once. The table "ids" holds the next
-// free ids under the key "topology"; an id is never reused. Keys are 16 hexadecimal digits.
+// The table "cluster" holds the cluster's 16-byte id under the key "id"; it is created once. The table "ids" holds the
+// next free ids under the key "topology"; an id is never reused. Keys are 16 hexadecimal digits.
 //
 //	Heartbeat ──► reports ──► (Tick) placement.Advance ──► etcd ──► memory ──► placement.Orders ──► next reply
 //
-// Beyond heartbeats, the package detects copied data directories (datadir.go), estimates clock skew (clockskew.go), and
-// probes chunkservers at their registered addresses (reachability.go, presence.go).
+// The package also detects copied data directories (datadir.go), estimates clock skew (clockskew.go), and probes
+// chunkservers at their registered addresses (reachability.go, presence.go).
 //
 // # Locking
 //
-// All parts share one metastore.Writer, with its turn and its lock. Reports change memory under the lock alone, so a change
-// of records must take the lock to read them.
+// All parts share one metastore.Writer, which serializes updates and provides the lock. Reports modify memory under the
+// lock alone, so an update must take the lock to read them.
 package topology

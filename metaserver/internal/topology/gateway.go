@@ -18,7 +18,7 @@ import (
 
 // Limits of gateways.
 const (
-	// gatewaysMax is the number of target port groups that 16 bits can tell apart, without 0.
+	// gatewaysMax is the number of nonzero 16-bit target port group ids.
 	gatewaysMax = 1<<16 - 1
 	// portalsMax bounds the portals of one gateway.
 	portalsMax = 64
@@ -36,24 +36,24 @@ type GatewayRecord struct {
 	RelativePort uint16 `json:"relative_port"`
 }
 
-// gateway is a gateway in memory.
+// gateway is the in-memory state of a gateway.
 type gateway struct {
 	rec        *GatewayRecord
 	beat, wall time.Time
 	up         bool
-	left       time.Time        // when the gateway announced its stop, zero once it has registered since
-	said       GatewayHeartbeat // last
+	left       time.Time        // when the gateway reported its stop; zero if it has registered since
+	said       GatewayHeartbeat // the last heartbeat
 	skew       clockSkew
 }
 
-// Gateways has the gateways: their records, and the reports of their heartbeats.
+// Gateways holds the gateways' records and the state from their heartbeats.
 type Gateways struct {
 	t *Topology
 
 	mu struct {
 		*sync.RWMutex // the Writer's
 		gateways      map[uint64]*gateway
-		// grown: the term is old enough that a gateway without a heartbeat is down.
+		// grown is set once the term is old enough that a gateway without a heartbeat is down.
 		grown bool
 	}
 }
@@ -65,7 +65,7 @@ func newGateways(t *Topology) *Gateways {
 	return gs
 }
 
-// load reads the records. The caller has not shared gs yet.
+// load reads the records. It runs before gs is shared.
 func (gs *Gateways) load(ctx context.Context) error {
 	return metastore.LoadAll(ctx, gs.t.o.Store, gatewayTable, func(_ string, v *GatewayRecord) error {
 		gs.mu.gateways[v.ID] = &gateway{rec: v}
@@ -73,9 +73,10 @@ func (gs *Gateways) load(ctx context.Context) error {
 	})
 }
 
-// downs marks gateways without recent heartbeats as down. It returns whether one was. The caller holds the lock.
+// downs marks gateways without a recent heartbeat as down, and reports whether that changed anything. The caller holds
+// the lock.
 func (gs *Gateways) downs(now time.Time) bool {
-	changed := !gs.mu.grown && !gs.t.young(now) // from now on, gateways that were not heard of are down
+	changed := !gs.mu.grown && !gs.t.young(now) // from now on, gateways that were never seen are down
 	gs.mu.grown = gs.mu.grown || changed
 	for _, g := range gs.mu.gateways {
 		if g.up && now.Sub(g.beat) > gs.t.o.DownAfter {
@@ -86,19 +87,19 @@ func (gs *Gateways) downs(now time.Time) bool {
 	return changed
 }
 
-// GatewayRegistration is the message of a gateway at its start.
+// GatewayRegistration is the message that a gateway sends when it starts.
 type GatewayRegistration struct {
 	Name         string
 	Portals      []string
 	AdminAddress string
 	Version      string
 	Level        level.Level
-	// From is the address of the caller, without port.
+	// From is the caller's address, without the port.
 	From string
 }
 
-// taken refuses the name of another gateway that is up: hosts would lose their reservations at that one. A gateway
-// that was killed and started again is the same one when it calls from the same machine with the same portals.
+// taken rejects the name of another gateway that is up, because hosts would lose their reservations there. A gateway
+// that was killed and restarted counts as the same one if it calls from the same machine with the same portals.
 func (g *gateway) taken(r *GatewayRegistration) error {
 	if !g.up || g.said.From == r.From && slices.Equal(g.rec.Portals, r.Portals) {
 		return nil
@@ -106,7 +107,7 @@ func (g *gateway) taken(r *GatewayRegistration) error {
 	return apierr.New(apierr.Exists, "a gateway named %s is up at %s: give this one a different name", r.Name, strings.Join(g.rec.Portals, ", "))
 }
 
-// check refuses a registration that cannot be stored.
+// check rejects a registration that cannot be stored.
 func (r *GatewayRegistration) check() error {
 	switch {
 	case r.Name == "" || len(r.Name) > nameMax:
@@ -122,7 +123,7 @@ func (r *GatewayRegistration) check() error {
 	return cmp.Or(names.Printable("the admin address of the gateway", r.AdminAddress), names.Printable("the version of the gateway", r.Version))
 }
 
-// Register returns the record of a gateway with its ids: new ones, or the ones on record for its name.
+// Register returns a gateway's record, with the ids stored for its name or with new ones.
 func (gs *Gateways) Register(ctx context.Context, r GatewayRegistration) (GatewayRecord, error) {
 	if err := r.check(); err != nil {
 		return GatewayRecord{}, err
@@ -137,7 +138,8 @@ func (gs *Gateways) Register(ctx context.Context, r GatewayRegistration) (Gatewa
 			return err
 		}
 		if old == nil {
-			// A name on record stays valid: with another one the gateway would lose its port, and hosts their reservations.
+			// A stored name stays valid: under another name the gateway would lose its port, and hosts their
+			// reservations.
 			if err := names.Printable("the name of the gateway", r.Name); err != nil {
 				return err
 			}
@@ -173,7 +175,7 @@ func (gs *Gateways) Register(ctx context.Context, r GatewayRegistration) (Gatewa
 	return rec, nil
 }
 
-// named returns the record with the name of a gateway that registers, nil for none.
+// named returns the record with the name of a registering gateway, or nil.
 func (gs *Gateways) named(r *GatewayRegistration) (*GatewayRecord, error) {
 	gs.mu.RLock()
 	defer gs.mu.RUnlock()
@@ -189,18 +191,18 @@ func (gs *Gateways) named(r *GatewayRegistration) (*GatewayRecord, error) {
 type GatewayHeartbeat struct {
 	Sessions uint32
 	Version  string
-	// Level is 0 until the gateway has told it in this term.
+	// Level is the gateway's feature level, or 0 until it has reported one in this term.
 	Level level.Level
-	// From is the address of the caller, without port.
+	// From is the caller's address, without the port.
 	From string
-	// Refusing is the limit for which the gateway refused a host within the last minute, empty for none.
+	// Refusing is the limit that made the gateway refuse a host within the last minute, if any.
 	Refusing string
 	// Conflicts has the addresses of the hosts that compete for an initiator name, by that name. It is never modified.
 	Conflicts map[string][]string
 }
 
-// Heartbeat applies a gateway's heartbeat and returns the time until its next one. at is the gateway's wall clock,
-// zero when it is not told.
+// Heartbeat applies a gateway's heartbeat and returns the time until its next one. at is the gateway's wall clock, or
+// zero if not reported.
 func (gs *Gateways) Heartbeat(id uint64, at time.Time, said GatewayHeartbeat) (time.Duration, error) {
 	gs.mu.Lock()
 	g := gs.mu.gateways[id]
@@ -213,8 +215,8 @@ func (gs *Gateways) Heartbeat(id uint64, at time.Time, said GatewayHeartbeat) (t
 		return 0, err
 	}
 	now := gs.t.o.Now()
-	// A heartbeat may have been delayed until after the gateway's farewell. One that comes more than DownAfter later
-	// shows that the gateway serves: then the farewell was the delayed message.
+	// A delayed heartbeat may arrive after the gateway's Leave. One that arrives more than DownAfter later shows that
+	// the gateway is serving, and that the Leave was the delayed message.
 	up := g.left.IsZero() || now.Sub(g.left) > gs.t.o.DownAfter
 	changed := up != g.up
 	g.beat, g.wall, g.up, g.said = now, now, up, said
@@ -226,7 +228,7 @@ func (gs *Gateways) Heartbeat(id uint64, at time.Time, said GatewayHeartbeat) (t
 	return min(beatCalm, gs.t.o.DownAfter/4), nil
 }
 
-// Leave marks a stopping gateway as down at once, until it registers or its heartbeats go on.
+// Leave immediately marks a stopping gateway as down, until it registers again or its heartbeats resume.
 func (gs *Gateways) Leave(id uint64) error {
 	gs.mu.Lock()
 	g := gs.mu.gateways[id]
@@ -243,8 +245,7 @@ func (gs *Gateways) Leave(id uint64) error {
 	return nil
 }
 
-// Remove removes a gateway that is down from the records. The next free ids only rise, so no other gateway
-// gets its target port group.
+// Remove removes a gateway that is down. Ids only increase, so no other gateway gets its target port group.
 func (gs *Gateways) Remove(ctx context.Context, name string) error {
 	err := gs.t.w.Update(ctx, func(x *metastore.Tx) error {
 		gs.mu.RLock()
@@ -273,7 +274,7 @@ func (gs *Gateways) Remove(ctx context.Context, name string) error {
 	return nil
 }
 
-// Name returns the name of a gateway, empty when there is none with that id.
+// Name returns the name of a gateway, or "" if there is none with that id.
 func (gs *Gateways) Name(id uint64) string {
 	gs.mu.RLock()
 	defer gs.mu.RUnlock()
@@ -287,13 +288,13 @@ func (gs *Gateways) Name(id uint64) string {
 type Serving struct {
 	ID   uint64
 	Name string
-	// Heard: a heartbeat or registration came in this metaserver's term; Silent is the time since then.
+	// Heard is true if a heartbeat or registration has arrived in this term. Silent is the time since the last one.
 	Heard  bool
 	Silent time.Duration
 }
 
-// MayServe returns the gateways that may be serving, by id. These are the gateways that are up. In the first
-// DownAfter of a term, gateways that were not heard of yet count too.
+// MayServe returns the gateways that may be serving, sorted by id: those that are up and, during the first DownAfter of
+// a term, those not seen yet.
 func (gs *Gateways) MayServe() []Serving {
 	gs.mu.RLock()
 	defer gs.mu.RUnlock()
@@ -308,7 +309,7 @@ func (gs *Gateways) MayServe() []Serving {
 	return out
 }
 
-// mayServe tells whether a gateway is up, or may be up as far as this metaserver can know yet.
+// mayServe reports whether a gateway is up, or may be for all that this metaserver knows yet.
 func (gs *Gateways) mayServe(g *gateway, now time.Time) bool {
 	return g.up || g.beat.IsZero() && gs.t.young(now)
 }

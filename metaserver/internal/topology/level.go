@@ -5,7 +5,7 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/level"
 )
 
-// outdated refuses a daemon that does not know the cluster's level. name is the daemon in a sentence.
+// outdated rejects a daemon that does not support the cluster's feature level. name describes the daemon in the error.
 func (t *Topology) outdated(kind apierr.Kind, name, version string, known level.Level) error {
 	if known >= t.o.Level {
 		return nil

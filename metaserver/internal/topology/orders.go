@@ -8,7 +8,7 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
-// state returns the scheduler's view of the cluster.
+// state returns the cluster as package placement sees it.
 func (t *Topology) state() *placement.Cluster {
 	c := &placement.Cluster{Servers: t.Chunkservers.states()}
 	placement.SetSuccessors(c.Servers, t.o.DownAfter)
@@ -20,8 +20,8 @@ func (t *Topology) state() *placement.Cluster {
 	return c
 }
 
-// orders returns the orders for a chunkserver. One whose disk has failed gets only orders that need no disk: it
-// may still lead, if the disk only does not answer.
+// orders returns the orders for a chunkserver. If its disk has failed, it gets only orders that need no disk: it may
+// still be a leader if the disk is merely unresponsive.
 func (cs *Copysets) orders(s *server) []placement.Order {
 	var out []placement.Order
 	ids := make([]layout.CopysetID, 0, len(s.copysets))

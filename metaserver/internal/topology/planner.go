@@ -14,26 +14,27 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
-// leaderMoveMax is the time after which an unfinished move of a leader is given up.
+// leaderMoveMax is the time after which an unfinished leader transfer is abandoned.
 const leaderMoveMax = 10 * time.Second
 
-// leaderRest is the least time between two moves of a copyset's leader for balance.
+// leaderRest is the minimum time between two transfers of one copyset's leader for rebalancing.
 const leaderRest = 30 * time.Second
 
-// planEvery is the time between two plans for the whole cluster when nothing hurries.
+// planEvery is the interval between two plans for the whole cluster, unless hurry requests one sooner.
 const planEvery = time.Second
 
-// planner begins changes of the copysets, as package placement decides.
+// planner starts the changes to copysets that package placement decides on.
 type planner struct {
 	t *Topology
 
 	mu struct {
 		*sync.RWMutex // the Writer's
-		// hurry: the next Tick has to plan for the whole cluster. planned is when that was last done.
+		// hurry makes the next Tick plan for the whole cluster. planned is when that was last done.
 		hurry   bool
 		planned time.Time
 		move    leaderMove
-		// looked is when the disks were last compared; away has the new leaders of the copysets that have to move.
+		// looked is when the disks were last compared. away has the new leaders of the copysets whose leaders have to
+		// move.
 		looked time.Time
 		away   map[layout.CopysetID]layout.PeerID
 	}
@@ -46,7 +47,7 @@ func newPlanner(t *Topology) *planner {
 	return p
 }
 
-// leaderMove is the move of a leader under way.
+// leaderMove is the leader transfer in progress.
 type leaderMove struct {
 	copyset layout.CopysetID
 	to      layout.PeerID
@@ -54,7 +55,7 @@ type leaderMove struct {
 	recent  map[layout.CopysetID]time.Time
 }
 
-// due tells whether it is time to plan for the whole cluster. Then the next time begins.
+// due reports whether it is time to plan for the whole cluster, and if so starts the next interval.
 func (p *planner) due() bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -66,7 +67,7 @@ func (p *planner) due() bool {
 	return due
 }
 
-// hurry has the next Tick plan for the whole cluster.
+// hurry makes the next Tick plan for the whole cluster.
 func (p *planner) hurry() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -75,7 +76,8 @@ func (p *planner) hurry() {
 
 func (p *planner) hurryLocked() { p.mu.hurry = true }
 
-// transfer returns the peer that has to lead a copyset, 0 if the leader may stay. The caller holds the lock.
+// transfer returns the peer that should become a copyset's leader, or 0 if the leader may stay. The caller holds the
+// lock.
 func (p *planner) transfer(id layout.CopysetID) layout.PeerID {
 	if to := p.mu.away[id]; to != 0 || p.mu.move.copyset != id {
 		return to
@@ -83,7 +85,7 @@ func (p *planner) transfer(id layout.CopysetID) layout.PeerID {
 	return p.mu.move.to
 }
 
-// look searches for slow disks and broken links, each planEvery, and chooses new leaders for the copysets that they hinder.
+// look checks for slow disks and broken links every planEvery, and chooses new leaders for the affected copysets.
 func (p *planner) look() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -111,7 +113,7 @@ func (p *planner) look() {
 	p.mu.away = placement.EvacuateLeaders(c)
 }
 
-// arrange makes new copysets.
+// arrange creates new copysets.
 func (p *planner) arrange(ctx context.Context) error {
 	p.mu.RLock()
 	wait := p.t.o.CopysetSettle - p.t.o.Now().Sub(p.t.Chunkservers.mu.registered)
@@ -142,7 +144,7 @@ func (p *planner) arrange(ctx context.Context) error {
 	return nil
 }
 
-// found stores the records of new copysets; orders make their peers.
+// found stores the records of new copysets. Orders then create their peers.
 func (p *planner) found(ctx context.Context, pool string, sets [][]layout.ChunkserverID) error {
 	return p.t.w.Update(ctx, func(x *metastore.Tx) error {
 		ids := p.t.ids.In(x)
@@ -159,7 +161,7 @@ func (p *planner) found(ctx context.Context, pool string, sets [][]layout.Chunks
 	})
 }
 
-// plan begins and gives up replacements, as package placement decides.
+// plan starts and aborts replacements, as package placement decides.
 func (p *planner) plan(ctx context.Context) error {
 	p.mu.RLock()
 	decisions := placement.PlanReplacements(p.t.state(), p.t.o.Limits)
@@ -198,7 +200,7 @@ func (p *planner) decide(x *metastore.Tx, d placement.Decision) {
 	}
 }
 
-// leaders moves one leader at a time for balance.
+// leaders rebalances the leaders, one transfer at a time.
 func (p *planner) leaders() {
 	p.mu.Lock()
 	defer p.mu.Unlock()

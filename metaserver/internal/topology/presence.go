@@ -14,26 +14,27 @@ import (
 )
 
 const (
-	// presenceEvery is the time between two rounds of questions, and bounds each question.
+	// presenceEvery is the interval between two rounds of probes, and the timeout of a round.
 	presenceEvery = time.Second
-	// presenceMax bounds the questions of one round.
+	// presenceMax bounds the concurrent probes.
 	presenceMax = 256
-	// After eager questions without an answer, a chunkserver is asked in every seldom-th round only.
+	// After eager unanswered probes, a chunkserver is probed only once every seldom rounds.
 	eager, seldom = 10, 4
 )
 
-// PresenceProber asks chunkservers without heartbeats whether they run. Such a chunkserver may not know this metaserver.
+// PresenceProber checks whether chunkservers that send no heartbeats are running. They may not be configured with this
+// metaserver.
 type PresenceProber struct {
-	// Identity shows this machine to the chunkservers; it may be nil.
+	// Identity authenticates this machine to the chunkservers. It may be nil.
 	Identity *trust.Identity
 	Cluster  [16]byte
 	// Overdue returns the addresses of the chunkservers whose heartbeat is late.
 	Overdue func() map[layout.ChunkserverID]string
-	// Responded gets the list of metaservers in the configuration of a chunkserver that runs.
+	// Responded is called for each chunkserver that is running, with its configured list of metaservers.
 	Responded func(layout.ChunkserverID, []string)
 }
 
-// Run asks in rounds until ctx ends.
+// Run probes in rounds until ctx is done.
 func (p *PresenceProber) Run(ctx context.Context) error {
 	tick := time.NewTicker(presenceEvery)
 	defer tick.Stop()
@@ -48,7 +49,7 @@ func (p *PresenceProber) Run(ctx context.Context) error {
 	}
 }
 
-// round returns for how many rounds each chunkserver has not answered.
+// round probes the overdue chunkservers, and returns for how many rounds each has not responded.
 func (p *PresenceProber) round(ctx context.Context, before map[layout.ChunkserverID]int) map[layout.ChunkserverID]int {
 	ctx, cancel := context.WithTimeout(ctx, presenceEvery)
 	defer cancel()
@@ -56,7 +57,7 @@ func (p *PresenceProber) round(ctx context.Context, before map[layout.Chunkserve
 	for id := range unheard {
 		rounds[id] = before[id] + 1
 	}
-	var mu sync.Mutex // of rounds
+	var mu sync.Mutex // guards rounds
 	var g errgroup.Group
 	g.SetLimit(presenceMax)
 	for id, address := range unheard {

@@ -14,8 +14,8 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/trust"
 )
 
-// The metaserver asks chunkservers at the addresses that they registered. It finds the ones that are up and can not be
-// reached (Reachability), and the ones that run and send no heartbeats (PresenceProber).
+// The metaserver probes chunkservers at their registered addresses, to find those that are up but unreachable
+// (Reachability) and those that are running but send no heartbeats (PresenceProber).
 //
 // A heartbeat comes from the chunkserver, so it says nothing about the other direction. The address may be mistyped,
 // belong to another chunkserver, or be behind a firewall. Gateways and other chunkservers use the same address.
@@ -23,16 +23,17 @@ import (
 const (
 	// probeEvery is the pause between two rounds. A round connects to each chunkserver once.
 	probeEvery = 5 * time.Second
-	// probeTimeout bounds one attempt, probeConcurrency the attempts at the same time.
+	// probeTimeout bounds one attempt, and probeConcurrency the concurrent attempts.
 	probeTimeout     = 2 * time.Second
 	probeConcurrency = 16
-	// probeFailures is the number of failed attempts in a row before a report: a chunkserver may just be starting again.
+	// probeFailures is the number of consecutive failures before a chunkserver is reported, because it may just be
+	// restarting.
 	probeFailures = 2
 )
 
-// Reachability records the chunkservers that were not reached. The zero value is empty.
+// Reachability tracks the chunkservers that cannot be reached. The zero value is empty.
 type Reachability struct {
-	// Identity shows this machine to the chunkservers; it may be nil.
+	// Identity authenticates this machine to the chunkservers. It may be nil.
 	Identity *trust.Identity
 
 	mu     sync.Mutex
@@ -44,7 +45,7 @@ type probeFailure struct {
 	times          int
 }
 
-// Run connects to the chunkservers that up returns, in rounds, until ctx ends.
+// Run probes the chunkservers that up returns, in rounds, until ctx is done.
 func (w *Reachability) Run(ctx context.Context, cluster [16]byte, up func() map[layout.ChunkserverID]string) error {
 	pause := time.NewTicker(probeEvery)
 	defer pause.Stop()
@@ -60,7 +61,7 @@ func (w *Reachability) Run(ctx context.Context, cluster [16]byte, up func() map[
 
 func (w *Reachability) round(ctx context.Context, cluster [16]byte, up map[layout.ChunkserverID]string) {
 	now := make(map[layout.ChunkserverID]probeFailure)
-	var mu sync.Mutex // of now
+	var mu sync.Mutex // guards now
 	var g errgroup.Group
 	g.SetLimit(probeConcurrency)
 	for id, address := range up {
@@ -89,7 +90,7 @@ func (w *Reachability) round(ctx context.Context, cluster [16]byte, up map[layou
 	w.failed = now
 }
 
-// ask returns the reason why a chunkserver is not reached, empty if it is.
+// ask returns why a chunkserver is unreachable, or "" if it is reachable.
 func (w *Reachability) ask(ctx context.Context, cluster [16]byte, id layout.ChunkserverID, address string) string {
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
@@ -105,7 +106,7 @@ func (w *Reachability) ask(ctx context.Context, cluster [16]byte, id layout.Chun
 	return stream.Cause(err)
 }
 
-// Unreachable returns the chunkservers that are not reached, each with the reason.
+// Unreachable returns the unreachable chunkservers, with the reason for each.
 func (w *Reachability) Unreachable() map[layout.ChunkserverID]string {
 	w.mu.Lock()
 	defer w.mu.Unlock()

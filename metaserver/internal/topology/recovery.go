@@ -13,14 +13,14 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
-// idStep is the rise of the ids of chunkservers and gateways when the records are older than the cluster. It exceeds
-// the number of ids given since. People type these ids, and gateway ids have 16 bits.
+// idStep is how far chunkserver and gateway ids advance after older metadata is restored. It has to exceed the number
+// of ids issued since the backup, but people type these ids, and gateway ids have only 16 bits.
 const idStep = 256
 
-// RecoverAfterRestore raises the next free ids above every id that nodes may have seen, because the records are older than the
-// cluster. above is such a bound for copysets and peers. Operations end, because their new peers may have come and
-// gone; the leaders' reports tell the membership. Peers count as seen, so none is founded again. It runs before t
-// is shared, and may be repeated.
+// RecoverAfterRestore raises the next free ids above every id that nodes may have seen, after older metadata was
+// restored. above is such a bound for copysets and peers. It drops operations in progress, because their new peers may
+// have come and gone; the leaders report the actual membership. It marks peers as seen, so that none is created again
+// as a founding member. It runs before t is shared, and is safe to retry.
 func (t *Topology) RecoverAfterRestore(ctx context.Context, above uint64) error {
 	err := t.w.Update(ctx, func(x *metastore.Tx) error {
 		ids := t.ids.In(x)
@@ -48,8 +48,9 @@ func (t *Topology) RecoverAfterRestore(ctx context.Context, above uint64) error 
 	return nil
 }
 
-// recoverAfterRestore adds the change of one copyset to x. A copyset without a leader on record may never have been made,
-// so its record is deleted. If the copyset does exist, its leader brings the record back (takeBack).
+// recoverAfterRestore adds the change to one copyset to x. A copyset that was never recorded as having a leader may
+// never have been created, so its record is deleted. If the copyset does exist, its leader's report restores the record
+// (takeBack).
 func (cs *Copysets) recoverAfterRestore(x *metastore.Tx, rec *placement.Copyset) {
 	if !rec.Founded {
 		x.Delete(copysetTable, key(uint64(rec.ID)))
@@ -70,10 +71,10 @@ func (cs *Copysets) recoverAfterRestore(x *metastore.Tx, rec *placement.Copyset)
 	cs.t.Copysets.put(x, &next)
 }
 
-// straysMax is for how long a term waits for the leaders of replicas that are not on record.
+// straysMax is how long a term waits for the leaders of replicas that are not in the metadata.
 const straysMax = 30 * time.Second
 
-// Complete reports whether chunkservers have had the time to report the copysets that restored metadata lacks.
+// Complete reports whether chunkservers have had time to report the copysets that restored metadata lacks.
 func (t *Topology) Complete() bool {
 	t.w.RLock()
 	defer t.w.RUnlock()
@@ -86,7 +87,7 @@ func (t *Topology) Complete() bool {
 	return age > t.o.DownAfter && len(t.Copysets.mu.found) == 0
 }
 
-// MajorityReported reports whether enough chunkservers have sent a heartbeat in this term to show metadata that is out of date: a
+// MajorityReported reports whether enough chunkservers have sent a heartbeat in this term to reveal stale metadata: a
 // majority, or any one once the others count as down.
 func (t *Topology) MajorityReported() bool {
 	t.w.RLock()
@@ -100,13 +101,13 @@ func (t *Topology) MajorityReported() bool {
 	return heard > len(t.Chunkservers.mu.servers)/2 || heard > 0 && t.o.Now().Sub(t.began) > t.o.DownAfter
 }
 
-// finding is the report of a copyset's leader with a membership that is not on record.
+// finding is a leader's report of a membership that is not in the metadata.
 type finding struct {
 	pool   string
 	leader placement.ReplicaReport
 }
 
-// takeBack stores the copysets and memberships that only the leaders know. That happens after a restore of etcd.
+// takeBack stores the copysets and memberships that only the leaders know of, as happens after etcd is restored.
 func (cs *Copysets) takeBack(ctx context.Context) error {
 	cs.mu.Lock()
 	found := cs.mu.found

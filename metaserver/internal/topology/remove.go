@@ -10,15 +10,14 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
-// removal is the record of a chunkserver that was removed. Its directory may come back, with replicas that were
-// replaced: an id with a removal never registers again.
+// removal is the tombstone of a removed chunkserver. Its directory may come back with replicas that have been replaced,
+// so its id can never register again.
 type removal struct {
 	ID            layout.ChunkserverID `json:"id"`
 	RemovedUnixMs int64                `json:"removed_unix_ms"`
 }
 
-// Remove removes a chunkserver from the records. The chunkserver has to be down, and no copyset may need
-// it.
+// Remove removes a chunkserver from the metadata. It has to be down, and no copyset may need it.
 func (ss *Chunkservers) Remove(ctx context.Context, id layout.ChunkserverID) error {
 	err := ss.t.w.Update(ctx, func(x *metastore.Tx) error {
 		ss.mu.RLock()
@@ -44,7 +43,7 @@ func (ss *Chunkservers) Remove(ctx context.Context, id layout.ChunkserverID) err
 	return nil
 }
 
-// removable returns the reason why a chunkserver can not be removed, nil if it can.
+// removable returns why a chunkserver cannot be removed, or nil if it can.
 func (ss *Chunkservers) removable(s *server) error {
 	id, now := s.rec.ID, ss.t.o.Now()
 	switch {
@@ -87,7 +86,7 @@ func (ss *Chunkservers) drop(s *server) {
 	id := s.rec.ID
 	delete(ss.mu.servers, id)
 	delete(ss.mu.uuids, s.rec.UUID)
-	for cid := range s.copysets { // it should have given their replicas back
+	for cid := range s.copysets { // replicas that it should have deleted
 		c := ss.t.Copysets.get(cid)
 		delete(c.reports, id)
 		delete(c.failing, id)

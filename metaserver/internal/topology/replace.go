@@ -9,8 +9,9 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
-// ReplacePeer begins to replace a peer of a copyset by one on chunkserver to, 0 for the best one. Repeating the call
-// while the same replacement runs changes nothing. Another replacement that hangs is given up for it.
+// ReplacePeer starts replacing a peer of a copyset with one on chunkserver to, or on the best chunkserver if to is 0. A
+// retry changes nothing while the same replacement is running. Another replacement that is stuck is aborted in its
+// favor.
 func (cs *Copysets) ReplacePeer(ctx context.Context, id layout.CopysetID, peer layout.PeerID, to layout.ChunkserverID) error {
 	err := cs.t.w.Update(ctx, func(x *metastore.Tx) error {
 		cs.mu.RLock()
@@ -47,7 +48,7 @@ func (cs *Copysets) ReplacePeer(ctx context.Context, id layout.CopysetID, peer l
 	return err
 }
 
-// begin adds the start of a replacement to x. It gives up a running replacement, for the reason in d.
+// begin adds the start of a replacement to x. It aborts a running replacement, with the reason in d.
 func (cs *Copysets) begin(x *metastore.Tx, rec *placement.Copyset, d placement.Decision) {
 	old, member := rec.Peer(d.OldPeer)
 	if !member {

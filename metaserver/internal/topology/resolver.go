@@ -11,15 +11,15 @@ import (
 )
 
 const (
-	// lookupMax bounds the lookups of one question, and lookupLife is the time for which a result is kept.
+	// lookupMax bounds the lookups of one call to Lacks. lookupLife is how long a result is cached.
 	lookupMax, lookupLife = 500 * time.Millisecond, time.Minute
-	// resolvedMax bounds the results that are kept.
+	// resolvedMax bounds the cached results.
 	resolvedMax = 1024
 )
 
-// Resolver compares addresses that may have the names of hosts. The zero value asks the resolver of the machine.
+// Resolver compares addresses that may contain host names. The zero value uses the system resolver.
 type Resolver struct {
-	// Lookup replaces that resolver.
+	// Lookup replaces the system resolver if it is set.
 	Lookup func(ctx context.Context, network, host string) ([]netip.Addr, error)
 
 	mu    sync.Mutex
@@ -27,8 +27,8 @@ type Resolver struct {
 	since time.Time
 }
 
-// Lacks tells whether no entry of a daemon's list leads to the metaserver at an address. A doubt counts for the list: a
-// name that this machine can not resolve, or a loopback address with the metaserver's port.
+// Lacks reports whether no entry of a daemon's list resolves to the metaserver at address. The list gets the benefit of
+// the doubt for a name that this machine cannot resolve, and for a loopback address with the metaserver's port.
 func (n *Resolver) Lacks(list []string, address string) bool {
 	ctx, cancel := context.WithTimeout(context.Background(), lookupMax)
 	defer cancel()
@@ -45,7 +45,7 @@ func (n *Resolver) Lacks(list []string, address string) bool {
 	})
 }
 
-// resolve returns the addresses of a host, none if they are not known.
+// resolve returns the addresses of a host, or none if they are unknown.
 func (n *Resolver) resolve(ctx context.Context, host string) []netip.Addr {
 	if a, err := netip.ParseAddr(host); err == nil {
 		return []netip.Addr{a.Unmap()}
@@ -63,7 +63,7 @@ func (n *Resolver) resolve(ctx context.Context, host string) []netip.Addr {
 	if lookup == nil {
 		lookup = net.DefaultResolver.LookupNetIP
 	}
-	all, _ = lookup(ctx, "ip", host) // a failure is a doubt
+	all, _ = lookup(ctx, "ip", host) // Lacks treats a failure as unknown
 	for i, a := range all {
 		all[i] = a.Unmap()
 	}

@@ -7,8 +7,8 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
-// over returns the bytes that a disk holds beyond placement.FullShare of its capacity. Freed space that waits for a
-// checkpoint does not count, because the next checkpoint returns it.
+// over returns the bytes that a disk holds beyond placement.FullShare of its capacity. Freed space that is waiting for
+// a checkpoint does not count, because the next checkpoint reclaims it.
 func (s *server) over() uint64 {
 	if !s.up {
 		return 0
@@ -16,7 +16,8 @@ func (s *server) over() uint64 {
 	return placement.Excess(s.used-min(s.space.Reclaimable, s.used), s.capacity)
 }
 
-// FullDisk returns a disk of the copysets that holds more than placement.FullShare of its capacity, 0 if there is none.
+// FullDisk returns a chunkserver of the given copysets whose disk holds more than placement.FullShare of its capacity,
+// or 0 if there is none.
 func (t *Topology) FullDisk(in []layout.CopysetID) layout.ChunkserverID {
 	t.w.RLock()
 	defer t.w.RUnlock()
@@ -34,8 +35,8 @@ func (t *Topology) FullDisk(in []layout.CopysetID) layout.ChunkserverID {
 	return 0
 }
 
-// NearlyFull returns the disks that hold more than placement.FullShare of their capacity. A young term returns none, because
-// not all leaders have told the usage of volumes.
+// NearlyFull returns the disks that hold more than placement.FullShare of their capacity. Early in a term it returns
+// none, because not all leaders have reported the usage of volumes yet.
 func (t *Topology) NearlyFull() map[layout.ChunkserverID]placement.NearlyFullDisk {
 	t.w.RLock()
 	defer t.w.RUnlock()
@@ -54,7 +55,8 @@ func (t *Topology) NearlyFull() map[layout.ChunkserverID]placement.NearlyFullDis
 // held returns the bytes of a volume and of its versions.
 func (c *copyset) held(volume layout.VolumeID) uint64 { return c.usage[volume] + c.kept[volume].Bytes }
 
-// Readers returns the addresses of a copyset's voters that are up. The leader comes last, because hosts read there.
+// Readers returns the addresses of a copyset's voters that are up. The leader comes last, because it serves the hosts'
+// reads.
 func (t *Topology) Readers(id layout.CopysetID) []string {
 	t.w.RLock()
 	defer t.w.RUnlock()
@@ -105,7 +107,7 @@ func (t *Topology) Holding(volume layout.VolumeID) []layout.CopysetID {
 	return out
 }
 
-// Held returns the number of bytes of a volume on each chunkserver. Each replica counts.
+// Held returns the bytes that a volume occupies on each chunkserver, counting every replica.
 func (t *Topology) Held(volume layout.VolumeID, in []layout.CopysetID) placement.DiskBytes {
 	t.w.RLock()
 	defer t.w.RUnlock()
@@ -122,14 +124,14 @@ func (t *Topology) Held(volume layout.VolumeID, in []layout.CopysetID) placement
 	return out
 }
 
-// Candidates returns the copysets of a pool, by id, and whether the pool has any chunkserver.
+// Candidates returns the copysets of a pool, sorted by id, and whether the pool has any chunkserver.
 func (t *Topology) Candidates(pool string) (rooms []placement.Candidate, known bool) {
 	t.w.RLock()
 	defer t.w.RUnlock()
 	return placement.Candidates(t.state(), pool)
 }
 
-// LastVolume returns the highest volume id of which a chunkserver has data.
+// LastVolume returns the highest volume id for which a chunkserver has reported data.
 func (t *Topology) LastVolume() layout.VolumeID {
 	t.w.RLock()
 	defer t.w.RUnlock()

@@ -9,14 +9,14 @@ import (
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
 )
 
-// recordsMax is the number of records that one transaction of Tick changes at most; one more key holds the ids.
+// recordsMax bounds the records that one transaction of Tick changes. One more key holds the ids.
 const recordsMax = metastore.BatchMax - 1
 
 // tickEvery is the time between two runs of Tick.
 const tickEvery = 100 * time.Millisecond
 
-// Run calls Tick until ctx ends, and returns ctx's error, or that of the store when the store is of no more use. A
-// change that etcd refuses, for example without space, is tried again.
+// Run calls Tick until ctx is done or the store becomes unusable, and returns that error. A change that etcd rejects,
+// for example because it is full, is retried.
 func (t *Topology) Run(ctx context.Context) error {
 	tick := time.NewTicker(tickEvery)
 	defer tick.Stop()
@@ -41,7 +41,7 @@ func (t *Topology) Run(ctx context.Context) error {
 	}
 }
 
-// wake makes Run call Tick at once.
+// wake makes Run call Tick immediately.
 func (t *Topology) wake() {
 	select {
 	case t.kick <- struct{}{}:
@@ -49,8 +49,8 @@ func (t *Topology) wake() {
 	}
 }
 
-// Tick applies the changes since the last one. It marks silent chunkservers as down, stores records that are behind
-// the reports, and begins replacements. An error is that of the store.
+// Tick applies the changes since the last call. It marks chunkservers without heartbeats as down, updates the records
+// that are behind the reports, and starts replacements. Any error comes from the store.
 func (t *Topology) Tick(ctx context.Context) error {
 	t.downs()
 	t.planner.look()

@@ -31,28 +31,29 @@ const (
 type Options struct {
 	Store *metastore.Store
 	Log   *zap.Logger
-	// Cluster is the id that the records must have; zero: any, and a new one if there are none.
+	// Cluster is the cluster id that the metadata must have. If it is zero, any id is accepted, and a new one is
+	// created if there is none.
 	Cluster ClusterID
-	// Level is the level of the cluster. Chunkservers and gateways that do not know it are refused.
+	// Level is the cluster's feature level. Chunkservers and gateways that do not support it are rejected.
 	Level level.Level
-	// Arrange says how many replicas a copyset and how many copysets a chunkserver has.
+	// Arrange sets the number of replicas per copyset and of copysets per chunkserver.
 	Arrange placement.CopysetTargets
 	// Limits bound membership changes.
 	Limits placement.Limits
-	// DownAfter: a chunkserver or gateway whose heartbeats stay away for longer is down.
+	// DownAfter is the time without a heartbeat after which a chunkserver or gateway is down.
 	DownAfter time.Duration
-	// CopysetSettle is the time without a new chunkserver after which copysets are made. So chunkservers that start together
-	// share them.
+	// CopysetSettle is the time without a new chunkserver after which copysets are created, so that chunkservers that
+	// start together share them.
 	CopysetSettle time.Duration
-	// LeaderMoves is the least time between two moves of leaders for balance; 0: leaders are not moved.
+	// LeaderMoves is the minimum time between two leader transfers for rebalancing. 0 disables them.
 	LeaderMoves time.Duration
 	// Revision is the election revision of this term. Orders carry it.
 	Revision int64
 	// Changed is called when the exports for gateways may have changed. It must not block. It may be nil.
 	Changed func()
-	// Now is the clock; nil: time.Now. Only differences on the monotonic clock decide anything.
+	// Now is the clock, and defaults to time.Now. Decisions depend only on differences of the monotonic clock.
 	Now func() time.Time
-	// Rand arranges copysets; nil: a random seed.
+	// Rand is used to place copysets. It defaults to a randomly seeded source.
 	Rand *mrand.Rand
 }
 
@@ -69,7 +70,7 @@ type ClusterID [16]byte
 
 func (c ClusterID) String() string { return fmt.Sprintf("%x", c[:]) }
 
-// ReadCluster returns the id on record, zero if there is none.
+// ReadCluster returns the stored cluster id, or zero if there is none.
 func ReadCluster(ctx context.Context, c *clientv3.Client, prefix string) (id ClusterID, err error) {
 	r, err := c.Get(ctx, prefix+"/"+clusterTable+"/id")
 	if err != nil || len(r.Kvs) == 0 {
@@ -78,9 +79,9 @@ func ReadCluster(ctx context.Context, c *clientv3.Client, prefix string) (id Clu
 	return id, metastore.Decode(r.Kvs[0].Value, &id)
 }
 
-// ForeignError says that the records belong to another cluster than the expected one.
+// ForeignError means that etcd does not have the metadata of the expected cluster.
 type ForeignError struct {
-	// Want is the expected id, Found the one on record; zero: there are no records.
+	// Want is the expected id. Found is the stored one, or zero if there is no metadata.
 	Want, Found ClusterID
 }
 
@@ -91,8 +92,8 @@ func (e *ForeignError) Error() string {
 	return fmt.Sprintf("etcd has the metadata of cluster %v, not of cluster %v", e.Found, e.Want)
 }
 
-// Topology is the state of one term of the active metaserver. Each part has its own state, and reaches the other parts
-// by their methods. Topology joins them. It is safe for use by several goroutines.
+// Topology holds the nodes during one term of the active metaserver. It joins the parts, each of which has its own
+// state and uses the others through their methods. It is safe for concurrent use.
 type Topology struct {
 	Chunkservers *Chunkservers
 	Copysets     *Copysets
@@ -103,16 +104,16 @@ type Topology struct {
 	o       Options
 	cluster ClusterID
 	began   time.Time
-	// w makes the changes of all parts: a change of one part excludes changes of the others.
+	// w serializes the updates of all parts.
 	w   *metastore.Writer
 	ids *metastore.IDs[ids]
 	// kick wakes Run.
 	kick chan struct{}
-	// foreign is the cluster of the last chunkserver that belongs to another cluster, nil for none.
+	// foreign is the cluster id of the last chunkserver that called from another cluster, or nil.
 	foreign atomic.Pointer[ClusterID]
 }
 
-// Open loads the topology, and makes the cluster's id if there is none.
+// Open loads the topology, and creates the cluster id if there is none.
 func Open(ctx context.Context, o Options) (*Topology, error) {
 	if o.Now == nil {
 		o.Now = time.Now
@@ -123,7 +124,7 @@ func Open(ctx context.Context, o Options) (*Topology, error) {
 	if o.Rand == nil {
 		o.Rand = mrand.New(mrand.NewPCG(mrand.Uint64(), mrand.Uint64()))
 	}
-	// The parts call o.Changed themselves: most changes of records concern no gateway.
+	// The parts call o.Changed themselves, because most updates concern no gateway.
 	t := &Topology{o: o, began: o.Now(), w: metastore.NewWriter(o.Store, func() {}), kick: make(chan struct{}, 1)}
 	t.Chunkservers, t.Copysets, t.Gateways, t.planner = newChunkservers(t), newCopysets(t), newGateways(t), newPlanner(t)
 	var err error
@@ -138,7 +139,7 @@ func Open(ctx context.Context, o Options) (*Topology, error) {
 	return t, nil
 }
 
-// ensureCluster reads the cluster's id, or makes it.
+// ensureCluster reads the cluster id, or creates it.
 func (t *Topology) ensureCluster(ctx context.Context) error {
 	err := metastore.LoadAll(ctx, t.o.Store, clusterTable, func(_ string, v *ClusterID) error {
 		t.cluster = *v
@@ -154,7 +155,7 @@ func (t *Topology) ensureCluster(ctx context.Context) error {
 		return nil
 	}
 	var id ClusterID
-	_, _ = rand.Read(id[:]) // crypto/rand.Read never fails: it ends the process instead
+	_, _ = rand.Read(id[:]) // crypto/rand.Read never fails: it crashes the program instead
 	var b metastore.Batch
 	b.Put(clusterTable, "id", id)
 	if err := t.o.Store.Commit(ctx, &b); err != nil {
@@ -171,20 +172,20 @@ func (t *Topology) Cluster() ClusterID { return t.cluster }
 // Revision returns the election revision that orders carry.
 func (t *Topology) Revision() int64 { return t.o.Revision }
 
-// ReportLinks takes the report of a daemon about its links.
+// ReportLinks records a daemon's report about its links.
 func (t *Topology) ReportLinks(d placement.Daemon, r placement.LinkReport) {
 	t.links.Report(d, r, t.o.Now())
 }
 
-// Responded notes that a chunkserver without heartbeats runs, with its list of metaservers.
+// Responded records that a chunkserver without heartbeats is running, with its list of metaservers.
 func (t *Topology) Responded(id layout.ChunkserverID, list []string) {
 	t.links.Responded(id, list, t.o.Now())
 }
 
-// young tells whether the term is so young that a serving gateway may not have been heard of yet.
+// young reports whether the term started so recently that a running node may not have been seen yet.
 func (t *Topology) young(now time.Time) bool { return now.Sub(t.began) <= t.o.DownAfter }
 
-// tooYoung refuses a removal while the term is too young to tell which chunkservers are down.
+// tooYoung returns the error for a removal while the term is too young to tell which nodes are down.
 func (t *Topology) tooYoung(now time.Time) error {
 	return apierr.New(apierr.Precondition, "this metaserver has just become active and cannot tell yet which nodes are down: retry in %v",
 		(t.o.DownAfter-now.Sub(t.began)).Truncate(time.Second)+time.Second)

@@ -14,31 +14,31 @@ import (
 type Chunkserver struct {
 	ChunkserverRecord
 	Up bool
-	// Silent: the chunkserver is not up, but serves.
+	// Silent is true if the chunkserver serves I/O but is not up, because its heartbeats do not arrive.
 	Silent bool
-	// Heard: a heartbeat came in this metaserver's term.
+	// Heard is true if a heartbeat has arrived in this term.
 	Heard bool
-	// Last is the time of the last heartbeat by the wall clock; zero: none.
+	// Last is the wall-clock time of the last heartbeat, or zero if there was none.
 	Last    time.Time
 	Version string
-	// Level is 0 until the chunkserver has told it in this term.
+	// Level is the chunkserver's feature level, or 0 until it has reported one in this term.
 	Level          level.Level
 	Capacity, Used uint64
 	DiskError      string
-	// Slow is the reason why no copyset should have its leader on this disk, empty for none.
+	// Slow is the reason why no copyset should have its leader on this disk, if any.
 	Slow              string
 	Disk              placement.Disk
 	Space             Space
 	Skew              time.Duration
 	Copysets, Leaders int
-	// Strays is the number of replicas on the chunkserver that are not on record.
+	// Strays is the number of replicas on the chunkserver that are not in the metadata.
 	Strays int
-	// Successor is the chunkserver that runs in the same place with another directory, 0 for none.
+	// Successor is the chunkserver that runs in the same place with another directory, or 0.
 	Successor layout.ChunkserverID
 }
 
-// Space is the use of a chunkserver's disk; metav1.DiskSpace explains the fields. The metaserver only passes it on.
-// The zero value: not told.
+// Space is the space usage of a chunkserver's disk, or zero if it was not reported. See metav1.DiskSpace for the
+// fields. The metaserver mostly just passes it on.
 type Space struct {
 	DataFile, Content, Versions, Incoming, Logged, Reclaimable, Spare, Holes uint64
 	RaftLog, Index                                                           uint64
@@ -50,8 +50,8 @@ type Space struct {
 type Gateway struct {
 	GatewayRecord
 	Up       bool
-	MayServe bool // up, or not heard of yet in a term so young that it may be up
-	CutOff   bool // hosts are told to use other gateways: see package placement
+	MayServe bool // up, or not seen yet in a term so young that it may be up
+	CutOff   bool // hosts are directed to other gateways; see package placement
 	Last     time.Time
 	GatewayHeartbeat
 	Skew time.Duration
@@ -63,35 +63,35 @@ type Copyset struct {
 	// Quorum and Live are as in package placement; Voters is the number of voters.
 	Quorum       bool
 	Voters, Live int
-	// Leaderless is the time since the copyset lost its leader, 0 while it has one.
+	// Leaderless is the time since the copyset lost its leader, or 0 while it has one.
 	Leaderless time.Duration
-	// Age is the time since the copyset was made. It is very long for a copyset of an earlier term.
+	// Age is the time since the copyset was created. It is very large for a copyset of an earlier term.
 	Age time.Duration
-	// Step is the present step of the operation, empty without an operation.
+	// Step is the current step of the operation, if there is one.
 	Step string
-	// Allocated is the usage of all volumes, in bytes of one copy.
+	// Allocated is the usage of all volumes, in bytes per replica.
 	Allocated uint64
-	// Verdict tells whether the replicas are equal.
+	// Verdict is the result of comparing the replicas.
 	Verdict placement.DigestVerdict
 }
 
-// View is the state of the cluster at one moment. The caller owns it, but must not change the records in it.
+// View is the state of the cluster at one moment. The caller owns it, but must not modify the records in it.
 type View struct {
 	// Age is the time since this metaserver became active.
 	Age time.Duration
-	// Foreign is the cluster of the last chunkserver that belongs to another cluster, zero for none.
+	// Foreign is the cluster id of the last chunkserver that called from another cluster, or zero.
 	Foreign      ClusterID
 	Chunkservers []Chunkserver // by id
 	Gateways     []Gateway     // by id
 	Copysets     []Copyset     // by id
 	Links        placement.NetworkState
-	// Usage is the number of bytes of each volume, in one copy.
+	// Usage is the usage of each volume, in bytes per replica.
 	Usage map[layout.VolumeID]uint64
-	// Kept has the volumes with versions.
+	// Kept has the volumes that have versions.
 	Kept map[layout.VolumeID]placement.VersionUsage
 }
 
-// View returns the present state.
+// View returns the current state.
 func (t *Topology) View() *View {
 	t.w.RLock()
 	defer t.w.RUnlock()
