@@ -64,7 +64,7 @@ func TestEndDoesNotWaitForCallers(t *testing.T) {
 			}()
 			select {
 			case <-ended:
-			case <-time.After(5 * time.Second):
+			case <-time.After(time.Minute):
 				t.Error("the term does not end")
 			}
 			begin()

@@ -41,10 +41,10 @@ func TestUnreached(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	_ = closed.Close()
 	up := map[layout.ChunkserverID]string{
 		1: serve(t, 1, true), 2: serve(t, 2, false), 3: closed.Addr().String(), 4: serve(t, 5, true),
 	}
+	_ = closed.Close() // only now, or one of the servers could get its port
 	var w Reachability
 	w.round(t.Context(), cluster, up)
 	if got := w.Unreachable(); len(got) != 0 {
