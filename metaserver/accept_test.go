@@ -97,7 +97,7 @@ func TestFencedBeforeRestore(t *testing.T) {
 	_, err := w.client.Node().Attach(ctx, attach)
 	wantCode(t, err, codes.FailedPrecondition, "ashlar volume accept")
 	_, err = admin.AcceptVolume(ctx, &metav1.AcceptVolumeRequest{Name: "gone"})
-	wantCode(t, err, codes.FailedPrecondition, "its data are gone")
+	wantCode(t, err, codes.FailedPrecondition, "its data is gone")
 	for range 2 {
 		if s := must(admin.AcceptVolume(ctx, &metav1.AcceptVolumeRequest{Name: "fenced"}))(t).GetState(); s != metav1.VolumeState_VOLUME_STATE_ACTIVE {
 			t.Errorf("accepted, and in state %v", s)

@@ -46,7 +46,7 @@ func TestSlowDisk(t *testing.T) {
 		t.Errorf("after %d heartbeats: %+v", steps, l.advice)
 	}
 	v := l.View()
-	if why := v.Chunkservers[0].Slow; !strings.Contains(why, "600ms, that of others 2ms") || v.Chunkservers[1].Slow != "" {
+	if why := v.Chunkservers[0].Slow; !strings.Contains(why, "600ms, compared with 2ms on other disks") || v.Chunkservers[1].Slow != "" {
 		t.Errorf("why: %q", why)
 	}
 	l.disks[1] = ok

@@ -26,7 +26,7 @@ func TestNumbers(t *testing.T) {
 		return node.Number(ctx, &metav1.NumberRequest{Gateway: two, Volume: v.GetId(), Initiator: name})
 	}
 	_, err := number(ctx, host)
-	wantCode(t, err, codes.FailedPrecondition, "allow the initiator first")
+	wantCode(t, err, codes.FailedPrecondition, "allow it first")
 	for _, name := range []string{host, fresh} {
 		must(admin.AllowInitiator(ctx, &metav1.AllowInitiatorRequest{Iqn: iqn, Initiator: &metav1.Initiator{Name: name}}))(t)
 	}

@@ -44,7 +44,7 @@ func TestManyNames(t *testing.T) {
 		t.Fatal(err)
 	}
 	_, err := attach(v.GetId(), name(anyMax))
-	wantCode(t, err, codes.ResourceExhausted, `volume "v" has been used by 1024 initiators`)
+	wantCode(t, err, codes.ResourceExhausted, `volume "v" has reached the limit of 1024 initiators`)
 	wantCode(t, err, codes.ResourceExhausted, "ashlar target allow IQN --initiator "+name(anyMax))
 	first := must(attach(v.GetId(), name(0)))(t)
 	if again := must(attach(v.GetId(), name(0)))(t); again.GetInitiatorId() != first.GetInitiatorId() || again.GetEpoch() != first.GetEpoch()+1 {
@@ -70,7 +70,7 @@ func TestManyNames(t *testing.T) {
 	client := dial(t, next.address)
 	admin, node = client.Admin(), client.Node()
 	_, err = attach(v.GetId(), name(anyMax))
-	wantCode(t, err, codes.ResourceExhausted, "used by 1024 initiators")
+	wantCode(t, err, codes.ResourceExhausted, "limit of 1024 initiators")
 	other := must(admin.CreateVolume(ctx, &metav1.CreateVolumeRequest{Name: "other", Size: 1 << 30}))(t)
 	if err := mapLUN(ctx, admin, iqn, 1, "other", false)(); err != nil {
 		t.Fatal(err)

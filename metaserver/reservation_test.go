@@ -77,10 +77,10 @@ func TestReservations(t *testing.T) {
 	_, err := node.Reserve(ctx, wrong)
 	wantCode(t, err, codes.InvalidArgument, "ISID")
 	_, err = node.Reserve(ctx, request("iqn.2026-11.com.example:c", 0, 0, 0, 3))
-	wantCode(t, err, codes.FailedPrecondition, "allowed in no target")
+	wantCode(t, err, codes.FailedPrecondition, "not allowed in any target")
 
 	_, err = node.ShowReservations(ctx, &metav1.ShowReservationsRequest{Volume: v.GetId(), Initiator: "iqn.2026-11.com.example:c"})
-	wantCode(t, err, codes.FailedPrecondition, "allowed in no target")
+	wantCode(t, err, codes.FailedPrecondition, "not allowed in any target")
 
 	must(admin.UnmapLUN(ctx, &metav1.UnmapLUNRequest{Iqn: iqn}))(t)
 	must(admin.MapLUN(ctx, &metav1.MapLUNRequest{Iqn: iqn, Volume: "v"}))(t)

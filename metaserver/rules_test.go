@@ -52,12 +52,12 @@ func TestRefusals(t *testing.T) {
 	}{
 		{"volume", volume(&metav1.CreateVolumeRequest{Name: "v", Size: 1 << 30}), codes.OK, ""},
 		{"other volume", volume(&metav1.CreateVolumeRequest{Name: "w", Size: 1 << 30, LogicalBlock: 4096}), codes.OK, ""},
-		{"no name", volume(&metav1.CreateVolumeRequest{Size: 1}), codes.InvalidArgument, "the name of the volume is missing"},
-		{"bad name", volume(&metav1.CreateVolumeRequest{Name: "a/b", Size: 512}), codes.InvalidArgument, `"a/b" can not be the name`},
-		{"no size", volume(&metav1.CreateVolumeRequest{Name: "x"}), codes.InvalidArgument, "has a size"},
+		{"no name", volume(&metav1.CreateVolumeRequest{Size: 1}), codes.InvalidArgument, "the volume name is missing"},
+		{"bad name", volume(&metav1.CreateVolumeRequest{Name: "a/b", Size: 512}), codes.InvalidArgument, `"a/b" is not a valid volume name`},
+		{"no size", volume(&metav1.CreateVolumeRequest{Name: "x"}), codes.InvalidArgument, "size is missing"},
 		{"odd size", volume(&metav1.CreateVolumeRequest{Name: "x", Size: 1000}), codes.InvalidArgument, "not a multiple of the logical block size"},
 		{"odd size of 4096", volume(&metav1.CreateVolumeRequest{Name: "x", Size: 512, LogicalBlock: 4096}), codes.InvalidArgument, "4096 bytes"},
-		{"too large", volume(&metav1.CreateVolumeRequest{Name: "x", Size: 1 << 60}), codes.InvalidArgument, "the size, 1024PiB, is more than that of the largest volume, 1PiB"},
+		{"too large", volume(&metav1.CreateVolumeRequest{Name: "x", Size: 1 << 60}), codes.InvalidArgument, "the size, 1024PiB, exceeds the maximum volume size, 1PiB"},
 		{"block size", volume(&metav1.CreateVolumeRequest{Name: "x", Size: 512, LogicalBlock: 1024}), codes.InvalidArgument, "512 or 4096"},
 		{"chunk size", volume(&metav1.CreateVolumeRequest{Name: "x", Size: 512, ChunkSize: 12345}), codes.InvalidArgument, "power of two"},
 		{"stripe", volume(&metav1.CreateVolumeRequest{Name: "x", Size: 512, StripeUnit: 5000}), codes.InvalidArgument, "stripe unit"},
@@ -66,7 +66,7 @@ func TestRefusals(t *testing.T) {
 		{"shrink", func() error {
 			_, err := admin.ResizeVolume(ctx, &metav1.ResizeVolumeRequest{Name: "v", Size: 512})
 			return err
-		}, codes.InvalidArgument, "smaller"},
+		}, codes.InvalidArgument, "cannot shrink"},
 		{"show", func() error { _, err := admin.ShowVolume(ctx, &metav1.ShowVolumeRequest{Name: "no"}); return err }, codes.NotFound, "ashlar volume list"},
 		{"delete", func() error {
 			_, err := admin.DeleteVolume(ctx, &metav1.DeleteVolumeRequest{Name: "no"})
@@ -75,13 +75,13 @@ func TestRefusals(t *testing.T) {
 		{"bad target", func() error {
 			_, err := admin.CreateTarget(ctx, &metav1.CreateTargetRequest{Iqn: "disk1"})
 			return err
-		}, codes.InvalidArgument, "looks like iqn."},
+		}, codes.InvalidArgument, "expected a name like iqn."},
 		{"target", func() error { _, err := admin.CreateTarget(ctx, &metav1.CreateTargetRequest{Iqn: iqn}); return err }, codes.OK, ""},
 		{"same target", func() error { _, err := admin.CreateTarget(ctx, &metav1.CreateTargetRequest{Iqn: iqn}); return err }, codes.AlreadyExists, iqn},
 		{"high LUN", mapLUN(ctx, admin, iqn, 256, "v", false), codes.InvalidArgument, "0 to 255"},
 		{"map", mapLUN(ctx, admin, iqn, 255, "v", true), codes.OK, ""},
 		{"map again", mapLUN(ctx, admin, iqn, 255, "v", true), codes.OK, ""},
-		{"map writable", mapLUN(ctx, admin, iqn, 255, "v", false), codes.AlreadyExists, `is volume "v" (read-only)`},
+		{"map writable", mapLUN(ctx, admin, iqn, 255, "v", false), codes.AlreadyExists, `is in use by volume "v" (read-only)`},
 		{"map twice", mapLUN(ctx, admin, iqn, 1, "v", false), codes.AlreadyExists, "LUN 255"},
 		{"map nothing", mapLUN(ctx, admin, iqn, 1, "no", false), codes.NotFound, `no volume "no"`},
 		{"map nowhere", mapLUN(ctx, admin, iqn+"x", 1, "v", false), codes.NotFound, "ashlar target list"},
@@ -93,21 +93,21 @@ func TestRefusals(t *testing.T) {
 		{"short secret", allow(&metav1.Initiator{Name: host, ChapUser: "u", ChapSecret: "short"}), codes.InvalidArgument, "12 to 16 bytes"},
 		{"long secret", allow(&metav1.Initiator{Name: host, ChapUser: "u", ChapSecret: strings.Repeat("x", 17)}), codes.InvalidArgument, "has 17"},
 		{"no user", allow(&metav1.Initiator{Name: host, ChapSecret: "0123456789ab"}), codes.InvalidArgument, "both a user and a secret"},
-		{"mutual only", allow(&metav1.Initiator{Name: host, MutualUser: "m", MutualSecret: "0123456789ab"}), codes.InvalidArgument, "on top of CHAP"},
+		{"mutual only", allow(&metav1.Initiator{Name: host, MutualUser: "m", MutualSecret: "0123456789ab"}), codes.InvalidArgument, "requires CHAP"},
 		{"same secrets", allow(&metav1.Initiator{
 			Name: host, ChapUser: "u", ChapSecret: "0123456789ab", MutualUser: "m", MutualSecret: "0123456789ab",
 		}), codes.InvalidArgument, "are the same"},
 		{"allow", allow(&metav1.Initiator{
 			Name: host, ChapUser: "u", ChapSecret: "0123456789ab", MutualUser: "m", MutualSecret: "ba9876543210",
 		}), codes.OK, ""},
-		{"secret of the target", allow(&metav1.Initiator{Name: host + "2", ChapUser: "u", ChapSecret: "ba9876543210"}), codes.InvalidArgument, "is the mutual secret of"},
+		{"secret of the target", allow(&metav1.Initiator{Name: host + "2", ChapUser: "u", ChapSecret: "ba9876543210"}), codes.InvalidArgument, "is already the mutual secret of"},
 		{"secret of the target as the old one", allow(&metav1.Initiator{
 			Name: host + "2", ChapUser: "u", ChapSecret: "0123456789cd", ChapOldSecret: "ba9876543210",
-		}), codes.InvalidArgument, "is the mutual secret of"},
-		{"old secret only", allow(&metav1.Initiator{Name: host, ChapOldSecret: "0123456789ab"}), codes.InvalidArgument, "beside a new one"},
+		}), codes.InvalidArgument, "is already the mutual secret of"},
+		{"old secret only", allow(&metav1.Initiator{Name: host, ChapOldSecret: "0123456789ab"}), codes.InvalidArgument, "requires a new one"},
 		{"old secret again", allow(&metav1.Initiator{
 			Name: host, ChapUser: "u", ChapSecret: "0123456789ab", ChapOldSecret: "0123456789ab",
-		}), codes.InvalidArgument, "leave the old one out"},
+		}), codes.InvalidArgument, "omit the old one"},
 		{"old secret is mutual", allow(&metav1.Initiator{
 			Name: host, ChapUser: "u", ChapSecret: "0123456789ab", ChapOldSecret: "0123456789ef", MutualUser: "m", MutualSecret: "0123456789ef",
 		}), codes.InvalidArgument, "are the same"},
@@ -119,7 +119,7 @@ func TestRefusals(t *testing.T) {
 		}), codes.OK, ""},
 		{"mutual is another's old one", allow(&metav1.Initiator{
 			Name: host + "4", ChapUser: "u", ChapSecret: "0123456789ij", MutualUser: "m", MutualSecret: "0123456789gh",
-		}), codes.InvalidArgument, "is the secret of initiator"},
+		}), codes.InvalidArgument, "is already the CHAP secret of initiator"},
 		{"long secret permitted", long(strings.Repeat("x", 255)), codes.OK, ""},
 		{"too long a secret", long(strings.Repeat("x", 256)), codes.InvalidArgument, "at most 255 bytes"},
 		{"short with long ones", long("short"), codes.InvalidArgument, "this one has 5"},
@@ -134,7 +134,7 @@ func TestRefusals(t *testing.T) {
 		{"redirect to all", redirect("", "0.0.0.0:3260"), codes.InvalidArgument, "another host can connect"},
 		{"redirect to a zone", redirect("", "[fe80::1%eth0]:3260"), codes.InvalidArgument, "another host can connect"},
 		{"redirect to bare IPv6", redirect("", "fd00::1:3260"), codes.InvalidArgument, "in brackets"},
-		{"redirect with a tag", redirect("", "10.0.0.1:3260,1"), codes.InvalidArgument, "no port"},
+		{"redirect with a tag", redirect("", "10.0.0.1:3260,1"), codes.InvalidArgument, "must have a port"},
 		{"redirect to what is no name", redirect("", "a b:3260"), codes.InvalidArgument, "host name"},
 		{"bad initiator", allow(&metav1.Initiator{Name: "host"}), codes.InvalidArgument, "not an iSCSI name"},
 		{"deny", func() error {
@@ -243,7 +243,7 @@ func TestAlone(t *testing.T) {
 			t.Error(err)
 		}
 	}
-	wantCode(t, allow(one, true), codes.FailedPrecondition, "lets "+two+" in")
+	wantCode(t, allow(one, true), codes.FailedPrecondition, "already allows "+two)
 }
 
 // TestRenameVolume: a volume that is renamed is the same one, and its old name is free.
@@ -261,11 +261,11 @@ func TestRenameVolume(t *testing.T) {
 		return admin.RenameVolume(ctx, &metav1.RenameVolumeRequest{Name: name, NewName: to})
 	}
 	_, err := rename(ctx, "old", "other")
-	wantCode(t, err, codes.AlreadyExists, `there is a volume "other" already`)
+	wantCode(t, err, codes.AlreadyExists, `volume "other" already exists`)
 	_, err = rename(ctx, "none", "new")
 	wantCode(t, err, codes.NotFound, `there is no volume "none"`)
 	_, err = rename(ctx, "old", "a b")
-	wantCode(t, err, codes.InvalidArgument, "can not be the name of a volume")
+	wantCode(t, err, codes.InvalidArgument, "is not a valid volume name")
 	must(rename(ctx, "old", "old"))(t)
 
 	// The answer is lost, and the call repeated.

@@ -41,7 +41,7 @@ func TestSanitize(t *testing.T) {
 		_, err := node.Attach(ctx, &metav1.AttachRequest{Gateway: to, Volume: v.GetId(), Initiator: reservation.SanitizeInitiator})
 		return err
 	}
-	wantCode(t, attach(one.id), codes.FailedPrecondition, "allowed in no target")
+	wantCode(t, attach(one.id), codes.FailedPrecondition, "not allowed in any target")
 	for _, z := range []*metav1.Sanitize{
 		nil,
 		{},
@@ -95,5 +95,5 @@ func TestSanitize(t *testing.T) {
 	if r := must(node.Reserve(ctx, first))(t); r.GetStatus() != 0 || r.GetReservations().GetSanitize() != nil {
 		t.Errorf("the repetition of its beginning after all the reports: %v", r)
 	}
-	wantCode(t, attach(one.id), codes.FailedPrecondition, "allowed in no target")
+	wantCode(t, attach(one.id), codes.FailedPrecondition, "not allowed in any target")
 }

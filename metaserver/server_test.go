@@ -82,14 +82,14 @@ func TestCluster(t *testing.T) {
 		t.Errorf("volume %v", v)
 	}
 	_, err := admin.CreateVolume(ctx, &metav1.CreateVolumeRequest{Name: "v", Size: 4 << 30})
-	wantCode(t, err, codes.AlreadyExists, `there is a volume "v"`)
+	wantCode(t, err, codes.AlreadyExists, `volume "v" already exists`)
 	const iqn = "iqn.2026-11.com.example:t"
 	must(admin.CreateTarget(ctx, &metav1.CreateTargetRequest{Iqn: strings.ToUpper(iqn)}))(t)
 	must(admin.MapLUN(ctx, &metav1.MapLUNRequest{Iqn: iqn, Lun: 3, Volume: "v"}))(t)
 	g := newGateway(t, w.client, "g")
 	attach := &metav1.AttachRequest{Gateway: g.id, Volume: v.GetId(), Initiator: "iqn.1991-05.com.microsoft:H_1"}
 	_, err = w.client.Node().Attach(ctx, attach)
-	wantCode(t, err, codes.FailedPrecondition, "allow the initiator first")
+	wantCode(t, err, codes.FailedPrecondition, "allow it first")
 	tg := must(admin.AllowInitiator(ctx, &metav1.AllowInitiatorRequest{Iqn: iqn, Initiator: &metav1.Initiator{
 		Name: attach.GetInitiator(), ChapUser: "u", ChapSecret: "0123456789ab", MutualUser: "m", MutualSecret: "ba9876543210",
 	}}))(t)

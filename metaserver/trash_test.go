@@ -197,7 +197,7 @@ func TestUndelete(t *testing.T) {
 	_, err = admin.UndeleteVolume(ctx, &metav1.UndeleteVolumeRequest{Volume: "v"})
 	wantCode(t, err, codes.AlreadyExists, "--as NAME")
 	_, err = admin.UndeleteVolume(ctx, &metav1.UndeleteVolumeRequest{Volume: "none"})
-	wantCode(t, err, codes.NotFound, `there is no deleted volume "none"`)
+	wantCode(t, err, codes.NotFound, `volume "none" is not in the trash`)
 	back := must(admin.UndeleteVolume(ctx, &metav1.UndeleteVolumeRequest{Volume: "v", NewName: "old"}))(t)
 	if back.GetId() != v.GetId() || string(back.GetNaa()) != string(v.GetNaa()) || back.GetSerial() != v.GetSerial() || back.GetSize() != v.GetSize() ||
 		back.GetName() != "old" || back.GetState() != metav1.VolumeState_VOLUME_STATE_ACTIVE || other.GetId() == v.GetId() {

@@ -7,46 +7,46 @@ import (
 	"fmt"
 )
 
-// Kind is the reason of a refusal.
+// Kind classifies an Error.
 type Kind uint8
 
-// The kinds.
+// The kinds of errors.
 const (
-	// Invalid: the request can never be right.
+	// Invalid means that the request is invalid regardless of the cluster's state.
 	Invalid Kind = iota + 1
-	// NotFound: the request names a thing that does not exist.
+	// NotFound means that the request refers to something that does not exist.
 	NotFound
-	// Exists: the thing to be made exists already.
+	// Exists means that the object to be created already exists.
 	Exists
-	// Precondition: the present state does not allow it; the text names the first step to take.
+	// Precondition means that the current state does not allow the request. The message says what to do first.
 	Precondition
-	// Exhausted: a limit is reached.
+	// Exhausted means that a limit has been reached.
 	Exhausted
-	// Denied: the caller belongs to another cluster, or has a wrong identity.
+	// Denied means that the caller belongs to another cluster or has the wrong identity.
 	Denied
 )
 
-// Error is a refusal. Nothing was changed.
+// Error is the rejection of a request. Nothing was changed.
 type Error struct {
 	Kind Kind
-	// Text is a sentence without a full stop.
+	// Text is the message, without a trailing period.
 	Text string
 }
 
 func (e *Error) Error() string { return e.Text }
 
-// New returns a refusal with a formatted sentence.
+// New returns an *Error with a formatted message.
 func New(k Kind, format string, args ...any) error {
 	return &Error{Kind: k, Text: fmt.Sprintf(format, args...)}
 }
 
-// Is tells whether err is a refusal of a kind.
+// Is reports whether err is or wraps an *Error of kind k.
 func Is(err error, k Kind) bool {
 	var e *Error
 	return errors.As(err, &e) && e.Kind == k
 }
 
-// FormatBytes formats a size in the largest binary unit of which it is a whole number.
+// FormatBytes formats a size in the largest binary unit that divides it evenly.
 func FormatBytes(n uint64) string {
 	for _, u := range []struct {
 		name string

@@ -14,28 +14,29 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
-// ConfirmReason is the reason why no host may use a volume whose record was restored from an older one. It is empty for other
-// volumes.
+// ConfirmReason is the reason why a volume needs confirmation after a metadata restore before any host may use it. It
+// is empty for other volumes.
 type ConfirmReason string
 
 const (
-	// ConfirmReserved means that hosts have registered, and one of them may have been fenced off since.
+	// ConfirmReserved means that hosts are registered with the volume, and one of them may have been fenced since the
+	// backup.
 	ConfirmReserved ConfirmReason = "reserved"
-	// ConfirmDeleted means that the volume was deleted since, and its data are gone.
+	// ConfirmDeleted means that the volume was deleted after the backup, and its data is gone.
 	ConfirmDeleted ConfirmReason = "deleted"
 )
 
-// Limits of the check of restored volumes.
+// Limits for probing restored volumes.
 const (
-	// probeTimeout bounds the check of all volumes, probeConcurrency the volumes checked at the same time.
+	// probeTimeout bounds the probe of all volumes; probeConcurrency is the number of volumes probed concurrently.
 	probeTimeout, probeConcurrency = 10 * time.Second, 64
-	// probeCopysets bounds the copysets asked for a volume. One answer is enough, because all copysets get each new
-	// generation.
+	// probeCopysets bounds the copysets queried per volume. One response is enough, because every new generation is
+	// sent to all copysets.
 	probeCopysets = 3
 )
 
-// confirmReasons compares the access generations on record with those in the copysets. A higher one there means that a host
-// was fenced off or the volume deleted.
+// confirmReasons compares the access generations in the metadata with those in the copysets. A higher generation in a
+// copyset means that a host was fenced or the volume was deleted.
 func (vs *Volumes) confirmReasons(ctx context.Context) map[layout.VolumeID]ConfirmReason {
 	out := map[layout.VolumeID]ConfirmReason{}
 	if vs.cat.o.Raiser == nil {
@@ -89,8 +90,7 @@ func (vs *Volumes) confirmReason(ctx context.Context, v *VolumeRecord) ConfirmRe
 	return ""
 }
 
-// Access returns the access generation of a volume on record. It returns layout.DeletedAccess for a volume that hosts
-// can not use.
+// Access returns the stored access generation of a volume, or layout.DeletedAccess if hosts cannot use the volume.
 func (vs *Volumes) Access(id layout.VolumeID) layout.AccessGeneration {
 	vs.mu.RLock()
 	defer vs.mu.RUnlock()
@@ -100,8 +100,9 @@ func (vs *Volumes) Access(id layout.VolumeID) layout.AccessGeneration {
 	return layout.DeletedAccess
 }
 
-// Accept gives a restored volume to its hosts. It ends one obstacle at a time, because each needs its own decision: a
-// ConfirmReserved, then a reconciliation that cannot finish, then an import. Any other volume stays as it is.
+// Accept makes a restored volume available to its hosts. Each call clears one blocker, because each needs its own
+// decision: first ConfirmReserved, then a reconciliation that cannot finish, then an import. A volume without blockers
+// is left unchanged.
 func (vs *Volumes) Accept(ctx context.Context, name string) (*VolumeRecord, error) {
 	var rec *VolumeRecord
 	err := vs.cat.w.Update(ctx, func(x *metastore.Tx) error {
@@ -112,7 +113,7 @@ func (vs *Volumes) Accept(ctx context.Context, name string) (*VolumeRecord, erro
 		next := *old
 		switch rec = old; {
 		case old.NeedsConfirmation == ConfirmDeleted:
-			return apierr.New(apierr.Precondition, "volume %q was deleted after the records were saved, and its data are gone: delete it (ashlar volume delete %s --now)",
+			return apierr.New(apierr.Precondition, "volume %q was deleted after the metadata backup was taken, and its data is gone: delete it (ashlar volume delete %s --now)",
 				name, name)
 		case old.NeedsConfirmation != "":
 			next.NeedsConfirmation = ""

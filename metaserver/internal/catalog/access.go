@@ -16,16 +16,17 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/reservation"
 )
 
-// raiseBatch is the most changes that a transaction may have before another volume is added to it.
+// raiseBatch is the number of changes at which a transaction takes no further volumes.
 const raiseBatch = 80
 
-// Access knows who may use a volume, and takes access away: it raises access generations, and has all copysets told.
+// Access decides who may use a volume, and revokes access by raising access generations and having all copysets
+// notified.
 type Access struct {
 	cat *Catalog
 
 	mu struct {
 		*sync.RWMutex // the Writer's
-		// unraised has the targets whose list (Raise) can not be worked off, each with the reason.
+		// unraised maps each target whose TargetRecord.Raise list cannot be processed to the reason.
 		unraised map[string]string
 	}
 }
@@ -37,14 +38,14 @@ func newAccess(cat *Catalog) *Access {
 	return a
 }
 
-// right returns the right of an initiator to use a volume, or the refusal. The caller holds the turn.
+// right returns an initiator's right to use a volume, or an error if it has none. The caller holds the turn.
 func (a *Access) right(volume layout.VolumeID, initiator string) (accessRight, error) {
 	v, err := a.cat.Volumes.usable(volume)
 	if err != nil {
 		return accessRight{}, err
 	}
 	if v.NeedsConfirmation != "" {
-		return accessRight{}, apierr.New(apierr.Precondition, "volume %q has to be accepted first (ashlar volume accept %s)", v.Name, v.Name)
+		return accessRight{}, apierr.New(apierr.Precondition, "volume %q must be accepted first (ashlar volume accept %s)", v.Name, v.Name)
 	}
 	by := a.cat.Targets.allowed(volume, initiator)
 	if initiator == reservation.SanitizeInitiator && a.cat.Reservations.sanitizes(volume) {
@@ -56,23 +57,23 @@ func (a *Access) right(volume layout.VolumeID, initiator string) (accessRight, e
 	return accessRight{Volume: v.Name, Access: v.Access, Any: by == byAny}, nil
 }
 
-// denied returns the refusal for an initiator that no target lets in.
+// denied returns the error for an initiator that no target allows.
 func (a *Access) denied(v *VolumeRecord, initiator string) error {
-	return apierr.New(apierr.Precondition, "initiator %s is allowed in no target that maps volume %q: allow the initiator first (ashlar target allow)",
+	return apierr.New(apierr.Precondition, "initiator %s is not allowed in any target that maps volume %q: allow it first (ashlar target allow)",
 		initiator, v.Name)
 }
 
-// revoke raises the access generations of volumes, because t takes access to them away. x stores t afterwards.
-// Volumes that do not fit into x stay on the target's list.
+// revoke raises the access generations of volumes to which t revokes access. Volumes that do not fit into x stay in
+// t.Raise. The caller must add t to x afterwards.
 func (a *Access) revoke(x *metastore.Tx, t *TargetRecord, volumes ...layout.VolumeID) {
 	t.Raise = append(t.Raise, volumes...)
 	a.raiseListed(x, t)
 }
 
-// raiseListed adds the next access generation of the volumes on a target's list to x and shortens the list. It stops
-// when x would have no room for t, which follows.
+// raiseListed adds the next access generation of the volumes in t.Raise to x, and removes them from that list. It stops
+// early to leave space in x for t, which is added next.
 func (a *Access) raiseListed(x *metastore.Tx, t *TargetRecord) {
-	slices.Sort(t.Raise) // the list is a set, but earlier releases have written volumes twice
+	slices.Sort(t.Raise) // the list is a set, but earlier releases wrote duplicates
 	t.Raise = slices.Compact(t.Raise)
 	bytes := x.Bytes() + sizeOf(t)
 	for ; len(t.Raise) > 0; t.Raise = t.Raise[1:] {
@@ -105,8 +106,8 @@ func sizeOf(record any) int {
 	return len(b)
 }
 
-// await waits, for RaiseWait at most, until the copysets of volumes were told, and returns the others. Run goes on
-// telling them in the background. An error means that the term is over.
+// await waits up to RaiseWait for the copysets of volumes to be notified, and returns those that have not been.
+// Catalog.Run keeps notifying them in the background. An error means that the term is over.
 func (a *Access) await(ctx context.Context, volumes ...layout.VolumeID) ([]layout.CopysetID, error) {
 	a.cat.revoker.wake()
 	if a.cat.o.Raiser == nil {
@@ -124,7 +125,7 @@ func (a *Access) await(ctx context.Context, volumes ...layout.VolumeID) ([]layou
 	return a.pendingCopysets(volumes), nil
 }
 
-// pendingCopysets returns the copysets of volumes that are still to be told, by id.
+// pendingCopysets returns the copysets of volumes that have yet to be notified, sorted by id.
 func (a *Access) pendingCopysets(volumes []layout.VolumeID) []layout.CopysetID {
 	a.mu.RLock()
 	defer a.mu.RUnlock()
@@ -146,15 +147,15 @@ func (a *Access) pendingCopysets(volumes []layout.VolumeID) []layout.CopysetID {
 	return slices.Compact(out)
 }
 
-// AwaitRaised waits, for RaiseWait at most, until the copysets of a volume know its access generation. It returns
-// whether all do.
+// AwaitRaised waits up to RaiseWait for the copysets of a volume to acknowledge its access generation, and reports
+// whether all have.
 func (a *Access) AwaitRaised(ctx context.Context, volume layout.VolumeID) (all bool, err error) {
-	untold, err := a.await(ctx, volume)
-	return err == nil && len(untold) == 0, err
+	pending, err := a.await(ctx, volume)
+	return err == nil && len(pending) == 0, err
 }
 
-// recordAcks stores that copysets know the access generation of v, unless there is a later one. It returns whether it has to
-// be called again.
+// recordAcks records that copysets have acknowledged the access generation of v, unless it has been superseded. It
+// reports whether it must be called again.
 func (a *Access) recordAcks(ctx context.Context, v Revocation, copysets map[layout.CopysetID]bool) (again bool, err error) {
 	err = a.cat.w.Update(ctx, func(x *metastore.Tx) error {
 		now := a.cat.Volumes.any(v.ID)
@@ -174,8 +175,8 @@ func (a *Access) recordAcks(ctx context.Context, v Revocation, copysets map[layo
 	return again, err
 }
 
-// forget adds the removal of a deleted volume to x. If one transaction does not hold all its attachments it removes
-// some and returns true, and has to be called again.
+// forget adds the removal of a deleted volume to x. If the attachments do not all fit into one transaction, it removes
+// some and returns true, and must be called again.
 func (a *Access) forget(x *metastore.Tx, v *VolumeRecord) (again bool) {
 	if a.cat.Attachments.forget(x, v.ID, metastore.BatchMax-3) {
 		a.cat.Volumes.put(x, v)
@@ -188,11 +189,11 @@ func (a *Access) forget(x *metastore.Tx, v *VolumeRecord) (again bool) {
 	return false
 }
 
-// Pending returns the volumes with copysets that do not know of lost access, by id.
+// Pending returns the revocations that have not reached all copysets, sorted by volume id.
 func (a *Access) Pending() []Revocation { return a.cat.revoker.pending() }
 
-// raiseTargets works off the lists of volumes (TargetRecord.Raise) that did not fit into earlier transactions. A
-// target that fails does not block others. The error is that of ctx or of a store that is of no more use.
+// raiseTargets processes the volumes that did not fit into earlier transactions (TargetRecord.Raise). A failing target
+// does not block the others. It returns an error only if ctx is done or the store has failed permanently.
 func (a *Access) raiseTargets(ctx context.Context) error {
 	a.mu.RLock()
 	listed := a.cat.Targets.listed()
@@ -211,7 +212,8 @@ func (a *Access) raiseTargets(ctx context.Context) error {
 	return nil
 }
 
-// raiseTarget raises at least one volume on a target's list, and returns whether it has to be called again.
+// raiseTarget raises the access generation of at least one volume in a target's Raise list, and reports whether it must
+// be called again.
 func (a *Access) raiseTarget(ctx context.Context, iqn string) (more bool, err error) {
 	err = a.cat.w.Update(ctx, func(x *metastore.Tx) error {
 		t := a.cat.Targets.get(iqn)
@@ -221,9 +223,9 @@ func (a *Access) raiseTarget(ctx context.Context, iqn string) (more bool, err er
 		next := t.clone()
 		a.raiseListed(x, next)
 		if v := next.Raise; x.Len() == 0 && len(v) > 0 {
-			// The first volume does not fit into one transaction with the target. So its record is stored first, and
-			// the shorter list next. The turn excludes other writers in between. If the second transaction fails the
-			// volume is raised once more.
+			// The first volume does not fit into one transaction with the target, so store the volume first and the
+			// shortened list second. The turn excludes other writers in between. If the second transaction fails, the
+			// generation is raised once more.
 			a.cat.Volumes.put(x, a.nextRights(v[0]))
 			next.Raise = v[1:]
 			a.cat.Targets.put(x.Then(), next)
@@ -236,7 +238,7 @@ func (a *Access) raiseTarget(ctx context.Context, iqn string) (more bool, err er
 	return more && err == nil, err
 }
 
-// noteTarget records the error of work on a target's list, and logs it once. A nil error clears it.
+// noteTarget records an error in processing a target's Raise list, and logs it once. A nil error clears it.
 func (a *Access) noteTarget(iqn string, err error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -245,12 +247,12 @@ func (a *Access) noteTarget(iqn string, err error) {
 		delete(a.mu.unraised, iqn)
 	case a.mu.unraised[iqn] != err.Error():
 		a.mu.unraised[iqn] = err.Error()
-		a.cat.o.Log.Error("access to volumes of a target was taken away, and not all copysets can be told, trying again",
+		a.cat.o.Log.Error("access revocation for a target has not reached all copysets, retrying",
 			zap.String("target", iqn), zap.Error(err))
 	}
 }
 
-// Unraised returns the targets whose lists can not be worked off, each with the reason.
+// Unraised maps each target whose TargetRecord.Raise list cannot be processed to the reason.
 func (a *Access) Unraised() map[string]string {
 	a.mu.RLock()
 	defer a.mu.RUnlock()

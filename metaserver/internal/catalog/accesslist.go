@@ -11,14 +11,14 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/level"
 )
 
-// grantRecord is an access entry with a record of its own, in a cluster that is at level.Grants. Below that level
-// the records of targets have the entries.
+// grantRecord is an access list entry stored as a separate record, from feature level level.Grants on. Below that
+// level, entries are stored in the target's record.
 type grantRecord struct {
 	Target string `json:"target"`
 	SealedGrant
 }
 
-// grantKey is the key of an entry. No name of a target has a slash.
+// grantKey returns the key of an entry. Target names never contain a slash.
 func grantKey(iqn, initiator string) string { return iqn + "/" + initiator }
 
 // accessLists stores the access entries of targets.
@@ -27,10 +27,10 @@ type accessLists struct {
 	log   *zap.Logger
 }
 
-// apart tells whether access entries have records of their own.
+// apart reports whether access entries are stored as separate records.
 func (l *accessLists) apart() bool { return l.store.Level() >= level.Grants }
 
-// load reads the access entries. If the record of a target has a list, all entries of the target are there.
+// load reads the access entries. If a target's record has a list, that list is complete.
 func (l *accessLists) load(ctx context.Context, targets map[string]*TargetRecord) error {
 	for _, t := range targets {
 		t.Grants = t.Listed
@@ -40,7 +40,7 @@ func (l *accessLists) load(ctx context.Context, targets map[string]*TargetRecord
 	}
 	err := metastore.LoadAll(ctx, l.store, grantTable, func(_ string, v *grantRecord) error {
 		if t := targets[v.Target]; t != nil && len(t.Listed) == 0 {
-			t.Grants = append(t.Grants, v.SealedGrant) // keys are in the order of names
+			t.Grants = append(t.Grants, v.SealedGrant) // keys are sorted by name
 		}
 		return nil
 	})
@@ -50,14 +50,13 @@ func (l *accessLists) load(ctx context.Context, targets map[string]*TargetRecord
 	return l.move(ctx, targets)
 }
 
-// move moves entries from the records of targets to records of their own. A cluster that has just reached
-// level.Grants has such entries, and so has one that was restored from a backup of an earlier level. The list of a
-// target is deleted with the last of its entries or after it. So an interrupted move is repeated by the next
-// metaserver.
+// move migrates entries from target records to separate records. This is needed when a cluster has just reached
+// level.Grants, or was restored from a backup of an earlier feature level. A target's list is deleted with or after its
+// last entry, so the next metaserver redoes an interrupted migration.
 func (l *accessLists) move(ctx context.Context, targets map[string]*TargetRecord) error {
 	var b metastore.Batch
 	moved := 0
-	room := func() error {
+	flushIfFull := func() error {
 		if b.Len() < metastore.BatchMax && b.Bytes() < metastore.BytesMax/2 {
 			return nil
 		}
@@ -71,32 +70,33 @@ func (l *accessLists) move(ctx context.Context, targets map[string]*TargetRecord
 			continue
 		}
 		for _, g := range t.Listed {
-			if err := room(); err != nil {
+			if err := flushIfFull(); err != nil {
 				return err
 			}
 			b.Put(grantTable, grantKey(iqn, g.Name), grantRecord{iqn, g})
 			moved++
 		}
-		if err := room(); err != nil {
+		if err := flushIfFull(); err != nil {
 			return err
 		}
 		t.Listed = nil
 		b.Put(targetTable, iqn, t)
 	}
 	if moved > 0 {
-		l.log.Info("access entries have records of their own", zap.Int("entries", moved))
+		l.log.Info("moved access list entries to separate records", zap.Int("entries", moved))
 	}
 	return l.store.Commit(ctx, &b)
 }
 
-// put stores a new or changed entry g of target t. list is the access list with it. x stores t afterwards.
+// put stores the new or changed entry g of target t. list is the access list including g. The caller must add t to x
+// afterwards.
 func (l *accessLists) put(x *metastore.Tx, t *TargetRecord, list []SealedGrant, g SealedGrant) {
 	if l.set(t, list); l.apart() {
 		x.Put(grantTable, grantKey(t.IQN, g.Name), grantRecord{t.IQN, g})
 	}
 }
 
-// delete deletes the entry of an initiator from target t. list is the access list without it. x stores t
+// delete removes an initiator's entry from target t. list is the access list without it. The caller must add t to x
 // afterwards.
 func (l *accessLists) delete(x *metastore.Tx, t *TargetRecord, list []SealedGrant, initiator string) {
 	if l.set(t, list); l.apart() {

@@ -17,7 +17,7 @@ func (ts *Targets) Allow(ctx context.Context, iqn string, g Grant) (*TargetRecor
 		return nil, err
 	}
 	if g.ChapSecret != "" && ts.secrets.Sealer == nil {
-		return nil, apierr.New(apierr.Precondition, "the metaserver has no key to seal CHAP secrets with: set seal-key-file in its configuration")
+		return nil, apierr.New(apierr.Precondition, "the metaserver has no key to encrypt CHAP secrets: set seal-key-file in its configuration")
 	}
 	return ts.change(ctx, iqn, func(x *metastore.Tx, t *TargetRecord) (bool, error) {
 		if err := ts.secrets.checkDistinct(&g, ts.grants); err != nil {
@@ -25,7 +25,7 @@ func (ts *Targets) Allow(ctx context.Context, iqn string, g Grant) (*TargetRecor
 		}
 		for _, o := range t.Grants {
 			if g.Alone && o.Name != g.Name {
-				return false, apierr.New(apierr.Precondition, "target %s lets %s in, and the entry asks to be the only one: deny %s first", t.IQN, o.Name, o.Name)
+				return false, apierr.New(apierr.Precondition, "target %s already allows %s, but exclusive access was requested: deny %s first", t.IQN, o.Name, o.Name)
 			}
 		}
 		rec := ts.secrets.seal(t.IQN, &g)
@@ -35,22 +35,22 @@ func (ts *Targets) Allow(ctx context.Context, iqn string, g Grant) (*TargetRecor
 		case found:
 			list[i] = rec
 		case len(t.Grants) >= grantsMax:
-			return false, apierr.New(apierr.Exhausted, "target %s allows %d initiators, which is the limit: allow this one in another target",
+			return false, apierr.New(apierr.Exhausted, "target %s has reached the limit of %d initiators: allow this one in another target",
 				t.IQN, len(t.Grants))
 		default:
 			list = slices.Insert(list, i, rec)
 		}
 		ts.lists.put(x, t, list, rec)
 		if sizeOf(t) > targetBytesMax {
-			return false, apierr.New(apierr.Exhausted, "etcd does not hold a longer access list than target %s has, with its secrets: allow the "+
+			return false, apierr.New(apierr.Exhausted, "the access list of target %s, including its secrets, would be too large for etcd: allow the "+
 				"initiator in another target", t.IQN)
 		}
 		return true, nil
 	})
 }
 
-// Deny removes an entry from a target's access list and raises the access generation of the target's
-// volumes. It returns the copysets that do not know that yet.
+// Deny removes an entry from a target's access list and raises the access generation of the target's volumes. It
+// returns the copysets that have not been notified yet.
 func (ts *Targets) Deny(ctx context.Context, iqn, initiator string) (*TargetRecord, []layout.CopysetID, error) {
 	if initiator != anyInitiator {
 		low, err := names.Initiator(initiator)
@@ -75,8 +75,8 @@ func (ts *Targets) Deny(ctx context.Context, iqn, initiator string) (*TargetReco
 	if err != nil {
 		return nil, nil, err
 	}
-	untold, err := ts.cat.Access.await(ctx, raised...)
-	return t, untold, err
+	pending, err := ts.cat.Access.await(ctx, raised...)
+	return t, pending, err
 }
 
 // admission is the kind of access entry that allows an initiator.
@@ -84,13 +84,13 @@ type admission uint8
 
 const (
 	byNone admission = iota
-	// byAny: only entries for any initiator.
+	// byAny means that only wildcard entries match.
 	byAny
 	byName
 )
 
-// allowed returns the best entry that allows an initiator to use a volume through some target. The caller holds the
-// turn or the lock.
+// allowed returns the most specific kind of entry that allows an initiator to use a volume through any target. The
+// caller holds the turn or the lock.
 func (ts *Targets) allowed(volume layout.VolumeID, initiator string) admission {
 	best := byNone
 	for _, t := range ts.mu.targets {

@@ -12,15 +12,15 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
-// Limits of the moves in an attachment's record.
+// Limits on the path moves recorded in an attachment.
 const (
-	// movesWindow is the time over which moves are counted.
+	// movesWindow is the period over which moves are counted.
 	movesWindow = 10 * time.Minute
 	// movesMax bounds the recorded moves.
 	movesMax = 64
 )
 
-// Moves counts the moves of the last ten minutes before now.
+// Moves returns the number of moves in the ten minutes before now.
 func (a *Attachment) Moves(now time.Time) int {
 	n := 0
 	for _, m := range a.MovesUnixMs {
@@ -32,9 +32,10 @@ func (a *Attachment) Moves(now time.Time) int {
 }
 
 // Attach makes gateway the owner of an initiator's path to a volume, with a new epoch. It returns the attachment and
-// the volume's access generation. A target that maps the volume must allow the initiator. had is the gateway's
-// present epoch (0: none): if the gateway still owns the path it keeps that epoch, and nothing is stored. seen is the
-// highest epoch that the gateway knows: gateways issue some themselves.
+// the volume's access generation. A target that maps the volume must allow the initiator.
+//
+// had is the gateway's current epoch, or 0. If the gateway still owns the path, it keeps that epoch and nothing is
+// stored. seen is the highest epoch that the gateway knows of, since gateways issue some epochs themselves.
 func (p *Attachments) Attach(
 	ctx context.Context, gateway uint64, volume layout.VolumeID, initiator string, had, seen layout.Epoch,
 ) (*Attachment, layout.AccessGeneration, error) {
@@ -53,7 +54,7 @@ func (p *Attachments) Attach(
 		}
 		out = p.next(old, gateway, seen)
 		if out.Epoch <= seen {
-			return apierr.New(apierr.Invalid, "the path has epoch %d, and there is no higher one", seen)
+			return apierr.New(apierr.Invalid, "the path has epoch %d, which cannot be increased", seen)
 		}
 		p.put(x, out)
 		return nil
@@ -64,12 +65,12 @@ func (p *Attachments) Attach(
 	return out, access, nil
 }
 
-// admit returns the attachment of an initiator to a volume. A new one has no epoch and is not in x, but a new id of
-// the initiator is.
+// admit returns the attachment of an initiator to a volume. A new attachment has no epoch and is not added to x, but a
+// newly allocated initiator id is.
 func (p *Attachments) admit(x *metastore.Tx, volume layout.VolumeID, initiator string) (*Attachment, accessRight, error) {
 	name := strings.ToLower(initiator)
 	if name == "" || len(name) > iscsiname.Max {
-		return nil, accessRight{}, apierr.New(apierr.Invalid, "an initiator's name has 1 to %d bytes, this one has %d", iscsiname.Max, len(name))
+		return nil, accessRight{}, apierr.New(apierr.Invalid, "an initiator name must be 1 to %d bytes long, not %d", iscsiname.Max, len(name))
 	}
 	right, err := p.cat.Access.right(volume, name)
 	if err != nil {
@@ -92,7 +93,7 @@ func (p *Attachments) admit(x *metastore.Tx, volume layout.VolumeID, initiator s
 	return &Attachment{Volume: volume, InitiatorID: id, Initiator: name, Any: right.Any}, right, nil
 }
 
-// next returns the attachment after old, with an epoch above seen.
+// next returns the successor of old, with an epoch above seen.
 func (p *Attachments) next(old *Attachment, gateway uint64, seen layout.Epoch) *Attachment {
 	now := p.cat.o.Now().UnixMilli()
 	a := *old
@@ -114,7 +115,7 @@ func (p *Attachments) next(old *Attachment, gateway uint64, seen layout.Epoch) *
 	return &a
 }
 
-// Moving returns the attachments with more than many moves in the last ten minutes, in no order.
+// Moving returns the attachments whose number of moves in the last ten minutes exceeds many, in no particular order.
 func (p *Attachments) Moving(many int) []*Attachment {
 	p.mu.RLock()
 	defer p.mu.RUnlock()

@@ -8,46 +8,47 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
-// Limits of the attachments. A host that enters by an entry for any initiator can invent names. Such names have
-// limits of their own, so they can not lock out initiators that are allowed by name.
+// Limits on attachments. A host that is allowed by a wildcard entry can invent initiator names. Such names have their
+// own limits, so that they cannot lock out initiators that are allowed by name.
 const (
-	// volumeAttachmentsMax bounds the initiators of one volume. volumeWildcardMax bounds its initiators that only an entry for any
-	// initiator allowed when they were last attached.
+	// volumeAttachmentsMax bounds the initiators of one volume. volumeWildcardMax bounds those that were allowed only
+	// by a wildcard entry when they last attached.
 	volumeAttachmentsMax, volumeWildcardMax = 4096, 1024
-	// clusterAttachmentsMax bounds the attachments of all volumes, clusterInitiatorsMax the initiators with an attachment.
+	// clusterAttachmentsMax bounds the attachments of all volumes, and clusterInitiatorsMax the initiators with an
+	// attachment.
 	clusterAttachmentsMax, clusterInitiatorsMax = 500_000, 100_000
-	// wildcardShare: initiators that only an entry for any initiator allows can use the first 1/wildcardShare of the cluster's
-	// limits.
+	// wildcardShare restricts initiators that are allowed only by a wildcard entry to the first 1/wildcardShare of the
+	// cluster-wide limits.
 	wildcardShare = 2
 )
 
-// checkLimits returns the reason why a volume can not get another attachment, nil if it can. known: the initiator has an id
-// already. The caller holds the turn.
+// checkLimits returns an error if a volume cannot take another attachment. known is true if the initiator already has
+// an id. The caller holds the turn.
 func (p *Attachments) checkLimits(volume layout.VolumeID, initiator string, right accessRight, known bool) error {
-	remedy := "delete volumes that are not needed: initiators are forgotten with the volumes that they used"
+	remedy := "delete unneeded volumes, which also removes their attachments and initiators"
 	pairs, ids := clusterAttachmentsMax, clusterInitiatorsMax
 	if right.Any {
 		remedy = "allow this one by name (ashlar target allow IQN --initiator " + initiator + ")"
 		pairs, ids = pairs/wildcardShare, ids/wildcardShare
 		if p.anyAttached(volume) >= volumeWildcardMax {
-			return apierr.New(apierr.Exhausted, "volume %q has been used by %d initiators that only the entry for any initiator lets in, which is the limit: %s",
+			return apierr.New(apierr.Exhausted, "volume %q has reached the limit of %d initiators that are allowed only by the wildcard entry: %s",
 				right.Volume, volumeWildcardMax, remedy)
 		}
 	}
 	switch {
 	case len(p.mu.attachments[volume]) >= volumeAttachmentsMax:
-		return apierr.New(apierr.Exhausted, "volume %q has been used by %d initiators, which is the limit for the life of a volume: make another volume",
+		return apierr.New(apierr.Exhausted, "volume %q has reached its lifetime limit of %d initiators: create another volume",
 			right.Volume, volumeAttachmentsMax)
 	case p.mu.pairs >= pairs:
-		return apierr.New(apierr.Exhausted, "the cluster remembers %d attachments of initiators to volumes, which is the limit: %s", p.mu.pairs, remedy)
+		return apierr.New(apierr.Exhausted, "the cluster has reached the limit with %d attachments of initiators to volumes: %s", p.mu.pairs, remedy)
 	case !known && len(p.mu.initiators) >= ids:
-		return apierr.New(apierr.Exhausted, "the cluster remembers %d initiators, which is the limit: %s", len(p.mu.initiators), remedy)
+		return apierr.New(apierr.Exhausted, "the cluster has reached the limit with %d known initiators: %s", len(p.mu.initiators), remedy)
 	}
 	return nil
 }
 
-// anyAttached counts the initiators of a volume that only an entry for any initiator allowed. The caller holds the
-// turn or mu.
+// anyAttached counts the initiators of a volume that were allowed only by a wildcard entry. The caller holds the turn
+// or mu.
 func (p *Attachments) anyAttached(volume layout.VolumeID) int {
 	count := 0
 	for _, a := range p.mu.attachments[volume] {
@@ -58,7 +59,7 @@ func (p *Attachments) anyAttached(volume layout.VolumeID) int {
 	return count
 }
 
-// AtWildcardLimit returns the volumes, by id, that can not take another initiator by an entry for any initiator.
+// AtWildcardLimit returns the volumes that cannot take another initiator through a wildcard entry, sorted by id.
 func (p *Attachments) AtWildcardLimit() []layout.VolumeID {
 	p.mu.RLock()
 	defer p.mu.RUnlock()

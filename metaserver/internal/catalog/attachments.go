@@ -12,17 +12,17 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
-// Attachments records which gateway owns the path of an initiator to a volume, and gives each path its epoch.
+// Attachments records which gateway owns the path of an initiator to a volume, and assigns each path its epoch.
 //
-//	table "initiator"   key NAME                  the id of an initiator's name, as long as it has an attachment
-//	table "attachment"  key VOLUME.INITIATOR      Attachment: the owner of the last epoch, as long as there is the volume
-//	table "number"      key "early"               the bound of the early numbers that may have been given (earlyNumbers)
+//	table "initiator"   key NAME                  the id of an initiator name, while it has an attachment
+//	table "attachment"  key VOLUME.INITIATOR      Attachment: the owner of the latest epoch, while the volume exists
+//	table "number"      key "early"               upper bound of the early numbers that may have been issued (earlyNumbers)
 //
 // Ids are 16 hexadecimal digits.
 //
-// An attachment stays as long as its volume, because the volume's copysets keep the fence of the pair. A name with a
-// new id would escape the fence against delayed requests under its old id. So the number of attachments is bounded
-// (attachment_limits.go).
+// An attachment lives as long as its volume, because the volume's copysets keep a fence for each pair of volume and
+// initiator. If the name got a new id, delayed requests under the old id would not be fenced. The number of attachments
+// is therefore limited (attachment_limits.go).
 
 // Tables of the store.
 const (
@@ -45,10 +45,11 @@ type Attachment struct {
 	Initiator   string             `json:"initiator"`
 	Epoch       layout.Epoch       `json:"epoch"`
 	Gateway     uint64             `json:"gateway"`
-	// SinceUnixMs is when the gateway got the path, MovesUnixMs the times of moves between gateways, oldest first.
+	// SinceUnixMs is when the gateway acquired the path. MovesUnixMs holds the times of moves between gateways, oldest
+	// first.
 	SinceUnixMs int64   `json:"since_unix_ms"`
 	MovesUnixMs []int64 `json:"moves_unix_ms,omitempty"`
-	// Any: when the epoch was issued, only an entry for any initiator allowed this one.
+	// Any is true if only a wildcard entry allowed the initiator when the epoch was issued.
 	Any bool `json:"any,omitempty"`
 }
 
@@ -61,11 +62,11 @@ type accessRight struct {
 	// Volume is the volume's name.
 	Volume string
 	Access layout.AccessGeneration
-	// Any: only an entry for any initiator allows this one.
+	// Any is true if only a wildcard entry allows the initiator.
 	Any bool
 }
 
-// Attachments has the attachments of all volumes. It is safe for use by several goroutines.
+// Attachments holds the attachments of all volumes. It is safe for concurrent use.
 type Attachments struct {
 	cat     *Catalog
 	numbers earlyNumbers
@@ -74,7 +75,7 @@ type Attachments struct {
 		*sync.RWMutex // the Writer's
 		initiators    map[string]layout.InitiatorID
 		attachments   map[layout.VolumeID]map[layout.InitiatorID]*Attachment
-		// pairs is the number of attachments, attached the number for each initiator.
+		// pairs is the total number of attachments, and attached the number per initiator.
 		pairs    int
 		attached map[layout.InitiatorID]int
 	}
@@ -101,7 +102,7 @@ func openAttachments(ctx context.Context, cat *Catalog) (*Attachments, error) {
 		p.setLocked(v)
 		return nil
 	})
-	// An id without an attachment is in no copyset: its name can get another one.
+	// No copyset uses an id without attachments, so its name may get a new one.
 	maps.DeleteFunc(p.mu.initiators, func(_ string, id layout.InitiatorID) bool { return p.mu.attached[id] == 0 })
 	return p, err
 }
@@ -125,9 +126,9 @@ func (p *Attachments) put(x *metastore.Tx, a *Attachment) {
 	x.Apply(func() { p.setLocked(a) })
 }
 
-// forget adds the removal of a volume's attachments to x. If x would get more than most changes, forget removes some
-// attachments and returns true. No copyset accepts requests for the volume any more, so its fences are not needed. An
-// initiator without another attachment is forgotten too.
+// forget adds the removal of a volume's attachments to x. If x would exceed most changes, it removes only some and
+// returns true. No copyset accepts requests for the volume any longer, so its fences are not needed. Initiators without
+// another attachment are removed too.
 func (p *Attachments) forget(x *metastore.Tx, volume layout.VolumeID, most int) (more bool) {
 	for id, a := range p.mu.attachments[volume] {
 		if x.Len()+2 > most {
@@ -143,8 +144,8 @@ func (p *Attachments) forget(x *metastore.Tx, volume layout.VolumeID, most int) 
 	return false
 }
 
-// forgetLocked removes an attachment, and the name's id if it was the last one. A name that comes back gets an unused
-// id.
+// forgetLocked removes an attachment, and the initiator's id if this was its last attachment. If the name is used
+// again, it gets a fresh id.
 func (p *Attachments) forgetLocked(a *Attachment) {
 	delete(p.mu.attachments[a.Volume], a.InitiatorID)
 	p.mu.pairs--
@@ -157,7 +158,7 @@ func (p *Attachments) forgetLocked(a *Attachment) {
 // count returns the number of attachments of a volume. The caller holds the Writer's turn or lock.
 func (p *Attachments) count(volume layout.VolumeID) int { return len(p.mu.attachments[volume]) }
 
-// Of returns the attachments of a volume that have an epoch, by name. The caller must not change them.
+// Of returns the attachments of a volume that have an epoch, sorted by initiator name. The caller must not modify them.
 func (p *Attachments) Of(volume layout.VolumeID) []*Attachment {
 	p.mu.RLock()
 	list := slices.Collect(maps.Values(p.mu.attachments[volume]))

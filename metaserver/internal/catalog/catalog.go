@@ -23,21 +23,21 @@ const (
 	reservationTable = "reservation"
 )
 
-// Space knows the copysets and their disks.
+// Space provides information about copysets and their disks.
 type Space interface {
-	// Candidates returns the copysets of a pool and whether there is such a pool.
+	// Candidates returns the copysets of a pool, and whether the pool exists.
 	Candidates(pool string) ([]placement.Candidate, bool)
-	// LastVolume returns the highest volume id of which a copyset has data.
+	// LastVolume returns the highest volume id for which any copyset has data.
 	LastVolume() layout.VolumeID
-	// NearlyFull returns the disks that are too full.
+	// NearlyFull returns the disks that are nearly full.
 	NearlyFull() map[layout.ChunkserverID]placement.NearlyFullDisk
-	// FullDisk returns a disk of the copysets that is too full, 0 if there is none.
+	// FullDisk returns a chunkserver of the given copysets whose disk is nearly full, or 0 if there is none.
 	FullDisk(in []layout.CopysetID) layout.ChunkserverID
 	// Holding returns the copysets that report data, versions or a base of a volume.
 	Holding(volume layout.VolumeID) []layout.CopysetID
 	// Versioned reports whether a copyset reports versions or a base of a volume.
 	Versioned(volume layout.VolumeID) bool
-	// Complete reports whether chunkservers have had the time to report the copysets that restored metadata lacks.
+	// Complete reports whether chunkservers have had enough time to report the copysets missing from restored metadata.
 	Complete() bool
 	// Held returns the number of bytes of a volume on each disk, in the given copysets.
 	Held(volume layout.VolumeID, in []layout.CopysetID) placement.DiskBytes
@@ -48,26 +48,27 @@ type Options struct {
 	Store *metastore.Store
 	Log   *zap.Logger
 	Space Space
-	// Raiser may be nil: then no copyset is told.
+	// Raiser may be nil, in which case no copyset is notified.
 	Raiser Raiser
-	// Copysets sends the steps of cuts, clones and rollbacks. Revision is above that of each earlier term.
+	// Copysets sends the steps of write barriers, clones and rollbacks. Revision is higher than that of any earlier
+	// term.
 	Copysets snapshots.CloneCopysets
 	Revision int64
-	// Replicas reads what copysets hold after a metadata restore; nil: volumes are not reconciled.
+	// Replicas reads the state of copysets after a metadata restore. If it is nil, volumes are not reconciled.
 	Replicas Replicas
-	// Sealer seals CHAP secrets; nil: secrets are refused.
+	// Sealer encrypts CHAP secrets. If it is nil, secrets are rejected.
 	Sealer *seal.Sealer
 	// LeastEpoch is the lowest number that an epoch may have (layout.Epoch.AtLeast).
 	LeastEpoch uint64
-	// TrashKeep is the time for which a deleted volume can come back; 0: it can not.
+	// TrashKeep is how long a deleted volume can be undeleted. Zero disables the trash.
 	TrashKeep time.Duration
-	// RaiseWait bounds how long a call that takes access away waits for the copysets; 0: 2 s.
+	// RaiseWait bounds how long a call that revokes access waits for the copysets. The default is 2 s.
 	RaiseWait time.Duration
-	// RaiseRetry is the pause before copysets that did not answer are asked again; 0: 1 s.
+	// RaiseRetry is the delay before unresponsive copysets are retried. The default is 1 s.
 	RaiseRetry time.Duration
 	// Changed is called when the exports for gateways may have changed. It must not block. It may be nil.
 	Changed func()
-	// Now is the clock; nil: time.Now.
+	// Now returns the current time. The default is time.Now.
 	Now func() time.Time
 }
 
@@ -77,8 +78,8 @@ type ids struct {
 	Initiator layout.InitiatorID `json:"initiator"`
 }
 
-// Catalog is the state of one term of the active metaserver. Each part has its own state, and reaches the other parts
-// by their methods. Catalog joins them. It is safe for use by several goroutines.
+// Catalog is the state of one term of the active metaserver. It ties together parts that each have their own state and
+// use one another through methods. It is safe for concurrent use.
 type Catalog struct {
 	Volumes      *Volumes
 	Trash        *Trash
@@ -91,11 +92,11 @@ type Catalog struct {
 	Restores     *Restores
 
 	o Options
-	// w makes the changes of all parts: a change of one part excludes changes of the others.
+	// w serializes the changes of all parts.
 	w       *metastore.Writer
 	ids     *metastore.IDs[ids]
 	revoker *revoker
-	// awaited has the snapshots from which a clone or a rollback is under way.
+	// awaited holds the snapshots from which a clone or rollback is in progress.
 	awaited snapshots.Uses
 }
 
@@ -141,14 +142,14 @@ func Open(ctx context.Context, o Options) (*Catalog, error) {
 	return cat, err
 }
 
-// newInitiator takes the next free id of an initiator.
+// newInitiator allocates an initiator id.
 func (cat *Catalog) newInitiator(x *metastore.Tx) layout.InitiatorID {
 	ids := cat.ids.In(x)
 	ids.Initiator++
 	return ids.Initiator - 1
 }
 
-// Run tells copysets about lost access until ctx ends.
+// Run notifies copysets of revoked access until ctx is done.
 func (cat *Catalog) Run(ctx context.Context) error { return cat.revoker.run(ctx) }
 
 func key(id uint64) string { return fmt.Sprintf("%016x", id) }

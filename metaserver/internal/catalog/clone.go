@@ -21,7 +21,7 @@ func (c cloneVolumes) Named(name string) (*snapshots.CloneVolume, error) {
 	case err != nil:
 		return nil, err
 	case v.NeedsConfirmation == ConfirmDeleted:
-		return nil, apierr.New(apierr.Precondition, "volume %q went for good after the records were saved, and its data are gone", v.Name)
+		return nil, apierr.New(apierr.Precondition, "volume %q was permanently deleted after the metadata backup was taken, and its data is gone", v.Name)
 	}
 	out := c.Get(v.ID)
 	return out, out.Reconciled()
@@ -72,7 +72,8 @@ func (c cloneVolumes) Reconcile(ctx context.Context, id layout.VolumeID) {
 	c.cat.Restores.request(ctx, id)
 }
 
-// followLocked tells the parts that follow the bases and the work of volumes of a new record. old may be nil.
+// followLocked passes a volume's new record to the parts that track its bases and its operation in progress. old may be
+// nil.
 func (cat *Catalog) followLocked(old, v *VolumeRecord) {
 	var was, now snapshots.CloneState
 	if old != nil && !old.Deleting {
@@ -84,13 +85,13 @@ func (cat *Catalog) followLocked(old, v *VolumeRecord) {
 	cat.Snapshots.Use(was.Bases(), now.Bases())
 	cat.awaited.Change(was.Awaited(), now.Awaited())
 	if v.Trash != nil || v.reconciling() {
-		now = snapshots.CloneState{} // the work resumes afterwards
+		now = snapshots.CloneState{} // the operation resumes afterwards
 	}
 	cat.Clones.Follow(v.ID, now)
 }
 
-// unawaited refuses the deletion of a volume while a clone is made from it, or while it is rolled back. A volume that goes for
-// good need not be rolled back to the end. The caller holds the turn.
+// unawaited rejects the deletion of a volume while it is being cloned or rolled back. A permanent deletion does not
+// have to wait for the volume's own rollback. The caller holds the turn.
 func (cat *Catalog) unawaited(v *VolumeRecord, forGood bool) error {
 	users := 0
 	for _, count := range cat.awaited[v.ID] {
@@ -100,7 +101,7 @@ func (cat *Catalog) unawaited(v *VolumeRecord, forGood bool) error {
 		users -= len(v.Clone.Awaited())
 	}
 	if users > 0 {
-		return apierr.New(apierr.Precondition, "a clone or a rollback from a snapshot of volume %q is under way: try again in a moment", v.Name)
+		return apierr.New(apierr.Precondition, "a clone or rollback from a snapshot of volume %q is in progress: try again in a moment", v.Name)
 	}
 	return nil
 }

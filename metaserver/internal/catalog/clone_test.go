@@ -237,12 +237,12 @@ func TestCloneInTheNextTerm(t *testing.T) {
 	r.term()
 	_, err := r.Targets.Create(ctx, "iqn.2026-12.dev.ashlar:t", "")
 	r.must(err)
-	underWay := r.refused("is under way")
-	underWay(r.Targets.MapLUN(ctx, "iqn.2026-12.dev.ashlar:t", 0, "b", false))
-	underWay(r.Volumes.Resize(ctx, "b", 1<<30))
-	underWay(r.take("b", "s"))
-	underWay(r.Snapshots.Delete(ctx, []string{"a"}, "s"))
-	underWay(r.Trash.Delete(ctx, DeleteRequest{Name: "a", WithSnapshots: true, Now: true}))
+	inProgress := r.refused("is in progress")
+	inProgress(r.Targets.MapLUN(ctx, "iqn.2026-12.dev.ashlar:t", 0, "b", false))
+	inProgress(r.Volumes.Resize(ctx, "b", 1<<30))
+	inProgress(r.take("b", "s"))
+	inProgress(r.Snapshots.Delete(ctx, []string{"a"}, "s"))
+	inProgress(r.Trash.Delete(ctx, DeleteRequest{Name: "a", WithSnapshots: true, Now: true}))
 	r.fail("")
 	r.must(r.clone(ctx, "a", "b"))
 	r.asked("keep 1@1", "rebase 2 as 2 to 1@1")
@@ -265,8 +265,8 @@ func TestRollbackOrder(t *testing.T) {
 	r.fail("rebase")
 	r.term()
 	r.until(func() bool { return r.volume("a").Clone.Work.Decided })
-	r.refused("is under way")(r.Volumes.Rename(ctx, "a", "b"))
-	r.refused("is under way")(r.rollback(ctx, "two"))
+	r.refused("is in progress")(r.Volumes.Rename(ctx, "a", "b"))
+	r.refused("is in progress")(r.rollback(ctx, "two"))
 	r.term()
 	r.fail("")
 	r.must(errors.Join(r.rollback(ctx, "one"), r.rollback(ctx, "one")))
@@ -275,7 +275,7 @@ func TestRollbackOrder(t *testing.T) {
 		t.Errorf("%+v", v)
 	}
 	r.fail("hold")
-	r.refused("given up, and the volume is as it was")(r.rollback(ctx, "three"))
+	r.refused("aborted, and the volume is unchanged")(r.rollback(ctx, "three"))
 	if s := r.volume("a").Clone; s.Rollbacks != 1 || s.Work.Kind != "" {
 		t.Errorf("%+v", s)
 	}
@@ -317,7 +317,7 @@ func TestCloneLimits(t *testing.T) {
 	}
 	r.must(r.take("a", "s"))
 	r.refused("clones keep 1 deleted")(r.take("a", "more"))
-	r.refused("a rollback keeps the present content")(r.rollback(ctx, "one"))
+	r.refused("preserves the current content before a rollback")(r.rollback(ctx, "one"))
 }
 
 // TestImport: no host gets the volume before the end, and no write is taken after it.
@@ -330,13 +330,16 @@ func TestImport(t *testing.T) {
 		return []snapshots.ImportPiece{{Offset: at, Data: block, CRCs: []uint32{layout.CRC(block)}}}
 	}
 	r.must(r.Clones.Imports.Write(ctx, v.ID, piece(8<<10)))
-	r.refused("can not be written")(r.Clones.Imports.Write(ctx, v.ID, piece(12<<10)))
-	r.refused("damaged on its way")(r.Clones.Imports.Write(ctx, v.ID, []snapshots.ImportPiece{{Data: block, CRCs: []uint32{1}}}))
-	r.refused("has not ended")(r.take("b", "s"))
+	r.refused("cannot write 4096 bytes at offset 12288")(r.Clones.Imports.Write(ctx, v.ID, piece(12<<10)))
+	r.refused("corrupted in transit")(r.Clones.Imports.Write(ctx, v.ID, []snapshots.ImportPiece{{Data: block, CRCs: []uint32{1}}}))
+	r.refused("has not finished")(r.take("b", "s"))
 	r.refused("is not being imported")(r.Clones.Imports.Write(ctx, 1, piece(0)))
 	r.must(errors.Join(r.Clones.Imports.Finish(ctx, v.ID), r.Clones.Imports.Finish(ctx, v.ID)))
 	r.refused("is not being imported")(r.Clones.Imports.Write(ctx, v.ID, piece(0)))
-	_, err = r.Access.AwaitRaised(ctx, v.ID)
-	r.must(err)
+	r.until(func() bool {
+		all, err := r.Access.AwaitRaised(ctx, v.ID)
+		r.must(err)
+		return all
+	})
 	r.asked("write 8192 under 1", "raise 2 to 2")
 }

@@ -5,7 +5,7 @@
 //	Trash          table "trash"        key ID      VolumeRecord and TrashEntry of a deleted volume that can be undeleted
 //	                                    key "clock" the clock of the trash
 //	Targets        table "target"       key IQN     TargetRecord
-//	               table "grant"        key IQN/INITIATOR  an entry of an access list; CHAP secrets are sealed (package seal)
+//	               table "grant"        key IQN/INITIATOR  an entry of an access list; CHAP secrets are encrypted (package seal)
 //	Reservations   table "reservation"  key ID      the reservations of a volume, for as long as the volume exists
 //	Access         no table             who may use a volume, and revocation of access
 //	Attachments    see attachments.go   which gateway owns the path of an initiator to a volume
@@ -18,7 +18,8 @@
 // # Changes
 //
 // All parts share one metastore.Writer. Each change is one transaction, which may include records of several parts, and
-// changes never overlap. A method that makes a change looks like this:
+// changes never overlap. A change holds the Writer's turn, which excludes other changes, and a reader holds the Writer's lock.
+// A method that makes a change looks like this:
 //
 //	err := vs.cat.w.Update(ctx, func(x *metastore.Tx) error {
 //		old, err := vs.named(name)  // reads records, and may reject the change (package apierr)

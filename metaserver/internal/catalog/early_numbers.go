@@ -9,14 +9,15 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
-// earlyNumbers are the early numbers (layout.Early) of the cluster. No number is given twice. Numbers below the bound on
-// record belong to this metaserver: another one begins above the bound. A lost answer uses its number up. They are
-// guarded by the turn.
+// earlyNumbers allocates the cluster's early epoch numbers (layout.Early). No number is issued twice: numbers below the
+// stored bound belong to this metaserver, and its successor starts above the bound. A number is used up even if the
+// response is lost. The turn guards this state.
 type earlyNumbers struct {
 	next, bound uint64
 }
 
-// numbersRecord is the bound. It has a table of its own, so a metaserver without early numbers leaves it as it is.
+// numbersRecord stores the bound. It has its own table, so that a metaserver that predates early numbers leaves it
+// untouched.
 type numbersRecord struct {
 	Bound uint64 `json:"bound"`
 }
@@ -24,31 +25,32 @@ type numbersRecord struct {
 const (
 	// numbersStep is the number of early numbers that one transaction reserves.
 	numbersStep = 1000
-	// numbersSkipped is the number of early numbers that each term leaves out.
+	// numbersSkipped is the number of early numbers that each term skips.
 	numbersSkipped = 1 << 16
 )
 
-// When the records are older than the cluster, early numbers go on by restoreStep at least: more than were given
-// since. A part of the step is drawn, so that two restores of one backup differ. The numbers last for 500 restores.
+// After a metadata restore, early numbers advance by at least restoreStep, which is more than were issued since the
+// backup. A random amount is added so that two restores of the same backup differ. There are enough numbers for 500
+// restores.
 const restoreStep, restoreJitter = 1 << 24, 1 << 26
 
 func (p *Attachments) loadNumbers(ctx context.Context) error {
 	return metastore.LoadAll(ctx, p.cat.o.Store, numberTable, func(_ string, r *numbersRecord) error {
-		// Numbers that were given in the last second before a loss of etcd may not be on record.
+		// Numbers issued in the last second before etcd was lost may not have been stored.
 		p.numbers = earlyNumbers{next: r.Bound + numbersSkipped, bound: r.Bound}
 		return nil
 	})
 }
 
-// recoverAfterRestore raises the early numbers in x above all that were given, because the records are older than the cluster.
+// recoverAfterRestore advances the early numbers in x past all that may have been issued since the backup.
 func (p *Attachments) recoverAfterRestore(x *metastore.Tx) {
 	bound := p.numbers.bound + restoreStep + mrand.Uint64N(restoreJitter)
 	x.Put(numberTable, "early", numbersRecord{Bound: bound})
 	x.Apply(func() { p.numbers = earlyNumbers{next: bound, bound: bound} })
 }
 
-// Number returns the id of an initiator that may use a volume, and an epoch with an early number. The path stays with
-// its gateway.
+// Number returns the id of an initiator that may use a volume, and an epoch with an early number. The path keeps its
+// owner.
 func (p *Attachments) Number(ctx context.Context, volume layout.VolumeID, initiator string) (layout.InitiatorID, layout.Epoch, error) {
 	var id layout.InitiatorID
 	var epoch layout.Epoch
@@ -58,7 +60,7 @@ func (p *Attachments) Number(ctx context.Context, volume layout.VolumeID, initia
 		if err != nil {
 			return err
 		}
-		if p.mu.attachments[volume][a.InitiatorID] == nil { // else the id could be forgotten, and the name get another one
+		if p.mu.attachments[volume][a.InitiatorID] == nil { // otherwise the id could be dropped and the name assigned another
 			p.put(x, a)
 		}
 		id = a.InitiatorID
@@ -71,11 +73,11 @@ func (p *Attachments) Number(ctx context.Context, volume layout.VolumeID, initia
 	return id, epoch, nil
 }
 
-// early takes the next early number. If it is not below the bound, x raises the bound.
+// early allocates the next early number, and raises the bound in x if the number reaches it.
 func (p *Attachments) early(x *metastore.Tx) (layout.Epoch, error) {
 	number := p.numbers.next
 	if number >= layout.EarlyNumbers {
-		return 0, apierr.New(apierr.Exhausted, "all %d numbers for gateways that wait for a path are used up", layout.EarlyNumbers)
+		return 0, apierr.New(apierr.Exhausted, "all %d early epoch numbers for gateways are used up", layout.EarlyNumbers)
 	}
 	p.numbers.next++
 	if number >= p.numbers.bound {

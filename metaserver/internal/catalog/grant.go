@@ -12,17 +12,17 @@ import (
 // chapNameMax bounds the name of a CHAP user, in bytes.
 const chapNameMax = 255
 
-// anyInitiator is the name of an access entry for every initiator.
+// anyInitiator is the name of the wildcard entry, which allows every initiator.
 const anyInitiator = "*"
 
-// SealedGrant is an entry of a target's access list, with its secrets sealed.
+// SealedGrant is an entry of a target's access list, with its secrets encrypted.
 type SealedGrant struct {
 	Name         string `json:"name"`
 	ChapUser     string `json:"chap_user,omitempty"`
 	MutualUser   string `json:"mutual_user,omitempty"`
 	ChapSecret   []byte `json:"chap_secret,omitempty"`
 	MutualSecret []byte `json:"mutual_secret,omitempty"`
-	// ChapOldSecret is valid too, until the initiator uses ChapSecret.
+	// ChapOldSecret is also valid, so that the initiator has time to switch to ChapSecret.
 	ChapOldSecret []byte `json:"chap_old_secret,omitempty"`
 }
 
@@ -31,18 +31,18 @@ type Grant struct {
 	Name                     string
 	ChapUser, ChapSecret     string
 	MutualUser, MutualSecret string
-	// ChapOldSecret is a second valid secret of ChapUser during a change of secrets; empty: none.
+	// ChapOldSecret is an optional second valid secret of ChapUser, for use during rotation.
 	ChapOldSecret string
 	// LongSecrets allows secrets that are too long for some initiators.
 	LongSecrets bool
-	// Alone refuses the entry if the target has one for another initiator.
+	// Alone rejects the entry if the target already allows another initiator.
 	Alone bool
 }
 
-// check checks g and folds its name.
+// check validates g and folds its name to lower case.
 func (g *Grant) check() error {
 	if g.Name != anyInitiator && strings.Contains(g.Name, "*") {
-		return apierr.New(apierr.Invalid, "%q is a pattern, and an entry is for one initiator: allow each by its name, or * for all", g.Name)
+		return apierr.New(apierr.Invalid, "%q is a pattern, which access lists do not support: allow each initiator by name, or use * for all", g.Name)
 	}
 	if g.Name != anyInitiator {
 		low, err := names.Initiator(g.Name)
@@ -53,19 +53,19 @@ func (g *Grant) check() error {
 	}
 	switch {
 	case len(g.ChapUser) > chapNameMax || len(g.MutualUser) > chapNameMax:
-		return apierr.New(apierr.Invalid, "a CHAP user's name has at most %d bytes", chapNameMax)
+		return apierr.New(apierr.Invalid, "a CHAP user name must be at most %d bytes long", chapNameMax)
 	case (g.ChapUser == "") != (g.ChapSecret == ""):
 		return apierr.New(apierr.Invalid, "CHAP needs both a user and a secret")
 	case (g.MutualUser == "") != (g.MutualSecret == ""):
 		return apierr.New(apierr.Invalid, "mutual CHAP needs both a user and a secret")
 	case g.MutualUser != "" && g.ChapUser == "":
-		return apierr.New(apierr.Invalid, "mutual CHAP comes on top of CHAP: give a user and a secret for the initiator too")
+		return apierr.New(apierr.Invalid, "mutual CHAP requires CHAP: also specify a user and a secret for the initiator")
 	case g.ChapOldSecret != "" && g.ChapSecret == "":
-		return apierr.New(apierr.Invalid, "an old CHAP secret is valid beside a new one: give a user and a secret too")
+		return apierr.New(apierr.Invalid, "an old CHAP secret requires a new one: also specify a user and a secret")
 	case g.ChapOldSecret != "" && g.ChapOldSecret == g.ChapSecret:
-		return apierr.New(apierr.Invalid, "the CHAP secret and the old one are the same: leave the old one out")
+		return apierr.New(apierr.Invalid, "the new and old CHAP secrets are the same: omit the old one")
 	case g.MutualSecret != "" && (g.ChapSecret == g.MutualSecret || g.ChapOldSecret == g.MutualSecret):
-		return apierr.New(apierr.Invalid, "the CHAP secret and the mutual secret are the same: RFC 7143 section 12.1.3 asks for different ones")
+		return apierr.New(apierr.Invalid, "the CHAP secret and the mutual secret are the same: RFC 7143 section 12.1.3 requires them to differ")
 	}
 	for _, s := range []string{g.ChapSecret, g.ChapOldSecret, g.MutualSecret} {
 		if err := seal.Check(s, g.LongSecrets); err != nil {
@@ -75,12 +75,12 @@ func (g *Grant) check() error {
 	return cmp.Or(names.Printable("the CHAP user", g.ChapUser), names.Printable("the mutual CHAP user", g.MutualUser))
 }
 
-// grantSealer seals and opens the CHAP secrets of access entries.
+// grantSealer encrypts and decrypts the CHAP secrets of access entries.
 type grantSealer struct {
-	Sealer *seal.Sealer // nil: there is no key
+	Sealer *seal.Sealer // nil if there is no key
 }
 
-// seal returns an access entry of the target iqn, with its secrets sealed.
+// seal returns an access entry of the target iqn, with its secrets encrypted.
 func (s grantSealer) seal(iqn string, g *Grant) SealedGrant {
 	sealed := func(secret string, which seal.Which) []byte {
 		if secret == "" {
@@ -94,7 +94,7 @@ func (s grantSealer) seal(iqn string, g *Grant) SealedGrant {
 	}
 }
 
-// Is tells whether a sealed secret of an entry, which may be nil, equals secret. There must be a sealer.
+// Is reports whether an entry's sealed secret, which may be nil, equals secret. s.Sealer must not be nil.
 func (s grantSealer) Is(secret, iqn string, o *SealedGrant, sealed []byte, which seal.Which) bool {
 	if sealed == nil {
 		return false

@@ -14,7 +14,8 @@ func (ts *Targets) grants(yield func(string, []SealedGrant) bool) {
 	}
 }
 
-// SecretsLost is grantSealer.lost for all targets.
+// SecretsLost reports whether there are CHAP secrets and all of them were encrypted with a key other than the current
+// one.
 func (ts *Targets) SecretsLost() bool {
 	ts.mu.RLock()
 	defer ts.mu.RUnlock()

@@ -17,16 +17,17 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
-// reconciliation corrects the metadata of one volume by what its copysets hold.
+// reconciliation corrects the metadata of one volume to match what its copysets hold.
 type reconciliation struct {
 	cat *Catalog
 	inv snapshots.Inventory
-	// states are those of this volume.
+	// states is this volume's part of inv.
 	states snapshots.CopysetStates
 	// old is the restored record, and next becomes the corrected one.
 	old  *VolumeRecord
 	next VolumeRecord
-	// ownEnd is the end of the blocks that the volume itself has. Below its size, or that of its rollback, it may be too low.
+	// ownEnd is the end of the volume's own, not inherited, blocks. It may be too low if it is below the size of the
+	// volume or of its rollback.
 	ownEnd int64
 	// snapshots has a record for each version that a copyset stores or the metadata knows. changed are the ones to store.
 	snapshots map[uint64]*snapshots.Record
@@ -43,7 +44,7 @@ func (rs *Restores) reconcile(ctx context.Context, id layout.VolumeID, s *survey
 	}
 	for _, c := range old.copysets() {
 		if !s.replied[c] {
-			return fmt.Errorf("copyset %d is not on record, and no leader has reported it", c)
+			return fmt.Errorf("copyset %d is not in the metadata, and no leader has reported it", c)
 		}
 	}
 	r := &reconciliation{cat: rs.cat, inv: s.inv, states: s.inv[id], old: old, next: *old, snapshots: map[uint64]*snapshots.Record{}}
@@ -75,7 +76,7 @@ func (r *reconciliation) deleted() bool {
 	return r.cloneLost()
 }
 
-// lose ends the base, the work and the snapshots of a volume without data.
+// lose drops the base, the operation in progress and the snapshots of a volume whose data is gone.
 func (r *reconciliation) lose(records []*snapshots.Record) {
 	r.next.NeedsConfirmation, r.next.DataEnd = ConfirmDeleted, 0
 	r.next.Clone = snapshots.CloneState{Rollbacks: r.old.Clone.Rollbacks}
@@ -86,7 +87,8 @@ func (r *reconciliation) lose(records []*snapshots.Record) {
 	}
 }
 
-// fence stops the writes of gateways that still use the lost placement, also in the copysets that are not in the record.
+// fence stops the writes of gateways that still use the lost placement, including those to copysets missing from the
+// record.
 func (r *reconciliation) fence(ctx context.Context) error {
 	for c, in := range r.states {
 		if in.Access >= r.old.Access {
@@ -96,7 +98,7 @@ func (r *reconciliation) fence(ctx context.Context) error {
 		_, err := r.cat.o.Raiser.RaiseAccess(attempt, c, r.old.ID, r.old.Access)
 		cancel()
 		if err != nil {
-			return fmt.Errorf("copyset %d does not answer, see ashlar copyset show %[1]d", c)
+			return fmt.Errorf("copyset %d is not responding, see ashlar copyset show %[1]d", c)
 		}
 	}
 	return nil
@@ -124,19 +126,20 @@ func (r *reconciliation) placement(ctx context.Context) error {
 	slices.Sort(keep)
 	spare := m.Ranges[0].Copysets
 	if len(stored) > 0 {
-		if list, err := r.cat.Volumes.place(r.old.Pool, stored[len(stored)-1].Chunk+1); err == nil { // it fails in a full pool
+		if list, err := r.cat.Volumes.place(r.old.Pool, stored[len(stored)-1].Chunk+1); err == nil { // fails in a full pool
 			spare = list
 		}
 	}
 	r.next.Ranges = placement.RecoverMap(m, stored, keep, spare)
 	if sizeOf(r.next.raised()) > metastore.BytesMax {
-		return errors.New("the list of its chunks is too long for etcd")
+		return errors.New("the chunk map is too large for etcd")
 	}
 	return r.next.layoutMap().Validate()
 }
 
-// locate returns the copyset of each chunk, and sets ownEnd. Earlier releases have left stale chunks behind after a restore. So
-// the record decides where it is known to be right, or names one of the copysets; else the one that hosts have used last.
+// locate returns the copyset of each chunk, and sets ownEnd. Earlier releases left stale chunks behind after a restore,
+// so a chunk may exist in several copysets. The record wins if it is known to be correct or names one of them;
+// otherwise the copyset that hosts used last wins.
 func (r *reconciliation) locate(m *layout.Map, chunks []snapshots.Chunk) (stored []placement.StoredChunk) {
 	rank := func(c snapshots.Chunk) layout.AccessGeneration {
 		if at, _ := m.Copyset(c.Index); at == c.Copyset {
@@ -167,7 +170,7 @@ func (r *reconciliation) lacking(has func(layout.CopysetID) bool) []layout.Copys
 	return slices.DeleteFunc(r.next.copysets(), has)
 }
 
-// versions corrects the records of snapshots, and makes records for the versions that have none.
+// versions corrects the snapshot records, and creates records for versions that have none.
 func (r *reconciliation) versions(ctx context.Context, records []*snapshots.Record) error {
 	for _, old := range records {
 		next := *old
@@ -175,7 +178,7 @@ func (r *reconciliation) versions(ctx context.Context, records []*snapshots.Reco
 		case !whole && old.State != snapshots.Incomplete || !r.keptAnywhere(old.Cut):
 			next.State = snapshots.Deleting
 		case old.State == snapshots.Deleting && old.Name != "" && !old.Recovered && r.old.Restore.Pending == Restored:
-			next.State = snapshots.Ready // its cut has succeeded after the backup, or its deletion has not begun
+			next.State = snapshots.Ready // its write barrier succeeded after the backup, or its deletion had not started
 		}
 		if r.moved() || old.Ranges > len(r.next.Ranges) {
 			r.place(&next)
@@ -213,7 +216,7 @@ func (r *reconciliation) keptAnywhere(version uint64) bool {
 	return false
 }
 
-// place gives a snapshot the new placement. Those of its copysets that the old placement lacks count too, because an interrupted
+// place gives a snapshot the new placement. Absent covers the copysets of the old placement too, because an interrupted
 // attempt is retried with that one.
 func (r *reconciliation) place(s *snapshots.Record) {
 	s.Ranges = len(r.next.Ranges)
@@ -221,7 +224,8 @@ func (r *reconciliation) place(s *snapshots.Record) {
 	s.Absent = slices.Compact(slices.Sorted(slices.Values(s.Absent)))
 }
 
-// recover returns the record of a version that the metadata does not know. Its size is lost, so it gets one that covers its data.
+// recover returns a record for a version that is missing from the metadata. Its size is lost, so it gets one that
+// covers its data.
 func (r *reconciliation) recover(ctx context.Context, number uint64) (*snapshots.Record, error) {
 	s := &snapshots.Record{
 		Volume: r.old.ID, Cut: number, Name: fmt.Sprint("recovered-", number), State: r.stateOf(number), Recovered: true,
@@ -239,9 +243,9 @@ func (r *reconciliation) recover(ctx context.Context, number uint64) (*snapshots
 	return s, err
 }
 
-// stateOf returns the state of a version without a record. Copysets keep a version only after all of them have taken it. So it
-// is whole unless one has dropped it since. A copyset that lacks it either did that or joined the volume later; only one that
-// has never seen such a number has certainly joined later.
+// stateOf returns the state of a version without a record. Copysets keep a version only after all of them have taken
+// it, so it is complete unless one has dropped it since. A copyset that lacks it either dropped it or joined the volume
+// later. Only a copyset that has never seen so high a number has certainly joined later.
 func (r *reconciliation) stateOf(version uint64) snapshots.State {
 	state := snapshots.Ready
 	for c, in := range r.states {
@@ -257,14 +261,14 @@ func (r *reconciliation) stateOf(version uint64) snapshots.State {
 	return state
 }
 
-// store adds the corrected record to x. Other fields of the record may have changed meanwhile.
+// store adds the corrected record to x. Other fields of the record may have changed in the meantime.
 func (r *reconciliation) store(x *metastore.Tx) error {
 	now := r.cat.Volumes.any(r.old.ID)
 	if now == nil || !now.reconciling() {
 		return nil
 	}
 	if !reflect.DeepEqual(now.Clone, r.old.Clone) {
-		return errors.New("its import has ended meanwhile")
+		return errors.New("the import finished during the comparison")
 	}
 	next := *now
 	next.Size, next.DataEnd, next.Ranges, next.Clone = r.next.Size, r.next.DataEnd, r.next.Ranges, r.next.Clone
@@ -285,7 +289,7 @@ func (r *reconciliation) store(x *metastore.Tx) error {
 	r.cat.Volumes.put(x, &next)
 	x.Apply(r.cat.revoker.wake)
 	if r.moved() || len(r.changed) > 0 || !reflect.DeepEqual(r.old.Clone, next.Clone) {
-		r.cat.o.Log.Warn("the metadata of a volume was corrected from its copysets", zap.String("volume", next.Name), zap.Bool("placement", r.moved()),
+		r.cat.o.Log.Warn("corrected volume metadata from its copysets", zap.String("volume", next.Name), zap.Bool("placement", r.moved()),
 			zap.Int("snapshots", len(r.changed)), zap.Int64("data_end", next.DataEnd), zap.String("work", string(next.Clone.Work.Kind)))
 	}
 	return nil

@@ -8,10 +8,10 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
-// metadataRestored is the reason why a rollback of restored metadata is given up.
+// metadataRestored is the reason given when a rollback in restored metadata is aborted.
 const metadataRestored = "the metadata was restored"
 
-// lastRebase returns the number of a volume's last REBASE, and the base that is left of it in any copyset.
+// lastRebase returns the number of a volume's last REBASE, and its base if any copyset still has it.
 func lastRebase(states snapshots.CopysetStates) (number uint64, base layout.Base) {
 	for _, in := range states {
 		if in.Rebased > number || in.Rebased == number && in.Base.Is() {
@@ -21,7 +21,8 @@ func lastRebase(states snapshots.CopysetStates) (number uint64, base layout.Base
 	return number, base
 }
 
-// before returns the snapshot that the rollback with a number has taken, if nothing has happened to the volume since; else 0.
+// before returns the snapshot taken by the rollback with the given number, or 0 if anything has happened to the volume
+// since.
 func before(states snapshots.CopysetStates, number uint64) (version uint64) {
 	for _, in := range states {
 		if in.Last > number {
@@ -34,8 +35,8 @@ func before(states snapshots.CopysetStates, number uint64) (version uint64) {
 	return version
 }
 
-// halfDone reports whether the REBASE with a number has missed a copyset. Such a copyset has the snapshot of the rollback, which
-// one that joined the volume later lacks.
+// halfDone reports whether the REBASE with the given number missed a copyset. Such a copyset has the rollback's
+// snapshot, unlike one that joined the volume later.
 func halfDone(states snapshots.CopysetStates, number uint64) bool {
 	kept := before(states, number)
 	for _, in := range states {
@@ -67,8 +68,8 @@ func (r *reconciliation) cloneLost() bool {
 	})
 }
 
-// base corrects the base of the volume, its work, and its size. It starts no work but the rest of a REBASE that some copysets
-// have carried out.
+// base corrects the volume's base, operation in progress and size. The only work it starts is to complete a REBASE that
+// some copysets have already applied.
 func (r *reconciliation) base() {
 	s := &r.next.Clone
 	last, base := lastRebase(r.states)
@@ -112,13 +113,14 @@ func (r *reconciliation) base() {
 	}
 }
 
-// endRebase ends a clone or a rollback of the record that all copysets have carried out, or none.
+// endRebase ends a recorded clone or rollback that either all copysets or none have applied.
 func (r *reconciliation) endRebase(work *snapshots.Work, last uint64, base layout.Base, known bool) {
 	s := &r.next.Clone
 	edge := (work.To.Size + layout.BlockSize - 1) / layout.BlockSize * layout.BlockSize
 	switch {
 	case work.To.Number == last && base.Is() && work.To.DataEnd > work.To.Size && r.ownEnd <= edge:
-		// The data beyond the snapshot's size may not be zeroed yet. Hosts have written nothing there, so it is done again.
+		// The data beyond the snapshot's size may not be zeroed yet. Hosts have written nothing there, so redo that
+		// step.
 		s.Work.To, s.Work.Decided = s.Origin, work.Kind == snapshots.WorkRollback
 	case work.Kind == snapshots.WorkRollback && known:
 		if s.GiveUp(metadataRestored); !base.Is() {
@@ -129,7 +131,7 @@ func (r *reconciliation) endRebase(work *snapshots.Work, last uint64, base layou
 	}
 }
 
-// adopt takes over a REBASE that is not the volume's origin on record. The volume keeps its size if that is the larger one.
+// adopt takes over a REBASE that differs from the volume's recorded origin. The volume never shrinks.
 func (r *reconciliation) adopt(number uint64, base layout.Base) {
 	s := &r.next.Clone
 	s.Before, r.next.DataEnd = "", r.ownEnd
@@ -141,7 +143,7 @@ func (r *reconciliation) adopt(number uint64, base layout.Base) {
 		r.next.Size = max(r.next.Size, s.Origin.Size)
 		return
 	}
-	if base.Volume == r.old.ID { // only the first REBASE of a clone has another volume's snapshot, and that one is on record
+	if base.Volume == r.old.ID { // only a clone's first REBASE names another volume's snapshot, and that one is recorded
 		s.Origin = snapshots.OriginOf(r.old.Name, r.snapshots[base.Version])
 	}
 	r.next.Size, r.next.DataEnd = max(r.next.Size, s.Origin.Size), max(r.next.DataEnd, s.Origin.DataEnd)
@@ -149,13 +151,13 @@ func (r *reconciliation) adopt(number uint64, base layout.Base) {
 	s.Origin.Number, s.Origin.Size, s.Origin.DataEnd = number, max(s.Origin.Size, s.Origin.DataEnd), 0
 }
 
-// widen gives an origin the whole new placement, without the copysets that do not have it.
+// widen gives an origin the entire new placement, minus the copysets that do not have it.
 func (r *reconciliation) widen(o *snapshots.Origin, has func(layout.CopysetID) bool) {
 	o.Ranges, o.Absent = len(r.next.Ranges), r.lacking(has)
 }
 
-// finishRollback makes work of a rollback that is half done and not on record. If the copysets that have carried it out do not
-// show its snapshot, the volume gets the content from before the rollback.
+// finishRollback creates the work to complete a half-done rollback that is missing from the metadata. If the copysets
+// that applied it do not reveal its snapshot, the volume gets the content from before the rollback.
 func (r *reconciliation) finishRollback(number uint64, base layout.Base) {
 	kept := r.snapshots[before(r.states, number)]
 	to := kept
@@ -166,7 +168,7 @@ func (r *reconciliation) finishRollback(number uint64, base layout.Base) {
 		Kind: snapshots.WorkRollback, StartedUnixMs: r.cat.o.Now().UnixMilli(), To: snapshots.OriginOf(r.old.Name, to),
 		KeepAs: kept.Name, Kept: kept.Cut, Decided: true,
 	}
-	if base.Is() { // else store takes a new number
+	if base.Is() { // otherwise store allocates a new number
 		w.To.Number = number
 	}
 	r.widen(&w.To, func(c layout.CopysetID) bool { return r.states.Has(c, to.Cut) })

@@ -9,10 +9,10 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
-// RecoverAfterRestore raises the next free ids above all ids that nodes may have seen, because the records are older than the
-// cluster. above is such a bound. It also raises all access generations. So copysets refuse delayed requests, and
-// gateways ask for new epochs (layout.AccessGeneration.Era). Each volume is marked for its reconciliation (Restores).
-// It runs before cat is shared, and may be repeated.
+// RecoverAfterRestore raises the next free ids to above, which must exceed every id that nodes may have seen since the
+// backup. It also raises all access generations, so that copysets reject delayed requests and gateways ask for new
+// epochs (layout.AccessGeneration.Era), and marks every volume for reconciliation (Restores). It must run before cat is
+// shared, and is safe to retry.
 func (cat *Catalog) RecoverAfterRestore(ctx context.Context, above uint64) error {
 	err := cat.w.Update(ctx, func(x *metastore.Tx) error {
 		ids := cat.ids.In(x)
@@ -25,13 +25,13 @@ func (cat *Catalog) RecoverAfterRestore(ctx context.Context, above uint64) error
 	if err != nil {
 		return err
 	}
-	doubts := cat.Volumes.confirmReasons(ctx)
+	reasons := cat.Volumes.confirmReasons(ctx)
 	safe := cat.Restores.safe(ctx)
 	all := slices.SortedFunc(cat.Volumes.all(), func(a, b *VolumeRecord) int { return cmp.Compare(a.ID, b.ID) })
 	for len(all) > 0 {
 		err := cat.w.Update(ctx, func(x *metastore.Tx) error {
 			for ; len(all) > 0 && x.Len()+3 <= raiseBatch && x.Bytes() < metastore.BytesMax/2; all = all[1:] {
-				cat.recoverVolume(x, cat.Restores.begin(all[0], above, safe[all[0].ID]), above, doubts[all[0].ID])
+				cat.recoverVolume(x, cat.Restores.begin(all[0], above, safe[all[0].ID]), above, reasons[all[0].ID])
 			}
 			return nil
 		})
@@ -42,14 +42,14 @@ func (cat *Catalog) RecoverAfterRestore(ctx context.Context, above uint64) error
 	return nil
 }
 
-func (cat *Catalog) recoverVolume(x *metastore.Tx, old *VolumeRecord, above uint64, doubt ConfirmReason) {
+func (cat *Catalog) recoverVolume(x *metastore.Tx, old *VolumeRecord, above uint64, reason ConfirmReason) {
 	next := old.raised()
 	if next.Access = max(next.Access, layout.AccessGeneration(above)); old.Deleting {
 		next.Access = old.Access
 	}
 	next.Rights = next.Access
-	if doubt != "" {
-		next.NeedsConfirmation = doubt
+	if reason != "" {
+		next.NeedsConfirmation = reason
 	}
 	cat.Volumes.put(x, next)
 	if rec := cat.Reservations.mu.records[old.ID]; rec != nil {

@@ -16,14 +16,14 @@ const redirectsMax = 64
 // Redirect sends the initiators of a target to another address when they log in at a gateway (login status 0101 or
 // 0102, RFC 7143 section 11.13.5).
 type Redirect struct {
-	// Gateway is the name of the redirecting gateway; empty: every gateway without a redirect of its own.
+	// Gateway is the name of the redirecting gateway. Empty means every gateway without its own redirect.
 	Gateway string `json:"gateway,omitempty"`
-	// Address is HOST:PORT, IPv6 in brackets. A gateway that listens there serves the target itself.
+	// Address is HOST:PORT, with IPv6 addresses in brackets. A gateway that listens there serves the target itself.
 	Address   string `json:"address"`
 	Permanent bool   `json:"permanent,omitempty"`
 }
 
-// Redirect replaces the redirect of a gateway; an empty Address removes it. Existing sessions stay.
+// Redirect sets the redirect of a gateway, or removes it if Address is empty. Existing sessions are not affected.
 func (ts *Targets) Redirect(ctx context.Context, iqn string, r Redirect) (*TargetRecord, error) {
 	if r.Address != "" {
 		if err := names.Address(r.Address); err != nil {
@@ -42,7 +42,7 @@ func (ts *Targets) Redirect(ctx context.Context, iqn string, r Redirect) (*Targe
 		case found:
 			t.Redirects[i] = r
 		case len(t.Redirects) >= redirectsMax:
-			return false, apierr.New(apierr.Exhausted, "target %s has %d redirects, which is the limit: end one first (ashlar target redirect %s --gateway NAME --off)",
+			return false, apierr.New(apierr.Exhausted, "target %s has reached the limit of %d redirects: remove one first (ashlar target redirect %s --gateway NAME --off)",
 				t.IQN, len(t.Redirects), t.IQN)
 		default:
 			t.Redirects = slices.Insert(t.Redirects, i, r)

@@ -15,10 +15,11 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/reservation"
 )
 
-// reservationInitiatorsMax bounds the initiator ports that one request names.
+// reservationInitiatorsMax bounds the initiator ports in one request.
 const reservationInitiatorsMax = 64
 
-// reservationRecord has the reservations of a volume. It stays until the volume is deleted: versions only rise.
+// reservationRecord holds the reservations of a volume. It is kept until the volume is deleted, so that versions only
+// increase.
 type reservationRecord struct {
 	Volume layout.VolumeID   `json:"volume"`
 	State  reservation.State `json:"state"`
@@ -34,19 +35,19 @@ func (r *reservationRecord) with(volume layout.VolumeID, s *reservation.State) *
 	return next
 }
 
-// ReservationState has the reservations of one volume, with its access generation at that time. The caller must not
-// change the state.
+// ReservationState holds the reservations of one volume and its access generation at the same instant. The caller must
+// not modify State.
 type ReservationState struct {
 	Volume layout.VolumeID
 	Access layout.AccessGeneration
 	// Rights is as in VolumeRecord.
 	Rights layout.AccessGeneration
 	State  *reservation.State
-	// Reset is the version of the reset that this call made, 0 for none.
+	// Reset is the version of the reset that this call performed, or 0.
 	Reset uint64
 }
 
-// Reservations has the reservations of all volumes.
+// Reservations holds the reservations of all volumes.
 type Reservations struct {
 	cat *Catalog
 
@@ -64,8 +65,8 @@ func newReservations(cat *Catalog) *Reservations {
 	return rs
 }
 
-// load reads the records, after those of the volumes. Copysets that are still to be told may have to learn of
-// reservations.
+// load reads the records; the volumes must already be loaded. Any pending revocation may be due to a reservation
+// change.
 func (rs *Reservations) load(ctx context.Context) error {
 	rs.cat.revoker.reserveAll()
 	return metastore.LoadAll(ctx, rs.cat.o.Store, reservationTable, func(_ string, v *reservationRecord) error {
@@ -97,30 +98,31 @@ func (rs *Reservations) forget(x *metastore.Tx, volume layout.VolumeID) {
 	}
 }
 
-// sanitizes tells whether a SANITIZE of a volume is under way. The caller holds the turn or the lock.
+// sanitizes reports whether a SANITIZE of a volume is in progress. The caller holds the turn or the lock.
 func (rs *Reservations) sanitizes(volume layout.VolumeID) bool {
 	rec := rs.mu.records[volume]
 	return rec != nil && rec.State.Sanitize.Runs()
 }
 
-// registered tells whether a host has registered with a volume, or reserves it. The caller holds the turn or the lock.
+// registered reports whether a host is registered with a volume or has reserved it. The caller holds the turn or the
+// lock.
 func (rs *Reservations) registered(volume layout.VolumeID) bool {
 	rec := rs.mu.records[volume]
 	return rec != nil && (len(rec.State.Registrations) > 0 || rec.State.Legacy != nil)
 }
 
-// Reserve applies a request to the reservations and stores the result. If that takes rights from a host, the same
-// transaction raises the volume's access generation. request names the call. A repetition of a call that changed
-// something is answered GOOD with the present reservations, and changes nothing.
+// Reserve applies a request to the reservations and stores the result. If this takes rights from a host, the same
+// transaction raises the volume's access generation. request identifies the call. A retry of a call that changed
+// something changes nothing, and returns GOOD with the current reservations.
 //
-// Reserve waits as Await does, also when nothing changed: hosts hear only of reservations in force. NexusLost and
-// SanitizeReport, which gateways send by themselves, do not wait. After a reset the caller waits with
+// Reserve waits like Await, even if nothing changed, so that hosts only see reservations that are in force. NexusLost
+// and SanitizeReport, which originate in gateways, do not wait. After a reset, the caller waits with
 // Access.AwaitRaised.
 func (rs *Reservations) Reserve(
 	ctx context.Context, volume layout.VolumeID, r *reservation.Request, request string,
 ) (ReservationState, reservation.Status, error) {
 	if len(r.Initiators) > reservationInitiatorsMax {
-		return ReservationState{}, reservation.NoResources, apierr.New(apierr.Exhausted, "a request names %d initiator ports, the limit is %d",
+		return ReservationState{}, reservation.NoResources, apierr.New(apierr.Exhausted, "the request names %d initiator ports, but the limit is %d",
 			len(r.Initiators), reservationInitiatorsMax)
 	}
 	var out ReservationState
@@ -171,20 +173,20 @@ func (rs *Reservations) Reserve(
 	case r.Action == reservation.NexusLost || r.Action == reservation.SanitizeReport:
 		return out, status, nil
 	case narrowed:
-		rs.cat.o.Log.Info("reservations have changed", zap.Uint64("volume", uint64(volume)), zap.String("initiator", r.Nexus.Initiator),
+		rs.cat.o.Log.Info("reservations changed", zap.Uint64("volume", uint64(volume)), zap.String("initiator", r.Nexus.Initiator),
 			zap.Uint8("action", uint8(r.Action)), zap.Uint8("type", uint8(out.State.Type)))
 	}
 	return out, status, rs.Await(ctx, volume)
 }
 
-// Await waits until all copysets of a volume enforce its reservations. It waits for a copyset without a quorum as long
-// as ctx lives.
+// Await waits until all copysets of a volume enforce its reservations. If a copyset has no quorum, it waits until ctx
+// is done.
 func (rs *Reservations) Await(ctx context.Context, volume layout.VolumeID) error {
 	return rs.cat.revoker.awaitReserved(ctx, volume)
 }
 
-// Withdraw cancels a request that has not taken effect. After Withdraw returns the request has taken effect or never
-// will, however late it arrives.
+// Withdraw cancels a request that has not taken effect. Once Withdraw returns, the request either has taken effect or
+// never will, however late it arrives.
 func (rs *Reservations) Withdraw(ctx context.Context, volume layout.VolumeID, by reservation.Nexus, request string) (ReservationState, error) {
 	var out ReservationState
 	err := rs.cat.w.Update(ctx, func(x *metastore.Tx) error {
@@ -206,15 +208,15 @@ func (rs *Reservations) Withdraw(ctx context.Context, volume layout.VolumeID, by
 	return out, err
 }
 
-// reservable returns the volume of a request whose initiator may use it. Requests that gateways send by themselves,
-// such as the end of an SPC-2 reservation, need no right: the initiator may have been denied meanwhile. The caller
-// holds the turn or the lock.
+// reservable returns the volume of a request, provided that the initiator may use it. Requests that originate in
+// gateways, such as the end of an SPC-2 reservation, skip that check, because the initiator may have been denied in the
+// meantime. The caller holds the turn or the lock.
 func (rs *Reservations) reservable(volume layout.VolumeID, r *reservation.Request) (*VolumeRecord, error) {
 	v, err := rs.cat.Volumes.usable(volume)
 	if err != nil {
 		return nil, err
 	}
-	own := false // of the gateways
+	own := false // originates in a gateway
 	switch r.Action {
 	case reservation.NexusLost, reservation.UnitReset, reservation.SanitizeReport, reservation.SanitizeClaim:
 		own = true
@@ -225,8 +227,8 @@ func (rs *Reservations) reservable(volume layout.VolumeID, r *reservation.Reques
 	return v, nil
 }
 
-// Show returns the reservations of one volume for an initiator that may use it. So the initiator has
-// access under the returned access generation.
+// Show returns the reservations of a volume, provided that the initiator may use it. The initiator therefore has access
+// under the returned access generation.
 func (rs *Reservations) Show(volume layout.VolumeID, initiator string) (ReservationState, error) {
 	rs.mu.RLock()
 	defer rs.mu.RUnlock()
@@ -238,7 +240,7 @@ func (rs *Reservations) Show(volume layout.VolumeID, initiator string) (Reservat
 	return rs.of(v), nil
 }
 
-// All returns the reservations of all volumes that ever had any, by volume.
+// All returns the reservations of all volumes that ever had any, sorted by volume.
 func (rs *Reservations) All() []ReservationState {
 	rs.mu.RLock()
 	defer rs.mu.RUnlock()

@@ -9,22 +9,22 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/reservation"
 )
 
-// Limits of the request names in a volume's record.
+// Limits on the request ids in a volume's reservation record.
 const (
 	// recentRequestsMax bounds the requests of all nexuses together.
 	recentRequestsMax = 64
-	// lastRequestsMax bounds the nexuses whose last request is kept besides: as many as can be registered, and as many that
-	// were.
+	// lastRequestsMax bounds the nexuses whose last request is also kept: as many as can be registered, plus as many
+	// former ones.
 	lastRequestsMax = 2 * reservation.RegistrationsMax
 )
 
-// appliedRequests is a part of the record of a volume's reservations.
+// appliedRequests is the part of a reservation record that detects retries.
 type appliedRequests struct {
-	// Recent are the requests that changed something, all answered GOOD, and the withdrawn ones, oldest first.
-	// Requests with SanitizeReport are left out: there may be thousands, and their repetition changes nothing.
+	// Recent holds the requests that changed something (all returned GOOD) or were withdrawn, oldest first.
+	// SanitizeReport requests are omitted: there may be thousands, and they are idempotent.
 	Recent []string `json:"answered,omitempty"`
-	// Last has the last request of each nexus, the oldest first: many other nexuses may ask before a repetition
-	// comes.
+	// Last holds the last request of each nexus, oldest first, because many other nexuses may send requests before a
+	// retry arrives.
 	Last []lastRequest `json:"last,omitempty"`
 }
 
@@ -35,13 +35,13 @@ type lastRequest struct {
 	Request string `json:"request"`
 }
 
-// has tells whether a request has changed something before, or was withdrawn.
+// has reports whether a request has already changed something or was withdrawn.
 func (r *appliedRequests) has(request string) bool {
 	return slices.Contains(r.Recent, request) ||
 		slices.ContainsFunc(r.Last, func(l lastRequest) bool { return l.Request == request })
 }
 
-// Add adds a request of a nexus. The lists of the old record are copied, not changed.
+// Add records a request from a nexus. It copies the lists of the old record instead of modifying them.
 func (r *appliedRequests) Add(by reservation.Nexus, request string) {
 	sum := sha256.Sum256(fmt.Appendf(nil, "%s %x %v %d %s", by.Initiator, by.ISID, by.AnyISID, by.Port, by.Target))
 	last := lastRequest{By: hex.EncodeToString(sum[:8]), Request: request}

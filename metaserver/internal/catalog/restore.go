@@ -20,11 +20,12 @@ import (
 )
 
 const (
-	// restoreGrace is the least time for which nothing from before a restore is deleted by a schedule or the trash.
+	// restoreGrace is the minimum time after a restore during which neither a schedule nor the trash deletes anything
+	// from before it.
 	restoreGrace = 24 * time.Hour
-	// reconcileEvery is the pause between two attempts to reconcile volumes.
+	// reconcileEvery is the delay between attempts to reconcile volumes.
 	reconcileEvery = 250 * time.Millisecond
-	// reconcileRetry is the pause after an attempt that has failed.
+	// reconcileRetry is the delay after a failed attempt.
 	reconcileRetry = 2 * time.Second
 	// reconcileConcurrency is the number of volumes that are reconciled at a time.
 	reconcileConcurrency = 16
@@ -36,7 +37,7 @@ type ReconcileCause string
 const (
 	// Restored means that the metadata is older than the cluster.
 	Restored ReconcileCause = "restored"
-	// Contradicted means that a copyset has refused a step of a clone, a rollback or a flatten.
+	// Contradicted means that a copyset rejected a step of a clone, rollback or flatten.
 	Contradicted ReconcileCause = "contradicted"
 )
 
@@ -44,18 +45,19 @@ const (
 type Restore struct {
 	// Pending is set until the volume has been reconciled.
 	Pending ReconcileCause `json:"pending,omitempty"`
-	// Unsafe: hosts might get wrong data before that. Hold: so they wait, which needs gateways of level.Clones.
+	// Unsafe means that hosts might read wrong data until then. Hold makes them wait, which requires gateways at
+	// level.Clones.
 	Unsafe bool `json:"unsafe,omitempty"`
 	Hold   bool `json:"hold,omitempty"`
-	// UnixMs is the time of the restore. Above is higher than each cut before it.
+	// UnixMs is the time of the restore. Above is higher than the number of any earlier cut.
 	UnixMs int64  `json:"unix_ms,omitempty"`
 	Above  uint64 `json:"above,omitempty"`
 }
 
-// Until returns the end of the time in which an administrator is expected to check the restored metadata.
+// Until returns the end of the grace period, in which an administrator is expected to check the restored metadata.
 func (r *Restore) Until() time.Time { return time.UnixMilli(r.UnixMs).Add(restoreGrace) }
 
-// Recent reports whether that time lasts.
+// Recent reports whether now is within the grace period of a restore.
 func (r *Restore) Recent(now time.Time) bool { return r.UnixMs != 0 && now.Before(r.Until()) }
 
 func (r *Restore) end() { r.Pending, r.Unsafe, r.Hold = "", false, false }
@@ -67,31 +69,33 @@ func (v *VolumeRecord) ImportUnknown() bool {
 	return v.Clone.Work.Kind == snapshots.WorkImport && v.Restore.UnixMs != 0
 }
 
-// Replicas reads what copysets hold; *snapshots.Replicas is one.
+// Replicas reads what copysets hold. *snapshots.Replicas implements it.
 type Replicas interface {
 	Inspect(ctx context.Context, copysets []layout.CopysetID, inv snapshots.Inventory) map[layout.CopysetID]error
 	Chunks(ctx context.Context, volume layout.VolumeID, copysets []layout.CopysetID, first uint32) ([]snapshots.Chunk, error)
 	End(ctx context.Context, v snapshots.Version, offset int64) (int64, error)
 }
 
-// Restores reconciles volumes after a metadata restore. The copysets have the data, so the record of a volume follows them: its
-// placement, base, snapshots and work.
+// Restores reconciles volumes after a metadata restore. The copysets have the data, so a volume's record is made to
+// match them: its placement, base, snapshots and operation in progress.
 //
 // Invariants:
 //
-//  1. Until a volume is reconciled, nothing changes its versions, its base or its placement. Only its deletion is allowed.
-//  2. A volume is reconciled only when every copyset of its pool has answered, because it may have grown into any of them.
-//  3. Each chunk of a volume has data in one copyset at most, and the placement lists each copyset that has versions or a base
-//     of the volume. Reconciliation keeps that true, so it holds for a later restore of any backup too.
+//  1. Until a volume is reconciled, nothing changes its versions, base or placement. It can only be deleted.
+//  2. A volume is reconciled only after every copyset of its pool has responded, because it may have grown into any of
+//     them.
+//  3. Each chunk of a volume has data in at most one copyset, and the placement lists every copyset that has versions
+//     or a base of the volume. Reconciliation preserves this, so it also holds for a later restore of any backup.
 //  4. Reconciliation deletes no data that anything could still read.
 type Restores struct {
 	cat *Catalog
-	// requested are the volumes that a contradiction has had reconciled in this term. The turn guards it.
+	// requested holds the volumes that were marked for reconciliation in this term because of a contradiction. The turn
+	// guards it.
 	requested map[layout.VolumeID]bool
 
 	mu struct {
 		*sync.RWMutex // the Writer's
-		// errors has the reason for each volume whose last attempt has failed. It is replaced, and never changed.
+		// errors maps each volume whose last attempt failed to the reason. The map is replaced, never modified.
 		errors map[layout.VolumeID]string
 	}
 }
@@ -115,8 +119,8 @@ func (rs *Restores) safe(ctx context.Context) map[layout.VolumeID]bool {
 			used[c] = true
 		}
 		if !pools[v.Pool] { // a rollback may have reached only copysets into which the volume has grown
-			rooms, _ := rs.cat.o.Space.Candidates(v.Pool)
-			for _, r := range rooms {
+			candidates, _ := rs.cat.o.Space.Candidates(v.Pool)
+			for _, r := range candidates {
 				used[r.ID] = true
 			}
 		}
@@ -130,9 +134,9 @@ func (rs *Restores) safe(ctx context.Context) map[layout.VolumeID]bool {
 	return out
 }
 
-// mayRollBack reports whether copysets show the start of a rollback that is not on record: a fence, a new snapshot, and no
-// REBASE after it. Copysets that are silent or newer than the backup may have that REBASE. Reconciliation would then finish
-// the rollback, over all that hosts have written meanwhile.
+// mayRollBack reports whether copysets show the start of a rollback that is missing from the metadata: a fence and a
+// new snapshot, with no REBASE after it. Copysets that are unresponsive or newer than the backup may have that REBASE.
+// Reconciliation would then finish the rollback, overwriting everything that hosts wrote in the meantime.
 func (rs *Restores) mayRollBack(v *VolumeRecord, states snapshots.CopysetStates) bool {
 	numbers := states.Numbers()
 	if len(numbers) == 0 {
@@ -145,8 +149,9 @@ func (rs *Restores) mayRollBack(v *VolumeRecord, states snapshots.CopysetStates)
 		slices.ContainsFunc(v.copysets(), func(c layout.CopysetID) bool { return states[c].Access > v.Access })
 }
 
-// servable reports whether the copysets on record show that hosts get the right data with a restored record. They do not in
-// the middle of a rollback, or if the volume has grown and another restore may have placed its chunks elsewhere since.
+// servable reports whether the copysets in a restored record show that it gives hosts the right data. That is not the
+// case in the middle of a rollback, or if the volume has grown and another restore may since have placed its chunks
+// elsewhere.
 func servable(v *VolumeRecord, states snapshots.CopysetStates, failed map[layout.CopysetID]error) bool {
 	for _, c := range v.copysets() {
 		if err := failed[c]; err != nil {
@@ -171,7 +176,8 @@ func (rs *Restores) begin(old *VolumeRecord, above uint64, safe bool) *VolumeRec
 		if !inspects || old.Size == 0 || len(old.Pending) < len(old.copysets()) {
 			return old
 		}
-		// No copyset is known to have deleted it, and another restore may have brought it back. Reconciliation finds out.
+		// No copyset is known to have deleted the volume, and another restore may have revived it. Reconciliation will
+		// find out.
 		next.Deleting, next.Access, next.Trash = false, layout.AccessGeneration(above), &TrashEntry{DeletedUnixMs: rs.cat.o.Now().UnixMilli()}
 	}
 	if next.Trash != nil {
@@ -186,7 +192,7 @@ func (rs *Restores) begin(old *VolumeRecord, above uint64, safe bool) *VolumeRec
 	return &next
 }
 
-// request has a volume reconciled whose record a copyset contradicts, once in a term.
+// request marks a volume for reconciliation because a copyset contradicts its record. It does so at most once per term.
 func (rs *Restores) request(ctx context.Context, id layout.VolumeID) {
 	err := rs.cat.w.Update(ctx, func(x *metastore.Tx) error {
 		old := rs.cat.Volumes.get(id)
@@ -202,18 +208,18 @@ func (rs *Restores) request(ctx context.Context, id layout.VolumeID) {
 		x.Apply(func() { rs.requested[id] = true })
 		return nil
 	})
-	if err != nil { // the work fails again, and asks again
-		rs.cat.o.Log.Debug("a volume is not marked for reconciliation", zap.Uint64("volume", uint64(id)), zap.Error(err))
+	if err != nil { // the operation will fail and call request again
+		rs.cat.o.Log.Debug("cannot mark volume for reconciliation", zap.Uint64("volume", uint64(id)), zap.Error(err))
 	}
 }
 
-// skip gives up the reconciliation of a volume, if an attempt has failed. The caller holds the turn.
+// skip abandons the reconciliation of a volume, provided that an attempt has failed. The caller holds the turn.
 func (rs *Restores) skip(v *VolumeRecord) error {
 	rs.mu.RLock()
 	failed := rs.mu.errors[v.ID] != ""
 	rs.mu.RUnlock()
 	if !failed {
-		return apierr.New(apierr.Precondition, "volume %q is being compared with its copysets, which needs no help: see ashlar cluster status", v.Name)
+		return apierr.New(apierr.Precondition, "volume %q is still being compared with its copysets, and no action is needed: see ashlar cluster status", v.Name)
 	}
 	if v.Restore.end(); v.Clone.Work.Kind == snapshots.WorkRollback && !v.Clone.Work.Decided {
 		v.Clone.GiveUp(metadataRestored)
@@ -233,14 +239,14 @@ func (rs *Restores) pending() (out []*VolumeRecord) {
 	return out
 }
 
-// survey has what the copysets have reported about some volumes. It stays true while these wait for their reconciliation.
+// survey holds what the copysets have reported about some volumes. It stays valid while they await reconciliation.
 type survey struct {
 	volumes map[layout.VolumeID]bool
 	inv     snapshots.Inventory
 	replied map[layout.CopysetID]bool
 }
 
-// Run reconciles volumes until ctx ends.
+// Run reconciles volumes until ctx is done.
 func (rs *Restores) Run(ctx context.Context) error {
 	var s survey
 	for {
@@ -264,16 +270,17 @@ func (rs *Restores) Run(ctx context.Context) error {
 	}
 }
 
-// ask asks the copysets of the volumes' pools that have not answered yet. It returns an error for each pool in which one fails.
+// ask queries the copysets in the volumes' pools that have not responded yet. It returns an error for each pool in
+// which a query fails.
 func (rs *Restores) ask(ctx context.Context, s *survey, pending []*VolumeRecord) map[string]error {
 	pools := map[string]error{}
 	for _, v := range pending {
 		s.volumes[v.ID], pools[v.Pool] = true, nil
 	}
 	for pool := range pools {
-		rooms, _ := rs.cat.o.Space.Candidates(pool)
+		candidates, _ := rs.cat.o.Space.Candidates(pool)
 		var missing []layout.CopysetID
-		for _, r := range rooms {
+		for _, r := range candidates {
 			if !s.replied[r.ID] {
 				missing = append(missing, r.ID)
 			}
@@ -311,7 +318,7 @@ func (rs *Restores) attempt(ctx context.Context, s *survey, pending []*VolumeRec
 	rs.mu.errors = failed
 	rs.mu.Unlock()
 	if first && len(failed) > 0 && ctx.Err() == nil {
-		rs.cat.o.Log.Warn("volumes cannot be compared with their copysets, retrying", zap.Int("volumes", len(failed)), zap.Error(cmp.Or(errs...)))
+		rs.cat.o.Log.Warn("cannot compare volumes with their copysets, retrying", zap.Int("volumes", len(failed)), zap.Error(cmp.Or(errs...)))
 	}
 	return len(failed) == 0
 }

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/ashlar-storage/ashlar/metaserver/internal/placement"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/snapshots"
@@ -121,7 +122,7 @@ func TestRestoreGivesUpRollback(t *testing.T) {
 			r.restored(heldData{inv: snapshots.Inventory{1: {1: kept(versionsHeld...)}}})
 			r.reconciled()
 			r.changes()
-			if s := r.volume("a").Clone; s.Origin.Base().Is() || !strings.Contains(s.Failure, "given up") {
+			if s := r.volume("a").Clone; s.Origin.Base().Is() || !strings.Contains(s.Failure, "aborted") {
 				t.Errorf("%+v", s)
 			}
 		})
@@ -237,6 +238,7 @@ func TestRestoredTrashStays(t *testing.T) {
 		r.must(err)
 	}
 	r.fail("delete")
+	r.o.RaiseWait = time.Millisecond // the copyset never confirms, so each permanent deletion waits this long
 	for _, name := range []string{"trashed", "deleting", "deleted"} {
 		_, err := r.Trash.Delete(ctx, DeleteRequest{Name: name, Now: name != "trashed"})
 		r.must(err)
@@ -267,7 +269,7 @@ func TestRestoredImport(t *testing.T) {
 	r.must(err)
 	_, err = r.Trash.Undelete(ctx, "b", "", "")
 	r.must(err)
-	r.refused("has not ended")(r.take("b", "s"))
+	r.refused("has not finished")(r.take("b", "s"))
 	_, err = r.Volumes.Accept(ctx, "b")
 	r.must(errors.Join(err, r.take("b", "s")))
 }
@@ -345,7 +347,7 @@ func TestGivenUpRollbackResumesFlatten(t *testing.T) {
 	r.stuck("raise", func(ctx context.Context) error { return r.rollback(ctx, "two") })
 	r.requests()
 	r.fail("hold")
-	r.refused("given up")(r.rollback(ctx, "two"))
+	r.refused("aborted")(r.rollback(ctx, "two"))
 	r.until(func() bool { return !r.volume("a").Clone.Origin.Base().Is() })
 	if got := r.requests(); slices.ContainsFunc(got, func(s string) bool { return strings.HasPrefix(s, "fill") }) {
 		t.Errorf("the flatten has begun again: %q", got)

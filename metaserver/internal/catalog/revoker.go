@@ -15,27 +15,28 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
-// A revoker tells copysets that access to volumes was taken away, until all of them know.
+// A revoker notifies copysets that access to volumes was revoked, and retries until all of them have acknowledged.
 //
-// Each request to a copyset carries the access generation of its volume, and copysets refuse older generations. The
-// records have the generation of each volume, and the copysets that do not know it yet. The catalog passes them
-// on (set), also after a change of the active metaserver. run tells the copysets, many at a time. After each round it
-// reports the copysets that know (Options.Acked), and Access removes them from the record.
+// Each request to a copyset carries the access generation of its volume, and copysets reject older generations. The
+// metadata holds each volume's generation and the copysets that have not acknowledged it yet. The catalog passes these
+// to set, also after a failover. run notifies many copysets concurrently. After each round it reports the
+// acknowledgements (revokerOptions.Acked), and Access removes those copysets from the record.
 //
-// A revoker has a lock of its own. It is taken last: it calls no other part of the catalog under it.
+// A revoker has its own lock, which is taken last: it calls no other part of the catalog while holding it.
 
-// Limits of the messages to copysets.
+// Limits on the messages to copysets.
 const (
-	// revokeVolumesMax is the number of volumes that are handled at once, revokeCopysetsMax the number of copysets of each.
+	// revokeVolumesMax is the number of volumes handled concurrently, and revokeCopysetsMax the number of copysets per
+	// volume.
 	revokeVolumesMax, revokeCopysetsMax = 16, 16
-	// revokeTimeout bounds one attempt to tell one copyset.
+	// revokeTimeout bounds one attempt to notify one copyset.
 	revokeTimeout = 3 * time.Second
-	// revokeLateAfter is the delay after which the log and the cluster's status give the reason.
+	// revokeLateAfter is the delay after which the log and the cluster status report the cause.
 	revokeLateAfter = 10 * time.Second
 )
 
-// Raiser tells copysets that access to a volume was taken away. Both calls are idempotent. They return when a quorum
-// of the copyset has stored the change, or with an error when ctx ends before.
+// Raiser notifies copysets that access to a volume was revoked. Both calls are idempotent. They return when a quorum of
+// the copyset has stored the change, or with an error if ctx is done first.
 type Raiser interface {
 	// RaiseAccess raises the volume's access generation in a copyset to at least gen, and returns the copyset's
 	// generation.
@@ -44,35 +45,36 @@ type Raiser interface {
 	DeleteVolume(ctx context.Context, copyset layout.CopysetID, volume layout.VolumeID) error
 }
 
-// Revocation is a volume with copysets that do not know its access generation.
+// Revocation describes a volume whose access generation has not reached all its copysets.
 type Revocation struct {
 	ID     layout.VolumeID
 	Name   string
 	Access layout.AccessGeneration
-	// Deleting: the volume is deleted for good, and the copysets have to free its space.
+	// Deleting is true if the volume is permanently deleted and the copysets must free its space.
 	Deleting bool
 	Copysets []layout.CopysetID
-	// Late is the reason for a long delay, empty without one. Only Pending sets it.
+	// Late is the cause of a long delay, or empty. Only Access.Pending sets it.
 	Late string
 }
 
 // revokerOptions configure a revoker.
 type revokerOptions struct {
 	Log *zap.Logger
-	// Raiser may be nil: then no copyset is told.
+	// Raiser may be nil, in which case no copyset is notified.
 	Raiser Raiser
-	// Retry is the pause before copysets that did not answer are asked again.
+	// Retry is the delay before unresponsive copysets are retried.
 	Retry time.Duration
-	// Now is the clock.
+	// Now returns the current time.
 	Now func() time.Time
-	// Next is called before each round. It passes on volumes whose generation could not be raised before. Its error
-	// ends run.
+	// Next is called before each round, to hand over volumes whose generation could not be raised earlier. If it fails,
+	// run returns.
 	Next func(context.Context) error
-	// Acked stores that copysets know the access generation of v. It returns whether it has to be called again.
+	// Acked records that copysets have acknowledged the access generation of v. It reports whether it must be called
+	// again.
 	Acked func(ctx context.Context, v Revocation, copysets map[layout.CopysetID]bool) (again bool, err error)
 }
 
-// revoker tells copysets about access that was taken away. It is safe for use by several goroutines.
+// revoker notifies copysets of revoked access. It is safe for concurrent use.
 type revoker struct {
 	o revokerOptions
 	// kick wakes run.
@@ -84,21 +86,21 @@ type revoker struct {
 	}
 }
 
-// revocationState is the state of a volume with copysets that are still to be told.
+// revocationState is the state of a volume whose copysets have not all been notified.
 type revocationState struct {
 	volume Revocation
-	// acked are copysets that know the generation; the record may still list them.
+	// acked holds the copysets that have acknowledged the generation. The record may still list them as pending.
 	acked map[layout.CopysetID]bool
-	// reserved: a change of reservations took access away, and a copyset may not know it.
+	// reserved is true if a reservation change revoked access and may not have reached every copyset.
 	reserved bool
-	// done is closed when all copysets know.
+	// done is closed when all copysets have acknowledged.
 	done chan struct{}
-	// stop ends the running round of messages, nil when none runs.
+	// stop cancels the round in progress. It is nil if there is none.
 	stop context.CancelFunc
-	// turn is the turn of run in which the last round for the generation began, 0 before the first.
+	// turn is the retry interval of run in which the last round for this generation started, or 0 before the first.
 	turn uint64
-	// since is when the volume got copysets to tell, as far as this metaserver knows. failure is the last error, and
-	// logged tells whether it was logged.
+	// since is when this metaserver first saw pending copysets for the volume. failure is the last error, and logged is
+	// true once an error has been logged.
 	since   time.Time
 	failure string
 	logged  bool
@@ -111,8 +113,8 @@ func newRevoker(o revokerOptions) *revoker {
 	return r
 }
 
-// set takes over the record of a volume. A volume without copysets to tell is done, unless it is being deleted: then
-// its record goes first (forget).
+// set updates a volume's state from its record. A volume without pending copysets is done, unless it is being deleted,
+// in which case its record must be removed first (forget).
 func (r *revoker) set(v Revocation) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -123,7 +125,7 @@ func (r *revoker) set(v Revocation) {
 	case pending && s.volume.Access != v.Access:
 		s.volume, s.acked, s.turn, s.failure = v, map[layout.CopysetID]bool{}, 0, ""
 		if s.stop != nil {
-			s.stop() // a copyset that does not answer would keep this generation from the others
+			s.stop() // otherwise an unresponsive copyset would delay this generation for the others
 		}
 	case pending:
 		s.volume = v
@@ -146,14 +148,14 @@ func (r *revoker) forgetLocked(s *revocationState) {
 	delete(r.mu.raising, s.volume.ID)
 }
 
-// reserve records that the present generation of a volume enforces reservations. awaitReserved waits for it.
+// reserve records that the current generation of a volume enforces reservations, so that awaitReserved waits for it.
 func (r *revoker) reserve(id layout.VolumeID) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.mu.raising[id].reserved = true
 }
 
-// reserveAll is reserve for all volumes. A new term does not know which of them have changes of reservations.
+// reserveAll is reserve for all volumes. A new term does not know which of them have pending reservation changes.
 func (r *revoker) reserveAll() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -162,8 +164,8 @@ func (r *revoker) reserveAll() {
 	}
 }
 
-// awaitReserved waits until all copysets of a volume enforce its reservations. It waits for a copyset without a
-// quorum as long as ctx lives. When that copyset is back it would take writes of a preempted host.
+// awaitReserved waits until all copysets of a volume enforce its reservations. If a copyset has no quorum, it waits
+// until ctx is done, because that copyset would accept writes from a preempted host when it recovers.
 func (r *revoker) awaitReserved(ctx context.Context, id layout.VolumeID) error {
 	r.mu.Lock()
 	s := r.mu.raising[id]
@@ -181,7 +183,7 @@ func (r *revoker) awaitReserved(ctx context.Context, id layout.VolumeID) error {
 	}
 }
 
-// await waits, as long as ctx lives, until the copysets of volumes were told.
+// await waits until the copysets of volumes have been notified or ctx is done.
 func (r *revoker) await(ctx context.Context, volumes []layout.VolumeID) {
 	for _, id := range volumes {
 		r.mu.Lock()
@@ -197,7 +199,7 @@ func (r *revoker) await(ctx context.Context, volumes []layout.VolumeID) {
 	}
 }
 
-// pendingCopysets returns the copysets of a volume that are still to be told.
+// pendingCopysets returns the copysets of a volume that have yet to be notified.
 func (r *revoker) pendingCopysets(id layout.VolumeID) []layout.CopysetID {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -208,7 +210,7 @@ func (r *revoker) pendingCopysets(id layout.VolumeID) []layout.CopysetID {
 	return slices.DeleteFunc(slices.Clone(s.volume.Copysets), func(c layout.CopysetID) bool { return s.acked[c] })
 }
 
-// pending returns the volumes with copysets to tell, by id.
+// pending returns the volumes with pending copysets, sorted by id.
 func (r *revoker) pending() []Revocation {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -224,7 +226,7 @@ func (r *revoker) pending() []Revocation {
 	return out
 }
 
-// wake makes run look for volumes at once.
+// wake makes run check for work immediately.
 func (r *revoker) wake() {
 	select {
 	case r.kick <- struct{}{}:
@@ -232,7 +234,7 @@ func (r *revoker) wake() {
 	}
 }
 
-// run tells copysets about lost access until ctx ends. It returns when all its goroutines have ended.
+// run notifies copysets of revoked access until ctx is done. It returns after all its goroutines have exited.
 func (r *revoker) run(ctx context.Context) error {
 	var wg sync.WaitGroup
 	defer wg.Wait()
@@ -256,9 +258,9 @@ func (r *revoker) run(ctx context.Context) error {
 	}
 }
 
-// start begins a round for each volume with copysets to tell, once in a turn and as far as there are slots. Volumes
-// with a new generation go first, then the longest waiting ones. So many volumes with one copyset without a quorum do
-// not block others.
+// start starts a round for each volume with pending copysets, once per turn and as far as slots are free. Volumes with
+// a new generation go first, then those that have waited longest. This way, many volumes on one copyset without a
+// quorum do not block the others.
 func (r *revoker) start(ctx context.Context, wg *sync.WaitGroup, slots chan struct{}, turn uint64) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -271,7 +273,7 @@ func (r *revoker) start(ctx context.Context, wg *sync.WaitGroup, slots chan stru
 		case s.stop != nil || s.turn == turn:
 			continue
 		case s.turn > 0 && len(slots) >= revokeVolumesMax/2:
-			return // the rest were asked before, and leave room for new generations
+			return // the rest are retries; keep slots free for new generations
 		}
 		select {
 		case slots <- struct{}{}:
@@ -291,12 +293,12 @@ func (r *revoker) start(ctx context.Context, wg *sync.WaitGroup, slots chan stru
 			}
 			r.mu.Unlock()
 			<-slots
-			r.wake() // others may wait for the slot
+			r.wake() // others may be waiting for the slot
 		})
 	}
 }
 
-// notify asks each pending copyset of a volume once, and notes the successful ones in s.
+// notify sends one request to each pending copyset of a volume, and records the acknowledgements in s.
 func (r *revoker) notify(ctx context.Context, v Revocation, s *revocationState) {
 	var g errgroup.Group
 	g.SetLimit(revokeCopysetsMax)
@@ -327,29 +329,30 @@ func (r *revoker) notify(ctx context.Context, v Revocation, s *revocationState) 
 	_ = g.Wait()
 }
 
-// markAcked stores which copysets know the access generation of v. It returns whether it has to be called again.
+// markAcked stores which copysets have acknowledged the access generation of v. It reports whether it must be called
+// again.
 func (r *revoker) markAcked(ctx context.Context, v Revocation, s *revocationState) bool {
 	r.mu.Lock()
-	told := maps.Clone(s.acked)
+	acked := maps.Clone(s.acked)
 	current := s.volume.Access == v.Access
 	r.mu.Unlock()
 	if !current {
 		return false
 	}
-	again, err := r.o.Acked(ctx, v, told)
+	again, err := r.o.Acked(ctx, v, acked)
 	if err != nil && ctx.Err() == nil {
 		r.note(v, s, err)
 	}
 	return again && err == nil
 }
 
-// note records the error of a volume whose copysets can not be told. It logs the error once if that lasts.
+// note records an error in notifying a volume's copysets. If the failure persists, it is logged once.
 func (r *revoker) note(v Revocation, s *revocationState, err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if s.failure = err.Error(); !s.logged && r.o.Now().Sub(s.since) > revokeLateAfter {
 		s.logged = true
-		r.o.Log.Warn("access to a volume was taken away, and not all copysets can be told, trying again",
+		r.o.Log.Warn("access revocation for a volume has not reached all copysets, retrying",
 			zap.String("volume", v.Name), zap.Error(err))
 	}
 }

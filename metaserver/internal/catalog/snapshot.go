@@ -51,13 +51,13 @@ func (s snapshotVolumes) Blocker(id layout.VolumeID, rollback bool) error {
 		return err
 	}
 	if r := s.cat.Reservations.mu.records[id]; r != nil && r.State.Sanitize != nil {
-		return apierr.New(apierr.Precondition, "a host has begun a SANITIZE of volume %q, and a snapshot would keep old data: see ashlar volume show %s", v.Name, v.Name)
+		return apierr.New(apierr.Precondition, "a host has started a SANITIZE of volume %q, and a snapshot would preserve the old data: see ashlar volume show %s", v.Name, v.Name)
 	}
 	if v.NeedsConfirmation == ConfirmDeleted {
-		return apierr.New(apierr.Precondition, "volume %q went for good after the records were saved, and its data are gone", v.Name)
+		return apierr.New(apierr.Precondition, "volume %q was permanently deleted after the metadata backup was taken, and its data is gone", v.Name)
 	}
 	if disk := s.cat.o.Space.FullDisk(v.copysets()); disk != 0 {
-		return apierr.New(apierr.Exhausted, "volume %q lies on chunkserver %d, whose disk is more than %d %% full. With another snapshot each write "+
+		return apierr.New(apierr.Exhausted, "volume %q uses chunkserver %d, whose disk is more than %d %% full. After another snapshot, every write "+
 			"would need new space: delete snapshots or volumes, or add a disk (ashlar chunkserver list)", v.Name, disk, placement.FullShare)
 	}
 	return nil
@@ -69,11 +69,11 @@ func (cat *Catalog) outlivesSanitize(v *VolumeRecord) bool {
 	if s.Ready+s.Cutting+s.Incomplete+s.Bases+len(v.Clone.Bases()) > 0 || v.reconciling() || snapshots.Truncated(v.Size, v.DataEnd) {
 		return true
 	}
-	// After a restore, a clone that has no record may keep a deleted snapshot.
+	// After a restore, a clone that is missing from the metadata may keep a deleted snapshot alive.
 	return v.Access.Era() > 0 && cat.o.Space.Versioned(v.ID)
 }
 
-// uncut refuses a change of a volume during a cut. The caller holds the turn.
+// uncut rejects a change to a volume while a snapshot of it is being taken. The caller holds the turn.
 func (cat *Catalog) uncut(v *VolumeRecord) error {
 	if cat.Snapshots.Summary(v.ID).Cutting > 0 {
 		return apierr.New(apierr.Precondition, "a snapshot of volume %q is being taken: try again in a moment", v.Name)

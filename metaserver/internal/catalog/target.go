@@ -14,15 +14,15 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
-// Limits of targets.
+// Limits on targets.
 const (
 	targetsMax = 10_000
 	// lunMax is the highest LUN: every initiator supports single-level LUNs up to it.
 	lunMax = 255
 	// grantsMax bounds the access list of a target.
 	grantsMax = 4096
-	// targetBytesMax bounds the record. The rest of a request is for the list of volumes, when an initiator is
-	// denied.
+	// targetBytesMax bounds the record. The rest of an etcd request is reserved for the list of volumes that is written
+	// when an initiator is denied.
 	targetBytesMax = metastore.RequestMax - 64<<10
 )
 
@@ -36,19 +36,19 @@ type LUN struct {
 // TargetRecord is the record of a target in etcd.
 type TargetRecord struct {
 	IQN  string `json:"iqn"`
-	LUNs []LUN  `json:"luns,omitempty"` // by LUN
-	// Grants are the access entries, by name. A list that is shared is never changed.
+	LUNs []LUN  `json:"luns,omitempty"` // sorted by LUN
+	// Grants are the access entries, sorted by name. A shared list is never modified.
 	Grants []SealedGrant `json:"-"`
-	// Listed are the same entries below level.Grants. From that level on each entry has a record of its own, and
-	// Listed is empty.
+	// Listed holds the same entries below feature level level.Grants. From that level on, each entry is a separate
+	// record and Listed is empty.
 	Listed []SealedGrant `json:"grants,omitempty"`
-	// Redirects are the redirects of the target, by the gateway's name.
+	// Redirects are the target's redirects, sorted by gateway name.
 	Redirects     []Redirect `json:"redirects,omitempty"`
 	CreatedUnixMs int64      `json:"created_unix_ms"`
-	// Request names the call that made the target.
+	// Request identifies the call that created the target.
 	Request string `json:"request,omitempty"`
-	// Raise are volumes whose access generation is still to be raised after access was taken away, each once, by id.
-	// One transaction does not hold them all.
+	// Raise lists the volumes whose access generation has yet to be raised after a revocation, because they did not all
+	// fit into one transaction. It is sorted by id and has no duplicates.
 	Raise []layout.VolumeID `json:"raise,omitempty"`
 }
 
@@ -59,7 +59,7 @@ func (t *TargetRecord) clone() *TargetRecord {
 	return &c
 }
 
-// Targets has the targets, with their LUNs, access lists and redirects.
+// Targets holds the targets, with their LUNs, access lists and redirects.
 type Targets struct {
 	cat     *Catalog
 	lists   accessLists
@@ -90,8 +90,7 @@ func (ts *Targets) load(ctx context.Context) error {
 	return ts.lists.load(ctx, ts.mu.targets)
 }
 
-// listed returns the lists of volumes whose access generation is still to be raised (TargetRecord.Raise), by the
-// target's name. The caller holds the turn or the lock.
+// listed returns the non-empty TargetRecord.Raise lists by target name. The caller holds the turn or the lock.
 func (ts *Targets) listed() map[string][]layout.VolumeID {
 	out := map[string][]layout.VolumeID{}
 	for iqn, t := range ts.mu.targets {
@@ -102,10 +101,10 @@ func (ts *Targets) listed() map[string][]layout.VolumeID {
 	return out
 }
 
-// get returns the target with a folded name, or nil. The caller holds the turn or the lock.
+// get returns the target with the given case-folded name, or nil. The caller holds the turn or the lock.
 func (ts *Targets) get(iqn string) *TargetRecord { return ts.mu.targets[iqn] }
 
-// named returns the target with a name, after folding it. The caller holds the turn or the lock.
+// named folds the name and returns that target. The caller holds the turn or the lock.
 func (ts *Targets) named(iqn string) (*TargetRecord, error) {
 	low, err := names.Target(iqn)
 	if err != nil {
@@ -144,8 +143,7 @@ func (ts *Targets) change(ctx context.Context, iqn string, f func(*metastore.Tx,
 	return out, nil
 }
 
-// put adds a target's record to x. It skips a target of which only access entries with records of their own have
-// changed.
+// put adds a target's record to x. It skips the write if only separately stored access entries have changed.
 func (ts *Targets) put(x *metastore.Tx, t *TargetRecord) {
 	if old := ts.mu.targets[t.IQN]; old == nil || !ts.lists.apart() || !sameRecord(old, t) {
 		x.Put(targetTable, t.IQN, t)
@@ -153,14 +151,14 @@ func (ts *Targets) put(x *metastore.Tx, t *TargetRecord) {
 	x.Apply(func() { ts.mu.targets[t.IQN] = t })
 }
 
-// sameRecord tells whether two records are stored as the same bytes.
+// sameRecord reports whether two records encode to the same bytes.
 func sameRecord(a, b any) bool {
 	x, errA := metastore.Encode(a)
 	y, errB := metastore.Encode(b)
 	return errA == nil && errB == nil && bytes.Equal(x, y)
 }
 
-// Create makes a target without LUNs and without allowed initiators.
+// Create creates a target with no LUNs and an empty access list.
 func (ts *Targets) Create(ctx context.Context, iqn, request string) (*TargetRecord, error) {
 	low, err := names.Target(iqn)
 	if err != nil {
@@ -170,13 +168,13 @@ func (ts *Targets) Create(ctx context.Context, iqn, request string) (*TargetReco
 	err = ts.cat.w.Update(ctx, func(x *metastore.Tx) error {
 		if old := ts.mu.targets[low]; old != nil {
 			if request == "" || old.Request != request {
-				return apierr.New(apierr.Exists, "there is a target %s already: choose another name", low)
+				return apierr.New(apierr.Exists, "target %s already exists: choose another name", low)
 			}
 			rec = old
 			return nil
 		}
 		if len(ts.mu.targets) >= targetsMax {
-			return apierr.New(apierr.Exhausted, "the cluster has %d targets, which is the limit: map the volume in one of them", len(ts.mu.targets))
+			return apierr.New(apierr.Exhausted, "the cluster has reached the limit of %d targets: map the volume to an existing target", len(ts.mu.targets))
 		}
 		rec = &TargetRecord{IQN: low, CreatedUnixMs: ts.cat.o.Now().UnixMilli(), Request: request}
 		ts.put(x, rec)
@@ -188,7 +186,7 @@ func (ts *Targets) Create(ctx context.Context, iqn, request string) (*TargetReco
 	return rec, nil
 }
 
-// Delete deletes a target without LUNs.
+// Delete deletes a target, which must have no LUNs.
 func (ts *Targets) Delete(ctx context.Context, iqn string) error {
 	return ts.cat.w.Update(ctx, func(x *metastore.Tx) error {
 		t, err := ts.named(iqn)
@@ -196,11 +194,11 @@ func (ts *Targets) Delete(ctx context.Context, iqn string) error {
 			return err
 		}
 		if len(t.LUNs) > 0 {
-			return apierr.New(apierr.Precondition, "target %s has volumes: unmap them first, %d in all (ashlar target unmap %s --lun %d)",
+			return apierr.New(apierr.Precondition, "target %s still has mapped volumes (%d): unmap them first (ashlar target unmap %s --lun %d)",
 				t.IQN, len(t.LUNs), t.IQN, t.LUNs[0].LUN)
 		}
 		if len(t.Raise) > 0 {
-			return apierr.New(apierr.Precondition, "access to volumes of target %s is still being taken away: try again in a moment", t.IQN)
+			return apierr.New(apierr.Precondition, "access to volumes of target %s is still being revoked: try again in a moment", t.IQN)
 		}
 		x.Delete(targetTable, t.IQN)
 		if len(t.Grants) > 0 && ts.lists.apart() {
@@ -211,10 +209,10 @@ func (ts *Targets) Delete(ctx context.Context, iqn string) error {
 	})
 }
 
-// MapLUN makes a volume a LUN of a target. A repetition changes nothing.
+// MapLUN maps a volume to a LUN of a target. It is idempotent.
 func (ts *Targets) MapLUN(ctx context.Context, iqn string, lun uint32, volume string, readOnly bool) (*TargetRecord, error) {
 	if lun > lunMax {
-		return nil, apierr.New(apierr.Invalid, "a LUN is a number from 0 to %d, not %d", lunMax, lun)
+		return nil, apierr.New(apierr.Invalid, "a LUN must be a number from 0 to %d, not %d", lunMax, lun)
 	}
 	return ts.change(ctx, iqn, func(_ *metastore.Tx, t *TargetRecord) (bool, error) {
 		v, err := ts.cat.Volumes.named(volume)
@@ -230,10 +228,10 @@ func (ts *Targets) MapLUN(ctx context.Context, iqn string, lun uint32, volume st
 			case l == want:
 				return false, nil
 			case l.LUN == lun:
-				return false, apierr.New(apierr.Exists, "LUN %d of %s is volume %q%s: unmap it first, or choose another LUN",
+				return false, apierr.New(apierr.Exists, "LUN %d of %s is in use by volume %q%s: unmap it first, or choose another LUN",
 					lun, t.IQN, ts.cat.Volumes.nameOf(l.Volume), readOnlyNote(l.ReadOnly))
 			case l.Volume == v.ID:
-				return false, apierr.New(apierr.Exists, "volume %q is LUN %d of %s already: unmap it first to change its LUN", volume, l.LUN, t.IQN)
+				return false, apierr.New(apierr.Exists, "volume %q is already LUN %d of %s: unmap it first to change its LUN", volume, l.LUN, t.IQN)
 			}
 		}
 		t.LUNs = append(t.LUNs, want)
@@ -242,8 +240,8 @@ func (ts *Targets) MapLUN(ctx context.Context, iqn string, lun uint32, volume st
 	})
 }
 
-// UnmapLUN removes a volume from a target and raises its access generation. It returns the copysets that do not know
-// that yet.
+// UnmapLUN removes a volume from a target and raises its access generation. It returns the copysets that have not been
+// notified yet.
 func (ts *Targets) UnmapLUN(ctx context.Context, iqn string, lun uint32) (*TargetRecord, []layout.CopysetID, error) {
 	var raised []layout.VolumeID
 	t, err := ts.change(ctx, iqn, func(x *metastore.Tx, t *TargetRecord) (bool, error) {
@@ -259,8 +257,8 @@ func (ts *Targets) UnmapLUN(ctx context.Context, iqn string, lun uint32) (*Targe
 	if err != nil {
 		return nil, nil, err
 	}
-	untold, err := ts.cat.Access.await(ctx, raised...)
-	return t, untold, err
+	pending, err := ts.cat.Access.await(ctx, raised...)
+	return t, pending, err
 }
 
 func readOnlyNote(readOnly bool) string {

@@ -19,27 +19,28 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
-// The times of the trash.
+// Intervals of the trash.
 const (
-	// trashEvery is the time between two checks of the trash.
+	// trashEvery is the interval between checks of the trash.
 	trashEvery = time.Second
-	// clockEvery is the time between two stores of the trash's clock. Each one causes a copy of the records to
+	// clockEvery is the interval at which the trash clock is stored. Each write causes the metadata to be copied to
 	// chunkservers.
 	clockEvery = time.Hour
 )
 
-// clockKey is the key of the trash's clock in trashTable. The other keys are ids of volumes.
+// clockKey is the key of the trash clock in trashTable. The other keys are volume ids.
 const clockKey = "clock"
 
-// TrashEntry describes a deleted volume that can come back.
+// TrashEntry describes a deleted volume that can still be undeleted.
 type TrashEntry struct {
 	// DeletedUnixMs is for display only.
 	DeletedUnixMs int64 `json:"deleted_unix_ms,omitempty"`
-	// Until is the end of the volume's time in the trash, on the trash's clock.
+	// Until is when the volume expires, on the trash clock.
 	Until time.Duration `json:"until,omitempty"`
-	// Request names the call that deleted the volume.
+	// Request identifies the call that deleted the volume.
 	Request string `json:"request,omitempty"`
-	// Restored: the deletion is that of restored metadata, and the volume may have come back since. It stays for its whole time.
+	// Restored is true if the deletion comes from restored metadata. The volume may have been undeleted since the
+	// backup, so it is never purged early.
 	Restored bool `json:"restored,omitempty"`
 }
 
@@ -50,16 +51,16 @@ type trashRecord struct {
 	Clock time.Duration `json:"clock,omitempty"`
 }
 
-// Trash has the deleted volumes that can come back. The turn guards its clock.
+// Trash holds the deleted volumes that can still be undeleted. The turn guards its clock.
 type Trash struct {
 	cat *Catalog
-	// The clock was at passed when the term began. Time without an active metaserver does not count. A wall clock that
-	// jumps purges no volume.
+	// passed is the value of the trash clock when the term began. Time without an active metaserver does not count, and
+	// a jump of the wall clock purges no volume.
 	began  time.Time
 	passed time.Duration
-	// kept is the time on record.
+	// kept is the stored value of the clock.
 	kept time.Duration
-	// leaving is the space that volumes deleted for good will free.
+	// leaving is the space that permanently deleted volumes are about to free.
 	leaving placement.Purging
 
 	mu struct {
@@ -75,7 +76,7 @@ func newTrash(cat *Catalog) *Trash {
 	return t
 }
 
-// Left returns the time for which a volume in the trash can still come back.
+// Left returns how much longer a volume in the trash can be undeleted.
 func (t *Trash) Left(v *VolumeRecord) time.Duration { return max(v.Trash.Until-t.clock(), 0) }
 
 // Keep returns Options.TrashKeep.
@@ -95,7 +96,7 @@ func (t *Trash) load(ctx context.Context) error {
 	})
 }
 
-// setLocked takes over the record of a volume that goes to the trash, is in it, or leaves it.
+// setLocked updates memory for a volume that enters, stays in or leaves the trash.
 func (t *Trash) setLocked(v *VolumeRecord) {
 	if v.Trash != nil {
 		t.mu.volumes[v.ID] = v
@@ -104,10 +105,10 @@ func (t *Trash) setLocked(v *VolumeRecord) {
 	}
 }
 
-// clock returns the time of the trash.
+// clock returns the current value of the trash clock.
 func (t *Trash) clock() time.Duration { return t.passed + t.cat.o.Now().Sub(t.began) }
 
-// putClock stores the time of the trash.
+// putClock adds the current value of the trash clock to x.
 func (t *Trash) putClock(x *metastore.Tx) {
 	now := t.clock()
 	x.Put(trashTable, clockKey, trashRecord{Clock: now})
@@ -116,23 +117,25 @@ func (t *Trash) putClock(x *metastore.Tx) {
 
 // DeleteResult is the result of a deletion.
 type DeleteResult struct {
-	// Volume is the record of the volume if it can come back, else nil.
+	// Volume is the volume's record if it can be undeleted, and nil otherwise.
 	Volume *VolumeRecord
-	// Pending are the copysets that do not know the deletion yet. The volume's space there stays in use until they do.
+	// Pending lists the copysets that have not been notified of the deletion yet. The volume's space there stays in use
+	// until they are.
 	Pending []layout.CopysetID
 }
 
 // DeleteRequest asks for the deletion of a volume.
 type DeleteRequest struct {
 	Name string
-	// Now: the volume can not come back. WithSnapshots: it may have snapshots, which share its fate.
+	// Now bypasses the trash. WithSnapshots allows deleting a volume that has snapshots; they are deleted and undeleted
+	// with it.
 	Now, WithSnapshots bool
-	// Request names the call.
+	// Request identifies the call.
 	Request string
 }
 
-// Delete deletes a volume without mappings. Its name is free at once. Unless Now is set the volume can come back for
-// Options.TrashKeep.
+// Delete deletes an unmapped volume. Its name becomes available immediately. Unless Now is set, the volume can be
+// undeleted for Options.TrashKeep.
 func (t *Trash) Delete(ctx context.Context, q DeleteRequest) (DeleteResult, error) {
 	var next *VolumeRecord
 	name := q.Name
@@ -146,7 +149,7 @@ func (t *Trash) Delete(ctx context.Context, q DeleteRequest) (DeleteResult, erro
 			return apierr.New(apierr.Precondition, "volume %q is mapped as %s: unmap it first (ashlar target unmap %s --lun %s)", name, m[0], iqn, lun)
 		}
 		if n := t.cat.Snapshots.Summary(old.ID).Ready; n > 0 && !q.WithSnapshots {
-			return apierr.New(apierr.Precondition, "volume %q has snapshots (%d): delete them first (ashlar volume snapshot list %s), or with the volume (--with-snapshots)",
+			return apierr.New(apierr.Precondition, "volume %q has snapshots (%d): delete them first (ashlar volume snapshot list %s), or delete them with the volume (--with-snapshots)",
 				name, n, name)
 		}
 		if err := cmp.Or(t.cat.uncut(old), t.cat.unawaited(old, q.Now), t.cat.Snapshots.Holds.Unheld(old.ID)); err != nil {
@@ -163,11 +166,11 @@ func (t *Trash) Delete(ctx context.Context, q DeleteRequest) (DeleteResult, erro
 	if err != nil {
 		return DeleteResult{}, err
 	}
-	untold, err := t.cat.Access.await(ctx, next.ID)
+	pending, err := t.cat.Access.await(ctx, next.ID)
 	if next.Trash == nil {
 		next = nil
 	}
-	return DeleteResult{next, untold}, err
+	return DeleteResult{next, pending}, err
 }
 
 // moveToTrash returns the record of a volume that moves to the trash.
@@ -179,7 +182,7 @@ func (t *Trash) moveToTrash(x *metastore.Tx, v *VolumeRecord, request string) *V
 	return next
 }
 
-// gone returns the record of a volume that is deleted for good.
+// gone returns the record of v after its permanent deletion.
 func (t *Trash) gone(v *VolumeRecord) *VolumeRecord {
 	next := *v
 	next.Trash, next.Deleting, next.Access = nil, true, layout.DeletedAccess
@@ -188,8 +191,8 @@ func (t *Trash) gone(v *VolumeRecord) *VolumeRecord {
 	return &next
 }
 
-// Undelete restores a volume from the trash. which: its name or id. as: its new name, empty for the old one.
-// request: the name of the call.
+// Undelete restores a volume from the trash. which is its name or id, and as its new name, or empty to keep the old
+// one. request identifies the call.
 func (t *Trash) Undelete(ctx context.Context, which, as, request string) (*VolumeRecord, error) {
 	if as != "" {
 		if err := names.Volume(as); err != nil {
@@ -206,12 +209,12 @@ func (t *Trash) Undelete(ctx context.Context, which, as, request string) (*Volum
 			return err
 		}
 		if old.NeedsConfirmation == ConfirmDeleted {
-			return apierr.New(apierr.Precondition, "volume %q went for good after the records were saved, and its data are gone", old.Name)
+			return apierr.New(apierr.Precondition, "volume %q was permanently deleted after the metadata backup was taken, and its data is gone", old.Name)
 		}
 		next := *old
 		next.Trash, next.Name, next.Request = nil, cmp.Or(as, old.Name), request
 		if _, taken := t.cat.Volumes.mu.names[next.Name]; taken {
-			return apierr.New(apierr.Exists, "there is a volume %q already: give this one another name (ashlar volume undelete %s --as NAME)", next.Name, which)
+			return apierr.New(apierr.Exists, "volume %q already exists: undelete this one under another name (ashlar volume undelete %s --as NAME)", next.Name, which)
 		}
 		if err := t.cat.Volumes.checkLimit(); err != nil {
 			return err
@@ -239,8 +242,8 @@ func (t *Trash) undeleted(request string) *VolumeRecord {
 	return nil
 }
 
-// unrecorded returns a new record for a volume that has data in copysets but no record, and nil for any other. which:
-// its id. Restored records lack the volumes that were made after the backup.
+// unrecorded returns a new record if which is the id of a volume that has data in copysets but no record, and nil
+// otherwise. Restored metadata lacks the volumes created after the backup.
 func (t *Trash) unrecorded(which string) *VolumeRecord {
 	number, err := strconv.ParseUint(which, 10, 64)
 	id := layout.VolumeID(number)
@@ -254,8 +257,8 @@ func (t *Trash) unrecorded(which string) *VolumeRecord {
 	return &VolumeRecord{ID: id, Name: which, Ranges: []layout.Range{{Chunks: uint32(len(copysets)), Copysets: copysets}}}
 }
 
-// Purge deletes a volume in the trash for good, or frees the space of a volume that is not on record. which:
-// its name or id. It returns the copysets that have not freed the space yet.
+// Purge permanently deletes a volume in the trash, or frees the space of a volume that is missing from the metadata.
+// which is its name or id. Purge returns the copysets that have not freed the space yet.
 func (t *Trash) Purge(ctx context.Context, which string) ([]layout.CopysetID, error) {
 	var id layout.VolumeID
 	err := t.cat.w.Update(ctx, func(x *metastore.Tx) error {
@@ -276,7 +279,7 @@ func (t *Trash) Purge(ctx context.Context, which string) ([]layout.CopysetID, er
 	return t.cat.Access.await(ctx, id)
 }
 
-// find returns the volume in the trash with a name or an id. The caller holds the turn.
+// find looks up a volume in the trash by name or id. The caller holds the turn.
 func (t *Trash) find(which string) (*VolumeRecord, error) {
 	var found []*VolumeRecord
 	for _, v := range t.mu.volumes {
@@ -286,7 +289,7 @@ func (t *Trash) find(which string) (*VolumeRecord, error) {
 	}
 	switch len(found) {
 	case 0:
-		return nil, apierr.New(apierr.NotFound, "there is no deleted volume %q: see ashlar volume list --deleted", which)
+		return nil, apierr.New(apierr.NotFound, "volume %q is not in the trash: see ashlar volume list --deleted", which)
 	case 1:
 		return found[0], nil
 	}
@@ -295,19 +298,19 @@ func (t *Trash) find(which string) (*VolumeRecord, error) {
 	for _, v := range found {
 		ids = append(ids, strconv.FormatUint(uint64(v.ID), 10))
 	}
-	return nil, apierr.New(apierr.Precondition, "%q stands for %d deleted volumes: choose one by its id, %s (see ashlar volume list --deleted)",
+	return nil, apierr.New(apierr.Precondition, "%q matches %d deleted volumes: choose one by its id, %s (see ashlar volume list --deleted)",
 		which, len(found), strings.Join(ids, " or "))
 }
 
-// oldest returns the volumes in the trash, the next to be purged first. The caller holds the turn or the lock.
+// oldest returns the volumes in the trash in order of expiry. The caller holds the turn or the lock.
 func (t *Trash) oldest() []*VolumeRecord {
 	return slices.SortedFunc(maps.Values(t.mu.volumes), func(a, b *VolumeRecord) int {
 		return cmp.Or(cmp.Compare(a.Trash.Until, b.Trash.Until), cmp.Compare(a.ID, b.ID))
 	})
 }
 
-// Run purges volumes until ctx ends: each one whose time is over, and the oldest ones when space is short. The
-// error is that of ctx or of a store that is of no more use.
+// Run purges expired volumes, and the oldest ones when space is short. It returns when ctx is done or the store has
+// failed permanently.
 func (t *Trash) Run(ctx context.Context) error {
 	tick := time.NewTicker(trashEvery)
 	defer tick.Stop()
@@ -317,7 +320,7 @@ func (t *Trash) Run(ctx context.Context) error {
 			return err
 		}
 		if err != nil && !failing {
-			t.cat.o.Log.Error("deleted volumes can not go for good, trying again", zap.Error(err))
+			t.cat.o.Log.Error("cannot purge deleted volumes, retrying", zap.Error(err))
 		}
 		failing = err != nil
 		select {
@@ -342,9 +345,9 @@ func (t *Trash) empty(ctx context.Context) error {
 		err = t.cat.w.Update(ctx, func(x *metastore.Tx) error {
 			v := t.mu.volumes[due[i].ID]
 			if v == nil || v.Trash != due[i].Trash {
-				return nil // it was restored meanwhile
+				return nil // undeleted in the meantime
 			}
-			t.cat.o.Log.Info("a deleted volume goes for good", zap.Uint64("volume", uint64(v.ID)), zap.String("name", v.Name),
+			t.cat.o.Log.Info("purging deleted volume", zap.Uint64("volume", uint64(v.ID)), zap.String("name", v.Name),
 				zap.Duration("before_its_time", max(v.Trash.Until-t.clock(), 0)))
 			t.cat.Volumes.put(x, t.gone(v))
 			return nil

@@ -11,23 +11,24 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/reservation"
 )
 
-// View is the state of the catalog at one moment. The caller must not change the records in it.
+// View is the state of the catalog at one instant. The caller must not modify its records.
 type View struct {
-	Volumes []*VolumeRecord // by name, those being deleted last
-	Trash   []*VolumeRecord // the next to be purged first
-	Targets []*TargetRecord // by name
+	Volumes []*VolumeRecord // sorted by name, those being deleted last
+	Trash   []*VolumeRecord // in order of expiry
+	Targets []*TargetRecord // sorted by name
 	Mapped  map[layout.VolumeID][]string
-	// Sanitizing holds the SANITIZEs that are under way or have failed.
+	// Sanitizing holds the SANITIZE operations that are in progress or have failed.
 	Sanitizing map[layout.VolumeID]*reservation.Sanitize
 	Snapshots  map[layout.VolumeID]snapshots.Summary
-	// BaseNames has VOLUME@NAME of the bases of volumes, empty for a deleted one. WorkErrors is snapshots.Clones.Errors.
+	// BaseNames maps each base of a volume to VOLUME@NAME, or to "" if it is deleted. WorkErrors is
+	// snapshots.Clones.Errors.
 	BaseNames  map[layout.Base]string
 	WorkErrors map[layout.VolumeID]string
-	// ReconcileErrors has the volumes whose reconciliation cannot finish, each with the reason.
+	// ReconcileErrors maps each volume whose reconciliation cannot finish to the reason.
 	ReconcileErrors map[layout.VolumeID]string
 }
 
-// View returns the present state.
+// View returns the current state.
 func (cat *Catalog) View() *View {
 	cat.w.RLock()
 	defer cat.w.RUnlock()
@@ -36,7 +37,7 @@ func (cat *Catalog) View() *View {
 	return v
 }
 
-// ViewOf returns the present state of a few volumes, and the targets that map them. It has no trash.
+// ViewOf returns the current state of the given volumes and of the targets that map them. It omits the trash.
 func (cat *Catalog) ViewOf(ids ...layout.VolumeID) *View {
 	cat.w.RLock()
 	defer cat.w.RUnlock()
@@ -54,7 +55,7 @@ func (cat *Catalog) ViewOf(ids ...layout.VolumeID) *View {
 	return v
 }
 
-// view makes a View without Snapshots, and takes over the lists. The caller holds the lock.
+// view builds a View without Snapshots, and takes ownership of the slices. The caller holds the lock.
 func (cat *Catalog) view(volumes, trash []*VolumeRecord, targets []*TargetRecord) *View {
 	v := &View{
 		Volumes: volumes, Trash: trash, Targets: targets, Mapped: map[layout.VolumeID][]string{}, WorkErrors: cat.Clones.Errors(),

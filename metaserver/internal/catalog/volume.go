@@ -19,7 +19,7 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
-// Limits of volumes.
+// Limits on volumes.
 const (
 	volumesMax = 100_000
 	// rangesMax bounds the number of times that a volume can grow by new chunks.
@@ -46,25 +46,27 @@ type VolumeRecord struct {
 	NAA          [16]byte                `json:"naa"`
 	Serial       string                  `json:"serial"`
 	Access       layout.AccessGeneration `json:"access"`
-	// Rights is the last Access that rose because of mappings and access lists, or a later one if that is unknown.
+	// Rights is the value of Access after the last change of mappings or access lists, or a later value if that is
+	// unknown.
 	Rights layout.AccessGeneration `json:"-"`
-	// Trash is nil for a volume outside the trash. It is stored beside the record.
+	// Trash is nil for a volume outside the trash. It is stored alongside the record.
 	Trash *TrashEntry `json:"-"`
 	// CreatedUnixMs is for display only.
 	CreatedUnixMs     int64         `json:"created_unix_ms"`
 	Deleting          bool          `json:"deleting,omitempty"`
 	NeedsConfirmation ConfirmReason `json:"doubt,omitempty"`
-	// Pending are the copysets that do not know Access (or the deletion) yet.
+	// Pending lists the copysets that have not acknowledged Access (or the deletion) yet.
 	Pending []layout.CopysetID `json:"pending,omitempty"`
-	// Request names the call that made or restored the volume, so that a repetition gets the same answer.
+	// Request identifies the call that created or undeleted the volume, so that a retry gets the same response.
 	Request string               `json:"request,omitempty"`
 	Clone   snapshots.CloneState `json:"clone,omitzero"`
 	Restore Restore              `json:"restore,omitzero"`
-	// DataEnd is the end of the volume's data if a metadata restore has left some beyond Size, else 0. In bytes.
+	// DataEnd is the end of the volume's data, in bytes, if a metadata restore left data beyond Size. Otherwise it is
+	// 0.
 	DataEnd int64 `json:"data_end,omitempty"`
 }
 
-// copysets returns the copysets in which the volume may have chunks, each once, by id.
+// copysets returns the copysets in which the volume may have chunks, sorted by id and without duplicates.
 func (v *VolumeRecord) copysets() []layout.CopysetID { return v.layoutMap().Copysets() }
 
 // layoutMap returns the placement of the volume's chunks.
@@ -74,7 +76,7 @@ func (v *VolumeRecord) layoutMap() *layout.Map {
 	}
 }
 
-// raised returns the record with the next access generation, and with all copysets still to be told.
+// raised returns a copy of the record with the next access generation and all copysets pending.
 func (v *VolumeRecord) raised() *VolumeRecord {
 	next := *v
 	next.Access++
@@ -82,14 +84,14 @@ func (v *VolumeRecord) raised() *VolumeRecord {
 	return &next
 }
 
-// Volumes has the records of volumes outside the trash.
+// Volumes holds the records of the volumes outside the trash.
 type Volumes struct {
 	cat *Catalog
 
 	mu struct {
 		*sync.RWMutex // the Writer's
 		records       map[layout.VolumeID]*VolumeRecord
-		names         map[string]layout.VolumeID // without those being deleted
+		names         map[string]layout.VolumeID // excludes volumes being deleted
 	}
 }
 
@@ -110,8 +112,7 @@ func (vs *Volumes) load(ctx context.Context) error {
 	})
 }
 
-// put adds a volume's record to x, in the table where it belongs and in no other. The volume may be in the trash, or
-// go there.
+// put adds a volume's record to x, in either the volume table or the trash table, and removes it from the other.
 func (vs *Volumes) put(x *metastore.Tx, v *VolumeRecord) {
 	id := key(uint64(v.ID))
 	switch {
@@ -163,7 +164,7 @@ func (vs *Volumes) any(id layout.VolumeID) *VolumeRecord {
 	return cmp.Or(vs.cat.Trash.mu.volumes[id], vs.mu.records[id])
 }
 
-// all returns the records of all volumes, in the trash or not, in no order.
+// all returns the records of all volumes, including those in the trash, in no particular order.
 func (vs *Volumes) all() iter.Seq[*VolumeRecord] {
 	return func(yield func(*VolumeRecord) bool) {
 		for _, m := range []map[layout.VolumeID]*VolumeRecord{vs.mu.records, vs.cat.Trash.mu.volumes} {
@@ -192,7 +193,7 @@ func (vs *Volumes) nameOf(id layout.VolumeID) string {
 	return id.String()
 }
 
-// named returns the volume with a name.
+// named returns the volume with the given name.
 func (vs *Volumes) named(name string) (*VolumeRecord, error) {
 	id, ok := vs.mu.names[name]
 	if !ok {
@@ -201,31 +202,31 @@ func (vs *Volumes) named(name string) (*VolumeRecord, error) {
 	return vs.mu.records[id], nil
 }
 
-// checkLimit refuses another volume when the cluster has as many as it can have.
+// checkLimit returns an error if the cluster has the maximum number of volumes.
 func (vs *Volumes) checkLimit() error {
 	if n := len(vs.mu.records); n >= volumesMax {
-		return apierr.New(apierr.Exhausted, "the cluster has %d volumes, which is the limit: delete a volume that is not needed (ashlar volume delete)", n)
+		return apierr.New(apierr.Exhausted, "the cluster has reached the limit of %d volumes: delete an unneeded volume (ashlar volume delete)", n)
 	}
 	return nil
 }
 
-// VolumeSpec describes a volume to create. Without a Pool the volume is in topology.DefaultPool.
+// VolumeSpec describes a volume to create. Pool defaults to topology.DefaultPool.
 type VolumeSpec struct {
 	Name string
 	placement.Geometry
 	Pool string
-	// Request names the call. Import: hosts can not get the volume before its import has ended.
+	// Request identifies the call. Import keeps the volume unavailable to hosts until its import has finished.
 	Request string
 	Import  bool
 }
 
-// Check sets the defaults, and checks name and form.
+// Check fills in the defaults and validates the name and geometry.
 func (q *VolumeSpec) Check() error {
 	q.Pool = cmp.Or(q.Pool, topology.DefaultPool)
 	return cmp.Or(names.Volume(q.Name), q.Complete())
 }
 
-// Create makes a volume. The volume uses no space until it is written.
+// Create creates a volume. It uses no space until it is written to.
 func (vs *Volumes) Create(ctx context.Context, q VolumeSpec) (rec *VolumeRecord, err error) {
 	if err := q.Check(); err != nil {
 		return nil, err
@@ -254,7 +255,8 @@ func (vs *Volumes) Create(ctx context.Context, q VolumeSpec) (rec *VolumeRecord,
 	return rec, nil
 }
 
-// vacant refuses a new volume of a name. It returns the volume that an earlier attempt of the call has made, or nil.
+// vacant returns an error if no volume of this name can be created. If an earlier attempt of the call created the
+// volume, it returns that volume.
 func (vs *Volumes) vacant(name, request string) (*VolumeRecord, error) {
 	switch old := vs.mu.records[vs.mu.names[name]]; {
 	case old == nil:
@@ -262,13 +264,13 @@ func (vs *Volumes) vacant(name, request string) (*VolumeRecord, error) {
 	case request != "" && old.Request == request:
 		return old, nil
 	case old.Clone.Preparing():
-		return nil, apierr.New(apierr.Exists, "there is a volume %q already, whose %s has not ended: delete it (ashlar volume delete %s), or choose another name",
+		return nil, apierr.New(apierr.Exists, "volume %q already exists, but its %s has not finished: delete it (ashlar volume delete %s), or choose another name",
 			name, old.Clone.Work.Kind, name)
 	}
-	return nil, apierr.New(apierr.Exists, "there is a volume %q already: choose another name", name)
+	return nil, apierr.New(apierr.Exists, "volume %q already exists: choose another name", name)
 }
 
-// add gives a new volume its id and its identity, and adds it to x.
+// add assigns a new volume its id and identity, and adds it to x.
 func (vs *Volumes) add(x *metastore.Tx, rec *VolumeRecord) error {
 	ids := vs.cat.ids.In(x)
 	rec.ID = max(ids.Volume, vs.cat.o.Space.LastVolume()+1)
@@ -279,11 +281,11 @@ func (vs *Volumes) add(x *metastore.Tx, rec *VolumeRecord) error {
 	return rec.layoutMap().Validate()
 }
 
-// identity makes an unused designator and serial number.
+// identity generates an unused NAA designator and serial number.
 func (vs *Volumes) identity() ([16]byte, string) {
 	for {
 		var naa [16]byte
-		_, _ = rand.Read(naa[:]) // crypto/rand.Read never fails: it ends the process instead
+		_, _ = rand.Read(naa[:]) // crypto/rand.Read never fails: it crashes the process instead
 		head := uint32(6)<<28 | companyID<<4 | uint32(naa[3]&0x0f)
 		binary.BigEndian.PutUint32(naa[:4], head)
 		serial := hex.EncodeToString(naa[8:])
@@ -299,11 +301,11 @@ func (vs *Volumes) identity() ([16]byte, string) {
 
 // place chooses copysets for a range of chunks.
 func (vs *Volumes) place(pool string, chunks uint32) ([]layout.CopysetID, error) {
-	rooms, known := vs.cat.o.Space.Candidates(pool)
-	return placement.PlaceChunks(pool, rooms, known, chunks)
+	candidates, known := vs.cat.o.Space.Candidates(pool)
+	return placement.PlaceChunks(pool, candidates, known, chunks)
 }
 
-// Rename renames a volume. The present name is no error.
+// Rename renames a volume. Renaming it to its current name is a no-op.
 func (vs *Volumes) Rename(ctx context.Context, name, to string) (*VolumeRecord, error) {
 	if err := names.Volume(to); err != nil {
 		return nil, err
@@ -319,7 +321,7 @@ func (vs *Volumes) Rename(ctx context.Context, name, to string) (*VolumeRecord, 
 			return nil
 		}
 		if _, taken := vs.mu.names[to]; taken {
-			return apierr.New(apierr.Exists, "there is a volume %q already: choose another name", to)
+			return apierr.New(apierr.Exists, "volume %q already exists: choose another name", to)
 		}
 		if err := snapshots.CheckUsable(name, &old.Clone); err != nil {
 			return err
@@ -336,7 +338,7 @@ func (vs *Volumes) Rename(ctx context.Context, name, to string) (*VolumeRecord, 
 	return rec, nil
 }
 
-// Resize enlarges a volume. The present size is no error.
+// Resize enlarges a volume. Resizing it to its current size is a no-op.
 func (vs *Volumes) Resize(ctx context.Context, name string, size uint64) (*VolumeRecord, error) {
 	var rec *VolumeRecord
 	err := vs.cat.w.Update(ctx, func(x *metastore.Tx) error {
@@ -352,7 +354,7 @@ func (vs *Volumes) Resize(ctx context.Context, name string, size uint64) (*Volum
 		case int64(size) == old.Size:
 			return nil
 		case int64(size) < old.Size:
-			return apierr.New(apierr.Invalid, "volume %q has %s and can not become smaller, because hosts would lose data", name, apierr.FormatBytes(uint64(old.Size)))
+			return apierr.New(apierr.Invalid, "volume %q is %s and cannot shrink, because hosts would lose data", name, apierr.FormatBytes(uint64(old.Size)))
 		}
 		next := *old
 		if next.Size = int64(size); next.Size >= next.DataEnd {
@@ -374,7 +376,7 @@ func (vs *Volumes) Resize(ctx context.Context, name string, size uint64) (*Volum
 	return rec, nil
 }
 
-// extend appends a range if the volume's chunks do not hold its size.
+// extend appends a range if the volume's chunks do not cover its size.
 func (vs *Volumes) extend(v *VolumeRecord) error {
 	var have uint64
 	for _, r := range v.Ranges {
@@ -385,7 +387,7 @@ func (vs *Volumes) extend(v *VolumeRecord) error {
 		return nil
 	}
 	if len(v.Ranges) >= rangesMax {
-		return apierr.New(apierr.Exhausted, "volume %q was made larger %d times, which is the limit: make another volume", v.Name, rangesMax)
+		return apierr.New(apierr.Exhausted, "volume %q has reached the limit of %d resizes: create another volume", v.Name, rangesMax)
 	}
 	list, err := vs.place(v.Pool, uint32(want-have))
 	if err != nil {
@@ -393,14 +395,14 @@ func (vs *Volumes) extend(v *VolumeRecord) error {
 	}
 	old := v.copysets()
 	v.Ranges = append(slices.Clone(v.Ranges), layout.Range{First: uint32(have), Chunks: uint32(want - have), Copysets: list})
-	if sizeOf(v.raised()) > metastore.BytesMax { // else access to the volume could not be taken away
-		return apierr.New(apierr.Exhausted, "volume %q was made larger so often that etcd does not hold the list of its places: make it larger in "+
-			"fewer steps, or make another volume", v.Name)
+	if sizeOf(v.raised()) > metastore.BytesMax { // otherwise access to the volume could not be revoked
+		return apierr.New(apierr.Exhausted, "volume %q has been resized so often that its chunk map would be too large for etcd: enlarge it in "+
+			"fewer steps, or create another volume", v.Name)
 	}
 	if v.Access == firstAccess {
 		return nil
 	}
-	// Copysets that are new to the volume have to learn its access generation, which ends older rights.
+	// Copysets that are new to the volume must learn its access generation, so that they reject revoked rights.
 	v.Pending = slices.Clone(v.Pending)
 	for _, c := range list {
 		if !slices.Contains(old, c) {

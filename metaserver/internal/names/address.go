@@ -11,20 +11,20 @@ import (
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 )
 
-// hostMax bounds a host's name in a redirect, in bytes.
+// hostMax bounds the host name in a redirect, in bytes.
 const hostMax = 128
 
-// hostForm is a DNS name as TargetAddress may have it.
+// hostForm matches a DNS name that is valid in TargetAddress.
 var hostForm = regexp.MustCompile(`^[A-Za-z0-9]([A-Za-z0-9.\-]*[A-Za-z0-9])?$`)
 
 // Address checks the HOST:PORT of a redirect.
 func Address(address string) error {
 	host, port, err := net.SplitHostPort(address)
 	if err != nil {
-		return apierr.New(apierr.Invalid, "%q is not HOST:PORT (an IPv6 address is in brackets)", address)
+		return apierr.New(apierr.Invalid, "%q is not HOST:PORT (put an IPv6 address in brackets)", address)
 	}
 	if p, err := strconv.ParseUint(port, 10, 16); err != nil || p == 0 {
-		return apierr.New(apierr.Invalid, "%q has no port from 1 to 65535", address)
+		return apierr.New(apierr.Invalid, "%q must have a port from 1 to 65535", address)
 	}
 	if ip, err := netip.ParseAddr(host); err == nil {
 		if ip.IsUnspecified() || ip.IsMulticast() || ip.Zone() != "" {
@@ -38,16 +38,16 @@ func Address(address string) error {
 	return nil
 }
 
-// Portal checks a HOST:PORT that a gateway announces. It may stand for all addresses of the gateway's machine.
+// Portal checks a HOST:PORT that a gateway announces. A wildcard address is allowed.
 func Portal(address string) error {
 	if configs.Listen("portals", address) != nil {
 		return apierr.New(apierr.Invalid, "the portal %.80q is not an IP address or a DNS name with a port: "+
-			"correct portals or advertise in the configuration of the gateway", address)
+			"correct portals or advertise in the gateway's configuration", address)
 	}
 	return nil
 }
 
-// Loopback tells whether a HOST:PORT is one of the local machine only.
+// Loopback reports whether a HOST:PORT is reachable only from the local machine.
 func Loopback(address string) bool {
 	host, _, _ := net.SplitHostPort(address)
 	ip := net.ParseIP(host)

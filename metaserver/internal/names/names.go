@@ -1,4 +1,5 @@
-// Package names checks the names of volumes, snapshots, targets, initiators and hosts. It is pure: a name in, the folded name or a refusal out.
+// Package names validates the names of volumes, snapshots, targets, initiators and hosts, and folds iSCSI names to
+// lower case. It does no I/O.
 package names
 
 import (
@@ -27,56 +28,56 @@ func Volume(name string) error { return plain("volume", name) }
 // Snapshot checks the name of a snapshot.
 func Snapshot(name string) error { return plain("snapshot", name) }
 
-// plain checks the name of a kind of thing.
+// plain checks a volume or snapshot name. kind is used in the error.
 func plain(kind, name string) error {
 	switch {
 	case name == "":
-		return apierr.New(apierr.Invalid, "the name of the %s is missing", kind)
+		return apierr.New(apierr.Invalid, "the %s name is missing", kind)
 	case len(name) > volumeMax:
-		return apierr.New(apierr.Invalid, "the name of a %s has at most %d bytes, this one has %d", kind, volumeMax, len(name))
+		return apierr.New(apierr.Invalid, "a %s name must be at most %d bytes long, not %d", kind, volumeMax, len(name))
 	case !volumeForm.MatchString(name):
-		return apierr.New(apierr.Invalid, "%q can not be the name of a %s: it begins with a letter or digit, then come letters, "+
+		return apierr.New(apierr.Invalid, "%q is not a valid %s name: it must start with a letter or digit and contain only letters, "+
 			"digits, '.', '_' and '-'", name, kind)
 	}
 	return nil
 }
 
-// Target checks an iSCSI name and folds it to lower case, as RFC 7143 section 4.2.7.2 asks for names that are typed in.
-// Characters beyond ASCII, which the RFC permits after stringprep, are refused.
+// Target checks an iSCSI name and folds it to lower case, as RFC 7143 section 4.2.7.2 requires for names that are typed
+// in. It rejects non-ASCII characters, although the RFC permits them after stringprep.
 func Target(name string) (string, error) {
 	low := strings.ToLower(name)
 	switch {
 	case name == "":
-		return "", apierr.New(apierr.Invalid, "the name of the target is missing: it looks like iqn.2026-11.com.example:name")
+		return "", apierr.New(apierr.Invalid, "the target name is missing: expected a name like iqn.2026-11.com.example:name")
 	case len(name) > iscsiname.Max:
-		return "", apierr.New(apierr.Invalid, "an iSCSI name has at most %d bytes, this one has %d", iscsiname.Max, len(name))
+		return "", apierr.New(apierr.Invalid, "an iSCSI name must be at most %d bytes long, not %d", iscsiname.Max, len(name))
 	case strings.HasPrefix(low, "eui."):
 		if !euiForm.MatchString(low) {
-			return "", apierr.New(apierr.Invalid, "%q is not an iSCSI name: after \"eui.\" come 16 hexadecimal digits", name)
+			return "", apierr.New(apierr.Invalid, "%q is not an iSCSI name: \"eui.\" must be followed by 16 hexadecimal digits", name)
 		}
 	case strings.HasPrefix(low, "naa."):
 		if !naaForm.MatchString(low) {
-			return "", apierr.New(apierr.Invalid, "%q is not an iSCSI name: after \"naa.\" come 16 or 32 hexadecimal digits", name)
+			return "", apierr.New(apierr.Invalid, "%q is not an iSCSI name: \"naa.\" must be followed by 16 or 32 hexadecimal digits", name)
 		}
 	case !iqnForm.MatchString(low):
-		return "", apierr.New(apierr.Invalid, "%q is not an iSCSI name: it looks like iqn.2026-11.com.example:name "+
+		return "", apierr.New(apierr.Invalid, "%q is not an iSCSI name: expected a name like iqn.2026-11.com.example:name "+
 			"(year and month, reversed domain, colon, letters, digits, '.', '-', ':'), eui.… or naa.…", name)
 	}
 	return low, nil
 }
 
-// Initiator checks the name of an initiator and folds it to lower case. It accepts every name that gateways
-// accept (package iscsiname): hosts have names that no target should have.
+// Initiator checks the name of an initiator and folds it to lower case. It accepts every name that gateways accept
+// (package iscsiname), because hosts use names that would not be valid for a target.
 func Initiator(name string) (string, error) {
 	low, ok := iscsiname.Fold(name)
 	switch {
 	case name == "":
-		return "", apierr.New(apierr.Invalid, "the name of the initiator is missing: it looks like iqn.2026-11.com.example:name")
+		return "", apierr.New(apierr.Invalid, "the initiator name is missing: expected a name like iqn.2026-11.com.example:name")
 	case len(name) > iscsiname.Max:
-		return "", apierr.New(apierr.Invalid, "an iSCSI name has at most %d bytes, this one has %d", iscsiname.Max, len(name))
+		return "", apierr.New(apierr.Invalid, "an iSCSI name must be at most %d bytes long, not %d", iscsiname.Max, len(name))
 	case !ok:
-		return "", apierr.New(apierr.Invalid, "%q is not an iSCSI name: it looks like iqn.2026-11.com.example:name, without spaces, "+
-			"',' and '=', or like eui. and 16, or naa. and 16 or 32 hexadecimal digits", name)
+		return "", apierr.New(apierr.Invalid, "%q is not an iSCSI name: expected a name like iqn.2026-11.com.example:name, without spaces, "+
+			"',' or '=', or eui. followed by 16, or naa. followed by 16 or 32 hexadecimal digits", name)
 	}
 	return low, nil
 }

@@ -9,17 +9,17 @@ import (
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 )
 
-// Printable refuses a text with control characters or other invisible ones. what names the text in the refusal.
+// Printable rejects text that contains control or other invisible characters. what describes the text in the error.
 func Printable(what, text string) error {
 	if !utf8.ValidString(text) || strings.ContainsFunc(text, func(r rune) bool { return !unicode.IsGraphic(r) }) {
-		return apierr.New(apierr.Invalid, "%s %.80q has a control character or another invisible one: use printable characters only", what, text)
+		return apierr.New(apierr.Invalid, "%s %.80q contains a control or other invisible character: use printable characters only", what, text)
 	}
 	return nil
 }
 
 var shellWord = regexp.MustCompile(`^[A-Za-z0-9_.:\-]+$`)
 
-// Shell returns a name as one word of a POSIX shell, for the command in a remedy.
+// Shell quotes a name as one POSIX shell word, for use in a suggested command.
 func Shell(name string) string {
 	if shellWord.MatchString(name) {
 		return name

@@ -7,21 +7,21 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
-// missingMax is the time after which a replica counts as lost that its chunkserver does not report in its heartbeats.
-// It is long, because a replica may only be slow to open, and a replacement copies a whole copyset.
+// missingMax is how long a replica may be missing from its chunkserver's heartbeats before it counts as lost. It is
+// long because a replica may just be slow to open, and a replacement copies an entire copyset.
 const missingMax = time.Minute
 
-// failingMax is the time after which a replica that does not work is given up. A full disk or a payload on its way
-// passes sooner.
+// failingMax is how long a replica may report an error before it counts as failed. Transient errors, such as a full
+// disk or a payload still in transit, clear sooner.
 const failingMax = time.Minute
 
-// lost tells whether the replica on a chunkserver is gone for good.
+// lost reports whether the replica on a chunkserver is permanently lost.
 func (s *CopysetState) lost(cs layout.ChunkserverID) bool { return s.Missing[cs] >= missingMax }
 
-// failed tells whether the replica on a chunkserver is there and will not work again.
+// failed reports whether the replica on a chunkserver exists but has failed permanently.
 func (s *CopysetState) failed(cs layout.ChunkserverID) bool { return s.Failing[cs] >= failingMax }
 
-// Advance applies the reports to the record, and returns whether it has changed. The caller stores a changed record
+// Advance applies the reports to the record, and reports whether it changed. The caller must store a changed record
 // before it calls Orders again.
 func Advance(s *CopysetState) (*Copyset, bool) {
 	r := s.Record.clone()
@@ -52,7 +52,7 @@ func (s *CopysetState) see(r *Copyset) bool {
 	return changed
 }
 
-// adopt takes the membership over from the leader when it is newer. Former members are Removed.
+// adopt takes the membership from the leader if it is newer. Former members are added to Removed.
 func (s *CopysetState) adopt(r *Copyset) bool {
 	l := s.Leader
 	if l == nil || len(l.Members) == 0 || r.Founded && l.ConfVersion <= r.ConfVersion {
@@ -79,8 +79,8 @@ func (s *CopysetState) adopt(r *Copyset) bool {
 	return true
 }
 
-// FromLeader returns the record of a copyset whose membership only its leader knows, as after a restore of etcd. rec
-// is the record so far, or nil.
+// FromLeader returns the record of a copyset whose membership only its leader knows, as after a restore of etcd. rec is
+// the existing record, or nil.
 func FromLeader(rec *Copyset, id layout.CopysetID, pool string, leader *ReplicaReport) *Copyset {
 	next := &Copyset{ID: id, Pool: pool, Founded: true}
 	if rec != nil {
@@ -102,7 +102,7 @@ func (r *Copyset) remove(p Peer) {
 	}
 }
 
-// progress ends an operation that is done, or one that was given up and taken back.
+// progress ends an operation that has completed, or that was aborted and undone.
 func (s *CopysetState) progress(r *Copyset) bool {
 	op := r.Op
 	if op == nil {
@@ -117,7 +117,8 @@ func (s *CopysetState) progress(r *Copyset) bool {
 	case !op.Abort || member:
 		return false
 	case !old && op.Next == nil:
-		// The old peer left while the operation was given up: without the new one the copyset would lack a peer for good.
+		// The old peer left while the operation was being aborted. Without the new peer, the copyset would permanently
+		// lack a member.
 		op.Abort, op.Error = false, ""
 	default:
 		r.remove(Peer{ID: op.NewPeer, Chunkserver: op.NewChunkserver, Role: Learner})
@@ -126,7 +127,7 @@ func (s *CopysetState) progress(r *Copyset) bool {
 	return true
 }
 
-// newLost tells whether the replica that an operation made is gone or broken.
+// newLost reports whether the replica that an operation created is lost or has failed.
 func (s *CopysetState) newLost(op *Operation) bool {
 	if s.lost(op.NewChunkserver) {
 		return true
@@ -134,7 +135,7 @@ func (s *CopysetState) newLost(op *Operation) bool {
 	return s.has(op.NewChunkserver, op.NewPeer) && s.failed(op.NewChunkserver)
 }
 
-// forget drops removed peers whose chunkserver reports that it does not have them (any more).
+// forget drops removed peers whose chunkserver reports that it does not have them.
 func (s *CopysetState) forget(r *Copyset) bool {
 	n := len(r.Removed)
 	r.Removed = slices.DeleteFunc(r.Removed, func(p Peer) bool {

@@ -1,7 +1,7 @@
 package placement
 
-// Candidates returns the copysets of a pool, by id, and whether the pool has any chunkserver.
-func Candidates(cl *Cluster, pool string) (rooms []Candidate, known bool) {
+// Candidates returns the copysets of a pool, sorted by id, and whether the pool has any chunkserver.
+func Candidates(cl *Cluster, pool string) (candidates []Candidate, known bool) {
 	for _, s := range cl.Servers {
 		known = known || s.Pool == pool
 	}
@@ -15,7 +15,7 @@ func Candidates(cl *Cluster, pool string) (rooms []Candidate, known bool) {
 				r.Free = min(r.Free, s.Capacity-min(s.Used, s.Capacity))
 			}
 		}
-		rooms = append(rooms, r)
+		candidates = append(candidates, r)
 	}
-	return rooms, known
+	return candidates, known
 }

@@ -6,14 +6,14 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
-// compareDigests compares the digests of a copyset's replicas. It is pure: digests in, a verdict out.
+// compareDigests compares the digests of a copyset's replicas. It is a pure function.
 //
 //	peer 1  index 900  sum A ─┐
-//	peer 2  index 900  sum A ─┼─► the newest index that two members have a digest of ─► A has the majority: peer 3 is odd
+//	peer 2  index 900  sum A ─┼─► the newest index for which two members have a digest ─► A has the majority: peer 3 is odd
 //	peer 3  index 900  sum B ─┘
 //
-// A replica is odd only if a majority of the voters has one digest and the replica has another. Without such a majority a
-// difference is an alarm and nothing more: no digest shows which replica is right.
+// A replica is odd only if a majority of the voters agree on a digest and the replica has a different one. Without such
+// a majority, a difference only raises an alarm, because digests cannot show which replica is right.
 
 // Digest is a checksum of a replica's data after the entry at Index. Digests of different formats are not comparable.
 type Digest struct {
@@ -25,13 +25,13 @@ type Digest struct {
 
 // DigestVerdict is the result of a comparison.
 type DigestVerdict struct {
-	// Index is the index at which replicas were compared; 0: none yet.
+	// Index is the index at which replicas were compared, or 0 if none were yet.
 	Index uint64
-	// Compared are the compared members, by id.
+	// Compared lists the compared members, sorted by id.
 	Compared []layout.PeerID
-	// Differ: the compared replicas are not all equal.
+	// Differ is true if the compared replicas are not all equal.
 	Differ bool
-	// Odd are the members that a majority of the voters disproves, by id.
+	// Odd lists the members that differ from a majority of the voters, sorted by id.
 	Odd []layout.PeerID
 }
 

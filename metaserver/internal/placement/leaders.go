@@ -2,7 +2,7 @@ package placement
 
 import "github.com/ashlar-storage/ashlar/storage/layout"
 
-// leaderLag: a follower that is behind by more entries is not made leader.
+// leaderLag is the maximum number of entries by which a follower may lag and still be made leader.
 const leaderLag = 64
 
 // LeaderMove is a leader to move.
@@ -12,9 +12,9 @@ type LeaderMove struct {
 	To layout.PeerID
 }
 
-// BalanceLeaders returns one leader to move, or none. The moves make the numbers of leaders in a pool differ by one at most
-// between chunkservers. A draining chunkserver should lead nothing. EvacuateLeaders handles slow and shunned chunkservers, and a
-// failed disk has no leader. avoid tells which copysets moved lately.
+// BalanceLeaders returns at most one leader to move. Repeated moves bring the leader counts of a pool's chunkservers
+// within one of each other. A draining chunkserver should lead nothing. EvacuateLeaders handles slow and avoided
+// chunkservers, and a failed disk has no leaders. avoid reports whether a copyset's leader moved recently.
 func BalanceLeaders(c *Cluster, avoid func(layout.CopysetID) bool) (LeaderMove, bool) {
 	leads := map[layout.ChunkserverID]int{}
 	for _, s := range c.Copysets {
@@ -45,13 +45,13 @@ func BalanceLeaders(c *Cluster, avoid func(layout.CopysetID) bool) (LeaderMove, 
 	return best, best.To != 0
 }
 
-// ready tells whether a member can take over at once.
+// ready reports whether a member can take over as leader immediately.
 func ready(c *Cluster, s *CopysetState, m Member) bool {
 	srv := c.Servers[m.Chunkserver]
 	return srv != nil && srv.Up && s.near(m.ID)
 }
 
-// near tells whether a voter works and lacks at most leaderLag entries of the leader's log.
+// near reports whether a voter is healthy and at most leaderLag entries behind the leader.
 func (s *CopysetState) near(p layout.PeerID) bool {
 	m, ok := s.Leader.Member(p)
 	rep := s.Reports[m.Chunkserver]

@@ -8,33 +8,33 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
-// Links joins the daemons' reports about their streams into the state of the network.
+// Links combines the daemons' reports about their streams into the state of the network.
 //
-// A heartbeat shows only the way from a daemon to the metaserver. So each daemon also tells the chunkservers that it does
-// not reach. A restart breaks streams too, and must not look like a fault of the network. Hence the rules:
+// A heartbeat only proves the path from a daemon to the metaserver, so each daemon also reports the chunkservers that
+// it cannot reach. A restart breaks streams too, and must not look like a network fault. Hence these rules:
 //
-//  1. A pair is broken if its stream was dead for 4 s in which both daemons sent heartbeats without a gap.
-//  2. A chunkserver without heartbeats is silent, not down, if others have had signs of life from it for 2 s, and later
-//     than its last heartbeat can explain.
-//  3. A replica is behind if it lacks an entry that its leader had committed 4 s before, or if the two are a broken pair.
-//  4. No copyset is led on a chunkserver that a gateway does not reach. If that would leave a copyset without a leader,
-//     the gateway is cut off instead, and hosts are told to use the other gateways.
+//   1. A pair is broken if its stream was dead for 4 s during which both daemons sent heartbeats without a gap.
+//   2. A chunkserver without heartbeats is silent rather than down if others have seen signs of life from it for 2 s,
+//     and later than its last heartbeat can explain.
+//   3. A replica is behind if it lacks an entry that its leader committed 4 s earlier, or if the two are a broken pair.
+//   4. No copyset has its leader on a chunkserver that a gateway cannot reach. If that would leave a copyset without a
+//     leader, the gateway is cut off instead, and hosts are directed to the other gateways.
 
 const (
-	// gapMax is the longest time between two reports that count as without a gap.
+	// gapMax is the longest interval between two reports that does not count as a gap.
 	gapMax = 2500 * time.Millisecond
-	// linkReportTTL is the time for which a daemon's last report counts.
+	// linkReportTTL is how long a daemon's last report stays valid.
 	linkReportTTL = 5 * time.Second
-	// brokenFor is the time of rule 1, and behindFor that of rule 3.
+	// brokenFor is the duration in rule 1, and behindFor the one in rule 3.
 	brokenFor, behindFor = 4 * time.Second, 4 * time.Second
-	// signsFor is the time of rule 2. A daemon may hang a second after its heartbeat, and others notice that 2 s later. So
-	// only signs that are signsAfter later than the heartbeat count.
+	// signsFor is the duration in rule 2. A daemon may hang a second after its heartbeat, and others notice 2 s later,
+	// so only signs at least signsAfter after the heartbeat count.
 	signsFor, signsAfter = 2 * time.Second, 3500 * time.Millisecond
 	// forgetAfter is the time after which a daemon without reports is forgotten.
 	forgetAfter = time.Minute
 )
 
-// Daemon names a chunkserver or a gateway. The other field is 0.
+// Daemon identifies a chunkserver or a gateway. The other field is 0.
 type Daemon struct {
 	Chunkserver layout.ChunkserverID
 	Gateway     uint64
@@ -47,9 +47,9 @@ type BrokenLink struct {
 	Cause string
 }
 
-// LinkReport is the part of a heartbeat about links. It is empty for a daemon of a release that tells none.
+// LinkReport is the part of a heartbeat about links. It is empty if the daemon's release does not report links.
 type LinkReport struct {
-	// Run names the process of a chunkserver.
+	// Run identifies the chunkserver's process.
 	Run     uint64
 	Reached []layout.ChunkserverID
 	Broken  []BrokenLink
@@ -57,7 +57,7 @@ type LinkReport struct {
 	Metaservers []string
 }
 
-// span is a time with reports and without a gap.
+// span is a period of reports without a gap.
 type span struct{ from, to time.Time }
 
 func (s *span) extend(now time.Time) {
@@ -67,7 +67,7 @@ func (s *span) extend(now time.Time) {
 	s.to = now
 }
 
-// overlap returns the length of the time that lies in all spans.
+// overlap returns the length of the intersection of all spans.
 func overlap(first span, others ...span) time.Duration {
 	for _, s := range others {
 		if s.from.After(first.from) {
@@ -80,16 +80,16 @@ func overlap(first span, others ...span) time.Duration {
 	return first.to.Sub(first.from)
 }
 
-// daemonLinks is the knowledge about one daemon.
+// daemonLinks is what is known about one daemon.
 type daemonLinks struct {
 	run    uint64
 	broken []BrokenLink
 	list   []string
-	// beats is the time of its heartbeats, and signs that of the signs of life which others have had from it.
+	// beats is the span of its heartbeats, and signs the span in which others saw signs of life from it.
 	beats, signs span
 }
 
-// Links has the last report of each daemon. The zero value has none. It is safe for use by several goroutines.
+// Links holds the last report of each daemon. The zero value is ready to use. It is safe for concurrent use.
 type Links struct {
 	mu      sync.Mutex
 	daemons map[Daemon]*daemonLinks
@@ -107,7 +107,7 @@ func (t *Links) of(d Daemon) *daemonLinks {
 	return t.daemons[d]
 }
 
-// beats returns the time of a chunkserver's heartbeats, the zero span without any.
+// beats returns the span of a chunkserver's heartbeats, or the zero span if there are none.
 func (t *Links) beats(id layout.ChunkserverID) span {
 	if d := t.daemons[Daemon{Chunkserver: id}]; d != nil {
 		return d.beats
@@ -115,7 +115,7 @@ func (t *Links) beats(id layout.ChunkserverID) span {
 	return span{}
 }
 
-// Report takes the report of a heartbeat, and keeps its lists.
+// Report records the link report of a heartbeat. It retains the slices in r.
 func (t *Links) Report(from Daemon, r LinkReport, now time.Time) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -130,7 +130,7 @@ func (t *Links) Report(from Daemon, r LinkReport, now time.Time) {
 	}
 }
 
-// Responded notes that a chunkserver without heartbeats has answered the metaserver's question.
+// Responded records that a chunkserver without heartbeats responded to the metaserver's probe.
 func (t *Links) Responded(id layout.ChunkserverID, metaservers []string, now time.Time) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

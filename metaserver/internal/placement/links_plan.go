@@ -12,13 +12,13 @@ import (
 // serverSet is a set of chunkservers.
 type serverSet = map[layout.ChunkserverID]bool
 
-// linkPlan is the result of rule 4. Its maps are replaced whole.
+// linkPlan is the result of rule 4. Its maps are replaced, never modified.
 type linkPlan struct {
 	avoided serverSet
 	cutOff  map[uint64]bool
 }
 
-// Check is called about once a second. It returns whether hosts have to hear of other states of gateways.
+// Check must be called about once a second. It reports whether hosts must be notified of a change in gateway states.
 func (t *Links) Check(c *Cluster, now time.Time) (changed bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -40,15 +40,15 @@ func (t *Links) Check(c *Cluster, now time.Time) (changed bool) {
 	return !maps.Equal(before, t.plan.cutOff)
 }
 
-// Avoided tells whether no copyset should be led on a chunkserver.
+// Avoided reports whether leaders should be kept off a chunkserver.
 func (t *Links) Avoided(id layout.ChunkserverID) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return t.plan.avoided[id]
 }
 
-// planLinks applies rule 4. Gateways that miss fewer chunkservers come first. If all gateways are cut off, hosts keep their
-// paths, because each path serves a part of the data.
+// planLinks applies rule 4. Gateways with fewer unreachable chunkservers take priority. If all gateways are cut off,
+// hosts keep their paths, because each path still serves part of the data.
 func planLinks(c *Cluster, misses map[uint64]serverSet) linkPlan {
 	p := linkPlan{avoided: serverSet{}, cutOff: map[uint64]bool{}}
 	order := func(a, b uint64) int { return cmp.Or(cmp.Compare(len(misses[a]), len(misses[b])), cmp.Compare(a, b)) }
@@ -68,12 +68,12 @@ func planLinks(c *Cluster, misses map[uint64]serverSet) linkPlan {
 	return p
 }
 
-// leaderless tells whether a copyset has working voters, and all of them are on shunned chunkservers.
-func leaderless(s *CopysetState, shunned serverSet) bool {
+// leaderless reports whether a copyset has healthy voters and all of them are on avoided chunkservers.
+func leaderless(s *CopysetState, avoided serverSet) bool {
 	works := false
 	for _, p := range s.Record.Peers {
 		if r := s.Reports[p.Chunkserver]; p.Role == Voter && r != nil && r.Error == "" {
-			if !shunned[p.Chunkserver] {
+			if !avoided[p.Chunkserver] {
 				return false
 			}
 			works = true

@@ -8,7 +8,7 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
-// BrokenPair is a daemon that does not reach a chunkserver, although both run.
+// BrokenPair is a daemon that cannot reach a chunkserver, although both are running.
 type BrokenPair struct {
 	From  Daemon
 	To    layout.ChunkserverID
@@ -22,15 +22,16 @@ type Lag struct {
 	Entries uint64
 }
 
-// NetworkState is the state of the network at one moment. The caller must not change it.
+// NetworkState is the state of the network at one instant. The caller must not modify it.
 type NetworkState struct {
 	// Pairs are ordered by To; chunkservers come before gateways.
 	Pairs  []BrokenPair
 	Silent map[layout.ChunkserverID]bool
 	Behind map[layout.CopysetID][]Lag
-	// CutOff has the gateways that do not reach some copysets. The value tells whether hosts are told to use others.
+	// CutOff holds the gateways that cannot reach some copysets. The value is true if hosts are directed to other
+	// gateways.
 	CutOff map[uint64]bool
-	// Lists has the metaservers in the configuration of each daemon that runs.
+	// Lists holds the metaservers configured in each running daemon.
 	Lists map[Daemon][]string
 }
 
@@ -82,7 +83,7 @@ func (t *Links) pairs(c *Cluster, now time.Time) (out []BrokenPair) {
 	return out
 }
 
-// commits are the indexes that one leader has reported in one term, the oldest first.
+// commits holds the commit indexes that one leader reported in one term, oldest first.
 type commits struct {
 	term    uint64
 	samples []sample
@@ -93,7 +94,7 @@ type sample struct {
 	at    time.Time
 }
 
-// sample notes the committed index of each copyset. Of the samples that are older than behindFor only the last one stays.
+// sample records the commit index of each copyset. Of the samples older than behindFor, only the latest is kept.
 func (t *Links) sample(c *Cluster) {
 	before := t.commits
 	t.commits = make(map[layout.CopysetID]*commits, len(before))
@@ -130,7 +131,7 @@ func (t *Links) behind(s *CopysetState, broken map[[2]layout.ChunkserverID]bool)
 		if m.Role != Voter || m.Chunkserver == s.LeaderOn || s.Reports[m.Chunkserver] == nil {
 			continue
 		}
-		// A follower that has died still counts as up for some seconds. It is called down then.
+		// A dead follower still counts as up for a few seconds. It will be reported as down, not as behind.
 		steady := overlap(t.beats(m.Chunkserver)) > 0 && t.beats(s.LeaderOn).to.Sub(t.beats(m.Chunkserver).to) <= gapMax
 		if m.Match < due && steady || broken[[2]layout.ChunkserverID{s.LeaderOn, m.Chunkserver}] {
 			out = append(out, Lag{m.Chunkserver, s.Leader.Commit - min(max(m.Match, s.Reports[m.Chunkserver].Commit), s.Leader.Commit)})

@@ -8,26 +8,27 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
-// CopysetTargets has the target numbers of copysets and replicas.
+// CopysetTargets holds the desired numbers of copysets and replicas.
 type CopysetTargets struct {
-	// Replicas is the number of members of a copyset, each in a zone of its own.
+	// Replicas is the number of members of a copyset, each in a different zone.
 	Replicas int
 	// PerServer is the number of copysets for a chunkserver of average capacity.
 	PerServer int
 }
 
-// floatShare: a chunkserver may get more copysets than it should have, by this share in percent, so that one that came
-// later finds partners.
+// floatShare is the percentage by which a chunkserver may exceed its target number of copysets, so that a chunkserver
+// added later finds partners.
 const floatShare = 20
 
-// lackShare: copysets are made only when a chunkserver lacks more than this share of its copysets, in percent, so
-// that small changes of capacity do not add copysets for ever.
+// lackShare is the percentage of its copysets that a chunkserver must lack before new ones are created, so that small
+// changes in capacity do not keep adding copysets.
 const lackShare = 10
 
-// capacityShare bounds how much more or fewer copysets a chunkserver has than the average one for its capacity.
+// capacityShare bounds the factor by which capacity scales a chunkserver's number of copysets above or below the
+// average.
 const capacityShare = 4
 
-// slot is a chunkserver while copysets are arranged.
+// slot is the state of a chunkserver during PlanCopysets.
 type slot struct {
 	id       layout.ChunkserverID
 	zone     string
@@ -36,13 +37,13 @@ type slot struct {
 	partners map[layout.ChunkserverID]int
 }
 
-// need is the share of its copysets that a slot lacks; negative when it has more than it should.
+// need returns the fraction of its copysets that a slot lacks. It is negative if the slot has too many.
 func (s *slot) need() float64 { return float64(s.want-s.have) / float64(max(s.want, 1)) }
 
-// PlanCopysets returns new copysets of a pool, each a list of chunkservers in different zones. They give every usable
-// chunkserver its number of copysets, according to its capacity. Each round takes the chunkservers that lack the most
-// copysets, one per zone. It prefers chunkservers that share no copyset yet, so that the scatter width grows. The result
-// depends on c, a and rnd only.
+// PlanCopysets returns new copysets for a pool, each a list of chunkservers in different zones. They bring every usable
+// chunkserver up to its number of copysets, in proportion to its capacity. Each round takes the chunkservers that lack
+// the most copysets, one per zone. It prefers chunkservers that share no copyset yet, to increase the scatter width.
+// The result depends only on the arguments.
 func PlanCopysets(c *Cluster, pool string, a CopysetTargets, rnd *rand.Rand) [][]layout.ChunkserverID {
 	slots := slotsOf(c, pool, a)
 	if !slices.ContainsFunc(slots, func(s *slot) bool { return s.have*100 < s.want*(100-lackShare) }) {
@@ -75,7 +76,7 @@ func PlanCopysets(c *Cluster, pool string, a CopysetTargets, rnd *rand.Rand) [][
 	return out
 }
 
-// pick returns the first slot and the best partners for it in other zones, nil when there are too few.
+// pick returns the first slot and its best partners in other zones, or nil if there are too few.
 func pick(slots []*slot, replicas int) []*slot {
 	set := []*slot{slots[0]}
 	for len(set) < replicas {
@@ -97,8 +98,8 @@ func pick(slots []*slot, replicas int) []*slot {
 	return set
 }
 
-// better tells whether s is a better partner for the set than t. If their needs differ by more than a tenth, the greater
-// need wins. Otherwise the slot with fewer copysets in common with the set wins, and then the greater need.
+// better reports whether s is a better partner for the set than t. If their needs differ by more than a tenth, the
+// greater need wins. Otherwise the slot with fewer copysets in common with the set wins, and then the greater need.
 func better(s, t *slot, set []*slot) bool {
 	if d := s.need() - t.need(); d > 0.1 || d < -0.1 {
 		return d > 0
@@ -115,7 +116,7 @@ func better(s, t *slot, set []*slot) bool {
 	return s.need() > t.need()
 }
 
-// slotsOf returns the chunkservers of a pool that can take replicas, by id.
+// slotsOf returns the chunkservers of a pool that can take replicas, sorted by id.
 func slotsOf(c *Cluster, pool string, a CopysetTargets) []*slot {
 	var in []*Server
 	var sum, members float64
@@ -123,7 +124,7 @@ func slotsOf(c *Cluster, pool string, a CopysetTargets) []*slot {
 		if s.Pool != pool || s.Draining || s.Capacity == 0 && !s.Up {
 			continue
 		}
-		// The average is that of all known capacities, so that it does not change when one is down for a while.
+		// Average over all known capacities, so that the result does not change while a chunkserver is down.
 		members++
 		sum += float64(max(s.Capacity, 1))
 		if s.usable() {

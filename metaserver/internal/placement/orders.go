@@ -4,42 +4,43 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
-// A replacement moves one member of a copyset from an old peer to a new one. Its step follows from the reports alone, so
-// that a metaserver that has just become active goes on where the last one stopped:
+// A replacement moves one member of a copyset from an old peer to a new one. Its current step follows from the reports
+// alone, so a newly active metaserver continues where the previous one stopped:
 //
 //	create    the new peer's replica does not exist yet                       CreatePeer{join} to its chunkserver
-//	learn     it is no member                                                 AddLearner to the leader
+//	learn     it is not a member                                              AddLearner to the leader
 //	catch up  it is a learner and lacks entries                               nothing: the leader sends them
-//	transfer  the old peer leads                                              TransferLeader to the leader
+//	transfer  the old peer is the leader                                      TransferLeader to the leader
 //	promote   it is a learner and has caught up                               joint Promote new, Remove old to the leader
-//	done      it is a voter and the old peer is no member                     the old peer goes to Removed
+//	done      it is a voter and the old peer is not a member                  the old peer goes to Removed
 //
-// On the same chunkserver (a disk that lost a copyset, and no other zone is free) the old peer is removed first, because
-// one chunkserver holds one replica of a copyset:
+// If both peers are on the same chunkserver (its disk lost the copyset, and no other zone is free), the old peer is
+// removed first, because a chunkserver holds at most one replica of a copyset:
 //
 //	transfer → remove → clear (RemoveReplica) → create → learn → catch up → promote
 //
-// A replacement that can not go on is given up (planner.stuck): its learner is taken back, and another replacement may begin. One
-// whose old peer has left is not, or the copyset would have one voter less for good: another new peer takes its place, when a
-// chunkserver can have it. A new peer that votes is not taken back. A learner that no replacement brings is.
+// A replacement that cannot continue is aborted (planner.stuck): its learner is removed, and another replacement may
+// start. If the old peer has already left, aborting would permanently cost the copyset a voter, so another new peer is
+// substituted as soon as a chunkserver can take it. A new peer that is already a voter is never removed this way. A
+// learner that belongs to no replacement is.
 //
-// A replica is removed only by name: RemoveReplica goes to peers that a finished change recorded as Removed, never to one
-// that is merely unknown; and not before all voters know for good that it is gone (CopysetState.needs).
+// Replicas are only removed explicitly: RemoveReplica goes to peers that a completed change recorded in Removed, never
+// to one that is merely unknown, and not before all voters durably know of the removal (CopysetState.needs).
 
 // Action is the kind of an Order.
 type Action uint8
 
 // The actions.
 const (
-	// ActionCreate makes a replica that starts with the membership in Peers.
+	// ActionCreate creates a replica that starts with the membership in Peers.
 	ActionCreate Action = iota + 1
-	// ActionJoin makes an empty replica that waits to be added.
+	// ActionJoin creates an empty replica that waits to be added.
 	ActionJoin
 	// ActionChange asks the leader for a membership change; more than one entry in Changes is a joint change.
 	ActionChange
 	// ActionRemove deletes the replica of a former peer.
 	ActionRemove
-	// ActionTransfer asks the leader to hand over to Peer.
+	// ActionTransfer asks the leader to transfer leadership to Peer.
 	ActionTransfer
 	// ActionDistrust stops Peer's replica, which differs from a majority.
 	ActionDistrust
@@ -62,11 +63,11 @@ type MemberChange struct {
 	Action      MemberAction
 }
 
-// Order asks a chunkserver for one step about one copyset. It is idempotent.
+// Order asks a chunkserver to perform one step for one copyset. It is idempotent.
 type Order struct {
 	Copyset layout.CopysetID
 	Action  Action
-	// Peer is the peer to make, to remove or to make leader.
+	// Peer is the peer to create, remove or make leader.
 	Peer layout.PeerID
 	// Peers is the membership, for ActionCreate and ActionJoin.
 	Peers []Peer
@@ -82,7 +83,7 @@ type Order struct {
 // catchUpMax is the number of entries by which a learner may be behind when it is promoted.
 const catchUpMax = 256
 
-// The steps of an operation, in the order of the package comment.
+// The steps of an operation; see the top of this file.
 const (
 	StepWait     = "wait for a leader and for enough replicas that are up to date"
 	StepTransfer = "move the leader away"
@@ -95,8 +96,8 @@ const (
 	StepTakeBack = "take the new peer back"
 )
 
-// Step returns the name of the operation's present step, empty without an operation. It also returns the order for
-// the step, and the chunkserver that gets it (0: none, the step waits).
+// Step returns the name of the operation's current step, or "" if there is no operation. It also returns the step's
+// order and the chunkserver to send it to, which is 0 if the step only waits.
 func Step(s *CopysetState) (string, layout.ChunkserverID, Order) {
 	l := s.Leader
 	change := func(changes ...MemberChange) Order {
@@ -143,7 +144,8 @@ func Step(s *CopysetState) (string, layout.ChunkserverID, Order) {
 	return StepPromote, 0, Order{}
 }
 
-// leave returns the order that removes the old peer, or first the one that moves the leader away from it.
+// leave returns the order that removes the old peer or, if that peer is the leader, the order that first transfers
+// leadership.
 func (s *CopysetState) leave(op *Operation, step string, o Order) (string, layout.ChunkserverID, Order) {
 	if s.Leader.Peer != op.OldPeer {
 		return step, s.LeaderOn, o
@@ -161,8 +163,8 @@ func (s *CopysetState) leave(op *Operation, step string, o Order) (string, layou
 	return StepTransfer, s.LeaderOn, Order{Copyset: s.Record.ID, Action: ActionTransfer, Peer: best.ID}
 }
 
-// spare tells whether the copyset keeps serving when a voter is removed before another one is added: a majority of
-// the other voters works and has the leader's log.
+// spare reports whether the copyset stays available if a voter is removed before another is added: a majority of the
+// other voters must be healthy and caught up.
 func (s *CopysetState) spare(old layout.PeerID) bool {
 	if s.Leader == nil {
 		return false
@@ -180,25 +182,25 @@ func (s *CopysetState) spare(old layout.PeerID) bool {
 	return ready > others/2
 }
 
-// hasOther tells whether a chunkserver reported the replica of another peer than p.
+// hasOther reports whether a chunkserver has reported a replica of a peer other than p.
 func (s *CopysetState) hasOther(cs layout.ChunkserverID, p layout.PeerID) bool {
 	rep := s.Reports[cs]
 	return rep != nil && rep.Peer != p
 }
 
-// has tells whether a chunkserver reported the replica of a peer.
+// has reports whether a chunkserver has reported the replica of peer p.
 func (s *CopysetState) has(cs layout.ChunkserverID, p layout.PeerID) bool {
 	rep := s.Reports[cs]
 	return rep != nil && rep.Peer == p
 }
 
-// caughtUp tells whether a learner has enough of the log to vote without delaying the others.
+// caughtUp reports whether a learner has enough of the log to vote without delaying the others.
 func caughtUp(l *ReplicaReport, m Member) bool {
 	return m.Match > 0 && l.SnapshotPeer != m.ID && m.Match+catchUpMax >= l.Commit
 }
 
-// Orders appends to dst the orders of chunkserver cs about copyset s. transfer is the peer that BalanceLeaders chose to lead
-// the copyset, 0 for none. The order for it waits until that peer can take over at once.
+// Orders appends to dst the orders for chunkserver cs about copyset s. transfer is the peer that BalanceLeaders chose
+// as leader, or 0. Its order is withheld until that peer can take over immediately.
 func Orders(dst []Order, s *CopysetState, cs layout.ChunkserverID, transfer layout.PeerID) []Order {
 	r := s.Record
 	if p, ok := r.On(cs); ok && !p.Seen && s.Reports[cs] == nil && r.founding() {
@@ -213,7 +215,7 @@ func Orders(dst []Order, s *CopysetState, cs layout.ChunkserverID, transfer layo
 		replaced = r.Op.OldPeer
 	}
 	for _, p := range r.Removed {
-		_, back := r.Peer(p.ID) // a learner that was taken in late
+		_, back := r.Peer(p.ID) // a learner that was added late
 		if p.Chunkserver == cs && s.has(cs, p.ID) && !back && !s.needs(cs, replaced) {
 			dst = append(dst, Order{Copyset: r.ID, Action: ActionRemove, Peer: p.ID})
 		}
@@ -224,9 +226,9 @@ func Orders(dst []Order, s *CopysetState, cs layout.ChunkserverID, transfer layo
 	return dst
 }
 
-// StopDisproved adds the order to stop a replica that a majority disproves. The replica must still run, and the copyset
-// must keep a quorum without it. Otherwise the alarm stays until other replicas are back: the correct replica may be
-// the one that is down, and an administrator can still choose.
+// StopDisproved appends the order to stop a replica that differs from the majority. The replica must still be running,
+// and the copyset must keep a quorum without it. Otherwise the alarm stays until other replicas are back: the correct
+// replica may be the one that is down, and an administrator can still choose.
 func StopDisproved(out []Order, st *CopysetState, on layout.ChunkserverID, digests *DigestComparison) []Order {
 	m, ok := st.Record.On(on)
 	rep := st.Reports[on]

@@ -7,15 +7,16 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
-// StoredChunk says that a copyset has data of a chunk.
+// StoredChunk records that a copyset has data of a chunk.
 type StoredChunk struct {
 	Chunk   uint32
 	Copyset layout.CopysetID
 }
 
-// RecoverMap returns the placement that puts each stored chunk where its data is. m is the placement of restored metadata, and
-// stored has each chunk once, ascending. Ranges that fit stay as they are. A chunk without data keeps its copyset if its range
-// allows that, and otherwise goes to one of spare, which is not empty. The result also lists each copyset of keep.
+// RecoverMap returns the placement that puts each stored chunk where its data is. m is the placement from restored
+// metadata, and stored lists each chunk once, in ascending order. Ranges that match are left unchanged. A chunk without
+// data keeps its copyset if its range allows that, and otherwise goes to one of spare, which must not be empty. The
+// result also lists every copyset in keep.
 func RecoverMap(m *layout.Map, stored []StoredChunk, keep, spare []layout.CopysetID) (out []layout.Range) {
 	vacant := func(chunk uint32) layout.CopysetID {
 		if c, ok := m.Copyset(chunk); ok {
@@ -53,8 +54,8 @@ func countBelow(stored []StoredChunk, end uint32) int {
 	return n
 }
 
-// cover returns ranges of whole stripes from first to end. A range repeats its list of copysets, so each one takes the length
-// of list that explains the most chunks. That needs no more ranges than the lost placement had.
+// cover returns ranges of whole stripes from first to end. A range cycles through its list of copysets, so cover picks
+// the list length that explains the most chunks. This needs no more ranges than the lost placement had.
 func cover(first, end, stripeCount uint32, stored []StoredChunk, vacant func(uint32) layout.CopysetID) (out []layout.Range) {
 	for first < end {
 		best := layout.Range{First: first}

@@ -26,7 +26,11 @@ func grown(rnd *rand.Rand, m layout.Map, resizes int) *layout.Map {
 
 // TestRecover: the backup and the lost history have grown a volume in different ways. Each stored chunk is found, in few ranges.
 func TestRecover(t *testing.T) {
-	for seed := range uint64(200) {
+	seeds := uint64(200)
+	if testing.Short() {
+		seeds = 40
+	}
+	for seed := range seeds {
 		rnd := rand.New(rand.NewPCG(seed, 0))
 		common := grown(rnd, layout.Map{Volume: 1, Size: 512, ChunkSize: 64 << 10, StripeUnit: 4096, StripeCount: uint32(1 + rnd.IntN(5))}, 1)
 		backup, lost := grown(rnd, *common, rnd.IntN(3)), grown(rnd, *common, rnd.IntN(4))

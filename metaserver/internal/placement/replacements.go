@@ -10,31 +10,31 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
-// Limits bound the replacements that run at the same time.
+// Limits bound the concurrent replacements.
 type Limits struct {
-	// RecoverAfter: a chunkserver that is down for longer loses its peers to others; 0: never.
+	// RecoverAfter is how long a chunkserver may be down before its replicas are rebuilt elsewhere. Zero means never.
 	RecoverAfter time.Duration
-	// Operations bounds the replacements in the cluster at the same time, at least 1.
+	// Operations bounds the concurrent replacements in the cluster. It is at least 1.
 	Operations int
-	// PerServer bounds the replacements that copy from or to one chunkserver at the same time, at least 1.
+	// PerServer bounds the concurrent replacements that copy from or to one chunkserver. It is at least 1.
 	PerServer int
-	// Balance: copysets move to chunkservers that have fewer.
+	// Balance enables rebalancing: replicas move to chunkservers that have fewer.
 	Balance bool
 }
 
-// balanceSlack: copysets move only when the fullest chunkserver has more than this share above the emptiest, in percent,
-// and at least two more.
+// balanceSlack is the rebalancing threshold, in percent: a replica moves only if its chunkserver has more than this
+// share more copysets than the destination, and at least two more.
 const balanceSlack = 10
 
-// awayMax: a replacement whose new peer's chunkserver has been down for this long is given up. It holds up all others of the
-// copyset, and only the copied data are lost.
+// awayMax is how long the new peer's chunkserver may be down before the replacement is aborted. Waiting blocks all
+// other replacements in the copyset, whereas aborting only loses the copied data.
 const awayMax = time.Minute
 
-// Decision begins or gives up a replacement.
+// Decision starts or aborts a replacement.
 type Decision struct {
 	Copyset layout.CopysetID
-	// Abort gives up the running replacement, for the reason in Why. The other fields describe the next one; zero:
-	// none follows.
+	// Abort aborts the running replacement, for the reason in Why. The other fields then describe the next replacement,
+	// and are zero if none follows.
 	Abort          bool
 	Kind           string
 	OldPeer        layout.PeerID
@@ -44,13 +44,13 @@ type Decision struct {
 
 // The errors of chooseChunkserver.
 var (
-	// errNoTarget: no chunkserver can take the peer.
-	errNoTarget = errors.New("no chunkserver in a free zone can take the peer (up, not draining, with room and a good, quick disk)")
-	// errNoPeer: the peer is no member.
-	errNoPeer = errors.New("the peer is no member of the copyset")
+	// errNoTarget means that no chunkserver can take the peer.
+	errNoTarget = errors.New("no chunkserver in a free zone can take the peer (it must be up, not draining, and have free space and a healthy disk that is not slow)")
+	// errNoPeer means that the peer is not a member.
+	errNoPeer = errors.New("the peer is not a member of the copyset")
 )
 
-// PlanReplacements returns the replacements to begin or give up now, in the order of the copysets, within the limits.
+// PlanReplacements returns the replacements to start or abort now, in copyset order and within the limits.
 func PlanReplacements(c *Cluster, l Limits) []Decision {
 	p := &planner{c: c, l: l, busy: map[layout.ChunkserverID]int{}, count: counts(c)}
 	for _, s := range c.Copysets {
@@ -63,7 +63,7 @@ func PlanReplacements(c *Cluster, l Limits) []Decision {
 			}
 		}
 	}
-	// Lost replicas are replaced first, before drains and balance.
+	// Rebuilding lost replicas takes priority over draining and rebalancing.
 	for _, s := range c.Copysets {
 		for _, m := range s.Record.Peers {
 			if p.broken(s, m) {
@@ -93,7 +93,7 @@ type planner struct {
 	out     []Decision
 }
 
-// stuck returns the reason why a running replacement can not go on, empty when it can or may soon.
+// stuck returns the reason why a running replacement cannot continue, or "" if it can or soon may.
 func (p *planner) stuck(s *CopysetState) string {
 	op := s.Record.Op
 	if op.Abort || s.Record.votes(op.NewPeer) {
@@ -113,17 +113,17 @@ func (p *planner) stuck(s *CopysetState) string {
 	case srv.DiskError != "":
 		why = "has a failed disk"
 	case !op.Same() && s.needs(op.NewChunkserver, op.OldPeer):
-		why = "has a former replica that may be needed"
+		why = "has a former replica that may still be needed"
 	case op.NewSeen && s.newLost(op):
-		why = "lost it before it had caught up"
+		why = "lost the replica before it caught up"
 	default:
 		return ""
 	}
-	return fmt.Sprintf("chunkserver %d, which was to take the new peer, %s", op.NewChunkserver, why)
+	return fmt.Sprintf("chunkserver %d, the destination of the new peer, %s", op.NewChunkserver, why)
 }
 
-// giveUp ends a replacement. If the old peer has left already, another replacement has to follow. Until a chunkserver
-// can take its new peer, the present replacement stays.
+// giveUp aborts a replacement. If the old peer has already left, another replacement must follow, so the current one is
+// kept until a chunkserver can take the new peer.
 func (p *planner) giveUp(s *CopysetState, why string) {
 	op := s.Record.Op
 	d := Decision{Copyset: s.Record.ID, Abort: true, Why: why}
@@ -137,7 +137,7 @@ func (p *planner) giveUp(s *CopysetState, why string) {
 	p.out = append(p.out, d)
 }
 
-// Stuck tells whether an administrator may replace a running replacement: its new peer has no vote yet, and its
+// Stuck reports whether an administrator may override a running replacement: its new peer is not a voter yet, and its
 // chunkserver would not be chosen now.
 func Stuck(c *Cluster, s *CopysetState) bool {
 	op := s.Record.Op
@@ -145,7 +145,7 @@ func Stuck(c *Cluster, s *CopysetState) bool {
 	return !s.Record.votes(op.NewPeer) && (op.Abort || srv == nil || !srv.usable())
 }
 
-// broken tells whether a member must be replaced because its replica is lost.
+// broken reports whether a member must be replaced because its replica is lost.
 func (p *planner) broken(s *CopysetState, m Peer) bool {
 	srv := p.c.Servers[m.Chunkserver]
 	rep := s.Reports[m.Chunkserver]
@@ -157,8 +157,7 @@ func (p *planner) broken(s *CopysetState, m Peer) bool {
 	case !srv.Up:
 		return p.l.RecoverAfter > 0 && srv.Down > p.l.RecoverAfter
 	case srv.DiskError != "":
-		// The chunkserver itself reports that nothing on the disk serves. Only a disk that does not answer may
-		// recover.
+		// The chunkserver itself reports that the entire disk is unusable. Only a stalled disk may recover.
 		return srv.Disk.Stalled == 0 || srv.Disk.Stalled >= failingMax
 	case rep == nil:
 		return m.Seen && s.lost(m.Chunkserver) || !m.Seen && !s.Record.founding()
@@ -168,14 +167,16 @@ func (p *planner) broken(s *CopysetState, m Peer) bool {
 	return s.failed(m.Chunkserver) || m.Seen && s.lost(m.Chunkserver)
 }
 
-// begin adds a replacement of m unless the copyset can not change now, a limit is reached or no chunkserver can take it.
+// begin adds a replacement of m, unless the copyset cannot change now, a limit is reached, or no chunkserver can take
+// it.
 func (p *planner) begin(s *CopysetState, kind string, m Peer) {
-	// A lost replica is replaced as long as a leader works: a majority votes for that leader, although some voters may wait for good.
+	// A lost replica is replaced as long as there is a healthy leader: a majority votes for that leader, although some
+	// voters may be stuck forever.
 	can := s.Quorum(p.c) || kind == KindRecover && s.Leader != nil && s.Leader.Error == ""
 	if s.Record.Op != nil || m.Role == Learner || !can || p.running >= p.l.Operations || p.planned(s.Record.ID) {
 		return
 	}
-	// A replica that is lost is no load for its chunkserver.
+	// Replacing a lost replica puts no load on its chunkserver.
 	if kind != KindRecover && p.busy[m.Chunkserver] >= p.l.PerServer {
 		return
 	}
@@ -198,8 +199,8 @@ func (p *planner) planned(id layout.CopysetID) bool {
 	return slices.ContainsFunc(p.out, func(d Decision) bool { return d.Copyset == id })
 }
 
-// chooseChunkserver returns the chunkserver that best takes the peer old of a copyset: in a zone that none of the other members is
-// in, with the fewest copysets for its capacity. With same, the peer's own chunkserver is the last resort.
+// chooseChunkserver returns the best chunkserver to take over peer old: the one with the fewest copysets for its
+// capacity, in a zone that no other member uses. If same is true, the peer's own chunkserver is the last resort.
 func chooseChunkserver(c *Cluster, s *CopysetState, old layout.PeerID, same bool) (layout.ChunkserverID, error) {
 	m, ok := s.Record.Peer(old)
 	if !ok {
@@ -209,7 +210,7 @@ func chooseChunkserver(c *Cluster, s *CopysetState, old layout.PeerID, same bool
 	return p.choose(s, m, same)
 }
 
-// fits returns the reason why a chunkserver can not take the peer old of a copyset, nil when it can.
+// fits returns an error if chunkserver to cannot take over peer old.
 func fits(c *Cluster, s *CopysetState, old layout.PeerID, to layout.ChunkserverID) error {
 	m, ok := s.Record.Peer(old)
 	srv := c.Servers[to]
@@ -219,15 +220,15 @@ func fits(c *Cluster, s *CopysetState, old layout.PeerID, to layout.ChunkserverI
 	case srv == nil:
 		return fmt.Errorf("there is no chunkserver %d", to)
 	case srv.Pool != s.Record.Pool:
-		return fmt.Errorf("chunkserver %d is in pool %q, the copyset in %q", to, srv.Pool, s.Record.Pool)
+		return fmt.Errorf("chunkserver %d is in pool %q, but the copyset is in %q", to, srv.Pool, s.Record.Pool)
 	case !srv.usable():
-		return fmt.Errorf("chunkserver %d can not take the peer: it is down, draining or nearly full, or its disk is bad or slow", to)
+		return fmt.Errorf("chunkserver %d cannot take the peer: it is down, draining or nearly full, or its disk has failed or is slow", to)
 	case to == m.Chunkserver:
 		return nil
 	case s.Record.Holds(to):
 		return fmt.Errorf("chunkserver %d already has a peer of the copyset", to)
 	case s.needs(to, old):
-		return fmt.Errorf("chunkserver %d keeps its former replica of the copyset until all others know that it is not needed", to)
+		return fmt.Errorf("chunkserver %d keeps its former replica of the copyset until all voters know of its removal", to)
 	case taken(c, s, m)[srv.Zone]:
 		return fmt.Errorf("another peer of the copyset is in zone %q", srv.Zone)
 	}
@@ -292,9 +293,9 @@ func (p *planner) balance() {
 	}
 }
 
-// uneven tells whether a copyset should move from one chunkserver to another.
+// uneven reports whether a replica should move from one chunkserver to another.
 func (p *planner) uneven(from, to *Server) bool {
-	// The counts that capacity makes comparable.
+	// Scale the counts by capacity to make them comparable.
 	scale := float64(max(to.Capacity, 1)) / float64(max(from.Capacity, 1))
 	f, t := float64(p.count[from.ID])*scale, float64(p.count[to.ID])
 	return f-t >= 2 && f > t*(100+balanceSlack)/100 && p.count[from.ID] > 0
@@ -316,7 +317,7 @@ func counts(c *Cluster) map[layout.ChunkserverID]int {
 	return n
 }
 
-// sorted returns the chunkservers by id.
+// sorted returns the chunkservers sorted by id.
 func sorted(c *Cluster) []*Server {
 	out := make([]*Server, 0, len(c.Servers))
 	for _, s := range c.Servers {

@@ -9,29 +9,29 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
-// Limits for slow disks. A disk is compared with the others of its pool: normal latencies depend on the kind of disk,
-// and a load that slows all disks is no fault of one.
+// Thresholds for slow disks. A disk is compared with the others in its pool, because normal latency depends on the type
+// of disk, and a load that slows all disks is not the fault of any one.
 const (
-	// slowFloor: a lower median is never slow, however quick the other disks are.
+	// slowFloor is the median below which a disk is never slow, however fast the others are.
 	slowFloor = 50 * time.Millisecond
-	// slowFactor: a median is slow above this multiple of the others' median.
+	// slowFactor is the multiple of the other disks' median above which a disk is slow.
 	slowFactor = 10
-	// slowChecks is the number of looks in a row that must find a disk slow.
+	// slowChecks is the number of consecutive checks that must find a disk slow.
 	slowChecks = 3
-	// healthyChecks is the number of looks in a row, with a median of at most half of the limit, after which a disk is no
-	// longer slow. The limit is the higher one of slowFloor and slowFactor.
+	// healthyChecks is the number of consecutive checks with a median of at most half the limit after which a disk is
+	// no longer slow. The limit is the higher of those from slowFloor and slowFactor.
 	healthyChecks = 30
-	// stalledMax: a disk whose answer is late by more is slow at once.
+	// stalledMax is the stall after which a disk counts as slow immediately.
 	stalledMax = 2 * time.Second
 )
 
-// Disk has the latencies of a disk, from the chunkserver's last heartbeat.
+// Disk holds the latencies of a disk, from the chunkserver's last heartbeat.
 type Disk struct {
-	// Syncs is the number of syncs of the raft log behind the medians of the last seconds.
+	// Syncs is the number of raft log syncs in the last few seconds, from which the percentiles are computed.
 	Syncs    uint64
 	SyncP50  time.Duration
 	SyncP99  time.Duration
-	Usual    time.Duration // median of the last hours, 0 when not known
+	Usual    time.Duration // median of the last few hours, 0 if unknown
 	Reads    uint64
 	ReadP50  time.Duration
 	ReadP99  time.Duration
@@ -39,25 +39,25 @@ type Disk struct {
 	UsageAge time.Duration
 }
 
-// Slowness is the result of looks at a disk. The zero value is for a disk before the first look.
+// Slowness tracks whether a disk is slow. The zero value is the state before the first check.
 type Slowness struct {
-	// Why is the reason why the disk is slow; empty: it is not.
+	// Why is the reason why the disk is slow, or empty if it is not.
 	Why string
-	bad int // looks in a row that found it slow
-	out int // looks in a row that found it well
+	bad int // consecutive checks that found it slow
+	out int // consecutive checks that found it healthy
 }
 
-// Slow tells whether no copyset should have its leader on the disk.
+// Slow reports whether leaders should be kept off the disk.
 func (s *Slowness) Slow() bool { return s.Why != "" }
 
-// Check judges a disk by the normal latency. It is called about once a second, while the chunkserver is up. A disk
-// without writes counts as not slow, because the next writes will show it.
+// Check compares a disk with the normal latency. It must be called about once a second while the chunkserver is up. A
+// disk without writes counts as healthy, because the next writes will reveal any slowness.
 func (s *Slowness) Check(d Disk, normal time.Duration) {
 	limit := max(slowFloor, slowFactor*normal)
 	switch {
 	case d.Stalled >= stalledMax:
 		s.bad, s.out = slowChecks, 0
-		s.Why = fmt.Sprintf("it has not answered for %v", d.Stalled.Round(100*time.Millisecond))
+		s.Why = fmt.Sprintf("it has not responded for %v", d.Stalled.Round(100*time.Millisecond))
 		return
 	case d.Syncs > 0 && d.SyncP50 > limit:
 		s.bad, s.out = s.bad+1, 0
@@ -68,7 +68,7 @@ func (s *Slowness) Check(d Disk, normal time.Duration) {
 	}
 	switch {
 	case s.bad >= slowChecks:
-		s.Why = fmt.Sprintf("a sync of its log takes %v, that of others %v%s", d.SyncP50.Round(time.Millisecond),
+		s.Why = fmt.Sprintf("a log sync takes %v, compared with %v on other disks%s", d.SyncP50.Round(time.Millisecond),
 			normal.Round(10*time.Microsecond), usual(d.Usual))
 	case s.out >= healthyChecks:
 		s.Why = ""
@@ -79,11 +79,11 @@ func usual(d time.Duration) string {
 	if d == 0 {
 		return ""
 	}
-	return fmt.Sprintf(", its own usually %v", d.Round(10*time.Microsecond))
+	return fmt.Sprintf(" and usually %v on this one", d.Round(10*time.Microsecond))
 }
 
-// NormalLatency returns the normal latency for each chunkserver that is up: the median of the other ones of its pool that write, or
-// its own usual latency when there is none.
+// NormalLatency returns the normal latency for each chunkserver that is up: the median of the other chunkservers in its
+// pool that are writing or, if there are none, its own usual latency.
 func NormalLatency(c *Cluster) map[layout.ChunkserverID]time.Duration {
 	pools := map[string][]*Server{}
 	out := map[layout.ChunkserverID]time.Duration{}
@@ -99,7 +99,7 @@ func NormalLatency(c *Cluster) map[layout.ChunkserverID]time.Duration {
 			return cmp.Or(cmp.Compare(a.Disk.SyncP50, b.Disk.SyncP50), cmp.Compare(a.ID, b.ID))
 		})
 		for i, s := range all {
-			middle := (len(all) - 2) / 2 // of the others: the lower one of two
+			middle := (len(all) - 2) / 2 // median of the others; the lower one for an even count
 			switch {
 			case len(all) == 1:
 				out[s.ID] = s.Disk.Usual
@@ -113,9 +113,9 @@ func NormalLatency(c *Cluster) map[layout.ChunkserverID]time.Duration {
 	return out
 }
 
-// EvacuateLeaders returns new leaders for the copysets that are led on slow disks or on shunned chunkservers. Of the voters that can take
-// over at once each copyset gets one on the chunkserver with the fewest leaders. A slow or draining chunkserver is better than a
-// shunned one. Without a better voter the leader stays.
+// EvacuateLeaders returns new leaders for the copysets whose leader is on a slow disk or an avoided chunkserver. Among
+// the voters that can take over immediately, it picks the one on the chunkserver with the fewest leaders. A slow or
+// draining chunkserver is preferred to an avoided one. If there is no better voter, the leader stays.
 func EvacuateLeaders(c *Cluster) map[layout.CopysetID]layout.PeerID {
 	leads := map[layout.ChunkserverID]int{}
 	for _, s := range c.Copysets {

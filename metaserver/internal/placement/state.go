@@ -7,7 +7,7 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
-// Role tells whether a member votes in its copyset.
+// Role determines whether a member votes in its copyset.
 type Role uint8
 
 // The roles.
@@ -23,13 +23,13 @@ func (r Role) String() string {
 	return "voter"
 }
 
-// Peer is a member of a copyset as its record holds it.
+// Peer is a member of a copyset, as stored in its record.
 type Peer struct {
 	ID          layout.PeerID        `json:"id"`
 	Chunkserver layout.ChunkserverID `json:"chunkserver"`
 	Role        Role                 `json:"role,omitempty"`
-	// Seen: the chunkserver reported the replica once. From then on the replica is not founded again. One that is
-	// gone has lost its vote, and its peer must not vote anew.
+	// Seen is true once the chunkserver has reported the replica. From then on the replica is never re-created as a
+	// founding member: a lost replica has forgotten its vote, so its peer must not vote again.
 	Seen bool `json:"seen,omitempty"`
 }
 
@@ -41,7 +41,7 @@ const (
 	KindBalance = "balance"
 )
 
-// Operation replaces one peer by another.
+// Operation replaces one peer with another.
 type Operation struct {
 	// Kind is the reason: one of the Kind constants.
 	Kind           string               `json:"kind"`
@@ -49,31 +49,31 @@ type Operation struct {
 	OldChunkserver layout.ChunkserverID `json:"old_chunkserver"`
 	NewPeer        layout.PeerID        `json:"new_peer"`
 	NewChunkserver layout.ChunkserverID `json:"new_chunkserver"`
-	// NewSeen: the new replica was reported once. If it is gone after that, the operation is given up.
+	// NewSeen is true once the new replica has been reported. If it disappears after that, the operation is aborted.
 	NewSeen bool `json:"new_seen,omitempty"`
-	// Abort: the operation is given up, and its new peer is taken back. That is possible only while the new peer has
-	// no vote and the old one is a member. So a copyset never loses a voter by it.
+	// Abort is true if the operation is being aborted and its new peer removed. That is possible only while the new
+	// peer is not a voter and the old one is still a member, so aborting never costs the copyset a voter.
 	Abort bool `json:"abort,omitempty"`
-	// Error is the reason for giving up.
+	// Error is the reason for aborting.
 	Error string `json:"error,omitempty"`
-	// Next is the operation that begins when this one has been taken back.
+	// Next is the operation that starts when this one has been undone.
 	Next *Operation `json:"next,omitempty"`
 	// StartedUnixMs is for display only.
 	StartedUnixMs int64 `json:"started_unix_ms"`
 }
 
-// Same tells whether the new peer comes to the chunkserver of the old one.
+// Same reports whether the new peer is on the same chunkserver as the old one.
 func (o *Operation) Same() bool { return o.OldChunkserver == o.NewChunkserver }
 
-// GiveUp returns the operation marked as given up. next, which may be nil, begins when the new peer has been taken
-// back.
+// GiveUp returns a copy of the operation marked as aborted. next, which may be nil, starts when the new peer has been
+// removed.
 func (o *Operation) GiveUp(why string, next *Operation) *Operation {
 	given := *o
 	given.Abort, given.Error, given.Next = true, why, next
 	return &given
 }
 
-// Last returns the operation that is to be carried out: Next, or the operation itself.
+// Last returns the operation that is meant to complete: Next if set, otherwise o.
 func (o *Operation) Last() *Operation {
 	if o.Next != nil {
 		return o.Next
@@ -81,27 +81,28 @@ func (o *Operation) Last() *Operation {
 	return o
 }
 
-// Copyset is the stored record of a copyset. It is immutable: Advance makes a new one.
+// Copyset is the stored record of a copyset. It is immutable: Advance returns a new one.
 type Copyset struct {
 	ID   layout.CopysetID `json:"id"`
 	Pool string           `json:"pool"`
-	// ConfVersion is the version of Peers, 0 until a leader reported.
+	// ConfVersion is the version of Peers, or 0 until a leader has reported.
 	ConfVersion uint64 `json:"conf_version"`
 	Peers       []Peer `json:"peers"`
-	// Founded: a leader reported, so the copyset lives on its own.
+	// Founded is true once a leader has reported, which means that the raft group is established.
 	Founded bool `json:"founded,omitempty"`
-	// FoundingVersion is the ConfVersion that the first leader reported: while it holds, the membership is the founding one.
+	// FoundingVersion is the ConfVersion that the first leader reported. As long as it is current, the membership is
+	// the initial one.
 	FoundingVersion uint64 `json:"founding_version,omitempty"`
-	// Removed are former peers whose replicas are to be removed, at most removedMax, oldest first, with their last
+	// Removed lists up to removedMax former peers whose replicas are to be removed, oldest first, each with its last
 	// Role.
 	Removed []Peer     `json:"removed,omitempty"`
 	Op      *Operation `json:"op,omitempty"`
 }
 
-// removedMax bounds Record.Removed: a chunkserver that never comes back keeps its entry until others push it out.
+// removedMax bounds Copyset.Removed. A chunkserver that never comes back keeps its entry until others push it out.
 const removedMax = 16
 
-// clone returns a copy that can be changed.
+// clone returns a copy that may be modified.
 func (r *Copyset) clone() *Copyset {
 	c := *r
 	c.Peers, c.Removed = slices.Clone(r.Peers), slices.Clone(r.Removed)
@@ -122,7 +123,7 @@ func (r *Copyset) On(cs layout.ChunkserverID) (Peer, bool) {
 	return Peer{}, false
 }
 
-// Peer returns the member with an id.
+// Peer returns the member with the given id.
 func (r *Copyset) Peer(id layout.PeerID) (Peer, bool) {
 	for _, p := range r.Peers {
 		if p.ID == id {
@@ -132,7 +133,7 @@ func (r *Copyset) Peer(id layout.PeerID) (Peer, bool) {
 	return Peer{}, false
 }
 
-// Holds tells whether a chunkserver has or is about to have a replica of the copyset.
+// Holds reports whether a chunkserver has or is about to have a replica of the copyset.
 func (r *Copyset) Holds(cs layout.ChunkserverID) bool {
 	if _, ok := r.On(cs); ok {
 		return true
@@ -158,17 +159,17 @@ type ReplicaReport struct {
 	Applied     uint64
 	Commit      uint64
 	ConfVersion uint64
-	// ConfKept: the replica knows the membership of ConfVersion after a restart too.
+	// ConfKept is true if the replica has durably stored the membership of ConfVersion.
 	ConfKept bool
 	Members  []Member
-	// SnapshotPeer is the peer to which an image is being sent, 0 for none.
+	// SnapshotPeer is the peer to which a raft snapshot is being sent, or 0.
 	SnapshotPeer                layout.PeerID
 	SnapshotDone, SnapshotTotal uint64
-	// Error is the reason why the replica does not work, empty when it does.
+	// Error is the reason why the replica is unhealthy, or empty.
 	Error string
 }
 
-// Member returns the reported member with an id.
+// Member returns the reported member with the given id.
 func (r *ReplicaReport) Member(id layout.PeerID) (Member, bool) {
 	for _, m := range r.Members {
 		if m.ID == id {
@@ -186,38 +187,38 @@ type Server struct {
 	Server string
 	// Address is where it listens.
 	Address string
-	// Up: heartbeats arrive.
+	// Up is true while heartbeats arrive.
 	Up bool
-	// Down is the time without heartbeats, 0 while Up.
+	// Down is the time since the last heartbeat, or 0 while Up.
 	Down time.Duration
-	// Successor is the chunkserver that runs in the same place with another directory, so the data of this one are
-	// lost. 0: none.
+	// Successor is the chunkserver that runs in the same place with another data directory, or 0. If it is set, this
+	// chunkserver's data is lost.
 	Successor layout.ChunkserverID
 	Draining  bool
-	// DiskError is empty while the disk works.
+	// DiskError is empty while the disk is healthy.
 	DiskError string
-	// Slow: the disk is much slower than the others of its pool.
+	// Slow is true if the disk is much slower than the others in its pool.
 	Slow bool
-	// Avoided: a gateway does not reach the chunkserver.
+	// Avoided is true if a gateway cannot reach the chunkserver.
 	Avoided        bool
 	Disk           Disk
 	Capacity, Used uint64
 }
 
-// usable tells whether new replicas may go to s.
+// usable reports whether new replicas may be placed on s.
 func (s *Server) usable() bool {
 	return s.healthy() && !s.nearlyFull()
 }
 
-// leads tells whether leaders may move to s.
+// leads reports whether leaders may move to s.
 func (s *Server) leads() bool { return s.healthy() && !s.Avoided }
 
 func (s *Server) healthy() bool { return s.Up && !s.Draining && s.DiskError == "" && !s.Slow }
 
-// FullShare is the share of a disk, in percent, beyond which it takes no new replicas.
+// FullShare is the disk usage, in percent, above which a disk takes no new replicas.
 const FullShare = 85
 
-// NearlyFullDisk is a disk that holds more than FullShare.
+// NearlyFullDisk is a disk whose usage is above FullShare.
 type NearlyFullDisk struct {
 	// Over is the number of bytes above that share.
 	Over uint64
@@ -225,7 +226,7 @@ type NearlyFullDisk struct {
 	At time.Time
 }
 
-// Excess returns the bytes that a disk holds beyond FullShare of its capacity; 0 if the capacity is not known.
+// Excess returns the bytes that a disk holds beyond FullShare of its capacity, or 0 if the capacity is unknown.
 func Excess(held, capacity uint64) uint64 {
 	if capacity == 0 {
 		return 0
@@ -240,32 +241,32 @@ func (s *Server) nearlyFull() bool {
 // CopysetState is one copyset with its record and the latest reports.
 type CopysetState struct {
 	Record *Copyset
-	// Leader is the report of the leader, nil while no chunkserver that is up leads.
+	// Leader is the leader's report, or nil while no chunkserver that is up has the leader.
 	Leader *ReplicaReport
 	// LeaderOn is the leader's chunkserver.
 	LeaderOn layout.ChunkserverID
 	// Reports are the reports of chunkservers that are up.
 	Reports map[layout.ChunkserverID]*ReplicaReport
-	// Missing is the time for which a chunkserver that is up has not reported the copyset, although it had a replica.
+	// Missing is how long each chunkserver that is up and had a replica has not reported the copyset.
 	Missing map[layout.ChunkserverID]time.Duration
-	// Failing is the time for which a chunkserver that is up has reported an error of its replica. Some errors pass.
+	// Failing is how long each chunkserver that is up has reported an error for its replica. Some errors are transient.
 	Failing map[layout.ChunkserverID]time.Duration
 }
 
-// Cluster is the input of the decisions about more than one copyset.
+// Cluster is the input to decisions that involve more than one copyset.
 type Cluster struct {
 	Servers  map[layout.ChunkserverID]*Server
-	Copysets []*CopysetState // by id
+	Copysets []*CopysetState // sorted by id
 }
 
-// live tells whether a member's replica works as far as is known.
+// live reports whether a member's replica is known to be healthy.
 func (s *CopysetState) live(c *Cluster, p Peer) bool {
 	srv := c.Servers[p.Chunkserver]
 	rep := s.Reports[p.Chunkserver]
 	return srv != nil && srv.Up && rep != nil && rep.Peer == p.ID && rep.Error == ""
 }
 
-// Voters counts the voters and those of them whose replicas work.
+// Voters returns the number of voters, and how many of them are healthy.
 func (s *CopysetState) Voters(c *Cluster) (voters, live int) {
 	for _, p := range s.Record.Peers {
 		if p.Role != Voter {
@@ -279,30 +280,30 @@ func (s *CopysetState) Voters(c *Cluster) (voters, live int) {
 	return voters, live
 }
 
-// Quorum tells whether the copyset serves: a majority of its voters works and one of them leads.
+// Quorum reports whether the copyset can serve I/O: it has a leader, and a majority of its voters are healthy.
 func (s *CopysetState) Quorum(c *Cluster) bool {
 	voters, live := s.Voters(c)
 	return s.Leader != nil && live > voters/2
 }
 
-// needs tells whether the copyset may still need the replica of a former peer on a chunkserver. A voter that does not
-// durably know the removal may restart and ask that peer for its vote. If the disk of another voter is lost by then,
-// the copyset has no leader without that peer. So all voters have to know. The voter replaced is not waited for while
-// it does not work: it may never come back.
+// needs reports whether the copyset may still need a former peer's replica on a chunkserver. A voter that has not
+// durably stored the removal may restart and ask that peer for its vote. If another voter's disk is lost by then, the
+// copyset cannot elect a leader without that peer. All voters must therefore know of the removal. The exception is the
+// voter being replaced while it is unhealthy, because it may never come back.
 func (s *CopysetState) needs(cs layout.ChunkserverID, replaced layout.PeerID) bool {
 	former := func(p Peer) bool { return p.Chunkserver == cs && p.Role == Voter && s.has(cs, p.ID) }
 	return slices.ContainsFunc(s.Record.Removed, former) && !s.failed(cs) && s.unsure(replaced)
 }
 
-// Misses is needs for a chunkserver that is down: it tells whether the copyset may need the replica of a former peer
+// Misses is like needs, for a chunkserver that is down: it reports whether the copyset may need a former peer's replica
 // there.
 func (s *CopysetState) Misses(cs layout.ChunkserverID) bool {
 	former := func(p Peer) bool { return p.Chunkserver == cs && p.Role == Voter }
 	return slices.ContainsFunc(s.Record.Removed, former) && s.unsure(0)
 }
 
-// unsure tells whether a voter may not durably know the membership. The voter replaced does not count while it does
-// not work.
+// unsure reports whether any voter may not have durably stored the membership. The voter being replaced is ignored
+// while it is unhealthy.
 func (s *CopysetState) unsure(replaced layout.PeerID) bool {
 	return slices.ContainsFunc(s.Record.Peers, func(p Peer) bool {
 		rep := s.Reports[p.Chunkserver]
@@ -312,7 +313,7 @@ func (s *CopysetState) unsure(replaced layout.PeerID) bool {
 	})
 }
 
-// Without returns the copyset without its operation and learners, for the choice of another new peer.
+// Without returns the copyset without its operation and learners, for choosing another new peer.
 func (s *CopysetState) Without() *CopysetState {
 	free, r := *s, *s.Record
 	r.Op, r.Peers = nil, slices.DeleteFunc(slices.Clone(r.Peers), func(p Peer) bool { return p.Role == Learner })
@@ -320,8 +321,8 @@ func (s *CopysetState) Without() *CopysetState {
 	return &free
 }
 
-// unwanted returns a learner of the leader that belongs to no operation. It was added while its operation was given
-// up.
+// unwanted returns a learner in the leader's membership that belongs to no operation. Such a learner was added while
+// its operation was being aborted.
 func (s *CopysetState) unwanted() (Member, bool) {
 	if s.Leader == nil || s.Leader.ConfVersion < s.Record.ConfVersion {
 		return Member{}, false
@@ -335,22 +336,22 @@ func (s *CopysetState) unwanted() (Member, bool) {
 	return Member{}, false
 }
 
-// votes tells whether a peer is a member with a vote.
+// votes reports whether a peer is a voting member.
 func (r *Copyset) votes(id layout.PeerID) bool {
 	p, ok := r.Peer(id)
 	return ok && p.Role == Voter
 }
 
-// Lacks tells whether a peer has left the copyset before its successor has a vote.
+// Lacks reports whether a peer has left the copyset and its successor is not a voter yet.
 func (r *Copyset) Lacks() bool {
 	return r.Op != nil && !r.votes(r.Op.OldPeer) && !r.votes(r.Op.NewPeer)
 }
 
-// founding tells whether the membership is still the one with which the copyset began. Only then may a replica
-// without a report be made as a founding one.
+// founding reports whether the membership is still the initial one. Only then may an unreported replica be created as a
+// founding member.
 func (r *Copyset) founding() bool { return !r.Founded || r.ConfVersion == r.FoundingVersion }
 
-// Involved returns the chunkservers that have a replica, get one or should give one back.
+// Involved returns the chunkservers that have a replica, are getting one, or should remove one.
 func (r *Copyset) Involved() []layout.ChunkserverID {
 	var out []layout.ChunkserverID
 	for _, p := range r.Peers {
@@ -365,7 +366,7 @@ func (r *Copyset) Involved() []layout.ChunkserverID {
 	return out
 }
 
-// Moves tells whether an operation, or one that follows it, goes from or to a chunkserver.
+// Moves reports whether an operation, or one that follows it, moves a replica from or to a chunkserver.
 func (o *Operation) Moves(id layout.ChunkserverID) bool {
 	for ; o != nil; o = o.Next {
 		if o.NewChunkserver == id || o.OldChunkserver == id {
@@ -377,9 +378,10 @@ func (o *Operation) Moves(id layout.ChunkserverID) bool {
 
 // VersionUsage describes the versions of a volume.
 type VersionUsage struct {
-	// Based: the volume has a base.
+	// Based is true if the volume has a base.
 	Based bool
-	// Bytes is the space that only versions have, in one copy. Versions is their number in the copyset that has most.
+	// Bytes is the space used only by versions, before replication. Versions is the highest number of versions in any
+	// one copyset.
 	Bytes    uint64
 	Versions int
 }

@@ -10,13 +10,13 @@ import (
 const trashMax = 10_000
 
 const (
-	// purgingMax is the time for which space counts as coming back that copysets have not freed yet.
+	// purgingMax is how long space that copysets have not freed yet is still expected to become free.
 	purgingMax = 30 * time.Second
-	// purgingGrace is the time by which a replica may be behind its copyset in freeing space.
+	// purgingGrace is how far a replica may lag behind its copyset in freeing space.
 	purgingGrace = time.Second
 )
 
-// DiskBytes is a number of bytes for each disk: held there, or needed there.
+// DiskBytes is a number of bytes per disk, either used or needed.
 type DiskBytes map[layout.ChunkserverID]uint64
 
 // less subtracts bytes from a disk.
@@ -28,17 +28,17 @@ func (s DiskBytes) less(disk layout.ChunkserverID, bytes uint64) {
 	}
 }
 
-// TrashedVolume is a deleted volume that can come back.
+// TrashedVolume is a deleted volume that can still be undeleted.
 type TrashedVolume struct {
 	ID layout.VolumeID
-	// Left is the time for which the volume may stay.
+	// Left is the time until the volume expires.
 	Left time.Duration
 	// Attachments is the number of attachments that are kept for the volume.
 	Attachments int
 }
 
-// DueForPurge returns the volumes to purge. all are the volumes in the trash, oldest first. over is the space that disks
-// need; held returns the space of a volume.
+// DueForPurge returns the volumes to purge. all lists the volumes in the trash, oldest first. over is the space that
+// disks need to free, and held returns the space that a volume uses.
 func DueForPurge(all []TrashedVolume, over DiskBytes, held func(layout.VolumeID) DiskBytes) []layout.VolumeID {
 	volumes, attachments := len(all), 0
 	for _, v := range all {
@@ -66,12 +66,12 @@ func DueForPurge(all []TrashedVolume, over DiskBytes, held func(layout.VolumeID)
 	return out
 }
 
-// Purging are the volumes that were purged recently, whose space disks may still count.
+// Purging holds recently purged volumes, whose space may still show up in disk usage.
 type Purging map[layout.VolumeID]*purgingVolume
 
 type purgingVolume struct {
 	on DiskBytes
-	// until is when the space has to be free. Disks whose usage was measured before may still count it.
+	// until is when the space should be free. Disk usage measured before then may still include it.
 	until time.Time
 	acked bool
 }
@@ -81,22 +81,22 @@ func (l Purging) Add(id layout.VolumeID, on DiskBytes, now time.Time) {
 	l[id] = &purgingVolume{on: on, until: now.Add(purgingMax)}
 }
 
-// Needed returns the space that disks need beyond the space that is about to become free. told tells whether all
-// copysets of a volume know its deletion.
-func (l Purging) Needed(crowds map[layout.ChunkserverID]NearlyFullDisk, now time.Time, told func(layout.VolumeID) bool) DiskBytes {
+// Needed returns the space that disks need to free beyond what is about to become free. acked reports whether all
+// copysets of a volume have been notified of its deletion.
+func (l Purging) Needed(nearlyFull map[layout.ChunkserverID]NearlyFullDisk, now time.Time, acked func(layout.VolumeID) bool) DiskBytes {
 	over := DiskBytes{}
-	for disk, c := range crowds {
+	for disk, c := range nearlyFull {
 		over[disk] = c.Over
 	}
 	for id, v := range l {
-		if !v.acked && told(id) {
+		if !v.acked && acked(id) {
 			v.acked = true
 			if rest := now.Add(purgingGrace); rest.Before(v.until) {
 				v.until = rest
 			}
 		}
 		for disk, bytes := range v.on {
-			if crowds[disk].At.Before(v.until) {
+			if nearlyFull[disk].At.Before(v.until) {
 				over.less(disk, bytes)
 			}
 		}

@@ -11,7 +11,7 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
-// The limits of volumes.
+// Limits on volumes.
 const (
 	// volumeSizeMax is the largest volume, in bytes.
 	volumeSizeMax = 1 << 50
@@ -22,14 +22,14 @@ const (
 	rangeCopysetsMax = 256
 )
 
-// Geometry is the size of a volume and its division into chunks and stripes; zero fields mean the default.
+// Geometry is the size of a volume and its division into chunks and stripes. Zero fields select the default.
 type Geometry struct {
 	Size                               uint64
 	ChunkSize, StripeUnit, StripeCount uint32
 	LogicalBlock                       uint32
 }
 
-// Complete sets the defaults and checks the other fields.
+// Complete fills in the defaults and validates the geometry.
 func (q *Geometry) Complete() error {
 	if q.ChunkSize == 0 {
 		q.ChunkSize = layout.DefaultChunkSize
@@ -45,28 +45,28 @@ func (q *Geometry) Complete() error {
 	}
 	switch {
 	case q.LogicalBlock != 512 && q.LogicalBlock != 4096:
-		return apierr.New(apierr.Invalid, "the logical block size is 512 or 4096 bytes, not %d", q.LogicalBlock)
+		return apierr.New(apierr.Invalid, "the logical block size must be 512 or 4096 bytes, not %d", q.LogicalBlock)
 	case bits.OnesCount32(q.ChunkSize) != 1 || q.ChunkSize < chunkSizeMin || q.ChunkSize > chunkSizeMax:
-		return apierr.New(apierr.Invalid, "the chunk size is a power of two from %s to %s, not %s",
+		return apierr.New(apierr.Invalid, "the chunk size must be a power of two from %s to %s, not %s",
 			apierr.FormatBytes(chunkSizeMin), apierr.FormatBytes(chunkSizeMax), apierr.FormatBytes(uint64(q.ChunkSize)))
 	case q.StripeUnit%layout.BlockSize != 0 || q.ChunkSize%q.StripeUnit != 0:
 		return apierr.New(apierr.Invalid, "the stripe unit, %s, is not a multiple of %s that divides the chunk size, %s",
 			apierr.FormatBytes(uint64(q.StripeUnit)), apierr.FormatBytes(layout.BlockSize), apierr.FormatBytes(uint64(q.ChunkSize)))
 	case q.StripeCount > stripeCountMax:
-		return apierr.New(apierr.Invalid, "a stripe goes across 1 to %d chunks, not %d", stripeCountMax, q.StripeCount)
+		return apierr.New(apierr.Invalid, "a stripe must span 1 to %d chunks, not %d", stripeCountMax, q.StripeCount)
 	}
 	return CheckSize(q.Size, q.LogicalBlock, q.ChunkSize, q.StripeCount)
 }
 
-// CheckSize returns an error for an invalid size of a volume.
+// CheckSize validates the size of a volume.
 func CheckSize(size uint64, block, chunk, stripes uint32) error {
 	switch {
 	case size == 0:
-		return apierr.New(apierr.Invalid, "a volume has a size: say how many bytes, for example 4GiB")
+		return apierr.New(apierr.Invalid, "the volume size is missing: specify one, for example 4GiB")
 	case size%uint64(block) != 0:
 		return apierr.New(apierr.Invalid, "the size, %s, is not a multiple of the logical block size, %d bytes", apierr.FormatBytes(size), block)
 	case size > volumeSizeMax:
-		return apierr.New(apierr.Invalid, "the size, %s, is more than that of the largest volume, %s", apierr.FormatBytes(size), apierr.FormatBytes(volumeSizeMax))
+		return apierr.New(apierr.Invalid, "the size, %s, exceeds the maximum volume size, %s", apierr.FormatBytes(size), apierr.FormatBytes(volumeSizeMax))
 	case layout.ChunksFor(int64(size), chunk, stripes) >= math.MaxUint32:
 		return apierr.New(apierr.Invalid, "a volume of %s needs too many chunks of %s: choose larger chunks", apierr.FormatBytes(size), apierr.FormatBytes(uint64(chunk)))
 	}
@@ -78,19 +78,20 @@ type Candidate struct {
 	ID layout.CopysetID
 	// Free is the free space on the fullest chunkserver with a peer, in bytes.
 	Free uint64
-	// Live: a majority of its replicas works.
+	// Live is true if the copyset has a quorum.
 	Live bool
 }
 
-// PlaceChunks chooses copysets of a pool for a range of chunks, each once. It takes copysets with a quorum and room by
-// chance, in proportion to their room. Copysets without a quorum are chosen only if all lack one.
-func PlaceChunks(pool string, rooms []Candidate, known bool, chunks uint32) ([]layout.CopysetID, error) {
+// PlaceChunks chooses distinct copysets of a pool for a range of chunks. It picks at random among the copysets that
+// have a quorum and free space, weighted by free space. Copysets without a quorum are chosen only if there are no
+// others.
+func PlaceChunks(pool string, candidates []Candidate, known bool, chunks uint32) ([]layout.CopysetID, error) {
 	switch {
 	case !known:
-		return nil, apierr.New(apierr.NotFound, "there is no pool %q: a pool comes into being with its first chunkserver (see ashlar "+
+		return nil, apierr.New(apierr.NotFound, "there is no pool %q: a pool is created when its first chunkserver registers (see ashlar "+
 			"chunkserver list)", pool)
-	case len(rooms) == 0:
-		return nil, apierr.New(apierr.Precondition, "pool %q has no copysets yet: they are made when chunkservers of enough different zones "+
+	case len(candidates) == 0:
+		return nil, apierr.New(apierr.Precondition, "pool %q has no copysets yet: they are created when chunkservers in enough different zones "+
 			"have registered (see ashlar cluster status)", pool)
 	}
 	type choice struct {
@@ -99,9 +100,9 @@ func PlaceChunks(pool string, rooms []Candidate, known bool, chunks uint32) ([]l
 	}
 	var choices []choice
 	for _, live := range []bool{true, false} {
-		for _, r := range rooms {
+		for _, r := range candidates {
 			if r.Live == live && r.Free > 0 {
-				// The keys of Efraimidis and Spirakis: the largest are a sample without replacement, weighted by room.
+				// Efraimidis-Spirakis keys: the largest ones form a sample without replacement, weighted by free space.
 				choices = append(choices, choice{r.ID, math.Log(1-mrand.Float64()) / float64(r.Free)})
 			}
 		}
@@ -110,7 +111,7 @@ func PlaceChunks(pool string, rooms []Candidate, known bool, chunks uint32) ([]l
 		}
 	}
 	if len(choices) == 0 {
-		return nil, apierr.New(apierr.Exhausted, "no copyset of pool %q has room: delete data, make room on the disks of its "+
+		return nil, apierr.New(apierr.Exhausted, "no copyset of pool %q has free space: delete data, free up space on the disks of its "+
 			"chunkservers (see ashlar chunkserver list), or add chunkservers", pool)
 	}
 	slices.SortFunc(choices, func(a, b choice) int { return cmp.Compare(b.weight, a.weight) })

@@ -11,19 +11,22 @@ import (
 
 const (
 	day = 24 * time.Hour
-	// month is Schedule.Every for each month of a Calendar. It is the interval at which an older metaserver runs the schedule.
+	// month is what each month of a Calendar contributes to Schedule.Every. An older metaserver runs the schedule at
+	// that interval.
 	month     = 30 * day
 	monthsMax = 12
 	// clockLayout is the format of a time of day.
 	clockLayout = "15:04"
-	// daysBefore1970 is the number of days from Monday, January 1 of the year 1, on which time.Time.Truncate starts to count.
+	// daysBefore1970 is the number of days from Monday, January 1 of year 1, where time.Time.Truncate starts counting,
+	// to the Unix epoch.
 	daysBefore1970 = 719_162
 )
 
-// Calendar has the times of a schedule that runs at a local time of day. It is a record of its own, because an older metaserver
-// rewrites the record of a schedule without the fields that it does not know.
+// Calendar holds the times of a schedule that runs at a local time of day. It is a separate record, because an older
+// metaserver drops unknown fields when it rewrites a schedule's record.
 type Calendar struct {
-	// Months is the interval, 0 if Schedule.Every is: then that is a whole number of days.
+	// Months is the interval in months. If it is 0, the interval is Schedule.Every, which is then a whole number of
+	// days.
 	Months int `json:"months,omitempty"`
 	// Minute is the time of day, in minutes after midnight.
 	Minute int `json:"minute"`
@@ -33,7 +36,7 @@ type Calendar struct {
 	location *time.Location
 }
 
-// newCalendar returns the calendar of a plan, nil if it needs none.
+// newCalendar returns the calendar for a request, or nil if it needs none.
 func newCalendar(p *ScheduleRequest) (*Calendar, error) {
 	if p.Months == 0 && p.At == "" && p.Zone == "" {
 		return nil, nil //nolint:nilnil // a schedule without a calendar
@@ -42,16 +45,16 @@ func newCalendar(p *ScheduleRequest) (*Calendar, error) {
 	at, err := time.Parse(clockLayout, cmp.Or(p.At, "00:00"))
 	switch {
 	case p.Months < 0 || p.Months > monthsMax:
-		return nil, apierr.New(apierr.Invalid, "a schedule cannot take a snapshot every %d months: give 1 to %d", p.Months, monthsMax)
+		return nil, apierr.New(apierr.Invalid, "a schedule cannot take a snapshot every %d months: specify 1 to %d", p.Months, monthsMax)
 	case p.Months == 0 && (p.Every == 0 || p.Every%day != 0):
 		return nil, apierr.New(apierr.Invalid, "a time of day or a time zone needs an interval of whole days, weeks or months, such as --every 1d")
 	case err != nil:
-		return nil, apierr.New(apierr.Invalid, "%q is not a time of day: give one from 00:00 to 23:59", p.At)
+		return nil, apierr.New(apierr.Invalid, "%q is not a time of day: specify one from 00:00 to 23:59", p.At)
 	}
 	c.Minute = at.Hour()*60 + at.Minute()
 	// "Local" and the lower-case files of a zoneinfo directory, such as "localtime", differ from one metaserver to the next.
 	if c.location, err = time.LoadLocation(c.Zone); err != nil || c.Zone == "Local" || c.Zone[:1] == strings.ToLower(c.Zone[:1]) {
-		return nil, apierr.New(apierr.Invalid, "%q is not a time zone: give a name such as UTC or America/Los_Angeles (see timedatectl list-timezones)", p.Zone)
+		return nil, apierr.New(apierr.Invalid, "%q is not a time zone: specify a name such as UTC or America/Los_Angeles (see timedatectl list-timezones)", p.Zone)
 	}
 	return c, nil
 }
@@ -77,8 +80,8 @@ func (c *Calendar) period(t time.Time, every time.Duration) (start, end time.Tim
 	return c.nth(n, every), c.nth(n+1, every)
 }
 
-// nth returns the scheduled time with a number. A time of day that daylight saving skips becomes the moment at which the clock jumps.
-// One that it repeats is used once.
+// nth returns the nth scheduled time. A time of day that daylight saving skips becomes the moment at which the clock
+// jumps. One that occurs twice is used once.
 func (c *Calendar) nth(n int, every time.Duration) time.Time {
 	wall := time.Date(1, time.January, 1+n*int(every/day), 0, c.Minute, 0, 0, time.UTC)
 	if c.Months != 0 {

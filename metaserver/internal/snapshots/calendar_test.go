@@ -54,7 +54,7 @@ func TestCalendarRefusals(t *testing.T) {
 		plan ScheduleRequest
 		want string
 	}{
-		{ScheduleRequest{Months: 13}, "give 1 to 12"},
+		{ScheduleRequest{Months: 13}, "specify 1 to 12"},
 		{ScheduleRequest{Every: time.Hour, At: "02:00"}, "whole days"},
 		{ScheduleRequest{Zone: "UTC"}, "whole days"},
 		{ScheduleRequest{Every: day, At: "24:00"}, "not a time of day"},

@@ -14,20 +14,22 @@ import (
 )
 
 const (
-	// CloneDepthMax is the most bases that a clone has.
+	// CloneDepthMax is the maximum length of a clone's chain of bases.
 	CloneDepthMax = 8
-	// rollbackDepthMax is the same for a rollback. That may be urgent, and its snapshot can not be flattened.
+	// rollbackDepthMax is the same limit for a rollback. It is higher because a rollback may be urgent, and its
+	// snapshot cannot be flattened.
 	rollbackDepthMax = 32
-	// undoDepthMax is the same for the undo of a rollback, whose snapshot lies one level below the volume.
+	// undoDepthMax is the same limit for undoing a rollback, whose snapshot is one level below the volume.
 	undoDepthMax = rollbackDepthMax + 1
-	// reachMax bounds the look at the copysets before a work begins. Callers give an attempt up after 4 s.
+	// reachMax bounds the check of the copysets before an operation starts. Callers time out an attempt after 4 s.
 	reachMax = 3 * time.Second
 )
 
-// CloneRequest asks for the clone Name of Volume@Snapshot. Call names the call.
+// CloneRequest asks for a clone of Volume@Snapshot called Name. Call identifies the call.
 type CloneRequest struct{ Volume, Snapshot, Name, Call string }
 
-// origin returns a volume, and the origin that its snapshot is for others. The caller holds the turn or the lock.
+// origin returns a volume, and the Origin for inheriting from one of its snapshots. The caller holds the turn or the
+// lock.
 func (c *Clones) origin(volume, snapshot string, kind WorkKind) (*CloneVolume, Origin, error) {
 	v, err := c.o.Volumes.Named(volume)
 	if err != nil {
@@ -51,13 +53,14 @@ func (c *Clones) origin(volume, snapshot string, kind WorkKind) (*CloneVolume, O
 	return v, o, nil
 }
 
-// reach looks whether all copysets of m answer, and have the snapshot. Without that a work would begin and not end.
+// reach checks that all copysets of m respond and have the snapshot. Otherwise the operation would start but not
+// finish.
 func (c *Clones) reach(ctx context.Context, m *layout.Map, o *Origin) error {
 	base, have := o.Base(), o.Placed(m).Copysets()
 	err := askCopysets(ctx, m.Copysets(), reachMax, func(ctx context.Context, id layout.CopysetID) error {
 		step := cut.Wake
 		if slices.Contains(have, id) {
-			step = cut.Keep // it changes nothing, long after the cut
+			step = cut.Keep // a no-op this long after the cut
 		}
 		return c.o.Copysets.Step(ctx, id, step, base.Version, []layout.VolumeID{base.Volume})
 	})
@@ -67,13 +70,13 @@ func (c *Clones) reach(ctx context.Context, m *layout.Map, o *Origin) error {
 	return err
 }
 
-// CheckClone returns the refusal that Clone would give at once, or nil.
+// CheckClone returns the error that Clone would return immediately, if any.
 func (c *Clones) CheckClone(q *CloneRequest) error {
 	_, _, err := c.source(q)
 	return err
 }
 
-// source returns the snapshot of a clone.
+// source returns the volume and snapshot to clone.
 func (c *Clones) source(q *CloneRequest) (*CloneVolume, Origin, error) {
 	if err := names.Volume(q.Name); err != nil {
 		return nil, Origin{}, err
@@ -83,7 +86,7 @@ func (c *Clones) source(q *CloneRequest) (*CloneVolume, Origin, error) {
 	return c.origin(q.Volume, q.Snapshot, WorkClone)
 }
 
-// begun returns the volume in which an earlier attempt of a call has begun its work, 0 if there is none.
+// begun returns the volume on which an earlier attempt of a call started its operation, or 0.
 func (c *Clones) begun(name, call string) layout.VolumeID {
 	c.o.Writer.RLock()
 	defer c.o.Writer.RUnlock()
@@ -93,8 +96,8 @@ func (c *Clones) begun(name, call string) layout.VolumeID {
 	return 0
 }
 
-// Clone makes a volume with the content of a snapshot, and returns when hosts can get it. If ctx ends first, the work
-// goes on, and a repetition of the call waits for it.
+// Clone creates a volume with the content of a snapshot, and returns when it is available to hosts. If ctx is done
+// first, the clone continues, and a retry of the call waits for it.
 func (c *Clones) Clone(ctx context.Context, q *CloneRequest) (layout.VolumeID, error) {
 	if id := c.begun(q.Name, q.Call); id != 0 {
 		return id, c.await(ctx, id, q.Call)
@@ -122,8 +125,8 @@ func (c *Clones) Clone(ctx context.Context, q *CloneRequest) (layout.VolumeID, e
 	return id, c.await(ctx, id, q.Call)
 }
 
-// rebase gives all copysets of a volume its new base, and ends the work. A copyset that the snapshot does not lie in gets
-// an empty content.
+// rebase sets the volume's new base in all its copysets, and finishes the operation. In copysets that the snapshot does
+// not use, the volume becomes empty.
 func (c *Clones) rebase(ctx context.Context, v *CloneVolume) error {
 	to := v.Work.To
 	have := to.Placed(v.Map).Copysets()
@@ -146,6 +149,6 @@ func (c *Clones) rebase(ctx context.Context, v *CloneVolume) error {
 		if x.Quiet = s.Work.Kind == WorkClone; !x.Quiet {
 			s.Rollbacks, s.Before, next.Size = s.Rollbacks+1, s.Work.KeepAs, to.Size
 		}
-		s.Origin, s.Work, next.Fence = to, Work{}, trimmed // so that no late request of trim lands on a host's data
+		s.Origin, s.Work, next.Fence = to, Work{}, trimmed // so that no delayed trim request overwrites a host's data
 	})
 }

@@ -16,38 +16,40 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
-// Clones makes clones, rolls volumes back, flattens and imports them. Each of these takes several steps. The record of
-// the volume has the work (CloneState), so the next metaserver goes on with it.
+// Clones runs clones, rollbacks, flattens and imports. Each operation takes several steps. Its progress is stored in
+// the volume's record (CloneState.Work), so the next metaserver resumes it.
 //
 //	clone      record, not mappable ─► REBASE to all copysets ─► mappable
-//	rollback   record, next access generation ─► all copysets refuse the old one ─► snapshot ─► decided ─► REBASE to all ─► ready
+//	rollback   record, next access generation ─► all copysets reject the old one ─► snapshot ─► decided ─► REBASE to all ─► ready
 //	flatten    record ─► FILL for each range with inherited data ─► DETACH to all ─► no base
 //	import     record, not mappable ─► the caller's writes ─► next access generation, mappable
 //
 // Invariants:
 //
-//  1. No host gets a volume before all its copysets have answered its REBASE. A copyset without it would answer zeroes, or the
-//     content of before.
-//  2. The snapshot of a REBASE, and its volume, can not be deleted until all copysets have answered. After that the copysets keep
-//     a base themselves, as long as it has users.
-//  3. A rollback changes nothing before the content is in a snapshot, and that is taken when no write can land any more. So each
-//     answered write is in that snapshot. A rollback that is not decided can be given up.
-//  4. DETACH is sent only after all inherited data were filled. It names its REBASE, so a late one ends no later base.
-//  5. The REBASE of a rollback has a number above that of its snapshot, which stays until the rollback ends. So the copysets
-//     alone show a rollback that is half done, which a metadata restore relies on.
-//  6. A volume inherits nothing from beyond the size of its snapshot (trim).
+//   1. No host can use a volume before all its copysets have acknowledged its REBASE. A copyset without it would return
+//     zeroes or the previous content.
+//   2. Neither the snapshot of a REBASE nor its volume can be deleted until all copysets have acknowledged. After that,
+//     the copysets themselves keep a base for as long as it is in use.
+//   3. A rollback changes nothing until the current content is in a snapshot, which is taken once no write can land any
+//     more. Every acknowledged write is therefore in that snapshot. A rollback that is not yet decided can be aborted.
+//   4. DETACH is sent only after all inherited data has been filled. It names its REBASE, so a delayed DETACH cannot
+//     remove a later base.
+//   5. The REBASE of a rollback has a higher number than the snapshot it took, which is kept until the rollback
+//     finishes. A half-done rollback can therefore be detected from the copysets alone, which a metadata restore relies
+//     on.
+//   6. A volume inherits nothing from beyond the size of its snapshot (trim).
 //
-// A rollback keeps the id of the volume. So its LUNs, reservations, attachments, snapshots and schedule stay as they are.
+// A rollback keeps the volume's id, so its LUNs, reservations, attachments, snapshots and schedule are unaffected.
 
 const (
-	// retryPause is the pause after a step that has failed, and stepMax the time in which copysets have to answer.
+	// retryPause is the delay after a failed step, and stepMax the timeout for copysets to respond.
 	retryPause = time.Second
 	stepMax    = 5 * time.Second
 	// flattensMax is the number of volumes that are flattened at a time.
 	flattensMax = 2
 )
 
-// CloneVolume is a volume that is not deleted for good.
+// CloneVolume is a volume that has not been permanently deleted.
 type CloneVolume struct {
 	*Volume
 	Access layout.AccessGeneration
@@ -57,31 +59,35 @@ type CloneVolume struct {
 // CloneChange is a change of a volume's record.
 type CloneChange struct {
 	State CloneState
-	// Size is the new size, 0 for the present one. Fence raises the access generation.
+	// Size is the new size, or 0 to keep the current one. Fence raises the access generation.
 	Size  int64
 	Fence bool
 }
 
-// CloneVolumes has the records of volumes. The caller holds the turn, or for reading the lock, unless a method says otherwise.
+// CloneVolumes provides access to volume records. Unless a method says otherwise, the caller holds the turn or, for
+// reading, the lock.
 type CloneVolumes interface {
-	// Named returns a volume outside the trash that hosts can get, or the refusal.
+	// Named returns a volume outside the trash that is available to hosts, or an error.
 	Named(name string) (*CloneVolume, error)
 	// Get returns a volume, or nil.
 	Get(id layout.VolumeID) *CloneVolume
-	// Add adds a volume with the form and the placement of m, which is that of a snapshot. If an earlier attempt of s.Request has
-	// made the volume, it returns that one.
+	// Add adds a volume with the geometry and placement of m, which belongs to a snapshot. If an earlier attempt of
+	// s.Request created the volume, it returns that one.
 	Add(x *metastore.Tx, name string, m *layout.Map, s CloneState) (layout.VolumeID, error)
 	Put(x *metastore.Tx, id layout.VolumeID, c CloneChange)
-	// Fenced waits a short while, and tells whether all copysets know the access generation. The caller holds nothing.
+	// Fenced waits briefly, and reports whether all copysets have acknowledged the access generation. The caller holds
+	// neither the turn nor the lock.
 	Fenced(ctx context.Context, id layout.VolumeID) (bool, error)
-	// FullDisk returns a disk of the copysets that is too full, 0 if there is none. The caller holds nothing.
+	// FullDisk returns a chunkserver of the given copysets whose disk is nearly full, or 0 if there is none. The caller
+	// holds neither the turn nor the lock.
 	FullDisk(in []layout.CopysetID) layout.ChunkserverID
-	// Reconcile has a volume compared with its copysets, which contradict its record. The caller holds nothing.
+	// Reconcile requests the reconciliation of a volume whose copysets contradict its record. The caller holds neither
+	// the turn nor the lock.
 	Reconcile(ctx context.Context, id layout.VolumeID)
 }
 
-// CloneCopysets sends requests to the leaders of copysets. Each method returns nil when a quorum has stored the request, and repeats
-// it until ctx ends. chunk.proto has the meanings.
+// CloneCopysets sends requests to the leaders of copysets. Each method retries until ctx is done, and returns nil once
+// a quorum has stored the request. chunk.proto documents the requests.
 type CloneCopysets interface {
 	Copysets
 	Rebase(ctx context.Context, c layout.CopysetID, v layout.VolumeID, n uint64, base layout.Base) error
@@ -96,13 +102,13 @@ type CloneOptions struct {
 	Volumes   CloneVolumes
 	Snapshots *Snapshots
 	Copysets  CloneCopysets
-	// Epoch is above that of each earlier term.
+	// Epoch is higher than that of any earlier term.
 	Epoch layout.Epoch
 	Log   *zap.Logger
 	Now   func() time.Time
 }
 
-// Clones does the work of all volumes. It is safe for use by several goroutines.
+// Clones runs the clones, rollbacks, flattens and imports of all volumes. It is safe for concurrent use.
 type Clones struct {
 	Imports  Imports
 	o        CloneOptions
@@ -112,12 +118,12 @@ type Clones struct {
 	mu struct {
 		sync.Mutex
 		jobs map[layout.VolumeID]*cloneJob
-		// news is closed and replaced when a record with a work has changed.
+		// news is closed and replaced whenever a volume's operation starts or ends.
 		news chan struct{}
 	}
 }
 
-// cloneJob is the work of one volume in this term.
+// cloneJob runs one volume's operation in this term.
 type cloneJob struct {
 	state CloneState
 	// cancel is set once the job runs.
@@ -126,7 +132,7 @@ type cloneJob struct {
 	err error
 }
 
-// NewClones returns Clones. Follow has to get each record.
+// NewClones returns a Clones. The caller must pass every volume record to Follow.
 func NewClones(o CloneOptions) *Clones {
 	c := &Clones{o: o, flattens: make(chan struct{}, flattensMax), kick: make(chan struct{}, 1)}
 	c.Imports.o = &c.o
@@ -134,7 +140,7 @@ func NewClones(o CloneOptions) *Clones {
 	return c
 }
 
-// Follow takes the new state of a volume; a deleted volume has the zero CloneState. The caller holds the Writer's lock.
+// Follow updates the state of a volume. A deleted volume has the zero CloneState. The caller holds the Writer's lock.
 func (c *Clones) Follow(id layout.VolumeID, s CloneState) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -156,7 +162,7 @@ func (c *Clones) Follow(id layout.VolumeID, s CloneState) {
 	}
 }
 
-// Run does the work until ctx ends. It returns when all its goroutines have ended.
+// Run runs the operations until ctx is done. It returns after all its goroutines have exited.
 func (c *Clones) Run(ctx context.Context, maps Differ) error {
 	var wg sync.WaitGroup
 	defer wg.Wait()
@@ -178,7 +184,7 @@ func (c *Clones) Run(ctx context.Context, maps Differ) error {
 	}
 }
 
-// work does the steps of a job. The end of the work ends ctx.
+// work runs the steps of a job. ctx is canceled when the operation ends.
 func (c *Clones) work(ctx context.Context, id layout.VolumeID, j *cloneJob, maps Differ) {
 	for began := time.Now(); ctx.Err() == nil; {
 		v := c.get(id)
@@ -206,17 +212,17 @@ func (c *Clones) work(ctx context.Context, id layout.VolumeID, j *cloneJob, maps
 	}
 }
 
-// note keeps the error of a step. The log has the first of a row.
+// note records the result of a step. Of consecutive errors, only the first is logged.
 func (c *Clones) note(v *CloneVolume, j *cloneJob, err error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if err != nil && j.err == nil {
-		c.o.Log.Warn("work on a volume can not go on, trying again", zap.String("volume", v.Name), zap.String("work", string(v.Work.Kind)), zap.Error(err))
+		c.o.Log.Warn("volume operation is stuck, retrying", zap.String("volume", v.Name), zap.String("work", string(v.Work.Kind)), zap.Error(err))
 	}
 	j.err = err
 }
 
-// Errors returns the volumes whose work does not go on, each with the reason.
+// Errors maps each volume whose operation is stuck to the reason.
 func (c *Clones) Errors() map[layout.VolumeID]string {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -235,7 +241,7 @@ func (c *Clones) get(id layout.VolumeID) *CloneVolume {
 	return c.o.Volumes.Get(id)
 }
 
-// advance changes the record of a volume, if that still has the work of v.
+// advance changes the record of a volume, unless its operation is no longer the one in v.
 func (c *Clones) advance(ctx context.Context, v *CloneVolume, change func(*metastore.Tx, *CloneChange)) error {
 	return c.o.Writer.Update(ctx, func(x *metastore.Tx) error {
 		if now := c.o.Volumes.Get(v.Map.Volume); now != nil && now.same(&v.CloneState) {
@@ -247,7 +253,7 @@ func (c *Clones) advance(ctx context.Context, v *CloneVolume, change func(*metas
 	})
 }
 
-// await waits until the work that a call has begun is over.
+// await waits for the operation that a call started to end.
 func (c *Clones) await(ctx context.Context, id layout.VolumeID, request string) error {
 	defer awaited.On(ctx, func(context.Context) string {
 		if why := c.Errors()[id]; why != "" {
@@ -261,7 +267,7 @@ func (c *Clones) await(ctx context.Context, id layout.VolumeID, request string) 
 		c.mu.Unlock()
 		switch v := c.get(id); {
 		case v == nil:
-			return apierr.New(apierr.NotFound, "the volume was deleted meanwhile")
+			return apierr.New(apierr.NotFound, "the volume was deleted during the operation")
 		case v.Request == request && v.Failure != "":
 			return apierr.New(apierr.Precondition, "%s", v.Failure)
 		case v.Request != request || v.Work.Kind == "":
@@ -275,19 +281,19 @@ func (c *Clones) await(ctx context.Context, id layout.VolumeID, request string) 
 	}
 }
 
-// CheckUsable returns the refusal of a change of a volume that is not whole, or is being rolled back; else nil.
+// CheckUsable returns an error if a volume cannot be changed because it is still being cloned, imported or rolled back.
 func CheckUsable(name string, s *CloneState) error {
 	switch s.Work.Kind {
 	case WorkImport:
-		return apierr.New(apierr.Precondition, "the import of volume %q has not ended: wait for it, or delete the volume if its command has died", name)
+		return apierr.New(apierr.Precondition, "the import of volume %q has not finished: wait for it, or delete the volume if the import command is no longer running", name)
 	case WorkClone, WorkRollback:
-		return apierr.New(apierr.Precondition, "the %s of volume %q is under way: see ashlar volume show %s", s.Work.Kind, name, name)
+		return apierr.New(apierr.Precondition, "the %s of volume %q is in progress: see ashlar volume show %s", s.Work.Kind, name, name)
 	case WorkFlatten:
 	}
 	return nil
 }
 
-// askCopysets asks copysets at once, within a time. It returns at the first error.
+// askCopysets calls ask for all copysets concurrently, with the timeout most. The first error cancels the other calls.
 func askCopysets(ctx context.Context, copysets []layout.CopysetID, most time.Duration, ask func(context.Context, layout.CopysetID) error) error {
 	ctx, cancel := context.WithTimeout(ctx, most)
 	defer cancel()
@@ -298,29 +304,29 @@ func askCopysets(ctx context.Context, copysets []layout.CopysetID, most time.Dur
 	return g.Wait()
 }
 
-// copysetFailure names the copyset of an error.
+// copysetFailure adds the copyset's id to an error.
 func copysetFailure(id layout.CopysetID, err error) error {
 	switch {
 	case err == nil:
 		return nil
 	case errors.Is(err, context.DeadlineExceeded):
-		return fmt.Errorf("copyset %d does not answer, see ashlar copyset show %d", id, id)
+		return fmt.Errorf("copyset %d is not responding, see ashlar copyset show %d", id, id)
 	case errors.Is(err, ErrNoVersion):
 		return mismatchError(id)
 	}
 	return fmt.Errorf("copyset %d: %w", id, err)
 }
 
-// mismatchError is a ErrNoVersion of a copyset, long after the cut.
+// mismatchError is a copyset's ErrNoVersion long after the cut.
 type mismatchError layout.CopysetID
 
 func (e mismatchError) Error() string {
-	return fmt.Sprintf("copyset %d has other snapshots than the metadata, which was restored from an older backup", uint64(e))
+	return fmt.Sprintf("copyset %d has snapshots that do not match the metadata, which was restored from an older backup", uint64(e))
 }
 
 func (mismatchError) Unwrap() error { return ErrNoVersion }
 
-// pause waits for d, or until ctx ends.
+// pause waits for d, or until ctx is done.
 func pause(ctx context.Context, d time.Duration) {
 	t := time.NewTimer(d)
 	defer t.Stop()

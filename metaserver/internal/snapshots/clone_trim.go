@@ -12,7 +12,7 @@ import (
 // sector is the unit of requests to copysets, in bytes.
 const sector = 512
 
-// Truncated reports whether a volume has whole blocks of data beyond its size. dataEnd is snapshots.Volume.DataEnd.
+// Truncated reports whether a volume has whole blocks of data beyond its size. dataEnd is Volume.DataEnd.
 func Truncated(size, dataEnd int64) bool { return dataEnd-size >= layout.BlockSize }
 
 // trim zeroes the data that a volume inherits from beyond the size of its snapshot. A REBASE has no size, so that data would

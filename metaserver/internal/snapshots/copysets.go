@@ -14,25 +14,25 @@ import (
 
 // Copysets sends the steps of cuts to the leaders of copysets.
 type Copysets interface {
-	// Step returns nil when a quorum has stored the step of cut n, and *UsedError or another error when the copyset
-	// refuses. It repeats the step until ctx ends. The volumes ascend.
+	// Step returns nil once a quorum has stored the step of cut n, and *UsedError or another error if the copyset
+	// rejects it. It retries until ctx is done. volumes must be in ascending order.
 	Step(ctx context.Context, c layout.CopysetID, step cut.Step, n uint64, volumes []layout.VolumeID) error
 }
 
-// ErrNoVersion is the refusal of a KEEP, or of a change of a base, by a copyset that does not have the version.
-var ErrNoVersion = errors.New("the cut took too long, and the copyset has let its writes go on")
+// ErrNoVersion means that a copyset rejected a KEEP or a change of base because it does not have the version.
+var ErrNoVersion = errors.New("the write barrier timed out, and the copyset resumed writes")
 
-// UsedError is the refusal of a HOLD whose number a copyset has seen before.
+// UsedError means that a copyset rejected a HOLD because it has seen the number before.
 type UsedError struct{ Last uint64 }
 
 func (e *UsedError) Error() string {
-	return fmt.Sprintf("the numbers of cuts up to %d are used", e.Last)
+	return fmt.Sprintf("write barrier numbers up to %d are already used", e.Last)
 }
 
-// spread has the volumes of a cut in each copyset, ascending.
+// spread maps each copyset to the volumes of a cut that it stores, in ascending order.
 type spread map[layout.CopysetID][]layout.VolumeID
 
-// add adds a volume, whose id is above all earlier ones.
+// add adds a volume, whose id must be higher than those already added.
 func (s spread) add(m *layout.Map) {
 	for _, c := range m.Copysets() {
 		s[c] = append(s[c], m.Volume)
@@ -48,7 +48,8 @@ type copysetError struct {
 func (e *copysetError) Error() string { return fmt.Sprintf("copyset %d: %v", e.copyset, e.err) }
 func (e *copysetError) Unwrap() error { return e.err }
 
-// sender returns the cut.Sender of cut n. Hosts wait until the last copyset has answered, so all are asked at once.
+// sender returns the cut.Sender of cut n. Hosts wait until the last copyset has responded, so all are contacted
+// concurrently.
 func (s spread) sender(to Copysets, n uint64) cut.Sender {
 	return func(ctx context.Context, step cut.Step, most time.Duration) error {
 		ctx, cancel := context.WithTimeout(ctx, most)

@@ -18,11 +18,11 @@ import (
 )
 
 const (
-	// cutsMax is the number of cuts that one snapshot may need.
+	// cutsMax is the maximum number of cuts attempted for one snapshot.
 	cutsMax = 5
-	// busyPause is the time after which a snapshot looks again whether another cut of its volumes has ended.
+	// busyPause is the interval at which a snapshot checks whether another cut of its volumes has ended.
 	busyPause = 10 * time.Millisecond
-	// jobLife is for how long the repetition of a call finds the result of its job.
+	// jobLife is how long the result of a job is kept for retries of its call.
 	jobLife = time.Minute
 )
 
@@ -30,25 +30,25 @@ const (
 type CreateRequest struct {
 	Volumes []string
 	Name    string
-	// Call names the call; it may be empty.
+	// Call identifies the call. It may be empty.
 	Call string
-	// Rollback: the snapshot is that of the volume's rollback.
+	// Rollback is true for the snapshot that a rollback takes.
 	Rollback  bool
 	scheduled bool
 }
 
-// creator takes snapshots. A cut belongs to the term and not to its call: a caller that goes away must not leave hosts
-// waiting.
+// creator takes snapshots. A cut belongs to the term rather than to its call, because a caller that disconnects must
+// not leave hosts waiting.
 type creator struct {
 	s     *Snapshots
 	start chan func(context.Context)
 	mu    struct {
 		sync.Mutex
-		jobs map[string]*createJob // by the name of the call
+		jobs map[string]*createJob // by call id
 	}
 }
 
-// createJob is one snapshot that is being taken. The other fields are set when done is closed.
+// createJob is a snapshot that is being taken. The other fields are valid once done is closed.
 type createJob struct {
 	done  chan struct{}
 	taken []VolumeSnapshots
@@ -75,7 +75,7 @@ func (c *creator) run(ctx context.Context) error {
 	}
 }
 
-// Check returns the refusal that Create would give at once, or nil.
+// Check returns the error that Create would return immediately, if any.
 func (s *Snapshots) Check(q *CreateRequest) error {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
@@ -88,14 +88,14 @@ func (s *Snapshots) admit(q *CreateRequest) error {
 	return err
 }
 
-// Create takes a snapshot of all volumes at one instant, and returns each volume with its new record. If ctx ends
-// first, the snapshot may still be taken, and a repetition of the call waits for the same one.
+// Create takes a snapshot of all volumes at the same instant, and returns each volume with its new record. If ctx is
+// done first, the snapshot may still be taken, and a retry of the call waits for it.
 func (s *Snapshots) Create(ctx context.Context, q *CreateRequest) ([]VolumeSnapshots, error) {
 	c := s.creator
 	defer awaited.On(ctx, awaited.Named("the copysets of the snapshot"))()
 	j, isNew := c.join(q.Call)
 	if isNew {
-		call := context.WithoutCancel(ctx) // it has the call's name, and its entry for the audit log
+		call := context.WithoutCancel(ctx) // carries the call's id and audit log entry
 		select {
 		case c.start <- func(term context.Context) {
 			c.end(j, func() ([]VolumeSnapshots, error) { return c.create(term, call, q) })
@@ -129,7 +129,7 @@ func (c *creator) join(call string) (j *createJob, isNew bool) {
 	return j, true
 }
 
-// end ends a job with the result of f.
+// end completes a job with the result of f.
 func (c *creator) end(j *createJob, f func() ([]VolumeSnapshots, error)) {
 	j.taken, j.err = f()
 	c.mu.Lock()
@@ -138,17 +138,17 @@ func (c *creator) end(j *createJob, f func() ([]VolumeSnapshots, error)) {
 	close(j.done)
 }
 
-// errBusy means that another cut has one of the volumes.
-var errBusy = errors.New("snapshots: another cut is under way")
+// errBusy means that another cut of one of the volumes is in progress.
+var errBusy = errors.New("another snapshot is in progress")
 
-// create makes cuts until one holds. Only the transaction that makes the records ready belongs to the call.
+// create attempts cuts until one succeeds. Only the transaction that marks the records ready belongs to the call.
 func (c *creator) create(term, call context.Context, q *CreateRequest) ([]VolumeSnapshots, error) {
 	var least uint64
 	for cuts := 1; ; {
 		all, err := c.begin(term, q, least)
 		switch {
 		case errors.Is(err, errBusy):
-			time.Sleep(busyPause) // the next begin sees the end of the term
+			time.Sleep(busyPause) // the next begin notices if the term has ended
 			continue
 		case err != nil || all[0].Records[0].State == Ready:
 			return all, err
@@ -161,7 +161,7 @@ func (c *creator) create(term, call context.Context, q *CreateRequest) ([]Volume
 		if !errors.As(cut.Take(term, where.sender(c.s.o.Copysets, n)), &failed) {
 			return all, c.finish(term, call, all)
 		}
-		c.s.o.Log.Warn("the cut of a snapshot has failed", zap.String("name", q.Name), zap.Uint64("cut", n), zap.Error(failed))
+		c.s.o.Log.Warn("snapshot write barrier failed", zap.String("name", q.Name), zap.Uint64("cut", n), zap.Error(failed))
 		if err := c.discard(term, all, failed.Step != cut.Wake); err != nil {
 			return nil, err
 		}
@@ -169,24 +169,24 @@ func (c *creator) create(term, call context.Context, q *CreateRequest) ([]Volume
 			least = used.Last + 1
 		}
 		if cuts++; failed.Step == cut.Wake || cuts > cutsMax {
-			return nil, refusal(failed)
+			return nil, barrierError(failed)
 		}
 	}
 }
 
-// refusal explains a snapshot that has failed.
-func refusal(e *cut.Error) error {
+// barrierError returns the error for a failed snapshot.
+func barrierError(e *cut.Error) error {
 	at := new(copysetError)
-	_ = errors.As(e, &at) // each error of a sender is one
+	_ = errors.As(e, &at) // every error from a sender is a *copysetError
 	if e.Step == cut.Wake {
-		return apierr.New(apierr.Precondition, "no snapshot was taken: copyset %d has no quorum, or can not be reached. See ashlar copyset show %d. It said: %v",
+		return apierr.New(apierr.Precondition, "no snapshot was taken: copyset %d has no quorum or is unreachable. See ashlar copyset show %d. Last error: %v",
 			at.copyset, at.copyset, at.err)
 	}
-	return apierr.New(apierr.Precondition, "no snapshot was taken: %d cuts have failed, the last one at copyset %d. Hosts must not wait for a slow copyset: "+
-		"see ashlar cluster status. It said: %v", cutsMax, at.copyset, at.err)
+	return apierr.New(apierr.Precondition, "no snapshot was taken: the write barrier failed %d times, most recently at copyset %d. Hosts are not kept waiting for a slow copyset: "+
+		"see ashlar cluster status. Last error: %v", cutsMax, at.copyset, at.err)
 }
 
-// admit returns the volumes of a snapshot that may be taken. The caller holds the turn or the lock.
+// admit checks that a snapshot may be taken, and returns its volumes. The caller holds the turn or the lock.
 func (c *creator) admit(q *CreateRequest) ([]*Volume, error) {
 	if err := names.Snapshot(q.Name); err != nil {
 		return nil, err
@@ -201,13 +201,13 @@ func (c *creator) admit(q *CreateRequest) ([]*Volume, error) {
 	for _, v := range volumes {
 		id := v.Map.Volume
 		if r := c.s.find(id, q.Name); r != nil && r.State != Cutting {
-			return nil, apierr.New(apierr.Exists, "there is a snapshot %s@%s already: choose another name", v.Name, q.Name)
+			return nil, apierr.New(apierr.Exists, "snapshot %s@%s already exists: choose another name", v.Name, q.Name)
 		}
 		switch n := c.s.Summary(id); {
 		case n.Ready >= perVolumeMax:
-			return nil, apierr.New(apierr.Exhausted, "volume %q has %d snapshots, which is the limit: delete one (ashlar volume snapshot list %s)", v.Name, n.Ready, v.Name)
+			return nil, apierr.New(apierr.Exhausted, "volume %q has reached the limit of %d snapshots: delete one (ashlar volume snapshot list %s)", v.Name, n.Ready, v.Name)
 		case n.Ready+n.Retained >= perVolumeMax:
-			return nil, apierr.New(apierr.Exhausted, "volume %q has %d snapshots, and clones keep %d deleted ones. The limit is %d in all: delete a snapshot "+
+			return nil, apierr.New(apierr.Exhausted, "volume %q has %d snapshots, and clones keep %d deleted ones. The limit is %d in total: delete a snapshot "+
 				"without clones, or flatten or delete clones%s", v.Name, n.Ready, n.Retained, perVolumeMax, c.s.trashRemedy(id))
 		}
 		if err := c.s.o.Volumes.Blocker(id, q.Rollback); err != nil {
@@ -217,8 +217,8 @@ func (c *creator) admit(q *CreateRequest) ([]*Volume, error) {
 	return volumes, nil
 }
 
-// begin stores the records of a new cut, whose number is least or above. If an earlier attempt of the call has taken
-// the snapshot, it returns these records instead.
+// begin stores the records of a new cut, with a number no lower than least. If an earlier attempt of the call took the
+// snapshot, it returns those records instead.
 func (c *creator) begin(ctx context.Context, q *CreateRequest, least uint64) (all []VolumeSnapshots, err error) {
 	err = c.s.update(ctx, func(x *metastore.Tx) error {
 		if all = c.takenBy(q); all != nil {
@@ -249,7 +249,7 @@ func (c *creator) begin(ctx context.Context, q *CreateRequest, least uint64) (al
 
 // takenBy returns the snapshots that an earlier attempt of a call has taken, or nil. The caller holds the turn.
 func (c *creator) takenBy(q *CreateRequest) (all []VolumeSnapshots) {
-	volumes, _ := c.s.named(q.Volumes) // admit has the refusal
+	volumes, _ := c.s.named(q.Volumes) // admit reports the error
 	for _, v := range volumes {
 		if r := c.s.find(v.Map.Volume, q.Name); r != nil && r.State == Ready && q.Call != "" && r.Request == q.Call {
 			all = append(all, VolumeSnapshots{v, []*Record{r}})
@@ -258,7 +258,7 @@ func (c *creator) takenBy(q *CreateRequest) (all []VolumeSnapshots) {
 	return all
 }
 
-// finish makes the records of a cut ready, in all too.
+// finish marks the records of a cut ready, and updates all.
 func (c *creator) finish(term, call context.Context, all []VolumeSnapshots) error {
 	ctx, cancel := context.WithCancel(call)
 	defer cancel()
@@ -271,12 +271,12 @@ func (c *creator) finish(term, call context.Context, all []VolumeSnapshots) erro
 		return nil
 	})
 	if err == nil || metastore.Final(err) || term.Err() != nil {
-		return err // after such an error the records may be ready, and the next term knows
+		return err // after such an error the records may be ready; the next term finds out
 	}
 	return errors.Join(err, c.discard(term, all, true))
 }
 
-// discard ends the records of a cut that has failed. sent: copysets may have heard of it.
+// discard deletes the records of a failed cut. sent is true if copysets may have received it.
 func (c *creator) discard(ctx context.Context, all []VolumeSnapshots, sent bool) error {
 	if !sent {
 		err := c.s.update(ctx, func(x *metastore.Tx) error {
@@ -289,7 +289,7 @@ func (c *creator) discard(ctx context.Context, all []VolumeSnapshots, sent bool)
 			return nil
 		}
 	}
-	return c.s.update(ctx, func(x *metastore.Tx) error { // in memory only, so a full etcd does not hinder it
+	return c.s.update(ctx, func(x *metastore.Tx) error { // in memory only, so that this works even if etcd is full
 		for _, v := range all {
 			x.Apply(func() { c.s.setLocked(v.Records[0].in(Deleting), true) })
 		}

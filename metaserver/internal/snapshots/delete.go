@@ -17,23 +17,23 @@ import (
 )
 
 const (
-	// deleteWait bounds how long a call waits for the copysets, and deletePoll is how often it looks.
+	// deleteWait bounds how long a call waits for the copysets, and deletePoll is its polling interval.
 	deleteWait = 2 * time.Second
 	deletePoll = 5 * time.Millisecond
-	// dropEvery is the pause before copysets that did not answer are asked again, dropMax the time for an answer.
+	// dropEvery is the delay before unresponsive copysets are retried, and dropMax the timeout of one attempt.
 	dropEvery = time.Second
 	dropMax   = 3 * time.Second
 	// roundsMax is the number of cuts that are dropped at a time.
 	roundsMax = 8
 )
 
-// Delete deletes the snapshot with a name of each volume, or of none. It returns the copysets that have not been told
-// after a short while. It refuses a snapshot that an export holds.
+// Delete deletes the named snapshot of all given volumes, or of none. It waits briefly, and returns the copysets that
+// have not been notified yet. It rejects a snapshot that an export holds.
 func (s *Snapshots) Delete(ctx context.Context, volumes []string, name string) ([]layout.CopysetID, error) {
 	return s.remove(ctx, volumes, name, false)
 }
 
-// ForceDelete is Delete without regard to exports.
+// ForceDelete is like Delete, but ignores holds.
 func (s *Snapshots) ForceDelete(ctx context.Context, volumes []string, name string) ([]layout.CopysetID, error) {
 	return s.remove(ctx, volumes, name, true)
 }
@@ -48,9 +48,9 @@ func (s *Snapshots) remove(ctx context.Context, volumes []string, name string, f
 				return err
 			}
 			if s.o.Volumes.Awaited(r.Version()) {
-				return apierr.New(apierr.Precondition, "a clone or a rollback from %s@%s is under way: try again in a moment", v.Name, name)
+				return apierr.New(apierr.Precondition, "a clone or rollback from %s@%s is in progress: try again in a moment", v.Name, name)
 			}
-			if err := s.Holds.refusal(v, r); err != nil && !force {
+			if err := s.Holds.checkUnheld(v, r); err != nil && !force {
 				return err
 			}
 			gone = append(gone, r.in(Deleting))
@@ -64,8 +64,8 @@ func (s *Snapshots) remove(ctx context.Context, volumes []string, name string, f
 	return s.deleter.await(ctx, gone), nil
 }
 
-// DeleteUnrecorded deletes the versions among cuts that are not on record for a volume. Copysets have such versions
-// after the records were restored from older ones. It returns as Delete does.
+// DeleteUnrecorded deletes those of a volume's versions in cuts that have no record. Copysets can have such versions
+// after a metadata restore. The result is as for Delete.
 func (s *Snapshots) DeleteUnrecorded(ctx context.Context, id layout.VolumeID, cuts []uint64) ([]layout.CopysetID, error) {
 	var gone []*Record
 	for part := range slices.Chunk(cuts, volumesMax) {
@@ -88,7 +88,7 @@ func (s *Snapshots) DeleteUnrecorded(ctx context.Context, id layout.VolumeID, cu
 	return s.deleter.await(ctx, gone), nil
 }
 
-// deleter tells copysets about deleted snapshots until all of them know. The next term tells all of them again.
+// deleter notifies copysets of deleted snapshots until all have acknowledged. A new term notifies all of them again.
 type deleter struct {
 	s    *Snapshots
 	kick chan struct{}
@@ -99,12 +99,12 @@ type deleter struct {
 	}
 }
 
-// deletion has the records of one cut that are being deleted.
+// deletion holds the records of one cut that are being deleted.
 type deletion struct {
-	// acked has the copysets that have answered, for each volume.
+	// acked holds, for each volume, the copysets that have acknowledged.
 	acked   map[layout.VolumeID]map[layout.CopysetID]bool
 	records map[layout.VolumeID]*Record
-	// running: a round asks the copysets. last is when one ended without all answers.
+	// running is true during a round. last is when a round last ended without all acknowledgements.
 	running bool
 	last    time.Time
 }
@@ -122,7 +122,7 @@ func (d *deleter) wake() {
 	}
 }
 
-// setLocked follows a change of a record. The caller holds the Writer's lock.
+// setLocked tracks a change to a record. The caller holds the Writer's lock.
 func (d *deleter) setLocked(r *Record, there bool) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -142,7 +142,8 @@ func (d *deleter) setLocked(r *Record, there bool) {
 	}
 }
 
-// pendingCopysets returns the volumes for each copyset that has to be told of a cut, and the records that wait for no copyset. c may be nil.
+// pendingCopysets returns the copysets that have yet to be notified of a deletion, each with its volumes, and the
+// records that wait for no copyset. c may be nil.
 func (d *deleter) pendingCopysets(c *deletion) (where spread, done []*Record) {
 	d.s.mu.RLock()
 	defer d.s.mu.RUnlock()
@@ -156,10 +157,10 @@ func (d *deleter) pendingCopysets(c *deletion) (where spread, done []*Record) {
 		var left []layout.CopysetID
 		v := d.s.o.Volumes.Get(id)
 		if v != nil && v.Reconciling {
-			c.last = time.Now() // the next round waits
+			c.last = time.Now() // delays the next round
 			continue
 		}
-		if v != nil { // else its deletion frees the versions
+		if v != nil { // otherwise the volume's deletion frees the versions
 			left = slices.DeleteFunc(c.records[id].Map(v).Copysets(), func(cs layout.CopysetID) bool { return c.acked[id][cs] })
 		}
 		for _, cs := range left {
@@ -172,7 +173,7 @@ func (d *deleter) pendingCopysets(c *deletion) (where spread, done []*Record) {
 	return where, done
 }
 
-// await waits a short while until records are gone, and returns the copysets that are still to be told.
+// await waits briefly for records to be removed, and returns the copysets that have yet to be notified.
 func (d *deleter) await(ctx context.Context, records []*Record) (left []layout.CopysetID) {
 	ctx, cancel := context.WithTimeout(ctx, deleteWait)
 	defer cancel()
@@ -220,7 +221,7 @@ func (d *deleter) run(ctx context.Context) error {
 	}
 }
 
-// due marks some cuts as running and returns them. New deletions come first, then the longest waiting ones.
+// due marks some cuts as running and returns them. New deletions come first, then those that have waited longest.
 func (d *deleter) due(most int) map[uint64]*deletion {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -233,8 +234,8 @@ func (d *deleter) due(most int) map[uint64]*deletion {
 	return out
 }
 
-// round asks each copyset once that has to be told of a cut, and removes the records that are done. It works only
-// on c: meanwhile a later deletion may have created another entry for the same cut.
+// round sends one DROP to each pending copyset of a cut, and removes the records that are done. It works only on c,
+// because a later deletion may have created another entry for the same cut in the meantime.
 func (d *deleter) round(ctx context.Context, n uint64, c *deletion) {
 	attempt, cancel := context.WithTimeout(ctx, dropMax)
 	defer cancel()
@@ -262,7 +263,7 @@ func (d *deleter) round(ctx context.Context, n uint64, c *deletion) {
 	}
 }
 
-// forget removes records, and tells whether that went well.
+// forget removes records, and reports whether it succeeded.
 func (d *deleter) forget(ctx context.Context, records []*Record) bool {
 	for part := range slices.Chunk(records, volumesMax) {
 		err := d.s.update(ctx, func(x *metastore.Tx) error {
@@ -271,15 +272,15 @@ func (d *deleter) forget(ctx context.Context, records []*Record) bool {
 			}
 			return nil
 		})
-		if err != nil { // the store reports its own trouble
-			d.s.o.Log.Debug("the records of deleted snapshots stay", zap.Error(err))
+		if err != nil { // the store reports its own errors
+			d.s.o.Log.Debug("cannot remove the records of deleted snapshots", zap.Error(err))
 			return false
 		}
 	}
 	return true
 }
 
-// orphans removes the records of volumes that are gone for good.
+// orphans removes the records of permanently deleted volumes.
 func (d *deleter) orphans(ctx context.Context) {
 	var records []*Record
 	d.s.mu.RLock()

@@ -10,7 +10,7 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
-// changesMax is the number of changes after which an answer of Diff ends with its stripe.
+// changesMax is the number of changes after which Diff stops at the end of the current stripe.
 const changesMax = 128 << 10
 
 // Version is a version with its placement. The zero Version has no blocks.
@@ -19,15 +19,15 @@ type Version struct {
 	Map *layout.Map
 }
 
-// Diff returns the changes from one version to another, from an offset on, in order. next is the offset to continue with,
-// and the size of to at the end. A reply has whole stripes of one range of the placement.
+// Diff returns the changes from one version to another in order, starting at offset. next is the offset to continue
+// from, or the size of to at the end. Each result covers whole stripes within one range of the placement.
 //
 // Blocks beyond the size of from do not belong to it, although copysets may store some after a metadata restore.
 func (r *Replicas) Diff(ctx context.Context, from, to Version, offset int64) (changes []Range, next int64, err error) {
 	m := to.Map
 	stripe := int64(m.ChunkSize) * int64(m.StripeCount)
 	if offset < 0 || offset >= m.Size || offset%stripe != 0 {
-		return nil, 0, apierr.New(apierr.Invalid, "%d is no offset from which a comparison goes on: give 0, or the one of the answer before", offset)
+		return nil, 0, apierr.New(apierr.Invalid, "cannot continue a comparison at offset %d: specify 0, or the offset from the previous response", offset)
 	}
 	if from.Map == nil || offset >= from.Map.Size {
 		return r.compare(ctx, Version{}, to, offset)
@@ -63,7 +63,7 @@ func (r *Replicas) compare(ctx context.Context, from, to Version, offset int64) 
 	at := slices.IndexFunc(m.Ranges, func(r layout.Range) bool { return first < r.First+r.Chunks })
 	older, newer := from.copysets(at), to.copysets(at)
 	copysets := slices.Compact(slices.Sorted(slices.Values(slices.Concat(older, newer))))
-	answers := make([]*chunkv1.DiffVersionsReply, len(copysets))
+	replies := make([]*chunkv1.DiffVersionsReply, len(copysets))
 	err = parallel(ctx, len(copysets), func(ctx context.Context, i int) error {
 		q := &chunkv1.DiffVersionsRequest{Copyset: uint64(copysets[i]), Volume: uint64(m.Volume), First: first, Least: first + m.StripeCount}
 		if slices.Contains(older, copysets[i]) {
@@ -73,9 +73,9 @@ func (r *Replicas) compare(ctx context.Context, from, to Version, offset int64) 
 			q.To = to.Cut
 		}
 		return r.ask(ctx, copysets[i], func(ctx context.Context, c chunkv1.VersionsClient) (err error) {
-			answers[i], err = c.DiffVersions(ctx, q)
-			if err == nil && answers[i].GetNext() < first+m.StripeCount {
-				return errBadReply("it ends at chunk %d", answers[i].GetNext())
+			replies[i], err = c.DiffVersions(ctx, q)
+			if err == nil && replies[i].GetNext() < first+m.StripeCount {
+				return errBadReply("the next chunk is %d", replies[i].GetNext())
 			}
 			return err
 		})
@@ -85,10 +85,10 @@ func (r *Replicas) compare(ctx context.Context, from, to Version, offset int64) 
 	}
 	end := m.Ranges[at].First + m.Ranges[at].Chunks
 	var blocks []*chunkv1.ChangedBlocks
-	for i, a := range answers {
+	for i, a := range replies {
 		end = min(end, a.GetNext())
 		for _, b := range a.GetChanges() {
-			// A copyset may store a chunk that the placement has elsewhere. Hosts never read it.
+			// A copyset may store a chunk that the placement assigns to another copyset. Hosts never read it.
 			if to.places(b.GetChunk(), copysets[i]) || !b.GetAllocated() && from.places(b.GetChunk(), copysets[i]) {
 				blocks = append(blocks, b)
 			}
@@ -98,7 +98,7 @@ func (r *Replicas) compare(ctx context.Context, from, to Version, offset int64) 
 	return changes, min(int64(stripes)*stripe, m.Size), nil
 }
 
-// copysets returns the copysets of one range of the placement; none if the version does not have that range.
+// copysets returns the copysets of one range of the placement, or nil if the version does not have that range.
 func (v Version) copysets(at int) []layout.CopysetID {
 	if v.Map == nil || at >= len(v.Map.Ranges) {
 		return nil
@@ -115,7 +115,8 @@ func (v Version) places(chunk uint32, in layout.CopysetID) bool {
 	return ok && c == in
 }
 
-// End returns the offset after the last block of a version, or 0 if it has none from the stripe of offset on.
+// End returns the offset after the last block of a version, or 0 if it has no blocks in or after the stripe that
+// contains offset.
 func (r *Replicas) End(ctx context.Context, v Version, offset int64) (end int64, err error) {
 	stripe := int64(v.Map.ChunkSize) * int64(v.Map.StripeCount)
 	for at := offset / stripe * stripe; at < v.Map.Size && err == nil; {
@@ -127,8 +128,8 @@ func (r *Replicas) End(ctx context.Context, v Version, offset int64) (end int64,
 	return end, err
 }
 
-// place makes changes of the volume of changed blocks, for the stripes below end. It returns the stripe before which it
-// has ended.
+// place converts changed blocks of chunks into ranges of the volume, for the stripes below end. It also returns the
+// first stripe that it did not process.
 func place(m *layout.Map, blocks []*chunkv1.ChangedBlocks, end uint32) (changes []Range, ended uint32) {
 	slices.SortFunc(blocks, func(a, b *chunkv1.ChangedBlocks) int { return cmp.Compare(a.GetChunk(), b.GetChunk()) })
 	for len(blocks) > 0 {

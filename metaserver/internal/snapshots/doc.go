@@ -14,24 +14,25 @@
 //	            table "calendar"   key ID                Calendar
 //	Holds       table "hold"       key VOLUME/CUT/NAME   hold
 //
-// The table "ids" has the next free numbers under the key "snapshots". All changes go through the Writer of the
-// catalog. So a volume is not resized, deleted or sanitized between the check of a snapshot and its record.
+// The table "ids" holds the next free numbers under the key "snapshots". All changes go through the catalog's
+// metastore.Writer, so a volume cannot be resized, deleted or sanitized between validating a snapshot and storing its
+// record. "The turn" and "the lock" in comments are the Writer's.
 //
 // # States
 //
-//	              the cut holds                 delete, or the schedule            all copysets were told
+//	              the cut succeeds              delete, or the schedule            all copysets notified
 //	cutting ─────────────────────► ready ──────────────────────────► deleting ─────────────────────► no record
 //	   └──────────────────────────────────────────────────────────────┘
 //	              the cut fails, or its metaserver is gone
 //
 // Invariants:
 //
-//  1. A number is on record before a copyset hears of it, and is given once.
-//  2. A record becomes ready only after each copyset has answered KEEP, and only in the term that began the cut.
-//  3. DROP is sent only for a record that can not become ready any more. So a record that is cutting at the begin of a
+//  1. A number is stored before it is sent to any copyset, and is never reused.
+//  2. A record becomes ready only after every copyset has acknowledged KEEP, and only in the term that started the cut.
+//  3. DROP is sent only for a record that can no longer become ready. So a record that is cutting at the start of a
 //     term counts as deleting, and a failed cut needs no transaction before its DROP.
-//  4. A record stays until each of its copysets has answered DROP, or until its volume is gone for good.
-//  5. A schedule deletes no snapshot that an export holds. A call does so only with force.
+//  4. A record is kept until all its copysets have acknowledged DROP, or until its volume is permanently deleted.
+//  5. A schedule never deletes a snapshot that an export holds. A call does so only with force.
 //  6. After a metadata restore no DROP is sent until the volume has been compared with its copysets. That comparison may
 //     put a record into any state (Replace).
 package snapshots

@@ -15,21 +15,22 @@ import (
 )
 
 const (
-	// fillMax is the most that one FILL covers, in bytes. fillConcurrency of them are on their way.
+	// fillMax is the maximum size of one FILL, in bytes. fillConcurrency is the number of FILLs in flight.
 	fillMax         = 1 << 20
 	fillConcurrency = 4
-	// fillRate bounds the inherited data that one flatten goes through, in bytes a second: hosts use the same disks.
+	// fillRate throttles a flatten, in bytes of inherited data per second, because hosts use the same disks.
 	fillRate = 64 << 20
-	// recordEvery is the time between two records of the progress.
+	// recordEvery is the interval at which progress is stored.
 	recordEvery = time.Second
 )
 
-// Differ compares versions; *Replicas is one.
+// Differ compares versions. *Replicas implements it.
 type Differ interface {
 	Diff(ctx context.Context, from, to Version, offset int64) ([]Range, int64, error)
 }
 
-// Flatten begins to copy the inherited data into a volume, or ends that. A volume without a base stays as it is.
+// Flatten starts copying a volume's inherited data into it, or cancels that. It does nothing to a volume without a
+// base.
 func (c *Clones) Flatten(ctx context.Context, name string, cancel bool) (id layout.VolumeID, err error) {
 	err = c.o.Writer.Update(ctx, func(x *metastore.Tx) error {
 		v, err := c.o.Volumes.Named(name)
@@ -43,7 +44,7 @@ func (c *Clones) Flatten(ctx context.Context, name string, cancel bool) (id layo
 		case cancel && v.Work.Kind != WorkFlatten:
 			return apierr.New(apierr.Precondition, "volume %q is not being flattened", name)
 		case cancel && v.Work.Done >= v.Origin.Size && c.Errors()[id] == "":
-			return apierr.New(apierr.Precondition, "all data of volume %q are copied, and the flatten ends as soon as its copysets answer", name)
+			return apierr.New(apierr.Precondition, "all data of volume %q has been copied, and the flatten will finish as soon as its copysets respond", name)
 		case cancel:
 			v.Work = Work{}
 		case v.Work.Kind == WorkFlatten || !v.Origin.Base().Is():
@@ -57,7 +58,7 @@ func (c *Clones) Flatten(ctx context.Context, name string, cancel bool) (id layo
 	return id, err
 }
 
-// flatten does the next step of a flatten. It calls going when data were copied.
+// flatten runs the next step of a flatten. It calls going whenever data has been copied.
 func (c *Clones) flatten(ctx context.Context, v *CloneVolume, maps Differ, going func()) error {
 	if v.Work.Done >= v.Origin.Size {
 		return c.detach(ctx, v)
@@ -94,15 +95,16 @@ func (c *Clones) flatten(ctx context.Context, v *CloneVolume, maps Differ, going
 	return c.filled(ctx, v, next)
 }
 
-// window is a range of a volume for one FILL in each of its chunks. data is the inherited part of it. All are bytes.
+// window is a range of a volume that takes one FILL per chunk. data is the amount of inherited data in it. All fields
+// are in bytes.
 type window struct{ offset, length, data int64 }
 
-// windows covers the ranges with data from an offset on. It refuses ranges that do not ascend, because it would skip some
-// of their data, and DETACH would then lose it.
+// windows returns windows that cover the data starting at offset from. It rejects ranges that are not ascending,
+// because it would skip some of their data, which DETACH would then lose.
 func windows(data []Range, from int64) (out []window, err error) {
 	for i, c := range data {
 		if c.Length <= 0 || i > 0 && c.Offset < data[i-1].Offset+data[i-1].Length {
-			return nil, fmt.Errorf("the copysets report overlapping data of the base at offset %d", c.Offset)
+			return nil, fmt.Errorf("the copysets report overlapping data in the base at offset %d", c.Offset)
 		}
 		end := (c.Offset + c.Length + layout.BlockSize - 1) / layout.BlockSize * layout.BlockSize
 		for at := max(c.Offset, from); at < end; {
@@ -118,7 +120,7 @@ func windows(data []Range, from int64) (out []window, err error) {
 	return out, nil
 }
 
-// fill fills windows for recordEvery, and returns the rest.
+// fill fills windows for the duration of recordEvery, and returns the remaining ones.
 func (c *Clones) fill(ctx context.Context, m *layout.Map, todo []window) ([]window, error) {
 	g, ctx := errgroup.WithContext(ctx)
 	g.SetLimit(fillConcurrency)
@@ -126,7 +128,7 @@ func (c *Clones) fill(ctx context.Context, m *layout.Map, todo []window) ([]wind
 	for ; len(todo) > 0 && ctx.Err() == nil && time.Since(began) < recordEvery; todo = todo[1:] {
 		extents, ok := padToBlock(m).Split(nil, todo[0].offset, todo[0].length)
 		if !ok {
-			return nil, errors.Join(g.Wait(), fmt.Errorf("the base has data at %d, beyond the volume", todo[0].offset))
+			return nil, errors.Join(g.Wait(), fmt.Errorf("the base has data at offset %d, beyond the end of the volume", todo[0].offset))
 		}
 		for _, e := range extents {
 			g.Go(func() error {
@@ -141,7 +143,7 @@ func (c *Clones) fill(ctx context.Context, m *layout.Map, todo []window) ([]wind
 	return todo, g.Wait()
 }
 
-// padToBlock returns a placement whose size ends with a block.
+// padToBlock returns a copy of m with its size rounded up to a whole block.
 func padToBlock(m *layout.Map) *layout.Map {
 	whole := *m
 	whole.Size = (m.Size + layout.BlockSize - 1) / layout.BlockSize * layout.BlockSize
@@ -153,7 +155,7 @@ func (c *Clones) filled(ctx context.Context, v *CloneVolume, offset int64) error
 	return c.advance(ctx, v, func(x *metastore.Tx, next *CloneChange) { x.Quiet, next.State.Work.Done = true, offset })
 }
 
-// detach ends the base in all copysets, and then the work.
+// detach removes the base in all copysets, and then finishes the flatten.
 func (c *Clones) detach(ctx context.Context, v *CloneVolume) error {
 	err := askCopysets(ctx, v.Map.Copysets(), stepMax, func(ctx context.Context, id layout.CopysetID) error {
 		return c.o.Copysets.Detach(ctx, id, v.Map.Volume, v.Origin.Number)

@@ -16,10 +16,10 @@ import (
 )
 
 const (
-	// holdLife is how long a named hold lasts without a renewal.
+	// holdLife is how long a named hold lasts without renewal.
 	holdLife = 2 * time.Minute
-	// unnamedLife is the same for a client that only reads, and so is silent while its output stalls. A schedule of a minute then has
-	// at most 30 snapshots more than its rules keep, which stays below perVolumeMax.
+	// unnamedLife is the same for a client that only reads, and is therefore silent while its output stalls. A schedule
+	// that runs every minute then has at most 30 snapshots more than its rules keep, which stays below perVolumeMax.
 	unnamedLife = 30 * time.Minute
 	// holdsMax bounds the holds of the cluster.
 	holdsMax = 10_000
@@ -27,12 +27,14 @@ const (
 
 var holdName = regexp.MustCompile(`^[0-9A-Za-z]{0,64}$`)
 
-// hold keeps a snapshot from being deleted while an export reads it. It is a lease: the record has no end, and each term gives
-// the exporter a whole lease period to renew it. So renewals write nothing, and no clocks are compared.
+// hold protects a snapshot from deletion while an export reads it. It is a lease, but its record has no expiry time:
+// each term gives the exporter a full lease period to renew it. Renewals therefore write nothing, and no clocks are
+// compared.
 type hold struct {
 	Volume layout.VolumeID `json:"volume"`
 	Cut    uint64          `json:"cut"`
-	// Name is empty for the hold of all clients that give none. They never release it, so it stops only schedules.
+	// Name is empty for the hold shared by all clients that specify no name. They never release it, so it only blocks
+	// schedules.
 	Name string `json:"name,omitempty"`
 	// Caller and SinceUnixMs are for display.
 	Caller      string `json:"caller,omitempty"`
@@ -52,7 +54,8 @@ func (h *hold) expired(now time.Time) bool {
 	return now.Sub(h.renewed) > holdLife
 }
 
-// Holds has the holds of exports. A hold is added with the turn, so never to a snapshot that is being deleted.
+// Holds manages the holds of exports. A hold is added while holding the turn, so it is never added to a snapshot that
+// is being deleted.
 type Holds struct {
 	s *Snapshots
 	// mu is taken after the Writer's lock.
@@ -76,7 +79,7 @@ func (hs *Holds) load(ctx context.Context) error {
 	})
 }
 
-// add adds a hold that is not there yet.
+// add adds a hold that does not exist yet.
 func (hs *Holds) add(h *hold) {
 	hs.mu.Lock()
 	defer hs.mu.Unlock()
@@ -88,7 +91,7 @@ func (hs *Holds) add(h *hold) {
 	hs.mu.count++
 }
 
-// renew renews a hold, and reports whether it exists. It also returns the number of all holds.
+// renew renews a hold, and reports whether it exists. It also returns the total number of holds.
 func (hs *Holds) renew(b layout.Base, name string) (found bool, count int) {
 	hs.mu.Lock()
 	defer hs.mu.Unlock()
@@ -99,7 +102,8 @@ func (hs *Holds) renew(b layout.Base, name string) (found bool, count int) {
 	return h != nil, hs.mu.count
 }
 
-// bookkeeping returns a context whose commits are not the change of a call: they have no audit entry, and a retry may repeat them.
+// bookkeeping returns a context whose commits are not attributed to the call: they have no audit entry, and a retry may
+// redo them.
 func bookkeeping(ctx context.Context) context.Context {
 	return metastore.WithEntry(metastore.WithRequest(ctx, ""), nil)
 }
@@ -107,7 +111,7 @@ func bookkeeping(ctx context.Context) context.Context {
 // Hold holds a snapshot for an export, or renews the hold. The name may be empty.
 func (hs *Holds) Hold(ctx context.Context, b layout.Base, name string) error {
 	if !holdName.MatchString(name) {
-		return apierr.New(apierr.Invalid, "the name of a hold has at most 64 letters and digits")
+		return apierr.New(apierr.Invalid, "a hold name must consist of at most 64 letters and digits")
 	}
 	if found, _ := hs.renew(b, name); found {
 		return nil
@@ -139,13 +143,13 @@ func (hs *Holds) begin(ctx context.Context, h *hold, store bool) error {
 	})
 }
 
-// Release ends a named hold. It is no error if there is none.
+// Release releases a named hold. It is not an error if the hold does not exist.
 func (hs *Holds) Release(ctx context.Context, b layout.Base, name string) error {
 	return hs.s.update(bookkeeping(ctx), func(x *metastore.Tx) error {
 		hs.mu.Lock()
 		defer hs.mu.Unlock()
 		if h := hs.mu.all[b][name]; h != nil && name != "" {
-			h.renewed = time.Time{} // it ends even if etcd refuses the change
+			h.renewed = time.Time{} // expires it even if etcd rejects the change
 			hs.forget(x, h)
 		}
 		return nil
@@ -180,8 +184,8 @@ func (hs *Holds) expire(ctx context.Context) {
 		}
 		return nil
 	})
-	if err != nil { // the store reports its own trouble
-		hs.s.o.Log.Debug("the records of expired holds stay", zap.Error(err))
+	if err != nil { // the store reports its own errors
+		hs.s.o.Log.Debug("cannot remove the records of expired holds", zap.Error(err))
 	}
 }
 
@@ -198,7 +202,7 @@ func (hs *Holds) run(ctx context.Context) error {
 	}
 }
 
-// holder returns the oldest hold in force on a snapshot, or nil. unnamed: the hold without a name counts too.
+// holder returns the oldest unexpired hold on a snapshot, or nil. If unnamed is true, the unnamed hold counts too.
 func (hs *Holds) holder(r *Record, unnamed bool) (oldest *hold) {
 	hs.mu.Lock()
 	defer hs.mu.Unlock()
@@ -210,8 +214,8 @@ func (hs *Holds) holder(r *Record, unnamed bool) (oldest *hold) {
 	return oldest
 }
 
-// refusal returns the refusal to delete a snapshot that an export holds, or nil.
-func (hs *Holds) refusal(v *Volume, r *Record) error {
+// checkUnheld returns an error if a snapshot cannot be deleted because an export holds it.
+func (hs *Holds) checkUnheld(v *Volume, r *Record) error {
 	h := hs.holder(r, false)
 	if h == nil {
 		return nil
@@ -225,13 +229,14 @@ func (hs *Holds) refusal(v *Volume, r *Record) error {
 		v.Name+"@"+r.Name, by, time.UnixMilli(h.SinceUnixMs).UTC().Format(time.DateTime), holdLife.Minutes())
 }
 
-// Unheld returns the refusal to delete a volume while an export holds one of its snapshots, or nil. The caller holds the turn.
+// Unheld returns an error if a volume cannot be deleted because an export holds one of its snapshots. The caller holds
+// the turn.
 func (hs *Holds) Unheld(id layout.VolumeID) error {
 	for _, r := range hs.s.of(id) {
 		if r.State != Ready {
 			continue
 		}
-		if err := hs.refusal(hs.s.o.Volumes.Get(id), r); err != nil {
+		if err := hs.checkUnheld(hs.s.o.Volumes.Get(id), r); err != nil {
 			return err
 		}
 	}

@@ -12,21 +12,21 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
-// Limits of an import.
+// Limits on imports.
 const (
 	importPiecesMax = 256
 	importBytesMax  = 4 << 20
-	// importConcurrency is the number of writes of one call that are on their way.
+	// importConcurrency is the number of writes in flight per call.
 	importConcurrency = 32
 	// outcomesKept is the number of writes whose outcomes the copysets remember.
 	outcomesKept = 1024
 )
 
-// importer is the initiator of imports. No host gets this id.
+// importer is the initiator id used by imports. It is never assigned to a host.
 const importer = ^layout.InitiatorID(0)
 
-// ErrStaleWrite means that a Write came after too many later ones, and had no effect.
-var ErrStaleWrite = errors.New("clones: the write is older than its copyset remembers")
+// ErrStaleWrite means that a Write arrived after too many later ones, and had no effect.
+var ErrStaleWrite = errors.New("the write's sequence number is too old for its copyset")
 
 // ImportPiece is data of a volume, in whole blocks.
 type ImportPiece struct {
@@ -46,7 +46,7 @@ type ChunkWrite struct {
 	Seq, LowWater layout.Seq
 }
 
-// Imports fills new volumes with data. It is safe for use by several goroutines.
+// Imports fills new volumes with data. It is safe for concurrent use.
 type Imports struct {
 	o *CloneOptions
 	// seq is the number of the last write.
@@ -65,8 +65,8 @@ func (c *Imports) importing(id layout.VolumeID) (*CloneVolume, error) {
 	}
 }
 
-// Write writes pieces of a volume that is being imported. The end of the import raises the access generation, so a late
-// write never lands on that of a host.
+// Write writes pieces of a volume that is being imported. Finishing the import raises the access generation, so a
+// delayed write never overwrites a host's data.
 func (c *Imports) Write(ctx context.Context, id layout.VolumeID, pieces []ImportPiece) error {
 	c.o.Writer.RLock()
 	v, err := c.importing(id)
@@ -79,11 +79,11 @@ func (c *Imports) Write(ctx context.Context, id layout.VolumeID, pieces []Import
 	for i, p := range pieces {
 		extents, ok := padToBlock(v.Map).Split(nil, p.Offset, int64(len(p.Data)))
 		if total += len(p.Data); !ok || i >= importPiecesMax || total > importBytesMax || p.Offset%layout.BlockSize != 0 || len(p.Data) != len(p.CRCs)*layout.BlockSize {
-			return apierr.New(apierr.Invalid, "%d bytes at %d can not be written: give up to %d pieces of whole blocks within the volume, each block with "+
-				"its checksum, and %s in all", len(p.Data), p.Offset, importPiecesMax, apierr.FormatBytes(importBytesMax))
+			return apierr.New(apierr.Invalid, "cannot write %d bytes at offset %d: send at most %d pieces of whole blocks within the volume, each block with "+
+				"its checksum, and at most %s in total", len(p.Data), p.Offset, importPiecesMax, apierr.FormatBytes(importBytesMax))
 		}
 		if bad := layout.VerifyBlocks(p.Data, p.CRCs); bad >= 0 {
-			return apierr.New(apierr.Invalid, "the block at %d was damaged on its way", p.Offset+int64(bad)*layout.BlockSize)
+			return apierr.New(apierr.Invalid, "the block at offset %d was corrupted in transit", p.Offset+int64(bad)*layout.BlockSize)
 		}
 		for _, e := range extents {
 			n := e.Length / layout.BlockSize
@@ -97,12 +97,12 @@ func (c *Imports) Write(ctx context.Context, id layout.VolumeID, pieces []Import
 		g.Go(func() error { return copysetFailure(w.Copyset, c.write(inner, w)) })
 	}
 	if err := g.Wait(); err != nil && ctx.Err() == nil {
-		return apierr.New(apierr.Precondition, "volume %q can not be written: %v", v.Name, err)
+		return apierr.New(apierr.Precondition, "cannot write to volume %q: %v", v.Name, err)
 	}
 	return ctx.Err()
 }
 
-// write sends a write under a number of its own.
+// write sends a write with a fresh sequence number.
 func (c *Imports) write(ctx context.Context, w *ChunkWrite) (err error) {
 	for err = ErrStaleWrite; errors.Is(err, ErrStaleWrite) && ctx.Err() == nil; {
 		w.LowWater = layout.Seq(c.seq.Add(1))
@@ -112,7 +112,7 @@ func (c *Imports) write(ctx context.Context, w *ChunkWrite) (err error) {
 	return err
 }
 
-// Finish lets hosts have a volume. A volume that is whole already stays as it is.
+// Finish makes an imported volume available to hosts. It does nothing if the volume is not being imported.
 func (c *Imports) Finish(ctx context.Context, id layout.VolumeID) error {
 	return c.o.Writer.Update(ctx, func(x *metastore.Tx) error {
 		v, err := c.importing(id)

@@ -32,7 +32,7 @@ type VersionState struct {
 	Kept bool
 }
 
-// CopysetStates has the state of one volume in each copyset that knows it. Other copysets have the zero CopysetState.
+// CopysetStates holds the state of one volume in each copyset that knows it. Other copysets have the zero CopysetState.
 type CopysetStates map[layout.CopysetID]CopysetState
 
 // Has reports whether a copyset stores a version, even a deleted one that is still a base.
@@ -41,7 +41,7 @@ func (s CopysetStates) Has(c layout.CopysetID, version uint64) bool {
 	return ok
 }
 
-// Numbers returns the versions that any copyset stores, ascending.
+// Numbers returns the versions that any copyset stores, in ascending order.
 func (s CopysetStates) Numbers() []uint64 {
 	all := map[uint64]VersionState{}
 	for _, in := range s {
@@ -50,10 +50,10 @@ func (s CopysetStates) Numbers() []uint64 {
 	return slices.Sorted(maps.Keys(all))
 }
 
-// Inventory has the CopysetStates of all volumes.
+// Inventory holds the CopysetStates of all volumes.
 type Inventory map[layout.VolumeID]CopysetStates
 
-// Bases returns the bases of a version, the nearest first.
+// Bases returns the bases of a version, nearest first.
 func (inv Inventory) Bases(of layout.Base) (out []layout.Base) {
 	for {
 		var next layout.Base
@@ -69,11 +69,11 @@ func (inv Inventory) Bases(of layout.Base) (out []layout.Base) {
 	}
 }
 
-// Inspect adds the state of copysets to inv. It returns the copysets that have not answered, each with the reason.
+// Inspect adds the state of copysets to inv. It returns an error for each copyset that did not respond.
 func (r *Replicas) Inspect(ctx context.Context, copysets []layout.CopysetID, inv Inventory) map[layout.CopysetID]error {
 	var mu sync.Mutex
 	failed := map[layout.CopysetID]error{}
-	_ = parallel(ctx, len(copysets), func(ctx context.Context, i int) error { // one failure must not end the other calls
+	_ = parallel(ctx, len(copysets), func(ctx context.Context, i int) error { // one failure must not cancel the other calls
 		volumes, err := r.inspect(ctx, copysets[i])
 		mu.Lock()
 		defer mu.Unlock()
@@ -100,7 +100,7 @@ func (r *Replicas) inspect(ctx context.Context, c layout.CopysetID) (volumes []*
 			case err != nil:
 				return err
 			case a.GetNextVolume() != 0 && a.GetNextVolume() <= first:
-				return errBadReply("it ends at volume %d", a.GetNextVolume())
+				return errBadReply("the next volume is %d", a.GetNextVolume())
 			}
 			volumes, first = append(volumes, a.GetVolumes()...), a.GetNextVolume()
 			return nil
@@ -130,11 +130,11 @@ func stateOf(m *chunkv1.VolumeInCopyset) CopysetState {
 type Chunk struct {
 	Index   uint32
 	Copyset layout.CopysetID
-	// End is the offset after the last block of the present content, in bytes; 0 if only versions have blocks.
+	// End is the offset after the last block of the current content, in bytes, or 0 if only versions have blocks.
 	End uint32
 }
 
-// Chunks returns the chunks of a volume that copysets store, from the chunk first on, in no order.
+// Chunks returns the chunks of a volume that copysets store, starting at chunk first, in no particular order.
 func (r *Replicas) Chunks(ctx context.Context, volume layout.VolumeID, copysets []layout.CopysetID, first uint32) ([]Chunk, error) {
 	found := make([][]Chunk, len(copysets))
 	err := parallel(ctx, len(copysets), func(ctx context.Context, i int) error {
@@ -145,7 +145,7 @@ func (r *Replicas) Chunks(ctx context.Context, volume layout.VolumeID, copysets 
 				case err != nil:
 					return err
 				case a.GetNext() <= at:
-					return errBadReply("it ends at chunk %d", a.GetNext())
+					return errBadReply("the next chunk is %d", a.GetNext())
 				}
 				for _, c := range a.GetChunks() {
 					found[i] = append(found[i], Chunk{c.GetChunk(), copysets[i], c.GetEnd()})
@@ -162,7 +162,7 @@ func (r *Replicas) Chunks(ctx context.Context, volume layout.VolumeID, copysets 
 	return slices.Concat(found...), err
 }
 
-// askLeader calls f with one replica of a copyset after the other, until the leader has answered.
+// askLeader calls f with each replica of a copyset in turn, until the leader has responded.
 func (r *Replicas) askLeader(ctx context.Context, c layout.CopysetID, f func(context.Context, chunkv1.VersionsClient) error) error {
 	old := false
 	for _, address := range slices.Backward(r.where(c)) {
@@ -180,5 +180,5 @@ func (r *Replicas) askLeader(ctx context.Context, c layout.CopysetID, f func(con
 	if old {
 		return fmt.Errorf("copyset %d cannot be inspected: %w", c, ErrOldChunkserver)
 	}
-	return fmt.Errorf("copyset %d does not answer, see ashlar copyset show %d", c, c)
+	return fmt.Errorf("copyset %d is not responding, see ashlar copyset show %d", c, c)
 }

@@ -8,15 +8,15 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
-// Limits of Read.
+// Limits on Read.
 const (
 	readRangesMax = 256
 	readBytesMax  = 4 << 20
-	// readsMax is the number of reads that work at a time, which bounds their memory.
+	// readsMax is the number of concurrent reads, which bounds their memory.
 	readsMax = 16
 )
 
-// Range is a range of a volume, in bytes. Data tells whether a version has blocks there.
+// Range is a byte range of a volume. Data is true if a version has blocks there.
 type Range struct {
 	Offset, Length int64
 	Data           bool
@@ -26,8 +26,8 @@ func wholeBlocks(n int64) int64 {
 	return (n + layout.BlockSize - 1) / layout.BlockSize * layout.BlockSize
 }
 
-// Read returns ranges of version n one after the other, each filled up to whole blocks. crcs has the checksum that the
-// store keeps for each block. m is the placement of the version.
+// Read returns the given ranges of version n, concatenated and each padded to whole blocks. crcs holds the stored
+// checksum of each block. m is the placement of the version.
 func (r *Replicas) Read(ctx context.Context, m *layout.Map, n uint64, ranges []Range) (data []byte, crcs []uint32, err error) {
 	whole := *m
 	whole.Size = wholeBlocks(m.Size)
@@ -39,7 +39,7 @@ func (r *Replicas) Read(ctx context.Context, m *layout.Map, n uint64, ranges []R
 			extents, ok = whole.Split(extents, c.Offset, wholeBlocks(c.Length))
 		}
 		if total += wholeBlocks(c.Length); !ok {
-			return nil, nil, apierr.New(apierr.Invalid, "%d bytes at %d can not be read: give up to %d ranges within the snapshot, at multiples of %d, with %s in all",
+			return nil, nil, apierr.New(apierr.Invalid, "cannot read %d bytes at offset %d: request at most %d ranges within the snapshot, aligned to %d bytes, and at most %s in total",
 				c.Length, c.Offset, readRangesMax, layout.BlockSize, apierr.FormatBytes(readBytesMax))
 		}
 	}
@@ -64,7 +64,7 @@ func (r *Replicas) Read(ctx context.Context, m *layout.Map, n uint64, ranges []R
 				return err
 			}
 			if got := a.GetData(); len(got) != int(e.Length) || len(a.GetCrcs())*layout.BlockSize != len(got) || layout.VerifyBlocks(got, a.GetCrcs()) >= 0 {
-				return errBadReply("%d bytes for %d, or they do not fit their checksums", len(got), e.Length)
+				return errBadReply("wrong length or checksum (got %d bytes, want %d)", len(got), e.Length)
 			}
 			copy(data[at[i]:], a.GetData())
 			copy(crcs[at[i]/layout.BlockSize:], a.GetCrcs())

@@ -9,8 +9,9 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
-// withoutCopysets returns a placement in which the absent copysets are replaced by another one of m. A version has no blocks in a
-// copyset that lacks it, and no blocks of a chunk in any copyset but the chunk's own. So the content stays the same.
+// withoutCopysets returns a placement in which the absent copysets are replaced by another copyset of m. The content
+// stays the same, because a version has no blocks in a copyset that lacks it, and no blocks of a chunk outside the
+// chunk's own copyset.
 func withoutCopysets(m *layout.Map, absent []layout.CopysetID) *layout.Map {
 	if len(absent) == 0 {
 		return m
@@ -33,7 +34,7 @@ func withoutCopysets(m *layout.Map, absent []layout.CopysetID) *layout.Map {
 	return &out
 }
 
-// Reconciled returns the refusal of a change while the volume has not been compared with its copysets, else nil.
+// Reconciled returns an error if the volume cannot be changed because it has yet to be reconciled with its copysets.
 func (v *Volume) Reconciled() error {
 	if !v.Reconciling {
 		return nil
@@ -42,10 +43,12 @@ func (v *Volume) Reconciled() error {
 		"or see ashlar cluster status", v.Name)
 }
 
-// Records returns all records of a volume, by cut. The caller holds the turn or the lock, and must not change them.
+// Records returns all records of a volume, sorted by cut. The caller holds the turn or the lock, and must not modify
+// them.
 func (s *Snapshots) Records(id layout.VolumeID) []*Record { return s.of(id) }
 
-// Replace stores records that the reconciliation of a volume has corrected or found. A taken name gets a number.
+// Replace stores records that the reconciliation of a volume has corrected or found. A name that is already in use gets
+// a numeric suffix.
 func (s *Snapshots) Replace(ctx context.Context, records []*Record) error {
 	for _, r := range records {
 		err := s.update(ctx, func(x *metastore.Tx) error {
@@ -64,7 +67,7 @@ func (s *Snapshots) Replace(ctx context.Context, records []*Record) error {
 	return nil
 }
 
-// deletable returns the snapshot of a volume that a deletion names, or the refusal.
+// deletable returns the named snapshot of a volume, or an error if it cannot be deleted.
 func (s *Snapshots) deletable(v *Volume, name string) (*Record, error) {
 	if err := v.Reconciled(); err != nil {
 		return nil, err
@@ -75,9 +78,9 @@ func (s *Snapshots) deletable(v *Volume, name string) (*Record, error) {
 	return s.ready(v, name)
 }
 
-// DeleteRecovered deletes the snapshots of a volume that were found in its copysets after a metadata restore. It returns as
-// Delete does.
-func (s *Snapshots) DeleteRecovered(ctx context.Context, v VolumeSnapshots) (untold []layout.CopysetID, err error) {
+// DeleteRecovered deletes the snapshots of a volume that were found in its copysets after a metadata restore. The
+// result is as for Delete.
+func (s *Snapshots) DeleteRecovered(ctx context.Context, v VolumeSnapshots) (pending []layout.CopysetID, err error) {
 	for _, r := range v.Records {
 		if !r.Recovered || r.State == Deleting {
 			continue
@@ -86,7 +89,7 @@ func (s *Snapshots) DeleteRecovered(ctx context.Context, v VolumeSnapshots) (unt
 		if err != nil && !apierr.Is(err, apierr.NotFound) {
 			return nil, err
 		}
-		untold = append(untold, left...)
+		pending = append(pending, left...)
 	}
-	return untold, v.Reconciled()
+	return pending, v.Reconciled()
 }

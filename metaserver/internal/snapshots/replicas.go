@@ -19,44 +19,45 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/trust"
 )
 
-// Replicas reads snapshots from the chunkservers, which know no tokens of users: their data, their differences and
-// their space. A version never changes, so any replica serves it, and followers are asked first.
+// Replicas reads the data, differences and space usage of snapshots from the chunkservers, which do not accept user
+// tokens. A version never changes, so any replica can serve it, and followers are tried first.
 
 const (
-	// replicaTimeout bounds a call to one replica. Callers give an attempt up after 4 s.
+	// replicaTimeout bounds a call to one replica. Callers time out an attempt after 4 s.
 	replicaTimeout = 3 * time.Second
-	// avoidFor is for how long a chunkserver that did not answer is asked last.
+	// avoidFor is how long an unresponsive chunkserver is tried last.
 	avoidFor = 30 * time.Second
-	// replyBytesMax bounds an answer, in bytes.
+	// replyBytesMax bounds a response, in bytes.
 	replyBytesMax = 64 << 20
-	// replicaCallsMax bounds the calls to chunkservers for one call of an administrator.
+	// replicaCallsMax bounds the concurrent calls to chunkservers for one admin call.
 	replicaCallsMax = 128
 	// noChunk is the next chunk when none is left.
 	noChunk = ^uint32(0)
 )
 
-// Replicas reads versions. It is safe for use by several goroutines.
+// Replicas reads versions. It is safe for concurrent use.
 type Replicas struct {
 	identity *trust.Identity
 	where    func(layout.CopysetID) []string
-	// reads has a token for each Read that works.
+	// reads holds a token for each Read in progress.
 	reads chan struct{}
 	mu    struct {
 		sync.Mutex
 		conns map[string]*grpc.ClientConn
-		// silent has the last time at which each address did not answer.
+		// silent holds the last time at which each address failed to respond.
 		silent map[string]time.Time
 	}
 }
 
-// NewReplicas returns Replicas. id may be nil. where returns the addresses of a copyset's replicas, the leader last.
+// NewReplicas returns a Replicas. id may be nil. where returns the addresses of a copyset's replicas, with the leader
+// last.
 func NewReplicas(id *trust.Identity, where func(layout.CopysetID) []string) *Replicas {
 	r := &Replicas{identity: id, where: where, reads: make(chan struct{}, readsMax)}
 	r.mu.conns, r.mu.silent = map[string]*grpc.ClientConn{}, map[string]time.Time{}
 	return r
 }
 
-// Close ends all connections. No call may run, or follow.
+// Close closes all connections. No other call may be in progress or follow.
 func (r *Replicas) Close() {
 	for _, conn := range r.mu.conns {
 		_ = conn.Close() // nothing is lost
@@ -77,11 +78,11 @@ func (r *Replicas) client(address string) (chunkv1.VersionsClient, error) {
 	return chunkv1.NewVersionsClient(r.mu.conns[address]), nil
 }
 
-// order returns the addresses to ask about a copyset.
+// order returns the addresses of a copyset's replicas in the order in which to try them.
 func (r *Replicas) order(c layout.CopysetID) (addresses []string) {
 	var last []string
 	all := r.where(c)
-	if len(all) > 2 && c%2 == 1 { // followers share the work
+	if len(all) > 2 && c%2 == 1 { // spread the load across the followers
 		all = slices.Concat(all[1:2], all[:1], all[2:])
 	}
 	r.mu.Lock()
@@ -96,7 +97,7 @@ func (r *Replicas) order(c layout.CopysetID) (addresses []string) {
 	return append(addresses, last...)
 }
 
-// ask calls f with one replica of a copyset after the other, until f returns nil.
+// ask calls f with each replica of a copyset in turn, until f returns nil.
 func (r *Replicas) ask(ctx context.Context, c layout.CopysetID, f func(context.Context, chunkv1.VersionsClient) error) error {
 	var errs []error
 	for _, address := range r.order(c) {
@@ -120,14 +121,14 @@ func (r *Replicas) ask(ctx context.Context, c layout.CopysetID, f func(context.C
 	case len(errs) == 0:
 		errs = []error{errors.New("its chunkservers are down")}
 	case !slices.ContainsFunc(errs, func(err error) bool { return status.Code(err) != codes.NotFound }):
-		return apierr.New(apierr.NotFound, "the replicas of copyset %d that answer do not have the snapshot. Either they lag (ashlar copyset show %d), "+
-			"or it was deleted, perhaps before the records were restored", c, c)
+		return apierr.New(apierr.NotFound, "the replicas of copyset %d that respond do not have the snapshot. Either they are lagging (ashlar copyset show %d), "+
+			"or it was deleted, perhaps before the metadata was restored", c, c)
 	}
-	return apierr.New(apierr.Precondition, "no replica of copyset %d gives the snapshot: see ashlar copyset show %d. The last one said: %s",
+	return apierr.New(apierr.Precondition, "no replica of copyset %d can serve the snapshot: see ashlar copyset show %d. Last error: %s",
 		c, c, status.Convert(errs[len(errs)-1]).Message())
 }
 
-// parallel calls f for the numbers below n, many at a time, until one call fails.
+// parallel calls f concurrently for 0 to n-1. The first error cancels the other calls.
 func parallel(ctx context.Context, n int, f func(ctx context.Context, i int) error) error {
 	g, ctx := errgroup.WithContext(ctx)
 	g.SetLimit(replicaCallsMax)
@@ -137,7 +138,7 @@ func parallel(ctx context.Context, n int, f func(ctx context.Context, i int) err
 	return g.Wait()
 }
 
-// errBadReply means that the answer of a chunkserver does not fit the request.
+// errBadReply returns the error for a chunkserver's response that does not match the request.
 func errBadReply(format string, args ...any) error {
-	return fmt.Errorf("its answer is wrong: "+format, args...)
+	return fmt.Errorf("invalid response: "+format, args...)
 }

@@ -31,7 +31,7 @@ var striped = &layout.Map{
 type replica struct {
 	chunkv1.UnimplementedVersionsServer
 	allocated []bool
-	// lags: it has no version yet. damages: its data do not fit their checksums.
+	// lags: it has no version yet. damages: its data wrong length or checksum.
 	lags, damages bool
 	counts        atomic.Int64
 	// stale: copyset 2 stores a block of chunk 0, which lies in copyset 1. same: no block differs from an older version.
@@ -152,7 +152,7 @@ func TestDiffAfterRestore(t *testing.T) {
 	}
 }
 
-// TestRead: a replica that lags, or whose data do not fit their checksums, is passed over.
+// TestRead: a replica that lags, or whose data wrong length or checksum, is passed over.
 func TestRead(t *testing.T) {
 	r := serve(t, &replica{lags: true}, &replica{damages: true}, &replica{})
 	data, crcs, err := r.Read(t.Context(), striped, 7, []Range{{Offset: block, Length: 4 * block}, {Offset: 90 * block, Length: 512}})
@@ -165,11 +165,11 @@ func TestRead(t *testing.T) {
 		}
 	}
 	for _, c := range []Range{{Offset: 512, Length: 512}, {Offset: 91 * block, Length: 1}, {Length: -1}, {Offset: -block, Length: block}, {Length: 1 << 62}} {
-		if _, _, err := r.Read(t.Context(), striped, 7, []Range{c}); err == nil || !strings.Contains(err.Error(), "can not be read") {
+		if _, _, err := r.Read(t.Context(), striped, 7, []Range{c}); err == nil || !strings.Contains(err.Error(), "cannot read") {
 			t.Errorf("%+v: %v", c, err)
 		}
 	}
-	for want, bad := range map[string]*replica{"do not have the snapshot": {lags: true}, "do not fit their checksums": {damages: true}} {
+	for want, bad := range map[string]*replica{"do not have the snapshot": {lags: true}, "wrong length or checksum": {damages: true}} {
 		if _, _, err := serve(t, bad).Read(t.Context(), striped, 7, []Range{{Length: block}}); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%v, want %q", err, want)
 		}

@@ -9,21 +9,21 @@ import (
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 )
 
-// Retention decides which snapshots of a schedule stay. It is pure.
+// Retention decides which of a schedule's snapshots to keep. It is pure.
 //
-// A rule counts periods that have a snapshot, and does not look at the present time. So a clock that jumps, or weeks
-// without a snapshot, delete nothing by themselves.
+// A rule counts periods that have a snapshot, and ignores the current time. A clock jump, or weeks without a snapshot,
+// therefore delete nothing by themselves.
 
-// retainedMax bounds the sum of all rules. It leaves room for snapshots that are taken by hand.
+// retainedMax bounds the sum of all rules. It leaves headroom for manual snapshots.
 const retainedMax = 200
 
-// retentionUnits are the letters of the rules, in their order: snapshots, hours, days, weeks, months.
+// retentionUnits are the suffixes of the rules, in order: snapshots, hours, days, weeks, months.
 var retentionUnits = [...]string{"", "h", "d", "w", "mo"}
 
-// Retention has, for each unit, the number of the latest periods whose newest snapshot stays.
+// Retention holds, for each unit, the number of most recent periods whose newest snapshot is kept.
 type Retention [len(retentionUnits)]int
 
-// parseRetention reads rules such as "10,24h,7d,4w,12mo".
+// parseRetention parses rules such as "10,24h,7d,4w,12mo".
 func parseRetention(text string) (Retention, error) {
 	var k Retention
 	sum := 0
@@ -34,20 +34,20 @@ func parseRetention(text string) (Retention, error) {
 		i := slices.Index(retentionUnits[:], unit)
 		switch {
 		case err != nil || n == 0 || i < 0:
-			return k, apierr.New(apierr.Invalid, "%q is no rule for the snapshots to keep: give a number of snapshots (10), hours (24h), days (7d), "+
-				"weeks (4w) or months (12mo), or several with commas", rule)
+			return k, apierr.New(apierr.Invalid, "%q is not a retention rule: specify a number of snapshots (10), hours (24h), days (7d), "+
+				"weeks (4w) or months (12mo), or several separated by commas", rule)
 		case k[i] != 0:
-			return k, apierr.New(apierr.Invalid, "%q has two rules of one unit: give one of them", text)
+			return k, apierr.New(apierr.Invalid, "%q has two rules with the same unit: specify only one", text)
 		}
 		k[i], sum = int(n), sum+int(n)
 	}
 	if sum > retainedMax {
-		return k, apierr.New(apierr.Exhausted, "%q keeps up to %d snapshots, and the limit of a schedule is %d: keep days or weeks instead", text, sum, retainedMax)
+		return k, apierr.New(apierr.Exhausted, "%q keeps up to %d snapshots, but the limit per schedule is %d: keep days or weeks instead", text, sum, retainedMax)
 	}
 	return k, nil
 }
 
-// String returns the rules as Parse reads them.
+// String formats the rules in the syntax of the --keep flag.
 func (k Retention) String() string {
 	var rules []string
 	for i, n := range k {
@@ -58,7 +58,7 @@ func (k Retention) String() string {
 	return strings.Join(rules, ",")
 }
 
-// span returns about how far back the rules keep snapshots that are taken at an interval.
+// span returns roughly how far back the rules keep snapshots that are taken at the given interval.
 func (k Retention) span(every time.Duration) (most time.Duration) {
 	const day = 24 * time.Hour
 	for u, length := range [len(retentionUnits)]time.Duration{0, time.Hour, day, 7 * day, 31 * day} {
@@ -67,8 +67,8 @@ func (k Retention) span(every time.Duration) (most time.Duration) {
 	return most
 }
 
-// retained tells which snapshots stay. taken has their times, in the order in which they were taken. The last one always
-// stays. Days, weeks and months are those of the times' location, and a week begins on Monday.
+// retained reports which snapshots to keep. taken holds their times, in the order in which they were taken. The last
+// one is always kept. Days, weeks and months are those of the times' location, and weeks start on Monday.
 func (k Retention) retained(taken []time.Time) []bool {
 	stay := make([]bool, len(taken))
 	var seen [len(retentionUnits)]map[int64]bool

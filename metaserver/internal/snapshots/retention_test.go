@@ -9,8 +9,8 @@ import (
 func TestParse(t *testing.T) {
 	for text, want := range map[string]string{
 		"24h,7d,4w": "24h,7d,4w", " 12MO, 10 ": "10,12mo", "200": "200",
-		"": "no rule", "0": "no rule", "-1d": "no rule", "7": "7", "7 d": "no rule", "30m": "no rule", "1d,": "no rule", "99999999999h": "no rule",
-		"1d,2d": "two rules", "168h,33d": "limit of a schedule is 200",
+		"": "not a retention rule", "0": "not a retention rule", "-1d": "not a retention rule", "7": "7", "7 d": "not a retention rule", "30m": "not a retention rule", "1d,": "not a retention rule", "99999999999h": "not a retention rule",
+		"1d,2d": "two rules", "168h,33d": "limit per schedule is 200",
 	} {
 		k, err := parseRetention(text)
 		if err == nil && k.String() != want || err != nil && (!strings.Contains(err.Error(), want) || !strings.Contains(want, " ")) {

@@ -12,20 +12,20 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
-// undecidedMax is for how long a rollback keeps hosts waiting for a copyset, before it is given up.
+// undecidedMax is how long a rollback keeps hosts waiting for a copyset before it is aborted.
 const undecidedMax = 20 * time.Second
 
-// rollbackCall begins the name of the call that takes the snapshot of a rollback.
+// rollbackCall is the prefix of the call id for the snapshot that a rollback takes.
 const rollbackCall = "rollback "
 
-// RollbackRequest asks for the rollback of Volume to its Snapshot. KeepAs may be empty, and Call names the call.
+// RollbackRequest asks to roll Volume back to its Snapshot. KeepAs may be empty. Call identifies the call.
 type RollbackRequest struct {
 	Volume, Snapshot, KeepAs, Call string
-	// Unused returns the refusal for a volume that hosts use, or nil.
+	// Unused returns an error if hosts are using the volume.
 	Unused func(context.Context, layout.VolumeID) error
 }
 
-// CheckRollback returns the refusal that Rollback would give at once, or nil.
+// CheckRollback returns the error that Rollback would return immediately, if any.
 func (c *Clones) CheckRollback(q *RollbackRequest) error {
 	_, _, err := c.planned(q)
 	return err
@@ -37,7 +37,7 @@ func (c *Clones) planned(q *RollbackRequest) (*CloneVolume, Work, error) {
 	return c.plan(q)
 }
 
-// plan returns the work of a rollback that may begin. The caller holds the turn or the lock.
+// plan checks that a rollback may start, and returns its Work. The caller holds the turn or the lock.
 func (c *Clones) plan(q *RollbackRequest) (*CloneVolume, Work, error) {
 	v, o, err := c.origin(q.Volume, q.Snapshot, WorkRollback)
 	if err != nil {
@@ -68,16 +68,16 @@ func (c *Clones) plan(q *RollbackRequest) (*CloneVolume, Work, error) {
 	return v, w, nil
 }
 
-// keeps explains why the refusal of a snapshot is that of a rollback.
+// keeps wraps the rejection of a snapshot to explain why it prevents a rollback.
 func keeps(err error) error {
 	if r := new(apierr.Error); errors.As(err, &r) {
-		return apierr.New(r.Kind, "a rollback keeps the present content as a snapshot, and that is refused: %s", r.Text)
+		return apierr.New(r.Kind, "cannot take the snapshot that preserves the current content before a rollback: %s", r.Text)
 	}
 	return err
 }
 
-// Rollback takes a snapshot of a volume, and gives the volume the content and the size of an earlier one. It ends a
-// flatten. If ctx ends first, the work goes on, and a repetition of the call waits for it.
+// Rollback takes a snapshot of a volume, and then reverts the volume to the content and size of an earlier snapshot. It
+// stops a flatten in progress. If ctx is done first, the rollback continues, and a retry of the call waits for it.
 func (c *Clones) Rollback(ctx context.Context, q *RollbackRequest) (layout.VolumeID, error) {
 	if id := c.begun(q.Volume, q.Call); id != 0 {
 		return id, c.await(ctx, id, q.Call)
@@ -99,7 +99,7 @@ func (c *Clones) Rollback(ctx context.Context, q *RollbackRequest) (layout.Volum
 		case err != nil:
 			return err
 		case v.Map.Volume != id:
-			return apierr.New(apierr.Precondition, "another volume has got the name %q meanwhile: nothing was changed", q.Volume)
+			return apierr.New(apierr.Precondition, "the name %q now belongs to another volume: nothing was changed", q.Volume)
 		}
 		w.To.Number = c.o.Snapshots.Number(x)
 		v.Work, v.Request, v.Failure = w, q.Call, ""
@@ -112,7 +112,8 @@ func (c *Clones) Rollback(ctx context.Context, q *RollbackRequest) (layout.Volum
 	return id, c.await(ctx, id, q.Call)
 }
 
-// decide takes the snapshot of a rollback, once no host can write. If that fails, it gives the volume back to its hosts.
+// decide takes the snapshot of a rollback once no host can write. If that fails, it aborts the rollback and returns the
+// volume to its hosts.
 func (c *Clones) decide(ctx context.Context, v *CloneVolume, age time.Duration) error {
 	fenced, err := c.o.Volumes.Fenced(ctx, v.Map.Volume)
 	var taken []VolumeSnapshots
@@ -123,7 +124,7 @@ func (c *Clones) decide(ctx context.Context, v *CloneVolume, age time.Duration) 
 		call := fmt.Sprint(rollbackCall, v.Work.To.Number)
 		taken, err = c.o.Snapshots.Create(ctx, &CreateRequest{Volumes: []string{v.Name}, Name: v.Work.KeepAs, Call: call, Rollback: true})
 	default:
-		if err = errors.New("a copyset does not answer, see ashlar cluster status"); age < undecidedMax {
+		if err = errors.New("a copyset is not responding, see ashlar cluster status"); age < undecidedMax {
 			return err
 		}
 	}
@@ -135,8 +136,8 @@ func (c *Clones) decide(ctx context.Context, v *CloneVolume, age time.Duration) 
 			next.State.GiveUp(err.Error())
 			return
 		}
-		// Every copyset has accepted the number of the snapshot as new. So a later number is above that of each earlier
-		// REBASE, even one of which the metadata knows nothing.
+		// Every copyset has accepted the snapshot's number as new, so a later number is higher than that of every
+		// earlier REBASE, even one that is missing from the metadata.
 		w := &next.State.Work
 		x.Quiet, w.Decided, w.Kept, w.To.Number = true, true, taken[0].Records[0].Cut, c.o.Snapshots.Number(x)
 	})

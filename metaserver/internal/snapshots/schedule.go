@@ -16,17 +16,17 @@ import (
 )
 
 const (
-	// everyMin and everyMax bound the time between two snapshots of a schedule.
+	// everyMin and everyMax bound the interval of a schedule.
 	everyMin, everyMax = time.Minute, 366 * 24 * time.Hour
 )
 
-// Schedule takes snapshots of volumes together. It is replaced, and never changed.
+// Schedule periodically takes snapshots of a group of volumes. It is replaced, never modified.
 type Schedule struct {
 	ID      uint64            `json:"id"`
 	Volumes []layout.VolumeID `json:"volumes"`
 	Every   time.Duration     `json:"every"`
 	Keep    Retention         `json:"keep"`
-	// LastUnixMs is when it took its last snapshot, 0 before the first.
+	// LastUnixMs is the time of its last snapshot, or 0 before the first.
 	LastUnixMs int64 `json:"last_unix_ms,omitempty"`
 	// Calendar is nil for a schedule at multiples of Every in UTC.
 	Calendar *Calendar `json:"-"`
@@ -48,7 +48,7 @@ func (c *Schedule) location() *time.Location {
 	return time.UTC
 }
 
-// Next returns when the next snapshot is due. Each period gets one snapshot, so missed periods are not made up for.
+// Next returns when the next snapshot is due. Each period gets one snapshot; missed periods are not made up.
 func (c *Schedule) Next(now time.Time) time.Time {
 	start, end := c.period(now)
 	if last := time.UnixMilli(c.LastUnixMs); c.LastUnixMs != 0 && !last.Before(start) && last.Before(end) {
@@ -57,7 +57,7 @@ func (c *Schedule) Next(now time.Time) time.Time {
 	return now
 }
 
-// ScheduleRequest asks for a schedule, or with neither Every nor Months for none.
+// ScheduleRequest asks for a schedule. If both Every and Months are zero, it asks to remove the schedule.
 type ScheduleRequest struct {
 	Volumes []string
 	// Months overrides Every.
@@ -66,16 +66,16 @@ type ScheduleRequest struct {
 	// At is a time of day, Zone an IANA name. Both may be empty.
 	At, Zone string
 	Keep     string
-	// Delete: the schedule may delete snapshots that are kept now.
+	// Delete allows the schedule to delete snapshots that are currently kept.
 	Delete bool
 }
 
-// Schedules has the schedules. A volume is in one schedule at most.
+// Schedules holds the schedules. A volume is in at most one schedule.
 type Schedules struct {
 	s *Snapshots
 	// orphans are the keys of calendars without a schedule. The turn guards them.
 	orphans []string
-	// slots has a token for each schedule that has just started.
+	// slots holds a token for each schedule that has just started.
 	slots chan struct{}
 	mu    struct {
 		*sync.RWMutex // the Writer's
@@ -85,7 +85,7 @@ type Schedules struct {
 	}
 }
 
-// failure is the last attempt of a schedule, which has failed.
+// failure describes the last attempt of a schedule, if it failed.
 type failure struct {
 	at  time.Time
 	why string
@@ -114,7 +114,7 @@ func (cs *Schedules) load(ctx context.Context) error {
 		}
 		var err error
 		if k.location, err = time.LoadLocation(k.Zone); err != nil {
-			cs.s.o.Log.Error("the time zone of a schedule is unknown, so it runs in UTC: update the package tzdata", zap.String("zone", k.Zone))
+			cs.s.o.Log.Error("unknown time zone in a schedule, using UTC: update the tzdata package", zap.String("zone", k.Zone))
 			k.location = time.UTC
 		}
 		byKey[key].Calendar = k
@@ -135,14 +135,14 @@ func (cs *Schedules) put(x *metastore.Tx, c *Schedule) {
 		delete(cs.mu.failed, c.ID)
 		if cs.mu.all[c.ID] = c; len(c.Volumes) == 0 {
 			delete(cs.mu.all, c.ID)
-			if c.Calendar != nil { // a transaction has no room for the calendars of volumesMax schedules
+			if c.Calendar != nil { // the calendars of volumesMax schedules would not fit into the transaction
 				cs.orphans = append(cs.orphans, c.key())
 			}
 		}
 	})
 }
 
-// Check returns the refusal of a plan that is not valid, or nil.
+// Check validates a request.
 func (cs *Schedules) Check(p *ScheduleRequest) error {
 	c, err := p.schedule()
 	if err != nil {
@@ -153,20 +153,20 @@ func (cs *Schedules) Check(p *ScheduleRequest) error {
 	return cs.resolve(c, p.Volumes)
 }
 
-// schedule returns the schedule of a plan, without id and volumes.
+// schedule returns the requested schedule, without id and volumes.
 func (p *ScheduleRequest) schedule() (c *Schedule, err error) {
 	c = &Schedule{Every: cmp.Or(time.Duration(p.Months)*month, p.Every)}
 	switch c.Calendar, err = newCalendar(p); {
 	case err != nil || c.Every == 0:
 	case c.Every < everyMin || c.Every > everyMax:
-		err = apierr.New(apierr.Invalid, "a schedule can not take a snapshot every %v: give a time from a minute to a year", c.Every)
+		err = apierr.New(apierr.Invalid, "a schedule cannot take a snapshot every %v: specify an interval from one minute to one year", c.Every)
 	default:
 		c.Keep, err = parseRetention(p.Keep)
 	}
 	return c, err
 }
 
-// resolve gives a new schedule its volumes. The caller holds the turn or the lock.
+// resolve sets the volumes of a new schedule. The caller holds the turn or the lock.
 func (cs *Schedules) resolve(c *Schedule, volumes []string) error {
 	all, err := cs.s.named(volumes)
 	for _, v := range all {
@@ -175,8 +175,8 @@ func (cs *Schedules) resolve(c *Schedule, volumes []string) error {
 	return err
 }
 
-// Set takes volumes out of their schedules, and gives them a common one if the plan has an interval. It returns the names of the existing
-// snapshots that the new schedule will delete.
+// Set removes volumes from their schedules and, if the request has an interval, gives them a new shared one. It returns
+// the names of the existing snapshots that the new schedule will delete.
 func (cs *Schedules) Set(ctx context.Context, p *ScheduleRequest) (expiring []string, err error) {
 	c, err := p.schedule()
 	if err != nil {
@@ -204,7 +204,7 @@ func (cs *Schedules) Set(ctx context.Context, p *ScheduleRequest) (expiring []st
 		}
 		var lost []string
 		if expiring, lost = cs.expiring(c); len(lost) > 0 && !p.Delete {
-			return lossRefusal(lost)
+			return lossError(lost)
 		}
 		ids := cs.s.ids.In(x)
 		c.ID = ids.Schedule
@@ -229,11 +229,11 @@ func (cs *Schedules) sweep(x *metastore.Tx) {
 type ScheduleInfo struct {
 	*Schedule
 	Names []string
-	// Failure says why the last attempt has failed, empty if it has not.
+	// Failure is the reason why the last attempt failed, or empty if it did not.
 	Failure string
 }
 
-// List returns the schedules that have a volume outside the trash, by the name of their first volume.
+// List returns the schedules that have a volume outside the trash, sorted by the name of their first volume.
 func (cs *Schedules) List() []ScheduleInfo {
 	cs.mu.RLock()
 	defer cs.mu.RUnlock()
@@ -258,20 +258,20 @@ func (cs *Schedules) names(c *Schedule) (names []string) {
 	return names
 }
 
-// fail notes the failure of a schedule. The log has each reason once.
+// fail records the failure of a schedule, and logs it if the reason has changed.
 func (cs *Schedules) fail(c *Schedule, err error) {
 	cs.mu.Lock()
 	defer cs.mu.Unlock()
 	if cs.mu.failed[c.ID].why != err.Error() {
-		cs.s.o.Log.Error("a schedule has taken no snapshot, trying again", zap.Strings("volumes", cs.names(c)), zap.Error(err))
+		cs.s.o.Log.Error("scheduled snapshot failed, retrying", zap.Strings("volumes", cs.names(c)), zap.Error(err))
 	}
 	if cs.mu.all[c.ID] != nil {
 		cs.mu.failed[c.ID] = failure{cs.s.o.Now(), err.Error()}
 	}
 }
 
-// serve takes the snapshot of a schedule, and deletes its old ones. The name of the call is that of the period. So a
-// term that finds the work half done takes no second snapshot.
+// serve takes a schedule's snapshot and deletes its expired ones. The call id is derived from the period, so a term
+// that finds the work half done does not take a second snapshot.
 func (cs *Schedules) serve(ctx context.Context, c *Schedule) error {
 	now := cs.s.o.Now()
 	cs.mu.RLock()
@@ -286,7 +286,7 @@ func (cs *Schedules) serve(ctx context.Context, c *Schedule) error {
 	if len(q.Volumes) > 0 && !taken {
 		_, failed = cs.s.creator.create(ctx, ctx, q)
 	}
-	if err := cmp.Or(failed, cs.prune(ctx, c.ID)); err != nil { // rules that keep fewer may end the failure
+	if err := cmp.Or(failed, cs.prune(ctx, c.ID)); err != nil { // prune even after a failure: rules that keep fewer snapshots may resolve it
 		return err
 	}
 	return cs.s.update(ctx, func(x *metastore.Tx) error {

@@ -10,10 +10,11 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
-// namedMax is the number of things that a refusal names.
+// namedMax is the maximum number of items listed in an error message.
 const namedMax = 20
 
-// unkept returns the scheduled snapshots among records that the rules do not keep, once snapshots at the later times have followed.
+// unkept returns the scheduled snapshots among records that the rules no longer keep after further snapshots at the
+// times in later.
 func (c *Schedule) unkept(records []*Record, later ...time.Time) (out []*Record) {
 	own := slices.DeleteFunc(slices.Clone(records), func(r *Record) bool { return !r.Scheduled })
 	var times []time.Time
@@ -51,9 +52,9 @@ func (cs *Schedules) expired(c *Schedule) (out []*Record) {
 	return out
 }
 
-// expiring returns the names of the snapshots that a new schedule will delete: with its next snapshot, or with the following ones because
-// its rules do not reach as far back as the present ones. lost are those among them that the present schedule of the volume does not
-// delete with its own next snapshot. The caller holds the turn.
+// expiring returns the names of the snapshots that a new schedule will delete, either with its next snapshot, or later
+// because its rules do not reach as far back as the current ones. lost is the subset that the volume's current schedule
+// would not delete with its own next snapshot. The caller holds the turn.
 func (cs *Schedules) expiring(c *Schedule) (all, lost []string) {
 	now, reach := cs.s.o.Now(), c.Keep.span(c.Every)
 	for _, id := range c.Volumes {
@@ -86,10 +87,10 @@ func (cs *Schedules) of(id layout.VolumeID) *Schedule {
 	return nil
 }
 
-// lossRefusal refuses a schedule that would delete snapshots.
-func lossRefusal(lost []string) error {
-	return apierr.New(apierr.Precondition, "the new schedule would delete snapshots that are kept now (%d): %s. A volume has one schedule, whose rules apply "+
-		"to all its scheduled snapshots. Nothing was changed: give --keep rules that keep them, or add --delete-snapshots", len(lost), few(lost))
+// lossError returns the error for a schedule that would delete snapshots.
+func lossError(lost []string) error {
+	return apierr.New(apierr.Precondition, "the new schedule would delete snapshots that are currently kept (%d): %s. A volume has one schedule, whose rules apply "+
+		"to all its scheduled snapshots. Nothing was changed: specify --keep rules that keep them, or add --delete-snapshots", len(lost), few(lost))
 }
 
 // few lists up to namedMax names, and counts the others.

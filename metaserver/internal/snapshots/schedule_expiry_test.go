@@ -16,8 +16,8 @@ func TestNewScheduleNamesWhatItDeletes(t *testing.T) {
 		r.runAt(hour * time.Hour)
 	}
 	r.must(r.schedule(time.Hour, "3", "a", "b")) // the oldest snapshot goes next in any case
-	r.refused(r.schedule(day, "7d", "a"), "kept now (2): "+second+", "+third+".")
-	r.refused(r.schedule(time.Hour, "2", "a", "b"), "kept now (2): "+second+", b@auto-20261201-010000.")
+	r.refused(r.schedule(day, "7d", "a"), "currently kept (2): "+second+", "+third+".")
+	r.refused(r.schedule(time.Hour, "2", "a", "b"), "currently kept (2): "+second+", b@auto-20261201-010000.")
 	r.refused(r.schedule(time.Minute, "3", "a", "b"), second) // within three minutes, although not with the next snapshot
 	if all := r.Schedules.List(); len(all) != 1 || len(all[0].Names) != 2 || all[0].Keep.String() != "3" {
 		t.Errorf("refusals have changed the schedule: %+v", all)
@@ -25,7 +25,7 @@ func TestNewScheduleNamesWhatItDeletes(t *testing.T) {
 	r.must(r.schedule(time.Hour, "10,7d", "a", "b"))
 
 	r.must(r.schedule(0, "", "a", "b"))
-	r.refused(r.schedule(day, "7d", "a"), "kept now (3): "+first)
+	r.refused(r.schedule(day, "7d", "a"), "currently kept (3): "+first)
 	expiring, err := r.Schedules.Set(t.Context(), &ScheduleRequest{Volumes: []string{"a"}, Every: day, Keep: "7d", Delete: true})
 	if r.must(err); !slices.Equal(expiring, []string{first, second, third}) {
 		t.Errorf("the schedule announces %q", expiring)

@@ -9,11 +9,11 @@ import (
 )
 
 const (
-	// scheduleEvery is the time between two looks at the schedules, scheduleRetry the pause after a failure.
+	// scheduleEvery is the interval at which schedules are checked, and scheduleRetry the delay after a failure.
 	scheduleEvery = time.Second
 	scheduleRetry = 20 * time.Second
-	// scheduleConcurrency is the number of slots. A schedule gives its slot up after slotMax, because it may then wait for seconds for a
-	// copyset without a quorum. runningMax bounds the running schedules, with or without a slot.
+	// scheduleConcurrency is the number of slots. A schedule releases its slot after slotMax, because it may be waiting
+	// several seconds for a copyset without a quorum. runningMax bounds the running schedules, with or without a slot.
 	scheduleConcurrency = 4
 	slotMax             = 200 * time.Millisecond
 	runningMax          = 256

@@ -27,14 +27,14 @@ const (
 
 // Limits.
 const (
-	// volumesMax is the most volumes of one cut.
+	// volumesMax is the maximum number of volumes in one cut.
 	volumesMax = 64
 	// perVolumeMax and clusterMax bound the snapshots of a volume and of all volumes.
 	perVolumeMax = 256
 	clusterMax   = 100_000
 )
 
-// State is the state of a record; the package comment draws them.
+// State is the state of a record. The package comment has a diagram.
 type State string
 
 // The states.
@@ -42,11 +42,11 @@ const (
 	Cutting  State = "cutting"
 	Ready    State = "ready"
 	Deleting State = "deleting"
-	// Incomplete: the version was found after a metadata restore, and a copyset may have dropped its part.
+	// Incomplete means that the version was found after a metadata restore, and a copyset may have dropped its part.
 	Incomplete State = "incomplete"
 )
 
-// Record is the snapshot of one volume. It is replaced, and never changed.
+// Record is the snapshot of one volume. It is replaced, never modified.
 type Record struct {
 	Volume layout.VolumeID `json:"volume"`
 	Cut    uint64          `json:"cut"`
@@ -57,26 +57,26 @@ type Record struct {
 	Ranges int   `json:"ranges"`
 	// Absent are the copysets of these ranges that do not have the version, because a metadata restore has changed the placement.
 	Absent []layout.CopysetID `json:"absent,omitempty"`
-	// DataEnd is that of the volume at the cut.
+	// DataEnd is the volume's DataEnd at the cut.
 	DataEnd int64 `json:"data_end,omitempty"`
-	// Recovered: the version was found in the copysets after a metadata restore.
+	// Recovered is true if the version was found in the copysets after a metadata restore.
 	Recovered bool `json:"recovered,omitempty"`
-	// Bases are those of the volume at the cut, the nearest first.
+	// Bases are the volume's bases at the cut, nearest first.
 	Bases []layout.Base `json:"bases,omitempty"`
 	// CreatedUnixMs is for display, and for the rules of a schedule.
 	CreatedUnixMs int64 `json:"created_unix_ms"`
-	// Scheduled: a schedule has taken it, and may delete it.
+	// Scheduled is true if a schedule took the snapshot, and may therefore delete it.
 	Scheduled bool `json:"scheduled,omitempty"`
-	// Request names the call that took it, so that a repetition gets the same answer.
+	// Request identifies the call that took the snapshot, so that a retry gets the same response.
 	Request string `json:"request,omitempty"`
 }
 
 func (r *Record) key() string { return fmt.Sprintf("%016x/%016x", uint64(r.Volume), r.Cut) }
 
-// Version returns the snapshot as a base of others.
+// Version returns the snapshot as a base for other volumes.
 func (r *Record) Version() layout.Base { return layout.Base{Volume: r.Volume, Version: r.Cut} }
 
-// in returns the record in another state.
+// in returns a copy of the record in state s.
 func (r *Record) in(s State) *Record {
 	next := *r
 	next.State = s
@@ -90,33 +90,35 @@ func (r *Record) Map(v *Volume) *layout.Map {
 	return withoutCopysets(&m, r.Absent)
 }
 
-// Volume is a volume that is not deleted for good.
+// Volume is a volume that has not been permanently deleted.
 type Volume struct {
 	Name, Serial string
 	Map          *layout.Map
-	// InTrash: the volume is deleted, and can come back.
+	// InTrash is true if the volume is deleted but can be undeleted.
 	InTrash bool
 	// Bases are as in Record.
 	Bases []layout.Base
-	// DataEnd is the end of the volume's data if a metadata restore has left some beyond its size, else 0.
+	// DataEnd is the end of the volume's data if a metadata restore left data beyond its size, and 0 otherwise.
 	DataEnd int64
-	// Reconciling: metadata was restored, and no snapshot may be deleted until the volume has been compared with its copysets.
+	// Reconciling is true after a metadata restore, until the volume has been compared with its copysets. No snapshot
+	// may be deleted during that time.
 	Reconciling bool
-	// KeepBelow protects the snapshots from before a recent restore: no schedule deletes a cut below it.
+	// KeepBelow protects the snapshots from before a recent restore: no schedule deletes a cut with a lower number.
 	KeepBelow uint64
 }
 
-// Volumes knows the volumes. The caller of each method holds the turn or the lock.
+// Volumes provides access to volumes. The caller of each method holds the turn or the lock.
 type Volumes interface {
-	// Named returns a volume outside the trash, or the refusal.
+	// Named returns a volume outside the trash, or an error.
 	Named(name string) (*Volume, error)
 	// Get returns a volume, or nil.
 	Get(id layout.VolumeID) *Volume
 	// Trashed returns the ids of the volumes in the trash.
 	Trashed() []layout.VolumeID
-	// Blocker returns the refusal of a new snapshot of a volume, or nil. rollback: the snapshot is that of its rollback.
+	// Blocker returns an error if no snapshot of the volume may be taken. rollback is true for the snapshot that a
+	// rollback takes.
 	Blocker(id layout.VolumeID, rollback bool) error
-	// Awaited tells whether a clone or a rollback from a snapshot is under way.
+	// Awaited reports whether a clone or rollback from a snapshot is in progress.
 	Awaited(b layout.Base) bool
 }
 
@@ -136,7 +138,7 @@ type ids struct {
 	Schedule uint64 `json:"schedule"`
 }
 
-// Snapshots has the snapshots of all volumes. It is safe for use by several goroutines.
+// Snapshots holds the snapshots of all volumes. It is safe for concurrent use.
 type Snapshots struct {
 	Schedules *Schedules
 	Holds     *Holds
@@ -155,22 +157,22 @@ type Snapshots struct {
 	}
 }
 
-// list has the records of one volume.
+// list holds the records of one volume.
 type list struct {
-	records []*Record // by cut; replaced, and never changed
+	records []*Record // sorted by cut; replaced, never modified
 	Summary
 }
 
 // Summary counts the records of a volume.
 type Summary struct {
-	// Records counts all, the others those in these states.
+	// Records is the total; the other fields count the records in that state.
 	Records, Ready, Cutting, Incomplete int
 	// Recovered counts the records with that flag that are not being deleted.
 	Recovered int
-	// Changed is the time of the last change, or of the begin of the term.
+	// Changed is the time of the last change, or of the start of the term.
 	Changed time.Time
-	// Bases counts the versions that others inherit from, and Retained those of them whose snapshot is deleted. Gone: their
-	// volume is deleted for good.
+	// Bases counts the versions that others inherit from, and Retained those of them whose snapshot is deleted. Gone is
+	// true if their volume is permanently deleted.
 	Bases, Retained int
 	Gone            bool
 }
@@ -194,7 +196,7 @@ func Open(ctx context.Context, o Options) (*Snapshots, error) {
 	return s, cmp.Or(err, s.Schedules.load(ctx), s.Holds.load(ctx))
 }
 
-// Run takes and deletes snapshots until ctx ends. It returns when all its goroutines have ended.
+// Run takes and deletes snapshots until ctx is done. It returns after all its goroutines have exited.
 func (s *Snapshots) Run(ctx context.Context) error {
 	g, ctx := errgroup.WithContext(ctx)
 	for _, run := range []func(context.Context) error{s.creator.run, s.deleter.run, s.Schedules.run, s.Holds.run} {
@@ -203,20 +205,20 @@ func (s *Snapshots) Run(ctx context.Context) error {
 	return g.Wait()
 }
 
-// RecoverAfterRestore raises the next number of a cut to above, because the records are older than the cluster.
+// RecoverAfterRestore raises the next cut number to above, because restored metadata may lack numbers that are in use.
 func (s *Snapshots) RecoverAfterRestore(x *metastore.Tx, above uint64) {
 	ids := s.ids.In(x)
 	ids.Cut = max(ids.Cut, above)
 }
 
-// Number takes the next free number, for a cut or for a change of a base.
+// Number allocates a number for a cut or a change of base.
 func (s *Snapshots) Number(x *metastore.Tx) uint64 {
 	ids := s.ids.In(x)
 	ids.Cut++
 	return ids.Cut - 1
 }
 
-// Use follows a record that had the bases was, and has the bases now. The caller holds the Writer's lock.
+// Use updates the use counts when a record's bases change from was to now. The caller holds the Writer's lock.
 func (s *Snapshots) Use(was, now []layout.Base) {
 	s.mu.uses.Change(was, now)
 	for _, b := range was {
@@ -226,7 +228,7 @@ func (s *Snapshots) Use(was, now []layout.Base) {
 	}
 }
 
-// update makes a change that gateways need not hear of.
+// update makes a change of which gateways need not be notified.
 func (s *Snapshots) update(ctx context.Context, f func(*metastore.Tx) error) error {
 	return s.o.Writer.Update(ctx, func(x *metastore.Tx) error {
 		x.Quiet = true
@@ -246,7 +248,7 @@ func (s *Snapshots) forget(x *metastore.Tx, r *Record) {
 	x.Apply(func() { s.setLocked(r, false) })
 }
 
-// setLocked puts a record into memory, or takes it out.
+// setLocked adds a record to memory or, if there is false, removes it.
 func (s *Snapshots) setLocked(r *Record, there bool) {
 	old := s.of(r.Volume)
 	l := &list{records: slices.DeleteFunc(slices.Clone(old), func(o *Record) bool { return o.Cut == r.Cut })}
@@ -279,7 +281,7 @@ func (s *Snapshots) setLocked(r *Record, there bool) {
 
 // The functions below read records. Their caller holds the turn or the lock.
 
-// of returns the records of a volume, by cut.
+// of returns the records of a volume, sorted by cut.
 func (s *Snapshots) of(id layout.VolumeID) []*Record {
 	if l := s.mu.volumes[id]; l != nil {
 		return l.records
@@ -287,7 +289,7 @@ func (s *Snapshots) of(id layout.VolumeID) []*Record {
 	return nil
 }
 
-// find returns the snapshot of a volume with a name, or nil.
+// find returns the named snapshot of a volume, or nil.
 func (s *Snapshots) find(id layout.VolumeID, name string) *Record {
 	for _, r := range s.of(id) {
 		if r.Name == name && r.State != Deleting {
@@ -323,7 +325,7 @@ func (s *Snapshots) Summaries() map[layout.VolumeID]Summary {
 	return out
 }
 
-// NameOf returns VOLUME@NAME of a version, empty if its snapshot or volume is deleted.
+// NameOf returns VOLUME@NAME for a version, or "" if its snapshot or volume is deleted.
 func (s *Snapshots) NameOf(b layout.Base) string {
 	for _, r := range s.of(b.Volume) {
 		if r.Cut != b.Version || r.State != Ready {
@@ -336,7 +338,7 @@ func (s *Snapshots) NameOf(b layout.Base) string {
 	return ""
 }
 
-// freeName returns the wanted name for a snapshot of a volume, with a number if it is taken.
+// freeName returns wanted as a snapshot name for a volume, with a numeric suffix if it is in use.
 func (s *Snapshots) freeName(id layout.VolumeID, wanted string) string {
 	name := wanted
 	for n := 2; s.find(id, name) != nil; n++ {
@@ -345,18 +347,18 @@ func (s *Snapshots) freeName(id layout.VolumeID, wanted string) string {
 	return name
 }
 
-// named returns 1 to volumesMax volumes, by id.
+// named looks up 1 to volumesMax volumes, and returns them sorted by id.
 func (s *Snapshots) named(names []string) ([]*Volume, error) {
 	switch {
 	case len(names) == 0:
-		return nil, apierr.New(apierr.Invalid, "the name of the volume is missing")
+		return nil, apierr.New(apierr.Invalid, "the volume name is missing")
 	case len(names) > volumesMax:
-		return nil, apierr.New(apierr.Exhausted, "%d volumes are named, and the limit of one snapshot is %d: make several groups", len(names), volumesMax)
+		return nil, apierr.New(apierr.Exhausted, "%d volumes were specified, but the limit per snapshot is %d: split them into several groups", len(names), volumesMax)
 	}
 	var out []*Volume
 	for i, name := range names {
 		if slices.Contains(names[:i], name) {
-			return nil, apierr.New(apierr.Invalid, "volume %q is named twice", name)
+			return nil, apierr.New(apierr.Invalid, "volume %q is specified twice", name)
 		}
 		v, err := s.o.Volumes.Named(name)
 		if err != nil {
@@ -368,7 +370,7 @@ func (s *Snapshots) named(names []string) ([]*Volume, error) {
 	return out, nil
 }
 
-// ready returns the snapshot of a volume with a name, or the refusal.
+// ready returns the named snapshot of a volume, or an error if it is missing or not ready.
 func (s *Snapshots) ready(v *Volume, name string) (*Record, error) {
 	switch r := s.find(v.Map.Volume, name); {
 	case r == nil:
@@ -389,7 +391,7 @@ type VolumeSnapshots struct {
 	Records []*Record
 }
 
-// List returns the snapshots of a volume. Without a name it returns all volumes that have any, by name.
+// List returns the snapshots of a volume. If name is empty, it returns all volumes that have snapshots, sorted by name.
 func (s *Snapshots) List(name string) ([]VolumeSnapshots, error) {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
@@ -410,8 +412,8 @@ func (s *Snapshots) List(name string) ([]VolumeSnapshots, error) {
 	return out, nil
 }
 
-// Show returns a volume with all its records, and its snapshot with a name. together names the other volumes with a
-// snapshot of that cut.
+// Show returns a volume with all its records, and its named snapshot. together lists the other volumes with a snapshot
+// from the same cut.
 func (s *Snapshots) Show(volume, name string) (v VolumeSnapshots, r *Record, together []string, err error) {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
@@ -433,7 +435,7 @@ func (s *Snapshots) Show(volume, name string) (v VolumeSnapshots, r *Record, tog
 	return v, r, together, nil
 }
 
-// Placed returns the placement of the snapshot of a volume and a cut.
+// Placed returns the placement of a volume's snapshot from the given cut.
 func (s *Snapshots) Placed(id layout.VolumeID, cut uint64) (*layout.Map, error) {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
@@ -444,5 +446,5 @@ func (s *Snapshots) Placed(id layout.VolumeID, cut uint64) (*layout.Map, error) 
 			}
 		}
 	}
-	return nil, apierr.New(apierr.NotFound, "volume %d has no snapshot of cut %d any more: it was deleted", id, cut)
+	return nil, apierr.New(apierr.NotFound, "volume %d no longer has snapshot number %d: it was deleted", id, cut)
 }

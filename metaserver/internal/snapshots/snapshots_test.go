@@ -197,7 +197,7 @@ func TestFailedCuts(t *testing.T) {
 	})
 	r.must(r.create("x", "", "b", "a"))
 	r.settles("a@x 71 ready, b@x 71 ready", 4)
-	for step, text := range map[cut.Step]string{cut.Wake: "copyset 2 has no quorum", cut.Keep: "5 cuts have failed, the last one at copyset 2"} {
+	for step, text := range map[cut.Step]string{cut.Wake: "copyset 2 has no quorum", cut.Keep: "failed 5 times, most recently at copyset 2"} {
 		r.inject(func(_ context.Context, c layout.CopysetID, s cut.Step, _ uint64) error {
 			if c == 2 && s == step {
 				return errSilent
@@ -243,7 +243,7 @@ func TestNextTerm(t *testing.T) {
 		r.settles("a@old 1 ready, a@new 3 ready", 4)
 		r.term()
 	}
-	r.refused(r.create("new", "call 3", "a"), "there is a snapshot a@new already")
+	r.refused(r.create("new", "call 3", "a"), "snapshot a@new already exists")
 }
 
 // TestCallerLeaves: a cut goes on without its caller. Another one of the same volume waits for it.
@@ -262,26 +262,26 @@ func TestCallerLeaves(t *testing.T) {
 		t.Fatal(err)
 	}
 	time.AfterFunc(50*time.Millisecond, func() { close(goOn) })
-	r.refused(r.create("x", "2", "a", "b"), "there is a snapshot a@x already")
+	r.refused(r.create("x", "2", "a", "b"), "snapshot a@x already exists")
 	r.settles("a@x 1 ready", 2)
 }
 
 func TestRefusals(t *testing.T) {
 	r := newRig(t)
-	r.refused(r.create("x", ""), "the name of the volume is missing")
-	r.refused(r.create("x", "", "a", "a"), "named twice")
-	r.refused(r.create("x", "", slices.Repeat([]string{"a"}, 65)...), "the limit of one snapshot is 64")
-	r.refused(r.create("a@b", "", "a"), "can not be the name of a snapshot")
+	r.refused(r.create("x", ""), "the volume name is missing")
+	r.refused(r.create("x", "", "a", "a"), "specified twice")
+	r.refused(r.create("x", "", slices.Repeat([]string{"a"}, 65)...), "the limit per snapshot is 64")
+	r.refused(r.create("a@b", "", "a"), "is not a valid snapshot name")
 	for i := range perVolumeMax {
 		r.must(r.create(fmt.Sprint("s", i), "", "a"))
 	}
-	r.refused(r.create("x", "", "b", "a"), "has 256 snapshots")
+	r.refused(r.create("x", "", "b", "a"), "has reached the limit of 256 snapshots")
 	_, err := r.Delete(t.Context(), []string{"a", "b"}, "s1")
 	r.refused(err, "there is no snapshot b@s1")
 	if _, _, _, err := r.Show("a", "s1"); err != nil {
 		t.Error(err)
 	}
-	r.refused(r.schedule(time.Second, "1", "a"), "from a minute to a year")
+	r.refused(r.schedule(time.Second, "1", "a"), "from one minute to one year")
 }
 
 // TestUnrecorded: only versions without a record are deleted. The records of a volume that is gone go too.
@@ -303,19 +303,27 @@ func TestUnrecorded(t *testing.T) {
 // TestSchedule: each period gets one snapshot, also across terms, and missed periods get none. Only the schedule's own snapshots go.
 func TestSchedule(t *testing.T) {
 	r := newRig(t)
+	tick := func() { // saves the wait for the runner's next tick
+		if testing.Short() {
+			r.Schedules.work(t.Context())
+		}
+	}
 	r.must(r.create("mine", "", "a"))
 	r.must(r.schedule(time.Hour, "2", "a", "b"))
+	tick()
 	r.settles("a@mine 1 ready, a@auto-20261201-000000 2 ready, b@auto-20261201-000000 2 ready", 6)
 	r.term()
 	r.ahead.Store(int64(59 * time.Minute))
 	r.Schedules.work(t.Context())
 	r.must(r.schedule(0, "", "b"))
 	r.ahead.Store(int64(5 * time.Hour))
+	tick()
 	const left = "a@mine 1 ready, a@auto-20261201-000000 2 ready, a@auto-20261201-050000 3 ready, b@auto-20261201-000000 2 ready"
 	r.settles(left, 8)
 
 	r.inject(func(context.Context, layout.CopysetID, cut.Step, uint64) error { return errSilent })
 	r.ahead.Store(int64(6 * time.Hour))
+	tick()
 	for began := time.Now(); !strings.Contains(r.Schedules.List()[0].Failure, "has no quorum"); time.Sleep(5 * time.Millisecond) {
 		if time.Since(began) > time.Minute {
 			t.Fatalf("%+v", r.Schedules.List())

@@ -15,18 +15,18 @@ import (
 )
 
 const (
-	// A count stays good for goodShare times as long as it took, and for goodMax at most.
+	// A count stays valid for goodShare times as long as it took, but for at most goodMax.
 	goodShare = 20
 	goodMax   = 10 * time.Minute
 	// countConcurrency is the number of volumes that are counted at a time.
 	countConcurrency = 4
 )
 
-// Space is the space of a version, in bytes of one copy.
+// Space is the space usage of a version, in bytes before replication.
 type Space struct{ Used, Unique uint64 }
 
-// count returns the space of each version that the copysets of a volume have. m is the placement of the volume. A replica
-// that lacks one of the known versions lags, and another one is asked.
+// count returns the space usage of each version in a volume's copysets. m is the placement of the volume. A replica
+// that lacks one of the known versions is lagging, so another one is tried.
 func (r *Replicas) count(ctx context.Context, m *layout.Map, known []Version) (map[uint64]Space, error) {
 	copysets, due := m.Copysets(), map[layout.CopysetID]uint64{}
 	for _, v := range known {
@@ -45,7 +45,7 @@ func (r *Replicas) count(ctx context.Context, m *layout.Map, known []Version) (m
 				case err != nil:
 					return err
 				case a.GetNext() <= first:
-					return errBadReply("it ends at chunk %d", a.GetNext())
+					return errBadReply("the next chunk is %d", a.GetNext())
 				case n != 0 && !slices.ContainsFunc(a.GetCounts(), func(c *chunkv1.VersionCount) bool { return c.GetVersion() == n }):
 					return status.Errorf(codes.NotFound, "there is no version %d", n)
 				}
@@ -70,13 +70,13 @@ func (r *Replicas) count(ctx context.Context, m *layout.Map, known []Version) (m
 type SpaceCount struct {
 	Space map[uint64]Space
 	Err   error
-	// At is when the count ended, zero if none has.
+	// At is when the count finished, or zero if none has.
 	At   time.Time
 	took time.Duration
 	cuts []uint64
 }
 
-// SpaceCounter counts in the background and remembers the results, because a large volume takes longer than a call.
+// SpaceCounter counts in the background and caches the results, because a large volume takes longer than a call may.
 type SpaceCounter struct {
 	replicas *Replicas
 	start    chan func(context.Context)
@@ -94,7 +94,7 @@ func NewSpaceCounter(r *Replicas) *SpaceCounter {
 	return c
 }
 
-// Run counts until ctx ends.
+// Run counts until ctx is done.
 func (c *SpaceCounter) Run(ctx context.Context) error {
 	var wg sync.WaitGroup
 	for range countConcurrency {
@@ -113,8 +113,8 @@ func (c *SpaceCounter) Run(ctx context.Context) error {
 	return ctx.Err()
 }
 
-// Count returns the space of a volume's versions; see Replicas.count. It counts anew unless the last count is good: of
-// the same versions, and not too old. When ctx ends first it returns the last count, and good is false.
+// Count returns the space usage of a volume's versions; see Replicas.count. It counts again unless the last count
+// covers the same versions and is recent enough. If ctx is done first, it returns the last count and good is false.
 func (c *SpaceCounter) Count(ctx context.Context, m *layout.Map, known []Version) (last SpaceCount, good bool) {
 	var cuts []uint64
 	for _, v := range known {
@@ -143,7 +143,7 @@ func (c *SpaceCounter) Count(ctx context.Context, m *layout.Map, known []Version
 	}
 }
 
-// count counts a volume, unless another count of it runs. It closes begun when one runs.
+// count counts a volume, unless it is already being counted. It closes begun once a count is running.
 func (c *SpaceCounter) count(ctx context.Context, m *layout.Map, known []Version, cuts []uint64, begun chan struct{}) {
 	c.mu.Lock()
 	other, done := c.mu.running[m.Volume] != nil, make(chan struct{})

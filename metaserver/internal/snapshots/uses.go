@@ -11,7 +11,7 @@ import (
 // Uses counts the records that need each version of each volume. The Writer's lock guards it.
 type Uses map[layout.VolumeID]map[uint64]int
 
-// Change follows a record that needed the versions was, and now needs the versions now.
+// Change updates the counts when the versions that a record needs change from was to now.
 func (u Uses) Change(was, now []layout.Base) {
 	for _, b := range now {
 		if u[b.Volume] == nil {
@@ -29,11 +29,11 @@ func (u Uses) Change(was, now []layout.Base) {
 	}
 }
 
-// Has tells whether a record needs a version.
+// Has reports whether any record needs a version.
 func (u Uses) Has(b layout.Base) bool { return u[b.Volume][b.Version] > 0 }
 
-// trashRemedy returns a sentence about the volumes in the trash that keep deleted snapshots of a volume, to be appended to a refusal.
-// The caller holds the turn or the lock.
+// trashRemedy returns a suffix for an error message, about the volumes in the trash that keep deleted snapshots of a
+// volume alive. The caller holds the turn or the lock.
 func (s *Snapshots) trashRemedy(id layout.VolumeID) string {
 	deleted := func(b layout.Base) bool {
 		return b.Volume == id && !slices.ContainsFunc(s.of(id), func(r *Record) bool { return r.Cut == b.Version && r.State == Ready })
@@ -48,6 +48,6 @@ func (s *Snapshots) trashRemedy(id layout.VolumeID) string {
 	if len(ids) == 0 {
 		return " (with --now, because a clone in the trash counts too)"
 	}
-	return fmt.Sprintf(". Clones in the trash count too, and %d are there (ids %s): purge them (ashlar volume purge %s), and delete short-lived clones with --now",
+	return fmt.Sprintf(". Clones in the trash count too (%d, with ids %s): purge them (ashlar volume purge %s), and delete short-lived clones with --now",
 		len(ids), few(ids), ids[0])
 }

@@ -20,5 +20,5 @@ func TestLimitNamesTheTrash(t *testing.T) {
 	r.o.Writer.Lock()
 	r.setLocked(&Record{Volume: farFirst + 1, Cut: 1000, State: Ready, Bases: bases[:1]}, true)
 	r.o.Writer.Unlock()
-	r.refused(r.create("x", "", "a"), "1 are there (ids 11): purge them (ashlar volume purge 11)")
+	r.refused(r.create("x", "", "a"), "count too (1, with ids 11): purge them (ashlar volume purge 11)")
 }

@@ -191,7 +191,7 @@ func hostileNames(b *tab) {
 	b.open("/volumes")
 	b.fill("Name", hostile)
 	b.fill("Size", "1G")
-	b.press("Create", "can not be the name of a volume")
+	b.press("Create", "is not a valid volume name")
 	b.check("hostile-volumes")
 	b.open("/export?name=demo")
 	b.fill("Linux", kb.ArrowLeft)
