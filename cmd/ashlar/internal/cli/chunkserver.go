@@ -117,12 +117,20 @@ func newChunkserverOut(c *metav1.Chunkserver) chunkserverOut {
 }
 
 func chunkserverCommand() *cobra.Command {
-	return newGroup("chunkserver", "Show chunkservers and move data off them", chunkserverList(), chunkserverShow(), chunkserverDrain(),
+	c := newGroup("chunkserver", "Manage chunkservers", chunkserverList(), chunkserverShow(), chunkserverDrain(),
 		chunkserverRemove(), chunkserverScrub())
+	c.Long = c.Short + `.
+
+A chunkserver stores replicas on one disk. To add capacity, start another
+chunkserver: the cluster rebalances copysets onto it. If a chunkserver stays
+down for the metaserver's recover-after (10 minutes by default), its replicas
+are rebuilt on other chunkservers. "ashlar cluster tasks" shows the progress of
+a rebuild or rebalance.`
+	return c
 }
 
 func chunkserverList() *cobra.Command {
-	return newCommand("list", "List the chunkservers", cobra.NoArgs, func(ctx context.Context, s *session, _ []string) error {
+	return newCommand("list", "List chunkservers", cobra.NoArgs, func(ctx context.Context, s *session, _ []string) error {
 		r, err := s.Admin.ListChunkservers(ctx, &metav1.ListChunkserversRequest{})
 		if err != nil {
 			return err
@@ -214,7 +222,7 @@ func chunkserverShow() *cobra.Command {
 func chunkserverDrain() *cobra.Command {
 	q := &metav1.DrainChunkserverRequest{}
 	var wait bool
-	c := newCommand("drain ID", "Move all data off a chunkserver, in the background", cobra.ExactArgs(1),
+	c := newCommand("drain ID", "Move all replicas off a chunkserver", cobra.ExactArgs(1),
 		func(ctx context.Context, s *session, args []string) error {
 			var err error
 			if q.Id, err = parseID("chunkserver", args[0]); err != nil {
@@ -241,9 +249,14 @@ func chunkserverDrain() *cobra.Command {
 			o := newChunkserverOut(r)
 			return s.Print(o, o.table)
 		})
+	c.Long = c.Short + `.
+
+The replicas are moved in the background, while I/O continues. To decommission a
+chunkserver or replace its disk, drain it, stop it, and run
+"ashlar chunkserver remove".`
 	c.Example = "  ashlar chunkserver drain 3\n  ashlar chunkserver drain 3 --cancel"
-	c.Flags().BoolVar(&q.Cancel, "cancel", false, "end the drain")
-	c.Flags().BoolVar(&wait, "wait", false, "show the progress and wait for the end (then --timeout is 6h unless given)")
+	c.Flags().BoolVar(&q.Cancel, "cancel", false, "cancel the drain")
+	c.Flags().BoolVar(&wait, "wait", false, "wait for completion and show progress (--timeout then defaults to 6h)")
 	extendTimeoutForWait(c, &wait, waitDefault)
 	return c
 }
@@ -286,7 +299,7 @@ func (s *session) awaitDrain(ctx context.Context, c *metav1.Chunkserver) (*metav
 }
 
 func chunkserverRemove() *cobra.Command {
-	c := newCommand("remove ID", "Forget a chunkserver that is down for good and was drained", cobra.ExactArgs(1),
+	c := newCommand("remove ID", "Remove a drained and stopped chunkserver from the cluster", cobra.ExactArgs(1),
 		func(ctx context.Context, s *session, args []string) error {
 			id, err := parseID("chunkserver", args[0])
 			if err != nil {
@@ -297,6 +310,9 @@ func chunkserverRemove() *cobra.Command {
 			}
 			return s.printRemoved("chunkserver", args[0])
 		})
+	c.Long = c.Short + `.
+
+Its ID is never reused, and its data directory cannot be used again.`
 	c.Example = "  ashlar chunkserver remove 3"
 	return c
 }

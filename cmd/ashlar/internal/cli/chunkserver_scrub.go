@@ -232,7 +232,7 @@ var (
 
 func chunkserverScrub() *cobra.Command {
 	var all, wait bool
-	c := newCommand("scrub ID|--all", "Read all blocks of a chunkserver now, and repair damaged ones", cobra.MaximumNArgs(1),
+	c := newCommand("scrub ID|--all", "Verify a chunkserver's data and repair damaged blocks", cobra.MaximumNArgs(1),
 		func(ctx context.Context, s *session, args []string) error {
 			if all == (len(args) == 1) {
 				return errors.New("give the id of a chunkserver, or --all")
@@ -256,9 +256,13 @@ func chunkserverScrub() *cobra.Command {
 			}
 			return errors.Join(append(errs, s.printScrubs(out, all))...)
 		})
+	c.Long = c.Short + `.
+
+A scrub reads every block, verifies its checksum, and repairs damaged blocks
+from other replicas. This command starts a scrub immediately.`
 	c.Example = "  ashlar chunkserver scrub --all"
-	c.Flags().BoolVar(&all, "all", false, "all chunkservers that are up")
-	c.Flags().BoolVar(&wait, "wait", false, "show the progress and wait for the end (then --timeout is 168h unless given); fail if damage is left")
+	c.Flags().BoolVar(&all, "all", false, "scrub all chunkservers that are up")
+	c.Flags().BoolVar(&wait, "wait", false, "wait for completion, show progress, and fail if damage remains (--timeout then defaults to 168h)")
 	extendTimeoutForWait(c, &wait, scrubWait)
 	return c
 }

@@ -77,14 +77,14 @@ func newStatusOut(r *metav1.ClusterStatusReply) statusOut {
 }
 
 func clusterCommand() *cobra.Command {
-	return newGroup("cluster", "Show the state of the cluster, close it, back its records up, finish an upgrade",
+	return newGroup("cluster", "Manage cluster health, security, metadata backups and upgrades",
 		clusterInit(), clusterSettings(), clusterSet(), clusterRotateCA(), clusterAudit(),
 		clusterStatus(), clusterTasks(), clusterBackup(), clusterRestore(), clusterUpgrade())
 }
 
 func clusterStatus() *cobra.Command {
 	var check bool
-	c := newCommand("status", "Show whether the cluster is well, with a remedy for each problem", cobra.NoArgs,
+	c := newCommand("status", "Show the health of the cluster", cobra.NoArgs,
 		func(ctx context.Context, s *session, _ []string) error {
 			r, err := s.Admin.ClusterStatus(ctx, &metav1.ClusterStatusRequest{})
 			if err != nil {
@@ -96,6 +96,10 @@ func clusterStatus() *cobra.Command {
 			}
 			return s.Print(o, func(w io.Writer) { o.table(w) })
 		})
+	c.Long = c.Short + `.
+
+The status lists the daemons, the space in use, and every alarm (alert) with its
+remedy. Use --check for a monitoring system such as Nagios.`
 	c.Flags().BoolVar(&check, "check", false, "for monitoring: exit with 0 (healthy), 1 (warning), 2 (critical or no response) or 3 (check failed)")
 	return c
 }
@@ -155,7 +159,7 @@ type taskOut struct {
 
 // clusterTasks returns the command "cluster tasks".
 func clusterTasks() *cobra.Command {
-	c := newCommand("tasks", "List long work with its progress: drains, moves, scrubs, flattens, imports", cobra.NoArgs,
+	c := newCommand("tasks", "Show the progress of rebuilds, rebalancing and other tasks", cobra.NoArgs,
 		func(ctx context.Context, s *session, _ []string) error {
 			r, err := s.Admin.ListTasks(ctx, &metav1.ListTasksRequest{})
 			if err != nil {
@@ -175,6 +179,11 @@ func clusterTasks() *cobra.Command {
 				}
 			})
 		})
+	c.Long = c.Short + `.
+
+Tasks are drains, replica moves, scrubs, SANITIZE commands, clones, rollbacks,
+flattens and imports. A rebuild or rebalance is listed as tasks of the kind
+"move". The metaserver starts both automatically.`
 	c.Example = "  ashlar cluster tasks"
 	return c
 }

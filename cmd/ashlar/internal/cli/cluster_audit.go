@@ -26,7 +26,7 @@ type auditEntryOut struct {
 
 func clusterAudit() *cobra.Command {
 	q, since := &metav1.ListAuditRequest{}, ""
-	c := newCommand("audit", "List the latest changes with their callers, the newest last", cobra.NoArgs,
+	c := newCommand("audit", "Show the latest entries of the audit log, newest last", cobra.NoArgs,
 		func(ctx context.Context, s *session, _ []string) error {
 			if since != "" {
 				d, err := parseDurationFlag("since", since)
@@ -47,9 +47,9 @@ func clusterAudit() *cobra.Command {
 			})
 		})
 	c.Example = "  ashlar cluster audit --since 7d --by anna"
-	c.Flags().Uint32Var(&q.Limit, "limit", 100, "largest `NUMBER` of entries; 0: all")
-	c.Flags().StringVar(&since, "since", "", "only entries of the last `TIME`, such as 12h or 7d")
-	c.Flags().StringVar(&q.Caller, "by", "", "only entries of the user or machine with this `NAME`")
+	c.Flags().Uint32Var(&q.Limit, "limit", 100, "show at most this `NUMBER` of entries, or 0 for all")
+	c.Flags().StringVar(&since, "since", "", "only show entries from the last `DURATION`, such as 12h or 7d")
+	c.Flags().StringVar(&q.Caller, "by", "", "only show changes made by the user or machine with this `NAME`")
 	return c
 }
 

@@ -41,10 +41,15 @@ func newBackupOut(name string, bytes uint64, f *metav1.BackupFile) *backupOut {
 
 func clusterBackup() *cobra.Command {
 	force := false
-	c := newCommand("backup FILE", "Write all records of the cluster to a file: volumes, targets, access lists (- for stdout)", cobra.ExactArgs(1),
+	c := newCommand("backup FILE", "Back up the cluster's metadata to a file", cobra.ExactArgs(1),
 		func(ctx context.Context, s *session, args []string) error { return s.backup(ctx, args[0], force) })
+	c.Long = c.Short + `.
+
+The backup contains the metadata, such as volumes, targets and access lists. It
+does not contain volume data: use "ashlar volume export" for that. If FILE is -,
+the backup is written to stdout.`
 	c.Example = "  ashlar cluster backup records-$(date +%F).gz"
-	c.Flags().BoolVar(&force, "force", false, "replace the file if there is one")
+	c.Flags().BoolVar(&force, "force", false, "overwrite FILE if it exists")
 	setDefaultTimeout(c, backupWait)
 	return c
 }

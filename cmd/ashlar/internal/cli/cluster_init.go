@@ -57,7 +57,7 @@ func clusterInit() *cobra.Command {
 	var j Joiner
 	var config, keyFile string
 	var mixed bool
-	c = newLocalCommand("init", "Make the cluster's certificate authority, and the certificate of this machine", cobra.NoArgs,
+	c = newLocalCommand("init", "Create the cluster's certificate authority and this machine's certificate", cobra.NoArgs,
 		func(ctx context.Context, s *session, _ []string) error {
 			addresses, given := metaAddresses(c)
 			j.Dir = c.Flag("identity-dir").Value.String()
@@ -75,13 +75,17 @@ func clusterInit() *cobra.Command {
 		})
 	c.Long = c.Short + `.
 
-Run it as root on the machine of the active metaserver, which ashlar cluster status names. A cluster without chunkservers
-and gateways is closed at once. A running cluster becomes mixed, and I/O goes on. The command can be repeated.`
+Run this command as root on the machine of the active metaserver, which
+"ashlar cluster status" shows. It is safe to run it again.
+
+A cluster without chunkservers and gateways is closed immediately: it requires
+mutual TLS or a token. A running cluster becomes mixed, so it still accepts
+callers without either, and I/O continues.`
 	c.Example = "  ashlar cluster init --config /etc/ashlar/metaserver.yaml"
 	j.addFlags(c)
-	c.Flags().StringVar(&config, "config", "", "configuration `FILE` of the metaserver, for its address, seal-key-file and identity-dir")
-	c.Flags().StringVar(&keyFile, "seal-key-file", os.Getenv("ASHLAR_SEAL_KEY_FILE"), "`FILE` with the seal key of the metaservers")
-	c.Flags().BoolVar(&mixed, "mixed", false, "leave a new cluster mixed")
+	c.Flags().StringVar(&config, "config", "", "read the address, seal-key-file and identity-dir from this metaserver configuration `FILE`")
+	c.Flags().StringVar(&keyFile, "seal-key-file", os.Getenv("ASHLAR_SEAL_KEY_FILE"), "read the metaservers' seal key from `FILE`")
+	c.Flags().BoolVar(&mixed, "mixed", false, "leave a new cluster mixed instead of closing it")
 	return c
 }
 

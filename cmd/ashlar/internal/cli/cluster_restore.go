@@ -32,10 +32,15 @@ const (
 
 func clusterRestore() *cobra.Command {
 	older := false
-	c := newCommand("restore FILE", "Restore the records of the cluster from a backup, when etcd has lost them", cobra.ExactArgs(1),
+	c := newCommand("restore FILE", "Restore the cluster's metadata from a backup", cobra.ExactArgs(1),
 		func(ctx context.Context, s *session, args []string) error { return s.restore(ctx, args[0], older) })
+	c.Long = c.Short + `.
+
+Use this command for disaster recovery, after etcd has lost the metadata. FILE
+is a file written by "ashlar cluster backup", or a copy from DIR/records of a
+chunkserver.`
 	c.Example = "  ashlar cluster restore records-2026-12-22.gz"
-	c.Flags().BoolVar(&older, "older", false, "restore the file although the metaserver has a newer copy")
+	c.Flags().BoolVar(&older, "older", false, "restore FILE even if the metaserver has a newer backup")
 	setDefaultTimeout(c, backupWait)
 	return c
 }

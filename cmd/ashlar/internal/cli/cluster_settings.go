@@ -72,18 +72,22 @@ func printSettings(s *session, r *metav1.TrustReply, err error) error {
 }
 
 func clusterSettings() *cobra.Command {
-	c := newCommand("settings", "Show whether the cluster is closed, and the callers that still lack a certificate or token", cobra.NoArgs,
+	c := newCommand("settings", "Show the cluster's security settings", cobra.NoArgs,
 		func(ctx context.Context, s *session, _ []string) error {
 			r, err := s.Trust.ShowTrust(ctx, &metav1.ShowTrustRequest{})
 			return printSettings(s, r, err)
 		})
+	c.Long = c.Short + `.
+
+The output shows whether the cluster is closed (requires mutual TLS or a token),
+and lists the callers that still have no certificate or token.`
 	c.Example = "  ashlar cluster settings"
 	return c
 }
 
 func clusterSet() *cobra.Command {
 	q := &metav1.SetTrustRequest{}
-	c := newCommand("set SETTING VALUE", "Change a setting: access mixed|closed, encrypt-data on|off", cobra.ExactArgs(2),
+	c := newCommand("set SETTING VALUE", "Change a security setting", cobra.ExactArgs(2),
 		func(ctx context.Context, s *session, args []string) error {
 			switch setting := strings.Join(args, " "); setting {
 			case "access mixed":
@@ -107,8 +111,15 @@ func clusterSet() *cobra.Command {
 			r, err := awaitConfirmation(ctx, s)
 			return printSettings(s, r, err)
 		})
+	c.Long = c.Short + `.
+
+The settings are:
+
+  access closed        require a certificate (mutual TLS) or a token
+  access mixed         also accept callers that have neither
+  encrypt-data on|off  encrypt volume data in transit between daemons`
 	c.Example = "  ashlar cluster set access closed\n  ashlar cluster set encrypt-data on"
-	c.Flags().BoolVar(&q.Force, "force", false, "close the cluster although that locks daemons or administrators out")
+	c.Flags().BoolVar(&q.Force, "force", false, "close the cluster even if that locks out daemons or administrators")
 	setDefaultTimeout(c, time.Minute)
 	return c
 }
@@ -129,7 +140,7 @@ func awaitConfirmation(ctx context.Context, s *session) (r *metav1.TrustReply, e
 
 func clusterRotateCA() *cobra.Command {
 	q := &metav1.RotateAuthorityRequest{}
-	c := newCommand("rotate-ca", "Replace the certificate authority and all certificates while I/O goes on", cobra.NoArgs,
+	c := newCommand("rotate-ca", "Rotate the certificate authority and all certificates", cobra.NoArgs,
 		func(ctx context.Context, s *session, _ []string) error {
 			r, err := s.Trust.RotateAuthority(ctx, q)
 			if err != nil {
@@ -154,10 +165,14 @@ func clusterRotateCA() *cobra.Command {
 		})
 	c.Long = c.Short + `.
 
-All machines learn to trust the new authority, then get new certificates. Then the old authority ends. Each step waits
-for all machines, also after this command has ended. A repeated command follows the rotation that is under way.`
+All machines first trust the new certificate authority, then receive new
+certificates, and finally stop trusting the old authority. I/O continues
+throughout.
+
+Each step waits for all machines, and the rotation continues after this command
+exits. Run the command again to follow a rotation in progress.`
 	c.Example = "  ashlar cluster rotate-ca"
-	c.Flags().BoolVar(&q.Force, "force", false, "do not wait for machines without a running daemon; they have to join again")
+	c.Flags().BoolVar(&q.Force, "force", false, "do not wait for machines without a running daemon; they must join again")
 	setDefaultTimeout(c, 2*time.Minute)
 	return c
 }

@@ -65,11 +65,11 @@ func (o *upgradeOut) table(w io.Writer) {
 }
 
 func clusterUpgrade() *cobra.Command {
-	return newGroup("upgrade", "Show how far an upgrade is, and finish it", upgradeStatus(), upgradeFinish())
+	return newGroup("upgrade", "Monitor and finish a rolling upgrade", upgradeStatus(), upgradeFinish())
 }
 
 func upgradeStatus() *cobra.Command {
-	return newCommand("status", "List the daemons with their levels, the obstacles and the next step", cobra.NoArgs,
+	return newCommand("status", "Show the daemons' feature levels, any blockers and the next step", cobra.NoArgs,
 		func(ctx context.Context, s *session, _ []string) error {
 			r, err := s.Admin.UpgradeStatus(ctx, &metav1.UpgradeStatusRequest{})
 			return s.printUpgrade(r, err)
@@ -77,11 +77,15 @@ func upgradeStatus() *cobra.Command {
 }
 
 func upgradeFinish() *cobra.Command {
-	c := newCommand("finish", "Let the cluster use the new release; after that no daemon can go back to the release before", cobra.NoArgs,
+	c := newCommand("finish", "Finish an upgrade and enable the features of the new release", cobra.NoArgs,
 		func(ctx context.Context, s *session, _ []string) error {
 			r, err := s.Admin.FinishUpgrade(ctx, &metav1.FinishUpgradeRequest{})
 			return s.printUpgrade(r, err)
 		})
+	c.Long = c.Short + `.
+
+This raises the cluster's feature level. Afterwards, no daemon can be downgraded
+to the previous release.`
 	c.Example = "  ashlar cluster upgrade finish"
 	return c
 }

@@ -90,7 +90,7 @@ func newCommand(use, short string, args cobra.PositionalArgs, f func(context.Con
 	addMetaFlag(c)
 	addIdentityFlag(c)
 	addAPIFlags(c)
-	c.Flags().String("context", os.Getenv(adminapi.ContextEnv), "`NAME` of the cluster and token to use (or "+adminapi.ContextEnv+")")
+	c.Flags().String("context", os.Getenv(adminapi.ContextEnv), "use the cluster and token of the context `NAME` (or $"+adminapi.ContextEnv+")")
 	return c
 }
 
@@ -101,8 +101,8 @@ func newLocalCommand(use, short string, args cobra.PositionalArgs, f func(contex
 		Use: use, Short: short, Args: args, Aliases: aliases[strings.Fields(use)[0]],
 		RunE: func(c *cobra.Command, args []string) error { return o.run(c, args, f) },
 	}
-	c.Flags().StringVarP(&o.output, "output", "o", "table", "`FORMAT`: table or json")
-	c.Flags().DurationVar(&o.timeout, "timeout", callTimeout, "longest `TIME` to try, such as 15s or 2m")
+	c.Flags().StringVarP(&o.output, "output", "o", "table", "output `FORMAT`: table or json")
+	c.Flags().DurationVar(&o.timeout, "timeout", callTimeout, "give up after `DURATION`, such as 15s or 2m")
 	return c
 }
 
@@ -171,7 +171,7 @@ const longRunning = "long-running"
 func markLongRunning(c *cobra.Command) {
 	c.Annotations = map[string]string{longRunning: "yes"}
 	setDefaultTimeout(c, time.Minute)
-	c.Flags().Lookup("timeout").Usage = "longest `TIME` to try each step, such as 15s or 2m"
+	c.Flags().Lookup("timeout").Usage = "give up if a step takes longer than `DURATION`, such as 15s or 2m"
 }
 
 // aliases are other names of commands.

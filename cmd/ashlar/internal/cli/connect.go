@@ -32,7 +32,7 @@ type caller struct {
 
 // addMetaFlag adds --meta to a command.
 func addMetaFlag(c *cobra.Command) {
-	c.Flags().String("meta", cmp.Or(os.Getenv(MetaEnv), metaDefault), "addresses of the metaservers, `HOST:PORT[,...]` (or "+MetaEnv+")")
+	c.Flags().String("meta", cmp.Or(os.Getenv(MetaEnv), metaDefault), "metaserver addresses as `HOST:PORT[,...]` (or $"+MetaEnv+")")
 }
 
 // metaAddresses returns the addresses of --meta, and whether the user has given them.
@@ -46,7 +46,7 @@ func addIdentityFlag(c *cobra.Command) {
 	if !set {
 		dir = trust.DefaultDir
 	}
-	c.Flags().String("identity-dir", dir, "`DIR` with the certificate of this machine (or "+identityEnv+")")
+	c.Flags().String("identity-dir", dir, "`DIR` that holds this machine's certificate (or $"+identityEnv+")")
 }
 
 // callerOf chooses the first of these that applies:
@@ -148,9 +148,9 @@ func dialMeta(meta string, id *trust.Identity) (*metaclient.Client, error) {
 
 // addAPIFlags adds the flags for the way through a console.
 func addAPIFlags(c *cobra.Command) {
-	c.Flags().String("api", os.Getenv("ASHLAR_API"), "`URL` of a console to call instead of the metaservers (or ASHLAR_API)")
-	c.Flags().String("api-fingerprint", os.Getenv("ASHLAR_API_FINGERPRINT"), "`SHA256` of the console's certificate (or ASHLAR_API_FINGERPRINT)")
-	c.Flags().String("token-file", os.Getenv("ASHLAR_TOKEN_FILE"), "`FILE` with the token for --api (or ASHLAR_TOKEN_FILE)")
+	c.Flags().String("api", os.Getenv("ASHLAR_API"), "connect to the console at `URL` instead of the metaservers (or $ASHLAR_API)")
+	c.Flags().String("api-fingerprint", os.Getenv("ASHLAR_API_FINGERPRINT"), "expected `SHA256` fingerprint of the console's certificate (or $ASHLAR_API_FINGERPRINT)")
+	c.Flags().String("token-file", os.Getenv("ASHLAR_TOKEN_FILE"), "read the token for --api from `FILE` (or $ASHLAR_TOKEN_FILE)")
 }
 
 // dialAPI makes a client for the console in the flags of a command. It returns nil if the command goes to the metaservers.

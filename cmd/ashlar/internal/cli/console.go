@@ -19,7 +19,7 @@ import (
 // ConsoleCommand returns the command "console".
 func ConsoleCommand() *cobra.Command {
 	var o console.Options
-	c := newCommand("console", "Serve the web console, and the calls of administrators over HTTP", cobra.NoArgs,
+	c := newCommand("console", "Serve the web console and the HTTP API", cobra.NoArgs,
 		func(ctx context.Context, s *session, _ []string) error {
 			if s.Console {
 				return errors.New("a console calls the metaservers: give --meta or --context")
@@ -37,16 +37,20 @@ func ConsoleCommand() *cobra.Command {
 	markLongRunning(c)
 	c.Long = c.Short + `.
 
-On a loopback address it speaks HTTP. On any other it speaks HTTPS, and visitors have to sign in. Each visitor has the rights of
-their own user. In a closed cluster give the console the context of a viewer, which it uses for the charts.
-Renewed certificate files are loaded within 5 seconds, or immediately after SIGHUP.`
+On a loopback address the console serves HTTP. On any other address it serves
+HTTPS and requires visitors to sign in. Each visitor has the permissions of
+their own user. In a closed cluster, give the console the context of a viewer,
+which it uses for the charts.
+
+Renewed certificate files are loaded within 5 seconds, or immediately after
+SIGHUP.`
 	c.Example = "  ashlar console\n  ashlar console --listen :7490 --context charts --tls-cert console.pem --tls-key console.key"
 	f := c.Flags()
-	f.StringVar(&o.Listen, "listen", "127.0.0.1:7490", "`HOST:PORT` for browsers and programs")
-	f.StringVar(&o.CertFile, "tls-cert", "", "`FILE` with the certificate for HTTPS (default: one that the console makes)")
-	f.StringVar(&o.KeyFile, "tls-key", "", "`FILE` with its private key")
-	f.StringVar(&o.Dir, "dir", filepath.Join(filepath.Dir(adminapi.ContextsPath()), "console"), "`DIR` for the certificate that the console makes")
-	f.BoolVar(&o.Anonymous, "anonymous", false, "off loopback too, let visitors in without a sign-in while the cluster is not closed")
+	f.StringVar(&o.Listen, "listen", "127.0.0.1:7490", "listen on `HOST:PORT`")
+	f.StringVar(&o.CertFile, "tls-cert", "", "read the TLS certificate from `FILE` (default: generate one)")
+	f.StringVar(&o.KeyFile, "tls-key", "", "read the private key for --tls-cert from `FILE`")
+	f.StringVar(&o.Dir, "dir", filepath.Join(filepath.Dir(adminapi.ContextsPath()), "console"), "store the generated certificate in `DIR`")
+	f.BoolVar(&o.Anonymous, "anonymous", false, "allow access without sign-in on a non-loopback address, unless the cluster is closed")
 	for _, name := range []string{"output", "timeout", "api", "api-fingerprint", "token-file"} {
 		_ = f.MarkHidden(name) // they have no effect here
 	}

@@ -23,13 +23,13 @@ type contextOut struct {
 }
 
 func contextCommand() *cobra.Command {
-	return newGroup("context", "Keep your tokens for clusters, and choose a cluster",
+	return newGroup("context", "Manage saved cluster addresses and tokens",
 		contextAdd(), contextList(), contextUse(), contextRemove())
 }
 
 func contextAdd() *cobra.Command {
 	var c *cobra.Command
-	c = newLocalCommand("add CONTEXT TOKEN", "Check a user's token (-: read it from standard input), and keep it under a name", cobra.ExactArgs(2),
+	c = newLocalCommand("add CONTEXT TOKEN", "Save a user's token as a named context", cobra.ExactArgs(2),
 		func(ctx context.Context, s *session, args []string) error {
 			v, err := readToken(ctx, args[1], c.InOrStdin())
 			if err = cmp.Or(err, trust.CheckName(args[0])); err != nil {
@@ -53,6 +53,10 @@ func contextAdd() *cobra.Command {
 				return nil
 			})
 		})
+	c.Long = c.Short + `.
+
+The token is verified with the cluster before it is saved. If TOKEN is -, it is
+read from stdin.`
 	c.Example = "  ashlar context add production - < token.txt"
 	addMetaFlag(c)
 	metaOfToken(c)
@@ -60,23 +64,26 @@ func contextAdd() *cobra.Command {
 }
 
 func contextList() *cobra.Command {
-	return newLocalCommand("list", "List your contexts", cobra.NoArgs, func(_ context.Context, s *session, _ []string) error { return printContexts(s) })
+	return newLocalCommand("list", "List contexts", cobra.NoArgs, func(_ context.Context, s *session, _ []string) error { return printContexts(s) })
 }
 
 func contextUse() *cobra.Command {
-	c := newLocalCommand("use CONTEXT", "Choose the context of commands without --context and --meta", cobra.ExactArgs(1),
+	c := newLocalCommand("use CONTEXT", "Set the current context", cobra.ExactArgs(1),
 		func(_ context.Context, s *session, args []string) error {
 			return changeContexts(s, func(f *adminapi.ContextFile) error {
 				f.Current = args[0]
 				return f.CheckExists(args[0])
 			})
 		})
+	c.Long = c.Short + `.
+
+Commands use the current context unless --context or --meta is given.`
 	c.Example = "  ashlar context use production"
 	return c
 }
 
 func contextRemove() *cobra.Command {
-	c := newLocalCommand("remove CONTEXT", "Forget a context; its token stays good until ashlar user remove", cobra.ExactArgs(1),
+	c := newLocalCommand("remove CONTEXT", "Remove a context", cobra.ExactArgs(1),
 		func(_ context.Context, s *session, args []string) error {
 			return changeContexts(s, func(f *adminapi.ContextFile) error {
 				err := f.CheckExists(args[0])
@@ -86,6 +93,10 @@ func contextRemove() *cobra.Command {
 				return err
 			})
 		})
+	c.Long = c.Short + `.
+
+The token remains valid until it expires or is revoked with
+"ashlar user remove".`
 	c.Example = "  ashlar context remove production"
 	return c
 }

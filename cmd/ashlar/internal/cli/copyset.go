@@ -98,11 +98,11 @@ func newCopysetOut(c *metav1.Copyset) copysetOut {
 }
 
 func copysetCommand() *cobra.Command {
-	return newGroup("copyset", "Show and compare copysets, and replace their peers", copysetList(), copysetShow(), copysetVerify(), copysetReplacePeer())
+	return newGroup("copyset", "Inspect, verify and repair copysets (raft groups)", copysetList(), copysetShow(), copysetVerify(), copysetReplacePeer())
 }
 
 func copysetList() *cobra.Command {
-	return newCommand("list", "List the copysets", cobra.NoArgs, func(ctx context.Context, s *session, _ []string) error {
+	return newCommand("list", "List copysets", cobra.NoArgs, func(ctx context.Context, s *session, _ []string) error {
 		r, err := s.Admin.ListCopysets(ctx, &metav1.ListCopysetsRequest{})
 		if err != nil {
 			return err
@@ -198,7 +198,7 @@ func copysetShow() *cobra.Command {
 func copysetReplacePeer() *cobra.Command {
 	q := &metav1.ReplacePeerRequest{}
 	var wait bool
-	c := newCommand("replace-peer COPYSET --peer N", "Replace a peer of a copyset by a new one", cobra.ExactArgs(1),
+	c := newCommand("replace-peer COPYSET --peer N", "Rebuild or move one replica of a copyset", cobra.ExactArgs(1),
 		func(ctx context.Context, s *session, args []string) error {
 			var err error
 			if q.Copyset, err = parseID("copyset", args[0]); err != nil {
@@ -218,10 +218,15 @@ func copysetReplacePeer() *cobra.Command {
 			}
 			return s.printCopyset(r)
 		})
+	c.Long = c.Short + `.
+
+The replica is rebuilt as a new peer, and the old peer is removed. Use this
+command to replace a damaged replica, or to move a replica to another
+chunkserver.`
 	c.Example = "  ashlar copyset replace-peer 7 --peer 21"
 	c.Flags().Uint64Var(&q.Peer, "peer", 0, "`ID` of the peer to replace")
-	c.Flags().Uint64Var(&q.Chunkserver, "to", 0, "`ID` of the chunkserver for the new peer (default: the metaserver chooses)")
-	c.Flags().BoolVar(&wait, "wait", false, "show the progress and wait for the end (then --timeout is 6h unless given)")
+	c.Flags().Uint64Var(&q.Chunkserver, "to", 0, "`ID` of the chunkserver for the new peer (default: chosen by the metaserver)")
+	c.Flags().BoolVar(&wait, "wait", false, "wait for completion and show progress (--timeout then defaults to 6h)")
 	requireFlag(c, "peer")
 	extendTimeoutForWait(c, &wait, waitDefault)
 	return c

@@ -187,7 +187,7 @@ func (o *verifyOut) table(w io.Writer) {
 
 func copysetVerify() *cobra.Command {
 	var last bool
-	c := newCommand("verify COPYSET", "Compare the replicas of a copyset at one place of its log", cobra.ExactArgs(1),
+	c := newCommand("verify COPYSET", "Check that the replicas of a copyset are identical", cobra.ExactArgs(1),
 		func(ctx context.Context, s *session, args []string) error {
 			id, err := parseID("copyset", args[0])
 			if err != nil {
@@ -208,7 +208,11 @@ func copysetVerify() *cobra.Command {
 			}
 			return nil
 		})
-	c.Flags().BoolVar(&last, "last", false, "only show the last comparison, also of replicas that were replaced since")
+	c.Long = c.Short + `.
+
+The replicas are compared by their digests at the same raft log index. The
+command fails if they differ, or if fewer than two could be compared.`
+	c.Flags().BoolVar(&last, "last", false, "only show the last comparison, including replicas that have since been replaced")
 	return c
 }
 

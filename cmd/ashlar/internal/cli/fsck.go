@@ -28,13 +28,19 @@ func FsckCommand() *cobra.Command {
 	var data, noData bool
 	c := &cobra.Command{
 		Use:   "fsck DIR",
-		Short: "Check the data directory of a chunkserver that is stopped; nothing is changed",
-		Long: "Checks the identity of the directory, every record of the raft log, whether the index and the data file agree about the blocks in use,\n" +
-			"and every block's checksum. The exit status is 0 when all is well, 1 when something was found, 2 when it could not check:\n" +
-			"the directory is in use, is none of a chunkserver, may not be read, or was written by a newer release. It may lie on a file\n" +
-			"system that is mounted to be read only. Nothing is repaired: a chunkserver\n" +
-			"repairs damaged blocks from other replicas (ashlar chunkserver scrub), and peers with other damage are to be replaced\n" +
-			"(ashlar copyset replace-peer).",
+		Short: "Check the data directory of a stopped chunkserver",
+		Long: `Check the data directory of a stopped chunkserver.
+
+The command verifies the identity of the directory, every raft log record, that
+the index and the data file agree on the blocks in use, and every block's
+checksum. It changes nothing, so the file system may be mounted read-only.
+
+To repair damaged blocks from other replicas, run "ashlar chunkserver scrub".
+For other damage, replace the peer with "ashlar copyset replace-peer".
+
+The exit status is 0 if the directory is clean, and 1 if damage was found. It is
+2 if the check could not run because the directory is in use, is not a
+chunkserver's, is not readable, or was written by a newer release.`,
 		Args: func(c *cobra.Command, args []string) error {
 			if err := cobra.ExactArgs(1)(c, args); err != nil {
 				return &ExitError{Status: fsckUnchecked, Err: err}
@@ -68,9 +74,9 @@ func FsckCommand() *cobra.Command {
 	c.ValidArgsFunction = func(*cobra.Command, []string, string) ([]string, cobra.ShellCompDirective) {
 		return nil, cobra.ShellCompDirectiveFilterDirs
 	}
-	c.Flags().StringVarP(&output, "output", "o", "table", "`FORMAT`: table or json")
-	c.Flags().BoolVar(&data, "data", true, "read all blocks and compare them with their checksums")
-	c.Flags().BoolVar(&noData, "no-data", false, "the same as --data=false")
+	c.Flags().StringVarP(&output, "output", "o", "table", "output `FORMAT`: table or json")
+	c.Flags().BoolVar(&data, "data", true, "read all blocks and verify their checksums")
+	c.Flags().BoolVar(&noData, "no-data", false, "same as --data=false")
 	return c
 }
 

@@ -45,11 +45,17 @@ func (g *gatewayOut) state() string {
 }
 
 func gatewayCommand() *cobra.Command {
-	return newGroup("gateway", "Show gateways, and remove dead ones from the records", gatewayList(), gatewayRemove())
+	c := newGroup("gateway", "Manage gateways", gatewayList(), gatewayRemove())
+	c.Long = c.Short + `.
+
+A gateway serves iSCSI and stores no data. For high availability, run several
+gateways and connect hosts to them with multipath. "ashlar volume bind" prints
+the commands for a host.`
+	return c
 }
 
 func gatewayList() *cobra.Command {
-	return newCommand("list", "List the gateways", cobra.NoArgs, func(ctx context.Context, s *session, _ []string) error {
+	return newCommand("list", "List gateways", cobra.NoArgs, func(ctx context.Context, s *session, _ []string) error {
 		r, err := s.Admin.ListGateways(ctx, &metav1.ListGatewaysRequest{})
 		if err != nil {
 			return err
@@ -68,7 +74,7 @@ func gatewayList() *cobra.Command {
 }
 
 func gatewayRemove() *cobra.Command {
-	c := newCommand("remove GATEWAY", "Forget a gateway that is down for good", cobra.ExactArgs(1), func(ctx context.Context, s *session, args []string) error {
+	c := newCommand("remove GATEWAY", "Remove a gateway that is permanently down from the cluster", cobra.ExactArgs(1), func(ctx context.Context, s *session, args []string) error {
 		if _, err := s.Admin.RemoveGateway(ctx, &metav1.RemoveGatewayRequest{Name: args[0]}); err != nil {
 			return err
 		}

@@ -33,14 +33,14 @@ func newMachineOut(m *metav1.Machine) machineOut {
 }
 
 func machineCommand() *cobra.Command {
-	return newGroup("machine", "Give machines their certificates, list and remove them",
+	return newGroup("machine", "Manage machines and their certificates",
 		machineToken(), machineJoin(), machineList(), machineRemove())
 }
 
 func machineToken() *cobra.Command {
 	var roles []string
 	var expires string
-	c := newCommand("token", "Make the token with which one machine joins", cobra.NoArgs, func(ctx context.Context, s *session, _ []string) error {
+	c := newCommand("token", "Create a token that lets one machine join the cluster", cobra.NoArgs, func(ctx context.Context, s *session, _ []string) error {
 		life, err := parseDurationFlag("expires", expires)
 		if err != nil {
 			return err
@@ -55,14 +55,14 @@ func machineToken() *cobra.Command {
 		return printToken(s, r, "As root on the new machine, run \"ashlar machine join -\", paste the token, and press Ctrl-D.")
 	})
 	c.Example = "  ashlar machine token --roles chunkserver,gateway"
-	c.Flags().StringSliceVar(&roles, "roles", nil, "`ROLES` of all daemons of the machine, with commas: metaserver, chunkserver, gateway")
-	c.Flags().StringVar(&expires, "expires", "1h", "`TIME` for which the token is good")
+	c.Flags().StringSliceVar(&roles, "roles", nil, "comma-separated `ROLES` of all daemons on the machine: metaserver, chunkserver, gateway")
+	c.Flags().StringVar(&expires, "expires", "1h", "the token expires after `DURATION`")
 	requireFlag(c, "roles")
 	return c
 }
 
 func machineList() *cobra.Command {
-	return newCommand("list", "List the machines with their roles and daemons", cobra.NoArgs, func(ctx context.Context, s *session, _ []string) error {
+	return newCommand("list", "List machines with their roles and daemons", cobra.NoArgs, func(ctx context.Context, s *session, _ []string) error {
 		r, err := s.Trust.ListMachines(ctx, &metav1.ListMachinesRequest{})
 		if err != nil {
 			return err
@@ -82,12 +82,12 @@ func machineList() *cobra.Command {
 
 func machineRemove() *cobra.Command {
 	force := false
-	c := newCommand("remove MACHINE", "Remove a machine: its daemons stop, and its certificate counts no more", cobra.ExactArgs(1),
+	c := newCommand("remove MACHINE", "Stop a machine's daemons and revoke its certificate", cobra.ExactArgs(1),
 		func(ctx context.Context, s *session, args []string) error {
 			return removeMachine(ctx, s, args[0], force)
 		})
 	c.Example = "  ashlar machine remove machine-21"
-	c.Flags().BoolVar(&force, "force", false, "remove the machine although copysets lose their quorum")
+	c.Flags().BoolVar(&force, "force", false, "remove the machine even if copysets lose their quorum")
 	setDefaultTimeout(c, time.Minute)
 	return c
 }

@@ -29,8 +29,8 @@ type Joiner struct {
 func (j *Joiner) addFlags(c *cobra.Command) {
 	addMetaFlag(c)
 	addIdentityFlag(c)
-	c.Flags().StringVar(&j.Name, "name", "", "`NAME` of this machine (default: that of its last certificate, or its host name)")
-	c.Flags().BoolVar(&j.Replace, "force", false, "replace a certificate of another cluster")
+	c.Flags().StringVar(&j.Name, "name", "", "`NAME` of this machine (default: the name in its previous certificate, or the host name)")
+	c.Flags().BoolVar(&j.Replace, "force", false, "replace a certificate issued by another cluster")
 }
 
 // prepare finds mistakes before the cluster is asked.
@@ -88,7 +88,7 @@ func (j *Joiner) print(s *session, r *metav1.JoinReply, next string) error {
 func machineJoin() *cobra.Command {
 	var c *cobra.Command
 	var j Joiner
-	c = newLocalCommand("join TOKEN", "Get the certificate of this machine for a token (-: read it from standard input)", cobra.ExactArgs(1),
+	c = newLocalCommand("join TOKEN", "Join this machine to a cluster and obtain its certificate", cobra.ExactArgs(1),
 		func(ctx context.Context, s *session, args []string) error {
 			j.Dir = c.Flag("identity-dir").Value.String()
 			v, err := readToken(ctx, args[0], c.InOrStdin())
@@ -114,6 +114,10 @@ func machineJoin() *cobra.Command {
 			}
 			return j.print(s, reply, "Running daemons take the certificate by themselves. Start the others.")
 		})
+	c.Long = c.Short + `.
+
+Create the token with "ashlar machine token". If TOKEN is -, it is read from
+stdin.`
 	c.Example = "  ashlar machine join - < token.txt\n  ashlar machine token --roles gateway | ssh root@machine-31 ashlar machine join -"
 	j.addFlags(c)
 	metaOfToken(c)
@@ -123,5 +127,5 @@ func machineJoin() *cobra.Command {
 // metaOfToken corrects the help of --meta for a command whose token has the addresses.
 func metaOfToken(c *cobra.Command) {
 	f := c.Flag("meta")
-	f.DefValue, f.Usage = "", "other addresses of the metaservers than in the token, `HOST:PORT[,...]`"
+	f.DefValue, f.Usage = "", "metaserver addresses as `HOST:PORT[,...]` (default: those in the token)"
 }

@@ -25,11 +25,17 @@ func SelftestCommand() *cobra.Command {
 	var output, writes, secretFile string
 	c := &cobra.Command{
 		Use:   "selftest windows|esxi|linux iscsi://[USER@]HOST[:PORT]/TARGET/LUN",
-		Short: "Look at an iSCSI target, any target, as a host of this kind does before it relies on it",
-		Long: "Logs in as the host would, goes through the checks that its vendor publishes, and prints the result of\n" +
-			"each with the remedy. Without --allow-writes nothing of the logical unit is changed. With it the given blocks are\n" +
-			"OVERWRITTEN, reservations are taken and cleared, and the logical unit is reset: use a unit without other users.\n" +
-			"The exit status is 1 when a check failed.",
+		Short: "Test any iSCSI target for compatibility with Windows, ESXi or Linux",
+		Long: `Test any iSCSI target for compatibility with Windows, ESXi or Linux.
+
+The command logs in as such a host would, runs the checks that the host's vendor
+publishes, and prints each result, with a remedy for failures.
+
+Without --allow-writes, the logical unit is not modified. With it, the given
+blocks are OVERWRITTEN, reservations are taken and cleared, and the logical unit
+is reset, so use a logical unit that nothing else is using.
+
+The exit status is 1 if a check failed.`,
 		Args: cobra.ExactArgs(2),
 		RunE: func(c *cobra.Command, args []string) error {
 			if output != "table" && output != "json" {
@@ -73,11 +79,11 @@ func SelftestCommand() *cobra.Command {
 		return []string{"windows", "esxi", "linux"}, cobra.ShellCompDirectiveNoFileComp
 	}
 	f := c.Flags()
-	f.StringVar(&writes, "allow-writes", "", "blocks that may be overwritten: `FIRST-LAST`, 4 MiB or more, or all")
-	f.StringVar(&o.Initiator, "initiator", "iqn.2026-11.dev.ashlar:selftest", "iSCSI `NAME` to log in with; a second host appends .other")
-	f.StringVar(&secretFile, "secret-file", "", "`FILE` with the CHAP secret of the user in the URL")
-	f.DurationVar(&o.Timeout, "timeout", 10*time.Second, "longest `TIME` to wait for an answer, such as 10s")
-	f.StringVarP(&output, "output", "o", "table", "`FORMAT`: table or json")
+	f.StringVar(&writes, "allow-writes", "", "allow overwriting the blocks `FIRST-LAST` (at least 4 MiB), or all")
+	f.StringVar(&o.Initiator, "initiator", "iqn.2026-11.dev.ashlar:selftest", "initiator `NAME` to log in with; the second test host appends .other")
+	f.StringVar(&secretFile, "secret-file", "", "read the CHAP secret of the user in the URL from `FILE`")
+	f.DurationVar(&o.Timeout, "timeout", 10*time.Second, "wait at most `DURATION` for each response, such as 10s")
+	f.StringVarP(&output, "output", "o", "table", "output `FORMAT`: table or json")
 	return c
 }
 

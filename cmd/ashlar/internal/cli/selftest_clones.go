@@ -20,7 +20,7 @@ import (
 
 // selftestClones returns the command that tries snapshots, clones and rollbacks in a cluster.
 func selftestClones() *cobra.Command {
-	c := newCommand("clones", "Try a snapshot, a clone, a rollback and a flatten in this cluster, as a host sees them", cobra.NoArgs,
+	c := newCommand("clones", "Test snapshot, clone, rollback and flatten in this cluster", cobra.NoArgs,
 		func(ctx context.Context, s *session, _ []string) error {
 			r, err := runCloneTest(ctx, s.Admin)
 			if r == nil {
@@ -28,8 +28,13 @@ func selftestClones() *cobra.Command {
 			}
 			return errors.Join(finishSelftest(s.Out, r, s.JSON), err)
 		})
-	c.Long = c.Short + ".\n\nIt makes two small volumes with a target each, logs in through a gateway, and removes them at its end.\n" +
-		"As the first clone of a cluster it finishes an upgrade. The exit status is 1 when a check failed."
+	c.Long = c.Short + `.
+
+The command creates two small volumes with a target each, logs in through a
+gateway to verify what a host sees, and deletes them afterwards. If this is the
+cluster's first clone, it finishes a pending upgrade.
+
+The exit status is 1 if a check failed.`
 	setDefaultTimeout(c, time.Minute)
 	return c
 }

@@ -73,7 +73,7 @@ func (s *sessionOut) from() string {
 func (s *sessionOut) depth() string { return fmt.Sprintf("%d/%d", s.InFlight, s.Window) }
 
 func sessionCommand() *cobra.Command {
-	return newGroup("session", "Show the iSCSI sessions of initiators", sessionList())
+	return newGroup("session", "Show iSCSI sessions", sessionList())
 }
 
 // listSessions returns the sessions that match a request.
@@ -92,7 +92,7 @@ func (s *session) listSessions(ctx context.Context, r *metav1.ListSessionsReques
 func sessionList() *cobra.Command {
 	r := &metav1.ListSessionsRequest{}
 	keys := false
-	c := newCommand("list", "List the sessions, as the gateways saw them a few seconds ago", cobra.NoArgs, func(ctx context.Context, s *session, _ []string) error {
+	c := newCommand("list", "List iSCSI sessions", cobra.NoArgs, func(ctx context.Context, s *session, _ []string) error {
 		out, err := s.listSessions(ctx, r)
 		if err != nil {
 			return err
@@ -113,10 +113,14 @@ func sessionList() *cobra.Command {
 			}
 		})
 	})
-	c.Flags().StringVar(&r.Target, "target", "", "only of the target with this `IQN`")
-	c.Flags().StringVar(&r.Initiator, "initiator", "", "only of the initiator with this `IQN`")
-	c.Flags().StringVar(&r.Gateway, "gateway", "", "only of the gateway with this `NAME`")
-	c.Flags().BoolVar(&keys, "keys", false, "show the negotiated keys too (json always does)")
+	c.Long = c.Short + `.
+
+The list is based on the gateways' reports and may be a few seconds old. A
+multipath host has a session with each gateway that it is connected to.`
+	c.Flags().StringVar(&r.Target, "target", "", "only list sessions of the target with this `IQN`")
+	c.Flags().StringVar(&r.Initiator, "initiator", "", "only list sessions of the initiator with this `IQN`")
+	c.Flags().StringVar(&r.Gateway, "gateway", "", "only list sessions on the gateway with this `NAME`")
+	c.Flags().BoolVar(&keys, "keys", false, "also show the negotiated keys (always included in JSON)")
 	return c
 }
 

@@ -16,7 +16,7 @@ import (
 
 // snapshotCommand returns the command "volume snapshot".
 func snapshotCommand() *cobra.Command {
-	group := newGroup("snapshot", "Take, list, schedule and delete snapshots", snapshotCreate(), snapshotList(), snapshotShow(), snapshotDelete(), snapshotSchedule())
+	group := newGroup("snapshot", "Manage snapshots, their schedules and retention", snapshotCreate(), snapshotList(), snapshotShow(), snapshotDelete(), snapshotSchedule())
 	group.Aliases = []string{"snap", "snapshots"}
 	return group
 }
@@ -94,7 +94,7 @@ const snapshotTimeout = time.Minute
 
 func snapshotCreate() *cobra.Command {
 	name := ""
-	c := newCommand("create VOLUME[,VOLUME...] --name NAME", "Take a snapshot of up to 64 volumes at one instant, while hosts write", cobra.ExactArgs(1),
+	c := newCommand("create VOLUME[,VOLUME...] --name NAME", "Take a snapshot of one or more volumes", cobra.ExactArgs(1),
 		func(ctx context.Context, s *session, args []string) error {
 			arg, at, named := strings.Cut(args[0], "@")
 			switch {
@@ -120,10 +120,16 @@ func snapshotCreate() *cobra.Command {
 				}
 			})
 		})
-	c.Long = c.Short + ".\n\nThe snapshot has the data that a power cut of all hosts at that instant would leave. No data is copied.\n" +
-		"The first snapshot of a cluster finishes its upgrade: after it no daemon can go back to a release without snapshots."
+	c.Long = c.Short + `.
+
+Up to 64 volumes are captured at the same instant (a consistency group), while
+hosts continue to write. The snapshot is crash-consistent: it contains what a
+power failure of all hosts at that instant would leave. No data is copied.
+
+The first snapshot in a cluster finishes a pending upgrade. Afterwards, no
+daemon can be downgraded to a release without snapshots.`
 	c.Example = "  ashlar volume snapshot create vm-1 --name before-upgrade\n  ashlar volume snapshot create db,db-log --name monday"
-	c.Flags().StringVar(&name, "name", "", "`NAME` of the snapshot, the same for each volume")
+	c.Flags().StringVar(&name, "name", "", "`NAME` of the snapshot, used for every volume")
 	setDefaultTimeout(c, snapshotTimeout)
 	return c
 }
@@ -136,11 +142,13 @@ func newSnapshotsOut(all []*metav1.Snapshot) []snapshotOut {
 	return out
 }
 
-const snapshotSpaceHelp = "USED is the data in a snapshot. UNIQUE is the data that no other snapshot and not the volume has: a deletion frees it.\n" +
-	"Both count one copy, and no data that the snapshot inherits. A snapshot that is a base frees its data with its last clone."
+const snapshotSpaceHelp = `USED is the amount of data in a snapshot. UNIQUE is the data that it shares with
+neither the volume nor another snapshot, which deleting it would free. Both
+count one replica and exclude inherited data. The space of a snapshot that is
+the base of clones is freed with its last clone.`
 
 func snapshotList() *cobra.Command {
-	c := newCommand("list [VOLUME]", "List the snapshots of a volume with their space, or those of all volumes", cobra.MaximumNArgs(1),
+	c := newCommand("list [VOLUME]", "List all snapshots, or a volume's snapshots with their space usage", cobra.MaximumNArgs(1),
 		func(ctx context.Context, s *session, args []string) error {
 			r, err := s.Admin.ListSnapshots(ctx, &metav1.ListSnapshotsRequest{Volume: strings.Join(args, "")})
 			if err != nil {
@@ -164,7 +172,7 @@ func snapshotList() *cobra.Command {
 }
 
 func snapshotShow() *cobra.Command {
-	c := newCommand("show VOLUME@NAME", "Show a snapshot with its space", cobra.ExactArgs(1), func(ctx context.Context, s *session, args []string) error {
+	c := newCommand("show VOLUME@NAME", "Show a snapshot and its space usage", cobra.ExactArgs(1), func(ctx context.Context, s *session, args []string) error {
 		volume, name, err := parseSnapshotName(args[0])
 		if err != nil {
 			return err
@@ -201,7 +209,7 @@ type deletedSnapshotsOut struct {
 
 func snapshotDelete() *cobra.Command {
 	q := &metav1.DeleteSnapshotRequest{}
-	c := newCommand("delete VOLUME[,VOLUME...]@NAME", "Delete a snapshot for good; its space comes back in the background", cobra.ExactArgs(1),
+	c := newCommand("delete VOLUME[,VOLUME...]@NAME", "Delete a snapshot permanently", cobra.ExactArgs(1),
 		func(ctx context.Context, s *session, args []string) (err error) {
 			volumes, text := args[0], "snapshots of "+args[0]+" without a record"
 			if !q.GetUnrecorded() {
@@ -222,8 +230,11 @@ func snapshotDelete() *cobra.Command {
 			}
 			return s.Print(deletedSnapshotsOut{args[0], orEmpty(r.GetPendingCopysets())}, func(w io.Writer) { writeRow(w, text+" deleted") })
 		})
+	c.Long = c.Short + `.
+
+Its space is freed in the background.`
 	c.Example = "  ashlar volume snapshot delete vm-1@before-upgrade\n  ashlar volume snapshot delete db,db-log@monday"
-	c.Flags().BoolVar(&q.Force, "force", false, "delete the snapshot although an export holds it; the export fails")
+	c.Flags().BoolVar(&q.Force, "force", false, "delete the snapshot even if it is being exported; the export then fails")
 	c.Flags().BoolVar(&q.Unrecorded, "unrecorded", false, "delete the snapshots of one VOLUME that were recovered after a metadata restore")
 	return c
 }

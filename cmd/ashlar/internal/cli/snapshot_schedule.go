@@ -33,23 +33,29 @@ type scheduleOut struct {
 	Expiring []string `json:"expiring,omitempty"`
 }
 
-const scheduleHelp = `Take snapshots of volumes together at fixed times, and delete the old ones. Without flags: list the schedules.
+const scheduleHelp = `Take snapshots of one or more volumes at fixed times, and delete old ones
+according to a retention policy. Without flags, list the schedules.
 
---keep has rules with commas. A snapshot stays if any rule keeps it:
+--keep takes a comma-separated list of retention rules. A snapshot is kept if
+any rule keeps it:
 
   10     the last 10 snapshots
   24h    the newest snapshot of each of the last 24 hours that have one
   7d     the same for days; 4w for weeks, 12mo for months (in --time-zone)
 
-A schedule deletes only snapshots that a schedule has taken, and never the last one. A volume has one schedule at most: a new one
-replaces the old one, and its rules apply to the snapshots of the old one too. If that would delete snapshots that are kept now, the
-command names them and changes nothing, unless you add --delete-snapshots.
+A schedule deletes only scheduled snapshots, and never the latest one.
 
-Weekly snapshots are taken on Monday, monthly ones on the first day of the month.`
+A volume has at most one schedule. A new schedule replaces the old one, and its
+rules also apply to the old schedule's snapshots. If they would delete snapshots
+that are currently kept, the command lists them and changes nothing, unless
+--delete-snapshots is given.
+
+Weekly snapshots are taken on Monday, monthly ones on the first day of the
+month.`
 
 func snapshotSchedule() *cobra.Command {
 	q, every, off := &metav1.SetScheduleRequest{}, "", false
-	c := newCommand("schedule [VOLUME[,VOLUME...]]", "Take snapshots at fixed times and delete the old ones, or list the schedules", cobra.MaximumNArgs(1),
+	c := newCommand("schedule [VOLUME[,VOLUME...]]", "Set or list snapshot schedules and their retention", cobra.MaximumNArgs(1),
 		func(ctx context.Context, s *session, args []string) (err error) {
 			if len(args) > 0 {
 				if q.Volumes, err = parseVolumes(args[0]); err != nil {
@@ -76,12 +82,12 @@ func snapshotSchedule() *cobra.Command {
 	c.Long = scheduleHelp
 	c.Example = "  ashlar volume snapshot schedule db,db-log --every 1h --keep 24h,7d,4w\n  ashlar volume snapshot schedule db,db-log --off\n" +
 		"  ashlar volume snapshot schedule"
-	c.Flags().StringVar(&every, "every", "", "`TIME` between two snapshots, such as 15m, 1h, 1d, 1w or 1mo")
-	c.Flags().StringVar(&q.TimeOfDay, "at", "", "time of day, `HH:MM`, if --every is whole days, weeks or months (default 00:00)")
-	c.Flags().StringVar(&q.TimeZone, "time-zone", "", "`ZONE` of --at and of the days in --keep, such as America/Los_Angeles (default UTC)")
-	c.Flags().StringVar(&q.Keep, "keep", "", "`RULES` for the snapshots that stay, such as 24h,7d,4w")
-	c.Flags().BoolVar(&q.DeleteSnapshots, "delete-snapshots", false, "let the new rules delete scheduled snapshots that are kept now")
-	c.Flags().BoolVar(&off, "off", false, "take the volumes out of their schedules; their snapshots stay")
+	c.Flags().StringVar(&every, "every", "", "take a snapshot every `DURATION`, such as 15m, 1h, 1d, 1w or 1mo")
+	c.Flags().StringVar(&q.TimeOfDay, "at", "", "time of day as `HH:MM`, if --every is in whole days, weeks or months (default 00:00)")
+	c.Flags().StringVar(&q.TimeZone, "time-zone", "", "time `ZONE` for --at and for the days in --keep, such as America/Los_Angeles (default UTC)")
+	c.Flags().StringVar(&q.Keep, "keep", "", "retention `RULES`, such as 24h,7d,4w")
+	c.Flags().BoolVar(&q.DeleteSnapshots, "delete-snapshots", false, "allow the new rules to delete scheduled snapshots that are currently kept")
+	c.Flags().BoolVar(&off, "off", false, "remove the volumes from their schedules and keep their snapshots")
 	setDefaultTimeout(c, snapshotTimeout)
 	return c
 }

@@ -71,7 +71,7 @@ func newTargetOut(t *metav1.Target) targetOut {
 }
 
 func targetCommand() *cobra.Command {
-	return newGroup("target", "Create targets, map volumes into them, and set their access lists",
+	return newGroup("target", "Manage iSCSI targets, their LUNs and access lists",
 		targetCreate(), targetList(), targetShow(), targetDelete(), targetMap(), targetUnmap(), targetAllow(), targetDeny(), targetRedirect())
 }
 
@@ -152,7 +152,7 @@ func targetCreate() *cobra.Command {
 }
 
 func targetList() *cobra.Command {
-	return newCommand("list", "List the targets", cobra.NoArgs, func(ctx context.Context, s *session, _ []string) error {
+	return newCommand("list", "List targets", cobra.NoArgs, func(ctx context.Context, s *session, _ []string) error {
 		r, err := s.Admin.ListTargets(ctx, &metav1.ListTargetsRequest{})
 		if err != nil {
 			return err
@@ -186,7 +186,7 @@ func targetShow() *cobra.Command {
 }
 
 func targetDelete() *cobra.Command {
-	c := newCommand("delete IQN", "Delete a target without LUNs", cobra.ExactArgs(1), func(ctx context.Context, s *session, args []string) error {
+	c := newCommand("delete IQN", "Delete a target that has no LUNs", cobra.ExactArgs(1), func(ctx context.Context, s *session, args []string) error {
 		r, err := s.Admin.DeleteTarget(ctx, &metav1.DeleteTargetRequest{Iqn: args[0]})
 		if err != nil {
 			return err
@@ -200,15 +200,15 @@ func targetDelete() *cobra.Command {
 
 func targetMap() *cobra.Command {
 	q := &metav1.MapLUNRequest{}
-	c := newCommand("map IQN --lun N --volume NAME", "Make a volume a LUN of a target", cobra.ExactArgs(1),
+	c := newCommand("map IQN --lun N --volume NAME", "Map a volume to a LUN of a target", cobra.ExactArgs(1),
 		func(ctx context.Context, s *session, args []string) error {
 			q.Iqn = args[0]
 			return s.printTarget(s.Admin.MapLUN(ctx, q))
 		})
 	c.Example = "  ashlar target map iqn.2026-12.com.example:vm-1 --lun 0 --volume vm-1"
-	c.Flags().Uint32Var(&q.Lun, "lun", 0, "`LUN`, 0 to 255")
+	c.Flags().Uint32Var(&q.Lun, "lun", 0, "`LUN` from 0 to 255")
 	c.Flags().StringVar(&q.Volume, "volume", "", "`NAME` of the volume")
-	c.Flags().BoolVar(&q.ReadOnly, "read-only", false, "refuse writes")
+	c.Flags().BoolVar(&q.ReadOnly, "read-only", false, "reject writes to this LUN")
 	requireFlag(c, "lun")
 	requireFlag(c, "volume")
 	return c
@@ -216,7 +216,7 @@ func targetMap() *cobra.Command {
 
 func targetUnmap() *cobra.Command {
 	q := &metav1.UnmapLUNRequest{}
-	c := newCommand("unmap IQN --lun N", "Take a volume out of a target", cobra.ExactArgs(1),
+	c := newCommand("unmap IQN --lun N", "Remove a LUN from a target", cobra.ExactArgs(1),
 		func(ctx context.Context, s *session, args []string) error {
 			q.Iqn = args[0]
 			hosts := s.loggedInHosts(ctx, q.GetIqn(), "")
@@ -227,7 +227,7 @@ func targetUnmap() *cobra.Command {
 			return s.printTarget(t, err)
 		})
 	c.Example = "  ashlar target unmap iqn.2026-12.com.example:vm-1 --lun 0"
-	c.Flags().Uint32Var(&q.Lun, "lun", 0, "`LUN`, 0 to 255")
+	c.Flags().Uint32Var(&q.Lun, "lun", 0, "`LUN` from 0 to 255")
 	requireFlag(c, "lun")
 	return c
 }
@@ -236,7 +236,7 @@ func targetAllow() *cobra.Command {
 	i := &metav1.Initiator{}
 	var secretFile, oldFile, mutualFile string
 	var long bool
-	c := newCommand("allow IQN --initiator NAME", "Give an initiator access to a target, in place of its former access", cobra.ExactArgs(1),
+	c := newCommand("allow IQN --initiator NAME", "Allow an initiator to access a target", cobra.ExactArgs(1),
 		func(ctx context.Context, s *session, args []string) error {
 			if (i.ChapUser == "") != (secretFile == "") || (i.MutualUser == "") != (mutualFile == "") {
 				return errors.New("a CHAP user and the file with its secret go together: give --chap-user and --chap-secret-file, " +
@@ -259,15 +259,20 @@ func targetAllow() *cobra.Command {
 			}
 			return s.printTarget(t, err)
 		})
+	c.Long = c.Short + `.
+
+This adds the initiator to the target's access list (ACL, LUN masking),
+optionally with CHAP authentication. An existing entry for the initiator is
+replaced, including its CHAP settings.`
 	c.Example = "  ashlar target allow iqn.2026-12.com.example:vm-1 --initiator iqn.1991-05.com.microsoft:host-1\n" +
 		"  ashlar target allow iqn.2026-12.com.example:vm-1 --initiator '*' --chap-user vm-1 --chap-secret-file secret.txt"
 	c.Flags().StringVar(&i.Name, "initiator", "", "iSCSI `NAME` of the initiator, or * for any")
-	c.Flags().StringVar(&i.ChapUser, "chap-user", "", "`USER` with which the initiator proves itself")
-	c.Flags().StringVar(&secretFile, "chap-secret-file", "", "`FILE` with the secret of this user, 12 to 16 bytes; - for stdin")
-	c.Flags().StringVar(&oldFile, "chap-old-secret-file", "", "`FILE` with a former secret, valid until the initiator uses the new one")
-	c.Flags().BoolVar(&long, "long-secrets", false, "permit secrets of more than 16 bytes, which Windows does not take")
-	c.Flags().StringVar(&i.MutualUser, "mutual-user", "", "`USER` with which the target proves itself")
-	c.Flags().StringVar(&mutualFile, "mutual-secret-file", "", "`FILE` with the secret of the target, 12 to 16 bytes, not the one of the initiator")
+	c.Flags().StringVar(&i.ChapUser, "chap-user", "", "CHAP `USER` name of the initiator")
+	c.Flags().StringVar(&secretFile, "chap-secret-file", "", "read the CHAP secret (12 to 16 bytes) from `FILE`, or - for stdin")
+	c.Flags().StringVar(&oldFile, "chap-old-secret-file", "", "read the previous secret from `FILE`; it stays valid until the initiator uses the new one")
+	c.Flags().BoolVar(&long, "long-secrets", false, "allow secrets longer than 16 bytes, which Windows does not support")
+	c.Flags().StringVar(&i.MutualUser, "mutual-user", "", "`USER` name of the target for mutual CHAP")
+	c.Flags().StringVar(&mutualFile, "mutual-secret-file", "", "read the target's secret (12 to 16 bytes, different from the initiator's) from `FILE`")
 	requireFlag(c, "initiator")
 	return c
 }
@@ -298,7 +303,7 @@ func targetDeny() *cobra.Command {
 			return s.printTarget(t, err)
 		})
 	c.Example = "  ashlar target deny iqn.2026-12.com.example:vm-1 --initiator iqn.1991-05.com.microsoft:host-1"
-	c.Flags().StringVar(&q.Initiator, "initiator", "", "iSCSI `NAME` of the initiator, or * for the entry that lets any in")
+	c.Flags().StringVar(&q.Initiator, "initiator", "", "iSCSI `NAME` of the initiator, or * for the wildcard entry")
 	requireFlag(c, "initiator")
 	return c
 }
@@ -318,7 +323,7 @@ func redirectText(r redirectOut) string {
 func targetRedirect() *cobra.Command {
 	q := &metav1.RedirectTargetRequest{Redirect: &metav1.Redirect{}}
 	off := false
-	c := newCommand("redirect IQN --to HOST:PORT | --off", "Send the initiators of a target to another gateway when they log in", cobra.ExactArgs(1),
+	c := newCommand("redirect IQN --to HOST:PORT | --off", "Redirect logins to a target to another gateway", cobra.ExactArgs(1),
 		func(ctx context.Context, s *session, args []string) error {
 			if off == (q.Redirect.GetAddress() != "") {
 				return errors.New("say where initiators are sent with --to HOST:PORT, or end a redirect with --off")
@@ -327,10 +332,10 @@ func targetRedirect() *cobra.Command {
 			return s.printTarget(s.Admin.RedirectTarget(ctx, q))
 		})
 	c.Example = "  ashlar target redirect iqn.2026-12.com.example:vm-1 --to 10.0.0.2:3260"
-	c.Flags().StringVar(&q.Redirect.Gateway, "gateway", "", "`NAME` of the gateway that redirects (default: each one but the gateway at --to)")
-	c.Flags().StringVar(&q.Redirect.Address, "to", "", "`HOST:PORT` of the portal that initiators are sent to")
-	c.Flags().BoolVar(&q.Redirect.Permanent, "permanent", false, "have initiators remember the redirect")
-	c.Flags().BoolVar(&off, "off", false, "end the redirect")
+	c.Flags().StringVar(&q.Redirect.Gateway, "gateway", "", "`NAME` of the gateway that redirects (default: all except the one at --to)")
+	c.Flags().StringVar(&q.Redirect.Address, "to", "", "redirect initiators to the portal at `HOST:PORT`")
+	c.Flags().BoolVar(&q.Redirect.Permanent, "permanent", false, "ask initiators to remember the redirect")
+	c.Flags().BoolVar(&off, "off", false, "remove the redirect")
 	return c
 }
 

@@ -56,7 +56,7 @@ type topScreen struct {
 func topCommand() *cobra.Command {
 	var once bool
 	var sort string
-	c := newCommand("top", "Watch the busiest volumes, the gateways and the disks", cobra.NoArgs, func(ctx context.Context, s *session, _ []string) error {
+	c := newCommand("top", "Show live I/O statistics of volumes, gateways and disks", cobra.NoArgs, func(ctx context.Context, s *session, _ []string) error {
 		order := topOrders[sort]
 		if order == nil {
 			return fmt.Errorf("--sort %q: choose iops, bytes, p99 or waiting", sort)
@@ -73,10 +73,13 @@ func topCommand() *cobra.Command {
 	})
 	markLongRunning(c)
 	setDefaultTimeout(c, callTimeout)
-	c.Long = c.Short + ".\n\nAt a terminal the view refreshes every 2 s until Ctrl-C. Elsewhere it is printed once."
+	c.Long = c.Short + `.
+
+On a terminal, the view refreshes every 2 seconds until you press Ctrl-C.
+Otherwise it is printed once.`
 	c.Example = "  ashlar top\n  ashlar top --sort p99 --once"
-	c.Flags().BoolVar(&once, "once", false, "print the view once")
-	c.Flags().StringVar(&sort, "sort", "iops", "`ORDER` of the rows: iops, bytes, p99 or waiting")
+	c.Flags().BoolVar(&once, "once", false, "print the view once and exit")
+	c.Flags().StringVar(&sort, "sort", "iops", "sort `ORDER`: iops, bytes, p99 or waiting")
 	return c
 }
 

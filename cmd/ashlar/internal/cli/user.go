@@ -24,13 +24,13 @@ type userOut struct {
 }
 
 func userCommand() *cobra.Command {
-	return newGroup("user", "Give administrators their tokens, list and remove them",
+	return newGroup("user", "Manage users and their tokens",
 		userCreate(), userList(), userPassword(), userRemove())
 }
 
 func userCreate() *cobra.Command {
 	q, expires := &metav1.CreateUserRequest{}, ""
-	c := newCommand("create USER", "Create a user, and print the token", cobra.ExactArgs(1), func(ctx context.Context, s *session, args []string) error {
+	c := newCommand("create USER", "Create a user and print their token", cobra.ExactArgs(1), func(ctx context.Context, s *session, args []string) error {
 		if q.Name = args[0]; expires != "never" {
 			life, err := parseDurationFlag("expires", expires)
 			if err != nil {
@@ -45,15 +45,15 @@ func userCreate() *cobra.Command {
 		return printToken(s, r, "The user runs \"ashlar context add NAME -\", pastes the token, and presses Ctrl-D.")
 	})
 	c.Example = "  ashlar user create anna --role operator --expires 30d"
-	c.Flags().StringVar(&q.Role, "role", "", "`ROLE`: viewer (lists and status), operator (also volumes, targets, drains) or admin (everything)")
-	c.Flags().StringVar(&expires, "expires", "90d", "`TIME` for which the token is good, or never")
-	c.Flags().BoolVar(&q.Replace, "replace", false, "give an existing user a new token; the old one counts no more")
+	c.Flags().StringVar(&q.Role, "role", "", "user's `ROLE`: viewer (lists and status), operator (also volumes, targets, drains) or admin (everything)")
+	c.Flags().StringVar(&expires, "expires", "90d", "the token expires after `DURATION`, or never")
+	c.Flags().BoolVar(&q.Replace, "replace", false, "issue a new token for an existing user and revoke the old one")
 	requireFlag(c, "role")
 	return c
 }
 
 func userList() *cobra.Command {
-	return newCommand("list", "List the users with their roles", cobra.NoArgs, func(ctx context.Context, s *session, _ []string) error {
+	return newCommand("list", "List users and their roles", cobra.NoArgs, func(ctx context.Context, s *session, _ []string) error {
 		r, err := s.Trust.ListUsers(ctx, &metav1.ListUsersRequest{})
 		if err != nil {
 			return err
@@ -80,7 +80,7 @@ func userList() *cobra.Command {
 
 func userPassword() *cobra.Command {
 	var file string
-	c := newCommand("password USER --password-file FILE", "Give a user a password for the console", cobra.ExactArgs(1),
+	c := newCommand("password USER --password-file FILE", "Set a user's console password", cobra.ExactArgs(1),
 		func(ctx context.Context, s *session, args []string) error {
 			secret, err := readSecret(ctx, "--password-file", file)
 			if err != nil {
@@ -92,18 +92,21 @@ func userPassword() *cobra.Command {
 			return s.Print(map[string]string{"name": args[0]}, func(w io.Writer) { writeRow(w, "User "+args[0]+" has a new password") })
 		})
 	c.Example = "  ashlar user password anna --password-file password.txt"
-	c.Flags().StringVar(&file, "password-file", "", "`FILE` with the password, 12 characters or more; - for stdin")
+	c.Flags().StringVar(&file, "password-file", "", "read the password (at least 12 characters) from `FILE`, or - for stdin")
 	requireFlag(c, "password-file")
 	return c
 }
 
 func userRemove() *cobra.Command {
-	c := newCommand("remove USER", "Remove a user; the token ends at once", cobra.ExactArgs(1), func(ctx context.Context, s *session, args []string) error {
+	c := newCommand("remove USER", "Remove a user and revoke their token", cobra.ExactArgs(1), func(ctx context.Context, s *session, args []string) error {
 		if _, err := s.Trust.RemoveUser(ctx, &metav1.RemoveUserRequest{Name: args[0]}); err != nil {
 			return err
 		}
 		return printRemovedName(s, "User", args[0])
 	})
+	c.Long = c.Short + `.
+
+The token is revoked immediately.`
 	c.Example = "  ashlar user remove anna"
 	return c
 }

@@ -120,7 +120,7 @@ func sanitizeText(z *metav1.Sanitize) string {
 }
 
 func volumeCommand() *cobra.Command {
-	return newGroup("volume", "Create, show, resize, clone, roll back and delete volumes, and take and export their snapshots",
+	return newGroup("volume", "Manage volumes, snapshots and clones",
 		volumeCreate(), volumeList(), volumeShow(), volumeStats(), volumeResize(), volumeRename(), volumeAccept(), volumeDelete(), volumeUndelete(), volumePurge(),
 		volumeBind(), volumeUnbind(), volumeClone(), volumeRollback(), volumeFlatten(), snapshotCommand(), volumeDiff(), volumeExport())
 }
@@ -134,7 +134,7 @@ func volumeCreate() *cobra.Command {
 	q := &metav1.CreateVolumeRequest{}
 	var image imagefile.Options
 	var c *cobra.Command
-	c = newCommand("create NAME --size SIZE", "Create a volume, empty or from an image; it uses space only for its data", cobra.ExactArgs(1),
+	c = newCommand("create NAME --size SIZE", "Create an empty volume, or import a disk image", cobra.ExactArgs(1),
 		func(ctx context.Context, s *session, args []string) (err error) {
 			const most = 1<<32 - 1
 			if chunk > most || stripe > most || block > most {
@@ -158,13 +158,18 @@ func volumeCreate() *cobra.Command {
 			}
 			return s.printVolume(v)
 		})
+	c.Long = c.Short + `.
+
+Volumes are thin-provisioned: they use space only for the data written to them.
+With --from, the volume is imported from a disk image, and --size defaults to
+the size of the image.`
 	c.Example = "  ashlar volume create vm-1 --size 100G\n  ashlar volume create golden --from debian.qcow2"
-	c.Flags().Var(&bytes, "size", "size, such as 10G or 1.5TiB (binary units; without one: bytes)")
+	c.Flags().Var(&bytes, "size", "volume size, such as 10G or 1.5TiB (binary units; a plain number is bytes)")
 	c.Flags().Var(&block, "block-size", "logical block size, 512 or 4096")
 	c.Flags().Var(&chunk, "chunk-size", "chunk size, a power of two (default 16MiB)")
-	c.Flags().Var(&stripe, "stripe-unit", "bytes in one chunk before the next one of the stripe (default: the chunk size)")
+	c.Flags().Var(&stripe, "stripe-unit", "contiguous bytes in one chunk before a stripe moves to the next (default: the chunk size)")
 	c.Flags().Uint32Var(&q.StripeCount, "stripe-count", 1, "`NUMBER` of chunks in a stripe")
-	c.Flags().StringVar(&q.Pool, "pool", "", "pool `NAME` of chunkservers (default \"default\")")
+	c.Flags().StringVar(&q.Pool, "pool", "", "`NAME` of the chunkserver pool (default \"default\")")
 	requireFlag(c, "size")
 	name := c.Args
 	c.Args = func(c *cobra.Command, args []string) error {
@@ -224,7 +229,7 @@ func (s *session) printVolume(v *metav1.Volume) error {
 
 func volumeList() *cobra.Command {
 	deleted := false
-	c := newCommand("list", "List the volumes", cobra.NoArgs, func(ctx context.Context, s *session, _ []string) error {
+	c := newCommand("list", "List volumes", cobra.NoArgs, func(ctx context.Context, s *session, _ []string) error {
 		if deleted {
 			return s.listDeletedVolumes(ctx)
 		}
@@ -250,7 +255,7 @@ func volumeList() *cobra.Command {
 			}
 		})
 	})
-	c.Flags().BoolVar(&deleted, "deleted", false, "list the deleted volumes that can come back")
+	c.Flags().BoolVar(&deleted, "deleted", false, "list the deleted volumes in the trash instead")
 	return c
 }
 
@@ -266,7 +271,7 @@ func volumeShow() *cobra.Command {
 
 func volumeResize() *cobra.Command {
 	var bytes sizeFlag
-	c := newCommand("resize NAME --size SIZE", "Make a volume larger", cobra.ExactArgs(1),
+	c := newCommand("resize NAME --size SIZE", "Grow a volume", cobra.ExactArgs(1),
 		func(ctx context.Context, s *session, args []string) error {
 			v, err := s.Admin.ResizeVolume(ctx, &metav1.ResizeVolumeRequest{Name: args[0], Size: uint64(bytes)})
 			if err != nil {
@@ -275,13 +280,13 @@ func volumeResize() *cobra.Command {
 			return s.printVolume(v)
 		})
 	c.Example = "  ashlar volume resize vm-1 --size 1.5T"
-	c.Flags().Var(&bytes, "size", "the new size, such as 10G or 1.5TiB (binary units; without one: bytes)")
+	c.Flags().Var(&bytes, "size", "new size, such as 10G or 1.5TiB (binary units; a plain number is bytes)")
 	requireFlag(c, "size")
 	return c
 }
 
 func volumeRename() *cobra.Command {
-	c := newCommand("rename NAME NEW-NAME", "Give a volume another name; hosts go on and see no difference", cobra.ExactArgs(2),
+	c := newCommand("rename NAME NEW-NAME", "Rename a volume", cobra.ExactArgs(2),
 		func(ctx context.Context, s *session, args []string) error {
 			v, err := s.Admin.RenameVolume(ctx, &metav1.RenameVolumeRequest{Name: args[0], NewName: args[1]})
 			if err != nil {
@@ -289,12 +294,15 @@ func volumeRename() *cobra.Command {
 			}
 			return s.printVolume(v)
 		})
+	c.Long = c.Short + `.
+
+Hosts are not affected, and I/O continues.`
 	c.Example = "  ashlar volume rename vm-1 web-1"
 	return c
 }
 
 func volumeAccept() *cobra.Command {
-	c := newCommand("accept NAME", "Give a volume to its hosts after a restore of the cluster's records", cobra.ExactArgs(1),
+	c := newCommand("accept NAME", "Release a volume to its hosts after a metadata restore", cobra.ExactArgs(1),
 		func(ctx context.Context, s *session, args []string) error {
 			v, err := s.Admin.AcceptVolume(ctx, &metav1.AcceptVolumeRequest{Name: args[0]})
 			if err != nil {
@@ -302,11 +310,17 @@ func volumeAccept() *cobra.Command {
 			}
 			return s.printVolume(v)
 		})
-	c.Long = "Give a volume to its hosts after a restore of the cluster's records.\n\n" +
-		"Hosts of a cluster (Windows Failover Cluster, for example) fence each other off by reservations. If that happened after the records were\n" +
-		"saved, both may write now. So no host gets the volume before you have seen that only one side runs.\n\n" +
-		"The command also finishes an import that was under way at the time of the backup, and skips a comparison of the volume with its\n" +
-		"copysets that cannot finish. ashlar cluster status names the volumes that need it, and why."
+	c.Long = c.Short + `.
+
+Clustered hosts, such as a Windows Failover Cluster, fence each other with
+reservations. If a host was fenced after the backup was taken, both sides could
+write after the restore. The volume is therefore withheld from all hosts until
+you have checked that only one side is running, and accepted it.
+
+The command also finishes an import that was in progress at the time of the
+backup, and skips a comparison of the volume with its copysets that cannot
+finish. "ashlar cluster status" lists the volumes that need to be accepted, and
+why.`
 	c.Example = "  ashlar volume accept shared-1"
 	return c
 }

@@ -19,7 +19,7 @@ func volumeBind() *cobra.Command {
 	i := &metav1.Initiator{}
 	var secretFile, commands string
 	var shared bool
-	c := newCommand("bind NAME --to INITIATOR", "Let a host use a volume, and show the commands for the host", cobra.ExactArgs(1),
+	c := newCommand("bind NAME --to INITIATOR", "Give a host access to a volume and print the commands to connect", cobra.ExactArgs(1),
 		func(ctx context.Context, s *session, args []string) error {
 			if (i.ChapUser == "") != (secretFile == "") {
 				return errors.New("a CHAP user and the file with its secret go together: give --chap-user and --chap-secret-file")
@@ -34,11 +34,16 @@ func volumeBind() *cobra.Command {
 			}
 			return s.bind(ctx, args[0], i, shared, system)
 		})
+	c.Long = c.Short + `.
+
+The command creates a target for the volume, maps the volume as LUN 0, and
+allows the initiator. It prints the commands that connect a Linux, Windows, ESXi
+or QEMU host, with advice on multipath (MPIO) if there are several portals.`
 	c.Example = "  ashlar volume bind vm-1 --to iqn.1991-05.com.microsoft:host-1"
-	c.Flags().StringVar(&i.Name, "to", "", "iSCSI `NAME` of the host")
-	c.Flags().StringVar(&i.ChapUser, "chap-user", "", "`USER` with which the host proves itself")
-	c.Flags().StringVar(&secretFile, "chap-secret-file", "", "`FILE` with the secret of this user, 12 to 16 bytes; - for stdin")
-	c.Flags().BoolVar(&shared, "shared", false, "allow several hosts, whose file system has to be made for shared disks")
+	c.Flags().StringVar(&i.Name, "to", "", "initiator `NAME` (IQN) of the host")
+	c.Flags().StringVar(&i.ChapUser, "chap-user", "", "CHAP `USER` name of the host")
+	c.Flags().StringVar(&secretFile, "chap-secret-file", "", "read the CHAP secret (12 to 16 bytes) from `FILE`, or - for stdin")
+	c.Flags().BoolVar(&shared, "shared", false, "allow several hosts; they must use a file system designed for shared disks")
 	c.Flags().StringVar(&commands, "commands", "", "print only the commands for this `SYSTEM`: linux, windows, esxi or qemu")
 	requireFlag(c, "to")
 	return c
@@ -98,10 +103,10 @@ func (s *session) bind(ctx context.Context, volume string, i *metav1.Initiator, 
 
 func volumeUnbind() *cobra.Command {
 	var from string
-	c := newCommand("unbind NAME", "End the binding of a volume to one host, or to all", cobra.ExactArgs(1),
+	c := newCommand("unbind NAME", "Revoke the access of one host, or all hosts, to a bound volume", cobra.ExactArgs(1),
 		func(ctx context.Context, s *session, args []string) error { return s.unbind(ctx, args[0], from) })
 	c.Example = "  ashlar volume unbind vm-1"
-	c.Flags().StringVar(&from, "from", "", "iSCSI `NAME` of the host (default: all hosts)")
+	c.Flags().StringVar(&from, "from", "", "initiator `NAME` (IQN) of the host (default: all hosts)")
 	return c
 }
 

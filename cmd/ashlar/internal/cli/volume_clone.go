@@ -98,7 +98,7 @@ func (s *session) warnDepth(v *metav1.Volume) {
 }
 
 func volumeClone() *cobra.Command {
-	c := newCommand("clone VOLUME@NAME NEW-NAME", "Make a volume with the content of a snapshot, at once and without copying", cobra.ExactArgs(2),
+	c := newCommand("clone VOLUME@NAME NEW-NAME", "Create a writable clone of a snapshot", cobra.ExactArgs(2),
 		func(ctx context.Context, s *session, args []string) error {
 			volume, name, err := parseSnapshotName(args[0])
 			if err != nil {
@@ -111,8 +111,13 @@ func volumeClone() *cobra.Command {
 			s.warnDepth(v)
 			return s.printVolume(v)
 		})
-	c.Long = c.Short + ".\n\nThe clone has an identity of its own, and takes space only for its changes. The snapshot and its volume may be deleted:\n" +
-		"their data stay for the clone. The first clone of a cluster finishes its upgrade."
+	c.Long = c.Short + `.
+
+The clone is available immediately, and no data is copied. It has its own
+identity and uses space only for its changes. The snapshot and its volume can be
+deleted: their data is kept for the clone.
+
+The first clone in a cluster finishes a pending upgrade.`
 	c.Example = "  ashlar volume clone golden@v1 vm-1"
 	setDefaultTimeout(c, workTimeout)
 	return c
@@ -120,7 +125,7 @@ func volumeClone() *cobra.Command {
 
 func volumeRollback() *cobra.Command {
 	q := &metav1.RollbackVolumeRequest{}
-	c := newCommand("rollback VOLUME --to SNAPSHOT", "Give a volume the content of one of its snapshots; the present content is kept as another", cobra.ExactArgs(1),
+	c := newCommand("rollback VOLUME --to SNAPSHOT", "Roll a volume back to one of its snapshots", cobra.ExactArgs(1),
 		func(ctx context.Context, s *session, args []string) error {
 			if q.Name = args[0]; strings.Contains(q.GetName(), "@") {
 				return fmt.Errorf("give the snapshot with --to: ashlar volume rollback %s", strings.Replace(q.GetName(), "@", " --to ", 1))
@@ -139,12 +144,18 @@ func volumeRollback() *cobra.Command {
 				writeRow(w, fmt.Sprintf("To undo that: ashlar volume rollback %s --to %s", v.GetName(), v.GetBeforeRollback()))
 			})
 		})
-	c.Long = c.Short + ".\n\nThe volume keeps its identity, its LUNs and all its snapshots, and gets the size of the snapshot. No data is copied.\n" +
-		"No host may have it mounted: a host's cache would damage the old content. docs/hosts.md has the steps for each host."
+	c.Long = c.Short + `.
+
+The current content is first saved as a new snapshot. The volume keeps its
+identity, its LUNs and all its snapshots, and takes the size of the snapshot. No
+data is copied.
+
+Unmount the volume on all hosts first, or their caches will corrupt the restored
+content. See docs/hosts.md for the steps on each host.`
 	c.Example = "  ashlar volume rollback vm-1 --to before-upgrade"
 	c.Flags().StringVar(&q.Snapshot, "to", "", "`NAME` of the snapshot")
-	c.Flags().BoolVar(&q.Attached, "attached", false, "roll back although hosts are logged in; they have unmounted the volume")
-	c.Flags().StringVar(&q.KeepAs, "keep-as", "", "`NAME` for the snapshot of the present content (default: before-rollback-DATE-TIME)")
+	c.Flags().BoolVar(&q.Attached, "attached", false, "roll back even if hosts are logged in; they must have unmounted the volume")
+	c.Flags().StringVar(&q.KeepAs, "keep-as", "", "save the current content as the snapshot `NAME` (default: before-rollback-DATE-TIME)")
 	requireFlag(c, "to")
 	setDefaultTimeout(c, workTimeout)
 	return c
@@ -152,7 +163,7 @@ func volumeRollback() *cobra.Command {
 
 func volumeFlatten() *cobra.Command {
 	q, wait := &metav1.FlattenVolumeRequest{}, false
-	c := newCommand("flatten VOLUME", "Copy the inherited data into a clone or a rolled-back volume, in the background", cobra.ExactArgs(1),
+	c := newCommand("flatten VOLUME", "Make a volume independent of its base snapshot", cobra.ExactArgs(1),
 		func(ctx context.Context, s *session, args []string) error {
 			q.Name = args[0]
 			v, err := callWithTimeout(ctx, s, s.Admin.FlattenVolume, q)
@@ -173,10 +184,14 @@ func volumeFlatten() *cobra.Command {
 				}
 			})
 		})
-	c.Long = c.Short + ".\n\nHosts go on meanwhile. Afterwards the volume needs its base no more. Its earlier snapshots still do."
+	c.Long = c.Short + `.
+
+The data that a clone or a rolled-back volume inherits is copied into it in the
+background, while I/O continues. Afterwards the volume no longer depends on its
+base, but its earlier snapshots still do.`
 	c.Example = "  ashlar volume flatten vm-1 --wait"
-	c.Flags().BoolVar(&wait, "wait", false, "show the progress until the end")
-	c.Flags().BoolVar(&q.Cancel, "cancel", false, "end a flatten; the copied data stay")
+	c.Flags().BoolVar(&wait, "wait", false, "wait for completion and show progress")
+	c.Flags().BoolVar(&q.Cancel, "cancel", false, "cancel the flatten, keeping the data copied so far")
 	markLongRunning(c)
 	return c
 }

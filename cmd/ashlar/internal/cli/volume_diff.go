@@ -71,10 +71,13 @@ func volumeDiff() *cobra.Command {
 			w := bufio.NewWriter(s.Out)
 			return cmp.Or(printChanges(w, s.JSON, changedRanges(ctx, s, older.GetCut(), newer)), w.Flush())
 		})
-	c.Long = c.Short + ".\n\nOffsets and lengths are in bytes. A range is \"data\" if the second snapshot holds data there, and \"zero\" if it was unmapped.\n" +
-		"A range that was written with the same bytes is listed too. No data is read."
+	c.Long = c.Short + `.
+
+Offsets and lengths are in bytes. A range is "data" if the second snapshot has
+data there, and "zero" if it was unmapped. No data is read, so a range that was
+overwritten with the same bytes is also listed.`
 	c.Example = "  ashlar volume diff vm-1 --from monday --to tuesday"
-	c.Flags().StringVar(&from, "from", "", "`NAME` of the first snapshot (default: none, so all ranges with data are listed)")
+	c.Flags().StringVar(&from, "from", "", "`NAME` of the first snapshot (default: none, which lists all ranges with data)")
 	c.Flags().StringVar(&to, "to", "", "`NAME` of the second snapshot")
 	requireFlag(c, "to")
 	markLongRunning(c)

@@ -30,10 +30,12 @@ const (
 	exportReadsAhead = 4
 )
 
-const exportHelp = `Copy a snapshot to a raw image file, or with - to standard output.
+const exportHelp = `Export a snapshot to a sparse raw image file, or to stdout if FILE is -.
 
-The file is sparse. Each block is compared with the checksum that the store has kept since a host wrote it. The copy is FILE.part
-until it is whole. If the command is interrupted, the same command goes on where it ended. Chunkservers let hosts go first.`
+Every block is verified against the checksum stored when a host wrote it. The
+image is written to FILE.part and renamed when it is complete. To resume an
+interrupted export, run the same command again. Exports are throttled in favor
+of host I/O.`
 
 // exportOut is the result of an export in JSON.
 type exportOut struct {
@@ -55,7 +57,7 @@ type exportSink interface {
 
 func volumeExport() *cobra.Command {
 	force := false
-	c := newCommand("export VOLUME@NAME FILE", "Copy a snapshot to a raw image file, or with - to standard output", cobra.ExactArgs(2),
+	c := newCommand("export VOLUME@NAME FILE", "Export a snapshot to a raw image file or stdout", cobra.ExactArgs(2),
 		func(ctx context.Context, s *session, args []string) error {
 			volume, name, err := parseSnapshotName(args[0])
 			if err != nil {
@@ -87,7 +89,7 @@ func volumeExport() *cobra.Command {
 		})
 	c.Long = exportHelp
 	c.Example = "  ashlar volume export vm-1@monday vm-1.raw\n  ashlar volume export vm-1@monday - | zstd > vm-1.raw.zst"
-	c.Flags().BoolVar(&force, "force", false, "replace FILE, and begin anew if FILE.part does not fit")
+	c.Flags().BoolVar(&force, "force", false, "overwrite FILE, and start over if FILE.part cannot be resumed")
 	markLongRunning(c)
 	return c
 }

@@ -60,8 +60,8 @@ func (f *sha256Flag) Type() string { return "sha256" }
 
 // importFlags adds the flags that describe an image.
 func importFlags(c *cobra.Command, o *imagefile.Options) {
-	c.Flags().StringVar(&o.From, "from", "", "fill the volume from an image: `FILE|URL`, or - for standard input; it may be compressed, or in a tar or OVA file")
-	c.Flags().StringVar(&o.Format, "format", "", "`FORMAT` of the image: raw, or with qemu-img qcow2, vmdk, vhd, vhdx or vdi (default: detected)")
+	c.Flags().StringVar(&o.From, "from", "", "import the disk image at `FILE|URL`, or - for stdin; it may be compressed, or in a tar or OVA file")
+	c.Flags().StringVar(&o.Format, "format", "", "image `FORMAT`: raw, or (using qemu-img) qcow2, vmdk, vhd, vhdx or vdi (default: detected)")
 	c.Flags().Var((*sha256Flag)(&o.SHA256), "sha256", "expected SHA-256 `CHECKSUM` of the image as downloaded, before it is unpacked")
 }
 

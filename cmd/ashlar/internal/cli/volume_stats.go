@@ -70,7 +70,7 @@ type volumeStatsOut struct {
 
 // volumeStats returns the command "volume stats".
 func volumeStats() *cobra.Command {
-	c := newCommand("stats [VOLUME]", "Show IOPS, MB/s and latencies of the last 2 s, of one volume or of all that are in use", cobra.MaximumNArgs(1),
+	c := newCommand("stats [VOLUME]", "Show the IOPS, throughput and latency of volumes", cobra.MaximumNArgs(1),
 		func(ctx context.Context, s *session, args []string) error {
 			q := &metav1.ShowFiguresRequest{}
 			if len(args) > 0 {
@@ -95,6 +95,10 @@ func volumeStats() *cobra.Command {
 				writeStats(w, "THROUGH", o.Gateways, len(o.Gateways))
 			})
 		})
+	c.Long = c.Short + `.
+
+The statistics cover the last 2 seconds. Without VOLUME, all volumes in use are
+shown.`
 	c.Example = "  ashlar volume stats\n  ashlar volume stats vm-1"
 	return c
 }

@@ -23,7 +23,7 @@ type deletedVolumeOut struct {
 
 func volumeDelete() *cobra.Command {
 	now, snapshots := false, false
-	c := newCommand("delete NAME", "Delete a volume without mappings; a deleted volume can come back for a while", cobra.ExactArgs(1),
+	c := newCommand("delete NAME", "Delete a volume", cobra.ExactArgs(1),
 		func(ctx context.Context, s *session, args []string) error {
 			r, err := s.Admin.DeleteVolume(ctx, &metav1.DeleteVolumeRequest{Name: args[0], Now: now, WithSnapshots: snapshots})
 			if status.Code(err) == codes.FailedPrecondition && s.isBound(ctx, args[0]) {
@@ -34,9 +34,14 @@ func volumeDelete() *cobra.Command {
 			}
 			return s.printDeletedVolume(args[0], r)
 		})
+	c.Long = c.Short + `.
+
+The volume must not be mapped. It is moved to the trash, where
+"ashlar volume undelete" can restore it for the metaserver's trash-keep (24
+hours by default), unless a disk needs the space earlier.`
 	c.Example = "  ashlar volume delete vm-1\n  ashlar volume delete vm-1 --now"
-	c.Flags().BoolVar(&now, "now", false, "give the space back at once; the volume can not come back")
-	c.Flags().BoolVar(&snapshots, "with-snapshots", false, "delete its snapshots too; they come back with the volume")
+	c.Flags().BoolVar(&now, "now", false, "skip the trash and free the space immediately; this cannot be undone")
+	c.Flags().BoolVar(&snapshots, "with-snapshots", false, "also delete the volume's snapshots; undelete restores them with the volume")
 	return c
 }
 
@@ -59,7 +64,7 @@ func (s *session) printDeletedVolume(name string, r *metav1.DeleteVolumeReply) e
 
 func volumeUndelete() *cobra.Command {
 	q := &metav1.UndeleteVolumeRequest{}
-	c := newCommand("undelete NAME|ID", "Bring a deleted volume back with its data, NAA and serial number", cobra.ExactArgs(1),
+	c := newCommand("undelete NAME|ID", "Restore a deleted volume from the trash", cobra.ExactArgs(1),
 		func(ctx context.Context, s *session, args []string) error {
 			q.Volume = args[0]
 			v, err := s.Admin.UndeleteVolume(ctx, q)
@@ -72,13 +77,17 @@ func volumeUndelete() *cobra.Command {
 			s.Err.Note("No host has access yet: see ashlar volume bind --help and ashlar target map --help.")
 			return nil
 		})
+	c.Long = c.Short + `.
+
+The volume keeps its data, NAA identifier and serial number. Bind or map it
+again to give hosts access.`
 	c.Example = "  ashlar volume undelete vm-1\n  ashlar volume undelete 17 --as vm-1-old"
-	c.Flags().StringVar(&q.NewName, "as", "", "another `NAME` for the volume")
+	c.Flags().StringVar(&q.NewName, "as", "", "restore the volume under this `NAME`")
 	return c
 }
 
 func volumePurge() *cobra.Command {
-	c := newCommand("purge NAME|ID", "Give the space of a deleted volume back at once; the volume can not come back", cobra.ExactArgs(1),
+	c := newCommand("purge NAME|ID", "Permanently delete a volume from the trash", cobra.ExactArgs(1),
 		func(ctx context.Context, s *session, args []string) error {
 			r, err := s.Admin.DeleteVolume(ctx, &metav1.DeleteVolumeRequest{Deleted: args[0]})
 			if err != nil {
@@ -86,6 +95,9 @@ func volumePurge() *cobra.Command {
 			}
 			return s.printDeletedVolume(args[0], r)
 		})
+	c.Long = c.Short + `.
+
+Its space is freed immediately, and it can no longer be restored.`
 	c.Example = "  ashlar volume purge vm-1"
 	return c
 }
