@@ -20,7 +20,7 @@ type chunkserverOut struct {
 	ID      uint64 `json:"id"`
 	Address string `json:"address"`
 	State   string `json:"state"`
-	// Silent: the state is down, because no heartbeats come, but the chunkserver serves.
+	// Silent means that the chunkserver is serving I/O, although its state is down because it sends no heartbeats.
 	Silent        bool   `json:"silent"`
 	Pool          string `json:"pool"`
 	Zone          string `json:"zone"`
@@ -31,17 +31,17 @@ type chunkserverOut struct {
 	Copysets      uint32 `json:"copysets"`
 	Leaders       uint32 `json:"leaders"`
 	DiskError     string `json:"disk_error"`
-	// DiskSlow is the reason why no copyset has its leader here, empty without one.
+	// DiskSlow says why the disk is considered slow, in which case it leads no copysets. It is empty otherwise.
 	DiskSlow string  `json:"disk_slow"`
 	Disk     diskOut `json:"disk"`
-	// Space is null until the chunkserver has told it.
+	// Space is null until the chunkserver has reported it.
 	Space               *diskSpaceOut `json:"space"`
 	ClockSkewMs         int64         `json:"clock_skew_ms"`
 	LastHeartbeatUnixMs int64         `json:"last_heartbeat_unix_ms"`
 	AdminAddress        string        `json:"admin_address"`
 }
 
-// diskOut has the latencies of a disk over the last seconds, in JSON; 0 without operations.
+// diskOut holds a disk's latencies over the last few seconds, in JSON. They are 0 if there were no operations.
 type diskOut struct {
 	LogSyncs       uint64 `json:"log_syncs"`
 	LogSyncP50Us   uint64 `json:"log_sync_p50_us"`
@@ -65,7 +65,7 @@ func newDiskOut(d *metav1.DiskHealth) diskOut {
 // text describes the disk in a line.
 func (d diskOut) text() string {
 	ms := func(us uint64) string { return fmt.Sprintf("%.1f", float64(us)/1000) }
-	out := "no writes lately"
+	out := "no recent writes"
 	if d.LogSyncs > 0 {
 		out = fmt.Sprintf("log syncs take %s ms (p99 %s, usually %s)", ms(d.LogSyncP50Us), ms(d.LogSyncP99Us), ms(d.LogSyncUsualUs))
 	}
@@ -73,7 +73,7 @@ func (d diskOut) text() string {
 		out += fmt.Sprintf(", reads %s ms (p99 %s)", ms(d.ReadP50Us), ms(d.ReadP99Us))
 	}
 	if d.StalledMs > 0 {
-		out += fmt.Sprintf("; it has not answered for %s s", ms(d.StalledMs))
+		out += fmt.Sprintf("; no response for %s s", ms(d.StalledMs))
 	}
 	return out
 }
@@ -149,11 +149,11 @@ func chunkserverList() *cobra.Command {
 	})
 }
 
-// parseID reads the id of a chunkserver or copyset.
+// parseID parses the ID of a chunkserver or copyset.
 func parseID(what, s string) (uint64, error) {
 	id, err := strconv.ParseUint(s, 10, 64)
 	if err != nil || id == 0 {
-		return 0, fmt.Errorf("%q is not the id of a %s: it is a number, see ashlar %s list", s, what, what)
+		return 0, fmt.Errorf("%q is not a %s ID: expected a number, see ashlar %s list", s, what, what)
 	}
 	return id, nil
 }
@@ -189,7 +189,7 @@ func (c chunkserverOut) table(w io.Writer) {
 type chunkserverShowOut struct {
 	chunkserverOut
 	CopysetList []copysetOut `json:"copyset_list"`
-	// Scrub is null when the chunkserver does not answer.
+	// Scrub is null if the chunkserver does not respond.
 	Scrub *scrubOut `json:"scrub"`
 }
 
@@ -229,7 +229,7 @@ func chunkserverDrain() *cobra.Command {
 				return err
 			}
 			if wait && q.GetCancel() {
-				return errors.New("--cancel ends the drain at once: leave --wait out")
+				return errors.New("--cancel takes effect immediately and cannot be combined with --wait")
 			}
 			ask, cancel := context.WithTimeout(ctx, callTimeout)
 			defer cancel()
@@ -261,7 +261,8 @@ chunkserver or replace its disk, drain it, stop it, and run
 	return c
 }
 
-// drainStallPolls is the number of looks without progress after which a drain may be stuck, for lack of a free zone for example.
+// drainStallPolls is the number of polls without progress after which a drain may be stuck, for example for lack of a
+// free zone.
 const drainStallPolls = 20
 
 // drainText describes the progress of a drain.
@@ -269,7 +270,7 @@ func drainText(c *metav1.Chunkserver) string {
 	return fmt.Sprintf("chunkserver %d is being drained, %d copysets remain", c.GetId(), c.GetCopysets())
 }
 
-// awaitDrain follows a drain to its end and prints the progress on stderr.
+// awaitDrain waits for a drain to finish and prints its progress on stderr.
 func (s *session) awaitDrain(ctx context.Context, c *metav1.Chunkserver) (*metav1.Chunkserver, error) {
 	tick := time.NewTicker(pollEvery)
 	defer tick.Stop()
@@ -280,11 +281,11 @@ func (s *session) awaitDrain(ctx context.Context, c *metav1.Chunkserver) (*metav
 			_, _ = fmt.Fprintln(s.Err, text)
 		}
 		if still == drainStallPolls {
-			s.Err.Note("nothing has moved for %v: ashlar cluster status says why", drainStallPolls*pollEvery)
+			s.Err.Note("no progress for %v: see ashlar cluster status for the reason", drainStallPolls*pollEvery)
 		}
 		select {
 		case <-ctx.Done():
-			return nil, fmt.Errorf("%s, and it goes on: see ashlar cluster status: %w", last, ctx.Err())
+			return nil, fmt.Errorf("%s, and the drain continues in the background: see ashlar cluster status: %w", last, ctx.Err())
 		case <-tick.C:
 		}
 		ask, cancel := context.WithTimeout(ctx, callTimeout)
@@ -317,7 +318,7 @@ Its ID is never reused, and its data directory cannot be used again.`
 	return c
 }
 
-// diskSpaceOut is the use of a chunkserver's disk in JSON; metav1.DiskSpace explains the fields.
+// diskSpaceOut is a chunkserver's disk usage in JSON. See metav1.DiskSpace for the fields.
 type diskSpaceOut struct {
 	DataFileBytes    uint64 `json:"data_file_bytes"`
 	ContentBytes     uint64 `json:"content_bytes"`
@@ -330,14 +331,14 @@ type diskSpaceOut struct {
 	RaftLogBytes     uint64 `json:"raft_log_bytes"`
 	IndexBytes       uint64 `json:"index_bytes"`
 	ReservedBytes    uint64 `json:"reserved_bytes"`
-	// PiecesPerMiB is 0 before the first survey.
+	// PiecesPerMiB is 0 until fragmentation has first been measured.
 	PiecesPerMiB    float64 `json:"pieces_per_mib"`
 	ScatteredChunks uint64  `json:"scattered_chunks"`
 	MovedBytes      uint64  `json:"moved_bytes"`
 	GivenBackBytes  uint64  `json:"given_back_bytes"`
 }
 
-// newDiskSpaceOut returns nil when the chunkserver has not told its space.
+// newDiskSpaceOut returns nil if the chunkserver has not reported its disk usage.
 func newDiskSpaceOut(d *metav1.DiskSpace) *diskSpaceOut {
 	if d == nil {
 		return nil
@@ -354,7 +355,7 @@ func newDiskSpaceOut(d *metav1.DiskSpace) *diskSpaceOut {
 	return o
 }
 
-// table prints the space, without the parts that are usually 0.
+// table prints the disk usage, omitting the optional parts that are 0.
 func (o *diskSpaceOut) table(w io.Writer) {
 	text := "content " + format.Size(o.ContentBytes)
 	for _, x := range []struct {
@@ -374,15 +375,15 @@ func (o *diskSpaceOut) table(w io.Writer) {
 	}
 	writeField(w, "Data file", format.Size(o.DataFileBytes)+": "+text)
 	writeField(w, "Other files", "raft log "+format.Size(o.RaftLogBytes)+", index "+format.Size(o.IndexBytes)+", reserved "+format.Size(o.ReservedBytes))
-	text = "not looked at yet"
+	text = "not measured yet"
 	if o.PiecesPerMiB > 0 {
-		text = fmt.Sprintf("1 MiB lies in %.1f pieces on average, %d chunks are scattered", o.PiecesPerMiB, o.ScatteredChunks)
+		text = fmt.Sprintf("%.1f extents per MiB on average, %d chunks are fragmented", o.PiecesPerMiB, o.ScatteredChunks)
 	}
 	if o.MovedBytes > 0 {
-		text += ", " + format.Size(o.MovedBytes) + " gathered"
+		text += ", " + format.Size(o.MovedBytes) + " defragmented"
 	}
 	if o.GivenBackBytes > 0 {
-		text += ", " + format.Size(o.GivenBackBytes) + " given back"
+		text += ", " + format.Size(o.GivenBackBytes) + " returned to the file system"
 	}
 	writeField(w, "Layout", text)
 }

@@ -23,12 +23,13 @@ import (
 )
 
 const (
-	// scrubRequestTimeout bounds a request for a chunkserver's scrub. scrubQuickTimeout bounds it in commands with another purpose.
+	// scrubRequestTimeout bounds a scrub request to a chunkserver. scrubQuickTimeout replaces it in commands for which
+	// the scrub status is only an extra.
 	scrubRequestTimeout = 5 * time.Second
 	scrubQuickTimeout   = time.Second
 	// scrubWait is the default --timeout of scrub --wait.
 	scrubWait = 7 * 24 * time.Hour
-	// scrubShown bounds the findings of each kind in a table; JSON has all.
+	// scrubShown limits the findings of each kind in a table. JSON output includes all of them.
 	scrubShown = 20
 	blockBytes = 4096
 )
@@ -67,7 +68,7 @@ type findingOut struct {
 	Repaired   bool   `json:"repaired"`
 	Problem    string `json:"problem"`
 	Error      string `json:"error"`
-	// Version is a version of the volume that has the block, 0 for the present content.
+	// Version is a version of the volume that contains the block, or 0 for the current content.
 	Version uint64 `json:"version"`
 }
 
@@ -101,7 +102,7 @@ func newFindings(all []*chunkv1.ScrubFinding) []findingOut {
 func (o *scrubOut) text() string {
 	if o.Running {
 		text := fmt.Sprintf("pass %d, %s of %s", o.Pass, format.Size(o.Progress.VerifiedBytes), format.Size(o.UsedBytes))
-		if o.RateBytes != 0 { // else the pass has only just begun
+		if o.RateBytes != 0 { // 0 if the pass has only just started
 			text += fmt.Sprintf(", at most %s/s", format.Size(o.RateBytes))
 		}
 		return text
@@ -153,8 +154,9 @@ func (o *scrubOut) table(w io.Writer) {
 	show("FINDINGS", o.Findings)
 }
 
-// scrubService returns the service of the chunkserver at address, and a function that ends its use. A caller with a
-// certificate or token goes through the metaserver. Other callers connect, as a cluster of the first release needs it.
+// scrubService returns a client for the scrub service of the chunkserver at address, and a function that releases it.
+// Callers with a certificate or token go through the metaserver. Others connect directly, which a cluster running the
+// first release requires.
 func (s *session) scrubService(address string) (chunkv1.ScrubClient, func(), error) {
 	if s.Identity != nil || s.Console {
 		return s.Client.Scrub(), func() {}, nil
@@ -167,7 +169,7 @@ func (s *session) scrubService(address string) (chunkv1.ScrubClient, func(), err
 	return chunkv1.NewScrubClient(conn), func() { _ = conn.Close() }, nil
 }
 
-// requestScrub sends a request for the scrub to a chunkserver.
+// requestScrub fetches a chunkserver's scrub status. If start is set, it also starts a pass.
 func (s *session) requestScrub(ctx context.Context, id uint64, address string, start bool) (*scrubOut, error) {
 	service, end, err := s.scrubService(address)
 	if err != nil {
@@ -176,7 +178,7 @@ func (s *session) requestScrub(ctx context.Context, id uint64, address string, s
 	defer end()
 	ctx, cancel := context.WithTimeout(ctx, scrubRequestTimeout)
 	defer cancel()
-	defer awaited.On(ctx, awaited.Named(fmt.Sprintf("chunkserver %d at %s to answer", id, address)))()
+	defer awaited.On(ctx, awaited.Named(fmt.Sprintf("chunkserver %d at %s to respond", id, address)))()
 	r, err := service.Scrub(ctx, &chunkv1.ScrubRequest{Chunkserver: id, Start: start})
 	if err != nil {
 		return nil, chunkserverError(id, address, "scrubs", err)
@@ -184,16 +186,16 @@ func (s *session) requestScrub(ctx context.Context, id uint64, address string, s
 	return newScrubOut(id, r), nil
 }
 
-// chunkserverError returns the error of a request to the chunkserver itself. things are the subject of the request,
-// which an older release may not know.
+// chunkserverError describes the failure of a request to a chunkserver. things names the requested feature, which an
+// older release may not support.
 func chunkserverError(id uint64, address, things string, err error) error {
 	text := fmt.Sprintf("chunkserver %d at %s", id, address)
 	switch status.Code(err) {
 	case codes.Unimplemented:
-		text += " does not know " + things + ": it runs an older version, upgrade it"
+		text += " does not support " + things + ": it runs an older version, upgrade it"
 	case codes.DeadlineExceeded, codes.Unavailable:
 		text += " " + metaclient.Unanswered(err)
-	case codes.Aborted: // the metaserver has passed the request on
+	case codes.Aborted: // the metaserver forwarded the request
 		text += " " + status.Convert(err).Message()
 	default:
 		text += ": " + status.Convert(err).Message()
@@ -201,7 +203,7 @@ func chunkserverError(id uint64, address, things string, err error) error {
 	return &callError{Text: text, Cause: err}
 }
 
-// requestScrubs asks all chunkservers that are up, at the same time, and returns the answers by id.
+// requestScrubs concurrently queries all chunkservers that are up, and returns their responses by ID.
 func (s *session) requestScrubs(ctx context.Context, all []*metav1.Chunkserver) map[uint64]*scrubOut {
 	ctx, cancel := context.WithTimeout(ctx, scrubQuickTimeout)
 	defer cancel()
@@ -224,10 +226,10 @@ func (s *session) requestScrubs(ctx context.Context, all []*metav1.Chunkserver) 
 	return out
 }
 
-// The errors of scrub --wait when damage is left. The output has the places.
+// Errors returned by scrub --wait if damage remains. The command's output says where.
 var (
-	errUnrepairable = errors.New("there are blocks that no replica could repair: start the chunkservers that are down and scrub again")
-	errSkipped      = errors.New("there are chunks that could not be read: the index of that chunkserver is damaged, replace it with ashlar chunkserver drain")
+	errUnrepairable = errors.New("some blocks could not be repaired from any replica: start the chunkservers that are down and scrub again")
+	errSkipped      = errors.New("some chunks could not be read because the chunkserver's index is damaged: replace the chunkserver with ashlar chunkserver drain")
 )
 
 func chunkserverScrub() *cobra.Command {
@@ -235,7 +237,7 @@ func chunkserverScrub() *cobra.Command {
 	c := newCommand("scrub ID|--all", "Verify a chunkserver's data and repair damaged blocks", cobra.MaximumNArgs(1),
 		func(ctx context.Context, s *session, args []string) error {
 			if all == (len(args) == 1) {
-				return errors.New("give the id of a chunkserver, or --all")
+				return errors.New("specify either a chunkserver ID or --all")
 			}
 			targets, err := s.scrubTargets(ctx, args)
 			if err != nil {
@@ -289,7 +291,7 @@ func (s *session) scrubTargets(ctx context.Context, args []string) ([]*metav1.Ch
 	var out []*metav1.Chunkserver
 	for _, c := range r.GetChunkservers() {
 		if c.GetState() == metav1.ChunkserverState_CHUNKSERVER_STATE_DOWN {
-			fmt.Fprintf(s.Err, "chunkserver %d is down and left out\n", c.GetId())
+			fmt.Fprintf(s.Err, "chunkserver %d is down, skipping it\n", c.GetId())
 			continue
 		}
 		out = append(out, c)
@@ -297,8 +299,8 @@ func (s *session) scrubTargets(ctx context.Context, args []string) ([]*metav1.Ch
 	return out, nil
 }
 
-// awaitScrubs follows passes to their ends and prints the progress on stderr. It replaces the entries of out by the
-// final states.
+// awaitScrubs waits for the passes to finish and prints their progress on stderr. It replaces the entries of out with
+// the final states.
 func (s *session) awaitScrubs(ctx context.Context, targets []*metav1.Chunkserver, out []*scrubOut) error {
 	address := map[uint64]string{}
 	for _, t := range targets {
@@ -320,8 +322,8 @@ func (s *session) awaitScrubs(ctx context.Context, targets []*metav1.Chunkserver
 	return errors.Join(errs...)
 }
 
-// awaitScrub follows one pass to its end. A chunkserver that restarts before the pass begins has forgotten the request,
-// so awaitScrub repeats it.
+// awaitScrub waits for one pass to finish. A chunkserver that restarts before the pass starts loses the request, so
+// awaitScrub sends it again.
 func (s *session) awaitScrub(ctx context.Context, o *scrubOut, address string) (*scrubOut, error) {
 	tick := time.NewTicker(pollEvery)
 	defer tick.Stop()
@@ -354,10 +356,10 @@ func (s *session) awaitScrub(ctx context.Context, o *scrubOut, address string) (
 	return o, nil
 }
 
-// printScrubs prints scrubs; with all, JSON is an array.
+// printScrubs prints the scrub statuses. If all is set, the JSON output is an array.
 func (s *session) printScrubs(out []*scrubOut, all bool) error {
 	if !all && s.JSON && len(out) == 0 {
-		return nil // the error has the reason
+		return nil // the caller's error explains why
 	}
 	var v any = out
 	if !all && len(out) == 1 {

@@ -145,7 +145,7 @@ func (o *statusOut) table(w io.Writer) {
 	}
 }
 
-// taskOut is long work in JSON.
+// taskOut is a long-running task in JSON.
 type taskOut struct {
 	Kind            string `json:"kind"`
 	Subject         string `json:"subject"`

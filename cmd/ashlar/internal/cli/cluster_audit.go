@@ -20,7 +20,7 @@ type auditEntryOut struct {
 	Caller     string `json:"caller"`
 	Address    string `json:"address"`
 	Call       string `json:"call"`
-	// Request is a text with JSON. A long one is cut.
+	// Request is the request as JSON text, truncated if it is long.
 	Request string `json:"request"`
 }
 
@@ -70,7 +70,7 @@ func readAudit(ctx context.Context, s *session, q *metav1.ListAuditRequest) ([]a
 		}
 	}
 	if q.GetLimit() == 0 {
-		s.Err.Note("These are the last %d entries: --limit 0 lists all.", len(out))
+		s.Err.Note("Showing the last %d entries. Use --limit 0 to list all.", len(out))
 	}
 	slices.Reverse(out)
 	return out, nil

@@ -54,19 +54,19 @@ the backup is written to stdout.`
 	return c
 }
 
-// backup writes the file under a temporary name first, so a file with the final name is complete.
+// backup writes to a temporary file and renames it, so a file with the final name is always complete.
 func (s *session) backup(ctx context.Context, name string, force bool) error {
 	if name == "-" {
 		o, err := s.fetchBackup(ctx, name, s.Out)
 		if err == nil {
-			s.Err.Note("%d records of cluster %s", o.Records, o.ClusterID)
+			s.Err.Note("backed up %d records of cluster %s", o.Records, o.ClusterID)
 		}
 		return err
 	}
 	if info, err := os.Stat(name); err == nil && (!force || !info.Mode().IsRegular()) {
-		return fmt.Errorf("%s exists: give another name, or --force to replace a file", name)
+		return fmt.Errorf("%s already exists: choose another name, or use --force to overwrite a regular file", name)
 	}
-	f, err := os.CreateTemp(filepath.Dir(name), filepath.Base(name)+".*.tmp") // only its owner may read it
+	f, err := os.CreateTemp(filepath.Dir(name), filepath.Base(name)+".*.tmp") // readable only by its owner
 	if err != nil {
 		return err
 	}
@@ -81,13 +81,13 @@ func (s *session) backup(ctx context.Context, name string, force bool) error {
 	if err := os.Rename(f.Name(), name); err != nil {
 		return err
 	}
-	s.Err.Note("Keep the seal-key-file of the metaservers as well, at another place: the secrets of CHAP are sealed with it.")
+	s.Err.Note("Also back up the metaservers' seal-key-file, in a separate place: it is needed to decrypt the CHAP secrets.")
 	return s.Print(o, o.table)
 }
 
 // fetchBackup writes a backup to w.
 func (s *session) fetchBackup(ctx context.Context, name string, w io.Writer) (*backupOut, error) {
-	// A unary call finds the active metaserver; a stream does not.
+	// Make a unary call first: unlike a stream, it finds the active metaserver.
 	if _, err := s.Admin.ListGateways(ctx, &metav1.ListGatewaysRequest{}); err != nil {
 		return nil, err
 	}
@@ -99,7 +99,7 @@ func (s *session) fetchBackup(ctx context.Context, name string, w io.Writer) (*b
 	for told := time.Now(); ; {
 		m, err := stream.Recv()
 		if errors.Is(err, io.EOF) {
-			err = errors.New("the metaserver has not sent all: try again")
+			err = errors.New("the metaserver sent an incomplete backup: try again")
 		}
 		if err != nil {
 			return nil, err

@@ -16,14 +16,14 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/alarm"
 )
 
-// The exit statuses of "cluster status --check", as monitoring systems expect them.
+// Exit statuses of "cluster status --check", following the convention of monitoring systems.
 const (
 	checkWarning  = 1
 	checkCritical = 2
 	checkUnknown  = 3
 )
 
-// alarmOut is a problem in JSON.
+// alarmOut is an alarm in JSON.
 type alarmOut struct {
 	ID       string `json:"id"`
 	Severity string `json:"severity"`
@@ -42,8 +42,8 @@ func newAlarmsOut(all []*metav1.Alarm) []alarmOut {
 	return out
 }
 
-// addDamage takes the damage on disks from the chunkservers themselves. Their heartbeats may be a second old, and those of the
-// first release do not tell it.
+// addDamage replaces the alarms about disk damage with what the chunkservers report directly. Their heartbeats may be a
+// second old, and in the first release do not include damage.
 func (o *statusOut) addDamage(scrubs map[uint64]*scrubOut) {
 	o.Alarms = slices.DeleteFunc(o.Alarms, func(a alarmOut) bool {
 		old := scrubs[a.Chunkserver] != nil && (a.ID == alarm.BlocksDamaged.ID || a.ID == alarm.IndexDamaged.ID)
@@ -71,7 +71,7 @@ func (o *statusOut) addDamage(scrubs map[uint64]*scrubOut) {
 func (o *statusOut) printCheck(s *session) error {
 	word, exit := "OK", 0
 	switch {
-	case o.CopysetsWithoutQuorum > 0 && len(o.Alarms) == 0, // a metaserver of the first release tells no alarms
+	case o.CopysetsWithoutQuorum > 0 && len(o.Alarms) == 0, // a metaserver of the first release reports no alarms
 		slices.ContainsFunc(o.Alarms, func(a alarmOut) bool { return a.Severity == string(alarm.Critical) }):
 		word, exit = "CRITICAL", checkCritical
 	case !o.Healthy:
@@ -120,7 +120,8 @@ func CheckFailure(c *cobra.Command, args []string, err error) error {
 	return &ExitError{Status: exit, Err: err}
 }
 
-// hasCheck reports whether a command line has --check. The parsed flag cannot tell, because parsing stops at the first mistake.
+// hasCheck reports whether a command line contains --check. The parsed flag is unreliable, because parsing stops at the
+// first error.
 func hasCheck(args []string) bool {
 	check := false
 	for _, a := range args {

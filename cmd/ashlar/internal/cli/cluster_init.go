@@ -15,8 +15,8 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/trust"
 )
 
-// Init makes the authority of a cluster unless it has one, and gives the machine a certificate with all roles. cluster
-// is a connection in the clear. mixed leaves a new cluster mixed.
+// Init creates the cluster's certificate authority if there is none, and obtains a certificate with all roles for this
+// machine. cluster is a plaintext connection. If mixed is set, a new cluster is left mixed instead of closed.
 func (j *Joiner) Init(ctx context.Context, cluster metav1.TrustClient, sealKeyFile string, mixed bool) (*metav1.JoinReply, error) {
 	read := os.ReadFile
 	if sealKeyFile == trust.SealKeyFile(j.Dir) {
@@ -24,7 +24,7 @@ func (j *Joiner) Init(ctx context.Context, cluster metav1.TrustClient, sealKeyFi
 	}
 	text, err := read(sealKeyFile)
 	if err != nil {
-		return nil, fmt.Errorf("the seal key can not be read (%w): run the command as root on the machine of a metaserver", err)
+		return nil, fmt.Errorf("cannot read the seal key (%w): run the command as root on a metaserver's machine", err)
 	}
 	key, err := trust.ParseSealKey(text)
 	if err != nil {
@@ -38,7 +38,7 @@ func (j *Joiner) Init(ctx context.Context, cluster metav1.TrustClient, sealKeyFi
 		return nil, err
 	}
 	q := &metav1.InitRequest{Machine: r.CertificateRequest, Mixed: mixed}
-	for _, role := range trust.Roles { // a metaserver may do everything anyway
+	for _, role := range trust.Roles { // the metaserver role already permits everything
 		q.Roles = append(q.Roles, string(role))
 	}
 	q.Proof = trust.RequestProof(key, q)
@@ -47,7 +47,7 @@ func (j *Joiner) Init(ctx context.Context, cluster metav1.TrustClient, sealKeyFi
 		return nil, err
 	}
 	if !hmac.Equal(reply.GetProof(), trust.ReplyProof(key, reply)) {
-		return nil, errors.New("the answer is not from a metaserver with this seal key, so nothing was kept: see whether --meta is right")
+		return nil, errors.New("the response is not from a metaserver with this seal key, so nothing was saved: check --meta")
 	}
 	return reply, j.save(r, reply)
 }
@@ -91,8 +91,8 @@ callers without either, and I/O continues.`
 
 func (j *Joiner) initCommand(ctx context.Context, s *session, addresses []string, keyFile string, mixed bool) error {
 	if _, err := os.Stat(trust.SealKeyFile(j.Dir)); err != nil && keyFile == "" {
-		return errors.New("the command proves its right with the seal key: give --config with a metaserver's configuration that has seal-key-file, " +
-			"or --seal-key-file. A new key is made with \"(umask 077; openssl rand -hex 32 > FILE)\", and all metaservers need it")
+		return errors.New("this command authenticates with the seal key: specify --config with a metaserver configuration that sets seal-key-file, " +
+			"or --seal-key-file. To create a key, run \"(umask 077; openssl rand -hex 32 > FILE)\" and copy it to all metaservers")
 	}
 	if err := trust.CheckSealKeyMode(keyFile); err != nil {
 		s.Err.Note("Warning: %v", err)
@@ -114,8 +114,8 @@ func (j *Joiner) initCommand(ctx context.Context, s *session, addresses []string
 	}
 	ctx, cancel := context.WithTimeout(ctx, confirmMax)
 	defer cancel()
-	if _, err := s.Trust.ListUsers(ctx, &metav1.ListUsersRequest{}); err != nil { // it needs TLS
-		next = "The active metaserver, the first one above, has no certificate yet: repeat this command on its machine, with its --config."
+	if _, err := s.Trust.ListUsers(ctx, &metav1.ListUsersRequest{}); err != nil { // this call requires TLS
+		next = "The active metaserver (the first one above) has no certificate yet: run this command again on its machine, with its --config."
 	}
 	return j.print(s, reply, next)
 }

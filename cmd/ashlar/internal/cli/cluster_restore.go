@@ -24,9 +24,9 @@ import (
 const (
 	// restorePieceBytes is the size of the pieces in which a file is sent.
 	restorePieceBytes = 256 << 10
-	// stepDownMax bounds the time in which a metaserver finds that etcd has lost the records.
+	// stepDownMax is how long a metaserver may take to notice that etcd has lost the metadata.
 	stepDownMax = 30 * time.Second
-	// activeMax bounds the time until a metaserver serves the restored records.
+	// activeMax bounds the wait for a metaserver to serve the restored metadata.
 	activeMax = time.Minute
 )
 
@@ -48,9 +48,9 @@ chunkserver.`
 // restoreOut describes a restore in JSON.
 type restoreOut struct {
 	*backupOut
-	// Users is nil if the cluster has no certificate authority, or no metaserver has answered yet.
+	// Users is nil if the cluster has no certificate authority, or no metaserver has responded yet.
 	Users *restoredUsersOut `json:"users,omitempty"`
-	// Todo has the volumes that need an administrator, each with its remedy.
+	// Todo lists the volumes that need an administrator's attention, each with its remedy.
 	Todo []string `json:"todo,omitempty"`
 }
 
@@ -64,11 +64,11 @@ func (o *restoreOut) table(w io.Writer) {
 	}
 }
 
-// restore looks for a metaserver that stands back, and sends it the file.
+// restore sends the backup to a metaserver that has stepped down, and waits for the cluster to recover.
 func (s *session) restore(ctx context.Context, name string, older bool) error {
 	f, err := os.Open(name)
 	if errors.Is(err, fs.ErrNotExist) {
-		return &callError{Text: "there is no file " + name + ": name a file of ashlar cluster backup, or a copy in DIR/records of a chunkserver", Cause: err}
+		return &callError{Text: name + " does not exist: specify a file written by ashlar cluster backup, or a copy in DIR/records of a chunkserver", Cause: err}
 	}
 	if err != nil {
 		return err
@@ -89,8 +89,8 @@ func (s *session) restore(ctx context.Context, name string, older bool) error {
 	return s.Print(o, o.table)
 }
 
-// offerBackup tries the metaservers by turns until one accepts the file. The refusal of an active one explains best why
-// there is nothing to restore.
+// offerBackup tries the metaservers in turn until one accepts the file. It returns a refusal by the active metaserver
+// immediately, because that best explains why there is nothing to restore.
 func (s *session) offerBackup(ctx context.Context, f *os.File, older bool) (*metav1.RestoreReply, error) {
 	if s.Console {
 		return nil, adminapi.ErrStream
@@ -107,7 +107,7 @@ func (s *session) offerBackup(ctx context.Context, f *os.File, older bool) (*met
 			return nil, err
 		}
 		if refusal == nil || ctx.Err() == nil {
-			refusal = &callError{Text: fmt.Sprintf("no metaserver takes the file; %s was asked last: %s", addr, status.Convert(err).Message()), Cause: err}
+			refusal = &callError{Text: fmt.Sprintf("no metaserver accepted the backup; last tried %s: %s", addr, status.Convert(err).Message()), Cause: err}
 		}
 		if time.Since(begun) > stepDownMax || ctx.Err() != nil {
 			return nil, refusal
@@ -123,7 +123,7 @@ func (s *session) offerBackup(ctx context.Context, f *os.File, older bool) (*met
 	}
 }
 
-// standbyOf tells whether err is the refusal of a standby, and returns the active metaserver.
+// standbyOf reports whether err is a standby's refusal, and returns the address of the active metaserver.
 func standbyOf(err error) (active string, standby bool) {
 	for _, d := range status.Convert(err).Details() {
 		if n, ok := d.(*metav1.NotActive); ok {
@@ -133,7 +133,7 @@ func standbyOf(err error) (active string, standby bool) {
 	return "", false
 }
 
-// restoreAt sends the file to one metaserver, and follows the restore.
+// restoreAt sends the file to one metaserver and prints the progress of the restore.
 func (s *session) restoreAt(ctx context.Context, addr string, f *os.File, older bool) (last *metav1.RestoreReply, err error) {
 	if _, err := f.Seek(0, io.SeekStart); err != nil {
 		return nil, err
@@ -163,13 +163,13 @@ func (s *session) restoreAt(ctx context.Context, addr string, f *os.File, older 
 		}
 		if last = r; time.Since(told) > progressEvery {
 			told = time.Now()
-			fmt.Fprintf(s.Err, "%d of %d records are stored\n", r.GetDone(), r.GetFile().GetRecords())
+			fmt.Fprintf(s.Err, "%d of %d records restored\n", r.GetDone(), r.GetFile().GetRecords())
 		}
 	}
 }
 
-// sendBackup sends a file in pieces, an empty file too. It returns nil if the other side has ended the stream: the answer
-// has the reason.
+// sendBackup sends a file in pieces, at least one even if the file is empty. It returns nil if the server has closed
+// the stream, because the response then carries the reason.
 func sendBackup(f func(*metav1.RestoreRequest) error, file io.Reader, older bool) error {
 	for sent := false; ; sent = true {
 		piece := make([]byte, restorePieceBytes)
@@ -188,12 +188,12 @@ func sendBackup(f func(*metav1.RestoreRequest) error, file io.Reader, older bool
 	}
 }
 
-// awaitActive waits until a metaserver serves the restored records, and reports whether one does.
+// awaitActive waits for a metaserver to serve the restored metadata, and reports whether one does.
 func (s *session) awaitActive(ctx context.Context) bool {
 	ctx, cancel := context.WithTimeout(ctx, activeMax)
 	defer cancel()
 	if _, err := s.Admin.ListGateways(ctx, &metav1.ListGatewaysRequest{}); err != nil {
-		s.Err.Note("The records are restored, and no metaserver serves them yet: ashlar cluster status says why.")
+		s.Err.Note("The metadata is restored, but no metaserver is active yet: see ashlar cluster status for the reason.")
 		return false
 	}
 	return true
@@ -217,11 +217,11 @@ func (o *restoredUsersOut) table(w io.Writer) {
 	writeField(w, "Revoked", "all sign-ins and machine tokens")
 }
 
-// restoredUsers asks what the restore did with the users.
+// restoredUsers returns the effect of the restore on the users.
 func (s *session) restoredUsers(ctx context.Context) *restoredUsersOut {
 	reply, err := s.Trust.ListUsers(ctx, &metav1.ListUsersRequest{})
 	if err != nil {
-		s.Err.Note("The restored users cannot be listed (%s). Check them with ashlar user list.", status.Convert(err).Message())
+		s.Err.Note("Cannot list the restored users (%s). Check them with ashlar user list.", status.Convert(err).Message())
 	}
 	r := reply.GetRestored()
 	if r == nil {
@@ -231,17 +231,18 @@ func (s *session) restoredUsers(ctx context.Context) *restoredUsersOut {
 }
 
 const (
-	// reconcileMax bounds the wait for the volumes of a restore. The metaserver continues without the command.
+	// reconcileMax bounds the wait for the restored volumes to be reconciled. The metaserver continues after the
+	// command exits.
 	reconcileMax = 10 * time.Minute
-	// reconcilePoll is the time between two checks of that wait.
+	// reconcilePoll is the polling interval of that wait.
 	reconcilePoll = 500 * time.Millisecond
 )
 
 // restoreAlarms are the alarms that a restore can leave for the administrator.
 var restoreAlarms = []string{alarm.VolumeUnreconciled.ID, alarm.VolumeTruncated.ID, alarm.ImportUnknown.ID, alarm.VolumeDoubted.ID, alarm.VolumeGone.ID}
 
-// awaitReconciled waits until the restored volumes have been compared with their copysets, or that cannot finish. It returns what is
-// left to do for the administrator.
+// awaitReconciled waits until the restored volumes have been compared with their copysets, or the comparison is stuck.
+// It returns what is left for the administrator to do.
 func (s *session) awaitReconciled(ctx context.Context) (todo []string) {
 	ctx, cancel := context.WithTimeout(ctx, reconcileMax)
 	defer cancel()
@@ -264,7 +265,7 @@ func (s *session) awaitReconciled(ctx context.Context) (todo []string) {
 		}
 		if time.Since(reported) > progressEvery {
 			reported = time.Now()
-			fmt.Fprintf(s.Err, "%d of %d volumes are compared with their copysets\n", total-left, total)
+			fmt.Fprintf(s.Err, "%d of %d volumes compared with their copysets\n", total-left, total)
 		}
 		select {
 		case <-ctx.Done():

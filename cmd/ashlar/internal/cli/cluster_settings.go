@@ -16,7 +16,7 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/trust"
 )
 
-// confirmMax bounds the wait until all machines serve by a change.
+// confirmMax bounds the wait for all machines to apply a change.
 const confirmMax = 5 * time.Second
 
 // accessName returns open, mixed or closed.
@@ -24,22 +24,22 @@ func accessName(s *metav1.TrustState) string {
 	return strings.ToLower(strings.TrimPrefix(s.GetAccess().String(), "ACCESS_"))
 }
 
-// explainAccess returns the name of an access with its meaning.
+// explainAccess returns the name of an access mode with an explanation.
 func explainAccess(access string) string {
 	switch access {
 	case "open":
-		return "open to all callers (ashlar cluster init begins to close it)"
+		return "open to all callers (run ashlar cluster init to start closing it)"
 	case "mixed":
 		return "mixed, still open to all callers (ashlar cluster set access closed)"
 	}
 	return access
 }
 
-// settingsOut are the settings of a cluster in JSON.
+// settingsOut holds a cluster's settings in JSON.
 type settingsOut struct {
 	Access      string `json:"access"`
 	EncryptData bool   `json:"encrypt_data"`
-	// Authorities are the SHA-256 of the authorities that count. The first one signs.
+	// Authorities are the SHA-256 fingerprints of the trusted certificate authorities. The first one signs.
 	Authorities []string `json:"authorities"`
 	Rotation    string   `json:"rotation"`
 	Strangers   []string `json:"strangers"`
@@ -95,17 +95,17 @@ func clusterSet() *cobra.Command {
 			case "access closed":
 				q.Access = metav1.Access_ACCESS_CLOSED.Enum()
 			case "access open":
-				return errors.New("a cluster keeps its certificate authority: \"access mixed\" lets callers without a certificate or token in")
+				return errors.New("the certificate authority cannot be removed: use \"access mixed\" to accept callers without a certificate or token")
 			case "encrypt-data on", "encrypt-data off":
 				q.EncryptData = new(args[1] == "on")
 			default:
-				return fmt.Errorf("%q is no setting: there are access mixed|closed and encrypt-data on|off", setting)
+				return fmt.Errorf("invalid setting %q: choose access mixed|closed or encrypt-data on|off", setting)
 			}
 			if _, err := s.Trust.SetTrust(ctx, q); err != nil {
 				return err
 			}
 			if q.GetAccess() == metav1.Access_ACCESS_CLOSED {
-				defer s.Err.Note("Until a cluster is closed, anyone who reaches the embedded etcd can add users and machines: " +
+				defer s.Err.Note("Until a cluster is closed, anyone who can reach the embedded etcd can add users and machines: " +
 					"check ashlar user list and ashlar machine list.")
 			}
 			r, err := awaitConfirmation(ctx, s)
@@ -124,7 +124,8 @@ The settings are:
 	return c
 }
 
-// awaitConfirmation waits until all machines serve by the present state, for confirmMax at most. A note names the others.
+// awaitConfirmation waits up to confirmMax for all machines to apply the current settings, and prints a note about
+// those that have not.
 func awaitConfirmation(ctx context.Context, s *session) (r *metav1.TrustReply, err error) {
 	defer awaited.On(ctx, awaited.Named("all machines to confirm"))()
 	until := time.Now().Add(confirmMax)
@@ -133,7 +134,7 @@ func awaitConfirmation(ctx context.Context, s *session) (r *metav1.TrustReply, e
 		return len(r.GetUnconfirmed()) == 0 || time.Now().After(until), err
 	})
 	if late := r.GetUnconfirmed(); len(late) > 0 {
-		s.Err.Note("These machines go on as before until their daemons reach a metaserver: %s.", format.List(late))
+		s.Err.Note("These machines keep their previous settings until their daemons reach a metaserver: %s.", format.List(late))
 	}
 	return r, err
 }
@@ -156,7 +157,7 @@ func clusterRotateCA() *cobra.Command {
 				return r.GetRotation() == "", err
 			})
 			if ctx.Err() != nil {
-				return fmt.Errorf("the rotation goes on in the background: %s.\nStart the daemons of these machines, or remove the machines, or add --force", told)
+				return fmt.Errorf("the rotation continues in the background: %s.\nStart the daemons on these machines, remove the machines, or add --force", told)
 			}
 			if err == nil {
 				r, err = awaitConfirmation(ctx, s)
@@ -177,10 +178,10 @@ exits. Run the command again to follow a rotation in progress.`
 	return c
 }
 
-// trustPollEvery is the time between two questions of a command that waits.
+// trustPollEvery is the polling interval of pollUntil.
 const trustPollEvery = 200 * time.Millisecond
 
-// pollUntil calls done until it returns true or an error. done has to fail once ctx has ended.
+// pollUntil calls done until it returns true or an error. done must fail once ctx is done.
 func pollUntil(ctx context.Context, done func() (bool, error)) error {
 	for {
 		if ok, err := done(); ok || err != nil {

@@ -13,7 +13,7 @@ import (
 
 // upgradeOut is the progress of an upgrade, in JSON.
 type upgradeOut struct {
-	// Level is the level of the cluster, NewestLevel the newest one that the active metaserver knows.
+	// Level is the cluster's feature level, and NewestLevel the highest that the active metaserver supports.
 	Level       uint32             `json:"level"`
 	NewestLevel uint32             `json:"newest_level"`
 	Finished    bool               `json:"finished"`
@@ -27,7 +27,7 @@ type upgradeDaemonOut struct {
 	Name    string `json:"name"`
 	Address string `json:"address"`
 	Version string `json:"version"`
-	// Level is 0 until the daemon has told it.
+	// Level is 0 until the daemon has reported it.
 	Level uint32 `json:"level"`
 	Up    bool   `json:"up"`
 }

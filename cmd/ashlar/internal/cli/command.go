@@ -18,7 +18,7 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/trust"
 )
 
-// callTimeout bounds a command with a single call.
+// callTimeout is the timeout of a command that makes a single call.
 const callTimeout = metaclient.AdminTimeout
 
 // commonFlags are the flags of every command.
@@ -27,16 +27,16 @@ type commonFlags struct {
 	timeout time.Duration
 }
 
-// session is one running command.
+// session holds the connection and output streams of a running command.
 type session struct {
 	Admin metav1.AdminClient
 	Trust metav1.TrustClient
-	// Client has the connections. Identity is nil for a caller without a certificate or token.
+	// Client owns the connections. Identity is nil for a caller without a certificate or token.
 	Client   *metaclient.Client
 	Identity *trust.Identity
 	// Meta are the addresses of the metaservers.
 	Meta []string
-	// Console: the calls go through a console (--api), and Meta has its address.
+	// Console is set if calls go through a console (--api). Meta then holds the console's address.
 	Console bool
 	Out     io.Writer
 	Err     *statusWriter
@@ -45,7 +45,7 @@ type session struct {
 	Timeout time.Duration
 }
 
-// newGroup makes a command that only has subcommands.
+// newGroup returns a command that only groups subcommands.
 func newGroup(use, short string, leaves ...*cobra.Command) *cobra.Command {
 	c := &cobra.Command{
 		Use: use, Short: short, Args: cobra.NoArgs, DisableFlagsInUseLine: true,
@@ -59,7 +59,7 @@ func newGroup(use, short string, leaves ...*cobra.Command) *cobra.Command {
 	return c
 }
 
-// newCommand makes a command that runs f with a connection.
+// newCommand returns a command that connects to the cluster and runs f.
 func newCommand(use, short string, args cobra.PositionalArgs, f func(context.Context, *session, []string) error) *cobra.Command {
 	var c *cobra.Command
 	c = newLocalCommand(use, short, args, func(ctx context.Context, s *session, args []string) error {
@@ -79,10 +79,10 @@ func newCommand(use, short string, args cobra.PositionalArgs, f func(context.Con
 		}
 		err = f(ctx, s, args)
 		if kept := w.saveAuthority(); kept != nil {
-			s.Err.Note("The cluster has a new certificate authority, and the context does not keep it: %v", kept)
+			s.Err.Note("The cluster has a new certificate authority, but it could not be saved in the context: %v", kept)
 		}
 		if w.token != nil && status.Code(err) == codes.Unauthenticated {
-			return &callError{fmt.Sprintf("%s\nThe token is that of the context %q. With --identity-dir DIR the certificate of this machine counts instead.",
+			return &callError{fmt.Sprintf("%s\nThe token is from the context %q. To use this machine's certificate instead, specify --identity-dir DIR.",
 				status.Convert(err).Message(), w.context), err}
 		}
 		return err
@@ -94,7 +94,7 @@ func newCommand(use, short string, args cobra.PositionalArgs, f func(context.Con
 	return c
 }
 
-// newLocalCommand makes a command that runs f without a connection. f may make one with Connect.
+// newLocalCommand returns a command that runs f without a connection. f may open one with Connect.
 func newLocalCommand(use, short string, args cobra.PositionalArgs, f func(context.Context, *session, []string) error) *cobra.Command {
 	o := &commonFlags{}
 	c := &cobra.Command{
@@ -111,7 +111,7 @@ func (o *commonFlags) run(c *cobra.Command, args []string, f func(context.Contex
 		return fmt.Errorf("-o %q: choose table or json", o.output)
 	}
 	if o.timeout <= 0 {
-		return fmt.Errorf("--timeout %v: give a time such as 15s", o.timeout)
+		return fmt.Errorf("--timeout %v: expected a positive duration, such as 15s", o.timeout)
 	}
 	if err := checkArgs(c, args); err != nil {
 		return err
@@ -127,7 +127,7 @@ func (o *commonFlags) run(c *cobra.Command, args []string, f func(context.Contex
 	defer s.close()
 	err := f(ctx, s, args)
 	if code := status.Code(err); s.Console && (code == codes.DeadlineExceeded || code == codes.Unavailable) {
-		return &callError{fmt.Sprintf("%s\nDo the console at %s and its metaservers run? See --api.", status.Convert(err).Message(), s.Meta[0]), err}
+		return &callError{fmt.Sprintf("%s\nAre the console at %s and its metaservers running? See --api.", status.Convert(err).Message(), s.Meta[0]), err}
 	}
 	return explainError(err, strings.Join(s.Meta, ","))
 }
@@ -153,7 +153,7 @@ func (s *session) use(client *metaclient.Client, meta []string, id *trust.Identi
 
 func (s *session) close() {
 	if s.Client != nil {
-		_ = s.Client.Close() // nothing is lost
+		_ = s.Client.Close() // nothing to flush
 	}
 }
 
@@ -164,15 +164,15 @@ func setDefaultTimeout(c *cobra.Command, d time.Duration) {
 	_ = f.Value.Set(f.DefValue) // a valid duration
 }
 
-// longRunning is the annotation of markLongRunning.
+// longRunning is the annotation that markLongRunning sets.
 const longRunning = "long-running"
 
-// markLongRunning marks a command that takes as long as its work does. Its context has no deadline.
+// markLongRunning removes the deadline from a command's context. Its --timeout applies to each step instead.
 func markLongRunning(c *cobra.Command) {
 	c.Annotations = map[string]string{longRunning: "yes"}
 	setDefaultTimeout(c, time.Minute)
 	c.Flags().Lookup("timeout").Usage = "give up if a step takes longer than `DURATION`, such as 15s or 2m"
 }
 
-// aliases are other names of commands.
+// aliases maps command names to their alternative names.
 var aliases = map[string][]string{"list": {"ls"}, "rename": {"mv"}, "delete": {"rm", "remove"}, "remove": {"rm", "delete"}, "show": {"info"}}

@@ -17,19 +17,20 @@ import (
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/format"
 )
 
-// completeTimeout bounds the wait for names after the tabulator key.
+// completeTimeout bounds the wait for names during tab completion.
 const completeTimeout = 2 * time.Second
 
-// completionClient are the services that know names.
+// completionClient combines the services that list names.
 type completionClient struct {
 	metav1.AdminClient
 	metav1.TrustClient
 }
 
-// completer returns the possible values of an argument after args. A value may have a description behind a tabulator.
+// completer returns the candidates for the argument that follows args. A candidate may be followed by a tab and a
+// description.
 type completer func(ctx context.Context, a completionClient, args []string) ([]string, error)
 
-// argCompleters are the first arguments with values from the cluster, by the word in the usage line.
+// argCompleters holds the completers for a command's first argument, keyed by its placeholder in the usage line.
 var argCompleters = map[string]completer{
 	"NAME": volumeNames, "IQN": targetNames, "GATEWAY": gatewayNames, "ID": chunkserverIDs, "COPYSET": copysetIDs,
 	"NAME|ID": deletedVolumeNames, "MACHINE": machineNames, "USER": userNames, "CONTEXT": contextNames,
@@ -38,7 +39,7 @@ var argCompleters = map[string]completer{
 	"SETTING": fixedValues("access", "encrypt-data"),
 }
 
-// flagCompleters are the flags with such values, by command and name, or by name alone.
+// flagCompleters holds the completers for flags, keyed by command and flag name, or by flag name alone.
 var flagCompleters = map[string]completer{
 	"volume": volumeNames, "target": targetNames, "gateway": gatewayNames,
 	"deny initiator": initiatorNames, "unmap lun": lunNumbers, "unbind from": boundHosts, "replace-peer peer": peerIDs, "replace-peer to": chunkserverIDs,
@@ -79,7 +80,8 @@ func snapshotNames(ctx context.Context, a completionClient, _ []string) ([]strin
 	return collect(r.GetSnapshots(), func(s *metav1.Snapshot) string { return s.GetVolume() + "@" + s.GetName() }), err
 }
 
-// snapshotsOf returns the names of a volume's snapshots. A list of one volume would wait for their space.
+// snapshotsOf returns the names of a volume's snapshots. It filters the list of all snapshots, because listing those of
+// one volume waits for their space usage.
 func snapshotsOf(ctx context.Context, a completionClient, args []string) (names []string, err error) {
 	all, err := snapshotNames(ctx, a, nil)
 	for _, s := range all {
@@ -90,7 +92,7 @@ func snapshotsOf(ctx context.Context, a completionClient, args []string) (names 
 	return names, err
 }
 
-// deletedVolumeNames returns the names of deleted volumes. Volumes with equal names are listed by id.
+// deletedVolumeNames returns the names of deleted volumes. Volumes that share a name are listed by ID.
 func deletedVolumeNames(ctx context.Context, a completionClient, _ []string) ([]string, error) {
 	r, err := a.ListVolumes(ctx, &metav1.ListVolumesRequest{Deleted: true})
 	same := map[string]int{}
@@ -160,7 +162,7 @@ func peerIDs(ctx context.Context, a completionClient, args []string) ([]string, 
 	}), err
 }
 
-// firstArg returns the first argument, or an empty text.
+// firstArg returns the first argument, or "" if there is none.
 func firstArg(args []string) string {
 	if len(args) == 0 {
 		return ""
@@ -176,8 +178,8 @@ func collect[T any](list []T, name func(T) string) []string {
 	return out
 }
 
-// addCompletion adds completion for the first argument and for the flags of a command, which must have all its flags by then.
-// Only arguments and flags for files are completed with the files of the directory.
+// addCompletion sets up completion for a command's first argument and flags. Call it after all flags are defined. File
+// names are offered only for arguments and flags that take a file.
 func addCompletion(c *cobra.Command) {
 	c.ValidArgsFunction = cobra.NoFileCompletions
 	words := strings.Fields(c.Use)
@@ -219,8 +221,8 @@ func addCompletion(c *cobra.Command) {
 	})
 }
 
-// completableName matches the names that are proposed. Hosts and daemons choose their own names, and the completion script of a shell
-// may expand what it gets.
+// completableName matches the names that are safe to offer. Hosts and daemons choose their own names, and a shell's
+// completion script may expand what it receives.
 var completableName = regexp.MustCompile(`^[\pL\pN_.:@/+\-]+$`)
 
 func completeNames(c *cobra.Command, l completer, args []string, begun string) ([]string, cobra.ShellCompDirective) {

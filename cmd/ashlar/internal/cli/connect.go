@@ -19,9 +19,9 @@ import (
 // identityEnv names the environment variable with the directory of the machine's certificate. Daemons read it too.
 const identityEnv = "ASHLAR_IDENTITY_DIR"
 
-// caller is the way of a command to its cluster.
+// caller holds the addresses and credentials with which a command reaches its cluster.
 type caller struct {
-	// meta are the addresses of the metaservers, with commas.
+	// meta is the comma-separated list of metaserver addresses.
 	meta string
 	// id is nil without a certificate or token.
 	id *trust.Identity
@@ -35,7 +35,7 @@ func addMetaFlag(c *cobra.Command) {
 	c.Flags().String("meta", cmp.Or(os.Getenv(MetaEnv), metaDefault), "metaserver addresses as `HOST:PORT[,...]` (or $"+MetaEnv+")")
 }
 
-// metaAddresses returns the addresses of --meta, and whether the user has given them.
+// metaAddresses returns the addresses in --meta, and reports whether the user set them.
 func metaAddresses(c *cobra.Command) (addresses []string, given bool) {
 	return splitList(c.Flag("meta").Value.String()), c.Flag("meta").Changed || os.Getenv(MetaEnv) != ""
 }
@@ -49,17 +49,17 @@ func addIdentityFlag(c *cobra.Command) {
 	c.Flags().String("identity-dir", dir, "`DIR` that holds this machine's certificate (or $"+identityEnv+")")
 }
 
-// callerOf chooses the first of these that applies:
+// callerOf selects the credentials, using the first of these that applies:
 //
 //  1. the certificate in the flag --identity-dir
-//  2. the context of --context or ASHLAR_CONTEXT
-//  3. a context with an address of --meta or ASHLAR_META, and without these the current context
-//  4. the certificate of this machine, if the user can read it and it has the role metaserver
+//  2. the context named by --context or ASHLAR_CONTEXT
+//  3. a context with an address in --meta or ASHLAR_META or, if neither is set, the current context
+//  4. this machine's certificate, if the user can read it and it has the metaserver role
 func callerOf(c *cobra.Command) (*caller, error) {
 	w := &caller{meta: c.Flag("meta").Value.String(), context: c.Flag("context").Value.String()}
 	dir := c.Flag("identity-dir")
 	if dir.Changed && c.Flag("context").Changed {
-		return nil, errors.New("--identity-dir and --context both name the caller: give one of them")
+		return nil, errors.New("--identity-dir and --context both select the credentials: specify only one")
 	}
 	if !dir.Changed {
 		if err := w.asUser(c); err != nil || w.id != nil {
@@ -76,7 +76,7 @@ func callerOf(c *cobra.Command) (*caller, error) {
 	return w, nil
 }
 
-// asUser takes the token of a context, if one applies.
+// asUser loads the token of a context, if one applies.
 func (w *caller) asUser(c *cobra.Command) error {
 	file, err := adminapi.LoadContexts()
 	if err != nil {
@@ -85,7 +85,7 @@ func (w *caller) asUser(c *cobra.Command) error {
 	addresses, given := metaAddresses(c)
 	switch {
 	case w.context != "":
-		given = c.Flag("meta").Changed // ASHLAR_META may be that of another cluster
+		given = c.Flag("meta").Changed // ASHLAR_META may point to another cluster
 	case given:
 		w.context = file.ByAddress(addresses)
 	default:
@@ -103,7 +103,8 @@ func (w *caller) asUser(c *cobra.Command) error {
 	return nil
 }
 
-// saveAuthority stores the cluster's new authority in the context, after a rotation. The old one counts no more then.
+// saveAuthority stores the cluster's new certificate authority in the context after a rotation, which invalidates the
+// old one.
 func (w *caller) saveAuthority() error {
 	if w.token == nil || w.id.Met() == nil || *w.id.Met() == w.token.Authority {
 		return nil
@@ -117,9 +118,9 @@ func (w *caller) saveAuthority() error {
 	})
 }
 
-// dial makes a client for the cluster in the flags of a command.
+// dial returns a client for the cluster that a command's flags select.
 func dial(c *cobra.Command) (*metaclient.Client, error) {
-	if c.Flag("context") == nil { // the command has no cluster, and the client is not asked
+	if c.Flag("context") == nil { // a local command, which never uses the client
 		return dialMeta(metaDefault, nil)
 	}
 	if client, err := dialAPI(c); err != nil || client != nil {
@@ -132,13 +133,13 @@ func dial(c *cobra.Command) (*metaclient.Client, error) {
 	return dialMeta(w.meta, w.id)
 }
 
-// dialMeta makes a client for metaservers in the form of --meta.
+// dialMeta returns a client for the metaservers in meta, which has the format of --meta.
 func dialMeta(meta string, id *trust.Identity) (*metaclient.Client, error) {
 	client, err := metaclient.Dial(splitList(meta), metaclient.Options{Identity: id})
 	if err == nil {
 		return client, nil
 	}
-	text := fmt.Sprintf("--meta %q: give HOST:PORT[,HOST:PORT…] of the metaservers, such as %s", meta, metaDefault)
+	text := fmt.Sprintf("--meta %q: expected HOST:PORT[,HOST:PORT…] of the metaservers, such as %s", meta, metaDefault)
 	var form *net.AddrError
 	if !errors.As(err, &form) && !errors.Is(err, metaclient.ErrNoAddress) {
 		text = fmt.Sprintf("--meta %q: %v", meta, err)
@@ -146,22 +147,23 @@ func dialMeta(meta string, id *trust.Identity) (*metaclient.Client, error) {
 	return nil, &callError{text, err}
 }
 
-// addAPIFlags adds the flags for the way through a console.
+// addAPIFlags adds the flags for connecting through a console.
 func addAPIFlags(c *cobra.Command) {
 	c.Flags().String("api", os.Getenv("ASHLAR_API"), "connect to the console at `URL` instead of the metaservers (or $ASHLAR_API)")
 	c.Flags().String("api-fingerprint", os.Getenv("ASHLAR_API_FINGERPRINT"), "expected `SHA256` fingerprint of the console's certificate (or $ASHLAR_API_FINGERPRINT)")
 	c.Flags().String("token-file", os.Getenv("ASHLAR_TOKEN_FILE"), "read the token for --api from `FILE` (or $ASHLAR_TOKEN_FILE)")
 }
 
-// dialAPI makes a client for the console in the flags of a command. It returns nil if the command goes to the metaservers.
+// dialAPI returns a client for the console that a command's flags select, or nil if the command connects directly to
+// the metaservers.
 func dialAPI(c *cobra.Command) (*metaclient.Client, error) {
 	api, file := c.Flag("api"), c.Flag("token-file")
 	direct := c.Flag("meta").Changed || c.Flag("context").Changed || c.Flag("identity-dir").Changed
 	switch {
 	case direct && api.Changed:
-		return nil, errors.New("--api names a console: leave out --meta, --context and --identity-dir")
+		return nil, errors.New("--api cannot be combined with --meta, --context or --identity-dir")
 	case (direct || api.Value.String() == "") && file.Changed:
-		return nil, errors.New("--token-file is for --api: metaservers take the token of a context (ashlar context add)")
+		return nil, errors.New("--token-file requires --api: to use a token with the metaservers, save it as a context (ashlar context add)")
 	case direct || api.Value.String() == "":
 		return nil, nil //nolint:nilnil // there is no console
 	}

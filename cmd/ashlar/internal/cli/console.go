@@ -22,9 +22,9 @@ func ConsoleCommand() *cobra.Command {
 	c := newCommand("console", "Serve the web console and the HTTP API", cobra.NoArgs,
 		func(ctx context.Context, s *session, _ []string) error {
 			if s.Console {
-				return errors.New("a console calls the metaservers: give --meta or --context")
+				return errors.New("the console must connect to the metaservers directly: specify --meta or --context")
 			}
-			s.Err.Stop() // the pages tell of a metaserver that does not answer
+			s.Err.Stop() // the pages report an unresponsive metaserver
 			o.Metaservers, o.Identity = s.Meta, s.Identity
 			server, err := console.Listen(o)
 			if errors.Is(err, syscall.EADDRINUSE) {

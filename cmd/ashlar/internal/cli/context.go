@@ -46,7 +46,7 @@ func contextAdd() *cobra.Command {
 			}
 			return changeContexts(s, func(f *adminapi.ContextFile) error {
 				if old, ok := f.Contexts[args[0]]; ok && !slices.ContainsFunc(old.Metaservers, func(a string) bool { return slices.Contains(v.Metaservers, a) }) {
-					return fmt.Errorf("the context %q is for the cluster at %s: choose another name, or remove it first", args[0], format.List(old.Metaservers))
+					return fmt.Errorf("the context %q already exists for the cluster at %s: choose another name, or remove it first", args[0], format.List(old.Metaservers))
 				}
 				f.Set(args[0], v)
 				f.Current = cmp.Or(f.Current, args[0])
@@ -101,7 +101,7 @@ The token remains valid until it expires or is revoked with
 	return c
 }
 
-// changeContexts changes the file, and prints the contexts.
+// changeContexts updates the contexts file and prints the contexts.
 func changeContexts(s *session, change func(*adminapi.ContextFile) error) error {
 	if err := adminapi.UpdateContexts(change); err != nil {
 		return err

@@ -15,7 +15,7 @@ import (
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/format"
 )
 
-// pollEvery is the time between two looks of --wait.
+// pollEvery is the polling interval of --wait.
 const pollEvery = 500 * time.Millisecond
 
 // waitDefault is the default --timeout with --wait: copying a copyset can take hours.
@@ -33,7 +33,7 @@ type copysetOut struct {
 	AllocatedBytes uint64        `json:"allocated_bytes"`
 	Peers          []peerOut     `json:"peers"`
 	Operation      *operationOut `json:"operation"`
-	// Comparison is the last comparison of the replicas that the metaserver knows; nil: none.
+	// Comparison is the last replica comparison known to the metaserver, or nil.
 	Comparison *comparisonOut `json:"comparison"`
 }
 
@@ -134,7 +134,7 @@ func copysetTable(w io.Writer, list []copysetOut) {
 	}
 }
 
-// short returns "12@3" with the unusual states of the peer.
+// short formats the peer as "12@3", followed by any unusual states.
 func (p peerOut) short() string {
 	s := fmt.Sprintf("%d@%d", p.ID, p.Chunkserver)
 	if p.Role != "voter" {
@@ -153,7 +153,7 @@ func (o *operationOut) text() string {
 		s += fmt.Sprintf(" (%s of %s)", format.Size(o.DoneBytes), format.Size(o.TotalBytes))
 	}
 	if o.Error != "" {
-		s += ", given up: " + o.Error
+		s += ", abandoned: " + o.Error
 	}
 	return s
 }
@@ -204,7 +204,7 @@ func copysetReplacePeer() *cobra.Command {
 			if q.Copyset, err = parseID("copyset", args[0]); err != nil {
 				return err
 			}
-			// The call itself has the usual limit; only the wait for the copy is longer.
+			// The call itself has the usual timeout; only the wait for the rebuild is longer.
 			ask, cancel := context.WithTimeout(ctx, callTimeout)
 			defer cancel()
 			r, err := s.Admin.ReplacePeer(ask, q)
@@ -232,7 +232,7 @@ chunkserver.`
 	return c
 }
 
-// extendTimeoutForWait gives a command a longer default --timeout when it waits for the end of a change.
+// extendTimeoutForWait raises a command's default --timeout when --wait is set.
 func extendTimeoutForWait(c *cobra.Command, wait *bool, timeout time.Duration) {
 	c.PreRunE = func(c *cobra.Command, _ []string) error {
 		if *wait && !c.Flags().Changed("timeout") {
@@ -242,7 +242,7 @@ func extendTimeoutForWait(c *cobra.Command, wait *bool, timeout time.Duration) {
 	}
 }
 
-// awaitReplacement follows an operation to its end and prints the progress on stderr.
+// awaitReplacement waits for a replacement to finish and prints its progress on stderr.
 func (s *session) awaitReplacement(ctx context.Context, c *metav1.Copyset) (*metav1.Copyset, error) {
 	peer, last := c.GetOperation().GetNewPeer(), ""
 	tick := time.NewTicker(pollEvery)
@@ -258,7 +258,7 @@ func (s *session) awaitReplacement(ctx context.Context, c *metav1.Copyset) (*met
 		}
 		select {
 		case <-ctx.Done():
-			return nil, fmt.Errorf("the replacement is still going on (%s): see ashlar copyset show %d: %w", last, c.GetId(), ctx.Err())
+			return nil, fmt.Errorf("the replacement is still in progress (%s): see ashlar copyset show %d: %w", last, c.GetId(), ctx.Err())
 		case <-tick.C:
 		}
 		ask, cancel := context.WithTimeout(ctx, callTimeout)
@@ -271,7 +271,7 @@ func (s *session) awaitReplacement(ctx context.Context, c *metav1.Copyset) (*met
 	}
 }
 
-// replacementError returns an error unless the new peer of an ended operation is a member.
+// replacementError returns an error unless the new peer of a finished operation is a member of the copyset.
 func replacementError(c *metav1.Copyset, peer uint64, last string) error {
 	for _, p := range c.GetPeers() {
 		if p.GetId() == peer {
@@ -279,7 +279,7 @@ func replacementError(c *metav1.Copyset, peer uint64, last string) error {
 		}
 	}
 	if peer == 0 {
-		return errors.New("the replacement ended before it could be seen: see ashlar copyset show")
+		return errors.New("the replacement ended before its progress could be observed: see ashlar copyset show")
 	}
-	return fmt.Errorf("the replacement was given up (%s): see ashlar cluster status", last)
+	return fmt.Errorf("the replacement was abandoned (%s): see ashlar cluster status", last)
 }

@@ -23,27 +23,27 @@ import (
 )
 
 const (
-	// digestBytesMax bounds an answer, in bytes: 30 for each chunk.
+	// digestBytesMax is the maximum size of a digest response, which takes 30 bytes per chunk.
 	digestBytesMax = 64 << 20
-	// digestPoll is the time between two requests for a digest that is being computed.
+	// digestPoll is the polling interval for a digest that is being computed.
 	digestPoll = 100 * time.Millisecond
-	// chunksShown bounds the chunks in a table; JSON has all.
+	// chunksShown limits the chunks in a table. JSON output includes all of them.
 	chunksShown = 20
 )
 
-// errReplicasDiffer says that replicas differ; the output has the places.
-var errReplicasDiffer = errors.New("the replicas differ: ashlar cluster status tells how they are mended")
+// errReplicasDiffer is returned if the replicas differ. The command's output says where.
+var errReplicasDiffer = errors.New("the replicas differ: see ashlar cluster status for how they are repaired")
 
 // verifyOut is a comparison in JSON.
 type verifyOut struct {
 	Copyset uint64 `json:"copyset"`
-	// Index is the index of the log at which the replicas were compared.
+	// Index is the raft log index at which the replicas were compared.
 	Index    uint64       `json:"index"`
 	Equal    bool         `json:"equal"`
 	Replicas []replicaOut `json:"replicas"`
 	// NotCompared has a reason for each chunkserver whose replica was not compared.
 	NotCompared []string `json:"not_compared"`
-	// StateDiffers: the records of initiators and members in the replicas differ.
+	// StateDiffers is set if the replicas disagree on the initiators' state or the membership.
 	StateDiffers bool           `json:"state_differs"`
 	Chunks       []chunkDiffOut `json:"chunks"`
 }
@@ -70,8 +70,8 @@ type chunkStateOut struct {
 	Digest      string `json:"digest"`
 }
 
-// compareDigests compares the digests of chunkservers, by id. It takes the newest index for which two or more have a
-// digest.
+// compareDigests compares digests, which are keyed by chunkserver ID. It uses the highest index for which at least two
+// chunkservers have a digest.
 func compareDigests(copyset uint64, all map[uint64]*chunkv1.DigestReply) *verifyOut {
 	type place struct {
 		index  uint64
@@ -92,7 +92,7 @@ func compareDigests(copyset uint64, all map[uint64]*chunkv1.DigestReply) *verify
 	for _, id := range slices.Sorted(maps.Keys(all)) {
 		d := all[id]
 		if (place{d.GetIndex(), d.GetFormat()}) != at || at.index == 0 {
-			o.NotCompared = append(o.NotCompared, fmt.Sprintf("chunkserver %d: its digest is of index %d, format %d", id, d.GetIndex(), d.GetFormat()))
+			o.NotCompared = append(o.NotCompared, fmt.Sprintf("chunkserver %d: its digest is for index %d, format %d", id, d.GetIndex(), d.GetFormat()))
 			continue
 		}
 		if first == nil {
@@ -166,7 +166,7 @@ func (o *verifyOut) table(w io.Writer) {
 		writeField(w, "Not compared", n)
 	}
 	if o.StateDiffers {
-		writeField(w, "State", "the fences of initiators, or the members, differ")
+		writeField(w, "State", "the initiators' fences or the membership differ")
 	}
 	if len(o.Chunks) == 0 {
 		return
@@ -216,8 +216,8 @@ command fails if they differ, or if fewer than two could be compared.`
 	return c
 }
 
-// replicaAddresses returns a copyset, the addresses of its chunkservers that are up, and a sentence for each of the others. With
-// former it returns the addresses of all chunkservers that are up.
+// replicaAddresses returns a copyset, the addresses of its chunkservers that are up, and a message for each one that is
+// down. If former is set, it returns the addresses of all chunkservers that are up, members or not.
 func (s *session) replicaAddresses(ctx context.Context, id uint64, former bool) (c *metav1.Copyset, address map[uint64]string, missing []string, err error) {
 	if c, err = s.Admin.ShowCopyset(ctx, &metav1.ShowCopysetRequest{Id: id}); err != nil {
 		return nil, nil, nil, err
@@ -239,7 +239,7 @@ func (s *session) replicaAddresses(ctx context.Context, id uint64, former bool) 
 	return c, address, missing, nil
 }
 
-// verify compares the replicas of a copyset now, or shows the last comparison.
+// verify compares the replicas of a copyset or, if last is set, returns the last comparison.
 func (s *session) verify(ctx context.Context, id uint64, last bool) (*verifyOut, error) {
 	var index uint64
 	var err error
@@ -267,25 +267,25 @@ func (s *session) verify(ctx context.Context, id uint64, last bool) (*verifyOut,
 	return o, nil
 }
 
-// startDigest asks the leader of a copyset for a comparison, and returns the index at which the replicas are
-// compared. During a change of the leader it waits a little for the next one.
+// startDigest asks a copyset's leader to start a comparison, and returns the index at which the replicas are compared.
+// During a leader change it waits briefly for the new leader.
 func (s *session) startDigest(ctx context.Context, id uint64) (uint64, error) {
 	wait, cancel := context.WithTimeout(ctx, scrubRequestTimeout)
 	defer cancel()
 	defer awaited.On(ctx, awaited.Named(fmt.Sprintf("a leader of copyset %d", id)))()
 	for {
-		c, address, _, err := s.replicaAddresses(ctx, id, false) // anew: a metaserver that has just become active knows of no chunkserver that is up
+		c, address, _, err := s.replicaAddresses(ctx, id, false) // on every attempt: a newly active metaserver sees no chunkserver as up yet
 		if err != nil {
 			return 0, err
 		}
-		err = fmt.Errorf("copyset %d has no leader, which has to ask its replicas: see ashlar cluster status", id)
+		err = fmt.Errorf("copyset %d has no leader to start the comparison: see ashlar cluster status", id)
 		if lead := c.GetLeader(); address[lead] != "" {
 			var d *chunkv1.DigestReply
 			if d, err = s.requestDigest(ctx, lead, address[lead], id, true); err == nil {
 				return d.GetAsked(), nil
 			}
 			switch status.Code(err) {
-			case codes.FailedPrecondition, codes.Unavailable, codes.Aborted: // a change of the leader is under way
+			case codes.FailedPrecondition, codes.Unavailable, codes.Aborted: // a leader change is in progress
 			default:
 				return 0, err
 			}
@@ -298,7 +298,7 @@ func (s *session) startDigest(ctx context.Context, id uint64) (uint64, error) {
 	}
 }
 
-// awaitDigest asks a chunkserver until it has the digest of an index, or a later one; 0: the last one.
+// awaitDigest polls a chunkserver until it has a digest for index or a later one. Index 0 returns its last digest.
 func (s *session) awaitDigest(ctx context.Context, cs uint64, address string, copyset, index uint64) (*chunkv1.DigestReply, error) {
 	ctx, cancel := context.WithTimeout(ctx, scrubRequestTimeout)
 	defer cancel()
@@ -313,7 +313,7 @@ func (s *session) awaitDigest(ctx context.Context, cs uint64, address string, co
 		}
 		select {
 		case <-ctx.Done():
-			return nil, fmt.Errorf("chunkserver %d: no digest of index %d within %v", cs, index, scrubRequestTimeout)
+			return nil, fmt.Errorf("chunkserver %d: no digest for index %d within %v", cs, index, scrubRequestTimeout)
 		case <-time.After(digestPoll):
 		}
 	}
@@ -326,7 +326,7 @@ func (s *session) requestDigest(ctx context.Context, cs uint64, address string, 
 		return nil, err
 	}
 	defer end()
-	defer awaited.On(ctx, awaited.Named(fmt.Sprintf("chunkserver %d at %s to answer", cs, address)))()
+	defer awaited.On(ctx, awaited.Named(fmt.Sprintf("chunkserver %d at %s to respond", cs, address)))()
 	r, err := service.Digest(ctx, &chunkv1.DigestRequest{Chunkserver: cs, Copyset: copyset, Start: start})
 	if err != nil {
 		return nil, chunkserverError(cs, address, "digests", err)

@@ -8,7 +8,7 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// callError is an error of the cluster with its remedy, in the words of the metaserver.
+// callError is an error from the cluster, with a message for the user that includes the remedy.
 type callError struct {
 	Text  string
 	Cause error
@@ -17,7 +17,7 @@ type callError struct {
 func (e *callError) Error() string { return e.Text }
 func (e *callError) Unwrap() error { return e.Cause }
 
-// ExitError is an error with an exit status of its own. Without Err nothing more is printed.
+// ExitError is an error with a specific exit status. If Err is nil, no message is printed.
 type ExitError struct {
 	Status int
 	Err    error
@@ -32,7 +32,7 @@ func (e *ExitError) Error() string {
 
 func (e *ExitError) Unwrap() error { return e.Err }
 
-// explainError turns the error of a call into a text for the administrator.
+// explainError converts the error of a call into a message for the administrator.
 func explainError(err error, meta string) error {
 	var known *callError
 	if err == nil || errors.As(err, &known) {
@@ -44,16 +44,16 @@ func explainError(err error, meta string) error {
 	}
 	switch st.Code() {
 	case codes.DeadlineExceeded, codes.Unavailable:
-		if len(st.Details()) > 0 { // a standby answered, so the address is right
+		if len(st.Details()) > 0 { // a standby responded, so the address is correct
 			return &callError{st.Message(), err}
 		}
-		return &callError{fmt.Sprintf("%s\nAre the metaservers at %s the right ones and running? See --meta and %s.", st.Message(), meta, MetaEnv), err}
+		return &callError{fmt.Sprintf("%s\nAre the metaservers running at %s? See --meta and %s.", st.Message(), meta, MetaEnv), err}
 	case codes.Canceled:
 		return &callError{"interrupted", err}
 	case codes.Unimplemented:
-		return &callError{"the metaserver does not know this command: it runs an older version, upgrade it", err}
+		return &callError{"the metaserver does not support this command: it runs an older version, upgrade it", err}
 	case codes.Internal, codes.DataLoss:
-		return &callError{"the metaserver and this program do not understand each other: see whether both have the same version. It said: " + st.Message(), err}
+		return &callError{"protocol error: check that the metaserver and this program have the same version. Details: " + st.Message(), err}
 	}
 	return &callError{st.Message(), err}
 }

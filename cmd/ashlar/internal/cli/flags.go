@@ -30,14 +30,15 @@ func (z *sizeFlag) String() string { return format.Size(uint64(*z)) }
 // Type names the value in the help text.
 func (z *sizeFlag) Type() string { return "SIZE" }
 
-// nonEmptyFlags are the flags whose absence means more than any value: all hosts, every gateway, no authentication. An
-// empty value comes from an unset shell variable, so it is refused.
+// nonEmptyFlags are the flags whose omission has a broad meaning: all hosts, every gateway, no authentication. An empty
+// value probably comes from an unset shell variable, so it is rejected.
 var nonEmptyFlags = map[string]bool{
 	"unbind from": true, "diff from": true, "create from": true, "redirect gateway": true, "chap-user": true, "chap-secret-file": true, "chap-old-secret-file": true,
 	"context": true, "mutual-user": true, "mutual-secret-file": true,
 }
 
-// checkArgs refuses empty arguments and flags, and values with characters that are a mistake (format.Check).
+// checkArgs rejects empty arguments, empty values for nonEmptyFlags, and values with stray characters (see
+// format.CheckText).
 func checkArgs(c *cobra.Command, args []string) error {
 	for _, a := range args {
 		if a == "" {
@@ -54,7 +55,7 @@ func checkArgs(c *cobra.Command, args []string) error {
 		switch {
 		case err != nil:
 		case text == "" && (nonEmptyFlags[f.Name] || nonEmptyFlags[c.Name()+" "+f.Name]):
-			err = fmt.Errorf("--%s is empty: give a value, or leave it out", f.Name)
+			err = fmt.Errorf("--%s is empty: specify a value or omit the flag", f.Name)
 		case why != nil && !strings.HasSuffix(f.Name, "-file") && c.Name()+" "+f.Name != "create from":
 			err = fmt.Errorf("--%s: %q %w", f.Name, text, why)
 		}
@@ -62,7 +63,7 @@ func checkArgs(c *cobra.Command, args []string) error {
 	return err
 }
 
-// splitList splits a list at commas and leaves empty parts out.
+// splitList splits a comma-separated list and drops empty elements.
 func splitList(s string) []string {
 	var out []string
 	for _, p := range strings.Split(s, ",") {
@@ -73,11 +74,11 @@ func splitList(s string) []string {
 	return out
 }
 
-// parseDurationFlag reads the time in a flag, which may be in days.
+// parseDurationFlag parses a flag's duration, which may be in days and must be at least a second.
 func parseDurationFlag(flag, text string) (time.Duration, error) {
 	d, err := format.ParseDuration(text)
 	if err != nil || d < time.Second {
-		return 0, fmt.Errorf("--%s %q: give a time with its unit, such as 30m, 12h or 90d", flag, text)
+		return 0, fmt.Errorf("--%s %q: expected a duration with a unit, such as 30m, 12h or 90d", flag, text)
 	}
 	return d, nil
 }
@@ -89,11 +90,11 @@ func requireFlag(c *cobra.Command, name string) {
 	}
 }
 
-// secretFileMax bounds a file with a secret, in bytes.
+// secretFileMax is the maximum number of bytes read from a secret file.
 const secretFileMax = 4096
 
-// readSecret reads a secret from a file, "-" for stdin, without the line end; empty for no file. Secrets are not
-// taken as arguments, because other users of the machine can see arguments.
+// readSecret reads a secret from the named file, or from stdin for "-", and strips the line ending. It returns "" if
+// name is empty. Secrets are never passed as arguments, which other users of the machine can see.
 func readSecret(ctx context.Context, flag, name string) (string, error) {
 	var from io.Reader
 	switch name {

@@ -18,7 +18,7 @@ const (
 	// fsckFindings is the exit status of a check with findings, fsckUnchecked that of a check that could not run.
 	fsckFindings  = 1
 	fsckUnchecked = 2
-	// fsckProgressEvery is the time between two lines of progress.
+	// fsckProgressEvery is the interval between progress lines.
 	fsckProgressEvery = 5 * time.Second
 )
 

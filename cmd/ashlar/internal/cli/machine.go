@@ -98,13 +98,13 @@ func removeMachine(ctx context.Context, s *session, name string, force bool) err
 		return err
 	}
 	if m != nil && m.GetId() == s.Identity.Machine().ID {
-		return fmt.Errorf("this command shows the certificate of %s: run it on the machine of another metaserver, or with a token", m.GetName())
+		return fmt.Errorf("this command is authenticated with the certificate of %s: run it on another metaserver's machine, or use a token", m.GetName())
 	}
 	if _, err := s.Trust.RemoveMachine(ctx, &metav1.RemoveMachineRequest{Name: name, Force: force}); err != nil {
 		return err
 	}
 	if len(m.GetDaemons()) > 0 {
-		s.Err.Note("These daemons stop: %s.", format.List(m.GetDaemons()))
+		s.Err.Note("Stopping these daemons: %s.", format.List(m.GetDaemons()))
 	}
 	end := awaited.On(ctx, awaited.Named("the daemons of "+name+" to stop"))
 	err = pollUntil(ctx, func() (bool, error) {
@@ -119,15 +119,15 @@ func removeMachine(ctx context.Context, s *session, name string, force bool) err
 		return err
 	}
 	if r.GetTrust().GetAccess() != metav1.Access_ACCESS_CLOSED {
-		s.Err.Note("The cluster is not closed, so the machine can still call it without its certificate.")
+		s.Err.Note("The cluster is not closed, so the machine can still connect without its certificate.")
 	}
 	if slices.Contains(m.GetRoles(), string(trust.Metaserver)) {
-		s.Err.Note("The machine had the seal key. If it is in the wrong hands, replace the keys: see docs/security.md.")
+		s.Err.Note("The machine had the seal key. If it may be compromised, replace the keys: see docs/security.md.")
 	}
 	return printRemovedName(s, "Machine", name)
 }
 
-// findMachine returns the machine with a name or id, nil without one.
+// findMachine returns the machine with the given name or ID, or nil if there is none.
 func findMachine(ctx context.Context, s *session, name string) (*metav1.Machine, error) {
 	r, err := s.Trust.ListMachines(ctx, &metav1.ListMachinesRequest{})
 	for _, m := range r.GetMachines() {

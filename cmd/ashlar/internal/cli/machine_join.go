@@ -17,15 +17,15 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/trust"
 )
 
-// Joiner is a machine that gets its first certificate.
+// Joiner obtains a machine's first certificate.
 type Joiner struct {
 	// Name is the name of the machine, Dir its identity-dir.
 	Name, Dir string
-	// Replace lets the certificate take the place of another cluster's.
+	// Replace allows overwriting a certificate from another cluster.
 	Replace bool
 }
 
-// addFlags adds the flags of a command that gets a certificate.
+// addFlags adds the flags of a command that obtains a certificate.
 func (j *Joiner) addFlags(c *cobra.Command) {
 	addMetaFlag(c)
 	addIdentityFlag(c)
@@ -33,32 +33,32 @@ func (j *Joiner) addFlags(c *cobra.Command) {
 	c.Flags().BoolVar(&j.Replace, "force", false, "replace a certificate issued by another cluster")
 }
 
-// prepare finds mistakes before the cluster is asked.
+// prepare fills in the machine's name and validates the options before the cluster is contacted.
 func (j *Joiner) prepare() error {
 	for _, role := range trust.Roles {
 		old, _ := trust.Open(j.Dir, role, nil) // damaged files are replaced
 		j.Name = cmp.Or(j.Name, old.Machine().Name)
 	}
 	if j.Name == "" {
-		j.Name, _ = os.Hostname() // an empty name is refused below
+		j.Name, _ = os.Hostname() // an empty name is rejected below
 	}
 	if err := trust.CheckName(j.Name); err != nil {
-		return fmt.Errorf("%w: name this machine with --name", err)
+		return fmt.Errorf("%w: set this machine's name with --name", err)
 	}
 	if j.Dir == "" {
-		return errors.New("identity-dir is empty: name a directory for the certificate")
+		return errors.New("identity-dir is empty: specify a directory for the certificate")
 	}
 	if err := trust.Writable(j.Dir); err != nil {
-		return fmt.Errorf("the certificate can not be kept (%w): run the command as root, or name the identity-dir of the daemons with --identity-dir", err)
+		return fmt.Errorf("cannot save the certificate (%w): run the command as root, or set --identity-dir to the daemons' identity-dir", err)
 	}
 	return nil
 }
 
-// save keeps the certificate.
+// save writes the certificate to j.Dir.
 func (j *Joiner) save(r *trust.Request, reply *metav1.JoinReply) error {
 	old, _ := trust.Open(j.Dir, trust.Metaserver, nil) // damaged files are replaced
 	if had := old.State().GetClusterId(); len(had) > 0 && !bytes.Equal(had, reply.GetTrust().GetClusterId()) && !j.Replace {
-		return fmt.Errorf("%s has a certificate of the cluster %x: repeat the command with another --identity-dir, or with --force to replace it", j.Dir, had)
+		return fmt.Errorf("%s already has a certificate from cluster %x: use another --identity-dir, or --force to replace it", j.Dir, had)
 	}
 	return r.Save(j.Dir, reply)
 }
@@ -112,7 +112,7 @@ func machineJoin() *cobra.Command {
 			if err := j.save(r, reply); err != nil {
 				return err
 			}
-			return j.print(s, reply, "Running daemons take the certificate by themselves. Start the others.")
+			return j.print(s, reply, "Running daemons load the certificate automatically. Start the others.")
 		})
 	c.Long = c.Short + `.
 
@@ -124,7 +124,7 @@ stdin.`
 	return c
 }
 
-// metaOfToken corrects the help of --meta for a command whose token has the addresses.
+// metaOfToken adjusts the help of --meta for a command whose token contains the addresses.
 func metaOfToken(c *cobra.Command) {
 	f := c.Flag("meta")
 	f.DefValue, f.Usage = "", "metaserver addresses as `HOST:PORT[,...]` (default: those in the token)"

@@ -11,7 +11,7 @@ import (
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/format"
 )
 
-// Print prints v as JSON, or runs table.
+// Print prints v as JSON with -o json, and otherwise calls table.
 func (s *session) Print(v any, table func(io.Writer)) error {
 	if s.JSON {
 		return printJSON(s.Out, v)
@@ -45,7 +45,7 @@ func writeRow(w io.Writer, cells ...any) {
 	_, _ = io.WriteString(w, "\n")
 }
 
-// writeField writes one line of a list of names and values.
+// writeField writes a "name: value" line.
 func writeField(w io.Writer, name string, value any) { writeRow(w, name+":", value) }
 
 // orEmpty returns an empty list for nil, so that JSON has [] and not null.
@@ -56,7 +56,7 @@ func orEmpty[T any](l []T) []T {
 	return l
 }
 
-// utcTime formats milliseconds since 1970.
+// utcTime formats Unix milliseconds in UTC.
 func utcTime(unixMs int64) string {
 	if unixMs == 0 {
 		return "never"
@@ -64,7 +64,7 @@ func utcTime(unixMs int64) string {
 	return time.UnixMilli(unixMs).UTC().Format(time.DateTime) + " UTC"
 }
 
-// localTime formats a time in milliseconds since 1970 as local date and time.
+// localTime formats Unix milliseconds in local time.
 func localTime(unixMs int64) string {
 	if unixMs == 0 {
 		return "-"
@@ -72,15 +72,15 @@ func localTime(unixMs int64) string {
 	return time.UnixMilli(unixMs).Format(time.DateTime)
 }
 
-// localMinute formats a time in milliseconds since 1970 as local date and time.
+// localMinute formats Unix milliseconds in local time, without seconds.
 func localMinute(unixMs int64) string { return time.UnixMilli(unixMs).Format("2006-01-02 15:04") }
 
-// removedOut is the answer to a removal in JSON.
+// removedOut is the result of a removal in JSON.
 type removedOut struct {
 	Removed string `json:"removed"`
 }
 
-// printRemoved prints that a daemon was removed from the records.
+// printRemoved reports that a daemon was removed from the metadata.
 func (s *session) printRemoved(what, name string) error {
 	return s.Print(removedOut{name}, func(w io.Writer) { writeRow(w, what+" "+name+" removed") })
 }
@@ -89,12 +89,12 @@ func printRemovedName(s *session, kind, name string) error {
 	return s.Print(removedOut{name}, func(w io.Writer) { writeRow(w, fmt.Sprintf("%s %s is removed.", kind, name)) })
 }
 
-// deletedOut is the answer to a deletion in JSON.
+// deletedOut is the result of a deletion in JSON.
 type deletedOut struct {
 	Deleted string `json:"deleted"`
 }
 
-// printDeleted prints that something was deleted.
+// printDeleted reports that something was deleted.
 func (s *session) printDeleted(what, name string) error {
 	return s.Print(deletedOut{name}, func(w io.Writer) { writeRow(w, what+" "+name+" deleted") })
 }

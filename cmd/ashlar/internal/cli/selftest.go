@@ -16,10 +16,10 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/awaited"
 )
 
-// errSelftest says that a target did not pass; the report has the reasons.
+// errSelftest is returned if a target fails a check. The report has the details.
 var errSelftest = errors.New("checks failed")
 
-// SelftestCommand returns the command that checks an iSCSI target as a host does.
+// SelftestCommand returns the command that tests an iSCSI target the way a host would.
 func SelftestCommand() *cobra.Command {
 	var o selftest.Options
 	var output, writes, secretFile string
@@ -57,12 +57,12 @@ The exit status is 1 if a check failed.`,
 				o.URL.Secret = strings.TrimRight(string(b), "\r\n")
 			}
 			if (o.URL.User == "") != (o.URL.Secret == "") {
-				return errors.New("a CHAP user and its secret go together: give USER@ in the URL and --secret-file")
+				return errors.New("CHAP requires both a user and a secret: specify USER@ in the URL and --secret-file")
 			}
 			ctx, stderr := startStatus(c.Context(), c.OutOrStdout(), c.ErrOrStderr(), output == "json")
 			defer stderr.Stop()
 			o.Began = func(check string) (end func()) {
-				return awaited.On(ctx, awaited.Named(fmt.Sprintf("%s to answer (%s)", o.URL.Portal, check)))
+				return awaited.On(ctx, awaited.Named(fmt.Sprintf("%s to respond (%s)", o.URL.Portal, check)))
 			}
 			r, err := selftest.Run(ctx, o)
 			if err != nil {

@@ -18,7 +18,7 @@ import (
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/selftest"
 )
 
-// selftestClones returns the command that tries snapshots, clones and rollbacks in a cluster.
+// selftestClones returns the command that tests snapshots, clones and rollbacks in a cluster.
 func selftestClones() *cobra.Command {
 	c := newCommand("clones", "Test snapshot, clone, rollback and flatten in this cluster", cobra.NoArgs,
 		func(ctx context.Context, s *session, _ []string) error {
@@ -49,7 +49,7 @@ const (
 	cloneTestPoll    = 50 * time.Millisecond
 )
 
-// cloneTest is one run. The volume and its clone each have a target of their name.
+// cloneTest is the state of one run. The volume and its clone each have a target named after them.
 type cloneTest struct {
 	admin         metav1.AdminClient
 	volume, clone string
@@ -60,8 +60,8 @@ type cloneTest struct {
 	first, changed []byte
 }
 
-// runCloneTest goes through a snapshot, a clone, a rollback and a flatten on volumes of its own, and checks each result
-// as a host sees it. It stops at the first check that fails, and always removes its volumes and targets.
+// runCloneTest performs a snapshot, a clone, a rollback and a flatten on temporary volumes, and verifies each result
+// from a host's point of view. It stops at the first failed check, and always deletes its volumes and targets.
 func runCloneTest(ctx context.Context, admin metav1.AdminClient) (_ *selftest.Report, err error) {
 	name := "selftest-" + strings.ToLower(rand.Text()[:8])
 	r := &cloneTest{admin: admin, volume: name, clone: name + "-clone"}
@@ -86,7 +86,7 @@ func runCloneTest(ctx context.Context, admin metav1.AdminClient) (_ *selftest.Re
 	} {
 		x, began := selftest.Result{Area: c.area, Check: c.title, Verdict: selftest.Pass, Expected: c.want}, time.Now()
 		if report.Failed > 0 {
-			x.Verdict, x.Found = selftest.Skip, "needs the check before"
+			x.Verdict, x.Found = selftest.Skip, "depends on the failed check"
 		} else if err := c.do(ctx); err != nil {
 			x.Verdict, x.Found, x.Advice = selftest.Fail, status.Convert(err).Message(), "See ashlar cluster status."
 		} else {
@@ -121,7 +121,7 @@ func (r *cloneTest) prepare(ctx context.Context) error {
 
 func cloneTestTarget(volume string) string { return "iqn.2026-11.dev.ashlar:" + volume }
 
-// attach exports a volume, and logs a host in to it.
+// attach creates a target for a volume and logs a host in to it.
 func (r *cloneTest) attach(ctx context.Context, host int, volume string) (err error) {
 	target := cloneTestTarget(volume)
 	if _, err := r.admin.CreateTarget(ctx, &metav1.CreateTargetRequest{Iqn: target}); err != nil {
@@ -141,15 +141,15 @@ func (r *cloneTest) attach(ctx context.Context, host int, volume string) (err er
 
 func randomBytes(n int) []byte {
 	b := make([]byte, n)
-	_, _ = rand.Read(b) // never fails: it ends the process instead
+	_, _ = rand.Read(b) // never returns an error; it crashes the process instead
 	return b
 }
 
-// compare compares a logical unit with its bytes.
+// compare checks that a host's logical unit starts with want.
 func (r *cloneTest) compare(host int, want []byte) error {
 	got, err := r.hosts[host].ReadAt(0, len(want))
 	if err == nil && !bytes.Equal(got, want) {
-		err = fmt.Errorf("volume %s has other bytes", []string{r.volume, r.clone}[host])
+		err = fmt.Errorf("volume %s has unexpected content", []string{r.volume, r.clone}[host])
 	}
 	return err
 }
@@ -183,7 +183,7 @@ func (r *cloneTest) makeClone(ctx context.Context) error {
 		}
 	}
 	if names[0] == names[1] {
-		return fmt.Errorf("both have the name %s", names[0])
+		return fmt.Errorf("the volume and its clone have the same identifier %s", names[0])
 	}
 	return r.compare(1, r.first)
 }
@@ -201,7 +201,7 @@ func (r *cloneTest) refuse(ctx context.Context) error {
 	_, err := r.admin.RollbackVolume(ctx, &metav1.RollbackVolumeRequest{Name: r.volume, Snapshot: cloneTestSnapshot})
 	switch {
 	case err == nil:
-		return errors.New("it was done")
+		return errors.New("the rollback was not refused")
 	case strings.Contains(err.Error(), cloneTestInitiator):
 		return nil
 	}
@@ -234,14 +234,14 @@ func (r *cloneTest) flatten(ctx context.Context) error {
 	return errors.Join(r.compare(1, r.changed), r.compare(0, r.first))
 }
 
-// remove deletes the targets and the volumes, as far as they were made.
+// remove deletes whichever targets and volumes were created.
 func (r *cloneTest) remove(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), cloneTestWaitMax)
 	defer cancel()
 	var failed error
 	note := func(_ any, err error) {
 		if err != nil && status.Code(err) != codes.NotFound {
-			failed = fmt.Errorf("volume %s, its clone or their targets stay: %s", r.volume, status.Convert(err).Message())
+			failed = fmt.Errorf("cannot delete volume %s, its clone or their targets: %s", r.volume, status.Convert(err).Message())
 		}
 	}
 	for host, name := range []string{r.volume, r.clone} {

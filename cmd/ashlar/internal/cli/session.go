@@ -99,7 +99,7 @@ func sessionList() *cobra.Command {
 		}
 		if len(out) == 0 && r.GetTarget() != "" {
 			if _, err := s.Admin.ShowTarget(ctx, &metav1.ShowTargetRequest{Iqn: r.GetTarget()}); err != nil {
-				s.Err.Note("%s", status.Convert(err).Message()) // it may have been deleted, so an empty list is right all the same
+				s.Err.Note("%s", status.Convert(err).Message()) // not an error: the target may have been deleted, and the empty list is correct
 			}
 		}
 		return s.Print(out, func(w io.Writer) {
@@ -124,7 +124,7 @@ multipath host has a session with each gateway that it is connected to.`
 	return c
 }
 
-// keysText formats negotiated keys in the order of their names.
+// keysText formats negotiated keys, sorted by name.
 func keysText(keys map[string]string) string {
 	var out []string
 	for k, v := range keys {

@@ -31,13 +31,13 @@ type snapshotOut struct {
 	SizeBytes     uint64 `json:"size_bytes"`
 	CreatedUnixMs int64  `json:"created_unix_ms"`
 	Scheduled     bool   `json:"scheduled"`
-	// The space is null while it is not counted.
+	// These fields are null until the space usage has been computed.
 	UsedBytes     *uint64 `json:"used_bytes"`
 	UniqueBytes   *uint64 `json:"unique_bytes"`
 	CountedUnixMs *int64  `json:"counted_unix_ms"`
-	// Together is left out of lists.
+	// Together is omitted from lists.
 	Together []string `json:"together,omitempty"`
-	// Clones are the volumes that inherit from it; they are left out of lists too.
+	// Clones are the volumes that inherit from the snapshot. They are also omitted from lists.
 	Clones []string `json:"clones,omitempty"`
 }
 
@@ -62,34 +62,35 @@ func bytesText(n *uint64) string {
 	return format.Size(*n)
 }
 
-// parseVolumes reads VOLUME[,VOLUME…].
+// parseVolumes parses VOLUME[,VOLUME…].
 func parseVolumes(arg string) ([]string, error) {
 	names := strings.Split(arg, ",")
 	for i := range names {
 		if names[i] = strings.TrimSpace(names[i]); names[i] == "" {
-			return nil, fmt.Errorf("%q has an empty name: give volumes with commas, such as db,log", arg)
+			return nil, fmt.Errorf("%q contains an empty name: expected a comma-separated list of volumes, such as db,log", arg)
 		}
 	}
 	return names, nil
 }
 
-// parseSnapshotName reads VOLUME@NAME.
+// parseSnapshotName parses VOLUME@NAME.
 func parseSnapshotName(arg string) (volume, name string, err error) {
 	volume, name, _ = strings.Cut(arg, "@")
 	if volume == "" || name == "" || strings.Contains(name, "@") {
-		return "", "", fmt.Errorf("%q names no snapshot: give VOLUME@NAME, as ashlar volume snapshot list shows it", arg)
+		return "", "", fmt.Errorf("%q is not a snapshot name: expected VOLUME@NAME, as shown by ashlar volume snapshot list", arg)
 	}
 	return volume, name, nil
 }
 
-// findSnapshot returns the snapshot with a name, without its space.
+// findSnapshot returns the named snapshot, without its space usage.
 func findSnapshot(ctx context.Context, s *session, volume, name string) (*metav1.Snapshot, error) {
 	ctx, cancel := context.WithTimeout(ctx, s.Timeout)
 	defer cancel()
 	return s.Admin.ShowSnapshot(ctx, &metav1.ShowSnapshotRequest{Volume: volume, Name: name, NoSpace: true})
 }
 
-// snapshotTimeout leaves time for five cuts, or for a new level and the next metaserver.
+// snapshotTimeout allows for five attempts at the write barrier, or for raising the feature level and a metaserver
+// failover.
 const snapshotTimeout = time.Minute
 
 func snapshotCreate() *cobra.Command {
@@ -99,7 +100,7 @@ func snapshotCreate() *cobra.Command {
 			arg, at, named := strings.Cut(args[0], "@")
 			switch {
 			case named && name != "" && name != at:
-				return fmt.Errorf("the snapshot has two names, %q and %q: give one", at, name)
+				return fmt.Errorf("conflicting snapshot names %q and %q: specify only one", at, name)
 			case named:
 				name = at
 			case name == "":
@@ -155,7 +156,7 @@ func snapshotList() *cobra.Command {
 				return err
 			}
 			if r.GetUncounted() != "" {
-				s.Err.Note("The space is not up to date: %s", r.GetUncounted())
+				s.Err.Note("Space usage is not up to date: %s", r.GetUncounted())
 			}
 			out := newSnapshotsOut(r.GetSnapshots())
 			return s.Print(out, func(w io.Writer) {
@@ -183,7 +184,7 @@ func snapshotShow() *cobra.Command {
 		}
 		o := newSnapshotOut(m)
 		if o.UsedBytes == nil {
-			s.Err.Note("The space is not counted yet: see ashlar volume snapshot list %s", volume)
+			s.Err.Note("Space usage has not been computed yet: see ashlar volume snapshot list %s", volume)
 		}
 		return s.Print(o, func(w io.Writer) {
 			writeField(w, "Snapshot", &o)
@@ -201,7 +202,7 @@ func snapshotShow() *cobra.Command {
 	return c
 }
 
-// deletedSnapshotsOut is the answer to a deletion in JSON.
+// deletedSnapshotsOut is the result of deleting snapshots, in JSON.
 type deletedSnapshotsOut struct {
 	Deleted         string   `json:"deleted"`
 	PendingCopysets []uint64 `json:"pending_copysets"`
@@ -226,7 +227,7 @@ func snapshotDelete() *cobra.Command {
 				return err
 			}
 			if n := len(r.GetPendingCopysets()); n > 0 {
-				s.Err.Note("%d copysets have not answered yet, and keep their space until they do: see ashlar cluster status", n)
+				s.Err.Note("%d copysets have not responded yet and will free the space when they do: see ashlar cluster status", n)
 			}
 			return s.Print(deletedSnapshotsOut{args[0], orEmpty(r.GetPendingCopysets())}, func(w io.Writer) { writeRow(w, text+" deleted") })
 		})

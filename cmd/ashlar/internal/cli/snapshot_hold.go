@@ -15,13 +15,13 @@ import (
 )
 
 const (
-	// holdRenewEvery is the time between two renewals of a hold, which lasts for 2 minutes.
+	// holdRenewEvery is the interval at which a hold is renewed. A hold expires after 2 minutes.
 	holdRenewEvery = 10 * time.Second
-	// holdReleaseMax bounds the wait for a release. If that fails, the hold expires.
+	// holdReleaseMax bounds the call that releases a hold. If it fails, the hold expires by itself.
 	holdReleaseMax = 5 * time.Second
 )
 
-// holdingClient is a client whose reads name a hold.
+// holdingClient adds the name of a hold to each snapshot read.
 type holdingClient struct {
 	metav1.AdminClient
 	name string
@@ -32,21 +32,22 @@ func (h holdingClient) ReadSnapshot(ctx context.Context, q *metav1.ReadSnapshotR
 	return h.AdminClient.ReadSnapshot(ctx, q, opts...)
 }
 
-// holdSnapshot keeps a snapshot from being deleted until release is called, also while the session reads nothing.
+// holdSnapshot protects a snapshot from deletion until release is called, even while the session is not reading.
 func holdSnapshot(ctx context.Context, s *session, m *metav1.Snapshot) (release func(), err error) {
 	end, err := keepHold(ctx, s, m)
 	if err != nil {
 		return nil, err
 	}
 	pipe := make(chan os.Signal, 1)
-	signal.Notify(pipe, syscall.SIGPIPE) // a closed pipe fails the write, and does not kill the process before the release
+	signal.Notify(pipe, syscall.SIGPIPE) // make a closed pipe fail the write instead of killing the process before the release
 	return func() {
 		end()
 		signal.Stop(pipe)
 	}, nil
 }
 
-// keepHold takes a hold and renews it until release is called. An older metaserver takes its calls for reads of nothing.
+// keepHold acquires a hold and renews it until release is called. An older metaserver treats these calls as empty
+// reads.
 func keepHold(ctx context.Context, s *session, m *metav1.Snapshot) (release func(), err error) {
 	h := holdingClient{s.Admin, rand.Text()}
 	call := func(ctx context.Context, timeout time.Duration, release bool) error {
@@ -69,7 +70,7 @@ func keepHold(ctx context.Context, s *session, m *metav1.Snapshot) (release func
 			case <-renewing.Done():
 				return
 			case <-tick.C:
-				_ = call(renewing, holdRenewEvery, false) // the export's own calls report a lasting failure
+				_ = call(renewing, holdRenewEvery, false) // the export's own calls report a persistent failure
 			}
 		}
 	})

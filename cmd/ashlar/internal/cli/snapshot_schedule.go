@@ -68,7 +68,7 @@ func snapshotSchedule() *cobra.Command {
 			case len(args) == 0:
 				return errors.New("VOLUME is missing: ashlar volume snapshot schedule VOLUME[,VOLUME...] --every 1h --keep 24h,7d")
 			case off && set:
-				return errors.New("--off ends a schedule: give it without --every, --keep, --at, --time-zone and --delete-snapshots")
+				return errors.New("--off cannot be combined with --every, --keep, --at, --time-zone or --delete-snapshots")
 			case off:
 				return removeSchedule(ctx, s, q)
 			case every == "" || q.GetKeep() == "":
@@ -92,7 +92,7 @@ func snapshotSchedule() *cobra.Command {
 	return c
 }
 
-// parseEvery reads --every. For months it returns both results, with 30 days to a month.
+// parseEvery parses --every. For months it returns both results, counting a month as 30 days.
 func parseEvery(text string) (seconds uint64, months uint32, err error) {
 	const day = 24 * 3600
 	unit := strings.TrimLeft(text, "0123456789")
@@ -105,7 +105,7 @@ func parseEvery(text string) (seconds uint64, months uint32, err error) {
 	}
 	span, err := parseDurationFlag("every", text)
 	if err != nil {
-		return 0, 0, fmt.Errorf("--every %q: give a time with its unit, such as 15m, 1h, 1d, 1w or 1mo", text)
+		return 0, 0, fmt.Errorf("--every %q: expected a duration with a unit, such as 15m, 1h, 1d, 1w or 1mo", text)
 	}
 	return uint64(span / time.Second), 0, nil
 }
@@ -122,7 +122,7 @@ func removeSchedule(ctx context.Context, s *session, q *metav1.SetScheduleReques
 	return err
 }
 
-// setSchedule sets a schedule, and says what it replaces and deletes.
+// setSchedule sets a schedule and reports what it replaces and deletes.
 func setSchedule(ctx context.Context, s *session, q *metav1.SetScheduleRequest) error {
 	before, err := s.Admin.ListSchedules(ctx, &metav1.ListSchedulesRequest{})
 	if err != nil {
@@ -130,9 +130,9 @@ func setSchedule(ctx context.Context, s *session, q *metav1.SetScheduleRequest) 
 	}
 	if !before.GetExtended() {
 		if q.GetEveryMonths() != 0 || q.GetTimeOfDay()+q.GetTimeZone() != "" {
-			return errors.New("the active metaserver runs an older release, which has no months, --at or --time-zone: upgrade the metaservers first")
+			return errors.New("the active metaserver runs an older release, which does not support months, --at or --time-zone: upgrade the metaservers first")
 		}
-		s.Err.Note("The active metaserver runs an older release: it will delete the scheduled snapshots that --keep %s does not keep, without naming them.", q.GetKeep())
+		s.Err.Note("The active metaserver runs an older release: it will delete the scheduled snapshots that --keep %s does not keep, without listing them.", q.GetKeep())
 	}
 	r, err := s.Admin.SetSchedule(ctx, q)
 	if err != nil {
@@ -147,7 +147,7 @@ func setSchedule(ctx context.Context, s *session, q *metav1.SetScheduleRequest) 
 	return printSchedules(s, r)
 }
 
-// noteReplaced says which of the volumes have left an old schedule, and which others stay in it.
+// noteReplaced reports which of the volumes have left an old schedule, and which volumes remain in it.
 func noteReplaced(s *session, old *metav1.Schedule, volumes []string) {
 	var left, stay []string
 	for _, v := range old.GetVolumes() {
@@ -162,13 +162,13 @@ func noteReplaced(s *session, old *metav1.Schedule, volumes []string) {
 	}
 	s.Err.Note("This replaces the schedule of %s (every %s, keep %s).", strings.Join(left, ","), adminapi.ScheduleText(old), old.GetKeep())
 	if len(stay) > 0 {
-		s.Err.Note("The old schedule continues for %s, no longer at one instant with %s.", strings.Join(stay, ","), strings.Join(left, ","))
+		s.Err.Note("The old schedule continues for %s, whose snapshots are no longer taken together with %s.", strings.Join(stay, ","), strings.Join(left, ","))
 	}
 }
 
-// listSchedules prints the schedules that have one of the volumes, or all.
+// listSchedules prints the schedules that include any of the volumes, or all schedules if volumes is empty.
 func listSchedules(ctx context.Context, s *session, volumes []string) error {
-	for _, v := range volumes { // a name that is misspelt must not look like a volume without a schedule
+	for _, v := range volumes { // a misspelled name must not look like a volume without a schedule
 		if _, err := s.Admin.ShowVolume(ctx, &metav1.ShowVolumeRequest{Name: v}); err != nil {
 			return err
 		}

@@ -24,11 +24,11 @@ type targetOut struct {
 	LUNs          []lunOut       `json:"luns"`
 	Initiators    []initiatorOut `json:"initiators"`
 	Redirects     []redirectOut  `json:"redirects"`
-	// Sessions is set only when the target is shown.
+	// Sessions is set only by "target show".
 	Sessions []sessionOut `json:"sessions,omitempty"`
-	// PendingGateways is set only in the answer to a change that some gateways have not confirmed.
+	// PendingGateways is set only after a change that some gateways have not confirmed.
 	PendingGateways []string `json:"pending_gateways,omitempty"`
-	// PendingCopysets is set only after a change that took access away, if some copysets do not know it yet.
+	// PendingCopysets is set only after an access revocation that has not reached some copysets yet.
 	PendingCopysets []uint64 `json:"pending_copysets,omitempty"`
 }
 
@@ -43,7 +43,7 @@ type initiatorOut struct {
 	Name       string `json:"name"`
 	ChapUser   string `json:"chap_user"`
 	MutualUser string `json:"mutual_user"`
-	// ChapRotating says that an old secret is valid too.
+	// ChapRotating is set while the old secret is still valid.
 	ChapRotating bool `json:"chap_rotating"`
 }
 
@@ -85,7 +85,7 @@ func (s *session) printTarget(t *metav1.Target, err error) error {
 
 func (s *session) showTarget(o targetOut) error {
 	s.warnPendingGateways(o.PendingGateways)
-	s.warnPendingCopysets(o.PendingCopysets, "writes that were under way may still land there")
+	s.warnPendingCopysets(o.PendingCopysets, "writes that were in flight may still be applied there")
 	return s.Print(o, func(w io.Writer) {
 		writeField(w, "IQN", o.IQN)
 		writeField(w, "Created", format.Age(o.CreatedUnixMs))
@@ -113,17 +113,18 @@ func (s *session) showTarget(o targetOut) error {
 	})
 }
 
-// warnPendingGateways reports gateways that have not confirmed a change. The change is in force everywhere else.
+// warnPendingGateways reports gateways that have not confirmed a change. The change is in effect everywhere else.
 func (s *session) warnPendingGateways(gateways []string) {
 	for _, g := range gateways {
-		_, _ = fmt.Fprintf(s.Err, "gateway %s has not confirmed the change; it takes it over when it reaches a metaserver\n", g)
+		_, _ = fmt.Fprintf(s.Err, "gateway %s has not confirmed the change; it will apply it when it reaches a metaserver\n", g)
 	}
 }
 
-// warnPendingCopysets reports copysets that do not know a change yet. meanwhile is the effect until they do.
+// warnPendingCopysets reports copysets that have not received a change yet. meanwhile describes the consequence until
+// they do.
 func (s *session) warnPendingCopysets(copysets []uint64, meanwhile string) {
 	if len(copysets) > 0 {
-		_, _ = fmt.Fprintf(s.Err, "copysets %d have not been told of the change; they are told when they have a quorum, and until then %s\n",
+		_, _ = fmt.Fprintf(s.Err, "copysets %d have not received the change; they will when they have a quorum, and until then %s\n",
 			copysets, meanwhile)
 	}
 }
@@ -132,7 +133,7 @@ func (s *session) warnPendingCopysets(copysets []uint64, meanwhile string) {
 func authText(i initiatorOut) string {
 	note := ""
 	if i.ChapRotating {
-		note = ", the old secret is valid as well"
+		note = ", the old secret is still valid"
 	}
 	switch {
 	case i.MutualUser != "":
@@ -222,7 +223,7 @@ func targetUnmap() *cobra.Command {
 			hosts := s.loggedInHosts(ctx, q.GetIqn(), "")
 			t, err := s.Admin.UnmapLUN(ctx, q)
 			if err == nil {
-				s.warnAffectedHosts(fmt.Sprintf("LUN %d is gone for hosts that are logged in", q.GetLun()), hosts)
+				s.warnAffectedHosts(fmt.Sprintf("LUN %d was removed from hosts that are logged in", q.GetLun()), hosts)
 			}
 			return s.printTarget(t, err)
 		})
@@ -239,8 +240,8 @@ func targetAllow() *cobra.Command {
 	c := newCommand("allow IQN --initiator NAME", "Allow an initiator to access a target", cobra.ExactArgs(1),
 		func(ctx context.Context, s *session, args []string) error {
 			if (i.ChapUser == "") != (secretFile == "") || (i.MutualUser == "") != (mutualFile == "") {
-				return errors.New("a CHAP user and the file with its secret go together: give --chap-user and --chap-secret-file, " +
-					"and for mutual CHAP --mutual-user and --mutual-secret-file too")
+				return errors.New("CHAP requires both a user and a secret: specify --chap-user and --chap-secret-file, " +
+					"and for mutual CHAP also --mutual-user and --mutual-secret-file")
 			}
 			var err error
 			if i.ChapSecret, err = readSecret(ctx, "--chap-secret-file", secretFile); err != nil {
@@ -255,7 +256,7 @@ func targetAllow() *cobra.Command {
 			open := i.GetChapUser() == "" && s.requiresCHAP(ctx, args[0], i.GetName())
 			t, err := s.Admin.AllowInitiator(ctx, &metav1.AllowInitiatorRequest{Iqn: args[0], Initiator: i, LongSecrets: long})
 			if err == nil && open {
-				s.warnAffectedHosts("CHAP is not asked for any more of", []string{i.GetName()})
+				s.warnAffectedHosts("CHAP is no longer required for", []string{i.GetName()})
 			}
 			return s.printTarget(t, err)
 		})
@@ -277,7 +278,7 @@ replaced, including its CHAP settings.`
 	return c
 }
 
-// requiresCHAP tells whether the entry of an initiator requires CHAP.
+// requiresCHAP reports whether an initiator's access list entry requires CHAP.
 func (s *session) requiresCHAP(ctx context.Context, iqn, initiator string) bool {
 	t, err := s.Admin.ShowTarget(ctx, &metav1.ShowTargetRequest{Iqn: iqn})
 	return err == nil && slices.ContainsFunc(t.GetInitiators(), func(i *metav1.Initiator) bool {
@@ -285,7 +286,7 @@ func (s *session) requiresCHAP(ctx context.Context, iqn, initiator string) bool 
 	})
 }
 
-// allowsHost tells whether a target allows a host.
+// allowsHost reports whether a target's access list admits a host.
 func allowsHost(t *metav1.Target, host string) bool {
 	return slices.ContainsFunc(t.GetInitiators(), func(i *metav1.Initiator) bool { return i.GetName() == "*" || strings.EqualFold(i.GetName(), host) })
 }
@@ -298,7 +299,7 @@ func targetDeny() *cobra.Command {
 			hosts := s.loggedInHosts(ctx, q.GetIqn(), q.GetInitiator())
 			t, err := s.Admin.DenyInitiator(ctx, q)
 			if err == nil {
-				s.warnAffectedHosts("cut off", slices.DeleteFunc(hosts, func(h string) bool { return allowsHost(t, h) }))
+				s.warnAffectedHosts("access revoked for hosts that are logged in", slices.DeleteFunc(hosts, func(h string) bool { return allowsHost(t, h) }))
 			}
 			return s.printTarget(t, err)
 		})
@@ -326,7 +327,7 @@ func targetRedirect() *cobra.Command {
 	c := newCommand("redirect IQN --to HOST:PORT | --off", "Redirect logins to a target to another gateway", cobra.ExactArgs(1),
 		func(ctx context.Context, s *session, args []string) error {
 			if off == (q.Redirect.GetAddress() != "") {
-				return errors.New("say where initiators are sent with --to HOST:PORT, or end a redirect with --off")
+				return errors.New("specify either --to HOST:PORT to redirect initiators, or --off to remove a redirect")
 			}
 			q.Iqn = args[0]
 			return s.printTarget(s.Admin.RedirectTarget(ctx, q))
@@ -339,11 +340,11 @@ func targetRedirect() *cobra.Command {
 	return c
 }
 
-// hostsShown bounds the named hosts.
+// hostsShown limits the number of hosts named in a warning.
 const hostsShown = 10
 
-// loggedInHosts returns the hosts that are logged in to a target. An initiator that is not empty or "*" selects one of them.
-// Without an answer it returns none: the change itself matters more.
+// loggedInHosts returns the hosts that are logged in to a target, filtered by initiator unless that is empty or "*". It
+// returns nil on error, because a missing warning must not block the change.
 func (s *session) loggedInHosts(ctx context.Context, target, initiator string) []string {
 	if initiator == "*" {
 		initiator = ""
@@ -362,7 +363,7 @@ func (s *session) loggedInHosts(ctx context.Context, target, initiator string) [
 	return out
 }
 
-// warnAffectedHosts names the hosts that a change has taken something from.
+// warnAffectedHosts lists the hosts that a change affects.
 func (s *session) warnAffectedHosts(what string, hosts []string) {
 	if len(hosts) == 0 {
 		return

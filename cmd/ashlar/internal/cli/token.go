@@ -11,10 +11,10 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/trust"
 )
 
-// tokenMax bounds a token on standard input, in bytes.
+// tokenMax is the maximum size of a token on standard input, in bytes.
 const tokenMax = 64 << 10
 
-// readToken reads the token in an argument, or for "-" on standard input.
+// readToken parses the token in arg, or reads it from standard input if arg is "-".
 func readToken(ctx context.Context, arg string, stdin io.Reader) (*trust.Invitation, error) {
 	if arg == "-" {
 		defer awaited.On(ctx, awaited.Named("the token on standard input"))()
@@ -32,12 +32,12 @@ func readToken(ctx context.Context, arg string, stdin io.Reader) (*trust.Invitat
 // tokenOut is a new token in JSON.
 type tokenOut struct {
 	Token string `json:"token"`
-	// ExpiresUnixMs is 0 for a token without an end.
+	// ExpiresUnixMs is 0 for a token that never expires.
 	ExpiresUnixMs int64 `json:"expires_unix_ms"`
 }
 
-// printToken prints a token alone on stdout, so that a pipe can take it. The advice goes to stderr.
+// printToken prints only the token on stdout, so that it can be piped. The advice goes to stderr.
 func printToken(s *session, r *metav1.InviteReply, advice string) error {
-	defer s.Err.Note("%s The token is shown only now, and ends: %s.", advice, utcTime(r.GetExpiresUnixMs()))
+	defer s.Err.Note("%s The token is shown only once. Expires: %s.", advice, utcTime(r.GetExpiresUnixMs()))
 	return s.Print(tokenOut{r.GetInvitation(), r.GetExpiresUnixMs()}, func(w io.Writer) { writeRow(w, r.GetInvitation()) })
 }

@@ -25,13 +25,15 @@ import (
 )
 
 const (
-	// topRefresh is the time between two screens. Gateways report as often. patience bounds the calls for one screen.
+	// topRefresh is the refresh interval, which matches how often gateways report. topTimeout bounds the calls for one
+	// refresh.
 	topRefresh, topTimeout = 2 * time.Second, 4 * time.Second
-	// topAlarmsMax bounds the alarms on a screen.
+	// topAlarmsMax limits the alarms on a screen.
 	topAlarmsMax = 3
 )
 
-// Sequences of the terminal: the second screen without a cursor, the way back, and the corner with the rest erased.
+// ANSI escape sequences: enter the alternate screen and hide the cursor, undo that, move to the top left corner, erase
+// the rest of the line, and erase the rest of the screen.
 const ansiEnter, ansiLeave, ansiHome, ansiEraseLine, ansiEraseRest = "\x1b[?1049h\x1b[?25l", "\x1b[?25h\x1b[?1049l", "\x1b[H", "\x1b[K", "\x1b[J"
 
 // topOrders are the values of --sort.
@@ -68,7 +70,7 @@ func topCommand() *cobra.Command {
 		if _, terminal := terminalSize(s.Out); once || s.JSON || !terminal {
 			return s.Print(first, func(w io.Writer) { first.write(w, math.MaxInt) })
 		}
-		s.Err.Stop() // the screen tells of a metaserver that does not answer
+		s.Err.Stop() // the screen reports an unresponsive metaserver
 		return watchScreen(ctx, s, first, order)
 	})
 	markLongRunning(c)
@@ -110,13 +112,14 @@ func fetchScreen(ctx context.Context, s *session, order func(statsOut) float64, 
 	return o, nil
 }
 
-// write writes the view in about lines lines. Gateways and disks take a quarter each at most.
+// write renders the view in roughly the given number of lines. Gateways and disks get at most a quarter each, although
+// disks can also use lines that the volumes leave free.
 func (o *topScreen) write(w io.Writer, lines int) {
 	shown := o.Problems[:min(len(o.Problems), topAlarmsMax)]
 	for _, line := range append([]string{o.summary}, shown...) {
 		writeRow(w, strings.ReplaceAll(line, "\t", " "))
 	}
-	const frames = 3 * 3 // a gap, a head and a count of the rest, for each table
+	const frames = 3 * 3 // each table has a blank line, a header and an "and N more" line
 	room := max(lines-1-len(shown)-frames, 3)
 	gateways, disks := min(len(o.Gateways), max(room/4, 1)), min(len(o.Disks), max(room/4, 1))
 	writeStatsGap(w)
@@ -127,7 +130,7 @@ func (o *topScreen) write(w io.Writer, lines int) {
 	writeStats(w, "DISK", o.Disks, max(disks, room-gateways-len(o.Volumes)))
 }
 
-// watchScreen draws the view until ctx ends.
+// watchScreen redraws the view until ctx is done.
 func watchScreen(ctx context.Context, s *session, o *topScreen, order func(statsOut) float64) error {
 	_, _ = io.WriteString(s.Out, ansiEnter)
 	defer io.WriteString(s.Out, ansiLeave) //nolint:errcheck // the terminal is gone then
@@ -156,13 +159,14 @@ func watchScreen(ctx context.Context, s *session, o *topScreen, order func(stats
 	}
 }
 
-// frame returns the view, cut to the size of the terminal. Texts of other daemons can not steer the terminal.
+// frame returns the view, clipped to the terminal's size. Control characters are removed, so that text from daemons
+// cannot control the terminal.
 func (o *topScreen) frame(terminal io.Writer) string {
 	win, _ := terminalSize(terminal)
 	var text bytes.Buffer
 	w := tabwriter.NewWriter(&text, 0, 0, 2, ' ', 0)
 	o.write(w, int(win.Row))
-	_ = w.Flush() // to memory
+	_ = w.Flush() // writes to memory
 	lines := strings.Split(strings.TrimRight(text.String(), "\n"), "\n")
 	lines = lines[:min(len(lines), int(win.Row))]
 	for i, l := range lines {

@@ -10,7 +10,7 @@ import (
 	"github.com/spf13/pflag"
 )
 
-// usageError is an error of cobra or pflag with a better text.
+// usageError wraps an error from cobra or pflag with a clearer message.
 type usageError struct {
 	text string
 	err  error
@@ -19,8 +19,8 @@ type usageError struct {
 func (e *usageError) Error() string { return e.text }
 func (e *usageError) Unwrap() error { return e.err }
 
-// ExplainUsageErrors gives all commands below root better errors for wrong command lines: those of cobra and pflag
-// name neither the missing argument nor the flag with a similar name. Call it once, when the command tree is complete.
+// ExplainUsageErrors improves the usage errors of all commands below root. The errors of cobra and pflag neither name a
+// missing argument nor suggest a similar flag. Call it once, when the command tree is complete.
 //
 // Invariant: cobra alone decides whether a command line is accepted. The error that is shown wraps cobra's.
 func ExplainUsageErrors(root *cobra.Command) {
@@ -47,7 +47,7 @@ func ExplainUsageErrors(root *cobra.Command) {
 			}
 			if err := c.ValidateRequiredFlags(); err != nil {
 				if i := slices.IndexFunc(given, inQuotes); i >= 0 {
-					return &usageError{fmt.Sprintf("%q is one argument: leave its quotation marks out", given[i]), err}
+					return &usageError{fmt.Sprintf("%q was passed as one argument: remove the quotes", given[i]), err}
 				}
 				verb, must := "is", missingFlags(c)
 				if len(must) > 1 {
@@ -68,7 +68,7 @@ func usageLine(c *cobra.Command) string {
 	return strings.TrimSpace(c.CommandPath() + " " + strings.Join(strings.Fields(c.Use)[1:], " "))
 }
 
-// explainArguments returns the error text for a missing argument or one too many.
+// explainArguments returns the error message for a missing or extra argument.
 func explainArguments(c *cobra.Command, given []string, err error) string {
 	var names []string
 	for _, w := range strings.Fields(c.Use)[1:] {
@@ -79,10 +79,10 @@ func explainArguments(c *cobra.Command, given []string, err error) string {
 	}
 	for _, g := range given {
 		if inQuotes(g) {
-			return fmt.Sprintf("%q is one argument: leave its quotation marks out", g)
+			return fmt.Sprintf("%q was passed as one argument: remove the quotes", g)
 		}
-		if bare := strings.TrimLeft(g, "–—"); bare != g { // word processors replace -- by a long dash
-			return fmt.Sprintf("%q begins with a long dash: write --%s", g, bare)
+		if bare := strings.TrimLeft(g, "–—"); bare != g { // word processors replace -- with a long dash
+			return fmt.Sprintf("%q begins with a long dash: use --%s", g, bare)
 		}
 	}
 	switch {
@@ -90,9 +90,9 @@ func explainArguments(c *cobra.Command, given []string, err error) string {
 		return fmt.Sprintf("%s is missing: %s", names[len(given)], usageLine(c))
 	case len(given) > len(names):
 		if must := missingFlags(c); len(must) == 1 && len(given) == len(names)+1 {
-			return fmt.Sprintf("%q is one argument too many: write %s %s", given[len(names)], must[0], given[len(names)])
+			return fmt.Sprintf("unexpected argument %q: use %s %s", given[len(names)], must[0], given[len(names)])
 		}
-		return fmt.Sprintf("%q is one argument too many: %s", given[len(names)], usageLine(c))
+		return fmt.Sprintf("unexpected argument %q: %s", given[len(names)], usageLine(c))
 	}
 	return err.Error()
 }
@@ -108,7 +108,7 @@ func missingFlags(c *cobra.Command) []string {
 	return names
 }
 
-// makeHelpStrict makes "ashlar help" refuse an unknown command.
+// makeHelpStrict makes "ashlar help" reject an unknown command.
 func makeHelpStrict(root *cobra.Command) {
 	root.InitDefaultHelpCmd()
 	for _, h := range root.Commands() {
@@ -126,7 +126,7 @@ func makeHelpStrict(root *cobra.Command) {
 	}
 }
 
-// explainFlagError explains the error of a flag.
+// explainFlagError rewrites a flag parsing error.
 func explainFlagError(c *cobra.Command, err error) error {
 	if c.HasSubCommands() && len(c.Flags().Args()) > 0 {
 		return &usageError{unknownCommand(c, c.Flags().Args()), err} // the flag belongs to the unknown subcommand
@@ -143,31 +143,31 @@ func explainFlagError(c *cobra.Command, err error) error {
 		f, why := invalid.GetFlag(), errors.Unwrap(invalid).Error()
 		switch f.Value.Type() {
 		case "uint32", "uint64", "int", "int64":
-			why = "give a number"
+			why = "expected a number"
 		case "duration":
-			why = "give a time with its unit, such as 15s, 2m or 1h"
+			why = "expected a duration with a unit, such as 15s, 2m or 1h"
 		case "bool":
-			why = "it takes no value: write --" + f.Name + " or leave it out"
+			why = "the flag takes no value: use --" + f.Name + " or omit it"
 		}
 		return &usageError{fmt.Sprintf("--%s %q: %s", f.Name, invalid.GetValue(), why), err}
 	}
 	return err
 }
 
-// inQuotes tells whether one argument contains several because of quotation marks.
+// inQuotes reports whether an argument looks like several that were quoted together.
 func inQuotes(argument string) bool { return strings.Contains(argument, " --") }
 
-// unknownFlag returns the error text for an unknown flag, with a similar one.
+// unknownFlag returns the error message for an unknown flag, suggesting similar ones.
 func unknownFlag(c *cobra.Command, err *pflag.NotExistError) string {
 	typed, name := "--"+err.GetSpecifiedName(), err.GetSpecifiedName()
 	if short := err.GetSpecifiedShortnames(); short != "" {
 		typed, name = "-"+short, short
 	}
 	if flag, _, several := strings.Cut(name, " "); several && c.Flags().Lookup(flag) != nil {
-		return fmt.Sprintf("%q is one argument: leave its quotation marks out", typed)
+		return fmt.Sprintf("%q was passed as one argument: remove the quotes", typed)
 	}
 	if o := c.Flags().Lookup("output"); o != nil && (name == "json" || name == "table") {
-		return fmt.Sprintf("unknown flag: %s: write -o %s", typed, name)
+		return fmt.Sprintf("unknown flag: %s: use -o %s", typed, name)
 	}
 	var near []string
 	c.Flags().VisitAll(func(f *pflag.Flag) {
@@ -181,10 +181,10 @@ func unknownFlag(c *cobra.Command, err *pflag.NotExistError) string {
 	return fmt.Sprintf("unknown flag: %s: see %s --help", typed, c.CommandPath())
 }
 
-// suggestionsMax bounds the proposed commands.
+// suggestionsMax limits the number of suggested commands.
 const suggestionsMax = 6
 
-// unknownCommand returns the error text for an unknown command after c, with similar commands.
+// unknownCommand returns the error message for an unknown subcommand of c, suggesting similar ones.
 func unknownCommand(c *cobra.Command, words []string) string {
 	near := similarSubcommands(c, words[0])
 	if len(near) == 0 && !c.HasParent() {
@@ -240,7 +240,8 @@ func verbFirstCommands(root *cobra.Command, words []string) []string {
 	return all
 }
 
-// similar tells whether a typed word may mean name: another spelling, the first letters, or one or two letters off.
+// similar reports whether typed may have been meant as name: it differs only in case, dashes or underscores, is a
+// prefix, or is one or two letters off.
 func similar(typed, name string) bool {
 	bare := func(s string) string { return strings.NewReplacer("-", "", "_", "").Replace(strings.ToLower(s)) }
 	typed, name = bare(typed), bare(name)
@@ -250,7 +251,7 @@ func similar(typed, name string) bool {
 	return strings.HasPrefix(name, typed) || editDistance(typed, name) <= min(2, len(name)/3)
 }
 
-// editDistance returns the number of letters to insert, delete or replace to make b of a.
+// editDistance returns the Levenshtein distance between a and b.
 func editDistance(a, b string) int {
 	row := make([]int, len(b)+1)
 	for j := range row {
@@ -271,7 +272,7 @@ func editDistance(a, b string) int {
 	return row[len(b)]
 }
 
-// synonyms has the words of other tools for each command. The help proposes the command for them.
+// synonyms maps each command to the words that other tools use for it. Typing one of them suggests the command.
 var synonyms = map[string][]string{
 	"create": {"add", "new", "make", "import"},
 	"delete": {"destroy", "del", "erase"},

@@ -16,10 +16,10 @@ type userOut struct {
 	Name          string `json:"name"`
 	Role          string `json:"role"`
 	CreatedUnixMs int64  `json:"created_unix_ms"`
-	// ExpiresUnixMs is 0 for a token without an end.
+	// ExpiresUnixMs is 0 for a token that never expires.
 	ExpiresUnixMs int64 `json:"expires_unix_ms"`
 	HasPassword   bool  `json:"has_password"`
-	// PasswordExposed: old backups may have the unsealed hash of the password.
+	// PasswordExposed is set if old backups may contain the password's hash unencrypted.
 	PasswordExposed bool `json:"password_exposed"`
 }
 
@@ -67,7 +67,7 @@ func userList() *cobra.Command {
 			}
 		}
 		if len(exposed) > 0 {
-			defer s.Err.Note("These users should change their passwords, whose hashes old backups may have unsealed: %s.", format.List(exposed))
+			defer s.Err.Note("These users should change their passwords, because old backups may contain the unencrypted hashes: %s.", format.List(exposed))
 		}
 		return s.Print(out, func(w io.Writer) {
 			writeRow(w, "NAME", "ROLE", "CREATED", "TOKEN ENDS")

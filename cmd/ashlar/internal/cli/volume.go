@@ -36,16 +36,16 @@ type volumeOut struct {
 	Sanitize         string          `json:"sanitize,omitempty"`
 	Ranges           []rangeOut      `json:"ranges"`
 	Attachments      []attachmentOut `json:"attachments"`
-	// Base and Work are null without one. BeforeRollback names the snapshot that the last rollback has taken.
+	// Base and Work are null if there is none. BeforeRollback names the snapshot that the last rollback took.
 	Base           *baseOut `json:"base"`
 	Work           *workOut `json:"work"`
 	BeforeRollback string   `json:"before_rollback,omitempty"`
 	// Reconciling and DataEndBytes are set only after a metadata restore.
 	Reconciling  bool   `json:"reconciling,omitempty"`
 	DataEndBytes uint64 `json:"data_end_bytes,omitempty"`
-	// PendingGateways is set only in the answer to a change that some gateways have not confirmed.
+	// PendingGateways is set only after a change that some gateways have not confirmed.
 	PendingGateways []string `json:"pending_gateways,omitempty"`
-	// DeletedUnixMs and UntilUnixMs are set for a deleted volume that can come back.
+	// DeletedUnixMs and UntilUnixMs are set for a volume in the trash.
 	DeletedUnixMs int64 `json:"deleted_unix_ms,omitempty"`
 	UntilUnixMs   int64 `json:"until_unix_ms,omitempty"`
 }
@@ -102,7 +102,7 @@ func newVolumeOut(v *metav1.Volume) volumeOut {
 	return out
 }
 
-// sanitizeText describes the progress of a SANITIZE, empty without one.
+// sanitizeText describes the progress of a SANITIZE command. It returns "" if z is nil.
 func sanitizeText(z *metav1.Sanitize) string {
 	if z == nil {
 		return ""
@@ -146,7 +146,7 @@ func volumeCreate() *cobra.Command {
 			case image.From != "":
 				v, err = s.importVolume(ctx, q, image, c.Flags())
 			case image.Format != "" || image.SHA256 != nil:
-				err = errors.New("--format and --sha256 describe an image: give --from too")
+				err = errors.New("--format and --sha256 describe an image and require --from")
 			default:
 				v, err = callWithTimeout(ctx, s, s.Admin.CreateVolume, q)
 			}
@@ -154,7 +154,7 @@ func volumeCreate() *cobra.Command {
 				return err
 			}
 			if q.GetSize() < smallVolumeSize && image.From == "" {
-				s.Err.Note("the volume has %d bytes: a size without a unit, such as G, is in bytes", q.GetSize())
+				s.Err.Note("the volume is only %d bytes: a size without a unit (such as G) is in bytes", q.GetSize())
 			}
 			return s.printVolume(v)
 		})
@@ -173,7 +173,7 @@ the size of the image.`
 	requireFlag(c, "size")
 	name := c.Args
 	c.Args = func(c *cobra.Command, args []string) error {
-		if c.Flag("from").Changed { // an image has a size of its own
+		if c.Flag("from").Changed { // the size defaults to the image's
 			delete(c.Flag("size").Annotations, cobra.BashCompOneRequiredFlag)
 		}
 		return name(c, args)

@@ -22,7 +22,7 @@ func volumeBind() *cobra.Command {
 	c := newCommand("bind NAME --to INITIATOR", "Give a host access to a volume and print the commands to connect", cobra.ExactArgs(1),
 		func(ctx context.Context, s *session, args []string) error {
 			if (i.ChapUser == "") != (secretFile == "") {
-				return errors.New("a CHAP user and the file with its secret go together: give --chap-user and --chap-secret-file")
+				return errors.New("CHAP requires both a user and a secret: specify --chap-user and --chap-secret-file")
 			}
 			system := adminapi.FindHostSystem(commands)
 			if commands != "" && system == nil {
@@ -49,23 +49,23 @@ or QEMU host, with advice on multipath (MPIO) if there are several portals.`
 	return c
 }
 
-// isBound tells whether a volume can not be deleted because it has a binding.
+// isBound reports whether a volume has a binding, which prevents its deletion.
 func (s *session) isBound(ctx context.Context, volume string) bool {
 	v, err := s.Admin.ShowVolume(ctx, &metav1.ShowVolumeRequest{Name: volume})
 	return err == nil && slices.Contains(v.GetMappedTo(), adminapi.BindingTarget(v)+"/0")
 }
 
-// warnOtherTargets warns of further targets through which hosts reach a bound volume.
+// warnOtherTargets warns about other targets through which hosts can access a bound volume.
 func (s *session) warnOtherTargets(v *metav1.Volume) {
 	for _, m := range v.GetMappedTo() {
 		if !strings.HasPrefix(m, adminapi.BindingTarget(v)+"/") {
-			s.Err.Note("volume %s is also mapped as %s: hosts that use both destroy each other's data, unless their file system is made for it",
+			s.Err.Note("volume %s is also mapped as %s: hosts that use both will corrupt each other's data, unless their file system is designed for shared disks",
 				v.GetName(), m)
 		}
 	}
 }
 
-// bind makes a binding and prints it. With a system it prints the commands for that one only.
+// bind creates a binding and prints it. If system is not nil, it prints only the commands for that system.
 func (s *session) bind(ctx context.Context, volume string, i *metav1.Initiator, shared bool, system *adminapi.HostSystem) error {
 	v, err := s.Admin.ShowVolume(ctx, &metav1.ShowVolumeRequest{Name: volume})
 	if err != nil {
@@ -110,11 +110,11 @@ func volumeUnbind() *cobra.Command {
 	return c
 }
 
-// unboundOut is the answer to the end of a binding for one of several hosts, in JSON.
+// unboundOut is the result of unbinding one of several hosts, in JSON.
 type unboundOut struct {
 	Volume  string `json:"volume"`
 	Unbound string `json:"unbound"`
-	// Initiators are the hosts that still have the binding.
+	// Initiators are the hosts that are still bound.
 	Initiators []string `json:"initiators"`
 }
 
@@ -125,7 +125,7 @@ func (s *session) unbind(ctx context.Context, volume, from string) error {
 	}
 	left, err := adminapi.Unbind(ctx, s.Admin, v, from, func(changed *metav1.Target) {
 		s.warnPendingGateways(changed.GetPendingGateways())
-		s.warnPendingCopysets(changed.GetPendingCopysets(), "writes that were under way may still land there")
+		s.warnPendingCopysets(changed.GetPendingCopysets(), "writes that were in flight may still be applied there")
 	})
 	switch {
 	case err != nil:

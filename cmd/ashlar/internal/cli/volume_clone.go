@@ -16,11 +16,11 @@ import (
 )
 
 const (
-	// workTimeout leaves time for a new level and the next metaserver.
+	// workTimeout allows for raising the feature level and a metaserver failover.
 	workTimeout = time.Minute
-	// cloneDepthMax is the depth from which the snapshots of a volume can not be cloned.
+	// cloneDepthMax is the inheritance depth at which a volume's snapshots can no longer be cloned.
 	cloneDepthMax = 8
-	// flattenPoll is the time between two looks at a flatten.
+	// flattenPoll is the polling interval of flatten --wait.
 	flattenPoll = 250 * time.Millisecond
 )
 
@@ -43,7 +43,7 @@ func newBaseOut(b *metav1.Base) *baseOut {
 func (b *baseOut) String() string {
 	text := b.Snapshot
 	if b.Deleted {
-		text += " (deleted; its data stay until the volume is flattened)"
+		text += " (deleted; its data is kept until the volume is flattened)"
 	}
 	if b.Depth > 1 {
 		text += fmt.Sprintf(", depth %d", b.Depth)
@@ -51,7 +51,7 @@ func (b *baseOut) String() string {
 	return text
 }
 
-// workOut is the work on a volume in JSON.
+// workOut is the operation in progress on a volume, in JSON.
 type workOut struct {
 	Kind          string `json:"kind"`
 	DoneBytes     uint64 `json:"done_bytes"`
@@ -72,28 +72,29 @@ func (w *workOut) percent() uint64 {
 }
 
 func (w *workOut) String() string {
-	text := w.Kind + ", begun " + format.Age(w.StartedUnixMs)
+	text := w.Kind + ", started " + format.Age(w.StartedUnixMs)
 	if w.TotalBytes > 0 {
 		text += fmt.Sprintf(", at %s of %s (%d %%)", format.Size(w.DoneBytes), format.Size(w.TotalBytes), w.percent())
 	}
 	if w.Error != "" {
-		text += "; it waits: " + w.Error
+		text += "; blocked: " + w.Error
 	}
 	return text
 }
 
-// explainUnfinished explains a call that has ended before its work.
+// explainUnfinished notes that an operation may still be running if its call timed out or was cancelled. It returns
+// err.
 func (s *session) explainUnfinished(err error, work, volume string) error {
 	if code := status.Code(err); code == codes.DeadlineExceeded || code == codes.Canceled {
-		s.Err.Note("If the %s has begun, it goes on: see ashlar volume show %s", work, volume)
+		s.Err.Note("If the %s has started, it continues in the background: see ashlar volume show %s", work, volume)
 	}
 	return err
 }
 
-// warnDepth tells of a volume whose snapshots can not be cloned any more.
+// warnDepth warns if a volume's snapshots can no longer be cloned.
 func (s *session) warnDepth(v *metav1.Volume) {
 	if n := v.GetBase().GetDepth(); n >= cloneDepthMax {
-		s.Err.Note("%s inherits through %d snapshots, so its own can not be cloned. To end that: ashlar volume flatten %s", v.GetName(), n, v.GetName())
+		s.Err.Note("%s inherits through %d snapshots, so its own snapshots cannot be cloned. To allow that, run: ashlar volume flatten %s", v.GetName(), n, v.GetName())
 	}
 }
 
@@ -128,10 +129,10 @@ func volumeRollback() *cobra.Command {
 	c := newCommand("rollback VOLUME --to SNAPSHOT", "Roll a volume back to one of its snapshots", cobra.ExactArgs(1),
 		func(ctx context.Context, s *session, args []string) error {
 			if q.Name = args[0]; strings.Contains(q.GetName(), "@") {
-				return fmt.Errorf("give the snapshot with --to: ashlar volume rollback %s", strings.Replace(q.GetName(), "@", " --to ", 1))
+				return fmt.Errorf("specify the snapshot with --to: ashlar volume rollback %s", strings.Replace(q.GetName(), "@", " --to ", 1))
 			}
 			if q.Snapshot = strings.TrimPrefix(q.GetSnapshot(), q.GetName()+"@"); strings.Contains(q.GetSnapshot(), "@") {
-				return fmt.Errorf("--to %s is no snapshot of %s. To use that of another volume, clone it (ashlar volume clone)", q.GetSnapshot(), q.GetName())
+				return fmt.Errorf("--to %s is not a snapshot of %s. To use another volume's snapshot, clone it (ashlar volume clone)", q.GetSnapshot(), q.GetName())
 			}
 			v, err := s.Admin.RollbackVolume(ctx, q)
 			if err != nil {
@@ -176,7 +177,7 @@ func volumeFlatten() *cobra.Command {
 			return s.Print(newVolumeOut(v), func(w io.Writer) {
 				switch {
 				case v.GetWork() != nil:
-					writeRow(w, fmt.Sprintf("volume %s is being flattened: see ashlar volume show %[1]s, or give --wait", v.GetName()))
+					writeRow(w, fmt.Sprintf("volume %s is being flattened: see ashlar volume show %[1]s, or use --wait", v.GetName()))
 				case v.GetBase() != nil:
 					writeRow(w, fmt.Sprintf("the flatten of volume %s is cancelled; it still inherits from %s", v.GetName(), v.GetBase().GetName()))
 				default:
@@ -196,7 +197,7 @@ base, but its earlier snapshots still do.`
 	return c
 }
 
-// awaitFlatten tells the progress of a flatten until it has ended.
+// awaitFlatten waits for a flatten to finish and prints its progress.
 func (s *session) awaitFlatten(ctx context.Context, v *metav1.Volume) (_ *metav1.Volume, err error) {
 	for told := time.Now(); err == nil && v.GetWork().GetKind() == "flatten"; {
 		if time.Since(told) >= progressEvery-2*flattenPoll {
@@ -205,7 +206,7 @@ func (s *session) awaitFlatten(ctx context.Context, v *metav1.Volume) (_ *metav1
 		}
 		time.Sleep(flattenPoll)
 		if v, err = callWithTimeout(ctx, s, s.Admin.ShowVolume, &metav1.ShowVolumeRequest{Name: v.GetName()}); err == nil && v.GetWork().GetKind() != "flatten" && v.GetBase() != nil {
-			err = fmt.Errorf("the flatten of volume %s was cancelled, or a rollback has ended it", v.GetName())
+			err = fmt.Errorf("the flatten of volume %s was cancelled, or stopped by a rollback", v.GetName())
 		}
 	}
 	return v, err

@@ -14,7 +14,7 @@ import (
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 )
 
-// changedRange is a range of a volume, in bytes. data: the snapshot holds data there.
+// changedRange is a byte range of a volume. data is set if the snapshot has data there.
 type changedRange struct {
 	offset, length int64
 	data           bool
@@ -22,7 +22,8 @@ type changedRange struct {
 
 func (c changedRange) end() int64 { return c.offset + c.length }
 
-// changedRanges returns the changes from a cut to a snapshot, in order, with neighbours joined. An error is the last item.
+// changedRanges yields the changes between the snapshot whose cut is from and the snapshot to, in order, merging
+// adjacent ranges. An error ends the sequence.
 func changedRanges(ctx context.Context, s *session, from uint64, to *metav1.Snapshot) iter.Seq2[changedRange, error] {
 	return func(yield func(changedRange, error) bool) {
 		var last changedRange
@@ -31,7 +32,7 @@ func changedRanges(ctx context.Context, s *session, from uint64, to *metav1.Snap
 			r, err := s.Admin.DiffSnapshots(call, q)
 			cancel()
 			if err == nil && r.GetNext() <= q.GetOffset() {
-				err = fmt.Errorf("the metaserver's comparison does not get beyond offset %d", q.GetOffset())
+				err = fmt.Errorf("the metaserver's diff makes no progress at offset %d", q.GetOffset())
 			}
 			if err != nil {
 				yield(changedRange{}, err)
@@ -84,7 +85,7 @@ overwritten with the same bytes is also listed.`
 	return c
 }
 
-// printChanges prints changes as they come, because there may be millions. After an error the JSON has no end.
+// printChanges streams the changes, because there may be millions. After an error the JSON array is left unterminated.
 func printChanges(w io.Writer, json bool, all iter.Seq2[changedRange, error]) error {
 	head, row, comma, tail := fmt.Sprintf("%-16s  %-16s  KIND\n", "OFFSET", "LENGTH"), "%-16d  %-16d  %s\n", "", ""
 	if json {

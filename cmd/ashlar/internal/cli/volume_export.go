@@ -21,12 +21,12 @@ import (
 )
 
 const (
-	// exportReadRanges and exportReadBytes bound one read, as the metaserver does.
+	// exportReadRanges and exportReadBytes limit one read. They match the metaserver's limits.
 	exportReadRanges = 256
 	exportReadBytes  = 4 << 20
-	// exportGapMax is the longest hole that is read with the data around it, which is quicker than two reads.
+	// exportGapMax is the largest hole that is read along with the data around it, which is faster than two reads.
 	exportGapMax = 64 << 10
-	// exportReadsAhead is the number of reads that are under way.
+	// exportReadsAhead is the number of reads in flight.
 	exportReadsAhead = 4
 )
 
@@ -42,16 +42,16 @@ type exportOut struct {
 	Snapshot  string `json:"snapshot"`
 	File      string `json:"file"`
 	SizeBytes uint64 `json:"size_bytes"`
-	// ReadBytes were read from the cluster by this command. ResumedBytes is the offset at which it began.
+	// ReadBytes is the amount that this run read from the cluster. ResumedBytes is the offset at which it started.
 	ReadBytes    int64 `json:"read_bytes"`
 	ResumedBytes int64 `json:"resumed_bytes"`
 }
 
-// exportSink takes the data of an export, in order.
+// exportSink receives the data of an export, in order.
 type exportSink interface {
-	// put takes data that lie at an offset. The bytes since the last data are zeroes.
+	// put writes data at offset. The gap since the previous write reads as zeroes.
 	put(offset int64, data []byte) error
-	// end follows the last data.
+	// end is called after the last put.
 	end() error
 }
 
@@ -104,7 +104,7 @@ type exporter struct {
 func (x *exporter) toStream(ctx context.Context) error {
 	if f, ok := x.s.Out.(*os.File); ok {
 		if _, err := unix.IoctlGetTermios(int(f.Fd()), unix.TCGETS); err == nil {
-			return errors.New("standard output is a terminal: give a file, or a pipe")
+			return errors.New("standard output is a terminal: export to a file or a pipe")
 		}
 	}
 	return x.copy(ctx, &streamSink{w: x.s.Out, size: int64(x.m.GetSize())})
@@ -117,26 +117,27 @@ func (x *exporter) toFile(ctx context.Context, force bool) error {
 	}
 	defer f.close()
 	if x.out.ResumedBytes = f.mark.Done; f.mark.Done > 0 {
-		x.s.Err.Note("%s is intact: going on behind its first %s", f.name, format.Size(uint64(f.mark.Done)))
+		x.s.Err.Note("%s is intact: resuming after the first %s", f.name, format.Size(uint64(f.mark.Done)))
 	}
 	switch err = x.copy(ctx, f); {
 	case err == nil:
-	case f.mark.Done == 0, errors.Is(err, errRangeOrder): // the part may lack data, so it must not be resumed
+	case f.mark.Done == 0, errors.Is(err, errRangeOrder): // the partial file may have gaps, so it must not be resumed
 		f.discard()
 	case f.save() == nil:
-		x.s.Err.Note("%s has the first %s: the same command goes on from there", f.name, format.Size(uint64(f.mark.Done)))
+		x.s.Err.Note("%s contains the first %s: run the same command again to resume", f.name, format.Size(uint64(f.mark.Done)))
 	}
 	return err
 }
 
-// exportRead is one call for data. data is set when done is closed, and nil if the call has failed.
+// exportRead is one read call. Once done is closed, data holds the result, or nil if the call failed.
 type exportRead struct {
 	ranges []changedRange
 	done   chan struct{}
 	data   []byte
 }
 
-// copy reads the data from x.out.ResumedBytes on, several pieces at a time, and gives them to the target in order.
+// copy reads the snapshot from x.out.ResumedBytes onwards, with several reads in flight, and writes it to the sink in
+// order.
 func (x *exporter) copy(ctx context.Context, to exportSink) error {
 	g, ctx := errgroup.WithContext(ctx)
 	reads := make(chan *exportRead, exportReadsAhead-1)
@@ -163,15 +164,16 @@ func (x *exporter) copy(ctx context.Context, to exportSink) error {
 	return to.end()
 }
 
-// errRangeOrder ends an export whose list of ranges cannot be right.
-var errRangeOrder = errors.New("the cluster lists ranges of the snapshot that overlap or are out of order, so the export would have wrong data. " +
+// errRangeOrder aborts an export whose list of ranges is invalid.
+var errRangeOrder = errors.New("the cluster lists ranges of the snapshot that overlap or are out of order, so the export would be corrupt. " +
 	"Upgrade the metaservers and export again, or clone the snapshot and copy the clone on a host")
 
 func rangeOrderError(offset, end int64) error {
 	return fmt.Errorf("%w (offset %d follows a range that ends at %d)", errRangeOrder, offset, end)
 }
 
-// splitReads cuts the ranges with data behind an offset into reads. It refuses ranges that overlap or do not ascend.
+// splitReads groups the data ranges after the offset from into reads. It rejects ranges that overlap or are out of
+// order.
 func splitReads(all iter.Seq2[changedRange, error], from int64) iter.Seq2[[]changedRange, error] {
 	return func(yield func([]changedRange, error) bool) {
 		var ranges []changedRange
@@ -209,7 +211,7 @@ func splitReads(all iter.Seq2[changedRange, error], from int64) iter.Seq2[[]chan
 	}
 }
 
-// fetch reads a piece, and compares it with the checksums of the store.
+// fetch performs a read and verifies it against the stored checksums.
 func (x *exporter) fetch(ctx context.Context, r *exportRead) error {
 	defer close(r.done)
 	ctx, cancel := context.WithTimeout(ctx, x.s.Timeout)
@@ -224,19 +226,19 @@ func (x *exporter) fetch(ctx context.Context, r *exportRead) error {
 		return err
 	}
 	if len(a.GetData()) != want*layout.BlockSize || len(a.GetCrcs()) != want || layout.VerifyBlocks(a.GetData(), a.GetCrcs()) >= 0 {
-		return fmt.Errorf("the data behind offset %d were damaged on their way here: they do not fit the checksums of the store", r.ranges[0].offset)
+		return fmt.Errorf("the data after offset %d was corrupted in transit: it does not match the stored checksums", r.ranges[0].offset)
 	}
 	r.data = a.GetData()
 	return nil
 }
 
-// store gives the reads to the target, and tells the progress. It ends at a read that has failed.
+// store writes the reads to the sink and prints the progress. It stops at the first failed read.
 func (x *exporter) store(reads <-chan *exportRead, to exportSink) error {
 	began := time.Now()
 	told := began
 	for r := range reads {
 		if <-r.done; r.data == nil {
-			return nil // the read has the error
+			return nil // fetch returns the error
 		}
 		for _, c := range r.ranges { // only the last range of a snapshot can end within a block
 			if err := to.put(c.offset, r.data[:c.length]); err != nil {
@@ -254,7 +256,7 @@ func (x *exporter) store(reads <-chan *exportRead, to exportSink) error {
 	return nil
 }
 
-// streamSink is an exportSink without holes.
+// streamSink is an exportSink that writes holes as zeroes.
 type streamSink struct {
 	w        io.Writer
 	at, size int64

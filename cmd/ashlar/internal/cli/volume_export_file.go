@@ -22,17 +22,17 @@ import (
 // checkpointEvery is the number of bytes after which the progress of an export is made durable.
 const checkpointEvery = 256 << 20
 
-// checkpoint is the content of FILE.part.json. FILE.part has the first Done bytes of the snapshot on disk.
+// checkpoint is the content of FILE.part.json. The first Done bytes of the snapshot are durable in FILE.part.
 type checkpoint struct {
 	Serial  string `json:"serial"`
 	Cut     uint64 `json:"cut"`
 	Created int64  `json:"created_unix_ms"`
 	Done    int64  `json:"done_bytes"`
-	// Sum is the CRC32C of offset and CRC32C of each block below Done that is not zeroes.
+	// Sum is a CRC32C over the offset and CRC32C of each non-zero block below Done.
 	Sum uint32 `json:"sum"`
 }
 
-// add adds a block to the sum, unless it is zeroes. It tells which.
+// add adds a block to the sum unless it is all zeroes, and reports whether it did.
 func (m *checkpoint) add(offset int64, block []byte) (data bool) {
 	if bytes.Equal(block, zeroes[:len(block)]) {
 		return false
@@ -42,7 +42,7 @@ func (m *checkpoint) add(offset int64, block []byte) (data bool) {
 	return true
 }
 
-// partFile is the file of an export that is not whole yet. It is an exportSink.
+// partFile is the exportSink that writes FILE.part, the file of an incomplete export.
 type partFile struct {
 	f           *os.File
 	name, final string
@@ -51,18 +51,18 @@ type partFile struct {
 	unsaved     int64
 }
 
-// openPartFile opens FILE.part with the progress of an earlier command, or makes it.
+// openPartFile creates FILE.part, or reopens it to resume an earlier export.
 func openPartFile(ctx context.Context, file string, m *metav1.Snapshot, force bool) (*partFile, error) {
 	switch info, err := os.Stat(file); {
 	case errors.Is(err, fs.ErrNotExist):
 	case err != nil:
 		return nil, err
 	case info.IsDir():
-		return nil, fmt.Errorf("%s is a directory: give the name of a file, such as %s", file, filepath.Join(file, m.GetVolume()+".raw"))
+		return nil, fmt.Errorf("%s is a directory: specify a file name, such as %s", file, filepath.Join(file, m.GetVolume()+".raw"))
 	case !info.Mode().IsRegular():
-		return nil, fmt.Errorf("%s is no regular file: export to - and redirect the output there", file)
+		return nil, fmt.Errorf("%s is not a regular file: export to - and redirect the output there", file)
 	case !force:
-		return nil, fmt.Errorf("%s exists already: choose another name, or replace it with --force", file)
+		return nil, fmt.Errorf("%s already exists: choose another name, or overwrite it with --force", file)
 	}
 	file, err := followLink(file)
 	if err != nil {
@@ -71,7 +71,7 @@ func openPartFile(ctx context.Context, file string, m *metav1.Snapshot, force bo
 	p := &partFile{name: file + ".part", final: file, size: int64(m.GetSize())}
 	p.mark = checkpoint{Serial: m.GetSerial(), Cut: m.GetCut(), Created: m.GetCreatedUnixMs()}
 	if p.f, err = os.OpenFile(p.name, os.O_RDWR|os.O_CREATE|syscall.O_NOFOLLOW, 0o600); err != nil {
-		return nil, fmt.Errorf("the file can not be made: %w", err)
+		return nil, fmt.Errorf("cannot create the file: %w", err)
 	}
 	if err = p.begin(ctx, force); err != nil {
 		p.close()
@@ -87,31 +87,31 @@ func followLink(file string) (string, error) {
 	}
 	target, err := filepath.EvalSymlinks(file)
 	if err != nil {
-		return "", fmt.Errorf("%s is a symbolic link that leads to no file (%w): give the name of the file itself", file, err)
+		return "", fmt.Errorf("%s is a broken symbolic link (%w): specify the file itself", file, err)
 	}
 	return target, nil
 }
 
-// begin takes the file, and leaves only the bytes in it that are known to be right.
+// begin locks the file and discards all bytes that are not known to be correct.
 func (p *partFile) begin(ctx context.Context, force bool) error {
 	if errors.Is(unix.Flock(int(p.f.Fd()), unix.LOCK_EX|unix.LOCK_NB), unix.EWOULDBLOCK) {
-		return fmt.Errorf("another export writes %s: wait for it, or choose another name", p.name)
+		return fmt.Errorf("another export is writing %s: wait for it, or choose another name", p.name)
 	}
 	if err := p.resume(ctx); ctx.Err() != nil {
 		return ctx.Err()
 	} else if err != nil && !force {
-		return fmt.Errorf("%s %w: remove it, or begin anew with --force", p.name, err)
+		return fmt.Errorf("%s %w: remove it, or start over with --force", p.name, err)
 	}
 	if err := p.save(); err != nil {
 		return err
 	}
 	if err := errors.Join(p.f.Truncate(p.mark.Done), p.f.Truncate(p.size)); err != nil {
-		return fmt.Errorf("the file system takes no file of %d bytes: %w", p.size, err)
+		return fmt.Errorf("the file system cannot hold a file of %d bytes: %w", p.size, err)
 	}
 	return nil
 }
 
-// resume takes over the progress of an earlier command, after it has read the file back.
+// resume verifies the file against its checkpoint and adopts the progress of the earlier export.
 func (p *partFile) resume(ctx context.Context) error {
 	info, err := p.f.Stat()
 	if err != nil || info.Size() == 0 {
@@ -134,7 +134,7 @@ func (p *partFile) resume(ctx context.Context) error {
 		}
 		b := buf[:min(int64(len(buf)), was.Done-at)]
 		if _, err := p.f.ReadAt(b, at); err != nil {
-			return fmt.Errorf("can not be read (%w)", err)
+			return fmt.Errorf("cannot be read (%w)", err)
 		}
 		for i := 0; i < len(b); i += layout.BlockSize {
 			is.add(at+int64(i), b[i:min(i+layout.BlockSize, len(b))])
@@ -148,7 +148,7 @@ func (p *partFile) resume(ctx context.Context) error {
 	return nil
 }
 
-// put writes the blocks that are not zeroes.
+// put writes the non-zero blocks.
 func (p *partFile) put(offset int64, data []byte) error {
 	if offset < p.mark.Done {
 		return rangeOrderError(offset, p.mark.Done)
@@ -174,7 +174,7 @@ func (p *partFile) put(offset int64, data []byte) error {
 	return p.save()
 }
 
-// save makes the progress durable: the data first.
+// save makes the progress durable. It syncs the data before it writes the checkpoint.
 func (p *partFile) save() error {
 	text, err := json.Marshal(p.mark)
 	if err = errors.Join(err, p.f.Sync()); err != nil {
@@ -192,7 +192,7 @@ func (p *partFile) save() error {
 	return os.Rename(f.Name(), p.name+".json")
 }
 
-// end gives the file its name, durably.
+// end durably renames the file to its final name.
 func (p *partFile) end() error {
 	if err := p.f.Sync(); err != nil {
 		return err
@@ -209,7 +209,8 @@ func (p *partFile) end() error {
 
 func (p *partFile) close() { _ = p.f.Close() } // end and save have synced the data
 
-// discard removes the files of an export that has no progress. Files that stay do no harm.
+// discard removes the files of an export that cannot be resumed. Errors are ignored, because leftover files are
+// harmless.
 func (p *partFile) discard() {
 	_, _ = os.Remove(p.name), os.Remove(p.name+".json")
 }

@@ -25,15 +25,15 @@ import (
 )
 
 const (
-	// importBytes and importPieces bound one call of an import. importsAhead calls are under way.
+	// importBytes and importPieces limit one write call of an import. importsAhead is the number of calls in flight.
 	importBytes  = 2 << 20
 	importPieces = 256
 	importsAhead = 4
-	// importStepTimeout outlasts a stall of the cluster, because an import that fails has to begin anew.
+	// importStepTimeout is long enough to ride out a cluster stall, because a failed import has to start over.
 	importStepTimeout = 5 * time.Minute
 )
 
-// callWithTimeout makes one call of a lasting command.
+// callWithTimeout makes one call of a long-running command, bounded by --timeout.
 func callWithTimeout[Q, A, O any](ctx context.Context, s *session, method func(context.Context, Q, ...O) (A, error), q Q) (A, error) {
 	ctx, cancel := context.WithTimeout(ctx, s.Timeout)
 	defer cancel()
@@ -47,7 +47,7 @@ type sha256Flag []byte
 func (f *sha256Flag) Set(text string) error {
 	sum, err := hex.DecodeString(strings.TrimPrefix(strings.ToLower(strings.TrimSpace(text)), "sha256:"))
 	if err != nil || len(sum) != sha256.Size {
-		return errors.New("give the 64 hexadecimal digits that sha256sum prints, without the file name")
+		return errors.New("expected the 64 hexadecimal digits that sha256sum prints, without the file name")
 	}
 	*f = sum
 	return nil
@@ -65,20 +65,20 @@ func importFlags(c *cobra.Command, o *imagefile.Options) {
 	c.Flags().Var((*sha256Flag)(&o.SHA256), "sha256", "expected SHA-256 `CHECKSUM` of the image as downloaded, before it is unpacked")
 }
 
-// chooseBlockSize makes the logical block size that of the image's GPT, unless it was given.
+// chooseBlockSize sets the logical block size to that of the image's GPT, unless the user specified one.
 func (s *session) chooseBlockSize(q *metav1.CreateVolumeRequest, im *imagefile.Image, given bool) {
 	switch block := uint32(im.BlockSize()); {
 	case block == 0 || block == q.GetLogicalBlock():
 	case given:
-		s.Err.Note("The partition table of %s is for --block-size %d: hosts will not find it with blocks of %d bytes", im.Name, block, q.GetLogicalBlock())
+		s.Err.Note("The partition table of %s is for --block-size %d: hosts will not find it with a block size of %d bytes", im.Name, block, q.GetLogicalBlock())
 	default:
 		q.LogicalBlock = block
 		s.Err.Note("The partition table of %s is for blocks of %d bytes: using --block-size %d", im.Name, block, block)
 	}
 }
 
-// importVolume makes a volume with the content of an image. After a failure it deletes the volume. Without --timeout, each
-// step after the first has importStepTimeout.
+// importVolume creates a volume from an image, and deletes it if writing the image fails. Unless --timeout is set, each
+// step after the first is bounded by importStepTimeout.
 func (s *session) importVolume(ctx context.Context, q *metav1.CreateVolumeRequest, o imagefile.Options, flags *pflag.FlagSet) (*metav1.Volume, error) {
 	o.Idle, o.Note, o.ProgressEvery, o.Sized = s.Timeout, s.Err.Note, progressEvery, q.GetSize() > 0
 	im, err := imagefile.Open(ctx, o)
@@ -89,11 +89,11 @@ func (s *session) importVolume(ctx context.Context, q *metav1.CreateVolumeReques
 	s.chooseBlockSize(q, im, flags.Changed("block-size"))
 	switch block := int64(max(q.GetLogicalBlock(), 1)); {
 	case q.GetSize() == 0 && im.Size < 0:
-		return nil, fmt.Errorf("%s does not tell its size: give --size", im.Name)
+		return nil, fmt.Errorf("the size of %s is unknown: specify --size", im.Name)
 	case q.GetSize() == 0:
 		q.Size = uint64((im.Size + block - 1) / block * block)
 	case im.Size > 0 && uint64(im.Size) > q.GetSize():
-		return nil, fmt.Errorf("%s has %s, which is more than --size: leave that out", im.Name, format.Size(uint64(im.Size)))
+		return nil, fmt.Errorf("%s is %s, which exceeds --size: omit --size", im.Name, format.Size(uint64(im.Size)))
 	}
 	v, err := callWithTimeout(ctx, s, s.Admin.BeginImport, q)
 	if err != nil {
@@ -111,15 +111,15 @@ func (s *session) importVolume(ctx context.Context, q *metav1.CreateVolumeReques
 		s.Err.Note("%s ended after %d bytes (%s): the rest of the volume reads as zeroes", im.Name, im.At(), format.Size(uint64(im.At())))
 	}
 	whole, err := callWithTimeout(ctx, s, s.Admin.FinishImport, &metav1.FinishImportRequest{VolumeId: v.GetId()})
-	if err != nil { // the volume may be whole, and in use
-		s.Err.Note("All data are written. If ashlar volume show %s says preparing, delete the volume and import it again", v.GetName())
+	if err != nil { // the volume may be complete and in use, so keep it
+		s.Err.Note("All data was written. If ashlar volume show %s reports the state preparing, delete the volume and import it again", v.GetName())
 		return nil, err
 	}
-	whole.Allocated = uint64(written) // the metaserver learns it with the next heartbeats
+	whole.Allocated = uint64(written) // the metaserver learns this only from the next heartbeats
 	return whole, nil
 }
 
-// discardImport deletes the volume of an import that has failed, unless another one has its name by now.
+// discardImport deletes the volume of a failed import, unless its name now belongs to another volume.
 func (s *session) discardImport(ctx context.Context, v *metav1.Volume) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), discardMax)
 	defer cancel()
@@ -128,14 +128,15 @@ func (s *session) discardImport(ctx context.Context, v *metav1.Volume) {
 		_, err = s.Admin.DeleteVolume(ctx, &metav1.DeleteVolumeRequest{Name: v.GetName(), Now: true})
 	}
 	if err != nil && status.Code(err) != codes.NotFound {
-		s.Err.Note("The unfinished volume stays: ashlar volume delete %s", v.GetName())
+		s.Err.Note("The incomplete volume could not be deleted. Run: ashlar volume delete %s", v.GetName())
 	}
 }
 
-// discardMax bounds that deletion.
+// discardMax bounds discardImport.
 const discardMax = 5 * time.Second
 
-// writeImage writes the data of an image, several pieces at a time, and tells the progress. It returns the bytes that it has written.
+// writeImage writes an image's data with several calls in flight, and prints the progress. It returns the number of
+// bytes written.
 func (s *session) writeImage(ctx context.Context, v *metav1.Volume, im *imagefile.Image) (int, error) {
 	g, inner := errgroup.WithContext(ctx)
 	g.SetLimit(importsAhead)
@@ -146,7 +147,7 @@ func (s *session) writeImage(ctx context.Context, v *metav1.Volume, im *imagefil
 		case errors.Is(err, io.EOF):
 			return written, g.Wait()
 		case err == nil && uint64(im.At()) > v.GetSize():
-			err = fmt.Errorf("%s has more than %s: give a larger --size", im.Name, format.Size(v.GetSize()))
+			err = fmt.Errorf("%s is larger than %s: specify a larger --size", im.Name, format.Size(v.GetSize()))
 		}
 		if err != nil {
 			_ = g.Wait() // the image's error is the cause

@@ -11,11 +11,11 @@ import (
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/format"
 )
 
-// statsOut has the last 2 s of a volume, a gateway or a disk in JSON.
+// statsOut holds the statistics of a volume, gateway or disk over the last 2 s, in JSON.
 type statsOut struct {
 	ID   uint64 `json:"id"`
 	Name string `json:"name"`
-	// Reported is false for a daemon that has sent no figures lately.
+	// Reported is false for a daemon that has sent no statistics recently.
 	Reported              bool    `json:"reported"`
 	ReadsPerSecond        float64 `json:"reads_per_second"`
 	WritesPerSecond       float64 `json:"writes_per_second"`
@@ -39,7 +39,7 @@ func newStatsOut(all []*metav1.NamedFigures) []statsOut {
 	return out
 }
 
-// writeStats writes a table with at most most rows. kind heads the first column.
+// writeStats writes a table of up to most rows. kind is the heading of the first column.
 func writeStats(w io.Writer, kind string, all []statsOut, most int) {
 	writeRow(w, kind, "R/s", "W/s", "R MB/s", "W MB/s", "P50", "P99", "WAITING", "HELD ms/s")
 	for _, f := range all[:min(len(all), most)] {
@@ -59,7 +59,7 @@ func writeStats(w io.Writer, kind string, all []statsOut, most int) {
 	}
 }
 
-// writeStatsGap writes an empty line that keeps the columns of two tables in line.
+// writeStatsGap writes a blank line that keeps the columns of two tables aligned.
 func writeStatsGap(w io.Writer) { writeRow(w, "", "", "", "", "", "", "", "", "") }
 
 // volumeStatsOut is one volume in JSON, with each gateway's share.

@@ -13,10 +13,10 @@ import (
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/format"
 )
 
-// deletedVolumeOut is the answer to the deletion of a volume in JSON.
+// deletedVolumeOut is the result of deleting a volume, in JSON.
 type deletedVolumeOut struct {
 	deletedOut
-	// ID and UntilUnixMs are set if the volume can come back.
+	// ID and UntilUnixMs are set if the volume is in the trash.
 	ID          uint64 `json:"id,omitempty"`
 	UntilUnixMs int64  `json:"until_unix_ms,omitempty"`
 }
@@ -27,7 +27,7 @@ func volumeDelete() *cobra.Command {
 		func(ctx context.Context, s *session, args []string) error {
 			r, err := s.Admin.DeleteVolume(ctx, &metav1.DeleteVolumeRequest{Name: args[0], Now: now, WithSnapshots: snapshots})
 			if status.Code(err) == codes.FailedPrecondition && s.isBound(ctx, args[0]) {
-				return &callError{Text: fmt.Sprintf("volume %s is bound to a host: end that first (ashlar volume unbind %s)", args[0], args[0]), Cause: err}
+				return &callError{Text: fmt.Sprintf("volume %s is bound to a host: unbind it first (ashlar volume unbind %s)", args[0], args[0]), Cause: err}
 			}
 			if err != nil {
 				return err
@@ -45,11 +45,11 @@ hours by default), unless a disk needs the space earlier.`
 	return c
 }
 
-// printDeletedVolume prints that a volume was deleted, and how to restore it.
+// printDeletedVolume reports that a volume was deleted, and how to restore it.
 func (s *session) printDeletedVolume(name string, r *metav1.DeleteVolumeReply) error {
-	meanwhile := "they keep the volume's space"
+	meanwhile := "they do not free the volume's space"
 	if r.GetUntilUnixMs() != 0 {
-		meanwhile = "writes that were under way may still land there"
+		meanwhile = "writes that were in flight may still be applied there"
 	}
 	s.warnPendingCopysets(r.GetPendingCopysets(), meanwhile)
 	out := deletedVolumeOut{deletedOut{name}, r.GetId(), r.GetUntilUnixMs()}
@@ -57,7 +57,7 @@ func (s *session) printDeletedVolume(name string, r *metav1.DeleteVolumeReply) e
 		return err
 	}
 	if out.UntilUnixMs != 0 {
-		s.Err.Note("ashlar volume undelete %d brings it back until %s, unless a disk needs the space.", out.ID, localMinute(out.UntilUnixMs))
+		s.Err.Note("ashlar volume undelete %d can restore it until %s, unless a disk needs the space.", out.ID, localMinute(out.UntilUnixMs))
 	}
 	return nil
 }
@@ -102,7 +102,7 @@ Its space is freed immediately, and it can no longer be restored.`
 	return c
 }
 
-// listDeletedVolumes lists the volumes that can come back.
+// listDeletedVolumes lists the volumes in the trash.
 func (s *session) listDeletedVolumes(ctx context.Context) error {
 	r, err := s.Admin.ListVolumes(ctx, &metav1.ListVolumesRequest{Deleted: true})
 	if err != nil {
@@ -110,7 +110,7 @@ func (s *session) listDeletedVolumes(ctx context.Context) error {
 	}
 	out := []volumeOut{}
 	for _, v := range r.GetVolumes() {
-		if v.GetDeletedUnixMs() == 0 { // a metaserver of an earlier release lists the volumes in use
+		if v.GetDeletedUnixMs() == 0 { // an older metaserver ignores Deleted and lists the live volumes
 			return status.Error(codes.Unimplemented, "")
 		}
 		out = append(out, newVolumeOut(v))

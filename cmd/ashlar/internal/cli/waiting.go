@@ -12,41 +12,42 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/awaited"
 )
 
-// progressEvery is the time between two lines of progress.
+// progressEvery is the interval between progress lines.
 const progressEvery = 2 * time.Second
 
 const (
-	// silenceMax is the silence after which a command names a thing. Finding its name takes up to 0.4 s, so the silence
-	// stays below 2 s.
+	// silenceMax is how long a command stays silent before it looks up what it is waiting for. The lookup takes up to
+	// 0.4 s, so the total stays below 2 s.
 	silenceMax = time.Second
-	// statusPoll is the time between two looks for another thing.
+	// statusPoll is the interval at which that lookup is repeated.
 	statusPoll = 200 * time.Millisecond
-	// waitAgeMin is the age from which a thing is named. A younger one may be a step of something that takes longer.
+	// waitAgeMin is how long a wait must have lasted to be reported. A shorter one may be just one step of a longer
+	// operation.
 	waitAgeMin = 200 * time.Millisecond
 )
 
-// statusWriter writes the lines of a command to stderr, and names the awaited thing after a long silence. It is safe for
-// use by several goroutines.
+// statusWriter is a command's stderr. After a period without output, it reports what the command is waiting for. It is
+// safe for concurrent use.
 //
-// Code reports what it waits for with awaited.On; storage/metaclient does so for each call.
+// Code registers its waits with awaited.On; storage/metaclient does so for each call.
 //
-// Invariant: a command that has been silent for 2 s has said what it is waiting for. It says so once, and again when
-// that changes. These lines never go to stdout, and are omitted when a program reads JSON from stdout and stderr
+// Invariant: a command that has been silent for 2 s has reported what it is waiting for. It does so once, and again
+// when that changes. These lines never go to stdout, and are omitted when a program reads JSON from stdout and stderr
 // combined.
 type statusWriter struct {
 	out  io.Writer
 	call *awaited.Call
 	stop context.CancelFunc
 	done chan struct{}
-	// quiet: a program reads JSON from stdout and stderr as one.
+	// quiet is set if a program reads JSON from stdout and stderr combined.
 	quiet bool
 
 	mu          sync.Mutex
-	lastWrite   time.Time // the last line
-	lastWaiting string    // the last such name
+	lastWrite   time.Time // time of the last output
+	lastWaiting string    // the last wait reported
 }
 
-// startStatus returns the context for the work of a command, and the writer for its stderr. The caller has to call Stop.
+// startStatus returns the context in which a command runs, and the writer for its stderr. The caller must call Stop.
 func startStatus(ctx context.Context, stdout, stderr io.Writer, json bool) (context.Context, *statusWriter) {
 	ctx, call := awaited.Watch(ctx)
 	look, stop := context.WithCancel(ctx)
@@ -61,7 +62,7 @@ func startStatus(ctx context.Context, stdout, stderr io.Writer, json bool) (cont
 	return ctx, t
 }
 
-// Stop stops the statusWriter. It writes no name after that.
+// Stop stops the reporting of waits. None is reported after it returns.
 func (t *statusWriter) Stop() {
 	t.stop()
 	<-t.done
@@ -78,7 +79,8 @@ func (t *statusWriter) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// Note writes a line of advice for a person. The line is left out when a program reads stdout and stderr as one.
+// Note writes a line of advice for a human reader. It is omitted when a program reads JSON from stdout and stderr
+// combined.
 func (t *statusWriter) Note(format string, args ...any) {
 	if !t.quiet {
 		_, _ = fmt.Fprintf(t, format+"\n", args...)
@@ -103,14 +105,14 @@ func (t *statusWriter) run(ctx context.Context) {
 	}
 }
 
-// silent tells whether the silence is long enough to name a thing.
+// silent reports whether nothing has been written for silenceMax.
 func (t *statusWriter) silent() bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return time.Since(t.lastWrite) >= silenceMax
 }
 
-// printWaiting writes a line, unless it equals the last one.
+// printWaiting reports a wait, unless it is the same as the last one.
 func (t *statusWriter) printWaiting(text string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -121,7 +123,7 @@ func (t *statusWriter) printWaiting(text string) {
 	_, _ = fmt.Fprintf(t.out, "waiting for %s\n", format.Escape(text))
 }
 
-// sameOutput tells whether a program reads stdout and stderr as one, as with "2>&1 | jq".
+// sameOutput reports whether a program reads stdout and stderr combined, as with "2>&1 | jq".
 func sameOutput(stdout, stderr io.Writer) bool {
 	out, ok := stdout.(*os.File)
 	if !ok {
@@ -132,7 +134,7 @@ func sameOutput(stdout, stderr io.Writer) bool {
 		return false
 	}
 	a, err := out.Stat()
-	if err != nil || a.Mode()&os.ModeCharDevice != 0 { // a terminal has no program behind it
+	if err != nil || a.Mode()&os.ModeCharDevice != 0 { // a terminal is read by a person
 		return false
 	}
 	b, err := errs.Stat()

@@ -17,7 +17,7 @@ func ParseDuration(text string) (time.Duration, error) {
 	return time.Duration(n) * 24 * time.Hour, err
 }
 
-// Duration formats a time in its largest unit.
+// Duration formats d, rounded to seconds, minutes, hours or days.
 func Duration(d time.Duration) string {
 	switch {
 	case d < 2*time.Minute:
@@ -30,7 +30,7 @@ func Duration(d time.Duration) string {
 	return fmt.Sprintf("%d days", d.Round(24*time.Hour)/(24*time.Hour))
 }
 
-// Seconds formats seconds in the largest unit of which they are a whole number.
+// Seconds formats a number of seconds in the largest unit that divides it evenly.
 func Seconds(seconds uint64) string {
 	for _, u := range []struct {
 		name    string
@@ -43,7 +43,7 @@ func Seconds(seconds uint64) string {
 	return fmt.Sprint(seconds, "s")
 }
 
-// Age formats the time since unixMs, in milliseconds since 1970.
+// Age formats the time elapsed since unixMs, a time in Unix milliseconds.
 func Age(unixMs int64) string {
 	if unixMs == 0 {
 		return "never"

@@ -9,8 +9,8 @@ import (
 	"unicode/utf8"
 )
 
-// Escape makes a text of a user, a host or a daemon safe for one line of a terminal. Control characters, other invisible
-// characters and bytes that are not UTF-8 become escapes as in Go, such as \x1b and \u202e.
+// Escape makes text from a user, host or daemon safe to print on one line of a terminal. Control characters, other
+// invisible characters and invalid UTF-8 are replaced with Go escapes, such as \x1b and \u202e.
 func Escape(text string) string {
 	var out strings.Builder
 	for text != "" {
@@ -25,7 +25,7 @@ func Escape(text string) string {
 	return out.String()
 }
 
-// EscapeLines is Escape for a message of several lines: it keeps newlines and tabs.
+// EscapeLines is like Escape, but preserves newlines and tabs.
 func EscapeLines(text string) string {
 	var out strings.Builder
 	for {

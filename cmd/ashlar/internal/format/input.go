@@ -11,8 +11,8 @@ import (
 	"unicode/utf8"
 )
 
-// DecodeLine returns the one line of a file, without its end. It accepts the byte-order mark and the UTF-16 of Notepad and
-// PowerShell.
+// DecodeLine returns the content of a single-line file, without the line ending. It accepts the byte-order marks and
+// UTF-16 that Notepad and PowerShell write.
 func DecodeLine(file []byte) (string, error) {
 	text, err := DecodeText(file)
 	if err != nil {
@@ -35,7 +35,7 @@ var (
 	errEncoding = errors.New("is neither UTF-8 nor UTF-16: save it as UTF-8")
 )
 
-// DecodeText returns the content of a file in UTF-8 or UTF-16, without a byte-order mark.
+// DecodeText decodes a UTF-8 or UTF-16 file and strips any byte-order mark.
 func DecodeText(b []byte) (string, error) {
 	var order binary.ByteOrder
 	switch {
@@ -65,24 +65,24 @@ func DecodeText(b []byte) (string, error) {
 	return string(utf16.Decode(units)), nil
 }
 
-// strayChars are characters that are a mistake at the ends of a text, each with its name.
+// strayChars maps the characters that must not begin or end a value to their names.
 var strayChars = map[rune]string{
-	' ': "a blank", '\t': "a tab", '\n': "a line end", '\r': "a line end",
+	' ': "a space", '\t': "a tab", '\n': "a line break", '\r': "a line break",
 	'"': "a quotation mark", '\'': "a quotation mark", '`': "a quotation mark",
 	'“': "a quotation mark", '”': "a quotation mark", '„': "a quotation mark", '‘': "a quotation mark", '’': "a quotation mark",
 	'«': "a quotation mark", '»': "a quotation mark",
 	'\u00A0': "a no-break space", '\uFEFF': "a byte-order mark", '\u200B': "a zero-width space",
 }
 
-// CheckText refuses a text with characters that are a mistake: those in strayChars at its ends, and other invisible ones
-// anywhere. The error names the character.
+// CheckText rejects text with characters that were probably included by mistake: whitespace or strayChars at either
+// end, and other invisible characters anywhere. The error names the character.
 func CheckText(text string) error {
 	if !utf8.ValidString(text) {
-		return errors.New("is no UTF-8 text")
+		return errors.New("is not valid UTF-8")
 	}
 	for _, r := range text {
 		if r != ' ' && r != '\t' && (unicode.IsControl(r) || unicode.Is(unicode.Cf, r)) && strayChars[r] == "" {
-			return fmt.Errorf("has an invisible character (%U): write it anew", r)
+			return fmt.Errorf("has an invisible character (%U): retype it", r)
 		}
 	}
 	first, _ := utf8.DecodeRuneInString(text)
@@ -93,10 +93,10 @@ func CheckText(text string) error {
 	}{{first, "begins"}, {last, "ends"}} {
 		name := strayChars[end.r]
 		if name == "" && unicode.IsSpace(end.r) {
-			name = fmt.Sprintf("a blank (%U)", end.r)
+			name = fmt.Sprintf("a space (%U)", end.r)
 		}
 		if name != "" && text != "" {
-			return fmt.Errorf("%s with %s: leave it out", end.verb, name)
+			return fmt.Errorf("%s with %s: remove it", end.verb, name)
 		}
 	}
 	return nil

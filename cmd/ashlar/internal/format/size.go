@@ -17,21 +17,23 @@ var sizeUnits = []struct {
 	bytes  uint64
 }{{"E", 1 << 60}, {"P", 1 << 50}, {"T", 1 << 40}, {"G", 1 << 30}, {"M", 1 << 20}, {"K", 1 << 10}}
 
-// sizeForm is a number, perhaps with a fraction, and a unit: the letter, and perhaps "i", "iB" or "B".
+// sizeForm matches a number with an optional fraction and an optional unit: a letter, optionally followed by "i", "iB"
+// or "B".
 var sizeForm = regexp.MustCompile(`^([0-9]+(?:\.[0-9]+)?)\s*(?:([KMGTPE])(I?B?)|(B))?$`)
 
-// sizeGrain is the multiple to which a size with a fraction is rounded up, in bytes: 0.1GiB is no whole number of blocks.
+// sizeGrain is the multiple, in bytes, to which a fractional size is rounded up: 0.1GiB is not a whole number of
+// blocks.
 const sizeGrain = 4096
 
-// ParseSize reads "10GiB", "10G", "10 gib", "1.5T" or a plain number of bytes. It refuses a unit such as "GB", which may
-// mean 10^9 or 2^30 bytes.
+// ParseSize parses "10GiB", "10G", "10 gib", "1.5T" or a plain number of bytes. It rejects units such as "GB", which
+// could mean 10^9 or 2^30 bytes.
 func ParseSize(text string) (int64, error) {
 	m := sizeForm.FindStringSubmatch(strings.ToUpper(strings.TrimSpace(text)))
 	if difference := strings.TrimLeft(text, "+-"); m == nil && difference != text && sizeForm.MatchString(strings.ToUpper(difference)) {
-		return 0, fmt.Errorf("%q is not a size but a difference: write the whole size, such as 10G", text)
+		return 0, fmt.Errorf("%q is a relative size: specify the total size, such as 10G", text)
 	}
 	if m == nil {
-		return 0, fmt.Errorf("%q is not a size: write a number with K, M, G, T or P, such as 10G or 1.5TiB, or plain bytes", text)
+		return 0, fmt.Errorf("%q is not a size: expected a number with K, M, G, T or P, such as 10G or 1.5TiB, or plain bytes", text)
 	}
 	digits, unit := m[1], uint64(1)
 	for i, u := range sizeUnits {
@@ -66,8 +68,8 @@ func multiply(digits string, unit *big.Int) *big.Rat {
 	return n.Mul(n, new(big.Rat).SetInt(unit))
 }
 
-// Size formats a number of bytes in the largest unit in which it is at least 1. A number that is not whole gets one
-// decimal.
+// Size formats a number of bytes in the largest binary unit that does not exceed it, with one decimal unless it is a
+// whole number.
 func Size(n uint64) string {
 	for _, u := range sizeUnits {
 		switch {

@@ -2,7 +2,7 @@ package format
 
 import "fmt"
 
-// Count formats a number of operations in a second.
+// Count formats a rate in operations per second.
 func Count(n float64) string {
 	switch {
 	case n >= 10_000:
@@ -13,7 +13,7 @@ func Count(n float64) string {
 	return fmt.Sprintf("%.0f", n)
 }
 
-// Megabytes formats bytes in a second as MB/s (10^6), without the unit.
+// Megabytes formats bytes per second as MB/s (10^6), without the unit.
 func Megabytes(n float64) string {
 	if n == 0 || n >= 100e6 {
 		return fmt.Sprintf("%.0f", n/1e6)
@@ -21,7 +21,7 @@ func Megabytes(n float64) string {
 	return fmt.Sprintf("%.1f", n/1e6)
 }
 
-// Latency formats microseconds. A time of 0 stands for no operations.
+// Latency formats a latency given in microseconds. 0 means that there were no operations.
 func Latency(us float64) string {
 	switch {
 	case us == 0:

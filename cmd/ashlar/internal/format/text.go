@@ -2,7 +2,7 @@ package format
 
 import "strings"
 
-// OrDash returns a dash for an empty text.
+// OrDash returns s, or a dash if s is empty.
 func OrDash(s string) string {
 	if s == "" {
 		return "-"
@@ -10,7 +10,7 @@ func OrDash(s string) string {
 	return s
 }
 
-// List joins texts; it returns a dash for an empty list.
+// List joins items with commas. It returns a dash for an empty list.
 func List(items []string) string { return OrDash(strings.Join(items, ", ")) }
 
 // YesNo returns "yes" or "no".

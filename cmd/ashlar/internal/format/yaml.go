@@ -27,12 +27,12 @@ var (
 	gluedValue = regexp.MustCompile(`^\s*[a-z][a-z-]*(:[^\s]|\s*=)`)
 )
 
-// yamlErrorCauses has messages of the parser, each with its usual cause.
+// yamlErrorCauses maps the parser's messages to their usual causes.
 var yamlErrorCauses = []struct{ says, means string }{
-	{"control characters are not allowed", "it has invisible characters: write the line anew"},
-	{"mapping values are not allowed", "a value with a colon in it stands in quotes, and keys of one level begin in the same column"},
-	{"cannot start any token", "a value that begins with a tab or with one of @ ` % stands in quotes, and lines are indented with blanks"},
-	{"did not find expected", "something is not closed, or the line is indented otherwise than those beside it"},
+	{"control characters are not allowed", "the line has invisible characters: type the line again"},
+	{"mapping values are not allowed", "a value that contains a colon needs quotes, and keys at the same level must start in the same column"},
+	{"cannot start any token", "a value that begins with a tab or with one of @ ` % needs quotes, and lines must be indented with spaces"},
+	{"did not find expected", "a quote or bracket is not closed, or the line is indented differently from its neighbors"},
 	{"unexpected end of stream", "a quotation mark is not closed"},
 	{"could not find expected ':'", "a line needs the form KEY: VALUE, with a space after the colon"},
 	{"anchor", "a value that begins with * or & needs quotes"},
@@ -60,14 +60,14 @@ func ParseYAML(path string, content []byte) (*YAMLDocument, error) {
 	case err != nil:
 		return nil, d.syntaxError(err)
 	case len(docs) > 1:
-		return nil, fmt.Errorf("%s:%d: a second document begins here: a configuration is one", path, docs[1].Line)
+		return nil, fmt.Errorf("%s:%d: a second YAML document begins here: only one is allowed", path, docs[1].Line)
 	case len(docs) == 1 && len(docs[0].Content) > 0 && docs[0].Content[0].Tag != "!!null":
 		d.Root = docs[0].Content[0]
 	}
 	return d, nil
 }
 
-// decode parses the first lines. It leaves out empty documents after the first one.
+// decode parses the given number of leading lines. It skips empty documents after the first one.
 func (d *YAMLDocument) decode(lines int) (docs []*yaml.Node, err error) {
 	for dec := yaml.NewDecoder(strings.NewReader(strings.Join(d.lines[:lines], ""))); ; {
 		doc := &yaml.Node{}
@@ -82,7 +82,7 @@ func (d *YAMLDocument) decode(lines int) (docs []*yaml.Node, err error) {
 	}
 }
 
-// splitYAMLError returns the line, 0 if there is none, and the message of an error of the parser.
+// splitYAMLError splits a parser error into its line number (0 if there is none) and message.
 func splitYAMLError(err error) (line int, message string) {
 	m := yamlErrorLine.FindStringSubmatch(fmt.Sprint(err))
 	if m == nil {
@@ -92,8 +92,8 @@ func splitYAMLError(err error) (line int, message string) {
 	return line, m[2]
 }
 
-// syntaxError explains an error of the parser. The parser often names no line, or the start of the enclosing block, so syntaxError looks for
-// the first line from there on with which the error occurs.
+// syntaxError explains a parser error. The parser often reports no line, or the start of the enclosing block, so
+// syntaxError searches from there for the first line that triggers the error.
 func (d *YAMLDocument) syntaxError(err error) error {
 	line, message := splitYAMLError(err)
 	line = min(max(line, 1), len(d.lines))
