@@ -178,7 +178,7 @@ func TestFaultTrustInterrupted(t *testing.T) {
 	f.refused("thief", join, "was already used")
 
 	f.kill("g1/gateway") // the first step waits for it
-	f.refused("m1", "cluster rotate-ca --timeout 3s", "goes on in the background", "g1")
+	f.refused("m1", "cluster rotate-ca --timeout 3s", "continues in the background", "g1")
 	for _, step := range []string{"step 1", "step 2"} {
 		f.await(step, func() bool {
 			out := f.on("m1", "cluster settings")

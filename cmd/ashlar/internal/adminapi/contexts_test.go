@@ -31,7 +31,7 @@ func TestErrorsNameTheLine(t *testing.T) {
 		{"    token", "  token", ":6: KEY: VALUE is expected"},
 		{"[127.0.0.1:7400]", "secret", ":4: metaservers is a list"},
 		{"authority", "token", ":6: the key appears twice"},
-		{"    token", "---\ntoken", ":6: a second document"},
+		{"    token", "---\ntoken", ":6: a second YAML document"},
 	} {
 		writeContexts(t, strings.Replace(sampleContexts, c.old, c.now, 1))
 		if _, err := LoadContexts(); err == nil || !strings.Contains(err.Error(), "contexts.yaml"+c.want) || strings.Contains(err.Error(), "secret") {

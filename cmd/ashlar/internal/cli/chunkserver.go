@@ -117,20 +117,12 @@ func newChunkserverOut(c *metav1.Chunkserver) chunkserverOut {
 }
 
 func chunkserverCommand() *cobra.Command {
-	c := newGroup("chunkserver", "Manage chunkservers", chunkserverList(), chunkserverShow(), chunkserverDrain(),
+	return newGroup("chunkserver", "Manage chunkservers", chunkserverList(), chunkserverShow(), chunkserverDrain(),
 		chunkserverRemove(), chunkserverScrub())
-	c.Long = c.Short + `.
-
-A chunkserver stores replicas on one disk. To add capacity, start another
-chunkserver: the cluster rebalances copysets onto it. If a chunkserver stays
-down for the metaserver's recover-after (10 minutes by default), its replicas
-are rebuilt on other chunkservers. "ashlar cluster tasks" shows the progress of
-a rebuild or rebalance.`
-	return c
 }
 
 func chunkserverList() *cobra.Command {
-	return newCommand("list", "List chunkservers", cobra.NoArgs, func(ctx context.Context, s *session, _ []string) error {
+	c := newCommand("list", "List chunkservers", cobra.NoArgs, func(ctx context.Context, s *session, _ []string) error {
 		r, err := s.Admin.ListChunkservers(ctx, &metav1.ListChunkserversRequest{})
 		if err != nil {
 			return err
@@ -147,6 +139,14 @@ func chunkserverList() *cobra.Command {
 			}
 		})
 	})
+	c.Long = c.Short + `.
+
+A chunkserver stores replicas on one disk. To add capacity, start another
+chunkserver: the cluster rebalances copysets onto it. If a chunkserver stays
+down for the metaserver's recover-after (10 minutes by default), its replicas
+are rebuilt on other chunkservers. "ashlar cluster tasks" shows the progress of
+a rebuild or rebalance.`
+	return c
 }
 
 // parseID parses the ID of a chunkserver or copyset.

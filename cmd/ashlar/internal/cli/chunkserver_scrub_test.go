@@ -83,6 +83,7 @@ func (f *scrubFake) Scrub(_ context.Context, r *chunkv1.ScrubRequest) (*chunkv1.
 }
 
 func TestScrubCommand(t *testing.T) {
+	t.Parallel()
 	f := serveScrub(t)
 	out, errs, err := run(t, f.address, "chunkserver", "scrub", "4", "--wait")
 	if err != nil || f.started != 1 {
@@ -121,6 +122,7 @@ func TestScrubCommand(t *testing.T) {
 // TestScrubWaitEnds: --wait ends with an error when the disk has failed or chunks could not be read, and has a pass begun again
 // that a restart made forgotten.
 func TestScrubWaitEnds(t *testing.T) {
+	t.Parallel()
 	f := serveScrub(t)
 	f.failure = status.Error(codes.FailedPrecondition, "scrub: the disk has failed: sync")
 	if _, _, err := run(t, f.address, "chunkserver", "scrub", "4", "--wait", "--timeout", "20s"); err == nil || !strings.Contains(err.Error(), "the disk has failed") {

@@ -26,7 +26,7 @@ func TestDiskSpace(t *testing.T) {
 	o.table(&b)
 	for _, s := range []string{
 		"100MiB: content 1MiB, versions 2MiB, incoming 3MiB, logged 4MiB, reclaimable 5MiB, spare 6MiB, holes 7MiB",
-		"raft log 8MiB, index 9MiB, reserved 12MiB", "10.0 pieces on average, 3 chunks are scattered, 10MiB gathered, 11MiB given back",
+		"raft log 8MiB, index 9MiB, reserved 12MiB", "10.0 extents per MiB on average, 3 chunks are fragmented, 10MiB defragmented, 11MiB returned to the file system",
 	} {
 		if !strings.Contains(b.String(), s) {
 			t.Errorf("no %q in\n%s", s, b.String())

@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 
 	"go.uber.org/goleak"
@@ -110,7 +111,7 @@ func TestVolumeCommands(t *testing.T) {
 	if _, _, err = run(t, meta, "volume", "create", "v"); err == nil || err.Error() != "--size is missing: ashlar volume create NAME --size SIZE" {
 		t.Errorf("got %v", err)
 	}
-	if _, errs, err := run(t, meta, "volume", "create", "v", "--size", "1024"); err != nil || !strings.Contains(errs, "the volume has 1024 bytes") {
+	if _, errs, err := run(t, meta, "volume", "create", "v", "--size", "1024"); err != nil || !strings.Contains(errs, "the volume is only 1024 bytes") {
 		t.Errorf("%v, stderr %q", err, errs)
 	}
 	if _, _, err = run(t, meta, "volume", "list", "-o", "xml"); err == nil || !strings.Contains(err.Error(), "table or json") {
@@ -136,7 +137,7 @@ func TestTargetCommands(t *testing.T) {
 	if i.GetChapSecret() != "0123456789ab" || i.GetMutualSecret() != "ba9876543210" || i.GetName() != "iqn.h" {
 		t.Errorf("asked for %v", i)
 	}
-	if strings.Contains(out, "never shown") || !strings.Contains(out, "(mutual CHAP, users u and m, the old secret is valid as well)") || !strings.Contains(out, "* (no authentication)") ||
+	if strings.Contains(out, "never shown") || !strings.Contains(out, "(mutual CHAP, users u and m, the old secret is still valid)") || !strings.Contains(out, "* (no authentication)") ||
 		!strings.Contains(out, "v (read-only)") {
 		t.Errorf("shown: %s", out)
 	}
@@ -144,8 +145,8 @@ func TestTargetCommands(t *testing.T) {
 		args []string
 		want string
 	}{
-		{[]string{"--chap-user", "u"}, "go together"},
-		{[]string{"--chap-secret-file", secret}, "go together"},
+		{[]string{"--chap-user", "u"}, "requires both a user and a secret"},
+		{[]string{"--chap-secret-file", secret}, "requires both a user and a secret"},
 		{[]string{"--chap-user", "u", "--chap-secret-file", filepath.Join(dir, "none")}, "--chap-secret-file"},
 		{[]string{"--chap-user", "u", "--chap-secret-file", filepath.Join(dir, "e")}, "is empty"},
 	} {
@@ -165,7 +166,7 @@ func TestTargetCommands(t *testing.T) {
 		if err != nil || !strings.Contains(errs, "gateway g2 (last heard of 3s ago) has not confirmed the change") {
 			t.Errorf("a gateway that is pending: %v %q", err, errs)
 		}
-		if !strings.Contains(errs, "copysets [3 7] have not been told of the change") {
+		if !strings.Contains(errs, "copysets [3 7] have not received the change") {
 			t.Errorf("copysets that are pending: %q", errs)
 		}
 		if strings.Contains(out, `"pending_gateways"`) != (format == "json") || strings.Contains(out, `"pending_copysets"`) != (format == "json") {
@@ -246,9 +247,9 @@ func TestAllowOptionsAndRedirect(t *testing.T) {
 func TestEmptyValues(t *testing.T) {
 	f, meta := metatest.ServeCluster(t)
 	for line, want := range map[string]string{
-		"volume unbind v --from=": "--from is empty: give a value, or leave it out",
-		"target allow iqn.x --initiator h --chap-user= --chap-secret-file=": "--chap-secret-file is empty: give a value, or leave it out",
-		"target redirect iqn.x --to a:1 --gateway=":                         "--gateway is empty: give a value, or leave it out",
+		"volume unbind v --from=": "--from is empty: specify a value or omit the flag",
+		"target allow iqn.x --initiator h --chap-user= --chap-secret-file=": "--chap-secret-file is empty: specify a value or omit the flag",
+		"target redirect iqn.x --to a:1 --gateway=":                         "--gateway is empty: specify a value or omit the flag",
 	} {
 		if _, _, err := run(t, meta, strings.Fields(line)...); err == nil || err.Error() != want {
 			t.Errorf("%s: %v", line, err)
@@ -285,7 +286,7 @@ func TestErrors(t *testing.T) {
 	if err == nil || !strings.Contains(err.Error(), gone) || !strings.Contains(err.Error(), "See --meta and ASHLAR_META") {
 		t.Errorf("got %v", err)
 	}
-	if _, _, err = run(t, "nonsense", "volume", "list"); err == nil || !strings.Contains(err.Error(), "give HOST:PORT") {
+	if _, _, err = run(t, "nonsense", "volume", "list"); err == nil || !strings.Contains(err.Error(), "expected HOST:PORT") {
 		t.Errorf("got %v", err)
 	}
 }
@@ -296,7 +297,7 @@ func TestBinding(t *testing.T) {
 	own := adminapi.BindingTarget(metatest.Volume)
 	f.Volume = &metav1.Volume{Name: "v", Naa: metatest.Volume.GetNaa(), MappedTo: []string{own + "/0", "iqn.x/0"}}
 	f.Target = &metav1.Target{Iqn: own, Luns: []*metav1.LUN{{}}, Initiators: []*metav1.Initiator{{Name: "iqn.h"}}}
-	if _, _, err := run(t, meta, "volume", "delete", "v"); err == nil || err.Error() != "volume v is bound to a host: end that first (ashlar volume unbind v)" {
+	if _, _, err := run(t, meta, "volume", "delete", "v"); err == nil || err.Error() != "volume v is bound to a host: unbind it first (ashlar volume unbind v)" {
 		t.Errorf("got %v", err)
 	}
 	_, errs, err := run(t, meta, "volume", "bind", "v", "--to", "iqn.h")
@@ -331,20 +332,23 @@ func TestBinding(t *testing.T) {
 
 // TestSilentServer: a command names the metaserver that takes the connection and does not answer, on stderr only.
 func TestSilentServer(t *testing.T) {
+	t.Parallel()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { l.Close() })
+	// The commands only wait, so they run concurrently regardless of -test.parallel.
+	var wg sync.WaitGroup
+	defer wg.Wait()
 	for _, line := range []string{"volume list", "volume delete v", "chunkserver drain 1", "copyset verify 1", "cluster status -o json"} {
-		t.Run(line, func(t *testing.T) {
-			t.Parallel()
+		wg.Go(func() {
 			out, errs, err := run(t, l.Addr().String(), append(strings.Fields(line), "--timeout", "3s")...)
 			if want := "waiting for a metaserver: " + l.Addr().String() + " does not answer\n"; errs != want || out != "" {
-				t.Errorf("stderr %q, want %q; stdout %q", errs, want, out)
+				t.Errorf("%s: stderr %q, want %q; stdout %q", line, errs, want, out)
 			}
 			if status.Code(err) != codes.DeadlineExceeded {
-				t.Errorf("got %v", err)
+				t.Errorf("%s: got %v", line, err)
 			}
 		})
 	}

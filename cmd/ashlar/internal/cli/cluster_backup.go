@@ -96,7 +96,7 @@ func (s *session) fetchBackup(ctx context.Context, name string, w io.Writer) (*b
 		return nil, err
 	}
 	var bytes uint64
-	for told := time.Now(); ; {
+	for reported := time.Now(); ; {
 		m, err := stream.Recv()
 		if errors.Is(err, io.EOF) {
 			err = errors.New("the metaserver sent an incomplete backup: try again")
@@ -110,8 +110,8 @@ func (s *session) fetchBackup(ctx context.Context, name string, w io.Writer) (*b
 		if _, err := w.Write(m.GetData()); err != nil {
 			return nil, err
 		}
-		if bytes += uint64(len(m.GetData())); time.Since(told) > progressEvery {
-			told = time.Now()
+		if bytes += uint64(len(m.GetData())); time.Since(reported) > progressEvery {
+			reported = time.Now()
 			fmt.Fprintf(s.Err, "%s so far\n", format.Size(bytes))
 		}
 	}

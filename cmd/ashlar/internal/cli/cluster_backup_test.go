@@ -104,6 +104,7 @@ func TestBackup(t *testing.T) {
 }
 
 func TestRestore(t *testing.T) {
+	t.Parallel()
 	name := filepath.Join(t.TempDir(), "records.gz")
 	want := bytes.Repeat([]byte("all records"), 100_000)
 	if err := os.WriteFile(name, want, 0o600); err != nil {
@@ -119,7 +120,7 @@ func TestRestore(t *testing.T) {
 	if _, _, err := run(t, taker, "cluster", "restore", name); err == nil || err.Error() != "the cluster has its records" {
 		t.Error(err)
 	}
-	if _, _, err := run(t, standby, "cluster", "restore", name, "--timeout", "1s"); err == nil || !strings.Contains(err.Error(), "no metaserver takes the file") {
+	if _, _, err := run(t, standby, "cluster", "restore", name, "--timeout", "1s"); err == nil || !strings.Contains(err.Error(), "no metaserver accepted the backup") {
 		t.Error(err)
 	}
 	if _, _, err := run(t, taker, "cluster", "restore", name+"x"); !errors.Is(err, os.ErrNotExist) {

@@ -153,7 +153,7 @@ func (s *session) restoreAt(ctx context.Context, addr string, f *os.File, older 
 	if err := stream.CloseSend(); err != nil {
 		return nil, err
 	}
-	for told := time.Now(); ; {
+	for reported := time.Now(); ; {
 		r, err := stream.Recv()
 		if errors.Is(err, io.EOF) && last != nil {
 			return last, nil
@@ -161,8 +161,8 @@ func (s *session) restoreAt(ctx context.Context, addr string, f *os.File, older 
 		if err != nil {
 			return nil, err
 		}
-		if last = r; time.Since(told) > progressEvery {
-			told = time.Now()
+		if last = r; time.Since(reported) > progressEvery {
+			reported = time.Now()
 			fmt.Fprintf(s.Err, "%d of %d records restored\n", r.GetDone(), r.GetFile().GetRecords())
 		}
 	}

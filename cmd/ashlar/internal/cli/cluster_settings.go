@@ -147,17 +147,17 @@ func clusterRotateCA() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			told := ""
+			reported := ""
 			err = pollUntil(ctx, func() (bool, error) {
-				if now := r.GetRotation(); now != told {
-					told = now
+				if now := r.GetRotation(); now != reported {
+					reported = now
 					s.Err.Note("%s", now)
 				}
 				r, err = s.Trust.ShowTrust(ctx, &metav1.ShowTrustRequest{})
 				return r.GetRotation() == "", err
 			})
 			if ctx.Err() != nil {
-				return fmt.Errorf("the rotation continues in the background: %s.\nStart the daemons on these machines, remove the machines, or add --force", told)
+				return fmt.Errorf("the rotation continues in the background: %s.\nStart the daemons on these machines, remove the machines, or add --force", reported)
 			}
 			if err == nil {
 				r, err = awaitConfirmation(ctx, s)

@@ -62,6 +62,7 @@ func TestRemoveCommands(t *testing.T) {
 
 // TestDrain: the verb says that the drain goes on, or follows it to its end.
 func TestDrain(t *testing.T) {
+	t.Parallel()
 	f, meta := metatest.ServeCluster(t)
 	f.Copysets = 2
 	_, errs, err := run(t, meta, "chunkserver", "drain", "2")
@@ -78,6 +79,7 @@ func TestDrain(t *testing.T) {
 }
 
 func TestReplacePeer(t *testing.T) {
+	t.Parallel()
 	f, meta := metatest.ServeCluster(t)
 	op := func(step string, done uint64) *metav1.Operation {
 		return &metav1.Operation{Kind: "replace-peer", Step: step, OldPeer: 2, NewPeer: 9, NewChunkserver: 4, DoneBytes: done, TotalBytes: 4096}

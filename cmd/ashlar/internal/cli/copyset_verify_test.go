@@ -127,7 +127,11 @@ func TestVerifyCommand(t *testing.T) {
 		t.Errorf("%v\n%s", err, out)
 	}
 	f.odd, f.down = 0, 2
-	if _, _, err = run(t, f.address, "copyset", "verify", "7"); err == nil {
+	leaderless := []string{"copyset", "verify", "7"}
+	if testing.Short() {
+		leaderless = append(leaderless, "--timeout", "1s") // instead of waiting 5 s for a leader
+	}
+	if _, _, err = run(t, f.address, leaderless...); err == nil {
 		t.Error("verified without a leader")
 	}
 	if out, _, err = run(t, f.address, "copyset", "show", "7"); err != nil || !strings.Contains(out, "peers [71 72 73] DIFFER, odd: [73] at index 30") {

@@ -45,17 +45,11 @@ func (g *gatewayOut) state() string {
 }
 
 func gatewayCommand() *cobra.Command {
-	c := newGroup("gateway", "Manage gateways", gatewayList(), gatewayRemove())
-	c.Long = c.Short + `.
-
-A gateway serves iSCSI and stores no data. For high availability, run several
-gateways and connect hosts to them with multipath. "ashlar volume bind" prints
-the commands for a host.`
-	return c
+	return newGroup("gateway", "Manage gateways", gatewayList(), gatewayRemove())
 }
 
 func gatewayList() *cobra.Command {
-	return newCommand("list", "List gateways", cobra.NoArgs, func(ctx context.Context, s *session, _ []string) error {
+	c := newCommand("list", "List gateways", cobra.NoArgs, func(ctx context.Context, s *session, _ []string) error {
 		r, err := s.Admin.ListGateways(ctx, &metav1.ListGatewaysRequest{})
 		if err != nil {
 			return err
@@ -71,10 +65,16 @@ func gatewayList() *cobra.Command {
 			}
 		})
 	})
+	c.Long = c.Short + `.
+
+A gateway serves iSCSI and stores no data. For high availability, run several
+gateways and connect hosts to them with multipath. "ashlar volume bind" prints
+the commands for a host.`
+	return c
 }
 
 func gatewayRemove() *cobra.Command {
-	c := newCommand("remove GATEWAY", "Remove a gateway that is permanently down from the cluster", cobra.ExactArgs(1), func(ctx context.Context, s *session, args []string) error {
+	c := newCommand("remove GATEWAY", "Remove a gateway that is permanently down", cobra.ExactArgs(1), func(ctx context.Context, s *session, args []string) error {
 		if _, err := s.Admin.RemoveGateway(ctx, &metav1.RemoveGatewayRequest{Name: args[0]}); err != nil {
 			return err
 		}

@@ -31,8 +31,8 @@ func TestMissingArgument(t *testing.T) {
 		"volume show":             "NAME is missing: ashlar volume show NAME",
 		"volume create --size 1G": "NAME is missing: ashlar volume create NAME --size SIZE",
 		"target map --lun 1":      "IQN is missing: ashlar target map IQN --lun N --volume NAME",
-		"volume delete a b":       `"b" is one argument too many: ashlar volume delete NAME`,
-		"volume list x":           `"x" is one argument too many: ashlar volume list`,
+		"volume delete a b":       `unexpected argument "b": ashlar volume delete NAME`,
+		"volume list x":           `unexpected argument "x": ashlar volume list`,
 	} {
 		if _, err := runLine(t, strings.Fields(line)...); err == nil || strings.TrimSpace(err.Error()) != want {
 			t.Errorf("%s: %v, want %s", line, err, want)
@@ -94,13 +94,30 @@ func TestComplete(t *testing.T) {
 func TestWhomItHits(t *testing.T) {
 	_, address := metatest.ServeCluster(t)
 	for line, want := range map[string]string{
-		"target unmap iqn.x --lun 3":             "LUN 3 is gone for hosts that are logged in: iqn.h\n",
-		"target allow iqn.x --initiator iqn.h":   "CHAP is not asked for any more of: iqn.h\n",
+		"target unmap iqn.x --lun 3":             "LUN 3 was removed from hosts that are logged in: iqn.h\n",
+		"target allow iqn.x --initiator iqn.h":   "CHAP is no longer required for: iqn.h\n",
 		"target allow iqn.x --initiator iqn.new": "",
 	} {
 		out, err := runLine(t, append(strings.Fields(line), "--meta", address)...)
-		if err != nil || !strings.Contains(out, want) || want == "" && strings.Contains(out, "CHAP is not") {
+		if err != nil || !strings.Contains(out, want) || want == "" && strings.Contains(out, "CHAP is no longer") {
 			t.Errorf("%s: %q, %v", line, out, err)
+		}
+	}
+}
+
+// TestHelpHasUsualTerms checks that the terms an administrator searches for appear in the help of the right command.
+func TestHelpHasUsualTerms(t *testing.T) {
+	for line, terms := range map[string][]string{
+		"cluster tasks":            {"rebuild", "rebalance"},
+		"copyset replace-peer":     {"rebuild"},
+		"volume snapshot schedule": {"retention"},
+		"volume bind":              {"multipath"},
+	} {
+		out, err := runLine(t, append(strings.Fields(line), "--help")...)
+		for _, term := range terms {
+			if err != nil || !strings.Contains(strings.ToLower(out), term) {
+				t.Errorf("%s --help does not mention %q: %v", line, term, err)
+			}
 		}
 	}
 }

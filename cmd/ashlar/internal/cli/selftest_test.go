@@ -15,15 +15,15 @@ import (
 func TestSelftestArguments(t *testing.T) {
 	const url = "iscsi://127.0.0.1:1/iqn.2026-11.dev:x/0"
 	for want, args := range map[string][]string{
-		"windows, esxi or linux":  {"solaris", url},
-		"iscsi://[USER":           {"linux", "127.0.0.1:3260"},
-		"--allow-writes":          {"linux", url, "--allow-writes", "everything"},
-		"choose table or json":    {"linux", url, "-o", "xml"},
-		"go together":             {"linux", "iscsi://user@127.0.0.1:1/iqn.2026-11.dev:x/0"},
-		"--secret-file":           {"linux", url, "--secret-file", "/nonexistent"},
-		"log in to iqn":           {"linux", url},
-		"accepts 2 arg(s)":        {"linux"},
-		"unknown flag: --destroy": {"linux", url, "--destroy"},
+		"windows, esxi or linux":            {"solaris", url},
+		"iscsi://[USER":                     {"linux", "127.0.0.1:3260"},
+		"--allow-writes":                    {"linux", url, "--allow-writes", "everything"},
+		"choose table or json":              {"linux", url, "-o", "xml"},
+		"requires both a user and a secret": {"linux", "iscsi://user@127.0.0.1:1/iqn.2026-11.dev:x/0"},
+		"--secret-file":                     {"linux", url, "--secret-file", "/nonexistent"},
+		"log in to iqn":                     {"linux", url},
+		"accepts 2 arg(s)":                  {"linux"},
+		"unknown flag: --destroy":           {"linux", url, "--destroy"},
 	} {
 		c := SelftestCommand()
 		c.SilenceErrors, c.SilenceUsage = true, true
@@ -38,6 +38,7 @@ func TestSelftestArguments(t *testing.T) {
 
 // TestSelftestWaits names the target that takes the connection and does not answer.
 func TestSelftestWaits(t *testing.T) {
+	t.Parallel()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -52,7 +53,7 @@ func TestSelftestWaits(t *testing.T) {
 	if err := c.ExecuteContext(t.Context()); err == nil || !strings.Contains(err.Error(), "log in to iqn") {
 		t.Errorf("got %v", err)
 	}
-	if want := "waiting for " + l.Addr().String() + " to answer (login)\n"; errs.String() != want || out.Len() > 0 {
+	if want := "waiting for " + l.Addr().String() + " to respond (login)\n"; errs.String() != want || out.Len() > 0 {
 		t.Errorf("stderr %q, want %q; stdout %q", errs.String(), want, out.String())
 	}
 }

@@ -199,10 +199,10 @@ base, but its earlier snapshots still do.`
 
 // awaitFlatten waits for a flatten to finish and prints its progress.
 func (s *session) awaitFlatten(ctx context.Context, v *metav1.Volume) (_ *metav1.Volume, err error) {
-	for told := time.Now(); err == nil && v.GetWork().GetKind() == "flatten"; {
-		if time.Since(told) >= progressEvery-2*flattenPoll {
+	for reported := time.Now(); err == nil && v.GetWork().GetKind() == "flatten"; {
+		if time.Since(reported) >= progressEvery-2*flattenPoll {
 			s.Err.Note("%v", newWorkOut(v.GetWork()))
-			told = time.Now()
+			reported = time.Now()
 		}
 		time.Sleep(flattenPoll)
 		if v, err = callWithTimeout(ctx, s, s.Admin.ShowVolume, &metav1.ShowVolumeRequest{Name: v.GetName()}); err == nil && v.GetWork().GetKind() != "flatten" && v.GetBase() != nil {

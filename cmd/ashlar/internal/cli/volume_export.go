@@ -235,7 +235,7 @@ func (x *exporter) fetch(ctx context.Context, r *exportRead) error {
 // store writes the reads to the sink and prints the progress. It stops at the first failed read.
 func (x *exporter) store(reads <-chan *exportRead, to exportSink) error {
 	began := time.Now()
-	told := began
+	reported := began
 	for r := range reads {
 		if <-r.done; r.data == nil {
 			return nil // fetch returns the error
@@ -246,11 +246,11 @@ func (x *exporter) store(reads <-chan *exportRead, to exportSink) error {
 			}
 			r.data, x.out.ReadBytes = r.data[c.length:], x.out.ReadBytes+c.length
 		}
-		if now := time.Now(); now.Sub(told) >= progressEvery {
+		if now := time.Now(); now.Sub(reported) >= progressEvery {
 			at, all := r.ranges[len(r.ranges)-1].end(), x.m.GetSize()
 			x.s.Err.Note("at %s of %s (%.0f %%), %s read, %s/s", format.Size(uint64(at)), format.Size(all), 100*float64(at)/float64(all),
 				format.Size(uint64(x.out.ReadBytes)), format.Size(uint64(float64(x.out.ReadBytes)/now.Sub(began).Seconds())))
-			told = now
+			reported = now
 		}
 	}
 	return nil

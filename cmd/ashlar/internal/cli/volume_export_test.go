@@ -112,7 +112,7 @@ func TestResume(t *testing.T) {
 	c.failAt = 4 << 20
 	wantFailure(t, c.exporter(t, file).toFile(t.Context(), false), "refused")
 	c.failAt, c.damageAt = 1<<40, 8<<20
-	wantFailure(t, c.exporter(t, file).toFile(t.Context(), false), "do not fit the checksums")
+	wantFailure(t, c.exporter(t, file).toFile(t.Context(), false), "does not match the stored checksums")
 	if _, err := os.Stat(file); err == nil {
 		t.Error("the file is there")
 	}
@@ -123,9 +123,9 @@ func TestResume(t *testing.T) {
 	if x.out.ResumedBytes != 8<<20 {
 		t.Errorf("%+v", x.out)
 	}
-	wantFailure(t, c.exporter(t, file).toFile(t.Context(), false), "exists already")
+	wantFailure(t, c.exporter(t, file).toFile(t.Context(), false), "already exists")
 	wantFailure(t, c.exporter(t, filepath.Dir(file)).toFile(t.Context(), true), "is a directory")
-	wantFailure(t, c.exporter(t, os.DevNull).toFile(t.Context(), true), "no regular file")
+	wantFailure(t, c.exporter(t, os.DevNull).toFile(t.Context(), true), "not a regular file")
 }
 
 func scribble(t *testing.T, file string, at int64) {
@@ -205,11 +205,11 @@ func TestExportFollowsLink(t *testing.T) {
 	if err := os.Symlink(file, link); err != nil {
 		t.Fatal(err)
 	}
-	wantFailure(t, c.exporter(t, link).toFile(t.Context(), true), "leads to no file")
+	wantFailure(t, c.exporter(t, link).toFile(t.Context(), true), "broken symbolic link")
 	if err := os.WriteFile(file, []byte("yesterday"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	wantFailure(t, c.exporter(t, link).toFile(t.Context(), false), "exists already")
+	wantFailure(t, c.exporter(t, link).toFile(t.Context(), false), "already exists")
 	wantContent(t, c.exporter(t, link).toFile(t.Context(), true), file, c.data)
 	if to, err := os.Readlink(link); to != file {
 		t.Errorf("the link points to %q: %v", to, err)

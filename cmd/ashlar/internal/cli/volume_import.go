@@ -141,7 +141,7 @@ func (s *session) writeImage(ctx context.Context, v *metav1.Volume, im *imagefil
 	g, inner := errgroup.WithContext(ctx)
 	g.SetLimit(importsAhead)
 	began, written := time.Now(), 0
-	for told := began; inner.Err() == nil; {
+	for reported := began; inner.Err() == nil; {
 		pieces, err := im.Next(importBytes)
 		switch {
 		case errors.Is(err, io.EOF):
@@ -163,14 +163,14 @@ func (s *session) writeImage(ctx context.Context, v *metav1.Volume, im *imagefil
 				return err
 			})
 		}
-		if now := time.Now(); now.Sub(told) >= progressEvery {
+		if now := time.Now(); now.Sub(reported) >= progressEvery {
 			all := v.GetSize()
 			if im.Size > 0 {
 				all = uint64(im.Size)
 			}
 			s.Err.Note("at %s of %s (%.0f %%), %s written, %s/s", format.Size(uint64(im.At())), format.Size(all), 100*float64(im.At())/float64(all),
 				format.Size(uint64(written)), format.Size(uint64(float64(written)/now.Sub(began).Seconds())))
-			told = now
+			reported = now
 		}
 	}
 	return written, cmp.Or(g.Wait(), ctx.Err())

@@ -28,7 +28,7 @@ func TestTrash(t *testing.T) {
 		asked           proto.Message
 	}{
 		{
-			"volume delete v", "volume v deleted\n", "ashlar volume undelete 7 brings it back until 2026-12-23 10:11, unless a disk needs the space.\n",
+			"volume delete v", "volume v deleted\n", "ashlar volume undelete 7 can restore it until 2026-12-23 10:11, unless a disk needs the space.\n",
 			&metav1.DeleteVolumeRequest{Name: "v"},
 		},
 		{"volume delete v --now", "volume v deleted\n", "", &metav1.DeleteVolumeRequest{Name: "v", Now: true}},

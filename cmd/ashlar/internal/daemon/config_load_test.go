@@ -120,11 +120,11 @@ func TestRefused(t *testing.T) {
 		{"zone: a\n\nzone: b\n", `c.yaml:3: key "zone" stands in line 1 already`},
 		{"isns: x\n", `c.yaml:1: key "isns" must be a mapping`},
 		{"- a\n", `c.yaml:1: the file must be a mapping`},
-		{"zone: a\n  b: c\n", "c.yaml:2: a value with a colon in it stands in quotes"},
+		{"zone: a\n  b: c\n", "c.yaml:2: a value that contains a colon needs quotes"},
 		{"zone: rack\xe4\n", "c.yaml:1: the file is neither UTF-8 nor UTF-16"},
 		{"zone: @home\n", "c.yaml:1: a value that begins with"},
-		{"metaservers: [a\nzone: b\n", "c.yaml:1: something is not closed"},
-		{"zone: a\n---\nzone: b\n", "c.yaml:2: a second document begins here"},
+		{"metaservers: [a\nzone: b\n", "c.yaml:1: a quote or bracket is not closed"},
+		{"zone: a\n---\nzone: b\n", "c.yaml:2: a second YAML document begins here"},
 	} {
 		if _, err := loadConfig(testDefaults(), writeConfig(t, c.text), nil); err == nil || !strings.Contains(err.Error(), c.want) {
 			t.Errorf("%q: got %v, want %s", c.text, err, c.want)

@@ -38,7 +38,7 @@ func TestCauseAndLine(t *testing.T) {
 		"tick: 1s\nzone = a\nreaders: 1\n":          ":2: a line needs the form KEY: VALUE",
 		"tick: 1s\nzone: \xe4\n":                    ":2: the file is neither UTF-8",
 		"tick: 1s\nzone: *a\n":                      ":2: a value that begins with *",
-		"tick: 1s\nisns:\n   server: a\n zone: b\n": ":4: something is not closed, or the line is indented",
+		"tick: 1s\nisns:\n   server: a\n zone: b\n": ":4: a quote or bracket is not closed, or the line is indented",
 	} {
 		if _, err := loadConfig(testDefaults(), writeConfig(t, text), nil); err == nil || !strings.Contains(strings.Split(err.Error(), "\n")[0], want) {
 			t.Errorf("%q: %v, want %s", text, err, want)

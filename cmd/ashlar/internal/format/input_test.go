@@ -19,7 +19,7 @@ func TestLine(t *testing.T) {
 		{"", "", "is empty"},
 		{"\xEF\xBB\xBF\r\n", "", "is empty"},
 		{"a\nb\n", "", "more than one line"},
-		{"secret \r\n", "", "ends with a blank"},
+		{"secret \r\n", "", "ends with a space"},
 		{"\tsecret", "", "begins with a tab"},
 		{"\"secret\"\r\n", "", "begins with a quotation mark"},
 		{"secret’", "", "ends with a quotation mark"},
