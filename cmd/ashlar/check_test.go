@@ -42,7 +42,7 @@ func TestCheckFailures(t *testing.T) {
 		{"status --timeout 5 --check", 3, "UNKNOWN: --timeout"},
 		{"status --check -o xml", 3, "UNKNOWN: -o"},
 		{"status --check=maybe", 3, "UNKNOWN: --check"},
-		{"status now --check", 3, `UNKNOWN: "now"`},
+		{"status now --check", 3, `UNKNOWN: unexpected argument "now"`},
 		{"staus --check", 3, "UNKNOWN: "},
 		{"status --check=false --metas x", 1, ""},
 		{"status" + standby, 1, ""},
