@@ -20,75 +20,77 @@ type Config struct {
 	Dir string `yaml:"dir"`
 	// Listen is the address for gateways and other chunkservers, HOST:PORT.
 	Listen string `yaml:"listen"`
-	// Advertise is the address at which others reach Listen, HOST:PORT. Empty: the address listened on. Needed when
-	// that is a wildcard. A loopback address is refused by a metaserver on another machine.
+	// Advertise is the HOST:PORT at which other daemons reach Listen. It defaults to the listening address, and is
+	// required if that is a wildcard. A metaserver on another machine rejects a loopback address.
 	Advertise string `yaml:"advertise"`
-	// Metaservers are the HOST:PORT of all metaservers.
+	// Metaservers lists the HOST:PORT of every metaserver.
 	Metaservers []string `yaml:"metaservers"`
-	// Pool, Zone and Server are the place in the topology. Peers of one copyset are in different zones.
+	// Pool, Zone and Server locate the chunkserver in the topology. A copyset's peers are in different zones (failure
+	// domains).
 	Pool   string `yaml:"pool"`
 	Zone   string `yaml:"zone"`
 	Server string `yaml:"server"`
-	// Capacity is the most space for data, in bytes; 0: all space of the file system.
+	// Capacity limits the space used for data, in bytes. 0 means the whole file system.
 	Capacity int64 `yaml:"capacity-bytes"`
-	// Reserve is the free space that data leaves alone, in bytes; it keeps room for log and index.
+	// Reserve is the space kept free for the log and the index, in bytes.
 	Reserve int64 `yaml:"reserve-bytes"`
-	// Tick is raft's clock; a follower without a leader campaigns after ElectionTicks to twice as many. All
-	// chunkservers of a cluster have the same: the read lease is computed from them.
+	// Tick is the raft tick interval. A follower without a leader campaigns after between ElectionTicks and twice as
+	// many ticks. Both must be the same on all chunkservers of a cluster, because the read lease is derived from them.
 	Tick          time.Duration `yaml:"tick"`
 	ElectionTicks int           `yaml:"election-ticks"`
-	// QuietAfter is the time without reads and writes after which a copyset goes quiet. It costs nothing then, and its
-	// next read waits for one round trip between chunkservers. 0: never.
+	// QuietAfter is how long a copyset must be idle before it quiesces. A quiesced copyset costs nothing, but its next
+	// read waits for one round trip between chunkservers. 0 disables quiescing.
 	QuietAfter time.Duration `yaml:"quiet-after"`
-	// CheckpointEvery bounds the time, and LogBytes the disk space in bytes, that a restart may have to replay.
+	// CheckpointEvery and LogBytes limit, by time and by size in bytes, how much of the log a restart may have to
+	// replay.
 	CheckpointEvery time.Duration `yaml:"checkpoint-every"`
 	LogBytes        int64         `yaml:"log-bytes"`
-	// MapCache is the memory for extent maps at hand, in bytes. A read whose map is not there looks into the index first.
+	// MapCache is the size of the extent map cache, in bytes. On a miss, a read first loads the map from the index.
 	MapCache int64 `yaml:"map-cache-bytes"`
-	// Readers is how many reads are served at a time, besides the reads that the goroutines of the streams serve.
+	// Readers is the number of concurrent reads, not counting those served directly by a stream's goroutine.
 	Readers int `yaml:"readers"`
-	// Scrub configures the reading of all blocks to find damage.
+	// Scrub configures the periodic verification of all blocks.
 	Scrub Scrub `yaml:"scrub"`
-	// Compaction configures the gathering of scattered blocks.
+	// Compaction configures defragmentation of the data file.
 	Compaction Compaction `yaml:"compaction"`
-	// Images configures the copying of replicas to and from other chunkservers.
+	// Images configures the raft snapshots that rebuild and rebalance replicas.
 	Images Images `yaml:"images"`
 }
 
 // Scrub configures the scrub.
 type Scrub struct {
-	// Interval is the time within which every block is read and verified; 0: only when it is asked for.
+	// Interval is the period within which every block is read and verified. 0 means on request only.
 	Interval time.Duration `yaml:"interval"`
-	// RateMax is the most that is read for it, in bytes per second.
+	// RateMax limits the scrub's read rate, in bytes per second.
 	RateMax int64 `yaml:"rate-max-bytes"`
 }
 
-// Compaction configures the compaction.
+// Compaction configures defragmentation.
 type Compaction struct {
-	// RateMax is the most that is read and written for it, in bytes per second; 0: nothing is moved.
+	// RateMax limits the combined read and write rate, in bytes per second. 0 disables defragmentation.
 	RateMax int64 `yaml:"rate-max-bytes"`
 }
 
-// Images configures the copying of replicas.
+// Images configures raft snapshot transfers.
 type Images struct {
-	// RateMin is the least speed at which each replica is copied, in bytes per second, however many requests there are.
-	// If the copyset lacks a replica, it is lackingFactor times as much.
+	// RateMin is the minimum transfer rate for each replica, in bytes per second, regardless of host load. It is
+	// multiplied by degradedFactor while the copyset is missing a replica.
 	RateMin int64 `yaml:"rate-min-bytes"`
 }
 
-// Options come from the process that runs a chunkserver. The zero value is usable.
+// Options are supplied by the process that runs the chunkserver. The zero value is usable.
 type Options struct {
 	// Log may be nil.
 	Log *zap.Logger
-	// Registry takes the metrics, until Run returns; nil: there are none.
+	// Registry holds the metrics until Run returns. Nil disables metrics.
 	Registry prometheus.Registerer
-	// Identity has the certificate of this machine; nil: connections are in the clear.
+	// Identity holds this machine's certificate. If it is nil, connections are unencrypted.
 	Identity *trust.Identity
 	// Version and AdminAddress are reported to the metaserver.
 	Version, AdminAddress string
-	// FS is the file system of everything but the index; nil: the operating system's.
+	// FS is the file system for everything but the index. Nil means the operating system's.
 	FS vfs.FS
-	// Static, if set, takes the place of metaservers: for tests and measurements.
+	// Static, if set, replaces the metaservers. It is meant for tests and benchmarks.
 	Static *Static
 }
 
@@ -96,13 +98,13 @@ type Options struct {
 type Static struct {
 	Cluster [16]byte
 	ID      layout.ChunkserverID
-	// Addresses are those of all chunkservers.
+	// Addresses has the address of every chunkserver.
 	Addresses map[layout.ChunkserverID]string
-	// Copysets are made at start: each with its peers and where they are.
+	// Copysets are created at startup. Each maps its peers to their chunkservers.
 	Copysets map[layout.CopysetID]map[layout.PeerID]layout.ChunkserverID
 }
 
-// Default returns the configuration that a chunkserver has unless its file says otherwise.
+// Default returns the default configuration.
 func Default() Config {
 	return Config{
 		Dir: "/var/lib/ashlar/chunkserver", Listen: "127.0.0.1:7500", Metaservers: []string{"127.0.0.1:7400"},
@@ -117,25 +119,25 @@ func Default() Config {
 	}
 }
 
-// segmentSize is that of the raft log's files, in bytes.
+// segmentSize is the size of a raft log segment, in bytes.
 const segmentSize = 64 << 20
 
 // scrubIntervalMax is the longest Scrub.Interval.
 const scrubIntervalMax = 366 * 24 * time.Hour
 
-// Validate reports the first value that can not be used, naming its key.
+// Validate returns an error that names the key of the first invalid value.
 func (c *Config) Validate() error {
 	switch {
 	case c.Dir == "":
-		return configs.Errorf("dir", "a chunkserver needs a data directory")
+		return configs.Errorf("dir", "a data directory is required")
 	case len(c.Metaservers) == 0:
-		return configs.Errorf("metaservers", "at least one HOST:PORT is needed")
+		return configs.Errorf("metaservers", "at least one HOST:PORT is required")
 	case c.Pool == "":
-		return configs.Errorf("pool", "a name is needed")
+		return configs.Errorf("pool", "a name is required")
 	case c.Zone == "":
-		return configs.Errorf("zone", "a name is needed")
+		return configs.Errorf("zone", "a name is required")
 	case c.Server == "":
-		return configs.Errorf("server", "a name is needed")
+		return configs.Errorf("server", "a name is required")
 	case c.Tick < time.Millisecond || c.Tick > 10*time.Second:
 		return configs.Errorf("tick", "%v is not in [1ms, 10s]", c.Tick)
 	case c.ElectionTicks < 3 || c.ElectionTicks > 1000:
@@ -159,9 +161,9 @@ func (c *Config) Validate() error {
 	case c.Images.RateMin < 64<<10:
 		return configs.Errorf("images.rate-min-bytes", "%d is less than %d", c.Images.RateMin, 64<<10)
 	case c.Capacity < 0:
-		return configs.Errorf("capacity-bytes", "%d", c.Capacity)
+		return configs.Errorf("capacity-bytes", "%d is negative", c.Capacity)
 	case c.Reserve < 0 || c.Capacity > 0 && c.Reserve >= c.Capacity:
-		return configs.Errorf("reserve-bytes", "%d of a capacity of %d", c.Reserve, c.Capacity)
+		return configs.Errorf("reserve-bytes", "%d is negative, or not below the capacity of %d", c.Reserve, c.Capacity)
 	}
 	if err := configs.Listen("listen", c.Listen); err != nil {
 		return err
@@ -171,10 +173,10 @@ func (c *Config) Validate() error {
 			return err
 		}
 		if configs.Wildcard(c.Advertise) {
-			return configs.Errorf("advertise", "%q is a wildcard: say at which HOST:PORT others reach this chunkserver", c.Advertise)
+			return configs.Errorf("advertise", "%q is a wildcard: set the HOST:PORT at which other daemons reach this chunkserver", c.Advertise)
 		}
 	} else if configs.Wildcard(c.Listen) {
-		return configs.Errorf("advertise", "needed because listen %q is a wildcard: say at which HOST:PORT others reach this chunkserver", c.Listen)
+		return configs.Errorf("advertise", "required because listen %q is a wildcard: set the HOST:PORT at which other daemons reach this chunkserver", c.Listen)
 	}
 	for _, a := range c.Metaservers {
 		if err := configs.Address("metaservers", a); err != nil {

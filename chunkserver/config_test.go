@@ -13,11 +13,11 @@ func TestAdvertised(t *testing.T) {
 	}{
 		{"10.0.0.1:7500", "", ""},
 		{":7500", "10.0.0.1:7500", ""},
-		{":7500", "", "advertise: needed because"},
-		{"0.0.0.0:7500", "", "advertise: needed because"},
-		{"[::]:7500", "", "advertise: needed because"},
-		{"10.0.0.1:7500", "0.0.0.0:7500", "is a wildcard: say at which"},
-		{"10.0.0.1:7500", "[::]:7500", "is a wildcard: say at which"},
+		{":7500", "", "advertise: required because"},
+		{"0.0.0.0:7500", "", "advertise: required because"},
+		{"[::]:7500", "", "advertise: required because"},
+		{"10.0.0.1:7500", "0.0.0.0:7500", "is a wildcard: set the HOST:PORT at which"},
+		{"10.0.0.1:7500", "[::]:7500", "is a wildcard: set the HOST:PORT at which"},
 		{"10.0.0.1:7500", ":7500", "has no host"},
 	} {
 		cfg := Default()

@@ -9,15 +9,15 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
-// newCompactor returns the compactor of the opened parts.
-func (s *Server) newCompactor(p *parts) *defrag.Compactor {
-	return defrag.New(defrag.Config{RateMax: s.cfg.Compaction.RateMax, GiveBack: p.store.GiveBack, Logger: s.log}, compacted{scrubbed{p}})
+// newDefragmenter returns a defragmenter for the opened store.
+func (s *Server) newDefragmenter(p *parts) *defrag.Defragmenter {
+	return defrag.New(defrag.Config{RateMax: s.cfg.Compaction.RateMax, GiveBack: p.store.GiveBack, Logger: s.log}, defragDisk{scrubDisk{p}})
 }
 
-// compacted is the compactor's view of a chunkserver.
-type compacted struct{ scrubbed }
+// defragDisk implements defrag.Disk.
+type defragDisk struct{ scrubDisk }
 
-func (d compacted) Copyset(id layout.CopysetID) (defrag.Content, error) {
+func (d defragDisk) Copyset(id layout.CopysetID) (defrag.Content, error) {
 	c, err := d.p.store.Copyset(id)
 	if err != nil {
 		return nil, err
@@ -25,13 +25,14 @@ func (d compacted) Copyset(id layout.CopysetID) (defrag.Content, error) {
 	return c, nil
 }
 
-// Roomy tells whether the disk works, and has twice the margin of free space below which writes are refused.
-func (d compacted) Roomy() bool {
+// HasFreeSpace reports whether the disk is healthy and has twice the margin of free space below which writes are
+// rejected.
+func (d defragDisk) HasFreeSpace() bool {
 	u, _ := d.p.disk.Usage()
 	return d.Err() == nil && d.p.disk.Err() == nil && u.Free > u.Reserve+2*d.p.disk.margin
 }
 
-func (d compacted) Exchange(ctx context.Context, id layout.CopysetID, g *blockstore.Gathered) (int, error) {
+func (d defragDisk) Exchange(ctx context.Context, id layout.CopysetID, g *blockstore.Gathered) (int, error) {
 	group := d.p.host.Group(id)
 	if group == nil {
 		return 0, fmt.Errorf("chunkserver: copyset %d has no peer here", id)

@@ -18,11 +18,11 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
-// compareTimeout bounds how long a digest entry is waited for.
+// compareTimeout limits the wait for a digest entry.
 const compareTimeout = 10 * time.Second
 
-// errNotLeading means that another chunkserver leads the copyset, or none.
-var errNotLeading = errors.New("chunkserver: it does not lead the copyset")
+// errNotLeading means that this chunkserver is not the copyset's leader.
+var errNotLeading = errors.New("chunkserver: not the copyset's leader")
 
 // reply receives the reply to one proposal.
 type reply chan multiraft.Reply
@@ -30,9 +30,9 @@ type reply chan multiraft.Reply
 // Done implements multiraft.Waiter.
 func (r reply) Done(v multiraft.Reply) { r <- v }
 
-// compare makes each replica of a copyset that is led here take a digest, and returns when the digest entry is applied
-// here. It keeps the time between two digests. Errors are errNotLeading, multiraft.ErrNoGroup, and the reason why the
-// group does not take the entry.
+// compare makes every replica of a copyset led by this chunkserver compute a digest, and returns once the digest entry
+// is applied locally. It enforces the minimum interval between digests. It returns errNotLeading, multiraft.ErrNoGroup,
+// or the reason why the group rejected the entry.
 func (p *parts) compare(ctx context.Context, id layout.CopysetID) error {
 	g := p.host.Group(id)
 	switch {
@@ -54,7 +54,7 @@ func (p *parts) compare(ctx context.Context, id layout.CopysetID) error {
 		case r.Status == multiraft.NotLeader:
 			return errNotLeading
 		case r.Status != multiraft.Done || r.Outcome.Code != copyset.OK:
-			return errors.Join(fmt.Errorf("chunkserver: copyset %d does not take a digest now", id), r.Err)
+			return errors.Join(fmt.Errorf("chunkserver: copyset %d cannot compute a digest now", id), r.Err)
 		}
 		return nil
 	case <-ctx.Done():
@@ -62,8 +62,8 @@ func (p *parts) compare(ctx context.Context, id layout.CopysetID) error {
 	}
 }
 
-// Compare implements scrub.Disk: the leader asks for all replicas.
-func (d scrubbed) Compare(ctx context.Context, id layout.CopysetID) error {
+// Compare implements scrub.Disk. Only the leader starts a comparison.
+func (d scrubDisk) Compare(ctx context.Context, id layout.CopysetID) error {
 	err := d.p.compare(ctx, id)
 	if errors.Is(err, errNotLeading) || errors.Is(err, multiraft.ErrNoGroup) {
 		return nil
@@ -73,7 +73,7 @@ func (d scrubbed) Compare(ctx context.Context, id layout.CopysetID) error {
 
 // Digest implements chunkv1.ScrubServer.
 func (v *scrubService) Digest(ctx context.Context, r *chunkv1.DigestRequest) (*chunkv1.DigestReply, error) {
-	if err := v.meant(r.GetChunkserver()); err != nil {
+	if err := v.checkID(r.GetChunkserver()); err != nil {
 		return nil, err
 	}
 	id := layout.CopysetID(r.GetCopyset())
@@ -93,7 +93,7 @@ func (v *scrubService) Digest(ctx context.Context, r *chunkv1.DigestRequest) (*c
 	}
 	last, asked := v.digests.Last(id)
 	if asked == 0 {
-		return nil, status.Errorf(codes.NotFound, "chunkserver %d has no digest of copyset %d since it was started", v.self, id)
+		return nil, status.Errorf(codes.NotFound, "chunkserver %d has no digest of copyset %d since it started", v.self, id)
 	}
 	return digestReply(last, asked), nil
 }
@@ -114,14 +114,14 @@ func digestReply(d *digest.Result, asked uint64) *chunkv1.DigestReply {
 	return out
 }
 
-// digestMetrics are the counters of digests.
+// digestMetrics returns the digest counters.
 func digestMetrics(c *digest.Counters, counter func(name, help string, f func() float64) prometheus.Collector) []prometheus.Collector {
 	return []prometheus.Collector{
-		counter("digests_total", "Digests of replicas that were computed, to compare them with the others.",
+		counter("digests_total", "Replica digests computed for comparison with other replicas.",
 			func() float64 { return float64(c.Computed.Load()) }),
-		counter("digest_blocks_total", "Blocks whose checksums went into them.", func() float64 { return float64(c.Blocks.Load()) }),
-		counter("digest_seconds_total", "The time that they took, in seconds.", func() float64 { return float64(c.Nanos.Load()) / 1e9 }),
-		counter("digests_dropped_total", "Digests that were not made: too many waited, or an extent map could not be read.",
+		counter("digest_blocks_total", "Blocks whose checksums were included in replica digests.", func() float64 { return float64(c.Blocks.Load()) }),
+		counter("digest_seconds_total", "Time spent computing replica digests, in seconds.", func() float64 { return float64(c.Nanos.Load()) / 1e9 }),
+		counter("digests_dropped_total", "Replica digests dropped because the queue was full or an extent map was unreadable.",
 			func() float64 { return float64(c.Dropped.Load()) }),
 	}
 }

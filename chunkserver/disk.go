@@ -14,37 +14,37 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/blockstore"
 )
 
-// A disk that does not finish its operations.
+// Thresholds for a stalled disk.
 const (
-	// patience is for how long a write may be under way before others lead the copysets that wait for it. readPatience
-	// is the same for reads, of which only this disk knows.
-	patience, readPatience = 2 * time.Second, 4 * time.Second
-	// backgroundPatience is for how long a background operation may be under way before the metaserver is told, which
-	// lets others lead all copysets then. On a good disk under load a checkpoint can take seconds.
-	backgroundPatience = 10 * time.Second
-	// stalledMax is the time after which a disk counts as failed, until it answers.
+	// writeStallLimit is how long a write may be in flight before the copysets that wait for it get other leaders.
+	// readStallLimit is the same for reads, which only this disk knows about.
+	writeStallLimit, readStallLimit = 2 * time.Second, 4 * time.Second
+	// backgroundStallLimit is how long a background operation may be in flight before it is reported to the metaserver,
+	// which then moves all leaders away. A checkpoint can take seconds on a healthy disk under load.
+	backgroundStallLimit = 10 * time.Second
+	// stalledMax is the time after which a stalled disk counts as failed, until it responds again.
 	stalledMax = 30 * time.Second
-	// guardEvery is the time between two looks while an operation is late, yieldEvery that between two attempts to give
-	// leadership away.
+	// guardEvery is the polling interval while an operation is overdue. yieldEvery is the interval between attempts to
+	// transfer leadership.
 	guardEvery, yieldEvery = 200 * time.Millisecond, time.Second
-	// usageEvery is how often the disk is asked for its space.
+	// usageEvery is the interval at which disk usage is sampled.
 	usageEvery = time.Second
 )
 
-// disk watches one disk for goroutines that must not wait for it. It knows the disk's space of a moment ago and the age
-// of unfinished operations, and hands leadership over when they take too long. A leader whose disk does not answer
-// keeps its lease, because its followers do answer, and yet can apply nothing.
+// disk monitors a disk on behalf of goroutines that must not block on it. It caches recent usage, tracks the age of
+// in-flight operations, and transfers leadership when they take too long. Otherwise a leader with a stalled disk would
+// keep its lease, because its followers still respond, while being unable to apply anything.
 type disk struct {
 	log   *zap.Logger
 	watch *diskwatch.Watch
 	usage func() (blockstore.Usage, heartbeat.Space)
-	// margin is the free space above the store's reserve below which writes are refused, in bytes.
+	// margin is the free space, in bytes above the store's reserve, below which writes are rejected.
 	margin int64
-	// yield asks others to lead: all copysets that are led here, or only copysets with committed entries that this disk
+	// yield transfers the leadership of all copysets led here, or only of those with committed entries that this disk
 	// has not applied.
 	yield func(ctx context.Context, all bool)
 	last  atomic.Pointer[usageAt]
-	// slow is set while the metaserver calls the disk slow.
+	// slow is set while the metaserver considers the disk slow.
 	slow atomic.Bool
 }
 
@@ -54,7 +54,7 @@ type usageAt struct {
 	at    time.Time
 }
 
-// newDisk returns a disk whose space was just asked for.
+// newDisk returns a disk with a first usage sample.
 func newDisk(
 	log *zap.Logger, w *diskwatch.Watch, usage func() (blockstore.Usage, heartbeat.Space), margin int64, yield func(context.Context, bool),
 ) *disk {
@@ -68,7 +68,7 @@ func (d *disk) sample() {
 	d.last.Store(&usageAt{Usage: u, space: space, at: time.Now()})
 }
 
-// space returns the use of the disk's bytes, as of the last sample.
+// space returns the breakdown of disk usage as of the last sample.
 func (d *disk) space() heartbeat.Space {
 	u := d.last.Load()
 	s := u.space
@@ -76,24 +76,24 @@ func (d *disk) space() heartbeat.Space {
 	return s
 }
 
-// Usage returns the space of the disk as of the last sample, and the age of the sample. It does not wait for the disk.
+// Usage returns the last usage sample and its age. It does not block on the disk.
 func (d *disk) Usage() (blockstore.Usage, time.Duration) {
 	u := d.last.Load()
 	return u.Usage, time.Since(u.at)
 }
 
-// Err returns an error when the disk has not answered for so long that it counts as failed.
+// Err returns an error if the disk has stalled for long enough to count as failed.
 func (d *disk) Err() error {
 	for c := diskwatch.Log; c <= diskwatch.Background; c++ {
 		if t := d.watch.Stalled(c); t > stalledMax {
-			return fmt.Errorf("chunkserver: the disk does not answer: a %s has been under way for %v", c, t.Round(time.Second))
+			return fmt.Errorf("chunkserver: the disk is not responding: a %s has been in flight for %v", c, t.Round(time.Second))
 		}
 	}
 	return nil
 }
 
-// report returns the disk's report to the metaserver. The capacity is that for hosts: a disk that is used to it refuses
-// writes.
+// report returns the disk's report for the metaserver. Its capacity is the space available to hosts: once that is used
+// up, the disk rejects writes.
 func (d *disk) report(failure error) heartbeat.Disk {
 	u, age := d.Usage()
 	capacity := max(u.Capacity-u.Reserve-d.margin, 1)
@@ -102,7 +102,7 @@ func (d *disk) report(failure error) heartbeat.Disk {
 	if r.Err == nil {
 		r.Err = d.Err()
 	}
-	for c, most := range [...]time.Duration{diskwatch.Log: patience, diskwatch.Read: readPatience, diskwatch.Background: backgroundPatience} {
+	for c, most := range [...]time.Duration{diskwatch.Log: writeStallLimit, diskwatch.Read: readStallLimit, diskwatch.Background: backgroundStallLimit} {
 		if t := d.watch.Stalled(diskwatch.Class(c)); t >= most {
 			r.Stalled = max(r.Stalled, t)
 		}
@@ -110,7 +110,7 @@ func (d *disk) report(failure error) heartbeat.Disk {
 	return r
 }
 
-// Run serves until ctx ends. It ends only when the disk answers.
+// Run monitors the disk until ctx is done. It cannot return while the disk is stalled.
 func (d *disk) Run(ctx context.Context) {
 	var wg sync.WaitGroup
 	defer wg.Wait()
@@ -128,9 +128,9 @@ func (d *disk) Run(ctx context.Context) {
 	}
 }
 
-// guard hands leadership over while the disk does not answer.
+// guard transfers leadership away while the disk is stalled.
 func (d *disk) guard(ctx context.Context) {
-	t := time.NewTimer(patience)
+	t := time.NewTimer(writeStallLimit)
 	defer t.Stop()
 	var asked time.Time
 	told := false
@@ -141,23 +141,23 @@ func (d *disk) guard(ctx context.Context) {
 			return
 		}
 		reads := d.watch.Stalled(diskwatch.Read)
-		// The data of large writes is in the background too. A late checkpoint alone moves no leadership: committed
-		// entries are applied here without it.
+		// The data of large writes counts as background I/O too. A slow checkpoint alone moves no leader, because
+		// committed entries are applied without it.
 		writes := max(d.watch.Stalled(diskwatch.Log), d.watch.Stalled(diskwatch.Background))
-		stalled := writes >= patience || reads >= readPatience
-		// An operation that begins now is late in patience at the soonest, one that is under way that much sooner.
-		t.Reset(max(patience-max(writes, reads), guardEvery))
+		stalled := writes >= writeStallLimit || reads >= readStallLimit
+		// A new operation cannot be overdue before writeStallLimit; one already in flight is overdue that much sooner.
+		t.Reset(max(writeStallLimit-max(writes, reads), guardEvery))
 		switch {
 		case stalled && !told:
-			d.log.Warn("the disk does not answer", zap.Duration("writes", writes), zap.Duration("reads", reads))
+			d.log.Warn("disk is not responding", zap.Duration("writes", writes), zap.Duration("reads", reads))
 		case !stalled && told:
-			d.log.Info("the disk answers again")
+			d.log.Info("disk is responding again")
 		}
 		told = stalled
 		if stalled && time.Since(asked) >= yieldEvery {
 			asked = time.Now()
 			yctx, cancel := context.WithTimeout(ctx, yieldEvery)
-			d.yield(yctx, reads >= readPatience)
+			d.yield(yctx, reads >= readStallLimit)
 			cancel()
 		}
 	}

@@ -40,9 +40,9 @@ func TestGuard(t *testing.T) {
 		all         bool
 		yield, told time.Duration
 	}{
-		"log":  {diskwatch.Log, false, patience, patience},
-		"read": {diskwatch.Read, true, readPatience, readPatience},
-		"data": {diskwatch.Background, false, patience, backgroundPatience},
+		"log":  {diskwatch.Log, false, writeStallLimit, writeStallLimit},
+		"read": {diskwatch.Read, true, readStallLimit, readStallLimit},
+		"data": {diskwatch.Background, false, writeStallLimit, backgroundStallLimit},
 	} {
 		t.Run(name, func(t *testing.T) { synctest.Test(t, func(t *testing.T) { guard(t, c.class, c.all, c.yield, c.told) }) })
 	}

@@ -1,6 +1,6 @@
-// Package chunkserver is the chunkserver daemon: one process with one disk, which has peers of many copysets. A copyset
-// is a raft group that holds chunks of volumes. This package builds the daemon from its parts; DESIGN.md tells how they
-// work together.
+// Package chunkserver implements the chunkserver daemon: one process with one disk, which hosts peers of many copysets.
+// A copyset is a raft group that stores chunks of volumes. This package wires the components together; DESIGN.md
+// explains how they interact.
 //
 //	            ┌──── streams, gRPC: one address ────┐
 //	gateways ──►│ chunkrpc ─┐                         │
@@ -12,7 +12,19 @@
 //	   ▼                 └────────► storage/raftlog      DIR/log
 //	metaserver
 //
-// A data directory:
+// A data directory contains:
+//
+//	LOCK         held while a chunkserver uses the directory
+//	CHUNKSERVER  the chunkserver's identity (internal/heartbeat)
+//	GENERATION   a counter that exposes copies of the directory (internal/heartbeat)
+//	HISTORY      a mark that exposes restored metadata (internal/heartbeat)
+//	ORIGIN       optional: the log position since which no metaserver has confirmed the directory (internal/heartbeat)
+//	NEWEST       created by an administrator: accept the directory even if data may be missing (internal/heartbeat)
+//	PEERS        the copysets that have a peer here (internal/peerlist)
+//	SCRUB        the scrub's progress and findings (internal/scrub)
+//	log/         storage/raftlog
+//	store/       storage/blockstore
+//	records/     copies of the cluster's metadata (storage/recordcopy)
 //
 //	LOCK         held while a chunkserver uses the directory
 //	CHUNKSERVER  the identity of the chunkserver (internal/heartbeat)

@@ -10,8 +10,9 @@ import (
 // FsckReport is the result of Fsck.
 type FsckReport = fsck.Report
 
-// Fsck checks a data directory that no chunkserver uses, and changes nothing. data: all blocks are read too. progress,
-// if not nil, gets the number of bytes that were read, and of all. An error means that the check was not possible.
+// Fsck checks the data directory of a stopped chunkserver without modifying it. If data is set, it also reads every
+// block. progress, if not nil, receives the bytes read so far and the total. An error means that the check could not be
+// run.
 func Fsck(ctx context.Context, dir string, data bool, progress func(done, total int64)) (*FsckReport, error) {
 	return fsck.Run(ctx, dir, fsck.Options{FS: vfs.OS(), Data: data, Progress: progress})
 }

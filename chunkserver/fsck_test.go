@@ -156,7 +156,7 @@ func TestFsck(t *testing.T) {
 		return func() { _ = os.Rename(name+"-away", name) }
 	}
 	expect("no log", hidden(segments[0]), true, "log: ")
-	expect("no peers", hidden(dir+"/PEERS"), true, "copyset 1: there is data of it, but no peer", "copyset 2: ", "copyset 3: ")
+	expect("no peers", hidden(dir+"/PEERS"), true, "copyset 1: has data but no peer", "copyset 2: ", "copyset 3: ")
 	if r, err := check(true); err != nil || r.Total != 0 {
 		t.Errorf("at the end: %+v, %v", r, err)
 	}

@@ -14,16 +14,16 @@ import (
 )
 
 const (
-	// window is the flow-control window of gRPC streams and connections, in bytes. It is large and fixed, so that data never
-	// waits for an estimate.
+	// window is the flow-control window of gRPC streams and connections, in bytes. It is large and fixed so that
+	// transfers never wait for a bandwidth estimate.
 	window = 16 << 20
-	// bufferSize is that of each connection's read and write buffers, in bytes.
+	// bufferSize is the size of each connection's read and write buffers, in bytes.
 	bufferSize = 128 << 10
-	// requestBytesMax bounds a received message. The largest is a part of an image, with 256 KiB of blocks.
+	// requestBytesMax limits a received message. The largest is a part of a raft snapshot, with 256 KiB of blocks.
 	requestBytesMax = 1 << 20
 	// headerBytesMax bounds the headers of a call.
 	headerBytesMax = 16 << 10
-	// callsMax bounds the concurrent calls of a connection. A client with more waits.
+	// callsMax limits the concurrent calls on a connection. Further calls wait in the client.
 	callsMax = 128
 )
 
@@ -32,8 +32,8 @@ func newGRPCServer(id *trust.Identity) *grpc.Server {
 	admit := func(ctx context.Context, call *tap.Info) (context.Context, error) {
 		right := trust.Method(call.FullMethodName, nil)
 		if right == nil {
-			// gRPC answers "unimplemented", by which a later release knows an earlier one. The interceptors refuse a method
-			// that is implemented and has no right.
+			// gRPC responds with "unimplemented", which is how a newer release recognizes an older one. The
+			// interceptors reject any method that is implemented but has no permission entry.
 			return ctx, nil
 		}
 		return ctx, id.Check(&trust.Claim{Caller: trust.CallerOf(ctx), Subject: path.Base(call.FullMethodName), Right: right})

@@ -12,7 +12,7 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
-// inspectMax is the number of volumes and versions after which a reply of InspectCopyset ends.
+// inspectMax limits the volumes and versions in one InspectCopyset reply.
 const inspectMax = 16 << 10
 
 // leader returns the replica of a copyset if it leads and is current.

@@ -6,7 +6,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 )
 
-// register registers the metrics and returns a function that takes them back.
+// register registers the metrics and returns a function that unregisters them.
 func (s *Server) register(p *parts) (func(), error) {
 	if s.opts.Registry == nil {
 		return func() {}, nil
@@ -23,29 +23,29 @@ func (s *Server) register(p *parts) (func(), error) {
 	all := []prometheus.Collector{
 		counter("reads_total", "Read requests.", value(&st.Reads)),
 		counter("writes_total", "Write requests.", value(&st.Writes)),
-		counter("other_requests_total", "Requests that neither read nor write.", value(&st.Others)),
-		counter("read_bytes_total", "Bytes asked for by reads.", value(&st.ReadBytes)),
-		counter("written_bytes_total", "Bytes of write requests.", value(&st.WrittenBytes)),
-		counter("damaged_requests_total", "Requests whose data did not match its checksums when it came in. The gateway sends it again.",
+		counter("other_requests_total", "Requests other than reads and writes.", value(&st.Others)),
+		counter("read_bytes_total", "Bytes requested by reads.", value(&st.ReadBytes)),
+		counter("written_bytes_total", "Bytes received in write requests.", value(&st.WrittenBytes)),
+		counter("damaged_requests_total", "Requests whose data failed checksum verification on arrival. The gateway retries them.",
 			value(&st.Damaged)),
-		counter("repaired_blocks_total", "Damaged blocks that were replaced by another peer's copy.", func() float64 { return float64(p.host.Repaired()) }),
-		counter("scrub_verified_blocks_total", "Blocks that the scrub read.", func() float64 { return float64(sc.Verified.Load()) }),
-		counter("scrub_damaged_blocks_total", "Blocks that the scrub found damaged.", func() float64 { return float64(sc.Damaged.Load()) }),
-		counter("scrub_repaired_blocks_total", "Of those, the ones that are good again.", func() float64 { return float64(sc.Repaired.Load()) }),
-		gauge("scrub_unrepairable_blocks", "Damaged blocks that no peer could repair so far.", func() float64 { return float64(len(p.scrub.Status().Bad)) }),
-		gauge("scrub_skipped_chunks", "Chunks that the last whole pass of the scrub could not read, because their extent maps are damaged.",
+		counter("repaired_blocks_total", "Damaged blocks replaced with another peer's copy.", func() float64 { return float64(p.host.Repaired()) }),
+		counter("scrub_verified_blocks_total", "Blocks read by the scrub.", func() float64 { return float64(sc.Verified.Load()) }),
+		counter("scrub_damaged_blocks_total", "Damaged blocks found by the scrub.", func() float64 { return float64(sc.Damaged.Load()) }),
+		counter("scrub_repaired_blocks_total", "Damaged blocks found by the scrub that have been repaired.", func() float64 { return float64(sc.Repaired.Load()) }),
+		gauge("scrub_unrepairable_blocks", "Damaged blocks that no peer has been able to repair yet.", func() float64 { return float64(len(p.scrub.Status().Bad)) }),
+		gauge("scrub_skipped_chunks", "Chunks that the last complete scrub pass skipped because their extent maps are damaged.",
 			func() float64 { return float64(p.scrub.Status().Last.Skipped) }),
-		gauge("scrub_last_pass_timestamp_seconds", "When the last whole pass of the scrub ended, in seconds since 1970; 0: never.",
+		gauge("scrub_last_pass_timestamp_seconds", "Unix time at which the last complete scrub pass finished, or 0 if none has.",
 			func() float64 { return float64(unixMs(p.scrub.Status().Ended)) / 1000 }),
-		gauge("copysets", "Peers of copysets on this disk.", func() float64 { return float64(len(p.host.Groups())) }),
-		gauge("quiet_copysets", "Of those, the ones that are idle: they cost nothing until they are used.", func() float64 { return float64(p.host.Quiet()) }),
-		gauge("leaders", "Copysets that are led here.", func() float64 { return float64(leads(p.host)) }),
-		gauge("capacity_bytes", "Space for data.", func() float64 { u, _ := p.disk.Usage(); return float64(u.Capacity) }),
-		gauge("used_bytes", "Space that data occupies.", func() float64 { u, _ := p.disk.Usage(); return float64(u.Used) }),
-		gauge("overlay_bytes", "Memory of changes that no checkpoint has made durable.", func() float64 { u, _ := p.disk.Usage(); return float64(u.Overlay) }),
-		gauge("log_bytes", "Disk space of the raft log.", func() float64 { return float64(p.log.Bytes()) }),
-		counter("log_syncs_total", "Syncs of the raft log; writes that wait at the same time share one.", func() float64 { return float64(p.log.Syncs()) }),
-		counter("log_entries_total", "Entries that the raft log took.", func() float64 { return float64(p.log.Usage().Written) }),
+		gauge("copysets", "Copyset replicas on this disk.", func() float64 { return float64(len(p.host.Groups())) }),
+		gauge("quiet_copysets", "Copyset replicas on this disk that are quiesced. They cost nothing until they are used.", func() float64 { return float64(p.host.Quiet()) }),
+		gauge("leaders", "Copysets led by this chunkserver.", func() float64 { return float64(leads(p.host)) }),
+		gauge("capacity_bytes", "Total space for data.", func() float64 { u, _ := p.disk.Usage(); return float64(u.Capacity) }),
+		gauge("used_bytes", "Space used by data.", func() float64 { u, _ := p.disk.Usage(); return float64(u.Used) }),
+		gauge("overlay_bytes", "Memory used by changes that have not been checkpointed yet.", func() float64 { u, _ := p.disk.Usage(); return float64(u.Overlay) }),
+		gauge("log_bytes", "Disk space used by the raft log.", func() float64 { return float64(p.log.Bytes()) }),
+		counter("log_syncs_total", "Raft log syncs. Concurrent writes share one sync.", func() float64 { return float64(p.log.Syncs()) }),
+		counter("log_entries_total", "Entries appended to the raft log.", func() float64 { return float64(p.log.Usage().Written) }),
 	}
 	all = append(all, diskMetrics(p, counter, gauge)...)
 	all = append(all, s.spaceMetrics(p)...)
@@ -69,28 +69,28 @@ func (s *Server) register(p *parts) (func(), error) {
 // diskMetrics returns the metrics of the disk's health and traffic.
 func diskMetrics(p *parts, counter, gauge func(name, help string, f func() float64) prometheus.Collector) []prometheus.Collector {
 	return []prometheus.Collector{
-		gauge("disk_failed", "1 when the disk failed, or has not answered for long, and no copyset of it serves.", func() float64 {
-			return truth(p.host.Err() != nil || p.disk.Err() != nil)
+		gauge("disk_failed", "1 if the disk has failed or has been unresponsive for a long time, so that none of its replicas is serving.", func() float64 {
+			return boolValue(p.host.Err() != nil || p.disk.Err() != nil)
 		}),
-		gauge("disk_slow", "1 while the metaserver finds the disk much slower than those of others; nothing is led here then.",
-			func() float64 { return truth(p.disk.slow.Load()) }),
-		gauge("disk_stalled_seconds", "For how long the oldest operation that the disk has not answered in time has been under way.",
+		gauge("disk_slow", "1 while the metaserver considers the disk much slower than others and keeps leaders off it.",
+			func() float64 { return boolValue(p.disk.slow.Load()) }),
+		gauge("disk_stalled_seconds", "Age of the oldest overdue disk operation, or 0 if none is overdue.",
 			func() float64 { return p.disk.report(nil).Stalled.Seconds() }),
-		gauge("disk_log_sync_p50_seconds", "Median time of the raft log's syncs in the last 2 s, with the writing before them; 0: there were none.",
+		gauge("disk_log_sync_p50_seconds", "Median raft log sync latency over the last 2 s, including the write, or 0 without syncs.",
 			func() float64 { return p.watch.Health().Syncs.P50.Seconds() }),
-		gauge("disk_log_sync_p99_seconds", "99th percentile of the same.", func() float64 { return p.watch.Health().Syncs.P99.Seconds() }),
-		gauge("disk_log_sync_usual_seconds", "Median time of the raft log's syncs in the last hours.", func() float64 { return p.watch.Health().UsualSync.Seconds() }),
-		counter("disk_reads_total", "Reads of all files.", func() float64 { n, _ := p.watch.Operations(); return float64(n) }),
-		counter("disk_writes_total", "Writes to all files.", func() float64 { _, n := p.watch.Operations(); return float64(n) }),
-		counter("disk_read_bytes_total", "Bytes of those reads.", func() float64 { n, _ := p.watch.Moved(); return float64(n) }),
-		counter("disk_written_bytes_total", "Bytes of those writes.", func() float64 { _, n := p.watch.Moved(); return float64(n) }),
-		gauge("disk_waiting_operations", "Operations of the disk that are under way.", func() float64 { return float64(p.watch.Health().Waiting) }),
-		gauge("disk_read_p50_seconds", "Median time of reads of data in the last 2 s; 0: there were none.", func() float64 { return p.watch.Health().Reads.P50.Seconds() }),
-		gauge("disk_read_p99_seconds", "99th percentile of the same.", func() float64 { return p.watch.Health().Reads.P99.Seconds() }),
+		gauge("disk_log_sync_p99_seconds", "99th percentile of raft log sync latency over the last 2 s.", func() float64 { return p.watch.Health().Syncs.P99.Seconds() }),
+		gauge("disk_log_sync_usual_seconds", "Median raft log sync latency over the last few hours.", func() float64 { return p.watch.Health().UsualSync.Seconds() }),
+		counter("disk_reads_total", "Read operations on the disk.", func() float64 { n, _ := p.watch.Operations(); return float64(n) }),
+		counter("disk_writes_total", "Write operations on the disk.", func() float64 { _, n := p.watch.Operations(); return float64(n) }),
+		counter("disk_read_bytes_total", "Bytes read from the disk.", func() float64 { n, _ := p.watch.Moved(); return float64(n) }),
+		counter("disk_written_bytes_total", "Bytes written to the disk.", func() float64 { _, n := p.watch.Moved(); return float64(n) }),
+		gauge("disk_waiting_operations", "Disk operations in flight.", func() float64 { return float64(p.watch.Health().Waiting) }),
+		gauge("disk_read_p50_seconds", "Median data read latency over the last 2 s, or 0 without reads.", func() float64 { return p.watch.Health().Reads.P50.Seconds() }),
+		gauge("disk_read_p99_seconds", "99th percentile of data read latency over the last 2 s.", func() float64 { return p.watch.Health().Reads.P99.Seconds() }),
 	}
 }
 
-func truth(b bool) float64 {
+func boolValue(b bool) float64 {
 	if b {
 		return 1
 	}

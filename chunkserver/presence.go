@@ -22,7 +22,7 @@ type presenceService struct {
 // ShowPresence implements chunkv1.PresenceServer.
 func (v *presenceService) ShowPresence(_ context.Context, r *chunkv1.ShowPresenceRequest) (*chunkv1.ShowPresenceReply, error) {
 	if r.GetChunkserver() != uint64(v.self) || !bytes.Equal(r.GetClusterId(), v.cluster[:]) {
-		return nil, status.Error(codes.FailedPrecondition, "another chunkserver answers here")
+		return nil, status.Error(codes.FailedPrecondition, "a different chunkserver is at this address")
 	}
 	return &chunkv1.ShowPresenceReply{Metaservers: v.metaservers}, nil
 }

@@ -15,21 +15,21 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
-// newScrubber returns the scrubber of the opened parts.
+// newScrubber returns a scrubber for the opened store.
 func (s *Server) newScrubber(p *parts) *scrub.Scrubber {
 	return scrub.New(scrub.Config{
 		FS: s.opts.FS, Dir: s.cfg.Dir, Interval: s.cfg.Scrub.Interval, RateMax: s.cfg.Scrub.RateMax, Logger: s.log,
-	}, scrubbed{p})
+	}, scrubDisk{p})
 }
 
-// scrubbed is the scrubber's view of a chunkserver.
-type scrubbed struct{ p *parts }
+// scrubDisk implements scrub.Disk.
+type scrubDisk struct{ p *parts }
 
-func (d scrubbed) Err() error                   { return d.p.host.Err() }
-func (d scrubbed) Copysets() []layout.CopysetID { return d.p.store.Copysets() }
-func (d scrubbed) Used() int64                  { return d.p.store.Usage().Used }
+func (d scrubDisk) Err() error                   { return d.p.host.Err() }
+func (d scrubDisk) Copysets() []layout.CopysetID { return d.p.store.Copysets() }
+func (d scrubDisk) Used() int64                  { return d.p.store.Usage().Used }
 
-func (d scrubbed) Copyset(id layout.CopysetID) (scrub.Content, error) {
+func (d scrubDisk) Copyset(id layout.CopysetID) (scrub.Content, error) {
 	c, err := d.p.store.Copyset(id)
 	if err != nil {
 		return nil, err
@@ -37,7 +37,7 @@ func (d scrubbed) Copyset(id layout.CopysetID) (scrub.Content, error) {
 	return c, nil
 }
 
-func (d scrubbed) Repair(ctx context.Context, e *blockstore.ChecksumError) error {
+func (d scrubDisk) Repair(ctx context.Context, e *blockstore.ChecksumError) error {
 	g := d.p.host.Group(e.Copyset)
 	if g == nil {
 		return fmt.Errorf("chunkserver: copyset %d has no peer here", e.Copyset)
@@ -45,8 +45,8 @@ func (d scrubbed) Repair(ctx context.Context, e *blockstore.ChecksumError) error
 	return d.p.host.Repair(ctx, g, e)
 }
 
-// Requests counts the requests of gateways, and the log's syncs for the copysets that this chunkserver follows.
-func (d scrubbed) Requests() uint64 {
+// Requests counts gateway requests, plus log syncs to account for the copysets that this chunkserver follows.
+func (d scrubDisk) Requests() uint64 {
 	st := d.p.rpc.Stats()
 	return st.Reads.Load() + st.Writes.Load() + st.Others.Load() + d.p.log.Syncs()
 }
@@ -61,8 +61,8 @@ type scrubService struct {
 	ready   func() error
 }
 
-// meant tells whether a request is for this chunkserver.
-func (v *scrubService) meant(id uint64) error {
+// checkID returns an error if a request is meant for another chunkserver.
+func (v *scrubService) checkID(id uint64) error {
 	if id != uint64(v.self) {
 		return status.Errorf(codes.FailedPrecondition, "this is chunkserver %d, not %d", v.self, id)
 	}
@@ -71,7 +71,7 @@ func (v *scrubService) meant(id uint64) error {
 
 // Scrub implements chunkv1.ScrubServer.
 func (v *scrubService) Scrub(_ context.Context, r *chunkv1.ScrubRequest) (*chunkv1.ScrubReply, error) {
-	if err := v.meant(r.GetChunkserver()); err != nil {
+	if err := v.checkID(r.GetChunkserver()); err != nil {
 		return nil, err
 	}
 	if err := v.scrub.Err(); err != nil {
@@ -121,7 +121,7 @@ func scrubFindings(all []scrub.Finding) []*chunkv1.ScrubFinding {
 	return out
 }
 
-// unixMs returns a time in ms since 1970, 0 for the zero time.
+// unixMs returns t in Unix milliseconds, or 0 for the zero time.
 func unixMs(t time.Time) int64 {
 	if t.IsZero() {
 		return 0

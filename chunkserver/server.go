@@ -31,7 +31,7 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/vfs"
 )
 
-// handoverMax bounds how long a stopping chunkserver waits for others to take over its leadership.
+// handoverMax limits how long a stopping chunkserver waits for its leadership transfers.
 const handoverMax = 500 * time.Millisecond
 
 // Server is a chunkserver.
@@ -44,12 +44,12 @@ type Server struct {
 
 	mu struct {
 		sync.Mutex
-		host *multiraft.Host // while it serves
+		host *multiraft.Host // set while serving
 		disk *disk
 	}
 }
 
-// New returns a chunkserver that Run runs.
+// New returns a chunkserver. Call Run to start it.
 func New(cfg Config, opts Options) (*Server, error) {
 	if err := cfg.Validate(); err != nil {
 		return nil, fmt.Errorf("chunkserver: %w", err)
@@ -66,13 +66,13 @@ func New(cfg Config, opts Options) (*Server, error) {
 	return &Server{cfg: cfg, opts: opts, log: opts.Log, started: make(chan struct{})}, nil
 }
 
-// Started is closed when the chunkserver serves: it has an id then, and has recovered its copysets.
+// Started returns a channel that is closed once the chunkserver has an id, has recovered its copysets and is serving.
 func (s *Server) Started() <-chan struct{} { return s.started }
 
-// Address returns the address at which others reach the chunkserver, once it has started.
+// Address returns the advertised address. It is valid once the chunkserver has started.
 func (s *Server) Address() string { return s.address }
 
-// Ready returns nil when the chunkserver serves, else the reason why not.
+// Ready returns nil if the chunkserver is serving, and otherwise the reason why it is not.
 func (s *Server) Ready() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -82,7 +82,7 @@ func (s *Server) Ready() error {
 	return errors.Join(s.mu.host.Err(), s.mu.disk.Err())
 }
 
-// parts are the parts of a running chunkserver.
+// parts holds the components of a running chunkserver.
 type parts struct {
 	id    *heartbeat.Identity
 	lock  io.Closer
@@ -93,20 +93,20 @@ type parts struct {
 	net   *peernet.Net
 	host  *multiraft.Host
 	scrub *scrub.Scrubber
-	// compact gathers scattered blocks.
-	compact *defrag.Compactor
-	// digests of the replicas, computed when their copysets are compared.
+	// defrag defragments the data file.
+	defrag *defrag.Defragmenter
+	// digests computes the replica digests with which copysets are compared.
 	digests *digest.Runner
 	rpc     *chunkrpc.Server
-	// streams has the listener: connections that are no streams go to grpc.
+	// streams owns the listener, and passes connections that are not streams to grpc.
 	streams *stream.Server
 	grpc    *grpc.Server
 	meta    *metaclient.Client
-	records *records
+	records *metadataCopier
 }
 
-// Run serves until ctx ends, and returns nil then. Any other return is the reason why it could not start or go on. A
-// disk that fails later does not end Run: the chunkserver reports the failure, and the metaserver replaces its peers.
+// Run serves until ctx is done and then returns nil. It returns an error if the chunkserver cannot start or continue. A
+// disk failure after startup does not end Run: the chunkserver reports it, and the metaserver replaces its peers.
 func (s *Server) Run(ctx context.Context) (err error) {
 	p := &parts{watch: diskwatch.New()}
 	defer func() { err = errors.Join(err, p.close()) }()
@@ -114,7 +114,7 @@ func (s *Server) Run(ctx context.Context) (err error) {
 	if err != nil {
 		return fmt.Errorf("chunkserver: %w", err)
 	}
-	defer func() { _ = lis.Close() }() // closed already by the server of streams
+	defer func() { _ = lis.Close() }() // usually closed already by the stream server
 	s.address = s.cfg.Advertise
 	if s.address == "" {
 		s.address = lis.Addr().String()
@@ -131,8 +131,8 @@ func (s *Server) Run(ctx context.Context) (err error) {
 	return s.serve(ctx, p)
 }
 
-// identify takes the directory and gets an id for it. The log is opened before, because its end shows whether the
-// directory is an older copy.
+// identify locks the directory and obtains an id for it. It opens the log first, because the log's position reveals
+// whether the directory is a stale copy.
 func (s *Server) identify(ctx context.Context, p *parts) (err error) {
 	if err := s.opts.FS.MkdirAll(s.cfg.Dir); err != nil {
 		return fmt.Errorf("chunkserver: %w", err)
@@ -140,7 +140,7 @@ func (s *Server) identify(ctx context.Context, p *parts) (err error) {
 	if p.lock, err = s.opts.FS.Lock(s.cfg.Dir + "/LOCK"); err != nil {
 		return fmt.Errorf("chunkserver: %s is used by another process: %w", s.cfg.Dir, err)
 	}
-	if err := s.suits(); err != nil {
+	if err := s.checkDir(); err != nil {
 		return err
 	}
 	if p.id, err = heartbeat.OpenIdentity(s.opts.FS, s.cfg.Dir); err != nil {
@@ -169,12 +169,12 @@ func (s *Server) beatConfig(p *parts) heartbeat.Config {
 	c := heartbeat.Config{
 		Address: s.address, AdminAddress: s.opts.AdminAddress, Pool: s.cfg.Pool, Zone: s.cfg.Zone, Server: s.cfg.Server,
 		Version: s.opts.Version, Logger: s.log,
-		Disk:      func() heartbeat.Disk { return p.disk.report(p.host.Err()) },
-		Slow:      func(slow bool) { p.disk.slow.Store(slow) },
-		Unguarded: s.unguarded, Metaservers: s.cfg.Metaservers,
+		Disk:             func() heartbeat.Disk { return p.disk.report(p.host.Err()) },
+		Slow:             func(slow bool) { p.disk.slow.Store(slow) },
+		LacksCertificate: s.lacksCertificate, Metaservers: s.cfg.Metaservers,
 		Links:     func() map[layout.ChunkserverID]*stream.Break { return p.net.Links() },
 		Scrub:     func() scrub.State { return p.scrub.State() },
-		Taken:     func() { p.host.Trust() },
+		Confirmed: func() { p.host.ConfirmDir() },
 		Addresses: func(a map[layout.ChunkserverID]string) { p.net.SetAddresses(a) },
 		Digest: func(id layout.CopysetID) *digest.Result {
 			last, _ := p.digests.Last(id)
@@ -182,23 +182,23 @@ func (s *Server) beatConfig(p *parts) heartbeat.Config {
 		},
 	}
 	if p.records != nil {
-		c.Records = p.records.tell
+		c.Records = p.records.notify
 	}
 	return c
 }
 
-// unguarded tells whether the chunkserver has no certificate. Files that can not be read give it none.
-func (s *Server) unguarded() bool {
+// lacksCertificate reports whether the chunkserver has no certificate. Unreadable files count as none.
+func (s *Server) lacksCertificate() bool {
 	_ = s.opts.Identity.Reload() // the machine may have joined a moment ago; Identity.Follow logs errors
 	return s.opts.Identity.Machine().ID == ""
 }
 
-// open opens the disk and builds the parts that serve it.
+// open opens the store and builds the components that serve it.
 func (s *Server) open(p *parts, lis net.Listener) (err error) {
 	id, cluster := p.id.Chunkserver(), p.id.Cluster()
 	s.log = s.opts.Log.With(zap.Uint64("chunkserver", uint64(id)))
 	for _, e := range p.log.Damaged() {
-		s.log.Warn("the disk has damaged a record of the raft log", zap.Error(e))
+		s.log.Warn("found a damaged raft log record", zap.Error(e))
 	}
 	data := p.watch.DataFS(s.opts.FS)
 	bopts := blockstore.DefaultOptions()
@@ -211,7 +211,7 @@ func (s *Server) open(p *parts, lis net.Listener) (err error) {
 	mcfg.Self, mcfg.Log, mcfg.Store, mcfg.Transport, mcfg.Logger = id, p.log, p.store, p.net, s.log
 	mcfg.Exact, mcfg.Clock = p.net.Exact, clock.New().Now
 	mcfg.FS, mcfg.Dir = data, s.cfg.Dir
-	mcfg.Doubt = p.meta != nil && !p.id.Taken()
+	mcfg.DirUnconfirmed = p.meta != nil && !p.id.Confirmed()
 	mcfg.Tick, mcfg.ElectionTicks, mcfg.CheckpointEvery = s.cfg.Tick, s.cfg.ElectionTicks, s.cfg.CheckpointEvery
 	mcfg.QuietTicks = int(s.cfg.QuietAfter / s.cfg.Tick)
 	mcfg.SegmentsMax = int(s.cfg.LogBytes / segmentSize)
@@ -223,7 +223,7 @@ func (s *Server) open(p *parts, lis net.Listener) (err error) {
 	if p.host, err = multiraft.New(mcfg); err != nil {
 		return err
 	}
-	p.scrub, p.compact = s.newScrubber(p), s.newCompactor(p)
+	p.scrub, p.defrag = s.newScrubber(p), s.newDefragmenter(p)
 	p.disk = newDisk(s.log, p.watch, p.usage, mcfg.SpaceMargin, func(ctx context.Context, all bool) { yield(ctx, p.host, all) })
 	p.net.Bind(p.host)
 	p.rpc = chunkrpc.New(p.host, s.cfg.Readers)
@@ -240,27 +240,26 @@ func (s *Server) open(p *parts, lis net.Listener) (err error) {
 	return nil
 }
 
-// refusedLog adds the directory and the remedy to the error of a log that may have forgotten votes.
+// refusedLog adds the directory and the remedy to the error of a log that may have lost votes.
 func refusedLog(dir string, err error) error {
 	if !errors.As(err, new(*raftlog.CorruptError)) && !errors.As(err, new(*raftlog.FailedError)) {
 		return err
 	}
-	return fmt.Errorf("chunkserver: %s may have lost votes, so no replica here can go on: %w; start the chunkserver with an empty directory, "+
-		"and its replicas are made anew from the others", dir, err)
+	return fmt.Errorf("chunkserver: %s may have lost votes, so none of its replicas can continue: %w; start the chunkserver with an empty directory, "+
+		"and its replicas will be rebuilt from the others", dir, err)
 }
 
-// serve runs the parts until ctx ends, or the listener fails. It stops them in this order, each before the parts that
-// it uses:
+// serve runs the components until ctx is done or the listener fails. It stops each before the components that it uses:
 //
-//  1. heartbeat: no more orders, and no copies of records are asked for
-//  2. disk: it hands leadership over too
-//  3. leadership is handed over, so that others serve at once; then the stop is reported to the metaserver
-//  4. scrub, compaction and sweep: they repair, move and free blocks through multiraft
-//  5. the servers of streams and of gRPC: no more requests, messages or images come in; answers that wait are sent
+//  1. heartbeat and metadata copies: no more orders arrive
+//  2. disk monitor: it also transfers leadership
+//  3. leadership is transferred, so that others take over immediately; then the stop is reported to the metaserver
+//  4. scrub, defragmentation and sweep: they repair, move and free blocks through multiraft
+//  5. stream and gRPC servers: no more requests, messages or raft snapshots arrive; pending responses are sent
 //  6. chunkrpc's readers: no request waits for them any more
-//  7. multiraft: worker, log writer, appliers, checkpointer
-//  8. digests: they let go of the contents that multiraft gave them
-//  9. peernet: no part sends any more
+//  7. multiraft: workers, log writer, appliers, checkpointer
+//  8. digests: they release the frozen content that multiraft gave them
+//  9. peernet: nothing sends any more
 //  10. store and log (parts.close)
 func (s *Server) serve(ctx context.Context, p *parts) error {
 	addresses := p.id.Addresses()
@@ -278,18 +277,18 @@ func (s *Server) serve(ctx context.Context, p *parts) error {
 	var beats *heartbeat.Beat
 	unregister, err := s.register(p)
 	if err == nil {
-		err = s.found(ctx, p)
+		err = s.createStatic(ctx, p)
 	}
 	if err == nil {
 		if p.meta != nil {
-			if p.records = newRecords(s.opts.FS, s.cfg.Dir, s.log); p.records != nil {
+			if p.records = newMetadataCopier(s.opts.FS, s.cfg.Dir, s.log); p.records != nil {
 				copies.run(func(ctx context.Context) error { p.records.run(ctx, p.meta); return nil })
 			}
 			beats = heartbeat.New(p.meta.Node(), p.host, p.id, s.beatConfig(p))
 			beat.run(beats.Run)
 		}
 		scrubber.run(func(ctx context.Context) error { p.scrub.Run(ctx); return nil })
-		compactor.run(func(ctx context.Context) error { p.compact.Run(ctx); return nil })
+		compactor.run(func(ctx context.Context) error { p.defrag.Run(ctx); return nil })
 		sweeper.run(func(ctx context.Context) error { s.sweep(ctx, p); return nil })
 		s.setHost(p)
 		close(s.started)
@@ -297,7 +296,7 @@ func (s *Server) serve(ctx context.Context, p *parts) error {
 		select {
 		case <-ctx.Done():
 		case err = <-listener.done:
-		case err = <-beat.done: // refused
+		case err = <-beat.done: // rejected by the metaserver
 		}
 	}
 	s.setHost(&parts{})
@@ -319,10 +318,10 @@ func (s *Server) serve(ctx context.Context, p *parts) error {
 	return err
 }
 
-// listen serves streams and gRPC until ctx ends or the listener fails.
+// listen serves streams and gRPC until ctx is done or the listener fails.
 func (p *parts) listen(ctx context.Context) error {
 	var wg sync.WaitGroup
-	wg.Go(func() { _ = p.grpc.Serve(p.streams.Others()) }) // it ends with the streams
+	wg.Go(func() { _ = p.grpc.Serve(p.streams.Others()) }) // returns when the stream server does
 	err := p.streams.Run(ctx)
 	p.grpc.Stop()
 	wg.Wait()
@@ -335,8 +334,8 @@ func (s *Server) setHost(p *parts) {
 	s.mu.host, s.mu.disk = p.host, p.disk
 }
 
-// found makes the copysets of a static cluster.
-func (s *Server) found(ctx context.Context, p *parts) error {
+// createStatic creates the copysets of a static cluster.
+func (s *Server) createStatic(ctx context.Context, p *parts) error {
 	if s.opts.Static == nil {
 		return nil
 	}
@@ -353,16 +352,16 @@ func (s *Server) found(ctx context.Context, p *parts) error {
 	return nil
 }
 
-// yield asks for a transfer of the copysets that are led here: of all, or of the ones that wait for this disk alone.
-// Such a copyset has entries that others have committed and that are not applied here. (If they had not, their disks
-// would be no better.)
+// yield transfers the leadership of all copysets led here, or only of those held up by this disk alone. Such a copyset
+// has entries that other peers have committed but that are not applied here. Without such entries, the other disks
+// would be no better.
 func yield(ctx context.Context, h *multiraft.Host, all bool) {
 	for _, g := range h.Groups() {
 		if !g.Leading() {
 			continue
 		}
 		if r := g.Report(); all || r.Commit > r.Applied {
-			_ = g.Yield(ctx) // a copyset without a successor now is asked again
+			_ = g.Yield(ctx) // without a successor, the copyset is retried later
 		}
 	}
 }
@@ -377,7 +376,7 @@ func leads(h *multiraft.Host) (led int) {
 	return led
 }
 
-// handOver asks for a transfer of all copysets that are led here, and waits a little for it. It is only a courtesy.
+// handOver transfers the leadership of all copysets led here, and waits briefly for the transfers. It is best effort.
 func handOver(h *multiraft.Host) {
 	ctx, cancel := context.WithTimeout(context.Background(), handoverMax)
 	defer cancel()
@@ -411,7 +410,7 @@ func (p *parts) close() error {
 	return errors.Join(errs...)
 }
 
-// part is a goroutine with a context of its own.
+// part is a goroutine with its own context.
 type part struct {
 	ctx     context.Context
 	cancel  context.CancelFunc
@@ -432,7 +431,7 @@ func (p *part) run(f func(context.Context) error) {
 	}()
 }
 
-// stop ends the part and waits for it. It may be called when it has ended by itself, or was never started.
+// stop cancels the part and waits for it. It is safe to call if the part has exited or was never started.
 func (p *part) stop() error {
 	p.cancel()
 	if !p.started {

@@ -7,9 +7,9 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/blockstore"
 )
 
-// usage asks the disk for its space.
+// usage queries the disk's current usage.
 func (p *parts) usage() (blockstore.Usage, heartbeat.Space) {
-	u, s, c := p.store.Usage(), p.store.Space(), p.compact.Stats()
+	u, s, c := p.store.Usage(), p.store.Space(), p.defrag.Stats()
 	out := heartbeat.Space{
 		DataFile: s.File, Incoming: s.Incoming, Logged: s.Logged, Reclaimable: s.Reclaimable, Spare: s.Spare, Holes: s.Holes,
 		RaftLog: p.log.Bytes(), Index: s.Index,
@@ -21,7 +21,7 @@ func (p *parts) usage() (blockstore.Usage, heartbeat.Space) {
 	return u, out
 }
 
-// spaceMetrics are the metrics of the disk's space and of the compaction.
+// spaceMetrics returns the metrics of disk usage and defragmentation.
 func (s *Server) spaceMetrics(p *parts) []prometheus.Collector {
 	bytes := func(kind, help string, f func(heartbeat.Space) int64) prometheus.Collector {
 		return prometheus.NewGaugeFunc(prometheus.GaugeOpts{
@@ -35,22 +35,22 @@ func (s *Server) spaceMetrics(p *parts) []prometheus.Collector {
 		return prometheus.NewCounterFunc(prometheus.CounterOpts{Namespace: "ashlar", Subsystem: "chunkserver", Name: name, Help: help}, f)
 	}
 	return []prometheus.Collector{
-		bytes("data_file", "Length of the data file; the other space_ values but index are its parts.", func(s heartbeat.Space) int64 { return s.DataFile }),
-		bytes("content", "Present content of volumes.", func(s heartbeat.Space) int64 { return s.Content }),
-		bytes("versions", "Content of earlier versions only.", func(s heartbeat.Space) int64 { return s.Versions }),
-		bytes("incoming", "Of images that are not installed yet.", func(s heartbeat.Space) int64 { return s.Incoming }),
-		bytes("logged", "Held for entries of the raft log alone.", func(s heartbeat.Space) int64 { return s.Logged }),
-		bytes("reclaimable", "Freed, and waits for a checkpoint, a reader or an image.", func(s heartbeat.Space) int64 { return s.Reclaimable }),
-		bytes("spare", "Free, with disk space behind it.", func(s heartbeat.Space) int64 { return s.Spare }),
-		bytes("holes", "Free, without disk space.", func(s heartbeat.Space) int64 { return s.Holes }),
-		bytes("index", "Length of the index's files.", func(s heartbeat.Space) int64 { return s.Index }),
-		bytes("reserved", "Free space that writes leave alone; it is in no file.", func(s heartbeat.Space) int64 { return s.Reserved }),
-		number("pieces_per_mib", "In how many pieces 1 MiB lies on the disk on average, as the compaction found last.",
-			func() float64 { return p.compact.Stats().PiecesPerMiB() }),
-		number("scattered_chunks", "Chunks that are worth to be compacted, as the compaction found last.",
-			func() float64 { return float64(p.compact.Stats().Scattered) }),
-		total("compacted_bytes_total", "Bytes of the blocks that the compaction moved.", func() float64 { return float64(p.compact.Stats().Moved) }),
-		total("given_back_bytes_total", "Disk space that the data file gave back because it had too much to spare.",
-			func() float64 { return float64(p.compact.Stats().GivenBack) }),
+		bytes("data_file", "Size of the data file. The other space_ metrics, except index and reserved, are its parts.", func(s heartbeat.Space) int64 { return s.DataFile }),
+		bytes("content", "Space used by the current content of volumes.", func(s heartbeat.Space) int64 { return s.Content }),
+		bytes("versions", "Space used only by earlier versions of volumes, such as snapshots.", func(s heartbeat.Space) int64 { return s.Versions }),
+		bytes("incoming", "Space used by received raft snapshots that are not installed yet.", func(s heartbeat.Space) int64 { return s.Incoming }),
+		bytes("logged", "Space in the data file used only by raft log entries.", func(s heartbeat.Space) int64 { return s.Logged }),
+		bytes("reclaimable", "Freed space that is waiting for a checkpoint, a reader or a raft snapshot.", func(s heartbeat.Space) int64 { return s.Reclaimable }),
+		bytes("spare", "Free space in the data file that is allocated on the disk.", func(s heartbeat.Space) int64 { return s.Spare }),
+		bytes("holes", "Free space in the data file that is not allocated on the disk.", func(s heartbeat.Space) int64 { return s.Holes }),
+		bytes("index", "Size of the index files.", func(s heartbeat.Space) int64 { return s.Index }),
+		bytes("reserved", "Free space that writes may not use. It is not part of any file.", func(s heartbeat.Space) int64 { return s.Reserved }),
+		number("pieces_per_mib", "Average number of fragments per MiB, as of the last fragmentation survey.",
+			func() float64 { return p.defrag.Stats().PiecesPerMiB() }),
+		number("scattered_chunks", "Chunks worth defragmenting, as of the last fragmentation survey.",
+			func() float64 { return float64(p.defrag.Stats().Scattered) }),
+		total("compacted_bytes_total", "Bytes moved by defragmentation.", func() float64 { return float64(p.defrag.Stats().Moved) }),
+		total("given_back_bytes_total", "Excess space that the data file released to the file system.",
+			func() float64 { return float64(p.defrag.Stats().GivenBack) }),
 	}
 }

@@ -11,15 +11,16 @@ import (
 )
 
 const (
-	// sweepEvery is the time between two looks for dropped versions.
+	// sweepEvery is the interval between checks for dropped versions.
 	sweepEvery = time.Second
-	// sweepRest is how many times as long as a step the sweep rests while hosts send requests.
-	sweepRest = 9
+	// sweepPauseFactor throttles the sweep under host load: it pauses for this multiple of each step's duration.
+	sweepPauseFactor = 9
 )
 
-// sweep frees the blocks of dropped versions until ctx ends. The applier of a copyset does each step, between two entries.
+// sweep frees the blocks of dropped versions until ctx is done. Each step runs on the copyset's applier, between two
+// entries.
 func (s *Server) sweep(ctx context.Context, p *parts) {
-	yield := throttle.New(sweepRest)
+	yield := throttle.New(sweepPauseFactor)
 	for wait := sweepEvery; pause(ctx, wait); {
 		wait = sweepEvery
 		for id, g := range p.host.Groups() {
@@ -34,10 +35,10 @@ func (s *Server) sweep(ctx context.Context, p *parts) {
 					return c.History().Sweep(v, blockstore.SweepLeaves)
 				})
 				if err != nil { // the copyset reports its own failure
-					s.log.Debug("a dropped version is not swept", zap.Uint64("copyset", uint64(id)), zap.Error(err))
+					s.log.Debug("cannot sweep a dropped version", zap.Uint64("copyset", uint64(id)), zap.Error(err))
 					break
 				}
-				if wait = 0; !pause(ctx, yield.Rest(time.Now(), <-took, sweepEvery, scrubbed{p}.Requests())) {
+				if wait = 0; !pause(ctx, yield.Pause(time.Now(), <-took, sweepEvery, scrubDisk{p}.Requests())) {
 					return
 				}
 			}

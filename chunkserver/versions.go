@@ -15,14 +15,13 @@ import (
 )
 
 const (
-	// versionReadMax is the most that one call reads of a version, in bytes.
+	// versionReadMax limits one read of a version, in bytes.
 	versionReadMax = 4 << 20
-	// versionCalls is the number of calls that work at a time.
+	// versionCalls limits the calls that run concurrently.
 	versionCalls = 2
-	// versionRest is how many times as long as its work a call rests while hosts send requests, versionRestMax the
-	// longest rest.
-	versionRest    = 9
-	versionRestMax = 500 * time.Millisecond
+	// Under host load, a call pauses for versionPauseFactor times its duration, up to versionPauseMax.
+	versionPauseFactor = 9
+	versionPauseMax    = 500 * time.Millisecond
 	// versionRepairs bounds the damaged blocks that one call repairs.
 	versionRepairs = 16
 )
@@ -36,7 +35,7 @@ type versionService struct {
 }
 
 func newVersionService(p *parts) *versionService {
-	return &versionService{p: p, turns: make(chan struct{}, versionCalls), yield: throttle.New(versionRest)}
+	return &versionService{p: p, turns: make(chan struct{}, versionCalls), yield: throttle.New(versionPauseFactor)}
 }
 
 // ReadVersion implements chunkv1.VersionsServer.
@@ -83,7 +82,8 @@ func (v *versionService) CountVersions(ctx context.Context, q *chunkv1.CountVers
 	return out, err
 }
 
-// work calls f with the versions of a replica, and again after it has repaired a damaged block. Then it rests.
+// work calls f with a replica's versions, and retries it after repairing a damaged block. It then pauses in favor of
+// host requests.
 func (v *versionService) work(ctx context.Context, copyset uint64, f func(blockstore.History) error) error {
 	g := v.p.host.Group(layout.CopysetID(copyset))
 	if g == nil {
@@ -110,11 +110,11 @@ func (v *versionService) work(ctx context.Context, copyset uint64, f func(blocks
 	case err != nil:
 		return status.Error(codes.Unavailable, err.Error())
 	}
-	pause(ctx, v.yield.Rest(time.Now(), took, versionRestMax, scrubbed{v.p}.Requests()))
+	pause(ctx, v.yield.Pause(time.Now(), took, versionPauseMax, scrubDisk{v.p}.Requests()))
 	return nil
 }
 
-// pause waits that long. It returns false when ctx has ended.
+// pause sleeps for d. It returns false if ctx is done.
 func pause(ctx context.Context, d time.Duration) bool {
 	t := time.NewTimer(d)
 	defer t.Stop()

@@ -212,7 +212,7 @@ func TestFaultTrustInterrupted(t *testing.T) {
 	must(t, os.RemoveAll(f.identity("c1")))
 	f.start("c1/chunkserver")
 	f.start("m1/etcd", "m1/metaserver")
-	f.await("a chunkserver without a certificate stops", func() bool { return strings.Contains(f.log("c1/chunkserver"), "the metaserver refuses it") })
+	f.await("a chunkserver without a certificate stops", func() bool { return strings.Contains(f.log("c1/chunkserver"), "rejected by the metaserver") })
 	f.await("root gets in again", func() bool { return f.command("m1", "user list").Run() == nil })
 	f.refused("script", "volume list", "needs a certificate or token")
 	r.flow(50)

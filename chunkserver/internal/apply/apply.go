@@ -1,18 +1,18 @@
-// Package apply applies the committed entries of many copysets to their contents, on few goroutines.
+// Package apply applies the committed entries of many copysets to their replicas, using a few goroutines.
 //
 //	raft ──Apply, Install──► Applier ──► copyset.State ──► replica data   ──► blockstore
 //	 ▲                          │
 //	 │                          ├─► Content: the state that any goroutine may read
 //	 └── Node ◄─────────────────┴─► outcomes
 //
-// An Applier owns the contents of its copysets: it alone changes them, in the order of their tasks. It publishes the
-// new state before it reports an outcome.
+// An Applier owns the contents of its copysets: only it modifies them, in task order. It publishes the new state before
+// it reports an outcome.
 //
-// Work for one copyset delays the others by milliseconds at most. Putting an image in place waits for checkpoints, so
-// another goroutine does that. The Applier does not touch that content meanwhile, and keeps its tasks.
+// Work for one copyset delays the others by milliseconds at most. Installing a raft snapshot waits for checkpoints, so
+// it runs on another goroutine. Meanwhile the Applier leaves that content alone and queues its tasks.
 //
-// An entry that can not be applied blocks its copyset until it can. Without space it is tried again each second, with a
-// damaged block after the repair. Any other error ends the copyset's part here. No entry is skipped.
+// An entry that cannot be applied blocks its copyset until it can. It is retried every second if space is short, and
+// after the repair if it hit a damaged block. Any other error stops the local peer. Entries are never skipped.
 package apply
 
 import (
@@ -34,21 +34,21 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
-// RetryEvery is how often an entry that could not be applied is tried again.
+// RetryEvery is the interval at which a blocked entry is retried.
 const RetryEvery = time.Second
 
 // Hooks report to the host of the copysets. They are called on the goroutine of Run and must not block.
 type Hooks struct {
-	// Changed: some content changed.
+	// Changed reports that some content has changed.
 	Changed func()
-	// NoSpace: an entry found no room.
+	// NoSpace reports that there is no space for an entry.
 	NoSpace func()
-	// Damaged: an entry needs a good copy of a damaged block.
+	// Damaged reports that an entry needs a good copy of a damaged block.
 	Damaged func(*Content, *blockstore.ChecksumError)
-	// Digest gets a frozen view of a replica that applied a digest entry, and owns it from then on. nil: there are no
+	// Digest receives, and takes ownership of, a frozen view of a replica that has applied a digest entry. Nil disables
 	// digests.
 	Digest func(layout.CopysetID, layout.PeerID, *blockstore.Image)
-	// Event reports a change of state.
+	// Event reports a state change.
 	Event func(what string, c *Content, err error)
 }
 
@@ -56,11 +56,11 @@ type taskKind uint8
 
 const (
 	taskApply   taskKind = iota // msg
-	taskInstall                 // image: it is to be put in place of the content
-	taskPlaced                  // data, err: the image is in place, or not
+	taskInstall                 // image: the raft snapshot that replaces the content
+	taskPlaced                  // data, err: the result of the installation
 	taskFreeze                  // frozen
 	taskOwn                     // own, reply
-	taskRetry                   // try the blocked entries again
+	taskRetry                   // retry the blocked entries
 	taskStop                    // reply: the applier is done with the content
 )
 
@@ -68,7 +68,7 @@ type task struct {
 	c      *Content
 	kind   taskKind
 	msg    *raftpb.Message
-	from   int // of msg's entries: the first that is not applied
+	from   int // the first unapplied entry of msg
 	image  *raftsnap.Arrival
 	data   *blockstore.Copyset
 	err    error
@@ -87,7 +87,7 @@ type Applier struct {
 		queue []task
 	}
 	bell *sched.Bell
-	// placing are the goroutines that put images in place.
+	// placing runs the goroutines that install raft snapshots.
 	placing *sched.Tasks
 
 	// Owned by Run.
@@ -111,7 +111,7 @@ func (a *Applier) post(t task) {
 	}
 }
 
-// Run serves until ctx ends, and until no image is being put in place.
+// Run serves until ctx is done and no raft snapshot is being installed.
 func (a *Applier) Run(ctx context.Context) {
 	for {
 		a.mu.Lock()
@@ -128,7 +128,7 @@ func (a *Applier) Run(ctx context.Context) {
 			a.hooks.Changed()
 			continue
 		case ctx.Err() != nil:
-			a.placing.Stop() // the content that comes of it is found by the next start
+			a.placing.Stop() // the next start picks up the installed content
 			return
 		case a.clock.Now()-a.retried >= RetryEvery:
 			a.retried = a.clock.Now()
@@ -184,7 +184,7 @@ func (a *Applier) do(t *task) {
 	}
 }
 
-// enter applies a task's entries. The first one that fails waits, with all behind it.
+// enter applies a task's entries. If one fails, it and all later ones wait.
 func (a *Applier) enter(t *task) {
 	for entries := t.msg.GetEntries(); t.from < len(entries); t.from++ {
 		if err := a.entry(t.c, entries[t.from]); err != nil {
@@ -195,21 +195,21 @@ func (a *Applier) enter(t *task) {
 	t.done()
 }
 
-// done tells raft that a task's entries are in the content.
+// done notifies raft that a task's entries are applied.
 func (t *task) done() {
 	for _, resp := range t.msg.GetResponses() {
 		t.c.node.Applied(resp)
 	}
 }
 
-// entry applies one entry, publishes the changes, and only then answers.
+// entry applies one entry, publishes the changes, and only then reports the outcome.
 func (a *Applier) entry(c *Content, e *raftpb.Entry) error {
 	data, extents, err := c.log.Whole(e)
 	if err != nil {
 		if !sideload.Summed(data) {
 			return err
 		}
-		a.hooks.Event("a damaged payload is applied: its blocks are to be repaired", c, err)
+		a.hooks.Event("applying a damaged payload; its blocks need repair", c, err)
 	}
 	c.data.Begin(e.GetIndex(), sideload.BlocksOf(extents))
 	var res copyset.Result
@@ -236,7 +236,7 @@ func (a *Applier) entry(c *Content, e *raftpb.Entry) error {
 	return nil
 }
 
-// digest passes on a view of the content, unless some block of it is newer than the applied index.
+// digest passes on a frozen view of the content, unless a block is ahead of the applied index.
 func (a *Applier) digest(c *Content) {
 	if a.hooks.Digest == nil {
 		return
@@ -245,11 +245,11 @@ func (a *Applier) digest(c *Content) {
 	case err == nil:
 		a.hooks.Digest(c.id, c.peer, im)
 	case !errors.Is(err, ErrAhead):
-		a.hooks.Event("no view for a digest", c, err)
+		a.hooks.Event("cannot freeze the replica for a digest", c, err)
 	}
 }
 
-// change applies a configuration change. Raft's node gets the change before it hears that the entry was applied.
+// change applies a configuration change. The raft node receives the change before it learns that the entry was applied.
 func (a *Applier) change(c *Content, e *raftpb.Entry) error {
 	cc := &raftpb.ConfChangeV2{}
 	if e.GetType() != raftpb.EntryConfChangeV2 {
@@ -270,8 +270,7 @@ func (a *Applier) change(c *Content, e *raftpb.Entry) error {
 	return nil
 }
 
-// block keeps a task that failed. No space and a damaged block can be overcome; anything else ends the copyset's part
-// here.
+// block parks a failed task. Lack of space and a damaged block are recoverable; any other error stops the local peer.
 func (a *Applier) block(t *task, err error) {
 	c := t.c
 	var damaged *blockstore.ChecksumError
@@ -288,7 +287,7 @@ func (a *Applier) block(t *task, err error) {
 	if !c.stuck {
 		c.node.Stuck(err, false)
 	}
-	if c.blocked.Load() == nil { // else it was tried again
+	if c.blocked.Load() == nil { // otherwise this was a retry
 		a.hooks.Event("copyset blocked", c, err)
 	}
 	c.stuck = true
@@ -300,12 +299,12 @@ func (a *Applier) block(t *task, err error) {
 	}
 }
 
-// unblock forgets that a content waits to be tried again.
+// unblock removes a content from the retry list.
 func (a *Applier) unblock(c *Content) {
 	a.blocked = slices.DeleteFunc(a.blocked, func(o *Content) bool { return o == c })
 }
 
-// retry tries the waiting tasks again.
+// retry runs the waiting tasks again.
 func (a *Applier) retry(c *Content) {
 	if !c.stuck || c.dead || c.replaced {
 		return
@@ -321,7 +320,7 @@ func (a *Applier) retry(c *Content) {
 	}
 }
 
-// install lets another goroutine put an image in place of the content.
+// install replaces the content with a raft snapshot, on another goroutine.
 func (a *Applier) install(t *task) {
 	c, image := t.c, t.image
 	if c.dead {
@@ -335,22 +334,22 @@ func (a *Applier) install(t *task) {
 	})
 }
 
-// placed goes on with the content of an image. Raft takes only images that contain all entries that it gave out to be
-// applied. So the image contains the entries that wait because one can not be applied.
+// placed resumes with the content of an installed raft snapshot. Raft accepts only snapshots that cover every entry it
+// has handed out for applying, so the blocked entries are covered too.
 func (a *Applier) placed(t *task) {
 	c, later := t.c, t.c.later
 	c.replaced, c.later = false, nil
 	if err := c.Use(t.data, t.err); err != nil {
 		c.end()
-		c.node.Stuck(fmt.Errorf("apply: image: %w", err), true)
+		c.node.Stuck(fmt.Errorf("apply: raft snapshot: %w", err), true)
 	} else {
 		for i := range c.waiting {
 			c.waiting[i].done()
 		}
 		c.waiting = nil
-		a.retry(c) // it is blocked no more
+		a.retry(c) // no longer blocked
 		c.node.Installed(c.Members())
-		a.hooks.Event("image installed", c, nil)
+		a.hooks.Event("raft snapshot installed", c, nil)
 	}
 	for i := range later {
 		a.do(&later[i])

@@ -16,17 +16,17 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/raftlog"
 )
 
-// Node is the raft node of a content; package raftnode has it. The applier calls its methods, which must not block.
+// Node is a content's raft node, implemented in package raftnode. The applier calls its methods, which must not block.
 type Node interface {
-	// Applied gets raft's answer to entries that are in the content.
+	// Applied receives raft's response message for applied entries.
 	Applied(resp *raftpb.Message)
-	// Changed gets a change of members, for raft's node, and the new members.
+	// Changed receives a membership change for the raft node, and the new members.
 	Changed(cc *raftpb.ConfChangeV2, m *copyset.Members)
 	// Decided gets the outcome of a proposal that this peer made.
 	Decided(proposal uint64, out copyset.Outcome)
-	// Stuck tells that an entry can not be applied, at the moment or for good.
+	// Stuck reports that an entry cannot be applied, temporarily or permanently.
 	Stuck(err error, forGood bool)
-	// Installed tells that an image is in place, with its members.
+	// Installed reports that a raft snapshot with the given members has been installed.
 	Installed(m *copyset.Members)
 }
 
@@ -42,11 +42,11 @@ type Content struct {
 	// Owned by the applier.
 	state *copyset.State
 	data  *replicaData
-	// While an entry can not be applied (stuck), it and all behind it wait here.
+	// While an entry cannot be applied (stuck), it and all later ones wait here.
 	waiting []task
 	stuck   bool
 	dead    bool
-	// While an image is put in place (replaced), all tasks wait in later.
+	// While a raft snapshot is being installed (replaced), all tasks wait in later.
 	replaced bool
 	later    []task
 
@@ -61,10 +61,10 @@ type Content struct {
 	changed atomic.Uint64
 	blocked atomic.Pointer[error]
 
-	repairing atomic.Bool // a copy of the damaged block that blocks it is being fetched
+	repairing atomic.Bool // a copy of the damaged block is being fetched
 }
 
-// NewContent returns a content that is empty yet. It needs Use and Follow before entries can be applied.
+// NewContent returns an empty content. Call Use and Follow before applying entries.
 func (a *Applier) NewContent(id layout.CopysetID, peer layout.PeerID, n Node) *Content {
 	c := &Content{id: id, peer: peer, ap: a, node: n}
 	empty := copyset.New(nil, 0, 0)
@@ -78,8 +78,7 @@ func byCopyset(a, b *Content) int { return cmp.Compare(a.id, b.id) }
 // ID returns the copyset.
 func (c *Content) ID() layout.CopysetID { return c.id }
 
-// Use takes over the data and the state of cs. Only the applier calls it, or the creator of a content before its first
-// task.
+// Use adopts the data and state of cs. Only the applier may call it, or the content's creator before the first task.
 func (c *Content) Use(cs *blockstore.Copyset, err error) error {
 	if err != nil {
 		return err
@@ -110,13 +109,14 @@ func (c *Content) Follow(log *raftlog.Group) (index, term uint64) {
 	return c.state.Applied()
 }
 
-// Break ends a content that has no tasks yet.
+// Break stops a content that has no tasks yet.
 func (c *Content) Break() { c.end() }
 
-// end drops all waiting entries, and all later ones.
+// end drops all waiting and future entries.
 func (c *Content) end() { c.dead, c.waiting = true, nil }
 
-// postpone keeps a task until the image is in place. A checkpoint does not wait for that, and leaves the content out.
+// postpone queues a task until the raft snapshot is installed. A checkpoint does not wait, and skips the content
+// instead.
 func (c *Content) postpone(t *task) {
 	if t.kind == taskFreeze {
 		t.frozen(nil)
@@ -131,10 +131,10 @@ func (c *Content) Store() *blockstore.Copyset { return c.store.Load() }
 // Applied returns the index of the last applied entry.
 func (c *Content) Applied() uint64 { return c.applied.Load() }
 
-// Barred tells that some block is newer than the applied index, so that no reads are allowed.
-func (c *Content) Barred() bool { return c.applied.Load() < c.floor.Load() }
+// ReadsBlocked reports whether reads are forbidden because a block is ahead of the applied index.
+func (c *Content) ReadsBlocked() bool { return c.applied.Load() < c.floor.Load() }
 
-// View returns the part of the state that decides about reads.
+// View returns the part of the state that reads are checked against.
 func (c *Content) View() *copyset.View { return c.view.Load() }
 
 // StateSize returns the size of the state, in bytes.
@@ -143,11 +143,11 @@ func (c *Content) StateSize() int64 { return c.size.Load() }
 // Members returns the membership as of the applied index.
 func (c *Content) Members() *copyset.Members { return c.members.Load() }
 
-// Changed returns the index of the entry that made the members; 0: they are in the store. A caller that gets the
-// members first gets the index of these or of later ones.
+// Changed returns the index of the entry that last changed the membership, or 0 if the membership came from the store.
+// Called after Members, it returns the index of that membership or a later one.
 func (c *Content) Changed() uint64 { return c.changed.Load() }
 
-// Blocked returns the reason why an entry can not be applied at the moment, or nil.
+// Blocked returns the reason why an entry cannot currently be applied, or nil.
 func (c *Content) Blocked() error {
 	if e := c.blocked.Load(); e != nil {
 		return *e
@@ -158,29 +158,29 @@ func (c *Content) Blocked() error {
 // Apply applies the entries of a MsgStorageApply. It does not block.
 func (c *Content) Apply(m *raftpb.Message) { c.ap.post(task{c: c, kind: taskApply, msg: m}) }
 
-// Install puts an image in place of the content. It does not block.
+// Install replaces the content with a raft snapshot. It does not block.
 func (c *Content) Install(image *raftsnap.Arrival) {
 	c.ap.post(task{c: c, kind: taskInstall, image: image})
 }
 
-// Freeze freezes the content and passes it to done, nil if there is none to be made durable. It does not block.
+// Freeze freezes the content and passes it to done, or passes nil if it cannot be checkpointed. It does not block.
 func (c *Content) Freeze(done func(*blockstore.Frozen)) {
 	c.ap.post(task{c: c, kind: taskFreeze, frozen: done})
 }
 
-// Retry tries the blocked entries again. It does not block.
+// Retry retries the blocked entries. It does not block.
 func (c *Content) Retry() { c.ap.post(task{c: c, kind: taskRetry}) }
 
-// Stop ends the content, and returns when the applier is done with it.
+// Stop stops the content, and returns once the applier is done with it.
 func (c *Content) Stop(ctx context.Context) error { return c.ask(ctx, task{kind: taskStop}) }
 
-// Own lets the applier call fn with the data, between two entries; fn is quick. When ctx ends first, fn may still be
-// called later. Its changes are durable with the next checkpoint.
+// Own makes the applier call fn with the data, between two entries. fn must be quick. If ctx is done first, fn may
+// still be called later. Its changes become durable with the next checkpoint.
 func (c *Content) Own(ctx context.Context, fn func(*blockstore.Copyset) error) error {
 	return c.ask(ctx, task{kind: taskOwn, own: fn})
 }
 
-// ask gives the applier a task and waits for its answer.
+// ask posts a task to the applier and waits for the result.
 func (c *Content) ask(ctx context.Context, t task) error {
 	t.c, t.reply = c, make(chan error, 1)
 	c.ap.post(t)
@@ -188,8 +188,8 @@ func (c *Content) ask(ctx context.Context, t task) error {
 	return cmp.Or(err, answer)
 }
 
-// Image returns an image of the content; ErrAhead if some block is newer than the applied index. Only a
-// function that Own calls may use it.
+// Image returns a frozen view of the content, or ErrAhead if a block is ahead of the applied index. It may only be
+// called from a function passed to Own.
 func (c *Content) Image() (*blockstore.Image, error) {
 	if c.data.Ahead() {
 		return nil, ErrAhead
@@ -197,11 +197,11 @@ func (c *Content) Image() (*blockstore.Image, error) {
 	return c.data.Store().Image(c.state.Marshal())
 }
 
-// Copy returns blocks for another peer that has applied the entries up to from, which are applied here too.
+// Copy returns blocks for another peer that has applied the entries up to from. They must be applied here too.
 func (c *Content) Copy(ctx context.Context, ch layout.ChunkID, off, length uint32, from uint64) (Copy, error) {
-	got := new(Copy) // may be written when this has returned an error
+	got := new(Copy) // may still be written after an error is returned
 	err := c.Own(ctx, func(*blockstore.Copyset) (err error) {
-		*got, err = c.data.Copy(ch, off, length, from, c.state.VersionBehind(ch.Volume, from))
+		*got, err = c.data.Copy(ch, off, length, from, c.state.VersionAfter(ch.Volume, from))
 		return err
 	})
 	if err != nil {
@@ -210,10 +210,10 @@ func (c *Content) Copy(ctx context.Context, ch layout.ChunkID, off, length uint3
 	return *got, nil
 }
 
-// Mend replaces a damaged block by another peer's copy. Reads wait until all entries that the copy may contain are
-// applied.
-func (c *Content) Mend(ctx context.Context, ch layout.ChunkID, off uint32, good *Copy) error {
+// RepairForEntry replaces a damaged block with another peer's copy. Reads are blocked until all entries that the copy
+// may contain are applied.
+func (c *Content) RepairForEntry(ctx context.Context, ch layout.ChunkID, off uint32, good *Copy) error {
 	return c.Own(ctx, func(*blockstore.Copyset) error {
-		return c.data.Mend(ch, off, good, func() { c.floor.Store(max(c.floor.Load(), good.Through)) })
+		return c.data.RepairForEntry(ch, off, good, func() { c.floor.Store(max(c.floor.Load(), good.Through)) })
 	})
 }

@@ -10,16 +10,16 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
-// A version that is taken while a block of its volume is ahead captures that block, and no later entry corrects it there.
-// The peer sent the block as of the first version that it still had, so only versions that are dropped by Copy.Through can be
-// wrong. Until then such a version may be the base of a clone or of a rollback:
+// A version taken while a block of its volume is ahead captures that block, and no later entry corrects it there. The
+// peer sent the block as of the first version that it still had, so only versions that are dropped by Copy.Through can
+// be wrong. Until then such a version may be the base of a clone or a rollback:
 //
 //	repair b ── HOLD s ── write b ── REBASE c on s ── FILL c ── DROP s ── Through
 //	            s captures b                          must not copy b from s
 //
-// An entry that needs an inherited, captured block waits for a repair of the volume that inherits it. FILL and partial writes
-// get that volume's block from a peer, and the block is then ahead like any other. A compare and write gets its result instead:
-// after a miscompare the block stays inherited on the other replicas.
+// An entry that needs an inherited, captured block waits for a repair of the inheriting volume. FILL and partial writes
+// fetch that volume's block from a peer, and the block is then ahead like any other. A compare and write fetches its
+// result instead, because after a miscompare the block stays inherited on the other replicas.
 
 // ErrBaseAhead means that a volume inherits a block that may contain later entries. An entry gets it with a
 // *blockstore.ChecksumError that names the block to fetch.
@@ -31,7 +31,8 @@ type capture struct {
 	chunk, block uint32
 }
 
-// need is the repair that the entry at index waits for. compare: it needs the result of its compare and write, not the block.
+// need is the repair that the entry at index waits for. If compare is set, it needs the result of its compare and write
+// instead of the block.
 type need struct {
 	index   uint64
 	place   place
@@ -121,7 +122,7 @@ func (d *replicaData) guardCopy(ch layout.ChunkID, off, length uint32, version u
 	return nil
 }
 
-// damaged returns the error that orders the repair of a block.
+// damaged returns the error that triggers a block's repair.
 func (d *replicaData) damaged(p place) *blockstore.ChecksumError {
 	return &blockstore.ChecksumError{Copyset: d.cs.ID(), Chunk: p.chunk, Block: p.block}
 }

@@ -63,11 +63,11 @@ func (r *replica) run(log []copyset.Command, peers ...*replica) {
 
 func (r *replica) repair(e *blockstore.ChecksumError, peer *replica) error {
 	off, from := e.Block*layout.BlockSize, r.applied()
-	c, err := peer.data.Copy(e.Chunk, off, layout.BlockSize, from, peer.state.VersionBehind(e.Chunk.Volume, from))
+	c, err := peer.data.Copy(e.Chunk, off, layout.BlockSize, from, peer.state.VersionAfter(e.Chunk.Volume, from))
 	if err != nil {
 		return err
 	}
-	return r.data.Mend(e.Chunk, off, &c, func() {})
+	return r.data.RepairForEntry(e.Chunk, off, &c, func() {})
 }
 
 // mustEqual compares the outcomes, the allocated space and the first block of the chunks with those of another replica.

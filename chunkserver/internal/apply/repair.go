@@ -16,7 +16,7 @@ import (
 // ErrNoPeer means that the copyset has no other peer.
 var ErrNoPeer = errors.New("apply: there is no other peer")
 
-// repairQueueMax bounds the damaged blocks that wait. One that finds no place is met again by the next try.
+// repairQueueMax limits the queued repairs. If the queue is full, the entry's next retry requests the repair again.
 const repairQueueMax = 64
 
 // stretchBlocks is the number of blocks that are repaired together in versions.
@@ -24,14 +24,18 @@ const stretchBlocks = 64
 
 // Peers reads the replicas of other chunkservers.
 type Peers interface {
-	// ReadBlocks reads whole blocks of a replica. The data fits its checksums. from: the blocks as they are between two
-	// entries, once that entry is applied; 0: as they are now, possibly in the middle of an entry.
+	// ReadBlocks reads and verifies whole blocks of a replica. If from is not 0, the replica waits until that entry is
+	// applied and reads between two entries. Otherwise it reads immediately, possibly in the middle of an entry.
 	ReadBlocks(ctx context.Context, to layout.ChunkserverID, id layout.CopysetID, ch layout.ChunkID, off, length uint32, from uint64) (Copy, error)
 	// ReadVersion reads whole blocks of a version of a volume.
 	ReadVersion(ctx context.Context, to layout.ChunkserverID, id layout.CopysetID, version uint64, ch layout.ChunkID, off, length uint32) ([]byte, error)
 }
 
-// Repairer replaces damaged blocks by undamaged copies of other replicas.
+// Repairer replaces damaged blocks with good copies from other replicas.
+//
+//	         ┌─ read ── chunkserver 2 (lagging: responds once it has caught up)
+//	block ───┤
+//	         └─ read ── chunkserver 3 ──► checksum matches? ──► replace
 //
 //	         ┌─ read ── chunkserver 2 (lags: answers when it has caught up)
 //	block ───┤
@@ -46,20 +50,20 @@ type Repairer struct {
 	repaired atomic.Int64
 }
 
-// repairJob is a damaged block without which an entry can not be applied.
+// repairJob is a damaged block that prevents an entry from being applied.
 type repairJob struct {
 	c *Content
 	e *blockstore.ChecksumError
 }
 
-// NewRepairer returns the Repairer of chunkserver self. Calls end when stopped is closed. event reports each repair.
+// NewRepairer returns the Repairer of chunkserver self. Calls return when stopped is closed. event reports each repair.
 func NewRepairer(
 	self layout.ChunkserverID, peers Peers, clock *sched.Clock, stopped <-chan struct{}, event func(what string, c *Content, err error),
 ) *Repairer {
 	return &Repairer{self: self, peers: peers, clock: clock, stopped: stopped, event: event, jobs: make(chan repairJob, repairQueueMax)}
 }
 
-// Order queues the repair of a damaged block that an apply met, unless one is under way. The apply is tried again
+// Order queues the repair of a damaged block that an entry hit, unless one is in progress. The entry is retried
 // meanwhile.
 func (r *Repairer) Order(c *Content, e *blockstore.ChecksumError) {
 	if c.repairing.Swap(true) {
@@ -72,7 +76,7 @@ func (r *Repairer) Order(c *Content, e *blockstore.ChecksumError) {
 	}
 }
 
-// Run makes the ordered repairs until ctx ends.
+// Run performs the queued repairs until ctx is done.
 func (r *Repairer) Run(ctx context.Context) {
 	for {
 		j, err := sched.Recv(ctx, r.clock, r.jobs, nil)
@@ -91,11 +95,11 @@ func (r *Repairer) Run(ctx context.Context) {
 // Repaired returns how many damaged blocks were repaired since the start.
 func (r *Repairer) Repaired() int64 { return r.repaired.Load() }
 
-// Waiting returns how many ordered repairs have not begun.
+// Waiting returns the number of queued repairs.
 func (r *Repairer) Waiting() int { return len(r.jobs) }
 
-// Repair replaces a damaged block by a good copy of another peer. The store takes only bytes that fit the checksum which
-// it has for the block, so a copy that is older or newer changes nothing. The error is that of the last peer asked.
+// Repair replaces a damaged block with another peer's copy. The store accepts only data that matches its checksum for
+// the block, so an older or newer copy changes nothing. On failure it returns the last peer's error.
 func (r *Repairer) Repair(ctx context.Context, c *Content, e *blockstore.ChecksumError) error {
 	if e.Version != 0 {
 		return r.fetchVersion(ctx, c, e)
@@ -103,7 +107,7 @@ func (r *Repairer) Repair(ctx context.Context, c *Content, e *blockstore.Checksu
 	return r.fetch(ctx, c, e, false)
 }
 
-// fetchVersion repairs a block of a version, and asks the other peers one after the other.
+// fetchVersion repairs a block of a version, trying the other peers in turn.
 func (r *Repairer) fetchVersion(ctx context.Context, c *Content, e *blockstore.ChecksumError) error {
 	err, off := ErrNoPeer, e.Block*layout.BlockSize
 	for _, cs := range r.others(c) {
@@ -119,8 +123,9 @@ func (r *Repairer) fetchVersion(ctx context.Context, c *Content, e *blockstore.C
 	return fmt.Errorf("apply: copyset %d: %w", c.id, err)
 }
 
-// replaceInVersion writes a block of a version in place, for images and log entries that have it too. Then it moves the
-// block, because the sector may stay bad. One of the two is enough: the sector may refuse the write, or the disk be full.
+// replaceInVersion rewrites a version's block in place, for the raft snapshots and log entries that share it. It then
+// moves the block, because the sector may stay bad. Either step is enough: the sector may reject the write, or the disk
+// may be full.
 func replaceInVersion(ctx context.Context, c *Content, e *blockstore.ChecksumError, data []byte) error {
 	off := e.Block * layout.BlockSize
 	inPlace := c.Store().History().Repair(e.Version, e.Chunk, off, data)
@@ -140,7 +145,7 @@ func (r *Repairer) repairVersions(ctx context.Context, c *Content, e *blockstore
 		for range stretchBlocks {
 			var damaged *blockstore.ChecksumError
 			if _, err := h.Read(n, e.Chunk, e.Block*layout.BlockSize, stretch, nil); !errors.As(err, &damaged) {
-				break // the next image meets any other error
+				break // the next raft snapshot will hit any other error
 			}
 			if err := r.fetchVersion(ctx, c, damaged); err != nil {
 				return err
@@ -156,9 +161,8 @@ func (r *Repairer) others(c *Content) []layout.ChunkserverID {
 	return slices.DeleteFunc(where, func(cs layout.ChunkserverID) bool { return cs == r.self })
 }
 
-// RepairBehind repairs a damaged block, and all damaged blocks behind it in the same chunk, which the next read would
-// meet.
-func (r *Repairer) RepairBehind(ctx context.Context, c *Content, e *blockstore.ChecksumError) error {
+// RepairFrom repairs a damaged block and all later damaged blocks in the same chunk, which the next read would hit.
+func (r *Repairer) RepairFrom(ctx context.Context, c *Content, e *blockstore.ChecksumError) error {
 	if e.Version != 0 {
 		if err := r.repairVersions(ctx, c, e); err != nil {
 			return err
@@ -180,8 +184,8 @@ func (r *Repairer) RepairBehind(ctx context.Context, c *Content, e *blockstore.C
 	}
 }
 
-// fetch asks the other peers for a block and replaces it by the first copy that fits. entry: an entry can not be
-// applied without the block. Then an undamaged copy fits too if its peer has applied as much as this one.
+// fetch requests a block from the other peers and replaces it with the first matching copy. If entry is set, the block
+// is needed to apply an entry, and any undamaged copy from a peer that has applied at least as much is accepted too.
 func (r *Repairer) fetch(ctx context.Context, c *Content, e *blockstore.ChecksumError, entry bool) error {
 	off := e.Block * layout.BlockSize
 	read := func(ctx context.Context, a copyRequest) (Copy, error) {
@@ -189,7 +193,7 @@ func (r *Repairer) fetch(ctx context.Context, c *Content, e *blockstore.Checksum
 	}
 	put := func(good Copy) error {
 		if entry {
-			return c.Mend(ctx, e.Chunk, off, &good)
+			return c.RepairForEntry(ctx, e.Chunk, off, &good)
 		}
 		return c.Own(ctx, func(cs *blockstore.Copyset) error { return cs.Repair(e.Chunk, off, good.Data) })
 	}
@@ -200,14 +204,15 @@ func (r *Repairer) fetch(ctx context.Context, c *Content, e *blockstore.Checksum
 	return nil
 }
 
-// copyRequest asks a chunkserver for a copy. It answers after it has applied the entries up to from; 0: at once.
+// copyRequest asks a chunkserver for a copy. It responds once it has applied the entries up to from, or immediately for
+// 0.
 type copyRequest struct {
 	of   layout.ChunkserverID
 	from uint64
 }
 
-// copyRequests returns two requests for each chunkserver. One is answered at once, because a replica that lags may have
-// the copy and never catch up. The other is answered when the replica has caught up.
+// copyRequests returns two requests for each chunkserver. One is served immediately, because a lagging replica may have
+// the copy and never catch up. The other is served once the replica has caught up.
 func copyRequests(of []layout.ChunkserverID, from uint64) []copyRequest {
 	all := make([]copyRequest, 0, 2*len(of))
 	for _, cs := range of {
@@ -216,15 +221,14 @@ func copyRequests(of []layout.ChunkserverID, from uint64) []copyRequest {
 	return all
 }
 
-// copied is the answer to a copyRequest: a copy or an error.
+// copied is the response to a copyRequest: a copy or an error.
 type copied[C any] struct {
 	c   C
 	err error
 }
 
-// firstCopy sends all requests at once. It passes the answers to put, in the order of their arrival, until put returns
-// nil. Otherwise it returns the last error of read or put. Before it returns, it stops the remaining reads and waits
-// for them.
+// firstCopy sends all requests concurrently and passes the responses to put as they arrive, until put returns nil.
+// Otherwise it returns the last error from read or put. It cancels and waits for the remaining reads before it returns.
 func firstCopy[C any](
 	ctx context.Context, clock *sched.Clock, stopped <-chan struct{}, requests []copyRequest,
 	read func(context.Context, copyRequest) (C, error), put func(C) error,

@@ -11,55 +11,55 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
-// ErrAhead means that a block is newer than the compare and write to be applied, and that no peer has sent the result
-// of it. Compare returns it with a *blockstore.ChecksumError that names the block.
-var ErrAhead = errors.New("apply: a block is newer than the compare and write of it")
+// ErrAhead means that a block is newer than the compare and write being applied, and no peer has sent that command's
+// result. Compare returns it with a *blockstore.ChecksumError that names the block.
+var ErrAhead = errors.New("apply: a block is newer than the compare and write being applied")
 
-// ErrOldCopy means that a copy lacks entries that are applied here, which would not be applied again. The block became
-// readable after another peer had been asked for the copy.
-var ErrOldCopy = errors.New("apply: the copy of a damaged block is older than what is applied")
+// ErrOldCopy means that a copy lacks entries that are already applied here and would not be applied again. It happens
+// if the block became readable after the copy was requested.
+var ErrOldCopy = errors.New("apply: the copy of a damaged block is older than the applied index")
 
 // foundMax is the number of compare-and-write results that are remembered.
 const foundMax = 512
 
-// Found is the result of the compare and write in one entry.
-type Found struct {
+// CompareResult is the result of the compare and write in one entry.
+type CompareResult struct {
 	Index uint64
 	copyset.Comparison
 }
 
-// Copy is whole blocks of a replica.
+// Copy holds whole blocks of a replica.
 type Copy struct {
 	Data []byte
 	CRCs []uint32
-	// Data contains every entry up to From and none behind Through. 0: unknown.
+	// Data contains every entry up to From and none after Through. 0 means unknown.
 	From, Through uint64
-	// Found are the results of compare and writes behind From, as far as the peer remembers them.
-	Found []Found
+	// Found has the results of the compare and writes after From that the peer still remembers.
+	Found []CompareResult
 }
 
-// replicaData gives a copyset's state machine its blocks while entries are applied. One goroutine uses it.
+// replicaData gives a copyset's state machine access to its blocks while entries are applied. It is not safe for
+// concurrent use.
 //
 //	copyset.State ──Write, Compare, Discard …──► replicaData ──► blockstore.Copyset
 //	                                               │
-//	                      large payloads are in their final blocks already: these are adopted, not written
-//	                      a block repaired from another peer is ahead, until its entries are applied here too
+//	                      large payloads are already in their final blocks, which are adopted, not written
+//	                      a block repaired from another peer is ahead until its entries are applied here too
 //
-// A block that was repaired from another peer may contain entries that are not applied here yet. Applying them again
-// gives the same content, sector by sector, because each entry sets the sectors that it writes. So the block is right
-// again when the last of these entries is applied. Until then the replica is Ahead: it serves no reads and makes no
-// checkpoint and no image. A compare and write can not be repeated on such a block. The other peer remembers the
-// results of its own, and sends them with the copy. inherited.go keeps entries from reading such a block through a base.
+// A block repaired from another peer may contain entries that are not applied here yet. Reapplying them yields the same
+// content, sector by sector, because each entry overwrites the sectors that it touches. The block is therefore correct
+// once the last of these entries is applied. Until then the replica is Ahead: it serves no reads, and creates no
+// checkpoints or raft snapshots. A compare and write cannot be replayed on such a block, so the other peer remembers
+// its own results and sends them with the copy. inherited.go keeps entries from reading such a block through a base.
 type replicaData struct {
 	cs    *blockstore.Copyset
 	crcs  []uint32
 	buf   []byte // reused by read
 	index uint64 // of the entry that is being applied
-	// blocks hold the payload of that entry already; nil if the payload is in the log.
+	// blocks already hold that entry's payload. It is nil if the payload is in the log.
 	blocks []blockstore.Blocks
-	// found are the last compare-and-write results: of this replica, and of other peers for entries still to be
-	// applied.
-	found []Found
+	// found has the latest compare-and-write results: this replica's, and other peers' for entries yet to be applied.
+	found []CompareResult
 	// ahead are the repaired blocks, each with the last entry that it may contain. nil when there is none.
 	ahead map[place]uint64
 	floor uint64 // the highest of those indexes
@@ -80,15 +80,15 @@ func dataOf(cs *blockstore.Copyset) *replicaData { return &replicaData{cs: cs} }
 // Store returns the copyset of the store that has the data.
 func (d *replicaData) Store() *blockstore.Copyset { return d.cs }
 
-// Ahead tells whether some block is newer than the applied index.
+// Ahead reports whether any block is ahead of the applied index.
 func (d *replicaData) Ahead() bool { return d.ahead != nil }
 
-// Begin sets the entry that is applied next, and the blocks that hold its payload already.
+// Begin sets the next entry to apply, and the blocks that already hold its payload.
 func (d *replicaData) Begin(index uint64, blocks []blockstore.Blocks) {
 	d.index, d.blocks = index, blocks
 }
 
-// End notes that the entry is applied.
+// End records that the entry is applied.
 func (d *replicaData) End(index, term uint64) {
 	d.cs.SetApplied(index, term)
 	d.reach(index)
@@ -101,9 +101,9 @@ func (d *replicaData) reach(index uint64) {
 	}
 }
 
-// Copy returns blocks for another peer that has applied the entries up to from, which are applied here too. version is
-// the first version behind from, 0 for none. The blocks are those of that version: the peer will take the version too,
-// and a block with later entries would get into it.
+// Copy returns blocks for another peer that has applied the entries up to from, which must be applied here too. version
+// is the first version after from, or 0. The blocks are read from that version, because the peer will take it too and
+// must not capture later entries in it.
 func (d *replicaData) Copy(ch layout.ChunkID, off, length uint32, from, version uint64) (Copy, error) {
 	if err := d.guardCopy(ch, off, length, version); err != nil {
 		return Copy{}, err
@@ -127,10 +127,10 @@ func (d *replicaData) Copy(ch layout.ChunkID, off, length uint32, from, version 
 	return c, nil
 }
 
-// Mend replaces a damaged block that an entry needs by another peer's copy. A copy that does not fit the checksum
-// contains other entries. Then Mend calls bar before it changes the block, and no read is allowed until Through is
-// applied.
-func (d *replicaData) Mend(ch layout.ChunkID, off uint32, c *Copy, bar func()) error {
+// RepairForEntry replaces a damaged block that an entry needs with another peer's copy. A copy that does not match the
+// checksum contains other entries. In that case bar is called before the block is changed, and reads are forbidden
+// until Through is applied.
+func (d *replicaData) RepairForEntry(ch layout.ChunkID, off uint32, c *Copy, bar func()) error {
 	at, _ := d.cs.Applied()
 	p := place{ch, off / layout.BlockSize}
 	_, told := find(c.Found, at+1)
@@ -141,7 +141,7 @@ func (d *replicaData) Mend(ch layout.ChunkID, off uint32, c *Copy, bar func()) e
 		d.needed = need{}
 		return nil
 	case inherited, d.ahead[p] != 0 && !told && d.readable(ch, off):
-		return fmt.Errorf("%w: the other peer does not remember", ErrAhead)
+		return fmt.Errorf("%w: the other peer no longer has the result", ErrAhead)
 	case d.ahead[p] == 0:
 		if err := d.cs.Repair(ch, off, c.Data); c.From == 0 || !errors.As(err, new(*blockstore.ChecksumError)) {
 			return err
@@ -160,11 +160,11 @@ func (d *replicaData) Mend(ch layout.ChunkID, off uint32, c *Copy, bar func()) e
 	}
 	d.ahead[p], d.needed = c.Through, need{}
 	d.remember(c.Found...)
-	d.reach(at) // the other peer had applied no more
+	d.reach(at) // the other peer may have been no further
 	return nil
 }
 
-// readable tells whether a block is not damaged.
+// readable reports whether a block is undamaged.
 func (d *replicaData) readable(ch layout.ChunkID, off uint32) bool {
 	_, err := d.read(ch, off, layout.BlockSize)
 	return err == nil
@@ -179,7 +179,7 @@ func (d *replicaData) read(ch layout.ChunkID, off uint32, n int) ([]byte, error)
 }
 
 // find returns the result of an entry's compare and write, if it is known.
-func find(found []Found, index uint64) (copyset.Comparison, bool) {
+func find(found []CompareResult, index uint64) (copyset.Comparison, bool) {
 	for _, f := range found {
 		if f.Index == index {
 			return f.Comparison, true
@@ -188,7 +188,7 @@ func find(found []Found, index uint64) (copyset.Comparison, bool) {
 	return copyset.Comparison{}, false
 }
 
-func (d *replicaData) remember(found ...Found) {
+func (d *replicaData) remember(found ...CompareResult) {
 	d.found = append(d.found, found...)
 	d.found = slices.Delete(d.found, 0, max(0, len(d.found)-foundMax))
 }
@@ -228,7 +228,7 @@ func (d *replicaData) Compare(ch layout.ChunkID, off uint32, expect, update []by
 		return copyset.Comparison{}, err
 	}
 	found := copyset.Compare(have, expect, update)
-	d.remember(Found{d.index, found})
+	d.remember(CompareResult{d.index, found})
 	return found, nil
 }
 
@@ -251,10 +251,10 @@ func (d *replicaData) DeleteVolume(v layout.VolumeID) error { return d.cs.Delete
 // Versions implements copyset.Data.
 func (d *replicaData) Versions() copyset.Versions { return versions{d} }
 
-// Probe reads the first and the last block of the range if a mutation changes only a part of them; all: every block.
-// So damage is found, and repaired, before the mutation is proposed: at apply it would hold up the whole copyset.
-// *blockstore.ChecksumError names the block. cs is nil for a peer that could not be opened: Probe finds nothing, and
-// the proposal fails with the reason.
+// Probe reads the first and last block of the range if a mutation covers them only partially, or every block if all is
+// set. This lets damage be found and repaired before the mutation is proposed; at apply time it would block the whole
+// copyset. A *blockstore.ChecksumError names the block. cs is nil for a peer that could not be opened: Probe then finds
+// nothing, and the proposal fails with the reason.
 func Probe(cs *blockstore.Copyset, ch layout.ChunkID, off, length uint32, all bool) error {
 	if cs == nil {
 		return nil

@@ -52,9 +52,9 @@ func newData(t *testing.T) (*replicaData, vfs.File) {
 }
 
 // mend gives block b the value v, from a peer that had applied 10, and tells whether readers were barred.
-func mend(m *replicaData, b uint32, v byte, through uint64, found ...Found) (barred bool, err error) {
+func mend(m *replicaData, b uint32, v byte, through uint64, found ...CompareResult) (barred bool, err error) {
 	c := &Copy{Data: blocks(1, v), From: 10, Through: through, Found: found}
-	return barred, m.Mend(second, b*layout.BlockSize, c, func() { barred = true })
+	return barred, m.RepairForEntry(second, b*layout.BlockSize, c, func() { barred = true })
 }
 
 // compare asks whether block b begins with v.
@@ -77,10 +77,10 @@ func TestAhead(t *testing.T) {
 		}
 	}
 	bars := func() { t.Error("a copy that is refused bars readers") }
-	if err := m.Mend(second, 2*layout.BlockSize, &Copy{Data: blocks(1, 9), From: 9, Through: 14}, bars); !errors.Is(err, ErrOldCopy) {
+	if err := m.RepairForEntry(second, 2*layout.BlockSize, &Copy{Data: blocks(1, 9), From: 9, Through: 14}, bars); !errors.Is(err, ErrOldCopy) {
 		t.Errorf("a copy that lacks an entry: %v", err)
 	}
-	if err := m.Mend(second, 2*layout.BlockSize, &Copy{Data: blocks(1, 9)}, bars); !errors.As(err, new(*blockstore.ChecksumError)) {
+	if err := m.RepairForEntry(second, 2*layout.BlockSize, &Copy{Data: blocks(1, 9)}, bars); !errors.As(err, new(*blockstore.ChecksumError)) {
 		t.Errorf("a copy of nobody knows when: %v", err)
 	}
 	for index := uint64(11); index <= 15; index++ {
@@ -119,7 +119,7 @@ func TestFound(t *testing.T) {
 	}
 	there.End(11, 1)
 	c, err := there.Copy(second, 0, layout.BlockSize, 10, 0)
-	if want := []Found{{11, copyset.Comparison{Differs: -1}}}; err != nil || c.From != 10 || c.Through != 11 || !slices.Equal(c.Found, want) {
+	if want := []CompareResult{{11, copyset.Comparison{Differs: -1}}}; err != nil || c.From != 10 || c.Through != 11 || !slices.Equal(c.Found, want) {
 		t.Fatalf("%+v, %v", c, err)
 	}
 	if c, err := there.Copy(second, 0, layout.BlockSize, 11, 0); err != nil || c.Through != 11 || c.Found != nil {
@@ -136,7 +136,7 @@ func TestFound(t *testing.T) {
 	if _, err := mend(here, 0, 6, 11); !errors.Is(err, ErrAhead) {
 		t.Errorf("a copy that does not tell: %v", err)
 	}
-	if err := here.Mend(second, 0, &c, func() {}); err != nil {
+	if err := here.RepairForEntry(second, 0, &c, func() {}); err != nil {
 		t.Fatal(err)
 	}
 	if got, err := compare(here, 0, 5); err != nil || got.Differs != -1 {

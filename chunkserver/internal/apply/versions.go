@@ -49,8 +49,8 @@ func (v versions) Drop(id layout.VolumeID, n uint64) {
 	_ = v.d.cs.History().Drop(id, n) // it fails only for a version that is gone
 }
 
-// dropAgain drops the versions that the store has and the state has not. They were dropped and not swept before a
-// restart, or before their image was made.
+// dropAgain drops the versions that are in the store but not in the state. They were dropped but not yet swept at the
+// time of a restart or a raft snapshot.
 func dropAgain(st *copyset.State, d *replicaData) {
 	for id, live := range st.Versions() {
 		for _, n := range d.cs.History().Of(id) {
@@ -61,13 +61,13 @@ func dropAgain(st *copyset.State, d *replicaData) {
 	}
 }
 
-// hold is the hold of a volume by a cut. since is when this replica got to know it.
+// hold is a cut's hold on a volume. since is when this replica learned of it.
 type hold struct {
 	cut   uint64
 	since time.Duration
 }
 
-// publish lets other goroutines see the fences and holds of the state.
+// publish makes the state's fences and holds visible to other goroutines.
 func publish(c *Content) {
 	v := c.state.View()
 	if v == c.view.Load() {
@@ -88,7 +88,7 @@ func publish(c *Content) {
 	c.view.Store(v)
 }
 
-// Hold returns the cut that holds a volume, 0 for none, and for how long this replica has known that.
+// Hold returns the cut that holds a volume, or 0, and how long this replica has known of the hold.
 func (c *Content) Hold(id layout.VolumeID) (cut uint64, age time.Duration) {
 	if holds := c.holds.Load(); holds != nil {
 		if h, ok := (*holds)[id]; ok {

@@ -1,10 +1,11 @@
-// Package checkpoint makes applied entries durable in the store when that is due, and has the log cut behind them.
+// Package checkpoint periodically makes applied entries durable in the store, and then truncates the log.
 //
-//	applied ──► due? ──► Freeze of each peer that has changes ──► one Commit for all ──► Cut of each peer's log
-//	             │            (its applier)
-//	             └─ the first change is old, the log is long, space or memory is short, the oldest segment is kept
+//	applied ──► due? ──► Freeze each peer with changes ──► one Commit for all ──► Truncate each peer's log
+//	             │            (on its applier)
+//	             └─ the first change is old, the log is long, space or memory is short, or the oldest segment is pinned
 //
-// All peers with changes are checkpointed together: their changes lie together in the data file, and share the syncs.
+// All peers with changes are checkpointed together, so that their changes are adjacent in the data file and share the
+// syncs.
 package checkpoint
 
 import (
@@ -22,9 +23,9 @@ import (
 )
 
 const (
-	// lookEvery is the time between two looks for due peers, dozeEvery the least time while nothing changes.
-	lookEvery, dozeEvery = 200 * time.Millisecond, 5 * time.Second
-	// overlayMax is the memory of changes that are not durable yet, in bytes, above which all peers are checkpointed.
+	// pollEvery is the interval between checks for due peers. idleEvery is the interval while nothing changes.
+	pollEvery, idleEvery = 200 * time.Millisecond, 5 * time.Second
+	// overlayMax is the memory used by non-durable changes, in bytes, above which all peers are checkpointed.
 	overlayMax = 128 << 20
 )
 
@@ -32,25 +33,25 @@ const (
 type Peer interface {
 	comparable
 	ID() layout.CopysetID
-	// Behind tells whether entries were applied, or blocks repaired or moved, that no checkpoint covers.
-	Behind() bool
-	// LogBytes is by how much its log grew since the last checkpoint, in bytes.
+	// Dirty reports whether entries were applied, or blocks repaired or moved, since the last checkpoint.
+	Dirty() bool
+	// LogBytes returns how much the log has grown since the last checkpoint, in bytes.
 	LogBytes() int64
 	// Freeze freezes the content and passes it to done, nil if the peer has stopped. It does not block.
 	Freeze(done func(*blockstore.Frozen))
-	// Cut shortens the log behind an applied index that is durable.
-	Cut(applied uint64, how Cut)
+	// Truncate truncates the log up to, at most, a durable applied index.
+	Truncate(applied uint64, how TruncateOptions)
 }
 
-// Cut says how far a log is shortened.
-type Cut struct {
-	// All: as far as possible, because the log keeps the oldest segment.
+// TruncateOptions control how far a log is truncated.
+type TruncateOptions struct {
+	// All truncates as far as possible, because the log pins the oldest segment.
 	All bool
-	// Reclaim: space is short; the tail for followers that lag is to be a short one.
+	// Reclaim keeps only a short tail for lagging followers, because space is short.
 	Reclaim bool
 }
 
-// Store is the store to commit to; *blockstore.Store is one.
+// Store is the store to commit to, implemented by *blockstore.Store.
 type Store interface {
 	Commit(fs []*blockstore.Frozen) error
 	Pressure() <-chan struct{}
@@ -60,25 +61,26 @@ type Store interface {
 
 // Hooks are called on the goroutine of Run and must not block for long.
 type Hooks[P Peer] struct {
-	// Peers are the peers here. The slice is not changed.
+	// Peers returns the local peers. The slice is not modified.
 	Peers func() []P
-	// Look is called at each look, and returns the space of the store. It tells whether space is to be reclaimed, and
-	// whether the next look must come soon.
-	Look func() (u blockstore.Usage, reclaim, soon bool)
-	// Failed reports that the disk failed, Stopped asks whether it has.
+	// Poll is called on each poll. It returns the store's usage, whether space must be reclaimed, and whether the next
+	// poll must come soon.
+	Poll func() (u blockstore.Usage, reclaim, soon bool)
+	// Failed reports that the disk has failed. Stopped asks whether it has.
 	Failed  func(error)
 	Stopped func() bool
-	// NoSpace reports that a checkpoint found no room; it is tried again.
+	// NoSpace reports that a checkpoint found no space. The checkpoint is retried.
 	NoSpace func(error)
 }
 
-// Options say when a peer is due: Every after its first change since the last checkpoint, or when its log grew by Bytes.
+// Options determine when a peer is due: Every after its first change since the last checkpoint, or once its log has
+// grown by Bytes.
 type Options struct {
 	Every time.Duration
 	Bytes int64
 }
 
-// Checkpointer is the goroutine's state.
+// Checkpointer schedules and runs the checkpoints of one disk.
 type Checkpointer[P Peer] struct {
 	store Store
 	clock *sched.Clock
@@ -93,18 +95,18 @@ type Checkpointer[P Peer] struct {
 		// changed asks for a checkpoint of all peers that have something to checkpoint.
 		changed bool
 	}
-	mood    atomic.Int32        // stirred, still or dozing
-	since   map[P]time.Duration // owned by Run: the peers that have something to checkpoint, and since when that is known
-	before  map[P]time.Duration // owned by Run: those of the look before
-	pending []frozen[P]         // owned by Run: a Commit that found no space
+	activity atomic.Int32        // active, unchanged or idle
+	since    map[P]time.Duration // owned by Run: when each dirty peer was first seen dirty
+	before   map[P]time.Duration // owned by Run: since, as of the previous poll
+	pending  []frozen[P]         // owned by Run: a Commit that found no space
 }
 
-// Moods of a Checkpointer. A look makes it still. If it is that at the next one too, only time makes a peer due, and it
-// dozes.
+// Activity states of a Checkpointer. Each poll sets unchanged. If that still holds at the next poll, only time can make
+// a peer due, and the Checkpointer goes idle.
 const (
-	stirred = iota // something may have changed since the last look
-	still
-	dozing // until then, or until Stir rings the bell
+	active = iota // something may have changed since the last poll
+	unchanged
+	idle // until a peer is due, or NotifyChange rings the bell
 )
 
 // frozen is a peer's part of a checkpoint; f is nil when the peer has stopped.
@@ -131,10 +133,10 @@ func (c *Checkpointer[P]) Kick() {
 	c.bell.Ring()
 }
 
-// Hurry asks for a look at the space now.
+// Hurry requests an immediate check of free space.
 func (c *Checkpointer[P]) Hurry() { c.bell.Ring() }
 
-// Force asks for a checkpoint of the peers soon, because they keep the log's oldest segment.
+// Force requests an early checkpoint of peers that pin the log's oldest segment.
 func (c *Checkpointer[P]) Force(ids []layout.CopysetID) {
 	c.mu.Lock()
 	for _, id := range ids {
@@ -144,17 +146,17 @@ func (c *Checkpointer[P]) Force(ids []layout.CopysetID) {
 	c.bell.Ring()
 }
 
-// Stir is called after anything that may have given a peer something to checkpoint.
-func (c *Checkpointer[P]) Stir() {
-	if c.mood.Load() != stirred && c.mood.Swap(stirred) == dozing {
+// NotifyChange must be called after anything that may have made a peer dirty.
+func (c *Checkpointer[P]) NotifyChange() {
+	if c.activity.Load() != active && c.activity.Swap(active) == idle {
 		c.bell.Ring()
 	}
 }
 
-// Run serves until ctx ends.
+// Run serves until ctx is done.
 func (c *Checkpointer[P]) Run(ctx context.Context) {
 	for next := time.Duration(0); ; {
-		pressure, poisoned := c.bell.WaitOr(ctx, max(next, c.clock.Now()+lookEvery), c.store.Pressure(), c.store.Poisoned())
+		pressure, poisoned := c.bell.WaitOr(ctx, max(next, c.clock.Now()+pollEvery), c.store.Pressure(), c.store.Poisoned())
 		if ctx.Err() != nil {
 			return
 		}
@@ -171,16 +173,16 @@ func (c *Checkpointer[P]) Run(ctx context.Context) {
 		if c.hooks.Stopped() {
 			continue
 		}
-		changed := c.mood.Swap(still) == stirred
-		if next = c.look(ctx); changed || !c.mood.CompareAndSwap(still, dozing) {
+		changed := c.activity.Swap(unchanged) == active
+		if next = c.poll(ctx); changed || !c.activity.CompareAndSwap(unchanged, idle) {
 			next = 0
 		}
 	}
 }
 
-// look checkpoints the due peers. It returns when the next look is needed if nothing changes until then, 0 for soon.
-func (c *Checkpointer[P]) look(ctx context.Context) (next time.Duration) {
-	u, reclaim, soon := c.hooks.Look()
+// poll checkpoints the due peers. It returns when the next poll is needed if nothing changes, or 0 for soon.
+func (c *Checkpointer[P]) poll(ctx context.Context) (next time.Duration) {
+	u, reclaim, soon := c.hooks.Poll()
 	c.mu.Lock()
 	forced, changed := c.mu.forced, c.mu.changed
 	reclaim = reclaim || c.mu.reclaim
@@ -189,7 +191,7 @@ func (c *Checkpointer[P]) look(ctx context.Context) (next time.Duration) {
 	all := reclaim || u.Overlay > overlayMax
 	peers := c.hooks.Peers()
 	now := c.clock.Now()
-	next = now + dozeEvery
+	next = now + idleEvery
 	c.since, c.before = c.before, c.since
 	clear(c.since) // so peers that are gone are forgotten
 	for _, p := range peers {
@@ -198,7 +200,7 @@ func (c *Checkpointer[P]) look(ctx context.Context) (next time.Duration) {
 	changed = changed || next <= now
 	var due []P
 	for _, p := range peers {
-		if all || forced[p.ID()] || changed && p.Behind() {
+		if all || forced[p.ID()] || changed && p.Dirty() {
 			due = append(due, p)
 		}
 	}
@@ -218,9 +220,9 @@ func (c *Checkpointer[P]) look(ctx context.Context) (next time.Duration) {
 	return 0
 }
 
-// due returns when the peer is due: when its first change is old enough, or at once if its log is long enough.
+// due returns when the peer is due: once its first change is old enough, or immediately if its log is long enough.
 func (c *Checkpointer[P]) due(p P, now time.Duration) time.Duration {
-	if !p.Behind() {
+	if !p.Dirty() {
 		return math.MaxInt64
 	}
 	since, ok := c.before[p]
@@ -234,7 +236,7 @@ func (c *Checkpointer[P]) due(p P, now time.Duration) time.Duration {
 	return since + c.opts.Every
 }
 
-// checkpoint freezes the peers, commits them together, and has the log cut.
+// checkpoint freezes the peers, commits them together, and truncates their logs.
 func (c *Checkpointer[P]) checkpoint(ctx context.Context, due []P, forced map[layout.CopysetID]bool, reclaim bool) error {
 	got := make(chan frozen[P], len(due))
 	for _, p := range due {
@@ -259,7 +261,7 @@ func (c *Checkpointer[P]) checkpoint(ctx context.Context, due []P, forced map[la
 	}
 	for _, f := range c.pending {
 		applied, _ := f.f.Applied()
-		f.p.Cut(applied, Cut{All: forced[f.p.ID()], Reclaim: reclaim})
+		f.p.Truncate(applied, TruncateOptions{All: forced[f.p.ID()], Reclaim: reclaim})
 	}
 	c.pending = nil
 	return nil

@@ -30,13 +30,13 @@ type peer struct {
 	bytes   int64
 	stopped bool
 	freezes int
-	cuts    []Cut
+	cuts    []TruncateOptions
 	// grown may be set while the checkpointer runs: there are changes, and a long log.
 	grown atomic.Bool
 }
 
 func (p *peer) ID() layout.CopysetID { return p.cs.ID() }
-func (p *peer) Behind() bool         { return p.behind || p.grown.Load() }
+func (p *peer) Dirty() bool          { return p.behind || p.grown.Load() }
 func (p *peer) LogBytes() int64 {
 	if p.grown.Load() {
 		return testBytes
@@ -44,7 +44,7 @@ func (p *peer) LogBytes() int64 {
 	return p.bytes
 }
 
-func (p *peer) Cut(_ uint64, how Cut) {
+func (p *peer) Truncate(_ uint64, how TruncateOptions) {
 	p.cuts = append(p.cuts, how)
 }
 
@@ -118,7 +118,7 @@ func (b *bench) run(t *testing.T, d time.Duration, with func()) {
 		b.store.poison = make(chan struct{}) // of this bubble
 		b.c = New(sched.NewClock(nil), b.store, Options{Every: 10 * time.Second, Bytes: testBytes}, Hooks[*peer]{
 			Peers: func() []*peer { return b.peers },
-			Look: func() (blockstore.Usage, bool, bool) {
+			Poll: func() (blockstore.Usage, bool, bool) {
 				b.looks.Add(1)
 				return b.store.usage, b.short, b.short
 			},
@@ -144,7 +144,7 @@ func TestDue(t *testing.T) {
 		t.Fatalf("too early: %v", b.store.commits)
 	}
 	b.run(t, 11*time.Second, nil)
-	if !slices.Equal(b.store.commits, []int{2}) || b.peers[1].freezes != 0 || !slices.Equal(b.peers[0].cuts, []Cut{{}}) {
+	if !slices.Equal(b.store.commits, []int{2}) || b.peers[1].freezes != 0 || !slices.Equal(b.peers[0].cuts, []TruncateOptions{{}}) {
 		t.Errorf("commits %v, %+v", b.store.commits, b.peers[1])
 	}
 	b.peers[1].behind, b.peers[1].bytes = true, 1000
@@ -158,11 +158,11 @@ func TestDue(t *testing.T) {
 func TestGone(t *testing.T) {
 	b := newBench(t, 2)
 	b.peers[0].behind, b.peers[1].behind = true, true
-	b.run(t, lookEvery/2, func() {
-		b.c.look(t.Context())
+	b.run(t, pollEvery/2, func() {
+		b.c.poll(t.Context())
 		before := len(b.c.since)
 		b.peers = b.peers[1:]
-		b.c.look(t.Context())
+		b.c.poll(t.Context())
 		if before != 2 || len(b.c.since) != 1 {
 			t.Errorf("%d peers known, then %d, want 2, 1", before, len(b.c.since))
 		}
@@ -178,17 +178,17 @@ func TestAsked(t *testing.T) {
 		t.Errorf("commits %v", b.store.commits)
 	}
 	b.run(t, time.Second, func() { b.c.Force([]layout.CopysetID{3}) })
-	if !slices.Equal(b.store.commits, []int{2, 1}) || !slices.Equal(b.peers[2].cuts, []Cut{{Reclaim: true}, {All: true}}) {
+	if !slices.Equal(b.store.commits, []int{2, 1}) || !slices.Equal(b.peers[2].cuts, []TruncateOptions{{Reclaim: true}, {All: true}}) {
 		t.Errorf("commits %v, cuts %v", b.store.commits, b.peers[2].cuts)
 	}
 	b.store.usage.Overlay = overlayMax + 1
-	b.run(t, lookEvery*3/2, nil)
+	b.run(t, pollEvery*3/2, nil)
 	if !slices.Equal(b.store.commits, []int{2, 1, 2}) {
 		t.Errorf("much memory: %v", b.store.commits)
 	}
 	b.store.usage.Overlay, b.short = 0, true
-	b.run(t, lookEvery*3/2, nil)
-	if n := len(b.peers[2].cuts); !slices.Equal(b.store.commits, []int{2, 1, 2, 2}) || b.peers[2].cuts[n-1] != (Cut{Reclaim: true}) {
+	b.run(t, pollEvery*3/2, nil)
+	if n := len(b.peers[2].cuts); !slices.Equal(b.store.commits, []int{2, 1, 2, 2}) || b.peers[2].cuts[n-1] != (TruncateOptions{Reclaim: true}) {
 		t.Errorf("little space: %v, cuts %v", b.store.commits, b.peers[2].cuts)
 	}
 }
@@ -224,11 +224,11 @@ func TestFails(t *testing.T) {
 func TestDoze(t *testing.T) {
 	b := newBench(t, 2)
 	b.run(t, time.Minute, nil)
-	if most := int64(time.Minute/dozeEvery) + 2; b.looks.Load() > most {
+	if most := int64(time.Minute/idleEvery) + 2; b.looks.Load() > most {
 		t.Errorf("%d looks in an idle minute, want at most %d", b.looks.Load(), most)
 	}
 	b.peers[0].behind = true
-	b.run(t, 10*time.Second+3*lookEvery, nil)
+	b.run(t, 10*time.Second+3*pollEvery, nil)
 	if !slices.Equal(b.store.commits, []int{1}) {
 		t.Errorf("commits %v although one was due", b.store.commits)
 	}
@@ -237,11 +237,11 @@ func TestDoze(t *testing.T) {
 			b.looks.Store(0)
 			b.peers[1].grown.Store(true)
 			for range 1000 {
-				b.c.Stir()
+				b.c.NotifyChange()
 			}
 		})
 	})
-	if !slices.Equal(b.store.commits, []int{1, 1}) || b.looks.Load() > int64(3*time.Second/lookEvery)+1 {
+	if !slices.Equal(b.store.commits, []int{1, 1}) || b.looks.Load() > int64(3*time.Second/pollEvery)+1 {
 		t.Errorf("commits %v and %d looks after a change", b.store.commits, b.looks.Load())
 	}
 }

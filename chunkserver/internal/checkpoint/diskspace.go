@@ -8,9 +8,10 @@ import (
 )
 
 const (
-	// patience is for how long writes wait for space that is being reclaimed before they are refused.
-	patience = 2 * time.Second
-	// soonEvery is the time between two attempts to reclaim while writes wait, laterEvery when they do not any more.
+	// reclaimWait is how long writes wait for space to be reclaimed before they are rejected.
+	reclaimWait = 2 * time.Second
+	// soonEvery is the interval between attempts to reclaim space while writes wait. laterEvery applies once they are
+	// rejected.
 	soonEvery, laterEvery = 500 * time.Millisecond, 10 * time.Second
 )
 
@@ -19,54 +20,54 @@ type Verdict uint32
 
 // The verdicts.
 const (
-	// DiskOpen: the write is taken.
+	// DiskOpen: the write is accepted.
 	DiskOpen Verdict = iota
-	// DiskLow: the write is to come again in a moment.
+	// DiskLow: the write should be retried shortly.
 	DiskLow
-	// DiskFull: the write is refused.
+	// DiskFull: the write is rejected.
 	DiskFull
 )
 
-// DiskSpace decides whether writes are taken, wait or are refused while the free space of a disk is short. The zero value
-// takes all. One goroutine looks, any may ask and spend.
+// DiskSpace decides whether writes are accepted, delayed or rejected when a disk is nearly full. The zero value accepts
+// all writes. Only one goroutine may call Poll; any may call Verdict and Spend.
 //
 //	free space ≥ limit ──► DiskOpen ───────────────── free ≥ limit ◄─────────────────┐
 //	                        │ free < limit: space is reclaimed                       │
 //	                        ▼                                                        │
-//	                       DiskLow ── patience ──► DiskFull ── more waits to be ─────┤
-//	                        ▲                          free, and it would be enough  │
+//	                       DiskLow ─ reclaimWait ► DiskFull ── more is reclaimable, ─┤
+//	                        ▲                          and it would be enough        │
 //	                        └────────────────────────────────────────────────────────┘
 //
-// Content that was overwritten, unmapped or deleted is not free at once. A checkpoint has to forget it, and the raft
-// log has to drop the entries that wrote it. A tail of the log stays for followers that lag; on a full disk it is worth
-// less than room. While the data file grows, less space looks free than is; that passes too.
+// Space that was overwritten, unmapped or deleted is not free immediately. A checkpoint must release it, and the raft
+// log must drop the entries that wrote it. The log normally retains a tail for lagging followers, but on a full disk
+// the space matters more. Free space also appears lower than it is while the data file grows, which is transient too.
 //
-// A fast disk takes much of the margin between two looks. So written bytes are counted. When they may be more than
-// there was room for, writes wait for the next look, which comes at once.
+// A fast disk can use much of the margin between two polls, so written bytes are counted. Once they may exceed the
+// available space, writes wait for the next poll, which is triggered immediately.
 type DiskSpace struct {
 	verdict atomic.Uint32
-	// spent is how many bytes were written since the start, upto how many may be until the next Look, 0 before the first.
+	// spent counts the bytes written since startup. upto is its limit until the next Poll, or 0 before the first.
 	spent, upto atomic.Int64
 	low         bool
-	since       time.Duration // since when writes have had to wait
-	tried       time.Duration // when space was last to be reclaimed
-	pending     int64         // how much waited to be free, in bytes
+	since       time.Duration // when writes began to wait
+	tried       time.Duration // when reclaiming was last requested
+	pending     int64         // reclaimable bytes at the last poll
 }
 
-// Verdict returns the decision about a write now.
+// Verdict returns the current decision about writes.
 func (d *DiskSpace) Verdict() Verdict { return Verdict(d.verdict.Load()) }
 
-// Spend notes that n bytes are being written. It returns true when writes wait from now on, because that may be more
-// than there was room for: a Look is needed soon.
+// Spend records that n bytes are being written. It returns true if they may exceed the available space. Writes then
+// wait, and Poll must be called soon.
 func (d *DiskSpace) Spend(n int64) bool {
 	spent, upto := d.spent.Add(n), d.upto.Load()
 	return upto > 0 && spent > upto && d.verdict.CompareAndSwap(uint32(DiskOpen), uint32(DiskLow))
 }
 
-// Look judges the space of a disk, of which margin bytes above the reserve are to stay free. It returns that space and
-// whether it is low. reclaim: some is to be reclaimed now, by a checkpoint of everything and a log with a short tail.
-// now is from any origin. It is called a few times a second while something is written, or free space is low.
-func (d *DiskSpace) Look(now time.Duration, usage func() blockstore.Usage, margin int64) (u blockstore.Usage, reclaim, low bool) {
+// Poll evaluates a disk on which margin bytes above the reserve must stay free. It returns the usage and whether space
+// is low. If reclaim is set, the caller should checkpoint everything and truncate the logs to a short tail. now may
+// have any origin. Poll is called a few times per second while there are writes or space is low.
+func (d *DiskSpace) Poll(now time.Duration, usage func() blockstore.Usage, margin int64) (u blockstore.Usage, reclaim, low bool) {
 	spent := d.spent.Load() // bytes written during the call count, whether they are in u or not
 	u = usage()
 	limit := u.Reserve + margin
@@ -83,8 +84,8 @@ func (d *DiskSpace) Look(now time.Duration, usage func() blockstore.Usage, margi
 		d.since = now
 	}
 	verdict, every := DiskLow, soonEvery
-	if now-d.since >= patience {
-		verdict, every = DiskFull, laterEvery // an image or a reader may have it
+	if now-d.since >= reclaimWait {
+		verdict, every = DiskFull, laterEvery // a raft snapshot or a reader may be pinning the space
 	}
 	d.verdict.Store(uint32(verdict))
 	if fresh || enough && now-d.tried >= every {

@@ -40,7 +40,7 @@ func TestDiskSpace(t *testing.T) {
 		{23 * second, 190, 0, DiskOpen, false},
 	} {
 		usage := blockstore.Usage{Free: step.free, PendingFree: step.pending, Reserve: 100}
-		_, got, low := d.Look(step.now, func() blockstore.Usage { return usage }, 50)
+		_, got, low := d.Poll(step.now, func() blockstore.Usage { return usage }, 50)
 		if got != step.reclaim || d.Verdict() != step.verdict || low != (step.verdict != DiskOpen) {
 			t.Errorf("step %d, at %v: verdict %d, reclaim %t, want %d, %t", i, step.now, d.Verdict(), got, step.verdict, step.reclaim)
 		}
@@ -54,7 +54,7 @@ func TestDiskSpaceSpent(t *testing.T) {
 		t.Error("nothing is known of the disk, and it is not open")
 	}
 	u := blockstore.Usage{Free: 1000, Reserve: 100}
-	look := func() { d.Look(0, func() blockstore.Usage { return u }, 50) }
+	look := func() { d.Poll(0, func() blockstore.Usage { return u }, 50) }
 	spend := func(waits ...bool) {
 		t.Helper()
 		for i, want := range waits {
@@ -67,7 +67,7 @@ func TestDiskSpaceSpent(t *testing.T) {
 	spend(false, false, true, false)
 	look() // what was written was given back in the meantime
 	spend(false, false, true, false)
-	d.Look(0, func() blockstore.Usage {
+	d.Poll(0, func() blockstore.Usage {
 		d.Spend(425) // nobody knows whether this is in u
 		return u
 	}, 50)

@@ -2,24 +2,24 @@ package checkpoint
 
 import "sync"
 
-// sampleBytes is how far apart in the log the samples are.
+// sampleBytes is the distance between samples in the log.
 const sampleBytes = 256 << 10
 
-// shortEntries and shortBytes bound a short tail. It saves an image for followers that are only a moment behind.
+// shortEntries and shortBytes limit a short tail, which spares followers that are only slightly behind a raft snapshot.
 const shortEntries, shortBytes = 64, 1 << 20
 
-// short returns how many entries, or bytes, stay when space is to be reclaimed; entries and bytes stay otherwise.
+// short reduces the tail's normal limits to those used while space is being reclaimed.
 func short(entries uint64, bytes int64) (uint64, int64) {
 	return min(entries, shortEntries), min(bytes, shortBytes)
 }
 
-// LogTail decides how much of a group's log stays in front of a checkpoint, for followers that lag. The zero value is
-// that of an empty log. Several goroutines may use it.
+// LogTail decides how much of a group's log before a checkpoint is retained for lagging followers. The zero value
+// describes an empty log. It is safe for concurrent use.
 //
-//	log   |<-- cut -->|<------------ tail ------------>| checkpoint … last
-//	                   at most so many entries or bytes
+//	log   |<- truncated ->|<------------ tail ------------>| checkpoint … last
+//	                         limited in entries and bytes
 //
-// Bytes are known by samples, one for each sampleBytes appended.
+// Sizes are estimated from one sample per sampleBytes appended.
 type LogTail struct {
 	mu struct {
 		sync.Mutex
@@ -33,7 +33,7 @@ type sample struct {
 	total int64
 }
 
-// Add notes that entries up to index, of that many bytes, were appended.
+// Add records that entries up to index, with the given total size, were appended.
 func (t *LogTail) Add(index uint64, bytes int64) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -43,9 +43,9 @@ func (t *LogTail) Add(index uint64, bytes int64) {
 	}
 }
 
-// Cut returns the index up to which the log may be cut. In front of applied so many entries stay, or so many bytes if
-// that is less.
-func (t *LogTail) Cut(applied, entries uint64, bytes int64) uint64 {
+// Index returns the index up to which the log may be truncated, retaining the given number of entries or bytes before
+// applied, whichever is less.
+func (t *LogTail) Index(applied, entries uint64, bytes int64) uint64 {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	var index uint64
@@ -63,15 +63,15 @@ func (t *LogTail) Cut(applied, entries uint64, bytes int64) uint64 {
 	return min(index, applied)
 }
 
-// Upto is Cut for a log that begins at first. reclaim: only a short tail stays. all: if the log could not be cut
-// otherwise, it is cut up to applied.
+// Upto is like Index for a log that begins at first. If reclaim is set, only a short tail is retained. If all is set
+// and nothing could be truncated otherwise, it returns applied.
 func (t *LogTail) Upto(applied, first, entries uint64, bytes int64, reclaim, all bool) uint64 {
 	if reclaim {
 		entries, bytes = short(entries, bytes)
 	}
-	index := t.Cut(applied, entries, bytes)
+	index := t.Index(applied, entries, bytes)
 	if all && index < first {
-		index = applied // few entries, but they keep the oldest segment
+		index = applied // few entries, but they pin the oldest segment
 	}
 	return index
 }

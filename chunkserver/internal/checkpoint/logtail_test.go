@@ -7,20 +7,20 @@ func TestLogTail(t *testing.T) {
 	for i := uint64(1); i <= 2000; i++ {
 		small.Add(i, 100)
 	}
-	if got := small.Cut(1500, 1024, 16<<20); got != 476 {
+	if got := small.Index(1500, 1024, 16<<20); got != 476 {
 		t.Errorf("by entries: cut at %d", got)
 	}
-	if got := small.Cut(100, 1024, 16<<20); got != 0 {
+	if got := small.Index(100, 1024, 16<<20); got != 0 {
 		t.Errorf("less than the tail: cut at %d", got)
 	}
 	var big LogTail
 	for i := uint64(1); i <= 100; i++ {
 		big.Add(i, 1<<20)
 	}
-	if got := big.Cut(100, 1024, 16<<20); got != 84 {
+	if got := big.Index(100, 1024, 16<<20); got != 84 {
 		t.Errorf("by bytes: cut at %d", got)
 	}
-	if got := big.Cut(50, 1024, 16<<20); got > 50 {
+	if got := big.Index(50, 1024, 16<<20); got > 50 {
 		t.Errorf("cut at %d, applied is 50", got)
 	}
 }

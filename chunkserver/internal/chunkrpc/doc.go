@@ -1,19 +1,19 @@
-// Package chunkrpc serves the requests of gateways, api/chunk/v1 on streams (storage/stream), in front of multiraft.
+// Package chunkrpc serves gateway requests (api/chunk/v1) on streams (storage/stream) and passes them to multiraft.
 //
 //	stream ─► receive ─┬─ mutation ─► Propose … applier ─► Done ─┐
-//	                   ├─ read (one of a batch) ─► here ─────────┤
+//	                   ├─ read (one of a batch) ─► inline ───────┤
 //	                   └─ other reads ─► readers ────────────────┴─► responses ─► stream
 //
-// Each stream has one goroutine that receives and one that sends. Answers wait in one queue and are sent as one batch.
-// The goroutine that answers sends the batch if no other request could be answered next; else the sender does. A stream
-// has at most inflightMax requests and inflightBytes of data between receiving and answering. Above, receiving waits,
-// and TCP's flow control tells the client.
+// Each stream has a receiving and a sending goroutine. Responses are queued and sent in batches. The goroutine that
+// completes a request sends the batch itself if no other request is in flight; otherwise the sender does. A stream has
+// at most inflightMax requests and inflightBytes of data between receipt and response. Beyond that the receiver blocks,
+// and TCP flow control pushes back on the client.
 //
 // Package chunkwire parses and encodes the batches. A batch is parsed in the stream's receive buffer, which is borrowed
-// until all requests of the batch have begun. By then Propose has encoded a command, and a read needs no more of its
-// request. A request that waits for a reader has its own copy. Long data of a read is sent without copying it.
+// until all its requests have started. By then Propose has encoded each command, and reads no longer need their
+// requests. A request that waits for a reader has its own copy. Large read data is sent without copying.
 //
-// The fences of a mutation are checked at apply, those of a read before and after it. If the fence of a read is newer
-// than the copyset's, an entry raises the copyset's, and the read is repeated. A damaged block is repaired from another
-// peer and read again.
+// A mutation's fences are checked when it is applied; a read's are checked before and after the read. If a read has a
+// newer fence than the copyset, an entry raises the copyset's fence and the read is retried. A damaged block is
+// repaired from another peer and read again.
 package chunkrpc

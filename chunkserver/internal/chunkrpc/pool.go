@@ -8,15 +8,15 @@ import (
 )
 
 const (
-	// keepData is the largest buffer that a response keeps for its next use, in bytes.
+	// keepData is the largest buffer that a pooled response retains, in bytes.
 	keepData = 256 << 10
-	// keepLong is the size, in bytes, of the buffers that are kept for longer responses.
+	// keepLong is the size of the pooled buffers for larger responses, in bytes.
 	keepLong = 1 << 20
 )
 
 var responses = sync.Pool{New: func() any { return new(chunkwire.Response) }}
 
-// acquire returns an empty response; it may have space in Data and CRCs.
+// acquire returns an empty response, whose Data and CRCs may have spare capacity.
 func acquire() *chunkwire.Response { return responses.Get().(*chunkwire.Response) }
 
 // refuse returns a response that has a status and nothing else.
@@ -26,7 +26,7 @@ func refuse(id uint64, status chunkwire.Status) *chunkwire.Response {
 	return p
 }
 
-// release takes back a response that was sent or is not needed.
+// release returns a sent or unused response to the pool.
 func release(p *chunkwire.Response) {
 	data, crcs := p.Data, p.CRCs
 	*p = chunkwire.Response{}
@@ -42,7 +42,7 @@ func release(p *chunkwire.Response) {
 
 var long = sync.Pool{New: func() any { return new([keepLong]byte) }}
 
-// reserve makes the data of p n bytes long, with undefined content.
+// reserve sets the length of p.Data to n. The content is undefined.
 func reserve(p *chunkwire.Response, n int) {
 	switch {
 	case n <= cap(p.Data):

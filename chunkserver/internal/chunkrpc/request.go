@@ -16,7 +16,8 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
-// begin starts one request; session.answer gets its answer, once. r and its data are borrowed until begin returns.
+// begin starts a request. Its response goes to session.answer exactly once. r and its data are borrowed until begin
+// returns.
 func (se *session) begin(r *chunkwire.Request, here bool) {
 	g := se.s.groups.find(r.Copyset)
 	w := weight(r)
@@ -42,13 +43,13 @@ func (se *session) begin(r *chunkwire.Request, here bool) {
 		return
 	}
 	select {
-	case se.s.jobs <- &probe{m: m, g: g, c: own(c)}:
+	case se.s.jobs <- &probe{m: m, g: g, c: clone(c)}:
 	default:
 		m.Done(multiraft.Reply{Status: multiraft.Busy})
 	}
 }
 
-// partial tells whether the command changes a part of a block, or depends on the content of one.
+// partial reports whether the command modifies part of a block or depends on a block's content.
 func partial(c *copyset.Command) bool {
 	switch c.Op {
 	case copyset.OpWrite, copyset.OpWriteZeroes, copyset.OpCompareAndWrite:
@@ -57,8 +58,8 @@ func partial(c *copyset.Command) bool {
 	return c.Op == copyset.OpFill
 }
 
-// probe is a mutation that depends on the content of a block. The block is read before the mutation is proposed, and
-// repaired if need be. A block that can not be repaired fails this command only; at apply it would hold up the whole
+// probe is a mutation that depends on a block's content. The block is read, and repaired if necessary, before the
+// mutation is proposed. An unrepairable block thus fails only this command; at apply time it would block the whole
 // copyset.
 type probe struct {
 	m *mutation
@@ -71,7 +72,7 @@ func (p *probe) run(ctx context.Context) {
 		err := p.g.Probe(p.c.Chunk, p.c.Offset, p.c.Length, p.c.Op == copyset.OpCompareAndWrite || p.c.Op == copyset.OpFill)
 		var damaged *blockstore.ChecksumError
 		if !errors.As(err, &damaged) {
-			break // good, or an error that Propose and apply will meet too
+			break // healthy, or an error that Propose and apply will also hit
 		}
 		rctx, cancel := context.WithTimeout(ctx, repairTimeout)
 		rerr := p.m.se.s.groups.repair(rctx, p.g, damaged)
@@ -84,21 +85,21 @@ func (p *probe) run(ctx context.Context) {
 	p.g.Propose(p.c, p.m)
 }
 
-// errDamaged means that data does not match the checksums that came with it: it was damaged on its way.
+// errDamaged means that data was corrupted in transit: it does not match its checksums.
 var errDamaged = errors.New("the data does not match its CRC32C")
 
-// invalid refuses a request. The client sends a request again that was damaged on its way.
+// invalid rejects a request. A request corrupted in transit gets Busy, so that the client resends it.
 func (se *session) invalid(r *chunkwire.Request, weight int, err error) {
 	p := refuse(r.ID, chunkwire.Invalid)
 	if errors.Is(err, errDamaged) {
 		p.Status = chunkwire.Busy
 		se.s.stats.Damaged.Add(1)
 	}
-	say(p, err)
+	setMessage(p, err)
 	se.answer(weight, p)
 }
 
-// ops are the requests that become commands.
+// op returns the command op for a request op, if it has one.
 func op(o chunkwire.Op) (copyset.Op, bool) {
 	switch o {
 	case chunkwire.Write:
@@ -131,7 +132,7 @@ func op(o chunkwire.Op) (copyset.Op, bool) {
 	return 0, false
 }
 
-// command checks the request and makes c its command, whose payload and checksums lie where the request's do.
+// command validates the request and converts it into c, which aliases the request's payload and checksums.
 func command(c *copyset.Command, r *chunkwire.Request) error {
 	o, ok := op(r.Op)
 	if !ok {
@@ -148,7 +149,7 @@ func command(c *copyset.Command, r *chunkwire.Request) error {
 			return err
 		}
 	case copyset.OpCompareAndWrite:
-		if err := halves(c, r.CRCs); err != nil {
+		if err := verifyHalves(c, r.CRCs); err != nil {
 			return err
 		}
 	case copyset.OpRaise: // Seq is that of a compare and write which is acknowledged
@@ -162,16 +163,16 @@ func command(c *copyset.Command, r *chunkwire.Request) error {
 	return c.Validate()
 }
 
-// own returns a copy of the command that shares nothing with the received bytes.
-func own(borrowed *copyset.Command) *copyset.Command {
+// clone returns a copy of the command that does not alias the receive buffer.
+func clone(borrowed *copyset.Command) *copyset.Command {
 	c := *borrowed
 	c.Payload, c.CRCs = bytes.Clone(c.Payload), slices.Clone(c.CRCs)
 	return &c
 }
 
-// halves checks the data of a compare and write. Checksums come for the whole blocks of both halves, or of the half
-// that is written, or not at all. Those of the second half go into the command.
-func halves(c *copyset.Command, crcs []uint32) error {
+// verifyHalves checks the data of a compare and write. The request may have checksums for the whole blocks of both
+// halves, of the written half only, or none. Those of the second half go into the command.
+func verifyHalves(c *copyset.Command, crcs []uint32) error {
 	n := int(c.Length)
 	if len(c.Payload) != 2*n {
 		return fmt.Errorf("compare and write of %d bytes with %d", n, len(c.Payload))
@@ -190,7 +191,7 @@ func halves(c *copyset.Command, crcs []uint32) error {
 	return verify(c, c.Payload[n:], crcs)
 }
 
-// verify compares the whole blocks of data, which goes to the command's offset, with their checksums.
+// verify checks the whole blocks of data, which starts at the command's offset, against their checksums.
 func verify(c *copyset.Command, data []byte, crcs []uint32) error {
 	if len(crcs) != copyset.WholeBlocks(c.Offset, c.Length) {
 		return fmt.Errorf("%d checksums for %d whole blocks", len(crcs), copyset.WholeBlocks(c.Offset, c.Length))
@@ -217,18 +218,20 @@ type mutation struct {
 
 var mutations = sync.Pool{New: func() any { return new(mutation) }}
 
-// Done answers the request.
+// Done sends the response.
 func (m *mutation) Done(r multiraft.Reply) {
 	se, id, weight := m.se, m.id, m.weight
 	*m = mutation{}
-	mutations.Put(m) // Done comes once
+	mutations.Put(m) // Done is called only once
 	se.answer(weight, reply(id, &r))
 }
 
-// say sets the message. A message of protobuf is valid UTF-8, which a name in an error need not be.
-func say(p *chunkwire.Response, err error) { p.Message = strings.ToValidUTF8(err.Error(), "\uFFFD") }
+// setMessage sets the response's message. Protobuf strings must be valid UTF-8, which a name in an error need not be.
+func setMessage(p *chunkwire.Response, err error) {
+	p.Message = strings.ToValidUTF8(err.Error(), "\uFFFD")
+}
 
-// reply makes the response of a mutation, or of a read that has no data.
+// reply builds the response to a mutation, or to a read that returns no data.
 func reply(id uint64, r *multiraft.Reply) *chunkwire.Response {
 	p := acquire()
 	p.ID = id
@@ -251,7 +254,7 @@ func reply(id uint64, r *multiraft.Reply) *chunkwire.Response {
 		p.Status = chunkwire.IO
 	}
 	if r.Err != nil {
-		say(p, r.Err)
+		setMessage(p, r.Err)
 	}
 	return p
 }
@@ -278,7 +281,7 @@ func outcome(p *chunkwire.Response, o *copyset.Outcome) {
 	p.Fence, p.AccessGeneration, p.Offset = o.Fence, o.Access, o.Offset
 }
 
-// read is a read or a question for the allocation, until it is answered.
+// read is a read or allocation query in flight.
 type read struct {
 	se     *session
 	g      group
@@ -291,7 +294,7 @@ type read struct {
 	tries  int
 }
 
-// read starts a read, here or on a reader.
+// read starts a read, either inline or on a reader goroutine.
 func (se *session) read(g group, p *chunkwire.Request, weight int, here bool) {
 	r := reads.Get().(*read)
 	*r = read{
@@ -334,7 +337,7 @@ func (r *read) finish(p *chunkwire.Response) {
 	se.answer(weight, p)
 }
 
-// run reads. It repeats the read after it has raised the copyset's fence, or repaired a damaged block.
+// run performs the read, and retries it after raising the copyset's fence or repairing a damaged block.
 func (r *read) run(ctx context.Context) {
 	for {
 		p, res := r.once()
@@ -353,7 +356,7 @@ func (r *read) run(ctx context.Context) {
 	}
 }
 
-// once reads once.
+// once makes a single attempt.
 func (r *read) once() (*chunkwire.Response, multiraft.Reply) {
 	p := acquire()
 	var res multiraft.Reply
@@ -371,7 +374,7 @@ func (r *read) once() (*chunkwire.Response, multiraft.Reply) {
 	return reply(r.id, &res), res
 }
 
-// raise proposes to raise the copyset's fence to the read's, and Done repeats the read.
+// raise proposes raising the copyset's fence to the read's. Done then retries the read.
 func (r *read) raise() {
 	r.g.Propose(&copyset.Command{
 		Op: copyset.OpRaise, Chunk: layout.ChunkID{Volume: r.chunk.Volume},
@@ -379,7 +382,7 @@ func (r *read) raise() {
 	}, r)
 }
 
-// Done goes on after a raise.
+// Done resumes the read after a raise.
 func (r *read) Done(res multiraft.Reply) {
 	if res.Status == multiraft.Done && res.Outcome.Code == copyset.OK {
 		r.queue()
@@ -388,7 +391,7 @@ func (r *read) Done(res multiraft.Reply) {
 	r.finish(reply(r.id, &res))
 }
 
-// repair replaces a damaged block by another peer's copy.
+// repair replaces a damaged block with another peer's copy.
 func (r *read) repair(ctx context.Context, err error) bool {
 	var damaged *blockstore.ChecksumError
 	if !errors.As(err, &damaged) {

@@ -17,35 +17,34 @@ import (
 
 // Limits.
 const (
-	// PayloadMax bounds a batch of requests, in bytes: the largest request, and many small ones.
+	// PayloadMax limits a batch of requests, in bytes. It fits the largest request plus many small ones.
 	PayloadMax = 48 << 20
-	// ReadMax is the most that one request reads, in bytes.
+	// ReadMax limits the length of a read, in bytes.
 	ReadMax = 16 << 20
-	// inflightMax and inflightBytes bound the unanswered requests and unsent answers of one stream, in number and
-	// bytes.
+	// inflightMax and inflightBytes limit the number and size of a stream's pending requests and unsent responses.
 	inflightMax   = 8192
 	inflightBytes = 128 << 20
-	// takeMax is for how long a client may take no answers while its next request waits for room.
+	// takeMax is how long a client may refuse to read responses while its next request waits for capacity.
 	takeMax = 10 * time.Second
-	// lateMax bounds how long a request may have waited on its way. Its gateway has asked again by then
-	// (chunkclient.Options.Attempt), and another initiator may have replaced its initiator. A host that cut the power
-	// of its predecessor need not wait longer than this and another second. For that second a command counts as wanted
+	// lateMax limits how long a request may have been in transit. By then its gateway has retried
+	// (chunkclient.Options.Attempt), and another initiator may have replaced the sender. A host that has powered off
+	// its predecessor need not wait longer than this plus one second, the time for which a command counts as wanted
 	// (package storage/volume).
 	lateMax = 2 * time.Second
-	// batchBytes bounds a batch of several responses: more begin the next one.
+	// batchBytes limits a batch of several responses.
 	batchBytes = 64<<10 - 512
-	// settleMax bounds the wait for answers when the chunkserver stops.
-	settleMax = 250 * time.Millisecond
-	// responseOverhead is about the length of a response's encoding without data, checksums and runs, and runLength the
-	// most that one run takes, in bytes.
+	// drainMax limits the wait for pending requests when the chunkserver stops.
+	drainMax = 250 * time.Millisecond
+	// responseOverhead approximates the encoded size of a response without data, checksums and runs. runLength is the
+	// maximum size of a run. Both are in bytes.
 	responseOverhead, runLength = 32, 14
-	// hereMax is the longest read, in bytes, that the receiving goroutine serves itself.
-	hereMax = 32 << 10
+	// inlineReadMax is the longest read that the receiving goroutine serves itself, in bytes.
+	inlineReadMax = 32 << 10
 	// readQueue bounds the jobs that wait for a reader.
 	readQueue = 16 << 10
-	// triesMax is how often one read is tried: first, after a raise, after a repair.
+	// triesMax limits the attempts of a read, including retries after a raise or a repair.
 	triesMax = 4
-	// repairTimeout bounds the repair of one block that a read met.
+	// repairTimeout limits the repair of a block hit by a read.
 	repairTimeout = 3 * time.Second
 )
 
@@ -55,7 +54,7 @@ type Host interface {
 	Repair(ctx context.Context, g *multiraft.Group, e *blockstore.ChecksumError) error
 }
 
-// group is the local peer of a copyset; *multiraft.Group is one.
+// group is the local peer of a copyset, implemented by *multiraft.Group.
 type group interface {
 	Propose(c *copyset.Command, w multiraft.Waiter)
 	Read(ch layout.ChunkID, off uint32, dst []byte, crcs []uint32, a *multiraft.Access) ([]uint32, multiraft.Reply)
@@ -64,14 +63,14 @@ type group interface {
 	Leading() bool
 }
 
-// groups is Host in terms of group.
+// groups is Host expressed in terms of group.
 type groups interface {
-	// find returns the peer of the copyset here, or nil.
+	// find returns the copyset's local peer, or nil.
 	find(id layout.CopysetID) group
 	repair(ctx context.Context, g group, e *blockstore.ChecksumError) error
 }
 
-// hosted is the groups of a Host.
+// hosted adapts a Host to groups.
 type hosted struct{ host Host }
 
 func (h hosted) find(id layout.CopysetID) group {
@@ -82,7 +81,7 @@ func (h hosted) find(id layout.CopysetID) group {
 }
 
 func (h hosted) repair(ctx context.Context, g group, e *blockstore.ChecksumError) error {
-	return h.host.Repair(ctx, g.(*multiraft.Group), e) // find returns no other
+	return h.host.Repair(ctx, g.(*multiraft.Group), e) // the only type that find returns
 }
 
 // job is a request that waits for a reader.
@@ -96,12 +95,12 @@ type Server struct {
 	stats   Stats
 }
 
-// New returns a Server with that many goroutines for reads. Its streams are served while Run runs.
+// New returns a Server with the given number of reader goroutines. It serves streams only while Run is running.
 func New(host Host, readers int) *Server {
 	return &Server{groups: hosted{host}, readers: readers, jobs: make(chan job, readQueue)}
 }
 
-// Run serves reads until ctx ends. All streams have ended before, so none of them waits for a read any more.
+// Run serves reads until ctx is done. The caller must close all streams first, so that none is left waiting for a read.
 func (s *Server) Run(ctx context.Context) {
 	var wg sync.WaitGroup
 	for range s.readers {
@@ -122,7 +121,7 @@ func (s *Server) Run(ctx context.Context) {
 // Stats returns the counters.
 func (s *Server) Stats() *Stats { return &s.stats }
 
-// Service returns how the streams of stream.Chunk are served.
+// Service returns the handler for stream.Chunk streams.
 func (s *Server) Service() stream.Service {
 	return stream.Service{Max: PayloadMax, LateMax: lateMax, Serve: s.serve}
 }
@@ -130,10 +129,10 @@ func (s *Server) Service() stream.Service {
 // serve serves one stream.
 func (s *Server) serve(ctx context.Context, conn *stream.Conn) {
 	ctx, cancel := context.WithCancel(ctx)
-	defer cancel() // of the reads that are under way
+	defer cancel() // cancels reads in flight
 	se := newSession(s, conn)
 	se.ctx, se.gate = ctx, conn.Gate
-	_ = conn.Run(ctx, se, se.receive, se.settle) // the client knows the error, or is gone
+	_ = conn.Run(ctx, se, se.receive, se.drain) // the client knows the error, or is gone
 	se.close()
 }
 
@@ -145,9 +144,9 @@ type session struct {
 	mu   struct {
 		sync.Mutex
 		queue    []*chunkwire.Response
-		inflight int  // requests that are not answered
-		held     int  // the same, and answers that are not sent
-		bytes    int  // of held: the weight of requests, the length of answers
+		inflight int  // requests without a response yet
+		held     int  // inflight plus unsent responses
+		bytes    int  // of held: request weights plus response lengths
 		waiting  bool // a goroutine waits on room
 		closed   bool
 	}
@@ -155,11 +154,11 @@ type session struct {
 	// Owned by receive.
 	gate    trust.Gate
 	batch   chunkwire.Requests
-	command copyset.Command // of the request that begins
+	command copyset.Command // of the request being started
 	// Owned by the caller of Next.
 	frame *stream.Frame
 	taken []*chunkwire.Response
-	sent  int // of taken: how many are in the last frame
+	sent  int // how many of taken are in the last frame
 	spare []*chunkwire.Response
 }
 
@@ -173,8 +172,7 @@ func newSession(s *Server, conn outlet) *session {
 	return &session{s: s, conn: conn, room: make(chan struct{}, 1), frame: stream.NewFrame(batchBytes)}
 }
 
-// receive takes a batch. When it returns, each request is answered, or has its own copy of the bytes of b that it
-// needs.
+// receive handles a batch. When it returns, every request has either completed or copied the bytes of b that it needs.
 func (se *session) receive(b []byte) error {
 	t := &se.batch
 	defer func() { // nothing may point to b any more
@@ -192,10 +190,10 @@ func (se *session) receive(b []byte) error {
 	return se.take(t)
 }
 
-// errNotTaken ends a stream whose client asks for more and takes no answers.
-var errNotTaken = fmt.Errorf("chunkrpc: no answer was taken for %v", takeMax)
+// errNotTaken closes a stream whose client keeps sending requests without reading responses.
+var errNotTaken = fmt.Errorf("chunkrpc: client has not read a response for %v", takeMax)
 
-// take begins the requests of a batch, as many at a time as there is room for.
+// take starts the requests of a batch, as capacity allows.
 func (se *session) take(t *chunkwire.Requests) error {
 	last := -1
 	if t.Version == chunkwire.Version {
@@ -221,22 +219,22 @@ func (se *session) take(t *chunkwire.Requests) error {
 	return nil
 }
 
-// lastRead returns the index of the last short read, or -1. The receiving goroutine serves that read itself, after the
-// others are on their way, because it would be idle. A long read would keep the next batch waiting.
+// lastRead returns the index of the last short read, or -1. The receiving goroutine would otherwise be idle, so it
+// serves that read itself after starting the others. A long read would delay the next batch.
 func lastRead(reqs []chunkwire.Request) int {
 	for i := len(reqs) - 1; i >= 0; i-- {
-		if reqs[i].Op == chunkwire.Read && reqs[i].Length <= hereMax {
+		if reqs[i].Op == chunkwire.Read && reqs[i].Length <= inlineReadMax {
 			return i
 		}
 	}
 	return -1
 }
 
-// weight is how many of inflightBytes a request takes, which is far fewer than all.
+// weight returns a request's share of inflightBytes, which is always far below the limit.
 func weight(r *chunkwire.Request) int { return max(len(r.Data), int(min(r.Length, ReadMax))) }
 
-// reserve makes room for the first requests of reqs, and returns their number. It waits until there is room for one.
-// Its error is that of the stream's context, or errNotTaken.
+// reserve reserves capacity for a prefix of reqs and returns its length. It waits until at least one request fits. It
+// returns errNotTaken or the error of the stream's context.
 func (se *session) reserve(reqs []chunkwire.Request) (int, error) {
 	for {
 		n := 0
@@ -259,17 +257,17 @@ func (se *session) reserve(reqs []chunkwire.Request) (int, error) {
 		select {
 		case <-se.room:
 		case <-time.After(takeMax):
-			if unsent { // for all that time: sending one makes room
+			if unsent { // the whole time, since sending one would have signaled room
 				return 0, errNotTaken
 			}
 		case <-se.ctx.Done():
-			return 0, fmt.Errorf("chunkrpc: no room for a request: %w", se.ctx.Err())
+			return 0, fmt.Errorf("chunkrpc: waiting for request capacity: %w", se.ctx.Err())
 		}
 	}
 }
 
-// answer queues a response for a request of that weight. It does not block. The answer to the last open request is sent
-// at once; others wait for the stream's goroutine, which sends them together.
+// answer queues the response to a request of the given weight. It does not block. The response to the last pending
+// request is sent immediately; others are batched by the stream's goroutine.
 func (se *session) answer(weight int, r *chunkwire.Response) {
 	se.mu.Lock()
 	first := len(se.mu.queue) == 0
@@ -333,9 +331,9 @@ func (se *session) Next() *stream.Frame {
 	return se.frame
 }
 
-// settle waits until all requests are answered, for settleMax at most.
-func (se *session) settle() {
-	end := time.NewTimer(settleMax)
+// drain waits up to drainMax for all requests to complete.
+func (se *session) drain() {
+	end := time.NewTimer(drainMax)
 	defer end.Stop()
 	for {
 		se.mu.Lock()
@@ -373,7 +371,7 @@ func fill(q []*chunkwire.Response) int {
 	return len(q)
 }
 
-// length is about how long the encoding of a response is, in bytes, and how much memory the response takes.
+// length approximates a response's size in bytes, both encoded and in memory.
 func length(p *chunkwire.Response) int {
 	return len(p.Data) + 4*len(p.CRCs) + runLength*len(p.Runs) + responseOverhead
 }

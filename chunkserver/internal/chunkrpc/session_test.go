@@ -247,7 +247,7 @@ func TestHeavyBatch(t *testing.T) {
 			r.Op, r.Length = chunkv1.Op_OP_READ, ReadMax
 			batch.Requests = append(batch.Requests, r)
 		}
-		batch.Requests[2].Length = hereMax // which is the last to be begun
+		batch.Requests[2].Length = inlineReadMax // which is the last to be begun
 		done := take(batch)
 		time.Sleep(3 * takeMax)
 		if se.mu.bytes > inflightBytes || len(done) > 0 || se.mu.held > inflightBytes/ReadMax+1 {
@@ -331,7 +331,7 @@ func TestFill(t *testing.T) {
 // TestSay: an error that is not UTF-8 becomes a message that the generated code reads.
 func TestSay(t *testing.T) {
 	p := &chunkwire.Response{}
-	say(p, errors.New("name \xff\xfe"))
+	setMessage(p, errors.New("name \xff\xfe"))
 	f := stream.NewFrame(0)
 	write(f, []*chunkwire.Response{p})
 	got := &chunkv1.Responses{}

@@ -9,25 +9,25 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
-// A volume may have a base: a version, from which it inherits the blocks that it has not changed.
+// A volume may have a base: a version from which it inherits the blocks that it has not changed.
 //
-//	OpRebase   replaces the content by that of a base: a new volume becomes a clone, an old one is rolled back
+//	OpRebase   replaces the content with a base's: a new volume becomes a clone, an existing one is rolled back
 //	OpFill     copies inherited blocks into the volume; the content stays the same
-//	OpDetach   ends the base of the content, after all inherited blocks were filled
+//	OpDetach   removes the content's base, after all inherited blocks were filled
 //
 // Invariants:
 //
-//  1. A version stays while a content or a version has it as its base. That holds also after its DROP, and after the deletion
-//     of its volume. It goes with its last user. So no order of deletions can take data from a clone.
-//  2. An OpRebase has a number, and does nothing unless that is above the number of the last one. So a late or repeated one
-//     undoes no write.
-//  3. An OpDetach names the number of its OpRebase. So a late one does not end a later base.
+//  1. A version exists as long as any content or version has it as its base, even after its DROP or the deletion of its
+//     volume. It is removed with its last user, so no order of deletions can take data from a clone.
+//  2. An OpRebase has a number, and does nothing unless that exceeds the previous one's. A late or duplicate OpRebase
+//     therefore undoes no write.
+//  3. An OpDetach names the number of its OpRebase, so a late one does not remove a later base.
 
-// FillMax is the most that one OpFill covers, in bytes.
+// FillMax limits the range of one OpFill, in bytes.
 const FillMax = 1 << 20
 
-// Bases tells whether the op is one of clones and rollbacks. Its command has no fences.
-func (o Op) Bases() bool { return o >= OpRebase && o <= OpFill }
+// IsBaseOp reports whether the op belongs to clones and rollbacks. Such commands have no fences.
+func (o Op) IsBaseOp() bool { return o >= OpRebase && o <= OpFill }
 
 // validateBase is Validate for these ops.
 func (c *Command) validateBase() error {
@@ -87,7 +87,7 @@ func (s *State) runBase(c *Command, d Data) (Outcome, error) {
 	return Outcome{Code: OK}, nil
 }
 
-// rebase replaces the content of a volume. The store needs a free number of a version for the old content.
+// rebase replaces a volume's content. The store needs an unused version number for the old content.
 func (s *State) rebase(id layout.VolumeID, n uint64, base layout.Base, d Data) error {
 	free := n
 	if v := s.volumes[id]; v != nil {
@@ -106,7 +106,7 @@ func (s *State) rebase(id layout.VolumeID, n uint64, base layout.Base, d Data) e
 	return nil
 }
 
-// release ends a use of a base.
+// release drops a reference to a base.
 func (s *State) release(b layout.Base, d Data) {
 	if !b.Is() {
 		return
@@ -177,7 +177,7 @@ func (u users) add(b layout.Base) {
 	}
 }
 
-// addAll counts the users in all volumes, after Unmarshal. It tells whether all bases are there.
+// addAll counts the users in all volumes, after Unmarshal. It reports whether all bases exist.
 func (u users) addAll(volumes map[layout.VolumeID]*volume) bool {
 	for _, v := range volumes {
 		u.add(v.cuts.base)

@@ -12,8 +12,8 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
-// blobVersion is that of a state without exchanges, which earlier releases read too; blobExchanges is that of a state
-// with exchanges, blobCuts that of a state with a volume that was in a cut, and blobBases that of one with a volume that got a base.
+// Versions of the encoding. blobVersion, which older releases can read too, is for a state without exchanges.
+// blobExchanges adds exchanges, blobCuts volumes that were in a cut, and blobBases volumes that got a base.
 const (
 	blobVersion   = 1
 	blobExchanges = 2
@@ -21,8 +21,9 @@ const (
 	blobBases     = 4
 )
 
-// errBlob means that a state does not parse. The checkpoint's own checksum was good, so it was written wrongly.
-var errBlob = errors.New("copyset: state does not parse")
+// errBlob means that a state cannot be parsed. The checkpoint's own checksum was valid, so the state was written
+// incorrectly.
+var errBlob = errors.New("copyset: malformed state")
 
 // Marshal returns the state as checkpoints and images carry it: the same bytes for the same state. v is an unsigned
 // varint; lists are preceded by their length and sorted by their first field.
@@ -134,7 +135,8 @@ func (ini *initiator) marshal(b *encoder) {
 	}
 }
 
-// Unmarshal parses the bytes of Marshal; it keeps nothing of b. ErrVersion when a newer release wrote them.
+// Unmarshal parses the output of Marshal. It does not retain b. It returns ErrVersion if a newer release wrote the
+// state.
 func Unmarshal(b []byte) (*State, error) {
 	if len(b) > 0 && (b[0] < blobVersion || b[0] > blobBases) {
 		return nil, fmt.Errorf("%w: state %d", ErrVersion, b[0])
@@ -234,7 +236,7 @@ func (e *encoder) u(vs ...uint64) {
 	}
 }
 
-// decoder reads from b until it is bad; then everything is zero.
+// decoder reads from b. After an error it sets bad and returns zeros.
 type decoder struct {
 	b   []byte
 	bad bool

@@ -11,8 +11,8 @@ import (
 // ErrDamaged means that the blocks of an entry do not match the checksums in it.
 var ErrDamaged = errors.New("copyset: the blocks of an entry do not match their checksums")
 
-// EntryBlocks returns the whole blocks that the entry of a write brings with their checksums, and where they begin in
-// its data. Any other entry has none. VerifyEntry compares them, so they need no other checksum.
+// EntryBlocks returns the whole blocks that a write entry carries with checksums, and their offset in data. Other
+// entries have none. VerifyEntry checks these blocks, so they need no other checksum.
 func EntryBlocks(data []byte) (blocks []byte, at int) {
 	blocks, _, at = entryBlocks(data)
 	return blocks, at

@@ -8,7 +8,7 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
-// Op is the operation of a command. Ops that the data protocol has too have its numbers.
+// Op is a command's operation. Ops shared with the data protocol have the same numbers.
 type Op uint8
 
 // The ops that go through the log.
@@ -20,11 +20,11 @@ const (
 	OpRaise           Op = 7
 	OpRaiseAccess     Op = 8
 	OpDeleteVolume    Op = 9
-	// OpDigest is the chunkservers' own: each replica that applies it takes a digest, and the digests are compared. It
-	// is encoded as an OpRaise of no volume, which changes nothing in releases that have no digests; its number was in
-	// entries once.
+	// OpDigest is internal to chunkservers: every replica that applies it computes a digest for comparison. It is
+	// encoded as an OpRaise without a volume, which has no effect in releases without digests. Old logs may contain its
+	// own number.
 	OpDigest Op = 10
-	// The steps of a cut (cut.go). OpAbandon is the leaders' own.
+	// The steps of a cut (cut.go). Only leaders originate OpAbandon.
 	OpHold    Op = 11
 	OpKeep    Op = 12
 	OpDrop    Op = 13
@@ -35,14 +35,14 @@ const (
 	OpFill   Op = 17
 )
 
-// Mutates tells whether the op changes data for an initiator.
+// Mutates reports whether the op changes data on behalf of an initiator.
 func (o Op) Mutates() bool { return o >= OpWrite && o <= OpCompareAndWrite }
 
 // Limits of a command.
 const (
-	// WriteMax is the most that one write carries, in bytes.
+	// WriteMax limits the length of a write, in bytes.
 	WriteMax = 16 << 20
-	// CompareMax is the most that a compare and write compares, in bytes: one logical block.
+	// CompareMax limits the length of a compare and write to one logical block, in bytes.
 	CompareMax = layout.BlockSize
 	// ChunkSizeMax bounds offset plus length, in bytes.
 	ChunkSizeMax = 1 << 30
@@ -56,10 +56,10 @@ const (
 	flagExact      = 1
 )
 
-// ErrVersion means that an entry was written by a newer release: this replica can not go on before it is upgraded.
+// ErrVersion means that an entry was written by a newer release. The replica cannot continue until it is upgraded.
 var ErrVersion = errors.New("copyset: entry of a newer version")
 
-// Command is one mutation, before it is encoded or after. See the package comment for the fields.
+// Command is a decoded mutation. The package comment describes the fields.
 type Command struct {
 	Op        Op
 	Chunk     layout.ChunkID
@@ -73,16 +73,17 @@ type Command struct {
 	// Proposer and Proposal name the waiter for the outcome.
 	Proposer layout.PeerID
 	Proposal uint64
-	// Exact: a compare and write is remembered as an exchange. A raise says that the initiator has the answer to the
-	// exchange with Fence.Epoch and Seq. The proposer sets Exact once all members know exchanges.
+	// Exact, on a compare and write, has it remembered as an exchange. On a raise, it means that the initiator has
+	// received the response to the exchange with Fence.Epoch and Seq. The proposer sets Exact once all members support
+	// exchanges.
 	Exact bool
 	// CRCs holds the CRC32C of each whole block that is written; nil when there is none or they are to be computed.
 	CRCs []uint32
-	// Payload is borrowed: by AppendTo until it returns; after Decode it lies in the decoded bytes.
+	// Payload is borrowed by AppendTo until it returns. After Decode it aliases the input.
 	Payload []byte
 }
 
-// WholeBlocks returns how many blocks lie wholly in the range.
+// WholeBlocks returns the number of blocks that the range covers completely.
 func WholeBlocks(offset, length uint32) int {
 	first := (uint64(offset) + layout.BlockSize - 1) / layout.BlockSize
 	end := (uint64(offset) + uint64(length)) / layout.BlockSize
@@ -92,7 +93,7 @@ func WholeBlocks(offset, length uint32) int {
 	return int(end - first)
 }
 
-// CheckRange reports whether offset and length are multiples of SectorSize, not empty and within a chunk.
+// CheckRange returns an error unless the range is non-empty, aligned to SectorSize and within a chunk.
 func CheckRange(offset, length uint32) error {
 	if length == 0 || offset%SectorSize != 0 || length%SectorSize != 0 || uint64(offset)+uint64(length) > ChunkSizeMax {
 		return fmt.Errorf("range of %d bytes at %d", length, offset)
@@ -102,10 +103,10 @@ func CheckRange(offset, length uint32) error {
 
 // Validate returns an error if the command breaks a rule.
 func (c *Command) Validate() error {
-	if c.Op.Cuts() {
+	if c.Op.IsCutOp() {
 		return c.validateCut()
 	}
-	if c.Op.Bases() {
+	if c.Op.IsBaseOp() {
 		return c.validateBase()
 	}
 	if c.Chunk.Volume == 0 && c.Op != OpDigest {
@@ -192,7 +193,7 @@ func (c *Command) AppendTo(dst []byte) []byte {
 	return append(dst, c.Payload...)
 }
 
-// ProposalOf returns the proposer of an encoded command, and its number there. 0 when it has none.
+// ProposalOf returns the proposer and proposal number of an encoded command, or zeros if it has none.
 func ProposalOf(data []byte) (layout.PeerID, uint64) {
 	if len(data) < commandHeader {
 		return 0, 0
@@ -200,8 +201,8 @@ func ProposalOf(data []byte) (layout.PeerID, uint64) {
 	return layout.PeerID(binary.LittleEndian.Uint64(data[72:])), binary.LittleEndian.Uint64(data[80:])
 }
 
-// Decode parses an entry's data into c. The payload lies in data. crcs is space for the checksums, which may be nil.
-// ErrVersion for an entry of a newer release; any other error is the same on every replica.
+// Decode parses an entry's data into c. The payload aliases data. crcs is scratch space for the checksums and may be
+// nil. Decode returns ErrVersion for an entry from a newer release; any other error is the same on every replica.
 func (c *Command) Decode(data []byte, crcs []uint32) error {
 	if len(data) == 0 {
 		return errors.New("copyset: empty command")

@@ -11,30 +11,30 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
-// Limits of cuts.
+// Limits of cuts, the write barriers of snapshots.
 const (
-	// CutVolumesMax is the most volumes that one command of a cut names.
+	// CutVolumesMax limits the volumes in one command of a cut.
 	CutVolumesMax = 64
-	// VersionsMax is the most versions that a volume has in the state.
+	// VersionsMax limits the versions of a volume.
 	VersionsMax = 512
 )
 
 // version is a version of a volume: the content at the index of the entry that took it.
 type version struct {
 	number, index uint64
-	// base is that of the content at that time.
+	// base is the content's base at that time.
 	base layout.Base
-	// dropped: the version stays only while it is a base.
+	// dropped is set if the version remains only because it is a base.
 	dropped bool
 }
 
 // cuts is the state of a volume's cuts. Package storage/cut has the protocol and its proof.
 type cuts struct {
-	// last is the highest number that was taken or dropped. No number up to last is taken again.
+	// last is the highest number taken or dropped. No number up to last is taken again.
 	last uint64
-	// versions ascend. The newest one may be held (State.holds).
+	// versions is in ascending order. The newest may be held (State.holds).
 	versions []version
-	// base is that of the present content, and rebased the number of the last OpRebase.
+	// base is the current content's base, and rebased the number of the last OpRebase.
 	base    layout.Base
 	rebased uint64
 }
@@ -43,9 +43,9 @@ func (c *cuts) find(n uint64) int {
 	return slices.IndexFunc(c.versions, func(v version) bool { return v.number == n })
 }
 
-// Cuts tells whether the op is a step of a cut. Its command has the number of the cut in Seq, and the volumes in
+// IsCutOp reports whether the op is a step of a cut. Such a command has the cut's number in Seq and the volumes in
 // Payload.
-func (o Op) Cuts() bool { return o >= OpHold && o <= OpAbandon }
+func (o Op) IsCutOp() bool { return o >= OpHold && o <= OpAbandon }
 
 // validateCut is Validate for a step of a cut.
 func (c *Command) validateCut() error {
@@ -59,7 +59,7 @@ func (c *Command) validateCut() error {
 	before := layout.VolumeID(0)
 	for _, id := range c.volumes() {
 		if id <= before {
-			return fmt.Errorf("cut with volume %d behind %d", id, before)
+			return fmt.Errorf("cut with volume %d after %d", id, before)
 		}
 		before = id
 	}
@@ -74,7 +74,7 @@ func (c *Command) volumes() (ids []layout.VolumeID) {
 	return ids
 }
 
-// cut runs a step of a cut, for all its volumes or for none. index is that of the entry.
+// cut runs a step of a cut atomically for all its volumes. index is the entry's index.
 func (s *State) cut(c *Command, index uint64, d Data) (Outcome, error) {
 	n, ids := uint64(c.Seq), c.volumes()
 	switch c.Op {
@@ -95,10 +95,11 @@ func (s *State) cut(c *Command, index uint64, d Data) (Outcome, error) {
 	return Outcome{Code: OK}, nil
 }
 
-// hold takes version n of the volumes and holds them. The hold of an earlier cut ends, and so that cut fails.
+// hold takes version n of the volumes and blocks their writes. It ends the hold of any earlier cut, which therefore
+// fails.
 func (s *State) hold(n uint64, ids []layout.VolumeID, index uint64, d Data) (Outcome, error) {
 	if !slices.ContainsFunc(ids, func(id layout.VolumeID) bool { return s.holds[id] != n }) {
-		return Outcome{Code: OK}, nil // a repetition
+		return Outcome{Code: OK}, nil // a retry
 	}
 	var last uint64
 	for _, id := range ids {
@@ -133,8 +134,8 @@ func (s *State) hold(n uint64, ids []layout.VolumeID, index uint64, d Data) (Out
 	return Outcome{Code: OK}, nil
 }
 
-// keep lifts the holds of cut n. A hold ends otherwise only with its version. So a version that is there shows that the
-// hold has lasted until the first KEEP.
+// keep releases the holds of cut n. A hold otherwise ends only with its version, so an existing version proves that the
+// hold lasted until the first KEEP.
 func (s *State) keep(n uint64, ids []layout.VolumeID) Outcome {
 	for _, id := range ids {
 		if v := s.volumes[id]; v == nil || v.cuts.find(n) < 0 {
@@ -154,7 +155,7 @@ func (s *State) lift(id layout.VolumeID, n uint64) {
 	}
 }
 
-// drop ends version n of a volume with its hold. It marks n as used, also if the version was never taken.
+// drop removes version n of a volume and its hold. It marks n as used even if the version was never taken.
 func (s *State) drop(id layout.VolumeID, n uint64, d Data) {
 	v := s.volume(id)
 	if v.deleted {
@@ -186,8 +187,8 @@ func (s *State) Versions() iter.Seq2[layout.VolumeID, []uint64] {
 	}
 }
 
-// VersionBehind returns the first version of a volume that was taken behind an index, 0 if there is none.
-func (s *State) VersionBehind(id layout.VolumeID, index uint64) uint64 {
+// VersionAfter returns the first version of a volume taken after index, or 0 if there is none.
+func (s *State) VersionAfter(id layout.VolumeID, index uint64) uint64 {
 	if v := s.volumes[id]; v != nil {
 		for _, x := range v.cuts.versions {
 			if x.index > index {

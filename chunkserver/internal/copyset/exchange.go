@@ -6,17 +6,18 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
-// exchangesMax is how many exchanges of one volume are remembered. The oldest one makes place.
+// exchangesMax limits the exchanges remembered per volume. The oldest is evicted first.
 const exchangesMax = 256
 
-// exchange remembers an exact compare and write (Command.Exact) that took effect, as long as all of this holds:
+// exchange remembers a successful exact compare and write (Command.Exact) for as long as both of these hold:
 //
-//  1. The initiator may not have got the answer: it is not acknowledged, and the low-water mark of its epoch is not above seq.
+//  1. The initiator may not have received the response: it has not acknowledged it, and its epoch's low-water mark is
+//     not above seq.
 //  2. No command has changed a sector of the range since.
 //
-// The initiator may send the same command again in a later epoch, after its path was lost. Then the answer is OK and
-// not a false miscompare. In the same epoch an equal command is a new one, such as that of a second user of the host,
-// and is compared.
+// After losing its path, the initiator may retry the command in a later epoch. It then gets OK instead of a false
+// miscompare. Within the same epoch, an identical command is a new one, for example from a second user on the host, and
+// is compared.
 type exchange struct {
 	initiator layout.InitiatorID
 	epoch     layout.Epoch
@@ -27,12 +28,12 @@ type exchange struct {
 	digest    [16]byte // of both halves of the payload
 }
 
-// touches tells whether the range of c has a sector of e.
+// touches reports whether the range of c overlaps e.
 func (e *exchange) touches(c *Command) bool {
 	return e.chunk == c.Chunk.Index && e.offset < c.Offset+c.Length && c.Offset < e.offset+e.length
 }
 
-// changed forgets the exchanges in whose range c has changed something.
+// changed forgets the exchanges whose range c has modified.
 func (v *volume) changed(c *Command) {
 	if len(v.exchanges) == 0 {
 		return
@@ -43,7 +44,7 @@ func (v *volume) changed(c *Command) {
 	v.exchanges = slices.DeleteFunc(v.exchanges, func(e exchange) bool { return e.touches(c) })
 }
 
-// acknowledged forgets the exchanges of an initiator's epoch whose answers it has, which are those below low.
+// acknowledged forgets the exchanges of an initiator's epoch below low, whose responses it has received.
 func (v *volume) acknowledged(id layout.InitiatorID, epoch layout.Epoch, low layout.Seq) {
 	if len(v.exchanges) == 0 {
 		return
@@ -51,7 +52,7 @@ func (v *volume) acknowledged(id layout.InitiatorID, epoch layout.Epoch, low lay
 	v.exchanges = slices.DeleteFunc(v.exchanges, func(e exchange) bool { return e.initiator == id && e.epoch == epoch && e.seq < low })
 }
 
-// acknowledge forgets the exchange whose answer the initiator has, even if the initiator has a newer epoch by now.
+// acknowledge forgets the exchange whose response the initiator has received, even if it has a newer epoch by now.
 func (v *volume) acknowledge(c *Command) {
 	v.exchanges = slices.DeleteFunc(v.exchanges, func(e exchange) bool {
 		return e.initiator == c.Initiator && e.epoch == c.Fence.Epoch && e.seq == c.Seq

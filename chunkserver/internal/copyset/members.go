@@ -17,7 +17,7 @@ import (
 // PeersMax bounds the members of a copyset, including the peers that leave.
 const PeersMax = 16
 
-// Members is the membership of a copyset. A value that State hands out is never changed afterwards.
+// Members is a copyset's membership. Values returned by State are immutable.
 type Members struct {
 	// Version counts the configuration changes that took effect, including the end of a joint configuration.
 	Version uint64
@@ -27,27 +27,28 @@ type Members struct {
 	Chunkservers map[layout.PeerID]layout.ChunkserverID
 }
 
-// Has tells whether the peer is a member in any role.
+// Has reports whether the peer is a member in any role.
 func (m *Members) Has(p layout.PeerID) bool {
 	_, ok := m.Chunkservers[p]
 	return ok
 }
 
-// Others lists the members besides one, in the order of their numbers.
+// Others returns all members except one, sorted by id.
 func (m *Members) Others(one layout.PeerID) []layout.PeerID {
 	out := slices.Sorted(maps.Keys(m.Chunkservers))
 	return slices.DeleteFunc(out, func(p layout.PeerID) bool { return p == one })
 }
 
-// Voter tells whether the peer has a vote, before or after a joint configuration.
+// Voter reports whether the peer is a voter, in either half of a joint configuration.
 func (m *Members) Voter(p layout.PeerID) bool {
 	return slices.Contains(m.Conf.GetVoters(), uint64(p)) || slices.Contains(m.Conf.GetVotersOutgoing(), uint64(p))
 }
 
-// Joint tells whether a joint configuration is in effect.
+// Joint reports whether a joint configuration is in effect.
 func (m *Members) Joint() bool { return len(m.Conf.GetVotersOutgoing()) > 0 }
 
-// Quorum returns the value that a majority of the voters, in a joint configuration of both, has reached.
+// Quorum returns the value that a majority of the voters has reached. A joint configuration needs a majority of both
+// halves.
 func (m *Members) Quorum(reached func(layout.PeerID) uint64) uint64 {
 	v := majority(m.Conf.GetVoters(), reached)
 	if m.Joint() {
@@ -87,7 +88,7 @@ type MemberChange struct {
 	Kind        Kind
 }
 
-// Change is one configuration change: of a single peer, or of more through a joint configuration.
+// Change is a configuration change. A change of several peers goes through a joint configuration.
 type Change struct {
 	// Replaces is the Members.Version that the change starts from.
 	Replaces uint64
@@ -96,13 +97,13 @@ type Change struct {
 
 const changeVersion = 1
 
-// Check returns the reason why the change can not be made from m, or nil.
+// Check returns an error if the change cannot be applied to m.
 func (c *Change) Check(m *Members) error {
 	switch {
 	case c.Replaces != m.Version:
 		return fmt.Errorf("copyset: change of configuration %d, which is now %d", c.Replaces, m.Version)
 	case m.Joint():
-		return errors.New("copyset: another change is being made")
+		return errors.New("copyset: another change is in progress")
 	case len(c.Changes) == 0 || len(c.Changes) > PeersMax:
 		return fmt.Errorf("copyset: %d changes", len(c.Changes))
 	}
@@ -117,7 +118,7 @@ func (c *Change) Check(m *Members) error {
 		case ch.Kind == Promote && slices.Contains(m.Conf.GetLearners(), uint64(ch.Peer)):
 		case ch.Kind == Remove && m.Has(ch.Peer):
 		default:
-			return fmt.Errorf("copyset: kind %d does not fit peer %d", ch.Kind, ch.Peer)
+			return fmt.Errorf("copyset: change of kind %d is invalid for peer %d", ch.Kind, ch.Peer)
 		}
 	}
 	_, err := nextConf(m.Conf, c.raft())

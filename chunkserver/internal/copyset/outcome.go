@@ -11,7 +11,7 @@ type Code uint8
 
 // The codes.
 const (
-	// OK: it took effect.
+	// OK: the command took effect.
 	OK Code = 1
 	// StaleFence: a newer (epoch, generation) was seen; Outcome.Fence holds it.
 	StaleFence Code = 2
@@ -22,12 +22,12 @@ const (
 	Miscompare Code = 4
 	// Forgotten: the sequence number is below the low-water mark.
 	Forgotten Code = 5
-	// Invalid: the command breaks the protocol: it does not parse, or is beyond the window or another limit.
+	// Invalid: the command violates the protocol. It is malformed, or beyond the window or another limit.
 	Invalid Code = 6
-	// Held: the cut Outcome.Cut holds the volume. The mutation did not happen, and may come again.
+	// Held: the cut Outcome.Cut holds the volume. The mutation had no effect and may be retried.
 	Held Code = 7
-	// StaleCut: a HOLD came for a number up to Outcome.Cut, which are used. Or a KEEP found that the hold had not lasted.
-	// Or the base of an OpRebase is not there, or an OpDetach is not for the last OpRebase, Outcome.Cut.
+	// StaleCut: a HOLD has a number up to Outcome.Cut, all of which are used; a KEEP found that the hold had not
+	// lasted; the base of an OpRebase does not exist; or an OpDetach is not for the last OpRebase, Outcome.Cut.
 	StaleCut Code = 8
 )
 
@@ -54,7 +54,7 @@ func (c Code) String() string {
 	return fmt.Sprintf("code %d", uint8(c))
 }
 
-// Outcome is the answer to a command.
+// Outcome is the response to a command.
 type Outcome struct {
 	Code   Code
 	Fence  layout.Fence

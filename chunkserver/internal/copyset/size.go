@@ -1,12 +1,12 @@
 package copyset
 
-// A checkpoint has room for a state of blockstore.StateMax bytes, and a copyset whose state is longer stops on all
-// replicas. No command is refused for that when it is applied: replicas of earlier releases would not refuse it, and
-// would differ. So the leader checks before it proposes. It compares State.Size with a limit that leaves room for
-// commands on their way. Above the limit it takes only commands for which View.Grows returns false.
+// A checkpoint can hold a state of up to blockstore.StateMax bytes, and a copyset with a larger state stops on all
+// replicas. Commands cannot be rejected for this at apply time, because replicas of older releases would accept them
+// and diverge. So the leader checks before it proposes. It compares State.Size with a limit that leaves headroom for
+// commands in flight. Above the limit it accepts only commands for which View.Grows returns false.
 
-// The most that each part of a state takes in its encoding (see Marshal), in bytes. An outcome that is not OK counts
-// with its size in memory, which is more.
+// The maximum encoded size of each part of a state (see Marshal), in bytes. An outcome other than OK counts with its
+// size in memory, which is larger.
 const (
 	volumeBytes   = 69
 	versionBytes  = 41
@@ -17,10 +17,10 @@ const (
 	exchangeBytes = 61
 )
 
-// Size returns the most that the encoding takes, in bytes, without the members. It costs nothing.
+// Size returns an upper bound of the encoded size in bytes, excluding the members. It takes constant time.
 func (s *State) Size() int { return s.bytes }
 
-// count brings Size up to date with a volume and one of its initiators.
+// count updates Size for a volume and one of its initiators.
 func (s *State) count(v *volume, ini *initiator) {
 	exchanges := len(v.exchanges) * exchangeBytes
 	pair := pairBytes + ini.win.n*doneBytes + len(ini.win.other)*otherBytes + len(ini.swaps)*swapBytes
@@ -28,7 +28,7 @@ func (s *State) count(v *volume, ini *initiator) {
 	v.bytes, ini.bytes = exchanges, pair
 }
 
-// counted returns the part of Size that the initiators and exchanges of a volume have.
+// counted returns the share of Size taken by a volume's initiators and exchanges.
 func (v *volume) counted() int {
 	n := v.bytes
 	for _, ini := range v.initiators {
@@ -37,11 +37,11 @@ func (v *volume) counted() int {
 	return n
 }
 
-// Grows tells whether a command may make the state larger. A command does not if it only raises existing records, or
-// forgets as much as it adds. That is so for a write with the lowest number that is not settled, and each client has
-// one of them. One outcome for each initiator comes on top.
+// Grows reports whether a command may enlarge the state. It does not if it only raises existing records, or forgets as
+// much as it adds. That is true of a write with the lowest unacknowledged sequence number, which every client has. This
+// allows one extra outcome per initiator.
 func (v *View) Grows(c *Command) bool {
-	if c.Op.Cuts() || c.Op.Bases() {
+	if c.Op.IsCutOp() || c.Op.IsBaseOp() {
 		return c.Op == OpHold || c.Op == OpRebase
 	}
 	vol := v.volumes[c.Chunk.Volume]

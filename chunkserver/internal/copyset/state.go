@@ -12,7 +12,7 @@ import (
 // InitiatorsMax bounds the (volume, initiator) pairs whose fences a copyset keeps.
 const InitiatorsMax = 1 << 20
 
-// Data is the replica's data. Every method does all of its work or, with an error, nothing.
+// Data is the replica's data. Every method either succeeds completely or returns an error and has no effect.
 type Data interface {
 	Blocks
 	DeleteVolume(v layout.VolumeID) error
@@ -21,21 +21,23 @@ type Data interface {
 
 // Versions are the versions of the replica's volumes.
 type Versions interface {
-	// Take makes the present content of a volume its version n. It does nothing if that version is there.
+	// Take makes a volume's current content its version n. It does nothing if that version exists.
 	Take(v layout.VolumeID, n uint64) error
-	// Drop ends a version. The replica frees its blocks later.
+	// Drop removes a version. The replica frees its blocks later.
 	Drop(v layout.VolumeID, n uint64)
-	// Rebase replaces the content of a volume by that of a base, or by none. The old content becomes the dropped version n.
+	// Rebase replaces a volume's content with that of base, which may be zero. The old content becomes the dropped
+	// version n.
 	Rebase(v layout.VolumeID, n uint64, base layout.Base) error
 	// Fill copies the inherited blocks of a range into the volume. After an error some may be copied.
 	Fill(ch layout.ChunkID, off, length uint32) error
-	// Detach ends the base of a volume's content.
+	// Detach removes the base of a volume's content.
 	Detach(v layout.VolumeID)
 }
 
 // Blocks are the blocks of the replica's chunks.
 type Blocks interface {
-	// Write writes data at off of the chunk; crcs are those of the whole blocks, nil: to be computed.
+	// Write writes data at offset off of the chunk. crcs has the checksums of the whole blocks; if it is nil, they are
+	// computed.
 	Write(ch layout.ChunkID, off uint32, data []byte, crcs []uint32) error
 	// Compare compares the data at off of the chunk with both halves of a compare and write, as the function Compare
 	// does.
@@ -55,7 +57,7 @@ type State struct {
 	bytes       int // see Size
 
 	view  *View
-	stale map[layout.VolumeID]struct{} // volumes that view shows as they were
+	stale map[layout.VolumeID]struct{} // volumes for which view is out of date
 	crcs  []uint32                     // space for Decode
 }
 
@@ -91,14 +93,13 @@ func New(members *Members, index, term uint64) *State {
 // Applied returns the index and term of the last applied entry.
 func (s *State) Applied() (index, term uint64) { return s.index, s.term }
 
-// Members returns the membership. It is not changed; a change makes a new one.
+// Members returns the membership, which is immutable.
 func (s *State) Members() *Members { return s.members }
 
-// Apply applies a normal entry, which must be the one behind the last. An error means that the entry was not applied:
-// it is an error of the data, or ErrVersion.
+// Apply applies the next normal entry. If it returns an error, either from d or ErrVersion, the entry was not applied.
 func (s *State) Apply(index, term uint64, data []byte, d Data) (Result, error) {
 	if index != s.index+1 {
-		return Result{}, fmt.Errorf("copyset: entry %d behind %d", index, s.index)
+		return Result{}, fmt.Errorf("copyset: entry %d does not follow %d", index, s.index)
 	}
 	var res Result
 	if len(data) > 0 {
@@ -126,11 +127,11 @@ func (s *State) Apply(index, term uint64, data []byte, d Data) (Result, error) {
 	return res, nil
 }
 
-// ApplyChange applies a configuration change. It reports whether the change took effect; only then does raft's node
-// get it too. An error (ErrVersion) means that the entry was not applied.
+// ApplyChange applies a configuration change. It reports whether the change took effect; only then may it be passed to
+// the raft node. An error (ErrVersion) means that the entry was not applied.
 func (s *State) ApplyChange(index, term uint64, cc *raftpb.ConfChangeV2) (bool, error) {
 	if index != s.index+1 {
-		return false, fmt.Errorf("copyset: entry %d behind %d", index, s.index)
+		return false, fmt.Errorf("copyset: entry %d does not follow %d", index, s.index)
 	}
 	accepted, err := s.change(cc)
 	if err != nil {
@@ -152,7 +153,7 @@ func (s *State) change(cc *raftpb.ConfChangeV2) (bool, error) {
 			return false, err
 		}
 		if err != nil || c.Check(s.members) != nil {
-			return false, nil //nolint:nilerr // every replica refuses a change that is not possible, and goes on
+			return false, nil //nolint:nilerr // every replica refuses an invalid change, and continues
 		}
 		changes = c.Changes
 	}
@@ -166,7 +167,7 @@ func (s *State) change(cc *raftpb.ConfChangeV2) (bool, error) {
 
 // run executes a command in the steps of the package comment, "Effects of an entry".
 func (s *State) run(c *Command, index uint64, d Data) (Outcome, error) {
-	if c.Op.Cuts() {
+	if c.Op.IsCutOp() {
 		return s.cut(c, index, d)
 	}
 	id := c.Chunk.Volume
@@ -179,7 +180,7 @@ func (s *State) run(c *Command, index uint64, d Data) (Outcome, error) {
 		return Outcome{Code: StaleAccess, Access: layout.DeletedAccess}, nil
 	case c.Op == OpDeleteVolume:
 		return s.deleteVolume(id, d)
-	case c.Op.Bases():
+	case c.Op.IsBaseOp():
 		return s.runBase(c, d)
 	case c.Op == OpRaiseAccess:
 		v := s.volume(id)
@@ -220,7 +221,7 @@ func (s *State) run(c *Command, index uint64, d Data) (Outcome, error) {
 	return vol.mutate(ini, c, s.holds[id], d)
 }
 
-// known answers a command that the fence refuses or whose outcome is stored.
+// known returns the outcome of a command that is fenced or already has a stored outcome.
 func (ini *initiator) known(c *Command) (Outcome, bool) {
 	if c.Fence.Epoch == ini.fence.Epoch && c.Seq != 0 && c.Op != OpRaise {
 		if out, ok := ini.win.lookup(c.Seq); ok {
@@ -233,8 +234,8 @@ func (ini *initiator) known(c *Command) (Outcome, bool) {
 	return Outcome{}, false
 }
 
-// raise makes the records that the command needs, and raises the fence and the access generation if those of the
-// command are newer.
+// raise creates the records that the command needs, and raises the fence and the access generation if the command's are
+// newer.
 func (s *State) raise(c *Command) (*volume, *initiator) {
 	id := c.Chunk.Volume
 	vol := s.volume(id)

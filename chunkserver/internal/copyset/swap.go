@@ -12,11 +12,11 @@ import (
 // swapsMax is the number of compare and writes of one (volume, initiator) that are remembered across a change of epoch.
 const swapsMax = 16
 
-// swap remembers a compare and write that took effect and that the initiator has not acknowledged. The initiator may
-// send it again in the next epoch, after its path moved. If the replica still holds the written data, the answer is OK
-// and not a false miscompare. A swap answers once, and is forgotten at the next change of epoch after that.
+// swap remembers a successful compare and write that the initiator has not acknowledged. The initiator may retry it in
+// the next epoch, after its path has moved. If the replica still holds the written data, the retry gets OK instead of a
+// false miscompare. A swap matches only once, and is forgotten at the following change of epoch.
 type swap struct {
-	seq    layout.Seq // 0: of the epoch before
+	seq    layout.Seq // 0 if it is from the previous epoch
 	chunk  layout.ChunkID
 	offset uint32
 	digest [16]byte // of both halves of the payload
@@ -28,8 +28,7 @@ func digest(p []byte) (d [16]byte) {
 	return d
 }
 
-// inherit returns the swaps that the next epoch keeps: the ones that were not acknowledged, low being the low-water
-// mark.
+// inherit returns the swaps that carry over to the next epoch: those not acknowledged by the low-water mark low.
 func inherit(swaps []swap, low layout.Seq) []swap {
 	swaps = slices.DeleteFunc(swaps, func(s swap) bool { return s.seq == 0 || s.seq < low })
 	for i := range swaps {
@@ -38,8 +37,8 @@ func inherit(swaps []swap, low layout.Seq) []swap {
 	return arrange(swaps)
 }
 
-// arrange sorts swaps in the order of the encoding. They always have that order. So all replicas drop the same swap for
-// a new one, also after a restart or an image.
+// arrange sorts swaps into encoding order. They are always kept in that order, so that all replicas evict the same
+// swap, even after a restart or a raft snapshot.
 func arrange(swaps []swap) []swap {
 	slices.SortFunc(swaps, func(a, b swap) int {
 		return cmp.Or(cmp.Compare(a.seq, b.seq), cmp.Compare(a.chunk.Index, b.chunk.Index), cmp.Compare(a.offset, b.offset))
@@ -52,11 +51,11 @@ func acknowledged(swaps []swap, low layout.Seq) []swap {
 	return slices.DeleteFunc(swaps, func(s swap) bool { return s.seq != 0 && s.seq < low })
 }
 
-// Comparison is the result of comparing. With the state it decides the outcome of a compare and write.
+// Comparison is the result of Compare. Together with the state, it determines the outcome of a compare and write.
 type Comparison struct {
-	// Differs is the first byte that is not as expected, counted from the start of the range; -1: there is none.
+	// Differs is the offset in the range of the first unexpected byte, or -1.
 	Differs int32
-	// Written: the replica has the data that the command would write.
+	// Written is set if the replica already has the data that the command would write.
 	Written bool
 }
 

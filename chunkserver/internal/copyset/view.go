@@ -21,7 +21,7 @@ const (
 	RefuseAccess
 )
 
-// View is the fences and holds of a copyset at one applied index. It is never changed, so any goroutine may read it.
+// View holds a copyset's fences and holds at one applied index. It is immutable, so any goroutine may read it.
 type View struct {
 	volumes map[layout.VolumeID]*volumeView
 	holds   map[layout.VolumeID]uint64
@@ -36,7 +36,7 @@ type volumeView struct {
 	fences  map[layout.InitiatorID]layout.Fence
 }
 
-// Check judges a request of an initiator.
+// Check checks an initiator's request against the fences.
 func (v *View) Check(vol layout.VolumeID, ini layout.InitiatorID, f layout.Fence, a layout.AccessGeneration) (Verdict, Outcome) {
 	vv := v.volumes[vol]
 	if vv == nil {
@@ -69,7 +69,7 @@ func (v *View) Access(vol layout.VolumeID) layout.AccessGeneration {
 	return 0
 }
 
-// View returns the fences as of the last applied entry. It costs nothing when they did not change.
+// View returns the fences as of the last applied entry. It is cheap if they have not changed.
 func (s *State) View() *View {
 	if len(s.stale) == 0 && s.view != nil {
 		return s.view

@@ -6,18 +6,18 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
-// Window is how many sequence numbers above the low-water mark have a place for an outcome. A client keeps fewer
-// mutations than that in flight.
+// Window is the number of sequence numbers above the low-water mark for which outcomes can be stored. A client must
+// keep fewer mutations than that in flight.
 const Window = 8192
 
 const (
 	wordPlaces = 64
-	// keptWords is the most words of done that an empty window keeps.
+	// keptWords is the largest bitmap, in words, that an empty window retains.
 	keptWords = 8
 )
 
-// window holds the outcomes of one (volume, initiator, epoch) above the low-water mark. Nearly all are OK, which costs
-// a bit; the others are in a map. There are many windows, and most hold few outcomes, so places are made when they are needed.
+// window holds the outcomes of one (volume, initiator, epoch) above the low-water mark. Nearly all are OK and cost one
+// bit; the others are in a map. There are many windows and most hold few outcomes, so the bitmap grows on demand.
 type window struct {
 	low layout.Seq
 	// n is the number of outcomes.
@@ -27,13 +27,13 @@ type window struct {
 	other map[layout.Seq]Outcome
 }
 
-// inside tells whether seq can have a place.
+// inside reports whether seq is within the window.
 func (w *window) inside(seq layout.Seq) bool { return seq >= w.low && seq-w.low < Window }
 
-// places is how many sequence numbers from low on have a place now.
+// places returns how many sequence numbers from low on the bitmap currently covers.
 func (w *window) places() layout.Seq { return layout.Seq(len(w.done)) * wordPlaces }
 
-// at returns the word and the bit of seq, which has a place.
+// at returns the word and bit for seq, which the bitmap must cover.
 func (w *window) at(seq layout.Seq) (word *uint64, bit uint64) {
 	i := seq & (w.places() - 1)
 	return &w.done[i/wordPlaces], 1 << (i % wordPlaces)
@@ -53,7 +53,7 @@ func (w *window) lookup(seq layout.Seq) (Outcome, bool) {
 	return Outcome{Code: OK}, true
 }
 
-// store keeps the outcome of seq, which is inside.
+// store records the outcome of seq, which must be within the window.
 func (w *window) store(seq layout.Seq, o Outcome) {
 	if seq-w.low >= w.places() {
 		w.grow(seq)
@@ -72,7 +72,7 @@ func (w *window) store(seq layout.Seq, o Outcome) {
 	w.other[seq] = o
 }
 
-// grow makes a place for seq.
+// grow extends the bitmap to cover seq.
 func (w *window) grow(seq layout.Seq) {
 	words := max(len(w.done), 1)
 	for layout.Seq(words)*wordPlaces <= seq-w.low {
@@ -113,11 +113,11 @@ func (w *window) raise(low layout.Seq) {
 	}
 }
 
-// each calls f for each stored outcome, by rising seq.
+// each calls f for each stored outcome, in order of seq.
 func (w *window) each(f func(layout.Seq, Outcome)) {
 	for seq, left := w.low, w.n; left > 0; seq++ {
 		if word, bit := w.at(seq); bit == 1 && *word == 0 {
-			seq += wordPlaces - 1 // none of these, and most are so
+			seq += wordPlaces - 1 // skip an empty word, the common case
 			continue
 		}
 		if o, ok := w.lookup(seq); ok {

@@ -19,62 +19,63 @@ import (
 const (
 	// candidatesMax bounds the chunks that a survey chooses.
 	candidatesMax = 256
-	// scatteredMin is the number of unnecessary pieces from which on a chunk is a candidate.
+	// scatteredMin is the number of excess fragments that makes a chunk a candidate.
 	scatteredMin = 64
-	// The next survey begins after surveyEvery, or after surveyShare times the length of the last one if that is more.
-	// So a large disk is not surveyed all the time.
+	// The next survey starts after surveyEvery, or after surveyShare times the duration of the last one if that is
+	// longer, so that a large disk is not surveyed constantly.
 	surveyEvery = 10 * time.Minute
 	surveyShare = 20
-	// stuckSurveys is for how many surveys a chunk is passed over if none of its blocks could be moved, stuckMax bounds
-	// such chunks.
+	// A chunk none of whose blocks could be moved is skipped for up to stuckSurveys surveys. stuckMax limits the number
+	// of such chunks.
 	stuckSurveys = 6
 	stuckMax     = 4 * candidatesMax
-	// settle is for how long a chunk has to have been left alone before it is compacted.
+	// settle is how long a chunk must stay unchanged before it is defragmented.
 	settle = time.Minute
-	// blocksPerMiB is the blocks in 1 MiB.
+	// blocksPerMiB is the number of blocks in 1 MiB.
 	blocksPerMiB = 1 << 20 / layout.BlockSize
 )
 
-// Disk is the disk to compact.
+// Disk is the disk to defragment.
 type Disk interface {
-	// Copysets returns the copysets, by number.
+	// Copysets returns the copyset ids in ascending order.
 	Copysets() []layout.CopysetID
-	// Copyset returns the content of one; an error when it is not there (any more).
+	// Copyset returns a copyset's content, or an error if it no longer exists.
 	Copyset(id layout.CopysetID) (Content, error)
-	// Exchange lets the owner of a copyset's content put the gathered blocks in place, and returns their number.
+	// Exchange makes the owner of a copyset's content switch to the relocated blocks, and returns their number.
 	Exchange(ctx context.Context, id layout.CopysetID, g *blockstore.Gathered) (int, error)
-	// Roomy tells whether the disk works and has space that writes can spare.
-	Roomy() bool
-	// Requests returns a number that rises with the requests that are served.
+	// HasFreeSpace reports whether the disk is healthy and has space beyond what writes need.
+	HasFreeSpace() bool
+	// Requests returns a running count of the requests served.
 	Requests() uint64
 }
 
-// Content is the content of a copyset; *blockstore.Copyset is one.
+// Content is the content of a copyset, implemented by *blockstore.Copyset.
 type Content interface {
 	Chunks() []layout.ChunkID
 	Scatter(ch layout.ChunkID) (blockstore.Scatter, error)
 	Gather(ch layout.ChunkID, first uint32) (*blockstore.Gathered, uint32, error)
 }
 
-// Config configures a Compactor.
+// Config configures a Defragmenter.
 type Config struct {
-	// RateMax is the most that is read and written per second, in bytes; 0: nothing is moved, and the surveys go on.
+	// RateMax limits the combined read and write rate, in bytes per second. If it is 0, nothing is moved, but surveys
+	// continue.
 	RateMax int64
-	// GiveBack gives disk space back that the data file has to spare, and returns how much, in bytes.
+	// GiveBack releases the data file's excess space to the file system, and returns the amount in bytes.
 	GiveBack func() int64
 	Logger   *zap.Logger
 }
 
-// Stats are the results of a Compactor.
+// Stats are the results of a Defragmenter.
 type Stats struct {
-	// Moved is the bytes of the blocks that were moved since New, GivenBack the disk space that was given back.
+	// Moved and GivenBack are the bytes moved and released since New.
 	Moved, GivenBack int64
-	// Blocks and Pieces are the blocks that the last survey found, and the pieces in which they lie. Scattered is the
-	// number of chunks that are worth compacting. Surveys counts the surveys.
+	// Blocks and Pieces are the blocks and fragments that the last survey found. Scattered is the number of chunks
+	// worth defragmenting. Surveys counts the surveys.
 	Blocks, Pieces, Scattered, Surveys int64
 }
 
-// PiecesPerMiB returns in how many pieces 1 MiB lies on average; 0 when nothing is known.
+// PiecesPerMiB returns the average number of fragments per MiB, or 0 if it is unknown.
 func (s Stats) PiecesPerMiB() float64 {
 	if s.Blocks == 0 {
 		return 0
@@ -82,8 +83,8 @@ func (s Stats) PiecesPerMiB() float64 {
 	return float64(s.Pieces) * blocksPerMiB / float64(s.Blocks)
 }
 
-// Compactor compacts one disk. Run owns it; Stats is for all.
-type Compactor struct {
+// Defragmenter defragments one disk. Only one goroutine may call Run; Stats is safe for concurrent use.
+type Defragmenter struct {
 	cfg  Config
 	disk Disk
 	pace pace
@@ -97,13 +98,13 @@ type Compactor struct {
 	}
 }
 
-// New returns a Compactor.
-func New(cfg Config, disk Disk) *Compactor {
-	return &Compactor{cfg: cfg, disk: disk, pace: pace{max: cfg.RateMax, yield: throttle.New(yieldFactor)}, stuck: map[candidate]bool{}}
+// New returns a Defragmenter.
+func New(cfg Config, disk Disk) *Defragmenter {
+	return &Defragmenter{cfg: cfg, disk: disk, pace: pace{max: cfg.RateMax, yield: throttle.New(yieldFactor)}, stuck: map[candidate]bool{}}
 }
 
 // Stats returns the results so far.
-func (c *Compactor) Stats() Stats {
+func (c *Defragmenter) Stats() Stats {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	s := c.mu.last
@@ -111,17 +112,17 @@ func (c *Compactor) Stats() Stats {
 	return s
 }
 
-// candidate is a chunk that lies scattered.
+// candidate is a fragmented chunk.
 type candidate struct {
 	copyset layout.CopysetID
 	chunk   layout.ChunkID
-	// extra is the number of its unnecessary pieces.
+	// extra is the number of excess fragments.
 	extra   int
 	changes uint64
 }
 
-// Run compacts until ctx ends.
-func (c *Compactor) Run(ctx context.Context) {
+// Run defragments until ctx is done.
+func (c *Defragmenter) Run(ctx context.Context) {
 	c.pace.measured = c.disk.Requests()
 	for wait := settle; sleep(ctx, wait); {
 		began := time.Now()
@@ -137,12 +138,12 @@ func (c *Compactor) Run(ctx context.Context) {
 		}
 		if n := c.cfg.GiveBack(); n > 0 {
 			c.givenBack.Add(n)
-			c.cfg.Logger.Info("disk space given back", zap.Int64("bytes", n))
+			c.cfg.Logger.Info("released disk space", zap.Int64("bytes", n))
 		}
 	}
 }
 
-// sleep waits that long. It returns false when ctx has ended.
+// sleep sleeps for d. It returns false if ctx is done.
 func sleep(ctx context.Context, d time.Duration) bool {
 	t := time.NewTimer(d)
 	defer t.Stop()
@@ -154,8 +155,8 @@ func sleep(ctx context.Context, d time.Duration) bool {
 	}
 }
 
-// survey reads how the blocks of all chunks lie, and returns the worst chunks, the worst one first.
-func (c *Compactor) survey(ctx context.Context) (worst []candidate) {
+// survey measures the fragmentation of all chunks, and returns the worst, most fragmented first.
+func (c *Defragmenter) survey(ctx context.Context) (worst []candidate) {
 	var s Stats
 	if c.Stats().Surveys%stuckSurveys == 0 || len(c.stuck) > stuckMax {
 		clear(c.stuck)
@@ -170,7 +171,7 @@ func (c *Compactor) survey(ctx context.Context) (worst []candidate) {
 			x, err := content.Scatter(ch)
 			if err != nil {
 				if !errors.Is(err, blockstore.ErrRemoved) {
-					c.cfg.Logger.Warn("a chunk's extent map can not be read", zap.Uint64("copyset", uint64(id)), zap.Stringer("chunk", ch), zap.Error(err))
+					c.cfg.Logger.Warn("cannot read a chunk's extent map", zap.Uint64("copyset", uint64(id)), zap.Stringer("chunk", ch), zap.Error(err))
 				}
 				continue
 			}
@@ -193,7 +194,8 @@ func (c *Compactor) survey(ctx context.Context) (worst []candidate) {
 	return keep(worst, candidate{})
 }
 
-// keep adds a candidate, if it has any extra pieces, and keeps the worst candidatesMax, in order when it is called without.
+// keep adds x if it has excess fragments, and retains the worst candidatesMax. With a zero x, it sorts and trims the
+// list.
 func keep(worst []candidate, x candidate) []candidate {
 	if x.extra > 0 {
 		worst = append(worst, x)
@@ -205,8 +207,8 @@ func keep(worst []candidate, x candidate) []candidate {
 	return worst[:min(len(worst), candidatesMax)]
 }
 
-// round compacts the chunks that have not changed since the survey, and returns how many blocks were moved.
-func (c *Compactor) round(ctx context.Context, found []candidate) (blocks int) {
+// round defragments the chunks that are unchanged since the survey, and returns the number of blocks moved.
+func (c *Defragmenter) round(ctx context.Context, found []candidate) (blocks int) {
 	chunks := 0
 	for _, x := range found {
 		content, err := c.disk.Copyset(x.copyset)
@@ -216,12 +218,12 @@ func (c *Compactor) round(ctx context.Context, found []candidate) (blocks int) {
 		if now, err := content.Scatter(x.chunk); err != nil || now.Changes != x.changes {
 			continue // it is being written
 		}
-		n, err := c.compact(ctx, content, x)
+		n, err := c.defragment(ctx, content, x)
 		if ctx.Err() != nil {
 			return blocks
 		}
 		if err != nil {
-			c.cfg.Logger.Warn("chunk not compacted", zap.Uint64("copyset", uint64(x.copyset)), zap.Stringer("chunk", x.chunk), zap.Error(err))
+			c.cfg.Logger.Warn("cannot defragment chunk", zap.Uint64("copyset", uint64(x.copyset)), zap.Stringer("chunk", x.chunk), zap.Error(err))
 		}
 		if n == 0 {
 			c.stuck[x] = true
@@ -230,13 +232,13 @@ func (c *Compactor) round(ctx context.Context, found []candidate) (blocks int) {
 		chunks, blocks = chunks+1, blocks+n
 	}
 	if blocks > 0 {
-		c.cfg.Logger.Info("compacted", zap.Int("chunks", chunks), zap.Int("blocks", blocks))
+		c.cfg.Logger.Info("defragmented", zap.Int("chunks", chunks), zap.Int("blocks", blocks))
 	}
 	return blocks
 }
 
-// compact gathers a chunk, stretch by stretch, and returns how many blocks were moved.
-func (c *Compactor) compact(ctx context.Context, content Content, x candidate) (blocks int, err error) {
+// defragment rewrites a chunk one range at a time, and returns the number of blocks moved.
+func (c *Defragmenter) defragment(ctx context.Context, content Content, x candidate) (blocks int, err error) {
 	for first := uint32(0); ; {
 		if !c.yield(ctx) {
 			return blocks, ctx.Err()
@@ -267,9 +269,9 @@ func (c *Compactor) compact(ctx context.Context, content Content, x candidate) (
 	}
 }
 
-// yield waits until the disk is not busy and has room. It returns false when ctx has ended.
-func (c *Compactor) yield(ctx context.Context) bool {
-	for c.pace.busy(time.Now(), c.disk.Requests()) || !c.disk.Roomy() {
+// yield waits until the disk is not busy and has free space. It returns false if ctx is done.
+func (c *Defragmenter) yield(ctx context.Context) bool {
+	for c.pace.busy(time.Now(), c.disk.Requests()) || !c.disk.HasFreeSpace() {
 		if !sleep(ctx, busyPause) {
 			return false
 		}

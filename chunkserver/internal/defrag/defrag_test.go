@@ -87,7 +87,7 @@ func (d *testDisk) Exchange(_ context.Context, id layout.CopysetID, g *blockstor
 	return c.Exchange(g)
 }
 
-func (d *testDisk) Roomy() bool {
+func (d *testDisk) HasFreeSpace() bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	return !d.full
@@ -141,7 +141,7 @@ func (d *testDisk) check(c *blockstore.Copyset, ch layout.ChunkID, want []byte) 
 func chunk(i uint32) layout.ChunkID { return layout.ChunkID{Volume: 1, Index: i} }
 
 // run runs a compactor in a bubble while fn looks at it.
-func run(t *testing.T, rate int64, fn func(d *testDisk, c *Compactor, cs *blockstore.Copyset)) {
+func run(t *testing.T, rate int64, fn func(d *testDisk, c *Defragmenter, cs *blockstore.Copyset)) {
 	synctest.Test(t, func(t *testing.T) {
 		d := newTestDisk(t)
 		cs, err := d.store.Create(1)
@@ -160,7 +160,7 @@ func run(t *testing.T, rate int64, fn func(d *testDisk, c *Compactor, cs *blocks
 // TestCompact: the worst chunks come first, all end up in few pieces with what they held, and the rate is kept.
 func TestCompact(t *testing.T) {
 	const rate = mib / 2
-	run(t, rate, func(d *testDisk, c *Compactor, cs *blockstore.Copyset) {
+	run(t, rate, func(d *testDisk, c *Defragmenter, cs *blockstore.Copyset) {
 		well, worst, bad := d.scatter(cs, chunk(0), chunkBlocks), d.scatter(cs, chunk(1), 1), d.scatter(cs, chunk(2), 4)
 		time.Sleep(settle + time.Second)
 		if s := c.Stats(); s.Surveys != 1 || s.Blocks != 3*chunkBlocks || s.Scattered != 2 || s.PiecesPerMiB() < 50 || s.Moved != 0 {
@@ -188,7 +188,7 @@ func TestCompact(t *testing.T) {
 
 // TestCompactYields: nothing is moved while there are many requests, or the disk has no room, and afterwards it is.
 func TestCompactYields(t *testing.T) {
-	run(t, 64*mib, func(d *testDisk, c *Compactor, cs *blockstore.Copyset) {
+	run(t, 64*mib, func(d *testDisk, c *Defragmenter, cs *blockstore.Copyset) {
 		d.scatter(cs, chunk(1), 1)
 		for range int(5 * settle / (10 * time.Millisecond)) {
 			d.mu.Lock()
@@ -219,7 +219,7 @@ func TestCompactYields(t *testing.T) {
 // TestCompactAmongWrites: a chunk that is written between survey and round waits for the next one; what is written while a
 // stretch is copied is there in the end.
 func TestCompactAmongWrites(t *testing.T) {
-	run(t, 64*mib, func(d *testDisk, c *Compactor, cs *blockstore.Copyset) {
+	run(t, 64*mib, func(d *testDisk, c *Defragmenter, cs *blockstore.Copyset) {
 		want := d.scatter(cs, chunk(1), 1)
 		write := func(block int) {
 			p := want[block*layout.BlockSize:][:layout.BlockSize]
@@ -247,7 +247,7 @@ func TestCompactAmongWrites(t *testing.T) {
 
 // TestCompactOff: with a rate of 0 the disk is looked at and nothing is moved.
 func TestCompactOff(t *testing.T) {
-	run(t, 0, func(d *testDisk, c *Compactor, cs *blockstore.Copyset) {
+	run(t, 0, func(d *testDisk, c *Defragmenter, cs *blockstore.Copyset) {
 		d.scatter(cs, chunk(1), 1)
 		time.Sleep(surveyEvery + 3*settle)
 		if s := c.Stats(); s.Moved != 0 || s.Surveys < 2 || s.Scattered != 1 {

@@ -1,18 +1,18 @@
-// Package defrag moves the scattered blocks of a chunk together in the data file. So a volume that was overwritten at
-// random can still be read in large pieces. It also gives spare disk space of the file back.
+// Package defrag defragments chunks in the data file, so that a volume that was overwritten at random can still be read
+// in large extents. It also releases the file's excess space to the file system.
 //
-//	survey: how do the blocks of each chunk lie? ──► the worst chunks ──► settle ──► the chunks that did not change meanwhile:
-//	   ▲  extent maps only                           candidatesMax                   1 MiB at a time, paced:
-//	   └───────── surveyEvery, or at once after a round that moved something ◄────── Gather, Exchange
+//	survey: how fragmented is each chunk? ──► the worst chunks ──► settle ──► those unchanged meanwhile:
+//	   ▲  extent maps only                    candidatesMax                   1 MiB at a time, paced:
+//	   └───── surveyEvery, or sooner after a round that moved something ◄──── Gather, Exchange
 //
-// Its limits:
+// Limits:
 //
-//	rate   bytes read and written per second: Config.RateMax at most
-//	share  when requests came in lately, it rests yieldFactor times as long as the step took (package throttle)
-//	busy   above busyRequests per second nothing is moved
-//	space  nothing is moved while writes are short of it (Disk.Roomy)
-//	memory a step's 2 MiB, and the candidates; nothing that grows with the disk
+//	rate   at most Config.RateMax bytes read and written per second
+//	share  after recent requests, it pauses for yieldFactor times each step's duration (package throttle)
+//	busy   nothing is moved above busyRequests per second
+//	space  nothing is moved while free space is short (Disk.HasFreeSpace)
+//	memory 2 MiB per step, plus the candidates; nothing that grows with the disk
 //
-// Moving blocks concerns one disk: no replica hears of it, and no entry of the raft log records it. storage/blockstore
-// has the invariants. A damaged block is left to the scrub.
+// Moving blocks is local to one disk: other replicas are unaware of it, and the raft log does not record it.
+// storage/blockstore has the invariants. Damaged blocks are left to the scrub.
 package defrag

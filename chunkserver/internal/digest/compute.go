@@ -16,7 +16,7 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
-// Version is that of the digest. It rises when equal replicas would get another sum.
+// Version is the digest's version. It must increase whenever the same replica would get a different sum.
 const Version = 1
 
 // Sum is a digest of a replica, or of its state.
@@ -30,13 +30,13 @@ type Chunk struct {
 	Sum    [8]byte
 }
 
-// Content is the frozen content of a replica; *blockstore.Image is one.
+// Content is the frozen content of a replica, implemented by *blockstore.Image.
 type Content interface {
 	Applied() (index, term uint64)
 	State() []byte
 	// NextSums returns the next blocks without their data, in order; io.EOF after the last.
 	NextSums() (blockstore.BlockRun, error)
-	// Differences gives the blocks in which versions differ from the next newer ones to fn, chunk by chunk.
+	// Differences calls fn, chunk by chunk, for the blocks in which each version differs from the next newer one.
 	Differences(versions map[layout.VolumeID][]uint64, fn func(blockstore.Difference) bool) error
 	Close()
 }
@@ -155,14 +155,14 @@ func (c *Chunk) add(h hash.Hash, run *blockstore.BlockRun) {
 	c.Blocks += uint32(len(run.CRCs))
 }
 
-// end takes the sum and makes h ready for the next chunk.
+// end finalizes the sum and resets h for the next chunk.
 func (c *Chunk) end(h hash.Hash) {
 	var all [sha256.Size]byte
 	copy(c.Sum[:], h.Sum(all[:0]))
 	h.Reset()
 }
 
-// seal computes the sum of everything.
+// seal computes the overall sum.
 func (r *Result) seal() {
 	le := binary.LittleEndian
 	h := sha256.New()

@@ -11,24 +11,23 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
-// queueMax bounds the waiting contents: each keeps blocks from being reused. A content that finds no place gets no
-// digest.
+// queueMax limits the queued contents, each of which pins blocks. If the queue is full, the digest is dropped.
 const queueMax = 64
 
-// Every is the least time from one digest of a copyset to the next. A heartbeat, one in a second, reports only the last
-// digest. The metaserver finds the odd replica when it has the digests of all at one index. So each of them, also a
-// late one, has to arrive before the next digest of any replica.
+// Every is the minimum interval between two digests of a copyset. Heartbeats, sent once per second, report only the
+// latest digest, and the metaserver needs the digests of all replicas at the same index. So each of them, even a late
+// one, must arrive before any replica computes its next.
 const Every = 3 * time.Second
 
-// Counters count since New.
+// Counters are cumulative since New.
 type Counters struct {
-	// Computed digests, digests Dropped because too many waited or because they failed, and the Blocks and Nanos of the
-	// computed.
+	// Computed counts digests, and Dropped those lost to a full queue or an error. Blocks and Nanos are totals over the
+	// computed digests.
 	Computed, Dropped, Blocks, Nanos atomic.Int64
 }
 
-// Runner computes digests, one after the other, and keeps the last of each copyset. Run is one goroutine; the other methods are
-// for all.
+// Runner computes digests one at a time, and keeps the latest for each copyset. Only one goroutine may call Run; the
+// other methods are safe for concurrent use.
 type Runner struct {
 	log      *zap.Logger
 	counters Counters
@@ -46,9 +45,9 @@ type job struct {
 	content Content
 }
 
-// record belongs to one copyset.
+// record is the state of one copyset.
 type record struct {
-	asked uint64 // the index of the content that was taken last
+	asked uint64 // the index of the last queued content
 	taken time.Time
 	last  *Result
 }
@@ -66,8 +65,8 @@ func New(log *zap.Logger) *Runner {
 // Counters returns the counters.
 func (r *Runner) Counters() *Counters { return &r.counters }
 
-// Take queues a content. The Runner computes its digest and closes it. If too many wait, Take closes it at once, which
-// frees its blocks.
+// Take queues a content, which the Runner digests and then closes. If the queue is full, Take closes it immediately to
+// free its blocks.
 func (r *Runner) Take(id layout.CopysetID, peer layout.PeerID, c Content) {
 	if r.queue(job{id, peer, c}) {
 		return
@@ -76,7 +75,7 @@ func (r *Runner) Take(id layout.CopysetID, peer layout.PeerID, c Content) {
 	c.Close() // may wait for the disk
 }
 
-// queue returns false when too many jobs wait, or when Run has ended.
+// queue returns false if the queue is full or Run has returned.
 func (r *Runner) queue(j job) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -90,7 +89,7 @@ func (r *Runner) queue(j job) bool {
 		rec.taken = time.Now()
 		return true
 	default:
-		r.log.Warn("digest dropped: too many wait", zap.Uint64("copyset", uint64(j.id)))
+		r.log.Warn("digest dropped: queue is full", zap.Uint64("copyset", uint64(j.id)))
 		return false
 	}
 }
@@ -104,8 +103,8 @@ func (r *Runner) recordLocked(id layout.CopysetID) *record {
 	return rec
 }
 
-// Last returns the last digest of a copyset's replica here, nil when there is none, and the index of the content that was
-// taken last. The digest is not to be changed. It stays when its peer is gone, until there is another one.
+// Last returns the latest digest of a copyset's local replica, or nil, and the index of the last queued content. The
+// caller must not modify the digest. It outlives its peer until another digest replaces it.
 func (r *Runner) Last(id layout.CopysetID) (last *Result, asked uint64) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -115,8 +114,8 @@ func (r *Runner) Last(id layout.CopysetID) (last *Result, asked uint64) {
 	return nil, 0
 }
 
-// Await waits until a copyset may have its next digest, or ctx ends. Callers that wait together go on together: the
-// last of the digests that they ask for stays.
+// Await waits until a copyset may have its next digest, or ctx is done. Concurrent callers are released together, and
+// the last digest that they request is kept.
 func (r *Runner) Await(ctx context.Context, id layout.CopysetID) error {
 	r.mu.Lock()
 	var next time.Time
@@ -132,7 +131,7 @@ func (r *Runner) Await(ctx context.Context, id layout.CopysetID) error {
 	}
 }
 
-// Run computes until ctx ends.
+// Run computes until ctx is done.
 func (r *Runner) Run(ctx context.Context) {
 	for ctx.Err() == nil {
 		select {
@@ -161,7 +160,7 @@ func (r *Runner) do(ctx context.Context, j job) {
 	if err != nil {
 		if ctx.Err() == nil {
 			r.counters.Dropped.Add(1)
-			r.log.Warn("no digest of a replica", zap.Uint64("copyset", uint64(j.id)), zap.Error(err))
+			r.log.Warn("cannot compute replica digest", zap.Uint64("copyset", uint64(j.id)), zap.Error(err))
 		}
 		return
 	}

@@ -7,16 +7,17 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/vfs"
 )
 
-// logSuffix ends the names of the raft log's segments; a spare that becomes one is opened anew, without vfs.Direct.
+// logSuffix is the file name suffix of raft log segments. A spare that becomes a segment is reopened without
+// vfs.Direct.
 const logSuffix = ".log"
 
-// LogFS returns the file system for the raft log, with its operations measured.
+// LogFS returns an instrumented file system for the raft log.
 func (w *Watch) LogFS(below vfs.FS) vfs.FS { return &watchedFS{FS: below, w: w, log: true} }
 
-// DataFS returns the file system for the data and everything else, with its operations measured.
+// DataFS returns an instrumented file system for the data and everything else.
 func (w *Watch) DataFS(below vfs.FS) vfs.FS { return &watchedFS{FS: below, w: w} }
 
-// watchedFS measures the operations of its files and directories. Changes of names are Background.
+// watchedFS measures the operations on its files and directories. Directory operations are Background.
 type watchedFS struct {
 	vfs.FS
 	w   *Watch
@@ -29,18 +30,18 @@ func (f *watchedFS) do(run func() error) error {
 	return run()
 }
 
-// Create makes a file. In the file system of the log it is a spare.
+// Create creates a file. In the log's file system, that is a spare segment.
 func (f *watchedFS) Create(name string) (file vfs.File, err error) {
 	err = f.do(func() error { file, err = f.FS.Create(name); return err })
 	return f.watch(file, err, Background, Background)
 }
 
-// Open opens a file. Direct I/O is Background, because it fills spares and scrubs, except on the segments of the log.
+// Open opens a file. Direct I/O, which fills spares and scrubs, is Background except on log segments.
 func (f *watchedFS) Open(name string, flags vfs.OpenFlags) (file vfs.File, err error) {
 	read, write := Read, Background
 	switch direct := flags&vfs.Direct != 0; {
 	case f.log && (!direct || strings.HasSuffix(name, logSuffix)):
-		read, write = Background, Log // entries are read for followers that lag
+		read, write = Background, Log // entries are read for lagging followers
 	case direct:
 		read = Background
 	}
@@ -113,7 +114,7 @@ func (f *watchedFile) sync(do func() error) error {
 	return do()
 }
 
-// WriteSync implements vfs.SyncWriter. It counts as a Sync that has more to do.
+// WriteSync implements vfs.SyncWriter. It is measured as a Sync, including the write.
 func (f *watchedFile) WriteSync(p []byte, off int64) error {
 	f.w.out.add(len(p))
 	return f.sync(func() error { return vfs.WriteSync(f.File, p, off) })

@@ -14,12 +14,12 @@ var usualDecay = math.Pow(0.5, 1.0/usualLife)
 // counts is a histogram's content.
 type counts [latency.Buckets]uint32
 
-// histogram counts operations by how long they took, from any goroutine.
+// histogram counts operations by latency. It is safe for concurrent use.
 type histogram [latency.Buckets]atomic.Uint32
 
 func (h *histogram) add(d time.Duration) { h[latency.Bucket(d)].Add(1) }
 
-// take returns the content and begins anew.
+// take returns the counts and resets them.
 func (h *histogram) take() (c counts) {
 	for i := range h {
 		if h[i].Load() != 0 {
@@ -29,7 +29,7 @@ func (h *histogram) take() (c counts) {
 	return c
 }
 
-// summary sums spans up.
+// summary aggregates spans.
 func summary(all ...[spans]counts) Latency {
 	var sum [latency.Buckets]float64
 	l := Latency{}

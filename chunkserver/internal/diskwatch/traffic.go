@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-// Rate is the traffic in one direction, in a second.
+// Rate is the traffic per second in one direction.
 type Rate struct{ Operations, Bytes float64 }
 
 // flow counts the reads or the writes of all files.

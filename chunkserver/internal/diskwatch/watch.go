@@ -1,19 +1,18 @@
-// Package diskwatch measures the health of a disk from the daemon's own operations: the latency of finished and the age
-// of unfinished ones.
+// Package diskwatch measures a disk's health from the daemon's own I/O: the latency of completed operations and the age
+// of those in flight.
 //
 //	raftlog ────► FS(log) ─┐                                ┌─► Health   median and p99 of the last seconds,
-//	              │        ├─ slots: operations under way ──┤             the median of the last hours
-//	blockstore ─► FS(data)─┘  counts: latencies of finished └─► Stalled  the oldest operation of a class
-//	              │           operations
+//	              │        ├─ slots: operations in flight ──┤             median of the last hours
+//	blockstore ─► FS(data)─┘  counts: latency histograms    └─► Stalled  age of the oldest operation of a class
+//	              │
 //	              ▼
 //	           vfs.FS
 //
-// An operation takes and returns a slot and counts itself, without a lock. So a caller of Health never waits for a disk
-// that does not answer.
+// Operations claim slots and update counters without locks, so callers of Health never block on a stalled disk.
 //
-// All times are times in which the process ran: between two Ticks the clock advances by stepMax at most. A process that
-// was stopped can not tell whether the disk has kept an operation waiting. The operation may have finished long before
-// its slot is returned.
+// Only time in which the process ran is counted: the clock advances by at most stepMax between two ticks. A process
+// that was suspended cannot tell whether the disk delayed an operation, which may have completed long before its slot
+// is released.
 package diskwatch
 
 import (
@@ -24,7 +23,7 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/latency"
 )
 
-// Class says which request waits for an operation.
+// Class describes what waits for an operation.
 type Class uint8
 
 // The classes.
@@ -33,24 +32,24 @@ const (
 	Log Class = iota
 	// Read: a host's read waits for data.
 	Read
-	// Background: work ahead of time or in the background (spares of the log, checkpoints, holes, scrubs), which is
-	// slow on a good disk too. The data of large writes is Background as well, because it is written in the same way.
+	// Background: preparatory or background work (log spares, checkpoints, hole punching, scrubs), which is slow even
+	// on a healthy disk. The data of large writes is included, because it is written the same way.
 	Background
 	classes
 )
 
 func (c Class) String() string {
-	return [...]string{"write to the log", "read", "write in the background"}[c]
+	return [...]string{"log write", "read", "background write"}[c]
 }
 
 const (
-	// slotsMax bounds the unfinished operations that are tracked. There are seldom more, and the others are counted
-	// only when they finish.
+	// slotsMax limits the tracked operations in flight. There are rarely more, and those are counted only when they
+	// complete.
 	slotsMax = 64
-	// pace is the time between two Ticks of Run. Health covers the last spans of them.
+	// pace is the interval between Run's ticks. Health covers the last spans ticks.
 	pace  = 500 * time.Millisecond
 	spans = 4
-	// stepMax is the most by which the clock advances between two Ticks.
+	// stepMax is the most that the clock advances between two ticks.
 	stepMax = 2 * pace
 	// usualLife is the half-life of a sample in UsualSync, in Ticks: half an hour.
 	usualLife = 3600
@@ -64,19 +63,19 @@ type Health struct {
 	UsualSync time.Duration
 	// Both has Syncs and Reads together: the operations that hosts wait for.
 	Both Latency
-	// In and Out are the reads and writes of all files, and Waiting is the number of operations under way.
+	// In and Out are the read and write rates of all files. Waiting is the number of operations in flight.
 	In, Out Rate
 	Waiting int
 }
 
-// Latency is how long operations took.
+// Latency summarizes the duration of operations.
 type Latency struct {
-	// Count is the number of operations; without any the times are 0.
+	// Count is the number of operations. If it is 0, so are the durations.
 	Count    int
 	P50, P99 time.Duration
 }
 
-// Watch watches one disk. Run it.
+// Watch monitors one disk. Its owner must call Run.
 type Watch struct {
 	start   time.Time
 	beat    atomic.Pointer[beat]
@@ -93,10 +92,10 @@ type Watch struct {
 	usual           [latency.Buckets]float64
 }
 
-// beat is the last Tick: its time after start, and for how long the process had not run until then.
+// beat is the last tick: its time since start, and the total time that the process had been suspended by then.
 type beat struct{ at, lost time.Duration }
 
-// New returns a Watch that has seen nothing.
+// New returns an empty Watch.
 func New() *Watch {
 	w := &Watch{start: time.Now()}
 	w.beat.Store(&beat{})
@@ -104,7 +103,7 @@ func New() *Watch {
 	return w
 }
 
-// Run keeps Health until ctx ends. It touches no disk.
+// Run updates Health until ctx is done. It does no I/O.
 func (w *Watch) Run(ctx context.Context) {
 	t := time.NewTicker(pace)
 	defer t.Stop()
@@ -121,7 +120,7 @@ func (w *Watch) Run(ctx context.Context) {
 // Health returns the latencies of the last seconds.
 func (w *Watch) Health() Health { return *w.health.Load() }
 
-// Stalled returns for how long the oldest operation of a class has been under way, 0 when there is none.
+// Stalled returns the age of the oldest in-flight operation of a class, or 0 if there is none.
 func (w *Watch) Stalled(c Class) time.Duration {
 	var oldest uint64
 	for i := range w.slots {
@@ -135,13 +134,13 @@ func (w *Watch) Stalled(c Class) time.Duration {
 	return max(0, w.now()-time.Duration(oldest/uint64(classes))*time.Microsecond)
 }
 
-// now returns for how long the process has run, which is never less than 1 µs.
+// now returns how long the process has run, at least 1 µs.
 func (w *Watch) now() time.Duration {
 	b := w.beat.Load()
 	return min(time.Since(w.start), b.at+stepMax) - b.lost + time.Microsecond
 }
 
-// operation is an unfinished operation.
+// operation is an operation in flight.
 type operation struct {
 	begin time.Duration
 	slot  *atomic.Uint64 // nil: all were taken
@@ -171,7 +170,7 @@ func (w *Watch) leave(op operation, h *histogram) {
 	}
 }
 
-// tick ends a span. Time since the last tick beyond stepMax is lost.
+// tick ends a span. Time beyond stepMax since the last tick is discounted.
 func (w *Watch) tick() {
 	b, at := w.beat.Load(), time.Since(w.start)
 	w.beat.Store(&beat{at: at, lost: b.lost + max(0, at-b.at-stepMax)})

@@ -27,7 +27,7 @@ func (c *checker) eachSide(fn func(id layout.CopysetID, e *raftlog.InspectedSide
 	}
 }
 
-// held returns the blocks of the data file that entries of the log have, each with the copyset of its entry.
+// held maps each data file block referenced by a log entry to the entry's copyset.
 func (c *checker) held() map[uint64]layout.CopysetID {
 	held := map[uint64]layout.CopysetID{}
 	c.eachSide(func(id layout.CopysetID, e *raftlog.InspectedSide) {
@@ -49,7 +49,7 @@ func (c *checker) hold() {
 			if !c.store.Hold(x.Start, x.Blocks) {
 				c.found(Finding{
 					Part: PartLog, Copyset: id, Entry: e.Index,
-					Text: fmt.Sprintf("its payload at address %d, %d blocks, is outside the data file or another entry's too", x.Start, x.Blocks),
+					Text: fmt.Sprintf("its payload at address %d, %d blocks, is outside the data file or shared with another entry", x.Start, x.Blocks),
 				})
 			}
 		}
@@ -60,7 +60,7 @@ func (c *checker) hold() {
 	})
 }
 
-// agree checks that peers, data and log fit together. It returns only errors that prevent the check.
+// agree checks that the peers, the data and the log are consistent. It returns only errors that prevent the check.
 func (c *checker) agree() error {
 	if c.store == nil {
 		return nil
@@ -75,7 +75,7 @@ func (c *checker) agree() error {
 			return err
 		}
 		if c.peers != nil && (c.peers.Peer(s.ID).State == 0 || c.peers.Peer(s.ID).State == peerlist.Removed) {
-			c.found(Finding{Part: PartIndex, Copyset: s.ID, Text: "there is data of it, but no peer"})
+			c.found(Finding{Part: PartIndex, Copyset: s.ID, Text: "has data but no peer"})
 		}
 	}
 	if c.peers == nil {
@@ -101,12 +101,12 @@ func (c *checker) agree() error {
 			wrong(PartIndex, "peer %d has no data", p.Peer)
 		}
 		switch {
-		case c.log == nil: // told already
+		case c.log == nil: // already reported
 		case g == nil:
 			wrong(PartLog, "peer %d has no log", p.Peer)
 		case s == nil:
 		case g.Behind > s.Index:
-			wrong(PartLog, "its log starts behind entry %d, its data end at %d", g.Behind, s.Index)
+			wrong(PartLog, "its log starts after entry %d, its data ends at %d", g.Behind, s.Index)
 		case s.Index <= g.Last && g.Commit > g.Last:
 			wrong(PartLog, "its log ends at %d, %d was committed", g.Last, g.Commit)
 		}
@@ -124,13 +124,13 @@ func (c *checker) state(s *inspect.Copyset) error {
 	case prevents(err):
 		return fmt.Errorf("copyset %d: %w", s.ID, err)
 	case err != nil:
-		c.found(Finding{Part: PartIndex, Copyset: s.ID, Text: fmt.Sprintf("its state can not be read: %v", err)})
+		c.found(Finding{Part: PartIndex, Copyset: s.ID, Text: fmt.Sprintf("cannot read its state: %v", err)})
 		return nil
 	}
 	if index, term := st.Applied(); index != s.Index || term != s.Term {
 		c.found(Finding{
 			Part: PartIndex, Copyset: s.ID,
-			Text: fmt.Sprintf("its state is of entry %d of term %d, its data of %d of term %d", index, term, s.Index, s.Term),
+			Text: fmt.Sprintf("its state is at entry %d of term %d, its data at entry %d of term %d", index, term, s.Index, s.Term),
 		})
 	}
 	return nil
@@ -170,15 +170,15 @@ func (c *checker) payload(e *raftlog.InspectedSide, p []byte) error {
 	for _, x := range e.Extents {
 		n := int(x.Blocks) * layout.BlockSize
 		if n > len(rest) {
-			return nil // told already
+			return nil // already reported
 		}
 		if err := c.store.Load(x.Start, rest[:n]); err != nil {
-			return fmt.Errorf("its payload at address %d can not be read: %w", x.Start, err)
+			return fmt.Errorf("cannot read its payload at address %d: %w", x.Start, err)
 		}
 		rest = rest[n:]
 	}
 	if len(rest) == 0 && layout.CRC(p) != e.CRC {
-		return fmt.Errorf("its payload at address %d, %d bytes, does not fit its checksum", e.Extents[0].Start, e.Bytes)
+		return fmt.Errorf("its payload at address %d, %d bytes, does not match its checksum", e.Extents[0].Start, e.Bytes)
 	}
 	return nil
 }

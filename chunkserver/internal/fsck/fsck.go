@@ -1,14 +1,14 @@
-// Package fsck checks a chunkserver's data directory while no chunkserver has it, and changes nothing:
+// Package fsck checks the data directory of a stopped chunkserver without modifying it:
 //
-//	identity  CHUNKSERVER, PEERS and the store's IDENTITY can be read and name the same chunkserver
-//	log       every record of the raft log verifies, its batches and segments continue each other; each live peer has a log that
+//	identity  CHUNKSERVER, PEERS and the store's IDENTITY are readable and name the same chunkserver
+//	log       every raft log record verifies, and batches and segments are contiguous; each live peer has a log that
 //	          continues its data
-//	index     every extent map can be read, also of versions; the blocks that a map shares with an older one are in that one; no
-//	          block is in use twice, outside the data file, or in an entry of another copyset or of two entries
-//	data      every block, and every payload that the log keeps in the data file, fits its checksum
+//	index     every extent map is readable, including those of versions; blocks shared with an older map are in that map; no
+//	          block is used twice, outside the data file, in another copyset's entry, or in two entries
+//	data      every block, and every log payload in the data file, matches its checksum
 //
-// The findings do not say which replica is right. A chunkserver repairs damaged blocks by itself (package scrub). Peers
-// with any other fault are replaced.
+// The findings do not show which replica is correct. A running chunkserver repairs damaged blocks itself (package
+// scrub). Peers with any other fault are replaced.
 package fsck
 
 import (
@@ -35,11 +35,11 @@ const findingsMax = 10000
 // Options configure a check.
 type Options struct {
 	FS vfs.FS
-	// IndexFS is the file system of the index; nil: the operating system's.
+	// IndexFS is the index's file system. Nil means the operating system's.
 	IndexFS pebblevfs.FS
-	// Data: the blocks are read too.
+	// Data enables reading all blocks.
 	Data bool
-	// Progress, if set, gets the number of bytes that were read, and of all.
+	// Progress, if set, receives the bytes read so far and the total.
 	Progress func(done, total int64)
 }
 
@@ -54,15 +54,15 @@ const (
 // Finding is a fault in the directory.
 type Finding struct {
 	Part string `json:"part"`
-	// Copyset is 0 when it is not known or not one.
+	// Copyset is 0 if it is unknown or the finding is not about a single copyset.
 	Copyset layout.CopysetID `json:"copyset"`
-	// At is the block, Entry the index of the entry in the copyset's log; nil and 0 when it is none.
+	// At is the affected block, or nil. Entry is the index of the affected log entry, or 0.
 	At    *Block `json:"at"`
 	Entry uint64 `json:"entry"`
 	Text  string `json:"problem"`
 }
 
-// Block is the place of a block.
+// Block is the location of a block.
 type Block struct {
 	Volume layout.VolumeID `json:"volume"`
 	Chunk  uint32          `json:"chunk"`
@@ -92,8 +92,8 @@ type Report struct {
 	Chunkserver layout.ChunkserverID `json:"chunkserver"`
 	Copysets    int                  `json:"copysets"`
 	Segments    int                  `json:"log_segments"`
-	// Blocks is the number of blocks of the content and its versions, Sideloaded that of the other blocks that the
-	// log's entries name. Verified of them were read.
+	// Blocks counts the blocks of the content and its versions, Sideloaded the other blocks that log entries refer to,
+	// and Verified those of both that were read.
 	Blocks     int64 `json:"blocks"`
 	Sideloaded int64 `json:"sideloaded_blocks"`
 	Verified   int64 `json:"verified_blocks"`
@@ -107,15 +107,14 @@ type checker struct {
 	opts   Options
 	fs     vfs.FS
 	report *Report
-	id     *heartbeat.Identity // nil: it can not be read
-	peers  *peerlist.List      // nil: it can not be read
-	log    *raftlog.Inspected  // nil: it can not be read
-	store  *inspect.Store      // nil: it can not be read
+	id     *heartbeat.Identity // nil if unreadable
+	peers  *peerlist.List      // nil if unreadable
+	log    *raftlog.Inspected  // nil if unreadable
+	store  *inspect.Store      // nil if unreadable
 }
 
-// Run checks the directory. An error means that the check was not possible. The directory is in use, is no data
-// directory, or was written by a newer release. Or this process may not read it or has too many files open, or ctx
-// ended.
+// Run checks the directory. An error means that the check could not be run: the directory is in use, is not a data
+// directory or was written by a newer release; the process lacks permission or file descriptors; or ctx is done.
 func Run(ctx context.Context, dir string, opts Options) (*Report, error) {
 	c := &checker{opts: opts, fs: readOnly{opts.FS}, report: &Report{Dir: dir, Findings: []Finding{}}}
 	if _, err := opts.FS.Stat(dir + "/CHUNKSERVER"); err != nil {
@@ -177,7 +176,7 @@ func (c *checker) foundIndex(f inspect.Finding) {
 	c.found(out)
 }
 
-// prevents tells whether an error prevents the check of the directory, instead of being about damage in it.
+// prevents reports whether an error prevents the check, as opposed to indicating damage.
 func prevents(err error) bool {
 	return inspect.Prevents(err) || errors.As(err, new(*raftlog.VersionError)) || errors.As(err, new(*smallfile.VersionError)) ||
 		errors.Is(err, copyset.ErrVersion)
@@ -207,7 +206,7 @@ func (c *checker) identity() error {
 // readLog reads the raft log. It returns only errors that prevent the check.
 func (c *checker) readLog() error {
 	if c.id == nil {
-		c.found(Finding{Part: PartLog, Text: "not checked: it can not be read without the identity"})
+		c.found(Finding{Part: PartLog, Text: "not checked: cannot be read without the identity"})
 		return nil
 	}
 	in, err := raftlog.Inspect(c.fs, c.report.Dir+"/log", c.id.UUID())
@@ -229,7 +228,7 @@ func (c *checker) readLog() error {
 	return nil
 }
 
-// empty tells that the directory has never had a peer: then log and store need not be there.
+// empty reports whether the directory has never had a peer, in which case the log and store may be missing.
 func (c *checker) empty() bool { return c.peers != nil && len(c.peers.All()) == 0 }
 
 // openStore opens the block store. It returns only errors that prevent the check.
@@ -248,7 +247,7 @@ func (c *checker) openStore() (err error) {
 		return nil
 	}
 	if cluster, cs := c.store.Owner(); c.id != nil && (cluster != c.id.Cluster() || cs != c.id.Chunkserver()) {
-		c.found(Finding{Part: PartIdentity, Text: fmt.Sprintf("the store is that of chunkserver %d of cluster %x", cs, cluster)})
+		c.found(Finding{Part: PartIdentity, Text: fmt.Sprintf("the store belongs to chunkserver %d of cluster %x", cs, cluster)})
 	}
 	return nil
 }

@@ -10,7 +10,7 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/vfs"
 )
 
-// readOnly is a file system on which nothing can be changed. Locks can be taken.
+// readOnly is a file system that rejects all modifications, but allows locking.
 type readOnly struct{ vfs.FS }
 
 func refused(op, name string) error { return fmt.Errorf("fsck: %s %s: %w", op, name, syscall.EROFS) }
@@ -25,7 +25,7 @@ func (r readOnly) Open(name string, flags vfs.OpenFlags) (vfs.File, error) {
 	return r.FS.Open(name, flags&^(vfs.ReadWrite|vfs.CreateMissing))
 }
 
-// MkdirAll does nothing when the directory is there.
+// MkdirAll succeeds only if the directory exists.
 func (r readOnly) MkdirAll(dir string) error {
 	if i, err := r.FS.Stat(dir); err == nil && i.IsDir {
 		return nil
@@ -33,7 +33,7 @@ func (r readOnly) MkdirAll(dir string) error {
 	return refused("make", dir)
 }
 
-// lock takes the locks of a data directory that exist. On a read-only file system no lock is needed.
+// lock acquires the data directory's existing lock files. A read-only file system needs no locks.
 func lock(fsys vfs.FS, dir string) (unlock func(), err error) {
 	var held []io.Closer
 	unlock = func() {

@@ -1,19 +1,19 @@
-// Package groupcommit writes the raft log of a disk. One goroutine gathers the updates of all groups into one append
-// with one sync, and then answers each of them.
+// Package groupcommit writes a disk's raft log. One goroutine batches the updates of all groups into one append with
+// one sync, and then completes each of them.
 //
 //	group 1 ─┐                              ┌─► Written(nil)
 //	group 2 ─┼─► Post ────────► one Append ─┼─► Written(nil)
-//	group 3 ─┘     │        ▲ (while the    └─► Written(nil)
-//	               └► Sideload last one syncs, more gathers)
+//	group 3 ─┘     │        ▲               └─► Written(nil)
+//	               └► Sideload   (the next batch builds up during the sync)
 //
-// Large entries go through another goroutine first, which stores their payloads, so that small entries of other groups
-// do not wait for that. A group's updates behind a large entry go the same way, so they stay in order. The next
-// payloads are stored when the log has the last ones. More come together then, and one sync of many costs less than
-// many of one.
+// Large entries first pass through a second goroutine that stores their payloads, so that they do not delay the small
+// entries of other groups. A group's updates that follow a large entry take the same path, to stay in order. The next
+// payloads are stored only once the previous ones are in the log. This makes batches larger, and one sync for many
+// payloads is cheaper than one for each.
 //
-// The Writer owns the log: no other goroutine appends or compacts. Entries without room in the log wait until there is
-// some. Updates that make room, or need none, overtake them (line.go). Any other failure is final, and all later
-// updates fail with it.
+// The Writer owns the log: no other goroutine appends to it or compacts it. If the log is full, entries wait for space,
+// and updates that free space or need none overtake them (backlog.go). Any other failure is permanent and fails all
+// later updates.
 package groupcommit
 
 import (
@@ -31,18 +31,17 @@ import (
 const (
 	// appendBytesMax bounds one Append, in bytes.
 	appendBytesMax = 64 << 20
-	// compactEvery is the time between two checks whether segments can be given back, and whether a full log has room
-	// again.
+	// compactEvery is the interval between checks for segments that can be freed, and for new space in a full log.
 	compactEvery = 100 * time.Millisecond
-	// dozeEvery is the same while the log is short.
-	dozeEvery = 5 * time.Second
-	// idleEvery is how often load looks for work without a ring of its bell.
+	// compactIdleEvery replaces compactEvery while the log is short.
+	compactIdleEvery = 5 * time.Second
+	// idleEvery is how often load checks for work without being woken.
 	idleEvery = time.Hour
 	// compactStepsMax bounds the compactions of one check, so that appends do not wait long.
 	compactStepsMax = 4
 )
 
-// Log is the log to write; *raftlog.Log is one.
+// Log is the log to write, implemented by *raftlog.Log.
 type Log interface {
 	Sideload(updates []raftlog.Update)
 	Unload(u *raftlog.Update)
@@ -53,19 +52,18 @@ type Log interface {
 	BatchBytes() int
 }
 
-// Completion learns, on the writer's goroutine, that its update is durable, or the reason why it is not. It must not
-// block.
+// Completion is notified, on the writer's goroutine, that its update is durable or has failed. It must not block.
 type Completion interface{ Written(err error) }
 
 // Hooks are called on the writer's goroutine and must not block.
 type Hooks struct {
 	// Failed reports once that the log failed.
 	Failed func(error)
-	// NoSpace reports that the log has no room, Pinning that it is longer than wanted because of these copysets.
+	// NoSpace reports that the log is out of space. Pinning reports the copysets that keep it longer than its target
+	// length.
 	NoSpace func()
 	Pinning func([]layout.CopysetID)
-	// Damaged reports an entry that can not be read back and keeps the log long, once for each. Pinning reports its
-	// copyset.
+	// Damaged is called once for each unreadable entry that prevents compaction. Pinning reports the entry's copyset.
 	Damaged func(*raftlog.CorruptError)
 }
 
@@ -75,7 +73,7 @@ type request struct {
 	loaded bool // by load
 }
 
-// Writer is the goroutine's state.
+// Writer batches updates to the log.
 type Writer struct {
 	log      Log
 	hooks    Hooks
@@ -89,35 +87,35 @@ type Writer struct {
 		sync.Mutex
 		queue  []request // for Append
 		loads  []request // for Sideload
-		behind line      // the requests in loads, or with load
-		loaded int       // requests that load has passed on and that are not written
+		behind backlog   // the requests in loads or being sideloaded
+		loaded int       // requests that load has passed on but that are not written yet
 	}
 
 	// Owned by Run.
 	batch, spare []request
-	waiting      []request     // for room, in their order
-	held         line          // the requests in waiting
-	why          error         // the last Append without room
-	tried        time.Duration // when they were written last, in vain
+	waiting      []request     // for space, in order
+	held         backlog       // the requests in waiting
+	why          error         // the error of the last Append that found no space
+	tried        time.Duration // when they were last retried
 	updates      []raftlog.Update
 	compacted    time.Duration
 	failure      error
 	damaged      raftlog.CorruptError // the last one that was reported
 }
 
-// New returns a writer that wants the log to have no more segments than that. Entries with large bytes of data and more
-// are sideloaded.
+// New returns a Writer that tries to keep the log within the given number of segments. Entries with at least large
+// bytes of data are sideloaded.
 func New(clock *sched.Clock, log Log, segments, large int, hooks Hooks) *Writer {
 	w := &Writer{
 		log: log, segments: segments, large: large, hooks: hooks, clock: clock, bell: clock.NewBell(), loadBell: clock.NewBell(),
-		stopped: make(chan struct{}), held: line{},
+		stopped: make(chan struct{}), held: backlog{},
 	}
-	w.mu.behind = line{}
+	w.mu.behind = backlog{}
 	return w
 }
 
-// Post queues an update; done may be nil. It does not block. The updates of one copyset are written in their order,
-// except that a truncation may come before entries above it.
+// Post queues an update without blocking. done may be nil. A copyset's updates are written in order, except that a
+// truncation may overtake entries above it.
 func (w *Writer) Post(u raftlog.Update, done Completion) {
 	w.mu.Lock()
 	queue, bell := &w.mu.queue, w.bell
@@ -142,10 +140,10 @@ func (w *Writer) isLarge(u *raftlog.Update) bool {
 	return false
 }
 
-// load sideloads the requests in loads, and passes them on, until ctx ends and none is left.
+// load sideloads the requests in loads and passes them on, until ctx is done and none is left.
 func (w *Writer) load(ctx context.Context) {
 	for {
-		ended := ctx.Err() != nil // then nothing is written before all is passed on
+		ended := ctx.Err() != nil // Run then writes nothing until all are passed on
 		var reqs []request
 		w.mu.Lock()
 		if w.mu.loaded == 0 || ended {
@@ -201,7 +199,7 @@ func (w *Writer) Do(ctx context.Context, u raftlog.Update) error {
 	return written
 }
 
-// Run serves until ctx ends, and then writes all updates that were posted before.
+// Run serves until ctx is done, and then writes all updates that were already posted.
 func (w *Writer) Run(ctx context.Context) {
 	defer close(w.stopped)
 	loads := w.clock.NewTasks()
@@ -229,8 +227,8 @@ func (w *Writer) Run(ctx context.Context) {
 				w.compact()
 			}
 			pause := compactEvery
-			if !w.crowded() {
-				pause = dozeEvery // nothing to compact until something is appended
+			if !w.needsCompaction() {
+				pause = compactIdleEvery // nothing to compact until something is appended
 			}
 			w.bell.Wait(ctx, w.clock.Now()+pause)
 			continue
@@ -244,7 +242,7 @@ func (w *Writer) Run(ctx context.Context) {
 	}
 }
 
-// wrote lets load go on when all requests that it passed on are written.
+// wrote resumes load once all requests that it passed on are written.
 func (w *Writer) wrote(reqs []request) {
 	loaded := 0
 	for i := range reqs {
@@ -266,8 +264,8 @@ func (w *Writer) wrote(reqs []request) {
 
 func (w *Writer) compactDue() bool { return w.clock.Now()-w.compacted >= compactEvery }
 
-// take fills w.updates with as many requests as one Append takes, at most most, and returns their number. Several
-// together fit in a segment of the usual size: a full disk has no room for a larger one.
+// take fills w.updates with up to most requests for one Append, and returns their number. A batch of several must fit
+// in a normal segment, because a full disk has no space for a larger one.
 func (w *Writer) take(reqs []request, most int) int {
 	clear(w.updates)
 	w.updates = w.updates[:0]
@@ -285,12 +283,12 @@ func (w *Writer) take(reqs []request, most int) int {
 	return len(w.updates)
 }
 
-// write appends the updates of the requests and answers. Requests that find no room wait.
+// write appends the requests' updates and completes them. Requests for which there is no space wait.
 func (w *Writer) write(ctx context.Context, reqs []request) {
 	if len(w.waiting) > 0 {
 		reqs = w.sift(reqs)
 	}
-	for alone := 0; len(reqs) > 0; alone-- { // so many are written one by one
+	for alone := 0; len(reqs) > 0; alone-- { // the next alone requests are written one by one
 		most := len(reqs)
 		if alone > 0 {
 			most = 1
@@ -307,22 +305,22 @@ func (w *Writer) write(ctx context.Context, reqs []request) {
 				reqs = by
 				continue
 			}
-			w.wait(reqs) // there is no reserve either
+			w.wait(reqs) // the reserve is exhausted too
 			return
 		case errors.As(err, &bug) && n > 1:
-			alone = n + 1 // one of them is to blame; the others shall not suffer
+			alone = n + 1 // one of them is invalid; do not fail the others
 			continue
 		case bug != nil:
 			w.log.Unload(&w.updates[0])
 		case err != nil && ctx.Err() == nil:
 			w.fail(err)
 		}
-		w.tell(reqs[:n], err)
+		w.complete(reqs[:n], err)
 		reqs = reqs[n:]
 	}
 }
 
-func (w *Writer) tell(reqs []request, err error) {
+func (w *Writer) complete(reqs []request, err error) {
 	for i := range reqs {
 		if reqs[i].done != nil {
 			reqs[i].done.Written(err)
@@ -338,17 +336,17 @@ func (w *Writer) fail(err error) {
 	}
 }
 
-// crowded tells whether the log should give segments back: it is long, or requests wait for room.
-func (w *Writer) crowded() bool { return len(w.waiting) > 0 || w.log.Length() > w.segments/2 }
+// needsCompaction reports whether the log should free segments, because it is long or requests wait for space.
+func (w *Writer) needsCompaction() bool { return len(w.waiting) > 0 || w.log.Length() > w.segments/2 }
 
-// pinnedTimes: if the log is longer than so many times the wanted length, copysets pin it that can not be checkpointed.
-// A log that checkpoints are about to shorten is longer than wanted, too.
+// pinnedTimes is the multiple of the target length beyond which the log must be pinned by copysets that cannot be
+// checkpointed. A log that is merely waiting for checkpoints also exceeds the target, but by less.
 const pinnedTimes = 3
 
-// compact gives segments back.
+// compact frees segments.
 func (w *Writer) compact() {
 	w.compacted = w.clock.Now()
-	if w.failure != nil || !w.crowded() {
+	if w.failure != nil || !w.needsCompaction() {
 		return
 	}
 	steps, compact := compactStepsMax, w.log.Compact

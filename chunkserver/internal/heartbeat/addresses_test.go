@@ -25,7 +25,7 @@ func TestKeepsAllAddresses(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if !maps.Equal(i.Addresses(), listed) || i.news(addresses) {
+		if !maps.Equal(i.Addresses(), listed) || i.hasNew(addresses) {
 			t.Fatalf("%d addresses are kept, and are not the %d of the cluster", len(i.Addresses()), len(listed))
 		}
 	}

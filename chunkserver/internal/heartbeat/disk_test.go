@@ -149,7 +149,7 @@ func TestRefusedWhileServing(t *testing.T) {
 			b.meta = refusing{m, codes.PermissionDenied}
 		}
 		err := b.Run(t.Context())
-		if !errors.As(err, new(*RefusedError)) || !strings.Contains(err.Error(), "refuses") {
+		if !errors.As(err, new(*RefusedError)) || !strings.Contains(err.Error(), "rejected by the metaserver") {
 			t.Errorf("%s: %v", at, err)
 		}
 	}
@@ -159,7 +159,7 @@ func TestRefusedWhileServing(t *testing.T) {
 func TestNews(t *testing.T) {
 	b, _, _, _ := newBeat(t)
 	long := map[layout.ChunkserverID]string{3: strings.Repeat("a", addressMax+1)}
-	if b.id.news(long) || !b.id.news(map[layout.ChunkserverID]string{3: "a:1"}) {
+	if b.id.hasNew(long) || !b.id.hasNew(map[layout.ChunkserverID]string{3: "a:1"}) {
 		t.Error("news")
 	}
 	all := map[layout.ChunkserverID]string{}
@@ -167,7 +167,7 @@ func TestNews(t *testing.T) {
 		all[id+1] = "a:1"
 	}
 	more := map[layout.ChunkserverID]string{layout.ChunkserversMax + 1: "a:1"}
-	if err := errors.Join(b.id.learn(all), b.id.learn(more)); err != nil || b.id.news(more) || len(b.id.Addresses()) > layout.ChunkserversMax {
+	if err := errors.Join(b.id.learn(all), b.id.learn(more)); err != nil || b.id.hasNew(more) || len(b.id.Addresses()) > layout.ChunkserversMax {
 		t.Errorf("one too many: %v", err)
 	}
 }

@@ -1,5 +1,5 @@
-// Package heartbeat is a chunkserver's side of the control path (api/meta/v1). It registers the chunkserver, reports
-// to the active metaserver, and obeys the orders in the answers.
+// Package heartbeat implements the chunkserver's side of the control path (api/meta/v1). It registers the chunkserver,
+// reports to the active metaserver, and executes the orders in the responses.
 //
 //	identity (file) ─► register, until it has an id ─► heartbeat each second ─► active metaserver
 //	generation (file)                                   │ reports of all copysets      │
@@ -7,15 +7,15 @@
 //	                                                    ├─► store: revision, generation, new and removed peers ─► disk
 //	                                                    └─► move: leaders and members ─► multiraft
 //
-// Orders carry the election revision of their metaserver. The highest revision is on disk before any of its orders is
-// obeyed. Orders of a lower one are refused. So a metaserver that was replaced and does not know it moves nothing.
+// Orders carry their metaserver's election revision. The highest revision is made durable before any of its orders is
+// executed, and orders with a lower one are rejected. A deposed metaserver therefore cannot change anything.
 //
-// Orders are idempotent and come again until reports show their effect. So store and move each take one batch at a
-// time, and drop the batches that come meanwhile. Neither delays a heartbeat. No heartbeat waits for the disk either.
-// The metaserver has to hear of a disk that does not answer, and to move the leaders away from it.
+// Orders are idempotent, and are repeated until the reports show their effect. The store and move goroutines thus each
+// process one batch at a time and drop those that arrive meanwhile. Heartbeats wait neither for them nor for the disk,
+// because the metaserver must learn of a stalled disk in order to move leaders away from it.
 //
-// A metaserver may answer that this chunkserver must not serve (another cluster's disk, an older copy of the
-// directory). That ends the chunkserver.
+// A metaserver may respond that this chunkserver must not serve, for example because the disk belongs to another
+// cluster or the directory is a stale copy. The chunkserver then exits.
 //
-// No metaserver is needed to serve: a chunkserver that has an id starts with the addresses that it knew last.
+// Serving does not require a metaserver: a chunkserver that has an id starts with the last known addresses.
 package heartbeat

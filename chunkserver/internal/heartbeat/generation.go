@@ -8,12 +8,12 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/vfs"
 )
 
-// The generation shows whether a directory is a copy of an earlier time. It rises when a metaserver has answered for
-// the first time since the start, and from then on each generationEvery. The metaserver remembers the highest
-// generation that it was told, and takes a lower one for a copy. That works even if nothing was written since the
-// copy was made. Then copy and original are equal, and the process that went on stays. The origin tells of writes.
+// generation exposes a directory that is an old copy. It increases on the first metaserver response after startup, and
+// then every generationEvery. The metaserver remembers the highest generation reported and treats a lower one as a
+// copy. This works even if nothing was written since the copy was made, in which case the two are equal and the process
+// that kept running wins. Writes are detected by origin.
 //
-// The small file GENERATION (magic "ashlargn", version 1) has the number in 8 bytes, little endian.
+// The small file GENERATION (magic "ashlargn", version 1) holds the number in 8 bytes, little endian.
 type generation struct {
 	file   smallfile.File
 	number atomic.Uint64
@@ -21,7 +21,7 @@ type generation struct {
 }
 
 const (
-	// generationEvery is the time between two rises.
+	// generationEvery is the interval between increments.
 	generationEvery = time.Minute
 	// generationFirst is the generation of a directory without the file.
 	generationFirst = 1
@@ -34,17 +34,17 @@ func (g *generation) open(fs vfs.FS, dir string) error {
 	return err
 }
 
-// Generation returns the generation of the directory. It is on the disk.
+// Generation returns the directory's durable generation.
 func (i *Identity) Generation() uint64 { return i.generation.number.Load() }
 
-// due tells whether the generation is to rise.
+// due reports whether it is time to increment the generation.
 func (g *generation) due() bool {
 	at := g.raised.Load()
 	return at == nil || time.Since(*at) >= generationEvery
 }
 
-// rise makes the next generation durable, if it is due or now is set. One goroutine calls it.
-func (g *generation) rise(now bool) error {
+// increment durably increments the generation if that is due or now is set. Only one goroutine may call it.
+func (g *generation) increment(now bool) error {
 	if !now && !g.due() {
 		return nil
 	}

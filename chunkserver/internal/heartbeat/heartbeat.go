@@ -36,13 +36,13 @@ const (
 	orderTimeout = 30 * time.Second
 )
 
-// Meta has the calls to the active metaserver.
+// Meta is the client of the active metaserver.
 type Meta interface {
 	RegisterChunkserver(ctx context.Context, in *metav1.RegisterChunkserverRequest, opts ...grpc.CallOption) (*metav1.RegisterChunkserverReply, error)
 	ChunkserverHeartbeat(ctx context.Context, in *metav1.ChunkserverHeartbeatRequest, opts ...grpc.CallOption) (*metav1.ChunkserverHeartbeatReply, error)
 }
 
-// Host has the copysets of the chunkserver: reports describe them, and orders change them.
+// Host holds the chunkserver's copysets, which reports describe and orders change.
 type Host interface {
 	Reports() []multiraft.Report
 	Group(id layout.CopysetID) *multiraft.Group
@@ -52,7 +52,7 @@ type Host interface {
 	Distrust(id layout.CopysetID, peer layout.PeerID) error
 }
 
-// Config describes the chunkserver to the metaserver, and has the functions that take the answers.
+// Config describes the chunkserver to the metaserver, and has the callbacks for its responses.
 type Config struct {
 	// Address and AdminAddress are the addresses of the chunkserver, HOST:PORT.
 	Address, AdminAddress string
@@ -60,16 +60,16 @@ type Config struct {
 	Version               string
 	// Disk returns the state of the disk. It must not wait for the disk.
 	Disk func() Disk
-	// Slow gets whether the metaserver finds the disk much slower than those of others. It may be nil.
+	// Slow receives whether the metaserver considers the disk much slower than others. It may be nil.
 	Slow func(bool)
-	// Taken is called when a metaserver has taken the directory, if none had when the heartbeats began. It may be
-	// nil.
-	Taken func()
-	// Records gets the content of the newest file with the records of the cluster, if this chunkserver is to have a
-	// copy. It must not block. nil: the chunkserver keeps no copy.
+	// Confirmed is called when a metaserver confirms a directory that was unconfirmed when the heartbeats began. It may
+	// be nil.
+	Confirmed func()
+	// Records receives the content of the latest metadata file, if this chunkserver should keep a copy. It must not
+	// block. If it is nil, the chunkserver keeps no copies.
 	Records func(recordcopy.Content)
-	// Unguarded tells whether the chunkserver has no certificate, and so takes all callers. It may be nil.
-	Unguarded func() bool
+	// LacksCertificate reports whether the chunkserver has no certificate, and so accepts all callers. It may be nil.
+	LacksCertificate func() bool
 	// Addresses gets the addresses of the chunkservers.
 	Addresses func(map[layout.ChunkserverID]string)
 	// Digest returns the last digest of a copyset's replica, or nil.
@@ -84,18 +84,18 @@ type Config struct {
 
 // Disk is the state of a disk.
 type Disk struct {
-	// Capacity and Used are in bytes, and Age old.
+	// Capacity and Used are in bytes. Age is the time since they were sampled.
 	Capacity, Used int64
 	Age            time.Duration
 	diskwatch.Health
-	// Stalled is the age of the oldest operation under way, 0 when none is late.
+	// Stalled is the age of the oldest in-flight operation, or 0 if none is overdue.
 	Stalled time.Duration
-	// Err is the reason why the disk does not work, or nil.
+	// Err is the reason why the disk has failed, or nil.
 	Err   error
 	Space Space
 }
 
-// Space is the use of the disk by purpose, Age old like Used; metav1.DiskSpace explains the fields.
+// Space is disk usage by purpose, sampled with Disk.Used. metav1.DiskSpace documents the fields.
 type Space struct {
 	DataFile, Content, Versions, Incoming, Logged, Reclaimable, Spare, Holes int64
 	RaftLog, Index                                                           int64
@@ -103,18 +103,18 @@ type Space struct {
 	Moved, GivenBack, Reserved                                               int64
 }
 
-// confirmTimeout bounds the time that a chunkserver with an id waits for the metaserver to confirm it. Then it starts
-// without an answer: I/O does not depend on metaservers.
+// confirmTimeout limits how long a chunkserver that has an id waits for a metaserver's confirmation. It then starts
+// without one, because I/O does not depend on metaservers.
 const confirmTimeout = 3 * time.Second
 
-// Register asks for an id until it has one, and keeps it in the identity. If the directory has an id already,
-// Register asks whether a metaserver takes the directory; Identity.Taken tells whether one has. An error is final:
-// the context ended, the directory belongs to another cluster or is a copy, or the configuration can not be right.
+// Register retries until it gets an id, which it stores in the identity. If the directory already has an id, Register
+// asks a metaserver to confirm the directory, and Identity.Confirmed reports whether one did. Errors are permanent: ctx
+// is done, the directory belongs to another cluster or is a copy, or the configuration is invalid.
 func Register(ctx context.Context, meta Meta, i *Identity, c Config, capacity int64) error {
 	if i.Chunkserver() != 0 {
 		err := confirm(ctx, meta, i, c, capacity)
-		if !i.Taken() { // closing the log writes to it, too
-			err = errors.Join(err, i.origin.doubt())
+		if !i.Confirmed() { // closing the log writes to it, too
+			err = errors.Join(err, i.origin.persist())
 		}
 		return err
 	}
@@ -123,7 +123,7 @@ func Register(ctx context.Context, meta Meta, i *Identity, c Config, capacity in
 		err := register(ctx, meta, i, c, capacity)
 		switch {
 		case err == nil:
-			return i.origin.take()
+			return i.origin.confirm()
 		case errors.As(err, new(*ForeignError)):
 			return err
 		case status.Code(err) == codes.InvalidArgument:
@@ -142,21 +142,21 @@ func Register(ctx context.Context, meta Meta, i *Identity, c Config, capacity in
 	return nil
 }
 
-// RefusedError is the metaserver's reason not to take the chunkserver.
+// RefusedError is the metaserver's reason for rejecting the chunkserver.
 type RefusedError struct{ Text string }
 
-func (e *RefusedError) Error() string { return "the metaserver refuses it: " + e.Text }
+func (e *RefusedError) Error() string { return "rejected by the metaserver: " + e.Text }
 
-// confirm asks whether a metaserver takes the directory, for confirmTimeout at most. A metaserver that can not tell
-// yet whether the chunkserver runs elsewhere is asked again for as long as it says so. So is a closed cluster that
-// this machine has not joined: without a certificate the chunkserver would serve all callers.
+// confirm asks a metaserver to confirm the directory, waiting at most confirmTimeout. It keeps retrying while the
+// metaserver cannot yet tell whether the chunkserver is running elsewhere. It also keeps retrying with a closed cluster
+// that this machine has not joined, because without a certificate the chunkserver would serve any caller.
 func confirm(ctx context.Context, meta Meta, i *Identity, c Config, capacity int64) error {
 	told := false
 	for {
 		err := confirmOnce(ctx, meta, i, c, capacity)
 		switch {
 		case err == nil:
-			return i.origin.take()
+			return i.origin.confirm()
 		case status.Code(err) == codes.PermissionDenied, status.Code(err) == codes.InvalidArgument:
 			return &RefusedError{Text: status.Convert(err).Message()}
 		case errors.As(err, new(*ForeignError)):
@@ -166,7 +166,7 @@ func confirm(ctx context.Context, meta Meta, i *Identity, c Config, capacity int
 			return nil
 		}
 		if !told {
-			c.Logger.Warn("waiting: the metaserver does not take the chunkserver yet", zap.Error(err))
+			c.Logger.Warn("waiting for the metaserver to accept the chunkserver", zap.Error(err))
 			told = true
 		}
 		select {
@@ -190,9 +190,9 @@ func register(ctx context.Context, meta Meta, i *Identity, c Config, capacity in
 	req := &metav1.RegisterChunkserverRequest{
 		Id: uint64(i.Chunkserver()), Uuid: uuid[:], Address: c.Address, AdminAddress: c.AdminAddress,
 		Pool: c.Pool, Zone: c.Zone, Server: c.Server, Version: c.Version, Level: uint32(level.Newest), Capacity: uint64(max(capacity, 0)),
-		Generation: i.Generation(), History: i.history.told(),
+		Generation: i.Generation(), History: i.history.latest(),
 	}
-	req.Run, req.LogOrigin, req.LogPosition = i.origin.told()
+	req.Run, req.LogOrigin, req.LogPosition = i.origin.report()
 	req.Newest = i.origin.newest != ""
 	if cluster != [16]byte{} {
 		req.ClusterId = cluster[:]
@@ -208,27 +208,27 @@ func register(ctx context.Context, meta Meta, i *Identity, c Config, capacity in
 	return i.Claim(cluster, layout.ChunkserverID(r.GetId()))
 }
 
-// Beat sends the heartbeats and obeys the orders in the answers.
+// Beat sends heartbeats and executes the orders in the responses.
 type Beat struct {
 	meta Meta
 	host Host
 	id   *Identity
 	cfg  Config
-	// stores go to the goroutine that waits for the disk, moves to the one that does not.
-	stores chan *answer
+	// stores feeds the goroutine that may block on the disk, and moves the one that never does.
+	stores chan *response
 	moves  chan []*metav1.Order
 	nudge  chan struct{}
 
 	// Owned by Run.
-	made   map[layout.CopysetID]made
-	quiet  []byte // the encoded reports of quiet copysets
+	cached map[layout.CopysetID]cachedReport
+	quiet  []byte // the encoded reports of quiesced copysets
 	usages usages
 }
 
-// answer is the part of a metaserver's answer that has to be stored.
-type answer struct {
+// response is the part of a metaserver's response that must be stored.
+type response struct {
 	revision  int64
-	copied    bool // a copy of the directory was refused: the generation is to rise now
+	copied    bool // a copy of the directory was rejected: increment the generation now
 	addresses map[layout.ChunkserverID]string
 	orders    []*metav1.Order
 }
@@ -237,13 +237,13 @@ type answer struct {
 func New(meta Meta, host Host, id *Identity, cfg Config) *Beat {
 	return &Beat{
 		meta: meta, host: host, id: id, cfg: cfg,
-		stores: make(chan *answer), moves: make(chan []*metav1.Order), nudge: make(chan struct{}, 1),
-		made: map[layout.CopysetID]made{},
+		stores: make(chan *response), moves: make(chan []*metav1.Order), nudge: make(chan struct{}, 1),
+		cached: map[layout.CopysetID]cachedReport{},
 	}
 }
 
-// Run serves until ctx ends, and returns nil then. It returns a *RefusedError when the metaserver says that this
-// chunkserver must not serve.
+// Run sends heartbeats until ctx is done, and then returns nil. It returns a *RefusedError if the metaserver says that
+// this chunkserver must not serve.
 func (b *Beat) Run(ctx context.Context) error {
 	var wg sync.WaitGroup
 	defer wg.Wait()
@@ -259,13 +259,13 @@ func (b *Beat) Run(ctx context.Context) error {
 			return err
 		}
 		if err != nil && !failing && ctx.Err() == nil {
-			b.cfg.Logger.Warn("heartbeat not answered", zap.Error(err))
+			b.cfg.Logger.Warn("heartbeat failed", zap.Error(err))
 		}
 		failing = err != nil
 		select {
 		case <-time.After(max(pause-time.Since(began), intervalMin)):
 		case <-b.nudge:
-			// Not at once: an order that changes nothing comes again with each answer.
+			// Not immediately: an order that changes nothing is repeated in every response.
 			select {
 			case <-time.After(intervalMin - time.Since(began)):
 			case <-ctx.Done():
@@ -276,13 +276,13 @@ func (b *Beat) Run(ctx context.Context) error {
 	return nil
 }
 
-// restartFirst follows the refusal of a second registration. A metaserver that ignores the position in it takes a sound
-// directory for an older copy.
-const restartFirst = ". Before you change the directory, restart the chunkserver once: a metaserver of an earlier release may refuse " +
+// restartFirst is appended to the rejection of a second registration. A metaserver that ignores the position in that
+// request mistakes a current directory for a stale copy.
+const restartFirst = ". Before you change the directory, restart the chunkserver once: a metaserver of an older release may reject " +
 	"a running chunkserver by mistake"
 
-// once sends one heartbeat and hands its answer on. It does not wait for the disk. It returns the time until the next
-// heartbeat.
+// once sends one heartbeat and dispatches the response, without blocking on the disk. It returns the time until the
+// next heartbeat.
 func (b *Beat) once(ctx context.Context) (time.Duration, error) {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
@@ -296,8 +296,8 @@ func (b *Beat) once(ctx context.Context) (time.Duration, error) {
 			return interval, &RefusedError{Text: status.Convert(again).Message() + restartFirst}
 		}
 		return interval, errors.Join(err, again)
-	case codes.Unauthenticated: // the cluster is closed, and this machine would never hear of that
-		if b.cfg.Unguarded != nil && b.cfg.Unguarded() {
+	case codes.Unauthenticated: // the cluster was closed, which this machine would otherwise never learn
+		if b.cfg.LacksCertificate != nil && b.cfg.LacksCertificate() {
 			return interval, &RefusedError{Text: status.Convert(err).Message()}
 		}
 	case codes.PermissionDenied:
@@ -317,15 +317,16 @@ func (b *Beat) once(ctx context.Context) (time.Duration, error) {
 	if c := r.GetRecords(); b.cfg.Records != nil && len(c) == len(recordcopy.Content{}) {
 		b.cfg.Records(recordcopy.Content(c))
 	}
-	return pause, b.hand(r)
+	return pause, b.dispatch(r)
 }
 
-// hand gives an answer to the goroutines store and move. Orders that find them busy are dropped and come again.
-func (b *Beat) hand(r *metav1.ChunkserverHeartbeatReply) error {
-	a := &answer{revision: r.GetElectionRevision(), copied: r.GetCopied(), addresses: make(map[layout.ChunkserverID]string, len(r.GetAddresses()))}
+// dispatch passes a response to the store and move goroutines. If they are busy, the orders are dropped, and the
+// metaserver repeats them.
+func (b *Beat) dispatch(r *metav1.ChunkserverHeartbeatReply) error {
+	a := &response{revision: r.GetElectionRevision(), copied: r.GetCopied(), addresses: make(map[layout.ChunkserverID]string, len(r.GetAddresses()))}
 	have := b.id.Revision()
 	if a.revision < have {
-		return fmt.Errorf("chunkserver: orders of election %d refused, %d was seen", a.revision, have)
+		return fmt.Errorf("chunkserver: rejected orders of election %d: already seen %d", a.revision, have)
 	}
 	for _, ad := range r.GetAddresses() {
 		a.addresses[layout.ChunkserverID(ad.GetId())] = ad.GetAddress()
@@ -339,8 +340,8 @@ func (b *Beat) hand(r *metav1.ChunkserverHeartbeatReply) error {
 			a.orders = append(a.orders, o)
 		}
 	}
-	marked := b.id.history.hear(r.GetHistory())
-	if a.revision > have || len(a.orders) > 0 || b.id.generation.due() || marked || a.copied || !b.id.Taken() || b.id.news(a.addresses) {
+	marked := b.id.history.update(r.GetHistory())
+	if a.revision > have || len(a.orders) > 0 || b.id.generation.due() || marked || a.copied || !b.id.Confirmed() || b.id.hasNew(a.addresses) {
 		select {
 		case b.stores <- a:
 		default:
@@ -355,7 +356,7 @@ func (b *Beat) hand(r *metav1.ChunkserverHeartbeatReply) error {
 	return nil
 }
 
-// store makes answers durable and carries out the orders that need the disk, one answer at a time.
+// store persists responses and executes the orders that need the disk, one response at a time.
 func (b *Beat) store(ctx context.Context) {
 	failing := false
 	for {
@@ -363,55 +364,55 @@ func (b *Beat) store(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		case a := <-b.stores:
-			err := b.keep(a)
+			err := b.persist(a)
 			if err != nil && !failing {
-				b.cfg.Logger.Warn("the metaserver's answer can not be stored", zap.Error(err))
+				b.cfg.Logger.Warn("cannot store the metaserver's response", zap.Error(err))
 			}
 			if failing = err != nil; !failing && len(a.orders) > 0 {
-				b.obey(ctx, a.orders)
+				b.execute(ctx, a.orders)
 			}
 		}
 	}
 }
 
-// keep makes an answer durable. Only then may its orders be obeyed.
-func (b *Beat) keep(a *answer) error {
+// persist makes a response durable. Only then may its orders be executed.
+func (b *Beat) persist(a *response) error {
 	ok, err := b.id.raise(a.revision)
 	if err != nil {
 		return err
 	}
 	if !ok {
-		return fmt.Errorf("chunkserver: orders of election %d refused, %d was seen", a.revision, b.id.Revision())
+		return fmt.Errorf("chunkserver: rejected orders of election %d: already seen %d", a.revision, b.id.Revision())
 	}
-	if !b.id.Taken() {
-		if err := b.id.origin.take(); err != nil {
+	if !b.id.Confirmed() {
+		if err := b.id.origin.confirm(); err != nil {
 			return err
 		}
-		if b.cfg.Taken != nil {
-			b.cfg.Taken()
+		if b.cfg.Confirmed != nil {
+			b.cfg.Confirmed()
 		}
 	}
-	if err := errors.Join(b.id.generation.rise(a.copied), b.id.history.keep()); err != nil {
+	if err := errors.Join(b.id.generation.increment(a.copied), b.id.history.persist()); err != nil {
 		return err
 	}
 	return b.id.learn(a.addresses)
 }
 
-// move carries out the orders that do not need this disk: a disk that does not answer must not keep leadership here.
+// move executes the orders that do not need this disk, so that a stalled disk cannot keep leadership here.
 func (b *Beat) move(ctx context.Context) {
 	for {
 		select {
 		case <-ctx.Done():
 			return
 		case orders := <-b.moves:
-			b.obey(ctx, orders)
+			b.execute(ctx, orders)
 		}
 	}
 }
 
-// obey carries out orders. If one succeeds, the next heartbeat comes soon. A refused order comes again with the next
-// heartbeat that is due.
-func (b *Beat) obey(ctx context.Context, orders []*metav1.Order) {
+// execute runs orders. If any succeeds, the next heartbeat is sent early. A failed order is repeated with the next
+// regular heartbeat.
+func (b *Beat) execute(ctx context.Context, orders []*metav1.Order) {
 	done := false
 	for _, o := range orders {
 		octx, cancel := context.WithTimeout(ctx, orderTimeout)
@@ -419,7 +420,7 @@ func (b *Beat) obey(ctx context.Context, orders []*metav1.Order) {
 		cancel()
 		done = done || err == nil
 		if err != nil && ctx.Err() == nil {
-			b.cfg.Logger.Info("order not carried out", zap.Uint64("copyset", o.GetCopyset()), zap.Stringer("order", o), zap.Error(err))
+			b.cfg.Logger.Info("order failed", zap.Uint64("copyset", o.GetCopyset()), zap.Stringer("order", o), zap.Error(err))
 		}
 	}
 	if !done {
@@ -459,10 +460,10 @@ func (b *Beat) order(ctx context.Context, o *metav1.Order) error {
 	case o.GetChange() != nil:
 		return g.ChangeMembers(ctx, change(o.GetChange()))
 	}
-	return errors.New("chunkserver: an order of a kind that this release does not know")
+	return errors.New("chunkserver: this release does not support the order")
 }
 
-// distrust ends a replica, unless the digest that the order holds against it is not its own.
+// distrust stops a replica, unless the digest cited in the order is not the one it computed.
 func (b *Beat) distrust(id layout.CopysetID, o *metav1.DistrustReplica) error {
 	peer, of := layout.PeerID(o.GetPeer()), o.GetDigest()
 	own := b.cfg.Digest(id)
@@ -472,7 +473,7 @@ func (b *Beat) distrust(id layout.CopysetID, o *metav1.DistrustReplica) error {
 	if err := b.host.Distrust(id, peer); err != nil {
 		return err
 	}
-	b.cfg.Logger.Error("replica ended: it differs from a majority of the others", zap.Uint64("copyset", uint64(id)),
+	b.cfg.Logger.Error("replica stopped: it differs from the majority", zap.Uint64("copyset", uint64(id)),
 		zap.Uint64("peer", uint64(peer)), zap.Uint64("index", of.GetIndex()))
 	return nil
 }

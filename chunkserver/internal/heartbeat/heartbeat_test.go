@@ -215,12 +215,12 @@ func TestReport(t *testing.T) {
 
 // beat sends one heartbeat and carries its answer out.
 func (b *Beat) beat() (time.Duration, error) {
-	b.stores, b.moves = make(chan *answer, 1), make(chan []*metav1.Order, 1)
+	b.stores, b.moves = make(chan *response, 1), make(chan []*metav1.Order, 1)
 	pause, err := b.once(context.Background())
 	select {
 	case a := <-b.stores:
-		err = errors.Join(err, b.keep(a))
-		b.obey(context.Background(), a.orders)
+		err = errors.Join(err, b.persist(a))
+		b.execute(context.Background(), a.orders)
 	default:
 	}
 	return pause, err
@@ -317,7 +317,7 @@ type quietHost struct {
 
 func (h *quietHost) Reports() []multiraft.Report {
 	r := h.fakeHost.Reports()
-	r[0].Peer, r[0].Still, r[0].Applied = h.peer, h.still, h.applied
+	r[0].Peer, r[0].QuietPeriod, r[0].Applied = h.peer, h.still, h.applied
 	return r
 }
 

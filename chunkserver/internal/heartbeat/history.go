@@ -9,9 +9,9 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/vfs"
 )
 
-// The history is the newest mark that a metaserver gave, which tells how far its records had come. Each heartbeat
-// brings the mark back, so a metaserver whose records were restored from a backup finds out. The small file HISTORY
-// (magic "ashlarhi", version 1) has the mark, at most historyEvery old, for the case that all daemons end together.
+// history holds the latest mark from a metaserver, which records how far its metadata had advanced. Every heartbeat
+// returns the mark, so that a metaserver can detect that its metadata was restored from a backup. In case all daemons
+// stop together, the small file HISTORY (magic "ashlarhi", version 1) stores a mark that is at most historyEvery old.
 type history struct {
 	file   smallfile.File
 	mark   atomic.Pointer[[]byte]
@@ -20,14 +20,14 @@ type history struct {
 }
 
 const (
-	// historyEvery is the least time between two changes of the file.
+	// historyEvery is the minimum interval between writes of the file.
 	historyEvery = 10 * time.Second
 	// historyMax bounds a mark, in bytes.
 	historyMax = 256
 )
 
-// open reads the file. A file that can not be read counts as missing: the mark is one witness of many, and no reason to
-// keep the chunkserver from serving.
+// open reads the file. An unreadable file counts as missing: the mark is one witness of many, and no reason to keep the
+// chunkserver from serving.
 func (h *history) open(fs vfs.FS, dir string) {
 	h.file = smallfile.File{FS: fs, Dir: dir, Name: "HISTORY", Magic: "ashlarhi", Version: 1}
 	b, _ := readSmall(&h.file, -1) // nil after an error
@@ -35,11 +35,11 @@ func (h *history) open(fs vfs.FS, dir string) {
 	h.mark.Store(&b)
 }
 
-// told returns the newest mark, nil when there is none.
-func (h *history) told() []byte { return *h.mark.Load() }
+// latest returns the latest mark, or nil.
+func (h *history) latest() []byte { return *h.mark.Load() }
 
-// hear takes a mark. It returns whether the file is to be written.
-func (h *history) hear(mark []byte) bool {
+// update records a mark, and reports whether the file is due to be written.
+func (h *history) update(mark []byte) bool {
 	if len(mark) == 0 || len(mark) > historyMax {
 		return false
 	}
@@ -52,9 +52,9 @@ func (h *history) due() bool {
 	return at == nil || time.Since(*at) >= historyEvery
 }
 
-// keep writes the file if it is time. One goroutine calls it.
-func (h *history) keep() error {
-	mark := h.told()
+// persist writes the file if that is due. Only one goroutine may call it.
+func (h *history) persist() error {
+	mark := h.latest()
 	if !h.due() || bytes.Equal(mark, h.stored) {
 		return nil
 	}

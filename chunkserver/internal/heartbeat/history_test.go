@@ -15,7 +15,7 @@ func TestHistoryFile(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		return string(i.history.told())
+		return string(i.history.latest())
 	}
 	if mark := told(); mark != "" {
 		t.Errorf("a new directory has the mark %q", mark)
@@ -24,13 +24,13 @@ func TestHistoryFile(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if !i.history.hear([]byte("a mark")) {
+	if !i.history.update([]byte("a mark")) {
 		t.Error("the first mark is not to be stored")
 	}
-	if err := i.history.keep(); err != nil {
+	if err := i.history.persist(); err != nil {
 		t.Fatal(err)
 	}
-	if i.history.hear([]byte("a later mark")) {
+	if i.history.update([]byte("a later mark")) {
 		t.Error("the next mark is to be stored at once")
 	}
 	if mark := told(); mark != "a mark" {

@@ -29,7 +29,7 @@ const (
 	addressMax     = 512
 )
 
-// ForeignError means that the directory belongs to another cluster than the one that it is to serve.
+// ForeignError means that the directory belongs to a different cluster.
 type ForeignError struct {
 	Dir        string
 	Have, Want [16]byte
@@ -39,12 +39,11 @@ func (e *ForeignError) Error() string {
 	return fmt.Sprintf("chunkserver: %s belongs to cluster %x, not to %x; give it another directory, or the metaservers of its cluster", e.Dir, e.Have, e.Want)
 }
 
-// Identity names a data directory, its cluster and its chunkserver. Its readers do not wait for the disk, even while
-// something is stored.
+// Identity identifies a data directory, its cluster and its chunkserver. Readers never block on the disk, even during
+// an update.
 type Identity struct {
 	file smallfile.File
-	// storing lets one change be made at a time. It is held across I/O, so changes reach the disk in the order of the
-	// calls.
+	// storing serializes updates. It is held across I/O, so that they reach the disk in call order.
 	storing    sync.Mutex
 	now        atomic.Pointer[record]
 	generation generation
@@ -59,7 +58,7 @@ type record struct {
 	addresses     map[layout.ChunkserverID]string
 }
 
-// OpenIdentity reads the identity in dir, and makes a new one when there is none.
+// OpenIdentity reads the identity in dir, or creates one if there is none.
 func OpenIdentity(fs vfs.FS, dir string) (*Identity, error) {
 	i := &Identity{file: smallfile.File{FS: fs, Dir: dir, Name: "CHUNKSERVER", Magic: "ashlarcs", Version: 1}}
 	r := &record{addresses: map[layout.ChunkserverID]string{}}
@@ -118,7 +117,7 @@ func (r *record) encode() []byte {
 	return b
 }
 
-// update changes the record and makes it durable; on an error it is as before.
+// update durably changes the record. On error the record is unchanged.
 func (i *Identity) update(change func(*record)) error {
 	i.storing.Lock()
 	defer i.storing.Unlock()
@@ -134,7 +133,7 @@ func (i *Identity) update(change func(*record)) error {
 
 func (i *Identity) record() *record { return i.now.Load() }
 
-// UUID names the directory, from its first use on.
+// UUID returns the id that the directory got at its first use.
 func (i *Identity) UUID() [16]byte { return i.record().uuid }
 
 // Cluster returns the id of the cluster, zero until registered.
@@ -146,10 +145,10 @@ func (i *Identity) Chunkserver() layout.ChunkserverID { return i.record().id }
 // Revision returns the highest election revision seen.
 func (i *Identity) Revision() int64 { return i.record().revision }
 
-// Addresses returns the last known addresses of the chunkservers. The map is not to be changed.
+// Addresses returns the last known chunkserver addresses. The caller must not modify the map.
 func (i *Identity) Addresses() map[layout.ChunkserverID]string { return i.record().addresses }
 
-// Claim gives the directory to a chunkserver of a cluster. It returns a *ForeignError when the directory belongs to
+// Claim assigns the directory to a chunkserver of a cluster. It returns a *ForeignError if the directory belongs to
 // another cluster.
 func (i *Identity) Claim(cluster [16]byte, id layout.ChunkserverID) error {
 	r := i.record()
@@ -164,7 +163,7 @@ func (i *Identity) Claim(cluster [16]byte, id layout.ChunkserverID) error {
 	return i.update(func(r *record) { r.cluster, r.id = cluster, id })
 }
 
-// raise makes the revision durable if it is the highest, and tells whether orders of that revision may be obeyed.
+// raise persists the revision if it is the highest so far, and reports whether its orders may be executed.
 func (i *Identity) raise(revision int64) (bool, error) {
 	have := i.Revision()
 	if revision <= have {
@@ -173,8 +172,8 @@ func (i *Identity) raise(revision int64) (bool, error) {
 	return true, i.update(func(r *record) { r.revision = max(r.revision, revision) })
 }
 
-// news tells whether learn would keep any of the addresses.
-func (i *Identity) news(addresses map[layout.ChunkserverID]string) bool {
+// hasNew reports whether learn would store any of the addresses.
+func (i *Identity) hasNew(addresses map[layout.ChunkserverID]string) bool {
 	have := i.Addresses()
 	for id, a := range addresses {
 		if have[id] != a && len(a) <= addressMax {
@@ -187,7 +186,7 @@ func (i *Identity) news(addresses map[layout.ChunkserverID]string) bool {
 // learn keeps new addresses. Chunkservers that are not listed stay until the limit is exceeded, because restored metadata
 // may lack some that still serve.
 func (i *Identity) learn(addresses map[layout.ChunkserverID]string) error {
-	if !i.news(addresses) {
+	if !i.hasNew(addresses) {
 		return nil
 	}
 	return i.update(func(r *record) {

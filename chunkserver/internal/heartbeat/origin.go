@@ -10,28 +10,29 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/vfs"
 )
 
-// The origin of a process is the position of the raft log from which on no metaserver has taken the directory. That
-// is the position at the start, or an earlier one if the processes before found no metaserver either. A metaserver
-// compares the origin with the last position that it was told. The origin is lower in an older copy, however often
-// that was started and has written since.
+// origin is the raft log position since which no metaserver has confirmed the directory. That is the position at
+// startup, or an earlier one if previous processes reached no metaserver either. A metaserver compares the origin with
+// the last position reported to it. A stale copy has a lower origin, however often it has been started and written to
+// since.
 //
-// The small file ORIGIN (magic "ashlaror", version 1) has the origin in 8 bytes, little endian, while no metaserver
-// has taken the directory. 0, and no file, mean that one has. The file is there before anything is written to the
-// log, and has 0 before any other position is told. So a process that crashes in between is not taken for a copy.
+// While the directory is unconfirmed, the small file ORIGIN (magic "ashlaror", version 1) holds the origin in 8 bytes,
+// little endian. 0, or no file, means that it is confirmed. The file is written before anything is appended to the log,
+// and is reset to 0 before any other position is reported. A process that crashes in between is therefore not mistaken
+// for a copy.
 //
-// A disk that lies may lose writes that it confirmed, on all machines at once if they lose power together. Then there
-// is no newer directory. In that case an administrator makes the file NEWEST. The next metaserver then takes the
-// directory as it is, and the file is removed.
+// Disks that ignore syncs may lose acknowledged writes, on all machines at once if they lose power together. No newer
+// directory exists then, and an administrator creates the file NEWEST. The next metaserver accepts the directory as it
+// is, and the file is removed.
 type origin struct {
 	file smallfile.File
 	// newest is the path of NEWEST, empty when there is none.
 	newest string
 	run    uint64
-	// position returns the position of the log; nil: nothing is told.
-	position func() uint64
-	at       uint64
-	stored   bool // ORIGIN has at
-	taken    atomic.Bool
+	// position returns the log's position. If it is nil, nothing is reported.
+	position  func() uint64
+	at        uint64
+	stored    bool // ORIGIN has at
+	confirmed atomic.Bool
 }
 
 func (o *origin) open(fs vfs.FS, dir string) error {
@@ -44,8 +45,8 @@ func (o *origin) open(fs vfs.FS, dir string) error {
 	return err
 }
 
-// Follow gives the identity a function that returns the position of the raft log. It is called once, before Register
-// and before anything is written to the log.
+// Follow sets the function that returns the raft log's position. Call it once, before Register and before anything is
+// written to the log.
 func (i *Identity) Follow(position func() uint64) {
 	var run [8]byte
 	_, _ = rand.Read(run[:]) // never fails
@@ -56,19 +57,19 @@ func (i *Identity) Follow(position func() uint64) {
 	}
 }
 
-// Taken tells whether a metaserver has taken the directory since the process started.
-func (i *Identity) Taken() bool { return i.origin.taken.Load() }
+// Confirmed reports whether a metaserver has confirmed the directory since the process started.
+func (i *Identity) Confirmed() bool { return i.origin.confirmed.Load() }
 
-// doubt makes the origin durable: the process may write to the log, and no metaserver has taken the directory.
-func (o *origin) doubt() error {
+// persist makes the origin durable, before a process with an unconfirmed directory writes to the log.
+func (o *origin) persist() error {
 	if o.position == nil || o.stored || o.at == 0 {
 		return nil
 	}
 	return o.store(o.at)
 }
 
-// take notes that a metaserver has taken the directory. One goroutine calls it.
-func (o *origin) take() error {
+// confirm records that a metaserver has confirmed the directory. Only one goroutine may call it.
+func (o *origin) confirm() error {
 	if o.stored {
 		if err := o.store(0); err != nil {
 			return err
@@ -76,11 +77,11 @@ func (o *origin) take() error {
 	}
 	if o.newest != "" {
 		if err := o.file.FS.Remove(o.newest); err != nil {
-			return fmt.Errorf("chunkserver: it was to be removed, because the directory is taken: %w", err)
+			return fmt.Errorf("chunkserver: cannot remove NEWEST after the directory was accepted: %w", err)
 		}
 		o.newest = ""
 	}
-	o.taken.Store(true)
+	o.confirmed.Store(true)
 	return nil
 }
 
@@ -92,12 +93,12 @@ func (o *origin) store(at uint64) error {
 	return nil
 }
 
-// told returns the numbers for a heartbeat; zeros when nothing is told.
-func (o *origin) told() (run, from, position uint64) {
+// report returns the numbers for a heartbeat, or zeros if there is nothing to report.
+func (o *origin) report() (run, from, position uint64) {
 	switch {
 	case o.position == nil:
 		return 0, 0, 0
-	case !o.taken.Load():
+	case !o.confirmed.Load():
 		return o.run, o.at, o.at
 	}
 	return o.run, o.at, o.position()

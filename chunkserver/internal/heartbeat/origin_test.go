@@ -29,14 +29,14 @@ func TestOrigin(t *testing.T) {
 	fs, m, at := vfs.NewMem(), &fakeMeta{cluster: [16]byte{9}}, uint64(0)
 	expect := func(what string, i *Identity, origin, position uint64) {
 		t.Helper()
-		if run, from, to := i.origin.told(); run == 0 || from != origin || to != position {
+		if run, from, to := i.origin.report(); run == 0 || from != origin || to != position {
 			t.Errorf("%s: process %d tells %d and %d, want %d and %d", what, run, from, to, origin, position)
 		}
 	}
 	register := func(i *Identity, meta Meta, taken bool) {
 		t.Helper()
-		if err := Register(t.Context(), meta, i, config(), 1); i.Taken() != taken || taken && err != nil {
-			t.Fatalf("taken: %v, %v", i.Taken(), err)
+		if err := Register(t.Context(), meta, i, config(), 1); i.Confirmed() != taken || taken && err != nil {
+			t.Fatalf("taken: %v, %v", i.Confirmed(), err)
 		}
 	}
 	i := run(t, fs, &at)
@@ -110,7 +110,7 @@ func TestUndecided(t *testing.T) {
 		t.Fatal(err)
 	}
 	m.calls = 2
-	if err := Register(t.Context(), m, i, config(), 1); err != nil || !i.Taken() {
+	if err := Register(t.Context(), m, i, config(), 1); err != nil || !i.Confirmed() {
 		t.Errorf("in the end: %v", err)
 	}
 	m.calls = 1 << 30

@@ -23,17 +23,17 @@ func (b *Beat) report() *metav1.ChunkserverHeartbeatRequest {
 		Id: uint64(b.id.Chunkserver()), ClusterId: cluster[:], Address: b.cfg.Address, AdminAddress: b.cfg.AdminAddress,
 		Version: b.cfg.Version, Level: uint32(level.Newest), TimeUnixMs: time.Now().UnixMilli(), ElectionRevision: b.id.Revision(),
 		Capacity: uint64(max(d.Capacity, 0)), Used: uint64(max(d.Used, 0)), Disk: health(&d), Generation: b.id.Generation(),
-		Space: space(&d.Space), History: b.id.history.told(), KeepsRecords: b.cfg.Records != nil,
+		Space: space(&d.Space), History: b.id.history.latest(), KeepsRecords: b.cfg.Records != nil,
 		Links: b.cfg.links(), Figures: figures(&d), Scrub: b.cfg.scrubbing(),
 	}
-	r.Run, r.LogOrigin, r.LogPosition = b.id.origin.told()
+	r.Run, r.LogOrigin, r.LogPosition = b.id.origin.report()
 	if d.Err != nil {
 		r.DiskError = d.Err.Error()
 	}
 	b.usages.begin()
 	all := b.host.Reports()
-	if len(b.made) > len(all) {
-		clear(b.made) // some copysets are not here any more
+	if len(b.cached) > len(all) {
+		clear(b.cached) // some copysets have been removed
 	}
 	b.quiet = b.quiet[:0]
 	for i := range all {
@@ -47,8 +47,8 @@ func (b *Beat) report() *metav1.ChunkserverHeartbeatRequest {
 	return r
 }
 
-// made is the report of a quiet copyset, encoded as an element of ChunkserverHeartbeatRequest.copysets.
-type made struct {
+// cachedReport is the report of a quiesced copyset, encoded as an element of ChunkserverHeartbeatRequest.copysets.
+type cachedReport struct {
 	peer    layout.PeerID
 	still   uint64
 	digest  *digest.Result
@@ -59,15 +59,15 @@ type made struct {
 // copysetsField is the number of ChunkserverHeartbeatRequest.copysets.
 const copysetsField = 9
 
-// copyset returns the report of a copyset, encoded if the copyset is quiet. Most copysets are quiet and do not
-// change, so their reports are encoded once.
+// copyset returns a copyset's report, in encoded form if the copyset is quiesced. Most copysets are quiesced and do not
+// change, so their reports are encoded only once.
 func (b *Beat) copyset(g *multiraft.Report) (awake *metav1.CopysetReport, quiet []byte) {
 	d := b.cfg.Digest(g.Copyset)
 	if d != nil && d.Peer != g.Peer {
 		d = nil
 	}
 	usage := b.usages.due(g)
-	if m := b.made[g.Copyset]; g.Still != 0 && m.still == g.Still && m.peer == g.Peer && m.digest == d && m.usage == usage {
+	if m := b.cached[g.Copyset]; g.QuietPeriod != 0 && m.still == g.QuietPeriod && m.peer == g.Peer && m.digest == d && m.usage == usage {
 		return nil, m.encoded
 	}
 	c := copysetReport(g)
@@ -77,7 +77,7 @@ func (b *Beat) copyset(g *multiraft.Report) (awake *metav1.CopysetReport, quiet 
 	if d != nil {
 		c.Digest = &metav1.ReplicaDigest{Index: d.Index, Format: d.Format, Sum: d.Sum[:]}
 	}
-	if g.Still == 0 {
+	if g.QuietPeriod == 0 {
 		return c, nil
 	}
 	text, err := proto.Marshal(c)
@@ -85,7 +85,7 @@ func (b *Beat) copyset(g *multiraft.Report) (awake *metav1.CopysetReport, quiet 
 		return c, nil // the whole request fails, too
 	}
 	quiet = protowire.AppendBytes(protowire.AppendTag(nil, copysetsField, protowire.BytesType), text)
-	b.made[g.Copyset] = made{g.Peer, g.Still, d, usage, quiet}
+	b.cached[g.Copyset] = cachedReport{g.Peer, g.QuietPeriod, d, usage, quiet}
 	return nil, quiet
 }
 
@@ -145,7 +145,7 @@ func space(s *Space) *metav1.DiskSpace {
 func copysetReport(g *multiraft.Report) *metav1.CopysetReport {
 	c := &metav1.CopysetReport{
 		Copyset: uint64(g.Copyset), Peer: uint64(g.Peer), Leader: g.Leading, LeaderPeer: uint64(g.LeaderPeer),
-		Term: g.Term, Applied: g.Applied, Commit: g.Commit, ConfVersion: g.Members.Version, ConfKept: g.Kept,
+		Term: g.Term, Applied: g.Applied, Commit: g.Commit, ConfVersion: g.Members.Version, ConfKept: g.MembersDurable,
 	}
 	for _, p := range slices.SortedFunc(maps.Keys(g.Members.Chunkservers), cmp.Compare) {
 		role := metav1.PeerRole_PEER_ROLE_LEARNER

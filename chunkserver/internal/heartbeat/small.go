@@ -19,7 +19,7 @@ func readSmall(f *smallfile.File, size int) ([]byte, error) {
 	return b, nil
 }
 
-// readNumber returns the number in a small file (8 bytes, little endian), and none when there is no file.
+// readNumber returns the number in a small file (8 bytes, little endian), or none if there is no file.
 func readNumber(f *smallfile.File, none uint64) (uint64, error) {
 	b, err := readSmall(f, 8)
 	if err != nil || b == nil {

@@ -10,9 +10,9 @@ import (
 // stopTimeout bounds the report of a stop.
 const stopTimeout = time.Second
 
-// ReportStop sends a last heartbeat, after Run has returned, so that the metaserver counts the chunkserver as down
-// immediately. It has the full report, because an earlier release takes it for an ordinary heartbeat. Orders in the response
-// are ignored.
+// ReportStop sends a final heartbeat after Run has returned, so that the metaserver marks the chunkserver down
+// immediately. It carries a full report, because older releases treat it as an ordinary heartbeat. Orders in the
+// response are ignored.
 func (b *Beat) ReportStop() {
 	ctx, cancel := context.WithTimeout(context.Background(), stopTimeout)
 	defer cancel()

@@ -10,23 +10,23 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
-// usageMax is the number of volumes after which a heartbeat adds the usage of no further copyset. The other copysets
-// wait for the next heartbeat. A disk with thousands of volumes would need a message of many megabytes.
+// usageMax limits the volume usage entries in a heartbeat. Once it is reached, the remaining copysets wait for the next
+// heartbeat. Without it, a disk with thousands of volumes would need a message of many megabytes.
 const usageMax = 50_000
 
-// usages knows the usage of volumes that the metaserver has been told, so that heartbeats tell only the changes.
+// usages tracks the volume usage already reported to the metaserver, so that heartbeats carry only changes.
 type usages struct {
-	// by is the election revision of the metaserver that keeps them, 0 before the first answer.
+	// by is the election revision of the metaserver that has the reports, or 0 before the first response.
 	by int64
-	// forgets: the metaserver is of a release that keeps no usage, and is told all each time.
-	forgets bool
-	told    map[layout.CopysetID]told
-	telling map[layout.CopysetID]told // in the heartbeat that is under way
-	room    int                       // volumes for which that has room
+	// forgets is set if the metaserver's release does not retain usage, so that every heartbeat must carry all of it.
+	forgets  bool
+	reported map[layout.CopysetID]reportedUsage
+	inFlight map[layout.CopysetID]reportedUsage // in the current heartbeat
+	room     int                                // volumes that still fit in it
 }
 
-// told is the usage of the volumes of a copyset as a leader has reported it.
-type told struct {
+// reportedUsage is the usage of a copyset's volumes as last reported by its leader.
+type reportedUsage struct {
 	peer  layout.PeerID
 	term  uint64
 	still uint64
@@ -36,23 +36,23 @@ type told struct {
 
 // begin is called before the reports of a heartbeat.
 func (u *usages) begin() {
-	if u.told == nil {
-		u.told = map[layout.CopysetID]told{}
+	if u.reported == nil {
+		u.reported = map[layout.CopysetID]reportedUsage{}
 	}
-	u.telling, u.room = map[layout.CopysetID]told{}, usageMax
+	u.inFlight, u.room = map[layout.CopysetID]reportedUsage{}, usageMax
 }
 
-// due tells whether the heartbeat is to have the usage of a copyset.
+// due reports whether the heartbeat should carry a copyset's usage.
 func (u *usages) due(g *multiraft.Report) bool {
 	if !g.Leading {
-		delete(u.told, g.Copyset)
+		delete(u.reported, g.Copyset)
 		return false
 	}
 	if u.forgets {
 		return true
 	}
-	now := told{g.Peer, g.Term, g.Still, g.Usage, g.Versions}
-	t, ok := u.told[g.Copyset]
+	now := reportedUsage{g.Peer, g.Term, g.QuietPeriod, g.Usage, g.Versions}
+	t, ok := u.reported[g.Copyset]
 	if ok && t.peer == now.peer && t.term == now.term &&
 		(t.still != 0 && t.still == now.still || maps.Equal(t.usage, now.usage) && maps.Equal(t.kept, now.kept)) {
 		return false
@@ -61,18 +61,18 @@ func (u *usages) due(g *multiraft.Report) bool {
 		return false
 	}
 	u.room -= len(g.Usage)
-	u.telling[g.Copyset] = now
+	u.inFlight[g.Copyset] = now
 	return true
 }
 
-// answered notes that a metaserver has the heartbeat.
+// answered records that a metaserver has received the heartbeat.
 func (u *usages) answered(r *metav1.ChunkserverHeartbeatReply) {
 	if by := r.GetElectionRevision(); by != u.by {
 		u.by = by
-		clear(u.told) // but for the heartbeat that it has just got
+		clear(u.reported) // the new metaserver has only this heartbeat
 	}
 	if u.forgets = !r.GetKeepsUsage(); !u.forgets {
-		maps.Copy(u.told, u.telling)
+		maps.Copy(u.reported, u.inFlight)
 	}
 }
 

@@ -35,7 +35,7 @@ func TestEnd(t *testing.T) {
 		{"no stamp", map[layout.PeerID]Stamp{2: 0}, 50, 0},
 		{"a peer that is no voter", map[layout.PeerID]Stamp{9: 40}, 50, 0},
 	} {
-		var a Answers
+		var a Acks
 		for p, s := range c.note {
 			a.Note(p, s, c.now)
 		}
@@ -46,7 +46,7 @@ func TestEnd(t *testing.T) {
 }
 
 func TestAnswers(t *testing.T) {
-	var a Answers
+	var a Acks
 	a.Note(2, 20, 50)
 	a.Note(2, 10, 50) // overtaken by a later one
 	if a.Of(2) != 20 {

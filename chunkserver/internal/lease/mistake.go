@@ -1,15 +1,15 @@
 package lease
 
-// Mistake is a breach of a rule of this package. A simulation makes one on purpose, to prove that it notices. Only a
-// build with the tag invariants can; in the product Made is false for the compiler too.
+// Mistake is a deliberate violation of one of this package's rules, which a simulation injects to prove that it detects
+// it. This requires the invariants build tag; in other builds Made is constant false.
 type Mistake uint8
 
 // The mistakes.
 const (
-	// TicksMadeUp: ticks that were missed are made up.
+	// TicksMadeUp: missed ticks are made up.
 	TicksMadeUp Mistake = iota + 1
-	// KeptInTransfer: a transfer does not take the lease away.
+	// KeptInTransfer: a leader keeps its lease during a leadership transfer.
 	KeptInTransfer
-	// PromiseForgotten: a follower takes late answers of other peers.
+	// PromiseForgotten: a follower accepts late responses from other peers.
 	PromiseForgotten
 )

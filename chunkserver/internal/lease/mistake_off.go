@@ -2,7 +2,7 @@
 
 package lease
 
-// Mistakes tells whether this build can make mistakes.
+// Mistakes reports whether this build supports deliberate mistakes.
 const Mistakes = false
 
 // Make does nothing.

@@ -2,14 +2,14 @@
 
 package lease
 
-// Mistakes tells whether this build can make mistakes.
+// Mistakes reports whether this build supports deliberate mistakes.
 const Mistakes = true
 
 // made is the mistake of all leaders and followers in this process.
 var made Mistake
 
-// Make has the whole process make a mistake, 0 for none. No peer may run meanwhile.
+// Make injects a mistake into the whole process, or none for 0. No peer may be running.
 func Make(m Mistake) { made = m }
 
-// Made tells whether the mistake is to be made.
+// Made reports whether the mistake is injected.
 func (m Mistake) Made() bool { return made == m }

@@ -10,15 +10,14 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
-// Beats are the signs of life that processes send each other in the place of the heartbeats of quiet groups (package
-// quiet).
+// Processes exchange beats in place of the raft heartbeats of their quiesced groups (package quiesce).
 
-// runPulse sends this process's beats, and notices when those of others are missing. It serves until ctx ends.
-func (h *Host) runPulse(ctx context.Context) {
+// runBeats sends this process's beats and detects missing beats from others, until ctx is done.
+func (h *Host) runBeats(ctx context.Context) {
 	send := func(cs layout.ChunkserverID, in quiesce.Incarnation) {
 		h.cfg.Transport.Send(cs, []Message{{Quiet: in}})
 	}
-	h.nodes.Pulse().Run(ctx, h.clock, time.Duration(h.cfg.HeartbeatTicks)*h.cfg.Tick, h.neighbours, send, h.rouse)
+	h.nodes.Liveness().Run(ctx, h.clock, time.Duration(h.cfg.HeartbeatTicks)*h.cfg.Tick, h.neighbours, send, h.rouse)
 }
 
 // neighbours lists the chunkservers that share copysets with this one.
@@ -33,21 +32,21 @@ func (h *Host) neighbours() []layout.ChunkserverID {
 	return slices.Sorted(maps.Keys(seen))
 }
 
-// beaten takes a beat of another process.
-func (h *Host) beaten(from layout.ChunkserverID, in quiesce.Incarnation) {
-	if h.nodes.Pulse().Heard(from, in) {
+// receiveBeat handles a beat from another process.
+func (h *Host) receiveBeat(from layout.ChunkserverID, in quiesce.Incarnation) {
+	if h.nodes.Liveness().Heard(from, in) {
 		h.rouse(from)
 	}
 }
 
-// rouse tells the groups that are quiet, or led there, that a chunkserver's process has been replaced or lost.
+// rouse notifies the groups that a chunkserver's process was replaced or lost.
 func (h *Host) rouse(cs layout.ChunkserverID) {
 	for _, g := range h.groups.Load().all {
 		g.node.Rouse(cs)
 	}
 }
 
-// Quiet returns how many peers are quiet.
+// Quiet returns the number of quiesced peers.
 func (h *Host) Quiet() (n int) {
 	for _, g := range h.groups.Load().all {
 		if g.node.Quiet() {

@@ -10,21 +10,21 @@ func (h *Host) newCheckpointer() *checkpoint.Checkpointer[*Group] {
 	return checkpoint.New(h.clock, h.cfg.Store, checkpoint.Options{Every: h.cfg.CheckpointEvery, Bytes: h.cfg.CheckpointBytes},
 		checkpoint.Hooks[*Group]{
 			Peers: func() []*Group { return h.groups.Load().all },
-			Look: func() (u blockstore.Usage, reclaim, soon bool) {
+			Poll: func() (u blockstore.Usage, reclaim, soon bool) {
 				if _, err := h.cfg.Log.PrepareSpare(); err != nil {
 					h.event("no spare log segment", nil, err)
 				}
-				u, reclaim, soon = h.space.Look(h.now(), h.cfg.Store.Usage, h.cfg.SpaceMargin)
-				return u, reclaim, soon || u.Trash // the next look finds more of its blocks
+				u, reclaim, soon = h.space.Poll(h.now(), h.cfg.Store.Usage, h.cfg.SpaceMargin)
+				return u, reclaim, soon || u.Trash // the next poll finds more deleted blocks
 			},
 			Failed:  h.fail,
 			Stopped: func() bool { return h.Err() != nil },
-			NoSpace: func(err error) { h.event("checkpoint has no space", nil, err) },
+			NoSpace: func(err error) { h.event("no space for a checkpoint", nil, err) },
 		})
 }
 
-// Behind implements checkpoint.Peer.
-func (g *Group) Behind() bool {
+// Dirty implements checkpoint.Peer.
+func (g *Group) Dirty() bool {
 	if g.node.Err() != nil {
 		return false // its data may be lost
 	}
@@ -42,19 +42,20 @@ func (g *Group) Freeze(done func(*blockstore.Frozen)) {
 	g.content.Freeze(done)
 }
 
-// Cut implements checkpoint.Peer. A tail of the log stays for followers that lag. To reclaim space the tail is short,
-// and the cut durable at once, because only then the log frees the blocks that hold its entries.
-func (g *Group) Cut(applied uint64, how checkpoint.Cut) {
-	g.cuts.Lock()
-	defer g.cuts.Unlock()
-	if g.cuts.over {
+// Truncate implements checkpoint.Peer. It keeps a tail of the log for lagging followers. When space is being reclaimed,
+// the tail is short and the truncation is synced immediately, because only then does the log free the blocks of its
+// entries.
+func (g *Group) Truncate(applied uint64, how checkpoint.TruncateOptions) {
+	g.truncation.Lock()
+	defer g.truncation.Unlock()
+	if g.truncation.over {
 		return
 	}
 	first, err := g.log.FirstIndex()
 	if err != nil {
 		return
 	}
-	applied = min(applied, g.node.Told()) // raft may read entries until it hears that they are applied
+	applied = min(applied, g.node.RaftApplied()) // raft may read entries until it learns that they are applied
 	index := g.tail.Upto(applied, first, g.host.cfg.TailEntries, g.host.cfg.TailBytes, how.Reclaim, how.All)
 	r := g.node.Report()
 	index = g.images.Keep(index, g.host.now(), r.Commit, r.Match)
@@ -67,9 +68,9 @@ func (g *Group) Cut(applied uint64, how checkpoint.Cut) {
 	g.host.writer.Post(raftlog.Update{Copyset: g.id, TruncateTo: index, MustSync: how.Reclaim}, nil)
 }
 
-// letGo ends the truncations of the log.
-func (g *Group) letGo() {
-	g.cuts.Lock()
-	defer g.cuts.Unlock()
-	g.cuts.over = true
+// stopTruncation prevents further truncations of the log.
+func (g *Group) stopTruncation() {
+	g.truncation.Lock()
+	defer g.truncation.Unlock()
+	g.truncation.over = true
 }

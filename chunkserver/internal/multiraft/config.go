@@ -19,16 +19,16 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/vfs"
 )
 
-// Transport carries messages, images and blocks between chunkservers.
+// Transport carries messages, raft snapshots and blocks between chunkservers.
 type Transport interface {
 	raftnode.Network
 	apply.Peers
-	// Install sends an image with its MsgSnap and returns when the other side has installed or refused it. It adds the
-	// bytes that have gone to sent.
+	// Install sends a raft snapshot with its MsgSnap, and returns once the receiver has installed or rejected it. It
+	// adds the transmitted bytes to sent.
 	Install(ctx context.Context, to layout.ChunkserverID, m Message, im *blockstore.Image, sent *atomic.Int64) error
 }
 
-// Config configures a Host. Default gives the values for production.
+// Config configures a Host. Default returns the values for production.
 type Config struct {
 	// Self is this chunkserver. Required.
 	Self layout.ChunkserverID
@@ -36,46 +36,46 @@ type Config struct {
 	Log       *raftlog.Log
 	Store     *blockstore.Store
 	Transport Transport
-	// Exact tells whether another chunkserver knows exact compare and writes (copyset.Command.Exact). An earlier
-	// release does not. Nil: all do.
+	// Exact reports whether another chunkserver supports exact compare and writes (copyset.Command.Exact), which older
+	// releases do not. Nil means that all do.
 	Exact func(layout.ChunkserverID) bool
 	// FS and Dir hold the list of peers. Required.
 	FS  vfs.FS
 	Dir string
-	// Doubt: no metaserver has taken the directory, which may be an older copy. Peers ask the others before they take
-	// part (raftnode/olderdirectory.go), until Host.Trust.
-	Doubt bool
+	// DirUnconfirmed is set if no metaserver has confirmed the directory, which may therefore be a stale copy. Until
+	// Host.ConfirmDir, peers query the other voters before they take part (raftnode/dircheck.go).
+	DirUnconfirmed bool
 	// Logger may be nil.
 	Logger *zap.Logger
-	// Config has the times and limits of the raft nodes.
+	// Config holds the timings and limits of the raft nodes.
 	raftnode.Config
-	// Appliers is how many goroutines apply entries, at least 1.
+	// Appliers is the number of goroutines that apply entries, at least 1.
 	Appliers int
-	// StateBytesMax is a size of a group's replicated state (copyset.State.Size). From that size on, commands that
-	// would enlarge it are answered Busy. The store can take more, because such commands may be on their way.
+	// StateBytesMax is the size of a group's replicated state (copyset.State.Size) at which commands that would grow it
+	// get Busy. It is below the store's limit, because such commands may already be in flight.
 	StateBytesMax int
-	// A group is checkpointed CheckpointEvery after its first change since the last one, or when its log grew by
-	// CheckpointBytes. If the log has more than SegmentsMax segments, groups that keep its oldest one are checkpointed
-	// too.
+	// A group is checkpointed CheckpointEvery after its first change since the last checkpoint, or once its log has
+	// grown by CheckpointBytes. If the log has more than SegmentsMax segments, the groups that pin the oldest one are
+	// checkpointed too.
 	CheckpointEvery time.Duration
 	CheckpointBytes int64
 	SegmentsMax     int
-	// TailEntries and TailBytes bound the log that a checkpoint leaves for followers that lag.
+	// TailEntries and TailBytes limit the log that a checkpoint retains for lagging followers.
 	TailEntries uint64
 	TailBytes   int64
-	// ImagesMax bounds the images sent at a time.
+	// ImagesMax limits the raft snapshots sent concurrently.
 	ImagesMax int
-	// SpaceMargin is the free space, in bytes above the store's reserve, below which writes are answered NoSpace before
-	// they are proposed. A write blocks a follower whose disk is fuller and has no space for it.
+	// SpaceMargin is the free space, in bytes above the store's reserve, below which writes get NoSpace instead of
+	// being proposed. A write blocks a follower whose disk is fuller and has no space for it.
 	SpaceMargin int64
-	// Digest gets a frozen view of a replica that applied a digest entry, owns the view from then on, and must not
-	// block. Nil: there are no digests.
+	// Digest receives, and takes ownership of, a frozen view of a replica that has applied a digest entry. It must not
+	// block. Nil disables digests.
 	Digest func(layout.CopysetID, layout.PeerID, *blockstore.Image)
-	// Clock is monotonic, from any origin, and goes on while the machine is suspended: leases end by it. nil: the time
-	// since New.
+	// Clock measures leases. It must be monotonic and keep running while the machine is suspended; its origin is
+	// arbitrary. Nil means the time since New.
 	Clock func() time.Duration
-	// Scheduler runs the goroutines. nil: Go's runtime. With another one, Workers and Appliers do not depend on the
-	// machine.
+	// Scheduler runs the goroutines. Nil means the Go runtime. With another scheduler, Workers and Appliers must not
+	// depend on the machine.
 	Scheduler sched.Scheduler
 }
 
@@ -88,7 +88,7 @@ func Default() Config {
 	}
 }
 
-// Validate reports the first field that is missing or out of its range.
+// Validate returns an error for the first field that is missing or out of range.
 func (c *Config) Validate() error {
 	switch {
 	case c.Self == 0 || c.Log == nil || c.Store == nil || c.Transport == nil || c.FS == nil || c.Dir == "":
@@ -98,7 +98,7 @@ func (c *Config) Validate() error {
 	case c.StateBytesMax < 1 || c.StateBytesMax > blockstore.StateMax:
 		return fmt.Errorf("multiraft: %d bytes of replicated state, %d at most", c.StateBytesMax, blockstore.StateMax)
 	case c.CheckpointEvery <= 0 || c.CheckpointBytes < 1 || c.SegmentsMax < 1 || c.ImagesMax < 1:
-		return errors.New("multiraft: CheckpointEvery, CheckpointBytes, SegmentsMax and ImagesMax have to be above 0")
+		return errors.New("multiraft: CheckpointEvery, CheckpointBytes, SegmentsMax and ImagesMax must be positive")
 	}
 	return c.Config.Validate()
 }
@@ -107,7 +107,7 @@ func (c *Config) Validate() error {
 type (
 	// Message is one raft message between two chunkservers.
 	Message = raftnode.Message
-	// Reply is the answer to a proposal or read.
+	// Reply is the response to a proposal or read.
 	Reply = raftnode.Reply
 	// Waiter gets the reply to a proposal.
 	Waiter = raftnode.Waiter
@@ -128,19 +128,18 @@ const (
 
 // Errors of Host.
 var (
-	// ErrNoGroup means that there is no such copyset, or the peer of it here is another one.
+	// ErrNoGroup means that this chunkserver has no peer of the copyset, or a different one.
 	ErrNoGroup = errors.New("multiraft: no such peer")
-	// ErrExists means that another peer of the copyset is here.
+	// ErrExists means that this chunkserver already has another peer of the copyset.
 	ErrExists = errors.New("multiraft: the copyset has another peer here")
-	// ErrRemoved means that this very peer was here once and was removed: it never comes back under its id.
+	// ErrRemoved means that the peer was removed from this chunkserver. Its id is never reused.
 	ErrRemoved = raftnode.ErrRemoved
-	// ErrDistrusted means that the content of the replica differs from that of a majority.
+	// ErrDistrusted means that the replica's content differs from the majority's.
 	ErrDistrusted = errors.New("multiraft: the replica differs from the others")
-	// ErrStopped means that the host stops.
+	// ErrStopped means that the host is stopping.
 	ErrStopped = raftnode.ErrStopped
-	// ErrNotLeader means that the order is for the leader.
+	// ErrNotLeader means that the operation requires the leader.
 	ErrNotLeader = raftnode.ErrNotLeader
-	// errStateFull means that a copyset remembers too many commands whose clients have not said that they know the
-	// outcome.
-	errStateFull = errors.New("multiraft: the copyset remembers too many outcomes that no client has settled")
+	// errStateFull means that a copyset stores too many outcomes that their clients have not acknowledged.
+	errStateFull = errors.New("multiraft: the copyset has too many unacknowledged outcomes")
 )

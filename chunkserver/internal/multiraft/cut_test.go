@@ -59,7 +59,7 @@ func TestCutBeforeRaftHears(t *testing.T) {
 	c.until("it is applied", func() bool { return g.Applied() > before })
 	h.checkpoints.Force([]layout.CopysetID{testCopyset})
 	c.until("it is durable", func() bool { durable, _ := g.content.Store().Durable(); return durable > before })
-	g.Cut(g.Applied(), checkpoint.Cut{All: true})
+	g.Truncate(g.Applied(), checkpoint.TruncateOptions{All: true})
 	if err := h.writer.Do(c.ctx(), raftlog.Update{Copyset: testCopyset, MustSync: true}); err != nil { // behind it
 		t.Fatal(err)
 	}
@@ -70,6 +70,6 @@ func TestCutBeforeRaftHears(t *testing.T) {
 		t.Fatalf("the peer has stopped for good: %v", err)
 	}
 	c.equal(1, 2, 3)
-	g.Cut(g.Applied(), checkpoint.Cut{All: true})
+	g.Truncate(g.Applied(), checkpoint.TruncateOptions{All: true})
 	c.until("the log is cut", func() bool { first, _ := g.log.FirstIndex(); return first > before+1 })
 }

@@ -158,7 +158,7 @@ func TestCopyTellsOfEntries(t *testing.T) {
 	at := g.Applied()
 	mend := func(g *Group, v byte, through uint64) {
 		good := &apply.Copy{Data: bytes.Repeat([]byte{v}, layout.BlockSize), From: at, Through: through} // which fits no checksum
-		if err := g.content.Mend(c.ctx(), cmd.Chunk, 0, good); err != nil {
+		if err := g.content.RepairForEntry(c.ctx(), cmd.Chunk, 0, good); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -300,7 +300,7 @@ func TestOldCopyIsRefused(t *testing.T) {
 	c.retry(c.command(0, 22))
 	c.until("both entries", func() bool { return g.Applied() > asked })
 	good := &apply.Copy{Data: old.Payload, From: asked, Through: g.Applied() + 1}
-	err := g.content.Mend(c.ctx(), old.Chunk, old.Offset, good)
+	err := g.content.RepairForEntry(c.ctx(), old.Chunk, old.Offset, good)
 	if !errors.Is(err, apply.ErrOldCopy) {
 		t.Errorf("the copy is taken: %v", err)
 	}

@@ -33,23 +33,23 @@ type Group struct {
 	// abandoned is when the group last proposed to abandon a cut, on the host's clock.
 	abandoned atomic.Int64
 	tail      checkpoint.LogTail
-	// cuts orders the truncations of the log before its removal: they name the copyset, which may have another peer
-	// here afterwards.
-	cuts struct {
+	// truncation orders log truncations before the log's removal. A truncation names only the copyset, which may have
+	// another peer here afterwards.
+	truncation struct {
 		sync.Mutex
 		over bool
 	}
 }
 
-// ID returns the copyset, Peer the peer's id in it.
+// ID returns the copyset's id.
 func (g *Group) ID() layout.CopysetID { return g.id }
 
 // Peer returns the id of this chunkserver's peer.
 func (g *Group) Peer() layout.PeerID { return g.peer }
 
-// Propose proposes the command, which it encodes before it returns. w gets the reply in any case. NotLeader and Busy:
-// the command was not proposed and never takes effect. NotReady: leadership was lost on the way, and the command may
-// still take effect. It is safe to propose it again with the same seq.
+// Propose proposes the command, which it encodes before it returns. w always receives a reply. NotLeader and Busy mean
+// that the command was not proposed and never takes effect. NotReady means that leadership was lost and the command may
+// still take effect; it is safe to retry it with the same seq.
 func (g *Group) Propose(c *copyset.Command, w Waiter) {
 	if r, ok := g.admit(c); !ok {
 		w.Done(r)
@@ -60,12 +60,12 @@ func (g *Group) Propose(c *copyset.Command, w Waiter) {
 		return
 	}
 	if c.Exact = (c.Op == copyset.OpCompareAndWrite || c.Op == copyset.OpRaise && c.Seq != 0) && g.exact(); !c.Exact && c.Op == copyset.OpRaise {
-		c.Seq = 0 // earlier releases have nothing to forget
+		c.Seq = 0 // older releases have no exchange to forget
 	}
 	g.node.Propose(p, c)
 }
 
-// exact tells whether all members know exact compare and writes.
+// exact reports whether all members support exact compare and writes.
 func (g *Group) exact() bool {
 	cfg := &g.host.cfg
 	for _, cs := range g.Members().Chunkservers {
@@ -76,9 +76,9 @@ func (g *Group) exact() bool {
 	return true
 }
 
-// admit refuses commands that need not reach the log. It is a short cut: the log decides.
+// admit rejects commands that need not reach the log. It is only a shortcut: the log has the final say.
 func (g *Group) admit(c *copyset.Command) (Reply, bool) {
-	if r, ok := g.node.Proposes(); !ok {
+	if r, ok := g.node.CanPropose(); !ok {
 		return r, false
 	}
 	switch {
@@ -97,17 +97,17 @@ func (g *Group) admit(c *copyset.Command) (Reply, bool) {
 	return Reply{}, true
 }
 
-// Access is the initiator that reads, with its rights.
+// Access identifies a reading initiator and its rights.
 type Access struct {
 	Initiator layout.InitiatorID
 	Fence     layout.Fence
 	Access    layout.AccessGeneration
 }
 
-// readable checks lease and fences. Done means that the read may go on, or that its data may be used.
+// readable checks the lease and the fences. Done with OK means that the read may proceed, or that its data may be used.
 func (g *Group) readable(v layout.VolumeID, a *Access) Reply {
-	if !g.node.Leased() || g.content.Barred() {
-		return g.node.Unleased()
+	if !g.node.Leased() || g.content.ReadsBlocked() {
+		return g.node.NoLease()
 	}
 	g.node.Touch()
 	verdict, out := g.content.View().Check(v, a.Initiator, a.Fence, a.Access)
@@ -122,8 +122,8 @@ func (g *Group) readable(v layout.VolumeID, a *Access) Reply {
 
 func served(r Reply) bool { return r.Status == Done && r.Outcome.Code == copyset.OK }
 
-// Read fills dst from off of the chunk and appends the checksums of the whole blocks to crcs. It runs on the caller's
-// goroutine and may wait for the disk. dst is of use only when the reply is Done and OK.
+// Read fills dst from offset off of the chunk, and appends the checksums of the whole blocks to crcs. It runs on the
+// caller's goroutine and may block on the disk. dst is valid only if the reply is Done and OK.
 func (g *Group) Read(ch layout.ChunkID, off uint32, dst []byte, crcs []uint32, a *Access) ([]uint32, Reply) {
 	if r := g.readable(ch.Volume, a); !served(r) {
 		return crcs, r
@@ -135,7 +135,7 @@ func (g *Group) Read(ch layout.ChunkID, off uint32, dst []byte, crcs []uint32, a
 	return crcs, g.readable(ch.Volume, a)
 }
 
-// Allocated appends which blocks of the range are allocated to runs.
+// Allocated appends the allocation status of the range to runs.
 func (g *Group) Allocated(ch layout.ChunkID, off, length uint32, runs []layout.Run, a *Access) ([]layout.Run, Reply) {
 	if r := g.readable(ch.Volume, a); !served(r) {
 		return runs, r
@@ -147,7 +147,7 @@ func (g *Group) Allocated(ch layout.ChunkID, off, length uint32, runs []layout.R
 	return runs, g.readable(ch.Volume, a)
 }
 
-// storeReply makes a reply of an error of the store.
+// storeReply converts a store error into a reply.
 func storeReply(err error) Reply {
 	switch {
 	case errors.As(err, new(*blockstore.ChecksumError)):
@@ -155,15 +155,15 @@ func storeReply(err error) Reply {
 	case errors.Is(err, blockstore.ErrRange):
 		return Reply{Status: Invalid, Err: err}
 	case errors.Is(err, blockstore.ErrRemoved):
-		return Reply{Status: NotReady, Err: err} // an image took its place
+		return Reply{Status: NotReady, Err: err} // replaced by a raft snapshot
 	case errors.Is(err, blockstore.ErrNoSpace):
-		return Reply{Status: Busy, Err: err} // no file of the index can be opened now
+		return Reply{Status: Busy, Err: err} // an index file cannot be opened right now
 	}
 	return Reply{Status: Failed, Err: err}
 }
 
-// ReadBlocks reads whole blocks of the replica, also on a follower. Other peers repair their damaged blocks with them.
-// from: the blocks as they are between two entries, once that entry is applied; 0: as they are now, possibly in the
+// ReadBlocks reads whole blocks of the replica, on any peer, so that other peers can repair theirs. If from is not 0,
+// it waits until that entry is applied and reads between two entries. Otherwise it reads immediately, possibly in the
 // middle of an entry.
 func (g *Group) ReadBlocks(ctx context.Context, ch layout.ChunkID, off, length uint32, from uint64) (c apply.Copy, err error) {
 	for g.Applied() < from {
@@ -172,7 +172,7 @@ func (g *Group) ReadBlocks(ctx context.Context, ch layout.ChunkID, off, length u
 		}
 	}
 	if err := g.node.Err(); err != nil {
-		return c, fmt.Errorf("multiraft: copyset %d does not run here: %w", g.id, err)
+		return c, fmt.Errorf("multiraft: copyset %d is not running here: %w", g.id, err)
 	}
 	if from == 0 {
 		c.Data = make([]byte, length)
@@ -182,37 +182,37 @@ func (g *Group) ReadBlocks(ctx context.Context, ch layout.ChunkID, off, length u
 	return g.content.Copy(ctx, ch, off, length, from)
 }
 
-// errBarred means that a repaired block is newer than the applied index.
-var errBarred = errors.New("multiraft: the replica catches up after a repair")
+// errCatchingUp means that a repaired block is ahead of the applied index.
+var errCatchingUp = errors.New("multiraft: the replica is catching up after a repair")
 
-// History calls f with the versions of this replica, also on a follower. f only reads. Its result counts if History
+// History calls f with this replica's versions, on any peer. f must only read, and its result is valid only if History
 // returns nil.
 func (g *Group) History(f func(blockstore.History) error) error {
 	if err := g.node.Err(); err != nil {
 		return err
 	}
-	barred := g.content.Barred() // a version that other replicas have dropped may have such a block
+	barred := g.content.ReadsBlocked() // such a block may be in a version that other replicas have dropped
 	if err := f(g.content.Store().History()); err != nil {
 		return err
 	}
-	if barred || g.content.Barred() {
-		return errBarred
+	if barred || g.content.ReadsBlocked() {
+		return errCatchingUp
 	}
 	return nil
 }
 
-// Probe looks for damage that a mutation of the range would meet at apply; see apply.Probe.
+// Probe checks for damage that a mutation of the range would hit when applied; see apply.Probe.
 func (g *Group) Probe(ch layout.ChunkID, off, length uint32, all bool) error {
 	return apply.Probe(g.content.Store(), ch, off, length, all)
 }
 
-// ChangeMembers proposes the change and does not wait until it is made. It returns ErrNotLeader, or the reason why the
-// change does not fit.
+// ChangeMembers proposes a membership change without waiting for it to take effect. It returns ErrNotLeader, or the
+// reason why the change is invalid.
 func (g *Group) ChangeMembers(ctx context.Context, c *copyset.Change) error {
 	return g.node.ChangeMembers(ctx, c)
 }
 
-// TransferLeader begins to hand leadership to the peer. The leader serves no reads from then on.
+// TransferLeader starts a leadership transfer to the given peer. The leader serves no reads from then on.
 func (g *Group) TransferLeader(ctx context.Context, to layout.PeerID) error {
 	return g.node.TransferLeader(ctx, to)
 }
@@ -220,7 +220,7 @@ func (g *Group) TransferLeader(ctx context.Context, to layout.PeerID) error {
 // Members returns the membership as of the applied index.
 func (g *Group) Members() *copyset.Members { return g.content.Members() }
 
-// Leading tells whether raft leads here, which is no promise: only Read and Propose know.
+// Leading reports whether this peer believes that it is the leader. Only Read and Propose can tell for certain.
 func (g *Group) Leading() bool { return g.node.Leading() }
 
 // Applied returns the index of the last applied entry.
@@ -231,5 +231,5 @@ func (g *Group) Own(ctx context.Context, fn func(*blockstore.Copyset) error) err
 	return g.content.Own(ctx, fn)
 }
 
-// Yield begins to hand leadership to the voter that has most of the log.
+// Yield starts a leadership transfer to the voter with the longest log.
 func (g *Group) Yield(ctx context.Context) error { return g.node.Yield(ctx) }

@@ -9,16 +9,17 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
-// abandonEvery is the shortest time between two proposals of a group to abandon a cut.
+// abandonEvery is the minimum interval between a group's proposals to abandon a cut (a snapshot's write barrier).
 const abandonEvery = 100 * time.Millisecond
 
 var errHeld = errors.New("multiraft: a snapshot of the volume is being taken")
 
-// HoldOf returns the cut that holds a volume in a group, 0 for none, and for how long the group has known that.
+// HoldOf returns the cut that holds a volume in a group, or 0, and how long the group has known of the hold.
 func HoldOf(g *Group, v layout.VolumeID) (cut uint64, age time.Duration) { return g.content.Hold(v) }
 
-// held tells whether a cut holds the volume of a command, which then need not reach the log. A mutation that meets a hold
-// older than cut.HoldMax has the cut abandoned. So no timer is needed, and a hold that delays no host keeps no group awake.
+// held reports whether a cut holds the command's volume, in which case the command need not reach the log. A mutation
+// that finds a hold older than cut.HoldMax causes the cut to be abandoned. This needs no timer, so a hold that delays
+// no host keeps no group awake.
 func held(g *Group, c *copyset.Command) bool {
 	if !c.Op.Mutates() {
 		return false
@@ -33,12 +34,12 @@ func held(g *Group, c *copyset.Command) bool {
 	return true
 }
 
-// abandonment waits for the end of a hold. If the proposal fails, the next mutation makes another one.
+// abandonment waits for the proposal that ends a hold. If it fails, the next mutation proposes again.
 type abandonment struct{ g *Group }
 
 // Done implements Waiter.
 func (a abandonment) Done(r Reply) {
 	if r.Status == Done {
-		a.g.node.Event("the cut of a snapshot took too long, and writes go on", nil)
+		a.g.node.Event("snapshot write barrier timed out; resuming writes", nil)
 	}
 }

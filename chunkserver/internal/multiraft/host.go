@@ -22,7 +22,7 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
-// Host is the raft groups of one chunkserver.
+// Host runs the raft groups of one chunkserver.
 type Host struct {
 	cfg   Config
 	log   *zap.Logger
@@ -37,7 +37,7 @@ type Host struct {
 	images      *raftsnap.Sender
 	stopped     chan struct{} // closed when Run has stopped everything
 
-	orders sync.Mutex // one creation or removal at a time; held across I/O
+	orders sync.Mutex // serializes creations and removals; held across I/O
 	groups atomic.Pointer[groupSet]
 
 	receiving atomic.Int64
@@ -45,7 +45,7 @@ type Host struct {
 	failure   atomic.Pointer[error]
 }
 
-// groupSet is the peers here, also in the order of their copysets. It is not changed.
+// groupSet is an immutable set of the local peers. all is sorted by copyset.
 type groupSet struct {
 	byID map[layout.CopysetID]*Group
 	all  []*Group
@@ -89,7 +89,7 @@ func (h *Host) now() time.Duration {
 	return h.clock.Now()
 }
 
-// event logs a change of state.
+// event logs a state change.
 func (h *Host) event(what string, g *Group, err error) {
 	switch {
 	case g != nil:
@@ -101,7 +101,7 @@ func (h *Host) event(what string, g *Group, err error) {
 	}
 }
 
-// fail stops all groups: the disk can not be trusted any more.
+// fail stops all groups because the disk can no longer be trusted.
 func (h *Host) fail(err error) {
 	if !h.failure.CompareAndSwap(nil, &err) {
 		return
@@ -120,7 +120,7 @@ func (h *Host) Err() error {
 	return nil
 }
 
-// Repair replaces a damaged block by a good copy of another peer; see apply.Repairer.
+// Repair replaces a damaged block with another peer's copy; see apply.Repairer.
 func (h *Host) Repair(ctx context.Context, g *Group, e *blockstore.ChecksumError) error {
 	return h.repairs.Repair(ctx, g.content, e)
 }
@@ -128,13 +128,13 @@ func (h *Host) Repair(ctx context.Context, g *Group, e *blockstore.ChecksumError
 // Repaired returns how many damaged blocks were repaired from other peers since New.
 func (h *Host) Repaired() int64 { return h.repairs.Repaired() }
 
-// Group returns the copyset's peer here, or nil.
+// Group returns the copyset's local peer, or nil.
 func (h *Host) Group(id layout.CopysetID) *Group { return h.groups.Load().byID[id] }
 
-// Groups returns all peers here. The map is not to be changed.
+// Groups returns all local peers. The caller must not modify the map.
 func (h *Host) Groups() map[layout.CopysetID]*Group { return h.groups.Load().byID }
 
-// setGroup changes the map; nil removes. Under orders.
+// setGroup sets a copyset's group, or removes it if g is nil. The caller holds orders.
 func (h *Host) setGroup(id layout.CopysetID, g *Group) {
 	s := &groupSet{byID: map[layout.CopysetID]*Group{id: g}}
 	for _, other := range h.groups.Load().all {
@@ -152,12 +152,12 @@ func (h *Host) setGroup(id layout.CopysetID, g *Group) {
 	h.groups.Store(s)
 }
 
-// Deliver takes messages that came from another chunkserver. Their contents belong to the host from now on.
+// Deliver passes the host messages from another chunkserver. The host takes ownership of their contents.
 func (h *Host) Deliver(from layout.ChunkserverID, msgs []Message) {
 	groups := h.groups.Load()
 	for _, m := range msgs {
 		if m.Copyset == 0 && m.Quiet != 0 {
-			h.beaten(from, m.Quiet)
+			h.receiveBeat(from, m.Quiet)
 			continue
 		}
 		if g := groups.byID[m.Copyset]; g != nil {
@@ -166,25 +166,25 @@ func (h *Host) Deliver(from layout.ChunkserverID, msgs []Message) {
 	}
 }
 
-// Trust ends the doubts of all peers: a metaserver has taken the directory.
-func (h *Host) Trust() {
+// ConfirmDir notifies all peers that a metaserver has confirmed the directory as current.
+func (h *Host) ConfirmDir() {
 	for _, g := range h.groups.Load().all {
-		g.node.Trust()
+		g.node.ConfirmDir()
 	}
 }
 
-// Unreachable tells that messages to the chunkserver were lost, so that leaders send carefully until it answers.
+// Unreachable reports that messages to a chunkserver were lost, so that leaders only probe it until it responds.
 func (h *Host) Unreachable(cs layout.ChunkserverID) {
 	for _, g := range h.groups.Load().all {
 		g.node.Unreachable(cs)
 	}
 }
 
-// Run serves until ctx ends; see the package comment for the order in which it stops.
+// Run serves until ctx is done. The package comment describes the stop order.
 func (h *Host) Run(ctx context.Context) error {
 	first, second, third := h.clock.NewTasks(), h.clock.NewTasks(), h.clock.NewTasks()
 	h.nodes.Run(first)
-	first.Run(h.runPulse)
+	first.Run(h.runBeats)
 	second.Run(h.writer.Run)
 	for _, a := range h.appliers {
 		second.Run(a.Run)

@@ -14,8 +14,8 @@ var errNotLeading = errors.New("multiraft: this replica is not the leader")
 
 // AwaitLease returns nil when this replica leads and has applied every acknowledged entry. It wakes a quiesced leader.
 func (g *Group) AwaitLease(ctx context.Context) error {
-	for !g.node.Leased() || g.content.Barred() {
-		if g.node.Unleased().Status != NotReady {
+	for !g.node.Leased() || g.content.ReadsBlocked() {
+		if g.node.NoLease().Status != NotReady {
 			return errNotLeading
 		}
 		if err := g.host.clock.Sleep(ctx, 5*time.Millisecond, g.host.stopped); err != nil {

@@ -19,7 +19,7 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/vfs"
 )
 
-// The log of a founding peer starts behind an entry that no peer has, so a peer that joins always gets an image first.
+// A founding peer's log starts after an entry that no peer has, so a joining peer always gets a raft snapshot first.
 const (
 	foundingIndex = 1
 	foundingTerm  = 1
@@ -27,7 +27,7 @@ const (
 	foundingVersion = 1
 )
 
-// recover brings back the groups of the list, and finishes the creations and removals that a crash interrupted.
+// recover restores the groups in the peer list, and cleans up creations and removals that a crash interrupted.
 func (h *Host) recover() error {
 	all := h.peers.All()
 	for _, id := range slices.Sorted(maps.Keys(all)) {
@@ -36,10 +36,10 @@ func (h *Host) recover() error {
 		switch r.State {
 		case peerlist.Live:
 			g := h.newGroup(id, r.Peer)
-			g.node.Restarted(h.cfg.Doubt)
+			g.node.Restarted(h.cfg.DirUnconfirmed)
 			h.setGroup(id, g)
 			if err := g.recover(); err != nil {
-				g.broken(fmt.Errorf("multiraft: copyset %d can not be recovered: %w", id, err))
+				g.broken(fmt.Errorf("multiraft: copyset %d cannot be recovered: %w", id, err))
 			}
 			g.node.Attach()
 		case peerlist.Distrusted:
@@ -48,7 +48,7 @@ func (h *Host) recover() error {
 			g.broken(ErrDistrusted)
 			g.node.Attach()
 		case peerlist.Creating, peerlist.Removing:
-			// A peer that was being made has promised nothing; it may be made again under its id.
+			// A peer that was being created has promised nothing, so its id may be used again.
 			if err = h.cfg.Log.Append([]raftlog.Update{{Copyset: id, Remove: true}}); err != nil {
 				break
 			}
@@ -62,8 +62,8 @@ func (h *Host) recover() error {
 			err = h.peers.Set(id, peerlist.Record{Peer: r.Peer, State: state})
 		}
 		switch {
-		case err != nil && noRoom(err): // the order for it comes again
-			h.event(fmt.Sprintf("a peer of copyset %d is left half made, or half removed", id), nil, err)
+		case err != nil && isShortage(err): // the metaserver repeats the order
+			h.event(fmt.Sprintf("cannot clean up a partly created or removed peer of copyset %d", id), nil, err)
 		case err != nil:
 			return fmt.Errorf("multiraft: copyset %d: %w", id, err)
 		}
@@ -71,14 +71,14 @@ func (h *Host) recover() error {
 	return nil
 }
 
-// noRoom tells an error that may pass, of a full disk or for lack of a file descriptor.
-func noRoom(err error) bool {
+// isShortage reports whether err may be transient: a full disk, or no free file descriptor.
+func isShortage(err error) bool {
 	return errors.Is(err, syscall.ENOSPC) || vfs.IsShortage(err) || errors.Is(err, blockstore.ErrNoSpace) || errors.As(err, new(*raftlog.NoSpaceError))
 }
 
 func (h *Host) newGroup(id layout.CopysetID, peer layout.PeerID) *Group {
 	g := &Group{id: id, peer: peer, host: h}
-	g.images = h.images.Outgoing(imaged{g}, func(what string, err error) { g.node.Event(what, err) })
+	g.images = h.images.Outgoing(snapSource{g}, func(what string, err error) { g.node.Event(what, err) })
 	g.node = h.nodes.New(id, peer, replica{g}, g.images)
 	g.content = raftnode.Owner(h.appliers, id).NewContent(id, peer, g.node)
 	return g
@@ -90,8 +90,8 @@ func (g *Group) broken(err error) {
 	g.node.Break(err)
 }
 
-// recover builds the group's raft node from log and store. The store may be ahead of the log by an image whose
-// installation a crash interrupted: then the log starts anew behind it.
+// recover builds the group's raft node from the log and the store. If a crash interrupted the installation of a raft
+// snapshot, the store may be ahead of the log, which is then reset to start after it.
 func (g *Group) recover() (err error) {
 	defer func() {
 		if r := recover(); r != nil {
@@ -120,14 +120,14 @@ func (g *Group) recover() (err error) {
 	return g.start(hard)
 }
 
-// start makes the raft node.
+// start creates the raft node.
 func (g *Group) start(hard *raftpb.HardState) error {
 	index, term := g.content.Follow(g.log)
 	return g.node.Start(g.log, hard, g.Members(), index, term)
 }
 
-// Found makes a founding peer, durably. members are all founding peers of the copyset, the same in the order to each.
-// Found does nothing when the peer is here already. Errors are ErrExists, ErrRemoved, and those of the disk.
+// Found durably creates a founding peer. members lists all founding peers, and must be the same on each of them. Found
+// does nothing if the peer already exists. It returns ErrExists, ErrRemoved, or a disk error.
 func (h *Host) Found(ctx context.Context, id layout.CopysetID, peer layout.PeerID, members map[layout.PeerID]layout.ChunkserverID) error {
 	if members[peer] != h.cfg.Self || len(members) > copyset.PeersMax {
 		return fmt.Errorf("multiraft: peer %d of copyset %d is not one of the founding peers here", peer, id)
@@ -139,8 +139,7 @@ func (h *Host) Found(ctx context.Context, id layout.CopysetID, peer layout.PeerI
 	return h.create(ctx, id, peer, m)
 }
 
-// Join makes an empty peer, durably, which the copyset's leader will fill. It does nothing when the peer is here
-// already.
+// Join durably creates an empty peer, which the copyset's leader will fill. It does nothing if the peer already exists.
 func (h *Host) Join(ctx context.Context, id layout.CopysetID, peer layout.PeerID) error {
 	return h.create(ctx, id, peer, nil)
 }
@@ -160,7 +159,7 @@ func (h *Host) create(ctx context.Context, id layout.CopysetID, peer layout.Peer
 		return ErrRemoved
 	case h.Err() != nil:
 		return h.Err()
-	case have.State == peerlist.Creating: // an attempt that failed half way
+	case have.State == peerlist.Creating: // an earlier attempt failed halfway
 		if err := h.erase(ctx, id); err != nil {
 			return err
 		}
@@ -181,7 +180,7 @@ func (h *Host) create(ctx context.Context, id layout.CopysetID, peer layout.Peer
 	return nil
 }
 
-// format makes the group's content and log.
+// format creates the group's content and log.
 func (g *Group) format(ctx context.Context, founding *copyset.Members) error {
 	cs, err := g.host.cfg.Store.Create(g.id)
 	if err != nil {
@@ -216,8 +215,8 @@ func (g *Group) format(ctx context.Context, founding *copyset.Members) error {
 	return g.start(hard)
 }
 
-// Distrust ends a peer whose content differs from that of the others, durably. The peer takes part in nothing any more,
-// and its report says so until it is removed. Distrust does nothing when the peer is distrusted already.
+// Distrust durably stops a peer whose content differs from the others'. The peer no longer takes part in anything, and
+// reports this until it is removed. Distrust is idempotent.
 func (h *Host) Distrust(id layout.CopysetID, peer layout.PeerID) error {
 	h.orders.Lock()
 	defer h.orders.Unlock()
@@ -235,8 +234,8 @@ func (h *Host) Distrust(id layout.CopysetID, peer layout.PeerID) error {
 	return nil
 }
 
-// Remove removes the peer with its data and log, durably. It does nothing when the peer is not here. The id never comes
-// back.
+// Remove durably removes the peer with its data and log. It does nothing if the peer does not exist. The id is never
+// reused.
 func (h *Host) Remove(ctx context.Context, id layout.CopysetID, peer layout.PeerID) error {
 	h.orders.Lock()
 	defer h.orders.Unlock()
@@ -254,8 +253,8 @@ func (h *Host) Remove(ctx context.Context, id layout.CopysetID, peer layout.Peer
 		if err := g.content.Stop(ctx); err != nil {
 			return err
 		}
-		g.letGo()
-		h.setGroup(id, nil) // not before all have let go: an order that timed out begins here again
+		g.stopTruncation()
+		h.setGroup(id, nil) // only after all have released it: an order that timed out resumes here
 	}
 	if err := h.erase(ctx, id); err != nil {
 		return err

@@ -34,7 +34,7 @@ func quietCluster(t *testing.T) (c *cluster, lead layout.ChunkserverID) {
 	c.retry(c.command(0, 1))
 	c.until("beats of all processes", func() bool {
 		for id, s := range c.servers {
-			if p := s.host.nodes.Pulse(); !p.Alive(id%3+1) || !p.Alive((id+1)%3+1) {
+			if p := s.host.nodes.Liveness(); !p.Alive(id%3+1) || !p.Alive((id+1)%3+1) {
 				return false
 			}
 		}
@@ -116,7 +116,7 @@ func TestQuietLeaderLostByTurns(t *testing.T) {
 	c.hushed(1, 2, 3)
 	lead := c.group(1).Members().Chunkservers[c.group(1).Report().LeaderPeer]
 	first, second := lead%3+1, (lead+1)%3+1
-	pulse, own := c.servers[second].host.nodes.Pulse(), c.servers[lead].host.nodes.Pulse().Own()
+	pulse, own := c.servers[second].host.nodes.Liveness(), c.servers[lead].host.nodes.Liveness().Own()
 	c.halt(lead)
 	c.until("the first campaigns", func() bool {
 		pulse.Heard(lead, own)
@@ -227,7 +227,7 @@ func TestQuietFollowerStops(t *testing.T) {
 func TestQuietFollowerStopsBeforeTransfer(t *testing.T) {
 	c, lead := quietCluster(t)
 	stopped := c.stopFollower(lead)
-	c.servers[lead].host.beaten(stopped, c.servers[stopped].host.nodes.Pulse().Own())
+	c.servers[lead].host.receiveBeat(stopped, c.servers[stopped].host.nodes.Liveness().Own())
 	c.yields(lead)
 }
 
@@ -320,7 +320,7 @@ func TestQuietAsProcessRenews(t *testing.T) {
 		for id, s := range c.servers {
 			for of := range c.servers {
 				if of != id {
-					s.host.nodes.Pulse().Heard(of, c.servers[of].host.nodes.Pulse().Own()+quiesce.Incarnation(i%2))
+					s.host.nodes.Liveness().Heard(of, c.servers[of].host.nodes.Liveness().Own()+quiesce.Incarnation(i%2))
 				}
 			}
 		}

@@ -172,7 +172,7 @@ func TestMembersAreKept(t *testing.T) {
 	c.retry(c.command(0, 1))
 	other, gone := lead%3+1, (lead+1)%3+1
 	before := c.group(lead).Report()
-	if !before.Kept {
+	if !before.MembersDurable {
 		t.Error("the founding members are not kept")
 	}
 	err := c.group(lead).ChangeMembers(c.ctx(), &copyset.Change{
@@ -184,7 +184,7 @@ func TestMembersAreKept(t *testing.T) {
 	version := before.Members.Version + 1
 	for _, id := range []layout.ChunkserverID{lead, other} {
 		c.until("the change", func() bool { return c.group(id).Members().Version == version })
-		kept := c.group(id).Report().Kept
+		kept := c.group(id).Report().MembersDurable
 		// What is committed is noted with the next entries, of which a slow peer may have been writing some.
 		if log, _ := c.servers[id].log.Group(testCopyset); kept && log.HardState().GetCommit() < c.group(id).content.Changed() {
 			t.Errorf("chunkserver %d says that it knows the members for good, and its log does not", id)
@@ -192,7 +192,7 @@ func TestMembersAreKept(t *testing.T) {
 	}
 	c.retry(c.command(1, 1))
 	for _, id := range []layout.ChunkserverID{lead, other} {
-		c.until("it is kept", func() bool { return c.group(id).Report().Kept })
+		c.until("it is kept", func() bool { return c.group(id).Report().MembersDurable })
 	}
 	c.halt(gone)
 	c.halt(lead)
@@ -234,7 +234,7 @@ func TestCutAfterRemoval(t *testing.T) {
 	if err := h.Remove(c.ctx(), 2, 21); err != nil {
 		t.Fatal(err)
 	}
-	g.Cut(0, checkpoint.Cut{Reclaim: true})
+	g.Truncate(0, checkpoint.TruncateOptions{Reclaim: true})
 	if err := h.writer.Do(c.ctx(), raftlog.Update{Copyset: testCopyset, MustSync: true}); err != nil { // behind it
 		t.Fatal(err)
 	}

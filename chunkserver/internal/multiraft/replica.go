@@ -35,20 +35,20 @@ func (g replica) Apply(m *raftpb.Message) { g.content.Apply(m) }
 
 func (g replica) Install(image *raftsnap.Arrival) { g.content.Install(image) }
 
-func (g replica) Blocked() bool { return g.content.Blocked() != nil || g.content.Barred() }
+func (g replica) Blocked() bool { return g.content.Blocked() != nil || g.content.ReadsBlocked() }
 
 func (h *Host) newWriter() *groupcommit.Writer {
 	return groupcommit.New(h.clock, h.cfg.Log, h.cfg.SegmentsMax, sideload.Min, groupcommit.Hooks{
 		Failed:  func(err error) { h.fail(fmt.Errorf("multiraft: the raft log failed: %w", err)) },
 		NoSpace: func() { h.checkpoints.Kick() },
 		Pinning: func(ids []layout.CopysetID) { h.checkpoints.Force(ids) },
-		Damaged: func(e *raftlog.CorruptError) { h.event("a damaged log entry will be cut off", h.Group(e.Copyset), e) },
+		Damaged: func(e *raftlog.CorruptError) { h.event("damaged log entry will be truncated", h.Group(e.Copyset), e) },
 	})
 }
 
 func (h *Host) newApplier() *apply.Applier {
 	return apply.New(h.clock, h.stopped, apply.Hooks{
-		Changed: func() { h.checkpoints.Stir() },
+		Changed: func() { h.checkpoints.NotifyChange() },
 		NoSpace: func() { h.checkpoints.Kick() },
 		Damaged: func(c *apply.Content, e *blockstore.ChecksumError) { h.repairs.Order(c, e) },
 		Digest:  h.cfg.Digest,

@@ -17,37 +17,38 @@ type Report struct {
 	Applied    uint64
 	Commit     uint64
 	Members    *copyset.Members
-	// Kept: the peer knows Members after a restart too, before it votes or leads.
-	Kept bool
-	// Match is the last log entry of each peer, as far as this leader knows; nil if this peer does not lead.
+	// MembersDurable is set if the peer would still know Members after a restart, before it votes or leads.
+	MembersDurable bool
+	// Match is each peer's last log index as known to the leader. It is nil on other peers.
 	Match map[layout.PeerID]uint64
-	// Usage is the allocated bytes of each volume; from a leader.
+	// Usage is the allocated bytes of each volume. Only a leader sets it.
 	Usage map[layout.VolumeID]int64
-	// Versions has the volumes with versions; from a leader.
+	// Versions describes the volumes that have versions. Only a leader sets it.
 	Versions map[layout.VolumeID]blockstore.Kept
-	// Still, if not 0, numbers the time for which the group is quiet: as long as it is the same, so is the whole report.
-	Still uint64
-	// Sending is the image that is being sent, or nil.
+	// QuietPeriod, if not 0, identifies the period for which the group has been quiesced. While it stays the same, so
+	// does the whole report.
+	QuietPeriod uint64
+	// Sending is the raft snapshot being sent, or nil.
 	Sending *raftsnap.Transfer
-	// Err is the reason why the group stopped or can not go on at the moment, or nil.
+	// Err is the reason why the group has stopped or is blocked, or nil.
 	Err error
 }
 
-// Lacking tells, where the group is led, whether it has fewer replicas than it should.
-func (g *Group) Lacking() bool { return g.node.Report().Lacking }
+// Degraded reports whether the group is missing a replica. Only the leader knows.
+func (g *Group) Degraded() bool { return g.node.Report().Degraded }
 
-// Report returns the present state of the group, some of it up to five ticks old.
+// Report returns the group's current state. Some fields are up to five ticks old.
 func (g *Group) Report() Report {
-	period := g.node.Period() // first: if the state changes before the rest is read, the period does too
+	period := g.node.Period() // read first: if the state changes before the rest is read, so does the period
 	r := Report{
 		Copyset: g.id, Peer: g.peer, Applied: g.Applied(), Members: g.Members(), Sending: g.images.Sending(),
 	}
 	if changed := g.content.Changed(); g.log != nil {
 		durable, _ := g.content.Store().Durable()
-		r.Kept = max(durable, g.log.HardState().GetCommit()) >= changed
+		r.MembersDurable = max(durable, g.log.HardState().GetCommit()) >= changed
 	}
-	if period%2 == 1 && r.Kept && len(g.content.Store().History().Unswept()) == 0 {
-		r.Still = period
+	if period%2 == 1 && r.MembersDurable && len(g.content.Store().History().Unswept()) == 0 {
+		r.QuietPeriod = period
 	}
 	r.Err = g.content.Blocked()
 	p := g.node.Report()

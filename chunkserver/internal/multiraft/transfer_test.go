@@ -59,7 +59,7 @@ func TestTransferToAPeerThatLags(t *testing.T) {
 		c.retry(c.command(i%64, 2))
 	}
 	err := c.group(old).TransferLeader(c.ctx(), layout.PeerID(late*10))
-	if err == nil || !strings.Contains(err.Error(), "lacks") {
+	if err == nil || !strings.Contains(err.Error(), "entries behind") {
 		t.Fatalf("the transfer was answered with %v", err)
 	}
 	if r := c.propose(old, c.command(0, 3)); r.Status != Done {

@@ -1,13 +1,13 @@
-// Package peerlist keeps the list of a disk's peers, with the progress of their creation or removal. So a start after a
-// crash can undo or finish it.
+// Package peerlist stores the list of a disk's peers, with the progress of their creation or removal, so that recovery
+// can undo or finish it after a crash.
 //
-// The list is the small file PEERS (magic "ashlarpr", version 1) with the record (little endian)
+// The list is the small file PEERS (magic "ashlarpr", version 1), with this little-endian record:
 //
 //	0  4  n
 //	4     n × copyset:8 peer:8 state:1, sorted by copyset
 //
-// A copyset has two of these when a peer of it was removed here before the present one. The first has the highest id
-// that was removed, and the last one counts. Earlier releases, which know one, take the last one too.
+// A copyset has two items if an earlier peer of it was removed from this disk. The first has the highest removed id,
+// and the second is the current peer. Older releases, which expect one item, also use the last.
 package peerlist
 
 import (
@@ -29,19 +29,19 @@ const Name = "PEERS"
 
 const entrySize = 17
 
-// State is how far a peer's creation or removal got. The numbers are part of the format.
+// State is the stage of a peer's life cycle. The values are part of the format.
 type State uint8
 
-// The states; the zero State is that of no peer.
+// The states. The zero State means that there is no peer.
 const (
-	// Creating: store and log may be half made; a crash undoes it.
+	// Creating: the store and log may be incomplete. Recovery undoes the creation.
 	Creating State = 1
 	Live     State = 2
-	// Removing: a crash finishes it.
+	// Removing: recovery finishes the removal.
 	Removing State = 3
-	// Removed: the id never comes back.
+	// Removed: the id is never reused.
 	Removed State = 4
-	// Distrusted: its content differs from that of the other replicas; it takes part in nothing until it is removed.
+	// Distrusted: the content differs from the other replicas'. The peer is inactive until it is removed.
 	Distrusted State = 5
 )
 
@@ -49,7 +49,7 @@ const (
 type Record struct {
 	Peer  layout.PeerID
 	State State
-	// Removed is the highest id that was removed here; Set keeps it.
+	// Removed is the highest peer id removed from this disk. Set maintains it.
 	Removed layout.PeerID
 }
 
@@ -61,7 +61,7 @@ func (r Record) after(old Record) Record {
 	return r
 }
 
-// List is the list of one disk. It is safe for use by several goroutines.
+// List is the peer list of one disk. It is safe for concurrent use.
 type List struct {
 	file smallfile.File
 	mu   struct {
@@ -70,7 +70,7 @@ type List struct {
 	}
 }
 
-// Open reads the list in dir; there need not be one.
+// Open reads the list in dir. A missing file is an empty list.
 func Open(fs vfs.FS, dir string) (*List, error) {
 	l := &List{file: smallfile.File{FS: fs, Dir: dir, Name: Name, Magic: "ashlarpr", Version: 1}}
 	l.mu.peers = map[layout.CopysetID]Record{}
@@ -92,10 +92,10 @@ func Open(fs vfs.FS, dir string) (*List, error) {
 	return l, nil
 }
 
-// Set records the peer of a copyset, durably. After an error the list is as it was.
+// Set durably records a copyset's peer. On error the list is unchanged.
 func (l *List) Set(id layout.CopysetID, r Record) error {
 	l.mu.Lock()
-	defer l.mu.Unlock() // held across I/O: changes are rare, and their order on disk is that of the calls
+	defer l.mu.Unlock() // held across I/O: changes are rare, and must reach the disk in call order
 	next := maps.Clone(l.mu.peers)
 	next[id] = r.after(next[id])
 	le := binary.LittleEndian
@@ -125,7 +125,7 @@ func (l *List) Peer(id layout.CopysetID) Record {
 	return l.mu.peers[id]
 }
 
-// All returns all records. The map is the caller's.
+// All returns a copy of all records.
 func (l *List) All() map[layout.CopysetID]Record {
 	l.mu.Lock()
 	defer l.mu.Unlock()

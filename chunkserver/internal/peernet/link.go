@@ -24,7 +24,7 @@ type link struct {
 	// conn is the stream, nil while there is none.
 	conn    atomic.Pointer[stream.Conn]
 	contact stream.Contact
-	// version is that of the last stream, 0 before the first.
+	// version is the protocol version of the last stream, or 0 before the first.
 	version atomic.Uint32
 	mu      struct {
 		sync.Mutex
@@ -35,28 +35,28 @@ type link struct {
 
 	// Owned by the caller of Next.
 	taken []multiraft.Message
-	next  int // of taken: the first that was not sent
+	next  int // the first unsent message in taken
 	out   outgoing
 }
 
-// pace tells whether messages come in crowds, as the answers do for all groups that shared a sync of the log. The first
-// of a crowd waits for the others, so that they share a frame; a message that comes alone is sent at once.
+// pace detects bursts of messages, such as the responses for all groups that shared a log sync. The first message of a
+// burst waits for the others, so that they share a frame. A lone message is sent immediately.
 type pace struct {
 	last  time.Time
-	still int // messages that have to come alone until the crowds are over
+	still int // lone messages still needed to leave burst mode
 }
 
 const (
-	// crowdGap is the most that lies between two messages of a crowd.
-	crowdGap = 100 * time.Microsecond
-	// crowdMemory is how many messages have come alone when the crowds are over.
-	crowdMemory = 2
+	// burstGap is the longest gap between two messages of a burst.
+	burstGap = 100 * time.Microsecond
+	// burstMemory is the number of lone messages that ends burst mode.
+	burstMemory = 2
 )
 
-// crowd tells whether the message that comes now is to wait for others.
-func (p *pace) crowd(now time.Time) bool {
-	if now.Sub(p.last) < crowdGap {
-		p.still = crowdMemory
+// burst reports whether a message arriving now should wait for others.
+func (p *pace) burst(now time.Time) bool {
+	if now.Sub(p.last) < burstGap {
+		p.still = burstMemory
 	} else if p.still > 0 {
 		p.still--
 	}
@@ -92,7 +92,7 @@ func (l *link) push(msgs []multiraft.Message, data bool) {
 		l.mu.bytes += size
 		l.mu.queue = append(l.mu.queue, msgs[i])
 	}
-	crowd := l.mu.pace.crowd(time.Now())
+	crowd := l.mu.pace.burst(time.Now())
 	l.mu.Unlock()
 	switch conn := l.conn.Load(); {
 	case conn == nil || !first:
@@ -126,7 +126,7 @@ func (l *link) Next() *stream.Frame {
 	return l.out.frame
 }
 
-// take takes all waiting messages. Later messages are queued in the array of the messages taken before.
+// take takes all queued messages, and reuses the previous batch's array as the new queue.
 func (l *link) take() {
 	clear(l.taken)
 	l.mu.Lock()
@@ -140,7 +140,7 @@ func (l *link) drop() {
 	l.next = len(l.taken)
 }
 
-// run keeps a stream up until ctx ends. While there is none, waiting messages are dropped.
+// run maintains a stream until ctx is done. While there is none, queued messages are dropped.
 func (l *link) run(ctx context.Context) {
 	pause, told := redialMin, false
 	for ctx.Err() == nil {
@@ -164,7 +164,7 @@ func (l *link) run(ctx context.Context) {
 	}
 }
 
-// session runs one stream until it breaks. Nothing comes back on it but signs of life.
+// session runs one stream until it breaks. Only keepalives come back on it.
 func (l *link) session(ctx context.Context) error {
 	cfg := &l.net.cfg
 	h := stream.Hello{Purpose: l.purpose, Cluster: cfg.Cluster, From: cfg.Self, To: l.to}
@@ -181,4 +181,4 @@ func (l *link) session(ctx context.Context) error {
 }
 
 // errAnswered means that the other end sent a batch on a stream of ours.
-var errAnswered = errors.New("peernet: messages on a stream in the other direction")
+var errAnswered = errors.New("peernet: unexpected messages on an outgoing stream")

@@ -90,13 +90,13 @@ func TestPace(t *testing.T) {
 		gap   time.Duration
 		crowd bool
 	}{
-		{time.Hour, false}, {crowdGap, false}, {5 * crowdGap, false}, // one by one
-		{0, true}, {crowdGap / 2, true}, {crowdGap - 1, true}, // a crowd behind one that was sent at once
-		{5 * crowdGap, true}, {1, true}, {1, true}, // the next one
-		{crowdGap, true}, {crowdGap, false}, {crowdGap, false}, // one by one again
+		{time.Hour, false}, {burstGap, false}, {5 * burstGap, false}, // one by one
+		{0, true}, {burstGap / 2, true}, {burstGap - 1, true}, // a crowd behind one that was sent at once
+		{5 * burstGap, true}, {1, true}, {1, true}, // the next one
+		{burstGap, true}, {burstGap, false}, {burstGap, false}, // one by one again
 	} {
 		now = now.Add(step.gap)
-		if got := p.crowd(now); got != step.crowd {
+		if got := p.burst(now); got != step.crowd {
 			t.Errorf("message %d, %v after the last: %v", i, step.gap, got)
 		}
 	}

@@ -27,27 +27,27 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/trust"
 )
 
-// Version is the version of api/raft/v1 that is spoken.
+// Version is the supported version of api/raft/v1.
 const Version = 1
 
 // Limits.
 const (
 	// MessageMax bounds one gRPC message, in bytes.
 	MessageMax = 64 << 20
-	// payloadMax bounds a batch, in bytes: one message with the largest entry, or several small ones; controlMax one of
-	// messages without entries.
+	// payloadMax limits a batch, in bytes: one message with the largest entry, or several small ones. controlMax limits
+	// a batch of messages without entries.
 	payloadMax = 64 << 20
 	controlMax = 4 << 20
-	// batchBytes bounds a batch of several raft messages: more begin the next one.
+	// batchBytes limits a batch of several raft messages.
 	batchBytes = 64<<10 - 512
 	// queueMessages and queueBytes bound the messages that wait for one stream.
 	queueMessages = 64 << 10
 	queueBytes    = 64 << 20
 	// window is the flow-control window of streams and connections, in bytes.
 	window = 32 << 20
-	// bufferSize is that of each connection's read and write buffers, in bytes.
+	// bufferSize is the size of each connection's read and write buffers, in bytes.
 	bufferSize = 128 << 10
-	// redialMin and redialMax bound the pause before a broken stream is made anew.
+	// redialMin and redialMax bound the backoff before a broken stream is reconnected.
 	redialMin, redialMax = 10 * time.Millisecond, 250 * time.Millisecond
 )
 
@@ -59,13 +59,13 @@ type Host interface {
 	Group(id layout.CopysetID) *multiraft.Group
 }
 
-// Pace limits the speed of images.
+// Pace throttles raft snapshots.
 type Pace interface {
-	// RateMin returns how many bytes per second an image is to get at least, however many requests there are. lacking: its copyset has
-	// fewer replicas than it should.
+	// RateMin returns a raft snapshot's minimum rate in bytes per second, regardless of host load. lacking is set if
+	// its copyset is missing a replica.
 	RateMin(lacking bool) uint64
-	// Rest waits after a part of an image that took so long to be read or written, or until ctx ends.
-	Rest(ctx context.Context, bytes int, took time.Duration, rateMin uint64)
+	// Pause waits after a part of a raft snapshot whose read or write lasted took. It returns early if ctx is done.
+	Pause(ctx context.Context, bytes int, took time.Duration, rateMin uint64)
 }
 
 // Config configures a Net.
@@ -73,26 +73,26 @@ type Config struct {
 	// Cluster and Self name this chunkserver to others. Required.
 	Cluster [16]byte
 	Self    layout.ChunkserverID
-	// Identity shows this machine to the others; nil: connections are in the clear.
+	// Identity authenticates this machine. If it is nil, connections are unencrypted.
 	Identity *trust.Identity
-	// Pace may be nil: then images do not yield to requests.
+	// Pace may be nil, which disables throttling.
 	Pace Pace
 	// Logger may be nil.
 	Logger *zap.Logger
 }
 
-// Net sends to the other chunkservers and, by its Streams and its Service, receives from them. It implements
+// Net sends to other chunkservers, and receives from them through Streams and Service. It implements
 // multiraft.Transport.
 type Net struct {
 	cfg  Config
 	log  *zap.Logger
 	host atomic.Pointer[Host]
 
-	ctx    context.Context // ends with Close, and the links' goroutines with it
+	ctx    context.Context // canceled by Close, which stops the links' goroutines
 	cancel context.CancelFunc
 	wg     sync.WaitGroup
 	peers  atomic.Pointer[map[layout.ChunkserverID]*peer]
-	mu     sync.Mutex // changes of peers
+	mu     sync.Mutex // serializes changes of peers
 	// peersMax is the number of peers above which those that are no longer listed are forgotten.
 	peersMax int
 }
@@ -104,7 +104,7 @@ type peer struct {
 	bulk          *grpc.ClientConn
 }
 
-// New returns a Net that drops everything until Bind and SetAddresses. Close ends it.
+// New returns a Net that drops everything until Bind and SetAddresses are called. The caller must Close it.
 func New(cfg Config) *Net {
 	n := &Net{cfg: cfg, log: cfg.Logger, peersMax: layout.ChunkserversMax}
 	if n.log == nil {
@@ -135,7 +135,7 @@ func (n *Net) SetAddresses(addresses map[layout.ChunkserverID]string) {
 		}
 		p, err := n.dial(id, address)
 		if err != nil {
-			n.log.Warn("chunkserver's address is not usable", zap.Uint64("chunkserver", uint64(id)), zap.Error(err))
+			n.log.Warn("invalid chunkserver address", zap.Uint64("chunkserver", uint64(id)), zap.Error(err))
 			continue
 		}
 		if next == nil {
@@ -159,7 +159,7 @@ func (n *Net) SetAddresses(addresses map[layout.ChunkserverID]string) {
 	}
 }
 
-// Close ends all connections and waits for their goroutines. The servers that serve n are stopped before.
+// Close closes all connections and waits for their goroutines. The servers that serve n must be stopped first.
 func (n *Net) Close() {
 	n.cancel()
 	n.mu.Lock()
@@ -219,8 +219,8 @@ func (n *Net) Send(to layout.ChunkserverID, msgs []multiraft.Message) {
 	}
 }
 
-// Links returns the state of the streams to each other chunkserver: nil if it is reached. The stream for entries may be
-// busy for long, so the stream for the other messages counts.
+// Links returns the state of the connection to each other chunkserver, nil if it is reachable. It uses the control
+// stream, because the data stream may be busy for a long time.
 func (n *Net) Links() map[layout.ChunkserverID]*stream.Break {
 	out := map[layout.ChunkserverID]*stream.Break{}
 	for id, p := range *n.peers.Load() {
@@ -229,21 +229,21 @@ func (n *Net) Links() map[layout.ChunkserverID]*stream.Break {
 	return out
 }
 
-// Exact tells whether a chunkserver knows exact compare and writes; see multiraft.Config.
+// Exact reports whether a chunkserver supports exact compare and writes; see multiraft.Config.
 func (n *Net) Exact(cs layout.ChunkserverID) bool {
 	p := (*n.peers.Load())[cs]
 	return p != nil && p.control.version.Load() >= stream.VersionExact
 }
 
-// bulky tells whether a message goes over the data connection: one with entries, or MsgTimeoutNow, which lets a
-// leader's successor campaign. The successor would lose if that message overtook entries that other peers have got by
-// then.
+// bulky reports whether a message uses the data connection: one with entries, or MsgTimeoutNow, which makes a leader's
+// successor campaign. The successor would lose the election if that message overtook entries that other peers have
+// received by then.
 func bulky(m *multiraft.Message) bool {
 	t := m.Raft.GetType()
 	return t == raftpb.MsgApp && len(m.Raft.GetEntries()) > 0 || t == raftpb.MsgTimeoutNow
 }
 
-// Install sends an image; see multiraft.Transport.
+// Install sends a raft snapshot; see multiraft.Transport.
 func (n *Net) Install(ctx context.Context, to layout.ChunkserverID, m multiraft.Message, im *blockstore.Image, sent *atomic.Int64) error {
 	p := (*n.peers.Load())[to]
 	if p == nil {
@@ -278,7 +278,7 @@ func (n *Net) Install(ctx context.Context, to layout.ChunkserverID, m multiraft.
 		}
 		sent.Add(int64(len(buf)))
 		part = &raftv1.ImagePart{Version: Version, Data: buf, RateMin: n.rateMin(m.Copyset)}
-		n.rest(ctx, part, time.Since(began))
+		n.pause(ctx, part, time.Since(began))
 	}
 	if _, err := stream.CloseAndRecv(); err != nil {
 		return fmt.Errorf("peernet: %w", err)
@@ -286,7 +286,7 @@ func (n *Net) Install(ctx context.Context, to layout.ChunkserverID, m multiraft.
 	return nil
 }
 
-// rateMin returns how many bytes per second an image of a copyset that is led here gets at least.
+// rateMin returns the minimum rate, in bytes per second, for a raft snapshot of a copyset led here.
 func (n *Net) rateMin(id layout.CopysetID) uint64 {
 	if n.cfg.Pace == nil {
 		return 0
@@ -295,13 +295,13 @@ func (n *Net) rateMin(id layout.CopysetID) uint64 {
 	if h := n.host.Load(); h != nil {
 		g = (*h).Group(id)
 	}
-	return n.cfg.Pace.RateMin(g != nil && g.Lacking())
+	return n.cfg.Pace.RateMin(g != nil && g.Degraded())
 }
 
-// rest makes an image yield to requests, after a part that took so long.
-func (n *Net) rest(ctx context.Context, part *raftv1.ImagePart, took time.Duration) {
+// pause throttles a raft snapshot after a part that lasted took.
+func (n *Net) pause(ctx context.Context, part *raftv1.ImagePart, took time.Duration) {
 	if n.cfg.Pace != nil {
-		n.cfg.Pace.Rest(ctx, len(part.GetData()), took, part.GetRateMin())
+		n.cfg.Pace.Pause(ctx, len(part.GetData()), took, part.GetRateMin())
 	}
 }
 
@@ -313,13 +313,13 @@ func (n *Net) ReadBlocks(ctx context.Context, to layout.ChunkserverID, id layout
 	c := apply.Copy{Data: r.GetData(), CRCs: r.GetCrcs(), From: from, Through: r.GetApplied()}
 	for _, f := range r.GetFound() {
 		found := copyset.Comparison{Differs: f.GetDiffers(), Written: f.GetWritten()}
-		c.Found = append(c.Found, apply.Found{Index: f.GetIndex(), Comparison: found})
+		c.Found = append(c.Found, apply.CompareResult{Index: f.GetIndex(), Comparison: found})
 	}
 	return c, err
 }
 
-// ReadVersion reads blocks of a version of a volume from another peer's replica. A peer of an earlier release returns
-// the present content.
+// ReadVersion reads blocks of a volume's version from another peer's replica. A peer of an older release returns the
+// current content instead.
 func (n *Net) ReadVersion(ctx context.Context, to layout.ChunkserverID, id layout.CopysetID, version uint64, ch layout.ChunkID, off, length uint32) ([]byte, error) {
 	r, err := n.ask(ctx, to, &raftv1.ReadBlocksRequest{
 		Copyset: uint64(id), Volume: uint64(ch.Volume), Chunk: ch.Index, Offset: off, Length: length, ContentVersion: version,
@@ -327,7 +327,7 @@ func (n *Net) ReadVersion(ctx context.Context, to layout.ChunkserverID, id layou
 	return r.GetData(), err
 }
 
-// ask asks another chunkserver for blocks. The data of the answer fits its checksums.
+// ask requests blocks from another chunkserver and verifies their checksums.
 func (n *Net) ask(ctx context.Context, to layout.ChunkserverID, q *raftv1.ReadBlocksRequest) (*raftv1.ReadBlocksReply, error) {
 	p := (*n.peers.Load())[to]
 	if p == nil {
@@ -344,7 +344,7 @@ func (n *Net) ask(ctx context.Context, to layout.ChunkserverID, q *raftv1.ReadBl
 		return nil, fmt.Errorf("peernet: asked for %d bytes, got %d", q.GetLength(), len(r.GetData()))
 	}
 	if bad := layout.VerifyBlocks(r.GetData(), r.GetCrcs()); bad >= 0 {
-		return nil, fmt.Errorf("peernet: block %d of the answer does not match its CRC32C", bad)
+		return nil, fmt.Errorf("peernet: block %d of the response does not match its CRC32C", bad)
 	}
 	return r, nil
 }

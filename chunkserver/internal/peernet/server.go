@@ -23,11 +23,11 @@ import (
 const (
 	// readTimeout bounds one ReadBlocks.
 	readTimeout = 2 * time.Second
-	// readMax is the most that one ReadBlocks returns, in bytes.
+	// readMax limits the length of one ReadBlocks, in bytes.
 	readMax = 1 << 20
 )
 
-// check refuses a caller of another version or cluster, and every caller before Bind.
+// check rejects a caller with another version or cluster, and every caller before Bind.
 func (n *Net) check(version uint32, cluster []byte) (Host, error) {
 	h := n.host.Load()
 	switch {
@@ -58,12 +58,12 @@ func (n *Net) Streams() map[stream.Purpose]stream.Service {
 	}
 }
 
-// serve takes the batches of a stream.
+// serve receives the batches of a stream.
 func (n *Net) serve(ctx context.Context, conn *stream.Conn) {
 	host, in := *n.host.Load(), &incoming{}
 	_ = conn.Run(ctx, silence{}, func(b []byte) error { // the other end knows why
 		defer in.reset() // nothing may point to b any more, unless it is kept
-		// A long batch is one message with large entries: they stay where they were received.
+		// A long batch is one message with large entries, which stay in the receive buffer.
 		if err := in.parse(b, conn.Keep()); err != nil {
 			return fmt.Errorf("peernet: %w", err)
 		}
@@ -86,17 +86,17 @@ type Service struct {
 // Service returns the server to register as raftv1.RaftServer.
 func (n *Net) Service() *Service { return &Service{n: n} }
 
-// Install takes an image and answers when it is in place.
+// Install receives a raft snapshot and responds once it is installed.
 func (s *Service) Install(stream grpc.ClientStreamingServer[raftv1.ImagePart, raftv1.InstallReply]) error {
 	return s.n.install(stream)
 }
 
-// ReadBlocks reads blocks of the replica here.
+// ReadBlocks reads blocks of the local replica.
 func (s *Service) ReadBlocks(ctx context.Context, r *raftv1.ReadBlocksRequest) (*raftv1.ReadBlocksReply, error) {
 	return s.n.readBlocks(ctx, r)
 }
 
-// install takes an image and answers when it is in place.
+// install receives a raft snapshot and responds once it is installed.
 func (n *Net) install(stream grpc.ClientStreamingServer[raftv1.ImagePart, raftv1.InstallReply]) error {
 	part, err := stream.Recv()
 	if err != nil {
@@ -128,7 +128,7 @@ func (n *Net) install(stream grpc.ClientStreamingServer[raftv1.ImagePart, raftv1
 		if _, err := in.Write(part.GetData()); err != nil {
 			return status.Errorf(codes.Aborted, "peernet: %v", err)
 		}
-		n.rest(stream.Context(), part, time.Since(began))
+		n.pause(stream.Context(), part, time.Since(began))
 	}
 	if err := in.Finish(); err != nil {
 		return status.Errorf(codes.Aborted, "peernet: %v", err)
@@ -136,7 +136,7 @@ func (n *Net) install(stream grpc.ClientStreamingServer[raftv1.ImagePart, raftv1
 	return stream.SendAndClose(&raftv1.InstallReply{})
 }
 
-// readBlocks reads blocks of the replica here.
+// readBlocks reads blocks of the local replica.
 func (n *Net) readBlocks(ctx context.Context, r *raftv1.ReadBlocksRequest) (*raftv1.ReadBlocksReply, error) {
 	h, err := n.check(r.GetVersion(), r.GetCluster())
 	if err != nil {

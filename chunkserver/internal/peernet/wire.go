@@ -55,17 +55,16 @@ const (
 	messagesMax = 64 << 10
 	// entriesMax bounds the entries of all its messages: no entry is encoded in less than 4 bytes.
 	entriesMax = 256 << 10
-	// generalMax bounds the bytes, besides entries, of all its messages that are left to the general decoder. That
-	// decoder makes objects of a hundred bytes from two.
+	// generalMax limits the bytes, excluding entries, that a batch passes to the generated decoder, which can allocate
+	// a hundred bytes for two of input.
 	generalMax = 256 << 10
 )
 
-// lendMin is the size, in bytes, from which on an entry's data is sent without copying it; smaller data is cheaper to
-// copy. Blocks in it that have checksums of their own are left out of the frame's checksum. The receiver of the entry
-// compares them.
+// lendMin is the minimum size, in bytes, at which an entry's data is sent without copying; smaller data is cheaper to
+// copy. Blocks with their own checksums are excluded from the frame's checksum, and the receiver verifies them.
 const lendMin = 32 << 10
 
-// outgoing is a batch in the making. Data of entries, which are never changed, is lent to its frame.
+// outgoing is a batch being built. Entry data, which is immutable, is lent to its frame.
 type outgoing struct {
 	frame *stream.Frame // nil for none
 	count int           // of messages
@@ -81,7 +80,7 @@ func (o *outgoing) reset() {
 	o.frame.Buf = protofield.AppendVarint(o.frame.Buf, batchVersion, Version)
 }
 
-// add appends a message. It returns false when the batch is to be sent first.
+// add appends a message. It returns false if the batch must be sent first.
 func (o *outgoing) add(m *multiraft.Message) bool {
 	plain, n := true, 0
 	outer := protofield.SizeVarint(uint64(m.Copyset)) + protofield.SizeVarint(m.Stamp) + protofield.SizeVarint(uint64(m.Quiet))
@@ -108,14 +107,14 @@ func (o *outgoing) add(m *multiraft.Message) bool {
 	}
 	b, err := proto.MarshalOptions{AllowPartial: true}.MarshalAppend(o.frame.Buf, m.Raft)
 	if err != nil {
-		panic(fmt.Sprintf("peernet: a message of raft has no encoding: %v", err))
+		panic(fmt.Sprintf("peernet: cannot encode raft message: %v", err))
 	}
 	o.frame.Buf = b
 	return true
 }
 
-// isPlain tells whether sizeRaft and appendRaft know all fields of a message. They do, except for votes in a transfer
-// and images.
+// isPlain reports whether sizeRaft and appendRaft handle all fields of a message. They do for everything but raft
+// snapshots and the votes of a leadership transfer.
 func isPlain(m *raftpb.Message) bool {
 	if m.Snapshot != nil || m.Context != nil || len(m.Responses) > 0 || len(m.ProtoReflect().GetUnknown()) > 0 {
 		return false
@@ -224,8 +223,8 @@ func appendPointer(b []byte, num protowire.Number, v *uint64) []byte {
 	return appendNumber(b, num, *v)
 }
 
-// incoming is a received batch. It is used again for the next one. The raft messages are new each time, and share
-// nothing with received bytes that are only borrowed.
+// incoming is a received batch, and is reused for the next one. Its raft messages are newly allocated, and do not alias
+// borrowed input.
 type incoming struct {
 	messages []multiraft.Message
 	space    space
@@ -236,7 +235,7 @@ func (in *incoming) reset() {
 	in.messages = in.messages[:0]
 }
 
-// parse parses a batch. theirs: its entries own b, and their data stays there.
+// parse parses a batch. If theirs is set, the entries take ownership of b and alias it.
 func (in *incoming) parse(b []byte, theirs bool) error {
 	in.space = batchSpace()
 	in.space.theirs = theirs
@@ -267,17 +266,17 @@ func (in *incoming) parse(b []byte, theirs bool) error {
 	return nil
 }
 
-// space is how much more the messages of a batch may take. theirs: the received bytes belong to its entries.
+// space is the remaining allocation budget of a batch. theirs is set if the entries own the received bytes.
 type space struct {
 	entries, general int
 	theirs           bool
 }
 
-// batchSpace returns the space of a batch.
+// batchSpace returns the full budget of a batch.
 func batchSpace() space { return space{entries: entriesMax, general: generalMax} }
 
 // errTooMuch means that a batch would take more than batchSpace or messagesMax allow.
-var errTooMuch = errors.New("too much in one batch")
+var errTooMuch = errors.New("batch too large")
 
 // parseMessage parses one message of a batch.
 func (s *space) parseMessage(b []byte) (multiraft.Message, error) {
@@ -319,9 +318,9 @@ type record struct {
 	typ         raftpb.EntryType
 }
 
-// decode parses a raft message. The general decoder makes an object of each number. Here a message and its numbers are
-// one object, and its entries a second one. Their data is a third, unless it stays in the received bytes. The result is
-// the same: a message with fields beyond steady replication is left to the general decoder.
+// decode parses a raft message. The generated decoder allocates an object for each number. Here a message and its
+// numbers are one allocation, its entries a second, and their data a third unless it stays in the received bytes. The
+// result is the same: a message with fields beyond steady replication is left to the generated decoder.
 func (s *space) decode(b []byte) (*raftpb.Message, error) {
 	entries, general, err := survey(b)
 	if err != nil {
@@ -332,7 +331,7 @@ func (s *space) decode(b []byte) (*raftpb.Message, error) {
 	}
 	if general > 0 {
 		if s.general -= general; s.general < 0 {
-			return nil, fmt.Errorf("%w: more than %d bytes that are no entries", errTooMuch, generalMax)
+			return nil, fmt.Errorf("%w: more than %d bytes outside entries", errTooMuch, generalMax)
 		}
 		m := &raftpb.Message{}
 		return m, proto.Unmarshal(b, m)
@@ -373,8 +372,8 @@ func (s *space) decode(b []byte) (*raftpb.Message, error) {
 	return m, nil
 }
 
-// survey counts the entries of a message. If the message has other fields than entries and numbers that set knows, it
-// is left to the general decoder. Then general is the length of all fields but entries, in bytes.
+// survey counts the entries of a message. If it has fields other than entries and the numbers that set knows, it needs
+// the generated decoder, and general is the length of all fields but the entries, in bytes.
 func survey(b []byte) (entries, general int, err error) {
 	var f protofield.Field
 	simple, rest := true, 0
@@ -396,7 +395,7 @@ func survey(b []byte) (entries, general int, err error) {
 	return entries, rest, nil
 }
 
-// isNumber tells whether set knows the field.
+// isNumber reports whether set knows the field.
 func isNumber(num protowire.Number) bool {
 	return num >= fieldMsgType && num <= fieldCommit && num != fieldEntries || num == fieldReject || num == fieldRejectHint || num == fieldVote
 }
@@ -427,7 +426,7 @@ func (n *numbers) set(m *raftpb.Message, num protowire.Number, v uint64) {
 	}
 }
 
-// decode parses an entry, whose data lies in b from now on.
+// decode parses an entry, whose data aliases b.
 func (r *record) decode(b []byte) error {
 	e := &r.entry
 	var f protofield.Field

@@ -8,19 +8,19 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
-// neighboursEvery is the number of beats after which the list of their receivers is made anew.
+// neighboursEvery is the number of beats after which the list of recipients is refreshed.
 const neighboursEvery = 16
 
-// Run sends a beat to each neighbour in each period, and reports lost processes. It serves until ctx ends; the three
-// functions do not block.
-func (p *Pulse) Run(
+// Run sends a beat to every neighbour once per period and reports lost processes, until ctx is done. The three
+// callbacks must not block.
+func (p *Liveness) Run(
 	ctx context.Context, clock *sched.Clock, period time.Duration,
 	neighbours func() []layout.ChunkserverID, send func(layout.ChunkserverID, Incarnation), lost func(layout.ChunkserverID),
 ) {
 	bell := clock.NewBell()
 	var to []layout.ChunkserverID
 	for n := 0; ; n++ {
-		bell.Wait(ctx, clock.Now()+period) // a whole period from now on: missed periods are not made up
+		bell.Wait(ctx, clock.Now()+period) // a full period from now: missed periods are not made up
 		if ctx.Err() != nil {
 			return
 		}

@@ -1,32 +1,34 @@
-// Package quiesce decides when an idle raft group stops its clock, and when it starts again.
+// Package quiesce decides when an idle raft group stops ticking, and when it wakes up.
 //
-//	leader   idle for QuietTicks ──► asks with its heartbeats ──► all members agree ──► quiet: no tick, no message, no lease
+//	leader   idle for QuietTicks ──► asks in its heartbeats ──► all members agree ──► quiesced: no ticks, messages or lease
 //	                                        │        ▲                                    │
-//	follower                                └► nothing in flight? ──► agrees, quiet       └─► wakes: heartbeats to all
+//	follower                                └► nothing in flight? ──► agrees, quiesces    └─► wakes: heartbeats to all
 //
-//	process  ── beat (incarnation) ──► process        in place of the heartbeats of all the quiet groups that they share
+//	process  ── beat (incarnation) ──► process        replaces the heartbeats of all quiesced groups that they share
 //
 // Invariants:
 //
-//   - I1. A quiet group has no lease. Its leader takes the lease away before it stops, and the first read wakes it: one round
-//     of heartbeats brings the lease back.
-//   - I2. A follower is quiet only while it hears its leader's process, in the incarnation that asked. Silence and another
-//     incarnation wake it. A process begins another incarnation when it starts, and when a group stops that may have asked. So
-//     an incarnation vouches for each group that asked: a live raft node leads the group, or one here will campaign.
-//   - I3. All work wakes a group: any message of raft, proposal, read, order, image. A leader that wakes sends heartbeats to all;
-//     a follower that wakes without having heard its leader calls it, again and again until it answers.
-//   - I4. The lease can rely on ticks. A follower that agrees has just taken a heartbeat, so its election clock stands at zero,
-//     or at one if a tick came in the same round, and stays there. Ticks are a whole tick apart. So when the follower ticks
-//     again, the rest of its election timeout is at least as long as the lease assumes. Otherwise its promise ends only when its
-//     leader's process is silent for that long, and nothing was answered meanwhile. The follower counts the silence in periods
-//     of its own that are never made up (Pulse.Tick). Then it forgets the leader and may vote and campaign at once. No other
-//     wake-up makes it forget the leader: late answers of other peers do not reach raft (package lease).
+//   - I1. A quiesced group has no lease. Its leader gives up the lease before it stops ticking. The first read wakes
+//     it, and one round of heartbeats restores the lease.
+//   - I2. A follower stays quiesced only while it hears from its leader's process, in the incarnation that made the
+//     request. Silence or a new incarnation wakes it. A process takes a new incarnation when it starts, and when a
+//     group that may have made a request stops. An incarnation thus vouches for every group that made a request: either
+//     a live raft node leads the group, or a node in this process will campaign.
+//   - I3. Any work wakes a group: a raft message, proposal, read, order or raft snapshot. A waking leader sends
+//     heartbeats to all members. A follower that wakes without having heard from its leader calls it repeatedly until
+//     it responds.
+//   - I4. The lease can rely on ticks. A follower that agrees has just received a heartbeat, so its election timer is
+//     at zero, or at one if a tick came in the same round, and stays there. Ticks are a full period apart. So when the
+//     follower resumes ticking, the rest of its election timeout is at least as long as the lease assumes. Otherwise
+//     its promise expires only after its leader's process has been silent for that long and nothing was acknowledged
+//     meanwhile. The follower measures the silence in its own periods, which are never made up (Liveness.Tick). It then
+//     forgets the leader and may vote and campaign immediately. No other wake-up makes it forget the leader, because
+//     late responses from other peers do not reach raft (package lease).
 //
-// Messages that are lost, late or repeated cost a wake-up and nothing else. A leader that has not heard all agree goes
-// on ticking, and its next heartbeat wakes the followers that did. An agreement counts only for a stamp that was made
-// since the leader asked.
+// Lost, late or duplicated messages cost at most a wake-up. A leader keeps ticking until all members have agreed, and
+// its next heartbeat wakes those that did. An agreement counts only if it echoes a stamp made after the request began.
 //
-// A lost process wakes all groups that it led on the two others, and these do not campaign at once. Delay spreads them
-// over an election timeout: of n groups about n/ElectionTicks campaign in a tick. The peers of one group campaign one
-// after the other.
+// When a process is lost, all groups that it led wake up on the other members. Delay spreads their campaigns over an
+// election timeout, so that of n groups about n/ElectionTicks campaign per tick. The peers of one group campaign in
+// turn.
 package quiesce

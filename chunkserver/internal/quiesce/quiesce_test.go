@@ -18,7 +18,7 @@ const (
 
 // TestPulse: a process is lost after an election timeout of whole periods, once, and is there again when it is heard.
 func TestPulse(t *testing.T) {
-	p := NewPulse(1, period, election)
+	p := NewLiveness(1, period, election)
 	if p.Heard(2, 7) || p.Heard(3, 7) || !p.Alive(2) || p.Alive(4) {
 		t.Fatal("a process that was heard first is not simply there")
 	}
@@ -52,7 +52,7 @@ func TestPulse(t *testing.T) {
 
 // TestTrust: only the incarnation that is heard is trusted, and trust is a sign of life.
 func TestTrust(t *testing.T) {
-	p := NewPulse(1, period, election)
+	p := NewLiveness(1, period, election)
 	if p.Trust(2, 7) || p.Trust(2, 0) {
 		t.Error("a process that was never heard is trusted")
 	}
@@ -72,14 +72,14 @@ func TestTrust(t *testing.T) {
 }
 
 func TestRenew(t *testing.T) {
-	p := NewPulse(^Incarnation(0), period, election)
+	p := NewLiveness(^Incarnation(0), period, election)
 	for range 3 {
 		old := p.Own()
 		if p.Renew(); p.Own() == old || p.Own() == 0 {
 			t.Errorf("incarnation %d follows %d", p.Own(), old)
 		}
 	}
-	if NewPulse(0, period, election).Own() == 0 {
+	if NewLiveness(0, period, election).Own() == 0 {
 		t.Error("incarnation 0")
 	}
 }
@@ -87,7 +87,7 @@ func TestRenew(t *testing.T) {
 // TestRun: one beat to each neighbour in each period, however many copysets they share.
 func TestRun(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		p := NewPulse(5, period, election)
+		p := NewLiveness(5, period, election)
 		p.Heard(3, 9)
 		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second+time.Millisecond)
 		defer cancel()
@@ -129,28 +129,28 @@ func TestDelay(t *testing.T) {
 }
 
 func TestFits(t *testing.T) {
-	ask := Ask{From: 1, Incarnation: 7, Term: 5, Index: 40}
-	good := Standing{Term: 5, Leader: 1, Last: 40, Commit: 40, Applied: 40}
+	ask := Request{From: 1, Incarnation: 7, Term: 5, Index: 40}
+	good := PeerState{Term: 5, Leader: 1, Last: 40, Commit: 40, Applied: 40}
 	for _, c := range []struct {
 		what   string
-		change func(*Ask, *Standing)
+		change func(*Request, *PeerState)
 		want   bool
 	}{
-		{"the same everywhere", func(*Ask, *Standing) {}, true},
-		{"nobody asked", func(a *Ask, _ *Standing) { *a = Ask{} }, false},
-		{"another term", func(_ *Ask, s *Standing) { s.Term = 6 }, false},
-		{"another leader", func(_ *Ask, s *Standing) { s.Leader = 2 }, false},
-		{"no leader", func(_ *Ask, s *Standing) { s.Leader = 0 }, false},
-		{"entries of old", func(_ *Ask, s *Standing) { s.Last = 41 }, false},
-		{"entries missing", func(_ *Ask, s *Standing) { s.Last, s.Commit, s.Applied = 39, 39, 39 }, false},
-		{"not committed", func(_ *Ask, s *Standing) { s.Commit = 39 }, false},
-		{"not applied", func(_ *Ask, s *Standing) { s.Applied = 39 }, false},
-		{"busy", func(_ *Ask, s *Standing) { s.Busy = true }, false},
-		{"a late question", func(a *Ask, _ *Standing) { a.Index = 39 }, false},
+		{"the same everywhere", func(*Request, *PeerState) {}, true},
+		{"nobody asked", func(a *Request, _ *PeerState) { *a = Request{} }, false},
+		{"another term", func(_ *Request, s *PeerState) { s.Term = 6 }, false},
+		{"another leader", func(_ *Request, s *PeerState) { s.Leader = 2 }, false},
+		{"no leader", func(_ *Request, s *PeerState) { s.Leader = 0 }, false},
+		{"entries of old", func(_ *Request, s *PeerState) { s.Last = 41 }, false},
+		{"entries missing", func(_ *Request, s *PeerState) { s.Last, s.Commit, s.Applied = 39, 39, 39 }, false},
+		{"not committed", func(_ *Request, s *PeerState) { s.Commit = 39 }, false},
+		{"not applied", func(_ *Request, s *PeerState) { s.Applied = 39 }, false},
+		{"busy", func(_ *Request, s *PeerState) { s.Busy = true }, false},
+		{"a late question", func(a *Request, _ *PeerState) { a.Index = 39 }, false},
 	} {
 		a, s := ask, good
 		c.change(&a, &s)
-		if got := a.Fits(&s); got != c.want {
+		if got := a.Matches(&s); got != c.want {
 			t.Errorf("%s: %v", c.what, got)
 		}
 	}
@@ -159,9 +159,9 @@ func TestFits(t *testing.T) {
 var members = map[layout.PeerID]layout.ChunkserverID{1: 1, 2: 2, 3: 3}
 
 func TestAsking(t *testing.T) {
-	s := Standing{Term: 5, Leader: 1, Last: 40, Commit: 40, Applied: 40}
-	begun := func() *Asking {
-		a := &Asking{}
+	s := PeerState{Term: 5, Leader: 1, Last: 40, Commit: 40, Applied: 40}
+	begun := func() *Negotiation {
+		a := &Negotiation{}
 		for i := range 3 {
 			if due := a.Tick(3, 4); due != (i == 2) {
 				t.Fatalf("due after %d ticks: %v", i+1, due)
@@ -205,7 +205,7 @@ func TestAsking(t *testing.T) {
 	if _, ok := a.Asks(); ok {
 		t.Error("it asks for ever")
 	}
-	a = &Asking{}
+	a = &Negotiation{}
 	if a.Begin(&busy, true, 1) || a.Begin(&s, false, 1) {
 		t.Error("it asks although something is under way")
 	}

@@ -8,13 +8,13 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/raftlog"
 )
 
-// outgoing is a message with its receiver.
+// outgoing is a message with its destination.
 type outgoing struct {
 	to layout.ChunkserverID
 	m  Message
 }
 
-// appendRequest is the update of a MsgStorageAppend, with the answers to send when it is durable.
+// appendRequest is the update of a MsgStorageAppend, with the responses to send once it is durable.
 type appendRequest struct {
 	n      *Node
 	update raftlog.Update
@@ -22,7 +22,7 @@ type appendRequest struct {
 	remote []outgoing
 }
 
-// Written sends the answers, on the log writer's goroutine.
+// Written sends the responses. It runs on the log writer's goroutine.
 func (r *appendRequest) Written(err error) {
 	n := r.n
 	if err != nil {
@@ -38,11 +38,11 @@ func (r *appendRequest) Written(err error) {
 	n.appending.Add(-1)
 }
 
-// append hands a MsgStorageAppend to the log writer. One that has only a commit index is answered at once when no
-// append is before it. The commit index becomes durable with the next entries. Otherwise a peer could forget that a
-// change of members is committed, and be elected by the old members.
+// append passes a MsgStorageAppend to the log writer. If the message only advances the commit index and no append is
+// pending, it is acknowledged immediately, and the commit index becomes durable with the next entries. It must not be
+// any later, or a peer could forget that a membership change is committed and be elected by the old members.
 func (w *worker) append(n *Node, m *raftpb.Message) {
-	sideload.Restore(m.GetEntries(), n.peer, n.proposals.Data) // before another goroutine has them
+	sideload.Restore(m.GetEntries(), n.peer, n.proposals.Data) // before another goroutine sees them
 	r := &appendRequest{n: n, update: raftlog.Update{Copyset: n.id, Entries: m.GetEntries()}}
 	voted := false
 	if m.Term != nil && (m.GetTerm() != 0 || m.GetVote() != 0 || m.GetCommit() != 0) {

@@ -6,18 +6,18 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 )
 
-// lateCommits holds back the messages of a leader that bring no entries, only a new commit index. There is at most one to
-// each follower. The zero value has none.
+// lateCommits defers a leader's messages that carry only a new commit index, at most one per follower. The zero value
+// is empty.
 //
-//	raft ─► MsgApp without entries ─► kept ─► next tick, or dropped: entries or a heartbeat tell the same
+//	raft ─► MsgApp without entries ─► deferred ─► sent at the next tick, or superseded by entries or a heartbeat
 //
-// Raft sends such a message to each follower after each commit, which would double the messages of a write. The
-// follower gets the commit index with the next entries or heartbeat, or at the next tick. No client waits for it: the
-// follower needs it only to apply. A probe without entries is kept too, which costs it a tick.
+// Raft sends such a message to every follower after every commit, which would double the messages per write. Instead,
+// the follower learns the commit index with the next entries or heartbeat, or at the next tick. No client waits for it,
+// since the follower needs it only to apply. A probe without entries is deferred too, which delays it by a tick.
 type lateCommits struct{ messages []*raftpb.Message }
 
-// Keep takes a message that is to leave, and returns true if it is kept. A message that leaves drops a kept one that it
-// makes superfluous.
+// Keep reports whether an outgoing message is deferred. A message that is sent drops any deferred message that it
+// supersedes.
 func (k *lateCommits) Keep(m *raftpb.Message) bool {
 	t := m.GetType()
 	if t != raftpb.MsgApp && t != raftpb.MsgHeartbeat {
@@ -43,10 +43,10 @@ func (k *lateCommits) Keep(m *raftpb.Message) bool {
 	return empty
 }
 
-// Drop forgets all: the term is over.
+// Drop discards all deferred messages at the end of a term.
 func (k *lateCommits) Drop() { k.messages = nil }
 
-// Release passes all kept messages to send.
+// Release passes all deferred messages to send.
 func (k *lateCommits) Release(send func(*raftpb.Message)) {
 	for _, m := range k.messages {
 		send(m)

@@ -8,24 +8,26 @@ import (
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/lease"
 )
 
-// Config has the times and limits of the nodes.
+// Config holds the timings and limits of the nodes.
 type Config struct {
-	// Workers is how many goroutines drive the nodes, at least 1.
+	// Workers is the number of goroutines that drive the nodes, at least 1.
 	Workers int
-	// Tick is raft's clock. ElectionTicks is after how many ticks without a leader a follower campaigns, at the
-	// earliest; a leader sends heartbeats each HeartbeatTicks.
+	// Tick is the raft tick interval. A follower campaigns after at least ElectionTicks ticks without a leader. A
+	// leader sends heartbeats every HeartbeatTicks.
 	Tick                          time.Duration
 	ElectionTicks, HeartbeatTicks int
-	// QuietTicks is after how many ticks without reads and writes a group may go quiet, at least ElectionTicks. 0: never.
+	// QuietTicks is the number of idle ticks after which a group may quiesce, at least ElectionTicks. 0 disables
+	// quiescing.
 	QuietTicks int
-	// DriftPercent is by how much the clocks of two chunkservers may differ in speed; the read lease is shorter by it.
+	// DriftPercent is the maximum difference in clock rate between two chunkservers. The read lease is shortened by it.
 	DriftPercent int
-	// MessageBytes bounds the entries in one MsgApp; InflightMessages and InflightBytes those on their way to one peer.
+	// MessageBytes limits the entries in one MsgApp. InflightMessages and InflightBytes limit those in flight to one
+	// peer.
 	MessageBytes     uint64
 	InflightMessages int
 	InflightBytes    uint64
-	// ProposalsMax and ProposalBytesMax bound the proposals of one group that wait for their outcome, TotalBytesMax
-	// those of all groups, in bytes. A proposal above a limit is answered Busy.
+	// ProposalsMax and ProposalBytesMax limit the pending proposals of one group, and TotalBytesMax those of all
+	// groups. A proposal over a limit gets Busy.
 	ProposalsMax     int
 	ProposalBytesMax int64
 	TotalBytesMax    int64
@@ -41,7 +43,7 @@ func Default() Config {
 	}
 }
 
-// Validate reports the first field that is out of its range.
+// Validate returns an error for the first field that is out of range.
 func (c *Config) Validate() error {
 	switch {
 	case c.Workers < 1:
@@ -49,7 +51,7 @@ func (c *Config) Validate() error {
 	case c.Tick <= 0 || c.HeartbeatTicks < 1 || c.ElectionTicks < 3 || c.ElectionTicks <= 2*c.HeartbeatTicks:
 		return fmt.Errorf("raftnode: tick %v, election %d, heartbeat %d", c.Tick, c.ElectionTicks, c.HeartbeatTicks)
 	case c.QuietTicks != 0 && c.QuietTicks < c.ElectionTicks:
-		return fmt.Errorf("raftnode: quiet after %d ticks, which is less than the election timeout of %d", c.QuietTicks, c.ElectionTicks)
+		return fmt.Errorf("raftnode: quiesce delay of %d ticks is less than the election timeout of %d", c.QuietTicks, c.ElectionTicks)
 	case c.DriftPercent < 0 || c.DriftPercent > 50:
 		return fmt.Errorf("raftnode: drift %d%%", c.DriftPercent)
 	case c.InflightMessages < 1 || c.MessageBytes < 1 || c.InflightBytes < c.MessageBytes:
@@ -60,7 +62,7 @@ func (c *Config) Validate() error {
 	return nil
 }
 
-// leaseLength is how long a lease is valid after the stamps that a quorum answered.
+// leaseLength returns how long a lease lasts from the stamp that a quorum has acknowledged.
 func (c *Config) leaseLength() time.Duration {
 	return lease.Length(c.Tick, c.ElectionTicks, c.DriftPercent)
 }

@@ -10,7 +10,7 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
-// eventKind says which fields an event has.
+// eventKind determines which fields of an event are set.
 type eventKind uint8
 
 const (
@@ -18,23 +18,23 @@ const (
 	evLocal                        // a response of the log writer or the applier
 	evPropose                      // prop
 	evConf                         // a configuration change was applied: conf, members
-	evUnreachable                  // messages to the chunkserver from were lost
-	evWake                         // a read came to a quiet group
-	evRouse                        // the process of chunkserver from began another incarnation, or is lost
-	evSnapStatus                   // the image to peer was sent, or not (err)
+	evUnreachable                  // messages to chunkserver from were lost
+	evWake                         // a read arrived at a quiesced group
+	evRouse                        // the process of chunkserver from has a new incarnation, or is lost
+	evSnapStatus                   // the raft snapshot to peer was sent, or failed with err
 	evChange                       // change, reply
 	evTransfer                     // peer, reply
 	evYield                        // reply
 	evAttach                       // the group is new here
 	evDetach                       // reply: the worker is done with it
-	evImage                        // an image came in: image
-	evInstalled                    // the applier installed an image: members
+	evImage                        // a raft snapshot arrived: image
+	evInstalled                    // the applier installed a raft snapshot: members
 	evFail                         // err: the group stops
-	evBlocked                      // err: an entry can not be applied
-	evTrust                        // the directory is the newest one
+	evBlocked                      // err: an entry cannot be applied
+	evConfirmDir                   // a metaserver confirmed the directory
 )
 
-// event is an order or a message for a worker.
+// event is a command or a message for a worker.
 type event struct {
 	n       *Node
 	kind    eventKind

@@ -10,35 +10,37 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
-// The read lease (package lease has the argument). All else that could end a term sooner is excluded, one by one:
+// The read lease; package lease has the proof. Everything else that could end a term early is ruled out:
 //
-//   - Ticks are never made up (worker.nextTick).
-//   - A started peer may have promised before. It grants no vote for ElectionTicks ticks (Node.quarantine).
-//   - A follower that has a leader is given no answers of other peers (worker.step). raft campaigns without a leader only (worker.tick).
-//   - The votes of a transfer ignore the promise. It takes the lease away for the rest of the term before raft hears of it
-//     (succession.handOver).
+//   - Missed ticks are never made up (worker.nextTick).
+//   - A restarted peer may have promised not to vote, so it grants no vote for ElectionTicks ticks (Node.quarantine).
+//   - A follower that has a leader is not given responses from other peers (worker.step). Raft campaigns only without a
+//     leader (worker.tick).
+//   - Votes in a leadership transfer ignore the promise, so the leader gives up the lease for the rest of the term
+//     before it notifies raft (leaderTransfer.handOver).
 //
-// So a started peer may campaign when a leader hands over to it: earlier leases ended before that leader was elected.
-// Any leader elected since has the votes of a quorum, which votes in no earlier term any more, nor twice in the same.
+// A restarted peer may therefore campaign when a leader transfers to it: earlier leases expired before that leader was
+// elected. Any leader elected since has the votes of a quorum, which no longer votes in an earlier term, nor twice in
+// the same one.
 
-// readLease is the state from which the lease's end follows. Its worker alone uses it.
+// readLease is the state from which the lease's expiry is computed. Only the node's worker uses it.
 type readLease struct {
 	n       *Node
-	answers lease.Answers // leader: the answers that extend the lease
-	echo    lease.Echo    // follower: the stamp with which it answers its leader
+	answers lease.Acks // leader: the acknowledgements that extend the lease
+	echo    lease.Echo // follower: the stamp to echo to the leader
 }
 
-// LeaseEnd returns until when this leader may serve reads, on the clock of the workers; 0: it may not.
+// LeaseEnd returns when this leader's read lease expires, on the workers' clock, or 0 if it has none.
 func (p *published) LeaseEnd() time.Duration { return time.Duration(p.lease.Load()) }
 
-// Leased tells whether this peer may serve a read now. A reader asks before and after the read.
+// Leased reports whether this peer may serve a read now. Readers check it before and after the read.
 func (n *Node) Leased() bool {
 	end := n.LeaseEnd()
 	return end != 0 && n.w.all.now() < end
 }
 
-// Unleased answers a read that finds no lease. A quiet leader wakes, so that a later read finds one.
-func (n *Node) Unleased() Reply {
+// NoLease returns the reply to a read that found no lease. It wakes a quiesced leader, so that a retry finds one.
+func (n *Node) NoLease() Reply {
 	switch {
 	case n.failure.Load() != nil:
 		return n.failed()
@@ -51,14 +53,14 @@ func (n *Node) Unleased() Reply {
 	return n.notLeader()
 }
 
-// Touch notes a read, which keeps the node awake.
+// Touch records a read, which keeps the node awake.
 func (p *published) Touch() {
 	if !p.used.Load() {
 		p.used.Store(true)
 	}
 }
 
-// arrive makes the round's newest stamp the one to answer with, if raft follows its sender.
+// arrive makes the round's newest stamp the one to echo, if raft follows its sender.
 func (l *readLease) arrive() {
 	n := l.n
 	leader := layout.PeerID(0)
@@ -80,7 +82,7 @@ func (l *readLease) stampFor(m *raftpb.Message) lease.Stamp {
 	return 0
 }
 
-// acknowledge notes that a follower answered a stamp of this leader's term.
+// acknowledge records that a follower echoed a stamp of this leader's term.
 func (l *readLease) acknowledge(from layout.PeerID, term uint64, at lease.Stamp) {
 	n, w := l.n, l.n.w
 	if n.state == raft.StateLeader && term == n.term {
@@ -88,7 +90,7 @@ func (l *readLease) acknowledge(from layout.PeerID, term uint64, at lease.Stamp)
 	}
 }
 
-// publishLease computes the lease's end from the stamps that were answered.
+// publishLease computes the lease's expiry from the acknowledged stamps.
 func (l *readLease) publishLease() {
 	n, w := l.n, l.n.w
 	handsOver := n.transferTicks > 0 && !lease.KeptInTransfer.Made()

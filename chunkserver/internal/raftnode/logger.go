@@ -6,7 +6,10 @@ import (
 	"go.uber.org/zap"
 )
 
-// raftLogger writes the log messages of raft's library to zap.
+// raftLogger forwards the raft library's log messages to zap.
+//
+//	Debug, Info ──► dropped        Error ──► Warn
+//	Warning ──────► Debug          Fatal, Panic ──► panic: the node found a broken invariant
 //
 //	Debug, Info ──► nothing        Error ──► Warn
 //	Warning ──────► Debug          Fatal, Panic ──► panic: the node found a broken invariant

@@ -11,17 +11,17 @@ import (
 // Message is one raft message between two chunkservers.
 type Message struct {
 	Copyset layout.CopysetID
-	// Raft is shared and must not be changed; nil in a beat.
+	// Raft is shared and must not be modified. It is nil in a beat.
 	Raft *raftpb.Message
 	// Stamp carries the read lease; 0 for none.
 	Stamp lease.Stamp
-	// Quiet, in a message of copyset 0 that has no Raft, is a beat. In a heartbeat it asks the follower to go quiet,
-	// and in the answer it says that the follower does; 0 for neither. See package quiesce.
+	// Quiet makes a message for copyset 0 without Raft a beat. In a heartbeat it asks the follower to quiesce, and in
+	// the response it means that the follower agrees. It is 0 otherwise. See package quiesce.
 	Quiet quiesce.Incarnation
 }
 
-// Network carries messages to other chunkservers. It may lose, delay, repeat and reorder them.
+// Network carries messages to other chunkservers. It may drop, delay, duplicate and reorder them.
 type Network interface {
-	// Send queues messages and does not block. It keeps the slice's elements but not the slice.
+	// Send queues messages without blocking. It retains the slice's elements, but not the slice.
 	Send(to layout.ChunkserverID, msgs []Message)
 }

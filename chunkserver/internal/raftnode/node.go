@@ -20,9 +20,9 @@ import (
 type progress = tracker.Progress
 
 const (
-	// reportTicks is after how many ticks a node's report is made anew.
+	// reportTicks is the interval at which a node's report is refreshed.
 	reportTicks = 5
-	// eagerTicks is for how long the founding peer that is meant to lead tries to, each second tick.
+	// eagerTicks is how long the founding peer chosen as first leader keeps campaigning, on every second tick.
 	eagerTicks = 20
 )
 
@@ -41,20 +41,20 @@ type Node struct {
 	owned
 }
 
-// published is the state that the worker of a node publishes, for all.
+// published is the node state that its worker publishes to other goroutines.
 type published struct {
-	lease     atomic.Int64  // end of the read lease on the workers' clock, 0: none
-	leading   atomic.Bool   // raft leads here
-	period    atomic.Uint64 // counts the times that its clock was started and stopped; odd: it stands still
-	used      atomic.Bool   // it was read from since its last tick
-	leader    atomic.Uint64 // chunkserver of the leader, 0: not known
-	told      atomic.Uint64 // see Told
-	report    atomic.Pointer[Report]
-	failure   atomic.Pointer[error]
-	appending atomic.Int32 // appends that the log writer has
+	lease       atomic.Int64  // end of the read lease on the workers' clock, 0: none
+	leading     atomic.Bool   // this peer is the raft leader
+	period      atomic.Uint64 // counts quiesces and wake-ups; odd while quiesced
+	used        atomic.Bool   // there was a read since the last tick
+	leader      atomic.Uint64 // chunkserver of the leader, 0: not known
+	raftApplied atomic.Uint64 // see RaftApplied
+	report      atomic.Pointer[Report]
+	failure     atomic.Pointer[error]
+	appending   atomic.Int32 // appends pending in the log writer
 }
 
-// owned is the part of a node that its worker alone uses.
+// owned is the node state that only its worker uses.
 type owned struct {
 	raw     *raft.RawNode
 	members *copyset.Members
@@ -62,42 +62,42 @@ type owned struct {
 	state        raft.StateType
 	lead         layout.PeerID
 	term, commit uint64
-	// hard is the state that the log has, or gets with the next entries; it is never changed.
+	// hard is the state that the log has, or gets with the next entries. It is replaced, never modified.
 	hard *raftpb.HardState
 
 	dirty, dead, applying bool // applying: raft collects the entries to apply
 	props                 []*Proposal
 	ticks                 int
-	eager                 int    // ticks for which a founding peer that is meant to lead still tries to
+	eager                 int    // remaining ticks of eagerTicks
 	appliedTerm           uint64 // the term of the last applied entry
 	quarantine            time.Duration
-	doubt                 *doubt                                 // whether the directory is the newest one, nil: it is
+	dirCheck              *dirCheck                              // nil once the directory is known to be current
 	seen                  map[layout.PeerID]layout.ChunkserverID // the chunkservers of peers that are not members yet
 
 	commits lateCommits      // leader
 	retries raftsnap.Retries // leader
 
 	readLease
-	succession
-	idleness
+	leaderTransfer
+	quiescence
 	installation
 }
 
-// Restarted notes, before Start, that the peer may have made promises that are not known. doubtful: its directory may be
-// an older copy, until Trust.
+// Restarted records, before Start, that the peer may have made promises that it no longer knows. If doubtful is set,
+// its directory may be a stale copy until ConfirmDir is called.
 func (n *Node) Restarted(doubtful bool) {
 	a := n.w.all
 	n.quarantine = a.now() + time.Duration(a.cfg.ElectionTicks)*a.cfg.Tick
 	if doubtful {
-		n.doubt = newDoubt(uint64(a.pulse.Own()))
+		n.dirCheck = newDirCheck(uint64(a.liveness.Own()))
 	}
 }
 
-// Campaign has a founding peer campaign at once, and for a while again. It is called before Start.
+// Campaign makes a founding peer campaign immediately and keep trying for a while. It must be called before Start.
 func (n *Node) Campaign() { n.eager = eagerTicks }
 
-// Start makes the node of raft's library. Log and hard state are as Resume left them. The replica has applied the entry
-// of that index and term, and has the members.
+// Start creates the raft.RawNode. log and hard must be as Resume left them. index and term identify the replica's last
+// applied entry, and members is its membership.
 func (n *Node) Start(log *raftlog.Group, hard *raftpb.HardState, members *copyset.Members, index, term uint64) error {
 	c := n.w.all.cfg
 	raw, err := raft.NewRawNode(&raft.Config{
@@ -113,13 +113,13 @@ func (n *Node) Start(log *raftlog.Group, hard *raftpb.HardState, members *copyse
 	}
 	n.log, n.members = log, members
 	n.raw, n.appliedTerm = raw, term
-	n.told.Store(index)
+	n.raftApplied.Store(index)
 	n.term, n.commit = hard.GetTerm(), hard.GetCommit()
 	n.hard = hard
 	return nil
 }
 
-// Break ends a node that has not been started. It reports the reason from then on.
+// Break fails a node that has not been started. The node reports err from then on.
 func (n *Node) Break(err error) {
 	n.dead = true
 	n.failure.Store(&err)
@@ -127,14 +127,14 @@ func (n *Node) Break(err error) {
 	n.Event("copyset stopped", err)
 }
 
-// End answers all that waits, when the workers have been closed.
+// End fails all pending proposals after the workers have been closed.
 func (n *Node) End() {
 	n.failure.CompareAndSwap(nil, new(ErrStopped))
 	n.lease.Store(0)
 	n.proposals.Abandon(n.notLeader(), true)
 }
 
-// Event logs a change of state of the copyset.
+// Event logs a state change of the copyset.
 func (n *Node) Event(what string, err error) {
 	fields := append(make([]zap.Field, 0, 3), zap.Uint64("copyset", uint64(n.id)), zap.Uint64("peer", uint64(n.peer)))
 	if err != nil {
@@ -144,7 +144,8 @@ func (n *Node) Event(what string, err error) {
 	n.w.all.log.Info(what, fields...)
 }
 
-// Leading tells whether raft leads here, which is no promise: only Leased and a proposal's outcome are.
+// Leading reports whether this peer believes that it is the leader. Only Leased and a proposal's outcome are
+// guarantees.
 func (p *published) Leading() bool { return p.leading.Load() }
 
 // Err returns the reason why the node stopped, or nil.
@@ -155,8 +156,8 @@ func (p *published) Err() error {
 	return nil
 }
 
-// Told returns the last applied index that raft has heard of. It may read the entries behind that index.
-func (p *published) Told() uint64 { return p.told.Load() }
+// RaftApplied returns the last applied index that raft knows of. Raft may still read the entries after it.
+func (p *published) RaftApplied() uint64 { return p.raftApplied.Load() }
 
 func (p *published) notLeader() Reply {
 	return Reply{Status: NotLeader, Leader: layout.ChunkserverID(p.leader.Load())}
@@ -165,12 +166,12 @@ func (p *published) notLeader() Reply {
 func (p *published) failed() Reply {
 	e := p.failure.Load()
 	if e == nil || errors.Is(*e, ErrStopped) || errors.Is(*e, ErrRemoved) {
-		return Reply{Status: NotLeader} // nothing is wrong; others serve
+		return Reply{Status: NotLeader} // not a failure; other peers serve
 	}
 	return Reply{Status: Failed, Err: *e}
 }
 
-// Deliver takes a message that came from another chunkserver. Its content belongs to the node from now on.
+// Deliver passes the node a message from another chunkserver. The node takes ownership of its content.
 func (n *Node) Deliver(from layout.ChunkserverID, m *Message) {
 	inbox := &n.w.all.inbox
 	if bytes := Payload(m.Raft.GetEntries()); bytes > 0 && inbox.Add(bytes) > inboxMax {
@@ -180,20 +181,20 @@ func (n *Node) Deliver(from layout.ChunkserverID, m *Message) {
 	n.w.post(event{n: n, kind: evMessage, msg: m.Raft, stamp: m.Stamp, quiet: m.Quiet, from: from})
 }
 
-// Unreachable tells that messages to the chunkserver were lost, so that a leader sends carefully until it answers.
+// Unreachable reports that messages to a chunkserver were lost, so that a leader only probes it until it responds.
 func (n *Node) Unreachable(cs layout.ChunkserverID) {
 	if n.leading.Load() && !n.Quiet() {
 		n.w.post(event{n: n, kind: evUnreachable, from: cs})
 	}
 }
 
-// Trust ends the doubt about the directory: a metaserver has taken it.
-func (n *Node) Trust() { n.w.post(event{n: n, kind: evTrust}) }
+// ConfirmDir reports that a metaserver has confirmed the directory as current.
+func (n *Node) ConfirmDir() { n.w.post(event{n: n, kind: evConfirmDir}) }
 
-// Attach lets the node take part.
+// Attach makes the node take part in raft.
 func (n *Node) Attach() { n.w.post(event{n: n, kind: evAttach}) }
 
-// Fail stops the node for good. A leader hands over before.
+// Fail stops the node permanently. A leader first transfers its leadership.
 func (n *Node) Fail(err error) { n.w.post(event{n: n, kind: evFail, err: err}) }
 
 // Detach stops the node, and returns when its worker is done with it.
@@ -201,21 +202,21 @@ func (n *Node) Detach(ctx context.Context, err error) error {
 	return n.order(ctx, event{kind: evDetach, err: err})
 }
 
-// ChangeMembers proposes the change and does not wait until it is made. It returns ErrNotLeader, or the reason why the
-// change does not fit.
+// ChangeMembers proposes a membership change without waiting for it to take effect. It returns ErrNotLeader, or the
+// reason why the change is invalid.
 func (n *Node) ChangeMembers(ctx context.Context, c *copyset.Change) error {
 	return n.order(ctx, event{kind: evChange, change: c})
 }
 
-// TransferLeader begins to hand leadership to the peer. The leader serves no reads from then on.
+// TransferLeader starts a leadership transfer to the given peer. The leader serves no reads from then on.
 func (n *Node) TransferLeader(ctx context.Context, to layout.PeerID) error {
 	return n.order(ctx, event{kind: evTransfer, peer: to})
 }
 
-// Yield begins to hand leadership to the voter that has most of the log.
+// Yield starts a leadership transfer to the voter with the longest log.
 func (n *Node) Yield(ctx context.Context) error { return n.order(ctx, event{kind: evYield}) }
 
-// order sends an event to the worker and waits for its answer.
+// order sends an event to the worker and waits for the reply.
 func (n *Node) order(ctx context.Context, ev event) error {
 	ev.n, ev.reply = n, make(chan error, 1)
 	n.w.post(ev)

@@ -10,14 +10,14 @@ import (
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/sideload"
 )
 
-// Waiter gets the reply, once, on a goroutine that serves other groups too: Done must not block.
+// Waiter receives a reply exactly once. Done runs on a goroutine shared with other groups and must not block.
 type Waiter interface{ Done(Reply) }
 
 // Proposal is an admitted proposal.
 type Proposal struct {
 	// ID is unique among the expected proposals.
 	ID uint64
-	// Data is the entry's.
+	// Data is the entry's data.
 	Data []byte
 	size int64
 	w    Waiter
@@ -26,19 +26,19 @@ type Proposal struct {
 // proposalLimits bound the waiting proposals: Count and Bytes those of one group, TotalBytes those of all groups.
 type proposalLimits struct{ Count, Bytes, TotalBytes int64 }
 
-// proposalBytes is the bytes of all groups' proposals.
+// proposalBytes counts the bytes of all groups' proposals.
 type proposalBytes struct{ bytes atomic.Int64 }
 
-// Bytes returns how many bytes wait.
+// Bytes returns the size of the pending proposals.
 func (t *proposalBytes) Bytes() int64 { return t.bytes.Load() }
 
-// proposals keeps the proposals of one node until their outcome is known. Several goroutines may use it.
+// proposals tracks a node's proposals until their outcome is known. It is safe for concurrent use.
 //
 //	Admit ──► Expect ──► Take (applied here) ──┐
-//	  │          └─────► Abandon (term lost) ──┴─► Finish: the waiter is told, once
-//	  └─ over a limit, or refused before it was proposed ─► Finish
+//	  │          └─────► Abandon (term lost) ──┴─► Finish: the waiter is notified, once
+//	  └─ over a limit, or rejected before it was proposed ─► Finish
 //
-// Waiting proposals are bounded in number and bytes for each group, and in bytes for all groups together.
+// Pending proposals are limited in number and bytes per group, and in bytes across all groups.
 type proposals struct {
 	limits       proposalLimits
 	total        *proposalBytes
@@ -57,8 +57,8 @@ func newProposals(limits proposalLimits, total *proposalBytes) *proposals {
 	return s
 }
 
-// Admit counts a proposal of that many bytes. ok is false when that exceeds a limit. Either way the proposal has to be
-// finished.
+// Admit accounts for a proposal of the given size. ok is false if that exceeds a limit. The caller must finish the
+// proposal either way.
 func (s *proposals) Admit(id uint64, size int64, w Waiter) (p *Proposal, ok bool) {
 	count, bytes, total := s.count.Add(1), s.bytes.Add(size), s.total.bytes.Add(size)
 	return &Proposal{ID: id, size: size, w: w}, count <= s.limits.Count && bytes <= s.limits.Bytes && total <= s.limits.TotalBytes
@@ -72,7 +72,7 @@ func (s *proposals) Finish(p *Proposal, r Reply) {
 	p.w.Done(r)
 }
 
-// Expect registers a proposal, which is taken or abandoned later. It returns false after Abandon for good.
+// Expect registers a proposal, to be taken or abandoned later. It returns false after a permanent Abandon.
 func (s *proposals) Expect(p *Proposal) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -93,7 +93,7 @@ func (s *proposals) Data(id uint64) []byte {
 	return nil
 }
 
-// Take returns the proposal and removes it; nil when it was taken or abandoned already.
+// Take removes and returns a proposal, or nil if it was already taken or abandoned.
 func (s *proposals) Take(id uint64) *Proposal {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -102,8 +102,8 @@ func (s *proposals) Take(id uint64) *Proposal {
 	return p
 }
 
-// Abandon answers all expected proposals. forGood: Expect accepts none afterwards. The proposals may still be committed
-// elsewhere, which NotLeader would deny.
+// Abandon finishes all expected proposals with r. If forGood is set, Expect accepts no more. NotLeader is changed to
+// NotReady, because the proposals may still commit elsewhere.
 func (s *proposals) Abandon(r Reply, forGood bool) {
 	if r.Status == NotLeader {
 		r = Reply{Status: NotReady}
@@ -118,11 +118,11 @@ func (s *proposals) Abandon(r Reply, forGood bool) {
 	}
 }
 
-// Waiting returns how many are admitted and not finished, and their bytes.
+// Waiting returns the number and size of the admitted, unfinished proposals.
 func (s *proposals) Waiting() (count, bytes int64) { return s.count.Load(), s.bytes.Load() }
 
-// Proposes tells whether this peer leads, and so proposes commands. If not, r is the answer to them.
-func (n *Node) Proposes() (r Reply, ok bool) {
+// CanPropose reports whether this peer is the leader and can propose commands. If not, r is the reply to give.
+func (n *Node) CanPropose() (r Reply, ok bool) {
 	switch {
 	case n.failure.Load() != nil:
 		return n.failed(), false
@@ -132,7 +132,7 @@ func (n *Node) Proposes() (r Reply, ok bool) {
 	return Reply{}, true
 }
 
-// Admit makes room for a command of that many bytes. It returns nil if a limit is reached, and answers Busy.
+// Admit reserves capacity for a command of the given size. If a limit is reached, it replies Busy and returns nil.
 func (n *Node) Admit(bytes int, w Waiter) *Proposal {
 	p, ok := n.proposals.Admit(n.w.all.nextProposal.Add(1), int64(bytes), w)
 	if !ok {
@@ -149,7 +149,7 @@ func (n *Node) Propose(p *Proposal, c *copyset.Command) {
 	n.w.post(event{n: n, kind: evPropose, prop: p})
 }
 
-// Waiting returns how many proposals wait for their outcome, and their bytes.
+// Waiting returns the number and size of the pending proposals.
 func (n *Node) Waiting() (count, bytes int64) { return n.proposals.Waiting() }
 
 // propose steps the proposals of the round as one message.
@@ -161,7 +161,7 @@ func (w *worker) propose(n *Node) {
 	expected := n.props[:0]
 	for _, p := range n.props {
 		if n.transferTicks > 0 || !n.proposals.Expect(p) {
-			n.proposals.Finish(p, Reply{Status: Busy}) // soon another peer leads
+			n.proposals.Finish(p, Reply{Status: Busy}) // another peer is about to take over
 			continue
 		}
 		expected = append(expected, p)

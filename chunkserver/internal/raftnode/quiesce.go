@@ -13,47 +13,47 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
-// How groups go quiet and wake. Package quiesce has the rules and invariants; here they meet raft.
+// This file connects raft to package quiesce, which has the rules and invariants for quiescing and waking groups.
 
-// idleness is the state of a node that is to go quiet, or is. Its worker alone uses it.
-type idleness struct {
+// quiescence is the state of a node that is quiescing or quiesced. Only the node's worker uses it.
+type quiescence struct {
 	n          *Node
 	quiet      bool
-	asking     quiesce.Asking // leader
-	ask        quiesce.Ask    // follower: the question of this round
-	askTerm    uint64         // the newest term in which this peer may have asked others to go quiet, 0: none
-	woke       time.Duration  // when it last woke, 0: never
-	calling    bool           // follower: it woke and has not heard its leader since
-	campaignIn int            // ticks
+	asking     quiesce.Negotiation // leader
+	ask        quiesce.Request     // follower: the request received in this round
+	askTerm    uint64              // the latest term in which this peer may have asked others to quiesce, or 0
+	woke       time.Duration       // when it last woke, 0: never
+	calling    bool                // follower: it woke and has not heard its leader since
+	campaignIn int                 // ticks
 }
 
-// Quiet tells whether the node's clock stands still.
+// Quiet reports whether the node is quiesced.
 func (p *published) Quiet() bool { return p.period.Load()%2 == 1 }
 
-// Period counts how often the node's clock was started and stopped. An odd number means that it stands still.
+// Period counts the node's quiesces and wake-ups. It is odd while the node is quiesced.
 func (p *published) Period() uint64 { return p.period.Load() }
 
-// Rouse tells a node that is quiet, or led there, that a chunkserver's process has been replaced or lost.
+// Rouse reports that a chunkserver's process was replaced or lost. It affects a node that is quiesced or whose leader
+// is there.
 func (n *Node) Rouse(cs layout.ChunkserverID) {
 	if n.Quiet() || layout.ChunkserverID(n.leader.Load()) == cs {
 		n.w.post(event{n: n, kind: evRouse, from: cs})
 	}
 }
 
-// standing returns the state of the group for package quiesce.
-func (q *idleness) standing() *quiesce.Standing {
+// peerState returns the group's state for package quiesce.
+func (q *quiescence) peerState() *quiesce.PeerState {
 	n, w := q.n, q.n.w
 	last, err := n.log.LastIndex()
 	proposed, _ := n.proposals.Waiting()
 	busy := err != nil || n.dead || n.image != nil || n.installing || w.now < n.quarantine || n.transferTicks > 0 ||
 		n.members.Joint() || n.appending.Load() > 0 || proposed > 0 || n.images.Sending() != nil ||
 		n.replica.Blocked() || n.raw.HasReady()
-	return &quiesce.Standing{Term: n.term, Leader: n.lead, Last: last, Commit: n.commit, Applied: n.replica.Applied(), Busy: busy}
+	return &quiesce.PeerState{Term: n.term, Leader: n.lead, Last: last, Commit: n.commit, Applied: n.replica.Applied(), Busy: busy}
 }
 
-// idle counts the ticks in which a leader had nothing to do. After enough of them the leader asks its followers to go
-// quiet.
-func (q *idleness) idle() {
+// idle counts a leader's idle ticks. After enough of them, the leader asks its followers to quiesce.
+func (q *quiescence) idle() {
 	n, w := q.n, q.n.w
 	cfg := w.all.cfg
 	if q.calling && n.ticks%cfg.HeartbeatTicks == 0 {
@@ -72,74 +72,74 @@ func (q *idleness) idle() {
 	n.raw.WithProgress(func(_ uint64, _ raft.ProgressType, pr progress) {
 		matched = matched && pr.Match == n.commit && pr.State != tracker.StateSnapshot
 	})
-	if q.asking.Begin(q.standing(), matched, lease.At(w.now)) {
+	if q.asking.Begin(q.peerState(), matched, lease.At(w.now)) {
 		q.askTerm = n.term
 	}
 }
 
-// askWith puts the leader's question, if there is one, into a heartbeat.
-func (q *idleness) askWith(m *raftpb.Message) quiesce.Incarnation {
+// askWith attaches the leader's quiesce request, if any, to a heartbeat.
+func (q *quiescence) askWith(m *raftpb.Message) quiesce.Incarnation {
 	w := q.n.w
 	index, ok := q.asking.Asks()
 	if !ok || m.GetType() != raftpb.MsgHeartbeat {
 		return 0
 	}
 	m.Index = &index // raft does not use it
-	return w.all.pulse.Own()
+	return w.all.liveness.Own()
 }
 
-// asked notes a leader's question. A leader that was heard is not called any more: raft's answer, which does not agree,
-// wakes it.
-func (q *idleness) asked(ev *event) {
+// asked records a leader's quiesce request. Once the leader has been heard from, the follower stops calling it: raft's
+// response, which carries no agreement, wakes it.
+func (q *quiescence) asked(ev *event) {
 	n := q.n
 	m := ev.msg
 	q.calling = q.calling && m.GetTerm() < n.term
 	if ev.quiet != 0 && m.GetType() == raftpb.MsgHeartbeat {
-		q.ask = quiesce.Ask{From: layout.PeerID(m.GetFrom()), Incarnation: ev.quiet, Term: m.GetTerm(), Index: m.GetIndex()}
+		q.ask = quiesce.Request{From: layout.PeerID(m.GetFrom()), Incarnation: ev.quiet, Term: m.GetTerm(), Index: m.GetIndex()}
 	}
 }
 
-// agrees tells whether this follower goes quiet, as it was asked to. (I2)
-func (q *idleness) agrees() bool {
+// agrees reports whether this follower accepts the request to quiesce (I2).
+func (q *quiescence) agrees() bool {
 	n, w := q.n, q.n.w
-	return q.ask.Incarnation != 0 && n.state == raft.StateFollower && q.ask.Fits(q.standing()) &&
-		w.all.pulse.Trust(n.members.Chunkservers[n.lead], q.ask.Incarnation)
+	return q.ask.Incarnation != 0 && n.state == raft.StateFollower && q.ask.Matches(q.peerState()) &&
+		w.all.liveness.Trust(n.members.Chunkservers[n.lead], q.ask.Incarnation)
 }
 
-// agree sends the answer that agrees, and stops the group's clock.
-func (q *idleness) agree(m *raftpb.Message) {
+// agree sends the agreeing response and quiesces the node.
+func (q *quiescence) agree(m *raftpb.Message) {
 	n, w := q.n, q.n.w
 	if to := n.locate(m); to != 0 {
 		w.queue(to, Message{Copyset: n.id, Raft: m, Stamp: n.stampFor(m), Quiet: q.ask.Incarnation})
 	}
-	q.quieten()
+	q.quiesce()
 }
 
-// answered notes that a follower agreed.
-func (q *idleness) answered(ev *event) {
+// answered records that a follower agreed.
+func (q *quiescence) answered(ev *event) {
 	n, w := q.n, q.n.w
-	if ev.quiet == w.all.pulse.Own() && n.state == raft.StateLeader && ev.msg.GetTerm() == n.term {
+	if ev.quiet == w.all.liveness.Own() && n.state == raft.StateLeader && ev.msg.GetTerm() == n.term {
 		q.asking.Agree(layout.PeerID(ev.msg.GetFrom()), ev.stamp)
 	}
 }
 
-// settle lets a leader go quiet when all followers have agreed, and ends the round's question.
-func (q *idleness) settle() {
+// settle quiesces a leader once all followers have agreed, and clears the round's request.
+func (q *quiescence) settle() {
 	n, w := q.n, q.n.w
-	if _, asks := q.asking.Asks(); asks && q.asking.All(q.standing(), n.peer, n.members.Chunkservers) {
-		q.quieten()
+	if _, asks := q.asking.Asks(); asks && q.asking.All(q.peerState(), n.peer, n.members.Chunkservers) {
+		q.quiesce()
 	}
-	if q.quiet && q.ask.Incarnation != 0 && !w.all.pulse.Trust(n.members.Chunkservers[n.lead], q.ask.Incarnation) {
-		q.wake() // the process was lost meanwhile, when Rouse did not see that this node is quiet
+	if q.quiet && q.ask.Incarnation != 0 && !w.all.liveness.Trust(n.members.Chunkservers[n.lead], q.ask.Incarnation) {
+		q.wake() // the process was lost before Rouse could see that this node is quiesced
 	}
-	q.ask = quiesce.Ask{}
+	q.ask = quiesce.Request{}
 	if q.calling && q.woke == w.now {
 		q.call()
 	}
 }
 
-// quieten stops the group's clock. The lease ends with it. (I1)
-func (q *idleness) quieten() {
+// quiesce stops the node's ticks and gives up the lease (I1).
+func (q *quiescence) quiesce() {
 	n, w := q.n, q.n.w
 	if q.quiet {
 		return // it was asked twice in this round
@@ -153,24 +153,24 @@ func (q *idleness) quieten() {
 	w.publishReport(n)
 }
 
-// stir wakes a quiet group that has something to do (I3), and begins a leader's count anew.
-func (q *idleness) stir(ev *event) {
+// wakeOnEvent wakes a quiesced group that has work to do (I3), and resets a leader's idle count.
+func (q *quiescence) wakeOnEvent(ev *event) {
 	switch ev.kind {
-	case evLocal, evUnreachable, evRouse, evAttach, evTrust:
+	case evLocal, evUnreachable, evRouse, evAttach, evConfirmDir:
 		return
 	case evMessage:
 		t := ev.msg.GetType()
 		if q.quiet && t == raftpb.MsgHeartbeatResp && ev.quiet != 0 || !q.quiet && (t == raftpb.MsgHeartbeatResp || t == raftpb.MsgAppResp) {
-			return // it agrees, or answers a heartbeat: there is nothing to do
+			return // an agreement or a heartbeat response is not work
 		}
 	}
 	q.asking.Touch()
 	q.wake()
 }
 
-// wake starts the group's clock. A leader tells its followers at once. A follower calls its leader until it hears from
-// it.
-func (q *idleness) wake() {
+// wake restarts the node's ticks. A leader notifies its followers immediately. A follower calls its leader until it
+// hears from it.
+func (q *quiescence) wake() {
 	n, w := q.n, q.n.w
 	if !q.quiet || n.dead {
 		return
@@ -190,8 +190,8 @@ func (q *idleness) wake() {
 	}
 }
 
-// call wakes the leader: an answer to no heartbeat, which tells raft nothing that is not so.
-func (q *idleness) call() {
+// call wakes the leader with an unsolicited heartbeat response, which tells raft nothing false.
+func (q *quiescence) call() {
 	n, w := q.n, q.n.w
 	if q.calling = n.state == raft.StateFollower && n.lead != 0; q.calling {
 		w.send(n, &raftpb.Message{
@@ -200,18 +200,18 @@ func (q *idleness) call() {
 	}
 }
 
-// rouse handles a chunkserver's process that has been replaced or lost. A follower whose leader was in it wakes. After
-// silence for an election timeout this peer's promise is over (I4), also if it is awake and still calls the leader. It
-// forgets the leader and soon campaigns. A leader wakes for a follower that was started again: it does not know the
-// commit index, or has stopped. Until it answers anew, it is no successor.
-func (q *idleness) rouse(cs layout.ChunkserverID) {
+// rouse handles the replacement or loss of a chunkserver's process. A follower whose leader was there wakes up. After
+// an election timeout of silence its promise has expired (I4), even if it is awake and still calling the leader, so it
+// forgets the leader and soon campaigns. A leader wakes for a restarted follower, which does not know the commit index
+// or has stopped. That follower is not eligible for a leadership transfer until it responds again.
+func (q *quiescence) rouse(cs layout.ChunkserverID) {
 	n, w := q.n, q.n.w
 	if !q.quiet && !q.calling {
 		return
 	}
 	if n.state == raft.StateLeader {
 		for _, p := range n.members.Others(n.peer) {
-			if n.members.Chunkservers[p] == cs && w.all.pulse.Alive(cs) {
+			if n.members.Chunkservers[p] == cs && w.all.liveness.Alive(cs) {
 				n.answers.Forget(p)
 				q.wake()
 			}
@@ -222,12 +222,12 @@ func (q *idleness) rouse(cs layout.ChunkserverID) {
 		return
 	}
 	q.wake()
-	if w.all.pulse.Alive(cs) {
+	if w.all.liveness.Alive(cs) {
 		return
 	}
 	left := slices.DeleteFunc(n.members.Others(n.lead), func(p layout.PeerID) bool { return !n.members.Voter(p) })
 	if at := slices.Index(left, n.peer); at >= 0 {
-		_ = n.raw.ForgetLeader() // a follower can
+		_ = n.raw.ForgetLeader() // cannot fail on a follower
 		q.campaignIn = quiesce.Delay(n.id, (at+int(uint64(n.id)%uint64(len(left))))%len(left), w.all.cfg.ElectionTicks)
 	}
 }

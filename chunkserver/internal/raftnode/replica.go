@@ -8,16 +8,16 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/raftlog"
 )
 
-// Replica is the log and the data behind a node. The worker calls its methods, which must not block.
+// Replica is a node's log and data. The worker calls its methods, which must not block.
 type Replica interface {
-	// Append writes to the copyset's log, and tells done when that is durable. The updates keep their order.
+	// Append writes to the copyset's log and notifies done once the update is durable. Updates stay in order.
 	Append(u raftlog.Update, done groupcommit.Completion)
-	// Apply applies the entries of a MsgStorageApply, in their order. Node.Applied gets the answers.
+	// Apply applies the entries of a MsgStorageApply in order. The responses go to Node.Applied.
 	Apply(m *raftpb.Message)
-	// Install puts a received image in the place of the data. Node.Installed is called at the end.
+	// Install replaces the data with a received raft snapshot, and then calls Node.Installed.
 	Install(image *raftsnap.Arrival)
 	// Applied returns the index of the last applied entry.
 	Applied() uint64
-	// Blocked tells whether an entry can not be applied at the moment, or a repaired block is newer than the others.
+	// Blocked reports whether an entry cannot currently be applied, or a repaired block is ahead of the applied index.
 	Blocked() bool
 }

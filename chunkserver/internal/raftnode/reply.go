@@ -13,16 +13,16 @@ type Status uint8
 
 // The statuses.
 const (
-	// Done: the replicated state decided; Reply.Outcome has the decision.
+	// Done: the state machine decided; see Reply.Outcome.
 	Done Status = iota
-	// NotLeader: another chunkserver leads; nothing was proposed.
+	// NotLeader: another chunkserver is the leader. Nothing was proposed.
 	NotLeader
-	// NotReady: ask again. This leader has no lease, or has not applied an entry of its term. Or leadership was lost,
-	// and the outcome of a proposal is open.
+	// NotReady: retry. This leader has no lease or has not applied an entry of its term, or it lost leadership and the
+	// proposal's outcome is unknown.
 	NotReady
 	// Behind: the request's fence or access generation is newer than the copyset's and has to be raised first.
 	Behind
-	// Busy: a limit is reached, or leadership is being handed over; nothing was proposed.
+	// Busy: a limit is reached, or leadership is being transferred. Nothing was proposed.
 	Busy
 	// NoSpace: the disk is full.
 	NoSpace
@@ -34,21 +34,21 @@ const (
 	Invalid
 )
 
-// Reply is the answer to a proposal or read.
+// Reply is the response to a proposal or read.
 type Reply struct {
 	Status  Status
 	Outcome copyset.Outcome
-	// Leader is the leader's chunkserver, when Status is NotLeader; 0 if not known.
+	// Leader is the leader's chunkserver if Status is NotLeader, or 0 if unknown.
 	Leader layout.ChunkserverID
 	Err    error
 }
 
-// Errors of orders to a node.
+// Errors returned by a node's methods.
 var (
-	// ErrRemoved means that this very peer was here once and was removed: it never comes back under its id.
+	// ErrRemoved means that the peer was removed from this chunkserver. Its id is never reused.
 	ErrRemoved = errors.New("raftnode: the peer was removed")
-	// ErrStopped means that the process stops.
+	// ErrStopped means that the process is stopping.
 	ErrStopped = sched.ErrStopped
-	// ErrNotLeader means that the order is for the leader.
+	// ErrNotLeader means that the operation requires the leader.
 	ErrNotLeader = errors.New("raftnode: not the leader")
 )

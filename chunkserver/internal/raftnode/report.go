@@ -7,15 +7,15 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
-// Report is the state of a node as its worker published it last. It is not changed.
+// Report is an immutable copy of a node's state, as last published by its worker.
 type Report struct {
 	Leading      bool
 	Leader       layout.PeerID
 	Term, Commit uint64
-	// Match is the last log entry of each peer, as far as a leader knows; nil if this peer does not lead.
+	// Match is each peer's last log index as known to the leader. It is nil on other peers.
 	Match map[layout.PeerID]uint64
-	// Lacking: a leader knows of a voter that does not answer, or waits for an image.
-	Lacking bool
+	// Degraded is set if the leader knows of a voter that is unresponsive or waiting for a raft snapshot.
+	Degraded bool
 }
 
 // Report returns the state of the node, up to reportTicks ticks old.
@@ -29,7 +29,7 @@ func (w *worker) publishReport(n *Node) {
 			p := layout.PeerID(id)
 			r.Match[p] = pr.Match
 			absent := p != n.peer && (pr.State == tracker.StateSnapshot || !n.reachable(p))
-			r.Lacking = r.Lacking || typ == raft.ProgressTypePeer && absent
+			r.Degraded = r.Degraded || typ == raft.ProgressTypePeer && absent
 		})
 	}
 	n.report.Store(r)

@@ -7,7 +7,7 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 )
 
-// recoveredLog is a copyset's log as it was recovered; *raftlog.Group is one.
+// recoveredLog is a copyset's log after recovery, implemented by *raftlog.Group.
 type recoveredLog interface {
 	FirstIndex() (uint64, error)
 	LastIndex() (uint64, error)
@@ -15,16 +15,16 @@ type recoveredLog interface {
 	HardState() *raftpb.HardState
 }
 
-// Resume decides where a node goes on after a start. Its log and its data are each whole, but may not fit together.
+// Resume decides where a node resumes after a restart. Its log and its data are each intact, but may not match.
 //
 //	log    first ······ commit ······ last        data up to applied
 //
-//	applied in the log, of the same term                  goes on
-//	applied behind the log's end, or of another term      a crash came between an image and the reset of the log: reset it now
-//	applied in front of the log, or commit behind it      something is lost: the peer must not vote
+//	applied is in the log, with the same term            resume
+//	applied is past the log's end, or has another term   crash between a raft snapshot and the log reset: reset now
+//	applied precedes the log, or commit is past its end  something is lost: the peer must not vote
 //
-// index and term are those of the data. Resume returns the state with which the node begins. reset: the log has to be
-// reset first, to start behind index. The error names the loss.
+// index and term describe the data. Resume returns the node's initial hard state. If reset is set, the log must first
+// be reset to start after index. The error describes what was lost.
 func Resume(log recoveredLog, index, term uint64) (hard *raftpb.HardState, reset bool, err error) {
 	first, err1 := log.FirstIndex()
 	last, err2 := log.LastIndex()

@@ -9,24 +9,24 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
-// step takes a message of another chunkserver.
+// step handles a message from another chunkserver.
 func (w *worker) step(n *Node, ev *event) {
 	m := ev.msg
 	from := layout.PeerID(m.GetFrom())
 	if m.GetTo() != uint64(n.peer) || from == 0 || raft.IsLocalMsgTarget(m.GetFrom()) || m.GetSnapshot().GetMetadata().GetIndex() > n.replica.Applied() {
 		return
 	}
-	n.ask = quiesce.Ask{}
-	if w.doubts(n, m) {
+	n.ask = quiesce.Request{}
+	if w.handleDirCheck(n, m) {
 		return
 	}
 	if n.state == raft.StateFollower && n.lead != 0 && raft.IsResponseMsg(m.GetType()) && !lease.PromiseForgotten.Made() {
-		return // it needs none, and one of a higher term would make raft forget its promise to the leader
+		return // a follower needs no responses, and one with a higher term would make raft forget its promise to the leader
 	}
 	switch m.GetType() {
 	case raftpb.MsgVote, raftpb.MsgPreVote:
 		if w.now < n.quarantine {
-			return // its promises from before its start are not known
+			return // promises made before the restart are unknown
 		}
 	case raftpb.MsgApp, raftpb.MsgHeartbeat:
 		n.echo.Arrive(m.GetTerm(), from, ev.stamp)
@@ -34,17 +34,17 @@ func (w *worker) step(n *Node, ev *event) {
 	case raftpb.MsgAppResp, raftpb.MsgHeartbeatResp:
 		n.acknowledge(from, m.GetTerm(), ev.stamp)
 		n.answered(ev)
-	case raftpb.MsgVoteResp, raftpb.MsgPreVoteResp, raftpb.MsgTimeoutNow, raftpb.MsgSnap: // the content of the image is here, see ReceiveImage
+	case raftpb.MsgVoteResp, raftpb.MsgPreVoteResp, raftpb.MsgTimeoutNow, raftpb.MsgSnap: // the raft snapshot's content is already here, see ReceiveImage
 	default:
 		return
 	}
 	if _, ok := n.members.Chunkservers[from]; !ok {
 		n.seen[from] = ev.from
 	}
-	_ = n.raw.Step(m) // from a peer that is no member any more
+	_ = n.raw.Step(m) // fails for a peer that is no longer a member
 }
 
-// drain carries out raft's next Ready.
+// drain processes raft's next Ready.
 func (w *worker) drain(n *Node) {
 	if n.dead {
 		return
@@ -65,7 +65,7 @@ func (w *worker) drain(n *Node) {
 				n.replica.Apply(m)
 			case m.GetType() == raftpb.MsgSnap:
 				w.claimImage(n, m)
-			case n.doubt != nil && !n.doubt.Sends(m, n.standsAt()):
+			case n.dirCheck != nil && !n.dirCheck.Sends(m, n.position()):
 			case agrees && m.GetType() == raftpb.MsgHeartbeatResp:
 				n.agree(m)
 			case !n.commits.Keep(m):
@@ -73,20 +73,20 @@ func (w *worker) drain(n *Node) {
 			}
 		}
 		if store != nil {
-			w.append(n, store) // last: the log writer then runs first of the woken goroutines, and a request waits for it
+			w.append(n, store) // last, so that the log writer, which requests wait for, runs first among the woken goroutines
 		}
 	} else {
 		n.arrive()
 	}
 	n.settle()
 	if w.ticked {
-		w.tellCommits(n)
+		w.flushCommits(n)
 	}
 	n.refuseImage()
 	n.publishLease()
 }
 
-// observe notes the new state of the node before its messages go out.
+// observe records the node's new state before its messages are sent.
 func (w *worker) observe(n *Node, rd *raft.Ready) {
 	state, term := n.state, n.term
 	if rd.SoftState != nil {
@@ -109,7 +109,7 @@ func (w *worker) observe(n *Node, rd *raft.Ready) {
 	if n.lead != 0 {
 		n.campaignIn = 0
 		if n.term > n.askTerm {
-			n.askTerm = 0 // the present leader vouches
+			n.askTerm = 0 // the current leader is responsible now
 		}
 	}
 	if rd.SoftState != nil || term != n.term {
@@ -123,7 +123,7 @@ func (w *worker) observe(n *Node, rd *raft.Ready) {
 	n.arrive()
 }
 
-// locate returns the chunkserver of the message's receiver, 0 if that is not known.
+// locate returns the chunkserver of the message's recipient, or 0 if it is unknown.
 func (o *owned) locate(m *raftpb.Message) layout.ChunkserverID {
 	p := layout.PeerID(m.GetTo())
 	if cs, ok := o.members.Chunkservers[p]; ok {
@@ -132,8 +132,8 @@ func (o *owned) locate(m *raftpb.Message) layout.ChunkserverID {
 	return o.seen[p]
 }
 
-// tellCommits sends the postponed messages.
-func (w *worker) tellCommits(n *Node) {
+// flushCommits sends the deferred messages.
+func (w *worker) flushCommits(n *Node) {
 	n.commits.Release(func(m *raftpb.Message) { w.send(n, m) })
 }
 

@@ -9,7 +9,10 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/raftlog"
 )
 
-// storage implements raft.Storage: it is raft's view of a node's log and images. The worker uses it.
+// storage implements raft.Storage on a node's log and raft snapshots. Only the worker uses it.
+//
+//	raft ── Entries, Term, … ──► raftlog.Group
+//	     ── Snapshot ──────────► the prepared raft snapshot, or a request for one
 //
 //	raft ── Entries, Term, … ──► raftlog.Group
 //	     ── Snapshot ──────────► the image that was made ready, or an order for one
@@ -26,25 +29,25 @@ func (s *storage) InitialState() (*raftpb.HardState, *raftpb.ConfState, error) {
 	return s.hard, s.conf, nil
 }
 
-// Entries reads entries back. An entry may be damaged, for example by a bad sector under its payload. Once it is
-// applied here, it is as good as compacted: the follower that needs it gets an image. A damaged entry that is still to
-// be applied ends the group, unless only its payload is damaged (sideload.Summed).
+// Entries reads entries from the log. An entry may be damaged, for example by a bad sector under its payload. If it is
+// already applied here, it is treated as compacted, and the follower that needs it gets a raft snapshot. A damaged
+// entry that has yet to be applied stops the group, unless only its payload is damaged (sideload.Summed).
 func (s *storage) Entries(lo, hi, size uint64) ([]*raftpb.Entry, error) {
-	if s.n.applying { // their payloads are read one after the other: a restart does not have those of all groups in memory
+	if s.n.applying { // payloads are read one at a time, so that a restart does not load those of all groups
 		return s.Heads(lo, hi, size)
 	}
 	entries, err := s.Group.Entries(lo, hi, size)
 	if errors.As(err, new(*raftlog.CorruptError)) {
-		entries, err = s.Group.Entries(lo, lo+1, size) // those before it are good
+		entries, err = s.Group.Entries(lo, lo+1, size) // the damage may be in a later entry
 	}
 	if errors.As(err, new(*raftlog.CorruptError)) && lo <= s.n.replica.Applied() {
-		s.n.Event("an image has to take the place of a damaged log entry", err)
+		s.n.Event("log entry is damaged; sending a raft snapshot instead", err)
 		return nil, raft.ErrCompacted
 	}
 	return entries, err
 }
 
-// Snapshot returns the image that is ready, or says that raft should ask again.
+// Snapshot returns the prepared raft snapshot, or tells raft to retry.
 func (s *storage) Snapshot() (*raftpb.Snapshot, error) {
 	at := s.n.images.Want()
 	if at == nil {

@@ -33,10 +33,10 @@ type worker struct {
 	awake    []*Node // by copyset: the groups that tick
 	dirty    []*Node
 	out      map[layout.ChunkserverID][]Message
-	to       []layout.ChunkserverID // the keys of out, in the order in which they came
+	to       []layout.ChunkserverID // the keys of out, in insertion order
 	lastTick time.Duration
 	now      time.Duration // read once per round
-	ticked   bool          // the round has a tick
+	ticked   bool          // this round includes a tick
 }
 
 func newWorker(a *Workers) *worker {
@@ -59,7 +59,7 @@ func (w *worker) post(ev event) {
 	}
 }
 
-// close refuses all waiting and later events; Run has returned.
+// close rejects all queued and future events. Run must have returned.
 func (w *worker) close() {
 	w.mu.Lock()
 	rest := w.mu.queue
@@ -78,7 +78,7 @@ func (w *worker) close() {
 	}
 }
 
-// Run serves until ctx ends.
+// Run serves until ctx is done.
 func (w *worker) Run(ctx context.Context) {
 	w.lastTick = w.all.now()
 	for ctx.Err() == nil {
@@ -97,27 +97,27 @@ func (w *worker) Run(ctx context.Context) {
 	}
 }
 
-// dozeTicks is how long a worker waits when all its groups are quiet.
-const dozeTicks = 50
+// idleTicks is how long a worker sleeps when all its groups are quiesced.
+const idleTicks = 50
 
-// nextTick is when the next tick is due, at the latest. Missed ticks are not made up: between two ticks there is always
-// a whole period. Otherwise a follower could forget its leader before the leader's lease ended.
+// nextTick returns the deadline for the next tick. Missed ticks are not made up, so ticks are always a full period
+// apart. Otherwise a follower could forget its leader before the leader's lease expired.
 func (w *worker) nextTick() time.Duration {
 	ticks := 1
 	if len(w.awake) == 0 {
-		ticks = dozeTicks
+		ticks = idleTicks
 	}
 	return w.lastTick + time.Duration(ticks)*w.all.cfg.Tick
 }
 
-// round takes events through raft: 1. events and ticks, 2. the appends, applies and messages of each changed group, 3.
-// the sending of all messages, by destination.
+// round runs events through raft in three stages: events and ticks; the appends, applies and messages of each changed
+// group; and sending all messages, batched by destination.
 func (w *worker) round(events []event) {
 	w.now = w.all.now()
 	for i := range events {
 		ev := &events[i]
 		if !w.guard(ev.n, func(n *Node) { w.handle(n, ev) }) && ev.reply != nil {
-			ev.reply <- ErrStopped // an order is answered last of all
+			ev.reply <- ErrStopped // not answered yet: handlers reply last
 		}
 	}
 	if w.ticked = w.now-w.lastTick >= w.all.cfg.Tick; w.ticked {
@@ -129,7 +129,7 @@ func (w *worker) round(events []event) {
 			w.guard(n, w.tick)
 		}
 	}
-	for i := 0; i < len(w.dirty); i++ { // drain may mark: a group that wakes in it comes again
+	for i := 0; i < len(w.dirty); i++ { // drain may append: a group that wakes in it is drained again
 		n := w.dirty[i]
 		n.dirty = false
 		w.dirty[i] = nil
@@ -145,7 +145,7 @@ func (w *worker) round(events []event) {
 	}
 }
 
-// queue keeps a message for the end of the round.
+// queue buffers a message until the end of the round.
 func (w *worker) queue(to layout.ChunkserverID, m Message) {
 	msgs, ok := w.out[to]
 	if !ok {
@@ -154,8 +154,8 @@ func (w *worker) queue(to layout.ChunkserverID, m Message) {
 	w.out[to] = append(msgs, m)
 }
 
-// guard runs f. If raft panics, guard stops the group and returns false. Raft panics when an invariant is broken, such
-// as by a leader that believes this peer to have entries which it lacks.
+// guard runs f. If raft panics, guard stops the group and returns false. Raft panics on a broken invariant, for example
+// when the leader believes that this peer has entries that it lacks.
 func (w *worker) guard(n *Node, f func(*Node)) (ok bool) {
 	defer func() {
 		if r := recover(); r != nil {
@@ -173,30 +173,30 @@ func (w *worker) mark(n *Node) {
 	}
 }
 
-// handle takes one event.
+// handle processes one event.
 func (w *worker) handle(n *Node, ev *event) {
 	if n.dead && ev.kind != evDetach && ev.kind != evAttach {
 		w.refuse(n, ev)
 		return
 	}
 	w.mark(n)
-	n.stir(ev)
+	n.wakeOnEvent(ev)
 	switch ev.kind {
 	case evMessage:
 		w.all.inbox.Add(-Payload(ev.msg.GetEntries()))
 		w.step(n, ev)
 	case evLocal:
-		_ = n.raw.Step(ev.msg) // an answer that came too late
+		_ = n.raw.Step(ev.msg) // fails for a stale response
 		if ev.msg.GetType() == raftpb.MsgStorageApplyResp {
 			last := ev.msg.GetEntries()[len(ev.msg.GetEntries())-1]
 			n.appliedTerm = last.GetTerm()
-			n.told.Store(max(n.told.Load(), last.GetIndex()))
+			n.raftApplied.Store(max(n.raftApplied.Load(), last.GetIndex()))
 		}
 	case evPropose:
 		n.props = append(n.props, ev.prop)
 	case evConf:
-		w.tellCommits(n)   // before a peer that the change removes is not known any more
-		if !n.installing { // else raft has the members of an image that is newer than the entry
+		w.flushCommits(n)  // while a peer that the change removes is still known
+		if !n.installing { // otherwise raft has the members of a raft snapshot newer than the entry
 			n.raw.ApplyConfChange(ev.conf)
 		}
 		n.members = ev.members
@@ -208,7 +208,7 @@ func (w *worker) handle(n *Node, ev *event) {
 		}
 	case evSnapStatus:
 		n.retries.Ended(ev.peer, w.now, ev.err)
-		if ev.err == nil { // else raft, which would have the next one made at once, hears of it after a pause
+		if ev.err == nil { // a failure is reported after a backoff, or raft would ask for the next one immediately
 			n.raw.ReportSnapshot(uint64(ev.peer), raft.SnapshotFinish)
 		}
 	case evImage:
@@ -221,7 +221,7 @@ func (w *worker) handle(n *Node, ev *event) {
 	}
 }
 
-// control takes the events that are not part of the steady state.
+// control handles the events outside the steady state.
 func (w *worker) control(n *Node, ev *event) {
 	switch ev.kind {
 	case evAttach:
@@ -237,8 +237,8 @@ func (w *worker) control(n *Node, ev *event) {
 		ev.reply <- nil
 	case evBlocked:
 		n.yield()
-	case evTrust:
-		n.doubt = nil
+	case evConfirmDir:
+		n.dirCheck = nil
 	case evFail:
 		n.resign()
 		w.stop(n, ev.err)
@@ -249,7 +249,7 @@ func (w *worker) control(n *Node, ev *event) {
 	}
 }
 
-// refuse answers an event of a group that has stopped.
+// refuse rejects an event for a stopped group.
 func (w *worker) refuse(n *Node, ev *event) {
 	switch {
 	case ev.kind == evMessage:
@@ -263,14 +263,14 @@ func (w *worker) refuse(n *Node, ev *event) {
 	}
 }
 
-// stop ends the group's part in raft. It keeps its data and its log until it is removed.
+// stop withdraws the group from raft. The group keeps its data and log until it is removed.
 func (w *worker) stop(n *Node, err error) {
 	if n.dead {
 		return
 	}
 	n.dead = true
 	if n.askTerm != 0 || n.quiet || n.calling {
-		w.all.pulse.Renew() // peers that went quiet under this peer, or with it, wait for it in vain
+		w.all.liveness.Renew() // wakes the peers that quiesced with this one, which would wait for it forever
 	}
 	n.failure.CompareAndSwap(nil, &err)
 	n.lease.Store(0)
@@ -295,17 +295,17 @@ func (w *worker) tick(n *Node) {
 	}
 	w.mark(n)
 	n.idle()
-	w.inquire(n)
+	w.queryVoters(n)
 	n.retries.Due(w.now, func(p layout.PeerID) { n.raw.ReportSnapshot(uint64(p), raft.SnapshotFailure) })
 	n.raw.Tick()
 	if n.eager > 0 && n.lead == 0 {
 		if n.eager--; n.eager%2 == 0 {
-			_ = n.raw.Campaign() // tried again
+			_ = n.raw.Campaign() // retried
 		}
 	}
 	if n.campaignIn > 0 && n.lead == 0 { // not before drain has seen that the leader is forgotten
 		if n.campaignIn--; n.campaignIn == 0 {
-			_ = n.raw.Campaign() // raft's own timeout is the second try
+			_ = n.raw.Campaign() // raft's own timeout is the retry
 		}
 	}
 	if n.ticks++; n.ticks%reportTicks == 0 {
@@ -329,13 +329,13 @@ func (o *owned) change(c *copyset.Change) error {
 	return o.raw.ProposeConfChange(c.Raft())
 }
 
-// insert puts a node in its place.
+// insert inserts a node into a list sorted by copyset.
 func insert(all []*Node, n *Node) []*Node {
 	at, _ := slices.BinarySearchFunc(all, n.id, func(o *Node, id layout.CopysetID) int { return cmp.Compare(o.id, id) })
 	return slices.Insert(all, at, n)
 }
 
-// without takes a node out.
+// without removes a node from a list.
 func without(all []*Node, n *Node) []*Node {
 	return slices.DeleteFunc(all, func(o *Node) bool { return o == n })
 }

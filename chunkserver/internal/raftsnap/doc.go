@@ -1,13 +1,14 @@
-// Package raftsnap sends and receives images: copies of a replica's content at one index of the log, for a peer that lags
-// or is new. Raft calls an image a snapshot.
+// Package raftsnap sends and receives raft snapshots: copies of a replica's content at one log index, for a new or
+// lagging peer. They are unrelated to volume snapshots. The block store, the peer protocol and the configuration call
+// them images.
 //
-//	raft wants one ──order──► a Sender is free and makes it ──add──► raft's Snapshot ──take──► raft's MsgSnap ──Claim──► sent ──end
-//	                                                            └────────────── the log behind it is kept (Keep) ──────────────┴──►
-//	                                                                                                       until the peer has that too
+//	raft asks ──order──► a free Sender creates it ──add──► raft's Snapshot ──take──► raft's MsgSnap ──Claim──► sent ──end
+//	                                                  └───────── the log after it is retained (Keep) ─────────────┴──►
+//	                                                                                           until the peer catches up
 //
-// Outgoing are the images that a peer sends, Arrival is one that it receives, and Retries say when a leader tries again
-// after a failure.
+// Outgoing tracks the raft snapshots that a peer sends, Arrival is one being received, and Retries schedules a leader's
+// retries after a failure.
 //
-// An image keeps its blocks and the log behind it from being freed. So no image is made before a Sender is free. The
-// goroutine that sends an image owns it, and alone releases it, because that waits for the disk.
+// A raft snapshot pins its blocks and the log after it, so none is created until a Sender is free. The sending
+// goroutine owns it and is the only one to release it, because doing so blocks on the disk.
 package raftsnap

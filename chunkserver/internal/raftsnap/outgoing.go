@@ -14,26 +14,26 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
-// gainEvery is how often a peer that has its image must have come closer to the end of the log.
+// gainEvery is the interval within which a peer that has installed its raft snapshot must get closer to the end of the
+// log.
 const gainEvery = 10 * time.Second
 
-// offer is an image that raft can take, or that is on its way, or that is installed while its peer still lacks later
-// entries.
+// offer is a raft snapshot that is ready for raft, in transit, or installed on a peer that is still catching up.
 type offer struct {
 	meta *raftpb.SnapshotMetadata
-	// claimed is closed when Claim has set the receiver, or when it is certain that there is none.
+	// claimed is closed once Claim has set the receiver, or it is certain that there will be none.
 	claimed chan struct{}
 	taken   bool
 	message *raftpb.Message
 	to      layout.ChunkserverID
-	// placed: the peer has the image. lack is how many entries the peer lacked at the last check. At the next one, at
-	// due, it must lack fewer.
+	// placed is set once the peer has installed the raft snapshot. lack is how many entries the peer was missing at the
+	// last check. It must be missing fewer at the next check, at due.
 	placed bool
 	lack   uint64
 	due    time.Duration
 }
 
-// Outgoing are the images that one peer sends. Its methods may be called from any goroutine.
+// Outgoing tracks the raft snapshots that one peer sends. It is safe for concurrent use.
 type Outgoing struct {
 	replica Replica
 	event   func(what string, err error)
@@ -41,17 +41,18 @@ type Outgoing struct {
 	sending atomic.Pointer[Transfer]
 	mu      struct {
 		sync.Mutex
-		// ordered: an image is to be made, or waits for Claim. wanted is when raft last asked for one.
+		// ordered is set while a raft snapshot is to be created or waits for Claim. wanted is when raft last asked for
+		// one.
 		ordered bool
 		wanted  time.Duration
-		// open is the offer that waits for Claim, nil for none; all are the offers that keep the log.
+		// open is the offer that waits for Claim, or nil. all lists the offers that pin the log.
 		open *offer
 		all  []*offer
 	}
 }
 
-// Want returns the metadata of an image that is ready for raft. If there is none, it orders one and returns nil. Raft
-// asks again.
+// Want returns the metadata of a prepared raft snapshot. If there is none, it requests one and returns nil, and raft
+// asks again later.
 func (o *Outgoing) Want() *raftpb.SnapshotMetadata {
 	at := o.take()
 	if at == nil && o.order(o.sender.now()) {
@@ -64,10 +65,10 @@ func (o *Outgoing) Want() *raftpb.SnapshotMetadata {
 	return at
 }
 
-// Sending returns the image that is being sent, or nil.
+// Sending returns the transfer in progress, or nil.
 func (o *Outgoing) Sending() *Transfer { return o.sending.Load() }
 
-// order notes that raft asks for an image and there is none. It returns true if the order is new and needs a sender.
+// order records that raft wants a snapshot. It returns true if the request is new and needs a sender.
 func (o *Outgoing) order(now time.Duration) bool {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -76,8 +77,8 @@ func (o *Outgoing) order(now time.Duration) bool {
 	return first
 }
 
-// wanted tells whether raft has asked again since then, as it does whenever the follower answers. If not, the order is
-// over.
+// wanted reports whether raft has asked again since the given time, as it does whenever the follower responds. If not,
+// the request expires.
 func (o *Outgoing) wanted(since time.Duration) bool {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -85,15 +86,15 @@ func (o *Outgoing) wanted(since time.Duration) bool {
 	return o.mu.ordered
 }
 
-// cancel ends an order that comes to nothing. Raft asks again.
+// cancel drops a request that cannot be served. Raft asks again.
 func (o *Outgoing) cancel() {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	o.mu.ordered = false
 }
 
-// add keeps the log behind a new image, and lets raft take the image. The caller owns the content until then, so that
-// the log is not cut between. The offer owns meta from now on.
+// add pins the log after a new raft snapshot and offers it to raft. The caller must own the content until then, so that
+// the log is not truncated in between. The offer takes ownership of meta.
 func (o *Outgoing) add(meta *raftpb.SnapshotMetadata) *offer {
 	x := &offer{meta: meta, claimed: make(chan struct{})}
 	o.mu.Lock()
@@ -103,7 +104,7 @@ func (o *Outgoing) add(meta *raftpb.SnapshotMetadata) *offer {
 	return x
 }
 
-// take returns the metadata of the open offer for raft, once; nil when there is none.
+// take returns the open offer's metadata, only once, or nil if there is none.
 func (o *Outgoing) take() *raftpb.SnapshotMetadata {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -115,7 +116,7 @@ func (o *Outgoing) take() *raftpb.SnapshotMetadata {
 	return x.meta
 }
 
-// Claim assigns the image to raft's MsgSnap and its receiver. It returns false when the image is gone.
+// Claim assigns the open offer to raft's MsgSnap and its receiver. It returns false if the offer is gone.
 func (o *Outgoing) Claim(m *raftpb.Message, to layout.ChunkserverID) bool {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -128,7 +129,7 @@ func (o *Outgoing) Claim(m *raftpb.Message, to layout.ChunkserverID) bool {
 	return true
 }
 
-// Drop withdraws the open offer, unless raft has taken it: the receiver needs an image with newer members.
+// Drop withdraws the open offer, unless raft has taken it, because the receiver needs a newer membership.
 func (o *Outgoing) Drop() {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -142,8 +143,7 @@ func (o *Outgoing) closeLocked() {
 	o.mu.open = nil
 }
 
-// await waits for Claim, until the clock reaches until, and ends the order. The message is nil when the image has no
-// receiver.
+// await waits for Claim until the given time, and ends the request. The message is nil if there is no receiver.
 func (o *Outgoing) await(ctx context.Context, clock *sched.Clock, x *offer, until time.Duration) (*raftpb.Message, layout.ChunkserverID) {
 	clock.NewBell().WaitOr(ctx, until, x.claimed, nil)
 	o.mu.Lock()
@@ -155,7 +155,7 @@ func (o *Outgoing) await(ctx context.Context, clock *sched.Clock, x *offer, unti
 	return x.message, x.to
 }
 
-// end notes whether the image was installed.
+// end records whether the raft snapshot was installed.
 func (o *Outgoing) end(x *offer, now time.Duration, placed bool) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -165,9 +165,10 @@ func (o *Outgoing) end(x *offer, now time.Duration, placed bool) {
 	}
 }
 
-// Keep returns the index up to which the log may be cut, at most index. match is each peer's last entry when commit was
-// the last committed one, nil if this peer does not lead. The log behind an image stays until its receiver has the
-// entries. A receiver that does not gain on the writes loses them: else the log would grow for ever.
+// Keep returns the index, at most index, up to which the log may be truncated. match is each peer's last index at the
+// time the commit index was commit, or nil if this peer is not the leader. The log after a raft snapshot is retained
+// until the receiver has caught up. A receiver that does not gain on the writes loses this protection; otherwise the
+// log would grow without bound.
 func (o *Outgoing) Keep(index uint64, now time.Duration, commit uint64, match map[layout.PeerID]uint64) uint64 {
 	o.mu.Lock()
 	defer o.mu.Unlock()

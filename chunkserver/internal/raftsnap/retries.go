@@ -7,21 +7,22 @@ import (
 )
 
 const (
-	// pauseMin is how long to wait after an image that failed, pauseMax the longest; each failure in a row doubles it.
+	// The backoff after a failed raft snapshot starts at pauseMin and doubles with each consecutive failure, up to
+	// pauseMax.
 	pauseMin = 200 * time.Millisecond
 	pauseMax = 10 * time.Second
 )
 
-// Retries say when a leader may make another image for a peer after one has failed. The zero value is ready.
+// Retries tracks when a leader may retry a failed raft snapshot to each peer. The zero value is ready to use.
 type Retries struct{ peers map[layout.PeerID]retry }
 
 type retry struct {
 	pause time.Duration
-	// at is the end of the pause, 0 when it has ended and another image was begun.
+	// at is when the backoff ends, or 0 once the retry has started.
 	at time.Duration
 }
 
-// Ended notes at now that an image was installed, or has failed.
+// Ended records the result of a raft snapshot.
 func (r *Retries) Ended(p layout.PeerID, now time.Duration, err error) {
 	if err == nil {
 		delete(r.peers, p)
@@ -34,7 +35,7 @@ func (r *Retries) Ended(p layout.PeerID, now time.Duration, err error) {
 	r.peers[p] = retry{pause: pause, at: now + pause}
 }
 
-// Due calls f for each peer whose pause is over at now, once.
+// Due calls f once for each peer whose backoff has ended.
 func (r *Retries) Due(now time.Duration, f func(layout.PeerID)) {
 	for p, x := range r.peers {
 		if x.at != 0 && now >= x.at {
@@ -45,5 +46,5 @@ func (r *Retries) Due(now time.Duration, f func(layout.PeerID)) {
 	}
 }
 
-// Forget forgets all peers: the leader has changed.
+// Forget clears all state after a leader change.
 func (r *Retries) Forget() { clear(r.peers) }

@@ -12,26 +12,25 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
-// queueMax bounds the peers that wait for a sender. Raft asks again for a peer that finds no place.
+// queueMax limits the peers waiting for a sender. If the queue is full, raft asks again later.
 const queueMax = 1024
 
-// Replica is a peer that sends images.
+// Replica is a peer that sends raft snapshots.
 type Replica interface {
-	// Image makes an image of the content. Before another entry is applied, it passes the image's index, term and members
-	// to offer.
+	// Image freezes the content. It passes the index, term and members to offer before another entry is applied.
 	Image(ctx context.Context, offer func(*raftpb.SnapshotMetadata)) (*blockstore.Image, error)
 	// Size returns the allocated bytes of the content.
 	Size() int64
-	// Leads tells whether the peer leads in that term.
+	// Leads reports whether the peer is the leader in the given term.
 	Leads(term uint64) bool
-	// Send sends an image with its MsgSnap, and returns when the other side has installed or refused it. It adds the
-	// bytes that have gone to sent.
+	// Send sends a raft snapshot with its MsgSnap, and returns once the receiver has installed or rejected it. It adds
+	// the transmitted bytes to sent.
 	Send(ctx context.Context, to layout.ChunkserverID, m *raftpb.Message, im *blockstore.Image, sent *atomic.Int64) error
-	// Sent gets the result for the peer that was to have the image. It may wait for the disk.
+	// Sent receives the result of a transfer. It may block on the disk.
 	Sent(ctx context.Context, to layout.PeerID, err error)
 }
 
-// Sender makes and sends the images of all peers of a chunkserver.
+// Sender creates and sends the raft snapshots of all peers of a chunkserver.
 type Sender struct {
 	clock    *sched.Clock
 	now      func() time.Duration
@@ -39,17 +38,18 @@ type Sender struct {
 	queue    chan *Outgoing
 }
 
-// NewSender returns a Sender. It forgets an order that raft has not repeated within patience, by the clock now.
+// NewSender returns a Sender. A request expires unless raft repeats it within patience, as measured by now.
 func NewSender(clock *sched.Clock, now func() time.Duration, patience time.Duration) *Sender {
 	return &Sender{clock: clock, now: now, patience: patience, queue: make(chan *Outgoing, queueMax)}
 }
 
-// Outgoing returns the images of a peer, none yet. event reports each image that is sent, or not made.
+// Outgoing returns a new tracker for a peer's raft snapshots. event is called after each transfer, and when a raft
+// snapshot cannot be created.
 func (s *Sender) Outgoing(r Replica, event func(what string, err error)) *Outgoing {
 	return &Outgoing{replica: r, event: event, sender: s}
 }
 
-// Run makes images and sends them, one after the other, until ctx ends. Several goroutines may call it.
+// Run creates and sends raft snapshots one at a time until ctx is done. Several goroutines may call it.
 func (s *Sender) Run(ctx context.Context) {
 	for {
 		o, err := sched.Recv(ctx, s.clock, s.queue, nil)
@@ -63,7 +63,7 @@ func (s *Sender) Run(ctx context.Context) {
 		im, err := o.replica.Image(ctx, func(at *raftpb.SnapshotMetadata) { x = o.add(at) })
 		if err != nil {
 			o.cancel()
-			o.event("image not made", err)
+			o.event("cannot create raft snapshot", err)
 			continue
 		}
 		m, to := o.await(ctx, s.clock, x, s.clock.Now()+s.patience)
@@ -88,6 +88,6 @@ func (s *Sender) send(ctx context.Context, o *Outgoing, im *blockstore.Image, m 
 		return o.replica.Send(ctx, to, m, im, &t.Sent)
 	})
 	o.sending.CompareAndSwap(t, nil)
-	o.event("image sent", err)
+	o.event("raft snapshot sent", err)
 	return err
 }

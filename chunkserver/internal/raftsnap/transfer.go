@@ -12,29 +12,29 @@ import (
 )
 
 const (
-	// stallMax is for how long a transfer may stand still. After the last byte the receiver still takes the bytes on
-	// their way, which are 32 MiB at 64 KiB/s in the worst case. Then it makes all durable, and answers.
+	// stallMax is how long a transfer may make no progress. After the last byte is sent, the receiver still has to
+	// consume the bytes in flight, at worst 32 MiB at 64 KiB/s, and sync them before it responds.
 	stallMax = 10 * time.Minute
 	// watchEvery is how often the progress of a transfer is checked.
 	watchEvery = time.Second
 )
 
-// Errors of a transfer that was given up.
+// Reasons for aborting a transfer.
 var (
-	ErrStalled  = errors.New("images: the image makes no progress")
-	ErrObsolete = errors.New("images: the image's leader leads no more")
+	ErrStalled  = errors.New("raftsnap: transfer stalled")
+	ErrObsolete = errors.New("raftsnap: sender is no longer the leader")
 )
 
-// Transfer is an image on its way to a peer.
+// Transfer is a raft snapshot in transit to a peer.
 type Transfer struct {
 	Peer layout.PeerID
-	// Total is the size of the content when the transfer began, in bytes; Sent is how much of it has gone.
+	// Total is the size of the content when the transfer began, and Sent is the progress, both in bytes.
 	Total int64
 	Sent  atomic.Int64
 }
 
-// run calls send. It cancels send's context when Sent stands still for stallMax, or when wanted returns false: an image
-// holds the log and one of few senders.
+// run calls send, and cancels its context if Sent does not advance for stallMax or wanted returns false. A transfer
+// pins the log and occupies one of few senders.
 func (t *Transfer) run(ctx context.Context, clock *sched.Clock, wanted func() bool, send func(context.Context) error) error {
 	ctx, giveUp := context.WithCancelCause(ctx)
 	defer giveUp(nil)

@@ -1,13 +1,13 @@
-// Package sched runs the goroutines of a chunkserver and lets them wait. A simulation can put its own scheduler in the
-// place of Go's:
+// Package sched starts and blocks the goroutines of a chunkserver, so that a simulation can substitute its own
+// scheduler for Go's:
 //
 //	multiraft, groupcommit
 //	          |
-//	   Clock, Bell, Recv ──── Scheduler nil: goroutines, select, timers
-//	                     └─── a simulation's: one goroutine at a time, in the order that it chooses, on its own time
+//	   Clock, Bell, Recv ──── nil Scheduler: goroutines, select, timers
+//	                     └─── simulation: one goroutine at a time, in a chosen order, on simulated time
 //
-// A user of this package starts goroutines with Tasks, lets them wait only by its functions, and holds no lock
-// meanwhile. Then a Scheduler that runs one goroutine until it waits, and only then another, can repeat a run exactly.
+// Users must start goroutines with Tasks, block only through this package, and hold no lock while blocked. A Scheduler
+// that runs one goroutine at a time until it blocks can then reproduce a run exactly.
 package sched
 
 import (
@@ -17,17 +17,17 @@ import (
 	"time"
 )
 
-// ErrStopped means that the channel stopped was closed.
+// ErrStopped is returned when the stopped channel is closed.
 var ErrStopped = errors.New("sched: stopped")
 
-// Scheduler runs goroutines in the place of Go's runtime.
+// Scheduler runs goroutines in place of the Go runtime.
 type Scheduler interface {
 	// Now is monotonic and never 0.
 	Now() time.Duration
-	// Go runs f as a goroutine of its own, some time.
+	// Go schedules f to run as its own goroutine.
 	Go(f func())
-	// Park suspends the calling goroutine until ready returns true, or Now reaches until if that is not 0. ready is
-	// called on other goroutines and changes nothing.
+	// Park suspends the calling goroutine until ready returns true or, if until is not 0, Now reaches it. ready is
+	// called on other goroutines and must have no side effects.
 	Park(ready func() bool, until time.Duration)
 }
 
@@ -37,10 +37,10 @@ type Clock struct {
 	sim   Scheduler
 }
 
-// NewClock returns the clock of a scheduler; nil is Go's runtime.
+// NewClock returns a clock for a scheduler. Nil means the Go runtime.
 func NewClock(s Scheduler) *Clock { return &Clock{start: time.Now(), sim: s} }
 
-// Now is the time since NewClock, or the scheduler's. It is never 0.
+// Now returns the time since NewClock, or the scheduler's time. It is never 0.
 func (c *Clock) Now() time.Duration {
 	if c.sim != nil {
 		return c.sim.Now()
@@ -48,7 +48,7 @@ func (c *Clock) Now() time.Duration {
 	return time.Since(c.start) + 1
 }
 
-// Sleep waits d, or returns ctx's error or, when stopped is closed, ErrStopped.
+// Sleep waits for d. It returns early with ctx's error, or with ErrStopped if stopped is closed.
 func (c *Clock) Sleep(ctx context.Context, d time.Duration, stopped <-chan struct{}) error {
 	if c.sim != nil {
 		c.sim.Park(func() bool { return ctx.Err() != nil || closed(stopped) }, c.Now()+d)
@@ -75,7 +75,7 @@ func closed(ch <-chan struct{}) bool {
 	}
 }
 
-// pending tells whether ch has a value or is closed, and leaves the value there.
+// pending reports whether ch has a value or is closed, without consuming the value.
 func pending(ch <-chan struct{}) bool { return len(ch) > 0 || closed(ch) }
 
 func why(ctx context.Context, stopped <-chan struct{}) error {
@@ -88,8 +88,8 @@ func why(ctx context.Context, stopped <-chan struct{}) error {
 	return nil
 }
 
-// Recv waits for a value from ch, which has a buffer. It returns ctx's error, or ErrStopped when stopped, which may be
-// nil, is closed.
+// Recv receives a value from ch, which must be buffered. It returns early with ctx's error, or with ErrStopped if
+// stopped is closed. stopped may be nil.
 func Recv[T any](ctx context.Context, c *Clock, ch <-chan T, stopped <-chan struct{}) (v T, err error) {
 	if c.sim != nil {
 		c.sim.Park(func() bool { return len(ch) > 0 || ctx.Err() != nil || closed(stopped) }, 0)
@@ -110,7 +110,7 @@ func Recv[T any](ctx context.Context, c *Clock, ch <-chan T, stopped <-chan stru
 	}
 }
 
-// Done waits until ctx ends.
+// Done waits until ctx is done.
 func (c *Clock) Done(ctx context.Context) {
 	if c.sim != nil {
 		c.sim.Park(func() bool { return ctx.Err() != nil }, 0)
@@ -119,8 +119,7 @@ func (c *Clock) Done(ctx context.Context) {
 	<-ctx.Done()
 }
 
-// Bell wakes the one goroutine that waits for it. A ring that comes before the goroutine waits is kept; several are
-// one.
+// Bell wakes a single waiting goroutine. A ring is remembered until the next wait, and several rings coalesce into one.
 type Bell struct {
 	c     *Clock
 	rung  chan struct{}
@@ -138,14 +137,15 @@ func (b *Bell) Ring() {
 	}
 }
 
-// Wait returns when the bell rings, when the clock reaches until, or when ctx ends.
+// Wait returns when the bell rings, the clock reaches until, or ctx is done.
 func (b *Bell) Wait(ctx context.Context, until time.Duration) { b.WaitOr(ctx, until, nil, nil) }
 
-// WaitOr is Wait that also returns when x or y, which may be nil, gives a value or is closed. It tells which.
+// WaitOr is like Wait, but also returns when x or y delivers a value or is closed, and reports which. Either may be
+// nil.
 func (b *Bell) WaitOr(ctx context.Context, until time.Duration, x, y <-chan struct{}) (gotX, gotY bool) {
 	if s := b.c.sim; s != nil {
 		s.Park(func() bool { return len(b.rung) > 0 || ctx.Err() != nil || pending(x) || pending(y) }, until)
-		closed(b.rung) // takes the ring
+		closed(b.rung) // consumes the ring
 		return closed(x), closed(y)
 	}
 	if b.timer == nil {
@@ -182,7 +182,7 @@ func (c *Clock) NewTasks() *Tasks {
 	return t
 }
 
-// Run runs f with a context that Stop ends.
+// Run starts f with a context that Stop cancels.
 func (t *Tasks) Run(f func(context.Context)) {
 	if s := t.c.sim; s != nil {
 		t.left++
@@ -195,7 +195,7 @@ func (t *Tasks) Run(f func(context.Context)) {
 	t.wg.Go(func() { f(t.ctx) })
 }
 
-// Stop ends the tasks and waits until all have returned.
+// Stop cancels the tasks and waits for them to return.
 func (t *Tasks) Stop() {
 	t.cancel()
 	if s := t.c.sim; s != nil {

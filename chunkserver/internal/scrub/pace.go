@@ -7,29 +7,28 @@ import (
 )
 
 const (
-	// rateMin is the least that a pass reads per second, in bytes, unless Config.RateMax is less.
+	// rateMin is the minimum read rate of a pass, in bytes per second, unless Config.RateMax is lower.
 	rateMin = 1 << 20
-	// paceNumerator/paceDenominator of the interval is the time in which a pass is to end.
+	// A pass should finish within paceNumerator/paceDenominator of the interval.
 	paceNumerator, paceDenominator = 9, 10
-	// yieldFactor: when requests came in during a read, the scrub rests so many times as long as the read took.
-	// yieldMax bounds that rest.
+	// Under host load, the scrub pauses for yieldFactor times the duration of each read, up to yieldMax.
 	yieldFactor = 4
 	yieldMax    = time.Second
 )
 
-// pace says how fast a pass goes.
+// pace controls the speed of a pass.
 type pace struct {
 	interval time.Duration
 	max      int64
 	yield    *throttle.Throttle
 }
 
-// due is when a pass that began then is to end.
+// due returns when a pass should finish.
 func (p pace) due(began time.Time) time.Time {
 	return began.Add(p.interval / paceDenominator * paceNumerator)
 }
 
-// rate returns how much to read per second, in bytes, when left bytes are to be read at most.
+// rate returns the read rate, in bytes per second, with at most left bytes remaining.
 func (p pace) rate(now time.Time, st *State, left int64) int64 {
 	if st.Asked || p.interval == 0 {
 		return p.max
@@ -42,16 +41,16 @@ func (p pace) rate(now time.Time, st *State, left int64) int64 {
 	return min(max(need, rateMin), p.max)
 }
 
-// late tells that a scheduled pass should have ended.
+// late reports whether a scheduled pass is overdue.
 func (p pace) late(now time.Time, st *State) bool {
 	return !st.Asked && p.interval > 0 && now.After(p.due(st.Began))
 }
 
-// pause returns how long to wait after a read of bytes that took that long, of a pass that is late or not. requests rises with each.
+// pause returns how long to wait after reading bytes in took. requests is a running count of requests.
 func (p pace) pause(rate, bytes int64, took time.Duration, late bool, requests uint64) time.Duration {
-	wait := max(throttle.Lasts(bytes, rate)-took, 0)
+	wait := max(throttle.TransferTime(bytes, rate)-took, 0)
 	if !late {
-		wait = max(wait, p.yield.Rest(time.Now(), took, yieldMax, requests))
+		wait = max(wait, p.yield.Pause(time.Now(), took, yieldMax, requests))
 	}
 	return wait
 }

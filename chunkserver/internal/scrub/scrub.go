@@ -21,16 +21,15 @@ import (
 const (
 	// Name is the name of the file that holds the state.
 	Name = "SCRUB"
-	// saveEvery bounds the progress that a crash forgets.
+	// saveEvery limits the progress that a crash loses.
 	saveEvery = time.Minute
-	// rateEvery is how often the rate is computed anew.
+	// rateEvery is the interval at which the rate is recomputed.
 	rateEvery = 10 * time.Second
-	// retryEvery is how often failed repairs are tried again.
+	// retryEvery is the interval at which failed repairs are retried.
 	retryEvery = time.Hour
-	// retryMax bounds how long a pass waits for them: peers that do not answer take repairTimeout for each block.
+	// retryMax limits how long those retries delay a pass, since unresponsive peers cost repairTimeout per block.
 	retryMax = 10 * time.Minute
-	// repairTries is how often a damaged block is asked for when it is met, repairPause the time between two tries,
-	// repairTimeout the bound of one.
+	// A newly found damaged block gets repairTries attempts, repairPause apart, each limited to repairTimeout.
 	repairTries   = 3
 	repairPause   = 2 * time.Second
 	repairTimeout = 10 * time.Second
@@ -41,23 +40,23 @@ var ErrFailed = errors.New("scrub: the disk has failed")
 
 // Disk is the disk to scrub.
 type Disk interface {
-	// Err returns why the disk is not used any more, or nil.
+	// Err returns the reason why the disk has failed, or nil.
 	Err() error
-	// Copysets returns the copysets, by number.
+	// Copysets returns the copyset ids in ascending order.
 	Copysets() []layout.CopysetID
-	// Copyset returns the content of one; an error when it is not there (any more).
+	// Copyset returns a copyset's content, or an error if it no longer exists.
 	Copyset(id layout.CopysetID) (Content, error)
-	// Repair replaces a damaged block by another peer's copy.
+	// Repair replaces a damaged block with another peer's copy.
 	Repair(ctx context.Context, e *blockstore.ChecksumError) error
-	// Compare has the replicas of a copyset compared if it is led here.
+	// Compare starts a comparison of a copyset's replicas if it is led here.
 	Compare(ctx context.Context, id layout.CopysetID) error
 	// Used returns the bytes that all blocks occupy.
 	Used() int64
-	// Requests returns a number that rises with the requests that are served.
+	// Requests returns a running count of the requests served.
 	Requests() uint64
 }
 
-// Content is the content of a copyset; *blockstore.Copyset is one.
+// Content is the content of a copyset, implemented by *blockstore.Copyset.
 type Content interface {
 	Chunks() []layout.ChunkID
 	Verify(ch layout.ChunkID, first uint32) (blockstore.Verified, error)
@@ -68,26 +67,27 @@ type Content interface {
 type Config struct {
 	FS  vfs.FS
 	Dir string
-	// Interval is the time within which everything is read; 0: only when it is asked for.
+	// Interval is the period within which everything is read. 0 means on request only.
 	Interval time.Duration
-	// RateMax is the most that is read per second, in bytes.
+	// RateMax limits the read rate, in bytes per second.
 	RateMax int64
 	Logger  *zap.Logger
 }
 
-// Status is the state of the scrub with its speed and its plan.
+// Status is the scrub's state, speed and schedule.
 type Status struct {
 	State
-	// Rate is the present speed, in bytes per second; 0 when no pass runs. Used is the size of all blocks, in bytes.
+	// Rate is the current speed in bytes per second, or 0 if no pass is running. Used is the size of all blocks, in
+	// bytes.
 	Rate, Used int64
-	// Next is when the next pass begins; zero when it runs, or when none is planned.
+	// Next is when the next pass starts. It is zero while a pass is running or if none is scheduled.
 	Next time.Time
 }
 
-// Counters count since New.
+// Counters are cumulative since New.
 type Counters struct{ Verified, Damaged, Repaired atomic.Int64 }
 
-// Scrubber scrubs one disk. Run owns the state; the other methods are for all.
+// Scrubber scrubs one disk. Only one goroutine may call Run; the other methods are safe for concurrent use.
 type Scrubber struct {
 	cfg      Config
 	pace     pace
@@ -101,7 +101,7 @@ type Scrubber struct {
 		sync.Mutex
 		st   State
 		rate int64
-		// asked is the number of the pass that was asked for and has not begun; 0: none.
+		// asked is the number of a requested pass that has not started yet, or 0.
 		asked uint64
 	}
 
@@ -110,8 +110,8 @@ type Scrubber struct {
 	unsaved               error // of the last save
 }
 
-// New returns a Scrubber that goes on where the state in Config.Dir says. A state that can not be read is left behind: then
-// the first pass begins at once.
+// New returns a Scrubber that resumes from the state in Config.Dir. If the state is unreadable, it is discarded and the
+// first pass starts immediately.
 func New(cfg Config, disk Disk) *Scrubber {
 	s := &Scrubber{cfg: cfg, disk: disk, log: cfg.Logger, ask: make(chan struct{}, 1)}
 	s.pace = pace{interval: cfg.Interval, max: cfg.RateMax, yield: throttle.New(yieldFactor)}
@@ -121,12 +121,12 @@ func New(cfg Config, disk Disk) *Scrubber {
 		s.mu.st, err = parse(b)
 	}
 	if err != nil {
-		s.log.Warn("scrub begins anew", zap.Error(err))
+		s.log.Warn("cannot read scrub state; starting over", zap.Error(err))
 	}
 	return s
 }
 
-// Err returns ErrFailed with its cause when the disk has failed: no pass goes on or begins then.
+// Err returns ErrFailed with its cause if the disk has failed. No pass runs then.
 func (s *Scrubber) Err() error {
 	if err := s.disk.Err(); err != nil {
 		return fmt.Errorf("%w: %w", ErrFailed, err)
@@ -137,8 +137,8 @@ func (s *Scrubber) Err() error {
 // Counters returns the counters.
 func (s *Scrubber) Counters() *Counters { return &s.counters }
 
-// Start asks for a pass that begins now and goes as fast as it may, and returns its number. If a pass runs that was
-// asked for, it is that pass; a planned one is begun anew.
+// Start requests an immediate pass at the maximum rate, and returns its number. If a requested pass is already running,
+// it returns that one. A scheduled pass is restarted.
 func (s *Scrubber) Start() (pass uint64, err error) {
 	if err := s.Err(); err != nil {
 		return 0, err
@@ -171,7 +171,7 @@ func (s *Scrubber) Status() Status {
 	return r
 }
 
-// change changes the state.
+// change modifies the state under the lock.
 func (s *Scrubber) change(f func(st *State)) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -185,7 +185,7 @@ func (s *Scrubber) State() State {
 	return s.mu.st.clone()
 }
 
-// Run scrubs until ctx ends.
+// Run scrubs until ctx is done.
 func (s *Scrubber) Run(ctx context.Context) {
 	s.saved, s.retried = time.Now(), time.Now()
 	defer s.save()
@@ -203,7 +203,7 @@ func (s *Scrubber) Run(ctx context.Context) {
 	}
 }
 
-// wait waits that long, or until a pass is asked for.
+// wait sleeps for d, or until a pass is requested.
 func (s *Scrubber) wait(ctx context.Context, d time.Duration) {
 	if d <= 0 {
 		return
@@ -217,7 +217,7 @@ func (s *Scrubber) wait(ctx context.Context, d time.Duration) {
 	}
 }
 
-// begin tells whether a pass is to run now, and begins it if it does not run yet.
+// begin reports whether a pass should run now, and starts one if necessary.
 func (s *Scrubber) begin() bool {
 	if s.disk.Err() != nil {
 		return false
@@ -235,21 +235,21 @@ func (s *Scrubber) begin() bool {
 	case s.cfg.Interval > 0 && (now.Before(st.Began) || !now.Before(st.Began.Add(s.cfg.Interval))): // or the clock was set back
 		st.begin(now, false)
 	default:
-		st.Running = false // it was a planned one, and none is planned any more
+		st.Running = false // a scheduled pass, but scheduling is now disabled
 		s.mu.Unlock()
 		return false
 	}
 	pass, asked := st.Pass, st.Asked
 	s.mu.Unlock()
 	if first {
-		s.log.Info("scrub begins", zap.Uint64("pass", pass), zap.Bool("asked", asked))
+		s.log.Info("scrub started", zap.Uint64("pass", pass), zap.Bool("asked", asked))
 		s.save()
 	}
 	s.rated = time.Time{}
 	return true
 }
 
-// pass goes on with the present pass until it ends, another one is asked for, or ctx ends.
+// pass continues the current pass until it finishes, another is requested, or ctx is done.
 func (s *Scrubber) pass(ctx context.Context) {
 	for _, id := range s.disk.Copysets() {
 		at := s.State().At
@@ -276,18 +276,18 @@ func (s *Scrubber) pass(ctx context.Context) {
 			return
 		}
 		if err := s.disk.Compare(ctx, id); err != nil {
-			s.log.Warn("replicas not compared", zap.Uint64("copyset", uint64(id)), zap.Error(err))
+			s.log.Warn("cannot compare replicas", zap.Uint64("copyset", uint64(id)), zap.Error(err))
 		}
 	}
 	s.change(func(st *State) { st.end(time.Now()) })
 	s.save()
 	st := s.State()
-	s.log.Info("scrub ended", zap.Uint64("pass", st.Pass), zap.Duration("took", st.Ended.Sub(st.Began)),
+	s.log.Info("scrub finished", zap.Uint64("pass", st.Pass), zap.Duration("took", st.Ended.Sub(st.Began)),
 		zap.Int64("blocks", st.Last.Verified), zap.Int64("damaged", st.Last.Damaged), zap.Int64("repaired", st.Last.Repaired),
 		zap.Int64("unrepairable", st.Last.Unrepairable), zap.Int64("skipped_chunks", st.Last.Skipped))
 }
 
-// chunk verifies a chunk from a block on. It returns false when the pass is not to go on.
+// chunk verifies a chunk, starting at a block. It returns false if the pass is interrupted.
 func (s *Scrubber) chunk(ctx context.Context, content Content, at Place) bool {
 	for {
 		chunk := at.chunk()
@@ -308,8 +308,8 @@ func (s *Scrubber) chunk(ctx context.Context, content Content, at Place) bool {
 	}
 }
 
-// versions verifies the blocks that only versions of volumes have. It returns false when the pass is not to go on. The
-// pass repeats all of them then, because the state has no place for them.
+// versions verifies the blocks that belong only to versions. It returns false if the pass is interrupted. They are then
+// all verified again, because the state records no progress for them.
 func (s *Scrubber) versions(ctx context.Context, content Content, id layout.CopysetID) bool {
 	var from, next blockstore.VersionLeaf
 	for {
@@ -324,8 +324,8 @@ func (s *Scrubber) versions(ctx context.Context, content Content, id layout.Copy
 	}
 }
 
-// step reads once, at at, repairs damaged blocks, lets then record the progress, and waits as long as the pace says. It
-// returns false when the pass is not to go on. It skips a chunk that can not be read.
+// step performs one read at the given place, repairs damaged blocks, calls then to record progress, and pauses. It
+// returns false if the pass is interrupted. It skips an unreadable chunk.
 func (s *Scrubber) step(
 	ctx context.Context, content Content, at Place, verify func() (blockstore.Verified, error), then func(st *State),
 ) (goOn bool) {
@@ -338,7 +338,7 @@ func (s *Scrubber) step(
 	took := time.Since(began)
 	if err != nil {
 		if !errors.Is(err, blockstore.ErrRemoved) {
-			s.log.Error("scrub can not read a chunk's extent map", zap.Uint64("copyset", uint64(at.Copyset)),
+			s.log.Error("scrub cannot read a chunk's extent map", zap.Uint64("copyset", uint64(at.Copyset)),
 				zap.Stringer("chunk", at.chunk()), zap.Error(err))
 			s.change(func(st *State) { st.Tally.Skipped++ })
 		}
@@ -347,7 +347,7 @@ func (s *Scrubber) step(
 	for _, e := range v.Damaged {
 		s.damaged(ctx, content, e)
 		if s.interrupted(ctx) {
-			return false // the pass meets a block again that was not repaired in time
+			return false // the pass revisits a block that was not repaired in time
 		}
 	}
 	s.counters.Verified.Add(int64(v.Blocks))
@@ -356,25 +356,25 @@ func (s *Scrubber) step(
 		then(st)
 	})
 	s.wait(ctx, s.pace.pause(rate, int64(v.Blocks)*layout.BlockSize, took, s.late(), s.disk.Requests()))
-	s.keep(ctx)
+	s.maintain(ctx)
 	return true
 }
 
-// interrupted tells that the pass is not to go on.
+// interrupted reports whether the pass must stop.
 func (s *Scrubber) interrupted(ctx context.Context) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.mu.asked != 0 || ctx.Err() != nil || s.disk.Err() != nil
 }
 
-// late tells whether the pass is, and does not yield.
+// late reports whether the pass is overdue, in which case it does not yield to requests.
 func (s *Scrubber) late() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.pace.late(time.Now(), &s.mu.st)
 }
 
-// rate returns how much to read per second, computed anew each rateEvery.
+// rate returns the read rate, which is recomputed every rateEvery.
 func (s *Scrubber) rate() int64 {
 	now := time.Now()
 	if now.Sub(s.rated) >= rateEvery {
@@ -389,21 +389,21 @@ func (s *Scrubber) rate() int64 {
 	return s.mu.rate
 }
 
-// keep saves the state and repeats failed repairs when that is due.
-func (s *Scrubber) keep(ctx context.Context) {
+// maintain saves the state and retries failed repairs when they are due.
+func (s *Scrubber) maintain(ctx context.Context) {
 	if time.Since(s.saved) >= saveEvery {
 		s.save()
 	}
 	s.retry(ctx)
 }
 
-// save writes the state. Only the first of several failures in a row is logged, and the scrub goes on without.
+// save writes the state. A failure does not stop the scrub, and only the first of consecutive failures is logged.
 func (s *Scrubber) save() {
 	s.saved = time.Now()
 	st := s.State()
 	err := s.file.Replace(st.encode())
 	if err != nil && s.unsaved == nil {
-		s.log.Warn("state of the scrub not saved", zap.Error(err))
+		s.log.Warn("cannot save scrub state", zap.Error(err))
 	}
 	s.unsaved = err
 }
@@ -442,7 +442,7 @@ func (s *Scrubber) damaged(ctx context.Context, content Content, e *blockstore.C
 	s.save()
 }
 
-// repair replaces a damaged block. A block that was overwritten or freed meanwhile is as good as repaired.
+// repair replaces a damaged block. A block that was overwritten or freed meanwhile counts as repaired.
 func (s *Scrubber) repair(ctx context.Context, content Content, e *blockstore.ChecksumError, tries int) (err error) {
 	for try := range tries {
 		if try > 0 {
@@ -464,7 +464,7 @@ func (s *Scrubber) repair(ctx context.Context, content Content, e *blockstore.Ch
 	return err
 }
 
-// stillDamaged tells whether a block is still damaged. A block that can not be verified counts as damaged.
+// stillDamaged reports whether a block is still damaged. A block that cannot be verified counts as damaged.
 func stillDamaged(content Content, e *blockstore.ChecksumError) bool {
 	var v blockstore.Verified
 	var err error
@@ -479,7 +479,7 @@ func stillDamaged(content Content, e *blockstore.ChecksumError) bool {
 	return slices.ContainsFunc(v.Damaged, func(d *blockstore.ChecksumError) bool { return placeOf(d) == placeOf(e) })
 }
 
-// retry repeats the failed repairs each retryEvery. A pass that is asked for does not wait for them.
+// retry retries the failed repairs every retryEvery. A requested pass interrupts it.
 func (s *Scrubber) retry(ctx context.Context) {
 	if time.Since(s.retried) < retryEvery || s.disk.Err() != nil {
 		return
@@ -498,10 +498,10 @@ func (s *Scrubber) retry(ctx context.Context) {
 				continue
 			}
 			s.counters.Repaired.Add(1)
-			s.log.Warn("scrub repaired a damaged block at last", zap.Uint64("copyset", uint64(e.Copyset)),
+			s.log.Warn("scrub repaired a damaged block on retry", zap.Uint64("copyset", uint64(e.Copyset)),
 				zap.Stringer("chunk", e.Chunk), zap.Uint32("block", e.Block))
 		}
-		s.change(func(st *State) { st.mended(f.Place) })
+		s.change(func(st *State) { st.markRepaired(f.Place) })
 	}
 	if ctx.Err() == nil {
 		s.save()

@@ -14,7 +14,7 @@ import (
 const (
 	// findingsMax bounds the findings that are remembered.
 	findingsMax = 100
-	// badMax bounds the blocks that are remembered as not repaired; others are met again by the next pass.
+	// badMax limits the remembered unrepaired blocks. The next pass finds the others again.
 	badMax = 1000
 )
 
@@ -24,7 +24,7 @@ type Place struct {
 	Volume  layout.VolumeID  `json:"volume"`
 	Chunk   uint32           `json:"chunk"`
 	Block   uint32           `json:"block"`
-	// Version is the newest version of the volume that has the block, if the content of now does not own it; else 0.
+	// Version is the newest version that has the block if the current content does not own it, and 0 otherwise.
 	Version uint64 `json:"version,omitempty"`
 }
 
@@ -49,8 +49,8 @@ func (p Place) String() string {
 
 // Tally counts the blocks of one pass.
 type Tally struct {
-	// Verified were read, Damaged of them did not fit their checksums or could not be read. Of those Repaired got a good
-	// copy, or were overwritten or freed meanwhile; Unrepairable did not.
+	// Verified counts the blocks read, and Damaged those that failed their checksum or were unreadable. Of the damaged
+	// blocks, Repaired got a good copy or were overwritten or freed meanwhile, and Unrepairable did not.
 	Verified     int64 `json:"verified_blocks"`
 	Damaged      int64 `json:"damaged_blocks"`
 	Repaired     int64 `json:"repaired_blocks"`
@@ -64,7 +64,8 @@ type Finding struct {
 	Place
 	Time     time.Time `json:"time"`
 	Repaired bool      `json:"repaired"`
-	// Pass is the last one that met the block, Problem the damage, and Error the reason why the block was not repaired.
+	// Pass is the last pass that found the block, Problem describes the damage, and Error is the reason why the repair
+	// failed.
 	Pass    uint64 `json:"pass"`
 	Problem string `json:"problem"`
 	Error   string `json:"error"`
@@ -72,20 +73,20 @@ type Finding struct {
 
 // State is kept across restarts. Times are zero when their event never happened.
 type State struct {
-	// Pass numbers the present pass, or the last one when it does not run. Asked: it was asked for, not planned.
+	// Pass is the number of the current pass, or of the last one if none is running. Asked is set if it was requested,
+	// not scheduled.
 	Pass    uint64    `json:"pass"`
 	Running bool      `json:"running"`
 	Asked   bool      `json:"asked"`
 	Began   time.Time `json:"began"`
-	// At is where the pass goes on.
+	// At is where the pass resumes.
 	At    Place `json:"at"`
 	Tally Tally `json:"tally"`
-	// LastPass is the number of the last whole pass, Ended its end and Last its counts.
+	// LastPass is the number of the last complete pass, Ended its end time and Last its counts.
 	LastPass uint64    `json:"last_pass"`
 	Ended    time.Time `json:"last_ended"`
 	Last     Tally     `json:"last"`
-	// Findings are the latest, oldest first. Bad are the blocks that are damaged still, in the order of their next
-	// repair.
+	// Findings has the latest findings, oldest first. Bad lists the blocks that are still damaged, in retry order.
 	Findings []Finding `json:"findings"`
 	Bad      []Finding `json:"unrepairable"`
 }
@@ -101,7 +102,7 @@ func parse(b []byte) (State, error) {
 func (st *State) encode() []byte {
 	b, err := json.Marshal(st)
 	if err != nil {
-		panic("scrub: " + err.Error()) // it has no value that JSON can not say
+		panic("scrub: " + err.Error()) // every field can be marshaled
 	}
 	return b
 }
@@ -120,7 +121,7 @@ func (st *State) begin(now time.Time, asked bool) {
 	st.At, st.Tally = Place{}, Tally{}
 }
 
-// end ends the pass. Bad blocks that it did not find damaged are good or gone, unless it skipped a chunk.
+// end finishes the pass. Bad blocks that it did not find damaged are healthy or gone, unless it skipped a chunk.
 func (st *State) end(now time.Time) {
 	st.Running, st.At = false, Place{}
 	st.LastPass, st.Ended, st.Last = st.Pass, now, st.Tally
@@ -154,8 +155,8 @@ func (st *State) later(p Place) {
 	}
 }
 
-// mended removes a block from Bad, because it is good or gone.
-func (st *State) mended(p Place) {
+// markRepaired removes a block from Bad, because it is healthy or gone.
+func (st *State) markRepaired(p Place) {
 	st.forget(p)
 	for i := range st.Findings {
 		if f := &st.Findings[i]; f.Place == p {

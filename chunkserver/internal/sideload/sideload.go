@@ -1,5 +1,5 @@
-// Package sideload stores the payloads of large writes in their final blocks instead of the raft log: each replica
-// writes them once.
+// Package sideload stores the payloads of large writes in their final blocks instead of the raft log, so that each
+// replica writes them only once.
 package sideload
 
 import (
@@ -14,14 +14,14 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/vfs"
 )
 
-// Min is the length of a write, in bytes, from which on its payload is written to its final blocks instead of the log.
-// A shorter one waits in memory for the checkpoint (blockstore.Options.DeferBelow).
+// Min is the minimum length of a sideloaded write, in bytes. A shorter write goes to the log and stays in memory until
+// the next checkpoint (blockstore.Options.DeferBelow).
 const Min = 64 << 10
 
-// short has the buffers that Free took back, as *[]byte.
+// short pools the buffers returned to Free, as *[]byte.
 var short sync.Pool
 
-// Encode returns the encoding of a command. The payload of a large write is aligned in it for direct I/O.
+// Encode encodes a command. The payload of a large write is aligned for direct I/O.
 func Encode(c *copyset.Command) []byte {
 	n := c.Size()
 	if len(c.Payload) < Min {
@@ -33,8 +33,8 @@ func Encode(c *copyset.Command) []byte {
 	return c.AppendTo(vfs.AlignedAt(make([]byte, n+vfs.DirectAlign-1), n, n-len(c.Payload))[:0])
 }
 
-// Free takes the encoding of a command after raft has copied it. It returns that of a large write, which Restore needs.
-// A shorter one is reused for the next command, so the caller may not keep it.
+// Free releases a command's encoding after raft has copied it. The encoding of a large write is returned, because
+// Restore needs it. A shorter one is reused, so the caller must not retain it.
 func Free(data []byte) []byte {
 	if len(data) >= Min {
 		return data
@@ -43,9 +43,9 @@ func Free(data []byte) []byte {
 	return nil
 }
 
-// Restore puts the original encodings of large writes back into their entries, in place of raft's copies. The copies
-// are not aligned for direct I/O, and would take memory besides. sent returns this peer's proposal with a number, nil
-// if it is not known any more.
+// Restore replaces raft's copies of large writes with the original encodings, because the copies are not aligned for
+// direct I/O and take extra memory. sent returns this peer's proposal with the given number, or nil if it is no longer
+// known.
 func Restore(entries []*raftpb.Entry, peer layout.PeerID, sent func(uint64) []byte) {
 	for _, e := range entries {
 		if e.GetType() != raftpb.EntryNormal || len(e.GetData()) < Min {
@@ -69,8 +69,8 @@ type Sidecar struct {
 // New returns the sidecar of a store.
 func New(store *blockstore.Store) *Sidecar { return &Sidecar{store: store} }
 
-// Tail returns the length of the payload of a large write of whole blocks, and its CRC32C, joined from those of its
-// blocks.
+// Tail returns the payload length of a large, block-aligned write, and the payload's CRC32C, combined from the block
+// checksums.
 func (s *Sidecar) Tail(e *raftpb.Entry) (n int, crc uint32) {
 	if e.GetType() != raftpb.EntryNormal || len(e.GetData()) < Min {
 		return 0, 0
@@ -89,14 +89,14 @@ func (s *Sidecar) Tail(e *raftpb.Entry) (n int, crc uint32) {
 	return int(c.Length), layout.JoinCRCs(c.CRCs)
 }
 
-// Summed tells whether the payload of a large write came with checksums. Then it may be applied although it is damaged:
-// a read of the blocks finds the damage, and another peer has a good copy.
+// Summed reports whether a large write carries block checksums. If so, it may be applied even with a damaged payload:
+// reading the blocks detects the damage, and another peer has a good copy.
 func Summed(data []byte) bool {
 	var c copyset.Command
 	return c.Decode(data, nil) == nil && c.Op == copyset.OpWrite && len(c.CRCs)*layout.BlockSize == len(c.Payload)
 }
 
-// Store writes payloads to blocks of their own, several at a time.
+// Store writes payloads to newly allocated blocks, several at a time.
 func (s *Sidecar) Store(tails [][]byte) ([][]raftlog.Extent, error) {
 	stored, err := s.store.StoreSeveral(tails)
 	if err != nil {
@@ -120,13 +120,13 @@ func (s *Sidecar) Load(xs []raftlog.Extent, tail []byte) error {
 	return s.store.LoadBlocks(BlocksOf(xs), tail)
 }
 
-// Release frees the blocks of an entry that the log does not need any more.
+// Release frees the blocks of an entry that the log no longer needs.
 func (s *Sidecar) Release(xs []raftlog.Extent) { s.store.ReleaseBlocks(BlocksOf(xs)) }
 
-// Hold keeps the blocks of an entry that was found in the log.
+// Hold reserves the blocks of an entry recovered from the log.
 func (s *Sidecar) Hold(xs []raftlog.Extent) error { return s.store.HoldBlocks(BlocksOf(xs)) }
 
-// BlocksOf returns the extents as the store names them.
+// BlocksOf converts log extents to the store's type.
 func BlocksOf(xs []raftlog.Extent) []blockstore.Blocks {
 	if len(xs) == 0 {
 		return nil

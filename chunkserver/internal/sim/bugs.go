@@ -21,14 +21,14 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/vfs"
 )
 
-// Bug is a deliberate bug, which the simulation must find. Most bugs sit where the chunkserver meets its disk, the
-// network and its clients. Some are mistakes of the lease or the applier, which only a build
-// with the tag invariants can make (lease.Mistake, apply.InheritAhead).
+// Bug is a deliberate bug, which the simulation must find. Most are injected at the chunkserver's boundary with its
+// disk, the network and its clients. A few are inside the lease or the applier, and need the invariants build tag
+// (lease.Mistake, apply.InheritAhead).
 type Bug uint8
 
 // The bugs.
 const (
-	// NoBug is the system as it is.
+	// NoBug is the unmodified system.
 	NoBug Bug = iota
 	// LogNotSynced: a sync of the log does nothing.
 	LogNotSynced
@@ -36,17 +36,17 @@ const (
 	BlocksNotSynced
 	// NamesNotSynced: a sync of a directory does nothing.
 	NamesNotSynced
-	// AckBeforeQuorum: a leader takes an entry that it has sent as stored by the follower.
+	// AckBeforeQuorum: a leader assumes that a follower has stored an entry as soon as it is sent.
 	AckBeforeQuorum
-	// AckBeforeSync: a follower confirms entries that it has received and not yet synced.
+	// AckBeforeSync: a follower acknowledges entries before it has synced them.
 	AckBeforeSync
-	// AckBeforeCommit: a mutation is answered when it is proposed.
+	// AckBeforeCommit: a mutation is acknowledged when it is proposed.
 	AckBeforeCommit
-	// VoteForgotten: a chunkserver that lost its disk begins again under its old peer id.
+	// VoteForgotten: a chunkserver that lost its disk restarts under its old peer id.
 	VoteForgotten
 	// EpochUnchecked: a mutation of an old epoch is executed like one of the current epoch.
 	EpochUnchecked
-	// RetryTwice: a repeated mutation is executed again.
+	// RetryTwice: a retried mutation is executed again.
 	RetryTwice
 	// WriteSplit: a write of several blocks is two entries.
 	WriteSplit
@@ -54,43 +54,43 @@ const (
 	CompareApart
 	// FollowerReads: reads are served by any replica.
 	FollowerReads
-	// LeaseUnchecked: a peer that believes to lead serves reads without a lease.
+	// LeaseUnchecked: a peer that believes it is the leader serves reads without a lease.
 	LeaseUnchecked
-	// WritesLost: some writes to the data file are not made.
+	// WritesLost: some writes to the data file are dropped.
 	WritesLost
 	// ListNotSynced: the list of peers is replaced without a sync.
 	ListNotSynced
-	// BlocksReusedEarly: the blocks of an entry are given back while the log still has it.
+	// BlocksReusedEarly: an entry's blocks are freed while it is still in the log.
 	BlocksReusedEarly
 	// WrongByte: a read returns a wrong byte, rarely.
 	WrongByte
-	// ReplicaChanged: a replica changes a block by itself, with the checksum that belongs to it.
+	// ReplicaChanged: a replica modifies a block on its own, with a valid checksum.
 	ReplicaChanged
 	// LeaseTooLong: some leaders hold a lease for 1.5 times the ticks that their followers promised.
 	LeaseTooLong
-	// ClockDrifts: some clocks go at half the speed of the others.
+	// ClockDrifts: some clocks run at half the speed of the others.
 	ClockDrifts
-	// NoQuarantine: a chunkserver that was started votes at once.
+	// NoQuarantine: a restarted chunkserver votes immediately.
 	NoQuarantine
-	// TicksMadeUp: a process that was stopped makes up for the ticks that it missed.
+	// TicksMadeUp: a suspended process makes up the ticks that it missed.
 	TicksMadeUp
-	// LeaseInTransfer: a leader keeps its lease while it hands over.
+	// LeaseInTransfer: a leader keeps its lease during a leadership transfer.
 	LeaseInTransfer
-	// CommitForgotten: a chunkserver that starts forgets which entries behind its last checkpoint were committed.
+	// CommitForgotten: a restarted chunkserver forgets which entries after its last checkpoint were committed.
 	CommitForgotten
-	// PromiseForgotten: a follower that has answered its leader takes the late refusal of a vote for the end of that leader.
+	// PromiseForgotten: a late vote rejection makes a follower forget the leader that it has just acknowledged.
 	PromiseForgotten
-	// OlderServes: a chunkserver whose directory is an older copy takes part until a metaserver refuses it.
+	// OlderServes: a chunkserver whose directory is a stale copy takes part until a metaserver rejects it.
 	OlderServes
-	// KeepEarly: a copyset gets the KEEP of a cut before the others have answered its HOLD.
+	// KeepEarly: a copyset gets the KEEP of a cut before the others have acknowledged its HOLD.
 	KeepEarly
 	// HoldLost: a new leader does not know the hold of a cut.
 	HoldLost
-	// AbandonUnnoticed: a cut takes the refusal of its KEEP for an agreement.
+	// AbandonUnnoticed: a cut treats a rejected KEEP as a success.
 	AbandonUnnoticed
-	// HoldFirst: the hold is looked at before the stored outcomes.
+	// HoldFirst: the hold is checked before the stored outcomes.
 	HoldFirst
-	// NewerInVersion: a replica that lags gets the newest block for a damaged one, and takes it into a version.
+	// NewerInVersion: a lagging replica repairs a block with the newest data, and captures it in a version.
 	NewerInVersion
 	// AheadInherited: a flatten or a partial write takes a repaired block with later entries from a base.
 	AheadInherited
@@ -180,7 +180,7 @@ func (b *bugHooks) configure(p *cluster.Process, cfg *multiraft.Config) {
 			return p.Clock()
 		}
 	case b.Bug == OlderServes:
-		cfg.Doubt = false
+		cfg.DirUnconfirmed = false
 	}
 }
 

@@ -11,7 +11,7 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
-// cuts tells whether the bug is one of cuts.
+// cuts reports whether the bug is one of cuts.
 func (b Bug) cuts() bool { return b >= KeepEarly }
 
 // answered changes the reply to a command by a bug of cuts.

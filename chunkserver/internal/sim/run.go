@@ -13,23 +13,24 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/vfs"
 )
 
-// Options choose a simulation.
+// Options configure a simulation.
 type Options struct {
 	// Seed decides every random choice.
 	Seed uint64
-	// Bug is the deliberate bug to build in; NoBug for none.
+	// Bug is the deliberate bug to inject, or NoBug.
 	Bug Bug
-	// Cuts: snapshots are taken beside the faults. A bug of cuts sets it.
+	// Cuts enables snapshots during the faults. A bug in cuts implies it.
 	Cuts bool
-	// Clones: the snapshots are cloned too, and the clones rolled back and flattened. It sets Cuts.
+	// Clones enables cloning the snapshots, and rolling back and flattening the clones. It implies Cuts.
 	Clones bool
-	// Lags: a replica with damaged blocks lags while clones are flattened and their bases deleted. It sets Clones.
+	// Lags makes a replica with damaged blocks lag while clones are flattened and their bases deleted. It implies
+	// Clones.
 	Lags bool
-	// CrashAt, if not 0, has the first chunkserver crash at that change of its disk, counted from its first start.
-	// The run has no other faults. CrashLate: the crash comes after the change.
+	// CrashAt, if not 0, crashes the first chunkserver at that disk modification, counted from its first start. The run
+	// has no other faults. With CrashLate, the crash follows the modification.
 	CrashAt   int
 	CrashLate bool
-	// Log gets the events of the run, if it is not nil.
+	// Log, if not nil, receives the events of the run.
 	Log func(format string, args ...any)
 }
 
@@ -39,15 +40,15 @@ type Stats = cluster.Stats
 // Result is the outcome of a simulation.
 type Result struct {
 	Stats Stats
-	// Trace is a hash of all events: two runs of a seed have the same.
+	// Trace is a hash of all events. It is the same for every run of a seed.
 	Trace uint64
-	// Err is the broken promise, a *loop.StuckError, or nil.
+	// Err is the violation found, a *loop.StuckError, or nil.
 	Err error
 }
 
 // Time limits of a simulation.
 const (
-	// foundMax is the limit for the foundation of the copysets, without faults.
+	// foundMax limits the creation of the copysets, which runs without faults.
 	foundMax = 30 * time.Second
 	// faultsMax is the limit for the faults. They end earlier when the clients have done their operations.
 	faultsMax = 90 * time.Second
@@ -121,8 +122,8 @@ func newSimulation(o Options) *simulation {
 	return s
 }
 
-// Run simulates a cluster with clients and faults. If one step does not end, Run abandons the simulation and returns
-// a *loop.StuckError. The process should run no other simulation then.
+// Run simulates a cluster with clients and faults. If a step hangs, Run abandons the simulation and returns a
+// *loop.StuckError. The process should not run another simulation after that.
 func Run(opts Options) Result {
 	s := newSimulation(opts)
 	done := make(chan struct{})
@@ -149,7 +150,7 @@ func (s *simulation) live() {
 	if s.opts.CrashAt == 0 {
 		s.Spawn(nil, "nemesis", s.nemesis.Run)
 	}
-	s.Spawn(nil, "compactor", s.Compact)
+	s.Spawn(nil, "compactor", s.Defragment)
 	if s.Plan.Versions {
 		s.Spawn(nil, "versions", s.checker.Versions)
 	}

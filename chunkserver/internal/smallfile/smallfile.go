@@ -1,13 +1,13 @@
-// Package smallfile keeps a small record in a file of its own. The file is replaced as a whole: after a crash it has
-// the old record or the new one. The format (little endian):
+// Package smallfile stores a small record in its own file, which is replaced atomically: after a crash it holds either
+// the old record or the new one. The format is little endian:
 //
-//	 0  8  magic, which names the kind of record
+//	 0  8  magic, which identifies the kind of record
 //	 8  4  version of the record
 //	12  4  zero
 //	16     the record
-//	 …  4  CRC32C of all before
+//	 …  4  CRC32C of all preceding bytes
 //
-// The new file is written beside the old one, as NAME.tmp, synced and renamed, and the directory is synced.
+// The new file is written as NAME.tmp, synced and renamed, and then the directory is synced.
 package smallfile
 
 import (
@@ -50,7 +50,7 @@ type VersionError struct {
 }
 
 func (e *VersionError) Error() string {
-	return fmt.Sprintf("%s has version %d, this release knows %d", e.Path, e.Have, e.Knows)
+	return fmt.Sprintf("%s has version %d, this release supports %d", e.Path, e.Have, e.Knows)
 }
 
 // Read returns the record, or nil when there is no file. Errors are *DamagedError, *VersionError and those of the file
@@ -91,7 +91,8 @@ func (f *File) parse(b []byte) ([]byte, error) {
 	return body[header:], nil
 }
 
-// Replace writes the record, durably. After an error the file is the old one; only when the disk fails may it be the new one too.
+// Replace durably writes the record. On error the old file remains, unless the disk has failed, in which case it may be
+// either one.
 func (f *File) Replace(record []byte) (err error) {
 	name := path.Join(f.Dir, f.Name)
 	b := make([]byte, header, header+len(record)+trailer)
@@ -99,7 +100,7 @@ func (f *File) Replace(record []byte) (err error) {
 	binary.LittleEndian.PutUint32(b[8:], f.Version)
 	b = append(b, record...)
 	b = binary.LittleEndian.AppendUint32(b, layout.CRC(b))
-	dir, err := f.FS.OpenDir(f.Dir) // before the name changes: there may be no file descriptor for it
+	dir, err := f.FS.OpenDir(f.Dir) // before the rename, in case no file descriptor is available
 	if err != nil {
 		return err
 	}

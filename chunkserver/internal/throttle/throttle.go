@@ -1,12 +1,12 @@
-// Package throttle makes background work yield to requests: the scrub, the compactor, and the copying of replicas. Such
-// work is done in short steps, and rests after each:
+// Package throttle slows down background work, such as scrubbing, defragmentation and raft snapshots, in favor of host
+// requests. The work runs in short steps and pauses after each:
 //
-//	step ──► did requests come in lately? ──► rest factor times as long as the step took ──► step
-//	                                      └──► no: it goes on at once
+//	step ──► any recent requests? ──► yes: pause for factor times the step's duration ──► step
+//	                              └──► no: continue immediately
 //
-// The length of a step shows how busy disk, processors and network are: the busier they are, the less is done. Hosts
-// that wait for an answer send no requests. Work that went on at full speed in that silence would make them wait
-// longer.
+// A step's duration reflects the load on disk, CPU and network, so less work is done when they are busier. A request
+// counts for a while after it arrives, because hosts that wait for responses send no new requests, and running at full
+// speed in that gap would delay them further.
 package throttle
 
 import (
@@ -14,29 +14,29 @@ import (
 	"time"
 )
 
-// lately is for how long a request counts.
-const lately = time.Second
+// recentWindow is how long a request counts as recent.
+const recentWindow = time.Second
 
-// Throttle computes how long the work of one kind on one disk rests. Several goroutines may do the work. Together they
-// rest as long as a single one that did it all, so their number does not matter.
+// Throttle computes the pauses for one kind of work on one disk. Several goroutines may share it. Together they pause
+// as long as a single goroutine doing all the work would, so their number does not matter.
 type Throttle struct {
 	factor int
 	mu     struct {
 		sync.Mutex
-		// requests is the last count of requests, rose when that count was first seen.
+		// requests is the last request count, and rose is when it was first seen.
 		requests uint64
 		rose     time.Time
-		// free is when all goroutines that rest now will have rested.
+		// free is when all current pauses end.
 		free time.Time
 	}
 }
 
-// New returns a Throttle with which the work has at most one part in factor of the time while there are requests.
+// New returns a Throttle that limits the work to at most 1/factor of the time while there are requests.
 func New(factor int) *Throttle { return &Throttle{factor: factor} }
 
-// Rest returns for how long to rest, at now, after a step that took so long: no longer than most. requests is a number that rises with
-// each request.
-func (t *Throttle) Rest(now time.Time, took, most time.Duration, requests uint64) time.Duration {
+// Pause returns how long to pause, at most most, after a step that ended at now and lasted took. requests is a running
+// count of requests.
+func (t *Throttle) Pause(now time.Time, took, most time.Duration, requests uint64) time.Duration {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if requests != t.mu.requests {
@@ -45,7 +45,7 @@ func (t *Throttle) Rest(now time.Time, took, most time.Duration, requests uint64
 	if t.mu.free.Before(now) {
 		t.mu.free = now
 	}
-	if now.Sub(t.mu.rose) < max(took, lately) {
+	if now.Sub(t.mu.rose) < max(took, recentWindow) {
 		t.mu.free = t.mu.free.Add(time.Duration(t.factor) * took)
 	}
 	if latest := now.Add(max(0, most)); t.mu.free.After(latest) {
@@ -54,7 +54,7 @@ func (t *Throttle) Rest(now time.Time, took, most time.Duration, requests uint64
 	return t.mu.free.Sub(now)
 }
 
-// Lasts returns how long so many bytes take at a rate, in bytes per second.
-func Lasts(bytes, rate int64) time.Duration {
+// TransferTime returns how long it takes to transfer bytes at rate bytes per second.
+func TransferTime(bytes, rate int64) time.Duration {
 	return time.Duration(float64(bytes) / float64(rate) * float64(time.Second))
 }

@@ -24,7 +24,7 @@ func TestRest(t *testing.T) {
 		{time.Hour, 10 * ms, time.Second, 10, 0},
 	} {
 		now = now.Add(x.after)
-		if got := r.Rest(now, x.took, x.most, x.requests); got != x.want {
+		if got := r.Pause(now, x.took, x.most, x.requests); got != x.want {
 			t.Errorf("%d: %v, want %v", i, got, x.want)
 		}
 	}
@@ -52,7 +52,7 @@ func TestTogether(t *testing.T) {
 				break
 			}
 			worked += 10 * ms
-			next[w] = now.Add(r.Rest(now, 10*ms, time.Second, requests+1))
+			next[w] = now.Add(r.Pause(now, 10*ms, time.Second, requests+1))
 		}
 		if worked < 1900*ms || worked > 2600*ms {
 			t.Errorf("%d workers have worked for %v of 10 s", workers, worked)
@@ -63,17 +63,17 @@ func TestTogether(t *testing.T) {
 // TestMost: who may not rest for long does not wait for those who may.
 func TestMost(t *testing.T) {
 	r, now := New(9), time.Unix(1000, 0)
-	if got := r.Rest(now, 10*ms, time.Second, 1); got != 90*ms {
+	if got := r.Pause(now, 10*ms, time.Second, 1); got != 90*ms {
 		t.Errorf("the first rests for %v", got)
 	}
-	if got := r.Rest(now, 10*ms, 20*ms, 2); got != 20*ms {
+	if got := r.Pause(now, 10*ms, 20*ms, 2); got != 20*ms {
 		t.Errorf("the second rests for %v", got)
 	}
 }
 
 // TestLasts: bytes at a rate.
 func TestLasts(t *testing.T) {
-	if got := Lasts(1<<20, 4<<20); got != 250*ms {
+	if got := TransferTime(1<<20, 4<<20); got != 250*ms {
 		t.Error(got)
 	}
 }

@@ -1,27 +1,27 @@
-// Package checker checks the promises of a simulated cluster.
+// Package checker checks the guarantees of a simulated cluster.
 //
-// At any time:
+// At all times:
 //
 //   - A removed peer sends no messages, and a read never returns bytes that no client wrote. The cluster itself checks
 //     both.
-//   - Operations are refused for lack of space or for damage only in runs with such disks. Discards are never refused
-//     for lack of space.
-//   - The digests that replicas compute at one index are equal (digests.go).
-//   - A version holds the volume's content at the moment when it was taken, on every replica. It survives a crash if
-//     it was in a checkpoint (versions.go). Single replicas take and delete versions for this check.
-//   - A snapshot is the content of all its volumes at one instant of its cut, on every replica (snapshots.go).
-//   - A clone has the content of its snapshot with its own changes, whichever bases are deleted, and after a rollback that of its own
-//     snapshot (cluster.Cloner).
+//   - Operations fail for lack of space or because of damage only in runs with such disks. Discards never fail for lack
+//     of space.
+//   - The digests that replicas compute at the same index are equal (digests.go).
+//   - On every replica, a version holds the volume's content at the moment when it was taken, and survives a crash once
+//     it is checkpointed (versions.go). Individual replicas take and delete versions for this check.
+//   - On every replica, a snapshot is the content of all its volumes at one instant during its cut (snapshots.go).
+//   - A clone has its snapshot's content plus its own changes, whichever bases are deleted. After a rollback it has the
+//     content of its own snapshot (cluster.Cloner).
 //
 // After the last fault (Check):
 //
-//   - Within a minute all operations are answered. Then all replicas are the same to the byte and have the same blocks
-//     allocated. No disk has any other block in use.
-//   - The history of each chunk is linearizable, as one register of all its sectors, compare and write included
-//     (history.go). So no acknowledged operation is lost, none takes effect in part, and a command of an old epoch
+//   - All operations complete within a minute. All replicas are then byte-identical and have the same blocks allocated,
+//     and no disk has any other block in use.
+//   - The history of each chunk is linearizable as one register of all its sectors, including compare and write
+//     (history.go). So no acknowledged operation is lost, none takes partial effect, and a command of an old epoch
 //     changes nothing once the new one is known.
-//   - If a copyset loses its majority, or a block all its good copies (loss.go), the history of the answered operations
-//     is still linearizable.
+//   - If a copyset loses its majority, or a block loses all its good copies (loss.go), the history of the completed
+//     operations is still linearizable.
 package checker
 
 import (
@@ -40,7 +40,7 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/linearizability"
 )
 
-// Checker checks the promises of a cluster.
+// Checker checks the guarantees of a cluster.
 type Checker struct {
 	*cluster.Cluster
 	// Cloner is nil in a run without clones.
@@ -60,7 +60,7 @@ func New(cl *cluster.Cluster) *Checker {
 	}
 }
 
-// Crashing notes the versions that the disk of a chunkserver keeps.
+// Crashing records the versions that must survive on a chunkserver's disk.
 func (k *Checker) Crashing(p *cluster.Process) {
 	delete(k.durable, p.Node.ID)
 	if p.Store != nil && p.Taking == 0 && !k.Plan.Cuts { // an image may be in place on the disk only; a dropped version is until its sweep
@@ -68,10 +68,10 @@ func (k *Checker) Crashing(p *cluster.Process) {
 	}
 }
 
-// Replaced forgets the versions of a chunkserver, which has another disk.
+// Replaced forgets the versions of a chunkserver whose disk was replaced.
 func (k *Checker) Replaced(n *cluster.Node) { delete(k.durable, n.ID) }
 
-// Opened checks the versions on the disk of a chunkserver that starts.
+// Opened checks the versions on the disk of a starting chunkserver.
 func (k *Checker) Opened(p *cluster.Process) error {
 	return k.durable[p.Node.ID].Check(p.Store, cluster.Volume)
 }
@@ -86,7 +86,7 @@ const (
 	restStep = 500 * time.Millisecond
 )
 
-// Check waits until the cluster has recovered from the faults, and checks the promises that hold then.
+// Check waits until the cluster has recovered from the faults, and checks the guarantees that hold then.
 func (k *Checker) Check() {
 	if k.Finding != nil {
 		return
@@ -124,7 +124,7 @@ func (k *Checker) cutsDone() bool {
 	return !k.Plan.Cuts || k.Ring.Done && k.Cutter.Done && k.Cloner.Done()
 }
 
-// last reads everything once more, and tells whether all reads were answered.
+// last reads everything once more, and reports whether all reads were answered.
 func (k *Checker) last(c *cluster.Client) bool {
 	done := false
 	k.Spawn(nil, "last", func() {
@@ -136,7 +136,7 @@ func (k *Checker) last(c *cluster.Client) bool {
 	return k.Until(k.Now+progressMax, func() bool { return done })
 }
 
-// same tells whether the replicas of each copyset have applied the same entries.
+// same reports whether the replicas of each copyset have applied the same entries.
 func (k *Checker) same() bool {
 	for _, s := range k.Sets {
 		ls := k.Replicas(s)
@@ -191,7 +191,7 @@ func (k *Checker) compare(s *cluster.Copyset) {
 		k.Spawn(p, "compare", func() {
 			for range cluster.RepairsMax {
 				g := p.Host.Group(s.ID)
-				if all, err = g.ReadBlocks(k.Ctx, s.Chunk, 0, cluster.AreaBlocks*layout.BlockSize, 0); !p.Mend(g, err) {
+				if all, err = g.ReadBlocks(k.Ctx, s.Chunk, 0, cluster.AreaBlocks*layout.BlockSize, 0); !p.Repair(g, err) {
 					break
 				}
 			}
@@ -202,7 +202,7 @@ func (k *Checker) compare(s *cluster.Copyset) {
 			return
 		}
 		if err != nil || !done {
-			k.Find("chunkserver %d: copyset %d can not be read: %v", p.Node.ID, s.ID, err)
+			k.Find("chunkserver %d: copyset %d cannot be read: %v", p.Node.ID, s.ID, err)
 			return
 		}
 		cs, err := p.Store.Copyset(s.ID)
@@ -254,7 +254,7 @@ func (k *Checker) judge() {
 	}
 }
 
-// spoiled tells whether a copyset has a lost block.
+// spoiled reports whether a copyset has a lost block.
 func (k *Checker) spoiled() bool {
 	for _, s := range k.Sets {
 		var there []replica
@@ -282,7 +282,7 @@ func spaceOf(s *blockstore.Store) int64 {
 	return sum
 }
 
-// rests tells whether the chunkserver is up, its last checkpoint has all changes, and no other block is in use. A
+// rests reports whether the chunkserver is up, its last checkpoint has all changes, and no other block is in use. A
 // failed disk rests, too.
 func rests(n *cluster.Node) bool {
 	if n.Lost != nil || n.Process == nil || n.Process.Host == nil {

@@ -20,8 +20,8 @@ type moment struct {
 	index   uint64
 }
 
-// Digest computes the digest of a replica that has applied a request for it. It compares the digest with those of the
-// other replicas at the same index. Digests are equal at all times, even if disks damage blocks.
+// Digest computes the digest of a replica that has applied a digest entry, and compares it with those of the other
+// replicas at the same index. Digests must always be equal, even if disks damage blocks.
 func (k *Checker) Digest(p *cluster.Process, id layout.CopysetID, peer layout.PeerID, im *blockstore.Image) {
 	k.Spawn(p, "digest", func() {
 		defer im.Close()

@@ -40,7 +40,7 @@ func wide(values []uint32) []uint64 {
 // checkTime bounds the check of one history. A history that takes longer counts as unchecked.
 const checkTime = 10 * time.Second
 
-// checkHistory tells whether the history is linearizable; see linearizability.Check.
+// checkHistory reports whether the history is linearizable; see linearizability.Check.
 func checkHistory(history []*cluster.Operation) error {
 	ops := make([]*linearizability.Op, len(history))
 	for i, o := range history {

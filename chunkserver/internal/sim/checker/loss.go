@@ -13,15 +13,15 @@ type replica struct {
 	Content *blockstore.Copyset
 }
 
-// lost tells whether a block of the chunk is lost, because no replica has its latest content:
+// lost reports whether a block of the chunk is lost, because no replica has its latest content:
 //
 //	replica   applied   block 5
-//	1         61        damaged ┐ the only ones that have applied everything: they can not tell the content
+//	1         61        damaged ┐ the only ones that have applied everything: they cannot tell the content
 //	2         61        damaged ┘
 //	3         10        good, but older ──► lost; good, and with the checksum that 1 has ──► it can be repaired
 //
 // lost repairs the repairable blocks. So the replicas must not be in
-// use meanwhile, and the simulation can not go on with them.
+// use meanwhile, and the simulation cannot go on with them.
 func lost(ch layout.ChunkID, replicas []replica) bool {
 	if len(replicas) == 0 {
 		return false
@@ -61,7 +61,7 @@ func damaged(c *blockstore.Copyset, ch layout.ChunkID) (blocks []uint32) {
 	}
 }
 
-// helps tells whether a block is good in c, and has the checksum that other has for it. It repairs the block in
+// helps reports whether a block is good in c, and has the checksum that other has for it. It repairs the block in
 // other.
 func helps(c, other *blockstore.Copyset, ch layout.ChunkID, block uint32) bool {
 	data, off := make([]byte, layout.BlockSize), block*layout.BlockSize

@@ -7,7 +7,7 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
-// Snapshot reads a snapshot from one replica of each copyset, while faults go on. A replica may lag, or be down.
+// Snapshot reads a snapshot from one replica of each copyset while the faults continue. The replica may lag or be down.
 func (k *Checker) Snapshot(snap *cluster.Snapshot) {
 	for _, s := range k.Sets {
 		if p := k.Some().Process; p != nil && p.Host != nil && !snap.Dropped {
@@ -90,7 +90,7 @@ func (k *Checker) inReplicas(name string, f func(*cluster.Process, *cluster.Copy
 func (k *Checker) snapshots() {
 	for _, snap := range k.Cutter.Snapshots {
 		if !snap.Dropped {
-			k.inReplicas("a snapshot can not be read", func(p *cluster.Process, s *cluster.Copyset) error { return k.readSnapshot(p, s, snap) })
+			k.inReplicas("a snapshot cannot be read", func(p *cluster.Process, s *cluster.Copyset) error { return k.readSnapshot(p, s, snap) })
 		}
 	}
 	dropped := false

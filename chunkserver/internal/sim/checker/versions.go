@@ -70,7 +70,7 @@ func durableVersions(s *blockstore.Store, v layout.VolumeID) kept {
 	return d
 }
 
-// Check tells whether the copysets that still exist have exactly these versions after a start.
+// Check reports whether the copysets that still exist have exactly these versions after a start.
 func (d kept) Check(s *blockstore.Store, v layout.VolumeID) error {
 	for _, id := range s.Copysets() {
 		cs, err := s.Copyset(id)
@@ -88,7 +88,7 @@ const (
 	versionsMax = 5
 )
 
-// Versions has replicas take and delete versions until the faults end.
+// Versions makes replicas take and delete versions until the faults end.
 func (k *Checker) Versions() { k.Background(versionEvery, "version", k.version) }
 
 // version takes or deletes a version of the volume, and checks all versions of the replica.

@@ -30,7 +30,7 @@ const (
 	moveEvery = 6
 )
 
-// Client is an initiator behind a gateway. It has one operation in flight, and repeats that until it is answered.
+// Client is an initiator behind a gateway. It has one operation in flight, and retries it until it gets a response.
 type Client struct {
 	cl    *Cluster
 	id    int
@@ -104,7 +104,7 @@ func (c *Client) One(s *Copyset, o *Operation) {
 	c.now = nil
 }
 
-// Leave ends the client. A mutation in flight enters the history with an open outcome.
+// Leave stops the client. A mutation in flight enters the history with an unknown outcome.
 func (c *Client) Leave() {
 	if o := c.now; o != nil && o.Kind != 0 {
 		o.Maybe, o.Ret = true, c.cl.Steps+1
@@ -230,7 +230,7 @@ func (p *Process) read(s *Copyset, o *Operation, a *multiraft.Access) (r multira
 	for range RepairsMax {
 		r = cl.hooks.Read(p, s, o, a, dst, g)
 		if r.Status != multiraft.Done || r.Outcome.Code != copyset.OK {
-			if r.Status == multiraft.Damaged && p.Mend(g, r.Err) {
+			if r.Status == multiraft.Damaged && p.Repair(g, r.Err) {
 				continue
 			}
 			return r, nil
@@ -273,7 +273,7 @@ func (p *Process) propose(s *Copyset, cmd *copyset.Command) multiraft.Reply {
 	}
 	if p.Node.Cluster.Plan.Damages() && cmd.Length > 0 {
 		for range RepairsMax { // as the data path does
-			if !p.Mend(g, g.Probe(cmd.Chunk, cmd.Offset, cmd.Length, cmd.Op == copyset.OpCompareAndWrite)) {
+			if !p.Repair(g, g.Probe(cmd.Chunk, cmd.Offset, cmd.Length, cmd.Op == copyset.OpCompareAndWrite)) {
 				break
 			}
 		}
@@ -332,8 +332,8 @@ func (c *Client) move(s *Copyset, o *Operation) {
 // RepairsMax bounds the repairs of one request.
 const RepairsMax = 2 * AreaBlocks
 
-// Mend repairs the damaged block that err names. It returns false if err names none, or if the repair fails.
-func (p *Process) Mend(g *multiraft.Group, err error) bool {
+// Repair repairs the damaged block that err names. It returns false if err names none, or if the repair fails.
+func (p *Process) Repair(g *multiraft.Group, err error) bool {
 	var bad *blockstore.ChecksumError
 	if !p.Node.Cluster.Plan.Damages() || !errors.As(err, &bad) || p.Host.Repair(p.Node.Cluster.Ctx, g, bad) != nil {
 		return false

@@ -22,8 +22,8 @@ const (
 	keptMax = 24
 )
 
-// Cloner clones snapshots, those of clones too. It changes the clones, rolls them back, flattens and deletes them. A clone lies in one
-// copyset, and has one client. So its content is known at each moment, and each read is compared with it.
+// Cloner clones snapshots, including those of clones, and then modifies, rolls back, flattens and deletes the clones.
+// Each clone is in one copyset and has one client, so its content is always known and every read is checked against it.
 type Cloner struct {
 	cl     *Cluster
 	client *Client
@@ -35,14 +35,14 @@ type Cloner struct {
 	done          bool
 }
 
-// StartCloner starts a cloner in a cluster that makes cuts. It ends with the faults.
+// StartCloner starts a Cloner in a cluster that takes snapshots. It stops when the faults end.
 func StartCloner(cl *Cluster) *Cloner {
 	c := &Cloner{cl: cl, client: cl.SpareClient()}
 	cl.Spawn(nil, "cloner", c.run)
 	return c
 }
 
-// Done tells whether the cloner has ended. A nil Cloner has.
+// Done reports whether the Cloner has stopped. It is true for nil.
 func (c *Cloner) Done() bool { return c == nil || c.done }
 
 // cloned is a clone with the values of its sectors. Its Copyset stands for the real one, with the chunk of the clone.
@@ -110,7 +110,7 @@ func (c *Cloner) rebase(k *cloned, base layout.Base, values []uint32) copyset.Co
 
 // send repeats a command until it is answered. A change of a base is sometimes sent once more, much later.
 func (c *Cloner) send(k *cloned, cmd copyset.Command) copyset.Code {
-	return c.cl.Cutter.Send(k.Copyset, cmd, cmd.Op.Bases())
+	return c.cl.Cutter.Send(k.Copyset, cmd, cmd.Op.IsBaseOp())
 }
 
 // must sends commands that the copyset has to take.
@@ -225,7 +225,7 @@ func (c *Cloner) change(k *cloned, o *Operation) {
 	}
 }
 
-// End reads each clone once more, and deletes it. So the last ones have lost all their bases.
+// End reads each clone once more and deletes it, so the last ones are read after all their bases are deleted.
 func (c *Cloner) End() {
 	if c == nil {
 		return

@@ -1,6 +1,5 @@
-// Package cluster simulates a cluster of chunkservers with its metaserver and its clients. Time, network and disks are
-// simulated. The code under test is the product's: copyset, multiraft, groupcommit, raftlog and blockstore with its
-// index.
+// Package cluster simulates a cluster of chunkservers with its metaserver and clients. Time, network and disks are
+// simulated. The code under test is the real copyset, multiraft, groupcommit, raftlog, and blockstore with its index.
 //
 //	Client ──┐                                        ┌── vfs.Mem: a crash loses any part of the unsynced writes
 //	         ├─ Network ── multiraft.Host ── raftlog, │
@@ -8,24 +7,25 @@
 //	                             │
 //	                             └─ tasks: coroutines, of which one runs until it waits (package sched)
 //
-// A Node is a chunkserver with its disk, and a Process is that chunkserver from a start to a crash. Metaserver gives
-// the orders that make and replace peers. Faults, checks and deliberate bugs come in by Hooks.
+// A Node is a chunkserver with its disk, and a Process is that chunkserver from a start to a crash. Metaserver issues
+// the orders that create and replace peers. Client, Ring, Cutter and Cloner generate the load. Faults, checks and
+// deliberate bugs attach through Hooks.
 //
-// # Repeatable runs
+// # Reproducible runs
 //
-// Each goroutine of a chunkserver is a coroutine (iter.Pull). When one waits, package loop draws the next from the
-// runnable ones. When none is runnable, the time moves to the next timer or packet. Every draw comes from the seed.
-// Raft draws its election timeouts from crypto/rand, which the tests make a function of the seed (testing/cryptotest).
+// Each goroutine of a chunkserver is a coroutine (iter.Pull). When one blocks, package loop picks the next from the
+// runnable ones. When none is runnable, time advances to the next timer or packet. Every choice comes from the seed.
+// Raft draws its election timeouts from crypto/rand, which the tests seed too (testing/cryptotest).
 //
-// Pebble keeps goroutines of its own, which do not affect the run. A checkpoint waits for Pebble's flush in one step.
-// A crash comes before the flush or after it, with the flushed data. Pebble's own crash states are tested in
+// Pebble has its own goroutines, which do not affect the run. A checkpoint waits for Pebble's flush within one step, so
+// a crash comes either before the flush or after it, with the flushed data. Pebble's own crash states are tested in
 // storage/blockstore.
 //
 // # Not simulated
 //
-// The gRPC services, the metaserver's decisions and the schedule of the compactor have other tests. A disk leaves the
-// simulation when a crash finds the log's last answered write damaged: package raftlog can not tell that from a torn
-// end.
+// The gRPC services, the metaserver's decisions and the defragmenter's schedule have other tests. A disk leaves the
+// simulation if the log's last acknowledged write is damaged at a crash, because package raftlog cannot distinguish
+// that from a torn tail.
 package cluster
 
 import (
@@ -41,7 +41,7 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
-// Cluster is the simulated system. One task at a time is in it.
+// Cluster is the simulated system. Only one task runs in it at a time.
 type Cluster struct {
 	*loop.Loop
 	opts    Options
@@ -70,7 +70,7 @@ type Cluster struct {
 
 func (cl *Cluster) rand(s stream, n uint64) *rand.Rand { return random(cl.opts.Seed, s, n) }
 
-// Find reports a broken promise. The first is kept.
+// Find reports a violation. Only the first is kept.
 func (cl *Cluster) Find(format string, args ...any) {
 	if cl.Finding == nil {
 		cl.Finding = fmt.Errorf("at %v: "+format, append([]any{cl.Now}, args...)...)
@@ -102,7 +102,7 @@ func (cl *Cluster) show() {
 		for _, r := range n.Process.Host.Reports() {
 			last := uint64(0)
 			if lg, ok := n.Process.Log.Group(r.Copyset); ok {
-				last, _ = lg.LastIndex() // 0 when it can not be told
+				last, _ = lg.LastIndex() // 0 when it cannot be told
 			}
 			cl.Say("chunkserver %d: copyset %d peer %d term %d leader %d applied %d commit %d last %d match %v members %v: %v",
 				n.ID, r.Copyset, r.Peer, r.Term, r.LeaderPeer, r.Applied, r.Commit, last, r.Match, r.Members.Conf, r.Err)
@@ -188,17 +188,17 @@ type Options struct {
 	// Seed decides every random choice, and Plan has those that are made at the start.
 	Seed uint64
 	Plan *Plan
-	// CrashAt, if not 0, has the first chunkserver crash at that change of its disk, counted from its first start.
-	// CrashLate: the crash comes after the change.
+	// CrashAt, if not 0, crashes the first chunkserver at that disk modification, counted from its first start. With
+	// CrashLate, the crash follows the modification.
 	CrashAt   int
 	CrashLate bool
-	// Log gets the events of the run, if it is not nil.
+	// Log, if not nil, receives the events of the run.
 	Log func(format string, args ...any)
-	// Hooks are where faults, checks and deliberate bugs come in.
+	// Hooks attach faults, checks and deliberate bugs.
 	Hooks *Hooks
 }
 
-// New makes the chunkservers and the copysets. Start starts them.
+// New creates the chunkservers and the copysets. Start starts them.
 func New(opts Options) *Cluster {
 	cl := &Cluster{
 		opts: opts, Plan: opts.Plan, hooks: opts.Hooks, logf: opts.Log, Ctx: context.Background(),
@@ -251,7 +251,7 @@ func (cl *Cluster) makeSet(i int) *Copyset {
 	return s
 }
 
-// founded tells whether all copysets have all their peers.
+// founded reports whether all copysets have all their peers.
 func (cl *Cluster) founded() bool {
 	for _, s := range cl.Sets {
 		for _, id := range s.Members {
@@ -264,7 +264,7 @@ func (cl *Cluster) founded() bool {
 	return true
 }
 
-// Replicas returns the chunkservers whose replicas of a copyset must be alike.
+// Replicas returns the chunkservers whose replicas of a copyset must be identical.
 func (cl *Cluster) Replicas(s *Copyset) []*Process {
 	var ls []*Process
 	for _, id := range s.Where() {
@@ -292,7 +292,7 @@ func (cl *Cluster) Start(limit time.Duration) bool {
 	return true
 }
 
-// Done tells whether the clients have done all their operations.
+// Done reports whether the clients have done all their operations.
 func (cl *Cluster) Done() bool {
 	return !slices.ContainsFunc(cl.Clients, func(c *Client) bool { return !c.Done })
 }

@@ -25,7 +25,7 @@ type Copyset struct {
 	History []*Operation
 }
 
-// Peers lists the present and coming peers in order.
+// Peers lists the current and joining peers in order.
 func (s *Copyset) Peers() []layout.PeerID {
 	var all []layout.PeerID
 	for _, m := range []map[layout.PeerID]layout.ChunkserverID{s.Members, s.joined} {
@@ -46,7 +46,7 @@ func (s *Copyset) At(p layout.PeerID) layout.ChunkserverID {
 	return s.joined[p]
 }
 
-// Where lists the chunkservers of the present and coming peers.
+// Where lists the chunkservers of the current and joining peers.
 func (s *Copyset) Where() []layout.ChunkserverID {
 	var at []layout.ChunkserverID
 	for _, p := range s.Peers() {
@@ -62,7 +62,7 @@ func SortedPeers(m map[layout.PeerID]layout.ChunkserverID) []layout.PeerID {
 	return slices.Sorted(maps.Keys(m))
 }
 
-// out tells whether the disk of a chunkserver has ended its part in a copyset.
+// out reports whether the disk of a chunkserver has ended its part in a copyset.
 func (n *Node) out(s *Copyset) bool {
 	p := n.Process
 	switch {
@@ -77,7 +77,7 @@ func (n *Node) out(s *Copyset) bool {
 	return g != nil && final(g.Report().Err)
 }
 
-// final tells whether a peer has stopped for good. A peer that waits for room or for a good copy of a block goes on
+// final reports whether a peer has stopped for good. A peer that waits for room or for a good copy of a block goes on
 // later. A peer that waits for a result that no peer remembers (ErrAhead) does not.
 func final(err error) bool {
 	waits := errors.Is(err, blockstore.ErrNoSpace) || errors.As(err, new(*blockstore.ChecksumError)) && !errors.Is(err, apply.ErrAhead)

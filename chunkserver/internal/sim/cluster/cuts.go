@@ -27,7 +27,7 @@ const (
 	sweepEvery = 200 * time.Millisecond
 )
 
-// Snapshot is a cut that has held.
+// Snapshot is a successful cut.
 type Snapshot struct {
 	Cut uint64
 	// Call and Ret are the steps of the simulation in which it began and ended.
@@ -37,14 +37,14 @@ type Snapshot struct {
 	Dropped bool
 }
 
-// Cutter takes snapshots of Volumes as the metaserver does, with the product's order of steps.
+// Cutter takes snapshots of Volumes as the metaserver does, using the real sequence of steps.
 type Cutter struct {
 	cl        *Cluster
 	client    *Client
 	Snapshots []*Snapshot
 	// last is the number of the last cut.
 	last uint64
-	// Done: the faults have ended, and no cut is under way.
+	// Done is set once the faults have ended and no cut is in progress.
 	Done bool
 }
 
@@ -102,7 +102,7 @@ func (c *Cutter) drop(n uint64) {
 	c.cl.Spawn(nil, "drop", func() { c.Drop(n) })
 }
 
-// Drop sends DROP until all copysets have answered.
+// Drop sends DROP until all copysets have responded.
 func (c *Cutter) Drop(n uint64) {
 	for (&cutting{Cutter: c, n: n}).send(c.cl.Ctx, cut.Drop, patience) != nil {
 		c.cl.Sleep(callMin)
@@ -185,7 +185,7 @@ func (x *cutting) ask(s *Copyset, cmd *copyset.Command, over *bool) (out copyset
 	}
 }
 
-// Send repeats a command until it is answered. With late, it is sometimes sent once more, much later.
+// Send retries a command until it gets a response. If late is set, it sometimes sends a duplicate much later.
 func (c *Cutter) Send(s *Copyset, cmd copyset.Command, late bool) copyset.Code {
 	never, over := false, true
 	x := &cutting{Cutter: c}
@@ -221,7 +221,7 @@ func (p *Process) ReadVersion(s *Copyset, n uint64, ch layout.ChunkID) (values [
 			_, err := h.Read(n, ch, 0, dst, nil)
 			return err
 		})
-		if !p.Mend(g, err) {
+		if !p.Repair(g, err) {
 			break
 		}
 	}

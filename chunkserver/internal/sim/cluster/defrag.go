@@ -8,7 +8,7 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/blockstore"
 )
 
-// Limits of the compaction.
+// Limits of defragmentation.
 const (
 	// gatherEvery is the longest pause between two attempts.
 	gatherEvery = 300 * time.Millisecond
@@ -16,10 +16,10 @@ const (
 	exchangeMax = 200 * time.Millisecond
 )
 
-// Compact has random chunkservers compact their disks until the faults end.
-func (cl *Cluster) Compact() { cl.Background(gatherEvery, taskGather, (*Process).gather) }
+// Defragment makes random chunkservers defragment their disks until the faults end.
+func (cl *Cluster) Defragment() { cl.Background(gatherEvery, taskGather, (*Process).gather) }
 
-// Background has a random chunkserver do f for a random copyset, again and again, until the faults end.
+// Background repeatedly makes a random chunkserver run f for a random copyset, until the faults end.
 func (cl *Cluster) Background(every time.Duration, name string, f func(p *Process, g *multiraft.Group, s *Copyset) error) {
 	for {
 		cl.Sleep(cl.Within(every))
@@ -35,8 +35,8 @@ func (cl *Cluster) Background(every time.Duration, name string, f func(p *Proces
 	}
 }
 
-// Check reports an error of background work as a broken promise, unless the peer has stopped or was removed, or disks
-// are ill.
+// Check reports an error of background work as a violation, unless the peer has stopped or was removed, or disks are
+// faulty.
 func (p *Process) Check(what string, s *Copyset, err error) {
 	cl := p.Node.Cluster
 	if err == nil || p.dead || cl.Plan.Damages() {

@@ -10,8 +10,8 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/vfs"
 )
 
-// Hooks are called at moments of a cluster. Faults, checks and deliberate bugs come in here, so the cluster does not
-// know them. NewHooks returns hooks that change nothing.
+// Hooks are called at key moments of a run. Faults, checks and deliberate bugs attach here, so that the cluster need
+// not know them. NewHooks returns hooks that change nothing.
 type Hooks struct {
 	// Added: a chunkserver was added, and has not started.
 	Added func(n *Node)
@@ -27,9 +27,9 @@ type Hooks struct {
 	Crashing func(p *Process)
 	// Crashed: the disk is as the next start finds it.
 	Crashed func(n *Node)
-	// Left: a peer was replaced, and is no member any more. lead leads the copyset.
+	// Left: a peer was replaced and is no longer a member. lead is the copyset's leader.
 	Left func(s *Copyset, c *Replacement, lead *Node)
-	// Sent: messages of raft leave a chunkserver. Received: they have come to one.
+	// Sent: raft messages leave a chunkserver. Received: they have arrived at one.
 	Sent     func(p *Process, to layout.ChunkserverID, msgs []multiraft.Message)
 	Received func(p *Process, from layout.ChunkserverID, msgs []multiraft.Message)
 	// Read serves a read, Propose a mutation.
@@ -37,7 +37,7 @@ type Hooks struct {
 	Propose func(p *Process, g *multiraft.Group, cmd *copyset.Command) multiraft.Reply
 	// Copy serves blocks to a peer that repairs its own.
 	Copy func(ctx context.Context, g *multiraft.Group, ch layout.ChunkID, off, length uint32, from uint64) (apply.Copy, error)
-	// Snapshot: a snapshot is there to be read.
+	// Snapshot: a snapshot is ready to be read.
 	Snapshot func(*Snapshot)
 }
 

@@ -19,7 +19,7 @@ const (
 	movedPeers = 1000
 )
 
-// Metaserver gives the chunkservers the orders of a metaserver: which peers there are, and who replaces whom.
+// Metaserver issues a metaserver's orders to the chunkservers: which peers exist, and which replaces which.
 type Metaserver struct {
 	*Cluster
 	wanted int // counts the changes of the wanted peers
@@ -31,7 +31,7 @@ type Replacement struct {
 	to        layout.ChunkserverID
 	given     bool // given up, because the chunkserver of the new peer has failed
 	member    bool // the new peer was a member: orders to add it that are under way have no effect
-	// Gone is the peer that is no member any more at the index left; 0: both still are.
+	// Gone is the peer that stopped being a member at index left, or 0 while both are members.
 	Gone layout.PeerID
 	left uint64
 }
@@ -118,7 +118,7 @@ func (m *Metaserver) order(s *Copyset) {
 	m.Say("copyset %d: peer %d is gone", s.ID, c.Gone)
 }
 
-// settled tells whether the checkpoints of all remaining peers include an index. Until then the old peer must not be
+// settled reports whether the checkpoints of all remaining peers include an index. Until then the old peer must not be
 // removed. A remaining peer that starts again would be back in the old membership, and may need the old peer's vote.
 func (m *Metaserver) settled(s *Copyset, gone layout.PeerID, index uint64) bool {
 	for _, p := range s.Peers() {
@@ -180,7 +180,7 @@ func (p *Process) replace(s *Copyset, c *Replacement) layout.PeerID {
 	return 0
 }
 
-// Moved tells whether all planned moves are done and no peer is out.
+// Moved reports whether all planned moves are done and no peer has failed.
 func (m *Metaserver) Moved() bool {
 	if m.Older != nil && m.Older.Lost == nil {
 		return false // a metaserver will refuse it
@@ -198,7 +198,7 @@ func (m *Metaserver) Moved() bool {
 	return true
 }
 
-// Doomed tells whether a copyset has lost its majority for good.
+// Doomed reports whether a copyset has permanently lost its majority.
 func (m *Metaserver) Doomed() bool {
 	for _, s := range m.Sets {
 		out, voters := 0, 0

@@ -18,13 +18,13 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
-// Outside is the place of the clients; the chunkservers are 1 to nodesMax.
+// Outside is the clients' network address. The chunkservers have 1 to NodesMax.
 const (
 	Outside  = 0
 	NodesMax = 9
 )
 
-// Network carries packets. Each may be lost, repeated, delayed and overtaken by others.
+// Network carries packets, which may be lost, duplicated, delayed and reordered.
 type Network struct {
 	cl   *Cluster
 	rng  *rand.Rand
@@ -84,7 +84,7 @@ func (n *Network) Heal() {
 	n.Loss, n.Dup, n.Far, n.Take = 0, 0, 0, nil
 }
 
-// Deliver sends messages of raft as one packet. It returns false when the packet is lost at once.
+// Deliver sends raft messages as one packet. It returns false if the packet is lost immediately.
 func (n *Network) Deliver(from, to layout.ChunkserverID, msgs []multiraft.Message) bool {
 	return n.send(int(from), int(to), false, func() {
 		p := n.cl.Nodes[to-1].Process

@@ -20,7 +20,7 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/vfs"
 )
 
-// Node is a chunkserver with its disk, over all its starts and crashes.
+// Node is a chunkserver with its disk, across all its starts and crashes.
 type Node struct {
 	Cluster *Cluster
 	ID      layout.ChunkserverID
@@ -36,7 +36,7 @@ type Node struct {
 	Erased map[layout.PeerID]bool
 }
 
-// Sick tells whether the disk has the illness of this run.
+// Sick reports whether the disk has this run's DiskFault.
 func (n *Node) Sick() bool { return int(n.ID) <= n.Cluster.Plan.Sick }
 
 // Clock implements loop.Owner.
@@ -94,7 +94,7 @@ var errCrashed = errors.New("sim: crashed")
 // Format gives the chunkserver an empty disk.
 func (n *Node) Format() { n.Mem, n.Index = vfs.NewMem(), pebblevfs.NewCrashableMem() }
 
-// Start starts the process, unless it runs or the disk is not used any more.
+// Start starts the process, unless it is running or the disk is out of use.
 func (n *Node) Start() {
 	if n.Process != nil || n.Lost != nil {
 		return
@@ -256,7 +256,7 @@ func (p *Process) close() {
 	}
 }
 
-// changes tells whether an operation changes the disk.
+// changes reports whether an operation changes the disk.
 func changes(k vfs.OpKind) bool {
 	switch k {
 	case vfs.OpCreate, vfs.OpRemove, vfs.OpRename, vfs.OpMkdirAll, vfs.OpWriteAt, vfs.OpSync, vfs.OpTruncate,
@@ -323,13 +323,13 @@ const (
 const judgeMax = 5 * time.Second
 
 // judge has a metaserver check the directory of a process after a while. Until then the chunkserver may be in doubt
-// (raftnode/olderdirectory.go).
+// (raftnode/dircheck.go).
 func (p *Process) judge(cfg *multiraft.Config) {
 	cl, n := p.Node.Cluster, p.Node
 	if !cl.Plan.Copies || cl.Older != n && cl.Dice.IntN(2) == 0 {
 		return
 	}
-	cfg.Doubt = true
+	cfg.DirUnconfirmed = true
 	cl.After(cl.Within(judgeMax), func() {
 		switch {
 		case p.dead || cl.over:
@@ -337,7 +337,7 @@ func (p *Process) judge(cfg *multiraft.Config) {
 			n.Lost = errors.New("sim: a metaserver refuses an older copy")
 			p.Crash()
 		default:
-			p.Host.Trust()
+			p.Host.ConfirmDir()
 		}
 	})
 }

@@ -5,14 +5,14 @@ import (
 	"time"
 )
 
-// Illness is a kind of fault that the disks of some chunkservers have by themselves. Damaged blocks are repaired from
-// other replicas, so such an illness may affect two of three disks, or all. Then a block may have no good copy, and
+// DiskFault is a kind of fault that the disks of some chunkservers produce on their own. Damaged blocks are repaired
+// from other replicas, so such a fault may affect two of three disks, or all. A block may then have no good copy, and
 // only safety is checked.
-type Illness uint8
+type DiskFault uint8
 
-// The illnesses.
+// The disk faults.
 const (
-	Healthy Illness = iota
+	Healthy DiskFault = iota
 	// Flips: a bit of a write to the data file is inverted.
 	Flips
 	// Losses: a write to the data file is lost, Strays: it goes to another place.
@@ -27,20 +27,20 @@ const (
 	LogFlips
 	// IndexFlips: a bit of each of some files of the index is inverted while the chunkserver is down, once.
 	IndexFlips
-	illnesses
+	diskFaults
 )
 
-// repairable tells whether the illness damages blocks, which other replicas can repair.
-func (i Illness) repairable() bool {
+// repairable reports whether the illness damages blocks, which other replicas can repair.
+func (i DiskFault) repairable() bool {
 	return i == Flips || i == Losses || i == Strays || i == ReadErrors
 }
 
-// Plan is the result of a draw.
+// Plan holds the choices that a seed makes at the start of a run.
 type Plan struct {
 	Nodes, Copysets, Clients int
 	// Operations is the number of operations of each client.
 	Operations int
-	// Settings of the chunkservers. Groups go quiet after QuietTicks idle ticks.
+	// Settings of the chunkservers. Groups quiesce after QuietTicks idle ticks.
 	CacheBytes, LeafCache int64
 	DeferBelow            int
 	CheckpointEvery       time.Duration
@@ -51,14 +51,14 @@ type Plan struct {
 	Gentle     bool
 	// Slow is the longest time that a sync of any log takes.
 	Slow time.Duration
-	// Ill is the illness of the disks of the first Sick chunkservers. Hopeless: all are sick. Tight: disks are full
-	// at times.
-	Ill             Illness
+	// Ill is the fault of the disks of the first Sick chunkservers. Hopeless is set if that is all of them. Tight makes
+	// disks full at times.
+	Ill             DiskFault
 	Sick            int
 	Hopeless, Tight bool
 	// Moves: peers are replaced, if there is a chunkserver for that. Versions: replicas have versions of their own.
 	Moves, Versions bool
-	// Copies: the disk of a chunkserver is copied, and put back later. Chunkservers start without a metaserver, too.
+	// Copies: a chunkserver's disk is copied and later restored, and chunkservers also start without a metaserver.
 	Copies bool
 	// Cuts: snapshots are taken and dropped, beside a ring of writes.
 	Cuts bool
@@ -85,7 +85,7 @@ func NewPlan(seed uint64) *Plan {
 	p.CheckpointEvery = []time.Duration{50 * time.Millisecond, 400 * time.Millisecond, 3 * time.Second}[r.IntN(3)]
 	p.TailEntries = []uint64{1, 8, 256}[r.IntN(3)]
 	if r.IntN(3) == 0 {
-		p.Ill = Illness(r.IntN(int(illnesses)))
+		p.Ill = DiskFault(r.IntN(int(diskFaults)))
 	}
 	p.QuietTicks = []int{8, 8, 12, 40}[r.IntN(4)] // none less than ElectionTicks
 	if p.Ill != Healthy {
@@ -96,16 +96,16 @@ func NewPlan(seed uint64) *Plan {
 	}
 	p.Hopeless = p.Sick == p.Nodes
 	p.Tight = r.IntN(4) == 0
-	// Damaged blocks that only the versions of one replica have can not be repaired, and hold up images.
+	// Damaged blocks that only the versions of one replica have cannot be repaired, and hold up images.
 	p.Versions = r.IntN(3) == 0 && p.Ill == Healthy
 	p.Copies = r.IntN(6) == 0 && p.Ill == Healthy
 	return p
 }
 
-// Damages tells whether some disk is ill.
+// Damages reports whether any disk is faulty.
 func (p *Plan) Damages() bool { return p.Ill != Healthy }
 
-// Cure leaves all disks healthy and with room.
+// Cure makes all disks healthy, with enough free space.
 func (p *Plan) Cure() { p.Ill, p.Sick, p.Hopeless, p.Tight, p.Copies = Healthy, 0, false, false, false }
 
 // WithCuts adds snapshots to the plan. They need several copysets, and a good copy of each block.
@@ -126,7 +126,7 @@ func (p *Plan) WithLags() {
 	p.Copysets, p.Clients, p.Operations, p.Moves = 2, 1, 4*p.Operations, false
 }
 
-// Calm leaves a short run in which nothing happens by itself.
+// Calm reduces the plan to a short run without faults.
 func (p *Plan) Calm() {
 	p.Cure()
 	p.Nodes, p.Copysets, p.Clients, p.Operations, p.Slow = 3, 1, 2, 12, 0

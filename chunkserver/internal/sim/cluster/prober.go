@@ -26,7 +26,7 @@ func (cl *Cluster) Prober(n int) *Client { return newClient(cl, probers+n) }
 // Reader returns a client that reads for the same initiator.
 func (c *Client) Reader() *Client { return &Client{cl: c.cl, id: c.id, rng: c.rng, epoch: c.epoch} }
 
-// Watch reads a sector at the given chunkservers until a time.
+// Watch keeps reading a sector from the given chunkservers until the given time.
 func (c *Client) Watch(s *Copyset, at int, where []*Node, until time.Duration) {
 	for c.cl.Now < until && c.cl.Finding == nil {
 		c.glance(s, at, where[c.rng.IntN(len(where))])
@@ -51,7 +51,7 @@ func (c *Client) glance(s *Copyset, at int, n *Node) {
 	}
 }
 
-// Insist writes a sector at the given chunkservers until a time, and from then on as other clients do.
+// Insist retries a write of a sector on the given chunkservers until the given time, and then like any other client.
 func (c *Client) Insist(s *Copyset, at int, where []*Node, until time.Duration) {
 	c.seq++
 	c.cl.values++

@@ -20,8 +20,9 @@ const (
 // Volumes are those of each cut: the volume of the clients, and two of the ring.
 var Volumes = []layout.VolumeID{Volume, 2, 3}
 
-// Ring has write k go to slot k mod N, once write k-1 was answered or was read by another client. The slots are sectors,
-// spread over all copysets and two volumes. So a snapshot of one instant that has write k has all writes before.
+// Ring is a chain of dependent writes: write k goes to slot k mod N once write k-1 was acknowledged or read by another
+// client. The slots are sectors, spread over all copysets and two volumes. A point-in-time snapshot that has write k
+// must therefore have all earlier writes.
 type Ring struct {
 	Slots []Slot
 	// Writes are in their order. Ret is 0 before the answer.

@@ -19,17 +19,17 @@ type Stats struct {
 	DiskChanges, Images, Installed, Repaired int
 	// Replaced peers, and Digests of replicas.
 	Replaced, Digests int
-	// Gathered: blocks moved by the compaction. Versions of volumes taken.
+	// Gathered: blocks moved by defragmentation. Versions of volumes taken.
 	Gathered, Versions int
-	// Cuts that have held, and CutsFailed.
+	// Cuts that succeeded, and CutsFailed.
 	Cuts, CutsFailed int
 	// Clones, and their Rollbacks and Flattens.
 	Clones, Rollbacks, Flattens int
-	// Damages by ill disks, disks that were Full for a while, Refusals of writes by full disks.
+	// Damages by faulty disks, disks that were temporarily Full, Refusals of writes by full disks.
 	Damages, Full, Refusals int
-	// PutBack: older copies of disks that replaced the newest ones.
+	// PutBack: disks replaced with stale copies.
 	PutBack int
-	// Hopeless runs lost blocks, or most replicas of a copyset, because too many disks were ill.
+	// Hopeless runs lost blocks, or most replicas of a copyset, because too many disks were faulty.
 	Hopeless int
 	// Unchecked histories took too long to check.
 	Unchecked int

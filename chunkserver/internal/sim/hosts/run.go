@@ -6,7 +6,7 @@ import (
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/sim/hosts/nemesis"
 )
 
-// Run is a run that has ended.
+// Run is a finished simulation.
 type Run struct {
 	checks *checker.Checker
 	// Trace is a hash of all events.
@@ -14,7 +14,7 @@ type Run struct {
 	Stats cluster.Stats
 }
 
-// New simulates a run to its end. It has to be called in a bubble of testing/synctest.
+// New runs a simulation to completion. It must be called in a testing/synctest bubble.
 func New(o cluster.Options) *Run {
 	cl := cluster.New(o)
 	n, c := nemesis.New(cl), checker.New(cl)
@@ -30,7 +30,7 @@ func New(o cluster.Options) *Run {
 	return &Run{checks: c, Trace: cl.Trace.Load(), Stats: cl.Stats}
 }
 
-// Check returns the promises that were broken. It must not be called in the bubble.
+// Check returns the violations. It must not be called in the bubble.
 func (r *Run) Check() []checker.Finding {
 	found, unchecked := r.checks.Findings()
 	r.Stats.Unchecked = unchecked

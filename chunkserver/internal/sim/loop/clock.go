@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-// Clock is an inaccurate clock: at the true time Since it showed Base, and it goes Rate times as fast.
+// Clock is a drifting clock: it showed Base at the true time Since, and runs at Rate times the true speed.
 type Clock struct {
 	Since, Base time.Duration
 	Rate        float64
@@ -16,7 +16,7 @@ func (c *Clock) At(now time.Duration) time.Duration {
 	return c.Base + time.Duration(float64(now-c.Since)*c.Rate)
 }
 
-// True returns the true time at which the clock shows at. The largest time stands for never.
+// True returns the true time at which the clock shows at. The maximum duration means never.
 func (c *Clock) True(at time.Duration) time.Duration {
 	wait := float64(at-c.Base) / c.Rate
 	if wait > math.MaxInt64/2 {
@@ -25,5 +25,5 @@ func (c *Clock) True(at time.Duration) time.Duration {
 	return c.Since + time.Duration(wait) + 1
 }
 
-// Skip moves the clock forward, like that of a machine that slept.
+// Skip moves the clock forward, as after a machine suspend.
 func (c *Clock) Skip(now, d time.Duration) { c.Since, c.Base = now, c.At(now)+d }

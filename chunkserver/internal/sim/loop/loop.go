@@ -1,16 +1,16 @@
-// Package loop runs the goroutines of a simulated system one at a time, on simulated time, in an order that a seed
-// decides.
+// Package loop runs the goroutines of a simulated system one at a time, on simulated time, in an order determined by a
+// seed.
 //
 //	Spawn ─► task ──Park──► waits ──ready, or its owner's clock──► drawn from the runnable tasks ──► runs until it parks
-//	After ─► event ───────────────── no task can run: the time moves ───► runs at its time
+//	After ─► event ───────────────── no task can run: time advances ───► runs at its time
 //
-// A task is a coroutine (iter.Pull). It belongs to an Owner, and waits by the owner's clock. An owner may be stopped
-// for a while, or die: then its tasks are unwound where they wait. The loop does not look at the real time, and
-// starts nothing that runs beside it.
+// A task is a coroutine (iter.Pull). It belongs to an Owner, and its waits use the owner's clock. An owner may be
+// suspended for a while, or die, in which case its tasks are unwound where they wait. The loop never reads the real
+// time, and starts nothing that runs concurrently with it.
 //
-// The work of a task between two waits is one step. A loop that takes more than StepsMax steps is halted as endless.
-// A step does not end if it waits for something that only another task can do, and then it holds up all. The loop can
-// not notice that, so another goroutine watches (Watch).
+// A task's work between two waits is one step. A loop that exceeds StepsMax steps is halted as a livelock. A step that
+// blocks on something that only another task can do never ends, and blocks everything. The loop cannot detect that, so
+// another goroutine does (Watch).
 package loop
 
 import (
@@ -24,7 +24,7 @@ import (
 )
 
 const (
-	// StepsMax bounds a loop.
+	// StepsMax limits the steps of a loop.
 	StepsMax = 2_000_000
 	// lagEvery and lagMax: one wait in lagEvery ends up to lagMax late, like that of a goroutine that gets no
 	// processor.
@@ -34,10 +34,10 @@ const (
 
 // Owner is a part of the simulated system with tasks and a clock, such as a process.
 type Owner interface {
-	// Clock is the time that its tasks see, TrueTime the true time at which Clock shows at.
+	// Clock returns the time that the owner's tasks see. TrueTime returns the true time at which Clock shows at.
 	Clock() time.Duration
 	TrueTime(at time.Duration) time.Duration
-	// Stopped tells whether its tasks stand still for the time being, Dead whether they have ended for good.
+	// Stopped reports whether the owner's tasks are suspended, and Dead whether they have ended permanently.
 	Stopped() bool
 	Dead() bool
 }
@@ -57,16 +57,16 @@ type Task struct {
 	done  bool
 }
 
-// Name is the name that Spawn got.
+// Name returns the name passed to Spawn.
 func (t *Task) Name() string { return t.name }
 
-// Dying tells whether the task is being unwound: it must not wait.
+// Dying reports whether the task is being unwound, in which case it must not wait.
 func (t *Task) Dying() bool { return t.dying }
 
 // killed unwinds a task.
 type killed struct{}
 
-// Kill ends the task that runs, as its owner has died.
+// Kill unwinds the running task, whose owner has died.
 func Kill() { panic(killed{}) }
 
 // PanicError reports the panic of a task.
@@ -101,7 +101,7 @@ func (e *events) Pop() any {
 	return last
 }
 
-// Loop is a simulated system. One goroutine uses it, in which the tasks take turns.
+// Loop is a simulated system. It is used by one goroutine, in which the tasks take turns.
 type Loop struct {
 	// Now is the true time, Steps orders the events, Trace is a hash of all events.
 	Now   time.Duration
@@ -123,15 +123,15 @@ type Loop struct {
 	cur     *Task
 }
 
-// New returns a loop whose time is now. between runs between two steps; found gets each error.
+// New returns a loop that starts at time now. between runs between steps, and found receives each error.
 func New(now time.Duration, choose *rand.Rand, between func(), found func(error)) *Loop {
 	return &Loop{Now: now, choose: choose, between: between, found: found}
 }
 
-// Halt has Until return. After that, tasks are only unwound.
+// Halt makes Until return. After that, tasks are only unwound.
 func (l *Loop) Halt() { l.halted = true }
 
-// Current is the task that runs; nil within events.
+// Current returns the running task, or nil during an event.
 func (l *Loop) Current() *Task { return l.cur }
 
 // Note mixes an event into the trace.
@@ -142,13 +142,13 @@ func (l *Loop) Note(vs ...uint64) {
 	}
 }
 
-// After has f run after the time d.
+// After schedules f to run after d.
 func (l *Loop) After(d time.Duration, f func()) {
 	l.seq++
 	heap.Push(&l.queue, event{at: l.Now + d, seq: l.seq, run: f})
 }
 
-// Spawn makes a task. It begins when it is drawn.
+// Spawn creates a task, which starts when the scheduler picks it.
 func (l *Loop) Spawn(owner Owner, name string, f func()) {
 	t := &Task{owner: owner, name: name}
 	t.next, t.stop = iter.Pull(func(yield func(struct{}) bool) {
@@ -164,7 +164,7 @@ func (l *Loop) Spawn(owner Owner, name string, f func()) {
 	l.tasks = append(l.tasks, t)
 }
 
-// Park suspends the task that runs until ready returns true or, if until is not 0, its owner's clock reaches that.
+// Park suspends the running task until ready returns true or, if until is not 0, its owner's clock reaches it.
 func (l *Loop) Park(ready func() bool, until time.Duration) {
 	t := l.cur
 	if t.dying || t.owner != nil && t.owner.Dead() {
@@ -182,7 +182,7 @@ func (l *Loop) Park(ready func() bool, until time.Duration) {
 	}
 }
 
-// Sleep suspends the task that runs.
+// Sleep suspends the running task for d.
 func (l *Loop) Sleep(d time.Duration) { l.Park(Never, l.Clock()+d) }
 
 // Never is a condition for Park that is never true.
@@ -204,7 +204,7 @@ func (l *Loop) clock(o Owner) time.Duration {
 	return o.Clock()
 }
 
-// runnable tells whether a task can go on; now is the time of its owner's clock.
+// runnable reports whether a task can go on; now is the time of its owner's clock.
 func (l *Loop) runnable(t *Task, now time.Duration) bool {
 	if t.done || t.owner != nil && t.owner.Stopped() || t.lag > l.Now {
 		return false
@@ -246,7 +246,7 @@ func (l *Loop) end(t *Task) {
 	l.beat.Add(1)
 }
 
-// End unwinds the tasks of an owner, in the order in which they were made.
+// End unwinds an owner's tasks in creation order.
 func (l *Loop) End(owner Owner) {
 	for i := 0; i < len(l.tasks); i++ {
 		if l.tasks[i].owner == owner {

@@ -9,7 +9,7 @@ import (
 // stacksMax bounds the stacks in a StuckError, in bytes.
 const stacksMax = 1 << 20
 
-// StuckError means that a step did not end: its task waits outside the loop, or runs for ever.
+// StuckError means that a step did not finish: its task is blocked outside the loop, or runs forever.
 type StuckError struct {
 	// After is the time limit of a step.
 	After time.Duration
@@ -22,7 +22,7 @@ func (e *StuckError) Error() string {
 }
 
 // Watch waits until done is closed by the goroutine that runs the loop. It returns a *StuckError when one step takes
-// longer than stuck in real time, after at most twice that time. Such a loop can not be ended.
+// longer than stuck in real time, after at most twice that time. Such a loop cannot be ended.
 func (l *Loop) Watch(done <-chan struct{}, stuck time.Duration) error {
 	look := time.NewTicker(stuck)
 	defer look.Stop()

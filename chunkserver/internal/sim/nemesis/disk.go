@@ -32,7 +32,7 @@ type disk struct {
 	copied  *copied // a copy of the disk, or nil
 }
 
-// Disks has the faults of all disks.
+// Disks injects the faults of all disks.
 type Disks struct {
 	*cluster.Cluster
 	of map[layout.ChunkserverID]*disk
@@ -51,7 +51,7 @@ func (x *Disks) disk(n *cluster.Node) *disk {
 	return x.of[n.ID]
 }
 
-// Mount returns the file system of a chunkserver that starts, with the writes that its disk loses or misplaces.
+// Mount returns the file system of a starting chunkserver, which may lose or misdirect writes.
 func (x *Disks) Mount(p *cluster.Process, fs vfs.FS) vfs.FS {
 	d := x.disk(p.Node)
 	d.tail, d.ballast = logTail{}, nil
@@ -61,14 +61,14 @@ func (x *Disks) Mount(p *cluster.Process, fs vfs.FS) vfs.FS {
 	return &LyingFS{FS: fs, Write: func(name string, off int64) int64 { return x.stray(p, name, off) }}
 }
 
-// Crashing tells whether a crash at this moment hides damage of the log. Then the disk leaves the simulation.
+// Crashing checks whether a crash at this moment would hide damage to the log. If so, the disk leaves the simulation.
 func (x *Disks) Crashing(p *cluster.Process) {
 	if x.disk(p.Node).tail.Hidden() {
 		p.Node.Lost = errHidden
 	}
 }
 
-// Crashed changes the disk of a chunkserver that has crashed. It returns true if the disk is an older one now.
+// Crashed modifies the disk of a crashed chunkserver. It returns true if the disk was replaced with a stale copy.
 func (x *Disks) Crashed(n *cluster.Node) bool {
 	x.indexes(n)
 	return x.putBack(n)
@@ -83,7 +83,7 @@ func (x *Disks) ill(p *cluster.Process, every int) bool {
 	return true
 }
 
-// Fault returns the fault of the disk at an operation.
+// Fault returns the fault to inject into a disk operation.
 func (x *Disks) Fault(p *cluster.Process, op vfs.Op) vfs.Fault {
 	d, rng := x.disk(p.Node), p.Node.Rand
 	blocks := op.Path == cluster.BlocksFile

@@ -9,15 +9,14 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/vfs"
 )
 
-// LyingFS is the file system of a disk that lies: syncs do nothing, and writes are lost or land elsewhere. A nil
-// function tells the truth.
+// LyingFS is a file system that ignores syncs, and loses or misdirects writes. A nil function means correct behavior.
 type LyingFS struct {
 	vfs.FS
-	// Unsynced tells whether a sync of a file does nothing.
+	// Unsynced reports whether syncs of a file are ignored.
 	Unsynced func(name string) bool
-	// UnsyncedDirs: a sync of a directory does nothing.
+	// UnsyncedDirs makes directory syncs do nothing.
 	UnsyncedDirs bool
-	// Write returns the offset to which a write goes; negative: the write is lost.
+	// Write returns the offset to which a write goes, or a negative value to lose it.
 	Write func(name string, off int64) int64
 }
 
@@ -143,5 +142,5 @@ func (t *logTail) Next(k vfs.OpKind) {
 	}
 }
 
-// Hidden tells whether after a crash now the answered end of the log is taken for a torn one.
+// Hidden reports whether after a crash now the answered end of the log is taken for a torn one.
 func (t *logTail) Hidden() bool { return t.state == tailHidden || t.state == tailNamed }

@@ -1,24 +1,23 @@
-// Package nemesis causes the faults of a simulated cluster. The plan of the run (cluster.Plan) says which ones may come.
+// Package nemesis injects faults into a simulated cluster. The run's plan (cluster.Plan) determines which may occur.
 //
-//   - Chunkservers crash at a write or sync, before or after it, or at any other moment, alone or all at once. A part
-//     of the unsynced writes is lost, torn at sectors.
-//   - Packets are lost, repeated, delayed and overtake each other. Links are cut both ways, one way, and again and
-//     again.
-//   - Processes are stopped and go on. Clocks go at different speeds, within the drift that the lease allows for, and
-//     jump forward.
-//   - Disks are slow, and full for a while (full.go).
-//   - Leadership moves, and peers are replaced by others. Followers fall so far behind that they get images.
-//   - A gateway hangs, and delivers a command when another gateway has begun a new epoch.
-//   - In some runs disks are ill (disk.go). Those of one, two or all chunkservers invert bits, lose or misplace
-//     writes, or fail reads. Or one disk fails a write or a sync, or inverts bits of its log or its index.
+//   - Chunkservers crash before or after a write or sync, or at any other moment, alone or all together. Some unsynced
+//     writes are lost, or torn at sector boundaries.
+//   - Packets are lost, duplicated, delayed and reordered. Links are cut in one or both directions, or flap.
+//   - Processes are suspended and resumed. Clocks drift within the lease's allowance, and jump forward.
+//   - Disks are slow, or temporarily full (full.go).
+//   - Leadership moves, and peers are replaced. Followers fall so far behind that they need raft snapshots.
+//   - A gateway hangs, and delivers a command after another gateway has started a new epoch.
+//   - In some runs disks are faulty (disk.go). Those of one, two or all chunkservers flip bits, lose or misdirect
+//     writes, or fail reads. Or one disk fails a write or a sync, or flips bits in its log or index.
 //   - In some runs many blocks of a follower are damaged at rest, so that it lags while it repairs them (rot.go).
-//   - A peer with a failed disk is replaced by a peer on another chunkserver. Just then a remaining peer may restart,
-//     in contact with the replaced one only (Relapse).
-//   - In a duel a leader is cut off, stopped, or hands over, while others elect (duel.go). Clients read from that
-//     leader as fast as it answers.
-//   - In some runs chunkservers start without a metaserver, one of them with an older copy of its disk (older.go).
+//   - A peer with a failed disk is replaced by one on another chunkserver. At that moment a remaining peer may restart,
+//     in contact only with the replaced one (Relapse).
+//   - In a duel, a leader is cut off, suspended, or transfers its leadership while the others hold an election
+//     (duel.go). Clients read from the old leader as fast as it responds.
+//   - In some runs chunkservers start without a metaserver, one of them with a stale copy of its disk (older.go).
 //
-// Nemesis causes faults at random times, and Heal ends all of them. Disks has the faults that a disk makes by itself.
+// Nemesis injects faults at random times, and Heal ends them all. Disks injects the faults that disks produce on their
+// own.
 package nemesis
 
 import (
@@ -45,7 +44,7 @@ const (
 	relapseMin = 2 * time.Second
 )
 
-// Nemesis causes the faults of a run.
+// Nemesis injects the faults of a run.
 type Nemesis struct {
 	*cluster.Cluster
 	duels int
@@ -55,7 +54,7 @@ type Nemesis struct {
 // New returns the nemesis of a cluster. Disks fail by themselves.
 func New(cl *cluster.Cluster, d *Disks) *Nemesis { return &Nemesis{Cluster: cl, disks: d} }
 
-// Run causes one fault after the other until the cluster is quiet.
+// Run injects one fault after another until Heal is called.
 func (x *Nemesis) Run() {
 	for {
 		x.Sleep(nemesisMin + time.Duration(x.Dice.Int64N(int64(x.Plan.NemesisMax-nemesisMin))))
@@ -137,7 +136,7 @@ func (x *Nemesis) fault() {
 	}
 }
 
-// leads tells whether the chunkserver leads a copyset.
+// leads reports whether the chunkserver leads a copyset.
 func (x *Nemesis) leads(p *cluster.Process) bool {
 	for _, s := range x.Sets {
 		if g := p.Host.Group(s.ID); g != nil && g.Leading() {
@@ -276,7 +275,7 @@ func (x *Nemesis) lead(n *cluster.Node) {
 			return
 		}
 		x.Stats.Transfers++
-		switch kind { // an error means that the peer does not lead, or that the other can not
+		switch kind { // an error means that the peer does not lead, or that the other cannot
 		case 0:
 			if x.Dice.IntN(2) == 0 { // the old leader does not hear of the new one
 				x.After(x.Within(4*cluster.Latency), func() { x.isolate(n) })
@@ -302,8 +301,8 @@ func (x *Nemesis) Heal() {
 	}
 }
 
-// Relapse restarts a remaining member, in contact with the replaced one only. These two are a majority of the old
-// members, and the restarted member must not go back to them. The other members go on.
+// Relapse restarts a remaining member, in contact only with the replaced one. These two are a majority of the old
+// membership, to which the restarted member must not revert. The other members continue.
 func (x *Nemesis) Relapse(s *cluster.Copyset, c *cluster.Replacement, lead *cluster.Node) {
 	if x.Quiet || c.Gone != c.Old || x.Dice.IntN(2) == 0 {
 		return

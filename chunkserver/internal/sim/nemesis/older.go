@@ -19,7 +19,7 @@ type copied struct {
 	erased int
 }
 
-// Copies copies a disk now and then, as a snapshot of a machine does.
+// Copies copies a disk from time to time, as a VM snapshot does.
 func (x *Disks) Copies() {
 	for !x.Quiet {
 		x.Sleep(x.Within(copyEvery))

@@ -24,7 +24,7 @@ type refusal struct {
 	Msgs []multiraft.Message
 }
 
-// Take tells whether a message is lost or held back.
+// Take reports whether a message is lost or held back.
 func (r *refusal) Take(from, to layout.ChunkserverID, m multiraft.Message) bool {
 	t := m.Raft.GetType()
 	switch {
@@ -43,5 +43,5 @@ func (r *refusal) Take(from, to layout.ChunkserverID, m multiraft.Message) bool 
 	return t == raftpb.MsgVote
 }
 
-// Asked tells whether both messages are on their way.
+// Asked reports whether both messages are on their way.
 func (r *refusal) Asked() bool { return len(r.Msgs) > 1 }

@@ -1,4 +1,4 @@
-// Package setback tests the numbers of the metaserver together with the fences of copysets, while etcd is set back to
-// earlier records at any time. It has tests only. They run a metaserver, an etcd, chunkservers that only report, and
-// the replicated state of real copysets.
+// Package setback tests the metaserver's fencing numbers against the fences of copysets, while etcd is restored to
+// earlier states at arbitrary times. It contains only tests. They run a metaserver, etcd, chunkservers that only send
+// reports, and the replicated state of real copysets.
 package setback

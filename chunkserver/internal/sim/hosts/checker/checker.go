@@ -1,23 +1,23 @@
-// Package checker checks the answers that hosts got from a shared volume.
+// Package checker checks the responses that hosts received from a shared volume.
 //
-// Each block is a register of all initiators (register.go), and all answers are linearizable. A command without an
-// answer took effect before a certain moment, or never will:
+// Each block is a register shared by all initiators (register.go), and all responses must be linearizable. A command
+// without a response either took effect before a certain moment, or never will:
 //
-//	aborted, or its session logged out      the answer to that
-//	its connection was lost                 the next answer to the same initiator about the same block
+//	aborted, or its session logged out      the response to the abort or logout
+//	its connection was lost                 the next response to the same initiator for the same block
 //	its host was switched off               the start of its successor
-//	its initiator was preempted             the answer to the preemption
+//	its initiator was preempted             the response to the preemption
 //
-// Later commands of a preempted initiator have no effect. Within progressMax after the last fault every command has
-// its answer. In some runs the metaserver stays away for longer than the other faults. Commands have their answers
-// all the same, if the gateway ever had an epoch for them, or a number.
+// Later commands of a preempted initiator have no effect. Every command completes within progressMax after the last
+// fault. In some runs the metaserver stays down after the other faults end. Commands must complete anyway if the
+// gateway ever had an epoch or a number for them.
 //
 // # Compare and writes
 //
-// A compare and write may lose its answer with its connection. Sent again, it is answered GOOD if nothing has changed
-// the block since. A second user of the host may get that answer by sending the same bytes. That is possible until
-// the copyset hears that the first user has the answer. The model knows that moment from a message of the gateway
-// (cluster/receipt.go). If the gateway has heard from the initiator and sends no such message, it counts as sent.
+// The response to a compare and write may be lost with its connection. A retry gets GOOD if the block has not changed
+// since. A second user on the host may get that response by sending the same bytes, until the copyset learns that the
+// first user has received it. The model takes that moment from the gateway's message (cluster/receipt.go). If the
+// gateway has heard from the initiator but sends no such message, it counts as sent.
 package checker
 
 import (
@@ -32,7 +32,7 @@ import (
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/sim/hosts/cluster"
 )
 
-// Finding is a promise that was broken.
+// Finding is a violation of a guarantee.
 type Finding struct {
 	// Kind names it: "swap", "miscompare", "banned", "stuck", or the fate of the command whose data are there and should not be.
 	Kind string
@@ -41,14 +41,14 @@ type Finding struct {
 
 func (f Finding) String() string { return f.Kind + ": " + f.Text }
 
-// Checker checks the promises of a cluster.
+// Checker checks the guarantees of a cluster.
 type Checker struct{ *cluster.Cluster }
 
 // New returns the checker of a cluster.
 func New(cl *cluster.Cluster) *Checker { return &Checker{cl} }
 
-// Findings returns the promises that were broken, and the number of blocks with too many possible histories. It must
-// not be called in the bubble.
+// Findings returns the violations, and the number of blocks with too many possible histories to check. It must not be
+// called in the bubble.
 func (k *Checker) Findings() (all []Finding, unchecked int) {
 	if k.Finding != nil {
 		return []Finding{{"stuck", k.Finding.Error()}}, 0
@@ -73,8 +73,8 @@ const (
 	settleFor = 2 * time.Second
 )
 
-// CheckAlone looks for commands that wait for the metaserver. Only commands of a unit that never had an answer from
-// it may wait.
+// CheckAlone looks for commands that are waiting for the metaserver. Only those of a unit that never got a response
+// from it may wait.
 func (k *Checker) CheckAlone() {
 	k.Mu.Lock()
 	defer k.Mu.Unlock()
@@ -85,7 +85,7 @@ func (k *Checker) CheckAlone() {
 	}
 }
 
-// Finish waits for all commands under way, and reads everything once more.
+// Finish waits for all commands in flight, and reads everything once more.
 func (k *Checker) Finish() {
 	idle := make(chan struct{})
 	k.Tasks.Go(func() {
@@ -191,7 +191,7 @@ func (b *registers) add(block int, a *access, c *cluster.Command) {
 }
 
 // bound returns the moment until which a command can have taken effect, as far as that does not depend on other
-// commands. banned: the command was sent after a preemption, and can not take effect.
+// commands. banned: the command was sent after a preemption, and cannot take effect.
 func (k *Checker) bound(c *cluster.Command) (ret uint64, banned bool) {
 	ret = c.Ret
 	if c.Fate == cluster.Lost || c.Fate == cluster.Silent {
@@ -238,7 +238,7 @@ func (b *registers) explain(block int, j *judgement) Finding {
 	wrong := j.Wrong
 	f := Finding{Kind: "read"}
 	var s strings.Builder
-	fmt.Fprintf(&s, "block %d: %v can not be: %v", block, b.of[wrong], wrong)
+	fmt.Fprintf(&s, "block %d: %v is impossible: %v", block, b.of[wrong], wrong)
 	switch {
 	case wrong.Miscompare:
 		f.Kind = "miscompare"

@@ -52,7 +52,7 @@ func (a *access) String() string {
 	return s
 }
 
-// alike tells whether b can stand for a: they write the same, and no repetition has missed a.
+// alike reports whether b can stand for a: they write the same, and no repetition has missed a.
 func (a *access) alike(b *access) bool {
 	return a.Kind == b.Kind && a.written() == b.written() && !a.missed
 }
@@ -61,7 +61,7 @@ func (a *access) alike(b *access) bool {
 type holding struct {
 	value uint32
 	// The rest describes the compare and write that wrote the value, if it was one. Its initiator may send the same
-	// bytes again before the moment known. Then the store can not tell a new command from a repetition of the
+	// bytes again before the moment known. Then the store cannot tell a new command from a repetition of the
 	// unanswered one.
 	initiator int
 	expect    uint32
@@ -83,7 +83,7 @@ func (a *access) written() holding {
 	return h
 }
 
-// step returns the state of the block after a; false when a can not have had its outcome.
+// step returns the state of the block after a; false when a cannot have had its outcome.
 func (a *access) step(have holding) (holding, bool) {
 	again := have.initiator == a.Initiator && have.value == a.Value && have.expect == a.Expect && have.known > a.Call
 	switch {
@@ -97,7 +97,7 @@ func (a *access) step(have holding) (holding, bool) {
 	return a.written(), a.Expect == have.value || again
 }
 
-// repeats tells whether a repeats the access that was called at a moment.
+// repeats reports whether a repeats the access that was called at a moment.
 func (a *access) repeats(call uint64) bool {
 	for r := a.Repeats; r != nil; r = r.Repeats {
 		if r.Call == call {
@@ -141,7 +141,7 @@ type blockRegister struct {
 
 // judgement is the result of CheckRegister.
 type judgement struct {
-	// Wrong is the access that can not have had its outcome, nil when there is none.
+	// Wrong is the access that cannot have had its outcome, nil when there is none.
 	Wrong *access
 	// Have are the values that the block may have had instead.
 	Have []uint32
@@ -149,7 +149,7 @@ type judgement struct {
 	GaveUp bool
 }
 
-// checkRegister tells whether the accesses to a block are linearizable, although initiators lose answers and send
+// checkRegister reports whether the accesses to a block are linearizable, although initiators lose answers and send
 // commands again. Package linearizability knows no repeated commands, and takes too long where many answers are missing.
 // checkRegister goes through their calls and returns by
 // time. An access takes effect in the courses at its return at the latest. Before it come only the accesses under way
@@ -203,7 +203,7 @@ func (r *blockRegister) add(cs []course, c course) ([]course, bool) {
 	return append(cs, c), true
 }
 
-// better tells whether a leaves all open that b does. An access without an answer may take effect, but need not.
+// better reports whether a leaves all open that b does. An access without an answer may take effect, but need not.
 func (r *blockRegister) better(a, b *course) bool {
 	if a.have != b.have || a.wrote < b.wrote {
 		return false
@@ -234,7 +234,7 @@ func (r *blockRegister) call(a *access) bool {
 	return true
 }
 
-// watches tells whether an access changes nothing.
+// watches reports whether an access changes nothing.
 func (a *access) watches() bool { return a.Kind == 0 || a.Miscompare }
 
 // observe has the accesses under way that change nothing take effect if they can. No later moment suits them better.
@@ -307,7 +307,7 @@ func (r *blockRegister) reach(from course, at int) {
 	}
 }
 
-// twin tells whether another unanswered access like a returns sooner. That one is as good, and a remains.
+// twin reports whether another unanswered access like a returns sooner. That one is as good, and a remains.
 func (r *blockRegister) twin(c *course, a *access) bool {
 	if !a.Maybe {
 		return false
@@ -320,7 +320,7 @@ func (r *blockRegister) twin(c *course, a *access) bool {
 	return false
 }
 
-// helps tells whether it can matter that a takes effect before it returns. The outcome of a may depend on the present
+// helps reports whether it can matter that a takes effect before it returns. The outcome of a may depend on the present
 // value, or another access may need the value that a writes.
 func (r *blockRegister) helps(c *course, a *access) bool {
 	if a.Kind == copyset.OpCompareAndWrite && !a.Maybe {

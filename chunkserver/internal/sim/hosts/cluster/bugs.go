@@ -11,35 +11,36 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/volume"
 )
 
-// Bug is a deliberate bug, which the simulation must find. Each breaks one rule that keeps an old write from landing
-// on a newer one, or two users from holding one lock. Bugs sit where the product meets the model, so the product's
-// code does not know them.
+// Bug is a deliberate bug, which the simulation must find. Each breaks a rule that keeps an old write from overwriting
+// a newer one, or two users from holding the same lock. Bugs are injected between the model and the real code, which is
+// unaware of them.
 type Bug uint8
 
 // The bugs.
 const (
-	// NoBug is the system as it is.
+	// NoBug is the unmodified system.
 	NoBug Bug = iota
-	// AbortedEarly: an abort is answered although a copyset may still take the command.
+	// AbortedEarly: an abort is acknowledged although a copyset may still accept the command.
 	AbortedEarly
-	// LoggedOutEarly: a logout is answered so early.
+	// LoggedOutEarly: the same for a logout.
 	LoggedOutEarly
-	// NobodyAsked: a command counts as wanted although its initiator has not answered a ping.
+	// NobodyAsked: a command counts as wanted although its initiator has not responded to a ping.
 	NobodyAsked
-	// EpochTwice: the metaserver gives an epoch that a gateway has to the next one, too.
+	// EpochTwice: the metaserver issues the same epoch to two gateways.
 	EpochTwice
 	// NumberTwice: the metaserver gives all gateways one number for their epochs. So it may issue an epoch that a
 	// gateway has issued itself.
 	NumberTwice
-	// EpochUnconfirmed: a copyset that has not heard of an epoch is said to have confirmed it.
+	// EpochUnconfirmed: an epoch counts as confirmed by a copyset that has not seen it.
 	EpochUnconfirmed
-	// SwapRemembered: a copyset answers a compare and write by memory although others have changed the block since.
+	// SwapRemembered: a copyset returns a remembered compare-and-write result although others have changed the block
+	// since.
 	SwapRemembered
-	// PreemptedEarly: a preemption is answered after a while, although not all copysets know of it.
+	// PreemptedEarly: a preemption is acknowledged after a timeout, before all copysets know of it.
 	PreemptedEarly
-	// Unbound: a command is not bound to the reservations that it was judged by.
+	// Unbound: a command is not bound to the reservations that it was checked against.
 	Unbound
-	// SwapUnacknowledged: a gateway tells no copyset that an initiator has the answer to a compare and write.
+	// SwapUnacknowledged: a gateway never reports that an initiator has received the response to a compare and write.
 	SwapUnacknowledged
 	Bugs // their number
 )
@@ -63,7 +64,7 @@ func (b Bug) abort(h *volume.Handle, over []*Command, logout bool, done func()) 
 	h.Fence(done)
 }
 
-// confirms tells whether a request is answered without being sent.
+// confirms reports whether a request is answered without being sent.
 func (b Bug) confirms(r *chunkwire.Request) bool {
 	return b == EpochUnconfirmed && r.Op == chunkwire.Raise && r.Fence.Generation == 0
 }
@@ -76,7 +77,7 @@ func (b Bug) bind(ctx context.Context, now *reservations) context.Context {
 	return reservation.WithAccess(ctx, uint64(now.access))
 }
 
-// exact tells whether a compare and write is remembered, and acknowledged, as the product does it.
+// exact reports whether a compare and write is remembered, and acknowledged, as the product does it.
 func (b Bug) exact(c *copyset.Command) bool {
 	return (c.Op == copyset.OpCompareAndWrite || c.Op == copyset.OpRaise && c.Seq != 0) && b != SwapRemembered
 }
@@ -124,5 +125,5 @@ func (b Bug) early(n uint64) layout.Epoch {
 	return layout.Early(n)
 }
 
-// keeps tells whether an epoch is given out again.
+// keeps reports whether an epoch is given out again.
 func (b Bug) keeps(last layout.Epoch) bool { return b == EpochTwice && last%2 == 1 }

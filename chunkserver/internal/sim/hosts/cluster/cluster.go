@@ -1,12 +1,12 @@
-// Package cluster simulates hosts that share a volume through two gateways. A run is one bubble of testing/synctest with
+// Package cluster simulates hosts that share a volume through two gateways. A run is one testing/synctest bubble with
 // one seed.
 //
 //	Host ── session ══► Gateway 1: volume.Client, chunkclient.Router ══ link ══► chunkserver ─► copyset.State
 //	     └─ session ══► Gateway 2:              …                    ══ link ══► …
 //	                        └────────── metaserver: epochs, reservations ──────────────┘
 //
-// The product's code is storage/volume, storage/chunkclient and copyset. The session layer, the metaserver,
-// chunkservers and links are modelled. Deliberate bugs (Bug) sit where the model meets the product.
+// The code under test is storage/volume, storage/chunkclient and copyset. The session layer, the metaserver, the
+// chunkservers and the links are modeled. Deliberate bugs (Bug) are injected between the model and the real code.
 package cluster
 
 import (
@@ -20,7 +20,7 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/volume"
 )
 
-// Cluster is a whole run. Its mutex guards the state of all parts. It is never held while the product's code is called.
+// Cluster is the state of a run. Its mutex guards all parts, and is never held while the gateways' real code is called.
 type Cluster struct {
 	opts  Options
 	Plan  plan
@@ -69,8 +69,8 @@ func (cl *Cluster) Rand(stream, id uint64) *rand.Rand {
 // Now is the time since the run began.
 func (cl *Cluster) Now() time.Duration { return time.Since(cl.begin) }
 
-// Draw returns a random number that belongs to key and to this instant. So it does not depend on the order in which goroutines
-// run, unless two of them ask with one key in one nanosecond.
+// Draw returns a random number derived from key and the current instant. It does not depend on goroutine order, unless
+// two goroutines use the same key in the same nanosecond.
 func (cl *Cluster) Draw(key uint64) uint64 {
 	return mix(cl.opts.Seed ^ mix(key^mix(uint64(cl.Now()))))
 }
@@ -83,13 +83,13 @@ func mix(x uint64) uint64 {
 	return x ^ x>>31
 }
 
-// Between draws a duration from least on, below most. Short ones are more likely.
+// Between draws a duration in [least, most), biased towards short ones.
 func (cl *Cluster) Between(least, most time.Duration, key uint64) time.Duration {
 	u := float64(cl.Draw(key)>>11) / (1 << 53)
 	return least + time.Duration(u*u*float64(most-least))
 }
 
-// Drawn draws a duration from least on, below most.
+// Drawn draws a duration uniformly from [least, most).
 func Drawn(r *rand.Rand, least, most time.Duration) time.Duration {
 	return least + time.Duration(r.Int64N(int64(most-least)))
 }
@@ -116,7 +116,7 @@ func (cl *Cluster) Logf(format string, args ...any) {
 	}
 }
 
-// FindLocked notes a promise that was broken.
+// FindLocked records a violation.
 func (cl *Cluster) FindLocked(err error) {
 	if cl.Finding == nil {
 		cl.Finding = err
@@ -129,7 +129,7 @@ const (
 	Gateways = 2
 )
 
-// TroubleLocked notes that a part of the store does not answer for d from now on.
+// TroubleLocked records that part of the store is unresponsive for the next d.
 func (cl *Cluster) TroubleLocked(d time.Duration) {
 	if cl.trouble < cl.Now() {
 		close(cl.stir)
@@ -147,10 +147,10 @@ type process struct {
 	until time.Duration // it stands still until then
 }
 
-// StopLocked has the process stand still for d from now on.
+// StopLocked suspends the process for the next d.
 func (p *process) StopLocked(d time.Duration) { p.until = max(p.until, p.cl.Now()+d) }
 
-// Awake waits until the process does not stand still.
+// Awake waits until the process is not suspended.
 func (p *process) Awake() {
 	for {
 		p.cl.Mu.Lock()

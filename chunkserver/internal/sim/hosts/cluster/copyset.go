@@ -11,7 +11,7 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
-// Copyset is a copyset as its clients see it: one state machine, which answers through the leading chunkserver.
+// Copyset is a copyset as its clients see it: one state machine, reached through the leader.
 type Copyset struct {
 	cl    *Cluster
 	ID    layout.CopysetID
@@ -19,7 +19,7 @@ type Copyset struct {
 	// values are the numbers at the start of the blocks.
 	values map[place]uint32
 	Leader layout.ChunkserverID // 0: none
-	// Cut: there is no quorum. tail has the proposals since then.
+	// Cut is set while there is no quorum. tail has the proposals made since.
 	Cut  bool
 	tail []*proposal
 	buf  []byte
@@ -135,8 +135,8 @@ func (g *Copyset) readLocked(r *chunkwire.Request, answer func([]byte, chunkwire
 	answer(data, chunkwire.Result{Status: chunkwire.OK})
 }
 
-// LoseLocked takes the quorum away. The leader steps down after a while, and answers that the fate of the waiting
-// proposals is open.
+// LoseLocked removes the quorum. The leader steps down after a while, and reports the outcome of pending proposals as
+// unknown.
 func (g *Copyset) LoseLocked() {
 	if g.Cut {
 		return
@@ -159,14 +159,14 @@ func (g *Copyset) LoseLocked() {
 	})
 }
 
-// A leader without a quorum steps down after a time from StepDownMin on, below StepDownMax.
+// A leader without a quorum steps down after between StepDownMin and StepDownMax.
 const (
 	StepDownMin = time.Second
 	StepDownMax = 2 * time.Second
 )
 
-// RegainLocked gives the quorum back. If the old leader has stepped down, the given one leads, and only a first part
-// of the log's tail is committed. Otherwise all of it is committed.
+// RegainLocked restores the quorum. If the old leader has stepped down, the given one takes over and only a prefix of
+// the log's tail commits. Otherwise all of it commits.
 func (g *Copyset) RegainLocked(leader layout.ChunkserverID) {
 	if !g.Cut {
 		return

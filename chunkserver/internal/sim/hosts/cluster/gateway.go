@@ -15,7 +15,7 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/volume"
 )
 
-// Gateway has the product's client and router. The session layer is modelled.
+// Gateway runs the real volume client and router. The session layer is modeled.
 type Gateway struct {
 	process
 	ID     int
@@ -78,10 +78,10 @@ func (c watched) Done() <-chan struct{} {
 	return c.Context.Done()
 }
 
-// Noticed is the least time that a gateway stands still and notices it afterwards.
+// Noticed is the shortest hang that a gateway detects afterwards.
 const Noticed = 1101 * time.Millisecond
 
-// Hang has the gateway stand still for d.
+// Hang suspends the gateway for d.
 func (gw *Gateway) Hang(d time.Duration) {
 	gw.cl.Logf("gateway %d hangs for %v", gw.ID, d)
 	if d >= Noticed {
@@ -203,12 +203,12 @@ func (gw *Gateway) refresh(ctx context.Context) error {
 // status is the answer to a command.
 type status uint8
 
-// The answers.
+// The statuses.
 const (
 	Good status = iota
 	Miscompare
 	Conflict
-	// Unsure: the path moved, and the command may have been done before.
+	// Unsure: the path moved, and the command may already have been executed.
 	Unsure
 )
 

@@ -10,7 +10,7 @@ import (
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/copyset"
 )
 
-// Host is an initiator from its start until it is switched off. An initiator that starts again is another host.
+// Host is an initiator from its start until it is switched off. A restarted initiator is a new Host.
 type Host struct {
 	cl        *Cluster
 	ID        int
@@ -42,7 +42,7 @@ const (
 	Pending fate = iota
 	// Answered: it has a status.
 	Answered
-	// Aborted: an abort of it, or a logout, was answered.
+	// Aborted: an abort of it, or a logout, was acknowledged.
 	Aborted
 	// Lost: its connection was lost, or given up.
 	Lost
@@ -115,7 +115,7 @@ func (cl *Cluster) Auditor() *Host {
 	return h
 }
 
-// SwitchOff ends a host. No gateway is told.
+// SwitchOff stops a host without notifying any gateway.
 func (h *Host) SwitchOff() {
 	h.cl.Mu.Lock()
 	defer h.cl.Mu.Unlock()
@@ -133,7 +133,7 @@ func (h *Host) SwitchOff() {
 	h.cl.Stats.Off++
 }
 
-// Connect logs in at a gateway, and uses that path. It fails when there is no answer in time.
+// Connect logs in to a gateway and switches to that path. It returns false on a timeout.
 func (h *Host) Connect(gw *Gateway) bool {
 	cl := h.cl
 	cl.Mu.Lock()

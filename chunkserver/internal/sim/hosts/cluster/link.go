@@ -55,7 +55,7 @@ func (l *link) connectLocked() {
 // The time that a message takes between a gateway and a chunkserver.
 const hopMin, hopMax = 20 * time.Microsecond, 900 * time.Microsecond
 
-// Start implements chunkclient.Link. A gateway that stands still does so here, too.
+// Start implements chunkclient.Link. It blocks while the gateway is suspended.
 func (l *link) Start(c *chunkclient.Call) {
 	l.gw.Awake()
 	cl := l.cl
@@ -101,7 +101,7 @@ const loseOneIn = 400
 // Close implements chunkclient.Link.
 func (l *link) Close() { l.Fail(chunkclient.ErrClosed) }
 
-// Fail breaks the connection. All calls end, and the next one goes over another connection.
+// Fail breaks the connection. All pending calls fail, and the next one uses a new connection.
 func (l *link) Fail(err error) {
 	l.cl.Mu.Lock()
 	calls := l.Wire.calls

@@ -113,7 +113,7 @@ func (m *metaserver) read(ctx context.Context, gw *Gateway) (now *reservations, 
 	return now, err
 }
 
-// sleep waits for d, or until ctx ends.
+// sleep waits for d, or until ctx is done.
 func sleep(ctx context.Context, d time.Duration) error {
 	t := time.NewTimer(d)
 	defer t.Stop()
@@ -146,8 +146,8 @@ func (m *metaserver) changeLocked(initiator int, barred bool) {
 // first.
 const pushMax = 8 * time.Second
 
-// Preempt takes the reservation away from an initiator. It returns when that is answered. By then all copysets refuse
-// commands that were judged before.
+// Preempt removes an initiator's reservation. It returns once that is acknowledged, by which time all copysets reject
+// commands that were checked earlier.
 func (m *metaserver) Preempt(initiator int) {
 	m.Awake()
 	m.cl.Mu.Lock()

@@ -5,13 +5,13 @@ import (
 	"time"
 )
 
-// Options choose a simulation.
+// Options configure a simulation.
 type Options struct {
 	// Seed decides every random choice.
 	Seed uint64
-	// Bug is the deliberate bug to build in; NoBug for none.
+	// Bug is the deliberate bug to inject, or NoBug.
 	Bug Bug
-	// Log gets the events of the run, if it is not nil.
+	// Log, if not nil, receives the events of the run.
 	Log func(format string, args ...any)
 }
 

@@ -88,7 +88,7 @@ func (cl *Cluster) steadily(d time.Duration) time.Duration {
 	return d
 }
 
-// IsOff tells whether the host was switched off.
+// IsOff reports whether the host was switched off.
 func (h *Host) IsOff() bool {
 	select {
 	case <-h.off:

@@ -38,9 +38,8 @@ func (cl *Cluster) arrivedLocked(k receipt) {
 	}
 }
 
-// KnownLocked returns the moment from which on the store knows that the initiator has the answer to a compare and
-// write. That is the arrival of the receipt that the gateway sent when it heard so. If the gateway sent none, it is the
-// moment at which the gateway heard so.
+// KnownLocked returns the moment from which the store knows that the initiator has the response to a compare and write.
+// That is when the gateway's receipt arrived or, if the gateway sent none, when the gateway learned it.
 func (cl *Cluster) KnownLocked(c *Command) uint64 {
 	if c.heard == 0 {
 		return Never

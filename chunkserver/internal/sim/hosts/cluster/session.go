@@ -192,7 +192,7 @@ func cancel(over []*Command) {
 	}
 }
 
-// fenceMax is the longest time that an abort or a logout waits until its commands can not take effect any more. Then
+// fenceMax is the longest time that an abort or a logout waits until its commands cannot take effect any more. Then
 // it is rejected.
 const fenceMax = 10 * time.Second
 

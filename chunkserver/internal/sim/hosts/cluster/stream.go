@@ -53,7 +53,7 @@ func (s *stream) setLocked() {
 	s.timer.Reset(d)
 }
 
-// Backlog is the longest time until a process that went on reads a certain stream.
+// Backlog is the longest time until a resumed process reads a given stream.
 const Backlog = 4 * time.Millisecond
 
 // arrive takes the first message, unless the stream or its reader holds that back.

@@ -7,7 +7,7 @@ import (
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/copyset"
 )
 
-// Blocks of the volume. They lie in the copysets by turns.
+// Blocks of the volume. They are striped across the copysets.
 const (
 	// The last blocks are locks: a held lock contains 1, a free one 0.
 	Blocks, locks = 10, 2
@@ -159,7 +159,7 @@ func (h *Host) session() *session {
 	}
 }
 
-// Send sends a command. repeats is the earlier command that it repeats, or nil.
+// Send sends a command. repeats is the earlier command that it retries, or nil.
 func (h *Host) Send(s *session, k Work, repeats *Command) *Command {
 	cl := h.cl
 	cl.Mu.Lock()

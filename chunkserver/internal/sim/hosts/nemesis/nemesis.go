@@ -1,20 +1,20 @@
-// Package nemesis causes the faults of hosts, gateways and the store.
+// Package nemesis injects faults into hosts, gateways and the store.
 //
-//   - Chunkservers stand still with requests in their sockets, and read their streams in any order afterwards.
-//   - Copysets lose their quorum, with proposals in the log, and move their leaders.
-//   - Links hold messages up, lose some, and break.
-//   - Gateways hang, and forget initiators that have no session. The metaserver is away.
-//   - Hosts abort commands, log out, change their paths, lose them without the gateway noticing, and are switched
-//     off. The hosts do most of this by themselves (cluster/paths.go).
-//   - A host that is off starts again, or another initiator takes its place: after replaceMin, or as soon as a
-//     preemption is answered.
+//   - Chunkservers are suspended with requests in their sockets, and read their streams in any order afterwards.
+//   - Copysets lose their quorum with proposals in the log, and change leaders.
+//   - Links delay messages, lose some, and break.
+//   - Gateways hang, and forget initiators that have no session. The metaserver goes down.
+//   - Hosts abort commands, log out, change paths, lose them without the gateway noticing, and are switched off. The
+//     hosts do most of this on their own (cluster/paths.go).
+//   - A host that is off restarts, or another initiator takes its place, either after replaceMin or as soon as a
+//     preemption is acknowledged.
 //
-// Faults come together where each alone is harmless. While copysets lose their quorum, hosts go back and forth
-// between the gateways. Hosts lose the link to one gateway with writes on their way, and repeat these writes at the
-// other one. An initiator is preempted while copysets and a gateway can not be told, and then the metaserver is away.
+// Faults that are harmless alone are combined. Hosts switch back and forth between the gateways while copysets lose
+// their quorum. Hosts lose the link to one gateway with writes in flight, and retry them on the other. An initiator is
+// preempted while some copysets and a gateway are unreachable, and then the metaserver goes down.
 //
-// A host is replaced only when its messages have arrived: holdMax and the longest stop of a chunkserver add up to
-// replaceMin at most.
+// A host is replaced only after its messages have arrived: holdMax plus the longest suspension of a chunkserver is at
+// most replaceMin.
 package nemesis
 
 import (
@@ -38,18 +38,18 @@ const (
 	// bootMin to bootMax.
 	replaceMin, replaceMax = 6 * time.Second, 9 * time.Second
 	bootMin, bootMax       = 500 * time.Millisecond, 3 * time.Second
-	// AloneFor is the time without a metaserver after the last fault, in some runs. By then all commands that need no
-	// metaserver have their answers.
+	// AloneFor is how long the metaserver stays down after the last fault, in some runs. By then all commands that do
+	// not need it have completed.
 	AloneFor = 15 * time.Second
 )
 
-// Nemesis causes the faults of a run.
+// Nemesis injects the faults of a run.
 type Nemesis struct{ *cluster.Cluster }
 
 // New returns the nemesis of a cluster.
 func New(cl *cluster.Cluster) *Nemesis { return &Nemesis{cl} }
 
-// Run causes the faults, and returns when the last one is over.
+// Run injects the faults, and returns when the last one is over.
 func (x *Nemesis) Run() {
 	r := x.Rand(cluster.StreamNemesis, 0)
 	for i := range x.Plan.Faults {
@@ -239,7 +239,7 @@ func (x *Nemesis) preempt(r *rand.Rand) {
 // takeoverOneIn: where initiators hold a reservation, one fault in so many is a takeover.
 const takeoverOneIn = 8
 
-// takeover has an initiator lose the reservation while copysets have no quorum and a gateway hangs, so they can not
+// takeover has an initiator lose the reservation while copysets have no quorum and a gateway hangs, so they cannot
 // be told. Soon after that the metaserver is away.
 func (x *Nemesis) takeover(r *rand.Rand, gw *cluster.Gateway) {
 	first, away := r.IntN(len(x.Copysets)), cluster.Drawn(r, faultMax, awayMax)
@@ -289,7 +289,7 @@ func (x *Nemesis) power(r *rand.Rand) {
 	})
 }
 
-// LeaveAlone has the metaserver be away for aloneFor.
+// LeaveAlone takes the metaserver down for AloneFor.
 func (x *Nemesis) LeaveAlone() {
 	x.Mu.Lock()
 	defer x.Mu.Unlock()

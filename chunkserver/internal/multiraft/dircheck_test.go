@@ -16,7 +16,7 @@ const quietFor = 40 * testTick
 // it waits until a metaserver has taken the directories.
 func TestDoubt(t *testing.T) {
 	doubt := false
-	c := newCluster(t, 3, func(cfg *Config) { cfg.Doubt = doubt })
+	c := newCluster(t, 3, func(cfg *Config) { cfg.DirUnconfirmed = doubt })
 	c.found(1, 2, 3)
 	c.retry(c.command(0, 1))
 	doubt = true
@@ -39,8 +39,8 @@ func TestDoubt(t *testing.T) {
 			t.Fatal("two peers elected one of them, and the third may have what they lack")
 		}
 	}
-	c.servers[1].host.Trust()
-	c.servers[2].host.Trust()
+	c.servers[1].host.ConfirmDir()
+	c.servers[2].host.ConfirmDir()
 	c.mustRead(0, 2)
 }
 
@@ -48,7 +48,7 @@ func TestDoubt(t *testing.T) {
 // a metaserver. The third has never heard of the write.
 func TestOlderDirectory(t *testing.T) {
 	doubt := false
-	c := newCluster(t, 3, func(cfg *Config) { cfg.Doubt = doubt })
+	c := newCluster(t, 3, func(cfg *Config) { cfg.DirUnconfirmed = doubt })
 	c.found(1, 2, 3)
 	c.retry(c.command(0, 1))
 	c.equal(1, 2, 3)

@@ -93,7 +93,7 @@ func TestPassesEntriesWithoutRoom(t *testing.T) {
 // TestNothingPassesAReset: a truncation belongs to the log that the copyset has when it was posted.
 func TestNothingPassesAReset(t *testing.T) {
 	for name, u := range map[string]raftlog.Update{"reset": {Copyset: 1, Reset: &raftlog.ResetPoint{Index: 9}}, "remove": {Copyset: 1, Remove: true}} {
-		l := line{}
+		l := backlog{}
 		l.add(&raftlog.Update{Copyset: 1, Entries: entry(5, 1)})
 		l.add(&u)
 		if l.passes(&raftlog.Update{Copyset: 1, TruncateTo: 1}) {

@@ -14,26 +14,26 @@ func doubtMessage(t raftpb.MessageType, term, logTerm, index uint64) *raftpb.Mes
 
 // TestDoubt: nothing passes before all have answered this start, and then only what no forgotten vote or entry speaks against.
 func TestDoubt(t *testing.T) {
-	d := newDoubt(7)
+	d := newDirCheck(7)
 	voters := []layout.PeerID{2, 3}
 	asked := d.Ask(1, voters)
 	if len(asked) != 2 {
 		t.Fatalf("asked %v", asked)
 	}
-	first := answerDoubt(asked[0], place{Term: 6, LogTerm: 3, Last: 90})
+	first := dirCheckResponse(asked[0], position{Term: 6, LogTerm: 3, Last: 90})
 	if first.GetFrom() != 2 || first.GetTo() != 1 {
 		t.Errorf("the answer goes from %d to %d", first.GetFrom(), first.GetTo())
 	}
 	d.Answered(first)
-	d.Answered(answerDoubt(newDoubt(6).Ask(1, voters)[1], place{Term: 9}))
+	d.Answered(dirCheckResponse(newDirCheck(6).Ask(1, voters)[1], position{Term: 9}))
 	if len(d.Ask(1, voters)) != 1 || d.Known() {
 		t.Error("an answer to an earlier start counts")
 	}
 	beat := doubtMessage(raftpb.MsgHeartbeat, 9, 0, 0)
-	if d.Takes(beat) || d.Sends(doubtMessage(raftpb.MsgPreVote, 9, 9, 9), place{9, 9, 99}) {
+	if d.Accepts(beat) || d.Sends(doubtMessage(raftpb.MsgPreVote, 9, 9, 9), position{9, 9, 99}) {
 		t.Error("it takes part before all have answered")
 	}
-	d.Answered(answerDoubt(asked[1], place{Term: 5, LogTerm: 4, Last: 80}))
+	d.Answered(dirCheckResponse(asked[1], position{Term: 5, LogTerm: 4, Last: 80}))
 	if len(d.Ask(1, voters)) != 0 || !d.Known() {
 		t.Fatal("all have answered")
 	}
@@ -51,17 +51,17 @@ func TestDoubt(t *testing.T) {
 		{"an image of a leader that was replaced", doubtMessage(raftpb.MsgSnap, 5, 0, 0), false},
 		{"an answer", doubtMessage(raftpb.MsgAppResp, 1, 0, 0), true},
 	} {
-		if got := d.Takes(c.m); got != c.want {
+		if got := d.Accepts(c.m); got != c.want {
 			t.Errorf("%s: %v", c.what, got)
 		}
 	}
-	vote, before, far := doubtMessage(raftpb.MsgVote, 7, 0, 0), doubtMessage(raftpb.MsgPreVote, 6, 0, 0), place{LogTerm: 4, Last: 80}
-	if !d.Sends(vote, far) || d.Sends(vote, place{LogTerm: 4, Last: 79}) || d.Sends(doubtMessage(raftpb.MsgVote, 6, 0, 0), far) ||
-		!d.Sends(before, far) || d.Sends(before, place{LogTerm: 3, Last: 99}) || !d.Sends(beat, place{}) {
+	vote, before, far := doubtMessage(raftpb.MsgVote, 7, 0, 0), doubtMessage(raftpb.MsgPreVote, 6, 0, 0), position{LogTerm: 4, Last: 80}
+	if !d.Sends(vote, far) || d.Sends(vote, position{LogTerm: 4, Last: 79}) || d.Sends(doubtMessage(raftpb.MsgVote, 6, 0, 0), far) ||
+		!d.Sends(before, far) || d.Sends(before, position{LogTerm: 3, Last: 99}) || !d.Sends(beat, position{}) {
 		t.Error("what it asks for")
 	}
-	var none *doubt
-	if !none.Takes(vote) || !none.Sends(vote, place{}) || !none.Known() || none.Ask(1, voters) != nil {
+	var none *dirCheck
+	if !none.Accepts(vote) || !none.Sends(vote, position{}) || !none.Known() || none.Ask(1, voters) != nil {
 		t.Error("a peer without a doubt")
 	}
 }

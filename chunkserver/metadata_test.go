@@ -55,12 +55,12 @@ func TestRecords(t *testing.T) {
 	defer c.Close()
 
 	fs := vfs.NewMem()
-	r := newRecords(fs, "d", zap.NewNop())
+	r := newMetadataCopier(fs, "d", zap.NewNop())
 	ctx, cancel := context.WithCancel(context.Background())
 	done := make(chan struct{})
 	go func() { defer close(done); r.run(ctx, c) }()
 	defer func() { cancel(); <-done }()
-	has := func(r *records, revisions ...int64) bool {
+	has := func(r *metadataCopier, revisions ...int64) bool {
 		var got []int64
 		for _, f := range r.dir.Files() {
 			got = append(got, f.Revision)
@@ -73,7 +73,7 @@ func TestRecords(t *testing.T) {
 			if time.Now().After(deadline) {
 				t.Fatalf("copy %d: %+v", n, r.dir.Files())
 			}
-			r.tell(recordcopy.Content{byte(n)}) // as each heartbeat does
+			r.notify(recordcopy.Content{byte(n)}) // as each heartbeat does
 		}
 	}
 	if n := m.asked.Load(); n != 3 {
@@ -84,7 +84,7 @@ func TestRecords(t *testing.T) {
 	if _, err := c.FetchRecords(t.Context(), r.dir); err == nil || !has(r, 3, 2, 1) {
 		t.Errorf("a copy that was cut off: %v %+v", err, r.dir.Files())
 	}
-	if again := newRecords(fs, "d", zap.NewNop()); !has(again, 3, 2, 1) {
+	if again := newMetadataCopier(fs, "d", zap.NewNop()); !has(again, 3, 2, 1) {
 		t.Errorf("after a restart: %+v", again.dir.Files())
 	}
 }

@@ -9,19 +9,19 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/vfs"
 )
 
-// line knows the waiting updates of each copyset, which are written in their order. Only a truncation may overtake
-// entries above it: the log is the same in the end. On a full disk it has to, because it makes the room that the
-// entries wait for.
-type line map[layout.CopysetID]place
+// backlog tracks each copyset's waiting updates, which are written in order. Only a truncation may overtake entries
+// above it, since the resulting log is the same. On a full disk it must, because it frees the space that the entries
+// wait for.
+type backlog map[layout.CopysetID]pending
 
-// place is the end of a copyset's line.
-type place struct {
+// pending summarizes one copyset's backlog.
+type pending struct {
 	updates int
-	// first is the lowest index of the entries in the line, 0 if nothing may overtake it.
+	// first is the lowest index of the waiting entries, or 0 if nothing may overtake them.
 	first uint64
 }
 
-func (l line) add(u *raftlog.Update) {
+func (l backlog) add(u *raftlog.Update) {
 	p, ok := l[u.Copyset]
 	if !ok {
 		p.first = math.MaxUint64
@@ -36,8 +36,8 @@ func (l line) add(u *raftlog.Update) {
 	l[u.Copyset] = p
 }
 
-// leave takes an update of the copyset out.
-func (l line) leave(id layout.CopysetID) {
+// leave removes one of the copyset's updates.
+func (l backlog) leave(id layout.CopysetID) {
 	p := l[id]
 	if p.updates--; p.updates == 0 {
 		delete(l, id)
@@ -46,13 +46,13 @@ func (l line) leave(id layout.CopysetID) {
 	l[id] = p
 }
 
-// passes tells whether an update may be written before the line is.
-func (l line) passes(u *raftlog.Update) bool {
+// passes reports whether an update may be written ahead of the backlog.
+func (l backlog) passes(u *raftlog.Update) bool {
 	p, ok := l[u.Copyset]
 	return !ok || len(u.Entries) == 0 && u.HardState == nil && u.Reset == nil && !u.Remove && u.TruncateTo < p.first
 }
 
-// wait keeps requests until there is room.
+// wait parks requests until there is space.
 func (w *Writer) wait(reqs []request) {
 	for i := range reqs {
 		w.held.add(&reqs[i].update)
@@ -60,7 +60,7 @@ func (w *Writer) wait(reqs []request) {
 	w.waiting = append(w.waiting, reqs...)
 }
 
-// sift keeps the requests with entries, and the requests behind them in line. It returns the others, for which the log
+// sift parks the requests that have entries, and those that must follow them. It returns the others, for which the log
 // has a reserve.
 func (w *Writer) sift(reqs []request) (by []request) {
 	for i := range reqs {
@@ -73,7 +73,7 @@ func (w *Writer) sift(reqs []request) (by []request) {
 	return by
 }
 
-// retry writes the waiting requests as far as it can. If space is short it has some reclaimed first.
+// retry writes as many waiting requests as it can. If the disk was full, it reclaims space first.
 func (w *Writer) retry(ctx context.Context) {
 	if !vfs.IsShortage(w.why) {
 		w.hooks.NoSpace()
@@ -86,7 +86,7 @@ func (w *Writer) retry(ctx context.Context) {
 	w.tried = w.clock.Now()
 }
 
-// giveUp answers the requests that still wait.
+// giveUp fails the requests that are still waiting.
 func (w *Writer) giveUp() {
 	reqs := w.waiting
 	w.waiting = nil
@@ -94,5 +94,5 @@ func (w *Writer) giveUp() {
 	for i := range reqs {
 		w.log.Unload(&reqs[i].update)
 	}
-	w.tell(reqs, w.why)
+	w.complete(reqs, w.why)
 }

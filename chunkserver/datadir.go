@@ -10,16 +10,16 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
-// probeName is a file that is made and removed at each start.
+// probeName is a file that is created and removed at every startup.
 const probeName = "probe"
 
-// suits refuses a directory on a file system that can not hold a store. The store would fail with the first write, and
-// all replicas with it.
-func (s *Server) suits() error {
+// checkDir rejects a directory whose file system cannot hold a store. Otherwise the store, and all its replicas, would
+// fail on the first write.
+func (s *Server) checkDir() error {
 	fs, dir := s.opts.FS, s.cfg.Dir
 	f, err := fs.Create(path.Join(dir, probeName))
 	if err != nil {
-		return nil //nolint:nilerr // a disk that is full or broken is told of when the store is opened
+		return nil //nolint:nilerr // a full or broken disk is reported when the store is opened
 	}
 	err = f.Preallocate(0, layout.BlockSize, false)
 	_ = f.Close()
@@ -28,7 +28,7 @@ func (s *Server) suits() error {
 		return fmt.Errorf("chunkserver: %s is on a file system without fallocate, such as ext2, ext3 and some NFS: use ext4 or XFS", dir)
 	}
 	if _, err := fs.Stat(path.Join(dir, "store")); err == nil {
-		return nil // it has served
+		return nil // already in use
 	}
 	margin := multiraft.Default().SpaceMargin
 	if s.cfg.Capacity > 0 {

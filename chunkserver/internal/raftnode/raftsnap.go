@@ -9,42 +9,42 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
-// Receive offers raft an image that is here as a whole. The image's end tells the result.
+// Receive offers raft a completely received raft snapshot. The result is reported through Arrival.End.
 func (n *Node) Receive(image *raftsnap.Arrival) { n.w.post(event{n: n, kind: evImage, image: image}) }
 
-// Sent notes that the image for a peer is in place there, or why not.
+// Sent reports that a peer has installed its raft snapshot, or why it has not.
 func (n *Node) Sent(to layout.PeerID, err error) {
 	n.w.post(event{n: n, kind: evSnapStatus, peer: to, err: err})
 }
 
-// claimImage gives a MsgSnap to the sender of its image.
+// claimImage passes a MsgSnap to the goroutine that sends its raft snapshot.
 func (w *worker) claimImage(n *Node, m *raftpb.Message) {
 	if !n.images.Claim(m, n.locate(m)) {
-		n.Sent(layout.PeerID(m.GetTo()), errors.New("raftnode: the image is gone"))
+		n.Sent(layout.PeerID(m.GetTo()), errors.New("raftnode: raft snapshot is no longer available"))
 	}
 }
 
-// installation is an image that raft was told of. Its worker alone uses it.
+// installation tracks a raft snapshot that was offered to raft. Only the node's worker uses it.
 type installation struct {
 	n          *Node
 	image      *raftsnap.Arrival
 	installing bool             // raft accepted it
-	held       []*appendRequest // the appends that wait until it is in place
+	held       []*appendRequest // appends that wait for the installation
 }
 
-// receive gives raft the MsgSnap of a whole image.
+// receive steps the MsgSnap of a complete raft snapshot.
 func (i *installation) receive(ev *event) {
 	n, w := i.n, i.n.w
-	if i.image != nil || !n.doubt.Takes(ev.image.Message) {
-		ev.image.End(errors.New("raftnode: another image is being installed, or the peer does not know its leader yet"))
+	if i.image != nil || !n.dirCheck.Accepts(ev.image.Message) {
+		ev.image.End(errors.New("raftnode: another raft snapshot is being installed, or the peer does not know its leader yet"))
 		return
 	}
 	i.image = ev.image
 	_ = n.raw.Step(ev.image.Message)
-	w.drain(n) // at once: installing tells from now on whether raft took it, and its members
+	w.drain(n) // immediately, so that installing shows whether raft accepted it and its members
 }
 
-// refuseImage drops an image that raft did not want.
+// refuseImage drops a raft snapshot that raft did not accept.
 func (i *installation) refuseImage() {
 	if i.image != nil && !i.installing {
 		i.image.End(nil)
@@ -52,7 +52,7 @@ func (i *installation) refuseImage() {
 	}
 }
 
-// installed writes the appends that waited for the image.
+// installed writes the appends that waited for the raft snapshot.
 func (i *installation) installed() {
 	n := i.n
 	i.image.End(nil)

@@ -33,7 +33,7 @@ func TestPlace(t *testing.T) {
 		if err := c.fs.MkdirAll(s.cfg.Dir); err != nil {
 			t.Fatal(err)
 		}
-		err := s.suits()
+		err := s.checkDir()
 		if (err != nil) != (c.want != "") || err != nil && !strings.Contains(err.Error(), c.want) {
 			t.Errorf("%s: %v", c.name, err)
 		}
