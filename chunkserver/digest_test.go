@@ -20,7 +20,7 @@ import (
 func (b *testbed) digest(id layout.ChunkserverID, start bool) (*chunkv1.DigestReply, error) {
 	c := b.dial(id)
 	defer c.close()
-	ctx, cancel := context.WithTimeout(context.Background(), 20*time.Second)
+	ctx, cancel := context.WithTimeout(context.Background(), hangMax)
 	defer cancel()
 	return chunkv1.NewScrubClient(c.conn).Digest(ctx, &chunkv1.DigestRequest{Chunkserver: uint64(id), Copyset: 1, Start: start})
 }
@@ -28,7 +28,7 @@ func (b *testbed) digest(id layout.ChunkserverID, start bool) (*chunkv1.DigestRe
 // digests waits until each has a digest of one index, that one or a later one.
 func (b *testbed) digests(index uint64) map[layout.ChunkserverID]*chunkv1.DigestReply {
 	b.t.Helper()
-	for end := time.Now().Add(20 * time.Second); time.Now().Before(end); time.Sleep(20 * time.Millisecond) {
+	for end := time.Now().Add(hangMax); time.Now().Before(end); time.Sleep(20 * time.Millisecond) {
 		out, same := map[layout.ChunkserverID]*chunkv1.DigestReply{}, true
 		for id := range b.nodes {
 			r, err := b.digest(id, false)
@@ -52,26 +52,15 @@ func (b *testbed) forge(id layout.ChunkserverID, block uint32, index uint64) {
 	b.t.Helper()
 	opts := blockstore.DefaultOptions()
 	opts.Capacity, opts.Reserve = 4<<30, 64<<20
-	var s *blockstore.Store
-	var c *blockstore.Copyset
-	for try := 0; ; try++ {
-		time.Sleep(500 * time.Millisecond) // for a checkpoint
-		b.halt(id)
-		var err error
-		if s, err = blockstore.Open(vfs.OS(), b.nodes[id].dir+"/store", blockstore.Identity{Cluster: testCluster, Chunkserver: id}, opts); err != nil {
-			b.t.Fatal(err)
-		}
-		if c, err = s.Copyset(1); err != nil {
-			b.t.Fatal(err)
-		}
-		at, _ := c.Applied()
-		if at >= index {
-			break
-		}
-		if err := s.Close(); err != nil || try == 10 {
-			b.t.Fatalf("the checkpoint is at %d, want %d: %v", at, index, err)
-		}
-		b.start(id)
+	b.awaitCheckpoint(id, index)
+	b.halt(id)
+	s, err := blockstore.Open(vfs.OS(), b.nodes[id].dir+"/store", blockstore.Identity{Cluster: testCluster, Chunkserver: id}, opts)
+	if err != nil {
+		b.t.Fatal(err)
+	}
+	c, err := s.Copyset(1)
+	if err != nil {
+		b.t.Fatal(err)
 	}
 	forged := bytes.Repeat([]byte("other..."), layout.BlockSize/8)
 	if err := c.Write(layout.ChunkID{Volume: 9, Index: 2}, block*layout.BlockSize, forged, nil); err != nil {
@@ -89,6 +78,7 @@ func (b *testbed) forge(id layout.ChunkserverID, block uint32, index uint64) {
 // TestDigests: the replicas of three chunkservers have the same digest, also when it is the scrub that asks; one that holds
 // something else, with checksums that fit, has another, in the chunk where it does.
 func TestDigests(t *testing.T) {
+	t.Parallel()
 	b := newTestbedOf(t, 1, 20*time.Millisecond)
 	id := b.leader()
 	if _, err := b.digest(id, false); status.Code(err) != codes.NotFound {

@@ -4,6 +4,8 @@ import (
 	"bytes"
 	"context"
 	"crypto/sha256"
+	"errors"
+	"io"
 	"io/fs"
 	"os"
 	"path/filepath"
@@ -23,9 +25,14 @@ func contents(t *testing.T, dir string) map[string][32]byte {
 		if err != nil || d.IsDir() {
 			return err
 		}
-		b, err := os.ReadFile(p)
-		out[p] = sha256.Sum256(b)
-		return err
+		f, err := os.Open(p)
+		if err != nil {
+			return err
+		}
+		h := sha256.New()
+		_, err = io.Copy(h, f) // the files are large and mostly preallocated
+		out[p] = [32]byte(h.Sum(nil))
+		return errors.Join(err, f.Close())
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -57,24 +64,32 @@ func flipped(t *testing.T, name string, off int64) (undo func()) {
 	}
 }
 
-// find returns where want begins in a file, from an offset on.
+// find returns the offset of the first occurrence of want in a file.
 func find(t *testing.T, name string, want []byte) int64 {
 	t.Helper()
-	b, err := os.ReadFile(name)
+	f, err := os.Open(name)
 	if err != nil {
 		t.Fatal(err)
 	}
-	at := bytes.Index(b, want)
-	if at < 0 {
-		t.Fatalf("%s does not hold it", name)
+	defer f.Close() //nolint:errcheck // only read
+	const step = 1 << 20
+	buf := make([]byte, step+len(want))
+	for off := int64(0); ; off += step {
+		n, err := f.ReadAt(buf, off)
+		if at := bytes.Index(buf[:n], want); at >= 0 {
+			return off + int64(at)
+		}
+		if err != nil {
+			t.Fatalf("%s does not hold %q: %v", name, want, err)
+		}
 	}
-	return int64(at)
 }
 
 // TestFsck checks the directory of a chunkserver that was stopped, whole and with damage of each kind.
 func TestFsck(t *testing.T) {
 	b := newTestbedOf(t, 3, 20*time.Millisecond)
-	c := b.dial(b.leader())
+	leader := b.leader()
+	c := b.dial(leader)
 	small, large := bytes.Repeat([]byte("smallone"), layout.BlockSize/8), bytes.Repeat([]byte("largeone"), 32*layout.BlockSize/8)
 	copy(large[3*layout.BlockSize:], bytes.Repeat([]byte("the 4th "), layout.BlockSize/8))
 	w := request(chunkv1.Op_OP_WRITE, 64, 1, large)
@@ -91,18 +106,9 @@ func TestFsck(t *testing.T) {
 	if _, err := check(true); err == nil || !strings.Contains(err.Error(), "stop its chunkserver first") {
 		t.Fatalf("of a chunkserver that runs: %v", err)
 	}
-	var r *FsckReport
-	for try := 0; ; try++ { // until a checkpoint has brought all to the index
-		time.Sleep(500 * time.Millisecond)
-		b.halt(1)
-		var err error
-		if r, err = check(false); err != nil || r.Total != 0 || try > 20 {
-			t.Fatalf("%+v, %v", r, err)
-		}
-		if r.Blocks == 33 {
-			break
-		}
-		b.start(1)
+	b.awaitCheckpoint(1, b.nodes[leader].s.mu.host.Group(1).Applied())
+	for id := range b.nodes {
+		b.halt(id)
 	}
 	before := contents(t, dir)
 	r, err := check(true)
@@ -144,19 +150,21 @@ func TestFsck(t *testing.T) {
 	}
 	at = find(t, segments[0], []byte("smallone"))
 	expect("the log", flipped(t, segments[0], at+100), true, "log: copyset 1: raftlog: corrupt: "+filepath.Base(segments[0]))
-	expect("the log's header", flipped(t, segments[0], 20), true, "log: raftlog: corrupt: "+filepath.Base(segments[0]))
-	expect("the list of peers", flipped(t, dir+"/PEERS", 20), true, "identity: ")
 	expect("the identity", flipped(t, dir+"/CHUNKSERVER", 20), true, "identity: ", "log: not checked")
-	expect("the store's identity", flipped(t, dir+"/store/IDENTITY", 20), true, "index: ")
-	expect("the data file's header", flipped(t, blocks, 20), true, "index: ")
-	hidden := func(name string) func() {
-		if err := os.Rename(name, name+"-away"); err != nil {
-			t.Fatal(err)
+	if !testing.Short() { // each check reads a whole log segment
+		expect("the log's header", flipped(t, segments[0], 20), true, "log: raftlog: corrupt: "+filepath.Base(segments[0]))
+		expect("the list of peers", flipped(t, dir+"/PEERS", 20), true, "identity: ")
+		expect("the store's identity", flipped(t, dir+"/store/IDENTITY", 20), true, "index: ")
+		expect("the data file's header", flipped(t, blocks, 20), true, "index: ")
+		hidden := func(name string) func() {
+			if err := os.Rename(name, name+"-away"); err != nil {
+				t.Fatal(err)
+			}
+			return func() { _ = os.Rename(name+"-away", name) }
 		}
-		return func() { _ = os.Rename(name+"-away", name) }
+		expect("no log", hidden(segments[0]), true, "log: ")
+		expect("no peers", hidden(dir+"/PEERS"), true, "copyset 1: has data but no peer", "copyset 2: ", "copyset 3: ")
 	}
-	expect("no log", hidden(segments[0]), true, "log: ")
-	expect("no peers", hidden(dir+"/PEERS"), true, "copyset 1: has data but no peer", "copyset 2: ", "copyset 3: ")
 	if r, err := check(true); err != nil || r.Total != 0 {
 		t.Errorf("at the end: %+v, %v", r, err)
 	}

@@ -69,7 +69,7 @@ func TestRecords(t *testing.T) {
 	}
 	for n := int64(1); n <= 3; n++ {
 		m.content.Store(n)
-		for deadline := time.Now().Add(10 * time.Second); !has(r, []int64{3, 2, 1}[3-n:]...); time.Sleep(time.Millisecond) {
+		for deadline := time.Now().Add(hangMax); !has(r, []int64{3, 2, 1}[3-n:]...); time.Sleep(time.Millisecond) {
 			if time.Now().After(deadline) {
 				t.Fatalf("copy %d: %+v", n, r.dir.Files())
 			}

@@ -55,7 +55,7 @@ func (b *testbed) scrub(id layout.ChunkserverID) *chunkv1.ScrubReply {
 	b.t.Helper()
 	c := b.dial(id)
 	defer c.close()
-	ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
+	ctx, cancel := context.WithTimeout(context.Background(), hangMax)
 	defer cancel()
 	client := chunkv1.NewScrubClient(c.conn)
 	r, err := client.Scrub(ctx, &chunkv1.ScrubRequest{Chunkserver: uint64(id), Start: true})
@@ -73,6 +73,7 @@ func (b *testbed) scrub(id layout.ChunkserverID) *chunkv1.ScrubReply {
 // TestScrub damages a block on every chunkserver in turn: its scrub finds it, though nobody reads it, and repairs it from a
 // peer. Damaged on all of them it is told, until it is written anew.
 func TestScrub(t *testing.T) {
+	t.Parallel()
 	b := newTestbedOf(t, 1, 20*time.Millisecond)
 	id := b.leader()
 	c := b.dial(id)
@@ -86,7 +87,7 @@ func TestScrub(t *testing.T) {
 		t.Fatal(r)
 	}
 	c.close()
-	for end := time.Now().Add(10 * time.Second); ; time.Sleep(10 * time.Millisecond) {
+	for end := time.Now().Add(hangMax); ; time.Sleep(10 * time.Millisecond) {
 		n := 0
 		for _, r := range b.nodes {
 			if g := r.s.mu.host.Group(1); g != nil && g.Applied() >= b.nodes[id].s.mu.host.Group(1).Applied() {
@@ -117,7 +118,7 @@ func TestScrub(t *testing.T) {
 		}
 	}
 	for at, r := range b.nodes { // a repaired block has two places, of which one is in memory until a checkpoint
-		for end := time.Now().Add(10 * time.Second); b.copies(at, special, false) != 2; time.Sleep(50 * time.Millisecond) {
+		for end := time.Now().Add(hangMax); b.copies(at, special, false) != 2; time.Sleep(50 * time.Millisecond) {
 			if time.Now().After(end) {
 				t.Fatalf("the repaired block is not in the file of chunkserver %d: %v", at, r.s.Ready())
 			}
@@ -140,13 +141,14 @@ func TestScrub(t *testing.T) {
 // TestScrubVersions: a block that only a version has is found damaged, and repaired from a peer that has the version; one that has
 // not can not help.
 func TestScrubVersions(t *testing.T) {
+	t.Parallel()
 	b := newTestbedOf(t, 1, 20*time.Millisecond)
 	c := b.dial(b.leader())
 	defer c.close()
 	special, other := bytes.Repeat([]byte("special."), layout.BlockSize/8), bytes.Repeat([]byte("another."), layout.BlockSize/8)
 	until := func(what string, f func(g *multiraft.Group, cs *blockstore.Copyset) bool) {
 		t.Helper()
-		end := time.Now().Add(10 * time.Second)
+		end := time.Now().Add(hangMax)
 		for id, r := range b.nodes {
 			for {
 				done := false
@@ -213,7 +215,7 @@ func TestScrubRefuses(t *testing.T) {
 	b := newTestbed(t, 1)
 	c := b.dial(1)
 	defer c.close()
-	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
+	ctx, cancel := context.WithTimeout(context.Background(), hangMax)
 	defer cancel()
 	_, err := chunkv1.NewScrubClient(c.conn).Scrub(ctx, &chunkv1.ScrubRequest{Chunkserver: 2, Start: true})
 	if status.Code(err) != codes.FailedPrecondition {

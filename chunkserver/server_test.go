@@ -17,6 +17,7 @@ import (
 
 	chunkv1 "github.com/ashlar-storage/ashlar/api/chunk/v1"
 	"github.com/ashlar-storage/ashlar/scripts/freeport"
+	"github.com/ashlar-storage/ashlar/storage/blockstore"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 	"github.com/ashlar-storage/ashlar/storage/stream"
 	"github.com/ashlar-storage/ashlar/storage/stream/streamtest"
@@ -31,6 +32,9 @@ func TestMain(m *testing.M) {
 	}
 	goleak.VerifyTestMain(m)
 }
+
+// hangMax bounds the waits of a test. It only guards against a hang.
+const hangMax = time.Minute
 
 var testCluster = [16]byte{1, 2, 3}
 
@@ -113,7 +117,7 @@ func (b *testbed) tryStart(id layout.ChunkserverID) error {
 		cancel()
 		r.s = nil
 		return err
-	case <-time.After(20 * time.Second):
+	case <-time.After(hangMax):
 		b.t.Fatalf("chunkserver %d did not start", id)
 	}
 	return nil
@@ -129,6 +133,26 @@ func (b *testbed) halt(id layout.ChunkserverID) {
 		b.t.Errorf("chunkserver %d: %v", id, err)
 	}
 	r.s = nil
+}
+
+// awaitCheckpoint waits until a chunkserver has checkpointed copyset 1 up to index.
+func (b *testbed) awaitCheckpoint(id layout.ChunkserverID, index uint64) {
+	b.t.Helper()
+	g := b.nodes[id].s.mu.host.Group(1)
+	var durable uint64
+	for end := time.Now().Add(hangMax); time.Now().Before(end); time.Sleep(10 * time.Millisecond) {
+		err := g.Own(b.t.Context(), func(cs *blockstore.Copyset) error {
+			durable, _ = cs.Durable()
+			return nil
+		})
+		if err != nil {
+			b.t.Fatal(err)
+		}
+		if durable >= index {
+			return
+		}
+	}
+	b.t.Fatalf("the checkpoint of chunkserver %d is at %d, want %d", id, durable, index)
 }
 
 // client is a stream to one chunkserver, and a connection for calls.
@@ -198,7 +222,7 @@ func request(op chunkv1.Op, block uint32, seq uint64, data []byte) *chunkv1.Requ
 // leader asks all until one serves.
 func (b *testbed) leader() layout.ChunkserverID {
 	b.t.Helper()
-	for end := time.Now().Add(20 * time.Second); time.Now().Before(end); time.Sleep(10 * time.Millisecond) {
+	for end := time.Now().Add(hangMax); time.Now().Before(end); time.Sleep(10 * time.Millisecond) {
 		for id, r := range b.nodes {
 			if r.s == nil {
 				continue
@@ -352,7 +376,7 @@ func TestOperations(t *testing.T) {
 	follower := b.dial(id%3 + 1)
 	defer follower.close()
 	var resp *chunkv1.Response
-	for end := time.Now().Add(5 * time.Second); resp.GetLeader() == 0 && time.Now().Before(end); time.Sleep(10 * time.Millisecond) {
+	for end := time.Now().Add(hangMax); resp.GetLeader() == 0 && time.Now().Before(end); time.Sleep(10 * time.Millisecond) {
 		resp = follower.do(newer)[1] // it may not have heard of the leader yet
 	}
 	if resp.GetStatus() != chunkv1.Status_STATUS_NOT_LEADER || resp.GetLeader() != uint64(id) {

@@ -29,7 +29,7 @@ func TestSpace(t *testing.T) {
 		d := n.s.mu.disk
 		n.s.mu.Unlock()
 		var s heartbeat.Space
-		for end := time.Now().Add(10 * time.Second); time.Now().Before(end); time.Sleep(50 * time.Millisecond) {
+		for end := time.Now().Add(hangMax); time.Now().Before(end); time.Sleep(50 * time.Millisecond) {
 			if s = d.report(nil).Space; s.Content == blocks*layout.BlockSize && s.Reclaimable == 0 {
 				break
 			}

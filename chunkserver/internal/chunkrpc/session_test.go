@@ -139,7 +139,7 @@ func TestBorrowedBytes(t *testing.T) {
 	}
 	clear(own)
 	close(n.hold)
-	for end := time.Now().Add(10 * time.Second); time.Now().Before(end); time.Sleep(time.Millisecond) {
+	for end := time.Now().Add(time.Minute); time.Now().Before(end); time.Sleep(time.Millisecond) {
 		se.mu.Lock()
 		left := se.mu.inflight
 		se.mu.Unlock()

@@ -283,7 +283,7 @@ func TestPinning(t *testing.T) {
 		if len(ids) != 1 || ids[0] != 5 {
 			t.Errorf("pinning %v", ids)
 		}
-	case <-time.After(5 * time.Second):
+	case <-time.After(time.Minute):
 		t.Error("not told")
 	}
 }
@@ -303,7 +303,7 @@ func TestDamaged(t *testing.T) {
 			}
 		case err := <-h.failed:
 			t.Fatal(err)
-		case <-time.After(10 * time.Second):
+		case <-time.After(time.Minute):
 			t.Fatal("not told")
 		}
 	}
@@ -317,7 +317,7 @@ func TestDamaged(t *testing.T) {
 		if err != nil {
 			t.Error(err)
 		}
-	case <-time.After(10 * time.Second):
+	case <-time.After(time.Minute):
 		t.Error("the log does not go on")
 	}
 }

@@ -6,6 +6,7 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"go.uber.org/zap"
@@ -39,7 +40,7 @@ func newStuckDisk() *stuckDisk {
 // wait polls until f is true.
 func wait(t *testing.T, what string, f func() bool) {
 	t.Helper()
-	for end := time.Now().Add(10 * time.Second); !f(); time.Sleep(time.Millisecond) {
+	for end := time.Now().Add(time.Minute); !f(); time.Sleep(time.Millisecond) {
 		if time.Now().After(end) {
 			t.Fatal("not in time: " + what)
 		}
@@ -183,15 +184,17 @@ func TestOrdersThatComeAgain(t *testing.T) {
 		{"refused", &metav1.Order{Copyset: 4, Do: &metav1.Order_Transfer{Transfer: &metav1.TransferLeader{Peer: 41}}}, 1, 3},
 		{"done", &metav1.Order{Copyset: 5, Do: &metav1.Order_Remove{Remove: &metav1.RemoveReplica{Peer: 50}}}, 4, 11},
 	} {
-		b, m, _, _ := newBeat(t)
-		m.reply = &metav1.ChunkserverHeartbeatReply{IntervalMs: 200, Orders: []*metav1.Order{c.order}}
-		ctx, cancel := context.WithTimeout(t.Context(), 10*intervalMin)
-		if err := b.Run(ctx); err != nil {
-			t.Error(err)
-		}
-		cancel()
-		if n, _ := m.last(); n < c.fewest || n > c.atMost {
-			t.Errorf("%s: %d heartbeats in %v", c.what, n, 10*intervalMin)
-		}
+		synctest.Test(t, func(t *testing.T) {
+			b, m, _, _ := newBeat(t)
+			m.reply = &metav1.ChunkserverHeartbeatReply{IntervalMs: 200, Orders: []*metav1.Order{c.order}}
+			ctx, cancel := context.WithTimeout(t.Context(), 10*intervalMin)
+			if err := b.Run(ctx); err != nil {
+				t.Error(err)
+			}
+			cancel()
+			if n, _ := m.last(); n < c.fewest || n > c.atMost {
+				t.Errorf("%s: %d heartbeats in %v", c.what, n, 10*intervalMin)
+			}
+		})
 	}
 }

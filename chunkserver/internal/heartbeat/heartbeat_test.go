@@ -284,7 +284,7 @@ func TestOrders(t *testing.T) {
 	ctx, cancel := context.WithCancel(context.Background())
 	done := make(chan struct{})
 	go func() { defer close(done); b.Run(ctx) }()
-	for end := time.Now().Add(5 * time.Second); time.Now().Before(end); time.Sleep(time.Millisecond) {
+	for end := time.Now().Add(time.Minute); time.Now().Before(end); time.Sleep(time.Millisecond) {
 		h.mu.Lock()
 		ok := h.founded[12] == 8 && len(h.joined) > 0 && h.joined[0] == 21 && len(h.removed) > 0 && h.removed[0] == 31
 		h.mu.Unlock()

@@ -25,7 +25,8 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// wrapFS puts a file system between the stores of a cluster and their disks. A test that sets it puts back what was there.
+// wrapFS puts a file system between the stores of a cluster and their disks. A test that sets it must restore it, and must not be
+// parallel.
 var wrapFS = func(fs vfs.FS) vfs.FS { return fs }
 
 // wrapIndex is wrapFS for the indexes.
@@ -35,6 +36,17 @@ const (
 	testCopyset = layout.CopysetID(7)
 	testTick    = 20 * time.Millisecond
 )
+
+// hangMax bounds the waits of a test. It only guards against a hang.
+const hangMax = time.Minute
+
+// scaled returns full, or short with -short.
+func scaled(full, short int) int {
+	if testing.Short() {
+		return short
+	}
+	return full
+}
 
 // network joins the hosts of a test.
 type network struct {
@@ -304,7 +316,7 @@ func (c *cluster) found(ids ...layout.ChunkserverID) {
 }
 
 func (c *cluster) ctx() context.Context {
-	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
+	ctx, cancel := context.WithTimeout(context.Background(), hangMax)
 	c.t.Cleanup(cancel)
 	return ctx
 }
@@ -319,7 +331,7 @@ func (c *cluster) group(id layout.ChunkserverID) *Group {
 // until waits for a condition.
 func (c *cluster) until(what string, f func() bool) {
 	c.t.Helper()
-	for end := time.Now().Add(15 * time.Second); time.Now().Before(end); time.Sleep(2 * time.Millisecond) {
+	for end := time.Now().Add(hangMax); time.Now().Before(end); time.Sleep(2 * time.Millisecond) {
 		if f() {
 			return
 		}
@@ -362,7 +374,7 @@ func (c *cluster) propose(id layout.ChunkserverID, cmd copyset.Command) Reply {
 	select {
 	case r := <-w:
 		return r
-	case <-time.After(10 * time.Second):
+	case <-time.After(hangMax):
 		c.t.Error("no reply")
 		return Reply{Status: Failed}
 	}

@@ -34,6 +34,7 @@ func (p *heldPort) Send(to layout.ChunkserverID, msgs []Message) {
 // TestCutBeforeRaftHears: a checkpoint has entries of which raft has not heard yet that they are applied, because the worker is busy. The
 // log keeps them: raft looks at them when the next thing that it hears is that it is to campaign.
 func TestCutBeforeRaftHears(t *testing.T) {
+	t.Parallel()
 	ports := map[layout.ChunkserverID]*heldPort{}
 	c := newCluster(t, 3, func(cfg *Config) {
 		p := &heldPort{cfg.Transport, make(chan struct{}, 1), make(chan struct{}), make(chan struct{})}

@@ -40,6 +40,7 @@ func (c *cluster) damageState(id layout.ChunkserverID, set layout.CopysetID) {
 // TestDamagedState: a bad sector has the last vote of one peer. That peer takes part in nothing any more, until another one takes its place. The others
 // of the disk go on.
 func TestDamagedState(t *testing.T) {
+	t.Parallel()
 	c := newCluster(t, 3, nil)
 	c.found(1, 2, 3)
 	c.retry(c.command(0, 1))

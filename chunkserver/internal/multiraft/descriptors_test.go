@@ -3,6 +3,7 @@ package multiraft
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"sync/atomic"
 	"syscall"
 	"testing"
@@ -52,7 +53,8 @@ func TestWithoutDescriptors(t *testing.T) {
 		fmt.Sprint("index ", errorfs.OpReuseForWrite), "data create", "data open", "data opendir",
 	}
 	met := map[string]int64{}
-	for round, kind := range append(kinds, kinds...) {
+	rounds := slices.Repeat(kinds, scaled(2, 1))
+	for round, kind := range rounds {
 		value := byte(round + 2)
 		short.hits.Store(0)
 		short.kind.Store(&kind)
@@ -84,12 +86,13 @@ func TestWithoutDescriptors(t *testing.T) {
 	}
 	c.restart(1)
 	c.leader()
-	c.mustRead(0, byte(2*len(kinds)+1))
+	c.mustRead(0, byte(len(rounds)+1))
 }
 
 // TestRemovalWithoutDescriptors: a crash came while a replica was removed, and the next start has no file descriptor to finish that. The chunkserver
 // starts, and the order to remove it is obeyed when it comes again.
 func TestRemovalWithoutDescriptors(t *testing.T) {
+	t.Parallel()
 	var short shortage
 	c := newCluster(t, 1, func(cfg *Config) { cfg.FS = short.wrap(cfg.FS) })
 	c.found(1)

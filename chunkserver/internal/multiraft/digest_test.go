@@ -67,7 +67,7 @@ func (d *digested) compare(ids ...layout.ChunkserverID) map[layout.ChunkserverID
 func TestDigestsAreEqual(t *testing.T) {
 	rng := rand.New(rand.NewPCG(21, 1))
 	d := newDigested(t, func(cfg *Config) { cfg.CheckpointEvery, cfg.TailEntries = 20*time.Millisecond, 4 })
-	for round := range 12 {
+	for round := range scaled(12, 4) {
 		away := layout.ChunkserverID(1 + rng.IntN(3))
 		how := rng.IntN(3)
 		if how == 0 {
@@ -113,6 +113,7 @@ func TestDigestsAreEqual(t *testing.T) {
 
 // TestDigestFindsWrongData: a block that is another on one replica, with a checksum that fits, is found, in its chunk.
 func TestDigestFindsWrongData(t *testing.T) {
+	t.Parallel()
 	d := newDigested(t, func(*Config) {})
 	for i := range 8 {
 		d.retry(d.command(i, byte(i+1)))

@@ -15,6 +15,7 @@ const quietFor = 40 * testTick
 // TestDoubt: without a metaserver a copyset goes on as soon as all of its voters are there, although each may be an older copy. When one is away
 // it waits until a metaserver has taken the directories.
 func TestDoubt(t *testing.T) {
+	t.Parallel()
 	doubt := false
 	c := newCluster(t, 3, func(cfg *Config) { cfg.DirUnconfirmed = doubt })
 	c.found(1, 2, 3)
@@ -47,6 +48,7 @@ func TestDoubt(t *testing.T) {
 // TestOlderDirectory: a write that two of three peers have stored is there when one of them comes back with an older copy of its disk, without
 // a metaserver. The third has never heard of the write.
 func TestOlderDirectory(t *testing.T) {
+	t.Parallel()
 	doubt := false
 	c := newCluster(t, 3, func(cfg *Config) { cfg.DirUnconfirmed = doubt })
 	c.found(1, 2, 3)

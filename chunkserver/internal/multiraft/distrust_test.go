@@ -12,6 +12,7 @@ import (
 // TestDistrust ends a peer for good: it serves, votes and helps no more, also after a restart, and its place is taken by a new
 // peer only.
 func TestDistrust(t *testing.T) {
+	t.Parallel()
 	c := newCluster(t, 3, func(cfg *Config) { cfg.CheckpointEvery = 20 * time.Millisecond })
 	c.found(1, 2, 3)
 	odd := c.leader()

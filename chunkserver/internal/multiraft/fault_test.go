@@ -33,7 +33,7 @@ func TestPowerCut(t *testing.T) {
 	c := newCluster(t, 3, func(cfg *Config) { cfg.CheckpointEvery, cfg.TailEntries = 30*time.Millisecond, 8 })
 	c.found(1, 2, 3)
 	want := map[int]byte{}
-	for round := range 4 {
+	for round := range scaled(4, 2) {
 		lead := c.leader()
 		for i := range 40 {
 			block := rng.IntN(16)
@@ -60,6 +60,7 @@ func TestPowerCut(t *testing.T) {
 // TestRepair damages a block of the leader: the reader gets it from another peer, and a write of a part of it waits for
 // the repair.
 func TestRepair(t *testing.T) {
+	t.Parallel()
 	c := newCluster(t, 3, func(cfg *Config) { cfg.CheckpointEvery = time.Hour })
 	c.found(1, 2, 3)
 	lead := c.leader()
@@ -91,6 +92,7 @@ func TestRepair(t *testing.T) {
 
 // TestRepairFromBehind: a peer that lags, and can not catch up, has the good copy of a block that is damaged on both others.
 func TestRepairFromBehind(t *testing.T) {
+	t.Parallel()
 	c := newCluster(t, 3, func(cfg *Config) { cfg.CheckpointEvery = time.Hour })
 	c.found(1, 2, 3)
 	lead := c.leader()
@@ -119,6 +121,7 @@ func TestRepairFromBehind(t *testing.T) {
 // TestCopyTellsOfAnImage: an image is in place, and the group does not know yet. Who asks for a block gets the image's, and hears up
 // to where entries may be in it.
 func TestCopyTellsOfAnImage(t *testing.T) {
+	t.Parallel()
 	c := newCluster(t, 3, func(cfg *Config) { cfg.CheckpointEvery = time.Hour })
 	c.found(1, 2, 3)
 	lead := c.leader()
@@ -148,6 +151,7 @@ func TestCopyTellsOfAnImage(t *testing.T) {
 // TestCopyTellsOfEntries: a copy in place of a damaged block keeps nobody from reading, and no checkpoint from being made, when it has
 // what is applied here: else a copyset to which nobody writes would wait for ever. A copy of a block that is ahead itself says so.
 func TestCopyTellsOfEntries(t *testing.T) {
+	t.Parallel()
 	c := newCluster(t, 3, func(cfg *Config) { cfg.CheckpointEvery = time.Hour })
 	c.found(1, 2, 3)
 	lead := c.leader()
@@ -187,6 +191,7 @@ func TestCopyTellsOfEntries(t *testing.T) {
 // TestCompareOfDamaged: two of three replicas have damaged the block that a compare and write changes in part. The third has done it
 // already, and remembers what it found: nobody has to stop.
 func TestCompareOfDamaged(t *testing.T) {
+	t.Parallel()
 	c := newCluster(t, 3, func(cfg *Config) { cfg.CheckpointEvery = time.Hour })
 	c.found(1, 2, 3)
 	lead := c.leader()
@@ -233,6 +238,7 @@ func (p *slowPort) ReadBlocks(ctx context.Context, to layout.ChunkserverID, id l
 
 // TestOneRepairAtATime: while a good copy of a block is awaited, without which an entry can not be applied, no other is ordered.
 func TestOneRepairAtATime(t *testing.T) {
+	t.Parallel()
 	gate := make(chan struct{})
 	c := newCluster(t, 3, func(cfg *Config) { cfg.CheckpointEvery, cfg.Transport = time.Hour, &slowPort{cfg.Transport, gate} })
 	c.found(1, 2, 3)
@@ -289,6 +295,7 @@ func streamOf(t *testing.T, id layout.CopysetID, index uint64, w *copyset.Comman
 // TestOldCopyIsRefused: a block could not be read and another peer was asked for it, then it could, and an entry was applied
 // with it: the copy, which does not have the entry, comes too late. Nobody waits for what else might have been in it.
 func TestOldCopyIsRefused(t *testing.T) {
+	t.Parallel()
 	c := newCluster(t, 3, func(*Config) {})
 	c.found(1, 2, 3)
 	lead := c.leader()
@@ -312,6 +319,7 @@ func TestOldCopyIsRefused(t *testing.T) {
 // TestBlockedInTheMiddle: a follower's disk gets full in the middle of what raft gave it to apply at once. What of that is applied
 // is checkpointed, but stays in the log: raft, which has not heard of it, looks at it when the follower campaigns.
 func TestBlockedInTheMiddle(t *testing.T) {
+	t.Parallel()
 	c := newCluster(t, 3, func(cfg *Config) {
 		cfg.CheckpointEvery, cfg.TailEntries = time.Hour, 1
 		if cfg.Self == 3 {
@@ -358,6 +366,7 @@ func TestBlockedInTheMiddle(t *testing.T) {
 // TestStartOnAFullDisk: a crash left a peer half made and another half removed, and there is no room to note how they end. The
 // chunkserver starts, and both orders are obeyed when there is room.
 func TestStartOnAFullDisk(t *testing.T) {
+	t.Parallel()
 	c := newCluster(t, 1, nil)
 	c.found(1)
 	c.retry(c.command(0, 1))
@@ -393,6 +402,7 @@ func TestStartOnAFullDisk(t *testing.T) {
 
 // TestRepairIsDurable: a repaired block of a copyset that nobody writes to is on the disk after a while, not only in memory.
 func TestRepairIsDurable(t *testing.T) {
+	t.Parallel()
 	c := newCluster(t, 3, func(cfg *Config) { cfg.CheckpointEvery = 50 * time.Millisecond })
 	c.found(1, 2, 3)
 	lead := c.leader()
@@ -426,6 +436,7 @@ func TestRepairIsDurable(t *testing.T) {
 
 // TestPeerWithoutData: a peer whose data is lost only reports it. Others go on, with checkpoints, and a repair is refused.
 func TestPeerWithoutData(t *testing.T) {
+	t.Parallel()
 	c := newCluster(t, 1, func(cfg *Config) { cfg.CheckpointEvery = 50 * time.Millisecond })
 	c.found(1)
 	s := c.servers[1]
@@ -506,6 +517,7 @@ func TestPressure(t *testing.T) {
 
 // TestDiskFails: a peer whose log fails stops and says why; the others go on, also when it led.
 func TestDiskFails(t *testing.T) {
+	t.Parallel()
 	c := newCluster(t, 3, nil)
 	c.found(1, 2, 3)
 	lead := c.leader()

@@ -8,6 +8,7 @@ import (
 // TestLogOnAFullDisk: something else has filled the disk when the log needs another segment. What the log has can be given back, and it
 // goes on in its own files, short as it is.
 func TestLogOnAFullDisk(t *testing.T) {
+	t.Parallel()
 	c := newCluster(t, 1, func(cfg *Config) { cfg.CheckpointEvery = time.Hour })
 	c.found(1)
 	c.leader()

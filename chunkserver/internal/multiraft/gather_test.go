@@ -12,6 +12,7 @@ import (
 // TestGathered: blocks that the owner exchanges on one replica are made durable there although no entry is applied, other replicas
 // hear nothing of it, and after a restart all hold the same.
 func TestGathered(t *testing.T) {
+	t.Parallel()
 	c := newCluster(t, 3, func(cfg *Config) { cfg.CheckpointEvery = 20 * time.Millisecond })
 	c.found(1, 2, 3)
 	for i := range 64 { // every block apart from its neighbours

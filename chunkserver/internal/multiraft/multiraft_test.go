@@ -12,6 +12,7 @@ import (
 )
 
 func TestWriteReadRestart(t *testing.T) {
+	t.Parallel()
 	c := newCluster(t, 3, nil)
 	c.found(1, 2, 3)
 	c.leader()
@@ -57,6 +58,7 @@ func TestLeaderLost(t *testing.T) {
 
 // TestImage lets a peer miss so much that the log does not have it any more.
 func TestImage(t *testing.T) {
+	t.Parallel()
 	c := newCluster(t, 3, func(cfg *Config) {
 		cfg.CheckpointEvery, cfg.TailEntries = 50*time.Millisecond, 4
 	})
@@ -107,6 +109,7 @@ func (c *cluster) hold(id layout.ChunkserverID) (goOn func()) {
 
 // TestImageOvertakesChange: raft takes the members of an image while the end of a change from before it still is to be applied.
 func TestImageOvertakesChange(t *testing.T) {
+	t.Parallel()
 	c := newCluster(t, 4, func(cfg *Config) { cfg.CheckpointEvery, cfg.TailEntries = 50*time.Millisecond, 4 })
 	c.found(1, 2, 3)
 	if err := c.servers[4].host.Join(c.ctx(), testCopyset, 40); err != nil {
@@ -149,6 +152,7 @@ func TestImageOvertakesChange(t *testing.T) {
 
 // TestReplacePeer moves a peer to a fourth chunkserver: learner, joint swap, removal.
 func TestReplacePeer(t *testing.T) {
+	t.Parallel()
 	c := newCluster(t, 4, nil)
 	c.found(1, 2, 3)
 	c.leader()
@@ -221,6 +225,7 @@ func TestSleepingLeader(t *testing.T) {
 
 // TestIsolatedLeader: nobody else leads before the lease ended, and then the old leader does not read.
 func TestIsolatedLeader(t *testing.T) {
+	t.Parallel()
 	c := newCluster(t, 3, nil)
 	c.found(1, 2, 3)
 	old := c.leader()
@@ -243,6 +248,7 @@ func TestIsolatedLeader(t *testing.T) {
 
 // TestDuplicate sends a command again, to the same leader and to the next one.
 func TestDuplicate(t *testing.T) {
+	t.Parallel()
 	c := newCluster(t, 3, nil)
 	c.found(1, 2, 3)
 	old := c.leader()
@@ -267,6 +273,7 @@ func TestDuplicate(t *testing.T) {
 
 // TestFences: what an older fence or access generation asks changes and reads nothing.
 func TestFences(t *testing.T) {
+	t.Parallel()
 	c := newCluster(t, 3, nil)
 	c.found(1, 2, 3)
 	lead := c.leader()
@@ -304,6 +311,7 @@ func TestFences(t *testing.T) {
 
 // TestDiskFull: a leader without space refuses writes before it proposes them, and everything else goes on.
 func TestDiskFull(t *testing.T) {
+	t.Parallel()
 	c := newCluster(t, 3, func(cfg *Config) { cfg.SpaceMargin = 1 << 40 })
 	c.found(1, 2, 3)
 	lead := c.leader()
@@ -352,6 +360,7 @@ func TestSpaceComesBack(t *testing.T) {
 
 // TestBusy: what is above the limit of waiting proposals is refused at once and counts nothing afterwards.
 func TestBusy(t *testing.T) {
+	t.Parallel()
 	c := newCluster(t, 3, func(cfg *Config) { cfg.ProposalsMax = 4 })
 	c.found(1, 2, 3)
 	lead := c.leader()

@@ -13,6 +13,7 @@ import (
 // Then an answer of a higher term comes, late: to a vote that it asked for before it heard the leader again, or to what it sent when it
 // led. The promise holds.
 func TestLateAnswerKeepsThePromise(t *testing.T) {
+	t.Parallel()
 	c := newCluster(t, 3, func(cfg *Config) { cfg.ElectionTicks, cfg.QuietTicks = int(10*time.Second/cfg.Tick), 0 })
 	c.found(1, 2, 3)
 	lead := c.leader()

@@ -51,6 +51,7 @@ func quietCluster(t *testing.T) (c *cluster, lead layout.ChunkserverID) {
 
 // TestQuiet: a quiet group has a leader and no lease; it stays so, and a read or a write wakes it.
 func TestQuiet(t *testing.T) {
+	t.Parallel()
 	c, lead := quietCluster(t)
 	g := c.group(lead)
 	if g.node.LeaseEnd() != 0 || c.servers[lead].host.Quiet() != 1 {
@@ -157,6 +158,7 @@ func TestQuietLeaderRestarts(t *testing.T) {
 
 // TestQuietFollowerRestarts: it hears what is committed from a leader that was quiet.
 func TestQuietFollowerRestarts(t *testing.T) {
+	t.Parallel()
 	c, lead := quietCluster(t)
 	term := c.group(lead).Report().Term
 	c.restart(lead%3 + 1)
@@ -169,6 +171,7 @@ func TestQuietFollowerRestarts(t *testing.T) {
 
 // TestQuietLeaderIsolated: the others elect one; the old leader serves nothing, and wakes into the new term.
 func TestQuietLeaderIsolated(t *testing.T) {
+	t.Parallel()
 	c, old := quietCluster(t)
 	c.net.isolate(old, true)
 	next := c.leader(old)
@@ -187,6 +190,7 @@ func TestQuietLeaderIsolated(t *testing.T) {
 
 // TestQuietLeaderDeaf: a follower that does not hear the leader any more wakes the group, and changes nothing in it.
 func TestQuietLeaderDeaf(t *testing.T) {
+	t.Parallel()
 	c, lead := quietCluster(t)
 	deaf := lead%3 + 1
 	term := c.group(lead).Report().Term
@@ -202,6 +206,7 @@ func TestQuietLeaderDeaf(t *testing.T) {
 
 // TestQuietLeaderStops: the group of a quiet leader stops, and its process does not: the followers hear of it.
 func TestQuietLeaderStops(t *testing.T) {
+	t.Parallel()
 	c, lead := quietCluster(t)
 	c.net.setDrop(1) // the last message of the leader is lost
 	if err := c.servers[lead].host.Distrust(testCopyset, layout.PeerID(lead*10)); err != nil {
@@ -216,6 +221,7 @@ func TestQuietLeaderStops(t *testing.T) {
 // TestQuietFollowerStops: the group of a quiet follower stops, and its process does not. The leader wakes, and is not followed by a
 // peer that is not there.
 func TestQuietFollowerStops(t *testing.T) {
+	t.Parallel()
 	c, lead := quietCluster(t)
 	c.stopFollower(lead)
 	c.until("the leader is awake", func() bool { return !c.group(lead).node.Quiet() })
@@ -225,6 +231,7 @@ func TestQuietFollowerStops(t *testing.T) {
 
 // TestQuietFollowerStopsBeforeTransfer: the leader hands over in the moment in which it hears of it, when nobody has answered since.
 func TestQuietFollowerStopsBeforeTransfer(t *testing.T) {
+	t.Parallel()
 	c, lead := quietCluster(t)
 	stopped := c.stopFollower(lead)
 	c.servers[lead].host.receiveBeat(stopped, c.servers[stopped].host.nodes.Liveness().Own())
@@ -259,6 +266,7 @@ func (c *cluster) yields(lead layout.ChunkserverID) {
 
 // TestQuietTransfer: leadership of a quiet group is handed over at the first request.
 func TestQuietTransfer(t *testing.T) {
+	t.Parallel()
 	c, lead := quietCluster(t)
 	if err := c.group(lead).TransferLeader(c.ctx(), layout.PeerID(lead%3+1)*10); err != nil {
 		t.Fatal(err)
@@ -285,11 +293,12 @@ func TestQuietDiskFails(t *testing.T) {
 
 // TestQuietUnderLoss: groups that go quiet and wake while messages are lost answer everything.
 func TestQuietUnderLoss(t *testing.T) {
+	t.Parallel()
 	c := newCluster(t, 3, quick)
 	c.found(1, 2, 3)
 	c.leader()
 	c.net.setDrop(0.1)
-	for i := range 20 {
+	for i := range scaled(20, 8) {
 		c.retry(c.command(i, byte(i+1)))
 		time.Sleep(time.Duration(i%4) * 6 * testTick)
 		c.mustRead(i, byte(i+1))
@@ -301,9 +310,10 @@ func TestQuietUnderLoss(t *testing.T) {
 
 // TestQuietAskedTwice: a follower that is asked twice before it answers knows that it is quiet, and wakes.
 func TestQuietAskedTwice(t *testing.T) {
+	t.Parallel()
 	c, _ := quietCluster(t)
 	c.net.setTwice()
-	for i := range 10 {
+	for i := range scaled(10, 4) {
 		c.retry(c.command(0, byte(i+2)))
 		c.hushed(1, 2, 3)
 	}
@@ -316,7 +326,7 @@ func TestQuietAsProcessRenews(t *testing.T) {
 	c.found(1, 2, 3)
 	c.leader()
 	c.retry(c.command(0, 1))
-	for i, end := 0, time.Now().Add(3*time.Second); time.Now().Before(end); i++ {
+	for i, end := 0, time.Now().Add(time.Duration(scaled(3, 1))*time.Second); time.Now().Before(end); i++ {
 		for id, s := range c.servers {
 			for of := range c.servers {
 				if of != id {
@@ -332,6 +342,7 @@ func TestQuietAsProcessRenews(t *testing.T) {
 
 // TestQuietTooSoon: who was told to ask again must not find the group quiet again.
 func TestQuietTooSoon(t *testing.T) {
+	t.Parallel()
 	c := newCluster(t, 1, nil)
 	cfg := c.servers[1].host.cfg
 	for ticks, ok := range map[int]bool{0: true, cfg.ElectionTicks - 1: false, cfg.ElectionTicks: true} {

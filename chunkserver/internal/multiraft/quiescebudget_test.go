@@ -87,7 +87,11 @@ func TestQuietBudget(t *testing.T) {
 	beatsMax := int64(3 * 2 * (50/Default().HeartbeatTicks + 1))
 	// Measured: 200 to 2,000, most by the stores.
 	const allocationsMax = 4000
-	for _, n := range []int{4, 100} {
+	sizes := []int{4, 100}
+	if testing.Short() {
+		sizes = []int{30}
+	}
+	for _, n := range sizes {
 		h := newHerd(t, n)
 		var beats, others int64
 		var made uint64
@@ -118,7 +122,7 @@ func TestQuietBudget(t *testing.T) {
 // TestQuietStorm: the process that led a third of many copysets is lost: each has another leader within the time that one has, and
 // there are not many more ballots than it takes.
 func TestQuietStorm(t *testing.T) {
-	const n = 60
+	n := scaled(60, 24)
 	h := newHerd(t, n)
 	lost := 0
 	for _, g := range h.servers[1].host.Groups() {

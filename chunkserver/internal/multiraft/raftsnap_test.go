@@ -21,6 +21,7 @@ import (
 // TestImageUnblocks: a peer can not apply an entry, because the block that it changes in part is damaged and nobody gives another copy.
 // An image that has the outcome is installed all the same, and the peer votes and stores entries again.
 func TestImageUnblocks(t *testing.T) {
+	t.Parallel()
 	gate := make(chan struct{})
 	defer close(gate)
 	c := newCluster(t, 3, func(cfg *Config) {
@@ -81,6 +82,7 @@ func holdUp(t *testing.T, kind vfs.OpKind) *operation {
 // TestImageIsLetGoBesideRaft: an image that nobody wants any more was the last to have some blocks, and the disk takes its time to take
 // them back. Neither raft nor the applier waits for that.
 func TestImageIsLetGoBesideRaft(t *testing.T) {
+	t.Parallel()
 	slow := holdUp(t, vfs.OpPunchHole)
 	c := newCluster(t, 1, func(cfg *Config) {
 		cfg.CheckpointEvery, cfg.Workers, cfg.Appliers, cfg.ElectionTicks = time.Hour, 1, 1, 100 // the image stays until it is dropped
@@ -115,6 +117,7 @@ func TestImageIsLetGoBesideRaft(t *testing.T) {
 // TestRefusedImageBesideACheckpoint: raft does not want an image that came in, while a checkpoint waits for the disk. The image's blocks
 // are given back behind the checkpoint, and no raft group waits for that.
 func TestRefusedImageBesideACheckpoint(t *testing.T) {
+	t.Parallel()
 	slow := holdUp(t, vfs.OpSync)
 	c := newCluster(t, 1, func(cfg *Config) { cfg.CheckpointEvery, cfg.Workers = time.Hour, 1 })
 	c.found(1)
@@ -240,6 +243,7 @@ func (c *cluster) mustCut(id layout.ChunkserverID, set layout.CopysetID) {
 // TestImageIsMadeWhenItCanBeSent: a chunkserver comes back and needs images of two copysets, of which one is sent at a time. What is
 // written to the other meanwhile does not make its image useless.
 func TestImageIsMadeWhenItCanBeSent(t *testing.T) {
+	t.Parallel()
 	c, sent := imagesCluster(t)
 	lead := c.leader()
 	away := lead%3 + 1
@@ -282,6 +286,7 @@ func TestImageIsMadeWhenItCanBeSent(t *testing.T) {
 // TestLogStaysBehindAnImage: who got an image lacks what was written while it was on its way, and gets that from the log, however
 // soon a checkpoint comes.
 func TestLogStaysBehindAnImage(t *testing.T) {
+	t.Parallel()
 	c, sent := imagesCluster(t)
 	lead := c.leader()
 	away := lead%3 + 1
@@ -337,6 +342,7 @@ func (p *cutPort) Install(ctx context.Context, to layout.ChunkserverID, m Messag
 
 // TestImageEndsEarly: an image ends before all of it has come, without an error. Raft hears nothing of it, and asks for another one.
 func TestImageEndsEarly(t *testing.T) {
+	t.Parallel()
 	var left atomic.Int64
 	c := newCluster(t, 3, func(cfg *Config) {
 		cfg.CheckpointEvery, cfg.TailEntries, cfg.Transport = time.Hour, 1, &cutPort{cfg.Transport.(*port), &left}

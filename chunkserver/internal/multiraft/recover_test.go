@@ -15,6 +15,7 @@ import (
 
 // TestCrashAfterImage: the store has an image, the log does not know it yet.
 func TestCrashAfterImage(t *testing.T) {
+	t.Parallel()
 	c := newCluster(t, 3, nil)
 	c.found(1, 2, 3)
 	lead := c.leader()
@@ -62,6 +63,7 @@ func TestCrashAfterImage(t *testing.T) {
 
 // TestLostLog: a peer whose log is gone takes part in nothing, because it may have voted.
 func TestLostLog(t *testing.T) {
+	t.Parallel()
 	c := newCluster(t, 3, func(cfg *Config) { cfg.CheckpointEvery = 20 * time.Millisecond })
 	c.found(1, 2, 3)
 	lead := c.leader()
@@ -95,6 +97,7 @@ func TestLostLog(t *testing.T) {
 
 // TestHalfMade: a crash in the middle of a creation or removal is undone or finished.
 func TestHalfMade(t *testing.T) {
+	t.Parallel()
 	c := newCluster(t, 1, nil)
 	h := c.servers[1].host
 	if err := h.peers.Set(1, peerlist.Record{Peer: 11, State: peerlist.Creating}); err != nil {
@@ -148,6 +151,7 @@ func (c *cluster) alone(id layout.ChunkserverID, set layout.CopysetID) copyset.O
 // TestCommitComesWithEntries: who has an entry has durably what was committed when it was proposed. Else a peer could be elected
 // after a restart by members that have been replaced, because it does not know that they have.
 func TestCommitComesWithEntries(t *testing.T) {
+	t.Parallel()
 	c := newCluster(t, 3, nil)
 	c.found(1, 2, 3)
 	for i := range 20 {
@@ -166,6 +170,7 @@ func TestCommitComesWithEntries(t *testing.T) {
 // TestMembersAreKept: a report says that a membership is kept when the peer has it after a restart too, alone and before it hears
 // anything, and not earlier.
 func TestMembersAreKept(t *testing.T) {
+	t.Parallel()
 	c := newCluster(t, 3, func(cfg *Config) { cfg.CheckpointEvery = time.Hour })
 	c.found(1, 2, 3)
 	lead := c.leader()
@@ -202,6 +207,7 @@ func TestMembersAreKept(t *testing.T) {
 
 // TestRemovedStaysRemoved: a crash comes while the successor of a removed peer is made. The removed one, which has voted, is not made again.
 func TestRemovedStaysRemoved(t *testing.T) {
+	t.Parallel()
 	c := newCluster(t, 1, nil)
 	h := c.servers[1].host
 	if err := errors.Join(h.Join(c.ctx(), 2, 21), h.Remove(c.ctx(), 2, 21)); err != nil {
@@ -224,6 +230,7 @@ func TestRemovedStaysRemoved(t *testing.T) {
 // TestCutAfterRemoval: a checkpoint that was under way while a peer was removed does not touch the copyset's log, which may be that of
 // another peer by then.
 func TestCutAfterRemoval(t *testing.T) {
+	t.Parallel()
 	c := newCluster(t, 1, nil)
 	c.found(1)
 	h := c.servers[1].host

@@ -12,11 +12,13 @@ import (
 // TestFailedLeaderResigns: when the disk of a leader fails the next one does not wait for an election timeout, which is ten
 // seconds here.
 func TestFailedLeaderResigns(t *testing.T) {
+	t.Parallel()
 	failedLeaderResigns(t, 2, 0)
 }
 
 // TestFailedLeaderResignsLate: nor does it when its followers have not answered for a while.
 func TestFailedLeaderResignsLate(t *testing.T) {
+	t.Parallel()
 	failedLeaderResigns(t, 200, 10*raftnode.AnsweredTicks)
 }
 

@@ -44,6 +44,7 @@ func (c *cluster) extents(id layout.ChunkserverID) (n int) {
 // TestSideload writes large payloads: they are in the store, not in the log, and a follower that lags gets them from
 // there.
 func TestSideload(t *testing.T) {
+	t.Parallel()
 	c := newCluster(t, 3, func(cfg *Config) { cfg.CheckpointEvery, cfg.TailEntries = 50*time.Millisecond, 1000 })
 	c.uncached = true
 	for id := range c.servers {
@@ -81,6 +82,7 @@ func TestSideload(t *testing.T) {
 // TestPayloadsLieAsProposed: who proposed large writes stores them from where they were encoded, as direct I/O wants them, although raft
 // copies what is proposed.
 func TestPayloadsLieAsProposed(t *testing.T) {
+	t.Parallel()
 	c := newCluster(t, 3, func(cfg *Config) { cfg.CheckpointEvery = time.Hour })
 	c.found(1, 2, 3)
 	g := c.group(c.leader())
@@ -109,7 +111,7 @@ func TestSideloadPowerCut(t *testing.T) {
 	c := newCluster(t, 3, func(cfg *Config) { cfg.CheckpointEvery, cfg.TailEntries = 20*time.Millisecond, 4 })
 	c.found(1, 2, 3)
 	want := map[int]byte{}
-	for round := range 5 {
+	for round := range scaled(5, 2) {
 		lead := c.leader()
 		for i := range 20 {
 			block, v := rng.IntN(3*largeBlocks), byte(round*20+i+1)
@@ -182,6 +184,7 @@ func (c *cluster) noneStopped(lead layout.ChunkserverID) {
 // TestRepairedPayload: when a damaged block of a large write is repaired, the log entry that holds it too is good again, and
 // a follower that needs it gets it.
 func TestRepairedPayload(t *testing.T) {
+	t.Parallel()
 	c, lead, behind, _ := lagging(t)
 	c.damage(lead, 2)
 	g := c.group(lead)
@@ -208,6 +211,7 @@ func TestRepairedPayload(t *testing.T) {
 // TestDamagedPayload: a follower that needs a damaged entry gets an image instead; a damaged block that the image meets is
 // repaired from the third peer.
 func TestDamagedPayload(t *testing.T) {
+	t.Parallel()
 	c, lead, behind, third := lagging(t)
 	c.damage(lead, 2)
 	c.net.isolate(behind, false)
@@ -219,6 +223,7 @@ func TestDamagedPayload(t *testing.T) {
 // TestDamagedBeforeApply: a peer that finds the payload of what it has to apply damaged after a restart goes on, and the block is
 // repaired like any other.
 func TestDamagedBeforeApply(t *testing.T) {
+	t.Parallel()
 	c := newCluster(t, 3, func(cfg *Config) { cfg.CheckpointEvery = time.Hour })
 	c.found(1, 2, 3)
 	lead := c.leader()

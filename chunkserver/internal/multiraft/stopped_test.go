@@ -13,6 +13,7 @@ import (
 // TestStoppedPeerLetsTheLogGo: a peer that has stopped for good has entries in the log until somebody removes it, and nobody can make a
 // checkpoint of it. The others on the disk go on, and the log does not grow with their writes.
 func TestStoppedPeerLetsTheLogGo(t *testing.T) {
+	t.Parallel()
 	const wanted, stopped = 4, testCopyset + 1
 	c := newCluster(t, 1, func(cfg *Config) { cfg.CheckpointEvery, cfg.SegmentsMax = 20*time.Millisecond, wanted })
 	c.found(1)

@@ -13,6 +13,7 @@ import (
 
 // TestTransfer: a leader that hands over serves no reads any more in its term, and another one does.
 func TestTransfer(t *testing.T) {
+	t.Parallel()
 	c := newCluster(t, 3, nil)
 	c.found(1, 2, 3)
 	c.retry(c.command(0, 1))
@@ -31,6 +32,7 @@ func TestTransfer(t *testing.T) {
 
 // TestTransferToAPeerThatIsAway: it is refused, and the leader keeps its lease and takes writes.
 func TestTransferToAPeerThatIsAway(t *testing.T) {
+	t.Parallel()
 	c := newCluster(t, 3, nil)
 	c.found(1, 2, 3)
 	old := c.leader()
@@ -49,6 +51,7 @@ func TestTransferToAPeerThatIsAway(t *testing.T) {
 
 // TestTransferToAPeerThatLags: it is refused, and writes go on. Until such a peer has the log nobody could write.
 func TestTransferToAPeerThatLags(t *testing.T) {
+	t.Parallel()
 	c := newCluster(t, 3, nil)
 	c.found(1, 2, 3)
 	old := c.leader()
@@ -89,6 +92,7 @@ func TestTransferToAStartedPeer(t *testing.T) {
 
 // TestTransferOrderedAgain: orders that are repeated do not keep a leader waiting for a successor that does not take over.
 func TestTransferOrderedAgain(t *testing.T) {
+	t.Parallel()
 	c := newCluster(t, 3, nil)
 	c.found(1, 2, 3)
 	old := c.leader()

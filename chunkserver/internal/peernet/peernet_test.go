@@ -90,12 +90,19 @@ func (n *node) stop() {
 
 func until(t *testing.T, what string, f func() bool) {
 	t.Helper()
-	for end := time.Now().Add(10 * time.Second); time.Now().Before(end); time.Sleep(2 * time.Millisecond) {
+	for end := time.Now().Add(time.Minute); time.Now().Before(end); time.Sleep(2 * time.Millisecond) {
 		if f() {
 			return
 		}
 	}
 	t.Fatalf("not in time: %s", what)
+}
+
+// awaitStreams waits until both streams to a chunkserver are up.
+func (n *node) awaitStreams(t *testing.T, to layout.ChunkserverID) {
+	t.Helper()
+	p := (*n.peers.Load())[to]
+	until(t, "both streams", func() bool { return p.control.conn.Load() != nil && p.data.conn.Load() != nil })
 }
 
 func heartbeat(i uint64) multiraft.Message {
@@ -116,12 +123,7 @@ func TestSend(t *testing.T) {
 		t.Error("knows what a chunkserver speaks that was never reached")
 	}
 	until(t, "what the other one speaks", func() bool { return a.Exact(2) })
-	until(t, "a stream", func() bool {
-		a.Send(2, []multiraft.Message{heartbeat(1)})
-		n, _ := b.sink.count()
-		return n > 0
-	})
-	time.Sleep(20 * time.Millisecond) // both streams are up
+	a.awaitStreams(t, 2)
 	before, _ := b.sink.count()
 	for i := range uint64(100) {
 		a.Send(2, []multiraft.Message{heartbeat(i), entries(i, 100<<10)})
@@ -148,15 +150,7 @@ func TestSend(t *testing.T) {
 func TestTimeoutNowBehindEntries(t *testing.T) {
 	a, b := start(t, 1, 9, "127.0.0.1:0"), start(t, 2, 9, "127.0.0.1:0")
 	a.SetAddresses(map[layout.ChunkserverID]string{2: b.addr, 1: a.addr})
-	for _, m := range []multiraft.Message{heartbeat(1), entries(1, 10)} { // until both streams are up
-		until(t, "a stream", func() bool {
-			before, _ := b.sink.count()
-			a.Send(2, []multiraft.Message{m})
-			time.Sleep(2 * time.Millisecond)
-			n, _ := b.sink.count()
-			return n > before
-		})
-	}
+	a.awaitStreams(t, 2)
 	const rounds, size = 16, 4 << 20
 	before, _ := b.sink.count()
 	for i := range uint64(rounds) {

@@ -446,7 +446,11 @@ func TestAsk(t *testing.T) {
 func TestMuchDamage(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		d := &fakeDisk{copysets: map[layout.CopysetID]int{1: 4}, blocks: 1024, bad: map[Place]bool{}, slow: repairTimeout}
-		for i := range uint32(1000) {
+		many := badMax
+		if testing.Short() {
+			many = int(2 * retryMax / repairTimeout) // still more than one round of retries gets through
+		}
+		for i := range uint32(many) {
 			d.bad[Place{1, 3, 0, i, 0}] = true
 		}
 		b := newBench(t, d, 0, 64*mib)
@@ -464,7 +468,7 @@ func TestMuchDamage(t *testing.T) {
 		b.change(func(st *State) { st.Asked = false }) // or it is joined
 		ask("while damage is being repaired", 2)
 		time.Sleep(24 * time.Hour)
-		if st := b.Status(); st.LastPass != 2 || len(st.Bad) != 1000 {
+		if st := b.Status(); st.LastPass != 2 || len(st.Bad) != many {
 			t.Fatalf("pass %d ended, %d blocks are damaged", st.LastPass, len(st.Bad))
 		}
 		time.Sleep(retryEvery) // some try is under way, or over

@@ -23,6 +23,8 @@ const (
 	seedsLong   = 500
 	seedsCuts   = 100
 	seedsClones = 60
+	// seedsBrief replaces seedsLong with -short. The other tests then run seedsShort.
+	seedsBrief = 60
 	// seedsLags takes the place of seedsShort in TestSimLags, whose runs are longer.
 	seedsLags = 6
 	// heapMax is at how much memory garbage is collected, in bytes, and not before: a simulation makes much of it and holds
@@ -66,18 +68,37 @@ func run(t *testing.T, o Options) Result {
 func TestSim(t *testing.T) { simulate(t, Options{}, seedsLong) }
 
 // TestSimCuts takes snapshots beside these faults.
-func TestSimCuts(t *testing.T) { simulate(t, Options{Cuts: true}, seedsCuts) }
+func TestSimCuts(t *testing.T) {
+	skipIfRacedAndShort(t)
+	simulate(t, Options{Cuts: true}, seedsCuts)
+}
 
 // TestSimClones clones these snapshots, and rolls the clones back and flattens them.
 func TestSimClones(t *testing.T) { simulate(t, Options{Cuts: true, Clones: true}, seedsClones) }
 
 // TestSimLags has replicas repair blocks and catch up while clones are flattened and their bases deleted.
 func TestSimLags(t *testing.T) {
+	skipIfRacedAndShort(t)
 	simulate(t, Options{Cuts: true, Clones: true, Lags: true}, seedsClones)
+}
+
+// skipIfRacedAndShort skips a test that the simulation layer runs anyway. A simulation runs one goroutine at a time, so the race
+// detector slows it down and adds little; TestSim and TestSimClones still run under it.
+func skipIfRacedAndShort(t *testing.T) {
+	t.Helper()
+	if raced && testing.Short() {
+		t.Skip("long test: run make test-long")
+	}
 }
 
 // simulate runs the seeds that the environment asks for, and so many if it names only the first.
 func simulate(t *testing.T, o Options, seeds uint64) {
+	switch {
+	case testing.Short() && o.Cuts:
+		seeds = seedsShort
+	case testing.Short():
+		seeds = seedsBrief
+	}
 	first, n := number(t, "SIM_SEED", 1), number(t, "SIM_SEEDS", seeds)
 	switch {
 	case raced:
@@ -108,6 +129,7 @@ func simulate(t *testing.T, o Options, seeds uint64) {
 
 // TestSimFound: seeds that found a bug. 1240: a leader that had lost the answer to an image sent it again for ever.
 func TestSimFound(t *testing.T) {
+	skipIfRacedAndShort(t)
 	for _, seed := range []uint64{1240} {
 		if r := run(t, Options{Seed: seed}); r.Err != nil {
 			t.Errorf("seed %d: %v", seed, r.Err)
@@ -122,8 +144,11 @@ func TestSimFound(t *testing.T) {
 func TestSimRepeats(t *testing.T) {
 	defer goleak.VerifyNone(t, goleak.IgnoreCurrent())
 	last := uint64(8)
-	if raced {
+	switch {
+	case raced:
 		last = 1
+	case testing.Short():
+		last = 4
 	}
 	for seed := uint64(1); seed <= last; seed++ {
 		o := Options{Seed: seed, Cuts: seed%4 == 0}
@@ -137,10 +162,14 @@ func TestSimRepeats(t *testing.T) {
 // TestSimEveryCrash has a chunkserver crash at each change of its disk, before it is made and after, from its first start
 // through the founding of a copyset, writes and checkpoints. What of the unsynced data survives is drawn.
 func TestSimEveryCrash(t *testing.T) {
+	skipIfRacedAndShort(t)
 	const atMost, few = 2000, 60
 	step := 1
-	if raced {
+	switch {
+	case raced:
 		step = few / 2
+	case testing.Short():
+		step = 3
 	}
 	crashed := 0
 	for at := 1; ; at += step {
@@ -168,12 +197,13 @@ func TestSimEveryCrash(t *testing.T) {
 	t.Logf("a crash at each of %d changes", crashed)
 }
 
-// seeds are those that found a bug first. Any change of the code gives a seed another run, so the search goes on from there.
+// seeds has a seed that finds each bug. Any code change may alter its run, so the search continues from there. Prefer a seed that
+// finds the bug quickly: one that ends in a livelock can take minutes.
 var seeds = [bugs]uint64{
 	LogNotSynced: 3, BlocksNotSynced: 3, NamesNotSynced: 3, AckBeforeQuorum: 1, AckBeforeSync: 1, AckBeforeCommit: 1,
 	VoteForgotten: 8, EpochUnchecked: 3, RetryTwice: 5, WriteSplit: 1, CompareApart: 9, FollowerReads: 1, LeaseUnchecked: 2,
 	WritesLost: 1, ListNotSynced: 4, BlocksReusedEarly: 1, WrongByte: 1, ReplicaChanged: 1, LeaseTooLong: 362, ClockDrifts: 83,
-	NoQuarantine: 5102, TicksMadeUp: 11, LeaseInTransfer: 9, CommitForgotten: 44, PromiseForgotten: 16, OlderServes: 71,
+	NoQuarantine: 5102, TicksMadeUp: 11, LeaseInTransfer: 9, CommitForgotten: 95, PromiseForgotten: 16, OlderServes: 144,
 	KeepEarly: 6, HoldLost: 11, AbandonUnnoticed: 1, HoldFirst: 10, NewerInVersion: 71, AheadInherited: 36,
 }
 

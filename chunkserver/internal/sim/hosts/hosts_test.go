@@ -56,7 +56,11 @@ func run(t *testing.T, o cluster.Options) (*Run, []checker.Finding) {
 
 // TestHosts simulates hosts that share a volume through two gateways.
 func TestHosts(t *testing.T) {
-	first, n := setting(t, "SIM_SEED", 1), setting(t, "SIM_SEEDS", seedsLong)
+	count := uint64(seedsLong)
+	if testing.Short() {
+		count = seedsShort
+	}
+	first, n := setting(t, "SIM_SEED", 1), setting(t, "SIM_SEEDS", count)
 	switch {
 	case raced:
 		n = seedsRaced
@@ -79,8 +83,11 @@ func TestHosts(t *testing.T) {
 func TestHostsRepeats(t *testing.T) {
 	defer goleak.VerifyNone(t, goleak.IgnoreCurrent())
 	n, same := uint64(seedsShort), uint64(0)
-	if raced {
+	switch {
+	case raced:
 		n = 1
+	case testing.Short():
+		n = 40
 	}
 	for seed := uint64(1); seed <= n; seed++ {
 		a, _ := run(t, cluster.Options{Seed: seed})

@@ -284,7 +284,10 @@ func eventually(t *testing.T, what string, f func() bool) {
 // TestSetBack sets etcd back again and again while hosts write through two gateways: to records of any age, also of a history that was lost before.
 // No answered write is missing, no aborted or late one lands, hosts go on, and no volume has an id or data of another one.
 func TestSetBack(t *testing.T) {
-	const restores = 6 // eight within ten minutes are taken for two etcds
+	restores := 6 // eight within ten minutes are taken for two etcds
+	if testing.Short() {
+		restores = 2
+	}
 	c := newCluster(t)
 	c.start()
 	t.Cleanup(func() { c.stop() })
