@@ -21,9 +21,9 @@ import (
 // fetch that volume's block from a peer, and the block is then ahead like any other. A compare and write fetches its
 // result instead, because after a miscompare the block stays inherited on the other replicas.
 
-// ErrBaseAhead means that a volume inherits a block that may contain later entries. An entry gets it with a
+// errBaseAhead means that a volume inherits a block that may contain later entries. An entry gets it with a
 // *blockstore.ChecksumError that names the block to fetch.
-var ErrBaseAhead = errors.New("apply: an inherited block was repaired with newer data")
+var errBaseAhead = errors.New("apply: an inherited block was repaired with newer data")
 
 // capture names a block of a version.
 type capture struct {
@@ -71,14 +71,14 @@ func (d *replicaData) inheritsCaptured(p place) (bool, error) {
 	return h.Inherits(p.chunk, p.block)
 }
 
-// guard returns ErrBaseAhead if the entry must not read a block to build the volume's own block from it.
+// guard returns errBaseAhead if the entry must not read a block to build the volume's own block from it.
 func (d *replicaData) guard(ch layout.ChunkID, block uint32) error {
 	p := place{ch, block}
 	if captured, err := d.inheritsCaptured(p); !captured {
 		return err
 	}
 	d.needed = need{index: d.index, place: p}
-	return fmt.Errorf("%w: %w", ErrBaseAhead, d.damaged(p))
+	return fmt.Errorf("%w: %w", errBaseAhead, d.damaged(p))
 }
 
 // guardEdges guards the blocks that a write of the range changes only in part.
@@ -107,7 +107,7 @@ func (d *replicaData) guardAll(ch layout.ChunkID, off, length uint32) error {
 	return nil
 }
 
-// guardCopy returns ErrBaseAhead if blocks of a version, or of the content (0), may be inherited and captured. The peer
+// guardCopy returns errBaseAhead if blocks of a version, or of the content (0), may be inherited and captured. The peer
 // that asks for them would keep the wrong data.
 func (d *replicaData) guardCopy(ch layout.ChunkID, off, length uint32, version uint64) error {
 	if d.captured == nil {
@@ -116,7 +116,7 @@ func (d *replicaData) guardCopy(ch layout.ChunkID, off, length uint32, version u
 	bases := d.cs.History().Bases(ch.Volume, version)
 	for b := off / layout.BlockSize; b < (off+length)/layout.BlockSize; b++ {
 		if d.capturedIn(bases, place{ch, b}) {
-			return ErrBaseAhead
+			return errBaseAhead
 		}
 	}
 	return nil

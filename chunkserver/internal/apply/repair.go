@@ -13,8 +13,8 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
-// ErrNoPeer means that the copyset has no other peer.
-var ErrNoPeer = errors.New("apply: there is no other peer")
+// errNoPeer means that the copyset has no other peer.
+var errNoPeer = errors.New("apply: there is no other peer")
 
 // repairQueueMax limits the queued repairs. If the queue is full, the entry's next retry requests the repair again.
 const repairQueueMax = 64
@@ -109,7 +109,7 @@ func (r *Repairer) Repair(ctx context.Context, c *Content, e *blockstore.Checksu
 
 // fetchVersion repairs a block of a version, trying the other peers in turn.
 func (r *Repairer) fetchVersion(ctx context.Context, c *Content, e *blockstore.ChecksumError) error {
-	err, off := ErrNoPeer, e.Block*layout.BlockSize
+	err, off := errNoPeer, e.Block*layout.BlockSize
 	for _, cs := range r.others(c) {
 		var data []byte
 		if data, err = r.peers.ReadVersion(ctx, cs, c.id, e.Version, e.Chunk, off, layout.BlockSize); err != nil {
@@ -242,7 +242,7 @@ func firstCopy[C any](
 			got <- copied[C]{c, err}
 		})
 	}
-	last := ErrNoPeer
+	last := errNoPeer
 	for range requests {
 		c, err := sched.Recv(ctx, clock, got, stopped)
 		if err != nil {

@@ -30,7 +30,7 @@ func TestFirstCopy(t *testing.T) {
 		{"the first is damaged", []layout.ChunkserverID{1, 2, 3}, 1, 0, nil, 2 * time.Second},
 		{"the first does not fit", []layout.ChunkserverID{1, 2, 3}, 0, 1, nil, 2 * time.Second},
 		{"none is good, the last says why", []layout.ChunkserverID{1, 2}, 1, 2, errUnit, 2 * time.Second},
-		{"nobody is there", nil, 0, 0, ErrNoPeer, 0},
+		{"nobody is there", nil, 0, 0, errNoPeer, 0},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			begin := time.Now()

@@ -5,7 +5,7 @@ import "sync"
 // sampleBytes is the distance between samples in the log.
 const sampleBytes = 256 << 10
 
-// shortEntries and shortBytes limit a short tail, which spares followers that are only slightly behind a raft snapshot.
+// shortEntries and shortBytes limit a short tail, which lets a follower that barely lags avoid a raft snapshot.
 const shortEntries, shortBytes = 64, 1 << 20
 
 // short reduces the tail's normal limits to those used while space is being reclaimed.

@@ -303,7 +303,7 @@ func (se *session) read(g group, p *chunkwire.Request, weight int, here bool) {
 	}
 	err := copyset.CheckRange(r.off, r.n)
 	switch {
-	case err == nil && !r.alloc && r.n > ReadMax:
+	case err == nil && !r.alloc && r.n > readMax:
 		err = fmt.Errorf("read of %d bytes", r.n)
 	case err == nil && (r.access.Fence.Epoch == 0 || r.access.Initiator == 0 || r.chunk.Volume == 0 || r.access.Access == layout.DeletedAccess):
 		err = errors.New("no volume, fence or access generation")

@@ -17,10 +17,10 @@ import (
 
 // Limits.
 const (
-	// PayloadMax limits a batch of requests, in bytes. It fits the largest request plus many small ones.
-	PayloadMax = 48 << 20
-	// ReadMax limits the length of a read, in bytes.
-	ReadMax = 16 << 20
+	// payloadMax limits a batch of requests, in bytes. It fits the largest request plus many small ones.
+	payloadMax = 48 << 20
+	// readMax limits the length of a read, in bytes.
+	readMax = 16 << 20
 	// inflightMax and inflightBytes limit the number and size of a stream's pending requests and unsent responses.
 	inflightMax   = 8192
 	inflightBytes = 128 << 20
@@ -123,7 +123,7 @@ func (s *Server) Stats() *Stats { return &s.stats }
 
 // Service returns the handler for stream.Chunk streams.
 func (s *Server) Service() stream.Service {
-	return stream.Service{Max: PayloadMax, LateMax: lateMax, Serve: s.serve}
+	return stream.Service{Max: payloadMax, LateMax: lateMax, Serve: s.serve}
 }
 
 // serve serves one stream.
@@ -231,7 +231,7 @@ func lastRead(reqs []chunkwire.Request) int {
 }
 
 // weight returns a request's share of inflightBytes, which is always far below the limit.
-func weight(r *chunkwire.Request) int { return max(len(r.Data), int(min(r.Length, ReadMax))) }
+func weight(r *chunkwire.Request) int { return max(len(r.Data), int(min(r.Length, readMax))) }
 
 // reserve reserves capacity for a prefix of reqs and returns its length. It waits until at least one request fits. It
 // returns errNotTaken or the error of the stream's context.

@@ -244,13 +244,13 @@ func TestHeavyBatch(t *testing.T) {
 		const n = 20
 		for id := uint64(1); id <= n; id++ {
 			r := writeOf(id, nil)
-			r.Op, r.Length = chunkv1.Op_OP_READ, ReadMax
+			r.Op, r.Length = chunkv1.Op_OP_READ, readMax
 			batch.Requests = append(batch.Requests, r)
 		}
 		batch.Requests[2].Length = inlineReadMax // which is the last to be begun
 		done := take(batch)
 		time.Sleep(3 * takeMax)
-		if se.mu.bytes > inflightBytes || len(done) > 0 || se.mu.held > inflightBytes/ReadMax+1 {
+		if se.mu.bytes > inflightBytes || len(done) > 0 || se.mu.held > inflightBytes/readMax+1 {
 			t.Errorf("%d requests of %d bytes were begun", se.mu.held, se.mu.bytes)
 		}
 		close(g.hold)

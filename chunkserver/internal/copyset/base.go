@@ -23,8 +23,8 @@ import (
 //     therefore undoes no write.
 //  3. An OpDetach names the number of its OpRebase, so a late one does not remove a later base.
 
-// FillMax limits the range of one OpFill, in bytes.
-const FillMax = 1 << 20
+// fillMax limits the range of one OpFill, in bytes.
+const fillMax = 1 << 20
 
 // IsBaseOp reports whether the op belongs to clones and rollbacks. Such commands have no fences.
 func (o Op) IsBaseOp() bool { return o >= OpRebase && o <= OpFill }
@@ -38,7 +38,7 @@ func (c *Command) validateBase() error {
 	switch {
 	case c.Chunk.Volume == 0 || len(c.Payload) != payload || len(c.CRCs) != 0:
 		return fmt.Errorf("op %d without a volume, or with %d bytes", c.Op, len(c.Payload))
-	case c.Op == OpFill && (c.Length > FillMax || (c.Offset|c.Length)%layout.BlockSize != 0):
+	case c.Op == OpFill && (c.Length > fillMax || (c.Offset|c.Length)%layout.BlockSize != 0):
 		return fmt.Errorf("fill of %d bytes at %d", c.Length, c.Offset)
 	case c.Op == OpFill:
 		return CheckRange(c.Offset, c.Length)

@@ -25,8 +25,8 @@ const (
 // incorrectly.
 var errBlob = errors.New("copyset: malformed state")
 
-// Marshal returns the state as checkpoints and images carry it: the same bytes for the same state. v is an unsigned
-// varint; lists are preceded by their length and sorted by their first field.
+// Marshal returns the state as checkpoints and raft snapshots carry it. Equal states have equal encodings. v is an
+// unsigned varint; lists are preceded by their length and sorted by their first field.
 //
 //	version:1 (1 to 4)
 //	index:v term:v

@@ -42,10 +42,10 @@ func (o Op) Mutates() bool { return o >= OpWrite && o <= OpCompareAndWrite }
 const (
 	// WriteMax limits the length of a write, in bytes.
 	WriteMax = 16 << 20
-	// CompareMax limits the length of a compare and write to one logical block, in bytes.
-	CompareMax = layout.BlockSize
-	// ChunkSizeMax bounds offset plus length, in bytes.
-	ChunkSizeMax = 1 << 30
+	// compareMax limits the length of a compare and write to one logical block, in bytes.
+	compareMax = layout.BlockSize
+	// chunkSizeMax bounds offset plus length, in bytes.
+	chunkSizeMax = 1 << 30
 	// SectorSize divides all offsets and lengths, in bytes.
 	SectorSize = 512
 )
@@ -95,7 +95,7 @@ func WholeBlocks(offset, length uint32) int {
 
 // CheckRange returns an error unless the range is non-empty, aligned to SectorSize and within a chunk.
 func CheckRange(offset, length uint32) error {
-	if length == 0 || offset%SectorSize != 0 || length%SectorSize != 0 || uint64(offset)+uint64(length) > ChunkSizeMax {
+	if length == 0 || offset%SectorSize != 0 || length%SectorSize != 0 || uint64(offset)+uint64(length) > chunkSizeMax {
 		return fmt.Errorf("range of %d bytes at %d", length, offset)
 	}
 	return nil
@@ -123,7 +123,7 @@ func (c *Command) Validate() error {
 	case OpWrite:
 		payload = uint64(c.Length)
 	case OpCompareAndWrite:
-		if payload = 2 * uint64(c.Length); c.Length > CompareMax {
+		if payload = 2 * uint64(c.Length); c.Length > compareMax {
 			return fmt.Errorf("compare and write of %d bytes", c.Length)
 		}
 	case OpDiscard, OpWriteZeroes:

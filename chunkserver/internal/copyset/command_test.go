@@ -56,7 +56,7 @@ func TestCommandValidate(t *testing.T) {
 		"access of a deleted":  func(c *Command) { c.Access = layout.DeletedAccess },
 		"odd offset":           func(c *Command) { c.Offset = 100 },
 		"no length":            func(c *Command) { c.Length, c.Payload = 0, nil },
-		"beyond the chunk":     func(c *Command) { c.Offset = ChunkSizeMax },
+		"beyond the chunk":     func(c *Command) { c.Offset = chunkSizeMax },
 		"less payload":         func(c *Command) { c.Payload = c.Payload[512:] },
 		"a checksum too many":  func(c *Command) { c.CRCs = append(c.CRCs, 1) },
 		"discard with payload": func(c *Command) { c.Op = OpDiscard },

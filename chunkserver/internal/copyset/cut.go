@@ -13,10 +13,10 @@ import (
 
 // Limits of cuts, the write barriers of snapshots.
 const (
-	// CutVolumesMax limits the volumes in one command of a cut.
-	CutVolumesMax = 64
-	// VersionsMax limits the versions of a volume.
-	VersionsMax = 512
+	// cutVolumesMax limits the volumes in one command of a cut.
+	cutVolumesMax = 64
+	// versionsMax limits the versions of a volume.
+	versionsMax = 512
 )
 
 // version is a version of a volume: the content at the index of the entry that took it.
@@ -53,7 +53,7 @@ func (c *Command) validateCut() error {
 	switch {
 	case c.Seq == 0 || uint64(c.Seq) == ^uint64(0) || c.Chunk.Volume != 0 || len(c.CRCs) != 0:
 		return errors.New("cut without a number, or of a chunk")
-	case len(c.Payload)%8 != 0 || n > CutVolumesMax || (n == 0) != (c.Op == OpAbandon):
+	case len(c.Payload)%8 != 0 || n > cutVolumesMax || (n == 0) != (c.Op == OpAbandon):
 		return fmt.Errorf("cut with %d bytes of volumes", len(c.Payload))
 	}
 	before := layout.VolumeID(0)
@@ -107,7 +107,7 @@ func (s *State) hold(n uint64, ids []layout.VolumeID, index uint64, d Data) (Out
 		case v == nil:
 		case v.deleted:
 			return Outcome{Code: StaleAccess, Access: layout.DeletedAccess}, nil
-		case len(v.cuts.versions) >= VersionsMax:
+		case len(v.cuts.versions) >= versionsMax:
 			return Outcome{Code: Invalid}, nil
 		default:
 			last = max(last, v.cuts.last)

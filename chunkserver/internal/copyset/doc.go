@@ -43,25 +43,25 @@
 //  7. a cut holds the volume: HELD
 //  8. the operation runs, and its outcome is stored under the seq
 //
-// An outcome of 1 to 7 is not stored, because the operation did not happen. The client may try it again with the fence
-// and the access generation of the answer.
+// The outcomes of steps 1 to 7 are not stored, because the operation did not happen. The client may retry it with the
+// fence and the access generation from the response.
 //
-// A digest (op 7, of volume 0; op 10 in logs that have it) changes nothing but the applied index. At that place in the
-// log all replicas must have the same state and the same checksums of all blocks. The state's encoding has one form
-// only. Releases without digests apply a raise of volume 0 as an INVALID command, which every replica may meet. So they
-// go on beside newer releases; at an unknown op they would stop.
+// A digest (op 7 with volume 0; op 10 in old logs) changes nothing but the applied index. At that index all replicas
+// must have the same state and the same block checksums, so the state's encoding is canonical. Releases without digests
+// treat a raise of volume 0 as an INVALID command, which any replica may encounter. They therefore keep running next to
+// newer releases, whereas an unknown op would stop them.
 //
-// The steps of a cut (ops 11 to 14) name all its volumes in this copyset, and have no fences: see cut.go. The ops of
-// clones and rollbacks (15 to 17) have none either: see base.go.
+// The steps of a cut, the write barrier of a snapshot (ops 11 to 14), name all its volumes in this copyset and have no
+// fences; see cut.go. The ops of clones and rollbacks (15 to 17) have none either; see base.go.
 //
-// # Failures of the disk
+// # Disk failures
 //
-// Apply returns an error when Data could not do its part (damaged old block below a partial write, no space, a
-// failed disk). Such an entry did not happen on this replica, and the state's applied index did not move. The caller
-// must repair and apply the same entry again, or stop the replica for good. It never skips an entry. So replicas can
-// stop, but not diverge.
+// Apply returns an error if Data fails: a damaged block under a partial write, no space, or a failed disk. The entry
+// then has no effect on this replica, and the applied index does not advance. The caller must fix the cause and apply
+// the same entry again, or stop the replica permanently. It must never skip an entry, so replicas may stop but never
+// diverge.
 //
 // # State
 //
-// See blob.go for the format in which checkpoints and images carry the state.
+// See blob.go for the format in which checkpoints and raft snapshots carry the state.
 package copyset

@@ -9,8 +9,8 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
-// InitiatorsMax bounds the (volume, initiator) pairs whose fences a copyset keeps.
-const InitiatorsMax = 1 << 20
+// initiatorsMax bounds the (volume, initiator) pairs whose fences a copyset keeps.
+const initiatorsMax = 1 << 20
 
 // Data is the replica's data. Every method either succeeds completely or returns an error and has no effect.
 type Data interface {
@@ -210,7 +210,7 @@ func (s *State) run(c *Command, index uint64, d Data) (Outcome, error) {
 			return Outcome{Code: StaleAccess, Access: vol.access}, nil
 		}
 	}
-	if ini == nil && s.pairs >= InitiatorsMax {
+	if ini == nil && s.pairs >= initiatorsMax {
 		return Outcome{Code: Invalid}, nil
 	}
 	vol, ini = s.raise(c)

@@ -21,8 +21,8 @@ const (
 
 // Reasons for aborting a transfer.
 var (
-	ErrStalled  = errors.New("raftsnap: transfer stalled")
-	ErrObsolete = errors.New("raftsnap: sender is no longer the leader")
+	errStalled  = errors.New("raftsnap: transfer stalled")
+	errObsolete = errors.New("raftsnap: sender is no longer the leader")
 )
 
 // Transfer is a raft snapshot in transit to a peer.
@@ -46,9 +46,9 @@ func (t *Transfer) run(ctx context.Context, clock *sched.Clock, wanted func() bo
 			}
 			switch {
 			case !wanted():
-				giveUp(ErrObsolete)
+				giveUp(errObsolete)
 			case clock.Now()-since >= stallMax:
-				giveUp(ErrStalled)
+				giveUp(errStalled)
 			}
 		}
 	})

@@ -21,8 +21,8 @@ func TestTransferIsGivenUp(t *testing.T) {
 		after time.Duration
 	}{
 		"slow, and fails": {time.Hour, failed, failed, steps * (stallMax - time.Minute)},
-		"stands still":    {time.Hour, nil, ErrStalled, steps*(stallMax-time.Minute) + stallMax},
-		"not wanted":      {time.Minute, nil, ErrObsolete, time.Minute},
+		"stands still":    {time.Hour, nil, errStalled, steps*(stallMax-time.Minute) + stallMax},
+		"not wanted":      {time.Minute, nil, errObsolete, time.Minute},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
