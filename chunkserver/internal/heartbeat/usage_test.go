@@ -40,7 +40,11 @@ func TestUsages(t *testing.T) {
 		}
 		return sent
 	}
-	for round := range 300 {
+	rounds := 300
+	if testing.Short() {
+		rounds = 60
+	}
+	for round := range rounds {
 		for range r.IntN(4) {
 			g := &groups[r.IntN(copysets)]
 			g.Usage = maps.Clone(g.Usage)
