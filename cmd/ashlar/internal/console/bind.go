@@ -33,14 +33,14 @@ func bind(ctx context.Context, v *visit) (string, error) {
 	i := &metav1.Initiator{Name: strings.TrimPrefix(v.Field("host"), "InitiatorName="), ChapUser: v.Field("chap-user"), ChapSecret: v.r.PostForm.Get("chap-secret")}
 	shared, own := v.Field("shared") != "", adminapi.BindingTarget(m)+"/0"
 	if at := slices.IndexFunc(m.GetMappedTo(), func(lun string) bool { return lun != own }); at >= 0 && !shared {
-		return "", fmt.Errorf("hosts reach the volume as %s already. Two hosts destroy each other's data, unless their file system is made for it: "+
-			"then choose “Share the volume”", m.GetMappedTo()[at])
+		return "", fmt.Errorf("the volume is already mapped as %s. Two hosts corrupt each other's data unless they use a cluster file system. "+
+			"If they do, choose “Share the volume”", m.GetMappedTo()[at])
 	}
 	_, err = adminapi.Bind(ctx, v.admin, m, i, shared)
 	var taken *adminapi.AlreadyBoundError
 	switch {
 	case errors.As(err, &taken):
-		return "", fmt.Errorf("the volume is exported to %s. Disconnect that host first, or choose “Share the volume” if the file system is made for it", taken.Host)
+		return "", fmt.Errorf("the volume is already bound to %s. Unbind that host first, or choose “Share the volume” if it has a cluster file system", taken.Host)
 	case status.Code(err) == codes.InvalidArgument && len(m.GetMappedTo()) == 0:
 		v.undoBind(ctx, m)
 	}
@@ -66,7 +66,7 @@ func connectPage(ctx context.Context, v *visit) (data, error) {
 	}
 	at := slices.IndexFunc(accesses, func(a access) bool { return a.Bound && strings.EqualFold(a.GetName(), v.Field("host")) })
 	if at < 0 {
-		return nil, status.Errorf(codes.NotFound, "volume %s is not exported to this host", m.GetName())
+		return nil, status.Errorf(codes.NotFound, "volume %s is not bound to this host", m.GetName())
 	}
 	r, err := v.admin.ListGateways(ctx, &metav1.ListGatewaysRequest{})
 	b := adminapi.NewBinding(m, accesses[at].Initiator, r.GetGateways())

@@ -30,12 +30,12 @@ const certificateLife = 10 * 365 * 24 * time.Hour
 // first start. host is the one that the console listens on.
 func (o *Options) certificate(host string) (*keyPair, error) {
 	if (o.CertFile == "") != (o.KeyFile == "") {
-		return nil, errors.New("a certificate and its key go together: give --tls-cert and --tls-key")
+		return nil, errors.New("--tls-cert and --tls-key must be used together")
 	}
 	own := filepath.Join(o.Dir, "console.pem")
 	if _, err := os.Stat(own); o.CertFile == "" && errors.Is(err, os.ErrNotExist) {
 		if err := makeCertificate(own, host); err != nil {
-			return nil, fmt.Errorf("the certificate can not be made: %w: choose another --dir", err)
+			return nil, fmt.Errorf("cannot create a certificate: %w: choose another --dir", err)
 		}
 	}
 	p := &keyPair{certFile: cmp.Or(o.CertFile, own), keyFile: cmp.Or(o.KeyFile, own)}
@@ -96,7 +96,7 @@ type keyPair struct {
 func (p *keyPair) load() (bool, error) {
 	next, err := tls.LoadX509KeyPair(p.certFile, p.keyFile)
 	if err != nil {
-		return false, fmt.Errorf("%s and %s are no certificate and key in PEM form: %w", p.certFile, p.keyFile, err)
+		return false, fmt.Errorf("cannot load a PEM certificate and key from %s and %s: %w", p.certFile, p.keyFile, err)
 	}
 	old := p.current.Swap(&next)
 	return old == nil || !slices.EqualFunc(old.Certificate, next.Certificate, bytes.Equal), nil
@@ -126,7 +126,7 @@ func (p *keyPair) follow(ctx context.Context, now <-chan os.Signal, log func(for
 		case err == nil:
 			logged = ""
 		case err.Error() != logged:
-			log("The console keeps its previous certificate: %v", err)
+			log("Keeping the previous certificate: %v", err)
 			logged = err.Error()
 		}
 	}

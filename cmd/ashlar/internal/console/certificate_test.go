@@ -34,7 +34,7 @@ func TestCertificateFollowsFiles(t *testing.T) {
 
 		check(t, makeCertificate(cert, "new"))
 		time.Sleep(time.Minute + time.Second)
-		if p.fingerprint() != old || len(lines) != 1 || !strings.Contains(<-lines, "keeps its previous certificate") {
+		if p.fingerprint() != old || len(lines) != 1 || !strings.Contains(<-lines, "Keeping the previous certificate") {
 			t.Errorf("a certificate without its key: fingerprint %s, was %s; %d more lines", p.fingerprint(), old, len(lines))
 		}
 		renewKey()

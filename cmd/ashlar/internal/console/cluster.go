@@ -101,7 +101,7 @@ func cluster(ctx context.Context, v *visit) (data, error) {
 		}
 		gateways = append(gateways, gateway{g, b, figures[g.GetId()]})
 	}
-	return data{"Status": s, "Picture": newDiagram(s, paths, moves), "Moves": tasks, "Disks": paged(v, v.disks(s, f)), "Gateways": gateways}, nil
+	return data{"Status": s, "Diagram": newDiagram(s, paths, moves), "Moves": tasks, "Disks": paged(v, v.disks(s, f)), "Gateways": gateways}, nil
 }
 
 func drain(ctx context.Context, v *visit) (string, error) {
@@ -121,7 +121,7 @@ type chartSet struct {
 	Day   bool
 	Other string
 	// Blind is the reason why no figures come.
-	Blind any
+	StatsError any
 }
 
 // charts returns the charts of a series. The caller has made a call that needs the rights of a viewer.
@@ -131,7 +131,7 @@ func (v *visit) charts(kind string, id uint64) chartSet {
 		r, other = lastDay, "minutes"
 	}
 	points := v.c.history.Series(seriesKey{Kind: kind, ID: id}, r, time.Now())
-	return chartSet{newCharts(points, r.Step()), r == lastDay, v.With("range", other), v.c.blind.Load()}
+	return chartSet{newCharts(points, r.Step()), r == lastDay, v.With("range", other), v.c.statsError.Load()}
 }
 
 // chartsPage shows one gateway or disk.
@@ -151,5 +151,5 @@ func chartsPage(ctx context.Context, v *visit) (data, error) {
 		}
 		return data{"Title": title, "Disk": kind == "disk", "Figures": n.GetFigures(), "Charts": v.charts(kind, n.GetId())}, nil
 	}
-	return nil, status.Error(codes.NotFound, "there is no such gateway or disk")
+	return nil, status.Error(codes.NotFound, "gateway or disk not found")
 }

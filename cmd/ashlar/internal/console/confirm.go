@@ -18,7 +18,7 @@ var destructiveActions = actions{"delete": deleteVolume, "purge": purge, "rollba
 // affectedVolume returns the volume that a loss is about. A deleted volume goes by its id, because its name may not be unique.
 func (v *visit) affectedVolume(ctx context.Context) (*metav1.Volume, error) {
 	if destructiveActions[v.Field("loss")] == nil {
-		return nil, status.Error(codes.NotFound, "there is no such page")
+		return nil, status.Error(codes.NotFound, "page not found")
 	}
 	if v.Field("loss") != "purge" {
 		return v.volume(ctx)
@@ -48,7 +48,7 @@ func confirm(ctx context.Context, v *visit) (string, error) {
 		return "", err
 	}
 	if v.r.PostForm.Get("typed") != m.GetName() {
-		return "", fmt.Errorf("nothing was changed: type the name of the volume, %s", m.GetName())
+		return "", fmt.Errorf("nothing was changed: to confirm, type the volume name, %s", m.GetName())
 	}
 	return destructiveActions[v.Field("loss")](ctx, v)
 }

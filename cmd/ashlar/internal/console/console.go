@@ -57,13 +57,13 @@ type Console struct {
 	keys    *keyPair
 	pages   map[string]*template.Template
 	history statsHistory
-	turns   chan struct{}
+	slots   chan struct{}
 	// own has the console's credentials, and open has none. signed carries the tokens of visitors, and is nil until the
 	// cluster's authority is known.
 	own, open *metaclient.Client
 	signed    atomic.Pointer[metaclient.Client]
 	// blind is the reason why the charts get no figures, empty while they do.
-	blind atomic.Value
+	statsError atomic.Value
 }
 
 // Listen makes a console that has its port. Run must follow.
@@ -73,8 +73,8 @@ func Listen(o Options) (*Console, error) {
 	}
 	host, _, _ := net.SplitHostPort(o.Listen)
 	o.Anonymous = o.Anonymous || adminapi.IsLoopback(host) && o.CertFile == ""
-	c := &Console{o: o, pages: parsePages(), turns: make(chan struct{}, requestsMax)}
-	c.blind.Store("")
+	c := &Console{o: o, pages: parsePages(), slots: make(chan struct{}, requestsMax)}
+	c.statsError.Store("")
 	var err error
 	if !adminapi.IsLoopback(host) || o.CertFile != "" || o.KeyFile != "" {
 		if c.keys, err = o.certificate(host); err != nil {
@@ -148,9 +148,9 @@ func (c *Console) sample(ctx context.Context) {
 		switch status.Code(err) {
 		case codes.OK:
 			c.history.Add(r, now)
-			c.blind.Store("")
+			c.statsError.Store("")
 		case codes.Unauthenticated, codes.PermissionDenied:
-			c.blind.Store("The console has no valid token of its own, so the charts stand still. Start it with the context of a viewer (--context).")
+			c.statsError.Store("The console has no valid token of its own, so the charts are not updated. Start it with a viewer's context (--context).")
 		}
 		cancel()
 		select {
@@ -169,7 +169,7 @@ func (c *Console) trusted(ctx context.Context) (*metaclient.Client, error) {
 	r, err := c.own.Trust().ShowTrust(ctx, &metav1.ShowTrustRequest{})
 	switch {
 	case status.Code(err) == codes.Unauthenticated:
-		return nil, status.Error(codes.FailedPrecondition, "the console does not know the cluster's certificate authority: start it with the context of a viewer (--context)")
+		return nil, status.Error(codes.FailedPrecondition, "the console does not know the cluster's certificate authority: start it with a viewer's context (--context)")
 	case err != nil:
 		return nil, err
 	case len(r.GetTrust().GetAuthorities()) == 0:
@@ -189,7 +189,7 @@ func (c *Console) connect(ctx context.Context, secret string) (context.Context, 
 		return ctx, c.open.Conn(), nil
 	}
 	if secret == "" {
-		return nil, nil, status.Error(codes.Unauthenticated, "this console takes users only: send the token of ashlar user create")
+		return nil, nil, status.Error(codes.Unauthenticated, "this console requires authentication: send a token from ashlar user create")
 	}
 	client, err := c.trusted(ctx)
 	if err != nil {
@@ -208,15 +208,15 @@ func (c *Console) guard(next http.Handler) http.Handler {
 			w.Header().Set(name, value)
 		}
 		if c.keys == nil && !adminapi.IsLoopback((&url.URL{Host: r.Host}).Hostname()) {
-			http.Error(w, "This console answers at "+c.URL()+" only. For other machines start it with --listen.", http.StatusMisdirectedRequest)
+			http.Error(w, "This console is only available at "+c.URL()+". To serve other machines, start it with --listen.", http.StatusMisdirectedRequest)
 			return
 		}
 		select {
-		case c.turns <- struct{}{}:
-			defer func() { <-c.turns }()
+		case c.slots <- struct{}{}:
+			defer func() { <-c.slots }()
 			next.ServeHTTP(w, r)
 		case <-time.After(pageTimeout):
-			rejectBusy(w, r, status.Errorf(codes.Unavailable, "the console is working on %d requests: try again", requestsMax))
+			rejectBusy(w, r, status.Errorf(codes.Unavailable, "the console is busy with %d requests: try again", requestsMax))
 		case <-r.Context().Done():
 			rejectBusy(w, r, status.FromContextError(r.Context().Err()).Err())
 		}

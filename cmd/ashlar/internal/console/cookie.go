@@ -57,7 +57,7 @@ var pageForm = regexp.MustCompile(`^/[a-z-]*(\?[!-~]*)?$`)
 func link(_ context.Context, v *visit) (data, error) {
 	to := v.Field("to")
 	if !pageForm.MatchString(to) {
-		return nil, status.Error(codes.NotFound, "there is no such page")
+		return nil, status.Error(codes.NotFound, "page not found")
 	}
 	v.w.Header().Set("Refresh", "0; url="+v.root()+to[1:])
 	return data{"To": to}, nil

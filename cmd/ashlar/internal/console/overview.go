@@ -60,9 +60,9 @@ func (v *visit) Verdict() *badge {
 	if v.health == nil {
 		return nil
 	}
-	b := &badge{Word: "All is well"}
+	b := &badge{Word: "Healthy"}
 	if n := len(v.health.GetProblems()); n == 1 {
-		b = &badge{"One problem", string(alarm.Warning)}
+		b = &badge{"1 problem", string(alarm.Warning)}
 	} else if n > 1 {
 		b = &badge{text(n) + " problems", string(alarm.Warning)}
 	}

@@ -114,8 +114,8 @@ func TestFormIsReadAfterAuthentication(t *testing.T) {
 
 func TestBusyConsoleAnswersCallsInConnectForm(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		busy := (&Console{turns: make(chan struct{})}).guard(nil)
-		for path, want := range map[string]string{"/ashlar.meta.v1.Admin/ListVolumes": `{"code":"unavailable"`, "/volumes": "The console is working"} {
+		busy := (&Console{slots: make(chan struct{})}).guard(nil)
+		for path, want := range map[string]string{"/ashlar.meta.v1.Admin/ListVolumes": `{"code":"unavailable"`, "/volumes": "The console is busy"} {
 			w := httptest.NewRecorder()
 			busy.ServeHTTP(w, httptest.NewRequestWithContext(t.Context(), http.MethodPost, "http://localhost"+path, nil))
 			if w.Code != http.StatusServiceUnavailable || !strings.HasPrefix(w.Body.String(), want) {

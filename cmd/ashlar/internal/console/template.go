@@ -63,7 +63,9 @@ func capital(s string) string {
 // flagsToForms puts the means of the pages for the flags that refusals of the metaserver name.
 var flagsToForms = strings.NewReplacer(
 	"pass --attached", "choose “Hosts may stay logged in”",
+	"give --attached", "choose “Hosts may stay logged in”",
 	"add --replace, which revokes the old token", "remove the user and create it again",
+	"add --replace, and the old token counts no more", "remove the user and create it again",
 	"--long-secrets permits", "ashlar target allow --long-secrets permits",
 )
 
@@ -87,9 +89,9 @@ type badge struct{ Word, Severity string }
 func volumeState(v *metav1.Volume) badge {
 	switch {
 	case v.GetStalled() != "":
-		return badge{"I/O waits", "critical"}
+		return badge{"I/O stalled", "critical"}
 	case v.GetState() == metav1.VolumeState_VOLUME_STATE_DOUBTED:
-		return badge{"to be accepted", "critical"}
+		return badge{"needs confirmation", "critical"}
 	case v.GetState() == metav1.VolumeState_VOLUME_STATE_DELETING:
 		return badge{"being deleted", "idle"}
 	case v.GetDataEnd() != 0:
@@ -101,7 +103,7 @@ func volumeState(v *metav1.Volume) badge {
 	case v.GetSanitize() != nil:
 		return badge{"sanitize", "warning"}
 	case len(v.GetMappedTo()) == 0:
-		return badge{"not exported", "idle"}
+		return badge{"not mapped", "idle"}
 	}
-	return badge{"exported", ""}
+	return badge{"mapped", ""}
 }

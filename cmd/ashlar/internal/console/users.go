@@ -56,7 +56,7 @@ func signOut(ctx context.Context, v *visit) (string, error) {
 
 func setPassword(ctx context.Context, v *visit) (string, error) {
 	if v.r.PostForm.Get("password") != v.r.PostForm.Get("again") {
-		return "", errors.New("the two passwords differ")
+		return "", errors.New("the passwords do not match")
 	}
 	_, err := v.trust.SetPassword(ctx, &metav1.SetPasswordRequest{
 		Name: v.User.GetName(), Secret: v.r.PostForm.Get("password"), CurrentSecret: v.r.PostForm.Get("current"),
@@ -73,7 +73,7 @@ func users(ctx context.Context, v *visit) (data, error) {
 func createUser(ctx context.Context, v *visit) (string, error) {
 	days, err := strconv.ParseUint(v.Field("days"), 10, 16) // 0: without an end
 	if err != nil {
-		return "", errors.New("choose the time after which the user ends")
+		return "", errors.New("choose when the user expires")
 	}
 	r, err := v.trust.CreateUser(ctx, &metav1.CreateUserRequest{Name: v.Field("user"), Role: v.Field("role"), ValidSeconds: days * 24 * 3600})
 	v.Token = r.GetInvitation()

@@ -82,13 +82,13 @@ func (v *visit) With(name string, value any) string {
 
 // successMessages has the sentences after changes. The address only names one, so a link can not put words into the page.
 var successMessages = map[string]string{
-	"created": "The volume is ready. Now let a host use it.", "resized": "The size is set. Hosts see a new size after a rescan of their disks.",
-	"snapshot": "The snapshot is taken.", "cloned": "The clone is ready.", "flatten": "The flatten has begun.",
-	"rollback": "The volume is rolled back. Its former content is in a new snapshot.", "delete-snapshot": "The snapshot is deleted.",
-	"unbind": "The host has lost its access.", "delete": "The volume is deleted.", "purge": "The volume is gone for good.",
-	"unbind-pending": "The host is refused from now on. Some copysets have no quorum, and writes that were under way may still land there.",
-	"undeleted":      "The volume is back.", "drain": "The drain is ordered. The page Work shows its progress.", "undrain": "The drain has ended.",
-	"removed": "The user is removed.", "password": "The password is set.",
+	"created": "Volume created. Now bind it to a host.", "resized": "Volume resized. Hosts see the new size after they rescan their disks.",
+	"snapshot": "Snapshot created.", "cloned": "Clone created.", "flatten": "Flatten started.",
+	"rollback": "Volume rolled back. Its previous content was saved as a new snapshot.", "delete-snapshot": "Snapshot deleted.",
+	"unbind": "Host unbound.", "delete": "Volume moved to the trash.", "purge": "Volume deleted permanently.",
+	"unbind-pending": "Host unbound. Some copysets have no quorum, so writes that were in flight may still take effect there.",
+	"undeleted":      "Volume restored.", "drain": "Drain started. The Tasks page shows its progress.", "undrain": "Drain canceled.",
+	"removed": "User removed.", "password": "Password set.",
 }
 
 // identify connects the visit to the metaservers, and finds its user.
@@ -128,7 +128,7 @@ func (v *visit) authenticate(p page) (context.Context, bool) {
 	}
 	v.r.Body = http.MaxBytesReader(v.w, v.r.Body, limit)
 	if err := v.r.ParseForm(); err != nil {
-		v.renderError(status.Error(codes.InvalidArgument, "the form or the address is malformed or too long"))
+		v.renderError(status.Error(codes.InvalidArgument, "the form or URL is malformed or too long"))
 		return ctx, false
 	}
 	return ctx, true
@@ -192,13 +192,13 @@ func (v *visit) renderError(err error) {
 }
 
 func missing(context.Context, *visit) (data, error) {
-	return nil, status.Error(codes.NotFound, "there is no such page")
+	return nil, status.Error(codes.NotFound, "page not found")
 }
 
 func (v *visit) render(code int) {
 	var out strings.Builder
 	if err := v.c.pages[v.Page].ExecuteTemplate(&out, "layout", v); err != nil {
-		http.Error(v.w, "The page has a defect: "+err.Error(), http.StatusInternalServerError)
+		http.Error(v.w, "Cannot render the page: "+err.Error(), http.StatusInternalServerError)
 		return
 	}
 	v.w.Header().Set("Content-Type", "text/html; charset=utf-8")

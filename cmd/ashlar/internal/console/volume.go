@@ -85,7 +85,7 @@ func volume(ctx context.Context, v *visit) (data, error) {
 func schedule(all []*metav1.Schedule, m *metav1.Volume) string {
 	for _, c := range all {
 		if slices.Contains(c.GetVolumes(), m.GetName()) {
-			return fmt.Sprintf("A schedule takes a snapshot every %s, and keeps %s.", adminapi.ScheduleText(c), c.GetKeep())
+			return fmt.Sprintf("Snapshots are scheduled every %s, with a retention of %s.", adminapi.ScheduleText(c), c.GetKeep())
 		}
 	}
 	return ""

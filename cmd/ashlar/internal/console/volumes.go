@@ -88,7 +88,7 @@ func cutMapping(mapping string) (iqn, lun string) {
 // size returns the size in the form. A bare number is bytes, and no visitor means so with a short one.
 func (v *visit) size() (uint64, error) {
 	if text := v.Field("size"); strings.Trim(text, "0123456789.") == "" && len(text) < len("1048576") {
-		return 0, errors.New("write the size with a unit, such as 100G or 1.5T")
+		return 0, errors.New("enter the size with a unit, such as 100G or 1.5T")
 	}
 	n, err := format.ParseSize(v.Field("size"))
 	return uint64(n), err

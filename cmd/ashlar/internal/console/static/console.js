@@ -1,13 +1,13 @@
-// The pages work without this script. It keeps the parts with data-live up to date, and makes the buttons that copy.
+// The pages work without this script. It refreshes the elements marked data-live and enables the copy buttons.
 
-const every = 2000; // ms between two fetches at least
+const every = 2000; // minimum time between fetches, in ms
 const pause = document.getElementById("pause");
 const stale = document.getElementById("stale");
 const live = [...document.querySelectorAll("[data-live]")];
 const retry = document.querySelector("[data-retry]");
 let fresh = new Date();
 
-// fetchPage resolves with the request when it has ended. The browser parses the answer, so no text becomes markup here.
+// fetchPage resolves with the request once it has finished. The browser parses the response, so no text becomes markup here.
 function fetchPage() {
   return new Promise((resolve) => {
     const request = new XMLHttpRequest();
@@ -27,7 +27,7 @@ function label(page) {
   }
 }
 
-// update makes a node equal to another one. Nodes that stay keep their focus, selection and scroll position.
+// update patches node to match next. Nodes that remain keep their focus, selection and scroll position.
 function update(node, next) {
   if (node.nodeName !== next.nodeName) {
     node.replaceWith(document.importNode(next, true));
@@ -66,14 +66,14 @@ async function refresh() {
       if (next) update(part, next);
     }
   } else if (stale.hidden) {
-    const why = page?.querySelector("#trouble .note")?.textContent ?? "The console does not answer.";
-    stale.textContent = `This page is as of ${fresh.toLocaleTimeString()}. ${why}`;
+    const why = page?.querySelector("#trouble .note")?.textContent ?? "The console is not responding.";
+    stale.textContent = `This page was last updated at ${fresh.toLocaleTimeString()}. ${why}`;
   }
   stale.hidden = ok;
   document.body.classList.toggle("stale", !ok);
 }
 
-// A page that takes long to make is fetched less often, to spare the metaserver.
+// A page that is slow to render is fetched less often, to limit the load on the metaserver.
 async function poll() {
   const began = performance.now();
   if (!document.hidden && pause.getAttribute("aria-pressed") !== "true") await refresh();
