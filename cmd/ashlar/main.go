@@ -80,7 +80,7 @@ func runs(d *cobra.Command) string {
 	for _, v := range d.Commands() {
 		verbs = append(verbs, v.Name())
 	}
-	return fmt.Sprintf("This runs a %s until Ctrl-C. For administration give a verb: %s %s.", d.Name(), d.CommandPath(), strings.Join(verbs, "|"))
+	return fmt.Sprintf("This runs a %s until Ctrl-C. For administration, use a subcommand: %s %s.", d.Name(), d.CommandPath(), strings.Join(verbs, "|"))
 }
 
 func newRoot() *cobra.Command {
@@ -104,14 +104,14 @@ func newRoot() *cobra.Command {
 		daemons[r.Name] = daemon.Command(r)
 		root.AddCommand(daemons[r.Name])
 	}
-	root.AddGroup(&cobra.Group{ID: "admin", Title: "Administration of a cluster:"}, &cobra.Group{ID: "run", Title: "Everything else:"})
+	root.AddGroup(&cobra.Group{ID: "admin", Title: "Cluster administration:"}, &cobra.Group{ID: "run", Title: "Other commands:"})
 	for _, c := range root.Commands() {
 		c.GroupID = "run"
 	}
 	for _, c := range cli.Commands() {
 		// "ashlar chunkserver" is a daemon; "ashlar chunkserver list" is a call to the metaserver.
 		if d := daemons[c.Name()]; d != nil {
-			d.GroupID, d.Short = "admin", c.Short+" (without a verb: run one)"
+			d.GroupID, d.Short = "admin", c.Short+" (without a subcommand: run one)"
 			d.AddCommand(c.Commands()...)
 			d.PreRun = func(d *cobra.Command, _ []string) {
 				if f, ok := d.ErrOrStderr().(*os.File); ok && d.Flags().NFlag() == 0 && isTerminal(f) {

@@ -26,7 +26,7 @@ func enter(t *testing.T, line ...string) (string, error) {
 // TestRoot: the names of daemons are groups of verbs too, help lists both, and errors keep their exit status.
 func TestRoot(t *testing.T) {
 	help, err := enter(t)
-	for _, want := range []string{"Administration of a cluster:\n  chunkserver Manage chunkservers", "Everything else:\n", "  fsck "} {
+	for _, want := range []string{"Cluster administration:\n  chunkserver Manage chunkservers", "Other commands:\n", "  fsck "} {
 		if err != nil || !strings.Contains(help, want) {
 			t.Errorf("%v: %q is not in\n%s", err, want, help)
 		}
@@ -50,7 +50,7 @@ func TestRoot(t *testing.T) {
 		}
 	}
 	gateway, _, err := newRoot().Find([]string{"gateway"})
-	if want := "This runs a gateway until Ctrl-C. For administration give a verb: ashlar gateway list|remove."; err != nil || runs(gateway) != want {
+	if want := "This runs a gateway until Ctrl-C. For administration, use a subcommand: ashlar gateway list|remove."; err != nil || runs(gateway) != want {
 		t.Errorf("%v: %s", err, runs(gateway))
 	}
 }

@@ -149,8 +149,8 @@ func (d *doorway) commandLine() {
 	must(d.t, os.WriteFile(file, []byte("\xef\xbb\xbf"+d.tokens["admin"]+"\r\n"), 0o600))
 	for line, want := range map[string]string{
 		"volume resize db --size 2M": "2MiB", "cluster status": "Chunkserver 3", "chunkserver show 1": "Scrub", "user list": "operator",
-		"volume show gone": "there is no volume", "cluster backup " + file + ".gz": "does not pass a console",
-		"volume list --api-fingerprint 00": "another fingerprint", "volume list --api-fingerprint=": "--api-fingerprint takes it",
+		"volume show gone": "there is no volume", "cluster backup " + file + ".gz": "does not work through a console",
+		"volume list --api-fingerprint 00": "does not match the fingerprint", "volume list --api-fingerprint=": "pass --api-fingerprint",
 	} {
 		args := strings.Fields(line)
 		out, _ := try(d.t, time.Minute, underTest(d.t), append(append(args[:2:2], "--api", d.url, "--token-file", file, "--api-fingerprint", d.fingerprint), args[2:]...)...)

@@ -57,5 +57,5 @@ func Binary(s string) ([]byte, error) {
 	case strings.HasPrefix(s, "0b"), strings.HasPrefix(s, "0B"):
 		return base64.StdEncoding.DecodeString(s[2:])
 	}
-	return nil, fmt.Errorf("%q is no binary value", s)
+	return nil, fmt.Errorf("%q is not a binary value", s)
 }

@@ -103,7 +103,7 @@ func (h *Host) Finish(itt uint32, out []byte) (Result, error) {
 			return r, fmt.Errorf("%w with reason %#02x", ErrRejected, p.BHS[2])
 		}
 		if p.ITT() != itt {
-			return r, fmt.Errorf("opcode %#02x for tag %#x while %#x was waited for", p.Opcode(), p.ITT(), itt)
+			return r, fmt.Errorf("opcode %#02x for tag %#x while waiting for %#x", p.Opcode(), p.ITT(), itt)
 		}
 		switch p.Opcode() {
 		case OpDataIn:
@@ -174,5 +174,5 @@ func (h *Host) Ready() error {
 			return err
 		}
 	}
-	return fmt.Errorf("unit attentions without end")
+	return fmt.Errorf("too many unit attentions")
 }

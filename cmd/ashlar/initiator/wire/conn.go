@@ -22,7 +22,7 @@ const dataMax = 1 << 24
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
 // ErrQuiet says that the target sent nothing within the limit.
-var ErrQuiet = errors.New("nothing came from the target")
+var ErrQuiet = errors.New("no response from the target")
 
 // ErrHungUp says that the target closed the connection.
 var ErrHungUp = errors.New("the target closed the connection")

@@ -355,7 +355,7 @@ func (h *Host) Authenticate(l Login) error {
 	v, _ := Lookup(r.Data, "CHAP_R")
 	got, err := Binary(v)
 	if err != nil || string(got) != string(CHAPResponse(algorithm, 7, l.MutualSecret, mutualChallenge())) {
-		return fmt.Errorf("the target did not prove itself: CHAP_R=%q", v)
+		return fmt.Errorf("the target failed mutual authentication: CHAP_R=%q", v)
 	}
 	return nil
 }

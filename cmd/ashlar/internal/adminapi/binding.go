@@ -52,7 +52,7 @@ func NewBinding(v *metav1.Volume, i *metav1.Initiator, gateways []*metav1.Gatewa
 type AlreadyBoundError struct{ Volume, Host string }
 
 func (e *AlreadyBoundError) Error() string {
-	return fmt.Sprintf("volume %s is bound to %s: end that first (ashlar volume unbind %[1]s), or give --shared if the hosts' file system is made for it",
+	return fmt.Sprintf("volume %s is bound to %s: unbind it first (ashlar volume unbind %[1]s), or pass --shared if the hosts use a cluster file system",
 		e.Volume, e.Host)
 }
 
@@ -103,7 +103,7 @@ func Unbind(ctx context.Context, admin metav1.AdminClient, v *metav1.Volume, fro
 	iqn := BindingTarget(v)
 	t, err := admin.ShowTarget(ctx, &metav1.ShowTargetRequest{Iqn: iqn})
 	if status.Code(err) == codes.NotFound {
-		return nil, fmt.Errorf("volume %s is bound to no host", v.GetName())
+		return nil, fmt.Errorf("volume %s is not bound to any host", v.GetName())
 	}
 	if err != nil {
 		return nil, err

@@ -29,7 +29,7 @@ const esxiAdapter = "$(esxcli iscsi adapter list | awk '/iscsi_vmk/ {print $1}')
 var HostSystems = []HostSystem{
 	{
 		Key: "linux", Name: "Linux", Find: "cat /etc/iscsi/initiatorname.iscsi", commands: linuxCommands,
-		run:       "Run the commands as root. In /etc/fstab, give the volume the option _netdev.",
+		run:       "Run the commands as root. In /etc/fstab, mount the volume with the _netdev option.",
 		multipath: "The host gets one disk for each portal: install multipath-tools, and use the device in /dev/mapper.",
 	},
 	{
@@ -73,7 +73,7 @@ func (b *Binding) Remark() string {
 	portals, out := b.usablePortals()
 	switch {
 	case len(b.Portals) == 0:
-		return "No gateway is up: the host can attach the volume when one is."
+		return "No gateway is up: the host can attach the volume once a gateway is running."
 	case len(portals) > 0 && len(b.down) > 0:
 		out = append(out, "Gateways that are down are missing from the commands: "+format.Escape(strings.Join(b.down, ", "))+
 			". When they are up, get the commands again to add their paths.")

@@ -41,7 +41,7 @@ func IsLoopback(host string) bool {
 }
 
 // errFingerprint ends a connection to a server with another certificate.
-var errFingerprint = errors.New("the certificate of the console has another fingerprint")
+var errFingerprint = errors.New("the console's certificate does not match the fingerprint")
 
 // Dial returns a client whose calls go to the console at address. token may be empty. With a fingerprint the console has
 // to show that certificate, else one that this machine trusts.
@@ -75,7 +75,7 @@ func Dial(address, token, fingerprint string) (*metaclient.Client, error) {
 }
 
 // ErrStream refuses a command that needs the port of a metaserver.
-var ErrStream = status.Error(codes.FailedPrecondition, "this command does not pass a console: run it with --meta or a context")
+var ErrStream = status.Error(codes.FailedPrecondition, "this command does not work through a console: run it with --meta or a context")
 
 func noStream(context.Context, *grpc.StreamDesc, *grpc.ClientConn, string, grpc.Streamer, ...grpc.CallOption) (grpc.ClientStream, error) {
 	return nil, ErrStream
@@ -89,19 +89,19 @@ type client struct {
 }
 
 // invoke sends a call over HTTP in the place of gRPC.
-func (c *client) invoke(ctx context.Context, method string, request, answer any, _ *grpc.ClientConn, _ grpc.UnaryInvoker, _ ...grpc.CallOption) error {
+func (c *client) invoke(ctx context.Context, method string, request, reply any, _ *grpc.ClientConn, _ grpc.UnaryInvoker, _ ...grpc.CallOption) error {
 	name := ""
 	if md, _ := metadata.FromOutgoingContext(ctx); len(md[metaclient.RequestKey]) > 0 {
 		name = md[metaclient.RequestKey][0]
 	}
 	if q, ok := request.(*metav1.WriteImportRequest); ok {
-		return c.writeImport(ctx, name, q, answer)
+		return c.writeImport(ctx, name, q, reply)
 	}
-	return c.post(ctx, method, name, request, answer)
+	return c.post(ctx, method, name, request, reply)
 }
 
 // post sends one HTTP request. name is the request name, and may be empty.
-func (c *client) post(ctx context.Context, method, name string, request, answer any) error {
+func (c *client) post(ctx context.Context, method, name string, request, reply any) error {
 	body, err := proto.Marshal(request.(proto.Message))
 	if err != nil {
 		return err
@@ -124,13 +124,13 @@ func (c *client) post(ctx context.Context, method, name string, request, answer 
 	}
 	switch {
 	case errors.Is(err, errFingerprint), errors.As(err, new(*tls.CertificateVerificationError)):
-		return status.Errorf(codes.PermissionDenied, "%v: the console prints its fingerprint when it starts, and --api-fingerprint takes it", errors.Unwrap(err))
+		return status.Errorf(codes.PermissionDenied, "%v: pass --api-fingerprint with the fingerprint that the console prints at startup", errors.Unwrap(err))
 	case ctx.Err() != nil:
 		return status.FromContextError(ctx.Err()).Err()
 	case err != nil:
 		return status.Error(codes.Unavailable, err.Error())
 	case resp.StatusCode == http.StatusOK && resp.Header.Get("Content-Type") == asProto:
-		return proto.Unmarshal(body, answer.(proto.Message))
+		return proto.Unmarshal(body, reply.(proto.Message))
 	}
 	return c.responseError(resp, body)
 }
@@ -150,9 +150,9 @@ func (c *client) responseError(resp *http.Response, body []byte) error {
 	case http.StatusRequestEntityTooLarge:
 		return errTooLarge
 	case http.StatusUnauthorized:
-		return status.Errorf(codes.Unauthenticated, "%s answers %s: a proxy in front of the console must pass the header Authorization on", c.base, resp.Status)
+		return status.Errorf(codes.Unauthenticated, "%s returned %s: a proxy in front of the console must forward the Authorization header", c.base, resp.Status)
 	case http.StatusForbidden:
-		return status.Errorf(codes.PermissionDenied, "%s answers %s: check the access rules of the proxy in front of the console", c.base, resp.Status)
+		return status.Errorf(codes.PermissionDenied, "%s returned %s: check the access rules of the proxy in front of the console", c.base, resp.Status)
 	}
-	return status.Errorf(codes.Unknown, "%s answers %s: see whether it is a console of ashlar", c.base, resp.Status)
+	return status.Errorf(codes.Unknown, "%s returned %s: check that it is an ashlar console", c.base, resp.Status)
 }

@@ -93,18 +93,18 @@ func (f *ContextFile) parse(text []byte) error {
 	case m[2] != "":
 		return fmt.Errorf("%s:%s: the key appears twice", ContextsPath(), m[1])
 	case m[3] == "string":
-		return fmt.Errorf("%s:%s: one value is expected here", ContextsPath(), m[1])
+		return fmt.Errorf("%s:%s: expected a single value", ContextsPath(), m[1])
 	case m[3] != "":
 		return fmt.Errorf("%s:%s: metaservers is a list: write [HOST:PORT, HOST:PORT]", ContextsPath(), m[1])
 	default:
-		return fmt.Errorf("%s:%s: KEY: VALUE is expected here, indented more than the key that it belongs to", ContextsPath(), m[1])
+		return fmt.Errorf("%s:%s: expected KEY: VALUE, indented more than the key that it belongs to", ContextsPath(), m[1])
 	}
 }
 
 // UpdateContexts changes the file under a lock. Only its owner can read it.
 func UpdateContexts(change func(*ContextFile) error) error {
 	if ContextsPath() == "" {
-		return errors.New("there is no place for contexts: set HOME or XDG_CONFIG_HOME")
+		return errors.New("cannot locate the contexts file: set HOME or XDG_CONFIG_HOME")
 	}
 	if err := os.MkdirAll(filepath.Dir(ContextsPath()), 0o700); err != nil {
 		return err
@@ -148,7 +148,7 @@ func (f *ContextFile) ByAddress(addresses []string) string {
 // CheckExists refuses an unknown name.
 func (f *ContextFile) CheckExists(name string) error {
 	if _, ok := f.Contexts[name]; !ok {
-		return fmt.Errorf("there is no context %q: see ashlar context list", name)
+		return fmt.Errorf("context %q not found: see ashlar context list", name)
 	}
 	return nil
 }
@@ -170,7 +170,7 @@ func (f *ContextFile) Get(name string) (*trust.Invitation, error) {
 		missing = "token"
 	}
 	if missing != "" {
-		return nil, fmt.Errorf("the context %q in %s has no %s: correct the file, or make the context again with ashlar context add", name, ContextsPath(), missing)
+		return nil, fmt.Errorf("the context %q in %s has no %s: correct the file, or recreate the context with ashlar context add", name, ContextsPath(), missing)
 	}
 	return &trust.Invitation{Metaservers: c.Metaservers, Authority: [sha256.Size]byte(sum), Secret: c.Token}, nil
 }

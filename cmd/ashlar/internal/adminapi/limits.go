@@ -45,7 +45,7 @@ func WithTimeout(next http.Handler) http.Handler {
 		}
 		ms, err := strconv.ParseUint(text, 10, 64)
 		if err != nil || len(text) > 10 {
-			WriteError(w, status.Error(codes.InvalidArgument, "Connect-Timeout-Ms takes a number of milliseconds with at most 10 digits"))
+			WriteError(w, status.Error(codes.InvalidArgument, "Connect-Timeout-Ms must be a number of milliseconds with at most 10 digits"))
 			return
 		}
 		deadline := time.Now().Add(min(time.Duration(ms)*time.Millisecond, timeoutMax))
@@ -93,7 +93,7 @@ func readBody(w http.ResponseWriter, r *http.Request) ([]byte, error) {
 	body, err := io.ReadAll(http.MaxBytesReader(w, r.Body, limit))
 	switch {
 	case errors.As(err, new(*http.MaxBytesError)):
-		return nil, status.Errorf(codes.ResourceExhausted, "a request of this method has at most %d KiB", limit>>10)
+		return nil, status.Errorf(codes.ResourceExhausted, "requests to this method are limited to %d KiB", limit>>10)
 	case errors.Is(err, os.ErrDeadlineExceeded):
 		return nil, status.Error(codes.DeadlineExceeded, "the request did not arrive in time")
 	case err != nil:

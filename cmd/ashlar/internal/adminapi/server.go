@@ -120,14 +120,14 @@ func (s *server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		WriteError(w, status.Errorf(codes.Unimplemented, "Content-Encoding %.30q is not supported, only identity: send the request uncompressed", encoding))
 		return
 	}
-	answer, err := s.forward(w, r, m, c)
+	reply, err := s.forward(w, r, m, c)
 	if err != nil {
 		WriteError(w, err)
 		return
 	}
 	w.Header().Set("Content-Type", form)
-	w.Header().Set("Content-Length", strconv.Itoa(len(answer))) // or a proxy with HTTP/1.0 takes a truncated response for complete
-	_, _ = w.Write(answer)
+	w.Header().Set("Content-Length", strconv.Itoa(len(reply))) // or a proxy with HTTP/1.0 takes a truncated response for complete
+	_, _ = w.Write(reply)
 }
 
 // methodOf returns the method at a path, if users may call it.
@@ -135,7 +135,7 @@ func methodOf(path string) (protoreflect.MethodDescriptor, error) {
 	d, _ := protoregistry.GlobalFiles.FindDescriptorByName(protoreflect.FullName(strings.ReplaceAll(strings.TrimPrefix(path, "/"), "/", ".")))
 	m, ok := d.(protoreflect.MethodDescriptor)
 	if right := trust.Method(path, nil); !ok || right == nil || right.Least == trust.NoRank || m.IsStreamingClient() || m.IsStreamingServer() {
-		return nil, status.Errorf(codes.Unimplemented, "the console does not serve %.100q: api/meta/v1 has the methods, and streams need the port of a metaserver", path)
+		return nil, status.Errorf(codes.Unimplemented, "the console does not serve %.100q: see api/meta/v1 for the methods; streams require a direct connection to a metaserver", path)
 	}
 	return m, nil
 }
@@ -172,7 +172,7 @@ func (s *server) authenticate(r *http.Request) (context.Context, grpc.ClientConn
 	// The metaserver checks the role for each call. This check only keeps a caller without the right out of the budget.
 	right := trust.Method(r.URL.Path, nil)
 	if rank, err := trust.ParseRank(user.GetRole()); err == nil && rank < right.Least && dataOf(r) > 0 {
-		return nil, nil, status.Errorf(codes.PermissionDenied, "%s is for %v, and this token has the role %v", method, right, rank)
+		return nil, nil, status.Errorf(codes.PermissionDenied, "%s is for %v, but this token has the role %v", method, right, rank)
 	}
 	return ctx, conn, nil
 }
@@ -194,12 +194,12 @@ func (s *server) forward(w http.ResponseWriter, r *http.Request, m protoreflect.
 		return nil, err
 	}
 	if c.values(body, m.Input()) > valuesMax {
-		return nil, status.Error(codes.ResourceExhausted, "the request has too many fields and list entries: api/meta/v1 has the limits")
+		return nil, status.Error(codes.ResourceExhausted, "the request has too many fields and list entries: see api/meta/v1 for the limits")
 	}
 	request := dynamicpb.NewMessage(m.Input())
 	if len(body) > 0 {
 		if err := c.decode(body, request); err != nil {
-			return nil, status.Errorf(codes.InvalidArgument, "the request is no %s: %.300s", m.Input().Name(), err)
+			return nil, status.Errorf(codes.InvalidArgument, "the request is not a valid %s: %.300s", m.Input().Name(), err)
 		}
 	}
 	if name := r.Header.Get(metaclient.RequestKey); name != "" { // a repetition takes effect once
@@ -209,9 +209,9 @@ func (s *server) forward(w http.ResponseWriter, r *http.Request, m protoreflect.
 	if err != nil {
 		return nil, err
 	}
-	answer := output.New().Interface()
-	if err := conn.Invoke(ctx, r.URL.Path, request, answer); err != nil {
+	reply := output.New().Interface()
+	if err := conn.Invoke(ctx, r.URL.Path, request, reply); err != nil {
 		return nil, err
 	}
-	return c.encode(answer)
+	return c.encode(reply)
 }

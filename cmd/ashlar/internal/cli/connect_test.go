@@ -37,7 +37,7 @@ func TestCaller(t *testing.T) {
 		"ASHLAR_CONTEXT=two --identity-dir=DIR": "machine-1 at " + metaDefault,
 		"--identity-dir=":                       "anonymous at " + metaDefault,
 		"--identity-dir=DIR/no":                 "has no certificate",
-		"--context=three":                       `there is no context "three"`,
+		"--context=three":                       `context "three" not found`,
 	} {
 		for _, name := range []string{MetaEnv, adminapi.ContextEnv, identityEnv} {
 			t.Setenv(name, "")

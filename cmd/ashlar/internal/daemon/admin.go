@@ -35,7 +35,7 @@ func newRegistry() *prometheus.Registry {
 func newAdminServer(address string, e env, ready func() error) (*adminServer, error) {
 	l, err := net.Listen("tcp", address)
 	if err != nil {
-		return nil, fmt.Errorf("admin address %s: %w (choose another one with admin-listen)", address, err)
+		return nil, fmt.Errorf("admin address %s: %w (set admin-listen to another address)", address, err)
 	}
 	mux := http.NewServeMux()
 	mux.Handle("GET /metrics", promhttp.HandlerFor(e.registry, promhttp.HandlerOpts{}))
@@ -66,8 +66,8 @@ func guard(id *trust.Identity, h http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		from, err := netip.ParseAddrPort(r.RemoteAddr)
 		if id.State().GetAccess() == metav1.Access_ACCESS_CLOSED && (err != nil || !from.Addr().Unmap().IsLoopback()) {
-			http.Error(w, "this cluster is closed, so profiles are only for callers on this machine: "+
-				"log in here, and ask a loopback address such as 127.0.0.1, which admin-listen has to include", http.StatusForbidden)
+			http.Error(w, "this cluster is closed, so profiles are only served to this machine: "+
+				"log in to it and use a loopback address such as 127.0.0.1, which admin-listen must include", http.StatusForbidden)
 			return
 		}
 		h.ServeHTTP(w, r)

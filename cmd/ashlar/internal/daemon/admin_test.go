@@ -44,7 +44,7 @@ func TestProfilesAreLocal(t *testing.T) {
 				r.Header.Set("X-Forwarded-For", "127.0.0.1")
 				answer := httptest.NewRecorder()
 				a.server.Handler.ServeHTTP(answer, r)
-				if answer.Code != want || want == http.StatusForbidden && !strings.Contains(answer.Body.String(), "log in here") {
+				if answer.Code != want || want == http.StatusForbidden && !strings.Contains(answer.Body.String(), "log in to it") {
 					t.Errorf("%s: %d, want %d: %.200s", path, answer.Code, want, answer.Body)
 				}
 			}

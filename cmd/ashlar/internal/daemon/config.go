@@ -139,9 +139,9 @@ func (f *configFile) read(known map[string]any) error {
 	case err != nil:
 		return fmt.Errorf("configuration: %w", err)
 	case len(text) > configFileMax:
-		return fmt.Errorf("%s has more than 1 MiB: give a configuration file in YAML", f.path)
+		return fmt.Errorf("%s is larger than 1 MiB: expected a YAML configuration file", f.path)
 	case len(bytes.Trim(text, "\ufeff \t\r\n")) == 0 && f.path != os.DevNull:
-		f.warnings = append(f.warnings, fmt.Errorf("%s is empty: write the settings into it, or leave out --config to use the defaults", f.path))
+		f.warnings = append(f.warnings, fmt.Errorf("%s is empty: add settings to it, or omit --config to use the defaults", f.path))
 	}
 	doc, err := format.ParseYAML(f.path, text)
 	if err != nil || doc.Root == nil {
@@ -172,7 +172,7 @@ func (f *configFile) mapping(prefix string, node *yaml.Node, known, into map[str
 			continue
 		}
 		if at := lines[key.Value]; at != 0 {
-			errs = append(errs, fmt.Errorf("%s:%d: key %q stands in line %d already", f.path, key.Line, name, at))
+			errs = append(errs, fmt.Errorf("%s:%d: key %q is already set on line %d", f.path, key.Line, name, at))
 			continue
 		}
 		lines[key.Value] = key.Line
@@ -209,7 +209,7 @@ func scalar(key string, node *yaml.Node, want any) (any, error) {
 		list := []string{}
 		for _, n := range node.Content {
 			if n.Kind != yaml.ScalarNode {
-				return nil, errors.New("must be a list of texts")
+				return nil, errors.New("must be a list of strings")
 			}
 			list = append(list, strings.TrimSpace(n.Value))
 		}
@@ -217,9 +217,9 @@ func scalar(key string, node *yaml.Node, want any) (any, error) {
 	}
 	if node.Kind != yaml.ScalarNode {
 		if _, ok := want.([]string); ok {
-			return nil, errors.New("must be a list of texts")
+			return nil, errors.New("must be a list of strings")
 		}
-		return nil, errors.New("must be one value")
+		return nil, errors.New("must be a single value")
 	}
 	return parseValue(key, node.Value, want)
 }

@@ -26,7 +26,7 @@ func TestCauseAndLine(t *testing.T) {
 	for text, want := range map[string]string{
 		"log-bytes: 2TB\n":                          `:1: key "log-bytes": "2TB" is ambiguous`,
 		"```yaml\nzone: a\n```\n":                   ":1: ``` marks a code block",
-		"log-bytes: 010\n":                          "begins with a zero",
+		"log-bytes: 010\n":                          "has a leading zero",
 		"readers: 2K\n":                             "is not a whole number",
 		"# a\u00a0b\nzone:\u00a0a\ntick: 1s\n":      ":2: the line has a no-break space",
 		"tick: 1s\nzone:\u00a0a\n":                  ":2: the line has a no-break space",
@@ -44,7 +44,7 @@ func TestCauseAndLine(t *testing.T) {
 			t.Errorf("%q: %v, want %s", text, err, want)
 		}
 	}
-	if _, err := loadConfig(testDefaults(), "/dev/zero", nil); err == nil || !strings.Contains(err.Error(), "more than 1 MiB") {
+	if _, err := loadConfig(testDefaults(), "/dev/zero", nil); err == nil || !strings.Contains(err.Error(), "larger than 1 MiB") {
 		t.Errorf("a device as the file: %v", err)
 	}
 }

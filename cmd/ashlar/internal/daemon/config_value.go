@@ -79,7 +79,7 @@ var zeroPadded = regexp.MustCompile(`^[+-]?0[0-9_]+$`)
 
 func whole(text string) (int64, error) {
 	if zeroPadded.MatchString(text) {
-		return 0, fmt.Errorf("%q begins with a zero, which some read as octal: leave it out", text)
+		return 0, fmt.Errorf("%q has a leading zero, which could mean octal: remove it", text)
 	}
 	if n, err := strconv.ParseInt(text, 0, 64); err == nil {
 		return n, nil
@@ -138,7 +138,7 @@ func checkPath(key, path string) error {
 	if !pathKey.MatchString(key) || path == "" {
 		return nil
 	}
-	const mount = "give a directory on a mounted disk, such as /srv/disk-1/ashlar"
+	const mount = "use a directory on a mounted disk, such as /srv/disk-1/ashlar"
 	info, err := os.Stat(path)
 	switch {
 	case err != nil && strings.ContainsAny(path[:1], "~$"): // if it exists under that name, it may have data

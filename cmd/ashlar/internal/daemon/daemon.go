@@ -100,8 +100,8 @@ func Command(r Role) *cobra.Command {
 		Short: r.Short,
 		Long: r.Short + `.
 
-Its configuration is a YAML file; environment variables (ASHLAR_ and the key in capitals, with _ for - and .) go over
-the file, flags over both. --check-config prints the effective configuration and ends.`,
+The configuration is read from a YAML file. Environment variables (ASHLAR_ and the key in upper case, with _ for - and .)
+override the file, and flags override both. --check-config prints the effective configuration and exits.`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			cfg, warnings, err := r.check(file, cmd.Flags())
@@ -125,15 +125,15 @@ the file, flags over both. --check-config prints the effective configuration and
 				log.Warn("probable mistake in the configuration", zap.Error(w))
 			}
 			if err := KeepFreedMemory(); err != nil {
-				log.Info("memory is given back at once, which costs processor time: set GODEBUG=madvdontneed=0", zap.Error(err))
+				log.Info("freed memory is returned to the kernel immediately, which costs CPU time: set GODEBUG=madvdontneed=0", zap.Error(err))
 			}
 			return Run(cmd.Context(), r.Name, cfg, log)
 		},
 	}
 	cmd.Flags().StringVar(&file, "config", "", "configuration `FILE` (YAML)")
-	cmd.Flags().BoolVar(&check, "check-config", false, "print the effective configuration and end")
+	cmd.Flags().BoolVar(&check, "check-config", false, "print the effective configuration and exit")
 	cmd.Flags().String("log-level", "", "`LEVEL`: debug, info, warn or error")
-	cmd.Flags().String("admin-listen", "", "`HOST:PORT` of metrics, health and profiles")
+	cmd.Flags().String("admin-listen", "", "`HOST:PORT` for metrics, health checks and profiles")
 	return cmd
 }
 
@@ -141,7 +141,7 @@ the file, flags over both. --check-config prints the effective configuration and
 func Run(ctx context.Context, name string, cfg Config, log *zap.Logger) error {
 	log.Info("starting", zap.String("role", name), zap.String("version", Version), zap.Int("pid", os.Getpid()))
 	if err := relaxMonitor(); err != nil {
-		log.Info("the runtime's monitor thread is left as it is, which costs processor time: allow CAP_SYS_NICE", zap.Error(err))
+		log.Info("cannot set the timer slack of the runtime's monitor thread, which costs CPU time: grant CAP_SYS_NICE", zap.Error(err))
 	}
 	identity, err := trust.Open(cfg.Base().IdentityDir, cfg.member().role, log)
 	if err != nil {

@@ -34,7 +34,7 @@ type EtcdConfig struct {
 // Etcd is an embedded etcd with one member.
 var Etcd = Role{
 	Name:  "etcd",
-	Short: "Run an embedded etcd with one member, for trying ashlar out on one machine",
+	Short: "Run an embedded single-member etcd, to try ashlar on one machine",
 	Config: func() Config {
 		return &EtcdConfig{
 			Common: Common{LogLevel: "warn", IdentityDir: trust.DefaultDir},
@@ -84,24 +84,24 @@ const etcdStart = 30 * time.Second
 
 // Run implements daemon. When etcd gives up, Run returns the reason. Parts of etcd then run until the process ends.
 func (d *etcdDaemon) Run(ctx context.Context) error {
-	door, err := listenEtcdProxy(d.cfg.Listen, d.cfg.Dir, d.id)
+	proxy, err := listenEtcdProxy(d.cfg.Listen, d.cfg.Dir, d.id)
 	if err != nil {
 		return fmt.Errorf("start on %s in %s: %w", d.cfg.Listen, d.cfg.Dir, err)
 	}
-	defer door.close()
-	gaveUp := make(fatalHook, 1)
+	defer proxy.close()
+	fatal := make(fatalHook, 1)
 	type result struct {
 		etcd *embed.Etcd
 		err  error
 	}
 	started := make(chan result, 1)
 	go func() { // etcd ends the goroutine in which it gives up
-		e, err := embed.StartEtcd(d.embedConfig(door.socket, gaveUp))
+		e, err := embed.StartEtcd(d.embedConfig(proxy.socket, fatal))
 		started <- result{e, err}
 	}()
 	var e *embed.Etcd
 	select {
-	case err := <-gaveUp:
+	case err := <-fatal:
 		return err
 	case r := <-started:
 		if r.err != nil {
@@ -109,8 +109,8 @@ func (d *etcdDaemon) Run(ctx context.Context) error {
 		}
 		e = r.etcd
 	}
-	stop := door.serve()
-	err = d.serve(ctx, e, gaveUp)
+	stop := proxy.serve()
+	err = d.serve(ctx, e, fatal)
 	stop()
 	if !errors.Is(err, errEtcdFatal) {
 		e.Close()
@@ -118,7 +118,7 @@ func (d *etcdDaemon) Run(ctx context.Context) error {
 	return err
 }
 
-func (d *etcdDaemon) embedConfig(socket string, gaveUp fatalHook) *embed.Config {
+func (d *etcdDaemon) embedConfig(socket string, fatal fatalHook) *embed.Config {
 	cfg := embed.NewConfig()
 	cfg.Name = "ashlar"
 	cfg.Dir = d.cfg.Dir
@@ -129,12 +129,12 @@ func (d *etcdDaemon) embedConfig(socket string, gaveUp fatalHook) *embed.Config 
 	// No part of ashlar reads old versions, and hosts that attach make many of them.
 	cfg.AutoCompactionMode, cfg.AutoCompactionRetention = "periodic", "5m"
 	cfg.ZapLoggerBuilder = embed.NewZapLoggerBuilder(
-		d.log.WithOptions(zap.IncreaseLevel(zap.WarnLevel), zap.WithFatalHook(gaveUp), zap.WithPanicHook(gaveUp)))
+		d.log.WithOptions(zap.IncreaseLevel(zap.WarnLevel), zap.WithFatalHook(fatal), zap.WithPanicHook(fatal)))
 	return cfg
 }
 
 // serve waits until etcd or ctx ends.
-func (d *etcdDaemon) serve(ctx context.Context, e *embed.Etcd, gaveUp fatalHook) error {
+func (d *etcdDaemon) serve(ctx context.Context, e *embed.Etcd, fatal fatalHook) error {
 	ready, late := e.Server.ReadyNotify(), time.After(etcdStart)
 	for {
 		select {
@@ -143,7 +143,7 @@ func (d *etcdDaemon) serve(ctx context.Context, e *embed.Etcd, gaveUp fatalHook)
 			ready, late = nil, nil
 		case <-late:
 			return fmt.Errorf("not ready within %v", etcdStart)
-		case err := <-gaveUp:
+		case err := <-fatal:
 			return err
 		case err := <-e.Err():
 			return err
@@ -156,7 +156,7 @@ func (d *etcdDaemon) serve(ctx context.Context, e *embed.Etcd, gaveUp fatalHook)
 }
 
 // errEtcdFatal marks the reason why etcd gave up.
-var errEtcdFatal = errors.New("etcd gave up")
+var errEtcdFatal = errors.New("fatal error in etcd")
 
 // fatalHook receives the last message of an etcd that wants to end the process. All daemons of "ashlar dev" may run
 // in that process.

@@ -45,7 +45,7 @@ func listenEtcdProxy(address, data string, id *trust.Identity) (*etcdProxy, erro
 		return nil, err
 	}
 	if unix.Flock(int(dir.Fd()), unix.LOCK_EX|unix.LOCK_NB) != nil { // a second etcd would take the socket away
-		return nil, errors.Join(errors.New("another etcd uses the directory"), dir.Close())
+		return nil, errors.Join(errors.New("the directory is in use by another etcd"), dir.Close())
 	}
 	l, err := net.Listen("tcp", address)
 	if err != nil {

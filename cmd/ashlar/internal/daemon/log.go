@@ -12,7 +12,7 @@ import (
 func LogLevel(text string) (zapcore.Level, error) {
 	level, err := zapcore.ParseLevel(text)
 	if err != nil || text == "" {
-		return 0, fmt.Errorf("%q is none of debug, info, warn and error", text)
+		return 0, fmt.Errorf("%q is not a log level: use debug, info, warn or error", text)
 	}
 	return level, nil
 }

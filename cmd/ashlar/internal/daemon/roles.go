@@ -19,7 +19,7 @@ type MetaserverConfig struct {
 // Metaserver keeps the records of the cluster.
 var Metaserver = Role{
 	Name:  "metaserver",
-	Short: "Run a metaserver (cluster metadata; one active, the others standby)",
+	Short: "Run a metaserver (cluster metadata; one is active, the others are standbys)",
 	Config: func() Config {
 		return &MetaserverConfig{Common{AdminListen: "127.0.0.1:7440", LogLevel: "info", IdentityDir: trust.DefaultDir}, metaserver.Default()}
 	},
@@ -39,7 +39,7 @@ type ChunkserverConfig struct {
 // Chunkserver has the data of one disk.
 var Chunkserver = Role{
 	Name:  "chunkserver",
-	Short: "Run a chunkserver: one process for the data of one disk",
+	Short: "Run a chunkserver, which stores the data of one disk",
 	Config: func() Config {
 		return &ChunkserverConfig{Common{AdminListen: "127.0.0.1:7450", LogLevel: "info", IdentityDir: trust.DefaultDir}, chunkserver.Default()}
 	},

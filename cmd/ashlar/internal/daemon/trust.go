@@ -54,10 +54,10 @@ func (m member) follow(ctx context.Context, id *trust.Identity) error {
 func registerTrust(e env) {
 	e.registry.MustRegister(
 		prometheus.NewCounterFunc(prometheus.CounterOpts{
-			Name: "ashlar_trust_refusals_total", Help: "Calls and connections that were refused for their certificate, token or role.",
+			Name: "ashlar_trust_refusals_total", Help: "Calls and connections refused because of their certificate, token or role.",
 		}, func() float64 { return float64(e.identity.Refusals()) }),
 		prometheus.NewGaugeFunc(prometheus.GaugeOpts{
-			Name: "ashlar_trust_certificate_end_timestamp_seconds", Help: "End of the certificate of this machine; 0 without one.",
+			Name: "ashlar_trust_certificate_end_timestamp_seconds", Help: "Expiry time of this machine's certificate, or 0 if it has none.",
 		}, func() float64 { return float64(max(e.identity.Expires().Unix(), 0)) }),
 	)
 }

@@ -56,18 +56,18 @@ func Command() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "dev",
 		Short: "Run a whole cluster on this machine and export a volume",
-		Long: `Run a whole cluster on this machine: etcd, metaservers, chunkservers and gateways. It creates a volume, exports it to
-any initiator and prints one line on stdout when it serves:
+		Long: `Run a whole cluster on this machine: etcd, metaservers, chunkservers and gateways. The command creates a volume, exports
+it to all initiators, and prints one line on stdout when it is ready:
 
   ready iscsi://127.0.0.1:3260/iqn.2026-11.dev.ashlar:demo/0
 
-The address of its console, for a browser on this machine, is printed on stderr before that.
+Before that, it prints the URL of the console, for a browser on this machine, on stderr.
 
-Gateway n listens on the portal's port + n-1 and metaserver n on the meta port + n-1; the other daemons take ports up
-to the meta port + 99. With the same --dir the cluster comes back with all its data.
+Gateway n listens on the portal's port + n-1 and metaserver n on the meta port + n-1; the other daemons use ports up
+to the meta port + 99. Run it again with the same --dir to restart the cluster with its data.
 
-Ctrl-C, SIGTERM and a closed terminal stop it with all its daemons; a second Ctrl-C kills them. nohup keeps it running when the
-terminal is closed.`,
+Ctrl-C, SIGTERM or closing the terminal stops all daemons; a second Ctrl-C kills them. Use nohup to keep the cluster
+running after the terminal is closed.`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			o.volumeGiven = cmd.Flags().Changed("volume")
@@ -87,15 +87,15 @@ terminal is closed.`,
 	f.StringVar(&o.meta, "meta", defaultMeta, "address of the first metaserver")
 	f.IntVar(&o.metaservers, "metaservers", 1, "number of metaservers")
 	f.IntVar(&o.chunkservers, "chunkservers", 3, "number of chunkservers, at least 3")
-	f.IntVar(&o.zones, "zones", 0, "number of zones that the chunkservers are in by turns, at least 3 (default: each in its own)")
+	f.IntVar(&o.zones, "zones", 0, "number of zones to spread the chunkservers over, at least 3 (default: one per chunkserver)")
 	f.IntVar(&o.gateways, "gateways", 1, "number of gateways")
 	f.StringVar(&o.volume, "volume", "demo=4GiB", "volume to create and export, NAME=SIZE")
 	f.StringSliceVar(&o.etcd, "etcd", nil, "use this etcd instead of an embedded one, HOST:PORT[,…]")
-	f.BoolVar(&o.separate, "separate", false, "run every daemon as a process of its own, with DIR/run/ROLE-N.pid and DIR/log/ROLE-N.log")
-	f.BoolVar(&o.restart, "restart", false, "with --separate: start a daemon again when it dies")
-	f.BoolVar(&o.closed, "closed", false, "close the cluster: commands need its certificate or a token")
+	f.BoolVar(&o.separate, "separate", false, "run each daemon as a separate process, with DIR/run/ROLE-N.pid and DIR/log/ROLE-N.log")
+	f.BoolVar(&o.restart, "restart", false, "with --separate: restart a daemon when it exits")
+	f.BoolVar(&o.closed, "closed", false, "close the cluster: commands then require its certificate or a token")
 	f.StringVar(&o.logLevel, "log-level", "info", "debug, info, warn or error")
-	cmd.PersistentFlags().StringVar(&o.dir, "dir", "./ashlar-data", "directory of all data, logs and pids")
+	cmd.PersistentFlags().StringVar(&o.dir, "dir", "./ashlar-data", "directory for data, logs and PID files")
 	cmd.AddCommand(startCommand(&o.dir))
 	return cmd
 }
@@ -106,7 +106,7 @@ var volumeNameForm = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9.-]{0,99}$`)
 // complete checks the options and derives the other fields.
 func (o *options) complete() error {
 	if o.dir == "" {
-		return errors.New("--dir is empty: name a directory")
+		return errors.New("--dir is empty: specify a directory")
 	}
 	var err error
 	if o.dir, err = filepath.Abs(o.dir); err != nil {
@@ -119,7 +119,7 @@ func (o *options) complete() error {
 		return fmt.Errorf("--log-level: %w", err)
 	}
 	if o.restart && !o.separate {
-		return errors.New("--restart needs --separate")
+		return errors.New("--restart requires --separate")
 	}
 	return cmp.Or(o.completeVolume(), o.completeNumbers(), o.checkAddresses())
 }
@@ -127,17 +127,17 @@ func (o *options) complete() error {
 func (o *options) completeVolume() error {
 	name, text, ok := strings.Cut(o.volume, "=")
 	if !ok || name == "" {
-		return fmt.Errorf("--volume %q: write NAME=SIZE, such as demo=4GiB", o.volume)
+		return fmt.Errorf("--volume %q: expected NAME=SIZE, such as demo=4GiB", o.volume)
 	}
 	if !volumeNameForm.MatchString(name) {
-		return fmt.Errorf("--volume %q: the target is named after the volume, so it has letters, digits, '.' and '-' only", name)
+		return fmt.Errorf("--volume %q: the target is named after the volume, so the name may contain only letters, digits, '.' and '-'", name)
 	}
 	n, err := format.ParseSize(text)
 	if err != nil {
 		return fmt.Errorf("--volume: %w", err)
 	}
 	if n <= 0 || n%volumeBlockSize != 0 {
-		return fmt.Errorf("--volume %s: a volume has a multiple of %d bytes: write a unit, such as %s=4GiB", o.volume, volumeBlockSize, name)
+		return fmt.Errorf("--volume %s: the size must be a positive multiple of %d bytes: add a unit, such as %s=4GiB", o.volume, volumeBlockSize, name)
 	}
 	o.volumeName, o.volumeSize = name, n
 	return nil
@@ -170,7 +170,7 @@ func (o *options) checkAddresses() error {
 		return fmt.Errorf("--meta: %w", err)
 	}
 	if configs.Wildcard(o.meta) {
-		return fmt.Errorf("--meta %s: the daemons reach each other there, so it needs one address, such as %s", o.meta, localAddress(o.meta))
+		return fmt.Errorf("--meta %s: the daemons connect to this address, so it must be a specific one, such as %s", o.meta, localAddress(o.meta))
 	}
 	for _, address := range o.etcd {
 		if err := configs.Endpoint("--etcd", address); err != nil {

@@ -109,7 +109,7 @@ func TestDevEndsItsDaemons(t *testing.T) {
 		}
 	}
 	text := leftoverMessage(dir, alive(dir))
-	_, kill, _ := strings.Cut(text, "end them with ")
+	_, kill, _ := strings.Cut(text, "stop them with ")
 	if out, err := exec.CommandContext(t.Context(), "sh", "-c", kill).CombinedOutput(); err != nil || !strings.Contains(text, "(chunkserver-1, gateway-1)") {
 		t.Errorf("%s: %v, %s", text, err, out)
 	}

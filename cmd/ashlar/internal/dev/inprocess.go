@@ -70,7 +70,7 @@ func (r *inProcess) ended() <-chan endedInstance { return r.endings }
 
 func orClean(err error) error {
 	if err == nil {
-		return fmt.Errorf("it stopped by itself")
+		return fmt.Errorf("it stopped unexpectedly")
 	}
 	return err
 }

@@ -16,7 +16,7 @@ func startGatewayCleanup(ctx context.Context, o *options, stderr io.Writer) (end
 	var wg sync.WaitGroup
 	wg.Go(func() {
 		if err := cleanUpGateways(ctx, o); err != nil && ctx.Err() == nil {
-			fmt.Fprintf(stderr, "ashlar dev: a gateway of an earlier run is still on record (see ashlar gateway list): %v\n", err)
+			fmt.Fprintf(stderr, "ashlar dev: a gateway from an earlier run is still registered (see ashlar gateway list): %v\n", err)
 		}
 	})
 	return func() {

@@ -40,9 +40,9 @@ const (
 func remedy(err error) string {
 	switch {
 	case errors.Is(err, syscall.ENOSPC), errors.Is(err, syscall.EDQUOT):
-		return ": free some room on the disk"
+		return ": free up disk space"
 	case errors.Is(err, syscall.EMFILE):
-		return ": allow more open files (ulimit -n)"
+		return ": raise the open file limit (ulimit -n)"
 	}
 	return ""
 }
@@ -68,7 +68,7 @@ func checkOpenFiles(o *options) error {
 		return nil //nolint:nilerr // a lack is reported when it occurs
 	}
 	if need := o.filesNeeded(); limit.Cur < need {
-		return fmt.Errorf("%d open files are allowed here, and the cluster needs %d: raise the limit (ulimit -n %d) or use a new shell", limit.Cur, need, need)
+		return fmt.Errorf("the open file limit is %d, but the cluster needs %d: raise the limit (ulimit -n %d) or use a new shell", limit.Cur, need, need)
 	}
 	return nil
 }
@@ -93,10 +93,10 @@ func (o *options) checkSpace(free uint64, stderr io.Writer) error {
 	}
 	switch {
 	case free < need:
-		return fmt.Errorf("the disk of %s has %s free, and the cluster needs %s: free some room, or choose another --dir",
+		return fmt.Errorf("the disk of %s has %s free, but the cluster needs %s: free up space, or choose another --dir",
 			o.dir, format.Size(free), format.Size(need))
 	case free < writes:
-		fmt.Fprintf(stderr, "ashlar dev: the disk of %s has %s free: hosts can write again when it has more than %s\n",
+		fmt.Fprintf(stderr, "ashlar dev: the disk of %s has %s free: hosts cannot write until more than %s is free\n",
 			o.dir, format.Size(free), format.Size(writes))
 	}
 	return nil
@@ -151,7 +151,7 @@ func checkPorts(ctx context.Context, instances []*instance, wait time.Duration) 
 		case !errors.Is(err, syscall.EADDRINUSE):
 			return c.refused(err)
 		case both:
-			return fmt.Errorf("%s and %s would listen on the same port: choose a --portal that is not among the %d ports from --meta on",
+			return fmt.Errorf("%s and %s would listen on the same port: choose a --portal that is outside the %d ports starting at --meta",
 				other, c, PortSpan)
 		default:
 			taken = append(taken, c)
@@ -179,11 +179,11 @@ func listenBy(ctx context.Context, address string, deadline time.Time) (net.List
 func (c listenAddress) refused(err error) error {
 	switch {
 	case errors.Is(err, syscall.EADDRNOTAVAIL):
-		return fmt.Errorf("%s is no address of this machine: choose another %s", c.address, c.flag)
+		return fmt.Errorf("%s is not an address of this machine: choose another %s", c.address, c.flag)
 	case errors.Is(err, syscall.EACCES):
-		return fmt.Errorf("%s is for root only: choose another %s, with a port from 1024 on", c.address, c.flag)
+		return fmt.Errorf("only root can listen on %s: choose another %s, with a port of 1024 or higher", c.address, c.flag)
 	}
-	return fmt.Errorf("%s can not be used: %w (choose another %s)", c, err, c.flag)
+	return fmt.Errorf("cannot listen on %s: %w (choose another %s)", c, err, c.flag)
 }
 
 // inUseShown is the number of occupied addresses that the error names.
@@ -202,5 +202,5 @@ func inUse(taken []listenAddress) error {
 	if more := len(names) - inUseShown; more > 0 {
 		names = append(names[:inUseShown], fmt.Sprintf("%d more", more))
 	}
-	return fmt.Errorf("another program listens on %s: stop it, or choose another %s", strings.Join(names, ", "), strings.Join(flags, " and "))
+	return fmt.Errorf("another program is listening on %s: stop it, or choose another %s", strings.Join(names, ", "), strings.Join(flags, " and "))
 }

@@ -71,7 +71,7 @@ func TestRoomOfASmallDisk(t *testing.T) {
 }
 
 func TestRemedy(t *testing.T) {
-	for err, want := range map[error]string{syscall.ENOSPC: "room", syscall.EMFILE: "ulimit -n", syscall.EIO: ""} {
+	for err, want := range map[error]string{syscall.ENOSPC: "disk space", syscall.EMFILE: "ulimit -n", syscall.EIO: ""} {
 		if got := remedy(fmt.Errorf("etcd: %w", err)); !strings.Contains(got, want) || want == "" && got != "" {
 			t.Errorf("%v: %q", err, got)
 		}
@@ -124,8 +124,8 @@ func TestOccupiedPortIsNamed(t *testing.T) {
 func TestRefusedAddress(t *testing.T) {
 	c := listenAddress{"192.0.2.10:860", "gateway-1", "--portal"}
 	for err, want := range map[error]string{
-		syscall.EADDRNOTAVAIL: "192.0.2.10:860 is no address of this machine: choose another --portal",
-		syscall.EACCES:        "for root only", errors.New("no such host"): "no such host",
+		syscall.EADDRNOTAVAIL: "192.0.2.10:860 is not an address of this machine: choose another --portal",
+		syscall.EACCES:        "only root can listen", errors.New("no such host"): "no such host",
 	} {
 		if got := c.refused(&net.OpError{Op: "listen", Err: err}); !strings.Contains(got.Error(), want) {
 			t.Errorf("%v: %v", err, got)
@@ -154,7 +154,7 @@ func TestLockDir(t *testing.T) {
 	}
 	file := filepath.Join(dir, "file")
 	write(t, file, "")
-	if _, err := lockDir(file, true); err == nil || err.Error() != file+" can not be written: not a directory: choose another --dir" {
+	if _, err := lockDir(file, true); err == nil || err.Error() != "cannot write "+file+": not a directory: choose another --dir" {
 		t.Errorf("a file: %v", err)
 	}
 }

@@ -48,7 +48,7 @@ func daemonsOf(dir string) []string {
 		files[i] = strings.TrimSuffix(filepath.Base(f), ".yaml")
 	}
 	if len(files) == 0 {
-		return []string{"none (was it made with ashlar dev?)"}
+		return []string{"none (was it created with ashlar dev?)"}
 	}
 	return files
 }
@@ -65,7 +65,7 @@ func (i *instance) launch(cmd *exec.Cmd, dir string) error {
 		return fmt.Errorf("start %s: %w", i.name(), err)
 	}
 	if pid, alive := i.running(dir); alive {
-		return fmt.Errorf("%s runs already, as process %d", i.name(), pid)
+		return fmt.Errorf("%s is already running as process %d", i.name(), pid)
 	}
 	if err := cmd.Start(); err != nil {
 		return fmt.Errorf("start %s: %w", i.name(), err)
@@ -137,7 +137,7 @@ func instanceNamed(name string) (*instance, error) {
 // awaitGone waits until the daemons of an earlier run, whose parent was killed, have ended. Its error names the
 // remaining ones.
 func awaitGone(ctx context.Context, dir string, stderr io.Writer) error {
-	began, told := time.Now(), false
+	began, reported := time.Now(), false
 	for {
 		left := alive(dir)
 		if len(left) == 0 {
@@ -147,9 +147,9 @@ func awaitGone(ctx context.Context, dir string, stderr io.Writer) error {
 		if waited > stopTimeout {
 			return errors.New(leftoverMessage(dir, left))
 		}
-		if waited > reportAfter && !told {
-			told = true
-			fmt.Fprintf(stderr, "ashlar dev: waits: %s\n", leftoverMessage(dir, left))
+		if waited > reportAfter && !reported {
+			reported = true
+			fmt.Fprintf(stderr, "ashlar dev: waiting: %s\n", leftoverMessage(dir, left))
 		}
 		select {
 		case <-ctx.Done():
@@ -166,7 +166,7 @@ func leftoverMessage(dir string, left []*instance) string {
 		pid, _ := inst.running(dir)
 		names, pids = append(names, inst.name()), append(pids, strconv.Itoa(pid))
 	}
-	return fmt.Sprintf("daemons of an earlier run in %s are alive (%s): end them with kill -9 %s", dir, strings.Join(names, ", "), strings.Join(pids, " "))
+	return fmt.Sprintf("daemons from an earlier run in %s are still running (%s): stop them with kill -9 %s", dir, strings.Join(names, ", "), strings.Join(pids, " "))
 }
 
 // running returns the process of the instance, and whether it is alive.

@@ -98,11 +98,11 @@ func runCluster(ctx context.Context, hurry <-chan struct{}, o *options, stdout, 
 			if e.fatal {
 				return endedError(o, e)
 			}
-			next := "it is started again"
+			next := "restarting it"
 			if !o.restart {
-				next = fmt.Sprintf("ashlar dev start %s --dir %s starts it again", e.inst.name(), o.dir)
+				next = fmt.Sprintf("restart it with: ashlar dev start %s --dir %s", e.inst.name(), o.dir)
 			}
-			fmt.Fprintf(stderr, "ashlar dev: %s ended: %v; %s\n", e.inst.name(), e.err, next)
+			fmt.Fprintf(stderr, "ashlar dev: %s exited: %v; %s\n", e.inst.name(), e.err, next)
 		}
 	}
 }
@@ -120,28 +120,28 @@ func stopAll(dir string, r runner, instances []*instance, hurry <-chan struct{})
 	}
 	select {
 	case <-hurry:
-		return errors.New("the daemons were killed before they had stopped: the next start may take longer")
+		return errors.New("the daemons were killed before they could shut down: the next start may take longer")
 	default:
 		return errors.Join(errs...)
 	}
 }
 
 func endedError(o *options, e endedInstance) error {
-	return fmt.Errorf("%s ended: %w%s (see %s)", e.inst.name(), e.err, remedy(e.err), e.inst.logFile(o.dir))
+	return fmt.Errorf("%s exited: %w%s (see %s)", e.inst.name(), e.err, remedy(e.err), e.inst.logFile(o.dir))
 }
 
 // startCluster starts the daemons in order, each kind once the previous one is ready, and sets up the volume. It
 // returns the LUN of the volume.
 func startCluster(ctx context.Context, o *options, r runner, instances []*instance, stderr io.Writer) (lun uint32, err error) {
-	ctx, cancel := context.WithTimeoutCause(ctx, readyTimeout, fmt.Errorf("the cluster did not get ready within %v; see the logs in %s", readyTimeout, filepath.Join(o.dir, "log")))
+	ctx, cancel := context.WithTimeoutCause(ctx, readyTimeout, fmt.Errorf("the cluster did not become ready within %v; see the logs in %s", readyTimeout, filepath.Join(o.dir, "log")))
 	defer cancel()
-	tell := newWaitReporter(stderr)
+	reporter := newWaitReporter(stderr)
 	for _, kind := range []string{"etcd", "metaserver", "chunkserver", "gateway"} {
 		switch kind {
 		case "chunkserver":
 			err = initAuthority(ctx, o, stderr)
 		case "gateway":
-			lun, err = setUp(ctx, o, tell)
+			lun, err = setUp(ctx, o, reporter)
 		}
 		if err != nil {
 			return 0, err
@@ -157,14 +157,14 @@ func startCluster(ctx context.Context, o *options, r runner, instances []*instan
 			}
 			// New chunkservers start one after the other, so that chunkserver-N gets the number N.
 			if fresh {
-				if err := awaitReady(ctx, o, r, inst, tell); err != nil {
+				if err := awaitReady(ctx, o, r, inst, reporter); err != nil {
 					return 0, err
 				}
 			}
 			started = append(started, inst)
 		}
 		for _, inst := range started {
-			if err := awaitReady(ctx, o, r, inst, tell); err != nil {
+			if err := awaitReady(ctx, o, r, inst, reporter); err != nil {
 				return 0, err
 			}
 		}
@@ -173,8 +173,8 @@ func startCluster(ctx context.Context, o *options, r runner, instances []*instan
 }
 
 // awaitReady waits until an instance answers on /readyz. It tells the user the reason of a long wait.
-func awaitReady(ctx context.Context, o *options, r runner, inst *instance, tell *waitReporter) error {
-	last := errors.New("it does not answer")
+func awaitReady(ctx context.Context, o *options, r runner, inst *instance, reporter *waitReporter) error {
+	last := errors.New("not responding")
 	began := time.Now()
 	for {
 		if answers, why := inst.ready(ctx); answers && why == nil {
@@ -183,7 +183,7 @@ func awaitReady(ctx context.Context, o *options, r runner, inst *instance, tell 
 			last = why
 		}
 		if time.Since(began) > reportAfter {
-			tell.report(inst.name() + ": " + last.Error())
+			reporter.report(inst.name() + ": " + last.Error())
 		}
 		select {
 		case <-ctx.Done():
@@ -220,18 +220,18 @@ func (i *instance) ready(ctx context.Context) (answers bool, why error) {
 
 // waitReporter prints each thing that the cluster waits for once.
 type waitReporter struct {
-	to   io.Writer
-	told map[string]bool
+	to       io.Writer
+	reported map[string]bool
 }
 
 func newWaitReporter(to io.Writer) *waitReporter {
-	return &waitReporter{to: to, told: map[string]bool{}}
+	return &waitReporter{to: to, reported: map[string]bool{}}
 }
 
 func (t *waitReporter) report(text string) {
-	if !t.told[text] {
-		t.told[text] = true
-		fmt.Fprintf(t.to, "ashlar dev: waits: %s\n", text)
+	if !t.reported[text] {
+		t.reported[text] = true
+		fmt.Fprintf(t.to, "ashlar dev: waiting: %s\n", text)
 	}
 }
 
@@ -267,7 +267,7 @@ func unwritable(err error) error {
 	if !errors.As(err, &reason) {
 		return err
 	}
-	return fmt.Errorf("%s can not be written: %w: choose another --dir", reason.Path, reason.Err)
+	return fmt.Errorf("cannot write %s: %w: choose another --dir", reason.Path, reason.Err)
 }
 
 // oneProcess is the content of the lock file of a cluster without --separate.
@@ -304,7 +304,7 @@ func startConsole(ctx context.Context, o *options, stderr io.Writer) (end func()
 		c, err = console.Listen(console.Options{Listen: net.JoinHostPort("127.0.0.1", port), Metaservers: o.metaAddresses(), Identity: id})
 	}
 	if err != nil {
-		fmt.Fprintf(stderr, "ashlar dev: there is no console: %v\n", err)
+		fmt.Fprintf(stderr, "ashlar dev: cannot start the console: %v\n", err)
 		return func() {}
 	}
 	fmt.Fprintf(stderr, "ashlar dev: console %s\n", c.URL())
@@ -312,7 +312,7 @@ func startConsole(ctx context.Context, o *options, stderr io.Writer) (end func()
 	var wg sync.WaitGroup
 	wg.Go(func() {
 		if err := c.Run(ctx); err != nil {
-			fmt.Fprintf(stderr, "ashlar dev: the console has ended: %v\n", err)
+			fmt.Fprintf(stderr, "ashlar dev: the console stopped: %v\n", err)
 		}
 	})
 	return func() {

@@ -30,31 +30,31 @@ const (
 
 // setUp waits until the store serves, and creates and exports the volume unless that was done before. It returns the
 // volume's LUN for the ready line.
-func setUp(ctx context.Context, o *options, tell *waitReporter) (lun uint32, err error) {
+func setUp(ctx context.Context, o *options, reporter *waitReporter) (lun uint32, err error) {
 	client, err := o.dial()
 	if err != nil {
 		return 0, err
 	}
 	defer client.Close() //nolint:errcheck // nothing is lost
-	e := &volumeSetup{admin: client.Admin(), opts: o, stderr: tell.to}
+	e := &volumeSetup{admin: client.Admin(), opts: o, stderr: reporter.to}
 	waits := func(err error) {
-		tell.report(err.Error())
+		reporter.report(err.Error())
 		st, err := e.admin.ClusterStatus(ctx, &metav1.ClusterStatusRequest{})
 		if err != nil {
 			return // the step says the same
 		}
 		for _, problem := range st.GetProblems() {
 			if !o.isOwnGateway(problem) {
-				tell.report(problem)
+				reporter.report(problem)
 			}
 		}
 	}
 	for _, step := range []func(context.Context) error{
 		func(ctx context.Context) error { return o.allStarted(copysetsServe(ctx, e.admin, o.chunkservers)) }, e.volume, e.target, e.lun, e.access,
-		func(ctx context.Context) error { return closeCluster(ctx, client.Trust(), o, tell.to) },
+		func(ctx context.Context) error { return closeCluster(ctx, client.Trust(), o, reporter.to) },
 	} {
 		if err := retryUntilReady(ctx, waits, func(ctx context.Context) error { return messageOnly(step(ctx)) }); err != nil {
-			return 0, fmt.Errorf("set the volume %s up: %w", o.volumeName, err)
+			return 0, fmt.Errorf("set up volume %s: %w", o.volumeName, err)
 		}
 	}
 	return e.at, nil
@@ -95,7 +95,7 @@ func (o *options) allStarted(err error) error {
 	if err == nil || had == o.chunkservers {
 		return err
 	}
-	return fmt.Errorf("%w; the data in %s is that of %d chunkservers, and %d were started: use --chunkservers %d", err, o.dir, had, o.chunkservers, had)
+	return fmt.Errorf("%w; %s has the data of %d chunkservers, but only %d were started: use --chunkservers %d", err, o.dir, had, o.chunkservers, had)
 }
 
 // volumeSetup creates and exports the volume in steps. Each step can be repeated.
@@ -122,9 +122,9 @@ func (e *volumeSetup) volume(ctx context.Context) error {
 	case v.GetSize() != want && e.opts.volumeGiven:
 		way := ""
 		if v.GetSize() < want {
-			way = fmt.Sprintf(" (ashlar volume resize %s --size %s --meta %s makes it larger)", name, e.sizeText(), e.opts.meta)
+			way = fmt.Sprintf(" (to grow it: ashlar volume resize %s --size %s --meta %s)", name, e.sizeText(), e.opts.meta)
 		}
-		fmt.Fprintf(e.stderr, "ashlar dev: the volume %s is there already and has %s, not %s%s\n", name, format.Size(v.GetSize()), format.Size(want), way)
+		fmt.Fprintf(e.stderr, "ashlar dev: volume %s already exists with size %s, not %s%s\n", name, format.Size(v.GetSize()), format.Size(want), way)
 	}
 	return nil
 }
@@ -138,7 +138,7 @@ func (e *volumeSetup) otherSpelling(ctx context.Context) error {
 	}
 	for _, v := range list.GetVolumes() {
 		if strings.EqualFold(v.GetName(), e.opts.volumeName) {
-			return status.Errorf(codes.AlreadyExists, "the cluster has the volume %s, and names of targets have no capitals: use --volume %s=%s, or another name",
+			return status.Errorf(codes.AlreadyExists, "volume %s already exists, and target names are case-insensitive: use --volume %s=%s, or another name",
 				v.GetName(), v.GetName(), e.sizeText())
 		}
 	}

@@ -143,8 +143,8 @@ func TestVolumeThatIsThere(t *testing.T) {
 		refused string
 	}{
 		{"demo=1GiB", true, "", ""},
-		{"demo=2G", true, "has 1GiB, not 2GiB (ashlar volume resize demo --size 2G --meta 127.0.0.1:7400 makes it larger)", ""},
-		{"demo=512M", true, "has 1GiB, not 512MiB\n", ""},
+		{"demo=2G", true, "with size 1GiB, not 2GiB (to grow it: ashlar volume resize demo --size 2G --meta 127.0.0.1:7400)", ""},
+		{"demo=512M", true, "with size 1GiB, not 512MiB\n", ""},
 		{"demo=4GiB", false, "", ""},
 		{"Demo=1GiB", true, "", "--volume demo=1GiB"},
 		{"other=1GiB", true, "", ""},

@@ -20,7 +20,7 @@ import (
 func startCommand(dir *string) *cobra.Command {
 	return &cobra.Command{
 		Use:   "start ROLE-N",
-		Short: "Start a daemon of a cluster that runs with --separate again",
+		Short: "Restart a daemon of a cluster that runs with --separate",
 		Args:  cobra.MaximumNArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			abs, err := filepath.Abs(*dir)
@@ -28,11 +28,11 @@ func startCommand(dir *string) *cobra.Command {
 				return err
 			}
 			if len(args) == 0 {
-				return fmt.Errorf("name the daemon to start: %s has %s", abs, strings.Join(daemonsOf(abs), ", "))
+				return fmt.Errorf("specify the daemon to start: %s has %s", abs, strings.Join(daemonsOf(abs), ", "))
 			}
 			pid, err := startDaemon(cmd.Context(), abs, args[0])
 			if err == nil {
-				fmt.Fprintf(cmd.OutOrStdout(), "%s runs as process %d\n", args[0], pid)
+				fmt.Fprintf(cmd.OutOrStdout(), "%s is running as process %d\n", args[0], pid)
 			}
 			return err
 		},
@@ -55,13 +55,13 @@ func startDaemon(ctx context.Context, dir, name string) (pid int, err error) {
 		return 0, fmt.Errorf("%s has no daemon %q; it has %s", dir, name, strings.Join(daemonsOf(dir), ", "))
 	}
 	if pid, alive := inst.running(dir); alive {
-		return 0, fmt.Errorf("%s runs already, as process %d", name, pid)
+		return 0, fmt.Errorf("%s is already running as process %d", name, pid)
 	}
 	if runsInOne(dir) {
 		return 0, fmt.Errorf("the daemons of %s run in one process: stop it, and start ashlar dev with --separate", dir)
 	}
 	if err := inst.load(dir); err != nil {
-		return 0, fmt.Errorf("%s can not start: %w", name, err)
+		return 0, fmt.Errorf("cannot start %s: %w", name, err)
 	}
 	binary, err := os.Executable()
 	if err != nil {
@@ -87,7 +87,7 @@ func startDaemon(ctx context.Context, dir, name string) (pid int, err error) {
 func (i *instance) load(dir string) (err error) {
 	at := slices.IndexFunc(daemon.Roles, func(r daemon.Role) bool { return r.Name == i.role.Name })
 	if at < 0 {
-		return fmt.Errorf("there is no daemon %q", i.role.Name)
+		return fmt.Errorf("unknown daemon %q", i.role.Name)
 	}
 	i.role = daemon.Roles[at]
 	i.cfg, err = i.role.Load(i.configFile(dir), nil)
@@ -103,7 +103,7 @@ func (i *instance) awaitStart(ctx context.Context, dir string, pid int, logged i
 	}
 	for deadline := time.Now().Add(startMax); time.Now().Before(deadline); {
 		if ended, err := syscall.Wait4(pid, nil, syscall.WNOHANG, nil); err == nil && ended == pid {
-			return fmt.Errorf("%s has ended: %s (see %s)", i.name(), lastLine(i.logFile(dir), logged), i.logFile(dir))
+			return fmt.Errorf("%s exited: %s (see %s)", i.name(), lastLine(i.logFile(dir), logged), i.logFile(dir))
 		}
 		answers, why := i.ready(ctx)
 		switch {

@@ -25,7 +25,7 @@ func TestDevStartOfDaemonThatEnds(t *testing.T) {
 	for _, c := range []struct{ name, config, want string }{
 		{"an unknown key", "portal: 1\n", `gateway-1.yaml:1: `},
 		{"a wrong value", config("nowhere"), `key "portals": `},
-		{"an address that is taken", config(taken.Addr().String()), "gateway-1 has ended: gateway: "},
+		{"an address that is taken", config(taken.Addr().String()), "gateway-1 exited: gateway: "},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			dir := t.TempDir()
@@ -37,7 +37,7 @@ func TestDevStartOfDaemonThatEnds(t *testing.T) {
 			write(t, filepath.Join(dir, "conf", "gateway-1.yaml"), c.config)
 			write(t, filepath.Join(dir, "log", "gateway-1.log"), "a line of an earlier run\n")
 			out, err := program(t.Context(), "dev", "start", "gateway-1", "--dir", dir).CombinedOutput()
-			if text := string(out); err == nil || !strings.Contains(text, c.want) || strings.Contains(text, "runs as") || strings.Contains(text, "earlier") {
+			if text := string(out); err == nil || !strings.Contains(text, c.want) || strings.Contains(text, "is running as") || strings.Contains(text, "earlier") {
 				t.Errorf("%v: %s", err, text)
 			}
 			for _, inst := range alive(dir) {

@@ -41,7 +41,7 @@ func initAuthority(ctx context.Context, o *options, stderr io.Writer) error {
 	switch _, err = j.Init(ctx, client.Trust(), o.sealKeyFile(), !o.closed); {
 	case err == nil:
 	case o.closed || ctx.Err() != nil:
-		return fmt.Errorf("make the certificate authority: %w", messageOnly(err))
+		return fmt.Errorf("create the certificate authority: %w", messageOnly(err))
 	default:
 		fmt.Fprintf(stderr, "ashlar dev: the daemons run without TLS: %v\n", messageOnly(err))
 	}
@@ -55,7 +55,7 @@ func closeCluster(ctx context.Context, cluster metav1.TrustClient, o *options, s
 		r, err = cluster.SetTrust(ctx, &metav1.SetTrustRequest{Access: metav1.Access_ACCESS_CLOSED.Enum(), Force: true})
 	}
 	if r.GetTrust().GetAccess() == metav1.Access_ACCESS_CLOSED {
-		fmt.Fprintf(stderr, "ashlar dev: the cluster is closed; commands get in after: export ASHLAR_IDENTITY_DIR=%q\n", o.identityDir())
+		fmt.Fprintf(stderr, "ashlar dev: the cluster is closed; to use commands, run: export ASHLAR_IDENTITY_DIR=%q\n", o.identityDir())
 	}
 	return err
 }

@@ -16,10 +16,10 @@ import (
 func (im *Image) convert(ctx context.Context, f *imageFormat) error {
 	fixedVHD := f.name == "vhd" && !f.is(im.head) // it needs no conversion
 	if !fixedVHD && !f.is(im.head) {
-		return fmt.Errorf("%s is not a %s image: leave out --format", im.subject(), f.title)
+		return fmt.Errorf("%s is not a %s image: omit --format", im.subject(), f.title)
 	}
 	if _, err := exec.LookPath("qemu-img"); err != nil && !fixedVHD {
-		return fmt.Errorf("%s is a %s image, and qemu-img is not installed: install it (qemu-utils), or give a raw image", im.subject(), f.title)
+		return fmt.Errorf("%s is a %s image, and qemu-img is not installed: install it (qemu-utils), or use a raw image", im.subject(), f.title)
 	}
 	if im.file == nil {
 		if err := im.spool(); err != nil {

@@ -30,7 +30,7 @@ func parseURL(text string) (u *url.URL, name string, err error) {
 	case err != nil || strings.Contains(u.Fragment, "@"):
 		return nil, "", errors.New("--from is not a valid URL: " + escapeAdvice)
 	case u.Scheme != "http" && u.Scheme != "https":
-		return nil, "", fmt.Errorf("--from %s://...: give a file, or a URL with http or https", u.Scheme)
+		return nil, "", fmt.Errorf("--from %s://...: expected a file, or an http or https URL", u.Scheme)
 	case u.Host == "":
 		return nil, "", errors.New("--from is not a valid URL: it has no host")
 	case strings.Contains(urlStart.ReplaceAllString(text, ""), "@"): // a / or ? in a password may have ended the authority early
@@ -60,7 +60,7 @@ func (im *Image) download(ctx context.Context) error {
 	}
 	im.closers = append(im.closers, r.Body.Close)
 	if b.ReadCloser = r.Body; r.StatusCode != http.StatusOK {
-		return fmt.Errorf("%s: the server answers %s", name, r.Status)
+		return fmt.Errorf("%s: the server returned %s", name, r.Status)
 	}
 	im.textType = documentType.MatchString(r.Header.Get("Content-Type"))
 	im.readSource(ctx, b, r.ContentLength)
@@ -100,7 +100,7 @@ func (b *body) Read(p []byte) (int, error) {
 	n, err := b.ReadCloser.Read(p)
 	switch {
 	case errors.Is(err, io.ErrUnexpectedEOF):
-		err = errors.New("the server has ended the download too early")
+		err = errors.New("the server closed the connection too early")
 	case err != nil && b.cause() != nil:
 		err = b.cause()
 	}

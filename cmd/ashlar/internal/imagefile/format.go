@@ -56,7 +56,7 @@ func formatOf(head []byte) *imageFormat {
 const (
 	toRaw       = "convert it first (qemu-img convert -O raw FILE disk.raw)"
 	trustedOnly = "if you trust it, " + toRaw
-	wrongLink   = "give the address of the image itself"
+	wrongLink   = "use the URL of the image itself"
 )
 
 // foreign are the known formats that cannot be imported, each with its remedy.
@@ -80,7 +80,7 @@ var foreign = []struct {
 	{magic(0, "COWD", "\xbe\xba\xfe\xca\x00\x00\x00\x00"), "a part of an ESXi snapshot", "convert its descriptor first (qemu-img convert -O raw DESCRIPTOR.vmdk disk.raw)"},
 	{magic(0, "\x3a\xff\x26\xed"), "an Android sparse image", "convert it first (simg2img FILE disk.raw)"},
 	{magic(0, "VMA\x00"), "a Proxmox backup", "unpack it first (vma extract FILE DIRECTORY)"},
-	{magic(0, "MSWIM\x00"), "a WIM archive of files", "give a disk image"},
+	{magic(0, "MSWIM\x00"), "a WIM archive of files", "specify a disk image"},
 	{magic(0, "version https://git-lfs"), "a Git LFS pointer", "fetch the image first (git lfs pull)"},
 	{isMarkup, "a web page or an XML document", wrongLink},
 }
@@ -125,9 +125,9 @@ func (im *Image) verbatim() bool {
 // asRaw says how to import the innermost layer as it is.
 func (im *Image) asRaw() string {
 	if im.unnamed {
-		return "unpack it, and give --format raw"
+		return "unpack it, and pass --format raw"
 	}
-	return "give --format raw"
+	return "pass --format raw"
 }
 
 // subject names the innermost layer.
@@ -175,16 +175,16 @@ func (im *Image) identify() (*imageFormat, error) {
 	case given != nil && kind == "", given != nil && given == found:
 		return given, nil
 	case given != nil && remedy == "":
-		return nil, fmt.Errorf("%s is %s, not a %s image: leave out --format", im.subject(), kind, given.title)
+		return nil, fmt.Errorf("%s is %s, not a %s image: omit --format", im.subject(), kind, given.title)
 	case remedy != "" && !im.isFixedVHD():
 		if im.packed {
 			remedy = "extract it from there, then " + remedy
 		}
-		return nil, fmt.Errorf("%s is %s: %s. If it is a raw image nevertheless, %s", im.subject(), kind, remedy, im.asRaw())
+		return nil, fmt.Errorf("%s is %s: %s. If it really is a raw image, %s", im.subject(), kind, remedy, im.asRaw())
 	case im.verbatim() && kind != "":
 		other := "rename the file so that its name does not end in .raw"
 		if found != nil {
-			other = "give --format " + found.name
+			other = "pass --format " + found.name
 		}
 		return nil, fmt.Errorf("%s is named like a raw disk, but seems to be %s. To copy it as it is, as for an export, %s. To import the disk inside it, %s",
 			im.subject(), kind, im.asRaw(), other)

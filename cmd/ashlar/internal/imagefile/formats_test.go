@@ -272,7 +272,7 @@ func TestRawStaysRaw(t *testing.T) {
 		}
 		w.gives(Options{From: "-", Stdin: bytes.NewReader(w.disk), Format: formatRaw})
 		if name != "vhd" {
-			refuses(t, Options{From: w.path("v.raw")}, "give --format raw")
+			refuses(t, Options{From: w.path("v.raw")}, "pass --format raw")
 		}
 	}
 }

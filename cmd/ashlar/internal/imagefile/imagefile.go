@@ -78,7 +78,7 @@ type Image struct {
 // Open opens an image. A format other than raw is converted into a temporary file first.
 func Open(ctx context.Context, o Options) (*Image, error) {
 	if o.Format != "" && o.Format != formatRaw && formatNamed(o.Format) == nil {
-		return nil, fmt.Errorf("--format %q: choose raw, qcow2, vmdk, vhd, vhdx or vdi, or leave it out. Compression and tar are always detected", o.Format)
+		return nil, fmt.Errorf("--format %q: choose raw, qcow2, vmdk, vhd, vhdx or vdi, or omit it. Compression and tar are always detected", o.Format)
 	}
 	im := &Image{o: o, Size: -1, reported: time.Now()}
 	if err := im.prepare(ctx); err != nil {
@@ -206,7 +206,7 @@ func (im *Image) read(buf []byte) (n int, err error) {
 	if im.file != nil {
 		n, err = im.file.ReadAt(buf[:max(min(int64(len(buf)), im.Size-im.at), 0)], im.at)
 		if errors.Is(err, io.EOF) {
-			err = errors.New("the file has become shorter")
+			err = errors.New("the file shrank while it was being read")
 		}
 		return n, err
 	}

@@ -24,7 +24,7 @@ func (im *Image) checkPartitions(length int64) error {
 	if length < 0 || length >= im.partitionsEnd {
 		return nil
 	}
-	return fmt.Errorf("%s is truncated: it has %d bytes, but its last partition ends at byte %d: %s. To import it nevertheless, %s",
+	return fmt.Errorf("%s is truncated: it has %d bytes, but its last partition ends at byte %d: %s. To import it anyway, %s",
 		im.subject(), length, im.partitionsEnd, again, im.asRaw())
 }
 

@@ -41,7 +41,7 @@ func (im *Image) open(ctx context.Context) error {
 	case err != nil:
 		return err
 	case info.IsDir():
-		return fmt.Errorf("--from %s is a directory: give a disk image", im.Name)
+		return fmt.Errorf("--from %s is a directory: specify a disk image", im.Name)
 	case !info.Mode().IsRegular() && info.Mode().Type() != fs.ModeDevice: // a character device can seek, but has no size
 		im.readSource(ctx, f, -1)
 		return nil

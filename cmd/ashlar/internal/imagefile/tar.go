@@ -49,7 +49,7 @@ type archive struct {
 	members int
 }
 
-const untarAdvice = "unpack it (tar -xf FILE), and import each disk as a volume of its own"
+const untarAdvice = "unpack it (tar -xf FILE), and import each disk as a separate volume"
 
 // untar adds a layer that reads the disk in an archive. A second disk is found when the image is verified.
 func (im *Image) untar() error {
@@ -93,7 +93,7 @@ func (a *archive) nextDisk() (*tar.Header, io.Reader, error) {
 			return h, content, nil
 		}
 	}
-	return nil, nil, fmt.Errorf("the tar archive has %d or more files, so it is a file tree: give a disk image. If it contains one, %s", membersMax, untarAdvice)
+	return nil, nil, fmt.Errorf("the tar archive has %d or more files, so it is a file tree: specify a disk image. If it contains one, %s", membersMax, untarAdvice)
 }
 
 // isDisk reports whether a member is a disk, and not a description, a manifest, a kernel or firmware.

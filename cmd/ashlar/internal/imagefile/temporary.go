@@ -68,5 +68,5 @@ func writeError(err error) error {
 
 func noSpace(cause error) error {
 	return fmt.Errorf("not enough temporary space in %s (%w): run the command again with TMPDIR set to a directory that has space for the unpacked image "+
-		"and for the data of its disk. A raw image needs none if you give --size", os.TempDir(), cause)
+		"and for the data of its disk. A raw image needs none if you pass --size", os.TempDir(), cause)
 }

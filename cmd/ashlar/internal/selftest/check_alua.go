@@ -14,16 +14,16 @@ func aluaChecks() map[string]targetCheck {
 	return map[string]targetCheck{
 		"rtpg": {
 			Area: "ALUA", Title: "REPORT TARGET PORT GROUPS",
-			Want:   "if TPGS is not 0: the group and the port of page 83h, active; each port once; states that the group says it can have",
-			Advice: "The host takes the path for one that does not work.", Run: targetPortGroups,
+			Want:   "if TPGS is not 0: the group and the port of page 83h, active; each port once; only states that the group lists as supported",
+			Advice: "The host treats the path as failed.", Run: targetPortGroups,
 		},
 		"stpg": {
-			Area: "ALUA", Title: "SET TARGET PORT GROUPS", Want: "if TPGS is not 0: there and reported with TPGS 2 and 3, neither with 1",
-			Advice: "The host tries to set states that the target does not let it set, or does not try where it has to.", Run: setTargetPortGroups,
+			Area: "ALUA", Title: "SET TARGET PORT GROUPS", Want: "if TPGS is not 0: supported and reported with TPGS 2 and 3, neither with 1",
+			Advice: "The host tries to set states that the target does not allow, or fails to set them when it must.", Run: setTargetPortGroups,
 		},
 		"alua portals": {
 			Area: "ALUA", Title: "all portals", Want: "the same designators of the logical unit; a relative port for each portal group tag, in a group that every path reports",
-			Advice: "Multipath software puts paths together that do not belong together, or does not know some.", Run: aluaPortals,
+			Advice: "Multipath software groups unrelated paths, or misses some.", Run: aluaPortals,
 		},
 	}
 }
@@ -78,12 +78,12 @@ func portGroups(h *wire.Host, extended bool) ([]portGroup, error) {
 
 func parsePortGroups(d []byte, extended bool) ([]portGroup, error) {
 	if len(d) < 4 || uint64(len(d)) != 4+uint64(binary.BigEndian.Uint32(d)) {
-		return nil, fmt.Errorf("%d bytes whose length does not fit", len(d))
+		return nil, fmt.Errorf("%d bytes, which does not match the length field", len(d))
 	}
 	at := 4
 	if extended {
 		if len(d) < 8 || d[4]>>4&7 != 1 {
-			return nil, errors.New("no extended header, though it was asked for")
+			return nil, errors.New("no extended header, although it was requested")
 		}
 		at = 8
 	}
@@ -94,7 +94,7 @@ func parsePortGroups(d []byte, extended bool) ([]portGroup, error) {
 			n += 4 * int(d[7])
 		}
 		if len(d) < n {
-			return nil, errors.New("a descriptor is cut off")
+			return nil, errors.New("a descriptor is truncated")
 		}
 		g := portGroup{tag: binary.BigEndian.Uint16(d[2:]), state: d[0] & 15, supported: d[1]}
 		for i := 8; i < n; i += 4 {
@@ -112,11 +112,11 @@ func checkPortGroups(groups []portGroup, rel, tag uint16) (*portGroup, error) {
 	for i := range groups {
 		g := &groups[i]
 		if !g.supports() {
-			return nil, fmt.Errorf("group %d is in state %d, of %02Xh that it can have", g.tag, g.state, g.supported)
+			return nil, fmt.Errorf("group %d is in state %d, but its supported states are %02Xh", g.tag, g.state, g.supported)
 		}
 		for _, port := range g.ports {
 			if seen[port] {
-				return nil, fmt.Errorf("port %d is there twice", port)
+				return nil, fmt.Errorf("port %d is listed twice", port)
 			}
 			seen[port] = true
 			if port == rel && g.tag == tag {
@@ -126,7 +126,7 @@ func checkPortGroups(groups []portGroup, rel, tag uint16) (*portGroup, error) {
 	}
 	switch {
 	case own == nil:
-		return nil, fmt.Errorf("port %d of group %d, which page 83h has, is not in the report", rel, tag)
+		return nil, fmt.Errorf("port %d of group %d from page 83h is not in the report", rel, tag)
 	case own.state > 1:
 		return nil, fmt.Errorf("group %d is in state %d", tag, own.state)
 	}
@@ -267,11 +267,11 @@ func aluaPortals(p *Probe) (string, error) {
 		}
 	}
 	if len(ports) < 2 {
-		return "", skipf("%d of %d portals can be reached, of %d portal groups", len(addresses)-away, len(addresses), len(ports))
+		return "", skipf("%d of %d portals are reachable, in %d portal groups", len(addresses)-away, len(addresses), len(ports))
 	}
 	found := fmt.Sprintf("%d portal groups, %s", len(ports), id)
 	if away > 0 {
-		found += fmt.Sprintf(", %d portals can not be reached", away)
+		found += fmt.Sprintf(", %d portals are unreachable", away)
 	}
 	return found, nil
 }

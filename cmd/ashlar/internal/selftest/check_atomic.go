@@ -12,8 +12,8 @@ import (
 func atomicChecks() map[string]targetCheck {
 	return map[string]targetCheck{
 		"ats": {
-			Area: "ATS", Title: "COMPARE AND WRITE", Want: "writes when equal; else 0E/1D/00 and writes nothing",
-			Advice: "VMFS locks the whole datastore by reservations instead, and heartbeats fail.", Writes: true, Run: compareAndWrite,
+			Area: "ATS", Title: "COMPARE AND WRITE", Want: "writes if the data is equal; otherwise 0E/1D/00 and no write",
+			Advice: "VMFS locks the whole datastore with reservations instead, and heartbeats fail.", Writes: true, Run: compareAndWrite,
 		},
 		"ats limit": {
 			Area: "ATS", Title: "page B0h, maximum compare and write length", Want: "1 block or more", Advice: "ESXi does not use ATS.",
@@ -65,11 +65,11 @@ func compareAndWrite(p *Probe) (string, error) {
 		return "", fmt.Errorf("equal data miscompares: %w", orGood(err))
 	}
 	if won, err := swap(p, p.Host, 0, 1, 3); err != nil || won {
-		return "", fmt.Errorf("other data compares as equal: %w", orGood(err))
+		return "", fmt.Errorf("different data compares as equal: %w", orGood(err))
 	}
 	b, err := p.ReadAt(0, p.BlockLen)
 	if err != nil || b[0] != 2 || b[len(b)-1] != 2 {
-		return "", fmt.Errorf("the block holds something else: %w", orGood(err))
+		return "", fmt.Errorf("the block has unexpected content: %w", orGood(err))
 	}
 	return "wrote when equal, 0E/1D/00 when not", nil
 }
@@ -109,7 +109,7 @@ func atsRace(p *Probe) (string, error) {
 			return "", err
 		}
 		if won == o.won {
-			return "", fmt.Errorf("round %d: both have won is %v", i+1, won)
+			return "", fmt.Errorf("round %d: expected one winner, but both hosts report success=%v", i+1, won)
 		}
 	}
 	return "200 rounds", nil
@@ -149,14 +149,14 @@ func atsHeartbeat(p *Probe) (string, error) {
 		won := false
 		d, err := timed(func() (err error) { won, err = swap(p, p.Host, 0, v, v+1); return err })
 		if failed = err; err == nil && !won {
-			failed = fmt.Errorf("beat %d miscompares although nobody else wrote", beats)
+			failed = fmt.Errorf("heartbeat %d miscompares although nobody else wrote", beats)
 		}
 		v, worst, beats = v+1, max(worst, d), beats+1
 		time.Sleep(50 * time.Millisecond)
 	}
 	failed = errors.Join(failed, <-load, <-load)
 	if failed == nil && worst > 8*time.Second {
-		failed = fmt.Errorf("a beat took %v", worst)
+		failed = fmt.Errorf("a heartbeat took %v", worst)
 	}
-	return fmt.Sprintf("%d beats, the slowest %v", beats, worst.Round(time.Microsecond)), failed
+	return fmt.Sprintf("%d heartbeats, the slowest %v", beats, worst.Round(time.Microsecond)), failed
 }

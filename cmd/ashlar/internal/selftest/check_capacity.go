@@ -18,8 +18,8 @@ func capacityChecks() map[string]targetCheck {
 		"mode 0a": modeCheck("MODE SENSE(6), control page 0Ah", 0x0a, 12),
 		"mode 1a": modeCheck("MODE SENSE(6), power page 1Ah", 0x1a, 0),
 		"cache": {
-			Area: "mode", Title: "write cache", Want: "WCE and the answer to SYNCHRONIZE CACHE fit together",
-			Advice: "The host believes data to be safe which is not, or flushes in vain.", Run: writeCache,
+			Area: "mode", Title: "write cache", Want: "WCE is consistent with the response to SYNCHRONIZE CACHE",
+			Advice: "The host assumes that data is durable when it is not, or flushes needlessly.", Run: writeCache,
 		},
 		"log 0c": {
 			Area: "log", Title: "LOG SENSE page 0Ch, provisioning", Want: "DS=1, SPF=0, parameters of 8 bytes (thin units)",
@@ -37,17 +37,17 @@ func capacityChecks() map[string]targetCheck {
 		},
 		"reads": {
 			Area: "SCSI", Title: "READ(10), READ(16), VERIFY(10), VERIFY(16)", Want: "GOOD at the first and the last block",
-			Advice: "The host can not use the unit.", Run: ordinaryReads,
+			Advice: "The host cannot use the unit.", Run: ordinaryReads,
 		},
 		"beyond": {
-			Area: "SCSI", Title: "READ(16) behind the end", Want: "05/21/00", Advice: "The host takes it for a broken disk.",
+			Area: "SCSI", Title: "READ(16) behind the end", Want: "05/21/00", Advice: "The host treats the disk as faulty.",
 			Run: func(p *Probe) (string, error) {
 				return p.Sense(RW16(opRead16, 0, p.Blocks, 1), p.BlockLen, nil, 5, 0x21)
 			},
 		},
 		"writes": {
-			Area: "SCSI", Title: "WRITE(10), WRITE(16), with FUA, WRITE AND VERIFY(10)", Want: "GOOD, and what was written is read",
-			Advice: "The host can not use the unit.", Writes: true, Run: ordinaryWrites,
+			Area: "SCSI", Title: "WRITE(10), WRITE(16), with FUA, WRITE AND VERIFY(10)", Want: "GOOD, and the data reads back",
+			Advice: "The host cannot use the unit.", Writes: true, Run: ordinaryWrites,
 		},
 		"sync": {
 			Area: "SCSI", Title: "SYNCHRONIZE CACHE(10) and (16)", Want: "GOOD", Advice: "File systems flush with it.",
@@ -60,7 +60,7 @@ func capacityChecks() map[string]targetCheck {
 		},
 		"opcodes": {
 			Area: "SCSI", Title: "REPORT SUPPORTED OPERATION CODES", Want: "lists READ(16) and WRITE(16)",
-			Advice: "Linux asks it before it uses WRITE SAME, ESXi before copy offload.", Run: supportedOpcodes,
+			Advice: "Linux queries it before it uses WRITE SAME, ESXi before copy offload.", Run: supportedOpcodes,
 		},
 	}
 }
@@ -87,14 +87,14 @@ func modeSense(p *Probe, page byte) (pages []byte, device byte, err error) {
 	case err != nil:
 		return nil, 0, err
 	case len(b) < 4 || int(b[0])+1 != len(b) || b[3] != 0:
-		return nil, 0, fmt.Errorf("header % x and %d bytes in all", b[:min(4, len(b))], len(b))
+		return nil, 0, fmt.Errorf("header % x and %d bytes in total", b[:min(4, len(b))], len(b))
 	}
 	return b[4:], b[2], nil
 }
 
 func modeCheck(title string, page byte, length int) targetCheck {
 	return targetCheck{
-		Area: "mode", Title: title, Want: "without block descriptors (DBD), the lengths fit", Advice: "The host reads cache and control bits from it.",
+		Area: "mode", Title: title, Want: "without block descriptors (DBD), and with consistent lengths", Advice: "The host reads cache and control bits from it.",
 		Run: func(p *Probe) (string, error) {
 			b, _, err := modeSense(p, page)
 			if err != nil {
@@ -110,7 +110,7 @@ func modeCheck(title string, page byte, length int) targetCheck {
 					n = 4 + int(binary.BigEndian.Uint16(b[2:]))
 				}
 				if n > len(b) {
-					return "", fmt.Errorf("page %02Xh is cut off", b[0]&0x3f)
+					return "", fmt.Errorf("page %02Xh is truncated", b[0]&0x3f)
 				}
 				if b[0]&0x3f == page && length != 0 && n != length {
 					return "", fmt.Errorf("page %02Xh of %d bytes, should be %d", page, n, length)
@@ -156,7 +156,7 @@ func logProvisioning(p *Probe) (string, error) {
 	case err != nil:
 		return "", mustSupport("LOG SENSE", err)
 	case len(b) < 4 || b[0] != 0x8c || b[1] != 0 || int(binary.BigEndian.Uint16(b[2:]))+4 != len(b) || (len(b)-4)%12 != 0:
-		return "", fmt.Errorf("header % x and %d bytes in all", b[:min(4, len(b))], len(b))
+		return "", fmt.Errorf("header % x and %d bytes in total", b[:min(4, len(b))], len(b))
 	}
 	n := 0
 	for d := b[4:]; len(d) >= 12; d = d[12:] {
@@ -213,7 +213,7 @@ func ordinaryWrites(p *Probe) (string, error) {
 			return "", fmt.Errorf("command %02Xh, byte 1 %02x: %w", cdb[0], cdb[1], err)
 		}
 		if got, err := p.ReadAt(0, len(want)); err != nil || !bytes.Equal(got, want) {
-			return "", fmt.Errorf("after command %02Xh other data is read: %w", cdb[0], orGood(err))
+			return "", fmt.Errorf("different data is read back after command %02Xh: %w", cdb[0], orGood(err))
 		}
 	}
 	return "GOOD", nil

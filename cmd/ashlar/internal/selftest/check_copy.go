@@ -15,7 +15,7 @@ import (
 func copyChecks() map[string]targetCheck {
 	return map[string]targetCheck{
 		"xcopy": {
-			Area: "copy", Title: "EXTENDED COPY of 1 MiB within the unit", Want: "GOOD, the data are there",
+			Area: "copy", Title: "EXTENDED COPY of 1 MiB within the unit", Want: "GOOD, the data is copied",
 			Advice: "Clones and migrations go through the host.", Writes: true, Run: extendedCopy,
 		},
 		"copy results": {
@@ -27,11 +27,11 @@ func copyChecks() map[string]targetCheck {
 			Advice: "Windows copies through the host; that is allowed.", Run: odxPage,
 		},
 		"odx": {
-			Area: "ODX", Title: "POPULATE TOKEN, RECEIVE ROD TOKEN INFORMATION, WRITE USING TOKEN", Want: "the data are there, each command below 4 s",
+			Area: "ODX", Title: "POPULATE TOKEN, RECEIVE ROD TOKEN INFORMATION, WRITE USING TOKEN", Want: "the data is copied, each command below 4 s",
 			Advice: "Windows falls back to reading and writing, after errors in its log.", Writes: true, Run: odxCopy,
 		},
 		"odx bad": {
-			Area: "ODX", Title: "WRITE USING TOKEN with a token of nobody", Want: "05/23", Advice: "Windows does not find its way back to ordinary copies.",
+			Area: "ODX", Title: "WRITE USING TOKEN with a token of nobody", Want: "05/23", Advice: "Windows does not fall back to an ordinary copy.",
 			Writes: true, Run: odxBadToken,
 		},
 	}
@@ -132,7 +132,7 @@ func odxPage(p *Probe) (string, error) {
 	for d := b[4:]; len(d) >= 4; {
 		n := 4 + int(binary.BigEndian.Uint16(d[2:]))
 		if n > len(d) {
-			return "", errors.New("a descriptor is cut off")
+			return "", errors.New("a descriptor is truncated")
 		}
 		types = append(types, fmt.Sprintf("%04Xh", binary.BigEndian.Uint16(d)))
 		d = d[n:]

@@ -15,22 +15,22 @@ func identityChecks() map[string]targetCheck {
 	return map[string]targetCheck{
 		"inquiry": {
 			Area: "INQUIRY", Title: "standard data", Want: "a connected disk, VERSION 4 or more, response data format 2, printable names",
-			Advice: "The host does not take the device for a disk that it can use.", Run: inquiryStandard,
+			Advice: "The host does not recognize the device as a usable disk.", Run: inquiryStandard,
 		},
 		"inquiry iscsi": {
 			Area: "INQUIRY", Title: "iSCSI version descriptor", Want: "version descriptor 0960h",
-			Advice: "The logo tests ask for it; hosts work without.", Run: inquiryDescriptor,
+			Advice: "The Windows logo tests require it; hosts work without it.", Run: inquiryDescriptor,
 		},
 		"lun 0": {
-			Area: "INQUIRY", Title: "LUN 0", Want: "answers INQUIRY, peripheral qualifier 0 or 1",
-			Advice: "Without an answer from LUN 0 the host does not look for other LUNs.", Run: inquiryLUN0,
+			Area: "INQUIRY", Title: "LUN 0", Want: "responds to INQUIRY, peripheral qualifier 0 or 1",
+			Advice: "Without a response from LUN 0 the host does not look for other LUNs.", Run: inquiryLUN0,
 		},
 		"lun absent": {
 			Area: "INQUIRY", Title: "LUN that is not mapped", Want: "05/25/00",
-			Advice: "Only this sense tells the host that a device is gone for good.", Run: lunAbsent,
+			Advice: "Only this sense code tells the host that a device is permanently gone.", Run: lunAbsent,
 		},
 		"report luns": {
-			Area: "INQUIRY", Title: "REPORT LUNS", Want: "lists this LUN", Advice: "The host finds LUNs by it.", Run: reportLUNs,
+			Area: "INQUIRY", Title: "REPORT LUNS", Want: "lists this LUN", Advice: "The host uses it to find LUNs.", Run: reportLUNs,
 		},
 		"vpd 00": {
 			Area: "VPD", Title: "page 00h", Want: "lists 00h, 80h and 83h in ascending order, and every listed page can be read",
@@ -38,7 +38,7 @@ func identityChecks() map[string]targetCheck {
 		},
 		"vpd 80": {
 			Area: "VPD", Title: "page 80h, serial number", Want: "a printable serial number",
-			Advice: "Hosts tell devices apart by it; give each volume its own.", Run: vpdSerial,
+			Advice: "Hosts use it to identify devices; give each volume its own.", Run: vpdSerial,
 		},
 		"vpd 83": {
 			Area: "VPD", Title: "page 83h, designator of the logical unit", Want: "a NAA, EUI-64 or name string designator of the logical unit",
@@ -46,11 +46,11 @@ func identityChecks() map[string]targetCheck {
 		},
 		"vpd 83 paths": {
 			Area: "VPD", Title: "page 83h on two paths", Want: "the same designator of the logical unit",
-			Advice: "Multipath software sees two devices and corrupts both: every path must give one designator.", Run: vpdPaths,
+			Advice: "Multipath software sees two devices and corrupts both: every path must report the same designator.", Run: vpdPaths,
 		},
 		"vpd 83 port": {
 			Area: "VPD", Title: "page 83h, target port", Want: "a relative target port identifier and, if TPGS is not 0, a target port group",
-			Advice: "Multipath software can not tell the paths apart.", Run: vpdPort,
+			Advice: "Multipath software cannot tell the paths apart.", Run: vpdPort,
 		},
 		"vpd b1": {
 			Area: "VPD", Title: "page B1h, rotation rate", Want: "length 3Ch",
@@ -58,7 +58,7 @@ func identityChecks() map[string]targetCheck {
 		},
 		"product unique": {
 			Area: "INQUIRY", Title: "product identification", Want: "8 characters that are not blank",
-			Advice: "ESXi wants the first 8 characters to be unique to the volume.", Run: inquiryProduct,
+			Advice: "ESXi requires the first 8 characters to be unique to the volume.", Run: inquiryProduct,
 		},
 	}
 }

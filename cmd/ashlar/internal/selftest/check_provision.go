@@ -18,11 +18,11 @@ func provisionChecks() map[string]targetCheck {
 			Advice: "The host splits I/O badly, and does not send UNMAP.", Run: blockLimits,
 		},
 		"granularity": {
-			Area: "VPD", Title: "page B0h, UNMAP granularity", Want: "1 MiB or less", Advice: "VMFS 6 reclaims space by itself only then.", Run: granularity,
+			Area: "VPD", Title: "page B0h, UNMAP granularity", Want: "1 MiB or less", Advice: "VMFS 6 reclaims space automatically only at such a granularity.", Run: granularity,
 		},
 		"vpd b2": {
 			Area: "VPD", Title: "page B2h, logical block provisioning", Want: "on thin units LBPU=1 and provisioning type thin",
-			Advice: "The host does not give space back.", Run: provisioningPage,
+			Advice: "The host does not reclaim space.", Run: provisioningPage,
 		},
 		"lbprz": {
 			Area: "thin", Title: "LBPRZ", Want: "the same in READ CAPACITY(16) and page B2h", Advice: "The host does not know what unmapped blocks read as.",
@@ -30,11 +30,11 @@ func provisionChecks() map[string]targetCheck {
 		},
 		"unmap": {
 			Area: "thin", Title: "UNMAP", Want: "GOOD; reads zeroes if LBPRZ is 1; GET LBA STATUS says deallocated",
-			Advice: "Space is not given back.", Writes: true, Run: unmapRead,
+			Advice: "Space is not reclaimed.", Writes: true, Run: unmapRead,
 		},
 		"unmap latency": {
 			Area: "thin", Title: "UNMAP and I/O together", Want: "98.5 % of writes below 100 ms, all below 500 ms",
-			Advice: "The logo test for SSDs fails; see what the target does while it frees.", Writes: true, Run: unmapLatency,
+			Advice: "The logo test for SSDs fails; check what delays writes while the target frees space.", Writes: true, Run: unmapLatency,
 		},
 		"write same zeroes": {
 			Area: "offload", Title: "WRITE SAME(16) with zeroes", Want: "GOOD, reads zeroes", Advice: "The host zeroes disks by writing, which is slow.",

@@ -12,11 +12,11 @@ import (
 func reservationChecks() map[string]targetCheck {
 	return map[string]targetCheck{
 		"pr in": {
-			Area: "PR", Title: "READ KEYS, READ RESERVATION, REPORT CAPABILITIES", Want: "answered",
+			Area: "PR", Title: "READ KEYS, READ RESERVATION, REPORT CAPABILITIES", Want: "GOOD",
 			Advice: "Clusters need persistent reservations.", Run: reserveIn,
 		},
 		"pr cluster": {
-			Area: "PR", Title: "register, reserve (type 5), conflict, preempt, clear, with two hosts", Want: "as cluster validation wants it",
+			Area: "PR", Title: "register, reserve (type 5), conflict, preempt, clear, with two hosts", Want: "as cluster validation requires",
 			Advice: "A failover cluster does not accept the disk.", Writes: true, Run: reserveCluster,
 		},
 		"pr paths": {
@@ -24,7 +24,7 @@ func reservationChecks() map[string]targetCheck {
 			Advice: "Multipath software registers every path of the host.", Writes: true, Run: reservePaths,
 		},
 		"pr reset": {
-			Area: "PR", Title: "reservation after LOGICAL UNIT RESET", Want: "still there", Advice: "A reset must not free another host's disk.",
+			Area: "PR", Title: "reservation after LOGICAL UNIT RESET", Want: "still held", Advice: "A reset must not free another host's disk.",
 			Writes: true, Run: reserveReset,
 		},
 		"pr types": {
@@ -182,18 +182,18 @@ func reserveCluster(p *Probe) (string, error) {
 	var s stepper
 	s.do("register", func() error { return mustSupport("PERSISTENT RESERVE OUT", prOut(a, prIgnore, 0, 0, keyA)) })
 	s.do("reserve", func() error { return prOut(a, prReserve, kind, keyA, 0) })
-	s.do("write of the owner", func() error { return blockWrite(p, a) })
-	s.conflicts("write of an unregistered host", func() error { return blockWrite(p, b) })
-	s.do("read of an unregistered host", func() error {
+	s.do("write by the owner", func() error { return blockWrite(p, a) })
+	s.conflicts("write by an unregistered host", func() error { return blockWrite(p, b) })
+	s.do("read by an unregistered host", func() error {
 		_, err := dataOf(b, RW16(opRead16, 0, p.At(0), 1), p.BlockLen)
 		return err
 	})
 	s.conflicts("reserve without registration", func() error { return prOut(b, prReserve, kind, keyB, 0) })
 	s.do("registration of the second host", func() error { return prOut(b, prRegister, 0, 0, keyB) })
-	s.do("write of a registered host", func() error { return blockWrite(p, b) })
+	s.do("write by a registered host", func() error { return blockWrite(p, b) })
 	s.conflicts("second reservation", func() error { return prOut(b, prReserve, kind, keyB, 0) })
 	s.do("preempt", func() error { return prOut(b, prPreempt, kind, keyB, keyA) })
-	s.conflicts("write of the host that lost", func() error { return blockWrite(p, a) })
+	s.conflicts("write by the preempted host", func() error { return blockWrite(p, a) })
 	s.do("read reservation", func() error { return heldBy(b, keyB, kind) })
 	s.do("release", func() error { return prOut(b, prRelease, kind, keyB, 0) })
 	s.do("write after the release", func() error { return blockWrite(p, a) })
@@ -204,7 +204,7 @@ func reserveCluster(p *Probe) (string, error) {
 		}
 		return nil
 	})
-	return "as it should be", s.err
+	return "as expected", s.err
 }
 
 // heldBy checks that there is a reservation with a key and a type.
@@ -245,7 +245,7 @@ func reservePaths(p *Probe) (string, error) {
 	s.do("write over the first path", func() error { return blockWrite(p, p.Host) })
 	s.do("write over the second path", func() error { return blockWrite(p, h) })
 	s.do("unregister the second path", func() error { return prOut(h, prRegister, 0, keyA, 0) })
-	s.do("reservation stays", func() error { return heldBy(p.Host, keyA, 5) })
+	s.do("reservation remains", func() error { return heldBy(p.Host, keyA, 5) })
 	return "both paths", s.err
 }
 
@@ -266,8 +266,8 @@ func reserveReset(p *Probe) (string, error) {
 		return err
 	})
 	s.do("reservation", func() error { return heldBy(a, keyA, 5) })
-	s.conflicts("write of the other host", func() error { return blockWrite(p, b) })
-	return "still there", s.err
+	s.conflicts("write by the other host", func() error { return blockWrite(p, b) })
+	return "still held", s.err
 }
 
 func reserveTypes(p *Probe) (string, error) {
@@ -291,10 +291,10 @@ func reserve6(p *Probe) (string, error) {
 	defer func() { _ = retryUnitAttention(a, release, nil) }()
 	var s stepper
 	s.do("reserve", func() error { return mustSupport("RESERVE(6)", retryUnitAttention(a, reserve, nil)) })
-	s.do("write of the owner", func() error { return blockWrite(p, a) })
-	s.conflicts("write of the other host", func() error { return blockWrite(p, b) })
-	s.conflicts("reserve of the other host", func() error { return retryUnitAttention(b, reserve, nil) })
+	s.do("write by the owner", func() error { return blockWrite(p, a) })
+	s.conflicts("write by the other host", func() error { return blockWrite(p, b) })
+	s.conflicts("reserve by the other host", func() error { return retryUnitAttention(b, reserve, nil) })
 	s.do("release", func() error { return retryUnitAttention(a, release, nil) })
-	s.do("write of the other host after the release", func() error { return blockWrite(p, b) })
-	return "as it should be", s.err
+	s.do("write by the other host after the release", func() error { return blockWrite(p, b) })
+	return "as expected", s.err
 }

@@ -17,11 +17,11 @@ func sessionChecks() map[string]targetCheck {
 			Advice: "Administrators add the portal and expect the target to appear. Allow this initiator, or discovery without CHAP.", Run: discovery,
 		},
 		"login time": {
-			Area: "iSCSI", Title: "login time", Want: "less than 5 s", Advice: "ESXi gives up a login after 5 s.", Run: loginTime,
+			Area: "iSCSI", Title: "login time", Want: "less than 5 s", Advice: "ESXi abandons a login after 5 s.", Run: loginTime,
 		},
 		"digests": {
 			Area: "iSCSI", Title: "header and data digests", Want: "all combinations log in and read",
-			Advice: "Hosts may be told to use CRC32C; the target must agree or choose None.", Run: digests,
+			Advice: "Hosts may be configured to use CRC32C; the target must agree or choose None.", Run: digests,
 		},
 		"initial r2t": {
 			Area: "iSCSI", Title: "InitialR2T and ImmediateData", Want: "each combination logs in and reads", Advice: "Hosts differ in their defaults.", Run: dataModes,
@@ -30,20 +30,20 @@ func sessionChecks() map[string]targetCheck {
 			Area: "iSCSI", Title: "ErrorRecoveryLevel 0, one connection", Want: "accepted", Advice: "The host offers nothing else.", Run: plainSession,
 		},
 		"many sessions": {
-			Area: "iSCSI", Title: "sessions of one host", Want: "8 sessions with ISIDs of their own work together",
+			Area: "iSCSI", Title: "sessions of one host", Want: "8 sessions with distinct ISIDs work concurrently",
 			Advice: "Multipath software opens one session for each path.", Run: manySessions,
 		},
 		"relogin": {
 			Area: "iSCSI", Title: "login with an ISID in use", Want: "the old session ends, the new one works",
-			Advice: "A host that lost its connection comes back with its ISID.", Run: relogin,
+			Advice: "A host that lost its connection reconnects with the same ISID.", Run: relogin,
 		},
-		"ping": {Area: "iSCSI", Title: "NOP-Out", Want: "answered with its data in time", Advice: "The host takes the path for dead.", Run: ping},
+		"ping": {Area: "iSCSI", Title: "NOP-Out", Want: "a timely NOP-In with the same data", Advice: "The host treats the path as dead.", Run: ping},
 		"window": {
 			Area: "iSCSI", Title: "command window", Want: "32 commands or more, 128 for full speed",
-			Advice: "The queue depth of the host is cut down to the window.", Run: commandWindow,
+			Advice: "The window limits the host's queue depth.", Run: commandWindow,
 		},
 		"unknown command": {
-			Area: "iSCSI", Title: "unknown command", Want: "05/20/00 at once", Advice: "The host waits for its timeout, then resets the device.",
+			Area: "iSCSI", Title: "unknown command", Want: "05/20/00 immediately", Advice: "The host waits for its timeout, then resets the device.",
 			Run: func(p *Probe) (string, error) { return p.Sense(serviceCDB(0xff, 0, 0), 0, nil, 5, 0x20) },
 		},
 		"residual": {
@@ -55,7 +55,7 @@ func sessionChecks() map[string]targetCheck {
 		},
 		"lun reset": {
 			Area: "iSCSI", Title: "LOGICAL UNIT RESET", Want: "complete; then 06/29 for every session",
-			Advice: "The host does not know that its commands and reservations of the old kind are gone.", Writes: true, Run: lunReset,
+			Advice: "The host does not know that its commands and RESERVE(6) reservations are gone.", Writes: true, Run: lunReset,
 		},
 		"start stop": {
 			Area: "SCSI", Title: "START STOP UNIT, start", Want: "GOOD; the path stays", Advice: "Path software starts units before it uses a path.",
@@ -283,7 +283,7 @@ func taskManagement(h *wire.Host, function byte, ref, refCmdSN uint32) (byte, er
 			return r.BHS[2], nil
 		}
 	}
-	return 0, errors.New("no answer among 4096")
+	return 0, errors.New("no response within 4096 PDUs")
 }
 
 // abortTask aborts a write while the target waits for its data.
@@ -331,7 +331,7 @@ func lunReset(p *Probe) (string, error) {
 			return "", err
 		}
 		if r.Sense.Key != 6 || r.Sense.ASC != 0x29 {
-			return "", fmt.Errorf("session %d finds %w", i+1, orGood(r.Err()))
+			return "", fmt.Errorf("session %d reports %w", i+1, orGood(r.Err()))
 		}
 	}
 	return "complete, 06/29 for both sessions", nil

@@ -43,7 +43,7 @@ type Probe struct {
 const writesMin = 4 << 20
 
 // errRangeSmall says that the allowed range is too small or not on the logical unit.
-var errRangeSmall = errors.New("the blocks to be written must lie on the logical unit and be 4 MiB or more")
+var errRangeSmall = errors.New("the writable range must be within the logical unit and at least 4 MiB")
 
 // NewProbe logs in and reads the size of the logical unit.
 func NewProbe(ctx context.Context, o HostOptions) (*Probe, error) {
@@ -87,13 +87,13 @@ func loginAdvice(err error) string {
 	}
 	switch [2]byte{refused.Class, refused.Detail} {
 	case [2]byte{1, 1}, [2]byte{1, 2}:
-		return ": the target is served by another portal, which discovery tells"
+		return ": the target is served by another portal, which discovery reports"
 	case [2]byte{2, 1}:
-		return ": the target wants CHAP with the right user and secret (USER@ in the URL and --secret-file), or none"
+		return ": the target requires CHAP with the correct user and secret (USER@ in the URL and --secret-file), or no CHAP at all"
 	case [2]byte{2, 2}:
-		return ": the target does not let this initiator in: allow it there, or give the name of one that is allowed with --initiator"
+		return ": the target denies this initiator access: allow it on the target, or pass an allowed name with --initiator"
 	case [2]byte{2, 3}:
-		return ": there is no target of this name, or it does not let this initiator in (--initiator)"
+		return ": the target does not exist, or denies this initiator access (--initiator)"
 	}
 	return ""
 }
@@ -224,7 +224,7 @@ func isUnsupported(err error) bool {
 // skipIfUnsupported turns the error of an unsupported command into a skip.
 func skipIfUnsupported(what string, err error) error {
 	if isUnsupported(err) {
-		return skipf("%s is not supported (%v): the host does without", what, err)
+		return skipf("%s is not supported (%v): the host works without it", what, err)
 	}
 	return err
 }

@@ -29,7 +29,7 @@ func (p *Probe) VPDOf(h *wire.Host, page byte) ([]byte, error) {
 	case err != nil:
 		return nil, fmt.Errorf("page %02Xh: %w", page, err)
 	case len(b) < 4 || b[1] != page || len(b) != 4+int(binary.BigEndian.Uint16(b[2:])):
-		return nil, fmt.Errorf("page %02Xh: %d bytes whose header does not fit", page, len(b))
+		return nil, fmt.Errorf("page %02Xh: %d bytes with an inconsistent header", page, len(b))
 	}
 	return b, nil
 }
@@ -49,7 +49,7 @@ func (p *Probe) Designators(h *wire.Host) ([]Designator, error) {
 	var out []Designator
 	for d := b[4:]; len(d) > 0; d = d[4+int(d[3]):] {
 		if len(d) < 4 || len(d) < 4+int(d[3]) {
-			return nil, errors.New("page 83h: a designator is cut off")
+			return nil, errors.New("page 83h: a designator is truncated")
 		}
 		out = append(out, Designator{d[1] >> 4 & 3, d[1] & 15, d[0] & 15, d[4 : 4+int(d[3])]})
 	}

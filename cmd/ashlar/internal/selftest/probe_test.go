@@ -44,7 +44,7 @@ func TestParseRange(t *testing.T) {
 
 // TestLoginAdvice: a login that is refused comes with the flag that helps.
 func TestLoginAdvice(t *testing.T) {
-	for status, want := range map[[2]byte]string{{2, 1}: "--secret-file", {2, 2}: "--initiator", {2, 3}: "no target of this name", {1, 1}: "another portal", {3, 0}: ""} {
+	for status, want := range map[[2]byte]string{{2, 1}: "--secret-file", {2, 2}: "--initiator", {2, 3}: "the target does not exist", {1, 1}: "another portal", {3, 0}: ""} {
 		err := fmt.Errorf("dial: %w", &wire.LoginError{Class: status[0], Detail: status[1]})
 		if got := loginAdvice(err); !strings.Contains(got, want) || (got == "") != (want == "") {
 			t.Errorf("%v: %q, want %q", status, got, want)

@@ -62,7 +62,7 @@ type Report struct {
 }
 
 // errProfile says that a profile is unknown.
-var errProfile = errors.New("the host is windows, esxi or linux")
+var errProfile = errors.New("the host must be windows, esxi or linux")
 
 // Run runs the checks of a profile. It returns an error if no check could run, for example after a refused login.
 func Run(ctx context.Context, o Options) (*Report, error) {
@@ -113,7 +113,7 @@ func runCheck(p *Probe, c targetCheck) Result {
 		return r
 	}
 	if err := p.EnsureSession(); err != nil {
-		r.Verdict, r.Found, r.Advice = Fail, err.Error(), "The target does not let this host in again: see its log."
+		r.Verdict, r.Found, r.Advice = Fail, err.Error(), "This host cannot log in again: see the target's log."
 		return r
 	}
 	began := time.Now()

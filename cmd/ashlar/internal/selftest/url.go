@@ -20,7 +20,7 @@ type URL struct {
 const portDefault = "3260"
 
 // errURL says that a URL has a form that ParseURL does not read.
-var errURL = errors.New("give iscsi://[USER[%SECRET]@]HOST[:PORT]/TARGET/LUN")
+var errURL = errors.New("expected iscsi://[USER[%SECRET]@]HOST[:PORT]/TARGET/LUN")
 
 // ParseURL reads the form of libiscsi and QEMU. An IPv6 address stands in brackets.
 func ParseURL(s string) (URL, error) {
@@ -59,7 +59,7 @@ func cutLast(s, sep string) (before, after string, ok bool) {
 }
 
 // errRange says that a range has a form that ParseRange does not read.
-var errRange = errors.New("give FIRST-LAST, two logical block addresses, or all")
+var errRange = errors.New("expected FIRST-LAST (two logical block addresses) or all")
 
 // AllBlocks is the range of the whole logical unit.
 var AllBlocks = Range{Count: 1<<64 - 1}
