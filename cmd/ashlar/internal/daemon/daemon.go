@@ -186,7 +186,7 @@ func withRole(name string, err error) error {
 }
 
 // Version is the release that --version prints and daemons report to the cluster.
-const Version = "0.1.0"
+const Version = "0.3.0-dev"
 
 // errStopped ends the group of a daemon that stopped cleanly.
 var errStopped = errors.New("stopped")
