@@ -1,12 +1,12 @@
-// Command ashlar is a replicated block store that is attached over iSCSI: every daemon, a whole cluster for one
-// machine, and the administrator's verbs.
+// Command ashlar is a replicated block store that hosts attach over iSCSI. The one binary contains every daemon, a
+// single-machine cluster, and the administrative commands.
 //
 //	ashlar dev                                   a whole cluster on this machine
 //	ashlar metaserver|chunkserver|gateway|etcd   one daemon each, --config FILE
 //	ashlar volume|target|cluster|chunkserver|gateway|copyset …   administration
 //	ashlar machine|user|context …                certificates and tokens
 //	ashlar top, ashlar console                   the cluster in a terminal, and in a browser
-//	ashlar selftest windows|esxi|linux URL       checks a target as such a host does
+//	ashlar selftest windows|esxi|linux URL       checks a target as that kind of host uses it
 //	ashlar fsck DIR                              checks the disk of a stopped chunkserver
 //
 // This package only wires the commands together and handles signals. The rest is in:
@@ -42,7 +42,7 @@ func main() {
 	os.Exit(run(os.Args[1:]))
 }
 
-// run returns the exit status. The first SIGINT or SIGTERM ends the context, the second one the process.
+// run returns the exit status. The first SIGINT or SIGTERM cancels the context; the second kills the process.
 func run(args []string) int {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
@@ -67,14 +67,14 @@ func execute(ctx context.Context, root *cobra.Command, args []string) error {
 	return cli.CheckFailure(c, args, err)
 }
 
-// isTerminal tells whether f is a terminal.
+// isTerminal reports whether f is a terminal.
 func isTerminal(f *os.File) bool {
 	i, err := f.Stat()
 	return err == nil && i.Mode()&os.ModeCharDevice != 0
 }
 
-// runs returns the note that a daemon prints when it was started at a terminal. Programs read its log in the same place,
-// so they do not get the note.
+// runs returns the hint that a daemon prints when it is started from a terminal. It is not printed otherwise, because
+// programs read the log from the same stream.
 func runs(d *cobra.Command) string {
 	var verbs []string
 	for _, v := range d.Commands() {

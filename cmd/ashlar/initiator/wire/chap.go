@@ -40,13 +40,13 @@ func CHAPResponse(algorithm int, id byte, secret string, challenge []byte) []byt
 	return nil
 }
 
-// Hex encodes a binary value as hexadecimal digits (RFC 7143 section 6.1).
+// Hex encodes a binary value in hexadecimal (RFC 7143 section 6.1).
 func Hex(b []byte) string { return "0x" + hex.EncodeToString(b) }
 
 // Base64 encodes a binary value in base64.
 func Base64(b []byte) string { return "0b" + base64.StdEncoding.EncodeToString(b) }
 
-// Binary decodes both forms.
+// Binary decodes a binary value in hexadecimal or base64.
 func Binary(s string) ([]byte, error) {
 	switch {
 	case strings.HasPrefix(s, "0x"), strings.HasPrefix(s, "0X"):

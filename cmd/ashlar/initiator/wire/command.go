@@ -36,12 +36,12 @@ func (e *StatusError) Error() string {
 	return fmt.Sprintf("SCSI status %#02x", e.Status)
 }
 
-// ErrRejected says that the target answered a request with a Reject.
+// ErrRejected means that the target responded to a request with a Reject PDU.
 var ErrRejected = errors.New("rejected")
 
-// Do runs one command. in is the expected length of data-in, out the data to send; one of them is empty. Do sends
-// immediate and unsolicited data as negotiated and answers R2Ts. An error concerns the connection or the protocol;
-// the SCSI status is in the result.
+// Do runs one command. in is the expected length of data-in, and out the data to send; at most one of them is
+// non-empty. Do sends immediate and unsolicited data as negotiated and responds to R2Ts. An error means a connection or
+// protocol failure; the SCSI status is in the result.
 func (h *Host) Do(cdb []byte, in int, out []byte) (Result, error) {
 	itt, err := h.Start(cdb, in, out)
 	if err != nil {
@@ -76,7 +76,7 @@ func (h *Host) Start(cdb []byte, in int, out []byte) (itt uint32, err error) {
 	return itt, h.Request(ps...)
 }
 
-// burst cuts out[from:to] into one sequence of Data-Out.
+// burst splits out[from:to] into one sequence of Data-Out PDUs.
 func (h *Host) burst(itt, ttt uint32, out []byte, from, to int) []PDU {
 	var ps []PDU
 	for sn := uint32(0); from < to; sn++ {
@@ -91,7 +91,7 @@ func (h *Host) burst(itt, ttt uint32, out []byte, from, to int) []PDU {
 	return ps
 }
 
-// Finish waits for the end of the command itt, and sends the data that the target requests.
+// Finish waits for the command itt to complete, and sends the data that the target requests.
 func (h *Host) Finish(itt uint32, out []byte) (Result, error) {
 	var r Result
 	for {

@@ -13,7 +13,7 @@ import (
 	"time"
 )
 
-// TimeoutDefault bounds one wait for the target.
+// TimeoutDefault is the default timeout of each wait for the target.
 const TimeoutDefault = 5 * time.Second
 
 // dataMax is the longest data segment that Recv accepts, in bytes.
@@ -21,19 +21,19 @@ const dataMax = 1 << 24
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// ErrQuiet says that the target sent nothing within the limit.
+// ErrQuiet means that the target sent nothing before the timeout.
 var ErrQuiet = errors.New("no response from the target")
 
-// ErrHungUp says that the target closed the connection.
+// ErrHungUp means that the target closed the connection.
 var ErrHungUp = errors.New("the target closed the connection")
 
 // Conn is one connection. Send and Recv may be used by one goroutine each.
 type Conn struct {
-	// HeaderDigest and DataDigest say whether CRC32C is in use.
+	// HeaderDigest and DataDigest enable the CRC32C digests.
 	HeaderDigest, DataDigest bool
 	// CorruptHeaderDigest and CorruptDataDigest damage the digest of the next PDU.
 	CorruptHeaderDigest, CorruptDataDigest bool
-	// Timeout bounds each wait.
+	// Timeout applies to each send and receive.
 	Timeout time.Duration
 
 	nc net.Conn
@@ -43,7 +43,7 @@ type Conn struct {
 // Dial connects to HOST:PORT.
 func Dial(ctx context.Context, address string) (*Conn, error) { return DialFrom(ctx, nil, address) }
 
-// DialFrom connects from an address of this machine, nil for any.
+// DialFrom connects from the given local address, or from any if it is nil.
 func DialFrom(ctx context.Context, from net.IP, address string) (*Conn, error) {
 	d := net.Dialer{Timeout: TimeoutDefault}
 	if from != nil {
@@ -74,7 +74,7 @@ func (c *Conn) CloseWrite() {
 	}
 }
 
-// pad returns the zero bytes that follow a data segment of n bytes.
+// pad returns the number of zero bytes that follow a data segment of n bytes.
 func pad(n int) int { return -n & 3 }
 
 // encode appends the wire format of a PDU.
@@ -110,7 +110,7 @@ func (c *Conn) digest(b []byte, at int, corrupt *bool) []byte {
 	return binary.LittleEndian.AppendUint32(b, sum)
 }
 
-// Send sends PDUs in one piece.
+// Send sends PDUs in a single write.
 func (c *Conn) Send(ps ...PDU) error {
 	var b []byte
 	for i := range ps {
@@ -119,7 +119,7 @@ func (c *Conn) Send(ps ...PDU) error {
 	return c.SendBytes(b)
 }
 
-// SendBytes sends bytes as they are.
+// SendBytes sends raw bytes.
 func (c *Conn) SendBytes(b []byte) error {
 	if err := c.nc.SetWriteDeadline(time.Now().Add(c.Timeout)); err != nil {
 		return hungUp(err)
@@ -142,21 +142,20 @@ func hungUp(err error) error {
 	return err
 }
 
-// DigestError says that a PDU of the target has a wrong digest.
+// DigestError reports a PDU from the target with a wrong digest.
 type DigestError struct{ What string }
 
 func (e *DigestError) Error() string { return "wrong " + e.What + " digest from the target" }
 
-// PaddingError says that a PDU of the target has padding that is not zero.
+// PaddingError reports a PDU from the target with non-zero padding.
 type PaddingError struct{ Pad []byte }
 
 func (e *PaddingError) Error() string { return fmt.Sprintf("padding % x from the target", e.Pad) }
 
-// Recv waits for the next PDU, at most Timeout.
+// Recv waits up to Timeout for the next PDU.
 func (c *Conn) Recv() (PDU, error) { return c.RecvWithin(c.Timeout) }
 
-// RecvWithin waits for the next PDU, at most d. It returns ErrQuiet after that, and ErrHungUp if the connection is
-// closed.
+// RecvWithin waits up to d for the next PDU. It returns ErrQuiet on timeout, and ErrHungUp if the connection is closed.
 func (c *Conn) RecvWithin(d time.Duration) (PDU, error) {
 	var p PDU
 	if err := c.nc.SetReadDeadline(time.Now().Add(d)); err != nil {

@@ -9,9 +9,9 @@
 //	conn.go     Conn: frames on a socket, with padding and CRC32C digests
 //	text.go     key=value text
 //	chap.go     CHAP responses
-//	host.go     Host: a Conn with sequence numbers; login step by step or at once
+//	host.go     Host: a Conn with sequence numbers; login step by step or in one call
 //	command.go  Host.Do: a SCSI command with all its data
 //	sense.go    sense data
 //
-// A Host belongs to one goroutine. Every wait has the limit of Conn.Timeout.
+// A Host belongs to one goroutine. Conn.Timeout applies to every wait.
 package wire

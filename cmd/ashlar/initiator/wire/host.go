@@ -18,14 +18,14 @@ const (
 	FullFeature = 3
 )
 
-// Login has the parameters of a login.
+// Login holds the parameters of a login.
 type Login struct {
 	Initiator string
-	Target    string // empty: a discovery session
+	Target    string // empty for a discovery session
 	ISID      [6]byte
 	TSIH      uint16
 	CID       uint16
-	// Keys are offered in the operational stage, beside the names; nil: UsualKeys.
+	// Keys are offered in the operational stage. If nil, UsualKeys are offered.
 	Keys []string
 	// User and Secret, if not empty, offer CHAP. MutualSecret, if not empty, requires the target to authenticate
 	// itself.
@@ -59,7 +59,7 @@ func WithKeys(change ...string) []string {
 	return out
 }
 
-// LoginError says that the target refused a login (RFC 7143 section 11.13.5).
+// LoginError reports that the target refused a login (RFC 7143 section 11.13.5).
 type LoginError struct {
 	Class, Detail byte
 	Text          []byte
@@ -133,7 +133,7 @@ func (h *Host) Stamp(p *PDU) {
 	}
 }
 
-// Request stamps PDUs and sends them in one piece.
+// Request stamps PDUs and sends them in a single write.
 func (h *Host) Request(ps ...PDU) error {
 	for i := range ps {
 		h.Stamp(&ps[i])
@@ -141,10 +141,10 @@ func (h *Host) Request(ps ...PDU) error {
 	return h.Send(ps...)
 }
 
-// Next waits for a PDU, answers pings of the target, and updates the sequence numbers.
+// Next waits for a PDU, responds to the target's pings, and updates the sequence numbers.
 func (h *Host) Next() (PDU, error) { return h.NextWithin(h.Timeout) }
 
-// NextWithin is Next with a limit.
+// NextWithin is like Next, with the timeout d.
 func (h *Host) NextWithin(d time.Duration) (PDU, error) {
 	until := time.Now().Add(d)
 	for {
@@ -198,7 +198,7 @@ func (h *Host) LoginPDU(flags, csg, nsg byte, text []byte) PDU {
 	return p
 }
 
-// Step sends a Login Request and returns the answer. A refusal is a *LoginError.
+// Step sends a Login Request and returns the response. A refusal is a *LoginError.
 func (h *Host) Step(flags, csg, nsg byte, pairs ...string) (PDU, error) {
 	return h.StepPDU(h.LoginPDU(flags, csg, nsg, Keys(pairs...)))
 }
@@ -226,7 +226,7 @@ func (h *Host) StepPDU(p PDU) (PDU, error) {
 	return r, h.take(r.Data)
 }
 
-// take applies the negotiated values in the target's answers.
+// take applies the negotiated values in a login response.
 func (h *Host) take(text []byte) error {
 	for _, p := range Pairs(text) {
 		k, v, _ := strings.Cut(p, "=")
@@ -250,7 +250,7 @@ func (h *Host) take(text []byte) error {
 	return nil
 }
 
-// number parses the answer to a numeric key. If the target did not accept the key, number returns was.
+// number parses the response to a numeric key. If the target did not accept the key, it returns was.
 func number(s string, was int) (int, error) {
 	switch s {
 	case "Irrelevant", "Reject", "NotUnderstood":
@@ -303,7 +303,7 @@ func (h *Host) Negotiate(keys []string) error {
 	return fmt.Errorf("login did not end after %d rounds", loginRoundsMax)
 }
 
-// SwitchDigests enables the digests in the target's answers.
+// SwitchDigests enables the digests that the target agreed to.
 func (h *Host) SwitchDigests() {
 	v, _ := Lookup(h.Answers, "HeaderDigest")
 	h.HeaderDigest = v == "CRC32C"

@@ -37,10 +37,10 @@ const (
 	Underflow = 0x02 // byte 1 of a response: U
 )
 
-// Reserved is the value of a task tag that names no task.
+// Reserved is the task tag that refers to no task.
 const Reserved = 0xffffffff
 
-// BHSLen is the length of the basic header segment, bytes.
+// BHSLen is the length of the basic header segment, in bytes.
 const BHSLen = 48
 
 // PDU is one protocol data unit. Conn.Send sets its length fields, unless Raw is set.

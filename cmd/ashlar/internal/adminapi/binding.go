@@ -13,7 +13,7 @@ import (
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 )
 
-// Binding is the way of a host to a volume. The command line prints it as JSON.
+// Binding describes how a host reaches a volume. The command line prints it as JSON.
 type Binding struct {
 	Volume    string   `json:"volume"`
 	Target    string   `json:"target"`
@@ -24,16 +24,17 @@ type Binding struct {
 	// PendingGateways is set only when some gateways have not confirmed the binding.
 	PendingGateways []string `json:"pending_gateways,omitempty"`
 
-	// gateways has the name of the gateway of each portal, and down the names of the gateways whose portals are missing.
+	// gateways holds the gateway name for each portal, and down the gateways whose portals are omitted because they are
+	// down.
 	gateways, down []string
 }
 
-// BindingTarget returns the name of the target of a volume's bindings.
+// BindingTarget returns the name of the target that holds a volume's bindings.
 func BindingTarget(v *metav1.Volume) string {
 	return "iqn.2026-11.dev.ashlar:v." + hex.EncodeToString(v.GetNaa())
 }
 
-// NewBinding describes the binding with an access entry.
+// NewBinding returns the binding that corresponds to an access list entry.
 func NewBinding(v *metav1.Volume, i *metav1.Initiator, gateways []*metav1.Gateway) *Binding {
 	b := &Binding{Volume: v.GetName(), Target: BindingTarget(v), Initiator: i.GetName(), ChapUser: i.GetChapUser(), Portals: []string{}}
 	for _, g := range gateways {
@@ -48,7 +49,7 @@ func NewBinding(v *metav1.Volume, i *metav1.Initiator, gateways []*metav1.Gatewa
 	return b
 }
 
-// AlreadyBoundError refuses a second host for a volume that is not shared.
+// AlreadyBoundError is returned when a second host is bound to a volume that is not shared.
 type AlreadyBoundError struct{ Volume, Host string }
 
 func (e *AlreadyBoundError) Error() string {
@@ -56,7 +57,7 @@ func (e *AlreadyBoundError) Error() string {
 		e.Volume, e.Host)
 }
 
-// Bind makes the missing parts of a binding. So a repetition gives the same answer.
+// Bind creates whichever parts of a binding are missing, so it is idempotent.
 func Bind(ctx context.Context, admin metav1.AdminClient, v *metav1.Volume, i *metav1.Initiator, shared bool) (*Binding, error) {
 	iqn := BindingTarget(v)
 	if _, err := admin.CreateTarget(ctx, &metav1.CreateTargetRequest{Iqn: iqn}); err != nil && status.Code(err) != codes.AlreadyExists {
@@ -89,7 +90,8 @@ func Bind(ctx context.Context, admin metav1.AdminClient, v *metav1.Volume, i *me
 	return b, nil
 }
 
-// ignoreNotFound returns err, or nil if the thing to remove is gone: another administrator may have been quicker.
+// ignoreNotFound returns nil if the object to remove is already gone, for example because another administrator removed
+// it, and err otherwise.
 func ignoreNotFound(err error) error {
 	if status.Code(err) == codes.NotFound {
 		return nil
@@ -97,8 +99,8 @@ func ignoreNotFound(err error) error {
 	return err
 }
 
-// Unbind ends the binding to one host, or to all if from is empty. It returns the hosts that still have the binding.
-// denied gets the answer to each denial.
+// Unbind removes the binding of one host, or of all hosts if from is empty. It returns the hosts that remain bound.
+// denied is called with the response to each DenyInitiator call.
 func Unbind(ctx context.Context, admin metav1.AdminClient, v *metav1.Volume, from string, denied func(*metav1.Target)) (left []string, err error) {
 	iqn := BindingTarget(v)
 	t, err := admin.ShowTarget(ctx, &metav1.ShowTargetRequest{Iqn: iqn})

@@ -11,13 +11,13 @@ import (
 	"github.com/ashlar-storage/ashlar/configs"
 )
 
-// HostSystem is a kind of host.
+// HostSystem is a host operating system or hypervisor.
 type HostSystem struct {
-	// Key is its name in flags and addresses.
+	// Key identifies the system in flags and URLs.
 	Key, Name string
 	// Find is the command that shows the host's initiator name. It is empty if the name can be chosen freely.
 	Find string
-	// run says where to enter the commands, and multipath what to know about more than one portal.
+	// run says where to enter the commands. multipath is the advice for more than one portal.
 	run, multipath string
 	commands       func(b *Binding, portals []portal) []string
 }
@@ -25,7 +25,7 @@ type HostSystem struct {
 // esxiAdapter expands to the name of the software iSCSI adapter of an ESXi host.
 const esxiAdapter = "$(esxcli iscsi adapter list | awk '/iscsi_vmk/ {print $1}')"
 
-// HostSystems are the kinds of hosts that commands are known for.
+// HostSystems are the systems for which commands can be generated.
 var HostSystems = []HostSystem{
 	{
 		Key: "linux", Name: "Linux", Find: "cat /etc/iscsi/initiatorname.iscsi", commands: linuxCommands,
@@ -49,7 +49,7 @@ var HostSystems = []HostSystem{
 	},
 }
 
-// FindHostSystem returns the system with a key, nil if there is none. KVM is QEMU.
+// FindHostSystem returns the system with the given key, or nil. "kvm" is an alias for "qemu".
 func FindHostSystem(key string) *HostSystem {
 	for i := range HostSystems {
 		if s := &HostSystems[i]; strings.EqualFold(key, s.Key) || strings.EqualFold(key, "kvm") && s.Key == "qemu" {
@@ -65,7 +65,7 @@ func (b *Binding) printable() bool {
 	return format.Escape(b.ChapUser) == b.ChapUser && format.Escape(b.Initiator) == b.Initiator
 }
 
-// Remark returns the sentences that the reader of the commands needs on every system, or an empty text.
+// Remark returns notes on the commands that apply to every system, or "".
 func (b *Binding) Remark() string {
 	if !b.printable() {
 		return "There are no commands, because the name of the host or of its CHAP user has invisible characters: bind the volume with another name."
@@ -81,7 +81,7 @@ func (b *Binding) Remark() string {
 	return strings.Join(out, " ")
 }
 
-// Advice returns the sentences on how to run the commands of a system, or an empty text if there are no commands.
+// Advice explains how to run the commands on a system. It returns "" if there are no commands.
 func (b *Binding) Advice(s *HostSystem) string {
 	if b.Commands(s) == nil {
 		return ""
@@ -96,7 +96,7 @@ func (b *Binding) Advice(s *HostSystem) string {
 	return strings.Join(out, " ")
 }
 
-// Commands returns the commands with which a system attaches the volume. If there are none, Remark has the reason.
+// Commands returns the commands that attach the volume on a system. If there are none, Remark explains why.
 func (b *Binding) Commands(s *HostSystem) []string {
 	portals, _ := b.usablePortals()
 	if len(portals) == 0 || !b.printable() {
@@ -105,7 +105,7 @@ func (b *Binding) Commands(s *HostSystem) []string {
 	return s.commands(b, portals)
 }
 
-// All returns the remark and the commands of all systems, as lines for people.
+// All returns the remark and the commands for all systems, as lines for display.
 func (b *Binding) All() (out []string) {
 	if r := b.Remark(); r != "" {
 		out = []string{"", r}
@@ -134,7 +134,7 @@ func linuxCommands(b *Binding, portals []portal) (out []string) {
 	return append(out, node+" --login")
 }
 
-// windowsCommands gives CHAP to the discovery too: Windows connects only to a target that it has discovered.
+// windowsCommands uses CHAP for discovery too, because Windows connects only to targets that it has discovered.
 func windowsCommands(b *Binding, portals []portal) (out []string) {
 	chap, multipath := "", ""
 	if len(portals) > 1 {
@@ -197,7 +197,7 @@ type portal struct{ host, port string }
 
 func (p portal) String() string { return net.JoinHostPort(p.host, p.port) }
 
-// usablePortals returns the portals for the commands, and a sentence for each one that was replaced or left out.
+// usablePortals returns the portals for the commands, and a remark for each one that was replaced or omitted.
 func (b *Binding) usablePortals() (portals []portal, remarks []string) {
 	wildcards := 0
 	for i, address := range b.Portals {
@@ -226,7 +226,7 @@ func (b *Binding) usablePortals() (portals []portal, remarks []string) {
 
 var shellWord = regexp.MustCompile(`^[A-Za-z0-9_.:@/\-]+$`)
 
-// quoteShell returns a text as one word of a POSIX shell, in quotation marks only if it needs them.
+// quoteShell returns text as one POSIX shell word, quoted only if necessary.
 func quoteShell(text string) string {
 	if shellWord.MatchString(text) {
 		return text
@@ -237,8 +237,10 @@ func quoteShell(text string) string {
 // powerShellQuotes doubles the quotation marks inside a string. PowerShell ends a string at typographic marks too.
 var powerShellQuotes = strings.NewReplacer("'", "''", "‘", "‘‘", "’", "’’", "‚", "‚‚", "‛", "‛‛")
 
-// quotePowerShell returns a text as a string of PowerShell. Without quotation marks, "-Verbose", "@args" and "1kb" are not strings.
+// quotePowerShell returns text as a PowerShell string. It always quotes, because "-Verbose", "@args" and "1kb" are not
+// strings otherwise.
 func quotePowerShell(text string) string { return "'" + powerShellQuotes.Replace(text) + "'" }
 
-// quoteQEMU returns a text as the value of an option of QEMU on the command line of a shell. A single comma would end the value.
+// quoteQEMU returns text as a QEMU option value on a shell command line. Commas are doubled, because a single one would
+// end the value.
 func quoteQEMU(text string) string { return quoteShell(strings.ReplaceAll(text, ",", ",,")) }

@@ -28,23 +28,23 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/metaclient"
 )
 
-// Fingerprint returns the SHA-256 of a certificate (DER) in hexadecimal digits.
+// Fingerprint returns the hex-encoded SHA-256 of a DER certificate.
 func Fingerprint(certificate []byte) string {
 	sum := sha256.Sum256(certificate)
 	return hex.EncodeToString(sum[:])
 }
 
-// IsLoopback tells whether a host, without a port, is this machine for certain.
+// IsLoopback reports whether host, which has no port, is "localhost" or a loopback address.
 func IsLoopback(host string) bool {
 	a, err := netip.ParseAddr(host)
 	return strings.EqualFold(host, "localhost") || err == nil && a.Unmap().IsLoopback()
 }
 
-// errFingerprint ends a connection to a server with another certificate.
+// errFingerprint aborts a connection to a server whose certificate does not match the fingerprint.
 var errFingerprint = errors.New("the console's certificate does not match the fingerprint")
 
-// Dial returns a client whose calls go to the console at address. token may be empty. With a fingerprint the console has
-// to show that certificate, else one that this machine trusts.
+// Dial returns a client whose calls go to the console at address. token may be empty. If fingerprint is set, the
+// console's certificate must match it; otherwise this machine must trust the certificate.
 func Dial(address, token, fingerprint string) (*metaclient.Client, error) {
 	u, err := url.Parse(address)
 	switch {
@@ -55,7 +55,7 @@ func Dial(address, token, fingerprint string) (*metaclient.Client, error) {
 	}
 	secure := &tls.Config{MinVersion: tls.VersionTLS12}
 	if fingerprint != "" {
-		secure.InsecureSkipVerify = true // VerifyConnection does it
+		secure.InsecureSkipVerify = true // VerifyConnection checks the certificate
 		secure.VerifyConnection = func(s tls.ConnectionState) error {
 			if !strings.EqualFold(Fingerprint(s.PeerCertificates[0].Raw), strings.ReplaceAll(fingerprint, ":", "")) {
 				return errFingerprint
@@ -74,7 +74,7 @@ func Dial(address, token, fingerprint string) (*metaclient.Client, error) {
 	})
 }
 
-// ErrStream refuses a command that needs the port of a metaserver.
+// ErrStream is returned for streaming calls, which require a direct connection to a metaserver.
 var ErrStream = status.Error(codes.FailedPrecondition, "this command does not work through a console: run it with --meta or a context")
 
 func noStream(context.Context, *grpc.StreamDesc, *grpc.ClientConn, string, grpc.Streamer, ...grpc.CallOption) (grpc.ClientStream, error) {
@@ -88,7 +88,7 @@ type client struct {
 	refusedBlocks atomic.Int64
 }
 
-// invoke sends a call over HTTP in the place of gRPC.
+// invoke sends a call over HTTP instead of gRPC.
 func (c *client) invoke(ctx context.Context, method string, request, reply any, _ *grpc.ClientConn, _ grpc.UnaryInvoker, _ ...grpc.CallOption) error {
 	name := ""
 	if md, _ := metadata.FromOutgoingContext(ctx); len(md[metaclient.RequestKey]) > 0 {
@@ -119,7 +119,7 @@ func (c *client) post(ctx context.Context, method, name string, request, reply a
 	}
 	resp, err := c.http.Do(r)
 	if err == nil {
-		defer resp.Body.Close() //nolint:errcheck // it was read
+		defer resp.Body.Close() //nolint:errcheck // only read from
 		body, err = io.ReadAll(io.LimitReader(resp.Body, responseMax))
 	}
 	switch {
@@ -138,7 +138,7 @@ func (c *client) post(ctx context.Context, method, name string, request, reply a
 // responseError returns the error for a response without a result. One without a Connect body usually comes from a proxy.
 func (c *client) responseError(resp *http.Response, body []byte) error {
 	var f errorBody
-	_ = json.Unmarshal(body, &f) // without a known code it is no console
+	_ = json.Unmarshal(body, &f) // without a known code, the response is not from a console
 	for code, known := range httpErrors {
 		if known.name == f.Code {
 			return status.Error(code, f.Message)

@@ -22,26 +22,26 @@ import (
 // ContextEnv names the environment variable that chooses a context.
 const ContextEnv = "ASHLAR_CONTEXT"
 
-// Context is the way into one cluster.
+// Context holds the addresses and credentials for one cluster.
 type Context struct {
 	Metaservers []string `yaml:"metaservers"`
-	// Authority is the SHA-256 of the cluster's certificate authority, in hexadecimal digits.
+	// Authority is the hex-encoded SHA-256 of the cluster's certificate authority.
 	Authority string `yaml:"authority"`
 	Token     string `yaml:"token"`
-	// Unknown keeps other keys when the file is written again. One of them may be a mistyped "token".
+	// Unknown preserves other keys when the file is rewritten. One of them may be a mistyped "token".
 	Unknown map[string]any `yaml:",inline"`
 }
 
-// ContextFile is the content of the file.
+// ContextFile is the content of the contexts file.
 type ContextFile struct {
-	// Current is the context of a command that names neither a context nor metaservers.
+	// Current is the context used by commands that specify neither a context nor metaservers.
 	Current  string             `yaml:"current"`
 	Contexts map[string]Context `yaml:"contexts"`
-	// Unknown keeps other keys when the file is written again.
+	// Unknown preserves other keys when the file is rewritten.
 	Unknown map[string]any `yaml:",inline"`
 }
 
-// ContextsPath returns the path of the file, empty for a user without a home.
+// ContextsPath returns the path of the contexts file, or "" if the user has no home directory.
 func ContextsPath() string {
 	dir, err := os.UserConfigDir()
 	if err != nil {
@@ -50,7 +50,8 @@ func ContextsPath() string {
 	return filepath.Join(dir, "ashlar", "contexts.yaml")
 }
 
-// LoadContexts reads the file. A user without one has no contexts. That includes a service whose HOME is another user's.
+// LoadContexts reads the contexts file. A missing or unreachable file means no contexts, for example for a service
+// whose HOME belongs to another user.
 func LoadContexts() (*ContextFile, error) {
 	f := &ContextFile{}
 	if _, err := os.Stat(ContextsPath()); err == nil {
@@ -101,7 +102,7 @@ func (f *ContextFile) parse(text []byte) error {
 	}
 }
 
-// UpdateContexts changes the file under a lock. Only its owner can read it.
+// UpdateContexts modifies the contexts file under a lock. The file is readable only by its owner.
 func UpdateContexts(change func(*ContextFile) error) error {
 	if ContextsPath() == "" {
 		return errors.New("cannot locate the contexts file: set HOME or XDG_CONFIG_HOME")
@@ -113,8 +114,8 @@ func UpdateContexts(change func(*ContextFile) error) error {
 	if err != nil {
 		return err
 	}
-	defer dir.Close()                           //nolint:errcheck // it gives the lock back
-	_ = unix.Flock(int(dir.Fd()), unix.LOCK_EX) // a home on NFS has no such lock
+	defer dir.Close()                           //nolint:errcheck // releases the lock
+	_ = unix.Flock(int(dir.Fd()), unix.LOCK_EX) // a home directory on NFS may not support the lock
 	f, err := LoadContexts()
 	if err != nil {
 		return err
@@ -132,10 +133,10 @@ func UpdateContexts(change func(*ContextFile) error) error {
 	return cmp.Or(os.Rename(next.Name(), ContextsPath()), dir.Sync())
 }
 
-// Names returns the names of all contexts in order.
+// Names returns the sorted names of all contexts.
 func (f *ContextFile) Names() []string { return slices.Sorted(maps.Keys(f.Contexts)) }
 
-// ByAddress returns the name of a context with one of the addresses, empty without one. The current context comes first.
+// ByAddress returns the name of a context that has one of the addresses, or "". It prefers the current context.
 func (f *ContextFile) ByAddress(addresses []string) string {
 	for _, name := range append([]string{f.Current}, f.Names()...) {
 		if slices.ContainsFunc(f.Contexts[name].Metaservers, func(a string) bool { return slices.Contains(addresses, a) }) {
@@ -145,7 +146,7 @@ func (f *ContextFile) ByAddress(addresses []string) string {
 	return ""
 }
 
-// CheckExists refuses an unknown name.
+// CheckExists returns an error if there is no context with the given name.
 func (f *ContextFile) CheckExists(name string) error {
 	if _, ok := f.Contexts[name]; !ok {
 		return fmt.Errorf("context %q not found: see ashlar context list", name)
@@ -153,7 +154,7 @@ func (f *ContextFile) CheckExists(name string) error {
 	return nil
 }
 
-// Get returns a context in the form of the token that it was made from.
+// Get returns a context as the token that it was created from.
 func (f *ContextFile) Get(name string) (*trust.Invitation, error) {
 	if err := f.CheckExists(name); err != nil {
 		return nil, err
@@ -175,7 +176,7 @@ func (f *ContextFile) Get(name string) (*trust.Invitation, error) {
 	return &trust.Invitation{Metaservers: c.Metaservers, Authority: [sha256.Size]byte(sum), Secret: c.Token}, nil
 }
 
-// Set makes a context from a token.
+// Set creates or replaces a context from a token.
 func (f *ContextFile) Set(name string, v *trust.Invitation) {
 	f.Contexts[name] = Context{Metaservers: v.Metaservers, Authority: hex.EncodeToString(v.Authority[:]), Token: v.Secret}
 }

@@ -31,7 +31,7 @@ const (
 	dataWaitMax = 6 * time.Second
 	// readMax is the most data that ReadSnapshot returns, in bytes.
 	readMax = 4 << 20
-	// timeoutMax bounds the time that a caller can ask for.
+	// timeoutMax is the longest timeout that a caller can request.
 	timeoutMax = time.Minute
 )
 

@@ -8,16 +8,17 @@ import (
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/format"
 )
 
-// Progress is a task in words. A text is a dash where the value is not known.
+// Progress is a task formatted for display. Unknown values are "-".
 type Progress struct {
 	*metav1.Task
-	// Title is the subject, with the way of a move. Amount is the done and the total work.
+	// Title is the task's subject, with the source and destination of a move. Amount is the completed and the total
+	// work.
 	Title, Amount, Rate, Left string
 	// Percent is -1 if it is not known.
 	Percent int
 }
 
-// NewProgress describes a task. Rate and time left come from the mean speed since its begin.
+// NewProgress formats a task. Rate and remaining time are based on the average speed since it started.
 func NewProgress(t *metav1.Task, now time.Time) Progress {
 	p := Progress{Task: t, Title: t.GetSubject(), Amount: "-", Rate: "-", Left: "-", Percent: -1}
 	if t.GetToChunkserver() != 0 {

@@ -45,13 +45,13 @@ var codecs = map[string]codec{
 // Services are the services that the HTTP API forwards.
 var Services = []string{"ashlar.meta.v1.Admin", "ashlar.meta.v1.Trust", "ashlar.chunk.v1.Scrub"}
 
-// errorBody is the body of an answer that is not 200.
+// errorBody is the body of a response whose status is not 200.
 type errorBody struct {
 	Code    string `json:"code"`
 	Message string `json:"message"`
 }
 
-// httpErrors has the name and the status of HTTP for each code of gRPC.
+// httpErrors maps each gRPC code to its Connect name and HTTP status.
 var httpErrors = map[codes.Code]struct {
 	name   string
 	status int
@@ -64,7 +64,7 @@ var httpErrors = map[codes.Code]struct {
 	codes.DataLoss: {"data_loss", 500}, codes.Unauthenticated: {"unauthenticated", 401},
 }
 
-// HTTPStatus returns the status of HTTP for the error of a call.
+// HTTPStatus returns the HTTP status for the error of a call.
 func HTTPStatus(err error) int {
 	if f, ok := httpErrors[status.Code(err)]; ok {
 		return f.status
@@ -72,7 +72,8 @@ func HTTPStatus(err error) int {
 	return http.StatusInternalServerError
 }
 
-// ConnectFunc returns the way to the metaservers for a caller. The secret of the token is empty without one.
+// ConnectFunc returns the context and the metaserver connection for a caller. secret is the secret of the caller's
+// token, or "" if there is none.
 type ConnectFunc func(ctx context.Context, secret string) (context.Context, grpc.ClientConnInterface, error)
 
 // WriteError sends the error of a call.
@@ -82,7 +83,7 @@ func writeErrorWith(w http.ResponseWriter, httpStatus int, err error) {
 	st := status.Convert(err)
 	w.Header().Set("Content-Type", asJSON)
 	w.WriteHeader(httpStatus)
-	_ = json.NewEncoder(w).Encode(errorBody{httpErrors[st.Code()].name, st.Message()}) // the caller is gone then
+	_ = json.NewEncoder(w).Encode(errorBody{httpErrors[st.Code()].name, st.Message()}) // fails only if the caller is gone
 }
 
 // IsCall reports whether a request is for one of the Services.
@@ -126,7 +127,7 @@ func (s *server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	w.Header().Set("Content-Type", form)
-	w.Header().Set("Content-Length", strconv.Itoa(len(reply))) // or a proxy with HTTP/1.0 takes a truncated response for complete
+	w.Header().Set("Content-Length", strconv.Itoa(len(reply))) // or an HTTP/1.0 proxy would treat a truncated response as complete
 	_, _ = w.Write(reply)
 }
 
@@ -166,10 +167,11 @@ func (s *server) authenticate(r *http.Request) (context.Context, grpc.ClientConn
 	}
 	method := path.Base(r.URL.Path)
 	user, err := metav1.NewTrustClient(conn).ShowCaller(ctx, &metav1.ShowCallerRequest{})
-	if st := status.Convert(err); err != nil && st.Code() != codes.Unimplemented { // an older metaserver judges only the call itself
+	if st := status.Convert(err); err != nil && st.Code() != codes.Unimplemented { // an older metaserver authorizes only the call itself
 		return nil, nil, status.Error(st.Code(), strings.Replace(st.Message(), "ShowCaller", method, 1))
 	}
-	// The metaserver checks the role for each call. This check only keeps a caller without the right out of the budget.
+	// The metaserver checks the role on every call. This check only keeps unauthorized callers from using the data
+	// budget.
 	right := trust.Method(r.URL.Path, nil)
 	if rank, err := trust.ParseRank(user.GetRole()); err == nil && rank < right.Least && dataOf(r) > 0 {
 		return nil, nil, status.Errorf(codes.PermissionDenied, "%s is for %v, but this token has the role %v", method, right, rank)
@@ -177,7 +179,7 @@ func (s *server) authenticate(r *http.Request) (context.Context, grpc.ClientConn
 	return ctx, conn, nil
 }
 
-// forward sends a call on to the metaservers, and returns the encoded response.
+// forward forwards a call to the metaservers and returns the encoded response.
 func (s *server) forward(w http.ResponseWriter, r *http.Request, m protoreflect.MethodDescriptor, c codec) ([]byte, error) {
 	ctx, conn, err := s.authenticate(r)
 	if err != nil {
@@ -202,7 +204,7 @@ func (s *server) forward(w http.ResponseWriter, r *http.Request, m protoreflect.
 			return nil, status.Errorf(codes.InvalidArgument, "the request is not a valid %s: %.300s", m.Input().Name(), err)
 		}
 	}
-	if name := r.Header.Get(metaclient.RequestKey); name != "" { // a repetition takes effect once
+	if name := r.Header.Get(metaclient.RequestKey); name != "" { // makes retries idempotent
 		ctx = metadata.AppendToOutgoingContext(ctx, metaclient.RequestKey, name)
 	}
 	output, err := protoregistry.GlobalTypes.FindMessageByName(m.Output().FullName()) // generated types take less memory

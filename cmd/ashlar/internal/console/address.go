@@ -12,7 +12,7 @@ import (
 // Handlers and templates write addresses from the console's root, such as /volumes. A reverse proxy may serve that root
 // below a path prefix, so render and redirect make each address relative before it reaches the browser.
 
-// address returns a path with a query. The names and values of the query come in pairs.
+// address returns a path with a query string, built from alternating names and values.
 func address(path string, pairs ...any) string {
 	q := url.Values{}
 	for i := 0; i+1 < len(pairs); i += 2 {
@@ -21,7 +21,7 @@ func address(path string, pairs ...any) string {
 	return path + "?" + q.Encode()
 }
 
-// root returns the relative address of the console's root, with a slash at its end.
+// root returns the relative URL of the console's root, with a trailing slash.
 func (v *visit) root() string {
 	return "./" + strings.Repeat("../", max(strings.Count(v.r.URL.EscapedPath(), "/")-1, 0))
 }

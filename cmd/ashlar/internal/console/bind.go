@@ -47,14 +47,15 @@ func bind(ctx context.Context, v *visit) (string, error) {
 	return address("/connect", "name", m.GetName(), "host", i.GetName(), "system", v.system().Key), err
 }
 
-// undoBind takes back the target of a binding whose host was refused, unless another host has got in meanwhile.
+// undoBind removes the target of a binding whose host was rejected, unless another host has been added in the meantime.
 func (v *visit) undoBind(ctx context.Context, m *metav1.Volume) {
 	if t, err := v.admin.ShowTarget(ctx, &metav1.ShowTargetRequest{Iqn: adminapi.BindingTarget(m)}); err == nil && len(t.GetInitiators()) == 0 {
-		_, _ = adminapi.Unbind(ctx, v.admin, m, "", func(*metav1.Target) {}) // the next export uses a target that stays
+		_, _ = adminapi.Unbind(ctx, v.admin, m, "", func(*metav1.Target) {}) // the next bind reuses a leftover target
 	}
 }
 
-// connectPage shows the commands for a host, and waits for its login. The commands are made from the records, never from the address.
+// connectPage shows the commands that connect a host, and waits for its login. The commands are built from the
+// cluster's metadata, never from the URL.
 func connectPage(ctx context.Context, v *visit) (data, error) {
 	m, err := v.volume(ctx)
 	if err != nil {

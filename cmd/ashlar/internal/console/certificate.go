@@ -23,11 +23,12 @@ import (
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/adminapi"
 )
 
-// certificateLife is that of the console's own certificate. Callers trust it by its fingerprint, so it should stay.
+// certificateLife is the validity of the console's self-signed certificate. It is long because clients pin the
+// fingerprint.
 const certificateLife = 10 * 365 * 24 * time.Hour
 
-// certificate returns the certificate of the options. Without one it returns the console's own, and makes that at the
-// first start. host is the one that the console listens on.
+// certificate returns the configured certificate or, if there is none, the console's self-signed one, which it creates
+// on first use. host is the host that the console listens on.
 func (o *Options) certificate(host string) (*keyPair, error) {
 	if (o.CertFile == "") != (o.KeyFile == "") {
 		return nil, errors.New("--tls-cert and --tls-key must be used together")
@@ -53,7 +54,7 @@ func makeCertificate(path, host string) error {
 		Subject: pkix.Name{CommonName: "ashlar console"}, NotBefore: time.Now().Add(-time.Hour), NotAfter: time.Now().Add(certificateLife),
 		KeyUsage: x509.KeyUsageDigitalSignature, ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth},
 	}
-	machine, _ := os.Hostname() // the certificate serves without it
+	machine, _ := os.Hostname() // the certificate works without it
 	for _, name := range []string{host, machine, "localhost", "127.0.0.1"} {
 		if ip := net.ParseIP(name); ip != nil && !ip.IsUnspecified() {
 			form.IPAddresses = append(form.IPAddresses, ip)
@@ -86,13 +87,14 @@ func makeCertificate(path, host string) error {
 // renewEvery is the interval at which the certificate files are read again.
 const renewEvery = 5 * time.Second
 
-// keyPair is a certificate that follows its files.
+// keyPair is a certificate that is reloaded when its files change.
 type keyPair struct {
 	certFile, keyFile string
 	current           atomic.Pointer[tls.Certificate]
 }
 
-// load reads the files, and reports whether the certificate has changed. After an error the previous one stays.
+// load reads the files and reports whether the certificate has changed. On error, the previous certificate stays in
+// use.
 func (p *keyPair) load() (bool, error) {
 	next, err := tls.LoadX509KeyPair(p.certFile, p.keyFile)
 	if err != nil {
@@ -106,7 +108,8 @@ func (p *keyPair) get(*tls.ClientHelloInfo) (*tls.Certificate, error) { return p
 
 func (p *keyPair) fingerprint() string { return adminapi.Fingerprint(p.current.Load().Certificate[0]) }
 
-// follow loads the files periodically and at each signal from now, until ctx is done. It logs each change, and each error once.
+// follow reloads the files periodically and whenever now receives a signal, until ctx is done. It logs each change, and
+// each error once.
 func (p *keyPair) follow(ctx context.Context, now <-chan os.Signal, log func(format string, args ...any)) {
 	tick := time.NewTicker(renewEvery)
 	defer tick.Stop()
@@ -140,8 +143,8 @@ func (c *Console) Fingerprint() string {
 	return c.keys.fingerprint()
 }
 
-// ReloadCertificate reloads the certificate files periodically and on each signal from now, until ctx is done. The
-// console must serve HTTPS.
+// ReloadCertificate reloads the certificate files periodically and whenever now receives a signal, until ctx is done.
+// The console must serve HTTPS.
 func (c *Console) ReloadCertificate(ctx context.Context, now <-chan os.Signal, log func(string, ...any)) {
 	c.keys.follow(ctx, now, log)
 }

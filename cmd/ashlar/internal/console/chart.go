@@ -9,16 +9,16 @@ import (
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/format"
 )
 
-// The size of a chart in the units of its SVG, and the least number of steps that it shows.
+// The size of a chart in SVG units, and the minimum number of steps that it shows.
 const (
 	chartWidth, chartHeight = 600, 100
 	stepsMin                = 30
 )
 
-// chart has two lines over time.
+// chart plots two series over time.
 type chart struct {
 	Title string
-	// Top is the value at the upper edge, and Span the time from the left edge to the right one. Half is half of that time.
+	// Top is the value at the upper edge, Span the time that the chart covers, and Half half of Span.
 	Top, Span, Half string
 	Lines           [2]chartLine
 }
@@ -26,7 +26,7 @@ type chart struct {
 // chartLine is one series of a chart.
 type chartLine struct {
 	Name, Now, Peak string
-	// Path and Area are paths of SVG.
+	// Path and Area are SVG path data.
 	Path, Area string
 }
 
@@ -40,7 +40,7 @@ func newCharts(points []*point, step time.Duration) []chart {
 	}
 }
 
-// newChart draws the values first and first+1 of the points. The upper edge is at least at floor.
+// newChart plots the values at indexes first and first+1 of each point. The vertical axis extends at least to floor.
 func newChart(title string, points []*point, step time.Duration, label func(float64) string, floor float64, first int, names ...string) chart {
 	var peaks [2]float64
 	for _, p := range points {
@@ -79,7 +79,7 @@ func newChart(title string, points []*point, step time.Duration, label func(floa
 	return c
 }
 
-// roundUp returns the least round number that is not below v.
+// roundUp returns the smallest round number that is at least v.
 func roundUp(v float64) float64 {
 	power := math.Pow(10, math.Floor(math.Log10(v)))
 	for _, f := range []float64{1, 1.5, 2, 3, 4, 6, 8} {

@@ -20,13 +20,13 @@ type disk struct {
 	*metav1.Chunkserver
 	Badge   badge
 	Figures *metav1.Figures
-	// Forecast tells when the disk will be full.
+	// Forecast says when the disk will be full.
 	Forecast string
 }
 
 func (d disk) share() float64 { return float64(d.GetUsed()) / float64(max(d.GetCapacity(), 1)) }
 
-// Draining tells whether the replicas are to leave the chunkserver.
+// Draining reports whether the chunkserver is being drained.
 func (d disk) Draining() bool {
 	return d.GetState() == metav1.ChunkserverState_CHUNKSERVER_STATE_DRAINING
 }
@@ -114,17 +114,17 @@ func drain(ctx context.Context, v *visit) (string, error) {
 	return "/cluster?done=drain", err
 }
 
-// chartSet are the charts of one series.
+// chartSet holds the charts of one series.
 type chartSet struct {
 	Charts []chart
-	// Day: the charts cover a day. Other is the address of the other range.
+	// Day is set if the charts cover a day. Other is the URL of the other time range.
 	Day   bool
 	Other string
-	// Blind is the reason why no figures come.
+	// StatsError explains why no statistics arrive. It is empty while they do.
 	StatsError any
 }
 
-// charts returns the charts of a series. The caller has made a call that needs the rights of a viewer.
+// charts returns the charts of a series. The caller must already have made a call that requires the viewer role.
 func (v *visit) charts(kind string, id uint64) chartSet {
 	r, other := lastMinutes, "day"
 	if v.Field("range") == "day" {

@@ -12,10 +12,12 @@ import (
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/adminapi"
 )
 
-// destructiveActions are the changes that take data or a disk away, by the field "loss". Each asks for the name of the volume.
+// destructiveActions are the actions that destroy data or take a volume away from a host, keyed by the form field
+// "loss". The user confirms each by typing the volume name.
 var destructiveActions = actions{"delete": deleteVolume, "purge": purge, "rollback": rollback, "delete-snapshot": deleteSnapshot, "unbind": unbind}
 
-// affectedVolume returns the volume that a loss is about. A deleted volume goes by its id, because its name may not be unique.
+// affectedVolume returns the volume that a destructive action applies to. A deleted volume is identified by its id,
+// because its name may not be unique.
 func (v *visit) affectedVolume(ctx context.Context) (*metav1.Volume, error) {
 	if destructiveActions[v.Field("loss")] == nil {
 		return nil, status.Error(codes.NotFound, "page not found")

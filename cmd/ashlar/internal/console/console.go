@@ -29,10 +29,11 @@ import (
 //go:embed pages static
 var files embed.FS
 
-// requestsMax bounds the requests that the console works on. So browsers can not use up a metaserver.
+// requestsMax limits concurrent requests, so that browsers cannot overload a metaserver.
 const requestsMax = 32
 
-// contentSecurityPolicy allows no script and no style but the console's files, and no text that a script turns into markup.
+// contentSecurityPolicy allows only the console's own scripts and styles, and forbids scripts to turn strings into
+// markup.
 const contentSecurityPolicy = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; form-action 'self'; " +
 	"base-uri 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'; trusted-types 'none'"
 
@@ -41,11 +42,13 @@ type Options struct {
 	// Listen is HOST:PORT.
 	Listen      string
 	Metaservers []string
-	// Identity fetches the figures for the charts, and the cluster's authority. It may be nil unless the cluster is closed.
+	// Identity is used to fetch statistics for the charts and the cluster's certificate authority. It may be nil unless
+	// the cluster is closed.
 	Identity *trust.Identity
-	// CertFile and KeyFile are for HTTPS. Without them a console off loopback keeps a certificate of its own in Dir.
+	// CertFile and KeyFile enable HTTPS. Without them, a console that does not listen on loopback keeps a self-signed
+	// certificate in Dir.
 	CertFile, KeyFile, Dir string
-	// Anonymous passes on visitors without a token off loopback too.
+	// Anonymous admits visitors without a token. It is implied for plain HTTP on loopback.
 	Anonymous bool
 }
 
@@ -58,15 +61,15 @@ type Console struct {
 	pages   map[string]*template.Template
 	history statsHistory
 	slots   chan struct{}
-	// own has the console's credentials, and open has none. signed carries the tokens of visitors, and is nil until the
-	// cluster's authority is known.
+	// own uses the console's credentials, and open uses none. signed carries visitors' tokens; it is nil until the
+	// cluster's certificate authority is known.
 	own, open *metaclient.Client
 	signed    atomic.Pointer[metaclient.Client]
-	// blind is the reason why the charts get no figures, empty while they do.
+	// statsError is a string that explains why the charts get no statistics, or is empty.
 	statsError atomic.Value
 }
 
-// Listen makes a console that has its port. Run must follow.
+// Listen creates a console and opens its port. The caller must then call Run.
 func Listen(o Options) (*Console, error) {
 	if err := configs.Listen("--listen", o.Listen); err != nil {
 		return nil, err
@@ -108,7 +111,7 @@ func (c *Console) URL() string {
 	return u.String()
 }
 
-// Run serves until ctx ends.
+// Run serves until ctx is done.
 func (c *Console) Run(ctx context.Context) error {
 	ctx, cancel := context.WithCancel(ctx)
 	server := &http.Server{
@@ -116,20 +119,20 @@ func (c *Console) Run(ctx context.Context) error {
 		BaseContext:       func(net.Listener) context.Context { return ctx },
 		ReadHeaderTimeout: 10 * time.Second, ReadTimeout: 30 * time.Second, WriteTimeout: 2 * actionTimeout, IdleTimeout: time.Minute,
 		MaxHeaderBytes: 32 << 10,
-		ErrorLog:       zap.NewStdLog(zap.NewNop()), // each browser that doubts the certificate would make a line
+		ErrorLog:       zap.NewStdLog(zap.NewNop()), // every browser that distrusts the certificate would log a line
 	}
 	var wg sync.WaitGroup
 	wg.Go(func() { c.sample(ctx) })
 	wg.Go(func() {
 		<-ctx.Done()
-		_ = server.Close() // nothing is lost
+		_ = server.Close() // no data can be lost
 	})
 	err := server.Serve(c.listener)
 	cancel()
 	wg.Wait()
 	for _, client := range []*metaclient.Client{c.own, c.open, c.signed.Load()} {
 		if client != nil {
-			_ = client.Close() // nothing is lost
+			_ = client.Close() // no data can be lost
 		}
 	}
 	if errors.Is(err, http.ErrServerClosed) {
@@ -138,7 +141,7 @@ func (c *Console) Run(ctx context.Context) error {
 	return err
 }
 
-// sample feeds the history until ctx ends.
+// sample adds statistics to the history until ctx is done.
 func (c *Console) sample(ctx context.Context) {
 	tick := time.NewTicker(sampleEvery)
 	defer tick.Stop()
@@ -161,7 +164,7 @@ func (c *Console) sample(ctx context.Context) {
 	}
 }
 
-// trusted returns the client for the tokens and passwords of visitors.
+// trusted returns the client that may carry visitors' tokens and passwords.
 func (c *Console) trusted(ctx context.Context) (*metaclient.Client, error) {
 	if client := c.signed.Load(); client != nil {
 		return client, nil
@@ -198,8 +201,8 @@ func (c *Console) connect(ctx context.Context, secret string) (context.Context, 
 	return trust.WithToken(ctx, secret), client.Conn(), nil
 }
 
-// guard adds the headers of all answers, and bounds the requests. Over HTTP it refuses names of other hosts: a page of
-// another site may have pointed its own name at this machine.
+// guard sets the headers common to all responses and limits concurrent requests. Over plain HTTP it rejects a Host
+// other than loopback, to prevent DNS rebinding.
 func (c *Console) guard(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		for name, value := range map[string]string{
@@ -223,7 +226,7 @@ func (c *Console) guard(next http.Handler) http.Handler {
 	})
 }
 
-// rejectBusy refuses a request that got no turn, in the form that its caller expects.
+// rejectBusy rejects a request that got no slot, in the format that its caller expects.
 func rejectBusy(w http.ResponseWriter, r *http.Request, err error) {
 	if adminapi.IsCall(r) {
 		adminapi.WriteError(w, err)

@@ -9,12 +9,13 @@ import (
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/format"
 )
 
-// The measures of the picture, in the units of its SVG.
+// Dimensions of the diagram, in SVG units.
 const (
 	boxWidth, boxHeight, diskHeight = 190, 48, 62
 	columnWidth, rowGap, margin     = 250, 56, 12
 	zoneHead, diskGap               = 32, 10
-	// boxesPerRow bounds the boxes of a row, and down the chunkservers of a zone. The tables have all.
+	// boxesPerRow limits the boxes in a row, and disksPerZone the chunkservers shown in a zone. The tables list all of
+	// them.
 	boxesPerRow, disksPerZone = 6, 8
 	// boxNameMax bounds a name in a box, in characters.
 	boxNameMax = 22
@@ -23,7 +24,7 @@ const (
 // diagramBox is a host, a gateway, a zone or a chunkserver.
 type diagramBox struct {
 	X, Y, Width, Height int
-	// Name is short enough for the box, and Title is all of it.
+	// Name is shortened to fit the box; Title is the full text.
 	Name, Title, Detail string
 	// State is "", "warning" or "critical".
 	State string
@@ -46,7 +47,7 @@ type diagram struct {
 	Wires, Moves  []diagramLink
 }
 
-// newDiagram draws a cluster. hosts has the gateways of each host.
+// newDiagram lays out the diagram of a cluster. hosts maps each host to its gateways.
 func newDiagram(s *metav1.ClusterStatusReply, hosts map[string][]string, tasks []*metav1.Task) *diagram {
 	zones := map[string][]*metav1.Chunkserver{}
 	for _, c := range s.GetChunkservers() {
@@ -92,7 +93,7 @@ func countText(n int, thing string) string {
 	return fmt.Sprintf("%d %s", n, thing)
 }
 
-// shortName cuts a name at its begin, because names of hosts differ at their ends.
+// shortName truncates a name at the front, because host names differ at the end.
 func shortName(name string) string {
 	if r := []rune(name); len(r) > boxNameMax {
 		return "…" + string(r[len(r)-boxNameMax+1:])
@@ -185,7 +186,7 @@ func newDiagramLink(from, to diagramBox, state string) diagramLink {
 	return diagramLink{Path: fmt.Sprintf("M%d,%d C%[1]d,%[3]d %[4]d,%[3]d %[4]d,%[5]d", x0, y0, (y0+y1)/2, x1, y1), State: state}
 }
 
-// moves adds a line for each pair of chunkservers with replicas on their way. It runs below the zones.
+// moves adds a line for each pair of chunkservers between which replicas are moving. The lines run below the zones.
 func (p *diagram) moves(tasks []*metav1.Task, disks map[uint64]diagramBox) {
 	type pair struct{ from, to uint64 }
 	var pairs []pair

@@ -16,7 +16,7 @@ const sampleEvery = 2 * time.Second
 // timeRange is the time that a chart covers.
 type timeRange int
 
-// The ranges.
+// The time ranges.
 const (
 	lastMinutes timeRange = iota
 	lastDay
@@ -32,11 +32,13 @@ var timeRanges = [...]struct {
 func (r timeRange) Step() time.Duration { return timeRanges[r].step }
 
 const (
-	// historyVolumesMax bounds the volumes with a history.
+	// historyVolumesMax limits the number of volumes that have a history.
 	historyVolumesMax = 2000
-	// activityWeight is the weight of a sample in the mean by which volumes compete for a history: about 10 minutes count.
+	// activityWeight is the weight of a sample in the moving average that decides which volumes have a history. The
+	// average spans about 10 minutes.
 	activityWeight = 1.0 / 300
-	// A forecast needs trendMin of samples, and uses trendMax at most. It names no time beyond horizon.
+	// A forecast needs at least trendMin of samples and uses at most trendMax. It predicts no further than
+	// forecastHorizon.
 	trendMin, trendMax, forecastHorizon = 10 * time.Minute, 6 * time.Hour, 365 * 24 * time.Hour
 )
 
@@ -46,7 +48,8 @@ type seriesKey struct {
 	ID   uint64
 }
 
-// The values of a point. Rates are in a second, and the mean of a step. Latencies are in µs, and the highest of a step.
+// Indexes into a point. Rates are per second, averaged over a step. Latencies are in µs, and are the maximum of a
+// step.
 const (
 	statReads = iota
 	statWrites
@@ -60,13 +63,13 @@ const (
 // point is one step of a series.
 type point [statCount]float32
 
-// ring has the last steps of a series. Steps that were passed over are zero.
+// ring holds the latest steps of a series. Skipped steps are zero.
 type ring[T any] struct {
 	slots []T
 	last  int
 }
 
-// at returns the slot of a step, which is not before the last one.
+// at returns the slot of a step, which must not precede the latest step.
 func (r *ring[T]) at(step, steps int) *T {
 	if r.slots == nil {
 		r.slots = make([]T, steps)
@@ -87,9 +90,9 @@ func (r *ring[T]) get(step int) (v T) {
 
 type series struct {
 	points [len(timeRanges)]ring[point]
-	// busy is the mean of the operations in a second.
+	// busy is the moving average of IOPS.
 	busy float64
-	// free has the free bytes of a disk, plus 1, at the end of each step of Day.
+	// free holds a disk's free bytes, plus 1, at the end of each step of lastDay.
 	free ring[float64]
 	seen time.Time
 }
@@ -102,16 +105,17 @@ type statsHistory struct {
 	mu     sync.Mutex
 	began  time.Time
 	series map[seriesKey]*series
-	// samples counts the samples of each step. Without any the step is a gap.
+	// samples counts the samples in each step. A step without samples is a gap.
 	samples [len(timeRanges)]ring[int]
 }
 
-// step returns the step of a moment. Samples come at the middle of steps of lastMinutes, so a small delay leaves no gap.
+// step returns the step that contains now. Samples arrive in the middle of the steps of lastMinutes, so a small delay
+// leaves no gap.
 func (h *statsHistory) step(r timeRange, now time.Time) int {
 	return int((now.Sub(h.began) + sampleEvery/2) / timeRanges[r].step)
 }
 
-// Add takes a sample.
+// Add records a sample.
 func (h *statsHistory) Add(f *metav1.ShowFiguresReply, now time.Time) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -134,7 +138,8 @@ func (h *statsHistory) Add(f *metav1.ShowFiguresReply, now time.Time) {
 	maps.DeleteFunc(h.series, func(_ seriesKey, s *series) bool { return now.Sub(s.seen) > 24*time.Hour })
 }
 
-// addVolumes takes the volumes, the busiest first. When the history is full, a volume takes the place of a quieter one.
+// addVolumes records the volumes, which are ordered busiest first. When the history is full, a volume evicts a less
+// active one.
 func (h *statsHistory) addVolumes(all []*metav1.NamedFigures, now time.Time) {
 	var kept []seriesKey
 	for k, s := range h.series {
@@ -178,7 +183,7 @@ func (h *statsHistory) add(k seriesKey, f *metav1.Figures, now time.Time) *serie
 	return s
 }
 
-// Series returns the points since the first sample, or those of the whole range, the oldest first. A gap is nil.
+// Series returns the points of a time range, oldest first, starting no earlier than the first sample. A gap is nil.
 func (h *statsHistory) Series(k seriesKey, r timeRange, now time.Time) (out []*point) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -203,8 +208,8 @@ func (h *statsHistory) Series(k seriesKey, r timeRange, now time.Time) (out []*p
 	return out
 }
 
-// TimeToFull returns the time until a disk is full at the trend of the last hours. It is 0 for a disk that does not fill within
-// a year. known is false while there are too few samples.
+// TimeToFull estimates the time until a disk is full from the trend of the last hours. It returns 0 for a disk that
+// will not fill within a year. known is false while there are too few samples.
 func (h *statsHistory) TimeToFull(disk uint64, now time.Time) (left time.Duration, known bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -212,7 +217,7 @@ func (h *statsHistory) TimeToFull(disk uint64, now time.Time) (left time.Duratio
 	if s == nil {
 		return 0, false
 	}
-	var n, sx, sy, sxx, sxy, free float64 // a line by least squares
+	var n, sx, sy, sxx, sxy, free float64 // least-squares fit
 	last := h.step(lastDay, now)
 	for x := -int(trendMax / lastDay.Step()); x <= 0; x++ {
 		if y := s.free.get(last + x); y > 0 {
@@ -222,7 +227,7 @@ func (h *statsHistory) TimeToFull(disk uint64, now time.Time) (left time.Duratio
 	if n <= float64(trendMin/lastDay.Step()) {
 		return 0, false
 	}
-	loss := (sx*sy - n*sxy) / (n*sxx - sx*sx) // bytes in a step
+	loss := (sx*sy - n*sxy) / (n*sxx - sx*sx) // bytes per step
 	if steps := free / loss; loss >= 1 && steps < float64(forecastHorizon/lastDay.Step()) {
 		return max(time.Duration(steps*float64(lastDay.Step())), time.Second), true
 	}

@@ -18,14 +18,14 @@ type host struct {
 	ReadBytes, WrittenBytes               uint64
 }
 
-// addOnce adds a text to a sorted list without doubles.
+// addOnce inserts s into a sorted list, unless it is already there.
 func addOnce(list *[]string, s string) {
 	if i, found := slices.BinarySearch(*list, s); !found {
 		*list = slices.Insert(*list, i, s)
 	}
 }
 
-// hosts returns the hosts that are logged in to a target, by name.
+// hosts returns the hosts that are logged in to a target, sorted by name.
 func (v *visit) hosts(ctx context.Context, q *metav1.ListSessionsRequest) ([]*host, error) {
 	r, err := v.admin.ListSessions(ctx, q)
 	all := map[string]*host{}

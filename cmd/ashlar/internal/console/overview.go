@@ -12,7 +12,7 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/alarm"
 )
 
-// overviewRows bounds the rows of a table on the first page.
+// overviewRows limits the rows of each table on the overview page.
 const overviewRows = 5
 
 func first[T any](all []T) []T { return all[:min(len(all), overviewRows)] }
@@ -47,7 +47,7 @@ func overview(ctx context.Context, v *visit) (data, error) {
 	}, nil
 }
 
-// status returns the status of the cluster. A visit asks for it once.
+// status returns the cluster status, which is fetched once per visit.
 func (v *visit) status(ctx context.Context) (s *metav1.ClusterStatusReply, err error) {
 	if v.health == nil {
 		v.health, err = v.admin.ClusterStatus(ctx, &metav1.ClusterStatusRequest{})
@@ -55,7 +55,7 @@ func (v *visit) status(ctx context.Context) (s *metav1.ClusterStatusReply, err e
 	return v.health, err
 }
 
-// Verdict returns the health of the cluster in a few words, nil if the visit does not know it.
+// Verdict summarizes the cluster's health, or returns nil if the status has not been fetched.
 func (v *visit) Verdict() *badge {
 	if v.health == nil {
 		return nil
@@ -87,7 +87,7 @@ func countIf[T any](all []T, f func(T) bool) (n int) {
 	return n
 }
 
-// slowness is the p99. It is infinite if all operations wait.
+// slowness returns the p99 latency, or infinity if operations are waiting and none completes.
 func slowness(f *metav1.Figures) float64 {
 	if f.GetWaiting() > 0 && adminapi.IOPS(f) == 0 {
 		return math.Inf(1)

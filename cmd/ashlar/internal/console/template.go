@@ -17,7 +17,7 @@ import (
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/format"
 )
 
-// templateFuncs are for the templates.
+// templateFuncs are the functions available to templates.
 var templateFuncs = template.FuncMap{
 	"address": address,
 	"capital": capital,
@@ -36,13 +36,13 @@ var templateFuncs = template.FuncMap{
 	"state":   volumeState,
 }
 
-// sections has the entry in the menu for the pages without one of their own.
+// sections maps each page without a menu entry to the entry that is highlighted for it.
 var sections = map[string]string{"volume": "volumes", "export": "volumes", "connect": "volumes", "confirm": "volumes", "charts": "cluster"}
 
 // parsePages returns a template for each file in pages, with the layout and the shared parts.
 func parsePages() map[string]*template.Template {
 	frame := template.Must(template.New("").Funcs(templateFuncs).ParseFS(files, "pages/layout.html", "pages/parts.html"))
-	names, _ := fs.Glob(files, "pages/*.html") // the pattern is right
+	names, _ := fs.Glob(files, "pages/*.html") // the pattern is valid
 	out := map[string]*template.Template{}
 	for _, name := range names {
 		out[strings.TrimSuffix(path.Base(name), ".html")] = template.Must(template.Must(frame.Clone()).ParseFS(files, name))
@@ -60,7 +60,8 @@ func capital(s string) string {
 	return string(unicode.ToUpper(first)) + s[n:]
 }
 
-// flagsToForms puts the means of the pages for the flags that refusals of the metaserver name.
+// flagsToForms rewrites advice about command-line flags in a metaserver's errors into advice for the console. It also
+// covers the wording of older metaservers.
 var flagsToForms = strings.NewReplacer(
 	"pass --attached", "choose “Hosts may stay logged in”",
 	"give --attached", "choose “Hosts may stay logged in”",
@@ -74,7 +75,7 @@ func sentence(err error) string {
 	return capital(strings.TrimSuffix(flagsToForms.Replace(status.Convert(err).Message()), ".")) + "."
 }
 
-// sizeText is format.Size with a blank before the unit.
+// sizeText is format.Size with a non-breaking space before the unit.
 func sizeText(n uint64) string {
 	s := format.Size(n)
 	if number := strings.TrimRightFunc(s, unicode.IsLetter); number != s {

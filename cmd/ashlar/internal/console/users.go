@@ -41,7 +41,7 @@ func signIn(ctx context.Context, v *visit) (string, error) {
 	return "/", nil
 }
 
-// signInLife is the life of the cookie. The metaserver ends its token after the same time.
+// signInLife is the lifetime of the cookie. The metaserver expires its token after the same time.
 const signInLife = 12 * time.Hour
 
 func account(context.Context, *visit) (data, error) { return data{}, nil }
@@ -69,9 +69,10 @@ func users(ctx context.Context, v *visit) (data, error) {
 	return data{"Users": r.GetUsers()}, err
 }
 
-// createUser shows the new token at once: it is in no address, and is not told again.
+// createUser shows the new token in the response itself, without a redirect: the token must not appear in a URL, and
+// cannot be retrieved later.
 func createUser(ctx context.Context, v *visit) (string, error) {
-	days, err := strconv.ParseUint(v.Field("days"), 10, 16) // 0: without an end
+	days, err := strconv.ParseUint(v.Field("days"), 10, 16) // 0 means never
 	if err != nil {
 		return "", errors.New("choose when the user expires")
 	}
@@ -86,7 +87,7 @@ func removeUser(ctx context.Context, v *visit) (string, error) {
 }
 
 func audit(ctx context.Context, v *visit) (data, error) {
-	before, _ := strconv.ParseUint(v.Field("before"), 10, 64) // 0: from the newest on
+	before, _ := strconv.ParseUint(v.Field("before"), 10, 64) // 0 starts at the newest entry
 	r, err := v.trust.ListAudit(ctx, &metav1.ListAuditRequest{Limit: rowsMax, Before: before, Caller: v.Field("by")})
 	return data{"Audit": r}, err
 }

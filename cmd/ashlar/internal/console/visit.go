@@ -17,30 +17,30 @@ import (
 )
 
 const (
-	// pageTimeout bounds the calls for a page, and actionTimeout those for a change.
+	// pageTimeout limits the calls that render a page, and actionTimeout those of an action.
 	pageTimeout, actionTimeout = 6 * time.Second, time.Minute
-	// formMax bounds a form, in bytes, and publicFormMax one that is read without authentication.
+	// formMax limits the size of a form in bytes, and publicFormMax that of a form read without authentication.
 	formMax, publicFormMax = 64 << 10, 8 << 10
-	// rowsMax bounds the rows of a table. Further rows are on further pages.
+	// rowsMax is the number of table rows per page.
 	rowsMax = 100
 )
 
-// page is an address of the console.
+// page describes one page of the console.
 type page struct {
-	// name is that of the template.
+	// name is the name of the template.
 	name string
 	// show fetches the data for the template.
 	show    func(context.Context, *visit) (data, error)
 	actions actions
-	// public: the page needs neither a user nor a metaserver.
+	// public pages need neither a user nor a metaserver.
 	public bool
 }
 
-// data are the values of a template.
+// data holds the values for a template.
 type data map[string]any
 
-// actions are the changes that the forms of a page ask for, by the field "do". A change returns the address to go on
-// to. Without one the page is shown at once.
+// actions are the form handlers of a page, keyed by the form field "do". A handler returns the URL to redirect to, or
+// "" to render the page directly.
 type actions map[string]func(context.Context, *visit) (string, error)
 
 // visit is one request for a page. Templates see the exported fields and methods.
@@ -50,29 +50,29 @@ type visit struct {
 	r     *http.Request
 	admin metav1.AdminClient
 	trust metav1.TrustClient
-	// health is nil before status.
+	// health is nil until status is called.
 	health *metav1.ClusterStatusReply
 
 	Page string
-	// User has no name for a visitor without a sign-in.
+	// User has no name if the visitor is not signed in.
 	User *metav1.User
 	Data data
-	// Error is the reason why a change was refused, or why the page can not be shown.
+	// Error explains why an action failed or why the page cannot be shown.
 	Error string
 	// Token is the token of a new user.
 	Token string
 }
 
-// Field returns a value of the form or of the address. So a form that was refused keeps its content.
+// Field returns a form or query value. Templates use it to refill a rejected form.
 func (v *visit) Field(name string) string { return strings.TrimSpace(v.r.Form.Get(name)) }
 
-// Done returns the sentence for the change before this page.
+// Done returns the success message of the action that redirected to this page.
 func (v *visit) Done() string { return successMessages[v.r.URL.Query().Get("done")] }
 
-// Changes tells whether the visitor's role may change volumes. The metaserver judges each change all the same.
+// Changes reports whether the visitor's role may change volumes. The metaserver still authorizes every change.
 func (v *visit) Changes() bool { return v.User.GetRole() != "viewer" }
 
-// With returns the address of this page with other values.
+// With returns the URL of this page with one query parameter replaced.
 func (v *visit) With(name string, value any) string {
 	q := v.r.URL.Query()
 	q.Del("done")
@@ -80,7 +80,7 @@ func (v *visit) With(name string, value any) string {
 	return v.r.URL.Path + "?" + q.Encode()
 }
 
-// successMessages has the sentences after changes. The address only names one, so a link can not put words into the page.
+// successMessages are shown after actions. The URL carries only the key, so a link cannot inject text into the page.
 var successMessages = map[string]string{
 	"created": "Volume created. Now bind it to a host.", "resized": "Volume resized. Hosts see the new size after they rescan their disks.",
 	"snapshot": "Snapshot created.", "cloned": "Clone created.", "flatten": "Flatten started.",
@@ -91,7 +91,7 @@ var successMessages = map[string]string{
 	"removed": "User removed.", "password": "Password set.",
 }
 
-// identify connects the visit to the metaservers, and finds its user.
+// identify connects the visit to the metaservers and looks up its user.
 func (v *visit) identify(ctx context.Context) (context.Context, error) {
 	secret := v.secret()
 	ask, cancel := context.WithTimeout(ctx, pageTimeout)
@@ -160,7 +160,7 @@ func (c *Console) serve(p page) http.HandlerFunc {
 			return
 		}
 		if !p.public {
-			_, _ = v.status(ctx) // the page is of use without the verdict too
+			_, _ = v.status(ctx) // the page is useful even without the health badge
 		}
 		v.render(code)
 	}
@@ -175,7 +175,7 @@ func (v *visit) runAction(ctx context.Context, f func(context.Context, *visit) (
 	return f(ctx, v)
 }
 
-// statusOf returns the status of HTTP for an error. An error of the console itself is about the visitor's input.
+// statusOf returns the HTTP status for an error. Errors that are not gRPC statuses concern the visitor's input.
 func statusOf(err error) int {
 	if _, ok := status.FromError(err); !ok {
 		return http.StatusBadRequest
@@ -183,7 +183,7 @@ func statusOf(err error) int {
 	return adminapi.HTTPStatus(err)
 }
 
-// renderError shows the reason why there is no page. The refusal of a change comes first.
+// renderError renders the error page. The error of a failed action takes precedence over err.
 func (v *visit) renderError(err error) {
 	code := status.Code(err)
 	v.Page, v.Error = "trouble", cmp.Or(v.Error, sentence(err))
@@ -203,20 +203,20 @@ func (v *visit) render(code int) {
 	}
 	v.w.Header().Set("Content-Type", "text/html; charset=utf-8")
 	v.w.WriteHeader(code)
-	_, _ = io.WriteString(v.w, v.relative(out.String())) // the browser is gone then
+	_, _ = io.WriteString(v.w, v.relative(out.String())) // fails only if the browser is gone
 }
 
 // rows is one page of a table.
 type rows[T any] struct {
 	Rows []T
-	// Total counts the rows of all pages. Before and After are the addresses of the neighbouring pages, or empty.
+	// Total counts the rows of all pages. Before and After are the URLs of the adjacent pages, or empty.
 	Total         int
 	Before, After string
 }
 
-// paged returns the page of a table that the field "from" names.
+// paged returns the page of a table that starts at the row given by the field "from".
 func paged[T any](v *visit, all []T) rows[T] {
-	from, _ := strconv.Atoi(v.Field("from")) // 0 without a number
+	from, _ := strconv.Atoi(v.Field("from")) // 0 if missing or invalid
 	from = min(max(from, 0), len(all))
 	out := rows[T]{Rows: all[from:min(from+rowsMax, len(all))], Total: len(all)}
 	if from > 0 {

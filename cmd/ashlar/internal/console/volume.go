@@ -13,18 +13,18 @@ func (v *visit) volume(ctx context.Context) (*metav1.Volume, error) {
 	return v.admin.ShowVolume(ctx, &metav1.ShowVolumeRequest{Name: v.Field("name")})
 }
 
-// back returns the address of the visit's volume after a change.
+// back returns the URL of the volume's page, with a success message.
 func (v *visit) back(done string) string {
 	return address("/volume", "name", v.Field("name"), "done", done)
 }
 
-// access is an entry that lets hosts use a volume.
+// access is an access list entry through which hosts can use a volume.
 type access struct {
 	*metav1.Initiator
 	Target string
-	// Bound: the entry is that of a binding.
+	// Bound is set if the entry belongs to a binding.
 	Bound bool
-	// Hosts are logged in by it.
+	// Hosts are the hosts that are logged in through this entry.
 	Hosts []*host
 }
 
@@ -81,7 +81,7 @@ func volume(ctx context.Context, v *visit) (data, error) {
 	}, err
 }
 
-// schedule describes the schedule of a volume. It is empty without one.
+// schedule describes the snapshot schedule of a volume, or returns "" if it has none.
 func schedule(all []*metav1.Schedule, m *metav1.Volume) string {
 	for _, c := range all {
 		if slices.Contains(c.GetVolumes(), m.GetName()) {
@@ -91,7 +91,7 @@ func schedule(all []*metav1.Schedule, m *metav1.Volume) string {
 	return ""
 }
 
-// unmaps returns the commands that take a volume out of the targets other than that of its binding.
+// unmaps returns the commands that unmap a volume from all targets except that of its binding.
 func unmaps(m *metav1.Volume) (out []string) {
 	for _, mapping := range m.GetMappedTo() {
 		if iqn, lun := cutMapping(mapping); iqn != adminapi.BindingTarget(m) {

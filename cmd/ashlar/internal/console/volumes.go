@@ -21,7 +21,7 @@ type volumeRow struct {
 	Hosts []string
 }
 
-// order is a choice for the order of the volumes. The highest value comes first, and names decide between equal ones.
+// order is a sort order for volumes: by descending value, then by name.
 type order struct {
 	Key, Name string
 	value     func(volumeRow) float64
@@ -79,13 +79,13 @@ func addHosts(rows []volumeRow, hosts []*host) {
 	}
 }
 
-// cutMapping returns the parts of an entry of Volume.MappedTo.
+// cutMapping splits an entry of Volume.MappedTo.
 func cutMapping(mapping string) (iqn, lun string) {
 	at := strings.LastIndex(mapping, "/")
 	return mapping[:max(at, 0)], mapping[at+1:]
 }
 
-// size returns the size in the form. A bare number is bytes, and no visitor means so with a short one.
+// size parses the form's size field. A bare number means bytes, so a short one is rejected as a likely mistake.
 func (v *visit) size() (uint64, error) {
 	if text := v.Field("size"); strings.Trim(text, "0123456789.") == "" && len(text) < len("1048576") {
 		return 0, errors.New("enter the size with a unit, such as 100G or 1.5T")
@@ -107,7 +107,7 @@ func trash(ctx context.Context, v *visit) (data, error) {
 	return data{"Volumes": paged(v, r.GetVolumes()), "Keep": trashRetention(r)}, err
 }
 
-// trashRetention returns the time for which the trash keeps a volume, empty if it keeps none.
+// trashRetention returns how long the trash keeps a volume, or "" if the trash is disabled.
 func trashRetention(r *metav1.ListVolumesReply) string {
 	if r.GetTrashKeepMs() == 0 {
 		return ""

@@ -18,14 +18,15 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/trust"
 )
 
-// adminServer is the HTTP endpoint of a daemon: /metrics, /healthz (the process runs), /readyz (it serves; else 503
-// with the reason) and /debug/pprof. In a closed cluster /debug/pprof answers callers on this machine only.
+// adminServer is a daemon's HTTP endpoint. It serves /metrics, /healthz (the process is running), /readyz (the daemon
+// is serving; otherwise 503 with the reason) and /debug/pprof. In a closed cluster, /debug/pprof is restricted to local
+// callers.
 type adminServer struct {
 	server   *http.Server
 	listener net.Listener
 }
 
-// newRegistry returns a registry with the collectors of every daemon.
+// newRegistry returns a registry with the collectors common to all daemons.
 func newRegistry() *prometheus.Registry {
 	reg := prometheus.NewRegistry()
 	reg.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
@@ -60,8 +61,8 @@ func newAdminServer(address string, e env, ready func() error) (*adminServer, er
 	}, nil
 }
 
-// guard refuses callers from other machines in a closed cluster: profiles show names of files and the arguments of the process. The address
-// of the connection counts, and no header.
+// guard rejects remote callers in a closed cluster, because profiles reveal file names and the process's arguments. It
+// checks the address of the connection and ignores headers.
 func guard(id *trust.Identity, h http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		from, err := netip.ParseAddrPort(r.RemoteAddr)
@@ -74,7 +75,7 @@ func guard(id *trust.Identity, h http.Handler) http.Handler {
 	})
 }
 
-// Run serves until ctx ends.
+// Run serves until ctx is done.
 func (a *adminServer) Run(ctx context.Context) error {
 	stop := context.AfterFunc(ctx, func() { _ = a.server.Close() })
 	defer stop()

@@ -18,7 +18,7 @@ import (
 	"github.com/ashlar-storage/ashlar/configs"
 )
 
-// envPrefix begins the names of environment variables: key "raft.tick" is ASHLAR_RAFT_TICK.
+// envPrefix is the prefix of environment variables: key "raft.tick" is ASHLAR_RAFT_TICK.
 const envPrefix = "ASHLAR"
 
 // keyTag is the struct tag that names a field's key.
@@ -26,10 +26,10 @@ const keyTag = "yaml"
 
 var envNames = strings.NewReplacer(".", "_", "-", "_")
 
-// valueOrigins has the place of each value in a configuration: "FILE:LINE", an environment variable or a flag.
+// valueOrigins maps each key to the origin of its value: "FILE:LINE", an environment variable or a flag.
 type valueOrigins map[string]string
 
-// Explain adds the place to an error about a value.
+// Explain adds the value's origin to a configuration error.
 func (p valueOrigins) Explain(err error) error {
 	var e *configs.Error
 	if !errors.As(err, &e) {
@@ -41,15 +41,16 @@ func (p valueOrigins) Explain(err error) error {
 	return fmt.Errorf("configuration: key %q, which is not set: %s", e.Key, e.Why)
 }
 
-// loadConfig fills cfg, a pointer to a daemon's configuration with its defaults. Values come from the file (if path is not
-// empty), then the environment, then the given flags; later ones win. An unknown key or an invalid value is an error
-// with its place.
+// loadConfig fills cfg, a pointer to a daemon's configuration with its defaults. Values come from the file (if path is
+// not empty), then the environment, then the flags; later sources win. An unknown key or an invalid value is an error
+// that names its origin.
 func loadConfig(cfg any, path string, flags *pflag.FlagSet) (valueOrigins, error) {
 	places, _, err := checkConfig(cfg, path, flags)
 	return places, err
 }
 
-// checkConfig is loadConfig, and also returns the probable mistakes in the file with which a daemon can still run.
+// checkConfig is like loadConfig, but also returns warnings about likely mistakes that do not prevent the daemon from
+// running.
 func checkConfig(cfg any, path string, flags *pflag.FlagSet) (places valueOrigins, warnings []error, err error) {
 	f := &configFile{path: path, origins: valueOrigins{}, values: map[string]any{}}
 	if err := f.load(cfg, flags); err != nil {
@@ -117,15 +118,15 @@ func (f *configFile) load(cfg any, flags *pflag.FlagSet) error {
 	return nil
 }
 
-// configFile is a configuration file while it is read.
+// configFile holds the state of parsing a configuration file.
 type configFile struct {
 	path     string
 	origins  valueOrigins
-	values   map[string]any // as viper wants them: by key, nested
+	values   map[string]any // nested by key, as viper expects
 	warnings []error
 }
 
-// configFileMax bounds a configuration file, in bytes.
+// configFileMax is the maximum size of a configuration file, in bytes.
 const configFileMax = 1 << 20
 
 func (f *configFile) read(known map[string]any) error {
@@ -133,7 +134,7 @@ func (f *configFile) read(known map[string]any) error {
 	if err != nil {
 		return fmt.Errorf("configuration: %w", err)
 	}
-	defer in.Close() //nolint:errcheck // it was only read
+	defer in.Close() //nolint:errcheck // only read from
 	text, err := io.ReadAll(io.LimitReader(in, configFileMax+1))
 	switch {
 	case err != nil:
@@ -150,7 +151,7 @@ func (f *configFile) read(known map[string]any) error {
 	if err := f.mapping("", doc.Root, known, f.values); err != nil {
 		return errors.Join(doc.CheckInvisible(), err)
 	}
-	if err := doc.CheckInvisible(); err != nil { // it is a part of a value
+	if err := doc.CheckInvisible(); err != nil { // the character is part of a value
 		f.warnings = append(f.warnings, err)
 	}
 	return nil
@@ -231,7 +232,7 @@ func orTop(prefix string) string {
 	return fmt.Sprintf("key %q", prefix)
 }
 
-// MarshalConfig returns a configuration as the text of its file; durations are written as text.
+// MarshalConfig encodes a configuration as YAML, with durations as strings.
 func MarshalConfig(cfg any) ([]byte, error) {
 	m, err := toMap(cfg)
 	if err != nil {

@@ -74,7 +74,7 @@ func parseValue(key, text string, want any) (any, error) {
 	return to.Interface(), nil
 }
 
-// zeroPadded is a number with leading zeros, which some programs read as octal.
+// zeroPadded matches a number with leading zeros, which some programs read as octal.
 var zeroPadded = regexp.MustCompile(`^[+-]?0[0-9_]+$`)
 
 func whole(text string) (int64, error) {
@@ -133,7 +133,7 @@ const dirKey = "dir"
 // pathKey matches the keys whose value is a path.
 var pathKey = regexp.MustCompile(`(^|[-.])(dir|file|ca|cert|key)$`)
 
-// checkPath refuses a path that only a shell would understand, and a data directory that cannot be one.
+// checkPath rejects a path that needs shell expansion, and a data directory that cannot be a directory.
 func checkPath(key, path string) error {
 	if !pathKey.MatchString(key) || path == "" {
 		return nil
@@ -141,7 +141,7 @@ func checkPath(key, path string) error {
 	const mount = "use a directory on a mounted disk, such as /srv/disk-1/ashlar"
 	info, err := os.Stat(path)
 	switch {
-	case err != nil && strings.ContainsAny(path[:1], "~$"): // if it exists under that name, it may have data
+	case err != nil && strings.ContainsAny(path[:1], "~$"): // an existing path with such a name may hold data
 		return fmt.Errorf("%q begins with %s, which only a shell expands: write the full path", path, path[:1])
 	case key != dirKey:
 		return nil

@@ -19,13 +19,13 @@ import (
 
 // daemon is the running part of a role.
 type daemon interface {
-	// Run serves until ctx ends or a fatal error occurs.
+	// Run serves until ctx is done or a fatal error occurs.
 	Run(ctx context.Context) error
-	// Ready returns nil when the daemon serves, else the reason why it does not yet.
+	// Ready returns nil if the daemon is serving, and otherwise the reason why it is not.
 	Ready() error
 }
 
-// env has the logger, the metrics and the certificate that the process passes to a daemon.
+// env holds the logger, metrics registry and identity that the process passes to a daemon.
 type env struct {
 	log      *zap.Logger
 	registry *prometheus.Registry
@@ -41,23 +41,24 @@ type Role struct {
 
 // Config is the configuration of a role.
 type Config interface {
-	// Base returns the keys that every role has.
+	// Base returns the settings common to all roles.
 	Base() *Common
 	// Validate returns an error for the first invalid value, with its key.
 	Validate() error
-	// build makes the daemon.
+	// build creates the daemon.
 	build(env) (daemon, error)
-	// member returns the daemon's place in the cluster's trust.
+	// member returns how the daemon follows the cluster's trust state.
 	member() member
 }
 
-// Common are the keys that every role has.
+// Common holds the settings common to all roles.
 type Common struct {
-	// AdminListen is the HOST:PORT of the HTTP endpoint for metrics, health and profiles; empty: none.
+	// AdminListen is the HOST:PORT of the HTTP endpoint for metrics, health checks and profiles. Empty disables it.
 	AdminListen string `yaml:"admin-listen"`
 	// LogLevel is debug, info, warn or error.
 	LogLevel string `yaml:"log-level"`
-	// IdentityDir has the certificate of this machine, which "ashlar machine join" puts there; empty: the daemon never uses one.
+	// IdentityDir holds this machine's certificate, as written by "ashlar machine join". If it is empty, the daemon
+	// never uses a certificate.
 	IdentityDir string `yaml:"identity-dir"`
 }
 
@@ -81,7 +82,7 @@ func (r Role) Load(file string, flags *pflag.FlagSet) (Config, error) {
 	return cfg, err
 }
 
-// check is Load, and also returns the probable mistakes with which the daemon can still run.
+// check is like Load, but also returns warnings about likely mistakes that do not prevent the daemon from running.
 func (r Role) check(file string, flags *pflag.FlagSet) (cfg Config, warnings []error, err error) {
 	cfg = r.Config()
 	places, warnings, err := checkConfig(cfg, file, flags)
@@ -137,7 +138,7 @@ override the file, and flags override both. --check-config prints the effective 
 	return cmd
 }
 
-// Run builds and runs one daemon with its admin endpoint until ctx ends.
+// Run creates a daemon and runs it, with its admin endpoint, until ctx is done.
 func Run(ctx context.Context, name string, cfg Config, log *zap.Logger) error {
 	log.Info("starting", zap.String("role", name), zap.String("version", Version), zap.Int("pid", os.Getpid()))
 	if err := relaxMonitor(); err != nil {
@@ -166,7 +167,7 @@ func Run(ctx context.Context, name string, cfg Config, log *zap.Logger) error {
 		if err := d.Run(ctx); err != nil && !errors.Is(err, context.Canceled) {
 			return withRole(name, err)
 		}
-		// The daemon has ended, so its endpoint ends too.
+		// The daemon has stopped, so stop its endpoint too.
 		return errStopped
 	})
 	err = group.Wait()
@@ -177,7 +178,7 @@ func Run(ctx context.Context, name string, cfg Config, log *zap.Logger) error {
 	return err
 }
 
-// withRole puts the name of a role before an error, unless the daemon has done so.
+// withRole prefixes an error with the role's name, unless it already has that prefix.
 func withRole(name string, err error) error {
 	if strings.HasPrefix(err.Error(), name+": ") {
 		return err
@@ -188,5 +189,5 @@ func withRole(name string, err error) error {
 // Version is the release that --version prints and daemons report to the cluster.
 const Version = "0.3.0-dev"
 
-// errStopped ends the group of a daemon that stopped cleanly.
+// errStopped cancels the errgroup of a daemon that stopped cleanly.
 var errStopped = errors.New("stopped")

@@ -17,21 +17,22 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/trust"
 )
 
-// EtcdConfig is the configuration of an embedded etcd with one member, for one machine. A cluster of several machines
-// needs an etcd of its own.
+// EtcdConfig configures an embedded single-member etcd, for use on one machine. A cluster of several machines needs an
+// external etcd.
 type EtcdConfig struct {
 	Common `yaml:",squash"`
 	// Dir is the data directory.
 	Dir string `yaml:"dir"`
 	// Listen is the HOST:PORT for clients.
 	Listen string `yaml:"listen"`
-	// PeerListen is the HOST:PORT that names the member in its data. There are no other members, so the port stays closed.
+	// PeerListen is the HOST:PORT that identifies the member in its data. There are no other members, so the port is
+	// never opened.
 	PeerListen string `yaml:"peer-listen"`
-	// Metaservers tell the cluster's trust, if no other daemon shares IdentityDir.
+	// Metaservers provide the cluster's trust state if no other daemon shares IdentityDir.
 	Metaservers []string `yaml:"metaservers"`
 }
 
-// Etcd is an embedded etcd with one member.
+// Etcd is the role of an embedded single-member etcd.
 var Etcd = Role{
 	Name:  "etcd",
 	Short: "Run an embedded single-member etcd, to try ashlar on one machine",
@@ -79,10 +80,11 @@ func (d *etcdDaemon) Ready() error {
 	return nil
 }
 
-// etcdStart bounds the time until etcd serves.
+// etcdStart is how long etcd may take to become ready.
 const etcdStart = 30 * time.Second
 
-// Run implements daemon. When etcd gives up, Run returns the reason. Parts of etcd then run until the process ends.
+// Run implements daemon. If etcd hits a fatal error, Run returns it, and parts of etcd keep running until the process
+// exits.
 func (d *etcdDaemon) Run(ctx context.Context) error {
 	proxy, err := listenEtcdProxy(d.cfg.Listen, d.cfg.Dir, d.id)
 	if err != nil {
@@ -95,7 +97,7 @@ func (d *etcdDaemon) Run(ctx context.Context) error {
 		err  error
 	}
 	started := make(chan result, 1)
-	go func() { // etcd ends the goroutine in which it gives up
+	go func() { // fatalHook exits the goroutine that hits a fatal error
 		e, err := embed.StartEtcd(d.embedConfig(proxy.socket, fatal))
 		started <- result{e, err}
 	}()
@@ -126,14 +128,14 @@ func (d *etcdDaemon) embedConfig(socket string, fatal fatalHook) *embed.Config {
 	cfg.ListenClientUrls, cfg.AdvertiseClientUrls = []url.URL{{Scheme: "unix", Path: socket}}, []url.URL{client}
 	cfg.ListenPeerUrls, cfg.AdvertisePeerUrls = nil, []url.URL{peer}
 	cfg.InitialCluster = cfg.InitialClusterFromName(cfg.Name)
-	// No part of ashlar reads old versions, and hosts that attach make many of them.
+	// ashlar never reads old revisions, and attaching hosts create many of them.
 	cfg.AutoCompactionMode, cfg.AutoCompactionRetention = "periodic", "5m"
 	cfg.ZapLoggerBuilder = embed.NewZapLoggerBuilder(
 		d.log.WithOptions(zap.IncreaseLevel(zap.WarnLevel), zap.WithFatalHook(fatal), zap.WithPanicHook(fatal)))
 	return cfg
 }
 
-// serve waits until etcd or ctx ends.
+// serve waits until etcd stops or ctx is done.
 func (d *etcdDaemon) serve(ctx context.Context, e *embed.Etcd, fatal fatalHook) error {
 	ready, late := e.Server.ReadyNotify(), time.After(etcdStart)
 	for {
@@ -155,11 +157,11 @@ func (d *etcdDaemon) serve(ctx context.Context, e *embed.Etcd, fatal fatalHook) 
 	}
 }
 
-// errEtcdFatal marks the reason why etcd gave up.
+// errEtcdFatal wraps etcd's fatal errors.
 var errEtcdFatal = errors.New("fatal error in etcd")
 
-// fatalHook receives the last message of an etcd that wants to end the process. All daemons of "ashlar dev" may run
-// in that process.
+// fatalHook intercepts the log entry with which etcd would exit the process, because all daemons of "ashlar dev" may be
+// running in that process.
 type fatalHook chan error
 
 // OnWrite implements zapcore.CheckWriteHook.
@@ -172,7 +174,7 @@ func (w fatalHook) OnWrite(entry *zapcore.CheckedEntry, fields []zap.Field) {
 	}
 	select {
 	case w <- err:
-	default: // the first reason counts
+	default: // keep the first error
 	}
 	runtime.Goexit()
 }

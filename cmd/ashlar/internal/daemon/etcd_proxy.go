@@ -18,19 +18,20 @@ import (
 )
 
 const (
-	// etcdHandshakeMax bounds the time until a caller of etcd has shown itself.
+	// etcdHandshakeMax is how long a client of etcd may take to authenticate.
 	etcdHandshakeMax = 5 * time.Second
-	// acceptPause is the pause after a connection could not be accepted.
+	// acceptPause is the delay after a failed Accept.
 	acceptPause = 50 * time.Millisecond
 )
 
-// etcdProxy listens for the embedded etcd, and passes the connections of callers with the right on to it. Etcd listens
-// on a socket in its directory only. Its own TLS would need a restart to begin, and knows no removed machines.
+// etcdProxy listens on behalf of the embedded etcd and forwards the connections of authorized clients. etcd itself
+// listens only on a Unix socket in its directory. Its own TLS is not used, because enabling it needs a restart and it
+// cannot reject removed machines.
 type etcdProxy struct {
 	id       *trust.Identity
 	listener net.Listener
-	// dir has the socket, and is for this user alone. socket leads through its descriptor: the path of a socket has
-	// 107 bytes at most.
+	// dir contains the socket and is accessible only to this user. socket is a path through dir's file descriptor,
+	// because socket paths are limited to 107 bytes.
 	dir    *os.File
 	socket string
 }
@@ -44,7 +45,7 @@ func listenEtcdProxy(address, data string, id *trust.Identity) (*etcdProxy, erro
 	if err != nil {
 		return nil, err
 	}
-	if unix.Flock(int(dir.Fd()), unix.LOCK_EX|unix.LOCK_NB) != nil { // a second etcd would take the socket away
+	if unix.Flock(int(dir.Fd()), unix.LOCK_EX|unix.LOCK_NB) != nil { // a second etcd would replace the socket
 		return nil, errors.Join(errors.New("the directory is in use by another etcd"), dir.Close())
 	}
 	l, err := net.Listen("tcp", address)
@@ -59,7 +60,7 @@ func (d *etcdProxy) close() {
 	_ = d.dir.Close()
 }
 
-// serve begins to take connections. It returns the function that ends all of them, and waits for that.
+// serve starts accepting connections. The returned function closes all of them and waits for their goroutines.
 func (d *etcdProxy) serve() (stop func()) {
 	ctx, cancel := context.WithCancel(context.Background())
 	var wg sync.WaitGroup
@@ -74,22 +75,22 @@ func (d *etcdProxy) serve() (stop func()) {
 	})
 	return func() {
 		cancel()
-		_ = d.listener.Close() // Accept returns
+		_ = d.listener.Close() // unblocks Accept
 		wg.Wait()
 	}
 }
 
-// forward joins a caller to etcd until one of them ends the connection.
+// forward connects a client to etcd until either side closes the connection.
 func (d *etcdProxy) forward(ctx context.Context, nc net.Conn) {
 	ctx, end := context.WithCancel(ctx)
 	defer end()
 	context.AfterFunc(ctx, func() { _ = nc.Close() })
-	_ = nc.SetDeadline(time.Now().Add(etcdHandshakeMax)) // an error here comes again in Accept
+	_ = nc.SetDeadline(time.Now().Add(etcdHandshakeMax)) // Accept reports any error again
 	caller, err := d.id.Accept(nc)
 	if err != nil {
 		return
 	}
-	defer caller.Close() //nolint:errcheck // nothing is lost
+	defer caller.Close() //nolint:errcheck // no data can be lost
 	if d.id.Check(&trust.Claim{Caller: caller.Caller, Subject: "etcd", Right: trust.Etcd()}) != nil {
 		return
 	}

@@ -8,7 +8,7 @@ import (
 	"go.uber.org/zap/zapcore"
 )
 
-// LogLevel reads a log level: debug, info, warn or error.
+// LogLevel parses a log level: debug, info, warn or error.
 func LogLevel(text string) (zapcore.Level, error) {
 	level, err := zapcore.ParseLevel(text)
 	if err != nil || text == "" {

@@ -16,7 +16,7 @@ type MetaserverConfig struct {
 	metaserver.Config `yaml:",squash"`
 }
 
-// Metaserver keeps the records of the cluster.
+// Metaserver is the role that manages the cluster's metadata.
 var Metaserver = Role{
 	Name:  "metaserver",
 	Short: "Run a metaserver (cluster metadata; one is active, the others are standbys)",
@@ -36,7 +36,7 @@ type ChunkserverConfig struct {
 	chunkserver.Config `yaml:",squash"`
 }
 
-// Chunkserver has the data of one disk.
+// Chunkserver is the role that stores the data of one disk.
 var Chunkserver = Role{
 	Name:  "chunkserver",
 	Short: "Run a chunkserver, which stores the data of one disk",
@@ -59,7 +59,7 @@ type GatewayConfig struct {
 	gateway.Config `yaml:",squash"`
 }
 
-// Gateway is the iSCSI target.
+// Gateway is the role of the iSCSI target.
 var Gateway = Role{
 	Name:  "gateway",
 	Short: "Run a gateway: the iSCSI target that hosts attach to",

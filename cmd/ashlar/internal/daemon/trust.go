@@ -10,13 +10,13 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/trust"
 )
 
-// member is the place of a daemon in the cluster's trust.
+// member describes how a daemon follows the cluster's trust state.
 type member struct {
 	// role is the role that the daemon needs in the certificate of its machine.
 	role trust.Role
-	// name names the daemon to the metaservers (metav1.FollowRequest).
+	// name identifies the daemon to the metaservers (metav1.FollowRequest).
 	name string
-	// metaservers are asked for the state; none: only the files count.
+	// metaservers provide the state. If there are none, only the local files are used.
 	metaservers []string
 }
 
@@ -24,7 +24,7 @@ func (c *EtcdConfig) member() member {
 	return member{trust.Metaserver, "etcd " + c.Listen, c.Metaservers}
 }
 
-// member has the metaserver ask itself. A standby names the active one.
+// member makes a metaserver query itself. A standby redirects to the active one.
 func (c *MetaserverConfig) member() member {
 	return member{trust.Metaserver, "metaserver " + cmp.Or(c.Advertise, c.Listen), []string{c.Listen}}
 }
@@ -37,7 +37,7 @@ func (c *GatewayConfig) member() member {
 	return member{trust.Gateway, "gateway " + c.Name, c.Metaservers}
 }
 
-// follow keeps the Identity up to date until ctx ends. Its error stops the daemon.
+// follow keeps the Identity up to date until ctx is done. An error stops the daemon.
 func (m member) follow(ctx context.Context, id *trust.Identity) error {
 	if len(m.metaservers) == 0 {
 		return id.Follow(ctx, nil, m.name)
@@ -46,7 +46,7 @@ func (m member) follow(ctx context.Context, id *trust.Identity) error {
 	if err != nil {
 		return err
 	}
-	defer client.Close() //nolint:errcheck // nothing is lost
+	defer client.Close() //nolint:errcheck // no data can be lost
 	return id.Follow(ctx, client.Trust(), m.name)
 }
 

@@ -17,20 +17,20 @@ import (
 )
 
 const (
-	// heapSpace is the size of the heap part that may lie in huge pages, in bytes. It is address space: memory is
-	// taken as the heap grows.
+	// heapSpace is how much of the heap may use huge pages, in bytes. It is only address space: memory is committed as
+	// the heap grows.
 	heapSpace = 512 << 20
-	// heapPiece is the size of one allocation for that, in bytes. The runtime clears recycled memory, and with it the
-	// whole allocation.
+	// heapPiece is the size of each allocation that reserves heapSpace, in bytes. It is small because the runtime
+	// zeroes a whole allocation if it contains recycled memory.
 	heapPiece = 4 << 20
-	// hugePagesFile is the file with the kernel's setting for huge pages.
+	// hugePagesFile holds the kernel's transparent huge page setting.
 	hugePagesFile = "/sys/kernel/mm/transparent_hugepage/enabled"
 )
 
-// useHugePages places the heap of a daemon in huge pages, if the kernel gives them on request. Then a payload is one
-// piece of memory for the disk, not one for each 4 KiB. A growing heap costs one page fault for each 2 MiB. The
-// runtime does not request huge pages, and does not announce growth. So useHugePages makes the heap large once, without
-// touching the memory, and requests huge pages for all of it. Later allocations lie there.
+// useHugePages backs a daemon's heap with huge pages, if the kernel provides them on request. A payload is then one
+// contiguous segment for the disk instead of one per 4 KiB, and heap growth costs one page fault per 2 MiB. The runtime
+// neither requests huge pages nor announces growth, so useHugePages grows the heap once, without touching the memory,
+// and requests huge pages for all of it. Later allocations reuse that space.
 var useHugePages = sync.OnceFunc(func() {
 	if !hugePagesAvailable() {
 		return
@@ -44,10 +44,10 @@ var useHugePages = sync.OnceFunc(func() {
 	runtime.GC() // returns the space to the heap, and keeps it from delaying the next collection
 })
 
-// KeepFreedMemory lets the process keep freed memory until the kernel needs it (MADV_FREE). By default the runtime returns
-// it at once. Taking it again costs more than the writes that it was for, above all in a virtual machine, and breaks
-// up huge pages. The runtime reads this setting from the environment at its start. So the program executes itself
-// again, as the same process.
+// KeepFreedMemory makes the process keep freed memory until the kernel needs it (MADV_FREE). By default the runtime
+// releases it immediately. Faulting it in again costs more than the writes that use it, especially in a virtual
+// machine, and splits huge pages. The runtime reads this setting from the environment at startup, so the program
+// re-executes itself. Its PID does not change.
 func KeepFreedMemory() error {
 	have := os.Getenv("GODEBUG")
 	want := KeepFreedGODEBUG(have)
@@ -64,7 +64,8 @@ func KeepFreedMemory() error {
 	return os.NewSyscallError("exec", unix.Exec(self, os.Args, os.Environ()))
 }
 
-// KeepFreedGODEBUG returns GODEBUG with the setting for KeepFreedMemory. A setting by the user stays as it is.
+// KeepFreedGODEBUG returns the value of GODEBUG with the setting for KeepFreedMemory added, unless the user has already
+// set it.
 func KeepFreedGODEBUG(have string) string {
 	const setting = "madvdontneed="
 	if strings.Contains(have, setting) {
@@ -73,7 +74,7 @@ func KeepFreedGODEBUG(have string) string {
 	return strings.TrimPrefix(have+","+setting+"0", ",")
 }
 
-// hugePagesAvailable tells whether the kernel gives huge pages on request, and no limit counts address space.
+// hugePagesAvailable reports whether the kernel provides huge pages on request and no limit applies to address space.
 func hugePagesAvailable() bool {
 	mode, err := os.ReadFile(hugePagesFile)
 	if err != nil || !bytes.Contains(mode, []byte("[madvise]")) || debug.SetMemoryLimit(-1) != math.MaxInt64 {
@@ -84,14 +85,14 @@ func hugePagesAvailable() bool {
 	return err == nil && !bytes.HasPrefix(commit, []byte("2")) && unix.Getrlimit(unix.RLIMIT_AS, &limit) == nil && limit.Cur == unix.RLIM_INFINITY
 }
 
-// monitorPause is the timer slack of the runtime's monitor thread: it may wake up later by this much.
+// monitorPause is the timer slack of the runtime's monitor thread: how late it may wake up.
 const monitorPause = 2 * time.Millisecond
 
-// relaxMonitor lets the monitor thread of the Go runtime sleep longer. By default it begins with 20 µs whenever the
-// process was idle for a moment, which happens thousands of times a second in a daemon. That took up to a third of
-// the processor time of a small write. The delay does no harm here. The monitor stops goroutines only after 10 ms,
-// and calls that wait for a disk do not need it (storage/vfs). Threads that the monitor starts inherit the slack, so
-// a timer may fire that much later too. relaxMonitor needs CAP_SYS_NICE.
+// relaxMonitor lets the Go runtime's monitor thread (sysmon) sleep longer. By default its sleep is reset to 20 µs
+// whenever the process has been briefly idle, which happens thousands of times per second in a daemon and took up to a
+// third of the CPU time of a small write. The delay is harmless: the monitor preempts goroutines only after 10 ms, and
+// calls that wait for a disk do not depend on it (storage/vfs). Threads started by the monitor inherit the slack, so
+// timers may fire that much later too. relaxMonitor requires CAP_SYS_NICE.
 var relaxMonitor = sync.OnceValue(func() error {
 	tid, err := monitorThread()
 	if err != nil {
@@ -101,14 +102,14 @@ var relaxMonitor = sync.OnceValue(func() error {
 	return os.WriteFile(fmt.Sprintf("/proc/%d/timerslack_ns", tid), []byte(slack), 0)
 })
 
-// monitorThread returns the thread that the runtime makes first, before any code of the program runs.
+// monitorThread returns the id of the first thread that the runtime creates, before any program code runs.
 func monitorThread() (int, error) {
 	threads, err := os.ReadDir("/proc/self/task")
 	if err != nil {
 		return 0, err
 	}
 	first := os.Getpid()
-	after := func(tid int) uint32 { return uint32(tid - first) } // numbers begin anew after the largest
+	after := func(tid int) uint32 { return uint32(tid - first) } // thread ids wrap around
 	monitor := first
 	for _, t := range threads {
 		if tid, err := strconv.Atoi(t.Name()); err == nil && tid != first && (monitor == first || after(tid) < after(monitor)) {

@@ -28,7 +28,7 @@ type options struct {
 	zones        int
 	gateways     int
 	volume       string
-	volumeGiven  bool // the user wrote --volume
+	volumeGiven  bool // --volume was set explicitly
 	etcd         []string
 	separate     bool
 	restart      bool
@@ -44,13 +44,13 @@ type options struct {
 // defaultMeta is the default address of the first metaserver.
 const defaultMeta = "127.0.0.1:7400"
 
-// PortSpan is the number of ports that a dev cluster uses, from the meta port on: see ports in plan.go.
+// PortSpan is the number of ports that a dev cluster uses, starting at the meta port. See plan.go.
 const PortSpan = 100
 
 // volumeBlockSize is the logical block size of the volume, in bytes.
 const volumeBlockSize = 512
 
-// Command returns the command "dev".
+// Command returns the "dev" command.
 func Command() *cobra.Command {
 	o := &options{}
 	cmd := &cobra.Command{
@@ -75,7 +75,7 @@ running after the terminal is closed.`,
 				return err
 			}
 			if !o.separate {
-				_ = daemon.KeepFreedMemory() // without it the cluster only takes more processor time
+				_ = daemon.KeepFreedMemory() // a failure only costs CPU time
 			}
 			ctx, hurry, stop := notifyShutdown(cmd.Context())
 			defer stop()
@@ -100,7 +100,7 @@ running after the terminal is closed.`,
 	return cmd
 }
 
-// volumeNameForm is the form of a volume's name that can end the name of a target.
+// volumeNameForm matches the volume names that are valid as the suffix of a target name.
 var volumeNameForm = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9.-]{0,99}$`)
 
 // complete checks the options and derives the other fields.

@@ -9,7 +9,7 @@ import (
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/daemon"
 )
 
-// inProcess runs the daemons of a dev cluster as parts of this process.
+// inProcess runs the daemons of a dev cluster inside this process.
 type inProcess struct {
 	opts    *options
 	hurry   <-chan struct{}
@@ -60,7 +60,7 @@ func (r *inProcess) stop(inst *instance) error {
 	case <-p.done:
 		return nil
 	case <-r.hurry:
-		return nil // the daemon ends with this process
+		return nil // the daemon exits with this process
 	case <-time.After(stopTimeout):
 		return fmt.Errorf("%s did not stop within %v", inst.name(), stopTimeout)
 	}

@@ -10,7 +10,7 @@ import (
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 )
 
-// startGatewayCleanup starts cleanUpGateways in the background. It returns a function that ends it and waits for it.
+// startGatewayCleanup runs cleanUpGateways in the background. The returned function cancels it and waits for it.
 func startGatewayCleanup(ctx context.Context, o *options, stderr io.Writer) (end func()) {
 	ctx, cancel := context.WithCancel(ctx)
 	var wg sync.WaitGroup
@@ -25,8 +25,8 @@ func startGatewayCleanup(ctx context.Context, o *options, stderr io.Writer) (end
 	}
 }
 
-// cleanUpGateways removes the gateways of an earlier run from the records, unless this run has them too. A metaserver refuses
-// that until it knows that they are down. So cleanUpGateways repeats it, for readyTimeout at most.
+// cleanUpGateways unregisters the gateways of an earlier run that are not part of this one. The metaserver refuses
+// until it knows that they are down, so cleanUpGateways retries for up to readyTimeout.
 func cleanUpGateways(ctx context.Context, o *options) error {
 	ctx, cancel := context.WithTimeout(ctx, readyTimeout)
 	defer cancel()
@@ -34,7 +34,7 @@ func cleanUpGateways(ctx context.Context, o *options) error {
 	if err != nil {
 		return err
 	}
-	defer client.Close() //nolint:errcheck // nothing is lost
+	defer client.Close() //nolint:errcheck // no data can be lost
 	return retryUntilReady(ctx, func(error) {}, func(ctx context.Context) error { return removeOldGateways(ctx, client.Admin(), o) })
 }
 
@@ -59,5 +59,5 @@ func removeOldGateways(ctx context.Context, admin metav1.AdminClient, o *options
 	return nil
 }
 
-// gatewayName returns the name of the gateway with index n, from 0 on.
+// gatewayName returns the name of the gateway with the zero-based index n.
 func gatewayName(n int) string { return fmt.Sprintf("gateway-%d", n+1) }

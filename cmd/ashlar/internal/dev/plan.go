@@ -15,7 +15,7 @@ import (
 	"github.com/ashlar-storage/ashlar/metaserver"
 )
 
-// The ports of a dev cluster, from the meta port on; docs/install.md has the table.
+// The ports of a dev cluster, as offsets from the meta port. docs/install.md lists them.
 const (
 	portEtcd             = 10
 	portEtcdPeer         = 11
@@ -80,8 +80,8 @@ func (o *options) etcdAddresses() []string {
 	return []string{mustAddPort(o.meta, portEtcd)}
 }
 
-// plan chooses the daemons of the cluster and writes their configuration files. It returns the daemons in the order
-// of their start.
+// plan determines the daemons of the cluster and writes their configuration files. It returns the daemons in start
+// order.
 func plan(o *options) ([]*instance, error) {
 	seal := o.sealKeyFile()
 	if err := makeSealKey(seal); err != nil {
@@ -130,7 +130,7 @@ func (o *options) metaserver(n int, seal string) metaserver.Config {
 	c.Dir = filepath.Join(o.dir, fmt.Sprintf("metaserver-%d", n+1))
 	c.CopysetsPerChunkserver = copysetsPerChunkserver
 	c.CopysetSettle = time.Second
-	c.TrashKeep = 0 // all daemons share the disk of a machine with other uses for it
+	c.TrashKeep = 0 // all daemons share a disk that has other uses
 	return c
 }
 
@@ -142,7 +142,7 @@ func (o *options) chunkserver(n int) chunkserver.Config {
 	return c
 }
 
-// makeSealKey makes the key for CHAP secrets, unless the file exists.
+// makeSealKey creates the key that encrypts CHAP secrets, unless the file exists.
 func makeSealKey(path string) error {
 	if _, err := os.Stat(path); !errors.Is(err, os.ErrNotExist) {
 		return err

@@ -20,23 +20,23 @@ import (
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/format"
 )
 
-// The needs of a dev cluster are checked before it starts. A lack is reported in one sentence with the remedy.
+// A dev cluster's resource needs are checked before it starts. A shortage is reported in one sentence, with its remedy.
 
 const (
-	// filesSpare is the number of open files for hosts, which need two or three each, and for etcd, which refuses to
-	// start with fewer than 150.
+	// filesSpare is the number of file descriptors reserved for hosts, which need two or three each, and for etcd,
+	// which refuses to start with fewer than 150.
 	filesSpare = 256
 	// spaceEtcd and spaceChunkserver are the sizes of the files of a new daemon, in bytes.
 	spaceEtcd, spaceChunkserver = 128 << 20, 336 << 20
 	// spaceMargin is the space that a chunkserver keeps free beyond its reserve, in bytes.
 	spaceMargin = 256 << 20
-	// spaceMin is the space that the daemons of a cluster need without any data of hosts, in bytes.
+	// spaceMin is the free space that the daemons need even if hosts write nothing, in bytes.
 	spaceMin = 192 << 20
-	// portsWait bounds the time after which a killed process has released its ports.
+	// portsWait is how long a killed process may take to release its ports.
 	portsWait = 5 * time.Second
 )
 
-// remedy returns the remedy for a lack, to be put behind the error.
+// remedy returns advice to append to an error caused by a resource shortage, or "".
 func remedy(err error) string {
 	switch {
 	case errors.Is(err, syscall.ENOSPC), errors.Is(err, syscall.EDQUOT):
@@ -47,13 +47,13 @@ func remedy(err error) string {
 	return ""
 }
 
-// fresh tells whether the cluster's directory has no data yet.
+// fresh reports whether the cluster's directory has no data yet.
 func (o *options) fresh() bool {
 	return !exists((&instance{role: daemon.Chunkserver, number: 1}).dataDir(o.dir))
 }
 
-// filesNeeded returns the number of open files that a process of the cluster needs. Each two chunkservers have
-// connections with each other.
+// filesNeeded returns the number of file descriptors that a process of the cluster needs. Every pair of chunkservers is
+// connected.
 func (o *options) filesNeeded() uint64 {
 	if o.separate {
 		return filesSpare
@@ -61,11 +61,11 @@ func (o *options) filesNeeded() uint64 {
 	return uint64(4*o.chunkservers*o.chunkservers + 16*o.chunkservers + 16*(o.gateways+o.metaservers) + filesSpare)
 }
 
-// checkOpenFiles refuses a limit of open files that the cluster would soon reach.
+// checkOpenFiles returns an error if the cluster would soon reach the open file limit.
 func checkOpenFiles(o *options) error {
 	var limit unix.Rlimit
 	if err := unix.Getrlimit(unix.RLIMIT_NOFILE, &limit); err != nil {
-		return nil //nolint:nilerr // a lack is reported when it occurs
+		return nil //nolint:nilerr // a shortage is reported when it occurs
 	}
 	if need := o.filesNeeded(); limit.Cur < need {
 		return fmt.Errorf("the open file limit is %d, but the cluster needs %d: raise the limit (ulimit -n %d) or use a new shell", limit.Cur, need, need)
@@ -73,11 +73,12 @@ func checkOpenFiles(o *options) error {
 	return nil
 }
 
-// checkFreeSpace refuses a disk on which the cluster can not start, and warns of one on which hosts can not write.
+// checkFreeSpace returns an error if the disk is too full for the cluster to start, and warns if it is too full for
+// hosts to write.
 func checkFreeSpace(o *options, stderr io.Writer) error {
 	var disk unix.Statfs_t
 	if err := unix.Statfs(o.dir, &disk); err != nil {
-		return nil //nolint:nilerr // a lack is reported when it occurs
+		return nil //nolint:nilerr // a shortage is reported when it occurs
 	}
 	return o.checkSpace(disk.Bavail*uint64(disk.Bsize), stderr)
 }
@@ -87,7 +88,7 @@ func (o *options) checkSpace(free uint64, stderr io.Writer) error {
 	writes := uint64(chunkserver.Default().Reserve) + spaceMargin
 	need := uint64(spaceMin)
 	if _, ok := os.LookupEnv("ASHLAR_RESERVE_BYTES"); ok && o.separate {
-		writes = 0 // the variable is for a small disk
+		writes = 0 // the variable is set to fit a small disk
 	} else if o.fresh() {
 		need = writes + spaceEtcd + uint64(o.chunkservers)*spaceChunkserver
 	}
@@ -102,7 +103,7 @@ func (o *options) checkSpace(free uint64, stderr io.Writer) error {
 	return nil
 }
 
-// portsWait returns the time to wait for ports: an earlier run of the cluster may have been killed just before.
+// portsWait returns how long to wait for ports, because an earlier run of the cluster may have just been killed.
 func (o *options) portsWait() time.Duration {
 	if o.fresh() {
 		return 0
@@ -115,7 +116,7 @@ type listenAddress struct{ address, daemon, flag string }
 
 func (c listenAddress) String() string { return c.address + " (" + c.daemon + ")" }
 
-// listenAddresses returns the addresses of daemons, the best known to the user first.
+// listenAddresses returns the daemons' addresses. Portals come first, because users know them best.
 func listenAddresses(instances []*instance) []listenAddress {
 	var out []listenAddress
 	for _, inst := range instances {
@@ -131,8 +132,8 @@ func listenAddresses(instances []*instance) []listenAddress {
 	return out
 }
 
-// checkPorts reports all addresses on which another program listens. Its answers would be taken for those of our
-// daemons.
+// checkPorts returns an error that lists the addresses on which another program is listening. Its responses could be
+// mistaken for those of our daemons.
 func checkPorts(ctx context.Context, instances []*instance, wait time.Duration) error {
 	deadline := time.Now().Add(wait)
 	var taken []listenAddress
@@ -175,7 +176,7 @@ func listenBy(ctx context.Context, address string, deadline time.Time) (net.List
 	}
 }
 
-// refused returns the error for an address on which no program can listen here.
+// refused returns the error for an address that is not in use but cannot be listened on.
 func (c listenAddress) refused(err error) error {
 	switch {
 	case errors.Is(err, syscall.EADDRNOTAVAIL):

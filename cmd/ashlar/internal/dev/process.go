@@ -17,19 +17,19 @@ import (
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/daemon"
 )
 
-// daemonProcess returns the command of a daemon whose configuration is in dir, and its log. The caller closes the log
-// after the start.
+// daemonProcess returns the command and the log file of a daemon whose configuration is in dir. The caller closes the
+// log after starting the command.
 func daemonProcess(binary, dir, roleName string, number int) (*exec.Cmd, *os.File, error) {
 	name := fmt.Sprintf("%s-%d", roleName, number)
 	out, err := os.OpenFile(filepath.Join(dir, "log", name+".log"), os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
 	if err != nil {
 		return nil, nil, err
 	}
-	//nolint:noctx // the caller's stop order ends a daemon, by signals; "dev start" leaves it running
+	//nolint:noctx // the caller stops daemons in order, with signals; "dev start" leaves it running
 	cmd := exec.Command(binary, roleName, "--config", filepath.Join(dir, "conf", name+".yaml"))
 	cmd.Stdout, cmd.Stderr = out, out
-	// With the setting from the start a daemon need not begin anew (daemon.KeepFreedMemory). After that the kernel would not end
-	// it with its parent.
+	// Setting GODEBUG here saves the daemon from re-executing itself (daemon.KeepFreedMemory), after which the kernel
+	// would no longer terminate it with its parent.
 	cmd.Env = append(os.Environ(), "GODEBUG="+daemon.KeepFreedGODEBUG(os.Getenv("GODEBUG")))
 	if os.Getenv("GOMAXPROCS") == "" {
 		cmd.Env = append(cmd.Env, fmt.Sprintf("GOMAXPROCS=%d", processors(runtime.GOMAXPROCS(0), len(daemonsOf(dir)))))
@@ -37,9 +37,9 @@ func daemonProcess(binary, dir, roleName string, number int) (*exec.Cmd, *os.Fil
 	return cmd, out, nil
 }
 
-// processors returns the number of processors for each daemon that shares a machine. It is twice the daemon's share,
-// because not all are busy at a time. A daemon that uses more wakes processors that the next daemon on the way of a
-// command needs.
+// processors returns GOMAXPROCS for each of the daemons that share a machine. It is twice the daemon's share, because
+// they are not all busy at the same time. A daemon with more would wake CPUs that the next daemon on the I/O path
+// needs.
 func processors(machine, daemons int) int { return max(1, (2*machine+daemons-1)/daemons) }
 
 func daemonsOf(dir string) []string {
@@ -53,14 +53,14 @@ func daemonsOf(dir string) []string {
 	return files
 }
 
-// launch starts the instance's process and writes the pid file, unless the instance runs. Starts take turns: a second
-// process would take the pid file of the first one, which no command would stop then.
+// launch starts the instance's process and writes its PID file, unless it is already running. Starts are serialized: a
+// second process would overwrite the PID file of the first, which no command could then stop.
 func (i *instance) launch(cmd *exec.Cmd, dir string) error {
 	turn, err := os.Open(filepath.Dir(i.pidFile(dir)))
 	if err != nil {
 		return err
 	}
-	defer turn.Close() //nolint:errcheck // it gives the lock back
+	defer turn.Close() //nolint:errcheck // releases the lock
 	if err := syscall.Flock(int(turn.Fd()), syscall.LOCK_EX); err != nil {
 		return fmt.Errorf("start %s: %w", i.name(), err)
 	}
@@ -71,11 +71,11 @@ func (i *instance) launch(cmd *exec.Cmd, dir string) error {
 		return fmt.Errorf("start %s: %w", i.name(), err)
 	}
 	if err := os.WriteFile(i.pidFile(dir), []byte(strconv.Itoa(cmd.Process.Pid)+"\n"), 0o600); err != nil {
-		_ = cmd.Process.Kill() // without a pid file no later command finds it
+		_ = cmd.Process.Kill() // no later command could find it without a PID file
 		_ = cmd.Wait()
 		return err
 	}
-	// The kernel shows the arguments of a process a moment after its start.
+	// A process's arguments appear in /proc shortly after it starts.
 	for until := time.Now().Add(time.Second); time.Now().Before(until); time.Sleep(time.Millisecond) {
 		if _, alive := i.running(dir); alive {
 			break
@@ -84,7 +84,7 @@ func (i *instance) launch(cmd *exec.Cmd, dir string) error {
 	return nil
 }
 
-// stop stops the instance's process, if it runs. It kills the process when that takes too long or hurry is closed.
+// stop stops the instance's process, if it is running. It kills the process after stopTimeout or when hurry is closed.
 func (i *instance) stop(dir string, hurry <-chan struct{}) error {
 	pid, alive := i.running(dir)
 	if !alive {
@@ -111,7 +111,7 @@ func (i *instance) stop(dir string, hurry <-chan struct{}) error {
 	}
 }
 
-// alive returns the daemons of a directory that run as processes of their own.
+// alive returns the daemons of a directory that are running as separate processes.
 func alive(dir string) []*instance {
 	files, _ := filepath.Glob(filepath.Join(dir, "run", "*-*.pid"))
 	var out []*instance
@@ -134,8 +134,8 @@ func instanceNamed(name string) (*instance, error) {
 	return &instance{role: daemon.Role{Name: roleName}, number: n}, err
 }
 
-// awaitGone waits until the daemons of an earlier run, whose parent was killed, have ended. Its error names the
-// remaining ones.
+// awaitGone waits for the daemons of an earlier run, whose parent was killed, to exit. Its error names those that
+// remain.
 func awaitGone(ctx context.Context, dir string, stderr io.Writer) error {
 	began, reported := time.Now(), false
 	for {
@@ -159,7 +159,7 @@ func awaitGone(ctx context.Context, dir string, stderr io.Writer) error {
 	}
 }
 
-// leftoverMessage returns an error text with the names of daemons and the command that kills them. A kill loses no data.
+// leftoverMessage returns a message that lists the daemons and the command that kills them. Killing them loses no data.
 func leftoverMessage(dir string, left []*instance) string {
 	var names, pids []string
 	for _, inst := range left {
@@ -169,7 +169,7 @@ func leftoverMessage(dir string, left []*instance) string {
 	return fmt.Sprintf("daemons from an earlier run in %s are still running (%s): stop them with kill -9 %s", dir, strings.Join(names, ", "), strings.Join(pids, " "))
 }
 
-// running returns the process of the instance, and whether it is alive.
+// running returns the instance's PID and reports whether the process is alive.
 func (i *instance) running(dir string) (pid int, alive bool) {
 	text, err := os.ReadFile(i.pidFile(dir))
 	if err != nil {
@@ -179,7 +179,7 @@ func (i *instance) running(dir string) (pid int, alive bool) {
 	if err != nil || pid <= 0 {
 		return 0, false
 	}
-	// Another program may have got the number since.
+	// The PID may have been reused by another program.
 	line, err := os.ReadFile(fmt.Sprintf("/proc/%d/cmdline", pid))
 	if err != nil || !strings.Contains(string(line), i.configFile(dir)) {
 		return pid, false

@@ -22,21 +22,21 @@ import (
 )
 
 const (
-	// readyTimeout bounds the time until each daemon is ready, and until the cluster serves.
+	// readyTimeout is how long the daemons and the whole cluster may take to become ready.
 	readyTimeout = 60 * time.Second
-	// stopTimeout bounds the time that a daemon has to stop before it is killed.
+	// stopTimeout is how long a daemon may take to stop before it is killed.
 	stopTimeout = 20 * time.Second
-	// pollEvery is the time between two checks of readiness.
+	// pollEvery is the interval between readiness checks.
 	pollEvery = 50 * time.Millisecond
 )
 
-// runner starts and stops the daemons of a dev cluster: in this process or as processes of their own.
+// runner starts and stops the daemons of a dev cluster, either in this process or as separate processes.
 type runner interface {
-	// start starts an instance and returns at once.
+	// start starts an instance without waiting for it to become ready.
 	start(inst *instance) error
-	// stop stops an instance, if it runs, and waits for it.
+	// stop stops an instance, if it is running, and waits for it.
 	stop(inst *instance) error
-	// ended returns the instances that ended without a stop. The cluster ends when fatal is true.
+	// ended delivers the instances that exited without being stopped. If fatal is set, the cluster shuts down.
 	ended() <-chan endedInstance
 }
 
@@ -46,7 +46,7 @@ type endedInstance struct {
 	fatal bool
 }
 
-// runCluster runs a cluster until ctx ends. No daemon outlives runCluster: the daemons are stopped in order, and killed once
+// runCluster runs a cluster until ctx is done. No daemon outlives it: the daemons are stopped in order, and killed once
 // hurry is closed.
 func runCluster(ctx context.Context, hurry <-chan struct{}, o *options, stdout, stderr io.Writer) (err error) {
 	if err := checkOpenFiles(o); err != nil {
@@ -107,7 +107,7 @@ func runCluster(ctx context.Context, hurry <-chan struct{}, o *options, stdout, 
 	}
 }
 
-// stopAll first stops the additional daemons of "ashlar dev start", then those of the plan, the last one first.
+// stopAll stops any extra daemons started by "ashlar dev start", then the planned ones in reverse order.
 func stopAll(dir string, r runner, instances []*instance, hurry <-chan struct{}) error {
 	var errs []error
 	for _, inst := range alive(dir) {
@@ -155,7 +155,7 @@ func startCluster(ctx context.Context, o *options, r runner, instances []*instan
 			if err := r.start(inst); err != nil {
 				return 0, err
 			}
-			// New chunkservers start one after the other, so that chunkserver-N gets the number N.
+			// New chunkservers start one at a time, so that chunkserver-N gets the id N.
 			if fresh {
 				if err := awaitReady(ctx, o, r, inst, reporter); err != nil {
 					return 0, err
@@ -172,7 +172,7 @@ func startCluster(ctx context.Context, o *options, r runner, instances []*instan
 	return lun, awaitPaths(ctx, o)
 }
 
-// awaitReady waits until an instance answers on /readyz. It tells the user the reason of a long wait.
+// awaitReady waits until an instance reports ready on /readyz. If that takes long, it prints the reason.
 func awaitReady(ctx context.Context, o *options, r runner, inst *instance, reporter *waitReporter) error {
 	last := errors.New("not responding")
 	began := time.Now()
@@ -195,10 +195,10 @@ func awaitReady(ctx context.Context, o *options, r runner, inst *instance, repor
 	}
 }
 
-// readyProbeTimeout bounds one question to a daemon whether it is ready.
+// readyProbeTimeout is the timeout of one readiness probe.
 const readyProbeTimeout = time.Second
 
-// ready asks an instance on /readyz. It returns whether the instance answers, and why it is not ready.
+// ready probes an instance's /readyz. It reports whether the instance responded and, if it is not ready, why.
 func (i *instance) ready(ctx context.Context) (answers bool, why error) {
 	ctx, cancel := context.WithTimeout(ctx, readyProbeTimeout)
 	defer cancel()
@@ -210,7 +210,7 @@ func (i *instance) ready(ctx context.Context) (answers bool, why error) {
 	if err != nil {
 		return false, err
 	}
-	defer resp.Body.Close() //nolint:errcheck // it was read
+	defer resp.Body.Close() //nolint:errcheck // only read from
 	text, _ := io.ReadAll(io.LimitReader(resp.Body, 1<<10))
 	if resp.StatusCode != http.StatusOK {
 		return true, errors.New(strings.TrimSpace(string(text)))
@@ -218,7 +218,7 @@ func (i *instance) ready(ctx context.Context) (answers bool, why error) {
 	return true, nil
 }
 
-// waitReporter prints each thing that the cluster waits for once.
+// waitReporter prints what the cluster is waiting for, once per reason.
 type waitReporter struct {
 	to       io.Writer
 	reported map[string]bool
@@ -240,8 +240,8 @@ func exists(path string) bool {
 	return err == nil
 }
 
-// lockDir makes the cluster's directory and locks it against another "ashlar dev". The lock file says whether the
-// daemons are in this process.
+// lockDir creates the cluster's directory and locks it against another "ashlar dev". The lock file records whether the
+// daemons run in this process.
 func lockDir(dir string, separate bool) (unlock func(), err error) {
 	f, err := openDir(dir)
 	if err != nil {
@@ -273,18 +273,18 @@ func unwritable(err error) error {
 // oneProcess is the content of the lock file of a cluster without --separate.
 const oneProcess = "one process\n"
 
-// runsInOne tells whether the cluster of a directory runs in one process.
+// runsInOne reports whether the cluster in dir is running in a single process.
 func runsInOne(dir string) bool {
 	f, err := os.Open(filepath.Join(dir, "LOCK"))
 	if err != nil {
 		return false
 	}
-	defer f.Close() //nolint:errcheck // it was read
+	defer f.Close() //nolint:errcheck // only read from
 	note, err := io.ReadAll(f)
 	return err == nil && string(note) == oneProcess && unix.Flock(int(f.Fd()), unix.LOCK_SH|unix.LOCK_NB) != nil
 }
 
-// openDir makes the directories and returns the lock file.
+// openDir creates the directories and opens the lock file.
 func openDir(dir string) (*os.File, error) {
 	for _, sub := range []string{"", "run", "log", "conf"} {
 		if err := os.MkdirAll(filepath.Join(dir, sub), 0o700); err != nil {
@@ -294,8 +294,8 @@ func openDir(dir string) (*os.File, error) {
 	return os.OpenFile(filepath.Join(dir, "LOCK"), os.O_CREATE|os.O_RDWR, 0o600)
 }
 
-// startConsole starts the console of a dev cluster on loopback, and prints its address. It returns a function that ends the
-// console and waits for it. The cluster runs without a console too.
+// startConsole starts a dev cluster's console on loopback and prints its URL. The returned function stops the console
+// and waits for it. If the console fails, the cluster runs without it.
 func startConsole(ctx context.Context, o *options, stderr io.Writer) (end func()) {
 	_, port, _ := net.SplitHostPort(mustAddPort(o.meta, portConsole))
 	id, err := trust.Open(o.identityDir(), trust.Metaserver, nil)

@@ -9,7 +9,7 @@ import (
 	"time"
 )
 
-// restartPause is the pause before --restart starts a daemon again that died.
+// restartPause is the delay before --restart restarts a daemon that has exited.
 const restartPause = time.Second
 
 // separate runs the daemons of a dev cluster as processes.
@@ -18,8 +18,8 @@ type separate struct {
 	hurry   <-chan struct{}
 	stderr  io.Writer
 	endings chan endedInstance
-	// spawn starts processes on one thread that lives as long as the cluster. The kernel ends a child when the thread
-	// that started it ends.
+	// spawn starts processes on one thread that lives as long as the cluster, because the kernel sends Pdeathsig to a
+	// child when the thread that started it exits.
 	spawn chan func()
 	// stopping is closed when the first daemon is stopped. No daemon is started after that.
 	stopping chan struct{}
@@ -66,9 +66,8 @@ func (r *separate) start(inst *instance) error {
 	if err != nil {
 		return err
 	}
-	defer out.Close() //nolint:errcheck // the child has it
-	// The child has a process group of its own: an interrupt of the terminal reaches only this process, which stops
-	// the cluster in order.
+	defer out.Close() //nolint:errcheck // the child has its own descriptor
+	// The child gets its own process group, so that Ctrl-C reaches only this process, which stops the cluster in order.
 	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGTERM, Setpgid: true}
 	result := make(chan error)
 	r.spawn <- func() { result <- inst.launch(cmd, r.opts.dir) }
@@ -79,7 +78,7 @@ func (r *separate) start(inst *instance) error {
 	return nil
 }
 
-// watch waits for the end of a child, and starts it again with --restart.
+// watch waits for a child to exit, and restarts it if --restart is set.
 func (r *separate) watch(inst *instance, wait func() error) {
 	err := wait()
 	select {
@@ -107,7 +106,7 @@ func (r *separate) watch(inst *instance, wait func() error) {
 	}
 }
 
-// stop ends the process of the instance: our child, or one that "ashlar dev start" started.
+// stop stops the instance's process, whether it is our child or was started by "ashlar dev start".
 func (r *separate) stop(inst *instance) error {
 	r.mu.Lock()
 	if !r.mu.stopping {

@@ -17,31 +17,31 @@ import (
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/format"
 )
 
-// targetName returns the name of the target that exports a dev cluster's volume. Names of targets have no capitals.
+// targetName returns the name of the target that exports a dev cluster's volume. Target names are lower case.
 func targetName(volume string) string { return "iqn.2026-11.dev.ashlar:" + strings.ToLower(volume) }
 
 const (
-	// reportAfter is the time for which a step is repeated before the user is told the reason.
+	// reportAfter is how long a step is retried before the reason is printed.
 	reportAfter = 5 * time.Second
-	// reportNoSpaceAfter is the time after which a lack of room is reported: chunkservers that have just started have not told
-	// their space yet.
+	// reportNoSpaceAfter is how long an out-of-space error is retried, because chunkservers that have just started have
+	// not reported their free space yet.
 	reportNoSpaceAfter = 10 * time.Second
 )
 
-// setUp waits until the store serves, and creates and exports the volume unless that was done before. It returns the
+// setUp waits until the store is ready, then creates and exports the volume unless an earlier run did. It returns the
 // volume's LUN for the ready line.
 func setUp(ctx context.Context, o *options, reporter *waitReporter) (lun uint32, err error) {
 	client, err := o.dial()
 	if err != nil {
 		return 0, err
 	}
-	defer client.Close() //nolint:errcheck // nothing is lost
+	defer client.Close() //nolint:errcheck // no data can be lost
 	e := &volumeSetup{admin: client.Admin(), opts: o, stderr: reporter.to}
 	waits := func(err error) {
 		reporter.report(err.Error())
 		st, err := e.admin.ClusterStatus(ctx, &metav1.ClusterStatusRequest{})
 		if err != nil {
-			return // the step says the same
+			return // the step reports the same error
 		}
 		for _, problem := range st.GetProblems() {
 			if !o.isOwnGateway(problem) {
@@ -60,7 +60,7 @@ func setUp(ctx context.Context, o *options, reporter *waitReporter) (lun uint32,
 	return e.at, nil
 }
 
-// awaitPaths waits until each gateway knows the others. Before that, a host would be told only a part of its paths.
+// awaitPaths waits until every gateway knows the others. Until then, a host would discover only some of its paths.
 func awaitPaths(ctx context.Context, o *options) error {
 	if o.gateways == 1 {
 		return nil
@@ -69,14 +69,15 @@ func awaitPaths(ctx context.Context, o *options) error {
 	if err != nil {
 		return err
 	}
-	defer client.Close() //nolint:errcheck // nothing is lost
+	defer client.Close() //nolint:errcheck // no data can be lost
 	if _, err := client.Admin().ListGateways(ctx, &metav1.ListGatewaysRequest{Settled: true}); err != nil {
 		return fmt.Errorf("wait for the gateways: %w", messageOnly(err))
 	}
 	return nil
 }
 
-// isOwnGateway tells whether a problem is about a gateway of this cluster that is down: gateways start last.
+// isOwnGateway reports whether a problem concerns one of this run's gateways. They start last, so they are expected to
+// be down.
 func (o *options) isOwnGateway(problem string) bool {
 	for n := range o.gateways {
 		if strings.HasPrefix(problem, "Gateway "+gatewayName(n)+" ") {
@@ -98,7 +99,7 @@ func (o *options) allStarted(err error) error {
 	return fmt.Errorf("%w; %s has the data of %d chunkservers, but only %d were started: use --chunkservers %d", err, o.dir, had, o.chunkservers, had)
 }
 
-// volumeSetup creates and exports the volume in steps. Each step can be repeated.
+// volumeSetup creates and exports the volume in idempotent steps.
 type volumeSetup struct {
 	admin  metav1.AdminClient
 	opts   *options
@@ -106,7 +107,7 @@ type volumeSetup struct {
 	at     uint32 // the LUN, set by lun
 }
 
-// volume creates the volume, unless it exists. It warns if the existing volume has another size.
+// volume creates the volume, unless it exists. It warns if the existing volume has a different size.
 func (e *volumeSetup) volume(ctx context.Context) error {
 	name, want := e.opts.volumeName, uint64(e.opts.volumeSize)
 	v, err := e.admin.ShowVolume(ctx, &metav1.ShowVolumeRequest{Name: name})
@@ -129,7 +130,7 @@ func (e *volumeSetup) volume(ctx context.Context) error {
 	return nil
 }
 
-// otherSpelling refuses a new volume whose name differs from an existing one only in capitals: they would share a
+// otherSpelling rejects a new volume whose name differs from an existing one only in case, because they would share a
 // target.
 func (e *volumeSetup) otherSpelling(ctx context.Context) error {
 	list, err := e.admin.ListVolumes(ctx, &metav1.ListVolumesRequest{})
@@ -188,7 +189,7 @@ func (e *volumeSetup) access(ctx context.Context) error {
 	return err
 }
 
-// statusError is an error of the metaserver that shows only the message.
+// statusError wraps a metaserver's error and prints only its message.
 type statusError struct{ err error }
 
 func (a *statusError) Error() string { return status.Convert(a.err).Message() }
@@ -201,7 +202,8 @@ func messageOnly(err error) error {
 	return &statusError{err}
 }
 
-// retryUntilReady repeats a step while the cluster is not ready for it. After a while it calls waits with each error.
+// retryUntilReady retries a step while the cluster is not ready for it. After reportAfter, it calls waits with each
+// error.
 func retryUntilReady(ctx context.Context, waits func(error), step func(context.Context) error) error {
 	began := time.Now()
 	for {
@@ -267,7 +269,7 @@ func unlessExists(err error) error {
 	return err
 }
 
-// suggest names commands to try with the volume.
+// suggest prints commands to try with the volume.
 func suggest(o *options, stderr io.Writer) {
 	where := ""
 	if o.meta != defaultMeta {

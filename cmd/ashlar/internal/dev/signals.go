@@ -8,16 +8,17 @@ import (
 	"time"
 )
 
-// secondInterruptAfter is the time after the first interrupt from which a second one counts: some programs send each twice.
+// secondInterruptAfter is how long after the first interrupt a second one is ignored, because some programs send each
+// signal twice.
 const secondInterruptAfter = 250 * time.Millisecond
 
-// notifyShutdown returns a context that ends with ctx, at an interrupt and when the terminal is closed. A second interrupt
-// closes hurry, so that the daemons are killed. The third one ends the process. A closed terminal sends its signal
-// more than once, so that signal never closes hurry.
+// notifyShutdown returns a context that is canceled with ctx, on an interrupt, or when the terminal is closed. A second
+// interrupt closes hurry, so that the daemons are killed. A third kills the process. SIGHUP never closes hurry, because
+// a closing terminal sends it more than once.
 func notifyShutdown(ctx context.Context) (_ context.Context, hurry <-chan struct{}, stop func()) {
 	ctx, cancel := context.WithCancel(ctx)
 	signals := make(chan os.Signal, 8)
-	// The reader of our output may end early, as "head" does. SIGPIPE is ignored, so that the cluster goes on.
+	// The reader of our output may exit early, as "head" does. SIGPIPE is ignored so that the cluster keeps running.
 	signal.Notify(signals, os.Interrupt, syscall.SIGTERM, syscall.SIGPIPE)
 	if !signal.Ignored(syscall.SIGHUP) { // nohup
 		signal.Notify(signals, syscall.SIGHUP)

@@ -40,15 +40,15 @@ func startCommand(dir *string) *cobra.Command {
 }
 
 const (
-	// startMax bounds the wait for a daemon that "ashlar dev start" started. A daemon that reads its data for longer
-	// counts as running.
+	// startMax is how long "ashlar dev start" waits for a daemon. A daemon that takes longer to load its data is
+	// considered running.
 	startMax = 10 * time.Second
-	// startSettle is the time in which a daemon that answers but is not ready may still end, such as one whose address
-	// is taken.
+	// startSettle is how long a daemon that responds but is not ready is watched for an early exit, for example because
+	// its address is in use.
 	startSettle = time.Second
 )
 
-// startDaemon starts one daemon, detached from this process, and waits until it runs.
+// startDaemon starts one daemon, detached from this process, and waits until it is running.
 func startDaemon(ctx context.Context, dir, name string) (pid int, err error) {
 	inst, err := instanceNamed(name)
 	if err != nil || !exists(inst.configFile(dir)) {
@@ -71,7 +71,7 @@ func startDaemon(ctx context.Context, dir, name string) (pid int, err error) {
 	if err != nil {
 		return 0, err
 	}
-	defer out.Close() //nolint:errcheck // the child has it
+	defer out.Close() //nolint:errcheck // the child has its own descriptor
 	logged, err := out.Seek(0, io.SeekEnd)
 	if err != nil {
 		return 0, err
@@ -94,11 +94,11 @@ func (i *instance) load(dir string) (err error) {
 	return err
 }
 
-// awaitStart waits until an instance runs that this process has started as pid. If the instance ends, the error has the
-// reason from its log, which begins at the offset logged.
+// awaitStart waits until the instance, which this process started as pid, is running. If it exits, the error includes
+// the reason from its log, starting at offset logged.
 func (i *instance) awaitStart(ctx context.Context, dir string, pid int, logged int64) error {
 	var answered time.Time
-	if i.cfg.Base().AdminListen == "" { // the instance has no endpoint that could answer
+	if i.cfg.Base().AdminListen == "" { // there is no endpoint to probe
 		answered = time.Now()
 	}
 	for deadline := time.Now().Add(startMax); time.Now().Before(deadline); {
@@ -123,13 +123,13 @@ func (i *instance) awaitStart(ctx context.Context, dir string, pid int, logged i
 	return nil
 }
 
-// lastLine returns the last line of a file behind an offset.
+// lastLine returns the last line of a file after an offset.
 func lastLine(file string, offset int64) string {
 	f, err := os.Open(file)
 	if err != nil {
 		return err.Error()
 	}
-	defer f.Close() //nolint:errcheck // it was read
+	defer f.Close() //nolint:errcheck // only read from
 	text, err := io.ReadAll(io.NewSectionReader(f, offset, 1<<20))
 	if err != nil {
 		return err.Error()

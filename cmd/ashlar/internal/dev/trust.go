@@ -17,7 +17,7 @@ func (o *options) identityDir() string { return filepath.Join(o.dir, "identity")
 
 func (o *options) sealKeyFile() string { return filepath.Join(o.dir, "seal.key") }
 
-// dial makes a client that shows the certificate of the cluster's machine, if there is one.
+// dial returns a client that presents the certificate of the cluster's machine, if there is one.
 func (o *options) dial() (*metaclient.Client, error) {
 	id, err := trust.Open(o.identityDir(), trust.Metaserver, nil)
 	if err != nil {
@@ -26,8 +26,8 @@ func (o *options) dial() (*metaclient.Client, error) {
 	return metaclient.Dial(o.metaAddresses(), metaclient.Options{Identity: id})
 }
 
-// initAuthority gives the cluster an authority and its daemons a certificate, unless an earlier run did. Without --closed
-// the cluster also runs without them.
+// initAuthority creates the cluster's certificate authority and a certificate for its daemons, unless an earlier run
+// did. A failure is fatal only with --closed.
 func initAuthority(ctx context.Context, o *options, stderr io.Writer) error {
 	if id, err := trust.Open(o.identityDir(), trust.Metaserver, nil); err != nil || id.Certified() {
 		return err
@@ -36,7 +36,7 @@ func initAuthority(ctx context.Context, o *options, stderr io.Writer) error {
 	if err != nil {
 		return err
 	}
-	defer client.Close() //nolint:errcheck // nothing is lost
+	defer client.Close() //nolint:errcheck // no data can be lost
 	j := cli.Joiner{Name: "dev", Dir: o.identityDir()}
 	switch _, err = j.Init(ctx, client.Trust(), o.sealKeyFile(), !o.closed); {
 	case err == nil:
@@ -48,7 +48,7 @@ func initAuthority(ctx context.Context, o *options, stderr io.Writer) error {
 	return nil
 }
 
-// closeCluster closes the cluster for --closed. It tells the way into a closed one.
+// closeCluster closes the cluster if --closed is set. If the cluster is closed, it prints how to access it.
 func closeCluster(ctx context.Context, cluster metav1.TrustClient, o *options, stderr io.Writer) error {
 	r, err := cluster.ShowTrust(ctx, &metav1.ShowTrustRequest{})
 	if err == nil && o.closed {

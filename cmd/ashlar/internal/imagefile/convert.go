@@ -37,7 +37,7 @@ func (im *Image) convert(ctx context.Context, f *imageFormat) error {
 	if f.inspect(in); in.err != nil {
 		return fmt.Errorf("%s, a %s image, %w", im.subject(), f.title, in.err)
 	}
-	// A null backing file is the second guard against reading other files.
+	// A null backing file is a second safeguard against reading other files.
 	input := `json:{` + f.driver + `,"backing":null,"file":{"filename":"/dev/fd/3"}}`
 	if in.checkable {
 		if err := im.check(ctx, input); err != nil {
@@ -93,7 +93,7 @@ func (im *Image) check(ctx context.Context, input string) error {
 // inputName matches the ways in which qemu-img names its input.
 var inputName = regexp.MustCompile(`json:\{.*\}|/dev/fd/3`)
 
-// qemuImg runs qemu-img with files as the descriptors from 3 on, and returns the start of its error output.
+// qemuImg runs qemu-img with files as descriptors 3 and up, and returns the start of its error output.
 func (im *Image) qemuImg(ctx context.Context, stdout io.Writer, files []*os.File, args ...string) (string, error) {
 	var said firstBytes
 	c := exec.CommandContext(ctx, "qemu-img", args...)

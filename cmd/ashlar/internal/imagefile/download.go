@@ -23,7 +23,8 @@ var (
 
 const escapeAdvice = "in a user name or password, write # as %23, % as %25, / as %2F, ? as %3F and a space as %20"
 
-// parseURL returns a URL, and a name for it that has no secret. Errors never quote the text, which may have a password anywhere.
+// parseURL returns the URL and a display name without secrets. Errors never quote the input, which may contain a
+// password anywhere.
 func parseURL(text string) (u *url.URL, name string, err error) {
 	u, err = url.Parse(strings.TrimSpace(text))
 	switch {
@@ -39,7 +40,7 @@ func parseURL(text string) (u *url.URL, name string, err error) {
 	return u, (&url.URL{Scheme: u.Scheme, Host: u.Host, Path: u.Path}).String(), nil // the query of a signed URL is a secret too
 }
 
-// download begins to read an image from a server.
+// download starts reading an image from a server.
 func (im *Image) download(ctx context.Context) error {
 	u, name, err := parseURL(im.o.From)
 	if err != nil {
@@ -67,7 +68,8 @@ func (im *Image) download(ctx context.Context) error {
 	return im.decodeContent(r.Header.Values("Content-Encoding"))
 }
 
-// decodeContent undoes the content codings (RFC 9110, 8.4). Object stores send them although the request has asked for none.
+// decodeContent undoes the content codings (RFC 9110, 8.4). Object stores send them even though the request asks for
+// none.
 func (im *Image) decodeContent(headers []string) error {
 	for _, coding := range slices.Backward(strings.Split(strings.ToLower(strings.Join(headers, ",")), ",")) {
 		coding = strings.TrimPrefix(strings.TrimSpace(coding), "x-")
@@ -86,7 +88,7 @@ func (im *Image) decodeContent(headers []string) error {
 	return nil
 }
 
-// body is an answer whose reads have a time limit.
+// body is a response body whose reads time out.
 type body struct {
 	io.ReadCloser
 	idle  time.Duration

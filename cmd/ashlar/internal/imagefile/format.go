@@ -8,7 +8,7 @@ import (
 	"strings"
 )
 
-// formatRaw is the format of a disk that is stored as it is.
+// formatRaw is the format of a plain disk image.
 const formatRaw = "raw"
 
 // sector is the unit of most image formats, in bytes.
@@ -21,7 +21,7 @@ type imageFormat struct {
 	// driver selects and configures the driver of qemu-img, as members of a JSON object.
 	driver string
 	is     func(head []byte) bool
-	// inspect refuses an image that is truncated or refers to another file.
+	// inspect rejects an image that is truncated or refers to another file.
 	inspect func(*inspector)
 }
 
@@ -43,7 +43,7 @@ func formatNamed(name string) *imageFormat {
 	return nil
 }
 
-// formatOf returns the format that the first bytes show, or nil.
+// formatOf detects the format from the first bytes, or returns nil.
 func formatOf(head []byte) *imageFormat {
 	for i := range formats {
 		if formats[i].is(head) {
@@ -138,7 +138,7 @@ func (im *Image) subject() string {
 	return im.Name
 }
 
-// describe returns the kind of file that the first bytes show, or "" for none. Only a foreign format has a remedy.
+// describe detects the kind of file from the first bytes, or returns "". Only an unsupported format has a remedy.
 func describe(head []byte) (kind, remedy string) {
 	if f := formatOf(head); f != nil {
 		return "a " + f.title + " image", ""

@@ -32,15 +32,15 @@ type Options struct {
 	// From is a path, - for Stdin, or a URL with http or https.
 	From  string
 	Stdin io.Reader
-	// Format is the format of the disk, or empty to detect it. With formatRaw the content decides nothing: a layer is only unpacked
-	// if the file name announces it.
+	// Format is the format of the disk, or empty to detect it. With "raw", nothing is detected from the content: a
+	// layer is unpacked only if the file name indicates it.
 	Format string
 	// SHA256 is the expected checksum of the source before any unpacking, or nil.
 	SHA256 []byte
 	// Sized reports whether the caller knows the size of the volume. If not, a compressed raw disk is unpacked into a temporary
 	// file to learn its size.
 	Sized bool
-	// Idle bounds the wait for a server.
+	// Idle is how long a server may send nothing.
 	Idle time.Duration
 	// Note prints a line of progress or advice. ProgressEvery is the time between two lines of progress.
 	Note          func(format string, args ...any)
@@ -54,18 +54,18 @@ type Image struct {
 	Size int64
 
 	o Options
-	// One of file and stream has the innermost layer so far. head has its first bytes, and at is the position of Next.
+	// Either file or stream is the innermost layer so far. head holds its first bytes, and at is the position of Next.
 	file   *os.File
 	stream *bufio.Reader
 	head   []byte
 	at     int64
 	// inner is the file name of that layer in lower case: disk.raw for disk.raw.xz. It may be empty.
 	inner string
-	// packed: a layer was unpacked. unnamed: the file name did not announce one of them.
+	// packed is set if a layer was unpacked, and unnamed if the file name did not indicate one of those layers.
 	packed, unnamed bool
-	// textType: the server has declared the content as a document.
+	// textType is set if the server declared the content to be a document.
 	textType bool
-	// partitionsEnd is the least size that the partition table of a raw disk requires, or 0.
+	// partitionsEnd is the minimum size that the partition table of a raw disk requires, or 0.
 	partitionsEnd int64
 	// source counts the bytes of the outermost stream. It is nil if a file is read directly.
 	source *source
@@ -144,14 +144,15 @@ func (im *Image) progress(format string, args ...any) {
 	}
 }
 
-// Piece is blocks of the image that are not zeroes.
+// Piece is a run of non-zero blocks of the image.
 type Piece struct {
 	Offset int64
 	Data   []byte
 }
 
-// Next reads up to most bytes, a multiple of the block size, and returns their pieces. These may be none. The last block is filled
-// up with zeroes. After the end it returns io.EOF. Only then is the image known to be complete and to match its checksums.
+// Next reads up to most bytes, which must be a multiple of the block size, and returns their non-zero pieces, if any.
+// The last block is padded with zeroes. At the end of the image it returns io.EOF. Only then is the image known to be
+// complete and to match its checksums.
 func (im *Image) Next(most int) ([]Piece, error) {
 	im.skipHole()
 	buf := make([]byte, most)
@@ -183,10 +184,10 @@ func nonZero(buf []byte, n int, offset int64) []Piece {
 	return out
 }
 
-// At returns the number of bytes that Next has passed.
+// At returns the offset that Next has reached.
 func (im *Image) At() int64 { return im.at }
 
-// skipHole goes to the next data of a sparse file.
+// skipHole advances to the next data in a sparse file.
 func (im *Image) skipHole() {
 	if im.file == nil {
 		return

@@ -13,16 +13,17 @@ var be, le = binary.BigEndian, binary.LittleEndian
 // tableMax bounds a table of an image, in bytes. qemu-img has limits of the same order.
 const tableMax = 512 << 20
 
-// errOtherFile refuses an image that names other files. A stranger's image could have any file of this machine copied into the volume.
+// errOtherFile rejects an image that refers to other files. An untrusted image could otherwise have any local file
+// copied into the volume.
 var errOtherFile = errors.New("needs another file, such as a backing file, a parent or an extent: " + trustedOnly)
 
-// inspector follows the tables of an image. After the first error, which stays in err, it reads only zeroes.
+// inspector walks the tables of an image. After the first error, which is kept in err, reads return zeroes.
 type inspector struct {
 	f        *os.File
 	size     int64
 	canceled func() error
 	err      error
-	// checkable: qemu-img check has to accept the image too.
+	// checkable is set if the image must also pass qemu-img check.
 	checkable bool
 }
 

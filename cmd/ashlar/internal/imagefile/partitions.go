@@ -18,8 +18,8 @@ func gptBlock(head []byte) int {
 	return 0
 }
 
-// checkPartitions refuses a raw disk that ends before its last partition does. Nothing else shows that a raw file is truncated.
-// A negative length is unknown.
+// checkPartitions rejects a raw disk that ends before its last partition does, the only sign that a raw file is
+// truncated. A negative length means unknown.
 func (im *Image) checkPartitions(length int64) error {
 	if length < 0 || length >= im.partitionsEnd {
 		return nil

@@ -59,7 +59,7 @@ func (im *Image) readFile(f *os.File) (err error) {
 	return err
 }
 
-// checkFile compares the checksum of a file before any other work is done.
+// checkFile verifies the checksum of a file before any other work is done.
 func (im *Image) checkFile(ctx context.Context) error {
 	s := &source{r: io.NewSectionReader(im.file, 0, im.Size), canceled: ctx.Err, total: im.Size, sum: sha256.New(), want: im.o.SHA256}
 	for buf := make([]byte, copyBytes); ; {
@@ -75,7 +75,7 @@ func (im *Image) checkFile(ctx context.Context) error {
 // readSource makes a stream the outermost layer. total is its length, or -1.
 func (im *Image) readSource(ctx context.Context, r io.Reader, total int64) {
 	im.source = &source{r: r, canceled: ctx.Err, total: total}
-	if im.file == nil && im.o.SHA256 != nil { // a file is checked already
+	if im.file == nil && im.o.SHA256 != nil { // a file has been checked already
 		im.source.sum, im.source.want = sha256.New(), im.o.SHA256
 	}
 	im.push(im.source, total)

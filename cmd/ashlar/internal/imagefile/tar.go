@@ -15,13 +15,14 @@ import (
 const (
 	// membersMax bounds the members of an archive. One with more is a file tree, such as the root file system of a container.
 	membersMax = 64
-	// diskMin is the least size of a member that counts as a raw disk although its name does not say so.
+	// diskMin is the minimum size of a member that is treated as a raw disk although its name does not indicate one.
 	diskMin = 1 << 20
 )
 
 var (
 	tarNames = map[string]bool{".tar": true, ".ova": true, ".box": true}
-	// diskNames are the extensions of members that are or contain a disk. companionNames are those of large members that are none.
+	// diskNames are the extensions of members that are or contain a disk. companionNames are those of large members
+	// that are not disks.
 	diskNames      = []string{".raw", ".img", ".qcow2", ".vmdk", ".vhd", ".vhdx", ".vdi", ".ova", ".tar"}
 	companionNames = []string{".iso", ".nvram", ".fd", ".rom"}
 )

@@ -12,7 +12,7 @@ import (
 // copyBytes is the buffer size for reading a whole layer.
 const copyBytes = 1 << 20
 
-// temporary returns a file without a name, so that nothing is left if the process is killed. Image.Close closes it.
+// temporary returns an unlinked file, so that nothing is left behind if the process is killed. Image.Close closes it.
 func (im *Image) temporary() (*os.File, error) {
 	f, err := os.CreateTemp("", "ashlar-import-")
 	if err != nil {

@@ -16,7 +16,7 @@ import (
 )
 
 const (
-	// headBytes is how much of a layer is looked at. It includes the entries of a GPT with blocks of 4 KiB.
+	// headBytes is how much of a layer is used for detection. It covers the entries of a GPT with 4 KiB blocks.
 	headBytes = 32 << 10
 	// layersMax bounds the nesting of compression and tar.
 	layersMax = 6
@@ -56,7 +56,7 @@ func isBzip2(head []byte) bool {
 	return has(head, 0, "BZh") && len(head) > 3 && head[3] >= '1' && head[3] <= '9'
 }
 
-// compressionOf returns the compression that the first bytes show, or nil.
+// compressionOf detects the compression from the first bytes, or returns nil.
 func compressionOf(head []byte) *compression {
 	for i := range compressions {
 		if compressions[i].is(head) {
@@ -66,7 +66,7 @@ func compressionOf(head []byte) *compression {
 	return nil
 }
 
-// strip returns the file name of the content, and reports whether the name announces this compression.
+// strip returns the file name of the content, and reports whether the name indicates this compression.
 func (c *compression) strip(name string) (string, bool) {
 	ext := path.Ext(name)
 	if inner, ok := c.suffixes[ext]; ok {
@@ -152,7 +152,7 @@ func (l *layer) Read(p []byte) (n int, err error) {
 	return n, l.err
 }
 
-// layerError is the error of the layer that has caused it. The layers inside pass it on unchanged.
+// layerError is an error as reported by the layer that caused it. Inner layers pass it on unchanged.
 type layerError struct{ error }
 
 func (e layerError) Unwrap() error { return e.error }

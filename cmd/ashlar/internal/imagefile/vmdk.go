@@ -9,7 +9,7 @@ import (
 // are in sectors.
 const (
 	vmdkMagic = "KDMV"
-	// vmdkDirectoryAtEnd as the offset of the grain directory: a footer has the real one.
+	// vmdkDirectoryAtEnd as the offset of the grain directory means that the real offset is in a footer.
 	vmdkDirectoryAtEnd = 1<<64 - 1
 	// vmdkMarkers is the flag for grains that begin with their address (8 bytes) and their compressed length (4 bytes).
 	vmdkMarkers = 1 << 17
@@ -30,8 +30,8 @@ func isVMDKDescriptor(head []byte) bool {
 
 func inspectVMDK(in *inspector) {
 	h := in.read(0, sector)
-	// qemu-img takes an extent without a capacity for a descriptor, and opens the files that it names. One without a descriptor is
-	// a part of a split disk.
+	// qemu-img treats an extent without a capacity as a descriptor, and opens the files that it names. An extent
+	// without a descriptor is part of a split disk.
 	descriptor := in.read(min(le.Uint64(h[28:]), vmdkSectorsMax)*sector, min(le.Uint64(h[36:]), vmdkDescriptorMax)*sector)
 	descriptor, _, _ = bytes.Cut(descriptor, []byte{0})
 	if le.Uint64(h[12:]) == 0 || !vmdkOneFile.Match(descriptor) || len(vmdkExtent.FindAll(descriptor, 2)) > 1 || vmdkParent.Match(descriptor) {

@@ -43,13 +43,13 @@ type portGroup struct {
 	ports            []uint16
 }
 
-// supports tells whether the group lists its own state as supported, including the states transitioning and offline.
+// supports reports whether the group lists its own state as supported, including the transitioning and offline states.
 func (g *portGroup) supports() bool {
 	bit, ok := map[byte]byte{0: 0, 1: 1, 2: 2, 3: 3, 4: 4, 14: 6, 15: 7}[g.state]
 	return ok && g.supported>>bit&1 != 0
 }
 
-// tpgs returns the field TPGS of INQUIRY data.
+// tpgs returns the TPGS field of the INQUIRY data.
 func tpgs(p *Probe) (byte, error) {
 	b, err := p.Inquiry(p.Host, -1, 36)
 	if err == nil && len(b) < 36 {
@@ -133,7 +133,7 @@ func checkPortGroups(groups []portGroup, rel, tag uint16) (*portGroup, error) {
 	return own, nil
 }
 
-// ownPort returns the relative port and the group of page 83h; 0 for a missing one.
+// ownPort returns the relative port and the port group from page 83h. A missing value is 0.
 func ownPort(ds []Designator) (rel, group uint16) {
 	for _, d := range ds {
 		if d.Association == 1 && len(d.ID) == 4 {
@@ -240,7 +240,7 @@ func aluaPortals(p *Probe) (string, error) {
 		if refused, ok := errors.AsType[*wire.LoginError](err); ok && refused.Class > 1 { // 1 is a redirection
 			return "", fmt.Errorf("%s: %w", portal, err)
 		}
-		if err != nil { // down, in a network without a route from here, or moved away
+		if err != nil { // down, not routable from here, or redirected
 			away++
 			continue
 		}

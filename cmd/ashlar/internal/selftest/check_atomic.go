@@ -43,7 +43,8 @@ func compareWrite(p *Probe, h *wire.Host, off int, old, want byte) (wire.Result,
 	return h.Do(cdb, 0, append(filledBytes(p.BlockLen, old), filledBytes(p.BlockLen, want)...))
 }
 
-// swap returns whether a compareWrite found the old value. Anything but success and a miscompare is an error.
+// swap runs compareWrite and reports whether the block held the old value. Any outcome other than success or a
+// miscompare is an error.
 func swap(p *Probe, h *wire.Host, off int, old, want byte) (bool, error) {
 	r, err := compareWrite(p, h, off, old, want)
 	switch {

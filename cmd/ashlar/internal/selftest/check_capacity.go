@@ -79,7 +79,7 @@ func capacities(p *Probe) (string, error) {
 	return fmt.Sprintf("%d blocks of %d bytes", p.Blocks, p.BlockLen), nil
 }
 
-// modeSense reads a mode page without block descriptors. It returns the data behind the header, and byte 2 of the
+// modeSense reads a mode page without block descriptors. It returns the data after the header, and byte 2 of the
 // header.
 func modeSense(p *Probe, page byte) (pages []byte, device byte, err error) {
 	b, err := p.Data([]byte{0x1a, 0x08, page, 0, 255, 0}, 255)

@@ -11,7 +11,7 @@ import (
 	"time"
 )
 
-// copyChecks check copies that the target makes itself.
+// copyChecks check copy offload.
 func copyChecks() map[string]targetCheck {
 	return map[string]targetCheck{
 		"xcopy": {

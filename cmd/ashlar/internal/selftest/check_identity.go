@@ -10,7 +10,7 @@ import (
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/initiator/wire"
 )
 
-// identityChecks check the names of the logical unit.
+// identityChecks check how the logical unit identifies itself.
 func identityChecks() map[string]targetCheck {
 	return map[string]targetCheck{
 		"inquiry": {

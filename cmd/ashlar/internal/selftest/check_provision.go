@@ -47,7 +47,7 @@ func provisionChecks() map[string]targetCheck {
 	}
 }
 
-// isThin tells whether the unit reports LBPME.
+// isThin reports whether the unit has LBPME set.
 func isThin(p *Probe) (bool, error) {
 	b, err := p.Data(serviceCDB(0x9e, 0x10, 32), 32)
 	if err != nil || len(b) < 32 {

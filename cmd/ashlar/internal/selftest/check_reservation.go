@@ -62,7 +62,7 @@ func prOut(h *wire.Host, action, kind byte, key, next uint64) error {
 	return retryUnitAttention(h, []byte{0x5f, action, kind, 0, 0, 0, 0, 0, 24, 0}, out)
 }
 
-// retryUnitAttention runs a command, and repeats it for each unit attention.
+// retryUnitAttention runs a command and retries it after each unit attention.
 func retryUnitAttention(h *wire.Host, cdb, out []byte) error {
 	var err error
 	for range 8 {
@@ -87,7 +87,7 @@ func prIn(h *wire.Host, action byte) ([]byte, error) {
 	return b, err
 }
 
-// isConflict tells whether a command ended with RESERVATION CONFLICT.
+// isConflict reports whether a command ended with RESERVATION CONFLICT.
 func isConflict(err error) bool {
 	var s *wire.StatusError
 	return errors.As(err, &s) && s.Status == wire.ReservationConflict
@@ -136,8 +136,8 @@ func clearReservations(hs ...*wire.Host) {
 	}
 }
 
-// twoHosts returns this host and another one. If no other host may log in, the second is another session of the same
-// name.
+// twoHosts returns sessions of this host and of another one. If no other host may log in, the second is another session
+// with the same initiator name.
 func twoHosts(p *Probe) (*wire.Host, *wire.Host, error) {
 	other, err := p.OpenOther()
 	if err != nil {

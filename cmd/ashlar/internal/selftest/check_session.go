@@ -75,7 +75,8 @@ func discovery(p *Probe) (string, error) {
 	return "at " + strings.Join(found, " "), nil
 }
 
-// discoverAddresses sends a discovery. It returns the addresses of the target, each HOST:PORT,TAG, and the number of targets.
+// discoverAddresses runs SendTargets discovery. It returns the target's addresses, each as HOST:PORT,TAG, and the
+// number of targets.
 func discoverAddresses(p *Probe) (found []string, targets int, err error) {
 	c, err := wire.Dial(p.Context, p.URL.Portal)
 	if err != nil {

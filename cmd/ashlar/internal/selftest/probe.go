@@ -14,10 +14,10 @@ import (
 // HostOptions configure a Probe.
 type HostOptions struct {
 	URL URL
-	// Initiator is the iSCSI name to log in with; other initiators of the run append to it.
+	// Initiator is the iSCSI name to log in with. The run's other initiators add a suffix to it.
 	Initiator string
-	// Writes are the blocks that may be overwritten, none if its Count is 0. Without them no reservation is taken and
-	// the logical unit is not reset.
+	// Writes is the range of blocks that may be overwritten. If its Count is 0, nothing is written, no reservation is
+	// taken and the logical unit is not reset.
 	Writes Range
 	// Timeout bounds each wait for the target.
 	Timeout time.Duration
@@ -29,12 +29,12 @@ type Range struct{ First, Count uint64 }
 // Probe is the host that the checks imitate.
 type Probe struct {
 	HostOptions
-	Context context.Context //nolint:containedctx // one run, which is over when it is
+	Context context.Context //nolint:containedctx // a Probe lives for one run
 	Host    *wire.Host      // the session of most checks
 	isid    uint32
 	Others  []*wire.Host // opened by the running check, and closed at its end
 
-	// The size of the logical unit, read at the begin of the run.
+	// The size of the logical unit, read at the start of the run.
 	Blocks   uint64
 	BlockLen int
 }
@@ -42,7 +42,7 @@ type Probe struct {
 // writesMin is the smallest allowed range, in bytes.
 const writesMin = 4 << 20
 
-// errRangeSmall says that the allowed range is too small or not on the logical unit.
+// errRangeSmall means that the allowed range is too small or not within the logical unit.
 var errRangeSmall = errors.New("the writable range must be within the logical unit and at least 4 MiB")
 
 // NewProbe logs in and reads the size of the logical unit.
@@ -98,7 +98,7 @@ func loginAdvice(err error) string {
 	return ""
 }
 
-// Dial opens a session with an ISID of its own and clears the unit attentions. keys nil selects the usual keys.
+// Dial opens a session with a new ISID and clears the unit attentions. If keys is nil, it offers the default keys.
 func (p *Probe) Dial(name string, keys []string) (*wire.Host, error) {
 	return p.DialAt(p.URL.Portal, name, keys)
 }
@@ -142,7 +142,8 @@ func (p *Probe) openAs(name string, change ...string) (*wire.Host, error) {
 	return h, err
 }
 
-// EnsureSession ensures a working session for the next check: the last check may have lost it, or left unit attentions.
+// EnsureSession prepares a working session for the next check. The previous check may have lost it or left unit
+// attentions.
 func (p *Probe) EnsureSession() error {
 	if p.Host.Ready() == nil {
 		return nil
@@ -170,7 +171,7 @@ func (p *Probe) Close() {
 	p.Host.Close()
 }
 
-// Do runs a command on the usual session.
+// Do runs a command on the main session.
 func (p *Probe) Do(cdb []byte, in int, out []byte) (wire.Result, error) {
 	return p.Host.Do(cdb, in, out)
 }
@@ -215,7 +216,7 @@ func (p *Probe) Sense(cdb []byte, in int, out []byte, key, asc byte) (string, er
 	return found, nil
 }
 
-// isUnsupported tells whether a command failed because the target does not support it.
+// isUnsupported reports whether a command failed because the target does not support it.
 func isUnsupported(err error) bool {
 	var s *wire.StatusError
 	return errors.As(err, &s) && s.Status == wire.CheckCondition && s.Sense.Key == 5 && (s.Sense.ASC == 0x20 || s.Sense.ASC == 0x24)

@@ -56,7 +56,7 @@ func (p *Probe) Designators(h *wire.Host) ([]Designator, error) {
 	return out, nil
 }
 
-// BestDesignator returns the best designator of the logical unit, in the order of hosts: NAA, EUI-64, name string.
+// BestDesignator returns the logical unit's designator that hosts prefer: NAA, then EUI-64, then name string.
 func BestDesignator(ds []Designator) (string, error) {
 	for _, kind := range []byte{3, 2, 8} {
 		for _, d := range ds {

@@ -13,16 +13,16 @@ type Verdict string
 // The verdicts.
 const (
 	Pass Verdict = "pass"
-	Fail Verdict = "fail" // the host would not work, or not as it should
-	Skip Verdict = "skip" // not applicable here, or not allowed
+	Fail Verdict = "fail" // the host would not work correctly
+	Skip Verdict = "skip" // not applicable, or not allowed
 )
 
 // Options configure a run.
 type Options struct {
 	Profile string // windows, esxi or linux
-	// HostOptions are those of the host; a Timeout of 0 means 10 s.
+	// HostOptions configure the host. A Timeout of 0 means 10 s.
 	HostOptions
-	// Began, if set, is called at the begin of a check, and the returned function at its end.
+	// Began, if set, is called when a check starts. The function that it returns is called when the check ends.
 	Began func(check string) (end func())
 }
 
@@ -61,7 +61,7 @@ type Report struct {
 	Results []Result `json:"results"`
 }
 
-// errProfile says that a profile is unknown.
+// errProfile means that the profile is unknown.
 var errProfile = errors.New("the host must be windows, esxi or linux")
 
 // Run runs the checks of a profile. It returns an error if no check could run, for example after a refused login.
@@ -137,11 +137,10 @@ func verdictOf(c targetCheck, found string, err error) Result {
 	return r
 }
 
-// targetCheck is one test of the target. Run returns the finding; an error is a failure, unless it is
-// a Skipped.
+// targetCheck is one test of the target. Run returns what it found. An error is a failure, unless it is a skipError.
 type targetCheck struct {
 	Area, Title string
-	Want        string // the expectation of the host
+	Want        string // what the host expects
 	Advice      string // the consequence or the remedy of a failure
 	Writes      bool   // changes data or state of the logical unit
 	Run         func(p *Probe) (found string, err error)

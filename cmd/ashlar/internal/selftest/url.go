@@ -13,16 +13,16 @@ type URL struct {
 	Portal       string // host:port
 	Target       string
 	LUN          uint16
-	User, Secret string // of CHAP, empty for none
+	User, Secret string // CHAP credentials, or empty
 }
 
-// portDefault is the port of iSCSI targets.
+// portDefault is the default iSCSI port.
 const portDefault = "3260"
 
-// errURL says that a URL has a form that ParseURL does not read.
+// errURL means that a URL is malformed.
 var errURL = errors.New("expected iscsi://[USER[%SECRET]@]HOST[:PORT]/TARGET/LUN")
 
-// ParseURL reads the form of libiscsi and QEMU. An IPv6 address stands in brackets.
+// ParseURL parses an iSCSI URL as used by libiscsi and QEMU. An IPv6 address must be in brackets.
 func ParseURL(s string) (URL, error) {
 	rest, ok := strings.CutPrefix(s, "iscsi://")
 	if !ok {
@@ -58,13 +58,13 @@ func cutLast(s, sep string) (before, after string, ok bool) {
 	return s[:i], s[i+len(sep):], true
 }
 
-// errRange says that a range has a form that ParseRange does not read.
+// errRange means that a range is malformed.
 var errRange = errors.New("expected FIRST-LAST (two logical block addresses) or all")
 
 // AllBlocks is the range of the whole logical unit.
 var AllBlocks = Range{Count: 1<<64 - 1}
 
-// ParseRange reads "FIRST-LAST", "all", or an empty text.
+// ParseRange parses "FIRST-LAST", "all" or "".
 func ParseRange(s string) (Range, error) {
 	switch s {
 	case "":
