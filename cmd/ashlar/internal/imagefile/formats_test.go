@@ -132,19 +132,25 @@ func TestFormats(t *testing.T) {
 			sum := sha256.Sum256(whole)
 			w.gives(Options{From: w.path(name), SHA256: sum[:]})
 			w.gives(Options{From: "-", Stdin: bytes.NewReader(whole), SHA256: sum[:], Sized: true})
-			server := httptest.NewServer(http.FileServer(http.Dir(w.dir)))
-			defer server.Close()
-			w.gives(Options{From: server.URL + "/" + name})
+			if !testing.Short() { // TestSources and TestHTTPHeaders download images too
+				server := httptest.NewServer(http.FileServer(http.Dir(w.dir)))
+				defer server.Close()
+				w.gives(Options{From: server.URL + "/" + name})
+			}
 			w.truncations(name, len(whole))
 		})
 	}
 }
 
-// truncations imports ever shorter parts of a file.
+// truncations imports ever shorter parts of a file. Under -short it imports only two.
 func (w *workshop) truncations(name string, length int) {
 	w.t.Helper()
 	refused := 0
-	for less := 1; length-less > 300; less = min(less*5+2, less+length/12) {
+	next := func(less int) int { return min(less*5+2, less+length/12) }
+	if testing.Short() {
+		next = func(less int) int { return less + length*2/3 }
+	}
+	for less := 1; length-less > 300; less = next(less) {
 		must(w.t, os.Truncate(w.path(name), int64(length-less)))
 		switch got, _, err := read(w.t, Options{From: w.path(name)}); {
 		case err == nil && !bytes.Equal(got, w.disk):

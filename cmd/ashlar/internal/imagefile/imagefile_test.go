@@ -2,6 +2,7 @@ package imagefile
 
 import (
 	"bytes"
+	"cmp"
 	"errors"
 	"io"
 	"math/rand/v2"
@@ -20,7 +21,7 @@ import (
 // read returns the bytes of an image, and how many of them came in pieces.
 func read(t *testing.T, o Options) (all []byte, given int, err error) {
 	t.Helper()
-	if o.Idle = 2 * time.Second; o.Note == nil {
+	if o.Idle = cmp.Or(o.Idle, time.Minute); o.Note == nil {
 		o.Note = func(string, ...any) {}
 	}
 	im, err := Open(t.Context(), o)
@@ -97,12 +98,13 @@ func TestRefusals(t *testing.T) {
 	cases := map[string]string{
 		dir: "is a directory", filepath.Join(dir, "none"): "no such file", file("empty", ""): "is empty", file("gz", "\x1f\x8b\x08..."): "gzip data is truncated",
 		file("page", "<!DOCTYPE html>"): "a web page", "ftp://127.0.0.1/disk": "http or https", server.URL + "/cut": "too early",
-		server.URL + "/silent": "sent nothing", strings.Replace(server.URL, "//", "//me:secret@", 1) + "/gone?key=secret": "404",
+		strings.Replace(server.URL, "//", "//me:secret@", 1) + "/gone?key=secret": "404",
 	}
 	if _, err := exec.LookPath("qemu-img"); err == nil {
 		cases[file("backed", "QFI\xfb\x00\x00\x00\x02\x00\x00\x00\x00\x00\x00\x01"+strings.Repeat("\x00", 100))] = "backing file"
 		cases[file("broken", "QFI\xfb"+strings.Repeat("\x00", 100))] = "is damaged"
 	}
+	refuses(t, Options{From: server.URL + "/silent", Idle: 200 * time.Millisecond}, "sent nothing")
 	for from, want := range cases {
 		if _, _, err := read(t, Options{From: from}); err == nil || !strings.Contains(err.Error(), want) || strings.Contains(err.Error(), "secret") {
 			t.Errorf("%s: %v, want %q", from, err, want)
