@@ -19,21 +19,21 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/vfs"
 )
 
-// The metaservers and some chunkservers keep copies of the records. The active metaserver makes one in its data
-// directory after a change, and the others fetch it. Each metaserver keeps the newest one.
+// The metaservers and some chunkservers keep automatic backups of the metadata. The active metaserver writes one to its
+// data directory after a change, and the others fetch it. Each metaserver keeps the newest one.
 
 const (
 	// copyAfter is the default of Options.CopyAfter.
 	copyAfter = 10 * time.Second
-	// A copy above largeCopy bytes is made at most every largePause.
+	// A backup larger than largeCopy bytes is written at most once per largePause.
 	largeCopy, largePause = 16 << 20, 10 * time.Minute
 )
 
-// copies is the directory with the copies of one cluster.
+// copies is the directory that holds the automatic backups of one cluster.
 type copies struct {
 	// root is the data directory, empty for none.
 	root string
-	// present has the copies while the newest one has the records of this metaserver's term.
+	// present is the directory while its newest backup holds the metadata of the current term, and nil otherwise.
 	present atomic.Pointer[recordcopy.Dir]
 
 	mu  sync.Mutex
@@ -41,7 +41,7 @@ type copies struct {
 	dir *recordcopy.Dir
 }
 
-// open returns the directory with the copies of a cluster, nil without a data directory.
+// open returns the backup directory of a cluster, or nil if there is no data directory.
 func (c *copies) open(id topology.ClusterID) (*recordcopy.Dir, error) {
 	if c.root == "" || id == (topology.ClusterID{}) {
 		return nil, nil //nolint:nilnil // a metaserver may do without
@@ -58,7 +58,7 @@ func (c *copies) open(id topology.ClusterID) (*recordcopy.Dir, error) {
 	return c.dir, nil
 }
 
-// newest returns this metaserver's newest copy of a cluster's records.
+// newest returns this metaserver's newest backup of a cluster.
 func (c *copies) newest(id topology.ClusterID) (f recordcopy.File, path string, ok bool) {
 	if dir, err := c.open(id); err == nil && dir != nil {
 		return dir.Newest()
@@ -66,7 +66,7 @@ func (c *copies) newest(id topology.ClusterID) (f recordcopy.File, path string, 
 	return f, "", false
 }
 
-// last returns the newest copy if it has the records of the present term.
+// last returns the newest backup if it holds the metadata of the current term.
 func (c *copies) last() (f recordcopy.File, path string, ok bool) {
 	if dir := c.present.Load(); dir != nil {
 		return dir.Newest()
@@ -81,10 +81,10 @@ func (s *Server) copyAfter() time.Duration {
 	return copyAfter
 }
 
-// errSame ends a copy with the same records as the last one.
+// errSame aborts a backup whose content equals that of the previous one.
 var errSame = errors.New("the records are the same")
 
-// copy makes a copy after each change until ctx ends.
+// copy writes a backup after each change until ctx is done.
 func (t *term) copy(ctx context.Context, store *metastore.Store) error {
 	dir, err := t.s.copies.open(t.topology.Cluster())
 	if err != nil || dir == nil {
@@ -96,7 +96,7 @@ func (t *term) copy(ctx context.Context, store *metastore.Store) error {
 	tick := time.NewTicker(after / 10)
 	defer tick.Stop()
 	changed, last, failing := time.Now(), time.Time{}, false
-	for done := ^uint64(0); ; { // the records may have changed since the last copy of the previous term
+	for done := ^uint64(0); ; { // the metadata may have changed since the previous term's last backup
 		select {
 		case <-ctx.Done():
 			return ctx.Err()
@@ -123,7 +123,7 @@ func (t *term) copy(ctx context.Context, store *metastore.Store) error {
 	}
 }
 
-// copyOnce makes a copy, unless the newest one has the same records.
+// copyOnce writes a backup, unless the newest one has the same content.
 func (t *term) copyOnce(ctx context.Context, store *metastore.Store, dir *recordcopy.Dir) error {
 	newest, _, have := dir.Newest()
 	f := &recordcopy.File{}
@@ -145,7 +145,7 @@ func (t *term) copyOnce(ctx context.Context, store *metastore.Store, dir *record
 	return err
 }
 
-// followCopies fetches the newest copy from the active metaserver, while this one is a standby, until ctx ends.
+// followCopies fetches the newest backup from the active metaserver while this one is a standby, until ctx is done.
 func (s *Server) followCopies(ctx context.Context) {
 	tick := time.NewTicker(s.copyAfter())
 	defer tick.Stop()

@@ -14,23 +14,23 @@ import (
 	"github.com/ashlar-storage/ashlar/metaserver/internal/topology"
 )
 
-// A metaserver that can not serve the records after its election stands back, and another one is elected. Its answers
-// to calls give the reason. It also writes the reason to a key of its own in etcd. From there the active metaserver
-// takes it into the cluster's status.
+// A metaserver that wins the election but cannot serve the metadata steps down, so that another one is elected. It
+// reports the reason to callers and writes it to its own key in etcd, from which the active metaserver adds it to the
+// cluster status.
 
 const (
-	// blockedPause is the time for which the metaserver leaves the election to the others before it tries again.
+	// blockedPause is how long a blocked metaserver stays out of the election before it retries.
 	blockedPause = 5 * time.Second
-	// blockedTTL is the life of the key. A metaserver that is still hindered writes it anew.
+	// blockedTTL is the lifetime of the key. A metaserver that is still blocked writes it again.
 	blockedTTL = 20 * time.Second
-	// blockedMax bounds the keys that are read, blockedTimeout the time of reading them.
+	// blockedMax limits the number of keys that are read, and blockedTimeout the time to read them.
 	blockedMax, blockedTimeout = 16, time.Second
 )
 
-// blocker is the error of a term that can not begin until an administrator changes something.
+// blocker is the error of a term that cannot start until an administrator intervenes.
 type blocker struct {
 	text string
-	// empty: etcd has no records, so they may be restored.
+	// empty is set if etcd has no usable metadata, so a backup may be restored.
 	empty bool
 }
 
@@ -41,7 +41,7 @@ func (h *blocker) Pause() time.Duration { return blockedPause }
 
 func (s *Server) blockedPrefix() string { return s.prefix() + "/hindered/" }
 
-// opened records whether a term could begin, and returns err, as a hindrance if it is one.
+// opened records whether a term could start. It returns err, as a *blocker if an administrator has to intervene.
 func (s *Server) opened(ctx context.Context, err error) error {
 	var foreign *topology.ForeignError
 	var h *blocker
@@ -64,7 +64,7 @@ func (s *Server) opened(ctx context.Context, err error) error {
 	return h
 }
 
-// whereCopies tells an administrator where to find a copy of the records.
+// whereCopies returns a hint on where to find a backup of the metadata.
 func (s *Server) whereCopies(id topology.ClusterID) string {
 	if f, path, ok := s.copies.newest(id); ok {
 		return fmt.Sprintf("This machine has a copy of %v UTC: %s. Chunkservers may have a newer one in DIR/records.", f.Time.UTC().Format(time.DateTime), path)
@@ -87,7 +87,7 @@ func (s *Server) publish(ctx context.Context, h *blocker) error {
 	})
 }
 
-// why returns the reason why this metaserver can not be active, empty if nothing hinders it.
+// why returns the reason why this metaserver cannot become active, or "" if nothing blocks it.
 func (s *Server) why() string {
 	if h := s.hindered.Load(); h != nil {
 		return h.text
@@ -98,7 +98,7 @@ func (s *Server) why() string {
 	return ""
 }
 
-// others returns the other metaservers that were hindered recently, none if etcd does not answer.
+// others returns the other metaservers that were recently blocked, or nil if etcd does not respond.
 func (s *Server) others(ctx context.Context) []clusterview.Blocked {
 	ctx, cancel := context.WithTimeout(ctx, blockedTimeout)
 	defer cancel()

@@ -16,13 +16,13 @@ import (
 	"github.com/ashlar-storage/ashlar/metaserver/internal/topology"
 )
 
-// The data directory has a file with the id of the cluster, in hexadecimal digits; the file's name contains the
-// cluster's name. So a metaserver that finds etcd empty knows that the records are lost, and founds no other cluster.
+// The data directory holds the cluster id, in hexadecimal, in a file named after the cluster. A metaserver that finds
+// etcd empty thus knows that the metadata is lost, and does not create a new cluster.
 
-// learnEvery is the time between two attempts of a standby to read the cluster's id from etcd.
+// learnEvery is the interval between a standby's attempts to read the cluster id from etcd.
 const learnEvery = 5 * time.Second
 
-// clusterFile returns the name of the file, empty without a data directory.
+// clusterFile returns the path of the cluster id file, or "" if there is no data directory.
 func (c *Config) clusterFile() string {
 	if c.Dir == "" {
 		return ""
@@ -30,7 +30,7 @@ func (c *Config) clusterFile() string {
 	return filepath.Join(c.Dir, "cluster-"+c.Cluster)
 }
 
-// readCluster returns the id in a file, zero without a file.
+// readCluster returns the cluster id in file, or zero if there is no such file.
 func readCluster(file string) (id topology.ClusterID, err error) {
 	if file == "" {
 		return id, nil
@@ -48,7 +48,7 @@ func readCluster(file string) (id topology.ClusterID, err error) {
 	return id, nil
 }
 
-// parseCluster reads an id in hexadecimal digits.
+// parseCluster parses a hexadecimal cluster id.
 func parseCluster(text string) (id topology.ClusterID, err error) {
 	b, err := hex.DecodeString(text)
 	if err == nil && len(b) != len(id) {
@@ -58,7 +58,7 @@ func parseCluster(text string) (id topology.ClusterID, err error) {
 	return id, err
 }
 
-// keepCluster writes an id to the file durably.
+// keepCluster durably writes a cluster id to file.
 func keepCluster(file string, id topology.ClusterID) (err error) {
 	f, err := os.OpenFile(file+".tmp", os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
 	if err != nil {
@@ -78,8 +78,8 @@ func keepCluster(file string, id topology.ClusterID) (err error) {
 	return errors.Join(dir.Sync(), dir.Close())
 }
 
-// learnCluster writes the id of the cluster to the data directory as soon as etcd has one, also after the file was
-// removed for a new cluster. It returns when ctx ends.
+// learnCluster writes the cluster id to the data directory as soon as etcd has one, and again if the file is removed to
+// start a new cluster. It returns when ctx is done.
 func (s *Server) learnCluster(ctx context.Context) {
 	file := s.cfg.clusterFile()
 	if file == "" {
@@ -109,7 +109,7 @@ func (s *Server) learnOnce(ctx context.Context, file string) error {
 	return keepCluster(file, id)
 }
 
-// recorded returns the cluster's id in etcd, zero for none.
+// recorded returns the cluster id stored in etcd, or zero if there is none.
 func (s *Server) recorded(ctx context.Context) (id topology.ClusterID, err error) {
 	err = s.etcd.Do(ctx, func(ctx context.Context, c *clientv3.Client) (err error) {
 		id, err = topology.ReadCluster(ctx, c, s.prefix())

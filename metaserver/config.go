@@ -16,60 +16,61 @@ import (
 
 // Config is the configuration of a metaserver. Default returns the values for a cluster of three zones.
 type Config struct {
-	// Name is the display name of the metaserver; empty: the advertised address.
+	// Name is the display name of the metaserver. It defaults to the advertised address.
 	Name string `yaml:"name"`
 	// Listen is the HOST:PORT of the gRPC services.
 	Listen string `yaml:"listen"`
-	// Advertise is the HOST:PORT at which others reach the metaserver; empty: Listen. It is needed when Listen is a
-	// wildcard.
+	// Advertise is the HOST:PORT at which others reach the metaserver. It defaults to Listen, and is required if Listen
+	// is a wildcard address.
 	Advertise string `yaml:"advertise"`
-	// Dir is the data directory, made if it is missing; empty: none. It holds the term of the process, so that a
-	// restart after a kill need not wait for the end of the term. It also holds the id of the cluster and the newest
-	// copy of its records. Each metaserver has its own.
+	// Dir is the data directory, which is created if it is missing; empty means none. It records the etcd lease of the
+	// process, so that a restart after a kill need not wait for that lease to expire. It also holds the cluster id and
+	// the newest metadata backup. Each metaserver needs its own directory.
 	Dir string `yaml:"dir"`
-	// Etcd are the HOST:PORT or URLs of etcd's members.
+	// Etcd lists the etcd members, each as HOST:PORT or a URL.
 	Etcd []string `yaml:"etcd"`
-	// EtcdCA is a file with the authorities that sign the certificates of etcd, in PEM form; empty: those of the system. EtcdCert and EtcdKey
-	// are files with the certificate that the metaserver shows to etcd, and its private key; empty: none.
+	// EtcdCA is a PEM file with the certificate authorities that sign etcd's certificates; empty means the system's.
+	// EtcdCert and EtcdKey are the files with the client certificate for etcd and its private key; empty means none.
 	EtcdCA   string `yaml:"etcd-ca"`
 	EtcdCert string `yaml:"etcd-cert"`
 	EtcdKey  string `yaml:"etcd-key"`
-	// EtcdUser is the user of the metaserver in an etcd that has users, and EtcdPasswordFile a file with the password.
+	// EtcdUser is the user name for an etcd with authentication, and EtcdPasswordFile is a file with its password.
 	EtcdUser         string `yaml:"etcd-user"`
 	EtcdPasswordFile string `yaml:"etcd-password-file"`
-	// Cluster is the cluster's name in etcd: everything is below /ashlar/CLUSTER.
+	// Cluster is the cluster's name in etcd. All keys are below /ashlar/CLUSTER.
 	Cluster string `yaml:"cluster"`
-	// Lease is the time for which a term lives in etcd without being prolonged, in whole seconds. A metaserver that was
-	// killed, and not started again on its Dir, is replaced after that time.
+	// Lease is the TTL of the election lease in etcd, in whole seconds. A metaserver that was killed, and not restarted
+	// on its Dir, is replaced after this time.
 	Lease time.Duration `yaml:"lease"`
-	// SealKeyFile has the key with which CHAP secrets are sealed in etcd: 32 bytes or 64 hexadecimal digits, the same
-	// on every metaserver. Empty: CHAP secrets are refused.
+	// SealKeyFile holds the key that encrypts CHAP secrets in etcd: 32 bytes or 64 hexadecimal digits, the same on
+	// every metaserver. If it is empty, the key that the machine received when it joined is used. Without any key, CHAP
+	// secrets are rejected.
 	SealKeyFile string `yaml:"seal-key-file"`
-	// AcceptLostSecrets lets the metaserver be active although it can open none of the CHAP secrets on record. Their
-	// hosts are refused then.
+	// AcceptLostSecrets lets the metaserver become active even if it cannot decrypt any of the stored CHAP secrets. The
+	// hosts that use them are then refused.
 	AcceptLostSecrets bool `yaml:"accept-lost-secrets"`
-	// Replicas is the number of copies of everything, each in a zone of its own.
+	// Replicas is the number of replicas of all data, each in a different zone.
 	Replicas int `yaml:"replicas"`
 	// CopysetsPerChunkserver is the number of copysets of a chunkserver with average capacity.
 	CopysetsPerChunkserver int `yaml:"copysets-per-chunkserver"`
-	// CopysetSettle is the time without a new chunkserver after which copysets are made.
+	// CopysetSettle is how long no new chunkserver must have registered before copysets are created.
 	CopysetSettle time.Duration `yaml:"copyset-settle"`
-	// DownAfter is the silence after which a chunkserver or gateway is down.
+	// DownAfter is the time without a heartbeat after which a chunkserver or gateway is considered down.
 	DownAfter time.Duration `yaml:"down-after"`
-	// RecoverAfter is the time after which the peers of a chunkserver that is down are replaced on others; 0: never.
+	// RecoverAfter is how long a chunkserver may be down before its replicas are rebuilt on others; 0 means never.
 	RecoverAfter time.Duration `yaml:"recover-after"`
-	// Operations bounds the peers that are replaced at once in the cluster. OperationsPerChunkserver bounds the
-	// replacements that copy from or to one chunkserver.
+	// Operations limits the concurrent peer replacements in the cluster. OperationsPerChunkserver limits those that
+	// copy from or to one chunkserver.
 	Operations               int `yaml:"operations"`
 	OperationsPerChunkserver int `yaml:"operations-per-chunkserver"`
-	// Balance moves copysets to chunkservers that have fewer.
+	// Balance enables rebalancing, which moves copysets to chunkservers that have fewer.
 	Balance bool `yaml:"balance"`
-	// LeaderMoves is the least time between two moves of a leader for balance; 0: leaders are not moved.
+	// LeaderMoves is the minimum interval between leader transfers for balancing; 0 disables them.
 	LeaderMoves time.Duration `yaml:"leader-moves"`
-	// TrashKeep is the time for which a deleted volume can come back; 0: it can not.
+	// TrashKeep is how long a deleted volume can be undeleted; 0 disables the trash.
 	TrashKeep time.Duration `yaml:"trash-keep"`
-	// AuditMaxBytes is the capacity of the audit log; 0: the default. A caller whose entries take more than the free
-	// space cannot make changes, except for root on a metaserver.
+	// AuditMaxBytes is the capacity of the audit log; 0 means the default. A caller whose entries take more than the
+	// remaining free space cannot make changes, except for root on a metaserver.
 	AuditMaxBytes int64 `yaml:"audit-max-bytes"`
 }
 
@@ -95,15 +96,15 @@ func Default() Config {
 	}
 }
 
-// trashKeepMax is the longest TrashKeep, a year.
+// trashKeepMax is the maximum of TrashKeep, one year.
 const trashKeepMax = 365 * 24 * time.Hour
 
-// auditBytesMin is the smallest AuditMaxBytes.
+// auditBytesMin is the minimum of AuditMaxBytes.
 const auditBytesMin = 64 << 10
 
 var clusterForm = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._\-]{0,62}$`)
 
-// Validate returns an error for the first invalid value, with its key.
+// Validate returns an error that names the key of the first invalid value.
 func (c *Config) Validate() error {
 	if err := configs.Listen("listen", c.Listen); err != nil {
 		return err
@@ -153,7 +154,7 @@ func (c *Config) Validate() error {
 	return err
 }
 
-// etcd returns the way to etcd.
+// etcd returns the options for connecting to etcd.
 func (c *Config) etcd(id *trust.Identity, log *zap.Logger) etcdclient.Options {
 	return etcdclient.Options{
 		Endpoints: c.Etcd, CA: c.EtcdCA, Cert: c.EtcdCert, Key: c.EtcdKey, User: c.EtcdUser, PasswordFile: c.EtcdPasswordFile,

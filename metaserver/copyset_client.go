@@ -20,7 +20,7 @@ func (r copysetClient) RaiseAccess(
 ) (layout.AccessGeneration, error) {
 	q := &chunkwire.Request{Op: chunkwire.RaiseAccess, Copyset: c, Chunk: layout.ChunkID{Volume: v}, AccessGeneration: gen}
 	resp, err := r.r.Do(ctx, q, nil)
-	if err == nil && resp.Status == chunkwire.StaleAccess { // the volume is deleted there
+	if err == nil && resp.Status == chunkwire.StaleAccess { // the copyset has deleted the volume
 		return resp.AccessGeneration, nil
 	}
 	return max(gen, resp.AccessGeneration), outcome(q, &resp, err)
@@ -41,7 +41,7 @@ func outcome(q *chunkwire.Request, resp *chunkwire.Result, err error) error {
 
 var errNoCopysets = errors.New("this metaserver reaches no copysets")
 
-// cutOps are the requests for the steps of a cut.
+// cutOps maps the steps of a write barrier to requests.
 var cutOps = map[cut.Step]chunkwire.Op{cut.Hold: chunkwire.Hold, cut.Keep: chunkwire.Keep, cut.Drop: chunkwire.Drop}
 
 // Step implements snapshots.Copysets.

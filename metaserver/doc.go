@@ -1,15 +1,15 @@
-// Package metaserver is the composition root of the metaserver. The metaserver keeps the cluster's metadata in etcd:
-// volumes, targets, access lists, chunkservers and copysets. It decides on which chunkservers the replicas of
-// copysets are. Of several metaservers one is active; the others stand by. DESIGN.md has the whole picture.
+// Package metaserver is the composition root of the metaserver, which stores the cluster's metadata in etcd: volumes,
+// targets, access lists, chunkservers and copysets. It also decides which chunkservers hold the replicas of each
+// copyset. One metaserver is active; the others are standbys. See DESIGN.md for the design.
 //
-//	Run ─┬─ gRPC server (package metarpc): answers when active, else names the active one
+//	Run ─┬─ gRPC server (package metarpc): serves if active, else redirects to the active metaserver
 //	     └─ election ─► lead: one term
 //	                     ├─ metastore   fenced transactions
 //	                     ├─ topology    chunkservers, copysets, gateways   (Run: advance, plan)
-//	                     ├─ namespace   volumes, targets, attachments      (Run: tell copysets that access was taken away)
+//	                     ├─ catalog     volumes, targets, attachments      (Run: notify copysets of revoked access)
 //	                     ├─ exports     the targets and volumes that gateways watch
-//	                     └─ directory   the places of copysets, for the raiser
+//	                     └─ directory   the locations of copysets, for the Raiser
 //
-// A term ends in this order: calls are refused and the ones under way end; the workers end; then the election key is
-// given up. So nothing of this term runs when the next metaserver is elected.
+// A term ends in this order: new calls are rejected and running ones finish, the workers stop, and the election key is
+// released. Nothing of the term is still running when the next metaserver is elected.
 package metaserver

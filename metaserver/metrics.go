@@ -9,10 +9,10 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/alarm"
 )
 
-// collector returns the metrics of a metaserver, from its state at the moment of the request.
+// collector computes the metrics of a metaserver from its state at scrape time.
 type collector struct{ s *Server }
 
-// The metrics. Only the active metaserver has them, except active and those of etcd, which all have.
+// Every metaserver exports active and the etcd metrics. Only the active one exports the rest.
 var (
 	activeDesc       = desc("active", "1 on the active metaserver, 0 on a standby.")
 	alarmsDesc       = desc("alarms", "Raised alarms of one id: see docs/alarms.md.", "id", "severity")
@@ -41,7 +41,7 @@ func desc(name, help string, labels ...string) *prometheus.Desc {
 	return prometheus.NewDesc("ashlar_metaserver_"+name, help, labels, nil)
 }
 
-// Describe sends the descriptions.
+// Describe implements prometheus.Collector.
 func (c *collector) Describe(ch chan<- *prometheus.Desc) {
 	for _, d := range []*prometheus.Desc{
 		activeDesc, alarmsDesc, revisionDesc, chunkserversDesc, gatewaysDesc, copysetsDesc, operationsDesc, volumesDesc, deletedDesc, pendingDesc,
@@ -59,7 +59,7 @@ func truth(b bool) float64 {
 	return 0
 }
 
-// Collect sends the values.
+// Collect implements prometheus.Collector.
 func (c *collector) Collect(ch chan<- prometheus.Metric) {
 	gauge := func(d *prometheus.Desc, v float64, labels ...string) {
 		ch <- prometheus.MustNewConstMetric(d, prometheus.GaugeValue, v, labels...)
@@ -121,7 +121,7 @@ func (c *collector) Collect(ch chan<- prometheus.Metric) {
 	ch <- prometheus.MustNewConstMetric(differencesDesc, prometheus.CounterValue, float64(t.Topology.Copysets.Differences()))
 }
 
-// judged sends the metrics that come from the status of the cluster.
+// judged sends the metrics that are derived from the cluster status.
 func judged(s *metav1.ClusterStatusReply, gauge func(*prometheus.Desc, float64, ...string)) {
 	gauge(copysetsDesc, float64(s.GetCopysets()-s.GetCopysetsDegraded()-s.GetCopysetsWithoutQuorum()), "serving")
 	gauge(copysetsDesc, float64(s.GetCopysetsDegraded()), "degraded")

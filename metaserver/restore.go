@@ -19,30 +19,30 @@ import (
 	"github.com/ashlar-storage/ashlar/metaserver/internal/topology"
 )
 
-// A metaserver that finds no records stands back, and accepts a file to restore. It first stores the file on its disk
-// and checks it to the end. Its next term only stores the records, and the term after that serves them.
+// A metaserver that finds no metadata steps down and accepts a backup to restore. It first spools the file to its disk
+// and verifies all of it. Its next term only loads the backup into etcd, and the term after that serves it.
 
 const (
-	// restoreMax bounds the file in bytes.
+	// restoreMax limits the size of a backup file, in bytes.
 	restoreMax = 4 << 30
-	// otherFor is the time for which another metaserver has to be first in the election to count as active: one that
-	// stands back is first for a moment only.
+	// otherFor is how long another metaserver must be first in the election to count as active. One that steps down is
+	// first only briefly.
 	otherFor = 4 * time.Second
-	// tellEvery is the time between two reports of the progress.
+	// tellEvery is the interval between progress reports.
 	tellEvery = 500 * time.Millisecond
 )
 
-// restoration is the job of a term that only stores records.
+// restoration is the job of a term that only loads a backup.
 type restoration func(ctx context.Context, store *metastore.Store)
 
-// restorer restores the records of a cluster from a file.
+// restorer restores a cluster's metadata from a backup file.
 type restorer struct {
 	s *Server
-	// jobs passes a job to the next moment in which this metaserver may write.
+	// jobs delivers a job when this metaserver is next allowed to write.
 	jobs chan restoration
 }
 
-// restore accepts a file, and returns when its records are stored.
+// restore reads a backup from r and returns once it is stored in etcd.
 func (re *restorer) restore(ctx context.Context, r io.Reader, older bool, tell func(metarpc.RestoreProgress)) error {
 	if err := re.vacant(ctx); err != nil {
 		return err
@@ -85,7 +85,7 @@ func (re *restorer) restore(ctx context.Context, r io.Reader, older bool, tell f
 	}
 }
 
-// vacant returns nil if no cluster in use is on record, as far as this metaserver knows.
+// vacant returns nil if, as far as this metaserver knows, etcd holds no cluster that is in use.
 func (re *restorer) vacant(ctx context.Context) error {
 	re.s.mu.Lock()
 	t := re.s.mu.term
@@ -100,7 +100,7 @@ func (re *restorer) vacant(ctx context.Context) error {
 		return nil
 	}
 	id, err := re.s.recorded(ctx)
-	if err == nil && id == (topology.ClusterID{}) { // they were lost a moment ago
+	if err == nil && id == (topology.ClusterID{}) { // the metadata has just been lost
 		t.End()
 		return re.s.rpc.NotActive()
 	}
@@ -108,7 +108,7 @@ func (re *restorer) vacant(ctx context.Context) error {
 		t.Topology.Cluster()))
 }
 
-// spool writes a file to the disk. The file has no name there, so it goes when it is closed.
+// spool copies r to an unlinked temporary file, which disappears when it is closed.
 func (re *restorer) spool(r io.Reader) (*os.File, error) {
 	file, err := os.CreateTemp(re.s.cfg.Dir, "restore-*")
 	if err != nil {
@@ -140,15 +140,14 @@ func damaged(err error) error {
 	return err
 }
 
-// suits checks that a file may be restored here. It returns the highest election revision that is known to have been
-// in use.
+// suits checks that a backup may be restored here. It returns the highest election revision known to have been used.
 func (re *restorer) suits(h metabackup.Header, older bool) (term int64, err error) {
 	id, err := readCluster(re.s.cfg.clusterFile())
 	if err != nil {
 		return 0, apierr.New(apierr.Precondition, "%v", err)
 	}
 	switch {
-	case id != (topology.ClusterID{}) && h.Cluster != id.String() && !re.s.rpc.Active(): // an active one has founded its cluster by mistake
+	case id != (topology.ClusterID{}) && h.Cluster != id.String() && !re.s.rpc.Active(): // an active metaserver has created its cluster by mistake
 		return 0, apierr.New(apierr.Denied, "the file has the records of cluster %s, and this metaserver belongs to cluster %v", h.Cluster, id)
 	case h.Level > metastore.Format:
 		return 0, apierr.New(apierr.Precondition, "the records have level %d and this metaserver reads level %d: install the release that wrote the file, or a newer one",
@@ -190,7 +189,7 @@ func (re *restorer) hand(ctx context.Context, job restoration) error {
 	}
 }
 
-// run runs the job of this term, and returns whether there was one.
+// run runs the pending job, if any, and reports whether there was one.
 func (re *restorer) run(ctx context.Context, store *metastore.Store) bool {
 	select {
 	case job := <-re.jobs:
@@ -201,7 +200,7 @@ func (re *restorer) run(ctx context.Context, store *metastore.Store) bool {
 	}
 }
 
-// fill stores the records of a file.
+// fill loads a backup file into etcd.
 func (re *restorer) fill(ctx context.Context, store *metastore.Store, file io.ReadSeeker, term int64, x metarpc.RestoreProgress, stored *atomic.Int64) error {
 	id, err := parseCluster(x.Header.Cluster)
 	if err != nil {
@@ -211,7 +210,7 @@ func (re *restorer) fill(ctx context.Context, store *metastore.Store, file io.Re
 		return err
 	}
 	call := ctx
-	ctx = metastore.WithEntry(ctx, nil) // the entry belongs behind the audit log of the file
+	ctx = metastore.WithEntry(ctx, nil) // the entry must follow the audit log in the backup
 	err = metabackup.BeginRestore(ctx, store, x.Header)
 	if used := new(metabackup.InUseError); errors.As(err, &used) {
 		return apierr.New(apierr.Precondition, "%v", used)
@@ -236,7 +235,7 @@ func (re *restorer) fill(ctx context.Context, store *metastore.Store, file io.Re
 	return nil
 }
 
-// header returns the header for a backup of the present records.
+// header returns the header for a backup of the current metadata.
 func (t *term) header() metabackup.Header {
 	return metabackup.Header{
 		Cluster: t.topology.Cluster().String(), Name: t.s.cfg.Cluster, Term: t.topology.Revision(), Terms: t.history.Number(),
@@ -244,8 +243,8 @@ func (t *term) header() metabackup.Header {
 	}
 }
 
-// adopt moves this metaserver to the cluster on record, if a restore replaced its own cluster with that one. It
-// returns an error when it can not.
+// adopt switches this metaserver to the cluster in etcd if a restore replaced its own cluster with that one. It then
+// returns an error that describes the switch, so that the term starts again.
 func (s *Server) adopt(ctx context.Context, store *metastore.Store, err error) error {
 	var foreign *topology.ForeignError
 	if !errors.As(err, &foreign) || foreign.Found == (topology.ClusterID{}) {

@@ -31,34 +31,34 @@ import (
 
 // Limits of the gRPC server.
 const (
-	// messageMax bounds a received message in bytes: a heartbeat of a chunkserver with many copysets.
+	// messageMax limits a received message, in bytes. The largest is the heartbeat of a chunkserver with many copysets.
 	messageMax = 32 << 20
-	// headersMax bounds the headers of a call in bytes. They are decoded before the caller is known.
+	// headersMax limits the headers of a call, in bytes. They are decoded before the caller is authenticated.
 	headersMax = 64 << 10
-	// streamsMax bounds the calls and streams of one connection.
+	// streamsMax limits the concurrent calls and streams of one connection.
 	streamsMax = 1000
-	// stopMax bounds the time that calls have to end when the server stops.
+	// stopMax is how long calls may take to finish when the server stops.
 	stopMax = 2 * time.Second
 )
 
-// Raiser tells copysets that access to a volume was taken away.
+// Raiser notifies copysets that access to a volume was revoked.
 type Raiser = catalog.Raiser
 
-// Options are the parts that the process passes to a metaserver. The zero value is usable.
+// Options are the dependencies that the process passes to a metaserver. The zero value is usable.
 type Options struct {
-	// Log; nil: nothing is logged.
+	// Log is the logger; nil disables logging.
 	Log *zap.Logger
-	// Registry collects the metrics; nil: there are none.
+	// Registry collects the metrics; nil disables them.
 	Registry prometheus.Registerer
-	// Identity has the certificate of this machine; nil: connections are in the clear.
+	// Identity holds this machine's certificate; nil means unencrypted connections.
 	Identity *trust.Identity
-	// Version is the release, as the metaserver tells it to others.
+	// Version is the release that the metaserver reports to others.
 	Version string
-	// Listener serves instead of Config.Listen; Run closes it.
+	// Listener, if set, is used instead of Config.Listen. Run closes it.
 	Listener net.Listener
-	// Raiser is used instead of the metaserver's own, which asks the leaders of the copysets.
+	// Raiser, if set, replaces the built-in one, which calls the leaders of the copysets.
 	Raiser Raiser
-	// CopyAfter is the time between a change and its copy of the records; 0: 10 s.
+	// CopyAfter is the delay between a change and the automatic metadata backup; 0 means 10 s.
 	CopyAfter time.Duration
 }
 
@@ -75,9 +75,9 @@ type Server struct {
 	fatal    func(error)
 	restorer restorer
 	copies   copies
-	// auditBacklog has the audit entries that wait for space in etcd.
+	// auditBacklog holds the audit entries that are waiting for space in etcd.
 	auditBacklog metastore.Backlog
-	// hindered is the reason why the last term could not begin, nil if it could.
+	// hindered is the reason why the last term could not start, or nil if it started.
 	hindered atomic.Pointer[blocker]
 
 	mu struct {
@@ -86,7 +86,8 @@ type Server struct {
 	}
 }
 
-// New makes a metaserver that does nothing until Run. It fails for an invalid configuration; etcd need not be up.
+// New returns a metaserver that does nothing until Run is called. It fails if the configuration is invalid; etcd need
+// not be up.
 func New(cfg Config, o Options) (*Server, error) {
 	if err := cfg.Validate(); err != nil {
 		return nil, err
@@ -123,7 +124,7 @@ func New(cfg Config, o Options) (*Server, error) {
 
 func (s *Server) prefix() string { return "/ashlar/" + s.cfg.Cluster }
 
-// Ready returns nil when the metaserver answers, or knows another active one.
+// Ready returns nil if this metaserver is active or knows of another one that is.
 func (s *Server) Ready() error {
 	if s.rpc.Active() {
 		return nil
@@ -137,10 +138,11 @@ func (s *Server) Ready() error {
 	return errors.New("no metaserver is active: is etcd reachable?")
 }
 
-// Active tells whether the metaserver is the active one.
+// Active reports whether this metaserver is the active one.
 func (s *Server) Active() bool { return s.rpc.Active() }
 
-// Run serves until ctx ends, and returns ctx's error, or an earlier fatal one. It may be called once.
+// Run serves until ctx is done or a fatal error occurs, and returns ctx's error or the fatal one. It may be called only
+// once.
 func (s *Server) Run(ctx context.Context) error {
 	defer s.etcd.Close() //nolint:errcheck // nothing is lost
 	ctx, cancel := context.WithCancelCause(ctx)
@@ -182,8 +184,8 @@ func (s *Server) Run(ctx context.Context) error {
 	return err
 }
 
-// remember opens the file with the term, if there is a data directory, and returns a function that closes it. The metaserver
-// also serves without a usable directory, but not when another process uses it.
+// remember opens the term file, if there is a data directory, and returns a function that closes it. An unusable
+// directory is not an error, unless another process is using it.
 func (s *Server) remember(ctx context.Context) (*election.TermFile, func(), error) {
 	if s.cfg.Dir == "" {
 		return nil, func() {}, nil
@@ -201,7 +203,7 @@ func (s *Server) remember(ctx context.Context) (*election.TermFile, func(), erro
 	}
 }
 
-// serve answers calls until ctx ends.
+// serve serves calls until ctx is done.
 func (s *Server) serve(ctx context.Context, server *grpc.Server, l net.Listener) error {
 	var wg sync.WaitGroup
 	defer wg.Wait()
@@ -213,7 +215,7 @@ func (s *Server) serve(ctx context.Context, server *grpc.Server, l net.Listener)
 		case <-done:
 			return
 		}
-		// Calls end with the term. Connections that hang are cut after stopMax.
+		// Calls end with the term. Hung connections are closed after stopMax.
 		cut := time.AfterFunc(stopMax, server.Stop)
 		defer cut.Stop()
 		server.GracefulStop()
@@ -224,7 +226,7 @@ func (s *Server) serve(ctx context.Context, server *grpc.Server, l net.Listener)
 	return ctx.Err()
 }
 
-// openStore opens the metadata for a term. A format that is too new ends Run.
+// openStore opens the metadata for a term. A format that is too new is fatal to Run.
 func (s *Server) openStore(ctx context.Context, e *election.Term) (*metastore.Store, error) {
 	store, err := metastore.Open(ctx, metastore.Options{
 		Etcd: s.etcd, Prefix: s.prefix(), ElectionKey: e.Key(), Revision: e.Revision(), Valid: e.Valid, Counts: metabackup.Includes,
@@ -241,7 +243,7 @@ func (s *Server) openStore(ctx context.Context, e *election.Term) (*metastore.St
 	return store, err
 }
 
-// lead runs one term: it loads the records, answers calls, and stops everything at the end.
+// lead runs one term: it loads the metadata, serves calls, and stops all workers before it returns.
 func (s *Server) lead(ctx context.Context, e *election.Term) error {
 	store, err := s.openStore(ctx, e)
 	if err != nil {
@@ -251,7 +253,7 @@ func (s *Server) lead(ctx context.Context, e *election.Term) error {
 		return nil
 	}
 	t := &term{s: s, reach: topology.Reachability{Identity: s.o.Identity}, kick: make(chan struct{}, 1)}
-	defer t.close() // settling may have connected to chunkservers before it failed
+	defer t.close() // recovery after a restore may have connected to chunkservers before it failed
 	if err := s.opened(ctx, t.open(ctx, store)); err != nil {
 		return fmt.Errorf("loading the records: %w", err)
 	}
@@ -288,10 +290,10 @@ func (s *Server) lead(ctx context.Context, e *election.Term) error {
 	var job restoration
 	select {
 	case <-gctx.Done():
-	case job = <-s.restorer.jobs: // replaces a cluster without content
+	case job = <-s.restorer.jobs: // replaces an empty cluster
 		stop()
 	}
-	// Calls end first: they use the state of the workers.
+	// Calls finish first, because they use the workers' state.
 	s.rpc.End()
 	err = g.Wait()
 	if job != nil {

@@ -7,7 +7,7 @@ import (
 	"go.uber.org/zap"
 )
 
-// logStandby logs which metaserver is active whenever that changes while this one is a standby. It returns when ctx ends.
+// logStandby logs each change of the active metaserver while this one is a standby. It returns when ctx is done.
 func (s *Server) logStandby(ctx context.Context) {
 	tick := time.NewTicker(time.Second)
 	defer tick.Stop()

@@ -22,7 +22,7 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
-// directEvery is the longest time between two updates of the raiser's directory.
+// directEvery is the maximum interval between updates of the router's directory.
 const directEvery = time.Second
 
 // majorityPoll is how often a new term checks whether chunkservers have sent heartbeats.
@@ -34,7 +34,7 @@ type term struct {
 	history  *metabackup.History
 	topology *topology.Topology
 	catalog  *catalog.Catalog
-	// credentials are the records of machines and users.
+	// credentials holds the machines and users.
 	credentials *auth.Credentials
 	exports     *metarpc.Exports
 	// router is nil when the process passed its own Raiser.
@@ -44,7 +44,7 @@ type term struct {
 	kick     chan struct{}
 }
 
-// changed wakes the parts that follow the records. It does not block.
+// changed wakes the workers that watch the metadata. It does not block.
 func (t *term) changed() {
 	t.exports.Changed()
 	select {
@@ -53,7 +53,7 @@ func (t *term) changed() {
 	}
 }
 
-// open loads the records.
+// open loads the metadata.
 func (t *term) open(ctx context.Context, store *metastore.Store) error {
 	var err error
 	t.exports = metarpc.NewExports(t.s.log)
@@ -104,7 +104,7 @@ func (t *term) open(ctx context.Context, store *metastore.Store) error {
 	return t.recoverAfterRestore(ctx)
 }
 
-// recoverAfterRestore raises all numbers if the records are older than the cluster.
+// recoverAfterRestore raises all ids and fencing numbers if the metadata is older than the cluster.
 func (t *term) recoverAfterRestore(ctx context.Context) error {
 	why := t.history.RecoveryCause()
 	if why == "" {
@@ -115,7 +115,7 @@ func (t *term) recoverAfterRestore(ctx context.Context) error {
 		return err
 	}
 	if t.router != nil {
-		t.router.SetDirectory(t.directory()) // copysets are asked for the access generations of the volumes
+		t.router.SetDirectory(t.directory()) // the catalog asks the copysets for the volumes' access generations
 	}
 	if err := t.catalog.RecoverAfterRestore(ctx, t.history.Above()); err != nil {
 		return err
@@ -132,8 +132,8 @@ func (t *term) close() {
 	}
 }
 
-// volumeWork runs the workers that delete or replace data, until ctx ends. They start when chunkservers have had their say: an
-// etcd that was restored with its own tools is recognised only by their heartbeats.
+// volumeWork runs the workers that delete or replace data, until ctx is done. They start only after a majority of the
+// chunkservers has reported, because only heartbeats reveal an etcd that was restored with its own tools.
 func (t *term) volumeWork(ctx context.Context) error {
 	tick := time.NewTicker(majorityPoll)
 	defer tick.Stop()
@@ -152,7 +152,7 @@ func (t *term) volumeWork(ctx context.Context) error {
 	return g.Wait()
 }
 
-// presence returns the part that asks chunkservers without heartbeats.
+// presence returns the prober for chunkservers whose heartbeats are overdue.
 func (t *term) presence() *topology.PresenceProber {
 	return &topology.PresenceProber{
 		Identity: t.s.o.Identity, Cluster: t.topology.Cluster(), Overdue: t.topology.Chunkservers.Overdue,
@@ -160,7 +160,7 @@ func (t *term) presence() *topology.PresenceProber {
 	}
 }
 
-// direct updates the raiser's directory until ctx ends.
+// direct updates the router's directory until ctx is done.
 func (t *term) direct(ctx context.Context) error {
 	tick := time.NewTicker(directEvery)
 	defer tick.Stop()

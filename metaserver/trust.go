@@ -18,7 +18,8 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/trust"
 )
 
-// sealer returns the Sealer for secrets in etcd, nil without a key. A metaserver without seal-key-file uses the key that its machine got when it joined.
+// sealer returns the Sealer for secrets in etcd, or nil if there is no key. Without seal-key-file, it uses the key that
+// the machine received when it joined.
 func (s *Server) sealer() (*seal.Sealer, error) {
 	cfg, file := s.cfg, trust.SealKeyFile(s.o.Identity.Dir())
 	if _, err := os.Stat(file); err == nil && cfg.SealKeyFile == "" && s.o.Identity != nil {
@@ -34,7 +35,7 @@ func (s *Server) warnOfSealKey() {
 	}
 }
 
-// openCredentials loads the records of machines and users, and brings them and this machine to the same state.
+// openCredentials loads the machines and users, and synchronizes them with this machine's trust state.
 func (t *term) openCredentials(ctx context.Context, store *metastore.Store, sealer *seal.Sealer) (err error) {
 	id, cluster := t.s.o.Identity, t.topology.Cluster()
 	t.credentials, err = auth.Open(ctx, auth.Options{
@@ -72,8 +73,8 @@ func (t *term) openCredentials(ctx context.Context, store *metastore.Store, seal
 	return err
 }
 
-// certify signs a certificate for this machine. A metaserver with etcd and the seal key has the authority anyway. So
-// root gets in here when all certificates are lost.
+// certify signs a certificate for this machine. A metaserver with access to etcd and the seal key controls the
+// certificate authority anyway, so this is how root regains access after all certificates are lost.
 func (t *term) certify(ctx context.Context) error {
 	id := t.s.o.Identity
 	name, held := "metaserver-"+trust.NewID()[:6], id.Holder()
@@ -100,10 +101,10 @@ func (t *term) certify(ctx context.Context) error {
 	return cmp.Or(r.Save(id.Dir(), clusterview.Joined(t.topology.Cluster(), t.credentials.State(), signed)), id.Reload())
 }
 
-// expireEvery is the time between two looks for old entries of the audit log.
+// expireEvery is the interval between scans for expired audit entries.
 const expireEvery = time.Hour
 
-// expireAudit deletes old entries of the audit log until ctx ends. A clock that is in doubt deletes none.
+// expireAudit deletes expired audit entries until ctx is done. It deletes none while the clock is unconfirmed.
 func (t *term) expireAudit(ctx context.Context, audit *metastore.Audit) error {
 	tick := time.NewTicker(expireEvery)
 	defer tick.Stop()
@@ -122,7 +123,7 @@ func (t *term) expireAudit(ctx context.Context, audit *metastore.Audit) error {
 	}
 }
 
-// trusted takes over a State that was stored.
+// trusted applies a committed State to this machine's identity.
 func (t *term) trusted(s *auth.State) {
 	if err := t.s.o.Identity.Learn(clusterview.Trust(t.topology.Cluster(), s)); err != nil {
 		t.s.log.Warn("the cluster's trust is not kept on disk", zap.Error(err))

@@ -1,30 +1,30 @@
-// Package election makes one metaserver of a cluster the active one. It uses the keys of etcd's election recipe,
-// because earlier releases use that recipe.
+// Package election elects the active metaserver of a cluster. It uses the keys of etcd's election recipe, because
+// earlier releases use that recipe.
 //
-//	PREFIX/TERM = {"name":…,"address":…,"version":…,"since_unix_ms":…,"instance":…}   one key per candidate; etcd removes it with the term
+//	PREFIX/TERM = {"name":…,"address":…,"version":…,"since_unix_ms":…,"instance":…}   one key per candidate; deleted with its lease
 //
-// The candidate whose key has the lowest CreateRevision is active. Each of its writes names that revision as a fence.
+// The candidate whose key has the lowest CreateRevision is active. That revision fences each of its writes.
 //
-//	begin a term ─► prolong it ─► put own key ─► wait until it is the first ─► read it again ─► lead ─► workers stopped ─► end it
+//	grant a lease ─► keep it alive ─► put own key ─► wait until it is first ─► reread it ─► lead ─► stop workers ─► revoke the lease
 //
-// In etcd a term is a lease: it ends by itself when it was not prolonged for its TTL. A killed process leaves its term
-// behind, and no metaserver is active until that term ends. The next process on the same data directory (see
-// termfile.go) ends it before it takes part itself.
+// A term is backed by an etcd lease, which expires unless it is renewed within its TTL. A killed process leaves its
+// lease behind, and no metaserver is active until it expires. The next process on the same data directory (see
+// termfile.go) revokes that lease before it campaigns.
 //
-// This package adds to the recipe:
+// This package adds the following to the recipe:
 //
-//   - The own key may be gone together with those before it (all terms ended while etcd was down). So it is read
-//     again before leading.
-//   - No step depends on one member of etcd, which may hang. The candidates are read every second besides the watch
-//     over them. A renewal does not wait for the one before.
-//   - The term lasts until TTL after the *sending* of the last renewal that was answered, less a margin; not until
-//     the next renewal fails. It is measured on the monotonic clock. A timer ends the term then. Term.Valid reads the
-//     clock itself. So a process that was stopped and resumed finds its term over before it acts, even if its timers
-//     come late.
-//   - The own key is read with each renewal: a key that was removed ends the term although etcd still knows it.
-//   - The function that leads returns only when its workers have ended, and the term ends in etcd after that. If
-//     etcd is away then, the term ends before the next round. Otherwise the old key would be before the new one.
+//   - The candidate rereads its key before it leads. The key may have disappeared together with the older ones, if all
+//     leases expired while etcd was down.
+//   - No step depends on a single etcd member, which may hang. The candidates are polled every second as well as
+//     watched, and a renewal does not wait for the previous one.
+//   - The term lasts until one TTL, less a margin, after the last acknowledged renewal was sent, not until the next
+//     renewal fails. This deadline uses the monotonic clock, and a timer ends the term when it passes. Term.Valid reads
+//     the clock itself, so a process that was stopped and resumed sees that its term is over before it acts, even if
+//     its timers fire late.
+//   - Each renewal also reads the candidate's key, so deleting the key ends the term even if the lease still exists.
+//   - The lead function returns only after its workers have stopped, and the lease is revoked after that. If etcd is
+//     unreachable then, the lease is revoked before the next round. Otherwise the old key would precede the new one.
 //
-// All of this keeps a second active metaserver from answering. The fence in each transaction keeps it from writing
+// These measures keep a second active metaserver from responding. The fence in each transaction keeps it from writing
 // (package metastore).
 package election

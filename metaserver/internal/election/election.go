@@ -18,23 +18,23 @@ import (
 	"github.com/ashlar-storage/ashlar/metaserver/internal/etcdclient"
 )
 
-// Pauses and bounds.
+// Intervals and limits.
 const (
-	// retryPause is the time between two attempts to take part.
+	// retryPause is the pause between two rounds.
 	retryPause = 500 * time.Millisecond
-	// goodbyeMax bounds the end of the term in etcd after a round; without an answer the next round begins with it.
+	// goodbyeMax is the timeout for revoking the lease after a round. On failure, the next round starts by retrying it.
 	goodbyeMax = time.Second
-	// releaseMax bounds the end of a killed process's term in etcd.
+	// releaseMax is the timeout for revoking a killed process's lease.
 	releaseMax = 2 * time.Second
-	// watchPause is the time between two watches over the candidates.
+	// watchPause is the pause before the watch on the candidates is restarted.
 	watchPause = 50 * time.Millisecond
-	// lookEvery is the time between two reads of the candidates besides the watch, whose member may hang.
+	// lookEvery is the interval at which the candidates are polled, in case the member that serves the watch hangs.
 	lookEvery = time.Second
-	// candidatesMax bounds the candidates that are read.
+	// candidatesMax limits the number of candidates that are read.
 	candidatesMax = 64
 )
 
-// errLost ends a term that may have ended in etcd.
+// errLost ends a term whose lease may have expired in etcd.
 var errLost = errors.New("election: the lease can not be counted on any more")
 
 // Candidate describes a metaserver to the others in the election.
@@ -42,7 +42,7 @@ type Candidate struct {
 	Name    string `json:"name"`
 	Address string `json:"address"`
 	Version string `json:"version"`
-	// Level is the newest level that the candidate knows. Releases of the first level do not tell it.
+	// Level is the newest feature level that the candidate supports. Releases of level 1 omit it.
 	Level uint32 `json:"level,omitempty"`
 	// SinceUnixMs is when the candidate joined the election, for display.
 	SinceUnixMs int64 `json:"since_unix_ms"`
@@ -50,7 +50,7 @@ type Candidate struct {
 	Instance string `json:"instance,omitempty"`
 }
 
-// Pausing is an error of lead with the time for which the candidate leaves the election to the others.
+// Pausing is an error from lead that says how long the candidate should stay out of the election.
 type Pausing interface {
 	error
 	Pause() time.Duration
@@ -64,21 +64,21 @@ type Options struct {
 	Prefix string
 	// Self describes this candidate to the others.
 	Self Candidate
-	// TTL is the time for which a term lives without being prolonged, at least 1 s, in whole seconds; 0: 5 s.
+	// TTL is the time to live of the lease, in whole seconds and at least 1 s; 0 means 5 s.
 	TTL time.Duration
-	// Log is never nil.
+	// Log must not be nil.
 	Log *zap.Logger
 }
 
-// Election is one candidate. Run takes part; the other methods return the known candidates.
+// Election is one candidate's part in the election. Run campaigns; Active and Candidates return the known candidates.
 type Election struct {
 	o        Options
 	instance Instance
-	// owed is etcd's lease of the last term until it is revoked, 0 for none. released: the term of the previous process
-	// has ended in etcd. Run owns both.
+	// owed is the last term's lease until it is revoked, and 0 otherwise. released is set once the previous process's
+	// lease is gone. Run owns both.
 	owed     clientv3.LeaseID
 	released bool
-	// again: the last term ended with a Pausing, and the next one probably will too. Run owns it.
+	// again is set if the last term ended with a Pausing error, as the next one probably will. Run owns it.
 	again bool
 	// hurry ends the pause between two rounds.
 	hurry chan struct{}
@@ -86,12 +86,12 @@ type Election struct {
 	mu struct {
 		sync.Mutex
 		candidates []Candidate   // the first is active
-		first      int64         // the CreateRevision of the first one's key, 0 while it is not known
+		first      int64         // the CreateRevision of the first candidate's key, 0 if unknown
 		changed    chan struct{} // closed when first changes
 	}
 }
 
-// New makes a candidate that does not take part until Run.
+// New returns a candidate that does not campaign until Run is called.
 func New(o Options) *Election {
 	if o.TTL <= 0 {
 		o.TTL = 5 * time.Second
@@ -99,12 +99,12 @@ func New(o Options) *Election {
 	o.TTL = max(o.TTL.Truncate(time.Second), time.Second)
 	e := &Election{o: o, hurry: make(chan struct{}, 1)}
 	e.mu.changed = make(chan struct{})
-	_, _ = rand.Read(e.instance[:]) // crypto/rand.Read never fails: it ends the process instead
+	_, _ = rand.Read(e.instance[:]) // crypto/rand.Read never returns an error
 	e.o.Self.Instance = hex.EncodeToString(e.instance[:])
 	return e
 }
 
-// Active returns the active candidate as far as is known; ok is false for none.
+// Active returns the candidate last known to be active; ok is false if there is none.
 func (e *Election) Active() (c Candidate, ok bool) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -121,10 +121,13 @@ func (e *Election) Candidates() []Candidate {
 	return slices.Clone(e.mu.candidates)
 }
 
-// Run takes part until ctx ends, again after each term, and returns ctx's error. It calls lead for each term, with a
-// context that ends with the term. lead must return soon after that, when all its goroutines have ended. Then the
-// term ends in etcd, and the key goes with it. An error of lead ends the term and is logged. m may be nil. With it Run
-// first ends the term of the previous process, and the next process can do the same with this one's.
+// Run campaigns, again after each term, until ctx is done, and returns ctx's error.
+//
+// It calls lead for each term, with a context that is canceled when the term ends. lead must then stop its goroutines
+// and return promptly, after which Run revokes the lease and thus deletes the key. An error from lead ends the term and
+// is logged.
+//
+// If m is not nil, Run first revokes the previous process's lease, and records its own leases for the next process.
 func (e *Election) Run(ctx context.Context, m *TermFile, lead func(context.Context, *Term) error) error {
 	var wg sync.WaitGroup
 	wg.Go(func() { e.observe(ctx) })
@@ -132,7 +135,7 @@ func (e *Election) Run(ctx context.Context, m *TermFile, lead func(context.Conte
 	last := ""
 	e.released = m == nil
 	for {
-		// While etcd is away every round ends with the same error, which is logged once.
+		// While etcd is unreachable, every round fails with the same error, which is logged once.
 		err := e.round(ctx, m, lead)
 		if err != nil && ctx.Err() == nil && err.Error() != last {
 			last = err.Error()
@@ -160,9 +163,9 @@ func (e *Election) Hurry() {
 	}
 }
 
-// round takes part once, from the begin of a term to its end.
+// round campaigns once, from granting a lease to revoking it.
 func (e *Election) round(ctx context.Context, m *TermFile, lead func(context.Context, *Term) error) error {
-	// Else the old key would be before the new one.
+	// Otherwise the old key would precede the new one.
 	if err := e.giveBack(ctx, e.o.TTL); err != nil {
 		return fmt.Errorf("giving back the lease of the term before: %w", err)
 	}
@@ -170,7 +173,7 @@ func (e *Election) round(ctx context.Context, m *TermFile, lead func(context.Con
 	if err != nil {
 		return fmt.Errorf("granting a lease: %w", err)
 	}
-	if !e.released { // etcd answers now; it may have started after this process, as after a power cut
+	if !e.released { // etcd responds now; it may have started after this process, for example after a power failure
 		err := e.release(ctx, m)
 		if e.released = err == nil; !e.released {
 			e.o.Log.Debug("the lease of the process before is not given back yet", zap.Error(err))
@@ -205,19 +208,19 @@ func (e *Election) round(ctx context.Context, m *TermFile, lead func(context.Con
 	return e.term(roundCtx, t, lead)
 }
 
-// grant gets a lease from etcd for a term, and returns the time of the request.
+// grant gets a lease for a term, and returns the time at which the request was sent.
 func (e *Election) grant(ctx context.Context) (g *clientv3.LeaseGrantResponse, sent time.Time, err error) {
 	ctx, cancel := context.WithTimeout(ctx, e.o.TTL)
 	defer cancel()
 	err = e.o.Etcd.Do(ctx, func(ctx context.Context, c *clientv3.Client) error {
 		sent = time.Now()
-		g, err = c.Grant(ctx, int64(e.o.TTL/time.Second)) // one whose answer is lost expires unused
+		g, err = c.Grant(ctx, int64(e.o.TTL/time.Second)) // if the response is lost, that lease expires unused
 		return err
 	})
 	return g, sent, err
 }
 
-// stand adds the own key to those of the candidates.
+// stand creates this candidate's key.
 func (e *Election) stand(ctx context.Context, t *Term) error {
 	value, err := json.Marshal(e.o.Self)
 	if err != nil {
@@ -235,7 +238,7 @@ func (e *Election) stand(ctx context.Context, t *Term) error {
 		return err
 	}
 	revision := r.Header.Revision
-	if !r.Succeeded { // an attempt before had an effect
+	if !r.Succeeded { // an earlier attempt took effect
 		revision = r.Responses[0].GetResponseRange().GetKvs()[0].CreateRevision
 	}
 	t.stands(key, revision)
@@ -264,7 +267,8 @@ func (e *Election) await(ctx context.Context, revision int64) error {
 	}
 }
 
-// giveBack ends the last term in etcd, after its workers have ended. So no candidate has to wait for its end.
+// giveBack revokes the last term's lease after its workers have stopped, so that no candidate has to wait for it to
+// expire.
 func (e *Election) giveBack(ctx context.Context, most time.Duration) error {
 	if e.owed == 0 {
 		return nil
@@ -278,7 +282,7 @@ func (e *Election) giveBack(ctx context.Context, most time.Duration) error {
 	return nil
 }
 
-// revoke revokes a lease; a lease that has ended is no error.
+// revoke revokes a lease. A lease that no longer exists is not an error.
 func (e *Election) revoke(ctx context.Context, lease clientv3.LeaseID) error {
 	err := e.o.Etcd.Do(ctx, func(ctx context.Context, c *clientv3.Client) error {
 		_, err := c.Revoke(ctx, lease)
@@ -290,7 +294,7 @@ func (e *Election) revoke(ctx context.Context, lease clientv3.LeaseID) error {
 	return err
 }
 
-// term calls lead after a won election.
+// term calls lead after this candidate has won the election.
 func (e *Election) term(ctx context.Context, t *Term, lead func(context.Context, *Term) error) error {
 	if err := e.o.Etcd.Do(ctx, t.check); err != nil {
 		return fmt.Errorf("reading the own key after the election: %w", err)
@@ -319,7 +323,7 @@ func (e *Election) observe(ctx context.Context) {
 	}
 }
 
-// observeOnce follows the candidates until the watch ends or the calls go to another member of etcd.
+// observeOnce watches the candidates until the watch ends or the client fails over to another etcd member.
 func (e *Election) observeOnce(ctx context.Context) error {
 	revision, err := e.read(ctx)
 	if err != nil {

@@ -9,9 +9,9 @@ import (
 	"go.uber.org/zap"
 )
 
-// release ends the term of the previous process on the data directory, which has ended according to the memory. It does
-// so only if the candidate's key of that term has the instance of that process. So a note about another etcd, another
-// cluster or a term that has ended has no effect. nil: there is nothing left to do.
+// release revokes the lease of the previous process on the data directory, which the term file proves to have exited.
+// It does so only if the candidate key of that lease names that process's instance, so a note about another etcd,
+// another cluster or an expired lease has no effect. It returns nil if nothing is left to do.
 func (e *Election) release(ctx context.Context, m *TermFile) error {
 	note, ok := m.previous()
 	if !ok || note.Prefix != e.o.Prefix || note.Instance == e.instance {

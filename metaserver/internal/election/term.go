@@ -14,22 +14,22 @@ import (
 	"github.com/ashlar-storage/ashlar/metaserver/internal/etcdclient"
 )
 
-// marginShare is the part of the TTL by which a term ends early. It covers clocks of different speeds, and answers
-// that were checked just before the end.
+// marginShare: a term ends TTL/marginShare early. The margin covers clock drift, and responses that were checked just
+// before the deadline.
 const marginShare = 5
 
-// renewShare: a renewal is sent every TTL/renewShare, whether or not the earlier ones were answered. So an election
-// of etcd may take most of the TTL, also when its old leader hangs.
+// renewShare: a renewal is sent every TTL/renewShare, whether or not earlier ones were acknowledged. A leader election
+// in etcd may therefore take most of the TTL, even if the old leader hangs.
 const renewShare = 10
 
-// lateShare: when no renewal of the last TTL/lateShare was answered, each further one goes to all members. Etcd may
-// have elected a leader that the asked member does not know.
+// lateShare: if no renewal sent in the last TTL/lateShare was acknowledged, further ones go to all members. etcd may
+// have elected a leader that the current member does not know about.
 const lateShare = 5
 
-// renewalsMax bounds the renewals that wait for an answer.
+// renewalsMax limits the renewals in flight.
 const renewalsMax = 8
 
-// Term is one candidacy and the time of being active after it.
+// Term is one candidacy and, if it succeeds, the period as active metaserver that follows.
 type Term struct {
 	lease clientv3.LeaseID
 	etcd  *etcdclient.Client
@@ -40,28 +40,28 @@ type Term struct {
 		sync.Mutex
 		key      string
 		revision int64
-		deadline time.Time // of the monotonic clock
+		deadline time.Time // on the monotonic clock
 		over     bool
 	}
 }
 
-// Key returns the own key of the election.
+// Key returns this candidate's election key.
 func (t *Term) Key() string {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return t.mu.key
 }
 
-// Revision returns the CreateRevision of the own key: the fence.
+// Revision returns the CreateRevision of the election key, which is the fence.
 func (t *Term) Revision() int64 {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return t.mu.revision
 }
 
-// Valid tells whether the term surely has not ended. It reads the clock, so it is right also just after the
-// process was stopped and resumed. A transaction needs the fence all the same: the term may end after Valid
-// returned true.
+// Valid reports whether the term is certain not to have ended. It reads the clock, so it is correct even right after
+// the process was stopped and resumed. A transaction still needs the fence, because the term may end after Valid
+// returns true.
 func (t *Term) Valid() bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -78,14 +78,14 @@ func (t *Term) End() {
 	}
 }
 
-// stands records the own key, which exists from now on as long as the term.
+// stands records the election key, which now exists for as long as the term.
 func (t *Term) stands(key string, revision int64) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.mu.key, t.mu.revision = key, revision
 }
 
-// renewed moves the deadline after the answer to a renewal that was sent at the given time.
+// renewed extends the deadline after a renewal sent at the given time was acknowledged.
 func (t *Term) renewed(sent time.Time) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -100,7 +100,7 @@ func (t *Term) left() time.Duration {
 	return time.Until(t.mu.deadline)
 }
 
-// check reads the own key from one member, and returns errLost if the key is gone.
+// check reads the election key from one member, and returns errLost if it is gone.
 func (t *Term) check(ctx context.Context, c *clientv3.Client) error {
 	key, revision := t.Key(), t.Revision()
 	if key == "" {
@@ -116,8 +116,8 @@ func (t *Term) check(ctx context.Context, c *clientv3.Client) error {
 	return nil
 }
 
-// keepAlive prolongs the term and calls end when the term is over: the deadline has passed, etcd's lease or the own key
-// is gone, or End was called. It returns when ctx ends.
+// keepAlive renews the lease and calls end when the term is over: the deadline has passed, the lease or the election
+// key is gone, or End was called. It also returns when ctx is done.
 func (t *Term) keepAlive(ctx context.Context, end context.CancelFunc) {
 	defer end()
 	defer t.End()
@@ -126,7 +126,7 @@ func (t *Term) keepAlive(ctx context.Context, end context.CancelFunc) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	wg.Go(func() { t.renewals(ctx) })
-	// The watch over the deadline has a goroutine of its own: a renewal may hang.
+	// Renewals may hang, so they run in another goroutine than this check of the deadline.
 	for {
 		left := t.left()
 		if left <= 0 {
@@ -144,7 +144,7 @@ func (t *Term) keepAlive(ctx context.Context, end context.CancelFunc) {
 	}
 }
 
-// renewals sends renewals until ctx ends, or etcd's lease or the own key is gone.
+// renewals sends renewals until ctx is done, and ends the term if the lease or the election key is gone.
 func (t *Term) renewals(ctx context.Context) {
 	var wg sync.WaitGroup
 	defer wg.Wait()
@@ -179,7 +179,7 @@ func (t *Term) renew(ctx context.Context) error {
 	}
 	err := ask(ctx, t.ttl/2, func(ctx context.Context, c *clientv3.Client) error {
 		err := t.prolong(ctx, c)
-		if errors.Is(err, etcdclient.ErrTokenExpired) { // usual at a member that was not asked for some minutes
+		if errors.Is(err, etcdclient.ErrTokenExpired) { // common with a member that has not been used for a few minutes
 			err = t.prolong(ctx, c)
 		}
 		if err != nil {
@@ -193,8 +193,8 @@ func (t *Term) renew(ctx context.Context) error {
 	return err
 }
 
-// prolong sends one request for another TTL to one member. The client's own KeepAliveOnce repeats it without a pause
-// while the member is away.
+// prolong sends one keep-alive request to one member. The etcd client's KeepAliveOnce is unsuitable because it retries
+// without a pause while the member is down.
 func (t *Term) prolong(ctx context.Context, c *clientv3.Client) error {
 	stream, err := pb.NewLeaseClient(c.ActiveConnection()).LeaseKeepAlive(ctx)
 	if err != nil {

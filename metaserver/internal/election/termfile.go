@@ -14,47 +14,45 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// A TermFile keeps the term of a metaserver process in its data directory. When the process is killed, the next
-// one on the same directory ends that term in etcd, and need not wait for its end.
+// A TermFile records the lease of a metaserver process in its data directory. If the process is killed, the next one on
+// the same directory revokes that lease instead of waiting for it to expire.
 //
-// The file DIR/lease is locked (flock) for as long as a process uses the directory. So the owner of the lock knows
-// that the previous process has ended. Its content is the note of the last owner (integers are little endian):
+// The file DIR/lease is locked (flock) for as long as a process uses the directory, so the holder of the lock knows
+// that the previous process has exited. The file contains the last holder's note (integers are little endian):
 //
 //	 0  8  magic "ashlease"
 //	 8  4  version, 1
-//	12  4  n, the bytes of the election's prefix
-//	16 16  id of the machine's boot (/proc/sys/kernel/random/boot_id)
+//	12  4  n, the length of the election prefix
+//	16 16  the machine's boot id (/proc/sys/kernel/random/boot_id)
 //	32  8  device and
 //	40  8  inode of the file itself
-//	48  8  etcd's id of its cluster
-//	56  8  term: the id of the lease in etcd on which it rests
-//	64 16  instance: a random number of the process whose term it is
-//	80  n  the election's prefix
-//	 …  4  CRC32C of all before
+//	48  8  etcd's cluster id
+//	56  8  id of the term's etcd lease
+//	64 16  instance: the random id of the process that holds the lease
+//	80  n  the election prefix
+//	 …  4  CRC32C of all preceding bytes
 //
-// The lock proves something about this file and this machine only. So the note counts only if it names both. In a
-// copied directory the file has another inode or device. On another machine, or after a restart of the machine, the
-// boot differs; a restart takes longer than a term
-// lives without its process. The election also compares the instance with the one that is
-// stored in etcd with the term. So a note about another cluster, or about a term that has ended, has no effect.
+// The lock proves something only about this file on this machine, so a note is trusted only if it names both. In a
+// copied directory, the file has another inode or device. On another machine, or after a reboot, the boot id differs; a
+// reboot takes longer than a lease outlives its process. The election also compares the instance with the one stored in
+// etcd under the lease, so a note about another cluster or an expired lease has no effect.
 //
-// A note that is missing, damaged or not trusted is no error: the process only waits for the end of the old term.
-// The file is written in place, because a new file would have a new inode. It is not synced, because it has no use
-// after a restart of the machine.
+// A missing, damaged or untrusted note is not an error: the process just waits for the old lease to expire. The file is
+// written in place, because a new file would have a new inode. It is not synced, because it is useless after a reboot.
 
 // termFileName is the name of the file in the data directory.
 const termFileName = "lease"
 
-// The wait for the lock: a killed process keeps its locks until the last of its threads has left the kernel.
+// Timeout and poll interval for the lock. A killed process keeps its locks until its last thread has left the kernel.
 const (
 	lockWait = 5 * time.Second
 	lockPoll = 20 * time.Millisecond
 )
 
-// bootID is the file in which Linux gives the id of the machine's boot.
+// bootID is the file in which Linux exposes the boot id.
 const bootID = "/proc/sys/kernel/random/boot_id"
 
-// DirInUseError says that another process uses the directory.
+// DirInUseError reports that another process is using the directory.
 type DirInUseError struct {
 	Dir string
 }
@@ -63,7 +61,7 @@ func (e *DirInUseError) Error() string {
 	return e.Dir + " is in use by another metaserver: stop it, or choose another directory (dir in the configuration)"
 }
 
-// TermFile is the file of a directory, locked until Close or the end of the process. Its methods are for one goroutine.
+// TermFile is the term file of a directory, locked until Close or process exit. It is not safe for concurrent use.
 type TermFile struct {
 	f      *os.File
 	here   fileIdentity
@@ -71,8 +69,8 @@ type TermFile struct {
 	known  bool
 }
 
-// OpenTermFile makes the directory if it is missing, takes the lock, and reads the note of the previous process. It waits at
-// most lockWait for the lock, and then returns an *DirInUseError.
+// OpenTermFile creates the directory if necessary, takes the lock, and reads the previous process's note. It returns a
+// *DirInUseError if it cannot get the lock within lockWait.
 func OpenTermFile(ctx context.Context, dir string) (*TermFile, error) {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return nil, fmt.Errorf("termfile: %w", err)
@@ -113,7 +111,7 @@ func (l *TermFile) lock(ctx context.Context, dir string) error {
 	}
 }
 
-// read determines the file's place and reads its note.
+// read determines the file's identity and reads its note.
 func (l *TermFile) read() error {
 	var st unix.Stat_t
 	if err := unix.Fstat(int(l.f.Fd()), &st); err != nil {
@@ -139,11 +137,11 @@ func (l *TermFile) read() error {
 	return nil
 }
 
-// previous returns the note of the previous process on the directory, which has certainly ended. ok is false without a
-// trusted note.
+// previous returns the note of the previous process on the directory, which has certainly exited. ok is false if there
+// is no trusted note.
 func (l *TermFile) previous() (n TermNote, ok bool) { return l.former, l.known }
 
-// Store replaces the note in the file by n. After an error the file may have the old note, the new one or none.
+// Store replaces the note in the file with n. After an error, the file may hold the old note, the new one or none.
 func (l *TermFile) Store(n TermNote) error {
 	if l.here.boot == ([16]byte{}) {
 		return nil

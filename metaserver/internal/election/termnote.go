@@ -7,12 +7,12 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
-// Instance identifies one process, on whichever machine and at whichever time.
+// Instance identifies one process uniquely across machines and time.
 type Instance [16]byte
 
 // TermNote describes a lease and its owner.
 type TermNote struct {
-	// Etcd is etcd's id of its cluster, Prefix the key of the election there.
+	// Etcd is etcd's cluster id, and Prefix is the key prefix of the election.
 	Etcd   uint64
 	Prefix string
 	Lease  int64
@@ -20,7 +20,7 @@ type TermNote struct {
 	Instance Instance
 }
 
-// fileIdentity identifies the file on the machine: the lock is good for this place only.
+// fileIdentity identifies a file during one boot of one machine, which is the scope of its lock.
 type fileIdentity struct {
 	boot       [16]byte
 	dev, inode uint64
@@ -31,12 +31,12 @@ const (
 	noteVersion      = 1
 	noteHeaderBytes  = 80
 	noteTrailerBytes = 4
-	// prefixMax bounds the election's prefix, in bytes.
+	// prefixMax limits the length of the election prefix, in bytes.
 	prefixMax    = 1024
 	noteBytesMax = noteHeaderBytes + prefixMax + noteTrailerBytes
 )
 
-// errNoNote says that a file does not hold a note of this version.
+// errNoNote reports that a file does not hold a valid note of this version.
 var errNoNote = errors.New("termfile: no note")
 
 // encodeNote returns the content of the file.

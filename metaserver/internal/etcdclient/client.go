@@ -17,33 +17,33 @@ import (
 	"google.golang.org/grpc/codes"
 )
 
-// attemptMax is the time without an answer after which another member is asked.
+// attemptMax is the time without a response after which the client fails over to another member.
 const attemptMax = time.Second
 
-// aloneMax bounds an attempt when there is no other member to ask.
+// aloneMax is the timeout of an attempt when there is only one member.
 const aloneMax = 5 * time.Second
 
-// doublingsMax bounds how often the time for an attempt is doubled.
+// doublingsMax limits how often the timeout of an attempt is doubled.
 const doublingsMax = 3
 
 // attemptPause is the time between two attempts of Do.
 const attemptPause = 50 * time.Millisecond
 
-// connectPause bounds the pause between two attempts to connect to a member; by default it grows to two minutes.
+// connectPause limits the backoff between attempts to connect to a member; gRPC's default grows to two minutes.
 const connectPause = 500 * time.Millisecond
 
-// Client sends calls to the members of one etcd. It is safe for use by several goroutines.
+// Client sends calls to the members of one etcd cluster. It is safe for concurrent use.
 type Client struct {
 	clients []*clientv3.Client
 	whole   *clientv3.Client
-	// turn, modulo the number of clients, is the member to ask.
+	// turn, modulo the number of clients, selects the current member.
 	turn    atomic.Uint64
 	problem problem
-	// machines has, by address, the id of the machine that a member has shown; empty: it speaks no TLS.
+	// machines maps a member's address to the machine id in its certificate, or to "" if it does not use TLS.
 	machines sync.Map
 }
 
-// New makes a client for each endpoint. A client connects at its first call.
+// New returns a Client with one connection per endpoint. Each connects on its first call.
 func New(o Options) (*Client, error) {
 	m := &Client{problem: problem{log: o.Log}}
 	for _, e := range o.Endpoints {
@@ -71,20 +71,20 @@ func (m *Client) connect(o *Options, endpoints ...string) (*clientv3.Client, err
 	return clientv3.New(clientv3.Config{
 		Endpoints: endpoints, DialTimeout: 2 * time.Second,
 		DialKeepAliveTime: 2 * time.Second, DialKeepAliveTimeout: 2 * time.Second,
-		MaxUnaryRetries: uint(len(endpoints)), // a call that one member does not answer goes to the next one
+		MaxUnaryRetries: uint(len(endpoints)), // if one member does not respond, try the next
 		DialOptions:     dial,
-		// etcd's client warns of each lost call; the metaserver logs the consequences itself.
+		// etcd's client warns about each failed call; the metaserver logs the consequences itself.
 		Logger: o.Log.Named("etcd").WithOptions(zap.IncreaseLevel(zapcore.ErrorLevel)),
 	})
 }
 
-// Balanced returns a client that spreads its calls over the members. It is for the upkeep of etcd, which can wait.
+// Balanced returns a client that spreads its calls over the members. It is for maintenance, which can tolerate delays.
 func (m *Client) Balanced() *clientv3.Client { return m.whole }
 
-// Of makes a Client of one or more clients. Close closes them.
+// Of returns a Client that wraps one or more etcd clients. Close closes them.
 func Of(clients ...*clientv3.Client) *Client { return &Client{clients: clients} }
 
-// Close ends all connections.
+// Close closes all connections.
 func (m *Client) Close() error {
 	var errs []error
 	for _, c := range m.clients {
@@ -96,16 +96,16 @@ func (m *Client) Close() error {
 	return errors.Join(errs...)
 }
 
-// Current returns the client of the member that gets the calls at present.
+// Current returns the client of the member that currently receives the calls.
 func (m *Client) Current() *clientv3.Client { return m.at(m.turn.Load()) }
 
 func (m *Client) at(turn uint64) *clientv3.Client { return m.clients[turn%uint64(len(m.clients))] }
 
-// AttemptTimeout is the time for the attempts at one call. It begins with attemptMax, and doubles whenever as many attempts
-// as there are members have timed out. The zero value is for the first attempt.
+// AttemptTimeout tracks the timeout for the attempts of one call. It starts at attemptMax, and doubles each time as
+// many attempts as there are members have timed out. The zero value is for the first attempt.
 type AttemptTimeout struct{ late int }
 
-// Timeout returns the longest time for the next attempt.
+// Timeout returns the timeout for the next attempt.
 func (m *Client) Timeout(p *AttemptTimeout) time.Duration {
 	if len(m.clients) == 1 {
 		return aloneMax
@@ -120,8 +120,8 @@ func (p *AttemptTimeout) After(err error) {
 	}
 }
 
-// Once calls f with the client of one member and a context that ends after most. After attemptMax without an answer,
-// or after a passing error, the next call goes to another member.
+// Once calls f with the current member's client and a context that expires after most. After attemptMax without a
+// response, or after a transient error, subsequent calls go to another member.
 func (m *Client) Once(ctx context.Context, most time.Duration, f func(context.Context, *clientv3.Client) error) error {
 	turn := m.turn.Load()
 	next := func() { m.turn.CompareAndSwap(turn, turn+1) }
@@ -136,9 +136,9 @@ func (m *Client) Once(ctx context.Context, most time.Duration, f func(context.Co
 	return err
 }
 
-// All calls f with the client of each member concurrently. It returns at the first success, or error of f itself. A
-// refusal may concern one member only, so it is returned only if no other member succeeds within most. Without any
-// response All returns the last error.
+// All calls f concurrently with each member's client. It returns on the first success, or the first error that f itself
+// produces. A rejection may concern only one member, so it is returned only if no other member succeeds within most. If
+// no member responds, All returns the last error.
 func (m *Client) All(ctx context.Context, most time.Duration, f func(context.Context, *clientv3.Client) error) error {
 	ctx, cancel := context.WithTimeout(ctx, most)
 	var wg sync.WaitGroup
@@ -160,7 +160,7 @@ func (m *Client) All(ctx context.Context, most time.Duration, f func(context.Con
 	return cmp.Or(refusal, err)
 }
 
-// Do calls f like Once, and repeats that until it has an answer or ctx ends.
+// Do calls f like Once, and retries until it gets a response or ctx is done.
 func (m *Client) Do(ctx context.Context, f func(context.Context, *clientv3.Client) error) error {
 	var p AttemptTimeout
 	for {

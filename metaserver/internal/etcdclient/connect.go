@@ -22,12 +22,12 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/trust"
 )
 
-// connection has gRPC connect to members: by TLS with the certificates of the files, or as machines of a cluster do. A proxy of the environment
-// is not for etcd.
+// connection dials etcd members for gRPC, either with TLS and the configured certificate files, or with the machine's
+// cluster identity. It ignores proxies set in the environment.
 type connection struct {
 	o        *Options
 	problem  *problem
-	machines *sync.Map // that of the Client
+	machines *sync.Map // the Client's map
 }
 
 func (c *connection) options(endpoint string) []grpc.DialOption {
@@ -44,8 +44,9 @@ func dialTCP(ctx context.Context, address string) (net.Conn, error) {
 	return (&net.Dialer{}).DialContext(ctx, "tcp", address)
 }
 
-// dial begins with TLS if this machine has a certificate. An etcd that is not part of ashlar goes on in the clear, also
-// in a closed cluster. An etcd that has shown a certificate once has to do so again: an empty file marks it.
+// dial tries TLS if this machine has a certificate. For an etcd that is not part of ashlar it falls back to plain text,
+// even in a closed cluster. An etcd that has presented a certificate once must always do so; an empty marker file
+// records that.
 func (c *connection) dial(ctx context.Context, address string) (net.Conn, error) {
 	nc, err := c.o.Identity.Dial(ctx, &net.Dialer{}, address, trust.Metaserver)
 	mark := filepath.Join(c.o.Identity.Dir(), "etcd-"+url.PathEscape(address))
@@ -71,8 +72,8 @@ func (c *connection) dial(ctx context.Context, address string) (net.Conn, error)
 	return nc, nil
 }
 
-// On returns the members that have shown the certificate of a machine, in order. With an empty id it returns the
-// members that are reached without TLS.
+// On returns the sorted addresses of the members that presented a machine's certificate. For an empty id, it returns
+// the members that are reached without TLS.
 func (m *Client) On(machine string) (addresses []string) {
 	for address, id := range m.machines.Range {
 		if id == machine {
@@ -83,7 +84,7 @@ func (m *Client) On(machine string) (addresses []string) {
 	return addresses
 }
 
-// handshaker is TLS whose errors say the remedy.
+// handshaker is TLS transport credentials whose errors include a remedy.
 type handshaker struct {
 	credentials.TransportCredentials
 	*connection
@@ -105,7 +106,8 @@ func (h *handshaker) ClientHandshake(ctx context.Context, name string, nc net.Co
 	return &verifiedConn{secure, h.connection, name}, info, nil
 }
 
-// verifiedConn is a connection whose server may still refuse the certificate of this machine: TLS 1.3 tells that after the handshake.
+// verifiedConn is a connection whose server may still reject this machine's certificate, which TLS 1.3 reports after
+// the handshake.
 type verifiedConn struct {
 	net.Conn
 	*connection
@@ -121,10 +123,11 @@ func (j *verifiedConn) Read(b []byte) (int, error) {
 	return n, err
 }
 
-// alertMax bounds the search for the reason of a failed write.
+// alertMax limits the time spent reading the reason for a failed write.
 const alertMax = 200 * time.Millisecond
 
-// Write implements net.Conn. A write may meet the end of the connection before a read has met the reason, and gRPC reads no more then.
+// Write implements net.Conn. A write may hit the closed connection before a read has seen the TLS alert, and gRPC then
+// stops reading, so Write looks for the alert itself.
 func (j *verifiedConn) Write(b []byte) (int, error) {
 	n, err := j.Conn.Write(b)
 	if err != nil && j.SetReadDeadline(time.Now().Add(alertMax)) == nil {
@@ -135,13 +138,13 @@ func (j *verifiedConn) Write(b []byte) (int, error) {
 	return n, err
 }
 
-// alert tells whether the other end has ended TLS with a reason.
+// alert reports whether err is a TLS alert from the peer.
 func alert(err error) bool {
 	var op *net.OpError
 	return errors.As(err, &op) && op.Op == "remote error"
 }
 
-// explain adds the remedy to an error of TLS.
+// explain adds a remedy to a TLS error.
 func (c *connection) explain(err error, name string) error {
 	var foreign x509.UnknownAuthorityError
 	var other x509.HostnameError

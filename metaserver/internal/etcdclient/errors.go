@@ -9,17 +9,16 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// errLearner is the answer of a member that is a raft learner.
+// errLearner is the error from a member that is a raft learner.
 var errLearner = rpctypes.Error(rpctypes.ErrGRPCNotSupportedForLearner)
 
-// Refused tells whether etcd has refused the call. Then this attempt has changed nothing and never will.
+// Refused reports whether etcd rejected the call. If so, this attempt has changed nothing and never will.
 func Refused(err error) bool {
 	code, ok := codeOf(err)
 	return ok && !transient(err) && code != codes.OK
 }
 
-// transient tells whether err concerns only one member or one moment. Then another member, or the same one later, may
-// carry out the call.
+// transient reports whether err is limited to one member or one moment, so that a retry may succeed.
 func transient(err error) bool {
 	for _, e := range []error{rpctypes.ErrTooManyRequests, rpctypes.ErrNotLeader, rpctypes.ErrAuthOldRevision, errLearner} {
 		if errors.Is(err, e) {
@@ -37,7 +36,7 @@ func transient(err error) bool {
 	return false
 }
 
-// codeOf returns the gRPC code of an answer of etcd, or of an error of the connection.
+// codeOf returns the gRPC code of an etcd error or a connection error.
 func codeOf(err error) (codes.Code, bool) {
 	var e rpctypes.EtcdError
 	if errors.As(err, &e) {

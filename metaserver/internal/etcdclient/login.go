@@ -15,15 +15,16 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// login gives the calls of a client the token of the user. A call that etcd refuses for its token logs in again, and is repeated.
+// login adds the user's token to the calls of a client. If etcd rejects the token, it logs in again and retries the
+// call.
 //
-// etcd's own client logs in when the client is made, which fails if etcd is away then.
+// etcd's own client logs in when it is created, which fails if etcd is down at that time.
 type login struct {
 	o       *Options
 	problem *problem
-	// token is empty for an etcd without users, and nil before the first login.
+	// token is empty for an etcd without authentication, and nil before the first login.
 	token atomic.Pointer[string]
-	// turn is taken for a login, so that calls do not log in side by side.
+	// turn serializes logins.
 	turn chan struct{}
 }
 
@@ -47,7 +48,7 @@ func (l *login) unary(ctx context.Context, method string, q, r any, cc *grpc.Cli
 		}
 	}
 	err = invoke(with(ctx, token), method, q, r, cc, o...)
-	if l.o.User != "" && stale(err, token) { // etcd has not carried it out
+	if l.o.User != "" && stale(err, token) { // etcd has not executed the call
 		if token, err = l.renew(ctx, cc, token); err != nil {
 			return err
 		}
@@ -57,7 +58,7 @@ func (l *login) unary(ctx context.Context, method string, q, r any, cc *grpc.Cli
 	return err
 }
 
-// stream logs in before the first stream. A watch that etcd refuses for its token starts again after a call.
+// stream logs in before the first stream. A watch whose token etcd rejects is restarted after a call.
 func (l *login) stream(
 	ctx context.Context, d *grpc.StreamDesc, cc *grpc.ClientConn, method string, begin grpc.Streamer, o ...grpc.CallOption,
 ) (grpc.ClientStream, error) {
@@ -78,7 +79,7 @@ func (l *login) stream(
 	return &loggedIn{s, l, token}, nil
 }
 
-// ErrTokenExpired ends a stream that etcd has refused for its token. The next stream logs in again.
+// ErrTokenExpired ends a stream whose token etcd has rejected. The next stream logs in again.
 var ErrTokenExpired = status.Error(codes.Unavailable, "the token for etcd has expired")
 
 // loggedIn is a stream that was opened with a token.
@@ -131,7 +132,7 @@ func (l *login) renew(ctx context.Context, cc *grpc.ClientConn, old *string) (*s
 	return &token, nil
 }
 
-// is tells whether a gRPC error is one of the errors of etcd.
+// is reports whether a gRPC error is one of the listed etcd errors.
 func is(err error, list ...error) bool {
 	for _, e := range list {
 		if err != nil && errors.Is(rpctypes.Error(err), e) {
@@ -141,28 +142,29 @@ func is(err error, list ...error) bool {
 	return false
 }
 
-// stale tells whether etcd has refused a call for its token. Without a token, etcd may take the name in a certificate for that of a user.
+// stale reports whether etcd rejected a call because of its token. Without a token, etcd may treat the name in the
+// client certificate as the user.
 func stale(err error, token *string) bool {
 	return is(err, rpctypes.ErrUserEmpty, rpctypes.ErrInvalidAuthToken, rpctypes.ErrAuthOldRevision) || *token == "" && is(err, rpctypes.ErrPermissionDenied)
 }
 
-// rootMethods need the role root of etcd.
+// rootMethods require etcd's root role.
 var rootMethods = []string{pb.KV_Compact_FullMethodName, pb.Maintenance_Defragment_FullMethodName, pb.Maintenance_Alarm_FullMethodName}
 
-// explain notes the remedy for a call that etcd has refused.
+// explain records the remedy for a call that etcd has rejected.
 func (l *login) explain(err error, method string) {
 	code := status.Code(err)
 	switch {
 	case err == nil:
 		l.problem.clear()
 	case is(err, rpctypes.ErrPermissionDenied) && slices.Contains(rootMethods, method):
-		// etcd takes changes without these, and the Maintainer reports the refusal.
+		// etcd still accepts changes, and the Maintainer reports the denial.
 	case is(err, rpctypes.ErrUserEmpty, rpctypes.ErrPermissionDenied) && l.o.User == "":
 		_ = l.problem.report(errors.New("etcd has users: set etcd-user and etcd-password-file"))
 	case is(err, rpctypes.ErrPermissionDenied):
 		_ = l.problem.report(fmt.Errorf("etcd does not let the user %s change the records: "+
 			"give a role of that user the right with etcdctl role grant-permission ROLE --prefix=true readwrite /ashlar/", l.o.User))
 	case (code == codes.Unauthenticated || code == codes.PermissionDenied) && !errors.As(rpctypes.Error(err), new(rpctypes.EtcdError)):
-		_ = l.problem.report(errors.New(status.Convert(err).Message())) // "ashlar etcd" says the remedy
+		_ = l.problem.report(errors.New(status.Convert(err).Message())) // the message from "ashlar etcd" includes the remedy
 	}
 }

@@ -12,62 +12,65 @@ import (
 	"go.uber.org/zap"
 )
 
-// A Maintainer keeps etcd small, and measures how full it is.
+// A Maintainer keeps etcd small and measures how full it is.
 //
-// etcd keeps each version of a record until it is compacted. It refuses every change once its file has reached a
-// quota (2 GiB by default). Then no metaserver can be elected, and none could make room any more. Therefore each
-// metaserver does this, active or not:
+// etcd keeps every version of a record until it is compacted, and rejects all changes once its file reaches a quota (2
+// GiB by default). No metaserver can be elected then, so an active one could not free any space. Therefore every
+// metaserver, active or not, does the following:
 //
-//	every 2 s     ask each member for its size, and for alarms
-//	compact       versions older than 5 minutes; all but the present when the records have grown by 32 MiB since the last time
-//	defragment    one member after the other, when the file is at 80 % of the quota and its content at half of it, or when etcd is full
-//	disarm        the alarm NOSPACE, when there is room again
+//	every 2 s     poll each member for its size, and list the alarms
+//	compact       versions older than 5 minutes; all old versions if the content has grown by 32 MiB since the last compaction
+//	defragment    one member at a time, if the file is at 80 % of the quota and its content at half or less, or if etcd is full
+//	disarm        the NOSPACE alarm, once there is free space again
 //
-// An etcd before 3.6 does not report its quota. When it is full, it is defragmented and the alarm is disarmed on
-// trial: etcd raises it again if there is no free space. An etcd with users needs the role root for all three steps.
+// etcd before 3.6 does not report its quota. When it is full, it is defragmented and the alarm is disarmed tentatively:
+// etcd raises it again if there is no free space. With authentication, all three steps require the root role.
 //
-// Nothing in ashlar reads old versions. Other users of the same etcd lose its history after 5 minutes too.
+// Nothing in ashlar reads old versions. Other users of the same etcd also lose its history after 5 minutes.
 
 const (
-	// pollEvery is the pause between two looks, attempt bounds one request.
+	// pollEvery is the interval between polls, and pollTimeout the timeout of one request.
 	pollEvery, pollTimeout = 2 * time.Second, time.Second
-	// historyKept is the time for which old versions are kept while there is room.
+	// historyKept is how long old versions are kept while there is free space.
 	historyKept = 5 * time.Minute
-	// compactGrowth is the growth of the content, in bytes, after which all old versions are compacted at once.
+	// compactGrowth is the growth of the content, in bytes, after which all old versions are compacted immediately.
 	compactGrowth = 32 << 20
-	// defaultQuota is the default of etcd, in bytes, for members that do not tell theirs.
+	// defaultQuota is etcd's default quota in bytes, assumed for members that do not report theirs.
 	defaultQuota = 2 << 30
-	// defragMax bounds the defragmentation of one member, which answers nothing meanwhile. defragPause is the least
-	// time between two rounds.
+	// defragMax is the timeout for defragmenting one member, which does not respond meanwhile. defragPause is the
+	// minimum interval between rounds.
 	defragMax, defragPause = time.Minute, 10 * time.Minute
 	// againPause replaces defragPause for an etcd that is full.
 	againPause = 20 * time.Second
-	// largePercent is the share of the quota from which a file counts as large.
+	// largePercent is the percentage of the quota at which a file counts as large.
 	largePercent = 80
-	// fullFor is the time for which etcd stays full before upkeep makes room, so that the status can show it.
+	// fullFor is how long etcd stays full before the Maintainer frees space, so that the status can show it.
 	fullFor = 10 * time.Second
-	// silentAfter is the number of looks in a row without an answer that make a member silent.
+	// silentAfter is the number of consecutive failed polls after which a member is Silent.
 	silentAfter = 3
 )
 
-// MemberStatus is the state of one member of etcd. Sizes are in bytes; Size is that of the file, InUse that of its content.
+// MemberStatus is the state of one etcd member. Sizes are in bytes: Size is that of the file, and InUse that of its
+// content.
 type MemberStatus struct {
 	Endpoint           string
 	Size, InUse, Quota int64
-	// Silent: it does not answer.
+	// Silent is set if the member does not respond.
 	Silent bool
-	// QuotaGuessed: the member does not report its quota. Quota is defaultQuota then, or Size while etcd is full.
+	// QuotaGuessed is set if the member does not report its quota. Quota is then defaultQuota, or Size while etcd is
+	// full.
 	QuotaGuessed bool
-	// Denied: etcd does not let the metaserver free space, and does not do enough by itself. It is the same for all members.
+	// Denied is set if etcd does not let the metaserver free space and does not free enough by itself. It is the same
+	// for all members.
 	Denied bool
 
 	missed int
 }
 
-// Full returns the share of the quota that the file takes, in percent.
+// Full returns the size of the file as a percentage of the quota.
 func (m *MemberStatus) Full() int64 { return m.Size * 100 / m.Quota }
 
-// maintenanceClient is the part of a client that upkeep uses.
+// maintenanceClient is the part of the etcd client that a Maintainer uses.
 type maintenanceClient interface {
 	Get(ctx context.Context, key string, opts ...clientv3.OpOption) (*clientv3.GetResponse, error)
 	Compact(ctx context.Context, rev int64, opts ...clientv3.CompactOption) (*clientv3.CompactResponse, error)
@@ -82,23 +85,24 @@ type Maintainer struct {
 
 	// Owned by Run.
 	marks        []revisionMark // of the last minutes, oldest first
-	inUse        int64          // the least content since the last compaction
+	inUse        int64          // the smallest content size since the last compaction
 	compacted    int64
 	defragmented time.Time
 	rights       deniedRights
 
 	mu      sync.Mutex
 	members []MemberStatus
-	full    time.Time // since when there is the alarm, zero without one
+	full    time.Time // when the alarm was first seen; zero if there is none
 }
 
-// revisionMark is the present revision at a time.
+// revisionMark is etcd's revision at a point in time.
 type revisionMark struct {
 	at       time.Time
 	revision int64
 }
 
-// NewMaintainer makes a Maintainer that does nothing until Run. The client is borrowed, and may read key.
+// NewMaintainer returns a Maintainer that does nothing until Run is called. The client is borrowed, and must be allowed
+// to read key.
 func NewMaintainer(c maintenanceClient, endpoints []string, key string, log *zap.Logger) *Maintainer {
 	u := &Maintainer{c: c, key: key, log: log}
 	for _, e := range endpoints {
@@ -107,14 +111,14 @@ func NewMaintainer(c maintenanceClient, endpoints []string, key string, log *zap
 	return u
 }
 
-// Members returns the state of the members, and whether etcd is full and refuses every change.
+// Members returns the state of the members, and whether etcd is full and rejects all changes.
 func (u *Maintainer) Members() (all []MemberStatus, full bool) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	return append(all, u.members...), !u.full.IsZero()
 }
 
-// Run looks after etcd until ctx ends.
+// Run maintains etcd until ctx is done.
 func (u *Maintainer) Run(ctx context.Context) {
 	tick := time.NewTicker(pollEvery)
 	defer tick.Stop()
@@ -132,7 +136,7 @@ func (u *Maintainer) Run(ctx context.Context) {
 	}
 }
 
-// poll asks all members. It returns the present revision, 0 without any answer.
+// poll queries all members. It returns the current revision, or 0 if none responds.
 func (u *Maintainer) poll(ctx context.Context) int64 {
 	members, _ := u.Members()
 	var revision int64
@@ -142,7 +146,7 @@ func (u *Maintainer) poll(ctx context.Context) int64 {
 		wg.Go(func() {
 			ctx, cancel := context.WithTimeout(ctx, pollTimeout)
 			defer cancel()
-			answers[i], _ = u.c.Status(ctx, members[i].Endpoint) // nil: no answer
+			answers[i], _ = u.c.Status(ctx, members[i].Endpoint) // nil if there is no response
 		})
 	}
 	wg.Wait()
@@ -170,7 +174,7 @@ func (u *Maintainer) poll(ctx context.Context) int64 {
 	defer u.mu.Unlock()
 	u.members = members
 	switch {
-	case revision == 0: // no member has answered
+	case revision == 0: // no member has responded
 	case !full:
 		u.full = time.Time{}
 	case u.full.IsZero():
@@ -180,7 +184,7 @@ func (u *Maintainer) poll(ctx context.Context) int64 {
 	return revision
 }
 
-// alarm tells whether a member has the alarm NOSPACE.
+// alarm reports whether any member has the NOSPACE alarm.
 func (u *Maintainer) alarm(ctx context.Context) bool {
 	ctx, cancel := context.WithTimeout(ctx, pollTimeout)
 	defer cancel()
@@ -218,7 +222,7 @@ func (u *Maintainer) disarm(ctx context.Context) error {
 	return err
 }
 
-// compact deletes old versions whose time is over.
+// compact deletes expired old versions.
 func (u *Maintainer) compact(ctx context.Context, now time.Time, revision int64) {
 	members, full := u.Members()
 	var inUse int64
@@ -256,7 +260,7 @@ func (u *Maintainer) compact(ctx context.Context, now time.Time, revision int64)
 	u.compacted = upTo
 }
 
-// freeSpace defragments the members when that helps, and disarms the alarm when there is room.
+// freeSpace defragments the members if that would help, and disarms the alarm once there is free space.
 func (u *Maintainer) freeSpace(ctx context.Context, now time.Time) {
 	members, _ := u.Members()
 	u.mu.Lock()
@@ -279,7 +283,7 @@ func (u *Maintainer) freeSpace(ctx context.Context, now time.Time) {
 			return
 		}
 		u.log.Info("etcd has room again")
-	case large && (full || helps) && now.Sub(u.defragmented) >= pause: // a full member reports a wrong size of its content
+	case large && (full || helps) && now.Sub(u.defragmented) >= pause: // a full member reports a wrong content size
 		u.defragmented = now
 		u.defragmentAll(ctx, members)
 		if full && guessed {

@@ -10,25 +10,27 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// autoCompactMax is the time within which an etcd that compacts itself has to get past a revision. It allows for
+// autoCompactMax is the time within which an etcd with automatic compaction must compact past a revision. It allows for
 // --auto-compaction-retention=1h.
 const autoCompactMax = 3 * time.Hour
 
-// deniedRights is what etcd has denied to the user of the metaserver.
+// deniedRights records what etcd has denied to the metaserver's user.
 type deniedRights struct {
 	// wanted is the oldest denied compaction that etcd has not made by itself. It is zero while compaction is allowed.
 	wanted revisionMark
-	// overdue: etcd does not compact itself.
+	// overdue is set if etcd does not compact itself.
 	overdue          bool
 	defragmentDenied bool
 }
 
-// denied reports whether etcd has refused a call for lack of rights. etcd 3.4 denies a defragmentation with a text and no code.
+// denied reports whether etcd rejected a call for lack of permission. etcd 3.4 denies a defragmentation with a message
+// but no code.
 func denied(err error) bool {
 	return errors.Is(err, rpctypes.ErrPermissionDenied) || status.Convert(err).Message() == "auth: permission denied"
 }
 
-// afterCompact takes the result of a compaction up to a revision. After a denial it finds out whether etcd compacts itself.
+// afterCompact records the result of a compaction up to a revision. After a denial, it checks whether etcd compacts
+// itself.
 func (u *Maintainer) afterCompact(ctx context.Context, now time.Time, revision int64, err error) {
 	r := &u.rights
 	switch {

@@ -15,24 +15,24 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/trust"
 )
 
-// Options say how to reach an etcd. The files are read again for each connection and each login, so a renewed certificate or a new password
-// counts without a restart.
+// Options describe how to reach etcd. The files are reread for each connection and each login, so a renewed certificate
+// or a new password takes effect without a restart.
 type Options struct {
 	// Endpoints are the members, HOST:PORT or URLs.
 	Endpoints []string
-	// CA is a file with the authorities that sign the certificates of etcd, PEM; empty: those of the system.
+	// CA is a PEM file with the certificate authorities that sign etcd's certificates; empty means the system's.
 	CA string
-	// Cert and Key are files with a certificate for etcd and its private key, PEM; empty: none.
+	// Cert and Key are PEM files with a client certificate and its private key; empty means none.
 	Cert, Key string
-	// User and PasswordFile are for an etcd with users; empty: none.
+	// User and PasswordFile are for an etcd with authentication; empty means none.
 	User, PasswordFile string
-	// Identity has the certificate for "ashlar etcd", which is reached without a URL; nil: none.
+	// Identity holds the certificate for "ashlar etcd", whose endpoints are not URLs. It may be nil.
 	Identity *trust.Identity
-	// Log is never nil.
+	// Log must not be nil.
 	Log *zap.Logger
 }
 
-// Check returns an error for the first value that can not be used, with its key in the configuration.
+// Check returns an error that names the configuration key of the first unusable value.
 func (o *Options) Check() error {
 	for _, e := range o.Endpoints {
 		if err := configs.Endpoint("etcd", e); err != nil {
@@ -62,12 +62,12 @@ func (o *Options) Check() error {
 	return err
 }
 
-// secure tells whether the connection to an endpoint begins with the certificates of the files.
+// secure reports whether an endpoint is reached with TLS and the configured certificate files.
 func (o *Options) secure(endpoint string) bool {
 	return strings.HasPrefix(endpoint, "https://") || !strings.Contains(endpoint, "://") && o.CA+o.Cert != ""
 }
 
-// tls reads the files with certificates.
+// tls builds a TLS configuration from the certificate files.
 func (o *Options) tls() (*tls.Config, error) {
 	c := &tls.Config{MinVersion: tls.VersionTLS12}
 	if o.CA != "" {
@@ -104,7 +104,7 @@ func (o *Options) tls() (*tls.Config, error) {
 	return c, nil
 }
 
-// password reads the password of the user. A line end after the password does not belong to it.
+// password reads the user's password, without a trailing newline.
 func (o *Options) password() (string, error) {
 	text, err := readText("etcd-password-file", o.PasswordFile)
 	if err != nil {
@@ -117,7 +117,8 @@ func (o *Options) password() (string, error) {
 	return p, nil
 }
 
-// readText reads a text file as UTF-8 without a byte order mark. Editors and shells of Windows write marks and UTF-16.
+// readText reads a text file and returns it as UTF-8 without a byte order mark. Windows editors and shells write byte
+// order marks and UTF-16.
 func readText(key, path string) ([]byte, error) {
 	b, err := os.ReadFile(path)
 	if err != nil {

@@ -6,13 +6,13 @@ import (
 	"go.uber.org/zap"
 )
 
-// problem is the reason why etcd can not be used, if an administrator has to change something.
+// problem records why etcd is unusable, when an administrator has to intervene.
 type problem struct {
 	log  *zap.Logger
 	last atomic.Pointer[error]
 }
 
-// report notes and returns err. The log has each reason once.
+// report records and returns err. It logs err if it differs from the previous one.
 func (t *problem) report(err error) error {
 	if old := t.last.Swap(&err); old == nil || (*old).Error() != err.Error() {
 		t.log.Error("etcd can not be used", zap.Error(err))
@@ -20,14 +20,14 @@ func (t *problem) report(err error) error {
 	return err
 }
 
-// clear notes that etcd has answered.
+// clear records that a call has succeeded.
 func (t *problem) clear() {
 	if t.last.Load() != nil {
 		t.last.Store(nil)
 	}
 }
 
-// Problem returns the reason why etcd can not be used if an administrator has to change something, else nil.
+// Problem returns the reason why etcd is unusable if an administrator has to intervene, and nil otherwise.
 func (m *Client) Problem() error {
 	if e := m.problem.last.Load(); e != nil {
 		return *e

@@ -1,4 +1,4 @@
-// Package etcdtest runs an etcd in the process of a package's tests. Only tests import it.
+// Package etcdtest runs an embedded etcd for the tests of a package. Only tests import it.
 package etcdtest
 
 import (
@@ -25,8 +25,8 @@ var shared struct {
 	etcd *embed.Etcd
 }
 
-// Endpoint returns the address of the etcd that all tests share. The first call starts it: package testing still
-// writes os.Stderr, which etcd reads, after TestMain has begun.
+// Endpoint returns the address of the etcd that all tests share. It starts etcd on the first call rather than in
+// TestMain, because package testing still assigns os.Stderr, which etcd reads, after TestMain has started.
 var Endpoint = sync.OnceValue(func() string {
 	port, err := freeport.Find(1)
 	if err != nil {
@@ -39,7 +39,7 @@ var Endpoint = sync.OnceValue(func() string {
 	return shared.etcd.Clients[0].Addr().String()
 })
 
-// Config returns the configuration of a quick etcd with its data in dir. It tells only fatal errors.
+// Config returns the configuration of a fast etcd with its data in dir. It logs only fatal errors.
 func Config(dir string, peerPort int) *embed.Config {
 	cfg := embed.NewConfig()
 	cfg.Dir, cfg.LogLevel, cfg.UnsafeNoFsync, cfg.TickMs, cfg.ElectionMs = filepath.Join(dir, "data"), "fatal", true, 20, 200
@@ -51,8 +51,8 @@ func Config(dir string, peerPort int) *embed.Config {
 	return cfg
 }
 
-// Main runs the tests of a package, and returns their exit status. Tests use fixed names in etcd, so each round of
-// -count begins without the records of the last one.
+// Main runs the tests of a package and returns their exit status. Tests use fixed names in etcd, so Main empties etcd
+// after each round of -count.
 func Main(m *testing.M) (code int) {
 	dir, err := os.MkdirTemp("", "etcd")
 	if err != nil {

@@ -8,14 +8,14 @@ import (
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
 )
 
-// excludedTables are the tables that a backup leaves out. After a restore the hosts' paths get new numbers; the other tables
-// are about etcd itself.
+// excludedTables are the tables that a backup omits. The hosts' paths get new numbers after a restore; the other tables
+// describe etcd itself.
 var excludedTables = map[string]bool{
 	"attachment": true, "initiator": true, "directory": true, historyTable: true, "election": true, blockedTable: true, "request": true,
 	restoreTable: true,
 }
 
-// Includes tells whether a backup contains a table.
+// Includes reports whether a backup contains a table.
 func Includes(table string) bool { return !excludedTables[table] }
 
 // Backup writes all records of a cluster at one revision. It sets Level and Revision of the header. It returns the

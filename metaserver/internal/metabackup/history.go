@@ -12,27 +12,27 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
-// History detects records in etcd that are older than the cluster. Etcd was then restored from a backup or
-// from a copy of its files. Chunkservers, gateways and hosts have seen numbers that the records lack. A metaserver
-// that went on from the records would give numbers twice.
+// History detects metadata that is older than the cluster, which happens when etcd is restored from a backup or from a
+// copy of its files. Chunkservers, gateways and hosts have then seen numbers that the metadata lacks, and a metaserver
+// that continued from it would issue them again.
 //
 // Invariants:
 //
-//  1. Each term of the active metaserver has a record with a random number (nonce) and the last transaction before it.
-//  2. A mark names a term and a transaction of it that has taken effect. Nodes get the newest mark with each answer, and
-//     send it with each call. So a mark that does not fit the records is from a history that etcd has lost.
-//  3. Such a mark ends the term, but only after the record "unsettled" was written under the fence. A metaserver that was
-//     replaced hears newer marks as well; it can not write that record.
-//  4. A term that finds "unsettled" settles before it serves: it raises all numbers that nodes may have seen, and then
-//     deletes the record. Settling again after a crash raises the numbers again, which does no harm.
+//  1. Each term of the active metaserver has a record with a random nonce and the last transaction before the term.
+//  2. A mark names a term and one of its committed transactions. Nodes receive the newest mark with each response and
+//     send it with each call. A mark that does not match the metadata is therefore from a history that etcd has lost.
+//  3. Such a mark ends the term, but only after the record "unsettled" has been written under the fence. A deposed
+//     metaserver also sees newer marks, but cannot write that record.
+//  4. A term that finds "unsettled" recovers before it serves: it raises all numbers that nodes may have seen, and then
+//     deletes the record. Recovering again after a crash raises the numbers again, which is harmless.
 //
-// A history that was lost within a second of its last mark is not detected. Two numbers rise with each term for this
-// case: the least number of an epoch, which follows the wall clock, and the early numbers.
+// A history that was lost within a second of its last mark is not detected. For this case, two numbers increase with
+// each term: the least epoch number, which follows the wall clock, and the early numbers.
 
-// historyTable holds the records of this package; see keys.
+// historyTable holds the records of History.
 const historyTable = "history"
 
-// The keys in Table. A term has termPrefix and its number.
+// The keys in historyTable. The key of a term is termPrefix and its number.
 const (
 	termPrefix = "term-"
 	numbersKey = "numbers"
@@ -41,20 +41,20 @@ const (
 )
 
 const (
-	// termsMax is the number of terms with a record. Marks of earlier terms are not judged.
+	// termsMax is the number of terms whose records are kept. Marks of earlier terms are not checked.
 	termsMax = 1000
-	// revisionStep is the least rise of the revision after records were found to be old.
+	// revisionStep is the minimum increase of the election revision after stale metadata was detected.
 	revisionStep = 1 << 26
-	// ticks is the rise of Least in a second, termTicks its rise with each term. A path that gets fewer epochs than
-	// that never uses the numbers of a later term. That holds even for a lost history of which no node has seen a
-	// mark. The range lasts for 50 years and 250,000 terms.
+	// ticks is the increase of Least per second, and termTicks its increase per term. A path that gets fewer epochs
+	// than that never uses the numbers of a later term, even in a lost history of which no node has seen a mark. The
+	// range lasts for 50 years and 250,000 terms.
 	ticks, termTicks = 16, 1 << 15
-	// recoveriesMax bounds how often records may be found to be old within recoveriesWindow. Beyond that another etcd is in
-	// use at the same time.
+	// recoveriesMax limits how often stale metadata may be detected within recoveriesWindow. More than that means that
+	// a second etcd is in use.
 	recoveriesMax, recoveriesWindow = 8, 10 * time.Minute
 )
 
-// epochZero is the zero of Least's clock.
+// epochZero is the origin of Least's clock.
 var epochZero = time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
 
 // termRecord is the record of one term.
@@ -65,28 +65,28 @@ type termRecord struct {
 	After uint64 `json:"after"`
 }
 
-// numbersRecord has the numbers that nodes compare.
+// numbersRecord holds the numbers that nodes compare.
 type numbersRecord struct {
 	// Base is added to the revision of the election.
 	Base  int64  `json:"base"`
 	Least uint64 `json:"least"`
-	// Since is the first term after the last restore that was found. Marks of earlier terms tell nothing new.
+	// Since is the first term after the last detected restore. Marks of earlier terms reveal nothing new.
 	Since uint64 `json:"since,omitempty"`
-	// RecoveredUnixMs are the times at which records were last found to be old, at most recoveriesMax.
+	// RecoveredUnixMs are the most recent times at which stale metadata was detected, at most recoveriesMax.
 	RecoveredUnixMs []int64 `json:"settled_unix_ms,omitempty"`
 }
 
-// PendingRecovery says that the records may be older than the cluster. The next term settles.
+// PendingRecovery records that the metadata may be older than the cluster, so the next term must recover.
 type PendingRecovery struct {
 	Cause string `json:"cause"`
-	// Revision and Term are the highest ones that a node has seen, as far as is known.
+	// Revision and Term are the highest values that any node is known to have seen.
 	Revision int64  `json:"revision,omitempty"`
 	Term     uint64 `json:"term,omitempty"`
-	// Raised: the numbers of this package have been raised after this finding.
+	// Raised is set once History has raised its own numbers for this recovery.
 	Raised bool `json:"raised,omitempty"`
 }
 
-// SplitBrainError says that records were found to be old too often.
+// SplitBrainError reports that stale metadata was detected too often.
 type SplitBrainError struct{}
 
 func (*SplitBrainError) Error() string {
@@ -94,14 +94,14 @@ func (*SplitBrainError) Error() string {
 		"Correct the etcd setting of the metaservers, and stop the etcd that is not to be used", recoveriesMax, recoveriesWindow)
 }
 
-// StaleError ends a term: the records are older than the cluster.
+// StaleError ends a term because the metadata is older than the cluster.
 type StaleError struct{ Cause string }
 
 func (e *StaleError) Error() string {
 	return "the records in etcd are older than the cluster, as after a restore: " + e.Cause
 }
 
-// History is the history as one term sees it. It is safe for use by several goroutines.
+// History is the history of the metadata as one term sees it. It is safe for concurrent use.
 type History struct {
 	store *metastore.Store
 	now   func() time.Time
@@ -110,11 +110,11 @@ type History struct {
 	terms   map[uint64]termRecord
 	own     termRecord
 	numbers numbersRecord
-	// recovery is nil when the records are as new as the cluster, as far as is known.
+	// recovery is nil unless the metadata is suspected to be older than the cluster.
 	recovery *PendingRecovery
 }
 
-// OpenHistory begins a term. It has to be the first write of the term.
+// OpenHistory records the start of a term. It must be the term's first write.
 func OpenHistory(ctx context.Context, s *metastore.Store, now func() time.Time) (*History, error) {
 	h := &History{store: s, now: now, terms: map[uint64]termRecord{}}
 	if err := h.load(ctx); err != nil {
@@ -192,20 +192,21 @@ func termKey(n uint64) string { return fmt.Sprintf("%s%016x", termPrefix, n) }
 // Number returns the number of the term.
 func (h *History) Number() uint64 { return h.own.Number }
 
-// Revision returns the election revision as nodes compare it. It rises with each term, also over a restore of etcd.
+// Revision returns the election revision that nodes compare. It increases with each term, even across a restore of
+// etcd.
 func (h *History) Revision() int64 { return h.store.Revision() + h.numbers.Base }
 
 // LeastEpoch returns the lowest number that an epoch of this term may have.
 func (h *History) LeastEpoch() uint64 { return h.numbers.Least }
 
-// Above returns a number above all that were given before this term, in any history, as far as nodes have told of it.
-// It bounds only numbers that rise to it when the parts settle.
+// Above returns a number above all those issued before this term, in any history that nodes have reported. This holds
+// only for the counters that recovery raises to it.
 func (h *History) Above() uint64 { return h.own.Number << layout.EraShift }
 
-// Restored tells whether the records were ever found to be older than the cluster.
+// Restored reports whether the metadata was ever found to be older than the cluster.
 func (h *History) Restored() bool { return h.numbers.Since > 0 }
 
-// RecoveryCause returns the reason why the parts have to settle, empty if they need not.
+// RecoveryCause returns the reason why this term must recover from a restore, or "" if it need not.
 func (h *History) RecoveryCause() string {
 	if h.recovery == nil {
 		return ""
@@ -213,10 +214,10 @@ func (h *History) RecoveryCause() string {
 	return h.recovery.Cause
 }
 
-// SetCluster sets the id of the cluster. It is called once, before marks are given and heard.
+// SetCluster sets the cluster id. It must be called once, before marks are issued or checked.
 func (h *History) SetCluster(id [16]byte) { h.cluster = id }
 
-// FinishRecovery records that all parts have settled.
+// FinishRecovery records that all components have recovered.
 func (h *History) FinishRecovery(ctx context.Context) error {
 	var b metastore.Batch
 	b.Delete(historyTable, recoveryKey)
@@ -233,13 +234,13 @@ func (h *History) Mark() []byte {
 	return le.AppendUint64(le.AppendUint64(le.AppendUint64(b, h.own.Number), h.own.Nonce), h.store.Txn())
 }
 
-// Ours tells whether a mark belongs to this cluster.
+// Ours reports whether a mark belongs to this cluster.
 func (h *History) Ours(mark []byte) bool {
 	return len(mark) == markBytes && [16]byte(mark[:16]) == h.cluster
 }
 
-// Check checks the numbers that a node of this cluster has seen: a mark, which may be empty, and the highest revision.
-// A *StaleError says that the records are older. The term is over then, and the next one settles.
+// Check verifies what a node of this cluster has seen: a mark, which may be empty, and the highest election revision. A
+// *StaleError means that the metadata is older than that. The term is then over, and the next one recovers.
 func (h *History) Check(ctx context.Context, mark []byte, revision int64) error {
 	cause, term := h.judge(mark)
 	if revision > h.Revision() {
@@ -251,8 +252,8 @@ func (h *History) Check(ctx context.Context, mark []byte, revision int64) error 
 	return h.lost(ctx, PendingRecovery{Cause: cause, Revision: revision, Term: term})
 }
 
-// CheckAccess checks an access generation that a copyset has seen. One above the generation on record shows that the
-// records are old, because a generation is stored before copysets are told.
+// CheckAccess verifies an access generation that a copyset has seen. A generation is stored before copysets are
+// notified, so one above the stored generation shows that the metadata is stale.
 func (h *History) CheckAccess(ctx context.Context, v layout.VolumeID, seen, recorded layout.AccessGeneration) error {
 	if seen <= recorded {
 		return nil
@@ -260,18 +261,18 @@ func (h *History) CheckAccess(ctx context.Context, v layout.VolumeID, seen, reco
 	return h.lost(ctx, PendingRecovery{Cause: fmt.Sprintf("access generation %d of volume %d was seen, the one on record is %d", seen, v, recorded)})
 }
 
-// lost makes the next term settle, and returns a *StaleError.
+// lost makes the next term recover, and returns a *StaleError.
 func (h *History) lost(ctx context.Context, u PendingRecovery) error {
 	var b metastore.Batch
 	b.Put(historyTable, recoveryKey, u)
 	if err := h.store.Commit(ctx, &b); err != nil {
-		return err // ErrFenced: another metaserver was elected, and the records are its own
+		return err // ErrFenced: another metaserver was elected and now owns the metadata
 	}
 	return &StaleError{Cause: u.Cause}
 }
 
-// judge returns the reason why a mark does not fit the records, and its term. The reason is empty if the mark fits or
-// tells nothing.
+// judge returns the reason why a mark does not match the metadata, and the mark's term. The reason is empty if the mark
+// matches or is inconclusive.
 func (h *History) judge(mark []byte) (string, uint64) {
 	if !h.Ours(mark) {
 		return "", 0

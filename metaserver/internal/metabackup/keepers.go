@@ -8,14 +8,14 @@ import (
 )
 
 const (
-	// keeperZones is the number of zones in which a chunkserver keeps copies of the records.
+	// keeperZones is the number of zones in which a chunkserver keeps metadata backups.
 	keeperZones = 5
-	// keeperSilent is the silence after which a keeper is replaced by another chunkserver.
+	// keeperSilent is the time without a heartbeat after which another chunkserver replaces a keeper.
 	keeperSilent = 30 * time.Second
 )
 
-// Keepers are the chunkservers that keep copies of the records: the one with the lowest id in each of the first zones
-// by name. So a change of the active metaserver rarely changes them.
+// Keepers chooses the chunkservers that keep metadata backups: the one with the lowest id in each of the first
+// keeperZones zones by name. A metaserver failover therefore rarely changes them.
 type Keepers struct {
 	mu    sync.Mutex
 	zones map[string]keeper
@@ -26,7 +26,7 @@ type keeper struct {
 	last time.Time
 }
 
-// Chosen tells whether a chunkserver, from which a heartbeat has just come, keeps copies.
+// Chosen reports whether a chunkserver that has just sent a heartbeat should keep backups.
 func (k *Keepers) Chosen(id layout.ChunkserverID, zone string, now time.Time) bool {
 	k.mu.Lock()
 	defer k.mu.Unlock()

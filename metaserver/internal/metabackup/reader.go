@@ -11,13 +11,13 @@ import (
 )
 
 const (
-	// recordMax bounds a record in bytes; etcd takes less.
+	// recordMax limits the size of a record, in bytes. etcd's own limit is lower.
 	recordMax = 2 << 20
-	// lineMax bounds a line: JSON may write a byte of a key in six.
+	// lineMax limits the length of a line. JSON may escape one byte of a key as six.
 	lineMax = 8 << 20
 )
 
-// Reader reads a file.
+// Reader reads a backup file.
 type Reader struct {
 	lines  *bufio.Reader
 	last   []byte // the last line
@@ -27,8 +27,8 @@ type Reader struct {
 	done   bool
 }
 
-// NewReader reads the first line. It returns a *DamagedError for a file that no Writer wrote, and a *VersionError for
-// one with a newer format.
+// NewReader reads the header. It returns a *DamagedError for a file that is not a backup, and a *VersionError for one
+// with a newer format.
 func NewReader(r io.Reader) (*Reader, error) {
 	z, err := gzip.NewReader(r)
 	if err != nil {
@@ -56,7 +56,8 @@ func NewReader(r io.Reader) (*Reader, error) {
 	return b, nil
 }
 
-// noBackup returns the error for a file with a wrong beginning, and passes other errors on.
+// noBackup turns a *DamagedError in the header into one that says that the file is not a backup. It returns other
+// errors unchanged.
 func noBackup(err error) error {
 	var bad *DamagedError
 	if !errors.As(err, &bad) {
@@ -68,7 +69,7 @@ func noBackup(err error) error {
 // Header returns the first line.
 func (b *Reader) Header() Header { return b.header }
 
-// Next returns the next record, io.EOF behind the last one of a whole file, or a *DamagedError.
+// Next returns the next record, io.EOF after the last record of an intact file, or a *DamagedError.
 func (b *Reader) Next() (Record, error) {
 	if b.done {
 		return Record{}, io.EOF
@@ -95,7 +96,7 @@ func (b *Reader) Next() (Record, error) {
 	return l.Record, nil
 }
 
-// finish checks the sums in the last line, and that nothing follows it.
+// finish verifies the checksums in the trailer, and that nothing follows it.
 func (b *Reader) finish(e trailer) error {
 	if e != b.sums.end(b.count) {
 		return &DamagedError{Why: "the backup is damaged: its checksum is wrong"}
@@ -103,7 +104,7 @@ func (b *Reader) finish(e trailer) error {
 	switch _, err := b.lines.ReadByte(); {
 	case err == nil:
 		return &DamagedError{Why: "the backup is damaged: something follows its end"}
-	case !errors.Is(err, io.EOF): // gzip has a checksum and a length behind the content
+	case !errors.Is(err, io.EOF): // gzip has a checksum and a length after the content
 		return readError(err)
 	}
 	b.done = true
@@ -127,7 +128,7 @@ func (b *Reader) line() ([]byte, error) {
 	}
 }
 
-// readError distinguishes a file that was cut, a damaged one, and one that can not be read.
+// readError distinguishes truncated and damaged files from I/O errors.
 func readError(err error) error {
 	switch {
 	case errors.Is(err, io.EOF), errors.Is(err, io.ErrUnexpectedEOF):
@@ -138,7 +139,7 @@ func readError(err error) error {
 	return err
 }
 
-// Check reads a file to its end, and returns its header and the number of its records if it is whole.
+// Check verifies a whole file, and returns its header and number of records.
 func Check(r io.Reader) (Header, int, error) {
 	b, err := NewReader(r)
 	if err != nil {

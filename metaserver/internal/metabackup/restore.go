@@ -11,8 +11,8 @@ import (
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
 )
 
-// A restore fills the tables in this order. No metaserver serves a cluster without an id, so an interrupted restore
-// is begun again.
+// A restore fills the tables in the following order. No metaserver serves a cluster without an id, so an interrupted
+// restore can be started again.
 //
 //	BeginRestore   the format, the record begunKey; all tables are emptied
 //	Restore        the records of the file; last the id of the cluster and the record recoveryKey, and begunKey goes
@@ -23,31 +23,31 @@ const (
 	restoreTable = "restore"
 	blockedTable = "hindered"
 	begunKey     = "begun"
-	// replacedPrefix and an id are the key for a cluster without content that a restore has replaced.
+	// replacedPrefix followed by a cluster id is the key for an empty cluster that a restore has replaced.
 	replacedPrefix = "replaced-"
-	// termsScanMax is the highest number of terms that may have passed since a backup.
+	// termsScanMax is the maximum number of terms assumed to have passed since a backup.
 	termsScanMax = 1000
 )
 
-// keptTables are the tables that a restore does not empty: they are about etcd itself.
+// keptTables are the tables that a restore does not empty, because they describe etcd itself.
 var keptTables = map[string]bool{"election": true, blockedTable: true, historyTable: true, "request": true, restoreTable: true}
 
-// inUseTables are the tables with a record in each cluster that is in use.
+// inUseTables are the tables in which any record shows that a cluster is in use.
 var inUseTables = map[string]bool{"chunkserver": true, "copyset": true, "volume": true, "target": true, "trash": true}
 
-// restoreRecord is a record of restoreTable. It has the id of the restored cluster.
+// restoreRecord is a record of restoreTable. It holds the id of the restored cluster.
 type restoreRecord struct {
 	Cluster string `json:"cluster"`
 }
 
-// InUseError says that etcd has the records of a cluster in use.
+// InUseError reports that etcd holds the metadata of a cluster that is in use.
 type InUseError struct{ Table string }
 
 func (e *InUseError) Error() string {
 	return fmt.Sprintf("etcd has records of a cluster (table %s): a restore fills an etcd that has none", e.Table)
 }
 
-// RestoreInterrupted tells whether a restore was interrupted.
+// RestoreInterrupted reports whether a restore was interrupted.
 func RestoreInterrupted(ctx context.Context, s *metastore.Store) (cut bool, err error) {
 	err = s.Load(ctx, restoreTable, func(key string, _ []byte) error {
 		cut = cut || key == begunKey
@@ -56,8 +56,8 @@ func RestoreInterrupted(ctx context.Context, s *metastore.Store) (cut bool, err 
 	return cut, err
 }
 
-// BeginRestore prepares etcd for the records of a file. If etcd has the records of a cluster in use, BeginRestore returns a
-// *InUseError and changes nothing.
+// BeginRestore prepares etcd for loading a backup. If etcd holds a cluster that is in use, it returns an *InUseError
+// and changes nothing.
 func BeginRestore(ctx context.Context, s *metastore.Store, h Header) error {
 	cut, err := RestoreInterrupted(ctx, s)
 	if err != nil {
@@ -91,7 +91,7 @@ func BeginRestore(ctx context.Context, s *metastore.Store, h Header) error {
 	return cmp.Or(err, s.Commit(ctx, &b))
 }
 
-// Replaced tells whether a restore has replaced a cluster without content.
+// Replaced reports whether a restore has replaced the given empty cluster.
 func Replaced(ctx context.Context, s *metastore.Store, cluster string) (yes bool, err error) {
 	err = s.Load(ctx, restoreTable, func(key string, _ []byte) error {
 		yes = yes || key == replacedPrefix+cluster
@@ -100,8 +100,8 @@ func Replaced(ctx context.Context, s *metastore.Store, cluster string) (yes bool
 	return yes, err
 }
 
-// Restore stores the records of a checked file, after BeginRestore. term is the highest election revision that is known to have
-// been in use. tell gets the number of stored records after each transaction.
+// Restore loads a verified backup into etcd, after BeginRestore. term is the highest election revision known to have
+// been used. tell is called with the number of stored records after each transaction.
 func Restore(ctx context.Context, s *metastore.Store, file io.Reader, term int64, tell func(done int)) error {
 	r, err := NewReader(file)
 	if err != nil {
@@ -127,7 +127,7 @@ func Restore(ctx context.Context, s *metastore.Store, file io.Reader, term int64
 				Cause: "they were restored from a backup", Revision: max(term, r.Header().Term), Term: r.Header().Terms + termsScanMax,
 			})
 			last.Delete(restoreTable, begunKey)
-			last.DeleteAll(blockedTable, "") // metaservers that lacked the records; one with another hindrance writes its key again
+			last.DeleteAll(blockedTable, "") // metaservers that lacked the metadata; one with another blocker writes its key again
 			return s.Commit(ctx, &last)
 		case rec.Table == clusterTable:
 			last.Put(rec.Table, rec.Key, rec.Value)

@@ -18,7 +18,8 @@ type Record struct {
 	Value json.RawMessage `json:"value"`
 }
 
-// trailer is the last line. Header is the SHA-256 of the first line, Records that of all lines between, in hexadecimal digits.
+// trailer is the last line. Header is the SHA-256 of the first line, and Records that of all lines in between, in
+// hexadecimal.
 type trailer struct {
 	Count   int    `json:"count"`
 	Header  string `json:"header_sha256"`
@@ -41,7 +42,7 @@ func (s *sums) end(count int) trailer {
 	return trailer{Count: count, Header: s.header, Records: hex.EncodeToString(s.lines.Sum(nil))}
 }
 
-// Writer writes a file.
+// Writer writes a backup file.
 type Writer struct {
 	zip   *gzip.Writer
 	sums  sums
@@ -49,7 +50,7 @@ type Writer struct {
 	count int
 }
 
-// NewWriter begins a file. It sets Mark and Format of the header.
+// NewWriter writes the header, after setting its Mark and Format.
 func NewWriter(w io.Writer, h Header) (*Writer, error) {
 	z, err := gzip.NewWriterLevel(w, gzip.BestSpeed)
 	if err != nil {
@@ -85,7 +86,7 @@ func (b *Writer) Count() int { return b.count }
 // Content returns a hash of the records so far. It is equal for two files with the same records.
 func (b *Writer) Content() [sha256.Size]byte { return [sha256.Size]byte(b.sums.lines.Sum(nil)) }
 
-// Close ends the file; a file without it counts as damaged. The underlying writer stays open.
+// Close writes the trailer, without which the file counts as damaged. The underlying writer stays open.
 func (b *Writer) Close() error {
 	return errors.Join(json.NewEncoder(b.zip).Encode(b.sums.end(b.count)), b.zip.Close())
 }

@@ -13,7 +13,7 @@ import (
 	"go.uber.org/zap"
 )
 
-// The audit log has a record for each entry in auditTable, and its auditEnd under the same name in idsTable.
+// The audit log stores one record per entry in auditTable, and its auditEnd under the same name in idsTable.
 const auditTable = "audit"
 
 // auditLife is the age at which an entry of the audit log is deleted. Nothing deletes one earlier.
@@ -28,18 +28,18 @@ type Entry struct {
 	Call       string `json:"call"`
 	Request    string `json:"request"`
 
-	// Limited: the call is refused if its caller has used up its share of the log. Throttled: the call also counts
-	// against throttledMax.
+	// Limited means that the call is rejected if its caller has used up its share of the log. Throttled means that the
+	// call also counts against throttledMax.
 	Limited   bool `json:"-"`
 	Throttled bool `json:"-"`
 }
 
-// auditKey is the context key of a call's entry. The holder of the Store's turn owns the entry. It has a number once
-// it is stored.
+// auditKey is the context key of a call's entry. The holder of the Store's turn owns the entry, which gets its number
+// when it is stored.
 type auditKey struct{}
 
-// WithEntry returns a context whose first commit also stores an entry of the audit log. So neither the change nor the
-// entry is there alone. With a nil entry no commit stores one.
+// WithEntry returns a context whose first commit also stores an audit entry, atomically with the change. If e is nil,
+// no commit stores an entry.
 func WithEntry(ctx context.Context, e *Entry) context.Context {
 	return context.WithValue(ctx, auditKey{}, e)
 }
@@ -50,7 +50,7 @@ func EntryOf(ctx context.Context) *Entry {
 	return e
 }
 
-// CallerOf returns the caller in the entry of a context, empty without an entry.
+// CallerOf returns the caller in the entry of a context, or "" if there is no entry.
 func CallerOf(ctx context.Context) string {
 	if e := EntryOf(ctx); e != nil {
 		return e.Caller
@@ -72,12 +72,12 @@ type Audit struct {
 	last  atomic.Uint64
 	space auditSpace
 
-	// scan is held while old entries are counted. space lacks the entries up to the number uncounted.
+	// scan is held while old entries are counted. space does not yet include the entries numbered up to uncounted.
 	scan      sync.Mutex
 	uncounted uint64
 }
 
-// Load finds the last entry, at the begin of a term and after a restore.
+// Load finds the last entry. It is called at the start of a term and after a restore.
 func (a *Audit) Load(ctx context.Context) error {
 	end, err := LoadIDs(ctx, a.s, auditTable, auditEnd{})
 	a.scan.Lock()
@@ -88,8 +88,8 @@ func (a *Audit) Load(ctx context.Context) error {
 	return err
 }
 
-// join returns b with the entry of ctx, and a function to call with the result of the commit. It refuses a caller
-// that is over a limit. The caller holds the turn.
+// join returns b with the entry of ctx added, and a function to call with the result of the commit. It fails if the
+// entry's caller is over a limit. The turn must be held.
 func (a *Audit) join(ctx context.Context, b *Batch) (_ *Batch, done func(error), _ error) {
 	e := EntryOf(ctx)
 	if e == nil || e.Number != 0 {
@@ -114,7 +114,7 @@ func (a *Audit) join(ctx context.Context, b *Batch) (_ *Batch, done func(error),
 	}, nil
 }
 
-// fields returns an entry for the log of the daemon. The number is 0 unless the entry is stored.
+// fields returns the entry as log fields. The number is 0 until the entry is stored.
 func (e *Entry) fields() []zap.Field {
 	return []zap.Field{
 		zap.Uint64("number", e.Number), zap.String("caller", e.Caller), zap.String("from", e.Address), zap.String("call", e.Call),
@@ -122,8 +122,8 @@ func (e *Entry) fields() []zap.Field {
 	}
 }
 
-// Note stores the entry of a call that changes no record. The call must not proceed after an error. If etcd refuses
-// changes, the entry waits in the Backlog and the call proceeds: a backup is needed most then.
+// Note stores the entry of a call that changes no metadata. The call must not proceed after an error. If etcd rejects
+// changes, the entry waits in the Backlog and the call proceeds, because that is when a backup is needed most.
 func (a *Audit) Note(ctx context.Context) error {
 	err, e := a.s.write(WithRequest(ctx, ""), &Batch{}), EntryOf(ctx)
 	if e == nil || !errors.As(err, new(*RefusedError)) {
@@ -136,7 +136,7 @@ func (a *Audit) Note(ctx context.Context) error {
 	return nil
 }
 
-// read returns the first page of the entries from one number up to another.
+// read returns the first page of the entries numbered first to last.
 func (a *Audit) read(ctx context.Context, first, last uint64) ([]Entry, error) {
 	prefix := a.s.key(auditTable) + "/"
 	page, err := a.s.page(ctx, prefix+entryKey(first), prefix+entryKey(last+1), 0)
@@ -152,7 +152,7 @@ func (a *Audit) read(ctx context.Context, first, last uint64) ([]Entry, error) {
 	return out, nil
 }
 
-// Each calls f for the entries below a number (0: all), the newest first, until f returns false.
+// Each calls f for the entries numbered less than below (0 means all), newest first, until f returns false.
 func (a *Audit) Each(ctx context.Context, below uint64, f func(*Entry) bool) error {
 	last := a.last.Load()
 	if below > 0 {
@@ -177,8 +177,8 @@ func (a *Audit) Each(ctx context.Context, below uint64, f func(*Entry) bool) err
 	return nil
 }
 
-// skipGap returns a number up to last above which there is no entry up to last, 0 if there is none at all. The
-// numbers have gaps because earlier releases deleted the entry 100,000 before each new one.
+// skipGap returns a number n <= last such that no entry is numbered in (n, last], or 0 if there is no entry up to last.
+// The numbers have gaps because earlier releases deleted entry i-100,000 when they stored entry i.
 func (a *Audit) skipGap(ctx context.Context, last uint64) (uint64, error) {
 	switch oldest, err := a.read(ctx, 0, last); {
 	case err != nil || len(oldest) == 0:
@@ -189,7 +189,7 @@ func (a *Audit) skipGap(ctx context.Context, last uint64) (uint64, error) {
 	return last, nil
 }
 
-// count adds the entries of earlier terms to the space in use. A term does not wait for that at its start.
+// count adds the entries of earlier terms to the space in use. The start of a term does not wait for it.
 func (a *Audit) count(ctx context.Context) error {
 	a.scan.Lock()
 	defer a.scan.Unlock()
@@ -207,7 +207,7 @@ func (a *Audit) count(ctx context.Context) error {
 	return err
 }
 
-// Expire deletes the entries that are older than auditLife, from the oldest on.
+// Expire deletes the entries that are older than auditLife, oldest first.
 func (a *Audit) Expire(ctx context.Context, now time.Time) error {
 	if err := a.count(ctx); err != nil {
 		return err
@@ -233,7 +233,7 @@ func (a *Audit) Expire(ctx context.Context, now time.Time) error {
 	}
 }
 
-// Run counts the entries of earlier terms and stores the Backlog, until ctx ends or the Store is of no more use.
+// Run counts the entries of earlier terms and flushes the Backlog, until ctx is done or the Store becomes unusable.
 func (a *Audit) Run(ctx context.Context) error {
 	tick := time.NewTicker(problemEvery)
 	defer tick.Stop()

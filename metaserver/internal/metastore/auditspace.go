@@ -12,7 +12,8 @@ const (
 	DefaultAuditMax = 256 << 20
 	// entryOverhead approximates the bytes that an entry takes besides its strings: the key and the JSON syntax.
 	entryOverhead = 150
-	// throttledMax bounds the sign-ins and password changes of one user in throttleWindow. Every role can make them.
+	// throttledMax limits the sign-ins and password changes of one user per throttleWindow, because every role may make
+	// them.
 	throttledMax, throttleWindow = 100, time.Hour
 )
 
@@ -20,15 +21,16 @@ func (e *Entry) size() int64 {
 	return int64(entryOverhead + len(e.Caller) + len(e.Address) + len(e.Call) + len(e.Request))
 }
 
-// auditSpace bounds the audit log by refusing calls, because deleting entries would let a caller erase its traces.
+// auditSpace limits the size of the audit log by rejecting calls, because deleting entries would let a caller erase its
+// traces.
 //
-// A caller may use as much space as is free. So the first caller that floods the log gets half of it, the next one a
-// quarter, and callers with few entries can still work, for example to remove the others.
+// A caller may use as much space as remains free. The first caller that floods the log thus gets half of it and the
+// next one a quarter, while callers with few entries can still work, for example to remove the offenders.
 type auditSpace struct {
 	mu         sync.Mutex
 	max, total int64
 	byCaller   map[string]int64
-	// throttled counts each caller's throttled entries since the time window.
+	// throttled counts each caller's throttled entries in the period that started at window.
 	throttled map[string]int
 	window    time.Time
 }
@@ -39,7 +41,7 @@ func (s *auditSpace) reset(capacity int64) {
 	s.max, s.total, s.byCaller, s.throttled = capacity, 0, map[string]int64{}, map[string]int{}
 }
 
-// admit refuses an entry whose caller is over a limit.
+// admit rejects an entry whose caller is over a limit.
 func (s *auditSpace) admit(e *Entry, now time.Time) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -78,10 +80,10 @@ func (s *auditSpace) add(caller string, bytes int64) {
 	}
 }
 
-// AuditUsage is the space of the audit log in bytes.
+// AuditUsage is the space usage of the audit log, in bytes.
 type AuditUsage struct {
 	Max, Total int64
-	// Caller uses the most space, CallerTotal.
+	// Caller is the caller that uses the most space, and CallerTotal is that space.
 	Caller      string
 	CallerTotal int64
 }

@@ -5,11 +5,11 @@ import (
 	"sync"
 )
 
-// backlogMax bounds the entries of a Backlog.
+// backlogMax limits the number of entries in a Backlog.
 const backlogMax = 1000
 
-// Backlog holds the audit entries of backups, exports and other calls that proceeded while etcd refused changes. It is
-// in memory, and the log of the daemon has the entries too. The zero value is empty.
+// Backlog holds the audit entries of backups, exports and other calls that proceeded while etcd was rejecting changes.
+// It is kept in memory; the daemon's log also has the entries. The zero value is empty.
 type Backlog struct {
 	mu      sync.Mutex
 	entries []Entry

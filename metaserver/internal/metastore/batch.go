@@ -13,7 +13,7 @@ import (
 	"github.com/ashlar-storage/ashlar/metaserver/internal/etcdclient"
 )
 
-// Batch is a set of changes that take effect together or not at all. The zero value is empty.
+// Batch is a set of changes that take effect atomically. The zero value is empty.
 type Batch struct {
 	ops   []change
 	bytes int
@@ -36,7 +36,7 @@ func (b *Batch) Put(table, key string, v any) {
 	b.bytes += len(table) + len(key) + len(rec)
 }
 
-// Delete removes the record under key in table; it is no error if there is none.
+// Delete removes the record under key in table, if there is one.
 func (b *Batch) Delete(table, key string) {
 	b.ops = append(b.ops, change{key: table + "/" + key})
 	b.bytes += len(table) + len(key)
@@ -48,7 +48,7 @@ func (b *Batch) DeleteAll(table, prefix string) {
 	b.bytes += len(table) + len(prefix)
 }
 
-// SetFormat stores the version of the records.
+// SetFormat stores the format version of the metadata.
 func (b *Batch) SetFormat(version int) {
 	b.ops = append(b.ops, change{key: formatKey, record: strconv.AppendInt(nil, int64(version), 10)})
 }
@@ -56,16 +56,18 @@ func (b *Batch) SetFormat(version int) {
 // Len is the number of changes; at most BatchMax can be committed together.
 func (b *Batch) Len() int { return len(b.ops) }
 
-// Bytes is the size of the changes. A caller that can split its changes begins another batch at BytesMax.
+// Bytes is the size of the changes. A caller that can split its changes should start another batch at BytesMax.
 func (b *Batch) Bytes() int { return b.bytes }
 
-// Final tells whether err ends the use of the Store: its user must stop being active.
+// Final reports whether err makes the Store unusable, in which case the metaserver must step down.
 func Final(err error) bool { return errors.Is(err, ErrFenced) || errors.Is(err, ErrUnknown) }
 
-// Commit writes a batch. Once the transaction is sent Commit waits for the outcome, even if ctx ends: an unknown
-// outcome is worse than a late one. After ErrFenced and ErrUnknown the Store is of no more use. After a *RefusedError
-// etcd has refused this change, and the Store works as before. If ctx names a call (WithRequest) that has made its
-// change, the error is ErrAlreadyApplied. A *apierr.Error means that the audit log takes no entry of this caller.
+// Commit writes a batch. Once the transaction is sent, Commit waits for the outcome even if ctx is done, because an
+// unknown outcome is worse than a late one.
+//
+// After ErrFenced or ErrUnknown the Store is unusable. A *RefusedError means that etcd rejected this change, and the
+// Store remains usable. ErrAlreadyApplied means that ctx names a call (see WithRequest) that has already made its
+// change. An *apierr.Error means that the audit log accepts no entry from this caller.
 func (s *Store) Commit(ctx context.Context, b *Batch) error {
 	switch {
 	case b.err != nil:
@@ -104,7 +106,7 @@ func (s *Store) write(ctx context.Context, b *Batch) error {
 		err = s.commit(ctx, with)
 	}
 	if done(err); err == nil {
-		s.count(b) // an entry alone makes no copy of the records, which would be newer than the backup that it tells of
+		s.count(b) // an audit entry alone must not trigger an automatic backup, which would be newer than the backup that the entry describes
 	}
 	if Final(err) {
 		s.dead = err
@@ -135,25 +137,25 @@ func (s *Store) commitFirst(ctx context.Context, b *Batch, a *attempt) error {
 type transaction struct {
 	s    *Store
 	then []clientv3.Op
-	// doubt: an attempt had no answer, so it may have taken effect, or may do so later.
+	// doubt is set if an attempt got no response, so it may have taken effect or may do so later.
 	doubt bool
-	// heard is when etcd answered last.
+	// heard is the time of etcd's last response.
 	heard    time.Time
 	patience etcdclient.AttemptTimeout
 }
 
-// commit repeats a transaction until its outcome is known, the term is over, or etcd has not answered for
+// commit retries a transaction until its outcome is known, the term is over, or etcd has not responded for
 // Options.Timeout. The caller holds the turn.
 func (s *Store) commit(ctx context.Context, b *Batch) error {
 	t := &transaction{s: s, then: s.thenOf(b), heard: time.Now()}
 	for {
 		if !s.o.Valid() {
-			// Not ErrUnknown even if an attempt was sent before: the caller gives up being active in both cases.
+			// Not ErrUnknown, even if an attempt was already sent: the caller steps down in either case.
 			return ErrFenced
 		}
 		r, err := t.try(ctx, 1, t.then...)
 		switch {
-		case err == nil && t.has(r, 2): // settle had an effect after all
+		case err == nil && t.has(r, 2): // the empty transaction of resolve took effect after all
 			s.txn.Add(2)
 			t.doubt = false
 			continue
@@ -175,10 +177,10 @@ func (s *Store) commit(ctx context.Context, b *Batch) error {
 	}
 }
 
-// try sends a transaction that takes the step-th number after the last one. If the transaction has no effect, the
-// answer has the own election key and the number on record.
+// try sends a transaction that advances the transaction number by step. If its conditions fail, the response contains
+// the election key and the stored transaction number.
 func (t *transaction) try(ctx context.Context, step uint64, then ...clientv3.Op) (r *clientv3.TxnResponse, err error) {
-	most := min(t.s.o.Etcd.Timeout(&t.patience), t.s.o.Timeout/2) // a term that is over waits for the answer
+	most := min(t.s.o.Etcd.Timeout(&t.patience), t.s.o.Timeout/2) // the end of the term has to wait for this response
 	err = t.s.o.Etcd.Once(ctx, most, func(ctx context.Context, c *clientv3.Client) error {
 		r, err = c.Txn(ctx).
 			If(t.s.fence(), clientv3.Compare(clientv3.Value(t.s.key(txnKey)), "=", strconv.FormatUint(t.s.txn.Load(), 10))).
@@ -190,7 +192,7 @@ func (t *transaction) try(ctx context.Context, step uint64, then ...clientv3.Op)
 	return r, err
 }
 
-// outcome returns nil if the answer shows that the transaction took effect, else ErrFenced.
+// outcome returns nil if the response shows that the transaction took effect, and ErrFenced otherwise.
 func (t *transaction) outcome(r *clientv3.TxnResponse) error {
 	if r.Succeeded || t.doubt && t.has(r, 1) {
 		t.s.txn.Add(1)
@@ -200,9 +202,9 @@ func (t *transaction) outcome(r *clientv3.TxnResponse) error {
 	return ErrFenced
 }
 
-// resolve ends the doubt about a transaction that etcd refuses while an earlier attempt may still be on its way. An
-// empty transaction takes a later number, so none of the attempts can take effect any more. settle returns false if
-// the empty transaction has no effect either.
+// resolve determines the outcome of a transaction that etcd rejects while an earlier attempt may still be in flight. It
+// sends an empty transaction with a later number, after which no attempt can take effect. It returns false if the empty
+// transaction fails too.
 func (t *transaction) resolve(ctx context.Context, refusal error) (bool, error) {
 	r, err := t.try(ctx, 2)
 	switch {
@@ -218,7 +220,8 @@ func (t *transaction) resolve(ctx context.Context, refusal error) (bool, error) 
 	return false, nil
 }
 
-// has tells whether a transaction had no effect because an attempt before it has taken the step-th number after the last one.
+// has reports whether a transaction failed because an earlier attempt had already advanced the transaction number by
+// step.
 func (t *transaction) has(r *clientv3.TxnResponse, step uint64) bool {
 	if r.Succeeded {
 		return false

@@ -10,7 +10,7 @@ import (
 // encodingJSON is the first byte of a record that is JSON.
 const encodingJSON = 1
 
-// errEncoding is returned for a record in an encoding that this version does not know.
+// errEncoding is returned for a record in an encoding that this release does not support.
 var errEncoding = errors.New("unknown encoding of a record")
 
 // Encode returns the bytes of a record.

@@ -11,23 +11,23 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// problemEvery is the time between two checks of an etcd that refuses all changes.
+// problemEvery is the interval between checks of an etcd that rejects all changes.
 const problemEvery = 2 * time.Second
 
-// RefusedError says that etcd refuses a change. Nothing was written, and no attempt is on its way.
+// RefusedError reports that etcd rejected a change. Nothing was written, and no attempt is in flight.
 type RefusedError struct {
-	// Text tells the administrator the reason and the remedy.
+	// Text gives the administrator the reason and the remedy.
 	Text string
-	// Err is etcd's answer.
+	// Err is the error from etcd.
 	Err error
-	// all: etcd refuses every change.
+	// all is set if etcd rejects every change, for a reason other than lack of space.
 	all bool
 }
 
 func (e *RefusedError) Error() string { return e.Text }
 func (e *RefusedError) Unwrap() error { return e.Err }
 
-// refused returns the error for a refusal, and stores it for Problem if etcd refuses every change.
+// refused returns the RefusedError for err, and records it for Problem if etcd rejects every change.
 func (s *Store) refused(err error) error {
 	r := refusal(err)
 	if r.all {
@@ -36,7 +36,7 @@ func (s *Store) refused(err error) error {
 	return r
 }
 
-// Problem returns the reason why etcd refuses all changes, empty if it does not or is only full.
+// Problem returns the reason why etcd rejects all changes, or "" if it does not or is merely full.
 func (s *Store) Problem() string {
 	if r := s.problem.Load(); r != nil {
 		return r.Text
@@ -44,8 +44,8 @@ func (s *Store) Problem() string {
 	return ""
 }
 
-// Run checks whether etcd still refuses all changes, as long as it does. It returns when ctx ends, or with the error
-// of a Store that is of no more use.
+// Run probes an etcd that rejects all changes, to detect when it accepts them again. It returns when ctx is done or the
+// Store becomes unusable.
 func (s *Store) Run(ctx context.Context) error {
 	tick := time.NewTicker(problemEvery)
 	defer tick.Stop()
@@ -82,7 +82,7 @@ func refusal(err error) *RefusedError {
 		r.Text = "etcd takes no changes because its members differ: see etcdctl alarm list, and replace the member that it names"
 	case is(rpctypes.ErrPermissionDenied, rpctypes.ErrUserEmpty, rpctypes.ErrInvalidAuthToken, rpctypes.ErrAuthFailed):
 		r.Text = fmt.Sprintf("etcd does not let the metaserver change its records (%v): see the rights that etcd gives it", err)
-	case is(rpctypes.ErrRequestTooLarge, rpctypes.ErrTooManyOps) || status.Code(err) == codes.ResourceExhausted: // the latter without being sent
+	case is(rpctypes.ErrRequestTooLarge, rpctypes.ErrTooManyOps) || status.Code(err) == codes.ResourceExhausted: // the latter if the request is too large to send
 		r.all = false
 		r.Text = fmt.Sprintf("the change is larger than etcd takes (%v): its limits must not be below their defaults (--max-request-bytes, --max-txn-ops)", err)
 	default:

@@ -13,14 +13,14 @@ import (
 // requestTable holds the names of the last calls that changed something.
 const requestTable = "request"
 
-// requestsMax bounds the stored names. A call is repeated for some seconds only.
+// requestsMax limits the number of stored names. A call is retried for only a few seconds.
 const requestsMax = 1000
 
-// bareNameLife is the time from the start of a term in which a name without a digest stands for any call with that
-// name. Earlier releases stored such names, and the retry of a call may come after a failover from one of them.
+// bareNameLife is the period after the start of a term in which a name without a digest matches any call with that
+// name. Earlier releases stored such names, and a call may be retried after a failover from one of them.
 const bareNameLife = time.Hour
 
-// ErrAlreadyApplied is returned when an earlier attempt of the call has made its change: nothing was written.
+// ErrAlreadyApplied is returned, and nothing is written, if an earlier attempt of the call has already made its change.
 var ErrAlreadyApplied = errors.New("metastore: the call has made its change already")
 
 // requestKey is the context key of an attempt.
@@ -37,13 +37,13 @@ type Request struct {
 // attempt is one attempt of a call.
 type attempt struct {
 	Request
-	// made: the attempt has made its change, and further commits follow from that. The holder of the Store's turn
-	// owns it.
+	// made is set once the attempt has made its change; its further commits are follow-ups. The holder of the Store's
+	// turn owns it.
 	made bool
 }
 
-// WithRequest returns a context for the commits of one attempt of a call. Of all attempts with the same name only one
-// changes something, under whichever metaserver. An empty name is no name. For a name that a caller chose, use
+// WithRequest returns a context for the commits of one attempt of a call. Of all attempts with the same name, only one
+// takes effect, even across failovers. An empty name disables this check. For a name that a client chose, use
 // Store.Attempt.
 func WithRequest(ctx context.Context, name string) context.Context {
 	return context.WithValue(ctx, requestKey{}, &attempt{Request: Request{Name: name, Digest: name}})
@@ -52,11 +52,11 @@ func WithRequest(ctx context.Context, name string) context.Context {
 // randomName matches the names that storage/metaclient generates.
 var randomName = regexp.MustCompile(`^[0-9a-f]{32}$`)
 
-// Attempt is WithRequest for a call whose name may also be that of other calls. id stands for the call in the records
-// that it writes. Call end when the attempt is over.
+// Attempt is like WithRequest for a call that may share its name with other calls. id identifies the call in the
+// records that it writes. Call end when the attempt is over.
 //
-// Earlier releases look for the name in those records. So id is the name if that is random and no other call is known
-// to have it, or if an earlier release served the first attempt. Otherwise id is the digest.
+// Earlier releases look for the name in those records. Therefore id is the name if the name is random and no other call
+// is known to use it, or if an earlier release served the first attempt. Otherwise id is the digest.
 func (s *Store) Attempt(ctx context.Context, q Request) (in context.Context, id string, end func()) {
 	a, r := &attempt{Request: q}, &s.requests
 	r.Lock()
@@ -81,7 +81,7 @@ func (s *Store) Attempt(ctx context.Context, q Request) (in context.Context, id 
 	}
 }
 
-// requestRecord is one place in requestTable.
+// requestRecord is one slot of requestTable.
 type requestRecord struct {
 	// Name is all that earlier releases write and compare.
 	Name   string `json:"name"`
@@ -90,16 +90,16 @@ type requestRecord struct {
 	Txn uint64 `json:"txn"`
 }
 
-// requests are the last calls, in a ring of requestsMax places.
+// requests holds the most recent calls in a ring of requestsMax slots.
 type requests struct {
 	sync.Mutex
 	places  [requestsMax]requestRecord
 	running map[*attempt]bool
 	loaded  time.Time
-	next    int // the next place; the holder of the Store's turn owns it
+	next    int // the next slot; the holder of the Store's turn owns it
 }
 
-// set stores a record in its place, and moves next behind it.
+// set stores a record in its slot and advances next past it.
 func (r *requests) set(place int, rec requestRecord) {
 	r.Lock()
 	defer r.Unlock()
@@ -133,7 +133,7 @@ func (s *Store) loadRequests(ctx context.Context) error {
 	return err
 }
 
-// Applied reports whether a call has made its change.
+// Applied reports whether a call has already made its change.
 func (s *Store) Applied(q Request) bool {
 	s.requests.Lock()
 	defer s.requests.Unlock()

@@ -18,12 +18,12 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/level"
 )
 
-// Format is the newest version of the records that this release reads and writes: it is the cluster's level.
+// Format is the newest metadata format that this release reads and writes. A cluster's format is its feature level.
 const Format = int(level.Newest)
 
 // Limits.
 const (
-	// BatchMax is the largest number of changes in a batch; etcd refuses transactions of more than 128 operations.
+	// BatchMax is the maximum number of changes in a batch; etcd rejects transactions of more than 128 operations.
 	BatchMax = 100
 	// RequestMax is the size of the largest request that etcd accepts, in bytes.
 	RequestMax = 3 << 19
@@ -42,15 +42,15 @@ const (
 	txnKey    = "txn"
 )
 
-// ErrFenced is returned when another metaserver was elected, or when this one's term is over. This Store can write
-// nothing any more. The change was not made, unless an attempt without an answer took effect before.
+// ErrFenced is returned if another metaserver was elected or this one's term is over. The Store can no longer write.
+// The change was not made, unless an earlier attempt took effect without a response.
 var ErrFenced = errors.New("metastore: no longer the active metaserver")
 
-// ErrUnknown is returned when the outcome of a batch stays unknown for Options.Timeout. The Store is of no more use:
-// the caller must stop being active, and load everything anew after its next election.
+// ErrUnknown is returned if the outcome of a batch remains unknown for Options.Timeout. The Store is then unusable: the
+// caller must step down, and reload everything after its next election.
 var ErrUnknown = errors.New("metastore: etcd did not say whether the change took effect")
 
-// FormatError says that a newer release wrote the records.
+// FormatError reports that a newer release wrote the metadata.
 type FormatError struct {
 	// Found is the version in etcd.
 	Found string
@@ -65,36 +65,37 @@ func (e *FormatError) Error() string {
 type Options struct {
 	// Etcd is borrowed, not closed.
 	Etcd *etcdclient.Client
-	// Prefix is put before every key, without a trailing slash.
+	// Prefix is prepended to every key. It has no trailing slash.
 	Prefix string
-	// ElectionKey and Revision are the fence: the own key in the election and its CreateRevision.
+	// ElectionKey and Revision are the fence: this metaserver's election key and its CreateRevision.
 	ElectionKey string
 	Revision    int64
-	// Valid tells, by the monotonic clock, whether the own term surely has not ended. It is called before every
+	// Valid reports, by the monotonic clock, whether the term is certain not to have ended. It is called before every
 	// write.
 	Valid func() bool
 	// Dead is called once, at the first ErrFenced or ErrUnknown. It must not block. It may be nil.
 	Dead func(error)
-	// Counts selects the tables whose changes Changes counts; nil: none.
+	// Counts selects the tables whose changes Store.Changes counts; nil selects none.
 	Counts func(table string) bool
-	// Timeout is the time without an answer of etcd after which a transaction ends with ErrUnknown; 0: 10 s. A term
-	// that can not be prolonged ends earlier.
+	// Timeout is how long a transaction waits for a response from etcd before it fails with ErrUnknown; 0 means 10 s. A
+	// term whose lease cannot be renewed ends sooner.
 	Timeout time.Duration
-	// Log gets each entry of the audit log; nil: nothing is logged.
+	// Log receives each audit entry; nil disables logging.
 	Log *zap.Logger
-	// AuditMax is the capacity of the audit log in bytes; 0: DefaultAuditMax.
+	// AuditMax is the capacity of the audit log in bytes; 0 means DefaultAuditMax.
 	AuditMax int64
-	// Backlog keeps the audit entries that etcd has refused, from one term to the next; nil: for this term only.
+	// Backlog carries the audit entries that etcd has rejected from one term to the next. If it is nil, they are kept
+	// for this term only.
 	Backlog *Backlog
 }
 
-// Store writes the records during one term of the active metaserver. Commits run one at a time. A Store is safe for
-// use by several goroutines.
+// Store writes the metadata during one term of the active metaserver. Commits run one at a time. A Store is safe for
+// concurrent use.
 type Store struct {
 	Audit Audit
 
 	o Options
-	// turn holds one token. Its holder has the transaction under way, and writes txn and dead.
+	// turn holds one token, which serializes transactions. Only its holder writes txn and dead.
 	turn chan struct{}
 	txn  atomic.Uint64
 	dead error
@@ -102,12 +103,12 @@ type Store struct {
 	level    level.Level
 	requests requests
 	changes  atomic.Uint64
-	// problem is the reason why etcd refuses all changes, nil as far as is known that it does not.
+	// problem is the reason why etcd rejects all changes, or nil if it is not known to.
 	problem atomic.Pointer[RefusedError]
 }
 
-// Open begins a term. It checks the format of the records, and writes the newest one to an empty etcd. It also reads
-// the number of the last transaction.
+// Open returns the Store for a new term. It checks the metadata format, initializes an empty etcd with the newest one,
+// and reads the number of the last transaction.
 func Open(ctx context.Context, o Options) (*Store, error) {
 	if o.Timeout <= 0 {
 		o.Timeout = 10 * time.Second
@@ -116,11 +117,11 @@ func Open(ctx context.Context, o Options) (*Store, error) {
 	s := &Store{o: o, turn: make(chan struct{}, 1)}
 	s.Audit.s = s
 	s.turn <- struct{}{}
-	// The read has the same fence as a write. It writes nothing, because an etcd without space refuses even writes
-	// without a change.
+	// The read has the same fence as a write. It writes nothing, because a full etcd rejects even writes that change
+	// nothing.
 	format, txn := s.key(formatKey), s.key(txnKey)
 	r, err := s.do(ctx, []clientv3.Cmp{s.fence()}, clientv3.OpGet(format), clientv3.OpGet(txn))
-	if err == nil && r.Succeeded && value(r, 0) == "" { // both keys are made if they are missing
+	if err == nil && r.Succeeded && value(r, 0) == "" { // create both keys if they are missing
 		_, err = s.do(ctx, []clientv3.Cmp{s.fence(), clientv3util.KeyMissing(format)},
 			clientv3.OpPut(format, strconv.Itoa(Format)), clientv3.OpPut(txn, "0"))
 		if err == nil {
@@ -147,7 +148,7 @@ func Open(ctx context.Context, o Options) (*Store, error) {
 	return s, cmp.Or(s.loadRequests(ctx), s.Audit.Load(ctx))
 }
 
-// do sends a transaction that may take effect twice.
+// do sends an idempotent transaction.
 func (s *Store) do(ctx context.Context, when []clientv3.Cmp, then ...clientv3.Op) (r *clientv3.TxnResponse, err error) {
 	err = s.o.Etcd.Do(ctx, func(ctx context.Context, c *clientv3.Client) error {
 		r, err = c.Txn(ctx).If(when...).Then(then...).Commit()
@@ -156,7 +157,7 @@ func (s *Store) do(ctx context.Context, when []clientv3.Cmp, then ...clientv3.Op
 	return r, err
 }
 
-// Ping waits until a quorum of etcd has answered, or ctx ends.
+// Ping waits until a quorum of etcd has responded or ctx is done.
 func (s *Store) Ping(ctx context.Context) error {
 	_, err := s.do(ctx, nil, clientv3.OpGet(s.o.ElectionKey, clientv3.WithCountOnly()))
 	if ctx.Err() != nil {
@@ -165,21 +166,22 @@ func (s *Store) Ping(ctx context.Context) error {
 	return err
 }
 
-// Revision returns the fence: the CreateRevision of the own election key. It rises with each election.
+// Revision returns the fence: the CreateRevision of this metaserver's election key. It increases with each election.
 func (s *Store) Revision() int64 { return s.o.Revision }
 
-// Level returns the cluster's level at the begin of the term. It decides the form in which records are written.
+// Level returns the cluster's feature level at the start of the term. It determines the format in which records are
+// written.
 func (s *Store) Level() level.Level { return s.level }
 
-// RaiseLevel raises the cluster's level. The term has to end then, because it writes records of the old level.
+// RaiseLevel raises the cluster's feature level. The term must then end, because it writes records of the old level.
 func (s *Store) RaiseLevel(ctx context.Context, to level.Level) error {
 	var b Batch
 	b.SetFormat(int(to))
 	return s.Commit(ctx, &b)
 }
 
-// Txn returns the number of the last transaction that is known to have taken effect. It rises with each transaction,
-// over all terms.
+// Txn returns the number of the last transaction known to have taken effect. It increases with each transaction, across
+// terms.
 func (s *Store) Txn() uint64 { return s.txn.Load() }
 
 // Changes returns the number of transactions that changed a table selected by Options.Counts.
@@ -195,8 +197,8 @@ func (s *Store) count(b *Batch) {
 	}
 }
 
-// Load calls f for every record of a table in the order of its keys, which are given without the table's name. All
-// pages are of one revision. f may keep value.
+// Load calls f for every record of a table, in key order and at a single revision. The keys do not include the table
+// name. f may keep value.
 func (s *Store) Load(ctx context.Context, table string, f func(key string, value []byte) error) error {
 	prefix := s.key(table) + "/"
 	end := clientv3.GetPrefixRangeEnd(prefix)
@@ -241,7 +243,7 @@ func (s *Store) fence() clientv3.Cmp {
 	return clientv3.Compare(clientv3.CreateRevision(s.o.ElectionKey), "=", s.o.Revision)
 }
 
-// value returns the value that the i-th operation of a transaction read, empty when there is none.
+// value returns the value that the i-th operation of a transaction read, or "" if there is none.
 func value(r *clientv3.TxnResponse, i int) string {
 	if i >= len(r.Responses) {
 		return ""

@@ -26,7 +26,7 @@ type View struct {
 	Revision int64
 }
 
-// View returns the present state.
+// View returns the current state.
 func (s *Store) View(ctx context.Context) (*View, error) {
 	r, err := s.do(ctx, []clientv3.Cmp{s.fence()}, clientv3.OpGet(s.key(formatKey)))
 	switch {
@@ -70,14 +70,14 @@ func (v *View) Tables(ctx context.Context) ([]string, error) {
 			return out, err
 		}
 		table, _, ok := strings.Cut(strings.TrimPrefix(string(page.Kvs[0].Key), prefix), "/")
-		if from = string(page.Kvs[0].Key) + "\x00"; ok { // else it is the format, or the number of the last transaction
+		if from = string(page.Kvs[0].Key) + "\x00"; ok { // otherwise it is formatKey or txnKey
 			out = append(out, table)
 			from = clientv3.GetPrefixRangeEnd(prefix + table + "/")
 		}
 	}
 }
 
-// records reads a table in pages. The number of records in a page follows from their size.
+// records reads a table in pages, adapting the number of records per page to their size.
 func (v *View) records(ctx context.Context, table string, f func(key string, record []byte) error) error {
 	prefix := v.s.key(table) + "/"
 	for from, limit := prefix, int64(1); ; {

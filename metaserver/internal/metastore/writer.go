@@ -7,54 +7,54 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/awaited"
 )
 
-// Writer changes records, and the state in memory that follows them. It makes one change at a time.
+// Writer changes records and the in-memory state that mirrors them, one change at a time.
 //
-// A change holds the turn from reading the state to the end of the etcd transaction. Then it takes the lock for the
-// moment in which memory follows. No goroutine waits for etcd under the lock. Order: turn before lock.
+// A change holds the turn from reading the state until the etcd transaction ends. It then takes the lock briefly to
+// update memory, so no goroutine waits for etcd under the lock. Lock order: turn, then lock.
 //
-// Several parts can share one Writer. Then a transaction can change the records of all of them, and a reader under
-// the lock finds the parts in agreement. A record in memory is replaced, and never changed in place. So the records
-// that a reader took under the lock stay consistent.
+// Several components can share one Writer. A transaction can then change the records of all of them, and a reader that
+// holds the lock sees them in a consistent state. An in-memory record is replaced, never modified in place, so the
+// records that a reader obtained under the lock stay consistent.
 type Writer struct {
 	// RWMutex guards the state in memory.
 	sync.RWMutex
 	store *Store
-	// turn is the token of the change under way.
+	// turn is the token that serializes changes.
 	turn chan struct{}
-	// changed is called after each change that is not quiet.
+	// changed is called after each change that is not Quiet.
 	changed func()
 }
 
-// NewWriter returns a Writer to a Store. changed is called after each change that is not Quiet. It must not block.
+// NewWriter returns a Writer for a Store. changed is called after each change that is not Quiet, and must not block.
 func NewWriter(s *Store, changed func()) *Writer {
 	w := &Writer{store: s, turn: make(chan struct{}, 1), changed: changed}
 	w.turn <- struct{}{}
 	return w
 }
 
-// Tx is one change: the changes of the records, which take effect together, and those of memory.
+// Tx is one change: an atomic batch of record updates, and the matching updates of memory.
 type Tx struct {
 	Batch
-	// Quiet: Writer's changed is not called after this change.
+	// Quiet suppresses the Writer's changed callback for this change.
 	Quiet bool
-	ids   map[any]any // by the *IDs
-	// last are the steps that complete the batch, apply those that change memory after the transaction.
+	ids   map[any]any // keyed by *IDs
+	// last holds the steps that complete the batch, and apply those that update memory after the transaction.
 	last, apply []func()
 	then        *Tx
 }
 
-// Apply adds a step that changes memory. It runs under the Writer's lock when the records are stored.
+// Apply adds a step that updates memory. It runs under the Writer's lock after the records are stored.
 func (x *Tx) Apply(f func()) { x.apply = append(x.apply, f) }
 
-// Then returns a second transaction of the same change. It follows if the first one succeeds.
+// Then returns a second transaction of the same change, which is committed if the first one succeeds.
 func (x *Tx) Then() *Tx {
 	x.then = &Tx{Quiet: x.Quiet}
 	return x.then
 }
 
-// Update runs f with the turn, stores the changes that f put into the Tx, and applies them to memory. The turn
-// excludes other changes of records. So f reads fields that only change in Apply without the lock, and takes the lock
-// to read others. After an error of f nothing is stored.
+// Update runs f while holding the turn, stores the changes that f added to the Tx, and applies them to memory. The turn
+// excludes other changes, so f can read fields that change only in Apply without the lock; it must take the lock to
+// read others. If f returns an error, nothing is stored.
 func (w *Writer) Update(ctx context.Context, f func(*Tx) error) error {
 	defer awaited.On(ctx, awaited.Named("etcd"))()
 	select {
@@ -63,7 +63,7 @@ func (w *Writer) Update(ctx context.Context, f func(*Tx) error) error {
 		return ctx.Err()
 	}
 	defer func() { w.turn <- struct{}{} }()
-	if err := ctx.Err(); err != nil { // the caller has gone, or calls again and is judged then
+	if err := ctx.Err(); err != nil { // the caller is gone, or will retry and be checked then
 		return err
 	}
 	x := &Tx{}
@@ -97,17 +97,17 @@ func (w *Writer) commit(ctx context.Context, x *Tx) error {
 	return nil
 }
 
-// idsTable has the next free ids.
+// idsTable holds the next free ids.
 const idsTable = "ids"
 
-// IDs is a record with the next free ids. T has a field for each kind of id. An id is never given twice. An IDs
-// belongs to one Writer, whose turn guards it.
+// IDs is a record of the next free ids. T has a field for each kind of id. An id is never reused. An IDs belongs to one
+// Writer, whose turn guards it.
 type IDs[T comparable] struct {
 	key  string
 	next T
 }
 
-// LoadIDs reads the record with a key. Without a record the ids begin at first.
+// LoadIDs reads the record with the given key. If there is none, the ids start at first.
 func LoadIDs[T comparable](ctx context.Context, s *Store, key string, first T) (*IDs[T], error) {
 	i := &IDs[T]{key: key, next: first}
 	return i, LoadAll(ctx, s, idsTable, func(k string, v *T) error {
@@ -118,7 +118,7 @@ func LoadIDs[T comparable](ctx context.Context, s *Store, key string, first T) (
 	})
 }
 
-// In returns the next free ids, for x to take some. x stores the record if they have changed by its end.
+// In returns the next free ids, for x to allocate from. x stores the record if they have changed when it commits.
 func (i *IDs[T]) In(x *Tx) *T {
 	if next, ok := x.ids[i].(*T); ok {
 		return next
