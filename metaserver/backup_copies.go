@@ -44,7 +44,7 @@ type copies struct {
 // open returns the backup directory of a cluster, or nil if there is no data directory.
 func (c *copies) open(id topology.ClusterID) (*recordcopy.Dir, error) {
 	if c.root == "" || id == (topology.ClusterID{}) {
-		return nil, nil //nolint:nilnil // a metaserver may do without
+		return nil, nil //nolint:nilnil // the data directory is optional
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -82,13 +82,13 @@ func (s *Server) copyAfter() time.Duration {
 }
 
 // errSame aborts a backup whose content equals that of the previous one.
-var errSame = errors.New("the records are the same")
+var errSame = errors.New("the metadata is unchanged")
 
 // copy writes a backup after each change until ctx is done.
 func (t *term) copy(ctx context.Context, store *metastore.Store) error {
 	dir, err := t.s.copies.open(t.topology.Cluster())
 	if err != nil || dir == nil {
-		t.s.log.Warn("no copies of the records are made: they need the data directory (dir)", zap.Error(err))
+		t.s.log.Warn("automatic metadata backups are disabled: they need a data directory (dir)", zap.Error(err))
 		return nil
 	}
 	defer t.s.copies.present.Store(nil)
@@ -117,7 +117,7 @@ func (t *term) copy(ctx context.Context, store *metastore.Store) error {
 			done = now
 			t.s.copies.present.Store(dir)
 		} else if !failing && ctx.Err() == nil {
-			t.s.log.Warn("the records are not copied, trying again", zap.Error(err))
+			t.s.log.Warn("automatic metadata backup failed, retrying", zap.Error(err))
 		}
 		failing = err != nil
 	}
@@ -160,7 +160,7 @@ func (s *Server) followCopies(ctx context.Context) {
 			continue
 		}
 		if err := s.fetchRecords(ctx, c.Address); err != nil && ctx.Err() == nil {
-			s.log.Debug("the copy of the records is not fetched", zap.Error(err))
+			s.log.Debug("cannot fetch the metadata backup", zap.Error(err))
 		}
 	}
 }

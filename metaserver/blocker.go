@@ -48,9 +48,9 @@ func (s *Server) opened(ctx context.Context, err error) error {
 	switch {
 	case errors.As(err, &foreign) && foreign.Found == (topology.ClusterID{}):
 		h = &blocker{empty: true, text: foreign.Error() + ": restore etcd with ashlar cluster restore FILE. " + s.whereCopies(foreign.Want) +
-			" I/O goes on meanwhile (docs/disaster-recovery.md). If a new cluster is to begin, remove " + s.cfg.clusterFile()}
+			" I/O continues meanwhile (docs/disaster-recovery.md). To start a new cluster instead, remove " + s.cfg.clusterFile()}
 	case errors.As(err, &foreign):
-		h = &blocker{text: foreign.Error() + ": correct the etcd setting. If this metaserver is to serve the other cluster, remove " + s.cfg.clusterFile()}
+		h = &blocker{text: foreign.Error() + ": correct the etcd setting. To have this metaserver serve the other cluster instead, remove " + s.cfg.clusterFile()}
 	case !errors.As(err, &h):
 		s.hindered.Store(nil)
 		return err
@@ -59,7 +59,7 @@ func (s *Server) opened(ctx context.Context, err error) error {
 	ctx, cancel := context.WithTimeout(ctx, blockedTimeout)
 	defer cancel()
 	if err := s.publish(ctx, h); err != nil {
-		s.log.Debug("the others do not hear why this metaserver is not active", zap.Error(err))
+		s.log.Debug("cannot publish why this metaserver is not active", zap.Error(err))
 	}
 	return h
 }
@@ -67,9 +67,9 @@ func (s *Server) opened(ctx context.Context, err error) error {
 // whereCopies returns a hint on where to find a backup of the metadata.
 func (s *Server) whereCopies(id topology.ClusterID) string {
 	if f, path, ok := s.copies.newest(id); ok {
-		return fmt.Sprintf("This machine has a copy of %v UTC: %s. Chunkservers may have a newer one in DIR/records.", f.Time.UTC().Format(time.DateTime), path)
+		return fmt.Sprintf("This machine has a metadata backup from %v UTC: %s. Chunkservers may have a newer one in DIR/records.", f.Time.UTC().Format(time.DateTime), path)
 	}
-	return "Chunkservers have copies in DIR/records."
+	return "Chunkservers have metadata backups in DIR/records."
 }
 
 func (s *Server) publish(ctx context.Context, h *blocker) error {

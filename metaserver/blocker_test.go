@@ -84,7 +84,7 @@ func TestOtherSealKey(t *testing.T) {
 	first.stop2(t)
 	eventually(t, "the other one says why it is not active", func() bool {
 		_, text := statusOf(t, other.address)
-		return other.Active() || strings.Contains(text, "sealed with another key") && strings.Contains(text, "accept-lost-secrets")
+		return other.Active() || strings.Contains(text, "encrypted with another key") && strings.Contains(text, "accept-lost-secrets")
 	})
 	if other.Active() {
 		t.Fatal("the metaserver with the other key is active")

@@ -43,7 +43,7 @@ func readCluster(file string) (id topology.ClusterID, err error) {
 		return id, fmt.Errorf("dir: %w", err)
 	}
 	if id, err = parseCluster(strings.TrimSpace(string(text))); err != nil {
-		return id, fmt.Errorf("dir: %s does not have the id of a cluster: remove the file if etcd has the records of this cluster", file)
+		return id, fmt.Errorf("dir: %s does not contain a cluster id: remove the file if etcd has this cluster's metadata", file)
 	}
 	return id, nil
 }
@@ -88,7 +88,7 @@ func (s *Server) learnCluster(ctx context.Context) {
 	for last := ""; ; {
 		if err := s.learnOnce(ctx, file); err != nil && err.Error() != last {
 			last = err.Error()
-			s.log.Warn("the cluster's id is not remembered: if etcd loses its records this metaserver may found another cluster", zap.Error(err))
+			s.log.Warn("cannot save the cluster id: if etcd loses the metadata, this metaserver may create a new cluster", zap.Error(err))
 		}
 		select {
 		case <-ctx.Done():
@@ -100,11 +100,11 @@ func (s *Server) learnCluster(ctx context.Context) {
 
 func (s *Server) learnOnce(ctx context.Context, file string) error {
 	if id, err := readCluster(file); err != nil || id != (topology.ClusterID{}) {
-		return nil //nolint:nilerr // an error keeps the metaserver from being active, which tells why
+		return nil //nolint:nilerr // term.open reports this error as a blocker
 	}
 	id, err := s.recorded(ctx)
 	if err != nil || id == (topology.ClusterID{}) {
-		return nil //nolint:nilerr // etcd may answer later
+		return nil //nolint:nilerr // etcd may respond later
 	}
 	return keepCluster(file, id)
 }

@@ -111,12 +111,12 @@ func (c *Config) Validate() error {
 	}
 	if c.Advertise == "" {
 		if configs.Wildcard(c.Listen) {
-			return configs.Errorf("advertise", "needed because listen %q is a wildcard: say at which HOST:PORT others reach this metaserver", c.Listen)
+			return configs.Errorf("advertise", "required because listen %q is a wildcard: set the HOST:PORT at which others reach this metaserver", c.Listen)
 		}
 	} else if err := configs.Address("advertise", c.Advertise); err != nil {
 		return err
 	} else if configs.Wildcard(c.Advertise) {
-		return configs.Errorf("advertise", "%q is a wildcard: say at which HOST:PORT others reach this metaserver", c.Advertise)
+		return configs.Errorf("advertise", "%q is a wildcard: set the HOST:PORT at which others reach this metaserver", c.Advertise)
 	}
 	etcd := c.etcd(nil, nil)
 	if err := etcd.Check(); err != nil {
@@ -124,29 +124,29 @@ func (c *Config) Validate() error {
 	}
 	switch {
 	case len(c.Etcd) == 0:
-		return configs.Errorf("etcd", "the address of at least one member of etcd is needed")
+		return configs.Errorf("etcd", "the address of at least one etcd member is required")
 	case !clusterForm.MatchString(c.Cluster):
-		return configs.Errorf("cluster", "%q is not a name of letters, digits, '.', '_' and '-', at most 63", c.Cluster)
+		return configs.Errorf("cluster", "%q is not a name of at most 63 letters, digits, '.', '_' and '-'", c.Cluster)
 	case c.Lease < 2*time.Second || c.Lease > time.Minute || c.Lease%time.Second != 0:
 		return configs.Errorf("lease", "%v is not a whole number of seconds from 2s to 60s", c.Lease)
 	case c.Replicas < 1 || c.Replicas > 7 || c.Replicas%2 == 0:
 		return configs.Errorf("replicas", "%d is not an odd number from 1 to 7", c.Replicas)
 	case c.CopysetsPerChunkserver < 1 || c.CopysetsPerChunkserver > 1000:
-		return configs.Errorf("copysets-per-chunkserver", "%d is not from 1 to 1000", c.CopysetsPerChunkserver)
+		return configs.Errorf("copysets-per-chunkserver", "%d is not between 1 and 1000", c.CopysetsPerChunkserver)
 	case c.CopysetSettle < 0 || c.CopysetSettle > time.Hour:
-		return configs.Errorf("copyset-settle", "%v is not from 0s to 1h", c.CopysetSettle)
+		return configs.Errorf("copyset-settle", "%v is not between 0s and 1h", c.CopysetSettle)
 	case c.DownAfter < time.Second || c.DownAfter > time.Hour:
-		return configs.Errorf("down-after", "%v is not from 1s to 1h", c.DownAfter)
+		return configs.Errorf("down-after", "%v is not between 1s and 1h", c.DownAfter)
 	case c.RecoverAfter != 0 && c.RecoverAfter < c.DownAfter:
 		return configs.Errorf("recover-after", "%v is less than down-after, %v (0s: never)", c.RecoverAfter, c.DownAfter)
 	case c.Operations < 1 || c.Operations > 1000:
-		return configs.Errorf("operations", "%d is not from 1 to 1000", c.Operations)
+		return configs.Errorf("operations", "%d is not between 1 and 1000", c.Operations)
 	case c.OperationsPerChunkserver < 1 || c.OperationsPerChunkserver > 100:
-		return configs.Errorf("operations-per-chunkserver", "%d is not from 1 to 100", c.OperationsPerChunkserver)
+		return configs.Errorf("operations-per-chunkserver", "%d is not between 1 and 100", c.OperationsPerChunkserver)
 	case c.LeaderMoves < 0:
 		return configs.Errorf("leader-moves", "%v is negative", c.LeaderMoves)
 	case c.TrashKeep < 0 || c.TrashKeep > trashKeepMax:
-		return configs.Errorf("trash-keep", "%v is not from 0s to %v", c.TrashKeep, trashKeepMax)
+		return configs.Errorf("trash-keep", "%v is not between 0s and %v", c.TrashKeep, trashKeepMax)
 	case c.AuditMaxBytes != 0 && c.AuditMaxBytes < auditBytesMin:
 		return configs.Errorf("audit-max-bytes", "%d is less than %d", c.AuditMaxBytes, auditBytesMin)
 	}
@@ -165,11 +165,11 @@ func (c *Config) etcd(id *trust.Identity, log *zap.Logger) etcdclient.Options {
 // sealer returns the Sealer for CHAP secrets, nil without a key.
 func (c *Config) sealer() (*seal.Sealer, error) {
 	if c.SealKeyFile == "" {
-		return nil, nil //nolint:nilnil // a cluster may do without
+		return nil, nil //nolint:nilnil // the key is optional
 	}
 	key, err := os.ReadFile(c.SealKeyFile)
 	if err != nil {
-		return nil, configs.Errorf("seal-key-file", "%v: make one with \"(umask 077; openssl rand -hex 32 > FILE)\", the same for every metaserver", err)
+		return nil, configs.Errorf("seal-key-file", "%v: create one with \"(umask 077; openssl rand -hex 32 > FILE)\" and use it on every metaserver", err)
 	}
 	s, err := seal.New(key)
 	if err != nil {

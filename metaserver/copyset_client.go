@@ -36,10 +36,10 @@ func outcome(q *chunkwire.Request, resp *chunkwire.Result, err error) error {
 	if err != nil || resp.Status == chunkwire.OK {
 		return err
 	}
-	return fmt.Errorf("copyset %d answered with status %d %s", q.Copyset, resp.Status, resp.Message)
+	return fmt.Errorf("copyset %d responded with status %d %s", q.Copyset, resp.Status, resp.Message)
 }
 
-var errNoCopysets = errors.New("this metaserver reaches no copysets")
+var errNoCopysets = errors.New("this metaserver has no connection to the copysets")
 
 // cutOps maps the steps of a write barrier to requests.
 var cutOps = map[cut.Step]chunkwire.Op{cut.Hold: chunkwire.Hold, cut.Keep: chunkwire.Keep, cut.Drop: chunkwire.Drop}

@@ -158,7 +158,7 @@ func TestRaiseThatFails(t *testing.T) {
 	eventually(t, "the next metaserver is active", d.Active)
 	began, admin := d.term().Began, onlyTo(t, d.address)
 	eventually(t, "the status tells", func() bool {
-		return tells(t, admin, "Access to volumes of target "+raiseIQN+" was revoked, but not all copysets can be notified: the change is larger than etcd takes")
+		return tells(t, admin, "Access to volumes of target "+raiseIQN+" was revoked, but not all copysets can be notified: the change is too large for etcd")
 	})
 	d.sameTerm(t, began)
 }

@@ -51,7 +51,7 @@ func (re *restorer) restore(ctx context.Context, r io.Reader, older bool, tell f
 	if err != nil {
 		return err
 	}
-	defer file.Close() //nolint:errcheck // it has no name any more
+	defer file.Close() //nolint:errcheck // the file is already unlinked
 	x := metarpc.RestoreProgress{}
 	if x.Header, x.Records, err = metabackup.Check(file); err != nil {
 		return damaged(err)
@@ -104,7 +104,7 @@ func (re *restorer) vacant(ctx context.Context) error {
 		t.End()
 		return re.s.rpc.NotActive()
 	}
-	return cmp.Or(err, apierr.New(apierr.Precondition, "cluster %v has its records, and a restore would replace them: it is for an etcd that has lost them",
+	return cmp.Or(err, apierr.New(apierr.Precondition, "cluster %v still has its metadata, which a restore would overwrite: restore only into an etcd that has lost it",
 		t.Topology.Cluster()))
 }
 
@@ -112,11 +112,11 @@ func (re *restorer) vacant(ctx context.Context) error {
 func (re *restorer) spool(r io.Reader) (*os.File, error) {
 	file, err := os.CreateTemp(re.s.cfg.Dir, "restore-*")
 	if err != nil {
-		return nil, fmt.Errorf("keeping the file: %w", err)
+		return nil, fmt.Errorf("spooling the backup: %w", err)
 	}
 	n, err := io.Copy(file, io.LimitReader(r, restoreMax))
 	if err == nil && n == restoreMax {
-		err = apierr.New(apierr.Invalid, "the file is larger than %s: take a file of ashlar cluster backup", apierr.FormatBytes(restoreMax))
+		err = apierr.New(apierr.Invalid, "the file is larger than %s: use a file written by ashlar cluster backup", apierr.FormatBytes(restoreMax))
 	}
 	if err == nil {
 		_, err = file.Seek(0, io.SeekStart)
@@ -133,7 +133,7 @@ func damaged(err error) error {
 	var newer *metabackup.VersionError
 	switch {
 	case errors.As(err, &bad):
-		return apierr.New(apierr.Invalid, "%v. Nothing was changed. Take another file: chunkservers and metaservers have copies in DIR/records", bad)
+		return apierr.New(apierr.Invalid, "%v. Nothing was changed. Use another file: chunkservers and metaservers have backups in DIR/records", bad)
 	case errors.As(err, &newer):
 		return apierr.New(apierr.Invalid, "%v", newer)
 	}
@@ -148,18 +148,18 @@ func (re *restorer) suits(h metabackup.Header, older bool) (term int64, err erro
 	}
 	switch {
 	case id != (topology.ClusterID{}) && h.Cluster != id.String() && !re.s.rpc.Active(): // an active metaserver has created its cluster by mistake
-		return 0, apierr.New(apierr.Denied, "the file has the records of cluster %s, and this metaserver belongs to cluster %v", h.Cluster, id)
+		return 0, apierr.New(apierr.Denied, "the file is a backup of cluster %s, but this metaserver belongs to cluster %v", h.Cluster, id)
 	case h.Level > metastore.Format:
-		return 0, apierr.New(apierr.Precondition, "the records have level %d and this metaserver reads level %d: install the release that wrote the file, or a newer one",
+		return 0, apierr.New(apierr.Precondition, "the backup has feature level %d, but this metaserver supports only level %d: install the release that wrote it, or a newer one",
 			h.Level, metastore.Format)
 	}
 	of, err := parseCluster(h.Cluster)
 	if err != nil {
-		return 0, apierr.New(apierr.Invalid, "the file does not have the id of a cluster: take a file of ashlar cluster backup")
+		return 0, apierr.New(apierr.Invalid, "the file does not contain a cluster id: use a file written by ashlar cluster backup")
 	}
 	f, path, ok := re.s.copies.newest(of)
 	if ok && h.Compare(metabackup.Header{Term: f.Term, Revision: f.Revision}) < 0 && !older {
-		return 0, apierr.New(apierr.Precondition, "the file is of %v, and this metaserver has a newer copy, of %v: %s. Restore that one, or this one with --older",
+		return 0, apierr.New(apierr.Precondition, "the backup is from %v, but this metaserver has a newer one from %v: %s. Restore that file, or pass --older",
 			h.Time.UTC().Format(time.DateTime), f.Time.UTC().Format(time.DateTime), path)
 	}
 	return max(h.Term, f.Term), nil
@@ -204,7 +204,7 @@ func (re *restorer) run(ctx context.Context, store *metastore.Store) bool {
 func (re *restorer) fill(ctx context.Context, store *metastore.Store, file io.ReadSeeker, term int64, x metarpc.RestoreProgress, stored *atomic.Int64) error {
 	id, err := parseCluster(x.Header.Cluster)
 	if err != nil {
-		return apierr.New(apierr.Invalid, "the file does not have the id of a cluster: take a file of ashlar cluster backup")
+		return apierr.New(apierr.Invalid, "the file does not contain a cluster id: use a file written by ashlar cluster backup")
 	}
 	if _, err := file.Seek(0, io.SeekStart); err != nil {
 		return err
@@ -221,16 +221,16 @@ func (re *restorer) fill(ctx context.Context, store *metastore.Store, file io.Re
 	if err != nil {
 		return err
 	}
-	re.s.log.Warn("restoring the records", zap.Stringer("cluster", id), zap.Time("of", x.Header.Time), zap.Int("records", x.Records))
+	re.s.log.Warn("restoring the metadata", zap.Stringer("cluster", id), zap.Time("of", x.Header.Time), zap.Int("records", x.Records))
 	if err := metabackup.Restore(ctx, store, file, term, func(done int) { stored.Store(int64(done)) }); err != nil {
-		return fmt.Errorf("the restore is not complete, begin it again: %w", err)
+		return fmt.Errorf("the restore is incomplete, run it again: %w", err)
 	}
-	re.s.log.Info("the records are restored")
+	re.s.log.Info("metadata restored")
 	if err = store.Audit.Load(ctx); err == nil {
 		err = store.Audit.Note(call)
 	}
 	if err != nil {
-		re.s.log.Warn("the restore is missing in the audit log", zap.Error(err))
+		re.s.log.Warn("cannot record the restore in the audit log", zap.Error(err))
 	}
 	return nil
 }
@@ -257,5 +257,5 @@ func (s *Server) adopt(ctx context.Context, store *metastore.Store, err error) e
 	if err := keepCluster(s.cfg.clusterFile(), foreign.Found); err != nil {
 		return err
 	}
-	return fmt.Errorf("cluster %v was restored in the place of %v, which had nothing in it", foreign.Found, foreign.Want)
+	return fmt.Errorf("cluster %v was restored in place of the empty cluster %v", foreign.Found, foreign.Want)
 }

@@ -186,18 +186,18 @@ func TestRestore(t *testing.T) {
 		t.Errorf("%v", info)
 	}
 	_, err := restore(t.Context(), dial(t, d.address).Admin(), file, false)
-	wantCode(t, err, codes.FailedPrecondition, "has its records")
+	wantCode(t, err, codes.FailedPrecondition, "still has its metadata")
 
 	etcd.lose()
 	only := dial(t, d.address).Admin()
-	if _, err := restore(t.Context(), only, file[:9], false); err == nil || strings.Contains(err.Error(), "has its records") {
+	if _, err := restore(t.Context(), only, file[:9], false); err == nil || strings.Contains(err.Error(), "still has its metadata") {
 		t.Errorf("just after the loss: %v", err)
 	}
 	eventually(t, "the metaserver says what to do", func() bool {
 		_, text := statusOf(t, d.address)
 		return strings.Contains(text, "ashlar cluster restore FILE")
 	})
-	for name, bad := range map[string][]byte{"cut off": file[:len(file)/2], "no backup": []byte("something")} {
+	for name, bad := range map[string][]byte{"truncated": file[:len(file)/2], "not a cluster backup": []byte("something")} {
 		_, err := restore(t.Context(), only, bad, false)
 		wantCode(t, err, codes.InvalidArgument, name)
 	}
@@ -272,7 +272,7 @@ func TestRestoreCutOff(t *testing.T) {
 	cfg.Dir = t.TempDir()
 	d.stop2(t)
 	fresh := start(t, cfg, Options{Raiser: &world{}})
-	eventually(t, "a metaserver that knows no cluster stands back", func() bool { return strings.Contains(fresh.why(), "cut off") })
+	eventually(t, "a metaserver that knows no cluster stands back", func() bool { return strings.Contains(fresh.why(), "was interrupted") })
 	must(restore(t.Context(), dial(t, fresh.address).Admin(), file, false))(t)
 	eventually(t, "the metaserver is active", fresh.Active)
 	if after := listed(t, dial(t, fresh.address).Admin()); after != before {

@@ -168,7 +168,7 @@ func (s *Server) Run(ctx context.Context) error {
 		return errors.Join(err, listener.Close())
 	}
 	defer closeMemory()
-	s.log.Info("metaserver serves", zap.Stringer("address", listener.Addr()), zap.Strings("etcd", s.cfg.Etcd))
+	s.log.Info("metaserver listening", zap.Stringer("address", listener.Addr()), zap.Strings("etcd", s.cfg.Etcd))
 	s.warnOfSealKey()
 	g, ctx := errgroup.WithContext(ctx)
 	g.Go(func() error { s.learnCluster(ctx); return nil })
@@ -198,7 +198,7 @@ func (s *Server) remember(ctx context.Context) (*election.TermFile, func(), erro
 	case errors.As(err, &used) || ctx.Err() != nil:
 		return nil, nil, err
 	default:
-		s.log.Warn("the data directory can not be used: a restart after a kill takes the life of the lease longer", zap.Error(err))
+		s.log.Warn("cannot use the data directory: a restart after a kill will wait for the lease to expire", zap.Error(err))
 		return nil, func() {}, nil
 	}
 }
@@ -232,7 +232,7 @@ func (s *Server) openStore(ctx context.Context, e *election.Term) (*metastore.St
 		Etcd: s.etcd, Prefix: s.prefix(), ElectionKey: e.Key(), Revision: e.Revision(), Valid: e.Valid, Counts: metabackup.Includes,
 		Log: s.log, AuditMax: s.cfg.AuditMaxBytes, Backlog: &s.auditBacklog,
 		Dead: func(err error) {
-			s.log.Warn("the term ends", zap.Error(err))
+			s.log.Warn("stepping down", zap.Error(err))
 			e.End()
 		},
 	})
@@ -255,7 +255,7 @@ func (s *Server) lead(ctx context.Context, e *election.Term) error {
 	t := &term{s: s, reach: topology.Reachability{Identity: s.o.Identity}, kick: make(chan struct{}, 1)}
 	defer t.close() // recovery after a restore may have connected to chunkservers before it failed
 	if err := s.opened(ctx, t.open(ctx, store)); err != nil {
-		return fmt.Errorf("loading the records: %w", err)
+		return fmt.Errorf("loading the metadata: %w", err)
 	}
 	pub := &metarpc.Term{
 		Replicas: t.replicas, Counter: snapshots.NewSpaceCounter(t.replicas),

@@ -62,7 +62,7 @@ func (t *term) open(ctx context.Context, store *metastore.Store) error {
 		return &blocker{text: err.Error()}
 	}
 	if cut, err := metabackup.RestoreInterrupted(ctx, store); err != nil || cut {
-		return cmp.Or(err, error(&blocker{empty: true, text: "a restore of the records was cut off: begin it again with ashlar cluster restore FILE"}))
+		return cmp.Or(err, error(&blocker{empty: true, text: "a metadata restore was interrupted: run it again with ashlar cluster restore FILE"}))
 	}
 	if t.history, err = metabackup.OpenHistory(ctx, store, time.Now); errors.As(err, new(*metabackup.SplitBrainError)) {
 		return &blocker{text: err.Error()}
@@ -95,7 +95,7 @@ func (t *term) open(ctx context.Context, store *metastore.Store) error {
 		TrashKeep: t.s.cfg.TrashKeep, Copysets: copysetClient{t.router}, Revision: t.history.Revision(), Replicas: replicas,
 	})
 	if err == nil && !t.s.cfg.AcceptLostSecrets && t.catalog.Targets.SecretsLost() {
-		return &blocker{text: "the CHAP secrets on record were sealed with another key: give this metaserver the seal-key-file of the others. " +
+		return &blocker{text: "the stored CHAP secrets were encrypted with another key: give this metaserver the seal-key-file of the others. " +
 			"If that key is lost, set accept-lost-secrets: true, and give the hosts new secrets (ashlar target allow)"}
 	}
 	if err != nil {
@@ -110,7 +110,7 @@ func (t *term) recoverAfterRestore(ctx context.Context) error {
 	if why == "" {
 		return nil
 	}
-	t.s.log.Warn("the records in etcd are older than the cluster, so numbers go on far higher", zap.String("why", why))
+	t.s.log.Warn("the metadata in etcd is older than the cluster: raising ids and fencing numbers", zap.String("why", why))
 	if err := t.topology.RecoverAfterRestore(ctx, t.history.Above()); err != nil {
 		return err
 	}

@@ -62,12 +62,12 @@ func (t *term) openCredentials(ctx context.Context, store *metastore.Store, seal
 	case s.Access != auth.AccessClosed && !ours, ours && id.Certified():
 		return nil
 	case id.Dir() == "":
-		return &blocker{text: "the cluster is closed, and identity-dir is empty: name a directory for the certificate of this machine"}
+		return &blocker{text: "the cluster is closed, but identity-dir is not set: set it to a directory for this machine's certificate"}
 	case !ours && len(kept.GetClusterId()) > 0:
-		return &blocker{text: id.Dir() + " has the certificate of another cluster: name another identity-dir, and start the metaserver again"}
+		return &blocker{text: id.Dir() + " has the certificate of another cluster: set another identity-dir and restart the metaserver"}
 	}
 	if err = t.certify(ctx); err != nil && !metastore.Final(err) {
-		return &blocker{text: fmt.Sprintf("this machine has no certificate, and can not sign one (%v). Join it (ashlar machine join). "+
+		return &blocker{text: fmt.Sprintf("this machine has no certificate and cannot sign one (%v). Join it (ashlar machine join). "+
 			"If no metaserver has the seal key or a certificate, set accept-lost-secrets: true; then all other machines have to join again", err)}
 	}
 	return err
@@ -97,7 +97,7 @@ func (t *term) certify(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	t.s.log.Warn("this machine had no valid certificate with the role metaserver, and has signed one", zap.String("machine", name))
+	t.s.log.Warn("this machine had no valid certificate with the metaserver role and has signed one", zap.String("machine", name))
 	return cmp.Or(r.Save(id.Dir(), clusterview.Joined(t.topology.Cluster(), t.credentials.State(), signed)), id.Reload())
 }
 
@@ -118,7 +118,7 @@ func (t *term) expireAudit(ctx context.Context, audit *metastore.Audit) error {
 			continue
 		}
 		if err := audit.Expire(ctx, time.Now()); err != nil && ctx.Err() == nil {
-			t.s.log.Warn("old entries of the audit log are not deleted", zap.Error(err))
+			t.s.log.Warn("cannot delete expired audit log entries", zap.Error(err))
 		}
 	}
 }
@@ -126,6 +126,6 @@ func (t *term) expireAudit(ctx context.Context, audit *metastore.Audit) error {
 // trusted applies a committed State to this machine's identity.
 func (t *term) trusted(s *auth.State) {
 	if err := t.s.o.Identity.Learn(clusterview.Trust(t.topology.Cluster(), s)); err != nil {
-		t.s.log.Warn("the cluster's trust is not kept on disk", zap.Error(err))
+		t.s.log.Warn("cannot save the cluster's trust state to disk", zap.Error(err))
 	}
 }

@@ -35,7 +35,7 @@ const (
 )
 
 // errLost ends a term whose lease may have expired in etcd.
-var errLost = errors.New("election: the lease can not be counted on any more")
+var errLost = errors.New("election: the lease is no longer valid")
 
 // Candidate describes a metaserver to the others in the election.
 type Candidate struct {
@@ -139,7 +139,7 @@ func (e *Election) Run(ctx context.Context, m *TermFile, lead func(context.Conte
 		err := e.round(ctx, m, lead)
 		if err != nil && ctx.Err() == nil && err.Error() != last {
 			last = err.Error()
-			e.o.Log.Warn("not active, trying again", zap.Error(err))
+			e.o.Log.Warn("not active, retrying", zap.Error(err))
 		}
 		rest := retryPause
 		var p Pausing
@@ -167,7 +167,7 @@ func (e *Election) Hurry() {
 func (e *Election) round(ctx context.Context, m *TermFile, lead func(context.Context, *Term) error) error {
 	// Otherwise the old key would precede the new one.
 	if err := e.giveBack(ctx, e.o.TTL); err != nil {
-		return fmt.Errorf("giving back the lease of the term before: %w", err)
+		return fmt.Errorf("revoking the previous term's lease: %w", err)
 	}
 	grant, sent, err := e.grant(ctx)
 	if err != nil {
@@ -176,13 +176,13 @@ func (e *Election) round(ctx context.Context, m *TermFile, lead func(context.Con
 	if !e.released { // etcd responds now; it may have started after this process, for example after a power failure
 		err := e.release(ctx, m)
 		if e.released = err == nil; !e.released {
-			e.o.Log.Debug("the lease of the process before is not given back yet", zap.Error(err))
+			e.o.Log.Debug("cannot revoke the previous process's lease yet", zap.Error(err))
 		}
 	}
 	if m != nil {
 		note := TermNote{Etcd: grant.GetClusterId(), Prefix: e.o.Prefix, Lease: int64(grant.ID), Instance: e.instance}
 		if err := m.Store(note); err != nil {
-			e.o.Log.Warn("the lease is not kept in the data directory: a restart after a kill takes its life longer", zap.Error(err))
+			e.o.Log.Warn("cannot record the lease in the data directory: a restart after a kill will wait for it to expire", zap.Error(err))
 		}
 	}
 	t := &Term{lease: grant.ID, etcd: e.o.Etcd, ttl: time.Duration(grant.TTL) * time.Second, lost: make(chan struct{})}
@@ -195,15 +195,15 @@ func (e *Election) round(ctx context.Context, m *TermFile, lead func(context.Con
 	e.owed = grant.ID
 	defer func() {
 		if err := e.giveBack(context.WithoutCancel(ctx), goodbyeMax); err != nil {
-			e.o.Log.Debug("the lease is not given back yet", zap.Error(err))
+			e.o.Log.Debug("cannot revoke the lease yet", zap.Error(err))
 		}
 	}()
 	defer endRound()
 	if err := e.stand(roundCtx, t); err != nil {
-		return fmt.Errorf("standing for election: %w", err)
+		return fmt.Errorf("joining the election: %w", err)
 	}
 	if err := e.await(roundCtx, t.Revision()); err != nil {
-		return fmt.Errorf("waiting for the others: %w", err)
+		return fmt.Errorf("waiting to be elected: %w", err)
 	}
 	return e.term(roundCtx, t, lead)
 }
@@ -297,7 +297,7 @@ func (e *Election) revoke(ctx context.Context, lease clientv3.LeaseID) error {
 // term calls lead after this candidate has won the election.
 func (e *Election) term(ctx context.Context, t *Term, lead func(context.Context, *Term) error) error {
 	if err := e.o.Etcd.Do(ctx, t.check); err != nil {
-		return fmt.Errorf("reading the own key after the election: %w", err)
+		return fmt.Errorf("rereading the election key: %w", err)
 	}
 	if !t.Valid() {
 		return errLost

@@ -37,6 +37,6 @@ func (e *Election) release(ctx context.Context, m *TermFile) error {
 	if err := e.revoke(ctx, clientv3.LeaseID(note.Lease)); err != nil {
 		return err
 	}
-	e.o.Log.Info("gave back the lease of the process before, which was killed", zap.String("instance", c.Instance))
+	e.o.Log.Info("revoked the lease of the previous process, which was killed", zap.String("instance", c.Instance))
 	return nil
 }

@@ -111,7 +111,7 @@ func (t *Term) check(ctx context.Context, c *clientv3.Client) error {
 		return err
 	}
 	if len(r.Kvs) != 1 || r.Kvs[0].CreateRevision != revision || r.Kvs[0].Lease != int64(t.lease) {
-		return fmt.Errorf("%w: the own key is gone", errLost)
+		return fmt.Errorf("%w: the election key is gone", errLost)
 	}
 	return nil
 }

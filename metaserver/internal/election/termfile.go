@@ -73,11 +73,11 @@ type TermFile struct {
 // *DirInUseError if it cannot get the lock within lockWait.
 func OpenTermFile(ctx context.Context, dir string) (*TermFile, error) {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
-		return nil, fmt.Errorf("termfile: %w", err)
+		return nil, fmt.Errorf("election: %w", err)
 	}
 	f, err := os.OpenFile(filepath.Join(dir, termFileName), os.O_RDWR|os.O_CREATE, 0o600)
 	if err != nil {
-		return nil, fmt.Errorf("termfile: %w", err)
+		return nil, fmt.Errorf("election: %w", err)
 	}
 	l := &TermFile{f: f}
 	if err = l.lock(ctx, dir); err == nil {
@@ -99,7 +99,7 @@ func (l *TermFile) lock(ctx context.Context, dir string) error {
 		case errors.Is(err, unix.EINTR):
 			continue
 		case !errors.Is(err, unix.EWOULDBLOCK):
-			return fmt.Errorf("termfile: locking %s: %w", l.f.Name(), err)
+			return fmt.Errorf("election: locking %s: %w", l.f.Name(), err)
 		case time.Now().After(deadline):
 			return &DirInUseError{dir}
 		}
@@ -115,7 +115,7 @@ func (l *TermFile) lock(ctx context.Context, dir string) error {
 func (l *TermFile) read() error {
 	var st unix.Stat_t
 	if err := unix.Fstat(int(l.f.Fd()), &st); err != nil {
-		return fmt.Errorf("termfile: %s: %w", l.f.Name(), err)
+		return fmt.Errorf("election: %s: %w", l.f.Name(), err)
 	}
 	l.here = fileIdentity{dev: st.Dev, inode: st.Ino}
 	text, err := os.ReadFile(bootID)
@@ -129,7 +129,7 @@ func (l *TermFile) read() error {
 	copy(l.here.boot[:], boot)
 	b, err := io.ReadAll(io.NewSectionReader(l.f, 0, noteBytesMax+1))
 	if err != nil {
-		return nil //nolint:nilerr // a file that can not be read is as good as missing
+		return nil //nolint:nilerr // an unreadable file counts as missing
 	}
 	if p, n, err := decodeNote(b); err == nil && p == l.here {
 		l.former, l.known = n, true
@@ -151,10 +151,10 @@ func (l *TermFile) Store(n TermNote) error {
 		return err
 	}
 	if _, err := l.f.WriteAt(b, 0); err != nil {
-		return fmt.Errorf("termfile: %w", err)
+		return fmt.Errorf("election: %w", err)
 	}
 	if err := l.f.Truncate(int64(len(b))); err != nil {
-		return fmt.Errorf("termfile: %w", err)
+		return fmt.Errorf("election: %w", err)
 	}
 	return nil
 }

@@ -37,12 +37,12 @@ const (
 )
 
 // errNoNote reports that a file does not hold a valid note of this version.
-var errNoNote = errors.New("termfile: no note")
+var errNoNote = errors.New("election: no valid note in the term file")
 
 // encodeNote returns the content of the file.
 func encodeNote(p fileIdentity, n TermNote) ([]byte, error) {
 	if len(n.Prefix) > prefixMax {
-		return nil, errors.New("termfile: the prefix is too long")
+		return nil, errors.New("election: the prefix is too long")
 	}
 	le := binary.LittleEndian
 	b := append(make([]byte, 0, noteBytesMax), noteMagic...)

@@ -52,8 +52,8 @@ func (c *connection) dial(ctx context.Context, address string) (net.Conn, error)
 	mark := filepath.Join(c.o.Identity.Dir(), "etcd-"+url.PathEscape(address))
 	if errors.Is(err, trust.ErrNoTLS) {
 		if _, unmarked := os.Stat(mark); unmarked == nil {
-			return nil, c.problem.report(fmt.Errorf("etcd %s has ended a connection without its certificate: see whether it runs. "+
-				"If an etcd without TLS has taken its place, remove %s", address, mark))
+			return nil, c.problem.report(fmt.Errorf("etcd %s closed the connection without presenting its certificate: check that it is running. "+
+				"If an etcd without TLS has replaced it, remove %s", address, mark))
 		}
 		c.machines.Store(address, "")
 		return dialTCP(ctx, address)
@@ -66,7 +66,7 @@ func (c *connection) dial(ctx context.Context, address string) (net.Conn, error)
 	}
 	if before, _ := c.machines.Swap(address, nc.Caller.ID); before != nc.Caller.ID && nc.Caller.Secure {
 		if err := trust.Mark(mark); err != nil {
-			c.o.Log.Warn("it is not kept that etcd speaks TLS", zap.Error(err))
+			c.o.Log.Warn("cannot record that etcd uses TLS", zap.Error(err))
 		}
 	}
 	return nc, nil
@@ -154,19 +154,19 @@ func (c *connection) explain(err error, name string) error {
 	case errors.As(err, &foreign) && c.o.CA == "":
 		return fmt.Errorf("%w: set etcd-ca to a file with the certificate of that authority", err)
 	case errors.As(err, &foreign):
-		return fmt.Errorf("%w: %s (etcd-ca) has other authorities", err, c.o.CA)
+		return fmt.Errorf("%w: %s (etcd-ca) does not contain that authority", err, c.o.CA)
 	case errors.As(err, &other):
-		return fmt.Errorf("%w: write a name from the certificate in etcd, or give etcd a certificate for this one", err)
+		return fmt.Errorf("%w: use a name from the certificate in the etcd setting, or give etcd a certificate for this name", err)
 	case errors.As(err, &invalid) && invalid.Reason == x509.Expired && time.Now().Before(invalid.Cert.NotBefore):
 		return fmt.Errorf("%w: set the clock of this machine", err)
 	case errors.As(err, &invalid) && invalid.Reason == x509.Expired:
 		return fmt.Errorf("%w: give etcd a new certificate, or set the clock of this machine if it is wrong", err)
 	case errors.As(err, new(tls.RecordHeaderError)):
-		return fmt.Errorf("%w: etcd speaks no TLS there: write http://%s", err, name)
+		return fmt.Errorf("%w: etcd does not use TLS at this address: write http://%s", err, name)
 	case alert(err) && c.o.Cert == "":
-		return fmt.Errorf("%w: etcd wants a certificate from this machine: set etcd-cert and etcd-key", err)
+		return fmt.Errorf("%w: etcd requires a client certificate: set etcd-cert and etcd-key", err)
 	case alert(err):
-		return fmt.Errorf("%w: etcd refuses the certificate in %s (etcd-cert): is it from an authority of etcd, and still good?", err, c.o.Cert)
+		return fmt.Errorf("%w: etcd rejects the certificate in %s (etcd-cert): check that it is still valid and that etcd trusts its authority", err, c.o.Cert)
 	}
 	return err
 }

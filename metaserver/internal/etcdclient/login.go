@@ -122,7 +122,7 @@ func (l *login) renew(ctx context.Context, cc *grpc.ClientConn, old *string) (*s
 	}
 	r, err := pb.NewAuthClient(cc).Authenticate(ctx, &pb.AuthenticateRequest{Name: l.o.User, Password: password})
 	if is(err, rpctypes.ErrAuthFailed) {
-		_ = l.problem.report(fmt.Errorf("etcd does not take the user %s (etcd-user) with the password in %s (etcd-password-file)", l.o.User, l.o.PasswordFile))
+		_ = l.problem.report(fmt.Errorf("etcd rejects the user %s (etcd-user) with the password in %s (etcd-password-file)", l.o.User, l.o.PasswordFile))
 	}
 	if err != nil && !is(err, rpctypes.ErrAuthNotEnabled) {
 		return nil, err
@@ -160,10 +160,10 @@ func (l *login) explain(err error, method string) {
 	case is(err, rpctypes.ErrPermissionDenied) && slices.Contains(rootMethods, method):
 		// etcd still accepts changes, and the Maintainer reports the denial.
 	case is(err, rpctypes.ErrUserEmpty, rpctypes.ErrPermissionDenied) && l.o.User == "":
-		_ = l.problem.report(errors.New("etcd has users: set etcd-user and etcd-password-file"))
+		_ = l.problem.report(errors.New("etcd requires authentication: set etcd-user and etcd-password-file"))
 	case is(err, rpctypes.ErrPermissionDenied):
-		_ = l.problem.report(fmt.Errorf("etcd does not let the user %s change the records: "+
-			"give a role of that user the right with etcdctl role grant-permission ROLE --prefix=true readwrite /ashlar/", l.o.User))
+		_ = l.problem.report(fmt.Errorf("etcd does not let the user %s change the metadata: "+
+			"grant one of the user's roles permission with etcdctl role grant-permission ROLE --prefix=true readwrite /ashlar/", l.o.User))
 	case (code == codes.Unauthenticated || code == codes.PermissionDenied) && !errors.As(rpctypes.Error(err), new(rpctypes.EtcdError)):
 		_ = l.problem.report(errors.New(status.Convert(err).Message())) // the message from "ashlar etcd" includes the remedy
 	}

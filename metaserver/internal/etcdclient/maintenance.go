@@ -254,7 +254,7 @@ func (u *Maintainer) compact(ctx context.Context, now time.Time, revision int64)
 	_, err := u.c.Compact(ctx, upTo)
 	u.afterCompact(ctx, now, upTo, err)
 	if err != nil && !errors.Is(err, rpctypes.ErrCompacted) { // by another metaserver
-		u.log.Debug("etcd is not compacted", zap.Error(err))
+		u.log.Debug("cannot compact etcd", zap.Error(err))
 		return
 	}
 	u.compacted = upTo
@@ -279,10 +279,10 @@ func (u *Maintainer) freeSpace(ctx context.Context, now time.Time) {
 	switch {
 	case full && !large:
 		if err := u.disarm(ctx); err != nil {
-			u.log.Warn("etcd has room again, and its alarm is not disarmed", zap.Error(err))
+			u.log.Warn("etcd has free space again, but its alarm cannot be disarmed", zap.Error(err))
 			return
 		}
-		u.log.Info("etcd has room again")
+		u.log.Info("etcd has free space again")
 	case large && (full || helps) && now.Sub(u.defragmented) >= pause: // a full member reports a wrong content size
 		u.defragmented = now
 		u.defragmentAll(ctx, members)
@@ -300,7 +300,7 @@ func (u *Maintainer) defragmentAll(ctx context.Context, members []MemberStatus) 
 		}
 		err := u.defragment(ctx, m.Endpoint)
 		if u.rights.defragmentDenied = denied(err); err != nil {
-			u.log.Warn("a member of etcd is not defragmented", zap.String("member", m.Endpoint), zap.Error(err))
+			u.log.Warn("cannot defragment an etcd member", zap.String("member", m.Endpoint), zap.Error(err))
 			return
 		}
 	}

@@ -39,18 +39,18 @@ func (o *Options) Check() error {
 			return err
 		}
 		if strings.HasPrefix(e, "http://") && o.CA+o.Cert != "" {
-			return configs.Errorf("etcd", "%s is in the clear, and etcd-ca and etcd-cert are for TLS: write https://", e)
+			return configs.Errorf("etcd", "%s is unencrypted, but etcd-ca and etcd-cert require TLS: write https://", e)
 		}
 	}
 	switch {
 	case o.Cert != "" && o.Key == "":
-		return configs.Errorf("etcd-key", "the file with the private key of etcd-cert is needed")
+		return configs.Errorf("etcd-key", "the file with the private key for etcd-cert is required")
 	case o.Cert == "" && o.Key != "":
-		return configs.Errorf("etcd-cert", "the file with the certificate of etcd-key is needed")
+		return configs.Errorf("etcd-cert", "the file with the certificate for etcd-key is required")
 	case o.User != "" && o.PasswordFile == "":
-		return configs.Errorf("etcd-password-file", "a file with the password of %s is needed", o.User)
+		return configs.Errorf("etcd-password-file", "a file with the password of %s is required", o.User)
 	case o.User == "" && o.PasswordFile != "":
-		return configs.Errorf("etcd-user", "the user whose password is in etcd-password-file is needed")
+		return configs.Errorf("etcd-user", "the user whose password is in etcd-password-file is required")
 	}
 	if _, err := o.tls(); err != nil {
 		return err
@@ -98,7 +98,7 @@ func (o *Options) tls() (*tls.Config, error) {
 	}
 	pair, err := tls.X509KeyPair(cert, key)
 	if err != nil {
-		return nil, configs.Errorf("etcd-key", "%s does not fit the certificate in %s: %v", o.Key, o.Cert, err)
+		return nil, configs.Errorf("etcd-key", "%s does not match the certificate in %s: %v", o.Key, o.Cert, err)
 	}
 	c.Certificates = []tls.Certificate{pair}
 	return c, nil
@@ -112,7 +112,7 @@ func (o *Options) password() (string, error) {
 	}
 	p := strings.TrimSuffix(strings.TrimSuffix(string(text), "\n"), "\r")
 	if p == "" || strings.ContainsAny(p, "\r\n") {
-		return "", configs.Errorf("etcd-password-file", "%s does not have one line with the password", o.PasswordFile)
+		return "", configs.Errorf("etcd-password-file", "%s must contain exactly one line with the password", o.PasswordFile)
 	}
 	return p, nil
 }

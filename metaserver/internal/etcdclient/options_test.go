@@ -171,15 +171,15 @@ func TestEtcdOfYourOwn(t *testing.T) {
 	}{
 		"good":                       {func(*Options) {}, ""},
 		"without a scheme":           {func(o *Options) { o.Endpoints = []string{address} }, ""},
-		"wrong authority":            {func(o *Options) { o.CA = stranger.file }, "has other authorities"},
+		"wrong authority":            {func(o *Options) { o.CA = stranger.file }, "does not contain that authority"},
 		"no authority":               {func(o *Options) { o.CA = "" }, "set etcd-ca"},
-		"wrong name":                 {func(o *Options) { o.Endpoints = []string{"https://localhost:" + port} }, "write a name from the certificate"},
+		"wrong name":                 {func(o *Options) { o.Endpoints = []string{"https://localhost:" + port} }, "use a name from the certificate"},
 		"no certificate":             {func(o *Options) { o.Cert, o.Key = "", "" }, "set etcd-cert and etcd-key"},
-		"certificate of a stranger":  {func(o *Options) { o.Cert, o.Key = foreignCert, foreignKey }, "refuses the certificate"},
+		"certificate of a stranger":  {func(o *Options) { o.Cert, o.Key = foreignCert, foreignKey }, "rejects the certificate"},
 		"no user":                    {func(o *Options) { o.User, o.PasswordFile = "", "" }, "set etcd-user"},
-		"wrong password":             {func(o *Options) { o.PasswordFile = text(t, "secret 1") }, "does not take the user ashlar"},
+		"wrong password":             {func(o *Options) { o.PasswordFile = text(t, "secret 1") }, "rejects the user ashlar"},
 		"user without rights":        {func(o *Options) { o.User, o.PasswordFile = "other", text(t, "x") }, "grant-permission"},
-		"user that etcd has not got": {func(o *Options) { o.User = "nobody" }, "does not take the user nobody"},
+		"user that etcd has not got": {func(o *Options) { o.User = "nobody" }, "rejects the user nobody"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			o := o
@@ -242,17 +242,17 @@ func TestCheck(t *testing.T) {
 		"files of Windows":       {Options{CA: windows(ca.file), Cert: windows(cert), Key: windows(key)}, "", ""},
 		"no URL":                 {Options{Endpoints: []string{"ftp://x:1"}}, "etcd", "neither HOST:PORT nor a URL"},
 		"clear":                  {Options{Endpoints: []string{"http://x:1"}, CA: ca.file}, "etcd", "write https://"},
-		"no key":                 {Options{Cert: cert}, "etcd-key", "is needed"},
-		"no certificate":         {Options{Key: key}, "etcd-cert", "is needed"},
-		"other key":              {Options{Cert: cert, Key: otherKey}, "etcd-key", "does not fit"},
+		"no key":                 {Options{Cert: cert}, "etcd-key", "is required"},
+		"no certificate":         {Options{Key: key}, "etcd-cert", "is required"},
+		"other key":              {Options{Cert: cert, Key: otherKey}, "etcd-key", "does not match"},
 		"key for certificate":    {Options{Cert: text(t, "x"), Key: key}, "etcd-cert", "no certificate in PEM form"},
 		"locked key":             {Options{Cert: cert, Key: text(t, "-----BEGIN ENCRYPTED PRIVATE KEY-----\n")}, "etcd-key", "openssl pkey"},
 		"missing file":           {Options{CA: "/missing"}, "etcd-ca", "no such file"},
 		"no certificate in file": {Options{CA: text(t, "x")}, "etcd-ca", "no certificate in PEM form"},
-		"no password":            {Options{User: "u"}, "etcd-password-file", "the password of u is needed"},
+		"no password":            {Options{User: "u"}, "etcd-password-file", "the password of u is required"},
 		"empty password":         {Options{User: "u", PasswordFile: text(t, "\r\n")}, "etcd-password-file", "one line"},
 		"two lines":              {Options{User: "u", PasswordFile: text(t, "a\nb\n")}, "etcd-password-file", "one line"},
-		"no user":                {Options{PasswordFile: text(t, "a")}, "etcd-user", "is needed"},
+		"no user":                {Options{PasswordFile: text(t, "a")}, "etcd-user", "is required"},
 	} {
 		var bad *configs.Error
 		if err := c.o.Check(); c.key == "" && err != nil || c.key != "" && (!errors.As(err, &bad) || bad.Key != c.key || !strings.Contains(bad.Why, c.want)) {

@@ -15,7 +15,7 @@ type problem struct {
 // report records and returns err. It logs err if it differs from the previous one.
 func (t *problem) report(err error) error {
 	if old := t.last.Swap(&err); old == nil || (*old).Error() != err.Error() {
-		t.log.Error("etcd can not be used", zap.Error(err))
+		t.log.Error("cannot use etcd", zap.Error(err))
 	}
 	return err
 }

@@ -93,7 +93,7 @@ func TestCut(t *testing.T) {
 			t.Fatalf("cut at %d of %d: %v", n, b.Len(), err)
 		}
 	}
-	if _, err := read(b.Bytes()[:b.Len()/2]); !strings.Contains(err.Error(), "cut off") {
+	if _, err := read(b.Bytes()[:b.Len()/2]); !strings.Contains(err.Error(), "truncated") {
 		t.Error(err)
 	}
 	if _, err := read(append(b.Bytes(), 0)); !errors.As(err, &bad) {
@@ -145,13 +145,13 @@ func TestForeignFiles(t *testing.T) {
 		name, want string
 		file       []byte
 	}{
-		{"empty", "no backup", nil},
-		{"text", "no backup", []byte("volumes: 3\n")},
-		{"a gzip of something", "no backup", zipped("volumes: 3")},
-		{"a JSON of something", "no backup", zipped(`{"format":1}`)},
+		{"empty", "not a cluster backup", nil},
+		{"text", "not a cluster backup", []byte("volumes: 3\n")},
+		{"a gzip of something", "not a cluster backup", zipped("volumes: 3")},
+		{"a JSON of something", "not a cluster backup", zipped(`{"format":1}`)},
 		{"a newer format", "format 2 and this release reads format 1", zipped(`{"ashlar":"records","format":2,"cluster":7}`)},
-		{"a line that is no record", "is no record", zipped(first, `{}`)},
-		{"a record without a value", "is no record", zipped(first, `{"table":"volume","key":"1","value":null}`)},
+		{"a line that is no record", "is not a record", zipped(first, `{}`)},
+		{"a record without a value", "is not a record", zipped(first, `{"table":"volume","key":"1","value":null}`)},
 		{"another checksum", "checksum", zipped(first, `{"count":0,"records_sha256":"00"}`)},
 		{"a line without end", "too long", zipped(first, strings.Repeat("x", lineMax+1))},
 	} {

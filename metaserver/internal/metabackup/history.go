@@ -90,15 +90,15 @@ type PendingRecovery struct {
 type SplitBrainError struct{}
 
 func (*SplitBrainError) Error() string {
-	return fmt.Sprintf("the records in etcd were found to be older than the cluster %d times within %v: two etcds seem to be in use for this cluster. "+
-		"Correct the etcd setting of the metaservers, and stop the etcd that is not to be used", recoveriesMax, recoveriesWindow)
+	return fmt.Sprintf("the metadata in etcd was found to be older than the cluster %d times within %v: two etcds seem to be in use for this cluster. "+
+		"Correct the etcd setting of the metaservers, and stop the etcd that should not be used", recoveriesMax, recoveriesWindow)
 }
 
 // StaleError ends a term because the metadata is older than the cluster.
 type StaleError struct{ Cause string }
 
 func (e *StaleError) Error() string {
-	return "the records in etcd are older than the cluster, as after a restore: " + e.Cause
+	return "the metadata in etcd is older than the cluster, as after a restore: " + e.Cause
 }
 
 // History is the history of the metadata as one term sees it. It is safe for concurrent use.
@@ -244,7 +244,7 @@ func (h *History) Ours(mark []byte) bool {
 func (h *History) Check(ctx context.Context, mark []byte, revision int64) error {
 	cause, term := h.judge(mark)
 	if revision > h.Revision() {
-		cause = fmt.Sprintf("election revision %d was seen, this one has %d", revision, h.Revision())
+		cause = fmt.Sprintf("election revision %d was seen, but the current one is %d", revision, h.Revision())
 	}
 	if cause == "" {
 		return nil
@@ -258,7 +258,7 @@ func (h *History) CheckAccess(ctx context.Context, v layout.VolumeID, seen, reco
 	if seen <= recorded {
 		return nil
 	}
-	return h.lost(ctx, PendingRecovery{Cause: fmt.Sprintf("access generation %d of volume %d was seen, the one on record is %d", seen, v, recorded)})
+	return h.lost(ctx, PendingRecovery{Cause: fmt.Sprintf("access generation %d of volume %d was seen, but the stored one is %d", seen, v, recorded)})
 }
 
 // lost makes the next term recover, and returns a *StaleError.
@@ -287,12 +287,12 @@ func (h *History) judge(mark []byte) (string, uint64) {
 	switch {
 	case number < h.numbers.Since:
 	case number > h.own.Number:
-		return fmt.Sprintf("term %d was seen, this one is %d", number, h.own.Number), number
+		return fmt.Sprintf("term %d was seen, but the current one is %d", number, h.own.Number), number
 	case !known:
 	case t.Nonce != nonce:
 		return fmt.Sprintf("another term %d was seen", number), number
 	case txn > last:
-		return fmt.Sprintf("transaction %d of term %d was seen, the last one on record is %d", txn, number, last), number
+		return fmt.Sprintf("transaction %d of term %d was seen, but the last stored one is %d", txn, number, last), number
 	}
 	return "", 0
 }

@@ -63,7 +63,7 @@ func noBackup(err error) error {
 	if !errors.As(err, &bad) {
 		return err
 	}
-	return &DamagedError{Why: "the file is no backup of a cluster", Err: bad.Err}
+	return &DamagedError{Why: "the file is not a cluster backup", Err: bad.Err}
 }
 
 // Header returns the first line.
@@ -90,7 +90,7 @@ func (b *Reader) Next() (Record, error) {
 	}
 	b.sums.lines.Write(line)
 	if l.Table == "" || len(l.Value) == 0 || bytes.Equal(l.Value, []byte("null")) {
-		return Record{}, &DamagedError{Why: "the backup is damaged: a line is no record"}
+		return Record{}, &DamagedError{Why: "the backup is damaged: a line is not a record"}
 	}
 	b.count++
 	return l.Record, nil
@@ -103,7 +103,7 @@ func (b *Reader) finish(e trailer) error {
 	}
 	switch _, err := b.lines.ReadByte(); {
 	case err == nil:
-		return &DamagedError{Why: "the backup is damaged: something follows its end"}
+		return &DamagedError{Why: "the backup is damaged: it has trailing data"}
 	case !errors.Is(err, io.EOF): // gzip has a checksum and a length after the content
 		return readError(err)
 	}
@@ -132,7 +132,7 @@ func (b *Reader) line() ([]byte, error) {
 func readError(err error) error {
 	switch {
 	case errors.Is(err, io.EOF), errors.Is(err, io.ErrUnexpectedEOF):
-		return &DamagedError{Why: "the backup is cut off: its end is missing", Err: err}
+		return &DamagedError{Why: "the backup is truncated", Err: err}
 	case errors.Is(err, gzip.ErrChecksum), errors.Is(err, gzip.ErrHeader), errors.As(err, new(flate.CorruptInputError)):
 		return &DamagedError{Why: "the backup is damaged: " + err.Error(), Err: err}
 	}

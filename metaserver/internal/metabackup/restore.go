@@ -44,7 +44,7 @@ type restoreRecord struct {
 type InUseError struct{ Table string }
 
 func (e *InUseError) Error() string {
-	return fmt.Sprintf("etcd has records of a cluster (table %s): a restore fills an etcd that has none", e.Table)
+	return fmt.Sprintf("etcd already has a cluster's metadata (table %s): restore only into an etcd that has none", e.Table)
 }
 
 // RestoreInterrupted reports whether a restore was interrupted.
@@ -124,7 +124,7 @@ func Restore(ctx context.Context, s *metastore.Store, file io.Reader, term int64
 		switch {
 		case whole:
 			last.Put(historyTable, recoveryKey, PendingRecovery{
-				Cause: "they were restored from a backup", Revision: max(term, r.Header().Term), Term: r.Header().Terms + termsScanMax,
+				Cause: "it was restored from a backup", Revision: max(term, r.Header().Term), Term: r.Header().Terms + termsScanMax,
 			})
 			last.Delete(restoreTable, begunKey)
 			last.DeleteAll(blockedTable, "") // metaservers that lacked the metadata; one with another blocker writes its key again

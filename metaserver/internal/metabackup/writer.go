@@ -71,10 +71,10 @@ func NewWriter(w io.Writer, h Header) (*Writer, error) {
 // Add writes a record.
 func (b *Writer) Add(r Record) error {
 	if r.Table == "" || len(r.Value) == 0 {
-		return errors.New("backup: a record without a table or a value")
+		return errors.New("metabackup: record has no table or no value")
 	}
 	if n := len(r.Key) + len(r.Value); n > recordMax {
-		return fmt.Errorf("backup: record %s/%.100s has %d bytes, the limit is %d", r.Table, r.Key, n, recordMax)
+		return fmt.Errorf("metabackup: record %s/%.100s has %d bytes, more than the limit of %d", r.Table, r.Key, n, recordMax)
 	}
 	b.count++
 	return b.lines.Encode(r)

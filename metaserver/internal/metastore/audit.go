@@ -132,7 +132,7 @@ func (a *Audit) Note(ctx context.Context) error {
 	if !a.s.o.Backlog.add(*e) && e.Limited {
 		return err
 	}
-	a.s.o.Log.Warn("audit: etcd refuses the entry for now", append(e.fields(), zap.Error(err))...)
+	a.s.o.Log.Warn("audit: etcd rejected the entry for now", append(e.fields(), zap.Error(err))...)
 	return nil
 }
 

@@ -75,7 +75,7 @@ func (s *Store) Commit(ctx context.Context, b *Batch) error {
 	case len(b.ops) == 0:
 		return nil
 	case len(b.ops) > BatchMax:
-		return fmt.Errorf("metastore: a batch of %d changes, the limit is %d", len(b.ops), BatchMax)
+		return fmt.Errorf("metastore: a batch of %d changes exceeds the limit of %d", len(b.ops), BatchMax)
 	}
 	return s.write(ctx, b)
 }

@@ -11,7 +11,7 @@ import (
 const encodingJSON = 1
 
 // errEncoding is returned for a record in an encoding that this release does not support.
-var errEncoding = errors.New("unknown encoding of a record")
+var errEncoding = errors.New("unknown record encoding")
 
 // Encode returns the bytes of a record.
 func Encode(v any) ([]byte, error) {

@@ -79,15 +79,15 @@ func refusal(err error) *RefusedError {
 		r.all = false
 		r.Text = "etcd is full and refuses every change"
 	case is(rpctypes.ErrCorrupt):
-		r.Text = "etcd takes no changes because its members differ: see etcdctl alarm list, and replace the member that it names"
+		r.Text = "etcd rejects all changes because its members are inconsistent: see etcdctl alarm list, and replace the member that it names"
 	case is(rpctypes.ErrPermissionDenied, rpctypes.ErrUserEmpty, rpctypes.ErrInvalidAuthToken, rpctypes.ErrAuthFailed):
-		r.Text = fmt.Sprintf("etcd does not let the metaserver change its records (%v): see the rights that etcd gives it", err)
+		r.Text = fmt.Sprintf("etcd does not let the metaserver change the metadata (%v): check its permissions in etcd", err)
 	case is(rpctypes.ErrRequestTooLarge, rpctypes.ErrTooManyOps) || status.Code(err) == codes.ResourceExhausted: // the latter if the request is too large to send
 		r.all = false
-		r.Text = fmt.Sprintf("the change is larger than etcd takes (%v): its limits must not be below their defaults (--max-request-bytes, --max-txn-ops)", err)
+		r.Text = fmt.Sprintf("the change is too large for etcd (%v): etcd's limits must not be below their defaults (--max-request-bytes, --max-txn-ops)", err)
 	default:
 		r.all = false
-		r.Text = fmt.Sprintf("etcd refuses the change: %v", err)
+		r.Text = fmt.Sprintf("etcd rejected the change: %v", err)
 	}
 	return r
 }

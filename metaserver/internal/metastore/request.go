@@ -21,7 +21,7 @@ const requestsMax = 1000
 const bareNameLife = time.Hour
 
 // ErrAlreadyApplied is returned, and nothing is written, if an earlier attempt of the call has already made its change.
-var ErrAlreadyApplied = errors.New("metastore: the call has made its change already")
+var ErrAlreadyApplied = errors.New("metastore: the call has already made its change")
 
 // requestKey is the context key of an attempt.
 type requestKey struct{}
@@ -121,7 +121,7 @@ func (s *Store) loadRequests(ctx context.Context) error {
 	err := LoadAll(ctx, s, requestTable, func(key string, v *requestRecord) error {
 		var n int
 		if _, err := fmt.Sscanf(key, "%d", &n); err != nil || n < 0 || n >= requestsMax {
-			return nil //nolint:nilerr // a place that another release uses
+			return nil //nolint:nilerr // a slot that another release uses
 		}
 		s.requests.places[n] = *v
 		if last < 0 || v.Txn > s.requests.places[last].Txn {

@@ -57,7 +57,7 @@ type FormatError struct {
 }
 
 func (e *FormatError) Error() string {
-	return fmt.Sprintf("metastore: the records in etcd have format %q and this release reads formats up to %d: install the newer release",
+	return fmt.Sprintf("metastore: the metadata in etcd has format %q, but this release reads formats up to %d: install the newer release",
 		e.Found, Format)
 }
 

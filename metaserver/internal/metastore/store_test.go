@@ -310,7 +310,7 @@ func TestTooLarge(t *testing.T) {
 		var b Batch
 		b.Put("things", "x", record{strings.Repeat("x", bytes), 1})
 		var refused *RefusedError
-		if err := s.Commit(t.Context(), &b); !errors.As(err, &refused) || !strings.Contains(refused.Text, "larger than etcd takes") || s.Problem() != "" {
+		if err := s.Commit(t.Context(), &b); !errors.As(err, &refused) || !strings.Contains(refused.Text, "too large for etcd") || s.Problem() != "" {
 			t.Errorf("%d bytes: %v; %q", bytes, err, s.Problem())
 		}
 	}

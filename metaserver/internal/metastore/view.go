@@ -16,7 +16,7 @@ import (
 const viewPage = 1 << 20
 
 // ErrCompacted is returned when etcd has compacted the revision of a View.
-var ErrCompacted = errors.New("metastore: etcd has changed too much since the reading began")
+var ErrCompacted = errors.New("metastore: etcd has compacted the revision that is being read")
 
 // View is the state of all tables at one revision.
 type View struct {
