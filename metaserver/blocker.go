@@ -52,10 +52,10 @@ func (s *Server) opened(ctx context.Context, err error) error {
 	case errors.As(err, &foreign):
 		h = &blocker{text: foreign.Error() + ": correct the etcd setting. To have this metaserver serve the other cluster instead, remove " + s.cfg.clusterFile()}
 	case !errors.As(err, &h):
-		s.hindered.Store(nil)
+		s.blocked.Store(nil)
 		return err
 	}
-	s.hindered.Store(h)
+	s.blocked.Store(h)
 	ctx, cancel := context.WithTimeout(ctx, blockedTimeout)
 	defer cancel()
 	if err := s.publish(ctx, h); err != nil {
@@ -89,7 +89,7 @@ func (s *Server) publish(ctx context.Context, h *blocker) error {
 
 // why returns the reason why this metaserver cannot become active, or "" if nothing blocks it.
 func (s *Server) why() string {
-	if h := s.hindered.Load(); h != nil {
+	if h := s.blocked.Load(); h != nil {
 		return h.text
 	}
 	if err := s.etcd.Problem(); err != nil {
@@ -98,8 +98,8 @@ func (s *Server) why() string {
 	return ""
 }
 
-// others returns the other metaservers that were recently blocked, or nil if etcd does not respond.
-func (s *Server) others(ctx context.Context) []clusterview.Blocked {
+// blockedOthers returns the other metaservers that were recently blocked, or nil if etcd does not respond.
+func (s *Server) blockedOthers(ctx context.Context) []clusterview.Blocked {
 	ctx, cancel := context.WithTimeout(ctx, blockedTimeout)
 	defer cancel()
 	var r *clientv3.GetResponse

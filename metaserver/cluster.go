@@ -58,8 +58,8 @@ func parseCluster(text string) (id topology.ClusterID, err error) {
 	return id, err
 }
 
-// keepCluster durably writes a cluster id to file.
-func keepCluster(file string, id topology.ClusterID) (err error) {
+// writeCluster durably writes a cluster id to file.
+func writeCluster(file string, id topology.ClusterID) (err error) {
 	f, err := os.OpenFile(file+".tmp", os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
 	if err != nil {
 		return err
@@ -106,7 +106,7 @@ func (s *Server) learnOnce(ctx context.Context, file string) error {
 	if err != nil || id == (topology.ClusterID{}) {
 		return nil //nolint:nilerr // etcd may respond later
 	}
-	return keepCluster(file, id)
+	return writeCluster(file, id)
 }
 
 // recorded returns the cluster id stored in etcd, or zero if there is none.

@@ -52,7 +52,7 @@ func (c *collector) Describe(ch chan<- *prometheus.Desc) {
 	}
 }
 
-func truth(b bool) float64 {
+func boolValue(b bool) float64 {
 	if b {
 		return 1
 	}
@@ -64,14 +64,14 @@ func (c *collector) Collect(ch chan<- prometheus.Metric) {
 	gauge := func(d *prometheus.Desc, v float64, labels ...string) {
 		ch <- prometheus.MustNewConstMetric(d, prometheus.GaugeValue, v, labels...)
 	}
-	members, full := c.s.upkeep.Members()
+	members, full := c.s.maintainer.Members()
 	for _, m := range members {
 		gauge(etcdSizeDesc, float64(m.Size), m.Endpoint)
 		gauge(etcdInUseDesc, float64(m.InUse), m.Endpoint)
 		gauge(etcdQuotaDesc, float64(m.Quota), m.Endpoint)
-		gauge(etcdAnswersDesc, truth(!m.Silent), m.Endpoint)
+		gauge(etcdAnswersDesc, boolValue(!m.Silent), m.Endpoint)
 	}
-	gauge(etcdFullDesc, truth(full))
+	gauge(etcdFullDesc, boolValue(full))
 	c.s.mu.Lock()
 	t := c.s.mu.term
 	c.s.mu.Unlock()
@@ -81,7 +81,7 @@ func (c *collector) Collect(ch chan<- prometheus.Metric) {
 		return
 	}
 	gauge(activeDesc, 1)
-	judged(status, gauge)
+	collectStatus(status, gauge)
 	gauge(revisionDesc, float64(t.Topology.Revision()))
 	v := t.Topology.View()
 	servers, gateways := map[bool]int{}, map[bool]int{}
@@ -121,8 +121,8 @@ func (c *collector) Collect(ch chan<- prometheus.Metric) {
 	ch <- prometheus.MustNewConstMetric(differencesDesc, prometheus.CounterValue, float64(t.Topology.Copysets.Differences()))
 }
 
-// judged sends the metrics that are derived from the cluster status.
-func judged(s *metav1.ClusterStatusReply, gauge func(*prometheus.Desc, float64, ...string)) {
+// collectStatus sends the metrics that are derived from the cluster status.
+func collectStatus(s *metav1.ClusterStatusReply, gauge func(*prometheus.Desc, float64, ...string)) {
 	gauge(copysetsDesc, float64(s.GetCopysets()-s.GetCopysetsDegraded()-s.GetCopysetsWithoutQuorum()), "serving")
 	gauge(copysetsDesc, float64(s.GetCopysetsDegraded()), "degraded")
 	gauge(copysetsDesc, float64(s.GetCopysetsWithoutQuorum()), "no_quorum")

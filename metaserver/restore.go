@@ -28,8 +28,8 @@ const (
 	// otherFor is how long another metaserver must be first in the election to count as active. One that steps down is
 	// first only briefly.
 	otherFor = 4 * time.Second
-	// tellEvery is the interval between progress reports.
-	tellEvery = 500 * time.Millisecond
+	// progressEvery is the interval between progress reports.
+	progressEvery = 500 * time.Millisecond
 )
 
 // restoration is the job of a term that only loads a backup.
@@ -43,7 +43,7 @@ type restorer struct {
 }
 
 // restore reads a backup from r and returns once it is stored in etcd.
-func (re *restorer) restore(ctx context.Context, r io.Reader, older bool, tell func(metarpc.RestoreProgress)) error {
+func (re *restorer) restore(ctx context.Context, r io.Reader, older bool, progress func(metarpc.RestoreProgress)) error {
 	if err := re.vacant(ctx); err != nil {
 		return err
 	}
@@ -56,23 +56,23 @@ func (re *restorer) restore(ctx context.Context, r io.Reader, older bool, tell f
 	if x.Header, x.Records, err = metabackup.Check(file); err != nil {
 		return damaged(err)
 	}
-	term, err := re.suits(x.Header, older)
+	term, err := re.checkHeader(x.Header, older)
 	if err != nil {
 		return err
 	}
-	tell(x)
+	progress(x)
 	var stored atomic.Int64
 	done := make(chan error, 1)
 	job := func(lead context.Context, store *metastore.Store) {
 		ctx, cancel := context.WithCancel(ctx)
 		defer cancel()
 		defer context.AfterFunc(lead, cancel)()
-		done <- re.fill(ctx, store, file, term, x, &stored)
+		done <- re.load(ctx, store, file, term, x, &stored)
 	}
-	if err := re.hand(ctx, job); err != nil {
+	if err := re.submit(ctx, job); err != nil {
 		return err
 	}
-	tick := time.NewTicker(tellEvery)
+	tick := time.NewTicker(progressEvery)
 	defer tick.Stop()
 	for {
 		select {
@@ -80,7 +80,7 @@ func (re *restorer) restore(ctx context.Context, r io.Reader, older bool, tell f
 			return err
 		case <-tick.C:
 			x.Done = int(stored.Load())
-			tell(x)
+			progress(x)
 		}
 	}
 }
@@ -91,7 +91,7 @@ func (re *restorer) vacant(ctx context.Context) error {
 	t := re.s.mu.term
 	re.s.mu.Unlock()
 	if t == nil {
-		if h := re.s.hindered.Load(); h != nil && h.empty {
+		if h := re.s.blocked.Load(); h != nil && h.empty {
 			return nil
 		}
 		return re.s.rpc.NotActive()
@@ -140,8 +140,8 @@ func damaged(err error) error {
 	return err
 }
 
-// suits checks that a backup may be restored here. It returns the highest election revision known to have been used.
-func (re *restorer) suits(h metabackup.Header, older bool) (term int64, err error) {
+// checkHeader checks that a backup may be restored here. It returns the highest election revision known to have been used.
+func (re *restorer) checkHeader(h metabackup.Header, older bool) (term int64, err error) {
 	id, err := readCluster(re.s.cfg.clusterFile())
 	if err != nil {
 		return 0, apierr.New(apierr.Precondition, "%v", err)
@@ -165,8 +165,8 @@ func (re *restorer) suits(h metabackup.Header, older bool) (term int64, err erro
 	return max(h.Term, f.Term), nil
 }
 
-// hand passes a job to the next term of this metaserver.
-func (re *restorer) hand(ctx context.Context, job restoration) error {
+// submit passes a job to the next term of this metaserver.
+func (re *restorer) submit(ctx context.Context, job restoration) error {
 	tick := time.NewTicker(otherFor / 8)
 	defer tick.Stop()
 	other, since := "", time.Now()
@@ -200,8 +200,8 @@ func (re *restorer) run(ctx context.Context, store *metastore.Store) bool {
 	}
 }
 
-// fill loads a backup file into etcd.
-func (re *restorer) fill(ctx context.Context, store *metastore.Store, file io.ReadSeeker, term int64, x metarpc.RestoreProgress, stored *atomic.Int64) error {
+// load loads a backup file into etcd.
+func (re *restorer) load(ctx context.Context, store *metastore.Store, file io.ReadSeeker, term int64, x metarpc.RestoreProgress, stored *atomic.Int64) error {
 	id, err := parseCluster(x.Header.Cluster)
 	if err != nil {
 		return apierr.New(apierr.Invalid, "the file does not contain a cluster id: use a file written by ashlar cluster backup")
@@ -216,7 +216,7 @@ func (re *restorer) fill(ctx context.Context, store *metastore.Store, file io.Re
 		return apierr.New(apierr.Precondition, "%v", used)
 	}
 	if name := re.s.cfg.clusterFile(); err == nil && name != "" {
-		err = keepCluster(name, id)
+		err = writeCluster(name, id)
 	}
 	if err != nil {
 		return err
@@ -254,7 +254,7 @@ func (s *Server) adopt(ctx context.Context, store *metastore.Store, err error) e
 	if err != nil || !replaced {
 		return err
 	}
-	if err := keepCluster(s.cfg.clusterFile(), foreign.Found); err != nil {
+	if err := writeCluster(s.cfg.clusterFile(), foreign.Found); err != nil {
 		return err
 	}
 	return fmt.Errorf("cluster %v was restored in place of the empty cluster %v", foreign.Found, foreign.Want)

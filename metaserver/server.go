@@ -64,21 +64,21 @@ type Options struct {
 
 // Server is a metaserver.
 type Server struct {
-	cfg      Config
-	o        Options
-	log      *zap.Logger
-	rpc      *metarpc.Server
-	election *election.Election
-	etcd     *etcdclient.Client
-	upkeep   *etcdclient.Maintainer
+	cfg        Config
+	o          Options
+	log        *zap.Logger
+	rpc        *metarpc.Server
+	election   *election.Election
+	etcd       *etcdclient.Client
+	maintainer *etcdclient.Maintainer
 	// fatal ends Run with an error.
 	fatal    func(error)
 	restorer restorer
 	copies   copies
 	// auditBacklog holds the audit entries that are waiting for space in etcd.
 	auditBacklog metastore.Backlog
-	// hindered is the reason why the last term could not start, or nil if it started.
-	hindered atomic.Pointer[blocker]
+	// blocked is the reason why the last term could not start, or nil if it started.
+	blocked atomic.Pointer[blocker]
 
 	mu struct {
 		sync.Mutex
@@ -102,7 +102,7 @@ func New(cfg Config, o Options) (*Server, error) {
 		return nil, err
 	}
 	s.etcd = etcd
-	s.upkeep = etcdclient.NewMaintainer(etcd.Balanced(), cfg.Etcd, s.prefix()+"/format", s.log)
+	s.maintainer = etcdclient.NewMaintainer(etcd.Balanced(), cfg.Etcd, s.prefix()+"/format", s.log)
 	s.election = election.New(election.Options{
 		Etcd: etcd, Prefix: s.prefix() + "/election", TTL: cfg.Lease, Log: s.log,
 		Self: election.Candidate{
@@ -111,7 +111,7 @@ func New(cfg Config, o Options) (*Server, error) {
 	})
 	s.rpc = metarpc.New(metarpc.Options{
 		Log: s.log, Version: o.Version, Address: cfg.advertised(), Candidates: s.election.Candidates, StartGrace: cfg.DownAfter,
-		Blocker: s.why, Blocked: s.others, Etcd: s.upkeep.Members,
+		Blocker: s.why, Blocked: s.blockedOthers, Etcd: s.maintainer.Members,
 		Restore: s.restorer.restore, LatestBackup: s.copies.last, Identity: o.Identity, ClearEtcd: func() []string { return etcd.On("") },
 	})
 	if o.Registry != nil {
@@ -163,20 +163,20 @@ func (s *Server) Run(ctx context.Context) error {
 		grpc.KeepaliveParams(keepalive.ServerParameters{Time: 10 * time.Second, Timeout: 5 * time.Second}),
 	)
 	s.rpc.Register(server)
-	memory, closeMemory, err := s.remember(ctx)
+	termFile, closeTermFile, err := s.openTermFile(ctx)
 	if err != nil {
 		return errors.Join(err, listener.Close())
 	}
-	defer closeMemory()
+	defer closeTermFile()
 	s.log.Info("metaserver listening", zap.Stringer("address", listener.Addr()), zap.Strings("etcd", s.cfg.Etcd))
 	s.warnOfSealKey()
 	g, ctx := errgroup.WithContext(ctx)
 	g.Go(func() error { s.learnCluster(ctx); return nil })
 	g.Go(func() error { s.followCopies(ctx); return nil })
 	g.Go(func() error { s.logStandby(ctx); return nil })
-	g.Go(func() error { s.upkeep.Run(ctx); return nil })
+	g.Go(func() error { s.maintainer.Run(ctx); return nil })
 	g.Go(func() error { return s.serve(ctx, server, listener) })
-	g.Go(func() error { return s.election.Run(ctx, memory, s.lead) })
+	g.Go(func() error { return s.election.Run(ctx, termFile, s.lead) })
 	err = g.Wait()
 	if cause := context.Cause(ctx); cause != nil && !errors.Is(cause, context.Canceled) {
 		return cause
@@ -184,9 +184,9 @@ func (s *Server) Run(ctx context.Context) error {
 	return err
 }
 
-// remember opens the term file, if there is a data directory, and returns a function that closes it. An unusable
+// openTermFile opens the term file, if there is a data directory, and returns a function that closes it. An unusable
 // directory is not an error, unless another process is using it.
-func (s *Server) remember(ctx context.Context) (*election.TermFile, func(), error) {
+func (s *Server) openTermFile(ctx context.Context) (*election.TermFile, func(), error) {
 	if s.cfg.Dir == "" {
 		return nil, func() {}, nil
 	}
@@ -281,7 +281,7 @@ func (s *Server) lead(ctx context.Context, e *election.Term) error {
 	g.Go(func() error { return t.exports.Run(gctx, t.topology, t.catalog) })
 	g.Go(func() error { return t.credentials.Run(gctx) })
 	g.Go(func() error { return t.expireAudit(gctx, &store.Audit) })
-	g.Go(func() error { return t.direct(gctx) })
+	g.Go(func() error { return t.updateDirectory(gctx) })
 	g.Go(func() error { return t.copy(gctx, store) })
 	if t.router != nil {
 		g.Go(func() error { return t.reach.Run(gctx, t.topology.Cluster(), t.topology.Chunkservers.Up) })

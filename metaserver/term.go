@@ -22,8 +22,8 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
-// directEvery is the maximum interval between updates of the router's directory.
-const directEvery = time.Second
+// directoryEvery is the maximum interval between updates of the router's directory.
+const directoryEvery = time.Second
 
 // majorityPoll is how often a new term checks whether chunkservers have sent heartbeats.
 const majorityPoll = 20 * time.Millisecond
@@ -61,7 +61,7 @@ func (t *term) open(ctx context.Context, store *metastore.Store) error {
 	if o.Cluster, err = readCluster(t.s.cfg.clusterFile()); err != nil {
 		return &blocker{text: err.Error()}
 	}
-	if cut, err := metabackup.RestoreInterrupted(ctx, store); err != nil || cut {
+	if interrupted, err := metabackup.RestoreInterrupted(ctx, store); err != nil || interrupted {
 		return cmp.Or(err, error(&blocker{empty: true, text: "a metadata restore was interrupted: run it again with ashlar cluster restore FILE"}))
 	}
 	if t.history, err = metabackup.OpenHistory(ctx, store, time.Now); errors.As(err, new(*metabackup.SplitBrainError)) {
@@ -160,9 +160,9 @@ func (t *term) presence() *topology.PresenceProber {
 	}
 }
 
-// direct updates the router's directory until ctx is done.
-func (t *term) direct(ctx context.Context) error {
-	tick := time.NewTicker(directEvery)
+// updateDirectory updates the router's directory until ctx is done.
+func (t *term) updateDirectory(ctx context.Context) error {
+	tick := time.NewTicker(directoryEvery)
 	defer tick.Stop()
 	for {
 		if t.router != nil {

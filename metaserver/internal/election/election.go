@@ -22,14 +22,14 @@ import (
 const (
 	// retryPause is the pause between two rounds.
 	retryPause = 500 * time.Millisecond
-	// goodbyeMax is the timeout for revoking the lease after a round. On failure, the next round starts by retrying it.
-	goodbyeMax = time.Second
+	// revokeMax is the timeout for revoking the lease after a round. On failure, the next round starts by retrying it.
+	revokeMax = time.Second
 	// releaseMax is the timeout for revoking a killed process's lease.
 	releaseMax = 2 * time.Second
 	// watchPause is the pause before the watch on the candidates is restarted.
 	watchPause = 50 * time.Millisecond
-	// lookEvery is the interval at which the candidates are polled, in case the member that serves the watch hangs.
-	lookEvery = time.Second
+	// pollEvery is the interval at which the candidates are polled, in case the member that serves the watch hangs.
+	pollEvery = time.Second
 	// candidatesMax limits the number of candidates that are read.
 	candidatesMax = 64
 )
@@ -74,10 +74,10 @@ type Options struct {
 type Election struct {
 	o        Options
 	instance Instance
-	// owed is the last term's lease until it is revoked, and 0 otherwise. released is set once the previous process's
+	// unrevoked is the last term's lease until it is revoked, and 0 otherwise. released is set once the previous process's
 	// lease is gone. Run owns both.
-	owed     clientv3.LeaseID
-	released bool
+	unrevoked clientv3.LeaseID
+	released  bool
 	// again is set if the last term ended with a Pausing error, as the next one probably will. Run owns it.
 	again bool
 	// hurry ends the pause between two rounds.
@@ -166,7 +166,7 @@ func (e *Election) Hurry() {
 // round campaigns once, from granting a lease to revoking it.
 func (e *Election) round(ctx context.Context, m *TermFile, lead func(context.Context, *Term) error) error {
 	// Otherwise the old key would precede the new one.
-	if err := e.giveBack(ctx, e.o.TTL); err != nil {
+	if err := e.revokeLast(ctx, e.o.TTL); err != nil {
 		return fmt.Errorf("revoking the previous term's lease: %w", err)
 	}
 	grant, sent, err := e.grant(ctx)
@@ -192,14 +192,14 @@ func (e *Election) round(ctx context.Context, m *TermFile, lead func(context.Con
 	var wg sync.WaitGroup
 	wg.Go(func() { t.keepAlive(roundCtx, endRound) })
 	defer wg.Wait()
-	e.owed = grant.ID
+	e.unrevoked = grant.ID
 	defer func() {
-		if err := e.giveBack(context.WithoutCancel(ctx), goodbyeMax); err != nil {
+		if err := e.revokeLast(context.WithoutCancel(ctx), revokeMax); err != nil {
 			e.o.Log.Debug("cannot revoke the lease yet", zap.Error(err))
 		}
 	}()
 	defer endRound()
-	if err := e.stand(roundCtx, t); err != nil {
+	if err := e.putKey(roundCtx, t); err != nil {
 		return fmt.Errorf("joining the election: %w", err)
 	}
 	if err := e.await(roundCtx, t.Revision()); err != nil {
@@ -220,8 +220,8 @@ func (e *Election) grant(ctx context.Context) (g *clientv3.LeaseGrantResponse, s
 	return g, sent, err
 }
 
-// stand creates this candidate's key.
-func (e *Election) stand(ctx context.Context, t *Term) error {
+// putKey creates this candidate's key.
+func (e *Election) putKey(ctx context.Context, t *Term) error {
 	value, err := json.Marshal(e.o.Self)
 	if err != nil {
 		return err
@@ -241,7 +241,7 @@ func (e *Election) stand(ctx context.Context, t *Term) error {
 	if !r.Succeeded { // an earlier attempt took effect
 		revision = r.Responses[0].GetResponseRange().GetKvs()[0].CreateRevision
 	}
-	t.stands(key, revision)
+	t.setKey(key, revision)
 	return nil
 }
 
@@ -267,18 +267,18 @@ func (e *Election) await(ctx context.Context, revision int64) error {
 	}
 }
 
-// giveBack revokes the last term's lease after its workers have stopped, so that no candidate has to wait for it to
+// revokeLast revokes the last term's lease after its workers have stopped, so that no candidate has to wait for it to
 // expire.
-func (e *Election) giveBack(ctx context.Context, most time.Duration) error {
-	if e.owed == 0 {
+func (e *Election) revokeLast(ctx context.Context, timeout time.Duration) error {
+	if e.unrevoked == 0 {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, most)
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	if err := e.revoke(ctx, e.owed); err != nil {
+	if err := e.revoke(ctx, e.unrevoked); err != nil {
 		return err
 	}
-	e.owed = 0
+	e.unrevoked = 0
 	return nil
 }
 
@@ -346,7 +346,7 @@ func (e *Election) observeOnce(ctx context.Context) error {
 			}
 		}
 	})
-	again := time.NewTicker(lookEvery)
+	again := time.NewTicker(pollEvery)
 	defer again.Stop()
 	for open := true; open && e.o.Etcd.Current() == member; {
 		select {

@@ -78,8 +78,8 @@ func (t *Term) End() {
 	}
 }
 
-// stands records the election key, which now exists for as long as the term.
-func (t *Term) stands(key string, revision int64) {
+// setKey records the election key, which now exists for as long as the term.
+func (t *Term) setKey(key string, revision int64) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.mu.key, t.mu.revision = key, revision
@@ -178,9 +178,9 @@ func (t *Term) renew(ctx context.Context) error {
 		ask = t.etcd.All
 	}
 	err := ask(ctx, t.ttl/2, func(ctx context.Context, c *clientv3.Client) error {
-		err := t.prolong(ctx, c)
+		err := t.sendKeepAlive(ctx, c)
 		if errors.Is(err, etcdclient.ErrTokenExpired) { // common with a member that has not been used for a few minutes
-			err = t.prolong(ctx, c)
+			err = t.sendKeepAlive(ctx, c)
 		}
 		if err != nil {
 			return err
@@ -193,9 +193,9 @@ func (t *Term) renew(ctx context.Context) error {
 	return err
 }
 
-// prolong sends one keep-alive request to one member. The etcd client's KeepAliveOnce is unsuitable because it retries
+// sendKeepAlive sends one keep-alive request to one member. The etcd client's KeepAliveOnce is unsuitable because it retries
 // without a pause while the member is down.
-func (t *Term) prolong(ctx context.Context, c *clientv3.Client) error {
+func (t *Term) sendKeepAlive(ctx context.Context, c *clientv3.Client) error {
 	stream, err := pb.NewLeaseClient(c.ActiveConnection()).LeaseKeepAlive(ctx)
 	if err != nil {
 		return err

@@ -120,12 +120,12 @@ func (p *AttemptTimeout) After(err error) {
 	}
 }
 
-// Once calls f with the current member's client and a context that expires after most. After attemptMax without a
+// Once calls f with the current member's client and a context that expires after timeout. After attemptMax without a
 // response, or after a transient error, subsequent calls go to another member.
-func (m *Client) Once(ctx context.Context, most time.Duration, f func(context.Context, *clientv3.Client) error) error {
+func (m *Client) Once(ctx context.Context, timeout time.Duration, f func(context.Context, *clientv3.Client) error) error {
 	turn := m.turn.Load()
 	next := func() { m.turn.CompareAndSwap(turn, turn+1) }
-	attempt, cancel := context.WithTimeout(ctx, most)
+	attempt, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	silent := time.AfterFunc(attemptMax, next)
 	defer silent.Stop()
@@ -137,10 +137,10 @@ func (m *Client) Once(ctx context.Context, most time.Duration, f func(context.Co
 }
 
 // All calls f concurrently with each member's client. It returns on the first success, or the first error that f itself
-// produces. A rejection may concern only one member, so it is returned only if no other member succeeds within most. If
+// produces. A rejection may concern only one member, so it is returned only if no other member succeeds within timeout. If
 // no member responds, All returns the last error.
-func (m *Client) All(ctx context.Context, most time.Duration, f func(context.Context, *clientv3.Client) error) error {
-	ctx, cancel := context.WithTimeout(ctx, most)
+func (m *Client) All(ctx context.Context, timeout time.Duration, f func(context.Context, *clientv3.Client) error) error {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	defer cancel()

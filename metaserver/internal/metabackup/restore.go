@@ -48,18 +48,18 @@ func (e *InUseError) Error() string {
 }
 
 // RestoreInterrupted reports whether a restore was interrupted.
-func RestoreInterrupted(ctx context.Context, s *metastore.Store) (cut bool, err error) {
+func RestoreInterrupted(ctx context.Context, s *metastore.Store) (interrupted bool, err error) {
 	err = s.Load(ctx, restoreTable, func(key string, _ []byte) error {
-		cut = cut || key == begunKey
+		interrupted = interrupted || key == begunKey
 		return nil
 	})
-	return cut, err
+	return interrupted, err
 }
 
 // BeginRestore prepares etcd for loading a backup. If etcd holds a cluster that is in use, it returns an *InUseError
 // and changes nothing.
 func BeginRestore(ctx context.Context, s *metastore.Store, h Header) error {
-	cut, err := RestoreInterrupted(ctx, s)
+	interrupted, err := RestoreInterrupted(ctx, s)
 	if err != nil {
 		return err
 	}
@@ -74,7 +74,7 @@ func BeginRestore(ctx context.Context, s *metastore.Store, h Header) error {
 	var b metastore.Batch
 	b.SetFormat(h.Level)
 	for _, t := range tables {
-		if inUseTables[t] && !cut {
+		if inUseTables[t] && !interrupted {
 			return &InUseError{Table: t}
 		}
 		if !keptTables[t] {
@@ -101,8 +101,8 @@ func Replaced(ctx context.Context, s *metastore.Store, cluster string) (yes bool
 }
 
 // Restore loads a verified backup into etcd, after BeginRestore. term is the highest election revision known to have
-// been used. tell is called with the number of stored records after each transaction.
-func Restore(ctx context.Context, s *metastore.Store, file io.Reader, term int64, tell func(done int)) error {
+// been used. progress is called with the number of stored records after each transaction.
+func Restore(ctx context.Context, s *metastore.Store, file io.Reader, term int64, progress func(done int)) error {
 	r, err := NewReader(file)
 	if err != nil {
 		return err
@@ -118,7 +118,7 @@ func Restore(ctx context.Context, s *metastore.Store, file io.Reader, term int64
 			if err := errors.Join(s.Commit(ctx, &b), ctx.Err()); err != nil {
 				return err
 			}
-			tell(done)
+			progress(done)
 			b = metastore.Batch{}
 		}
 		switch {

@@ -141,7 +141,7 @@ type transaction struct {
 	doubt bool
 	// heard is the time of etcd's last response.
 	heard    time.Time
-	patience etcdclient.AttemptTimeout
+	attempts etcdclient.AttemptTimeout
 }
 
 // commit retries a transaction until its outcome is known, the term is over, or etcd has not responded for
@@ -180,15 +180,15 @@ func (s *Store) commit(ctx context.Context, b *Batch) error {
 // try sends a transaction that advances the transaction number by step. If its conditions fail, the response contains
 // the election key and the stored transaction number.
 func (t *transaction) try(ctx context.Context, step uint64, then ...clientv3.Op) (r *clientv3.TxnResponse, err error) {
-	most := min(t.s.o.Etcd.Timeout(&t.patience), t.s.o.Timeout/2) // the end of the term has to wait for this response
-	err = t.s.o.Etcd.Once(ctx, most, func(ctx context.Context, c *clientv3.Client) error {
+	timeout := min(t.s.o.Etcd.Timeout(&t.attempts), t.s.o.Timeout/2) // the end of the term has to wait for this response
+	err = t.s.o.Etcd.Once(ctx, timeout, func(ctx context.Context, c *clientv3.Client) error {
 		r, err = c.Txn(ctx).
 			If(t.s.fence(), clientv3.Compare(clientv3.Value(t.s.key(txnKey)), "=", strconv.FormatUint(t.s.txn.Load(), 10))).
 			Then(append([]clientv3.Op{clientv3.OpPut(t.s.key(txnKey), strconv.FormatUint(t.s.txn.Load()+step, 10))}, then...)...).
 			Else(clientv3.OpGet(t.s.o.ElectionKey), clientv3.OpGet(t.s.key(txnKey))).Commit()
 		return err
 	})
-	t.patience.After(err)
+	t.attempts.After(err)
 	return r, err
 }
 
