@@ -117,6 +117,9 @@ func TestRestoreOlder(t *testing.T) {
 	if v := must(admin.ListVolumes(t.Context(), &metav1.ListVolumesRequest{}))(t); len(v.GetVolumes()) != 1 {
 		t.Errorf("%v", v)
 	}
+	if testing.Short() {
+		return // each loss of etcd takes several seconds
+	}
 	etcd.lose()
 	eventually(t, "the metaserver stands back", func() bool { return d.why() != "" })
 	must(restore(t.Context(), admin, file, true))(t)

@@ -25,6 +25,7 @@ func statusOf(t *testing.T, address string) (*metav1.ClusterStatusReply, string)
 
 // TestEmptyEtcd: a metaserver that finds etcd without records founds no other cluster. It is active again when the records are back.
 func TestEmptyEtcd(t *testing.T) {
+	t.Parallel()
 	cfg := testConfig("emptied")
 	cfg.Dir = t.TempDir()
 	w := &world{}
@@ -61,6 +62,7 @@ func TestEmptyEtcd(t *testing.T) {
 
 // TestOtherSealKey: a metaserver that can open no secret on record leaves it to another one to be active, and both tell why.
 func TestOtherSealKey(t *testing.T) {
+	t.Parallel()
 	key := func(digit string) string {
 		f := filepath.Join(t.TempDir(), "key")
 		if err := os.WriteFile(f, []byte(strings.Repeat(digit, 64)), 0o600); err != nil {
@@ -93,7 +95,7 @@ func TestOtherSealKey(t *testing.T) {
 	third := start(t, cfg, Options{Raiser: w})
 	eventually(t, "one with the right key is active", third.Active)
 	st, _ := statusOf(t, third.address)
-	if all := strings.Join(st.GetProblems(), "\n"); !strings.Contains(all, "Metaserver "+other.address+" cannot take over: the CHAP secrets") {
+	if all := strings.Join(st.GetProblems(), "\n"); !strings.Contains(all, "Metaserver "+other.address+" cannot take over: the stored CHAP secrets") {
 		t.Errorf("problems: %s", all)
 	}
 	third.stop2(t)

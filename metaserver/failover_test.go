@@ -130,7 +130,7 @@ func TestFailover(t *testing.T) {
 	if took := time.Since(begin); took > 6*time.Second {
 		t.Errorf("the failover took %v", took)
 	}
-	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	l := must(client.Admin().ListTargets(ctx, &metav1.ListTargetsRequest{}))(t)
 	if len(l.GetTargets()) != 1 {
@@ -292,7 +292,7 @@ func TestStopped(t *testing.T) {
 	eventually(t, "the second is active", b.Active)
 	// One attempt that only the stopped process gets: it is answered when the process resumes.
 	answer := make(chan error, 1)
-	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	go func() {
 		_, err := onlyTo(t, address).CreateTarget(ctx, &metav1.CreateTargetRequest{Iqn: "iqn.2026-11.com.example:late"})
@@ -361,7 +361,8 @@ func TestKilled(t *testing.T) {
 func TestPowerCut(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
-	cmd, _ := process(t, "power", dir, longLease.String())
+	cmd, address := process(t, "power", dir, longLease.String())
+	must(dial(t, address).Admin().ListVolumes(t.Context(), &metav1.ListVolumesRequest{}))(t) // waits until it holds a lease
 	if err := cmd.Process.Kill(); err != nil {
 		t.Fatal(err)
 	}

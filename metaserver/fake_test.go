@@ -67,7 +67,7 @@ func onlyTo(t *testing.T, address string) metav1.AdminClient {
 func withEtcd(m *testing.M) int {
 	// The tests wait more than they compute.
 	flag.Parse()
-	if err := flag.Set("test.parallel", "6"); err != nil {
+	if err := flag.Set("test.parallel", "12"); err != nil {
 		panic(err)
 	}
 	code := etcdtest.Main(m)
@@ -164,7 +164,7 @@ func (d *daemon) stop(t *testing.T) {
 	select {
 	case <-d.done:
 		close(d.done)
-	case <-time.After(10 * time.Second):
+	case <-time.After(time.Minute):
 		t.Error("the metaserver did not stop")
 	}
 }
@@ -192,7 +192,7 @@ func etcdClient(t *testing.T) *clientv3.Client {
 // eventually polls until f is true.
 func eventually(t *testing.T, what string, f func() bool) {
 	t.Helper()
-	for deadline := time.Now().Add(20 * time.Second); !f(); time.Sleep(20 * time.Millisecond) {
+	for deadline := time.Now().Add(time.Minute); !f(); time.Sleep(20 * time.Millisecond) {
 		if time.Now().After(deadline) {
 			t.Fatalf("not in time: %s", what)
 		}

@@ -143,13 +143,20 @@ func TestMemberIsLost(t *testing.T) {
 		name          string
 		leader, users bool
 		signal        syscall.Signal
+		short         bool
 	}{
-		{"a follower hangs", false, false, syscall.SIGSTOP},
-		{"the leader hangs", true, false, syscall.SIGSTOP},
-		{"the leader dies", true, false, syscall.SIGKILL},
-		{"a follower hangs, with users", false, true, syscall.SIGSTOP},
+		{"a follower hangs", false, false, syscall.SIGSTOP, false},
+		{"the leader hangs", true, false, syscall.SIGSTOP, true},
+		{"the leader dies", true, false, syscall.SIGKILL, false},
+		{"a follower hangs, with users", false, true, syscall.SIGSTOP, true},
 	} {
 		t.Run(c.name, func(t *testing.T) {
+			if testing.Short() {
+				if !c.short {
+					t.Skip("long test: run make test-long")
+				}
+				t.Parallel()
+			}
 			m := startMembers(t)
 			cfg := testConfig("member")
 			cfg.Etcd = m.endpoints

@@ -314,7 +314,7 @@ func TestRestoreOverNothing(t *testing.T) {
 	} else {
 		all[1].stop2(t)
 	}
-	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	st := must(admin.ClusterStatus(ctx, &metav1.ClusterStatusRequest{}))(t)
 	if st.GetClusterId() != info.GetClusterId() {

@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 )
 
@@ -66,14 +67,15 @@ func TestLocked(t *testing.T) {
 }
 
 func TestInUse(t *testing.T) {
-	t.Parallel()
-	dir := t.TempDir()
-	f := open(t, dir)
-	defer f.Close()
-	var used *DirInUseError
-	if _, err := OpenTermFile(t.Context(), dir); !errors.As(err, &used) || used.Dir != dir {
-		t.Errorf("a second one got the directory: %v", err)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		dir := t.TempDir()
+		f := open(t, dir)
+		defer f.Close()
+		var used *DirInUseError
+		if _, err := OpenTermFile(t.Context(), dir); !errors.As(err, &used) || used.Dir != dir {
+			t.Errorf("a second one got the directory: %v", err)
+		}
+	})
 }
 
 // TestNotTrusted: notes that are damaged or about another file or boot count as missing.

@@ -53,6 +53,9 @@ func putValues(t *testing.T, c *clientv3.Client, b []byte) error {
 
 // TestGrowth: a record of 1 MiB that changes 20 times each second takes little more space than it needs.
 func TestGrowth(t *testing.T) {
+	if testing.Short() { // metaserver.TestEtcdFillsUp also covers compaction after growth
+		t.Skip("long test: run make test-long")
+	}
 	t.Parallel()
 	u, c := start(t, 1<<30)
 	for range 200 {
@@ -70,6 +73,9 @@ func TestGrowth(t *testing.T) {
 
 // TestFull: etcd has reached its quota with old versions of a record. It takes changes again without any help.
 func TestFull(t *testing.T) {
+	if testing.Short() { // metaserver.TestFailoverWhenFull also covers a full etcd
+		t.Skip("long test: run make test-long")
+	}
 	t.Parallel()
 	u, c := start(t, 48<<20)
 	var err error

@@ -105,9 +105,13 @@ func TestCut(t *testing.T) {
 func TestFlipped(t *testing.T) {
 	var b bytes.Buffer
 	file(t, &b, 20)
-	refused := 0
+	refused, bits := 0, 8
+	if testing.Short() {
+		bits = 1
+	}
 	for at := range b.Len() {
-		for bit := range 8 {
+		for i := range bits {
+			bit := (at + i) % 8
 			other := bytes.Clone(b.Bytes())
 			other[at] ^= 1 << bit
 			list, err := read(other)
@@ -125,7 +129,7 @@ func TestFlipped(t *testing.T) {
 			}
 		}
 	}
-	if all := 8 * b.Len(); refused < all-8*10 { // 10 bytes are gzip's header
+	if all := bits * b.Len(); refused < all-bits*10 { // 10 bytes are gzip's header
 		t.Errorf("%d of %d refused", refused, all)
 	}
 }
@@ -192,11 +196,15 @@ func TestCompare(t *testing.T) {
 
 // TestMemory writes and reads 100,000 records through a pipe, in less memory than a fifth of them takes.
 func TestMemory(t *testing.T) {
-	const records, bytesMax = 100_000, 6 << 20
+	const bytesMax = 6 << 20
+	records := 100_000
+	if testing.Short() {
+		records = 30_000 // still more than bytesMax
+	}
 	pad := strings.Repeat("0123456789abcdef", 16) // 30 MB in all
 	var most uint64
 	look := func(i int) {
-		if i%20_000 == 0 {
+		if i%(records/5) == 0 {
 			var m runtime.MemStats
 			runtime.GC()
 			runtime.ReadMemStats(&m)
