@@ -312,7 +312,7 @@ func (e *Election) term(ctx context.Context, t *Term, lead func(context.Context,
 	return err
 }
 
-// observe updates the list of candidates until ctx ends.
+// observe updates the list of candidates until ctx is done.
 func (e *Election) observe(ctx context.Context) {
 	for ctx.Err() == nil {
 		if err := e.observeOnce(ctx); err != nil && ctx.Err() == nil {
@@ -400,7 +400,7 @@ func (e *Election) set(list []Candidate, first int64) {
 	}
 }
 
-// pause waits for d or until ctx ends.
+// pause waits for d or until ctx is done.
 func pause(ctx context.Context, d time.Duration) error {
 	t := time.NewTimer(d)
 	defer t.Stop()

@@ -144,13 +144,13 @@ func (m *Client) All(ctx context.Context, timeout time.Duration, f func(context.
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	defer cancel()
-	answers := make(chan error, len(m.clients))
+	responses := make(chan error, len(m.clients))
 	for _, c := range m.clients {
-		wg.Go(func() { answers <- f(ctx, c) })
+		wg.Go(func() { responses <- f(ctx, c) })
 	}
 	var err, refusal error
 	for range m.clients {
-		switch err = <-answers; {
+		switch err = <-responses; {
 		case Refused(err):
 			refusal = err
 		case !transient(err):

@@ -141,16 +141,16 @@ func (u *Maintainer) poll(ctx context.Context) int64 {
 	members, _ := u.Members()
 	var revision int64
 	var wg sync.WaitGroup
-	answers := make([]*clientv3.StatusResponse, len(members))
+	responses := make([]*clientv3.StatusResponse, len(members))
 	for i := range members {
 		wg.Go(func() {
 			ctx, cancel := context.WithTimeout(ctx, pollTimeout)
 			defer cancel()
-			answers[i], _ = u.c.Status(ctx, members[i].Endpoint) // nil if there is no response
+			responses[i], _ = u.c.Status(ctx, members[i].Endpoint) // nil if there is no response
 		})
 	}
 	wg.Wait()
-	for i, r := range answers {
+	for i, r := range responses {
 		m := &members[i]
 		if r == nil {
 			m.missed++

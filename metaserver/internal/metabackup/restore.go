@@ -14,8 +14,8 @@ import (
 // A restore fills the tables in the following order. No metaserver serves a cluster without an id, so an interrupted
 // restore can be started again.
 //
-//	BeginRestore   the format, the record begunKey; all tables are emptied
-//	Restore        the records of the file; last the id of the cluster and the record recoveryKey, and begunKey goes
+//	BeginRestore   writes the format and begunKey, and empties the tables
+//	Restore        writes the records; its last transaction writes the cluster id and recoveryKey, and deletes begunKey
 
 // Tables and keys of a restore.
 const (

@@ -21,7 +21,7 @@ var ErrCompacted = errors.New("metastore: etcd has compacted the revision that i
 // View is the state of all tables at one revision.
 type View struct {
 	s *Store
-	// Format is the version of the records, Revision that of etcd.
+	// Format is the metadata format version, and Revision is etcd's revision.
 	Format   int
 	Revision int64
 }
