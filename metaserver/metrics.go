@@ -15,7 +15,7 @@ type collector struct{ s *Server }
 // Every metaserver exports active and the etcd metrics. Only the active one exports the rest.
 var (
 	activeDesc       = desc("active", "1 on the active metaserver, 0 on a standby.")
-	alarmsDesc       = desc("alarms", "Raised alarms, by id; see docs/alarms.md.", "id", "severity")
+	alarmsDesc       = desc("alarms", "Raised alarms, by id; see docs/reference/alarms.md.", "id", "severity")
 	revisionDesc     = desc("election_revision", "The revision of the election that made this metaserver active.")
 	chunkserversDesc = desc("chunkservers", "Registered chunkservers, by state.", "state")
 	gatewaysDesc     = desc("gateways", "Registered gateways, by state.", "state")
