@@ -130,9 +130,6 @@ func keptClosed(t *testing.T) {
 
 // keptBackup opens the closed cluster without its etcd, and restores its metadata backup.
 func keptBackup(t *testing.T) {
-	if testing.Short() {
-		t.Skip("long test: run make test-long")
-	}
 	ctx, cancel := context.WithTimeout(t.Context(), keptTimeout)
 	defer cancel()
 	dir, want := unpackKept(t, "level-4")
