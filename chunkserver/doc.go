@@ -25,13 +25,4 @@
 //	log/         storage/raftlog
 //	store/       storage/blockstore
 //	records/     copies of the cluster's metadata (storage/recordcopy)
-//
-//	LOCK         held while a chunkserver uses the directory
-//	CHUNKSERVER  the identity of the chunkserver (internal/heartbeat)
-//	GENERATION   rises while the chunkserver serves, so that a copy of the directory is recognised (internal/heartbeat)
-//	ORIGIN       the position from which on no metaserver knows the log (internal/heartbeat); there need not be one
-//	NEWEST       made by an administrator: the directory is to be taken although data may be missing (internal/heartbeat)
-//	PEERS        the copysets that have a peer here (internal/peerlist)
-//	log/         storage/raftlog
-//	store/       storage/blockstore
 package chunkserver

@@ -4,10 +4,6 @@
 //	        lockSpan   lockSpan   lockSpan
 //	data  ├──────────┼──────────┼──────────┤ ...
 //	locks   locks[0]   locks[1]   locks[2]   ... wrapping around after lockCount
-//
-//	        lockSpan   lockSpan   lockSpan
-//	data  ├──────────┼──────────┼──────────┤ ...
-//	locks   locks[0]   locks[1]   locks[2]   ... again from locks[0] after lockCount
 package ram
 
 import (

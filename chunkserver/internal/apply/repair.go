@@ -36,10 +36,6 @@ type Peers interface {
 //	         ┌─ read ── chunkserver 2 (lagging: responds once it has caught up)
 //	block ───┤
 //	         └─ read ── chunkserver 3 ──► checksum matches? ──► replace
-//
-//	         ┌─ read ── chunkserver 2 (lags: answers when it has caught up)
-//	block ───┤
-//	         └─ read ── chunkserver 3 ──► does it fit? ──► in place
 type Repairer struct {
 	self     layout.ChunkserverID
 	peers    Peers

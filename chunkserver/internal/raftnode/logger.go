@@ -10,9 +10,6 @@ import (
 //
 //	Debug, Info ──► dropped        Error ──► Warn
 //	Warning ──────► Debug          Fatal, Panic ──► panic: the node found a broken invariant
-//
-//	Debug, Info ──► nothing        Error ──► Warn
-//	Warning ──────► Debug          Fatal, Panic ──► panic: the node found a broken invariant
 type raftLogger struct{ L *zap.Logger }
 
 // Debug is dropped.

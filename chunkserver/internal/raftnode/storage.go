@@ -13,9 +13,6 @@ import (
 //
 //	raft ── Entries, Term, … ──► raftlog.Group
 //	     ── Snapshot ──────────► the prepared raft snapshot, or a request for one
-//
-//	raft ── Entries, Term, … ──► raftlog.Group
-//	     ── Snapshot ──────────► the image that was made ready, or an order for one
 type storage struct {
 	*raftlog.Group
 	n *Node

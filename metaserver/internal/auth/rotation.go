@@ -44,10 +44,6 @@ var ErrNoSealKey = apierr.New(apierr.Precondition, "the metaservers have no seal
 //	old, new   the new authority is distributed to all machines
 //	new, old   the new authority signs, and all machines renew their certificates
 //	new        connections with certificates of the old authority are closed
-//
-//	old, new   all machines learn to trust the new authority
-//	new, old   the new authority signs, and all machines renew their certificates
-//	new        connections with certificates of the old authority end
 type Rotation struct{ c *Credentials }
 
 // RotateAuthority starts a rotation, unless one is in progress. With force, the rotation does not wait for silent

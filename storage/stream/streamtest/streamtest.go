@@ -1,8 +1,6 @@
 // Package streamtest provides the other end of a stream, for tests of packages that use streams.
 //
 //	test ─► Peer.Send ─► Queue ─► stream ══ the code under test ══ stream ─► Peer.Recv ─► test
-//
-//	test ─► Peer.Send ─► Queue ─► stream ══ the code under test ══ stream ─► Peer.Recv ─► test
 package streamtest
 
 import (
