@@ -23,6 +23,9 @@ declare -A packages=(
   [chromium]=chromium [npm]=npm
 )
 
+# package → a service that it starts. The tests start their own, and tgt would occupy the port of "ashlar dev".
+declare -A services=([tgt]=tgt [prometheus]=prometheus [open-isns-server]=isnsd)
+
 installed() {
   case $1 in
     /*) compgen -G "$1" ;;
@@ -56,6 +59,12 @@ if [ ${#missing[@]} -gt 0 ]; then
   as_root timeout --foreground 600 apt-get -qq update
   as_root env DEBIAN_FRONTEND=noninteractive timeout --foreground 1800 \
     apt-get -qq install -y --no-install-recommends "${missing[@]}" >/dev/null
+  for p in "${missing[@]}"; do
+    if [ -n "${services[$p]-}" ] && [ -d /run/systemd/system ]; then
+      echo "test-deps: disabling the service ${services[$p]}, which was just installed"
+      as_root systemctl --quiet disable --now "${services[$p]}"
+    fi
+  done
 fi
 
 if ! bash scripts/e2e/vm/build.sh --check; then
