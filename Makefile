@@ -32,23 +32,24 @@ AXE         := $(TOOLS)/axe.min.js
 # The packages of the unit layer, the one that takes longest first.
 UNIT_PKGS = ./storage/blockstore $(shell $(GO) list ./... | grep -vE '/(scripts/(lint|e2e)|storage/blockstore)$$')
 
-# The simulation layer: the tests that draw operations and faults from seeds and compare with a model or check the
-# history. They are tests of their packages, and the unit layer runs them too, with -race. Here they run without it:
+# The simulation layer: tests that draw operations and faults from a seed, and compare the result with a model or check
+# the history. They run without -race, which allows more seeds than in the unit layer.
 #   storage/raftlog                 operations; a crash at every write and sync
 #   storage/blockstore              operations, crashes, power cuts; its allocator
-#   storage/volume                  links that lose, delay and repeat; leaders that move
+#   storage/volume                  links that lose, delay and duplicate messages; leaders that move
 #   chunkserver/internal/copyset    replicas that apply the same log, one of which restarts
 #   chunkserver/internal/multiraft  power cuts; lost messages, partitions and moved leaders, checked for linearizability
-#   chunkserver/internal/sim        whole clusters of chunkservers, repeatable: crashes, partitions, stops, slow disks; every crash
-#                                   point of a short run; deliberate bugs, each of which has to be found (500 seeds from SIM_SEED on);
-#                                   snapshots (100 seeds) and clones (60 seeds) beside these faults
-#   chunkserver/internal/sim/hosts  hosts that share a volume through two gateways, and deliberate bugs (500 seeds from SIM_SEED on)
-#   gateway/internal/iscsi/session        random PDUs
-# SIM_SEED is added to the seeds of storage/volume and of copyset, and is the first of sim. The other seeds are fixed in the tests, except that
-# session draws another one each time and that in multiraft time and scheduling differ each time.
+#   chunkserver/internal/sim        whole clusters with snapshots and clones: crashes, partitions, pauses, slow disks; every
+#                                   crash point of a short run; deliberate bugs, each of which must be found
+#   chunkserver/internal/sim/hosts  hosts that share a volume through two gateways, and deliberate bugs
+#   gateway/internal/iscsi/session  random PDUs
+# The tests that count allocations in blockstore and portal run here too, because the race detector allocates.
+# SIM_SEED is added to the seeds of storage/volume and copyset, and is the first seed of sim. session draws a new seed for
+# each run, and multiraft depends on real time and scheduling. The other seeds are fixed.
 SIM_PKGS  = $(addprefix ./,storage/raftlog storage/blockstore/... storage/volume chunkserver/internal/copyset \
-            chunkserver/internal/multiraft chunkserver/internal/sim chunkserver/internal/sim/hosts gateway/internal/iscsi/session)
-SIM_RUN   = ^Test(Crash.*|Model|AllocatorModel|MoveKeepsContentAndSpace|AgainstModel|CompareAndWriteTakesEffectOnce|Replicas|PowerCut|Linearizable|Random|Sim.*|Hosts.*)$$
+            chunkserver/internal/multiraft chunkserver/internal/sim chunkserver/internal/sim/hosts gateway/internal/iscsi/session \
+            gateway/internal/iscsi/portal)
+SIM_RUN   = ^Test(Crash.*|Model|AllocatorModel|MoveKeepsContentAndSpace|AgainstModel|CompareAndWriteTakesEffectOnce|Replicas|PowerCut|Linearizable|Random|Sim.*|Hosts.*|Allocations|NoAllocation)$$
 SIM_COUNT ?= 20
 
 # The packages with tests of real processes.
@@ -82,7 +83,7 @@ alarms: reference
 
 .PHONY: api
 api: ## store the Go API of a release, which later code has to keep (RELEASE=name; FROM=DIR with the source of an earlier one)
-	$(if $(RELEASE),,$(error name the release: make api RELEASE=0.2.0))
+	$(if $(RELEASE),,$(error name the release: make api RELEASE=0.3.0))
 	$(GO) test -count=1 ./scripts/lint -run '^TestAPI$$' -api.store '$(RELEASE)' -api.from '$(abspath $(FROM))'
 
 .PHONY: picture
