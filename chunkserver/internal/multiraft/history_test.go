@@ -3,6 +3,7 @@ package multiraft
 import (
 	"math/rand/v2"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -21,18 +22,20 @@ func TestLinearizable(t *testing.T) {
 	stop := make(chan struct{})
 	var mu sync.Mutex
 	var history []*linearizability.Op
+	var completed atomic.Int64
 	begin := time.Now()
 	var wg sync.WaitGroup
 	for client := range 4 {
 		wg.Go(func() {
-			h := c.client(client, begin, stop)
+			h := c.client(client, begin, stop, &completed)
 			mu.Lock()
 			defer mu.Unlock()
 			history = append(history, h...)
 		})
 	}
 	rng := rand.New(rand.NewPCG(7, 7))
-	for range 5 {
+	// A slow machine gets more rounds of faults, until the history is long enough to mean something.
+	for round := 0; round < 5 || completed.Load() < 100 && round < 200; round++ {
 		id := layout.ChunkserverID(rng.IntN(3) + 1)
 		switch rng.IntN(4) {
 		case 0:
@@ -69,7 +72,7 @@ func TestLinearizable(t *testing.T) {
 }
 
 // client works until stop. A write without an answer at that time may take effect later.
-func (c *cluster) client(n int, begin time.Time, stop chan struct{}) (history []*linearizability.Op) {
+func (c *cluster) client(n int, begin time.Time, stop chan struct{}, completed *atomic.Int64) (history []*linearizability.Op) {
 	rng := rand.New(rand.NewPCG(uint64(n), 1))
 	for v := byte(n); ; v += 4 {
 		o := &linearizability.Op{First: rng.IntN(3), N: 1, Call: int64(time.Since(begin))}
@@ -101,6 +104,7 @@ func (c *cluster) client(n int, begin time.Time, stop chan struct{}) (history []
 		}
 		o.Return = int64(time.Since(begin))
 		history = append(history, o)
+		completed.Add(1)
 		time.Sleep(time.Millisecond)
 	}
 }
