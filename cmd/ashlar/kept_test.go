@@ -141,6 +141,11 @@ func keptBackup(t *testing.T) {
 			t.Fatal(err)
 		}
 	})
+	// "cluster restore" stops waiting if the chunkservers start so slowly that the alarm volume-unreconciled is raised.
+	await(t, "all volumes are reconciled", func() bool {
+		r, err := c.Admin.ListVolumes(ctx, &metav1.ListVolumesRequest{})
+		return err == nil && !slices.ContainsFunc(r.GetVolumes(), (*metav1.Volume).GetReconciling)
+	})
 	if _, err := c.Run(ctx, "volume", "accept", "ledger"); err != nil { // it has a reservation
 		t.Error(err)
 	}
