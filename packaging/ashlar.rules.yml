@@ -177,7 +177,7 @@ groups:
         labels: {id: replicas-lagging, severity: warning}
         annotations:
           summary: "Replicas are lagging"
-          description: "A chunkserver that was down catches up automatically. Otherwise, check the network and the disk of the chunkservers that are behind. Run ashlar cluster status for the details."
+          description: "A restarted chunkserver catches up automatically. Otherwise, check the network and the disk of the chunkservers that are behind. Run ashlar cluster status for the details."
       - alert: AshlarMoveWaits
         expr: "max without (instance) (ashlar_metaserver_alarms{id=\"move-waits\"}) > 0"
         for: 2m

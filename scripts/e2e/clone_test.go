@@ -121,7 +121,7 @@ func TestClones(t *testing.T) {
 		v.run("target unmap " + v.target + " --lun 0")
 		v.run("volume delete VOL --with-snapshots --now")
 	}
-	eventually(t, "the status tells of the bases", func() bool { return strings.Contains(admin(t, cl, "cluster", "status"), "Clones need 4.0 MiB") })
+	eventually(t, "the status tells of the bases", func() bool { return strings.Contains(admin(t, cl, "cluster", "status"), "Clones still use 4.0 MiB") })
 	grandchild.whole("without its parents")
 	says(t, grandchild.run("volume show VOL"), "child@s (deleted", "depth 2")
 	says(t, grandchild.run("volume flatten VOL --wait"), "has all its data itself")

@@ -137,7 +137,7 @@ var (
 		ID: "replicas-lagging", Severity: Warning, Title: "Replicas are lagging",
 		Text: "{copysets} a replica that is behind: data is safe, but one more failure may stop I/O. For example copyset {copyset}: " +
 			"{example}.",
-		Remedy: "A chunkserver that was down catches up automatically. Otherwise, check the network and the disk of {chunkservers}.",
+		Remedy: "A restarted chunkserver catches up automatically. Otherwise, check the network and the disk of {chunkservers}.",
 	})
 	MoveWaits = row(Kind{
 		ID: "move-waits", Severity: Warning, Title: "A replica move is waiting for a chunkserver that is down",
