@@ -62,7 +62,7 @@ type operation struct {
 	begun, gate chan struct{}
 }
 
-// holdUp returns an operation of the disks of the next cluster.
+// holdUp returns an operation of the disks of the next cluster. It changes wrapFS, so the test must not be parallel.
 func holdUp(t *testing.T, kind vfs.OpKind) *operation {
 	o := &operation{begun: make(chan struct{}), gate: make(chan struct{})}
 	old := wrapFS
@@ -82,7 +82,6 @@ func holdUp(t *testing.T, kind vfs.OpKind) *operation {
 // TestImageIsLetGoBesideRaft: an image that nobody wants any more was the last to have some blocks, and the disk takes its time to take
 // them back. Neither raft nor the applier waits for that.
 func TestImageIsLetGoBesideRaft(t *testing.T) {
-	t.Parallel()
 	slow := holdUp(t, vfs.OpPunchHole)
 	c := newCluster(t, 1, func(cfg *Config) {
 		cfg.CheckpointEvery, cfg.Workers, cfg.Appliers, cfg.ElectionTicks = time.Hour, 1, 1, 100 // the image stays until it is dropped
@@ -117,7 +116,6 @@ func TestImageIsLetGoBesideRaft(t *testing.T) {
 // TestRefusedImageBesideACheckpoint: raft does not want an image that came in, while a checkpoint waits for the disk. The image's blocks
 // are given back behind the checkpoint, and no raft group waits for that.
 func TestRefusedImageBesideACheckpoint(t *testing.T) {
-	t.Parallel()
 	slow := holdUp(t, vfs.OpSync)
 	c := newCluster(t, 1, func(cfg *Config) { cfg.CheckpointEvery, cfg.Workers = time.Hour, 1 })
 	c.found(1)
