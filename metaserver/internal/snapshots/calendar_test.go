@@ -10,20 +10,21 @@ import (
 )
 
 // TestCalendarTimes follows a schedule from its first snapshot on. Each day has one snapshot, also when its time is skipped or repeated.
+// The dates are in the past, because the tzdata package changes the rules for future dates.
 func TestCalendarTimes(t *testing.T) {
 	const la, berlin = "America/Los_Angeles", "Europe/Berlin"
 	for _, tc := range []struct {
 		plan        ScheduleRequest
 		first, want string
 	}{
-		{ScheduleRequest{Every: day, At: "02:30", Zone: la}, "2027-03-13 01:00", "Mar 13 02:30 -0800, Mar 14 03:00 -0700, Mar 15 02:30 -0700"},
-		{ScheduleRequest{Every: day, At: "2:30", Zone: berlin}, "2027-03-27 12:00", "Mar 28 03:00 +0200, Mar 29 02:30 +0200, Mar 30 02:30 +0200"},
-		{ScheduleRequest{Every: day, At: "01:30", Zone: la}, "2027-11-06 12:00", "Nov 7 01:30 -0700, Nov 8 01:30 -0800, Nov 9 01:30 -0800"},
-		{ScheduleRequest{Every: day, Zone: "America/Havana"}, "2027-03-13 12:00", "Mar 14 01:00 -0400, Mar 15 00:00 -0400, Mar 16 00:00 -0400"},
-		{ScheduleRequest{Every: 7 * day}, "2027-01-01 12:00", "Jan 4 00:00 +0000, Jan 11 00:00 +0000, Jan 18 00:00 +0000"},
-		{ScheduleRequest{Every: 7 * day, At: "23:00", Zone: la}, "2027-03-08 22:00", "Mar 8 23:00 -0800, Mar 15 23:00 -0700, Mar 22 23:00 -0700"},
-		{ScheduleRequest{Months: 1}, "2027-12-31 12:00", "Jan 1 00:00 +0000, Feb 1 00:00 +0000, Mar 1 00:00 +0000"},
-		{ScheduleRequest{Months: 3, At: "03:00", Zone: "Asia/Kolkata"}, "2027-01-01 02:00", "Jan 1 03:00 +0530, Apr 1 03:00 +0530, Jul 1 03:00 +0530"},
+		{ScheduleRequest{Every: day, At: "02:30", Zone: la}, "2021-03-13 01:00", "Mar 13 02:30 -0800, Mar 14 03:00 -0700, Mar 15 02:30 -0700"},
+		{ScheduleRequest{Every: day, At: "2:30", Zone: berlin}, "2021-03-27 12:00", "Mar 28 03:00 +0200, Mar 29 02:30 +0200, Mar 30 02:30 +0200"},
+		{ScheduleRequest{Every: day, At: "01:30", Zone: la}, "2021-11-06 12:00", "Nov 7 01:30 -0700, Nov 8 01:30 -0800, Nov 9 01:30 -0800"},
+		{ScheduleRequest{Every: day, Zone: "America/Havana"}, "2021-03-13 12:00", "Mar 14 01:00 -0400, Mar 15 00:00 -0400, Mar 16 00:00 -0400"},
+		{ScheduleRequest{Every: 7 * day}, "2021-01-01 12:00", "Jan 4 00:00 +0000, Jan 11 00:00 +0000, Jan 18 00:00 +0000"},
+		{ScheduleRequest{Every: 7 * day, At: "23:00", Zone: la}, "2021-03-08 22:00", "Mar 8 23:00 -0800, Mar 15 23:00 -0700, Mar 22 23:00 -0700"},
+		{ScheduleRequest{Months: 1}, "2021-12-31 12:00", "Jan 1 00:00 +0000, Feb 1 00:00 +0000, Mar 1 00:00 +0000"},
+		{ScheduleRequest{Months: 3, At: "03:00", Zone: "Asia/Kolkata"}, "2021-01-01 02:00", "Jan 1 03:00 +0530, Apr 1 03:00 +0530, Jul 1 03:00 +0530"},
 	} {
 		tc.plan.Keep = "1"
 		c, err := tc.plan.schedule()
@@ -74,7 +75,7 @@ func TestRulesUseTheLocalDay(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	first := time.Date(2027, 3, 14, 0, 30, 0, 0, time.UTC)
+	first := time.Date(2021, 3, 14, 0, 30, 0, 0, time.UTC)
 	if gone := c.unkept([]*Record{{Scheduled: true, CreatedUnixMs: first.UnixMilli()}}, first.Add(23*time.Hour)); len(gone) != 0 {
 		t.Error("the snapshot of the day before is deleted")
 	}
