@@ -27,7 +27,8 @@ type DigestRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// chunkserver is the id of the intended chunkserver. Any other one rejects the request.
 	Chunkserver uint64 `protobuf:"varint,1,opt,name=chunkserver,proto3" json:"chunkserver,omitempty"`
-	Copyset     uint64 `protobuf:"varint,2,opt,name=copyset,proto3" json:"copyset,omitempty"`
+	// copyset is the id of the copyset.
+	Copyset uint64 `protobuf:"varint,2,opt,name=copyset,proto3" json:"copyset,omitempty"`
 	// start makes the leader propose an entry at which each replica computes its digest.
 	Start         bool `protobuf:"varint,3,opt,name=start,proto3" json:"start,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -90,16 +91,20 @@ type DigestReply struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// asked is the index of the last requested digest. That digest is complete when index equals asked.
 	Asked uint64 `protobuf:"varint,1,opt,name=asked,proto3" json:"asked,omitempty"`
-	Peer  uint64 `protobuf:"varint,2,opt,name=peer,proto3" json:"peer,omitempty"`
+	// peer is the id of the peer that computed the digest.
+	Peer uint64 `protobuf:"varint,2,opt,name=peer,proto3" json:"peer,omitempty"`
+	// index is the log index at which the digest was computed.
 	Index uint64 `protobuf:"varint,3,opt,name=index,proto3" json:"index,omitempty"`
 	// format and sum are as in ashlar.meta.v1.ReplicaDigest. state is a 16-byte digest of the replicated state only.
 	Format uint32 `protobuf:"varint,4,opt,name=format,proto3" json:"format,omitempty"`
 	Sum    []byte `protobuf:"bytes,5,opt,name=sum,proto3" json:"sum,omitempty"`
 	State  []byte `protobuf:"bytes,6,opt,name=state,proto3" json:"state,omitempty"`
 	// chunks lists the chunks that have blocks, ordered by volume and number.
-	Chunks      []*ChunkDigest `protobuf:"bytes,7,rep,name=chunks,proto3" json:"chunks,omitempty"`
-	EndedUnixMs int64          `protobuf:"varint,8,opt,name=ended_unix_ms,json=endedUnixMs,proto3" json:"ended_unix_ms,omitempty"`
-	Blocks      uint64         `protobuf:"varint,9,opt,name=blocks,proto3" json:"blocks,omitempty"`
+	Chunks []*ChunkDigest `protobuf:"bytes,7,rep,name=chunks,proto3" json:"chunks,omitempty"`
+	// ended_unix_ms is when the computation finished.
+	EndedUnixMs int64 `protobuf:"varint,8,opt,name=ended_unix_ms,json=endedUnixMs,proto3" json:"ended_unix_ms,omitempty"`
+	// blocks is the number of blocks of 4096 bytes that the digest covers.
+	Blocks uint64 `protobuf:"varint,9,opt,name=blocks,proto3" json:"blocks,omitempty"`
 	// took_us is how long it took to compute, in µs.
 	TookUs        uint64 `protobuf:"varint,10,opt,name=took_us,json=tookUs,proto3" json:"took_us,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -207,11 +212,15 @@ func (x *DigestReply) GetTookUs() uint64 {
 }
 
 type ChunkDigest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Volume        uint64                 `protobuf:"varint,1,opt,name=volume,proto3" json:"volume,omitempty"`
-	Chunk         uint32                 `protobuf:"varint,2,opt,name=chunk,proto3" json:"chunk,omitempty"`
-	Blocks        uint32                 `protobuf:"varint,3,opt,name=blocks,proto3" json:"blocks,omitempty"`
-	Sum           uint64                 `protobuf:"fixed64,4,opt,name=sum,proto3" json:"sum,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// volume is the id of the chunk's volume.
+	Volume uint64 `protobuf:"varint,1,opt,name=volume,proto3" json:"volume,omitempty"`
+	// chunk is the index of the chunk within the volume.
+	Chunk uint32 `protobuf:"varint,2,opt,name=chunk,proto3" json:"chunk,omitempty"`
+	// blocks is the number of allocated blocks of 4096 bytes in the chunk.
+	Blocks uint32 `protobuf:"varint,3,opt,name=blocks,proto3" json:"blocks,omitempty"`
+	// sum is the chunk's 8-byte digest.
+	Sum           uint64 `protobuf:"fixed64,4,opt,name=sum,proto3" json:"sum,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -330,11 +339,14 @@ func (x *ScrubRequest) GetStart() bool {
 
 // ScrubTally counts the blocks of one pass.
 type ScrubTally struct {
-	state          protoimpl.MessageState `protogen:"open.v1"`
-	VerifiedBlocks uint64                 `protobuf:"varint,1,opt,name=verified_blocks,json=verifiedBlocks,proto3" json:"verified_blocks,omitempty"`
-	DamagedBlocks  uint64                 `protobuf:"varint,2,opt,name=damaged_blocks,json=damagedBlocks,proto3" json:"damaged_blocks,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// verified_blocks is the number of blocks read, of 4096 bytes each.
+	VerifiedBlocks uint64 `protobuf:"varint,1,opt,name=verified_blocks,json=verifiedBlocks,proto3" json:"verified_blocks,omitempty"`
+	// damaged_blocks failed their checksum or were unreadable.
+	DamagedBlocks uint64 `protobuf:"varint,2,opt,name=damaged_blocks,json=damagedBlocks,proto3" json:"damaged_blocks,omitempty"`
 	// repaired_blocks were replaced with a good copy, or were overwritten or freed in the meantime.
-	RepairedBlocks     uint64 `protobuf:"varint,3,opt,name=repaired_blocks,json=repairedBlocks,proto3" json:"repaired_blocks,omitempty"`
+	RepairedBlocks uint64 `protobuf:"varint,3,opt,name=repaired_blocks,json=repairedBlocks,proto3" json:"repaired_blocks,omitempty"`
+	// unrepairable_blocks are the damaged blocks that could not be repaired.
 	UnrepairableBlocks uint64 `protobuf:"varint,4,opt,name=unrepairable_blocks,json=unrepairableBlocks,proto3" json:"unrepairable_blocks,omitempty"`
 	// skipped_chunks are those whose extent map could not be read.
 	SkippedChunks uint64 `protobuf:"varint,5,opt,name=skipped_chunks,json=skippedChunks,proto3" json:"skipped_chunks,omitempty"`
@@ -409,14 +421,19 @@ func (x *ScrubTally) GetSkippedChunks() uint64 {
 
 // ScrubFinding is a damaged block of 4096 bytes.
 type ScrubFinding struct {
-	state   protoimpl.MessageState `protogen:"open.v1"`
-	Copyset uint64                 `protobuf:"varint,1,opt,name=copyset,proto3" json:"copyset,omitempty"`
-	Volume  uint64                 `protobuf:"varint,2,opt,name=volume,proto3" json:"volume,omitempty"`
-	Chunk   uint32                 `protobuf:"varint,3,opt,name=chunk,proto3" json:"chunk,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// copyset is the id of the block's copyset.
+	Copyset uint64 `protobuf:"varint,1,opt,name=copyset,proto3" json:"copyset,omitempty"`
+	// volume is the id of the block's volume.
+	Volume uint64 `protobuf:"varint,2,opt,name=volume,proto3" json:"volume,omitempty"`
+	// chunk is the index of the block's chunk within the volume.
+	Chunk uint32 `protobuf:"varint,3,opt,name=chunk,proto3" json:"chunk,omitempty"`
 	// block is its number within the chunk.
-	Block      uint32 `protobuf:"varint,4,opt,name=block,proto3" json:"block,omitempty"`
-	TimeUnixMs int64  `protobuf:"varint,5,opt,name=time_unix_ms,json=timeUnixMs,proto3" json:"time_unix_ms,omitempty"`
-	Repaired   bool   `protobuf:"varint,6,opt,name=repaired,proto3" json:"repaired,omitempty"`
+	Block uint32 `protobuf:"varint,4,opt,name=block,proto3" json:"block,omitempty"`
+	// time_unix_ms is when the damage was found.
+	TimeUnixMs int64 `protobuf:"varint,5,opt,name=time_unix_ms,json=timeUnixMs,proto3" json:"time_unix_ms,omitempty"`
+	// repaired means that the block was replaced with a good copy, or has since been overwritten or freed.
+	Repaired bool `protobuf:"varint,6,opt,name=repaired,proto3" json:"repaired,omitempty"`
 	// problem is what was wrong with it, error why it was not repaired.
 	Problem string `protobuf:"bytes,7,opt,name=problem,proto3" json:"problem,omitempty"`
 	Error   string `protobuf:"bytes,8,opt,name=error,proto3" json:"error,omitempty"`
@@ -522,8 +539,9 @@ func (x *ScrubFinding) GetContentVersion() uint64 {
 type ScrubReply struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// pass is the number of the current or last pass. After start, it is the number of the requested pass.
-	Pass    uint64 `protobuf:"varint,1,opt,name=pass,proto3" json:"pass,omitempty"`
-	Running bool   `protobuf:"varint,2,opt,name=running,proto3" json:"running,omitempty"`
+	Pass uint64 `protobuf:"varint,1,opt,name=pass,proto3" json:"pass,omitempty"`
+	// running reports whether a pass is in progress.
+	Running bool `protobuf:"varint,2,opt,name=running,proto3" json:"running,omitempty"`
 	// tally belongs to the current pass, and last to the last complete one, whose number is last_pass.
 	Tally    *ScrubTally `protobuf:"bytes,3,opt,name=tally,proto3" json:"tally,omitempty"`
 	Last     *ScrubTally `protobuf:"bytes,4,opt,name=last,proto3" json:"last,omitempty"`

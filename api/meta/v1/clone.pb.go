@@ -25,9 +25,11 @@ const (
 
 // Base is the snapshot from which a volume inherits the blocks that it has not changed.
 type Base struct {
-	state    protoimpl.MessageState `protogen:"open.v1"`
-	VolumeId uint64                 `protobuf:"varint,1,opt,name=volume_id,json=volumeId,proto3" json:"volume_id,omitempty"`
-	Cut      uint64                 `protobuf:"varint,2,opt,name=cut,proto3" json:"cut,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// volume_id is the id of the snapshot's volume.
+	VolumeId uint64 `protobuf:"varint,1,opt,name=volume_id,json=volumeId,proto3" json:"volume_id,omitempty"`
+	// cut identifies the snapshot within that volume, as in Snapshot.
+	Cut uint64 `protobuf:"varint,2,opt,name=cut,proto3" json:"cut,omitempty"`
 	// name is VOLUME@NAME. If deleted is set, the snapshot has been deleted but its data is kept for its clones, and name
 	// is the one it had when it was cloned.
 	Name    string `protobuf:"bytes,3,opt,name=name,proto3" json:"name,omitempty"`
@@ -109,9 +111,10 @@ type Work struct {
 	// kind is clone, rollback, flatten or import.
 	Kind string `protobuf:"bytes,1,opt,name=kind,proto3" json:"kind,omitempty"`
 	// done and total are the progress of a flatten, in bytes.
-	Done          uint64 `protobuf:"varint,2,opt,name=done,proto3" json:"done,omitempty"`
-	Total         uint64 `protobuf:"varint,3,opt,name=total,proto3" json:"total,omitempty"`
-	StartedUnixMs int64  `protobuf:"varint,4,opt,name=started_unix_ms,json=startedUnixMs,proto3" json:"started_unix_ms,omitempty"`
+	Done  uint64 `protobuf:"varint,2,opt,name=done,proto3" json:"done,omitempty"`
+	Total uint64 `protobuf:"varint,3,opt,name=total,proto3" json:"total,omitempty"`
+	// started_unix_ms is when the operation started.
+	StartedUnixMs int64 `protobuf:"varint,4,opt,name=started_unix_ms,json=startedUnixMs,proto3" json:"started_unix_ms,omitempty"`
 	// error is why the last attempt failed. The metaserver retries.
 	Error         string `protobuf:"bytes,5,opt,name=error,proto3" json:"error,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -184,9 +187,11 @@ func (x *Work) GetError() string {
 }
 
 type CloneVolumeRequest struct {
-	state    protoimpl.MessageState `protogen:"open.v1"`
-	Volume   string                 `protobuf:"bytes,1,opt,name=volume,proto3" json:"volume,omitempty"`
-	Snapshot string                 `protobuf:"bytes,2,opt,name=snapshot,proto3" json:"snapshot,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// volume is the name of the source volume.
+	Volume string `protobuf:"bytes,1,opt,name=volume,proto3" json:"volume,omitempty"`
+	// snapshot is the name of the source volume's snapshot.
+	Snapshot string `protobuf:"bytes,2,opt,name=snapshot,proto3" json:"snapshot,omitempty"`
 	// name is the name of the new volume.
 	Name          string `protobuf:"bytes,3,opt,name=name,proto3" json:"name,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -246,7 +251,8 @@ func (x *CloneVolumeRequest) GetName() string {
 
 type FlattenVolumeRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	Name  string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	// name is the name of the volume.
+	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
 	// cancel stops a flatten. Data that was already copied is kept.
 	Cancel        bool `protobuf:"varint,2,opt,name=cancel,proto3" json:"cancel,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -298,9 +304,11 @@ func (x *FlattenVolumeRequest) GetCancel() bool {
 }
 
 type RollbackVolumeRequest struct {
-	state    protoimpl.MessageState `protogen:"open.v1"`
-	Name     string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
-	Snapshot string                 `protobuf:"bytes,2,opt,name=snapshot,proto3" json:"snapshot,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// name is the name of the volume.
+	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	// snapshot is the name of the snapshot to revert to.
+	Snapshot string `protobuf:"bytes,2,opt,name=snapshot,proto3" json:"snapshot,omitempty"`
 	// attached allows the rollback while hosts are logged in.
 	Attached bool `protobuf:"varint,3,opt,name=attached,proto3" json:"attached,omitempty"`
 	// keep_as names the snapshot of the current content. The default is before-rollback-DATE-TIME.
@@ -368,8 +376,9 @@ func (x *RollbackVolumeRequest) GetKeepAs() string {
 }
 
 type WriteImportRequest struct {
-	state    protoimpl.MessageState `protogen:"open.v1"`
-	VolumeId uint64                 `protobuf:"varint,1,opt,name=volume_id,json=volumeId,proto3" json:"volume_id,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// volume_id is the id of the volume that BeginImport returned.
+	VolumeId uint64 `protobuf:"varint,1,opt,name=volume_id,json=volumeId,proto3" json:"volume_id,omitempty"`
 	// pieces has at most 256 entries and 4 MiB in total. The caller must never write different data to the same range.
 	Pieces        []*ImportPiece `protobuf:"bytes,2,rep,name=pieces,proto3" json:"pieces,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -519,8 +528,9 @@ func (*WriteImportReply) Descriptor() ([]byte, []int) {
 }
 
 type FinishImportRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	VolumeId      uint64                 `protobuf:"varint,1,opt,name=volume_id,json=volumeId,proto3" json:"volume_id,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// volume_id is the id of the volume that BeginImport returned.
+	VolumeId      uint64 `protobuf:"varint,1,opt,name=volume_id,json=volumeId,proto3" json:"volume_id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }

@@ -31,8 +31,10 @@ const (
 type VolumeState int32
 
 const (
+	// VOLUME_STATE_UNSPECIFIED: never returned.
 	VolumeState_VOLUME_STATE_UNSPECIFIED VolumeState = 0
-	VolumeState_VOLUME_STATE_ACTIVE      VolumeState = 1
+	// VOLUME_STATE_ACTIVE: the normal state, in which hosts can use the volume.
+	VolumeState_VOLUME_STATE_ACTIVE VolumeState = 1
 	// VOLUME_STATE_DELETING: the volume is permanently deleted, and its space is being freed.
 	VolumeState_VOLUME_STATE_DELETING VolumeState = 2
 	// VOLUME_STATE_DOUBTED: older metadata was restored, and hosts cannot use the volume until AcceptVolume confirms it.
@@ -101,10 +103,14 @@ func (VolumeState) EnumDescriptor() ([]byte, []int) {
 type ChunkserverState int32
 
 const (
+	// CHUNKSERVER_STATE_UNSPECIFIED: never returned.
 	ChunkserverState_CHUNKSERVER_STATE_UNSPECIFIED ChunkserverState = 0
-	ChunkserverState_CHUNKSERVER_STATE_UP          ChunkserverState = 1
-	ChunkserverState_CHUNKSERVER_STATE_DOWN        ChunkserverState = 2
-	ChunkserverState_CHUNKSERVER_STATE_DRAINING    ChunkserverState = 3
+	// CHUNKSERVER_STATE_UP: heartbeats arrive, and the chunkserver is not being drained.
+	ChunkserverState_CHUNKSERVER_STATE_UP ChunkserverState = 1
+	// CHUNKSERVER_STATE_DOWN: the chunkserver has stopped or its heartbeats do not arrive, even if it is being drained.
+	ChunkserverState_CHUNKSERVER_STATE_DOWN ChunkserverState = 2
+	// CHUNKSERVER_STATE_DRAINING: the chunkserver is up, and its replicas are being moved off it or have been.
+	ChunkserverState_CHUNKSERVER_STATE_DRAINING ChunkserverState = 3
 )
 
 // Enum value maps for ChunkserverState.
@@ -153,9 +159,12 @@ func (ChunkserverState) EnumDescriptor() ([]byte, []int) {
 type PeerRole int32
 
 const (
+	// PEER_ROLE_UNSPECIFIED: never returned.
 	PeerRole_PEER_ROLE_UNSPECIFIED PeerRole = 0
-	PeerRole_PEER_ROLE_VOTER       PeerRole = 1
-	PeerRole_PEER_ROLE_LEARNER     PeerRole = 2
+	// PEER_ROLE_VOTER: the peer votes and counts toward the quorum.
+	PeerRole_PEER_ROLE_VOTER PeerRole = 1
+	// PEER_ROLE_LEARNER: the peer receives data but does not vote.
+	PeerRole_PEER_ROLE_LEARNER PeerRole = 2
 )
 
 // Enum value maps for PeerRole.
@@ -308,28 +317,39 @@ func (x *NotActive) GetWhy() string {
 
 type Volume struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	Id    uint64                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
-	Name  string                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
+	// id identifies the volume, and is never reused.
+	Id uint64 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
+	// name is the volume's name, which RenameVolume can change.
+	Name string `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
 	// size in bytes.
-	Size        uint64   `protobuf:"varint,3,opt,name=size,proto3" json:"size,omitempty"`
-	ChunkSize   uint32   `protobuf:"varint,4,opt,name=chunk_size,json=chunkSize,proto3" json:"chunk_size,omitempty"`
-	StripeUnit  uint32   `protobuf:"varint,5,opt,name=stripe_unit,json=stripeUnit,proto3" json:"stripe_unit,omitempty"`
-	StripeCount uint32   `protobuf:"varint,6,opt,name=stripe_count,json=stripeCount,proto3" json:"stripe_count,omitempty"`
-	Ranges      []*Range `protobuf:"bytes,7,rep,name=ranges,proto3" json:"ranges,omitempty"`
+	Size uint64 `protobuf:"varint,3,opt,name=size,proto3" json:"size,omitempty"`
+	// chunk_size is the size of a chunk, in bytes.
+	ChunkSize uint32 `protobuf:"varint,4,opt,name=chunk_size,json=chunkSize,proto3" json:"chunk_size,omitempty"`
+	// stripe_unit is the number of consecutive bytes in one chunk before the next chunk of the stripe.
+	StripeUnit uint32 `protobuf:"varint,5,opt,name=stripe_unit,json=stripeUnit,proto3" json:"stripe_unit,omitempty"`
+	// stripe_count is the number of chunks that a stripe spans, 1 without striping.
+	StripeCount uint32 `protobuf:"varint,6,opt,name=stripe_count,json=stripeCount,proto3" json:"stripe_count,omitempty"`
+	// ranges assign the volume's chunks to copysets. They are contiguous from chunk 0.
+	Ranges []*Range `protobuf:"bytes,7,rep,name=ranges,proto3" json:"ranges,omitempty"`
 	// logical_block is 512 or 4096 bytes.
 	LogicalBlock uint32 `protobuf:"varint,8,opt,name=logical_block,json=logicalBlock,proto3" json:"logical_block,omitempty"`
 	// naa is the NAA-6 designator, 16 bytes. It never changes.
-	Naa              []byte      `protobuf:"bytes,9,opt,name=naa,proto3" json:"naa,omitempty"`
-	Serial           string      `protobuf:"bytes,10,opt,name=serial,proto3" json:"serial,omitempty"`
-	AccessGeneration uint64      `protobuf:"varint,11,opt,name=access_generation,json=accessGeneration,proto3" json:"access_generation,omitempty"`
-	CreatedUnixMs    int64       `protobuf:"varint,12,opt,name=created_unix_ms,json=createdUnixMs,proto3" json:"created_unix_ms,omitempty"`
-	State            VolumeState `protobuf:"varint,13,opt,name=state,proto3,enum=ashlar.meta.v1.VolumeState" json:"state,omitempty"`
+	Naa []byte `protobuf:"bytes,9,opt,name=naa,proto3" json:"naa,omitempty"`
+	// serial is the serial number: the last 8 bytes of the NAA designator, in hexadecimal digits.
+	Serial string `protobuf:"bytes,10,opt,name=serial,proto3" json:"serial,omitempty"`
+	// access_generation is the fencing number of the volume's access rights. It increases whenever access is revoked.
+	AccessGeneration uint64 `protobuf:"varint,11,opt,name=access_generation,json=accessGeneration,proto3" json:"access_generation,omitempty"`
+	// created_unix_ms is when the volume was created.
+	CreatedUnixMs int64 `protobuf:"varint,12,opt,name=created_unix_ms,json=createdUnixMs,proto3" json:"created_unix_ms,omitempty"`
+	// state says whether the volume is usable and, if not, why.
+	State VolumeState `protobuf:"varint,13,opt,name=state,proto3,enum=ashlar.meta.v1.VolumeState" json:"state,omitempty"`
 	// allocated is the number of bytes that hold data, in one replica, as last reported by the leaders of the copysets.
 	Allocated uint64 `protobuf:"varint,14,opt,name=allocated,proto3" json:"allocated,omitempty"`
 	// mapped_to lists where the volume is exported ("IQN/LUN").
 	MappedTo []string `protobuf:"bytes,15,rep,name=mapped_to,json=mappedTo,proto3" json:"mapped_to,omitempty"`
 	// stalled is why I/O to part of the volume is stalled, or empty.
-	Stalled     string        `protobuf:"bytes,16,opt,name=stalled,proto3" json:"stalled,omitempty"`
+	Stalled string `protobuf:"bytes,16,opt,name=stalled,proto3" json:"stalled,omitempty"`
+	// attachments are the initiators' paths to the volume, sorted by initiator name.
 	Attachments []*Attachment `protobuf:"bytes,17,rep,name=attachments,proto3" json:"attachments,omitempty"`
 	// pending_gateways is set in the response to a change, as in Target.
 	PendingGateways []string `protobuf:"bytes,18,rep,name=pending_gateways,json=pendingGateways,proto3" json:"pending_gateways,omitempty"`
@@ -591,10 +611,13 @@ func (x *Volume) GetDataEnd() uint64 {
 }
 
 type Range struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	First         uint32                 `protobuf:"varint,1,opt,name=first,proto3" json:"first,omitempty"`
-	Chunks        uint32                 `protobuf:"varint,2,opt,name=chunks,proto3" json:"chunks,omitempty"`
-	Copysets      []uint64               `protobuf:"varint,3,rep,packed,name=copysets,proto3" json:"copysets,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// first is the index of the range's first chunk.
+	First uint32 `protobuf:"varint,1,opt,name=first,proto3" json:"first,omitempty"`
+	// chunks is the number of consecutive chunks in the range.
+	Chunks uint32 `protobuf:"varint,2,opt,name=chunks,proto3" json:"chunks,omitempty"`
+	// copysets are the ids of the copysets that store the chunks, in round-robin order.
+	Copysets      []uint64 `protobuf:"varint,3,rep,packed,name=copysets,proto3" json:"copysets,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -652,12 +675,17 @@ func (x *Range) GetCopysets() []uint64 {
 
 // Attachment says which gateway owns the path of an initiator to a volume.
 type Attachment struct {
-	state       protoimpl.MessageState `protogen:"open.v1"`
-	Initiator   string                 `protobuf:"bytes,1,opt,name=initiator,proto3" json:"initiator,omitempty"`
-	InitiatorId uint64                 `protobuf:"varint,2,opt,name=initiator_id,json=initiatorId,proto3" json:"initiator_id,omitempty"`
-	Epoch       uint64                 `protobuf:"varint,3,opt,name=epoch,proto3" json:"epoch,omitempty"`
-	Gateway     string                 `protobuf:"bytes,4,opt,name=gateway,proto3" json:"gateway,omitempty"`
-	SinceUnixMs int64                  `protobuf:"varint,5,opt,name=since_unix_ms,json=sinceUnixMs,proto3" json:"since_unix_ms,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// initiator is the initiator's iSCSI name, in lower case.
+	Initiator string `protobuf:"bytes,1,opt,name=initiator,proto3" json:"initiator,omitempty"`
+	// initiator_id is the number that the metaserver assigned to that name.
+	InitiatorId uint64 `protobuf:"varint,2,opt,name=initiator_id,json=initiatorId,proto3" json:"initiator_id,omitempty"`
+	// epoch is the fencing number of the path. It increases when the path moves to another gateway.
+	Epoch uint64 `protobuf:"varint,3,opt,name=epoch,proto3" json:"epoch,omitempty"`
+	// gateway is the name of the gateway that owns the path, or "gateway ID" if it has been removed.
+	Gateway string `protobuf:"bytes,4,opt,name=gateway,proto3" json:"gateway,omitempty"`
+	// since_unix_ms is when that gateway acquired the path.
+	SinceUnixMs int64 `protobuf:"varint,5,opt,name=since_unix_ms,json=sinceUnixMs,proto3" json:"since_unix_ms,omitempty"`
 	// moves counts how often the path moved in the last ten minutes.
 	Moves         uint32 `protobuf:"varint,6,opt,name=moves,proto3" json:"moves,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -738,13 +766,19 @@ func (x *Attachment) GetMoves() uint32 {
 
 type CreateVolumeRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	Name  string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
-	Size  uint64                 `protobuf:"varint,2,opt,name=size,proto3" json:"size,omitempty"`
-	// For the remaining fields, zero selects the default.
-	ChunkSize     uint32 `protobuf:"varint,3,opt,name=chunk_size,json=chunkSize,proto3" json:"chunk_size,omitempty"`
-	StripeUnit    uint32 `protobuf:"varint,4,opt,name=stripe_unit,json=stripeUnit,proto3" json:"stripe_unit,omitempty"`
-	StripeCount   uint32 `protobuf:"varint,5,opt,name=stripe_count,json=stripeCount,proto3" json:"stripe_count,omitempty"`
-	LogicalBlock  uint32 `protobuf:"varint,6,opt,name=logical_block,json=logicalBlock,proto3" json:"logical_block,omitempty"`
+	// name has up to 128 letters, digits, dots, underscores and hyphens, and starts with a letter or digit.
+	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	// size is in bytes: a positive multiple of logical_block, at most 1 PiB.
+	Size uint64 `protobuf:"varint,2,opt,name=size,proto3" json:"size,omitempty"`
+	// chunk_size is in bytes: a power of two from 64 KiB to 256 MiB. 0 selects 16 MiB.
+	ChunkSize uint32 `protobuf:"varint,3,opt,name=chunk_size,json=chunkSize,proto3" json:"chunk_size,omitempty"`
+	// stripe_unit is in bytes: a multiple of 4096 that divides chunk_size. 0 selects the chunk size.
+	StripeUnit uint32 `protobuf:"varint,4,opt,name=stripe_unit,json=stripeUnit,proto3" json:"stripe_unit,omitempty"`
+	// stripe_count is the number of chunks that a stripe spans, at most 64. 0 selects 1, which means no striping.
+	StripeCount uint32 `protobuf:"varint,5,opt,name=stripe_count,json=stripeCount,proto3" json:"stripe_count,omitempty"`
+	// logical_block is 512 or 4096 bytes. 0 selects 512.
+	LogicalBlock uint32 `protobuf:"varint,6,opt,name=logical_block,json=logicalBlock,proto3" json:"logical_block,omitempty"`
+	// pool is the name of the pool that stores the volume. Empty selects "default".
 	Pool          string `protobuf:"bytes,7,opt,name=pool,proto3" json:"pool,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -875,8 +909,9 @@ func (x *ListVolumesRequest) GetDeleted() bool {
 }
 
 type ListVolumesReply struct {
-	state   protoimpl.MessageState `protogen:"open.v1"`
-	Volumes []*Volume              `protobuf:"bytes,1,rep,name=volumes,proto3" json:"volumes,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// volumes are sorted by name, with those whose space is being freed last. The trash is in the order of purging.
+	Volumes []*Volume `protobuf:"bytes,1,rep,name=volumes,proto3" json:"volumes,omitempty"`
 	// trash_keep_ms is how long a deleted volume stays in the trash; 0 if the trash is disabled. It is set only with
 	// deleted.
 	TrashKeepMs   uint64 `protobuf:"varint,2,opt,name=trash_keep_ms,json=trashKeepMs,proto3" json:"trash_keep_ms,omitempty"`
@@ -929,8 +964,9 @@ func (x *ListVolumesReply) GetTrashKeepMs() uint64 {
 }
 
 type ShowVolumeRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// name is the name of the volume.
+	Name          string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -973,9 +1009,11 @@ func (x *ShowVolumeRequest) GetName() string {
 }
 
 type ResizeVolumeRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
-	Size          uint64                 `protobuf:"varint,2,opt,name=size,proto3" json:"size,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// name is the name of the volume.
+	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	// size is the new size in bytes: a multiple of the logical block size, at most 1 PiB.
+	Size          uint64 `protobuf:"varint,2,opt,name=size,proto3" json:"size,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1025,8 +1063,9 @@ func (x *ResizeVolumeRequest) GetSize() uint64 {
 }
 
 type AcceptVolumeRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// name is the name of the volume.
+	Name          string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1069,9 +1108,11 @@ func (x *AcceptVolumeRequest) GetName() string {
 }
 
 type RenameVolumeRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
-	NewName       string                 `protobuf:"bytes,2,opt,name=new_name,json=newName,proto3" json:"new_name,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// name is the current name of the volume.
+	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	// new_name follows the same rules as a name in CreateVolume.
+	NewName       string `protobuf:"bytes,2,opt,name=new_name,json=newName,proto3" json:"new_name,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1122,7 +1163,8 @@ func (x *RenameVolumeRequest) GetNewName() string {
 
 type DeleteVolumeRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	Name  string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	// name is the name of a volume that is not in the trash.
+	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
 	// now bypasses the trash and frees the space immediately. The volume cannot be restored.
 	Now bool `protobuf:"varint,10,opt,name=now,proto3" json:"now,omitempty"`
 	// deleted is the name or id of a volume to purge from the trash. Leave name empty in that case.
@@ -1308,15 +1350,20 @@ func (x *UndeleteVolumeRequest) GetNewName() string {
 }
 
 type Target struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Iqn           string                 `protobuf:"bytes,1,opt,name=iqn,proto3" json:"iqn,omitempty"`
-	Luns          []*LUN                 `protobuf:"bytes,2,rep,name=luns,proto3" json:"luns,omitempty"`
-	Initiators    []*Initiator           `protobuf:"bytes,3,rep,name=initiators,proto3" json:"initiators,omitempty"`
-	CreatedUnixMs int64                  `protobuf:"varint,4,opt,name=created_unix_ms,json=createdUnixMs,proto3" json:"created_unix_ms,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// iqn is the target's iSCSI name, in lower case.
+	Iqn string `protobuf:"bytes,1,opt,name=iqn,proto3" json:"iqn,omitempty"`
+	// luns are the mapped volumes, sorted by LUN.
+	Luns []*LUN `protobuf:"bytes,2,rep,name=luns,proto3" json:"luns,omitempty"`
+	// initiators is the access list. If it is empty, no initiator is allowed.
+	Initiators []*Initiator `protobuf:"bytes,3,rep,name=initiators,proto3" json:"initiators,omitempty"`
+	// created_unix_ms is when the target was created.
+	CreatedUnixMs int64 `protobuf:"varint,4,opt,name=created_unix_ms,json=createdUnixMs,proto3" json:"created_unix_ms,omitempty"`
 	// pending_gateways is set in the response to a change. It lists the gateways that have not confirmed it, each with
 	// the reason.
-	PendingGateways []string    `protobuf:"bytes,5,rep,name=pending_gateways,json=pendingGateways,proto3" json:"pending_gateways,omitempty"`
-	Redirects       []*Redirect `protobuf:"bytes,6,rep,name=redirects,proto3" json:"redirects,omitempty"`
+	PendingGateways []string `protobuf:"bytes,5,rep,name=pending_gateways,json=pendingGateways,proto3" json:"pending_gateways,omitempty"`
+	// redirects are the login redirects that RedirectTarget has set.
+	Redirects []*Redirect `protobuf:"bytes,6,rep,name=redirects,proto3" json:"redirects,omitempty"`
 	// pending_copysets is set in the response to a change. It lists the copysets that an access revocation has not
 	// reached yet.
 	PendingCopysets []uint64 `protobuf:"varint,7,rep,packed,name=pending_copysets,json=pendingCopysets,proto3" json:"pending_copysets,omitempty"`
@@ -1468,11 +1515,15 @@ func (x *Redirect) GetPermanent() bool {
 }
 
 type LUN struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Lun           uint32                 `protobuf:"varint,1,opt,name=lun,proto3" json:"lun,omitempty"`
-	Volume        string                 `protobuf:"bytes,2,opt,name=volume,proto3" json:"volume,omitempty"`
-	VolumeId      uint64                 `protobuf:"varint,3,opt,name=volume_id,json=volumeId,proto3" json:"volume_id,omitempty"`
-	ReadOnly      bool                   `protobuf:"varint,4,opt,name=read_only,json=readOnly,proto3" json:"read_only,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// lun is the logical unit number, 0 to 255.
+	Lun uint32 `protobuf:"varint,1,opt,name=lun,proto3" json:"lun,omitempty"`
+	// volume is the name of the mapped volume.
+	Volume string `protobuf:"bytes,2,opt,name=volume,proto3" json:"volume,omitempty"`
+	// volume_id is the id of the mapped volume.
+	VolumeId uint64 `protobuf:"varint,3,opt,name=volume_id,json=volumeId,proto3" json:"volume_id,omitempty"`
+	// read_only means that hosts cannot write through this LUN.
+	ReadOnly      bool `protobuf:"varint,4,opt,name=read_only,json=readOnly,proto3" json:"read_only,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1539,11 +1590,15 @@ func (x *LUN) GetReadOnly() bool {
 type Initiator struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// name is an initiator's iSCSI name, or "*" for any.
-	Name       string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
-	ChapUser   string `protobuf:"bytes,2,opt,name=chap_user,json=chapUser,proto3" json:"chap_user,omitempty"`
+	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	// chap_user is the name with which the initiator authenticates, up to 255 bytes. Empty means no CHAP.
+	ChapUser string `protobuf:"bytes,2,opt,name=chap_user,json=chapUser,proto3" json:"chap_user,omitempty"`
+	// mutual_user is the name with which the target authenticates, up to 255 bytes. It requires chap_user. Empty means no
+	// mutual CHAP.
 	MutualUser string `protobuf:"bytes,3,opt,name=mutual_user,json=mutualUser,proto3" json:"mutual_user,omitempty"`
-	// Secrets are returned only in Exports, never by Admin calls.
-	ChapSecret   string `protobuf:"bytes,4,opt,name=chap_secret,json=chapSecret,proto3" json:"chap_secret,omitempty"`
+	// chap_secret is the secret of chap_user. Secrets are returned only in Exports, never by Admin calls.
+	ChapSecret string `protobuf:"bytes,4,opt,name=chap_secret,json=chapSecret,proto3" json:"chap_secret,omitempty"`
+	// mutual_secret is the secret of mutual_user. It must differ from chap_secret and chap_old_secret.
 	MutualSecret string `protobuf:"bytes,5,opt,name=mutual_secret,json=mutualSecret,proto3" json:"mutual_secret,omitempty"`
 	// chap_old_secret is also accepted, until the initiator has switched to the new secret.
 	ChapOldSecret string `protobuf:"bytes,6,opt,name=chap_old_secret,json=chapOldSecret,proto3" json:"chap_old_secret,omitempty"`
@@ -1633,8 +1688,9 @@ func (x *Initiator) GetChapRotating() bool {
 }
 
 type CreateTargetRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Iqn           string                 `protobuf:"bytes,1,opt,name=iqn,proto3" json:"iqn,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// iqn is the target's iSCSI name, in iqn, eui or naa format. It is converted to lower case.
+	Iqn           string `protobuf:"bytes,1,opt,name=iqn,proto3" json:"iqn,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1713,8 +1769,9 @@ func (*ListTargetsRequest) Descriptor() ([]byte, []int) {
 }
 
 type ListTargetsReply struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Targets       []*Target              `protobuf:"bytes,1,rep,name=targets,proto3" json:"targets,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// targets are sorted by iSCSI name.
+	Targets       []*Target `protobuf:"bytes,1,rep,name=targets,proto3" json:"targets,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1757,8 +1814,9 @@ func (x *ListTargetsReply) GetTargets() []*Target {
 }
 
 type ShowTargetRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Iqn           string                 `protobuf:"bytes,1,opt,name=iqn,proto3" json:"iqn,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// iqn is the target's iSCSI name.
+	Iqn           string `protobuf:"bytes,1,opt,name=iqn,proto3" json:"iqn,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1801,8 +1859,9 @@ func (x *ShowTargetRequest) GetIqn() string {
 }
 
 type DeleteTargetRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Iqn           string                 `protobuf:"bytes,1,opt,name=iqn,proto3" json:"iqn,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// iqn is the target's iSCSI name.
+	Iqn           string `protobuf:"bytes,1,opt,name=iqn,proto3" json:"iqn,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1890,11 +1949,15 @@ func (x *DeleteTargetReply) GetPendingGateways() []string {
 }
 
 type MapLUNRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Iqn           string                 `protobuf:"bytes,1,opt,name=iqn,proto3" json:"iqn,omitempty"`
-	Lun           uint32                 `protobuf:"varint,2,opt,name=lun,proto3" json:"lun,omitempty"`
-	Volume        string                 `protobuf:"bytes,3,opt,name=volume,proto3" json:"volume,omitempty"`
-	ReadOnly      bool                   `protobuf:"varint,4,opt,name=read_only,json=readOnly,proto3" json:"read_only,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// iqn is the target's iSCSI name.
+	Iqn string `protobuf:"bytes,1,opt,name=iqn,proto3" json:"iqn,omitempty"`
+	// lun is the logical unit number, 0 to 255.
+	Lun uint32 `protobuf:"varint,2,opt,name=lun,proto3" json:"lun,omitempty"`
+	// volume is the name of the volume.
+	Volume string `protobuf:"bytes,3,opt,name=volume,proto3" json:"volume,omitempty"`
+	// read_only prevents hosts from writing through this LUN.
+	ReadOnly      bool `protobuf:"varint,4,opt,name=read_only,json=readOnly,proto3" json:"read_only,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1958,9 +2021,11 @@ func (x *MapLUNRequest) GetReadOnly() bool {
 }
 
 type UnmapLUNRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Iqn           string                 `protobuf:"bytes,1,opt,name=iqn,proto3" json:"iqn,omitempty"`
-	Lun           uint32                 `protobuf:"varint,2,opt,name=lun,proto3" json:"lun,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// iqn is the target's iSCSI name.
+	Iqn string `protobuf:"bytes,1,opt,name=iqn,proto3" json:"iqn,omitempty"`
+	// lun is the logical unit number to remove.
+	Lun           uint32 `protobuf:"varint,2,opt,name=lun,proto3" json:"lun,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2010,9 +2075,11 @@ func (x *UnmapLUNRequest) GetLun() uint32 {
 }
 
 type AllowInitiatorRequest struct {
-	state     protoimpl.MessageState `protogen:"open.v1"`
-	Iqn       string                 `protobuf:"bytes,1,opt,name=iqn,proto3" json:"iqn,omitempty"`
-	Initiator *Initiator             `protobuf:"bytes,2,opt,name=initiator,proto3" json:"initiator,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// iqn is the target's iSCSI name.
+	Iqn string `protobuf:"bytes,1,opt,name=iqn,proto3" json:"iqn,omitempty"`
+	// initiator is the entry to add or replace. Its chap_rotating is ignored.
+	Initiator *Initiator `protobuf:"bytes,2,opt,name=initiator,proto3" json:"initiator,omitempty"`
 	// long_secrets allows secrets longer than the 16 bytes that every initiator supports.
 	LongSecrets bool `protobuf:"varint,3,opt,name=long_secrets,json=longSecrets,proto3" json:"long_secrets,omitempty"`
 	// alone makes the call fail if the target has an entry for another initiator.
@@ -2080,9 +2147,11 @@ func (x *AllowInitiatorRequest) GetAlone() bool {
 }
 
 type DenyInitiatorRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Iqn           string                 `protobuf:"bytes,1,opt,name=iqn,proto3" json:"iqn,omitempty"`
-	Initiator     string                 `protobuf:"bytes,2,opt,name=initiator,proto3" json:"initiator,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// iqn is the target's iSCSI name.
+	Iqn string `protobuf:"bytes,1,opt,name=iqn,proto3" json:"iqn,omitempty"`
+	// initiator is the name in the entry to remove. "*" removes only the wildcard entry.
+	Initiator     string `protobuf:"bytes,2,opt,name=initiator,proto3" json:"initiator,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2133,7 +2202,8 @@ func (x *DenyInitiatorRequest) GetInitiator() string {
 
 type RedirectTargetRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	Iqn   string                 `protobuf:"bytes,1,opt,name=iqn,proto3" json:"iqn,omitempty"`
+	// iqn is the target's iSCSI name.
+	Iqn string `protobuf:"bytes,1,opt,name=iqn,proto3" json:"iqn,omitempty"`
 	// redirect replaces the redirect of the same gateway. An empty address removes it.
 	Redirect      *Redirect `protobuf:"bytes,2,opt,name=redirect,proto3" json:"redirect,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -2185,25 +2255,39 @@ func (x *RedirectTargetRequest) GetRedirect() *Redirect {
 }
 
 type Chunkserver struct {
-	state               protoimpl.MessageState `protogen:"open.v1"`
-	Id                  uint64                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
-	Address             string                 `protobuf:"bytes,2,opt,name=address,proto3" json:"address,omitempty"`
-	Pool                string                 `protobuf:"bytes,3,opt,name=pool,proto3" json:"pool,omitempty"`
-	Zone                string                 `protobuf:"bytes,4,opt,name=zone,proto3" json:"zone,omitempty"`
-	Server              string                 `protobuf:"bytes,5,opt,name=server,proto3" json:"server,omitempty"`
-	Version             string                 `protobuf:"bytes,6,opt,name=version,proto3" json:"version,omitempty"`
-	State               ChunkserverState       `protobuf:"varint,7,opt,name=state,proto3,enum=ashlar.meta.v1.ChunkserverState" json:"state,omitempty"`
-	LastHeartbeatUnixMs int64                  `protobuf:"varint,8,opt,name=last_heartbeat_unix_ms,json=lastHeartbeatUnixMs,proto3" json:"last_heartbeat_unix_ms,omitempty"`
-	Capacity            uint64                 `protobuf:"varint,9,opt,name=capacity,proto3" json:"capacity,omitempty"`
-	Used                uint64                 `protobuf:"varint,10,opt,name=used,proto3" json:"used,omitempty"`
-	Copysets            uint32                 `protobuf:"varint,11,opt,name=copysets,proto3" json:"copysets,omitempty"`
-	Leaders             uint32                 `protobuf:"varint,12,opt,name=leaders,proto3" json:"leaders,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// id is the number that the metaserver assigned to the chunkserver.
+	Id uint64 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
+	// address is the HOST:PORT at which other daemons reach the chunkserver.
+	Address string `protobuf:"bytes,2,opt,name=address,proto3" json:"address,omitempty"`
+	// pool is the name of the chunkserver's pool.
+	Pool string `protobuf:"bytes,3,opt,name=pool,proto3" json:"pool,omitempty"`
+	// zone is the chunkserver's failure domain. The peers of a copyset are in different zones.
+	Zone string `protobuf:"bytes,4,opt,name=zone,proto3" json:"zone,omitempty"`
+	// server is the server name in the chunkserver's configuration.
+	Server string `protobuf:"bytes,5,opt,name=server,proto3" json:"server,omitempty"`
+	// version is the software version, empty until the chunkserver has reported it to this metaserver.
+	Version string `protobuf:"bytes,6,opt,name=version,proto3" json:"version,omitempty"`
+	// state says whether the chunkserver is up, down or draining.
+	State ChunkserverState `protobuf:"varint,7,opt,name=state,proto3,enum=ashlar.meta.v1.ChunkserverState" json:"state,omitempty"`
+	// last_heartbeat_unix_ms is when the last heartbeat arrived, 0 if there was none since this metaserver became active.
+	LastHeartbeatUnixMs int64 `protobuf:"varint,8,opt,name=last_heartbeat_unix_ms,json=lastHeartbeatUnixMs,proto3" json:"last_heartbeat_unix_ms,omitempty"`
+	// capacity is the space for data in bytes, excluding reserved space. It is 0 until reported.
+	Capacity uint64 `protobuf:"varint,9,opt,name=capacity,proto3" json:"capacity,omitempty"`
+	// used is the part of the capacity that is in use, in bytes.
+	Used uint64 `protobuf:"varint,10,opt,name=used,proto3" json:"used,omitempty"`
+	// copysets is the number of copysets with a peer on the chunkserver.
+	Copysets uint32 `protobuf:"varint,11,opt,name=copysets,proto3" json:"copysets,omitempty"`
+	// leaders is the number of copysets that the chunkserver leads.
+	Leaders uint32 `protobuf:"varint,12,opt,name=leaders,proto3" json:"leaders,omitempty"`
 	// disk_error describes the disk's failure, or is empty.
 	DiskError string `protobuf:"bytes,13,opt,name=disk_error,json=diskError,proto3" json:"disk_error,omitempty"`
 	// clock_skew_ms is the chunkserver's clock minus the metaserver's.
-	ClockSkewMs  int64       `protobuf:"varint,14,opt,name=clock_skew_ms,json=clockSkewMs,proto3" json:"clock_skew_ms,omitempty"`
-	AdminAddress string      `protobuf:"bytes,15,opt,name=admin_address,json=adminAddress,proto3" json:"admin_address,omitempty"`
-	Disk         *DiskHealth `protobuf:"bytes,16,opt,name=disk,proto3" json:"disk,omitempty"`
+	ClockSkewMs int64 `protobuf:"varint,14,opt,name=clock_skew_ms,json=clockSkewMs,proto3" json:"clock_skew_ms,omitempty"`
+	// admin_address is the HOST:PORT for metrics, health checks and profiles (admin-listen). Empty if disabled.
+	AdminAddress string `protobuf:"bytes,15,opt,name=admin_address,json=adminAddress,proto3" json:"admin_address,omitempty"`
+	// disk is the disk's latency, as last reported.
+	Disk *DiskHealth `protobuf:"bytes,16,opt,name=disk,proto3" json:"disk,omitempty"`
 	// disk_slow is non-empty if the disk is much slower than the others. The chunkserver then leads no copysets.
 	DiskSlow string `protobuf:"bytes,17,opt,name=disk_slow,json=diskSlow,proto3" json:"disk_slow,omitempty"`
 	// space is absent if the chunkserver has not reported it.
@@ -2390,14 +2474,19 @@ func (x *Chunkserver) GetLevel() uint32 {
 type DiskHealth struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// log_syncs is the number of raft log syncs in the last few seconds. If there were none, their percentiles are 0.
-	LogSyncs     uint64 `protobuf:"varint,1,opt,name=log_syncs,json=logSyncs,proto3" json:"log_syncs,omitempty"`
+	LogSyncs uint64 `protobuf:"varint,1,opt,name=log_syncs,json=logSyncs,proto3" json:"log_syncs,omitempty"`
+	// log_sync_p50_us is the median latency of the raft log syncs.
 	LogSyncP50Us uint64 `protobuf:"varint,2,opt,name=log_sync_p50_us,json=logSyncP50Us,proto3" json:"log_sync_p50_us,omitempty"`
+	// log_sync_p99_us is the 99th percentile latency of the raft log syncs.
 	LogSyncP99Us uint64 `protobuf:"varint,3,opt,name=log_sync_p99_us,json=logSyncP99Us,proto3" json:"log_sync_p99_us,omitempty"`
 	// log_sync_usual_us is the median over the last hours.
 	LogSyncUsualUs uint64 `protobuf:"varint,4,opt,name=log_sync_usual_us,json=logSyncUsualUs,proto3" json:"log_sync_usual_us,omitempty"`
-	Reads          uint64 `protobuf:"varint,5,opt,name=reads,proto3" json:"reads,omitempty"`
-	ReadP50Us      uint64 `protobuf:"varint,6,opt,name=read_p50_us,json=readP50Us,proto3" json:"read_p50_us,omitempty"`
-	ReadP99Us      uint64 `protobuf:"varint,7,opt,name=read_p99_us,json=readP99Us,proto3" json:"read_p99_us,omitempty"`
+	// reads is the number of data reads in the same interval. If there were none, their percentiles are 0.
+	Reads uint64 `protobuf:"varint,5,opt,name=reads,proto3" json:"reads,omitempty"`
+	// read_p50_us is the median latency of the reads.
+	ReadP50Us uint64 `protobuf:"varint,6,opt,name=read_p50_us,json=readP50Us,proto3" json:"read_p50_us,omitempty"`
+	// read_p99_us is the 99th percentile latency of the reads.
+	ReadP99Us uint64 `protobuf:"varint,7,opt,name=read_p99_us,json=readP99Us,proto3" json:"read_p99_us,omitempty"`
 	// stalled_ms is the age of the oldest unfinished operation that a host is waiting for.
 	StalledMs uint64 `protobuf:"varint,8,opt,name=stalled_ms,json=stalledMs,proto3" json:"stalled_ms,omitempty"`
 	// usage_age_ms is the age of the values for used space and capacity. Reports do not wait for an unresponsive disk.
@@ -2503,8 +2592,9 @@ func (x *DiskHealth) GetUsageAgeMs() uint64 {
 // versions + incoming + logged + reclaimable + spare + holes. All fields except blocks, pieces and scattered_chunks are
 // in bytes.
 type DiskSpace struct {
-	state    protoimpl.MessageState `protogen:"open.v1"`
-	DataFile uint64                 `protobuf:"varint,1,opt,name=data_file,json=dataFile,proto3" json:"data_file,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// data_file is the size of the data file, including its holes.
+	DataFile uint64 `protobuf:"varint,1,opt,name=data_file,json=dataFile,proto3" json:"data_file,omitempty"`
 	// content is the current data of volumes. versions is data that only their earlier versions hold.
 	Content  uint64 `protobuf:"varint,2,opt,name=content,proto3" json:"content,omitempty"`
 	Versions uint64 `protobuf:"varint,3,opt,name=versions,proto3" json:"versions,omitempty"`
@@ -2678,10 +2768,13 @@ func (x *DiskSpace) GetReserved() uint64 {
 }
 
 type Peer struct {
-	state       protoimpl.MessageState `protogen:"open.v1"`
-	Id          uint64                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
-	Chunkserver uint64                 `protobuf:"varint,2,opt,name=chunkserver,proto3" json:"chunkserver,omitempty"`
-	Role        PeerRole               `protobuf:"varint,3,opt,name=role,proto3,enum=ashlar.meta.v1.PeerRole" json:"role,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// id is the peer's raft id. A replacement gets a new one.
+	Id uint64 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
+	// chunkserver is the id of the chunkserver that holds the replica.
+	Chunkserver uint64 `protobuf:"varint,2,opt,name=chunkserver,proto3" json:"chunkserver,omitempty"`
+	// role says whether the peer votes.
+	Role PeerRole `protobuf:"varint,3,opt,name=role,proto3,enum=ashlar.meta.v1.PeerRole" json:"role,omitempty"`
 	// match is the peer's replicated index as its leader knows it.
 	Match uint64 `protobuf:"varint,4,opt,name=match,proto3" json:"match,omitempty"`
 	// up reports whether the peer's chunkserver is up.
@@ -2757,19 +2850,26 @@ func (x *Peer) GetUp() bool {
 
 type Copyset struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	Id    uint64                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
-	Pool  string                 `protobuf:"bytes,2,opt,name=pool,proto3" json:"pool,omitempty"`
+	// id identifies the copyset.
+	Id uint64 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
+	// pool is the name of the copyset's pool.
+	Pool string `protobuf:"bytes,2,opt,name=pool,proto3" json:"pool,omitempty"`
 	// conf_version counts the membership changes that took effect.
-	ConfVersion uint64  `protobuf:"varint,3,opt,name=conf_version,json=confVersion,proto3" json:"conf_version,omitempty"`
-	Peers       []*Peer `protobuf:"bytes,4,rep,name=peers,proto3" json:"peers,omitempty"`
+	ConfVersion uint64 `protobuf:"varint,3,opt,name=conf_version,json=confVersion,proto3" json:"conf_version,omitempty"`
+	// peers are the members, including learners.
+	Peers []*Peer `protobuf:"bytes,4,rep,name=peers,proto3" json:"peers,omitempty"`
 	// leader is the id of the leader's chunkserver, or 0 if there is no leader.
 	Leader uint64 `protobuf:"varint,5,opt,name=leader,proto3" json:"leader,omitempty"`
-	Term   uint64 `protobuf:"varint,6,opt,name=term,proto3" json:"term,omitempty"`
+	// term is the leader's raft term, or 0 if there is no leader.
+	Term uint64 `protobuf:"varint,6,opt,name=term,proto3" json:"term,omitempty"`
+	// commit is the leader's commit index, or 0 if there is no leader.
 	Commit uint64 `protobuf:"varint,7,opt,name=commit,proto3" json:"commit,omitempty"`
-	Quorum bool   `protobuf:"varint,8,opt,name=quorum,proto3" json:"quorum,omitempty"`
+	// quorum reports whether the copyset has a leader and a majority of its voters are healthy.
+	Quorum bool `protobuf:"varint,8,opt,name=quorum,proto3" json:"quorum,omitempty"`
 	// operation describes the membership change in progress, if any.
 	Operation *Operation `protobuf:"bytes,9,opt,name=operation,proto3" json:"operation,omitempty"`
-	Allocated uint64     `protobuf:"varint,10,opt,name=allocated,proto3" json:"allocated,omitempty"`
+	// allocated is the number of bytes that hold current data of volumes, in one replica.
+	Allocated uint64 `protobuf:"varint,10,opt,name=allocated,proto3" json:"allocated,omitempty"`
 	// comparison is the last comparison of the replicas. It is absent if there was none in this metaserver's term.
 	Comparison    *Comparison `protobuf:"bytes,11,opt,name=comparison,proto3" json:"comparison,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -2889,8 +2989,9 @@ type Comparison struct {
 	// index is the log index at which they were compared.
 	Index uint64 `protobuf:"varint,1,opt,name=index,proto3" json:"index,omitempty"`
 	// peers are those that were compared.
-	Peers  []uint64 `protobuf:"varint,2,rep,packed,name=peers,proto3" json:"peers,omitempty"`
-	Differ bool     `protobuf:"varint,3,opt,name=differ,proto3" json:"differ,omitempty"`
+	Peers []uint64 `protobuf:"varint,2,rep,packed,name=peers,proto3" json:"peers,omitempty"`
+	// differ reports whether the digests differ.
+	Differ bool `protobuf:"varint,3,opt,name=differ,proto3" json:"differ,omitempty"`
 	// odd are the peers that differ from a majority of the voters. They are replaced.
 	Odd           []uint64 `protobuf:"varint,4,rep,packed,name=odd,proto3" json:"odd,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -2957,18 +3058,27 @@ func (x *Comparison) GetOdd() []uint64 {
 
 // Operation is a membership change in progress.
 type Operation struct {
-	state          protoimpl.MessageState `protogen:"open.v1"`
-	Kind           string                 `protobuf:"bytes,1,opt,name=kind,proto3" json:"kind,omitempty"`
-	Step           string                 `protobuf:"bytes,2,opt,name=step,proto3" json:"step,omitempty"`
-	OldPeer        uint64                 `protobuf:"varint,3,opt,name=old_peer,json=oldPeer,proto3" json:"old_peer,omitempty"`
-	NewPeer        uint64                 `protobuf:"varint,4,opt,name=new_peer,json=newPeer,proto3" json:"new_peer,omitempty"`
-	NewChunkserver uint64                 `protobuf:"varint,5,opt,name=new_chunkserver,json=newChunkserver,proto3" json:"new_chunkserver,omitempty"`
-	StartedUnixMs  int64                  `protobuf:"varint,6,opt,name=started_unix_ms,json=startedUnixMs,proto3" json:"started_unix_ms,omitempty"`
-	DoneBytes      uint64                 `protobuf:"varint,7,opt,name=done_bytes,json=doneBytes,proto3" json:"done_bytes,omitempty"`
-	TotalBytes     uint64                 `protobuf:"varint,8,opt,name=total_bytes,json=totalBytes,proto3" json:"total_bytes,omitempty"`
-	Error          string                 `protobuf:"bytes,9,opt,name=error,proto3" json:"error,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// kind is the reason for the change: replace-peer, drain, recover or balance.
+	Kind string `protobuf:"bytes,1,opt,name=kind,proto3" json:"kind,omitempty"`
+	// step describes the current step for display, such as "copy the data".
+	Step string `protobuf:"bytes,2,opt,name=step,proto3" json:"step,omitempty"`
+	// old_peer is the id of the peer that is being replaced.
+	OldPeer uint64 `protobuf:"varint,3,opt,name=old_peer,json=oldPeer,proto3" json:"old_peer,omitempty"`
+	// new_peer is the id of the peer that replaces it.
+	NewPeer uint64 `protobuf:"varint,4,opt,name=new_peer,json=newPeer,proto3" json:"new_peer,omitempty"`
+	// new_chunkserver is the id of the new peer's chunkserver.
+	NewChunkserver uint64 `protobuf:"varint,5,opt,name=new_chunkserver,json=newChunkserver,proto3" json:"new_chunkserver,omitempty"`
+	// started_unix_ms is when the operation started.
+	StartedUnixMs int64 `protobuf:"varint,6,opt,name=started_unix_ms,json=startedUnixMs,proto3" json:"started_unix_ms,omitempty"`
+	// done_bytes is how much of the raft snapshot has been sent to the new peer, 0 while none is being sent.
+	DoneBytes uint64 `protobuf:"varint,7,opt,name=done_bytes,json=doneBytes,proto3" json:"done_bytes,omitempty"`
+	// total_bytes is the size of that raft snapshot, 0 while none is being sent.
+	TotalBytes uint64 `protobuf:"varint,8,opt,name=total_bytes,json=totalBytes,proto3" json:"total_bytes,omitempty"`
+	// error is why the operation is being aborted, or empty.
+	Error         string `protobuf:"bytes,9,opt,name=error,proto3" json:"error,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Operation) Reset() {
@@ -3101,8 +3211,9 @@ func (*ListChunkserversRequest) Descriptor() ([]byte, []int) {
 }
 
 type ListChunkserversReply struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Chunkservers  []*Chunkserver         `protobuf:"bytes,1,rep,name=chunkservers,proto3" json:"chunkservers,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// chunkservers are sorted by id.
+	Chunkservers  []*Chunkserver `protobuf:"bytes,1,rep,name=chunkservers,proto3" json:"chunkservers,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3145,8 +3256,9 @@ func (x *ListChunkserversReply) GetChunkservers() []*Chunkserver {
 }
 
 type ShowChunkserverRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Id            uint64                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// id is the id of the chunkserver.
+	Id            uint64 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3189,9 +3301,11 @@ func (x *ShowChunkserverRequest) GetId() uint64 {
 }
 
 type ShowChunkserverReply struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Chunkserver   *Chunkserver           `protobuf:"bytes,1,opt,name=chunkserver,proto3" json:"chunkserver,omitempty"`
-	Copysets      []*Copyset             `protobuf:"bytes,2,rep,name=copysets,proto3" json:"copysets,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// chunkserver is the requested chunkserver.
+	Chunkserver *Chunkserver `protobuf:"bytes,1,opt,name=chunkserver,proto3" json:"chunkserver,omitempty"`
+	// copysets are those that have or are about to have a replica on it, sorted by id.
+	Copysets      []*Copyset `protobuf:"bytes,2,rep,name=copysets,proto3" json:"copysets,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3242,7 +3356,8 @@ func (x *ShowChunkserverReply) GetCopysets() []*Copyset {
 
 type DrainChunkserverRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	Id    uint64                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
+	// id is the id of the chunkserver.
+	Id uint64 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
 	// cancel stops a drain.
 	Cancel        bool `protobuf:"varint,2,opt,name=cancel,proto3" json:"cancel,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -3294,8 +3409,9 @@ func (x *DrainChunkserverRequest) GetCancel() bool {
 }
 
 type RemoveChunkserverRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Id            uint64                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// id is the id of the chunkserver.
+	Id            uint64 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3420,8 +3536,9 @@ func (x *ListGatewaysRequest) GetSettled() bool {
 }
 
 type ListGatewaysReply struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Gateways      []*Gateway             `protobuf:"bytes,1,rep,name=gateways,proto3" json:"gateways,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// gateways are sorted by id.
+	Gateways      []*Gateway `protobuf:"bytes,1,rep,name=gateways,proto3" json:"gateways,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3464,8 +3581,9 @@ func (x *ListGatewaysReply) GetGateways() []*Gateway {
 }
 
 type RemoveGatewayRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// name is the name of the gateway.
+	Name          string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3545,8 +3663,9 @@ func (*RemoveGatewayReply) Descriptor() ([]byte, []int) {
 
 // ShowAwaitedRequest identifies a call in progress by the value of its gRPC metadata key "ashlar-request".
 type ShowAwaitedRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Request       string                 `protobuf:"bytes,1,opt,name=request,proto3" json:"request,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// request is the "ashlar-request" value of the call in progress.
+	Request       string `protobuf:"bytes,1,opt,name=request,proto3" json:"request,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3591,8 +3710,9 @@ func (x *ShowAwaitedRequest) GetRequest() string {
 // ShowAwaitedReply holds text for display, such as "gateway g". It is empty if the call has finished or is not waiting
 // for anything that has a name.
 type ShowAwaitedReply struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Awaited       string                 `protobuf:"bytes,1,opt,name=awaited,proto3" json:"awaited,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// awaited is what the call is waiting for, or empty.
+	Awaited       string `protobuf:"bytes,1,opt,name=awaited,proto3" json:"awaited,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3671,8 +3791,9 @@ func (*ListCopysetsRequest) Descriptor() ([]byte, []int) {
 }
 
 type ListCopysetsReply struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Copysets      []*Copyset             `protobuf:"bytes,1,rep,name=copysets,proto3" json:"copysets,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// copysets are sorted by id.
+	Copysets      []*Copyset `protobuf:"bytes,1,rep,name=copysets,proto3" json:"copysets,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3715,8 +3836,9 @@ func (x *ListCopysetsReply) GetCopysets() []*Copyset {
 }
 
 type ShowCopysetRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Id            uint64                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// id is the id of the copyset.
+	Id            uint64 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3759,9 +3881,11 @@ func (x *ShowCopysetRequest) GetId() uint64 {
 }
 
 type ReplacePeerRequest struct {
-	state   protoimpl.MessageState `protogen:"open.v1"`
-	Copyset uint64                 `protobuf:"varint,1,opt,name=copyset,proto3" json:"copyset,omitempty"`
-	Peer    uint64                 `protobuf:"varint,2,opt,name=peer,proto3" json:"peer,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// copyset is the id of the copyset.
+	Copyset uint64 `protobuf:"varint,1,opt,name=copyset,proto3" json:"copyset,omitempty"`
+	// peer is the id of the peer to replace, which must be a voter.
+	Peer uint64 `protobuf:"varint,2,opt,name=peer,proto3" json:"peer,omitempty"`
 	// chunkserver receives the new peer. With 0 the metaserver chooses, and uses the same chunkserver if no other zone is
 	// free.
 	Chunkserver   uint64 `protobuf:"varint,3,opt,name=chunkserver,proto3" json:"chunkserver,omitempty"`
@@ -3882,8 +4006,9 @@ func (x *ListSessionsRequest) GetGateway() string {
 }
 
 type ListSessionsReply struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Sessions      []*Session             `protobuf:"bytes,1,rep,name=sessions,proto3" json:"sessions,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// sessions are sorted by gateway id, target, initiator and TSIH.
+	Sessions      []*Session `protobuf:"bytes,1,rep,name=sessions,proto3" json:"sessions,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3930,16 +4055,21 @@ type Session struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// gateway is the gateway's name. Gateways omit it in their reports.
 	Gateway string `protobuf:"bytes,1,opt,name=gateway,proto3" json:"gateway,omitempty"`
-	Tsih    uint32 `protobuf:"varint,2,opt,name=tsih,proto3" json:"tsih,omitempty"`
+	// tsih is the target session identifying handle (TSIH), which the gateway assigns.
+	Tsih uint32 `protobuf:"varint,2,opt,name=tsih,proto3" json:"tsih,omitempty"`
 	// isid is in hexadecimal digits.
-	Isid      string `protobuf:"bytes,3,opt,name=isid,proto3" json:"isid,omitempty"`
+	Isid string `protobuf:"bytes,3,opt,name=isid,proto3" json:"isid,omitempty"`
+	// initiator is the initiator's iSCSI name.
 	Initiator string `protobuf:"bytes,4,opt,name=initiator,proto3" json:"initiator,omitempty"`
-	Alias     string `protobuf:"bytes,5,opt,name=alias,proto3" json:"alias,omitempty"`
+	// alias is the InitiatorAlias that the initiator declared, or empty.
+	Alias string `protobuf:"bytes,5,opt,name=alias,proto3" json:"alias,omitempty"`
 	// target is empty in a discovery session.
 	Target string `protobuf:"bytes,6,opt,name=target,proto3" json:"target,omitempty"`
 	// user is the CHAP user, empty if there was no authentication.
-	User        string        `protobuf:"bytes,7,opt,name=user,proto3" json:"user,omitempty"`
-	SinceUnixMs int64         `protobuf:"varint,8,opt,name=since_unix_ms,json=sinceUnixMs,proto3" json:"since_unix_ms,omitempty"`
+	User string `protobuf:"bytes,7,opt,name=user,proto3" json:"user,omitempty"`
+	// since_unix_ms is when the session began.
+	SinceUnixMs int64 `protobuf:"varint,8,opt,name=since_unix_ms,json=sinceUnixMs,proto3" json:"since_unix_ms,omitempty"`
+	// connections are the session's TCP connections.
 	Connections []*Connection `protobuf:"bytes,9,rep,name=connections,proto3" json:"connections,omitempty"`
 	// keys are the negotiated keys of the session, as RFC 7143 names and writes them.
 	Keys map[string]string `protobuf:"bytes,10,rep,name=keys,proto3" json:"keys,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
@@ -3948,11 +4078,13 @@ type Session struct {
 	Window   uint32 `protobuf:"varint,12,opt,name=window,proto3" json:"window,omitempty"`
 	// Counters since the session began. failed commands ended with a status other than GOOD, aborted ones without a
 	// status. rejected requests received a Reject PDU.
-	Commands      uint64 `protobuf:"varint,13,opt,name=commands,proto3" json:"commands,omitempty"`
-	Failed        uint64 `protobuf:"varint,14,opt,name=failed,proto3" json:"failed,omitempty"`
-	Aborted       uint64 `protobuf:"varint,15,opt,name=aborted,proto3" json:"aborted,omitempty"`
-	Rejected      uint64 `protobuf:"varint,16,opt,name=rejected,proto3" json:"rejected,omitempty"`
-	ReadBytes     uint64 `protobuf:"varint,17,opt,name=read_bytes,json=readBytes,proto3" json:"read_bytes,omitempty"`
+	Commands uint64 `protobuf:"varint,13,opt,name=commands,proto3" json:"commands,omitempty"`
+	Failed   uint64 `protobuf:"varint,14,opt,name=failed,proto3" json:"failed,omitempty"`
+	Aborted  uint64 `protobuf:"varint,15,opt,name=aborted,proto3" json:"aborted,omitempty"`
+	Rejected uint64 `protobuf:"varint,16,opt,name=rejected,proto3" json:"rejected,omitempty"`
+	// read_bytes counts the data queued for sending to the initiator (Data-In) since the session began.
+	ReadBytes uint64 `protobuf:"varint,17,opt,name=read_bytes,json=readBytes,proto3" json:"read_bytes,omitempty"`
+	// write_bytes counts the data received from the initiator since the session began.
 	WriteBytes    uint64 `protobuf:"varint,18,opt,name=write_bytes,json=writeBytes,proto3" json:"write_bytes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -4117,11 +4249,14 @@ func (x *Session) GetWriteBytes() uint64 {
 // Connection is a TCP connection of a session.
 type Connection struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	Cid   uint32                 `protobuf:"varint,1,opt,name=cid,proto3" json:"cid,omitempty"`
+	// cid is the connection id (CID), which the initiator assigns.
+	Cid uint32 `protobuf:"varint,1,opt,name=cid,proto3" json:"cid,omitempty"`
 	// initiator and portal are HOST:PORT of both ends.
-	Initiator     string `protobuf:"bytes,2,opt,name=initiator,proto3" json:"initiator,omitempty"`
-	Portal        string `protobuf:"bytes,3,opt,name=portal,proto3" json:"portal,omitempty"`
-	HeaderDigest  string `protobuf:"bytes,4,opt,name=header_digest,json=headerDigest,proto3" json:"header_digest,omitempty"`
+	Initiator string `protobuf:"bytes,2,opt,name=initiator,proto3" json:"initiator,omitempty"`
+	Portal    string `protobuf:"bytes,3,opt,name=portal,proto3" json:"portal,omitempty"`
+	// header_digest is the negotiated HeaderDigest: None or CRC32C.
+	HeaderDigest string `protobuf:"bytes,4,opt,name=header_digest,json=headerDigest,proto3" json:"header_digest,omitempty"`
+	// data_digest is the negotiated DataDigest: None or CRC32C.
 	DataDigest    string `protobuf:"bytes,5,opt,name=data_digest,json=dataDigest,proto3" json:"data_digest,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -4229,26 +4364,39 @@ func (*ClusterStatusRequest) Descriptor() ([]byte, []int) {
 }
 
 type ClusterStatusReply struct {
-	state     protoimpl.MessageState `protogen:"open.v1"`
-	ClusterId string                 `protobuf:"bytes,1,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// cluster_id is the cluster's id, in 32 hexadecimal digits.
+	ClusterId string `protobuf:"bytes,1,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
 	// healthy is true when problems is empty.
 	Healthy bool `protobuf:"varint,2,opt,name=healthy,proto3" json:"healthy,omitempty"`
 	// problems are sentences that say what is wrong, why, and what to do.
-	Problems              []string       `protobuf:"bytes,3,rep,name=problems,proto3" json:"problems,omitempty"`
-	Metaservers           []*Metaserver  `protobuf:"bytes,4,rep,name=metaservers,proto3" json:"metaservers,omitempty"`
-	Chunkservers          []*Chunkserver `protobuf:"bytes,5,rep,name=chunkservers,proto3" json:"chunkservers,omitempty"`
-	Gateways              []*Gateway     `protobuf:"bytes,6,rep,name=gateways,proto3" json:"gateways,omitempty"`
-	Copysets              uint32         `protobuf:"varint,7,opt,name=copysets,proto3" json:"copysets,omitempty"`
-	CopysetsWithoutQuorum uint32         `protobuf:"varint,8,opt,name=copysets_without_quorum,json=copysetsWithoutQuorum,proto3" json:"copysets_without_quorum,omitempty"`
-	CopysetsDegraded      uint32         `protobuf:"varint,9,opt,name=copysets_degraded,json=copysetsDegraded,proto3" json:"copysets_degraded,omitempty"`
-	Volumes               uint32         `protobuf:"varint,10,opt,name=volumes,proto3" json:"volumes,omitempty"`
-	Capacity              uint64         `protobuf:"varint,11,opt,name=capacity,proto3" json:"capacity,omitempty"`
-	Used                  uint64         `protobuf:"varint,12,opt,name=used,proto3" json:"used,omitempty"`
-	Provisioned           uint64         `protobuf:"varint,13,opt,name=provisioned,proto3" json:"provisioned,omitempty"`
-	Version               string         `protobuf:"bytes,14,opt,name=version,proto3" json:"version,omitempty"`
+	Problems []string `protobuf:"bytes,3,rep,name=problems,proto3" json:"problems,omitempty"`
+	// metaservers are the candidates in the election, the active one first.
+	Metaservers []*Metaserver `protobuf:"bytes,4,rep,name=metaservers,proto3" json:"metaservers,omitempty"`
+	// chunkservers are sorted by id, and include those that are down.
+	Chunkservers []*Chunkserver `protobuf:"bytes,5,rep,name=chunkservers,proto3" json:"chunkservers,omitempty"`
+	// gateways are sorted by id, and include those that are down.
+	Gateways []*Gateway `protobuf:"bytes,6,rep,name=gateways,proto3" json:"gateways,omitempty"`
+	// copysets is the total number of copysets.
+	Copysets uint32 `protobuf:"varint,7,opt,name=copysets,proto3" json:"copysets,omitempty"`
+	// copysets_without_quorum is the number of copysets that cannot serve I/O. Brief elections do not count.
+	CopysetsWithoutQuorum uint32 `protobuf:"varint,8,opt,name=copysets_without_quorum,json=copysetsWithoutQuorum,proto3" json:"copysets_without_quorum,omitempty"`
+	// copysets_degraded is the number of copysets that serve I/O with a missing or lagging replica.
+	CopysetsDegraded uint32 `protobuf:"varint,9,opt,name=copysets_degraded,json=copysetsDegraded,proto3" json:"copysets_degraded,omitempty"`
+	// volumes is the number of volumes, excluding deleted ones.
+	Volumes uint32 `protobuf:"varint,10,opt,name=volumes,proto3" json:"volumes,omitempty"`
+	// capacity is the total capacity of the chunkservers in bytes, before replication.
+	Capacity uint64 `protobuf:"varint,11,opt,name=capacity,proto3" json:"capacity,omitempty"`
+	// used is the total space in use on the chunkservers in bytes, counting every replica.
+	Used uint64 `protobuf:"varint,12,opt,name=used,proto3" json:"used,omitempty"`
+	// provisioned is the total size of the volumes in bytes, excluding deleted ones.
+	Provisioned uint64 `protobuf:"varint,13,opt,name=provisioned,proto3" json:"provisioned,omitempty"`
+	// version is the software version of the active metaserver.
+	Version string `protobuf:"bytes,14,opt,name=version,proto3" json:"version,omitempty"`
 	// notes are informational sentences that are not problems, for example that there is no standby.
-	Notes []string      `protobuf:"bytes,15,rep,name=notes,proto3" json:"notes,omitempty"`
-	Etcd  []*EtcdMember `protobuf:"bytes,16,rep,name=etcd,proto3" json:"etcd,omitempty"`
+	Notes []string `protobuf:"bytes,15,rep,name=notes,proto3" json:"notes,omitempty"`
+	// etcd lists the members of the etcd cluster.
+	Etcd []*EtcdMember `protobuf:"bytes,16,rep,name=etcd,proto3" json:"etcd,omitempty"`
 	// alarms are the problems, in the same order.
 	Alarms []*Alarm `protobuf:"bytes,17,rep,name=alarms,proto3" json:"alarms,omitempty"`
 	// deleted_volumes is the number of volumes in the trash, and deleted_bytes is their space in one replica.
@@ -4441,9 +4589,11 @@ func (x *ClusterStatusReply) GetAccess() string {
 
 // EtcdMember is a member of the etcd cluster that stores the metadata.
 type EtcdMember struct {
-	state    protoimpl.MessageState `protogen:"open.v1"`
-	Endpoint string                 `protobuf:"bytes,1,opt,name=endpoint,proto3" json:"endpoint,omitempty"`
-	Answers  bool                   `protobuf:"varint,2,opt,name=answers,proto3" json:"answers,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// endpoint is the address at which the metaserver reaches the member.
+	Endpoint string `protobuf:"bytes,1,opt,name=endpoint,proto3" json:"endpoint,omitempty"`
+	// answers reports whether the member responds.
+	Answers bool `protobuf:"varint,2,opt,name=answers,proto3" json:"answers,omitempty"`
 	// size is the size of its database file, in_use the size of the content, and quota the size at which it refuses
 	// changes, all in bytes.
 	Size          uint64 `protobuf:"varint,3,opt,name=size,proto3" json:"size,omitempty"`
@@ -4519,13 +4669,18 @@ func (x *EtcdMember) GetQuota() uint64 {
 }
 
 type Metaserver struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
-	Address       string                 `protobuf:"bytes,2,opt,name=address,proto3" json:"address,omitempty"`
-	Active        bool                   `protobuf:"varint,3,opt,name=active,proto3" json:"active,omitempty"`
-	Version       string                 `protobuf:"bytes,4,opt,name=version,proto3" json:"version,omitempty"`
-	SinceUnixMs   int64                  `protobuf:"varint,5,opt,name=since_unix_ms,json=sinceUnixMs,proto3" json:"since_unix_ms,omitempty"`
-	Level         uint32                 `protobuf:"varint,50,opt,name=level,proto3" json:"level,omitempty"` // as in Chunkserver
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// name is the metaserver's name.
+	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	// address is the HOST:PORT that the metaserver advertises.
+	Address string `protobuf:"bytes,2,opt,name=address,proto3" json:"address,omitempty"`
+	// active is true for the active metaserver, and false for a standby.
+	Active bool `protobuf:"varint,3,opt,name=active,proto3" json:"active,omitempty"`
+	// version is the software version.
+	Version string `protobuf:"bytes,4,opt,name=version,proto3" json:"version,omitempty"`
+	// since_unix_ms is when the metaserver joined the election.
+	SinceUnixMs   int64  `protobuf:"varint,5,opt,name=since_unix_ms,json=sinceUnixMs,proto3" json:"since_unix_ms,omitempty"`
+	Level         uint32 `protobuf:"varint,50,opt,name=level,proto3" json:"level,omitempty"` // as in Chunkserver
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4604,19 +4759,27 @@ func (x *Metaserver) GetLevel() uint32 {
 
 type Gateway struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	Id    uint64                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
-	Name  string                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
+	// id is the number that the metaserver assigned to the gateway.
+	Id uint64 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
+	// name identifies the gateway permanently.
+	Name string `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
 	// portals are the addresses that initiators connect to, HOST:PORT.
 	Portals []string `protobuf:"bytes,3,rep,name=portals,proto3" json:"portals,omitempty"`
 	// tpgt is the target portal group tag and the target port group, relative_port the relative port identifier.
-	Tpgt                uint32 `protobuf:"varint,4,opt,name=tpgt,proto3" json:"tpgt,omitempty"`
-	RelativePort        uint32 `protobuf:"varint,5,opt,name=relative_port,json=relativePort,proto3" json:"relative_port,omitempty"`
-	Version             string `protobuf:"bytes,6,opt,name=version,proto3" json:"version,omitempty"`
-	Up                  bool   `protobuf:"varint,7,opt,name=up,proto3" json:"up,omitempty"`
-	LastHeartbeatUnixMs int64  `protobuf:"varint,8,opt,name=last_heartbeat_unix_ms,json=lastHeartbeatUnixMs,proto3" json:"last_heartbeat_unix_ms,omitempty"`
-	Sessions            uint32 `protobuf:"varint,9,opt,name=sessions,proto3" json:"sessions,omitempty"`
-	ClockSkewMs         int64  `protobuf:"varint,10,opt,name=clock_skew_ms,json=clockSkewMs,proto3" json:"clock_skew_ms,omitempty"`
-	AdminAddress        string `protobuf:"bytes,11,opt,name=admin_address,json=adminAddress,proto3" json:"admin_address,omitempty"`
+	Tpgt         uint32 `protobuf:"varint,4,opt,name=tpgt,proto3" json:"tpgt,omitempty"`
+	RelativePort uint32 `protobuf:"varint,5,opt,name=relative_port,json=relativePort,proto3" json:"relative_port,omitempty"`
+	// version is the software version, empty until the gateway has reported it to this metaserver.
+	Version string `protobuf:"bytes,6,opt,name=version,proto3" json:"version,omitempty"`
+	// up reports whether the gateway's heartbeats arrive and it has not announced a shutdown.
+	Up bool `protobuf:"varint,7,opt,name=up,proto3" json:"up,omitempty"`
+	// last_heartbeat_unix_ms is when the last heartbeat arrived, 0 if there was none since this metaserver became active.
+	LastHeartbeatUnixMs int64 `protobuf:"varint,8,opt,name=last_heartbeat_unix_ms,json=lastHeartbeatUnixMs,proto3" json:"last_heartbeat_unix_ms,omitempty"`
+	// sessions is the number of iSCSI sessions, as of the last heartbeat.
+	Sessions uint32 `protobuf:"varint,9,opt,name=sessions,proto3" json:"sessions,omitempty"`
+	// clock_skew_ms is the gateway's clock minus the metaserver's.
+	ClockSkewMs int64 `protobuf:"varint,10,opt,name=clock_skew_ms,json=clockSkewMs,proto3" json:"clock_skew_ms,omitempty"`
+	// admin_address is the HOST:PORT for metrics, health checks and profiles (admin-listen). Empty if disabled.
+	AdminAddress string `protobuf:"bytes,11,opt,name=admin_address,json=adminAddress,proto3" json:"admin_address,omitempty"`
 	// cut_off means that the gateway cannot reach some copysets, and hosts are directed to other gateways.
 	CutOff        bool   `protobuf:"varint,12,opt,name=cut_off,json=cutOff,proto3" json:"cut_off,omitempty"`
 	Level         uint32 `protobuf:"varint,50,opt,name=level,proto3" json:"level,omitempty"` // as in Chunkserver
@@ -4820,8 +4983,9 @@ func (*FinishUpgradeRequest) Descriptor() ([]byte, []int) {
 type UpgradeStatusReply struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// level is the cluster's feature level, and newest is the newest one that the active metaserver supports.
-	Level   uint32           `protobuf:"varint,1,opt,name=level,proto3" json:"level,omitempty"`
-	Newest  uint32           `protobuf:"varint,2,opt,name=newest,proto3" json:"newest,omitempty"`
+	Level  uint32 `protobuf:"varint,1,opt,name=level,proto3" json:"level,omitempty"`
+	Newest uint32 `protobuf:"varint,2,opt,name=newest,proto3" json:"newest,omitempty"`
+	// daemons lists the metaservers, then the chunkservers, then the gateways.
 	Daemons []*UpgradeDaemon `protobuf:"bytes,3,rep,name=daemons,proto3" json:"daemons,omitempty"`
 	// obstacles describes what blocks the upgrade, in sentences. FinishUpgrade fails while there are any.
 	Obstacles []string `protobuf:"bytes,4,rep,name=obstacles,proto3" json:"obstacles,omitempty"`
@@ -4901,12 +5065,15 @@ type UpgradeDaemon struct {
 	// kind is metaserver, chunkserver or gateway.
 	Kind string `protobuf:"bytes,1,opt,name=kind,proto3" json:"kind,omitempty"`
 	// name is the name of a metaserver or gateway, or the id of a chunkserver.
-	Name    string `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
+	Name string `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
+	// address is the daemon's HOST:PORT or, for a gateway, its portals separated by commas.
 	Address string `protobuf:"bytes,3,opt,name=address,proto3" json:"address,omitempty"`
+	// version is the software version, empty until the daemon has reported it.
 	Version string `protobuf:"bytes,4,opt,name=version,proto3" json:"version,omitempty"`
 	// level is the daemon's feature level, 0 until it has reported one.
-	Level         uint32 `protobuf:"varint,5,opt,name=level,proto3" json:"level,omitempty"`
-	Up            bool   `protobuf:"varint,6,opt,name=up,proto3" json:"up,omitempty"`
+	Level uint32 `protobuf:"varint,5,opt,name=level,proto3" json:"level,omitempty"`
+	// up reports whether the daemon is up. It is always true for a metaserver.
+	Up            bool `protobuf:"varint,6,opt,name=up,proto3" json:"up,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }

@@ -333,18 +333,28 @@ func (x *VolumeReservations) GetOtherRegistrations() []*Registration {
 
 // Sanitize is a SANITIZE of a volume. Package storage/reservation describes the fields.
 type Sanitize struct {
-	state   protoimpl.MessageState `protogen:"open.v1"`
-	Id      uint64                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
-	Passes  uint32                 `protobuf:"varint,2,opt,name=passes,proto3" json:"passes,omitempty"`
-	Pattern []byte                 `protobuf:"bytes,3,opt,name=pattern,proto3" json:"pattern,omitempty"`
-	Invert  bool                   `protobuf:"varint,4,opt,name=invert,proto3" json:"invert,omitempty"`
-	// size and done are in bytes. done is summed over all passes.
-	Size          uint64 `protobuf:"varint,5,opt,name=size,proto3" json:"size,omitempty"`
-	Exit          bool   `protobuf:"varint,6,opt,name=exit,proto3" json:"exit,omitempty"`
-	Done          uint64 `protobuf:"varint,7,opt,name=done,proto3" json:"done,omitempty"`
-	Failed        bool   `protobuf:"varint,8,opt,name=failed,proto3" json:"failed,omitempty"`
-	Claim         uint64 `protobuf:"varint,9,opt,name=claim,proto3" json:"claim,omitempty"`
-	Port          uint32 `protobuf:"varint,10,opt,name=port,proto3" json:"port,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// id is the version of the volume's reservations with which the SANITIZE began.
+	Id uint64 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
+	// passes is how many times the volume is overwritten. With 0 it is unmapped instead.
+	Passes uint32 `protobuf:"varint,2,opt,name=passes,proto3" json:"passes,omitempty"`
+	// pattern is the data with which each logical block is filled.
+	Pattern []byte `protobuf:"bytes,3,opt,name=pattern,proto3" json:"pattern,omitempty"`
+	// invert means that the pattern is inverted on every second pass.
+	Invert bool `protobuf:"varint,4,opt,name=invert,proto3" json:"invert,omitempty"`
+	// size is the size of the volume, in bytes.
+	Size uint64 `protobuf:"varint,5,opt,name=size,proto3" json:"size,omitempty"`
+	// exit allows EXIT FAILURE MODE after a failure (the AUSE bit).
+	Exit bool `protobuf:"varint,6,opt,name=exit,proto3" json:"exit,omitempty"`
+	// done is the progress in bytes, summed over all passes.
+	Done uint64 `protobuf:"varint,7,opt,name=done,proto3" json:"done,omitempty"`
+	// failed means that the SANITIZE has failed and is no longer running.
+	Failed bool `protobuf:"varint,8,opt,name=failed,proto3" json:"failed,omitempty"`
+	// claim starts at 1, and increases each time a gateway takes over the SANITIZE.
+	Claim uint64 `protobuf:"varint,9,opt,name=claim,proto3" json:"claim,omitempty"`
+	// port is the relative target port identifier of the gateway that runs it.
+	Port uint32 `protobuf:"varint,10,opt,name=port,proto3" json:"port,omitempty"`
+	// beat counts the progress reports.
 	Beat          uint64 `protobuf:"varint,11,opt,name=beat,proto3" json:"beat,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

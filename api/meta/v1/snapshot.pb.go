@@ -26,9 +26,12 @@ const (
 type SnapshotState int32
 
 const (
+	// SNAPSHOT_STATE_UNSPECIFIED: never returned.
 	SnapshotState_SNAPSHOT_STATE_UNSPECIFIED SnapshotState = 0
-	SnapshotState_SNAPSHOT_STATE_CUTTING     SnapshotState = 1
-	SnapshotState_SNAPSHOT_STATE_READY       SnapshotState = 2
+	// SNAPSHOT_STATE_CUTTING: the snapshot is being taken.
+	SnapshotState_SNAPSHOT_STATE_CUTTING SnapshotState = 1
+	// SNAPSHOT_STATE_READY: the snapshot is complete, and can be read, cloned or rolled back to.
+	SnapshotState_SNAPSHOT_STATE_READY SnapshotState = 2
 	// SNAPSHOT_STATE_DELETING: the name is free again, but some copysets have not been notified yet.
 	SnapshotState_SNAPSHOT_STATE_DELETING SnapshotState = 3
 	// SNAPSHOT_STATE_INCOMPLETE: found after a metadata restore, and some of its data may be gone. It can only be deleted.
@@ -82,17 +85,21 @@ func (SnapshotState) EnumDescriptor() ([]byte, []int) {
 
 // Snapshot is the content of a volume at one instant.
 type Snapshot struct {
-	state    protoimpl.MessageState `protogen:"open.v1"`
-	Volume   string                 `protobuf:"bytes,1,opt,name=volume,proto3" json:"volume,omitempty"`
-	VolumeId uint64                 `protobuf:"varint,2,opt,name=volume_id,json=volumeId,proto3" json:"volume_id,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// volume is the name of the volume.
+	Volume string `protobuf:"bytes,1,opt,name=volume,proto3" json:"volume,omitempty"`
+	// volume_id is the id of the volume.
+	VolumeId uint64 `protobuf:"varint,2,opt,name=volume_id,json=volumeId,proto3" json:"volume_id,omitempty"`
 	// name is empty for a version that a failed write barrier left behind, or that was not in the metadata.
 	Name string `protobuf:"bytes,3,opt,name=name,proto3" json:"name,omitempty"`
 	// cut is the number of the write barrier. Snapshots of different volumes with the same cut were taken together.
-	Cut   uint64        `protobuf:"varint,4,opt,name=cut,proto3" json:"cut,omitempty"`
+	Cut uint64 `protobuf:"varint,4,opt,name=cut,proto3" json:"cut,omitempty"`
+	// state says whether the snapshot is usable and, if not, why.
 	State SnapshotState `protobuf:"varint,5,opt,name=state,proto3,enum=ashlar.meta.v1.SnapshotState" json:"state,omitempty"`
 	// size is the size of the volume at that instant, in bytes.
-	Size          uint64 `protobuf:"varint,6,opt,name=size,proto3" json:"size,omitempty"`
-	CreatedUnixMs int64  `protobuf:"varint,7,opt,name=created_unix_ms,json=createdUnixMs,proto3" json:"created_unix_ms,omitempty"`
+	Size uint64 `protobuf:"varint,6,opt,name=size,proto3" json:"size,omitempty"`
+	// created_unix_ms is when the snapshot was taken or, if it was recovered after a metadata restore, when it was found.
+	CreatedUnixMs int64 `protobuf:"varint,7,opt,name=created_unix_ms,json=createdUnixMs,proto3" json:"created_unix_ms,omitempty"`
 	// scheduled means that a schedule took the snapshot and will delete it.
 	Scheduled bool `protobuf:"varint,8,opt,name=scheduled,proto3" json:"scheduled,omitempty"`
 	// space is absent until it has been counted.
@@ -227,9 +234,10 @@ type SnapshotSpace struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// used is the data in the snapshot. unique is the part that no other snapshot and not the volume shares, which
 	// deleting the snapshot frees.
-	Used          uint64 `protobuf:"varint,1,opt,name=used,proto3" json:"used,omitempty"`
-	Unique        uint64 `protobuf:"varint,2,opt,name=unique,proto3" json:"unique,omitempty"`
-	CountedUnixMs int64  `protobuf:"varint,3,opt,name=counted_unix_ms,json=countedUnixMs,proto3" json:"counted_unix_ms,omitempty"`
+	Used   uint64 `protobuf:"varint,1,opt,name=used,proto3" json:"used,omitempty"`
+	Unique uint64 `protobuf:"varint,2,opt,name=unique,proto3" json:"unique,omitempty"`
+	// counted_unix_ms is when the count finished.
+	CountedUnixMs int64 `protobuf:"varint,3,opt,name=counted_unix_ms,json=countedUnixMs,proto3" json:"counted_unix_ms,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -288,8 +296,9 @@ func (x *SnapshotSpace) GetCountedUnixMs() int64 {
 type CreateSnapshotRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// volumes has 1 to 64 names.
-	Volumes       []string `protobuf:"bytes,1,rep,name=volumes,proto3" json:"volumes,omitempty"`
-	Name          string   `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
+	Volumes []string `protobuf:"bytes,1,rep,name=volumes,proto3" json:"volumes,omitempty"`
+	// name is the name of the snapshot on every volume. It follows the same rules as a name in CreateVolume.
+	Name          string `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -339,8 +348,9 @@ func (x *CreateSnapshotRequest) GetName() string {
 }
 
 type CreateSnapshotReply struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Snapshots     []*Snapshot            `protobuf:"bytes,1,rep,name=snapshots,proto3" json:"snapshots,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// snapshots has one entry for each volume.
+	Snapshots     []*Snapshot `protobuf:"bytes,1,rep,name=snapshots,proto3" json:"snapshots,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -482,9 +492,11 @@ func (x *ListSnapshotsReply) GetUncounted() string {
 }
 
 type ShowSnapshotRequest struct {
-	state  protoimpl.MessageState `protogen:"open.v1"`
-	Volume string                 `protobuf:"bytes,1,opt,name=volume,proto3" json:"volume,omitempty"`
-	Name   string                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// volume is the name of the volume.
+	Volume string `protobuf:"bytes,1,opt,name=volume,proto3" json:"volume,omitempty"`
+	// name is the name of the snapshot.
+	Name string `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
 	// no_space omits the space usage, which can take seconds to count.
 	NoSpace       bool `protobuf:"varint,3,opt,name=no_space,json=noSpace,proto3" json:"no_space,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -546,7 +558,8 @@ type DeleteSnapshotRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Nothing is deleted unless all of these volumes have the snapshot.
 	Volumes []string `protobuf:"bytes,1,rep,name=volumes,proto3" json:"volumes,omitempty"`
-	Name    string   `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
+	// name is the name of the snapshot. It must be empty if unrecorded is set.
+	Name string `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
 	// unrecorded, instead of a name, deletes the versions that copysets have but the metadata does not.
 	Unrecorded bool `protobuf:"varint,3,opt,name=unrecorded,proto3" json:"unrecorded,omitempty"`
 	// force deletes a snapshot even if an export holds it. The export then fails.
@@ -660,13 +673,17 @@ func (x *DeleteSnapshotReply) GetPendingCopysets() []uint64 {
 
 // Schedule takes snapshots of volumes together, and deletes its old ones.
 type Schedule struct {
-	state        protoimpl.MessageState `protogen:"open.v1"`
-	Volumes      []string               `protobuf:"bytes,1,rep,name=volumes,proto3" json:"volumes,omitempty"`
-	EverySeconds uint64                 `protobuf:"varint,2,opt,name=every_seconds,json=everySeconds,proto3" json:"every_seconds,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// volumes are the sorted names of the schedule's volumes, excluding those in the trash.
+	Volumes []string `protobuf:"bytes,1,rep,name=volumes,proto3" json:"volumes,omitempty"`
+	// every_seconds is the interval between snapshots. It is only approximate if every_months is set.
+	EverySeconds uint64 `protobuf:"varint,2,opt,name=every_seconds,json=everySeconds,proto3" json:"every_seconds,omitempty"`
 	// keep is a list such as "24h,7d,4w": see docs/snapshots.md.
-	Keep       string `protobuf:"bytes,3,opt,name=keep,proto3" json:"keep,omitempty"`
-	LastUnixMs int64  `protobuf:"varint,4,opt,name=last_unix_ms,json=lastUnixMs,proto3" json:"last_unix_ms,omitempty"`
-	NextUnixMs int64  `protobuf:"varint,5,opt,name=next_unix_ms,json=nextUnixMs,proto3" json:"next_unix_ms,omitempty"`
+	Keep string `protobuf:"bytes,3,opt,name=keep,proto3" json:"keep,omitempty"`
+	// last_unix_ms is when the schedule last ran successfully, 0 before the first time.
+	LastUnixMs int64 `protobuf:"varint,4,opt,name=last_unix_ms,json=lastUnixMs,proto3" json:"last_unix_ms,omitempty"`
+	// next_unix_ms is when the next snapshot is due, or the current time if it is already due.
+	NextUnixMs int64 `protobuf:"varint,5,opt,name=next_unix_ms,json=nextUnixMs,proto3" json:"next_unix_ms,omitempty"`
 	// error is why the last attempt failed.
 	Error string `protobuf:"bytes,6,opt,name=error,proto3" json:"error,omitempty"`
 	// These are as in SetScheduleRequest. time_of_day and time_zone are empty for a schedule at multiples of every_seconds in UTC.
@@ -773,10 +790,14 @@ func (x *Schedule) GetTimeZone() string {
 // SetScheduleRequest removes volumes from their schedules and, unless every_seconds and every_months are 0, gives them
 // a new common one.
 type SetScheduleRequest struct {
-	state        protoimpl.MessageState `protogen:"open.v1"`
-	Volumes      []string               `protobuf:"bytes,1,rep,name=volumes,proto3" json:"volumes,omitempty"`
-	EverySeconds uint64                 `protobuf:"varint,2,opt,name=every_seconds,json=everySeconds,proto3" json:"every_seconds,omitempty"`
-	Keep         string                 `protobuf:"bytes,3,opt,name=keep,proto3" json:"keep,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// volumes has 1 to 64 names.
+	Volumes []string `protobuf:"bytes,1,rep,name=volumes,proto3" json:"volumes,omitempty"`
+	// every_seconds is the interval, from one minute to 366 days. If it and every_months are 0, the schedule is removed.
+	EverySeconds uint64 `protobuf:"varint,2,opt,name=every_seconds,json=everySeconds,proto3" json:"every_seconds,omitempty"`
+	// keep lists the retention rules, such as "10,24h,7d,4w,12mo": numbers of snapshots, hours, days, weeks and months,
+	// at most 200 in total. It is required unless the schedule is removed.
+	Keep string `protobuf:"bytes,3,opt,name=keep,proto3" json:"keep,omitempty"`
 	// every_months, 1 to 12, overrides every_seconds. Snapshots are taken on the first day of the month.
 	EveryMonths uint32 `protobuf:"varint,4,opt,name=every_months,json=everyMonths,proto3" json:"every_months,omitempty"`
 	// time_of_day is HH:MM (default 00:00), time_zone an IANA name (default UTC). They need an interval of whole days or months.
@@ -904,8 +925,9 @@ func (*ListSchedulesRequest) Descriptor() ([]byte, []int) {
 }
 
 type ListSchedulesReply struct {
-	state     protoimpl.MessageState `protogen:"open.v1"`
-	Schedules []*Schedule            `protobuf:"bytes,1,rep,name=schedules,proto3" json:"schedules,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// schedules are sorted by the name of their first volume. SetSchedule returns only the new schedule, if any.
+	Schedules []*Schedule `protobuf:"bytes,1,rep,name=schedules,proto3" json:"schedules,omitempty"`
 	// expiring has VOLUME@NAME of the existing snapshots that the new schedule will delete. Only SetSchedule sets it.
 	Expiring []string `protobuf:"bytes,2,rep,name=expiring,proto3" json:"expiring,omitempty"`
 	// extended is false for an older metaserver, which ignores the fields of SetScheduleRequest from every_months on.
@@ -967,8 +989,9 @@ func (x *ListSchedulesReply) GetExtended() bool {
 
 // DiffSnapshotsRequest identifies snapshots by their cut, so that reusing a name does not affect the result.
 type DiffSnapshotsRequest struct {
-	state    protoimpl.MessageState `protogen:"open.v1"`
-	VolumeId uint64                 `protobuf:"varint,1,opt,name=volume_id,json=volumeId,proto3" json:"volume_id,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// volume_id is the id of the volume that has the snapshots.
+	VolumeId uint64 `protobuf:"varint,1,opt,name=volume_id,json=volumeId,proto3" json:"volume_id,omitempty"`
 	// from is 0 to compare with an empty volume.
 	From uint64 `protobuf:"varint,2,opt,name=from,proto3" json:"from,omitempty"`
 	// to is the cut of the snapshot that is compared with from.
@@ -1093,9 +1116,11 @@ func (x *DiffSnapshotsReply) GetNext() uint64 {
 
 // Change is a range that was written or unmapped between two snapshots, in bytes of the volume.
 type Change struct {
-	state  protoimpl.MessageState `protogen:"open.v1"`
-	Offset uint64                 `protobuf:"varint,1,opt,name=offset,proto3" json:"offset,omitempty"`
-	Length uint64                 `protobuf:"varint,2,opt,name=length,proto3" json:"length,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// offset is the start of the range, in bytes.
+	Offset uint64 `protobuf:"varint,1,opt,name=offset,proto3" json:"offset,omitempty"`
+	// length is the length of the range, in bytes.
+	Length uint64 `protobuf:"varint,2,opt,name=length,proto3" json:"length,omitempty"`
 	// data is true if the range holds data in the snapshot "to". Otherwise it reads as zeroes.
 	Data          bool `protobuf:"varint,3,opt,name=data,proto3" json:"data,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -1154,9 +1179,11 @@ func (x *Change) GetData() bool {
 }
 
 type ReadSnapshotRequest struct {
-	state    protoimpl.MessageState `protogen:"open.v1"`
-	VolumeId uint64                 `protobuf:"varint,1,opt,name=volume_id,json=volumeId,proto3" json:"volume_id,omitempty"`
-	Cut      uint64                 `protobuf:"varint,2,opt,name=cut,proto3" json:"cut,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// volume_id is the id of the snapshot's volume.
+	VolumeId uint64 `protobuf:"varint,1,opt,name=volume_id,json=volumeId,proto3" json:"volume_id,omitempty"`
+	// cut identifies the snapshot within that volume, as in Snapshot.
+	Cut uint64 `protobuf:"varint,2,opt,name=cut,proto3" json:"cut,omitempty"`
 	// ranges has at most 256 entries and 4 MiB in total. Each starts at a multiple of 4096. Change.data is ignored.
 	Ranges []*Change `protobuf:"bytes,3,rep,name=ranges,proto3" json:"ranges,omitempty"`
 	// hold is a random name for the export, of up to 64 letters and digits. Each call protects the snapshot from deletion

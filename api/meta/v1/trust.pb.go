@@ -79,9 +79,11 @@ func (Access) EnumDescriptor() ([]byte, []int) {
 type TrustState struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// revision increases with each change.
-	Revision  uint64 `protobuf:"varint,1,opt,name=revision,proto3" json:"revision,omitempty"`
+	Revision uint64 `protobuf:"varint,1,opt,name=revision,proto3" json:"revision,omitempty"`
+	// cluster_id is the cluster's id, 16 bytes.
 	ClusterId []byte `protobuf:"bytes,2,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
-	Access    Access `protobuf:"varint,3,opt,name=access,proto3,enum=ashlar.meta.v1.Access" json:"access,omitempty"`
+	// access says which callers the cluster accepts.
+	Access Access `protobuf:"varint,3,opt,name=access,proto3,enum=ashlar.meta.v1.Access" json:"access,omitempty"`
 	// encrypt_data means that data streams are encrypted, not only authenticated.
 	EncryptData bool `protobuf:"varint,4,opt,name=encrypt_data,json=encryptData,proto3" json:"encrypt_data,omitempty"`
 	// authorities are the certificates (DER) of the trusted certificate authorities. The first one signs.
@@ -239,12 +241,16 @@ func (x *UserCredentials) GetIds() []uint64 {
 
 // ExpiryGrace is a period in which certificates that expired after expired_after_unix_ms are still accepted.
 type ExpiryGrace struct {
-	state              protoimpl.MessageState `protogen:"open.v1"`
-	ExpiredAfterUnixMs int64                  `protobuf:"varint,1,opt,name=expired_after_unix_ms,json=expiredAfterUnixMs,proto3" json:"expired_after_unix_ms,omitempty"`
-	FromUnixMs         int64                  `protobuf:"varint,2,opt,name=from_unix_ms,json=fromUnixMs,proto3" json:"from_unix_ms,omitempty"`
-	UntilUnixMs        int64                  `protobuf:"varint,3,opt,name=until_unix_ms,json=untilUnixMs,proto3" json:"until_unix_ms,omitempty"`
-	unknownFields      protoimpl.UnknownFields
-	sizeCache          protoimpl.SizeCache
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// expired_after_unix_ms is the last time at which the cluster is known to have run. Certificates that had expired by
+	// then are still rejected.
+	ExpiredAfterUnixMs int64 `protobuf:"varint,1,opt,name=expired_after_unix_ms,json=expiredAfterUnixMs,proto3" json:"expired_after_unix_ms,omitempty"`
+	// from_unix_ms is the start of the period.
+	FromUnixMs int64 `protobuf:"varint,2,opt,name=from_unix_ms,json=fromUnixMs,proto3" json:"from_unix_ms,omitempty"`
+	// until_unix_ms is the end of the period.
+	UntilUnixMs   int64 `protobuf:"varint,3,opt,name=until_unix_ms,json=untilUnixMs,proto3" json:"until_unix_ms,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ExpiryGrace) Reset() {
@@ -800,11 +806,15 @@ func (x *JoinReply) GetProof() []byte {
 }
 
 type Machine struct {
-	state        protoimpl.MessageState `protogen:"open.v1"`
-	Id           string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
-	Name         string                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
-	Roles        []string               `protobuf:"bytes,3,rep,name=roles,proto3" json:"roles,omitempty"`
-	JoinedUnixMs int64                  `protobuf:"varint,4,opt,name=joined_unix_ms,json=joinedUnixMs,proto3" json:"joined_unix_ms,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// id identifies the machine.
+	Id string `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	// name is the machine's display name.
+	Name string `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
+	// roles has one or more of metaserver, chunkserver and gateway.
+	Roles []string `protobuf:"bytes,3,rep,name=roles,proto3" json:"roles,omitempty"`
+	// joined_unix_ms is when the machine was added to the metadata.
+	JoinedUnixMs int64 `protobuf:"varint,4,opt,name=joined_unix_ms,json=joinedUnixMs,proto3" json:"joined_unix_ms,omitempty"`
 	// expires_unix_ms is when the latest certificate expires.
 	ExpiresUnixMs int64 `protobuf:"varint,5,opt,name=expires_unix_ms,json=expiresUnixMs,proto3" json:"expires_unix_ms,omitempty"`
 	// authority is the SHA-256 of the authority that signed the latest certificate.
@@ -949,9 +959,11 @@ func (*ShowTrustRequest) Descriptor() ([]byte, []int) {
 }
 
 type SetTrustRequest struct {
-	state       protoimpl.MessageState `protogen:"open.v1"`
-	Access      *Access                `protobuf:"varint,1,opt,name=access,proto3,enum=ashlar.meta.v1.Access,oneof" json:"access,omitempty"`
-	EncryptData *bool                  `protobuf:"varint,2,opt,name=encrypt_data,json=encryptData,proto3,oneof" json:"encrypt_data,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// access is the new mode, mixed or closed. If absent, the mode is unchanged.
+	Access *Access `protobuf:"varint,1,opt,name=access,proto3,enum=ashlar.meta.v1.Access,oneof" json:"access,omitempty"`
+	// encrypt_data turns the encryption of data streams on or off. If absent, the setting is unchanged.
+	EncryptData *bool `protobuf:"varint,2,opt,name=encrypt_data,json=encryptData,proto3,oneof" json:"encrypt_data,omitempty"`
 	// force closes the cluster even if daemons or users without a certificate or token still use it. They are locked out.
 	Force         bool `protobuf:"varint,3,opt,name=force,proto3" json:"force,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -1011,7 +1023,8 @@ func (x *SetTrustRequest) GetForce() bool {
 
 type TrustReply struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	Trust *TrustState            `protobuf:"bytes,1,opt,name=trust,proto3" json:"trust,omitempty"`
+	// trust is the current state, including any change that the call made.
+	Trust *TrustState `protobuf:"bytes,1,opt,name=trust,proto3" json:"trust,omitempty"`
 	// strangers lists the daemons and administrators that closing the cluster would lock out.
 	Strangers []string `protobuf:"bytes,2,rep,name=strangers,proto3" json:"strangers,omitempty"`
 	// rotation describes the progress of an authority rotation in one sentence, or is empty.
@@ -1127,7 +1140,8 @@ func (x *RotateAuthorityRequest) GetForce() bool {
 
 type InviteMachineRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	Roles []string               `protobuf:"bytes,1,rep,name=roles,proto3" json:"roles,omitempty"`
+	// roles has one or more of metaserver, chunkserver and gateway.
+	Roles []string `protobuf:"bytes,1,rep,name=roles,proto3" json:"roles,omitempty"`
 	// valid_seconds is how long the invitation is valid. The default is one hour.
 	ValidSeconds  uint64 `protobuf:"varint,2,opt,name=valid_seconds,json=validSeconds,proto3" json:"valid_seconds,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -1268,8 +1282,9 @@ func (*ListMachinesRequest) Descriptor() ([]byte, []int) {
 }
 
 type ListMachinesReply struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Machines      []*Machine             `protobuf:"bytes,1,rep,name=machines,proto3" json:"machines,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// machines includes those that are being removed.
+	Machines      []*Machine `protobuf:"bytes,1,rep,name=machines,proto3" json:"machines,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1401,12 +1416,15 @@ func (*RemoveMachineReply) Descriptor() ([]byte, []int) {
 }
 
 type User struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
-	Role          string                 `protobuf:"bytes,2,opt,name=role,proto3" json:"role,omitempty"` // viewer, operator or admin
-	CreatedUnixMs int64                  `protobuf:"varint,3,opt,name=created_unix_ms,json=createdUnixMs,proto3" json:"created_unix_ms,omitempty"`
-	ExpiresUnixMs int64                  `protobuf:"varint,4,opt,name=expires_unix_ms,json=expiresUnixMs,proto3" json:"expires_unix_ms,omitempty"` // 0: never
-	HasPassword   bool                   `protobuf:"varint,5,opt,name=has_password,json=hasPassword,proto3" json:"has_password,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// name is the user's name.
+	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	Role string `protobuf:"bytes,2,opt,name=role,proto3" json:"role,omitempty"` // viewer, operator or admin
+	// created_unix_ms is when the user was created or last replaced.
+	CreatedUnixMs int64 `protobuf:"varint,3,opt,name=created_unix_ms,json=createdUnixMs,proto3" json:"created_unix_ms,omitempty"`
+	ExpiresUnixMs int64 `protobuf:"varint,4,opt,name=expires_unix_ms,json=expiresUnixMs,proto3" json:"expires_unix_ms,omitempty"` // 0: never
+	// has_password reports whether the user has a console password.
+	HasPassword bool `protobuf:"varint,5,opt,name=has_password,json=hasPassword,proto3" json:"has_password,omitempty"`
 	// password_exposed means that an earlier release stored the hash unsealed, so old backups and the copies on
 	// chunkservers may contain it.
 	PasswordExposed bool `protobuf:"varint,6,opt,name=password_exposed,json=passwordExposed,proto3" json:"password_exposed,omitempty"`
@@ -1487,10 +1505,12 @@ func (x *User) GetPasswordExposed() bool {
 }
 
 type CreateUserRequest struct {
-	state        protoimpl.MessageState `protogen:"open.v1"`
-	Name         string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
-	Role         string                 `protobuf:"bytes,2,opt,name=role,proto3" json:"role,omitempty"`
-	ValidSeconds uint64                 `protobuf:"varint,3,opt,name=valid_seconds,json=validSeconds,proto3" json:"valid_seconds,omitempty"` // 0: never expires
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// name consists of letters, digits, dots, underscores, hyphens and at signs, and does not start with a hyphen.
+	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	// role is viewer, operator or admin.
+	Role         string `protobuf:"bytes,2,opt,name=role,proto3" json:"role,omitempty"`
+	ValidSeconds uint64 `protobuf:"varint,3,opt,name=valid_seconds,json=validSeconds,proto3" json:"valid_seconds,omitempty"` // 0: never expires
 	// replace gives an existing user this role and a new token. The old token is revoked.
 	Replace       bool `protobuf:"varint,4,opt,name=replace,proto3" json:"replace,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -1593,7 +1613,8 @@ func (*ListUsersRequest) Descriptor() ([]byte, []int) {
 
 type ListUsersReply struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	Users []*User                `protobuf:"bytes,1,rep,name=users,proto3" json:"users,omitempty"`
+	// users lists all users, without their tokens or passwords.
+	Users []*User `protobuf:"bytes,1,rep,name=users,proto3" json:"users,omitempty"`
 	// restored is set for a week after a restore of the metadata.
 	Restored      *RestoredUsers `protobuf:"bytes,2,opt,name=restored,proto3" json:"restored,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -1710,8 +1731,9 @@ func (x *RestoredUsers) GetPasswordsRemoved() []string {
 }
 
 type RemoveUserRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// name is the name of the user.
+	Name          string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1791,7 +1813,8 @@ func (*RemoveUserReply) Descriptor() ([]byte, []int) {
 
 type SetPasswordRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	Name  string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	// name is the user whose password is set. It is required even for the caller's own password.
+	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
 	// secret is the password, of 12 characters or more.
 	Secret string `protobuf:"bytes,2,opt,name=secret,proto3" json:"secret,omitempty"`
 	// current_secret is the caller's own password or token. A caller with the token of a sign-in needs it, except in the first
@@ -2181,8 +2204,9 @@ func (x *ListAuditRequest) GetBefore() uint64 {
 }
 
 type ListAuditReply struct {
-	state   protoimpl.MessageState `protogen:"open.v1"`
-	Entries []*AuditEntry          `protobuf:"bytes,1,rep,name=entries,proto3" json:"entries,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// entries are the matching entries, newest first.
+	Entries []*AuditEntry `protobuf:"bytes,1,rep,name=entries,proto3" json:"entries,omitempty"`
 	// next is the value of before for the next page, 0 at the end. A page may be empty.
 	Next          uint64 `protobuf:"varint,2,opt,name=next,proto3" json:"next,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -2234,11 +2258,14 @@ func (x *ListAuditReply) GetNext() uint64 {
 }
 
 type AuditEntry struct {
-	state      protoimpl.MessageState `protogen:"open.v1"`
-	Number     uint64                 `protobuf:"varint,1,opt,name=number,proto3" json:"number,omitempty"`
-	TimeUnixMs int64                  `protobuf:"varint,2,opt,name=time_unix_ms,json=timeUnixMs,proto3" json:"time_unix_ms,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// number is the entry's sequence number.
+	Number uint64 `protobuf:"varint,1,opt,name=number,proto3" json:"number,omitempty"`
+	// time_unix_ms is when the metaserver received the call.
+	TimeUnixMs int64 `protobuf:"varint,2,opt,name=time_unix_ms,json=timeUnixMs,proto3" json:"time_unix_ms,omitempty"`
 	// caller is "user NAME", "machine NAME", or "anonymous" without a certificate or token.
-	Caller        string `protobuf:"bytes,3,opt,name=caller,proto3" json:"caller,omitempty"`
+	Caller string `protobuf:"bytes,3,opt,name=caller,proto3" json:"caller,omitempty"`
+	// address is the caller's address, without the port.
 	Address       string `protobuf:"bytes,4,opt,name=address,proto3" json:"address,omitempty"`
 	Call          string `protobuf:"bytes,5,opt,name=call,proto3" json:"call,omitempty"`       // such as "DeleteVolume"
 	Request       string `protobuf:"bytes,6,opt,name=request,proto3" json:"request,omitempty"` // JSON without secrets

@@ -27,10 +27,12 @@ const (
 // Alarm is a problem of the cluster. docs/reference/alarms.md lists the ids.
 type Alarm struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	Id    string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	// id identifies the kind of alarm. Several alarms can have the same id.
+	Id string `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
 	// severity is warning or critical.
 	Severity string `protobuf:"bytes,2,opt,name=severity,proto3" json:"severity,omitempty"`
-	Title    string `protobuf:"bytes,3,opt,name=title,proto3" json:"title,omitempty"`
+	// title is a short summary, the same for all alarms with this id.
+	Title string `protobuf:"bytes,3,opt,name=title,proto3" json:"title,omitempty"`
 	// text and remedy, joined by a space, form the entry in ClusterStatusReply.problems.
 	Text   string `protobuf:"bytes,4,opt,name=text,proto3" json:"text,omitempty"`
 	Remedy string `protobuf:"bytes,5,opt,name=remedy,proto3" json:"remedy,omitempty"`
@@ -309,11 +311,15 @@ func (x *Scrubbing) GetDoneBytes() uint64 {
 
 // Figures are the I/O statistics of a volume, a gateway or a disk for the last 2 s.
 type Figures struct {
-	state                 protoimpl.MessageState `protogen:"open.v1"`
-	ReadsPerSecond        float64                `protobuf:"fixed64,1,opt,name=reads_per_second,json=readsPerSecond,proto3" json:"reads_per_second,omitempty"`
-	WritesPerSecond       float64                `protobuf:"fixed64,2,opt,name=writes_per_second,json=writesPerSecond,proto3" json:"writes_per_second,omitempty"`
-	ReadBytesPerSecond    float64                `protobuf:"fixed64,3,opt,name=read_bytes_per_second,json=readBytesPerSecond,proto3" json:"read_bytes_per_second,omitempty"`
-	WrittenBytesPerSecond float64                `protobuf:"fixed64,4,opt,name=written_bytes_per_second,json=writtenBytesPerSecond,proto3" json:"written_bytes_per_second,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// reads_per_second is the rate of read operations.
+	ReadsPerSecond float64 `protobuf:"fixed64,1,opt,name=reads_per_second,json=readsPerSecond,proto3" json:"reads_per_second,omitempty"`
+	// writes_per_second is the rate of write operations.
+	WritesPerSecond float64 `protobuf:"fixed64,2,opt,name=writes_per_second,json=writesPerSecond,proto3" json:"writes_per_second,omitempty"`
+	// read_bytes_per_second is the read throughput.
+	ReadBytesPerSecond float64 `protobuf:"fixed64,3,opt,name=read_bytes_per_second,json=readBytesPerSecond,proto3" json:"read_bytes_per_second,omitempty"`
+	// written_bytes_per_second is the write throughput.
+	WrittenBytesPerSecond float64 `protobuf:"fixed64,4,opt,name=written_bytes_per_second,json=writtenBytesPerSecond,proto3" json:"written_bytes_per_second,omitempty"`
 	// p50_us and p99_us overestimate by at most 25 %, and are 0 if there were no operations.
 	P50Us uint64 `protobuf:"varint,5,opt,name=p50_us,json=p50Us,proto3" json:"p50_us,omitempty"`
 	P99Us uint64 `protobuf:"varint,6,opt,name=p99_us,json=p99Us,proto3" json:"p99_us,omitempty"`
@@ -623,9 +629,11 @@ func (x *ShowFiguresRequest) GetVolume() string {
 type ShowFiguresReply struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// volumes is sorted with the busiest first.
-	Volumes  []*NamedFigures `protobuf:"bytes,1,rep,name=volumes,proto3" json:"volumes,omitempty"`
+	Volumes []*NamedFigures `protobuf:"bytes,1,rep,name=volumes,proto3" json:"volumes,omitempty"`
+	// gateways are sorted by id. If a volume was requested, they count only its I/O.
 	Gateways []*NamedFigures `protobuf:"bytes,2,rep,name=gateways,proto3" json:"gateways,omitempty"`
-	Disks    []*NamedFigures `protobuf:"bytes,3,rep,name=disks,proto3" json:"disks,omitempty"`
+	// disks has one entry for each chunkserver, sorted by id. It is empty if a volume was requested.
+	Disks []*NamedFigures `protobuf:"bytes,3,rep,name=disks,proto3" json:"disks,omitempty"`
 	// total is the sum of the volumes.
 	Total         *Figures `protobuf:"bytes,4,opt,name=total,proto3" json:"total,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -806,8 +814,9 @@ func (*ListTasksRequest) Descriptor() ([]byte, []int) {
 }
 
 type ListTasksReply struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Tasks         []*Task                `protobuf:"bytes,1,rep,name=tasks,proto3" json:"tasks,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// tasks are grouped by subject: chunkservers, then copysets, then volumes.
+	Tasks         []*Task `protobuf:"bytes,1,rep,name=tasks,proto3" json:"tasks,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
