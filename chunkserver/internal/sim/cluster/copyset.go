@@ -77,8 +77,8 @@ func (n *Node) out(s *Copyset) bool {
 	return g != nil && final(g.Report().Err)
 }
 
-// final reports whether a peer has stopped for good. A peer that waits for room or for a good copy of a block goes on
-// later. A peer that waits for a result that no peer remembers (ErrAhead) does not.
+// final reports whether a peer has stopped permanently. A peer that waits for free space or for a good copy of a block
+// resumes later. A peer that waits for a result that no peer remembers (ErrAhead) does not.
 func final(err error) bool {
 	waits := errors.Is(err, blockstore.ErrNoSpace) || errors.As(err, new(*blockstore.ChecksumError)) && !errors.Is(err, apply.ErrAhead)
 	return err != nil && !waits
