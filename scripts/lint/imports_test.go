@@ -140,7 +140,7 @@ var table = []rule{
 	},
 
 	{
-		from: "metaserver/internal/placement", inside: []string{"metaserver/internal/apierr", "storage/layout"}, only: "std", ban: noIO,
+		from: "metaserver/internal/placement", inside: []string{"metaserver/internal/apierr", "storage/layout", "storage/level"}, only: "std", ban: noIO,
 		why: "placement is pure",
 	},
 	{

@@ -5,6 +5,7 @@
 //	2  each access list entry is a separate record; the cluster can be closed
 //	3  snapshots: their records, write barrier steps in logs, versions in the state of copysets
 //	4  clones, rollbacks and imports: bases in records, logs, states and extent maps; volumes that are not ready
+//	5  pools and salvage: records of pools, changes to the number of replicas, forced memberships, lost blocks
 //
 // Rules for a new level:
 //
@@ -28,8 +29,12 @@ const (
 	Snapshots Level = 3
 	// Clones is the level at which volumes can be cloned, rolled back and imported.
 	Clones Level = 4
+	// Pools is the level at which pools are stored, and copysets can gain and lose replicas.
+	Pools Level = 5
+	// Salvage is the level at which copysets without a quorum can be salvaged.
+	Salvage Level = 5
 	// Newest is the newest level that this release supports. New clusters start at it.
-	Newest = Clones
+	Newest = Salvage
 )
 
 // Told returns a daemon's level from the value that it reported. Daemons at the first level report none.

@@ -72,6 +72,13 @@ const (
 	Op_OP_DETACH Op = 16
 	// OP_FILL copies the inherited blocks of the range into the volume: whole blocks, 1 MiB at most.
 	Op_OP_FILL Op = 17
+	// OP_LOSE and OP_OPEN complete a salvage, on behalf of the metaserver. They need feature level 5.
+	//
+	// OP_LOSE is like OP_REBASE, with a base in which every block is lost. Reading a lost block fails with
+	// STATUS_CHECKSUM until the block is written, zeroed or discarded.
+	Op_OP_LOSE Op = 18
+	// OP_OPEN lets hosts use a copyset that the salvage with the number seq has closed.
+	Op_OP_OPEN Op = 19
 )
 
 // Enum value maps for Op.
@@ -93,6 +100,8 @@ var (
 		15: "OP_REBASE",
 		16: "OP_DETACH",
 		17: "OP_FILL",
+		18: "OP_LOSE",
+		19: "OP_OPEN",
 	}
 	Op_value = map[string]int32{
 		"OP_UNSPECIFIED":       0,
@@ -111,6 +120,8 @@ var (
 		"OP_REBASE":            15,
 		"OP_DETACH":            16,
 		"OP_FILL":              17,
+		"OP_LOSE":              18,
+		"OP_OPEN":              19,
 	}
 )
 
@@ -795,7 +806,7 @@ const file_api_chunk_v1_chunk_proto_rawDesc = "" +
 	"\x03Run\x12\x16\n" +
 	"\x06offset\x18\x01 \x01(\rR\x06offset\x12\x16\n" +
 	"\x06length\x18\x02 \x01(\rR\x06length\x12\x1c\n" +
-	"\tallocated\x18\x03 \x01(\bR\tallocated*\x9c\x02\n" +
+	"\tallocated\x18\x03 \x01(\bR\tallocated*\xb6\x02\n" +
 	"\x02Op\x12\x12\n" +
 	"\x0eOP_UNSPECIFIED\x10\x00\x12\v\n" +
 	"\aOP_READ\x10\x01\x12\f\n" +
@@ -813,7 +824,9 @@ const file_api_chunk_v1_chunk_proto_rawDesc = "" +
 	"\aOP_DROP\x10\r\x12\r\n" +
 	"\tOP_REBASE\x10\x0f\x12\r\n" +
 	"\tOP_DETACH\x10\x10\x12\v\n" +
-	"\aOP_FILL\x10\x11\"\x04\b\n" +
+	"\aOP_FILL\x10\x11\x12\v\n" +
+	"\aOP_LOSE\x10\x12\x12\v\n" +
+	"\aOP_OPEN\x10\x13\"\x04\b\n" +
 	"\x10\n" +
 	"\"\x04\b\x0e\x10\x0e*\xde\x02\n" +
 	"\x06Status\x12\x16\n" +

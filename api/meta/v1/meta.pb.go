@@ -257,7 +257,7 @@ func (x MemberChange_Kind) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use MemberChange_Kind.Descriptor instead.
 func (MemberChange_Kind) EnumDescriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{77, 0}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{78, 0}
 }
 
 // NotActive is the detail of the FAILED_PRECONDITION error that a standby returns.
@@ -5419,7 +5419,11 @@ type ChunkserverHeartbeatRequest struct {
 	Level    uint32 `protobuf:"varint,50,opt,name=level,proto3" json:"level,omitempty"`    // as in RegisterChunkserverRequest
 	History  []byte `protobuf:"bytes,30,opt,name=history,proto3" json:"history,omitempty"` // as in RegisterChunkserverRequest
 	// keeps_records means that the chunkserver supports ChunkserverHeartbeatReply.records.
-	KeepsRecords  bool `protobuf:"varint,40,opt,name=keeps_records,json=keepsRecords,proto3" json:"keeps_records,omitempty"`
+	KeepsRecords bool `protobuf:"varint,40,opt,name=keeps_records,json=keepsRecords,proto3" json:"keeps_records,omitempty"`
+	// lost_known is the number of chunkservers of ChunkserverHeartbeatReply.lost that are stored and refused, and
+	// lost_sum the sum of their ids.
+	LostKnown     uint32 `protobuf:"varint,41,opt,name=lost_known,json=lostKnown,proto3" json:"lost_known,omitempty"`
+	LostSum       uint64 `protobuf:"varint,42,opt,name=lost_sum,json=lostSum,proto3" json:"lost_sum,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5622,6 +5626,20 @@ func (x *ChunkserverHeartbeatRequest) GetKeepsRecords() bool {
 	return false
 }
 
+func (x *ChunkserverHeartbeatRequest) GetLostKnown() uint32 {
+	if x != nil {
+		return x.LostKnown
+	}
+	return 0
+}
+
+func (x *ChunkserverHeartbeatRequest) GetLostSum() uint64 {
+	if x != nil {
+		return x.LostSum
+	}
+	return 0
+}
+
 type CopysetReport struct {
 	state       protoimpl.MessageState `protogen:"open.v1"`
 	Copyset     uint64                 `protobuf:"varint,1,opt,name=copyset,proto3" json:"copyset,omitempty"`
@@ -5646,7 +5664,18 @@ type CopysetReport struct {
 	// conf_kept means that the membership of conf_version is durable on the reporter. Earlier releases do not set it.
 	ConfKept bool `protobuf:"varint,16,opt,name=conf_kept,json=confKept,proto3" json:"conf_kept,omitempty"`
 	// usage_kept means that usage is omitted: it is unchanged since the last report, or will be reported later.
-	UsageKept     bool `protobuf:"varint,17,opt,name=usage_kept,json=usageKept,proto3" json:"usage_kept,omitempty"`
+	UsageKept bool `protobuf:"varint,17,opt,name=usage_kept,json=usageKept,proto3" json:"usage_kept,omitempty"`
+	// last_index and last_term identify the last entry of the replica's log. They are sent while it knows no leader.
+	LastIndex uint64 `protobuf:"varint,18,opt,name=last_index,json=lastIndex,proto3" json:"last_index,omitempty"`
+	LastTerm  uint64 `protobuf:"varint,19,opt,name=last_term,json=lastTerm,proto3" json:"last_term,omitempty"`
+	// leaderless_ms is the time since the replica last heard from a leader, or was one. If that has not happened since the
+	// chunkserver started, it is the time since the start, and leaderless_longer is set.
+	LeaderlessMs     uint64 `protobuf:"varint,20,opt,name=leaderless_ms,json=leaderlessMs,proto3" json:"leaderless_ms,omitempty"`
+	LeaderlessLonger bool   `protobuf:"varint,21,opt,name=leaderless_longer,json=leaderlessLonger,proto3" json:"leaderless_longer,omitempty"`
+	// salvage is the number of the last SalvageCopyset that the replica has applied, or 0.
+	Salvage uint64 `protobuf:"varint,22,opt,name=salvage,proto3" json:"salvage,omitempty"`
+	// closed means that this salvage has not been ended by OP_OPEN yet.
+	Closed        bool `protobuf:"varint,23,opt,name=closed,proto3" json:"closed,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5796,6 +5825,48 @@ func (x *CopysetReport) GetConfKept() bool {
 func (x *CopysetReport) GetUsageKept() bool {
 	if x != nil {
 		return x.UsageKept
+	}
+	return false
+}
+
+func (x *CopysetReport) GetLastIndex() uint64 {
+	if x != nil {
+		return x.LastIndex
+	}
+	return 0
+}
+
+func (x *CopysetReport) GetLastTerm() uint64 {
+	if x != nil {
+		return x.LastTerm
+	}
+	return 0
+}
+
+func (x *CopysetReport) GetLeaderlessMs() uint64 {
+	if x != nil {
+		return x.LeaderlessMs
+	}
+	return 0
+}
+
+func (x *CopysetReport) GetLeaderlessLonger() bool {
+	if x != nil {
+		return x.LeaderlessLonger
+	}
+	return false
+}
+
+func (x *CopysetReport) GetSalvage() uint64 {
+	if x != nil {
+		return x.Salvage
+	}
+	return 0
+}
+
+func (x *CopysetReport) GetClosed() bool {
+	if x != nil {
+		return x.Closed
 	}
 	return false
 }
@@ -5959,7 +6030,10 @@ type ChunkserverHeartbeatReply struct {
 	// history marks how far the metadata has advanced. The chunkserver sends it back. Empty if not reported.
 	History []byte `protobuf:"bytes,30,opt,name=history,proto3" json:"history,omitempty"`
 	// records is the content hash of the latest metadata backup, if the chunkserver should keep a copy: see FetchRecords.
-	Records       []byte `protobuf:"bytes,40,opt,name=records,proto3" json:"records,omitempty"`
+	Records []byte `protobuf:"bytes,40,opt,name=records,proto3" json:"records,omitempty"`
+	// lost are the chunkservers that a salvage has removed, ascending. The chunkserver stores them, and refuses their
+	// messages from then on.
+	Lost          []uint64 `protobuf:"varint,41,rep,packed,name=lost,proto3" json:"lost,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -6057,6 +6131,13 @@ func (x *ChunkserverHeartbeatReply) GetRecords() []byte {
 	return nil
 }
 
+func (x *ChunkserverHeartbeatReply) GetLost() []uint64 {
+	if x != nil {
+		return x.Lost
+	}
+	return nil
+}
+
 type ChunkserverAddress struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Id            uint64                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
@@ -6121,6 +6202,7 @@ type Order struct {
 	//	*Order_Remove
 	//	*Order_Transfer
 	//	*Order_Distrust
+	//	*Order_Salvage
 	Do            isOrder_Do `protobuf_oneof:"do"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -6215,6 +6297,15 @@ func (x *Order) GetDistrust() *DistrustReplica {
 	return nil
 }
 
+func (x *Order) GetSalvage() *SalvageCopyset {
+	if x != nil {
+		if x, ok := x.Do.(*Order_Salvage); ok {
+			return x.Salvage
+		}
+	}
+	return nil
+}
+
 type isOrder_Do interface {
 	isOrder_Do()
 }
@@ -6239,6 +6330,10 @@ type Order_Distrust struct {
 	Distrust *DistrustReplica `protobuf:"bytes,6,opt,name=distrust,proto3,oneof"`
 }
 
+type Order_Salvage struct {
+	Salvage *SalvageCopyset `protobuf:"bytes,7,opt,name=salvage,proto3,oneof"`
+}
+
 func (*Order_Create) isOrder_Do() {}
 
 func (*Order_Change) isOrder_Do() {}
@@ -6248,6 +6343,91 @@ func (*Order_Remove) isOrder_Do() {}
 func (*Order_Transfer) isOrder_Do() {}
 
 func (*Order_Distrust) isOrder_Do() {}
+
+func (*Order_Salvage) isOrder_Do() {}
+
+// SalvageCopyset makes one peer the only voter of a copyset that has permanently lost its quorum. The peer treats its
+// whole log as committed. The copyset is then closed: it answers the requests of hosts with STATUS_BUSY until OP_OPEN.
+// The order needs feature level 5.
+type SalvageCopyset struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// number identifies the salvage. The order does nothing unless it is higher than the last one that the replica applied.
+	Number uint64 `protobuf:"varint,1,opt,name=number,proto3" json:"number,omitempty"`
+	Peer   uint64 `protobuf:"varint,2,opt,name=peer,proto3" json:"peer,omitempty"`
+	// conf_version is the minimum version of the new membership, and term the minimum raft term in which it starts. The
+	// metaserver chooses both far above any that the lost peers can have reached.
+	ConfVersion uint64 `protobuf:"varint,3,opt,name=conf_version,json=confVersion,proto3" json:"conf_version,omitempty"`
+	Term        uint64 `protobuf:"varint,4,opt,name=term,proto3" json:"term,omitempty"`
+	// empty means that no replica has survived: the peer is new, and is created without data.
+	Empty         bool `protobuf:"varint,5,opt,name=empty,proto3" json:"empty,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SalvageCopyset) Reset() {
+	*x = SalvageCopyset{}
+	mi := &file_api_meta_v1_meta_proto_msgTypes[75]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SalvageCopyset) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SalvageCopyset) ProtoMessage() {}
+
+func (x *SalvageCopyset) ProtoReflect() protoreflect.Message {
+	mi := &file_api_meta_v1_meta_proto_msgTypes[75]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SalvageCopyset.ProtoReflect.Descriptor instead.
+func (*SalvageCopyset) Descriptor() ([]byte, []int) {
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{75}
+}
+
+func (x *SalvageCopyset) GetNumber() uint64 {
+	if x != nil {
+		return x.Number
+	}
+	return 0
+}
+
+func (x *SalvageCopyset) GetPeer() uint64 {
+	if x != nil {
+		return x.Peer
+	}
+	return 0
+}
+
+func (x *SalvageCopyset) GetConfVersion() uint64 {
+	if x != nil {
+		return x.ConfVersion
+	}
+	return 0
+}
+
+func (x *SalvageCopyset) GetTerm() uint64 {
+	if x != nil {
+		return x.Term
+	}
+	return 0
+}
+
+func (x *SalvageCopyset) GetEmpty() bool {
+	if x != nil {
+		return x.Empty
+	}
+	return false
+}
 
 // CreatePeer creates a replica. A founding peer starts with the given membership; a joining peer starts empty.
 type CreatePeer struct {
@@ -6261,7 +6441,7 @@ type CreatePeer struct {
 
 func (x *CreatePeer) Reset() {
 	*x = CreatePeer{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[75]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6273,7 +6453,7 @@ func (x *CreatePeer) String() string {
 func (*CreatePeer) ProtoMessage() {}
 
 func (x *CreatePeer) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[75]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6286,7 +6466,7 @@ func (x *CreatePeer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreatePeer.ProtoReflect.Descriptor instead.
 func (*CreatePeer) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{75}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *CreatePeer) GetPeer() uint64 {
@@ -6322,7 +6502,7 @@ type ChangeMembers struct {
 
 func (x *ChangeMembers) Reset() {
 	*x = ChangeMembers{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[76]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6334,7 +6514,7 @@ func (x *ChangeMembers) String() string {
 func (*ChangeMembers) ProtoMessage() {}
 
 func (x *ChangeMembers) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[76]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6347,7 +6527,7 @@ func (x *ChangeMembers) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeMembers.ProtoReflect.Descriptor instead.
 func (*ChangeMembers) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{76}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *ChangeMembers) GetReplaces() uint64 {
@@ -6375,7 +6555,7 @@ type MemberChange struct {
 
 func (x *MemberChange) Reset() {
 	*x = MemberChange{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[77]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6387,7 +6567,7 @@ func (x *MemberChange) String() string {
 func (*MemberChange) ProtoMessage() {}
 
 func (x *MemberChange) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[77]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6400,7 +6580,7 @@ func (x *MemberChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MemberChange.ProtoReflect.Descriptor instead.
 func (*MemberChange) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{77}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *MemberChange) GetPeer() uint64 {
@@ -6434,7 +6614,7 @@ type RemoveReplica struct {
 
 func (x *RemoveReplica) Reset() {
 	*x = RemoveReplica{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[78]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6446,7 +6626,7 @@ func (x *RemoveReplica) String() string {
 func (*RemoveReplica) ProtoMessage() {}
 
 func (x *RemoveReplica) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[78]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6459,7 +6639,7 @@ func (x *RemoveReplica) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveReplica.ProtoReflect.Descriptor instead.
 func (*RemoveReplica) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{78}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *RemoveReplica) GetPeer() uint64 {
@@ -6478,7 +6658,7 @@ type TransferLeader struct {
 
 func (x *TransferLeader) Reset() {
 	*x = TransferLeader{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[79]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6490,7 +6670,7 @@ func (x *TransferLeader) String() string {
 func (*TransferLeader) ProtoMessage() {}
 
 func (x *TransferLeader) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[79]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6503,7 +6683,7 @@ func (x *TransferLeader) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransferLeader.ProtoReflect.Descriptor instead.
 func (*TransferLeader) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{79}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *TransferLeader) GetPeer() uint64 {
@@ -6526,7 +6706,7 @@ type DistrustReplica struct {
 
 func (x *DistrustReplica) Reset() {
 	*x = DistrustReplica{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[80]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6538,7 +6718,7 @@ func (x *DistrustReplica) String() string {
 func (*DistrustReplica) ProtoMessage() {}
 
 func (x *DistrustReplica) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[80]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6551,7 +6731,7 @@ func (x *DistrustReplica) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DistrustReplica.ProtoReflect.Descriptor instead.
 func (*DistrustReplica) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{80}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *DistrustReplica) GetPeer() uint64 {
@@ -6582,7 +6762,7 @@ type RegisterGatewayRequest struct {
 
 func (x *RegisterGatewayRequest) Reset() {
 	*x = RegisterGatewayRequest{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[81]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6594,7 +6774,7 @@ func (x *RegisterGatewayRequest) String() string {
 func (*RegisterGatewayRequest) ProtoMessage() {}
 
 func (x *RegisterGatewayRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[81]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6607,7 +6787,7 @@ func (x *RegisterGatewayRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RegisterGatewayRequest.ProtoReflect.Descriptor instead.
 func (*RegisterGatewayRequest) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{81}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *RegisterGatewayRequest) GetName() string {
@@ -6657,7 +6837,7 @@ type RegisterGatewayReply struct {
 
 func (x *RegisterGatewayReply) Reset() {
 	*x = RegisterGatewayReply{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[82]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6669,7 +6849,7 @@ func (x *RegisterGatewayReply) String() string {
 func (*RegisterGatewayReply) ProtoMessage() {}
 
 func (x *RegisterGatewayReply) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[82]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6682,7 +6862,7 @@ func (x *RegisterGatewayReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RegisterGatewayReply.ProtoReflect.Descriptor instead.
 func (*RegisterGatewayReply) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{82}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *RegisterGatewayReply) GetId() uint64 {
@@ -6744,7 +6924,7 @@ type GatewayHeartbeatRequest struct {
 
 func (x *GatewayHeartbeatRequest) Reset() {
 	*x = GatewayHeartbeatRequest{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[83]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6756,7 +6936,7 @@ func (x *GatewayHeartbeatRequest) String() string {
 func (*GatewayHeartbeatRequest) ProtoMessage() {}
 
 func (x *GatewayHeartbeatRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[83]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6769,7 +6949,7 @@ func (x *GatewayHeartbeatRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GatewayHeartbeatRequest.ProtoReflect.Descriptor instead.
 func (*GatewayHeartbeatRequest) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{83}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *GatewayHeartbeatRequest) GetId() uint64 {
@@ -6882,7 +7062,7 @@ type NameConflict struct {
 
 func (x *NameConflict) Reset() {
 	*x = NameConflict{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[84]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6894,7 +7074,7 @@ func (x *NameConflict) String() string {
 func (*NameConflict) ProtoMessage() {}
 
 func (x *NameConflict) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[84]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6907,7 +7087,7 @@ func (x *NameConflict) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NameConflict.ProtoReflect.Descriptor instead.
 func (*NameConflict) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{84}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *NameConflict) GetInitiator() string {
@@ -6934,7 +7114,7 @@ type Refused struct {
 
 func (x *Refused) Reset() {
 	*x = Refused{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[85]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6946,7 +7126,7 @@ func (x *Refused) String() string {
 func (*Refused) ProtoMessage() {}
 
 func (x *Refused) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[85]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6959,7 +7139,7 @@ func (x *Refused) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Refused.ProtoReflect.Descriptor instead.
 func (*Refused) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{85}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *Refused) GetVolume() uint64 {
@@ -6988,7 +7168,7 @@ type GatewayHeartbeatReply struct {
 
 func (x *GatewayHeartbeatReply) Reset() {
 	*x = GatewayHeartbeatReply{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[86]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7000,7 +7180,7 @@ func (x *GatewayHeartbeatReply) String() string {
 func (*GatewayHeartbeatReply) ProtoMessage() {}
 
 func (x *GatewayHeartbeatReply) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[86]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7013,7 +7193,7 @@ func (x *GatewayHeartbeatReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GatewayHeartbeatReply.ProtoReflect.Descriptor instead.
 func (*GatewayHeartbeatReply) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{86}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *GatewayHeartbeatReply) GetIntervalMs() uint32 {
@@ -7052,7 +7232,7 @@ type VolumeSpace struct {
 
 func (x *VolumeSpace) Reset() {
 	*x = VolumeSpace{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[87]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7064,7 +7244,7 @@ func (x *VolumeSpace) String() string {
 func (*VolumeSpace) ProtoMessage() {}
 
 func (x *VolumeSpace) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[87]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7077,7 +7257,7 @@ func (x *VolumeSpace) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VolumeSpace.ProtoReflect.Descriptor instead.
 func (*VolumeSpace) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{87}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *VolumeSpace) GetVolume() uint64 {
@@ -7119,7 +7299,7 @@ type ReportSessionsRequest struct {
 
 func (x *ReportSessionsRequest) Reset() {
 	*x = ReportSessionsRequest{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[88]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7131,7 +7311,7 @@ func (x *ReportSessionsRequest) String() string {
 func (*ReportSessionsRequest) ProtoMessage() {}
 
 func (x *ReportSessionsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[88]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7144,7 +7324,7 @@ func (x *ReportSessionsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportSessionsRequest.ProtoReflect.Descriptor instead.
 func (*ReportSessionsRequest) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{88}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *ReportSessionsRequest) GetGateway() uint64 {
@@ -7169,7 +7349,7 @@ type ReportSessionsReply struct {
 
 func (x *ReportSessionsReply) Reset() {
 	*x = ReportSessionsReply{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[89]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7181,7 +7361,7 @@ func (x *ReportSessionsReply) String() string {
 func (*ReportSessionsReply) ProtoMessage() {}
 
 func (x *ReportSessionsReply) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[89]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7194,7 +7374,7 @@ func (x *ReportSessionsReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportSessionsReply.ProtoReflect.Descriptor instead.
 func (*ReportSessionsReply) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{89}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{90}
 }
 
 type WatchExportsRequest struct {
@@ -7208,7 +7388,7 @@ type WatchExportsRequest struct {
 
 func (x *WatchExportsRequest) Reset() {
 	*x = WatchExportsRequest{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[90]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7220,7 +7400,7 @@ func (x *WatchExportsRequest) String() string {
 func (*WatchExportsRequest) ProtoMessage() {}
 
 func (x *WatchExportsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[90]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7233,7 +7413,7 @@ func (x *WatchExportsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchExportsRequest.ProtoReflect.Descriptor instead.
 func (*WatchExportsRequest) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{90}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *WatchExportsRequest) GetGateway() uint64 {
@@ -7267,15 +7447,17 @@ type Exports struct {
 	// difference means that anything not listed is unchanged. The first message of a stream applies to an empty set.
 	Difference bool `protobuf:"varint,9,opt,name=difference,proto3" json:"difference,omitempty"`
 	// more means that another part of the same revision follows. Nothing is applied before the last part.
-	More          bool         `protobuf:"varint,10,opt,name=more,proto3" json:"more,omitempty"`
-	Gone          *ExportsGone `protobuf:"bytes,11,opt,name=gone,proto3" json:"gone,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	More bool         `protobuf:"varint,10,opt,name=more,proto3" json:"more,omitempty"`
+	Gone *ExportsGone `protobuf:"bytes,11,opt,name=gone,proto3" json:"gone,omitempty"`
+	// lost_chunkservers are all chunkservers that a salvage has removed, ascending. The gateway sends them no requests.
+	LostChunkservers []uint64 `protobuf:"varint,12,rep,packed,name=lost_chunkservers,json=lostChunkservers,proto3" json:"lost_chunkservers,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
 }
 
 func (x *Exports) Reset() {
 	*x = Exports{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[91]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7287,7 +7469,7 @@ func (x *Exports) String() string {
 func (*Exports) ProtoMessage() {}
 
 func (x *Exports) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[91]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7300,7 +7482,7 @@ func (x *Exports) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Exports.ProtoReflect.Descriptor instead.
 func (*Exports) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{91}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{92}
 }
 
 func (x *Exports) GetRevision() int64 {
@@ -7380,6 +7562,13 @@ func (x *Exports) GetGone() *ExportsGone {
 	return nil
 }
 
+func (x *Exports) GetLostChunkservers() []uint64 {
+	if x != nil {
+		return x.LostChunkservers
+	}
+	return nil
+}
+
 // ExportsGone lists what is no longer exported.
 type ExportsGone struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -7395,7 +7584,7 @@ type ExportsGone struct {
 
 func (x *ExportsGone) Reset() {
 	*x = ExportsGone{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[92]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7407,7 +7596,7 @@ func (x *ExportsGone) String() string {
 func (*ExportsGone) ProtoMessage() {}
 
 func (x *ExportsGone) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[92]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7420,7 +7609,7 @@ func (x *ExportsGone) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportsGone.ProtoReflect.Descriptor instead.
 func (*ExportsGone) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{92}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{93}
 }
 
 func (x *ExportsGone) GetTargets() []string {
@@ -7481,7 +7670,7 @@ type AttachRequest struct {
 
 func (x *AttachRequest) Reset() {
 	*x = AttachRequest{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[93]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7493,7 +7682,7 @@ func (x *AttachRequest) String() string {
 func (*AttachRequest) ProtoMessage() {}
 
 func (x *AttachRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[93]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7506,7 +7695,7 @@ func (x *AttachRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AttachRequest.ProtoReflect.Descriptor instead.
 func (*AttachRequest) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{93}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{94}
 }
 
 func (x *AttachRequest) GetGateway() uint64 {
@@ -7555,7 +7744,7 @@ type AttachReply struct {
 
 func (x *AttachReply) Reset() {
 	*x = AttachReply{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[94]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7567,7 +7756,7 @@ func (x *AttachReply) String() string {
 func (*AttachReply) ProtoMessage() {}
 
 func (x *AttachReply) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[94]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7580,7 +7769,7 @@ func (x *AttachReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AttachReply.ProtoReflect.Descriptor instead.
 func (*AttachReply) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{94}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{95}
 }
 
 func (x *AttachReply) GetInitiatorId() uint64 {
@@ -7615,7 +7804,7 @@ type NumberRequest struct {
 
 func (x *NumberRequest) Reset() {
 	*x = NumberRequest{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[95]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7627,7 +7816,7 @@ func (x *NumberRequest) String() string {
 func (*NumberRequest) ProtoMessage() {}
 
 func (x *NumberRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[95]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7640,7 +7829,7 @@ func (x *NumberRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NumberRequest.ProtoReflect.Descriptor instead.
 func (*NumberRequest) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{95}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{96}
 }
 
 func (x *NumberRequest) GetGateway() uint64 {
@@ -7675,7 +7864,7 @@ type NumberReply struct {
 
 func (x *NumberReply) Reset() {
 	*x = NumberReply{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[96]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7687,7 +7876,7 @@ func (x *NumberReply) String() string {
 func (*NumberReply) ProtoMessage() {}
 
 func (x *NumberReply) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[96]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7700,7 +7889,7 @@ func (x *NumberReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NumberReply.ProtoReflect.Descriptor instead.
 func (*NumberReply) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{96}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{97}
 }
 
 func (x *NumberReply) GetInitiatorId() uint64 {
@@ -7739,7 +7928,7 @@ type BackupFile struct {
 
 func (x *BackupFile) Reset() {
 	*x = BackupFile{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[97]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7751,7 +7940,7 @@ func (x *BackupFile) String() string {
 func (*BackupFile) ProtoMessage() {}
 
 func (x *BackupFile) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[97]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7764,7 +7953,7 @@ func (x *BackupFile) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupFile.ProtoReflect.Descriptor instead.
 func (*BackupFile) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{97}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{98}
 }
 
 func (x *BackupFile) GetClusterId() string {
@@ -7831,7 +8020,7 @@ type BackupRequest struct {
 
 func (x *BackupRequest) Reset() {
 	*x = BackupRequest{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[98]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7843,7 +8032,7 @@ func (x *BackupRequest) String() string {
 func (*BackupRequest) ProtoMessage() {}
 
 func (x *BackupRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[98]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7856,7 +8045,7 @@ func (x *BackupRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupRequest.ProtoReflect.Descriptor instead.
 func (*BackupRequest) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{98}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{99}
 }
 
 type BackupReply struct {
@@ -7870,7 +8059,7 @@ type BackupReply struct {
 
 func (x *BackupReply) Reset() {
 	*x = BackupReply{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[99]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7882,7 +8071,7 @@ func (x *BackupReply) String() string {
 func (*BackupReply) ProtoMessage() {}
 
 func (x *BackupReply) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[99]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7895,7 +8084,7 @@ func (x *BackupReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupReply.ProtoReflect.Descriptor instead.
 func (*BackupReply) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{99}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{100}
 }
 
 func (x *BackupReply) GetData() []byte {
@@ -7924,7 +8113,7 @@ type RestoreRequest struct {
 
 func (x *RestoreRequest) Reset() {
 	*x = RestoreRequest{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[100]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7936,7 +8125,7 @@ func (x *RestoreRequest) String() string {
 func (*RestoreRequest) ProtoMessage() {}
 
 func (x *RestoreRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[100]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7949,7 +8138,7 @@ func (x *RestoreRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreRequest.ProtoReflect.Descriptor instead.
 func (*RestoreRequest) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{100}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{101}
 }
 
 func (x *RestoreRequest) GetData() []byte {
@@ -7977,7 +8166,7 @@ type RestoreReply struct {
 
 func (x *RestoreReply) Reset() {
 	*x = RestoreReply{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[101]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7989,7 +8178,7 @@ func (x *RestoreReply) String() string {
 func (*RestoreReply) ProtoMessage() {}
 
 func (x *RestoreReply) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[101]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8002,7 +8191,7 @@ func (x *RestoreReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreReply.ProtoReflect.Descriptor instead.
 func (*RestoreReply) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{101}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{102}
 }
 
 func (x *RestoreReply) GetFile() *BackupFile {
@@ -8029,7 +8218,7 @@ type FetchRecordsRequest struct {
 
 func (x *FetchRecordsRequest) Reset() {
 	*x = FetchRecordsRequest{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[102]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8041,7 +8230,7 @@ func (x *FetchRecordsRequest) String() string {
 func (*FetchRecordsRequest) ProtoMessage() {}
 
 func (x *FetchRecordsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[102]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8054,7 +8243,7 @@ func (x *FetchRecordsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FetchRecordsRequest.ProtoReflect.Descriptor instead.
 func (*FetchRecordsRequest) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{102}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{103}
 }
 
 func (x *FetchRecordsRequest) GetContent() []byte {
@@ -8075,7 +8264,7 @@ type FetchRecordsReply struct {
 
 func (x *FetchRecordsReply) Reset() {
 	*x = FetchRecordsReply{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[103]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8087,7 +8276,7 @@ func (x *FetchRecordsReply) String() string {
 func (*FetchRecordsReply) ProtoMessage() {}
 
 func (x *FetchRecordsReply) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[103]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8100,7 +8289,7 @@ func (x *FetchRecordsReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FetchRecordsReply.ProtoReflect.Descriptor instead.
 func (*FetchRecordsReply) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{103}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{104}
 }
 
 func (x *FetchRecordsReply) GetFile() *BackupFile {
@@ -8532,7 +8721,7 @@ const file_api_meta_v1_meta_proto_rawDesc = "" +
 	"\x18RegisterChunkserverReply\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x1d\n" +
 	"\n" +
-	"cluster_id\x18\x02 \x01(\fR\tclusterId\"\xd5\x06\n" +
+	"cluster_id\x18\x02 \x01(\fR\tclusterId\"\x8f\a\n" +
 	"\x1bChunkserverHeartbeatRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x1d\n" +
 	"\n" +
@@ -8564,7 +8753,10 @@ const file_api_meta_v1_meta_proto_rawDesc = "" +
 	"\bstopping\x18\x15 \x01(\bR\bstopping\x12\x14\n" +
 	"\x05level\x182 \x01(\rR\x05level\x12\x18\n" +
 	"\ahistory\x18\x1e \x01(\fR\ahistory\x12#\n" +
-	"\rkeeps_records\x18( \x01(\bR\fkeepsRecords\"\xb8\x04\n" +
+	"\rkeeps_records\x18( \x01(\bR\fkeepsRecords\x12\x1d\n" +
+	"\n" +
+	"lost_known\x18) \x01(\rR\tlostKnown\x12\x19\n" +
+	"\blost_sum\x18* \x01(\x04R\alostSum\"\xf8\x05\n" +
 	"\rCopysetReport\x12\x18\n" +
 	"\acopyset\x18\x01 \x01(\x04R\acopyset\x12\x12\n" +
 	"\x04peer\x18\x02 \x01(\x04R\x04peer\x12\x16\n" +
@@ -8585,7 +8777,14 @@ const file_api_meta_v1_meta_proto_rawDesc = "" +
 	"\x06digest\x18\x0f \x01(\v2\x1d.ashlar.meta.v1.ReplicaDigestR\x06digest\x12\x1b\n" +
 	"\tconf_kept\x18\x10 \x01(\bR\bconfKept\x12\x1d\n" +
 	"\n" +
-	"usage_kept\x18\x11 \x01(\bR\tusageKept\"O\n" +
+	"usage_kept\x18\x11 \x01(\bR\tusageKept\x12\x1d\n" +
+	"\n" +
+	"last_index\x18\x12 \x01(\x04R\tlastIndex\x12\x1b\n" +
+	"\tlast_term\x18\x13 \x01(\x04R\blastTerm\x12#\n" +
+	"\rleaderless_ms\x18\x14 \x01(\x04R\fleaderlessMs\x12+\n" +
+	"\x11leaderless_longer\x18\x15 \x01(\bR\x10leaderlessLonger\x12\x18\n" +
+	"\asalvage\x18\x16 \x01(\x04R\asalvage\x12\x16\n" +
+	"\x06closed\x18\x17 \x01(\bR\x06closed\"O\n" +
 	"\rReplicaDigest\x12\x14\n" +
 	"\x05index\x18\x01 \x01(\x04R\x05index\x12\x16\n" +
 	"\x06format\x18\x02 \x01(\rR\x06format\x12\x10\n" +
@@ -8595,7 +8794,7 @@ const file_api_meta_v1_meta_proto_rawDesc = "" +
 	"\tallocated\x18\x02 \x01(\x04R\tallocated\x12\x12\n" +
 	"\x04kept\x18\x03 \x01(\x04R\x04kept\x12\x1a\n" +
 	"\bversions\x18\x04 \x01(\rR\bversions\x12\x14\n" +
-	"\x05based\x18\x05 \x01(\bR\x05based\"\xe4\x02\n" +
+	"\x05based\x18\x05 \x01(\bR\x05based\"\xf8\x02\n" +
 	"\x19ChunkserverHeartbeatReply\x12+\n" +
 	"\x11election_revision\x18\x01 \x01(\x03R\x10electionRevision\x12-\n" +
 	"\x06orders\x18\x02 \x03(\v2\x15.ashlar.meta.v1.OrderR\x06orders\x12@\n" +
@@ -8607,18 +8806,26 @@ const file_api_meta_v1_meta_proto_rawDesc = "" +
 	"keepsUsage\x12\x16\n" +
 	"\x06copied\x18\a \x01(\bR\x06copied\x12\x18\n" +
 	"\ahistory\x18\x1e \x01(\fR\ahistory\x12\x18\n" +
-	"\arecords\x18( \x01(\fR\arecords\">\n" +
+	"\arecords\x18( \x01(\fR\arecords\x12\x12\n" +
+	"\x04lost\x18) \x03(\x04R\x04lost\">\n" +
 	"\x12ChunkserverAddress\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x18\n" +
-	"\aaddress\x18\x02 \x01(\tR\aaddress\"\xcc\x02\n" +
+	"\aaddress\x18\x02 \x01(\tR\aaddress\"\x88\x03\n" +
 	"\x05Order\x12\x18\n" +
 	"\acopyset\x18\x01 \x01(\x04R\acopyset\x124\n" +
 	"\x06create\x18\x02 \x01(\v2\x1a.ashlar.meta.v1.CreatePeerH\x00R\x06create\x127\n" +
 	"\x06change\x18\x03 \x01(\v2\x1d.ashlar.meta.v1.ChangeMembersH\x00R\x06change\x127\n" +
 	"\x06remove\x18\x04 \x01(\v2\x1d.ashlar.meta.v1.RemoveReplicaH\x00R\x06remove\x12<\n" +
 	"\btransfer\x18\x05 \x01(\v2\x1e.ashlar.meta.v1.TransferLeaderH\x00R\btransfer\x12=\n" +
-	"\bdistrust\x18\x06 \x01(\v2\x1f.ashlar.meta.v1.DistrustReplicaH\x00R\bdistrustB\x04\n" +
-	"\x02do\"`\n" +
+	"\bdistrust\x18\x06 \x01(\v2\x1f.ashlar.meta.v1.DistrustReplicaH\x00R\bdistrust\x12:\n" +
+	"\asalvage\x18\a \x01(\v2\x1e.ashlar.meta.v1.SalvageCopysetH\x00R\asalvageB\x04\n" +
+	"\x02do\"\x89\x01\n" +
+	"\x0eSalvageCopyset\x12\x16\n" +
+	"\x06number\x18\x01 \x01(\x04R\x06number\x12\x12\n" +
+	"\x04peer\x18\x02 \x01(\x04R\x04peer\x12!\n" +
+	"\fconf_version\x18\x03 \x01(\x04R\vconfVersion\x12\x12\n" +
+	"\x04term\x18\x04 \x01(\x04R\x04term\x12\x14\n" +
+	"\x05empty\x18\x05 \x01(\bR\x05empty\"`\n" +
 	"\n" +
 	"CreatePeer\x12\x12\n" +
 	"\x04peer\x18\x01 \x01(\x04R\x04peer\x12\x12\n" +
@@ -8694,7 +8901,7 @@ const file_api_meta_v1_meta_proto_rawDesc = "" +
 	"\x13ReportSessionsReply\"Q\n" +
 	"\x13WatchExportsRequest\x12\x18\n" +
 	"\agateway\x18\x01 \x01(\x04R\agateway\x12 \n" +
-	"\vdifferences\x18\x02 \x01(\bR\vdifferences\"\x87\x04\n" +
+	"\vdifferences\x18\x02 \x01(\bR\vdifferences\"\xb4\x04\n" +
 	"\aExports\x12\x1a\n" +
 	"\brevision\x18\x01 \x01(\x03R\brevision\x12\x1d\n" +
 	"\n" +
@@ -8710,7 +8917,8 @@ const file_api_meta_v1_meta_proto_rawDesc = "" +
 	"difference\x12\x12\n" +
 	"\x04more\x18\n" +
 	" \x01(\bR\x04more\x12/\n" +
-	"\x04gone\x18\v \x01(\v2\x1b.ashlar.meta.v1.ExportsGoneR\x04gone\"\xc1\x01\n" +
+	"\x04gone\x18\v \x01(\v2\x1b.ashlar.meta.v1.ExportsGoneR\x04gone\x12+\n" +
+	"\x11lost_chunkservers\x18\f \x03(\x04R\x10lostChunkservers\"\xc1\x01\n" +
 	"\vExportsGone\x12\x18\n" +
 	"\atargets\x18\x01 \x03(\tR\atargets\x12\x18\n" +
 	"\avolumes\x18\x02 \x03(\x04R\avolumes\x12\x1a\n" +
@@ -8861,7 +9069,7 @@ func file_api_meta_v1_meta_proto_rawDescGZIP() []byte {
 }
 
 var file_api_meta_v1_meta_proto_enumTypes = make([]protoimpl.EnumInfo, 4)
-var file_api_meta_v1_meta_proto_msgTypes = make([]protoimpl.MessageInfo, 105)
+var file_api_meta_v1_meta_proto_msgTypes = make([]protoimpl.MessageInfo, 106)
 var file_api_meta_v1_meta_proto_goTypes = []any{
 	(VolumeState)(0),                    // 0: ashlar.meta.v1.VolumeState
 	(ChunkserverState)(0),               // 1: ashlar.meta.v1.ChunkserverState
@@ -8942,85 +9150,86 @@ var file_api_meta_v1_meta_proto_goTypes = []any{
 	(*ChunkserverHeartbeatReply)(nil),   // 76: ashlar.meta.v1.ChunkserverHeartbeatReply
 	(*ChunkserverAddress)(nil),          // 77: ashlar.meta.v1.ChunkserverAddress
 	(*Order)(nil),                       // 78: ashlar.meta.v1.Order
-	(*CreatePeer)(nil),                  // 79: ashlar.meta.v1.CreatePeer
-	(*ChangeMembers)(nil),               // 80: ashlar.meta.v1.ChangeMembers
-	(*MemberChange)(nil),                // 81: ashlar.meta.v1.MemberChange
-	(*RemoveReplica)(nil),               // 82: ashlar.meta.v1.RemoveReplica
-	(*TransferLeader)(nil),              // 83: ashlar.meta.v1.TransferLeader
-	(*DistrustReplica)(nil),             // 84: ashlar.meta.v1.DistrustReplica
-	(*RegisterGatewayRequest)(nil),      // 85: ashlar.meta.v1.RegisterGatewayRequest
-	(*RegisterGatewayReply)(nil),        // 86: ashlar.meta.v1.RegisterGatewayReply
-	(*GatewayHeartbeatRequest)(nil),     // 87: ashlar.meta.v1.GatewayHeartbeatRequest
-	(*NameConflict)(nil),                // 88: ashlar.meta.v1.NameConflict
-	(*Refused)(nil),                     // 89: ashlar.meta.v1.Refused
-	(*GatewayHeartbeatReply)(nil),       // 90: ashlar.meta.v1.GatewayHeartbeatReply
-	(*VolumeSpace)(nil),                 // 91: ashlar.meta.v1.VolumeSpace
-	(*ReportSessionsRequest)(nil),       // 92: ashlar.meta.v1.ReportSessionsRequest
-	(*ReportSessionsReply)(nil),         // 93: ashlar.meta.v1.ReportSessionsReply
-	(*WatchExportsRequest)(nil),         // 94: ashlar.meta.v1.WatchExportsRequest
-	(*Exports)(nil),                     // 95: ashlar.meta.v1.Exports
-	(*ExportsGone)(nil),                 // 96: ashlar.meta.v1.ExportsGone
-	(*AttachRequest)(nil),               // 97: ashlar.meta.v1.AttachRequest
-	(*AttachReply)(nil),                 // 98: ashlar.meta.v1.AttachReply
-	(*NumberRequest)(nil),               // 99: ashlar.meta.v1.NumberRequest
-	(*NumberReply)(nil),                 // 100: ashlar.meta.v1.NumberReply
-	(*BackupFile)(nil),                  // 101: ashlar.meta.v1.BackupFile
-	(*BackupRequest)(nil),               // 102: ashlar.meta.v1.BackupRequest
-	(*BackupReply)(nil),                 // 103: ashlar.meta.v1.BackupReply
-	(*RestoreRequest)(nil),              // 104: ashlar.meta.v1.RestoreRequest
-	(*RestoreReply)(nil),                // 105: ashlar.meta.v1.RestoreReply
-	(*FetchRecordsRequest)(nil),         // 106: ashlar.meta.v1.FetchRecordsRequest
-	(*FetchRecordsReply)(nil),           // 107: ashlar.meta.v1.FetchRecordsReply
-	nil,                                 // 108: ashlar.meta.v1.Session.KeysEntry
-	(*Sanitize)(nil),                    // 109: ashlar.meta.v1.Sanitize
-	(*Base)(nil),                        // 110: ashlar.meta.v1.Base
-	(*Work)(nil),                        // 111: ashlar.meta.v1.Work
-	(*Alarm)(nil),                       // 112: ashlar.meta.v1.Alarm
-	(*Links)(nil),                       // 113: ashlar.meta.v1.Links
-	(*Figures)(nil),                     // 114: ashlar.meta.v1.Figures
-	(*Scrubbing)(nil),                   // 115: ashlar.meta.v1.Scrubbing
-	(*Traffic)(nil),                     // 116: ashlar.meta.v1.Traffic
-	(*VolumeReservations)(nil),          // 117: ashlar.meta.v1.VolumeReservations
-	(*CreateSnapshotRequest)(nil),       // 118: ashlar.meta.v1.CreateSnapshotRequest
-	(*ListSnapshotsRequest)(nil),        // 119: ashlar.meta.v1.ListSnapshotsRequest
-	(*ShowSnapshotRequest)(nil),         // 120: ashlar.meta.v1.ShowSnapshotRequest
-	(*DeleteSnapshotRequest)(nil),       // 121: ashlar.meta.v1.DeleteSnapshotRequest
-	(*SetScheduleRequest)(nil),          // 122: ashlar.meta.v1.SetScheduleRequest
-	(*ListSchedulesRequest)(nil),        // 123: ashlar.meta.v1.ListSchedulesRequest
-	(*DiffSnapshotsRequest)(nil),        // 124: ashlar.meta.v1.DiffSnapshotsRequest
-	(*ReadSnapshotRequest)(nil),         // 125: ashlar.meta.v1.ReadSnapshotRequest
-	(*CloneVolumeRequest)(nil),          // 126: ashlar.meta.v1.CloneVolumeRequest
-	(*FlattenVolumeRequest)(nil),        // 127: ashlar.meta.v1.FlattenVolumeRequest
-	(*RollbackVolumeRequest)(nil),       // 128: ashlar.meta.v1.RollbackVolumeRequest
-	(*WriteImportRequest)(nil),          // 129: ashlar.meta.v1.WriteImportRequest
-	(*FinishImportRequest)(nil),         // 130: ashlar.meta.v1.FinishImportRequest
-	(*ShowFiguresRequest)(nil),          // 131: ashlar.meta.v1.ShowFiguresRequest
-	(*ListTasksRequest)(nil),            // 132: ashlar.meta.v1.ListTasksRequest
-	(*ReserveRequest)(nil),              // 133: ashlar.meta.v1.ReserveRequest
-	(*ShowReservationsRequest)(nil),     // 134: ashlar.meta.v1.ShowReservationsRequest
-	(*AwaitResetRequest)(nil),           // 135: ashlar.meta.v1.AwaitResetRequest
-	(*ResetAwaitedRequest)(nil),         // 136: ashlar.meta.v1.ResetAwaitedRequest
-	(*CreateSnapshotReply)(nil),         // 137: ashlar.meta.v1.CreateSnapshotReply
-	(*ListSnapshotsReply)(nil),          // 138: ashlar.meta.v1.ListSnapshotsReply
-	(*Snapshot)(nil),                    // 139: ashlar.meta.v1.Snapshot
-	(*DeleteSnapshotReply)(nil),         // 140: ashlar.meta.v1.DeleteSnapshotReply
-	(*ListSchedulesReply)(nil),          // 141: ashlar.meta.v1.ListSchedulesReply
-	(*DiffSnapshotsReply)(nil),          // 142: ashlar.meta.v1.DiffSnapshotsReply
-	(*ReadSnapshotReply)(nil),           // 143: ashlar.meta.v1.ReadSnapshotReply
-	(*WriteImportReply)(nil),            // 144: ashlar.meta.v1.WriteImportReply
-	(*ShowFiguresReply)(nil),            // 145: ashlar.meta.v1.ShowFiguresReply
-	(*ListTasksReply)(nil),              // 146: ashlar.meta.v1.ListTasksReply
-	(*ReserveReply)(nil),                // 147: ashlar.meta.v1.ReserveReply
-	(*AwaitResetReply)(nil),             // 148: ashlar.meta.v1.AwaitResetReply
-	(*ResetAwaitedReply)(nil),           // 149: ashlar.meta.v1.ResetAwaitedReply
+	(*SalvageCopyset)(nil),              // 79: ashlar.meta.v1.SalvageCopyset
+	(*CreatePeer)(nil),                  // 80: ashlar.meta.v1.CreatePeer
+	(*ChangeMembers)(nil),               // 81: ashlar.meta.v1.ChangeMembers
+	(*MemberChange)(nil),                // 82: ashlar.meta.v1.MemberChange
+	(*RemoveReplica)(nil),               // 83: ashlar.meta.v1.RemoveReplica
+	(*TransferLeader)(nil),              // 84: ashlar.meta.v1.TransferLeader
+	(*DistrustReplica)(nil),             // 85: ashlar.meta.v1.DistrustReplica
+	(*RegisterGatewayRequest)(nil),      // 86: ashlar.meta.v1.RegisterGatewayRequest
+	(*RegisterGatewayReply)(nil),        // 87: ashlar.meta.v1.RegisterGatewayReply
+	(*GatewayHeartbeatRequest)(nil),     // 88: ashlar.meta.v1.GatewayHeartbeatRequest
+	(*NameConflict)(nil),                // 89: ashlar.meta.v1.NameConflict
+	(*Refused)(nil),                     // 90: ashlar.meta.v1.Refused
+	(*GatewayHeartbeatReply)(nil),       // 91: ashlar.meta.v1.GatewayHeartbeatReply
+	(*VolumeSpace)(nil),                 // 92: ashlar.meta.v1.VolumeSpace
+	(*ReportSessionsRequest)(nil),       // 93: ashlar.meta.v1.ReportSessionsRequest
+	(*ReportSessionsReply)(nil),         // 94: ashlar.meta.v1.ReportSessionsReply
+	(*WatchExportsRequest)(nil),         // 95: ashlar.meta.v1.WatchExportsRequest
+	(*Exports)(nil),                     // 96: ashlar.meta.v1.Exports
+	(*ExportsGone)(nil),                 // 97: ashlar.meta.v1.ExportsGone
+	(*AttachRequest)(nil),               // 98: ashlar.meta.v1.AttachRequest
+	(*AttachReply)(nil),                 // 99: ashlar.meta.v1.AttachReply
+	(*NumberRequest)(nil),               // 100: ashlar.meta.v1.NumberRequest
+	(*NumberReply)(nil),                 // 101: ashlar.meta.v1.NumberReply
+	(*BackupFile)(nil),                  // 102: ashlar.meta.v1.BackupFile
+	(*BackupRequest)(nil),               // 103: ashlar.meta.v1.BackupRequest
+	(*BackupReply)(nil),                 // 104: ashlar.meta.v1.BackupReply
+	(*RestoreRequest)(nil),              // 105: ashlar.meta.v1.RestoreRequest
+	(*RestoreReply)(nil),                // 106: ashlar.meta.v1.RestoreReply
+	(*FetchRecordsRequest)(nil),         // 107: ashlar.meta.v1.FetchRecordsRequest
+	(*FetchRecordsReply)(nil),           // 108: ashlar.meta.v1.FetchRecordsReply
+	nil,                                 // 109: ashlar.meta.v1.Session.KeysEntry
+	(*Sanitize)(nil),                    // 110: ashlar.meta.v1.Sanitize
+	(*Base)(nil),                        // 111: ashlar.meta.v1.Base
+	(*Work)(nil),                        // 112: ashlar.meta.v1.Work
+	(*Alarm)(nil),                       // 113: ashlar.meta.v1.Alarm
+	(*Links)(nil),                       // 114: ashlar.meta.v1.Links
+	(*Figures)(nil),                     // 115: ashlar.meta.v1.Figures
+	(*Scrubbing)(nil),                   // 116: ashlar.meta.v1.Scrubbing
+	(*Traffic)(nil),                     // 117: ashlar.meta.v1.Traffic
+	(*VolumeReservations)(nil),          // 118: ashlar.meta.v1.VolumeReservations
+	(*CreateSnapshotRequest)(nil),       // 119: ashlar.meta.v1.CreateSnapshotRequest
+	(*ListSnapshotsRequest)(nil),        // 120: ashlar.meta.v1.ListSnapshotsRequest
+	(*ShowSnapshotRequest)(nil),         // 121: ashlar.meta.v1.ShowSnapshotRequest
+	(*DeleteSnapshotRequest)(nil),       // 122: ashlar.meta.v1.DeleteSnapshotRequest
+	(*SetScheduleRequest)(nil),          // 123: ashlar.meta.v1.SetScheduleRequest
+	(*ListSchedulesRequest)(nil),        // 124: ashlar.meta.v1.ListSchedulesRequest
+	(*DiffSnapshotsRequest)(nil),        // 125: ashlar.meta.v1.DiffSnapshotsRequest
+	(*ReadSnapshotRequest)(nil),         // 126: ashlar.meta.v1.ReadSnapshotRequest
+	(*CloneVolumeRequest)(nil),          // 127: ashlar.meta.v1.CloneVolumeRequest
+	(*FlattenVolumeRequest)(nil),        // 128: ashlar.meta.v1.FlattenVolumeRequest
+	(*RollbackVolumeRequest)(nil),       // 129: ashlar.meta.v1.RollbackVolumeRequest
+	(*WriteImportRequest)(nil),          // 130: ashlar.meta.v1.WriteImportRequest
+	(*FinishImportRequest)(nil),         // 131: ashlar.meta.v1.FinishImportRequest
+	(*ShowFiguresRequest)(nil),          // 132: ashlar.meta.v1.ShowFiguresRequest
+	(*ListTasksRequest)(nil),            // 133: ashlar.meta.v1.ListTasksRequest
+	(*ReserveRequest)(nil),              // 134: ashlar.meta.v1.ReserveRequest
+	(*ShowReservationsRequest)(nil),     // 135: ashlar.meta.v1.ShowReservationsRequest
+	(*AwaitResetRequest)(nil),           // 136: ashlar.meta.v1.AwaitResetRequest
+	(*ResetAwaitedRequest)(nil),         // 137: ashlar.meta.v1.ResetAwaitedRequest
+	(*CreateSnapshotReply)(nil),         // 138: ashlar.meta.v1.CreateSnapshotReply
+	(*ListSnapshotsReply)(nil),          // 139: ashlar.meta.v1.ListSnapshotsReply
+	(*Snapshot)(nil),                    // 140: ashlar.meta.v1.Snapshot
+	(*DeleteSnapshotReply)(nil),         // 141: ashlar.meta.v1.DeleteSnapshotReply
+	(*ListSchedulesReply)(nil),          // 142: ashlar.meta.v1.ListSchedulesReply
+	(*DiffSnapshotsReply)(nil),          // 143: ashlar.meta.v1.DiffSnapshotsReply
+	(*ReadSnapshotReply)(nil),           // 144: ashlar.meta.v1.ReadSnapshotReply
+	(*WriteImportReply)(nil),            // 145: ashlar.meta.v1.WriteImportReply
+	(*ShowFiguresReply)(nil),            // 146: ashlar.meta.v1.ShowFiguresReply
+	(*ListTasksReply)(nil),              // 147: ashlar.meta.v1.ListTasksReply
+	(*ReserveReply)(nil),                // 148: ashlar.meta.v1.ReserveReply
+	(*AwaitResetReply)(nil),             // 149: ashlar.meta.v1.AwaitResetReply
+	(*ResetAwaitedReply)(nil),           // 150: ashlar.meta.v1.ResetAwaitedReply
 }
 var file_api_meta_v1_meta_proto_depIdxs = []int32{
 	6,   // 0: ashlar.meta.v1.Volume.ranges:type_name -> ashlar.meta.v1.Range
 	0,   // 1: ashlar.meta.v1.Volume.state:type_name -> ashlar.meta.v1.VolumeState
 	7,   // 2: ashlar.meta.v1.Volume.attachments:type_name -> ashlar.meta.v1.Attachment
-	109, // 3: ashlar.meta.v1.Volume.sanitize:type_name -> ashlar.meta.v1.Sanitize
-	110, // 4: ashlar.meta.v1.Volume.base:type_name -> ashlar.meta.v1.Base
-	111, // 5: ashlar.meta.v1.Volume.work:type_name -> ashlar.meta.v1.Work
+	110, // 3: ashlar.meta.v1.Volume.sanitize:type_name -> ashlar.meta.v1.Sanitize
+	111, // 4: ashlar.meta.v1.Volume.base:type_name -> ashlar.meta.v1.Base
+	112, // 5: ashlar.meta.v1.Volume.work:type_name -> ashlar.meta.v1.Work
 	5,   // 6: ashlar.meta.v1.ListVolumesReply.volumes:type_name -> ashlar.meta.v1.Volume
 	20,  // 7: ashlar.meta.v1.Target.luns:type_name -> ashlar.meta.v1.LUN
 	21,  // 8: ashlar.meta.v1.Target.initiators:type_name -> ashlar.meta.v1.Initiator
@@ -9042,178 +9251,179 @@ var file_api_meta_v1_meta_proto_depIdxs = []int32{
 	37,  // 24: ashlar.meta.v1.ListCopysetsReply.copysets:type_name -> ashlar.meta.v1.Copyset
 	59,  // 25: ashlar.meta.v1.ListSessionsReply.sessions:type_name -> ashlar.meta.v1.Session
 	60,  // 26: ashlar.meta.v1.Session.connections:type_name -> ashlar.meta.v1.Connection
-	108, // 27: ashlar.meta.v1.Session.keys:type_name -> ashlar.meta.v1.Session.KeysEntry
+	109, // 27: ashlar.meta.v1.Session.keys:type_name -> ashlar.meta.v1.Session.KeysEntry
 	64,  // 28: ashlar.meta.v1.ClusterStatusReply.metaservers:type_name -> ashlar.meta.v1.Metaserver
 	33,  // 29: ashlar.meta.v1.ClusterStatusReply.chunkservers:type_name -> ashlar.meta.v1.Chunkserver
 	65,  // 30: ashlar.meta.v1.ClusterStatusReply.gateways:type_name -> ashlar.meta.v1.Gateway
 	63,  // 31: ashlar.meta.v1.ClusterStatusReply.etcd:type_name -> ashlar.meta.v1.EtcdMember
-	112, // 32: ashlar.meta.v1.ClusterStatusReply.alarms:type_name -> ashlar.meta.v1.Alarm
+	113, // 32: ashlar.meta.v1.ClusterStatusReply.alarms:type_name -> ashlar.meta.v1.Alarm
 	69,  // 33: ashlar.meta.v1.UpgradeStatusReply.daemons:type_name -> ashlar.meta.v1.UpgradeDaemon
 	73,  // 34: ashlar.meta.v1.ChunkserverHeartbeatRequest.copysets:type_name -> ashlar.meta.v1.CopysetReport
 	34,  // 35: ashlar.meta.v1.ChunkserverHeartbeatRequest.disk:type_name -> ashlar.meta.v1.DiskHealth
 	35,  // 36: ashlar.meta.v1.ChunkserverHeartbeatRequest.space:type_name -> ashlar.meta.v1.DiskSpace
-	113, // 37: ashlar.meta.v1.ChunkserverHeartbeatRequest.links:type_name -> ashlar.meta.v1.Links
-	114, // 38: ashlar.meta.v1.ChunkserverHeartbeatRequest.figures:type_name -> ashlar.meta.v1.Figures
-	115, // 39: ashlar.meta.v1.ChunkserverHeartbeatRequest.scrub:type_name -> ashlar.meta.v1.Scrubbing
+	114, // 37: ashlar.meta.v1.ChunkserverHeartbeatRequest.links:type_name -> ashlar.meta.v1.Links
+	115, // 38: ashlar.meta.v1.ChunkserverHeartbeatRequest.figures:type_name -> ashlar.meta.v1.Figures
+	116, // 39: ashlar.meta.v1.ChunkserverHeartbeatRequest.scrub:type_name -> ashlar.meta.v1.Scrubbing
 	36,  // 40: ashlar.meta.v1.CopysetReport.peers:type_name -> ashlar.meta.v1.Peer
 	75,  // 41: ashlar.meta.v1.CopysetReport.usage:type_name -> ashlar.meta.v1.VolumeUsage
 	74,  // 42: ashlar.meta.v1.CopysetReport.digest:type_name -> ashlar.meta.v1.ReplicaDigest
 	78,  // 43: ashlar.meta.v1.ChunkserverHeartbeatReply.orders:type_name -> ashlar.meta.v1.Order
 	77,  // 44: ashlar.meta.v1.ChunkserverHeartbeatReply.addresses:type_name -> ashlar.meta.v1.ChunkserverAddress
-	79,  // 45: ashlar.meta.v1.Order.create:type_name -> ashlar.meta.v1.CreatePeer
-	80,  // 46: ashlar.meta.v1.Order.change:type_name -> ashlar.meta.v1.ChangeMembers
-	82,  // 47: ashlar.meta.v1.Order.remove:type_name -> ashlar.meta.v1.RemoveReplica
-	83,  // 48: ashlar.meta.v1.Order.transfer:type_name -> ashlar.meta.v1.TransferLeader
-	84,  // 49: ashlar.meta.v1.Order.distrust:type_name -> ashlar.meta.v1.DistrustReplica
-	36,  // 50: ashlar.meta.v1.CreatePeer.peers:type_name -> ashlar.meta.v1.Peer
-	81,  // 51: ashlar.meta.v1.ChangeMembers.changes:type_name -> ashlar.meta.v1.MemberChange
-	3,   // 52: ashlar.meta.v1.MemberChange.kind:type_name -> ashlar.meta.v1.MemberChange.Kind
-	74,  // 53: ashlar.meta.v1.DistrustReplica.digest:type_name -> ashlar.meta.v1.ReplicaDigest
-	113, // 54: ashlar.meta.v1.GatewayHeartbeatRequest.links:type_name -> ashlar.meta.v1.Links
-	116, // 55: ashlar.meta.v1.GatewayHeartbeatRequest.traffic:type_name -> ashlar.meta.v1.Traffic
-	89,  // 56: ashlar.meta.v1.GatewayHeartbeatRequest.refused:type_name -> ashlar.meta.v1.Refused
-	88,  // 57: ashlar.meta.v1.GatewayHeartbeatRequest.name_conflicts:type_name -> ashlar.meta.v1.NameConflict
-	91,  // 58: ashlar.meta.v1.GatewayHeartbeatReply.space:type_name -> ashlar.meta.v1.VolumeSpace
-	59,  // 59: ashlar.meta.v1.ReportSessionsRequest.sessions:type_name -> ashlar.meta.v1.Session
-	18,  // 60: ashlar.meta.v1.Exports.targets:type_name -> ashlar.meta.v1.Target
-	5,   // 61: ashlar.meta.v1.Exports.volumes:type_name -> ashlar.meta.v1.Volume
-	37,  // 62: ashlar.meta.v1.Exports.copysets:type_name -> ashlar.meta.v1.Copyset
-	77,  // 63: ashlar.meta.v1.Exports.chunkservers:type_name -> ashlar.meta.v1.ChunkserverAddress
-	65,  // 64: ashlar.meta.v1.Exports.gateways:type_name -> ashlar.meta.v1.Gateway
-	117, // 65: ashlar.meta.v1.Exports.reservations:type_name -> ashlar.meta.v1.VolumeReservations
-	96,  // 66: ashlar.meta.v1.Exports.gone:type_name -> ashlar.meta.v1.ExportsGone
-	101, // 67: ashlar.meta.v1.BackupReply.file:type_name -> ashlar.meta.v1.BackupFile
-	101, // 68: ashlar.meta.v1.RestoreReply.file:type_name -> ashlar.meta.v1.BackupFile
-	101, // 69: ashlar.meta.v1.FetchRecordsReply.file:type_name -> ashlar.meta.v1.BackupFile
-	8,   // 70: ashlar.meta.v1.Admin.CreateVolume:input_type -> ashlar.meta.v1.CreateVolumeRequest
-	9,   // 71: ashlar.meta.v1.Admin.ListVolumes:input_type -> ashlar.meta.v1.ListVolumesRequest
-	11,  // 72: ashlar.meta.v1.Admin.ShowVolume:input_type -> ashlar.meta.v1.ShowVolumeRequest
-	12,  // 73: ashlar.meta.v1.Admin.ResizeVolume:input_type -> ashlar.meta.v1.ResizeVolumeRequest
-	15,  // 74: ashlar.meta.v1.Admin.DeleteVolume:input_type -> ashlar.meta.v1.DeleteVolumeRequest
-	17,  // 75: ashlar.meta.v1.Admin.UndeleteVolume:input_type -> ashlar.meta.v1.UndeleteVolumeRequest
-	14,  // 76: ashlar.meta.v1.Admin.RenameVolume:input_type -> ashlar.meta.v1.RenameVolumeRequest
-	13,  // 77: ashlar.meta.v1.Admin.AcceptVolume:input_type -> ashlar.meta.v1.AcceptVolumeRequest
-	118, // 78: ashlar.meta.v1.Admin.CreateSnapshot:input_type -> ashlar.meta.v1.CreateSnapshotRequest
-	119, // 79: ashlar.meta.v1.Admin.ListSnapshots:input_type -> ashlar.meta.v1.ListSnapshotsRequest
-	120, // 80: ashlar.meta.v1.Admin.ShowSnapshot:input_type -> ashlar.meta.v1.ShowSnapshotRequest
-	121, // 81: ashlar.meta.v1.Admin.DeleteSnapshot:input_type -> ashlar.meta.v1.DeleteSnapshotRequest
-	122, // 82: ashlar.meta.v1.Admin.SetSchedule:input_type -> ashlar.meta.v1.SetScheduleRequest
-	123, // 83: ashlar.meta.v1.Admin.ListSchedules:input_type -> ashlar.meta.v1.ListSchedulesRequest
-	124, // 84: ashlar.meta.v1.Admin.DiffSnapshots:input_type -> ashlar.meta.v1.DiffSnapshotsRequest
-	125, // 85: ashlar.meta.v1.Admin.ReadSnapshot:input_type -> ashlar.meta.v1.ReadSnapshotRequest
-	126, // 86: ashlar.meta.v1.Admin.CloneVolume:input_type -> ashlar.meta.v1.CloneVolumeRequest
-	127, // 87: ashlar.meta.v1.Admin.FlattenVolume:input_type -> ashlar.meta.v1.FlattenVolumeRequest
-	128, // 88: ashlar.meta.v1.Admin.RollbackVolume:input_type -> ashlar.meta.v1.RollbackVolumeRequest
-	8,   // 89: ashlar.meta.v1.Admin.BeginImport:input_type -> ashlar.meta.v1.CreateVolumeRequest
-	129, // 90: ashlar.meta.v1.Admin.WriteImport:input_type -> ashlar.meta.v1.WriteImportRequest
-	130, // 91: ashlar.meta.v1.Admin.FinishImport:input_type -> ashlar.meta.v1.FinishImportRequest
-	22,  // 92: ashlar.meta.v1.Admin.CreateTarget:input_type -> ashlar.meta.v1.CreateTargetRequest
-	23,  // 93: ashlar.meta.v1.Admin.ListTargets:input_type -> ashlar.meta.v1.ListTargetsRequest
-	25,  // 94: ashlar.meta.v1.Admin.ShowTarget:input_type -> ashlar.meta.v1.ShowTargetRequest
-	26,  // 95: ashlar.meta.v1.Admin.DeleteTarget:input_type -> ashlar.meta.v1.DeleteTargetRequest
-	28,  // 96: ashlar.meta.v1.Admin.MapLUN:input_type -> ashlar.meta.v1.MapLUNRequest
-	29,  // 97: ashlar.meta.v1.Admin.UnmapLUN:input_type -> ashlar.meta.v1.UnmapLUNRequest
-	30,  // 98: ashlar.meta.v1.Admin.AllowInitiator:input_type -> ashlar.meta.v1.AllowInitiatorRequest
-	31,  // 99: ashlar.meta.v1.Admin.DenyInitiator:input_type -> ashlar.meta.v1.DenyInitiatorRequest
-	32,  // 100: ashlar.meta.v1.Admin.RedirectTarget:input_type -> ashlar.meta.v1.RedirectTargetRequest
-	57,  // 101: ashlar.meta.v1.Admin.ListSessions:input_type -> ashlar.meta.v1.ListSessionsRequest
-	61,  // 102: ashlar.meta.v1.Admin.ClusterStatus:input_type -> ashlar.meta.v1.ClusterStatusRequest
-	131, // 103: ashlar.meta.v1.Admin.ShowFigures:input_type -> ashlar.meta.v1.ShowFiguresRequest
-	132, // 104: ashlar.meta.v1.Admin.ListTasks:input_type -> ashlar.meta.v1.ListTasksRequest
-	40,  // 105: ashlar.meta.v1.Admin.ListChunkservers:input_type -> ashlar.meta.v1.ListChunkserversRequest
-	42,  // 106: ashlar.meta.v1.Admin.ShowChunkserver:input_type -> ashlar.meta.v1.ShowChunkserverRequest
-	44,  // 107: ashlar.meta.v1.Admin.DrainChunkserver:input_type -> ashlar.meta.v1.DrainChunkserverRequest
-	45,  // 108: ashlar.meta.v1.Admin.RemoveChunkserver:input_type -> ashlar.meta.v1.RemoveChunkserverRequest
-	47,  // 109: ashlar.meta.v1.Admin.ListGateways:input_type -> ashlar.meta.v1.ListGatewaysRequest
-	49,  // 110: ashlar.meta.v1.Admin.RemoveGateway:input_type -> ashlar.meta.v1.RemoveGatewayRequest
-	53,  // 111: ashlar.meta.v1.Admin.ListCopysets:input_type -> ashlar.meta.v1.ListCopysetsRequest
-	55,  // 112: ashlar.meta.v1.Admin.ShowCopyset:input_type -> ashlar.meta.v1.ShowCopysetRequest
-	56,  // 113: ashlar.meta.v1.Admin.ReplacePeer:input_type -> ashlar.meta.v1.ReplacePeerRequest
-	51,  // 114: ashlar.meta.v1.Admin.ShowAwaited:input_type -> ashlar.meta.v1.ShowAwaitedRequest
-	66,  // 115: ashlar.meta.v1.Admin.UpgradeStatus:input_type -> ashlar.meta.v1.UpgradeStatusRequest
-	67,  // 116: ashlar.meta.v1.Admin.FinishUpgrade:input_type -> ashlar.meta.v1.FinishUpgradeRequest
-	102, // 117: ashlar.meta.v1.Admin.Backup:input_type -> ashlar.meta.v1.BackupRequest
-	104, // 118: ashlar.meta.v1.Admin.Restore:input_type -> ashlar.meta.v1.RestoreRequest
-	70,  // 119: ashlar.meta.v1.Node.RegisterChunkserver:input_type -> ashlar.meta.v1.RegisterChunkserverRequest
-	72,  // 120: ashlar.meta.v1.Node.ChunkserverHeartbeat:input_type -> ashlar.meta.v1.ChunkserverHeartbeatRequest
-	85,  // 121: ashlar.meta.v1.Node.RegisterGateway:input_type -> ashlar.meta.v1.RegisterGatewayRequest
-	87,  // 122: ashlar.meta.v1.Node.GatewayHeartbeat:input_type -> ashlar.meta.v1.GatewayHeartbeatRequest
-	92,  // 123: ashlar.meta.v1.Node.ReportSessions:input_type -> ashlar.meta.v1.ReportSessionsRequest
-	94,  // 124: ashlar.meta.v1.Node.WatchExports:input_type -> ashlar.meta.v1.WatchExportsRequest
-	97,  // 125: ashlar.meta.v1.Node.Attach:input_type -> ashlar.meta.v1.AttachRequest
-	99,  // 126: ashlar.meta.v1.Node.Number:input_type -> ashlar.meta.v1.NumberRequest
-	133, // 127: ashlar.meta.v1.Node.Reserve:input_type -> ashlar.meta.v1.ReserveRequest
-	134, // 128: ashlar.meta.v1.Node.ShowReservations:input_type -> ashlar.meta.v1.ShowReservationsRequest
-	135, // 129: ashlar.meta.v1.Node.AwaitReset:input_type -> ashlar.meta.v1.AwaitResetRequest
-	136, // 130: ashlar.meta.v1.Node.ResetAwaited:input_type -> ashlar.meta.v1.ResetAwaitedRequest
-	106, // 131: ashlar.meta.v1.Node.FetchRecords:input_type -> ashlar.meta.v1.FetchRecordsRequest
-	5,   // 132: ashlar.meta.v1.Admin.CreateVolume:output_type -> ashlar.meta.v1.Volume
-	10,  // 133: ashlar.meta.v1.Admin.ListVolumes:output_type -> ashlar.meta.v1.ListVolumesReply
-	5,   // 134: ashlar.meta.v1.Admin.ShowVolume:output_type -> ashlar.meta.v1.Volume
-	5,   // 135: ashlar.meta.v1.Admin.ResizeVolume:output_type -> ashlar.meta.v1.Volume
-	16,  // 136: ashlar.meta.v1.Admin.DeleteVolume:output_type -> ashlar.meta.v1.DeleteVolumeReply
-	5,   // 137: ashlar.meta.v1.Admin.UndeleteVolume:output_type -> ashlar.meta.v1.Volume
-	5,   // 138: ashlar.meta.v1.Admin.RenameVolume:output_type -> ashlar.meta.v1.Volume
-	5,   // 139: ashlar.meta.v1.Admin.AcceptVolume:output_type -> ashlar.meta.v1.Volume
-	137, // 140: ashlar.meta.v1.Admin.CreateSnapshot:output_type -> ashlar.meta.v1.CreateSnapshotReply
-	138, // 141: ashlar.meta.v1.Admin.ListSnapshots:output_type -> ashlar.meta.v1.ListSnapshotsReply
-	139, // 142: ashlar.meta.v1.Admin.ShowSnapshot:output_type -> ashlar.meta.v1.Snapshot
-	140, // 143: ashlar.meta.v1.Admin.DeleteSnapshot:output_type -> ashlar.meta.v1.DeleteSnapshotReply
-	141, // 144: ashlar.meta.v1.Admin.SetSchedule:output_type -> ashlar.meta.v1.ListSchedulesReply
-	141, // 145: ashlar.meta.v1.Admin.ListSchedules:output_type -> ashlar.meta.v1.ListSchedulesReply
-	142, // 146: ashlar.meta.v1.Admin.DiffSnapshots:output_type -> ashlar.meta.v1.DiffSnapshotsReply
-	143, // 147: ashlar.meta.v1.Admin.ReadSnapshot:output_type -> ashlar.meta.v1.ReadSnapshotReply
-	5,   // 148: ashlar.meta.v1.Admin.CloneVolume:output_type -> ashlar.meta.v1.Volume
-	5,   // 149: ashlar.meta.v1.Admin.FlattenVolume:output_type -> ashlar.meta.v1.Volume
-	5,   // 150: ashlar.meta.v1.Admin.RollbackVolume:output_type -> ashlar.meta.v1.Volume
-	5,   // 151: ashlar.meta.v1.Admin.BeginImport:output_type -> ashlar.meta.v1.Volume
-	144, // 152: ashlar.meta.v1.Admin.WriteImport:output_type -> ashlar.meta.v1.WriteImportReply
-	5,   // 153: ashlar.meta.v1.Admin.FinishImport:output_type -> ashlar.meta.v1.Volume
-	18,  // 154: ashlar.meta.v1.Admin.CreateTarget:output_type -> ashlar.meta.v1.Target
-	24,  // 155: ashlar.meta.v1.Admin.ListTargets:output_type -> ashlar.meta.v1.ListTargetsReply
-	18,  // 156: ashlar.meta.v1.Admin.ShowTarget:output_type -> ashlar.meta.v1.Target
-	27,  // 157: ashlar.meta.v1.Admin.DeleteTarget:output_type -> ashlar.meta.v1.DeleteTargetReply
-	18,  // 158: ashlar.meta.v1.Admin.MapLUN:output_type -> ashlar.meta.v1.Target
-	18,  // 159: ashlar.meta.v1.Admin.UnmapLUN:output_type -> ashlar.meta.v1.Target
-	18,  // 160: ashlar.meta.v1.Admin.AllowInitiator:output_type -> ashlar.meta.v1.Target
-	18,  // 161: ashlar.meta.v1.Admin.DenyInitiator:output_type -> ashlar.meta.v1.Target
-	18,  // 162: ashlar.meta.v1.Admin.RedirectTarget:output_type -> ashlar.meta.v1.Target
-	58,  // 163: ashlar.meta.v1.Admin.ListSessions:output_type -> ashlar.meta.v1.ListSessionsReply
-	62,  // 164: ashlar.meta.v1.Admin.ClusterStatus:output_type -> ashlar.meta.v1.ClusterStatusReply
-	145, // 165: ashlar.meta.v1.Admin.ShowFigures:output_type -> ashlar.meta.v1.ShowFiguresReply
-	146, // 166: ashlar.meta.v1.Admin.ListTasks:output_type -> ashlar.meta.v1.ListTasksReply
-	41,  // 167: ashlar.meta.v1.Admin.ListChunkservers:output_type -> ashlar.meta.v1.ListChunkserversReply
-	43,  // 168: ashlar.meta.v1.Admin.ShowChunkserver:output_type -> ashlar.meta.v1.ShowChunkserverReply
-	33,  // 169: ashlar.meta.v1.Admin.DrainChunkserver:output_type -> ashlar.meta.v1.Chunkserver
-	46,  // 170: ashlar.meta.v1.Admin.RemoveChunkserver:output_type -> ashlar.meta.v1.RemoveChunkserverReply
-	48,  // 171: ashlar.meta.v1.Admin.ListGateways:output_type -> ashlar.meta.v1.ListGatewaysReply
-	50,  // 172: ashlar.meta.v1.Admin.RemoveGateway:output_type -> ashlar.meta.v1.RemoveGatewayReply
-	54,  // 173: ashlar.meta.v1.Admin.ListCopysets:output_type -> ashlar.meta.v1.ListCopysetsReply
-	37,  // 174: ashlar.meta.v1.Admin.ShowCopyset:output_type -> ashlar.meta.v1.Copyset
-	37,  // 175: ashlar.meta.v1.Admin.ReplacePeer:output_type -> ashlar.meta.v1.Copyset
-	52,  // 176: ashlar.meta.v1.Admin.ShowAwaited:output_type -> ashlar.meta.v1.ShowAwaitedReply
-	68,  // 177: ashlar.meta.v1.Admin.UpgradeStatus:output_type -> ashlar.meta.v1.UpgradeStatusReply
-	68,  // 178: ashlar.meta.v1.Admin.FinishUpgrade:output_type -> ashlar.meta.v1.UpgradeStatusReply
-	103, // 179: ashlar.meta.v1.Admin.Backup:output_type -> ashlar.meta.v1.BackupReply
-	105, // 180: ashlar.meta.v1.Admin.Restore:output_type -> ashlar.meta.v1.RestoreReply
-	71,  // 181: ashlar.meta.v1.Node.RegisterChunkserver:output_type -> ashlar.meta.v1.RegisterChunkserverReply
-	76,  // 182: ashlar.meta.v1.Node.ChunkserverHeartbeat:output_type -> ashlar.meta.v1.ChunkserverHeartbeatReply
-	86,  // 183: ashlar.meta.v1.Node.RegisterGateway:output_type -> ashlar.meta.v1.RegisterGatewayReply
-	90,  // 184: ashlar.meta.v1.Node.GatewayHeartbeat:output_type -> ashlar.meta.v1.GatewayHeartbeatReply
-	93,  // 185: ashlar.meta.v1.Node.ReportSessions:output_type -> ashlar.meta.v1.ReportSessionsReply
-	95,  // 186: ashlar.meta.v1.Node.WatchExports:output_type -> ashlar.meta.v1.Exports
-	98,  // 187: ashlar.meta.v1.Node.Attach:output_type -> ashlar.meta.v1.AttachReply
-	100, // 188: ashlar.meta.v1.Node.Number:output_type -> ashlar.meta.v1.NumberReply
-	147, // 189: ashlar.meta.v1.Node.Reserve:output_type -> ashlar.meta.v1.ReserveReply
-	117, // 190: ashlar.meta.v1.Node.ShowReservations:output_type -> ashlar.meta.v1.VolumeReservations
-	148, // 191: ashlar.meta.v1.Node.AwaitReset:output_type -> ashlar.meta.v1.AwaitResetReply
-	149, // 192: ashlar.meta.v1.Node.ResetAwaited:output_type -> ashlar.meta.v1.ResetAwaitedReply
-	107, // 193: ashlar.meta.v1.Node.FetchRecords:output_type -> ashlar.meta.v1.FetchRecordsReply
-	132, // [132:194] is the sub-list for method output_type
-	70,  // [70:132] is the sub-list for method input_type
-	70,  // [70:70] is the sub-list for extension type_name
-	70,  // [70:70] is the sub-list for extension extendee
-	0,   // [0:70] is the sub-list for field type_name
+	80,  // 45: ashlar.meta.v1.Order.create:type_name -> ashlar.meta.v1.CreatePeer
+	81,  // 46: ashlar.meta.v1.Order.change:type_name -> ashlar.meta.v1.ChangeMembers
+	83,  // 47: ashlar.meta.v1.Order.remove:type_name -> ashlar.meta.v1.RemoveReplica
+	84,  // 48: ashlar.meta.v1.Order.transfer:type_name -> ashlar.meta.v1.TransferLeader
+	85,  // 49: ashlar.meta.v1.Order.distrust:type_name -> ashlar.meta.v1.DistrustReplica
+	79,  // 50: ashlar.meta.v1.Order.salvage:type_name -> ashlar.meta.v1.SalvageCopyset
+	36,  // 51: ashlar.meta.v1.CreatePeer.peers:type_name -> ashlar.meta.v1.Peer
+	82,  // 52: ashlar.meta.v1.ChangeMembers.changes:type_name -> ashlar.meta.v1.MemberChange
+	3,   // 53: ashlar.meta.v1.MemberChange.kind:type_name -> ashlar.meta.v1.MemberChange.Kind
+	74,  // 54: ashlar.meta.v1.DistrustReplica.digest:type_name -> ashlar.meta.v1.ReplicaDigest
+	114, // 55: ashlar.meta.v1.GatewayHeartbeatRequest.links:type_name -> ashlar.meta.v1.Links
+	117, // 56: ashlar.meta.v1.GatewayHeartbeatRequest.traffic:type_name -> ashlar.meta.v1.Traffic
+	90,  // 57: ashlar.meta.v1.GatewayHeartbeatRequest.refused:type_name -> ashlar.meta.v1.Refused
+	89,  // 58: ashlar.meta.v1.GatewayHeartbeatRequest.name_conflicts:type_name -> ashlar.meta.v1.NameConflict
+	92,  // 59: ashlar.meta.v1.GatewayHeartbeatReply.space:type_name -> ashlar.meta.v1.VolumeSpace
+	59,  // 60: ashlar.meta.v1.ReportSessionsRequest.sessions:type_name -> ashlar.meta.v1.Session
+	18,  // 61: ashlar.meta.v1.Exports.targets:type_name -> ashlar.meta.v1.Target
+	5,   // 62: ashlar.meta.v1.Exports.volumes:type_name -> ashlar.meta.v1.Volume
+	37,  // 63: ashlar.meta.v1.Exports.copysets:type_name -> ashlar.meta.v1.Copyset
+	77,  // 64: ashlar.meta.v1.Exports.chunkservers:type_name -> ashlar.meta.v1.ChunkserverAddress
+	65,  // 65: ashlar.meta.v1.Exports.gateways:type_name -> ashlar.meta.v1.Gateway
+	118, // 66: ashlar.meta.v1.Exports.reservations:type_name -> ashlar.meta.v1.VolumeReservations
+	97,  // 67: ashlar.meta.v1.Exports.gone:type_name -> ashlar.meta.v1.ExportsGone
+	102, // 68: ashlar.meta.v1.BackupReply.file:type_name -> ashlar.meta.v1.BackupFile
+	102, // 69: ashlar.meta.v1.RestoreReply.file:type_name -> ashlar.meta.v1.BackupFile
+	102, // 70: ashlar.meta.v1.FetchRecordsReply.file:type_name -> ashlar.meta.v1.BackupFile
+	8,   // 71: ashlar.meta.v1.Admin.CreateVolume:input_type -> ashlar.meta.v1.CreateVolumeRequest
+	9,   // 72: ashlar.meta.v1.Admin.ListVolumes:input_type -> ashlar.meta.v1.ListVolumesRequest
+	11,  // 73: ashlar.meta.v1.Admin.ShowVolume:input_type -> ashlar.meta.v1.ShowVolumeRequest
+	12,  // 74: ashlar.meta.v1.Admin.ResizeVolume:input_type -> ashlar.meta.v1.ResizeVolumeRequest
+	15,  // 75: ashlar.meta.v1.Admin.DeleteVolume:input_type -> ashlar.meta.v1.DeleteVolumeRequest
+	17,  // 76: ashlar.meta.v1.Admin.UndeleteVolume:input_type -> ashlar.meta.v1.UndeleteVolumeRequest
+	14,  // 77: ashlar.meta.v1.Admin.RenameVolume:input_type -> ashlar.meta.v1.RenameVolumeRequest
+	13,  // 78: ashlar.meta.v1.Admin.AcceptVolume:input_type -> ashlar.meta.v1.AcceptVolumeRequest
+	119, // 79: ashlar.meta.v1.Admin.CreateSnapshot:input_type -> ashlar.meta.v1.CreateSnapshotRequest
+	120, // 80: ashlar.meta.v1.Admin.ListSnapshots:input_type -> ashlar.meta.v1.ListSnapshotsRequest
+	121, // 81: ashlar.meta.v1.Admin.ShowSnapshot:input_type -> ashlar.meta.v1.ShowSnapshotRequest
+	122, // 82: ashlar.meta.v1.Admin.DeleteSnapshot:input_type -> ashlar.meta.v1.DeleteSnapshotRequest
+	123, // 83: ashlar.meta.v1.Admin.SetSchedule:input_type -> ashlar.meta.v1.SetScheduleRequest
+	124, // 84: ashlar.meta.v1.Admin.ListSchedules:input_type -> ashlar.meta.v1.ListSchedulesRequest
+	125, // 85: ashlar.meta.v1.Admin.DiffSnapshots:input_type -> ashlar.meta.v1.DiffSnapshotsRequest
+	126, // 86: ashlar.meta.v1.Admin.ReadSnapshot:input_type -> ashlar.meta.v1.ReadSnapshotRequest
+	127, // 87: ashlar.meta.v1.Admin.CloneVolume:input_type -> ashlar.meta.v1.CloneVolumeRequest
+	128, // 88: ashlar.meta.v1.Admin.FlattenVolume:input_type -> ashlar.meta.v1.FlattenVolumeRequest
+	129, // 89: ashlar.meta.v1.Admin.RollbackVolume:input_type -> ashlar.meta.v1.RollbackVolumeRequest
+	8,   // 90: ashlar.meta.v1.Admin.BeginImport:input_type -> ashlar.meta.v1.CreateVolumeRequest
+	130, // 91: ashlar.meta.v1.Admin.WriteImport:input_type -> ashlar.meta.v1.WriteImportRequest
+	131, // 92: ashlar.meta.v1.Admin.FinishImport:input_type -> ashlar.meta.v1.FinishImportRequest
+	22,  // 93: ashlar.meta.v1.Admin.CreateTarget:input_type -> ashlar.meta.v1.CreateTargetRequest
+	23,  // 94: ashlar.meta.v1.Admin.ListTargets:input_type -> ashlar.meta.v1.ListTargetsRequest
+	25,  // 95: ashlar.meta.v1.Admin.ShowTarget:input_type -> ashlar.meta.v1.ShowTargetRequest
+	26,  // 96: ashlar.meta.v1.Admin.DeleteTarget:input_type -> ashlar.meta.v1.DeleteTargetRequest
+	28,  // 97: ashlar.meta.v1.Admin.MapLUN:input_type -> ashlar.meta.v1.MapLUNRequest
+	29,  // 98: ashlar.meta.v1.Admin.UnmapLUN:input_type -> ashlar.meta.v1.UnmapLUNRequest
+	30,  // 99: ashlar.meta.v1.Admin.AllowInitiator:input_type -> ashlar.meta.v1.AllowInitiatorRequest
+	31,  // 100: ashlar.meta.v1.Admin.DenyInitiator:input_type -> ashlar.meta.v1.DenyInitiatorRequest
+	32,  // 101: ashlar.meta.v1.Admin.RedirectTarget:input_type -> ashlar.meta.v1.RedirectTargetRequest
+	57,  // 102: ashlar.meta.v1.Admin.ListSessions:input_type -> ashlar.meta.v1.ListSessionsRequest
+	61,  // 103: ashlar.meta.v1.Admin.ClusterStatus:input_type -> ashlar.meta.v1.ClusterStatusRequest
+	132, // 104: ashlar.meta.v1.Admin.ShowFigures:input_type -> ashlar.meta.v1.ShowFiguresRequest
+	133, // 105: ashlar.meta.v1.Admin.ListTasks:input_type -> ashlar.meta.v1.ListTasksRequest
+	40,  // 106: ashlar.meta.v1.Admin.ListChunkservers:input_type -> ashlar.meta.v1.ListChunkserversRequest
+	42,  // 107: ashlar.meta.v1.Admin.ShowChunkserver:input_type -> ashlar.meta.v1.ShowChunkserverRequest
+	44,  // 108: ashlar.meta.v1.Admin.DrainChunkserver:input_type -> ashlar.meta.v1.DrainChunkserverRequest
+	45,  // 109: ashlar.meta.v1.Admin.RemoveChunkserver:input_type -> ashlar.meta.v1.RemoveChunkserverRequest
+	47,  // 110: ashlar.meta.v1.Admin.ListGateways:input_type -> ashlar.meta.v1.ListGatewaysRequest
+	49,  // 111: ashlar.meta.v1.Admin.RemoveGateway:input_type -> ashlar.meta.v1.RemoveGatewayRequest
+	53,  // 112: ashlar.meta.v1.Admin.ListCopysets:input_type -> ashlar.meta.v1.ListCopysetsRequest
+	55,  // 113: ashlar.meta.v1.Admin.ShowCopyset:input_type -> ashlar.meta.v1.ShowCopysetRequest
+	56,  // 114: ashlar.meta.v1.Admin.ReplacePeer:input_type -> ashlar.meta.v1.ReplacePeerRequest
+	51,  // 115: ashlar.meta.v1.Admin.ShowAwaited:input_type -> ashlar.meta.v1.ShowAwaitedRequest
+	66,  // 116: ashlar.meta.v1.Admin.UpgradeStatus:input_type -> ashlar.meta.v1.UpgradeStatusRequest
+	67,  // 117: ashlar.meta.v1.Admin.FinishUpgrade:input_type -> ashlar.meta.v1.FinishUpgradeRequest
+	103, // 118: ashlar.meta.v1.Admin.Backup:input_type -> ashlar.meta.v1.BackupRequest
+	105, // 119: ashlar.meta.v1.Admin.Restore:input_type -> ashlar.meta.v1.RestoreRequest
+	70,  // 120: ashlar.meta.v1.Node.RegisterChunkserver:input_type -> ashlar.meta.v1.RegisterChunkserverRequest
+	72,  // 121: ashlar.meta.v1.Node.ChunkserverHeartbeat:input_type -> ashlar.meta.v1.ChunkserverHeartbeatRequest
+	86,  // 122: ashlar.meta.v1.Node.RegisterGateway:input_type -> ashlar.meta.v1.RegisterGatewayRequest
+	88,  // 123: ashlar.meta.v1.Node.GatewayHeartbeat:input_type -> ashlar.meta.v1.GatewayHeartbeatRequest
+	93,  // 124: ashlar.meta.v1.Node.ReportSessions:input_type -> ashlar.meta.v1.ReportSessionsRequest
+	95,  // 125: ashlar.meta.v1.Node.WatchExports:input_type -> ashlar.meta.v1.WatchExportsRequest
+	98,  // 126: ashlar.meta.v1.Node.Attach:input_type -> ashlar.meta.v1.AttachRequest
+	100, // 127: ashlar.meta.v1.Node.Number:input_type -> ashlar.meta.v1.NumberRequest
+	134, // 128: ashlar.meta.v1.Node.Reserve:input_type -> ashlar.meta.v1.ReserveRequest
+	135, // 129: ashlar.meta.v1.Node.ShowReservations:input_type -> ashlar.meta.v1.ShowReservationsRequest
+	136, // 130: ashlar.meta.v1.Node.AwaitReset:input_type -> ashlar.meta.v1.AwaitResetRequest
+	137, // 131: ashlar.meta.v1.Node.ResetAwaited:input_type -> ashlar.meta.v1.ResetAwaitedRequest
+	107, // 132: ashlar.meta.v1.Node.FetchRecords:input_type -> ashlar.meta.v1.FetchRecordsRequest
+	5,   // 133: ashlar.meta.v1.Admin.CreateVolume:output_type -> ashlar.meta.v1.Volume
+	10,  // 134: ashlar.meta.v1.Admin.ListVolumes:output_type -> ashlar.meta.v1.ListVolumesReply
+	5,   // 135: ashlar.meta.v1.Admin.ShowVolume:output_type -> ashlar.meta.v1.Volume
+	5,   // 136: ashlar.meta.v1.Admin.ResizeVolume:output_type -> ashlar.meta.v1.Volume
+	16,  // 137: ashlar.meta.v1.Admin.DeleteVolume:output_type -> ashlar.meta.v1.DeleteVolumeReply
+	5,   // 138: ashlar.meta.v1.Admin.UndeleteVolume:output_type -> ashlar.meta.v1.Volume
+	5,   // 139: ashlar.meta.v1.Admin.RenameVolume:output_type -> ashlar.meta.v1.Volume
+	5,   // 140: ashlar.meta.v1.Admin.AcceptVolume:output_type -> ashlar.meta.v1.Volume
+	138, // 141: ashlar.meta.v1.Admin.CreateSnapshot:output_type -> ashlar.meta.v1.CreateSnapshotReply
+	139, // 142: ashlar.meta.v1.Admin.ListSnapshots:output_type -> ashlar.meta.v1.ListSnapshotsReply
+	140, // 143: ashlar.meta.v1.Admin.ShowSnapshot:output_type -> ashlar.meta.v1.Snapshot
+	141, // 144: ashlar.meta.v1.Admin.DeleteSnapshot:output_type -> ashlar.meta.v1.DeleteSnapshotReply
+	142, // 145: ashlar.meta.v1.Admin.SetSchedule:output_type -> ashlar.meta.v1.ListSchedulesReply
+	142, // 146: ashlar.meta.v1.Admin.ListSchedules:output_type -> ashlar.meta.v1.ListSchedulesReply
+	143, // 147: ashlar.meta.v1.Admin.DiffSnapshots:output_type -> ashlar.meta.v1.DiffSnapshotsReply
+	144, // 148: ashlar.meta.v1.Admin.ReadSnapshot:output_type -> ashlar.meta.v1.ReadSnapshotReply
+	5,   // 149: ashlar.meta.v1.Admin.CloneVolume:output_type -> ashlar.meta.v1.Volume
+	5,   // 150: ashlar.meta.v1.Admin.FlattenVolume:output_type -> ashlar.meta.v1.Volume
+	5,   // 151: ashlar.meta.v1.Admin.RollbackVolume:output_type -> ashlar.meta.v1.Volume
+	5,   // 152: ashlar.meta.v1.Admin.BeginImport:output_type -> ashlar.meta.v1.Volume
+	145, // 153: ashlar.meta.v1.Admin.WriteImport:output_type -> ashlar.meta.v1.WriteImportReply
+	5,   // 154: ashlar.meta.v1.Admin.FinishImport:output_type -> ashlar.meta.v1.Volume
+	18,  // 155: ashlar.meta.v1.Admin.CreateTarget:output_type -> ashlar.meta.v1.Target
+	24,  // 156: ashlar.meta.v1.Admin.ListTargets:output_type -> ashlar.meta.v1.ListTargetsReply
+	18,  // 157: ashlar.meta.v1.Admin.ShowTarget:output_type -> ashlar.meta.v1.Target
+	27,  // 158: ashlar.meta.v1.Admin.DeleteTarget:output_type -> ashlar.meta.v1.DeleteTargetReply
+	18,  // 159: ashlar.meta.v1.Admin.MapLUN:output_type -> ashlar.meta.v1.Target
+	18,  // 160: ashlar.meta.v1.Admin.UnmapLUN:output_type -> ashlar.meta.v1.Target
+	18,  // 161: ashlar.meta.v1.Admin.AllowInitiator:output_type -> ashlar.meta.v1.Target
+	18,  // 162: ashlar.meta.v1.Admin.DenyInitiator:output_type -> ashlar.meta.v1.Target
+	18,  // 163: ashlar.meta.v1.Admin.RedirectTarget:output_type -> ashlar.meta.v1.Target
+	58,  // 164: ashlar.meta.v1.Admin.ListSessions:output_type -> ashlar.meta.v1.ListSessionsReply
+	62,  // 165: ashlar.meta.v1.Admin.ClusterStatus:output_type -> ashlar.meta.v1.ClusterStatusReply
+	146, // 166: ashlar.meta.v1.Admin.ShowFigures:output_type -> ashlar.meta.v1.ShowFiguresReply
+	147, // 167: ashlar.meta.v1.Admin.ListTasks:output_type -> ashlar.meta.v1.ListTasksReply
+	41,  // 168: ashlar.meta.v1.Admin.ListChunkservers:output_type -> ashlar.meta.v1.ListChunkserversReply
+	43,  // 169: ashlar.meta.v1.Admin.ShowChunkserver:output_type -> ashlar.meta.v1.ShowChunkserverReply
+	33,  // 170: ashlar.meta.v1.Admin.DrainChunkserver:output_type -> ashlar.meta.v1.Chunkserver
+	46,  // 171: ashlar.meta.v1.Admin.RemoveChunkserver:output_type -> ashlar.meta.v1.RemoveChunkserverReply
+	48,  // 172: ashlar.meta.v1.Admin.ListGateways:output_type -> ashlar.meta.v1.ListGatewaysReply
+	50,  // 173: ashlar.meta.v1.Admin.RemoveGateway:output_type -> ashlar.meta.v1.RemoveGatewayReply
+	54,  // 174: ashlar.meta.v1.Admin.ListCopysets:output_type -> ashlar.meta.v1.ListCopysetsReply
+	37,  // 175: ashlar.meta.v1.Admin.ShowCopyset:output_type -> ashlar.meta.v1.Copyset
+	37,  // 176: ashlar.meta.v1.Admin.ReplacePeer:output_type -> ashlar.meta.v1.Copyset
+	52,  // 177: ashlar.meta.v1.Admin.ShowAwaited:output_type -> ashlar.meta.v1.ShowAwaitedReply
+	68,  // 178: ashlar.meta.v1.Admin.UpgradeStatus:output_type -> ashlar.meta.v1.UpgradeStatusReply
+	68,  // 179: ashlar.meta.v1.Admin.FinishUpgrade:output_type -> ashlar.meta.v1.UpgradeStatusReply
+	104, // 180: ashlar.meta.v1.Admin.Backup:output_type -> ashlar.meta.v1.BackupReply
+	106, // 181: ashlar.meta.v1.Admin.Restore:output_type -> ashlar.meta.v1.RestoreReply
+	71,  // 182: ashlar.meta.v1.Node.RegisterChunkserver:output_type -> ashlar.meta.v1.RegisterChunkserverReply
+	76,  // 183: ashlar.meta.v1.Node.ChunkserverHeartbeat:output_type -> ashlar.meta.v1.ChunkserverHeartbeatReply
+	87,  // 184: ashlar.meta.v1.Node.RegisterGateway:output_type -> ashlar.meta.v1.RegisterGatewayReply
+	91,  // 185: ashlar.meta.v1.Node.GatewayHeartbeat:output_type -> ashlar.meta.v1.GatewayHeartbeatReply
+	94,  // 186: ashlar.meta.v1.Node.ReportSessions:output_type -> ashlar.meta.v1.ReportSessionsReply
+	96,  // 187: ashlar.meta.v1.Node.WatchExports:output_type -> ashlar.meta.v1.Exports
+	99,  // 188: ashlar.meta.v1.Node.Attach:output_type -> ashlar.meta.v1.AttachReply
+	101, // 189: ashlar.meta.v1.Node.Number:output_type -> ashlar.meta.v1.NumberReply
+	148, // 190: ashlar.meta.v1.Node.Reserve:output_type -> ashlar.meta.v1.ReserveReply
+	118, // 191: ashlar.meta.v1.Node.ShowReservations:output_type -> ashlar.meta.v1.VolumeReservations
+	149, // 192: ashlar.meta.v1.Node.AwaitReset:output_type -> ashlar.meta.v1.AwaitResetReply
+	150, // 193: ashlar.meta.v1.Node.ResetAwaited:output_type -> ashlar.meta.v1.ResetAwaitedReply
+	108, // 194: ashlar.meta.v1.Node.FetchRecords:output_type -> ashlar.meta.v1.FetchRecordsReply
+	133, // [133:195] is the sub-list for method output_type
+	71,  // [71:133] is the sub-list for method input_type
+	71,  // [71:71] is the sub-list for extension type_name
+	71,  // [71:71] is the sub-list for extension extendee
+	0,   // [0:71] is the sub-list for field type_name
 }
 
 func init() { file_api_meta_v1_meta_proto_init() }
@@ -9231,6 +9441,7 @@ func file_api_meta_v1_meta_proto_init() {
 		(*Order_Remove)(nil),
 		(*Order_Transfer)(nil),
 		(*Order_Distrust)(nil),
+		(*Order_Salvage)(nil),
 	}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
@@ -9238,7 +9449,7 @@ func file_api_meta_v1_meta_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_api_meta_v1_meta_proto_rawDesc), len(file_api_meta_v1_meta_proto_rawDesc)),
 			NumEnums:      4,
-			NumMessages:   105,
+			NumMessages:   106,
 			NumExtensions: 0,
 			NumServices:   2,
 		},

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/ashlar-storage/ashlar/storage/layout"
+	"github.com/ashlar-storage/ashlar/storage/level"
 )
 
 // Role determines whether a member votes in its copyset.
@@ -251,12 +252,27 @@ type CopysetState struct {
 	Missing map[layout.ChunkserverID]time.Duration
 	// Failing is how long each chunkserver that is up has reported an error for its replica. Some errors are transient.
 	Failing map[layout.ChunkserverID]time.Duration
+	// Bytes is the space that one replica uses, as last reported. Provisioned is the size of the chunks that volumes
+	// have placed in the copyset.
+	Bytes, Provisioned uint64
 }
 
 // Cluster is the input to decisions that involve more than one copyset.
 type Cluster struct {
 	Servers  map[layout.ChunkserverID]*Server
 	Copysets []*CopysetState // sorted by id
+	// Pools are the desired states of the pools. The copysets of a pool that is missing keep their number of replicas.
+	Pools map[string]Pool
+	// Level is the cluster's feature level.
+	Level level.Level
+}
+
+// Pool is the desired state of a pool.
+type Pool struct {
+	// Replicas is the number of voters that each copyset should have.
+	Replicas int
+	// Explicit is true if an administrator chose Replicas. Only then are surplus replicas removed.
+	Explicit bool
 }
 
 // live reports whether a member's replica is known to be healthy.
