@@ -1,0 +1,83 @@
+package placement
+
+import (
+	"maps"
+	"math"
+	"slices"
+)
+
+// Usable is the space of a pool as hosts see it, in bytes before replication.
+type Usable struct {
+	// Replicas is the number of replicas that each byte should have.
+	Replicas int
+	// Capacity is what the pool could hold if it were empty. Free is what hosts can still write.
+	Capacity, Free uint64
+}
+
+// UsableSpace returns the usable space of each pool that has a chunkserver or a copyset.
+//
+// A zone holds at most one replica of a byte, so a zone that is larger than the others may never fill. Disks that are
+// down, failed or draining do not count, and the space that their data will need on the other disks is not free. If
+// fewer zones than replicas remain, each of them holds one replica. The result assumes that rebalancing spreads the
+// data over the disks.
+func UsableSpace(c *Cluster) map[string]Usable {
+	type pool struct {
+		capacity, free map[string]uint64 // by zone
+		stored         uint64
+		voters         int
+	}
+	pools := map[string]*pool{}
+	get := func(name string) *pool {
+		if pools[name] == nil {
+			pools[name] = &pool{capacity: map[string]uint64{}, free: map[string]uint64{}}
+		}
+		return pools[name]
+	}
+	for _, s := range c.Servers {
+		if p := get(s.Pool); s.Up && !s.Draining && s.DiskError == "" {
+			capacity, free := s.space()
+			p.capacity[s.Zone] += capacity
+			p.free[s.Zone] += free
+		}
+	}
+	for _, st := range c.Copysets {
+		p := get(st.Record.Pool)
+		voters, _ := st.Voters(c)
+		p.stored, p.voters = p.stored+st.Bytes, max(p.voters, voters)
+	}
+	out := make(map[string]Usable, len(pools))
+	for name, p := range pools {
+		u := Usable{Replicas: p.voters}
+		if desired, ok := c.Pools[name]; ok {
+			u.Replicas = desired.Replicas
+		}
+		u.Capacity = fit(p.capacity, u.Replicas)
+		u.Free = min(fit(p.free, u.Replicas), u.Capacity-min(p.stored, u.Capacity))
+		out[name] = u
+	}
+	return out
+}
+
+// space returns the bytes that a disk can hold in total, and those that it can still take.
+func (s *Server) space() (capacity, free uint64) {
+	return s.Capacity, s.Capacity - min(s.Used, s.Capacity)
+}
+
+// fit returns the largest amount of data that zones with the given space can hold, with each replica in another zone.
+// The k largest zones hold at most k replicas of it, so the others need space for the remaining ones.
+func fit(zones map[string]uint64, replicas int) uint64 {
+	if replicas = min(replicas, len(zones)); replicas == 0 {
+		return 0
+	}
+	sizes := slices.Sorted(maps.Values(zones))
+	var rest uint64
+	for _, n := range sizes {
+		rest += n
+	}
+	most := uint64(math.MaxUint64)
+	for k := range replicas {
+		most = min(most, rest/uint64(replicas-k))
+		rest -= sizes[len(sizes)-1-k]
+	}
+	return most
+}
