@@ -91,11 +91,11 @@ func TestUpgrade(t *testing.T) {
 			t.Errorf("%v", s)
 		}
 	}
-	if f := formatOf(t, "upgrade"); f != "4" {
+	if f := formatOf(t, "upgrade"); f != "5" {
 		t.Errorf("format %s", f)
 	}
 
-	const sentence = "The cluster is at level 4, which cannot be lowered. Install the release that the metaservers run, and restart it"
+	const sentence = "The cluster is at level 5, which cannot be lowered. Install the release that the metaservers run, and restart it"
 	_, err = node.RegisterChunkserver(ctx, &metav1.RegisterChunkserverRequest{Uuid: append(make([]byte, 15), 9), Address: "127.0.0.1:9", Version: "0.0.9"})
 	wantCode(t, err, codes.InvalidArgument, "the chunkserver at 127.0.0.1:9 runs a release that is too old (version 0.0.9, feature level 1). "+sentence)
 	_, err = node.ChunkserverHeartbeat(ctx, &metav1.ChunkserverHeartbeatRequest{Id: 1})
@@ -134,7 +134,7 @@ func TestSnapshotRaises(t *testing.T) {
 		t.Errorf("format %s after refusals", f)
 	}
 	r := must(admin.SetSchedule(ctx, &metav1.SetScheduleRequest{Volumes: []string{"v"}, EverySeconds: 3600, Keep: "24h"}))(t)
-	if f := formatOf(t, "snapped"); f != "4" || len(r.GetSchedules()) != 1 {
+	if f := formatOf(t, "snapped"); f != "5" || len(r.GetSchedules()) != 1 {
 		t.Errorf("format %s, %v", f, r)
 	}
 	eventually(t, "the status names the schedule, whose copysets are not there", func() bool {

@@ -8,10 +8,11 @@
 //	               table "removal"      key ID      tombstone of a removed chunkserver
 //	Copysets       table "copyset"      key ID      placement.Copyset
 //	Gateways       table "gateway"      key ID      GatewayRecord
+//	Pools          table "pool"         key name    Pool
 //	planner        no table                         starts the changes to copysets that package placement decides on
 //
 // The table "cluster" holds the cluster's 16-byte id under the key "id"; it is created once. The table "ids" holds the
-// next free ids under the key "topology"; an id is never reused. Keys are 16 hexadecimal digits.
+// next free ids under the key "topology"; an id is never reused. Ids in keys are 16 hexadecimal digits.
 //
 //	Heartbeat ──► reports ──► (Tick) placement.Advance ──► etcd ──► memory ──► placement.Orders ──► next reply
 //

@@ -10,7 +10,7 @@ import (
 
 // state returns the cluster as package placement sees it.
 func (t *Topology) state() *placement.Cluster {
-	c := &placement.Cluster{Servers: t.Chunkservers.states(), Level: t.o.Level}
+	c := &placement.Cluster{Servers: t.Chunkservers.states(), Pools: t.Pools.states(), Level: t.o.Level}
 	placement.SetSuccessors(c.Servers, t.o.DownAfter)
 	c.Copysets = make([]*placement.CopysetState, 0, len(t.Copysets.mu.copysets))
 	for _, cs := range t.Copysets.mu.copysets {

@@ -125,12 +125,10 @@ func (p *planner) arrange(ctx context.Context) error {
 	if cl == nil {
 		return nil
 	}
-	pools := map[string]struct{}{}
-	for _, s := range cl.Servers {
-		pools[s.Pool] = struct{}{}
-	}
-	for _, pool := range slices.Sorted(maps.Keys(pools)) {
-		sets := placement.PlanCopysets(cl, pool, p.t.o.Arrange, p.t.o.Rand)
+	for _, pool := range slices.Sorted(maps.Keys(cl.Pools)) {
+		targets := p.t.o.Arrange
+		targets.Replicas = cl.Pools[pool].Replicas
+		sets := placement.PlanCopysets(cl, pool, targets, p.t.o.Rand)
 		for part := range slices.Chunk(sets, recordsMax) {
 			if err := p.found(ctx, pool, part); err != nil {
 				return err
@@ -147,6 +145,7 @@ func (p *planner) arrange(ctx context.Context) error {
 // found stores the records of new copysets. Orders then create their peers.
 func (p *planner) found(ctx context.Context, pool string, sets [][]layout.ChunkserverID) error {
 	return p.t.w.Update(ctx, func(x *metastore.Tx) error {
+		p.t.Pools.pin(x, pool)
 		ids := p.t.ids.In(x)
 		for _, set := range sets {
 			rec := &placement.Copyset{ID: ids.Copyset, Pool: pool}

@@ -33,6 +33,9 @@ func (t *Topology) RecoverAfterRestore(ctx context.Context, above uint64) error 
 	if err != nil {
 		return err
 	}
+	if err := t.Pools.recoverAfterRestore(ctx); err != nil {
+		return err
+	}
 	ids := slices.Sorted(maps.Keys(t.Copysets.mu.copysets))
 	for len(ids) > 0 {
 		err := t.w.Update(ctx, func(x *metastore.Tx) error {
@@ -135,6 +138,7 @@ func (cs *Copysets) takeBack(ctx context.Context) error {
 				cs.t.o.Log.Warn("adopting a membership that a copyset's leader reports and the metadata lacks",
 					zap.Uint64("copyset", uint64(id)), zap.Bool("known", rec != nil), zap.Uint64("conf_version", next.ConfVersion))
 			}
+			x.Apply(cs.t.Pools.derive)
 			return nil
 		})
 		if err != nil {

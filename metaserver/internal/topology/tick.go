@@ -9,8 +9,8 @@ import (
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
 )
 
-// recordsMax bounds the records that one transaction of Tick changes. One more key holds the ids.
-const recordsMax = metastore.BatchMax - 1
+// recordsMax bounds the records that one transaction of Tick changes. Two more keys hold the ids and a pool.
+const recordsMax = metastore.BatchMax - 2
 
 // tickEvery is the time between two runs of Tick.
 const tickEvery = 100 * time.Millisecond
@@ -54,6 +54,9 @@ func (t *Topology) wake() {
 func (t *Topology) Tick(ctx context.Context) error {
 	t.downs()
 	t.planner.look()
+	if err := t.Pools.storeDerived(ctx); err != nil {
+		return err
+	}
 	if err := t.Chunkservers.keepDirectories(ctx); err != nil {
 		return err
 	}

@@ -24,6 +24,7 @@ const (
 	chunkserverTable = "chunkserver"
 	copysetTable     = "copyset"
 	gatewayTable     = "gateway"
+	poolTable        = "pool"
 	removalTable     = "removal"
 )
 
@@ -36,7 +37,7 @@ type Options struct {
 	Cluster ClusterID
 	// Level is the cluster's feature level. Chunkservers and gateways that do not support it are rejected.
 	Level level.Level
-	// Arrange sets the number of replicas per copyset and of copysets per chunkserver.
+	// Arrange sets the number of replicas of a new pool, and the number of copysets per chunkserver.
 	Arrange placement.CopysetTargets
 	// Limits bound membership changes.
 	Limits placement.Limits
@@ -98,6 +99,7 @@ type Topology struct {
 	Chunkservers *Chunkservers
 	Copysets     *Copysets
 	Gateways     *Gateways
+	Pools        *Pools
 	planner      *planner
 	links        placement.Links
 
@@ -127,14 +129,19 @@ func Open(ctx context.Context, o Options) (*Topology, error) {
 	// The parts call o.Changed themselves, because most updates concern no gateway.
 	t := &Topology{o: o, began: o.Now(), w: metastore.NewWriter(o.Store, func() {}), kick: make(chan struct{}, 1)}
 	t.Chunkservers, t.Copysets, t.Gateways, t.planner = newChunkservers(t), newCopysets(t), newGateways(t), newPlanner(t)
+	t.Pools = newPools(t)
 	var err error
 	if t.ids, err = metastore.LoadIDs(ctx, o.Store, "topology", ids{Chunkserver: 1, Copyset: 1, Peer: 1, Gateway: 1}); err != nil {
 		return nil, err
 	}
-	for _, load := range []func(context.Context) error{t.Chunkservers.load, t.Copysets.load, t.Gateways.load, t.ensureCluster} {
+	for _, load := range []func(context.Context) error{t.Chunkservers.load, t.Copysets.load, t.Pools.load, t.Gateways.load, t.ensureCluster} {
 		if err := load(ctx); err != nil {
 			return nil, err
 		}
+	}
+	// A term must begin even if etcd is full. Tick then retries.
+	if err := t.Pools.storeDerived(ctx); metastore.Final(err) {
+		return nil, err
 	}
 	return t, nil
 }

@@ -2,6 +2,7 @@ package topology
 
 import (
 	"cmp"
+	"maps"
 	"slices"
 	"time"
 
@@ -84,7 +85,12 @@ type View struct {
 	Chunkservers []Chunkserver // by id
 	Gateways     []Gateway     // by id
 	Copysets     []Copyset     // by id
-	Links        placement.NetworkState
+	Pools        []Pool        // by name
+	// Replicas is the metaserver's setting: the count of a new pool.
+	Replicas int
+	// Placement is the same state as package placement sees it.
+	Placement *placement.Cluster
+	Links     placement.NetworkState
 	// Usage is the usage of each volume, in bytes per replica.
 	Usage map[layout.VolumeID]uint64
 	// Kept has the volumes that have versions.
@@ -98,6 +104,8 @@ func (t *Topology) View() *View {
 	cl := t.state()
 	now := t.o.Now()
 	v := &View{Age: now.Sub(t.began), Links: t.links.State(cl, now), Usage: map[layout.VolumeID]uint64{}, Kept: map[layout.VolumeID]placement.VersionUsage{}}
+	v.Placement, v.Replicas = cl, t.o.Arrange.Replicas
+	v.Pools = slices.SortedFunc(maps.Values(t.Pools.all()), func(a, b Pool) int { return cmp.Compare(a.Name, b.Name) })
 	if f := t.foreign.Load(); f != nil {
 		v.Foreign = *f
 	}
