@@ -34,12 +34,21 @@ var smallDisk = []string{
 // mountDisk mounts a file system of its own, in memory, of diskSize bytes; it skips the test where that is not allowed.
 func mountDisk(t *testing.T, dir string) {
 	t.Helper()
+	mountSized(t, dir, diskSize)
+}
+
+func mountSized(t *testing.T, dir string, size int64) {
+	t.Helper()
 	must(t, os.MkdirAll(dir, 0o700))
-	err := syscall.Mount("ashlar-e2e", dir, "tmpfs", 0, fmt.Sprintf("size=%d,mode=0700", diskSize))
+	err := syscall.Mount("ashlar-e2e", dir, "tmpfs", 0, fmt.Sprintf("size=%d,mode=0700", size))
 	if errors.Is(err, syscall.EPERM) || errors.Is(err, syscall.EACCES) {
 		t.Skipf("a tmpfs can not be mounted here (it needs root and CAP_SYS_ADMIN): %v", err)
 	}
 	must(t, err)
+	unmountAtEnd(t, dir)
+}
+
+func unmountAtEnd(t *testing.T, dir string) {
 	t.Cleanup(func() {
 		if err := syscall.Unmount(dir, syscall.MNT_DETACH); err != nil && !errors.Is(err, syscall.EINVAL) { // EINVAL: it was unmounted
 			t.Errorf("unmount %s: %v", dir, err)

@@ -62,6 +62,15 @@ var fleetKey = bytes.Repeat([]byte{0x5e}, trust.SealKeySize)
 
 // newFleet starts etcd and the metaservers. The one on m1 is active.
 func newFleet(t *testing.T) *fleet {
+	f := planFleet(t)
+	for _, name := range control {
+		f.start(name)
+	}
+	return f
+}
+
+// planFleet writes the configuration of all daemons, and starts none.
+func planFleet(t *testing.T) *fleet {
 	skipForeign(t)
 	f := &fleet{t: t, dir: clusterDir(t), daemons: map[string]*process{}}
 	for _, name := range slices.Concat(control, workers) {
@@ -81,9 +90,6 @@ func newFleet(t *testing.T) *fleet {
 			}
 		}
 	})
-	for _, name := range control {
-		f.start(name)
-	}
 	return f
 }
 
