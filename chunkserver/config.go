@@ -86,6 +86,9 @@ type Options struct {
 	Registry prometheus.Registerer
 	// Identity holds this machine's certificate. If it is nil, connections are unencrypted.
 	Identity *trust.Identity
+	// IdentityDir is a directory outside the disk, where the chunkserver remembers the disk's mount point. If it is
+	// empty, a disk that is not mounted is taken for a new one.
+	IdentityDir string
 	// Version and AdminAddress are reported to the metaserver.
 	Version, AdminAddress string
 	// FS is the file system for everything but the index. Nil means the operating system's.

@@ -134,6 +134,9 @@ func (s *Server) Run(ctx context.Context) (err error) {
 // identify locks the directory and obtains an id for it. It opens the log first, because the log's position reveals
 // whether the directory is a stale copy.
 func (s *Server) identify(ctx context.Context, p *parts) (err error) {
+	if err := s.checkMounted(); err != nil {
+		return err
+	}
 	if err := s.opts.FS.MkdirAll(s.cfg.Dir); err != nil {
 		return fmt.Errorf("chunkserver: %w", err)
 	}
@@ -146,6 +149,7 @@ func (s *Server) identify(ctx context.Context, p *parts) (err error) {
 	if p.id, err = heartbeat.OpenIdentity(s.opts.FS, s.cfg.Dir); err != nil {
 		return err
 	}
+	s.rememberMount(p.id.UUID())
 	opts := raftlog.DefaultOptions()
 	opts.Identity, opts.SegmentSize = p.id.UUID(), segmentSize
 	if p.log, err = raftlog.Open(p.watch.LogFS(s.opts.FS), s.cfg.Dir+"/log", opts); err != nil {

@@ -58,5 +58,6 @@ admin-listen: 127.0.0.1:7450
 # Minimum level of log messages: debug, info, warn or error.
 log-level: info
 # Directory with this machine's certificate, written by "ashlar machine join" and shared by all daemons on the machine.
-# If empty, the daemon has no certificate.
+# The chunkserver also remembers there where its disk is mounted. If empty, the daemon has no certificate, and takes a
+# disk that is not mounted for a new one.
 identity-dir: /var/lib/ashlar/identity

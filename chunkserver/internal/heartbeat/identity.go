@@ -58,9 +58,24 @@ type record struct {
 	addresses     map[layout.ChunkserverID]string
 }
 
+func identityFile(fs vfs.FS, dir string) smallfile.File {
+	return smallfile.File{FS: fs, Dir: dir, Name: "CHUNKSERVER", Magic: "ashlarcs", Version: 1}
+}
+
+// ReadUUID returns the uuid of a data directory, or zero if it has no identity. It writes nothing.
+func ReadUUID(fs vfs.FS, dir string) (uuid [16]byte, err error) {
+	file := identityFile(fs, dir)
+	b, err := file.Read()
+	if err != nil {
+		return uuid, fmt.Errorf("chunkserver: %w", err)
+	}
+	copy(uuid[:], b)
+	return uuid, nil
+}
+
 // OpenIdentity reads the identity in dir, or creates one if there is none.
 func OpenIdentity(fs vfs.FS, dir string) (*Identity, error) {
-	i := &Identity{file: smallfile.File{FS: fs, Dir: dir, Name: "CHUNKSERVER", Magic: "ashlarcs", Version: 1}}
+	i := &Identity{file: identityFile(fs, dir)}
 	r := &record{addresses: map[layout.ChunkserverID]string{}}
 	i.now.Store(r)
 	if err := fs.MkdirAll(dir); err != nil {

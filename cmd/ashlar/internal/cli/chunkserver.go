@@ -118,7 +118,7 @@ func newChunkserverOut(c *metav1.Chunkserver) chunkserverOut {
 
 func chunkserverCommand() *cobra.Command {
 	return newGroup("chunkserver", "Manage chunkservers", chunkserverList(), chunkserverShow(), chunkserverDrain(),
-		chunkserverRemove(), chunkserverScrub())
+		chunkserverRemove(), chunkserverScrub(), chunkserverInit())
 }
 
 func chunkserverList() *cobra.Command {

@@ -186,6 +186,9 @@ func addCompletion(c *cobra.Command) {
 	if len(words) > 1 && words[1] == "FILE" {
 		c.ValidArgsFunction = nil
 	}
+	if len(words) > 1 && words[1] == "DIR" {
+		c.ValidArgsFunction = cobra.FixedCompletions(nil, cobra.ShellCompDirectiveFilterDirs)
+	}
 	if len(words) > 1 && (words[0] != "create" || strings.HasPrefix(words[1], "VOLUME")) && words[0] != "add" {
 		l := argCompleters[words[1]]
 		if l == nil {

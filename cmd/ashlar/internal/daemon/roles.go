@@ -49,7 +49,7 @@ var Chunkserver = Role{
 func (c *ChunkserverConfig) build(e env) (daemon, error) {
 	useHugePages()
 	return chunkserver.New(c.Config, chunkserver.Options{
-		Log: e.log, Registry: e.registry, Identity: e.identity, Version: Version, AdminAddress: c.AdminListen,
+		Log: e.log, Registry: e.registry, Identity: e.identity, IdentityDir: c.IdentityDir, Version: Version, AdminAddress: c.AdminListen,
 	})
 }
 
