@@ -101,6 +101,8 @@ var methods = map[string]Right{
 	metav1.Admin_ClusterStatus_FullMethodName:    view,
 	metav1.Admin_ShowFigures_FullMethodName:      view,
 	metav1.Admin_ListTasks_FullMethodName:        view,
+	metav1.Admin_ListPools_FullMethodName:        view,
+	metav1.Admin_ShowPool_FullMethodName:         view,
 	metav1.Admin_ListChunkservers_FullMethodName: view,
 	metav1.Admin_ShowChunkserver_FullMethodName:  view,
 	metav1.Admin_ListGateways_FullMethodName:     view,
@@ -140,6 +142,9 @@ var methods = map[string]Right{
 	metav1.Admin_ReadSnapshot_FullMethodName:     operate, // an operator can give a volume to any host too
 
 	metav1.Admin_RemoveChunkserver_FullMethodName: admin,
+	metav1.Admin_CreatePool_FullMethodName:        admin,
+	metav1.Admin_SetPool_FullMethodName:           admin,
+	metav1.Admin_DeletePool_FullMethodName:        admin,
 	metav1.Admin_RemoveGateway_FullMethodName:     admin,
 	metav1.Admin_FinishUpgrade_FullMethodName:     admin,
 	metav1.Admin_Backup_FullMethodName:            admin,

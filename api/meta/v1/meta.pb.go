@@ -4385,7 +4385,8 @@ type ClusterStatusReply struct {
 	CopysetsDegraded uint32 `protobuf:"varint,9,opt,name=copysets_degraded,json=copysetsDegraded,proto3" json:"copysets_degraded,omitempty"`
 	// volumes is the number of volumes, excluding deleted ones.
 	Volumes uint32 `protobuf:"varint,10,opt,name=volumes,proto3" json:"volumes,omitempty"`
-	// capacity is the total capacity of the chunkservers in bytes, before replication.
+	// capacity is the total capacity of the chunkservers in bytes, before replication. Like used, it excludes disks that
+	// have failed or were replaced, and chunkservers that are down and have no replicas.
 	Capacity uint64 `protobuf:"varint,11,opt,name=capacity,proto3" json:"capacity,omitempty"`
 	// used is the total space in use on the chunkservers in bytes, counting every replica.
 	Used uint64 `protobuf:"varint,12,opt,name=used,proto3" json:"used,omitempty"`
@@ -4405,7 +4406,9 @@ type ClusterStatusReply struct {
 	// level is the cluster's feature level.
 	Level uint32 `protobuf:"varint,50,opt,name=level,proto3" json:"level,omitempty"`
 	// access is open, mixed or closed: see Access in trust.proto.
-	Access        string `protobuf:"bytes,60,opt,name=access,proto3" json:"access,omitempty"`
+	Access string `protobuf:"bytes,60,opt,name=access,proto3" json:"access,omitempty"`
+	// tasks are the tasks of the kinds rebuild, replicas, drain and rebalance, as in ListTasksReply.
+	Tasks         []*Task `protobuf:"bytes,70,rep,name=tasks,proto3" json:"tasks,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4585,6 +4588,13 @@ func (x *ClusterStatusReply) GetAccess() string {
 		return x.Access
 	}
 	return ""
+}
+
+func (x *ClusterStatusReply) GetTasks() []*Task {
+	if x != nil {
+		return x.Tasks
+	}
+	return nil
 }
 
 // EtcdMember is a member of the etcd cluster that stores the metadata.
@@ -8310,7 +8320,7 @@ var File_api_meta_v1_meta_proto protoreflect.FileDescriptor
 
 const file_api_meta_v1_meta_proto_rawDesc = "" +
 	"\n" +
-	"\x16api/meta/v1/meta.proto\x12\x0eashlar.meta.v1\x1a\x17api/meta/v1/clone.proto\x1a\x1dapi/meta/v1/reservation.proto\x1a\x1aapi/meta/v1/snapshot.proto\x1a\x17api/meta/v1/watch.proto\"5\n" +
+	"\x16api/meta/v1/meta.proto\x12\x0eashlar.meta.v1\x1a\x17api/meta/v1/clone.proto\x1a\x16api/meta/v1/pool.proto\x1a\x1dapi/meta/v1/reservation.proto\x1a\x1aapi/meta/v1/snapshot.proto\x1a\x17api/meta/v1/watch.proto\"5\n" +
 	"\tNotActive\x12\x16\n" +
 	"\x06active\x18\x01 \x01(\tR\x06active\x12\x10\n" +
 	"\x03why\x18\x02 \x01(\tR\x03why\"\x86\b\n" +
@@ -8625,7 +8635,7 @@ const file_api_meta_v1_meta_proto_rawDesc = "" +
 	"\rheader_digest\x18\x04 \x01(\tR\fheaderDigest\x12\x1f\n" +
 	"\vdata_digest\x18\x05 \x01(\tR\n" +
 	"dataDigest\"\x16\n" +
-	"\x14ClusterStatusRequest\"\x95\x06\n" +
+	"\x14ClusterStatusRequest\"\xc1\x06\n" +
 	"\x12ClusterStatusReply\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12\x18\n" +
@@ -8649,7 +8659,8 @@ const file_api_meta_v1_meta_proto_rawDesc = "" +
 	"\x0fdeleted_volumes\x18( \x01(\rR\x0edeletedVolumes\x12#\n" +
 	"\rdeleted_bytes\x18) \x01(\x04R\fdeletedBytes\x12\x14\n" +
 	"\x05level\x182 \x01(\rR\x05level\x12\x16\n" +
-	"\x06access\x18< \x01(\tR\x06access\"\x83\x01\n" +
+	"\x06access\x18< \x01(\tR\x06access\x12*\n" +
+	"\x05tasks\x18F \x03(\v2\x14.ashlar.meta.v1.TaskR\x05tasks\"\x83\x01\n" +
 	"\n" +
 	"EtcdMember\x12\x1a\n" +
 	"\bendpoint\x18\x01 \x01(\tR\bendpoint\x12\x18\n" +
@@ -8987,7 +8998,7 @@ const file_api_meta_v1_meta_proto_rawDesc = "" +
 	"\bPeerRole\x12\x19\n" +
 	"\x15PEER_ROLE_UNSPECIFIED\x10\x00\x12\x13\n" +
 	"\x0fPEER_ROLE_VOTER\x10\x01\x12\x15\n" +
-	"\x11PEER_ROLE_LEARNER\x10\x022\x80 \n" +
+	"\x11PEER_ROLE_LEARNER\x10\x022\xec\"\n" +
 	"\x05Admin\x12K\n" +
 	"\fCreateVolume\x12#.ashlar.meta.v1.CreateVolumeRequest\x1a\x16.ashlar.meta.v1.Volume\x12S\n" +
 	"\vListVolumes\x12\".ashlar.meta.v1.ListVolumesRequest\x1a .ashlar.meta.v1.ListVolumesReply\x12G\n" +
@@ -9025,7 +9036,14 @@ const file_api_meta_v1_meta_proto_rawDesc = "" +
 	"\fListSessions\x12#.ashlar.meta.v1.ListSessionsRequest\x1a!.ashlar.meta.v1.ListSessionsReply\x12Y\n" +
 	"\rClusterStatus\x12$.ashlar.meta.v1.ClusterStatusRequest\x1a\".ashlar.meta.v1.ClusterStatusReply\x12S\n" +
 	"\vShowFigures\x12\".ashlar.meta.v1.ShowFiguresRequest\x1a .ashlar.meta.v1.ShowFiguresReply\x12M\n" +
-	"\tListTasks\x12 .ashlar.meta.v1.ListTasksRequest\x1a\x1e.ashlar.meta.v1.ListTasksReply\x12b\n" +
+	"\tListTasks\x12 .ashlar.meta.v1.ListTasksRequest\x1a\x1e.ashlar.meta.v1.ListTasksReply\x12M\n" +
+	"\tListPools\x12 .ashlar.meta.v1.ListPoolsRequest\x1a\x1e.ashlar.meta.v1.ListPoolsReply\x12A\n" +
+	"\bShowPool\x12\x1f.ashlar.meta.v1.ShowPoolRequest\x1a\x14.ashlar.meta.v1.Pool\x12E\n" +
+	"\n" +
+	"CreatePool\x12!.ashlar.meta.v1.CreatePoolRequest\x1a\x14.ashlar.meta.v1.Pool\x12?\n" +
+	"\aSetPool\x12\x1e.ashlar.meta.v1.SetPoolRequest\x1a\x14.ashlar.meta.v1.Pool\x12P\n" +
+	"\n" +
+	"DeletePool\x12!.ashlar.meta.v1.DeletePoolRequest\x1a\x1f.ashlar.meta.v1.DeletePoolReply\x12b\n" +
 	"\x10ListChunkservers\x12'.ashlar.meta.v1.ListChunkserversRequest\x1a%.ashlar.meta.v1.ListChunkserversReply\x12_\n" +
 	"\x0fShowChunkserver\x12&.ashlar.meta.v1.ShowChunkserverRequest\x1a$.ashlar.meta.v1.ShowChunkserverReply\x12X\n" +
 	"\x10DrainChunkserver\x12'.ashlar.meta.v1.DrainChunkserverRequest\x1a\x1b.ashlar.meta.v1.Chunkserver\x12e\n" +
@@ -9185,43 +9203,52 @@ var file_api_meta_v1_meta_proto_goTypes = []any{
 	(*Base)(nil),                        // 111: ashlar.meta.v1.Base
 	(*Work)(nil),                        // 112: ashlar.meta.v1.Work
 	(*Alarm)(nil),                       // 113: ashlar.meta.v1.Alarm
-	(*Links)(nil),                       // 114: ashlar.meta.v1.Links
-	(*Figures)(nil),                     // 115: ashlar.meta.v1.Figures
-	(*Scrubbing)(nil),                   // 116: ashlar.meta.v1.Scrubbing
-	(*Traffic)(nil),                     // 117: ashlar.meta.v1.Traffic
-	(*VolumeReservations)(nil),          // 118: ashlar.meta.v1.VolumeReservations
-	(*CreateSnapshotRequest)(nil),       // 119: ashlar.meta.v1.CreateSnapshotRequest
-	(*ListSnapshotsRequest)(nil),        // 120: ashlar.meta.v1.ListSnapshotsRequest
-	(*ShowSnapshotRequest)(nil),         // 121: ashlar.meta.v1.ShowSnapshotRequest
-	(*DeleteSnapshotRequest)(nil),       // 122: ashlar.meta.v1.DeleteSnapshotRequest
-	(*SetScheduleRequest)(nil),          // 123: ashlar.meta.v1.SetScheduleRequest
-	(*ListSchedulesRequest)(nil),        // 124: ashlar.meta.v1.ListSchedulesRequest
-	(*DiffSnapshotsRequest)(nil),        // 125: ashlar.meta.v1.DiffSnapshotsRequest
-	(*ReadSnapshotRequest)(nil),         // 126: ashlar.meta.v1.ReadSnapshotRequest
-	(*CloneVolumeRequest)(nil),          // 127: ashlar.meta.v1.CloneVolumeRequest
-	(*FlattenVolumeRequest)(nil),        // 128: ashlar.meta.v1.FlattenVolumeRequest
-	(*RollbackVolumeRequest)(nil),       // 129: ashlar.meta.v1.RollbackVolumeRequest
-	(*WriteImportRequest)(nil),          // 130: ashlar.meta.v1.WriteImportRequest
-	(*FinishImportRequest)(nil),         // 131: ashlar.meta.v1.FinishImportRequest
-	(*ShowFiguresRequest)(nil),          // 132: ashlar.meta.v1.ShowFiguresRequest
-	(*ListTasksRequest)(nil),            // 133: ashlar.meta.v1.ListTasksRequest
-	(*ReserveRequest)(nil),              // 134: ashlar.meta.v1.ReserveRequest
-	(*ShowReservationsRequest)(nil),     // 135: ashlar.meta.v1.ShowReservationsRequest
-	(*AwaitResetRequest)(nil),           // 136: ashlar.meta.v1.AwaitResetRequest
-	(*ResetAwaitedRequest)(nil),         // 137: ashlar.meta.v1.ResetAwaitedRequest
-	(*CreateSnapshotReply)(nil),         // 138: ashlar.meta.v1.CreateSnapshotReply
-	(*ListSnapshotsReply)(nil),          // 139: ashlar.meta.v1.ListSnapshotsReply
-	(*Snapshot)(nil),                    // 140: ashlar.meta.v1.Snapshot
-	(*DeleteSnapshotReply)(nil),         // 141: ashlar.meta.v1.DeleteSnapshotReply
-	(*ListSchedulesReply)(nil),          // 142: ashlar.meta.v1.ListSchedulesReply
-	(*DiffSnapshotsReply)(nil),          // 143: ashlar.meta.v1.DiffSnapshotsReply
-	(*ReadSnapshotReply)(nil),           // 144: ashlar.meta.v1.ReadSnapshotReply
-	(*WriteImportReply)(nil),            // 145: ashlar.meta.v1.WriteImportReply
-	(*ShowFiguresReply)(nil),            // 146: ashlar.meta.v1.ShowFiguresReply
-	(*ListTasksReply)(nil),              // 147: ashlar.meta.v1.ListTasksReply
-	(*ReserveReply)(nil),                // 148: ashlar.meta.v1.ReserveReply
-	(*AwaitResetReply)(nil),             // 149: ashlar.meta.v1.AwaitResetReply
-	(*ResetAwaitedReply)(nil),           // 150: ashlar.meta.v1.ResetAwaitedReply
+	(*Task)(nil),                        // 114: ashlar.meta.v1.Task
+	(*Links)(nil),                       // 115: ashlar.meta.v1.Links
+	(*Figures)(nil),                     // 116: ashlar.meta.v1.Figures
+	(*Scrubbing)(nil),                   // 117: ashlar.meta.v1.Scrubbing
+	(*Traffic)(nil),                     // 118: ashlar.meta.v1.Traffic
+	(*VolumeReservations)(nil),          // 119: ashlar.meta.v1.VolumeReservations
+	(*CreateSnapshotRequest)(nil),       // 120: ashlar.meta.v1.CreateSnapshotRequest
+	(*ListSnapshotsRequest)(nil),        // 121: ashlar.meta.v1.ListSnapshotsRequest
+	(*ShowSnapshotRequest)(nil),         // 122: ashlar.meta.v1.ShowSnapshotRequest
+	(*DeleteSnapshotRequest)(nil),       // 123: ashlar.meta.v1.DeleteSnapshotRequest
+	(*SetScheduleRequest)(nil),          // 124: ashlar.meta.v1.SetScheduleRequest
+	(*ListSchedulesRequest)(nil),        // 125: ashlar.meta.v1.ListSchedulesRequest
+	(*DiffSnapshotsRequest)(nil),        // 126: ashlar.meta.v1.DiffSnapshotsRequest
+	(*ReadSnapshotRequest)(nil),         // 127: ashlar.meta.v1.ReadSnapshotRequest
+	(*CloneVolumeRequest)(nil),          // 128: ashlar.meta.v1.CloneVolumeRequest
+	(*FlattenVolumeRequest)(nil),        // 129: ashlar.meta.v1.FlattenVolumeRequest
+	(*RollbackVolumeRequest)(nil),       // 130: ashlar.meta.v1.RollbackVolumeRequest
+	(*WriteImportRequest)(nil),          // 131: ashlar.meta.v1.WriteImportRequest
+	(*FinishImportRequest)(nil),         // 132: ashlar.meta.v1.FinishImportRequest
+	(*ShowFiguresRequest)(nil),          // 133: ashlar.meta.v1.ShowFiguresRequest
+	(*ListTasksRequest)(nil),            // 134: ashlar.meta.v1.ListTasksRequest
+	(*ListPoolsRequest)(nil),            // 135: ashlar.meta.v1.ListPoolsRequest
+	(*ShowPoolRequest)(nil),             // 136: ashlar.meta.v1.ShowPoolRequest
+	(*CreatePoolRequest)(nil),           // 137: ashlar.meta.v1.CreatePoolRequest
+	(*SetPoolRequest)(nil),              // 138: ashlar.meta.v1.SetPoolRequest
+	(*DeletePoolRequest)(nil),           // 139: ashlar.meta.v1.DeletePoolRequest
+	(*ReserveRequest)(nil),              // 140: ashlar.meta.v1.ReserveRequest
+	(*ShowReservationsRequest)(nil),     // 141: ashlar.meta.v1.ShowReservationsRequest
+	(*AwaitResetRequest)(nil),           // 142: ashlar.meta.v1.AwaitResetRequest
+	(*ResetAwaitedRequest)(nil),         // 143: ashlar.meta.v1.ResetAwaitedRequest
+	(*CreateSnapshotReply)(nil),         // 144: ashlar.meta.v1.CreateSnapshotReply
+	(*ListSnapshotsReply)(nil),          // 145: ashlar.meta.v1.ListSnapshotsReply
+	(*Snapshot)(nil),                    // 146: ashlar.meta.v1.Snapshot
+	(*DeleteSnapshotReply)(nil),         // 147: ashlar.meta.v1.DeleteSnapshotReply
+	(*ListSchedulesReply)(nil),          // 148: ashlar.meta.v1.ListSchedulesReply
+	(*DiffSnapshotsReply)(nil),          // 149: ashlar.meta.v1.DiffSnapshotsReply
+	(*ReadSnapshotReply)(nil),           // 150: ashlar.meta.v1.ReadSnapshotReply
+	(*WriteImportReply)(nil),            // 151: ashlar.meta.v1.WriteImportReply
+	(*ShowFiguresReply)(nil),            // 152: ashlar.meta.v1.ShowFiguresReply
+	(*ListTasksReply)(nil),              // 153: ashlar.meta.v1.ListTasksReply
+	(*ListPoolsReply)(nil),              // 154: ashlar.meta.v1.ListPoolsReply
+	(*Pool)(nil),                        // 155: ashlar.meta.v1.Pool
+	(*DeletePoolReply)(nil),             // 156: ashlar.meta.v1.DeletePoolReply
+	(*ReserveReply)(nil),                // 157: ashlar.meta.v1.ReserveReply
+	(*AwaitResetReply)(nil),             // 158: ashlar.meta.v1.AwaitResetReply
+	(*ResetAwaitedReply)(nil),           // 159: ashlar.meta.v1.ResetAwaitedReply
 }
 var file_api_meta_v1_meta_proto_depIdxs = []int32{
 	6,   // 0: ashlar.meta.v1.Volume.ranges:type_name -> ashlar.meta.v1.Range
@@ -9257,173 +9284,184 @@ var file_api_meta_v1_meta_proto_depIdxs = []int32{
 	65,  // 30: ashlar.meta.v1.ClusterStatusReply.gateways:type_name -> ashlar.meta.v1.Gateway
 	63,  // 31: ashlar.meta.v1.ClusterStatusReply.etcd:type_name -> ashlar.meta.v1.EtcdMember
 	113, // 32: ashlar.meta.v1.ClusterStatusReply.alarms:type_name -> ashlar.meta.v1.Alarm
-	69,  // 33: ashlar.meta.v1.UpgradeStatusReply.daemons:type_name -> ashlar.meta.v1.UpgradeDaemon
-	73,  // 34: ashlar.meta.v1.ChunkserverHeartbeatRequest.copysets:type_name -> ashlar.meta.v1.CopysetReport
-	34,  // 35: ashlar.meta.v1.ChunkserverHeartbeatRequest.disk:type_name -> ashlar.meta.v1.DiskHealth
-	35,  // 36: ashlar.meta.v1.ChunkserverHeartbeatRequest.space:type_name -> ashlar.meta.v1.DiskSpace
-	114, // 37: ashlar.meta.v1.ChunkserverHeartbeatRequest.links:type_name -> ashlar.meta.v1.Links
-	115, // 38: ashlar.meta.v1.ChunkserverHeartbeatRequest.figures:type_name -> ashlar.meta.v1.Figures
-	116, // 39: ashlar.meta.v1.ChunkserverHeartbeatRequest.scrub:type_name -> ashlar.meta.v1.Scrubbing
-	36,  // 40: ashlar.meta.v1.CopysetReport.peers:type_name -> ashlar.meta.v1.Peer
-	75,  // 41: ashlar.meta.v1.CopysetReport.usage:type_name -> ashlar.meta.v1.VolumeUsage
-	74,  // 42: ashlar.meta.v1.CopysetReport.digest:type_name -> ashlar.meta.v1.ReplicaDigest
-	78,  // 43: ashlar.meta.v1.ChunkserverHeartbeatReply.orders:type_name -> ashlar.meta.v1.Order
-	77,  // 44: ashlar.meta.v1.ChunkserverHeartbeatReply.addresses:type_name -> ashlar.meta.v1.ChunkserverAddress
-	80,  // 45: ashlar.meta.v1.Order.create:type_name -> ashlar.meta.v1.CreatePeer
-	81,  // 46: ashlar.meta.v1.Order.change:type_name -> ashlar.meta.v1.ChangeMembers
-	83,  // 47: ashlar.meta.v1.Order.remove:type_name -> ashlar.meta.v1.RemoveReplica
-	84,  // 48: ashlar.meta.v1.Order.transfer:type_name -> ashlar.meta.v1.TransferLeader
-	85,  // 49: ashlar.meta.v1.Order.distrust:type_name -> ashlar.meta.v1.DistrustReplica
-	79,  // 50: ashlar.meta.v1.Order.salvage:type_name -> ashlar.meta.v1.SalvageCopyset
-	36,  // 51: ashlar.meta.v1.CreatePeer.peers:type_name -> ashlar.meta.v1.Peer
-	82,  // 52: ashlar.meta.v1.ChangeMembers.changes:type_name -> ashlar.meta.v1.MemberChange
-	3,   // 53: ashlar.meta.v1.MemberChange.kind:type_name -> ashlar.meta.v1.MemberChange.Kind
-	74,  // 54: ashlar.meta.v1.DistrustReplica.digest:type_name -> ashlar.meta.v1.ReplicaDigest
-	114, // 55: ashlar.meta.v1.GatewayHeartbeatRequest.links:type_name -> ashlar.meta.v1.Links
-	117, // 56: ashlar.meta.v1.GatewayHeartbeatRequest.traffic:type_name -> ashlar.meta.v1.Traffic
-	90,  // 57: ashlar.meta.v1.GatewayHeartbeatRequest.refused:type_name -> ashlar.meta.v1.Refused
-	89,  // 58: ashlar.meta.v1.GatewayHeartbeatRequest.name_conflicts:type_name -> ashlar.meta.v1.NameConflict
-	92,  // 59: ashlar.meta.v1.GatewayHeartbeatReply.space:type_name -> ashlar.meta.v1.VolumeSpace
-	59,  // 60: ashlar.meta.v1.ReportSessionsRequest.sessions:type_name -> ashlar.meta.v1.Session
-	18,  // 61: ashlar.meta.v1.Exports.targets:type_name -> ashlar.meta.v1.Target
-	5,   // 62: ashlar.meta.v1.Exports.volumes:type_name -> ashlar.meta.v1.Volume
-	37,  // 63: ashlar.meta.v1.Exports.copysets:type_name -> ashlar.meta.v1.Copyset
-	77,  // 64: ashlar.meta.v1.Exports.chunkservers:type_name -> ashlar.meta.v1.ChunkserverAddress
-	65,  // 65: ashlar.meta.v1.Exports.gateways:type_name -> ashlar.meta.v1.Gateway
-	118, // 66: ashlar.meta.v1.Exports.reservations:type_name -> ashlar.meta.v1.VolumeReservations
-	97,  // 67: ashlar.meta.v1.Exports.gone:type_name -> ashlar.meta.v1.ExportsGone
-	102, // 68: ashlar.meta.v1.BackupReply.file:type_name -> ashlar.meta.v1.BackupFile
-	102, // 69: ashlar.meta.v1.RestoreReply.file:type_name -> ashlar.meta.v1.BackupFile
-	102, // 70: ashlar.meta.v1.FetchRecordsReply.file:type_name -> ashlar.meta.v1.BackupFile
-	8,   // 71: ashlar.meta.v1.Admin.CreateVolume:input_type -> ashlar.meta.v1.CreateVolumeRequest
-	9,   // 72: ashlar.meta.v1.Admin.ListVolumes:input_type -> ashlar.meta.v1.ListVolumesRequest
-	11,  // 73: ashlar.meta.v1.Admin.ShowVolume:input_type -> ashlar.meta.v1.ShowVolumeRequest
-	12,  // 74: ashlar.meta.v1.Admin.ResizeVolume:input_type -> ashlar.meta.v1.ResizeVolumeRequest
-	15,  // 75: ashlar.meta.v1.Admin.DeleteVolume:input_type -> ashlar.meta.v1.DeleteVolumeRequest
-	17,  // 76: ashlar.meta.v1.Admin.UndeleteVolume:input_type -> ashlar.meta.v1.UndeleteVolumeRequest
-	14,  // 77: ashlar.meta.v1.Admin.RenameVolume:input_type -> ashlar.meta.v1.RenameVolumeRequest
-	13,  // 78: ashlar.meta.v1.Admin.AcceptVolume:input_type -> ashlar.meta.v1.AcceptVolumeRequest
-	119, // 79: ashlar.meta.v1.Admin.CreateSnapshot:input_type -> ashlar.meta.v1.CreateSnapshotRequest
-	120, // 80: ashlar.meta.v1.Admin.ListSnapshots:input_type -> ashlar.meta.v1.ListSnapshotsRequest
-	121, // 81: ashlar.meta.v1.Admin.ShowSnapshot:input_type -> ashlar.meta.v1.ShowSnapshotRequest
-	122, // 82: ashlar.meta.v1.Admin.DeleteSnapshot:input_type -> ashlar.meta.v1.DeleteSnapshotRequest
-	123, // 83: ashlar.meta.v1.Admin.SetSchedule:input_type -> ashlar.meta.v1.SetScheduleRequest
-	124, // 84: ashlar.meta.v1.Admin.ListSchedules:input_type -> ashlar.meta.v1.ListSchedulesRequest
-	125, // 85: ashlar.meta.v1.Admin.DiffSnapshots:input_type -> ashlar.meta.v1.DiffSnapshotsRequest
-	126, // 86: ashlar.meta.v1.Admin.ReadSnapshot:input_type -> ashlar.meta.v1.ReadSnapshotRequest
-	127, // 87: ashlar.meta.v1.Admin.CloneVolume:input_type -> ashlar.meta.v1.CloneVolumeRequest
-	128, // 88: ashlar.meta.v1.Admin.FlattenVolume:input_type -> ashlar.meta.v1.FlattenVolumeRequest
-	129, // 89: ashlar.meta.v1.Admin.RollbackVolume:input_type -> ashlar.meta.v1.RollbackVolumeRequest
-	8,   // 90: ashlar.meta.v1.Admin.BeginImport:input_type -> ashlar.meta.v1.CreateVolumeRequest
-	130, // 91: ashlar.meta.v1.Admin.WriteImport:input_type -> ashlar.meta.v1.WriteImportRequest
-	131, // 92: ashlar.meta.v1.Admin.FinishImport:input_type -> ashlar.meta.v1.FinishImportRequest
-	22,  // 93: ashlar.meta.v1.Admin.CreateTarget:input_type -> ashlar.meta.v1.CreateTargetRequest
-	23,  // 94: ashlar.meta.v1.Admin.ListTargets:input_type -> ashlar.meta.v1.ListTargetsRequest
-	25,  // 95: ashlar.meta.v1.Admin.ShowTarget:input_type -> ashlar.meta.v1.ShowTargetRequest
-	26,  // 96: ashlar.meta.v1.Admin.DeleteTarget:input_type -> ashlar.meta.v1.DeleteTargetRequest
-	28,  // 97: ashlar.meta.v1.Admin.MapLUN:input_type -> ashlar.meta.v1.MapLUNRequest
-	29,  // 98: ashlar.meta.v1.Admin.UnmapLUN:input_type -> ashlar.meta.v1.UnmapLUNRequest
-	30,  // 99: ashlar.meta.v1.Admin.AllowInitiator:input_type -> ashlar.meta.v1.AllowInitiatorRequest
-	31,  // 100: ashlar.meta.v1.Admin.DenyInitiator:input_type -> ashlar.meta.v1.DenyInitiatorRequest
-	32,  // 101: ashlar.meta.v1.Admin.RedirectTarget:input_type -> ashlar.meta.v1.RedirectTargetRequest
-	57,  // 102: ashlar.meta.v1.Admin.ListSessions:input_type -> ashlar.meta.v1.ListSessionsRequest
-	61,  // 103: ashlar.meta.v1.Admin.ClusterStatus:input_type -> ashlar.meta.v1.ClusterStatusRequest
-	132, // 104: ashlar.meta.v1.Admin.ShowFigures:input_type -> ashlar.meta.v1.ShowFiguresRequest
-	133, // 105: ashlar.meta.v1.Admin.ListTasks:input_type -> ashlar.meta.v1.ListTasksRequest
-	40,  // 106: ashlar.meta.v1.Admin.ListChunkservers:input_type -> ashlar.meta.v1.ListChunkserversRequest
-	42,  // 107: ashlar.meta.v1.Admin.ShowChunkserver:input_type -> ashlar.meta.v1.ShowChunkserverRequest
-	44,  // 108: ashlar.meta.v1.Admin.DrainChunkserver:input_type -> ashlar.meta.v1.DrainChunkserverRequest
-	45,  // 109: ashlar.meta.v1.Admin.RemoveChunkserver:input_type -> ashlar.meta.v1.RemoveChunkserverRequest
-	47,  // 110: ashlar.meta.v1.Admin.ListGateways:input_type -> ashlar.meta.v1.ListGatewaysRequest
-	49,  // 111: ashlar.meta.v1.Admin.RemoveGateway:input_type -> ashlar.meta.v1.RemoveGatewayRequest
-	53,  // 112: ashlar.meta.v1.Admin.ListCopysets:input_type -> ashlar.meta.v1.ListCopysetsRequest
-	55,  // 113: ashlar.meta.v1.Admin.ShowCopyset:input_type -> ashlar.meta.v1.ShowCopysetRequest
-	56,  // 114: ashlar.meta.v1.Admin.ReplacePeer:input_type -> ashlar.meta.v1.ReplacePeerRequest
-	51,  // 115: ashlar.meta.v1.Admin.ShowAwaited:input_type -> ashlar.meta.v1.ShowAwaitedRequest
-	66,  // 116: ashlar.meta.v1.Admin.UpgradeStatus:input_type -> ashlar.meta.v1.UpgradeStatusRequest
-	67,  // 117: ashlar.meta.v1.Admin.FinishUpgrade:input_type -> ashlar.meta.v1.FinishUpgradeRequest
-	103, // 118: ashlar.meta.v1.Admin.Backup:input_type -> ashlar.meta.v1.BackupRequest
-	105, // 119: ashlar.meta.v1.Admin.Restore:input_type -> ashlar.meta.v1.RestoreRequest
-	70,  // 120: ashlar.meta.v1.Node.RegisterChunkserver:input_type -> ashlar.meta.v1.RegisterChunkserverRequest
-	72,  // 121: ashlar.meta.v1.Node.ChunkserverHeartbeat:input_type -> ashlar.meta.v1.ChunkserverHeartbeatRequest
-	86,  // 122: ashlar.meta.v1.Node.RegisterGateway:input_type -> ashlar.meta.v1.RegisterGatewayRequest
-	88,  // 123: ashlar.meta.v1.Node.GatewayHeartbeat:input_type -> ashlar.meta.v1.GatewayHeartbeatRequest
-	93,  // 124: ashlar.meta.v1.Node.ReportSessions:input_type -> ashlar.meta.v1.ReportSessionsRequest
-	95,  // 125: ashlar.meta.v1.Node.WatchExports:input_type -> ashlar.meta.v1.WatchExportsRequest
-	98,  // 126: ashlar.meta.v1.Node.Attach:input_type -> ashlar.meta.v1.AttachRequest
-	100, // 127: ashlar.meta.v1.Node.Number:input_type -> ashlar.meta.v1.NumberRequest
-	134, // 128: ashlar.meta.v1.Node.Reserve:input_type -> ashlar.meta.v1.ReserveRequest
-	135, // 129: ashlar.meta.v1.Node.ShowReservations:input_type -> ashlar.meta.v1.ShowReservationsRequest
-	136, // 130: ashlar.meta.v1.Node.AwaitReset:input_type -> ashlar.meta.v1.AwaitResetRequest
-	137, // 131: ashlar.meta.v1.Node.ResetAwaited:input_type -> ashlar.meta.v1.ResetAwaitedRequest
-	107, // 132: ashlar.meta.v1.Node.FetchRecords:input_type -> ashlar.meta.v1.FetchRecordsRequest
-	5,   // 133: ashlar.meta.v1.Admin.CreateVolume:output_type -> ashlar.meta.v1.Volume
-	10,  // 134: ashlar.meta.v1.Admin.ListVolumes:output_type -> ashlar.meta.v1.ListVolumesReply
-	5,   // 135: ashlar.meta.v1.Admin.ShowVolume:output_type -> ashlar.meta.v1.Volume
-	5,   // 136: ashlar.meta.v1.Admin.ResizeVolume:output_type -> ashlar.meta.v1.Volume
-	16,  // 137: ashlar.meta.v1.Admin.DeleteVolume:output_type -> ashlar.meta.v1.DeleteVolumeReply
-	5,   // 138: ashlar.meta.v1.Admin.UndeleteVolume:output_type -> ashlar.meta.v1.Volume
-	5,   // 139: ashlar.meta.v1.Admin.RenameVolume:output_type -> ashlar.meta.v1.Volume
-	5,   // 140: ashlar.meta.v1.Admin.AcceptVolume:output_type -> ashlar.meta.v1.Volume
-	138, // 141: ashlar.meta.v1.Admin.CreateSnapshot:output_type -> ashlar.meta.v1.CreateSnapshotReply
-	139, // 142: ashlar.meta.v1.Admin.ListSnapshots:output_type -> ashlar.meta.v1.ListSnapshotsReply
-	140, // 143: ashlar.meta.v1.Admin.ShowSnapshot:output_type -> ashlar.meta.v1.Snapshot
-	141, // 144: ashlar.meta.v1.Admin.DeleteSnapshot:output_type -> ashlar.meta.v1.DeleteSnapshotReply
-	142, // 145: ashlar.meta.v1.Admin.SetSchedule:output_type -> ashlar.meta.v1.ListSchedulesReply
-	142, // 146: ashlar.meta.v1.Admin.ListSchedules:output_type -> ashlar.meta.v1.ListSchedulesReply
-	143, // 147: ashlar.meta.v1.Admin.DiffSnapshots:output_type -> ashlar.meta.v1.DiffSnapshotsReply
-	144, // 148: ashlar.meta.v1.Admin.ReadSnapshot:output_type -> ashlar.meta.v1.ReadSnapshotReply
-	5,   // 149: ashlar.meta.v1.Admin.CloneVolume:output_type -> ashlar.meta.v1.Volume
-	5,   // 150: ashlar.meta.v1.Admin.FlattenVolume:output_type -> ashlar.meta.v1.Volume
-	5,   // 151: ashlar.meta.v1.Admin.RollbackVolume:output_type -> ashlar.meta.v1.Volume
-	5,   // 152: ashlar.meta.v1.Admin.BeginImport:output_type -> ashlar.meta.v1.Volume
-	145, // 153: ashlar.meta.v1.Admin.WriteImport:output_type -> ashlar.meta.v1.WriteImportReply
-	5,   // 154: ashlar.meta.v1.Admin.FinishImport:output_type -> ashlar.meta.v1.Volume
-	18,  // 155: ashlar.meta.v1.Admin.CreateTarget:output_type -> ashlar.meta.v1.Target
-	24,  // 156: ashlar.meta.v1.Admin.ListTargets:output_type -> ashlar.meta.v1.ListTargetsReply
-	18,  // 157: ashlar.meta.v1.Admin.ShowTarget:output_type -> ashlar.meta.v1.Target
-	27,  // 158: ashlar.meta.v1.Admin.DeleteTarget:output_type -> ashlar.meta.v1.DeleteTargetReply
-	18,  // 159: ashlar.meta.v1.Admin.MapLUN:output_type -> ashlar.meta.v1.Target
-	18,  // 160: ashlar.meta.v1.Admin.UnmapLUN:output_type -> ashlar.meta.v1.Target
-	18,  // 161: ashlar.meta.v1.Admin.AllowInitiator:output_type -> ashlar.meta.v1.Target
-	18,  // 162: ashlar.meta.v1.Admin.DenyInitiator:output_type -> ashlar.meta.v1.Target
-	18,  // 163: ashlar.meta.v1.Admin.RedirectTarget:output_type -> ashlar.meta.v1.Target
-	58,  // 164: ashlar.meta.v1.Admin.ListSessions:output_type -> ashlar.meta.v1.ListSessionsReply
-	62,  // 165: ashlar.meta.v1.Admin.ClusterStatus:output_type -> ashlar.meta.v1.ClusterStatusReply
-	146, // 166: ashlar.meta.v1.Admin.ShowFigures:output_type -> ashlar.meta.v1.ShowFiguresReply
-	147, // 167: ashlar.meta.v1.Admin.ListTasks:output_type -> ashlar.meta.v1.ListTasksReply
-	41,  // 168: ashlar.meta.v1.Admin.ListChunkservers:output_type -> ashlar.meta.v1.ListChunkserversReply
-	43,  // 169: ashlar.meta.v1.Admin.ShowChunkserver:output_type -> ashlar.meta.v1.ShowChunkserverReply
-	33,  // 170: ashlar.meta.v1.Admin.DrainChunkserver:output_type -> ashlar.meta.v1.Chunkserver
-	46,  // 171: ashlar.meta.v1.Admin.RemoveChunkserver:output_type -> ashlar.meta.v1.RemoveChunkserverReply
-	48,  // 172: ashlar.meta.v1.Admin.ListGateways:output_type -> ashlar.meta.v1.ListGatewaysReply
-	50,  // 173: ashlar.meta.v1.Admin.RemoveGateway:output_type -> ashlar.meta.v1.RemoveGatewayReply
-	54,  // 174: ashlar.meta.v1.Admin.ListCopysets:output_type -> ashlar.meta.v1.ListCopysetsReply
-	37,  // 175: ashlar.meta.v1.Admin.ShowCopyset:output_type -> ashlar.meta.v1.Copyset
-	37,  // 176: ashlar.meta.v1.Admin.ReplacePeer:output_type -> ashlar.meta.v1.Copyset
-	52,  // 177: ashlar.meta.v1.Admin.ShowAwaited:output_type -> ashlar.meta.v1.ShowAwaitedReply
-	68,  // 178: ashlar.meta.v1.Admin.UpgradeStatus:output_type -> ashlar.meta.v1.UpgradeStatusReply
-	68,  // 179: ashlar.meta.v1.Admin.FinishUpgrade:output_type -> ashlar.meta.v1.UpgradeStatusReply
-	104, // 180: ashlar.meta.v1.Admin.Backup:output_type -> ashlar.meta.v1.BackupReply
-	106, // 181: ashlar.meta.v1.Admin.Restore:output_type -> ashlar.meta.v1.RestoreReply
-	71,  // 182: ashlar.meta.v1.Node.RegisterChunkserver:output_type -> ashlar.meta.v1.RegisterChunkserverReply
-	76,  // 183: ashlar.meta.v1.Node.ChunkserverHeartbeat:output_type -> ashlar.meta.v1.ChunkserverHeartbeatReply
-	87,  // 184: ashlar.meta.v1.Node.RegisterGateway:output_type -> ashlar.meta.v1.RegisterGatewayReply
-	91,  // 185: ashlar.meta.v1.Node.GatewayHeartbeat:output_type -> ashlar.meta.v1.GatewayHeartbeatReply
-	94,  // 186: ashlar.meta.v1.Node.ReportSessions:output_type -> ashlar.meta.v1.ReportSessionsReply
-	96,  // 187: ashlar.meta.v1.Node.WatchExports:output_type -> ashlar.meta.v1.Exports
-	99,  // 188: ashlar.meta.v1.Node.Attach:output_type -> ashlar.meta.v1.AttachReply
-	101, // 189: ashlar.meta.v1.Node.Number:output_type -> ashlar.meta.v1.NumberReply
-	148, // 190: ashlar.meta.v1.Node.Reserve:output_type -> ashlar.meta.v1.ReserveReply
-	118, // 191: ashlar.meta.v1.Node.ShowReservations:output_type -> ashlar.meta.v1.VolumeReservations
-	149, // 192: ashlar.meta.v1.Node.AwaitReset:output_type -> ashlar.meta.v1.AwaitResetReply
-	150, // 193: ashlar.meta.v1.Node.ResetAwaited:output_type -> ashlar.meta.v1.ResetAwaitedReply
-	108, // 194: ashlar.meta.v1.Node.FetchRecords:output_type -> ashlar.meta.v1.FetchRecordsReply
-	133, // [133:195] is the sub-list for method output_type
-	71,  // [71:133] is the sub-list for method input_type
-	71,  // [71:71] is the sub-list for extension type_name
-	71,  // [71:71] is the sub-list for extension extendee
-	0,   // [0:71] is the sub-list for field type_name
+	114, // 33: ashlar.meta.v1.ClusterStatusReply.tasks:type_name -> ashlar.meta.v1.Task
+	69,  // 34: ashlar.meta.v1.UpgradeStatusReply.daemons:type_name -> ashlar.meta.v1.UpgradeDaemon
+	73,  // 35: ashlar.meta.v1.ChunkserverHeartbeatRequest.copysets:type_name -> ashlar.meta.v1.CopysetReport
+	34,  // 36: ashlar.meta.v1.ChunkserverHeartbeatRequest.disk:type_name -> ashlar.meta.v1.DiskHealth
+	35,  // 37: ashlar.meta.v1.ChunkserverHeartbeatRequest.space:type_name -> ashlar.meta.v1.DiskSpace
+	115, // 38: ashlar.meta.v1.ChunkserverHeartbeatRequest.links:type_name -> ashlar.meta.v1.Links
+	116, // 39: ashlar.meta.v1.ChunkserverHeartbeatRequest.figures:type_name -> ashlar.meta.v1.Figures
+	117, // 40: ashlar.meta.v1.ChunkserverHeartbeatRequest.scrub:type_name -> ashlar.meta.v1.Scrubbing
+	36,  // 41: ashlar.meta.v1.CopysetReport.peers:type_name -> ashlar.meta.v1.Peer
+	75,  // 42: ashlar.meta.v1.CopysetReport.usage:type_name -> ashlar.meta.v1.VolumeUsage
+	74,  // 43: ashlar.meta.v1.CopysetReport.digest:type_name -> ashlar.meta.v1.ReplicaDigest
+	78,  // 44: ashlar.meta.v1.ChunkserverHeartbeatReply.orders:type_name -> ashlar.meta.v1.Order
+	77,  // 45: ashlar.meta.v1.ChunkserverHeartbeatReply.addresses:type_name -> ashlar.meta.v1.ChunkserverAddress
+	80,  // 46: ashlar.meta.v1.Order.create:type_name -> ashlar.meta.v1.CreatePeer
+	81,  // 47: ashlar.meta.v1.Order.change:type_name -> ashlar.meta.v1.ChangeMembers
+	83,  // 48: ashlar.meta.v1.Order.remove:type_name -> ashlar.meta.v1.RemoveReplica
+	84,  // 49: ashlar.meta.v1.Order.transfer:type_name -> ashlar.meta.v1.TransferLeader
+	85,  // 50: ashlar.meta.v1.Order.distrust:type_name -> ashlar.meta.v1.DistrustReplica
+	79,  // 51: ashlar.meta.v1.Order.salvage:type_name -> ashlar.meta.v1.SalvageCopyset
+	36,  // 52: ashlar.meta.v1.CreatePeer.peers:type_name -> ashlar.meta.v1.Peer
+	82,  // 53: ashlar.meta.v1.ChangeMembers.changes:type_name -> ashlar.meta.v1.MemberChange
+	3,   // 54: ashlar.meta.v1.MemberChange.kind:type_name -> ashlar.meta.v1.MemberChange.Kind
+	74,  // 55: ashlar.meta.v1.DistrustReplica.digest:type_name -> ashlar.meta.v1.ReplicaDigest
+	115, // 56: ashlar.meta.v1.GatewayHeartbeatRequest.links:type_name -> ashlar.meta.v1.Links
+	118, // 57: ashlar.meta.v1.GatewayHeartbeatRequest.traffic:type_name -> ashlar.meta.v1.Traffic
+	90,  // 58: ashlar.meta.v1.GatewayHeartbeatRequest.refused:type_name -> ashlar.meta.v1.Refused
+	89,  // 59: ashlar.meta.v1.GatewayHeartbeatRequest.name_conflicts:type_name -> ashlar.meta.v1.NameConflict
+	92,  // 60: ashlar.meta.v1.GatewayHeartbeatReply.space:type_name -> ashlar.meta.v1.VolumeSpace
+	59,  // 61: ashlar.meta.v1.ReportSessionsRequest.sessions:type_name -> ashlar.meta.v1.Session
+	18,  // 62: ashlar.meta.v1.Exports.targets:type_name -> ashlar.meta.v1.Target
+	5,   // 63: ashlar.meta.v1.Exports.volumes:type_name -> ashlar.meta.v1.Volume
+	37,  // 64: ashlar.meta.v1.Exports.copysets:type_name -> ashlar.meta.v1.Copyset
+	77,  // 65: ashlar.meta.v1.Exports.chunkservers:type_name -> ashlar.meta.v1.ChunkserverAddress
+	65,  // 66: ashlar.meta.v1.Exports.gateways:type_name -> ashlar.meta.v1.Gateway
+	119, // 67: ashlar.meta.v1.Exports.reservations:type_name -> ashlar.meta.v1.VolumeReservations
+	97,  // 68: ashlar.meta.v1.Exports.gone:type_name -> ashlar.meta.v1.ExportsGone
+	102, // 69: ashlar.meta.v1.BackupReply.file:type_name -> ashlar.meta.v1.BackupFile
+	102, // 70: ashlar.meta.v1.RestoreReply.file:type_name -> ashlar.meta.v1.BackupFile
+	102, // 71: ashlar.meta.v1.FetchRecordsReply.file:type_name -> ashlar.meta.v1.BackupFile
+	8,   // 72: ashlar.meta.v1.Admin.CreateVolume:input_type -> ashlar.meta.v1.CreateVolumeRequest
+	9,   // 73: ashlar.meta.v1.Admin.ListVolumes:input_type -> ashlar.meta.v1.ListVolumesRequest
+	11,  // 74: ashlar.meta.v1.Admin.ShowVolume:input_type -> ashlar.meta.v1.ShowVolumeRequest
+	12,  // 75: ashlar.meta.v1.Admin.ResizeVolume:input_type -> ashlar.meta.v1.ResizeVolumeRequest
+	15,  // 76: ashlar.meta.v1.Admin.DeleteVolume:input_type -> ashlar.meta.v1.DeleteVolumeRequest
+	17,  // 77: ashlar.meta.v1.Admin.UndeleteVolume:input_type -> ashlar.meta.v1.UndeleteVolumeRequest
+	14,  // 78: ashlar.meta.v1.Admin.RenameVolume:input_type -> ashlar.meta.v1.RenameVolumeRequest
+	13,  // 79: ashlar.meta.v1.Admin.AcceptVolume:input_type -> ashlar.meta.v1.AcceptVolumeRequest
+	120, // 80: ashlar.meta.v1.Admin.CreateSnapshot:input_type -> ashlar.meta.v1.CreateSnapshotRequest
+	121, // 81: ashlar.meta.v1.Admin.ListSnapshots:input_type -> ashlar.meta.v1.ListSnapshotsRequest
+	122, // 82: ashlar.meta.v1.Admin.ShowSnapshot:input_type -> ashlar.meta.v1.ShowSnapshotRequest
+	123, // 83: ashlar.meta.v1.Admin.DeleteSnapshot:input_type -> ashlar.meta.v1.DeleteSnapshotRequest
+	124, // 84: ashlar.meta.v1.Admin.SetSchedule:input_type -> ashlar.meta.v1.SetScheduleRequest
+	125, // 85: ashlar.meta.v1.Admin.ListSchedules:input_type -> ashlar.meta.v1.ListSchedulesRequest
+	126, // 86: ashlar.meta.v1.Admin.DiffSnapshots:input_type -> ashlar.meta.v1.DiffSnapshotsRequest
+	127, // 87: ashlar.meta.v1.Admin.ReadSnapshot:input_type -> ashlar.meta.v1.ReadSnapshotRequest
+	128, // 88: ashlar.meta.v1.Admin.CloneVolume:input_type -> ashlar.meta.v1.CloneVolumeRequest
+	129, // 89: ashlar.meta.v1.Admin.FlattenVolume:input_type -> ashlar.meta.v1.FlattenVolumeRequest
+	130, // 90: ashlar.meta.v1.Admin.RollbackVolume:input_type -> ashlar.meta.v1.RollbackVolumeRequest
+	8,   // 91: ashlar.meta.v1.Admin.BeginImport:input_type -> ashlar.meta.v1.CreateVolumeRequest
+	131, // 92: ashlar.meta.v1.Admin.WriteImport:input_type -> ashlar.meta.v1.WriteImportRequest
+	132, // 93: ashlar.meta.v1.Admin.FinishImport:input_type -> ashlar.meta.v1.FinishImportRequest
+	22,  // 94: ashlar.meta.v1.Admin.CreateTarget:input_type -> ashlar.meta.v1.CreateTargetRequest
+	23,  // 95: ashlar.meta.v1.Admin.ListTargets:input_type -> ashlar.meta.v1.ListTargetsRequest
+	25,  // 96: ashlar.meta.v1.Admin.ShowTarget:input_type -> ashlar.meta.v1.ShowTargetRequest
+	26,  // 97: ashlar.meta.v1.Admin.DeleteTarget:input_type -> ashlar.meta.v1.DeleteTargetRequest
+	28,  // 98: ashlar.meta.v1.Admin.MapLUN:input_type -> ashlar.meta.v1.MapLUNRequest
+	29,  // 99: ashlar.meta.v1.Admin.UnmapLUN:input_type -> ashlar.meta.v1.UnmapLUNRequest
+	30,  // 100: ashlar.meta.v1.Admin.AllowInitiator:input_type -> ashlar.meta.v1.AllowInitiatorRequest
+	31,  // 101: ashlar.meta.v1.Admin.DenyInitiator:input_type -> ashlar.meta.v1.DenyInitiatorRequest
+	32,  // 102: ashlar.meta.v1.Admin.RedirectTarget:input_type -> ashlar.meta.v1.RedirectTargetRequest
+	57,  // 103: ashlar.meta.v1.Admin.ListSessions:input_type -> ashlar.meta.v1.ListSessionsRequest
+	61,  // 104: ashlar.meta.v1.Admin.ClusterStatus:input_type -> ashlar.meta.v1.ClusterStatusRequest
+	133, // 105: ashlar.meta.v1.Admin.ShowFigures:input_type -> ashlar.meta.v1.ShowFiguresRequest
+	134, // 106: ashlar.meta.v1.Admin.ListTasks:input_type -> ashlar.meta.v1.ListTasksRequest
+	135, // 107: ashlar.meta.v1.Admin.ListPools:input_type -> ashlar.meta.v1.ListPoolsRequest
+	136, // 108: ashlar.meta.v1.Admin.ShowPool:input_type -> ashlar.meta.v1.ShowPoolRequest
+	137, // 109: ashlar.meta.v1.Admin.CreatePool:input_type -> ashlar.meta.v1.CreatePoolRequest
+	138, // 110: ashlar.meta.v1.Admin.SetPool:input_type -> ashlar.meta.v1.SetPoolRequest
+	139, // 111: ashlar.meta.v1.Admin.DeletePool:input_type -> ashlar.meta.v1.DeletePoolRequest
+	40,  // 112: ashlar.meta.v1.Admin.ListChunkservers:input_type -> ashlar.meta.v1.ListChunkserversRequest
+	42,  // 113: ashlar.meta.v1.Admin.ShowChunkserver:input_type -> ashlar.meta.v1.ShowChunkserverRequest
+	44,  // 114: ashlar.meta.v1.Admin.DrainChunkserver:input_type -> ashlar.meta.v1.DrainChunkserverRequest
+	45,  // 115: ashlar.meta.v1.Admin.RemoveChunkserver:input_type -> ashlar.meta.v1.RemoveChunkserverRequest
+	47,  // 116: ashlar.meta.v1.Admin.ListGateways:input_type -> ashlar.meta.v1.ListGatewaysRequest
+	49,  // 117: ashlar.meta.v1.Admin.RemoveGateway:input_type -> ashlar.meta.v1.RemoveGatewayRequest
+	53,  // 118: ashlar.meta.v1.Admin.ListCopysets:input_type -> ashlar.meta.v1.ListCopysetsRequest
+	55,  // 119: ashlar.meta.v1.Admin.ShowCopyset:input_type -> ashlar.meta.v1.ShowCopysetRequest
+	56,  // 120: ashlar.meta.v1.Admin.ReplacePeer:input_type -> ashlar.meta.v1.ReplacePeerRequest
+	51,  // 121: ashlar.meta.v1.Admin.ShowAwaited:input_type -> ashlar.meta.v1.ShowAwaitedRequest
+	66,  // 122: ashlar.meta.v1.Admin.UpgradeStatus:input_type -> ashlar.meta.v1.UpgradeStatusRequest
+	67,  // 123: ashlar.meta.v1.Admin.FinishUpgrade:input_type -> ashlar.meta.v1.FinishUpgradeRequest
+	103, // 124: ashlar.meta.v1.Admin.Backup:input_type -> ashlar.meta.v1.BackupRequest
+	105, // 125: ashlar.meta.v1.Admin.Restore:input_type -> ashlar.meta.v1.RestoreRequest
+	70,  // 126: ashlar.meta.v1.Node.RegisterChunkserver:input_type -> ashlar.meta.v1.RegisterChunkserverRequest
+	72,  // 127: ashlar.meta.v1.Node.ChunkserverHeartbeat:input_type -> ashlar.meta.v1.ChunkserverHeartbeatRequest
+	86,  // 128: ashlar.meta.v1.Node.RegisterGateway:input_type -> ashlar.meta.v1.RegisterGatewayRequest
+	88,  // 129: ashlar.meta.v1.Node.GatewayHeartbeat:input_type -> ashlar.meta.v1.GatewayHeartbeatRequest
+	93,  // 130: ashlar.meta.v1.Node.ReportSessions:input_type -> ashlar.meta.v1.ReportSessionsRequest
+	95,  // 131: ashlar.meta.v1.Node.WatchExports:input_type -> ashlar.meta.v1.WatchExportsRequest
+	98,  // 132: ashlar.meta.v1.Node.Attach:input_type -> ashlar.meta.v1.AttachRequest
+	100, // 133: ashlar.meta.v1.Node.Number:input_type -> ashlar.meta.v1.NumberRequest
+	140, // 134: ashlar.meta.v1.Node.Reserve:input_type -> ashlar.meta.v1.ReserveRequest
+	141, // 135: ashlar.meta.v1.Node.ShowReservations:input_type -> ashlar.meta.v1.ShowReservationsRequest
+	142, // 136: ashlar.meta.v1.Node.AwaitReset:input_type -> ashlar.meta.v1.AwaitResetRequest
+	143, // 137: ashlar.meta.v1.Node.ResetAwaited:input_type -> ashlar.meta.v1.ResetAwaitedRequest
+	107, // 138: ashlar.meta.v1.Node.FetchRecords:input_type -> ashlar.meta.v1.FetchRecordsRequest
+	5,   // 139: ashlar.meta.v1.Admin.CreateVolume:output_type -> ashlar.meta.v1.Volume
+	10,  // 140: ashlar.meta.v1.Admin.ListVolumes:output_type -> ashlar.meta.v1.ListVolumesReply
+	5,   // 141: ashlar.meta.v1.Admin.ShowVolume:output_type -> ashlar.meta.v1.Volume
+	5,   // 142: ashlar.meta.v1.Admin.ResizeVolume:output_type -> ashlar.meta.v1.Volume
+	16,  // 143: ashlar.meta.v1.Admin.DeleteVolume:output_type -> ashlar.meta.v1.DeleteVolumeReply
+	5,   // 144: ashlar.meta.v1.Admin.UndeleteVolume:output_type -> ashlar.meta.v1.Volume
+	5,   // 145: ashlar.meta.v1.Admin.RenameVolume:output_type -> ashlar.meta.v1.Volume
+	5,   // 146: ashlar.meta.v1.Admin.AcceptVolume:output_type -> ashlar.meta.v1.Volume
+	144, // 147: ashlar.meta.v1.Admin.CreateSnapshot:output_type -> ashlar.meta.v1.CreateSnapshotReply
+	145, // 148: ashlar.meta.v1.Admin.ListSnapshots:output_type -> ashlar.meta.v1.ListSnapshotsReply
+	146, // 149: ashlar.meta.v1.Admin.ShowSnapshot:output_type -> ashlar.meta.v1.Snapshot
+	147, // 150: ashlar.meta.v1.Admin.DeleteSnapshot:output_type -> ashlar.meta.v1.DeleteSnapshotReply
+	148, // 151: ashlar.meta.v1.Admin.SetSchedule:output_type -> ashlar.meta.v1.ListSchedulesReply
+	148, // 152: ashlar.meta.v1.Admin.ListSchedules:output_type -> ashlar.meta.v1.ListSchedulesReply
+	149, // 153: ashlar.meta.v1.Admin.DiffSnapshots:output_type -> ashlar.meta.v1.DiffSnapshotsReply
+	150, // 154: ashlar.meta.v1.Admin.ReadSnapshot:output_type -> ashlar.meta.v1.ReadSnapshotReply
+	5,   // 155: ashlar.meta.v1.Admin.CloneVolume:output_type -> ashlar.meta.v1.Volume
+	5,   // 156: ashlar.meta.v1.Admin.FlattenVolume:output_type -> ashlar.meta.v1.Volume
+	5,   // 157: ashlar.meta.v1.Admin.RollbackVolume:output_type -> ashlar.meta.v1.Volume
+	5,   // 158: ashlar.meta.v1.Admin.BeginImport:output_type -> ashlar.meta.v1.Volume
+	151, // 159: ashlar.meta.v1.Admin.WriteImport:output_type -> ashlar.meta.v1.WriteImportReply
+	5,   // 160: ashlar.meta.v1.Admin.FinishImport:output_type -> ashlar.meta.v1.Volume
+	18,  // 161: ashlar.meta.v1.Admin.CreateTarget:output_type -> ashlar.meta.v1.Target
+	24,  // 162: ashlar.meta.v1.Admin.ListTargets:output_type -> ashlar.meta.v1.ListTargetsReply
+	18,  // 163: ashlar.meta.v1.Admin.ShowTarget:output_type -> ashlar.meta.v1.Target
+	27,  // 164: ashlar.meta.v1.Admin.DeleteTarget:output_type -> ashlar.meta.v1.DeleteTargetReply
+	18,  // 165: ashlar.meta.v1.Admin.MapLUN:output_type -> ashlar.meta.v1.Target
+	18,  // 166: ashlar.meta.v1.Admin.UnmapLUN:output_type -> ashlar.meta.v1.Target
+	18,  // 167: ashlar.meta.v1.Admin.AllowInitiator:output_type -> ashlar.meta.v1.Target
+	18,  // 168: ashlar.meta.v1.Admin.DenyInitiator:output_type -> ashlar.meta.v1.Target
+	18,  // 169: ashlar.meta.v1.Admin.RedirectTarget:output_type -> ashlar.meta.v1.Target
+	58,  // 170: ashlar.meta.v1.Admin.ListSessions:output_type -> ashlar.meta.v1.ListSessionsReply
+	62,  // 171: ashlar.meta.v1.Admin.ClusterStatus:output_type -> ashlar.meta.v1.ClusterStatusReply
+	152, // 172: ashlar.meta.v1.Admin.ShowFigures:output_type -> ashlar.meta.v1.ShowFiguresReply
+	153, // 173: ashlar.meta.v1.Admin.ListTasks:output_type -> ashlar.meta.v1.ListTasksReply
+	154, // 174: ashlar.meta.v1.Admin.ListPools:output_type -> ashlar.meta.v1.ListPoolsReply
+	155, // 175: ashlar.meta.v1.Admin.ShowPool:output_type -> ashlar.meta.v1.Pool
+	155, // 176: ashlar.meta.v1.Admin.CreatePool:output_type -> ashlar.meta.v1.Pool
+	155, // 177: ashlar.meta.v1.Admin.SetPool:output_type -> ashlar.meta.v1.Pool
+	156, // 178: ashlar.meta.v1.Admin.DeletePool:output_type -> ashlar.meta.v1.DeletePoolReply
+	41,  // 179: ashlar.meta.v1.Admin.ListChunkservers:output_type -> ashlar.meta.v1.ListChunkserversReply
+	43,  // 180: ashlar.meta.v1.Admin.ShowChunkserver:output_type -> ashlar.meta.v1.ShowChunkserverReply
+	33,  // 181: ashlar.meta.v1.Admin.DrainChunkserver:output_type -> ashlar.meta.v1.Chunkserver
+	46,  // 182: ashlar.meta.v1.Admin.RemoveChunkserver:output_type -> ashlar.meta.v1.RemoveChunkserverReply
+	48,  // 183: ashlar.meta.v1.Admin.ListGateways:output_type -> ashlar.meta.v1.ListGatewaysReply
+	50,  // 184: ashlar.meta.v1.Admin.RemoveGateway:output_type -> ashlar.meta.v1.RemoveGatewayReply
+	54,  // 185: ashlar.meta.v1.Admin.ListCopysets:output_type -> ashlar.meta.v1.ListCopysetsReply
+	37,  // 186: ashlar.meta.v1.Admin.ShowCopyset:output_type -> ashlar.meta.v1.Copyset
+	37,  // 187: ashlar.meta.v1.Admin.ReplacePeer:output_type -> ashlar.meta.v1.Copyset
+	52,  // 188: ashlar.meta.v1.Admin.ShowAwaited:output_type -> ashlar.meta.v1.ShowAwaitedReply
+	68,  // 189: ashlar.meta.v1.Admin.UpgradeStatus:output_type -> ashlar.meta.v1.UpgradeStatusReply
+	68,  // 190: ashlar.meta.v1.Admin.FinishUpgrade:output_type -> ashlar.meta.v1.UpgradeStatusReply
+	104, // 191: ashlar.meta.v1.Admin.Backup:output_type -> ashlar.meta.v1.BackupReply
+	106, // 192: ashlar.meta.v1.Admin.Restore:output_type -> ashlar.meta.v1.RestoreReply
+	71,  // 193: ashlar.meta.v1.Node.RegisterChunkserver:output_type -> ashlar.meta.v1.RegisterChunkserverReply
+	76,  // 194: ashlar.meta.v1.Node.ChunkserverHeartbeat:output_type -> ashlar.meta.v1.ChunkserverHeartbeatReply
+	87,  // 195: ashlar.meta.v1.Node.RegisterGateway:output_type -> ashlar.meta.v1.RegisterGatewayReply
+	91,  // 196: ashlar.meta.v1.Node.GatewayHeartbeat:output_type -> ashlar.meta.v1.GatewayHeartbeatReply
+	94,  // 197: ashlar.meta.v1.Node.ReportSessions:output_type -> ashlar.meta.v1.ReportSessionsReply
+	96,  // 198: ashlar.meta.v1.Node.WatchExports:output_type -> ashlar.meta.v1.Exports
+	99,  // 199: ashlar.meta.v1.Node.Attach:output_type -> ashlar.meta.v1.AttachReply
+	101, // 200: ashlar.meta.v1.Node.Number:output_type -> ashlar.meta.v1.NumberReply
+	157, // 201: ashlar.meta.v1.Node.Reserve:output_type -> ashlar.meta.v1.ReserveReply
+	119, // 202: ashlar.meta.v1.Node.ShowReservations:output_type -> ashlar.meta.v1.VolumeReservations
+	158, // 203: ashlar.meta.v1.Node.AwaitReset:output_type -> ashlar.meta.v1.AwaitResetReply
+	159, // 204: ashlar.meta.v1.Node.ResetAwaited:output_type -> ashlar.meta.v1.ResetAwaitedReply
+	108, // 205: ashlar.meta.v1.Node.FetchRecords:output_type -> ashlar.meta.v1.FetchRecordsReply
+	139, // [139:206] is the sub-list for method output_type
+	72,  // [72:139] is the sub-list for method input_type
+	72,  // [72:72] is the sub-list for extension type_name
+	72,  // [72:72] is the sub-list for extension extendee
+	0,   // [0:72] is the sub-list for field type_name
 }
 
 func init() { file_api_meta_v1_meta_proto_init() }
@@ -9432,6 +9470,7 @@ func file_api_meta_v1_meta_proto_init() {
 		return
 	}
 	file_api_meta_v1_clone_proto_init()
+	file_api_meta_v1_pool_proto_init()
 	file_api_meta_v1_reservation_proto_init()
 	file_api_meta_v1_snapshot_proto_init()
 	file_api_meta_v1_watch_proto_init()

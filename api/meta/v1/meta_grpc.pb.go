@@ -61,6 +61,11 @@ const (
 	Admin_ClusterStatus_FullMethodName     = "/ashlar.meta.v1.Admin/ClusterStatus"
 	Admin_ShowFigures_FullMethodName       = "/ashlar.meta.v1.Admin/ShowFigures"
 	Admin_ListTasks_FullMethodName         = "/ashlar.meta.v1.Admin/ListTasks"
+	Admin_ListPools_FullMethodName         = "/ashlar.meta.v1.Admin/ListPools"
+	Admin_ShowPool_FullMethodName          = "/ashlar.meta.v1.Admin/ShowPool"
+	Admin_CreatePool_FullMethodName        = "/ashlar.meta.v1.Admin/CreatePool"
+	Admin_SetPool_FullMethodName           = "/ashlar.meta.v1.Admin/SetPool"
+	Admin_DeletePool_FullMethodName        = "/ashlar.meta.v1.Admin/DeletePool"
 	Admin_ListChunkservers_FullMethodName  = "/ashlar.meta.v1.Admin/ListChunkservers"
 	Admin_ShowChunkserver_FullMethodName   = "/ashlar.meta.v1.Admin/ShowChunkserver"
 	Admin_DrainChunkserver_FullMethodName  = "/ashlar.meta.v1.Admin/DrainChunkserver"
@@ -280,8 +285,32 @@ type AdminClient interface {
 	//
 	// Errors: NOT_FOUND if the requested volume does not exist.
 	ShowFigures(ctx context.Context, in *ShowFiguresRequest, opts ...grpc.CallOption) (*ShowFiguresReply, error)
-	// ListTasks lists the long-running tasks in progress, such as drains, replica moves, scrubs and flattens.
+	// ListTasks lists the long-running tasks in progress, such as rebuilds, drains, scrubs and flattens.
 	ListTasks(ctx context.Context, in *ListTasksRequest, opts ...grpc.CallOption) (*ListTasksReply, error)
+	// ListPools lists all pools.
+	ListPools(ctx context.Context, in *ListPoolsRequest, opts ...grpc.CallOption) (*ListPoolsReply, error)
+	// ShowPool returns a pool.
+	//
+	// Errors: NOT_FOUND if the pool does not exist.
+	ShowPool(ctx context.Context, in *ShowPoolRequest, opts ...grpc.CallOption) (*Pool, error)
+	// CreatePool creates a pool before its chunkservers register. It raises the feature level if necessary.
+	//
+	// Errors: INVALID_ARGUMENT for an invalid name, count or limit. ALREADY_EXISTS if the pool exists. RESOURCE_EXHAUSTED
+	// if there are 1,000 pools. FAILED_PRECONDITION if a daemon runs an older release.
+	CreatePool(ctx context.Context, in *CreatePoolRequest, opts ...grpc.CallOption) (*Pool, error)
+	// SetPool changes a pool's replica count or overcommit limit, and returns immediately. Replicas are added or deleted
+	// in the background. It raises the feature level if necessary.
+	//
+	// Errors: INVALID_ARGUMENT for an invalid count or limit, or if both are absent. NOT_FOUND if the pool does not
+	// exist. FAILED_PRECONDITION if replicas would be deleted and force is not set, or if a daemon runs an older release.
+	SetPool(ctx context.Context, in *SetPoolRequest, opts ...grpc.CallOption) (*Pool, error)
+	// DeletePool deletes a pool without volumes, together with its copysets and chunkservers. It raises the feature level
+	// if necessary.
+	//
+	// Errors: NOT_FOUND if the pool does not exist. FAILED_PRECONDITION if it has a volume, also in the trash, if one of
+	// its chunkservers is up, if it has chunkservers and force is not set, if it shares a chunkserver with another pool,
+	// or if a daemon runs an older release.
+	DeletePool(ctx context.Context, in *DeletePoolRequest, opts ...grpc.CallOption) (*DeletePoolReply, error)
 	// ListChunkservers lists all chunkservers.
 	ListChunkservers(ctx context.Context, in *ListChunkserversRequest, opts ...grpc.CallOption) (*ListChunkserversReply, error)
 	// ShowChunkserver returns a chunkserver and its copysets.
@@ -696,6 +725,56 @@ func (c *adminClient) ListTasks(ctx context.Context, in *ListTasksRequest, opts 
 	return out, nil
 }
 
+func (c *adminClient) ListPools(ctx context.Context, in *ListPoolsRequest, opts ...grpc.CallOption) (*ListPoolsReply, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ListPoolsReply)
+	err := c.cc.Invoke(ctx, Admin_ListPools_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *adminClient) ShowPool(ctx context.Context, in *ShowPoolRequest, opts ...grpc.CallOption) (*Pool, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(Pool)
+	err := c.cc.Invoke(ctx, Admin_ShowPool_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *adminClient) CreatePool(ctx context.Context, in *CreatePoolRequest, opts ...grpc.CallOption) (*Pool, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(Pool)
+	err := c.cc.Invoke(ctx, Admin_CreatePool_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *adminClient) SetPool(ctx context.Context, in *SetPoolRequest, opts ...grpc.CallOption) (*Pool, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(Pool)
+	err := c.cc.Invoke(ctx, Admin_SetPool_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *adminClient) DeletePool(ctx context.Context, in *DeletePoolRequest, opts ...grpc.CallOption) (*DeletePoolReply, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(DeletePoolReply)
+	err := c.cc.Invoke(ctx, Admin_DeletePool_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 func (c *adminClient) ListChunkservers(ctx context.Context, in *ListChunkserversRequest, opts ...grpc.CallOption) (*ListChunkserversReply, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(ListChunkserversReply)
@@ -1051,8 +1130,32 @@ type AdminServer interface {
 	//
 	// Errors: NOT_FOUND if the requested volume does not exist.
 	ShowFigures(context.Context, *ShowFiguresRequest) (*ShowFiguresReply, error)
-	// ListTasks lists the long-running tasks in progress, such as drains, replica moves, scrubs and flattens.
+	// ListTasks lists the long-running tasks in progress, such as rebuilds, drains, scrubs and flattens.
 	ListTasks(context.Context, *ListTasksRequest) (*ListTasksReply, error)
+	// ListPools lists all pools.
+	ListPools(context.Context, *ListPoolsRequest) (*ListPoolsReply, error)
+	// ShowPool returns a pool.
+	//
+	// Errors: NOT_FOUND if the pool does not exist.
+	ShowPool(context.Context, *ShowPoolRequest) (*Pool, error)
+	// CreatePool creates a pool before its chunkservers register. It raises the feature level if necessary.
+	//
+	// Errors: INVALID_ARGUMENT for an invalid name, count or limit. ALREADY_EXISTS if the pool exists. RESOURCE_EXHAUSTED
+	// if there are 1,000 pools. FAILED_PRECONDITION if a daemon runs an older release.
+	CreatePool(context.Context, *CreatePoolRequest) (*Pool, error)
+	// SetPool changes a pool's replica count or overcommit limit, and returns immediately. Replicas are added or deleted
+	// in the background. It raises the feature level if necessary.
+	//
+	// Errors: INVALID_ARGUMENT for an invalid count or limit, or if both are absent. NOT_FOUND if the pool does not
+	// exist. FAILED_PRECONDITION if replicas would be deleted and force is not set, or if a daemon runs an older release.
+	SetPool(context.Context, *SetPoolRequest) (*Pool, error)
+	// DeletePool deletes a pool without volumes, together with its copysets and chunkservers. It raises the feature level
+	// if necessary.
+	//
+	// Errors: NOT_FOUND if the pool does not exist. FAILED_PRECONDITION if it has a volume, also in the trash, if one of
+	// its chunkservers is up, if it has chunkservers and force is not set, if it shares a chunkserver with another pool,
+	// or if a daemon runs an older release.
+	DeletePool(context.Context, *DeletePoolRequest) (*DeletePoolReply, error)
 	// ListChunkservers lists all chunkservers.
 	ListChunkservers(context.Context, *ListChunkserversRequest) (*ListChunkserversReply, error)
 	// ShowChunkserver returns a chunkserver and its copysets.
@@ -1221,6 +1324,21 @@ func (UnimplementedAdminServer) ShowFigures(context.Context, *ShowFiguresRequest
 }
 func (UnimplementedAdminServer) ListTasks(context.Context, *ListTasksRequest) (*ListTasksReply, error) {
 	return nil, status.Error(codes.Unimplemented, "method ListTasks not implemented")
+}
+func (UnimplementedAdminServer) ListPools(context.Context, *ListPoolsRequest) (*ListPoolsReply, error) {
+	return nil, status.Error(codes.Unimplemented, "method ListPools not implemented")
+}
+func (UnimplementedAdminServer) ShowPool(context.Context, *ShowPoolRequest) (*Pool, error) {
+	return nil, status.Error(codes.Unimplemented, "method ShowPool not implemented")
+}
+func (UnimplementedAdminServer) CreatePool(context.Context, *CreatePoolRequest) (*Pool, error) {
+	return nil, status.Error(codes.Unimplemented, "method CreatePool not implemented")
+}
+func (UnimplementedAdminServer) SetPool(context.Context, *SetPoolRequest) (*Pool, error) {
+	return nil, status.Error(codes.Unimplemented, "method SetPool not implemented")
+}
+func (UnimplementedAdminServer) DeletePool(context.Context, *DeletePoolRequest) (*DeletePoolReply, error) {
+	return nil, status.Error(codes.Unimplemented, "method DeletePool not implemented")
 }
 func (UnimplementedAdminServer) ListChunkservers(context.Context, *ListChunkserversRequest) (*ListChunkserversReply, error) {
 	return nil, status.Error(codes.Unimplemented, "method ListChunkservers not implemented")
@@ -1915,6 +2033,96 @@ func _Admin_ListTasks_Handler(srv interface{}, ctx context.Context, dec func(int
 	return interceptor(ctx, in, info, handler)
 }
 
+func _Admin_ListPools_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ListPoolsRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(AdminServer).ListPools(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Admin_ListPools_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(AdminServer).ListPools(ctx, req.(*ListPoolsRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Admin_ShowPool_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ShowPoolRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(AdminServer).ShowPool(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Admin_ShowPool_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(AdminServer).ShowPool(ctx, req.(*ShowPoolRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Admin_CreatePool_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(CreatePoolRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(AdminServer).CreatePool(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Admin_CreatePool_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(AdminServer).CreatePool(ctx, req.(*CreatePoolRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Admin_SetPool_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(SetPoolRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(AdminServer).SetPool(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Admin_SetPool_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(AdminServer).SetPool(ctx, req.(*SetPoolRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Admin_DeletePool_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(DeletePoolRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(AdminServer).DeletePool(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Admin_DeletePool_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(AdminServer).DeletePool(ctx, req.(*DeletePoolRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 func _Admin_ListChunkservers_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(ListChunkserversRequest)
 	if err := dec(in); err != nil {
@@ -2295,6 +2503,26 @@ var Admin_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "ListTasks",
 			Handler:    _Admin_ListTasks_Handler,
+		},
+		{
+			MethodName: "ListPools",
+			Handler:    _Admin_ListPools_Handler,
+		},
+		{
+			MethodName: "ShowPool",
+			Handler:    _Admin_ShowPool_Handler,
+		},
+		{
+			MethodName: "CreatePool",
+			Handler:    _Admin_CreatePool_Handler,
+		},
+		{
+			MethodName: "SetPool",
+			Handler:    _Admin_SetPool_Handler,
+		},
+		{
+			MethodName: "DeletePool",
+			Handler:    _Admin_DeletePool_Handler,
 		},
 		{
 			MethodName: "ListChunkservers",

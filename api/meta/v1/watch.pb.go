@@ -815,7 +815,8 @@ func (*ListTasksRequest) Descriptor() ([]byte, []int) {
 
 type ListTasksReply struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// tasks are grouped by subject: chunkservers, then copysets, then volumes.
+	// tasks are in this order: rebuilds, changes of the replica count, drains, rebalances, scrubs, the moves of single
+	// replicas that make up the first four, and tasks on volumes.
 	Tasks         []*Task `protobuf:"bytes,1,rep,name=tasks,proto3" json:"tasks,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -861,21 +862,24 @@ func (x *ListTasksReply) GetTasks() []*Task {
 // Task is a long-running operation of the cluster.
 type Task struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// kind is drain, move, scrub, sanitize, clone, rollback, flatten or import.
+	// kind is rebuild, replicas (a change of the replica count), drain, rebalance, move, scrub, sanitize, clone,
+	// rollback, flatten or import.
 	Kind string `protobuf:"bytes,1,opt,name=kind,proto3" json:"kind,omitempty"`
-	// subject is, for example, "chunkserver 3", "copyset 7" or "volume db".
+	// subject is, for example, "pool default", "chunkserver 3", "copyset 7" or "volume db".
 	Subject string `protobuf:"bytes,2,opt,name=subject,proto3" json:"subject,omitempty"`
 	// done and total are in bytes; total is 0 while it is not known. For a drain they count copysets.
 	Done          uint64 `protobuf:"varint,3,opt,name=done,proto3" json:"done,omitempty"`
 	Total         uint64 `protobuf:"varint,4,opt,name=total,proto3" json:"total,omitempty"`
 	StartedUnixMs int64  `protobuf:"varint,5,opt,name=started_unix_ms,json=startedUnixMs,proto3" json:"started_unix_ms,omitempty"` // 0: not known
-	// error is why the last attempt failed.
+	// error is why the last attempt failed, or why the task cannot proceed.
 	Error string `protobuf:"bytes,6,opt,name=error,proto3" json:"error,omitempty"`
 	// from_chunkserver and to_chunkserver are the source and destination of a replica move.
 	FromChunkserver uint64 `protobuf:"varint,7,opt,name=from_chunkserver,json=fromChunkserver,proto3" json:"from_chunkserver,omitempty"`
 	ToChunkserver   uint64 `protobuf:"varint,8,opt,name=to_chunkserver,json=toChunkserver,proto3" json:"to_chunkserver,omitempty"`
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
+	// transfer is set for the kinds rebuild, replicas, drain and rebalance.
+	Transfer      *Transfer `protobuf:"bytes,70,opt,name=transfer,proto3" json:"transfer,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Task) Reset() {
@@ -964,6 +968,97 @@ func (x *Task) GetToChunkserver() uint64 {
 	return 0
 }
 
+func (x *Task) GetTransfer() *Transfer {
+	if x != nil {
+		return x.Transfer
+	}
+	return nil
+}
+
+// Transfer is the progress of a task that copies many replicas. After a metaserver failover it starts again, with the
+// remaining work as its total.
+type Transfer struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// done_bytes have been copied. They never decrease.
+	DoneBytes uint64 `protobuf:"varint,1,opt,name=done_bytes,json=doneBytes,proto3" json:"done_bytes,omitempty"`
+	// total_bytes is an estimate, which changes as hosts write and disks fail.
+	TotalBytes uint64 `protobuf:"varint,2,opt,name=total_bytes,json=totalBytes,proto3" json:"total_bytes,omitempty"`
+	// bytes_per_second is the average rate of the last minute, or 0 if it is not known.
+	BytesPerSecond uint64 `protobuf:"varint,3,opt,name=bytes_per_second,json=bytesPerSecond,proto3" json:"bytes_per_second,omitempty"`
+	// seconds_left is the remaining time at that rate, or 0 if it is not known.
+	SecondsLeft uint64 `protobuf:"varint,4,opt,name=seconds_left,json=secondsLeft,proto3" json:"seconds_left,omitempty"`
+	// replicas_left is the number of replicas that are still to be copied or deleted. For a rebalance it counts only the
+	// moves that are known.
+	ReplicasLeft  uint32 `protobuf:"varint,5,opt,name=replicas_left,json=replicasLeft,proto3" json:"replicas_left,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Transfer) Reset() {
+	*x = Transfer{}
+	mi := &file_api_meta_v1_watch_proto_msgTypes[13]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Transfer) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Transfer) ProtoMessage() {}
+
+func (x *Transfer) ProtoReflect() protoreflect.Message {
+	mi := &file_api_meta_v1_watch_proto_msgTypes[13]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Transfer.ProtoReflect.Descriptor instead.
+func (*Transfer) Descriptor() ([]byte, []int) {
+	return file_api_meta_v1_watch_proto_rawDescGZIP(), []int{13}
+}
+
+func (x *Transfer) GetDoneBytes() uint64 {
+	if x != nil {
+		return x.DoneBytes
+	}
+	return 0
+}
+
+func (x *Transfer) GetTotalBytes() uint64 {
+	if x != nil {
+		return x.TotalBytes
+	}
+	return 0
+}
+
+func (x *Transfer) GetBytesPerSecond() uint64 {
+	if x != nil {
+		return x.BytesPerSecond
+	}
+	return 0
+}
+
+func (x *Transfer) GetSecondsLeft() uint64 {
+	if x != nil {
+		return x.SecondsLeft
+	}
+	return 0
+}
+
+func (x *Transfer) GetReplicasLeft() uint32 {
+	if x != nil {
+		return x.ReplicasLeft
+	}
+	return 0
+}
+
 var File_api_meta_v1_watch_proto protoreflect.FileDescriptor
 
 const file_api_meta_v1_watch_proto_rawDesc = "" +
@@ -1031,7 +1126,7 @@ const file_api_meta_v1_watch_proto_rawDesc = "" +
 	"\bcapacity\x18\x05 \x01(\x04R\bcapacity\"\x12\n" +
 	"\x10ListTasksRequest\"<\n" +
 	"\x0eListTasksReply\x12*\n" +
-	"\x05tasks\x18\x01 \x03(\v2\x14.ashlar.meta.v1.TaskR\x05tasks\"\xee\x01\n" +
+	"\x05tasks\x18\x01 \x03(\v2\x14.ashlar.meta.v1.TaskR\x05tasks\"\xa4\x02\n" +
 	"\x04Task\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\tR\x04kind\x12\x18\n" +
 	"\asubject\x18\x02 \x01(\tR\asubject\x12\x12\n" +
@@ -1040,7 +1135,16 @@ const file_api_meta_v1_watch_proto_rawDesc = "" +
 	"\x0fstarted_unix_ms\x18\x05 \x01(\x03R\rstartedUnixMs\x12\x14\n" +
 	"\x05error\x18\x06 \x01(\tR\x05error\x12)\n" +
 	"\x10from_chunkserver\x18\a \x01(\x04R\x0ffromChunkserver\x12%\n" +
-	"\x0eto_chunkserver\x18\b \x01(\x04R\rtoChunkserverB5Z3github.com/ashlar-storage/ashlar/api/meta/v1;metav1b\x06proto3"
+	"\x0eto_chunkserver\x18\b \x01(\x04R\rtoChunkserver\x124\n" +
+	"\btransfer\x18F \x01(\v2\x18.ashlar.meta.v1.TransferR\btransfer\"\xbc\x01\n" +
+	"\bTransfer\x12\x1d\n" +
+	"\n" +
+	"done_bytes\x18\x01 \x01(\x04R\tdoneBytes\x12\x1f\n" +
+	"\vtotal_bytes\x18\x02 \x01(\x04R\n" +
+	"totalBytes\x12(\n" +
+	"\x10bytes_per_second\x18\x03 \x01(\x04R\x0ebytesPerSecond\x12!\n" +
+	"\fseconds_left\x18\x04 \x01(\x04R\vsecondsLeft\x12#\n" +
+	"\rreplicas_left\x18\x05 \x01(\rR\freplicasLeftB5Z3github.com/ashlar-storage/ashlar/api/meta/v1;metav1b\x06proto3"
 
 var (
 	file_api_meta_v1_watch_proto_rawDescOnce sync.Once
@@ -1054,7 +1158,7 @@ func file_api_meta_v1_watch_proto_rawDescGZIP() []byte {
 	return file_api_meta_v1_watch_proto_rawDescData
 }
 
-var file_api_meta_v1_watch_proto_msgTypes = make([]protoimpl.MessageInfo, 13)
+var file_api_meta_v1_watch_proto_msgTypes = make([]protoimpl.MessageInfo, 14)
 var file_api_meta_v1_watch_proto_goTypes = []any{
 	(*Alarm)(nil),              // 0: ashlar.meta.v1.Alarm
 	(*Links)(nil),              // 1: ashlar.meta.v1.Links
@@ -1069,6 +1173,7 @@ var file_api_meta_v1_watch_proto_goTypes = []any{
 	(*ListTasksRequest)(nil),   // 10: ashlar.meta.v1.ListTasksRequest
 	(*ListTasksReply)(nil),     // 11: ashlar.meta.v1.ListTasksReply
 	(*Task)(nil),               // 12: ashlar.meta.v1.Task
+	(*Transfer)(nil),           // 13: ashlar.meta.v1.Transfer
 }
 var file_api_meta_v1_watch_proto_depIdxs = []int32{
 	2,  // 0: ashlar.meta.v1.Links.broken:type_name -> ashlar.meta.v1.BrokenLink
@@ -1079,11 +1184,12 @@ var file_api_meta_v1_watch_proto_depIdxs = []int32{
 	4,  // 5: ashlar.meta.v1.ShowFiguresReply.total:type_name -> ashlar.meta.v1.Figures
 	4,  // 6: ashlar.meta.v1.NamedFigures.figures:type_name -> ashlar.meta.v1.Figures
 	12, // 7: ashlar.meta.v1.ListTasksReply.tasks:type_name -> ashlar.meta.v1.Task
-	8,  // [8:8] is the sub-list for method output_type
-	8,  // [8:8] is the sub-list for method input_type
-	8,  // [8:8] is the sub-list for extension type_name
-	8,  // [8:8] is the sub-list for extension extendee
-	0,  // [0:8] is the sub-list for field type_name
+	13, // 8: ashlar.meta.v1.Task.transfer:type_name -> ashlar.meta.v1.Transfer
+	9,  // [9:9] is the sub-list for method output_type
+	9,  // [9:9] is the sub-list for method input_type
+	9,  // [9:9] is the sub-list for extension type_name
+	9,  // [9:9] is the sub-list for extension extendee
+	0,  // [0:9] is the sub-list for field type_name
 }
 
 func init() { file_api_meta_v1_watch_proto_init() }
@@ -1097,7 +1203,7 @@ func file_api_meta_v1_watch_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_api_meta_v1_watch_proto_rawDesc), len(file_api_meta_v1_watch_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   13,
+			NumMessages:   14,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -5,6 +5,7 @@ package apierr
 import (
 	"errors"
 	"fmt"
+	"strings"
 )
 
 // Kind classifies an Error.
@@ -57,4 +58,15 @@ func FormatBytes(n uint64) string {
 		}
 	}
 	return fmt.Sprintf("%d bytes", n)
+}
+
+// RoundBytes formats a size with at most one decimal, in the largest binary unit that it reaches.
+func RoundBytes(n uint64) string {
+	size, unit := float64(n), " bytes"
+	for _, u := range []string{"KiB", "MiB", "GiB", "TiB", "PiB"} {
+		if size >= 1024 {
+			size, unit = size/1024, u
+		}
+	}
+	return strings.TrimSuffix(fmt.Sprintf("%.1f", size), ".0") + unit
 }

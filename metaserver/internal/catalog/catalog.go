@@ -27,6 +27,9 @@ const (
 type Space interface {
 	// Candidates returns the copysets of a pool, and whether the pool exists.
 	Candidates(pool string) ([]placement.Candidate, bool)
+	// Overcommit returns a pool's limit on the provisioned size, and the usable capacity of which it is a multiple. The
+	// ratio is 0 if there is no limit.
+	Overcommit(pool string) (ratio float64, capacity uint64)
 	// LastVolume returns the highest volume id for which any copyset has data.
 	LastVolume() layout.VolumeID
 	// NearlyFull returns the disks that are nearly full.

@@ -89,6 +89,7 @@ func (r *rig) Candidates(string) (rooms []placement.Candidate, known bool) {
 	return rooms, true
 }
 func (r *rig) Holding(layout.VolumeID) []layout.CopysetID       { return nil }
+func (r *rig) Overcommit(string) (float64, uint64)              { return 0, 0 }
 func (r *rig) LastVolume() layout.VolumeID                      { return 0 }
 func (r *rig) FullDisk([]layout.CopysetID) layout.ChunkserverID { return 0 }
 func (r *rig) Held(layout.VolumeID, []layout.CopysetID) placement.DiskBytes {

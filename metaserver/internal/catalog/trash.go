@@ -216,7 +216,7 @@ func (t *Trash) Undelete(ctx context.Context, which, as, request string) (*Volum
 		if _, taken := t.cat.Volumes.mu.names[next.Name]; taken {
 			return apierr.New(apierr.Exists, "volume %q already exists: undelete this one under another name (ashlar volume undelete %s --as NAME)", next.Name, which)
 		}
-		if err := t.cat.Volumes.checkLimit(); err != nil {
+		if err := cmp.Or(t.cat.Volumes.checkLimit(), t.cat.Volumes.checkOvercommit(old.Pool, old.Size)); err != nil {
 			return err
 		}
 		rec = &next

@@ -272,6 +272,9 @@ func (vs *Volumes) vacant(name, request string) (*VolumeRecord, error) {
 
 // add assigns a new volume its id and identity, and adds it to x.
 func (vs *Volumes) add(x *metastore.Tx, rec *VolumeRecord) error {
+	if err := vs.checkOvercommit(rec.Pool, rec.Size); err != nil {
+		return err
+	}
 	ids := vs.cat.ids.In(x)
 	rec.ID = max(ids.Volume, vs.cat.o.Space.LastVolume()+1)
 	rec.Access, rec.Rights, rec.CreatedUnixMs = firstAccess, firstAccess, vs.cat.o.Now().UnixMilli()
@@ -355,6 +358,11 @@ func (vs *Volumes) Resize(ctx context.Context, name string, size uint64) (*Volum
 			return nil
 		case int64(size) < old.Size:
 			return apierr.New(apierr.Invalid, "volume %q is %s and cannot shrink, because hosts would lose data", name, apierr.FormatBytes(uint64(old.Size)))
+		}
+		if old.DataEnd == 0 { // otherwise the volume regains a size that a metadata restore has lost
+			if err := vs.checkOvercommit(old.Pool, int64(size)-old.Size); err != nil {
+				return err
+			}
 		}
 		next := *old
 		if next.Size = int64(size); next.Size >= next.DataEnd {

@@ -28,7 +28,10 @@ func Volume(name string) error { return plain("volume", name) }
 // Snapshot checks the name of a snapshot.
 func Snapshot(name string) error { return plain("snapshot", name) }
 
-// plain checks a volume or snapshot name. kind is used in the error.
+// Pool checks the name of a new pool.
+func Pool(name string) error { return plain("pool", name) }
+
+// plain checks a volume, snapshot or pool name. kind is used in the error.
 func plain(kind, name string) error {
 	switch {
 	case name == "":

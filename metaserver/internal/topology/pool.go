@@ -72,7 +72,7 @@ func (ps *Pools) derive() {
 		if votes[c.rec.Pool] == nil {
 			votes[c.rec.Pool] = map[int]int{}
 		}
-		votes[c.rec.Pool][settledVoters(c.rec)]++
+		votes[c.rec.Pool][SettledVoters(c.rec)]++
 	}
 	for name, copysets := range votes {
 		p, most := Pool{Name: name, Replicas: ps.t.o.Arrange.Replicas}, 1
@@ -89,8 +89,8 @@ func (ps *Pools) derive() {
 	}
 }
 
-// settledVoters returns the number of voters that a copyset will have when its operation has ended.
-func settledVoters(rec *placement.Copyset) (n int) {
+// SettledVoters returns the number of voters that a copyset will have when its operation has ended.
+func SettledVoters(rec *placement.Copyset) (n int) {
 	var op placement.Operation
 	if rec.Op != nil {
 		op = *rec.Op

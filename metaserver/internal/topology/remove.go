@@ -29,9 +29,7 @@ func (ss *Chunkservers) Remove(ctx context.Context, id layout.ChunkserverID) err
 		if err := ss.removable(s); err != nil {
 			return err
 		}
-		x.Delete(chunkserverTable, key(uint64(id)))
-		x.Put(removalTable, key(uint64(id)), removal{ID: id, RemovedUnixMs: ss.t.o.Now().UnixMilli()})
-		x.Apply(func() { ss.drop(s) })
+		ss.remove(x, s)
 		return nil
 	})
 	if err != nil {
@@ -41,6 +39,14 @@ func (ss *Chunkservers) Remove(ctx context.Context, id layout.ChunkserverID) err
 	ss.t.o.Changed()
 	ss.t.wake()
 	return nil
+}
+
+// remove adds the removal of a chunkserver to x.
+func (ss *Chunkservers) remove(x *metastore.Tx, s *server) {
+	id := s.rec.ID
+	x.Delete(chunkserverTable, key(uint64(id)))
+	x.Put(removalTable, key(uint64(id)), removal{ID: id, RemovedUnixMs: ss.t.o.Now().UnixMilli()})
+	x.Apply(func() { ss.drop(s) })
 }
 
 // removable returns why a chunkserver cannot be removed, or nil if it can.

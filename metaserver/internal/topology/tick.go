@@ -52,6 +52,8 @@ func (t *Topology) wake() {
 // Tick applies the changes since the last call. It marks chunkservers without heartbeats as down, updates the records
 // that are behind the reports, and starts replacements. Any error comes from the store.
 func (t *Topology) Tick(ctx context.Context) error {
+	t.ticking.Lock()
+	defer t.ticking.Unlock()
 	t.downs()
 	t.planner.look()
 	if err := t.Pools.storeDerived(ctx); err != nil {

@@ -5,6 +5,7 @@ import (
 	"crypto/rand"
 	"fmt"
 	mrand "math/rand/v2"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -109,6 +110,8 @@ type Topology struct {
 	// w serializes the updates of all parts.
 	w   *metastore.Writer
 	ids *metastore.IDs[ids]
+	// ticking is held during Tick, and while copysets are deleted. Lock order: ticking, then the Writer.
+	ticking sync.Mutex
 	// kick wakes Run.
 	kick chan struct{}
 	// foreign is the cluster id of the last chunkserver that called from another cluster, or nil.

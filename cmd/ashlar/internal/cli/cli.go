@@ -31,7 +31,7 @@ import "github.com/spf13/cobra"
 func Commands() []*cobra.Command {
 	return []*cobra.Command{
 		volumeCommand(), targetCommand(), sessionCommand(), topCommand(),
-		clusterCommand(), chunkserverCommand(), gatewayCommand(), copysetCommand(),
+		clusterCommand(), poolCommand(), chunkserverCommand(), gatewayCommand(), copysetCommand(),
 		machineCommand(), userCommand(), contextCommand(),
 	}
 }

@@ -36,12 +36,12 @@ var argCompleters = map[string]completer{
 	"NAME|ID": deletedVolumeNames, "MACHINE": machineNames, "USER": userNames, "CONTEXT": contextNames,
 	"VOLUME": volumeNames, "[VOLUME]": volumeNames, "VOLUME[,VOLUME...]": volumeNames, "[VOLUME[,VOLUME...]]": volumeNames,
 	"VOLUME@NAME": snapshotNames, "VOLUME[,VOLUME...]@NAME": snapshotNames,
-	"SETTING": fixedValues("access", "encrypt-data"),
+	"POOL": poolNames, "SETTING": fixedValues("access", "encrypt-data"),
 }
 
 // flagCompleters holds the completers for flags, keyed by command and flag name, or by flag name alone.
 var flagCompleters = map[string]completer{
-	"volume": volumeNames, "target": targetNames, "gateway": gatewayNames,
+	"volume": volumeNames, "target": targetNames, "gateway": gatewayNames, "pool": poolNames, "replicas": fixedValues("1", "3", "5", "7"),
 	"deny initiator": initiatorNames, "unmap lun": lunNumbers, "unbind from": boundHosts, "replace-peer peer": peerIDs, "replace-peer to": chunkserverIDs,
 	"diff from": snapshotsOf, "diff to": snapshotsOf, "rollback to": snapshotsOf, "create format": fixedValues("raw", "qcow2"),
 	"commands": fixedValues("linux", "windows", "esxi", "qemu"), "output": fixedValues("table", "json"), "context": contextNames,

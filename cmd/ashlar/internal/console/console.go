@@ -247,6 +247,7 @@ func (c *Console) routes() http.Handler {
 		"/trash":   {name: "trash", show: trash, actions: actions{"undelete": undelete}},
 		"/hosts":   {name: "hosts", show: hostsPage},
 		"/cluster": {name: "cluster", show: cluster, actions: actions{"drain": drain}},
+		"/pools":   {name: "pools", show: poolsPage, actions: actions{"create": createPool, "set": setPool, "delete": deletePool}},
 		"/charts":  {name: "charts", show: chartsPage},
 		"/work":    {name: "work", show: tasksPage},
 		"/users":   {name: "users", show: users, actions: actions{"create": createUser, "remove": removeUser}},

@@ -63,6 +63,7 @@ func capital(s string) string {
 // flagsToForms rewrites advice about command-line flags in a metaserver's errors into advice for the console. It also
 // covers the wording of older metaservers.
 var flagsToForms = strings.NewReplacer(
+	"To confirm, pass --force", "To confirm, type the pool name in the form",
 	"pass --attached", "choose “Hosts may stay logged in”",
 	"give --attached", "choose “Hosts may stay logged in”",
 	"add --replace, which revokes the old token", "remove the user and create it again",

@@ -88,6 +88,7 @@ var successMessages = map[string]string{
 	"unbind": "Host unbound.", "delete": "Volume moved to the trash.", "purge": "Volume deleted permanently.",
 	"unbind-pending": "Host unbound. Some copysets have no quorum, so writes that were in flight may still take effect there.",
 	"undeleted":      "Volume restored.", "drain": "Drain started. The Tasks page shows its progress.", "undrain": "Drain canceled.",
+	"pool-created": "Pool created.", "pool-set": "Pool changed.", "pool-deleted": "Pool deleted.",
 	"removed": "User removed.", "password": "Password set.",
 }
 

@@ -1,0 +1,44 @@
+package adminapi
+
+import (
+	"fmt"
+	"strconv"
+
+	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+)
+
+// ParseRatio parses an overcommit limit. It returns 0 for "none".
+func ParseRatio(text string) (float64, error) {
+	if text == "none" {
+		return 0, nil
+	}
+	ratio, err := strconv.ParseFloat(text, 64)
+	if err != nil || !(ratio >= 0) {
+		return 0, fmt.Errorf("%q is not an overcommit limit: expected a ratio such as 1.5, or none", text)
+	}
+	return ratio, nil
+}
+
+// Overcommit formats a pool's provisioned size as a multiple of its usable capacity, with the limit if there is one.
+func Overcommit(p *metav1.Pool) string {
+	text := "-"
+	if p.GetUsableCapacity() > 0 {
+		text = fmt.Sprintf("%.2f", float64(p.GetProvisioned())/float64(p.GetUsableCapacity()))
+	}
+	if p.GetOvercommitMax() > 0 {
+		text += fmt.Sprintf(" (limit %g)", p.GetOvercommitMax())
+	}
+	return text
+}
+
+// PoolCopysets formats the number of a pool's copysets, and of those that differ from its replica count.
+func PoolCopysets(p *metav1.Pool) string {
+	text := fmt.Sprint(p.GetCopysets())
+	if n := p.GetCopysetsBelow(); n > 0 {
+		text += fmt.Sprintf(", %d with fewer replicas", n)
+	}
+	if n := p.GetCopysetsAbove(); n > 0 {
+		text += fmt.Sprintf(", %d with more replicas", n)
+	}
+	return text
+}

@@ -1,0 +1,198 @@
+package cli
+
+import (
+	"context"
+	"errors"
+	"io"
+
+	"github.com/spf13/cobra"
+
+	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/adminapi"
+	"github.com/ashlar-storage/ashlar/cmd/ashlar/internal/format"
+)
+
+// poolOut is a pool in JSON. See metav1.Pool for the fields.
+type poolOut struct {
+	Name                string   `json:"name"`
+	UsableFreeBytes     uint64   `json:"usable_free_bytes"`
+	UsableCapacityBytes uint64   `json:"usable_capacity_bytes"`
+	ProvisionedBytes    uint64   `json:"provisioned_bytes"`
+	OvercommitMax       float64  `json:"overcommit_max"`
+	Replicas            uint32   `json:"replicas"`
+	Explicit            bool     `json:"explicit"`
+	Zones               []string `json:"zones"`
+	Chunkservers        uint32   `json:"chunkservers"`
+	Volumes             uint32   `json:"volumes"`
+	Copysets            uint32   `json:"copysets"`
+	CopysetsBelow       uint32   `json:"copysets_below"`
+	CopysetsAbove       uint32   `json:"copysets_above"`
+	Warnings            []string `json:"warnings"`
+}
+
+func newPoolOut(p *metav1.Pool) poolOut {
+	return poolOut{
+		Name: p.GetName(), UsableFreeBytes: p.GetUsableFree(), UsableCapacityBytes: p.GetUsableCapacity(), ProvisionedBytes: p.GetProvisioned(),
+		OvercommitMax: p.GetOvercommitMax(), Replicas: p.GetReplicas(), Explicit: p.GetExplicit(), Zones: orEmpty(p.GetZones()),
+		Chunkservers: p.GetChunkservers(), Volumes: p.GetVolumes(), Copysets: p.GetCopysets(), CopysetsBelow: p.GetCopysetsBelow(),
+		CopysetsAbove: p.GetCopysetsAbove(), Warnings: orEmpty(p.GetWarnings()),
+	}
+}
+
+func (s *session) printPool(p *metav1.Pool) error {
+	return s.Print(newPoolOut(p), func(w io.Writer) {
+		writeField(w, "Name", p.GetName())
+		writeField(w, "Usable space", format.Size(p.GetUsableFree())+" free of "+format.Size(p.GetUsableCapacity()))
+		writeField(w, "Provisioned", format.Size(p.GetProvisioned()))
+		writeField(w, "Overcommit", adminapi.Overcommit(p))
+		writeField(w, "Replicas", p.GetReplicas())
+		writeField(w, "Zones", format.List(p.GetZones()))
+		writeField(w, "Chunkservers", p.GetChunkservers())
+		writeField(w, "Volumes", p.GetVolumes())
+		writeField(w, "Copysets", adminapi.PoolCopysets(p))
+		for _, text := range p.GetWarnings() {
+			writeField(w, "Warning", text)
+		}
+	})
+}
+
+func poolCommand() *cobra.Command {
+	return newGroup("pool", "Manage pools and their replica counts", poolList(), poolShow(), poolCreate(), poolSet(), poolDelete())
+}
+
+func poolNames(ctx context.Context, a completionClient, _ []string) ([]string, error) {
+	r, err := a.ListPools(ctx, &metav1.ListPoolsRequest{})
+	return collect(r.GetPools(), (*metav1.Pool).GetName), err
+}
+
+func poolList() *cobra.Command {
+	c := newCommand("list", "List pools", cobra.NoArgs, func(ctx context.Context, s *session, _ []string) error {
+		r, err := s.Admin.ListPools(ctx, &metav1.ListPoolsRequest{})
+		if err != nil {
+			return err
+		}
+		out := []poolOut{}
+		for _, p := range r.GetPools() {
+			out = append(out, newPoolOut(p))
+		}
+		return s.Print(out, func(w io.Writer) {
+			writeRow(w, "NAME", "USABLE FREE", "USABLE CAPACITY", "PROVISIONED", "OVERCOMMIT", "REPLICAS", "ZONES", "CHUNKSERVERS", "COPYSETS")
+			for _, p := range r.GetPools() {
+				writeRow(w, p.GetName(), format.Size(p.GetUsableFree()), format.Size(p.GetUsableCapacity()), format.Size(p.GetProvisioned()),
+					adminapi.Overcommit(p), p.GetReplicas(), len(p.GetZones()), p.GetChunkservers(), adminapi.PoolCopysets(p))
+			}
+		})
+	})
+	c.Long = c.Short + `.
+
+A pool is a group of chunkservers with a replica count. Usable free space is
+what hosts can still write, given the replicas and zones. Overcommit is the size
+of the volumes as a multiple of the usable capacity.`
+	c.Example = "  ashlar pool list"
+	return c
+}
+
+func poolShow() *cobra.Command {
+	c := newCommand("show POOL", "Show a pool", cobra.ExactArgs(1), func(ctx context.Context, s *session, args []string) error {
+		p, err := s.Admin.ShowPool(ctx, &metav1.ShowPoolRequest{Name: args[0]})
+		if err != nil {
+			return err
+		}
+		return s.printPool(p)
+	})
+	c.Example = "  ashlar pool show default"
+	return c
+}
+
+// overcommitUsage is the help of --overcommit-max.
+const overcommitUsage = "limit the size of all volumes to `RATIO` times the usable capacity, or none"
+
+func poolCreate() *cobra.Command {
+	q := &metav1.CreatePoolRequest{}
+	var ratio string
+	var c *cobra.Command
+	c = newCommand("create POOL", "Create a pool", cobra.ExactArgs(1), func(ctx context.Context, s *session, args []string) (err error) {
+		if c.Flags().Changed("replicas") && q.GetReplicas() == 0 {
+			return errors.New("--replicas 0: expected 1, 3, 5 or 7")
+		}
+		if q.OvercommitMax, err = adminapi.ParseRatio(ratio); err != nil {
+			return err
+		}
+		q.Name = args[0]
+		p, err := s.Admin.CreatePool(ctx, q)
+		if err != nil {
+			return err
+		}
+		return s.printPool(p)
+	})
+	c.Long = c.Short + `.
+
+Then start chunkservers whose setting "pool" names it. A chunkserver that names
+an unknown pool also creates it, with the metaserver's setting "replicas".`
+	c.Example = "  ashlar pool create fast --replicas 3\n  ashlar pool create scratch --replicas 1 --overcommit-max 2"
+	c.Flags().Uint32Var(&q.Replicas, "replicas", 0, "keep `N` replicas: 1, 3, 5 or 7 (default: the metaserver's setting)")
+	c.Flags().StringVar(&ratio, "overcommit-max", "none", overcommitUsage)
+	return c
+}
+
+func poolSet() *cobra.Command {
+	q := &metav1.SetPoolRequest{}
+	var replicas uint32
+	var ratio string
+	var c *cobra.Command
+	c = newCommand("set POOL", "Change the replica count or overcommit limit of a pool", cobra.ExactArgs(1),
+		func(ctx context.Context, s *session, args []string) error {
+			if q.Name = args[0]; c.Flags().Changed("replicas") {
+				q.Replicas = &replicas
+			}
+			if c.Flags().Changed("overcommit-max") {
+				limit, err := adminapi.ParseRatio(ratio)
+				if err != nil {
+					return err
+				}
+				q.OvercommitMax = &limit
+			}
+			if q.Replicas == nil && q.OvercommitMax == nil {
+				return errors.New("nothing to change: specify --replicas N or --overcommit-max RATIO")
+			}
+			p, err := s.Admin.SetPool(ctx, q)
+			if err != nil {
+				return err
+			}
+			if q.Replicas != nil && p.GetCopysetsBelow()+p.GetCopysetsAbove() > 0 {
+				s.Err.Note("the copysets change in the background: see ashlar cluster tasks")
+			}
+			return s.printPool(p)
+		})
+	c.Long = c.Short + `.
+
+Replicas are added or deleted in the background, while I/O continues. Each needs
+a zone of its own. Lowering the count reduces the number of failures that the
+data survives, and requires --force.
+
+The overcommit limit applies when a volume is created, resized, cloned, imported
+or undeleted. Existing volumes and their writes are not affected.`
+	c.Example = "  ashlar pool set default --replicas 3\n  ashlar pool set scratch --replicas 1 --force\n  ashlar pool set default --overcommit-max 1.5"
+	c.Flags().Uint32Var(&replicas, "replicas", 0, "keep `N` replicas: 1, 3, 5 or 7")
+	c.Flags().StringVar(&ratio, "overcommit-max", "", overcommitUsage)
+	c.Flags().BoolVar(&q.Force, "force", false, "confirm that replicas are deleted")
+	return c
+}
+
+func poolDelete() *cobra.Command {
+	q := &metav1.DeletePoolRequest{}
+	c := newCommand("delete POOL", "Delete a pool that has no volumes", cobra.ExactArgs(1), func(ctx context.Context, s *session, args []string) error {
+		q.Name = args[0]
+		if _, err := s.Admin.DeletePool(ctx, q); err != nil {
+			return err
+		}
+		return s.printDeleted("pool", args[0])
+	})
+	c.Long = c.Short + `.
+
+Purge the pool's volumes, then stop its chunkservers. They are removed with the
+pool, and their data directories cannot be used again.`
+	c.Example = "  ashlar pool delete scratch --force"
+	c.Flags().BoolVar(&q.Force, "force", false, "confirm that the pool's chunkservers are removed")
+	return c
+}

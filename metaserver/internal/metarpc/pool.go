@@ -1,0 +1,78 @@
+package metarpc
+
+import (
+	"context"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/topology"
+	"github.com/ashlar-storage/ashlar/storage/level"
+)
+
+// poolFeature names the feature in the error of requireLevel.
+const poolFeature = "changes to pools"
+
+func (a *adminServer) ListPools(ctx context.Context, _ *metav1.ListPoolsRequest) (*metav1.ListPoolsReply, error) {
+	return &metav1.ListPoolsReply{Pools: a.s.view(ctx).Pools()}, nil
+}
+
+func (a *adminServer) ShowPool(ctx context.Context, r *metav1.ShowPoolRequest) (*metav1.Pool, error) {
+	for _, p := range a.s.view(ctx).Pools() {
+		if p.GetName() == r.GetName() {
+			return p, nil
+		}
+	}
+	return nil, topology.NoPool(r.GetName())
+}
+
+func (a *adminServer) CreatePool(ctx context.Context, r *metav1.CreatePoolRequest) (*metav1.Pool, error) {
+	q := topology.PoolChange{Name: r.GetName(), OvercommitMax: new(r.GetOvercommitMax()), Create: true}
+	if r.GetReplicas() != 0 {
+		q.Replicas = new(int(r.GetReplicas()))
+	}
+	return a.changePool(ctx, q)
+}
+
+func (a *adminServer) SetPool(ctx context.Context, r *metav1.SetPoolRequest) (*metav1.Pool, error) {
+	q := topology.PoolChange{Name: r.GetName(), OvercommitMax: r.OvercommitMax, Force: r.GetForce()}
+	if r.Replicas != nil {
+		q.Replicas = new(int(r.GetReplicas()))
+	}
+	return a.changePool(ctx, q)
+}
+
+func (a *adminServer) changePool(ctx context.Context, q topology.PoolChange) (*metav1.Pool, error) {
+	pools := termOf(ctx).Topology.Pools
+	if err := a.s.requireLevel(ctx, level.Pools, poolFeature, func() error { return pools.Check(q) }); err != nil {
+		return nil, err
+	}
+	if err := pools.Change(ctx, q); err != nil && !alreadyApplied(ctx, err) {
+		return nil, err
+	}
+	p, err := a.ShowPool(ctx, &metav1.ShowPoolRequest{Name: q.Name})
+	if err != nil {
+		return nil, status.Errorf(codes.Aborted, "the call succeeded, but pool %q has been deleted since: see ashlar pool list", q.Name)
+	}
+	return p, nil
+}
+
+func (a *adminServer) DeletePool(ctx context.Context, r *metav1.DeletePoolRequest) (*metav1.DeletePoolReply, error) {
+	t, name := termOf(ctx), r.GetName()
+	// Most of Delete's transactions do not carry the call's name, so a late retry must not reach them.
+	if c, _ := ctx.Value(namedCallKey{}).(namedCall); t.Applied(c.Request) {
+		return &metav1.DeletePoolReply{}, nil
+	}
+	check := func() error {
+		return t.Catalog.Volumes.WhileEmpty(ctx, name, func() error { return t.Topology.Pools.CheckDelete(name, r.GetForce()) })
+	}
+	if err := a.s.requireLevel(ctx, level.Pools, poolFeature, check); err != nil {
+		return nil, err
+	}
+	err := t.Catalog.Volumes.WhileEmpty(ctx, name, func() error { return t.Topology.Pools.Delete(ctx, name, r.GetForce()) })
+	if err != nil && !alreadyApplied(ctx, err) {
+		return nil, err
+	}
+	return &metav1.DeletePoolReply{}, nil
+}
