@@ -180,6 +180,7 @@ func (s *Server) beatConfig(p *parts) heartbeat.Config {
 		Scrub:     func() scrub.State { return p.scrub.State() },
 		Confirmed: func() { p.host.ConfirmDir() },
 		Addresses: func(a map[layout.ChunkserverID]string) { p.net.SetAddresses(a) },
+		Lost:      func(ids []layout.ChunkserverID) { p.net.Refuse(ids) },
 		Digest: func(id layout.CopysetID) *digest.Result {
 			last, _ := p.digests.Last(id)
 			return last
@@ -211,6 +212,7 @@ func (s *Server) open(p *parts, lis net.Listener) (err error) {
 		return err
 	}
 	p.net = peernet.New(peernet.Config{Cluster: cluster, Self: id, Identity: s.opts.Identity, Pace: newImagePace(p, &s.cfg), Logger: s.log})
+	p.net.Refuse(p.id.Lost())
 	mcfg := multiraft.Default()
 	mcfg.Self, mcfg.Log, mcfg.Store, mcfg.Transport, mcfg.Logger = id, p.log, p.store, p.net, s.log
 	mcfg.Exact, mcfg.Clock = p.net.Exact, clock.New().Now

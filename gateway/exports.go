@@ -99,6 +99,9 @@ func newDirectory(m *metav1.Exports) chunkclient.Directory {
 		Members:   map[layout.CopysetID][]layout.ChunkserverID{},
 		Addresses: map[layout.ChunkserverID]string{},
 	}
+	for _, id := range m.GetLostChunkservers() {
+		d.Lost = append(d.Lost, layout.ChunkserverID(id))
+	}
 	for _, c := range m.GetChunkservers() {
 		d.Addresses[layout.ChunkserverID(c.GetId())] = c.GetAddress()
 	}

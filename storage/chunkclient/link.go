@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/ashlar-storage/ashlar/storage/chunkwire"
+	"github.com/ashlar-storage/ashlar/storage/layout"
 	"github.com/ashlar-storage/ashlar/storage/stream"
 	"github.com/ashlar-storage/ashlar/storage/trust"
 )
@@ -69,9 +70,10 @@ type batch struct {
 	requests int
 }
 
-// dial creates a link. It connects in the background, and keeps retrying while the chunkserver is down.
-func (r *Router) dial(address string) (Link, error) {
-	h := stream.Hello{Purpose: stream.Chunk}
+// dial creates a link. It connects in the background, and keeps retrying while the chunkserver is down. If cs is not 0,
+// any other chunkserver at the address refuses the stream.
+func (r *Router) dial(cs layout.ChunkserverID, address string) (Link, error) {
+	h := stream.Hello{Purpose: stream.Chunk, To: cs}
 	copy(h.Cluster[:], r.opts.Cluster)
 	return newLink(r.opts.Identity, address, h), nil
 }

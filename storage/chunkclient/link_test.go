@@ -60,11 +60,17 @@ func (e *echo) do(ctx context.Context, conn *stream.Conn) {
 // serve serves e, and returns the address and how to end it.
 func serve(t *testing.T, e *echo, address string) (string, func()) {
 	t.Helper()
+	return serveAs(t, 0, e, address)
+}
+
+// serveAs is serve for a chunkserver with an id.
+func serveAs(t *testing.T, self layout.ChunkserverID, e *echo, address string) (string, func()) {
+	t.Helper()
 	l, err := net.Listen("tcp", address)
 	if err != nil {
 		t.Fatal(err)
 	}
-	s := stream.NewServer(l, stream.Config{Services: map[stream.Purpose]stream.Service{stream.Chunk: {Max: 1 << 20, Serve: e.do}}})
+	s := stream.NewServer(l, stream.Config{Self: self, Services: map[stream.Purpose]stream.Service{stream.Chunk: {Max: 1 << 20, Serve: e.do}}})
 	ctx, cancel := context.WithCancel(context.Background())
 	var wg sync.WaitGroup
 	wg.Go(func() { _ = s.Run(ctx) })

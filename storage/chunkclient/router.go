@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"math/rand/v2"
 	"slices"
 	"sync"
@@ -41,17 +42,23 @@ type Directory struct {
 	Members map[layout.CopysetID][]layout.ChunkserverID
 	// Addresses are the chunkservers' HOST:PORT.
 	Addresses map[layout.ChunkserverID]string
+	// Lost are the chunkservers that a salvage has removed. The router never uses them again, even if they are still
+	// members, or a later directory does not list them.
+	Lost []layout.ChunkserverID
 }
 
 // Router sends requests to the leaders of copysets.
 type Router struct {
-	opts  Options
-	calls sync.Pool // of cleared *Call
-	mu    struct {
+	opts Options
+	// streams is set unless the caller has replaced Options.Dial.
+	streams bool
+	calls   sync.Pool // of cleared *Call
+	mu      struct {
 		sync.RWMutex
 		dir     Directory
 		leaders map[layout.CopysetID]layout.ChunkserverID
 		links   map[layout.ChunkserverID]*link
+		lost    map[layout.ChunkserverID]bool
 		closed  bool
 	}
 }
@@ -59,6 +66,9 @@ type Router struct {
 type link struct {
 	Link
 	address string
+	// named is set if the stream names its chunkserver. All do once there is a lost chunkserver, which may return at
+	// the address of its replacement.
+	named bool
 }
 
 // NewRouter returns a router with an empty directory.
@@ -66,15 +76,17 @@ func NewRouter(opts Options) *Router {
 	if opts.Attempt == 0 {
 		opts.Attempt = 1500 * time.Millisecond
 	}
-	r := &Router{opts: opts}
-	if opts.Dial == nil {
-		r.opts.Dial = r.dial
+	r := &Router{opts: opts, streams: opts.Dial == nil}
+	if r.streams {
+		r.opts.Dial = func(address string) (Link, error) { return r.dial(0, address) }
 	}
+
 	if opts.Below == nil {
 		r.opts.Below = rand.N[time.Duration]
 	}
 	r.mu.leaders = map[layout.CopysetID]layout.ChunkserverID{}
 	r.mu.links = map[layout.ChunkserverID]*link{}
+	r.mu.lost = map[layout.ChunkserverID]bool{}
 	return r
 }
 
@@ -82,9 +94,9 @@ func NewRouter(opts Options) *Router {
 func (r *Router) SetDirectory(d Directory) {
 	r.mu.Lock()
 	var old []*link
-	r.mu.dir = d
+	r.mu.dir = r.withoutLostLocked(d)
 	for id, l := range r.mu.links {
-		if d.Addresses[id] != l.address {
+		if d.Addresses[id] != l.address || !r.allowedLocked(id, l) {
 			old = append(old, l)
 			delete(r.mu.links, id)
 		}
@@ -93,6 +105,31 @@ func (r *Router) SetDirectory(d Directory) {
 	for _, l := range old {
 		l.Close()
 	}
+}
+
+// withoutLostLocked records the lost chunkservers of d. It forgets them as leaders, and returns d without them as
+// members.
+func (r *Router) withoutLostLocked(d Directory) Directory {
+	for _, cs := range d.Lost {
+		r.mu.lost[cs] = true
+	}
+	if len(r.mu.lost) == 0 {
+		return d
+	}
+	lost := func(cs layout.ChunkserverID) bool { return r.mu.lost[cs] }
+	maps.DeleteFunc(r.mu.leaders, func(_ layout.CopysetID, cs layout.ChunkserverID) bool { return lost(cs) })
+	d.Members = maps.Clone(d.Members)
+	for id, members := range d.Members {
+		if slices.ContainsFunc(members, lost) {
+			d.Members[id] = slices.DeleteFunc(slices.Clone(members), lost)
+		}
+	}
+	return d
+}
+
+// allowedLocked reports whether a link cannot reach a lost chunkserver.
+func (r *Router) allowedLocked(cs layout.ChunkserverID, l *link) bool {
+	return !r.mu.lost[cs] && (l.named || len(r.mu.lost) == 0)
 }
 
 // Close closes all links, which fails all calls.
@@ -136,26 +173,35 @@ func (r *Router) route(id layout.CopysetID, past layout.ChunkserverID) (*link, l
 
 // connect creates the link to a chunkserver, or returns the one that another caller created concurrently.
 func (r *Router) connect(cs layout.ChunkserverID, address string) (*link, error) {
-	made, err := r.opts.Dial(address)
+	r.mu.RLock()
+	l := &link{address: address, named: len(r.mu.lost) > 0}
+	r.mu.RUnlock()
+	var err error
+	if l.named && r.streams {
+		l.Link, err = r.dial(cs, address)
+	} else {
+		l.Link, err = r.opts.Dial(address)
+	}
 	if err != nil {
 		return nil, err
 	}
 	r.mu.Lock()
-	if other := r.mu.links[cs]; other != nil || r.mu.closed {
+	if other := r.mu.links[cs]; other != nil || r.mu.closed || !r.allowedLocked(cs, l) {
 		r.mu.Unlock()
-		made.Close()
+		l.Close()
 		if other == nil {
 			return nil, ErrClosed
 		}
 		return other, nil
 	}
-	l := &link{Link: made, address: address}
+
 	r.mu.links[cs] = l
 	r.mu.Unlock()
 	return l, nil
 }
 
-// setLeader caches cs as the leader of id. If cs is 0, it drops the cached leader if that is still was.
+// setLeader caches cs as the leader of id. If cs is 0, it drops the cached leader if that is still was. A lost
+// chunkserver is never cached, so no hint leads to it.
 func (r *Router) setLeader(id layout.CopysetID, was, cs layout.ChunkserverID) {
 	r.mu.RLock()
 	cur := r.mu.leaders[id]
@@ -164,7 +210,7 @@ func (r *Router) setLeader(id layout.CopysetID, was, cs layout.ChunkserverID) {
 		return
 	}
 	r.mu.Lock()
-	if cs == 0 {
+	if cs == 0 || r.mu.lost[cs] {
 		delete(r.mu.leaders, id)
 	} else {
 		r.mu.leaders[id] = cs

@@ -32,6 +32,8 @@ const (
 	Rebase
 	Detach
 	Fill
+	_
+	Open
 )
 
 // Request is one operation within one chunk.

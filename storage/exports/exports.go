@@ -33,6 +33,9 @@ func Parts(old, now *metav1.Exports) []*metav1.Exports {
 	diff(p, old.GetChunkservers(), now.GetChunkservers(), (*metav1.ChunkserverAddress).GetId, chunkservers, goneChunkservers)
 	diff(p, old.GetGateways(), now.GetGateways(), (*metav1.Gateway).GetId, gateways, goneGateways)
 	diff(p, old.GetReservations(), now.GetReservations(), (*metav1.VolumeReservations).GetVolume, reservations, goneReservations)
+	if lost := now.GetLostChunkservers(); !slices.Equal(old.GetLostChunkservers(), lost) || len(p.out) > 0 && len(lost) > 0 {
+		p.room(len(lost) * keyBytes(uint64(0))).LostChunkservers = lost // the last message of a revision has the whole list
+	}
 	if len(p.out) == 0 && (old == nil || !slices.Equal(old.GetClusterId(), now.GetClusterId())) {
 		p.begin()
 	}
@@ -125,7 +128,7 @@ func (s *Set) Add(m *metav1.Exports) *metav1.Exports {
 		return nil
 	}
 	return &metav1.Exports{
-		Revision: m.GetRevision(), ClusterId: m.GetClusterId(),
+		Revision: m.GetRevision(), ClusterId: m.GetClusterId(), LostChunkservers: m.GetLostChunkservers(),
 		Targets: sorted(s.targets), Volumes: sorted(s.volumes), Copysets: sorted(s.copysets),
 		Chunkservers: sorted(s.chunkservers), Gateways: sorted(s.gateways), Reservations: sorted(s.reservations),
 	}

@@ -111,3 +111,22 @@ func TestWhole(t *testing.T) {
 		t.Errorf("an empty set comes in %d messages", len(first))
 	}
 }
+
+// TestLost: the list of lost chunkservers arrives when only it has changed, and stays when something else has.
+func TestLost(t *testing.T) {
+	var old *metav1.Exports
+	set := Set{}
+	for _, now := range []*metav1.Exports{
+		{}, {LostChunkservers: []uint64{1, 2}}, {LostChunkservers: []uint64{1, 2}, Volumes: []*metav1.Volume{{Id: 1}}},
+		{Volumes: []*metav1.Volume{{Id: 1}}},
+	} {
+		var got *metav1.Exports
+		for _, p := range Parts(old, now) {
+			got = set.Add(p)
+		}
+		if !proto.Equal(got, now) || len(Parts(now, now)) != 0 {
+			t.Errorf("sent %v, received %v", now, got)
+		}
+		old = now
+	}
+}

@@ -207,6 +207,7 @@ var operations = map[chunkv1.Op]Right{
 	chunkv1.Op_OP_COMPARE_AND_WRITE: gateways,
 	chunkv1.Op_OP_ALLOCATION:        gateways,
 	chunkv1.Op_OP_RAISE:             gateways,
+	chunkv1.Op_OP_OPEN:              metaservers,
 	chunkv1.Op_OP_RAISE_ACCESS:      metaservers,
 	chunkv1.Op_OP_DELETE_VOLUME:     metaservers,
 	chunkv1.Op_OP_HOLD:              metaservers,

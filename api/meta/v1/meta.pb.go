@@ -5675,7 +5675,7 @@ type CopysetReport struct {
 	ConfKept bool `protobuf:"varint,16,opt,name=conf_kept,json=confKept,proto3" json:"conf_kept,omitempty"`
 	// usage_kept means that usage is omitted: it is unchanged since the last report, or will be reported later.
 	UsageKept bool `protobuf:"varint,17,opt,name=usage_kept,json=usageKept,proto3" json:"usage_kept,omitempty"`
-	// last_index and last_term identify the last entry of the replica's log. They are sent while it knows no leader.
+	// last_index and last_term identify the last entry of the replica's log. They are 0 if it has no data.
 	LastIndex uint64 `protobuf:"varint,18,opt,name=last_index,json=lastIndex,proto3" json:"last_index,omitempty"`
 	LastTerm  uint64 `protobuf:"varint,19,opt,name=last_term,json=lastTerm,proto3" json:"last_term,omitempty"`
 	// leaderless_ms is the time since the replica last heard from a leader, or was one. If that has not happened since the

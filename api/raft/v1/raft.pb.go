@@ -168,7 +168,9 @@ type ImagePart struct {
 	Data []byte `protobuf:"bytes,8,opt,name=data,proto3" json:"data,omitempty"`
 	// rate_min is the rate in bytes per second below which the receiver must not throttle, whatever its load. 0 leaves it
 	// to the receiver.
-	RateMin       uint64 `protobuf:"varint,9,opt,name=rate_min,json=rateMin,proto3" json:"rate_min,omitempty"`
+	RateMin uint64 `protobuf:"varint,9,opt,name=rate_min,json=rateMin,proto3" json:"rate_min,omitempty"`
+	// chunkserver is the sender, in the first part. Releases below feature level 5 leave it 0.
+	Chunkserver   uint64 `protobuf:"varint,90,opt,name=chunkserver,proto3" json:"chunkserver,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -266,6 +268,13 @@ func (x *ImagePart) GetRateMin() uint64 {
 	return 0
 }
 
+func (x *ImagePart) GetChunkserver() uint64 {
+	if x != nil {
+		return x.Chunkserver
+	}
+	return 0
+}
+
 type InstallReply struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	unknownFields protoimpl.UnknownFields
@@ -316,8 +325,10 @@ type ReadBlocksRequest struct {
 	// content_version is the version of the volume to read, or 0 for the current content. A replica that predates the
 	// field returns the current content, which the caller detects by its checksum.
 	ContentVersion uint64 `protobuf:"varint,9,opt,name=content_version,json=contentVersion,proto3" json:"content_version,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// chunkserver is the sender. Releases below feature level 5 leave it 0.
+	Chunkserver   uint64 `protobuf:"varint,90,opt,name=chunkserver,proto3" json:"chunkserver,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ReadBlocksRequest) Reset() {
@@ -413,6 +424,13 @@ func (x *ReadBlocksRequest) GetContentVersion() uint64 {
 	return 0
 }
 
+func (x *ReadBlocksRequest) GetChunkserver() uint64 {
+	if x != nil {
+		return x.Chunkserver
+	}
+	return 0
+}
+
 type ReadBlocksReply struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Data  []byte                 `protobuf:"bytes,1,opt,name=data,proto3" json:"data,omitempty"`
@@ -420,7 +438,9 @@ type ReadBlocksReply struct {
 	// applied is an upper bound: data reflects no entry after this index.
 	Applied uint64 `protobuf:"varint,3,opt,name=applied,proto3" json:"applied,omitempty"`
 	// found holds the results of the compare and writes after min_applied, as far as the replica remembers them.
-	Found         []*Comparison `protobuf:"bytes,4,rep,name=found,proto3" json:"found,omitempty"`
+	Found []*Comparison `protobuf:"bytes,4,rep,name=found,proto3" json:"found,omitempty"`
+	// chunkserver is the sender. Releases below feature level 5 leave it 0.
+	Chunkserver   uint64 `protobuf:"varint,90,opt,name=chunkserver,proto3" json:"chunkserver,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -481,6 +501,13 @@ func (x *ReadBlocksReply) GetFound() []*Comparison {
 		return x.Found
 	}
 	return nil
+}
+
+func (x *ReadBlocksReply) GetChunkserver() uint64 {
+	if x != nil {
+		return x.Chunkserver
+	}
+	return 0
 }
 
 // Comparison is the result of the compare and write in one entry.
@@ -558,7 +585,7 @@ const file_api_raft_v1_raft_proto_rawDesc = "" +
 	"\acopyset\x18\x01 \x01(\x04R\acopyset\x12\x12\n" +
 	"\x04raft\x18\x02 \x01(\fR\x04raft\x12\x14\n" +
 	"\x05stamp\x18\x03 \x01(\x04R\x05stamp\x12\x14\n" +
-	"\x05quiet\x18\x04 \x01(\x04R\x05quiet\"\xf9\x01\n" +
+	"\x05quiet\x18\x04 \x01(\x04R\x05quiet\"\x9b\x02\n" +
 	"\tImagePart\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\rR\aversion\x12\x18\n" +
 	"\acluster\x18\x02 \x01(\fR\acluster\x12\x18\n" +
@@ -569,8 +596,9 @@ const file_api_raft_v1_raft_proto_rawDesc = "" +
 	"\vtotal_bytes\x18\a \x01(\x04R\n" +
 	"totalBytes\x12\x12\n" +
 	"\x04data\x18\b \x01(\fR\x04data\x12\x19\n" +
-	"\brate_min\x18\t \x01(\x04R\arateMin\"\x0e\n" +
-	"\fInstallReply\"\x89\x02\n" +
+	"\brate_min\x18\t \x01(\x04R\arateMin\x12 \n" +
+	"\vchunkserver\x18Z \x01(\x04R\vchunkserver\"\x0e\n" +
+	"\fInstallReply\"\xab\x02\n" +
 	"\x11ReadBlocksRequest\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\rR\aversion\x12\x18\n" +
 	"\acluster\x18\x02 \x01(\fR\acluster\x12\x18\n" +
@@ -581,12 +609,14 @@ const file_api_raft_v1_raft_proto_rawDesc = "" +
 	"\x06length\x18\a \x01(\rR\x06length\x12\x1f\n" +
 	"\vmin_applied\x18\b \x01(\x04R\n" +
 	"minApplied\x12'\n" +
-	"\x0fcontent_version\x18\t \x01(\x04R\x0econtentVersion\"\x85\x01\n" +
+	"\x0fcontent_version\x18\t \x01(\x04R\x0econtentVersion\x12 \n" +
+	"\vchunkserver\x18Z \x01(\x04R\vchunkserver\"\xa7\x01\n" +
 	"\x0fReadBlocksReply\x12\x12\n" +
 	"\x04data\x18\x01 \x01(\fR\x04data\x12\x12\n" +
 	"\x04crcs\x18\x02 \x03(\aR\x04crcs\x12\x18\n" +
 	"\aapplied\x18\x03 \x01(\x04R\aapplied\x120\n" +
-	"\x05found\x18\x04 \x03(\v2\x1a.ashlar.raft.v1.ComparisonR\x05found\"V\n" +
+	"\x05found\x18\x04 \x03(\v2\x1a.ashlar.raft.v1.ComparisonR\x05found\x12 \n" +
+	"\vchunkserver\x18Z \x01(\x04R\vchunkserver\"V\n" +
 	"\n" +
 	"Comparison\x12\x14\n" +
 	"\x05index\x18\x01 \x01(\x04R\x05index\x12\x18\n" +

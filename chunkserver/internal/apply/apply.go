@@ -258,6 +258,11 @@ func (a *Applier) change(c *Content, e *raftpb.Entry) error {
 	if err := proto.Unmarshal(e.GetData(), cc); err != nil {
 		return fmt.Errorf("apply: configuration change: %w", err)
 	}
+	if copyset.SalvageOf(cc) != nil {
+		if err := c.endHistory(e.GetIndex()); err != nil {
+			return err
+		}
+	}
 	ok, err := c.state.ApplyChange(e.GetIndex(), e.GetTerm(), cc)
 	if err != nil || !ok {
 		return err

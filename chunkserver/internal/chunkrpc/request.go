@@ -128,6 +128,8 @@ func op(o chunkwire.Op) (copyset.Op, bool) {
 		return copyset.OpDetach, true
 	case chunkwire.Fill:
 		return copyset.OpFill, true
+	case chunkwire.Open:
+		return copyset.OpOpen, true
 	}
 	return 0, false
 }
@@ -273,6 +275,8 @@ func outcome(p *chunkwire.Response, o *copyset.Outcome) {
 		p.Status = chunkwire.Forgotten
 	case copyset.Held:
 		p.Status, p.Message = chunkwire.Busy, "a snapshot of the volume is being taken"
+	case copyset.Closed:
+		p.Status, p.Message = chunkwire.Busy, "the copyset is being salvaged"
 	case copyset.StaleCut:
 		p.Status, p.Cut = chunkwire.StaleCut, o.Cut
 	default:

@@ -21,6 +21,9 @@ const (
 	blobBases     = 4
 )
 
+// blobSalvaged is added to the version if the copyset was ever salvaged.
+const blobSalvaged = 0x80
+
 // errBlob means that a state cannot be parsed. The checkpoint's own checksum was valid, so the state was written
 // incorrectly.
 var errBlob = errors.New("copyset: malformed state")
@@ -40,6 +43,7 @@ var errBlob = errors.New("copyset: malformed state")
 //	         from version 3 on: last cut:v versions[ number:v index:v (version 4: base dropped:1) ] the newest is held:1
 //	         version 4: base  number of the last rebase:v ]
 //	base: volume:v version:v
+//	if the version has blobSalvaged: number of the salvage:v term:v closed:1
 //	CRC32C:4, little endian, of all bytes before it
 func (s *State) Marshal() []byte {
 	b := encoder{}
@@ -63,6 +67,10 @@ func (s *State) Marshal() []byte {
 		if version >= blobCuts {
 			b.cuts(&v.cuts, s.holds[id] != 0, version >= blobBases)
 		}
+	}
+	if s.salvaged.Number != 0 {
+		b.b[0] |= blobSalvaged
+		b.salvaged(s.salvaged)
 	}
 	return binary.LittleEndian.AppendUint32(b.b, layout.CRC(b.b))
 }
@@ -138,13 +146,13 @@ func (ini *initiator) marshal(b *encoder) {
 // Unmarshal parses the output of Marshal. It does not retain b. It returns ErrVersion if a newer release wrote the
 // state.
 func Unmarshal(b []byte) (*State, error) {
-	if len(b) > 0 && (b[0] < blobVersion || b[0] > blobBases) {
+	if len(b) > 0 && (b[0]&^blobSalvaged < blobVersion || b[0]&^blobSalvaged > blobBases) {
 		return nil, fmt.Errorf("%w: state %d", ErrVersion, b[0])
 	}
 	if len(b) < 5 || layout.CRC(b[:len(b)-4]) != binary.LittleEndian.Uint32(b[len(b)-4:]) {
 		return nil, fmt.Errorf("%w: checksum", errBlob)
 	}
-	d := decoder{b: b[1 : len(b)-4]}
+	d, version := decoder{b: b[1 : len(b)-4]}, b[0]&^blobSalvaged
 	s := New(nil, d.u(), d.u())
 	s.members = d.members()
 	for range d.count(4) {
@@ -157,11 +165,11 @@ func Unmarshal(b []byte) (*State, error) {
 			v.initiators[ini] = d.initiator()
 			s.pairs++
 		}
-		if b[0] >= blobExchanges {
+		if version >= blobExchanges {
 			v.exchanges = d.exchanges()
 		}
-		if b[0] >= blobCuts {
-			if held := d.cuts(&v.cuts, b[0] >= blobBases); held != 0 {
+		if version >= blobCuts {
+			if held := d.cuts(&v.cuts, version >= blobBases); held != 0 {
 				s.holds[id] = held
 			}
 			s.bytes += len(v.cuts.versions) * versionBytes
@@ -169,6 +177,9 @@ func Unmarshal(b []byte) (*State, error) {
 		for _, ini := range v.initiators {
 			s.count(v, ini)
 		}
+	}
+	if b[0]&blobSalvaged != 0 {
+		s.salvaged = d.salvaged()
 	}
 	if d.bad || len(d.b) != 0 || !s.users.addAll(s.volumes) {
 		return nil, errBlob

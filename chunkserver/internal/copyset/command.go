@@ -33,6 +33,8 @@ const (
 	OpRebase Op = 15
 	OpDetach Op = 16
 	OpFill   Op = 17
+	// OpOpen lets hosts use a copyset after a salvage (salvage.go).
+	OpOpen Op = 19
 )
 
 // Mutates reports whether the op changes data on behalf of an initiator.
@@ -103,6 +105,9 @@ func CheckRange(offset, length uint32) error {
 
 // Validate returns an error if the command breaks a rule.
 func (c *Command) Validate() error {
+	if c.Op == OpOpen {
+		return c.validateOpen()
+	}
 	if c.Op.IsCutOp() {
 		return c.validateCut()
 	}
@@ -249,7 +254,7 @@ func (c *Command) Decode(data []byte, crcs []uint32) error {
 		c.Payload = data[commandHeader+4*n:]
 	}
 	switch c.Op {
-	case OpWrite, OpDiscard, OpWriteZeroes, OpCompareAndWrite, OpRaise, OpRaiseAccess, OpDeleteVolume, OpDigest:
+	case OpWrite, OpDiscard, OpWriteZeroes, OpCompareAndWrite, OpRaise, OpRaiseAccess, OpDeleteVolume, OpDigest, OpOpen:
 	case OpHold, OpKeep, OpDrop, OpAbandon, OpRebase, OpDetach, OpFill:
 	default:
 		return fmt.Errorf("%w: op %d", ErrVersion, data[1])

@@ -201,7 +201,7 @@ func (s *State) VersionAfter(id layout.VolumeID, index uint64) uint64 {
 
 // VersionsOf returns the Versions of an encoded state; nil for a state that has had no cut.
 func VersionsOf(blob []byte) (map[layout.VolumeID][]uint64, error) {
-	if len(blob) == 0 || blob[0] < blobCuts {
+	if len(blob) == 0 || blob[0]&^blobSalvaged < blobCuts {
 		return nil, nil
 	}
 	s, err := Unmarshal(blob)

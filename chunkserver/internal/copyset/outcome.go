@@ -28,7 +28,10 @@ const (
 	Held Code = 7
 	// StaleCut: a HOLD has a number up to Outcome.Cut, all of which are used; a KEEP found that the hold had not
 	// lasted; the base of an OpRebase does not exist; or an OpDetach is not for the last OpRebase, Outcome.Cut.
+	// An OpOpen gets it if it is not for the last salvage, Outcome.Cut.
 	StaleCut Code = 8
+	// Closed: the copyset is being salvaged. The command had no effect and may be retried.
+	Closed Code = 9
 )
 
 // String names the code as the data protocol does.
@@ -50,6 +53,8 @@ func (c Code) String() string {
 		return "HELD"
 	case StaleCut:
 		return "STALE_CUT"
+	case Closed:
+		return "CLOSED"
 	}
 	return fmt.Sprintf("code %d", uint8(c))
 }

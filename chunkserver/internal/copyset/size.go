@@ -46,7 +46,7 @@ func (v *View) Grows(c *Command) bool {
 	}
 	vol := v.volumes[c.Chunk.Volume]
 	if vol == nil {
-		return c.Op != OpDigest
+		return c.Op != OpDigest && c.Op != OpOpen
 	}
 	if vol.deleted || c.Op == OpDeleteVolume || c.Op == OpRaiseAccess {
 		return false

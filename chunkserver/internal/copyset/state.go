@@ -50,6 +50,7 @@ type Blocks interface {
 type State struct {
 	index, term uint64
 	members     *Members
+	salvaged    Salvaged
 	volumes     map[layout.VolumeID]*volume
 	holds       map[layout.VolumeID]uint64 // the volumes that a cut holds, with its number
 	users       users
@@ -111,6 +112,10 @@ func (s *State) Apply(index, term uint64, data []byte, d Data) (Result, error) {
 			res.Outcome = Outcome{Code: Invalid}
 		case c.Op == OpDigest:
 			res.Outcome, res.Digest = Outcome{Code: OK}, true
+		case c.Op == OpOpen:
+			res.Outcome = s.open(uint64(c.Seq))
+		case s.salvaged.Closed && c.Op.OfHost():
+			res.Outcome = Outcome{Code: Closed}
 		default:
 			out, err := s.run(&c, index, d)
 			if err != nil {
@@ -133,7 +138,7 @@ func (s *State) ApplyChange(index, term uint64, cc *raftpb.ConfChangeV2) (bool, 
 	if index != s.index+1 {
 		return false, fmt.Errorf("copyset: entry %d does not follow %d", index, s.index)
 	}
-	accepted, err := s.change(cc)
+	accepted, err := s.change(cc, term)
 	if err != nil {
 		return false, err
 	}
@@ -141,7 +146,11 @@ func (s *State) ApplyChange(index, term uint64, cc *raftpb.ConfChangeV2) (bool, 
 	return accepted, nil
 }
 
-func (s *State) change(cc *raftpb.ConfChangeV2) (bool, error) {
+func (s *State) change(cc *raftpb.ConfChangeV2, term uint64) (bool, error) {
+	if c := SalvageOf(cc); c != nil {
+		s.salvage(c, term)
+		return true, nil
+	}
 	var changes []MemberChange
 	if cc.LeaveJoint() {
 		if !s.members.Joint() {

@@ -23,8 +23,9 @@ const (
 
 // View holds a copyset's fences and holds at one applied index. It is immutable, so any goroutine may read it.
 type View struct {
-	volumes map[layout.VolumeID]*volumeView
-	holds   map[layout.VolumeID]uint64
+	volumes  map[layout.VolumeID]*volumeView
+	holds    map[layout.VolumeID]uint64
+	salvaged Salvaged
 }
 
 // Holds returns the volumes that a cut holds, with its number.
@@ -74,7 +75,7 @@ func (s *State) View() *View {
 	if len(s.stale) == 0 && s.view != nil {
 		return s.view
 	}
-	v := &View{holds: maps.Clone(s.holds)}
+	v := &View{holds: maps.Clone(s.holds), salvaged: s.salvaged}
 	if s.view == nil {
 		v.volumes = make(map[layout.VolumeID]*volumeView, len(s.volumes))
 		for id, vol := range s.volumes {

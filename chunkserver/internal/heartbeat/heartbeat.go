@@ -50,6 +50,7 @@ type Host interface {
 	Join(ctx context.Context, id layout.CopysetID, peer layout.PeerID) error
 	Remove(ctx context.Context, id layout.CopysetID, peer layout.PeerID) error
 	Distrust(id layout.CopysetID, peer layout.PeerID) error
+	Salvage(ctx context.Context, id layout.CopysetID, o multiraft.Salvage) error
 }
 
 // Config describes the chunkserver to the metaserver, and has the callbacks for its responses.
@@ -72,6 +73,8 @@ type Config struct {
 	LacksCertificate func() bool
 	// Addresses gets the addresses of the chunkservers.
 	Addresses func(map[layout.ChunkserverID]string)
+	// Lost gets the chunkservers that a salvage has removed. They must be refused when it returns. It may be nil.
+	Lost func([]layout.ChunkserverID)
 	// Digest returns the last digest of a copyset's replica, or nil.
 	Digest func(layout.CopysetID) *digest.Result
 	// Links returns the state of the streams to other chunkservers, and Scrub that of the scrub. Both may be nil.
@@ -331,6 +334,7 @@ func (b *Beat) dispatch(r *metav1.ChunkserverHeartbeatReply) error {
 	for _, ad := range r.GetAddresses() {
 		a.addresses[layout.ChunkserverID(ad.GetId())] = ad.GetAddress()
 	}
+	lost := b.refuse(r.GetLost())
 	b.cfg.Addresses(a.addresses)
 	var moves []*metav1.Order
 	for _, o := range r.GetOrders() {
@@ -341,7 +345,7 @@ func (b *Beat) dispatch(r *metav1.ChunkserverHeartbeatReply) error {
 		}
 	}
 	marked := b.id.history.update(r.GetHistory())
-	if a.revision > have || len(a.orders) > 0 || b.id.generation.due() || marked || a.copied || !b.id.Confirmed() || b.id.hasNew(a.addresses) {
+	if a.revision > have || len(a.orders) > 0 || b.id.generation.due() || marked || lost || a.copied || !b.id.Confirmed() || b.id.hasNew(a.addresses) {
 		select {
 		case b.stores <- a:
 		default:
@@ -384,6 +388,9 @@ func (b *Beat) persist(a *response) error {
 	if !ok {
 		return fmt.Errorf("chunkserver: rejected orders of election %d: already seen %d", a.revision, b.id.Revision())
 	}
+	if err := b.storeLost(); err != nil {
+		return err
+	}
 	if !b.id.Confirmed() {
 		if err := b.id.origin.confirm(); err != nil {
 			return err
@@ -423,9 +430,13 @@ func (b *Beat) execute(ctx context.Context, orders []*metav1.Order) {
 			b.cfg.Logger.Info("order failed", zap.Uint64("copyset", o.GetCopyset()), zap.Stringer("order", o), zap.Error(err))
 		}
 	}
-	if !done {
-		return
+	if done {
+		b.hurry()
 	}
+}
+
+// hurry sends the next heartbeat early.
+func (b *Beat) hurry() {
 	select {
 	case b.nudge <- struct{}{}:
 	default:
@@ -449,6 +460,11 @@ func (b *Beat) order(ctx context.Context, o *metav1.Order) error {
 	}
 	if d := o.GetDistrust(); d != nil {
 		return b.distrust(id, d)
+	}
+	if s := o.GetSalvage(); s != nil {
+		return b.host.Salvage(ctx, id, multiraft.Salvage{
+			Number: s.GetNumber(), Peer: layout.PeerID(s.GetPeer()), Version: s.GetConfVersion(), Term: s.GetTerm(), Empty: s.GetEmpty(),
+		})
 	}
 	g := b.host.Group(id)
 	if g == nil {

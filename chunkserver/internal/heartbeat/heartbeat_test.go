@@ -62,6 +62,7 @@ type fakeHost struct {
 	removed []layout.PeerID
 	// distrusted are the peers that were ended.
 	distrusted []layout.PeerID
+	salvaged   []multiraft.Salvage
 }
 
 func (h *fakeHost) Reports() []multiraft.Report {
@@ -86,6 +87,13 @@ func (h *fakeHost) Distrust(_ layout.CopysetID, p layout.PeerID) error {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.distrusted = append(h.distrusted, p)
+	return nil
+}
+
+func (h *fakeHost) Salvage(_ context.Context, _ layout.CopysetID, o multiraft.Salvage) error {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.salvaged = append(h.salvaged, o)
 	return nil
 }
 

@@ -49,6 +49,7 @@ type Identity struct {
 	generation generation
 	origin     origin
 	history    history
+	lost       lostList
 }
 
 type record struct {
@@ -82,7 +83,7 @@ func OpenIdentity(fs vfs.FS, dir string) (*Identity, error) {
 		return nil, fmt.Errorf("chunkserver: %w", err)
 	}
 	i.history.open(fs, dir)
-	if err := errors.Join(i.generation.open(fs, dir), i.origin.open(fs, dir)); err != nil {
+	if err := errors.Join(i.generation.open(fs, dir), i.origin.open(fs, dir), i.lost.open(fs, dir)); err != nil {
 		return nil, err
 	}
 	b, err := i.file.Read()

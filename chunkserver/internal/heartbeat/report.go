@@ -27,6 +27,7 @@ func (b *Beat) report() *metav1.ChunkserverHeartbeatRequest {
 		Links: b.cfg.links(), Figures: figures(&d), Scrub: b.cfg.scrubbing(),
 	}
 	r.Run, r.LogOrigin, r.LogPosition = b.id.origin.report()
+	r.LostKnown, r.LostSum = b.id.lost.confirm()
 	if d.Err != nil {
 		r.DiskError = d.Err.Error()
 	}
@@ -146,6 +147,8 @@ func copysetReport(g *multiraft.Report) *metav1.CopysetReport {
 	c := &metav1.CopysetReport{
 		Copyset: uint64(g.Copyset), Peer: uint64(g.Peer), Leader: g.Leading, LeaderPeer: uint64(g.LeaderPeer),
 		Term: g.Term, Applied: g.Applied, Commit: g.Commit, ConfVersion: g.Members.Version, ConfKept: g.MembersDurable,
+		LastIndex: g.LastIndex, LastTerm: g.LastTerm, Salvage: g.Salvaged.Number, Closed: g.Salvaged.Closed,
+		LeaderlessMs: uint64(g.Leaderless.Milliseconds()), LeaderlessLonger: g.LeaderlessLonger,
 	}
 	for _, p := range slices.SortedFunc(maps.Keys(g.Members.Chunkservers), cmp.Compare) {
 		role := metav1.PeerRole_PEER_ROLE_LEARNER

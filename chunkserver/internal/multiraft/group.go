@@ -32,6 +32,7 @@ type Group struct {
 	logBytes atomic.Int64 // bytes of entries appended since the last checkpoint
 	// abandoned is when the group last proposed to abandon a cut, on the host's clock.
 	abandoned atomic.Int64
+	refusal   atomic.Pointer[refusal] // of the last salvage, or nil
 	tail      checkpoint.LogTail
 	// truncation orders log truncations before the log's removal. A truncation names only the copyset, which may have
 	// another peer here afterwards.
@@ -82,6 +83,8 @@ func (g *Group) admit(c *copyset.Command) (Reply, bool) {
 		return r, false
 	}
 	switch {
+	case c.Op.OfHost() && g.content.View().Salvaged().Closed:
+		return Reply{Status: Busy, Err: errClosed}, false
 	case held(g, c):
 		return Reply{Status: Busy, Err: errHeld}, false
 	case g.content.StateSize() >= int64(g.host.cfg.StateBytesMax) && g.content.View().Grows(c):
@@ -110,7 +113,11 @@ func (g *Group) readable(v layout.VolumeID, a *Access) Reply {
 		return g.node.NoLease()
 	}
 	g.node.Touch()
-	verdict, out := g.content.View().Check(v, a.Initiator, a.Fence, a.Access)
+	view := g.content.View()
+	if view.Salvaged().Closed {
+		return Reply{Status: Busy, Err: errClosed}
+	}
+	verdict, out := view.Check(v, a.Initiator, a.Fence, a.Access)
 	switch verdict {
 	case copyset.Pass:
 		return Reply{Status: Done, Outcome: copyset.Outcome{Code: copyset.OK}}

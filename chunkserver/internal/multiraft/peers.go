@@ -123,7 +123,11 @@ func (g *Group) recover() (err error) {
 // start creates the raft node.
 func (g *Group) start(hard *raftpb.HardState) error {
 	index, term := g.content.Follow(g.log)
-	return g.node.Start(g.log, hard, g.Members(), index, term)
+	if err := g.node.Start(g.log, hard, g.Members(), index, term); err != nil {
+		return err
+	}
+	g.node.ResumeSalvage(g.content.View().Salvaged())
+	return nil
 }
 
 // Found durably creates a founding peer. members lists all founding peers, and must be the same on each of them. Found
@@ -136,7 +140,7 @@ func (h *Host) Found(ctx context.Context, id layout.CopysetID, peer layout.PeerI
 	for _, p := range slices.Sorted(maps.Keys(members)) {
 		m.Conf.Voters = append(m.Conf.Voters, uint64(p))
 	}
-	return h.create(ctx, id, peer, m)
+	return h.create(ctx, id, peer, copyset.New(m, foundingIndex, foundingTerm))
 }
 
 // Join durably creates an empty peer, which the copyset's leader will fill. It does nothing if the peer already exists.
@@ -144,7 +148,8 @@ func (h *Host) Join(ctx context.Context, id layout.CopysetID, peer layout.PeerID
 	return h.create(ctx, id, peer, nil)
 }
 
-func (h *Host) create(ctx context.Context, id layout.CopysetID, peer layout.PeerID, founding *copyset.Members) error {
+// create creates a peer. founding is the state of a founding peer, and nil for one that joins.
+func (h *Host) create(ctx context.Context, id layout.CopysetID, peer layout.PeerID, founding *copyset.State) error {
 	h.orders.Lock()
 	defer h.orders.Unlock()
 	have := h.peers.Peer(id)
@@ -181,7 +186,7 @@ func (h *Host) create(ctx context.Context, id layout.CopysetID, peer layout.Peer
 }
 
 // format creates the group's content and log.
-func (g *Group) format(ctx context.Context, founding *copyset.Members) error {
+func (g *Group) format(ctx context.Context, founding *copyset.State) error {
 	cs, err := g.host.cfg.Store.Create(g.id)
 	if err != nil {
 		return err
@@ -189,14 +194,15 @@ func (g *Group) format(ctx context.Context, founding *copyset.Members) error {
 	u := raftlog.Update{Copyset: g.id, MustSync: true}
 	hard := &raftpb.HardState{Term: new(uint64(0)), Vote: new(uint64(0)), Commit: new(uint64(0))}
 	if founding != nil {
-		cs.SetApplied(foundingIndex, foundingTerm)
-		f := cs.Freeze(copyset.New(founding, foundingIndex, foundingTerm).Marshal())
+		index, term := founding.Applied()
+		cs.SetApplied(index, term)
+		f := cs.Freeze(founding.Marshal())
 		if err := g.host.cfg.Store.Commit([]*blockstore.Frozen{f}); err != nil {
 			return err
 		}
-		hard = &raftpb.HardState{Term: new(uint64(foundingTerm)), Vote: new(uint64(0)), Commit: new(uint64(foundingIndex))}
-		u.HardState, u.Reset = hard, &raftlog.ResetPoint{Index: foundingIndex, Term: foundingTerm}
-		voters := founding.Conf.GetVoters()
+		hard = &raftpb.HardState{Term: &term, Vote: new(uint64(0)), Commit: &index}
+		u.HardState, u.Reset = hard, &raftlog.ResetPoint{Index: index, Term: term}
+		voters := founding.Members().Conf.GetVoters()
 		if voters[uint64(g.id)%uint64(len(voters))] == uint64(g.peer) {
 			g.node.Campaign()
 		}

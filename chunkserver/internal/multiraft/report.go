@@ -1,6 +1,9 @@
 package multiraft
 
 import (
+	"cmp"
+	"time"
+
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/copyset"
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/raftsnap"
 	"github.com/ashlar-storage/ashlar/storage/blockstore"
@@ -28,6 +31,13 @@ type Report struct {
 	// QuietPeriod, if not 0, identifies the period for which the group has been quiesced. While it stays the same, so
 	// does the whole report.
 	QuietPeriod uint64
+	// LastIndex and LastTerm identify the last entry of the log. They are 0 for a peer without data or log.
+	LastIndex, LastTerm uint64
+	// Leaderless and LeaderlessLonger are the results of raftnode.Node.Leaderless.
+	Leaderless       time.Duration
+	LeaderlessLonger bool
+	// Salvaged is the last salvage that the replica has applied. Members is at least as recent.
+	Salvaged copyset.Salvaged
 	// Sending is the raft snapshot being sent, or nil.
 	Sending *raftsnap.Transfer
 	// Err is the reason why the group has stopped or is blocked, or nil.
@@ -41,16 +51,19 @@ func (g *Group) Degraded() bool { return g.node.Report().Degraded }
 func (g *Group) Report() Report {
 	period := g.node.Period() // read first: if the state changes before the rest is read, so does the period
 	r := Report{
-		Copyset: g.id, Peer: g.peer, Applied: g.Applied(), Members: g.Members(), Sending: g.images.Sending(),
+		Copyset: g.id, Peer: g.peer, Applied: g.Applied(), Salvaged: g.content.View().Salvaged(), Members: g.Members(),
+		Sending: g.images.Sending(),
 	}
+	r.Leaderless, r.LeaderlessLonger = g.node.Leaderless()
 	if changed := g.content.Changed(); g.log != nil {
 		durable, _ := g.content.Store().Durable()
 		r.MembersDurable = max(durable, g.log.HardState().GetCommit()) >= changed
+		r.LastIndex, r.LastTerm = g.logEnd()
 	}
 	if period%2 == 1 && r.MembersDurable && len(g.content.Store().History().Unswept()) == 0 {
 		r.QuietPeriod = period
 	}
-	r.Err = g.content.Blocked()
+	r.Err = cmp.Or(g.content.Blocked(), g.refused())
 	p := g.node.Report()
 	r.Leading, r.LeaderPeer, r.Term, r.Commit, r.Match = p.Leading, p.Leader, p.Term, p.Commit, p.Match
 	if err := g.node.Err(); err != nil {
@@ -60,6 +73,18 @@ func (g *Group) Report() Report {
 		r.Usage, r.Versions = g.content.Store().Usage(), g.content.Store().History().Kept()
 	}
 	return r
+}
+
+// logEnd returns the last entry of the log, or zeros if the log is being removed or replaced at this moment.
+func (g *Group) logEnd() (index, term uint64) {
+	index, err := g.log.LastIndex()
+	if err == nil {
+		term, err = g.log.Term(index)
+	}
+	if err != nil {
+		return 0, 0
+	}
+	return index, term
 }
 
 // Reports returns the reports of all groups, by copyset.

@@ -17,5 +17,6 @@
 // of a large entry is sent without copying.
 //
 // A stream begins with the cluster, the sender and the intended receiver. The server rejects a stream meant for another
-// chunkserver, so a reassigned address does no harm.
+// chunkserver, so a reassigned address does no harm. Calls and their responses name their sender too, so that the
+// chunkservers that a salvage has removed can be refused (lost.go).
 package peernet

@@ -93,6 +93,7 @@ type Net struct {
 	wg     sync.WaitGroup
 	peers  atomic.Pointer[map[layout.ChunkserverID]*peer]
 	mu     sync.Mutex // serializes changes of peers
+	lost   lostSet
 	// peersMax is the number of peers above which those that are no longer listed are forgotten.
 	peersMax int
 }
@@ -130,7 +131,7 @@ func (n *Net) SetAddresses(addresses map[layout.ChunkserverID]string) {
 	var next map[layout.ChunkserverID]*peer
 	for id, address := range addresses {
 		have := old[id]
-		if id == n.cfg.Self || address == "" || have != nil && have.address == address {
+		if id == n.cfg.Self || address == "" || n.lost.has(id) || have != nil && have.address == address {
 			continue
 		}
 		p, err := n.dial(id, address)
@@ -261,7 +262,7 @@ func (n *Net) Install(ctx context.Context, to layout.ChunkserverID, m multiraft.
 	}
 	part := &raftv1.ImagePart{
 		Version: Version, Cluster: n.cfg.Cluster[:], Copyset: uint64(m.Copyset),
-		FromPeer: m.Raft.GetFrom(), ToPeer: m.Raft.GetTo(), Message: raw,
+		FromPeer: m.Raft.GetFrom(), ToPeer: m.Raft.GetTo(), Message: raw, Chunkserver: uint64(n.cfg.Self),
 	}
 	var buf []byte
 	for {
@@ -335,10 +336,13 @@ func (n *Net) ask(ctx context.Context, to layout.ChunkserverID, q *raftv1.ReadBl
 	}
 	ctx, cancel := context.WithTimeout(ctx, readTimeout)
 	defer cancel()
-	q.Version, q.Cluster = Version, n.cfg.Cluster[:]
+	q.Version, q.Cluster, q.Chunkserver = Version, n.cfg.Cluster[:], uint64(n.cfg.Self)
 	r, err := raftv1.NewRaftClient(p.bulk).ReadBlocks(ctx, q)
 	if err != nil {
 		return nil, fmt.Errorf("peernet: %w", err)
+	}
+	if from := layout.ChunkserverID(r.GetChunkserver()); from != 0 && from != to || n.lost.refuses(from) {
+		return nil, fmt.Errorf("peernet: a lost or different chunkserver responded at the address of chunkserver %d", to)
 	}
 	if len(r.GetData()) != int(q.GetLength()) {
 		return nil, fmt.Errorf("peernet: asked for %d bytes, got %d", q.GetLength(), len(r.GetData()))

@@ -27,14 +27,16 @@ const (
 	readMax = 1 << 20
 )
 
-// check rejects a caller with another version or cluster, and every caller before Bind.
-func (n *Net) check(version uint32, cluster []byte) (Host, error) {
+// check rejects a caller that is lost or has another version or cluster, and every caller before Bind.
+func (n *Net) check(version uint32, cluster []byte, from uint64) (Host, error) {
 	h := n.host.Load()
 	switch {
 	case version != Version:
 		return nil, status.Errorf(codes.FailedPrecondition, "peernet: version %d, this is %d", version, Version)
 	case !bytes.Equal(cluster, n.cfg.Cluster[:]):
 		return nil, status.Errorf(codes.FailedPrecondition, "peernet: cluster %.16x, this is %x", cluster, n.cfg.Cluster)
+	case n.lost.refuses(layout.ChunkserverID(from)):
+		return nil, status.Errorf(codes.PermissionDenied, "peernet: %v", errLost)
 	case h == nil:
 		return nil, status.Error(codes.Unavailable, "peernet: not ready")
 	}
@@ -47,6 +49,8 @@ func (n *Net) Streams() map[stream.Purpose]stream.Service {
 		switch {
 		case h.From == 0 || h.To == 0:
 			return stream.Refuse(stream.BadChunkserver, "from chunkserver %d to %d", h.From, h.To)
+		case n.lost.has(h.From):
+			return stream.Refuse(stream.Forbidden, "%v", errLost)
 		case n.host.Load() == nil:
 			return stream.Refuse(stream.NotReady, "not ready")
 		}
@@ -61,8 +65,13 @@ func (n *Net) Streams() map[stream.Purpose]stream.Service {
 // serve receives the batches of a stream.
 func (n *Net) serve(ctx context.Context, conn *stream.Conn) {
 	host, in := *n.host.Load(), &incoming{}
+	ctx, done := n.lost.watch(ctx, conn.From)
+	defer done()
 	_ = conn.Run(ctx, silence{}, func(b []byte) error { // the other end knows why
 		defer in.reset() // nothing may point to b any more, unless it is kept
+		if n.lost.has(conn.From) {
+			return errLost
+		}
 		// A long batch is one message with large entries, which stay in the receive buffer.
 		if err := in.parse(b, conn.Keep()); err != nil {
 			return fmt.Errorf("peernet: %w", err)
@@ -102,7 +111,7 @@ func (n *Net) install(stream grpc.ClientStreamingServer[raftv1.ImagePart, raftv1
 	if err != nil {
 		return err
 	}
-	h, err := n.check(part.GetVersion(), part.GetCluster())
+	h, err := n.check(part.GetVersion(), part.GetCluster(), part.GetChunkserver())
 	if err != nil {
 		return err
 	}
@@ -116,8 +125,11 @@ func (n *Net) install(stream grpc.ClientStreamingServer[raftv1.ImagePart, raftv1
 		return status.Errorf(codes.FailedPrecondition, "peernet: %v", err)
 	}
 	defer in.Close()
-	for {
+	for from := layout.ChunkserverID(part.GetChunkserver()); ; {
 		part, err := stream.Recv()
+		if n.lost.refuses(from) {
+			return status.Errorf(codes.PermissionDenied, "peernet: %v", errLost)
+		}
 		if errors.Is(err, io.EOF) {
 			break
 		}
@@ -138,7 +150,7 @@ func (n *Net) install(stream grpc.ClientStreamingServer[raftv1.ImagePart, raftv1
 
 // readBlocks reads blocks of the local replica.
 func (n *Net) readBlocks(ctx context.Context, r *raftv1.ReadBlocksRequest) (*raftv1.ReadBlocksReply, error) {
-	h, err := n.check(r.GetVersion(), r.GetCluster())
+	h, err := n.check(r.GetVersion(), r.GetCluster(), r.GetChunkserver())
 	if err != nil {
 		return nil, err
 	}
@@ -168,7 +180,7 @@ func (n *Net) readBlocks(ctx context.Context, r *raftv1.ReadBlocksRequest) (*raf
 	case err != nil:
 		return nil, status.Errorf(codes.Unavailable, "peernet: %v", err)
 	}
-	reply := &raftv1.ReadBlocksReply{Data: c.Data, Crcs: c.CRCs, Applied: c.Through}
+	reply := &raftv1.ReadBlocksReply{Data: c.Data, Crcs: c.CRCs, Applied: c.Through, Chunkserver: uint64(n.cfg.Self)}
 	for _, f := range c.Found {
 		reply.Found = append(reply.Found, &raftv1.Comparison{Index: f.Index, Differs: f.Differs, Written: f.Written})
 	}

@@ -62,6 +62,10 @@ func (w *worker) append(n *Node, m *raftpb.Message) {
 		at := m.GetSnapshot().GetMetadata()
 		r.update.Reset = &raftlog.ResetPoint{Index: at.GetIndex(), Term: at.GetTerm()}
 		n.replica.Install(n.image)
+		n.end = position{LogTerm: at.GetTerm(), Last: at.GetIndex()}
+	}
+	if all := m.GetEntries(); len(all) > 0 {
+		n.end = position{LogTerm: all[len(all)-1].GetTerm(), Last: all[len(all)-1].GetIndex()}
 	}
 	switch {
 	case n.installing:

@@ -24,6 +24,8 @@
 //	resume.go       where a node resumes after a restart
 //	dircheck.go     a peer whose directory may be a stale copy
 //	raftsnap.go     installing a raft snapshot
+//	salvage.go      becoming the only voter after the quorum was lost
+//	leaderless.go   how long a peer has had no leader
 //
 // # Lock order
 //

@@ -32,6 +32,7 @@ const (
 	evFail                         // err: the group stops
 	evBlocked                      // err: an entry cannot be applied
 	evConfirmDir                   // a metaserver confirmed the directory
+	evSalvage                      // salvage, term, reply
 )
 
 // event is a command or a message for a worker.
@@ -47,6 +48,8 @@ type event struct {
 	conf    *raftpb.ConfChangeV2
 	members *copyset.Members
 	change  *copyset.Change
+	salvage *copyset.Salvage
+	term    uint64
 	image   *raftsnap.Arrival
 	err     error
 	reply   chan error

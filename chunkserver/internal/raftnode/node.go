@@ -36,6 +36,7 @@ type Node struct {
 	replica   Replica
 	images    *raftsnap.Outgoing
 	proposals *proposals
+	created   time.Duration // on the workers' clock
 
 	published
 	owned
@@ -49,6 +50,7 @@ type published struct {
 	used        atomic.Bool   // there was a read since the last tick
 	leader      atomic.Uint64 // chunkserver of the leader, 0: not known
 	raftApplied atomic.Uint64 // see RaftApplied
+	heard       atomic.Int64  // when it last heard from a leader or was one, on the workers' clock, 0: never
 	report      atomic.Pointer[Report]
 	failure     atomic.Pointer[error]
 	appending   atomic.Int32 // appends pending in the log writer
@@ -81,6 +83,7 @@ type owned struct {
 	leaderTransfer
 	quiescence
 	installation
+	salvaging
 }
 
 // Restarted records, before Start, that the peer may have made promises that it no longer knows. If doubtful is set,

@@ -176,6 +176,7 @@ func (q *quiescence) wake() {
 		return
 	}
 	q.quiet, q.woke = false, w.now
+	n.heard.Store(int64(w.now)) // its leader's process was heard from within an election timeout
 	n.period.Add(1)
 	w.awake = insert(w.awake, n)
 	w.mark(n)

@@ -35,7 +35,7 @@ type installation struct {
 // receive steps the MsgSnap of a complete raft snapshot.
 func (i *installation) receive(ev *event) {
 	n, w := i.n, i.n.w
-	if i.image != nil || !n.dirCheck.Accepts(ev.image.Message) {
+	if i.image != nil || !n.dirCheck.Accepts(ev.image.Message) || n.outdated(ev.image.Message) {
 		ev.image.End(errors.New("raftnode: another raft snapshot is being installed, or the peer does not know its leader yet"))
 		return
 	}

@@ -17,7 +17,7 @@ func (w *worker) step(n *Node, ev *event) {
 		return
 	}
 	n.ask = quiesce.Request{}
-	if w.handleDirCheck(n, m) {
+	if w.handleDirCheck(n, m) || n.outdated(m) {
 		return
 	}
 	if n.state == raft.StateFollower && n.lead != 0 && raft.IsResponseMsg(m.GetType()) && !lease.PromiseForgotten.Made() {
@@ -31,6 +31,9 @@ func (w *worker) step(n *Node, ev *event) {
 	case raftpb.MsgApp, raftpb.MsgHeartbeat:
 		n.echo.Arrive(m.GetTerm(), from, ev.stamp)
 		n.asked(ev)
+		if m.GetTerm() >= n.term {
+			n.heard.Store(int64(w.now))
+		}
 	case raftpb.MsgAppResp, raftpb.MsgHeartbeatResp:
 		n.acknowledge(from, m.GetTerm(), ev.stamp)
 		n.answered(ev)

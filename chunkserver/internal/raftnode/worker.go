@@ -197,7 +197,7 @@ func (w *worker) handle(n *Node, ev *event) {
 	case evConf:
 		w.flushCommits(n)  // while a peer that the change removes is still known
 		if !n.installing { // otherwise raft has the members of a raft snapshot newer than the entry
-			n.raw.ApplyConfChange(ev.conf)
+			n.changeConf(ev.conf)
 		}
 		n.members = ev.members
 	case evUnreachable:
@@ -214,7 +214,7 @@ func (w *worker) handle(n *Node, ev *event) {
 	case evImage:
 		n.receive(ev)
 	case evInstalled:
-		n.members = ev.members
+		n.members, n.salvagePending = ev.members, false
 		n.installed()
 	default:
 		w.control(n, ev)
@@ -235,6 +235,8 @@ func (w *worker) control(n *Node, ev *event) {
 	case evYield:
 		n.yield()
 		ev.reply <- nil
+	case evSalvage:
+		ev.reply <- w.beginSalvage(n, ev.salvage, ev.term)
 	case evBlocked:
 		n.yield()
 	case evConfirmDir:
@@ -290,8 +292,11 @@ func (w *worker) stop(n *Node, err error) {
 
 // tick advances raft's clock by one.
 func (w *worker) tick(n *Node) {
-	if n.dead {
+	if n.dead || n.salvagePending && n.lead == 0 { // raft would campaign among the old members
 		return
+	}
+	if n.state == raft.StateLeader {
+		n.heard.Store(int64(w.now))
 	}
 	w.mark(n)
 	n.idle()

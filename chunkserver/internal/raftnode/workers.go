@@ -70,7 +70,7 @@ func (a *Workers) Close() {
 // New returns the node of a peer. The node is inactive, and does not call replica, until Start and Attach. out tracks
 // the raft snapshots that the peer sends.
 func (a *Workers) New(id layout.CopysetID, peer layout.PeerID, replica Replica, out *raftsnap.Outgoing) *Node {
-	n := &Node{id: id, peer: peer, w: Owner(a.workers, id), replica: replica, images: out}
+	n := &Node{id: id, peer: peer, w: Owner(a.workers, id), replica: replica, images: out, created: a.now()}
 	limits := proposalLimits{Count: int64(a.cfg.ProposalsMax), Bytes: a.cfg.ProposalBytesMax, TotalBytes: a.cfg.TotalBytesMax}
 	n.proposals = newProposals(limits, &a.proposed)
 	n.seen = map[layout.PeerID]layout.ChunkserverID{}

@@ -1,0 +1,121 @@
+package copyset
+
+import (
+	"encoding/binary"
+	"errors"
+
+	"go.etcd.io/raft/v3/raftpb"
+
+	"github.com/ashlar-storage/ashlar/storage/layout"
+)
+
+// A salvage is a configuration change that a peer appends to its own log after the quorum was lost. It replaces any
+// membership with that one voter, and closes the copyset until an OpOpen with the salvage's number.
+//
+// Invariants:
+//
+//  1. One entry changes the membership and closes the copyset, so the new membership never serves a host before OpOpen.
+//  2. A closed copyset rejects the commands of hosts before it looks at their fences, so they leave no trace.
+//  3. Holds stay as they are. Only the metaserver knows whether their snapshot was completed.
+
+// Salvage is the change that makes one peer the only voter.
+type Salvage struct {
+	// Number identifies the salvage. It is higher than that of any earlier salvage of the copyset.
+	Number      uint64
+	Peer        layout.PeerID
+	Chunkserver layout.ChunkserverID
+	// Version is the minimum Members.Version of the new membership.
+	Version uint64
+}
+
+// Salvaged describes the last salvage of a copyset. It is zero if there was none.
+type Salvaged struct {
+	// Term is that of the salvage's entry. The peers of earlier memberships only know lower terms.
+	Number, Term uint64
+	// Closed is set until the OpOpen with this number.
+	Closed bool
+}
+
+const (
+	// salvageVersion starts the context of a salvage, in place of changeVersion.
+	salvageVersion = 2
+	salvageBytes   = 33
+)
+
+// Raft returns the salvage as a raft entry carries it. The context is
+//
+//	version:1 (2)  number:8 peer:8 chunkserver:8 configuration version:8
+//
+// The change itself only distinguishes the entry from the end of a joint configuration. A release without salvages
+// therefore reads the context, and stops.
+func (c *Salvage) Raft() *raftpb.ConfChangeV2 {
+	b := []byte{salvageVersion}
+	for _, v := range []uint64{c.Number, uint64(c.Peer), uint64(c.Chunkserver), c.Version} {
+		b = binary.LittleEndian.AppendUint64(b, v)
+	}
+	add := &raftpb.ConfChangeSingle{Type: raftpb.ConfChangeAddNode.Enum(), NodeId: new(uint64(c.Peer))}
+	return &raftpb.ConfChangeV2{Changes: []*raftpb.ConfChangeSingle{add}, Context: b}
+}
+
+// SalvageOf returns the salvage in a configuration change, or nil if it is an ordinary change.
+func SalvageOf(cc *raftpb.ConfChangeV2) *Salvage {
+	b, le := cc.GetContext(), binary.LittleEndian
+	if len(b) != salvageBytes || b[0] != salvageVersion {
+		return nil
+	}
+	return &Salvage{
+		Number: le.Uint64(b[1:]), Peer: layout.PeerID(le.Uint64(b[9:])),
+		Chunkserver: layout.ChunkserverID(le.Uint64(b[17:])), Version: le.Uint64(b[25:]),
+	}
+}
+
+// Empty returns the state of a copyset of which no replica has survived. index and term are as in New.
+func (c *Salvage) Empty(index, term uint64) *State {
+	s := New(nil, index, term)
+	s.salvage(c, term)
+	return s
+}
+
+// salvage applies a salvage whose entry has the given term.
+func (s *State) salvage(c *Salvage, term uint64) {
+	s.members = &Members{
+		Version:      max(c.Version, s.members.Version+1),
+		Conf:         &raftpb.ConfState{Voters: []uint64{uint64(c.Peer)}, AutoLeave: new(false)},
+		Chunkservers: map[layout.PeerID]layout.ChunkserverID{c.Peer: c.Chunkserver},
+	}
+	s.salvaged, s.view = Salvaged{Number: c.Number, Term: term, Closed: true}, nil
+}
+
+// Salvaged returns the copyset's last salvage.
+func (v *View) Salvaged() Salvaged { return v.salvaged }
+
+// OfHost reports whether the op is sent on behalf of an initiator. A closed copyset rejects these.
+func (o Op) OfHost() bool { return o.Mutates() || o == OpRaise }
+
+// validateOpen is Validate for OpOpen, which has the salvage's number in Seq.
+func (c *Command) validateOpen() error {
+	if c.Seq == 0 || c.Chunk.Volume != 0 || len(c.Payload) != 0 || len(c.CRCs) != 0 {
+		return errors.New("open without the number of a salvage, or with a volume")
+	}
+	return nil
+}
+
+// open ends the salvage with the given number. A late OpOpen does not end a later salvage.
+func (s *State) open(number uint64) Outcome {
+	if number != s.salvaged.Number {
+		return Outcome{Code: StaleCut, Cut: s.salvaged.Number}
+	}
+	s.salvaged.Closed, s.view = false, nil
+	return Outcome{Code: OK}
+}
+
+func (e *encoder) salvaged(s Salvaged) {
+	e.u(s.Number, s.Term)
+	e.bool(s.Closed)
+}
+
+func (d *decoder) salvaged() Salvaged {
+	s := Salvaged{Number: d.u(), Term: d.u(), Closed: d.bool()}
+	d.bad = d.bad || s.Number == 0
+	return s
+}

@@ -1,0 +1,103 @@
+package peernet
+
+import (
+	"context"
+	"errors"
+	"maps"
+	"sync"
+	"sync/atomic"
+
+	"go.uber.org/zap"
+
+	"github.com/ashlar-storage/ashlar/storage/layout"
+)
+
+// errLost is the response to a lost chunkserver.
+var errLost = errors.New("the caller was removed by a salvage; it can only join again with an empty directory")
+
+// lostSet holds the chunkservers that salvages have removed, and ends their incoming streams. Its zero value is empty.
+type lostSet struct {
+	ids atomic.Pointer[map[layout.ChunkserverID]bool] // nil while there is none
+	mu  struct {
+		sync.Mutex
+		streams map[*context.CancelFunc]layout.ChunkserverID
+	}
+}
+
+func (s *lostSet) has(id layout.ChunkserverID) bool {
+	ids := s.ids.Load()
+	return ids != nil && (*ids)[id]
+}
+
+// refuses reports whether the sender of a call or of its response may be lost. Releases that predate salvages send 0.
+// After a salvage, only a lost chunkserver can run such a release.
+func (s *lostSet) refuses(id layout.ChunkserverID) bool {
+	return s.has(id) || id == 0 && s.ids.Load() != nil
+}
+
+// watch returns a context that ends when the chunkserver is lost. The caller must call done.
+func (s *lostSet) watch(parent context.Context, id layout.ChunkserverID) (ctx context.Context, done func()) {
+	ctx, cancel := context.WithCancel(parent)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.has(id) {
+		cancel()
+	}
+	if s.mu.streams == nil {
+		s.mu.streams = map[*context.CancelFunc]layout.ChunkserverID{}
+	}
+	s.mu.streams[&cancel] = id
+	return ctx, func() {
+		cancel()
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		delete(s.mu.streams, &cancel)
+	}
+}
+
+// add adds chunkservers, and returns the new ones.
+func (s *lostSet) add(ids []layout.ChunkserverID) (added []layout.ChunkserverID) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, id := range ids {
+		if !s.has(id) {
+			added = append(added, id)
+		}
+	}
+	if len(added) == 0 {
+		return nil
+	}
+	next := map[layout.ChunkserverID]bool{}
+	if old := s.ids.Load(); old != nil {
+		maps.Copy(next, *old)
+	}
+	for _, id := range added {
+		next[id] = true
+	}
+	s.ids.Store(&next)
+	for cancel, id := range s.mu.streams {
+		if next[id] {
+			(*cancel)()
+		}
+	}
+	return added
+}
+
+// Refuse permanently ends all traffic with chunkservers that a salvage has removed, in both directions.
+func (n *Net) Refuse(ids []layout.ChunkserverID) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	added := n.lost.add(ids)
+	if len(added) == 0 || n.ctx.Err() != nil {
+		return
+	}
+	next := maps.Clone(*n.peers.Load())
+	for _, id := range added {
+		if p := next[id]; p != nil {
+			p.close()
+			delete(next, id)
+			n.log.Info("refusing a lost chunkserver", zap.Uint64("lost", uint64(id)))
+		}
+	}
+	n.peers.Store(&next)
+}
