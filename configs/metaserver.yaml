@@ -48,11 +48,12 @@ down-after: 5s
 # Duration for which a chunkserver has to be down before its replicas are rebuilt on other chunkservers. At least
 # down-after, or 0s for never.
 recover-after: 10m0s
-# Maximum number of replicas that are rebuilt or moved concurrently in the cluster, from 1 to 1000.
-operations: 8
+# Maximum number of replicas that are rebuilt or moved concurrently in the cluster, from 1 to 1000. 0 is automatic:
+# one for each chunkserver that is up, and at least 8.
+operations: 0
 # Maximum number of replicas that are copied concurrently from or to one chunkserver, from 1 to 100.
 operations-per-chunkserver: 2
-# Whether to rebalance by moving replicas to chunkservers that have fewer copysets.
+# Whether to rebalance by moving replicas from fuller disks to emptier ones.
 balance: true
 # Minimum duration between two raft leadership transfers that balance leaders across chunkservers. 0s disables leader
 # balancing.

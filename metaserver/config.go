@@ -59,11 +59,11 @@ type Config struct {
 	DownAfter time.Duration `yaml:"down-after"`
 	// RecoverAfter is how long a chunkserver may be down before its replicas are rebuilt on others; 0 means never.
 	RecoverAfter time.Duration `yaml:"recover-after"`
-	// Operations limits the concurrent peer replacements in the cluster. OperationsPerChunkserver limits those that
-	// copy from or to one chunkserver.
+	// Operations limits the concurrent peer replacements in the cluster; 0 means one for each chunkserver that is up, and
+	// at least 8. OperationsPerChunkserver limits those that copy from or to one chunkserver.
 	Operations               int `yaml:"operations"`
 	OperationsPerChunkserver int `yaml:"operations-per-chunkserver"`
-	// Balance enables rebalancing, which moves copysets to chunkservers that have fewer.
+	// Balance enables rebalancing, which moves replicas from fuller disks to emptier ones.
 	Balance bool `yaml:"balance"`
 	// LeaderMoves is the minimum interval between leader transfers for balancing; 0 disables them.
 	LeaderMoves time.Duration `yaml:"leader-moves"`
@@ -87,7 +87,6 @@ func Default() Config {
 		CopysetSettle:            3 * time.Second,
 		DownAfter:                5 * time.Second,
 		RecoverAfter:             10 * time.Minute,
-		Operations:               8,
 		OperationsPerChunkserver: 2,
 		Balance:                  true,
 		LeaderMoves:              2 * time.Second,
@@ -139,8 +138,8 @@ func (c *Config) Validate() error {
 		return configs.Errorf("down-after", "%v is not between 1s and 1h", c.DownAfter)
 	case c.RecoverAfter != 0 && c.RecoverAfter < c.DownAfter:
 		return configs.Errorf("recover-after", "%v is less than down-after, %v (0s: never)", c.RecoverAfter, c.DownAfter)
-	case c.Operations < 1 || c.Operations > 1000:
-		return configs.Errorf("operations", "%d is not between 1 and 1000", c.Operations)
+	case c.Operations < 0 || c.Operations > 1000:
+		return configs.Errorf("operations", "%d is not between 1 and 1000 (0: automatic)", c.Operations)
 	case c.OperationsPerChunkserver < 1 || c.OperationsPerChunkserver > 100:
 		return configs.Errorf("operations-per-chunkserver", "%d is not between 1 and 100", c.OperationsPerChunkserver)
 	case c.LeaderMoves < 0:

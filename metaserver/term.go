@@ -101,6 +101,7 @@ func (t *term) open(ctx context.Context, store *metastore.Store) error {
 	if err != nil {
 		return err
 	}
+	t.topology.SetProvisioned(t.catalog.ProvisionedByCopyset)
 	return t.recoverAfterRestore(ctx)
 }
 

@@ -3059,13 +3059,13 @@ func (x *Comparison) GetOdd() []uint64 {
 // Operation is a membership change in progress.
 type Operation struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// kind is the reason for the change: replace-peer, drain, recover or balance.
+	// kind is the reason for the change: replace-peer, recover, zone, pool, drain, balance, add-replica or remove-replica.
 	Kind string `protobuf:"bytes,1,opt,name=kind,proto3" json:"kind,omitempty"`
 	// step describes the current step for display, such as "copy the data".
 	Step string `protobuf:"bytes,2,opt,name=step,proto3" json:"step,omitempty"`
-	// old_peer is the id of the peer that is being replaced.
+	// old_peer is the id of the peer that is being replaced or removed, or 0 for add-replica.
 	OldPeer uint64 `protobuf:"varint,3,opt,name=old_peer,json=oldPeer,proto3" json:"old_peer,omitempty"`
-	// new_peer is the id of the peer that replaces it.
+	// new_peer is the id of the peer that replaces it or is added, or 0 for remove-replica.
 	NewPeer uint64 `protobuf:"varint,4,opt,name=new_peer,json=newPeer,proto3" json:"new_peer,omitempty"`
 	// new_chunkserver is the id of the new peer's chunkserver.
 	NewChunkserver uint64 `protobuf:"varint,5,opt,name=new_chunkserver,json=newChunkserver,proto3" json:"new_chunkserver,omitempty"`

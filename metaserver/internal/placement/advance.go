@@ -15,11 +15,18 @@ const missingMax = time.Minute
 // disk or a payload still in transit, clear sooner.
 const failingMax = time.Minute
 
+// outOfSpaceMax is how long a replica may lack space before it counts as failed. By then its chunkserver has reclaimed
+// what it can.
+const outOfSpaceMax = 15 * time.Second
+
 // lost reports whether the replica on a chunkserver is permanently lost.
 func (s *CopysetState) lost(cs layout.ChunkserverID) bool { return s.Missing[cs] >= missingMax }
 
 // failed reports whether the replica on a chunkserver exists but has failed permanently.
-func (s *CopysetState) failed(cs layout.ChunkserverID) bool { return s.Failing[cs] >= failingMax }
+func (s *CopysetState) failed(cs layout.ChunkserverID) bool {
+	rep := s.Reports[cs]
+	return s.Failing[cs] >= failingMax || s.Failing[cs] >= outOfSpaceMax && rep != nil && rep.OutOfSpace
+}
 
 // Advance applies the reports to the record, and reports whether it changed. The caller must store a changed record
 // before it calls Orders again.
@@ -111,12 +118,14 @@ func (s *CopysetState) progress(r *Copyset) bool {
 	_, member := r.Peer(op.NewPeer)
 	_, old := r.Peer(op.OldPeer)
 	switch {
-	case r.votes(op.NewPeer) && !old:
+	case op.NewPeer == 0 && old && !op.Abort:
+		return false
+	case op.NewPeer == 0, r.votes(op.NewPeer) && !old:
 		// The next operation was chosen for a copyset without the new peer.
 		r.Op = nil
 	case !op.Abort || member:
 		return false
-	case !old && op.Next == nil:
+	case !old && op.OldPeer != 0 && op.Next == nil:
 		// The old peer left while the operation was being aborted. Without the new peer, the copyset would permanently
 		// lack a member.
 		op.Abort, op.Error = false, ""

@@ -28,12 +28,18 @@ const lackShare = 10
 // average.
 const capacityShare = 4
 
+// Bounds of the search for a partner: the neediest chunkservers of a zone, and of all zones.
+const zoneCandidatesMax, candidatesMax = 16, 64
+
 // slot is the state of a chunkserver during PlanCopysets.
 type slot struct {
-	id       layout.ChunkserverID
-	zone     string
-	want     int
-	have     int
+	id   layout.ChunkserverID
+	zone string
+	want int
+	have int
+	// lot orders slots with the same need.
+	lot uint64
+	// partners has the number of copysets in common with each other chunkserver.
 	partners map[layout.ChunkserverID]int
 }
 
@@ -44,30 +50,42 @@ func (s *slot) need() float64 { return float64(s.want-s.have) / float64(max(s.wa
 // chunkserver up to its number of copysets, in proportion to its capacity. Each round takes the chunkservers that lack
 // the most copysets, one per zone. It prefers chunkservers that share no copyset yet, to increase the scatter width.
 // The result depends only on the arguments.
+//
+// There are none while a copyset of the pool has no quorum. An empty chunkserver may then stand in for a disk that is
+// merely not mounted, and data written to it would be in the way when that disk returns.
 func PlanCopysets(c *Cluster, pool string, a CopysetTargets, rnd *rand.Rand) [][]layout.ChunkserverID {
+	replicas := cmp.Or(c.Pools[pool].Replicas, a.Replicas)
 	slots := slotsOf(c, pool, a)
 	if !slices.ContainsFunc(slots, func(s *slot) bool { return s.have*100 < s.want*(100-lackShare) }) {
 		return nil
 	}
+	open := newRanking(func(s *slot) string { return s.zone }, func(s, t *slot) int {
+		return cmp.Or(cmp.Compare(t.need(), s.need()), cmp.Compare(s.lot, t.lot), cmp.Compare(s.id, t.id))
+	})
+	enter := func(s *slot) {
+		if s.lot = rnd.Uint64(); s.have*100 < s.want*(100+floatShare) {
+			open.add(s)
+		}
+	}
+	for _, s := range slots {
+		enter(s)
+	}
+	stopped := func(s *CopysetState) bool { return s.Record.Pool == pool && s.Record.Founded && !s.Quorum(c) }
+	if len(open.zones) < replicas || slices.ContainsFunc(c.Copysets, stopped) {
+		return nil
+	}
+	countPartners(c, slots)
 	var out [][]layout.ChunkserverID
 	// Every round lowers the need of the slot that it starts from, so the rounds are bounded by the sum of needs.
-	for range len(slots) * a.PerServer * capacityShare {
-		rnd.Shuffle(len(slots), func(i, j int) { slots[i], slots[j] = slots[j], slots[i] })
-		slices.SortStableFunc(slots, func(a, b *slot) int { return cmp.Compare(b.need(), a.need()) })
-		if len(slots) == 0 || slots[0].have >= slots[0].want {
-			break
-		}
-		set := pick(slots, a.Replicas)
-		if set == nil {
-			break
-		}
+	for len(open.zones) >= max(replicas, 1) && open.zones[0].items[0].need() > 0 {
+		set := pick(open, replicas)
 		var ids []layout.ChunkserverID
 		for _, s := range set {
+			open.remove(s)
 			s.have++
+			enter(s)
 			for _, q := range set {
-				if q != s {
-					s.partners[q.id]++
-				}
+				s.partners[q.id]++
 			}
 			ids = append(ids, s.id)
 		}
@@ -76,44 +94,41 @@ func PlanCopysets(c *Cluster, pool string, a CopysetTargets, rnd *rand.Rand) [][
 	return out
 }
 
-// pick returns the first slot and its best partners in other zones, or nil if there are too few.
-func pick(slots []*slot, replicas int) []*slot {
-	set := []*slot{slots[0]}
+// needSlack is the difference in need up to which the number of common copysets decides between two partners.
+const needSlack = 0.1
+
+// pick returns the neediest slot and its best partners in other zones, of which there must be enough.
+func pick(open *ranking[*slot], replicas int) []*slot {
+	set := []*slot{open.zones[0].items[0]}
 	for len(set) < replicas {
 		var best *slot
-		for _, s := range slots {
-			full := s.have*100 >= s.want*(100+floatShare)
-			if full || slices.ContainsFunc(set, func(q *slot) bool { return q.zone == s.zone }) {
+		seen, fewest, most := 0, 0, 0.0
+		for _, z := range open.zones {
+			if seen >= candidatesMax {
+				break
+			}
+			if slices.ContainsFunc(set, func(q *slot) bool { return q.zone == z.name }) {
 				continue
 			}
-			if best == nil || better(s, best, set) {
-				best = s
+			if best == nil {
+				most = z.items[0].need()
 			}
-		}
-		if best == nil {
-			return nil
+			for _, s := range z.items[:min(zoneCandidatesMax, len(z.items))] {
+				if seen++; s.need() < most-needSlack {
+					break
+				}
+				common := 0
+				for _, q := range set {
+					common += q.partners[s.id]
+				}
+				if best == nil || common < fewest || common == fewest && s.need() > best.need() {
+					best, fewest = s, common
+				}
+			}
 		}
 		set = append(set, best)
 	}
 	return set
-}
-
-// better reports whether s is a better partner for the set than t. If their needs differ by more than a tenth, the
-// greater need wins. Otherwise the slot with fewer copysets in common with the set wins, and then the greater need.
-func better(s, t *slot, set []*slot) bool {
-	if d := s.need() - t.need(); d > 0.1 || d < -0.1 {
-		return d > 0
-	}
-	met := func(x *slot) (n int) {
-		for _, q := range set {
-			n += q.partners[x.id]
-		}
-		return n
-	}
-	if a, b := met(s), met(t); a != b {
-		return a < b
-	}
-	return s.need() > t.need()
 }
 
 // slotsOf returns the chunkservers of a pool that can take replicas, sorted by id.
@@ -136,23 +151,40 @@ func slotsOf(c *Cluster, pool string, a CopysetTargets) []*slot {
 	for _, s := range in {
 		ratio := float64(max(s.Capacity, 1)) * members / sum
 		ratio = min(max(ratio, 1.0/capacityShare), capacityShare)
-		slots = append(slots, &slot{
-			id: s.ID, zone: s.Zone, want: max(1, int(float64(a.PerServer)*ratio+0.5)), have: n[s.ID],
-			partners: map[layout.ChunkserverID]int{},
-		})
+		slots = append(slots, &slot{id: s.ID, zone: s.Zone, want: max(1, int(float64(a.PerServer)*ratio+0.5)), have: n[s.ID]})
 	}
+	return slots
+}
+
+// countPartners fills in the partners of the slots.
+func countPartners(c *Cluster, slots []*slot) {
 	byID := map[layout.ChunkserverID]*slot{}
 	for _, s := range slots {
-		byID[s.id] = s
+		byID[s.id], s.partners = s, map[layout.ChunkserverID]int{}
 	}
 	for _, s := range c.Copysets {
 		for _, p := range s.Record.Peers {
-			for _, q := range s.Record.Peers {
-				if a := byID[p.Chunkserver]; a != nil && p.ID != q.ID {
+			if a := byID[p.Chunkserver]; a != nil {
+				for _, q := range s.Record.Peers {
 					a.partners[q.Chunkserver]++
 				}
 			}
 		}
 	}
-	return slots
+}
+
+// counts returns the number of copysets of each chunkserver.
+func counts(c *Cluster) map[layout.ChunkserverID]int {
+	n := map[layout.ChunkserverID]int{}
+	for _, s := range c.Copysets {
+		for _, m := range s.Record.Peers {
+			n[m.Chunkserver]++
+		}
+		if op := s.Record.Op; op != nil && !op.Same() {
+			if _, ok := s.Record.Peer(op.NewPeer); !ok {
+				n[op.NewChunkserver]++
+			}
+		}
+	}
+	return n
 }

@@ -1,6 +1,8 @@
 package placement
 
 import (
+	"slices"
+
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
@@ -19,7 +21,13 @@ import (
 //
 //	transfer → remove → clear (RemoveReplica) → create → learn → catch up → promote
 //
-// A replacement that cannot continue is aborted (planner.stuck): its learner is removed, and another replacement may
+// The only voter of a copyset has no other to transfer leadership to, so its successor is promoted first:
+//
+//	create → learn → catch up → promote → transfer → remove
+//
+// An operation that adds a replica ends with promote. One that removes a replica has only transfer and remove.
+//
+// A replacement that cannot continue is aborted (loads.stuck): its learner is removed, and another replacement may
 // start. If the old peer has already left, aborting would permanently cost the copyset a voter, so another new peer is
 // substituted as soon as a chunkserver can take it. A new peer that is already a voter is never removed this way. A
 // learner that belongs to no replacement is.
@@ -93,6 +101,7 @@ const (
 	StepLearn    = "add the new peer as a learner"
 	StepCatchUp  = "copy the data"
 	StepPromote  = "promote the new peer and remove the old one"
+	StepAdd      = "promote the new peer"
 	StepTakeBack = "take the new peer back"
 )
 
@@ -116,7 +125,15 @@ func Step(s *CopysetState) (string, layout.ChunkserverID, Order) {
 	neu, member := l.Member(op.NewPeer)
 	_, old := l.Member(op.OldPeer)
 	removeOld := MemberChange{op.OldPeer, op.OldChunkserver, RemoveMember}
+	promote := MemberChange{op.NewPeer, op.NewChunkserver, Promote}
 	switch {
+	case op.NewPeer == 0 && (op.Abort || !old):
+		// Advance ends the operation.
+		return StepRemove, 0, Order{}
+	case op.NewPeer == 0 && !s.expendable(op.OldPeer):
+		return StepWait, 0, Order{}
+	case op.NewPeer == 0:
+		return s.leave(op, StepRemove, change(removeOld))
 	case op.Abort && !member:
 		// Advance ends the operation.
 		return StepTakeBack, 0, Order{}
@@ -133,10 +150,16 @@ func Step(s *CopysetState) (string, layout.ChunkserverID, Order) {
 		return StepLearn, s.LeaderOn, change(MemberChange{op.NewPeer, op.NewChunkserver, AddLearner})
 	case neu.Role == Learner && !caughtUp(l, neu):
 		return StepCatchUp, 0, Order{}
+	case neu.Role == Learner && (op.OldPeer == 0 || old && l.voters() == 1):
+		// The quorum grows, and may need the new voter from now on.
+		if !s.works(op.NewChunkserver, op.NewPeer) {
+			return StepWait, 0, Order{}
+		}
+		return StepAdd, s.LeaderOn, change(promote)
 	case neu.Role == Learner && !old:
-		return StepPromote, s.LeaderOn, change(MemberChange{op.NewPeer, op.NewChunkserver, Promote})
+		return StepPromote, s.LeaderOn, change(promote)
 	case neu.Role == Learner:
-		return s.leave(op, StepPromote, change(MemberChange{op.NewPeer, op.NewChunkserver, Promote}, removeOld))
+		return s.leave(op, StepPromote, change(promote, removeOld))
 	case old:
 		return s.leave(op, StepRemove, change(removeOld))
 	}
@@ -180,6 +203,27 @@ func (s *CopysetState) spare(old layout.PeerID) bool {
 		}
 	}
 	return ready > others/2
+}
+
+// expendable reports whether a voter may be removed without a successor: the others are sufficient, and it is not a
+// healthy one while an unhealthy one could go instead.
+func (s *CopysetState) expendable(old layout.PeerID) bool {
+	if !s.spare(old) {
+		return false
+	}
+	m, _ := s.Leader.Member(old)
+	unhealthy := func(m Member) bool { return m.Role == Voter && !s.works(m.Chunkserver, m.ID) }
+	return unhealthy(m) || !slices.ContainsFunc(s.Leader.Members, unhealthy)
+}
+
+// voters returns the number of voters in a leader's report.
+func (r *ReplicaReport) voters() (n int) {
+	for _, m := range r.Members {
+		if m.Role == Voter {
+			n++
+		}
+	}
+	return n
 }
 
 // hasOther reports whether a chunkserver has reported a replica of a peer other than p.

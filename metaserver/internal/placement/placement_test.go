@@ -13,14 +13,18 @@ import (
 	"github.com/cockroachdb/datadriven"
 
 	"github.com/ashlar-storage/ashlar/storage/layout"
+	"github.com/ashlar-storage/ashlar/storage/level"
 )
 
 // TestSchedule runs testdata/*: topology and reports as text, decisions as text.
 //
 //	server ID zone=Z [pool=P] [down=D] [successor=CS] [draining] [disk-error] [sync=D] [usual=D] [stalled=D] [capacity=N] [used=N]      (one per line)
-//	copyset ID peers=1@1,2@2,3@3 [unfounded] [unseen=1,2] [conf=N] [op=KIND:OLD@CS>NEW@CS [seen] [abort] [next=KIND:…]] [removed=1@1]
-//	report COPYSET on=CS peer=P [leader] [term=N] [commit=N] [conf=N] [members=1@1:100,…,4@4:7L] [error] [failing=D] [sending=P]
+//	copyset ID peers=1@1,2@2,3@3 [unfounded] [unseen=1,2] [conf=N] [op=KIND:OLD@CS>NEW@CS [seen] [abort] [next=KIND:…]] [removed=1@1] [bytes=N] [provisioned=N]
+//	report COPYSET on=CS peer=P [leader] [term=N] [commit=N] [conf=N] [members=1@1:100,…,4@4:7L] [error] [failing=D] [sending=P] [out-of-space=BYTES]
 //	missing COPYSET on=CS for=D
+//	healthy COPYSET
+//	pool REPLICAS [explicit] [level=N]
+//	violations [recover-after=D]
 //	advance | orders | plan [recover-after=D] [operations=N] [per-server=N] [balance] | leaders | look [times=N] | evacuate | arrange per-server=N [replicas=N]
 func TestSchedule(t *testing.T) {
 	datadriven.Walk(t, "testdata", func(t *testing.T, path string) {
@@ -54,6 +58,8 @@ func (w *world) run(t *testing.T, d *datadriven.TestData) string {
 		return w.orders()
 	case "plan":
 		return w.plan(t, d)
+	case "violations":
+		return w.violations(t, d)
 	case "leaders":
 		m, ok := BalanceLeaders(w.c, func(layout.CopysetID) bool { return false })
 		if !ok {
@@ -145,17 +151,41 @@ func (w *world) line(t *testing.T, f []string) {
 			r.Op.NewSeen, r.Op.Abort, r.Op.Next = a["seen"] != "", a["abort"] != "", operation(a["next"])
 		}
 		w.c.Copysets = append(w.c.Copysets, &CopysetState{
+			Bytes: number(a["bytes"]), Provisioned: number(a["provisioned"]),
 			Record: r, Reports: map[layout.ChunkserverID]*ReplicaReport{},
 			Missing: map[layout.ChunkserverID]time.Duration{}, Failing: map[layout.ChunkserverID]time.Duration{},
 		})
 	case "report":
 		w.report(w.state(id), a)
+	case "healthy":
+		w.healthy(w.state(id))
+	case "pool":
+		w.c.Pools = map[string]Pool{"p": {Replicas: int(id), Explicit: a["explicit"] != ""}}
+		w.c.Level = level.Level(cmp.Or(number(a["level"]), uint64(level.Pools)))
 	case "missing":
 		s, cs := w.state(id), layout.ChunkserverID(number(a["on"]))
 		s.Missing[cs] = duration(a["for"])
 		delete(s.Reports, cs)
 	default:
 		t.Fatalf("unknown line %v", f)
+	}
+}
+
+// healthy reports all peers of a copyset on chunkservers that are up as current. The first one leads.
+func (w *world) healthy(s *CopysetState) {
+	var members []Member
+	for _, p := range s.Record.Peers {
+		members = append(members, Member{ID: p.ID, Chunkserver: p.Chunkserver, Match: 1})
+	}
+	clear(s.Reports)
+	s.Leader = nil
+	for _, p := range s.Record.Peers {
+		if srv := w.c.Servers[p.Chunkserver]; srv != nil && srv.Up {
+			r := &ReplicaReport{Peer: p.ID, Leader: s.Leader == nil, Commit: 1, ConfVersion: s.Record.ConfVersion, ConfKept: true, Members: members}
+			if s.Reports[p.Chunkserver] = r; r.Leader {
+				s.Leader, s.LeaderOn = r, p.Chunkserver
+			}
+		}
 	}
 }
 
@@ -189,6 +219,7 @@ func (w *world) report(s *CopysetState, a map[string]string) {
 	if a["error"] != "" {
 		r.Error = "bad"
 	}
+	r.OutOfSpace, r.Bytes = a["out-of-space"] != "", number(a["out-of-space"])
 	for _, m := range items(a["members"]) {
 		who, match, _ := strings.Cut(m, ":")
 		var mm Member
@@ -295,7 +326,7 @@ func text(o Order) string {
 	return fmt.Sprintf("change conf %d: %s", o.Replaces, strings.Join(parts, ", "))
 }
 
-func (w *world) plan(t *testing.T, d *datadriven.TestData) string {
+func limits(t *testing.T, d *datadriven.TestData) Limits {
 	l := Limits{Operations: 10, PerServer: 10}
 	for _, a := range d.CmdArgs {
 		switch a.Key {
@@ -311,8 +342,22 @@ func (w *world) plan(t *testing.T, d *datadriven.TestData) string {
 			t.Fatalf("unknown argument %s", a.Key)
 		}
 	}
+	return l
+}
+
+func (w *world) violations(t *testing.T, d *datadriven.TestData) string {
 	var b strings.Builder
-	for _, x := range PlanReplacements(w.c, l) {
+	w.c.Limits = limits(t, d)
+	for _, v := range Violations(w.c) {
+		fmt.Fprintf(&b, "copyset %d: %v %d@%d %v running=%v bytes=%d\n", v.Copyset, v.Rule, v.Peer, v.Chunkserver, v.Blocker, v.Running, v.Bytes)
+	}
+	return cmp.Or(b.String(), "none\n")
+}
+
+func (w *world) plan(t *testing.T, d *datadriven.TestData) string {
+	var b strings.Builder
+	w.c.Limits = limits(t, d)
+	for _, x := range PlanReplacements(w.c).Decisions {
 		if x.Abort {
 			fmt.Fprintf(&b, "copyset %d: give up: %s\n", x.Copyset, x.Why)
 			if x.OldPeer == 0 {

@@ -1,6 +1,9 @@
 package placement
 
 import (
+	"errors"
+	"fmt"
+
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
@@ -18,10 +21,14 @@ func Replaceable(cl *Cluster, st *CopysetState, peer layout.PeerID, to layout.Ch
 			"chunkservers back first", id)
 	}
 	var err error
-	if to == 0 {
-		to, err = chooseChunkserver(cl, st, peer, true)
+	l := newLoads(cl)
+	set := l.describe(st)
+	if to != 0 {
+		err = l.fits(set, old, to)
+	} else if d := l.choose(set, old); d != nil {
+		to = d.ID
 	} else {
-		err = fits(cl, st, peer, to)
+		err = errNoTarget
 	}
 	switch {
 	case err != nil:
@@ -31,4 +38,31 @@ func Replaceable(cl *Cluster, st *CopysetState, peer layout.PeerID, to layout.Ch
 			"the other replicas would have no quorum: bring them up first, or add a chunkserver in a free zone", peer, id)
 	}
 	return to, nil
+}
+
+// errNoTarget means that no chunkserver can take a peer.
+var errNoTarget = errors.New("no chunkserver in a free zone can take the peer (it must be up, not draining, and have free space and a healthy disk that is not slow)")
+
+// fits returns an error if chunkserver to cannot take over from peer old.
+func (l *loads) fits(s *setLoad, old Peer, to layout.ChunkserverID) error {
+	d := l.disks[to]
+	switch {
+	case d == nil:
+		return fmt.Errorf("there is no chunkserver %d", to)
+	case d.pool != s.pool:
+		return fmt.Errorf("chunkserver %d is in pool %q, but the copyset is in %q", to, d.Pool, s.Record.Pool)
+	case to == old.Chunkserver && s.fitsInPlace(d):
+		return nil
+	case to == old.Chunkserver || !d.usable():
+		return fmt.Errorf("chunkserver %d cannot take the peer: it is down, draining or nearly full, or its disk has failed or is slow", to)
+	case s.Record.Holds(to):
+		return fmt.Errorf("chunkserver %d already has a peer of the copyset", to)
+	case s.needs(to, old.ID):
+		return fmt.Errorf("chunkserver %d keeps its former replica of the copyset until all voters know of its removal", to)
+	case s.zones().taken(d.Zone, old.ID):
+		return fmt.Errorf("another peer of the copyset is in zone %q", d.Zone)
+	case !holds(d.free(), s.CopysetState):
+		return fmt.Errorf("the replica of %s would fill chunkserver %d to more than %d %%: choose another one", apierr.FormatBytes(s.Bytes), to, FullShare)
+	}
+	return nil
 }

@@ -1,138 +1,311 @@
 package placement
 
 import (
-	"cmp"
-	"errors"
 	"fmt"
+	"maps"
+	"math"
 	"slices"
 	"time"
 
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
-// Limits bound the concurrent replacements.
+// Limits bound the concurrent operations.
 type Limits struct {
 	// RecoverAfter is how long a chunkserver may be down before its replicas are rebuilt elsewhere. Zero means never.
 	RecoverAfter time.Duration
-	// Operations bounds the concurrent replacements in the cluster. It is at least 1.
+	// Operations bounds the concurrent operations in the cluster. Zero means one for each chunkserver that is up, and at
+	// least operationsMin.
 	Operations int
-	// PerServer bounds the concurrent replacements that copy from or to one chunkserver. It is at least 1.
+	// PerServer bounds the concurrent operations that copy from or to one chunkserver. It is at least 1. The source of
+	// a copy is the copyset's leader.
 	PerServer int
-	// Balance enables rebalancing: replicas move to chunkservers that have fewer.
+	// Balance enables rebalancing.
 	Balance bool
 }
 
-// balanceSlack is the rebalancing threshold, in percent: a replica moves only if its chunkserver has more than this
-// share more copysets than the destination, and at least two more.
-const balanceSlack = 10
+// operationsMin is the lowest automatic limit of concurrent operations.
+const operationsMin = 8
 
 // awayMax is how long the new peer's chunkserver may be down before the replacement is aborted. Waiting blocks all
 // other replacements in the copyset, whereas aborting only loses the copied data.
 const awayMax = time.Minute
 
-// Decision starts or aborts a replacement.
+// missesMax bounds the searches for a destination that may fail in one plan because the destinations are busy. The
+// remaining repairs are less urgent, and wait for the next plan.
+const missesMax = 256
+
+// Decision starts or aborts an operation.
 type Decision struct {
 	Copyset layout.CopysetID
-	// Abort aborts the running replacement, for the reason in Why. The other fields then describe the next replacement,
+	// Abort aborts the running operation, for the reason in Why. The other fields then describe the next replacement,
 	// and are zero if none follows.
-	Abort          bool
-	Kind           string
+	Abort bool
+	Kind  string
+	// OldPeer is 0 if a replica is added, and NewChunkserver is 0 if one is removed.
 	OldPeer        layout.PeerID
 	NewChunkserver layout.ChunkserverID
 	Why            string
 }
 
-// The errors of chooseChunkserver.
-var (
-	// errNoTarget means that no chunkserver can take the peer.
-	errNoTarget = errors.New("no chunkserver in a free zone can take the peer (it must be up, not draining, and have free space and a healthy disk that is not slow)")
-	// errNoPeer means that the peer is not a member.
-	errNoPeer = errors.New("the peer is not a member of the copyset")
-)
+// Begin returns the record after a decision. peer is the id of the new peer, or 0 if the decision has none. A running
+// operation is aborted.
+func (r *Copyset) Begin(d Decision, peer layout.PeerID, nowUnixMs int64) *Copyset {
+	next := *r
+	next.Op = nil
+	if d.Kind != "" {
+		old, member := r.Peer(d.OldPeer)
+		if !member && d.OldPeer != 0 {
+			old.Chunkserver = r.Op.OldChunkserver
+		}
+		next.Op = &Operation{
+			Kind: d.Kind, OldPeer: d.OldPeer, OldChunkserver: old.Chunkserver, NewPeer: peer, NewChunkserver: d.NewChunkserver, StartedUnixMs: nowUnixMs,
+		}
+	}
+	if r.Op != nil {
+		next.Op = r.Op.GiveUp(d.Why, next.Op)
+	}
+	return &next
+}
 
-// PlanReplacements returns the replacements to start or abort now, in copyset order and within the limits.
-func PlanReplacements(c *Cluster, l Limits) []Decision {
-	p := &planner{c: c, l: l, busy: map[layout.ChunkserverID]int{}, count: counts(c)}
-	for _, s := range c.Copysets {
-		if op := s.Record.Op; op != nil {
-			p.running++
-			p.busy[op.OldChunkserver]++
-			p.busy[op.NewChunkserver]++
-			if why := p.stuck(s); why != "" {
-				p.giveUp(s, why)
-			}
+// Plan is the result of PlanReplacements.
+type Plan struct {
+	Decisions []Decision
+	// Balancing is the next value of Cluster.Balancing. It must be stored before the decisions.
+	Balancing map[string]bool
+	// Moving has the pools in which replicas are moving or may be about to. They get no new copysets, so that new disks
+	// receive existing data first.
+	Moving map[string]bool
+}
+
+// PlanReplacements returns the operations to start or abort now, within the limits: first the repairs of Violations,
+// then rebalancing.
+func PlanReplacements(c *Cluster) Plan {
+	p := newPlanner(c)
+	p.repair()
+	plan := Plan{Balancing: map[string]bool{}, Moving: map[string]bool{}}
+	for _, name := range slices.Sorted(maps.Keys(p.pools)) {
+		pool := p.pools[name]
+		b := p.newBalancer(pool)
+		pending := b.plan(true)
+		if b.active || c.Balancing[name] && (pool.unsure || pool.queued || pool.moves > 0) {
+			plan.Balancing[name] = true
+		}
+		if pending || pool.repairing || c.Limits.Balance && pool.unsure {
+			plan.Moving[name] = true
 		}
 	}
-	// Rebuilding lost replicas takes priority over draining and rebalancing.
-	for _, s := range c.Copysets {
-		for _, m := range s.Record.Peers {
-			if p.broken(s, m) {
-				p.begin(s, KindRecover, m)
-			}
-		}
-	}
-	for _, s := range c.Copysets {
-		for _, m := range s.Record.Peers {
-			if srv := c.Servers[m.Chunkserver]; srv != nil && srv.Draining {
-				p.begin(s, KindDrain, m)
-			}
-		}
-	}
-	if l.Balance && len(p.out) == 0 && p.running == 0 {
-		p.balance()
-	}
-	return p.out
+	plan.Decisions = p.out
+	return plan
 }
 
 type planner struct {
-	c       *Cluster
-	l       Limits
-	busy    map[layout.ChunkserverID]int
-	count   map[layout.ChunkserverID]int
-	running int
-	out     []Decision
+	*loads
+	// limit bounds loads.running.
+	limit int
+	out   []Decision
 }
 
-// stuck returns the reason why a running replacement cannot continue, or "" if it can or soon may.
-func (p *planner) stuck(s *CopysetState) string {
+func newPlanner(c *Cluster) *planner {
+	p := &planner{loads: newLoads(c), limit: c.Limits.Operations}
+	if p.limit == 0 {
+		for _, s := range c.Servers {
+			if s.Up {
+				p.limit++
+			}
+		}
+		p.limit = max(p.limit, operationsMin)
+	}
+	return p
+}
+
+// repair aborts the operations that are stuck, and starts repairs.
+func (p *planner) repair() {
+	repairs := p.repairs()
+	for _, pool := range p.pools {
+		pool.setTargets()
+	}
+	for _, s := range p.sets {
+		if why := p.stuck(s); why != "" {
+			p.giveUp(s, why)
+		}
+	}
+	misses := 0
+	rebuilding := map[*poolLoad]bool{} // a rebuild waits for the limits, so nothing less urgent may take its turn
+	for _, r := range repairs {
+		s := r.set
+		if r.Blocker == ReplicasBehind && r.kind == KindRemove {
+			s.busy = true // the other repairs count on the removal
+		}
+		if r.Blocker != Unblocked || s.busy {
+			continue
+		}
+		s.busy = true
+		switch {
+		case p.running >= p.limit:
+		case r.kind == KindRemove:
+			p.start(s, r.kind, r.Peer, nil)
+			continue
+		case misses < missesMax && p.idle(s.leader) && (r.Rule == RuleReplicas || !rebuilding[s.pool]):
+			if to := p.destination(r); to != nil {
+				p.start(s, r.kind, r.Peer, to)
+				continue
+			}
+			misses++
+		}
+		s.pool.queued = true
+		rebuilding[s.pool] = rebuilding[s.pool] || r.Rule == RuleReplicas
+	}
+}
+
+// idle reports whether another copy may start from or to a disk.
+func (p *planner) idle(d *diskLoad) bool { return d != nil && d.copies < p.c.Limits.PerServer }
+
+// start decides on an operation, and adds it to the loads.
+func (p *planner) start(s *setLoad, kind string, old layout.PeerID, to *diskLoad) {
+	d := Decision{Copyset: s.Record.ID, Kind: kind, OldPeer: old}
+	for _, v := range s.voters {
+		if v.ID == old && v.disk != nil {
+			v.disk.gain(s, -1)
+		}
+	}
+	if to != nil {
+		d.NewChunkserver = to.ID
+		to.gain(s, 1)
+		s.copyTo(to, s.Bytes)
+	}
+	s.busy = true
+	p.running++
+	p.out = append(p.out, d)
+}
+
+// destination returns the disk that a repair copies to now, or nil if it should wait for a better one that is busy.
+// Data that goes to a disk that is too full would have to move again. A rebuild accepts some of that to be spread over
+// many disks, and any amount if only one replica is left.
+func (p *planner) destination(r *repair) *diskLoad {
+	s := r.set
+	best := s.emptiest(r.Peer, func(*diskLoad) bool { return true })
+	if best == nil {
+		from := p.disks[r.Chunkserver]
+		if r.Rule == RuleReplicas && p.idle(from) && s.fitsInPlace(from) && s.spare(r.Peer) {
+			return from
+		}
+		return nil
+	}
+	if p.idle(best) {
+		return best
+	}
+	bytes := float64(s.Bytes)
+	most := best.fullness(bytes, 1) + stopSpread
+	return s.emptiest(r.Peer, func(d *diskLoad) bool {
+		return p.idle(d) && (d.fullness(bytes, 1) <= most ||
+			r.Rule == RuleReplicas && (s.live == 1 && r.kind == KindRecover || d.deviation()+bytes/d.size() <= stopSpread/2))
+	})
+}
+
+// emptiest returns the least full of the wanted disks that can take over from peer old, which may be 0, or nil if there
+// is none. It is never the disk of old.
+func (s *setLoad) emptiest(old layout.PeerID, wanted func(*diskLoad) bool) *diskLoad {
+	var best *diskLoad
+	least := math.Inf(1)
+	for _, d := range s.pool.disks {
+		if f := d.fullness(float64(s.Bytes), 1); f < least && wanted(d) && s.accepts(d, old) {
+			best, least = d, f
+		}
+	}
+	return best
+}
+
+// accepts reports whether a disk of the pool can take over from peer old, which is on another disk or 0.
+func (s *setLoad) accepts(d *diskLoad, old layout.PeerID) bool {
+	for _, v := range s.voters {
+		if v.disk == d || v.ID != old && v.disk != nil && v.disk.Zone == d.Zone {
+			return false
+		}
+	}
+	return d.healthy() && holds(d.free(), s.CopysetState) && !s.needs(d.ID, old)
+}
+
+// fitsInPlace reports whether the copyset's replica on a disk, which may be nil, can be replaced on that disk.
+func (s *setLoad) fitsInPlace(d *diskLoad) bool {
+	if d == nil || d.pool != s.pool || !d.healthy() {
+		return false
+	}
+	_, ok := d.inPlace(s.CopysetState, 0)
+	return ok
+}
+
+// choose returns the best disk to take over from a peer, whatever the limits. The peer's own disk is the last resort.
+func (l *loads) choose(s *setLoad, old Peer) *diskLoad {
+	if to := s.emptiest(old.ID, func(*diskLoad) bool { return true }); to != nil {
+		return to
+	}
+	if from := l.disks[old.Chunkserver]; s.fitsInPlace(from) {
+		return from
+	}
+	return nil
+}
+
+// stuck returns the reason why a copyset's operation cannot continue, or "" if it has none, or it can or soon may.
+func (l *loads) stuck(s *setLoad) string {
 	op := s.Record.Op
-	if op.Abort || s.Record.votes(op.NewPeer) {
+	if op == nil || op.Abort || s.Record.votes(op.NewPeer) {
 		return ""
 	}
-	srv := p.c.Servers[op.NewChunkserver]
-	var why string
+	want := l.c.Pools[s.pool.name].Replicas
 	switch {
-	case srv == nil:
-		why = "is unknown"
-	case srv.Successor != 0:
-		why = "has lost its data"
-	case srv.Draining:
-		why = "is being drained"
-	case !srv.Up && srv.Down >= awayMax:
-		why = "is down"
-	case srv.DiskError != "":
-		why = "has a failed disk"
-	case !op.Same() && s.needs(op.NewChunkserver, op.OldPeer):
-		why = "has a former replica that may still be needed"
-	case op.NewSeen && s.newLost(op):
-		why = "lost the replica before it caught up"
-	default:
+	case op.OldPeer == 0 && want != 0 && want <= len(s.voters), op.NewPeer == 0 && want >= len(s.voters):
+		return "the pool's number of replicas has changed"
+	case op.NewPeer == 0 && s.live < len(s.voters) && s.works(op.OldChunkserver, op.OldPeer):
+		return "another replica is unavailable"
+	case op.NewPeer == 0:
 		return ""
 	}
-	return fmt.Sprintf("chunkserver %d, the destination of the new peer, %s", op.NewChunkserver, why)
+	if why := l.unfit(s, op); why != "" {
+		return fmt.Sprintf("chunkserver %d, the destination of the new peer, %s", op.NewChunkserver, why)
+	}
+	return ""
 }
 
-// giveUp aborts a replacement. If the old peer has already left, another replacement must follow, so the current one is
+// unfit returns what is wrong with the destination of an operation, or "".
+func (l *loads) unfit(s *setLoad, op *Operation) string {
+	d := l.disks[op.NewChunkserver]
+	switch {
+	case d == nil:
+		return "is unknown"
+	case d.Successor != 0:
+		return "has lost its data"
+	case d.Draining:
+		return "is being drained"
+	case !d.Up && d.Down >= awayMax:
+		return "is down"
+	case d.DiskError != "":
+		return "has a failed disk"
+	case d.pool != s.pool:
+		return "has moved to another pool"
+	case !op.Same() && s.zones().taken(d.Zone, op.OldPeer):
+		return "is in the zone of another peer"
+	case !op.Same() && s.needs(op.NewChunkserver, op.OldPeer):
+		return "has a former replica that may still be needed"
+	case op.NewSeen && s.newLost(op):
+		return "lost the replica before it caught up"
+	}
+	return ""
+}
+
+// giveUp aborts an operation. If an old peer has already left, another replacement must follow, so the current one is
 // kept until a chunkserver can take the new peer.
-func (p *planner) giveUp(s *CopysetState, why string) {
+func (p *planner) giveUp(s *setLoad, why string) {
 	op := s.Record.Op
 	d := Decision{Copyset: s.Record.ID, Abort: true, Why: why}
-	if _, stays := s.Record.Peer(op.OldPeer); !stays {
-		to, err := p.choose(s.Without(), Peer{ID: op.OldPeer, Chunkserver: op.OldChunkserver}, true)
-		if err != nil {
+	if _, stays := s.Record.Peer(op.OldPeer); !stays && op.OldPeer != 0 {
+		to := p.choose(s, Peer{ID: op.OldPeer, Chunkserver: op.OldChunkserver})
+		if to == nil {
 			return
 		}
-		d.Kind, d.OldPeer, d.NewChunkserver = op.Kind, op.OldPeer, to
+		to.gain(s, 1)
+		s.copyTo(to, s.Bytes)
+		d.Kind, d.OldPeer, d.NewChunkserver = op.Kind, op.OldPeer, to.ID
 	}
 	p.out = append(p.out, d)
 }
@@ -142,187 +315,5 @@ func (p *planner) giveUp(s *CopysetState, why string) {
 func Stuck(c *Cluster, s *CopysetState) bool {
 	op := s.Record.Op
 	srv := c.Servers[op.NewChunkserver]
-	return !s.Record.votes(op.NewPeer) && (op.Abort || srv == nil || !srv.usable())
-}
-
-// broken reports whether a member must be replaced because its replica is lost.
-func (p *planner) broken(s *CopysetState, m Peer) bool {
-	srv := p.c.Servers[m.Chunkserver]
-	rep := s.Reports[m.Chunkserver]
-	switch {
-	case !s.Record.Founded:
-		return false
-	case srv == nil || srv.Successor != 0:
-		return true
-	case !srv.Up:
-		return p.l.RecoverAfter > 0 && srv.Down > p.l.RecoverAfter
-	case srv.DiskError != "":
-		// The chunkserver itself reports that the entire disk is unusable. Only a stalled disk may recover.
-		return srv.Disk.Stalled == 0 || srv.Disk.Stalled >= failingMax
-	case rep == nil:
-		return m.Seen && s.lost(m.Chunkserver) || !m.Seen && !s.Record.founding()
-	case rep.Peer != m.ID:
-		return m.Seen && s.lost(m.Chunkserver) || s.Leader != nil
-	}
-	return s.failed(m.Chunkserver) || m.Seen && s.lost(m.Chunkserver)
-}
-
-// begin adds a replacement of m, unless the copyset cannot change now, a limit is reached, or no chunkserver can take
-// it.
-func (p *planner) begin(s *CopysetState, kind string, m Peer) {
-	// A lost replica is replaced as long as there is a healthy leader: a majority votes for that leader, although some
-	// voters may be stuck forever.
-	can := s.Quorum(p.c) || kind == KindRecover && s.Leader != nil && s.Leader.Error == ""
-	if s.Record.Op != nil || m.Role == Learner || !can || p.running >= p.l.Operations || p.planned(s.Record.ID) {
-		return
-	}
-	// Replacing a lost replica puts no load on its chunkserver.
-	if kind != KindRecover && p.busy[m.Chunkserver] >= p.l.PerServer {
-		return
-	}
-	to, err := p.choose(s, m, kind == KindRecover)
-	if err != nil || p.busy[to] >= p.l.PerServer || to == m.Chunkserver && !s.spare(m.ID) {
-		return
-	}
-	p.add(s, kind, m, to)
-}
-
-func (p *planner) add(s *CopysetState, kind string, m Peer, to layout.ChunkserverID) {
-	p.running++
-	p.busy[m.Chunkserver]++
-	p.busy[to]++
-	p.count[to]++
-	p.out = append(p.out, Decision{Copyset: s.Record.ID, Kind: kind, OldPeer: m.ID, NewChunkserver: to})
-}
-
-func (p *planner) planned(id layout.CopysetID) bool {
-	return slices.ContainsFunc(p.out, func(d Decision) bool { return d.Copyset == id })
-}
-
-// chooseChunkserver returns the best chunkserver to take over peer old: the one with the fewest copysets for its
-// capacity, in a zone that no other member uses. If same is true, the peer's own chunkserver is the last resort.
-func chooseChunkserver(c *Cluster, s *CopysetState, old layout.PeerID, same bool) (layout.ChunkserverID, error) {
-	m, ok := s.Record.Peer(old)
-	if !ok {
-		return 0, errNoPeer
-	}
-	p := &planner{c: c, count: counts(c)}
-	return p.choose(s, m, same)
-}
-
-// fits returns an error if chunkserver to cannot take over peer old.
-func fits(c *Cluster, s *CopysetState, old layout.PeerID, to layout.ChunkserverID) error {
-	m, ok := s.Record.Peer(old)
-	srv := c.Servers[to]
-	switch {
-	case !ok:
-		return errNoPeer
-	case srv == nil:
-		return fmt.Errorf("there is no chunkserver %d", to)
-	case srv.Pool != s.Record.Pool:
-		return fmt.Errorf("chunkserver %d is in pool %q, but the copyset is in %q", to, srv.Pool, s.Record.Pool)
-	case !srv.usable():
-		return fmt.Errorf("chunkserver %d cannot take the peer: it is down, draining or nearly full, or its disk has failed or is slow", to)
-	case to == m.Chunkserver:
-		return nil
-	case s.Record.Holds(to):
-		return fmt.Errorf("chunkserver %d already has a peer of the copyset", to)
-	case s.needs(to, old):
-		return fmt.Errorf("chunkserver %d keeps its former replica of the copyset until all voters know of its removal", to)
-	case taken(c, s, m)[srv.Zone]:
-		return fmt.Errorf("another peer of the copyset is in zone %q", srv.Zone)
-	}
-	return nil
-}
-
-// taken returns the zones of the members other than m.
-func taken(c *Cluster, s *CopysetState, m Peer) map[string]bool {
-	zones := map[string]bool{}
-	for _, q := range s.Record.Peers {
-		if srv := c.Servers[q.Chunkserver]; srv != nil && q.ID != m.ID {
-			zones[srv.Zone] = true
-		}
-	}
-	return zones
-}
-
-func (p *planner) choose(s *CopysetState, m Peer, same bool) (layout.ChunkserverID, error) {
-	zones := taken(p.c, s, m)
-	var best *Server
-	for _, srv := range sorted(p.c) {
-		if srv.Pool != s.Record.Pool || !srv.usable() || zones[srv.Zone] || s.Record.Holds(srv.ID) || s.needs(srv.ID, m.ID) {
-			continue
-		}
-		if best == nil || p.load(srv) < p.load(best) {
-			best = srv
-		}
-	}
-	if best != nil {
-		return best.ID, nil
-	}
-	if srv := p.c.Servers[m.Chunkserver]; same && srv != nil && srv.usable() {
-		return srv.ID, nil
-	}
-	return 0, errNoTarget
-}
-
-// load is the number of copysets of a chunkserver, relative to its capacity.
-func (p *planner) load(s *Server) float64 {
-	return float64(p.count[s.ID]) / float64(max(s.Capacity, 1))
-}
-
-// balance adds at most one move: the first that it finds between two chunkservers of a pool whose loads are uneven.
-func (p *planner) balance() {
-	servers := sorted(p.c)
-	for _, to := range servers {
-		if !to.usable() {
-			continue
-		}
-		for _, s := range p.c.Copysets {
-			for _, m := range s.Record.Peers {
-				from := p.c.Servers[m.Chunkserver]
-				if from == nil || m.Role == Learner || !from.Up || from.Pool != to.Pool || !p.uneven(from, to) || fits(p.c, s, m.ID, to.ID) != nil {
-					continue
-				}
-				if voters, live := s.Voters(p.c); s.Record.Op == nil && s.Leader != nil && live == voters {
-					p.add(s, KindBalance, m, to.ID)
-					return
-				}
-			}
-		}
-	}
-}
-
-// uneven reports whether a replica should move from one chunkserver to another.
-func (p *planner) uneven(from, to *Server) bool {
-	// Scale the counts by capacity to make them comparable.
-	scale := float64(max(to.Capacity, 1)) / float64(max(from.Capacity, 1))
-	f, t := float64(p.count[from.ID])*scale, float64(p.count[to.ID])
-	return f-t >= 2 && f > t*(100+balanceSlack)/100 && p.count[from.ID] > 0
-}
-
-// counts returns the number of copysets of each chunkserver.
-func counts(c *Cluster) map[layout.ChunkserverID]int {
-	n := map[layout.ChunkserverID]int{}
-	for _, s := range c.Copysets {
-		for _, m := range s.Record.Peers {
-			n[m.Chunkserver]++
-		}
-		if op := s.Record.Op; op != nil && !op.Same() {
-			if _, ok := s.Record.Peer(op.NewPeer); !ok {
-				n[op.NewChunkserver]++
-			}
-		}
-	}
-	return n
-}
-
-// sorted returns the chunkservers sorted by id.
-func sorted(c *Cluster) []*Server {
-	out := make([]*Server, 0, len(c.Servers))
-	for _, s := range c.Servers {
-		out = append(out, s)
-	}
-	slices.SortFunc(out, func(a, b *Server) int { return cmp.Compare(a.ID, b.ID) })
-	return out
+	return op.NewPeer != 0 && !s.Record.votes(op.NewPeer) && (op.Abort || srv == nil || !srv.usable())
 }

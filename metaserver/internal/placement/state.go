@@ -40,9 +40,14 @@ const (
 	KindDrain   = "drain"
 	KindRecover = "recover"
 	KindBalance = "balance"
+	KindZone    = "zone"
+	KindPool    = "pool"
+	// KindAdd and KindRemove change the number of voters, and need level.Pools.
+	KindAdd    = "add-replica"
+	KindRemove = "remove-replica"
 )
 
-// Operation replaces one peer with another.
+// Operation replaces one peer with another. KindAdd has no old peer and KindRemove no new one: those fields are 0.
 type Operation struct {
 	// Kind is the reason: one of the Kind constants.
 	Kind           string               `json:"kind"`
@@ -168,6 +173,9 @@ type ReplicaReport struct {
 	SnapshotDone, SnapshotTotal uint64
 	// Error is the reason why the replica is unhealthy, or empty.
 	Error string
+	// OutOfSpace is true if that reason is a full disk. Bytes is then the space that removing the replica would free.
+	OutOfSpace bool
+	Bytes      uint64
 }
 
 // Member returns the reported member with the given id.
@@ -255,6 +263,8 @@ type CopysetState struct {
 	// Bytes is the space that one replica uses, as last reported. Provisioned is the size of the chunks that volumes
 	// have placed in the copyset.
 	Bytes, Provisioned uint64
+	// Estimated is true while no leader has reported Bytes to this metaserver.
+	Estimated bool
 }
 
 // Cluster is the input to decisions that involve more than one copyset.
@@ -264,7 +274,10 @@ type Cluster struct {
 	// Pools are the desired states of the pools. The copysets of a pool that is missing keep their number of replicas.
 	Pools map[string]Pool
 	// Level is the cluster's feature level.
-	Level level.Level
+	Level  level.Level
+	Limits Limits
+	// Balancing has the pools in which rebalancing by bytes has started and not reached its goal yet.
+	Balancing map[string]bool
 }
 
 // Pool is the desired state of a pool.
@@ -278,8 +291,13 @@ type Pool struct {
 // live reports whether a member's replica is known to be healthy.
 func (s *CopysetState) live(c *Cluster, p Peer) bool {
 	srv := c.Servers[p.Chunkserver]
-	rep := s.Reports[p.Chunkserver]
-	return srv != nil && srv.Up && rep != nil && rep.Peer == p.ID && rep.Error == ""
+	return srv != nil && srv.Up && s.works(p.Chunkserver, p.ID)
+}
+
+// works reports whether a chunkserver has reported the replica of peer p without an error.
+func (s *CopysetState) works(cs layout.ChunkserverID, p layout.PeerID) bool {
+	rep := s.Reports[cs]
+	return rep != nil && rep.Peer == p && rep.Error == ""
 }
 
 // Voters returns the number of voters, and how many of them are healthy.
@@ -358,9 +376,9 @@ func (r *Copyset) votes(id layout.PeerID) bool {
 	return ok && p.Role == Voter
 }
 
-// Lacks reports whether a peer has left the copyset and its successor is not a voter yet.
+// Lacks reports whether the copyset waits for a new peer that replaces no current voter.
 func (r *Copyset) Lacks() bool {
-	return r.Op != nil && !r.votes(r.Op.OldPeer) && !r.votes(r.Op.NewPeer)
+	return r.Op != nil && r.Op.NewPeer != 0 && !r.votes(r.Op.OldPeer) && !r.votes(r.Op.NewPeer)
 }
 
 // founding reports whether the membership is still the initial one. Only then may an unreported replica be created as a
@@ -379,7 +397,7 @@ func (r *Copyset) Involved() []layout.ChunkserverID {
 	if r.Op != nil {
 		out = append(out, r.Op.NewChunkserver, r.Op.OldChunkserver)
 	}
-	return out
+	return slices.DeleteFunc(out, func(id layout.ChunkserverID) bool { return id == 0 })
 }
 
 // Moves reports whether an operation, or one that follows it, moves a replica from or to a chunkserver.

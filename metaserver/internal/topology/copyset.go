@@ -21,6 +21,8 @@ type copyset struct {
 	// usage is the usage that the last leader reported.
 	usage map[layout.VolumeID]uint64
 	kept  map[layout.VolumeID]placement.VersionUsage
+	// bytes is the sum of usage and kept.
+	bytes uint64
 	// failing records since when each chunkserver has been reporting an error.
 	failing map[layout.ChunkserverID]time.Time
 	// leader is the leader's chunkserver, or 0 if there is none. leaderless is when the copyset lost its leader.
@@ -143,7 +145,7 @@ func (cs *Copysets) report(s *server, r *CopysetReport) bool {
 	}
 	c.reports[s.rec.ID] = &rep
 	if rep.Leader && r.Usage != nil {
-		c.usage, c.kept = r.Usage, r.Kept
+		c.usage, c.kept, c.bytes = r.Usage, r.Kept, r.sum()
 	}
 	cs.look(r.Copyset)
 	if c.digests.Add(r.Digest) {
@@ -182,7 +184,10 @@ func (cs *Copysets) state(c *copyset) *placement.CopysetState {
 		Reports: make(map[layout.ChunkserverID]*placement.ReplicaReport, len(c.reports)),
 		Missing: map[layout.ChunkserverID]time.Duration{},
 		Failing: map[layout.ChunkserverID]time.Duration{},
+
+		Provisioned: cs.t.planner.mu.provisioned[c.rec.ID],
 	}
+	st.Bytes, st.Estimated = cs.size(c)
 	for id, r := range c.reports {
 		if s := cs.t.Chunkservers.get(id); s != nil && s.up {
 			st.Reports[id] = r

@@ -10,7 +10,9 @@ import (
 
 // state returns the cluster as package placement sees it.
 func (t *Topology) state() *placement.Cluster {
-	c := &placement.Cluster{Servers: t.Chunkservers.states(), Pools: t.Pools.states(), Level: t.o.Level}
+	c := &placement.Cluster{
+		Servers: t.Chunkservers.states(), Pools: t.Pools.states(), Level: t.o.Level, Limits: t.o.Limits, Balancing: t.planner.mu.balancing,
+	}
 	placement.SetSuccessors(c.Servers, t.o.DownAfter)
 	c.Copysets = make([]*placement.CopysetState, 0, len(t.Copysets.mu.copysets))
 	for _, cs := range t.Copysets.mu.copysets {

@@ -23,16 +23,25 @@ const leaderRest = 30 * time.Second
 // planEvery is the interval between two plans for the whole cluster, unless hurry requests one sooner.
 const planEvery = time.Second
 
+// planShare bounds the time that hurried plans take in a large cluster, to one part in so many.
+const planShare = 4
+
 // planner starts the changes to copysets that package placement decides on.
 type planner struct {
 	t *Topology
 
 	mu struct {
 		*sync.RWMutex // the Writer's
-		// hurry makes the next Tick plan for the whole cluster. planned is when that was last done.
-		hurry   bool
-		planned time.Time
-		move    leaderMove
+		// hurry makes the next Tick plan for the whole cluster, but not before rest. planned is when that was last done.
+		hurry         bool
+		planned, rest time.Time
+		move          leaderMove
+		// balancing is placement.Cluster.Balancing. It is replaced, never modified.
+		balancing map[string]bool
+		// provisioned is the result of provisioner at provisionedAt.
+		provisioner   func() map[layout.CopysetID]uint64
+		provisioned   map[layout.CopysetID]uint64
+		provisionedAt time.Time
 		// looked is when the disks were last compared. away has the new leaders of the copysets whose leaders have to
 		// move.
 		looked time.Time
@@ -60,7 +69,7 @@ func (p *planner) due() bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	now := p.t.o.Now()
-	due := p.mu.hurry || now.Sub(p.mu.planned) >= planEvery
+	due := p.mu.hurry && !now.Before(p.mu.rest) || now.Sub(p.mu.planned) >= planEvery
 	if due {
 		p.mu.hurry, p.mu.planned = false, now
 	}
@@ -113,22 +122,44 @@ func (p *planner) look() {
 	p.mu.away = placement.EvacuateLeaders(c)
 }
 
-// arrange creates new copysets.
-func (p *planner) arrange(ctx context.Context) error {
+// run plans for the whole cluster. It takes one snapshot under the lock, and decides without the lock.
+func (p *planner) run(ctx context.Context) error {
+	began := p.t.o.Now()
+	p.provision(began)
 	p.mu.RLock()
-	wait := p.t.o.CopysetSettle - p.t.o.Now().Sub(p.t.Chunkservers.mu.registered)
-	var cl *placement.Cluster
-	if wait <= 0 {
-		cl = p.t.state()
-	}
+	cl := p.t.state()
+	settled := p.settled(began)
 	p.mu.RUnlock()
-	if cl == nil {
-		return nil
+	// Disks that are added together should be filled together.
+	cl.Limits.Balance = cl.Limits.Balance && settled
+	plan := placement.PlanReplacements(cl)
+	p.leaders(cl)
+	p.mu.Lock()
+	p.mu.rest = began.Add(min(planShare*p.t.o.Now().Sub(began), planEvery))
+	p.mu.Unlock()
+	if settled {
+		if err := p.keepBalancing(ctx, cl.Balancing, plan.Balancing); err != nil {
+			return err
+		}
 	}
+	if err := p.start(ctx, cl, plan.Decisions); err != nil || !settled {
+		return err
+	}
+	return p.arrange(ctx, cl, plan.Moving)
+}
+
+// settled reports whether no chunkserver has been added for CopysetSettle. The caller holds the lock.
+func (p *planner) settled(now time.Time) bool {
+	return now.Sub(p.t.Chunkservers.mu.registered) >= p.t.o.CopysetSettle
+}
+
+// arrange creates new copysets, except in pools where replicas are moving.
+func (p *planner) arrange(ctx context.Context, cl *placement.Cluster, moving map[string]bool) error {
 	for _, pool := range slices.Sorted(maps.Keys(cl.Pools)) {
-		targets := p.t.o.Arrange
-		targets.Replicas = cl.Pools[pool].Replicas
-		sets := placement.PlanCopysets(cl, pool, targets, p.t.o.Rand)
+		if moving[pool] {
+			continue
+		}
+		sets := placement.PlanCopysets(cl, pool, p.t.o.Arrange, p.t.o.Rand)
 		for part := range slices.Chunk(sets, recordsMax) {
 			if err := p.found(ctx, pool, part); err != nil {
 				return err
@@ -160,15 +191,19 @@ func (p *planner) found(ctx context.Context, pool string, sets [][]layout.Chunks
 	})
 }
 
-// plan starts and aborts replacements, as package placement decides.
-func (p *planner) plan(ctx context.Context) error {
-	p.mu.RLock()
-	decisions := placement.PlanReplacements(p.t.state(), p.t.o.Limits)
-	p.mu.RUnlock()
+// start starts and aborts operations.
+func (p *planner) start(ctx context.Context, cl *placement.Cluster, decisions []placement.Decision) error {
+	if len(decisions) == 0 {
+		return nil
+	}
+	records := make(map[layout.CopysetID]*placement.Copyset, len(cl.Copysets))
+	for _, s := range cl.Copysets {
+		records[s.Record.ID] = s.Record
+	}
 	for part := range slices.Chunk(decisions, recordsMax) {
 		err := p.t.w.Update(ctx, func(x *metastore.Tx) error {
 			for _, d := range part {
-				p.decide(x, d)
+				p.decide(x, d, records[d.Copyset])
 			}
 			return nil
 		})
@@ -179,28 +214,24 @@ func (p *planner) plan(ctx context.Context) error {
 	return nil
 }
 
-// decide adds one decision to x, unless the copyset changed since the decision.
-func (p *planner) decide(x *metastore.Tx, d placement.Decision) {
+// decide adds one decision to x, unless the copyset no longer has the record for which it was made.
+func (p *planner) decide(x *metastore.Tx, d placement.Decision, rec *placement.Copyset) {
 	p.mu.RLock()
-	rec := p.t.Copysets.get(d.Copyset).rec
+	c := p.t.Copysets.get(d.Copyset)
+	current := c != nil && c.rec == rec
 	p.mu.RUnlock()
-	op := rec.Op
-	_, member := rec.Peer(d.OldPeer)
-	switch {
-	case d.Abort && (op == nil || op.Abort):
-	case d.Abort && d.OldPeer == 0:
-		next := *rec
-		next.Op = op.GiveUp(d.Why, nil)
-		p.t.Copysets.put(x, &next)
-	case d.Abort && op.OldPeer == d.OldPeer && !member, !d.Abort && op == nil && member:
+	if !current {
+		return
+	}
+	if !d.Abort || d.OldPeer != 0 {
 		p.t.o.Log.Info("replacing a peer", zap.Uint64("copyset", uint64(d.Copyset)), zap.String("kind", d.Kind),
 			zap.Uint64("old", uint64(d.OldPeer)), zap.Uint64("to", uint64(d.NewChunkserver)))
-		p.t.Copysets.begin(x, rec, d)
 	}
+	p.t.Copysets.begin(x, rec, d)
 }
 
 // leaders rebalances the leaders, one transfer at a time.
-func (p *planner) leaders() {
+func (p *planner) leaders(cl *placement.Cluster) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	now := p.t.o.Now()
@@ -210,14 +241,14 @@ func (p *planner) leaders() {
 	}
 	if m.copyset != 0 {
 		c := p.t.Copysets.get(m.copyset)
-		leads := c.leader != 0 && c.reports[c.leader] != nil && c.reports[c.leader].Peer == m.to
-		if !leads && now.Sub(m.began) < leaderMoveMax {
+		done := c == nil || c.leader != 0 && c.reports[c.leader] != nil && c.reports[c.leader].Peer == m.to
+		if !done && now.Sub(m.began) < leaderMoveMax {
 			return
 		}
 		m.copyset, m.to = 0, 0
 	}
 	maps.DeleteFunc(m.recent, func(_ layout.CopysetID, at time.Time) bool { return now.Sub(at) > leaderRest })
-	move, ok := placement.BalanceLeaders(p.t.state(), func(id layout.CopysetID) bool { _, r := m.recent[id]; return r })
+	move, ok := placement.BalanceLeaders(cl, func(id layout.CopysetID) bool { _, r := m.recent[id]; return r })
 	if ok {
 		m.copyset, m.to, m.began = move.Copyset, move.To, now
 		m.recent[move.Copyset] = now

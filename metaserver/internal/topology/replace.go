@@ -29,6 +29,8 @@ func (cs *Copysets) ReplacePeer(ctx context.Context, id layout.CopysetID, peer l
 		if op := st.Record.Op; op != nil {
 			last, hangs := op.Last(), placement.Stuck(cl, st)
 			switch {
+			case last.OldPeer == 0 || last.NewPeer == 0:
+				return apierr.New(apierr.Precondition, "copyset %d is changing its number of replicas: wait for it to finish (ashlar copyset show %d)", id, id)
 			case last.OldPeer == peer && (to == last.NewChunkserver || to == 0 && (!hangs || last != op)):
 				return nil
 			case !hangs || st.Record.Lacks():
@@ -48,22 +50,15 @@ func (cs *Copysets) ReplacePeer(ctx context.Context, id layout.CopysetID, peer l
 	return err
 }
 
-// begin adds the start of a replacement to x. It aborts a running replacement, with the reason in d.
+// begin adds a decision to x.
 func (cs *Copysets) begin(x *metastore.Tx, rec *placement.Copyset, d placement.Decision) {
-	old, member := rec.Peer(d.OldPeer)
-	if !member {
-		old.Chunkserver = rec.Op.OldChunkserver
+	var peer layout.PeerID
+	if d.NewChunkserver != 0 {
+		ids := cs.t.ids.In(x)
+		peer = ids.Peer
+		ids.Peer++
 	}
-	next, ids := *rec, cs.t.ids.In(x)
-	next.Op = &placement.Operation{
-		Kind: d.Kind, OldPeer: d.OldPeer, OldChunkserver: old.Chunkserver,
-		NewPeer: ids.Peer, NewChunkserver: d.NewChunkserver, StartedUnixMs: cs.t.o.Now().UnixMilli(),
-	}
-	ids.Peer++
-	if rec.Op != nil {
-		next.Op = rec.Op.GiveUp(d.Why, next.Op)
-	}
-	cs.t.Copysets.put(x, &next)
+	cs.put(x, rec.Begin(d, peer, cs.t.o.Now().UnixMilli()))
 }
 
 // put adds a copyset's record to x.

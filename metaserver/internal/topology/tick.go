@@ -71,14 +71,7 @@ func (t *Topology) Tick(ctx context.Context) error {
 	if !t.planner.due() {
 		return nil
 	}
-	if err := t.planner.arrange(ctx); err != nil {
-		return err
-	}
-	if err := t.planner.plan(ctx); err != nil {
-		return err
-	}
-	t.planner.leaders()
-	return nil
+	return t.planner.run(ctx)
 }
 
 // downs marks chunkservers and gateways without recent heartbeats as down.

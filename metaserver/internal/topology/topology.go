@@ -137,7 +137,7 @@ func Open(ctx context.Context, o Options) (*Topology, error) {
 	if t.ids, err = metastore.LoadIDs(ctx, o.Store, "topology", ids{Chunkserver: 1, Copyset: 1, Peer: 1, Gateway: 1}); err != nil {
 		return nil, err
 	}
-	for _, load := range []func(context.Context) error{t.Chunkservers.load, t.Copysets.load, t.Pools.load, t.Gateways.load, t.ensureCluster} {
+	for _, load := range []func(context.Context) error{t.Chunkservers.load, t.Copysets.load, t.Pools.load, t.Gateways.load, t.planner.load, t.ensureCluster} {
 		if err := load(ctx); err != nil {
 			return nil, err
 		}

@@ -149,6 +149,11 @@ func (p peerOut) short() string {
 // text describes an operation on one line.
 func (o *operationOut) text() string {
 	s := fmt.Sprintf("%s: peer %d by %d@%d: %s", o.Kind, o.OldPeer, o.NewPeer, o.NewChunkserver, o.Step)
+	if o.OldPeer == 0 {
+		s = fmt.Sprintf("%s: peer %d@%d: %s", o.Kind, o.NewPeer, o.NewChunkserver, o.Step)
+	} else if o.NewPeer == 0 {
+		s = fmt.Sprintf("%s: peer %d: %s", o.Kind, o.OldPeer, o.Step)
+	}
 	if o.TotalBytes > 0 {
 		s += fmt.Sprintf(" (%s of %s)", format.Size(o.DoneBytes), format.Size(o.TotalBytes))
 	}

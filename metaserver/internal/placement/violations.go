@@ -1,0 +1,440 @@
+package placement
+
+import (
+	"cmp"
+	"slices"
+
+	"github.com/ashlar-storage/ashlar/storage/layout"
+	"github.com/ashlar-storage/ashlar/storage/level"
+)
+
+// Rule is a placement rule of a pool.
+type Rule uint8
+
+// The rules, in order of priority.
+const (
+	// RuleReplicas: a copyset has as many working replicas as its pool wants.
+	RuleReplicas Rule = iota + 1
+	// RuleZones: its replicas are in different zones.
+	RuleZones
+	// RulePool: they are on chunkservers of its pool.
+	RulePool
+	// RuleDrain: none is on a draining chunkserver.
+	RuleDrain
+	// RuleSurplus: it has no more replicas than its pool wants.
+	RuleSurplus
+)
+
+func (r Rule) String() string {
+	return [...]string{"none", "replicas", "zones", "pool", "drain", "surplus"}[r]
+}
+
+// Blocker is the reason why the scheduler does not repair a violation now.
+type Blocker uint8
+
+// The blockers.
+const (
+	// Unblocked: the repair is running, or waits only for other operations.
+	Unblocked Blocker = iota
+	// NoQuorum: the membership cannot change.
+	NoQuorum
+	// NoZone: the pool has no healthy chunkserver in a zone that the other replicas do not use.
+	NoZone
+	// NoSpace: it has one, but the replica would take it above FullShare after the repairs that come first.
+	NoSpace
+	// LevelTooLow: adding or removing a replica needs level.Pools.
+	LevelTooLow
+	// NotExplicit: no administrator has chosen the pool's number of replicas, so none is removed.
+	NotExplicit
+	// Waiting: the replica is unavailable, but does not count as lost yet. It could be rebuilt.
+	Waiting
+	// RecoveryOff: the replica's chunkserver is down, and Limits.RecoverAfter is 0. It could be rebuilt.
+	RecoveryOff
+	// ReplicasBehind: the other replicas must first be up to date.
+	ReplicasBehind
+)
+
+func (b Blocker) String() string {
+	return [...]string{"unblocked", "no-quorum", "no-zone", "no-space", "level-too-low", "not-explicit", "waiting", "recovery-off", "replicas-behind"}[b]
+}
+
+// Violation is a replica that breaks a rule, or is missing.
+type Violation struct {
+	Copyset layout.CopysetID
+	Pool    string
+	Rule    Rule
+	// Peer and Chunkserver identify the replica that has to go. They are 0 if the copyset just has too few members.
+	Peer        layout.PeerID
+	Chunkserver layout.ChunkserverID
+	Blocker     Blocker
+	// Running is true if an operation is repairing the violation.
+	Running bool
+	// Bytes is the amount that remains to be copied.
+	Bytes uint64
+}
+
+// Violations returns the violations of all founded copysets, the most urgent first. PlanReplacements works from the same
+// list, and starts exactly the repairs that are Unblocked, as the limits allow. A replica is listed once, under the first
+// rule that it breaks.
+func Violations(c *Cluster) []Violation {
+	var out []Violation
+	for _, r := range newLoads(c).repairs() {
+		out = append(out, r.Violation)
+	}
+	return out
+}
+
+// repair is a violation with the operation that ends it.
+type repair struct {
+	Violation
+	set  *setLoad
+	kind string
+	// rank orders the repairs: by rule, then by the number of live replicas. It never falls within a copyset.
+	rank int
+	// zones has the zones of the copyset's voters after the repairs that were examined so far. Its repairs share it.
+	zones *zoneList
+}
+
+// zoneList has the zone of each voter of a copyset.
+type zoneList []peerZone
+
+type peerZone struct {
+	peer layout.PeerID
+	zone string
+}
+
+func (s *setLoad) zones() zoneList {
+	out := make(zoneList, 0, len(s.voters)+1)
+	for _, v := range s.voters {
+		if v.disk != nil {
+			out = append(out, peerZone{v.ID, v.disk.Zone})
+		}
+	}
+	return out
+}
+
+// on reports whether the copyset has a voter on a disk.
+func (s *setLoad) on(d *diskLoad) bool {
+	return slices.ContainsFunc(s.voters, func(v voter) bool { return v.disk == d })
+}
+
+// taken reports whether a voter other than old is in a zone.
+func (l zoneList) taken(zone string, old layout.PeerID) bool {
+	return slices.ContainsFunc(l, func(z peerZone) bool { return z.zone == zone && (old == 0 || z.peer != old) })
+}
+
+// replace removes old, unless it is 0, and adds a voter on a disk, unless that is nil.
+func (l *zoneList) replace(old layout.PeerID, to *diskLoad) {
+	*l = slices.DeleteFunc(*l, func(z peerZone) bool { return old != 0 && z.peer == old })
+	if to != nil {
+		*l = append(*l, peerZone{zone: to.Zone})
+	}
+}
+
+// ranksPerRule exceeds any number of replicas. rankWaiting is the rank of replicas that may still come back.
+const (
+	ranksPerRule = 100
+	rankWaiting  = ranksPerRule * (int(RuleSurplus) + 1)
+)
+
+// repairs returns the repairs in order of priority, each with its blocker.
+func (l *loads) repairs() []*repair {
+	a := &audit{loads: l, reserved: map[*diskLoad]int64{}, shed: map[*diskLoad]shed{}, spaces: map[*poolLoad]*ranking[*diskLoad]{}}
+	var all []*repair
+	for _, s := range l.sets {
+		if s.Record.Founded && !a.obeys(s) {
+			all = append(all, a.examine(s)...)
+		}
+	}
+	slices.SortStableFunc(all, func(x, y *repair) int { return cmp.Compare(x.rank, y.rank) })
+	for _, r := range all {
+		if r.Blocker = a.blocker(r); r.Blocker != Unblocked {
+			continue
+		}
+		r.set.pool.repairing = true
+		if from := l.disks[r.Chunkserver]; !r.Running && (from == nil || !from.member()) {
+			r.set.pool.missing += float64(r.Bytes)
+		}
+	}
+	return all
+}
+
+// audit is the state of loads.repairs.
+type audit struct {
+	*loads
+	// reserved is the space that earlier repairs will take, and shed what earlier removals will free.
+	reserved map[*diskLoad]int64
+	shed     map[*diskLoad]shed
+	// spaces ranks the healthy disks of each pool by the space that is left.
+	spaces map[*poolLoad]*ranking[*diskLoad]
+}
+
+type shed struct {
+	bytes float64
+	count int
+}
+
+// obeys reports whether a copyset certainly follows all rules. It is the fast path.
+func (a *audit) obeys(s *setLoad) bool {
+	want := a.c.Pools[s.pool.name].Replicas
+	if s.live < len(s.voters) || s.busy || want != 0 && want != len(s.voters) {
+		return false
+	}
+	for i, v := range s.voters {
+		if v.disk.pool != s.pool || v.disk.Draining || v.disk.DiskError != "" || shares(v, s.voters[i+1:]) {
+			return false
+		}
+	}
+	return true
+}
+
+// shares reports whether one of the others is in the zone of v.
+func shares(v voter, others []voter) bool {
+	return v.disk != nil && slices.ContainsFunc(others, func(o voter) bool { return o.disk != nil && o.disk.Zone == v.disk.Zone })
+}
+
+// examine returns the repairs of one copyset, in the order in which they have to happen.
+func (a *audit) examine(s *setLoad) []*repair {
+	zones, voters := s.zones(), slices.Clone(s.voters)
+	op := a.progressing(s)
+	if op != nil {
+		if s.Record.votes(op.NewPeer) && op.OldPeer != 0 { // only the old peer is left to remove
+			voters = slices.DeleteFunc(voters, func(v voter) bool { return v.ID == op.NewPeer })
+		}
+		zones.replace(op.OldPeer, a.disks[op.NewChunkserver])
+	}
+	var out []*repair
+	add := func(rule Rule, kind string, p Peer, rank int) {
+		r := &repair{set: s, kind: kind, rank: rank, zones: &zones}
+		r.Violation = Violation{Copyset: s.Record.ID, Pool: s.pool.name, Rule: rule, Peer: p.ID, Chunkserver: p.Chunkserver}
+		if op != nil && op.OldPeer == p.ID {
+			r.Running, r.Bytes, op = true, s.remaining(op), nil
+		} else if rule != RuleSurplus {
+			r.Bytes = s.Bytes
+		}
+		out = append(out, r)
+	}
+	urgency := func() int { return ranksPerRule*int(RuleReplicas) + s.live + len(out) }
+	have := len(voters)
+	if last := s.Record.Op; s.Record.Lacks() && last.OldPeer != 0 {
+		have++
+		add(RuleReplicas, KindRecover, Peer{ID: last.OldPeer, Chunkserver: last.OldChunkserver}, urgency())
+	}
+	pool := a.c.Pools[s.pool.name]
+	want := cmp.Or(pool.Replicas, have)
+	for ; have > want && len(voters) > 1; have-- {
+		v := a.order(s, voters)[0]
+		add(RuleSurplus, KindRemove, v.Peer, ranksPerRule*int(RuleSurplus))
+		if !pool.Explicit || a.c.Level < level.Pools {
+			break // the replica stays, so the other rules apply to it
+		}
+		a.shed[v.disk], voters = shed{a.shed[v.disk].bytes + float64(s.Bytes), a.shed[v.disk].count + 1}, voters[1:]
+	}
+	removals := len(out)
+	for i, v := range a.order(s, voters) {
+		switch rule, kind := misplaced(s, v, voters[i+1:]); {
+		case a.broken(s.CopysetState, v.Peer):
+			add(RuleReplicas, KindRecover, v.Peer, urgency())
+		case !v.live && rule != 0:
+			add(RuleReplicas, kind, v.Peer, urgency())
+		case !v.live:
+			add(RuleReplicas, "", v.Peer, rankWaiting)
+		case rule != 0:
+			add(rule, kind, v.Peer, ranksPerRule*int(rule))
+		}
+	}
+	for ; have < want; have++ {
+		add(RuleReplicas, KindAdd, Peer{}, urgency())
+	}
+	// A removal needs no space and may free a zone, so it comes first, as urgently as the repair that waits for it.
+	slices.SortStableFunc(out[removals:], func(x, y *repair) int { return cmp.Compare(x.rank, y.rank) })
+	for i := min(removals, len(out)-1); i > 0; i-- {
+		out[i-1].rank = min(out[i-1].rank, out[i].rank)
+	}
+	return out
+}
+
+// progressing returns the copyset's operation, or nil if it has none that can complete.
+func (a *audit) progressing(s *setLoad) *Operation {
+	if s.Record.Op == nil || s.Record.Op.Last().Abort || a.stuck(s) != "" {
+		return nil
+	}
+	return s.Record.Op.Last()
+}
+
+// misplaced returns the first rule that a voter breaks by its location, and the kind of operation that moves it. Of two
+// voters in one zone, the earlier one moves.
+func misplaced(s *setLoad, v voter, later []voter) (Rule, string) {
+	switch {
+	case v.disk == nil:
+	case shares(v, later):
+		return RuleZones, KindZone
+	case v.disk.pool != s.pool:
+		return RulePool, KindPool
+	case v.disk.Draining:
+		return RuleDrain, KindDrain
+	}
+	return 0, ""
+}
+
+// order sorts voters in place so that the one that the copyset would miss least comes first, and returns them.
+func (a *audit) order(s *setLoad, voters []voter) []voter {
+	all := slices.Clone(voters)
+	worth := func(v voter) float64 {
+		switch op := s.Record.Op; {
+		case op != nil && !op.Last().Abort && op.Last().OldPeer == v.ID:
+			return -6e3
+		case a.broken(s.CopysetState, v.Peer):
+			return -5e3
+		case !v.live:
+			return -4e3
+		case v.disk.pool != s.pool || v.disk.Draining:
+			return -3e3
+		}
+		w := -v.disk.fullness(-a.shed[v.disk].bytes, -a.shed[v.disk].count)
+		if slices.ContainsFunc(all, func(o voter) bool { return o.ID != v.ID && o.disk != nil && o.disk.Zone == v.disk.Zone }) {
+			w -= 2e3
+		}
+		return w
+	}
+	slices.SortStableFunc(voters, func(x, y voter) int { return cmp.Compare(worth(x), worth(y)) })
+	return voters
+}
+
+// blocker returns what prevents a repair. If nothing does, it reserves the space.
+func (a *audit) blocker(r *repair) Blocker {
+	s := r.set
+	switch {
+	case r.kind == KindRemove && !r.Running && !a.c.Pools[r.Pool].Explicit:
+		return NotExplicit
+	case !s.changeable(r.kind == KindRecover):
+		return NoQuorum
+	case r.Running:
+		return Unblocked
+	case (r.kind == KindAdd || r.kind == KindRemove) && a.c.Level < level.Pools:
+		return LevelTooLow
+	case r.kind == KindRemove && !s.busy && !s.expendable(r.Peer) && len(*r.zones) == len(s.voters):
+		return ReplicasBehind
+	case r.kind == KindRemove:
+		r.zones.replace(r.Peer, nil)
+		return Unblocked
+	}
+	why := a.reserve(r)
+	switch from := a.disks[r.Chunkserver]; {
+	case why != Unblocked || r.kind != "":
+		return why
+	case !from.Up && a.c.Limits.RecoverAfter == 0:
+		return RecoveryOff
+	}
+	return Waiting
+}
+
+// changeable reports whether the copyset can commit a change of its membership. To replace a lost replica, a healthy
+// leader is enough if a majority is running, because a replica that is stuck still votes.
+func (s *setLoad) changeable(lost bool) bool {
+	running := 0
+	for _, v := range s.voters {
+		if v.live || lost && s.Leader != nil && s.Leader.Error == "" && s.has(v.Chunkserver, v.ID) {
+			running++
+		}
+	}
+	return s.Leader != nil && running > len(s.voters)/2
+}
+
+// reserve takes the space for a repair from the eligible disk that has the most, or returns why there is none.
+func (a *audit) reserve(r *repair) Blocker {
+	s, why := r.set, NoZone
+	spaces := a.space(s.pool)
+	for _, z := range spaces.zones {
+		if r.zones.taken(z.name, r.Peer) {
+			continue
+		}
+		if why == NoSpace && !holds(a.left(z.items[0]), s.CopysetState) {
+			break // the other zones have even less
+		}
+		for _, d := range z.items {
+			if s.on(d) {
+				continue
+			}
+			if !holds(a.left(d), s.CopysetState) {
+				why = max(why, NoSpace)
+				break
+			}
+			if s.needs(d.ID, r.Peer) {
+				why = ReplicasBehind
+				continue
+			}
+			a.take(r, d, int64(s.Bytes))
+			return Unblocked
+		}
+	}
+	d := a.disks[r.Chunkserver]
+	if r.Rule != RuleReplicas || d == nil || d.pool != s.pool || !d.healthy() {
+		return why
+	}
+	growth, ok := d.inPlace(s.CopysetState, a.reserved[d])
+	switch {
+	case !ok:
+		return NoSpace
+	case s.Record.votes(r.Peer) && !s.spare(r.Peer):
+		return ReplicasBehind
+	}
+	a.take(r, d, growth)
+	return Unblocked
+}
+
+func (a *audit) left(d *diskLoad) int64 { return d.free() - a.reserved[d] }
+
+func (a *audit) take(r *repair, d *diskLoad, bytes int64) {
+	spaces := a.space(d.pool)
+	spaces.remove(d)
+	a.reserved[d] += bytes
+	spaces.add(d)
+	r.zones.replace(r.Peer, d)
+}
+
+func (a *audit) space(p *poolLoad) *ranking[*diskLoad] {
+	if a.spaces[p] == nil {
+		a.spaces[p] = rankDisks(func(d *diskLoad) float64 { return -float64(a.left(d)) })
+		for _, d := range p.disks {
+			if d.healthy() {
+				a.spaces[p].add(d)
+			}
+		}
+	}
+	return a.spaces[p]
+}
+
+// inPlace reports whether the disk can hold a new replica of a copyset instead of the one that it has, besides reserved
+// bytes, and how much more space that takes. FullShare does not apply while the old replica exists: a healthy one would
+// be as large as the new one, and a replica that is stuck on a full disk has no other way back.
+func (d *diskLoad) inPlace(s *CopysetState, reserved int64) (growth int64, ok bool) {
+	rep := s.Reports[d.ID]
+	if rep == nil || d.Capacity == 0 {
+		return int64(s.Bytes), holds(d.free()-reserved, s)
+	}
+	if rep.OutOfSpace {
+		growth = max(int64(s.Bytes)-int64(rep.Bytes), 0)
+	}
+	return growth, growth <= max(int64(d.Capacity)-int64(d.peak)-reserved, 0)
+}
+
+// broken reports whether a member must be replaced because its replica is lost.
+func (l *loads) broken(s *CopysetState, m Peer) bool {
+	srv := l.c.Servers[m.Chunkserver]
+	rep := s.Reports[m.Chunkserver]
+	switch {
+	case srv == nil || srv.Successor != 0:
+		return true
+	case !srv.Up:
+		return l.c.Limits.RecoverAfter > 0 && srv.Down > l.c.Limits.RecoverAfter
+	case srv.DiskError != "":
+		// The chunkserver itself reports that the entire disk is unusable. Only a stalled disk may recover.
+		return srv.Disk.Stalled == 0 || srv.Disk.Stalled >= failingMax
+	case rep == nil:
+		return m.Seen && s.lost(m.Chunkserver) || !m.Seen && !s.Record.founding()
+	case rep.Peer != m.ID:
+		return m.Seen && s.lost(m.Chunkserver) || s.Leader != nil
+	}
+	return s.failed(m.Chunkserver) || m.Seen && s.lost(m.Chunkserver)
+}
