@@ -3,7 +3,6 @@ package blockstore
 import (
 	"cmp"
 	"fmt"
-	"math/bits"
 
 	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/extent"
 	"github.com/ashlar-storage/ashlar/storage/layout"
@@ -21,12 +20,12 @@ func (h History) Rebase(v layout.VolumeID, n uint64, base layout.Base) error {
 	return h.c.content.Rebase(v, n, base)
 }
 
-// Detach removes the base of a volume's content. Blocks that are still inherited become zeroes. Earlier versions keep
-// their bases. Owner only.
+// Detach removes the base of a volume's content. Blocks that are still inherited become zeroes, unless the bases end in
+// a lost base: that one stays. Earlier versions keep their bases. Owner only.
 func (h History) Detach(v layout.VolumeID) { h.c.content.Detach(v) }
 
 // Fill copies the inherited blocks of a range into the volume itself. The content does not change, even after an error,
-// which may leave only some blocks copied. off and length must be multiples of the block size. Owner only.
+// which may leave only some blocks copied. Lost blocks are skipped. off and length must be multiples of the block size. Owner only.
 func (h History) Fill(ch layout.ChunkID, off, length uint32) error {
 	if length == 0 || (off|length)%layout.BlockSize != 0 || uint64(off)+uint64(length) > extent.ChunkMax {
 		return fmt.Errorf("%w: %d bytes at %d", ErrRange, length, off)
@@ -40,13 +39,15 @@ func (h History) Fill(ch layout.ChunkID, off, length uint32) error {
 			if buf == nil {
 				buf = make([]byte, extent.LeafBlocks*layout.BlockSize)
 			}
-			i := bits.TrailingZeros64(mask)
-			k := bits.TrailingZeros64(^(mask >> i))
-			mask &^= ^uint64(0) >> (extent.LeafBlocks - k) << i
-			at, p := (first+uint32(i))*layout.BlockSize, buf[:k*layout.BlockSize]
+			var i, k uint32
+			i, k, mask = firstRun(mask)
+			at, p := (first+i)*layout.BlockSize, buf[:k*layout.BlockSize]
 			if crcs, err = h.c.Read(ch, at, p, crcs[:0]); err == nil {
 				err = h.c.Write(ch, at, p, crcs)
 			}
+		}
+		if err == nil {
+			err = h.fillZeroes(ch, first, n)
 		}
 		if first += n; err != nil {
 			return err

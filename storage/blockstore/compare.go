@@ -3,7 +3,6 @@ package blockstore
 import (
 	"cmp"
 	"maps"
-	"math/bits"
 	"slices"
 
 	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/content"
@@ -27,11 +26,16 @@ const NoChunk = ^uint32(0)
 type Change struct {
 	Chunk uint32
 	layout.Run
+	// Lost means that the blocks are lost in the second version. They count as allocated.
+	Lost bool
 }
 
 // Diff returns the blocks that differ between versions from and to, in order, including inherited blocks. Version 0 has
 // no blocks. A block that was overwritten with the same bytes also counts as different. One call covers a step that
 // starts at chunk first and does not end before chunk least. next is the chunk at which to continue.
+//
+// A block that is lost in either version always differs, because nobody knows what it held. Compared with version 0, so
+// do the blocks that were lost and then discarded, which a Fill has to visit.
 func (h History) Diff(from, to uint64, first layout.ChunkID, least uint32) (changes []Change, next uint32, err error) {
 	err = h.c.content.ReadMaps(func(m content.Moment) func() error {
 		a, errFrom := m.Bases(layout.Base{Volume: first.Volume, Version: from})
@@ -39,10 +43,17 @@ func (h History) Diff(from, to uint64, first layout.ChunkID, least uint32) (chan
 		if err := cmp.Or(errFrom, errTo); err != nil {
 			return func() error { return err }
 		}
-		if len(a) > 1 || len(b) > 1 {
-			older, newer := layersOf(m, a, first.Index), layersOf(m, b, first.Index)
+		if len(a) > 1 || len(b) > 1 || content.LossOf(a).Is() || content.LossOf(b).Is() {
+			sides := [2]side{sideOf(m, a, first.Index), sideOf(m, b, first.Index)}
 			return func() (err error) {
-				changes, next, err = diffLayers(older, newer, least)
+				changes = nil
+				next, err = eachPlace(sides, first.Index, least, func(at extent.LeafID, older, l *extent.Leaf) {
+					changed := extent.Moved(older, l) | older.Lost() | l.Lost()
+					if from == 0 {
+						changed |= l.Loss
+					}
+					changes = appendChanges(changes, at, changed, l)
+				})
 				return err
 			}
 		}
@@ -51,7 +62,7 @@ func (h History) Diff(from, to uint64, first layout.ChunkID, least uint32) (chan
 			changes = nil
 			next, err = step(w, least, func(c extent.Chain) bool {
 				l := c.At(to)
-				changes = appendChanges(changes, c.Place(), extent.Moved(c.At(from), l), l.Allocated)
+				changes = appendChanges(changes, c.Place(), extent.Moved(c.At(from), l), l)
 				return len(changes) < stepRuns
 			})
 			return err
@@ -66,51 +77,75 @@ type layer struct {
 	version uint64
 }
 
-// layersOf returns the layers of a version, starting at chunk first.
-func layersOf(m content.Moment, bases []layout.Base, first uint32) (all []layer) {
-	for _, b := range bases {
-		all = append(all, layer{m.Walk(layout.ChunkID{Volume: b.Volume, Index: first}), b.Version})
-	}
-	return all
+// side is one of two versions that are compared: its layers, nearest first, and its lost base if it has one.
+type side struct {
+	layers []layer
+	loss   layout.Base
 }
 
-// diffLayers is one step of Diff for versions with bases. It ends at the earliest chunk at which any layer's step ends.
-func diffLayers(from, to []layer, least uint32) (changes []Change, next uint32, err error) {
+// sideOf returns the side for a version and its bases, starting at chunk first.
+func sideOf(m content.Moment, bases []layout.Base, first uint32) side {
+	s := side{loss: content.LossOf(bases)}
+	for _, b := range bases {
+		if !b.Lost() {
+			s.layers = append(s.layers, layer{m.Walk(layout.ChunkID{Volume: b.Volume, Index: first}), b.Version})
+		}
+	}
+	return s
+}
+
+// placeFunc receives the leaves that two versions have at a place, including what they inherit.
+type placeFunc func(at extent.LeafID, from, to *extent.Leaf)
+
+// eachPlace passes the places of one step to fn, in order. The step starts at chunk first, and ends at the earliest
+// chunk at which any layer's step ends.
+func eachPlace(sides [2]side, first, least uint32, fn placeFunc) (next uint32, err error) {
 	next = NoChunk
 	places := map[extent.LeafID]*[2]extent.Leaf{}
-	for side, layers := range [][]layer{from, to} {
-		for _, y := range layers {
+	for k, s := range sides {
+		for _, y := range s.layers {
 			end, err := step(y.walk, least, func(c extent.Chain) bool {
 				at := c.Place()
 				if at.Chunk.Volume = 0; places[at] == nil {
 					places[at] = new([2]extent.Leaf)
 				}
-				places[at][side].Inherit(c.At(y.version))
+				places[at][k].Inherit(c.At(y.version))
 				return at.Chunk.Index < next
 			})
 			if next = min(next, end); err != nil {
-				return nil, 0, err
+				return 0, err
 			}
 		}
 	}
+	if sides[0].loss.Is() || sides[1].loss.Is() {
+		next = eachLosablePlace(sides, places, first, least, next, fn)
+	}
 	for _, at := range slices.SortedFunc(maps.Keys(places), extent.LeafID.Compare) {
 		if l := places[at]; at.Chunk.Index < next {
-			changes = appendChanges(changes, at, extent.Moved(&l[0], &l[1]), l[1].Allocated)
+			fn(at, &l[0], &l[1])
 		}
 	}
-	return changes, next, nil
+	return next, nil
 }
 
-// appendChanges appends the changed blocks of a place, merging adjacent runs.
-func appendChanges(to []Change, place extent.LeafID, changed, allocated uint64) []Change {
-	for ; changed != 0; changed &= changed - 1 {
-		i := uint32(bits.TrailingZeros64(changed))
-		run := layout.Run{Offset: (place.Index*extent.LeafBlocks + i) * layout.BlockSize, Length: layout.BlockSize, Allocated: allocated>>i&1 != 0}
-		if k := len(to) - 1; k >= 0 && to[k].Chunk == place.Chunk.Index && to[k].Allocated == run.Allocated && to[k].Offset+to[k].Length == run.Offset {
-			to[k].Length += run.Length
+// appendChanges appends the changed blocks of a place, merging adjacent runs. l is the leaf of the second version.
+func appendChanges(to []Change, place extent.LeafID, changed uint64, l *extent.Leaf) []Change {
+	for lost := l.Lost(); changed != 0; {
+		c, alike := Change{Chunk: place.Chunk.Index}, ^(lost | l.Allocated)
+		switch first := changed & -changed; {
+		case lost&first != 0:
+			c.Allocated, c.Lost, alike = true, true, lost
+		case l.Allocated&first != 0:
+			c.Allocated, alike = true, l.Allocated
+		}
+		i, n, rest := firstRun(changed & alike)
+		changed = changed&^alike | rest
+		c.Offset, c.Length = (place.Index*extent.LeafBlocks+i)*layout.BlockSize, n*layout.BlockSize
+		if k := len(to) - 1; k >= 0 && to[k].Chunk == c.Chunk && to[k].Allocated == c.Allocated && to[k].Lost == c.Lost && to[k].Offset+to[k].Length == c.Offset {
+			to[k].Length += c.Length
 			continue
 		}
-		to = append(to, Change{place.Chunk.Index, run})
+		to = append(to, c)
 	}
 	return to
 }
@@ -132,6 +167,10 @@ func (h History) Count(first layout.ChunkID) (counts []Count, next uint32, err e
 				c.Count(counts)
 				return true
 			})
+			for _, n := range live.LostNumbers() {
+				counts = append(counts, Count{Version: n})
+			}
+			slices.SortFunc(counts, func(a, b Count) int { return cmp.Compare(a.Version, b.Version) })
 			return err
 		}
 	})

@@ -67,7 +67,7 @@ func (c *Copyset) zeroPart(ch layout.ChunkID, sp extent.Span, i uint32) (extent.
 	}
 	c.content.Unpin(slot)
 	if ent[0].Addr == 0 {
-		return extent.Entry{}, nil
+		return extent.Entry{}, checkLost(ent[:])
 	}
 	from, to := sp.Part(i)
 	part := extent.Span{First: sp.First + i, N: 1, Head: from, Tail: to}

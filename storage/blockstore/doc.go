@@ -83,6 +83,13 @@
 // the leaf, so only a leaf with neither allocated nor zeroed blocks counts as missing (extent.Leaf.Empty). The leaves
 // of bases are cached together with the blocks that they inherit in turn.
 //
+// # Lost blocks
+//
+// A chain of bases may end in a lost base (layout.LostBase), which has no leaves. A block that is inherited from it is
+// lost: reading it, or writing part of it, fails with ErrLost. It takes no space, so scrubs and images never see it. A
+// discard marks every block that the lost base covers as zeroed. A lost version (History.TakeLost) has such a base and no
+// leaves at all.
+//
 // # Deletion
 //
 // Deleting a volume (Copyset.DeleteVolume) costs the same for any size. The volume disappears immediately, and the next

@@ -18,6 +18,9 @@ var (
 	ErrRemoved = content.ErrRemoved
 	// ErrNoVersion means that the volume has no such version.
 	ErrNoVersion = content.ErrNoVersion
+	// ErrLost means that a read, or a write of part of a block, needs a block that is inherited from a lost base. It is
+	// the same on all replicas and cannot be repaired. Nothing was changed.
+	ErrLost = errors.New("blockstore: the block was lost in a salvage")
 )
 
 // ImageError means that an image stream is damaged, truncated or for another copyset. Nothing was changed.

@@ -10,7 +10,7 @@ const fewBlocks = 9
 
 // Read fills dst with the bytes at off, verifying each block. off and len(dst) must be multiples of 512 bytes.
 // Unallocated blocks read as zeroes. Read appends the CRC32C of each fully covered block to crcs and returns the
-// result. After any error, including *ChecksumError, the content of dst is undefined.
+// result. After any error, including *ChecksumError and ErrLost, the content of dst is undefined.
 func (c *Copyset) Read(ch layout.ChunkID, off uint32, dst []byte, crcs []uint32) ([]uint32, error) {
 	sp, err := extent.NewSpan(off, len(dst))
 	if err != nil {
@@ -31,6 +31,9 @@ func (c *Copyset) Read(ch layout.ChunkID, off uint32, dst []byte, crcs []uint32)
 		return crcs, err
 	}
 	defer c.content.Unpin(slot)
+	if err := checkLost(ents); err != nil {
+		return crcs, err
+	}
 	if err := c.s.file.ReadSpan(c.ID(), ch, sp, ents, dst); err != nil {
 		return crcs, err
 	}
@@ -50,7 +53,7 @@ func appendCRCs(crcs []uint32, ents []extent.Entry) []uint32 {
 }
 
 // Allocated appends the allocation status of the range to runs, as alternating allocated and unallocated runs that
-// cover it, and returns the result. off and length must be multiples of 512 bytes.
+// cover it, and returns the result. Lost blocks count as allocated. off and length must be multiples of 512 bytes.
 func (c *Copyset) Allocated(ch layout.ChunkID, off, length uint32, runs []layout.Run) ([]layout.Run, error) {
 	sp, err := extent.NewSpan(off, int(length))
 	if err != nil {
@@ -68,12 +71,13 @@ func (c *Copyset) Allocated(ch layout.ChunkID, off, length uint32, runs []layout
 		c.content.Unpin(slot)
 		for j, e := range part {
 			from, to := sp.Part(i + uint32(j))
-			if k := len(runs) - 1; k >= start && runs[k].Allocated == (e.Addr != 0) {
+			allocated := e.Addr != 0 || e.Lost
+			if k := len(runs) - 1; k >= start && runs[k].Allocated == allocated {
 				runs[k].Length += to - from
 				continue
 			}
 			runs = append(runs, layout.Run{
-				Offset: (sp.First+i+uint32(j))*layout.BlockSize + from, Length: to - from, Allocated: e.Addr != 0,
+				Offset: (sp.First+i+uint32(j))*layout.BlockSize + from, Length: to - from, Allocated: allocated,
 			})
 		}
 	}

@@ -92,6 +92,9 @@ func (h History) Read(n uint64, ch layout.ChunkID, off uint32, dst []byte, crcs 
 		return crcs, err
 	}
 	defer h.c.content.Unpin(slot)
+	if err := checkLost(ents); err != nil {
+		return crcs, err
+	}
 	if err := h.c.s.file.ReadSpan(h.c.ID(), ch, sp, ents, dst); err != nil {
 		if damaged := new(ChecksumError); errors.As(err, &damaged) {
 			damaged.Version = n

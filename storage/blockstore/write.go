@@ -19,7 +19,7 @@ const fewRuns = 4
 // (*ChecksumError) and merged, and gets a new checksum.
 //
 // A small write (Options.DeferBelow) stays in memory until the next checkpoint, so only larger writes can fail because
-// the file is not writable. After any error (ErrNoSpace, *IOError, *PoisonedError, ErrRange) nothing has changed.
+// the file is not writable. After any error (ErrNoSpace, *IOError, *PoisonedError, ErrRange, ErrLost) nothing has changed.
 func (c *Copyset) Write(ch layout.ChunkID, off uint32, data []byte, crcs []uint32) error {
 	sp, err := extent.NewSpan(off, len(data))
 	if err != nil {
@@ -136,6 +136,9 @@ func (c *Copyset) mergeBlock(ch layout.ChunkID, sp extent.Span, i uint32, data [
 		return nil, 0, err
 	}
 	defer c.content.Unpin(slot)
+	if ent[0].Lost {
+		return nil, 0, ErrLost
+	}
 	b := c.s.fullBlock()
 	if ent[0].Addr == 0 {
 		clear(b[:])

@@ -219,7 +219,7 @@ func (s *Store) records(found func(Finding)) error {
 	})
 	for _, c := range s.live {
 		for v, n := range c.volumes {
-			if b := n.Base; b.Is() && !c.volumes[b.Volume].Has(b.Version) {
+			if b := n.Base; b.Is() && !b.Lost() && !c.volumes[b.Volume].Has(b.Version) && !c.volumes[b.Volume].IsLost(b.Version) {
 				found(Finding{Copyset: c.ID, Text: fmt.Sprintf("index: volume %d has lost its base, version %d of volume %d", v, b.Version, b.Volume)})
 			}
 		}

@@ -15,44 +15,76 @@ func (c *Content) Rebase(v layout.VolumeID, n uint64, base layout.Base) error {
 	if err := c.checkVersionLocked(v, n); err != nil {
 		return err
 	}
-	if base.Version >= n {
+	if !base.Before(n) {
 		return fmt.Errorf("%w: version %d is not above its base, version %d", extent.ErrRange, n, base.Version)
 	}
-	if _, err := c.basesLocked(base); err != nil {
+	if _, err := c.basesLocked(base); err != nil { // a lost base always exists
 		return err
 	}
 	c.mu.Rebase(v, n, base)
 	return nil
 }
 
-// Detach removes the base of a volume's content. Owner only.
+// TakeLost adds a lost version. n must be valid for TakeVersion. Owner only.
+func (c *Content) TakeLost(v layout.VolumeID, n uint64, base layout.Base) error {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if err := c.checkVersionLocked(v, n); err != nil {
+		return err
+	}
+	if !base.OfLostVersion() {
+		return fmt.Errorf("%w: %v is not the base of a lost version", extent.ErrRange, base)
+	}
+	c.mu.TakeLost(v, n, base)
+	return nil
+}
+
+// Detach removes the bases of a volume's content, except for a lost one. Owner only.
 func (c *Content) Detach(v layout.VolumeID) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.mu.Versions[v].Base.Is() {
-		c.mu.Detach(v)
+	if base := c.mu.Versions[v].Base; base.Is() {
+		all, _ := c.basesLocked(base) // the owner keeps all bases
+		c.mu.Detach(v, LossOf(all))
 	}
 }
 
-// basesLocked returns a version and its bases, nearest first, or an error if one of them cannot be read.
+// LossOf returns the lost base at the end of a chain of bases, or the zero Base.
+func LossOf(bases []layout.Base) layout.Base {
+	if len(bases) == 0 {
+		return layout.Base{}
+	}
+	return bases[len(bases)-1].Loss()
+}
+
+// basesLocked returns a version, which may be extent.Now, and its bases, nearest first, or an error if one of them
+// cannot be read. Lost versions are omitted: their base stands for them.
 func (c *Content) basesLocked(b layout.Base) (all []layout.Base, err error) {
 	if c.mu.removed {
 		return nil, ErrRemoved
 	}
 	for ; b.Is(); b = c.mu.Versions[b.Volume].BaseOf(b.Version) {
-		if !c.mu.Live(b.Volume).Has(b.Version) {
+		switch live := c.mu.Live(b.Volume); {
+		case b.Lost(), b.Version == extent.Now, live.Has(b.Version):
+			all = append(all, b)
+		case !live.IsLost(b.Version):
 			return nil, noVersion(b.Volume, b.Version)
 		}
-		all = append(all, b)
 	}
 	return all, nil
 }
 
 // stackLocked returns the views of n blocks of a chunk in a version and in its bases.
 func (c *Content) stackLocked(b layout.Base, chunk, first, n uint32) (s viewStack, err error) {
+	if b.Version == extent.Now {
+		return s, noVersion(b.Volume, b.Version)
+	}
 	all, err := c.basesLocked(b)
+	s.chunk, s.loss = chunk, LossOf(all)
 	for _, b := range all {
-		s = append(s, newView(c.sourceLocked(b.Volume), b.Version, layout.ChunkID{Volume: b.Volume, Index: chunk}, first, n))
+		if !b.Lost() {
+			s.views = append(s.views, newView(c.sourceLocked(b.Volume), b.Version, layout.ChunkID{Volume: b.Volume, Index: chunk}, first, n))
+		}
 	}
 	return s, err
 }
@@ -90,7 +122,8 @@ func (c *Content) loadBaseLocked(base layout.Base, chunk, i uint32) func() error
 
 // baseMasks returns the allocated blocks of a volume's base, one mask for each leaf of the n blocks starting at first,
 // or nil if there is no base. A change that frees blocks has to mark only these as zeroed, so an UNMAP of a whole clone
-// stores no more leaves than its base has. Owner only.
+// stores no more leaves than its base has. All blocks that a lost base covers count, because it outlasts a Detach. Owner
+// only.
 func (c *Content) baseMasks(id layout.ChunkID, first, n uint32) (masks []uint64, err error) {
 	for i := first / extent.LeafBlocks; i <= (first+n-1)/extent.LeafBlocks; i++ {
 		c.mu.RLock()
@@ -109,7 +142,7 @@ func (c *Content) baseMasks(id layout.ChunkID, first, n uint32) (masks []uint64,
 		if err != nil {
 			return nil, err
 		}
-		masks = append(masks, l.Allocated)
+		masks = append(masks, l.Allocated|l.Loss)
 	}
 	return masks, nil
 }

@@ -124,8 +124,8 @@ func (c *Content) fillLocked(id layout.ChunkID, first uint32, ents []extent.Entr
 			return -1, absent{i, versions.Base}, nil
 		}
 		for use(l); inherited != 0; inherited &= inherited - 1 {
-			k := bits.TrailingZeros64(inherited)
-			part[k] = extent.Entry{Addr: l.Addr[int(b)+k], CRC: l.CRC[int(b)+k]}
+			k := uint32(bits.TrailingZeros64(inherited))
+			part[k] = l.Entry(b + k)
 		}
 	}
 	return c.pin(), missing, nil

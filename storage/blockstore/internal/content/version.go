@@ -46,7 +46,7 @@ type Kept struct {
 	// Versions is the number of live versions. Bytes is the space that only versions use, including dropped ones.
 	Versions int
 	Bytes    int64
-	// Based reports whether the current content has a base.
+	// Based reports whether the current content has a version as its base.
 	Based bool
 }
 
@@ -61,7 +61,7 @@ func (c *Content) Kept() (all map[layout.VolumeID]Kept) {
 		if all == nil {
 			all = map[layout.VolumeID]Kept{}
 		}
-		all[v] = Kept{Versions: len(c.mu.Live(v).Numbers), Bytes: c.mu.Kept[v] * layout.BlockSize, Based: n.Base.Is()}
+		all[v] = Kept{Versions: len(c.mu.Live(v).Numbers), Bytes: c.mu.Kept[v] * layout.BlockSize, Based: n.Base.Is() && !n.Base.Lost()}
 	}
 	return all
 }
@@ -70,10 +70,14 @@ func (c *Content) Kept() (all map[layout.VolumeID]Kept) {
 func (c *Content) DropVersion(v layout.VolumeID, n uint64) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if !c.mu.Live(v).Has(n) {
+	switch live := c.mu.Live(v); {
+	case live.IsLost(n):
+		c.mu.DropLost(v, n)
+	case live.Has(n):
+		c.mu.DropVersion(v, n)
+	default:
 		return noVersion(v, n)
 	}
-	c.mu.DropVersion(v, n)
 	return nil
 }
 
@@ -203,7 +207,7 @@ func (c *Content) LookupVersion(n uint64, ch layout.ChunkID, first uint32, ents 
 	for attempt := 0; ; attempt++ {
 		c.mu.RLock()
 		stack, err := c.stackLocked(layout.Base{Volume: ch.Volume, Version: n}, ch.Index, first, uint32(len(ents)))
-		if len(stack) == 0 {
+		if err != nil || n == 0 {
 			c.mu.RUnlock()
 			return 0, cmp.Or(err, noVersion(ch.Volume, n))
 		}

@@ -68,13 +68,19 @@ func newView(src *viewSource, version uint64, chunk layout.ChunkID, first, n uin
 	return v
 }
 
-// viewStack has the views of a version and of its bases, the nearest first.
-type viewStack []*view
+// viewStack has the views of a chunk in a version and in its bases, the nearest first. loss is the lost base below them,
+// if there is one.
+type viewStack struct {
+	views []*view
+	chunk uint32
+	loss  layout.Base
+}
 
 // leaf returns leaf i of the version, with the blocks that it inherits.
 func (s viewStack) leaf(i uint32) (*extent.Leaf, error) {
 	out := extent.NewLeaf(0, 0)
-	for _, v := range s {
+	out.SetLoss(s.loss, s.chunk, i)
+	for _, v := range s.views {
 		version := v.versions[0]
 		id, l, err := v.leaf(extent.LeafID{Chunk: v.chunk, Index: i, Version: version})
 		if err != nil {
@@ -99,7 +105,7 @@ func (s viewStack) fill(first uint32, ents []extent.Entry) error {
 			return err
 		}
 		for ; b < extent.LeafBlocks && k < len(ents); b, k = b+1, k+1 {
-			ents[k] = extent.Entry{Addr: l.Addr[b], CRC: l.CRC[b]}
+			ents[k] = l.Entry(b)
 		}
 	}
 	return nil

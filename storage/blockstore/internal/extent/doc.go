@@ -19,7 +19,8 @@
 //	copyset record  version:1 (1)  flags:1 (0)  incarnation:8  index:8  term:8  state
 //	versions        version:1 (1)  flags:1 (0)  last ever taken:8  number:8 of each existing version, ascending
 //	  or with bases version:1 (2)  flags:1 (0)  last:8  base  { number:8  base  end:1 } of each existing version, ascending
-//	base            volume:8  version:8 (0: none)
+//	                flags is 1 if a base is lost; the base of a lost version says so, and the version has no leaves
+//	base            volume:8  version:8 (0: none), or a lost base (layout.LostBase)
 //	leaf            version:1 (2)  flags:1  allocated:8 (bit i: block i)  [zeroed:8]  [born:8  shared:8]  runs…  crc:4 × allocated blocks
 //	run             flags uvarint (0)  address uvarint  blocks uvarint; the runs cover the allocated blocks in order
 //

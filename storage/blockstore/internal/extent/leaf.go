@@ -83,6 +83,8 @@ type Entry struct {
 	// Addr is the block's address in the data file, and CRC the CRC32C of its bytes.
 	Addr Addr
 	CRC  uint32
+	// Lost means that the block is inherited from a lost base. Addr is then 0.
+	Lost bool
 }
 
 // Leaf is the map of LeafBlocks consecutive blocks of a chunk. The owner changes a leaf only while its Gen is the
@@ -98,6 +100,8 @@ type Leaf struct {
 	// allocated nor zeroed is inherited from the base, so a missing leaf inherits all blocks, and a leaf with only
 	// zeroed blocks must be kept.
 	Zeroed uint64
+	// Loss marks the blocks that a lost base covers, if the leaf includes what it inherits (SetLoss). It is not stored.
+	Loss uint64
 	// Born is the last version of the volume that had been taken when the leaf was created. That version and older ones
 	// do not have the leaf.
 	Born uint64
@@ -139,6 +143,21 @@ func (l *Leaf) Inherit(base *Leaf) {
 	}
 	l.Allocated |= open & base.Allocated
 	l.Zeroed |= open & base.Zeroed
+}
+
+// SetLoss gives leaf i of a chunk, which includes all that it inherits from versions, the lost base at the end of its
+// chain. loss may be zero.
+func (l *Leaf) SetLoss(loss layout.Base, chunk, i uint32) {
+	first := i * LeafBlocks
+	l.Loss = ^(^uint64(0) << (max(loss.LostBlocks(chunk), first) - first))
+}
+
+// Lost returns the blocks that are lost, after SetLoss.
+func (l *Leaf) Lost() uint64 { return l.Loss & l.Inherited() }
+
+// Entry returns the entry of block i.
+func (l *Leaf) Entry(i uint32) Entry {
+	return Entry{Addr: l.Addr[i], CRC: l.CRC[i], Lost: l.Lost()>>i&1 != 0}
 }
 
 // Own returns the blocks that the leaf owns: no older leaf has them.

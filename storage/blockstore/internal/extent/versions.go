@@ -17,6 +17,8 @@ const (
 	versionsPlain  = 1
 	versionsBased  = 2
 	versionsHeader = 2 + 8
+	// flagLost means that a base is lost. Releases that would misread such a base reject the flag.
+	flagLost = 1
 	// baseLen is the length of a base in the encoding, and basedLen that of a version with its base, in bytes.
 	baseLen  = 16
 	basedLen = 8 + baseLen + 1
@@ -28,7 +30,8 @@ type Versions struct {
 	// numbers only increase.
 	Last    uint64
 	Numbers []uint64
-	// Base is the base of the current content. Bases has the base of each version that has one.
+	// Base is the base of the current content. Bases has the base of each version that has one. That includes the lost
+	// versions, which are not in Numbers because they have no leaves.
 	Base  layout.Base
 	Bases map[uint64]layout.Base
 	// Ends lists, in ascending order, the versions at which a rollback ended the content. A head leaf that was born
@@ -77,6 +80,27 @@ func (v Versions) Has(n uint64) bool {
 	return ok
 }
 
+// IsLost reports whether n is a lost version.
+func (v Versions) IsLost(n uint64) bool { return v.Bases[n].OfLostVersion() }
+
+// LostNumbers returns the lost versions, in no particular order.
+func (v Versions) LostNumbers() (lost []uint64) {
+	for n := range v.Bases {
+		if v.IsLost(n) {
+			lost = append(lost, n)
+		}
+	}
+	return lost
+}
+
+// TakeLost returns v with the lost version n, the newest.
+func (v Versions) TakeLost(n uint64, base layout.Base) Versions {
+	bases := map[uint64]layout.Base{n: base}
+	maps.Copy(bases, v.Bases)
+	v.Last, v.Bases = n, bases
+	return v
+}
+
 // Before returns the version before n, 0 for none.
 func (v Versions) Before(n uint64) uint64 {
 	if i, _ := slices.BinarySearch(v.Numbers, n); i > 0 {
@@ -111,11 +135,10 @@ func (v Versions) Rebase(n uint64, base layout.Base) Versions {
 
 // Drop returns v without version n.
 func (v Versions) Drop(n uint64) Versions {
-	i, ok := slices.BinarySearch(v.Numbers, n)
-	if !ok {
+	if !v.Has(n) && !v.IsLost(n) {
 		return v
 	}
-	v.Numbers, v.Bases = slices.Delete(slices.Clone(v.Numbers), i, i+1), maps.Clone(v.Bases)
+	v.Numbers, v.Bases = slices.DeleteFunc(slices.Clone(v.Numbers), func(o uint64) bool { return o == n }), maps.Clone(v.Bases)
 	v.Ends = slices.DeleteFunc(slices.Clone(v.Ends), func(end uint64) bool { return end == n })
 	delete(v.Bases, n)
 	return v
@@ -134,8 +157,12 @@ func (v Versions) AppendTo(b []byte) []byte {
 		}
 		return b
 	}
-	b = appendBase(le.AppendUint64(append(b, versionsBased, 0), v.Last), v.Base)
-	for _, n := range v.Numbers {
+	flags := byte(0)
+	if v.Base.Lost() || slices.ContainsFunc(slices.Collect(maps.Values(v.Bases)), layout.Base.Lost) {
+		flags = flagLost
+	}
+	b = appendBase(le.AppendUint64(append(b, versionsBased, flags), v.Last), v.Base)
+	for _, n := range slices.Sorted(slices.Values(append(v.LostNumbers(), v.Numbers...))) {
 		end := byte(0)
 		if slices.Contains(v.Ends, n) {
 			end = 1
@@ -156,7 +183,7 @@ func parseBase(b []byte) layout.Base {
 // ParseVersions decodes a Versions.
 func ParseVersions(b []byte) (Versions, error) {
 	header, each := versionsHeader, 8
-	if len(b) >= 2 && (b[0] < versionsPlain || b[0] > versionsBased || b[1] != 0) {
+	if len(b) >= 2 && (b[0] < versionsPlain || b[0] > versionsBased || b[1] != 0 && (b[1] != flagLost || b[0] != versionsBased)) {
 		return Versions{}, &VersionError{What: "versions", Have: uint32(b[0]) | uint32(b[1])<<8, Knows: versionsBased}
 	}
 	based := len(b) > 0 && b[0] == versionsBased
@@ -173,14 +200,16 @@ func ParseVersions(b []byte) (Versions, error) {
 	before := uint64(0)
 	for b = b[header:]; len(b) > 0; b = b[each:] {
 		n := binary.LittleEndian.Uint64(b)
-		if n <= before || n > v.Last || len(v.Numbers) == VersionsMax {
+		if n <= before || n > v.Last || len(v.Numbers) == VersionsMax && !(based && parseBase(b[8:]).OfLostVersion()) {
 			return Versions{}, &CorruptError{What: fmt.Sprintf("versions: version %d follows version %d", n, before)}
 		}
 		if v.Numbers, before = append(v.Numbers, n), n; !based {
 			continue
 		}
 		switch base := parseBase(b[8:]); {
-		case base.Version >= n: // so that no chain of bases has a loop
+		case base.OfLostVersion():
+			v.Numbers, v.Bases[n] = v.Numbers[:len(v.Numbers)-1], base
+		case !base.Before(n):
 			return Versions{}, &CorruptError{What: fmt.Sprintf("versions: version %d is not above its base, version %d", n, base.Version)}
 		case base.Is():
 			v.Bases[n] = base

@@ -21,10 +21,21 @@ func (m *Map) Rebase(v layout.VolumeID, n uint64, base layout.Base) {
 	delete(m.Usage, v)
 }
 
-// Detach removes the base of a volume's content, so its inherited blocks become zeroes. Versions keep their bases.
-func (m *Map) Detach(v layout.VolumeID) {
+// TakeLost adds the lost version n, which must be greater than all earlier ones.
+func (m *Map) TakeLost(v layout.VolumeID, n uint64, base layout.Base) {
+	m.reshape(v, func(now extent.Versions) extent.Versions { return now.TakeLost(n, base) })
+}
+
+// DropLost removes a lost version. It has no leaves to sweep.
+func (m *Map) DropLost(v layout.VolumeID, n uint64) {
+	m.reshape(v, func(now extent.Versions) extent.Versions { return now.Drop(n) })
+	m.forgetBases(func(k baseChunk) bool { return k.base == layout.Base{Volume: v, Version: n} })
+}
+
+// Detach replaces the base of a volume's content with loss, a lost base or none. Versions keep their bases.
+func (m *Map) Detach(v layout.VolumeID, loss layout.Base) {
 	m.reshape(v, func(now extent.Versions) extent.Versions {
-		now.Base = layout.Base{}
+		now.Base = loss
 		return now
 	})
 }
